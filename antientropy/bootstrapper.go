@@ -138,7 +138,8 @@ func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
 	for len(versions) > 0 {
 		n := min(len(versions), releaseBatch)
 		batch := f.handOver(ctx, v, versions[:n])
-		if versions = versions[n:]; len(batch) == 0 {
+		versions = versions[n:]
+		if len(batch) == 0 {
 			continue
 		}
 		if _, err := f.opts.Membership.SetInSync(batch, false); err != nil {
@@ -210,7 +211,8 @@ func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Part
 // transfer copies the partitions that this node has yet to bootstrap according to v.
 func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, err error) {
 	p := newPlan(v, f.opts.Replica.Self(), f.opts.HasForcedRemoval != nil && f.opts.HasForcedRemoval())
-	if f.tracker.setPending(v.PendingFor(f.opts.Replica.Self())); len(p.owners) == 0 || f.limiter.Paused() {
+	f.tracker.setPending(v.PendingFor(f.opts.Replica.Self()))
+	if len(p.owners) == 0 || f.limiter.Paused() {
 		return false, nil
 	}
 	err = f.confirm(ctx, p)
@@ -438,7 +440,8 @@ func (p *plan) addOwnerless(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 // add requests a confirmation from each owner of a partition.
 func (p *plan) add(pl ring.Placement) {
 	part := uint32(pl.Partition)
-	p.owners[part], p.hashes[part] = len(pl.Owners), pl.Hash
+	p.owners[part] = len(pl.Owners)
+	p.hashes[part] = pl.Hash
 	for _, o := range pl.Owners {
 		p.versions[o] = append(p.versions[o], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
 	}

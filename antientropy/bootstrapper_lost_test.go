@@ -40,7 +40,8 @@ func keyIn(partition, n int) object.Ref {
 		if ring.Partition("b", key, partitions) != partition {
 			continue
 		}
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			return object.Ref{Partition: uint32(partition), Bucket: "b", Key: key}
 		}
 	}
@@ -198,22 +199,26 @@ func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 			idle++
 		}
 		w.leftovers([]int{0})
-		claim, ctx := ring.PartitionVersion{Partition: 0, PlacementHash: v.Placement(0).Hash}, t.Context()
+		claim := ring.PartitionVersion{Partition: 0, PlacementHash: v.Placement(0).Hash}
+		ctx := t.Context()
 		ref := keyIn(0, idle)
 		ask := func(c ring.PartitionVersion) map[string]error {
-			s, r := w.server(w.IDs[idle]), w.replicaServer(w.IDs[idle])
+			s := w.server(w.IDs[idle])
+			r := w.replicaServer(w.IDs[idle])
 			errs := map[string]error{}
 			agreed, _ := s.HandleConfirm(ctx, []ring.PartitionVersion{c})
 			if len(agreed) == 0 {
 				errs["confirm"] = replica.ErrStaleRing
 			}
 			page, err := s.HandlePull(ctx, PullRequest{Partitions: []ring.PartitionVersion{c}})
-			if errs["pull"] = err; err == nil && len(page.Entries) == 0 {
+			errs["pull"] = err
+			if err == nil && len(page.Entries) == 0 {
 				t.Error("a pull gave nothing")
 			}
 			_, errs["keys"] = r.HandleKeys(ctx, KeysRequest{PartitionVersion: c})
 			fetched, err := r.HandleFetch(ctx, FetchRequest{PartitionVersion: c, Refs: []object.Ref{ref}})
-			if errs["fetch"] = err; err == nil && len(fetched.Entries) != 1 {
+			errs["fetch"] = err
+			if err == nil && len(fetched.Entries) != 1 {
 				t.Error("a fetch gave nothing")
 			}
 			_, errs["push"] = r.HandlePush(ctx, PushRequest{PartitionVersion: c})

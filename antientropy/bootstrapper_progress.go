@@ -50,7 +50,8 @@ type partitionProgress struct {
 // setPlacement discards the comparisons that were made under a different placement hash.
 func (f *partitionProgress) setPlacement(hash uint64) {
 	if f.placementHash != hash || f.caughtUp == nil {
-		f.placementHash, f.caughtUp = hash, map[ring.NodeID]bool{}
+		f.placementHash = hash
+		f.caughtUp = map[ring.NodeID]bool{}
 	}
 }
 
@@ -70,11 +71,13 @@ func (f *bootstrapTracker) setPending(pending []int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.since.IsZero() && len(pending) > 0 {
-		f.since, f.parts = time.Now(), map[uint32]*partitionProgress{}
+		f.since = time.Now()
+		f.parts = map[uint32]*partitionProgress{}
 	}
 	remaining := make(map[uint32]*partitionProgress, len(pending))
 	for _, p := range pending {
-		if remaining[uint32(p)] = f.parts[uint32(p)]; remaining[uint32(p)] == nil {
+		remaining[uint32(p)] = f.parts[uint32(p)]
+		if remaining[uint32(p)] == nil {
 			remaining[uint32(p)] = &partitionProgress{}
 		}
 	}
@@ -107,7 +110,10 @@ func (f *bootstrapTracker) recordInSync(versions []ring.PartitionVersion) {
 func (f *bootstrapTracker) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.since, f.parts, f.done, f.doneBytes = time.Time{}, nil, 0, 0
+	f.since = time.Time{}
+	f.parts = nil
+	f.done = 0
+	f.doneBytes = 0
 }
 
 func (f *bootstrapTracker) progress() Progress {

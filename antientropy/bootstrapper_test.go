@@ -142,7 +142,8 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 		w.stores[3].SetDiskFull(true)
 		w.stores[0].add(t, "k", 1, version.Dot{Actor: 1, Seq: 1})
 		w.fill(1)
-		if p := ring.Partition("b", "k", partitions); w.settled[p] && slices.Contains(w.current().Placement(p).Owners, w.IDs[0]) {
+		p := ring.Partition("b", "k", partitions)
+		if w.settled[p] && slices.Contains(w.current().Placement(p).Owners, w.IDs[0]) {
 			t.Fatal("a partition is in sync although its objects could not be stored")
 		}
 		w.stores[3].SetDiskFull(false)

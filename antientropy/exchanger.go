@@ -112,7 +112,8 @@ func (x *Exchanger) updateLedger() {
 // observePeer records a peer's liveness. It queries Liveness, which has its own lock, before it
 // takes x.mu.
 func (x *Exchanger) observePeer(id ring.NodeID) {
-	alive, boot := x.opts.Liveness.Alive(id), x.opts.Liveness.Boot(id)
+	alive := x.opts.Liveness.Alive(id)
+	boot := x.opts.Liveness.Boot(id)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ledger.observePeer(x.now(), id, alive, boot)

@@ -30,7 +30,11 @@ func (e exLiveness) Refresh(_ context.Context, id ring.NodeID) error {
 
 // intercept counts and delays a request, and may lose the request or its reply.
 func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
-	from, to, method, request, answer := call.From, call.To, call.Method, call.Request, call.Reply
+	from := call.From
+	to := call.To
+	method := call.Method
+	request := call.Request
+	answer := call.Reply
 	var loseRequest, loseAnswer error
 	delay := time.Millisecond
 	c.change(func() {

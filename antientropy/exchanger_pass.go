@@ -48,7 +48,8 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 	var due []uint32
 	for !p.hasTimeSliceEnded() {
 		var generation uint64
-		if due, generation = x.takeDue(peer, due[:0]); len(due) == 0 {
+		due, generation = x.takeDue(peer, due[:0])
+		if len(due) == 0 {
 			break
 		}
 		if err := p.compareAll(ctx, due, generation); err != nil {
@@ -386,7 +387,9 @@ func (e *exchange) push(ctx context.Context, refs []object.Ref) error {
 // pushAll sends entries to the peer, split into pages.
 func (e *exchange) pushAll(ctx context.Context, entries []object.Entry) error {
 	for len(entries) > 0 {
-		n, bytes, limit := 0, 0, e.pageBytes()
+		n := 0
+		bytes := 0
+		limit := e.pageBytes()
 		for n < len(entries) && n < MaxRefs && bytes < limit {
 			bytes += sizeOf(entries[n].Ref, entries[n].Object)
 			n++

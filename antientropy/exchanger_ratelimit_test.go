@@ -42,7 +42,10 @@ func TestRepairYieldsToRequests(t *testing.T) {
 		})
 		return d
 	}
-	idle, some, much, full := took(0), took(throttle.PressureThreshold), took(0.9), took(1)
+	idle := took(0)
+	some := took(throttle.PressureThreshold)
+	much := took(0.9)
+	full := took(1)
 	if idle > 2*time.Second || some < 2*idle || much < 3*idle || full < 2*much {
 		t.Errorf("it took %v on an idle node, %v with delayed clients, %v near saturation, %v at saturation", idle, some, much, full)
 	}
@@ -123,7 +126,8 @@ func longExchange(t *testing.T, parts int) {
 			for _, n := range c.nodes[:3] {
 				r, _ := n.x.HandleReport(t.Context())
 				for _, p := range r.Pairs {
-					if full := slices.Contains([]ring.NodeID{c.nodes[0].id, c.nodes[1].id, c.nodes[2].id}, p.Peer); full && p.Age > 15*time.Second {
+					full := slices.Contains([]ring.NodeID{c.nodes[0].id, c.nodes[1].id, c.nodes[2].id}, p.Peer)
+					if full && p.Age > 15*time.Second {
 						t.Fatalf("%s: pair %+v waits for others", n.id, p)
 					}
 				}
@@ -172,13 +176,15 @@ func TestRepairProvesEqualityOnlyIfRootsMatch(t *testing.T) {
 			if method == "push" && pushed.CompareAndSwap(false, true) {
 				c.node(to).store.MustMerge(c.ref("b"), o)
 			}
-			if r, err := c.node(from).x.HandleReport(t.Context()); err != nil || r.Pairs[0].StillEqual || r.Pairs[0].Proven {
+			r, err := c.node(from).x.HandleReport(t.Context())
+			if err != nil || r.Pairs[0].StillEqual || r.Pairs[0].Proven {
 				proven.Store(true)
 			}
 		}
 		c.start()
 		time.Sleep(100 * time.Millisecond)
-		if n := c.nodes[0].metric("starling_antientropy_exchanges_total", "repaired"); n != 2 || proven.Load() || !pushed.Load() {
+		n := c.nodes[0].metric("starling_antientropy_exchanges_total", "repaired")
+		if n != 2 || proven.Load() || !pushed.Load() {
 			t.Errorf("%d repairs, proven before they were over: %v", n, proven.Load())
 		}
 		c.converge(5 * time.Second)
@@ -289,7 +295,9 @@ func TestHoldInterruptsAnExchange(t *testing.T) {
 			c.start()
 			time.Sleep(15 * time.Second)
 			// Requests that were in flight when the hold began still complete.
-			if n, most := len(c.log().shipped), map[string]int{"keys": 0, "fetch": 2, "push": 12}[method]; at.Load() == 0 || n > most {
+			n := len(c.log().shipped)
+			most := map[string]int{"keys": 0, "fetch": 2, "push": 12}[method]
+			if at.Load() == 0 || n > most {
 				t.Errorf("held at a %s: %d objects shipped", method, n)
 			}
 			time.Sleep(10 * time.Second)
@@ -335,7 +343,8 @@ func TestReport(t *testing.T) {
 			n.store.MustMerge(c.ref(fmt.Sprint("key-", k)), storetest.Written(t, storetest.Tombstone(1, 1)))
 		}
 		for k := range 8 {
-			if _, err := n.store.MergeHint(c.IDs[1], c.ref(fmt.Sprint("key-", k)), storetest.Written(t, storetest.Value(1, 1))); err != nil {
+			_, err := n.store.MergeHint(c.IDs[1], c.ref(fmt.Sprint("key-", k)), storetest.Written(t, storetest.Value(1, 1)))
+			if err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -354,7 +363,8 @@ func TestReport(t *testing.T) {
 		}
 		v := ringtest.NewView(c.Ring, func(id ring.NodeID, _ int) bool { return id != n.id })
 		n.setView(v)
-		if r, _ = n.x.HandleReport(t.Context()); len(r.Pairs) != 0 || r.Bootstrapping != want/2 {
+		r, _ = n.x.HandleReport(t.Context())
+		if len(r.Pairs) != 0 || r.Bootstrapping != want/2 {
 			t.Errorf("%d pairs and %d partitions to fill, want 0 and %d", len(r.Pairs), r.Bootstrapping, want/2)
 		}
 		_ = n.store.Close() // The cleanup reports its error.

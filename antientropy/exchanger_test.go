@@ -26,7 +26,8 @@ func (c *exCluster) scatter(rng *rand.Rand, keys int) {
 			n := owners[rng.IntN(len(owners))]
 			o, _ := n.store.Get(ref)
 			s := object.Sibling{Tombstone: rng.IntN(3) == 0}
-			s.Dot.Actor, s.Dot.Seq = version.Actor(n.id[0])+1, uint64(k)*10+seq+1
+			s.Dot.Actor = version.Actor(n.id[0]) + 1
+			s.Dot.Seq = uint64(k)*10 + seq + 1
 			next, err := o.Update(o.Vector, s, object.Limits{})
 			if err != nil {
 				c.t.Fatal(err)
@@ -228,7 +229,8 @@ func TestDifferencesShareMessages(t *testing.T) {
 		// Each node compares its half of the partitions, uses sketches for those that differ, and
 		// then compares them again.
 		l := c.log()
-		if most := 4 + len(differ)/MaxSketches + 2; l.calls["compare"] > most || l.calls["keys"] != 0 || len(l.shipped) != 120 {
+		most := 4 + len(differ)/MaxSketches + 2
+		if l.calls["compare"] > most || l.calls["keys"] != 0 || len(l.shipped) != 120 {
 			t.Errorf("%v for %d partitions that differ, at most %d comparisons expected; %d objects shipped", l.calls, len(differ), most, len(l.shipped))
 		}
 	})

@@ -292,7 +292,8 @@ func (c *exCluster) log() exSeen {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.seen
-	s.shipped, s.calls = slices.Clone(s.shipped), maps.Clone(s.calls)
+	s.shipped = slices.Clone(s.shipped)
+	s.calls = maps.Clone(s.calls)
 	return s
 }
 

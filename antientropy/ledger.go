@@ -222,7 +222,9 @@ func (l *ledger) observePeer(now time.Duration, id ring.NodeID, alive bool, boot
 	case recovered:
 		p.failures, p.pausedUntil = 0, 0
 		for i := range p.pairs {
-			p.pairs[i].due, p.pairs[i].attempts, p.pairs[i].behind = now, 0, true
+			p.pairs[i].due = now
+			p.pairs[i].attempts = 0
+			p.pairs[i].behind = true
 		}
 	case !alive:
 		l.skipPeer(p)
@@ -406,7 +408,10 @@ func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairReq
 		for i := range peer.pairs {
 			p := &peer.pairs[i]
 			if p.initiator && (req.Partition == nil || *req.Partition == p.partition) {
-				p.inRepair, p.repairFailures, p.due, p.attempts = true, 0, now, 0
+				p.inRepair = true
+				p.repairFailures = 0
+				p.due = now
+				p.attempts = 0
 				l.repair.total++
 			}
 		}
@@ -425,7 +430,8 @@ func (l *ledger) recordRepairOutcome(peer *peerLedger, p *pair, o outcome) {
 		p.inRepair = false
 		l.repair.done++
 	case outcomeFailed, outcomeRejected:
-		if p.repairFailures++; p.repairFailures >= repairMisses {
+		p.repairFailures++
+		if p.repairFailures >= repairMisses {
 			l.skipPair(peer, p)
 		}
 	}

@@ -113,7 +113,8 @@ func TestRepairSkipsUnreachablePeers(t *testing.T) {
 			t.Fatalf("status %+v, %v", s, err)
 		}
 		time.Sleep(time.Minute)
-		if s = n.x.RepairStatus(); s.Running || s.PairsDone != 12 || len(s.Unreachable) != 0 {
+		s = n.x.RepairStatus()
+		if s.Running || s.PairsDone != 12 || len(s.Unreachable) != 0 {
 			t.Errorf("status %+v", s)
 		}
 		n.stop()

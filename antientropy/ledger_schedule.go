@@ -118,7 +118,8 @@ func (l *ledger) takeDue(now time.Duration, id ring.NodeID, dst []uint32) (due [
 	}
 	for i := range peer.pairs {
 		if p := &peer.pairs[i]; l.isDue(now, p) {
-			if dst = append(dst, p.partition); len(dst) == MaxRoots {
+			dst = append(dst, p.partition)
+			if len(dst) == MaxRoots {
 				break
 			}
 		}
@@ -165,7 +166,9 @@ func (l *ledger) recordResult(now time.Duration, e exchangeResult) {
 	case recheck: // The replicas should be equal now, so compare them again immediately.
 		p.attempts, p.due = 1, now
 	case proven:
-		p.known, p.proven, p.attempts = true, e.began, 0
+		p.known = true
+		p.proven = e.began
+		p.attempts = 0
 		p.due = nextScheduled(now, p.partition, l.interval)
 	case e.outcome == outcomeUnfinished, equal:
 		p.due = now

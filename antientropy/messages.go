@@ -146,7 +146,8 @@ func codeComparisons(c *rpc.Codec, a *[]Comparison) {
 	if c.Reading() && len(results) > 0 {
 		*a = make([]Comparison, len(results))
 		for i, v := range results {
-			if (*a)[i].Result = v; v > CompareListed {
+			(*a)[i].Result = v
+			if v > CompareListed {
 				c.Fail("verdict %d, at most %d", v, CompareListed)
 			}
 		}
@@ -174,7 +175,8 @@ func codeDetails(c *rpc.Codec, num protowire.Number, a []Comparison, v CompareRe
 		case c.Reading() && !c.At(num):
 			missing++
 		default:
-			if detail(c, &a[i]); c.Reading() {
+			detail(c, &a[i])
+			if c.Reading() {
 				c.Next()
 			}
 		}
@@ -217,14 +219,16 @@ func codePosition(c *rpc.Codec, x *KeyPosition) {
 func codeKeysPage(c *rpc.Codec, a *KeysPage) {
 	keys := 0
 	for i := 0; rpc.More(c, 1, &a.Leaves, i, merkle.Leaves); i++ {
-		in, leaf := c.Open(1), &a.Leaves[i]
+		in := c.Open(1)
+		leaf := &a.Leaves[i]
 		rpc.Number(c, 1, &leaf.Leaf, merkle.Leaves-1)
 		rpc.List(c, 2, &leaf.Keys, maxKeys, codeKeyDigest)
 		c.Close(in)
 		if i > 0 && leaf.Leaf <= a.Leaves[i-1].Leaf {
 			c.Fail("leaf %d out of order", leaf.Leaf)
 		}
-		if keys += len(leaf.Keys); keys > maxKeys {
+		keys += len(leaf.Keys)
+		if keys > maxKeys {
 			c.Fail("field 2 more than %d times in all leaves", maxKeys)
 		}
 	}
@@ -237,7 +241,8 @@ func codeKeysPage(c *rpc.Codec, a *KeysPage) {
 func codeKeyDigest(c *rpc.Codec, x *object.Digest) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
-	if c.Vector(5, &x.Vector); len(x.Vector) == 0 {
+	c.Vector(5, &x.Vector)
+	if len(x.Vector) == 0 {
 		c.FailMessage("key without a vector")
 	}
 }
@@ -251,7 +256,8 @@ func codeFetchRequest(c *rpc.Codec, q *FetchRequest) {
 // codeWanted encodes or decodes an object reference. It rejects an empty key, so that a small
 // message cannot cause a large allocation.
 func codeWanted(c *rpc.Codec, x *object.Ref) {
-	if c.Ref(x); x.Key == "" {
+	c.Ref(x)
+	if x.Key == "" {
 		c.FailMessage("reference without a key")
 	}
 }
@@ -281,10 +287,12 @@ func codePair(c *rpc.Codec, x *Pair) {
 	c.ID(2, &x.Peer)
 	c.Flag(3, &x.Proven)
 	age := x.Age.Milliseconds()
-	if rpc.Count(c, 4, &age, maxAgeMS); c.Reading() {
+	rpc.Count(c, 4, &age, maxAgeMS)
+	if c.Reading() {
 		x.Age = time.Duration(age) * time.Millisecond
 	}
-	if c.Flag(5, &x.StillEqual); x.Peer == (ring.NodeID{}) {
+	c.Flag(5, &x.StillEqual)
+	if x.Peer == (ring.NodeID{}) {
 		c.FailMessage("pair without a peer")
 	}
 }
@@ -296,7 +304,8 @@ func CodeBlockers(c *rpc.Codec, num protowire.Number, x *[]purge.Blocker) {
 	if !c.Reading() {
 		truncated = truncated[:min(len(truncated), maxBlockers)]
 	}
-	if rpc.List(c, num, &truncated, maxBlockers, codeBlocker); c.Reading() {
+	rpc.List(c, num, &truncated, maxBlockers, codeBlocker)
+	if c.Reading() {
 		*x = truncated
 	}
 }
@@ -314,7 +323,8 @@ func codeRepairStart(c *rpc.Codec, x *RepairRequest) {
 	if x.Partition != nil {
 		after = uint64(*x.Partition) + 1
 	}
-	if rpc.Number(c, 1, &after, rpc.MaxPartition+1); c.Reading() && after > 0 {
+	rpc.Number(c, 1, &after, rpc.MaxPartition+1)
+	if c.Reading() && after > 0 {
 		p := uint32(after - 1)
 		x.Partition = &p
 	}
@@ -326,7 +336,8 @@ func codeRepairStatus(c *rpc.Codec, a *RepairStatus) {
 	rpc.Number(c, 1, &a.ID, math.MaxUint64)
 	c.Flag(2, &a.Running)
 	started := a.Started.UnixMilli() // negative if no repair has started
-	if rpc.Count(c, 3, &started, maxAgeMS); c.Reading() && started > 0 {
+	rpc.Count(c, 3, &started, maxAgeMS)
+	if c.Reading() && started > 0 {
 		a.Started = time.UnixMilli(started)
 	}
 	rpc.Count(c, 4, &a.PairsDone, maxPairs)

@@ -255,7 +255,8 @@ func TestPushTooLarge(t *testing.T) {
 		big.Entries = append(big.Entries, object.Entry{Ref: fullRef, Object: o})
 	}
 	_, err := pushMethod.Call(t.Context(), caller, to, big)
-	if want := fmt.Sprintf("bytes, limit is %d", rpctest.MaxPayload); !errors.Is(err, rpc.ErrInvalid) || errors.Is(err, rpc.ErrUnknown) || !strings.Contains(err.Error(), want) {
+	want := fmt.Sprintf("bytes, limit is %d", rpctest.MaxPayload)
+	if !errors.Is(err, rpc.ErrInvalid) || errors.Is(err, rpc.ErrUnknown) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 	if news, err := pushMethod.Call(t.Context(), caller, to, fullPush()); err != nil || news != 2 {
@@ -342,7 +343,8 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("reason too long", report, text(4, text(2, digest(rpc.MaxShort+1))), "limit is 1024")
 	refuses("filling too much", report, rpctest.Uint(nil, 5, 65537), "limit is 65536")
 
-	sizes, sized := rpctest.DecodeError(SizesMethod.Request), rpctest.DecodeError(SizesMethod.Reply)
+	sizes := rpctest.DecodeError(SizesMethod.Request)
+	sized := rpctest.DecodeError(SizesMethod.Reply)
 	refuses("half a partition", sizes, text(1, []byte("123")), "3 bytes, not a multiple of 4")
 	refuses("size of no partition", sizes, text(1, []byte{0, 0, 1, 0}), "partition 65536, at most 65535")
 	refuses("too many partitions", sizes, text(1, make([]byte, 4*maxSizes+4)), "limit is")

@@ -33,14 +33,16 @@ func (l *Limit) Setting() int64 { return l.setting }
 func (l *Limit) Change(bytesPerSecond int64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rate, l.until = max(bytesPerSecond, 0), until
+	l.rate = max(bytesPerSecond, 0)
+	l.until = until
 }
 
 // Reset cancels any override.
 func (l *Limit) Reset() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.rate, l.until = 0, time.Time{}
+	l.rate = 0
+	l.until = time.Time{}
 }
 
 // Current returns the current rate and the end of the override. until is zero if the configured

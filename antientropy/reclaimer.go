@@ -68,7 +68,8 @@ const transferInterval = time.Minute
 // expectsMoreOldReplicas reports whether this node owns a partition that another node is still receiving.
 // It returns false on a leaving node, which drops nothing and must not delay its handover.
 func (p *Reclaimer) expectsMoreOldReplicas() bool {
-	v, self := p.opts.Replica.View(), p.opts.Replica.Self()
+	v := p.opts.Replica.View()
+	self := p.opts.Replica.Self()
 	if v == nil || isLeaving(v, self) {
 		return false
 	}
@@ -115,7 +116,8 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 			l.remaining = append(l.remaining, uint32(n))
 		}
 	}
-	if p.metrics.due.Set(float64(len(l.remaining))); len(l.remaining) == 0 {
+	p.metrics.due.Set(float64(len(l.remaining)))
+	if len(l.remaining) == 0 {
 		p.cleanView = v
 	}
 	var workers sync.WaitGroup
@@ -126,7 +128,8 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 		l.partitions <- n
 	}
 	close(l.partitions)
-	if workers.Wait(); ctx.Err() != nil {
+	workers.Wait()
+	if ctx.Err() != nil {
 		return // The round was cancelled, so its failures are not meaningful.
 	}
 	for w, n := range l.kept {
@@ -333,7 +336,8 @@ func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.Part
 			clean = 0
 			continue
 		}
-		if clean++; clean == salts {
+		clean++
+		if clean == salts {
 			return nil
 		}
 	}
@@ -348,7 +352,8 @@ func (p *Reclaimer) push(ctx context.Context, s *session, version ring.Partition
 		if err != nil {
 			return changed, err
 		}
-		if refs = refs[page.Done:]; len(page.Entries) == 0 {
+		refs = refs[page.Done:]
+		if len(page.Entries) == 0 {
 			continue
 		}
 		if err := p.limiter.Wait(ctx, bytes); err != nil {

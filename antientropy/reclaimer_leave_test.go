@@ -174,7 +174,8 @@ func TestHandoverOfEmptyReplica(t *testing.T) {
 			t.Errorf("an empty copy: %v, %v", err, w.seen.calls)
 		}
 		w.scatter(rand.New(rand.NewPCG(1, 9)), 100)
-		if err := w.p.HandOver(t.Context(), claim, pl.Owners); err != nil || w.seen.calls["keys"] == 0 || len(w.seen.pushed) == 0 {
+		err := w.p.HandOver(t.Context(), claim, pl.Owners)
+		if err != nil || w.seen.calls["keys"] == 0 || len(w.seen.pushed) == 0 {
 			t.Errorf("a copy: %v, %v", err, w.seen.calls)
 		}
 		w.old.Fail(store.ErrCorrupt, store.CallScan)

@@ -29,7 +29,8 @@ func fewLeaves(t *testing.T, s *storetest.Store) map[uint16]int {
 	for i := range 3000 {
 		ref := object.Ref{Partition: 1, Bucket: "b", Key: fmt.Sprint(i)}
 		dot := version.Dot{Actor: 1, Seq: uint64(i + 1)}
-		if _, err := s.Merge(ref, object.Object{Vector: version.Vector{}.With(dot), Siblings: []object.Sibling{{Dot: dot}}}); err != nil {
+		_, err := s.Merge(ref, object.Object{Vector: version.Vector{}.With(dot), Siblings: []object.Sibling{{Dot: dot}}})
+		if err != nil {
 			t.Fatal(err)
 		}
 		keys[exLeaf(ref)]++
@@ -44,7 +45,8 @@ func digestsOf(t *testing.T, s indexReader, leaf uint16, after object.Ref, most 
 		if err != nil {
 			t.Fatal(err)
 		}
-		if refs = append(refs, k.Ref); len(refs) == most {
+		refs = append(refs, k.Ref)
+		if len(refs) == most {
 			break
 		}
 	}
@@ -72,7 +74,8 @@ func TestCachingReaderKeepsFirstRead(t *testing.T) {
 			t.Fatalf("leaf %d: %d of %d keys, %d read: a partial read must not be cached as a whole leaf", leaf, len(all), n, reads)
 		}
 		reads = 0
-		again, rest := digestsOf(t, r, leaf, object.Ref{}, n+1), digestsOf(t, r, leaf, all[0], n+1)
+		again := digestsOf(t, r, leaf, object.Ref{}, n+1)
+		rest := digestsOf(t, r, leaf, all[0], n+1)
 		if len(again) != n || len(rest) != n-1 || rest[0] != all[1] || reads != 0 {
 			t.Fatalf("leaf %d: %d of %d keys again, %d of %d after the first, %d read", leaf, len(again), n, len(rest), n-1, reads)
 		}

@@ -85,7 +85,8 @@ func TestDigestCollisionDoesNotHideMissingKeys(t *testing.T) {
 		w.nothingIsLost()
 		times := map[ring.NodeID]int{}
 		w.forgeKeys = func(to ring.NodeID, page *KeysPage) {
-			if times[to]++; times[to]%2 == 1 {
+			times[to]++
+			if times[to]%2 == 1 {
 				*page = KeysPage{}
 			}
 		}
@@ -168,10 +169,12 @@ func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 		w.everybody(ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return slices.Contains(r.Targets(p), id) && (slices.Contains(w.away, p) || id == w.old.id)
 		}))
-		if time.Sleep(transferInterval / 2); len(w.left()) != len(w.away) {
+		time.Sleep(transferInterval / 2)
+		if len(w.left()) != len(w.away) {
 			t.Errorf("only %v of %v are left, want no drops yet", w.left(), w.away)
 		}
-		if time.Sleep(transferInterval); len(w.left()) > 0 {
+		time.Sleep(transferInterval)
+		if len(w.left()) > 0 {
 			t.Errorf("%v are left, want none", w.left())
 		}
 	})

@@ -212,7 +212,8 @@ func (s *ReplicaServer) HandleFetch(ctx context.Context, req FetchRequest) (Fetc
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return FetchPage{}, fmt.Errorf("antientropy: partition %d: %w", ref.Partition, err)
 		}
-		if limit -= sizeOf(ref, o); limit < 0 && len(page.Entries) > 0 {
+		limit -= sizeOf(ref, o)
+		if limit < 0 && len(page.Entries) > 0 {
 			break
 		}
 		page.Done++
@@ -273,7 +274,8 @@ func mergeEntries(r *replica.Replica, placementHash uint64, entries []object.Ent
 	merged = slices.Clone(entries)
 	for i := range writes {
 		w := &writes[i]
-		if err = cmp.Or(err, awaitMerge(w)); w.Err == nil {
+		err = cmp.Or(err, awaitMerge(w))
+		if w.Err == nil {
 			merged[i].Object = w.Result.Object
 		}
 		if w.Result.Changed {

@@ -71,14 +71,16 @@ func TestListedKeysShareOneSizeLimit(t *testing.T) {
 	for _, a := range answers {
 		verdicts = append(verdicts, a.Result)
 	}
-	if want := []CompareResult{CompareListed, CompareListed, CompareDiffers, CompareDiffers}; err != nil || !slices.Equal(verdicts, want) {
+	want := []CompareResult{CompareListed, CompareListed, CompareDiffers, CompareDiffers}
+	if err != nil || !slices.Equal(verdicts, want) {
 		t.Errorf("verdicts %v, %v; want %v", verdicts, err, want)
 	}
 	req.Sketches = req.Sketches[:3]
 	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("a sketch missing: %v", err)
 	}
-	req.Roots, req.Sketches = make([]PartitionRoot, MaxSketches+1), make([]merkle.Sketch, MaxSketches+1)
+	req.Roots = make([]PartitionRoot, MaxSketches+1)
+	req.Sketches = make([]merkle.Sketch, MaxSketches+1)
 	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many sketches: %v", err)
 	}

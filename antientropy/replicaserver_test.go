@@ -75,7 +75,8 @@ func TestCompareDetectsDifferences(t *testing.T) {
 	for _, a := range answers {
 		verdicts = append(verdicts, a.Result)
 	}
-	if want := []CompareResult{CompareEqual, CompareDiffers, CompareRejected, CompareRejected, CompareRejected}; err != nil || !slices.Equal(verdicts, want) {
+	want := []CompareResult{CompareEqual, CompareDiffers, CompareRejected, CompareRejected, CompareRejected}
+	if err != nil || !slices.Equal(verdicts, want) {
 		t.Fatalf("verdicts %v, %v; want %v", verdicts, err, want)
 	}
 	tree, _ := readTree(n.store, 0)
@@ -86,11 +87,13 @@ func TestCompareDetectsDifferences(t *testing.T) {
 		t.Errorf("the tracker recorded %v", h.proofs)
 	}
 	req.Inner = false
-	if answers, _ = s.HandleCompare(t.Context(), req); !reflect.DeepEqual(answers[1], Comparison{Result: CompareDiffers}) {
+	answers, _ = s.HandleCompare(t.Context(), req)
+	if !reflect.DeepEqual(answers[1], Comparison{Result: CompareDiffers}) {
 		t.Errorf("inner digests that were not asked for: %+v", answers[1])
 	}
 	h.busy = true
-	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Result != CompareBusy || answers[2].Result != CompareRejected {
+	answers, _ = s.HandleCompare(t.Context(), req)
+	if answers[0].Result != CompareBusy || answers[2].Result != CompareRejected {
 		t.Errorf("while busy: %v", answers)
 	}
 	// A non-owner gets a reply, but its request reserves nothing and proves nothing.
@@ -104,8 +107,10 @@ func TestCompareDetectsDifferences(t *testing.T) {
 		t.Errorf("too many roots: %v", err)
 	}
 	n.store.Fail(store.ErrCorrupt, allCalls...)
-	req.Roots, req.From = []PartitionRoot{{claim, root}}, other
-	if answers, _ = s.HandleCompare(t.Context(), req); answers[0].Result != CompareRejected {
+	req.Roots = []PartitionRoot{{claim, root}}
+	req.From = other
+	answers, _ = s.HandleCompare(t.Context(), req)
+	if answers[0].Result != CompareRejected {
 		t.Errorf("a partition that cannot be read: %v", answers[0])
 	}
 }
@@ -181,7 +186,8 @@ func TestKeyPagesAreBounded(t *testing.T) {
 					t.Fatalf("key %v in leaf %d", k.Ref, k.leaf)
 				}
 			}
-			if got += len(l.keys); l.more {
+			got += len(l.keys)
+			if l.more {
 				req.After = l.keys[len(l.keys)-1].position()
 			}
 			more = l.more
@@ -250,7 +256,8 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 	if got != 9 || fetches < 4 {
 		t.Errorf("%d objects in %d pages", got, fetches)
 	}
-	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: make([]object.Ref, MaxRefs+1)}); !errors.Is(err, ErrTooLarge) {
+	_, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: make([]object.Ref, MaxRefs+1)})
+	if !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
 	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: []object.Ref{refIn(1, 0)}}); !errors.Is(err, errBadReply) {
@@ -273,7 +280,8 @@ func TestPushWaitsForTheDisk(t *testing.T) {
 	if news, err := s.HandlePush(t.Context(), req); err != nil || news != 3 || waited != 4 {
 		t.Fatalf("%d of 3 objects changed, %d of 4 writes awaited: %v", news, waited, err)
 	}
-	waited, syncErr = 0, errors.New("disk gone")
+	waited = 0
+	syncErr = errors.New("disk gone")
 	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, syncErr) {
 		t.Errorf("not durable: %v", err)
 	}
@@ -312,14 +320,16 @@ func TestPushMergesUnderRequestPlacementHash(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.x = &Exchanger{} // The test needs an exchanger to kick.
 	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
-	if _, err := s.HandlePush(looked{t.Context(), func() { n.setView(n.c.epoch()) }}, req); !errors.Is(err, replica.ErrStaleRing) || len(n.all()) != 0 {
+	_, err := s.HandlePush(looked{t.Context(), func() { n.setView(n.c.epoch()) }}, req)
+	if !errors.Is(err, replica.ErrStaleRing) || len(n.all()) != 0 {
 		t.Errorf("%v, %d objects merged", err, len(n.all()))
 	}
 }
 
 func TestPushIsBounded(t *testing.T) {
 	s, n, _, claim := answering(t)
-	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: make([]object.Entry, MaxRefs+1)}); !errors.Is(err, ErrTooLarge) {
+	_, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: make([]object.Entry, MaxRefs+1)})
+	if !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
 	big := exPut(t, object.Object{}, 1, 1, MaxPageBytes+1)

@@ -258,9 +258,11 @@ func planKeys(local, remote listing) keyPlan {
 		}
 		switch order {
 		case -1:
-			p.push, a = append(p.push, a[0].Ref), a[1:]
+			p.push = append(p.push, a[0].Ref)
+			a = a[1:]
 		case +1:
-			p.fetch, b = append(p.fetch, b[0].Ref), b[1:]
+			p.fetch = append(p.fetch, b[0].Ref)
+			b = b[1:]
 		default:
 			p.compare(&a[0].Digest, &b[0].Digest)
 			a, b = a[1:], b[1:]
@@ -283,7 +285,8 @@ func nextKey(a, b []listedKey) int {
 
 // compare adds a key that both replicas have to the plan, if the versions differ.
 func (p *keyPlan) compare(local, remote *object.Digest) {
-	below, above := remote.Vector.Descends(local.Vector), local.Vector.Descends(remote.Vector)
+	below := remote.Vector.Descends(local.Vector)
+	above := local.Vector.Descends(remote.Vector)
 	switch {
 	case local.Hash == remote.Hash:
 	case below && !above:
@@ -338,7 +341,8 @@ func (req *KeysRequest) listLocal(ctx context.Context, store indexReader, page *
 		for _, k := range keys {
 			l.keys = append(l.keys, listedKey{leaf.Leaf, k})
 		}
-		if l.more = r.isFull(); l.more {
+		l.more = r.isFull()
+		if l.more {
 			break
 		}
 	}

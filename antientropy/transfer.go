@@ -162,7 +162,8 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 	}
 	for _, p := range g.parts {
 		// If an owner is down, it is unknown which of the copied versions it lacks.
-		if owners := c.f.opts.Replica.View().Placement(int(p.Partition)).Owners; p.complete() && len(p.confirmed) < len(owners) {
+		owners := c.f.opts.Replica.View().Placement(int(p.Partition)).Owners
+		if p.complete() && len(p.confirmed) < len(owners) {
 			if err := c.f.opts.Replica.JournalPartition(p.Partition); err != nil {
 				c.abandon(p, err)
 			}
@@ -387,11 +388,13 @@ func (q *queue) take(bytes int64) (g group, ok bool) {
 	waiting := q.waiting[g.source]
 	n := 1
 	for sum := waiting[0].size.Load(); n < min(len(waiting), maxGroup); n++ {
-		if sum += waiting[n].size.Load(); sum > bytes {
+		sum += waiting[n].size.Load()
+		if sum > bytes {
 			break
 		}
 	}
-	g.parts, q.waiting[g.source] = waiting[:n], waiting[n:]
+	g.parts = waiting[:n]
+	q.waiting[g.source] = waiting[n:]
 	q.busy[g.source]++
 	return g, true
 }

@@ -24,7 +24,8 @@ func TestPausedTransferResumes(t *testing.T) {
 		hold := time.Hour
 		limit.Change(0, time.Now().Add(hold))
 		time.Sleep(5 * time.Second) // Let in-flight pages finish.
-		pending, calls := w.pending(), w.seen.calls["pull"]
+		pending := w.pending()
+		calls := w.seen.calls["pull"]
 		if pending == 0 || calls == 0 {
 			t.Fatalf("vacuous test: %d partitions are pending after %d pages", pending, calls)
 		}

@@ -68,13 +68,15 @@ func TestQueueBalancesSources(t *testing.T) {
 		}
 		q.busy[c]--
 	}
-	if q.removeSource(b); len(q.waiting[b]) != 0 {
+	q.removeSource(b)
+	if len(q.waiting[b]) != 0 {
 		t.Error("b was not marked as failed")
 	}
 }
 
 func TestOnlyFirstPartitionOfPullResumesFromCursor(t *testing.T) {
-	fresh, begun := &part{partitionProgress: &partitionProgress{}}, &part{partitionProgress: &partitionProgress{after: object.Ref{Key: "k"}}}
+	fresh := &part{partitionProgress: &partitionProgress{}}
+	begun := &part{partitionProgress: &partitionProgress{after: object.Ref{Key: "k"}}}
 	for want, parts := range map[int][]*part{
 		1: {begun, begun}, 2: {begun, fresh, begun, fresh}, 3: {fresh, fresh, fresh},
 	} {

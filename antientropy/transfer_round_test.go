@@ -27,7 +27,10 @@ func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 					}
 				}
 				w.settlesWithEverything()
-				f := w.bootstrapper(func(o *BootstrapperOptions) { o.PageBytes, o.RateLimit = 32<<10, NewLimit(32<<10) })
+				f := w.bootstrapper(func(o *BootstrapperOptions) {
+					o.PageBytes = 32 << 10
+					o.RateLimit = NewLimit(32 << 10)
+				})
 				rounds := 0
 				for more := true; more; rounds++ {
 					start := time.Now()

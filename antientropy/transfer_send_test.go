@@ -34,18 +34,21 @@ func TestBusyOwnerThrottlesPages(t *testing.T) {
 			t.Errorf("an idle owner delayed pages by %v", took)
 		}
 		pressure = throttle.PressureThreshold
-		paid, began := 0, time.Now()
+		paid := 0
+		began = time.Now()
 		for time.Since(began) < 10*time.Second {
 			if err := s.delayPage(t.Context(), s.maxPageCost()); err != nil {
 				t.Fatal(err)
 			}
 			paid += s.maxPageCost()
 		}
-		if rate := float64(paid) / time.Since(began).Seconds(); rate > 1.05*sendShare*(64<<20) || rate < 0.9*sendShare*(64<<20) {
+		rate := float64(paid) / time.Since(began).Seconds()
+		if rate > 1.05*sendShare*(64<<20) || rate < 0.9*sendShare*(64<<20) {
 			t.Errorf("%.0f per second, want about %.0f", rate, sendShare*(64<<20))
 		}
 		idle := s.limiter.Rate()
-		if pressure = 1; s.limiter.Rate() > idle || s.limiter.Rate() < minSendShare*(64<<20) {
+		pressure = 1
+		if s.limiter.Rate() > idle || s.limiter.Rate() < minSendShare*(64<<20) {
 			t.Errorf("%.0f per second on a saturated node, %.0f on an unsaturated node", s.limiter.Rate(), idle)
 		}
 	})
@@ -83,7 +86,8 @@ func TestBusyRateMatchesTheSendLimiter(t *testing.T) {
 	const rate, objects, size = 64 << 20, 100, 1000
 	s := sender(rate, func() float64 { return throttle.PressureThreshold })
 	seconds := float64(pageCost(objects*size, objects)) / s.limiter.Rate()
-	got, want := float64(BusyRate(rate, size)), objects*size/seconds
+	got := float64(BusyRate(rate, size))
+	want := objects * size / seconds
 	if got < want*0.99 || got > want*1.01 || got > rate/8 {
 		t.Errorf("%.0f bytes a second, want %.0f", got, want)
 	}

@@ -79,11 +79,13 @@ func (s *Server) HandlePull(ctx context.Context, req PullRequest) (PullPage, err
 
 // pull reads a page and returns it with its cost for the rate limit.
 func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost int, err error) {
-	limit, maxCost := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes)), s.maxPageCost()
+	limit := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes))
+	maxCost := s.maxPageCost()
 	bytes := 0
 	after := req.After
 	for _, c := range req.Partitions {
-		if pl, ok := s.placement(c.Partition); !ok || pl.Hash != c.PlacementHash || !mayServe(pl, s.opts.Replica.Self()) {
+		pl, ok := s.placement(c.Partition)
+		if !ok || pl.Hash != c.PlacementHash || !mayServe(pl, s.opts.Replica.Self()) {
 			if page.Done > 0 {
 				break
 			}

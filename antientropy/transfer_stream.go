@@ -39,7 +39,8 @@ func (c *round) stream(ctx context.Context, g group) error {
 			return err
 		}
 		advance(page, run)
-		if remaining = remaining[page.Done:]; len(remaining) > 0 && remaining[0].abandoned {
+		remaining = remaining[page.Done:]
+		if len(remaining) > 0 && remaining[0].abandoned {
 			remaining = remaining[1:]
 		}
 		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
@@ -86,9 +87,11 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 			err = fmt.Errorf("%w: %w: page contains an object of partition %d, which was not requested", errPeer, errBadReply, e.Ref.Partition)
 			break
 		}
-		if bytes += sizeOf(e.Ref, e.Object); !run[0].abandoned {
+		bytes += sizeOf(e.Ref, e.Object)
+		if !run[0].abandoned {
 			w := store.Write{Ref: e.Ref, Object: e.Object, Transferred: true}
-			writes, parts = append(writes, replica.Write{Write: w, PlacementHash: run[0].PlacementHash}), append(parts, run[0])
+			writes = append(writes, replica.Write{Write: w, PlacementHash: run[0].PlacementHash})
+			parts = append(parts, run[0])
 		}
 	}
 	c.f.opts.Replica.Apply(writes)
@@ -115,7 +118,8 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 func advance(page PullPage, run []*part) {
 	for _, p := range run[:page.Done] {
 		if !p.abandoned {
-			p.streamed, p.after = true, object.Ref{}
+			p.streamed = true
+			p.after = object.Ref{}
 		}
 	}
 	n := len(page.Entries)
@@ -231,7 +235,8 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
 			return err
 		}
-		if refs = refs[page.Done:]; len(refs) > 0 && c.shouldStop() {
+		refs = refs[page.Done:]
+		if len(refs) > 0 && c.shouldStop() {
 			return errRoundTimeout // The objects fetched so far are durable, so no progress is lost.
 		}
 	}

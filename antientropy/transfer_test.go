@@ -71,7 +71,8 @@ func TestSnapshotComesFromOneOwner(t *testing.T) {
 func TestEmptyPartitionsShareMessages(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		w.fill(1)
-		if c := w.seen.calls; w.pending() != 0 || c["pull"] > 2*3 || c["compare"] > 4*3 || c["keys"] > 0 || len(w.seen.settles) > 2 {
+		c := w.seen.calls
+		if w.pending() != 0 || c["pull"] > 2*3 || c["compare"] > 4*3 || c["keys"] > 0 || len(w.seen.settles) > 2 {
 			t.Errorf("%d partitions are pending after %v, %d settles", w.pending(), c, len(w.seen.settles))
 		}
 	})
@@ -190,7 +191,8 @@ func TestPlacementChangeInvalidatesCatchUp(t *testing.T) {
 		}
 		f := w.bootstrapper()
 		_, _ = f.round(t.Context())
-		if got := f.tracker.get(p); w.settled[int(p)] || got.caughtUp[owners[2].id] || !got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {
+		got := f.tracker.get(p)
+		if w.settled[int(p)] || got.caughtUp[owners[2].id] || !got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {
 			t.Fatalf("settled %v, caught up with %v", w.settled[int(p)], got.caughtUp)
 		}
 		changed := owners[0].Entries(p)[0]
@@ -282,7 +284,8 @@ func TestTransfersRespectRateLimit(t *testing.T) {
 			inWorld(t, 4, func(t *testing.T, w *world) {
 				_, sum := w.load(500, 1000)
 				f := w.bootstrapper(func(o *BootstrapperOptions) {
-					o.RateLimit, o.Pressure = NewLimit(int64(c.rate)), func() float64 { return c.pressure }
+					o.RateLimit = NewLimit(int64(c.rate))
+					o.Pressure = func() float64 { return c.pressure }
 				})
 				stop := w.run(f)
 				took := w.await(5 * time.Minute)
@@ -314,7 +317,8 @@ func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 			t.Errorf("progress before the start: %+v", p)
 		}
 		stop := w.run(f)
-		start, targets := time.Now(), w.pending()
+		start := time.Now()
+		targets := w.pending()
 		var last Progress
 		for w.pending() > 0 {
 			time.Sleep(100 * time.Millisecond)

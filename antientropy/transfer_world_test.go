@@ -245,7 +245,8 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 			w.count(func(s *worldSeen) { s.streamed[e.Ref]++ })
 		}
 		w.count(func(s *worldSeen) {
-			s.largest, s.held = max(s.largest, bytes), s.held+bytes
+			s.largest = max(s.largest, bytes)
+			s.held = s.held + bytes
 			s.mostHeld = max(s.mostHeld, s.held)
 		})
 		if w.forge != nil {

@@ -22,7 +22,8 @@ import (
 // authenticates with them. They are reloaded for each new connection, so they can be renewed
 // without a restart. The CAs are read only once; [Options.CertsDir] also picks up new CAs.
 func LoadTLS(dir string) (*tls.Config, error) {
-	caFile, certFile := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "tls.crt")
+	caFile := filepath.Join(dir, "ca.crt")
+	certFile := filepath.Join(dir, "tls.crt")
 	cas, err := os.ReadFile(caFile)
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)

@@ -59,7 +59,9 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 	if err := k.setParams(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, timeout, o.TTL); err != nil {
 		return nil, err
 	}
-	k.path, k.rawPath, k.retryUntil = k.path+"/add", k.rawPath+"/add", until
+	k.path = k.path + "/add"
+	k.rawPath = k.rawPath + "/add"
+	k.retryUntil = until
 	k.body = strconv.AppendInt([]byte(`{"delta":`), delta, 10)
 	k.body = append(k.body, '}')
 	k.header.Set("Content-Type", "application/json")
@@ -80,7 +82,8 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 // addTimeouts returns the server-side timeout for each attempt of an increment, and the latest time
 // at which an attempt may start so that it still ends within dedupWindow.
 func (c *Client) addTimeouts(requested time.Duration) (timeout, retryUntil time.Duration) {
-	if timeout = requested; timeout == 0 {
+	timeout = requested
+	if timeout == 0 {
 		timeout = min(c.opts.AttemptTimeout, maxAddTimeout)
 	}
 	return timeout, c.now() + dedupWindow - timeout

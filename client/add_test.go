@@ -141,7 +141,8 @@ func TestPrevious(t *testing.T) {
 		t.Errorf("%s %s", got.Method, got.URL)
 	}
 	response = `{"context":"seen","previous":[]}`
-	if p, err = c.Previous(t.Context(), "b", "k", nil); err != nil || len(p.Values) != 0 || got.URL.RawQuery != "previous=true" {
+	p, err = c.Previous(t.Context(), "b", "k", nil)
+	if err != nil || len(p.Values) != 0 || got.URL.RawQuery != "previous=true" {
 		t.Errorf("%+v, %v", p, err)
 	}
 	for _, response = range []string{"", `{"previous":[{"encoding":"x"}]}`} {

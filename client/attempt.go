@@ -71,7 +71,8 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	}
 	c.maybeRefreshRing()
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
-	hash, rotation := keyHash(k.bucket, k.key), c.rotation.Add(1)-1
+	hash := keyHash(k.bucket, k.key)
+	rotation := c.rotation.Add(1) - 1
 	if k.rotation != nil {
 		rotation = *k.rotation
 	}

@@ -277,7 +277,8 @@ func (c *Client) AwaitBackupJob(ctx context.Context, job BackupJob, progress fun
 		}
 		resume := job.Request
 		if job.Backup != "" {
-			resume.Backup, resume.At = job.Backup, Time{}
+			resume.Backup = job.Backup
+			resume.At = Time{}
 		}
 		next, err := c.StartBackupJob(ctx, resume)
 		if err != nil {
@@ -307,7 +308,8 @@ func (c *Client) pollJob(ctx context.Context, job *BackupJob, progress func(Back
 		if time.Since(lastSeen) <= jobLostAfter {
 			continue
 		}
-		job.State, job.Error = JobInterrupted, "the node is not responding or was restarted"
+		job.State = JobInterrupted
+		job.Error = "the node is not responding or was restarted"
 		// The node may only be partitioned away. In that case it would resume the restore later,
 		// and could overwrite client writes made after a replacement job has finished.
 		if r := job.Request; (r.Undelete || r.Overwrite || r.Rewind) && !r.DryRun {

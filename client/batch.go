@@ -315,7 +315,8 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 			r.Status == http.StatusGatewayTimeout || r.tooLarge()
 	case op.Kind == OpGet:
 		if res.Value, res.Err = r.value(a, b.resolve); res.Err != nil {
-			res.Value, res.Err = nil, fmt.Errorf("client: get %s/%q: %w", b.bucket, op.Key, res.Err)
+			res.Value = nil
+			res.Err = fmt.Errorf("client: get %s/%q: %w", b.bucket, op.Key, res.Err)
 		}
 	default:
 		res.Written = &WriteResult{Context: r.Context, ETag: r.ETag, Replicas: r.Replicas, Coordinator: r.Coordinator}
@@ -371,6 +372,10 @@ func (r *ResultDocument) value(a *response, resolve Resolver) (*Value, error) {
 		return v, v.resolve(resolve)
 	}
 	s, err := r.sibling()
-	v.Data, v.ContentType, v.Meta, v.Modified, v.Expires = s.Data, s.ContentType, s.Meta, s.Modified, s.Expires
+	v.Data = s.Data
+	v.ContentType = s.ContentType
+	v.Meta = s.Meta
+	v.Modified = s.Modified
+	v.Expires = s.Expires
 	return v, err
 }

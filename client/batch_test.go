@@ -36,7 +36,8 @@ func (s *batchServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fakeProblem(w, http.StatusBadRequest, "bad-body", nil)
 		return
 	}
-	s.requests, s.queries = append(s.requests, string(raw)), append(s.queries, r.URL.RawQuery)
+	s.requests = append(s.requests, string(raw))
+	s.queries = append(s.queries, r.URL.RawQuery)
 	if s.fail != nil && s.fail(w, len(s.requests)) {
 		return
 	}
@@ -114,7 +115,8 @@ func TestBatchResults(t *testing.T) {
 	if !errors.As(rs[3].Err, &p) || p.Status != 413 || !errors.As(rs[3].Err, &e) || e.Op != "put" || e.Key != "large" || e.MaybeApplied || e.Attempts != 1 {
 		t.Errorf("a large value: %v", rs[3].Err)
 	}
-	if w := rs[4].Written; w == nil || *w != (WriteResult{Context: "written", ETag: `"w"`, Replicas: "acked=3 hinted=0 required=2", Coordinator: "n2"}) {
+	w := rs[4].Written
+	if w == nil || *w != (WriteResult{Context: "written", ETag: `"w"`, Replicas: "acked=3 hinted=0 required=2", Coordinator: "n2"}) {
 		t.Errorf("a put: %+v, %v", w, rs[4].Err)
 	}
 	for _, want := range []string{`{"op":"get","key":"one","context":"before"}`,
@@ -171,7 +173,8 @@ func TestBatchResumesTruncatedResponse(t *testing.T) {
 	c, s := batchClient(t, nil)
 	served := 0
 	s.respond = func(op object, try int) any {
-		if served++; served%4 == 0 {
+		served++
+		if served%4 == 0 {
 			return failedResult(413, "batch-answer-too-large", nil)
 		}
 		return object{"status": 200, "encoding": "utf-8", "value": op["key"]}
@@ -212,7 +215,8 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 	}
 	for body, maybeApplied := range map[string]bool{`{"results":[]}`: true, "x": true} {
 		s.fail = func(w http.ResponseWriter, _ int) bool { _, _ = w.Write([]byte(body)); return true }
-		if rs, err := c.Batch(t.Context(), "b", put, nil); err == nil || rs != nil || MaybeApplied(err) != maybeApplied {
+		rs, err := c.Batch(t.Context(), "b", put, nil)
+		if err == nil || rs != nil || MaybeApplied(err) != maybeApplied {
 			t.Errorf("%s: %+v, %v", body, rs, err)
 		}
 	}
@@ -220,7 +224,8 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 		fakeProblem(w, http.StatusRequestEntityTooLarge, "value-too-large", nil)
 		return true
 	}
-	if _, err := c.Batch(t.Context(), "b", put, nil); err == nil || MaybeApplied(err) || !strings.HasPrefix(err.Error(), "client: batch b: D value-too-large (HTTP 413)") {
+	_, err := c.Batch(t.Context(), "b", put, nil)
+	if err == nil || MaybeApplied(err) || !strings.HasPrefix(err.Error(), "client: batch b: D value-too-large (HTTP 413)") {
 		t.Errorf("a refused document: %v", err)
 	}
 	sent := len(s.requests)

@@ -182,7 +182,8 @@ const countTimeout = time.Minute
 // which case the cluster reads all their values. At least one owner of every partition must be
 // available.
 func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ error) {
-	query, timeout := url.Values{"count": {"estimate"}}, countTimeout
+	query := url.Values{"count": {"estimate"}}
+	timeout := countTimeout
 	if exact {
 		query.Set("count", "exact")
 	}
@@ -194,7 +195,8 @@ func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ 
 		if err != nil {
 			return nil, err
 		}
-		if all = append(all, doc.Buckets...); doc.Next == "" {
+		all = append(all, doc.Buckets...)
+		if doc.Next == "" {
 			return all, nil
 		}
 		if doc.Next <= query.Get("after") {

@@ -76,7 +76,8 @@ func TestCreateBucket(t *testing.T) {
 	if !reflect.DeepEqual(n.sent, want) || n.method+n.path != "PUT/v1/buckets/sessions" {
 		t.Errorf("%s %s %v", n.method, n.path, n.sent)
 	}
-	if _, err := c.CreateBucket(context.Background(), "sessions", BucketProperties{}); err != nil || slices.ContainsFunc(slices.Collect(maps.Values(n.sent)), func(v any) bool { return v != nil }) {
+	_, err := c.CreateBucket(context.Background(), "sessions", BucketProperties{})
+	if err != nil || slices.ContainsFunc(slices.Collect(maps.Values(n.sent)), func(v any) bool { return v != nil }) {
 		t.Errorf("non-default properties were sent: %v, %v", n.sent, err)
 	}
 	n.status = 409
@@ -91,7 +92,8 @@ func TestCreateBucket(t *testing.T) {
 
 func TestDropBucket(t *testing.T) {
 	c, n := bucketClient(t, 204, "")
-	if pending, err := c.DropBucket(context.Background(), "b"); err != nil || pending != nil || n.method+n.path != "DELETE/v1/buckets/b" {
+	pending, err := c.DropBucket(context.Background(), "b")
+	if err != nil || pending != nil || n.method+n.path != "DELETE/v1/buckets/b" {
 		t.Errorf("%s %s: %v, %v", n.method, n.path, pending, err)
 	}
 	n.status, n.body = 200, `{"pending":["n2","n4"]}`

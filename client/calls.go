@@ -223,7 +223,8 @@ func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 	if ttl > 0 {
 		q.Set("ttl", ttl.String())
 	}
-	k.query, k.timeout = q.Encode(), timeout
+	k.query = q.Encode()
+	k.timeout = timeout
 	return nil
 }
 
@@ -240,7 +241,8 @@ func (k *call) setHeader(name, value string) {
 // setIdempotencyKey sets the call's idempotency key, generating one if key is empty.
 func (k *call) setIdempotencyKey(key string) {
 	if key == "" {
-		key, k.freshKeys = newIdempotencyKey(), true
+		key = newIdempotencyKey()
+		k.freshKeys = true
 	}
 	k.header.Set("Idempotency-Key", key)
 }

@@ -157,7 +157,8 @@ func (f *feedReader) run(ctx context.Context) error {
 		}
 		k.reconnected = reconnected
 		c.maybeRefreshRing()
-		e, start := c.pickEndpoint(k, 0, rotation, tried, membersMayBeUnreachable), c.now()
+		e := c.pickEndpoint(k, 0, rotation, tried, membersMayBeUnreachable)
+		start := c.now()
 		out := f.attempt(ctx, k, e)
 		if out.err == nil {
 			return nil
@@ -166,7 +167,8 @@ func (f *feedReader) run(ctx context.Context) error {
 			break
 		}
 		// A node may send a checkpoint and fail at once, so only a stream that lasted resets the backoff.
-		if reconnected = k.reconnected; f.checkpointAt-start >= maxBackoff {
+		reconnected = k.reconnected
+		if f.checkpointAt-start >= maxBackoff {
 			tried, reconnected = nil, false
 		}
 		tried = append(tried[max(0, len(tried)-maxFeedFailures):], e)
@@ -321,7 +323,8 @@ func (r *timedReader) Read(p []byte) (int, error) {
 func readLine(r *bufio.Reader, limit int64) (line []byte, _ error) {
 	for {
 		part, err := r.ReadSlice('\n')
-		if line = append(line, part...); int64(len(line)) > limit {
+		line = append(line, part...)
+		if int64(len(line)) > limit {
 			return nil, fmt.Errorf("%w: an event has more than %d bytes", ErrTooLarge, limit)
 		}
 		if err != bufio.ErrBufferFull {

@@ -30,7 +30,8 @@ const forever = 1000 * time.Hour
 func (n *feedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, _ := io.ReadAll(cmp.Or[io.Reader](r.Body, http.NoBody))
 	n.requests = append(n.requests, fmt.Sprintf("%v %s %s %s%.20s", time.Since(n.start).Truncate(time.Second), r.URL.Host, r.Method, r.URL.RawQuery, body))
-	script, w := n.scripts[0], httptest.NewRecorder()
+	script := n.scripts[0]
+	w := httptest.NewRecorder()
 	if len(n.scripts) > 1 {
 		n.scripts = n.scripts[1:]
 	}

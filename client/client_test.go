@@ -166,7 +166,8 @@ func TestSiblings(t *testing.T) {
 		t.Errorf("a resolver that reorders reaches the value: %+v, %v", v, err)
 	}
 	reject := errors.New("no idea")
-	if _, err = c.Get(ctx, "b", "k", &GetOptions{Resolve: func([]Sibling) (Sibling, error) { return Sibling{}, reject }}); !errors.Is(err, reject) {
+	_, err = c.Get(ctx, "b", "k", &GetOptions{Resolve: func([]Sibling) (Sibling, error) { return Sibling{}, reject }})
+	if !errors.Is(err, reject) {
 		t.Errorf("a failed resolver: %v", err)
 	}
 	if _, err := c.Put(ctx, "b", "k", []byte("both"), &PutOptions{Context: v.Context}); err != nil {
@@ -223,7 +224,8 @@ func TestUpdate(t *testing.T) {
 		t.Errorf("content type %q", got)
 	}
 	stop := errors.New("enough")
-	if _, err := c.Update(ctx, "b", "k", func(*Value) ([]byte, error) { return nil, stop }); !errors.Is(err, stop) || MaybeApplied(err) {
+	_, err := c.Update(ctx, "b", "k", func(*Value) ([]byte, error) { return nil, stop })
+	if !errors.Is(err, stop) || MaybeApplied(err) {
 		t.Errorf("an error of the function: %v", err)
 	}
 }
@@ -236,7 +238,8 @@ func TestUpdateRetriesAtSiblingLimit(t *testing.T) {
 	siblingsOf(t, c, "k", "a")
 	rounds := 0
 	_, err := c.Update(context.Background(), "b", "k", func(current *Value) ([]byte, error) {
-		if rounds++; rounds == 1 {
+		rounds++
+		if rounds == 1 {
 			// Two concurrent writes arrive, and their siblings reach the limit.
 			f.mu.Lock()
 			f.objects["b\x00k"].seen = []int{1, 2, 3}
@@ -269,7 +272,8 @@ func TestResponseSizeIsLimited(t *testing.T) {
 			want  error
 		}{{10, ErrTooLarge}, {11, nil}} {
 			c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true, MaxResponseBytes: tc.bound})
-			if v, err := c.Get(context.Background(), "b", "k", nil); !errors.Is(err, tc.want) || err == nil && len(v.Data) != 11 {
+			v, err := c.Get(context.Background(), "b", "k", nil)
+			if !errors.Is(err, tc.want) || err == nil && len(v.Data) != 11 {
 				t.Errorf("bound %d, chunked %v: %v", tc.bound, chunked, err)
 			}
 		}

@@ -285,7 +285,8 @@ func (c *Client) directTo(k *call, address string) (err error) {
 	}
 	target := url.URL{Path: k.path, RawQuery: k.query}
 	k.query = url.Values{"node": {member}, "method": {k.method}, "path": {target.RequestURI()}}.Encode()
-	k.method, k.path = http.MethodPost, "/v1/cluster/relay"
+	k.method = http.MethodPost
+	k.path = "/v1/cluster/relay"
 	return nil
 }
 

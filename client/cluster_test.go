@@ -87,7 +87,8 @@ func TestExplain(t *testing.T) {
 
 // Hints are requested only from the named node.
 func TestHintsOfANode(t *testing.T) {
-	one, other := &documentServer{}, &documentServer{responses: map[string]string{
+	one := &documentServer{}
+	other := &documentServer{responses: map[string]string{
 		"GET /v1/hints":         `{"node":"n2","hints":3,"bytes":30,"targets":[{"target":"n4","id":"04","hints":3,"bytes":30,"state":"waiting","delivered":2,"last_error":"refused"}]}`,
 		"POST /v1/hints/replay": `{"pending":3}`,
 	}}
@@ -140,7 +141,8 @@ func TestReceipt(t *testing.T) {
 		"replicas":[{"node":"n1","outcome":"acked"},{"node":"n4","outcome":"hinted","holder":"n5"}]}`
 	var prefer string
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if prefer = r.Header.Get("Prefer"); prefer == "" {
+		prefer = r.Header.Get("Prefer")
+		if prefer == "" {
 			w.WriteHeader(http.StatusNoContent)
 			return
 		}

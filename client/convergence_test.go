@@ -29,7 +29,8 @@ func TestConvergence(t *testing.T) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
 	d.responses["GET /v1/convergence"] = `{"converged":true,"oldest_proof_seconds":null}`
-	if got, err = c.Convergence(context.Background(), StalePairs); err != nil || !got.Converged || got.OldestProofSeconds != nil {
+	got, err = c.Convergence(context.Background(), StalePairs)
+	if err != nil || !got.Converged || got.OldestProofSeconds != nil {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
@@ -54,7 +55,8 @@ func TestRepair(t *testing.T) {
 	if got, err := c.RepairStatus(ctx); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v, %v", got, err)
 	}
-	if got := strings.Join(d.requests, " "); got != "POST /v1/repair? POST /v1/repair? POST /v1/repair?partition=0 POST /v1/repair?bucket=b&node=n+4 GET /v1/repair?" {
+	got := strings.Join(d.requests, " ")
+	if got != "POST /v1/repair? POST /v1/repair? POST /v1/repair?partition=0 POST /v1/repair?bucket=b&node=n+4 GET /v1/repair?" {
 		t.Errorf("asked %s", got)
 	}
 	if _, err := c.Repair(ctx, &RepairOptions{Bucket: "a/b"}); !errors.Is(err, ErrInvalid) || len(d.requests) != 5 {

@@ -43,7 +43,9 @@ type credentialFiles struct {
 
 // roundTrip sends a request with the client's current credentials.
 func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
-	if next, now := c.files.next.Load(), c.now(); int64(now) >= next && c.files.next.CompareAndSwap(next, int64(now+reloadInterval)) {
+	next := c.files.next.Load()
+	now := c.now()
+	if int64(now) >= next && c.files.next.CompareAndSwap(next, int64(now+reloadInterval)) {
 		c.reloadCredentials()
 	}
 	if header := c.authorization.Load(); header != nil && req.URL.Scheme == "https" {

@@ -62,7 +62,8 @@ func TestTokenFileIsReloaded(t *testing.T) {
 			writeTestFile(t, file, step.text)
 			n.prefix.Store(step.accepted)
 			time.Sleep(step.wait)
-			if put(t, c, "k"); n.last.Load() != step.want {
+			put(t, c, "k")
+			if n.last.Load() != step.want {
 				t.Errorf("with %q in the file, the client sent %q", step.text, n.last.Load())
 			}
 		}
@@ -81,7 +82,8 @@ func TestTokenFileIsReloaded(t *testing.T) {
 		}
 		deadline, _ := lease.Deadline()
 		n.prefix.Store("d")
-		if <-lease.Context().Done(); time.Now().After(deadline) {
+		<-lease.Context().Done()
+		if time.Now().After(deadline) {
 			t.Errorf("without a valid token, the lease was lost %v after its deadline", time.Since(deadline))
 		}
 	})

@@ -45,7 +45,9 @@ func (e *endpoint) resolve(path, rawPath, query string) *url.URL {
 	if rawPath != "" {
 		rawPath = u.EscapedPath() + rawPath
 	}
-	u.Path, u.RawPath, u.RawQuery = u.Path+path, rawPath, query
+	u.Path = u.Path + path
+	u.RawPath = rawPath
+	u.RawQuery = query
 	return &u
 }
 
@@ -119,7 +121,8 @@ func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*
 		if e == nil || !e.isUsable() {
 			continue
 		}
-		seen, suspended := slices.Contains(tried, e), e.isSuspended(now)
+		seen := slices.Contains(tried, e)
+		suspended := e.isSuspended(now)
 		switch {
 		case !seen && !suspended:
 			return e, true

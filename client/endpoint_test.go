@@ -142,7 +142,8 @@ func TestBusyNodeIsSuspended(t *testing.T) {
 func TestSuspensionGrowsWithEachFailure(t *testing.T) {
 	e := &endpoint{}
 	for _, want := range []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second, 8 * time.Second, 15 * time.Second, 15 * time.Second} {
-		if got := e.recordFailure(time.Hour); got != want || !e.isSuspended(time.Hour+want-1) || e.isSuspended(time.Hour+want) {
+		got := e.recordFailure(time.Hour)
+		if got != want || !e.isSuspended(time.Hour+want-1) || e.isSuspended(time.Hour+want) {
 			t.Errorf("suspended for %v, want %v", got, want)
 		}
 	}

@@ -176,7 +176,9 @@ func ExampleClient_Changes() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 
-	prices, cursor := map[string]string{}, "" // A durable mirror loads both from its storage.
+	// A durable mirror loads both from its storage.
+	prices := map[string]string{}
+	cursor := ""
 	follow := func() error {
 		for event, err := range c.Changes(ctx, "prices", &client.ChangesOptions{Since: cursor, Resolve: client.LatestModified}) {
 			if err != nil {

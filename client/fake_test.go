@@ -207,6 +207,7 @@ func storeClient(t testing.TB, o Options) (*Client, *fakeStore) {
 	f := newFakeStore()
 	srv := httptest.NewServer(f)
 	t.Cleanup(srv.Close)
-	o.Endpoints, o.DisableRing = []string{srv.URL}, true
+	o.Endpoints = []string{srv.URL}
+	o.DisableRing = true
 	return newClient(t, o), f
 }

@@ -73,13 +73,15 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 			for i := range page.Keys {
 				key, err := page.Keys[i].key(want.Values, want.Resolve)
 				if err != nil {
-					key.Value, err = nil, fmt.Errorf("client: list keys of %s: key %q: %w", bucket, key.Name, err)
+					key.Value = nil
+					err = fmt.Errorf("client: list keys of %s: key %q: %w", bucket, key.Name, err)
 				}
 				if !yield(key, err) || err != nil && !errors.As(err, new(*SiblingsError)) {
 					return
 				}
 			}
-			if left -= len(page.Keys); page.Complete || want.Limit > 0 && left <= 0 {
+			left -= len(page.Keys)
+			if page.Complete || want.Limit > 0 && left <= 0 {
 				return
 			}
 		}
@@ -174,7 +176,11 @@ func (d *KeyDocument) key(values bool, resolve Resolver) (k Key, err error) {
 		return k, err
 	}
 	v := k.Value
-	v.Data, v.ContentType, v.Meta, v.Modified, v.Expires = s.Data, s.ContentType, s.Meta, s.Modified, s.Expires
+	v.Data = s.Data
+	v.ContentType = s.ContentType
+	v.Meta = s.Meta
+	v.Modified = s.Modified
+	v.Expires = s.Expires
 	return k, nil
 }
 

@@ -96,7 +96,8 @@ func collect(t *testing.T, c *Client, o *KeysOptions) (keys []Key, names []strin
 func TestKeys(t *testing.T) {
 	f := &fakeKeys{names: []string{"a", "a&b=c", "a\xff", "b", "b/c", "siblings"}, page: 2}
 	c := keysClient(t, f)
-	if _, got := collect(t, c, nil); !slices.Equal(got, f.names) || len(f.queries) != 3 || f.queries[0].Get("limit") != "1000" {
+	_, got := collect(t, c, nil)
+	if !slices.Equal(got, f.names) || len(f.queries) != 3 || f.queries[0].Get("limit") != "1000" {
 		t.Errorf("%q in %d pages, %v", got, len(f.queries), f.queries[0])
 	}
 	for limit := 1; limit <= 7; limit++ {
@@ -121,7 +122,8 @@ func TestKeys(t *testing.T) {
 func TestKeysWithValues(t *testing.T) {
 	c := keysClient(t, &fakeKeys{names: []string{"k", "siblings"}, page: 9})
 	keys, _ := collect(t, c, &KeysOptions{Values: true, Resolve: KeepSiblings})
-	if v := keys[0].Value; string(v.Data) != "of k" || v.Context != "seen" || v.ContentType != "text/plain" || v.Modified.IsZero() || v.Siblings != nil {
+	v := keys[0].Value
+	if string(v.Data) != "of k" || v.Context != "seen" || v.ContentType != "text/plain" || v.Modified.IsZero() || v.Siblings != nil {
 		t.Errorf("%+v", v)
 	}
 	if v := keys[1].Value; len(v.Siblings) != 2 || string(v.Siblings[1].Data) != "of siblings" || v.Data != nil || v.Context != "seen" {

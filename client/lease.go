@@ -147,7 +147,8 @@ func (l *Lease) acquire(ctx context.Context, noWait bool) error {
 	var last error
 	for {
 		v, err := l.readAfter(ctx, watch, held)
-		if held = ""; err == nil {
+		held = ""
+		if err == nil {
 			held, err = l.acquireFrom(ctx, v)
 		}
 		retryable := errors.Is(err, ErrLocked) || errors.Is(err, errNoNewETag) || isTransient(err)
@@ -212,7 +213,8 @@ func (l *Lease) acquireFrom(ctx context.Context, v *Value) (held string, _ error
 
 func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
 	o.TTL, o.Timeout, o.ContentType = l.ttl, l.timeout(), "application/json"
-	began, wallBegan := time.Now(), l.c.wallNow()
+	began := time.Now()
+	wallBegan := l.c.wallNow()
 	w, err := l.c.Put(ctx, l.bucket, l.key, l.value, &o)
 	if err == nil {
 		l.etag = w.ETag

@@ -13,7 +13,8 @@ import (
 // A request about one node is sent only to that node.
 func TestNodeCallsGoToNamedNode(t *testing.T) {
 	const limit = `{"node":"n2","bytes_per_second":0,"held":true,"setting":67108864,"until":"2026-03-01T21:00:00.000Z"}`
-	one, other := &documentServer{}, &documentServer{responses: map[string]string{
+	one := &documentServer{}
+	other := &documentServer{responses: map[string]string{
 		"GET /v1/node": `{"node":"n2","id":"02","cluster_id":"c1","version":"v1","revision":"abc","go":"go1","os":"linux","arch":"amd64","cpus":2,
 			"started":"2026-03-01T12:00:00.125Z","now":"2026-03-01T13:00:00.000Z","settings":[{"name":"zone","value":"z","source":"file"}]}`,
 		"GET /v1/node/peers": `{"node":"n2","peers":[{"name":"n1","id":"01","alive":true,"udp":{"ok":false,"round_trip_ms":0,"error":"no answer"},"rpc":{"ok":true,"round_trip_ms":0.42,"error":""}}]}`,
@@ -56,7 +57,8 @@ func TestNodeCallsGoToNamedNode(t *testing.T) {
 			t.Errorf("a limit of %d: %v", rate, err)
 		}
 	}
-	if _, err := c.SetTransferLimit(ctx, address, MinTransferRate, MaxTransferLimitDuration+1); !errors.Is(err, ErrInvalid) {
+	_, err := c.SetTransferLimit(ctx, address, MinTransferRate, MaxTransferLimitDuration+1)
+	if !errors.Is(err, ErrInvalid) {
 		t.Errorf("a limit for more than a day: %v", err)
 	}
 	if _, err := c.Fetch(ctx, "ftp://x", "/metrics"); !errors.Is(err, ErrInvalid) {

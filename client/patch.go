@@ -145,7 +145,9 @@ func (c *Client) PatchJSON(ctx context.Context, bucket, key string, body []byte,
 	if err := k.setParams(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, W: o.Consistency.W, PW: o.Consistency.PW}, timeout, o.TTL); err != nil {
 		return nil, err
 	}
-	k.body, k.retryUntil, k.atMostOnce = body, until, o.SingleAttempt
+	k.body = body
+	k.retryUntil = until
+	k.atMostOnce = o.SingleAttempt
 	k.header.Set("Content-Type", "application/json")
 	k.setHeader(headerContext, o.Context)
 	if o.Typed {

@@ -19,7 +19,8 @@ func throughProxy(t *testing.T, f *fakeCluster, direct func(*http.Request) (*htt
 	return newClient(t, Options{Endpoints: []string{"proxy:1/prefix/"}, HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		var hasPrefix bool
-		if r.URL.Path, hasPrefix = strings.CutPrefix(r.URL.Path, "/prefix"); hasPrefix != (r.URL.Host == "proxy:1") {
+		r.URL.Path, hasPrefix = strings.CutPrefix(r.URL.Path, "/prefix")
+		if hasPrefix != (r.URL.Host == "proxy:1") {
 			t.Errorf("request to %s with prefix: %v", r.URL.Host, hasPrefix)
 		}
 		if !hasPrefix {
@@ -74,12 +75,14 @@ func TestClientFollowsTheFirewall(t *testing.T) {
 		time.Sleep(2 * DefaultRingRefresh)
 		isOpen.Store(true)
 		warmUpRing(t, c, f)
-		if put(t, c, "k"); !slices.Equal(f.takeRequestedHosts(), []string{f.owner("k", 0)}) {
+		put(t, c, "k")
+		if !slices.Equal(f.takeRequestedHosts(), []string{f.owner("k", 0)}) {
 			t.Error("the client does not use a member that has become reachable")
 		}
 		isOpen.Store(false)
 		start := time.Now()
-		if put(t, c, "k"); time.Since(start) != DefaultAttemptTimeout {
+		put(t, c, "k")
+		if time.Since(start) != DefaultAttemptTimeout {
 			t.Errorf("the client returned to the proxy after %v", time.Since(start))
 		}
 	})
@@ -92,7 +95,8 @@ func TestFallbacksAreUsedOnlyWhileEndpointsFail(t *testing.T) {
 		defer c.Close()
 		for _, want := range []string{"n0:1", "n0:1", "n1:1", "n0:1", "n0:1"} {
 			f.down["n0:1"] = want != "n0:1"
-			if put(t, c, "k"); !slices.Equal(f.takeRequestedHosts(), []string{want}) {
+			put(t, c, "k")
+			if !slices.Equal(f.takeRequestedHosts(), []string{want}) {
 				t.Fatalf("the request did not go to %s", want)
 			}
 			time.Sleep(maxSuspension)
@@ -109,7 +113,8 @@ func TestEndpointWithPath(t *testing.T) {
 	defer srv.Close()
 	endpoint := srv.URL + "/team%20a/db/"
 	c := newClient(t, Options{Endpoints: []string{endpoint}, DisableRing: true})
-	if put(t, c, "a/../b"); last.Load() != "/team%20a/db/v1/buckets/b/keys/a%2F%2E%2E%2Fb" {
+	put(t, c, "a/../b")
+	if last.Load() != "/team%20a/db/v1/buckets/b/keys/a%2F%2E%2E%2Fb" {
 		t.Errorf("put: %s", last.Load())
 	}
 	for address, want := range map[string]string{endpoint: "/team%20a/db/v1/node", srv.URL: "/v1/node"} {

@@ -10,7 +10,8 @@ import (
 func TestWriteOnBrokenConnectionIsMarkedAsRetry(t *testing.T) {
 	ages := make(chan string, 10)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if ages <- r.Header.Get("Idempotency-Age"); len(ages) == 2 {
+		ages <- r.Header.Get("Idempotency-Age")
+		if len(ages) == 2 {
 			panic(http.ErrAbortHandler)
 		}
 		w.WriteHeader(http.StatusNoContent)

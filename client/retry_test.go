@@ -78,7 +78,8 @@ func (s *scriptedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (s *scriptedTransport) client(t *testing.T, o Options) *Client {
 	s.start = time.Now()
-	o.HTTPClient, o.DisableRing = &http.Client{Transport: s}, true
+	o.HTTPClient = &http.Client{Transport: s}
+	o.DisableRing = true
 	return newClient(t, o)
 }
 

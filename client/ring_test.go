@@ -30,7 +30,8 @@ type fakeCluster struct {
 
 func newFakeCluster(nodes, partitions, replicas int) *fakeCluster {
 	f := &fakeCluster{down: map[string]bool{}, etag: `"1"`}
-	members, owners := []map[string]any{}, make([][]int, partitions)
+	members := []map[string]any{}
+	owners := make([][]int, partitions)
 	for i := range nodes {
 		members = append(members, map[string]any{"name": fmt.Sprint("n", i), "http": fmt.Sprintf("n%d:1", i), "alive": true, "state": "active"})
 	}

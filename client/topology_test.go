@@ -80,7 +80,8 @@ func TestChanges(t *testing.T) {
 		{`replace application/json {"node":"n3","by":"n6","force":true}`, func() (*Change, error) { return c.Replace(ctx, "n3", "n6", true) }},
 	} {
 		sent = nil
-		if got, err := call.do(); err != nil || !reflect.DeepEqual(got, want) || len(sent) != 1 || sent[0] != "POST /v1/cluster/"+call.sent {
+		got, err := call.do()
+		if err != nil || !reflect.DeepEqual(got, want) || len(sent) != 1 || sent[0] != "POST /v1/cluster/"+call.sent {
 			t.Errorf("%+v, %v; sent %q, want %s", got, err, sent, call.sent)
 		}
 	}
@@ -127,7 +128,8 @@ func TestChangeFailsOver(t *testing.T) {
 	}
 	s = &scriptedTransport{outcomes: []any{errReset}}
 	c = s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
-	if _, err := c.Leave(context.Background(), "n3"); !MaybeApplied(err) || !strings.HasSuffix(err.Error(), "(the change may have been applied; it is safe to retry)") {
+	_, err := c.Leave(context.Background(), "n3")
+	if !MaybeApplied(err) || !strings.HasSuffix(err.Error(), "(the change may have been applied; it is safe to retry)") {
 		t.Errorf("cut off: %v", err)
 	}
 }

@@ -97,7 +97,9 @@ func (c *Client) updateOnce(ctx context.Context, bucket, key string, o *UpdateOp
 	case err != nil:
 		return nil, err
 	default:
-		put.Context, put.ContentType, put.Meta = current.Context, cmp.Or(o.ContentType, current.ContentType), current.Meta
+		put.Context = current.Context
+		put.ContentType = cmp.Or(o.ContentType, current.ContentType)
+		put.Meta = current.Meta
 		if o.TTL == 0 {
 			put.Expires = expiryOf(current)
 		}

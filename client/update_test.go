@@ -18,7 +18,8 @@ func TestUpdateOutlastsABurstOfWriters(t *testing.T) {
 			if r.Method == http.MethodGet {
 				return reply(200, "text/plain", "old", headerContext, "c"), nil
 			}
-			if puts++; time.Now().Before(burstEnd) {
+			puts++
+			if time.Now().Before(burstEnd) {
 				return reply(409, "application/problem+json", `{"type":"/problems/too-many-siblings"}`), nil
 			}
 			return okResponse(), nil
@@ -40,7 +41,8 @@ func TestUpdateWithOptions(t *testing.T) {
 	c, f := storeClient(t, Options{})
 	siblingsOf(t, c, "k", "a", "b")
 	_, err := c.UpdateWith(t.Context(), "b", "k", &UpdateOptions{Resolve: join, ContentType: "text/csv"}, func(v *Value) ([]byte, error) { return v.Data, nil })
-	if s := f.objects["b\x00k"].siblings; err != nil || len(s) != 1 || string(s[0].data) != "a+b" || s[0].contentType != "text/csv" {
+	s := f.objects["b\x00k"].siblings
+	if err != nil || len(s) != 1 || string(s[0].data) != "a+b" || s[0].contentType != "text/csv" {
 		t.Errorf("stored %+v, error %v", s, err)
 	}
 

@@ -251,7 +251,11 @@ func (v *Value) resolve(r Resolver) error {
 	if err != nil {
 		return fmt.Errorf("resolve %d siblings: %w", len(v.Siblings), err)
 	}
-	v.Data, v.ContentType, v.Meta, v.Modified, v.Expires = s.Data, s.ContentType, s.Meta, s.Modified, s.Expires
+	v.Data = s.Data
+	v.ContentType = s.ContentType
+	v.Meta = s.Meta
+	v.Modified = s.Modified
+	v.Expires = s.Expires
 	return nil
 }
 

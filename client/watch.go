@@ -69,13 +69,16 @@ type KeyChange struct {
 func (c *Client) Watch(ctx context.Context, bucket, key string, o *WatchOptions) iter.Seq2[KeyChange, error] {
 	o = cmp.Or(o, &WatchOptions{})
 	return func(yield func(KeyChange, error) bool) {
-		w, etag := c.newKeyWatch(bucket, key, *o), cmp.Or(o.ETag, unknownETag)
+		w := c.newKeyWatch(bucket, key, *o)
+		etag := cmp.Or(o.ETag, unknownETag)
 		for failures := 0; ; {
 			change, err := w.next(ctx, etag)
 			switch {
 			case err == nil, errors.As(err, new(*SiblingsError)):
-				if failures = 0; change.ETag != "" {
-					if etag = change.ETag; !yield(change, err) {
+				failures = 0
+				if change.ETag != "" {
+					etag = change.ETag
+					if !yield(change, err) {
 						return
 					}
 				}
@@ -118,7 +121,8 @@ func WatchJSON[T any](ctx context.Context, c *Client, bucket, key string, defaul
 			var state T
 			if err == nil {
 				if err = decodeOver(base, change.Value, &state); err != nil {
-					state, err = zero, fmt.Errorf("%w: %s/%q: %w", ErrDecode, bucket, key, err)
+					state = zero
+					err = fmt.Errorf("%w: %s/%q: %w", ErrDecode, bucket, key, err)
 				}
 			}
 			if !yield(state, err) {
@@ -165,7 +169,8 @@ func (w *keyWatch) next(ctx context.Context, etag string) (KeyChange, error) {
 		return KeyChange{}, err
 	}
 	// The first request returns at once, so a node that hangs need not delay it for a whole wait.
-	if k.wait = o.Wait; etag == unknownETag {
+	k.wait = o.Wait
+	if etag == unknownETag {
 		k.wait = time.Millisecond
 	}
 	k.addParam("wait=" + k.wait.String())
@@ -178,7 +183,9 @@ func (w *keyWatch) next(ctx context.Context, etag string) (KeyChange, error) {
 	change := KeyChange{Key: w.key}
 	switch absent, ok := errors.AsType[*NotFoundError](err); {
 	case ok:
-		change.ETag, change.Context, err = absent.ETag, absent.Context, nil
+		change.ETag = absent.ETag
+		change.Context = absent.Context
+		err = nil
 	case err != nil:
 		return KeyChange{}, err
 	case a.status == http.StatusNotModified:

@@ -23,7 +23,8 @@ type scriptedNodes struct {
 func (s *scriptedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	s.requests = append(s.requests, fmt.Sprint(r.URL.Host, " ", r.URL.RawQuery, " ", r.Header.Get("If-None-Match")))
 	next := s.handlers[0]
-	if s.handlers = s.handlers[1:]; next == nil {
+	s.handlers = s.handlers[1:]
+	if next == nil {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
 	}
@@ -148,7 +149,8 @@ func TestWatchJSONFillsInDefaults(t *testing.T) {
 		for state, err := range WatchJSON(t.Context(), nodes.client(t), "b", "k", map[string]int{"a": 1, "b": 2}, nil) {
 			got = append(got, fmt.Sprint(state, err != nil, errors.Is(err, ErrDecode)))
 		}
-		if want := []string{"map[a:5 b:2 c:6] false false", "map[] true true", "map[a:1 b:2] false false", "map[] true false"}; !slices.Equal(got, want) {
+		want := []string{"map[a:5 b:2 c:6] false false", "map[] true true", "map[a:1 b:2] false false", "map[] true false"}
+		if !slices.Equal(got, want) {
 			t.Errorf("the watch yielded %q, want %q", got, want)
 		}
 	})

@@ -181,7 +181,8 @@ func TestIgnoresKubernetesServiceVariables(t *testing.T) {
 }
 
 func TestBootstrapOrJoin(t *testing.T) {
-	if p := problems(t, nil, "STARLING_BOOTSTRAP=true", "STARLING_JOIN=a:1"); len(p) != 1 || p[0].Setting != "bootstrap" {
+	p := problems(t, nil, "STARLING_BOOTSTRAP=true", "STARLING_JOIN=a:1")
+	if len(p) != 1 || p[0].Setting != "bootstrap" {
 		t.Errorf("got %v", p)
 	}
 }

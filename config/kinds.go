@@ -137,7 +137,8 @@ func peerAddresses() kind[[]string] {
 		parse: func(s string) ([]string, bool) {
 			var out []string
 			for part := range strings.SplitSeq(s, ",") {
-				if part = strings.TrimSpace(part); part == "" {
+				part = strings.TrimSpace(part)
+				if part == "" {
 					continue // a trailing comma, or an empty list
 				}
 				addr, ok := single.parse(part)
@@ -279,7 +280,8 @@ func ParseSize(s string) (bytes int64, ok bool) {
 	unit := int64(1)
 	for _, u := range units {
 		if digits, ok := strings.CutSuffix(s, u.suffix); ok {
-			s, unit = strings.TrimSpace(digits), u.bytes
+			s = strings.TrimSpace(digits)
+			unit = u.bytes
 			break
 		}
 	}

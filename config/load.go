@@ -101,7 +101,8 @@ func (c *Config) checkConsistency(invalid map[string]bool) Problems {
 		}
 		problems = append(problems, c.problem(loopback, "an address that other machines can reach, like "+external+": set "+strings.TrimPrefix(loopback, "advertise_")+" too"))
 	}
-	if n := len(c.RedisDatabases); !invalid["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
+	n := len(c.RedisDatabases)
+	if !invalid["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
 		problems = append(problems, c.problem("redis_prefixes", fmt.Sprintf("database numbers from 0 to %d, as defined by redis_databases", n-1)))
 	}
 	listeners := c.listeners()

@@ -28,7 +28,8 @@ func parseRedisPrefix(s string) (p RedisPrefix, ok bool) {
 		if err != nil {
 			return p, false
 		}
-		p.Database, bucket = int(n), rest
+		p.Database = int(n)
+		bucket = rest
 	}
 	p.Prefix = prefix
 	p.Bucket, ok = label(false).parse(bucket)

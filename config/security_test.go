@@ -39,7 +39,8 @@ func TestSecureByDefault(t *testing.T) {
 
 func TestURLWithSecretIsRejectedAndRedacted(t *testing.T) {
 	for _, url := range []string{"http://u:hunter2@c", "http://c?token=hunter2"} {
-		if _, err := Load(nil, []string{"STARLING_TRACE_ENDPOINT=" + url}); err == nil || strings.Contains(err.Error(), "hunter2") {
+		_, err := Load(nil, []string{"STARLING_TRACE_ENDPOINT=" + url})
+		if err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", url, err)
 		}
 	}

@@ -112,7 +112,8 @@ func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
 			c.mustPut(at, putReq("k", value+strings.Repeat(".", testRowBytes), atAll))
 		}
 		got, _ := c.show(at, datatype.LWW, GetRequest{Bucket: "b", Key: "k"})
-		if got = strings.ReplaceAll(got, ".", ""); got != "d after c | b" {
+		got = strings.ReplaceAll(got, ".", "")
+		if got != "d after c | b" {
 			t.Errorf("the key holds %q, want the oldest value dropped", got)
 		}
 	})
@@ -122,7 +123,8 @@ func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
 func TestMergesDoNotAccumulateBehindAStalledStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := limitedCluster(t, datatype.Siblings)
-		node, resume := c.nodes[c.IDs[0]], make(chan struct{})
+		node := c.nodes[c.IDs[0]]
+		resume := make(chan struct{})
 		var blocked atomic.Int64
 		c.stores[c.IDs[0]].Before(store.CallWrite, func(object.Ref) error {
 			blocked.Add(1)

@@ -188,7 +188,8 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Pla
 		return c.Get(ctx, get)
 	case datatype.ReadAtMostW:
 		// Require at most W responses, so that a write with a small W does not need more owners for its read.
-		cons.R, get.checkWriteQuorum = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners)), false
+		cons.R = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners))
+		get.checkWriteQuorum = false
 	}
 	return c.readAvailable(ctx, get)
 }

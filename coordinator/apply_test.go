@@ -50,7 +50,8 @@ func TestStaleOwnerDoesNotResurrectDeletedValue(t *testing.T) {
 					current, stale := c.owners("k")[0], c.owners("k")[2]
 					c.putWithout(current, test.write(test.before))
 					del := putReq("k", "", Consistency{Strict: strict})
-					del.Op, del.Scope = &datatype.Delete{}, datatype.SupersedeRead
+					del.Op = &datatype.Delete{}
+					del.Scope = datatype.SupersedeRead
 					c.putWithout(current, del, stale)
 					w := test.write(5)
 					w.Consistency.Strict = strict

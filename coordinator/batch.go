@@ -289,9 +289,12 @@ func (c *Coordinator) HandleReplicateBatch(_ context.Context, reqs []ReplicateRe
 	replies := make([]EntryResult[ReplicateReply], len(reqs))
 	for i, w := range written {
 		if !c.isHint(&reqs[i]) {
-			w.Value, w.Err, merges = merges[0].Result, merges[0].Err, merges[1:]
+			w.Value = merges[0].Result
+			w.Err = merges[0].Err
+			merges = merges[1:]
 		}
-		if replies[i].Err = w.Err; w.Err == nil {
+		replies[i].Err = w.Err
+		if w.Err == nil {
 			replies[i].Value, replies[i].Err = c.replyTo(reqs[i], w.Value), waitDurable(w.Value)
 		}
 	}

@@ -103,7 +103,8 @@ func TestBatchCombinesMessages(t *testing.T) {
 			gets = append(gets, getOp(fmt.Sprint("k", i), Consistency{}))
 		}
 		for i, r := range c.batch(c.IDs[1], gets...) {
-			if live := r.Get.Object.Live(0); r.Err != nil || len(live) != 1 || string(live[0].Value) != fmt.Sprint("value ", i) {
+			live := r.Get.Object.Live(0)
+			if r.Err != nil || len(live) != 1 || string(live[0].Value) != fmt.Sprint("value ", i) {
 				t.Fatalf("get %d: %+v, %v", i, live, r.Err)
 			}
 		}
@@ -137,7 +138,9 @@ func TestBatchSendsOneMessagePerPeer(t *testing.T) {
 func TestBlockedOperationDoesNotBlockItsBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		node, began, written := c.nodes[c.IDs[0]], time.Now(), make(chan struct{})
+		node := c.nodes[c.IDs[0]]
+		began := time.Now()
+		written := make(chan struct{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		node.RunBatch(ctx, 2, 2, func(ctx context.Context, i int, _ error) {
@@ -159,7 +162,8 @@ func TestConcurrentHintDeliveriesShareMessages(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 32 {
 			wg.Go(func() {
-				if err := c.nodes[c.IDs[0]].Deliver(t.Context(), c.IDs[1], refOf(fmt.Sprint("k", i)), oneValue("v")); err != nil {
+				err := c.nodes[c.IDs[0]].Deliver(t.Context(), c.IDs[1], refOf(fmt.Sprint("k", i)), oneValue("v"))
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -234,7 +238,8 @@ func compareBatches(t *testing.T, seed uint64) {
 		req := GetRequest{Key: fmt.Sprint("key-", k), Consistency: all}
 		a, err1 := single.get(single.IDs[0], req)
 		b, err2 := batched.get(single.IDs[0], req)
-		x, y := outcomeOfOp(BatchResult{Get: a, Err: err1}), outcomeOfOp(BatchResult{Get: b, Err: err2})
+		x := outcomeOfOp(BatchResult{Get: a, Err: err1})
+		y := outcomeOfOp(BatchResult{Get: b, Err: err2})
 		if x != y {
 			t.Errorf("%s in the end: alone %s, in batches %s", req.Key, x, y)
 		}
@@ -245,14 +250,16 @@ func compareBatches(t *testing.T, seed uint64) {
 func drawOp(rng *rand.Rand, key string) func(seen map[string]version.Vector) BatchOp {
 	// The state of a single replica is nondeterministic, so every level is at least a quorum.
 	cons := []Consistency{{}, all, {PW: 2, PR: 2}, {Strict: true}}[rng.IntN(4)]
-	kind, value := rng.IntN(6), fmt.Sprint("v", rng.IntN(1000))
+	kind := rng.IntN(6)
+	value := fmt.Sprint("v", rng.IntN(1000))
 	return func(seen map[string]version.Vector) BatchOp {
 		put := putReq(key, value, cons)
 		switch kind {
 		case 0, 1:
 			return getOp(key, cons)
 		case 2:
-			put.Op, put.Scope = &datatype.Delete{}, datatype.SupersedeRead
+			put.Op = &datatype.Delete{}
+			put.Scope = datatype.SupersedeRead
 		case 3:
 			put.Scope = datatype.SupersedeRead
 		case 4:

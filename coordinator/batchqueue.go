@@ -102,7 +102,8 @@ func withBatch(ctx context.Context, b *batch) context.Context {
 // addRunning changes the number of running operations, and starts the next round if none is left. b.mu
 // must be held.
 func (b *batch) addRunning(n int) {
-	if b.running += n; n < 0 && b.running <= 0 {
+	b.running += n
+	if n < 0 && b.running <= 0 {
 		b.flush(false)
 	}
 }
@@ -309,7 +310,8 @@ func (k *requestKind[Q, A]) enqueue(b *batch, to ring.NodeID, e *entry[Q, A]) *q
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := k.queueOf(b, to)
-	q.waiting, q.bytes = append(q.waiting, e), q.bytes+e.bytes
+	q.waiting = append(q.waiting, e)
+	q.bytes = q.bytes + e.bytes
 	q.flush(false)
 	return q
 }
@@ -367,7 +369,8 @@ func (q *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
 	defer q.batch.mu.Unlock()
 	i := slices.Index(q.waiting, e)
 	if i >= 0 {
-		q.waiting, q.bytes = slices.Delete(q.waiting, i, i+1), q.bytes-e.bytes
+		q.waiting = slices.Delete(q.waiting, i, i+1)
+		q.bytes = q.bytes - e.bytes
 	}
 	return i >= 0
 }
@@ -383,7 +386,8 @@ func (q *queue[Q, A]) flush(force bool) (waiting, inFlight int) {
 			failEntries(m, rpc.ErrNotReady)
 			continue
 		}
-		q.inFlight, q.inFlightBytes = q.inFlight+1, q.inFlightBytes+bytes
+		q.inFlight = q.inFlight + 1
+		q.inFlightBytes = q.inFlightBytes + bytes
 		b.c.tasks.spawn(func() { q.send(m, bytes) })
 	}
 	if q.canSend() && b.linger == nil {
@@ -442,7 +446,8 @@ func (q *queue[Q, A]) send(m []*entry[Q, A], bytes int) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	q.inFlight, q.inFlightBytes = q.inFlight-1, q.inFlightBytes-bytes
+	q.inFlight = q.inFlight - 1
+	q.inFlightBytes = q.inFlightBytes - bytes
 	b.flush(false)
 }
 
@@ -460,7 +465,8 @@ func dropExpired[Q, A any](m []*entry[Q, A]) []*entry[Q, A] {
 
 // roundTrip sends one message, and returns the results of a non-empty prefix of its entries.
 func (q *queue[Q, A]) roundTrip(m []*entry[Q, A]) ([]EntryResult[A], error) {
-	reqs, deadline := make([]Q, len(m)), m[0].deadline
+	reqs := make([]Q, len(m))
+	deadline := m[0].deadline
 	for i, e := range m {
 		reqs[i] = e.req
 		if isEarlier(e.deadline, deadline) == q.kind.useFirstDeadline {

@@ -155,7 +155,8 @@ func isOlder(s, t *object.Sibling) bool {
 // owner.
 func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype.PriorRead) (seen GetResult, found bool, err error) {
 	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, checkWriteQuorum: true}
-	all, now := false, c.nowMS()
+	all := false
+	now := c.nowMS()
 	if req.Kind == object.AttemptRetry {
 		seen, all = c.readAllOwners(ctx, get)
 	}
@@ -225,7 +226,8 @@ func (c *Coordinator) asRetry(ctx context.Context, req Write, began time.Time) W
 	if req.Kind == object.AttemptRetry {
 		return req
 	}
-	req.Kind, req.Age = object.AttemptRetry, time.Since(began)
+	req.Kind = object.AttemptRetry
+	req.Age = time.Since(began)
 	return c.withReadContext(ctx, req)
 }
 

@@ -36,7 +36,8 @@ func plainReq(key, value string) Write {
 
 func deleteReq(key string) Write {
 	req := putReq(key, "", Consistency{Strict: true})
-	req.Op, req.Scope = &datatype.Delete{}, datatype.SupersedeRead
+	req.Op = &datatype.Delete{}
+	req.Scope = datatype.SupersedeRead
 	return req
 }
 
@@ -184,7 +185,8 @@ func TestRewrittenBlindWriteAndItsRetryAreOneValue(t *testing.T) {
 
 		rewritten.Replaced = nil // Later writes have evicted the record of the first attempt.
 		retry := write.Sibling()
-		retry.Dot, retry.Op = version.Dot{Actor: 99, Seq: 1}, write.ID
+		retry.Dot = version.Dot{Actor: 99, Seq: 1}
+		retry.Op = write.ID
 		merged := object.Merge(rewritten, object.Object{Vector: version.Vector(nil).With(retry.Dot), Siblings: []object.Sibling{retry}})
 		if len(merged.Siblings) != 2 {
 			t.Fatalf("the merged object has %d siblings, want both versions", len(merged.Siblings))
@@ -258,7 +260,8 @@ func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 		c.mustPut(c.IDs[1], plainReq("k", "newer"))
 		time.Sleep(10 * time.Second)
 		again := first
-		again.Kind, again.Age = object.AttemptRetry, 20*time.Second
+		again.Kind = object.AttemptRetry
+		again.Age = 20 * time.Second
 		c.mustPut(c.IDs[2], again)
 		res, err := c.get(c.IDs[1], GetRequest{Key: "k"})
 		if err != nil || len(res.Object.Live(0)) != 2 {
@@ -281,7 +284,8 @@ func TestSlowRetryKeepsConcurrentPut(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.delay(c.IDs[0], func(ring.NodeID) time.Duration { return 400 * time.Millisecond })
 		again := plainReq("k", "mine")
-		again.Kind, again.Age = object.AttemptRetry, 100*time.Millisecond
+		again.Kind = object.AttemptRetry
+		again.Age = 100 * time.Millisecond
 		var done sync.WaitGroup
 		done.Go(func() { c.mustPut(c.IDs[0], again) })
 		time.Sleep(200 * time.Millisecond)
@@ -398,7 +402,8 @@ func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 					t.Fatal(err)
 				}
 				again := write
-				again.Kind, again.Age = object.AttemptRetry, time.Second
+				again.Kind = object.AttemptRetry
+				again.Age = time.Second
 				c.mustPut(pl.Owners[1], again)
 				synctest.Wait()
 				c.setFault(c.IDs[0], refused)
@@ -451,9 +456,13 @@ func (s *plainSearch) write(seed uint64) {
 	p.repeated = slices.ContainsFunc(s.IDs, func(id ring.NodeID) bool { return s.Net.Fault(id) >= hung })
 	s.puts = append(s.puts, p)
 	s.mu.Unlock()
-	req, began, tries := plainReq("k", p.value), time.Now(), s.tries
-	if p.deletes = rng.IntN(4) == 0; p.deletes {
-		req, tries = deleteReq("k"), 3
+	req := plainReq("k", p.value)
+	began := time.Now()
+	tries := s.tries
+	p.deletes = rng.IntN(4) == 0
+	if p.deletes {
+		req = deleteReq("k")
+		tries = 3
 	}
 	req.Kind = object.AttemptFirst
 	for range tries {
@@ -467,10 +476,12 @@ func (s *plainSearch) write(seed uint64) {
 			return
 		}
 		s.mu.Lock()
-		p.first, p.repeated = cmp.Or(p.first, s.tick()), true
+		p.first = cmp.Or(p.first, s.tick())
+		p.repeated = true
 		s.mu.Unlock()
 		time.Sleep(time.Duration(rng.IntN(100)) * time.Millisecond)
-		req.Kind, req.Age = object.AttemptRetry, max(time.Since(began), time.Millisecond)
+		req.Kind = object.AttemptRetry
+		req.Age = max(time.Since(began), time.Millisecond)
 	}
 }
 
@@ -552,7 +563,8 @@ func TestBlindWritesUnderFaults(t *testing.T) {
 					s.simulatePause(s.IDs[at])
 				case 2, 3:
 					s.heal()
-					at, f := s.rng.IntN(len(s.IDs)), fault(s.rng.IntN(4))
+					at := s.rng.IntN(len(s.IDs))
+					f := fault(s.rng.IntN(4))
 					s.t.Logf("fault %d at %d", f, at)
 					s.setFault(s.IDs[at], f)
 				case 4:

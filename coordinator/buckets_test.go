@@ -88,7 +88,8 @@ func TestDroppedBucketRejectsWrites(t *testing.T) {
 				t.Fatalf("a write for %s: %v", target, err)
 			}
 		}
-		if err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil }); !errors.Is(err, replica.ErrGone) {
+		err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil })
+		if !errors.Is(err, replica.ErrGone) {
 			t.Fatalf("a purge: %v", err)
 		}
 		if n := c.rowsOf("k"); n != 0 {
@@ -114,7 +115,8 @@ func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 		},
 		"delete": func(c *cluster, at ring.NodeID) error {
 			req := putReq("k", "", Consistency{W: 2, R: 2})
-			req.Op, req.Scope = &datatype.Delete{}, datatype.SupersedeRead
+			req.Op = &datatype.Delete{}
+			req.Scope = datatype.SupersedeRead
 			_, err := c.put(at, req)
 			return err
 		},
@@ -269,7 +271,8 @@ func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 			if _, err := owner.replica.Merge(ref, stamp, oneValue("old")); !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatalf("a replica write from before the drop: %v", err)
 			}
-			if err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil }); !errors.Is(err, replica.ErrStaleRing) {
+			err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil })
+			if !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatal(err)
 			}
 			next := putReq("k", "v", atAll)
@@ -284,9 +287,12 @@ func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 				put <- err
 			}()
 			synctest.Wait()
-			after, want := closed.Reopen(by, by), error(nil)
+			after := closed.Reopen(by, by)
+			want := error(nil)
 			if forgotten {
-				after, want = closed.Purge(by, closed.LastChange(), func(string) bool { return false }), replica.ErrGone // The caller resolves the name again.
+				// The caller resolves the name again.
+				after = closed.Purge(by, closed.LastChange(), func(string) bool { return false })
+				want = replica.ErrGone
 			}
 			c.nodes[c.IDs[0]].replica.SetBuckets(after) // the others learn of it from this one
 			if err := <-put; !errors.Is(err, want) {

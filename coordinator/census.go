@@ -129,7 +129,8 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
-					pending, failed = append(pending, partitions...), append(failed, ReplicaError{Node: node, Err: err})
+					pending = append(pending, partitions...)
+					failed = append(failed, ReplicaError{Node: node, Err: err})
 					return
 				}
 				pages = append(pages, page)
@@ -143,7 +144,8 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 // assignPartitions assigns each partition to an owner that has not failed, preferring one that is
 // usable and not lagging. ok is false if all owners of a partition have failed.
 func (s *Census) assignPartitions(partitions []uint32, failed []ReplicaError, lagging []ring.NodeID) (shares map[ring.NodeID][]uint32, ok bool) {
-	v, shares := s.c.replica.View(), map[ring.NodeID][]uint32{}
+	v := s.c.replica.View()
+	shares = map[ring.NodeID][]uint32{}
 	for _, p := range partitions {
 		owners := slices.DeleteFunc(slices.Clone(v.Placement(int(p)).Owners), func(id ring.NodeID) bool {
 			return slices.ContainsFunc(failed, func(f ReplicaError) bool { return f.Node == id })
@@ -175,7 +177,8 @@ func (s *Census) countAt(ctx context.Context, node ring.NodeID, req countRequest
 func addPages(pages []CensusPage, size int) (sum CensusPage) {
 	var all []BucketCount
 	for _, p := range pages {
-		all, sum.lagging = append(all, p.Buckets...), append(sum.lagging, p.lagging...)
+		all = append(all, p.Buckets...)
+		sum.lagging = append(sum.lagging, p.lagging...)
 		if p.Next != "" {
 			sum.Next = min(p.Next, cmp.Or(sum.Next, p.Next))
 		}
@@ -186,7 +189,9 @@ func addPages(pages []CensusPage, size int) (sum CensusPage) {
 		case sum.Next != "" && b.Name > sum.Next:
 		case n > 0 && sum.Buckets[n-1].Name == b.Name:
 			last := &sum.Buckets[n-1]
-			last.Keys, last.Bytes, last.Estimated = last.Keys+b.Keys, last.Bytes+b.Bytes, last.Estimated || b.Estimated
+			last.Keys = last.Keys + b.Keys
+			last.Bytes = last.Bytes + b.Bytes
+			last.Estimated = last.Estimated || b.Estimated
 		case n == size:
 			sum.Next = sum.Buckets[n-1].Name
 		default:
@@ -264,7 +269,8 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 				samples[name] = &sample{BucketCount: BucketCount{Name: name}}
 			}
 			b := samples[name]
-			if b.Estimated = !req.Exact && (b.rows >= s.sampleRows || b.rowBytes >= s.sampleBytes); b.Estimated {
+			b.Estimated = !req.Exact && (b.rows >= s.sampleRows || b.rowBytes >= s.sampleBytes)
+			if b.Estimated {
 				continue
 			}
 			b.partitions = i + 1
@@ -283,7 +289,8 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 
 // read adds a bucket's rows in one partition to a sample.
 func (s *Census) read(ctx context.Context, start object.Ref, b *sample) error {
-	mode, nowMS := s.c.properties(start.Bucket).Mode, s.c.nowMS()
+	mode := s.c.properties(start.Bucket).Mode
+	nowMS := s.c.nowMS()
 	for e, err := range s.store.Scan(start.Partition, start) {
 		if err = cmp.Or(err, ctx.Err()); err != nil || e.Ref.Bucket != start.Bucket {
 			return err
@@ -305,7 +312,8 @@ func (s *sample) extrapolate(partitions int) BucketCount {
 	b := s.BucketCount
 	if b.Estimated {
 		factor := float64(partitions) / float64(s.partitions)
-		b.Keys, b.Bytes = int64(math.Round(factor*float64(b.Keys))), int64(math.Round(factor*float64(b.Bytes)))
+		b.Keys = int64(math.Round(factor * float64(b.Keys)))
+		b.Bytes = int64(math.Round(factor * float64(b.Bytes)))
 	}
 	return b
 }

@@ -46,7 +46,8 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 		t.Errorf("1000 keys are estimated as %+v", b)
 	}
 	req.Exact = true
-	if page, err = s.Count(t.Context(), req); err != nil || page.Buckets[0] != (BucketCount{"large", 1000, 10000, false}) {
+	page, err = s.Count(t.Context(), req)
+	if err != nil || page.Buckets[0] != (BucketCount{"large", 1000, 10000, false}) {
 		t.Errorf("exactly: %+v, %v", page, err)
 	}
 }
@@ -66,7 +67,8 @@ func TestCensusIsPaginated(t *testing.T) {
 		if err != nil || len(page.Buckets) == 0 || len(page.Buckets) > 2 {
 			t.Fatalf("%+v, %v", page, err)
 		}
-		got, req.After = append(got, page.Buckets...), page.Next
+		got = append(got, page.Buckets...)
+		req.After = page.Next
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
@@ -93,7 +95,8 @@ func TestCensusRejectsPartitionsNotOwned(t *testing.T) {
 	c := newCluster(t, 5, nil)
 	s := NewCensus(c.nodes[c.others("k")[0]], nil)
 	for _, p := range []uint32{refOf("k").Partition, ring.MaxPartitions} {
-		if _, err := s.handleCount(t.Context(), countRequest{Partitions: []uint32{p}}); !errors.Is(err, replica.ErrStaleRing) {
+		_, err := s.handleCount(t.Context(), countRequest{Partitions: []uint32{p}})
+		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Errorf("partition %d: %v", p, err)
 		}
 	}

@@ -125,7 +125,8 @@ func newClusterOf(t *testing.T, shape clustertest.Options, set func(*Options)) *
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.nodes[node.ID], c.stores[node.ID] = coordinator, node.Store
+		c.nodes[node.ID] = coordinator
+		c.stores[node.ID] = node.Store
 		c.Net.Serve(node.ID, append(coordinator.Handlers(), coordinator.DiagnosticHandlers()...)...)
 		c.Run(coordinator.Run)
 	}

@@ -140,8 +140,10 @@ func TestReservationRecognizesAnIncrementAfterADelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).inMode(counting)
 		owners := c.owners("k")
-		add, del := addReq("k", 5), putReq("k", "", atAll)
-		del.Op, del.Scope = &datatype.Delete{}, datatype.SupersedeRead
+		add := addReq("k", 5)
+		del := putReq("k", "", atAll)
+		del.Op = &datatype.Delete{}
+		del.Scope = datatype.SupersedeRead
 		c.mustPut(owners[0], add)
 		c.mustPut(owners[0], del)
 		for _, at := range owners {
@@ -150,7 +152,8 @@ func TestReservationRecognizesAnIncrementAfterADelete(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if end(); r.Counted == nil {
+			end()
+			if r.Counted == nil {
 				t.Errorf("%s may apply the increment again", at)
 			}
 		}
@@ -176,7 +179,8 @@ func TestIncrementsByAnyNode(t *testing.T) {
 			}
 		}
 		del := putReq("k", "", atAll)
-		del.Op, del.Scope = &datatype.Delete{}, datatype.SupersedeRead
+		del.Op = &datatype.Delete{}
+		del.Scope = datatype.SupersedeRead
 		c.mustPut(c.IDs[3], del)
 		if res := c.mustPut(c.IDs[4], addReq("k", 5)); res.Count != 5 {
 			t.Errorf("%d after a delete and 5", res.Count)
@@ -203,7 +207,8 @@ func countRetries(t *testing.T, seed uint64) {
 	meddling.Go(func() {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		for {
-			id, f := c.IDs[rng.IntN(5)], fault(1+rng.IntN(3))
+			id := c.IDs[rng.IntN(5)]
+			f := fault(1 + rng.IntN(3))
 			c.setFault(id, f)
 			select {
 			case <-done:
@@ -261,7 +266,8 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 5, nil).withHints().inMode(counting)
 				full := c.owners("k")[0]
-				began, want := time.Now(), int64(0)
+				began := time.Now()
+				want := int64(0)
 				for _, at := range c.IDs {
 					req := addReq("k", 1)
 					switch before {
@@ -327,7 +333,8 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		c.reportAllAlive.Store(true)
-		at, want := c.others("k")[0], int64(0)
+		at := c.others("k")[0]
+		want := int64(0)
 		for _, f := range []fault{refused, lostReply, hung} {
 			for _, id := range c.owners("k") {
 				c.setFault(id, f)
@@ -350,7 +357,8 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 			}
 		}
 		req := addReq("k", 1)
-		req.ID, req.Consistency = object.OpID{}, atAll
+		req.ID = object.OpID{}
+		req.Consistency = atAll
 		for range 10 {
 			want++
 			if res := c.mustPut(at, req); res.Count != want {
@@ -386,7 +394,8 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 		t.Run(away, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 5, nil).withHints().inMode(counting)
-				owners, others := c.owners("k"), c.others("k")
+				owners := c.owners("k")
+				others := c.others("k")
 				gone := map[string]ring.NodeID{"owner": owners[2], "other": others[0], "holder of a hint": others[1]}[away]
 				if away == "holder of a hint" {
 					c.setFault(owners[2], refused)
@@ -460,7 +469,8 @@ func comeBackWith(t *testing.T, lost int) {
 		c.untilUsable(owners[0])
 	}
 	for i, want := range []int{lost, 0, 0} {
-		if o, _ := c.stores[owners[i]].Get(refOf("k")); len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)) != want {
+		o, _ := c.stores[owners[i]].Get(refOf("k"))
+		if len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)) != want {
 			t.Fatalf("owner %d has not counted %d alone", i, want)
 		}
 	}
@@ -525,7 +535,8 @@ func TestOperationsOfAnotherSiteAreNotForgotten(t *testing.T) {
 			g[0].Link.Number = 1 // The bucket has had a link.
 			node.Replica.SetBuckets(g)
 		}
-		owners, op := c.owners("k"), []object.OpID{newOp()}
+		owners := c.owners("k")
+		op := []object.OpID{newOp()}
 		c.everywhere("k", addTo(t, object.Object{}, 1, op, []int64{100}))
 		for range 10 {
 			c.mustPut(owners[0], addReq("k", 1))
@@ -547,7 +558,8 @@ func (c *cluster) contest(key string, o object.Object, closedMS int64, owners []
 	record := datatype.Record{Claimants: []datatype.Claimant{{Node: [16]byte{1}, Generation: 1, Attempt: 1}, {Node: [16]byte{2}, Generation: 1, Attempt: 1}}, ChangedMS: 1, ClosedMS: closedMS}
 	for _, op := range datatype.TrackedOperations(o, datatype.MaxRecent, 0) {
 		for _, id := range owners {
-			if _, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte { return record.Append(nil) }); err != nil {
+			_, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte { return record.Append(nil) })
+			if err != nil {
 				c.t.Fatal(err)
 			}
 		}
@@ -561,9 +573,11 @@ func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
 		const n = 2 * datatype.CompactAt
-		ops, deltas := make([]object.OpID, n), make([]int64, n)
+		ops := make([]object.OpID, n)
+		deltas := make([]int64, n)
 		for i := range n {
-			ops[i], deltas[i] = newOp(), 1
+			ops[i] = newOp()
+			deltas[i] = 1
 		}
 		twice := object.Merge(addTo(t, object.Object{}, 1, ops, deltas), addTo(t, object.Object{}, 2, ops, deltas))
 		c.everywhere("k", twice)
@@ -589,11 +603,14 @@ func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
-		owners, holder := c.owners("k"), c.others("k")[0]
+		owners := c.owners("k")
+		holder := c.others("k")[0]
 		const n = datatype.CompactAt + 10
-		ops, deltas := make([]object.OpID, n), make([]int64, n)
+		ops := make([]object.OpID, n)
+		deltas := make([]int64, n)
 		for i := range n {
-			ops[i], deltas[i] = newOp(), 1
+			ops[i] = newOp()
+			deltas[i] = 1
 		}
 		counted := addTo(t, object.Object{}, 1, ops, deltas)
 		c.everywhere("k", counted)
@@ -691,7 +708,8 @@ func TestCompactionsAreRateLimited(t *testing.T) {
 func TestReservationDecodesCounterOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(counting)
-		owner, ref := c.nodes[c.IDs[0]], refOf("k")
+		owner := c.nodes[c.IDs[0]]
+		ref := refOf("k")
 		if w, err := c.stores[c.IDs[0]].Merge(ref, remembering(t, 1024)); err != nil || w.Wait() != nil {
 			t.Fatal(err)
 		}

@@ -137,7 +137,8 @@ func TestCRDTPutWinsDespiteSlowClock(t *testing.T) {
 func TestRetriedCRDTPutKeepsLaterWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
-		owners, old := c.owners("k"), putReq("k", "old", Consistency{})
+		owners := c.owners("k")
+		old := putReq("k", "old", Consistency{})
 		c.putWithout(owners[2], old)
 		c.putWithout(owners[0], editReq(crdt.Edit{Verb: crdt.Delete}), owners[2])
 		c.putWithout(owners[0], editReq(incrementCell), owners[2])
@@ -250,7 +251,8 @@ func (c *cluster) isolate(side ...ring.NodeID) (heal func()) {
 // sides splits five nodes so that the minority has one owner of "k" and the majority two. Each side
 // begins with an owner and ends with a non-owner.
 func (c *cluster) sides() (minority, majority []ring.NodeID) {
-	owners, others := c.owners("k"), c.others("k")
+	owners := c.owners("k")
+	others := c.others("k")
 	return []ring.NodeID{owners[0], others[0]}, []ring.NodeID{owners[1], owners[2], others[1]}
 }
 
@@ -297,7 +299,8 @@ func TestLaterDeleteWinsOverConcurrentPut(t *testing.T) {
 						c.deliverAll()
 						for _, id := range c.owners("k") {
 							_, res := c.show(id, test.mode, GetRequest{Key: "k", Consistency: Consistency{Level: LevelOne}})
-							if live := datatype.Read(test.mode, res.Object, time.Now().UnixMilli()).Live; len(live) > 0 {
+							live := datatype.Read(test.mode, res.Object, time.Now().UnixMilli()).Live
+							if len(live) > 0 {
 								t.Errorf("%s holds %q after the delete", id, live[0].Value)
 							}
 						}
@@ -367,7 +370,8 @@ func TestGetDelReturnsEachValueOnce(t *testing.T) {
 						return
 					}
 					res, err = c.put(c.IDs[i%5], editReq(crdt.Edit{Verb: crdt.Delete, Kind: crdt.String, Fetch: true}))
-					if _, twice := taken.LoadOrStore(string(res.Edited.Old), true); err != nil || twice && res.Edited.Existed {
+					_, twice := taken.LoadOrStore(string(res.Edited.Old), true)
+					if err != nil || twice && res.Edited.Existed {
 						t.Errorf("GETDEL returned %q again: %v", res.Edited.Old, err)
 					}
 				}

@@ -40,7 +40,8 @@ func (c *cluster) drop(id ring.NodeID, key string) error {
 func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
-		leaver, before := c.owners("k")[0], c.placement("k")
+		leaver := c.owners("k")[0]
+		before := c.placement("k")
 		c.mustPut(leaver, putReq("k", "v", all))
 		c.stores[c.others("k")[0]].MustMerge(refOf("k"), c.stores[leaver].MustGet(refOf("k")))
 		c.latest = leavingView(t, 4, nothing, leaver)

@@ -100,7 +100,9 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 		}
 	}
 	leaf, node, err := c.replica.LeafOf(ref)
-	reply.Leaf, reply.LeafSum, reply.LeafKeys = leaf, node.Sum, node.Keys
+	reply.Leaf = leaf
+	reply.LeafSum = node.Sum
+	reply.LeafKeys = node.Keys
 	return reply, err
 }
 

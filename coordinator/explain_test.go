@@ -12,7 +12,8 @@ import (
 func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		owners, others := c.owners("k"), c.others("k")
+		owners := c.owners("k")
+		others := c.others("k")
 		c.mustPut(owners[0], putReq("k", "v", all))
 		explain := func() (roles string, e Explanation) {
 			e, err := c.nodes[others[0]].Explain(t.Context(), "b", "k")
@@ -29,7 +30,8 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		if roles != want || !e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}
-		if s := e.Replicas[0].Reply.Object.Siblings[0]; s.Bytes != 1 || s.Tombstone || e.Replicas[0].Reply.Object.Hash == 0 {
+		s := e.Replicas[0].Reply.Object.Siblings[0]
+		if s.Bytes != 1 || s.Tombstone || e.Replicas[0].Reply.Object.Hash == 0 {
 			t.Fatalf("%+v", e.Replicas[0])
 		}
 
@@ -43,13 +45,15 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		if roles != want || e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}
-		if h := e.Replicas[3].Reply.Hints[0]; h.Target != owners[1] || h.Object.Hash != e.Replicas[0].Reply.Object.Hash {
+		h := e.Replicas[3].Reply.Hints[0]
+		if h.Target != owners[1] || h.Object.Hash != e.Replicas[0].Reply.Object.Hash {
 			t.Fatalf("hint %+v", h)
 		}
 
 		c.setFault(owners[1], healthy)
 		c.untilUsable(others[0])
-		if _, e = explain(); e.Agree {
+		_, e = explain()
+		if e.Agree {
 			t.Fatal("owners agree though one lacks a sibling")
 		}
 	})

@@ -47,7 +47,8 @@ func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint b
 		if id == c.self || pl.IsWriter(id) || newHint && v.IsDraining(id) || !c.isUsable(id) {
 			continue
 		}
-		if nodes = append(nodes, id); len(nodes) == maxFallbacks {
+		nodes = append(nodes, id)
+		if len(nodes) == maxFallbacks {
 			break
 		}
 	}
@@ -340,7 +341,8 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 		case err != nil:
 			errs = append(errs, ReplicaError{Node: id, Err: err})
 		default:
-			if needed--; needed == 0 {
+			needed--
+			if needed == 0 {
 				return nil
 			}
 		}

@@ -103,7 +103,8 @@ func TestTwoOwnersDown(t *testing.T) {
 func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		owners, others := c.owners("k"), c.others("k")
+		owners := c.owners("k")
+		others := c.others("k")
 		for i, id := range owners {
 			c.setFault(id, []fault{refused, hung, refused}[i])
 		}
@@ -275,7 +276,8 @@ func TestHungFallbacksDoNotFailAPutThatOwnersHaveStored(t *testing.T) {
 func TestHintsRequireCurrentPlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		pl, other := c.placement("k"), c.others("k")[0]
+		pl := c.placement("k")
+		other := c.others("k")[0]
 		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash + 1, Object: objectOf("v"), HintFor: pl.Owners[0]}
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint with another placement hash: %v", err)
@@ -330,7 +332,8 @@ func TestHintsForRemovedMemberGoToCurrentOwners(t *testing.T) {
 func TestDrainingNodeRejectsForwardedPuts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		owners, at := c.owners("k"), c.others("k")[0]
+		owners := c.owners("k")
+		at := c.others("k")[0]
 		for _, id := range owners[:2] {
 			c.nodes[id].Drain()
 		}

@@ -21,7 +21,8 @@ import (
 func TestForwardTriesTheNextOwnerWithTheSameOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil)
-		owners, at := c.owners("k"), c.others("k")[0]
+		owners := c.owners("k")
+		at := c.others("k")[0]
 		for _, f := range []fault{refused, hung, lostReply} {
 			for _, id := range owners {
 				c.reportAllAlive.Store(true)
@@ -107,7 +108,8 @@ func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 func TestLateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
-		at, last := c.others("k")[0], c.owners("k")[2]
+		at := c.others("k")[0]
+		last := c.owners("k")[2]
 		c.mustPut(at, putReq("k", "old", all))
 		attempt := c.loseFirstForward(2 * forwardWindow)
 		var ringChanged atomic.Bool
@@ -157,7 +159,8 @@ func (c *cluster) loseFirstForward(stall time.Duration) <-chan error {
 		if call.Method != forwardMethod.Endpoint || lost.Swap(true) {
 			return next(ctx, call)
 		}
-		owner, stalled := c.stores[call.To], make(chan struct{})
+		owner := c.stores[call.To]
+		stalled := make(chan struct{})
 		owner.Before(store.CallWrite, func(object.Ref) error {
 			owner.Before(store.CallWrite, nil)
 			close(stalled)

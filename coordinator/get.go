@@ -127,7 +127,8 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.span.SetInt("r", cfg.R)
 	g.core = quorum.NewGet(cfg)
 	g.events = make(chan *getEvent, len(pl.Owners)+maxFallbacks+1)
-	g.rows, g.needed = c.opts.Admission.Hold(), needed
+	g.rows = c.opts.Admission.Hold()
+	g.needed = needed
 	defer g.rows.Release()
 	timeout := g.run(ctx)
 	if g.abortErr != nil {

@@ -51,7 +51,8 @@ func TestUpToDateReplicasSkipStoreRead(t *testing.T) {
 		put("second")
 		c.wantValues(at, GetRequest{Key: "k", Consistency: all}, "second")
 		// The second put and the get are each served from the cache of hashes.
-		reads, recalled := other.Count(store.CallGet), other.Counter("starling_store_hash_cache_hits_total")
+		reads := other.Count(store.CallGet)
+		recalled := other.Counter("starling_store_hash_cache_hits_total")
 		if reads != 0 || recalled != 2 {
 			t.Errorf("another replica has read the key %d times, and recalled its hash %v times", reads, recalled)
 		}
@@ -126,7 +127,8 @@ func TestWriteBackWaitsForSync(t *testing.T) {
 			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: &Consistency{}})
 			done <- err
 		}()
-		if synctest.Wait(); len(done) > 0 {
+		synctest.Wait()
+		if len(done) > 0 {
 			t.Error("the get returned before a second disk had synced")
 		}
 		release()
@@ -161,7 +163,8 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 				})
 				for _, at := range []ring.NodeID{owners[0], fallback} {
 					_, err := c.get(at, GetRequest{Bucket: "b", Key: "k", Consistency: tc.cons, WriteBack: &tc.cons})
-					if fail, _ := errors.AsType[*QuorumError](err); (err == nil) != tc.ok || fail != nil && fail.Timeout {
+					fail, _ := errors.AsType[*QuorumError](err)
+					if (err == nil) != tc.ok || fail != nil && fail.Timeout {
 						t.Errorf("the get at %s returned %v, want success=%t without a timeout", at, err, tc.ok)
 					}
 				}
@@ -286,7 +289,8 @@ func TestWriteBackStoresNoHintIfTooFewOwnersRemain(t *testing.T) {
 		c.setFault(owners[2], refused)
 		_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: &Consistency{PW: 3}})
 		wantQuorumError(t, err, 3, 2, false)
-		if synctest.Wait(); c.held(owners[2]) > 0 {
+		synctest.Wait()
+		if c.held(owners[2]) > 0 {
 			t.Error("the write-back stored a hint")
 		}
 	})

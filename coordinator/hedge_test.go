@@ -62,7 +62,8 @@ func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 		// Both peers hang: every get waits for its deadline, and hedges as long as
 		// the budget lasts.
 		hangs = true
-		before, start := asked(), time.Now()
+		before := asked()
+		start := time.Now()
 		for range 100 {
 			if _, err := c.get(at, GetRequest{Key: "k"}); err == nil {
 				t.Fatal("a quorum read succeeded with only one owner")

@@ -60,7 +60,8 @@ func TestLeavingNodeRejectsNewHints(t *testing.T) {
 		sent := c.replicated.Load()
 		res := c.mustPut(pl.Owners[0], putReq(key, "v", all))
 		synctest.Wait()
-		if got := outcomes(res); got != "acked 2 hinted 1 failed 0 unknown 0" || c.held(down) != 1 || c.hintsAt(leaver) != 0 {
+		got := outcomes(res)
+		if got != "acked 2 hinted 1 failed 0 unknown 0" || c.held(down) != 1 || c.hintsAt(leaver) != 0 {
 			t.Fatalf("%s, %d hints, %d at the node that leaves", got, c.held(down), c.hintsAt(leaver))
 		}
 		if n := c.replicated.Load() - sent; n != 2 {
@@ -93,7 +94,8 @@ func TestLeavingNodeIsNotUsedAsFallback(t *testing.T) {
 		for _, id := range c.owners("k") {
 			c.setFault(id, refused)
 		}
-		if _, err := c.put(leaver, putReq("k", "v", Consistency{Level: LevelAny})); !errors.Is(err, rpc.ErrUnreachable) {
+		_, err := c.put(leaver, putReq("k", "v", Consistency{Level: LevelAny}))
+		if !errors.Is(err, rpc.ErrUnreachable) {
 			t.Fatalf("it did not forward the put to the owners: %v", err)
 		}
 		if n := c.hintsAt(leaver); n != 0 {
@@ -280,7 +282,8 @@ func TestCanceledMoveFails(t *testing.T) {
 		c := newLeavingCluster(t, 6, leaver)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := c.nodes[leaver].Move(ctx, c.owners("k")[0], refOf("k"), objectOf("v")); !errors.Is(err, context.Canceled) {
+		err := c.nodes[leaver].Move(ctx, c.owners("k")[0], refOf("k"), objectOf("v"))
+		if !errors.Is(err, context.Canceled) {
 			t.Fatalf("got %v, want context.Canceled", err)
 		}
 	})
@@ -301,7 +304,8 @@ func TestMovedHintRequiresCurrentPlacement(t *testing.T) {
 				c.nodes[id].replica.SetView(c.latest)
 			}
 		}
-		if err := c.nodes[leaver].Move(t.Context(), target, refOf("k"), objectOf("v")); !errors.Is(err, replica.ErrStaleRing) {
+		err := c.nodes[leaver].Move(t.Context(), target, refOf("k"), objectOf("v"))
+		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("got %v, want replica.ErrStaleRing", err)
 		}
 		if n := c.held(target); n != 0 {

@@ -98,7 +98,8 @@ func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (Li
 			break
 		}
 		if n := len(page.Entries); n > 0 {
-			page.More, page.Next = true, page.Entries[n-1].Ref.Key
+			page.More = true
+			page.Next = page.Entries[n-1].Ref.Key
 			break
 		}
 	}
@@ -113,7 +114,8 @@ func IsBucketEmpty(ctx context.Context, list func(context.Context, ListRequest) 
 		if err != nil || len(page.Entries) > 0 {
 			return false, err
 		}
-		if req.After = page.Next; !page.More {
+		req.After = page.Next
+		if !page.More {
 			return true, nil
 		}
 	}
@@ -212,7 +214,8 @@ func NewLister(o ListerOptions) (*Lister, error) {
 // It returns [rpc.ErrInvalid] for a request that exceeds the limits, and otherwise the same errors
 // as [Coordinator.Get], except [ErrNotVisible].
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
-	if v := l.c.replica.View(); v != nil && (req.Consistency.linearizable && len(v.PartitionsInDoubt()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
+	v := l.c.replica.View()
+	if v != nil && (req.Consistency.linearizable && len(v.PartitionsInDoubt()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
 		return ListPage{}, ErrInDoubt
 	}
 	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {
@@ -256,7 +259,8 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 	if err := l.c.awaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
 		return false, err
 	}
-	o, nowMS := e.Object, l.c.nowMS()
+	o := e.Object
+	nowMS := l.c.nowMS()
 	if p.req.IncludeHidden && len(o.Live(nowMS)) > 0 {
 		return true, nil
 	}
@@ -318,7 +322,8 @@ func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, erro
 		p.bytes += rowBytes(e)
 		p.after = e.Ref.Key
 	}
-	if p.done = g.done; !p.done {
+	p.done = g.done
+	if !p.done {
 		p.after = g.upTo
 	}
 	return nil

@@ -154,10 +154,12 @@ func TestListPagesMatchModel(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 6))
 			c := newListCluster(t, 5, nil)
-			model, used := map[string]string{}, map[string]bool{}
+			model := map[string]string{}
+			used := map[string]bool{}
 			for range rng.IntN(600) {
 				key := randomKey(rng)
-				value, deleted := fmt.Sprint("v", rng.IntN(1000)), rng.IntN(3) == 0
+				value := fmt.Sprint("v", rng.IntN(1000))
+				deleted := rng.IntN(3) == 0
 				if used[key] {
 					continue
 				}
@@ -166,7 +168,8 @@ func TestListPagesMatchModel(t *testing.T) {
 					c.store(key, written(1, "old", rng.IntN(3) == 0), rng.Perm(3)[:2+rng.IntN(2)]...)
 				}
 				c.store(key, written(2, value, deleted), rng.Perm(3)[:2+rng.IntN(2)]...)
-				if model[key] = value; deleted {
+				model[key] = value
+				if deleted {
 					delete(model, key)
 				}
 			}
@@ -479,14 +482,17 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newListCluster(t, 4, nil)
 				c.inMode(bucket.Properties{Mode: mode}).reportAllAlive.Store(true)
-				owners, put, del := c.owners("k"), plainReq("k", "v"), deleteReq("k")
+				owners := c.owners("k")
+				put := plainReq("k", "v")
+				del := deleteReq("k")
 				cons := Consistency{Strict: true, linearizable: mode == datatype.Linearizable}
 				put.Consistency, del.Consistency = cons, cons
 				list := ListRequest{Limit: 10, IncludeUnconfirmed: true, Consistency: cons}
 				wantUnconfirmed := func(keys ...string) {
 					t.Helper()
 					synctest.Wait()
-					if page, err := c.list(owners[0], list); err != nil || len(page.Entries) != len(keys) || !slices.Equal(page.Unconfirmed, keys) {
+					page, err := c.list(owners[0], list)
+					if err != nil || len(page.Entries) != len(keys) || !slices.Equal(page.Unconfirmed, keys) {
 						t.Fatalf("the listing returned %+v, %v, want the unconfirmed keys %q", page, err, keys)
 					}
 				}

@@ -22,7 +22,8 @@ var mapping = bucket.Properties{Mode: datatype.Map}
 // patchReq returns a patch of the key "k" that has an idempotency key and no context.
 func patchReq(body string) Write {
 	w := Write{Bucket: "b", Key: "k", Mutation: mutation(&datatype.Patch{Body: []byte(body)})}
-	w.Kind, w.Scope = object.AttemptFirst, datatype.SupersedeRead
+	w.Kind = object.AttemptFirst
+	w.Scope = datatype.SupersedeRead
 	return w
 }
 
@@ -32,7 +33,8 @@ func (c *cluster) wantMap(at ring.NodeID, cons Consistency, want string) GetResu
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	if live := datatype.Read(datatype.Map, res.Object, time.Now().UnixMilli()).Live; len(live) != 1 || string(live[0].Value) != want {
+	live := datatype.Read(datatype.Map, res.Object, time.Now().UnixMilli()).Live
+	if len(live) != 1 || string(live[0].Value) != want {
 		c.t.Fatalf("the map is %+v, want %s", live, want)
 	}
 	return res
@@ -62,7 +64,8 @@ func TestBatchLimitsTheDocumentsOfItsPatches(t *testing.T) {
 	}{{1, false, 1, maxGetsPerBatch}, {1, true, 1, 1}, {1 << 20, true, patches, patches}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 3, func(o *Options) {
-				if o.BatchReadBytes = tc.readBytes; tc.hasMemoryLimit {
+				o.BatchReadBytes = tc.readBytes
+				if tc.hasMemoryLimit {
 					o.Admission = admit.New(limited)
 				}
 			}).withHints().inMode(mapping)
@@ -114,7 +117,8 @@ func TestConcurrentPatchesOfOneMapAllSucceed(t *testing.T) {
 func TestPatchRetriedAfterTheFirstOwnerFailedCountsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).inMode(mapping)
-		owners, other := c.owners("k"), c.others("k")[0]
+		owners := c.owners("k")
+		other := c.others("k")[0]
 		add := patchReq(`[{"op":"add-to-set","path":"/s","value":1},{"op":"increment","path":"/n","delta":1}]`)
 		c.reportAllAlive.Store(true)
 		c.setFault(owners[1], lostCopies)
@@ -147,8 +151,10 @@ func TestRemovalWithAContextAtAnOwnerThatLags(t *testing.T) {
 		added := c.mustPut(owners[1], patchReq(`{"a":1,"b":2}`))
 
 		remove := patchReq(`{"a":null}`)
-		remove.Consistency, remove.Kind = one, object.AttemptOnly
-		remove.Scope, remove.Context = datatype.SupersedeSeen, added.Context
+		remove.Consistency = one
+		remove.Kind = object.AttemptOnly
+		remove.Scope = datatype.SupersedeSeen
+		remove.Context = added.Context
 		c.refuseOnly(owners[1], owners[2])
 		if _, err := c.put(owners[0], remove); !errors.Is(err, ErrNotVisible) {
 			t.Fatalf("an owner that cannot catch up returned %v", err)

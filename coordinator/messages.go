@@ -175,7 +175,8 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 // write is the inverse of [newForwardRequest].
 func (q *ForwardRequest) write() Write {
 	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency, resumesBlind: q.ResumesBlind}
-	w.Attempt, w.Context = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age}, q.Context
+	w.Attempt = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age}
+	w.Context = q.Context
 	switch {
 	case q.SupersedeStored:
 		w.Scope = datatype.SupersedeStored
@@ -373,7 +374,8 @@ func requireKey(c *rpc.Codec, key string) {
 func codeEntryResults[A any](value func(*rpc.Codec, *A)) func(*rpc.Codec, *[]EntryResult[A]) {
 	codeEntry := func(c *rpc.Codec, x *EntryResult[A]) {
 		hasValue := x.Err == nil && rpc.Optional(c, 1, &x.Value, value)
-		if c.Error(2, &x.Err); hasValue && x.Err != nil {
+		c.Error(2, &x.Err)
+		if hasValue && x.Err != nil {
 			c.Fail("batch result has both an error and a value")
 		}
 	}
@@ -435,9 +437,11 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	c.Text(1, &q.Bucket, rpc.MaxName)
 	c.Text(2, &q.Prefix, rpc.MaxName)
 	c.Text(3, &q.After, rpc.MaxName)
-	partitions, hashes := make([]uint32, len(q.Partitions)), make([]uint64, len(q.Partitions))
+	partitions := make([]uint32, len(q.Partitions))
+	hashes := make([]uint64, len(q.Partitions))
 	for i, x := range q.Partitions {
-		partitions[i], hashes[i] = x.Partition, x.PlacementHash
+		partitions[i] = x.Partition
+		hashes[i] = x.PlacementHash
 	}
 	rpc.Packed(c, 4, &partitions, ring.MaxPartitions)
 	rpc.Packed(c, 5, &hashes, ring.MaxPartitions)
@@ -449,7 +453,8 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	if !c.Reading() {
 		return
 	}
-	if requireAscending(c, partitions); len(partitions) != len(hashes) {
+	requireAscending(c, partitions)
+	if len(partitions) != len(hashes) {
 		c.FailMessage("%d placement hashes for %d partitions", len(hashes), len(partitions))
 		return
 	}
@@ -504,7 +509,8 @@ func codeSiblingInfo(c *rpc.Codec, x *SiblingInfo) {
 	rpc.Number(c, 2, &x.Bytes, math.MaxInt32)
 	rpc.Number(c, 3, &x.ModifiedMS, math.MaxUint64)
 	rpc.Number(c, 4, &x.ExpiresMS, math.MaxUint64)
-	if c.Flag(5, &x.Tombstone); x.Dot == (version.Dot{}) {
+	c.Flag(5, &x.Tombstone)
+	if x.Dot == (version.Dot{}) {
 		c.FailMessage("sibling without a dot")
 	}
 }

@@ -75,7 +75,9 @@ func editForward() ForwardRequest {
 		Verb: crdt.Remove, Kind: crdt.Hash, If: crdt.IfEarlier, ExpiresMS: 5, KeepExpiry: true, IsExpiryDefault: true, Fetch: true,
 		Value: []byte("v"), Name: "n", Delta: -1, Fields: []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
-	q.MayBeRetried, q.Patch, q.Typed = true, true, true
+	q.MayBeRetried = true
+	q.Patch = true
+	q.Typed = true
 	q.ResumesBlind = true
 	return q
 }
@@ -330,9 +332,12 @@ func TestMalformedMessages(t *testing.T) {
 	held := func(b []byte) []byte { return text(1, string(b)) }
 	sibling := func(b []byte) []byte { return held(text(3, string(b))) }
 	dot := text(1, string(version.AppendDot(nil, version.Dot{Actor: 1, Seq: 1})))
-	read, replicate := rpctest.DecodeError(readMethod.Request), rpctest.DecodeError(replicateMethod.Request)
-	forward, result := rpctest.DecodeError(forwardMethod.Request), rpctest.DecodeError(forwardMethod.Reply)
-	inspect, status := rpctest.DecodeError(inspectMethod.Reply), rpctest.DecodeError(statusMethod.Reply)
+	read := rpctest.DecodeError(readMethod.Request)
+	replicate := rpctest.DecodeError(replicateMethod.Request)
+	forward := rpctest.DecodeError(forwardMethod.Request)
+	result := rpctest.DecodeError(forwardMethod.Reply)
+	inspect := rpctest.DecodeError(inspectMethod.Reply)
+	status := rpctest.DecodeError(statusMethod.Reply)
 	refuses := rpctest.ExpectMalformed(t)
 	refuses("unknown level", forward, text(5, string(tag(1, protowire.VarintType, 7))), "is 7, limit is 6")
 	refuses("short operation ID", forward, text(8, "short"), "5 bytes, want 16")
@@ -363,7 +368,8 @@ func TestMalformedMessages(t *testing.T) {
 }
 
 func TestMalformedListings(t *testing.T) {
-	request, reply := rpctest.DecodeError(listMethod.Request), rpctest.DecodeError(listMethod.Reply)
+	request := rpctest.DecodeError(listMethod.Request)
+	reply := rpctest.DecodeError(listMethod.Reply)
 	packed := rpc.Message(func(c *rpc.Codec, x *[]uint32) { rpc.Packed(c, 4, x, 0) })
 	claims := func(partitions []uint32, stamps ...uint64) []byte {
 		b := packed.Append(nil, partitions)
@@ -385,7 +391,9 @@ func TestMalformedListings(t *testing.T) {
 }
 
 func TestMalformedBatches(t *testing.T) {
-	reads, forwards, copies := rpctest.DecodeError(readBatchMethod.Request), rpctest.DecodeError(forwardBatchMethod.Request), rpctest.DecodeError(replicateBatchMethod.Request)
+	reads := rpctest.DecodeError(readBatchMethod.Request)
+	forwards := rpctest.DecodeError(forwardBatchMethod.Request)
+	copies := rpctest.DecodeError(replicateBatchMethod.Request)
 	answers := rpctest.DecodeError(readBatchMethod.Reply)
 	refuses := rpctest.ExpectMalformed(t)
 	nested := func(num protowire.Number, parts ...[]byte) []byte {
@@ -444,7 +452,8 @@ func TestBatchResponseMustMatchRequest(t *testing.T) {
 	}))
 	reqs := []ReplicateRequest{{Ref: testRef}, {Ref: testRef}}
 	for _, count = range []int{0, 3} {
-		if _, err := replicateBatchMethod.Call(t.Context(), caller, to, reqs); !errors.Is(err, rpc.ErrUnknown) || !errors.Is(err, rpc.ErrMalformed) {
+		_, err := replicateBatchMethod.Call(t.Context(), caller, to, reqs)
+		if !errors.Is(err, rpc.ErrUnknown) || !errors.Is(err, rpc.ErrMalformed) {
 			t.Errorf("%d answers: %v", count, err)
 		}
 	}
@@ -488,7 +497,8 @@ func TestQuorumErrorDecidesTheOutcome(t *testing.T) {
 		t.Errorf("got %+v", far)
 	}
 	var empty *QuorumError
-	if far = rpctest.Remote(&QuorumError{}); !errors.As(far, &empty) {
+	far = rpctest.Remote(&QuorumError{})
+	if !errors.As(far, &empty) {
 		t.Error("an empty quorum error got lost")
 	}
 }

@@ -170,7 +170,8 @@ func (s *modeSearch) exchange(a, b ring.NodeID) {
 	}
 	for _, pair := range [][2]ring.NodeID{{a, b}, {b, a}} {
 		o, _ := s.stores[pair[0]].Get(refOf(modeKey))
-		if _, err := s.nodes[pair[1]].replica.Merge(refOf(modeKey), pl.Hash, o); err != nil && !errors.Is(err, store.ErrDiskFull) {
+		_, err := s.nodes[pair[1]].replica.Merge(refOf(modeKey), pl.Hash, o)
+		if err != nil && !errors.Is(err, store.ErrDiskFull) {
 			s.t.Fatal(err)
 		}
 	}

@@ -82,7 +82,8 @@ func (c *Coordinator) ImportOperations(ctx context.Context, from ring.NodeID, pa
 		}
 		imported = append(imported, req.Partitions[:page.Done]...)
 		req = OperationsRequest{Partitions: req.Partitions[page.Done:]}
-		if n := len(page.Operations); n > 0 && len(req.Partitions) > 0 && page.Operations[n-1].Ref.Partition == req.Partitions[0].Partition {
+		n := len(page.Operations)
+		if n > 0 && len(req.Partitions) > 0 && page.Operations[n-1].Ref.Partition == req.Partitions[0].Partition {
 			req.After = page.Operations[n-1]
 			req.After.Record = nil
 		}
@@ -97,7 +98,8 @@ func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, part
 	for {
 		pv := ring.PartitionVersion{Partition: partition, PlacementHash: c.replica.PlacementHash(partition)}
 		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.PartitionVersion{pv}, After: after})
-		if ops = append(ops, page.Operations...); err != nil || page.Done > 0 || len(page.Operations) == 0 {
+		ops = append(ops, page.Operations...)
+		if err != nil || page.Done > 0 || len(page.Operations) == 0 {
 			return ops, err
 		}
 		after = ops[len(ops)-1]

@@ -56,7 +56,8 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 // forgetOperations deletes a node's records of the operations in a key's partition.
 func (c *cluster) forgetOperations(id ring.NodeID, key string) {
 	c.t.Helper()
-	if err := c.stores[id].PruneOperations(refOf(key).Partition, func(object.Ref, uint64, []byte) bool { return true }); err != nil {
+	err := c.stores[id].PruneOperations(refOf(key).Partition, func(object.Ref, uint64, []byte) bool { return true })
+	if err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -91,7 +92,8 @@ func TestOperationsArePaginated(t *testing.T) {
 		{Done: 1, Operations: []object.Operation{{Ref: refOf("k"), Record: []byte{2}}}},
 	} {
 		node.opts.Peers = &pages{bad}
-		if _, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()}); !errors.Is(err, rpc.ErrInvalid) {
+		_, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
+		if !errors.Is(err, rpc.ErrInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}

@@ -54,7 +54,8 @@ func newPauseDetector() pauseDetector { return pauseDetector{origin: time.Now().
 // tick records that the process is running. It returns the length of the pause that has just ended,
 // or 0 if there was none.
 func (p *pauseDetector) tick(now time.Time) time.Duration {
-	at, last := int64(now.Sub(p.origin)), p.lastTick.Load()
+	at := int64(now.Sub(p.origin))
+	last := p.lastTick.Load()
 	gap := time.Duration(at - last)
 	if last != 0 && gap >= minReportedPause {
 		p.count.Add(1)
@@ -82,7 +83,8 @@ func (p *pauseDetector) stop() { p.lastTick.Store(0) }
 // recentPause reports whether a pause or its quarantine is in progress, and how long ago the pause
 // began.
 func (p *pauseDetector) recentPause(now time.Time) (since time.Duration, paused bool) {
-	at, last := int64(now.Sub(p.origin)), p.lastTick.Load()
+	at := int64(now.Sub(p.origin))
+	last := p.lastTick.Load()
 	if last != 0 && time.Duration(at-last) >= pauseThreshold {
 		return time.Duration(at - last), true
 	}

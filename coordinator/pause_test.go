@@ -80,7 +80,8 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if _, err := c.nodes[owner].HandleForward(ctx, newForwardRequest(putReq("k", "stale", one), pl.Hash)); !errors.Is(err, rpc.ErrNotReady) {
+			_, err := c.nodes[owner].HandleForward(ctx, newForwardRequest(putReq("k", "stale", one), pl.Hash))
+			if !errors.Is(err, rpc.ErrNotReady) {
 				t.Errorf("%s: forwarded put: %v", when, err)
 			}
 			time.AfterFunc(time.Millisecond, cancel) // The server then notices the closed connection.
@@ -175,7 +176,9 @@ func TestPingsInALargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const turns = 10
 		c := newCluster(t, 3, nil)
-		self, dead, back := c.nodes[c.IDs[0]], nodeID(100), c.IDs[1]
+		self := c.nodes[c.IDs[0]]
+		dead := nodeID(100)
+		back := c.IDs[1]
 		c.setFault(dead, refused)
 		self.replica.SetView(settledView(t, turns*checksPerTick+1))
 		time.Sleep(turns*tickInterval + tickInterval/2)

@@ -13,7 +13,8 @@ import (
 func (c *cluster) wantRounds(want float64, do func()) {
 	c.t.Helper()
 	before := c.rounds()
-	if do(); c.rounds()-before != want {
+	do()
+	if c.rounds()-before != want {
 		c.t.Errorf("it took %v rounds, want %v", c.rounds()-before, want)
 	}
 }
@@ -47,7 +48,8 @@ func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 					withRegistersOf(t, n, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 						c.reportAllAlive.Store(true)
 						late, writer := owners[0], owners[1]
-						if c.mustPut(writer, putReq("k", "first", agreed)); state == "wrote last" {
+						c.mustPut(writer, putReq("k", "first", agreed))
+						if state == "wrote last" {
 							synctest.Wait()
 							c.mustPut(late, putReq("k", "second", agreed))
 						}

@@ -85,11 +85,13 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuoru
 	}
 	replicas := p.pl.AppendWriters(nil)
 	order, numUsable := p.c.rankNodes(replicas, breaker.Write)
-	q.spare, q.votes = make([]ring.NodeID, len(order)), make(chan vote, len(order))
+	q.spare = make([]ring.NodeID, len(order))
+	q.votes = make(chan vote, len(order))
 	for k, i := range order {
 		q.spare[k] = replicas[i]
 	}
-	if hasQuorum = numUsable >= votesNeeded(p.pl); hasQuorum {
+	hasQuorum = numUsable >= votesNeeded(p.pl)
+	if hasQuorum {
 		q.spare, q.down = q.spare[:numUsable:numUsable], q.spare[numUsable:]
 	}
 	q.spare = slices.DeleteFunc(q.spare, func(id ring.NodeID) bool { return id == p.c.self })
@@ -122,7 +124,8 @@ func (q *poll) syncLocalVote(ctx context.Context, step string) {
 // slow replicas can be detected.
 func (q *poll) requestVotes(ctx context.Context, n int) {
 	voters := q.spare[:n]
-	if q.spare = q.spare[n:]; n == 0 || !q.c.tasks.start(n) {
+	q.spare = q.spare[n:]
+	if n == 0 || !q.c.tasks.start(n) {
 		for _, id := range voters {
 			q.votes <- vote{from: id, err: rpc.ErrNotReady}
 		}
@@ -150,7 +153,8 @@ func (q *poll) requestVotes(ctx context.Context, n int) {
 // requestAllVotes sends the request to all remaining replicas, including those that appear to be
 // down.
 func (q *poll) requestAllVotes(ctx context.Context) {
-	q.spare, q.down = append(q.spare, q.down...), nil
+	q.spare = append(q.spare, q.down...)
+	q.down = nil
 	q.requestVotes(ctx, len(q.spare))
 }
 
@@ -287,7 +291,8 @@ func (c *Coordinator) setSlowVoter(id ring.NodeID, slow bool) {
 	p := c.peer(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.slowUntil = (time.Time{}); slow {
+	p.slowUntil = (time.Time{})
+	if slow {
 		p.slowUntil = time.Now().Add(slowVoterPeriod)
 	}
 }

@@ -126,9 +126,11 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 		return next, err
 	}
 	own := register.BallotsOf(p.own.Vector)
-	if p.highest = max(p.highest, own.Promised); own.Backs(p.highest) {
+	p.highest = max(p.highest, own.Promised)
+	if own.Backs(p.highest) {
 		step, inTerm := own.Accepted.NextStep()
-		switch next, err = p.Propose(p.own, step, p.c.nowMS()); {
+		next, err = p.Propose(p.own, step, p.c.nowMS())
+		switch {
 		case err != nil:
 			return next, err
 		case !next.ChangesState && own.Accepted >= p.confirmFrom:

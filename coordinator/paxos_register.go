@@ -116,7 +116,8 @@ func (c *Coordinator) decideVia(ctx context.Context, bucket, key string, change 
 			return Decision{}, ErrInDoubt
 		}
 		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change}, via)
-		if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied || !c.waitToRetry(ctx, err, attempt, before) {
+		q, ok := errors.AsType[*QuorumError](err)
+		if ok && q.MaybeApplied || !c.waitToRetry(ctx, err, attempt, before) {
 			return d, err
 		}
 	}

@@ -82,7 +82,8 @@ func TestRoundsOfARegister(t *testing.T) {
 			{"the other owner's next write", write(owners[0]), 2},
 		} {
 			before := c.rounds()
-			if step.do(); c.rounds()-before != step.rounds {
+			step.do()
+			if c.rounds()-before != step.rounds {
 				t.Errorf("%s took %v rounds, want %v", step.what, c.rounds()-before, step.rounds)
 			}
 		}
@@ -205,7 +206,8 @@ func TestForwardedWriteWithLostResponse(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.reportAllAlive.Store(true)
 		c.setFault(owners[0], lostReply)
-		first, second := putReq("k", "first", agreed), putReq("k", "second", agreed)
+		first := putReq("k", "first", agreed)
+		second := putReq("k", "second", agreed)
 		first.If, second.If = register.Unchanged(0), register.Unchanged(0)
 		_, err := c.put(c.others("k")[0], first)
 		wantQuorumError(t, err, 2, 0, true)
@@ -225,7 +227,8 @@ func TestRegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 			n.replica.SetView(c.latest)
 			return nil
 		}
-		if _, err := c.stores[owners[0]].Merge(refOf("k"), object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: 1<<32 - 256}}}); err != nil {
+		_, err := c.stores[owners[0]].Merge(refOf("k"), object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: 1<<32 - 256}}})
+		if err != nil {
 			t.Fatal(err)
 		}
 		if fence := c.mustPut(owners[0], putReq("k", "v", agreed)).Fence; fence.String() != "1.1.0" {
@@ -236,7 +239,8 @@ func TestRegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 
 func TestProposalLockSkipsCanceledWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		turns, ref := newProposalLocks(), refOf("k")
+		turns := newProposalLocks()
+		ref := refOf("k")
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if !turns.lock(brief, ref) || turns.lock(brief, ref) {
@@ -244,7 +248,8 @@ func TestProposalLockSkipsCanceledWaiters(t *testing.T) {
 		}
 		time.AfterFunc(time.Second, func() { turns.unlock(ref) })
 		turns.lock(t.Context(), ref)
-		if turns.unlock(ref); len(turns.waiting) > 0 {
+		turns.unlock(ref)
+		if len(turns.waiting) > 0 {
 			t.Errorf("left over: %v", turns.waiting)
 		}
 	})

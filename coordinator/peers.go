@@ -124,7 +124,8 @@ func (t *timing) end(err error, ctxEnded bool) {
 	if t.peer == nil {
 		return
 	}
-	p, elapsed := t.peer, time.Since(t.began)
+	p := t.peer
+	elapsed := time.Since(t.began)
 	p.mu.Lock()
 	before := p.health.Breaker()
 	p.health.End(t.began.Add(elapsed), classOf[t.op], elapsed, outcomeOf(err, ctxEnded))
@@ -310,7 +311,8 @@ func (c *Coordinator) markHintsFull(id ring.NodeID) {
 func (c *Coordinator) Peers() (peers []PeerStatus) {
 	for _, id := range c.OtherMembers() {
 		alive := c.opts.Membership.Alive(id)
-		p, now := c.peer(id), time.Now()
+		p := c.peer(id)
+		now := time.Now()
 		p.mu.Lock()
 		s := p.health.Snapshot(now)
 		usable := p.health.Usable(now, alive)

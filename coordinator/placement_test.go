@@ -209,7 +209,8 @@ func TestRequestsSurviveRepeatedRingChanges(t *testing.T) {
 // new node is pending or, if copied is true, has become an owner while the old node is outgoing.
 func (c *cluster) startMove(key string, copied bool) (from, to ring.NodeID) {
 	owners := c.owners(key)
-	from, to = c.others(key)[0], owners[0]
+	from = c.others(key)[0]
+	to = owners[0]
 	c.latest = ringtest.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool {
 		return id == from || slices.Contains(owners[1:], id) || id == to && copied
 	})
@@ -272,7 +273,8 @@ func TestRepeatedDeleteSurvivesMove(t *testing.T) {
 // may have voted as a replica by then, and must not vote again as a fallback.
 func TestFallbacksExcludeReplicasOfOlderPlacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, old := newSloppyCluster(t, 5), settledView(t, 3)
+		c := newSloppyCluster(t, 5)
+		old := settledView(t, 3)
 		for p := range testPartitions {
 			pl := old.Placement(p)
 			if got := c.nodes[c.IDs[0]].selectFallbacks(c.latest, pl, true); slices.ContainsFunc(got, pl.IsWriter) {

@@ -351,12 +351,15 @@ func (p *put) reportLocalSync(span *trace.Span, err error) {
 	e := putEvent{replica: p.self}
 	onSuccess, onFailure := putAcked, putFailed
 	if p.asFallback {
-		e.holder, onSuccess, onFailure = p.c.self, putHinted, putHintFailed
+		e.holder = p.c.self
+		onSuccess = putHinted
+		onFailure = putHintFailed
 	}
 	e.kind = onSuccess
 	endSpan(span, err)
 	if err != nil {
-		e.kind, e.cause = onFailure, ReplicaError{p.c.self, err}
+		e.kind = onFailure
+		e.cause = ReplicaError{p.c.self, err}
 	}
 	p.events <- e
 }
@@ -468,7 +471,9 @@ func (p *put) result(w object.WriteResult) PutResult {
 		res.Replicas[i] = r
 	}
 	r := p.req.Result(w.Object, w.Dot, p.nowMS)
-	res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
+	res.Context = r.Context
+	res.Count = r.Count
+	res.Document = r.Document
 	for _, s := range w.Object.Siblings {
 		if s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.
 			res.ModifiedMS = s.ModifiedMS

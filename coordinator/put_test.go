@@ -73,7 +73,8 @@ func TestPutRejectedByAllStoresWritesNothing(t *testing.T) {
 			c.stores[id].SetDiskFull(true)
 		}
 		var q *QuorumError
-		if _, err := c.put(c.IDs[0], putReq("k", "v", Consistency{})); !errors.Is(err, store.ErrDiskFull) || errors.As(err, &q) && q.MaybeApplied {
+		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{}))
+		if !errors.Is(err, store.ErrDiskFull) || errors.As(err, &q) && q.MaybeApplied {
 			t.Fatalf("error %v, want the store's error", err)
 		}
 		for _, id := range c.IDs {
@@ -115,7 +116,8 @@ func TestDeleteRemovesAllReadableValues(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		del := func(at ring.NodeID) PutResult {
 			req := putReq("k", "", Consistency{})
-			req.Op, req.Scope = &datatype.Delete{}, datatype.SupersedeRead
+			req.Op = &datatype.Delete{}
+			req.Scope = datatype.SupersedeRead
 			return c.mustPut(at, req)
 		}
 		if res := del(c.IDs[0]); res.Dot != (version.Dot{}) {

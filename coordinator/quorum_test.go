@@ -100,7 +100,8 @@ func TestRequestsFailAtDeadline(t *testing.T) {
 		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{}))
 		wantQuorumError(t, err, 2, 1, true)
 		var q *QuorumError
-		if errors.As(err, &q); !q.Timeout {
+		errors.As(err, &q)
+		if !q.Timeout {
 			t.Fatalf("%v is not reported as a timeout", err)
 		}
 		_, err = c.get(c.IDs[0], GetRequest{Key: "k"})
@@ -128,7 +129,8 @@ func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
 				for range rng.IntN(3) {
 					c.setFault(c.IDs[rng.IntN(5)], fault(1+rng.IntN(3)))
 				}
-				at, key := c.IDs[rng.IntN(5)], fmt.Sprint("k", rng.IntN(4))
+				at := c.IDs[rng.IntN(5)]
+				key := fmt.Sprint("k", rng.IntN(4))
 				if rng.IntN(2) == 0 {
 					req := putReq(key, fmt.Sprint(rng.Uint64()), Consistency{})
 					if res, err := c.put(at, req); err == nil {

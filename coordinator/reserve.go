@@ -109,7 +109,8 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 	}
 	reply.Hash = o.Hash(req.Ref.Bucket, req.Ref.Key)
 	nowMS := c.nowMS()
-	ops, lookup := []uint64{uint64(req.Op)}, datatype.OperationLookup(o, nowMS)
+	ops := []uint64{uint64(req.Op)}
+	lookup := datatype.OperationLookup(o, nowMS)
 	for _, op := range req.Close {
 		if _, remembered := lookup(op); remembered && op != req.Op {
 			ops = append(ops, uint64(op))
@@ -129,9 +130,11 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 		request = cmp.Or(request, r.Request)
 		if i > 0 {
 			var closing datatype.DedupStatus
-			switch next, closing = r.Close(nowMS); closing {
+			next, closing = r.Close(nowMS)
+			switch closing {
 			case datatype.AppliedOnce:
-				if reply.AppliedOnce = append(reply.AppliedOnce, op); len(r.Claimants) == 0 {
+				reply.AppliedOnce = append(reply.AppliedOnce, op)
+				if len(r.Claimants) == 0 {
 					reply.Unclaimed = append(reply.Unclaimed, op)
 				}
 			case datatype.Finished:
@@ -139,7 +142,9 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 			}
 			next.Request = request
 		} else if closed = r.ClosedMS != 0; closed || remembered {
-			reply.Applied, reply.Object, reply.Request = true, o, request
+			reply.Applied = true
+			reply.Object = o
+			reply.Request = request
 		} else {
 			next, reply.Conflicts = r.Claim(req.Claim, nowMS)
 		}
@@ -265,7 +270,8 @@ func (t *attemptTracker) idle(id attemptID, by datatype.Claimant) datatype.Claim
 	case !y.applying && by.Before(idle):
 		y.yielded = true
 	default:
-		idle.Node, idle.Attempt = ring.NodeID{}, 0
+		idle.Node = ring.NodeID{}
+		idle.Attempt = 0
 	}
 	return idle
 }
@@ -446,7 +452,8 @@ func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
 		r.granted++
 	}
 	if reply.Applied {
-		r.counted, r.request = &reply.Object, reply.Request
+		r.counted = &reply.Object
+		r.request = reply.Request
 	}
 	for i, ops := range [...][]datatype.Tag{reply.AppliedOnce, reply.Finished, reply.Unclaimed} {
 		for _, op := range ops {

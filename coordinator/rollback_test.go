@@ -32,7 +32,8 @@ func (g gatedVotes) Call(ctx context.Context, to ring.NodeID, m *rpc.Endpoint, r
 // gateVotes installs a gate for the vote requests that a node sends. A nil gate removes it.
 func (c *cluster) gateVotes(from ring.NodeID, gate func(to ring.NodeID, req voteRequest, deliver func() error) error) {
 	synctest.Wait()
-	if c.nodes[from].opts.Peers = c.Net.Caller(from); gate != nil {
+	c.nodes[from].opts.Peers = c.Net.Caller(from)
+	if gate != nil {
 		c.nodes[from].opts.Peers = gatedVotes{c.Net.Caller(from), gate}
 	}
 }
@@ -101,7 +102,8 @@ func TestDelayedRequestFromARolledBackProposer(t *testing.T) {
 							t.Fatal("ada's write was acknowledged")
 						}
 						c.gateVotes(owners[0], nil)
-						if rollBack(); verified {
+						rollBack()
+						if verified {
 							c.antiEntropy(owners)
 						}
 
@@ -119,7 +121,8 @@ func TestDelayedRequestFromARolledBackProposer(t *testing.T) {
 						if _, err := c.put(owners[bobAt], swapReq(first, "bob")); err != nil {
 							// Ada's write may still win, provided that Bob's is rejected.
 							_, rejected := errors.AsType[*ConditionError](err)
-							if want = "ada"; !rejected {
+							want = "ada"
+							if !rejected {
 								t.Fatal(err)
 							}
 						}

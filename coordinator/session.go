@@ -35,14 +35,16 @@ func (c *Coordinator) getWithHistory(ctx context.Context, req GetRequest, h data
 	if err != nil {
 		return GetResult{}, err
 	}
-	if req.Session = h.Unseen(first.Object, session); len(req.Session) == 0 {
+	req.Session = h.Unseen(first.Object, session)
+	if len(req.Session) == 0 {
 		return first, nil
 	}
 	res, err := c.getWithRetry(ctx, req)
 	if err != nil {
 		return GetResult{}, err
 	}
-	res.Object, res.onWriteQuorum = object.Merge(first.Object, res.Object), false
+	res.Object = object.Merge(first.Object, res.Object)
+	res.onWriteQuorum = false
 	return res, nil
 }
 

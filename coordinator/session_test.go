@@ -26,7 +26,8 @@ func TestSessionReads(t *testing.T) {
 		c.wantValues(at, GetRequest{Key: "k", Consistency: one}) // this node's own empty copy
 		c.wantValues(at, GetRequest{Key: "k", Consistency: one, Session: res.Context}, "v")
 		c.setFault(holder, refused)
-		if _, err := c.get(at, GetRequest{Key: "k", Consistency: one, Session: res.Context}); !errors.Is(err, ErrNotVisible) {
+		_, err := c.get(at, GetRequest{Key: "k", Consistency: one, Session: res.Context})
+		if !errors.Is(err, ErrNotVisible) {
 			t.Fatalf("error %v, want ErrNotVisible", err)
 		}
 	})
@@ -37,7 +38,8 @@ func TestSessionReads(t *testing.T) {
 func TestSessionOutlivesAPurge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		at, others := c.owners("k")[0], c.others("k")
+		at := c.owners("k")[0]
+		others := c.others("k")
 		c.mustPut(at, putReq("k", "v", all))
 		purged := version.Vector{{Actor: 9999, Seq: 3}}
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: purged}
@@ -62,7 +64,8 @@ func TestSessionOutlivesAPurge(t *testing.T) {
 func TestSessionReadFindsHintedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		at, holder := c.owners("k")[0], c.others("k")[1]
+		at := c.owners("k")[0]
+		holder := c.others("k")[1]
 		ref, pl, err := c.nodes[at].place("b", "k")
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +85,8 @@ func TestSessionReadFindsHintedWrite(t *testing.T) {
 func TestSessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5)
-		at, holder := c.owners("k")[0], c.others("k")[1]
+		at := c.owners("k")[0]
+		holder := c.others("k")[1]
 		ref, pl, err := c.nodes[at].place("b", "k")
 		if err != nil {
 			t.Fatal(err)
@@ -131,11 +135,13 @@ func TestSessionReadReturnsItsWriteOrNewer(t *testing.T) {
 
 			heal := c.isolate(owners[2])
 			c.wantValues(owners[2], GetRequest{Key: "k", Consistency: one, Session: carol}, "carol 2")
-			if res, err := c.get(owners[2], GetRequest{Key: "k", Consistency: one, Session: alice}); !errors.Is(err, ErrNotVisible) {
+			res, err := c.get(owners[2], GetRequest{Key: "k", Consistency: one, Session: alice})
+			if !errors.Is(err, ErrNotVisible) {
 				t.Errorf("Alice read %q with error %v, want ErrNotVisible", shown(datatype.Siblings, res.Object), err)
 			}
 			heal()
-			if got, _ := c.show(owners[2], datatype.Siblings, GetRequest{Key: "k", Consistency: one, Session: alice}); !strings.Contains(got, "bob") {
+			got, _ := c.show(owners[2], datatype.Siblings, GetRequest{Key: "k", Consistency: one, Session: alice})
+			if !strings.Contains(got, "bob") {
 				t.Errorf("Alice read %q, want Bob's value among them", got)
 			}
 		})
@@ -150,7 +156,8 @@ func TestSessionReadReturnsItsMergedWrite(t *testing.T) {
 		heal := c.isolate(owners[1])
 		session := c.mustPut(owners[1], putReq("k", "2", one)).Context
 		heal()
-		if got, _ := c.show(owners[2], datatype.Max, GetRequest{Key: "k", Consistency: one, Session: session}); got != "2" {
+		got, _ := c.show(owners[2], datatype.Max, GetRequest{Key: "k", Consistency: one, Session: session})
+		if got != "2" {
 			t.Errorf("the writer read %s, want 2", got)
 		}
 	})

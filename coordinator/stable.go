@@ -106,7 +106,8 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 	var upToDate []ring.NodeID
 	stale := g.core.Stale()
 	for _, i := range g.core.Responders() {
-		if res.sources = append(res.sources, g.nodes[i]); !slices.Contains(stale, i) {
+		res.sources = append(res.sources, g.nodes[i])
+		if !slices.Contains(stale, i) {
 			upToDate = append(upToDate, g.nodes[i])
 		}
 	}
@@ -164,7 +165,8 @@ type writeBackQuorum struct {
 func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID, q writeBackQuorum) error {
 	acks, ownerAcks := 0, 0
 	countAck := func(id ring.NodeID) {
-		if acks++; slices.Contains(g.pl.Owners, id) {
+		acks++
+		if slices.Contains(g.pl.Owners, id) {
 			ownerAcks++
 		}
 	}
@@ -191,7 +193,8 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 		// Hints do not wait for the outstanding replicas, because a stalled disk would use up the deadline.
 		if hintResult == nil && len(needHints) > 0 && len(q.fallbacks) > 0 && g.canHintsHelp(q, fail) {
 			req.HintFor = needHints[0]
-			hintResult, q.fallbacks = g.startHint(ctx, q.fallbacks[0], req), q.fallbacks[1:]
+			hintResult = g.startHint(ctx, q.fallbacks[0], req)
+			q.fallbacks = q.fallbacks[1:]
 		}
 		if hintResult == nil && outstanding == 0 {
 			break
@@ -200,7 +203,8 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 		case r := <-results:
 			outstanding--
 			if r.Err != nil {
-				fail.Causes, needHints = append(fail.Causes, r), append(needHints, r.Node)
+				fail.Causes = append(fail.Causes, r)
+				needHints = append(needHints, r.Node)
 				continue
 			}
 			countAck(r.Node)

@@ -78,7 +78,8 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 	if !p.IsSloppy() && !c.Sloppy && c.Level != LevelAny {
 		c.Strict = true
 	}
-	if c.linearizable = p.Mode == datatype.Linearizable; c.Level != LevelDefault {
+	c.linearizable = p.Mode == datatype.Linearizable
+	if c.Level != LevelDefault {
 		return c
 	}
 	if c.R == 0 {

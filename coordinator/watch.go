@@ -165,7 +165,8 @@ func (w *Watcher) Watch(req GetRequest, timeout time.Duration) (*Watch, error) {
 	})
 	if i < 0 {
 		req.forWatch = true
-		i, k.reads = len(k.reads), append(k.reads, &sharedRead{w: w, key: k, req: req, watches: map[*Watch]struct{}{}})
+		i = len(k.reads)
+		k.reads = append(k.reads, &sharedRead{w: w, key: k, req: req, watches: map[*Watch]struct{}{}})
 	}
 	latest := make(chan *WatchResult, 1)
 	watch := &Watch{C: latest, latest: latest, read: k.reads[i]}
@@ -179,7 +180,8 @@ func (watch *Watch) Close() {
 	w, k := r.w, r.key
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if r.remove(watch); !r.isUnused() {
+	r.remove(watch)
+	if !r.isUnused() {
 		return
 	}
 	k.reads = slices.DeleteFunc(k.reads, func(x *sharedRead) bool { return x == r })
@@ -214,7 +216,8 @@ func (watch *Watch) deliver(r *WatchResult) {
 // its bucket have changed. The caller must hold w.mu.
 func (w *Watcher) placeKey(k *watchedKey) {
 	replicas := w.c.replica.View().Placement(int(k.ref.Partition)).AppendWriters(nil)
-	mode, dropped := w.c.properties(k.ref.Bucket).Mode, w.c.replica.IsDropped(k.ref.Bucket)
+	mode := w.c.properties(k.ref.Bucket).Mode
+	dropped := w.c.replica.IsDropped(k.ref.Bucket)
 	if slices.Equal(replicas, k.replicas) && mode == k.mode && dropped == k.dropped {
 		return
 	}

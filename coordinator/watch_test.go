@@ -123,7 +123,8 @@ func (c *watchCluster) wantIdle() {
 	time.Sleep(promptly)
 	synctest.Wait() // A read that is due at this instant must be counted first.
 	before := c.reads()
-	if time.Sleep(sessionExpiry + time.Second); c.reads() != before {
+	time.Sleep(sessionExpiry + time.Second)
+	if c.reads() != before {
 		c.t.Fatalf("%d reads while nothing changed", c.reads()-before)
 	}
 }
@@ -187,10 +188,12 @@ func TestWatchReportsWritesAndExpiryWithoutPolling(t *testing.T) {
 // notify. Each pair of owners is tried, in both orders.
 func TestWatchSeesEveryWriteQuorum(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		w, n := c.watch(Consistency{}, ""), uint64(0)
+		w := c.watch(Consistency{}, "")
+		n := uint64(0)
 		for _, first := range c.owners {
 			for _, second := range c.owners {
-				if n++; first != second {
+				n++
+				if first != second {
 					c.storeAt(n, first)
 					time.Sleep(promptly)
 					c.storeAt(n, second)
@@ -285,7 +288,8 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 
 func TestWatchFollowsMovedPartition(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		w, moved := c.watch(Consistency{}, ""), c.others("k")
+		w := c.watch(Consistency{}, "")
+		moved := c.others("k")
 		c.latest = clustertest.StableView(clustertest.NewRing(t, c.Ring.Config(), 5, c.owners[:2]...), 1)
 		c.SetView(c.latest)
 		c.storeAt(1, moved...)
@@ -364,7 +368,8 @@ func TestWatchWritesBackForPendingReplica(t *testing.T) {
 // the client.
 func TestNewWatchIgnoresEarlierRead(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		first, release := c.watch(Consistency{}, ""), make(chan struct{})
+		first := c.watch(Consistency{}, "")
+		release := make(chan struct{})
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			err := next(ctx, call)
 			if call.Method == readMethod.Endpoint {
@@ -445,11 +450,13 @@ func TestWatchIgnoresPromises(t *testing.T) {
 		c.watch(agreed, "one")
 		before := c.reads()
 		for _, id := range c.owners {
-			if w, err := c.nodes[id].replica.Store.Merge(refOf("k"), register.Prepare(1<<40, object.Object{}).Request.Merge); err != nil || !w.Changed {
+			w, err := c.nodes[id].replica.Store.Merge(refOf("k"), register.Prepare(1<<40, object.Object{}).Request.Merge)
+			if err != nil || !w.Changed {
 				t.Fatalf("the promise was not stored: %v", err)
 			}
 		}
-		if time.Sleep(promptly); c.reads() != before {
+		time.Sleep(promptly)
+		if c.reads() != before {
 			t.Errorf("promises caused %d reads", c.reads()-before)
 		}
 	})

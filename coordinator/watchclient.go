@@ -40,7 +40,8 @@ func (w *Watcher) clientFor(node ring.NodeID) *watchClient {
 		ctx, stop := context.WithCancel(w.ctx)
 		wc = &watchClient{w: w, node: node, stop: stop, changed: make(chan struct{}, 1),
 			wanted: map[object.Ref]*watchedKey{}, confirmed: map[object.Ref]bool{}, unsent: map[object.Ref]bool{}}
-		if w.clients[node] = wc; w.tasks.start(1) {
+		w.clients[node] = wc
+		if w.tasks.start(1) {
 			go wc.run(ctx)
 		}
 	}
@@ -56,7 +57,8 @@ func (wc *watchClient) add(k *watchedKey) {
 // remove ends the subscription to a key. After the last key it stops the client, and leaves the session
 // to expire. The caller must hold the watcher's lock.
 func (wc *watchClient) remove(ref object.Ref) {
-	if delete(wc.wanted, ref); len(wc.wanted) == 0 {
+	delete(wc.wanted, ref)
+	if len(wc.wanted) == 0 {
 		wc.stop()
 		delete(wc.w.clients, wc.node)
 	} else if wc.confirmed[ref] {
@@ -95,7 +97,8 @@ func (wc *watchClient) abandonSession() {
 	defer wc.w.mu.Unlock()
 	clear(wc.unsent)
 	for ref, k := range wc.wanted {
-		if wc.unsent[ref] = true; wc.confirmed[ref] {
+		wc.unsent[ref] = true
+		if wc.confirmed[ref] {
 			k.invalidate()
 		}
 	}
@@ -131,7 +134,8 @@ func (wc *watchClient) sendChanges(ctx context.Context, session uint64) error {
 		if err != nil {
 			return err
 		}
-		if wc.confirm(req.Add, reply.Accepted); reply.Accepted < len(req.Add) {
+		wc.confirm(req.Add, reply.Accepted)
+		if reply.Accepted < len(req.Add) {
 			_ = sleep.For(ctx, watchPollInterval) // The replica is at its limit. The loop checks ctx.
 		}
 	}

@@ -89,7 +89,8 @@ func (r *sharedRead) invalidate() {
 	if r.running || r.isUnused() {
 		return
 	}
-	if r.running = r.w.tasks.start(1); r.running {
+	r.running = r.w.tasks.start(1)
+	if r.running {
 		go r.run()
 	}
 }
@@ -148,8 +149,14 @@ func (r *sharedRead) run() {
 // read reads the key once and delivers the outcome. It releases the lock during the read.
 func (r *sharedRead) read() {
 	w := r.w
-	subscribed, arrived, wakeAll := w.subscribedAt(r.key), r.arrived, r.wakeAll
-	r.due, r.began, r.arrived, r.wakeAll, r.sources = false, time.Now(), nil, false, nil
+	subscribed := w.subscribedAt(r.key)
+	arrived := r.arrived
+	wakeAll := r.wakeAll
+	r.due = false
+	r.began = time.Now()
+	r.arrived = nil
+	r.wakeAll = false
+	r.sources = nil
 	for _, watch := range arrived {
 		watch.started = true
 	}
@@ -157,11 +164,13 @@ func (r *sharedRead) read() {
 	w.mu.Unlock()
 	w.reads.Inc()
 	res, err := w.c.Get(ctx, r.req)
-	if cancel(); err != nil && w.ctx.Err() != nil {
+	cancel()
+	if err != nil && w.ctx.Err() != nil {
 		err = rpc.ErrNotReady
 	}
 	nowMS := w.c.nowMS()
-	seen, expiresMS := resultID{res.Object.Hash(r.req.Bucket, r.req.Key), res.LastWrite}, r.nextExpiry(res.Object, nowMS)
+	seen := resultID{res.Object.Hash(r.req.Bucket, r.req.Key), res.LastWrite}
+	expiresMS := r.nextExpiry(res.Object, nowMS)
 	w.mu.Lock()
 	if r.isUnused() {
 		return

@@ -137,13 +137,15 @@ func (w *Watcher) handleNotifications(ctx context.Context, id uint64) ([]object.
 func (s *subscribers) takeChanged(id uint64) (session *watchSession, refs []object.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if session = s.sessions[id]; session == nil {
+	session = s.sessions[id]
+	if session == nil {
 		return nil, nil
 	}
 	session.expiry.Reset(sessionExpiry)
 	for ref := range session.changed {
 		delete(session.changed, ref)
-		if refs = append(refs, ref); len(refs) == maxWatchBatch {
+		refs = append(refs, ref)
+		if len(refs) == maxWatchBatch {
 			break
 		}
 	}
@@ -198,7 +200,8 @@ func (s *subscribers) remove(session *watchSession, ref object.Ref) {
 	}
 	delete(session.keys, ref)
 	delete(session.changed, ref)
-	if s.byKey[ref] = slices.DeleteFunc(s.byKey[ref], func(x *watchSession) bool { return x == session }); len(s.byKey[ref]) == 0 {
+	s.byKey[ref] = slices.DeleteFunc(s.byKey[ref], func(x *watchSession) bool { return x == session })
+	if len(s.byKey[ref]) == 0 {
 		delete(s.byKey, ref)
 	}
 	s.count.Add(-1)

@@ -14,7 +14,9 @@ type Addresses struct{ RPC, Gossip, HTTP string }
 
 // applyTo returns r with these addresses.
 func (a Addresses) applyTo(r state.Member) state.Member {
-	r.RPC, r.Gossip, r.HTTP = a.RPC, a.Gossip, a.HTTP
+	r.RPC = a.RPC
+	r.Gossip = a.Gossip
+	r.HTTP = a.HTTP
 	return r
 }
 

@@ -13,7 +13,9 @@ import (
 func TestNewcomerIsAdmittedByAnEstablishedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
-		founder, a, b := newNode(t, net, 1), newNode(t, net, 2), newNode(t, net, 3)
+		founder := newNode(t, net, 1)
+		a := newNode(t, net, 2)
+		b := newNode(t, net, 3)
 		founder.found()
 		if !founder.g.Admitted() {
 			t.Fatal("the founder is not admitted")

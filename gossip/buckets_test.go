@@ -38,7 +38,9 @@ func TestUpdateBucketsRules(t *testing.T) {
 		if err := d.declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
-		had, hash, saves := d.g.Map().Buckets, d.g.MapHash(), d.saves
+		had := d.g.Map().Buckets
+		hash := d.g.MapHash()
+		saves := d.saves
 		errMine := errors.New("mine")
 		for _, tc := range []struct {
 			what   string
@@ -152,7 +154,8 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 		for n, d := range nodes {
 			wg.Go(func() {
 				for i := range 10 {
-					if err := errors.Join(d.declare(fmt.Sprintf("own-%d-%d", n, i), datatype.LWW), d.declare("shared", datatype.Max), d.declare("dropped", datatype.Max)); err != nil {
+					err := errors.Join(d.declare(fmt.Sprintf("own-%d-%d", n, i), datatype.LWW), d.declare("shared", datatype.Max), d.declare("dropped", datatype.Max))
+					if err != nil {
 						t.Error(err)
 					}
 					time.Sleep(3 * time.Millisecond)

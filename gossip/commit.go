@@ -104,7 +104,9 @@ func checkUpdate(old, next state.Member) error {
 		return fmt.Errorf("%w: an epoch cannot go back from %d to %d", state.ErrInvalid, old.Epoch, next.Epoch)
 	}
 	if next.State == state.Removed {
-		next.InSync, next.Starts, next.SavedEpoch = nil, nil, 0
+		next.InSync = nil
+		next.Starts = nil
+		next.SavedEpoch = 0
 	}
 	return next.Validate()
 }

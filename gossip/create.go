@@ -88,7 +88,8 @@ func (o JoinOptions) resolveAliases(ctx context.Context, targets []target, resul
 // the lowest ID. Otherwise the error states the rule that is not met, and what to change.
 func (o JoinOptions) checkMayCreate(targets []target, results []error) error {
 	var failures []error
-	nodeOf, lowest := map[string]int{}, -1
+	nodeOf := map[string]int{}
+	lowest := -1
 	foundSelf, foundOthers := false, false
 	idAt := func(i int) ring.NodeID { id, _ := newcomerID(results[i]); return id }
 	for i, t := range targets {
@@ -106,7 +107,8 @@ func (o JoinOptions) checkMayCreate(targets []target, results []error) error {
 		if lowest < 0 || id.Compare(idAt(lowest)) < 0 {
 			lowest = i
 		}
-		foundSelf, foundOthers = foundSelf || id == o.ID, foundOthers || id != o.ID
+		foundSelf = foundSelf || id == o.ID
+		foundOthers = foundOthers || id != o.ID
 	}
 	switch {
 	case len(failures) > 0:

@@ -60,10 +60,12 @@ func newFreshNetwork(t *testing.T, seed uint64, n int) *freshNetwork {
 
 // nameMachines gives each machine a second address, and a name that resolves to both.
 func (w *freshNetwork) nameMachines() {
-	w.names, w.aliases = map[string][]string{}, map[string]string{}
+	w.names = map[string][]string{}
+	w.aliases = map[string]string{}
 	for i, addr := range w.list {
 		second := fmt.Sprint("10.0.1.", i+1)
-		w.names[fmt.Sprint("n", i+1)], w.aliases[second+":4701"] = []string{strings.TrimSuffix(addr, ":4701"), second}, addr
+		w.names[fmt.Sprint("n", i+1)] = []string{strings.TrimSuffix(addr, ":4701"), second}
+		w.aliases[second+":4701"] = addr
 	}
 }
 
@@ -190,7 +192,8 @@ func (w *freshNetwork) wipe(addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	m := w.machines[addr]
-	m.id, m.disk = w.newID(), state.Map{}
+	m.id = w.newID()
+	m.disk = state.Map{}
 }
 
 func (w *freshNetwork) clusters() (ids [][16]byte, without int) {
@@ -340,7 +343,8 @@ func TestCreationRules(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newFreshNetwork(t, 1, 3)
 			w.nameMachines()
-			w.names, w.machines["10.0.0.9:4701"] = names, &machine{id: ring.NodeID{1}, up: true}
+			w.names = names
+			w.machines["10.0.0.9:4701"] = &machine{id: ring.NodeID{1}, up: true}
 			for i, addr := range w.list {
 				w.machines[addr] = &machine{id: ring.NodeID{byte(i + 2)}, up: true}
 			}

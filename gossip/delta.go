@@ -68,7 +68,8 @@ func (c deltaExchanger) exchange(ctx context.Context, node ring.NodeID, addr str
 func (c deltaExchanger) exchangeDeltas(ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool) (remote state.Map, ok bool, err error) {
 	o := Offer{Map: local.HashOnly(), FetchOnly: fetchOnly}
 	if fetchOnly {
-		o.Map.Summary, o.Map.Rest.Settings = local.Summary, local.Map.Settings
+		o.Map.Summary = local.Summary
+		o.Map.Rest.Settings = local.Map.Settings
 	}
 	for range maxOffers {
 		r, err := c.offer(ctx, node, addr, o)

@@ -25,7 +25,9 @@ func grown(t *testing.T, net *network, n, partitions int) (nodes []*node) {
 	empty := m
 	for i := range n {
 		d := newNode(t, net, i+1)
-		d.self.Zone, d.self.State, d.disk = fmt.Sprint("zone", i%3), state.Active, empty
+		d.self.Zone = fmt.Sprint("zone", i%3)
+		d.self.State = state.Active
+		d.disk = empty
 		if err := d.boot(); err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +115,8 @@ func TestFetchOverTheWire(t *testing.T) {
 	if _, err := (RPCExchanger{caller}).Fetch(t.Context(), nodeID(99), addr, known); !errors.Is(err, rpc.ErrWrongNode) {
 		t.Errorf("an offer for another node returned %v, want ErrWrongNode", err)
 	}
-	if got, err := (RPCExchanger{caller}).Fetch(t.Context(), AnyNode, addr, known); err != nil || got.Hash() != d.g.MapHash() {
+	got, err := (RPCExchanger{caller}).Fetch(t.Context(), AnyNode, addr, known)
+	if err != nil || got.Hash() != d.g.MapHash() {
 		t.Errorf("the answer is not the peer's map: %v", err)
 	}
 	caller.SetCluster([16]byte{0xc2})

@@ -16,7 +16,10 @@ func TestRemoveByForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 4)
 		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
-		g, idle, holder := nodes[1].g, nodes[3], nodes[0] // The first node created the cluster and holds every partition.
+		// The first node created the cluster and holds every partition.
+		g := nodes[1].g
+		idle := nodes[3]
+		holder := nodes[0]
 		if err := g.Remove(nodeID(9), true); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
 		}
@@ -29,7 +32,8 @@ func TestRemoveByForce(t *testing.T) {
 			t.Errorf("removing the last holder: %v, %d changes, want one", err, nodes[1].saves-saves)
 		}
 		m := nodes[1].saved()
-		if r, _ := m.Member(holder.self.ID); r.State != state.Removed || !r.Forced || r.Epoch != m.Epoch() || m.Epoch() != 2 {
+		r, _ := m.Member(holder.self.ID)
+		if r.State != state.Removed || !r.Forced || r.Epoch != m.Epoch() || m.Epoch() != 2 {
 			t.Errorf("saved %+v", r)
 		}
 		_ = holder.wait()
@@ -37,7 +41,8 @@ func TestRemoveByForce(t *testing.T) {
 		if err := g.Remove(holder.self.ID, true); err != nil || nodes[1].saves != saves+1 {
 			t.Errorf("again: %v, %d changes", err, nodes[1].saves-saves)
 		}
-		if err := g.Update(func(m *state.Member) { m.State, m.Forced = state.Removed, true }); !errors.Is(err, state.ErrInvalid) {
+		err := g.Update(func(m *state.Member) { m.State, m.Forced = state.Removed, true })
+		if !errors.Is(err, state.ErrInvalid) {
 			t.Errorf("by itself: %v", err)
 		}
 		leaveAll([]*node{nodes[1], nodes[2]})
@@ -51,7 +56,8 @@ func TestForceAfterEarlierRemoval(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		g, holder := nodes[1].g, nodes[0]
-		if err := g.Remove(holder.self.ID, false); err != nil || g.Map().HasForcedRemoval() || len(g.Map().LostPartitions()) == 0 {
+		err := g.Remove(holder.self.ID, false)
+		if err != nil || g.Map().HasForcedRemoval() || len(g.Map().LostPartitions()) == 0 {
 			t.Errorf("without force: %v, abandoned %v, lost %v", err, g.Map().HasForcedRemoval(), g.Map().LostPartitions())
 		}
 		_ = holder.wait()
@@ -71,7 +77,8 @@ func TestReplaceByForce(t *testing.T) {
 			waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 			g := nodes[1].g
 			nodes[0].crash()
-			if err := g.Replace(nodes[0].self.ID, nodes[2].self.ID, force); err != nil || g.Map().HasForcedRemoval() != force {
+			err := g.Replace(nodes[0].self.ID, nodes[2].self.ID, force)
+			if err != nil || g.Map().HasForcedRemoval() != force {
 				t.Errorf("force %v: %v, abandoned %v", force, err, g.Map().HasForcedRemoval())
 			}
 			leaveAll(nodes[1:])

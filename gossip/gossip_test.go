@@ -242,7 +242,8 @@ func TestRefreshIgnoresInFlightExchange(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
 		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 2)() && alive(nodes)() }, waittest.Within(2*time.Second))
-		began, answer := make(chan struct{}, 1), make(chan struct{})
+		began := make(chan struct{}, 1)
+		answer := make(chan struct{})
 		net.mu.Lock()
 		net.hold = map[string]func(){nodes[0].ip: func() {
 			sleep.Wake(began)

@@ -55,7 +55,8 @@ func TestRestoredDirectoryStops(t *testing.T) {
 				nodes[1].backUp()
 				later(t, nodes)
 				waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
-				original, last := nodes[1].saved(), nodes[1].self.Boot
+				original := nodes[1].saved()
+				last := nodes[1].self.Boot
 				nodes[1].crash()
 
 				nodes[1].restore()
@@ -166,7 +167,8 @@ func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 		for range 20 {
 			nodes[1].start()
 			time.Sleep(time.Minute)
-			if err := nodes[1].g.Update(func(m *state.Member) { m.InSync = nil }); !errors.Is(err, ErrDataDirUnverified) || nodes[1].g.DataDirVerified() {
+			err := nodes[1].g.Update(func(m *state.Member) { m.InSync = nil })
+			if !errors.Is(err, ErrDataDirUnverified) || nodes[1].g.DataDirVerified() {
 				t.Fatalf("alone: %v", err)
 			}
 			nodes[1].crash()
@@ -264,7 +266,8 @@ func TestCopiedDirectoryStops(t *testing.T) {
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[2].crash()
 		twin := newNode(t, net, 3)
-		twin.disk, twin.self.Boot = nodes[2].saved(), nodes[2].self.Boot
+		twin.disk = nodes[2].saved()
+		twin.self.Boot = nodes[2].self.Boot
 		twin.move(30)
 		net.split(nodes[0].ip, twin.ip)
 		twin.start()
@@ -301,7 +304,8 @@ func TestCopyOfARunningNode(t *testing.T) {
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		twin := newNode(t, net, 2)
-		twin.disk, twin.self.Boot = nodes[1].saved(), nodes[1].self.Boot
+		twin.disk = nodes[1].saved()
+		twin.self.Boot = nodes[1].self.Boot
 		twin.move(30)
 		twin.start()
 		wantLostTime(t, nodes[1].wait())
@@ -318,7 +322,8 @@ func TestRejectedCopyDoesNotStopOriginal(t *testing.T) {
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		twin := newNode(t, net, 2)
-		twin.disk, twin.self.Boot = nodes[1].saved(), nodes[1].self.Boot+20
+		twin.disk = nodes[1].saved()
+		twin.self.Boot = nodes[1].self.Boot + 20
 		twin.move(30)
 		restart(t, nodes, 1)
 		net.split(twin.ip)

@@ -98,7 +98,8 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	if len(o.Addrs) == 0 {
 		return state.Map{}, fmt.Errorf("%w: no join address", ErrOptions)
 	}
-	started, lastLogged := time.Now(), time.Time{}
+	started := time.Now()
+	lastLogged := time.Time{}
 	for failures := 1; ; failures++ {
 		targets := resolveTargets(ctx, o.Lookup, o.Addrs)
 		m, results := fetchAny(ctx, o.Fetch, targets)
@@ -196,7 +197,8 @@ func resolveTargets(ctx context.Context, lookup LookupFunc, addrs []string) []ta
 		ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 		ips, err := lookup(ctx, host)
 		cancel()
-		if ips = preferIPv4(ips); err == nil && (len(ips) == 0 || len(ips) > maxJoinAddrs) {
+		ips = preferIPv4(ips)
+		if err == nil && (len(ips) == 0 || len(ips) > maxJoinAddrs) {
 			err = fmt.Errorf("the name has %d addresses, but must have 1 to %d", len(ips), maxJoinAddrs)
 		}
 		for _, ip := range ips[:min(len(ips), maxJoinAddrs)] {
@@ -347,7 +349,8 @@ func candidates(join string) ([]string, error) {
 func splitJoin(join string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(join)
 	if err != nil {
-		host, port = strings.TrimSuffix(strings.TrimPrefix(join, "["), "]"), strconv.Itoa(defaultRPCPort)
+		host = strings.TrimSuffix(strings.TrimPrefix(join, "["), "]")
+		port = strconv.Itoa(defaultRPCPort)
 		if _, notIP := netip.ParseAddr(host); notIP != nil && strings.ContainsAny(host, ":[]") {
 			return "", "", err
 		}

@@ -127,7 +127,9 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 	taken := state.Member{ID: nodeID(1), Name: "n1", Weight: 100, State: state.Active, Boot: 1, Version: 1<<32 | 1}
 	taken.RPC = "10.0.0.1:4701"
 	gone := taken
-	gone.ID, gone.Name, gone.State = nodeID(2), "n2", state.Removed
+	gone.ID = nodeID(2)
+	gone.Name = "n2"
+	gone.State = state.Removed
 	m := state.Map{Settings: testSettings()}.With(taken).With(gone)
 	successor := gone
 	successor.Successor = nodeID(1)
@@ -145,9 +147,15 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 		{"the same settings", m, func(o *JoinOptions) { o.Partitions, o.Replicas = 16, 3 }, nil, ""},
 		{"the cluster of the directory", m, func(o *JoinOptions) { o.Cluster = m.Settings.Cluster }, nil, ""},
 		{"the name of a removed member", m, func(o *JoinOptions) { o.Name = "n2" }, nil, ""},
-		{"the ID of a member", m, func(o *JoinOptions) { o.ID, o.Name = nodeID(1), "n1" }, ErrStaleDataDir, "empty data directory"},
+		{"the ID of a member", m, func(o *JoinOptions) {
+			o.ID = nodeID(1)
+			o.Name = "n1"
+		}, ErrStaleDataDir, "empty data directory"},
 		{"a member to replace", m, func(o *JoinOptions) { o.Replace = "n1" }, nil, ""},
-		{"a member to replace, with its name", m, func(o *JoinOptions) { o.Replace, o.Name = nodeID(1).String(), "n1" }, nil, ""},
+		{"a member to replace, with its name", m, func(o *JoinOptions) {
+			o.Replace = nodeID(1).String()
+			o.Name = "n1"
+		}, nil, ""},
 		{"a removed member to replace", m, func(o *JoinOptions) { o.Replace = "n2" }, nil, ""},
 		{"an unknown member to replace", m, func(o *JoinOptions) { o.Replace = "n7" }, state.ErrUnknownMember, "n1 (" + nodeID(1).String() + ", active)"},
 		{"a member that is already replaced", replaced, func(o *JoinOptions) { o.Replace = "n2" }, state.ErrInvalid, "was already replaced by"},
@@ -189,7 +197,8 @@ func (c *newerCluster) Exchange(_ context.Context, _ ring.NodeID, addr string, _
 // another cluster, which the node must not join instead.
 func TestJoinTriesNoOtherPortAfterNewerRelease(t *testing.T) {
 	var c newerCluster
-	if _, err := fetchNearbyPorts(t.Context(), &c, "127.0.0.1:4701"); !errors.Is(err, state.ErrNewerRelease) || len(c.called) != 1 {
+	_, err := fetchNearbyPorts(t.Context(), &c, "127.0.0.1:4701")
+	if !errors.Is(err, state.ErrNewerRelease) || len(c.called) != 1 {
 		t.Errorf("got %v after calling %v, want ErrNewerRelease after one call", err, c.called)
 	}
 }

@@ -20,7 +20,8 @@ var largeNodes = flag.Int("large", 100, "the number of nodes in TestLargeCluster
 // TestLargeCluster measures this package and memberlist, without the rest of a node.
 func TestLargeCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, net := *largeNodes, newNetwork(t)
+		n := *largeNodes
+		net := newNetwork(t)
 		partitions := max(1024, ring.PartitionsFor(n)) // at least the default
 		nodes := grown(t, net, n, partitions)
 		t.Logf("%d nodes, %d partitions, a map of %d kB; all costs are per node", n, partitions, len(nodes[0].disk.Append(nil))/1000)
@@ -28,7 +29,9 @@ func TestLargeCluster(t *testing.T) {
 		// measure logs how long a change takes to reach every node, and its traffic until gossip is
 		// quiet again.
 		measure := func(what string, do func(), knows func(*node) bool) (bytes int) {
-			start, cpu, sent := time.Now(), cpuTime(), net.sent.Load()
+			start := time.Now()
+			cpu := cpuTime()
+			sent := net.sent.Load()
 			do()
 			waiting := slices.Clone(nodes)
 			waittest.Eventually(t, what, func() bool {
@@ -82,7 +85,8 @@ func TestLargeCluster(t *testing.T) {
 		}, waittest.Within(10*time.Minute))
 
 		// Some node renews its record once a minute.
-		if bytes := measure("an idle minute", func() { first.mustRenew(); time.Sleep(58 * time.Second) }, hasMapOf(first)); bytes > 60*20e3 {
+		bytes := measure("an idle minute", func() { first.mustRenew(); time.Sleep(58 * time.Second) }, hasMapOf(first))
+		if bytes > 60*20e3 {
 			t.Errorf("an idle node sends %d bytes a second, want 20,000 at most", bytes/60)
 		}
 		var mem runtime.MemStats

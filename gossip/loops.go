@@ -65,7 +65,8 @@ func (g *Gossip) watchPeers(ctx context.Context) {
 				g.sync.schedule(id, exchangeIfDifferent, randomDuration(minDiffPause, maxDiffPause))
 			}
 		}
-		if before = current; largeCluster {
+		before = current
+		if largeCluster {
 			_ = sleep.For(ctx, batchPause)
 		}
 	}
@@ -104,7 +105,8 @@ func (g *Gossip) spread(ctx context.Context) {
 		case <-g.toSpread:
 		}
 		local := g.changedLocally.Swap(false)
-		m, peers := g.Map(), g.table.sample(spreadPeers)
+		m := g.Map()
+		peers := g.table.sample(spreadPeers)
 		if next, ok := g.nextPeer(m); ok {
 			peers = append(peers, next)
 		}

@@ -39,7 +39,9 @@ func (g *Gossip) memberlistConfig(ctx context.Context, s *session, addr string) 
 	// Messages are few and small, so compression is not worth the CPU time.
 	c.EnableCompression = false
 	if level := g.opt.Security; level != certs.Off {
-		c.Keyring, c.GossipVerifyOutgoing, c.GossipVerifyIncoming = &g.opt.Keys.ring, level >= certs.Prefer, level == certs.Require
+		c.Keyring = &g.opt.Keys.ring
+		c.GossipVerifyOutgoing = level >= certs.Prefer
+		c.GossipVerifyIncoming = level == certs.Require
 	}
 	c.Delegate = delegate{g, s.self}
 	c.Events = s
@@ -285,14 +287,17 @@ func (w *logWriter) Write(line []byte) (int, error) {
 	level := slog.LevelInfo
 	if tag, rest, ok := strings.Cut(text, " "); ok {
 		if l, known := memberlistLevels[tag]; known {
-			level, text = l, strings.TrimPrefix(rest, "memberlist: ")
+			level = l
+			text = strings.TrimPrefix(rest, "memberlist: ")
 		}
 	}
 	if time.Since(w.since) >= time.Minute {
-		w.since, w.lines = time.Now(), 0
+		w.since = time.Now()
+		w.lines = 0
 	}
 	if level > slog.LevelDebug {
-		if w.lines++; w.lines > linesPerMinute {
+		w.lines++
+		if w.lines > linesPerMinute {
 			level = slog.LevelDebug
 		}
 	}

@@ -59,7 +59,9 @@ func newNode(t *testing.T, net *network, n int) *node {
 // move changes the address for the next start.
 func (d *node) move(n int) {
 	d.ip = fmt.Sprintf("10.0.%d.%d", n/256, n%256)
-	d.self.HTTP, d.self.RPC, d.self.Gossip = d.ip+":4700", d.ip+":4701", d.ip+":4702"
+	d.self.HTTP = d.ip + ":4700"
+	d.self.RPC = d.ip + ":4701"
+	d.self.Gossip = d.ip + ":4702"
 }
 
 func (d *node) save(m state.Map) error {

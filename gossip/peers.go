@@ -153,7 +153,8 @@ func (t *peerTable) all() (list []Peer) {
 func (t *peerTable) sample(n int) (picked []Peer) {
 	seen := 0
 	for _, p := range t.each {
-		if seen++; seen <= n {
+		seen++
+		if seen <= n {
 			picked = append(picked, p)
 		} else if i := rand.IntN(seen); i < n {
 			picked[i] = p

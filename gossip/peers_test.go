@@ -25,7 +25,8 @@ func mlNode(p Peer) *memberlist.Node {
 
 func TestPeerTableTracksLatestStart(t *testing.T) {
 	tab := testTable()
-	first, second := Peer{ID: nodeID(2), Boot: 1, RPC: "a:1"}, Peer{ID: nodeID(2), Boot: 2, RPC: "b:1"}
+	first := Peer{ID: nodeID(2), Boot: 1, RPC: "a:1"}
+	second := Peer{ID: nodeID(2), Boot: 2, RPC: "b:1"}
 	tab.NotifyJoin(mlNode(first))
 	tab.NotifyJoin(mlNode(second))
 	if p, _ := tab.peer(nodeID(2)); p != second {
@@ -125,7 +126,8 @@ func TestLogLevels(t *testing.T) {
 			t.Fatal(n, err)
 		}
 	}
-	if got := log.String(); strings.Contains(got, "quiet") || !strings.Contains(got, `"memberlist: told"`) || !strings.Contains(got, `"memberlist: odd"`) {
+	got := log.String()
+	if strings.Contains(got, "quiet") || !strings.Contains(got, `"memberlist: told"`) || !strings.Contains(got, `"memberlist: odd"`) {
 		t.Fatalf("got %s", got)
 	}
 }

@@ -42,7 +42,8 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, moved bo
 		}
 		next := jitter(g.opt.RejoinInterval)
 		wasIsolated := isolated
-		switch isolated = g.table.isEmpty(); {
+		isolated = g.table.isEmpty()
+		switch {
 		case isolated:
 			g.exchangeWithSeed(ctx, missing, round)
 			isolatedRounds++

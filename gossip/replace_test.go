@@ -36,7 +36,9 @@ func TestReplace(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 4)
 		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
-		dead, successor, g := nodes[3], newNode(t, net, 5), nodes[0].g
+		dead := nodes[3]
+		successor := newNode(t, net, 5)
+		g := nodes[0].g
 		before := targets(t, g.Map(), dead.self.ID)
 		successor.join(nodes[0].self.RPC) // It first gets its own slot.
 		nodes = append(nodes, successor)
@@ -135,7 +137,8 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		m = nodes[0].g.Map()
 		r, _ := m.Member(dead.self.ID)
-		if successor, _ := m.Member(fresh.self.ID); r.State != state.Removed || r.Successor != fresh.self.ID || successor.State != state.Joining || successor.Name != "n4" {
+		successor, _ := m.Member(fresh.self.ID)
+		if r.State != state.Removed || r.Successor != fresh.self.ID || successor.State != state.Joining || successor.Name != "n4" {
 			t.Errorf("the dead member is %+v, the successor %+v", r, successor)
 		}
 		if got := targets(t, m, fresh.self.ID); len(before) == 0 || !slices.Equal(got, before) {
@@ -163,7 +166,8 @@ func TestReplacedByAnother(t *testing.T) {
 			t.Fatal(err)
 		}
 		fresh := newNode(t, nodes[0].net, 4)
-		fresh.disk, fresh.replace = nodes[0].g.Map(), nodes[2].self.ID
+		fresh.disk = nodes[0].g.Map()
+		fresh.replace = nodes[2].self.ID
 		if err := fresh.tryStart(); !errors.Is(err, state.ErrInvalid) || fresh.saves > 0 {
 			t.Errorf("started with %d saved changes: %v", fresh.saves, err)
 		}
@@ -198,8 +202,10 @@ func TestLostDisk(t *testing.T) {
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
 		nodes[2].crash()
 		lose := func(n int) (*node, *journal) {
-			d, log := newNode(t, net, n), &journal{}
-			d.self.Name, d.logger = "n3", slog.New(slog.NewTextHandler(log, nil))
+			d := newNode(t, net, n)
+			log := &journal{}
+			d.self.Name = "n3"
+			d.logger = slog.New(slog.NewTextHandler(log, nil))
 			d.move(3)
 			return d, log
 		}

@@ -45,7 +45,8 @@ func TestRealSockets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, port, _ := net.SplitHostPort(g.Addresses().Gossip); port == "0" || !strings.HasPrefix(g.Addresses().Gossip, "127.0.0.1:") {
+		_, port, _ := net.SplitHostPort(g.Addresses().Gossip)
+		if port == "0" || !strings.HasPrefix(g.Addresses().Gossip, "127.0.0.1:") {
 			t.Fatalf("advertises %s", g.Addresses().Gossip)
 		}
 		mu.Lock()

@@ -128,8 +128,14 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 			// state.NewCluster has already used the first version of this start.
 			self.Version = old.Version + 1
 		}
-		self.State, self.InSync, self.Epoch, self.Starts, self.SavedEpoch = old.State, old.InSync, old.Epoch, old.Starts, old.SavedEpoch
-		self.Losses, self.Restored, self.LastBucketChange = old.Losses, old.Restored, old.LastBucketChange
+		self.State = old.State
+		self.InSync = old.InSync
+		self.Epoch = old.Epoch
+		self.Starts = old.Starts
+		self.SavedEpoch = old.SavedEpoch
+		self.Losses = old.Losses
+		self.Restored = old.Restored
+		self.LastBucketChange = old.LastBucketChange
 	} else if self.State == 0 {
 		self.State = state.Joining
 	}

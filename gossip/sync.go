@@ -137,7 +137,8 @@ func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay
 		if err != nil {
 			s.g.logger.Debug("map exchange failed", "peer", s.g.name(id), "id", id, "err", err)
 		}
-		if delay = exchangePause; progress {
+		delay = exchangePause
+		if progress {
 			failures = 0
 		} else {
 			failures++
@@ -201,7 +202,8 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 	if err != nil {
 		return false, err
 	}
-	hash, after := s.g.current.Load().hashOf(remote), s.g.MapHash()
+	hash := s.g.current.Load().hashOf(remote)
+	after := s.g.MapHash()
 	s.g.table.setMapHash(id, hash)
 	s.g.recordConfirmation(id, remote)
 	s.g.recordAdmission(id, remote)

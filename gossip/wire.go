@@ -19,7 +19,8 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 	if !c.Reading() {
 		b = m.Append(nil)
 	}
-	if c.Bytes(1, &b, state.MaxMapBytes); !c.Reading() {
+	c.Bytes(1, &b, state.MaxMapBytes)
+	if !c.Reading() {
 		return
 	}
 	if b == nil {

@@ -20,14 +20,16 @@ func exchanged() []rpctest.Message {
 	}), exchangeMethod.Request)
 	exchange.NeverEmpty = true
 	a := state.Delta{Hash: 1, Summary: state.Summary{Members: []uint64{2, 3}, Buckets: 4}, SavedEpochs: []uint64{0, 5}, Rest: exchange.Full.(state.Map)}
-	offer, reply := rpctest.Of("offer", Offer{a, true}, offerMethod.Request), rpctest.Of("offer-reply", Reply{a, true}, offerMethod.Reply)
+	offer := rpctest.Of("offer", Offer{a, true}, offerMethod.Request)
+	reply := rpctest.Of("offer-reply", Reply{a, true}, offerMethod.Reply)
 	offer.NeverEmpty, reply.NeverEmpty = true, true
 	return []rpctest.Message{exchange, offer, reply}
 }
 
 func TestExchangeMessage(t *testing.T) {
 	rpctest.Check(t, exchanged())
-	refuses, exchange := rpctest.ExpectMalformed(t), rpctest.DecodeError(exchangeMethod.Request)
+	refuses := rpctest.ExpectMalformed(t)
+	exchange := rpctest.DecodeError(exchangeMethod.Request)
 	refuses("no map", exchange, nil, "map is missing")
 	refuses("bad map", exchange, rpctest.Text(nil, 1, "x"), "malformed")
 }
@@ -37,7 +39,8 @@ func FuzzExchangeMessage(f *testing.F) { rpctest.Fuzz(f, exchanged()) }
 func TestExchangeOverTheWire(t *testing.T) {
 	want := exchanged()[0].Full.(state.Map)
 	caller, _, addr := rpctest.Pair(t, HandleExchange(func(context.Context, state.Map) (state.Map, error) { return want, nil }))
-	if got, err := (RPCExchanger{caller}).Exchange(t.Context(), AnyNode, addr, state.Map{}); err != nil || !reflect.DeepEqual(got, want) {
+	got, err := (RPCExchanger{caller}).Exchange(t.Context(), AnyNode, addr, state.Map{})
+	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	if _, err := (RPCExchanger{caller}).Exchange(t.Context(), ring.NodeID{9}, addr, state.Map{}); !errors.Is(err, rpc.ErrUnreachable) {

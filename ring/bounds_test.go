@@ -19,7 +19,8 @@ func least(nodes int) int {
 // fair share.
 func loads(r *Ring) (highest, lowest float64) {
 	fair := fairShare(r)
-	highest, lowest = 0, math.Inf(1)
+	highest = 0
+	lowest = math.Inf(1)
 	for _, m := range r.Members() {
 		highest = max(highest, float64(r.Load(m.ID))/fair)
 		lowest = min(lowest, float64(r.Load(m.ID))/fair)
@@ -129,7 +130,9 @@ func TestMovesByWeight(t *testing.T) {
 func TestPartitionsFor(t *testing.T) {
 	for members := 2; members <= MaxMembers; members++ {
 		q := PartitionsFor(members)
-		if enough, half := (Config{q, 1}).MaxBalancedMembers(), (Config{q / 2, 1}).MaxBalancedMembers(); enough < members || half >= members {
+		enough := (Config{q, 1}).MaxBalancedMembers()
+		half := (Config{q / 2, 1}).MaxBalancedMembers()
+		if enough < members || half >= members {
 			t.Fatalf("%d members: %d partitions serve %d, and half as many %d", members, q, enough, half)
 		}
 	}
@@ -144,7 +147,8 @@ func BenchmarkLarge(b *testing.B) {
 	for _, nodes := range []int{100, 300, 1000} {
 		for _, q := range []int{1024, PartitionsFor(nodes)} {
 			b.Run(fmt.Sprintf("nodes=%d/partitions=%d", nodes, q), func(b *testing.B) {
-				cfg, members := Config{q, 3}, equals(0, nodes)
+				cfg := Config{q, 3}
+				members := equals(0, nodes)
 				before := mustNew(b, cfg, members)
 				moved, needed := 0, 0
 				b.ReportAllocs()

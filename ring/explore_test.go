@@ -175,7 +175,8 @@ func (e *explorer) hear(s scene, node int) {
 // learn gives a node a fact, and the facts that the same record implies. A new placement hash
 // resets the node's progress.
 func (e *explorer) learn(s scene, node, at int) scene {
-	before, news := e.of(&s, node).stamp, e.facts[at]
+	before := e.of(&s, node).stamp
+	news := e.facts[at]
 	for i, f := range e.facts {
 		if i == at || f.node == news.node && news.kind <= clears && f.kind < news.kind {
 			s.known[node] |= 1 << i
@@ -189,7 +190,8 @@ func (e *explorer) learn(s scene, node, at int) scene {
 
 // change advances a node one step towards setting or clearing its bit.
 func (e *explorer) change(s scene, node int) {
-	o, me := e.of(&s, node), uint8(1)<<node
+	o := e.of(&s, node)
+	me := uint8(1) << node
 	kind := clears
 	if o.pending&me != 0 && (e.outOfTurn || o.turn&me != 0) && (e.settlesUnannounced || o.filling&me != 0) {
 		kind = settles
@@ -346,7 +348,8 @@ func TestOverlappingJoins(t *testing.T) {
 		t.Error("a read misses a write")
 	}
 	e := newExplorer(t, 3, members, owners, facts...)
-	if e.settlesUnannounced = true; !e.misses() {
+	e.settlesUnannounced = true
+	if !e.misses() {
 		t.Error("no read misses a write although a node may settle without an announcement")
 	}
 }

@@ -204,7 +204,8 @@ func divide(total fraction, recipients []recipient) []fraction {
 		}
 		// Clamp the side (above the maximum or below the minimum) with the larger total violation.
 		// Those recipients stay at their limits however the rest is redistributed.
-		clampToMax, taken := over >= under, uint64(0)
+		clampToMax := over >= under
+		taken := uint64(0)
 		open = slices.DeleteFunc(open, func(i int) bool {
 			p, limit := recipients[i], recipients[i].minShare
 			closed := total.num*p.weight <= limit*unit
@@ -301,7 +302,9 @@ func rankMembers(partitions int, members []Member, rates []uint64) []candidate {
 		// Use the midpoint of the rank's interval: 1-u = 1 - (2r+1)/2Q, as a fraction of 2^64.
 		logs[r] = negLog2(uint64(2*(partitions-r)-1) << (64 - bits.Len(uint(partitions))))
 	}
-	ranks, ties, scratch := make([]uint16, partitions), make([]uint32, partitions), make([]uint64, partitions)
+	ranks := make([]uint16, partitions)
+	ties := make([]uint32, partitions)
+	scratch := make([]uint64, partitions)
 	for i, m := range members {
 		rankPartitions(m.slot(), ranks, ties, scratch)
 		for p, r := range ranks {
@@ -429,7 +432,8 @@ func (p *placer) raiseToFloors() {
 // replaces the worst-ranked one. It reports whether it found such a partition.
 func (p *placer) takeOverPartition(member uint16, minDonorLoad func(quota) int) bool {
 	var best candidate
-	partition, donor := -1, uint16(0)
+	partition := -1
+	donor := uint16(0)
 	for at := range p.partitions {
 		row := p.row(at)
 		position := slices.IndexFunc(row, func(c candidate) bool { return c.member == member })
@@ -437,7 +441,9 @@ func (p *placer) takeOverPartition(member uint16, minDonorLoad func(quota) int) 
 			continue
 		}
 		if from, ok := p.findDonor(at, member, minDonorLoad); ok {
-			best, partition, donor = row[position], at, from
+			best = row[position]
+			partition = at
+			donor = from
 		}
 	}
 	if partition < 0 {
@@ -550,7 +556,8 @@ func (z *zoneRules) fullZones(set []uint16) int {
 // replicas of every partition by weight, subject to the zone rules and to at most one replica of a
 // partition per member.
 func (z *zoneRules) quotas(partitions, width int, members []Member) ([]quota, []uint64) {
-	quotas, rates := make([]quota, len(members)), make([]uint64, len(members))
+	quotas := make([]quota, len(members))
+	rates := make([]uint64, len(members))
 	var weights uint64
 	for zone, share := range divide(fraction{uint64(width), 1}, z.zoneRecipients(members)) {
 		zoneMembers := z.membersOf(zone)

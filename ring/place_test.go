@@ -22,7 +22,8 @@ func TestNegLog2(t *testing.T) {
 		if x == 0 {
 			continue
 		}
-		got, want := float64(negLog2(x))/(1<<logBits), 64-math.Log2(float64(x))
+		got := float64(negLog2(x)) / (1 << logBits)
+		want := 64 - math.Log2(float64(x))
 		if math.Abs(got-want) > 1e-11 {
 			t.Errorf("-log2(%d/2^64) is %.15f, want %.15f", x, got, want)
 		}
@@ -86,7 +87,8 @@ func TestAssignByScoreIsGreedy(t *testing.T) {
 			}
 			return a.partition - b.partition
 		})
-		sets, load := make([][]uint16, cfg.Partitions), make([]int, len(members))
+		sets := make([][]uint16, cfg.Partitions)
+		load := make([]int, len(members))
 		for _, c := range pairs {
 			set := sets[c.partition]
 			if len(set) < r.width && load[c.member] < p.quotas[c.member].ceiling && p.zones.allows(set, c.member) {
@@ -192,7 +194,9 @@ func TestTakeOverPartitionChoosesByRank(t *testing.T) {
 		}
 		own := row[slices.IndexFunc(row, func(c candidate) bool { return c.member == 6 })]
 		if leaver >= 0 && (want.score == 0 || own.compare(want.candidate) < 0) {
-			want.candidate, want.partition, want.leaver = own, partition, uint16(leaver)
+			want.candidate = own
+			want.partition = partition
+			want.leaver = uint16(leaver)
 		}
 	}
 	before := slices.Clone(p.targets[want.partition])

@@ -94,7 +94,8 @@ func TestQuorumsOverlap(t *testing.T) {
 			for _, read := range all {
 				// If the reader's view is older, each node that has changed its bit since rejects
 				// the read, because its placement hash differs.
-				if err := missed(replicas, write.writers(), write.extra(), read.owners&^(read.settled^write.settled)); err != nil {
+				err := missed(replicas, write.writers(), write.extra(), read.owners&^(read.settled^write.settled))
+				if err != nil {
 					t.Fatalf("N=%d, written under %05b, read under the older %05b: %v", replicas, write, read, err)
 				}
 				// If the reader's view is newer, each node that has become in sync since was

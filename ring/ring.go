@@ -113,7 +113,8 @@ func New(cfg Config, members []Member) (*Ring, error) {
 	slices.SortFunc(sorted, func(a, b Member) int { return a.slot().Compare(b.slot()) })
 	r := &Ring{cfg: cfg, members: sorted, ids: make([]NodeID, len(sorted)), byID: make([]uint16, len(sorted))}
 	for i, m := range sorted {
-		r.ids[i], r.byID[i] = m.ID, uint16(i)
+		r.ids[i] = m.ID
+		r.byID[i] = uint16(i)
 		if !m.Draining {
 			r.width++
 		}
@@ -148,7 +149,8 @@ func checkMembers(members []Member) error {
 	if len(members) > MaxMembers {
 		return fmt.Errorf("%w: %d members exceed the limit of %d", ErrMember, len(members), MaxMembers)
 	}
-	ids, slots := make(map[NodeID]bool, len(members)), make(map[NodeID]NodeID, len(members))
+	ids := make(map[NodeID]bool, len(members))
+	slots := make(map[NodeID]NodeID, len(members))
 	for _, m := range members {
 		switch other, taken := slots[m.slot()]; {
 		case m.ID.IsZero():

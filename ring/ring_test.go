@@ -52,7 +52,9 @@ func TestNewRejectsInvalidInput(t *testing.T) {
 func TestRingInvariants(t *testing.T) {
 	eachCluster(t, func(t *testing.T, _ *rand.Rand, cfg Config, members []Member) {
 		r := mustNew(t, cfg, members)
-		byID, zones, eligible := map[NodeID]Member{}, map[string]int{}, 0
+		byID := map[NodeID]Member{}
+		zones := map[string]int{}
+		eligible := 0
 		for _, m := range members {
 			byID[m.ID] = m
 			if !m.Draining {
@@ -62,7 +64,8 @@ func TestRingInvariants(t *testing.T) {
 		}
 		sum := map[NodeID]int{}
 		for p := range cfg.Partitions {
-			targets, order := r.Targets(p), slices.Collect(r.Order(p))
+			targets := r.Targets(p)
+			order := slices.Collect(r.Order(p))
 			if len(targets) != min(cfg.Replicas, eligible) || !slices.Equal(order[:len(targets)], targets) {
 				t.Errorf("partition %d: targets %v, order %v", p, targets, order)
 			}
@@ -187,7 +190,8 @@ func TestMembersIsACopy(t *testing.T) {
 
 func TestDiff(t *testing.T) {
 	members := equals(1, 6)
-	from, to := mustNew(t, Config{64, 3}, members[:5]), mustNew(t, Config{64, 3}, members)
+	from := mustNew(t, Config{64, 3}, members[:5])
+	to := mustNew(t, Config{64, 3}, members)
 	moves := Diff(from, to)
 	if !slices.IsSortedFunc(moves, func(a, b Move) int { return a.Partition - b.Partition }) || len(moves) == 0 {
 		t.Fatalf("moves: %+v", moves)

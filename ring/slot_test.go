@@ -8,7 +8,8 @@ import (
 
 // replace gives the slots of a random subset of the members to new nodes.
 func replace(rng *rand.Rand, members []Member) (after []Member, successors map[NodeID]NodeID) {
-	after, successors = slices.Clone(members), map[NodeID]NodeID{}
+	after = slices.Clone(members)
+	successors = map[NodeID]NodeID{}
 	for i, id := range names(rng.IntN(1<<30)+1<<30, len(members)) {
 		if rng.IntN(3) == 0 {
 			successors[after[i].ID] = id
@@ -40,7 +41,8 @@ func TestReplacementPreservesPlacement(t *testing.T) {
 			for id := range before.Order(p) {
 				order = append(order, successor(id))
 			}
-			if got := slices.Collect(after.Order(p)); !slices.Equal(got, order) || !slices.Equal(after.Targets(p), order[:before.width]) {
+			got := slices.Collect(after.Order(p))
+			if !slices.Equal(got, order) || !slices.Equal(after.Targets(p), order[:before.width]) {
 				t.Errorf("partition %d: order %v, targets %v, want %v", p, got, after.Targets(p), order)
 			}
 		}

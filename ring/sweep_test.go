@@ -23,12 +23,14 @@ func TestSweep(t *testing.T) {
 	} {
 		for nodes := c.from; nodes <= c.to; nodes += c.step {
 			cfg := Config{c.q, c.replicas}
-			highest, lowest := 0.0, math.Inf(1)
+			highest := 0.0
+			lowest := math.Inf(1)
 			for set := range *sweepSets {
 				r := mustNew(t, cfg, equals(1000*nodes+set, nodes))
 				checkLoads(t, r)
 				high, low := loads(r)
-				highest, lowest = max(highest, high), min(lowest, low)
+				highest = max(highest, high)
+				lowest = min(lowest, low)
 			}
 			join, leave := ratios(t, cfg, nodes, *sweepSets)
 			fmt.Printf("%5d  %d %5d  %8.3f  %8.3f  %5.3f  %5.3f\n", c.q, c.replicas, nodes, highest, lowest, join, leave)

@@ -112,7 +112,8 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 	}
 	var changed []bool // nil means that all partitions changed
 	if prev != nil && prev.ring == r {
-		if changed = v.changedSince(prev); prev.epoch == epoch && !slices.Contains(changed, true) {
+		changed = v.changedSince(prev)
+		if prev.epoch == epoch && !slices.Contains(changed, true) {
 			return prev
 		}
 	}
@@ -171,7 +172,9 @@ func (v *View) changedSince(prev *View) []bool {
 // the start of the list, so the cost does not depend on the cluster size.
 func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 	r := v.ring
-	inSync, pending, inSyncTargets := make([]NodeID, 0, numInSync), []NodeID{}, 0
+	inSync := make([]NodeID, 0, numInSync)
+	pending := []NodeID{}
+	inSyncTargets := 0
 	for place, i := range r.row(p) {
 		target := place < r.width
 		if !target && len(inSync) == numInSync && numBootstrapping == 0 {
@@ -179,11 +182,13 @@ func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 		}
 		switch h := &v.members[i]; {
 		case h.isInSync(p):
-			if inSync = append(inSync, r.ids[i]); target {
+			inSync = append(inSync, r.ids[i])
+			if target {
 				inSyncTargets++
 			}
 		case h.isBootstrapping(p):
-			pending, numBootstrapping = append(pending, r.ids[i]), numBootstrapping-1
+			pending = append(pending, r.ids[i])
+			numBootstrapping = numBootstrapping - 1
 		case target:
 			pending = append(pending, r.ids[i])
 		}
@@ -289,7 +294,9 @@ func (v *View) Placement(p int) Placement { return v.placements[p] }
 // useful fallbacks for reads but already receive every write.
 func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 	return func(yield func(NodeID) bool) {
-		r, inSync, owners := v.ring, 0, len(v.placements[p].Owners)
+		r := v.ring
+		inSync := 0
+		owners := len(v.placements[p].Owners)
 		for place, i := range r.row(p) {
 			if h := &v.members[i]; h.isInSync(p) {
 				inSync++

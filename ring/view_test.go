@@ -16,7 +16,8 @@ func eachView(t *testing.T, check func(t *testing.T, v *View, settled func(NodeI
 			id NodeID
 			p  int
 		}
-		bits, percent := map[at]bool{}, rng.IntN(101)
+		bits := map[at]bool{}
+		percent := rng.IntN(101)
 		for _, m := range members {
 			for p := range cfg.Partitions {
 				bits[at{m.ID, p}] = rng.IntN(100) < percent
@@ -51,7 +52,8 @@ func TestPlacementLists(t *testing.T) {
 				t.Errorf("placement %+v, want owners %v, pending %v, outgoing %v", pl, owners, pending, outgoing)
 			}
 			_, _, _ = append(pl.Owners, NodeID{}), append(pl.Pending, NodeID{}), append(pl.Outgoing, NodeID{}) // must not write into v
-			if again := v.Placement(p); !slices.Equal(again.Pending, pending) || !slices.Equal(again.Outgoing, outgoing) {
+			again := v.Placement(p)
+			if !slices.Equal(again.Pending, pending) || !slices.Equal(again.Outgoing, outgoing) {
 				t.Errorf("partition %d: appending to a list changed another", p)
 			}
 			if pl.Hash == 0 || pl.Hash != placementHash(0, owners, pending, outgoing) {
@@ -60,7 +62,8 @@ func TestPlacementLists(t *testing.T) {
 			if got := slices.Collect(v.Fallbacks(p)); !slices.Equal(got, fallbacks) {
 				t.Errorf("partition %d: fallbacks %v, want %v", p, got, fallbacks)
 			}
-			if writers := pl.AppendWriters(nil); !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) || pl.ExtraAcks() != len(pending)+len(outgoing) {
+			writers := pl.AppendWriters(nil)
+			if !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) || pl.ExtraAcks() != len(pending)+len(outgoing) {
 				t.Errorf("partition %d: writers %v, %d extra", p, writers, pl.ExtraAcks())
 			}
 		}
@@ -70,7 +73,8 @@ func TestPlacementLists(t *testing.T) {
 // naiveVoters returns the number of owners as the documentation of Placement defines it.
 func naiveVoters(r *Ring, p int, settled func(NodeID, int) bool) int {
 	whole := slices.DeleteFunc(slices.Collect(r.Order(p)), func(id NodeID) bool { return !settled(id, p) })
-	voters, targets := min(len(whole), r.Config().Replicas), r.Targets(p)
+	voters := min(len(whole), r.Config().Replicas)
+	targets := r.Targets(p)
 	for _, id := range targets {
 		if !slices.Contains(whole, id) {
 			return voters
@@ -254,8 +258,10 @@ func BenchmarkPlacement(b *testing.B) {
 // view with one that is computed without a predecessor.
 func TestIncrementalViewMatchesFullRebuild(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
-	r, other := mustNew(t, Config{64, 3}, equals(1, 6)), mustNew(t, Config{64, 3}, equals(1, 5))
-	holdings, epoch := map[NodeID]MemberPartitions{}, uint64(0)
+	r := mustNew(t, Config{64, 3}, equals(1, 6))
+	other := mustNew(t, Config{64, 3}, equals(1, 5))
+	holdings := map[NodeID]MemberPartitions{}
+	epoch := uint64(0)
 	next := func(prev *View, r *Ring) *View {
 		return NextView(prev, r, epoch, func(id NodeID) MemberPartitions { return holdings[id] })
 	}
@@ -322,7 +328,8 @@ func TestBootstrappingNodeStaysPending(t *testing.T) {
 	if v.CanMarkInSync(last, 0) || len(v.PartitionsToBootstrap(last)) > 0 {
 		t.Error("a node that is not a target may become an owner")
 	}
-	if again := viewWith(MemberPartitions{Bootstrapping: []byte{1}, Announcement: 2}); again.Placement(0).Hash == v.Placement(0).Hash {
+	again := viewWith(MemberPartitions{Bootstrapping: []byte{1}, Announcement: 2})
+	if again.Placement(0).Hash == v.Placement(0).Hash {
 		t.Error("two announcements have the same placement hash")
 	}
 }

@@ -169,7 +169,8 @@ func (a *advertiser) countPeers(ctx context.Context, routes []route) map[netip.A
 	members := a.peers.knownMap().Members
 	for i, r := range routes {
 		// Do not query a member that is known to respond. A transfer may be saturating that connection.
-		if k := slices.IndexFunc(members, func(m state.Member) bool { return m.RPC == r.peer && m.ID != a.peers.self && m.State != state.Removed }); k >= 0 && a.peers.isReachable(members[k]) {
+		k := slices.IndexFunc(members, func(m state.Member) bool { return m.RPC == r.peer && m.ID != a.peers.self && m.State != state.Removed })
+		if k >= 0 && a.peers.isReachable(members[k]) {
 			responses[i] = response{r.source, members[k].ID}
 			continue
 		}

@@ -82,7 +82,8 @@ func (a *advertiser) checkConfigured(ctx context.Context) {
 // advertise publishes the addresses that the node should have now.
 func (a *advertiser) advertise(ctx context.Context) error {
 	g := a.peers.gossip()
-	old, ip := g.Addresses(), a.nextIP(ctx, g.Map())
+	old := g.Addresses()
+	ip := a.nextIP(ctx, g.Map())
 	if ip == a.chosenIP {
 		return g.SetAddresses(ctx, old) // A configured host name may lead to a new IP address.
 	}
@@ -105,7 +106,8 @@ func (a *advertiser) nextIP(ctx context.Context, m state.Map) netip.Addr {
 		return current
 	}
 	others := slices.DeleteFunc(slices.Clone(m.Members), func(r state.Member) bool { return r.ID == a.peers.self || r.State == state.Removed })
-	isLost, preferred := !a.machine.owns(current), netip.Addr{}
+	isLost := !a.machine.owns(current)
+	preferred := netip.Addr{}
 	switch {
 	case isLost:
 	case slices.ContainsFunc(others, func(r state.Member) bool { return !a.peers.isReachable(r) }):
@@ -120,7 +122,8 @@ func (a *advertiser) nextIP(ctx context.Context, m state.Map) netip.Addr {
 	if len(routes) == 0 && !isLost {
 		return current
 	}
-	if a.candidate = a.chooseIP(ctx, routes, preferred); a.candidate.IsValid() && (isLost || a.candidate == previous) {
+	a.candidate = a.chooseIP(ctx, routes, preferred)
+	if a.candidate.IsValid() && (isLost || a.candidate == previous) {
 		return a.candidate
 	}
 	return current

@@ -17,7 +17,8 @@ func TestAddressOfAnotherMachineIsNotAdvertised(t *testing.T) {
 	if err := n.loadCerts(); err != nil || n.cfg.AdvertiseHTTP != cfg.AdvertiseHTTP {
 		t.Errorf("the node advertises %s: %v", n.cfg.AdvertiseHTTP, err)
 	}
-	if own := sourceAddr(netip.MustParseAddr("127.0.0.1")).String(); !n.machine.resolvesToListener(t.Context(), own, ":4700") {
+	own := sourceAddr(netip.MustParseAddr("127.0.0.1")).String()
+	if !n.machine.resolvesToListener(t.Context(), own, ":4700") {
 		t.Errorf("%s does not count as this machine's address", own)
 	}
 }

@@ -59,7 +59,8 @@ func (r registers) EpochAbove(epoch uint64) error { return r.n.nextEpoch(epoch) 
 
 func (n *Node) sampleBackups(s *diagnosis.Sample) {
 	h := n.backups.Health()
-	if s.BackupMaxAge = n.cfg.BackupMaxAge; !h.Last.IsZero() {
+	s.BackupMaxAge = n.cfg.BackupMaxAge
+	if !h.Last.IsZero() {
 		s.BackupAge = max(n.clock.Now().Sub(h.Last), 1)
 	}
 	if h.Err != nil {

@@ -76,7 +76,8 @@ func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange)
 func (b bucketChanges) tryChange(ctx context.Context, change registryChange, unresponsive []ring.NodeID) (next, started bucket.Registry, err error) {
 	next, err = b.n.gossip.Load().UpdateBuckets(func(current bucket.Registry) (bucket.Registry, error) {
 		next, err := change(current)
-		if started = current.NewIncarnations(next); len(started) > 0 {
+		started = current.NewIncarnations(next)
+		if len(started) > 0 {
 			return current, err
 		}
 		return next, err

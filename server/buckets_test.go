@@ -38,7 +38,8 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	const keys = 200
 	for i := range keys {
 		for _, b := range []string{"b", "other"} {
-			if status, text := nodes[i%3].request("PUT", fmt.Sprintf("/v1/buckets/%s/keys/k%d?consistency=all", b, i), "old"); status != 204 {
+			status, text := nodes[i%3].request("PUT", fmt.Sprintf("/v1/buckets/%s/keys/k%d?consistency=all", b, i), "old")
+			if status != 204 {
 				t.Fatal(status, text)
 			}
 		}
@@ -49,11 +50,13 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	for i := range keys {
 		at := nodes[i%3]
 		for _, level := range []string{"one", "quorum", "all"} {
-			if status, text := at.request("GET", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=%s", i, level), ""); status != 404 {
+			status, text := at.request("GET", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=%s", i, level), "")
+			if status != 404 {
 				t.Fatalf("at %s: %d %s", level, status, text)
 			}
 		}
-		if status, text := at.request("PUT", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), "new"); status != 204 {
+		status, text := at.request("PUT", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), "new")
+		if status != 204 {
 			t.Fatal(status, text)
 		}
 	}
@@ -78,13 +81,15 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	})
 	for i := range keys {
 		for b, want := range map[string]string{"b": "new", "other": "old"} {
-			if status, text := nodes[i%3].request("GET", fmt.Sprintf("/v1/buckets/%s/keys/k%d", b, i), ""); status != 200 || text != want {
+			status, text := nodes[i%3].request("GET", fmt.Sprintf("/v1/buckets/%s/keys/k%d", b, i), "")
+			if status != 200 || text != want {
 				t.Fatalf("%s/k%d: %d %s", b, i, status, text)
 			}
 		}
 	}
 	// All nodes have the new properties once the request returns.
-	if status, text := nodes[2].request("PUT", "/v1/buckets/b?confirm=b", `{"max_value_bytes":3}`); status != 200 || strings.Contains(text, "pending") {
+	status, text := nodes[2].request("PUT", "/v1/buckets/b?confirm=b", `{"max_value_bytes":3}`)
+	if status != 200 || strings.Contains(text, "pending") {
 		t.Fatal(status, text)
 	}
 	for _, p := range nodes {
@@ -172,7 +177,8 @@ func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 		t.Fatal(status, text)
 	}
 	nodes[1].shut()
-	if status, text := nodes[0].request("DELETE", "/v1/buckets/b?confirm=b", ""); status != 200 || !strings.Contains(text, `"pending":["n2"]`) {
+	status, text := nodes[0].request("DELETE", "/v1/buckets/b?confirm=b", "")
+	if status != 200 || !strings.Contains(text, `"pending":["n2"]`) {
 		t.Fatal(status, text)
 	}
 	back, err := New(Options{Config: configure(t, dir, "n2")})

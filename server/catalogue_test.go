@@ -99,7 +99,8 @@ func gatherTypes(t *testing.T, n *proc) map[string]string {
 		}
 		if f.GetType() == dto.MetricType_HISTOGRAM && strings.HasPrefix(f.GetName(), "starling_") {
 			for _, m := range f.GetMetric() {
-				if h := m.GetHistogram(); len(h.GetBucket()) == 0 || h.Schema == nil && f.GetName() != "starling_store_wal_fsync_seconds" {
+				h := m.GetHistogram()
+				if len(h.GetBucket()) == 0 || h.Schema == nil && f.GetName() != "starling_store_wal_fsync_seconds" {
 					t.Errorf("%s has %d classic buckets, native: %v; want both", f.GetName(), len(h.GetBucket()), h.Schema != nil)
 				}
 			}

@@ -268,7 +268,8 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) (check peerCheck
 		remote state.Map
 		err    error
 	}
-	responses, known := make(chan response, len(addrs)), saved.Summarize()
+	responses := make(chan response, len(addrs))
+	known := saved.Summarize()
 	for _, addr := range addrs {
 		go func() {
 			node, remote, err := n.checkPeer(ctx, addr, known)
@@ -515,7 +516,8 @@ func (n *Node) exchange(_ context.Context, remote state.Map) (state.Map, error) 
 func (n *Node) becomeActive() {
 	g := n.gossip.Load()
 	self, _ := g.Map().Member(n.id)
-	if v := n.local.View(); len(self.Losses.Behind) > 0 && !slices.ContainsFunc(self.Losses.Behind.List(), v.IsUnderReplicated) {
+	v := n.local.View()
+	if len(self.Losses.Behind) > 0 && !slices.ContainsFunc(self.Losses.Behind.List(), v.IsUnderReplicated) {
 		// The partitions that this node has not caught up on are fully replicated on other members,
 		// so stop tracking them. If the update fails, it is retried after the next round.
 		_ = g.Update(func(m *state.Member) { m.Losses.Behind = nil })

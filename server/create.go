@@ -66,7 +66,8 @@ func (m *misdirectedCalls) record(call rpc.MisdirectedCall) (shouldLog bool) {
 	defer m.mu.Unlock()
 	now := time.Now()
 	m.last, m.at = call, now
-	if shouldLog = m.reported.IsZero() || now.Sub(m.reported) >= misdirectedLogInterval; shouldLog {
+	shouldLog = m.reported.IsZero() || now.Sub(m.reported) >= misdirectedLogInterval
+	if shouldLog {
 		m.reported = now
 	}
 	return shouldLog

@@ -68,7 +68,8 @@ func freeAddrs(t testing.TB, n int) (addrs []string) {
 			continue
 		}
 		_ = l.Close()
-		if addrs = append(addrs, addr); len(addrs) == n {
+		addrs = append(addrs, addr)
+		if len(addrs) == n {
 			return addrs
 		}
 	}
@@ -85,18 +86,21 @@ func TestFirstNodeWithLostDiskAbandonsNewCluster(t *testing.T) {
 	if code, body := nodes[0].request("PUT", key+"?consistency=all", "precious"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
-	addr, cluster := "STARLING_RPC="+nodes[0].RPCAddr(), nodes[0].gossip.Load().Map().Settings.Cluster
+	addr := "STARLING_RPC=" + nodes[0].RPCAddr()
+	cluster := nodes[0].gossip.Load().Map().Settings.Cluster
 	nodes[0].shut()
 
 	dir := t.TempDir()
 	empty := launch(t, dir, "n1", addr)
 	waittest.Eventually(t, "a call from the old cluster", empty.says("address belongs to member", nodes[0].id.String(), "mount it", "--join", dir))
 	for method, path := range map[string]string{"GET": key, "PUT": key, "POST": "/v1/buckets/b/batch"} {
-		if code, body := empty.request(method, path, "x"); code != 503 || !strings.Contains(body, "/problems/not-ready") || !strings.Contains(body, nodes[0].id.String()) {
+		code, body := empty.request(method, path, "x")
+		if code != 503 || !strings.Contains(body, "/problems/not-ready") || !strings.Contains(body, nodes[0].id.String()) {
 			t.Errorf("%s: %d %s", method, code, body)
 		}
 	}
-	if code, body := empty.request("GET", "/v1/cluster", ""); code != 200 || !strings.Contains(body, `"cluster_id":""`) || !strings.Contains(body, nodes[0].id.String()) {
+	code, body := empty.request("GET", "/v1/cluster", "")
+	if code != 200 || !strings.Contains(body, `"cluster_id":""`) || !strings.Contains(body, nodes[0].id.String()) {
 		t.Errorf("the cluster: %d %s", code, body)
 	}
 
@@ -154,7 +158,8 @@ func TestNonLoopbackNodeRequiresBootstrapFlag(t *testing.T) {
 	env := []string{"STARLING_PARTITIONS=16", "STARLING_ADVERTISE_RPC=192.0.2.1:0", "STARLING_ADVERTISE_GOSSIP=192.0.2.1:0"}
 	n := launchWith(t, dir, "n1", func(n *Node) { n.quietTime = 0 }, env...)
 	waittest.Eventually(t, "the node to report what it is waiting for", n.says(dir, "--join", "--bootstrap"))
-	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 503 || !strings.Contains(body, "--bootstrap") {
+	code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v")
+	if code != 503 || !strings.Contains(body, "--bootstrap") {
 		t.Errorf("PUT: %d %s", code, body)
 	}
 	n.shut()
@@ -212,7 +217,8 @@ func TestNodesWithOneJoinListFormOneCluster(t *testing.T) {
 // has joined, because the write would have only one replica.
 func TestFirstNodeOfJoinListWaitsForSecondMember(t *testing.T) {
 	t.Parallel()
-	addrs, dirs := freeAddrs(t, 2), []string{t.TempDir(), t.TempDir()}
+	addrs := freeAddrs(t, 2)
+	dirs := []string{t.TempDir(), t.TempDir()}
 	start := func(i int, env ...string) *proc {
 		return launch(t, dirs[i], fmt.Sprint("n", i+1), append(env, "STARLING_RPC="+addrs[i], "STARLING_JOIN="+strings.Join(addrs, ","))...)
 	}
@@ -230,7 +236,8 @@ func TestFirstNodeOfJoinListWaitsForSecondMember(t *testing.T) {
 		for _, r := range [][3]string{
 			{"PUT", "/v1/buckets/b/keys/k", "v"}, {"PUT", "/v1/buckets/b", `{"conflicts":"lww"}`}, {"GET", "/readyz", ""},
 		} {
-			if status, body := n.request(r[0], r[1], r[2]); status != 503 || !strings.Contains(body, "waiting for a second node") {
+			status, body := n.request(r[0], r[1], r[2])
+			if status != 503 || !strings.Contains(body, "waiting for a second node") {
 				t.Fatalf("%s %s returned %d %s, want 503 with the reason", r[0], r[1], status, body)
 			}
 		}
@@ -277,7 +284,8 @@ func TestLoopbackIsNotAdvertisedToRemotePeers(t *testing.T) {
 	n := launch(t, t.TempDir(), "n1", "STARLING_JOIN=192.0.2.7:4701")
 	wantAll(t, n.ended(), "192.0.2.7:4701 is on another machine", "127.0.0.1", "--rpc", "--gossip")
 
-	ctx, machine := t.Context(), Machine{}.withDefaults()
+	ctx := t.Context()
+	machine := Machine{}.withDefaults()
 	if routes := machine.routesTo(ctx, []string{"127.0.0.1:1", "localhost:1", "[::1]:1", "non:sense:"}); routes != nil {
 		t.Errorf("%v is mistaken for another machine", routes)
 	}

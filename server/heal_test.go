@@ -26,7 +26,8 @@ func damageLargestTable(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	largest, size := "", int64(0)
+	largest := ""
+	size := int64(0)
 	for _, name := range tables {
 		info, err := os.Stat(name)
 		if err != nil {
@@ -176,7 +177,8 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			if named := joined.healer.LostKeys().Keys; len(named) != 1 || named[0].Key != "k09" {
 				t.Fatalf("the new owner has lost %v", named)
 			}
-			if code, body := joined.request("GET", path(lost)+"?consistency=one", ""); code < 500 && mode == "siblings" {
+			code, body := joined.request("GET", path(lost)+"?consistency=one", "")
+			if code < 500 && mode == "siblings" {
 				t.Errorf("at the new owner, the lost key reads %d %s", code, body)
 			}
 			nodes[2] = joined

@@ -50,7 +50,8 @@ func (n *Node) observedCluster() diagnosis.Cluster {
 	if reason := n.checkJoined(); reason != nil {
 		return diagnosis.Cluster{WaitReason: reason.Error()}
 	}
-	m, view := n.gossip.Load().Map(), n.local.View()
+	m := n.gossip.Load().Map()
+	view := n.local.View()
 	if view == nil {
 		return diagnosis.Cluster{WaitReason: "it is loading its cluster map"}
 	}
@@ -68,10 +69,17 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.LostAddresses = n.advertiser.currentLostAddresses()
 
 	st := n.store.Stats()
-	s.DiskUsed, s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = st.UsedBytes, st.FreeBytes, st.TotalBytes, n.cfg.FreeFloorBytes, st.Full
-	s.Damaged, s.Hints, s.HintBytes = min(st.Damaged, n.partitions()), st.Hints, st.HintBytes
+	s.DiskUsed = st.UsedBytes
+	s.DiskFree = st.FreeBytes
+	s.DiskTotal = st.TotalBytes
+	s.DiskFloor = n.cfg.FreeFloorBytes
+	s.DiskFull = st.Full
+	s.Damaged = min(st.Damaged, n.partitions())
+	s.Hints = st.Hints
+	s.HintBytes = st.HintBytes
 	for _, t := range n.store.HintTotals() {
-		if limit := n.cfg.HintsMaxTargetBytes; float64(t.Bytes)*float64(s.HintLimitBytes) > float64(s.HintBytes)*float64(limit) {
+		limit := n.cfg.HintsMaxTargetBytes
+		if float64(t.Bytes)*float64(s.HintLimitBytes) > float64(s.HintBytes)*float64(limit) {
 			s.HintBytes, s.HintLimitBytes = t.Bytes, limit
 		}
 	}
@@ -94,7 +102,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	progress := n.bootstrapper.Progress()
 	s.Total.Transferred = uint64(progress.BytesDone) + uint64(progress.InSync)
 	var until time.Time
-	if s.TransferLimit, until = n.transferLimit.Current(); !until.IsZero() {
+	s.TransferLimit, until = n.transferLimit.Current()
+	if !until.IsZero() {
 		s.TransferLimitRemaining = time.Until(until)
 	}
 	if n.cfg.AntientropyEnabled {
@@ -104,7 +113,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.DroppedHints = n.exchanger.DroppedHints()
 	s.PurgeBlocked = len(n.collector.Blockers()) > 0
 	if repair := n.exchanger.RepairStatus(); !repair.Running {
-		s.Repair, s.RepairedKeys = repair.ID, repair.KeysShipped
+		s.Repair = repair.ID
+		s.RepairedKeys = repair.KeysShipped
 	}
 	return s
 }
@@ -113,7 +123,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 // names, because a user who may read health reports may not be allowed to see keys.
 func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
 	lost := n.healer.LostKeys()
-	s.LostKeys, s.UnknownKeyPartitions = len(lost.Keys), len(lost.UnknownKeyPartitions)
+	s.LostKeys = len(lost.Keys)
+	s.UnknownKeyPartitions = len(lost.UnknownKeyPartitions)
 	if n.cfg.Security != certs.Off {
 		return
 	}

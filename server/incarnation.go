@@ -109,7 +109,8 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 // member record, and returns them. It gives each record an incarnation number higher than any
 // committed or prepared number in the cluster map.
 func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error) {
-	g, prepared := b.n.gossip.Load(), slices.Clone(started)
+	g := b.n.gossip.Load()
+	prepared := slices.Clone(started)
 	err := g.Update(func(self *state.Member) {
 		m := g.Map() // the map cannot change during an update
 		highest := m.LastBucketChange()
@@ -179,7 +180,8 @@ func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeI
 // its owners. Partitions that have no owners are ignored, because they cannot acknowledge strict
 // quorum writes.
 func (b bucketChanges) checkMajorities(missing []ring.NodeID) error {
-	v, withoutMajority := b.n.local.View(), 0
+	v := b.n.local.View()
+	withoutMajority := 0
 	for p := range b.n.partitions() {
 		owners := v.Placement(p).Owners
 		present := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return slices.Contains(missing, id) })

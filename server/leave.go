@@ -182,7 +182,8 @@ func (n *Node) drain(ctx context.Context, blocker func() string) (remaining stri
 	ticker := time.NewTicker(leavePollInterval)
 	defer ticker.Stop()
 	for {
-		if remaining = blocker(); remaining == "" {
+		remaining = blocker()
+		if remaining == "" {
 			return ""
 		}
 		select {

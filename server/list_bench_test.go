@@ -129,7 +129,9 @@ func BenchmarkListPage(b *testing.B) {
 func (w *listWorld) bench(b *testing.B, l *coordinator.Lister, values bool) {
 	w.calls.Store(0)
 	w.rows.Store(0)
-	after, longest, pages := "", time.Duration(0), 0
+	after := ""
+	longest := time.Duration(0)
+	pages := 0
 	for b.Loop() {
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -138,7 +140,9 @@ func (w *listWorld) bench(b *testing.B, l *coordinator.Lister, values bool) {
 		if err != nil || page.More && len(page.Entries) != 100 {
 			b.Fatalf("%d keys, %v", len(page.Entries), err)
 		}
-		after, longest, pages = page.Next, max(longest, time.Since(start)), pages+1
+		after = page.Next
+		longest = max(longest, time.Since(start))
+		pages = pages + 1
 	}
 	b.ReportMetric(float64(w.rows.Load())/float64(pages), "rows/page")
 	b.ReportMetric(float64(w.calls.Load())/float64(pages), "seeks/page")

@@ -143,7 +143,8 @@ func TestTwoOfFiveLoseTheirLogs(t *testing.T) {
 	}
 	dirs := []string{nodes[0].loseLog(t), nodes[1].loseLog(t)}
 	for i, dir := range dirs {
-		if nodes[i] = nodes[i].again(dir); nodes[i].metric("starling_store_corruption_events_total") == 0 {
+		nodes[i] = nodes[i].again(dir)
+		if nodes[i].metric("starling_store_corruption_events_total") == 0 {
 			t.Fatalf("n%d has not noticed the loss", i+1)
 		}
 	}
@@ -216,7 +217,8 @@ func TestMemberWithoutManifestsBootstrapsAgain(t *testing.T) {
 		}
 		return n.ready() && n.Pending() == 0 && n.store.LogLoss() == ""
 	})
-	if tables, _ := filepath.Glob(filepath.Join(n.cfg.DataDir, "set-aside-*", "*.sst")); len(tables) == 0 || n.ID() != id {
+	tables, _ := filepath.Glob(filepath.Join(n.cfg.DataDir, "set-aside-*", "*.sst"))
+	if len(tables) == 0 || n.ID() != id {
 		t.Errorf("the tables %v were kept, and the ID changed from %v to %v", tables, id, n.ID())
 	}
 }

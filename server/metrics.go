@@ -94,7 +94,8 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(readyDesc, boolToFloat(n.Ready() == nil))
 	gauge(clockDesc, float64(n.wallTime().UnixMicro())/1e6)
 	gauge(pressureDesc, n.pressure())
-	g, view := n.gossip.Load(), n.local.View()
+	g := n.gossip.Load()
+	view := n.local.View()
 	if g == nil || view == nil {
 		return
 	}

@@ -52,7 +52,9 @@ func BenchmarkMetricsShare(b *testing.B) {
 }
 
 func measureShare(b *testing.B, nodes []*Node, request func(n int) (*http.Request, error)) {
-	counted, observed, began := countAll(b, nodes), observedAll(b, nodes), cpuTime(b)
+	counted := countAll(b, nodes)
+	observed := observedAll(b, nodes)
+	began := cpuTime(b)
 	n := 0
 	for b.Loop() {
 		n++

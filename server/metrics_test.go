@@ -32,7 +32,8 @@ func TestCountPartitions(t *testing.T) {
 			}
 			want[[...]int{ownersAlive, ownersDown, ownersNoQuorum, ownersNoQuorum}[dead]]++
 		}
-		if got, moving := countPartitions(view, down(ids...)); got != want || moving != 0 || gone > 0 && want[ownersAlive] == 64 {
+		got, moving := countPartitions(view, down(ids...))
+		if got != want || moving != 0 || gone > 0 && want[ownersAlive] == 64 {
 			t.Errorf("%d nodes down: %v, %d move; want %v", gone, got, moving, want)
 		}
 	}

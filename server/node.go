@@ -149,7 +149,9 @@ func New(o Options) (*Node, error) {
 	}
 	n := &Node{cfg: o.Config, machine: o.Machine.withDefaults(), version: o.Version, started: time.Now(), log: o.Logger, listeners: map[string]net.Listener{},
 		quietTime: quietTime, placed: make(chan struct{})}
-	n.damage, n.abandoned, n.preparing = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	n.damage = make(chan struct{}, 1)
+	n.abandoned = make(chan struct{}, 1)
+	n.preparing = make(chan struct{}, 1)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close())
 	}
@@ -258,7 +260,8 @@ func (n *Node) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	if err = errors.Join(n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver()); err != nil {
+	err = errors.Join(n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver())
+	if err != nil {
 		return err
 	}
 	n.connectAdvertiser()

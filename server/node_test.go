@@ -320,7 +320,8 @@ func TestStaleDataDirIsRejected(t *testing.T) {
 	t.Parallel()
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
-	dir, join := t.TempDir(), "STARLING_JOIN="+first.RPCAddr()
+	dir := t.TempDir()
+	join := "STARLING_JOIN=" + first.RPCAddr()
 	var backups []string
 	for range 3 {
 		second := launch(t, dir, "n2", join)
@@ -366,13 +367,15 @@ func testCopyAlone(t *testing.T, stops bool) {
 	if code, body := alone.request("PUT", "/v1/buckets/b/keys/k?consistency=one", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
-	if _, err := antientropy.ReportMethod.Call(t.Context(), alone.transport, nodes[0].id, struct{}{}); err == nil || !strings.Contains(err.Error(), "exchanged cluster maps") {
+	_, err := antientropy.ReportMethod.Call(t.Context(), alone.transport, nodes[0].id, struct{}{})
+	if err == nil || !strings.Contains(err.Error(), "exchanged cluster maps") {
 		t.Errorf("the node sends requests before its peers know of its start: %v", err)
 	}
 	if stops {
 		alone.shut()
 	}
-	first, third := nodes[0].again(nodes[0].cfg.DataDir), nodes[2].again(nodes[2].cfg.DataDir)
+	first := nodes[0].again(nodes[0].cfg.DataDir)
+	third := nodes[2].again(nodes[2].cfg.DataDir)
 	if stops {
 		waittest.Eventually(t, "the others to serve each other", func() bool {
 			return first.ready() && third.ready() && first.participating.Load() && third.participating.Load()
@@ -484,12 +487,14 @@ func TestAllMembersRecordSavedEpoch(t *testing.T) {
 func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 2, "STARLING_PARTITIONS=16")
-	dir, join := t.TempDir(), "STARLING_JOIN="+nodes[0].RPCAddr()
+	dir := t.TempDir()
+	join := "STARLING_JOIN=" + nodes[0].RPCAddr()
 	third := launch(t, dir, "n3", join)
 	waittest.Eventually(t, "n3 ready and nothing pending", func() bool { return third.ready() && third.Pending() == 0 })
 	minted := func(p *proc) int {
 		for k := range 200 { // some for every partition
-			if code, body := p.request("PUT", fmt.Sprint("/v1/buckets/b/keys/k", k, "?consistency=one"), "v"); code != 204 {
+			code, body := p.request("PUT", fmt.Sprint("/v1/buckets/b/keys/k", k, "?consistency=one"), "v")
+			if code != 204 {
 				t.Fatalf("PUT: %d %s", code, body)
 			}
 		}

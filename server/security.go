@@ -294,7 +294,8 @@ func Recover(ctx context.Context, dataDir, user string) (token *client.Token, do
 
 // watchRecovery applies the requests that [Recover] writes.
 func (n *Node) watchRecovery(ctx context.Context) error {
-	path, reported := filepath.Join(n.cfg.DataDir, recoveryFile), ""
+	path := filepath.Join(n.cfg.DataDir, recoveryFile)
+	reported := ""
 	return n.pollIfSecure(ctx, func() {
 		if err := n.recoverAdmin(ctx, path); err != nil && !errors.Is(err, fs.ErrNotExist) && err.Error() != reported {
 			reported = err.Error()

@@ -125,7 +125,8 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 	if err != nil {
 		return topology.Safety{}, nil, err
 	}
-	m, statuses := cluster(t).Map(), t.n.coord.Statuses(ctx)
+	m := cluster(t).Map()
+	statuses := t.n.coord.Statuses(ctx)
 	stopped, _ := m.Member(id)
 	facts := topology.Facts{
 		Alive: func(id ring.NodeID) bool {

@@ -107,7 +107,8 @@ func (a *actors) recordPurge(row []byte, partition uint32, storedVector version.
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	t := a.byPartition[partition]
-	d, id := version.Dot{Actor: t.actor, Seq: storedVector.Max(t.actor)}, a.rowID(row)
+	d := version.Dot{Actor: t.actor, Seq: storedVector.Max(t.actor)}
+	id := a.rowID(row)
 	if last := a.purgedDots[id]; d.Seq > 0 && (last.Actor != d.Actor || last.Seq < d.Seq) {
 		recordDot(a.purgedDots, maxPurged, id, d)
 	}

@@ -52,7 +52,8 @@ func wantNew(t testing.TB, now, before [4]version.Actor) {
 }
 
 func TestActorsOverCleanStops(t *testing.T) {
-	fs, rand := vfs.NewMem(), newRand(1)
+	fs := vfs.NewMem()
+	rand := newRand(1)
 	o := small(fs)
 	o.Rand = rand
 	l := ledger{}

@@ -34,7 +34,8 @@ func benchValue() []byte {
 
 func benchStore(b *testing.B, o Options) *Store {
 	b.Helper()
-	o.Dir, o.FreeFloorBytes = b.TempDir(), -1
+	o.Dir = b.TempDir()
+	o.FreeFloorBytes = -1
 	s, err := Open(o)
 	if err != nil {
 		b.Fatal(err)

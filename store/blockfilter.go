@@ -23,7 +23,8 @@ const prefixProperty = "starling.prefix"
 func prefixNumber(key []byte) uint64 {
 	var b [8]byte
 	prefix := b[len(b)-partitionBytes:]
-	if copy(prefix, key); prefix[0] == kindHint {
+	copy(prefix, key)
+	if prefix[0] == kindHint {
 		clear(prefix[1:])
 		copy(prefix[1:], key[min(len(key), 1+targetBytes):])
 	}
@@ -66,7 +67,8 @@ func prefixInterval(start, end []byte) sstable.BlockInterval {
 	}
 	endPrefix := partitionBytes
 	if bytes.HasPrefix(end, []byte{kindHint}) {
-		if endPrefix += targetBytes; !oneTarget {
+		endPrefix += targetBytes
+		if !oneTarget {
 			i.Upper = prefixNumber([]byte{kindHint + 1})
 		}
 	}

@@ -61,7 +61,8 @@ func (s *Store) dropOperations(partition uint32, bucket string) error {
 	}
 	defer s.gate.leave()
 	name := append(appendPrefix(nil, kindOperation, partition), bucket...)
-	start, end := append(slices.Clip(name), 0), append(slices.Clip(name), 1)
+	start := append(slices.Clip(name), 0)
+	end := append(slices.Clip(name), 1)
 	if first, err := s.readFirstKeys(start, end); err != nil || len(first) == 0 {
 		return s.partitionError("reading the bucket's operation records", partition, err)
 	}
@@ -180,7 +181,8 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 		}
 		size += len(value)
 		d, err := s.deleteRow(b, next[0], value)
-		change, next = change.Plus(d), next[1:]
+		change = change.Plus(d)
+		next = next[1:]
 		return err
 	})
 	if err == errStop {

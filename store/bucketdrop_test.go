@@ -84,7 +84,8 @@ func TestDropBucket(t *testing.T) {
 		var crashed *vfs.MemFS
 		for name := range gone {
 			err := s.DropBucket(1, name, func(int) error {
-				if batches++; batches == crashAt {
+				batches++
+				if batches == crashAt {
 					checkPartition(t, s, 1)
 					crashed = crash(fs, rng.IntN(101), seed)
 				}
@@ -161,7 +162,8 @@ func TestDropBucketUnderWrites(t *testing.T) {
 		if n < 1 || n > dropRows {
 			t.Errorf("%d keys in one batch", n)
 		}
-		if batches++; batches == 5 {
+		batches++
+		if batches == 5 {
 			_, err := s.Root(1)
 			return err
 		}

@@ -40,7 +40,8 @@ type Write struct {
 func (s *Store) Apply(writes []*Write) {
 	pending := make([]groupWrite, 0, len(writes))
 	for _, w := range writes {
-		if w.Result, w.Err = (object.WriteResult{}), s.intercept(CallWrite, w.Ref); w.Err != nil {
+		w.Result, w.Err = (object.WriteResult{}), s.intercept(CallWrite, w.Ref)
+		if w.Err != nil {
 			continue
 		}
 		r := rowPool.Get().(*row)
@@ -116,7 +117,8 @@ func (s *Store) applyGroup(group []*groupWrite) {
 	for i := 0; i < len(group) && budget > 0; i++ {
 		w, r := group[i], group[i].row
 		rows = append(rows, r)
-		switch r.err = s.readRow(r, usableBase(w.Base, w.Object)); {
+		r.err = s.readRow(r, usableBase(w.Base, w.Object))
+		switch {
 		case r.err != nil:
 		case w.Update != nil:
 			r.result, r.err = s.planUpdate(r, w.Op, w.Update)

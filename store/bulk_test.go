@@ -61,7 +61,8 @@ func randomWrite(rng *rand.Rand) Write {
 }
 
 func TestApplyMatchesSingleWrites(t *testing.T) {
-	single, bulk := openFor(t, small(vfs.NewMem())), openFor(t, small(vfs.NewMem()))
+	single := openFor(t, small(vfs.NewMem()))
+	bulk := openFor(t, small(vfs.NewMem()))
 	setJournal(single, 1, time.Hour)
 	setJournal(bulk, 1, time.Hour)
 	describe := func(w object.WriteResult, err error) string {
@@ -98,7 +99,8 @@ func TestApplyMatchesSingleWrites(t *testing.T) {
 	}
 	want, _ := readJournal(t, single, Position{})
 	got, _ := readJournal(t, bulk, Position{})
-	if slices.Sort(want); !slices.Equal(slices.Sorted(slices.Values(got)), want) || !slices.Equal(got, changes) {
+	slices.Sort(want)
+	if !slices.Equal(slices.Sorted(slices.Values(got)), want) || !slices.Equal(got, changes) {
 		t.Errorf("%d journal entries and %d calls of OnChange, want %d of each", len(got), len(changes), len(want))
 	}
 }
@@ -163,7 +165,8 @@ func TestPrefetchCachesRows(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	var refs []object.Ref
 	for _, i := range rand.Perm(50) {
-		if refs = append(refs, testRef(uint32(i%3), key(i))); i%5 != 0 {
+		refs = append(refs, testRef(uint32(i%3), key(i)))
+		if i%5 != 0 {
 			mustPut(t, s, refs[len(refs)-1], nil, key(i))
 		}
 	}

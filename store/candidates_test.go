@@ -173,7 +173,8 @@ func TestCandidatesArePaginated(t *testing.T) {
 		if err != nil || c.Ref.Key == key(1) {
 			t.Errorf("%+v, %v", c, err)
 		}
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			mustPut(t, s, object.Ref{Partition: 2, Bucket: "ab", Key: key(1)}, nil, "v")
 			ref := object.Ref{Partition: 2, Bucket: "a", Key: key(2)}
 			mustPurge(t, s, ref, mustGet(t, s, ref))
@@ -226,7 +227,8 @@ func TestDamagedPurgeRows(t *testing.T) {
 	key[0] = kindCandidate
 	set(key)
 	for c, err := range s.Candidates(1, object.Ref{}, maxTimeMS) {
-		if wantError(t, err, ErrCorrupt); err == nil {
+		wantError(t, err, ErrCorrupt)
+		if err == nil {
 			t.Errorf("a damaged row gives %+v", c)
 		}
 	}

@@ -91,11 +91,14 @@ func TestStorageCosts(t *testing.T) {
 		{"current", func(*pebble.Options) {}},
 		{"blocks of 16 KiB", func(o *pebble.Options) {
 			for i := range o.Levels {
-				o.Levels[i].BlockSize, o.Levels[i].IndexBlockSize = 16<<10, 256<<10
+				o.Levels[i].BlockSize = 16 << 10
+				o.Levels[i].IndexBlockSize = 256 << 10
 			}
 		}},
 		{"larger levels", func(o *pebble.Options) {
-			o.MemTableSize, o.L0CompactionThreshold, o.LBaseMaxBytes = 2*o.MemTableSize, 8, 4*o.LBaseMaxBytes
+			o.MemTableSize = 2 * o.MemTableSize
+			o.L0CompactionThreshold = 8
+			o.LBaseMaxBytes = 4 * o.LBaseMaxBytes
 		}},
 	} {
 		m := &costModel{t: t, fs: &countingFS{FS: vfs.Default}, rand: rand.New(rand.NewPCG(1, 1)), keys: *costMiB << 20 / (*costValueBytes + costNameBytes)}
@@ -118,7 +121,8 @@ func TestStorageCosts(t *testing.T) {
 		mustClose(t, m.s)
 
 		// Read the same tables again, with a cache that cannot hold their indexes and filters.
-		o.CacheBytes, o.MemtableBytes = 256<<10, MinMemtableBytes
+		o.CacheBytes = 256 << 10
+		o.MemtableBytes = MinMemtableBytes
 		m.s = mustOpen(t, o)
 		fmt.Fprint(out, o.CacheBytes>>10, "\t", m.read(), "\n")
 		mustClose(t, m.s)
@@ -177,7 +181,8 @@ func (m *costModel) tableSizes() (total, index uint64) {
 	}
 	for _, level := range levels {
 		for _, table := range level {
-			total, index = total+table.Size, index+table.Properties.IndexSize+table.Properties.FilterSize
+			total = total + table.Size
+			index = index + table.Properties.IndexSize + table.Properties.FilterSize
 		}
 	}
 	return total, index

@@ -136,7 +136,8 @@ func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) 
 		t.Error(err)
 		return
 	}
-	dead, wait := len(modelDueTimes(object.Object{Siblings: old.Siblings})) > 0, noWait
+	dead := len(modelDueTimes(object.Object{Siblings: old.Siblings})) > 0
+	wait := noWait
 	switch n := rng.IntN(8); {
 	case n == 0:
 		if len(earlier) > 0 {
@@ -195,7 +196,10 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 		h.purge(t, s, rng, ref)
 		return
 	}
-	name, put, merge, read := hintName{ref: ref}, s.Put, s.Merge, s.Get
+	name := hintName{ref: ref}
+	put := s.Put
+	merge := s.Merge
+	read := s.Get
 	if rng.IntN(2) == 0 {
 		name.target = testTarget(1 + rng.IntN(crashTargets))
 		put = func(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
@@ -324,7 +328,8 @@ func (h *history) run(t testing.TB, s *Store, fs *vfs.MemFS, seed uint64) (after
 			for range crashSteps {
 				h.step(t, s, rng, randomRef(rng))
 				mu.Lock()
-				if done++; done == cut {
+				done++
+				if done == cut {
 					after, p = h.crash(power)
 				}
 				mu.Unlock()
@@ -351,7 +356,9 @@ func TestCrashes(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 99))
 		for boot := range uint64(4) {
 			o := hinting(fs)
-			o.Rand, o.MemtableBytes, o.Limits.Siblings = source, MinMemtableBytes, -1
+			o.Rand = source
+			o.MemtableBytes = MinMemtableBytes
+			o.Limits.Siblings = -1
 			o.Durability = [...]Durability{Sync, Sync, Interval, None}[seed%4]
 			s := mustOpen(t, o)
 			if got := s.Identity().Boot; got != boot+1 {
@@ -372,7 +379,8 @@ func TestCrashes(t *testing.T) {
 			s = mustOpen(t, o)
 			h.check(t, s, p)
 			mustClose(t, s)
-			h.acked, h.delivered = make(map[version.Dot]bool), p.delivered
+			h.acked = make(map[version.Dot]bool)
+			h.delivered = p.delivered
 			h.acknowledge(slices.Collect(maps.Keys(p.acked))...)
 		}
 		if t.Failed() {
@@ -458,7 +466,8 @@ func (w *markerWatch) Create(name string, c vfs.DiskWriteCategory) (vfs.File, er
 }
 
 func TestPowerLossWhileTheManifestIsReplaced(t *testing.T) {
-	fs, ref := &markerWatch{MemFS: vfs.NewCrashableMem()}, testRef(0, "k")
+	fs := &markerWatch{MemFS: vfs.NewCrashableMem()}
+	ref := testRef(0, "k")
 	s := mustOpen(t, small(fs.MemFS))
 	mustPut(t, s, ref, nil, "v")
 	mustClose(t, s)

@@ -62,7 +62,8 @@ func (v *damageScans) set(partition uint32, scan *damageScan) {
 	if v.byPartition == nil {
 		v.byPartition = make(map[uint32]*damageScan)
 	}
-	if v.byPartition[partition] = scan; scan == nil {
+	v.byPartition[partition] = scan
+	if scan == nil {
 		delete(v.byPartition, partition)
 	}
 	v.any.Store(len(v.byPartition) > 0)
@@ -263,7 +264,8 @@ func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []by
 	for _, t := range slices.Concat(levels...) {
 		start, end := intersect(g, gap{t.Smallest.UserKey, append(bytes.Clone(t.Largest.UserKey), 0)})
 		err := s.visitTable(s.tablePath(t), gap{start, end}, visit)
-		if complete = complete && err == nil; ignoreCorrupt(err) != nil {
+		complete = complete && err == nil
+		if ignoreCorrupt(err) != nil {
 			return false, err
 		}
 	}

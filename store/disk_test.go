@@ -47,7 +47,9 @@ func TestLogErrorIsFatal(t *testing.T) {
 				var on atomic.Bool
 				fatal := make(chan error, 100)
 				o := small(failing(vfs.NewMem(), &on, syscall.EIO, which))
-				o.Durability, o.SyncEvery, o.MemtableBytes = d, time.Millisecond, MinMemtableBytes
+				o.Durability = d
+				o.SyncEvery = time.Millisecond
+				o.MemtableBytes = MinMemtableBytes
 				o.OnFatal = func(err error) {
 					select {
 					case fatal <- err:
@@ -109,7 +111,8 @@ func TestReadErrors(t *testing.T) {
 	o := small(failing(mem, &on, syscall.ETIMEDOUT, func(op errorfs.Op) bool {
 		return onTable(op) && op.Kind.ReadOrWrite() == errorfs.OpIsRead && rng.IntN(4) == 0
 	}))
-	o.MemtableBytes, o.CacheBytes = MinMemtableBytes, 1
+	o.MemtableBytes = MinMemtableBytes
+	o.CacheBytes = 1
 	s := openFor(t, o)
 	const n = 300
 	for i := range n {
@@ -145,7 +148,8 @@ func TestReadErrors(t *testing.T) {
 			for e, err := range s.Scan(1, object.Ref{}) {
 				count(err)
 				if err == nil {
-					if keys++; e.Ref.Key != key(keys-1) {
+					keys++
+					if e.Ref.Key != key(keys-1) {
 						t.Fatalf("scan gives %s as key %d", e.Ref.Key, keys)
 					}
 				} else {

@@ -28,7 +28,8 @@ func (s *Store) apply(b *pebble.Batch) (seq uint64, wait func() error) {
 // applySynced is like apply, but the returned function always waits for a sync, regardless of
 // [Options].Durability.
 func (s *Store) applySynced(b *pebble.Batch) (seq uint64, wait func() error) {
-	if seq = s.applyNoSync(b); seq == 0 {
+	seq = s.applyNoSync(b)
+	if seq == 0 {
 		// Pebble clears a batch that is too large for a memtable, so its sequence number is not
 		// available. Sync here instead. The caller holds the key's lock, so later operations on the
 		// key find the write already durable.
@@ -69,7 +70,8 @@ func (s *Store) newBatch(objectBytes int) *pebble.Batch {
 // releaseBatch makes the memory of a committed batch available for reuse.
 func (s *Store) releaseBatch(b *pebble.Batch) {
 	if b.Len() > minLargeBatchBytes {
-		if b.Reset(); cap(b.Repr()) > minLargeBatchBytes {
+		b.Reset()
+		if cap(b.Repr()) > minLargeBatchBytes {
 			s.largeBatches.Put(b)
 			return
 		}

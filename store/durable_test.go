@@ -200,7 +200,8 @@ func TestIntervalDurability(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewCrashableMem()
 		o := small(fs)
-		o.Durability, o.SyncEvery = Interval, 50*time.Millisecond
+		o.Durability = Interval
+		o.SyncEvery = 50 * time.Millisecond
 		s := mustOpen(t, o)
 		ref := testRef(1, "k")
 		mustPut(t, s, ref, nil, "v")
@@ -227,12 +228,14 @@ func TestIntervalDurability(t *testing.T) {
 func TestNoneDurability(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := small(fs)
-	o.Durability, o.MemtableBytes = None, MinMemtableBytes
+	o.Durability = None
+	o.MemtableBytes = MinMemtableBytes
 	s := mustOpen(t, o)
 	l := ledger{}
 	for i := range 300 {
 		w := l.put(t, s, testRef(1, key(i%50)), nil)
-		if w = mustMerge(t, s, testRef(1, key(i%50)), w.Object); w.Changed {
+		w = mustMerge(t, s, testRef(1, key(i%50)), w.Object)
+		if w.Changed {
 			t.Fatal("merging the store's own object changed it")
 		}
 	}

@@ -39,9 +39,11 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			last, worth := int64(0), false
+			last := int64(0)
+			worth := false
 			for _, sib := range o.Siblings {
-				last, worth = max(last, sib.DeadAtMS()), worth || !sib.Tombstone && len(sib.Value) >= 128
+				last = max(last, sib.DeadAtMS())
+				worth = worth || !sib.Tombstone && len(sib.Value) >= 128
 			}
 			if worth && last != maxTimeMS {
 				want[hex.EncodeToString(appendExpiryKey(nil, last, key))] = true
@@ -62,7 +64,8 @@ func TestDropExpired(t *testing.T) {
 	mustMerge(t, s, ref, before)
 	mustMerge(t, s, other, siblings(expires(20), object.Sibling{Value: large(1)}))
 	mustMergeHint(t, s, hintName{testTarget(1), ref}, siblings(expires(20)))
-	root, due := mustRoot(t, s, 1), candidates(t, s, 1, maxTimeMS)
+	root := mustRoot(t, s, 1)
+	due := candidates(t, s, 1, maxTimeMS)
 	for _, tt := range []struct {
 		beforeMS int64
 		keys     int
@@ -121,7 +124,8 @@ func TestExpiryRows(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	dropped := 0
 	for i := range 3000 {
-		ref, target := testRef(uint32(rng.IntN(3)), key(rng.IntN(5))), testTarget(1+rng.IntN(2))
+		ref := testRef(uint32(rng.IntN(3)), key(rng.IntN(5)))
+		target := testTarget(1 + rng.IntN(2))
 		nowMS := int64(i)
 		sib := object.Sibling{ModifiedMS: nowMS, Value: noise(uint64(i), rng.IntN(300))}
 		if rng.IntN(3) > 0 {
@@ -184,7 +188,8 @@ func TestExpiriesOfDroppedPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	put(40)
-	if mustDropExpired(t, s, 30); len(mustGet(t, s, ref).Live(30)) != 1 {
+	mustDropExpired(t, s, 30)
+	if len(mustGet(t, s, ref).Live(30)) != 1 {
 		t.Error("a live value was dropped")
 	}
 	if got, want := expiryRows(t, s); !maps.Equal(got, want) || len(want) != 1 {

@@ -347,7 +347,8 @@ type compactedTable struct {
 
 // Write implements vfs.File.
 func (f *compactedTable) Write(p []byte) (int, error) {
-	if f.unchecked += len(p); f.unchecked >= compactionStep {
+	f.unchecked += len(p)
+	if f.unchecked >= compactionStep {
 		f.unchecked = 0
 		headroom := f.fs.space.reserve / 2
 		usage, err := f.fs.GetDiskUsage(f.fs.dir)

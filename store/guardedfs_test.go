@@ -96,7 +96,8 @@ func TestFailedTableIsClosed(t *testing.T) {
 			if err := s.flush(); err != nil {
 				t.Fatal(err)
 			}
-			if synctest.Wait(); failures.Load() < 4 || open.Load() != 0 {
+			synctest.Wait()
+			if failures.Load() < 4 || open.Load() != 0 {
 				t.Errorf("after %d tries %d tables are open", failures.Load(), open.Load())
 			}
 		})
@@ -183,7 +184,8 @@ func TestZeroedLogsSurviveACrash(t *testing.T) {
 	s := openFor(t, small(fs))
 	value := strings.Repeat("v", zeroStep/8)
 	for n := 1; n <= 36; n++ {
-		if mustPut(t, s, testRef(1, key(n)), nil, value); n%18 > 0 {
+		mustPut(t, s, testRef(1, key(n)), nil, value)
+		if n%18 > 0 {
 			continue
 		}
 		after := openFor(t, small(crash(fs, 50, 1)))

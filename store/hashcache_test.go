@@ -48,23 +48,27 @@ func TestHashCacheIsBoundedWithoutFalsePositives(t *testing.T) {
 	if len(c.sets) != maxSets || reserved != maxSets*setBytes {
 		t.Errorf("the cache has %d sets and has reserved %d bytes", len(c.sets), reserved)
 	}
-	if c.clear(); held(present) > 0 || reserved != 0 {
+	c.clear()
+	if held(present) > 0 || reserved != 0 {
 		t.Errorf("the cleared cache holds %d tags and %d bytes", held(present), reserved)
 	}
 }
 
 func TestHashesAreCachedAfterWriteOrRead(t *testing.T) {
-	o, ref := small(vfs.NewMem()), testRef(1, "k")
+	o := small(vfs.NewMem())
+	ref := testRef(1, "k")
 	s := mustOpen(t, o)
 	hash := mustPut(t, s, ref, nil, "v").Object.Hash(ref.Bucket, ref.Key)
 	if !s.HasCachedHash(ref, hash) || s.HasCachedHash(ref, hash+1) || s.HasCachedHash(testRef(2, "k"), hash) || s.HasCachedHash(testRef(MaxPartitions, "k"), hash) {
 		t.Error("after a put, the cache does not match exactly the new hash")
 	}
-	if mustClose(t, s); s.HasCachedHash(ref, hash) {
+	mustClose(t, s)
+	if s.HasCachedHash(ref, hash) {
 		t.Error("a closed store reports a cache hit")
 	}
 	s = openFor(t, o)
-	if mustGet(t, s, ref); !s.HasCachedHash(ref, hash) {
+	mustGet(t, s, ref)
+	if !s.HasCachedHash(ref, hash) {
 		t.Error("a read did not cache the hash")
 	}
 }
@@ -72,7 +76,9 @@ func TestHashesAreCachedAfterWriteOrRead(t *testing.T) {
 // Otherwise the store would acknowledge a write to a partition that it cannot read.
 func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s, ref, o := openFor(t, healOptions(fs)), testRef(1, key(0)), foreign(7, 1, healValue(1, 0))
+	s := openFor(t, healOptions(fs))
+	ref := testRef(1, key(0))
+	o := foreign(7, 1, healValue(1, 0))
 	for i := range 40 {
 		mustMerge(t, s, testRef(1, key(i)), foreign(7, 1, healValue(1, i)))
 	}
@@ -120,7 +126,9 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 		o.Durability, o.IndexHashes = None, true
 		return openFor(t, o)
 	}
-	writers, reading, recalling := []*Store{open(), open()}, open(), open()
+	writers := []*Store{open(), open()}
+	reading := open()
+	recalling := open()
 	r := rand.New(rand.NewPCG(3, 4))
 	oneIn := func(n int) bool { return r.IntN(n) == 0 }
 	type message struct {
@@ -129,13 +137,15 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 	}
 	var sent []message
 	for i := range 1500 {
-		ref, writer := testRef(1, key(i/50+r.IntN(3))), writers[r.IntN(2)]
+		ref := testRef(1, key(i/50+r.IntN(3)))
+		writer := writers[r.IntN(2)]
 		sib := object.Sibling{Op: op(i), ModifiedMS: int64(i), Tombstone: oneIn(12), Attempt: object.Attempt(r.IntN(2))}
 		if !sib.Tombstone {
 			sib.Value, sib.ExpiresMS = make([]byte, r.IntN(256)), 1000*r.Int64N(3) // some are too small to be dropped
 		}
 		if oneIn(60) {
-			sib.Op, sib.Attempt = op(i-1-r.IntN(3)), object.AttemptRetry
+			sib.Op = op(i - 1 - r.IntN(3))
+			sib.Attempt = object.AttemptRetry
 		}
 		var seen version.Vector
 		if !oneIn(10) {
@@ -191,7 +201,8 @@ func opsOf(s *Store) map[object.OpID]bool {
 // A base has no values, so it must not substitute for a row whose value survives the merge,
 // whatever a peer sends.
 func TestMergeOverKeepsValues(t *testing.T) {
-	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+	s := openFor(t, small(vfs.NewMem()))
+	ref := testRef(1, "k")
 	base := mustMerge(t, s, ref, foreign(7, 1, "mine")).Object.WithoutValues()
 	if _, err := s.MergeOver(ref, foreign(8, 1, "theirs"), base); err != nil {
 		t.Fatal(err)
@@ -201,8 +212,11 @@ func TestMergeOverKeepsValues(t *testing.T) {
 
 // The hash does not cover whether a replaced put may have been a retry.
 func TestMergeOverKeepsRetryState(t *testing.T) {
-	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
-	mine, base, next := foreign(7, 1, "old"), foreign(7, 1, ""), foreign(7, 2, "new")
+	s := openFor(t, small(vfs.NewMem()))
+	ref := testRef(1, "k")
+	mine := foreign(7, 1, "old")
+	base := foreign(7, 1, "")
+	next := foreign(7, 2, "new")
 	mine.Replaced = []object.Replaced{{Op: op(1), Retried: true}}
 	base.Replaced = []object.Replaced{{Op: op(1)}}
 	next.Replaced = base.Replaced

@@ -104,7 +104,8 @@ func (h *hashReader) readKeys(leaf uint16) (keys []KeyHash, sum uint64, err erro
 		if len(value) == hashBytes {
 			d.Hash = binary.BigEndian.Uint64(value)
 		}
-		keys, sum = append(keys, d), sum+d.Hash
+		keys = append(keys, d)
+		sum = sum + d.Hash
 		h.read += len(key) + len(value)
 		return err
 	})

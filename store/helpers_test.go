@@ -53,7 +53,8 @@ func small(fs vfs.FS) Options {
 func withBlockSize(bytes int) func(*pebble.Options) {
 	return func(o *pebble.Options) {
 		for i := range o.Levels {
-			o.Levels[i].BlockSize, o.Levels[i].IndexBlockSize = bytes, max(bytes/8, 256)
+			o.Levels[i].BlockSize = bytes
+			o.Levels[i].IndexBlockSize = max(bytes/8, 256)
 		}
 	}
 }

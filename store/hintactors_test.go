@@ -17,7 +17,8 @@ import (
 func TestHintActorAfterDelivery(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		t.Run(fmt.Sprintf("merged back %v", late), func(t *testing.T) {
-			holder, owner := openFor(t, hinting(vfs.NewMem())), openFor(t, small(vfs.NewMem()))
+			holder := openFor(t, hinting(vfs.NewMem()))
+			owner := openFor(t, small(vfs.NewMem()))
 			name := hintName{owner.Identity().ID, testRef(1, "k")}
 			deliver := func() {
 				t.Helper()

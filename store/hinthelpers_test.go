@@ -14,7 +14,8 @@ import (
 // hinting returns options for a store with space for hints.
 func hinting(fs vfs.FS) Options {
 	o := small(fs)
-	o.HintsMaxBytes, o.HintsMaxTargetBytes = 1<<30, 1<<30
+	o.HintsMaxBytes = 1 << 30
+	o.HintsMaxTargetBytes = 1 << 30
 	return o
 }
 
@@ -79,7 +80,9 @@ func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	t.Helper()
 	hints := make(map[hintName]object.Object)
-	rows, onDisk, inMemory := map[[16]byte]hintTotals{}, map[[16]byte]hintTotals{}, map[[16]byte]hintTotals{}
+	rows := map[[16]byte]hintTotals{}
+	onDisk := map[[16]byte]hintTotals{}
+	inMemory := map[[16]byte]hintTotals{}
 	visitKind(t, s, kindHint, func(key, value []byte) {
 		target, ref, err := parseHintKey(key)
 		if err != nil {
@@ -109,7 +112,8 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 		last = total.Target
 		inMemory[total.Target] = hintTotals{total.Hints, total.Bytes}
 	}
-	all, ranged := hintTotals{}, 0
+	all := hintTotals{}
+	ranged := 0
 	for target, want := range rows {
 		if onDisk[target] != want || inMemory[target] != want {
 			t.Errorf("totals of %x are %+v on disk and %+v in memory, want %+v", target, onDisk[target], inMemory[target], want)

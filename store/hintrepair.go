@@ -106,7 +106,8 @@ func (s *Store) visitAroundDamage(g gap, visit func(key, value []byte)) (*gap, e
 // cannot find them, because it reads all levels at once. Pebble's Get stops at the newest level
 // that has the key.
 func (s *Store) salvageHints(ctx context.Context, damage gap, visit func(key, value []byte)) error {
-	seen, failures := make(map[string]bool), 0
+	seen := make(map[string]bool)
+	failures := 0
 	// Newer sstables come first, so the limit on failures affects only hints beneath the damage.
 	_, err := s.visitReadable(ctx, damage, func(key, _ []byte) error {
 		if seen[string(key)] || failures == maxFailedHintReads {

@@ -124,7 +124,8 @@ func (s *Store) HintedPartitions() (partitions []uint32, err error) {
 		for next := uint32(0); err == nil && it.SeekGE(appendHintPrefix(nil, target, next)); {
 			var ref object.Ref
 			_, ref, err = parseHintKey(it.Key())
-			partitions, next = append(partitions, ref.Partition), ref.Partition+1
+			partitions = append(partitions, ref.Partition)
+			next = ref.Partition + 1
 		}
 		if err := errors.Join(err, it.Error(), it.Close()); err != nil {
 			return nil, wrap("reading hints", err)
@@ -216,7 +217,8 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 	return func(yield func(object.Hint, error) bool) {
 		cursor := object.Hint{Target: target, Ref: after}
 		var damage error // reported once the next readable position is known
-		start, end := append(appendHintKey(nil, target, after), 0), appendHintPrefix(nil, target, MaxPartitions)
+		start := append(appendHintKey(nil, target, after), 0)
+		end := appendHintPrefix(nil, target, MaxPartitions)
 		for bytes.Compare(start, end) < 0 {
 			p := s.hintPage(start, end)
 			for _, h := range p.hints {
@@ -269,7 +271,8 @@ func (s *Store) hintPage(start, end []byte) (p hintPage) {
 		return hintPage{end: wrap("reading hints", err)}
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
-	last, size := bytes.Clone(start), 0
+	last := bytes.Clone(start)
+	size := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if size >= hintPageBytes {
 			p.next = bytes.Clone(it.Key())
@@ -307,7 +310,8 @@ func decodeHint(key, value []byte) readHint {
 // partitions, so it finds the next readable partition and then iterates backwards to the damage. It
 // minimizes reads of damaged blocks, because Pebble is slow to fail them.
 func skipDamagedHints(it *pebble.Iterator, last, end []byte) []byte {
-	target, from := [targetBytes]byte(last[1:]), partitionOf(last[targetBytes:])
+	target := [targetBytes]byte(last[1:])
+	from := partitionOf(last[targetBytes:])
 	first := from + 1 + damagedSpan(MaxPartitions-1-from, func(n uint32) bool {
 		it.SetBounds(appendHintPrefix(nil, target, from+n), end)
 		it.First()

@@ -169,7 +169,8 @@ func TestHintBounds(t *testing.T) {
 	sized := func(bytes int) object.Object { return foreign(7, 1, strings.Repeat("v", bytes)) }
 	row := int64(len(appendHintKey(nil, testTarget(1), ref(0))) + sized(100).Size())
 	o := hinting(vfs.NewMem())
-	o.HintsMaxBytes, o.HintsMaxTargetBytes = 5*row, 3*row
+	o.HintsMaxBytes = 5 * row
+	o.HintsMaxTargetBytes = 3 * row
 	s := openFor(t, o)
 	full := func(target, i, bytes int) {
 		t.Helper()
@@ -200,7 +201,8 @@ func TestHintBounds(t *testing.T) {
 	merge(1, 1) // nothing new
 	// A retry and a smaller value are accepted, because they do not enlarge the hint.
 	fits := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, sized(100).Vector, object.Sibling{Value: []byte("v"), Op: op(1)})
-	if w := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, nil, object.Sibling{Value: []byte("v"), Op: op(1)}); w.Dot != fits.Dot {
+	w := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, nil, object.Sibling{Value: []byte("v"), Op: op(1)})
+	if w.Dot != fits.Dot {
 		t.Errorf("a retry got %v, want %v", w.Dot, fits.Dot)
 	}
 	full(4, 0, 100)
@@ -217,7 +219,8 @@ func TestHintBounds(t *testing.T) {
 	// A limit of zero rejects new hints, but the store keeps its existing hints.
 	for _, o := range []Options{{HintsMaxBytes: 1 << 30}, {HintsMaxTargetBytes: 1 << 30}, {}} {
 		small := small(vfs.NewMem())
-		small.HintsMaxBytes, small.HintsMaxTargetBytes = o.HintsMaxBytes, o.HintsMaxTargetBytes
+		small.HintsMaxBytes = o.HintsMaxBytes
+		small.HintsMaxTargetBytes = o.HintsMaxTargetBytes
 		s = openFor(t, small)
 		full(1, 0, 1)
 	}
@@ -242,7 +245,8 @@ func TestOpenWithHintsOverLimit(t *testing.T) {
 func TestHintLimitsUnderConcurrency(t *testing.T) {
 	const writers, steps, targets = 8, 150, 3
 	o := hinting(vfs.NewMem())
-	o.HintsMaxBytes, o.HintsMaxTargetBytes = 6000, 3000
+	o.HintsMaxBytes = 6000
+	o.HintsMaxTargetBytes = 3000
 	s := openFor(t, o)
 	var left atomic.Int64
 	left.Store(writers)
@@ -272,7 +276,8 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 	for left.Load() > 0 {
 		all := int64(0)
 		for _, total := range s.HintTotals() {
-			if all += total.Bytes; total.Hints <= 0 || total.Bytes <= 0 || total.Bytes > o.HintsMaxTargetBytes {
+			all += total.Bytes
+			if total.Hints <= 0 || total.Bytes <= 0 || total.Bytes > o.HintsMaxTargetBytes {
 				t.Errorf("target has %+v", total)
 			}
 		}
@@ -293,8 +298,10 @@ func TestHintModel(t *testing.T) {
 	for seed := range uint64(3) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		o := hinting(vfs.NewCrashableMem())
-		o.MemtableBytes, o.Rand = MinMemtableBytes, newRand(seed)
-		o.HintsMaxBytes, o.HintsMaxTargetBytes = 40_000, 20_000
+		o.MemtableBytes = MinMemtableBytes
+		o.Rand = newRand(seed)
+		o.HintsMaxBytes = 40_000
+		o.HintsMaxTargetBytes = 20_000
 		s := mustOpen(t, o)
 		model := make(map[hintName]object.Object)
 		refused := 0
@@ -333,7 +340,8 @@ func TestHintModel(t *testing.T) {
 				same(t, w.Object, want)
 				model[name] = want
 			case n < 10:
-				hash, stale := old.Hash(name.ref.Bucket, name.ref.Key), rng.IntN(4) == 0
+				hash := old.Hash(name.ref.Bucket, name.ref.Key)
+				stale := rng.IntN(4) == 0
 				if stale {
 					hash ^= 1
 				}

@@ -58,7 +58,8 @@ func TestHintOrder(t *testing.T) {
 		if got := hintsFrom(t, s, testTarget(2), w.ref); !slices.Equal(got, want[n+1:]) {
 			t.Errorf("after %v: got %v", w.ref, got)
 		}
-		if got := hintsFrom(t, s, testTarget(2), object.Ref{Partition: w.ref.Partition}); !slices.Equal(got, want[n/20*20:]) {
+		got := hintsFrom(t, s, testTarget(2), object.Ref{Partition: w.ref.Partition})
+		if !slices.Equal(got, want[n/20*20:]) {
 			t.Errorf("the scan from partition %d returned %v", w.ref.Partition, got)
 		}
 	}
@@ -72,7 +73,8 @@ func TestHintOrder(t *testing.T) {
 	}
 	n := 0
 	for range s.Hints(testTarget(2), object.Ref{}) {
-		if n++; n == 3 {
+		n++
+		if n == 3 {
 			break
 		}
 	}
@@ -115,7 +117,8 @@ func TestHintPages(t *testing.T) {
 	i := 0
 	var last error
 	for _, err := range s.Hints(testTarget(1), object.Ref{}) {
-		if i++; i == 1 {
+		i++
+		if i == 1 {
 			mustClose(t, s)
 		}
 		last = err
@@ -235,7 +238,8 @@ func TestDamagedHints(t *testing.T) {
 				failed := false
 				for h, err := range s.Hints(target, after) {
 					again = append(again, place{h.Ref, err != nil})
-					if after = h.Ref; err != nil {
+					after = h.Ref
+					if err != nil {
 						failed = true
 						break
 					}

@@ -120,16 +120,21 @@ func decodeEntry(key, value []byte) (e JournalEntry, err error) {
 	}
 	position := key[len(key)-positionBytes:]
 	e.End = Position{uint64(binary.BigEndian.Uint32(position)), binary.BigEndian.Uint64(position[4:])}
-	e.Hash, value = binary.BigEndian.Uint64(value), value[8:]
+	e.Hash = binary.BigEndian.Uint64(value)
+	value = value[8:]
 	var numbers [3]uint64
 	for i := range numbers {
 		n := 0
-		if numbers[i], n = binary.Uvarint(value); n <= 0 {
+		numbers[i], n = binary.Uvarint(value)
+		if n <= 0 {
 			return e, fmt.Errorf("%w: malformed journal row %x", ErrCorrupt, key)
 		}
 		value = value[n:]
 	}
-	e.uptime, e.TimeMS, e.ExpiredMS, e.Key = numbers[0], int64(numbers[1]), int64(numbers[2]), string(value)
+	e.uptime = numbers[0]
+	e.TimeMS = int64(numbers[1])
+	e.ExpiredMS = int64(numbers[2])
+	e.Key = string(value)
 	return e, nil
 }
 
@@ -139,7 +144,8 @@ func (s *Store) addEntry(b *pebble.Batch, j *journal, e JournalEntry) (start uin
 	e.TimeMS, e.uptime = s.nowMS(), s.uptime()
 	var buf [8 + 3*binary.MaxVarintLen64]byte
 	header := e.appendHeader(buf[:0])
-	keyBytes, valueBytes := len(j.bucket)+2+positionBytes, len(header)+len(e.Key)
+	keyBytes := len(j.bucket) + 2 + positionBytes
+	valueBytes := len(header) + len(e.Key)
 
 	j.mu.Lock()
 	start = j.end
@@ -162,7 +168,8 @@ func (j *journal) publish(starts ...uint64) {
 	before := j.readableEnd()
 	for _, start := range starts {
 		i, _ := slices.BinarySearch(j.inFlight, start)
-		j.inFlight, j.lastCommitted = slices.Delete(j.inFlight, i, i+1), max(j.lastCommitted, start)
+		j.inFlight = slices.Delete(j.inFlight, i, i+1)
+		j.lastCommitted = max(j.lastCommitted, start)
 	}
 	if j.readableEnd() > before {
 		j.wakeReaders()
@@ -274,7 +281,8 @@ func (s *Store) JournalPartition(partition uint32) (err error) {
 		start, end := bucketRange(partition, j.bucket)
 		s.scan(partition, start, end, func(key, _ []byte) error {
 			ref, err := parseDataKey(key)
-			if refs = append(refs, ref); err == nil && len(refs) == journalBatchRows {
+			refs = append(refs, ref)
+			if err == nil && len(refs) == journalBatchRows {
 				refs, err = nil, s.JournalKeys(refs)
 			}
 			return err
@@ -375,7 +383,8 @@ func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan stru
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	page.HasGap = q.After.Compare(j.state.Trimmed) < 0 && j.state.TrimmedMS >= q.NotBeforeMS
-	page.Confirmed, page.LogLossBoot = j.state.Confirmed, s.journals.logLossBoot
+	page.Confirmed = j.state.Confirmed
+	page.LogLossBoot = s.journals.logLossBoot
 	return page, grown, err
 }
 
@@ -393,10 +402,12 @@ func (s *Store) readEntries(j *journal, q JournalQuery, page *JournalPage) error
 			e.ExpiredMS = 0
 		}
 		if strings.HasPrefix(e.Key, q.Prefix) && (e.TimeMS == 0 || e.TimeMS >= q.NotBeforeMS) {
-			page.Entries, keyBytes = append(page.Entries, e), keyBytes+len(e.Key)
+			page.Entries = append(page.Entries, e)
+			keyBytes = keyBytes + len(e.Key)
 		}
 		page.Next = e.End
-		if examined++; len(page.Entries) >= min(q.Limit, MaxJournalPage) || keyBytes >= maxJournalPageBytes || examined == maxJournalScan {
+		examined++
+		if len(page.Entries) >= min(q.Limit, MaxJournalPage) || keyBytes >= maxJournalPageBytes || examined == maxJournalScan {
 			return errStop
 		}
 		return nil

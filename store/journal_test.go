@@ -32,13 +32,15 @@ func readJournal(t *testing.T, s *Store, after Position) (keys []string, page Jo
 	t.Helper()
 	for hasGap := false; ; after = page.Next {
 		var err error
-		if page, _, err = s.ReadJournal(JournalQuery{Bucket: "b", ID: 1, After: after, Limit: MaxJournalPage}); err != nil {
+		page, _, err = s.ReadJournal(JournalQuery{Bucket: "b", ID: 1, After: after, Limit: MaxJournalPage})
+		if err != nil {
 			t.Fatal(err)
 		}
 		for _, e := range page.Entries {
 			keys = append(keys, e.Key)
 		}
-		if hasGap = hasGap || page.HasGap; page.Next == page.Tail {
+		hasGap = hasGap || page.HasGap
+		if page.Next == page.Tail {
 			page.HasGap = hasGap
 			return keys, page
 		}
@@ -188,7 +190,8 @@ func TestJournalIsLimitedInSize(t *testing.T) {
 		}
 		advanceTime(2 * journalInterval)
 		keys, page := readJournal(t, s, Position{})
-		if size := s.journalOf("b").size(); size > 4096 || size < 3072 || !page.HasGap || keys[len(keys)-1] != key(199) {
+		size := s.journalOf("b").size()
+		if size > 4096 || size < 3072 || !page.HasGap || keys[len(keys)-1] != key(199) {
 			t.Errorf("the journal has %d bytes in %d entries (gap: %v)", size, len(keys), page.HasGap)
 		}
 	})
@@ -271,7 +274,8 @@ func TestTimersJournalEveryExpiry(t *testing.T) {
 
 func TestTimersWaitUntilTheTimeIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, known := small(vfs.NewMem()), time.Now().Add(time.Minute)
+		o := small(vfs.NewMem())
+		known := time.Now().Add(time.Minute)
 		o.Now = func() time.Time {
 			if time.Now().Before(known) {
 				return time.Unix(0, 0)
@@ -310,7 +314,8 @@ func TestTimersFireAfterTheClockWentBack(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if offset.Store(0); restarts {
+			offset.Store(0)
+			if restarts {
 				s = openFor(t, o)
 			}
 			advanceTime(15 * time.Second)
@@ -342,7 +347,8 @@ func TestRepairKeepsTheTailOfADamagedJournal(t *testing.T) {
 	damage(t, fs, table, size(t, fs, table)/2)
 	end := Position{s.Identity().Boot, s.journalOf("b").size()}
 	mustPut(t, s, testRef(0, "last"), nil, "v")
-	if err := s.visitRange([]byte{kindJournal}, []byte{kindJournal + 1}, func(_, _ []byte) error { return nil }); !errors.Is(err, ErrCorrupt) {
+	err := s.visitRange([]byte{kindJournal}, []byte{kindJournal + 1}, func(_, _ []byte) error { return nil })
+	if !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("reading the journal: got %v, want corruption", err)
 	}
 	waittest.Eventually(t, "the damage to be found", func() bool { return len(s.Damaged()) > 0 })

@@ -122,7 +122,10 @@ func (s *Store) uptime() uint64 {
 // loadJournals restores the journals when the store is opened.
 func (s *Store) loadJournals() error {
 	set := &s.journals
-	set.boot, set.opened, set.kick, set.all = s.identity.Boot, time.Now(), make(chan struct{}, 1), map[string]*journal{}
+	set.boot = s.identity.Boot
+	set.opened = time.Now()
+	set.kick = make(chan struct{}, 1)
+	set.all = map[string]*journal{}
 	record := s.records[journalsRecord]
 	if record == nil {
 		return nil
@@ -131,7 +134,9 @@ func (s *Store) loadJournals() error {
 	if err := json.Unmarshal(record, &saved); err != nil {
 		return fmt.Errorf("%w: reading the state of the journals: %w", ErrCorrupt, err)
 	}
-	set.uptimeAtOpen, set.savedUptime, set.logLossBoot = saved.Uptime, saved.Uptime, saved.LogLossBoot
+	set.uptimeAtOpen = saved.Uptime
+	set.savedUptime = saved.Uptime
+	set.logLossBoot = saved.LogLossBoot
 	hasLostLog := s.LogLoss() != ""
 	for bucket, state := range saved.Journals {
 		j := &journal{bucket: bucket, id: state.ID, mode: state.Mode, state: state, end: state.Trimmed.Offset}
@@ -139,7 +144,8 @@ func (s *Store) loadJournals() error {
 		// next entries after it in any case.
 		if last, _ := s.readLastEntries(j, 1); len(last) > 0 {
 			if e, err := decodeEntry(last[0].key, last[0].value); err == nil {
-				j.end, set.uptimeAtOpen = max(j.end, e.End.Offset), max(set.uptimeAtOpen, e.uptime)
+				j.end = max(j.end, e.End.Offset)
+				set.uptimeAtOpen = max(set.uptimeAtOpen, e.uptime)
 				// This lets fireTimers notice a clock that was set back while the store was closed.
 				set.firedMS.Store(max(set.firedMS.Load(), e.TimeMS-timerMargin.Milliseconds()))
 			}
@@ -173,7 +179,8 @@ func (s *Store) readLastEntries(j *journal, limit int) (rows []keyValue, complet
 // updateActive derives set.active from set.all. The caller must hold set.mu.
 func (set *journalSet) updateActive() {
 	active := maps.Clone(set.all)
-	if maps.DeleteFunc(active, func(_ string, j *journal) bool { return j.id == 0 }); len(active) == 0 {
+	maps.DeleteFunc(active, func(_ string, j *journal) bool { return j.id == 0 })
+	if len(active) == 0 {
 		set.active.Store(nil)
 		return
 	}
@@ -231,7 +238,8 @@ func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(buc
 	set := &s.journals
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	b, changed := s.db.NewBatch(), false
+	b := s.db.NewBatch()
+	changed := false
 	var replaced []*journal
 	for _, bucket := range slices.Concat(slices.Sorted(maps.Keys(set.all)), slices.Sorted(maps.Keys(configs))) {
 		old, config := set.all[bucket], configs[bucket]
@@ -244,7 +252,8 @@ func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(buc
 			set.all[bucket] = s.newJournal(bucket, config)
 		default:
 			replaced = append(replaced, old)
-			if set.all[bucket] = s.replaceJournal(b, old, config); isDropped(bucket) {
+			set.all[bucket] = s.replaceJournal(b, old, config)
+			if isDropped(bucket) {
 				delete(set.all, bucket)
 			}
 		}
@@ -281,7 +290,8 @@ func (s *Store) replaceJournal(b *pebble.Batch, old *journal, config JournalConf
 		_ = b.DeleteRange(rows.start, rows.end, nil) // can fail only for an indexed batch
 	}
 	// A reader of the old journal may be between reading its rows and reading its trim position.
-	old.state.Trimmed, old.state.TrimmedMS = j.state.Trimmed, j.state.TrimmedMS
+	old.state.Trimmed = j.state.Trimmed
+	old.state.TrimmedMS = j.state.TrimmedMS
 	return j
 }
 
@@ -359,10 +369,12 @@ func (s *Store) trimJournals(ctx context.Context) (err error) {
 		return ErrClosed
 	}
 	defer s.gate.leave()
-	lastEntries, hasEntries := map[*journal]JournalEntry{}, false
+	lastEntries := map[*journal]JournalEntry{}
+	hasEntries := false
 	for _, j := range s.activeJournals() {
 		last, findErr := s.findTrimPoint(ctx, j)
-		if err = errors.Join(err, findErr); last.End != (Position{}) {
+		err = errors.Join(err, findErr)
+		if last.End != (Position{}) {
 			lastEntries[j] = last
 		}
 		hasEntries = hasEntries || j.size() > 0
@@ -416,7 +428,8 @@ func (s *Store) findTrimPoint(ctx context.Context, j *journal) (last JournalEntr
 	j.mu.Lock()
 	state, tail := j.state, Position{s.journals.boot, j.readableEnd()}
 	j.mu.Unlock()
-	now, maxBytes := s.uptime(), uint64(s.opts.JournalMaxBytes)
+	now := s.uptime()
+	maxBytes := uint64(s.opts.JournalMaxBytes)
 	// Old entries are kept while the time is unknown, as it is just after a start. Trimming them now could
 	// not record an accurate TrimmedMS, so a reader that began while this node was down would see a gap
 	// after its NotBeforeMS.
@@ -461,7 +474,8 @@ func (s *Store) salvageJournals(gaps []gap) (rows []keyValue) {
 			continue
 		}
 		kept, complete := s.readLastEntries(j, maxSalvagedEntries)
-		if rows = append(rows, kept...); complete {
+		rows = append(rows, kept...)
+		if complete {
 			continue
 		}
 		trimmed := Position{s.journals.boot, j.end}

@@ -109,7 +109,8 @@ func (s *Store) buildFilter(ctx context.Context) error {
 		if len(key) < leafBytes {
 			return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, key)
 		}
-		if keys++; keys > maxKeys {
+		keys++
+		if keys > maxKeys {
 			return fmt.Errorf("store has more than the %d keys that the filter can hold", maxKeys)
 		}
 		k.add(xxhash.Sum64(key[leafBytes:]))

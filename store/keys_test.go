@@ -92,7 +92,8 @@ func TestKeysRoundTrip(t *testing.T) {
 		if got, op, err := parseOperationKey(appendOperationKey(nil, ref, tag)); err != nil || got != ref || op != tag {
 			t.Fatalf("operation key of %+v: %+v, %x, %v", ref, got, op, err)
 		}
-		if got, err := parseIndexKey(appendIndexKey(nil, ref.Partition, 7, ref.Bucket, ref.Key)); err != nil || got != ref {
+		got, err := parseIndexKey(appendIndexKey(nil, ref.Partition, 7, ref.Bucket, ref.Key))
+		if err != nil || got != ref {
 			t.Fatalf("index key of %+v: %+v, %v", ref, got, err)
 		}
 		if target, got, err := parseHintKey(appendHintKey(nil, goldenTarget, ref)); err != nil || got != ref || target != goldenTarget {

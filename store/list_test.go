@@ -39,7 +39,9 @@ func TestList(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 60 {
-			p, limit, after := uint32(rng.IntN(4)), 1+rng.IntN(60), ""
+			p := uint32(rng.IntN(4))
+			limit := 1 + rng.IntN(60)
+			after := ""
 			if rng.IntN(3) > 0 {
 				after = refs[rng.IntN(len(refs))].Key
 			}

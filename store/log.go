@@ -107,7 +107,8 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 		return n, err
 	}
 	for chunk := range slices.Chunk(p, logBufferBytes) {
-		f.pages, f.written = append(f.pages, chunk...), f.written+int64(len(chunk))
+		f.pages = append(f.pages, chunk...)
+		f.written = f.written + int64(len(chunk))
 		if err := f.writePages(); err != nil {
 			f.fs.fail("writing", err)
 			return 0, err

@@ -132,7 +132,8 @@ func TestRealLogsAreReplayed(t *testing.T) {
 	s := openFor(t, Options{Dir: filepath.Join(dir, "data"), MemtableBytes: 512 << 10})
 	value := func(i int) string { return strings.Repeat(key(i), 1<<(i%15)) }
 	for n := 1; n <= 400; n++ {
-		if mustPut(t, s, testRef(1, key(n)), nil, value(n)); n%67 > 0 {
+		mustPut(t, s, testRef(1, key(n)), nil, value(n))
+		if n%67 > 0 {
 			continue
 		}
 		copied := filepath.Join(dir, key(n))

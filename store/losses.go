@@ -373,7 +373,8 @@ func nextReadable(segment []byte, readable func(from []byte) bool) []byte {
 				return segmentAfter(segment, n+1)
 			}
 		}
-		if segment = nextRunStart(segment); segment[0] > kindMeta || readable(segment) {
+		segment = nextRunStart(segment)
+		if segment[0] > kindMeta || readable(segment) {
 			return segment
 		}
 	}
@@ -539,7 +540,8 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 		// The gap starts at the segment of the last readable row, because that segment may continue
 		// into the damaged block. If it is the first segment read, the gap starts where the
 		// previous gap ended, because an sstable can only be excised between two readable rows.
-		start, segment := from, []byte(nil)
+		start := from
+		segment := []byte(nil)
 		for kv := it.SeekGE(from, 0); kv != nil && bytes.Compare(kv.K.UserKey, last) <= 0; kv = it.Next() {
 			if segment != nil && bytes.HasPrefix(kv.K.UserKey, segment) {
 				continue

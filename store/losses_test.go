@@ -158,7 +158,8 @@ func TestDamagedTable(t *testing.T) {
 	// Without another replica, the damaged keys are reported as lost and all other keys remain.
 	healAll(t, s, []uint32{0}, noCopy)
 	named, unnamed := s.LostKeys()
-	if n := len(checkPartition(t, s, 0)); len(named) == 0 || len(named) > lost[0] || n != lossKeys-len(named) || unnamed != nil {
+	n := len(checkPartition(t, s, 0))
+	if len(named) == 0 || len(named) > lost[0] || n != lossKeys-len(named) || unnamed != nil {
 		t.Fatalf("%d keys are left; %v and unnamed keys of %v are lost", n, named, unnamed)
 	}
 	restarted := openFor(t, small(crash(fs, 0, 1)))
@@ -314,7 +315,8 @@ func TestDamagedSpan(t *testing.T) {
 		for bad := range far + 1 { // distances 1 to bad cannot be read
 			probes := 0
 			n := damagedSpan(far, func(n uint32) bool {
-				if probes++; n > far {
+				probes++
+				if n > far {
 					t.Errorf("looked at %d of %d", n, far)
 				}
 				return n > bad
@@ -343,11 +345,13 @@ func TestLostKeyListOverflow(t *testing.T) {
 	if named, unnamed := s.LostKeys(); len(named) != len(full.named) || !slices.Contains(unnamed, 0) {
 		t.Errorf("%d keys and the partitions %v are lost", len(named), unnamed)
 	}
-	if left := len(checkPartition(t, s, 0)); unreadable == 0 || left != lossKeys-unreadable || readAll(t, s)[0] != unreadable {
+	left := len(checkPartition(t, s, 0))
+	if unreadable == 0 || left != lossKeys-unreadable || readAll(t, s)[0] != unreadable {
 		t.Errorf("%d keys were unreadable, and %d are left", unreadable, left)
 	}
 	kept := s.path(numberedName(beforeRepairPrefix, 1))
-	if names, _ := fs.List(kept); !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
+	names, _ := fs.List(kept)
+	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
 		t.Errorf("%s holds %v", kept, names)
 	}
 	if err := s.AcceptLostKeys(); err != nil {

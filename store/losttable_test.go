@@ -25,7 +25,9 @@ func TestMissingTableNeverYieldsOldData(t *testing.T) {
 	}
 	live := vfs.NewCrashableMem()
 	s := mustOpen(t, options(live))
-	old, overwritten, purged := testRef(1, "old"), testRef(1, "overwritten"), testRef(2, "purged")
+	old := testRef(1, "old")
+	overwritten := testRef(1, "overwritten")
+	purged := testRef(2, "purged")
 	refs := []object.Ref{old, overwritten, purged}
 	for _, ref := range refs {
 		mustPut(t, s, ref, nil, "first")
@@ -89,7 +91,8 @@ func TestUnreadableTableDoesNotFloodTheLog(t *testing.T) {
 func TestMissingTableKeepsNewerHints(t *testing.T) {
 	t.Parallel()
 	o := small(vfs.NewMem())
-	o.HintsMaxBytes, o.HintsMaxTargetBytes = 1<<20, 1<<20
+	o.HintsMaxBytes = 1 << 20
+	o.HintsMaxTargetBytes = 1 << 20
 	o.tuneEngine = disableCompactions
 	o.HasReplicas = func(func(string) []byte) bool { return true }
 	s := mustOpen(t, o)

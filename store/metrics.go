@@ -97,7 +97,8 @@ type Stats struct {
 // Stats returns the store's statistics. It does not call into Pebble, so it returns even while the
 // disk hangs.
 func (s *Store) Stats() Stats {
-	c, hints := &s.counts, s.hints.total()
+	c := &s.counts
+	hints := s.hints.total()
 	_, stalled := c.stallTotals()
 	return Stats{
 		UsedBytes: c.usedBytes.Load(), FreeBytes: s.space.avail.Load(), TotalBytes: s.space.total.Load(), Full: s.space.full.Load(),
@@ -246,7 +247,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	// Pebble reports the size that a recycled log had when it was opened, although the file may have
 	// grown since.
 	if size, err := s.measureLogs(); err == nil {
-		v.WAL.PhysicalSize, v.WAL.ObsoletePhysicalSize = size, 0
+		v.WAL.PhysicalSize = size
+		v.WAL.ObsoletePhysicalSize = 0
 	}
 	v.stalls, v.stallTime = s.counts.stallTotals()
 	var err error
@@ -262,14 +264,16 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 	s.syncWaits.Collect(out)
 	for i := range v.Levels {
-		level, l := strconv.Itoa(i), &v.Levels[i]
+		level := strconv.Itoa(i)
+		l := &v.Levels[i]
 		out <- prometheus.MustNewConstMetric(levelFilesDesc, prometheus.GaugeValue, float64(l.TablesCount), level)
 		out <- prometheus.MustNewConstMetric(levelBytesDesc, prometheus.GaugeValue, float64(l.TablesSize), level)
 	}
 	var all, largest float64
 	for _, j := range s.activeJournals() {
 		size := float64(j.size())
-		all, largest = all+size, max(largest, size)
+		all = all + size
+		largest = max(largest, size)
 	}
 	out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, all, "all")
 	out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, largest, "largest")

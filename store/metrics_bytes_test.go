@@ -50,7 +50,9 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 	fs := &meteredFS{FS: vfs.NewMem(), written: map[vfs.DiskWriteCategory]float64{}}
 	r := prometheus.NewRegistry()
 	o := small(fs)
-	o.Metrics, o.CacheBytes, o.MemtableBytes = r, 8<<20, 1<<20
+	o.Metrics = r
+	o.CacheBytes = 8 << 20
+	o.MemtableBytes = 1 << 20
 	s := openFor(t, o)
 	random := newRand(1)
 	for i := range 600 {
@@ -72,7 +74,8 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 	sizeOf := func(suffix string) (sum float64) {
 		names, _ := fs.List(o.Dir)
 		for _, name := range names {
-			if info, err := fs.Stat(fs.PathJoin(o.Dir, name)); err == nil && (suffix == "" || filepath.Ext(name) == suffix) {
+			info, err := fs.Stat(fs.PathJoin(o.Dir, name))
+			if err == nil && (suffix == "" || filepath.Ext(name) == suffix) {
 				sum += float64(info.Size())
 			}
 		}

@@ -44,7 +44,8 @@ func TestMetrics(t *testing.T) {
 	r := prometheus.NewPedanticRegistry()
 	o := small(fs)
 	o.Metrics, o.CacheBytes = r, 64<<20
-	o.HintsMaxBytes, o.HintsMaxTargetBytes = 1000, 1000
+	o.HintsMaxBytes = 1000
+	o.HintsMaxTargetBytes = 1000
 	s := mustOpen(t, o)
 	if problems, err := testutil.GatherAndLint(r); err != nil || len(problems) > 0 {
 		t.Errorf("lint: %v %v", problems, err)

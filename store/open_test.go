@@ -135,7 +135,8 @@ func TestCloseWaitsForRunningScan(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if n++; n > 1 {
+			n++
+			if n > 1 {
 				continue
 			}
 			go func() { closed <- s.Close() }()
@@ -247,7 +248,8 @@ func TestUnknownFormat(t *testing.T) {
 	}
 	for _, name := range names {
 		if stem, ok := strings.CutPrefix(name, "marker.format-version."); ok {
-			from, to := fs.PathJoin(testDir, name), fs.PathJoin(testDir, "marker.format-version."+stem[:6]+".999")
+			from := fs.PathJoin(testDir, name)
+			to := fs.PathJoin(testDir, "marker.format-version."+stem[:6]+".999")
 			if err := fs.Rename(from, to); err != nil {
 				t.Fatal(err)
 			}
@@ -290,7 +292,8 @@ func TestDamagedEngineFiles(t *testing.T) {
 		}
 	}
 
-	fs, options := copyFS(intact), newest("OPTIONS-")
+	fs := copyFS(intact)
+	options := newest("OPTIONS-")
 	damage(t, fs, options, 0)
 	_, err := Open(small(fs))
 	wantError(t, err, ErrFormat)

@@ -41,7 +41,8 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 		key := appendOperationKey(nil, ref, op)
 		record, err := s.operation(key)
 		if err == nil {
-			if record = change(i, record); len(record) > MaxOperationBytes {
+			record = change(i, record)
+			if len(record) > MaxOperationBytes {
 				err = fmt.Errorf("%w: operation record has %d bytes, limit is %d", ErrInvalid, len(record), MaxOperationBytes)
 			}
 		}
@@ -124,7 +125,8 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 				return err
 			}
 			if stale(ref, op, record) {
-				keys, records = append(keys, bytes.Clone(key)), append(records, bytes.Clone(record))
+				keys = append(keys, bytes.Clone(key))
+				records = append(records, bytes.Clone(record))
 			}
 			if len(keys) == pruneRows {
 				start = append(bytes.Clone(key), 0)

@@ -69,7 +69,8 @@ func TestOperations(t *testing.T) {
 		ref    object.Ref
 		record int
 	}{{object.Ref{Partition: 1, Key: "a"}, 1}, {a, MaxOperationBytes + 1}} {
-		if _, err := s.UpdateOperations(bad.ref, []uint64{1}, func(int, []byte) []byte { return make([]byte, bad.record) }); !errors.Is(err, ErrInvalid) {
+		_, err := s.UpdateOperations(bad.ref, []uint64{1}, func(int, []byte) []byte { return make([]byte, bad.record) })
+		if !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}

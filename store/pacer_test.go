@@ -78,7 +78,8 @@ func throttledStore(t *testing.T, memtableBytes int64, writes int, pause time.Du
 	})))
 	o.MemtableBytes = memtableBytes
 	s := openFor(t, o)
-	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 8<<10)
+	random := rand.NewChaCha8([32]byte{})
+	value := make([]byte, 8<<10)
 	for i := range writes {
 		_, _ = random.Read(value)
 		mustMerge(t, s, testRef(uint32(i%16), key(i)), foreign(7, 1, string(value)))
@@ -142,7 +143,8 @@ func TestWorkThatFreesSpaceIsNotThrottled(t *testing.T) {
 		if s.pauseRatio() == 0 {
 			t.Error("other work is not throttled either")
 		}
-		if s.space.recordFull(ErrDiskFull); s.pauseRatio() > 0 {
+		s.space.recordFull(ErrDiskFull)
+		if s.pauseRatio() > 0 {
 			t.Error("work is throttled on a full disk")
 		}
 	})

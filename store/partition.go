@@ -224,7 +224,8 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if exact && !p.known {
-		p.sum, p.known = p.sum.Plus(root).Minus(changed), true
+		p.sum = p.sum.Plus(root).Minus(changed)
+		p.known = true
 	}
 	return root, nil
 }

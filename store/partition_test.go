@@ -43,7 +43,8 @@ func TestScan(t *testing.T) {
 			}
 			wantValues(t, e.Object, fmt.Sprint(p, e.Ref.Bucket, e.Ref.Key))
 			e.Ref.Partition = 1
-			if refs = append(refs, e.Ref); len(refs) == n {
+			refs = append(refs, e.Ref)
+			if len(refs) == n {
 				break
 			}
 		}
@@ -66,7 +67,8 @@ func TestScan(t *testing.T) {
 		}
 	}
 	// The start position need not be an existing key.
-	if got := page(1, object.Ref{Bucket: "a", Key: "kzz"}, 1); got[0] != (object.Ref{Partition: 1, Bucket: "a", Key: "\xff"}) {
+	got := page(1, object.Ref{Bucket: "a", Key: "kzz"}, 1)
+	if got[0] != (object.Ref{Partition: 1, Bucket: "a", Key: "\xff"}) {
 		t.Errorf("the scan after an absent key returned %v", got)
 	}
 	if got := page(7, object.Ref{}, -1); len(got) != 0 {
@@ -86,7 +88,8 @@ func TestScanIsASnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantValues(t, e.Object, "old")
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			for i := range 20 {
 				mustPut(t, s, testRef(1, key(i)), mustGet(t, s, testRef(1, key(i))).Vector, "new")
 			}

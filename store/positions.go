@@ -198,12 +198,14 @@ func (s *Store) recordPositions(ctx context.Context) {
 			continue
 		case <-changed:
 			err = t.file.write(t.encode())
-			changed, pause = nil, time.After(positionsWriteInterval)
+			changed = nil
+			pause = time.After(positionsWriteInterval)
 			if syncDue == nil {
 				syncDue = time.After(positionsSyncInterval)
 			}
 		case <-syncDue:
-			if syncDue, err = nil, t.save(); err != nil {
+			syncDue, err = nil, t.save()
+			if err != nil {
 				syncDue = time.After(positionsSyncInterval)
 			}
 		}

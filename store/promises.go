@@ -47,7 +47,8 @@ func (u *promiseTracker) add(ref object.Ref) (slot byte, ok bool) {
 	defer u.mu.Unlock()
 	i := slices.Index(u.taken[:], false)
 	if i >= 0 {
-		u.slots[ref], u.taken[i] = byte(i), true
+		u.slots[ref] = byte(i)
+		u.taken[i] = true
 	}
 	return byte(i), i >= 0
 }

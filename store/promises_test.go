@@ -104,7 +104,8 @@ func TestCloseListsPromises(t *testing.T) {
 }
 
 func TestLostSlotLeavesTheCountsExact(t *testing.T) {
-	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+	s := openFor(t, small(vfs.NewMem()))
+	ref := testRef(1, "k")
 	mergeDurably(t, s, ref, promiseOf(1))
 	s.promises.remove(ref)
 	mergeDurably(t, s, ref, proposalOf(1))

@@ -71,8 +71,11 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 	if len(next.Vector) == len(r.old.Vector) {
 		return !sharesActor(next.Vector, dead), s.waitFor(r.stripe.last), nil
 	}
-	r.skipEntry, r.isPruned, r.result = true, true, object.WriteResult{Object: next, Changed: true}
-	if s.commit(r); r.err != nil {
+	r.skipEntry = true
+	r.isPruned = true
+	r.result = object.WriteResult{Object: next, Changed: true}
+	s.commit(r)
+	if r.err != nil {
 		return false, nil, r.err
 	}
 	s.counts.pruned.Add(1)

@@ -83,7 +83,8 @@ func TestPurgeAndCrash(t *testing.T) {
 				}
 				crashed := openFor(t, small(crash(fs, 50*int(seed%2), seed)))
 				n := len(checkPartition(t, crashed, 1))
-				if wantTombstones(t, crashed, int64(n)); n > 0 && waits != "none" {
+				wantTombstones(t, crashed, int64(n))
+				if n > 0 && waits != "none" {
 					t.Errorf("%v: a purge was lost, wait %s", d, waits)
 				}
 			}
@@ -203,7 +204,8 @@ func TestHasHintsIn(t *testing.T) {
 	}
 	mustPut(t, s, testRef(2, "k"), nil, "v")
 	check("only data")
-	first, second := hintName{testTarget(1), testRef(1, "k")}, hintName{testTarget(2), testRef(3, "k")}
+	first := hintName{testTarget(1), testRef(1, "k")}
+	second := hintName{testTarget(2), testRef(3, "k")}
 	mustMergeHint(t, s, first, foreign(9, 1, "v"))
 	mustMergeHint(t, s, second, foreign(9, 1, "v"))
 	check("two targets", 1, 3)

@@ -89,7 +89,8 @@ func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen generatio
 		o.size = len(value)
 		o.Object, err = decode(value)
 	case gen.isChanging() || !s.filter.excludes(hash): // a key is added to the filter only after its commit
-		if o, err = s.load(key); o.size == 0 && !gen.isChanging() {
+		o, err = s.load(key)
+		if o.size == 0 && !gen.isChanging() {
 			s.filter.recordMiss()
 		}
 	}

@@ -123,7 +123,8 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 			s.garbage.add(p, n)
 		}
 	}()
-	parts, flushed := slices.Sorted(maps.Keys(dead)), false
+	parts := slices.Sorted(maps.Keys(dead))
+	flushed := false
 	for len(parts) > 0 {
 		n, size, err := s.groupAdjacent(parts)
 		if err != nil {
@@ -201,7 +202,8 @@ func (s *Store) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 		if n > 0 && bytes > limit { // a single partition may exceed the limit
 			break
 		}
-		n, size = n+1, int64(bytes)
+		n = n + 1
+		size = int64(bytes)
 	}
 	return n, size, nil
 }
@@ -372,7 +374,8 @@ func (s *scheduler) recordResult(i pebble.CompactionInfo) {
 	defer s.mu.Unlock()
 	switch {
 	case i.Err == nil:
-		s.pause, s.until = 0, time.Time{}
+		s.pause = 0
+		s.until = time.Time{}
 	case !errors.Is(i.Err, pebble.ErrCancelledCompaction):
 		// Compute the backoff here, because the store may not import package backoff, which is in a
 		// higher layer.

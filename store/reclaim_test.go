@@ -73,12 +73,14 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fs := vfs.NewMem()
 				o := small(fs)
-				o.HintsMaxBytes, o.HintsMaxTargetBytes = 1<<30, 1<<30
+				o.HintsMaxBytes = 1 << 30
+				o.HintsMaxTargetBytes = 1 << 30
 				s := mustOpen(t, o)
 				defer mustClose(t, s)
 				hinted := strings.HasSuffix(name, "of the hint")
 				for i := range keys {
-					ref, sib := testRef(uint32(i%8), key(i)), object.Sibling{Value: noise(uint64(i), valueBytes), ExpiresMS: expiresMS}
+					ref := testRef(uint32(i%8), key(i))
+					sib := object.Sibling{Value: noise(uint64(i), valueBytes), ExpiresMS: expiresMS}
 					var err error
 					if hinted {
 						_, err = s.PutHint(target, ref, nil, sib)
@@ -118,7 +120,8 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 		s := mustOpen(t, small(vfs.NewMem()))
 		defer mustClose(t, s)
 		for i := range 20 {
-			if _, err := s.Put(testRef(1, key(i)), nil, object.Sibling{Value: noise(uint64(i), minReclaimBytes)}); err != nil {
+			_, err := s.Put(testRef(1, key(i)), nil, object.Sibling{Value: noise(uint64(i), minReclaimBytes)})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -188,7 +188,8 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	}
 	// scan returns zero edits if the manifest contents in b do not match the recorded position.
 	scan := func(b []byte) (edits, firstLog int) {
-		if p := recorded.files[number]; int64(len(b)) < p.Length || crc32.Checksum(b[:p.Length], castagnoli) != p.Checksum {
+		p := recorded.files[number]
+		if int64(len(b)) < p.Length || crc32.Checksum(b[:p.Length], castagnoli) != p.Checksum {
 			return 0, 0
 		}
 		return scanManifest(b)
@@ -381,7 +382,8 @@ func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	}
 	sum := crc32.New(castagnoli)
 	n, err := io.Copy(sum, io.LimitReader(f, p.Length))
-	switch err = errors.Join(err, f.Close()); {
+	err = errors.Join(err, f.Close())
+	switch {
 	case err != nil:
 		return "", err
 	case n < p.Length:

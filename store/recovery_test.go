@@ -162,7 +162,8 @@ func TestPowerFailureIsNotReportedAsLogLoss(t *testing.T) {
 		moments := atEveryWrite(vfs.NewCrashableMem(), func(fs vfs.FS) {
 			for range 2 {
 				o := small(fs)
-				o.Durability, o.MemtableBytes = durability, MinMemtableBytes
+				o.Durability = durability
+				o.MemtableBytes = MinMemtableBytes
 				s := mustOpen(t, o)
 				for i := range 12 { // enough to rotate and reuse logs
 					mustPut(t, s, testRef(1, fmt.Sprint(s.Identity().Boot, i)), nil, strings.Repeat("v", 20_000))
@@ -264,7 +265,8 @@ func TestLostManifestWithReplicas(t *testing.T) {
 	for i, fs := range crashes {
 		s := mustOpen(t, options(fs))
 		record, _ := s.LoadMeta("map")
-		if id := s.Identity(); id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" || !strings.Contains(s.LogLoss(), setAsidePrefix) {
+		id := s.Identity()
+		if id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" || !strings.Contains(s.LogLoss(), setAsidePrefix) {
 			t.Fatalf("crash %d: identity %+v, record %q, loss %q", i, id, record, s.LogLoss())
 		}
 		wantValues(t, mustGet(t, s, testRef(1, "k")))
@@ -283,7 +285,8 @@ func TestLostManifestWithReplicas(t *testing.T) {
 func TestPersist(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, hinting(fs))
-	ref, hint := testRef(1, "k"), hintName{testTarget(1), testRef(2, "k")}
+	ref := testRef(1, "k")
+	hint := hintName{testTarget(1), testRef(2, "k")}
 	hinted := foreign(9, 1, "v")
 	mustPut(t, s, ref, nil, "v")
 	mustMergeHint(t, s, hint, hinted)
@@ -308,7 +311,8 @@ func TestPersist(t *testing.T) {
 	}
 	flushes := s.db.Metrics().Flush.Count
 	mustPut(t, s, testRef(1, "other"), nil, "v")
-	if persist(ref); s.db.Metrics().Flush.Count != flushes {
+	persist(ref)
+	if s.db.Metrics().Flush.Count != flushes {
 		t.Error("Persist flushed although the key was in a table already")
 	}
 }

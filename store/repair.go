@@ -192,11 +192,12 @@ func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, h
 // addKeys adds the recovered data rows of a partition to the batch, and all its derived rows.
 func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) error {
 	var keys map[object.Ref]bool
-	if r.s.damageScans.with(p, func(scan *damageScan) {
+	r.s.damageScans.with(p, func(scan *damageScan) {
 		if scan.listed {
 			keys = maps.Clone(scan.keys)
 		}
-	}); keys == nil {
+	})
+	if keys == nil {
 		return fmt.Errorf("%w: partition %d has not been scanned for damage", ErrInvalid, p)
 	}
 	for _, kind := range derivedKinds {
@@ -232,7 +233,8 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 			if row.journal = r.s.journalOf(ref.Bucket); row.journal != nil {
 				r.s.updateTimers(r.batch, &row, o)
 			}
-			if r.recovered = append(r.recovered, ref); !fetched.Confirmed {
+			r.recovered = append(r.recovered, ref)
+			if !fetched.Confirmed {
 				suspects[leaf] = append(suspects[leaf], ref)
 			}
 		}
@@ -396,7 +398,8 @@ func (s *Store) checkEdges(g gap) error {
 		return wrap("listing tables", err)
 	}
 	for _, t := range slices.Concat(levels...) {
-		before, after := bytes.Compare(t.Smallest.UserKey, g.start) < 0, bytes.Compare(t.Largest.UserKey, g.end) >= 0
+		before := bytes.Compare(t.Smallest.UserKey, g.start) < 0
+		after := bytes.Compare(t.Largest.UserKey, g.end) >= 0
 		if !before && !after {
 			continue
 		}
@@ -479,12 +482,14 @@ func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []objec
 func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 	counts := make(map[uint32]purgeCounts)
 	count := func(first, limit uint32) error {
-		start, end := appendPrefix(nil, kindCandidate, first), appendPrefix(nil, kindCandidate, limit)
+		start := appendPrefix(nil, kindCandidate, first)
+		end := appendPrefix(nil, kindCandidate, limit)
 		return s.visitRange(start, end, func(key, _ []byte) error {
 			dataKey := bytes.Clone(key)
 			dataKey[0] = kindData
 			_, st, err := s.digest(dataKey)
-			p, c := partitionOf(key), st.counts()
+			p := partitionOf(key)
+			c := st.counts()
 			counts[p] = purgeCounts{counts[p].tombstones + c.tombstones, counts[p].candidates + c.candidates}
 			return err
 		})

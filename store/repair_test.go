@@ -166,7 +166,8 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 	for round := 0; ; round++ {
 		before := s.counts.corruptions.Load()
 		maps.Copy(damagedIn, touchAll(s))
-		if err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err == nil && s.counts.corruptions.Load() == before {
+		err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+		if err == nil && s.counts.corruptions.Load() == before {
 			break
 		}
 		if round == 8 {

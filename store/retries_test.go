@@ -129,7 +129,8 @@ func TestRetryAtAnotherReplica(t *testing.T) {
 	}
 	for name, way := range ways {
 		t.Run(name, func(t *testing.T) {
-			a, b := openFor(t, small(vfs.NewMem())), openFor(t, small(vfs.NewMem()))
+			a := openFor(t, small(vfs.NewMem()))
+			b := openFor(t, small(vfs.NewMem()))
 			first := way(a, b)
 			before := mustGet(t, b, ref)
 			wantValues(t, before, "2")

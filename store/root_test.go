@@ -355,7 +355,8 @@ func TestKeyDigests(t *testing.T) {
 		if err != nil || d.Ref == refs[5] {
 			t.Errorf("%+v, %v", d, err)
 		}
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			mustPurge(t, s, refs[5], mustGet(t, s, refs[5]))
 		}
 	}

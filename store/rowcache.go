@@ -138,11 +138,13 @@ func (c *rowCache) set(hash uint64, r cachedRow) {
 	if r.data == nil {
 		return
 	}
-	if c.bytes += r.cost(); c.bytes > c.limit {
+	c.bytes += r.cost()
+	if c.bytes > c.limit {
 		// Evict random rows. This needs no bookkeeping on a cache hit, and an evicted hot row costs
 		// only one miss.
 		for victim := range c.rows {
-			if c.remove(victim); c.bytes <= c.limit {
+			c.remove(victim)
+			if c.bytes <= c.limit {
 				break
 			}
 		}

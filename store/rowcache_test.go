@@ -108,7 +108,8 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 
 // Anti-entropy reads the engine first and then calls Get, which must not return an older version.
 func TestGetNeverReturnsStaleCachedRow(t *testing.T) {
-	s, ref := openFor(t, small(vfs.NewMem())), testRef(1, "k")
+	s := openFor(t, small(vfs.NewMem()))
+	ref := testRef(1, "k")
 	if err := s.buildFilter(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -138,8 +139,10 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 			return s.DropBucket(ref.Partition, ref.Bucket, func(int) error { return nil })
 		},
 	} {
-		s, o := openFor(t, small(vfs.NewMem())), foreign(7, 1, "v")
-		dropped, kept := testRef(1, "k"), object.Ref{Partition: 2, Bucket: "other"}
+		s := openFor(t, small(vfs.NewMem()))
+		o := foreign(7, 1, "v")
+		dropped := testRef(1, "k")
+		kept := object.Ref{Partition: 2, Bucket: "other"}
 		stripeOf := func(ref object.Ref) uint64 { return nameHash(appendDataKey(nil, ref)) % stripeCount }
 		for i := 0; kept.Key == "" || stripeOf(kept) != stripeOf(dropped); i++ {
 			kept.Key = key(i)
@@ -149,7 +152,8 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 		mustGet(t, s, kept)
 		cached := &mustGet(t, s, kept).Siblings[0].Value[0]
 		for range 2 { // a partition may come back, with the same objects
-			if mustMerge(t, s, dropped, o); !recalled(dropped) {
+			mustMerge(t, s, dropped, o)
+			if !recalled(dropped) {
 				t.Fatalf("%s: the new hash is not cached", name)
 			}
 			if err := drop(s, dropped); err != nil {

@@ -104,7 +104,8 @@ func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (dama
 		}
 		return false, wrap("verifying "+path, err)
 	}
-	if damaged = damaged || restored; damaged {
+	damaged = damaged || restored
+	if damaged {
 		s.counts.corruptions.Add(1)
 	}
 	return damaged, nil
@@ -263,7 +264,8 @@ func (r *chunkReader) copyTo(w io.Writer, start, end int64) error {
 
 // fill reads a chunk that includes the byte at start. The caller needs the bytes up to end.
 func (r *chunkReader) fill(start, end int64) error {
-	r.offset, r.chunk = start&^(directAlignment-1), nil
+	r.offset = start &^ (directAlignment - 1)
+	r.chunk = nil
 	buf := r.buf
 	if r.exact {
 		buf = buf[:min(int64(len(buf)), (end-r.offset+directAlignment-1)&^(directAlignment-1))]
@@ -272,7 +274,8 @@ func (r *chunkReader) fill(start, end int64) error {
 	if err := r.throttle(n); err != nil {
 		return err
 	}
-	switch err = markBadSector(err); {
+	err = markBadSector(err)
+	switch {
 	case r.offset+int64(n) > start:
 		r.chunk = buf[:n]
 		return nil

@@ -214,7 +214,8 @@ func (r *rottenFS) openDirect(path string, _ []byte) readerAtCloser {
 func (r *rottenFS) evict(string) {}
 
 func (f rottenFile) rotIn(p []byte, offset int64) *rot {
-	if bad := f.fs.bad.Load(); bad != nil && bad.path == f.path && offset <= bad.offset && bad.offset < offset+int64(len(p)) {
+	bad := f.fs.bad.Load()
+	if bad != nil && bad.path == f.path && offset <= bad.offset && bad.offset < offset+int64(len(p)) {
 		return bad
 	}
 	return nil

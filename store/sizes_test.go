@@ -125,14 +125,16 @@ func TestPartitionBytes(t *testing.T) {
 // bucket.
 func TestPartitionBytesSamplesWholeLeaves(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
-	n, dataKey := 0, []byte(nil)
+	n := 0
+	dataKey := []byte(nil)
 	for i := 0; n < 2*sampleKeys; i++ {
 		bucket, bytes := "small", 10
 		if n >= sampleKeys {
 			bucket, bytes = "tall", 4000
 		}
 		ref := object.Ref{Partition: 1, Bucket: bucket, Key: strconv.Itoa(i)}
-		if dataKey = appendDataKey(dataKey[:0], ref); merkle.LeafOf(nameHash(dataKey)) != 0 {
+		dataKey = appendDataKey(dataKey[:0], ref)
+		if merkle.LeafOf(nameHash(dataKey)) != 0 {
 			continue
 		}
 		n++

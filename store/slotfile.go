@@ -50,7 +50,9 @@ func readSlots(fsys vfs.FS, dir, name string) (value []byte, f *slotFile, err er
 			continue
 		}
 		if generation := binary.BigEndian.Uint64(b[8:]); generation > f.generation {
-			value, f.generation, f.next = b[slotHeaderBytes:end], generation, 1-slot
+			value = b[slotHeaderBytes:end]
+			f.generation = generation
+			f.next = 1 - slot
 		}
 	}
 	return value, f, nil

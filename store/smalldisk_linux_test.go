@@ -125,7 +125,8 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
 	for i := 4; i < keys; i += 4 {
-		if got := mustGet(t, s, testRef(uint32(i%16), key(i))); len(got.Siblings) != 1 || string(got.Siblings[0].Value) != string(noise(uint64(i), 100_000)) {
+		got := mustGet(t, s, testRef(uint32(i%16), key(i)))
+		if len(got.Siblings) != 1 || string(got.Siblings[0].Value) != string(noise(uint64(i), 100_000)) {
 			t.Errorf("key %d has changed", i)
 		}
 	}

@@ -163,7 +163,8 @@ func (s *space) measure() {
 	known := err == nil
 	avail, total := int64(-1), int64(-1)
 	if known {
-		avail, total = int64(min(usage.AvailBytes, 1<<62)), int64(min(usage.TotalBytes, 1<<62))
+		avail = int64(min(usage.AvailBytes, 1<<62))
+		total = int64(min(usage.TotalBytes, 1<<62))
 	}
 	s.avail.Store(avail)
 	s.total.Store(total)

@@ -107,7 +107,8 @@ func Open(o Options) (*Store, error) {
 		recent: newRecentPutTable(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
 	}
 	s.loads, s.delay = newLoadThrottle(o), s.newWriteDelay()
-	s.salt, s.pacer = maphash.MakeSeed(), newPacer(o.MemtableBytes)
+	s.salt = maphash.MakeSeed()
+	s.pacer = newPacer(o.MemtableBytes)
 	s.syncer = newSyncer(s.syncLog, s.observeSyncWait)
 	s.promises.slots = map[object.Ref]byte{}
 	s.afterSync = s.syncer.after

@@ -126,7 +126,9 @@ func (s *syncer) take(group []waiter, n int) []waiter {
 func (s *syncer) stop(err error) {
 	s.mu.Lock()
 	remaining := s.waiters
-	s.waiters, s.stopped, s.err = nil, true, err
+	s.waiters = nil
+	s.stopped = true
+	s.err = err
 	s.mu.Unlock()
 	s.hasWaiters.Signal()
 	for _, w := range remaining {

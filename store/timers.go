@@ -43,7 +43,8 @@ func (j *journal) timerKey(atMS int64, key string) []byte {
 // timer for a time whose timers have already fired, because a reader that processes the entry for this
 // write will find the value expired.
 func (s *Store) updateTimers(b *pebble.Batch, r *row, next object.Object) {
-	j, firedMS := r.journal, s.journals.firedMS.Load()
+	j := r.journal
+	firedMS := s.journals.firedMS.Load()
 	var oldBuf, nextBuf [4]int64
 	before := datatype.AppendExpiryTimes(oldBuf[:0], j.mode, r.old.Object)
 	after := datatype.AppendExpiryTimes(nextBuf[:0], j.mode, next)
@@ -93,7 +94,8 @@ func (s *Store) fireTimers(ctx context.Context) error {
 		s.stripes[i].lastCommit()
 	}
 	for _, j := range s.activeJournals() {
-		start, end := j.appendTimerPrefix(nil, set.firedAllMS.Load()+1), j.appendTimerPrefix(nil, dueMS+1)
+		start := j.appendTimerPrefix(nil, set.firedAllMS.Load()+1)
+		end := j.appendTimerPrefix(nil, dueMS+1)
 		for start != nil {
 			err := s.withJournalsLocked(func() (err error) {
 				start, err = s.fireTimerBatch(j, start, end)
@@ -130,9 +132,11 @@ func (s *Store) fireTimerBatch(j *journal, start, end []byte) (next []byte, err 
 	}
 	b := s.newJournalBatch(s.db.NewBatch())
 	defer b.commit()
-	prefix, fired := len(j.rows(kindTimer).start), 0
+	prefix := len(j.rows(kindTimer).start)
+	fired := 0
 	err = s.visitRange(start, end, func(key, _ []byte) error {
-		if fired++; fired > journalBatchRows {
+		fired++
+		if fired > journalBatchRows {
 			next = bytes.Clone(key)
 			return errStop
 		}
@@ -160,7 +164,8 @@ func (j *journal) requestTimerScan(afterMS int64) {
 		if state.NeedsTimers {
 			afterMS = min(afterMS, state.TimersAfterMS)
 		}
-		state.NeedsTimers, state.TimersAfterMS = true, afterMS
+		state.NeedsTimers = true
+		state.TimersAfterMS = afterMS
 	})
 }
 
@@ -176,7 +181,8 @@ func (s *Store) scanForTimers(ctx context.Context) error {
 	deadline := time.Now().Add(timerScanTime)
 	for _, j := range s.activeJournals() {
 		for j.needsTimers() && s.journalOf(j.bucket) == j && time.Now().Before(deadline) {
-			if err := errors.Join(ctx.Err(), s.withJournalsLocked(func() error { return s.scanTimerBatch(j) })); err != nil {
+			err := errors.Join(ctx.Err(), s.withJournalsLocked(func() error { return s.scanTimerBatch(j) }))
+			if err != nil {
 				return fmt.Errorf("scanning bucket %q for values that expire: %w", j.bucket, err)
 			}
 		}
@@ -202,12 +208,15 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 	b := s.newJournalBatch(s.db.NewBatch())
 	defer b.commit()
 	start, end := bucketRange(scan.partitions[0], j.bucket)
-	prefix, rows, size := len(start), 0, 0
+	prefix := len(start)
+	rows := 0
+	size := 0
 	if scan.next != nil {
 		start = scan.next
 	}
 	err = s.visitRange(start, end, func(key, value []byte) error {
-		if rows, size = rows+1, size+len(value); rows > journalBatchRows || rows > 1 && size > dropBytes {
+		rows, size = rows+1, size+len(value)
+		if rows > journalBatchRows || rows > 1 && size > dropBytes {
 			scan.next = bytes.Clone(key)
 			return errStop
 		}
@@ -224,7 +233,8 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 		return err
 	})
 	if err == nil {
-		scan.partitions, scan.next = scan.partitions[1:], nil
+		scan.partitions = scan.partitions[1:]
+		scan.next = nil
 		return nil
 	}
 	return s.reportIfCorrupt(scan.partitions[0], ignoreStop(err))

@@ -147,7 +147,8 @@ func (s *Store) readRow(r *row, base object.Object) error {
 	case r.isHint():
 		r.old, err = s.load(r.key)
 	case !base.Absent() && s.hasCachedHash(r.key, r.hash, base.Hash(r.ref.Bucket, r.ref.Key)):
-		r.old, r.unread = loadedObject{Object: base, size: base.Size()}, true
+		r.old = loadedObject{Object: base, size: base.Size()}
+		r.unread = true
 	default:
 		if r.old, _, err = s.loadData(r.key, r.hash); err == nil {
 			r.unlisted, err = s.isUnlisted(r)
@@ -312,7 +313,8 @@ func (s *Store) findRetry(r *row, op object.OpID) (d version.Dot, known bool) {
 	if op.IsZero() {
 		return version.Dot{}, false
 	}
-	if d, known = r.old.FindOp(op); d.Seq > 0 {
+	d, known = r.old.FindOp(op)
+	if d.Seq > 0 {
 		return d, true
 	}
 	// Check that the row covers the dot, because the row may have been dropped since the first
@@ -421,7 +423,8 @@ func (s *Store) commit(rows ...*row) {
 			objectBytes += r.result.Object.Size()
 		}
 	}
-	b, needsSync := s.newBatch(objectBytes), false
+	b := s.newBatch(objectBytes)
+	needsSync := false
 	for _, r := range rows {
 		if !r.result.Changed {
 			continue
@@ -550,8 +553,10 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 // returns the change to the Merkle leaf. next is the row's new object, or an absent object if the
 // row is being deleted.
 func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (change merkle.Node) {
-	partition, leaf := r.ref.Partition, merkle.LeafOf(r.hash)
-	hash, oldHash := next.Hash(r.ref.Bucket, r.ref.Key), r.old.Hash(r.ref.Bucket, r.ref.Key)
+	partition := r.ref.Partition
+	leaf := merkle.LeafOf(r.hash)
+	hash := next.Hash(r.ref.Bucket, r.ref.Key)
+	oldHash := r.old.Hash(r.ref.Bucket, r.ref.Key)
 	change = merkle.Node{Sum: hash - oldHash}
 	if oldHash != 0 {
 		r.oldTag = s.tagOf(r.key, oldHash)

@@ -65,7 +65,8 @@ func (d *writeDelay) reserve(size int) time.Time {
 	defer d.mu.Unlock()
 	now := time.Now()
 	if now.Sub(d.sampledAt) >= sublevelSampleInterval {
-		d.rate, d.sampledAt = d.rateAt(d.sublevels()), now
+		d.rate = d.rateAt(d.sublevels())
+		d.sampledAt = now
 	}
 	if d.rate == 0 {
 		return time.Time{}

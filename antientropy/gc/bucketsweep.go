@@ -96,7 +96,8 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 	for p := range uint32(s.opts.Partitions()) {
 		start := time.Now()
 		names, err := s.droppedIn(p)
-		if errs = append(errs, err); len(names) > 0 {
+		errs = append(errs, err)
+		if len(names) > 0 {
 			found = append(found, p)
 		}
 		if err := s.throttle(ctx, time.Since(start)); err != nil {
@@ -104,11 +105,13 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 		}
 	}
 	s.remaining.Set(float64(len(found)))
-	start, keys := time.Now(), 0
+	start := time.Now()
+	keys := 0
 	for _, p := range found {
 		n, err := s.drop(ctx, p)
 		keys += n
-		if errs = append(errs, err); err == nil {
+		errs = append(errs, err)
+		if err == nil {
 			s.remaining.Dec()
 		}
 	}

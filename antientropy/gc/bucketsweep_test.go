@@ -50,7 +50,8 @@ func (f *fakeRows) DropBucket(partition uint32, stored string, each func(keys in
 			return errors.New("damaged")
 		}
 		n := min(10, f.keys[partition][stored])
-		if f.keys[partition][stored] -= n; f.keys[partition][stored] == 0 {
+		f.keys[partition][stored] -= n
+		if f.keys[partition][stored] == 0 {
 			delete(f.keys[partition], stored)
 		}
 		f.mu.Unlock()
@@ -114,7 +115,9 @@ func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 					time.Sleep(time.Millisecond)
 				}
 				const batches = 10
-				if took, want := time.Since(start), batches*10*time.Millisecond+(batches-1)*rest; took < want || took > want+2*time.Millisecond {
+				took := time.Since(start)
+				want := batches*10*time.Millisecond + (batches-1)*rest
+				if took < want || took > want+2*time.Millisecond {
 					t.Errorf("it took %v, want %v", took, want)
 				}
 				time.Sleep(time.Second) // Let the last pause end.

@@ -168,7 +168,8 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 	numCandidates := len(keys)
 	keys, keep := linked.check(ctx, keys)
 	v, _ := r.view()
-	v.Links, v.Keep = linked.buckets.LinkDigest(), keep
+	v.Links = linked.buckets.LinkDigest()
+	v.Keep = keep
 	core := purge.New(v, keys)
 	r.runUntil(ctx, core, purge.Clearing)
 	linked.finish(ctx, core)
@@ -244,7 +245,8 @@ func (r *Collector) recordResult(res purge.Result, next object.Ref) time.Duratio
 		return r.opts.Interval
 	}
 	r.publish(r.sweep)
-	r.last, r.sweep = r.sweep, map[ring.NodeID]string{}
+	r.last = r.sweep
+	r.sweep = map[ring.NodeID]string{}
 	if len(r.last) > 0 {
 		return r.opts.Interval
 	}

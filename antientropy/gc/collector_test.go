@@ -97,7 +97,8 @@ func TestCollectorMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	w := newPurgeWorld(t, 1)
 	w.collector(w.IDs[0], func(o *CollectorOptions) { o.Metrics = reg })
-	if n, err := testutil.GatherAndCount(reg, "starling_purge_keys_total", "starling_purge_blockers"); err != nil || n != 3 {
+	n, err := testutil.GatherAndCount(reg, "starling_purge_keys_total", "starling_purge_blockers")
+	if err != nil || n != 3 {
 		t.Errorf("%d series, %v", n, err)
 	}
 }
@@ -125,7 +126,8 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 		followers[1].MustMerge(ref, writer.put(ref).Object)
 		w.afterRounds(1)
 		for _, x := range owners {
-			if got := x.MustGet(ref); got.Vector.Max(first.Dot.Actor) == 0 || got.Vector.Max(2) != 0 || len(got.Siblings) != 1 {
+			got := x.MustGet(ref)
+			if got.Vector.Max(first.Dot.Actor) == 0 || got.Vector.Max(2) != 0 || len(got.Siblings) != 1 {
 				t.Errorf("pruned to %v", got)
 			}
 		}

@@ -188,7 +188,8 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	}
 	// Abort if a member has prepared a bucket incarnation whose number this purge would cover. Once
 	// committed, that incarnation would be mistaken for a purged one.
-	if _, prepared := f.opts.Buckets.Known(); err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= last }) {
+	_, prepared := f.opts.Buckets.Known()
+	if err == nil && slices.ContainsFunc(prepared, func(r bucket.Record) bool { return r.Incarnation <= last }) {
 		err = errors.New("a member is starting a new incarnation of a bucket")
 	}
 	if err != nil {
@@ -219,7 +220,8 @@ func (f *Forgetter) agreeOnWatermark(ctx context.Context) (uint64, error) {
 // dueBuckets returns the dropped buckets whose records this node has seen unchanged for at least
 // the given duration. If the registry is more than half full, it ignores the duration.
 func (f *Forgetter) dueBuckets(g bucket.Registry, after time.Duration) map[string]bool {
-	seen, due := map[bucket.Record]time.Time{}, map[string]bool{}
+	seen := map[bucket.Record]time.Time{}
+	due := map[string]bool{}
 	for _, r := range g {
 		if !r.IsUnused() {
 			continue
@@ -258,7 +260,8 @@ func (f *Forgetter) localBucketsWithData(ctx context.Context, _ struct{}) ([]str
 	for _, s := range deleting {
 		stored[s] = true
 	}
-	known, names := f.registry(), map[string]bool{}
+	known := f.registry()
+	names := map[string]bool{}
 	for s := range stored {
 		if name, _, ok := bucket.ParseStoredName(s); ok && known.Find(name).Incarnation > 0 {
 			names[name] = true

@@ -27,7 +27,8 @@ func (p *busyPeer) Refresh(context.Context, ring.NodeID) error {
 }
 
 func TestPurgeWatermarkCoversChangesThatArriveWithTheBump(t *testing.T) {
-	w, peer := newPurgeWorld(t, 2), new(busyPeer)
+	w := newPurgeWorld(t, 2)
+	peer := new(busyPeer)
 	f := NewForgetter(ForgetterOptions{Self: w.IDs[0], MemberList: purgeRoster{w, w.IDs[0]}, Liveness: peer, Epoch: peer, Buckets: peer})
 	if last, err := f.agreeOnWatermark(t.Context()); err != nil || last != 1 || peer.sent != 1 {
 		t.Errorf("the watermark is %d and the peer has received %d, want 1 for both (error: %v)", last, peer.sent, err)

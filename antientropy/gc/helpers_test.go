@@ -20,7 +20,8 @@ func keyIn(partition, n int) object.Ref {
 		if ring.Partition("b", key, partitions) != partition {
 			continue
 		}
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			return object.Ref{Partition: uint32(partition), Bucket: "b", Key: key}
 		}
 	}

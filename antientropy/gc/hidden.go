@@ -91,7 +91,8 @@ func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last obje
 	}
 	for _, e := range entries {
 		// Look up the mode for each key, because a change from lww to siblings makes hidden values visible.
-		if mode := s.opts.Replica.Buckets().Find(name).Properties.Mode; datatype.MayBeHidden(mode, e.Object, s.cutoffMS()) {
+		mode := s.opts.Replica.Buckets().Find(name).Properties.Mode
+		if datatype.MayBeHidden(mode, e.Object, s.cutoffMS()) {
 			if err := s.eraseHidden(mode, e.Ref); err != nil {
 				return last, err
 			}

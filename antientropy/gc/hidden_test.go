@@ -35,7 +35,8 @@ func TestHiddenScanContinuesAfterABucketFails(t *testing.T) {
 		}
 		return nil
 	})
-	if err := w.collector(w.IDs[0], nil).scanForHidden(t.Context(), healthy.Partition, func() float64 { return 0 }); !errors.Is(err, store.ErrCorrupt) {
+	err := w.collector(w.IDs[0], nil).scanForHidden(t.Context(), healthy.Partition, func() float64 { return 0 })
+	if !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("the scan returned %v, want the error of the first bucket", err)
 	}
 	if node.MustGet(healthy).Equal(hidden) {

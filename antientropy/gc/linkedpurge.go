@@ -102,13 +102,15 @@ func (r *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposa
 
 // newProposedRound starts a round for the keys that the other site of bucket b has proposed.
 func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round, error) {
-	local, stored := r.opts.Local.opts.Replica, b.StoredName()
+	local := r.opts.Local.opts.Replica
+	stored := b.StoredName()
 	buckets := local.Buckets()
 	v, ok := r.view()
 	if current := buckets.Find(b.Name); !ok || current.Link.ID != b.Link.ID || current.Link.Peer.ID != b.Link.Peer.ID {
 		return nil, errLinkChanged
 	}
-	v.Links, v.Keep = buckets.LinkDigest(), p.Keep
+	v.Links = buckets.LinkDigest()
+	v.Keep = p.Keep
 	partitions := local.View().Ring().Config().Partitions
 	keys := make([]purge.Key, len(p.Keys))
 	for i, k := range p.Keys {
@@ -132,7 +134,8 @@ func (r *Collector) describe(blockers []purge.Blocker) string {
 
 // keysOf returns the keys of bucket b that are still part of a round.
 func keysOf(core *purge.Round, b bucket.Record) map[string]bool {
-	keys, stored := map[string]bool{}, b.StoredName()
+	keys := map[string]bool{}
+	stored := b.StoredName()
 	for ref := range core.Refs() {
 		if ref.Bucket == stored {
 			keys[ref.Key] = true
@@ -230,7 +233,8 @@ func (l *linkedRound) propose(b *linkedBucket, k *purge.Key) {
 		return
 	}
 	o = o.WithoutValues()
-	if b.bytes += len(k.Ref.Key) + o.Size(); b.bytes <= MaxProposalBytes && len(b.proposal.Keys) < MaxProposalKeys {
+	b.bytes += len(k.Ref.Key) + o.Size()
+	if b.bytes <= MaxProposalBytes && len(b.proposal.Keys) < MaxProposalKeys {
 		k.Vector = o.Vector
 		b.proposal.Keys = append(b.proposal.Keys, ProposedKey{Key: k.Ref.Key, Action: k.Action, Object: o})
 	}

@@ -68,12 +68,14 @@ func TestEveryFailureOfTheOtherSiteBlocksThePurge(t *testing.T) {
 		for _, err := range []*error{&other.connectErr, &other.checkErr, &other.finishErr} {
 			*err = errors.New("away")
 			w.afterRounds(1)
-			if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || b[0].Reason != "waits for the other site of link 0000000000000001: away" {
+			b := w.blockers()
+			if w.traces(ref) != 3 || len(b) != 1 || b[0].Reason != "waits for the other site of link 0000000000000001: away" {
 				t.Fatalf("%d copies, blockers %+v", w.traces(ref), b)
 			}
 			*err = nil
 		}
-		if w.afterRounds(1); w.traces(ref) != 0 {
+		w.afterRounds(1)
+		if w.traces(ref) != 0 {
 			t.Errorf("%d copies are left", w.traces(ref))
 		}
 	})
@@ -85,7 +87,8 @@ func TestAnEpochFromDuringTheCheckDoesNotCount(t *testing.T) {
 		var atCheck, atFinish uint64
 		other.onCheck = func() { w.setEpoch(w.epoch + 1); atCheck = w.epoch }
 		other.onFinish = func() { atFinish = w.epoch }
-		if w.afterRounds(1); w.traces(ref) != 0 || atFinish <= atCheck {
+		w.afterRounds(1)
+		if w.traces(ref) != 0 || atFinish <= atCheck {
 			t.Errorf("%d copies are left; the check ended in epoch %d, and the proof in epoch %d", w.traces(ref), atCheck, atFinish)
 		}
 	})
@@ -105,7 +108,8 @@ func TestMembersMustAgreeOnTheLinks(t *testing.T) {
 					w.onRaise = func() { w.setBuckets(leader) }
 				}
 				w.afterRounds(1)
-				if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "different list of links") {
+				b := w.blockers()
+				if w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "different list of links") {
 					t.Errorf("%s: %d copies, blockers %+v", name, w.traces(ref), b)
 				}
 			})

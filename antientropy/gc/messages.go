@@ -72,7 +72,8 @@ func codePurgeKey(c *rpc.Codec, x *purge.Key) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
 	rpc.Number(c, 5, &x.Action, uint64(purge.Prune))
-	if c.Vector(6, &x.Vector); x.Action == 0 || len(x.Vector) == 0 {
+	c.Vector(6, &x.Vector)
+	if x.Action == 0 || len(x.Vector) == 0 {
 		c.FailMessage("purge key lacks a vector or an action")
 	}
 }

@@ -118,7 +118,8 @@ func (s *PurgeServer) candidatesIn(partition uint32, after object.Ref, dueMS int
 		for mustSeek := true; mustSeek; {
 			mustSeek = false
 			for c, err := range s.opts.Replica.Candidates(partition, after, dueMS) {
-				if mustSeek = err == nil && weight(c.Ref.Bucket) == 0; mustSeek {
+				mustSeek = err == nil && weight(c.Ref.Bucket) == 0
+				if mustSeek {
 					after = object.Ref{Partition: partition, Bucket: c.Ref.Bucket, Key: afterAllKeys}
 					break
 				}
@@ -143,7 +144,8 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	}
 	reply := purge.Verification{Boot: s.opts.Boot, Presence: make([]purge.Presence, len(req.Partitions)),
 		HintWrites: make([]uint64, len(req.Partitions)), States: make([]purge.State, len(req.Keys))}
-	actors, due := map[version.Actor]struct{}{}, s.cutoffMS()
+	actors := map[version.Actor]struct{}{}
+	due := s.cutoffMS()
 	for i := range req.Keys {
 		if err := ctx.Err(); err != nil {
 			return purge.Verification{}, err

@@ -34,7 +34,9 @@ func TestVerifyStates(t *testing.T) {
 	dropped := storetest.Written(t, object.Sibling{Dot: storetest.Value(1, 1).Dot, ExpiresMS: 1 << 60}).DropExpired(1<<60 + 1)
 	to := func(o object.Object, action purge.Action) func(*purgeNode, *purge.Request) {
 		return func(_ *purgeNode, q *purge.Request) {
-			q.Keys[0].Hash, q.Keys[0].Vector, q.Keys[0].Action = o.Hash(ref.Bucket, ref.Key), o.Vector, action
+			q.Keys[0].Hash = o.Hash(ref.Bucket, ref.Key)
+			q.Keys[0].Vector = o.Vector
+			q.Keys[0].Action = action
 		}
 	}
 	for _, tc := range []struct {
@@ -59,7 +61,8 @@ func TestVerifyStates(t *testing.T) {
 		{name: "another placement", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ }, want: purge.Rejected},
 		{name: "an epoch not reached", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }, want: purge.Rejected},
 		{name: "no such partition", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) {
-			q.Partitions[0].Number, q.Keys[0].Ref.Partition = partitions, partitions
+			q.Partitions[0].Number = partitions
+			q.Keys[0].Ref.Partition = partitions
 		}, want: purge.Rejected},
 		{name: "a partition that is not named", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Keys[0].Ref.Partition++ }, want: purge.Rejected},
 		{name: "a row that cannot be read", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallGet) }, want: purge.Rejected},
@@ -132,7 +135,8 @@ func TestVerifyReportsPresence(t *testing.T) {
 			t.Errorf("%s: answered %+v, %v", tc.name, reply, err)
 		}
 	}
-	if _, err := owners[0].server.HandleVerify(t.Context(), purge.Request{Keys: make([]purge.Key, MaxPurgeKeys+1)}); err == nil {
+	_, err := owners[0].server.HandleVerify(t.Context(), purge.Request{Keys: make([]purge.Key, MaxPurgeKeys+1)})
+	if err == nil {
 		t.Error("a request with too many keys was accepted")
 	}
 }
@@ -176,7 +180,8 @@ func TestVerifyReturnsLiveActors(t *testing.T) {
 		var many object.Object
 		for i := range MaxActors / 4 {
 			dot := version.Dot{Actor: version.Actor(10 + k*MaxActors/4 + i), Seq: 1}
-			many.Vector, many.Siblings = append(many.Vector, dot), append(many.Siblings, object.Sibling{Dot: dot})
+			many.Vector = append(many.Vector, dot)
+			many.Siblings = append(many.Siblings, object.Sibling{Dot: dot})
 		}
 		key := keyIn(int(ref.Partition), k)
 		owners[0].MustMerge(key, many)
@@ -261,7 +266,8 @@ func TestPurgeWhileTheEpochIsBumped(t *testing.T) {
 	q := w.asked(ref, w.deleted(ref), purge.Delete)
 	owners, _ := w.owners(ref)
 	once := sync.OnceFunc(func() { w.setEpoch(5) })
-	if done, err := owners[0].server.HandlePurge(hookedContext{t.Context(), once}, q); done != 1 || err != nil || !owners[0].MustGet(ref).Absent() {
+	done, err := owners[0].server.HandlePurge(hookedContext{t.Context(), once}, q)
+	if done != 1 || err != nil || !owners[0].MustGet(ref).Absent() {
 		t.Errorf("purged %d keys, %v", done, err)
 	}
 }
@@ -293,7 +299,8 @@ func TestCandidatesArePaginated(t *testing.T) {
 			got = c.Ref
 			count++
 		}
-		if after = next; next == (object.Ref{}) {
+		after = next
+		if next == (object.Ref{}) {
 			break
 		}
 	}

@@ -87,7 +87,9 @@ func (l LostData) Partitions() []uint32 {
 // Run repairs corruption as the store reports it, until ctx is done.
 func (h *Healer) Run(ctx context.Context) error {
 	var retry <-chan time.Time
-	failures, lastFailure, logged := 0, "", map[object.Ref]bool{}
+	failures := 0
+	lastFailure := ""
+	logged := map[object.Ref]bool{}
 	for {
 		for _, ref := range h.LostKeys().Keys {
 			if !logged[ref] {
@@ -191,7 +193,9 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quor
 	completeOwners := 0
 	for _, id := range part.peers {
 		remote, complete, err := h.fetchNames(ctx, namesMethod, id, p)
-		if names, peerErr = append(names, remote...), errors.Join(peerErr, err); complete && slices.Contains(pl.Owners, id) {
+		names = append(names, remote...)
+		peerErr = errors.Join(peerErr, err)
+		if complete && slices.Contains(pl.Owners, id) {
 			completeOwners++
 		}
 	}
@@ -199,7 +203,8 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quor
 		return nil, peerErr
 	}
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
-	part.requestedNames, part.recovery.HasUnknownKeys = true, completeOwners < quorum
+	part.requestedNames = true
+	part.recovery.HasUnknownKeys = completeOwners < quorum
 	part.unreadable, _, err = h.opts.Replica.ScanDamage(ctx, p, names)
 	return part, err
 }
@@ -225,7 +230,8 @@ func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition
 		}
 	}
 	slices.SortFunc(peers, ring.NodeID.Compare)
-	if peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool { return !h.opts.Liveness.Alive(id) }); len(peers) == 0 {
+	peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool { return !h.opts.Liveness.Alive(id) })
+	if len(peers) == 0 {
 		return nil, nil
 	}
 	if err := h.opts.NextEpoch(h.opts.Replica.View().Epoch()); err != nil {
@@ -313,7 +319,8 @@ func (h *Healer) fetchNames(ctx context.Context, method *rpc.Method[object.Ref, 
 		if err != nil {
 			return nil, false, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 		}
-		names, complete = append(names, page.Refs...), complete && page.Complete
+		names = append(names, page.Refs...)
+		complete = complete && page.Complete
 		if !page.More || len(page.Refs) == 0 {
 			return names, complete, nil
 		}

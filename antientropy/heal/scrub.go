@@ -150,7 +150,8 @@ func (s *Scrubber) restore() {
 	case st.Began.Sub(now) > scrubClockSlack:
 		// The saved start time is in the future, so the time since the last pass is unknown.
 		// Schedule a new pass immediately.
-		st.Since, st.Verified = now.Add(s.window()-s.opts.Interval), false
+		st.Since = now.Add(s.window() - s.opts.Interval)
+		st.Verified = false
 		st.Began = st.Since
 	}
 	s.update(func(state *scrubState) { *state = st })
@@ -187,7 +188,8 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		s.save()
 	}
 	for _, number := range s.state.Unrepaired {
-		if _, err := s.opts.Store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n) }); ctx.Err() != nil {
+		_, err := s.opts.Store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n) })
+		if ctx.Err() != nil {
 			return nil
 		} else if err != nil {
 			s.opts.Logger.Error("failed to verify a table that was damaged before the restart", "err", err)
@@ -236,7 +238,8 @@ func (s *Scrubber) runPass(ctx context.Context) {
 		remaining += f.Bytes
 	}
 	s.update(func(st *scrubState) {
-		if st.BytesTotal = max(st.BytesTotal, remaining); len(files) > 0 {
+		st.BytesTotal = max(st.BytesTotal, remaining)
+		if len(files) > 0 {
 			st.Last = files[len(files)-1].Number
 		}
 		st.BytesDone = st.BytesTotal - remaining
@@ -256,7 +259,8 @@ func (s *Scrubber) runPass(ctx context.Context) {
 		}
 	}
 	s.update(func(st *scrubState) {
-		if st.Running = false; st.Error == "" {
+		st.Running = false
+		if st.Error == "" {
 			st.Since, st.Verified = st.Began, true
 			s.passes.Inc()
 		}

@@ -94,7 +94,8 @@ func (r *scrubRig) VerifyTable(number uint64, throttle func(int) error) (damaged
 	}
 	r.with(func() {
 		r.verified[number]++
-		if damaged, err = r.rotten[number], r.failing[number]; damaged {
+		damaged, err = r.rotten[number], r.failing[number]
+		if damaged {
 			r.found = [][]uint32{{0}}
 		}
 	})
@@ -180,7 +181,8 @@ func TestRequestedScrub(t *testing.T) {
 		r.Request() // joins the requested pass
 		r.with(func() { r.files = append(r.files[:15], store.TableFile{Number: 17, Bytes: 1}) })
 		r.restart()
-		took, s := r.finish(), r.Status()
+		took := r.finish()
+		s := r.Status()
 		if s.Pass != 2 || s.BytesDone != 1<<30 || s.BytesTotal != 1<<30 || s.Age > 20*time.Second || took > 12*time.Second {
 			t.Errorf("after %v the status is %+v", took, s)
 		}
@@ -219,7 +221,8 @@ func TestScrubRemembersUnrepairedDamage(t *testing.T) {
 		r.finish()
 		for range 2 {
 			r.restart()
-			if time.Sleep(time.Minute); len(r.Damaged()) == 0 {
+			time.Sleep(time.Minute)
+			if len(r.Damaged()) == 0 {
 				t.Fatal("the damage was not found again after a restart")
 			}
 		}
@@ -232,12 +235,14 @@ func TestScrubWithAWrongClock(t *testing.T) {
 			r.Request()
 			r.finish()
 			r.with(func() { r.offset = offset })
-			if time.Sleep(time.Hour); r.Age().Round(time.Minute) != time.Hour || r.Status().Pass != 1 {
+			time.Sleep(time.Hour)
+			if r.Age().Round(time.Minute) != time.Hour || r.Status().Pass != 1 {
 				t.Errorf("after a jump by %v the status is %+v", offset, r.Status())
 			}
 			// Across a restart the age depends on the clock. A wrong one only causes an early pass.
 			r.restart()
-			if r.finish(); r.Status().Pass != 2 || r.Age() == 0 || r.Age() > 5*time.Minute || r.Overdue() > 0 {
+			r.finish()
+			if r.Status().Pass != 2 || r.Age() == 0 || r.Age() > 5*time.Minute || r.Overdue() > 0 {
 				t.Errorf("after a restart with the clock off by %v the status is %+v", offset, r.Status())
 			}
 		})

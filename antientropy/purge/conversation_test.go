@@ -67,7 +67,8 @@ func (k *talk) candidate(s string) Key {
 	c := Key{Ref: k.ref(parts[0]), Hash: k.number(parts[1]), Action: Delete}
 	c.Vector = version.Vector{{Actor: 1, Seq: c.Hash}}
 	if len(parts) > 2 {
-		c.Action, c.Vector = Prune, version.Vector{{Actor: 1, Seq: 7}, {Actor: 2, Seq: 8}, {Actor: 3, Seq: 9}}
+		c.Action = Prune
+		c.Vector = version.Vector{{Actor: 1, Seq: 7}, {Actor: 2, Seq: 8}, {Actor: 3, Seq: 9}}
 	}
 	return c
 }
@@ -96,7 +97,8 @@ func (k *talk) say(words []string) string {
 		for _, word := range rest {
 			keys = append(keys, k.candidate(word))
 		}
-		k.round, k.step = New(k.view, keys), numSteps
+		k.round = New(k.view, keys)
+		k.step = numSteps
 	default:
 		k.tell(words[0], rest)
 	}
@@ -224,7 +226,8 @@ func describe(r Result) string {
 }
 
 func TestEntriesOfBackupsAreNotPruned(t *testing.T) {
-	retired, backup := version.Dot{Actor: 1, Seq: 8}, version.Dot{Actor: 2, Seq: version.MinBackupSeq + 8}
+	retired := version.Dot{Actor: 1, Seq: 8}
+	backup := version.Dot{Actor: 2, Seq: version.MinBackupSeq + 8}
 	if dead := (actorSet{}).deadEntries(version.Vector{retired, backup}); !dead.Equal(version.Vector{retired}) {
 		t.Errorf("got %v, want only %v", dead, retired)
 	}
@@ -236,12 +239,14 @@ func TestRoundScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	k, title := newTalk(t), ""
+	k := newTalk(t)
+	title := ""
 	scan := bufio.NewScanner(f)
 	for number := 1; scan.Scan(); number++ {
 		line := strings.TrimSpace(scan.Text())
 		if name, ok := strings.CutPrefix(line, "== "); ok {
-			k, title = newTalk(t), name
+			k = newTalk(t)
+			title = name
 		}
 		if line == "" || line[0] == '#' || line[0] == '=' {
 			continue

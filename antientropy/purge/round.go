@@ -577,7 +577,9 @@ func (q Request) Split(limit, bytes int) []Request {
 	flush := func(end int) {
 		next.Keys = q.Keys[first:end:end]
 		parts = append(parts, next)
-		next, size, first = Request{Epoch: q.Epoch}, 0, end
+		next = Request{Epoch: q.Epoch}
+		size = 0
+		first = end
 	}
 	n := 0
 	for _, p := range q.Partitions {
@@ -607,16 +609,20 @@ func Join(parts []Request, replies []Verification) (all Verification, ok bool) {
 		if i > 0 && (v.Boot != all.Boot || v.Links != all.Links) {
 			return Verification{}, false
 		}
-		all.Boot, all.Links, all.Epoch = v.Boot, v.Links, max(all.Epoch, v.Epoch)
+		all.Boot = v.Boot
+		all.Links = v.Links
+		all.Epoch = max(all.Epoch, v.Epoch)
 		all.States = append(all.States, v.States...)
 		all.Actors = append(all.Actors, v.Actors...)
 		for n, p := range parts[i].Partitions {
 			if at := len(all.Presence) - 1; int64(p.Number) == last {
-				all.Presence[at], all.HintWrites[at] = min(all.Presence[at], v.Presence[n]), v.HintWrites[n]
+				all.Presence[at] = min(all.Presence[at], v.Presence[n])
+				all.HintWrites[at] = v.HintWrites[n]
 				continue
 			}
 			last = int64(p.Number)
-			all.Presence, all.HintWrites = append(all.Presence, v.Presence[n]), append(all.HintWrites, v.HintWrites[n])
+			all.Presence = append(all.Presence, v.Presence[n])
+			all.HintWrites = append(all.HintWrites, v.HintWrites[n])
 		}
 	}
 	return all, true

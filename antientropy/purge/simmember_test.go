@@ -39,7 +39,10 @@ type member struct {
 func (x *member) start() {
 	x.up, x.boot = true, x.boot+1
 	x.actor = x.w.newActor()
-	x.hintWrites, x.tasks, x.filling, x.round = map[object.Ref]uint64{}, nil, false, nil
+	x.hintWrites = map[object.Ref]uint64{}
+	x.tasks = nil
+	x.filling = false
+	x.round = nil
 	x.delivering = map[hintKey]*int{}
 	x.write(func(r *record) {
 		r.version = x.boot << 32

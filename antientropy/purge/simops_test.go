@@ -47,7 +47,8 @@ func (w *world) step() {
 	}
 	n := w.rng.IntN(sum)
 	for i, weight := range w.weights {
-		if n -= weight; n >= 0 {
+		n -= weight
+		if n >= 0 {
 			continue
 		}
 		x := w.members[w.rng.IntN(simMembers)]
@@ -138,7 +139,8 @@ func (x *member) put(ref object.Ref) {
 	s := object.Sibling{Tombstone: x.w.chance(55)}
 	if x.w.chance(40) {
 		x.w.nextOp++
-		s.Op, s.Attempt = object.OpID{byte(x.w.nextOp >> 8), byte(x.w.nextOp)}, object.AttemptFirst
+		s.Op = object.OpID{byte(x.w.nextOp >> 8), byte(x.w.nextOp)}
+		s.Attempt = object.AttemptFirst
 	}
 	var c version.Vector
 	if s.Tombstone || x.w.chance(50) {

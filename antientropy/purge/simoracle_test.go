@@ -41,7 +41,8 @@ func (o *oracle) minted(ref object.Ref, s object.Sibling, c version.Vector) {
 	}
 	next := &write{ref: ref, op: s.Op, tombstone: s.Tombstone}
 	o.each(next, func(x *write) {
-		next.superseded, next.dead = next.superseded || x.superseded, next.dead || x.dead
+		next.superseded = next.superseded || x.superseded
+		next.dead = next.dead || x.dead
 	})
 	o.writes[s.Dot] = next
 }

@@ -133,7 +133,8 @@ func (r *simRound) weaken(a Call, v Verification) Verification {
 	case flaw == oldEpoch && a.Step < Bumping:
 		v.Epoch = 0
 	case flaw == noFirst:
-		v.Boot, v.HintWrites = 0, make([]uint64, len(a.Partitions))
+		v.Boot = 0
+		v.HintWrites = make([]uint64, len(a.Partitions))
 	case flaw == noBoots:
 		v.Boot = 0
 	case flaw == noWrites:
@@ -161,7 +162,8 @@ func (r *simRound) bump(above uint64) {
 	x.w.trouble(25)
 	epoch := x.saved.epoch() + 1
 	x.write(func(r *record) { r.epoch = epoch })
-	m, missing := x.saved, map[int]bool{}
+	m := x.saved
+	missing := map[int]bool{}
 	slowness := x.w.rng.IntN([]int{10, 60, 150}[x.w.rng.IntN(3)]) // leaves time for faults between the verifications
 	for _, y := range x.w.members {
 		if y == x {
@@ -173,7 +175,8 @@ func (r *simRound) bump(above uint64) {
 			theirs := y.saved
 			return func() {
 				x.adopt(theirs)
-				if delete(missing, y.id); len(missing) == 0 {
+				delete(missing, y.id)
+				if len(missing) == 0 {
 					r.core.Bumped(x.purgeView())
 					r.sendCalls()
 				}

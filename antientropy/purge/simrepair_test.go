@@ -33,7 +33,8 @@ func (x *member) deliverHint() {
 	if x.delivering[k] != nil {
 		return
 	}
-	o, missing := x.hints[k], new(int)
+	o := x.hints[k]
+	missing := new(int)
 	x.delivering[k] = missing
 	soon := x.later
 	if x.w.chance(50) {
@@ -67,7 +68,8 @@ func (x *member) deliverHint() {
 		*missing = len(to)
 		for _, id := range to {
 			x.sendBy(x.w.postTwice, id, k.ref, x.pl.Hash, o, func(ok bool) {
-				if *missing--; !ok || x.delivering[k] != missing {
+				*missing--
+				if !ok || x.delivering[k] != missing {
 					*missing = -1
 					hintAtFallback()
 				} else if *missing == 0 {
@@ -136,7 +138,8 @@ func (w *world) oneMap() bool {
 
 // fill pulls all keys from all owners and then marks the member as in sync.
 func (x *member) fill() {
-	pl, heard := x.pl, map[ring.NodeID]bool{}
+	pl := x.pl
+	heard := map[ring.NodeID]bool{}
 	x.later(func() { x.filling = false })
 	for _, id := range pl.Owners {
 		x.w.call(x, simIndex(id), func(y *member) func() {

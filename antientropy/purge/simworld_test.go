@@ -161,7 +161,8 @@ func (w *world) deliver() bool {
 	if may == 0 {
 		return false
 	}
-	n, skip := 0, w.rng.IntN(may)
+	n := 0
+	skip := w.rng.IntN(may)
 	for ; skip > 0 || !w.mayCome(w.bag[n]); n++ {
 		if w.mayCome(w.bag[n]) {
 			skip--
@@ -172,7 +173,9 @@ func (w *world) deliver() bool {
 	if w.flood || !x.up || !w.chance(w.twice) {
 		w.bag = slices.Delete(w.bag, n, n+1)
 	} else {
-		m.late, m.deletions = m.late || w.chance(70), w.deletions // The message is duplicated.
+		// The message is duplicated.
+		m.late = m.late || w.chance(70)
+		m.deletions = w.deletions
 	}
 	if !x.up || !w.flood && !m.sure && w.chance(4) {
 		return true // The message is lost.

@@ -55,7 +55,8 @@ func TestSplitAndJoin(t *testing.T) {
 			answers = append(answers, answer(part))
 		}
 		got, ok := Join(parts, answers)
-		if want := answer(q); !ok || !reflect.DeepEqual(got, want) || !slices.EqualFunc(keys, q.Keys, func(a, b Key) bool { return a.Ref == b.Ref }) {
+		want := answer(q)
+		if !ok || !reflect.DeepEqual(got, want) || !slices.EqualFunc(keys, q.Keys, func(a, b Key) bool { return a.Ref == b.Ref }) {
 			t.Fatalf("seed %d: in %d parts %+v, whole %+v", seed, len(parts), got, want)
 		}
 	}

@@ -37,7 +37,8 @@ func TestEscapeNegativeArgs(t *testing.T) {
 		}
 	}
 	root := newRootCommand(&app{out: io.Discard, err: io.Discard, env: func(string) string { return "" }})
-	if got := escapeNegativeArgs(root, []string{"put", "b", "k", "-5 apples"}); !slices.Equal(got, []string{"put", "--", "b", "k", "-5 apples"}) {
+	got := escapeNegativeArgs(root, []string{"put", "b", "k", "-5 apples"})
+	if !slices.Equal(got, []string{"put", "--", "b", "k", "-5 apples"}) {
 		t.Errorf("%q", got)
 	}
 }

@@ -343,7 +343,8 @@ func (a *app) runJob(ctx context.Context, target string, r client.BackupRequest)
 	if err != nil {
 		return err
 	}
-	bar, last := a.newProgressBar(), *started
+	bar := a.newProgressBar()
+	last := *started
 	job, err := c.AwaitBackupJob(interruptible, last, func(j client.BackupJob) {
 		if j.ID != last.ID {
 			bar.clear()

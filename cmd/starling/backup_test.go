@@ -38,10 +38,14 @@ func TestBackupCommands(t *testing.T) {
 		case "POST /v1/backup-jobs":
 			body, _ := io.ReadAll(r.Body)
 			requests <- body
-			if _ = json.Unmarshal(body, &job.Request); job.Request.Backup == "bad" {
-				job.State, job.Error, job.Notes = client.JobFailed, "1 file is damaged", []string{"parts/x.part is damaged."}
+			_ = json.Unmarshal(body, &job.Request)
+			if job.Request.Backup == "bad" {
+				job.State = client.JobFailed
+				job.Error = "1 file is damaged"
+				job.Notes = []string{"parts/x.part is damaged."}
 			} else if job.Request.Kind == client.JobPrune {
-				job.Pruned, job.FreedBytes = []string{"B0"}, 2048
+				job.Pruned = []string{"B0"}
+				job.FreedBytes = 2048
 			} else if job.Request.Users {
 				job.InDoubt, job.Users = 1, &client.RestoredUsers{
 					Added: []client.RestoredUser{{Name: "idle"}, {Name: "shop", Password: true, Tokens: []string{"T1"},

@@ -114,7 +114,9 @@ under the equivalent HTTP status.`,
 			if cmd.Flags().Changed("bucket") || cmd.Flags().Changed("consistency") {
 				return usagef("--bucket and --consistency cannot be used with --redis: the Redis database and its bucket determine both")
 			}
-			target.Name, target.Endpoints, target.Redis = "redis", redis, true
+			target.Name = "redis"
+			target.Endpoints = redis
+			target.Redis = true
 		}
 		l, err := load.New(load.Options{
 			Target: target, Connections: b.connections, Records: b.records, ValueBytes: b.valueBytes, Seed: b.seed,
@@ -158,12 +160,14 @@ func (a *app) printBench(r *load.Result) error {
 	if a.output == outputJSON {
 		return a.printJSON(r)
 	}
-	if err := a.printLine(bold, "workload %s: %s, %s of %s, %.1f s: %.0f ops/s", r.Workload,
-		words.Count(r.Connections, "connection"), words.Count(r.Records, "record"), words.Count(r.ValueBytes, "byte"), r.DurationSeconds, r.OpsPerSecond); err != nil {
+	err := a.printLine(bold, "workload %s: %s, %s of %s, %.1f s: %.0f ops/s", r.Workload,
+		words.Count(r.Connections, "connection"), words.Count(r.Records, "record"), words.Count(r.ValueBytes, "byte"), r.DurationSeconds, r.OpsPerSecond)
+	if err != nil {
 		return err
 	}
 	if r.Unsent > 0 {
-		if err := a.printLine(red, "the rate is too high: %d operations were never sent and are not included in the latencies", r.Unsent); err != nil {
+		err := a.printLine(red, "the rate is too high: %d operations were never sent and are not included in the latencies", r.Unsent)
+		if err != nil {
 			return err
 		}
 	}

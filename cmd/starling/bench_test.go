@@ -29,7 +29,8 @@ func TestBenchAndCompare(t *testing.T) {
 		Ops        int64          `json:"ops"`
 		Operations map[string]any `json:"operations"`
 	}
-	if err := json.Unmarshal([]byte(got.out), &r); err != nil || got.code != 0 || r.Workload != "f" || r.Ops == 0 || len(r.Operations) == 0 {
+	err := json.Unmarshal([]byte(got.out), &r)
+	if err != nil || got.code != 0 || r.Workload != "f" || r.Ops == 0 || len(r.Operations) == 0 {
 		t.Errorf("bench: %+v, %v", got, err)
 	}
 	got = c.run("bench", "--workload", "c", "--duration", "50ms", "--warm-up", "1ms", "--records", "5", "--connections", "2")

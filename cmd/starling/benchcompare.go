@@ -59,9 +59,14 @@ a measured request failed.`,
 		}
 		bar := a.newProgressBar()
 		defer bar.clear()
-		o.Store, o.Echo = target, load.Target{Name: "echo", Endpoints: []string{echo}, Bucket: b.bucket}
-		o.Connections, o.Records, o.ValueBytes = b.connections, b.records, b.valueBytes
-		o.Seed, o.WarmUp, o.Progress = b.seed, b.warmUp, bar.show
+		o.Store = target
+		o.Echo = load.Target{Name: "echo", Endpoints: []string{echo}, Bucket: b.bucket}
+		o.Connections = b.connections
+		o.Records = b.records
+		o.ValueBytes = b.valueBytes
+		o.Seed = b.seed
+		o.WarmUp = b.warmUp
+		o.Progress = bar.show
 		c, err := load.Compare(cancelOnSignal(cmd.Context(), func() {}), o)
 		if err != nil {
 			return err
@@ -89,8 +94,9 @@ func (a *app) printComparison(c *load.Comparison) error {
 	if a.output == outputJSON {
 		return a.printJSON(c)
 	}
-	if err := a.printLine(bold, "%s, %s of %s; throughput in ops/s:",
-		words.Count(c.Connections, "connection"), words.Count(c.Records, "record"), words.Count(c.ValueBytes, "byte")); err != nil {
+	err := a.printLine(bold, "%s, %s of %s; throughput in ops/s:",
+		words.Count(c.Connections, "connection"), words.Count(c.Records, "record"), words.Count(c.ValueBytes, "byte"))
+	if err != nil {
 		return err
 	}
 	t := newTable("ROUND", "ECHO PUT", "STORE PUT", "RATIO", "ECHO GET", "STORE GET", "RATIO")
@@ -106,7 +112,8 @@ func (a *app) printComparison(c *load.Comparison) error {
 		return err
 	}
 	if c.Errors > 0 {
-		if err := a.printLine(red, "%s failed, so the results are unreliable; first error: %s", words.Count(c.Errors, "request"), orDash(c.FirstError)); err != nil {
+		err := a.printLine(red, "%s failed, so the results are unreliable; first error: %s", words.Count(c.Errors, "request"), orDash(c.FirstError))
+		if err != nil {
 			return err
 		}
 	}

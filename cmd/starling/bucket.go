@@ -212,7 +212,8 @@ func (a *app) confirmFeedChange(b *client.Bucket, p *client.BucketProperties) er
 	if b.Properties.Changes == 0 {
 		return nil
 	}
-	old, siblings := &b.Properties, datatype.Siblings.String()
+	old := &b.Properties
+	siblings := datatype.Siblings.String()
 	effect := "restarted"
 	if p.Changes == 0 {
 		effect = "disabled"
@@ -245,7 +246,8 @@ do not reappear.`,
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the bucket without dropping it")
 	cmd.ValidArgsFunction = a.completeBucket
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, name := cmd.Context(), args[0]
+		ctx := cmd.Context()
+		name := args[0]
 		question := "all keys in the bucket " + name + " will be deleted permanently"
 		if dryRun {
 			b, err := a.fetchBucket(ctx, name)
@@ -389,7 +391,8 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 	}
 	t := newTable(header...)
 	for _, b := range list {
-		p, formatBool := b.Properties, map[bool]string{true: "yes", false: "no"}
+		p := b.Properties
+		formatBool := map[bool]string{true: "yes", false: "no"}
 		row := []string{b.Name, formatBool[b.Declared], formatBool[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"], p.Conflicts, formatConsistency(p), formatDurationOrDash(p.TTL),
 			formatOrDash(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), formatOrDash(p.MaxValueBytes, words.Bytes)}
 		if counted {

@@ -63,7 +63,8 @@ func TestBucketCommands(t *testing.T) {
 		"--sloppy=false", "--ttl", "24h", "--max-siblings", "7", "--max-value-bytes", "65536")
 	var sent map[string]any
 	want := map[string]any{"conflicts": "lww", "consistency": "one", "r": nil, "w": 2.0, "sloppy": false, "ttl": "24h", "max_siblings": 7.0, "max_value_bytes": 65536.0}
-	if err := json.Unmarshal(f.body, &sent); err != nil || !reflect.DeepEqual(sent, want) || f.last.Method != http.MethodPut {
+	err := json.Unmarshal(f.body, &sent)
+	if err != nil || !reflect.DeepEqual(sent, want) || f.last.Method != http.MethodPut {
 		t.Errorf("create sent %s %s", f.last.Method, f.body)
 	}
 }
@@ -80,7 +81,8 @@ func TestBucketWithChangeFeed(t *testing.T) {
 
 	for effect, flags := range map[string][]string{"disabled": {"--ttl", "1h"}, "restarted": {"--conflicts", "lww", "--changes", "2d"}} {
 		args := append([]string{"bucket", "create", "b"}, flags...)
-		if out := c.run(args...); out.code != exitUsage || !strings.Contains(out.err, effect) || f.last.Method != http.MethodGet {
+		out := c.run(args...)
+		if out.code != exitUsage || !strings.Contains(out.err, effect) || f.last.Method != http.MethodGet {
 			t.Errorf("%v: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
 		}
 		if out := c.run(append(args, "--yes")...); out.code != exitDone || f.last.Method != http.MethodPut {

@@ -177,14 +177,17 @@ func newIssueCommand(a *app, dir *string, role certs.Role, cmd *cobra.Command) *
 		if err != nil {
 			return err
 		}
-		requests, files := make([]certs.Request, len(args)), make([]string, len(args))
+		requests := make([]certs.Request, len(args))
+		files := make([]string, len(args))
 		for i, arg := range args {
 			r := &requests[i]
 			r.Role, r.Name, r.Lifetime = role, arg, *validity
 			if name, hosts, ok := strings.Cut(arg, "="); ok && role == certs.Node {
-				r.Name, r.Hosts = name, strings.Split(hosts, ",")
+				r.Name = name
+				r.Hosts = strings.Split(hosts, ",")
 			}
-			if files[i] = filepath.Join(*dir, r.Name, certs.CertFile); slices.Contains(files[:i], files[i]) {
+			files[i] = filepath.Join(*dir, r.Name, certs.CertFile)
+			if slices.Contains(files[:i], files[i]) {
 				return usagef("%s is listed twice", r.Name)
 			}
 			if err := prepareCertRequest(r, files[i], *renew); err != nil {

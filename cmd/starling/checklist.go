@@ -116,7 +116,8 @@ func (e *clusterState) checkZones() string {
 // also fails for a member whose release does not have the setting.
 func settingIsNot(name, bad string) func(*clusterState) string {
 	return func(e *clusterState) string {
-		if unreachable := e.memberNames(func(n client.NodeHealth) bool { return e.nodes[n.Name] == nil }); unreachable != nil {
+		unreachable := e.memberNames(func(n client.NodeHealth) bool { return e.nodes[n.Name] == nil })
+		if unreachable != nil {
 			return "The settings of " + words.List(unreachable) + " could not be fetched."
 		}
 		offenders := e.memberNames(func(n client.NodeHealth) bool {

@@ -75,7 +75,8 @@ func TestChecklistMatchesDocsAndFindings(t *testing.T) {
 func TestDoctorProductionChecklist(t *testing.T) {
 	got := newCLI(t, fakeNodes(t)[0].URL).run("doctor", "--production")
 	_, items, _ := strings.Cut(got.out, "Production checklist\n")
-	if golden(t, "doctor-production.txt", items); got.code != exitUnhealthy {
+	golden(t, "doctor-production.txt", items)
+	if got.code != exitUnhealthy {
 		t.Errorf("%+v", got)
 	}
 }

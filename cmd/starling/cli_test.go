@@ -94,7 +94,8 @@ func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
 	if got := newCLI(t, f.URL).run("status"); got.code != exitDone || strings.Contains(got.out, "n3") {
 		t.Errorf("%+v", got)
 	}
-	if got := newCLI(t, f.URL).run("status", "--removed"); got.code != exitDone || !strings.Contains(got.out, "n3    removed") {
+	got := newCLI(t, f.URL).run("status", "--removed")
+	if got.code != exitDone || !strings.Contains(got.out, "n3    removed") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -113,7 +114,8 @@ func TestJSONFlag(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	for _, args := range [][]string{{"get", "b", "k"}, {"put", "b", "k", "v"}, {"delete", "b", "k"}, {"add", "b", "k", "1"}, {"get", "b", "k", "--previous"}} {
-		a, b := c.run(append(args, "--json")...), c.run(append(args, "-o", "json")...)
+		a := c.run(append(args, "--json")...)
+		b := c.run(append(args, "-o", "json")...)
 		if a.code != 0 || a.out != b.out || !json.Valid([]byte(a.out)) {
 			t.Errorf("%v: %+v and %+v", args, a, b)
 		}
@@ -141,7 +143,8 @@ func TestGetSiblingsAndMissingKey(t *testing.T) {
 		t.Errorf("siblings: %+v", got)
 	}
 	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusNotFound, "key-not-found", "") }
-	if got = c.run("get", "carts", "alice"); got.code != 1 || got.out != "" || !strings.Contains(got.err, "carts/alice: not found") {
+	got = c.run("get", "carts", "alice")
+	if got.code != 1 || got.out != "" || !strings.Contains(got.err, "carts/alice: not found") {
 		t.Errorf("absent: %+v", got)
 	}
 	got = c.run("get", "carts", "alice", "--json")
@@ -316,7 +319,8 @@ func TestTimeoutExitCode(t *testing.T) {
 	if got := exitCode(fmt.Errorf("x: %w", context.DeadlineExceeded)); got != exitUnreachable {
 		t.Errorf("a deadline: %d", got)
 	}
-	if got := exitCode(&client.Error{Err: fmt.Errorf("%w; last: %w", context.DeadlineExceeded, &client.Problem{Status: 503})}); got != exitFailed {
+	got := exitCode(&client.Error{Err: fmt.Errorf("%w; last: %w", context.DeadlineExceeded, &client.Problem{Status: 503})})
+	if got != exitFailed {
 		t.Errorf("a deadline after an answer: %d", got)
 	}
 	if got := exitCode(errors.New("x")); got != exitFailed {
@@ -395,7 +399,8 @@ func TestGetBinaryValue(t *testing.T) {
 	if got := c.run("get", "b", "k"); got.out != "\x1b[31m\xff\x00\n" || got.code != 0 {
 		t.Errorf("%+v", got)
 	}
-	if got := c.run("get", "b", "k", "--json"); !strings.Contains(got.out, `"encoding": "base64"`) || !strings.Contains(got.out, `"value": "G1szMW3/AAo="`) {
+	got := c.run("get", "b", "k", "--json")
+	if !strings.Contains(got.out, `"encoding": "base64"`) || !strings.Contains(got.out, `"value": "G1szMW3/AAo="`) {
 		t.Errorf("%+v", got)
 	}
 	f.respond = func(http.ResponseWriter) {}
@@ -419,7 +424,8 @@ func TestVersion(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	var doc map[string]any
-	if err := json.Unmarshal([]byte(c.run("version", "-o", "json").out), &doc); err != nil || doc["go"] == "" || doc["version"] == "" {
+	err := json.Unmarshal([]byte(c.run("version", "-o", "json").out), &doc)
+	if err != nil || doc["go"] == "" || doc["version"] == "" {
 		t.Errorf("%v, %v", doc, err)
 	}
 }
@@ -444,7 +450,8 @@ func TestHelp(t *testing.T) {
 		}
 	}
 	for name, listed := range map[string]bool{"get": false, "ls": false, "put": true, "delete": true} {
-		if got := newCLI(t).run(name, "--help"); strings.Contains(got.out, "quorum, all, any") != listed || !strings.Contains(got.out, "quorum, all") {
+		got := newCLI(t).run(name, "--help")
+		if strings.Contains(got.out, "quorum, all, any") != listed || !strings.Contains(got.out, "quorum, all") {
 			t.Errorf("the level any in the help of %s: want %v", name, listed)
 		}
 	}
@@ -478,7 +485,8 @@ func TestCommandCompletion(t *testing.T) {
 		"cluster throttle ": "hold\ndefault\n", "cluster throttle hold --node ": "n1\nn2\nn3\n",
 		"cluster plan --re": "--remove\t", "safe-to-stop ": "n1\nn2\nn3\n", "cluster remove n1 ": ":4\n",
 	} {
-		if got := newCLI(t, f.URL).run(append([]string{"__complete"}, strings.Split(line, " ")...)...); !strings.Contains(got.out, want) {
+		got := newCLI(t, f.URL).run(append([]string{"__complete"}, strings.Split(line, " ")...)...)
+		if !strings.Contains(got.out, want) {
 			t.Errorf("%q: %q, want %q in it", line, got.out, want)
 		}
 	}

@@ -130,7 +130,8 @@ func TestMembershipChangesRequireConfirmation(t *testing.T) {
 	c := newCLI(t, f.URL)
 	c.in = "y\n" // not from a terminal
 	for _, args := range []string{"cluster leave n3", "cluster leave n3 --wait", "cluster remove n3 --force", "cluster replace n3 --by n4"} {
-		if got := c.run(strings.Fields(args)...); got.code != exitUsage || !strings.Contains(got.err, "--yes is required") || got.out != "" {
+		got := c.run(strings.Fields(args)...)
+		if got.code != exitUsage || !strings.Contains(got.err, "--yes is required") || got.out != "" {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}
@@ -158,7 +159,8 @@ func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 	f.cluster(func([]map[string]any) {})
 	f.docs["/v1/cluster/leave"], f.docs["/v1/cluster/safe-to-stop"] = changeDoc("leaving"), safetyDoc(true)
 	for _, command := range [][]string{{"cluster", "leave", "--yes"}, {"safe-to-stop"}} {
-		if got := newCLI(t, f.URL, f.URL).run(command...); got.code != exitUsage || !strings.Contains(got.err, "NODE is required") {
+		got := newCLI(t, f.URL, f.URL).run(command...)
+		if got.code != exitUsage || !strings.Contains(got.err, "NODE is required") {
 			t.Errorf("%v at two endpoints: %+v", command, got)
 		}
 		if got := newCLI(t, f.URL, f.URL).run(append(command, "n3")...); got.code != exitDone {
@@ -166,7 +168,8 @@ func TestNodeDefaultsToSingleEndpoint(t *testing.T) {
 		}
 	}
 	f.docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
-	if got := newCLI(t, f.URL).run("cluster", "leave", "--yes"); got.code != exitFailed || !strings.Contains(got.err, "not joined") {
+	got := newCLI(t, f.URL).run("cluster", "leave", "--yes")
+	if got.code != exitFailed || !strings.Contains(got.err, "not joined") {
 		t.Errorf("a node without a cluster: %+v", got)
 	}
 }
@@ -212,7 +215,9 @@ func TestAwaitRemoval(t *testing.T) {
 	member := func(state string, alive bool) map[string]any {
 		return map[string]any{"name": "n3", "id": "03", "state": state, "alive": alive, "settled": 2}
 	}
-	removed, leaving, dead := member("removed", false), member("leaving", true), member("leaving", false)
+	removed := member("removed", false)
+	leaving := member("leaving", true)
+	dead := member("leaving", false)
 	for name, tc := range map[string]struct {
 		responses        []map[string]any
 		output, wantText string
@@ -227,7 +232,8 @@ func TestAwaitRemoval(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, output, err)
 		}
 	}
-	if _, err := runAwaitRemoval(t, 30*time.Millisecond, leaving); err == nil || !strings.Contains(err.Error(), "continues to leave") || exitCode(err) != exitFailed {
+	_, err := runAwaitRemoval(t, 30*time.Millisecond, leaving)
+	if err == nil || !strings.Contains(err.Error(), "continues to leave") || exitCode(err) != exitFailed {
 		t.Errorf("a wait that is cut short: %v", err)
 	}
 }
@@ -245,7 +251,8 @@ func TestLeaveWaitFlag(t *testing.T) {
 		left = true
 		return map[string]any{"cluster_id": "ab", "node": "n1", "members": []any{map[string]any{"name": "n3", "id": strings.Repeat("3", 32), "state": state}}}
 	}
-	if got := newCLI(t, f.URL).run("cluster", "leave", "n3", "--yes", "--wait"); got.code != exitDone || !strings.HasPrefix(got.out, "n3 is removed\n") {
+	got := newCLI(t, f.URL).run("cluster", "leave", "n3", "--yes", "--wait")
+	if got.code != exitDone || !strings.HasPrefix(got.out, "n3 is removed\n") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -86,7 +86,8 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 		return err
 	}
 	if doc.Tombstones > 0 {
-		if err := a.printLine(plain, "%s not purged yet, counting all replicas", words.Count(doc.Tombstones, "tombstone")); err != nil {
+		err := a.printLine(plain, "%s not purged yet, counting all replicas", words.Count(doc.Tombstones, "tombstone"))
+		if err != nil {
 			return err
 		}
 	}

@@ -45,7 +45,8 @@ func TestConvergenceGolden(t *testing.T) {
 		f.docs["/v1/convergence"] = doc
 		code, wantText := exitDone, ""
 		if name == "convergence-ill" {
-			code, wantText = exitUnhealthy, "starling: the cluster is not converged\n"
+			code = exitUnhealthy
+			wantText = "starling: the cluster is not converged\n"
 		}
 		for _, format := range []string{outputTable, outputJSON} {
 			got := c.run("convergence", "-o", format)
@@ -110,7 +111,8 @@ func TestStatusShowsConvergence(t *testing.T) {
 			t.Errorf("%s: asked %s", name, f.last.URL)
 		}
 		var doc statusDoc
-		if err := json.Unmarshal([]byte(c.run("status", "-o", "json").out), &doc); err != nil || (doc.Convergence == nil) != (tc.doc == nil) {
+		err := json.Unmarshal([]byte(c.run("status", "-o", "json").out), &doc)
+		if err != nil || (doc.Convergence == nil) != (tc.doc == nil) {
 			t.Errorf("%s: %+v, %v", name, doc.Convergence, err)
 		}
 	}

@@ -41,7 +41,8 @@ func (a *app) hasCredentials() bool {
 // readCredentials returns client options in which only TLS and the credentials are set. Flags take
 // precedence over environment variables.
 func (a *app) readCredentials() (o client.Options, err error) {
-	if o.CertsDir = cmp.Or(a.auth.certsDir, a.env(certsEnv)); o.CertsDir != "" {
+	o.CertsDir = cmp.Or(a.auth.certsDir, a.env(certsEnv))
+	if o.CertsDir != "" {
 		if o.TLS, err = client.LoadTLS(o.CertsDir); err != nil {
 			return o, fmt.Errorf("invalid --certs-dir: %w (create the directory with starling cert client)", err)
 		}
@@ -86,8 +87,12 @@ func (a *app) withCredentials(o client.Options) (client.Options, error) {
 		}
 		a.credentials = &loaded
 	}
-	o.TLS, o.Token, o.User, o.Password = a.credentials.TLS, a.credentials.Token, a.credentials.User, a.credentials.Password
-	o.CertsDir, o.TokenFile = a.credentials.CertsDir, a.credentials.TokenFile
+	o.TLS = a.credentials.TLS
+	o.Token = a.credentials.Token
+	o.User = a.credentials.User
+	o.Password = a.credentials.Password
+	o.CertsDir = a.credentials.CertsDir
+	o.TokenFile = a.credentials.TokenFile
 	for _, e := range o.Endpoints {
 		if _, err := o.Endpoint(e); err != nil {
 			return o, usageError{err}

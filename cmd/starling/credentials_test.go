@@ -19,10 +19,12 @@ func TestCredentialFilesArePassedToTheClient(t *testing.T) {
 	defer r.Close()
 	_, _ = w.WriteString("secret\n")
 	_ = w.Close()
-	dir, file := certstest.New(t).Make(certs.Client, "app"), writeFile(t, "secret\n")
+	dir := certstest.New(t).Make(certs.Client, "app")
+	file := writeFile(t, "secret\n")
 	for path, reloaded := range map[string]string{file: file, fmt.Sprint("/dev/fd/", r.Fd()): ""} {
 		a := &app{env: func(string) string { return "" }, auth: credentialFlags{certsDir: dir, tokenFile: path}}
-		if o, err := a.withCredentials(client.Options{}); err != nil || o.Token != "secret" || o.TokenFile != reloaded || o.CertsDir != dir {
+		o, err := a.withCredentials(client.Options{})
+		if err != nil || o.Token != "secret" || o.TokenFile != reloaded || o.CertsDir != dir {
 			t.Errorf("%s: %+v, %v", path, o, err)
 		}
 	}

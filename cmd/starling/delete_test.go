@@ -23,13 +23,15 @@ func (n *bucketNode) deletePrefix(w http.ResponseWriter, r *http.Request) {
 			continue
 		}
 		if doc.Count == 500 || n.putStatus != nil && n.putStatus(key) != 0 {
-			if doc.Complete = false; doc.Count == 0 {
+			doc.Complete = false
+			if doc.Count == 0 {
 				problem(w, n.putStatus(key), "disk-full", "")
 				return
 			}
 			break
 		}
-		if doc.Count, doc.Next = doc.Count+1, key; q.Get("confirm") == "b" {
+		doc.Count, doc.Next = doc.Count+1, key
+		if q.Get("confirm") == "b" {
 			delete(n.values, key)
 		} else if doc.Count <= client.MaxDryRunKeys {
 			doc.Keys = append(doc.Keys, client.KeyDocument{Key: key})

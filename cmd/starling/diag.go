@@ -202,7 +202,8 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 	doctor, err := a.diagnose(ctx)
 	d.addJSON("doctor.json", doctor, err)
 	d.addJSON("cli.json", readVersion(), nil)
-	folders, responded := assignFolders(members), make([]bool, len(members))
+	folders := assignFolders(members)
+	responded := make([]bool, len(members))
 	forEachMember(members, func(i int, m client.Member) {
 		files := diagFiles
 		if o.profiles {
@@ -210,7 +211,8 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 		}
 		for _, f := range files {
 			body, err := fetchMemberFile(ctx, c, m, f.path)
-			if p, ok := errors.AsType[*client.Problem](err); ok && f.path == "/readyz" && p.Type == "/problems/not-ready" {
+			p, ok := errors.AsType[*client.Problem](err)
+			if ok && f.path == "/readyz" && p.Type == "/problems/not-ready" {
 				body, err = json.Marshal(p) // The file must record why the node is not ready.
 			}
 			d.add(folders[i], f.name, body, err)

@@ -76,7 +76,8 @@ func TestDiag(t *testing.T) {
 	delete(nodes[1].docs, "/v1/hints")
 	got := c.run("diag", path, "--profiles", "--cpu", "3s", "-o", "json")
 	var doc diagDoc
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitPrecondition || doc.File != path || doc.Bytes == 0 || len(doc.Nodes) != 2 || len(doc.Failed) != 2 {
+	err := json.Unmarshal([]byte(got.out), &doc)
+	if err != nil || got.code != exitPrecondition || doc.File != path || doc.Bytes == 0 || len(doc.Nodes) != 2 || len(doc.Failed) != 2 {
 		t.Fatalf("%v: %+v", err, got)
 	}
 	files = untar(t, path)

@@ -30,7 +30,8 @@ func TestMentionedCommandsAndFlagsExist(t *testing.T) {
 				}
 				for _, arg := range args {
 					name, isFlag := strings.CutPrefix(arg, "--")
-					if name, _, _ = strings.Cut(name, "="); name == "" {
+					name, _, _ = strings.Cut(name, "=")
+					if name == "" {
 						break // The remaining arguments belong to another program.
 					}
 					if isFlag && name != "help" && cmd.Flag(name) == nil {

@@ -115,7 +115,8 @@ func (a *app) diagnose(ctx context.Context) (*doctorDoc, error) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if doc.nodeInfo[m.Name] = info; err != nil {
+		doc.nodeInfo[m.Name] = info
+		if err != nil {
 			doc.Unreachable[m.Name] = errorText(err)
 		}
 	})

@@ -91,7 +91,8 @@ func TestDoctor(t *testing.T) {
 func TestAdviceIncludesEndpointFlag(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[1]["alive"] = false })
-	if got := newCLI(t).run("status", "--endpoint", f.URL); !strings.Contains(got.out, "starling status --watch --endpoint "+f.URL+"\n") {
+	got := newCLI(t).run("status", "--endpoint", f.URL)
+	if !strings.Contains(got.out, "starling status --watch --endpoint "+f.URL+"\n") {
 		t.Errorf("%+v", got)
 	}
 }

@@ -84,7 +84,10 @@ may not be included.`,
 				return err
 			}
 		}
-		o.Level, o.Timeout, o.Values, o.Typed = client.Level(level), a.timeout, true, true
+		o.Level = client.Level(level)
+		o.Timeout = a.timeout
+		o.Values = true
+		o.Typed = true
 		if len(args) == 1 || args[1] == "-" {
 			keys, err := a.exportTo(cmd.Context(), args[0], &o, a.out)
 			if err == nil && keys == 0 {
@@ -161,7 +164,8 @@ func resumeExport(f *os.File) (after string, err error) {
 	var offset, lastStart int64
 	for {
 		line, err := r.readLine()
-		if start := line[:min(len(line), len(recordStart))]; errors.Is(err, io.EOF) && strings.HasPrefix(recordStart, strings.TrimRight(string(start), "\x00")) {
+		start := line[:min(len(line), len(recordStart))]
+		if errors.Is(err, io.EOF) && strings.HasPrefix(recordStart, strings.TrimRight(string(start), "\x00")) {
 			break // ignore an incomplete final line, which a crash may have filled with zeros
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -193,7 +197,11 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	w := bufio.NewWriterSize(out, 256<<10)
 	bar := a.newProgressBar()
 	defer bar.clear()
-	keys, withSiblings, lines, last, lastDrawn := 0, 0, 0, "", time.Time{}
+	keys := 0
+	withSiblings := 0
+	lines := 0
+	last := ""
+	lastDrawn := time.Time{}
 	for key, listErr := range c.Keys(ctx, bucket, &o.KeysOptions) {
 		if err = listErr; err == nil {
 			err = context.Cause(ctx)

@@ -141,7 +141,8 @@ func toNodeDocument(path string, doc any) any {
 		"/v1/scrub": &client.ScrubStatus{},
 		"/v1/ring":  &client.Ring{},
 	} {
-		if text, err := json.Marshal(doc); err == nil && (path == prefix || strings.HasSuffix(prefix, "/") && strings.HasPrefix(path, prefix)) && json.Unmarshal(text, typed) == nil {
+		text, err := json.Marshal(doc)
+		if err == nil && (path == prefix || strings.HasSuffix(prefix, "/") && strings.HasPrefix(path, prefix)) && json.Unmarshal(text, typed) == nil {
 			return typed
 		}
 	}

@@ -26,7 +26,8 @@ func TestFeatures(t *testing.T) {
 	}
 	f.docs["/v1/cluster"] = client.Cluster{ID: "c", Features: features}
 	got := newCLI(t, f.URL).run("cluster", "features")
-	if golden(t, "features.txt", got.out); got.code != exitDone {
+	golden(t, "features.txt", got.out)
+	if got.code != exitDone {
 		t.Errorf("%+v", got)
 	}
 	features[2].Required = true

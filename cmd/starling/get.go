@@ -131,7 +131,8 @@ func (p *valuePrinter) print(v *client.Value, err error) error {
 	switch {
 	case errors.As(err, &notFound):
 		if p.json {
-			if jerr := p.printJSON(valueDoc{Bucket: p.bucket, Key: p.key, Context: notFound.Context, ETag: notFound.ETag}); jerr != nil {
+			jerr := p.printJSON(valueDoc{Bucket: p.bucket, Key: p.key, Context: notFound.Context, ETag: notFound.ETag})
+			if jerr != nil {
 				return jerr
 			}
 		}

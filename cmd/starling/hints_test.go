@@ -102,7 +102,8 @@ func TestHintsWithUnresponsiveMembers(t *testing.T) {
 		}, exitUnreachable, "refused"},
 	} {
 		setMemberAddresses(nodes, tc.change)
-		if got := c.run("hints", "ls"); got.code != tc.code || !strings.Contains(got.err, tc.wantText) || tc.code == 0 && got.err != "" {
+		got := c.run("hints", "ls")
+		if got.code != tc.code || !strings.Contains(got.err, tc.wantText) || tc.code == 0 && got.err != "" {
 			t.Errorf("%s: exit code %d, want %d; %s", name, got.code, tc.code, got.err)
 		}
 	}
@@ -124,7 +125,8 @@ func TestHintsReplayToTarget(t *testing.T) {
 	nodes[1].missingProblem = "no-such-node"
 	got := c.run("hints", "replay", "--target", "n4", "-o", "json")
 	var doc replayDoc
-	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != 0 || doc.Pending != 6 || len(doc.Holders) != 3 || len(doc.Unreachable) != 0 {
+	err := json.Unmarshal([]byte(got.out), &doc)
+	if err != nil || got.code != 0 || doc.Pending != 6 || len(doc.Holders) != 3 || len(doc.Unreachable) != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for _, f := range nodes {

@@ -144,7 +144,8 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 		if err != nil {
 			return err
 		}
-		if size = info.Size(); imp.state.Offset > 0 {
+		size = info.Size()
+		if imp.state.Offset > 0 {
 			a.note("resuming after line %d", imp.state.Lines)
 		}
 	}
@@ -159,13 +160,15 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 		if err != nil {
 			return err
 		}
-		if imp.send = replacer.Replace; file != nil {
+		imp.send = replacer.Replace
+		if file != nil {
 			replacer.Journal = imp
 		}
 	}
 	bar := a.newProgressBar()
 	defer bar.clear()
-	start, before := time.Now(), imp.state
+	start := time.Now()
+	before := imp.state
 	imp.progress = func(s importState) { bar.draw(importProgressLine(s, before, size, time.Since(start))) }
 	err = imp.run(cancelOnSignal(ctx, func() {}), input)
 	bar.clear()

@@ -91,7 +91,8 @@ func (n *bucketNode) batch(w http.ResponseWriter, r *http.Request) {
 func (n *bucketNode) get(key string) map[string]any {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.gets++; n.isWriteOnly {
+	n.gets++
+	if n.isWriteOnly {
 		return map[string]any{"status": http.StatusForbidden}
 	}
 	doc := n.describe(key)
@@ -179,7 +180,8 @@ func (n *bucketNode) wantLines(t *testing.T, count int) {
 	}
 	for key, values := range n.values {
 		var i int
-		if _, err := fmt.Sscanf(key, "k%d", &i); err != nil || len(values) != 1 || values[0] != fmt.Sprint("value ", i) {
+		_, err := fmt.Sscanf(key, "k%d", &i)
+		if err != nil || len(values) != 1 || values[0] != fmt.Sprint("value ", i) {
 			t.Fatalf("%s has %q", key, values)
 		}
 	}
@@ -237,7 +239,8 @@ func TestImportWithoutPermissionToRead(t *testing.T) {
 	c := n.cli(t)
 	c.in = linesOf(2 * maxImportLines)
 	c.run("import", "b", "--concurrency", "1").want(t, 0)
-	if n.wantLines(t, 2*maxImportLines); n.gets != maxImportLines {
+	n.wantLines(t, 2*maxImportLines)
+	if n.gets != maxImportLines {
 		t.Errorf("%d reads were denied", n.gets)
 	}
 	c.in = strings.Repeat(`{"key":"k","value":"v","siblings":2}`+"\n", 2)
@@ -302,7 +305,8 @@ func TestImportResumes(t *testing.T) {
 		t.Errorf("%d lines were sent as new puts (%d were done in the first run)", doubled, before)
 	}
 
-	n.putStatus, n.values = full, map[string][]string{}
+	n.putStatus = full
+	n.values = map[string][]string{}
 	c.run("import", "b", path).want(t, 1)
 	text, _ := os.ReadFile(path)
 	text[200_00] = '#' // before the resume position
@@ -337,7 +341,8 @@ func TestImportSavesIncrements(t *testing.T) {
 	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
 		increments := map[string]importer.Increment{ops[0].IdempotencyKey: {Delta: int64(len(ops))}}
 		err := imp.Record(increments)
-		if s, loadErr := loadImportState(path+".state", "b", f); loadErr != nil || !maps.Equal(s.Increments, increments) {
+		s, loadErr := loadImportState(path+".state", "b", f)
+		if loadErr != nil || !maps.Equal(s.Increments, increments) {
 			t.Errorf("the state has %v, want %v: %v", s.Increments, increments, loadErr)
 		}
 		return make([]importer.Result, len(ops)), err
@@ -494,7 +499,8 @@ func TestExportSiblingsAndResume(t *testing.T) {
 		{strings.Replace(want, `"b"`, `"x"`, 1), 0, []string{"new"}}, // unless a line was removed
 		{want + want, 0, []string{"old", "new"}},
 	} {
-		n.values, c.in = map[string][]string{}, tc.in
+		n.values = map[string][]string{}
+		c.in = tc.in
 		c.run("import", "b").want(t, tc.code)
 		if got := n.values["b"]; !slices.Equal(got, tc.want) || len(n.values["a"]) != 1 {
 			t.Errorf("after an import of\n%s\nthe bucket holds %q", tc.in, n.values)

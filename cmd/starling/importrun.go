@@ -127,7 +127,8 @@ func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBa
 	b := &importBatch{}
 	// The siblings of a key must be written together. While some have yet to be read, missing is
 	// their number, and complete is the batch without that key.
-	missing, complete := 0, importBatch{}
+	missing := 0
+	complete := importBatch{}
 	for ctx.Err() == nil {
 		op, siblings, line, err := lines.nextRecord()
 		if errors.Is(err, io.EOF) {
@@ -175,9 +176,11 @@ func (i *lineImporter) hasUnsavedLine(key string) bool {
 }
 
 func (i *lineImporter) add(b *importBatch, op client.Op, lines *lineReader, bytes int) {
-	b.ops, b.lines = append(b.ops, op), append(b.lines, lines.lines)
+	b.ops = append(b.ops, op)
+	b.lines = append(b.lines, lines.lines)
 	b.bytes += bytes
-	b.endOffset, b.lastLine = lines.offset, lines.lines
+	b.endOffset = lines.offset
+	b.lastLine = lines.lines
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.unsavedKeys[op.Key] = struct{}{}
@@ -236,7 +239,8 @@ func (i *lineImporter) acknowledge(b *importBatch) error {
 	b.done = true
 	for len(i.batches) > 0 && i.batches[0].done {
 		first := i.batches[0]
-		i.state.Offset, i.state.Lines = first.endOffset, first.lastLine
+		i.state.Offset = first.endOffset
+		i.state.Lines = first.lastLine
 		for _, op := range first.ops {
 			i.acked = append(i.acked, op.Key)
 			delete(i.state.Increments, op.IdempotencyKey)

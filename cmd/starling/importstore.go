@@ -62,7 +62,8 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 		return usagef("invalid --from %s: must be one of %s", s.from, strings.Join(importFormats, ", "))
 	}
 	for _, only := range formatFlags {
-		if err := rejectFlags(cmd, "--from "+strings.Join(only.formats, ", "), only.flags...); err != nil && !slices.Contains(only.formats, s.from) {
+		err := rejectFlags(cmd, "--from "+strings.Join(only.formats, ", "), only.flags...)
+		if err != nil && !slices.Contains(only.formats, s.from) {
 			return err
 		}
 	}
@@ -88,13 +89,15 @@ func (s *storeFlags) source(args []string, concurrency int) source.Source {
 	case "consul":
 		return source.Consul{Bucket: args[0], Path: args[1], SkipLeased: s.skipLeased}
 	case "dynamodb":
-		s.dynamoDB.Bucket, s.dynamoDB.Path = args[0], args[1]
+		s.dynamoDB.Bucket = args[0]
+		s.dynamoDB.Path = args[1]
 		return s.dynamoDB
 	}
 	for node := range strings.SplitSeq(args[0], ",") {
 		host, port, err := net.SplitHostPort(node)
 		if err != nil {
-			host, port = strings.Trim(node, "[]"), "8087"
+			host = strings.Trim(node, "[]")
+			port = "8087"
 		}
 		s.riak.Nodes = append(s.riak.Nodes, net.JoinHostPort(host, port))
 		s.riak.HTTP = cmp.Or(s.riak.HTTP, "http://"+net.JoinHostPort(host, "8098"))
@@ -127,10 +130,14 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 		limits := config.Config{MaxValueBytes: a.maxValueBytes(ctx)}
 		opts.MaxValueBytes, opts.MaxObjectBytes = int(limits.MaxValueBytes), limits.MaxObjectBytes()
 	}
-	bar, start, lastDrawn, keys := a.newProgressBar(), time.Now(), time.Now(), 0
+	bar := a.newProgressBar()
+	start := time.Now()
+	lastDrawn := time.Now()
+	keys := 0
 	bar.draw("scanning the source")
 	opts.Done = func(r source.Record) error {
-		if keys++; time.Since(lastDrawn) >= importDrawInterval {
+		keys++
+		if time.Since(lastDrawn) >= importDrawInterval {
 			lastDrawn = time.Now()
 			bar.draw(fmt.Sprintf("%s, %.0f keys/s, reading %s", words.Count(keys, "key"), float64(keys)/time.Since(start).Seconds(), printable(r.Bucket.Origin)))
 		}

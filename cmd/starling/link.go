@@ -38,7 +38,8 @@ become siblings or are merged, as they are within one cluster.`,
 	cmd.AddCommand(newLinkAddCommand(a), newLinkListCommand(a), newLinkPauseCommand(a), newLinkResumeCommand(a), newLinkRemoveCommand(a), newLinkVerifyCommand(a))
 	for _, sub := range cmd.Commands() {
 		if strings.HasSuffix(sub.Use, "BUCKET") {
-			sub.Args, sub.ValidArgsFunction = exactArgs("BUCKET"), a.completeBucket
+			sub.Args = exactArgs("BUCKET")
+			sub.ValidArgsFunction = a.completeBucket
 		}
 	}
 	return cmd
@@ -151,7 +152,8 @@ func (a *app) acceptLink(ctx context.Context, bucket, file string, urls []string
 func (a *app) awaitCopy(ctx context.Context, l *client.Link) (*client.Link, error) {
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
-	bar, reported := a.newProgressBar(), ""
+	bar := a.newProgressBar()
+	reported := ""
 	defer bar.clear()
 	for l.State != client.LinkFollowing {
 		bar.draw(copyProgressLine(*l))
@@ -243,7 +245,9 @@ func (a *app) printLinks(links ...client.Link) error {
 	t := newTable("BUCKET", "STATE", "LAG", "KEYS", "ID", "OTHER SITE")
 	var details lines
 	for _, l := range links {
-		lag, keys, name := formatLag(l), "?", cmp.Or(l.Bucket, l.ID)
+		lag := formatLag(l)
+		keys := "?"
+		name := cmp.Or(l.Bucket, l.ID)
 		if isConnected(l) {
 			keys = strconv.FormatInt(l.LagKeys, 10)
 		} else if l.State == client.LinkWaiting {
@@ -350,7 +354,8 @@ link for a while, use "starling link pause".`,
 		Example:    `  starling link remove carts --yes`,
 		SuggestFor: []string{"rm", "delete"},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if question := "bucket " + args[0] + " will stop replicating, and can be linked again only after one site has dropped it"; !yes {
+			question := "bucket " + args[0] + " will stop replicating, and can be linked again only after one site has dropped it"
+			if !yes {
 				if !isTerminal(a.in) || !isTerminal(a.err) {
 					return usagef("--yes is required: %s", question)
 				}

@@ -59,7 +59,9 @@ func (a *app) verifyLink(ctx context.Context, bucket string) (*client.LinkVerifi
 		if err != nil {
 			return nil, err
 		}
-		sum.Cursor, sum.ComparedKeys, sum.Differences = step.Cursor, sum.ComparedKeys+step.ComparedKeys, append(sum.Differences, step.Differences...)
+		sum.Cursor = step.Cursor
+		sum.ComparedKeys = sum.ComparedKeys + step.ComparedKeys
+		sum.Differences = append(sum.Differences, step.Differences...)
 	}
 	return sum, nil
 }

@@ -171,7 +171,8 @@ fencing numbers.`,
 	cmd.Flags().StringVar(&o.Prefix, "prefix", "", "list only keys that start with this `text`")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.withLeaseClient(cmd.Context(), args[0], func(ctx context.Context, c *client.Client) error {
-			docs, t := []leaseDoc{}, newTable("KEY", "OWNER", "FENCE", "EXPIRES")
+			docs := []leaseDoc{}
+			t := newTable("KEY", "OWNER", "FENCE", "EXPIRES")
 			for key, err := range c.Keys(ctx, args[0], &o) {
 				if err != nil {
 					return err

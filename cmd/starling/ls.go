@@ -49,7 +49,8 @@ Fallback nodes are never read.`,
 		case cmd.Flags().Changed("r") && o.R < 1:
 			return usagef("invalid --r %d: must be between 1 and the number of replicas", o.R)
 		}
-		o.Level, o.Timeout = client.Level(level), a.timeout
+		o.Level = client.Level(level)
+		o.Timeout = a.timeout
 		return a.listKeys(cmd.Context(), args[0], &o)
 	}
 	f := cmd.Flags()
@@ -86,7 +87,9 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 	}
 	bar := a.newListBar()
 	defer bar.clear()
-	n, last, lastDrawn := 0, "", time.Time{}
+	n := 0
+	last := ""
+	lastDrawn := time.Time{}
 	err = p.begin()
 	for key, listErr := range c.Keys(ctx, bucket, o) {
 		if err == nil {

@@ -97,7 +97,8 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 }
 
 func TestListProgressLine(t *testing.T) {
-	if got := listProgressLine(3, "é\x1b"+strings.Repeat("x", 50)); got != "3 keys, up to é\uFFFD"+strings.Repeat("x", 38)+"…" {
+	got := listProgressLine(3, "é\x1b"+strings.Repeat("x", 50))
+	if got != "3 keys, up to é\uFFFD"+strings.Repeat("x", 38)+"…" {
 		t.Errorf("%q", got)
 	}
 }

@@ -55,7 +55,8 @@ func (t *table) add(s style, cells ...string) {
 	for i := range cells {
 		cells[i] = printable(cells[i])
 	}
-	t.rows, t.styles = append(t.rows, cells), append(t.styles, s)
+	t.rows = append(t.rows, cells)
+	t.styles = append(t.styles, s)
 }
 
 // print writes the table to w. It aligns the columns before it adds colors, so that escape

@@ -53,7 +53,8 @@ func (a *app) printPlan(p *client.Plan) error {
 	if p.SurvivesAfter.Nodes < p.SurvivesBefore.Nodes || p.SurvivesAfter.Zones < p.SurvivesBefore.Zones {
 		toleranceColor = amber
 	}
-	if err := a.printLine(toleranceColor, "failures tolerated: %s now, %s after the change", formatTolerance(p.SurvivesBefore), formatTolerance(p.SurvivesAfter)); err != nil {
+	err := a.printLine(toleranceColor, "failures tolerated: %s now, %s after the change", formatTolerance(p.SurvivesBefore), formatTolerance(p.SurvivesAfter))
+	if err != nil {
 		return err
 	}
 	warningColor := amber

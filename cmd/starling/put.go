@@ -146,7 +146,8 @@ func newWrittenDoc(bucket, key string, w *client.WriteResult) writtenDoc {
 		Acked: n["acked"], Hinted: n["hinted"], Required: n["required"], Coordinator: w.Coordinator,
 	}
 	if w.Receipt != nil {
-		doc.Dot, doc.Replicas = w.Receipt.Dot, w.Receipt.Replicas
+		doc.Dot = w.Receipt.Dot
+		doc.Replicas = w.Receipt.Replicas
 	}
 	return doc
 }
@@ -166,7 +167,8 @@ func parseReplicaCounts(s string) map[string]int {
 // addIfMatchFlag registers --if-match, which accepts an ETag with or without quotes.
 func addIfMatchFlag(cmd *cobra.Command, etag *string) {
 	cmd.Flags().Func("if-match", "proceed only if the key has this `etag`; * matches any value", func(given string) error {
-		if *etag = given; given != "*" {
+		*etag = given
+		if given != "*" {
 			*etag = `"` + strings.Trim(given, `"`) + `"`
 		}
 		return nil

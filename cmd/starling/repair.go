@@ -126,7 +126,8 @@ const (
 
 // awaitRepair polls until the started repair has finished, and returns the last status received.
 func (a *app) awaitRepair(ctx context.Context, started *client.RepairStatus, interval time.Duration) (*client.RepairStatus, error) {
-	w, last := watchRepair(started), started
+	w := watchRepair(started)
+	last := started
 	progress := func() (string, bool) { return repairProgressLine(w.totals()), w.done() }
 	err := a.pollWithBar(ctx, interval, progress, func(ctx context.Context, c *client.Client) {
 		r, err := c.RepairStatus(ctx)
@@ -215,7 +216,8 @@ func (w *repairWatch) update(doc *client.RepairStatus, missingReason string) {
 		at := slices.IndexFunc(doc.Members, func(m client.MemberRepair) bool { return m.Node == r.last.Node })
 		switch {
 		case at < 0:
-			if r.missedPolls++; r.missedPolls >= maxFailedPolls {
+			r.missedPolls++
+			if r.missedPolls >= maxFailedPolls {
 				r.lostReason = missingReason
 			}
 		case doc.Members[at].ID != r.last.ID:

@@ -107,7 +107,8 @@ func TestRepairRequests(t *testing.T) {
 func TestRejectedRepairExitCode(t *testing.T) {
 	for status, want := range map[int]int{400: exitUsage, 404: exitFailed, 409: exitPrecondition, 503: exitFailed} {
 		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { problem(w, status, "x", "") }))
-		if got := newCLI(t, srv.URL).run("repair", "start", "--wait"); got.code != want || !strings.Contains(got.err, "The detail.") {
+		got := newCLI(t, srv.URL).run("repair", "start", "--wait")
+		if got.code != want || !strings.Contains(got.err, "The detail.") {
 			t.Errorf("%d: %+v", status, got)
 		}
 		srv.Close()
@@ -174,7 +175,8 @@ func TestRepairWait(t *testing.T) {
 			t.Errorf("%s: last %+v, printed %q where there is no terminal", name, last, progress)
 		}
 	}
-	if _, _, err := runAwaitRepair(t, 30*time.Millisecond, begun, begun); err == nil || !strings.Contains(err.Error(), "the repair continues") || exitCode(err) != exitFailed {
+	_, _, err := runAwaitRepair(t, 30*time.Millisecond, begun, begun)
+	if err == nil || !strings.Contains(err.Error(), "the repair continues") || exitCode(err) != exitFailed {
 		t.Errorf("a wait that is cut short: %v", err)
 	}
 }

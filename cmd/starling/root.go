@@ -223,7 +223,8 @@ func (a *app) endpoints() []string {
 	}
 	var list []string
 	for e := range strings.SplitSeq(a.env(endpointEnv), ",") {
-		if e = strings.TrimSpace(e); e != "" {
+		e = strings.TrimSpace(e)
+		if e != "" {
 			list = append(list, e)
 		}
 	}

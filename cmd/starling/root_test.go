@@ -19,7 +19,8 @@ func TestHelpGroupsCommandsBeforeExitCodes(t *testing.T) {
 	rest := help
 	for _, want := range []string{"Read and write data:", "\n  put ", "Run a cluster:", "\n  serve ", "\n  version ", "Exit codes:"} {
 		var found bool
-		if _, rest, found = strings.Cut(rest, want); !found {
+		_, rest, found = strings.Cut(rest, want)
+		if !found {
 			t.Fatalf("%q is missing or out of order:\n%s", want, help)
 		}
 	}

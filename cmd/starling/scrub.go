@@ -117,7 +117,8 @@ func (w *scrubWatch) update(doc *client.ScrubStatus) {
 		name := last.Node
 		at := slices.IndexFunc(doc.Members, func(m client.MemberScrub) bool { return m.Node == name })
 		if at < 0 {
-			if w.missedPolls[name]++; w.missedPolls[name] >= maxFailedPolls {
+			w.missedPolls[name]++
+			if w.missedPolls[name] >= maxFailedPolls {
 				w.failures[name] = "stopped responding"
 			}
 			continue
@@ -128,7 +129,8 @@ func (w *scrubWatch) update(doc *client.ScrubStatus) {
 			w.failures[name] = "restarted before it had recorded the request"
 		}
 		if !current.Running && current.Repairing {
-			if w.repairPolls[name]++; w.repairPolls[name] >= maxRepairPolls {
+			w.repairPolls[name]++
+			if w.repairPolls[name] >= maxRepairPolls {
 				w.failures[name] = "has not repaired its damage yet"
 			}
 		}
@@ -141,7 +143,9 @@ func (w *scrubWatch) progress() (line string, isDone bool) {
 	var done, total int64
 	damaged, activity := 0, "repairing"
 	for _, m := range w.Members {
-		done, total, damaged = done+m.BytesDone, total+m.BytesTotal, damaged+m.DamagedFiles
+		done = done + m.BytesDone
+		total = total + m.BytesTotal
+		damaged = damaged + m.DamagedFiles
 		if m.Running {
 			activity = "scrubbing"
 		}

@@ -32,7 +32,8 @@ func TestScrubCommand(t *testing.T) {
 		t.Errorf("after the timeout: %+v", got)
 	}
 	got := c.run("scrub", "status")
-	if golden(t, "scrub.txt", got.out); got.code != exitDone || f.last.Method != http.MethodGet {
+	golden(t, "scrub.txt", got.out)
+	if got.code != exitDone || f.last.Method != http.MethodGet {
 		t.Errorf("%s: %+v", f.last.Method, got)
 	}
 }
@@ -62,7 +63,8 @@ func TestScrubWatch(t *testing.T) {
 			w.update(memberScrubDoc(c.state))
 			_, isDone = w.progress()
 		}
-		if err := w.result(); polls != c.polls || (err == nil) != (c.failure == "") || err != nil && !strings.Contains(err.Error(), c.failure) {
+		err := w.result()
+		if polls != c.polls || (err == nil) != (c.failure == "") || err != nil && !strings.Contains(err.Error(), c.failure) {
 			t.Errorf("%s: %v after %d polls, want %q after %d", name, err, polls, c.failure, c.polls)
 		}
 	}

@@ -308,7 +308,8 @@ func (a *app) printStatus(s *statusDoc) error {
 		text.add(linkStyle(l), "link %s: %s", cmp.Or(l.Bucket, l.ID), summarizeLink(l))
 	}
 	for _, f := range s.Findings {
-		if text.addFinding(f, s.At.Time); f.Severity != client.Note {
+		text.addFinding(f, s.At.Time)
+		if f.Severity != client.Note {
 			text.addAdvice(f, a.endpointFlag)
 		}
 	}

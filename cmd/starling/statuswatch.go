@@ -99,7 +99,8 @@ func (a *app) printWatchUpdate(w *watch, s *statusDoc, now time.Time) error {
 		return a.printJSON(s)
 	}
 	timestamp := formatTime(now.Truncate(time.Second))
-	progress, changes := w.update(s.cluster.Members, now), w.recordChanges(s, timestamp)
+	progress := w.update(s.cluster.Members, now)
+	changes := w.recordChanges(s, timestamp)
 	header := timestamp + ", as seen by " + orDash(s.SeenBy)
 	switch {
 	case isTerminal(a.out) && a.env("TERM") != "dumb":
@@ -151,7 +152,8 @@ func (w *watch) recordChanges(s *statusDoc, timestamp string) (text lines) {
 			text.add(plain, "%s %s is now %s", timestamp, m.Name, m.State)
 		}
 	}
-	w.last, w.log = s, append(w.log, text...)
+	w.last = s
+	w.log = append(w.log, text...)
 	w.log = w.log[max(0, len(w.log)-maxShownChanges):]
 	return text
 }
@@ -300,13 +302,16 @@ func (a *app) awaitRemoval(ctx context.Context, id string, others []string, inte
 	defer c.Close()
 	bar := a.newProgressBar()
 	defer bar.clear()
-	w, failedPolls, reportedDown := newWatch(), 0, false
+	w := newWatch()
+	failedPolls := 0
+	reportedDown := false
 	for {
 		m, err := fetchMember(ctx, c, id)
 		switch {
 		case ctx.Err() != nil:
 		case err != nil:
-			if failedPolls++; failedPolls >= maxFailedPolls {
+			failedPolls++
+			if failedPolls >= maxFailedPolls {
 				return err
 			}
 		case m.State == stateRemoved:

@@ -21,7 +21,8 @@ func bootstrappingMember(pending int, done, total int64) client.Member {
 
 func TestWatchBootstrappingMember(t *testing.T) {
 	const mib = 1 << 20
-	w, now := newWatch(), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	w := newWatch()
+	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	stopped := bootstrappingMember(10, 60*mib, 100*mib)
 	stopped.Alive = false
 	for _, step := range []struct {
@@ -42,7 +43,8 @@ func TestWatchBootstrappingMember(t *testing.T) {
 			t.Errorf("%q, want %q", got, step.want)
 		}
 	}
-	done, removed := bootstrappingMember(0, 0, 0), bootstrappingMember(1, 0, 0)
+	done := bootstrappingMember(0, 0, 0)
+	removed := bootstrappingMember(1, 0, 0)
 	done.State, removed.State = stateActive, stateRemoved
 	if got := w.update([]client.Member{done, removed}, now); len(got) != 0 || len(w.transfers) != 0 {
 		t.Errorf("when all is done: %q, %d followed", got, len(w.transfers))
@@ -51,7 +53,8 @@ func TestWatchBootstrappingMember(t *testing.T) {
 
 // The rate is computed from the last few samples.
 func TestWatchDiscardsOldRateSamples(t *testing.T) {
-	o, now := &transferProgress{}, time.Now()
+	o := &transferProgress{}
+	now := time.Now()
 	for i := range 100 {
 		o.addSample(now.Add(time.Duration(i)*time.Second), int64(i*i))
 	}
@@ -74,7 +77,9 @@ func TestWatchLeavingMember(t *testing.T) {
 		{1, false, "", "[#######################-]  98% n3 is leaving: 1 partition to hand over, not alive; it will resume when restarted"},
 		{0, true, "2 hints", "n3 is leaving: waiting for 2 hints"},
 	} {
-		m.InSync, m.Alive, m.Leaving = step.settled, step.alive, step.leaving
+		m.InSync = step.settled
+		m.Alive = step.alive
+		m.Leaving = step.leaving
 		if got := w.update([]client.Member{m}, time.Now()); len(got) != 1 || got[0] != step.want {
 			t.Errorf("%q, want %q", got, step.want)
 		}
@@ -164,7 +169,8 @@ func TestStatusWatchExitConditions(t *testing.T) {
 func TestStatusShowsLeavingMember(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func(m []map[string]any) { m[2]["state"], m[2]["leaving"] = "leaving", "3 hints for n2\x1b[2J" })
-	if got := newCLI(t, f.URL).run("status"); got.code != exitDone || !strings.Contains(got.out, "n3 is leaving: waiting for 3 hints for n2\uFFFD[2J\n") {
+	got := newCLI(t, f.URL).run("status")
+	if got.code != exitDone || !strings.Contains(got.out, "n3 is leaving: waiting for 3 hints for n2\uFFFD[2J\n") {
 		t.Errorf("%+v", got)
 	}
 }

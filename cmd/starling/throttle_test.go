@@ -31,10 +31,12 @@ func throttledCluster(t *testing.T) []*fakeNode {
 					Rate    int64 `json:"bytes_per_second"`
 					Seconds int64 `json:"seconds"`
 				}
-				if err := json.Unmarshal(f.body, &requested); err != nil || r.Header.Get("Content-Type") != "application/json" {
+				err := json.Unmarshal(f.body, &requested)
+				if err != nil || r.Header.Get("Content-Type") != "application/json" {
 					t.Errorf("%q as %s: %v", f.body, r.Header.Get("Content-Type"), err)
 				}
-				doc.BytesPerSecond, doc.Paused = requested.Rate, requested.Rate == 0
+				doc.BytesPerSecond = requested.Rate
+				doc.Paused = requested.Rate == 0
 				doc.Until = client.Time{Time: expiry.Add(time.Duration(requested.Seconds) * time.Second)}
 			case http.MethodDelete:
 				doc = client.TransferLimit{BytesPerSecond: setting, Setting: setting}
@@ -88,7 +90,8 @@ func TestThrottleRequests(t *testing.T) {
 		for _, f := range nodes {
 			f.last = nil
 		}
-		if got := c.run(append([]string{"cluster", "throttle"}, strings.Fields(tc.args)...)...); got.code != exitDone || got.err != "" {
+		got := c.run(append([]string{"cluster", "throttle"}, strings.Fields(tc.args)...)...)
+		if got.code != exitDone || got.err != "" {
 			t.Errorf("throttle %s: %+v", tc.args, got)
 		}
 		for i, f := range nodes {
@@ -142,7 +145,8 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 		}
 	}
 	nodes[0].docs["/v1/cluster"] = map[string]any{"cluster_id": "", "waits_for": "waiting for a second node", "members": []any{}}
-	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "not ready: waiting for a second node") {
+	got := c.run("cluster", "throttle", "hold")
+	if got.code != exitFailed || !strings.Contains(got.err, "not ready: waiting for a second node") {
 		t.Errorf("while the node is not ready: %+v", got)
 	}
 	setMemberAddresses(nodes, func([]map[string]any) {})

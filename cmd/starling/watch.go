@@ -117,7 +117,8 @@ func (a *app) watchKey(ctx context.Context, bucket, key string, o client.WatchOp
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
 	o.OnRetry = a.retryNoter("the key")
-	p, printed := valuePrinter{app: a, bucket: bucket, key: key, json: a.output == outputJSON}, 0
+	p := valuePrinter{app: a, bucket: bucket, key: key, json: a.output == outputJSON}
+	printed := 0
 	for change, err := range c.Watch(ctx, bucket, key, &o) {
 		if siblings, ok := client.Siblings(err); ok {
 			change.Value, err = siblings, nil
@@ -128,7 +129,8 @@ func (a *app) watchKey(ctx context.Context, bucket, key string, o client.WatchOp
 		if err == nil {
 			err = p.printChange(change)
 		}
-		if printed++; err != nil || printed == count {
+		printed++
+		if err != nil || printed == count {
 			return err
 		}
 	}

@@ -110,7 +110,8 @@ func (a *app) printFeedEvent(e *client.FeedEvent) error {
 	switch {
 	case a.output == outputJSON:
 		doc := feedEventDoc{e.Type, newListedDoc(&client.Key{Name: e.Key, Value: e.Value}), e.ETag, 0, e.Checkpoint}
-		if doc.Context = e.Context; e.Value != nil {
+		doc.Context = e.Context
+		if e.Value != nil {
 			doc.Fence = e.Value.Fence
 		}
 		out := json.NewEncoder(a.out)
@@ -164,7 +165,8 @@ func (f *cursorFile) load() error {
 		return fmt.Errorf("read cursor file: %w", err)
 	}
 	f.saved = strings.TrimSpace(string(text))
-	if f.latest = f.saved; strings.ContainsAny(f.saved, " \n{") {
+	f.latest = f.saved
+	if strings.ContainsAny(f.saved, " \n{") {
 		return usagef("%s does not contain a cursor; choose another --cursor-file", f.path)
 	}
 	return nil
@@ -172,7 +174,8 @@ func (f *cursorFile) load() error {
 
 // advance records a new cursor, and saves it unless the file has just been written.
 func (f *cursorFile) advance(cursor string) error {
-	if f.latest = cursor; time.Since(f.savedAt) < cursorSaveInterval {
+	f.latest = cursor
+	if time.Since(f.savedAt) < cursorSaveInterval {
 		return nil
 	}
 	return f.save()
@@ -195,6 +198,7 @@ func (f *cursorFile) save() error {
 	if err := safefile.WriteFile(f.path, []byte(f.latest+"\n"), 0o644); err != nil {
 		return fmt.Errorf("save cursor: %w", err)
 	}
-	f.saved, f.savedAt = f.latest, time.Now()
+	f.saved = f.latest
+	f.savedAt = time.Now()
 	return nil
 }

@@ -50,7 +50,8 @@ All members are reachable again.
 The feed is no longer blocked.
 `
 	got := c.run("watch", "b", "--count", "1", "-o", "json")
-	if golden(t, "watch-feed.json", got.out); got.code != exitDone || got.err != notes {
+	golden(t, "watch-feed.json", got.out)
+	if got.code != exitDone || got.err != notes {
 		t.Errorf("exit code %d; standard error:\n%s", got.code, got.err)
 	}
 }
@@ -66,7 +67,8 @@ func (text fullDisk) Write(b []byte) (int, error) {
 }
 
 func TestWatchFeedCursorFile(t *testing.T) {
-	c, path := newFeedCLI(t), filepath.Join(t.TempDir(), "cursor")
+	c := newFeedCLI(t)
+	path := filepath.Join(t.TempDir(), "cursor")
 	args := []string{"watch", "b", "--cursor-file", path}
 	wantCursor := func(want string) {
 		t.Helper()
@@ -81,7 +83,8 @@ func TestWatchFeedCursorFile(t *testing.T) {
 	wantCursor("c1")
 	c.run(append(args, "--count", "1", "--since", "now")...).want(t, exitDone, "put both")
 	wantCursor("c2")
-	if got := c.run(args...); got.code != exitCursorExpired || got.out != "put later \"\"\n" || !strings.Contains(got.err, "delete "+path) {
+	got := c.run(args...)
+	if got.code != exitCursorExpired || got.out != "put later \"\"\n" || !strings.Contains(got.err, "delete "+path) {
 		t.Errorf("%+v", got)
 	}
 	wantCursor("c3")
@@ -105,7 +108,8 @@ func TestWatchUsage(t *testing.T) {
 		"--consistency can only be used with": {"b", "--consistency", "one"},
 		"does not contain a cursor":           {"b", "--cursor-file", writeFile(t, "some notes\n")},
 	} {
-		if got := c.run(append([]string{"watch"}, args...)...); got.code != exitUsage || !strings.Contains(got.err, want) {
+		got := c.run(append([]string{"watch"}, args...)...)
+		if got.code != exitUsage || !strings.Contains(got.err, want) {
 			t.Errorf("%v: %+v", args, got)
 		}
 	}

@@ -145,7 +145,8 @@ func TestOverloadKeepsGoodputAndBoundsLatency(t *testing.T) {
 						time.Sleep(tick)
 					}
 					running.Add(-1)
-					if done.Add(1); time.Since(admitted) > 2*time.Second {
+					done.Add(1)
+					if time.Since(admitted) > 2*time.Second {
 						late.Add(1)
 					}
 					ticket.Release()
@@ -209,10 +210,12 @@ func TestRowSizeEstimateTracksObservedRows(t *testing.T) {
 				h.Release()
 			}
 		}
-		if see(20, mib); c.RowBytes(10) < 9*mib || c.Parallelism(32) != 4 {
+		see(20, mib)
+		if c.RowBytes(10) < 9*mib || c.Parallelism(32) != 4 {
 			t.Errorf("after large rows: %d bytes a row, %d at once", c.RowBytes(1), c.Parallelism(32))
 		}
-		if see(300, 100); c.RowBytes(1) > smallBytes || c.Parallelism(32) != 32 {
+		see(300, 100)
+		if c.RowBytes(1) > smallBytes || c.Parallelism(32) != 32 {
 			t.Errorf("after small rows: %d bytes a row, %d at once", c.RowBytes(1), c.Parallelism(32))
 		}
 	})

@@ -135,7 +135,8 @@ func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, elapsed tim
 		c.window = min(c.window+1+int64(share*float64(c.minWindow)/4), c.maxWindow)
 	// Requests admitted before the last shrink do not reflect the current window.
 	case admittedAt.After(c.shrunkAt):
-		c.window, c.shrunkAt = max(c.window*2/3, c.minWindow), time.Now()
+		c.window = max(c.window*2/3, c.minWindow)
+		c.shrunkAt = time.Now()
 	}
 }
 

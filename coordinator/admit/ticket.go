@@ -77,7 +77,10 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 	if w != nil && !t.await(ctx, w, elem, min(c.opts.MaxWait, timeout/2-t.Waited)) {
 		return false
 	}
-	t.bytes, t.wasAdmitted, t.admittedAt, t.transfers = n, true, time.Now(), 0
+	t.bytes = n
+	t.wasAdmitted = true
+	t.admittedAt = time.Now()
+	t.transfers = 0
 	return true
 }
 
@@ -130,7 +133,9 @@ func (t *Ticket) Transfer(io, abort func()) {
 	}
 	began := time.Now()
 	allowed := transferGrace + time.Duration(float64(t.bytes)/minTransferRate*float64(time.Second))
-	c, finished, stopped := t.c, make(chan struct{}), make(chan struct{})
+	c := t.c
+	finished := make(chan struct{})
+	stopped := make(chan struct{})
 	overdue := time.AfterFunc(max(allowed-t.transfers, time.Millisecond), func() {
 		defer close(stopped)
 		for !c.isContended() {
@@ -143,7 +148,8 @@ func (t *Ticket) Transfer(io, abort func()) {
 		abort()
 	})
 	defer func() {
-		if close(finished); !overdue.Stop() {
+		close(finished)
+		if !overdue.Stop() {
 			<-stopped
 		}
 		t.transfers += time.Since(began)

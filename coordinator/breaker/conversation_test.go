@@ -66,12 +66,14 @@ func TestBreakerScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	k, title := newTalk(), ""
+	k := newTalk()
+	title := ""
 	scan := bufio.NewScanner(f)
 	for number := 1; scan.Scan(); number++ {
 		line := strings.TrimSpace(scan.Text())
 		if name, ok := strings.CutPrefix(line, "== "); ok {
-			k, title = newTalk(), name
+			k = newTalk()
+			title = name
 		}
 		if line == "" || line[0] == '#' || line[0] == '=' {
 			continue

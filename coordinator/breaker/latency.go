@@ -126,7 +126,8 @@ func (h *histogram) total(now time.Time, halfLife time.Duration) float64 {
 func (h *histogram) quantile(q float64) time.Duration {
 	rank := q * h.sum
 	for i, c := range h.counts {
-		if rank -= c; c > 0 && rank <= 0 {
+		rank -= c
+		if c > 0 && rank <= 0 {
 			return bucketMidpoint(i)
 		}
 	}

@@ -29,7 +29,8 @@ func (d *exactLatencies) p95(now time.Time) (p time.Duration, total float64) {
 	slices.SortFunc(d.samples, func(a, b exactSample) int { return int(a.took - b.took) })
 	sum := 0.0
 	for _, s := range d.samples {
-		if sum += weight(s); sum >= 0.95*total {
+		sum += weight(s)
+		if sum >= 0.95*total {
 			return s.took, total
 		}
 	}
@@ -40,7 +41,8 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 	compared := 0
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		p, now := New(Config{}), epoch
+		p := New(Config{})
+		now := epoch
 		d := &exactLatencies{halving: p.cfg.SampleHalfLife}
 		scale := math.Exp(r.Float64()*12) * 20 * float64(time.Microsecond)
 		pause := math.Exp(r.Float64()*9) * float64(time.Millisecond)
@@ -80,7 +82,8 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 
 // Weights that grow for days must neither overflow nor lose precision.
 func TestP95AfterALongTime(t *testing.T) {
-	p, now := New(Config{}), epoch
+	p := New(Config{})
+	now := epoch
 	for range 100_000 {
 		now = now.Add(time.Second)
 		answer(p, now, Read, time.Millisecond)
@@ -88,7 +91,8 @@ func TestP95AfterALongTime(t *testing.T) {
 	if got := p.P95(now, Read); off(got, time.Millisecond) > 0.1 {
 		t.Errorf("%v, want 1ms", got)
 	}
-	if total := p.latency[Read].hist.total(now, p.cfg.SampleHalfLife); off(time.Duration(total*1e6), time.Duration(1e6/(1-math.Exp2(-0.1)))) > 0.01 {
+	total := p.latency[Read].hist.total(now, p.cfg.SampleHalfLife)
+	if off(time.Duration(total*1e6), time.Duration(1e6/(1-math.Exp2(-0.1)))) > 0.01 {
 		t.Errorf("%v samples counted", total)
 	}
 	if got := p.P95(now.Add(time.Minute), Read); got != 0 {
@@ -223,12 +227,14 @@ func TestAbandonedCallIsLowerBound(t *testing.T) {
 // percentile would keep falling.
 func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 4))
-	p, now := New(Config{}), epoch
+	p := New(Config{})
+	now := epoch
 	hedges := 0
 	const reads = 20_000
 	for range reads {
 		now = now.Add(10 * time.Millisecond)
-		took, o := time.Duration(r.ExpFloat64()*float64(10*time.Millisecond)), OK
+		took := time.Duration(r.ExpFloat64() * float64(10*time.Millisecond))
+		o := OK
 		if limit := p.P95(now, Read); limit > 0 && took > limit {
 			hedges++
 			took, o = limit, Expired
@@ -260,7 +266,8 @@ func TestNonMonotonicTimes(t *testing.T) {
 }
 
 func BenchmarkCall(b *testing.B) {
-	p, now := New(Config{}), epoch
+	p := New(Config{})
+	now := epoch
 	b.ReportAllocs()
 	for b.Loop() {
 		now = now.Add(time.Microsecond)
@@ -284,14 +291,16 @@ func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
 	p := New(Config{})
 	answer(p, epoch, Read, 10*time.Millisecond)
 	now := epoch.Add(time.Second)
-	alone, later := p.Cost(now, Read), now.Add(burstTime)
+	alone := p.Cost(now, Read)
+	later := now.Add(burstTime)
 	for calls := 1; calls <= maxBurst+1; calls++ {
 		p.Begin(now)
 		if got := p.Cost(now, Read); (got > alone) != (calls > maxBurst) {
 			t.Errorf("with %d calls at once the cost is %v, and %v without", calls, got, alone)
 		}
 	}
-	if p.Begin(later); p.Cost(later, Read) < maxBurst*alone {
+	p.Begin(later)
+	if p.Cost(later, Read) < maxBurst*alone {
 		t.Errorf("calls without a reply left the cost at %v", p.Cost(later, Read))
 	}
 }

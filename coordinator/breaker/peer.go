@@ -311,7 +311,8 @@ func (b *breaker) end(now, began time.Time, o Outcome, inFlight int) {
 }
 
 func (b *breaker) trialExpired(now time.Time) {
-	if b.expired++; b.expired >= b.cfg.ExpiredTrials {
+	b.expired++
+	if b.expired >= b.cfg.ExpiredTrials {
 		b.open(now)
 	}
 }
@@ -379,7 +380,8 @@ const tokensPerHedge = 1000
 // NewBudget returns a budget that allows perMille hedges (0 to 1000) per 1000 reads. It starts with
 // burst hedges available. Unused hedges accumulate up to burst, or up to 1 if burst is 0.
 func NewBudget(perMille, burst int) *Budget {
-	perMille, burst = min(max(perMille, 0), tokensPerHedge), max(burst, 0)
+	perMille = min(max(perMille, 0), tokensPerHedge)
+	burst = max(burst, 0)
 	return &Budget{perMille: perMille, tokens: burst * tokensPerHedge, limit: max(burst, 1) * tokensPerHedge}
 }
 

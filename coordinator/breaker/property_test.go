@@ -203,7 +203,9 @@ func TestRandomEventSequences(t *testing.T) {
 // A peer accepts connections and responds to pings, but loses every call. After the first second,
 // it receives only one call per second.
 func TestPeerThatRespondsOnlyToPings(t *testing.T) {
-	p, trials, late := New(Config{}), 0, 0
+	p := New(Config{})
+	trials := 0
+	late := 0
 	for now := epoch; now.Before(epoch.Add(time.Minute)); now = now.Add(time.Millisecond) {
 		if p.ProbeDue(now, true) {
 			p.RecordProbe(now, 0, true)
@@ -284,7 +286,8 @@ func TestBudgetAllowsItsFullShare(t *testing.T) {
 	if got := spend(); got != 1 {
 		t.Errorf("%d hedges, want the one that may be saved", got)
 	}
-	if b = NewBudget(0, 0); b.Spend() {
+	b = NewBudget(0, 0)
+	if b.Spend() {
 		t.Error("an empty budget allowed a hedge")
 	}
 	b = NewBudget(-1, -1)

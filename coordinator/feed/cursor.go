@@ -225,7 +225,8 @@ func toggleEncryption(settings state.Settings, signed []byte) {
 	key := hmac.New(sha256.New, settings.Secret[:])
 	_, _ = key.Write([]byte("cursor-key"))  // writes to a hash never fail
 	block, _ := aes.NewCipher(key.Sum(nil)) // fails only for a key of the wrong size
-	fields, iv := signed[headerBytes:len(signed)-signatureBytes], make([]byte, aes.BlockSize)
+	fields := signed[headerBytes : len(signed)-signatureBytes]
+	iv := make([]byte, aes.BlockSize)
 	copy(iv, signed[len(signed)-signatureBytes:])
 	cipher.NewCTR(block, iv).XORKeyStream(fields, fields)
 }
@@ -247,7 +248,8 @@ func (c *cursor) encode(settings state.Settings, req Request) string {
 	b = binary.BigEndian.AppendUint64(binary.AppendUvarint(b, c.removed.count), c.removed.sum)
 	for _, p := range c.members {
 		b = binary.AppendUvarint(append(b, p.member[:]...), p.Boot<<bits|flagIf(p.isFinished, flagFinished)|flagIf(p.notBeforeMS != 0, flagNotBefore))
-		if b = binary.AppendUvarint(b, p.Offset); p.notBeforeMS != 0 {
+		b = binary.AppendUvarint(b, p.Offset)
+		if p.notBeforeMS != 0 {
 			b = binary.AppendUvarint(b, uint64(p.notBeforeMS))
 		}
 	}
@@ -265,7 +267,8 @@ func decodeCursor(settings state.Settings, req Request) (*cursor, error) {
 		return nil, errMalformed
 	}
 	toggleEncryption(settings, b)
-	header, body := appendHeader(nil, settings, req), b[:len(b)-signatureBytes]
+	header := appendHeader(nil, settings, req)
+	body := b[:len(b)-signatureBytes]
 	switch {
 	case !bytes.Equal(b[:5], header[:5]):
 		return nil, fmt.Errorf("%w: it was issued by another cluster", ErrExpired)
@@ -277,14 +280,17 @@ func decodeCursor(settings state.Settings, req Request) (*cursor, error) {
 	d := varint.NewReader(body[headerBytes:])
 	c := &cursor{feed: d.Uvarint()}
 	flags := d.Uvarint()
-	if c.hasSpare, c.inSnapshot = flags&flagSpare != 0, flags&flagSnapshot != 0; c.inSnapshot {
+	c.hasSpare = flags&flagSpare != 0
+	c.inSnapshot = flags&flagSnapshot != 0
+	if c.inSnapshot {
 		c.snapshotAfter = string(d.Bytes(int(min(d.Uvarint(), store.MaxKeyBytes))))
 	}
 	c.removed = memberSet{d.Uvarint(), d.Fixed64()}
 	for len(d.Rest()) > 0 {
 		p := &position{member: memberKey(d.Bytes(len(memberKey{})))}
 		boot := d.Uvarint()
-		if p.Boot, p.Offset, p.isFinished = boot>>bits, d.Uvarint(), boot&flagFinished != 0; boot&flagNotBefore != 0 {
+		p.Boot, p.Offset, p.isFinished = boot>>bits, d.Uvarint(), boot&flagFinished != 0
+		if boot&flagNotBefore != 0 {
 			p.notBeforeMS = int64(d.Uvarint())
 		}
 		c.members = append(c.members, p)

@@ -24,7 +24,8 @@ var testRequest = Request{Bucket: "b", Prefix: "p"}
 func testMap(states string) state.Map {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{1}, Secret: [32]byte{2}, Replicas: 3}}
 	for i, letter := range states {
-		if lifecycle, ok := map[rune]state.Lifecycle{'a': state.Active, 'l': state.Leaving, 'r': state.Removed, 'f': state.Removed}[letter]; ok {
+		lifecycle, ok := map[rune]state.Lifecycle{'a': state.Active, 'l': state.Leaving, 'r': state.Removed, 'f': state.Removed}[letter]
+		if ok {
 			m.Members = append(m.Members, state.Member{ID: ring.NodeID{byte(i + 1)}, Name: fmt.Sprint("n", i+1), State: lifecycle, Forced: letter == 'f'})
 		}
 	}
@@ -71,7 +72,8 @@ func TestCursorSurvivesOneLostJournal(t *testing.T) {
 			if !errors.Is(err, tc.want) {
 				t.Fatalf("got %v, want %v", err, tc.want)
 			}
-			if fresh := newCursor(to, 1); err == nil && (c.hasSpare != tc.wantSpare || c.removed != fresh.removed || len(c.members) != len(fresh.members)) {
+			fresh := newCursor(to, 1)
+			if err == nil && (c.hasSpare != tc.wantSpare || c.removed != fresh.removed || len(c.members) != len(fresh.members)) {
 				t.Errorf("got %+v, want %+v with hasSpare %v", c, fresh, tc.wantSpare)
 			}
 		})
@@ -87,7 +89,11 @@ func TestCursorEncoding(t *testing.T) {
 	if n := len(c.encode(m.Settings, testRequest)); n > 125 {
 		t.Errorf("the cursor for five members has %d characters", n)
 	}
-	c.hasSpare, c.inSnapshot, c.snapshotAfter, c.members[1].isFinished, c.members[2].notBeforeMS = true, true, "p\xff", true, 1<<41
+	c.hasSpare = true
+	c.inSnapshot = true
+	c.snapshotAfter = "p\xff"
+	c.members[1].isFinished = true
+	c.members[2].notBeforeMS = 1 << 41
 	req := testRequest
 	req.Since = c.encode(m.Settings, req)
 	if got, err := decodeCursor(m.Settings, req); err != nil || !reflect.DeepEqual(got, c) {
@@ -99,7 +105,8 @@ func TestCursorEncoding(t *testing.T) {
 
 	wantError := func(settings state.Settings, req Request, want ...error) {
 		t.Helper()
-		if _, err := decodeCursor(settings, req); !slices.ContainsFunc(want, func(w error) bool { return errors.Is(err, w) }) {
+		_, err := decodeCursor(settings, req)
+		if !slices.ContainsFunc(want, func(w error) bool { return errors.Is(err, w) }) {
 			t.Errorf("%+v: got %v, want %v", req, err, want)
 		}
 	}

@@ -41,8 +41,10 @@ func (st *Stream) refreshMap(ctx context.Context) bool {
 
 // start creates a cursor at the current end of every journal.
 func (st *Stream) start(ctx context.Context) error {
-	m, now := st.s.opts.Cluster.Map(), st.s.opts.Now()
-	if st.record = m.Buckets.Find(st.req.Bucket); st.record.Feed == 0 {
+	m := st.s.opts.Cluster.Map()
+	now := st.s.opts.Now()
+	st.record = m.Buckets.Find(st.req.Bucket)
+	if st.record.Feed == 0 {
 		return fmt.Errorf("%w: set the property changes of bucket %s to the time for which changes should be kept, such as 24h", ErrDisabled, st.req.Bucket)
 	}
 	st.cursor = newCursor(m, st.record.Feed)
@@ -65,7 +67,9 @@ func (st *Stream) start(ctx context.Context) error {
 			// The cursor would start at the beginning of an unknown member's journal.
 			return fmt.Errorf("%w: the members of the cluster are changing", errBehind)
 		default:
-			p.Position, p.isFinished, st.cursor.hasSpare = r.Tail, r.IsFinal, st.cursor.hasSpare && r.IsRedundant
+			p.Position = r.Tail
+			p.isFinished = r.IsFinal
+			st.cursor.hasSpare = st.cursor.hasSpare && r.IsRedundant
 		}
 	}
 	switch names := strings.Join(unreachable, ", "); {
@@ -95,7 +99,8 @@ func (st *Stream) resume(ctx context.Context) (err error) {
 	if st.cursor, err = decodeCursor(m.Settings, st.req); err != nil {
 		return err
 	}
-	st.record, st.sources = m.Buckets.Find(st.req.Bucket), nil
+	st.record = m.Buckets.Find(st.req.Bucket)
+	st.sources = nil
 	if err := st.checkCluster(m); err != nil {
 		return err
 	}
@@ -130,7 +135,8 @@ func (st *Stream) checkConnected(patience time.Duration) error {
 		if src.isFinished {
 			continue
 		}
-		if total++; src.pollErr != nil && time.Since(src.failingSince) >= patience {
+		total++
+		if src.pollErr != nil && time.Since(src.failingSince) >= patience {
 			lost++
 		}
 	}

@@ -160,7 +160,8 @@ func (s *Service) handlePoll(ctx context.Context, req pollRequest) (pollReply, e
 			return pollReply{}, err
 		}
 		var grown <-chan struct{}
-		switch reply.JournalPage, grown, err = s.opts.Replica.ReadJournal(req.JournalQuery); {
+		reply.JournalPage, grown, err = s.opts.Replica.ReadJournal(req.JournalQuery)
+		switch {
 		case errors.Is(err, store.ErrNoJournal):
 			return pollReply{}, fmt.Errorf("%w: %w", replica.ErrStaleRing, err)
 		case err != nil:
@@ -207,7 +208,8 @@ func (s *Service) isRedundant() bool {
 // any again. Its timers must also have fired up to that moment, because the nodes that took over its
 // keys set no timers for the past.
 func (s *Service) isFinal() bool {
-	v, self := s.opts.Replica.View(), s.opts.Replica.Self()
+	v := s.opts.Replica.View()
+	self := s.opts.Replica.Self()
 	if !v.IsDraining(self) || v.OwnedBy(self)+len(v.Outgoing(self))+len(v.PendingFor(self)) > 0 {
 		return false
 	}
@@ -224,7 +226,8 @@ func (s *Service) trackPoll() (done func()) {
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.activePolls, s.lastPollAt = s.activePolls-1, time.Now()
+		s.activePolls = s.activePolls - 1
+		s.lastPollAt = time.Now()
 	}
 }
 

@@ -97,7 +97,8 @@ func (st *Stream) planReads() readPlan {
 		var oldest *queue
 		var entry *store.JournalEntry
 		for _, src := range st.sources {
-			if n := plan.taken[&src.queue]; n < len(src.entries) && (entry == nil || src.entries[n].TimeMS < entry.TimeMS) {
+			n := plan.taken[&src.queue]
+			if n < len(src.entries) && (entry == nil || src.entries[n].TimeMS < entry.TimeMS) {
 				oldest, entry = &src.queue, &src.entries[n]
 			}
 		}
@@ -115,14 +116,16 @@ func (plan *readPlan) take(q *queue) {
 	r := plan.byKey[e.Key]
 	if r == nil {
 		r = &keyRead{key: e.Key}
-		plan.byKey[e.Key], plan.reads = r, append(plan.reads, r)
+		plan.byKey[e.Key] = r
+		plan.reads = append(plan.reads, r)
 	}
 	m := r.mentionIn(q)
 	if m == nil {
 		r.mentions = append(r.mentions, mention{queue: q, err: errPostponed})
 		m = &r.mentions[len(r.mentions)-1]
 	}
-	m.hash, m.expiredMS = e.Hash, max(m.expiredMS, e.ExpiredMS)
+	m.hash = e.Hash
+	m.expiredMS = max(m.expiredMS, e.ExpiredMS)
 }
 
 func (r *keyRead) mentionIn(q *queue) *mention {
@@ -173,7 +176,8 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 					return
 				}
 				r := plan.reads[i]
-				if st.readKey(ctx, r); r.change == nil {
+				st.readKey(ctx, r)
+				if r.change == nil {
 					continue
 				}
 				// The first key is never postponed, because the cursor cannot move without it. A small key that
@@ -191,7 +195,8 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 		if r.change == nil {
 			continue
 		}
-		if batchBytes += r.change.Result.Object.Size(); batchBytes > maxBatchBytes && len(changes) > 0 {
+		batchBytes += r.change.Result.Object.Size()
+		if batchBytes > maxBatchBytes && len(changes) > 0 {
 			r.postpone() // The first key arrived later, and has taken its place.
 			continue
 		}

@@ -29,13 +29,15 @@ func wantJournalRead(t *testing.T, keys []string, get func(ctx context.Context, 
 	for _, key := range keys {
 		src.entries = append(src.entries, store.JournalEntry{Key: key})
 	}
-	st.sources, st.window = []*source{src}, maxWindow
+	st.sources = []*source{src}
+	st.window = maxWindow
 	for batches := 0; len(src.entries) > 0; batches++ {
 		if batches == 3*len(keys) {
 			t.Fatalf("after %d batches, the stream has passed %d of %d entries", batches, len(keys)-len(src.entries), len(keys))
 		}
 		plan := st.planReads()
-		changes, size := st.readKeys(t.Context(), plan), 0
+		changes := st.readKeys(t.Context(), plan)
+		size := 0
 		for _, c := range changes {
 			size += c.Result.Object.Size()
 		}

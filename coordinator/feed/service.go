@@ -147,7 +147,8 @@ func (s *Service) confirmFeeds(ctx context.Context) bool {
 		if record.Feed == 0 {
 			continue
 		}
-		if page, _, err := s.opts.Replica.ReadJournal(store.JournalQuery{Bucket: record.StoredName(), ID: record.Feed}); err == nil && page.Confirmed {
+		page, _, err := s.opts.Replica.ReadJournal(store.JournalQuery{Bucket: record.StoredName(), ID: record.Feed})
+		if err == nil && page.Confirmed {
 			continue
 		}
 		m := s.opts.Cluster.Map()

@@ -71,7 +71,9 @@ func (src *source) failPoll(err error) {
 	if src.pollErr == nil {
 		src.failingSince = time.Now()
 	}
-	src.pollErr, src.blocked, src.oldestMS = err, nil, 0
+	src.pollErr = err
+	src.blocked = nil
+	src.oldestMS = 0
 	src.retryLater()
 }
 
@@ -83,7 +85,8 @@ func (st *Stream) updateMembers(m state.Map) error {
 		i := slices.IndexFunc(st.sources, func(src *source) bool { return src.position == p })
 		return i >= 0 && st.sources[i].page != nil && st.sources[i].page.isLast()
 	}
-	removed, members := st.cursor.removed, currentMembers(m)
+	removed := st.cursor.removed
+	members := currentMembers(m)
 	if err := st.cursor.update(m, isDraining); err != nil {
 		return err
 	}
@@ -145,7 +148,8 @@ func (st *Stream) sendPolls() {
 // cursor needs.
 func (st *Stream) receive(r *sourceReply) error {
 	src := r.src
-	if src.isPolling = false; !slices.Contains(st.sources, src) {
+	src.isPolling = false
+	if !slices.Contains(st.sources, src) {
 		return nil // The member has been removed.
 	}
 	if r.err != nil {
@@ -156,11 +160,15 @@ func (st *Stream) receive(r *sourceReply) error {
 		// The member may have trimmed its journal because the feed has ended. If so, report that cause.
 		return cmp.Or(st.checkCluster(st.s.opts.Cluster.Map()), err)
 	}
-	r.Entries, src.unpolled = st.selectShard(r.Entries), 0
+	r.Entries = st.selectShard(r.Entries)
+	src.unpolled = 0
 	if r.Next.Offset > src.Offset && r.Tail.Offset > r.Next.Offset {
 		src.unpolled = int64(uint64(len(r.Entries)) * (r.Tail.Offset - r.Next.Offset) / (r.Next.Offset - src.Offset))
 	}
-	src.hasReplied, src.pollErr, src.page, src.entries = true, nil, r, r.Entries
+	src.hasReplied = true
+	src.pollErr = nil
+	src.page = r
+	src.entries = r.Entries
 	if src.goal == nil {
 		src.goal = r
 	}
@@ -172,7 +180,8 @@ func (st *Stream) selectShard(entries []store.JournalEntry) []store.JournalEntry
 	if st.req.Shards <= 1 {
 		return entries
 	}
-	total, stored := st.s.opts.Replica.View().Ring().Config().Partitions, st.record.StoredName()
+	total := st.s.opts.Replica.View().Ring().Config().Partitions
+	stored := st.record.StoredName()
 	from, to := st.req.partitionRange(total)
 	return slices.DeleteFunc(entries, func(e store.JournalEntry) bool {
 		p := ring.Partition(stored, e.Key, total)
@@ -196,10 +205,13 @@ func (st *Stream) checkPage(src *source, r *pollReply) error {
 func (st *Stream) advance(src *source, n int) error {
 	page, next := src.page, src.Position
 	if n > 0 {
-		next, src.entries = src.entries[n-1].End, src.entries[n:]
+		next = src.entries[n-1].End
+		src.entries = src.entries[n:]
 	}
 	if len(src.entries) == 0 {
-		next, src.page, src.oldestMS = page.Next, nil, 0
+		next = page.Next
+		src.page = nil
+		src.oldestMS = 0
 	} else {
 		src.oldestMS = src.entries[0].TimeMS
 	}
@@ -233,7 +245,8 @@ func (st *Stream) advance(src *source, n int) error {
 // reachTail records that a source has read all entries that its journal held at the time of the reply r.
 func (st *Stream) reachTail(r *sourceReply) {
 	src := r.src
-	if src.goal = nil; r.Members != st.members {
+	src.goal = nil
+	if r.Members != st.members {
 		return // There may be members whose journals the stream does not read yet.
 	}
 	src.readAt = r.sentAt.Add(r.Held)

@@ -240,7 +240,8 @@ func (st *Stream) listSnapshotPage(ctx context.Context) {
 		Bucket: st.record.StoredName(), Prefix: st.req.Prefix, After: st.cursor.snapshotAfter, Limit: snapshotPageKeys, From: from, To: to,
 		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum}.WithBucketDefaults(st.record.Properties), IncludeDeleted: true,
 	})
-	if q.blocked = err; err != nil {
+	q.blocked = err
+	if err != nil {
 		q.retryLater()
 		return
 	}
@@ -259,14 +260,18 @@ func (st *Stream) advanceSnapshot(reads readPlan) (ended bool) {
 	}
 	n, failure := reads.countRead(q)
 	if n > 0 {
-		st.cursor.snapshotAfter, q.entries, q.failures = q.entries[n-1].Key, q.entries[n:], 0
+		st.cursor.snapshotAfter = q.entries[n-1].Key
+		q.entries = q.entries[n:]
+		q.failures = 0
 	}
 	switch {
 	case failure != nil:
 		st.snapshotPage, q.blocked = nil, failure
 		q.retryLater()
 	case len(q.entries) == 0:
-		st.snapshotPage, st.cursor.snapshotAfter, st.cursor.inSnapshot = nil, page.Next, page.More
+		st.snapshotPage = nil
+		st.cursor.snapshotAfter = page.Next
+		st.cursor.inSnapshot = page.More
 	}
 	return !st.cursor.inSnapshot
 }
@@ -281,7 +286,8 @@ func (st *Stream) checkpoint() Checkpoint {
 	var oldestMS int64
 	for _, src := range st.sources {
 		c.Backlog += int64(len(src.entries)) + src.unpolled
-		if c.Blocked = cmp.Or(c.Blocked, src.blocked); src.oldestMS != 0 {
+		c.Blocked = cmp.Or(c.Blocked, src.blocked)
+		if src.oldestMS != 0 {
 			oldestMS = min(src.oldestMS, cmp.Or(oldestMS, src.oldestMS))
 		}
 	}
@@ -306,7 +312,9 @@ func (c Checkpoint) differsFrom(o Checkpoint) bool {
 
 // finishBatch adds the checkpoint c and the cursor to a batch that is about to be returned.
 func (st *Stream) finishBatch(b Batch, c Checkpoint) Batch {
-	st.last, st.lastAt, st.isCursorUrgent = c, time.Now(), false
+	st.last = c
+	st.lastAt = time.Now()
+	st.isCursorUrgent = false
 	c.Cursor = st.cursor.encode(st.s.opts.Cluster.Map().Settings, st.req)
 	b.Checkpoint = c
 	st.s.changes.Add(float64(len(b.Changes)))

@@ -37,7 +37,8 @@ func TestHintsAreDeliveredInOrder(t *testing.T) {
 		w.hints(nodeID(1), 30, 10)
 		w.start()
 		w.drained(time.Second)
-		if d := w.cluster.deliveries(); !slices.IsSortedFunc(d, func(a, b sent) int { return compareNames(a.name, b.name) }) {
+		d := w.cluster.deliveries()
+		if !slices.IsSortedFunc(d, func(a, b sent) int { return compareNames(a.name, b.name) }) {
 			t.Errorf("sent in the order %+v", d)
 		}
 	})
@@ -63,7 +64,9 @@ func TestUnusableTargetWaits(t *testing.T) {
 		if n := w.store.walked(); n != 1 {
 			t.Errorf("%d walks over hints, want one of the target that is up", n)
 		}
-		if hints, bytes := w.metric("starling_hints_pending", "node-1"), w.metric("starling_hints_pending_bytes", "node-1"); hints != 10 || bytes != float64(got.Bytes) {
+		hints := w.metric("starling_hints_pending", "node-1")
+		bytes := w.metric("starling_hints_pending_bytes", "node-1")
+		if hints != 10 || bytes != float64(got.Bytes) {
 			t.Errorf("metrics say %v hints and %v bytes", hints, bytes)
 		}
 		w.cluster.setDown(nodeID(1), false)
@@ -216,7 +219,8 @@ func TestFailurePausesAndRecovers(t *testing.T) {
 			at = append(at, s.at)
 		}
 		ms := time.Millisecond
-		if want := []time.Duration{0, 250 * ms, 750 * ms, 1750 * ms, 3750 * ms, 7750 * ms, 12750 * ms, 17750 * ms, 22750 * ms, 27750 * ms}; !slices.Equal(at, want) {
+		want := []time.Duration{0, 250 * ms, 750 * ms, 1750 * ms, 3750 * ms, 7750 * ms, 12750 * ms, 17750 * ms, 22750 * ms, 27750 * ms}
+		if !slices.Equal(at, want) {
 			t.Errorf("tried at %v, want %v", at, want)
 		}
 		w.cluster.change(func() { healed = true })
@@ -318,7 +322,8 @@ func TestDeliveryTimesOut(t *testing.T) {
 		if took := w.drained(5 * time.Second); took < time.Second+minBackoff {
 			t.Errorf("took %v", took)
 		}
-		if d := w.cluster.deliveries(); len(d) != 2 || d[0].end != time.Second || !errors.Is(d[0].err, context.DeadlineExceeded) {
+		d := w.cluster.deliveries()
+		if len(d) != 2 || d[0].end != time.Second || !errors.Is(d[0].err, context.DeadlineExceeded) {
 			t.Errorf("deliveries %+v", d)
 		}
 	})
@@ -342,7 +347,8 @@ func TestDamagedHintIsSkipped(t *testing.T) {
 		if n := w.metric("starling_hints_damaged_total", ""); n != 1 {
 			t.Errorf("counted %v times", n)
 		}
-		if n := strings.Count(w.log.String(), "skipping unreadable hint"); n != 1 || !strings.Contains(w.log.String(), "key=key-00017") {
+		n := strings.Count(w.log.String(), "skipping unreadable hint")
+		if n != 1 || !strings.Contains(w.log.String(), "key=key-00017") {
 			t.Errorf("logged %d times:\n%s", n, w.log)
 		}
 		if n := w.store.walked(); n > 130 {

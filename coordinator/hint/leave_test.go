@@ -37,7 +37,8 @@ func (m *mover) Move(_ context.Context, target ring.NodeID, ref object.Ref, o ob
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	at := name{target, ref}
-	if m.moves++; m.during != nil {
+	m.moves++
+	if m.during != nil {
 		m.during(m.moves, at)
 	}
 	if m.err != nil {
@@ -129,7 +130,8 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 // A hint is kept until another node has stored it, and the reason for the wait is reported.
 func TestHintIsKeptUntilMoveSucceeds(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
-		m.leaving, m.err = true, errors.New("no member is up")
+		m.leaving = true
+		m.err = errors.New("no member is up")
 		w.hints(nodeID(1), 10, 100)
 		w.cluster.setDown(nodeID(1), true)
 		w.start()
@@ -162,7 +164,8 @@ func TestRecoveredTargetReceivesHints(t *testing.T) {
 		w.cluster.setDown(nodeID(1), true)
 		w.start()
 		w.emptied(10 * time.Second)
-		moved, delivered := m.moved(), len(w.cluster.deliveries())
+		moved := m.moved()
+		delivered := len(w.cluster.deliveries())
 		if moved < 10 || moved > 10+DefaultMaxWindow || moved+delivered != 200 {
 			t.Errorf("%d moved, %d delivered", moved, delivered)
 		}
@@ -192,7 +195,8 @@ func TestHintChangedDuringMoveIsMovedAgain(t *testing.T) {
 // An overloaded holder receives fewer concurrent moves.
 func TestOverloadedFallbackShrinksWindow(t *testing.T) {
 	inLeavingWorld(t, func(w *world, m *mover) {
-		m.leaving, m.err = true, fmt.Errorf("holder: %w", rpc.ErrOverloaded)
+		m.leaving = true
+		m.err = fmt.Errorf("holder: %w", rpc.ErrOverloaded)
 		w.hints(nodeID(1), 50, 100)
 		w.cluster.setDown(nodeID(1), true)
 		w.start()

@@ -21,7 +21,8 @@ func TestNoHintIsLost(t *testing.T) {
 
 func (w *world) live(seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 1))
-	troubles, troubled := rand.New(rand.NewPCG(seed, 2)), true
+	troubles := rand.New(rand.NewPCG(seed, 2))
+	troubled := true
 	w.cluster.took = func(int, int) time.Duration {
 		return time.Duration(troubles.ExpFloat64() * float64(5*time.Millisecond))
 	}

@@ -102,9 +102,11 @@ func (m *memory) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint,
 				return
 			}
 			at = n
-			h, err := object.Hint{Target: target, Ref: n.ref, Object: o}, error(nil)
+			h := object.Hint{Target: target, Ref: n.ref, Object: o}
+			err := error(nil)
 			if damaged {
-				h.Object, err = object.Object{}, errDamage
+				h.Object = object.Object{}
+				err = errDamage
 			}
 			if !yield(h, err) {
 				return

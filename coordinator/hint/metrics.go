@@ -83,7 +83,8 @@ func (p pendingCollector) Collect(ch chan<- prometheus.Metric) {
 	for id, t := range kept {
 		name := p.d.opts.PeerName(id)
 		s := sums[name]
-		s.hints, s.bytes = s.hints+t.Hints, s.bytes+t.Bytes
+		s.hints = s.hints + t.Hints
+		s.bytes = s.bytes + t.Bytes
 		p.d.mu.Lock()
 		for r := 0; r < numResults && p.d.targets[id] != nil; r++ {
 			s.results[r] += p.d.targets[id].results[r].Load()

@@ -37,7 +37,8 @@ func TestByteRateIsLimited(t *testing.T) {
 		w.hints(nodeID(2), count/2, size)
 		w.start()
 		took := w.drained(time.Minute)
-		if want := time.Duration(count*size*int64(time.Second)) / rate; took < want-2*throttle.Burst || took > want+want/10 {
+		want := time.Duration(count*size*int64(time.Second)) / rate
+		if took < want-2*throttle.Burst || took > want+want/10 {
 			t.Errorf("took %v, want about %v", took, want)
 		}
 		sent := w.cluster.deliveries()
@@ -227,7 +228,8 @@ func TestRateAndWindowUnderPressure(t *testing.T) {
 		{-1, most, 32}, {0, most, 32}, {0.5, most / 4, 32}, {0.75, most / 16, 16},
 		{0.95, throttle.MinBytesPerSecond, 3}, {0.99, throttle.MinBytesPerSecond, 1}, {1, throttle.MinBytesPerSecond, 1}, {7, throttle.MinBytesPerSecond, 1},
 	} {
-		rate, width := deliveryClass.Rate(c.pressure, most), windowUnderPressure(c.pressure, 32)
+		rate := deliveryClass.Rate(c.pressure, most)
+		width := windowUnderPressure(c.pressure, 32)
 		if rate < 0.99*c.rate || rate > 1.01*c.rate || width != c.width {
 			t.Errorf("pressure %v: %.0f bytes/s and %d at once, want %.0f and %d", c.pressure, rate, width, c.rate, c.width)
 		}

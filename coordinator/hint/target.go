@@ -76,14 +76,17 @@ func (t *target) recordSuccess(dropped bool) {
 	if dropped {
 		t.delivered++
 	}
-	t.lastError, t.failures, t.notBefore = "", 0, time.Time{}
+	t.lastError = ""
+	t.failures = 0
+	t.notBefore = time.Time{}
 }
 
 // resetBackoff allows the next pass to start immediately.
 func (t *target) resetBackoff() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.failures, t.notBefore = 0, time.Time{}
+	t.failures = 0
+	t.notBefore = time.Time{}
 }
 
 func (t *target) report(total object.HintTotals) Target {
@@ -171,7 +174,8 @@ func (w *window) onOverload(now time.Time, elapsed time.Duration) bool {
 }
 
 func (w *window) halve(now time.Time) {
-	w.size, w.shrunkAt = max(w.size/2, 1), now
+	w.size = max(w.size/2, 1)
+	w.shrunkAt = now
 	w.newRound()
 }
 

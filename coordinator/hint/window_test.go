@@ -42,7 +42,8 @@ func TestWindowScript(t *testing.T) {
 }
 
 func TestWindowGrowsOnlyWhenItIsFilled(t *testing.T) {
-	w, now := newWindow(32), time.Unix(1000, 0)
+	w := newWindow(32)
+	now := time.Unix(1000, 0)
 	for range 100 {
 		w.onSuccess(now, time.Millisecond)
 	}
@@ -56,7 +57,8 @@ func TestWindowGrowsOnlyWhenItIsFilled(t *testing.T) {
 
 // Responses to requests sent before the window was halved do not halve it again.
 func TestWindowIgnoresResponsesFromBeforeShrink(t *testing.T) {
-	w, now := newWindow(32), time.Unix(1000, 0)
+	w := newWindow(32)
+	now := time.Unix(1000, 0)
 	w.size = 16
 	w.onSuccess(now, time.Second)
 	for range 16 {

@@ -121,7 +121,8 @@ func (c *cluster) Deliver(ctx context.Context, target ring.NodeID, ref object.Re
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.flying[target]--
-	c.sent[n].end, c.sent[n].err = time.Since(c.began), err
+	c.sent[n].end = time.Since(c.began)
+	c.sent[n].err = err
 	if err == nil {
 		c.copies[at] = object.Merge(c.copies[at], o)
 	}
@@ -209,7 +210,10 @@ func (w *world) start() {
 	w.t.Helper()
 	w.reg = prometheus.NewRegistry()
 	o := w.opts
-	o.Store, o.Deliverer, o.Pressure, o.Metrics = w.store, w.cluster, w.cluster.Pressure, w.reg
+	o.Store = w.store
+	o.Deliverer = w.cluster
+	o.Pressure = w.cluster.Pressure
+	o.Metrics = w.reg
 	d, err := New(o)
 	if err != nil {
 		w.t.Fatal(err)

@@ -88,7 +88,10 @@ func modelVotes(cfg PutConfig, told []modelReplica) int {
 }
 
 func modelPut(cfg PutConfig, told []modelReplica) Status {
-	votes, open, ownerAcks, ownerOpen := modelVotes(cfg, told), 0, 0, 0
+	votes := modelVotes(cfg, told)
+	open := 0
+	ownerAcks := 0
+	ownerOpen := 0
 	owed := false
 	for i, r := range told {
 		mayBeHinted := cfg.Hints && cfg.Sloppy && r.hint == 0 && !r.excused
@@ -371,7 +374,8 @@ func TestPRCountsOnlyOwners(t *testing.T) {
 func TestGetAlwaysEnds(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for round := range 40000 {
-		owners, fallbacks := 1+rng.IntN(5), rng.IntN(3)
+		owners := 1 + rng.IntN(5)
+		fallbacks := rng.IntN(3)
 		cfg := GetConfig{Owners: owners, Order: rng.Perm(owners + fallbacks), R: 1 + rng.IntN(owners+1), PR: rng.IntN(owners + 2)}
 		if rng.IntN(3) == 0 {
 			cfg.Session = obj(7, uint64(1+rng.IntN(3))).Vector

@@ -104,7 +104,8 @@ func (c *cluster) expectUnknown(indexes ...int) {
 	c.t.Helper()
 	for _, i := range indexes {
 		clock := c.members[i].clock.Load()
-		if _, err := clock.TTLStart(c.t.Context()); !errors.Is(err, rpc.ErrNotReady) || clock.VerifiedNow().Unix() != 0 {
+		_, err := clock.TTLStart(c.t.Context())
+		if !errors.Is(err, rpc.ErrNotReady) || clock.VerifiedNow().Unix() != 0 {
 			c.t.Errorf("member %d: got error %v and time %v, want an unknown time", i, err, clock.VerifiedNow())
 		}
 	}

@@ -85,7 +85,8 @@ func (e estimate) next(p poll) estimate {
 	next := estimate{disputed, clocks[0], clocks[len(clocks)-1]}
 	if e.basis == disputed {
 		// The member with the correct clock may be the one that has stopped responding.
-		next.earliest, next.latest = min(next.earliest, e.earliest), max(next.latest, e.latest)
+		next.earliest = min(next.earliest, e.earliest)
+		next.latest = max(next.latest, e.latest)
 	}
 	return next
 }

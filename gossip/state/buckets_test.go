@@ -70,7 +70,8 @@ func TestGoldenBuckets(t *testing.T) {
 	wantEqual(t, "decoded", m, goldenBuckets())
 	// The buckets are the last field, so the preceding bytes encode the map without buckets.
 	m.Buckets = nil
-	if before := m.Append(nil); !strings.HasPrefix(got, hex.EncodeToString(before)) || m.Hash() == goldenBuckets().Hash() {
+	before := m.Append(nil)
+	if !strings.HasPrefix(got, hex.EncodeToString(before)) || m.Hash() == goldenBuckets().Hash() {
 		t.Error("the buckets change the preceding bytes, or do not change the hash")
 	}
 }

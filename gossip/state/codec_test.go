@@ -23,7 +23,8 @@ func goldenMap() Map {
 	a := member(1)
 	a.Zone, a.InSync = "eu-1", Bits{}.With(0, 5, 15)
 	a.extra, a.Epoch = "\x72\x03new", 7 // field 14
-	a.Starts, a.SavedEpoch = []Start{{Version: 3<<32 | 2, Token: 0xaabbccdd}, {Version: 1<<32 | 9, Token: 5}}, 6
+	a.Starts = []Start{{Version: 3<<32 | 2, Token: 0xaabbccdd}, {Version: 1<<32 | 9, Token: 5}}
+	a.SavedEpoch = 6
 	b := member(2)
 	b.State, b.Boot, b.Version, b.Successor = Removed, 300, 300<<32|7, id(1)
 	return Map{Settings: settings()}.With(a).With(b)
@@ -68,7 +69,10 @@ func TestCodecRoundTrip(t *testing.T) {
 func TestGoldenWithoutSuccessors(t *testing.T) {
 	m := Map{Settings: settings()}
 	for _, r := range goldenMap().Members {
-		r.Successor, r.extra, r.Starts, r.SavedEpoch = ring.NodeID{}, "", nil, 0
+		r.Successor = ring.NodeID{}
+		r.extra = ""
+		r.Starts = nil
+		r.SavedEpoch = 0
 		m = m.With(r)
 	}
 	const want = "010a3a0a10c10000000000000000000000000000001010180320012a2007000000000000000000000000000000000000" +

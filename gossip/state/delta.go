@@ -82,7 +82,8 @@ func (o *Summarized) Expand(a Delta) (Map, bool) {
 		m.Buckets = o.Map.Buckets
 	}
 	m.Members = make([]Member, 0, len(a.SavedEpochs))
-	local, sent := o.Summary.positions(), a.Rest.Summarize().Summary.positions()
+	local := o.Summary.positions()
+	sent := a.Rest.Summarize().Summary.positions()
 	for i, hash := range a.Summary.Members {
 		var r Member
 		if at, ok := local[hash]; ok {

@@ -44,7 +44,8 @@ type Losses struct {
 // to all of its replicas. Otherwise it applies to the replicas that the member is discarding in the
 // pending change to its record.
 func (r *Member) RecordDataLoss() {
-	if r.Losses.Lost = r.Version + 1; r.State == Removed {
+	r.Losses.Lost = r.Version + 1
+	if r.State == Removed {
 		r.Losses.Lost = math.MaxUint64
 	}
 }
@@ -56,7 +57,8 @@ func (r *Member) MarkInSync(v *ring.View, partitions ...int) {
 	r.Bootstrapping = r.Bootstrapping.Without(partitions...)
 	for _, p := range partitions {
 		if _, inDoubt := slices.BinarySearch(v.PartitionsInDoubt(), p); inDoubt {
-			r.Losses.InDoubt, r.Losses.InDoubtAt = r.Losses.unacceptedInDoubt().With(p), r.Version+1
+			r.Losses.InDoubt = r.Losses.unacceptedInDoubt().With(p)
+			r.Losses.InDoubtAt = r.Version + 1
 		}
 	}
 }

@@ -61,7 +61,8 @@ func TestMapsOfLaterReleases(t *testing.T) {
 	}
 	m.Required = later
 	m.Buckets = bucket.Registry{bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: 200}, id(1))}
-	if _, err := Decode(m.Append(nil)); !errors.Is(err, ErrNewerRelease) || !strings.Contains(err.Error(), "feature 41") {
+	_, err := Decode(m.Append(nil))
+	if !errors.Is(err, ErrNewerRelease) || !strings.Contains(err.Error(), "feature 41") {
 		t.Errorf("a feature that is required: %v", err)
 	}
 }

@@ -43,7 +43,8 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 		}
 	}
 	for p := 0; p < int(m.Settings.Partitions) && behind != nil; p++ {
-		affected, owners := 0, len(v.Placement(p).Owners)
+		affected := 0
+		owners := len(v.Placement(p).Owners)
 		for _, b := range behind {
 			if b.Get(p) {
 				affected++
@@ -63,7 +64,8 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 		if losses == nil {
 			losses = make(map[int]ring.LogLoss)
 		}
-		if losses[p] = ring.MinorityLost; affected > owners {
+		losses[p] = ring.MinorityLost
+		if affected > owners {
 			losses[p] = ring.MajorityLost
 		}
 	}

@@ -337,7 +337,9 @@ func (r *Member) AnnounceBootstrap(v *ring.View) {
 // SavedEpoch cleared.
 func (r Member) normalized() Member {
 	if r.State == Removed {
-		r.InSync, r.Starts, r.SavedEpoch = nil, nil, 0
+		r.InSync = nil
+		r.Starts = nil
+		r.SavedEpoch = 0
 	}
 	return r
 }

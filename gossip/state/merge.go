@@ -76,11 +76,15 @@ func mergeMembers(a, b []Member) []Member {
 	for len(a) > 0 && len(b) > 0 {
 		switch c := a[0].ID.Compare(b[0].ID); {
 		case c < 0:
-			merged, a = append(merged, a[0].normalized()), a[1:]
+			merged = append(merged, a[0].normalized())
+			a = a[1:]
 		case c > 0:
-			merged, b = append(merged, b[0].normalized()), b[1:]
+			merged = append(merged, b[0].normalized())
+			b = b[1:]
 		default:
-			merged, a, b = append(merged, mergeMember(a[0], b[0])), a[1:], b[1:]
+			merged = append(merged, mergeMember(a[0], b[0]))
+			a = a[1:]
+			b = b[1:]
 		}
 	}
 	for _, r := range slices.Concat(a, b) {
@@ -97,13 +101,17 @@ func mergeMember(a, b Member) Member {
 	if compareOwned(a, b) < 0 {
 		r = b
 	}
-	r.State, r.Epoch = max(a.State, b.State), max(a.Epoch, b.Epoch)
+	r.State = max(a.State, b.State)
+	r.Epoch = max(a.Epoch, b.Epoch)
 	r.LastBucketChange = max(a.LastBucketChange, b.LastBucketChange)
 	r.Forced = a.Forced || b.Forced
-	r.Losses.Lost, r.Losses.Accepted = max(a.Losses.Lost, b.Losses.Lost), max(a.Losses.Accepted, b.Losses.Accepted)
+	r.Losses.Lost = max(a.Losses.Lost, b.Losses.Lost)
+	r.Losses.Accepted = max(a.Losses.Accepted, b.Losses.Accepted)
 	r.Losses.BehindAccepted = max(a.Losses.BehindAccepted, b.Losses.BehindAccepted)
-	r.Starts, r.SavedEpoch = mergeStarts(a.Starts, b.Starts), max(a.SavedEpoch, b.SavedEpoch)
-	if r.Successor = a.Successor; r.Successor.Compare(b.Successor) < 0 {
+	r.Starts = mergeStarts(a.Starts, b.Starts)
+	r.SavedEpoch = max(a.SavedEpoch, b.SavedEpoch)
+	r.Successor = a.Successor
+	if r.Successor.Compare(b.Successor) < 0 {
 		r.Successor = b.Successor
 	}
 	return r.normalized()

@@ -236,7 +236,8 @@ func TestDetectRollback(t *testing.T) {
 		tc.change(&theirs)
 		other := member(2)
 		other.Epoch = 7
-		if got := DetectRollback(Map{}.With(other).With(tc.mine), Map{}.With(theirs), theirs.ID); (got != "") != tc.lost {
+		got := DetectRollback(Map{}.With(other).With(tc.mine), Map{}.With(theirs), theirs.ID)
+		if (got != "") != tc.lost {
 			t.Errorf("%s: %q", tc.what, got)
 		}
 	}
@@ -296,7 +297,9 @@ func TestWithReplacesMemberRecord(t *testing.T) {
 
 func TestNewCluster(t *testing.T) {
 	self := member(1)
-	self.State, self.Version, self.Boot = 0, 0, 2
+	self.State = 0
+	self.Version = 0
+	self.Boot = 2
 	m, err := NewCluster(settings(), self)
 	if err != nil {
 		t.Fatal(err)

@@ -77,7 +77,8 @@ func (e *edit) depart(id ring.NodeID, to state.Lifecycle, action string) error {
 		return err
 	}
 	r.State = to
-	e.m, e.departures[id] = e.m.With(r), action
+	e.m = e.m.With(r)
+	e.departures[id] = action
 	return nil
 }
 

@@ -57,7 +57,8 @@ func TestApplyReplace(t *testing.T) {
 		if gone.State != state.Removed || gone.Successor != PlaceholderID(tc.successor.Name) || gone.InSync.Count() != 0 {
 			t.Errorf("%+v: the dead member is %+v", tc.successor, gone)
 		}
-		if r, _ := after.Member(gone.Successor); r.State != state.Joining || r.Zone != tc.wantZone || r.Weight != tc.wantWeight {
+		r, _ := after.Member(gone.Successor)
+		if r.State != state.Joining || r.Zone != tc.wantZone || r.Weight != tc.wantWeight {
 			t.Errorf("%+v: the successor is %+v", tc.successor, r)
 		}
 	}

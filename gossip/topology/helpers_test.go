@@ -148,7 +148,8 @@ func randomMap(r *rand.Rand) state.Map {
 
 // randomChange draws a change, which may be impossible.
 func randomChange(r *rand.Rand, m state.Map) (c Change) {
-	c.Weights, c.Zones = map[ring.NodeID]uint32{}, map[ring.NodeID]string{}
+	c.Weights = map[ring.NodeID]uint32{}
+	c.Zones = map[ring.NodeID]string{}
 	for _, rec := range m.Members {
 		if rec.State == state.Removed {
 			continue

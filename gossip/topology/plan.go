@@ -31,7 +31,9 @@ func NewPlan(before, after state.Map, f Facts) (Plan, error) {
 		return Plan{}, err
 	}
 	v := removalImpact(before, after, p.isAlive)
-	p.plan.Lost, p.plan.AtRisk, p.plan.Unreachable = v.Lost, v.AtRisk, v.Unreachable
+	p.plan.Lost = v.Lost
+	p.plan.AtRisk = v.AtRisk
+	p.plan.Unreachable = v.Unreachable
 	p.collect()
 	p.plan.Warnings = p.warnings()
 	return p.plan, nil
@@ -109,7 +111,8 @@ func (p *planner) bytes(part int) int64 {
 
 // countTransfers adds one partition's transfers to the plan.
 func (p *planner) countTransfers(part int) {
-	pl, size := p.viewAfter.Placement(part), p.bytes(part)
+	pl := p.viewAfter.Placement(part)
+	size := p.bytes(part)
 	if len(pl.Pending) == 0 {
 		return
 	}
@@ -427,7 +430,9 @@ func (p *planner) warnMembers() (w []string) {
 				displayName(successor), words.Count(e.PartitionsBefore, "partition"), displayName(dead)))
 		}
 	}
-	if q, n := p.config().Partitions, countPlaced(p.after); n > countPlaced(p.before) && n > p.config().MaxBalancedMembers() {
+	q := p.config().Partitions
+	n := countPlaced(p.after)
+	if n > countPlaced(p.before) && n > p.config().MaxBalancedMembers() {
 		w = append(w, fmt.Sprintf("%d partitions are too few for %s: load will be less even than usual (even load needs 12 partitions per member).",
 			q, words.Count(n, "member")))
 	}

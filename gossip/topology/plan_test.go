@@ -47,7 +47,8 @@ func TestPlanShrinkInZones(t *testing.T) {
 	}
 	m := cluster(t, 5, members...)
 	p := planOf(t, m, apply(t, m, Change{Leave: []ring.NodeID{id(2), id(3)}}), Facts{})
-	if was, will := (FaultTolerance{2, 0}), (FaultTolerance{1, 1}); p.ToleranceBefore != was || p.ToleranceAfter != will {
+	was, will := (FaultTolerance{2, 0}), (FaultTolerance{1, 1})
+	if p.ToleranceBefore != was || p.ToleranceAfter != will {
 		t.Errorf("survives %+v, then %+v; want %+v, then %+v", p.ToleranceBefore, p.ToleranceAfter, was, will)
 	}
 }
@@ -126,7 +127,8 @@ func checkPlan(t *testing.T, before, after state.Map, up func(ring.NodeID) bool,
 	if want := len(modelNodes(before, after)); len(plan.Nodes) != want {
 		t.Errorf("%d nodes, want %d", len(plan.Nodes), want)
 	}
-	sum, sent := Plan{}, int64(0)
+	sum := Plan{}
+	sent := int64(0)
 	for _, n := range plan.Nodes {
 		was, known := before.Member(n.ID)
 		if known && was.State == state.Removed {

@@ -121,7 +121,8 @@ func TestPlanEstimatesDurationFromLiveSources(t *testing.T) {
 func TestPlanIncludesOutstandingTransfers(t *testing.T) {
 	joining := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	p := planOf(t, joining, joining, Facts{Bytes: size})
-	if n := node(t, p, "n4"); n.ReplicasIn == 0 || n.ReplicasIn != p.Replicas || n.PartitionsBefore != n.ReplicasIn || n.State != state.Joining {
+	n := node(t, p, "n4")
+	if n.ReplicasIn == 0 || n.ReplicasIn != p.Replicas || n.PartitionsBefore != n.ReplicasIn || n.State != state.Joining {
 		t.Errorf("n4 %+v of %d copies", n, p.Replicas)
 	}
 	wantText(t, p.Warnings, "transfers still outstanding from earlier changes are included.")

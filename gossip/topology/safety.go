@@ -272,7 +272,8 @@ func spareZones(pl ring.Placement, writers int, up func(ring.NodeID) bool, zones
 	}
 	slices.Sort(sizes)
 	for n := range sizes {
-		if writers -= sizes[len(sizes)-1-n]; writers < 0 {
+		writers -= sizes[len(sizes)-1-n]
+		if writers < 0 {
 			return n
 		}
 	}

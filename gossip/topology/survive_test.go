@@ -87,11 +87,13 @@ func TestFaultToleranceMatchesModel(t *testing.T) {
 		if r.IntN(2) == 0 {
 			m = settle(t, m) // Otherwise few clusters would tolerate any failure.
 		}
-		v, up := view(t, m), randomAlive(r, m)
+		v := view(t, m)
+		up := randomAlive(r, m)
 		if r.IntN(2) == 0 {
 			up = but()
 		}
-		got, want := faultTolerance(v, up), modelSurvives(v, up)
+		got := faultTolerance(v, up)
+		want := modelSurvives(v, up)
 		if got != want {
 			t.Errorf("survives %+v, want %+v", got, want)
 		}

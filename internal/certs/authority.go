@@ -84,7 +84,9 @@ func OpenAuthority(dir string) (*Authority, error) {
 // continues to trust the old CA until [Authority.DropOld] is called.
 func (a *Authority) Rotate(lifetime time.Duration) error {
 	template := newTemplate(caNamePrefix+rand.Text()[:8], lifetime)
-	template.IsCA, template.MaxPathLenZero, template.KeyUsage = true, true, x509.KeyUsageCertSign
+	template.IsCA = true
+	template.MaxPathLenZero = true
+	template.KeyUsage = x509.KeyUsageCertSign
 	cert, key, err := sign(template, nil, nil)
 	if err != nil {
 		return err

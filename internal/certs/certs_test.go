@@ -95,7 +95,9 @@ func TestLoadRejectsInvalidCertificates(t *testing.T) {
 // In a mounted secret, each file is a symlink through a directory symlink, which is swapped on
 // updates.
 func TestReloadFollowsSymlinks(t *testing.T) {
-	mount, first, second := t.TempDir(), newCA(t).make(Node, "n1"), newCA(t).make(Node, "n1")
+	mount := t.TempDir()
+	first := newCA(t).make(Node, "n1")
+	second := newCA(t).make(Node, "n1")
 	swap := func(to string) {
 		check(os.Symlink(to, filepath.Join(mount, "..next")))
 		check(os.Rename(filepath.Join(mount, "..next"), filepath.Join(mount, "..data")))
@@ -115,7 +117,8 @@ func TestReloadFollowsSymlinks(t *testing.T) {
 	}
 	swap(newCA(t).make(Node, "n2"))
 	_, err := s.Reload()
-	if wantError(t, err, "this node is named n1"); Fingerprint(s.Certificate()) != want {
+	wantError(t, err, "this node is named n1")
+	if Fingerprint(s.Certificate()) != want {
 		t.Error("bad files have replaced good ones")
 	}
 }
@@ -148,7 +151,8 @@ func TestVerifyUsesCurrentCAsAndTime(t *testing.T) {
 func TestExternalCA(t *testing.T) {
 	authority := func(name string) *x509.Certificate {
 		template := newTemplate(name, time.Hour)
-		template.IsCA, template.KeyUsage = true, x509.KeyUsageCertSign
+		template.IsCA = true
+		template.KeyUsage = x509.KeyUsageCertSign
 		return template
 	}
 	root, rootKey, err := sign(authority("root"), nil, nil)
@@ -157,13 +161,16 @@ func TestExternalCA(t *testing.T) {
 	check(err)
 	both := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	issue := func(uses []x509.ExtKeyUsage, common string, hosts ...string) string {
-		dir, template := t.TempDir(), newTemplate(common, time.Hour)
-		template.DNSNames, template.ExtKeyUsage = hosts, uses
+		dir := t.TempDir()
+		template := newTemplate(common, time.Hour)
+		template.DNSNames = hosts
+		template.ExtKeyUsage = uses
 		cert, key, err := sign(template, middle, middleKey)
 		check(errors.Join(err, writeKey(filepath.Join(dir, KeyFile), key), writeCerts(filepath.Join(dir, CertFile), cert, middle), writeCerts(filepath.Join(dir, CAFile), root)))
 		return dir
 	}
-	own, patterns := issue(both, "", "db.example.com", "db-1.example.com"), []string{"db-*.example.com"}
+	own := issue(both, "", "db.example.com", "db-1.example.com")
+	patterns := []string{"db-*.example.com"}
 	_, err = Load(Options{Dir: own})
 	wantError(t, err, "set node_names")
 	_, err = Load(Options{Dir: issue(both[:1], "db-1.example.com"), NodeNames: patterns})
@@ -176,7 +183,8 @@ func TestExternalCA(t *testing.T) {
 	}
 	for name, node := range map[string]bool{"db-2.example.com": true, "db-2": false, "db-2.x.example.com": false, "db-2.example.com.org": false} {
 		p := s.peerOf(issue(both, name))
-		if check(p.Verify()); p.IsNode("db-2") != node || (p.User() == name) == node || p.IsNode("db-1") || !p.HasExternalCA() {
+		check(p.Verify())
+		if p.IsNode("db-2") != node || (p.User() == name) == node || p.IsNode("db-1") || !p.HasExternalCA() {
 			t.Errorf("%s stands for the nodes %q and the user %q", name, p.nodes, p.User())
 		}
 	}
@@ -187,7 +195,8 @@ func TestPublicCertificate(t *testing.T) {
 	issuePublic := func() string {
 		return Fingerprint(must(public.Issue(Request{Role: Node, Name: "db", Hosts: []string{"*.example.com"}, Lifetime: time.Hour})))
 	}
-	first, dir := issuePublic(), filepath.Join(public.dir, "db")
+	first := issuePublic()
+	dir := filepath.Join(public.dir, "db")
 	must(own.Issue(Request{Role: Node, Name: "n1", Hosts: []string{"n1.internal"}, Lifetime: time.Hour}))
 	s := must(Load(Options{Dir: filepath.Join(own.dir, "n1"), PublicDir: dir}))
 	// shown returns the fingerprint of the certificate that a client of the CA accepts for host.
@@ -217,7 +226,8 @@ func TestPublicCertificate(t *testing.T) {
 	check(os.Remove(filepath.Join(dir, KeyFile)))
 	renewed := s.peerOf(own.make(Node, "n1")).Fingerprint
 	_, err := s.Reload()
-	if wantError(t, err, "public_certs_dir"); shown(public, "db.example.com") != second || Fingerprint(s.Certificate()) != renewed {
+	wantError(t, err, "public_certs_dir")
+	if shown(public, "db.example.com") != second || Fingerprint(s.Certificate()) != renewed {
 		t.Error("invalid public files have affected a certificate that is in use")
 	}
 }
@@ -230,7 +240,8 @@ func TestAppendedCAIsKept(t *testing.T) {
 	check(ca.Rotate(time.Hour))
 	ca.make(Client, "alice")
 	check(ca.DropOld())
-	if got := must(Read(path)); !slices.EqualFunc(got, []*x509.Certificate{ca.cert, public}, (*x509.Certificate).Equal) {
+	got := must(Read(path))
+	if !slices.EqualFunc(got, []*x509.Certificate{ca.cert, public}, (*x509.Certificate).Equal) {
 		t.Errorf("ca.crt has %d certificates, want the new CA and the appended one", len(got))
 	}
 }

@@ -214,7 +214,8 @@ func subjectNames(c *x509.Certificate) []string {
 // nodeNames returns the node names that c may authenticate as. The result is empty if c is not a
 // node certificate.
 func (s *Source) nodeNames(c *x509.Certificate) (names []string) {
-	role, candidates := RoleOf(c), subjectNames(c)
+	role := RoleOf(c)
+	candidates := subjectNames(c)
 	switch {
 	case role == Client:
 		return nil
@@ -273,7 +274,8 @@ func (s *Source) MutualHandshake(conn net.Conn, dialled bool) (_ *tls.Conn, peer
 		// standard verification, which would check the address.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
-			if peer = s.Peer(state); peer == nil {
+			peer = s.Peer(state)
+			if peer == nil {
 				return errors.New("peer presented no certificate")
 			}
 			if err := peer.Verify(); err != nil {

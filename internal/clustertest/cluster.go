@@ -68,7 +68,8 @@ func New(t testing.TB, o Options) *Cluster {
 	c := &Cluster{t: t, Net: rpctest.NewNetwork(), dead: map[ring.NodeID]bool{}, restarts: map[ring.NodeID]uint64{}}
 	c.Ring = NewRing(t, ring.Config{Partitions: o.Partitions, Replicas: cmp.Or(o.Replicas, 3)}, o.Nodes)
 	for i := range o.Nodes {
-		id, s := NodeID(i), storetest.Options{Image: o.Image, Sync: o.Sync, Rand: newActorSource(i)}.Open(t)
+		id := NodeID(i)
+		s := storetest.Options{Image: o.Image, Sync: o.Sync, Rand: newActorSource(i)}.Open(t)
 		c.IDs = append(c.IDs, id)
 		c.Nodes = append(c.Nodes, &Node{ID: id, Store: s, Replica: replica.New(id, s.Store), Peers: c.Net.Caller(id)})
 	}

@@ -83,7 +83,8 @@ type fakeLease struct {
 func (l *fakeLease) Context() context.Context { return l.ctx }
 
 func (l *fakeLease) Deadline() (time.Time, <-chan struct{}) {
-	switch l.calls++; l.calls {
+	l.calls++
+	switch l.calls {
 	case 1:
 		return time.Now().Add(time.Hour), l.extended
 	case 2:
@@ -127,7 +128,8 @@ func newSession(t *testing.T, script string, env ...string) *session {
 	self, err := os.Executable()
 	check(t, err)
 	s := &session{t: t, cmd: exec.Command("bash", "-c", script)}
-	s.cmd.Dir, s.cmd.SysProcAttr = t.TempDir(), &syscall.SysProcAttr{Setsid: true}
+	s.cmd.Dir = t.TempDir()
+	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	s.cmd.Env = append(append(os.Environ(), "HOLD="+self+" hold", "GRACE=20ms"), env...)
 	t.Cleanup(func() {
 		if s.cmd.Process != nil && s.cmd.ProcessState == nil {
@@ -159,7 +161,11 @@ func startAtTerminal(t *testing.T, script string, env ...string) *session {
 	check(t, err)
 	defer terminal.Close()
 	s := newSession(t, script, env...)
-	s.input, s.cmd.Stdin, s.cmd.Stdout, s.cmd.Stderr, s.cmd.SysProcAttr.Setctty = master, terminal, terminal, terminal, true
+	s.input = master
+	s.cmd.Stdin = terminal
+	s.cmd.Stdout = terminal
+	s.cmd.Stderr = terminal
+	s.cmd.SysProcAttr.Setctty = true
 	check(t, s.cmd.Start())
 	go func() { // ends when the last process closes the terminal
 		_, _ = io.Copy(s, master)
@@ -263,7 +269,8 @@ func TestOnlyDaemonsAndUnrelatedProcessesOutliveTheCommand(t *testing.T) {
 	state := s.wait()
 	pids := s.expect(`pids (\d+) (\d+) (\d+)\n`)
 	defer signalAll([]int{pids[0], pids[2]}, syscall.SIGKILL)
-	if got := fmt.Sprint(state, isRunning(pids[0]), isRunning(pids[1]), isRunning(pids[2])); got != "exit status 0true false true" {
+	got := fmt.Sprint(state, isRunning(pids[0]), isRunning(pids[1]), isRunning(pids[2]))
+	if got != "exit status 0true false true" {
 		t.Errorf("the holder's state, and whether the stranger, the leftover and the daemon run: %s", got)
 	}
 }
@@ -282,7 +289,8 @@ func TestGuardIsTransparentToCommand(t *testing.T) {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
 			s := start(t, script)
-			if s.wait(); s.output() != want {
+			s.wait()
+			if s.output() != want {
 				t.Errorf("printed %q, want %q", s.output(), want)
 			}
 		})

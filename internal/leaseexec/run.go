@@ -124,7 +124,8 @@ func (g *guardProcess) supervise(lease Lease, grace time.Duration, signals <-cha
 			g.send(instruction{Signal: s.(syscall.Signal), SentToGroup: w.hasReceived(s.(syscall.Signal))})
 		case <-lost:
 			g.send(instruction{End: true})
-			lost, overdue = nil, time.After(grace+grace/4)
+			lost = nil
+			overdue = time.After(grace + grace/4)
 		case <-overdue: // the guard may have been stopped
 			_ = g.cmd.Process.Kill() // fails only if it has just exited
 		case r, ok := <-reports:

@@ -13,7 +13,10 @@ import (
 // lease's context.
 func Run(lease Lease, o Options) (Exit, error) {
 	cmd := exec.CommandContext(lease.Context(), o.Args[0], o.Args[1:]...)
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = o.Env, o.Stdin, o.Stdout, o.Stderr
+	cmd.Env = o.Env
+	cmd.Stdin = o.Stdin
+	cmd.Stdout = o.Stdout
+	cmd.Stderr = o.Stderr
 	if err := cmd.Run(); cmd.ProcessState == nil {
 		return Exit{}, fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}

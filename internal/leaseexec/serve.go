@@ -33,7 +33,8 @@ func Serve(args []string) error {
 	socket := os.NewFile(uintptr(fd), "holder")
 	send := func(r report) { _ = json.NewEncoder(socket).Encode(r) } // fails only if the holder has died
 	g := &guard{instructions: receive[instruction](socket), exits: make(chan os.Signal, 1), grace: grace}
-	if g.deadline = (<-g.instructions).Deadline; g.deadline <= monotonicNow() {
+	g.deadline = (<-g.instructions).Deadline
+	if g.deadline <= monotonicNow() {
 		send(report{Done: true, Expired: true})
 		return nil
 	}
@@ -90,7 +91,8 @@ func (g *guard) start(args []string) error {
 func (g *guard) watch() {
 	f := processTree{command: g.report.PID}
 	if g.waitForExit() {
-		f.excludesDaemons, f.session = true, g.holderSession
+		f.excludesDaemons = true
+		f.session = g.holderSession
 	}
 	f.end(min(monotonicNow(), g.deadline)+g.grace, g.reap)
 	g.report.Done = true

@@ -78,7 +78,8 @@ func (w *witness) stop() syscall.Signal {
 	// identifies the signal.
 	_ = w.input.Close()
 	_ = w.cmd.Process.Signal(syscall.SIGCONT) // it may have been stopped with the group
-	if _ = w.cmd.Wait(); w.cmd.ProcessState == nil {
+	_ = w.cmd.Wait()
+	if w.cmd.ProcessState == nil {
 		return 0
 	}
 	status := w.cmd.ProcessState.Sys().(syscall.WaitStatus)

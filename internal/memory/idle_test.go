@@ -14,7 +14,8 @@ func TestIdleCollectorCollectsOnlyWhenTheRuntimeDoesNot(t *testing.T) {
 	want := func(collections uint64, after time.Duration) {
 		t.Helper()
 		before := countCollections()
-		if c.CollectAfter(after); countCollections()-before != collections {
+		c.CollectAfter(after)
+		if countCollections()-before != collections {
 			t.Fatalf("%d collections, want %d", countCollections()-before, collections)
 		}
 	}

@@ -65,7 +65,8 @@ func Parse(words []string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		ops, words = append(ops, op), words[1+len(want):]
+		ops = append(ops, op)
+		words = words[1+len(want):]
 	}
 	return json.Marshal(ops)
 }

@@ -155,11 +155,16 @@ func (c *Codec) Next() {
 		return
 	}
 	b := c.b[n:]
-	c.num, c.typ, c.once, c.int, c.bytes = num, typ, false, 0, nil
+	c.num = num
+	c.typ = typ
+	c.once = false
+	c.int = 0
+	c.bytes = nil
 	n = -1
 	switch typ {
 	case protowire.VarintType:
-		if c.int, n = protowire.ConsumeVarint(b); n != protowire.SizeVarint(c.int) {
+		c.int, n = protowire.ConsumeVarint(b)
+		if n != protowire.SizeVarint(c.int) {
 			n = -1
 		}
 	case protowire.Fixed64Type:
@@ -167,7 +172,8 @@ func (c *Codec) Next() {
 	case protowire.Fixed32Type:
 		_, n = protowire.ConsumeFixed32(b)
 	case protowire.BytesType:
-		if c.bytes, n = protowire.ConsumeBytes(b); n != protowire.SizeBytes(len(c.bytes)) {
+		c.bytes, n = protowire.ConsumeBytes(b)
+		if n != protowire.SizeBytes(len(c.bytes)) {
 			n = -1
 		}
 	}
@@ -214,7 +220,8 @@ func Number[T ~int | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](c *Codec, nu
 // Count is like Number, but encodes a negative value as zero.
 func Count[T ~int | ~int64](c *Codec, num protowire.Number, x *T, limit uint64) {
 	n := max(*x, 0)
-	if Number(c, num, &n, limit); c.reading {
+	Number(c, num, &n, limit)
+	if c.reading {
 		*x = n
 	}
 }
@@ -270,7 +277,8 @@ func (c *Codec) Text(num protowire.Number, x *string, limit int) {
 // encoding.
 func (c *Codec) Short(num protowire.Number, x *string) {
 	s := truncate(*x)
-	if c.Text(num, &s, MaxShort); c.reading {
+	c.Text(num, &s, MaxShort)
+	if c.reading {
 		*x = s
 	}
 }
@@ -296,7 +304,8 @@ func (c *Codec) ID(num protowire.Number, x *ring.NodeID) {
 	case len(c.bytes) != len(x):
 		c.Fail("field %d has %d bytes, want %d", num, len(c.bytes), len(x))
 	default:
-		if copy(x[:], c.bytes); *x == (ring.NodeID{}) {
+		copy(x[:], c.bytes)
+		if *x == (ring.NodeID{}) {
 			c.Fail("field %d has an explicit zero value", num)
 		}
 	}
@@ -411,7 +420,9 @@ func (c *Codec) Open(num protowire.Number) outer {
 		c.Fail("field %d has unexpected wire type %d", num, c.typ)
 	}
 	o := outer{b: c.b, num: num, once: c.once}
-	c.b, c.num, c.once = c.bytes, 0, false
+	c.b = c.bytes
+	c.num = 0
+	c.once = false
 	return o
 }
 
@@ -419,7 +430,9 @@ func (c *Codec) Open(num protowire.Number) outer {
 func (c *Codec) Close(o outer) {
 	if c.reading {
 		c.end()
-		c.b, c.num, c.once = o.b, o.num, o.once
+		c.b = o.b
+		c.num = o.num
+		c.once = o.once
 		return
 	}
 	size := len(c.b) - o.start
@@ -481,7 +494,8 @@ func Optional[T any](c *Codec, num protowire.Number, x *T, message func(*Codec, 
 	}
 	in := c.Open(num)
 	message(c, x)
-	if c.Close(in); !c.reading && len(c.b) == in.start {
+	c.Close(in)
+	if !c.reading && len(c.b) == in.start {
 		c.b = c.b[:start]
 		return false
 	}
@@ -614,7 +628,8 @@ func ArrayOrNone[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 	case !c.reading:
 		Array(c, num, xs)
 	case c.typ != protowire.BytesType || len(c.bytes) > 0:
-		if Array(c, num, xs); !slices.ContainsFunc(xs, func(x T) bool { return x != 0 }) {
+		Array(c, num, xs)
+		if !slices.ContainsFunc(xs, func(x T) bool { return x != 0 }) {
 			c.Fail("field %d has an explicit zero value", num)
 		}
 	}
@@ -650,7 +665,8 @@ func Codes[T ~uint8](c *Codec, num protowire.Number, xs *[]T, limit int, maxCode
 	}
 	*xs = make([]T, len(c.bytes))
 	for i, x := range c.bytes {
-		if (*xs)[i] = T(x); T(x) > maxCode {
+		(*xs)[i] = T(x)
+		if T(x) > maxCode {
 			c.Fail("value %d in field %d exceeds the limit of %d", x, num, maxCode)
 		}
 	}
@@ -692,7 +708,8 @@ func (c *Codec) Entries(num protowire.Number, xs *[]object.Entry) {
 
 func (c *Codec) entry(x *object.Entry) {
 	c.Ref(&x.Ref)
-	if c.Object(4, &x.Object); x.Object.Absent() {
+	c.Object(4, &x.Object)
+	if x.Object.Absent() {
 		c.FailMessage("entry has no object")
 	}
 }

@@ -83,7 +83,8 @@ func TestMalformedMessages(t *testing.T) {
 		return append(protowire.AppendTag(nil, num, typ), rest...)
 	}
 	text := func(num protowire.Number, s string) []byte { return rpctest.Text(nil, num, s) }
-	read, list := rpctest.DecodeError(sampleMessage), rpctest.DecodeError(claimsMessage)
+	read := rpctest.DecodeError(sampleMessage)
+	list := rpctest.DecodeError(claimsMessage)
 	vector := version.AppendVector(nil, version.Vector{{Actor: 7, Seq: 300}})
 	refuses := rpctest.ExpectMalformed(t)
 	refuses("tag cut short", read, []byte{0x80}, "invalid tag")

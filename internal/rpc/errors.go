@@ -135,7 +135,8 @@ func RegisterDetail[T any, P interface {
 		code: func(c *Codec, d *Detail) {
 			p, _ := (*d).(P)
 			x := (*T)(p)
-			if Pointer(c, field, &x, message); c.reading && x != nil {
+			Pointer(c, field, &x, message)
+			if c.reading && x != nil {
 				*d = P(x)
 			}
 		},

@@ -122,7 +122,8 @@ func TestErrorDetailsRoundTrip(t *testing.T) {
 		t.Errorf("forwarding changed %+v to %+v", far, again)
 	}
 	// The error itself states whether the call had an effect.
-	if far = remoteOf(&voteError{Known: true, Cause: context.DeadlineExceeded}); far.MaybeApplied || !far.Retryable {
+	far = remoteOf(&voteError{Known: true, Cause: context.DeadlineExceeded})
+	if far.MaybeApplied || !far.Retryable {
 		t.Errorf("got %+v", far)
 	}
 }

@@ -83,7 +83,9 @@ func TestHungPeer(t *testing.T) {
 		}
 		c := newCluster(t)
 		o := c.options(nodeA)
-		o.Dial, o.BusyPingInterval, o.BusyLivenessTimeout = ln.dial, 100*time.Millisecond, 400*time.Millisecond
+		o.Dial = ln.dial
+		o.BusyPingInterval = 100 * time.Millisecond
+		o.BusyLivenessTimeout = 400 * time.Millisecond
 		c.locate(nodeB, "pipe")
 		caller := c.transport(o)
 		defer caller.Close()

@@ -69,10 +69,12 @@ func TestMisdirectedCallIsReported(t *testing.T) {
 		c := newCluster(t)
 		heard := make(chan MisdirectedCall, 100)
 		o := c.options(nodeB)
-		o.Cluster, o.OnMisdirected = own, func(m MisdirectedCall) { heard <- m }
+		o.Cluster = own
+		o.OnMisdirected = func(m MisdirectedCall) { heard <- m }
 		c.serve(c.transport(o), listen(t, "127.0.0.1:0"))
 		addr, _ := c.resolve(nodeB)
-		caller, gone := c.transport(c.options(nodeA)), ring.NodeID{0xdd}
+		caller := c.transport(c.options(nodeA))
+		gone := ring.NodeID{0xdd}
 		c.locate(gone, addr)
 		for ctx := short(t); len(heard) < 2; { // some pings fall into the pause after a failed dial
 			if Ping(ctx, caller, gone) == nil {

@@ -204,12 +204,14 @@ func (m *Method[Q, A]) HandleHeld(handle func(context.Context, Q) (A, Hold, erro
 			if err != nil {
 				return err
 			}
-			reply.B, reply.Hold = m.Reply.Append(reply.B, a), hold
+			reply.B = m.Reply.Append(reply.B, a)
+			reply.Hold = hold
 			return nil
 		},
 		func(ctx context.Context, request, reply any) error {
 			a, hold, err := handle(ctx, *request.(*Q))
-			if *reply.(*A) = a; err != nil || hold == nil {
+			*reply.(*A) = a
+			if err != nil || hold == nil {
 				return err
 			}
 			released := make(chan error, 1)

@@ -217,7 +217,8 @@ func (t *Transport) resolve(to target, e *Endpoint) (target, error) {
 		return to, nil
 	}
 	var ok bool
-	switch to.addr, ok = t.opts.Resolve(to.node); {
+	to.addr, ok = t.opts.Resolve(to.node)
+	switch {
 	case !ok:
 		return to, fmt.Errorf("%w: no address is known for node %s", ErrUnreachable, to.node)
 	case e != pingMethod.Endpoint && e.Class != Secret && t.opts.Ready != nil && !t.opts.Ready():

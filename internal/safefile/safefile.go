@@ -115,7 +115,8 @@ func followLinks(path string) (string, error) {
 		if err != nil || isDescriptor(path) {
 			return path, nil
 		}
-		if path = target; !filepath.IsAbs(target) {
+		path = target
+		if !filepath.IsAbs(target) {
 			path = dir + string(filepath.Separator) + target // Join would remove ".." without following links
 		}
 	}
@@ -139,7 +140,8 @@ func (f *File) Commit() error {
 	}
 	perm := f.perm
 	if old, err := os.Stat(f.destination); err == nil {
-		if perm = old.Mode().Perm() &^ f.withheld; !copyOwner(f.File, old) {
+		perm = old.Mode().Perm() &^ f.withheld
+		if !copyOwner(f.File, old) {
 			perm &^= 0o070 // these permissions were meant for another group
 		}
 	}

@@ -43,8 +43,10 @@ func direct(c net.Conn) net.Conn {
 		return c
 	}
 	d := &directConn{TCPConn: tcp, raw: raw}
-	d.read.trap, d.read.try = syscall.SYS_READ, d.read.invoke
-	d.write.trap, d.write.try = syscall.SYS_WRITE, d.write.invoke
+	d.read.trap = syscall.SYS_READ
+	d.read.try = d.read.invoke
+	d.write.trap = syscall.SYS_WRITE
+	d.write.try = d.write.invoke
 	return d
 }
 
@@ -52,7 +54,8 @@ func (d *directCall) invoke(fd uintptr) (done bool) {
 	for {
 		n, _, errno := syscall.RawSyscall(d.trap, fd, uintptr(unsafe.Pointer(&d.p[0])), uintptr(len(d.p)))
 		if errno != syscall.EINTR {
-			d.n, d.errno = int(n), errno
+			d.n = int(n)
+			d.errno = errno
 			return errno != syscall.EAGAIN
 		}
 	}

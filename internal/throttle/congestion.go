@@ -104,7 +104,8 @@ func (c *Congestion) ObservePeer(level int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if level >= c.peerLevel || time.Since(c.peerAt) >= peerTTL {
-		c.peerLevel, c.peerAt = min(level, MaxLevel), time.Now()
+		c.peerLevel = min(level, MaxLevel)
+		c.peerAt = time.Now()
 	}
 }
 
@@ -140,7 +141,8 @@ func (c *Congestion) Pressure(slotsUsed float64) float64 {
 
 // advance evaluates the windows that have ended, and returns the level. c.mu must be held.
 func (c *Congestion) advance() int {
-	level, ended := int(c.level.Load()), time.Since(c.began)/window
+	level := int(c.level.Load())
+	ended := time.Since(c.began) / window
 	if ended <= 0 {
 		return level
 	}

@@ -9,7 +9,8 @@ import (
 // serve records perSecond reads a second for the duration d, and returns the mean pressure. latencyAt
 // returns the latency of a read under a given pressure.
 func serve(c *Congestion, d time.Duration, perSecond int, latencyAt func(pressure float64) time.Duration) float64 {
-	sum, n := 0.0, int(d.Seconds()*float64(perSecond))
+	sum := 0.0
+	n := int(d.Seconds() * float64(perSecond))
 	for range n {
 		time.Sleep(time.Second / time.Duration(perSecond))
 		pressure := c.Pressure(0)
@@ -66,7 +67,8 @@ func TestSlowNetworkBecomesTheBaseline(t *testing.T) {
 
 func TestDelayFromBackgroundWorkNeverBecomesTheBaseline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, class := NewCongestion(2), Class{BusyShare: 0.1}
+		c := NewCongestion(2)
+		class := Class{BusyShare: 0.1}
 		// Clients leave 40% of the capacity free, and queue if background work takes more.
 		latencyAt := func(pressure float64) time.Duration {
 			return time.Millisecond + time.Duration(max(class.Share(pressure)-0.4, 0)*float64(200*time.Millisecond))

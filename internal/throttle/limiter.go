@@ -50,7 +50,8 @@ func (l *Limiter) Wait(ctx context.Context, bytes int) error {
 // WaitWithEvents is like [Limiter.Wait] for a caller that must keep handling events. It passes each
 // event to handle, and returns handle's error if there is one.
 func WaitWithEvents[E any](ctx context.Context, l *Limiter, bytes int, events <-chan E, handle func(E) error) error {
-	lock, due := l.lock, (<-chan time.Time)(nil)
+	lock := l.lock
+	due := (<-chan time.Time)(nil)
 	defer func() {
 		if lock == nil {
 			<-l.lock

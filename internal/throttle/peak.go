@@ -21,7 +21,8 @@ func (p *Peak) Observe(pressure float64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if pressure >= p.pressure || time.Since(p.at) > peakTTL {
-		p.pressure, p.at = pressure, time.Now()
+		p.pressure = pressure
+		p.at = time.Now()
 	}
 }
 

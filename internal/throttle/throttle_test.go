@@ -66,7 +66,8 @@ func TestLimiterEnforcesRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rate = 1 << 20
 		p := NewLimiter(Repair, Fixed(rate), func() float64 { return 0 })
-		start, sent := time.Now(), 0
+		start := time.Now()
+		sent := 0
 		for n := range 200 {
 			size := []int{100, 300_000, 0, 20_000}[n%4]
 			if err := p.Wait(t.Context(), size); err != nil {

@@ -151,7 +151,8 @@ func TestExportToFailingCollector(t *testing.T) {
 			endSampledSpans(tr, backlog)
 			time.Sleep(2 * batchDelay)
 			stopped := time.Now()
-			if stop(t, tr); time.Since(stopped) > stopGrace {
+			stop(t, tr)
+			if time.Since(stopped) > stopGrace {
 				t.Errorf("%s: stopped after %v", name, time.Since(stopped))
 			}
 

@@ -108,7 +108,9 @@ func TestCapture(t *testing.T) {
 		tr := newTracer(t, Options{})
 		tr.Capture("a", "put")
 		tr.Capture("b", "add")
-		get, first, second := tr.Begin("get", Parent{}, ""), tr.Begin("put", Parent{}, ""), tr.Begin("put", Parent{}, "")
+		get := tr.Begin("get", Parent{}, "")
+		first := tr.Begin("put", Parent{}, "")
+		second := tr.Begin("put", Parent{}, "")
 		if get != nil || first == nil || second != nil {
 			t.Fatalf("traced %v, %v, %v; want only the first put", get, first, second)
 		}
@@ -131,7 +133,8 @@ func TestBounds(t *testing.T) {
 		root.SetInt(fmt.Sprint(i), i)
 		root.Start("scan").End("ok", false)
 	}
-	if got, _ := tr.Gather(t.Context(), "first"); len(got.Spans) != maxSpans || got.Omitted != 1 || len(got.Spans[0].Attrs) != maxAttrs {
+	got, _ := tr.Gather(t.Context(), "first")
+	if len(got.Spans) != maxSpans || got.Omitted != 1 || len(got.Spans[0].Attrs) != maxAttrs {
 		t.Errorf("%d spans, %d omitted, root %+v", len(got.Spans), got.Omitted, got.Spans[0])
 	}
 	root.End("200", false)

@@ -34,7 +34,8 @@ func TestEventuallyReturnsSoonAfterTheConditionHolds(t *testing.T) {
 
 func TestTimeoutReportsLastReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, start := &recorder{TB: t}, time.Now()
+		r := &recorder{TB: t}
+		start := time.Now()
 		var waiter sync.WaitGroup
 		waiter.Go(func() {
 			NoError(r, "the node is up", func() error { return fmt.Errorf("down at %v", time.Since(start)) },

@@ -113,7 +113,8 @@ func (a *Audit) swap(next *os.File) error {
 		return fmt.Errorf("audit_log: %w", errBlocked)
 	}
 	old := a.file
-	if a.file = next; old == os.Stdout || old == nil {
+	a.file = next
+	if old == os.Stdout || old == nil {
 		return nil
 	}
 	return old.Close()
@@ -160,7 +161,8 @@ func (a *Audit) flush() {
 }
 
 func (a *Audit) write(c *Caller, l Line) {
-	l.Time, l.Node = client.Time{Time: time.Now()}, a.node
+	l.Time = client.Time{Time: time.Now()}
+	l.Node = a.node
 	l.User, l.Method, l.Credential, l.From = sanitize(c.User, maxTextBytes), c.Method, c.Credential(), c.From
 	l.Action, l.Subject, l.Reason = sanitize(c.Action, maxTextBytes), sanitize(l.Subject, maxSubjectBytes), sanitize(l.Reason, maxTextBytes)
 	var line strings.Builder
@@ -168,7 +170,8 @@ func (a *Audit) write(c *Caller, l Line) {
 	encoder.SetEscapeHTML(false)
 	_ = encoder.Encode(l) // Encoding strings and numbers cannot fail.
 	err := a.append(line.String())
-	if a.failure.Store(&err); err != nil {
+	a.failure.Store(&err)
+	if err != nil {
 		a.log.Error("failed to write audit log", "err", err, "line", strings.TrimSpace(line.String()))
 	}
 }
@@ -180,7 +183,8 @@ func (a *Audit) append(line string) error {
 	if len(a.lock) > 0 && a.Err() == errBlocked {
 		return errBlocked
 	}
-	timeout, done := time.After(writeTimeout), make(chan error, 1)
+	timeout := time.After(writeTimeout)
+	done := make(chan error, 1)
 	select {
 	case a.lock <- struct{}{}:
 	case <-timeout:

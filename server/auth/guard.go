@@ -214,7 +214,9 @@ func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) erro
 		rejection = g.verifySecret(reg, c, registry.Session, creds.Session)
 	case creds.Certificate != nil:
 		user := reg.Get(registry.Key{Kind: registry.User, Name: creds.Certificate.User()})
-		c.Method, c.certificate, c.credential = ByCertificate, creds.Certificate, &user
+		c.Method = ByCertificate
+		c.certificate = creds.Certificate
+		c.credential = &user
 		if c.certificate.Verify() == nil {
 			c.User = user.Name
 		}
@@ -337,7 +339,8 @@ func (g *Guard) AuthorizeList(c *Caller, bucket, prefix string, values bool) ([]
 		return nil, g.forbid(c, client.RightList, bucket)
 	}
 	if values {
-		if parts = grants.Narrow(client.RightRead, bucket, parts); len(parts) == 0 {
+		parts = grants.Narrow(client.RightRead, bucket, parts)
+		if len(parts) == 0 {
 			return nil, g.forbid(c, client.RightRead, bucket)
 		}
 	}
@@ -379,7 +382,8 @@ func (g *Guard) Reject(c *Caller, r *Rejection) error {
 // RejectPeer counts and audits a connection that was rejected during or after its TLS handshake.
 // peer may be nil.
 func (g *Guard) RejectPeer(c Caller, peer *certs.Peer, cause error) {
-	if c.certificate = peer; peer != nil {
+	c.certificate = peer
+	if peer != nil {
 		c.Method = ByCertificate
 	}
 	_ = g.Reject(&c, &Rejection{Kind: ErrUnauthenticated, Reason: cause.Error()}) // The connection is unusable, so the error cannot be sent to the peer.

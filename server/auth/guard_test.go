@@ -170,7 +170,8 @@ func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 				if len(lines) != 3 || lines[0].Outcome != "refused" || lines[0].User != "alice" || lines[0].From != kept.From {
 					t.Errorf("three refusals are audited as %+v", lines)
 				}
-				if secret := with.Token + with.Password + with.Session; secret != "" && strings.Contains(fmt.Sprint(lines, stored), secret[len(secret)-16:]) {
+				secret := with.Token + with.Password + with.Session
+				if secret != "" && strings.Contains(fmt.Sprint(lines, stored), secret[len(secret)-16:]) {
 					t.Error("the secret is on disk or in the audit log")
 				}
 			})
@@ -228,7 +229,8 @@ func TestFailedAttemptsAreRateLimited(t *testing.T) {
 		token, _ := f.token()
 		f.want(nil, token)
 	})
-	if a, b := sourceKey("[2001:db8::1]:1"), sourceKey("[2001:db8::2]:2"); a != b || a == sourceKey("[2001:db8:0:1::1]:1") {
+	a, b := sourceKey("[2001:db8::1]:1"), sourceKey("[2001:db8::2]:2")
+	if a != b || a == sourceKey("[2001:db8:0:1::1]:1") {
 		t.Errorf("sources %s and %s", a, b)
 	}
 }
@@ -237,7 +239,8 @@ func TestRevocationIsEnforcedWithFullDisk(t *testing.T) {
 	guarded(t, func(t *testing.T, f *fixture) {
 		with, key := f.token()
 		f.diskErr = errors.New("full")
-		if _, err := f.Change(t.Context(), func(c *registry.Change) { c.CreateUser("bob") }); err == nil || len(f.Registry().Live(registry.User)) != 2 {
+		_, err := f.Change(t.Context(), func(c *registry.Change) { c.CreateUser("bob") })
+		if err == nil || len(f.Registry().Live(registry.User)) != 2 {
 			t.Errorf("a change that was not saved: %v", err)
 		}
 		elsewhere := f.Registry().Change(7, time.Now())
@@ -250,9 +253,11 @@ func TestRevocationIsEnforcedWithFullDisk(t *testing.T) {
 
 		f.diskErr = nil
 		f.cleanUp()
-		before, o := f.Registry().Digest(), f.opts
+		before := f.Registry().Digest()
+		o := f.opts
 		o.Saved = f.disk
-		if f.Guard = must(New(o)); f.Registry().Digest() != before {
+		f.Guard = must(New(o))
+		if f.Registry().Digest() != before {
 			t.Error("the registry differs after a restart")
 		}
 	})
@@ -273,7 +278,9 @@ func TestNewNodeRejectsCallersBeforeSync(t *testing.T) {
 		stolen := f.certificate(client.FirstAdmin)
 		f.change(func(c *registry.Change) { c.RevokeCertificate(stolen.Certificate.Fingerprint) })
 		member, network, o := f.Guard, &peers{}, f.opts
-		o.Peers, o.Members, o.Alive = network, func() []ring.NodeID { return []ring.NodeID{{1}} }, func(ring.NodeID) bool { return true }
+		o.Peers = network
+		o.Members = func() []ring.NodeID { return []ring.NodeID{{1}} }
+		o.Alive = func(ring.NodeID) bool { return true }
 		f.Guard = must(New(o))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -302,7 +309,8 @@ func TestAuditLog(t *testing.T) {
 			t.Errorf("after a flood and a rotation: %+v", got)
 		}
 		must(0, audit.file.Close())
-		if f.AuditAction(c, "", ""); audit.Err() == nil {
+		f.AuditAction(c, "", "")
+		if audit.Err() == nil {
 			t.Error("a line was lost unnoticed")
 		}
 	})

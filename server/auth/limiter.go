@@ -32,7 +32,8 @@ func (l *limiter) slot(key string) *time.Duration {
 
 // take records an event for key if the limit allows it, and reports whether it did.
 func (l *limiter) take(key string) bool {
-	replenishedAt, now := l.slot(key), time.Since(l.start)
+	replenishedAt := l.slot(key)
+	now := time.Since(l.start)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if *replenishedAt-now > l.tolerance {
@@ -52,7 +53,8 @@ func (l *limiter) refund(key string) {
 
 // exhausted reports whether key has reached its limit. It does not record an event.
 func (l *limiter) exhausted(key string) bool {
-	replenishedAt, now := l.slot(key), time.Since(l.start)
+	replenishedAt := l.slot(key)
+	now := time.Since(l.start)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return *replenishedAt-now > l.tolerance

@@ -143,7 +143,8 @@ func (g *Guard) Handler() rpc.Handler {
 			err = g.merge(remote.Records)
 		}
 		known := g.Registry()
-		if local.Digest = known.Digest(); len(remote.Hashes) > 0 {
+		local.Digest = known.Digest()
+		if len(remote.Hashes) > 0 {
 			local.Records = known.Except(remote.Hashes)
 		}
 		return local, err
@@ -211,9 +212,11 @@ func (g *Guard) recordSync(member ring.NodeID, at time.Time) {
 	g.lastPullMu.Lock()
 	defer g.lastPullMu.Unlock()
 	g.lastPull[member] = at
-	times, alive := []time.Time{time.Now()}, 0
+	times := []time.Time{time.Now()}
+	alive := 0
 	for _, id := range members {
-		if times = append(times, g.lastPull[id]); g.opts.Alive(id) {
+		times = append(times, g.lastPull[id])
+		if g.opts.Alive(id) {
 			alive++
 		}
 	}

@@ -64,7 +64,8 @@ func (g *Guard) verifySecret(reg *registry.Registry, c *Caller, kind registry.Ki
 	record := reg.Get(registry.Key{Kind: kind, Name: tokenID(secret)})
 	sum := sha256.Sum256([]byte(secret))
 	if subtle.ConstantTimeCompare(sum[:], []byte(record.Secret)) == 1 {
-		c.User, c.credential = reg.Owner(record), &record
+		c.User = reg.Owner(record)
+		c.credential = &record
 		return nil
 	}
 	rejection := badCredential(c.Method)
@@ -169,7 +170,8 @@ func (p *passwordVerifier) verify(ctx context.Context, reg *registry.Registry, c
 		// An unknown name may be a password typed into the wrong field, so it is not logged.
 		c.User = creds.User
 	}
-	record, from := reg.Password(creds.User), sourceKey(c.From)
+	record := reg.Password(creds.User)
+	from := sourceKey(c.From)
 	// Check this limit before the cache. Otherwise an attacker could test guesses against the cache
 	// at full speed.
 	if p.byPair.exhausted(from + " " + creds.User) {

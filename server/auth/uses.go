@@ -120,7 +120,8 @@ func (l *useLog) touch(key useKey, now time.Time) {
 // last week and expire within 37 days, ordered by expiry. It omits revoked credentials, and expired
 // ones that clients have stopped presenting. The result has at most 2,048 entries.
 func (g *Guard) RecentUses() (uses []Use) {
-	reg, now := g.Registry(), time.Now()
+	reg := g.Registry()
+	now := time.Now()
 	g.uses.mu.Lock()
 	defer g.uses.mu.Unlock()
 	for key, u := range g.uses.byKey {

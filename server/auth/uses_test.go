@@ -30,7 +30,8 @@ func TestTokenUses(t *testing.T) {
 		f.cleanUp()
 		restarted := f.opts
 		restarted.Saved = f.disk
-		if uses := must(New(restarted)).RecentUses(); len(uses) != 1 || uses[0].User != "alice" || uses[0].Credential != key.Name || uses[0].Lifetime != day {
+		uses := must(New(restarted)).RecentUses()
+		if len(uses) != 1 || uses[0].User != "alice" || uses[0].Credential != key.Name || uses[0].Lifetime != day {
 			t.Errorf("after a restart, the recent uses are %+v", uses)
 		}
 		time.Sleep(day)

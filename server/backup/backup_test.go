@@ -89,7 +89,8 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 	time.Sleep(time.Duration(1+i) * time.Millisecond) // gives concurrent requests a deterministic order
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.calls--; w.calls == 0 {
+	w.calls--
+	if w.calls == 0 {
 		w.event()
 	}
 	if err := w.fails[call.To]; err != nil && call.Method != inventoryMethod.Endpoint {
@@ -184,7 +185,9 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 				w.newEpoch(ring.NodeID{})
 				w.hold(ref, older, 0, 1, 2)
 				c.before()
-				w.calls, w.event, w.fails = n, c.event, nil
+				w.calls = n
+				w.event = c.event
+				w.fails = nil
 				if got := w.valueOf(ref); got != c.want {
 					t.Errorf("%s before request %d: got %q, want %q", c.name, n, got, c.want)
 				}
@@ -235,7 +238,8 @@ func TestInventoryOmitsFormerOwnersWithoutKeys(t *testing.T) {
 		const formerOwner = 3
 		expect := func(state string, member int, want ...uint32) {
 			t.Helper()
-			if h, err := w.members[member].handleInventory(w.t.Context(), w.epoch); err != nil || !slices.Equal(h.Rows, want) {
+			h, err := w.members[member].handleInventory(w.t.Context(), w.epoch)
+			if err != nil || !slices.Equal(h.Rows, want) {
 				t.Errorf("%s: got partitions %v and error %v, want %v", state, h.Rows, err, want)
 			}
 		}
@@ -267,7 +271,8 @@ func TestLargeValuesAreReadOnce(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const n = len(versions)
 		for combination := range n * n * n * n {
-			ref, held := object.Ref{Bucket: "b", Key: fmt.Sprint(combination)}, [...]int{combination % n, combination / n % n, combination / n / n % n, combination / n / n / n}
+			ref := object.Ref{Bucket: "b", Key: fmt.Sprint(combination)}
+			held := [...]int{combination % n, combination / n % n, combination / n / n % n, combination / n / n / n}
 			var want object.Object
 			for member, i := range held {
 				w.hold(ref, versions[i], member)
@@ -318,7 +323,8 @@ func TestPagesAndQuorums(t *testing.T) {
 			t.Errorf("the restore has left a replica with %d keys", root.Keys)
 		}
 		w.fails = map[ring.NodeID]error{w.id(0): store.ErrCorrupt, w.id(1): rpc.ErrOverloaded}
-		if _, err := newCluster(&job{Service: w.runner}).list(w.t.Context(), 0, new(listing), []string{"b"}); err == nil {
+		_, err := newCluster(&job{Service: w.runner}).list(w.t.Context(), 0, new(listing), []string{"b"})
+		if err == nil {
 			t.Error("one of three owners was accepted as a quorum")
 		}
 	})
@@ -348,7 +354,8 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 		j, err := w.runner.start(w.t.Context(), client.BackupRequest{Kind: client.JobRestore, Target: w.runner.opts.Archive.Targets[0], Rewind: true}, false)
 		w.must(j, err)
 		<-j.ended
-		if job := j.report(); job.Keys != 2 || job.InDoubt != 1 || job.Deleted != 1 || w.valueOf(ref("missing")) != "new" {
+		job := j.report()
+		if job.Keys != 2 || job.InDoubt != 1 || job.Deleted != 1 || w.valueOf(ref("missing")) != "new" {
 			t.Errorf("want a rewind that reports one key in doubt and does not delete the other: %+v", job)
 		}
 
@@ -373,10 +380,12 @@ func TestSelectReusable(t *testing.T) {
 	for i := range maxSmallParts {
 		parts = append(parts, oldPart{bytes: 10 + i, used: 10 + i})
 	}
-	if parts = selectReusable(parts); len(parts) != 1+maxSmallParts {
+	parts = selectReusable(parts)
+	if len(parts) != 1+maxSmallParts {
 		t.Errorf("%d parts are kept, want all but the one that is mostly dead", len(parts))
 	}
-	if parts = selectReusable(append(parts, oldPart{bytes: 99, used: 99})); len(parts) != 1+keptSmallParts || parts[1].bytes != 99 {
+	parts = selectReusable(append(parts, oldPart{bytes: 99, used: 99}))
+	if len(parts) != 1+keptSmallParts || parts[1].bytes != 99 {
 		t.Errorf("got %v, want the largest", parts)
 	}
 }
@@ -384,7 +393,8 @@ func TestSelectReusable(t *testing.T) {
 func TestRateLimit(t *testing.T) {
 	for _, c := range []struct{ cores, own, heard, seconds float64 }{{2, 0, 0, 10}, {2, 0.5, 0, 166}, {64, 0.5, 0, 50}, {4, 0, 0.5, 83}, {4, 0.1, 1, 200}} {
 		synctest.Test(t, func(t *testing.T) {
-			p, began := newRateLimiter(1000, int(c.cores), func() float64 { return c.own }), time.Now()
+			p := newRateLimiter(1000, int(c.cores), func() float64 { return c.own })
+			began := time.Now()
 			for range 1000 {
 				p.reported.Observe(c.heard)
 				_ = p.wait(t.Context(), 10)
@@ -414,7 +424,8 @@ func TestBackupSelectionForRestore(t *testing.T) {
 		{client.BackupRequest{At: at(9)}, ""},
 		{client.BackupRequest{Backup: "running"}, ""},
 	} {
-		if got, err := selectForRestore(all, c.request); (err != nil) != (c.want == "") || err == nil && got.ID != c.want {
+		got, err := selectForRestore(all, c.request)
+		if (err != nil) != (c.want == "") || err == nil && got.ID != c.want {
 			t.Errorf("%+v: got %q, %v; want %q", c.request, got.ID, err, c.want)
 		}
 	}

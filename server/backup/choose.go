@@ -27,7 +27,8 @@ func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Bac
 		return b, reject(ErrTarget, "%s; to restore a different backup, specify its ID", b.Error)
 	}
 	for _, name := range r.Buckets {
-		if from, _ := parseRename(name); !slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == from }) {
+		from, _ := parseRename(name)
+		if !slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == from }) {
 			return b, reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show", b.ID, from)
 		}
 	}

@@ -79,7 +79,8 @@ func (j *job) create(ctx context.Context) (err error) {
 		c.onlyBuckets = append(c.onlyBuckets, c.registry.Find(name).StoredName())
 	}
 	// If only some of the buckets are missing, the others are still saved and the error is reported afterwards.
-	if names := c.manifest.SelectedBuckets; len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return c.bucketMayExist(ctx, name) }) {
+	names := c.manifest.SelectedBuckets
+	if len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return c.bucketMayExist(ctx, name) }) {
 		return fmt.Errorf("bucket %s does not exist (it is not declared and has no keys), so no backup was created; see starling bucket ls", names[0])
 	}
 	if err := c.run(ctx); err != nil {
@@ -137,7 +138,8 @@ func (c *backupRun) run(ctx context.Context) error {
 	saved := make(chan struct{})
 	g.Go(func() error {
 		defer close(saved)
-		if err := c.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) }); err != nil {
+		err := c.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) })
+		if err != nil {
 			return err
 		}
 		if err := c.markInDoubt(ctx); err != nil {
@@ -172,9 +174,11 @@ func (c *backupRun) snapshot() archive.Manifest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.manifest
-	m.Updated, m.Partitions = client.Time{Time: c.opts.Now()}, slices.Clone(m.Partitions)
+	m.Updated = client.Time{Time: c.opts.Now()}
+	m.Partitions = slices.Clone(m.Partitions)
 	for _, p := range m.Parts() {
-		if m.StoredBytes += int64(p.FileBytes); strings.HasPrefix(p.Name, m.ID) {
+		m.StoredBytes += int64(p.FileBytes)
+		if strings.HasPrefix(p.Name, m.ID) {
 			m.NewBytes += int64(p.FileBytes)
 		}
 	}
@@ -199,23 +203,27 @@ func (c *backupRun) finalizeManifest() {
 			if r.Link.Exists() {
 				r.Link = r.Link.Removed() // A restore needs to know only that there was a link.
 			}
-			if records[r.Name] = r; r.Declared {
+			records[r.Name] = r
+			if r.Declared {
 				c.totals.add(r.StoredName(), 0, 0)
 			}
 		}
 	}
 	m.Registry = slices.SortedFunc(maps.Values(records), func(a, b bucket.Record) int { return cmp.Compare(a.Name, b.Name) })
 	for stored, b := range c.totals {
-		if b.Name, _, _ = bucket.ParseStoredName(stored); c.dropped[stored] {
+		b.Name, _, _ = bucket.ParseStoredName(stored)
+		if c.dropped[stored] {
 			c.addNote("Bucket %s was dropped during the backup and is not included.", b.Name)
 			continue
 		}
 		b.Conflicts = m.Registry.Find(b.Name).Properties.Mode.String()
-		m.Buckets, m.Keys = append(m.Buckets, b), m.Keys+b.Keys
+		m.Buckets = append(m.Buckets, b)
+		m.Keys = m.Keys + b.Keys
 	}
 	slices.SortFunc(m.Buckets, func(a, b client.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
 	m.Epoch = c.opts.Replica.View().Epoch()
-	m.Unavailable, m.MaxUnavailable = c.missedNames(), c.maxMissed
+	m.Unavailable = c.missedNames()
+	m.MaxUnavailable = c.maxMissed
 	c.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.", words.Count(c.maxMissed, "node")))
 }
 
@@ -284,7 +292,8 @@ func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*li
 		}
 		old := oldPart{Part: p, items: items}
 		for i, it := range items {
-			if old.bytes += it.Size(); p.IsLive(i) {
+			old.bytes += it.Size()
+			if p.IsLive(i) {
 				old.used += it.Size()
 			}
 		}

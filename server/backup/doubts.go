@@ -81,7 +81,8 @@ func (c *backupRun) markInDoubt(ctx context.Context) error {
 		}
 	}
 	slices.SortFunc(m.Doubts.Keys, slices.Compare)
-	m.PartitionsInDoubt, m.KeysInDoubt = len(d.partitions)+len(d.linearizable), len(m.Doubts.Keys)
+	m.PartitionsInDoubt = len(d.partitions) + len(d.linearizable)
+	m.KeysInDoubt = len(m.Doubts.Keys)
 	c.noteInDoubt(m.Backup, "See starling doctor.")
 	return nil
 }

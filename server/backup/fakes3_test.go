@@ -87,7 +87,8 @@ func (s *fakeS3) RoundTrip(r *http.Request) (*http.Response, error) {
 		delete(s.objects, key)
 		return s3Response(http.StatusNoContent, ""), nil
 	case r.Method == http.MethodPut && !r.URL.Query().Has("retention"):
-		if s.objects[key] = (&s3Object{content: body, header: r.Header}); s.retention > 0 {
+		s.objects[key] = (&s3Object{content: body, header: r.Header})
+		if s.retention > 0 {
 			s.objects[key].lockedUntil = time.Now().Add(s.retention)
 		}
 	case o == nil:

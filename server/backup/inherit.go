@@ -40,12 +40,14 @@ func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) m
 	for _, p := range parts {
 		total += float64(p.FileBytes)
 	}
-	budget, due := max(minVerifyBytes, total*period.Seconds()/verifyCycle.Seconds()), map[string]bool{}
+	budget := max(minVerifyBytes, total*period.Seconds()/verifyCycle.Seconds())
+	due := map[string]bool{}
 	for _, p := range parts {
 		if budget <= 0 && verified(p) > now.Add(-verifyCycle).Unix() {
 			break
 		}
-		due[p.Name], budget = true, budget-float64(p.FileBytes)
+		due[p.Name] = true
+		budget = budget - float64(p.FileBytes)
 	}
 	return due
 }

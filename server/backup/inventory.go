@@ -59,7 +59,8 @@ func callMember[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], 
 // callMembers sends a request to each member concurrently. The responses and errors are in the
 // order of ids.
 func callMembers[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], ids []ring.NodeID, request func(ring.NodeID) Q) ([]A, []error) {
-	responses, errs := make([]A, len(ids)), make([]error, len(ids))
+	responses := make([]A, len(ids))
+	errs := make([]error, len(ids))
 	var wg sync.WaitGroup
 	for i, id := range ids {
 		q := request(id)
@@ -94,7 +95,8 @@ type locations [formerRows + 1][]ring.NodeID
 // locate returns the members that may store data of a partition. It returns errNoQuorum if so many
 // owners are unavailable that a quorum write could exist only on them.
 func (v *inventory) locate(partition uint32) (at locations, err error) {
-	pl, leaving := v.view.Placement(int(partition)), false
+	pl := v.view.Placement(int(partition))
+	leaving := false
 	for id := range v.members {
 		leaving = leaving || v.view.IsDraining(id)
 	}
@@ -214,7 +216,8 @@ func (c *cluster) step(ctx context.Context, do func(*inventory) error) error {
 		case errors.Is(err, errNoQuorum):
 			clear(c.excluded)
 		case failed != nil:
-			if failures[failed.id]++; failures[failed.id] >= maxFailures {
+			failures[failed.id]++
+			if failures[failed.id] >= maxFailures {
 				c.excluded[failed.id] = exclusion{time.Now().Add(exclusionPeriod), failed}
 			}
 		}

@@ -101,7 +101,8 @@ func (j *job) perform(ctx context.Context, work func(context.Context) error) {
 		s.State, s.Error = client.JobFailed, err.Error()
 		log.Warn("backup job failed", "err", err, "notes", s.Notes)
 	default:
-		if s.State, s.Error = client.JobInterrupted, cause.Error(); cause == errCanceled {
+		s.State, s.Error = client.JobInterrupted, cause.Error()
+		if cause == errCanceled {
 			s.State = client.JobCanceled
 		}
 		log.Info("backup job ended early", "why", cause)
@@ -121,7 +122,8 @@ func (j *job) report() client.BackupJob {
 	j.statusMu.Lock()
 	defer j.statusMu.Unlock()
 	s := j.status
-	if s.ReadBytes = j.readBytes.Load(); j.archive != nil {
+	s.ReadBytes = j.readBytes.Load()
+	if j.archive != nil {
 		s.FetchedBytes, s.SentBytes = j.archive.Traffic()
 	}
 	return s
@@ -148,7 +150,8 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 		transient := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
 		if pause == maxRetryDelay { // Only report errors that have persisted for several attempts.
 			j.update(func(s *client.BackupJob) {
-				if s.Error = ""; transient {
+				s.Error = ""
+				if transient {
 					s.Error = err.Error()
 				}
 			})

@@ -120,13 +120,15 @@ func (s *Service) handleRoot(_ context.Context, layout ring.PartitionVersion) (s
 }
 
 func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, error) {
-	page, size := keysPage{Next: merkle.Leaves}, 0
+	page := keysPage{Next: merkle.Leaves}
+	size := 0
 	add := func(l store.LeafHashes) bool {
 		for _, d := range l.Keys {
 			size += keyCost + len(d.Ref.Key)
 		}
 		l.Keys = slices.DeleteFunc(l.Keys, func(d store.KeyHash) bool { return len(q.Buckets) > 0 && !slices.Contains(q.Buckets, d.Ref.Bucket) })
-		if page.Leaves = append(page.Leaves, l); size >= s.pageBytes || ctx.Err() != nil {
+		page.Leaves = append(page.Leaves, l)
+		if size >= s.pageBytes || ctx.Err() != nil {
 			page.Next = l.Leaf + 1
 			return false
 		}
@@ -155,7 +157,8 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 				if h.Ref.Partition != q.Partition.Partition || len(page.Refs) == min(batchKeys, s.pageBytes/keyCost) {
 					break
 				}
-				page.Target, page.Refs = t.Target, append(page.Refs, h.Ref)
+				page.Target = t.Target
+				page.Refs = append(page.Refs, h.Ref)
 			}
 		}
 		return nil
@@ -168,11 +171,13 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 	if q.Hints {
 		valid, objects = canReadHints, s.mergedHints(q.Refs)
 	}
-	page, size := readPage{Pressure: int(math.Ceil(min(s.opts.Pressure(), 1) * fullPressure))}, 0
+	page := readPage{Pressure: int(math.Ceil(min(s.opts.Pressure(), 1) * fullPressure))}
+	size := 0
 	err := s.withPlacementCheck(valid, q.Partitions, func() error {
 		for o, err := range objects {
 			page.Objects = append(page.Objects, o)
-			if size += o.Size(); err != nil || size >= s.pageBytes {
+			size += o.Size()
+			if err != nil || size >= s.pageBytes {
 				return err
 			}
 		}

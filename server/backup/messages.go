@@ -134,7 +134,8 @@ func codeKeysPage(c *rpc.Codec, p *keysPage) {
 		rpc.Number(c, 1, &l.Leaf, merkle.Leaves-1)
 		rpc.List(c, 2, &l.Keys, math.MaxInt32, func(c *rpc.Codec, d *store.KeyHash) {
 			c.Ref(&d.Ref)
-			if c.Fixed(4, &d.Hash); d.Hash == 0 {
+			c.Fixed(4, &d.Hash)
+			if d.Hash == 0 {
 				c.FailMessage("key has no hash")
 			}
 		})

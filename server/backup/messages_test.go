@@ -12,7 +12,9 @@ import (
 )
 
 func messages() []rpctest.Message {
-	claim, ref, dot := ring.PartitionVersion{Partition: 7, PlacementHash: 1 << 60}, object.Ref{Partition: 7, Bucket: "b", Key: "k"}, version.Dot{Actor: 1, Seq: 2}
+	claim := ring.PartitionVersion{Partition: 7, PlacementHash: 1 << 60}
+	ref := object.Ref{Partition: 7, Bucket: "b", Key: "k"}
+	dot := version.Dot{Actor: 1, Seq: 2}
 	o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
 	return []rpctest.Message{
 		rpctest.Of("inventory-request", 3, inventoryMethod.Request),

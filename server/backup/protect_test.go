@@ -47,7 +47,9 @@ func TestObjectLockCoversInheritedParts(t *testing.T) {
 		})
 	}
 	withFakeS3(t, "hidden", func(s *site) {
-		s.s3.versioned, s.s3.retention, s.s3.hidesLocks = true, day, true
+		s.s3.versioned = true
+		s.s3.retention = day
+		s.s3.hidesLocks = true
 		s.backUp(full, "s3:GetObjectRetention")
 	})
 }
@@ -99,7 +101,8 @@ func TestPrivateCertificateAuthority(t *testing.T) {
 	} {
 		s.config.S3CAFile = c.setting
 		t.Setenv("AWS_CA_BUNDLE", c.variable)
-		if job := s.try(client.BackupRequest{Kind: client.JobPrune}, false); (job.Error == "") != (c.want == "") || !strings.Contains(job.Error, c.want) {
+		job := s.try(client.BackupRequest{Kind: client.JobPrune}, false)
+		if (job.Error == "") != (c.want == "") || !strings.Contains(job.Error, c.want) {
 			t.Errorf("%+v: got %+v", c, job)
 		}
 	}

@@ -26,7 +26,8 @@ func (j *job) retention(all []client.Backup) (archive.Retention, error) {
 		if len(r.Cluster) >= shortClusterID && strings.HasPrefix(b.Cluster, r.Cluster) && !slices.Contains(matches, b.Cluster) {
 			matches = append(matches, b.Cluster)
 		}
-		if short := fmt.Sprintf("%.*s", shortClusterID, b.Cluster); b.Cluster != "" && b.Cluster != keep.Cluster && !slices.Contains(others, short) {
+		short := fmt.Sprintf("%.*s", shortClusterID, b.Cluster)
+		if b.Cluster != "" && b.Cluster != keep.Cluster && !slices.Contains(others, short) {
 			others = append(others, short)
 		}
 	}

@@ -220,7 +220,8 @@ func TestPruneReportsOldVersions(t *testing.T) {
 			for _, s.s3.versioned = range []bool{false, true} {
 				s.backUp(full)
 				job := s.succeeds(keepOne)
-				if warns := len(job.Notes) == 1 && strings.Contains(job.Notes[0], "old versions"); warns != s.s3.versioned || warns != (job.FreedBytes == 0) {
+				warns := len(job.Notes) == 1 && strings.Contains(job.Notes[0], "old versions")
+				if warns != s.s3.versioned || warns != (job.FreedBytes == 0) {
 					s.t.Errorf("with versioning %v: %+v", s.s3.versioned, job)
 				}
 			}

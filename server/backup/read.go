@@ -66,7 +66,9 @@ func (c *cluster) listHints(ctx context.Context, id ring.NodeID, pv ring.Partiti
 			return err
 		}
 		for _, ref := range page.Refs {
-			keys[ref], q.Target, q.After = disputed, page.Target, ref
+			keys[ref] = disputed
+			q.Target = page.Target
+			q.After = ref
 		}
 	}
 }
@@ -82,7 +84,8 @@ func (c *cluster) listRows(ctx context.Context, ids []ring.NodeID, q keysRequest
 		var root uint64
 		// Skip a member whose root matches the listing or an earlier member, because it has no new
 		// keys.
-		if q.Known, root = first.sums(); roots[i] == root || slices.Contains(roots[:i], roots[i]) {
+		q.Known, root = first.sums()
+		if roots[i] == root || slices.Contains(roots[:i], roots[i]) {
 			continue
 		}
 		leaves, err := c.fetchDifferingLeaves(ctx, id, q)
@@ -127,7 +130,8 @@ func (c *cluster) fetchDifferingLeaves(ctx context.Context, id ring.NodeID, q ke
 		if err != nil {
 			return nil, err
 		}
-		leaves, q.FirstLeaf = append(leaves, page.Leaves...), page.Next
+		leaves = append(leaves, page.Leaves...)
+		q.FirstLeaf = page.Next
 		c.readBytes.Add(int64(page.ReadBytes))
 		if err := c.limiter.wait(ctx, indexCost*page.ReadBytes); err != nil {
 			return nil, err
@@ -160,7 +164,8 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 		}
 	}
 	r = readResult{objects: make([]object.Object, len(refs)), unconfirmed: make([]bool, len(refs))}
-	seen, n := make([]bool, len(refs)), len(refs)
+	seen := make([]bool, len(refs))
+	n := len(refs)
 	for _, round := range readRounds {
 		requested := map[ring.NodeID][]int{} // For each member, the indexes in refs to request.
 		for i, ref := range refs[:n] {
@@ -192,7 +197,8 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 				r.bulk += max(o.Size()-bulkThreshold, 0)
 				if round.location == replicaRows {
 					_, unsynced := slices.BinarySearch(page.Unsynced, uint32(k))
-					r.unconfirmed[i], seen[i] = r.unconfirmed[i] || unsynced && !o.Absent() || seen[i] && !o.Equal(r.objects[i]), true
+					r.unconfirmed[i] = r.unconfirmed[i] || unsynced && !o.Absent() || seen[i] && !o.Equal(r.objects[i])
+					seen[i] = true
 				}
 				// The merge cannot fail, because the vector in the request came from r.objects[i].
 				r.objects[i], _ = object.MergeOmitted(r.objects[i], o, r.objects[i].Vector)

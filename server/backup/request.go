@@ -37,7 +37,9 @@ func invalid(format string, args ...any) error { return reject(ErrInvalid, forma
 
 // validateRequest performs the checks that do not depend on the contents of the target.
 func validateRequest(r client.BackupRequest) error {
-	create, prune, restore := r.Kind == client.JobCreate, r.Kind == client.JobPrune, r.Kind == client.JobRestore
+	create := r.Kind == client.JobCreate
+	prune := r.Kind == client.JobPrune
+	restore := r.Kind == client.JobRestore
 	switch {
 	case !create && !prune && !restore && r.Kind != client.JobVerify:
 		return invalid("kind must be create, verify, prune or restore")

@@ -72,7 +72,8 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	defer r.noteMissed("Anti-entropy will bring them up to date.")
 	parts := m.Parts()
 	j.update(func(s *client.BackupJob) {
-		if s.Total = len(parts); j.request.Rewind {
+		s.Total = len(parts)
+		if j.request.Rewind {
 			s.Total += j.partitions()
 		}
 	})
@@ -145,7 +146,8 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 		}
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).StoredName())
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return fmt.Errorf("check whether bucket %s is empty: %w", to, err)
 		}
 		r.used[to] = !empty
@@ -160,7 +162,8 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 	for _, name := range dropped {
 		r.addNote("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.", name)
 	}
-	g, r.destinations = known, map[string]*destination{}
+	g = known
+	r.destinations = map[string]*destination{}
 	for _, name := range names {
 		from, to := parseRename(name)
 		saved, present := r.manifest.Registry.Find(from), g.Find(to)
@@ -207,7 +210,8 @@ func (r *restoreRun) refreshDestinations(committed bucket.Registry) {
 
 // clampQuorums returns p with its quorums lowered to at most the given number of replicas.
 func clampQuorums(p bucket.Properties, replicas int) bucket.Properties {
-	p.R, p.W = min(p.R, uint32(replicas)), min(p.W, uint32(replicas))
+	p.R = min(p.R, uint32(replicas))
+	p.W = min(p.W, uint32(replicas))
 	if slices.Index([]string{"one", "two", "three"}, p.Level) >= replicas {
 		p.Level = "all"
 	}
@@ -260,7 +264,8 @@ const maxNamesInMemory = 16 << 20
 // processes the cluster's partitions in ranges. The backup may be partitioned differently, so all
 // of its indexes are read for each range.
 func (r *restoreRun) deleteKeysNotInBackup(ctx context.Context) error {
-	byStored, storedAs := map[string]*destination{}, map[string]string{}
+	byStored := map[string]*destination{}
+	storedAs := map[string]string{}
 	for saved, b := range r.destinations {
 		stored, err := r.storedName(b)
 		if err != nil {
@@ -281,7 +286,8 @@ func (r *restoreRun) deleteKeysNotInBackup(ctx context.Context) error {
 			}
 			var others []savedKey
 			for ref := range present {
-				if _, saved := slices.BinarySearch(names, ring.Hash(ref.Bucket, ref.Key)); !saved && byStored[ref.Bucket] != nil {
+				_, saved := slices.BinarySearch(names, ring.Hash(ref.Bucket, ref.Key))
+				if !saved && byStored[ref.Bucket] != nil {
 					others = append(others, savedKey{dest: byStored[ref.Bucket], key: ref.Key})
 				}
 			}
@@ -305,7 +311,8 @@ func (r *restoreRun) savedNames(ctx context.Context, storedAs map[string]string,
 		defer mu.Unlock()
 		for i, it := range items {
 			stored, restored := storedAs[it.Bucket]
-			if p := ring.Partition(stored, it.Key, r.partitions()); restored && parts[n].IsLive(i) && first <= p && p < end {
+			p := ring.Partition(stored, it.Key, r.partitions())
+			if restored && parts[n].IsLive(i) && first <= p && p < end {
 				names = append(names, ring.Hash(stored, it.Key))
 			}
 		}

@@ -37,7 +37,8 @@ func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
 		// still count as its own. They have the mode siblings, so a restore never merges them.
 		saved.Era = present.Era
 	}
-	d, m := &destination{present, saved.StoredName(), r.restorer}, r.manifest
+	d := &destination{present, saved.StoredName(), r.restorer}
+	m := r.manifest
 	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved), uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
 	return d
 }
@@ -88,7 +89,8 @@ func (r *restoreRun) decide(k savedKey, want, have datatype.View, known bool) ou
 // the key must have afterwards.
 func (r *restoreRun) resolve(k savedKey, stored object.Object) (outcome, object.Object, error) {
 	mode, restorer := k.dest.Properties.Mode, k.dest.restorer
-	want, have := datatype.Read(mode, k.object, restorer.NowMS), datatype.Read(mode, stored, restorer.NowMS)
+	want := datatype.Read(mode, k.object, restorer.NowMS)
+	have := datatype.Read(mode, stored, restorer.NowMS)
 	result := r.decide(k, want, have, !stored.Absent())
 	if len(want.Live) > 0 {
 		switch next, merge := restorer.Merge(mode, stored, k.object); {

@@ -99,7 +99,8 @@ func (k *scheduler) tick(ctx context.Context) error {
 	if len(notSharing) > 0 {
 		err = fmt.Errorf("%s is not shared with %s", k.opts.Archive.Targets[0], words.List(notSharing))
 	}
-	if k.seen = current; current.last.After(k.failedAt) {
+	k.seen = current
+	if current.last.After(k.failedAt) {
 		k.failure = nil
 	}
 	switch {
@@ -111,7 +112,8 @@ func (k *scheduler) tick(ctx context.Context) error {
 	default:
 		k.health.Store(&Health{Last: current.last, Err: cmp.Or(err, k.failure)})
 		k.pollsWaited, k.failure = 0, k.backUp(ctx)
-		if k.failedAt = k.opts.Now(); k.failure != nil {
+		k.failedAt = k.opts.Now()
+		if k.failure != nil {
 			k.pollsWaited = -2 * pollsPerMember // Back off, so that other members get a turn.
 		}
 	}
@@ -134,7 +136,8 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 	s.live = k.members(k.opts.Membership.Alive)
 	up := map[string]bool{}
 	for _, id := range s.live {
-		if up[k.opts.PeerName(id)] = true; !marked[id.String()] {
+		up[k.opts.PeerName(id)] = true
+		if !marked[id.String()] {
 			s.unmarked = append(s.unmarked, k.opts.PeerName(id))
 		}
 	}

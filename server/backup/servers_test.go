@@ -95,7 +95,8 @@ func (r realServer) start(t *testing.T) runningServer {
 	if _, err := exec.LookPath(r.program); err != nil {
 		skiptest.Missing(t, "%s (conda-forge: %s)", r.program, r.condaPackage)
 	}
-	dir, ports := t.TempDir(), map[int]int{}
+	dir := t.TempDir()
+	ports := map[int]int{}
 	port := func(i int) int {
 		if ports[i] == 0 {
 			ports[i] = freePort(t)
@@ -169,7 +170,8 @@ func (r runningServer) flipBit(text string) (changed int, err error) {
 func TestRealServers(t *testing.T) {
 	for _, server := range realServers {
 		t.Run(server.program, func(t *testing.T) {
-			r, plain := server.start(t), minio.MakeBucketOptions{}
+			r := server.start(t)
+			plain := minio.MakeBucketOptions{}
 			r.run(t, "life-cycle", plain, func(s *site, _ string) {
 				s.config.S3StorageClass = "REDUCED_REDUNDANCY"
 				s.backUp(full)
@@ -185,7 +187,8 @@ func TestRealServers(t *testing.T) {
 				s.config.S3Encryption = "AES256"
 				s.addKey("value")
 				job := s.try(full, false)
-				if report := fmt.Sprint(job.Error, job.Notes); !strings.Contains(report, server.encryption) || server.encryption == "" && report != "[]" {
+				report := fmt.Sprint(job.Error, job.Notes)
+				if !strings.Contains(report, server.encryption) || server.encryption == "" && report != "[]" {
 					s.t.Errorf("got %+v, want %q", job, server.encryption)
 				}
 			})
@@ -238,7 +241,9 @@ func (r runningServer) testObjectLock(s *site, bucket string) {
 		job := s.succeeds(incremental)
 		ids = append(ids, job.Backup)
 		for _, id := range ids {
-			if part, manifest := lockedUntil(partOf(id)), lockedUntil(manifestOf(job.Backup)); part.Before(manifest) || len(job.Notes) > 0 {
+			part := lockedUntil(partOf(id))
+			manifest := lockedUntil(manifestOf(job.Backup))
+			if part.Before(manifest) || len(job.Notes) > 0 {
 				s.t.Errorf("a part is locked until %v, and the manifest until %v: %+v", part, manifest, job)
 			}
 		}

@@ -302,7 +302,8 @@ func (s *Service) handleJobs(_ context.Context, toCancel string) (string, error)
 	var reports []client.BackupJob
 	for _, j := range s.ownJobs() {
 		report := j.report()
-		if reports = append(reports, report); report.ID == toCancel {
+		reports = append(reports, report)
+		if report.ID == toCancel {
 			j.cancel(errCanceled)
 		}
 	}

@@ -38,7 +38,8 @@ type badFiles map[string]error
 // read must therefore have no effect if it fails in that way.
 func eachFile(ctx context.Context, names []string, read func(ctx context.Context, i int) error) (badFiles, error) {
 	var mu sync.Mutex // Guards bad and undelivered.
-	bad, pending := badFiles{}, make([]int, len(names))
+	bad := badFiles{}
+	pending := make([]int, len(names))
 	for i := range pending {
 		pending[i] = i
 	}
@@ -177,14 +178,16 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 		return err
 	}
 	// neededBy has the same keys as badFiles.
-	bad, neededBy := badFiles{}, map[string][]string{}
+	bad := badFiles{}
+	neededBy := map[string][]string{}
 	var parts []archive.Part
 	for _, b := range backups {
 		m, badManifest, err := j.readManifest(ctx, b.ID)
 		if err != nil {
 			return err
 		}
-		if neededBy[b.ID] = []string{b.ID}; m == nil {
+		neededBy[b.ID] = []string{b.ID}
+		if m == nil {
 			maps.Copy(bad, badManifest)
 			continue
 		}
@@ -244,7 +247,8 @@ func (j *job) markIntact(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	if err := runConcurrently(ctx, len(names), func(ctx context.Context, i int) error { return j.archive.MarkIntact(ctx, names[i]) }); err != nil {
+	err := runConcurrently(ctx, len(names), func(ctx context.Context, i int) error { return j.archive.MarkIntact(ctx, names[i]) })
+	if err != nil {
 		return fmt.Errorf("record that files which were marked as damaged are intact: %w", err)
 	}
 	j.addNote("%s marked as damaged, but %s intact now.", words.Count(len(names), "file")+words.ChooseForm(len(names), " was", " were"), words.ChooseForm(len(names), "is", "are"))

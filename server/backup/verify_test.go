@@ -126,7 +126,8 @@ func TestDamageWithoutVerification(t *testing.T) {
 		s.backUp(full)
 		damages["deleted"](s.s3, partOf(s.backUp(full)))
 		before := maps.Clone(s.s3.objects)
-		if job := s.succeeds(client.BackupRequest{Kind: client.JobPrune, Keep: 1, DryRun: true}); len(job.Pruned) > 0 || !maps.Equal(before, s.s3.objects) {
+		job := s.succeeds(client.BackupRequest{Kind: client.JobPrune, Keep: 1, DryRun: true})
+		if len(job.Pruned) > 0 || !maps.Equal(before, s.s3.objects) {
 			s.t.Errorf("the dry run changed the target, or would remove the intact backup: %+v", job)
 		}
 	})
@@ -147,7 +148,8 @@ func TestScheduleReplacesInheritedParts(t *testing.T) {
 		s.addKey("value")
 		damages["changed"](s.s3, partOf(s.succeeds(client.BackupRequest{Kind: client.JobCreate}).Backup))
 		s.fails(verifyAll)
-		if seen, err := (&scheduler{Service: s.runner}).poll(s.t.Context()); err != nil || !seen.last.IsZero() || seen.running {
+		seen, err := (&scheduler{Service: s.runner}).poll(s.t.Context())
+		if err != nil || !seen.last.IsZero() || seen.running {
 			s.t.Errorf("got %+v, %v", seen, err)
 		}
 	})
@@ -155,7 +157,8 @@ func TestScheduleReplacesInheritedParts(t *testing.T) {
 
 func TestEveryPartIsVerifiedInEachCycle(t *testing.T) {
 	const period, count = 6 * time.Hour, 2800
-	now, parts := time.Unix(1e9, 0), map[string]archive.Part{}
+	now := time.Unix(1e9, 0)
+	parts := map[string]archive.Part{}
 	for i := range count {
 		parts[fmt.Sprint(i)] = archive.Part{Name: fmt.Sprint(i), FileBytes: archive.PartBytes, Verified: now.Unix()}
 	}
@@ -201,7 +204,8 @@ func TestUndeliverablePartsDoNotDelayOthers(t *testing.T) {
 			lost = append(lost, partOf(s.backUp(incremental)))
 		}
 		intact := partOf(s.backUp(incremental))
-		began, reached := time.Now(), time.Duration(0)
+		began := time.Now()
+		reached := time.Duration(0)
 		s.s3.failDownloads(func(r *http.Request) *http.Response {
 			if strings.HasSuffix(r.URL.Path, intact) {
 				reached = time.Since(began)
@@ -209,7 +213,8 @@ func TestUndeliverablePartsDoNotDelayOthers(t *testing.T) {
 			}
 			return brokenOff()
 		}, append(lost, intact)...)
-		if job := s.fails(s.restoreCopy(), "8 files are missing, damaged"); job.Keys != 1 || reached > time.Second || time.Since(began) > 10*time.Second {
+		job := s.fails(s.restoreCopy(), "8 files are missing, damaged")
+		if job.Keys != 1 || reached > time.Second || time.Since(began) > 10*time.Second {
 			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v", reached, time.Since(began), job)
 		}
 		s.expectStates(strings.TrimSpace(strings.Repeat("damaged ", 2*workers+1)))
@@ -245,7 +250,8 @@ func TestHangingDownloadsDoNotDelayOthers(t *testing.T) {
 			lost = append(lost, partOf(s.backUp(incremental)))
 		}
 		intact := partOf(s.backUp(incremental))
-		began, reached := time.Now(), time.Duration(0)
+		began := time.Now()
+		reached := time.Duration(0)
 		s.s3.failDownloads(func(r *http.Request) *http.Response {
 			if strings.HasSuffix(r.URL.Path, intact) {
 				reached = time.Since(began)
@@ -253,7 +259,8 @@ func TestHangingDownloadsDoNotDelayOthers(t *testing.T) {
 			}
 			return s.s3.slowDownload(r, intact, time.Hour, 1)
 		}, append(lost, intact)...)
-		if job := s.fails(s.restoreCopy(), lost[0]+" is damaged", "no data"); job.Keys != 1 || reached > 3*time.Second || time.Since(began) > 90*time.Second {
+		job := s.fails(s.restoreCopy(), lost[0]+" is damaged", "no data")
+		if job.Keys != 1 || reached > 3*time.Second || time.Since(began) > 90*time.Second {
 			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v", reached, time.Since(began), job)
 		}
 		s.expectStates(strings.TrimSpace(strings.Repeat("damaged ", workers+1)))
@@ -318,7 +325,8 @@ func TestTemporaryFailuresAreNotDamage(t *testing.T) {
 	withFakeS3(t, "before the job starts", func(s *site) {
 		failures := 0
 		s.s3.fault = func(*http.Request, string) *http.Response {
-			if failures++; failures <= 4 {
+			failures++
+			if failures <= 4 {
 				return brokenOff()
 			}
 			return nil

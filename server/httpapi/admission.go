@@ -41,7 +41,8 @@ func (s *Server) enter(q *keyRequest) *problem {
 	if q.params.wait > 0 || q.op == opChanges {
 		return s.enterWaiter(q)
 	}
-	if q.admitted = s.admission.enter(); !q.admitted {
+	q.admitted = s.admission.enter()
+	if !q.admitted {
 		s.metrics.countRejection(limitRequests)
 		return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d concurrent requests.", s.opts.MaxInflight))
 	}

@@ -123,7 +123,10 @@ func TestAdmissionLimitsHoldUnderConcurrency(t *testing.T) {
 func TestBytesInFlight(t *testing.T) {
 	kv := newHeldKV(8)
 	f := serve(t, func(o *Options) {
-		o.KV, o.MaxInflight, o.MaxInflightBytes, o.MaxValueBytes = kv, 4, 100_000, 100_000
+		o.KV = kv
+		o.MaxInflight = 4
+		o.MaxInflightBytes = 100_000
+		o.MaxValueBytes = 100_000
 		o.DefaultTimeout = time.Minute // The blocked requests must not time out.
 	})
 	put := func(body string, headers ...string) <-chan *answer {
@@ -240,7 +243,8 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 	for range 5 {
 		conn := f.dial()
 		start := time.Now()
-		if _, err := io.WriteString(conn, "PUT "+testKey+" HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n"); err != nil {
+		_, err := io.WriteString(conn, "PUT "+testKey+" HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n")
+		if err != nil {
 			t.Fatal(err)
 		}
 		f.receive(bufio.NewReader(conn), "PUT").wantProblem(503, "overloaded")
@@ -288,7 +292,8 @@ func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 			if tt.head == chunks {
 				sent = inChunks
 			}
-			if _, err := io.Copy(conn, io.MultiReader(strings.NewReader(request), strings.NewReader(sent))); err != nil {
+			_, err := io.Copy(conn, io.MultiReader(strings.NewReader(request), strings.NewReader(sent)))
+			if err != nil {
 				t.Errorf("%s, HTTP/%s: the connection ended while the body was sent: %v", tt.request, version, err)
 			} else {
 				f.receive(bufio.NewReader(conn), request).want(tt.status)
@@ -469,10 +474,12 @@ func TestRejectionsForLackOfMemoryThrottleBackgroundWork(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m.countRejection(limitWaiters); congestion.Level() != 0 {
+		m.countRejection(limitWaiters)
+		if congestion.Level() != 0 {
 			t.Error("the limit on waiting requests counts as overload")
 		}
-		if m.countRejection(limitBytes); congestion.Level() != throttle.MaxLevel {
+		m.countRejection(limitBytes)
+		if congestion.Level() != throttle.MaxLevel {
 			t.Errorf("the congestion level is %d, want %d", congestion.Level(), throttle.MaxLevel)
 		}
 	})

@@ -40,7 +40,8 @@ type secured struct {
 
 func secure(t *testing.T, level certs.Level, change ...func(*Options)) *secured {
 	t.Helper()
-	s, path := &secured{ca: certstest.New(t)}, filepath.Join(t.TempDir(), "audit")
+	s := &secured{ca: certstest.New(t)}
+	path := filepath.Join(t.TempDir(), "audit")
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -177,7 +178,8 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 			}
 			var row []string
 			for _, c := range callers {
-				status, lines := s.ask(method, target, body, c.header).status, s.audited()
+				status := s.ask(method, target, body, c.header).status
+				lines := s.audited()
 				row = append(row, fmt.Sprint(c.name, " ", status))
 				want, got, wantLines := "allowed", "allowed", 1
 				switch {
@@ -207,7 +209,8 @@ func TestDenialDoesNotRevealKeyExistence(t *testing.T) {
 	s := secure(t, certs.Require)
 	s.ask("PUT", "/v1/buckets/b/keys/here", "v", s.user("writer", time.Hour, "write b")).want(204)
 	for _, who := range []string{"", s.user("reader", time.Hour, "read b/public/")} {
-		here, gone := s.ask("GET", "/v1/buckets/b/keys/here", "", who), s.ask("GET", "/v1/buckets/b/keys/gone", "", who)
+		here := s.ask("GET", "/v1/buckets/b/keys/here", "", who)
+		gone := s.ask("GET", "/v1/buckets/b/keys/gone", "", who)
 		here.header["Date"] = gone.header["Date"]
 		if fmt.Sprint(here) != fmt.Sprint(gone) {
 			t.Errorf("%v %s\n%v %s", here.header, here.body, gone.header, gone.body)
@@ -230,7 +233,8 @@ func (l *sortedKeys) List(_ context.Context, req coordinator.ListRequest) (page 
 		switch {
 		case key <= req.After || !strings.HasPrefix(key, req.Prefix):
 		case len(page.Entries) == 2:
-			page.More, page.Next = true, page.Entries[1].Ref.Key
+			page.More = true
+			page.Next = page.Entries[1].Ref.Key
 		default:
 			page.Entries = append(page.Entries, object.Entry{Ref: object.Ref{Key: key}, Object: object.Object{Siblings: []object.Sibling{{Value: []byte("v")}}}})
 		}
@@ -288,7 +292,8 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 	s.declare("b", bucket.Properties{})
 	s.declare("hidden", bucket.Properties{})
 	var buckets client.BucketsDocument
-	if s.ask("GET", "/v1/buckets", "", alice).want(200).decode(&buckets); len(buckets.Buckets) != 1 || buckets.Buckets[0].Name != "b" {
+	s.ask("GET", "/v1/buckets", "", alice).want(200).decode(&buckets)
+	if len(buckets.Buckets) != 1 || buckets.Buckets[0].Name != "b" {
 		t.Errorf("buckets %+v", buckets)
 	}
 
@@ -327,7 +332,8 @@ func TestUsersAndSessions(t *testing.T) {
 	s.ask("PUT", alice+"/password", `{"password": "short"}`, root).wantProblem(400, "bad-body", "between 12 and 256")
 	s.ask("PUT", alice+"/password", password, root).want(200)
 	s.ask("POST", "/v1/tokens", `{"user": "alice@example.com"}`, root).want(200)
-	if tokens := s.ask("GET", "/v1/tokens", "", root).want(200).body; bytes.Contains(tokens, []byte(client.TokenPrefix)) {
+	tokens := s.ask("GET", "/v1/tokens", "", root).want(200).body
+	if bytes.Contains(tokens, []byte(client.TokenPrefix)) {
 		t.Errorf("a token is shown twice: %s", tokens)
 	}
 
@@ -361,7 +367,8 @@ func TestMisplacedCredentialsAreRejected(t *testing.T) {
 	root := s.user("root", time.Hour, "admin")
 	token := strings.Fields(root)[2]
 	for _, target := range []string{"/v1/ring?access_token=x", "/v1/buckets/b/keys/k?t=" + token, "/healthz?" + token, "/v1/trace/" + token} {
-		a, lines := s.ask("GET", target, "", root).want(401), s.audited()
+		a := s.ask("GET", target, "", root).want(401)
+		lines := s.audited()
 		if len(lines) != 1 || !strings.Contains(lines[0].Reason, "in the URL") || strings.Contains(fmt.Sprint(lines, string(a.body)), token[30:]) {
 			t.Errorf("%s: %s, audited as %+v", target, a.body, lines)
 		}
@@ -409,7 +416,8 @@ func TestIdleTLSConnectionsAreEvicted(t *testing.T) {
 	})
 	s := secure(t, certs.Require, func(o *Options) { o.MaxConnections = 3 })
 	s.http = &http.Client{Transport: s.http.Transport.(*http.Transport).Clone()} // The cleanup does not close this transport.
-	silent, greeted := s.dial(), tls.Client(s.dial(), s.ca.Client(""))
+	silent := s.dial()
+	greeted := tls.Client(s.dial(), s.ca.Client(""))
 	if err := greeted.Handshake(); err != nil {
 		t.Fatal(err)
 	}

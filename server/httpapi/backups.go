@@ -123,7 +123,8 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 	if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
 		return s.respondBackup(w, nil, err)
 	}
-	q.Keep, q.KeepSeconds = keep.value, keepSeconds.value
+	q.Keep = keep.value
+	q.KeepSeconds = keepSeconds.value
 	job, err := s.opts.Backups.Start(r.Context(), q)
 	if err == nil {
 		if !q.DryRun {

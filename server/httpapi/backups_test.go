@@ -10,7 +10,8 @@ import (
 
 // The routes themselves are tested with whole clusters, in test/e2e.
 func TestBackupDocuments(t *testing.T) {
-	at, some := client.Time{Time: time.Unix(1e9, 0)}, []string{"x"}
+	at := client.Time{Time: time.Unix(1e9, 0)}
+	some := []string{"x"}
 	for schema, doc := range map[string]any{
 		"Backups": client.Backups{Backups: []client.Backup{
 			{State: client.BackupUnreadable}, {State: client.BackupDamaged, Unlisted: true},

@@ -108,7 +108,8 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 			continue
 		}
 		*o = batchOp{stored: b.q.stored}
-		if o.problem = b.parse(o, raw); o.problem == nil {
+		o.problem = b.parse(o, raw)
+		if o.problem == nil {
 			requests, from = append(requests, o.request), append(from, o)
 		}
 	}
@@ -200,7 +201,8 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 			return nil, s.bytesOverloaded(q)
 		}
 	} else {
-		b.from, b.size = http.MaxBytesReader(q.ResponseWriter, q.r.Body, limit), int(limit)
+		b.from = http.MaxBytesReader(q.ResponseWriter, q.r.Body, limit)
+		b.size = int(limit)
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
 	body, err := q.receive(&b)
@@ -430,7 +432,8 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 	}
 	sib := &object.Sibling{}
 	var ttl time.Duration
-	if put.Context, put.Scope = c, scopeOf(o.op, given); doc.Replace {
+	put.Context, put.Scope = c, scopeOf(o.op, given)
+	if doc.Replace {
 		put.Scope = datatype.SupersedeRead
 	}
 	switch {
@@ -530,7 +533,8 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	if doc.ContentType != nil {
 		h.Set("Content-Type", strings.Trim(*doc.ContentType, " \t"))
 	}
-	if sib.ContentType, p = contentType(h); p != nil || !isValidHeaderValue(sib.ContentType) {
+	sib.ContentType, p = contentType(h)
+	if p != nil || !isValidHeaderValue(sib.ContentType) {
 		if p == nil {
 			p = badOperation("The field content_type contains a control character.")
 		}

@@ -82,7 +82,8 @@ func TestWriteBackErrors(t *testing.T) {
 	serveBatches(t).do("POST", "/v1/buckets/b/batch?write_back=true", batchOf(t, fields{"op": "get", "key": "k"})).
 		wantProblem(400, "bad-parameter", "write_back", "must be one, two")
 	got := quorumProblem(&coordinator.QuorumError{Op: "write-back", Required: 2, Received: 1}, false, state.Map{}).detail
-	if want := "1 of 2 required replicas stored the value that was read (write_back). Try again when more replicas are available."; got != want {
+	want := "1 of 2 required replicas stored the value that was read (write_back). Try again when more replicas are available."
+	if got != want {
 		t.Errorf("the detail is %q, want %q", got, want)
 	}
 }
@@ -153,7 +154,8 @@ func TestBatchParameters(t *testing.T) {
 		t.Errorf("put %+v, get %+v", f.kv.lastPut(), f.kv.lastGet())
 	}
 	f.batch("?r=1&w=3&pw=2&pr=1", ops...)
-	if want = (coordinator.Consistency{R: 1, W: 3, PW: 2, PR: 1}); f.kv.lastPut().Consistency != want {
+	want = (coordinator.Consistency{R: 1, W: 3, PW: 2, PR: 1})
+	if f.kv.lastPut().Consistency != want {
 		t.Errorf("put %+v", f.kv.lastPut())
 	}
 	results := f.batch("?consistency=any", append(ops, fields{"op": "delete", "key": "k"})...)

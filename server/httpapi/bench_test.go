@@ -79,7 +79,8 @@ func BenchmarkHandler(b *testing.B) {
 				r := &http.Request{Method: bm.method, URL: u, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: bm.header, Body: http.NoBody}
 				if bm.method == "PUT" {
 					body.Reset(value)
-					r.Body, r.ContentLength = io.NopCloser(body), int64(len(value))
+					r.Body = io.NopCloser(body)
+					r.ContentLength = int64(len(value))
 				}
 				s.Handler().ServeHTTP(w, r)
 				if w.status != bm.status {

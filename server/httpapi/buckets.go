@@ -119,7 +119,8 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	changed := false
 	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) {
 		old := g.Find(name)
-		switch changed = false; {
+		changed = false
+		switch {
 		case old.Declared && !areCompatible(old.Properties.Mode, properties.Mode):
 			return old, &modeError{old.Properties.Mode, properties.Mode}
 		case old.Declared && old.Properties == properties:
@@ -300,7 +301,8 @@ func (c *propertyScope) decode(p *bucket.Properties, name string, value json.Raw
 }
 
 func unknownPropertyText(name string) string {
-	text, names := fmt.Sprintf("Unknown property %q.", name), propertyNames()
+	text := fmt.Sprintf("Unknown property %q.", name)
+	names := propertyNames()
 	lower := strings.ToLower(name)
 	if suggestion := words.Nearest(lower, names); words.IsMisspelling(lower, suggestion) {
 		text += fmt.Sprintf(" Did you mean %q?", suggestion)
@@ -475,7 +477,8 @@ func (s *Server) view(b *bucketInfo, o object.Object) view {
 	if b.isLinearizable() { // The key's owners have already checked for expiry.
 		return view{datatype.View{Live: o.Siblings, Context: o.Vector}, dotsOf(o.Siblings)}
 	}
-	m, nowMS := b.record.Properties.Mode, s.opts.Now().UnixMilli()
+	m := b.record.Properties.Mode
+	nowMS := s.opts.Now().UnixMilli()
 	v := view{View: datatype.Read(m, o, nowMS)}
 	v.dots = dotsOf(v.Live)
 	return v

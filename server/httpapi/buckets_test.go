@@ -264,7 +264,8 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 		t.Fatalf("the put is %+v", put)
 	}
 	var receipt map[string]any
-	if a.decode(&receipt); receipt["bucket"] != "b" {
+	a.decode(&receipt)
+	if receipt["bucket"] != "b" {
 		t.Errorf("the receipt is of bucket %v", receipt["bucket"])
 	}
 	after := f.do("GET", "/v1/buckets/b/keys/k", "").want(200).wantBody("new").context()
@@ -392,7 +393,8 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		switch req.Key {
 		case "first":
-			if want := f.now.Now().Add(time.Hour).UnixMilli(); req.Sibling().ExpiresMS != want || req.Consistency.Level != coordinator.LevelOne {
+			want := f.now.Now().Add(time.Hour).UnixMilli()
+			if req.Sibling().ExpiresMS != want || req.Consistency.Level != coordinator.LevelOne {
 				t.Errorf("the bucket's defaults were not applied: %+v", req)
 			}
 			b.drop("b")
@@ -412,7 +414,8 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 	secret := f.cluster.Map().Settings.Secret
 	for i, stored := range []string{"b", "b~1"} {
 		key := []string{"first", "second"}[i]
-		if _, err := version.NewSealer(secret[:]).Open(stored, key, strings.TrimPrefix(results[i]["context"].(string), "1~")); err != nil {
+		_, err := version.NewSealer(secret[:]).Open(stored, key, strings.TrimPrefix(results[i]["context"].(string), "1~"))
+		if err != nil {
 			t.Errorf("the context of %s is not of %s: %v", key, stored, err)
 		}
 	}
@@ -444,14 +447,17 @@ func TestListDroppedBucket(t *testing.T) {
 		Bucket string
 		Keys   []struct{ Key, Context string }
 	}
-	if a.decode(&page); page.Bucket != "b" || len(page.Keys) != 2 {
+	a.decode(&page)
+	if page.Bucket != "b" || len(page.Keys) != 2 {
 		t.Fatalf("page %s", a.body)
 	}
 	secret := f.cluster.Map().Settings.Secret
-	if _, err := version.NewSealer(secret[:]).Open("b~2", page.Keys[0].Key, strings.TrimPrefix(page.Keys[0].Context, "2~")); err != nil {
+	_, err := version.NewSealer(secret[:]).Open("b~2", page.Keys[0].Key, strings.TrimPrefix(page.Keys[0].Context, "2~"))
+	if err != nil {
 		t.Errorf("context: %v in %s", err, a.body)
 	}
-	if first, then := l.asked[0], l.asked[1]; first.Bucket != "b~1" || first.Consistency.R != 1 || then.Bucket != "b~2" || then.Consistency.R != 0 {
+	first, then := l.asked[0], l.asked[1]
+	if first.Bucket != "b~1" || first.Consistency.R != 1 || then.Bucket != "b~2" || then.Consistency.R != 0 {
 		t.Errorf("asked for %+v, then %+v", first, then)
 	}
 }

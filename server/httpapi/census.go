@@ -35,7 +35,8 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 		return s.notReady(opAdmin)
 	}
 	query := r.URL.Query()
-	after, counted := query.Get("after"), query.Has("count")
+	after := query.Get("after")
+	counted := query.Has("count")
 	if after != "" && !validBucket(after) {
 		return badParameter("after", fmt.Sprintf("Invalid after=%q: must be a bucket name, normally the next field of the previous page.", truncate(after)))
 	}
@@ -52,7 +53,8 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 	for _, count := range page.Buckets {
 		b := bucketDocument(known.Find(count.Name))
 		b.Usage = &client.BucketUsage{Keys: count.Keys, Bytes: count.Bytes, Estimated: count.Estimated}
-		doc.Buckets, listed[b.Name] = append(doc.Buckets, b), true
+		doc.Buckets = append(doc.Buckets, b)
+		listed[b.Name] = true
 	}
 	for _, record := range known.Buckets() {
 		b := bucketDocument(record)

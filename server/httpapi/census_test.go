@@ -50,7 +50,8 @@ func TestCountsRespectGrants(t *testing.T) {
 		for _, b := range doc.Buckets {
 			got += fmt.Sprint(b.Name, b.Usage, " ")
 		}
-		if got += doc.Next; got != tc.want {
+		got += doc.Next
+		if got != tc.want {
 			t.Errorf("with %q, ?%s gives %q, want %q", tc.grant, tc.query, got, tc.want)
 		}
 	}

@@ -112,7 +112,8 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 	s.resolveBucket(q.keyRequest)
 	if accept := q.r.Header["Accept"]; len(accept) > 0 {
 		lines, events := ndjsonMedia, eventStreamMedia
-		if applyAccept(accept, &lines, &events); lines.q == 0 && events.q == 0 {
+		applyAccept(accept, &lines, &events)
+		if lines.q == 0 && events.q == 0 {
 			return &problem{kind: &kindNotAcceptable, detail: "The Accept header must allow application/x-ndjson or text/event-stream."}
 		}
 		q.sse = events.q > lines.q || events.q == lines.q && events.precision > lines.precision
@@ -128,7 +129,8 @@ func (q *feedRequest) readCursor() *problem {
 		if _, p := readFieldsWithin(q.ResponseWriter, q.r, maxHeaderBytes, map[string]any{"since": &since}); p != nil {
 			return p
 		}
-		if q.bodyRead = true; since != "" && q.want.since != "" {
+		q.bodyRead = true
+		if since != "" && q.want.since != "" {
 			return badParameter("since", "since is in both the query and the body. Send it only once.")
 		}
 		q.want.since = cmp.Or(since, q.want.since)
@@ -244,7 +246,8 @@ func (s *Server) checkpointEvent(c *feed.Checkpoint) *client.FeedEventDocument {
 func blockedText(err error, m state.Map) string {
 	text := "cannot list the existing keys: "
 	if e, ok := errors.AsType[*feed.KeyError](err); ok {
-		text, err = fmt.Sprintf("cannot read key %q: ", e.Key), e.Err
+		text = fmt.Sprintf("cannot read key %q: ", e.Key)
+		err = e.Err
 	}
 	q, isQuorumError := errors.AsType[*coordinator.QuorumError](err)
 	switch {

@@ -65,7 +65,8 @@ func (f *fakeFeed) add(steps ...any) {
 func (f *fakeFeed) option(o *Options) { o.Feeds = f }
 
 func (f *fakeFeed) Open(_ context.Context, req feed.Request) (FeedStream, error) {
-	if f.request.Store(&req); f.openErr != nil {
+	f.request.Store(&req)
+	if f.openErr != nil {
 		return nil, f.openErr
 	}
 	f.open.Add(1)
@@ -114,7 +115,8 @@ func (a *answer) events() (docs []client.FeedEventDocument, summary string) {
 		if err := json.Unmarshal([]byte(line), &doc); err != nil {
 			a.t.Fatal(err)
 		}
-		docs, summary = append(docs, doc), summary+" "+string(doc.Type)
+		docs = append(docs, doc)
+		summary = summary + " " + string(doc.Type)
 		switch {
 		case doc.Checkpoint != nil:
 			summary += ":" + doc.Cursor
@@ -141,7 +143,8 @@ func (a *answer) wantEvents(want string) []client.FeedEventDocument {
 func (f *fixture) follow(method, query, body string, headers ...string) *answer {
 	f.t.Helper()
 	lines := append([]string{method + " " + testFeed + query + " HTTP/1.0", fmt.Sprint("Content-Length: ", len(body))}, headers...)
-	request, conn := strings.Join(lines, "\r\n")+"\r\n\r\n"+body, f.dial()
+	request := strings.Join(lines, "\r\n") + "\r\n\r\n" + body
+	conn := f.dial()
 	defer conn.Close()
 	if _, err := io.WriteString(conn, request); err != nil {
 		f.t.Fatal(err)
@@ -156,7 +159,8 @@ func TestFeedEvents(t *testing.T) {
 	get := f.do("GET", testKey, "").want(200)
 	res, _ := f.kv.Get(t.Context(), coordinator.GetRequest{Bucket: "b", Key: "k"})
 	first := feedBatch("c1", feed.Change{Key: "k", Result: res, View: datatype.Read(datatype.Siblings, res.Object, 0)}, changeOf("\xff", "\xfe"))
-	first.Checkpoint.InSnapshot, first.Changes[1].Result.Fence = true, 7
+	first.Checkpoint.InSnapshot = true
+	first.Changes[1].Result.Fence = 7
 	second := feedBatch("c2", changeOf("both", "a", ""), changeOf("gone"))
 	second.SnapshotEnd = true
 	second.Checkpoint = feed.Checkpoint{Cursor: "c2", Through: f.now.Now(), Lag: 1500 * time.Millisecond, Unreachable: []string{"n3"}, Blocked: &feed.KeyError{Key: "x", Err: &coordinator.QuorumError{
@@ -184,7 +188,8 @@ func TestFeedEvents(t *testing.T) {
 		events[1] != "id: c3\n"+`data: {"type":"checkpoint","cursor":"c3","lag_seconds":0}` || !strings.HasPrefix(events[2], `data: {"type":"error"`) {
 		t.Errorf("server-sent events: %q", events)
 	}
-	if f.awaitWaiters(0); fake.open.Load() != 0 {
+	f.awaitWaiters(0)
+	if fake.open.Load() != 0 {
 		t.Error("a stream was not closed")
 	}
 }
@@ -194,7 +199,8 @@ func TestBlockedNamesTheKeyAndTheCause(t *testing.T) {
 	for cause, want := range map[error]string{
 		store.ErrCorrupt: "data is damaged on disk", coordinator.ErrInDoubt: "may have lost its latest write", feed.ErrExpiryUnknown: "clocks disagree",
 	} {
-		if text := blockedText(&feed.KeyError{Key: key, Err: cause}, state.Map{}); !strings.Contains(text, fmt.Sprintf("%q", key)) || !strings.HasSuffix(text, want) {
+		text := blockedText(&feed.KeyError{Key: key, Err: cause}, state.Map{})
+		if !strings.Contains(text, fmt.Sprintf("%q", key)) || !strings.HasSuffix(text, want) {
 			t.Errorf("%v is reported as %.250s", cause, text)
 		}
 	}
@@ -288,12 +294,15 @@ func inEveryProtocol(t *testing.T, o Options, test func(*testing.T, *feedBubble)
 		t.Run(scheme, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := &feedBubble{fakeFeed: newFakeFeed(feedBatch("first")), t: t, url: scheme + "://127.0.0.1", metrics: prometheus.NewRegistry()}
-				o.KV, o.Feeds, o.Metrics = &memoryKV{now: time.Now}, b.fakeFeed, b.metrics
+				o.KV = &memoryKV{now: time.Now}
+				o.Feeds = b.fakeFeed
+				o.Metrics = b.metrics
 				var config *tls.Config
 				if scheme == "https" {
 					ca := certstest.New(t)
 					var err error
-					if o.Guard, err = auth.New(auth.Options{Certs: ca.Node("n1", certs.Accept), Logger: slog.New(slog.DiscardHandler)}); err != nil {
+					o.Guard, err = auth.New(auth.Options{Certs: ca.Node("n1", certs.Accept), Logger: slog.New(slog.DiscardHandler)})
+					if err != nil {
 						t.Fatal(err)
 					}
 					config = ca.Client("")
@@ -346,10 +355,12 @@ func (b *feedBubble) metric(name string) (sum float64) {
 // latency, and ends as soon as the server starts to stop.
 func TestFeedAndServerLifetime(t *testing.T) {
 	inEveryProtocol(t, Options{MaxInflight: 1, MaxWaiters: 1, DrainDelay: 10 * time.Second}, func(t *testing.T, b *feedBubble) {
-		began, lines := time.Now(), b.get(testFeed+"?since=now", 200)
+		began := time.Now()
+		lines := b.get(testFeed+"?since=now", 200)
 		for i := range 60 {
 			line, err := lines.ReadString('\n')
-			if at := time.Since(began).Truncate(time.Second); err != nil || !strings.Contains(line, `"checkpoint"`) || at != time.Duration(i)*5*time.Second {
+			at := time.Since(began).Truncate(time.Second)
+			if err != nil || !strings.Contains(line, `"checkpoint"`) || at != time.Duration(i)*5*time.Second {
 				t.Fatalf("event %d arrived after %v: %q, %v", i, at, line, err)
 			}
 		}
@@ -357,7 +368,8 @@ func TestFeedAndServerLifetime(t *testing.T) {
 		b.get(testFeed, 503)
 		b.stop()
 		began = time.Now()
-		if rest, err := io.ReadAll(lines); err != nil || time.Since(began) > 0 || !strings.Contains(string(rest), "This node is stopping") {
+		rest, err := io.ReadAll(lines)
+		if err != nil || time.Since(began) > 0 || !strings.Contains(string(rest), "This node is stopping") {
 			t.Errorf("%v after the stop, the stream ended with %q, %v", time.Since(began), rest, err)
 		}
 		if text, _ := io.ReadAll(b.get(testFeed, 503)); !strings.Contains(string(text), "This node is stopping") {
@@ -379,10 +391,12 @@ func TestFeedDropsOnlyStalledClients(t *testing.T) {
 		b.stalled.Store(true)
 		b.add(largeBatch())
 		time.Sleep(stallTimeout - time.Second)
-		if held := b.metric("starling_http_inflight_bytes") + b.metric("starling_http_inflight_requests"); b.open.Load() != 1 || held != 0 {
+		held := b.metric("starling_http_inflight_bytes") + b.metric("starling_http_inflight_requests")
+		if b.open.Load() != 1 || held != 0 {
 			t.Fatalf("before the timeout, %d streams are open and hold %v", b.open.Load(), held)
 		}
-		if time.Sleep(stallTimeout + 10*time.Second); b.open.Load() != 0 {
+		time.Sleep(stallTimeout + 10*time.Second)
+		if b.open.Load() != 0 {
 			t.Fatal("the stream of a stalled client is still open")
 		}
 		b.stalled.Store(false)
@@ -407,7 +421,8 @@ func TestStalledFeedDoesNotDelayAStop(t *testing.T) {
 		b.add(largeBatch(), feedBatch("", changeOf("k", strings.Repeat("v", 4<<20)))) // more than the window of HTTP/2
 		synctest.Wait()
 		b.stop()
-		if time.Sleep(2 * lastEventsTimeout); b.open.Load() != 0 {
+		time.Sleep(2 * lastEventsTimeout)
+		if b.open.Load() != 0 {
 			t.Error("the stream is still open")
 		}
 	})
@@ -420,7 +435,8 @@ type failingWriter struct {
 }
 
 func (w *failingWriter) Write(b []byte) (int, error) {
-	if w.writes++; w.writes == w.failAt {
+	w.writes++
+	if w.writes == w.failAt {
 		return 0, errors.New("failed")
 	}
 	return w.ResponseWriter.Write(b)
@@ -429,7 +445,8 @@ func (w *failingWriter) Write(b []byte) (int, error) {
 func (w *failingWriter) Flush() {}
 
 func TestCheckpointNeverCoversAnUnsentEvent(t *testing.T) {
-	f, w := serve(t, newFakeFeed(largeBatch(), feed.ErrExpired).option), httptest.NewRecorder()
+	f := serve(t, newFakeFeed(largeBatch(), feed.ErrExpired).option)
+	w := httptest.NewRecorder()
 	f.server.Handler().ServeHTTP(&failingWriter{ResponseWriter: w, failAt: 2}, httptest.NewRequest("GET", testFeed, nil))
 	if text := w.Body.String(); w.Code != 200 || strings.Contains(text, "checkpoint") {
 		t.Errorf("status %d; the stream ends with %s", w.Code, text[max(0, len(text)-400):])
@@ -444,7 +461,8 @@ func TestChangesProperty(t *testing.T) {
 	for value, want := range map[string]time.Duration{`"7d"`: 7 * 24 * time.Hour, "null": 0} {
 		var b client.Bucket
 		a := f.do("PUT", "/v1/buckets/b?confirm=b", `{"changes":`+value+`}`).want(200)
-		if a.decode(&b); b.Properties.Changes != want || strings.Contains(string(a.body), "changes") != (want != 0) {
+		a.decode(&b)
+		if b.Properties.Changes != want || strings.Contains(string(a.body), "changes") != (want != 0) {
 			t.Errorf("changes=%s: %s", value, a.body)
 		}
 	}

@@ -69,7 +69,8 @@ func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
 		return list
 	}
 	partitions := view.Ring().Config().Partitions
-	l.owners, l.pending = make([][]uint16, partitions), make([][]uint16, partitions)
+	l.owners = make([][]uint16, partitions)
+	l.pending = make([][]uint16, partitions)
 	for p := range partitions {
 		pl := view.Placement(p)
 		l.owners[p], l.pending[p] = indices(pl.Owners, l.ownedCount), indices(pl.Pending, l.pendingCount)
@@ -149,7 +150,8 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	m := s.opts.Cluster.Map()
 	doc := client.Cluster{Node: s.opts.Name, Members: make([]client.Member, len(m.Members))}
-	owned, pending := make([]int, len(m.Members)), make([]int, len(m.Members))
+	owned := make([]int, len(m.Members))
+	pending := make([]int, len(m.Members))
 	if m.Settings.IsZero() {
 		doc.MapHash = hexHash(m.Hash())
 		if err := s.opts.Ready(); err != nil {
@@ -161,7 +163,8 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 			return s.problemOf(err, false, m)
 		}
 		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
-		doc.Partitions, doc.Replicas = int(m.Settings.Partitions), int(m.Settings.Replicas)
+		doc.Partitions = int(m.Settings.Partitions)
+		doc.Replicas = int(m.Settings.Replicas)
 		owned, pending = l.ownedCount, l.pendingCount
 		for f := range state.Supported().All() {
 			doc.Features = append(doc.Features, client.Feature{

@@ -29,7 +29,8 @@ func TestRing(t *testing.T) {
 		len(doc.Owners) != testPartitions || len(doc.Pending) != testPartitions {
 		t.Fatalf("%s", a.body)
 	}
-	owns, pending := make([]int, 5), 0
+	owns := make([]int, 5)
+	pending := 0
 	for p := range doc.Owners {
 		for _, i := range doc.Owners[p] {
 			owns[i]++
@@ -113,7 +114,8 @@ func TestCluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := f.cluster.View().Ring().Load(id); mem.Name == "n5" && (mem.InSync != 0 || mem.Pending != want || want == 0) {
+		want := f.cluster.View().Ring().Load(id)
+		if mem.Name == "n5" && (mem.InSync != 0 || mem.Pending != want || want == 0) {
 			t.Errorf("%+v, a target of %d", mem, want)
 		}
 		if mem.Name != "n5" && (mem.Pending != 0 || mem.InSync == 0) || mem.Alive != (mem.Name != "n2") || mem.Version != "3.1" || mem.Boot != 3 || mem.RPC == "" {
@@ -154,7 +156,8 @@ func TestBeforeJoin(t *testing.T) {
 	f := serve(t, func(o *Options) {
 		o.Ready = func() error { return errors.New("node: not joined: 3 join addresses asked") }
 	})
-	f.cluster.m, f.cluster.view = state.Map{}, nil
+	f.cluster.m = state.Map{}
+	f.cluster.view = nil
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
 		doc := f.do(method, testKey, "").wantProblem(503, "not-ready", "not joined", "3 join addresses asked")
 		if doc["maybe_applied"] != false || doc["retryable"] != true {

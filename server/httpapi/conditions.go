@@ -37,7 +37,8 @@ func (b *bucketInfo) isLinearizable() bool { return b.record.Properties.Mode == 
 // readCondition parses the If-Match and If-None-Match headers into q.condition. It skips
 // If-None-Match on a read, where that header requests a 304 response instead.
 func (q *keyRequest) readCondition() (p *problem) {
-	if q.condition.Match, p = q.readMatch(hIfMatch); p != nil || !q.op.isWrite() {
+	q.condition.Match, p = q.readMatch(hIfMatch)
+	if p != nil || !q.op.isWrite() {
 		return p
 	}
 	q.condition.NoneMatch, p = q.readMatch(hIfNoneMatch)

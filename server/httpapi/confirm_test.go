@@ -28,7 +28,8 @@ func TestNormalizedKeyPathChangesNoBucket(t *testing.T) {
 				for _, body := range []string{"", "{}", " { } ", "null", "text", `{"name":"ada"}`, `{"delta":1}`} {
 					target := path.Clean("/v1/buckets/b/keys/"+key) + suffix
 					w := httptest.NewRecorder()
-					if f.server.Handler().ServeHTTP(w, httptest.NewRequest(method, target, strings.NewReader(body))); w.Code < 400 {
+					f.server.Handler().ServeHTTP(w, httptest.NewRequest(method, target, strings.NewReader(body)))
+					if w.Code < 400 {
 						t.Errorf("%s of the key %q arrives as %s with the body %q, and gets %d", method, key, target, body, w.Code)
 					}
 				}

@@ -202,7 +202,8 @@ func (m *convergenceTable) add(node ring.NodeID, r *antientropy.Report) {
 	m.tombstones += r.Tombstones
 	m.hints += r.Hints
 	m.bootstrapping += r.Bootstrapping
-	m.scrubAge, m.neverScrubbed = max(m.scrubAge, r.ScrubAge), m.neverScrubbed || r.ScrubAge == 0
+	m.scrubAge = max(m.scrubAge, r.ScrubAge)
+	m.neverScrubbed = m.neverScrubbed || r.ScrubAge == 0
 }
 
 // find returns the pair of node and peer in a partition, or nil if there is no such pair. side is 0

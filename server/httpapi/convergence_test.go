@@ -37,7 +37,8 @@ func (c *fakeConvergence) Reports(ctx context.Context) (map[ring.NodeID]antientr
 
 func (c *fakeConvergence) Repair(ctx context.Context, req antientropy.RepairRequest, local bool) (map[ring.NodeID]antientropy.RepairStatus, error) {
 	c.wantDeadline(ctx)
-	c.asked, c.local = append(c.asked, req), append(c.local, local)
+	c.asked = append(c.asked, req)
+	c.local = append(c.local, local)
 	return c.statuses, c.err
 }
 
@@ -134,7 +135,8 @@ func TestConvergenceErrors(t *testing.T) {
 		"node=n1":                {"node", "accepts pairs, stale"},
 		"stale=true&stale=false": {"stale", "more than once"},
 	} {
-		if doc := f.do("GET", "/v1/convergence?"+query, "").wantProblem(400, "bad-parameter", want.says); doc["parameter"] != want.parameter {
+		doc := f.do("GET", "/v1/convergence?"+query, "").wantProblem(400, "bad-parameter", want.says)
+		if doc["parameter"] != want.parameter {
 			t.Errorf("%s: the problem names %v", query, doc["parameter"])
 		}
 	}
@@ -155,7 +157,8 @@ func TestConvergenceErrors(t *testing.T) {
 	for range maxFanOuts + 1 { // Each request releases its slot.
 		f.do("GET", "/v1/convergence", "").want(200)
 	}
-	f.cluster.m, f.cluster.view = state.Map{}, nil
+	f.cluster.m = state.Map{}
+	f.cluster.view = nil
 	f.do("GET", "/v1/convergence", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
 
@@ -269,7 +272,10 @@ func TestConvergenceTable(t *testing.T) {
 			t.Errorf("%s: oldest proof %v, want %v", name, got.OldestProofSeconds, oldest)
 		}
 		want := tc.want
-		want.Partitions, want.PairsTotal, want.Pairs, want.OldestProofSeconds = 1, 3, got.Pairs, got.OldestProofSeconds
+		want.Partitions = 1
+		want.PairsTotal = 3
+		want.Pairs = got.Pairs
+		want.OldestProofSeconds = got.OldestProofSeconds
 		if want.Unreachable == nil {
 			want.Unreachable = []string{}
 		}
@@ -502,7 +508,8 @@ func TestRepairErrors(t *testing.T) {
 		"target=n1":               {"target", "accepts partition, bucket, node, local"},
 		"partition=1&partition=1": {"partition", "more than once"},
 	} {
-		if doc := f.do("POST", "/v1/repair?"+query, "").wantProblem(400, "bad-parameter", want.says); doc["parameter"] != want.parameter {
+		doc := f.do("POST", "/v1/repair?"+query, "").wantProblem(400, "bad-parameter", want.says)
+		if doc["parameter"] != want.parameter {
 			t.Errorf("%s: the problem names %v", query, doc["parameter"])
 		}
 	}
@@ -528,7 +535,8 @@ func TestRepairErrors(t *testing.T) {
 		c.err = tc.err
 		f.do("POST", "/v1/repair", "").wantProblem(tc.status, tc.slug, tc.says)
 	}
-	f.cluster.m, f.cluster.view = state.Map{}, nil
+	f.cluster.m = state.Map{}
+	f.cluster.view = nil
 	f.do("GET", "/v1/repair", "").wantProblem(503, "not-ready", "not serving clients yet")
 	f.do("POST", "/v1/repair", "").wantProblem(503, "not-ready", "not serving clients yet")
 }

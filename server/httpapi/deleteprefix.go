@@ -106,7 +106,8 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 // deletePages deletes pages of keys until the listing ends, an error occurs, the node is stopping
 // or the deadline is near.
 func (s *Server) deletePages(d *prefixDelete) *problem {
-	d.deadline, d.cursor = time.Now().Add(d.params.timeout), d.want.after
+	d.deadline = time.Now().Add(d.params.timeout)
+	d.cursor = d.want.after
 	d.result = client.DeletedKeysDocument{Bucket: d.bucket, DryRun: d.want.dryRun}
 	for slowest := time.Duration(0); ; {
 		start := time.Now()
@@ -149,7 +150,8 @@ func (s *Server) deletePage(d *prefixDelete) *problem {
 	} else if p := s.deleteListed(d, keys, page.Unconfirmed); p != nil {
 		return p
 	}
-	d.cursor, d.result.Complete = page.Next, !page.More
+	d.cursor = page.Next
+	d.result.Complete = !page.More
 	return nil
 }
 
@@ -160,7 +162,8 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 	if len(keys) == 0 {
 		return nil
 	}
-	b, requests := batch{s: s, q: d.keyRequest}, make([]coordinator.BatchOp, len(keys))
+	b := batch{s: s, q: d.keyRequest}
+	requests := make([]coordinator.BatchOp, len(keys))
 	for i, key := range keys {
 		o := batchOp{op: opDelete, key: key, stored: d.stored}
 		if p := b.parseWrite(&o, &opDocument{}, nil, false); p != nil {
@@ -195,7 +198,8 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 
 // prefixDeleteFailure returns the problem for a delete by prefix that failed with err at key.
 func (s *Server) prefixDeleteFailure(d *prefixDelete, key string, err error) *problem {
-	p, maybeApplied := s.problemOf(err, true, d.cluster), true
+	p := s.problemOf(err, true, d.cluster)
+	maybeApplied := true
 	p.detail = strings.TrimSuffix(strings.TrimSuffix(p.detail, writeOutcomeText(true, true)), writeOutcomeText(true, false))
 	p.detail = fmt.Sprintf("Failed to delete the key %q. %s Some keys may have been deleted. Repeat the request to delete the rest.", truncate(key), p.detail)
 	p.maybeApplied = &maybeApplied

@@ -31,7 +31,8 @@ func (l *deletableKeys) install(o *Options) { o.Lists, o.Batches = l, l }
 func (l *deletableKeys) Batch(ctx context.Context, ops []coordinator.BatchOp) []coordinator.BatchResult {
 	results := make([]coordinator.BatchResult, len(ops))
 	for i, op := range ops {
-		if results[i].Err = ctx.Err(); op.Put.Key == l.failing {
+		results[i].Err = ctx.Err()
+		if op.Put.Key == l.failing {
 			results[i].Err = rpc.ErrOverloaded
 		}
 		if results[i].Err == nil && op.Put.Deletes() {
@@ -50,7 +51,8 @@ func (l *deletableKeys) want(t *testing.T, keys string) {
 
 func wantDeleted(t *testing.T, a *answer, count int, next string) (doc client.DeletedKeysDocument) {
 	t.Helper()
-	if a.want(200).decode(&doc); doc.Count != count || doc.Next != next || doc.Complete != (next == "") {
+	a.want(200).decode(&doc)
+	if doc.Count != count || doc.Next != next || doc.Complete != (next == "") {
 		t.Errorf("got %s, want the count %d and the cursor %q", a.body, count, next)
 	}
 	return doc
@@ -88,7 +90,8 @@ func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
 	const target = "/v1/buckets/b/keys?prefix=k&confirm=b"
 	wantDeleted(t, f.doAndStay("DELETE", target, ""), 3, "k2")
 	store.want(t, "j k3 k5 k6 l")
-	if p := f.doAndStay("DELETE", target+"&after=k2", "").wantProblem(503, "overloaded", `"k3"`); p["maybe_applied"] != true || strings.Contains(fmt.Sprint(p), "Nothing was") {
+	p := f.doAndStay("DELETE", target+"&after=k2", "").wantProblem(503, "overloaded", `"k3"`)
+	if p["maybe_applied"] != true || strings.Contains(fmt.Sprint(p), "Nothing was") {
 		t.Errorf("the request deleted k5, but reports %v", p)
 	}
 	store.failing = ""
@@ -145,7 +148,8 @@ func TestDeletePrefixNeedsRightsOnTheWholePrefix(t *testing.T) {
 	s.audited()
 
 	wantDeleted(t, s.ask("DELETE", target+"u/1/", "", alice), 3, "")
-	if lines := s.audited(); len(lines) != 1 || lines[0].User != "alice" || lines[0].Outcome != "done" || lines[0].Action != "delete_prefix" || lines[0].Subject != "3 keys in bucket b" {
+	lines := s.audited()
+	if len(lines) != 1 || lines[0].User != "alice" || lines[0].Outcome != "done" || lines[0].Action != "delete_prefix" || lines[0].Subject != "3 keys in bucket b" {
 		t.Errorf("the audit log has %+v", lines)
 	}
 

@@ -262,7 +262,8 @@ func errorText(err error) string { return errorTextWithin(err, maxCauseBytes) }
 func errorTextWithin(err error, maxBytes int) string {
 	var lines []string
 	for line := range strings.Lines(err.Error()) { // errors.Join produces one line per error.
-		if line = withoutPackages(strings.TrimSpace(line)); line != "" {
+		line = withoutPackages(strings.TrimSpace(line))
+		if line != "" {
 			lines = append(lines, line)
 		}
 	}

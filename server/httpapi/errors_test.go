@@ -90,7 +90,11 @@ func TestErrors(t *testing.T) {
 			[]string{"1 of 2 required replicas", "n3: peer unreachable: dial tcp 127.0.0.1:4731: connection refused.", "n4: internal error.", "n5: data is damaged on disk."}},
 		{"quorum of damaged replicas", quorum(func(q *coordinator.QuorumError) { q.Causes = q.Causes[2:] }), 503, 503, "quorum-not-reached", false, true, true,
 			[]string{"n5: data is damaged on disk.", "starling doctor"}},
-		{"quorum, nothing done", quorum(func(q *coordinator.QuorumError) { q.MaybeApplied, q.Received, q.Causes = false, 0, nil }), 503, 503, "quorum-not-reached", false, false, true,
+		{"quorum, nothing done", quorum(func(q *coordinator.QuorumError) {
+			q.MaybeApplied = false
+			q.Received = 0
+			q.Causes = nil
+		}), 503, 503, "quorum-not-reached", false, false, true,
 			[]string{"0 of 2 required replicas"}},
 		{"quorum by deadline", quorum(func(q *coordinator.QuorumError) { q.Timeout = true }), 504, 504, "deadline-exceeded", false, true, true,
 			[]string{"before the deadline"}},
@@ -102,7 +106,8 @@ func TestErrors(t *testing.T) {
 			q.Causes[1].Err = fmt.Errorf("rpc: %w", store.ErrHintsFull)
 		}), 0, 503, "hints-full", nil, true, true, []string{"1 of 2 required replicas", "n4: no room left for hints."}},
 		{"quorum without room for hints by deadline", quorum(func(q *coordinator.QuorumError) {
-			q.Timeout, q.Causes[1].Err = true, store.ErrHintsFull
+			q.Timeout = true
+			q.Causes[1].Err = store.ErrHintsFull
 		}), 0, 504, "deadline-exceeded", nil, true, true, nil},
 		{"quorum of one full disk", quorum(func(q *coordinator.QuorumError) { q.Causes[1].Err = store.ErrDiskFull }), 503, 503, "quorum-not-reached", false, true, true, nil},
 	}

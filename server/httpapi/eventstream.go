@@ -69,7 +69,8 @@ func (w *eventWriter) send(doc *client.FeedEventDocument) {
 		w.buf.WriteString("data: ")
 	}
 	w.buf.Write(mustJSON(doc))
-	if w.buf.WriteByte('\n'); w.sse {
+	w.buf.WriteByte('\n')
+	if w.sse {
 		w.buf.WriteByte('\n')
 	}
 	if w.buf.Len() >= eventChunkBytes {
@@ -88,7 +89,8 @@ func (w *eventWriter) writeBuffer() {
 
 // flush sends all events to the client. It returns an error if any write has failed.
 func (w *eventWriter) flush() error {
-	if w.writeBuffer(); w.err == nil {
+	w.writeBuffer()
+	if w.err == nil {
 		w.err = w.conn.Flush()
 	}
 	if w.err == nil {

@@ -69,7 +69,9 @@ func TestExplain(t *testing.T) {
 		{Dot: version.Dot{Actor: 0xbeef, Seq: 8}, Tombstone: true, ModifiedMS: 1_800_000_000_000, ExpiresMS: 1_800_000_001_000},
 	}, two.Siblings...)
 	owner := node(1, coordinator.RoleOwner, two, hintFor(4, version1))
-	owner.Reply.Leaf, owner.Reply.LeafKeys, owner.Reply.LeafSum = 7, 3, 0xabc
+	owner.Reply.Leaf = 7
+	owner.Reply.LeafKeys = 3
+	owner.Reply.LeafSum = 0xabc
 	var asked [2]string
 	d := &fakeDiagnostics{explain: func(ctx context.Context, bucket, key string) (coordinator.Explanation, error) {
 		asked = [2]string{bucket, key}
@@ -97,7 +99,8 @@ func TestExplain(t *testing.T) {
 	var doc client.Explanation
 	f.do("GET", "/v1/explain/carts/a/b", "").want(200).wantHeader("Cache-Control", "no-store").decode(&doc)
 	leaf := &client.Leaf{Number: 7, Keys: 3, Sum: "0000000000000abc"}
-	none, nobody := []client.ExplainedSibling{}, []client.HeldFor{}
+	none := []client.ExplainedSibling{}
+	nobody := []client.HeldFor{}
 	at := func(ms int64) client.Time {
 		return client.Time{Time: time.Date(2027, 1, 15, 8, 0, 0, 0, time.UTC).Add(time.Duration(ms) * time.Millisecond)}
 	}
@@ -124,7 +127,10 @@ func TestExplain(t *testing.T) {
 }
 
 func TestSummarize(t *testing.T) {
-	owner, pending, fallback, outgoing := coordinator.RoleOwner, coordinator.RolePending, coordinator.RoleFallback, coordinator.RoleOutgoing
+	owner := coordinator.RoleOwner
+	pending := coordinator.RolePending
+	fallback := coordinator.RoleFallback
+	outgoing := coordinator.RoleOutgoing
 	deleted, expired, siblings := version2, version2, version2
 	deleted.Siblings = []coordinator.SiblingInfo{{Dot: version.Dot{Actor: 1, Seq: 1}, Tombstone: true}}
 	expired.Siblings = []coordinator.SiblingInfo{{Dot: version.Dot{Actor: 1, Seq: 1}, Tombstone: true, ExpiresMS: 1}}
@@ -181,7 +187,8 @@ func TestSummarizeByMode(t *testing.T) {
 // The request fails before the node has joined, on an error, and with too many concurrent requests.
 func TestExplainErrors(t *testing.T) {
 	err := error(rpc.ErrNotReady)
-	entered, leave := make(chan struct{}, maxFanOuts), make(chan struct{})
+	entered := make(chan struct{}, maxFanOuts)
+	leave := make(chan struct{})
 	d := &fakeDiagnostics{explain: func(context.Context, string, string) (coordinator.Explanation, error) {
 		if err == nil {
 			entered <- struct{}{}

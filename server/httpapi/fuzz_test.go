@@ -73,7 +73,8 @@ func FuzzRequest(f *testing.F) {
 	m := testMap()
 	for name, mode := range map[string]datatype.Mode{"c": datatype.Counter, "u": datatype.Max} {
 		var err error
-		if m.Buckets, err = m.Buckets.With(bucket.Record{Name: name}.Declare(bucket.Properties{Mode: mode}, [16]byte{1})); err != nil {
+		m.Buckets, err = m.Buckets.With(bucket.Record{Name: name}.Declare(bucket.Properties{Mode: mode}, [16]byte{1}))
+		if err != nil {
 			f.Fatal(err)
 		}
 	}
@@ -86,7 +87,8 @@ func FuzzRequest(f *testing.F) {
 		modeOf := func(name string) datatype.Mode { return m.Buckets.Find(name).Properties.Mode }
 		kv := &memoryKV{objects: map[string]object.Object{}, now: time.Now, modeOf: modeOf}
 		cluster := &staticCluster{m: m, view: view, dead: map[ring.NodeID]bool{}}
-		top, limit := &fakeTopology{t: t, cluster: cluster}, &fakeTransferLimit{}
+		top := &fakeTopology{t: t, cluster: cluster}
+		limit := &fakeTransferLimit{}
 		o := base
 		o.KV, o.Batches = kv, kv
 		o.Cluster = cluster
@@ -116,7 +118,8 @@ func FuzzRequest(f *testing.F) {
 			t.Fatalf("%q: %d %s", raw, w.Code, w.Body)
 		case w.Code >= 400:
 			var doc client.Problem
-			if err := json.Unmarshal(bytes.TrimSpace(w.Body.Bytes()), &doc); err != nil || doc.Status != w.Code || doc.Detail == "" {
+			err := json.Unmarshal(bytes.TrimSpace(w.Body.Bytes()), &doc)
+			if err != nil || doc.Status != w.Code || doc.Detail == "" {
 				t.Fatalf("%q: %v in %s", raw, err, w.Body)
 			}
 			if w.Code != 404 && w.Code != 406 && kv.calls() != 0 {

@@ -223,7 +223,9 @@ func (q *keyRequest) openContext() *problem {
 		return &problem{kind: &kindContext, header: hContext,
 			detail: "X-Starling-Context is invalid: " + errorText(err) + "."}
 	}
-	q.context, q.token, q.hasContext = c, token, true
+	q.context = c
+	q.token = token
+	q.hasContext = true
 	return nil
 }
 

@@ -41,7 +41,8 @@ func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 		t.Errorf("%v requests are counted as overdue", n)
 	}
 	for _, op := range []op{opGet, opPut, opDelete} {
-		if h := f.server.metrics.handles[op][labelQuorum][504-minStatus].Load(); h == nil || testutil.ToFloat64(*h) != 1 {
+		h := f.server.metrics.handles[op][labelQuorum][504-minStatus].Load()
+		if h == nil || testutil.ToFloat64(*h) != 1 {
 			t.Errorf("%v: not counted once as 504", op)
 		}
 		if h := f.server.metrics.handles[op][labelQuorum][200-minStatus].Load(); h != nil {

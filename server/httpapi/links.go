@@ -263,7 +263,8 @@ func (s *Server) respondToPeer(w *recorder, r *http.Request, req link.Request) *
 		out.buf.Write(b)
 		return out.flush()
 	})
-	if stop(); out != nil {
+	stop()
+	if out != nil {
 		out.close()
 		return nil
 	}

@@ -77,10 +77,12 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 		return p
 	}
 	s.resolveBucket(q.keyRequest)
-	if q.form = negotiate(q.r.Header["Accept"], ndjsonMedia); q.form == formatNone {
+	q.form = negotiate(q.r.Header["Accept"], ndjsonMedia)
+	if q.form == formatNone {
 		return &problem{kind: &kindNotAcceptable, detail: "The Accept header must allow application/json or application/x-ndjson."}
 	}
-	q.params.timeout, q.want.limit = s.opts.DefaultTimeout, defaultListLimit
+	q.params.timeout = s.opts.DefaultTimeout
+	q.want.limit = defaultListLimit
 	maxLimit := coordinator.MaxListLimit
 	if q.form == formatOther {
 		q.want.limit, maxLimit = 0, maxStreamLimit

@@ -119,7 +119,8 @@ func TestListKeysByPages(t *testing.T) {
 	objects["\xff\x00"] = listedObject(1, "v")
 	objects["~tilde é"] = listedObject(1, "v")
 	f, l := serveLists(t, objects)
-	query, got := "", []string(nil)
+	query := ""
+	got := []string(nil)
 	for pages := 1; ; pages++ {
 		var doc client.KeysDocument
 		a := f.list("/v1/buckets/b/keys"+query, "").want(200).wantHeader("Content-Type", "application/json")
@@ -145,7 +146,8 @@ func TestListKeysByPages(t *testing.T) {
 	}
 	l.pageSize = 252
 	f.list("/v1/buckets/b/keys?limit=252&consistency=all&r=2&timeout=750ms", "").want(200).decode(&doc)
-	if c := l.last().Consistency; len(doc.Keys) != 252 || c.R != 2 || c.Level != coordinator.LevelAll || l.last().Values {
+	c := l.last().Consistency
+	if len(doc.Keys) != 252 || c.R != 2 || c.Level != coordinator.LevelAll || l.last().Values {
 		t.Errorf("%d keys of %+v", len(doc.Keys), l.last())
 	}
 	l.pageSize = 252 - 1
@@ -194,7 +196,8 @@ func TestListValues(t *testing.T) {
 			t.Errorf("key %d: %q, %s", i, got, a.body)
 		}
 	}
-	if k := doc.Keys[0]; k.Meta["owner"] != "Al" || k.ContentType != "text/plain" || k.Modified.String() != "2023-11-14T22:13:20.000Z" || !k.ExpiresAt.IsZero() {
+	k := doc.Keys[0]
+	if k.Meta["owner"] != "Al" || k.ContentType != "text/plain" || k.Modified.String() != "2023-11-14T22:13:20.000Z" || !k.ExpiresAt.IsZero() {
 		t.Errorf("%+v", k)
 	}
 	if doc.Keys[1].Encoding != "base64" || doc.Keys[2].ExpiresAt.String() != "2026-11-02T11:00:00.000Z" {
@@ -378,11 +381,13 @@ func TestListAfterBucketDrop(t *testing.T) {
 	}
 	var doc struct{ Keys []struct{ Context string } }
 	f.list("/v1/buckets/b/keys?values=true", "").want(200).decode(&doc)
-	if got := l.last(); len(l.asked) != 2 || got.Bucket != record.StoredName() || l.asked[0].Bucket != "b" || got.Consistency.Level != coordinator.LevelAll {
+	got := l.last()
+	if len(l.asked) != 2 || got.Bucket != record.StoredName() || l.asked[0].Bucket != "b" || got.Consistency.Level != coordinator.LevelAll {
 		t.Errorf("asked %+v", l.asked)
 	}
 	m := f.cluster.Map()
-	if _, err := version.NewSealer(m.Settings.Secret[:]).Open(record.StoredName(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~")); err != nil {
+	_, err := version.NewSealer(m.Settings.Secret[:]).Open(record.StoredName(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~"))
+	if err != nil {
 		t.Errorf("the context is not of the present incarnation: %v", err)
 	}
 }

@@ -295,10 +295,12 @@ func nonNil[T any](list []T) []T {
 // parseChange parses the query parameters of a plan request into a change.
 func parseChange(m state.Map, query map[string][]string) (c topology.Change, p *problem) {
 	pr := changeParser{m: m}
-	pr.c.Weights, pr.c.Zones = make(map[ring.NodeID]uint32), make(map[ring.NodeID]string)
+	pr.c.Weights = make(map[ring.NodeID]uint32)
+	pr.c.Zones = make(map[ring.NodeID]string)
 	count := 0
 	for _, name := range planParams {
-		if count += len(query[name]); count > ring.MaxMembers {
+		count += len(query[name])
+		if count > ring.MaxMembers {
 			return c, badParameter(name, fmt.Sprintf("A plan can include at most %d changes.", ring.MaxMembers))
 		}
 		for _, value := range query[name] {
@@ -408,7 +410,8 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 	if p := s.checkTopologyAvailable(); p != nil {
 		return p
 	}
-	m, id := s.opts.Cluster.Map(), s.opts.Self
+	m := s.opts.Cluster.Map()
+	id := s.opts.Self
 	if values := r.URL.Query()["node"]; len(values) > 0 {
 		var p *problem
 		if id, p = memberParameter(m, "node", values[0], values[0]); p != nil {

@@ -56,7 +56,8 @@ func (f *fakeTopology) Change(ctx context.Context, req ChangeRequest) error {
 		return f.refuse
 	}
 	mem, _ := f.cluster.Map().Member(req.Node)
-	mem.State, mem.Successor = state.Removed, req.Successor
+	mem.State = state.Removed
+	mem.Successor = req.Successor
 	if req.Kind == ChangeLeave {
 		mem.State = state.Leaving
 	}
@@ -114,7 +115,8 @@ func TestChange(t *testing.T) {
 			if !reflect.DeepEqual(top.changed, []ChangeRequest{tc.req}) || !reflect.DeepEqual(top.planned, []topology.Change{tc.plan}) {
 				t.Errorf("changed %+v, planned %+v", top.changed, top.planned)
 			}
-			if line := log.String(); !strings.Contains(line, "kind="+tc.path) || !strings.Contains(line, "node="+tc.req.Node.String()) || !strings.Contains(line, "from=127.0.0.1:") {
+			line := log.String()
+			if !strings.Contains(line, "kind="+tc.path) || !strings.Contains(line, "node="+tc.req.Node.String()) || !strings.Contains(line, "from=127.0.0.1:") {
 				t.Errorf("the log says %q", line)
 			}
 			top.refuse = errors.New("it is made already")
@@ -173,7 +175,8 @@ func TestRepeatRemovalWithForce(t *testing.T) {
 			}
 			f.cluster.set(t, m)
 			f.do("POST", "/v1/cluster/remove", tc.body, "Content-Type: application/json").want(202)
-			if asked := len(top.changed) > 0; asked != tc.wantAskedAgain || !reflect.DeepEqual(top.planned, []topology.Change{{}}) {
+			asked := len(top.changed) > 0
+			if asked != tc.wantAskedAgain || !reflect.DeepEqual(top.planned, []topology.Change{{}}) {
 				t.Errorf("changed %+v, planned %+v", top.changed, top.planned)
 			}
 		})
@@ -242,7 +245,8 @@ func TestInvalidMembershipChanges(t *testing.T) {
 	for range maxFanOuts + 1 { // Each request releases its slot.
 		f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).want(202)
 	}
-	f.cluster.m, f.cluster.view = state.Map{}, nil
+	f.cluster.m = state.Map{}
+	f.cluster.view = nil
 	f.do("POST", "/v1/cluster/leave", `{}`).wantProblem(503, "not-ready", "not serving clients yet")
 }
 
@@ -301,7 +305,8 @@ func TestChangeFails(t *testing.T) {
 		if tc.maybe == true {
 			says = "may have been made"
 		}
-		if doc := f.do("POST", "/v1/cluster/remove", `{"node":"n3"}`).wantProblem(tc.status, tc.slug, says); doc["maybe_applied"] != tc.maybe {
+		doc := f.do("POST", "/v1/cluster/remove", `{"node":"n3"}`).wantProblem(tc.status, tc.slug, says)
+		if doc["maybe_applied"] != tc.maybe {
 			t.Errorf("%v: %v", tc.err, doc)
 		}
 	}
@@ -322,7 +327,8 @@ func TestChangeOutlivesItsCaller(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	req := ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)}
-	if _, p := f.server.change(ctx, req, f.cluster.Map()); p != nil || !slices.Equal(top.changed, []ChangeRequest{req}) || top.alive != nil {
+	_, p := f.server.change(ctx, req, f.cluster.Map())
+	if p != nil || !slices.Equal(top.changed, []ChangeRequest{req}) || top.alive != nil {
 		t.Errorf("%+v, changed %+v under %v", p, top.changed, top.alive)
 	}
 }
@@ -411,7 +417,8 @@ func TestPlanErrors(t *testing.T) {
 		"replace=n4:":                   {"replace", "DEAD:NEW"},
 		strings.Repeat("&join=x", 1025): {"join", "at most 1024 changes"},
 	} {
-		if doc := f.do("GET", "/v1/cluster/plan?"+query, "").wantProblem(400, "bad-parameter", want.says); doc["parameter"] != want.parameter {
+		doc := f.do("GET", "/v1/cluster/plan?"+query, "").wantProblem(400, "bad-parameter", want.says)
+		if doc["parameter"] != want.parameter {
 			t.Errorf("%s: the problem names %v", query, doc["parameter"])
 		}
 	}
@@ -439,7 +446,8 @@ func TestPlanErrors(t *testing.T) {
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(500, "internal", "log")
 	top.err = context.DeadlineExceeded
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(504, "deadline-exceeded", "timed out")
-	f.cluster.m, f.cluster.view = state.Map{}, nil
+	f.cluster.m = state.Map{}
+	f.cluster.view = nil
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "not-ready", "not serving clients yet")
 }
 
@@ -466,6 +474,7 @@ func TestSafeToStop(t *testing.T) {
 	f.do("POST", "/v1/cluster/safe-to-stop", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
 	top.err = errors.New("secret")
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(500, "internal", "log")
-	f.cluster.m, f.cluster.view = state.Map{}, nil
+	f.cluster.m = state.Map{}
+	f.cluster.view = nil
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "not-ready", "not serving clients yet")
 }

@@ -80,7 +80,8 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 		}
 	}
 	kv.seq += version.SeqStep
-	dot, nowMS := version.Dot{Actor: testActor, Seq: kv.seq}, kv.now().UnixMilli()
+	dot := version.Dot{Actor: testActor, Seq: kv.seq}
+	nowMS := kv.now().UnixMilli()
 	u, err := mode.TypeFor(req.Op).Apply(req.Mutation, datatype.Target{Object: o, Dot: dot, NowMS: nowMS})
 	if err != nil {
 		return coordinator.PutResult{}, err
@@ -89,9 +90,12 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 		return coordinator.PutResult{}, err
 	}
 	kv.objects[ref] = o
-	res.Dot, res.ModifiedMS = dot, u.Sibling.ModifiedMS
+	res.Dot = dot
+	res.ModifiedMS = u.Sibling.ModifiedMS
 	r := req.Result(o, dot, nowMS)
-	res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
+	res.Context = r.Context
+	res.Count = r.Count
+	res.Document = r.Document
 	return res, nil
 }
 

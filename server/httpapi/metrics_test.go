@@ -17,7 +17,8 @@ func TestTracesAreExemplars(t *testing.T) {
 	if kind := open.header.Get("Content-Type"); !strings.HasPrefix(kind, "application/openmetrics-text") {
 		t.Errorf("Content-Type %q", kind)
 	}
-	if text := string(open.body); !strings.Contains(text, `trace_id="`+trace+`"`) || !strings.HasSuffix(text, "# EOF\n") {
+	text := string(open.body)
+	if !strings.Contains(text, `trace_id="`+trace+`"`) || !strings.HasSuffix(text, "# EOF\n") {
 		t.Errorf("no exemplar in %s", text)
 	}
 	if text := string(f.do("GET", "/metrics", "").want(200).body); strings.Contains(text, trace) {

@@ -38,17 +38,20 @@ func TestAdd(t *testing.T) {
 		wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2").wantHeader("X-Starling-Coordinator", "n2").wantHeader("Etag", "")
 	var doc client.CountDocument
 	a.decode(&doc)
-	if want := (client.CountDocument{KeyName: client.KeyName{Bucket: "b", Key: "k"}, Value: 5, Dot: doc.Dot, Acked: 2, Required: 2, Coordinator: "n2"}); doc != want || doc.Dot == "" {
+	want := (client.CountDocument{KeyName: client.KeyName{Bucket: "b", Key: "k"}, Value: 5, Dot: doc.Dot, Acked: 2, Required: 2, Coordinator: "n2"})
+	if doc != want || doc.Dot == "" {
 		t.Errorf("%+v, want %+v", doc, want)
 	}
-	if put := f.kv.lastPut(); !addsDelta(put, 5) || put.Bucket != "b" || put.Key != "k" || !put.ID.IsZero() || put.Sibling().Value != nil || put.Scope == datatype.SupersedeRead {
+	put := f.kv.lastPut()
+	if !addsDelta(put, 5) || put.Bucket != "b" || put.Key != "k" || !put.ID.IsZero() || put.Sibling().Value != nil || put.Scope == datatype.SupersedeRead {
 		t.Errorf("%+v", put)
 	}
 	for _, d := range []int64{-7, 0, math.MaxInt64, -1} {
 		f.do("POST", addPath, delta(d)).want(200)
 	}
 	const count = "9223372036854775804"
-	if a = f.do("POST", addPath, delta(0)).want(200); !strings.Contains(string(a.body), `"value":`+count+",") {
+	a = f.do("POST", addPath, delta(0)).want(200)
+	if !strings.Contains(string(a.body), `"value":`+count+",") {
 		t.Errorf("%s", a.body)
 	}
 	read := f.do("GET", testKey, "").want(200).wantBody(count).wantHeader("Content-Type", "application/json")
@@ -127,7 +130,8 @@ func TestInvalidIncrements(t *testing.T) {
 	}
 	f.do("POST", addPath+"?consistency=all&w=3&pw=1&sloppy=false&timeout=10s&ttl=1h&conflicts=counter", delta(math.MaxInt64)).want(200)
 	want := coordinator.Consistency{Level: coordinator.LevelAll, W: 3, PW: 1, Strict: true}
-	if put := f.kv.lastPut(); put.Consistency != want || put.Sibling().ExpiresMS != f.now.Now().Add(time.Hour).UnixMilli() {
+	put := f.kv.lastPut()
+	if put.Consistency != want || put.Sibling().ExpiresMS != f.now.Now().Add(time.Hour).UnixMilli() {
 		t.Errorf("%+v", put)
 	}
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
@@ -161,7 +165,8 @@ func TestIncrementOperationIDs(t *testing.T) {
 	before := f.do("GET", testKey, "").want(200)
 	f.do("POST", addPath, delta(1), idem).want(200)
 	f.do("GET", testKey, "").wantBody(string(before.body))
-	if a := f.do("POST", addPath, "\n{ \"delta\" : 1 }\n", idem).want(200); !strings.Contains(string(a.body), `"value":`+string(before.body)+",") {
+	a := f.do("POST", addPath, "\n{ \"delta\" : 1 }\n", idem).want(200)
+	if !strings.Contains(string(a.body), `"value":`+string(before.body)+",") {
 		t.Errorf("a retry returned %s, and the counter is %s", a.body, before.body)
 	}
 }
@@ -248,7 +253,8 @@ func TestMergedValues(t *testing.T) {
 		f.do("GET", testKey+"?previous=false", "").want(200)
 		f.do("PUT", testKey+"?conflicts=siblings", tt.a).wantProblem(400, "bad-parameter", "conflicts="+tt.mode.String())
 		r := f.batch("", fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "l", "value": tt.a})
-		if wantStatuses(t, r, 200, 204); r[0]["value"] != tt.both || r[0]["etag"] != a.header.Get("Etag") || r[1]["etag"] != nil {
+		wantStatuses(t, r, 200, 204)
+		if r[0]["value"] != tt.both || r[0]["etag"] != a.header.Get("Etag") || r[1]["etag"] != nil {
 			t.Errorf("%s: %v", tt.mode, r)
 		}
 		f.do("PUT", testKey, tt.instead, withContext(a.context())).want(204)
@@ -291,7 +297,8 @@ func TestLastWriteWins(t *testing.T) {
 	f.do("GET", testKey+"?previous=yes", "").wantProblem(400, "bad-parameter", "true or false")
 	f.do("PUT", testKey+"?previous=true", "v").wantProblem(400, "bad-parameter", "previous")
 	r := f.batch("?conflicts=lww", fields{"op": "get", "key": "k"})
-	if wantStatuses(t, r, 200); r[0]["value"] != "three" || r[0]["etag"] != a.header.Get("Etag") {
+	wantStatuses(t, r, 200)
+	if r[0]["value"] != "three" || r[0]["etag"] != a.header.Get("Etag") {
 		t.Errorf("%v", r)
 	}
 	f.do("POST", "/v1/buckets/b/batch?conflicts=siblings", batchOf(t, fields{"op": "get", "key": "k"})).wantProblem(400, "bad-parameter", "conflicts=lww")
@@ -323,7 +330,8 @@ func TestBatchOfCounters(t *testing.T) {
 	if r[1]["value"] != "4" || r[1]["content_type"] != "application/json" || r[1]["replicas"] != "acked=2 hinted=0 required=2" || r[1]["coordinator"] != "n2" || r[1]["etag"] != nil {
 		t.Errorf("%v", r[1])
 	}
-	if p := r[2]["problem"].(fields); p["type"] != "/problems/value-does-not-fit" || !strings.Contains(p["detail"].(string), "takes increments") {
+	p := r[2]["problem"].(fields)
+	if p["type"] != "/problems/value-does-not-fit" || !strings.Contains(p["detail"].(string), "takes increments") {
 		t.Errorf("%v", p)
 	}
 	if r[3]["value"] != "3" || r[3]["expires_at"] != "2026-11-02T11:00:00.125Z" || r[4]["value"] != "3" || r[4]["expires_at"] != r[3]["expires_at"] {
@@ -336,7 +344,8 @@ func TestBatchOfCounters(t *testing.T) {
 	f.do("GET", testKey, "").wantBody("3")
 	wantStatuses(t, f.batch("?timeout=10s", add), 200)
 	long := f.batch("?timeout=11s", add, fields{"op": "get", "key": "k"})
-	if wantStatuses(t, long, 400, 200); long[0]["problem"].(fields)["parameter"] != "timeout" {
+	wantStatuses(t, long, 400, 200)
+	if long[0]["problem"].(fields)["parameter"] != "timeout" {
 		t.Errorf("%v", long)
 	}
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {

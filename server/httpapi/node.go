@@ -284,7 +284,8 @@ func (s *Server) getProfile(w http.ResponseWriter, r *http.Request) *problem {
 	if !s.opts.Profiles {
 		return notEnabled()
 	}
-	name, query := chi.URLParam(r, "profile"), r.URL.Query()
+	name := chi.URLParam(r, "profile")
+	query := r.URL.Query()
 	seconds, p := intParam(query.Get("seconds"), "seconds", defaultProfileSeconds, 1, maxProfileSeconds)
 	if p != nil {
 		return p

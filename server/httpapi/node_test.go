@@ -66,7 +66,8 @@ func TestProfiles(t *testing.T) {
 			t.Errorf("%s is not a pprof profile: %.40q", name, a.body)
 		}
 	}
-	if a := f.do("GET", "/debug/pprof/goroutine?debug=2", "").want(200); !strings.Contains(string(a.body), "goroutine 1 [") {
+	a := f.do("GET", "/debug/pprof/goroutine?debug=2", "").want(200)
+	if !strings.Contains(string(a.body), "goroutine 1 [") {
 		t.Errorf("goroutines as text: %.100s", a.body)
 	}
 	if a := f.do("GET", "/debug/pprof/profile?seconds=1", "").want(200); string(a.body[:2]) != "\x1f\x8b" {
@@ -94,7 +95,8 @@ func (p *fakeTransferLimit) Change(bytesPerSecond int64, until time.Time) {
 }
 
 func (p *fakeTransferLimit) Reset() {
-	p.rate, p.until = p.setting, time.Time{}
+	p.rate = p.setting
+	p.until = time.Time{}
 	p.calls = append(p.calls, "reset")
 }
 
@@ -130,7 +132,8 @@ func TestTransferLimit(t *testing.T) {
 	for range 2 { // The request is idempotent.
 		f.do("DELETE", transferLimitRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
 	}
-	if want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}; !slices.Equal(limit.calls, want) {
+	want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}
+	if !slices.Equal(limit.calls, want) {
 		t.Errorf("called %v, want %v", limit.calls, want)
 	}
 	for _, says := range []string{"bytes_per_second=65536", "until=2026-11-02T10:00:01.125Z", "from=127.0.0.1:", "reset transfer rate limit"} {

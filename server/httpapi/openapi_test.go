@@ -197,7 +197,9 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 		if err != nil {
 			return nil, false
 		}
-		params[name], raw, rest = decoded, raw[len(value):], tail
+		params[name] = decoded
+		raw = raw[len(value):]
+		rest = tail
 	}
 }
 
@@ -255,7 +257,8 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 	if req.Method == http.MethodHead { // The validator skips HEAD, whose headers are the same as for GET.
 		get := *req
 		get.Method = http.MethodGet
-		input.Request, options.ExcludeResponseBody = &get, true
+		input.Request = &get
+		options.ExcludeResponseBody = true
 		if len(a.body) != 0 {
 			t.Errorf("HEAD %s has a body: %q", req.URL, a.body)
 		}

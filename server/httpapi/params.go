@@ -238,7 +238,8 @@ func setSloppy(_ *paramScope, p *params, value string) error {
 	if value != "true" && value != "false" {
 		return fmt.Errorf("must be true or false")
 	}
-	p.consistency.Strict, p.consistency.Sloppy = value == "false", value == "true"
+	p.consistency.Strict = value == "false"
+	p.consistency.Sloppy = value == "true"
 	return nil
 }
 

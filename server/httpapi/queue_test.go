@@ -16,7 +16,10 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 	kv := newHeldKV(8)
 	queue := admit.New(admit.Options{Bytes: 100_000, MinWindowBytes: 1, MaxWaiters: 1, MaxWait: time.Minute, TargetLatency: time.Minute})
 	f := serve(t, func(o *Options) {
-		o.KV, o.Admission, o.MaxInflight, o.DefaultTimeout = kv, queue, 2, time.Minute
+		o.KV = kv
+		o.Admission = queue
+		o.MaxInflight = 2
+		o.DefaultTimeout = time.Minute
 	})
 	answers := make(chan *answer, 3)
 	put := func(size int) { go func() { answers <- f.do("PUT", testKey, strings.Repeat("x", size)) }() }

@@ -160,7 +160,8 @@ func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live
 	if form == formatOther {
 		body, contentType = siblingsMultipart(live)
 	} else {
-		body, contentType = siblingsJSON(token, live), jsonType[0]
+		body = siblingsJSON(token, live)
+		contentType = jsonType[0]
 	}
 	set.add(h, "Content-Type", contentType)
 	set.add(h, "Content-Length", strconv.Itoa(len(body)))

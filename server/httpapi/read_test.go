@@ -181,7 +181,8 @@ func TestReadDeadline(t *testing.T) {
 	if d := <-left; d < time.Second || d > 3*time.Second {
 		t.Errorf("%s are left of the default", d)
 	}
-	started, ended := make(chan struct{}), make(chan error, 1)
+	started := make(chan struct{})
+	ended := make(chan error, 1)
 	f.kv.onGet = func(ctx context.Context, _ coordinator.GetRequest) (coordinator.GetResult, error) {
 		close(started)
 		<-ctx.Done()
@@ -235,7 +236,8 @@ func TestSiblingLifecycle(t *testing.T) {
 		t.Errorf("second sibling %+v", b)
 	}
 	// The second writer's context does not cover the value that it has not read.
-	if c := f.seen(second, "k"); c.Covers(f.kv.objects["b/k"].Siblings[0].Dot) || !c.Covers(f.kv.objects["b/k"].Siblings[1].Dot) {
+	c := f.seen(second, "k")
+	if c.Covers(f.kv.objects["b/k"].Siblings[0].Dot) || !c.Covers(f.kv.objects["b/k"].Siblings[1].Dot) {
 		t.Errorf("the second writer's context %v", c)
 	}
 

@@ -63,7 +63,8 @@ var relayedRoutes = []string{
 
 // checkRelayed returns a problem unless a request may be relayed.
 func checkRelayed(method, target string) *problem {
-	if u, err := url.ParseRequestURI(target); err == nil && u.Host == "" && u.RawPath == "" && len(target) <= MaxRelayRequestBytes {
+	u, err := url.ParseRequestURI(target)
+	if err == nil && u.Host == "" && u.RawPath == "" && len(target) <= MaxRelayRequestBytes {
 		profile, isProfile := strings.CutPrefix(method+" "+u.Path, "GET /debug/pprof/")
 		if isProfile && !strings.Contains(profile, "/") || slices.Contains(relayedRoutes, method+" "+u.Path) {
 			return nil
@@ -74,7 +75,9 @@ func checkRelayed(method, target string) *problem {
 
 // relay passes a request to another member, for callers that can reach only this node.
 func (s *Server) relay(w http.ResponseWriter, r *http.Request) *problem {
-	v, query, m := adminRequestOf(r), r.URL.Query(), s.opts.Cluster.Map()
+	v := adminRequestOf(r)
+	query := r.URL.Query()
+	m := s.opts.Cluster.Map()
 	v.subject = "an invalid request" // The URL must not be audited yet, because its path may contain a key.
 	q := RelayRequest{Method: cmp.Or(query.Get("method"), http.MethodGet), Target: query.Get("path"), User: v.User, From: v.From}
 	if p := checkRelayed(q.Method, q.Target); p != nil {
@@ -85,7 +88,8 @@ func (s *Server) relay(w http.ResponseWriter, r *http.Request) *problem {
 		return badParameter("node", fmt.Sprintf("The cluster has no member with the name or ID %q.", truncate(query.Get("node"))))
 	}
 	v.subject = fmt.Sprintf("%s %s at %s", q.Method, q.Target, to.Name)
-	if q.Body, err = io.ReadAll(io.LimitReader(r.Body, MaxRelayRequestBytes+1)); err != nil || len(q.Body) > MaxRelayRequestBytes {
+	q.Body, err = io.ReadAll(io.LimitReader(r.Body, MaxRelayRequestBytes+1))
+	if err != nil || len(q.Body) > MaxRelayRequestBytes {
 		return badBody(fmt.Sprintf("The body was cut off, or is longer than %d bytes.", MaxRelayRequestBytes))
 	}
 	a, p := s.sendRelayed(r.Context(), m, to, q)
@@ -153,10 +157,12 @@ func (s *Server) serveRelayed(ctx context.Context, w *responseBuffer, q RelayReq
 	if err != nil {
 		return badParameter("path", "The path is not valid.")
 	}
-	if r.RemoteAddr = q.From; len(q.Body) > 0 {
+	r.RemoteAddr = q.From
+	if len(q.Body) > 0 {
 		r.Header.Set("Content-Type", "application/json")
 	}
-	if s.router.ServeHTTP(w, r); w.overflowed {
+	s.router.ServeHTTP(w, r)
+	if w.overflowed {
 		return &problem{kind: &kindPrecondition, detail: fmt.Sprintf("The response is larger than %d MiB, and cannot be relayed. Request it from %s directly.", MaxRelayResponseBytes>>20, s.opts.Name)}
 	}
 	return nil
@@ -185,7 +191,8 @@ func (w *responseBuffer) Header() http.Header { return w.header }
 func (w *responseBuffer) WriteHeader(status int) { w.status = cmp.Or(w.status, status) }
 
 func (w *responseBuffer) Write(b []byte) (int, error) {
-	if w.overflowed = w.overflowed || w.body.Len()+len(b) > MaxRelayResponseBytes; w.overflowed {
+	w.overflowed = w.overflowed || w.body.Len()+len(b) > MaxRelayResponseBytes
+	if w.overflowed {
 		return 0, errors.New("httpapi: the response is too large to relay")
 	}
 	return w.body.Write(b)

@@ -46,7 +46,8 @@ func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
 	start := r.Method == http.MethodPost
-	statuses, m := s.opts.Scrubs.Scrub(ctx, start), s.opts.Cluster.Map()
+	statuses := s.opts.Scrubs.Scrub(ctx, start)
+	m := s.opts.Cluster.Map()
 	doc := &client.ScrubStatus{Node: s.opts.Name, Members: []client.MemberScrub{}, Unreachable: []string{}}
 	for _, id := range currentMembers(m) {
 		st, ok := statuses[id]

@@ -43,11 +43,13 @@ func TestConvergenceReportsTheOldestScrub(t *testing.T) {
 	f := serve(t, func(o *Options) { o.Convergence = c })
 	f.cluster.m, f.cluster.view = trio(t)
 	var doc client.Convergence
-	if f.do("GET", "/v1/convergence", "").want(200).decode(&doc); doc.VerifiedSecondsAgo == nil || *doc.VerifiedSecondsAgo != 3600 {
+	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)
+	if doc.VerifiedSecondsAgo == nil || *doc.VerifiedSecondsAgo != 3600 {
 		t.Errorf("got %+v, want an hour", doc)
 	}
 	c.reports[nodeID(3)] = antientropy.Report{}
-	if f.do("GET", "/v1/convergence", "").want(200).decode(&doc); doc.VerifiedSecondsAgo != nil {
+	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)
+	if doc.VerifiedSecondsAgo != nil {
 		t.Errorf("got %v, although a member has never scrubbed", *doc.VerifiedSecondsAgo)
 	}
 }

@@ -220,7 +220,8 @@ func (l *limitedListener) next() (net.Conn, error) {
 	if err == nil || !l.closed.Load() {
 		return c, err
 	}
-	if <-l.ready; len(l.backlog) == 0 {
+	<-l.ready
+	if len(l.backlog) == 0 {
 		return nil, err
 	}
 	c, l.backlog = l.backlog[0], l.backlog[1:]
@@ -387,7 +388,8 @@ func (o *openConns) trackState(nc net.Conn, state http.ConnState) {
 		}
 		c.idleElem = o.idle.PushBack(c)
 	case http.StateActive:
-		if c.active = true; !c.unauthenticated.Load() {
+		c.active = true
+		if !c.unauthenticated.Load() {
 			o.leaveIdle(c)
 		}
 	case http.StateIdle:

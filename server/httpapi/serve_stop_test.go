@@ -180,7 +180,11 @@ func (k kept) end() time.Time {
 func TestQuietConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}})
-		quiet, late, slow, again, unused := keep(t, p), keep(t, p), keep(t, p), keep(t, p), keep(t, p)
+		quiet := keep(t, p)
+		late := keep(t, p)
+		slow := keep(t, p)
+		again := keep(t, p)
+		unused := keep(t, p)
 		for _, k := range []kept{quiet, late, slow, again} {
 			k.ask(probe, false)
 		}
@@ -203,7 +207,8 @@ func TestQuietConnections(t *testing.T) {
 		late.ask(probe, true)
 		late.end()
 		for _, k := range []kept{quiet, unused} {
-			if took := k.end().Sub(start); took < reconnectTime+quietTime || took > reconnectTime+quietTime+2*quietPoll {
+			took := k.end().Sub(start)
+			if took < reconnectTime+quietTime || took > reconnectTime+quietTime+2*quietPoll {
 				t.Errorf("a quiet connection was closed after %v", took)
 			}
 		}

@@ -223,7 +223,8 @@ func bubble(t *testing.T, o Options) (p *pipes, stop func(), served <-chan error
 	t.Helper()
 	cluster := &staticCluster{}
 	cluster.set(t, testMap())
-	o.Cluster, o.Logger = cluster, slog.New(slog.DiscardHandler)
+	o.Cluster = cluster
+	o.Logger = slog.New(slog.DiscardHandler)
 	s, err := New(withDependencies(t, o))
 	if err != nil {
 		t.Fatal(err)

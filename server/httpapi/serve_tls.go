@@ -108,7 +108,8 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 	if !sniffed.TLS {
 		return sniffed, c.SetDeadline(time.Time{})
 	}
-	conn, guard := tls.Server(sniffed, l.config), l.server.opts.Guard
+	conn := tls.Server(sniffed, l.config)
+	guard := l.server.opts.Guard
 	if err := conn.Handshake(); err != nil {
 		// EOF and network errors mean that the client disconnected or rejected this node.
 		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) {
@@ -117,7 +118,9 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 		return nil, err
 	}
 	state := conn.ConnectionState()
-	c.certificate, c.handshakeTime, c.multiplexed = guard.Certs().Peer(state), time.Now(), state.NegotiatedProtocol == "h2"
+	c.certificate = guard.Certs().Peer(state)
+	c.handshakeTime = time.Now()
+	c.multiplexed = state.NegotiatedProtocol == "h2"
 	c.requestStart.Store(0) // The handshake does not count as the start of a request.
 	if c.multiplexed {
 		return conn, c.SetDeadline(time.Time{})

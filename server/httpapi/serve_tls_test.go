@@ -44,7 +44,8 @@ func TestFastRequestSkipsDisconnectCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		b, before := make([]byte, 1), socket.reads
+		b := make([]byte, 1)
+		before := socket.reads
 		time.AfterFunc(watchAfter/2, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 		if _, err := conn.Read(b); !errors.Is(err, os.ErrDeadlineExceeded) || socket.reads != before {
 			t.Errorf("an interrupted read: %v, after %d reads of the socket", err, socket.reads-before)
@@ -61,7 +62,8 @@ func TestFastRequestSkipsDisconnectCheck(t *testing.T) {
 func TestHTTP1OverTLS(t *testing.T) {
 	s := secure(t, certs.Require)
 	request := "GET /v1/buckets/b/keys/k?timeout=50s HTTP/1.1\r\nHost: x\r\n" + s.user("reader", time.Hour, "read b") + "\r\n\r\n"
-	started, ended := make(chan struct{}), make(chan error, 1)
+	started := make(chan struct{})
+	ended := make(chan error, 1)
 	s.kv.onGet = func(ctx context.Context, _ coordinator.GetRequest) (coordinator.GetResult, error) {
 		if len(s.kv.gets) == 3 {
 			close(started)

@@ -54,7 +54,8 @@ func New(o Options) (*Server, error) {
 	}
 	s := &Server{opts: o, router: chi.NewRouter(), fanOuts: make(chan struct{}, maxFanOuts), listings: make(chan struct{}, maxListings), endWaits: make(chan struct{})}
 	s.streams, s.endStreams = context.WithCancel(context.Background())
-	s.admission.maxRequests, s.admission.maxBytes = int64(o.MaxInflight), o.MaxInflightBytes
+	s.admission.maxRequests = int64(o.MaxInflight)
+	s.admission.maxBytes = o.MaxInflightBytes
 	s.metrics, err = newMetrics(o.Metrics, s)
 	if err != nil {
 		return nil, fmt.Errorf("register HTTP metrics: %w", err)

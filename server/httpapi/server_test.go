@@ -39,9 +39,12 @@ func TestProbes(t *testing.T) {
 // once the others have finished.
 func TestOverload(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	entered, leave := make(chan struct{}, 8), make(chan struct{})
+	entered := make(chan struct{}, 8)
+	leave := make(chan struct{})
 	f := serve(t, func(o *Options) {
-		o.MaxInflight, o.Metrics, o.Gatherer = 2, reg, reg
+		o.MaxInflight = 2
+		o.Metrics = reg
+		o.Gatherer = reg
 		o.KV = gate{o.KV.(*memoryKV), entered, leave}
 	})
 	open := sync.OnceFunc(func() { close(leave) })
@@ -67,7 +70,8 @@ func TestOverload(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := f.receive(bufio.NewReader(conn), request)
-	if doc := a.wantProblem(503, "overloaded", "2 concurrent requests", "Nothing was written"); doc["maybe_applied"] != false {
+	doc := a.wantProblem(503, "overloaded", "2 concurrent requests", "Nothing was written")
+	if doc["maybe_applied"] != false {
 		t.Errorf("%v", doc)
 	}
 	a.wantHeader("Retry-After", "1")

@@ -77,7 +77,8 @@ func (s *Server) traceNextRequest(w http.ResponseWriter, r *http.Request) *probl
 	if p != nil {
 		return p
 	}
-	query, traced := r.URL.Query(), opNames[:opAdmin]
+	query := r.URL.Query()
+	traced := opNames[:opAdmin]
 	op := query.Get("op")
 	if query.Has("op") && !slices.Contains(traced, op) {
 		return badParameter("op", fmt.Sprintf("Invalid op=%q: must be one of %s.", truncate(op), strings.Join(traced, ", ")))

@@ -21,7 +21,8 @@ func TestTraceNextRequest(t *testing.T) {
 	f.do("PUT", "/v1/trace/next?op=put", "").want(204)
 	f.do("GET", testKey, "").want(404)
 	var doc client.Trace
-	if f.do("GET", "/v1/trace/next", "").want(200).decode(&doc); doc.State != client.TraceWaiting {
+	f.do("GET", "/v1/trace/next", "").want(200).decode(&doc)
+	if doc.State != client.TraceWaiting {
 		t.Errorf("before the put: %+v", doc)
 	}
 	const id, parent = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"

@@ -137,7 +137,8 @@ func userDocument(known *registry.Registry, name string) client.User {
 }
 
 func (s *Server) getUsers(w http.ResponseWriter, _ *http.Request) *problem {
-	known, doc := s.opts.Guard.Registry(), client.UsersDocument{Users: []client.User{}}
+	known := s.opts.Guard.Registry()
+	doc := client.UsersDocument{Users: []client.User{}}
 	for _, user := range known.Live(registry.User) {
 		doc.Users = append(doc.Users, userDocument(known, user.Name))
 	}
@@ -222,7 +223,8 @@ func tokenDocument(r registry.Record) client.Token {
 }
 
 func (s *Server) getTokens(w http.ResponseWriter, _ *http.Request) *problem {
-	tokens, doc := s.opts.Guard.Registry().Live(registry.Token), client.TokensDocument{Tokens: []client.Token{}}
+	tokens := s.opts.Guard.Registry().Live(registry.Token)
+	doc := client.TokensDocument{Tokens: []client.Token{}}
 	slices.SortStableFunc(tokens, func(a, b registry.Record) int { return cmp.Compare(a.SetMS, b.SetMS) })
 	for _, token := range tokens {
 		doc.Tokens = append(doc.Tokens, tokenDocument(token))

@@ -141,11 +141,13 @@ func (s *Server) awaitChange(q *keyRequest, watch *coordinator.Watch, until time
 			return nil, last
 		}
 		var same bool
-		if last, same = s.compare(q, r); !same {
+		last, same = s.compare(q, r)
+		if !same {
 			return r, last
 		}
 		timer.Reset(time.Until(until))
-		stopping, idleSince = s.endWaits, time.Now()
+		stopping = s.endWaits
+		idleSince = time.Now()
 	}
 }
 

@@ -80,7 +80,8 @@ func TestWaitConditions(t *testing.T) {
 	f.startWait("1ms", noneMatch(absent))().want(304).wantHeader("Etag", absent.header.Get("Etag"))
 	f.startWait("30s", "If-None-Match: *")().want(404)
 
-	appeared, changed := f.startWait("30s"), f.startWait("30s", noneMatch(absent))
+	appeared := f.startWait("30s")
+	changed := f.startWait("30s", noneMatch(absent))
 	f.awaitWaiters(2)
 	put := f.do("PUT", testKey, "one").want(204)
 	appeared().want(200).wantBody("one")
@@ -92,7 +93,8 @@ func TestWaitConditions(t *testing.T) {
 	f.startWait("1ms", "If-None-Match: "+tag+`-gzip"`)().want(304)
 	f.startWait("1ms", "If-None-Match: "+tag+`0-gzip"`)().want(200)
 
-	sibling, deleted := f.startWait("30s", noneMatch(put)), f.startWait("30s", "If-None-Match: *")
+	sibling := f.startWait("30s", noneMatch(put))
+	deleted := f.startWait("30s", "If-None-Match: *")
 	f.awaitWaiters(2)
 	f.do("PUT", testKey, "two", unseen).want(204)
 	f.startWait("1ms", noneMatch(sibling().want(300)))().want(304)
@@ -139,7 +141,9 @@ func TestWaitersHaveTheirOwnLimit(t *testing.T) {
 
 func TestRevokedWaiterSeesNoValue(t *testing.T) {
 	s := secure(t, certs.Require, withWatcher(t))
-	writer, byToken, byGrant := s.user("writer", time.Hour, "write b"), s.user("ada", time.Hour, "read b"), s.user("bob", time.Hour, "read b")
+	writer := s.user("writer", time.Hour, "write b")
+	byToken := s.user("ada", time.Hour, "read b")
+	byGrant := s.user("bob", time.Hour, "read b")
 	statuses := make(chan int, 2)
 	for _, header := range []string{byToken, byGrant} {
 		go func() { statuses <- s.ask("GET", testKey+"?wait=30s", "", header).status }()
@@ -181,7 +185,8 @@ func TestWaitAndServerLifetime(t *testing.T) {
 		families, _ := metrics.Gather()
 		for _, family := range families {
 			for _, m := range family.Metric {
-				if sum := m.GetHistogram().GetSampleSum(); family.GetName() == "starling_http_request_duration_seconds" && sum > 1 {
+				sum := m.GetHistogram().GetSampleSum()
+				if family.GetName() == "starling_http_request_duration_seconds" && sum > 1 {
 					t.Errorf("the waits count as %v s of latency", sum)
 				}
 			}

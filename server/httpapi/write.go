@@ -125,7 +125,8 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 			return nil, s.bytesOverloaded(q)
 		}
 	} else {
-		b.from, b.size = http.MaxBytesReader(q.ResponseWriter, r.Body, int64(limit)), limit
+		b.from = http.MaxBytesReader(q.ResponseWriter, r.Body, int64(limit))
+		b.size = limit
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
 	value, err := q.receive(&b)
@@ -286,7 +287,8 @@ const (
 // addHandler returns the handler for POST requests to a key. It serves counter increments, whose
 // path ends in "/add", and rejects all other requests.
 func (s *Server) addHandler() http.HandlerFunc {
-	add, reject := s.valueHandler(opAdd, s.admitAdd, s.add), s.admin(forAnyone, s.unrouted)
+	add := s.valueHandler(opAdd, s.admitAdd, s.add)
+	reject := s.admin(forAnyone, s.unrouted)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if isAdd(rawPath(r.URL)) {
 			add(w, r)

@@ -32,7 +32,8 @@ func TestReceipt(t *testing.T) {
 			doc.Acked != 2 || doc.Hinted != 0 || doc.Required != 2 || doc.Modified.String() != "2026-11-02T10:00:00.125Z" || !strings.HasPrefix(doc.Dot, testActor.String()) {
 			t.Errorf("receipt %+v", doc)
 		}
-		if got := doc.Replicas; len(got) != 3 || got[0] != (client.ReplicaReceipt{Node: "n2", Outcome: "acked"}) || got[1] != (client.ReplicaReceipt{Node: "n1", Outcome: "acked"}) || got[2] != (client.ReplicaReceipt{Node: "n3", Outcome: "unknown"}) {
+		got := doc.Replicas
+		if len(got) != 3 || got[0] != (client.ReplicaReceipt{Node: "n2", Outcome: "acked"}) || got[1] != (client.ReplicaReceipt{Node: "n1", Outcome: "acked"}) || got[2] != (client.ReplicaReceipt{Node: "n3", Outcome: "unknown"}) {
 			t.Errorf("replicas %+v", got)
 		}
 	}
@@ -42,7 +43,8 @@ func TestReceipt(t *testing.T) {
 	}
 	var doc client.Receipt
 	f.do("PUT", "/v1/buckets/b/keys/%ff", "v", "Prefer: return=representation").want(200).decode(&doc)
-	if key, err := base64.StdEncoding.DecodeString(doc.Key); err != nil || string(key) != "\xff" || doc.KeyEncoding != "base64" {
+	key, err := base64.StdEncoding.DecodeString(doc.Key)
+	if err != nil || string(key) != "\xff" || doc.KeyEncoding != "base64" {
 		t.Errorf("receipt %+v", doc)
 	}
 	// The receipt of a hinted write names the hint's holder.
@@ -52,7 +54,8 @@ func TestReceipt(t *testing.T) {
 	}
 	var hinted client.Receipt
 	f.do("PUT", testKey, "v", "Prefer: return=representation").want(200).decode(&hinted)
-	if want := []client.ReplicaReceipt{{Node: "n3", Outcome: "hinted", Holder: "n5"}, {Node: "n1", Outcome: "failed"}}; !slices.Equal(hinted.Replicas, want) {
+	want := []client.ReplicaReceipt{{Node: "n3", Outcome: "hinted", Holder: "n5"}, {Node: "n1", Outcome: "failed"}}
+	if !slices.Equal(hinted.Replicas, want) {
 		t.Errorf("replicas %+v, want %+v", hinted.Replicas, want)
 	}
 	// A coordinator that is not in the map yet is reported by its ID.
@@ -125,7 +128,8 @@ func TestReadBody(t *testing.T) {
 		}
 	}
 	for _, r := range []io.Reader{strings.NewReader(body), iotest.DataErrReader(strings.NewReader(body))} {
-		if got, err := (&bodyReader{from: r, size: 11, exact: true}).read(); err != io.ErrUnexpectedEOF || string(got) != body {
+		got, err := (&bodyReader{from: r, size: 11, exact: true}).read()
+		if err != io.ErrUnexpectedEOF || string(got) != body {
 			t.Errorf("one byte is missing: %q %v", got, err)
 		}
 	}
@@ -134,7 +138,8 @@ func TestReadBody(t *testing.T) {
 			t.Errorf("to its end: %q %v", got, err)
 		}
 	}
-	if _, err := (&bodyReader{from: iotest.TimeoutReader(iotest.OneByteReader(strings.NewReader(body))), size: 10, exact: true}).read(); err != iotest.ErrTimeout {
+	_, err := (&bodyReader{from: iotest.TimeoutReader(iotest.OneByteReader(strings.NewReader(body))), size: 10, exact: true}).read()
+	if err != iotest.ErrTimeout {
 		t.Errorf("a stalled body: %v", err)
 	}
 }

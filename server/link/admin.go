@@ -62,7 +62,8 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 		case l.Exists():
 			return l, nil
 		}
-		fresh.Number, fresh.IsInviting = r.Link.Number+1, true
+		fresh.Number = r.Link.Number + 1
+		fresh.IsInviting = true
 		return fresh, checkLinkable(g, r)
 	})
 	if err != nil {
@@ -121,7 +122,8 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 		}
 		return r.Link, nil
 	})
-	if req.DryRun = false; err == nil {
+	req.DryRun = false
+	if err == nil {
 		_, err = s.sendPair(ctx, r, x.Secret, req)
 	}
 	return s.status(r), err
@@ -207,7 +209,8 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 
 // pair returns the link of r after pairing it with the other site's offer, or the reason why it must not be.
 func (s *Service) pair(r bucket.Record, o offer) (bucket.Link, error) {
-	l, m := r.Link, s.opts.Cluster.Map()
+	l := r.Link
+	m := s.opts.Cluster.Map()
 	_, caErr := x509.ParseCertificates([]byte(o.Peer.CAs))
 	switch {
 	case caErr != nil || o.Peer.ID == 0 || o.Members == 0:
@@ -353,7 +356,8 @@ func (s *Service) checkAllConfirmed(pending []ring.NodeID) error {
 		member, _ := s.opts.Cluster.Map().Member(id)
 		names = append(names, member.Name)
 	}
-	if slices.Sort(names); len(names) > 0 {
+	slices.Sort(names)
+	if len(names) > 0 {
 		return fmt.Errorf("%w: adding a link needs every member, and %s did not respond; try again when all are up", ErrConflict, words.List(names))
 	}
 	return nil

@@ -103,7 +103,8 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 		}
 	}
 	slices.Sort(accepted)
-	if want := []string{"invitation 1: pair paired 1", "invitation 2: pair waiting 2", "peer: fetch paired 1"}; !slices.Equal(accepted, want) {
+	want := []string{"invitation 1: pair paired 1", "invitation 2: pair waiting 2", "peer: fetch paired 1"}
+	if !slices.Equal(accepted, want) {
 		t.Errorf("accepted %q, want %q", accepted, want)
 	}
 }
@@ -129,7 +130,10 @@ func TestRenewalWinsOverAcceptingTheRevokedInvitation(t *testing.T) {
 	old := bucket.Link{Revision: 5}
 	renewed, accepted := old, old
 	renewed.Nonce[0], accepted.Peer.Verifier[0] = 1, 1
-	if renewal, acceptance, pause := nextRevision(&old, &renewed), nextRevision(&old, &accepted), nextRevision(&old, &old); renewal <= acceptance || acceptance <= pause {
+	renewal := nextRevision(&old, &renewed)
+	acceptance := nextRevision(&old, &accepted)
+	pause := nextRevision(&old, &old)
+	if renewal <= acceptance || acceptance <= pause {
 		t.Errorf("got the revisions %d for a renewal, %d for an acceptance and %d for a pause, want a descending order", renewal, acceptance, pause)
 	}
 }

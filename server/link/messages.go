@@ -236,7 +236,8 @@ func codeProgress(c *rpc.Codec, p *progress) {
 	c.Text(6, &p.Cursor, maxCursorBytes)
 	c.Fixed(7, &p.Basis)
 	state := string(p.State)
-	if c.Short(8, &state); c.Reading() {
+	c.Short(8, &state)
+	if c.Reading() {
 		p.State = client.LinkState(state)
 	}
 	c.Short(9, &p.Error)

@@ -36,7 +36,8 @@ type dialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 
 // countBytes returns a function like dial whose connections count their traffic.
 func (m metrics) countBytes(dial dialFunc) dialFunc {
-	in, out := m.bytes.WithLabelValues("in"), m.bytes.WithLabelValues("out")
+	in := m.bytes.WithLabelValues("in")
+	out := m.bytes.WithLabelValues("out")
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, addr)
 		if err != nil {

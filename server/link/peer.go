@@ -263,12 +263,14 @@ func (s *Service) checkReachable(ctx context.Context, r bucket.Record) error {
 	var probes sync.WaitGroup
 	for i := range errs {
 		probes.Go(func() {
-			if errs[i] = s.peerOf(r, i).probe(ctx); errs[i] == nil {
+			errs[i] = s.peerOf(r, i).probe(ctx)
+			if errs[i] == nil {
 				cancel()
 			}
 		})
 	}
-	if probes.Wait(); slices.Contains(errs, nil) {
+	probes.Wait()
+	if slices.Contains(errs, nil) {
 		return nil
 	}
 	return fmt.Errorf("%w: the inviting site cannot reach the accepting site (%v); accept the invitation with URLs that lead to the accepting site", ErrConflict, errs[0])

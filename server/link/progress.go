@@ -89,7 +89,8 @@ func (t *progressTable) merge(updates ...progress) {
 			p = old
 		}
 		p.Handovers = handovers
-		t.shards[p.shardID], t.isDirty = p, t.isDirty || p.Cursor != old.Cursor
+		t.shards[p.shardID] = p
+		t.isDirty = t.isDirty || p.Cursor != old.Cursor
 	}
 }
 
@@ -180,7 +181,8 @@ func (s *Service) List(ctx context.Context) []client.Link {
 
 // Snapshot is like [Service.List], but does not block. The progress may be five seconds old.
 func (s *Service) Snapshot() []client.Link {
-	links, m := []client.Link{}, s.opts.Cluster.Map()
+	links := []client.Link{}
+	m := s.opts.Cluster.Map()
 	for i := range m.Buckets {
 		if m.Buckets[i].Link.Exists() {
 			links = append(links, s.status(m.Buckets[i]))
@@ -201,7 +203,8 @@ func (s *Service) status(r bucket.Record) client.Link {
 		return doc
 	}
 	doc.State, doc.PeerCluster, doc.PeerURLs = client.LinkFollowing, clusterName(l.Peer.Cluster), strings.Fields(l.Peer.URLs)
-	m, nowMS := s.opts.Cluster.Map(), s.opts.Now().UnixMilli()
+	m := s.opts.Cluster.Map()
+	nowMS := s.opts.Now().UnixMilli()
 	for _, id := range s.pullersOf(m, l) {
 		member, _ := m.Member(id)
 		doc.Pullers = append(doc.Pullers, member.Name)
@@ -216,11 +219,14 @@ func (s *Service) status(r bucket.Record) client.Link {
 			doc.State, doc.Error = p.State, p.Error
 		}
 		// Without news from the other site, any write since the last frame may be missing.
-		if ageMS := nowMS - p.AdvancedMS; p.AdvancedMS != 0 && (ageMS > freshFor.Milliseconds() || p.Error != "" || l.IsPaused) {
+		ageMS := nowMS - p.AdvancedMS
+		if p.AdvancedMS != 0 && (ageMS > freshFor.Milliseconds() || p.Error != "" || l.IsPaused) {
 			p.LagMS += max(0, ageMS)
 		}
 		doc.LagSeconds = max(doc.LagSeconds, float64(p.LagMS)/1000)
-		doc.LagKeys, doc.ComparedKeys, doc.TotalKeys = doc.LagKeys+p.Backlog, doc.ComparedKeys+p.ComparedKeys, max(doc.TotalKeys, p.TotalKeys)
+		doc.LagKeys = doc.LagKeys + p.Backlog
+		doc.ComparedKeys = doc.ComparedKeys + p.ComparedKeys
+		doc.TotalKeys = max(doc.TotalKeys, p.TotalKeys)
 		if shard == 0 || p.ThroughMS < throughMS {
 			throughMS = p.ThroughMS
 		}

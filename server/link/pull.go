@@ -51,7 +51,8 @@ func (s *Service) forEachKey(ctx context.Context, n, concurrency int, do func(ct
 	defer cancel()
 	errs := make([]error, n)
 	s.opts.Coordinator.RunBatch(ctx, n, max(1, concurrency), func(ctx context.Context, i int, err error) {
-		if errs[i] = err; err == nil {
+		errs[i] = err
+		if err == nil {
 			errs[i] = do(ctx, i)
 		}
 	})
@@ -92,7 +93,8 @@ func (s *Service) compare(ctx context.Context, stored string, versions []keyVers
 		return nil, 0, fmt.Errorf("key %q has %d bytes at the other site, but this node accepts at most %d: raise max_value_bytes at this site, or make the key smaller",
 			largest.Key, largest.Size, limit)
 	}
-	wanted, isRead := make([]wantedKey, len(versions)), make([]bool, len(versions))
+	wanted = make([]wantedKey, len(versions))
+	isRead := make([]bool, len(versions))
 	err = s.forEachVersion(ctx, versions, concurrency, func(ctx context.Context, i int) error {
 		v := &versions[i]
 		local, err := s.read(ctx, stored, v.Key)
@@ -103,8 +105,10 @@ func (s *Service) compare(ctx context.Context, stored string, versions []keyVers
 		isRead[i] = err == nil
 		return err
 	})
-	if compared = len(versions); err != nil {
-		if compared = slices.Index(isRead, false); compared == 0 {
+	compared = len(versions)
+	if err != nil {
+		compared = slices.Index(isRead, false)
+		if compared == 0 {
 			return nil, 0, err
 		}
 	}
@@ -121,8 +125,10 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	}
 	defer s.imports.Release(1)
 	// The view must be read first, then the link, and then the objects. See invariant 1.
-	view, r := s.opts.Replica.View(), peer.record
-	if current := s.opts.Replica.Buckets().Find(r.Name); current.Link.ID != r.Link.ID || current.Link.Peer.ID != r.Link.Peer.ID {
+	view := s.opts.Replica.View()
+	r := peer.record
+	current := s.opts.Replica.Buckets().Find(r.Name)
+	if current.Link.ID != r.Link.ID || current.Link.Peer.ID != r.Link.Peer.ID {
 		return nil, 0, errLinkChanged
 	}
 	asked := wanted[:countThatFit(wanted)]
@@ -150,7 +156,8 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 func countThatFit(wanted []wantedKey) int {
 	bytes := 0
 	for i, k := range wanted {
-		if bytes += len(k.Key) + version.SizeVector(k.Have) + k.size; bytes > maxFetchBytes && i > 0 {
+		bytes += len(k.Key) + version.SizeVector(k.Have) + k.size
+		if bytes > maxFetchBytes && i > 0 {
 			return i
 		}
 	}

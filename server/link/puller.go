@@ -54,7 +54,10 @@ func (p *puller) run(ctx context.Context) {
 
 // startOver discards the cursor, so that the puller compares all keys.
 func (p *puller) startOver() {
-	p.progress.Cursor, p.progress.Basis, p.progress.ComparedKeys, p.progress.TotalKeys = "", p.basis, 0, 0
+	p.progress.Cursor = ""
+	p.progress.Basis = p.basis
+	p.progress.ComparedKeys = 0
+	p.progress.TotalKeys = 0
 }
 
 var errExpired = errors.New("the cursor has expired")
@@ -119,7 +122,9 @@ func receiveFrame(stream *response) (changesFrame, error) {
 
 // joinFrames returns one frame that is equivalent to a followed by b.
 func joinFrames(a, b changesFrame) changesFrame {
-	b.Changes, b.SnapshotKeys, b.TotalKeys = append(a.Changes, b.Changes...), a.SnapshotKeys+b.SnapshotKeys, max(a.TotalKeys, b.TotalKeys)
+	b.Changes = append(a.Changes, b.Changes...)
+	b.SnapshotKeys = a.SnapshotKeys + b.SnapshotKeys
+	b.TotalKeys = max(a.TotalKeys, b.TotalKeys)
 	if b.Cursor == "" {
 		b.Cursor = a.Cursor
 	}
@@ -131,7 +136,8 @@ func joinFrames(a, b changesFrame) changesFrame {
 func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 	p.s.peerPressure.Observe(float64(f.Pressure) / 100)
 	for wasUnreachable := false; ; {
-		peer, pending := p.s.peerOf(p.record, p.endpoint), len(f.Changes)
+		peer := p.s.peerOf(p.record, p.endpoint)
+		pending := len(f.Changes)
 		err := p.s.limiter.Wait(ctx, keyCost*pending)
 		if err == nil && wasUnreachable {
 			// A fetch holds memory that all links share, even while it waits for a timeout. A fetch without keys
@@ -149,7 +155,8 @@ func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 		if len(f.Changes) < pending { // A handover would discard this progress.
 			p.failures = 0
 		}
-		if p.fail(ctx, err); ctx.Err() != nil {
+		p.fail(ctx, err)
+		if ctx.Err() != nil {
 			return false
 		}
 	}
@@ -157,19 +164,24 @@ func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 
 // advance records that the changes of a frame, and of all earlier frames, have been merged.
 func (p *puller) advance(f changesFrame) {
-	g, nowMS := &p.progress, p.s.opts.Now().UnixMilli()
+	g := &p.progress
+	nowMS := p.s.opts.Now().UnixMilli()
 	if f.Cursor != "" {
 		g.Cursor = f.Cursor
 	}
 	g.State, g.Error = client.LinkFollowing, ""
-	g.ComparedKeys, g.TotalKeys = g.ComparedKeys+f.SnapshotKeys, max(g.TotalKeys, f.TotalKeys)
+	g.ComparedKeys = g.ComparedKeys + f.SnapshotKeys
+	g.TotalKeys = max(g.TotalKeys, f.TotalKeys)
 	if f.InSnapshot {
 		g.State = client.LinkCopying
 	}
 	if f.Blocked != "" {
-		g.State, g.Error = client.LinkBlocked, "the other site "+f.Blocked
+		g.State = client.LinkBlocked
+		g.Error = "the other site " + f.Blocked
 	}
-	g.LagMS, g.Backlog, g.ThroughMS = max(0, nowMS-f.OldestMS), f.Backlog, cmp.Or(f.ThroughMS, g.ThroughMS)
+	g.LagMS = max(0, nowMS-f.OldestMS)
+	g.Backlog = f.Backlog
+	g.ThroughMS = cmp.Or(f.ThroughMS, g.ThroughMS)
 	// The time must increase even if the clock does not, or other members would keep an older version.
 	g.AdvancedMS = max(nowMS, p.s.progress.get(g.shardID).AdvancedMS+1)
 	p.failures = 0
@@ -182,7 +194,8 @@ func (p *puller) fail(ctx context.Context, err error) {
 		return
 	}
 	log := p.s.opts.Logger.With("link", p.record.Link.Name(), "shard", p.shard, "err", err)
-	if p.failures++; p.failures == 1 {
+	p.failures++
+	if p.failures == 1 {
 		p.failingSince = time.Now()
 	}
 	p.endpoint++

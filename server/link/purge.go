@@ -21,7 +21,8 @@ func (s *Service) CheckConnected(r bucket.Record) error {
 	}
 	var state client.LinkState
 	for shard := range int(r.Link.Shards) {
-		switch state = s.progress.get(shardID{r.Link.ID, shard}).State; state {
+		state = s.progress.get(shardID{r.Link.ID, shard}).State
+		switch state {
 		case client.LinkDisconnected, client.LinkRejected, client.LinkPeerPaused:
 		default:
 			return nil

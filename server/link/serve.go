@@ -90,7 +90,9 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 // reserveMemory checks the size of a request, and reserves the memory for reading and serving it. Unless it
 // returns an error, the caller must call release after the response.
 func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(), err error) {
-	pool, units, maxBytes := s.smallRequests, int64(1), int64(maxSmallRequestBytes)
+	pool := s.smallRequests
+	units := int64(1)
+	maxBytes := int64(maxSmallRequestBytes)
 	switch req.Operation {
 	case opChanges:
 		pool = s.streams
@@ -131,13 +133,15 @@ func (s *Service) serveFetch(ctx context.Context, r bucket.Record, body []byte) 
 		return nil, err
 	}
 	var mu sync.Mutex
-	reply, bytes := fetchReply{Pressure: s.pressurePercent()}, 0
+	reply := fetchReply{Pressure: s.pressurePercent()}
+	bytes := 0
 	// add appends objects to the reply unless it is full, and reports whether it still has room.
 	add := func(objects ...fetchedObject) (hasRoom bool) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, o := range objects {
-			if bytes += o.Object.Size(); bytes <= maxFetchBytes || len(reply.Objects) == 0 {
+			bytes += o.Object.Size()
+			if bytes <= maxFetchBytes || len(reply.Objects) == 0 {
 				reply.Objects = append(reply.Objects, o)
 			}
 		}
@@ -191,7 +195,8 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 			f.TotalKeys = s.estimateKeys(ctx, req.Bucket)
 		}
 		if len(f.Changes) == 0 || f.InSnapshot || batch.SnapshotEnd || time.Since(cursorSentAt) >= cursorInterval {
-			f.Cursor, cursorSentAt = batch.Checkpoint.Cursor, time.Now()
+			f.Cursor = batch.Checkpoint.Cursor
+			cursorSentAt = time.Now()
 		}
 		// The frame may share memory with the values, so it must not be used after a send that can block.
 		shouldPause := len(f.Changes) > 0 && f.Backlog == 0 && !f.InSnapshot
@@ -230,7 +235,8 @@ func (s *Service) estimateKeys(ctx context.Context, name string) int64 {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	page, err := s.opts.Census.Count(ctx, coordinator.CensusRequest{Patterns: []string{name}})
-	if i := slices.IndexFunc(page.Buckets, func(b coordinator.BucketCount) bool { return b.Name == name }); err == nil && i >= 0 {
+	i := slices.IndexFunc(page.Buckets, func(b coordinator.BucketCount) bool { return b.Name == name })
+	if err == nil && i >= 0 {
 		return page.Buckets[i].Keys
 	}
 	return 0

@@ -71,11 +71,13 @@ func (s *Service) Verify(ctx context.Context, name, cursor string) (v Verificati
 			v.verifyStep, err = call(ctx, p, opVerify, verifyRequestEncoding.Append(nil, feedCursor), verificationEncoding)
 			return err
 		})
-		if v.IsAtPeer = true; v.Cursor != "" {
+		v.IsAtPeer = true
+		if v.Cursor != "" {
 			v.Cursor = checkingThere + v.Cursor
 		}
 	} else if feedCursor, ok := strings.CutPrefix(cursor, checkingHere); ok || cursor == "" {
-		if v.verifyStep, err = s.findLacking(ctx, r, feedCursor); v.Cursor != "" {
+		v.verifyStep, err = s.findLacking(ctx, r, feedCursor)
+		if v.Cursor != "" {
 			v.Cursor = checkingHere + v.Cursor
 		} else {
 			v.Cursor = checkingThere
@@ -100,7 +102,8 @@ func (s *Service) CatchUp(ctx context.Context, name string) error {
 			}
 			switch v, err := s.Verify(ctx, name, cursor); {
 			case err != nil:
-				if failures++; failures == maxStepAttempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
+				failures++
+				if failures == maxStepAttempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
 					return err
 				}
 			case len(v.Lacking) > 0:
@@ -133,7 +136,8 @@ func (s *Service) findLacking(ctx context.Context, r bucket.Record, cursor strin
 	v, lacking, err := s.scan(ctx, r, cursor)
 	// Most of these writes are merely on their way. A write is missing only if this site still lacks it
 	// after the link has passed the time at which it was read.
-	readAt, deadline := s.opts.Now().Add(maxClockDifference), time.Now().Add(catchUpTimeout)
+	readAt := s.opts.Now().Add(maxClockDifference)
+	deadline := time.Now().Add(catchUpTimeout)
 	for isLast := false; err == nil && len(lacking) > 0 && !isLast; {
 		if err = sleep.For(ctx, recheckInterval); err == nil {
 			v.IsDelayed = s.status(r).Through.Before(readAt)
@@ -181,7 +185,8 @@ func (s *Service) scan(ctx context.Context, r bucket.Record, cursor string) (v v
 		if err != nil {
 			return v, nil, err
 		}
-		v.ComparedKeys, lacking = v.ComparedKeys+f.SnapshotKeys, append(lacking, f.Changes...)
+		v.ComparedKeys = v.ComparedKeys + f.SnapshotKeys
+		lacking = append(lacking, f.Changes...)
 		if !f.InSnapshot {
 			return v, lacking, nil
 		}

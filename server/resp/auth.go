@@ -36,7 +36,8 @@ func (c *conn) handshake() bool {
 	if err != nil {
 		return false
 	}
-	if c.socket.Conn = sniffed; !sniffed.TLS {
+	c.socket.Conn = sniffed
+	if !sniffed.TLS {
 		if required {
 			c.out.error(c.rejectPlaintext())
 		}
@@ -89,7 +90,8 @@ func (c *conn) signIn(user, secret []byte) error {
 	}
 	c.sentAuth = true
 	err := c.opts.Guard.Identify(c.ctx, &c.caller, creds)
-	if c.setAuthenticated(err == nil); errors.Is(err, auth.ErrUnauthenticated) {
+	c.setAuthenticated(err == nil)
+	if errors.Is(err, auth.ErrUnauthenticated) {
 		return reject("WRONGPASS %v", err)
 	}
 	return authErrorReply(err)
@@ -125,7 +127,8 @@ func (c *conn) isUnauthenticated() bool { return c.untrack != nil }
 // authorize rejects the current command unless the caller has all the rights that the command table
 // declares for it.
 func (c *conn) authorize(args [][]byte) error {
-	needed, selected := c.cmd.rightsFor(args), c.layouts[c.selected]
+	needed := c.cmd.rightsFor(args)
+	selected := c.layouts[c.selected]
 	switch c.cmd.scope {
 	case listedKeys:
 		_, err := c.listableBuckets("")

@@ -137,7 +137,8 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 		for _, r := range rightByBit {
 			lacking[r] = s.as("no-"+string(r), allBut(r, "*")...)
 		}
-		elsewhere, narrow := s.as("elsewhere", allBut("", "one")...), s.as("narrow", allBut("", "zero/k")...)
+		elsewhere := s.as("elsewhere", allBut("", "one")...)
+		narrow := s.as("narrow", allBut("", "zero/k")...)
 		tried := map[*command]bool{}
 		for needs, list := range examples {
 			for example := range strings.SplitSeq(list, ",") {
@@ -243,7 +244,9 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 		hash, err := s.guard.HashPassword(s.t.Context(), password)
 		must(s.t, err)
 		s.change(func(c *registry.Change) { c.SetPassword("alice", hash) })
-		byToken, byPassword, byCertificate := s.dialTLS(s.ca.Client("")), s.dialTLS(s.ca.Client("")), s.dialTLS(s.ca.Client("alice"))
+		byToken := s.dialTLS(s.ca.Client(""))
+		byPassword := s.dialTLS(s.ca.Client(""))
+		byCertificate := s.dialTLS(s.ca.Client("alice"))
 		byToken.talk("HELLO 2 AUTH default " + token + " => *14…")
 		byPassword.talk("AUTH alice " + password + " => +OK")
 		all := func(script string) {

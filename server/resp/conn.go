@@ -146,12 +146,16 @@ func (c *conn) serveCommand(argBuf [][]byte) {
 // command could not be read.
 func (c *conn) execute(args [][]byte, err error) {
 	c.db = database{} // The database is set only after the command is authorized.
-	start, class, result := time.Now(), classOther, succeeded
-	if c.cmd = nil; len(args) > 0 {
+	start := time.Now()
+	class := classOther
+	result := succeeded
+	c.cmd = nil
+	if len(args) > 0 {
 		c.cmd = lookupCommand(args[0])
 	}
 	if err == nil && len(args) > 0 {
-		if err = c.dispatch(args[1:]); c.tx == nil { // Queuing a command is neither a read nor a write.
+		err = c.dispatch(args[1:])
+		if c.tx == nil { // Queuing a command is neither a read nor a write.
 			class = c.cmd.class()
 		}
 	}
@@ -417,7 +421,8 @@ func (s *socket) Write(b []byte) (n int, err error) {
 
 // stop makes the connection report EOF once the current command has been read.
 func (s *socket) stop() {
-	if s.stopped.Store(true); s.idle.Load() {
+	s.stopped.Store(true)
+	if s.idle.Load() {
 		_ = s.SetReadDeadline(time.Now()) // This fails only if the connection is already closed.
 	}
 }

@@ -98,7 +98,8 @@ func (c *conn) nowMS() int64 { return c.now().UnixMilli() }
 // withDefaultExpiry gives an edit that has no expiry the default TTL of the key's bucket, if there is one.
 func (db *database) withDefaultExpiry(key []byte, e crdt.Edit) crdt.Edit {
 	if ttl := db.properties(key).TTL; ttl != 0 && e.ExpiresMS == 0 {
-		e.ExpiresMS, e.IsExpiryDefault = db.c.ttlStartMS+ttl.Milliseconds(), true
+		e.ExpiresMS = db.c.ttlStartMS + ttl.Milliseconds()
+		e.IsExpiryDefault = true
 	}
 	return e
 }

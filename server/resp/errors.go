@@ -88,11 +88,13 @@ var notApplied = []error{
 func errorReplyFor(err error, write bool) *errorReply {
 	reason, ambiguous := "the replicas did not report an outcome", true
 	if i := slices.IndexFunc(notApplied, func(e error) bool { return errors.Is(err, e) }); i >= 0 {
-		reason, ambiguous = notApplied[i].Error(), errors.Is(err, rpc.ErrUnknown)
+		reason = notApplied[i].Error()
+		ambiguous = errors.Is(err, rpc.ErrUnknown)
 	}
 	switch q, isQuorum := errors.AsType[*coordinator.QuorumError](err); {
 	case isQuorum:
-		reason, ambiguous = fmt.Sprintf("%d of %d required replicas responded (%s)", q.Received, q.Required, reason), q.MaybeApplied
+		reason = fmt.Sprintf("%d of %d required replicas responded (%s)", q.Received, q.Required, reason)
+		ambiguous = q.MaybeApplied
 	case errors.Is(err, crdt.ErrWrongKind):
 		return errWrongType
 	case errors.Is(err, crdt.ErrNotInteger):

@@ -67,7 +67,8 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 		return nil, nil, err
 	}
 	if name := strings.ToUpper(cmd.name); len(keys) > 0 {
-		if key = keys[0]; slices.ContainsFunc(keys, func(other []byte) bool { return !bytes.Equal(other, key) }) {
+		key = keys[0]
+		if slices.ContainsFunc(keys, func(other []byte) bool { return !bytes.Equal(other, key) }) {
 			return nil, nil, unsupported(name+" with several keys", noTwoKeys).refusing(name, oneKeyRemedy)
 		}
 		if err := c.db.requireLinearizable(name, noAtomicity, key); err != nil {
@@ -75,7 +76,8 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 		}
 	}
 	name := strings.Replace(cmd.name, "sha", "", 1)
-	if resolved = withName(name, args...); name == cmd.name {
+	resolved = withName(name, args...)
+	if name == cmd.name {
 		_, err = c.compile(args[0], publish)
 		return key, resolved, err
 	}

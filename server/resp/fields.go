@@ -122,7 +122,8 @@ func scanFields(kind crdt.Kind) handler {
 		var found []string
 		steps := 0
 		for _, field := range v.Fields {
-			switch steps += len(f.pattern) * len(field.Name); {
+			steps += len(f.pattern) * len(field.Name)
+			switch {
 			case steps > maxMatchSteps:
 				return reject("ERR the pattern is too long for a key of this size; use a shorter pattern").remediedBy(longPatternRemedy)
 			case !f.pattern.matches(field.Name):

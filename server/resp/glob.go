@@ -68,7 +68,8 @@ func (g glob) accept(b byte) (rest glob, ok bool) {
 	for g = glob(class); g != "" && g[0] != ']'; {
 		var low, high byte
 		low, g = g.literal()
-		if high = low; len(g) > 1 && g[0] == '-' {
+		high = low
+		if len(g) > 1 && g[0] == '-' {
 			high, g = g[1:].literal()
 		}
 		ok = ok || min(low, high) <= b && b <= max(low, high)

@@ -73,9 +73,11 @@ func TestScanCoversAllBuckets(t *testing.T) {
 		}
 		for cursor, first := "0", true; first || cursor != "0"; first = false {
 			words := strings.Fields(u.do("SCAN " + cursor))
-			cursor, got = words[1], append(got, words[3:]...)
+			cursor = words[1]
+			got = append(got, words[3:]...)
 		}
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			w.t.Errorf("got %v", got)
 		}
 		u.talk(fmt.Sprint("SCAN ", cursor{bucket: 2, width: 1}.encode(), " => -ERR invalid cursor"))

@@ -42,7 +42,8 @@ func codeFoundScript(c *rpc.Codec, f *foundScript) {
 func codeProgram(c *rpc.Codec, p *program) {
 	c.Text(1, &p.Key, rpc.MaxName)
 	rpc.List(c, 2, &p.Commands, maxArgs, func(c *rpc.Codec, args *[][]byte) {
-		if rpc.List(c, 1, args, maxArgs, codeBytes); len(*args) == 0 {
+		rpc.List(c, 1, args, maxArgs, codeBytes)
+		if len(*args) == 0 {
 			c.FailMessage("command without a name")
 		}
 	})

@@ -109,7 +109,8 @@ func (c *conn) enqueue(args [][]byte) error {
 
 // holdQueued charges n bytes until the transaction ends.
 func (c *conn) holdQueued(n int64) error {
-	switch c.tx.bytes += n; {
+	c.tx.bytes += n
+	switch {
 	case c.tx.bytes > maxCommandBytes:
 		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones", maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
 	case c.tx.bytes <= unchargedBytes:
@@ -191,7 +192,8 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 		if time.Until(c.db.deadline) <= 0 { // Each script may have to be compiled, or requested from all members.
 			return nil, tryAgainError("the transaction timed out before it could start")
 		}
-		if reply, ok := errors.AsType[*errorReply](err); ok && reply.outcome == rejected && reply.refusal == (refusal{}) {
+		reply, ok := errors.AsType[*errorReply](err)
+		if ok && reply.outcome == rejected && reply.refusal == (refusal{}) {
 			q.replies = [][]byte{encodeError(err)} // As in Redis, an error such as NOSCRIPT stops no other command.
 			continue
 		} else if err != nil {
@@ -205,9 +207,11 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 				if plan.program, err = c.newProgram(part.key); err != nil {
 					return nil, err
 				}
-				planByKey[plan.Key], plans = plan, append(plans, plan)
+				planByKey[plan.Key] = plan
+				plans = append(plans, plan)
 			}
-			plan.Commands, plan.replies = append(plan.Commands, part.command), append(plan.replies, &q.replies[i])
+			plan.Commands = append(plan.Commands, part.command)
+			plan.replies = append(plan.replies, &q.replies[i])
 		}
 		if c.used.Load() > maxCommandBytes {
 			return nil, reject("ERR the scripts of a transaction may have at most %d bytes in total; split it into smaller ones", maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
@@ -272,7 +276,8 @@ func (q *queued) writeReply(out writer) {
 
 // check refuses the transaction unless the key's bucket allows the plan.
 func (p *keyPlan) check(db *database, hasSeveralKeys bool) error {
-	key, bucket := []byte(p.Key), db.bucketOf(p.Key)
+	key := []byte(p.Key)
+	bucket := db.bucketOf(p.Key)
 	switch properties := db.properties(key); {
 	case p.Key == "":
 		return nil
@@ -294,7 +299,9 @@ func (p *keyPlan) run(db *database) (err error) {
 		}
 		return err
 	}
-	cmd, args := lookupCommand(p.Commands[0][0]), p.Commands[0][1:] // check allows only one command.
+	// check allows only one command.
+	cmd := lookupCommand(p.Commands[0][0])
+	args := p.Commands[0][1:]
 	var refused refusal
 	*p.replies[0], err = db.capture(db.c, cmd, p.RESP3, func(c *conn) error {
 		err := cmd.run(c, args)

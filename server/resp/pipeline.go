@@ -119,7 +119,8 @@ func (c *conn) mayPipeline() bool {
 // add appends a copy of a command of size bytes. It returns false if the command is a barrier or does
 // not fit.
 func (p *pipeline) add(args [][]byte, size int) bool {
-	c, cmd := p.c, lookupCommand(args[0])
+	c := p.c
+	cmd := lookupCommand(args[0])
 	key, ok := cmd.soleKey(args[1:])
 	cost := int64(size + len(args)*argBytes + pipelinedBytes)
 	if !ok || cmd.returnsOldValue(args[1:]) || c.isLinearizable(key) ||
@@ -184,7 +185,8 @@ func (p *pipeline) nextWave() []*pipelined {
 		return p.commands[:1]
 	}
 	limit := min(len(p.commands), p.c.opts.Queue.Parallelism(p.c.maxWave))
-	wave, busyKeys := make([]*pipelined, 0, limit), make(map[string]bool, limit)
+	wave := make([]*pipelined, 0, limit)
+	busyKeys := make(map[string]bool, limit)
 	for _, q := range p.commands {
 		if q.isDone || busyKeys[q.key] {
 			continue
@@ -193,7 +195,8 @@ func (p *pipeline) nextWave() []*pipelined {
 		if q.mustRunAlone {
 			continue
 		}
-		if wave = append(wave, q); len(wave) == limit {
+		wave = append(wave, q)
+		if len(wave) == limit {
 			break
 		}
 	}
@@ -245,7 +248,8 @@ func (p *pipeline) runWave(wave []*pipelined) {
 	c.opts.KV.RunBatch(ctx, len(wave), len(wave), func(ctx context.Context, i int, startErr error) { wave[i].run(ctx, startErr) })
 	var largest int64
 	for _, q := range wave {
-		if largest = max(largest, q.valueBytes); q.isDone {
+		largest = max(largest, q.valueBytes)
+		if q.isDone {
 			requests = append(requests, q.cmd.trafficRequest(q.err, q.elapsed))
 		}
 	}
@@ -268,13 +272,16 @@ func (p *pipeline) authorize(q *pipelined) bool {
 
 // run runs an authorized command as a part of a wave.
 func (q *pipelined) run(ctx context.Context, startErr error) {
-	parent, start := q.pipeline.c, time.Now()
+	parent := q.pipeline.c
+	start := time.Now()
 	// The command gets its own copy of the state that commands on one key use.
 	c := &conn{Server: parent.Server, ctx: ctx, socket: parent.socket, out: writer{q, parent.out.resp3}, selected: parent.selected, cmd: q.cmd}
 	defer c.releaseBytes()
 	err := c.runBatched(startErr, func() error { return c.runInDatabase(q.args[1:]) })
-	q.valueBytes, q.elapsed = c.used.Load(), time.Since(start)
-	if q.mustRunAlone = q.mustRunAlone || isOverload(err); q.mustRunAlone {
+	q.valueBytes = c.used.Load()
+	q.elapsed = time.Since(start)
+	q.mustRunAlone = q.mustRunAlone || isOverload(err)
+	if q.mustRunAlone {
 		q.discardReply()
 	} else {
 		q.finish(err)

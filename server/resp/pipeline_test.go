@@ -81,7 +81,8 @@ func TestPipelineMatchesSequentialCommands(t *testing.T) {
 					w.t.Fatalf("seed %d, command %d, %.60q: got %.60q, want %.60q", seed, i, command, got, want[i])
 				}
 			}
-			if time.Sleep(time.Second); seed%3 == 2 && w.largestBatch.Load() < 5 {
+			time.Sleep(time.Second)
+			if seed%3 == 2 && w.largestBatch.Load() < 5 {
 				w.t.Errorf("seed %d: the largest batch had %d commands", seed, w.largestBatch.Load())
 			}
 		})
@@ -113,7 +114,8 @@ func TestPipelineSpansSeveralReads(t *testing.T) {
 
 func TestPipelineDoesNotWaitForAnIncompleteCommand(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		u, last := w.dial(), encode("GET", "0")
+		u := w.dial()
+		last := encode("GET", "0")
 		u.send(repeatCommand(2, "SET %d v") + last[:10])
 		u.expect("the first SET", "+OK")
 		u.expect("the second SET", "+OK")
@@ -143,7 +145,8 @@ func TestLinearizableKeyIsABarrier(t *testing.T) {
 func TestPipelineMemoryIsBounded(t *testing.T) {
 	for _, budget := range []int64{0, 20 * pipelinedBytes} {
 		inWorld(t, nil, func(w *world) {
-			u, value := w.dial(), strings.Repeat("v", 10_000)
+			u := w.dial()
+			value := strings.Repeat("v", 10_000)
 			for i := range 100 {
 				u.send(encode("HSET", strconv.Itoa(i), "f", value))
 				u.expect("HSET", ":1")
@@ -151,7 +154,8 @@ func TestPipelineMemoryIsBounded(t *testing.T) {
 			w.maxBytes = budget
 			u.send(repeatCommand(100, "HMGET %d"+strings.Repeat(" f", 20)))
 			for range 100 {
-				if synctest.Wait(); w.bytes.Load() > 2*maxPipelineBytes {
+				synctest.Wait()
+				if w.bytes.Load() > 2*maxPipelineBytes {
 					t.Fatalf("the connection holds %d bytes", w.bytes.Load())
 				}
 				u.expect("HMGET", "*20"+strings.Repeat(" "+value, 20))

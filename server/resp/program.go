@@ -49,7 +49,8 @@ const maxProgramRefusals = 32
 
 // addRefusal records the refusal in an error of cmd, if there is one.
 func (r *programResult) addRefusal(cmd *command, err error) {
-	if refused := refusalOf(cmd, err); refused.Command != "" && len(r.Refusals) < maxProgramRefusals && !slices.Contains(r.Refusals, refused) {
+	refused := refusalOf(cmd, err)
+	if refused.Command != "" && len(r.Refusals) < maxProgramRefusals && !slices.Contains(r.Refusals, refused) {
 		r.Refusals = append(r.Refusals, refused)
 	}
 }
@@ -183,7 +184,8 @@ func (e *evaluation) write(m datatype.Mutation) (result crdt.Result, _ error) {
 // evaluate runs p on d, and charges the replies to c. c must not belong to a client.
 func (c *conn) evaluate(p *program, d *register.Draft) programResult {
 	e := &evaluation{program: p, draft: d, deadline: time.Now().Add(script.MaxTime)}
-	c.cmd, c.db = &command{}, database{evaluation: e}
+	c.cmd = &command{}
+	c.db = database{evaluation: e}
 	defer func() { c.db = database{} }() // Only the replies may outlive the evaluation.
 	if err := c.runBatched(nil, func() error { return e.runCommands(c) }); err != nil {
 		e.result.addRefusal(c.cmd, err)
@@ -207,7 +209,8 @@ func (e *evaluation) runCommands(c *conn) error {
 		if err != nil {
 			return err
 		}
-		if replyBytes += len(reply); replyBytes > script.MaxReplyBytes {
+		replyBytes += len(reply)
+		if replyBytes > script.MaxReplyBytes {
 			return reject("ERR the replies for one key exceed %d bytes; nothing was written", script.MaxReplyBytes).remediedBy(largeReplyRemedy)
 		}
 		if err := c.hold(len(reply)); err != nil {

@@ -22,7 +22,8 @@ import (
 // withPrograms makes database 0 linearizable with multi=batch. Keys that start with the name of another
 // bucket are stored there.
 func withPrograms(o *Options) {
-	o.Databases, o.Routes = []string{"batch"}, []Route{{0, "atomic", "atomic"}, {0, "cache", "cache"}, {0, "zero", "zero"}}
+	o.Databases = []string{"batch"}
+	o.Routes = []Route{{0, "atomic", "atomic"}, {0, "cache", "cache"}, {0, "zero", "zero"}}
 }
 
 // transact queues the comma-separated commands, and checks the reply to EXEC.
@@ -119,7 +120,8 @@ func TestTransactionNeedsSuitableBuckets(t *testing.T) {
 		if len(w.written) > 0 {
 			w.t.Errorf("refused transactions wrote %q", w.written)
 		}
-		if u.transact("INCR k,INCR k,MSET cache1 a cache2 b", "*3 :1 :2 +OK"); len(w.written) != 3 {
+		u.transact("INCR k,INCR k,MSET cache1 a cache2 b", "*3 :1 :2 +OK")
+		if len(w.written) != 3 {
 			w.t.Errorf("wrote %q, want each key once", w.written)
 		}
 	})
@@ -149,12 +151,14 @@ func TestSearchForScriptsCountsTowardsTimeoutOfExec(t *testing.T) {
 
 func TestQueuedCommandsAreCharged(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
-		u, large := w.dial(), encode("ECHO", strings.Repeat("x", maxCommandBytes/2))
+		u := w.dial()
+		large := encode("ECHO", strings.Repeat("x", maxCommandBytes/2))
 		u.send("MULTI\r\n" + large + large)
 		for _, want := range []string{"+OK", "+QUEUED", "-ERR a transaction may use at most…"} {
 			u.expect("a large transaction", want)
 		}
-		if synctest.Wait(); w.bytes.Load() < maxCommandBytes/2 {
+		synctest.Wait()
+		if w.bytes.Load() < maxCommandBytes/2 {
 			w.t.Errorf("%d bytes are charged, want the queued command", w.bytes.Load())
 		}
 		u.expect("an idle transaction", "closed")
@@ -189,7 +193,8 @@ func TestCommandLargerThanBudgetFailsPermanently(t *testing.T) {
 		}
 		u.send(encode("EVAL", allocate(8), "1", "k"))
 		u.expect("a small script", "$-1")
-		if u.talk("GET k => 1"); !strings.Contains(fmt.Sprint(w.server.Refusals()), "EVAL Raise max_inflight_bytes") {
+		u.talk("GET k => 1")
+		if !strings.Contains(fmt.Sprint(w.server.Refusals()), "EVAL Raise max_inflight_bytes") {
 			w.t.Errorf("the refusals are %v", w.server.Refusals())
 		}
 	})
@@ -241,7 +246,8 @@ func TestScriptStoreIsBounded(t *testing.T) {
 		evaluated := fill(30, func(source string) string { return encode("EVAL", source, "0") })
 		u.talk("SCRIPT EXISTS " + evaluated + " " + loaded + " => *2 :0 :1")
 		fill(10, func(source string) string { return encode("SCRIPT", "LOAD", source) })
-		if u.talk("EVALSHA " + loaded + " 0 => -NOSCRIPT…"); len(w.record) > maxLoadedBytes {
+		u.talk("EVALSHA " + loaded + " 0 => -NOSCRIPT…")
+		if len(w.record) > maxLoadedBytes {
 			w.t.Errorf("%d bytes are saved", len(w.record))
 		}
 	})
@@ -268,7 +274,8 @@ func TestRefusalsAreReported(t *testing.T) {
 				w.t.Fatalf("got %v, want %v", got, want)
 			}
 		}
-		if time.Sleep(refusalRetention + time.Second); len(w.server.Refusals()) > 0 {
+		time.Sleep(refusalRetention + time.Second)
+		if len(w.server.Refusals()) > 0 {
 			w.t.Error("old refusals are still reported")
 		}
 	})
@@ -305,7 +312,8 @@ func TestEachRefusalIsCountedOnce(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
 		u.send(encode("SET", "k", strings.Repeat("x", maxCommandBytes)))
-		if u.reply(); refusedCommands(w.server) != "SET" {
+		u.reply()
+		if refusedCommands(w.server) != "SET" {
 			w.t.Errorf("a command that is too large to read: counted %q", refusedCommands(w.server))
 		}
 	})

@@ -117,14 +117,16 @@ func splitInline(args [][]byte, line string) ([][]byte, error) {
 		return nil, protocolError("this port serves the Redis protocol, not HTTP")
 	}
 	for {
-		if line = strings.TrimLeft(line, " "); line == "" {
+		line = strings.TrimLeft(line, " ")
+		if line == "" {
 			return args, nil
 		}
 		word, rest, ok := cutWord(line)
 		if !ok || rest != "" && rest[0] != ' ' {
 			return nil, protocolError("unbalanced quotes in request")
 		}
-		args, line = append(args, []byte(word)), rest
+		args = append(args, []byte(word))
+		line = rest
 	}
 }
 
@@ -151,7 +153,8 @@ func peekCommand(args [][]byte, buf []byte) (_ [][]byte, size int, isPartial boo
 	}
 	for range count {
 		var n int
-		switch n, rest, isPartial = cutLength(rest, '$'); {
+		n, rest, isPartial = cutLength(rest, '$')
+		switch {
 		case n < 0:
 			return nil, 0, isPartial
 		case len(rest) < n+2:
@@ -159,7 +162,8 @@ func peekCommand(args [][]byte, buf []byte) (_ [][]byte, size int, isPartial boo
 		case string(rest[n:n+2]) != "\r\n":
 			return nil, 0, false
 		}
-		args, rest = append(args, rest[:n]), rest[n+2:]
+		args = append(args, rest[:n])
+		rest = rest[n+2:]
 	}
 	return args, len(buf) - len(rest), false
 }

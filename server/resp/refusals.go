@@ -63,7 +63,8 @@ func (l *refusalLog) count(r refusal) {
 	if r.Command == "" {
 		return
 	}
-	if l.total.WithLabelValues(r.Command).Inc(); r.Remedy == "" {
+	l.total.WithLabelValues(r.Command).Inc()
+	if r.Remedy == "" {
 		return
 	}
 	l.mu.Lock()

@@ -252,7 +252,8 @@ func (db *database) walk(buckets []string, req coordinator.ListRequest, visit fu
 		if err := visit(page); err != nil {
 			return err
 		}
-		if req.After = page.Next; !page.More {
+		req.After = page.Next
+		if !page.More {
 			buckets, req.After = buckets[1:], ""
 		}
 	}
@@ -269,7 +270,8 @@ var errMorePages = errors.New("resp: listing exceeds the page limit")
 func (db *database) collect(buckets []string, req coordinator.ListRequest, f filter, pages int) (found []string, err error) {
 	req.Prefix = f.pattern.prefix()
 	err = db.walk(buckets, req, func(page coordinator.ListPage) (err error) {
-		switch pages--; {
+		pages--
+		switch {
 		case pages == 0 && page.More:
 			return errMorePages
 		case db.c.used.Load() > maxListedBytes:

@@ -33,7 +33,8 @@ func TestLookupDoesNotBringFlushedScriptBack(t *testing.T) {
 			withPrograms(o)
 			network := rpctest.NewNetwork()
 			network.Serve(ring.NodeID{2}, peer)
-			o.Peers, o.OtherMembers = network.Caller(ring.NodeID{1}), func() []ring.NodeID { return []ring.NodeID{{2}} }
+			o.Peers = network.Caller(ring.NodeID{1})
+			o.OtherMembers = func() []ring.NodeID { return []ring.NodeID{{2}} }
 		}, func(w *world) {
 			u := w.dial()
 			flushHere := func() { _, _ = w.server.scripts.handleFlush(w.t.Context(), struct{}{}) }

@@ -36,7 +36,8 @@ func TestCommandScripts(t *testing.T) {
 func TestRepliesToATransactionArriveTogether(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		u := w.dial()
-		if u.do("MULTI\r\nSET k v\r\nEXEC"); u.in.Buffered() == 0 {
+		u.do("MULTI\r\nSET k v\r\nEXEC")
+		if u.in.Buffered() == 0 {
 			w.t.Error("the reply to MULTI came alone")
 		}
 	})
@@ -56,7 +57,8 @@ func TestFlushAllChecksEveryDatabaseFirst(t *testing.T) {
 
 func TestPatternsAreBounded(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		u, longest := w.dial(), strings.Repeat("*", client.MaxKeyBytes)
+		u := w.dial()
+		longest := strings.Repeat("*", client.MaxKeyBytes)
 		for _, command := range []string{"KEYS ", "SCAN 0 MATCH ", "SSCAN k 0 MATCH ", "HSCAN k 0 MATCH "} {
 			u.talk(command + longest + " => *…")
 			u.talk(command + longest + "* => -ERR the pattern is 1025 bytes long…")
@@ -108,9 +110,11 @@ func TestScanReturnsEachKeyOnceThroughAnyConnection(t *testing.T) {
 		pages := 0
 		for cursor := "0"; pages == 0 || cursor != "0"; pages++ {
 			words := strings.Fields(w.dial().do("SCAN " + cursor + " MATCH k*x"))
-			cursor, got = words[1], append(got, words[3:]...)
+			cursor = words[1]
+			got = append(got, words[3:]...)
 		}
-		if slices.Sort(got); !slices.Equal(got, want) || pages != testPartitions {
+		slices.Sort(got)
+		if !slices.Equal(got, want) || pages != testPartitions {
 			w.t.Errorf("%d pages with %v", pages, got)
 		}
 		u.talk(`
@@ -126,7 +130,8 @@ func TestScanReturnsEachKeyOnceThroughAnyConnection(t *testing.T) {
 
 func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 	inWorld(t, func(o *Options) { o.MaxConnections = 1 }, func(w *world) {
-		u, large := w.dial(), strings.Repeat("x", 2*unchargedBytes)
+		u := w.dial()
+		large := strings.Repeat("x", 2*unchargedBytes)
 		w.dial().expect("a second connection", "-ERR max number of clients reached")
 		u.send(encode("SET", "k", strings.Repeat("x", maxCommandBytes)) + encode("SET", "k", large) + encode("GET", "k"))
 		for _, want := range []string{"-ERR a command may have at most…", "+OK", large} {
@@ -223,7 +228,8 @@ func TestGlob(t *testing.T) {
 	for _, pattern := range products("a", "*", "*a", "?", `\*`, "[a-b]", "[^a]") {
 		for _, key := range keys {
 			g := glob(pattern)
-			if want, _ := path.Match(pattern, key); g.matches(key) != want || want && !strings.HasPrefix(key, g.prefix()) {
+			want, _ := path.Match(pattern, key)
+			if g.matches(key) != want || want && !strings.HasPrefix(key, g.prefix()) {
 				t.Fatalf("%q, with the prefix %q, on %q: want %v", g, g.prefix(), key, want)
 			}
 		}

@@ -21,7 +21,8 @@ func hello(c *conn, args [][]byte) (err error) {
 		protocol = 3
 	}
 	if len(args) > 0 {
-		if protocol, _ = crdt.ParseInt(args[0]); protocol != 2 && protocol != 3 {
+		protocol, _ = crdt.ParseInt(args[0])
+		if protocol != 2 && protocol != 3 {
 			return reject("NOPROTO unsupported protocol version: must be 2 or 3")
 		}
 		args = args[1:]
@@ -29,9 +30,11 @@ func hello(c *conn, args [][]byte) (err error) {
 	for len(args) > 0 && err == nil {
 		switch option := keyword(args[0]); {
 		case option == "AUTH" && len(args) >= 3:
-			err, args = c.signIn(args[1], args[2]), args[3:]
+			err = c.signIn(args[1], args[2])
+			args = args[3:]
 		case option == "SETNAME" && len(args) >= 2:
-			err, args = c.setName(args[1]), args[2:]
+			err = c.setName(args[1])
+			args = args[2:]
 		default:
 			err = errSyntax
 		}

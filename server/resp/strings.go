@@ -62,7 +62,8 @@ func mget(c *conn, keys [][]byte) error {
 func set(c *conn, args [][]byte) (err error) {
 	e := crdt.Edit{Verb: crdt.Assign, Value: args[1]}
 	for rest := args[2:]; len(rest) > 0; rest = rest[1:] {
-		option, hasExpiry := keyword(rest[0]), e.ExpiresMS != 0 || e.KeepExpiry
+		option := keyword(rest[0])
+		hasExpiry := e.ExpiresMS != 0 || e.KeepExpiry
 		switch form, isTime := timeOptions[option]; {
 		case option == "NX" && e.If != crdt.IfExists:
 			if err := c.db.requireLinearizable("SET NX", noLocks, args[0]); err != nil {
@@ -96,7 +97,8 @@ func setnx(c *conn, args [][]byte) error {
 	if len(args) > 2 {
 		return errMSetNX
 	}
-	if err := cmp.Or(c.db.requireLinearizable(strings.ToUpper(c.cmd.name), noLocks, args[0]), c.db.checkValueSize(args[0], args[1])); err != nil {
+	err := cmp.Or(c.db.requireLinearizable(strings.ToUpper(c.cmd.name), noLocks, args[0]), c.db.checkValueSize(args[0], args[1]))
+	if err != nil {
 		return err
 	}
 	return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Assign, If: crdt.IfAbsent, Value: args[1]}))
@@ -179,7 +181,8 @@ func getex(c *conn, args [][]byte) (err error) {
 // -1.
 func incr(sign int64) handler {
 	return func(c *conn, args [][]byte) error {
-		by, ok := int64(1), true
+		by := int64(1)
+		ok := true
 		if len(args) > 1 {
 			by, ok = crdt.ParseInt(args[1])
 		}

@@ -88,7 +88,9 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		guard, err := auth.New(auth.Options{})
 		must(t, err)
 		o := Options{Guard: guard, KV: w, Lists: w, Cluster: w, Admission: w, Databases: []string{"zero", "one"}}
-		o.Records, o.Peers, o.OtherMembers = w, struct{ rpc.Caller }{}, func() []ring.NodeID { return nil }
+		o.Records = w
+		o.Peers = struct{ rpc.Caller }{}
+		o.OtherMembers = func() []ring.NodeID { return nil }
 		if set != nil {
 			set(&o)
 		}
@@ -100,7 +102,8 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		var serving sync.WaitGroup
 		serving.Go(func() { s.Serve(ctx, w) })
 		t.Cleanup(func() {
-			if serving.Wait(); w.requests.Load() != 0 || w.bytes.Load() != 0 {
+			serving.Wait()
+			if w.requests.Load() != 0 || w.bytes.Load() != 0 {
 				t.Errorf("%d requests and %d bytes were not released", w.requests.Load(), w.bytes.Load())
 			}
 		})
@@ -206,8 +209,10 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 	if err := w.broken[req.Key]; err != nil {
 		return res, err
 	}
-	w.seq, w.written = w.seq+1, append(w.written, req.Key)
-	ref, nowMS := object.Ref{Bucket: req.Bucket, Key: req.Key}, time.Now().UnixMilli()
+	w.seq = w.seq + 1
+	w.written = append(w.written, req.Key)
+	ref := object.Ref{Bucket: req.Bucket, Key: req.Key}
+	nowMS := time.Now().UnixMilli()
 	if w.buckets.Find(req.Bucket).Properties.Mode == datatype.Linearizable {
 		binary.BigEndian.PutUint64(req.ID[:], w.seq)
 		change, _ := req.Change(req.If)
@@ -216,7 +221,8 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 	}
 	o := w.objects[ref]
 	u, err := datatype.Redis.Type().Apply(req.Mutation, datatype.Target{Object: o, Dot: version.Dot{Actor: 1, Seq: w.seq}, NowMS: nowMS})
-	switch res.Edited = u.Edited; err {
+	res.Edited = u.Edited
+	switch err {
 	case nil:
 		w.objects[ref], err = o.Update(u.Supersedes, u.Sibling, object.Limits{})
 	case crdt.ErrUnchanged:
@@ -229,14 +235,16 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coordinator.ListPage, _ error) {
 	defer w.call()()
 	for _, ref := range slices.SortedFunc(maps.Keys(w.objects), func(a, b object.Ref) int { return strings.Compare(a.Key, b.Key) }) {
-		o, p := w.objects[ref], ring.Partition(ref.Bucket, ref.Key, testPartitions)
+		o := w.objects[ref]
+		p := ring.Partition(ref.Bucket, ref.Key, testPartitions)
 		switch {
 		case ref.Bucket != req.Bucket || ref.Key <= req.After || !strings.HasPrefix(ref.Key, req.Prefix):
 		case req.To != 0 && (p < req.From || p >= req.To) || len(o.Live(time.Now().UnixMilli())) == 0 && (!req.IncludeUnconfirmed || !w.hasUnconfirmedDeletes):
 		case len(page.Entries) == 3:
 			page.More = true
 		default:
-			page.Entries, page.Next = append(page.Entries, object.Entry{Ref: ref, Object: o.WithoutValues()}), ref.Key
+			page.Entries = append(page.Entries, object.Entry{Ref: ref, Object: o.WithoutValues()})
+			page.Next = ref.Key
 		}
 	}
 	return page, nil
@@ -302,7 +310,8 @@ func (u *user) expect(after, want string) {
 func (u *user) talk(script string) {
 	u.t.Helper()
 	for line := range strings.Lines(script) {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		if d, err := time.ParseDuration(line); err == nil {

@@ -52,7 +52,8 @@ func TestLinkChangesWinOverConcurrentDeclarations(t *testing.T) {
 
 func TestDeclarationsKeepALinkWorking(t *testing.T) {
 	g := withLink(t, nil, pairedLink, 1)
-	if r := g.Declare("b", Properties{TTL: time.Hour}, [16]byte{}); r.Link != pairedLink || r.Feed != g.Find("b").Feed || r.Validate() != nil {
+	r := g.Declare("b", Properties{TTL: time.Hour}, [16]byte{})
+	if r.Link != pairedLink || r.Feed != g.Find("b").Feed || r.Validate() != nil {
 		t.Errorf("a declaration without a change feed gave %+v", r)
 	}
 	if _, err := g.With(g.Declare("b", Properties{Mode: datatype.LWW}, [16]byte{})); !errors.Is(err, ErrInvalid) {
@@ -67,7 +68,8 @@ func TestFeedRestartSurvivesConcurrentChanges(t *testing.T) {
 	base := withLink(t, nil, pairedLink, 1)
 	restarted := base.RestartFeeds([16]byte{2})
 	resumed := pairedLink
-	resumed.IsPaused, resumed.Revision = false, pairedLink.Revision+1
+	resumed.IsPaused = false
+	resumed.Revision = pairedLink.Revision + 1
 	for name, changed := range map[string]Registry{
 		"resume":      withLink(t, base, resumed, 1),
 		"removal":     withLink(t, base, pairedLink.Removed(), 1),
@@ -89,7 +91,8 @@ func TestMergeLawsWithFeedRestarts(t *testing.T) {
 		pick := func() Registry { return history[r.IntN(len(history))] }
 		for range 40 {
 			i := r.IntN(len(members))
-			g, self := members[i], writer(byte(i+1))
+			g := members[i]
+			self := writer(byte(i + 1))
 			switch action := r.IntN(13); {
 			case action < 3:
 				g = g.RestartFeeds(self)
@@ -109,12 +112,15 @@ func TestMergeLawsWithFeedRestarts(t *testing.T) {
 				g = g.Purge(self, max(last, g.LastChange()), func(string) bool { return false })
 				members = [3]Registry{g, g, g}
 			}
-			members[i], history = g, append(history, g)
-			if decoded, err := Decode(g.Append(nil)); err != nil || !slices.Equal(decoded, g) || g.Find("b").Feed > g.LastChange() {
+			members[i] = g
+			history = append(history, g)
+			decoded, err := Decode(g.Append(nil))
+			if err != nil || !slices.Equal(decoded, g) || g.Find("b").Feed > g.LastChange() {
 				t.Fatalf("seed %d: %+v was decoded as %+v with the error %v", seed, g, decoded, err)
 			}
 			a, b := pick(), pick()
-			if ab := Merge(a, b); !slices.Equal(ab, Merge(b, a)) || !slices.Equal(ab, Merge(ab, a)) || !slices.Equal(Merge(g, g), g) || !slices.Equal(Merge(ab, g), Merge(a, Merge(b, g))) {
+			ab := Merge(a, b)
+			if !slices.Equal(ab, Merge(b, a)) || !slices.Equal(ab, Merge(ab, a)) || !slices.Equal(Merge(g, g), g) || !slices.Equal(Merge(ab, g), Merge(a, Merge(b, g))) {
 				t.Fatalf("seed %d: the result depends on the order of merging\n%+v\n%+v\n%+v", seed, a, b, g)
 			}
 		}

@@ -260,7 +260,9 @@ func Merge(a, b Registry) Registry {
 			}
 			b = b[1:]
 		default:
-			merged, a, b = append(merged, mergeRecords(a[0], b[0], purgedByA, purgedByB)), a[1:], b[1:]
+			merged = append(merged, mergeRecords(a[0], b[0], purgedByA, purgedByB))
+			a = a[1:]
+			b = b[1:]
 		}
 	}
 	return merged
@@ -276,7 +278,8 @@ func mergeRecords(a, b Record, purgedByA, purgedByB uint64) Record {
 	}
 	// A restart at or below the watermark is either part of a already, or belongs to a purged bucket.
 	if a.Incarnation == b.Incarnation && b.FeedRestart > max(a.FeedRestart, purgedByA) {
-		if a.FeedRestart = b.FeedRestart; a.Feed != 0 {
+		a.FeedRestart = b.FeedRestart
+		if a.Feed != 0 {
 			a.Feed = max(a.Feed, a.FeedRestart)
 		}
 	}
@@ -370,7 +373,8 @@ func (g Registry) LastChange() (last uint64) {
 func (g Registry) Renumber(next Registry, used uint64) Registry {
 	next = slices.Clone(next)
 	for i := range next {
-		r, old := &next[i], g.Find(next[i].Name)
+		r := &next[i]
+		old := g.Find(next[i].Name)
 		isDropOrWatermark := !r.Declared && r.Incarnation != old.Incarnation
 		if isDropOrWatermark || r.Version > used || r.sameChange(old) {
 			continue
@@ -415,7 +419,10 @@ func (g Registry) RestartFeeds(writer [16]byte) Registry {
 	next := g.LastChange() + 1
 	for i := range g {
 		if r := &g[i]; r.Feed != 0 {
-			r.Feed, r.FeedRestart, r.Version, r.Writer = next, next, next, writer
+			r.Feed = next
+			r.FeedRestart = next
+			r.Version = next
+			r.Writer = writer
 		}
 	}
 	return g
@@ -472,7 +479,9 @@ func (g Registry) Reopen(by, writer [16]byte) Registry {
 	next := g.LastChange() + 1
 	for i := range g {
 		if r := &g[i]; r.isClosed() && r.ClosedBy == by {
-			r.ClosedBy, r.Version, r.Writer = [16]byte{}, next, writer
+			r.ClosedBy = [16]byte{}
+			r.Version = next
+			r.Writer = writer
 		}
 	}
 	return g

@@ -17,7 +17,8 @@ func writer(n byte) [16]byte { return [16]byte{15: n} }
 // randomRecord draws from few values, so that different records often have the same version.
 func randomRecord(r *rand.Rand, name string) Record {
 	rec := Record{Name: name, Incarnation: uint64(r.IntN(3)), Version: 1 + uint64(r.IntN(3)), Writer: writer(byte(r.IntN(2)))}
-	if rec.Declared = rec.Incarnation == 0 || r.IntN(2) == 0; rec.Declared {
+	rec.Declared = rec.Incarnation == 0 || r.IntN(2) == 0
+	if rec.Declared {
 		rec.Properties = randomProperties(r)
 	}
 	rec.extra = []string{"", "\xf2\x01\x03new"}[r.IntN(2)]
@@ -244,7 +245,8 @@ func TestRegistryGrowthIsLimited(t *testing.T) {
 }
 
 func TestCheckTransition(t *testing.T) {
-	a, b := Record{Name: "a"}.Declare(Properties{Mode: datatype.LWW}, writer(1)), Record{Name: "b"}.Declare(Properties{}, writer(1)).Declare(Properties{}, writer(1))
+	a := Record{Name: "a"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
+	b := Record{Name: "b"}.Declare(Properties{}, writer(1)).Declare(Properties{}, writer(1))
 	from := Registry{a, b}
 	for _, tc := range []struct {
 		what string
@@ -268,7 +270,8 @@ func TestCheckTransition(t *testing.T) {
 			t.Errorf("%s: %v", tc.what, err)
 		}
 	}
-	if err := CheckTransition(Registry{a.Drop(writer(1))}, Registry{a.Declare(Properties{}, writer(1))}); !errors.Is(err, ErrInvalid) {
+	err := CheckTransition(Registry{a.Drop(writer(1))}, Registry{a.Declare(Properties{}, writer(1))})
+	if !errors.Is(err, ErrInvalid) {
 		t.Errorf("an older incarnation: %v", err)
 	}
 }

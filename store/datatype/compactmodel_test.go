@@ -21,7 +21,8 @@ type compactionModel struct {
 // apply applies the n-th increment at replica i.
 func (m *compactionModel) apply(i, n int, claim ClaimOutcome) {
 	c, delta := &m.copies[i], int64(1)<<(2*n)
-	claim.AppliedOnce, claim.Finished = m.appliedOnce, m.finished
+	claim.AppliedOnce = m.appliedOnce
+	claim.Finished = m.finished
 	superseded, sibling, err := claim.Add(c.object, m.replicas[i].mint(), opOf(n), delta, m.nowMS)
 	must(err)
 	c.object, err = c.object.Update(superseded, sibling, object.Limits{})
@@ -30,7 +31,8 @@ func (m *compactionModel) apply(i, n int, claim ClaimOutcome) {
 	for _, other := range m.copies {
 		// A compaction that succeeds also merges the other replicas into this one.
 		if len(claim.Replicas) > 0 && c.object.Vector.Descends(other.object.Vector) {
-			c.known, c.deleted = c.known|other.known, c.deleted|other.deleted
+			c.known = c.known | other.known
+			c.deleted = c.deleted | other.deleted
 		}
 	}
 }
@@ -52,7 +54,8 @@ func (m *compactionModel) act(i, j int) string {
 		if _, ok := m.unacknowledged[i]; ok {
 			m.appliedOnce = append(m.appliedOnce, TagOf(opOf(n)))
 		} else {
-			m.unacknowledged[i], m.inDoubt = n, append(m.inDoubt, n)
+			m.unacknowledged[i] = n
+			m.inDoubt = append(m.inDoubt, n)
 		}
 		return fmt.Sprintf("applies increment %d after reading %d replicas", n, len(claim.Replicas))
 	case choice < 11 && isRetryDue:

@@ -188,11 +188,15 @@ func mergeTallies(a, b tally) tally {
 	for len(a) > 0 && len(b) > 0 {
 		switch c := byActor(a[0], b[0]); {
 		case c < 0:
-			out, a = append(out, a[0]), a[1:]
+			out = append(out, a[0])
+			a = a[1:]
 		case c > 0:
-			out, b = append(out, b[0]), b[1:]
+			out = append(out, b[0])
+			b = b[1:]
 		default:
-			out, a, b = append(out, mergeShares(a[0], b[0])), a[1:], b[1:]
+			out = append(out, mergeShares(a[0], b[0]))
+			a = a[1:]
+			b = b[1:]
 		}
 	}
 	return append(append(out, a...), b...)
@@ -210,7 +214,9 @@ func mergeShares(a, b share) share {
 	}
 	if b.first > a.first {
 		compacted := min(b.first-a.first, uint64(len(a.recent)))
-		a.recent, a.first, a.folded = a.recent[compacted:], b.first, b.folded
+		a.recent = a.recent[compacted:]
+		a.first = b.first
+		a.folded = b.folded
 	}
 	return a
 }
@@ -225,7 +231,8 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 			t, newest = p.parsed, p.Sibling
 			continue
 		}
-		t, newest = mergeTallies(t, p.parsed), newerSibling(newest, p.Sibling)
+		t = mergeTallies(t, p.parsed)
+		newest = newerSibling(newest, p.Sibling)
 	}
 	if len(parts) > 1 && slices.ContainsFunc(parts, func(p part[tally]) bool { return p.parsed.hasDependentShare() }) {
 		for _, p := range parts {
@@ -355,7 +362,8 @@ func TrackedOperations(o object.Object, limit int, nowMS int64) (ops []Tag) {
 		s := readMap(o, nowMS)
 		// Include the newest operations, because the oldest may be in doubt for as long as a member
 		// is down.
-		if ops = s.trackedOperations(); len(ops) > limit {
+		ops = s.trackedOperations()
+		if len(ops) > limit {
 			ops = slices.Delete(ops, limit/2, len(ops)-(limit-limit/2))
 		}
 		return ops
@@ -484,7 +492,8 @@ func (t tally) forget(canForget func(op Tag, occurrences int) bool) (next tally,
 				continue // This is a duplicate of an increment in an earlier share.
 			}
 			var fits bool
-			if s.folded, fits = addInt64(s.folded, inc.delta); !fits {
+			s.folded, fits = addInt64(s.folded, inc.delta)
+			if !fits {
 				return t, false
 			}
 		}

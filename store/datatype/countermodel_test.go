@@ -77,7 +77,9 @@ func newCountRun(seed uint64) *countRun {
 
 // start simulates a start or restart of n, which aborts its attempts.
 func (r *countRun) start(n *countNode) {
-	n.life, n.tries, n.away = r.rand.Uint64(), map[int]*countTry{}, false
+	n.life = r.rand.Uint64()
+	n.tries = map[int]*countTry{}
+	n.away = false
 }
 
 func (r *countRun) step() error {
@@ -94,7 +96,9 @@ func (r *countRun) step() error {
 	case i == 2:
 		r.start(n)
 		if r.rand.IntN(2) == 0 {
-			n.actor, n.seq = r.newActor(), 0 // After a crash, the node keeps its data but uses a new actor.
+			// After a crash, the node keeps its data but uses a new actor.
+			n.actor = r.newActor()
+			n.seq = 0
 		}
 	case i == 3:
 		r.prune(n)
@@ -126,7 +130,8 @@ func (r *countRun) try(n *countNode) {
 	op := len(r.deltas) - 1 - r.rand.IntN(4)
 	if op < 0 || r.nowMS-r.firstMS[op] >= DedupWindowMS || r.rand.IntN(2) == 0 {
 		op = len(r.deltas)
-		r.deltas, r.firstMS = append(r.deltas, r.rand.Int64N(21)-10), append(r.firstMS, r.nowMS)
+		r.deltas = append(r.deltas, r.rand.Int64N(21)-10)
+		r.firstMS = append(r.firstMS, r.nowMS)
 		r.tags[TagOf(opOf(op))] = op
 	} else {
 		r.stats.retries++
@@ -149,7 +154,8 @@ func (r *countRun) goOn(n *countNode, y *countTry) error {
 		r.answer(n, n, y)
 		return nil
 	}
-	if m := r.nodes[r.rand.IntN(len(r.nodes))]; y.counted == nil && len(y.answers) < r.need && r.rand.IntN(20) > 0 || r.rand.IntN(4) == 0 {
+	m := r.nodes[r.rand.IntN(len(r.nodes))]
+	if y.counted == nil && len(y.answers) < r.need && r.rand.IntN(20) > 0 || r.rand.IntN(4) == 0 {
 		cut := m != n && (m.away || n.away)
 		if !cut && !slices.ContainsFunc(y.answers, func(a ClaimReply) bool { return a.From == m.id }) {
 			r.answer(m, n, y)
@@ -174,7 +180,9 @@ func (r *countRun) goOn(n *countNode, y *countTry) error {
 		n.last++
 		next.By.Attempt, y.yielded = n.last, false
 	}
-	y.claim, y.answers, y.closed = next, nil, map[int][2]int{}
+	y.claim = next
+	y.answers = nil
+	y.closed = map[int][2]int{}
 	return nil
 }
 
@@ -215,12 +223,14 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 		held := m.held
 		y.counted = &held
 	}
-	y.answers, y.closed = append(y.answers, ClaimReply{m.id, others, idle}), closed
+	y.answers = append(y.answers, ClaimReply{m.id, others, idle})
+	y.closed = closed
 }
 
 // count applies the operation that n has claimed, and compacts the operations that a quorum has closed.
 func (r *countRun) count(n *countNode, y *countTry) error {
-	run, merged := ClaimOutcome{InDoubt: len(y.claim.InDoubt) > 0}, heard{}
+	run := ClaimOutcome{InDoubt: len(y.claim.InDoubt) > 0}
+	merged := heard{}
 	for op, votes := range y.closed {
 		switch tag := TagOf(opOf(op)); {
 		case votes[0] >= r.need:
@@ -282,7 +292,8 @@ func (r *countRun) check(h heard) error {
 	runs := map[Tag]int{}
 	for i := range t {
 		for _, inc := range t[i].recent {
-			if runs[inc.op]++; runs[inc.op] == 2 {
+			runs[inc.op]++
+			if runs[inc.op] == 2 {
 				r.stats.twice++
 			}
 		}

@@ -105,9 +105,11 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 			value, visible = p.parsed, p.Sibling
 			continue
 		}
-		value, visible = f.join(value, p.parsed), newerSibling(visible, p.Sibling)
+		value = f.join(value, p.parsed)
+		visible = newerSibling(visible, p.Sibling)
 	}
-	visible.Value, visible.ContentType = value.append(nil), jsonType
+	visible.Value = value.append(nil)
+	visible.ContentType = jsonType
 	return View{Live: append([]object.Sibling{visible}, mismatched...)}
 }
 
@@ -144,7 +146,8 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 		}
 	}
 	if value != own {
-		if s.Value = value.append(nil); len(s.Value) > len(u.Sibling.Value) {
+		s.Value = value.append(nil)
+		if len(s.Value) > len(u.Sibling.Value) {
 			err = at.CheckSize(s.Value)
 		}
 	}

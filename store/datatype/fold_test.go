@@ -165,8 +165,11 @@ func TestConcurrentValuesExpireTogether(t *testing.T) {
 		write(t, bitSet, r, nil, object.Sibling{Value: []byte(item), ModifiedMS: atMS, ExpiresMS: expiresMS}, atMS)
 		return r.object
 	}
-	brief, bridge, long := part("1", 1, 1, 10), part("2", 2, 8, 20), part("4", 3, 15, 100)
-	both, all := object.Merge(brief, long), object.Merge(object.Merge(brief, long), bridge)
+	brief := part("1", 1, 1, 10)
+	bridge := part("2", 2, 8, 20)
+	long := part("4", 3, 15, 100)
+	both := object.Merge(brief, long)
+	all := object.Merge(object.Merge(brief, long), bridge)
 	for _, tc := range []struct {
 		o     object.Object
 		nowMS int64

@@ -14,7 +14,8 @@ import (
 func TestEraseHidden(t *testing.T) {
 	const laterMS = 1 << 30
 	for _, m := range []Mode{LWW, Redis, Map} {
-		random, numErased := rand.New(rand.NewPCG(1, 2)), 0
+		random := rand.New(rand.NewPCG(1, 2))
+		numErased := 0
 		for range 300 {
 			var replicas [3]object.Object
 			for step := range 12 {
@@ -25,7 +26,8 @@ func TestEraseHidden(t *testing.T) {
 					dot := version.Dot{Actor: version.Actor(i + 1), Seq: uint64(step+1) * version.SeqStep}
 					replicas[i] = writeAtRandom(t, random, m, Target{Object: replicas[i], Dot: dot, NowMS: 10 + int64(step/3)})
 				}
-				o, dot := replicas[i], version.Dot{Actor: 9, Seq: version.SeqStep}
+				o := replicas[i]
+				dot := version.Dot{Actor: 9, Seq: version.SeqStep}
 				if _, ok := EraseHidden(m, o, dot, 10); ok {
 					t.Fatalf("%v: erased a value that is too recent in %+v", m, o)
 				}
@@ -43,7 +45,8 @@ func TestEraseHidden(t *testing.T) {
 					t.Fatalf("%v: cannot purge %+v: %v", m, erased, err)
 				}
 				for _, other := range replicas {
-					got, want := Read(m, object.Merge(erased, other), laterMS), Read(m, object.Merge(o, other), laterMS)
+					got := Read(m, object.Merge(erased, other), laterMS)
+					want := Read(m, object.Merge(o, other), laterMS)
 					if !got.SameContent(want) {
 						t.Fatalf("%v: a merge returns %q after the erasure, want %q", m, shown(got), shown(want))
 					}

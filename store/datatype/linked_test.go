@@ -9,7 +9,9 @@ import (
 
 // Two nodes apply one increment. One run reaches the other site, and is then deleted here.
 func TestLinkedCounterKeepsAnOperationThatMayHaveLostARun(t *testing.T) {
-	retried, seq, nowMS := object.OpID{1}, uint64(0), int64(1000)
+	retried := object.OpID{1}
+	seq := uint64(0)
+	nowMS := int64(1000)
 	write := func(o object.Object, actor version.Actor, m Mutation, claim ClaimOutcome) object.Object {
 		seq, claim.IsLinked = seq+version.SeqStep, true
 		u, err := Counter.Type().Apply(m, Target{Object: o, Dot: version.Dot{Actor: actor, Seq: seq}, NowMS: nowMS, Claim: claim})
@@ -28,7 +30,8 @@ func TestLinkedCounterKeepsAnOperationThatMayHaveLostARun(t *testing.T) {
 	compact := func(o object.Object, op object.OpID) object.Object {
 		return write(o, 2, add(object.OpID{}, 1), ClaimOutcome{Finished: []Tag{TagOf(op)}, Replicas: []object.Object{o}})
 	}
-	first, second := write(object.Object{}, 1, add(retried, 100), ClaimOutcome{}), write(object.Object{}, 2, add(retried, 100), ClaimOutcome{InDoubt: true})
+	first := write(object.Object{}, 1, add(retried, 100), ClaimOutcome{})
+	second := write(object.Object{}, 2, add(retried, 100), ClaimOutcome{InDoubt: true})
 	otherSite := write(second, 3, add(object.OpID{}, 10), ClaimOutcome{})
 	here := write(second, 2, Mutation{Op: &Delete{}, Scope: SupersedeSeen, Context: second.Vector}, ClaimOutcome{})
 	// The first compaction still sees the tombstone, and the second sees only its mark.
@@ -73,7 +76,8 @@ func TestLinkedMapKeepsAnUnseenAdditionOfTheOtherSite(t *testing.T) {
 	remover.do(`remove-from-set /s 1`).merge(late).want(`{"s":[1]}`)
 
 	// Repeated additions must still replace each other.
-	r, size := base.fork(1), 0
+	r := base.fork(1)
+	size := 0
 	for n := 10; n < 60; n++ {
 		r.apply(keyed(n, add), ClaimOutcome{IsLinked: true, AppliedOnce: []Tag{TagOf(keyed(n-1, add).ID)}})
 		if n == 20 {

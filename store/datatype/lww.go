@@ -33,7 +33,8 @@ func (t lastWriteWins) Plan(m Mutation) (Plan, error) {
 	if plan.SkipIfAbsent {
 		// Write the tombstone even if the key appears to be absent. It must supersede any earlier
 		// put that has not reached this replica yet.
-		plan.Read, plan.SkipIfAbsent = ReadAvailable, false
+		plan.Read = ReadAvailable
+		plan.SkipIfAbsent = false
 	}
 	return plan, err
 }

@@ -279,7 +279,8 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 		s.forget(&at.Claim, at.NowMS)
 	}
 
-	write, context := mapWrite{dot: at.Dot, ms: at.NowMS}, s.seen
+	write := mapWrite{dot: at.Dot, ms: at.NowMS}
+	context := s.seen
 	if m.mayBeRetried() {
 		write.op = TagOf(m.ID)
 	}
@@ -288,10 +289,12 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 	}
 	sib := object.Sibling{Dot: at.Dot, Op: m.ID, ModifiedMS: at.NowMS}
 	if s.exists() {
-		sib.Meta, sib.ExpiresMS = slices.Clone(s.newest.Meta), s.newest.ExpiresMS
+		sib.Meta = slices.Clone(s.newest.Meta)
+		sib.ExpiresMS = s.newest.ExpiresMS
 	}
 	editor := newMapEditor(&s.mapState, write, context)
-	editor.inDoubt, editor.isLinked = at.Claim.InDoubt, at.Claim.IsLinked
+	editor.inDoubt = at.Claim.InDoubt
+	editor.isLinked = at.Claim.IsLinked
 	if request := s.requestDigest(write.op); request != 0 && request != RequestOf(m.ID) {
 		return Update{}, ErrKeyReused
 	}
@@ -375,7 +378,9 @@ func (s *mapState) checkGrowth(at Target) error {
 func (s *mapState) store(sib object.Sibling) object.Sibling {
 	sib.ContentType, sib.Value = mapStateType, s.encode()
 	if s.root.kind() == entryNone {
-		sib.Tombstone, sib.ExpiresMS, sib.Meta = true, 0, nil
+		sib.Tombstone = true
+		sib.ExpiresMS = 0
+		sib.Meta = nil
 	}
 	return sib
 }

@@ -61,7 +61,8 @@ func mutationOf(text string) Mutation {
 // keyed returns a mutation that may be retried, with the n-th operation ID.
 func keyed(n int, text string) Mutation {
 	m := mutationOf(text)
-	m.ID, m.Kind = KeyedID(fmt.Sprint(n), object.OpID(digest([]byte(text)))), object.AttemptFirst
+	m.ID = KeyedID(fmt.Sprint(n), object.OpID(digest([]byte(text))))
+	m.Kind = object.AttemptFirst
 	return m
 }
 
@@ -169,7 +170,8 @@ func TestMapRejectsInvalidWrites(t *testing.T) {
 		{`set /x "` + strings.Repeat("x", MaxMapBytes) + `"`, "bytes", ErrMapFull},
 	} {
 		r := newMapReplica(t).do("PUT " + doc)
-		if err := r.try(mutationOf(tc.write), ClaimOutcome{}); !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.mentions) {
+		err := r.try(mutationOf(tc.write), ClaimOutcome{})
+		if !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.mentions) {
 			t.Errorf("%.50s: got %v, want %v about %s", tc.write, err, tc.want, tc.mentions)
 		}
 		r.want(doc)
@@ -260,7 +262,8 @@ func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {
 			t.Run(fmt.Sprint(tc.other, " and ", tc.change, " ", ownerHasOther), func(t *testing.T) {
 				r := newMapReplica(t).do(base).want(read)
 				put := withContext(r.read().Context, "PUT "+edit(tc.change))
-				other, owner := r.fork(1).do(tc.other), r.fork(2)
+				other := r.fork(1).do(tc.other)
+				owner := r.fork(2)
 				if ownerHasOther {
 					owner.merge(other)
 				}
@@ -305,7 +308,8 @@ func TestLargeMapRejectsAPutThatCannotBeMerged(t *testing.T) {
 	}
 	want := doc(`"a":[1,2,3],"b":1,`)
 	r.do(`remove /c`).apply(withContext(context, "PUT "+doc(`"a":[2,1],"b":1,"c":[2,1],`)), ClaimOutcome{}).want(want)
-	if err := r.try(withContext(context, "PUT "+doc(`"a":[2],"b":1,"c":[2,1],`)), ClaimOutcome{}); !errors.Is(err, ErrMapChanged) {
+	err := r.try(withContext(context, "PUT "+doc(`"a":[2],"b":1,"c":[2,1],`)), ClaimOutcome{})
+	if !errors.Is(err, ErrMapChanged) {
 		t.Errorf("got %v, want %v", err, ErrMapChanged)
 	}
 	r.want(want)
@@ -414,7 +418,8 @@ func TestMapWriteAppliedAtTwoOwners(t *testing.T) {
 func TestRetractionRemovesAnAttemptThatHasAlreadyArrived(t *testing.T) {
 	write := keyed(1, `add-to-set /s 1; increment /n 1; set /a 1`)
 	base := newMapReplica(t).do(`increment /n 10`)
-	first, second := base.fork(1).apply(write, ClaimOutcome{}), base.fork(2).apply(write, ClaimOutcome{InDoubt: true})
+	first := base.fork(1).apply(write, ClaimOutcome{})
+	second := base.fork(2).apply(write, ClaimOutcome{InDoubt: true})
 	context := second.read().Context
 	second.merge(first).apply(withContext(context, `DELETE`), ClaimOutcome{}).want(``)
 }
@@ -422,7 +427,8 @@ func TestRetractionRemovesAnAttemptThatHasAlreadyArrived(t *testing.T) {
 // The first attempt at an increment replaces the counter's entry, which may hold increments that only
 // the failed owner has. A removal that has seen the second attempt must not take those with it.
 func TestRetractionKeepsUnseenIncrements(t *testing.T) {
-	retried, other := keyed(1, `increment /n 1`), keyed(2, `increment /n 100`)
+	retried := keyed(1, `increment /n 1`)
+	other := keyed(2, `increment /n 100`)
 	for name, tc := range map[string]struct {
 		// before prepares the first owner, and the second owner up to its removal.
 		before func(first, second *mapReplica)
@@ -533,7 +539,8 @@ func TestMapSizeDoesNotDependOnTheNumberOfEdits(t *testing.T) {
 		}
 		m := keyed(i, fmt.Sprintf("%s /s %d", [...]string{opAddToSet, opRemoveFromSet}[i%2], i/2))
 		r.apply(m, ClaimOutcome{AppliedOnce: previous})
-		if previous = []Tag{TagOf(m.ID)}; i == 1 {
+		previous = []Tag{TagOf(m.ID)}
+		if i == 1 {
 			first = r.object.Size()
 		}
 		if i%(edits/restarts) == 3 { // A purge prunes the retired actors.
@@ -541,7 +548,8 @@ func TestMapSizeDoesNotDependOnTheNumberOfEdits(t *testing.T) {
 		}
 	}
 	grown := r.want(`{"s":["kept"]}`).object.Size() - first
-	if t.Logf("the object grew by %d bytes", grown); grown > restarts*bytesPerRestart {
+	t.Logf("the object grew by %d bytes", grown)
+	if grown > restarts*bytesPerRestart {
 		t.Errorf("want at most %d", restarts*bytesPerRestart)
 	}
 }
@@ -569,7 +577,8 @@ func TestMapRestore(t *testing.T) {
 	restorer := func(destination string) Restorer {
 		return Restorer{Origin: NewOrigin("source", destination, "id", *source.nowMS), NowMS: *source.nowMS}
 	}
-	first, saved := restorer("other"), source.object
+	first := restorer("other")
+	saved := source.object
 	r := source.fork(1)
 	r.object = object.Object{}
 	r.do(`set /city "Berlin"; add-to-set /s 2; add-to-set /list 2; increment /n 1; increment /plain 1`)
@@ -614,7 +623,8 @@ func mergeMapBackup(t *testing.T, saved string, writes ...string) (*mapReplica, 
 func TestMapRestoreReportsOverflow(t *testing.T) {
 	for _, saved := range []string{`increment /o/n 9223372036854775807`, `set /o/n 9223372036854775807`} {
 		r, result := mergeMapBackup(t, saved, `increment /o/n 1`)
-		if r.want(`{"o":{"n":1}}`); result != Overflows {
+		r.want(`{"o":{"n":1}}`)
+		if result != Overflows {
 			t.Errorf("%s: the result is %d, want Overflows", saved, result)
 		}
 	}

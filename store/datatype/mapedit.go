@@ -65,7 +65,8 @@ func newMapEditor(s *mapState, w mapWrite, context version.Vector) *mapEditor {
 	s.root.walk(func(f *mapField) {
 		for _, e := range f.entries {
 			if !context.Covers(e.dot) {
-				w.ms, hasUnseen = max(w.ms, e.ms+1), true
+				w.ms = max(w.ms, e.ms+1)
+				hasUnseen = true
 			}
 		}
 	})
@@ -141,7 +142,9 @@ func (m *mapEditor) wantedType(c *mapCursor) entryKind {
 // concurrent writes.
 func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
 	path := c.pathHash()
-	have, read, want := c.kind(), m.base.typeAt(path), m.wantedType(c)
+	have := c.kind()
+	read := m.base.typeAt(path)
+	want := m.wantedType(c)
 	// A stored value that is equal to v must still be rewritten if this write has not seen it.
 	// Otherwise a removal that has seen only the stored value would also undo this write.
 	isSeen := m.hasObserved(c.newest())
@@ -177,7 +180,8 @@ func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
 }
 
 func (m *mapEditor) assignSet(c *mapCursor, members []string, keepEqual bool) {
-	kept, path := map[string]bool{}, c.pathHash()
+	kept := map[string]bool{}
+	path := c.pathHash()
 	for _, member := range members {
 		if keepEqual && m.base.has(path, entryMember, member) {
 			kept[member] = true
@@ -309,7 +313,8 @@ func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
 // increment replaces the field's counter entries with one that includes them all, and records the
 // delta for [mapEditor.addToTally]. It first converts a plain integer to a counter.
 func (m *mapEditor) increment(c *mapCursor, operand jsontree.Value) error {
-	counter, newest := c.counter(), c.newest()
+	counter := c.counter()
+	newest := c.newest()
 	if kind := c.kind(); kind != entryCounter && kind != entryNone {
 		base, isInt := jsontree.Value{Text: newest.text}.Int()
 		if kind != entryPlain || !isInt {
@@ -340,7 +345,8 @@ func (m *mapEditor) addToTally(f *mapField, delta int64) (err error) {
 	counter := *e.counter
 	// minSeq is 0 because a map need not close shares. After a removal, shareActor returns a new ID, so the
 	// actor never extends a removed share.
-	if counter.increments, err = counter.increments.plus(dot, 0, increment{op: m.write.op, delta: delta, atMS: m.write.ms}, m.inDoubt); err != nil {
+	counter.increments, err = counter.increments.plus(dot, 0, increment{op: m.write.op, delta: delta, atMS: m.write.ms}, m.inDoubt)
+	if err != nil {
 		return err
 	}
 	if _, ok := counter.count().int64(); !ok {

@@ -57,7 +57,10 @@ func (h modelHistory) counted(view uint) (increments uint) {
 // unless it has one of its own.
 func (h modelHistory) read() string {
 	all := uint(1)<<len(h) - 1
-	root, o, members, exists := map[string]any{}, map[string]any{}, []json.Number{}, map[string]bool{}
+	root := map[string]any{}
+	o := map[string]any{}
+	members := []json.Number{}
+	exists := map[string]bool{}
 	for i, op := range h {
 		if op.verb != opSet && op.verb != opAddToSet && op.verb != opIncrement {
 			continue
@@ -72,7 +75,8 @@ func (h modelHistory) read() string {
 			members = append(members, json.Number(op.operand))
 		}
 	}
-	if slices.Sort(members); exists["/o/s"] {
+	slices.Sort(members)
+	if exists["/o/s"] {
 		o["s"] = slices.Compact(members)
 	}
 	if exists["/o"] {
@@ -113,7 +117,8 @@ func (h modelHistory) run(t *testing.T, reuse bool) (objects []object.Object) {
 				}
 			}
 		}
-		lastWrite[r.actor], r.seq = i, uint64(i)*version.SeqStep
+		lastWrite[r.actor] = i
+		r.seq = uint64(i) * version.SeqStep
 		if op.verb == opSet || op.verb == opIncrement {
 			op.operand = fmt.Sprint(1 << i)
 		}

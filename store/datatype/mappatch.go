@@ -58,7 +58,8 @@ func parseTypedMap(body []byte) (mapDocument, error) {
 	}
 	errForm := modeMismatchf(`a typed map must have the form {"value": {...}, "sets": [paths], "counters": [paths]}`)
 	doc := mapDocument{types: map[string]entryKind{}}
-	if doc.value, _ = v.Field("value"); doc.value.Kind != jsontree.Object {
+	doc.value, _ = v.Field("value")
+	if doc.value.Kind != jsontree.Object {
 		return doc, errForm
 	}
 	for _, list := range v.Items {

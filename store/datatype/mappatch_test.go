@@ -28,9 +28,12 @@ func typedDocument(r *mapReplica) string {
 
 func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
 	for seed := range uint64(2000) {
-		rng, r := rand.New(rand.NewPCG(seed, 1)), newMapReplica(t)
+		rng := rand.New(rand.NewPCG(seed, 1))
+		r := newMapReplica(t)
 		for n := range 4 {
-			ops, before, separate := randomMapOps(rng), typedDocument(r), r.fork(1)
+			ops := randomMapOps(rng)
+			before := typedDocument(r)
+			separate := r.fork(1)
 			isValid := true
 			for _, op := range ops {
 				isValid = isValid && separate.try(mutationOf(op), ClaimOutcome{}) == nil
@@ -39,7 +42,8 @@ func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
 			if seed%2 == 0 {
 				m = keyed(n, strings.Join(ops, "; "))
 			}
-			if err := r.try(m, ClaimOutcome{}); (err == nil) != isValid || isValid && typedDocument(r) != typedDocument(separate) {
+			err := r.try(m, ClaimOutcome{})
+			if (err == nil) != isValid || isValid && typedDocument(r) != typedDocument(separate) {
 				t.Fatalf("%q on %s gives %s, %v; want %s", ops, before, typedDocument(r), err, typedDocument(separate))
 			}
 		}
@@ -50,19 +54,24 @@ func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
 // decodable, and writing back what was read must change nothing.
 func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
 	for seed := range uint64(1000) {
-		rng, first := rand.New(rand.NewPCG(seed, 2)), newMapReplica(t).do(`PUT {}`)
-		replicas, contexts := []*mapReplica{first, first.fork(1)}, [2][]version.Vector{}
+		rng := rand.New(rand.NewPCG(seed, 2))
+		first := newMapReplica(t).do(`PUT {}`)
+		replicas := []*mapReplica{first, first.fork(1)}
+		contexts := [2][]version.Vector{}
 		for n := range 8 {
 			i := rng.IntN(2)
-			r, m := replicas[i], keyed(n, strings.Join(randomMapOps(rng), "; "))
-			if contexts[i] = append(contexts[i], r.read().Context); rng.IntN(2) == 0 {
+			r := replicas[i]
+			m := keyed(n, strings.Join(randomMapOps(rng), "; "))
+			contexts[i] = append(contexts[i], r.read().Context)
+			if rng.IntN(2) == 0 {
 				m.Scope, m.Context = SupersedeSeen, contexts[i][rng.IntN(len(contexts[i]))]
 			}
 			_ = r.try(m, ClaimOutcome{}) // Many of the patches are invalid.
 			if rng.IntN(2) == 0 {
 				r.merge(replicas[1-i])
 			}
-			want, put := r.typed(), "PUT "+shown(r.read())[0]
+			want := r.typed()
+			put := "PUT " + shown(r.read())[0]
 			for _, m := range []Mutation{mutationOf(put), withContext(r.read().Context, put), mutationOf("TYPED " + want)} {
 				if got := r.fork(2).apply(m, ClaimOutcome{}).typed(); got != want {
 					t.Fatalf("seed %d: writing back %s gives %s", seed, want, got)

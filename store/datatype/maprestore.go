@@ -81,7 +81,8 @@ func (mapType) Contribute(r Restoration) []object.Sibling {
 	}
 	c := mapCopier{write: mapWrite{dot: r.Origin.Dot, ms: r.Origin.BeganMS - restoredOffsetMS}, origin: r.Origin, omitted: r.Origin.Destination}
 	s := mapState{seen: version.Vector{r.Origin.Dot}, root: *c.copy(&saved.root)}
-	if s.root.prune(); s.root.isEmpty() {
+	s.root.prune()
+	if s.root.isEmpty() {
 		return nil
 	}
 	return []object.Sibling{s.store(saved.newest)}
@@ -131,7 +132,8 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 		// client deletes the other attempt, [mapState.dropRetracted] drops the entry, unless it includes an increment
 		// that no removal has seen. The restore therefore records itself as an increment by 0, which consists of
 		// an empty share and an entryWriter entry.
-		counter, dot := c.copyCounter(f.counter()), c.write.dot
+		counter := c.copyCounter(f.counter())
+		dot := c.write.dot
 		// The name omits the sequence number, so that a later backup of the same bucket replaces the share.
 		name := version.AppendDot(nil, version.Dot{Actor: dot.Actor})
 		counter.increments = mergeTallies(counter.increments, tally{{actor: actorOf(name), lane: 1, since: dot.Seq, seq: dot.Seq}})
@@ -159,7 +161,8 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 // [restoredShares].
 func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
 	source := c.origin.Dot
-	own, inherited := saved, tally(nil)
+	own := saved
+	inherited := tally(nil)
 	own.increments = slices.DeleteFunc(slices.Clone(saved.increments), func(s share) bool {
 		isInherited := c.origin.IsForeign() && s.lane == restoredLane && s.actor != source.Actor
 		if isInherited && s.actor != c.omitted {

@@ -142,11 +142,15 @@ func joinFields(a, b *mapField, seenA, seenB version.Vector) *mapField {
 		var child *mapField
 		switch {
 		case len(bs) == 0 || len(as) > 0 && as[0].name < bs[0].name:
-			child, as = joinFields(as[0], &mapField{name: as[0].name}, seenA, seenB), as[1:]
+			child = joinFields(as[0], &mapField{name: as[0].name}, seenA, seenB)
+			as = as[1:]
 		case len(as) == 0 || as[0].name > bs[0].name:
-			child, bs = joinFields(&mapField{name: bs[0].name}, bs[0], seenA, seenB), bs[1:]
+			child = joinFields(&mapField{name: bs[0].name}, bs[0], seenA, seenB)
+			bs = bs[1:]
 		default:
-			child, as, bs = joinFields(as[0], bs[0], seenA, seenB), as[1:], bs[1:]
+			child = joinFields(as[0], bs[0], seenA, seenB)
+			as = as[1:]
+			bs = bs[1:]
 		}
 		if !child.isEmpty() {
 			f.children = append(f.children, child)
@@ -277,7 +281,8 @@ func (f *mapField) appendJSON(dst []byte) []byte {
 		last := ""
 		for _, e := range f.entries {
 			if e.kind == entryMember && e.text != last {
-				dst, last = append(append(dst, e.text...), ','), e.text
+				dst = append(append(dst, e.text...), ',')
+				last = e.text
 			}
 		}
 		return append(bytes.TrimSuffix(dst, []byte(",")), ']')

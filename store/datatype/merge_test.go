@@ -44,7 +44,8 @@ func (k *bucketKey) apply(words []string, nowMS int64) {
 	case "put":
 		m.Op = &Put{Value: []byte(words[1])}
 	case "replace":
-		m.Op, m.Context = &Put{Value: []byte(words[1])}, k.object.Vector
+		m.Op = &Put{Value: []byte(words[1])}
+		m.Context = k.object.Vector
 	case "del":
 		m.Op, m.Context = &Delete{}, k.object.Vector
 	case "expire":
@@ -174,9 +175,11 @@ func TestMergeBackup(t *testing.T) {
 }
 
 func runMergeScript(t *testing.T, mode Mode, script string) {
-	keys, backups := map[string]*bucketKey{}, map[string]savedObject{}
+	keys := map[string]*bucketKey{}
+	backups := map[string]savedObject{}
 	for i, step := range strings.Split(script, ";") {
-		words, nowMS := strings.Fields(step), int64(1000+i)
+		words := strings.Fields(step)
+		nowMS := int64(1000 + i)
 		k := keys[words[0]]
 		if k == nil {
 			k = &bucketKey{t: t, mode: mode, bucket: words[0], dot: version.Dot{Actor: version.Actor(words[0][0])}}
@@ -189,7 +192,8 @@ func runMergeScript(t *testing.T, mode Mode, script string) {
 			k.object = k.restore(backups[argument], words[1] == "overwrite", nowMS)
 		case "has", "rejects", "overflows":
 			want := map[string]MergeResult{"has": AlreadyMerged, "rejects": NotMergeable, "overflows": Overflows}[words[1]]
-			if _, got := k.restorer(backups[argument], nowMS).Merge(mode, k.object, backups[argument].object); got != want {
+			_, got := k.restorer(backups[argument], nowMS).Merge(mode, k.object, backups[argument].object)
+			if got != want {
 				t.Fatalf("step %d (%s): got result %d", i+1, step, got)
 			}
 		case "drop":
@@ -210,7 +214,8 @@ func runMergeScript(t *testing.T, mode Mode, script string) {
 // clients increment the counter and its operation IDs are compacted.
 func TestMergeCountsOnceInAnyOrder(t *testing.T) {
 	for seed := range uint64(400) {
-		random, mode := rand.New(rand.NewPCG(seed, 0)), []Mode{Counter, Redis}[seed%2]
+		random := rand.New(rand.NewPCG(seed, 0))
+		mode := []Mode{Counter, Redis}[seed%2]
 		source := &bucketKey{t: t, mode: mode, bucket: "old", dot: version.Dot{Actor: 9}}
 		var backups []savedObject
 		for nowMS := range int64(3) {
@@ -228,9 +233,11 @@ func TestMergeCountsOnceInAnyOrder(t *testing.T) {
 			switch k := replicas[random.IntN(len(replicas))]; random.IntN(5) {
 			case 0:
 				i := random.IntN(len(backups))
-				inFlight, latest = append(inFlight, k.restore(backups[i], false, nowMS)), max(latest, i+1)
+				inFlight = append(inFlight, k.restore(backups[i], false, nowMS))
+				latest = max(latest, i+1)
 			case 1:
-				if hits++; mode == Redis {
+				hits++
+				if mode == Redis {
 					k.apply([]string{"add", "1"}, nowMS)
 					continue
 				}
@@ -260,12 +267,15 @@ func TestMergeCountsOnceInAnyOrder(t *testing.T) {
 func TestContributionDependsOnlyOnTheBackup(t *testing.T) {
 	for mode, command := range map[Mode]string{Counter: "add 1", Redis: "hset x 1", Max: "put 1"} {
 		source := &bucketKey{t: t, mode: mode, bucket: "old", dot: version.Dot{Actor: 1}}
-		empty, touched := &bucketKey{t: t, mode: mode, bucket: "new"}, &bucketKey{t: t, mode: mode, bucket: "new", dot: version.Dot{Actor: 2}}
+		empty := &bucketKey{t: t, mode: mode, bucket: "new"}
+		touched := &bucketKey{t: t, mode: mode, bucket: "new", dot: version.Dot{Actor: 2}}
 		source.apply(strings.Fields(command), 10)
 		touched.apply(strings.Fields(command), 20)
 		saved := savedObject{source.bucket, 15, source.object}
-		early, late := empty.restore(saved, false, 30), touched.restore(saved, false, 40)
-		late.Vector, late.Siblings = early.Vector, slices.DeleteFunc(late.Siblings, func(s object.Sibling) bool { return s.Dot.Actor == 2 })
+		early := empty.restore(saved, false, 30)
+		late := touched.restore(saved, false, 40)
+		late.Vector = early.Vector
+		late.Siblings = slices.DeleteFunc(late.Siblings, func(s object.Sibling) bool { return s.Dot.Actor == 2 })
 		if !slices.Equal(early.Append(nil), late.Append(nil)) {
 			t.Errorf("%v: two restores wrote %v and %v", mode, early, late)
 		}

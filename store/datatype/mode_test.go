@@ -39,7 +39,8 @@ func TestEachModeAcceptsItsOperations(t *testing.T) {
 	} {
 		for name, op := range ops {
 			_, err := mode.Type().Plan(Mutation{Op: op})
-			if accepts := strings.Contains(want, name); accepts != (err == nil) || !accepts && !errors.Is(err, ErrModeMismatch) {
+			accepts := strings.Contains(want, name)
+			if accepts != (err == nil) || !accepts && !errors.Is(err, ErrModeMismatch) {
 				t.Errorf("planning %s in mode %v returned %v; the mode accepts: %s", name, mode, err, want)
 			}
 			// A replica that has not learned of the declaration yet must accept everything.

@@ -85,7 +85,8 @@ func (r *modeRun) put(p *replica) error {
 	if err := p.update(c2, s); err != nil {
 		return err
 	}
-	r.values, r.stamps = append(r.values, string(wrote)), append(r.stamps, s)
+	r.values = append(r.values, string(wrote))
+	r.stamps = append(r.stamps, s)
 	r.contexts = append(r.contexts, Reply(p.object, c, s.Dot, wrote))
 	return r.bounded(p, nowMS)
 }
@@ -154,7 +155,8 @@ func TestMergedValuesExpireAsAWhole(t *testing.T) {
 				if len(got) > 0 && !slices.Equal(got, last) {
 					return fmt.Errorf("%s: %q became %q", m, last, got)
 				}
-				if last = got; len(got) > 0 && slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Expired(atMS) }) {
+				last = got
+				if len(got) > 0 && slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Expired(atMS) }) {
 					outlived++
 				}
 			}

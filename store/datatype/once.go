@@ -66,7 +66,8 @@ type Claim struct {
 // Claim processes c and returns the updated record and the conflicting claimants. The claim is
 // granted if there are no conflicts. The record must not be closed.
 func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Claimant) {
-	idle, inDoubt := coveredBy(append(slices.Clip(c.Idle), c.By)), coveredBy(c.InDoubt)
+	idle := coveredBy(append(slices.Clip(c.Idle), c.By))
+	inDoubt := coveredBy(c.InDoubt)
 	var kept []Claimant
 	for _, s := range r.Claimants {
 		switch {
@@ -130,7 +131,8 @@ func (r Record) Merge(s Record) Record {
 	}
 	slices.SortFunc(r.Claimants, compareClaimants)
 	r.Request = max(r.Request, s.Request)
-	r.ClosedMS, r.ChangedMS = max(r.ClosedMS, s.ClosedMS), max(r.ChangedMS, s.ChangedMS)
+	r.ClosedMS = max(r.ClosedMS, s.ClosedMS)
+	r.ChangedMS = max(r.ChangedMS, s.ChangedMS)
 	return r
 }
 
@@ -233,9 +235,11 @@ func (c Claim) Next(replies []ClaimReply, need int, isDown func(node [16]byte) b
 		i := slices.IndexFunc(replies, func(a ClaimReply) bool { return a.From == o.Node })
 		switch {
 		case i >= 0 && replies[i].Idle.covers(o):
-			c.Idle, step = append(slices.Clip(c.Idle), replies[i].Idle), Retry
+			c.Idle = append(slices.Clip(c.Idle), replies[i].Idle)
+			step = Retry
 		case i >= 0 && replies[i].Idle.Generation != o.Generation, i < 0 && isDown(o.Node):
-			c.InDoubt, step = append(slices.Clip(c.InDoubt), o), Retry
+			c.InDoubt = append(slices.Clip(c.InDoubt), o)
+			step = Retry
 		default:
 			return c, Wait
 		}

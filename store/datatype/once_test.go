@@ -12,7 +12,10 @@ func runnerOf(node byte, life, try uint64) Claimant { return Claimant{[16]byte{n
 
 // A call as its owners see it: each is asked in turn, and says who has it.
 func TestClaims(t *testing.T) {
-	a1, a2, b1, c1 := runnerOf(1, 1, 1), runnerOf(1, 1, 2), runnerOf(2, 1, 1), runnerOf(3, 1, 1)
+	a1 := runnerOf(1, 1, 1)
+	a2 := runnerOf(1, 1, 2)
+	b1 := runnerOf(2, 1, 1)
+	c1 := runnerOf(3, 1, 1)
 	for _, tc := range []struct {
 		name   string
 		before []Claimant
@@ -40,7 +43,8 @@ func TestClaims(t *testing.T) {
 	for i := range uint64(MaxClaimants) {
 		full.Claimants = append(full.Claimants, runnerOf(9, i, 1))
 	}
-	if next, others := full.Claim(Claim{By: a1, InDoubt: full.Claimants}, 5); len(next.Claimants) > MaxClaimants || len(others) == 0 {
+	next, others := full.Claim(Claim{By: a1, InDoubt: full.Claimants}, 5)
+	if len(next.Claimants) > MaxClaimants || len(others) == 0 {
 		t.Errorf("%d runners, %d others", len(next.Claimants), len(others))
 	}
 }
@@ -113,9 +117,11 @@ func TestClaimNext(t *testing.T) {
 
 func TestMergeRecords(t *testing.T) {
 	a, b := runnerOf(1, 1, 1), runnerOf(2, 1, 1)
-	r, s := Record{Claimants: []Claimant{b}, ClosedMS: 3, ChangedMS: 3}, Record{Claimants: []Claimant{a, b}, ChangedMS: 4}
+	r := Record{Claimants: []Claimant{b}, ClosedMS: 3, ChangedMS: 3}
+	s := Record{Claimants: []Claimant{a, b}, ChangedMS: 4}
 	want := Record{Claimants: []Claimant{a, b}, ClosedMS: 3, ChangedMS: 4}
-	if got := r.Merge(s); !reflect.DeepEqual(got, want) || !reflect.DeepEqual(s.Merge(r), want) || !reflect.DeepEqual(got.Merge(s), want) {
+	got := r.Merge(s)
+	if !reflect.DeepEqual(got, want) || !reflect.DeepEqual(s.Merge(r), want) || !reflect.DeepEqual(got.Merge(s), want) {
 		t.Errorf("%+v, %+v, want %+v", got, s.Merge(r), want)
 	}
 }

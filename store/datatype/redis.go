@@ -55,10 +55,13 @@ func (redis) Plan(m Mutation) (Plan, error) {
 	plan := Plan{FirstOwner: true, MergeRead: true, UsesClock: true}
 	switch op := m.Op.(type) {
 	case *Put, *Delete:
-		plan.Read, plan.Fallback, plan.Repeatable = ReadAtMostW, true, true
+		plan.Read = ReadAtMostW
+		plan.Fallback = true
+		plan.Repeatable = true
 	case *Edit:
 		e := (*crdt.Edit)(op)
-		if plan.Read = ReadQuorum; e.AlwaysDeletes() && !e.Fetch {
+		plan.Read = ReadQuorum
+		if e.AlwaysDeletes() && !e.Fetch {
 			plan.Read = ReadAvailable
 		}
 		// A removal affects only the fields that the node has observed. Use strict quorums, so that
@@ -88,7 +91,8 @@ func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 	if errors.Is(err, ErrUnchanged) && e.AlwaysDeletes() {
 		// The key appears to be absent, but an earlier write may exist in a hint or on an owner
 		// that was not read. Write a tombstone so that such a write cannot appear later.
-		s, err = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS), nil
+		s = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS)
+		err = nil
 	}
 	if err == nil && e.CanGrow() {
 		err = at.CheckSize(s.Value)
@@ -105,7 +109,8 @@ func (t redis) Restore(r Restoration) []object.Sibling {
 	// Record the bucket that each entry came from, unless the contribution is only a part of the
 	// value. Otherwise a later backup would attribute the entries to this bucket, and restoring
 	// both that backup and the original one would count them twice.
-	if c, ok := crdt.Contribute(r.Saved, r.Origin.Dot, r.Origin.Destination, r.Origin.BeganMS); ok && r.Origin.IsForeign() {
+	c, ok := crdt.Contribute(r.Saved, r.Origin.Dot, r.Origin.Destination, r.Origin.BeganMS)
+	if ok && r.Origin.IsForeign() {
 		siblings := []object.Sibling{c.Replace(r.Stored, r.Dot, atMS)}
 		if t.Read(object.Object{Siblings: siblings}, r.NowMS).SameContent(View{Live: r.Live}) {
 			return siblings

@@ -95,7 +95,8 @@ type Restoration struct {
 func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, err error) {
 	subject := version.AppendVector(version.AppendVector(nil, o.Vector), saved.Vector)
 	dot := version.Dot{Actor: actorOf(subject, r.Salt[:]), Seq: version.SeqStep}
-	t, seen := m.Type(), o.Vector
+	t := m.Type()
+	seen := o.Vector
 	live := t.Read(saved, r.NowMS).Live
 	if len(live) > 0 && len(r.contribute(t, object.Object{}, saved)) > 0 {
 		seen = seen.With(r.Origin.Dot) // The result includes the contribution, so Merge must not add it.

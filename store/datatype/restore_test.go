@@ -14,7 +14,8 @@ func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64
 	t.Helper()
 	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + version.SeqStep}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
 	if m == Redis {
-		s.ContentType, s.Value = "application/vnd.starling.hash+json", fmt.Appendf(nil, `{"%d":"x"}`, n)
+		s.ContentType = "application/vnd.starling.hash+json"
+		s.Value = fmt.Appendf(nil, `{"%d":"x"}`, n)
 	}
 	s.ExpiresMS, s.Meta = 1000, []object.Field{{Name: "by", Value: actor.String()}}
 	seen, stored, err := applyPut(m, o, o.Vector, s, n)
@@ -170,12 +171,14 @@ func TestUndeletedCounterCountsRevivedIncrementsOnce(t *testing.T) {
 		{"after restoring a backup of the restored counter", restored(t, 2, Counter, remove(undeleted), undeleted), add(saved, 2, 1), 5201},
 		{"with a concurrent restore that has missed the delete", undeleted, add(restored(t, 2, Counter, saved, saved), 2, 1), 5201},
 	} {
-		merged, want := object.Merge(tc.a, tc.b), tc.want
+		merged := object.Merge(tc.a, tc.b)
+		want := tc.want
 		for actor := range version.Actor(4) {
 			if n, _ := Count(merged, 200); n != want {
 				t.Errorf("increment %s, followed by %d more: got %d, want %d", tc.name, actor, n, want)
 			}
-			merged, want = add(merged, actor+1, 1), want+1
+			merged = add(merged, actor+1, 1)
+			want = want + 1
 		}
 		if n, _ := Count(restored(t, 3, Counter, merged, early), 200); n != 1200 {
 			t.Errorf("increment %s, followed by a restore: got %d, want 1200", tc.name, n)

@@ -85,7 +85,8 @@ func (m *restoreModel) increment(i, n int) {
 		mutation = mutationOf(fmt.Sprint("increment /n ", delta))
 	}
 	if m.rand.IntN(3) > 0 || slices.Contains(m.inDoubt, n) {
-		mutation.ID, mutation.Kind = opOf(n), object.AttemptFirst
+		mutation.ID = opOf(n)
+		mutation.Kind = object.AttemptFirst
 	}
 	m.write(i, mutation)
 	m.copies[i].known |= incrementSet(delta)
@@ -93,7 +94,8 @@ func (m *restoreModel) increment(i, n int) {
 
 // remove deletes the counter at replica i with the context of the copy that a client has read.
 func (m *restoreModel) remove(i int, read counterCopy) {
-	read.deleted, read.deletedRestore = read.known, read.restore
+	read.deleted = read.known
+	read.deletedRestore = read.restore
 	context := read.object.Vector
 	if m.mode == Counter && m.rand.IntN(2) == 0 {
 		read.object = object.Object{} // Only a map requires the replica to have what the client has read.
@@ -115,7 +117,9 @@ func (m *restoreModel) restore(i int, backup counterCopy) {
 	next, err := restorer.Restore(m.mode, c.object, backup.object)
 	must(err)
 	c.known |= backup.known
-	c.object, c.overwritten, c.restore = next, c.known, len(m.restores)
+	c.object = next
+	c.overwritten = c.known
+	c.restore = len(m.restores)
 }
 
 func (m *restoreModel) step(withRestores bool) error {

@@ -46,7 +46,8 @@ func (w modelTree) clone() modelTree {
 func (w modelTree) differ(o modelTree) []uint16 {
 	var leaves []uint16
 	for leaf := range uint16(Leaves) {
-		a, b := slices.Sorted(slices.Values(w[leaf])), slices.Sorted(slices.Values(o[leaf]))
+		a := slices.Sorted(slices.Values(w[leaf]))
+		b := slices.Sorted(slices.Values(o[leaf]))
 		if !slices.Equal(a, b) {
 			leaves = append(leaves, leaf)
 		}
@@ -191,7 +192,8 @@ func TestDigestCollisionRate(t *testing.T) {
 		for i := 1; i < nodes; i++ {
 			if all[i].digest == all[i-1].digest {
 				pairs++
-				lo, hi := min(all[i].node, all[i-1].node), max(all[i].node, all[i-1].node)
+				lo := min(all[i].node, all[i-1].node)
+				hi := max(all[i].node, all[i-1].node)
 				firsts[uint64(lo)<<32|uint64(hi)] = true
 			}
 		}

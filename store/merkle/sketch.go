@@ -75,7 +75,9 @@ func findLocator(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
 	// prev is the value of c before n last changed, gap is the number of iterations since then, and
 	// prevDiscrepancy is the discrepancy that caused that change.
 	c[0] = 1
-	prev, gap, prevDiscrepancy := c, 1, uint64(1)
+	prev := c
+	gap := 1
+	prevDiscrepancy := uint64(1)
 	for k := range syndrome {
 		var discrepancy uint64
 		for j := range n + 1 {
@@ -90,7 +92,8 @@ func findLocator(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
 		for j := gap; j < len(c); j++ {
 			c[j] = subMod(c[j], factor*prev[j-gap]%prime)
 		}
-		if gap++; 2*n <= k {
+		gap++
+		if 2*n <= k {
 			prev, n, gap, prevDiscrepancy = saved, k+1-n, 1, discrepancy
 		}
 	}

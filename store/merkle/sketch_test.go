@@ -30,7 +30,8 @@ func TestSketchDiffMatchesModel(t *testing.T) {
 		if ok2 != ok || !slices.Equal(again, got) {
 			t.Fatalf("seed %d, case %d: in the opposite direction: %v (%v), want %v", seed, n, again, ok2, got)
 		}
-		if found += len(got); !ok {
+		found += len(got)
+		if !ok {
 			many++
 		}
 	}

@@ -311,7 +311,8 @@ func decodeSibling(b []byte) (Sibling, error) {
 		}
 		switch f.num {
 		case siblingActor:
-			s.Dot.Actor, hasActor = version.Actor(f.int), true
+			s.Dot.Actor = version.Actor(f.int)
+			hasActor = true
 		case siblingSeq:
 			s.Dot.Seq = f.int
 		case siblingOp:
@@ -320,7 +321,8 @@ func decodeSibling(b []byte) (Sibling, error) {
 			}
 			s.Op = OpID(f.bytes)
 		case siblingTombstone:
-			if s.Tombstone = f.int == 1; !s.Tombstone {
+			s.Tombstone = f.int == 1
+			if !s.Tombstone {
 				return Sibling{}, malformed("invalid tombstone flag %d", f.int)
 			}
 		case siblingContentType:
@@ -371,7 +373,8 @@ func (o *Object) decodeReplaced(b []byte) error {
 		case replacedModified:
 			r.ModifiedMS = int64(f.int)
 		case replacedRetried:
-			if r.Retried = f.int == 1; !r.Retried {
+			r.Retried = f.int == 1
+			if !r.Retried {
 				return malformed("invalid retry flag %d", f.int)
 			}
 		}

@@ -199,7 +199,8 @@ func (r *run) put(i, who int, q *request) error {
 	}
 	s := q.context
 	r.counters[i] += 1 + r.rand.Uint64N(3)
-	e, d := len(r.dots), version.Dot{Actor: version.Actor(i + 1), Seq: r.counters[i]}
+	e := len(r.dots)
+	d := version.Dot{Actor: version.Actor(i + 1), Seq: r.counters[i]}
 	r.dots = append(r.dots, d)
 	r.model = append(r.model, s.model)
 	r.strict = append(r.strict, s.strict)
@@ -239,7 +240,8 @@ func (r *run) checkReply(o object.Object, before, answer seen, d version.Dot) er
 		}
 	}
 	for _, s := range o.Siblings {
-		if mine := slices.Contains(r.dots, s.Dot) && r.puts[slices.Index(r.dots, d)].has(slices.Index(r.dots, s.Dot)); answer.context.Covers(s.Dot) != mine {
+		mine := slices.Contains(r.dots, s.Dot) && r.puts[slices.Index(r.dots, d)].has(slices.Index(r.dots, s.Dot))
+		if answer.context.Covers(s.Dot) != mine {
 			return fmt.Errorf("the reply to %v covers %v: %v", d, s.Dot, s.Dot != d)
 		}
 	}

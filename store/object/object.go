@@ -227,7 +227,9 @@ func (o Object) WithoutValues() Object {
 	siblings := slices.Clone(o.Siblings)
 	for i := range siblings {
 		s := &siblings[i]
-		s.Value, s.ContentType, s.Meta = nil, "", nil
+		s.Value = nil
+		s.ContentType = ""
+		s.Meta = nil
 	}
 	o.Siblings = siblings
 	return o

@@ -153,13 +153,16 @@ func TestMergeLaws(t *testing.T) {
 func TestExpiredValuesStayDropped(t *testing.T) {
 	forSeeds(t, 4**runsFlag, func(seed uint64) error {
 		r := rand.New(rand.NewPCG(seed, 0))
-		a, b, ms := randomObject(r), randomObject(r), r.Int64N(40)
+		a := randomObject(r)
+		b := randomObject(r)
+		ms := r.Int64N(40)
 		for _, o := range []object.Object{a, b} { // The remaining fields are the same in all replicas.
 			for i := range o.Siblings {
 				o.Siblings[i].ModifiedMS = 0
 			}
 		}
-		dropped, both := a.DropExpired(ms), object.Merge(a, b)
+		dropped := a.DropExpired(ms)
+		both := object.Merge(a, b)
 		switch {
 		case both.DeadAtMS() < ms && !identical(object.Merge(dropped, b.DropExpired(ms)).DropExpired(ms), both.DropExpired(ms)):
 			return fmt.Errorf("before %d, for %v and %v: the result depends on which replica drops first", ms, dotsOf(a), dotsOf(b))
@@ -171,7 +174,8 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 		lives := func(s object.Sibling) bool { return s.DeadAtMS() >= ms }
 		ended := !slices.ContainsFunc(a.Siblings, lives)
 		for i, s := range dropped.Siblings {
-			if gone := a.Siblings[i].Tombstone || ended; s.Tombstone != gone || gone && len(s.Value) > 0 || s.DeadAtMS() != a.Siblings[i].DeadAtMS() {
+			gone := a.Siblings[i].Tombstone || ended
+			if s.Tombstone != gone || gone && len(s.Value) > 0 || s.DeadAtMS() != a.Siblings[i].DeadAtMS() {
 				return fmt.Errorf("before %d: %+v became %+v", ms, a.Siblings[i], s)
 			}
 		}

@@ -51,7 +51,8 @@ func TestReplacedPutsAreBounded(t *testing.T) {
 		t.Errorf("comes back as %v, error %v", dotsOf(p), err)
 	}
 	plain := put(t, object.Object{}, nil, object.Sibling{Dot: dot(1, 1), Op: object.OpID{1}})
-	if plain = put(t, plain, plain.Vector, valued(dot(1, 2), "v")); len(plain.Replaced) != 0 {
+	plain = put(t, plain, plain.Vector, valued(dot(1, 2), "v"))
+	if len(plain.Replaced) != 0 {
 		t.Errorf("a put that cannot be retried is remembered: %v", plain.Replaced)
 	}
 }

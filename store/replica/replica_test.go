@@ -52,7 +52,8 @@ func dropping(t *testing.T, drop func() error) *store.Store {
 func TestDropPartitionRequiresNonOwner(t *testing.T) {
 	v := resting(ringOf(t, 5))
 	pl := v.Placement(0)
-	ran, failure := false, error(nil)
+	ran := false
+	failure := error(nil)
 	for i := range 5 {
 		r := New(nodeID(i), dropping(t, func() error { ran = true; return failure }))
 		r.SetView(v)
@@ -101,7 +102,9 @@ func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 
 // Dropping a partition and changing the view are mutually exclusive.
 func TestSetViewWaitsForDrop(t *testing.T) {
-	entered, leave, set := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	entered := make(chan struct{})
+	leave := make(chan struct{})
+	set := make(chan struct{})
 	r := New(nodeID(3), dropping(t, func() error { close(entered); <-leave; return nil }))
 	if err := r.DropPartition(0, 1); !errors.Is(err, ErrNoView) {
 		t.Fatalf("without a view: %v", err)

@@ -143,7 +143,8 @@ func TestSlowWritesAreReportedAndAwaited(t *testing.T) {
 	read := sync.OnceFunc(func() { _, err = io.ReadFull(r, make([]byte, room)) })
 	reports := 0
 	w := writerOf(t, f, func(time.Duration) {
-		if reports++; reports >= 3 {
+		reports++
+		if reports >= 3 {
 			read()
 		}
 	})

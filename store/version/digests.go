@@ -40,7 +40,8 @@ func (v Vector) Digests() (digests []uint64) {
 func appendDigests(dst []byte, digests []uint64) []byte {
 	var previous uint64
 	for _, d := range digests {
-		dst, previous = binary.AppendUvarint(dst, d-previous), d
+		dst = binary.AppendUvarint(dst, d-previous)
+		previous = d
 	}
 	return dst
 }

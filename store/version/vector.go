@@ -200,7 +200,8 @@ func (v Vector) Without(unseen ...Dot) Vector {
 	out := make(Vector, 0, len(v)+len(except))
 	for i, d := range v {
 		for len(except) > 0 && except[0].Compare(d) < 0 {
-			out, except = append(out, except[0]), except[1:]
+			out = append(out, except[0])
+			except = except[1:]
 		}
 		if !v.isMax(i) {
 			out = append(out, d)

@@ -137,7 +137,8 @@ func TestVectorIsCanonical(t *testing.T) {
 			t.Errorf("%v is %v when made of all dots, and %v when made of its own", a, again, parts)
 		}
 		for actor := Actor(0); actor <= worldActors+1; actor++ {
-			if of := dotSetOf(a.ForActor(actor).Covers); !of.equal(dotSetOf(func(d Dot) bool { return d.Actor == actor && a.Covers(d) })) {
+			of := dotSetOf(a.ForActor(actor).Covers)
+			if !of.equal(dotSetOf(func(d Dot) bool { return d.Actor == actor && a.Covers(d) })) {
 				t.Errorf("of %v the part of %v is %v", a, actor, a.ForActor(actor))
 			}
 		}

@@ -23,7 +23,9 @@ const (
 // startKubernetes runs etcd, the API server, the controllers and the scheduler, and points kubectl
 // and helm at them. There are six nodes in three zones, each zone with disks of its own.
 func startKubernetes(t *testing.T) *kubelet {
-	net, dir, token := newNetwork(t), t.TempDir(), rand.Text()
+	net := newNetwork(t)
+	dir := t.TempDir()
+	token := rand.Text()
 	key := must(x509.MarshalECPrivateKey(must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))))
 	keyFile := write(dir+"/accounts.key", string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: key})))
 	kubeconfig := write(dir+"/kubeconfig", fmt.Sprintf(`

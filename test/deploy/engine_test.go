@@ -117,10 +117,16 @@ func (e *engine) run(args []string) (argv []string) {
 	for _, ignored := range []string{"restart", "cap-drop", "memory"} {
 		f.String(ignored, "", "")
 	}
-	detach, grace := f.Bool("detach", false, ""), f.Int("stop-timeout", 10, "")
-	name, hostname, network := f.String("name", "", ""), f.String("hostname", "container", ""), f.String("network", "", "")
+	detach := f.Bool("detach", false, "")
+	grace := f.Int("stop-timeout", 10, "")
+	name := f.String("name", "", "")
+	hostname := f.String("hostname", "container", "")
+	network := f.String("network", "", "")
 	user, workdir := f.String("user", "", ""), f.String("workdir", "", "")
-	env, volumes, tmpfs, ports := f.StringArray("env", nil, ""), f.StringArray("volume", nil, ""), f.StringArray("tmpfs", nil, ""), f.StringArray("publish", nil, "")
+	env := f.StringArray("env", nil, "")
+	volumes := f.StringArray("volume", nil, "")
+	tmpfs := f.StringArray("tmpfs", nil, "")
+	ports := f.StringArray("publish", nil, "")
 	check(f.Parse(args))
 	img := e.images[f.Arg(0)]
 	if img == nil {

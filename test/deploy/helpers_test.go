@@ -118,7 +118,8 @@ func start(t *testing.T, name string, cmd *exec.Cmd) *process {
 		_ = cmd.Wait() // ProcessState has the outcome
 	}()
 	t.Cleanup(func() {
-		if p.stop(0); t.Failed() {
+		p.stop(0)
+		if t.Failed() {
 			t.Logf("the log of %s ends:\n%s", name, p.tail())
 		}
 	})

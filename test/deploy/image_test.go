@@ -30,11 +30,13 @@ type composeFile struct {
 
 // The image runs as the three nodes of the Compose file.
 func TestImage(t *testing.T) {
-	net, img := newNetwork(t), unpackImage(t)
+	net := newNetwork(t)
+	img := unpackImage(t)
 	var compose composeFile
 	check(json.Unmarshal([]byte(run(t, "env", "IMAGE=starling", "docker-compose", "-f", root+"/deploy/compose/compose.yaml", "config", "--format", "json")), &compose))
 
-	nodes, volumes := map[string]*container{}, t.TempDir()
+	nodes := map[string]*container{}
+	volumes := t.TempDir()
 	for name, s := range compose.Services {
 		for _, v := range s.Volumes {
 			if v.Type == "bind" {
@@ -49,7 +51,8 @@ func TestImage(t *testing.T) {
 			t.Errorf("%s demands the limits %v, and does not start on a host with lower ones", name, s.Ulimits)
 		}
 		c := img.container(s.Hostname, "")
-		nodes[name], c.argv = c, slices.Concat(img.Config.Entrypoint, s.Command)
+		nodes[name] = c
+		c.argv = slices.Concat(img.Config.Entrypoint, s.Command)
 		for variable, value := range s.Environment {
 			c.env = append(c.env, variable+"="+value)
 		}
@@ -115,7 +118,8 @@ func guideScript(t *testing.T) (script, tag string) {
 // The commands of docs/how-to/containers.md work as written. The guide's containers are then used to
 // check what happens if a mount is wrong.
 func TestImageGuide(t *testing.T) {
-	e, dir := newEngine(t), t.TempDir()
+	e := newEngine(t)
+	dir := t.TempDir()
 	check(os.Symlink(must(filepath.Abs(root+"/dist")), dir+"/dist"))
 	start(t, "etcd", exec.Command("etcd", "--data-dir", t.TempDir()))
 	await(t, "OK", "etcdctl", "put", "/features/search", "on")
@@ -125,7 +129,8 @@ func TestImageGuide(t *testing.T) {
 		cmd := e.shell(dir, script)
 		cmd.Stdin = strings.NewReader(input)
 		out, err := cmd.CombinedOutput()
-		if t.Logf("%s\n%s", script, out); err != nil {
+		t.Logf("%s\n%s", script, out)
+		if err != nil {
 			t.Fatal(err)
 		}
 		wantMatch(t, "(?s)"+pattern, string(out))

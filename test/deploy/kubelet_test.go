@@ -129,7 +129,8 @@ func (k *kubelet) syncEndpoints() {
 		}
 	}
 	k.get(apiServer+"/apis/discovery.k8s.io/v1/namespaces/"+namespace+"/endpointslices", &list)
-	names, ready := map[string]string{}, []string{}
+	names := map[string]string{}
+	ready := []string{}
 	for _, slice := range list.Items {
 		service := slice.Metadata.Labels["kubernetes.io/service-name"]
 		for _, e := range slice.Endpoints {
@@ -203,7 +204,8 @@ func (k *kubelet) sync(p *pod) (ready bool) {
 		if spec.TerminationMessagePolicy == "FallbackToLogsOnError" && !w.ProcessState.Success() {
 			end["message"] = w.tail()
 		}
-		w.lastState, w.started = object{"terminated": end}, time.Now()
+		w.lastState = object{"terminated": end}
+		w.started = time.Now()
 		w.restarts++
 		w.start(k.net)
 	}
@@ -260,7 +262,8 @@ func (k *kubelet) create(p *pod) *container {
 	var references []string
 	for _, e := range spec.Env {
 		value := cmp.Or(strings.NewReplacer(references...).Replace(e.Value), fields[e.ValueFrom.FieldRef.FieldPath])
-		c.env, references = append(c.env, e.Name+"="+value), append(references, "$("+e.Name+")", value)
+		c.env = append(c.env, e.Name+"="+value)
+		references = append(references, "$("+e.Name+")", value)
 	}
 	for _, m := range spec.VolumeMounts {
 		i := slices.IndexFunc(p.Spec.Volumes, func(v volume) bool { return v.Name == m.Name })

@@ -34,13 +34,15 @@ func (c *container) sh(script string) []string { return c.exec("sh", "-ec", scri
 
 // Three clean Debian machines become a secure cluster, as docs/how-to/deploy.md says. The third takes the .rpm.
 func TestPackages(t *testing.T) {
-	net, home := newNetwork(t), t.TempDir()
+	net := newNetwork(t)
+	home := t.TempDir()
 	run(t, "tar", "-xf", artifact(t, "*_linux_"+runtime.GOARCH+".tar.gz"), "-C", home)
 	run(t, "env", "-C", home, "sh", "-ec", "./starling cert ca; ./starling cert node db1=db1 db2=db2 db3=db3")
 	admin := func(args ...string) []string {
 		return append([]string{home + "/starling", "--certs-dir", home + "/certs/admin", "--endpoint", "db1:4700"}, args...)
 	}
-	deb, rpm := "dpkg -i /dist/*_"+runtime.GOARCH+".deb", "rpm --force-debian -U --nodeps --replacepkgs /dist/*_"+runtime.GOARCH+".rpm"
+	deb := "dpkg -i /dist/*_" + runtime.GOARCH + ".deb"
+	rpm := "rpm --force-debian -U --nodeps --replacepkgs /dist/*_" + runtime.GOARCH + ".rpm"
 	machines := []*struct {
 		name, install, remove string
 		*container
@@ -88,7 +90,8 @@ func TestPackages(t *testing.T) {
 	for _, m := range machines {
 		await(t, "may be stopped", admin("safe-to-stop", m.name)...)
 		before := pid(m.container)
-		if wantMatch(t, m.name+" is ready", run(t, m.sh(m.install)...)); pid(m.container) == before {
+		wantMatch(t, m.name+" is ready", run(t, m.sh(m.install)...))
+		if pid(m.container) == before {
 			t.Fatalf("%s was not restarted", m.name)
 		}
 	}

@@ -75,7 +75,8 @@ func TestUpgrade(t *testing.T) {
 	balancer := startHAProxy(t, address(len(f.nodes), 0), servers)
 	finish := startLoad(t, newHTTPClient("", "", ""), func() string { return balancer })
 	defer finish()
-	backup, declare := cli("backup", "create", f.backups), cli("bucket", "create", "cache", "--conflicts", "redis")
+	backup := cli("backup", "create", f.backups)
+	declare := cli("bucket", "create", "cache", "--conflicts", "redis")
 
 	t.Log("upgrade")
 	f.rollingRestart(current, 0, 1, 2, 3)

@@ -66,7 +66,8 @@ func (o *operator) job(kind client.JobKind, r client.BackupRequest) client.Backu
 // wantFailure checks that the job fails, and that its error or notes contain the given words.
 func (o *operator) wantFailure(kind client.JobKind, r client.BackupRequest, words string) {
 	o.t.Helper()
-	if job, err := o.try(kind, r, func(client.BackupJob) {}); err == nil || !strings.Contains(fmt.Sprint(err, job.Notes), words) {
+	job, err := o.try(kind, r, func(client.BackupJob) {})
+	if err == nil || !strings.Contains(fmt.Sprint(err, job.Notes), words) {
 		o.t.Errorf("%s %+v: got %v %v, want %q", kind, r, err, job.Notes, words)
 	}
 }
@@ -133,13 +134,16 @@ func backupSettings(dir string, more ...string) []string {
 }
 
 func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
-	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
+	dir := t.TempDir()
+	key := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte(strings.Repeat("5a", 32)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	settings := backupSettings(dir, "STARLING_BACKUP_KEY_FILE="+key)
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
-		ctx, old, all := t.Context(), newOperator(t, c.sim.Cluster, 3, dir), client.BackupRequest{}
+		ctx := t.Context()
+		old := newOperator(t, c.sim.Cluster, 3, dir)
+		all := client.BackupRequest{}
 		for _, mode := range []string{"lww", "map", "counter", "redis"} {
 			old.mustSucceed(old.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
 		}
@@ -164,7 +168,8 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		if first.Keys != 206 || first.SentBytes > first.ReadBytes/4 || second.Keys != 2 || second.ReadBytes > first.ReadBytes/100 {
 			t.Errorf("want a compressed full backup and a backup of two keys:\n%+v\n%+v", first, second)
 		}
-		if pruned := old.job(client.JobPrune, client.BackupRequest{Keep: 1}).Pruned; !slices.Equal(pruned, []string{first.Backup}) {
+		pruned := old.job(client.JobPrune, client.BackupRequest{Keep: 1}).Pruned
+		if !slices.Equal(pruned, []string{first.Backup}) {
 			t.Errorf("pruned %v", pruned)
 		}
 
@@ -173,14 +178,16 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		fresh := newOperator(t, other, 2, dir)
 		fresh.job(client.JobCreate, all) // A schedule would also back up the empty cluster.
 		fresh.wantFailure(client.JobRestore, all, "several clusters")
-		if job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup, DryRun: true}); job.Keys != 205 {
+		job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup, DryRun: true})
+		if job.Keys != 205 {
 			t.Errorf("dry run: %+v", job)
 		}
 		if buckets, err := fresh.Buckets(ctx); err != nil || len(buckets) > 0 {
 			t.Errorf("buckets after a dry run: %v, %v", buckets, err)
 		}
 		for _, want := range []int64{205, 0} {
-			if job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup}); job.Keys != want || job.Equal != 205-want {
+			job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup})
+			if job.Keys != want || job.Equal != 205-want {
 				t.Errorf("want %d keys restored: %+v", want, job)
 			}
 		}
@@ -241,7 +248,8 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 func TestRestoreAlongsideExistingData(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 3, backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s"), func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 3, dir)
+		ctx := t.Context()
+		o := newOperator(t, c.sim.Cluster, 3, dir)
 		for _, key := range []string{"same", "changed", "deleted", "purged"} {
 			o.put("b", key, "old", "")
 		}
@@ -323,7 +331,8 @@ func TestBackupWhileNodesDie(t *testing.T) {
 		defer stop.Store(true)
 		load.Go(func() {
 			for n := 1; !stop.Load(); n++ {
-				if _, err := o.Put(t.Context(), "b", strconv.Itoa(n%len(acknowledged)), fmt.Appendf(nil, "%06d", n), nil); err == nil {
+				_, err := o.Put(t.Context(), "b", strconv.Itoa(n%len(acknowledged)), fmt.Appendf(nil, "%06d", n), nil)
+				if err == nil {
 					acknowledged[n%len(acknowledged)].Store(int64(n))
 				}
 				time.Sleep(50 * time.Millisecond)
@@ -352,7 +361,8 @@ func TestBackupWhileNodesDie(t *testing.T) {
 			faults++
 		})
 		stop.Store(true)
-		if b := o.completeBackups(); err != nil || faults != 3 || len(b) != 1 || len(b[0].Unavailable) == 0 || b[0].Keys != 232 || job.Keys >= b[0].Keys {
+		b := o.completeBackups()
+		if err != nil || faults != 3 || len(b) != 1 || len(b[0].Unavailable) == 0 || b[0].Keys != 232 || job.Keys >= b[0].Keys {
 			t.Fatalf("want a backup that resumes an interrupted backup: after %d faults %+v, %v: %+v", faults, job, err, b)
 		}
 		o.job(client.JobPrune, client.BackupRequest{})

@@ -40,7 +40,8 @@ func (c *cluster) countWrongLines(i, lines int, query string) (wrong int, first 
 		}
 		for k, r := range c.batch(i, query, ops...) {
 			if r["status"] != 200.0 || r["value"] != lineValue(from+k) {
-				if wrong++; wrong == 1 {
+				wrong++
+				if wrong == 1 {
 					first = fmt.Sprint(lineKey(from+k), ": ", r)
 				}
 			}
@@ -133,7 +134,8 @@ func TestBatchMatchesSingleRequests(t *testing.T) {
 		}
 	}
 	for i := 1; i <= c.n; i++ {
-		if a := c.doKey(200, "GET", i, "a", "", ""); string(a.body) != "apple" || a.Header.Get("Content-Type") != "text/plain" {
+		a := c.doKey(200, "GET", i, "a", "", "")
+		if string(a.body) != "apple" || a.Header.Get("Content-Type") != "text/plain" {
 			t.Errorf("a at n%d: %s", i, a.text())
 		}
 	}
@@ -188,7 +190,8 @@ func TestWriteBackOverridesBucketQuorum(t *testing.T) {
 		c.awaitInSync(1, "n2", "n3")
 		c.doKey(204, "PUT", 1, "k", "", "v")
 		for level, want := range map[string]float64{"one": 200, "quorum": 503, "all": 503} {
-			if got := c.batch(1, "?write_back="+level, map[string]any{"op": "get", "key": "k"})[0]; got["status"] != want {
+			got := c.batch(1, "?write_back="+level, map[string]any{"op": "get", "key": "k"})[0]
+			if got["status"] != want {
 				t.Errorf("write_back=%s returned %v, want status %v", level, got, want)
 			}
 		}

@@ -37,7 +37,8 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		waittest.Eventually(t, "a node to hold hints", func() bool { return c.countHints(live) > 0 })
 		var pending struct{ Pending []string }
 		a := c.do(200, "DELETE", live[0], "/v1/buckets/b?confirm=b", "")
-		if err := json.Unmarshal(a.body, &pending); err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", down)}) {
+		err := json.Unmarshal(a.body, &pending)
+		if err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", down)}) {
 			t.Fatalf("pending %s: %v", a.body, err)
 		}
 		for n, key := range all { // on the nodes that know about the drop
@@ -110,7 +111,8 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		}
 
 		c.awaitConvergence(1, nil)
-		previous, since := c.countRepairedKeys(), time.Now()
+		previous := c.countRepairedKeys()
+		since := time.Now()
 		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})

@@ -36,8 +36,10 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 	initial := cart{Coupons: []int{}, Saved: map[string]int{"kept": 1}, Lines: map[string]int{}}
 	want := cart{Saved: map[string]int{"kept": 1}, Lines: map[string]int{}}
 	for i := 1; i <= edits; i++ {
-		initial.Saved[fmt.Sprint(i)], want.Lines[fmt.Sprint(i)] = i, i
-		want.Milk, want.Coupons = want.Milk+i, append(want.Coupons, i)
+		initial.Saved[fmt.Sprint(i)] = i
+		want.Lines[fmt.Sprint(i)] = i
+		want.Milk = want.Milk + i
+		want.Coupons = append(want.Coupons, i)
 	}
 	body, err := json.Marshal(initial)
 	noError(t, err)
@@ -75,7 +77,8 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 		a := c.doWithRetries(200, "GET", node, "cart", "?consistency="+consistency, "")
 		var got cart
 		noError(t, json.Unmarshal(a.body, &got))
-		if slices.Sort(got.Coupons); !reflect.DeepEqual(got, want) {
+		slices.Sort(got.Coupons)
+		if !reflect.DeepEqual(got, want) {
 			t.Fatalf("n%d returned the cart\n%+v\nwant\n%+v\n%s", node, got, want, c.explain("b", "cart"))
 		}
 	}

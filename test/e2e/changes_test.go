@@ -69,7 +69,8 @@ func TestFeedEventsMatchReadsInEveryMode(t *testing.T) {
 				e := events.await(client.FeedPut, key)
 				v, err := via.Get(t.Context(), mode, key, &client.GetOptions{Typed: typed})
 				noError(t, err)
-				if got := e.Value; string(got.Data) != string(v.Data) || got.ContentType != v.ContentType || got.ETag != v.ETag || got.Context != v.Context {
+				got := e.Value
+				if string(got.Data) != string(v.Data) || got.ContentType != v.ContentType || got.ETag != v.ETag || got.Context != v.Context {
 					t.Errorf("%s/%s: the event has %+v, and a GET returns %+v", mode, key, got, v)
 				}
 			}
@@ -78,7 +79,9 @@ func TestFeedEventsMatchReadsInEveryMode(t *testing.T) {
 			write("new")
 			wantPut("new")
 			c.do(204, "DELETE", 1, keys+"new", "")
-			if e, a := events.await(client.FeedDelete, "new"), c.do(404, "GET", 2, keys+"new", ""); e.ETag != a.etag() || e.Context != a.context() {
+			e := events.await(client.FeedDelete, "new")
+			a := c.do(404, "GET", 2, keys+"new", "")
+			if e.ETag != a.etag() || e.Context != a.context() {
 				t.Errorf("%s: the delete is %+v, and a GET returns %v", mode, e, a.Header)
 			}
 			stop()
@@ -125,9 +128,11 @@ func TestFeedThroughNginx(t *testing.T) {
 			skiptest.Missing(t, "nginx (Debian: apt-get install nginx-light)")
 		}
 	}
-	c, dir := sharedCluster(t), t.TempDir()
+	c := sharedCluster(t)
+	dir := t.TempDir()
 	c.declare("nginx-feed", `{"changes":"1h"}`)
-	config, socket := filepath.Join(dir, "conf"), filepath.Join(dir, "sock")
+	config := filepath.Join(dir, "conf")
+	socket := filepath.Join(dir, "sock")
 	noError(t, os.WriteFile(config, fmt.Appendf(nil, `daemon off; master_process off; pid pid; error_log stderr; events {}
 http {
 	access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;

@@ -56,7 +56,8 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	c := startCluster(t, 5, handoffOnly...)
 	const key = "told"
 	owners := c.owners(1, "b", key)
-	down, live := owners[0], c.others(owners[:1])
+	down := owners[0]
+	live := c.others(owners[:1])
 	name := fmt.Sprint("n", down)
 	c.doKey(204, "PUT", live[0], key, "?consistency=all", "before")
 	if e := c.runExplain(0, live[0], key); !e.Agree || len(e.Replicas) != c.n {
@@ -95,7 +96,8 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	if e.Agree || len(hashes) != 1 || slices.Contains(owners, holder) {
 		t.Errorf("n%d holds the hint; %+v", holder, e)
 	}
-	if table := c.starling(0, live[0], "explain", "b", key); !strings.Contains(table, name) || !strings.Contains(table, fmt.Sprint("n", holder)) {
+	table := c.starling(0, live[0], "explain", "b", key)
+	if !strings.Contains(table, name) || !strings.Contains(table, fmt.Sprint("n", holder)) {
 		t.Errorf("explain leaves a node out:\n%s", table)
 	}
 

@@ -42,7 +42,9 @@ func TestClientsConform(t *testing.T) {
 	noError(t, err)
 	var cases []conformanceCase
 	noError(t, yaml.Unmarshal(text, &cases))
-	drivers, c, other := startDrivers(t), startCluster(t, 3), startCluster(t, 1)
+	drivers := startDrivers(t)
+	c := startCluster(t, 3)
+	other := startCluster(t, 1)
 	// The cases mostly wait for timeouts, so more of them run at once than t.Parallel would allow.
 	slots := make(chan struct{}, 64)
 	var running sync.WaitGroup

@@ -63,7 +63,8 @@ func startDrivers(t *testing.T, env ...string) map[string]driver {
 // each result with the "id" of its call.
 func startDriver(t *testing.T, cmd *exec.Cmd, env []string) driver {
 	var stderr bytes.Buffer
-	cmd.Env, cmd.Stderr = append(os.Environ(), env...), &stderr
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stderr = &stderr
 	stdin, err := cmd.StdinPipe()
 	noError(t, err)
 	stdout, err := cmd.StdoutPipe()

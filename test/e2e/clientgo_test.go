@@ -92,7 +92,9 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 
 // perform makes a call. It stops waiting for a stream or a lease when limit ends.
 func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) fields {
-	ctx, key, ttl := d.t.Context(), string(k.Key), milliseconds(k.TTLMS)
+	ctx := d.t.Context()
+	key := string(k.Key)
+	ttl := milliseconds(k.TTLMS)
 	defer context.AfterFunc(limit, c.Close)()
 	handle, _ := d.handles.Load(k.Handle)
 	switch k.Op {
@@ -193,7 +195,8 @@ func describeListing(listing iter.Seq2[client.Key, error]) fields {
 		if err != nil {
 			return describeError(err)
 		}
-		if keys = append(keys, []byte(key.Name)); key.Value == nil {
+		keys = append(keys, []byte(key.Name))
+		if key.Value == nil {
 			continue
 		}
 		values = append(values, key.Value.Data)
@@ -226,14 +229,16 @@ func describeResult(result any, err error) fields {
 		return describeResult(r.Value, nil)
 	case client.FeedEvent:
 		event := describeResult(r.Value, nil)
-		if event["type"], event["key"] = r.Type, []byte(r.Key); r.Checkpoint != nil {
+		event["type"], event["key"] = r.Type, []byte(r.Key)
+		if r.Checkpoint != nil {
 			event["cursor"] = r.Checkpoint.Cursor
 		}
 		return event
 	case []client.Result:
 		results := make([]fields, len(r))
 		for i, op := range r {
-			if results[i] = describeResult(op.Value, op.Err); op.Written != nil {
+			results[i] = describeResult(op.Value, op.Err)
+			if op.Written != nil {
 				results[i] = fields{"count": op.Count}
 			}
 		}

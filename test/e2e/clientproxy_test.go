@@ -58,7 +58,9 @@ var forgedProblems = map[string]fields{
 func (p *faultProxy) setScript(script []string, meanwhile func()) (unused []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	unused, p.script, p.meanwhile = p.script, script, meanwhile
+	unused = p.script
+	p.script = script
+	p.meanwhile = meanwhile
 	return unused
 }
 
@@ -208,9 +210,11 @@ func relayLines(w http.ResponseWriter, resp *http.Response, cut bool) {
 	for lines := bufio.NewReader(resp.Body); ; w.(http.Flusher).Flush() {
 		line, err := lines.ReadString('\n')
 		if cut && strings.Contains(line, `"key"`) {
-			line, err = line[:len(line)/2], io.EOF
+			line = line[:len(line)/2]
+			err = io.EOF
 		}
-		if fmt.Fprint(w, line); err != nil {
+		fmt.Fprint(w, line)
+		if err != nil {
 			return
 		}
 	}

@@ -80,7 +80,8 @@ func TestClientsRunTheRecipes(t *testing.T) {
 	for language, build := range recipeBuilders {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			command, c := build(t, source, t.TempDir()), startCluster(t, 1)
+			command := build(t, source, t.TempDir())
+			c := startCluster(t, 1)
 			newRun := func(t *testing.T, name string) recipeRun {
 				s := newShell(t)
 				s.env = append(s.env, "STARLING_ENDPOINT="+strings.TrimPrefix(c.url(1, ""), "http://"))
@@ -155,7 +156,8 @@ func (r recipeRun) checkElection() {
 			return err
 		})
 		r.waitForOutput(fmt.Sprintln("leading with fence", leader.Fence))
-		if _, err := c.Lock(r.t.Context(), "locks", "scheduler", &client.LockOptions{NoWait: true}); !errors.Is(err, client.ErrLocked) {
+		_, err := c.Lock(r.t.Context(), "locks", "scheduler", &client.LockOptions{NoWait: true})
+		if !errors.Is(err, client.ErrLocked) {
 			r.t.Fatalf("a second candidate: %v, want ErrLocked", err)
 		}
 		noError(r.t, c.BreakLease(r.t.Context(), "locks", "scheduler", leader.Fence))

@@ -30,13 +30,15 @@ func TestClientsPassTheirOwnTests(t *testing.T) {
 func TestClientsUseTLSAndTokens(t *testing.T) {
 	t.Parallel()
 	s, addr, _, _ := secureNode(t)
-	ca, token := filepath.Join(t.TempDir(), "ca.crt"), strings.TrimSpace(s.read("token"))
+	ca := filepath.Join(t.TempDir(), "ca.crt")
+	token := strings.TrimSpace(s.read("token"))
 	noError(t, os.WriteFile(ca, []byte(s.read("certs/ca.crt")), 0o600))
 	get := func(drivers map[string]driver, key string, options, want fields) {
 		t.Helper()
 		options["endpoints"] = []string{addr}
 		for language, d := range drivers {
-			if got := d.do(t.Context(), fields{"client": options, "op": "get", "bucket": "carts", "key": key}); !matchesResult(got, want) {
+			got := d.do(t.Context(), fields{"client": options, "op": "get", "bucket": "carts", "key": key})
+			if !matchesResult(got, want) {
 				t.Errorf("%s: got %v, want %v", language, got, want)
 			}
 		}
@@ -164,7 +166,8 @@ func TestEditsCountOnceWhileNodesAreKilled(t *testing.T) {
 			if cart[e.item()] != e.edits || count != e.increments {
 				t.Errorf("%s: %d edits and %d increments were acknowledged, but %d and %d count", e.item(), e.edits, e.increments, cart[e.item()], count)
 			}
-			calls, slowest = calls+e.edits+e.increments, max(slowest, e.slowest)
+			calls = calls + e.edits + e.increments
+			slowest = max(slowest, e.slowest)
 		}
 		t.Logf("%s: %d calls during %d kills; the slowest took %v", language, calls, kills, slowest.Round(time.Millisecond))
 	}

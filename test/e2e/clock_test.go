@@ -48,7 +48,8 @@ func TestOneSkewedClockLosesNoData(t *testing.T) {
 						c.do(200, "GET", 3, keys+"old", "")
 						c.do(204, "PUT", 3, keys+"new?ttl=1h", "through the wrong clock")
 						header := c.do(200, "GET", 1, keys+"new", "").Header.Get("Starling-Expires-At")
-						if expires, err := time.Parse(time.RFC3339, header); err != nil || (time.Until(expires)-time.Hour).Abs() > 2*time.Second {
+						expires, err := time.Parse(time.RFC3339, header)
+						if err != nil || (time.Until(expires)-time.Hour).Abs() > 2*time.Second {
 							t.Errorf("%s: a value with a TTL of one hour expires at %s, and it is now %v", b, header, time.Now())
 						}
 						c.do(204, "PUT", 1, keys+"new", "later")

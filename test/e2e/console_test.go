@@ -99,7 +99,8 @@ func testConsoleResolvesSiblings(b *browser, c *cluster) {
 	b.click("#write")
 	b.waitFor("the write's confirmation", text("#result", "Written."))
 	b.waitFor("the siblings to disappear", `document.querySelectorAll('.sibling').length === 0`)
-	if a := c.do(200, "GET", 3, consoleKeys+"cart/17", ""); string(a.body) != merged || a.Header.Get("Content-Type") != "application/json" {
+	a := c.do(200, "GET", 3, consoleKeys+"cart/17", "")
+	if string(a.body) != merged || a.Header.Get("Content-Type") != "application/json" {
 		b.t.Errorf("after the siblings were resolved: %q", a.body)
 	}
 	b.click("#delete")

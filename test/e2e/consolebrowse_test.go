@@ -205,7 +205,8 @@ func testPageOfAnotherOrigin(b *browser, origin, addr, token string) {
 		b.visit(page)
 		b.waitFor("the page", fmt.Sprintf("location.origin === %q && document.querySelector('#blank')", page))
 		var got string
-		if b.eval(script, &got); got != want {
+		b.eval(script, &got)
+		if got != want {
 			b.t.Errorf("a page at %s got %q, want %q", page, got, want)
 		}
 	}

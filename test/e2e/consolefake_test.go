@@ -168,12 +168,15 @@ func (f *fakeNode) cluster() jsonObject {
 }
 
 func (f *fakeNode) ring() jsonObject {
-	members, owners, pending := []jsonObject{}, [][]int{}, [][]int{}
+	members := []jsonObject{}
+	owners := [][]int{}
+	pending := [][]int{}
 	for i := range f.members {
 		members = append(members, jsonObject{"id": fmt.Sprint(i)})
 	}
 	for p := range f.partitions {
-		owners, pending = append(owners, f.owners(p)), append(pending, []int{})
+		owners = append(owners, f.owners(p))
+		pending = append(pending, []int{})
 	}
 	return jsonObject{"map_hash": "m1", "members": members, "owners": owners, "pending": pending}
 }
@@ -224,7 +227,8 @@ func testConsoleLayoutIsStable(b *browser) {
 			b.waitFor(a.path, a.shown)
 		}
 		var shifts []string
-		if b.eval("painted().then(() => shifts)", &shifts); len(shifts) > 0 {
+		b.eval("painted().then(() => shifts)", &shifts)
+		if len(shifts) > 0 {
 			b.t.Errorf("the layout shifts on a %s: %q", s.name, shifts)
 		}
 	}

@@ -19,7 +19,8 @@ import (
 // openConsoleUnderLoad opens the console of the first of five nodes, which are under load.
 func openConsoleUnderLoad(t *testing.T) (*browser, *cluster) {
 	t.Helper()
-	b, c := newBrowser(t), startCluster(t, 5, "STARLING_ANTIENTROPY_INTERVAL=1s")
+	b := newBrowser(t)
+	c := startCluster(t, 5, "STARLING_ANTIENTROPY_INTERVAL=1s")
 	unaffected := *c
 	unaffected.n = 2 // Clients use only the nodes without faults.
 	startClients(t, unaffected.clients(load.ClientOptions{Clients: 8, KeysPerClient: 16, Rate: 60}))
@@ -53,7 +54,8 @@ func TestConsoleFaults(t *testing.T) {
 	cases := []string{"full-crash", "ahead-slow", "restart-crash"}
 	faults := map[string]lab.Experiment{}
 	for _, f := range lab.Experiments {
-		cases, faults[string(f.Kind)] = append(cases, string(f.Kind)), f
+		cases = append(cases, string(f.Kind))
+		faults[string(f.Kind)] = f
 	}
 	for _, name := range cases {
 		t.Run(name, func(t *testing.T) {

@@ -167,7 +167,8 @@ func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 		if got != changed {
 			t.Errorf("%v objects were shipped, want %d", got, changed)
 		}
-		previous, since := c.countRepairedKeys(), time.Now()
+		previous := c.countRepairedKeys()
+		since := time.Now()
 		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})

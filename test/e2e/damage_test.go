@@ -8,7 +8,8 @@ import (
 // corruptLargestFile overwrites some bytes in the middle of the largest of the files.
 func corruptLargestFile(t *testing.T, files []string) {
 	t.Helper()
-	largest, size := "", int64(0)
+	largest := ""
+	size := int64(0)
 	for _, f := range files {
 		info, err := os.Stat(f)
 		if err != nil {

@@ -39,7 +39,8 @@ func TestANewModeIsWrittenReadRepairedAndRestored(t *testing.T) {
 	// Only anti-entropy can repair a replica.
 	settings := backupSettings(dir, "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false")
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 2, dir)
+		ctx := t.Context()
+		o := newOperator(t, c.sim.Cluster, 2, dir)
 		o.mustSucceed(o.CreateBucket(ctx, "b", client.BucketProperties{Conflicts: "longest"}))
 		c.do(422, "PUT", 1, keys+"k", "")
 

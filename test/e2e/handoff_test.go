@@ -23,7 +23,8 @@ func TestTwoOwnersDown(t *testing.T) {
 			values[key] = "written at n" + fmt.Sprint(i)
 			r, a := c.put(i, key, "?consistency=quorum", values[key])
 			c.wantFallbacks(r, owners[:2], live)
-			if want := fmt.Sprintf("acked=%d hinted=%d required=%d", r.Acked, r.Hinted, r.Required); a.Header.Get("X-Starling-Replicas") != want {
+			want := fmt.Sprintf("acked=%d hinted=%d required=%d", r.Acked, r.Hinted, r.Required)
+			if a.Header.Get("X-Starling-Replicas") != want {
 				t.Errorf("X-Starling-Replicas %q, want %q", a.Header.Get("X-Starling-Replicas"), want)
 			}
 		}
@@ -148,7 +149,8 @@ func TestHintSpaceLimit(t *testing.T) {
 			if n == limit {
 				t.Fatalf("%d puts, and only %d of the nodes %v refuse", n, len(rejecting), live)
 			}
-			key, i := fmt.Sprint("bound-", n), live[n%len(live)]
+			key := fmt.Sprint("bound-", n)
+			i := live[n%len(live)]
 			if own := c.owners(i, "b", key); !slices.Contains(own, owners[0]) || !slices.Contains(own, owners[1]) {
 				continue
 			}

@@ -73,7 +73,8 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 			t.Errorf("%s: status %d, want %d: %.300s", tt.name, a.StatusCode, tt.want, a.body)
 			continue
 		}
-		if p := a.problem(t); p.Status != tt.want || !strings.HasPrefix(p.Type, "/problems/") || !strings.Contains(p.Detail, tt.wantText) {
+		p := a.problem(t)
+		if p.Status != tt.want || !strings.HasPrefix(p.Type, "/problems/") || !strings.Contains(p.Detail, tt.wantText) {
 			t.Errorf("%s: problem %+v, want the status and %q in the detail", tt.name, p, tt.wantText)
 		}
 	}
@@ -114,7 +115,8 @@ func TestUnusualKeysAndValues(t *testing.T) {
 			if a := c.raw("PUT", key, body, "Content-Type", "application/x-odd"); a.StatusCode != 204 {
 				t.Errorf("PUT %s %s: %d %s", name, form, a.StatusCode, a.body)
 			}
-			if a := c.raw("GET", key, nil); a.StatusCode != 200 || !bytes.Equal(a.body, value) || a.Header.Get("Content-Type") != "application/x-odd" {
+			a := c.raw("GET", key, nil)
+			if a.StatusCode != 200 || !bytes.Equal(a.body, value) || a.Header.Get("Content-Type") != "application/x-odd" {
 				t.Errorf("GET %s %s: %d, %d bytes of %s", name, form, a.StatusCode, len(a.body), a.Header.Get("Content-Type"))
 			}
 		}

@@ -46,7 +46,8 @@ func TestBucketKeyCounts(t *testing.T) {
 			for _, b := range list {
 				got += fmt.Sprint(b.Name, *b.Usage)
 			}
-			if want := "dropped{1 6 false}empty{0 0 false}lww{0 0 false}siblings{1 11 false}undeclared{40 400 false}"; got != want {
+			want := "dropped{1 6 false}empty{0 0 false}lww{0 0 false}siblings{1 11 false}undeclared{40 400 false}"
+			if got != want {
 				t.Errorf("before n%s dies: %s (%v), want %s", victim, got, err, want)
 			}
 			c.run("kill", victim)
@@ -64,7 +65,8 @@ func TestCountsAvoidANodeThatIsCatchingUp(t *testing.T) {
 			c.do(204, "PUT", 1, fmt.Sprint("/v1/buckets/b/keys/", i), strings.Repeat("v", 30_000))
 		}
 		c.run("start", "3")
-		if got := c.do(200, "GET", 3, "/v1/buckets?count=exact", "").body; !strings.Contains(string(got), `"keys":100,`) {
+		got := c.do(200, "GET", 3, "/v1/buckets?count=exact", "").body
+		if !strings.Contains(string(got), `"keys":100,`) {
 			t.Errorf("want 100 keys: %s", got)
 		}
 		if c.countHints([]int{1, 2}) == 0 {

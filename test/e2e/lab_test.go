@@ -32,7 +32,8 @@ func labBinary(t *testing.T) string {
 // labCommand prepares starling to keep all its files in dir.
 func labCommand(t *testing.T, dir, input string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), labBinary(t), args...)
-	cmd.Dir, cmd.Stdin = dir, strings.NewReader(input)
+	cmd.Dir = dir
+	cmd.Stdin = strings.NewReader(input)
 	cmd.Env = append(os.Environ(), "TMPDIR="+dir, "HOME="+dir, "XDG_CONFIG_HOME=")
 	return cmd
 }
@@ -143,7 +144,8 @@ func TestLabPartitionsLocalCluster(t *testing.T) {
 	}
 	c.wantCommandRejected("two nodes must be different", "cut", "1", "n1")
 	c.wantCommandRejected("ends all cuts", "heal", "1", "2")
-	if out, err := c.script([]string{"STARLING_MAX_INFLIGHT=77"}, "cut", "1", "2"); err == nil || !strings.Contains(out, "other settings") {
+	out, err := c.script([]string{"STARLING_MAX_INFLIGHT=77"}, "cut", "1", "2")
+	if err == nil || !strings.Contains(out, "other settings") {
 		t.Errorf("a cut that would change a node's settings: %v, %q", err, out)
 	}
 	c.run("cut", "1", "2")

@@ -31,7 +31,8 @@ func wantError(t *testing.T, description string, got, want error) {
 func TestLeases(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
 		const key = "/v1/buckets/locks/keys/k"
-		ctx, all := t.Context(), c.dial(1, 2, 3)
+		ctx := t.Context()
+		all := c.dial(1, 2, 3)
 		if _, err := all.Lock(ctx, "locks", "k", nil); err == nil {
 			t.Fatal("a lease was granted in a bucket that is not linearizable")
 		}
@@ -57,9 +58,11 @@ func TestLeases(t *testing.T) {
 		noError(t, eve.Unlock(ctx))
 		c.do(404, "GET", 2, key, "")
 
-		terms, done := 0, errors.New("done")
+		terms := 0
+		done := errors.New("done")
 		wantError(t, "a leader that is deposed stands again", all.Elect(ctx, "locks", "k", nil, func(term context.Context, fence uint64) error {
-			if terms++; terms == 2 {
+			terms++
+			if terms == 2 {
 				return done
 			}
 			noError(t, all.BreakLease(ctx, "locks", "k", fence))

@@ -172,7 +172,8 @@ func testRegistersAreRestored(t *testing.T, c *cluster, o *operator) {
 	o.put("used", "k", "v", "")
 	o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "conflicts=siblings")
 	for _, dry := range []bool{true, false} {
-		if job := o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry}); job.Keys != 2 {
+		job := o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, DryRun: dry})
+		if job.Keys != 2 {
 			t.Errorf("%+v", job)
 		}
 	}
@@ -183,7 +184,8 @@ func testRegistersAreRestored(t *testing.T, c *cluster, o *operator) {
 func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
-		ctx, old := t.Context(), newOperator(t, c.sim.Cluster, 1, dir)
+		ctx := t.Context()
+		old := newOperator(t, c.sim.Cluster, 1, dir)
 		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
 		stale := c.do(204, "PUT", 1, keys+"k", "first").etag()
 		c.do(204, "PUT", 1, keys+"k", "second")

@@ -105,7 +105,8 @@ func TestListingWithANodeDown(t *testing.T) {
 	}
 	c.wantRejected(c.do(503, "GET", 1, "/v1/buckets/b/keys?consistency=all", ""), "/problems/quorum-not-reached")
 	a := c.do(200, "GET", 2, "/v1/buckets/b/keys?values=true&after=user/1997&limit=5", "")
-	if text := string(a.body); !strings.Contains(text, `"value":"user/1998"`) || !strings.Contains(text, `"complete":true`) || strings.Contains(text, "1997") {
+	text := string(a.body)
+	if !strings.Contains(text, `"value":"user/1998"`) || !strings.Contains(text, `"complete":true`) || strings.Contains(text, "1997") {
 		t.Errorf("with values: %s", a.body)
 	}
 	out := c.starling(0, 4, "ls", "b", "--prefix", "user/000")
@@ -122,7 +123,8 @@ func TestListingWithANodeDown(t *testing.T) {
 // One owner is down during the deletes. No key returns when that owner does.
 func TestDeleteByPrefixInEveryMode(t *testing.T) {
 	simulate(t, 3, nil, func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 2, "")
+		ctx := t.Context()
+		o := newOperator(t, c.sim.Cluster, 2, "")
 		for _, mode := range datatype.ModeNames() {
 			o.mustSucceed(o.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
 			for _, key := range []string{"user/42/a", "user/42/\xff", "user/420/a"} {
@@ -143,7 +145,8 @@ func TestDeleteByPrefixInEveryMode(t *testing.T) {
 				t.Errorf("%s: deleted %d keys, %v; want 2", mode, done.Count, err)
 			}
 		}
-		if _, err := o.DeletePrefix(ctx, "lww", "user/", &client.DeletePrefixOptions{Consistency: client.Consistency{Level: client.All}}); err == nil {
+		_, err := o.DeletePrefix(ctx, "lww", "user/", &client.DeletePrefixOptions{Consistency: client.Consistency{Level: client.All}})
+		if err == nil {
 			t.Error("a delete at the level all succeeded while an owner was down")
 		}
 		c.run("start", "3")

@@ -12,7 +12,8 @@ import (
 // Batches, listings and explanations treat a map as the single-key requests do.
 func TestMapsInBatchesAndListings(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 3, "")
+		ctx := t.Context()
+		o := newOperator(t, c.sim.Cluster, 3, "")
 		o.mustSucceed(o.CreateBucket(ctx, "m", client.BucketProperties{Conflicts: "map"}))
 		const edit = `[{"op":"increment","path":"/n","delta":2},{"op":"add-to-set","path":"/s","value":"x"}]`
 		const plain, typed = `{"n":2,"s":["x"]}`, `{"value":{"n":2,"s":["x"]},"sets":["/s"],"counters":["/n"]}`
@@ -20,18 +21,21 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 		invalid := client.Op{Kind: client.OpPatch, Key: "bad", Data: []byte(`[{"op":"set","path":"/a","value":"text"},{"op":"increment","path":"/a","delta":1}]`)}
 		wantRejected := func(err error, detail string) {
 			t.Helper()
-			if p, ok := errors.AsType[*client.Problem](err); !ok || p.Status != 422 || !strings.Contains(p.Detail, detail) {
+			p, ok := errors.AsType[*client.Problem](err)
+			if !ok || p.Status != 422 || !strings.Contains(p.Detail, detail) {
 				t.Errorf("got %v, want 422 and %q", err, detail)
 			}
 		}
 		for _, want := range []string{plain, typed} { // The second batch is a retry.
 			results, err := o.Batch(ctx, "m", []client.Op{patch, invalid}, &client.BatchOptions{Typed: want == typed})
-			if noError(t, err); string(results[0].Document) != want {
+			noError(t, err)
+			if string(results[0].Document) != want {
 				t.Errorf("the patch returned %s, %v; want %s", results[0].Document, results[0].Err, want)
 			}
 			wantRejected(results[1].Err, "/a")
 		}
-		if a := c.do(200, "PATCH", 2, "/v1/buckets/m/keys/k", edit, "Idempotency-Key", "once"); string(a.body) != plain {
+		a := c.do(200, "PATCH", 2, "/v1/buckets/m/keys/k", edit, "Idempotency-Key", "once")
+		if string(a.body) != plain {
 			t.Errorf("a retry outside the batch returned %s, want %s", a.body, plain)
 		}
 		results, err := o.Batch(ctx, "undeclared", []client.Op{patch}, nil)
@@ -41,7 +45,8 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 		var listed *client.Value
 		for _, want := range []string{typed, plain} {
 			for key, err := range o.Keys(ctx, "m", &client.KeysOptions{Values: true, Typed: want == typed}) {
-				if noError(t, err); key.Name != "k" || string(key.Value.Data) != want {
+				noError(t, err)
+				if key.Name != "k" || string(key.Value.Data) != want {
 					t.Errorf("listed %s with %s, want k with %s", key.Name, key.Value.Data, want)
 				}
 				listed = key.Value
@@ -53,14 +58,16 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 		o.wantContents("m", `k:{"later":true,"n":2,"s":[]}`)
 		// A patch with a context removes only what that context has seen.
 		results, err = o.Batch(ctx, "m", []client.Op{{Kind: client.OpPatch, Key: "k", Data: []byte(`{"later":null,"n":null}`), Context: listed.Context}}, nil)
-		if noError(t, errors.Join(err, results[0].Err)); string(results[0].Document) != `{"later":true,"s":[]}` {
+		noError(t, errors.Join(err, results[0].Err))
+		if string(results[0].Document) != `{"later":true,"s":[]}` {
 			t.Errorf("the patch with a context returned %s", results[0].Document)
 		}
 
 		o.mustSucceed(o.Delete(ctx, "m", "k", &client.DeleteOptions{Consistency: client.Consistency{Level: client.All}}))
 		o.wantContents("m", "")
 		e, err := o.Explain(ctx, "m", "k")
-		if noError(t, err); !strings.HasSuffix(e.Summary, "the same version, a delete") || !e.Replicas[0].Siblings[0].Deleted {
+		noError(t, err)
+		if !strings.HasSuffix(e.Summary, "the same version, a delete") || !e.Replicas[0].Siblings[0].Deleted {
 			text, _ := json.Marshal(e)
 			t.Errorf("a deleted map is explained as %s", text)
 		}

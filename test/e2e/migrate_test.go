@@ -50,7 +50,8 @@ func wantCopy(t *testing.T, from source.Source, o importer.Options, want string)
 	for _, n := range report.Notes {
 		sums[n.Outcome] += n.Count
 	}
-	if got := fmt.Sprint(sums); err == nil && got != "map["+want+"]" || err != nil && !strings.Contains(err.Error(), want) {
+	got := fmt.Sprint(sums)
+	if err == nil && got != "map["+want+"]" || err != nil && !strings.Contains(err.Error(), want) {
 		t.Errorf("%s, %v; want %s", got, err, want)
 	}
 }
@@ -63,7 +64,8 @@ func wantStored(t *testing.T, cl *client.Client, bucket, key string, want ...str
 	for _, s := range v.Siblings {
 		got = append(got, string(s.Data))
 	}
-	if slices.Sort(got); got == nil {
+	slices.Sort(got)
+	if got == nil {
 		got = []string{string(v.Data)}
 	}
 	if !slices.Equal(got, want) {
@@ -81,7 +83,8 @@ func typedMap(key, typedForm string) source.Record {
 func wantTyped(t *testing.T, cl *client.Client, bucket, key, want string) {
 	t.Helper()
 	v, err := cl.Get(t.Context(), bucket, key, &client.GetOptions{Typed: true})
-	if noError(t, err); string(v.Data) != want {
+	noError(t, err)
+	if string(v.Data) != want {
 		t.Errorf("%s/%s holds %s, want %s", bucket, key, v.Data, want)
 	}
 }
@@ -161,7 +164,8 @@ func testImportCanBeRerun(t *testing.T, c *cluster, o importer.Options) {
 		from = append(from, record("counter", fmt.Sprint(i), "3"))
 	}
 	interrupted := o
-	interrupted.Concurrency, interrupted.Done = 1, func(source.Record) error { return errors.New("interrupted") }
+	interrupted.Concurrency = 1
+	interrupted.Done = func(source.Record) error { return errors.New("interrupted") }
 	wantCopy(t, from, interrupted, "interrupted")
 	wantCopy(t, from, o, "equal:500 written:100")
 	c.run("kill", "3") // it might be the only one to know of an increment
@@ -183,7 +187,8 @@ func TestDocumentedRedisDump(t *testing.T) {
 	commands := blocks[slices.IndexFunc(blocks, func(m []string) bool { return strings.Contains(m[3], "BGSAVE") })][3]
 	bin, err := filepath.Abs(filepath.Join(root, "bin"))
 	noError(t, err)
-	c, dir := sharedCluster(t), t.TempDir()
+	c := sharedCluster(t)
+	dir := t.TempDir()
 	server := exec.CommandContext(t.Context(), "redis-server", "--port", "0", "--unixsocket", "socket", "--save", "")
 	server.Dir = dir
 	noError(t, server.Start())

@@ -259,8 +259,11 @@ func TestMergesUnderConcurrency(t *testing.T) {
 				running.Go(func() {
 					rng := rand.New(rand.NewPCG(uint64(w), uint64(from)))
 					for i := range (to - from) * keyCount * len(modes) {
-						n, k, m := from+i/keyCount/len(modes), i/len(modes)%keyCount, modes[i%len(modes)]
-						if err := c.doUntilApplied(rng, nodes, "PUT", path(m.name, k), m.value(w, n), fmt.Sprint(w, " ", n)); err != nil {
+						n := from + i/keyCount/len(modes)
+						k := i / len(modes) % keyCount
+						m := modes[i%len(modes)]
+						err := c.doUntilApplied(rng, nodes, "PUT", path(m.name, k), m.value(w, n), fmt.Sprint(w, " ", n))
+						if err != nil {
 							t.Error(err)
 							return
 						}

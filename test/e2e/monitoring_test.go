@@ -24,9 +24,11 @@ func TestPrometheusObservesFault(t *testing.T) {
 	c := startCluster(t, 4, "STARLING_ANTIENTROPY_INTERVAL=2s")
 	begun := time.Now()
 	timing := monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}
-	p, native := c.watch(timing, c.n), c.watch(timing, 1, "--enable-feature=native-histograms")
+	p := c.watch(timing, c.n)
+	native := c.watch(timing, 1, "--enable-feature=native-histograms")
 	c.startBackgroundLoad(victim)
-	hints, moving := p.panel("Overview", "Stored hints"), p.panel("Overview", "Nodes down")
+	hints := p.panel("Overview", "Stored hints")
+	moving := p.panel("Overview", "Nodes down")
 	waittest.Eventually(t, "all nodes to be scraped", func() bool {
 		down, exists := p.sum(moving)
 		return exists && down == 0
@@ -60,7 +62,8 @@ func TestPrometheusObservesFault(t *testing.T) {
 // wantData checks that every panel query and recording rule has data for the period of the test.
 func (p *prometheus) wantData(begun time.Time) {
 	p.t.Helper()
-	now, queried := time.Now(), 0
+	now := time.Now()
+	queried := 0
 	check := func(source, query, rare string) {
 		queried++
 		if n := p.numbers(query, begun, now); n == 0 && rare == "" {

@@ -20,7 +20,8 @@ func TestNothingCanBeReadOnTheNetwork(t *testing.T) {
 			_, stopCapture := s.start("tcpdump.log", in(0)+"tcpdump -Z root --immediate-mode -B 65536 -U -i bridge0 -w capture")
 			s.until("grep listening tcpdump.log")
 
-			cli, security := in(6)+"starling --endpoint 10.47.0.1:4700 ", "--insecure --name n"
+			cli := in(6) + "starling --endpoint 10.47.0.1:4700 "
+			security := "--insecure --name n"
 			if mode == "secure" {
 				cli, security = cli+"--certs-dir certs/admin ", "--certs-dir certs/n"
 				s.want(0, "starling cert ca")

@@ -15,7 +15,8 @@ func TestPausedNodeDiscardsStaleRequests(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, 5, handoffOnly...)
 	some, owners := c.keysWithSameOwners(12)
-	paused, live := owners[0], c.others(owners[:1])
+	paused := owners[0]
+	live := c.others(owners[:1])
 	fresh := some[0]
 	c.run("pause", fmt.Sprint(paused))
 	for n, key := range some[1:] {

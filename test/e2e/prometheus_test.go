@@ -39,7 +39,8 @@ func needsPrometheus(t *testing.T) string {
 // rules with shorter intervals. One instance with a flag and one without can run at the same time.
 func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prometheus {
 	c.t.Helper()
-	path, dir := needsPrometheus(c.t), c.t.TempDir()
+	path := needsPrometheus(c.t)
+	dir := c.t.TempDir()
 	nodes := make(map[string]string)
 	for i := 1; i <= n; i++ {
 		nodes[fmt.Sprint("n", i)] = fmt.Sprintf("127.0.0.1:%d", c.base+10*i)

@@ -157,7 +157,8 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 			t.Fatalf("n%d keeps hints of %v", holder, hinted)
 		}
 		c.run("kill", fmt.Sprint(holder))
-		at, copies := owners[1], int64(len(some)*len(owners))
+		at := owners[1]
+		copies := int64(len(some) * len(owners))
 		var v convergence
 		var err error
 		names := func(node int) bool {
@@ -320,7 +321,8 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 		waittest.Eventually(c.t, "all three have a vector without retired actors, though the key is written all the time", func() bool {
 			if seen, err := c.try("GET", 1, keys+key, ""); err == nil && seen.StatusCode == 200 {
 				next := fmt.Sprint("write ", writes)
-				if a, err := c.try("PUT", 1+writes%3, keys+key, next, "X-Starling-Context", seen.context()); err == nil && a.StatusCode == 204 {
+				a, err := c.try("PUT", 1+writes%3, keys+key, next, "X-Starling-Context", seen.context())
+				if err == nil && a.StatusCode == 204 {
 					value, writes = next, writes+1
 				}
 			}

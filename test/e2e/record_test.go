@@ -23,7 +23,8 @@ import (
 
 // TestRecordTheTour writes docs/tour.md and its pictures.
 func TestRecordTheTour(t *testing.T) {
-	markdown, b := tour.Preface(), newBrowser(t)
+	markdown := tour.Preface()
+	b := newBrowser(t)
 	for _, l := range tour.Lessons() {
 		recorded := t.Run(l.Name, func(t *testing.T) {
 			d := startDemo(t, l.Cluster)
@@ -35,7 +36,8 @@ func TestRecordTheTour(t *testing.T) {
 				b.eval(`painted().then(() => ({...document.querySelector('.lab-scene').getBoundingClientRect().toJSON(), scale: 1.5}))`, &clip)
 				b.saveSmallScreenshot(name, call(b, page.CaptureScreenshot, page.CaptureScreenshotParams{Clip: &clip}).Data)
 			})
-			if markdown += section; err != nil {
+			markdown += section
+			if err != nil {
 				t.Fatalf("%v\n%s", err, section)
 			}
 		})
@@ -43,7 +45,8 @@ func TestRecordTheTour(t *testing.T) {
 			return
 		}
 	}
-	if err := os.WriteFile(filepath.Join(root, "docs", "tour.md"), []byte(strings.TrimSpace(markdown)+"\n"), 0o644); err != nil {
+	err := os.WriteFile(filepath.Join(root, "docs", "tour.md"), []byte(strings.TrimSpace(markdown)+"\n"), 0o644)
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -79,7 +82,8 @@ func (b *browser) saveSmallScreenshot(name string, picture []byte) {
 
 // paletted reduces a picture to its 256 most frequent colours.
 func paletted(full image.Image) image.Image {
-	box, counts := full.Bounds(), map[color.Color]int{}
+	box := full.Bounds()
+	counts := map[color.Color]int{}
 	for y := range box.Dy() {
 		for x := range box.Dx() {
 			counts[full.At(x, y)]++

@@ -59,10 +59,13 @@ func TestRedisServesEveryKeyWithOneNodeDown(t *testing.T) {
 				c.declareRedis()
 				c.run("kill", fmt.Sprint(nodes))
 				for k := range 60 {
-					key, hash, node := fmt.Sprint("key-", k), fmt.Sprint("hash-", k), 1+k%(nodes-1)
+					key := fmt.Sprint("key-", k)
+					hash := fmt.Sprint("hash-", k)
+					node := 1 + k%(nodes-1)
 					c.redis(node, "SET", key, "1")
 					c.redis(node, "HSET", hash, "field", "value")
-					if got := fmt.Sprintf("%v %v %v", c.redis(node, "INCR", key), c.redis(1, "HLEN", hash), c.redis(1, "DEL", key, hash)); got != "2 1 2" {
+					got := fmt.Sprintf("%v %v %v", c.redis(node, "INCR", key), c.redis(1, "HLEN", hash), c.redis(1, "DEL", key, hash))
+					if got != "2 1 2" {
 						t.Fatalf("INCR, HLEN and DEL of %s and %s returned %s, want 2 1 2", key, hash, got)
 					}
 				}
@@ -166,7 +169,9 @@ func testScanMovesBetweenNodes(t *testing.T, c *cluster) {
 		mset = append(mset, strconv.Itoa(i), "v")
 	}
 	c.redis(1, mset...)
-	found, listed, pages := map[any]bool{}, 0, 0
+	found := map[any]bool{}
+	listed := 0
+	pages := 0
 	for cursor := "0"; pages == 0 || cursor != "0"; pages++ {
 		page := c.redis(1+pages%5, "SCAN", cursor).([]any)
 		cursor = page[0].(string)
@@ -208,7 +213,8 @@ func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 					case strings.HasPrefix(string(reply), "TRYAGAIN"):
 						rejected.Add(1)
 					default:
-						if unknown.Add(1); !replied {
+						unknown.Add(1)
+						if !replied {
 							return
 						}
 					}

@@ -72,10 +72,12 @@ func TestRedisDifferential(t *testing.T) {
 		noError(t, err)
 		for _, protocol := range []string{"2", "3"} {
 			t.Run(name+"/RESP"+protocol, func(t *testing.T) {
-				redis, starling := dialRawRedis(t, reference, protocol), dialRawRedis(t, proxy, protocol)
+				redis := dialRawRedis(t, reference, protocol)
+				starling := dialRawRedis(t, proxy, protocol)
 				mustDiffer := name == "differences"
 				for _, line := range strings.Split(string(text), "\n")[1:] {
-					if phrase, ok := strings.CutPrefix(line, "# "); ok && mustDiffer && !strings.Contains(redisPage(t), phrase) {
+					phrase, ok := strings.CutPrefix(line, "# ")
+					if ok && mustDiffer && !strings.Contains(redisPage(t), phrase) {
 						t.Errorf("docs/how-to/redis.md does not mention %q", phrase)
 					}
 					if command, _, ok := strings.Cut(line, " => "); ok {

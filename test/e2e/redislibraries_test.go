@@ -52,13 +52,16 @@ func (l library) install(t *testing.T) (dir string, command []string) {
 	switch l.language {
 	case "node":
 		setup = "npm install --prefix . --ignore-scripts --no-audit --legacy-peer-deps " + l.packages
-		sources, command = []string{"checks.mjs"}, []string{"node", "checks.mjs"}
+		sources = []string{"checks.mjs"}
+		command = []string{"node", "checks.mjs"}
 	case "go":
 		setup = "go mod init check && go get github.com/redis/go-redis/v9@v9.24.1 " + l.packages
-		sources, command = []string{"common.go", path.Base(l.name) + ".go"}, []string{"go", "run", "-mod=mod", "."}
+		sources = []string{"common.go", path.Base(l.name) + ".go"}
+		command = []string{"go", "run", "-mod=mod", "."}
 	case "python":
 		setup = "micromamba create -y -q -p ./env -c conda-forge " + strings.ReplaceAll(l.packages, "@", "==")
-		sources, command = []string{"checks.py"}, []string{"env/bin/python", "checks.py"}
+		sources = []string{"checks.py"}
+		command = []string{"env/bin/python", "checks.py"}
 	}
 	marker := filepath.Join(dir, "installed")
 	if done, _ := os.ReadFile(marker); string(done) != setup {
@@ -121,7 +124,8 @@ func TestRedisLibraries(t *testing.T) {
 	for _, l := range libraries {
 		t.Run(l.name, func(t *testing.T) {
 			pinned := strings.Fields(l.packages)[0]
-			if listed := l.name + " " + strings.TrimLeft(pinned[strings.LastIndex(pinned, "@"):], "@v"); !strings.Contains(redisPage(t), listed) {
+			listed := l.name + " " + strings.TrimLeft(pinned[strings.LastIndex(pinned, "@"):], "@v")
+			if !strings.Contains(redisPage(t), listed) {
 				t.Errorf("docs/how-to/redis.md does not list %s", listed)
 			}
 			dir, command := l.install(t)
@@ -213,7 +217,8 @@ func checkWindows(t *testing.T, admitted []interval) {
 		}
 		ends, counts = append(ends, request), append(counts, 1)
 	}
-	if t.Logf("admitted in each window: %v", counts); slices.Max(counts) != limit {
+	t.Logf("admitted in each window: %v", counts)
+	if slices.Max(counts) != limit {
 		t.Errorf("the fullest window admitted %d requests, want %d", slices.Max(counts), limit)
 	}
 }

@@ -53,7 +53,8 @@ func TestRedisSuite(t *testing.T) {
 		t.Fatal("set -redis-source to the unpacked source of Redis 7.0")
 	}
 	const pageName = "docs/design/redis.md"
-	dir, page := t.TempDir(), readPages(t, pageName)[pageName]
+	dir := t.TempDir()
+	page := readPages(t, pageName)[pageName]
 	noError(t, os.CopyFS(filepath.Join(dir, "tests"), os.DirFS(filepath.Join(*redisSource, "tests"))))
 	client := filepath.Join(dir, "tests", "support", "redis.tcl")
 	text, err := os.ReadFile(client)
@@ -101,7 +102,8 @@ func TestRedisIncr(t *testing.T) {
 func TestRedisApps(t *testing.T) {
 	dir := t.TempDir()
 	noError(t, os.CopyFS(dir, os.DirFS("testdata/redis")))
-	if out, err := exec.Command("npm", "install", "--prefix", dir, "--ignore-scripts", "--no-audit").CombinedOutput(); err != nil {
+	out, err := exec.Command("npm", "install", "--prefix", dir, "--ignore-scripts", "--no-audit").CombinedOutput()
+	if err != nil {
 		t.Fatalf("npm install: %v\n%s", err, out)
 	}
 	c := startClusterWithRedis(t, 5)
@@ -159,7 +161,8 @@ func TestRedisApps(t *testing.T) {
 // maxRedisConnections returns the node that has the most Redis connections, ignoring the node
 // except.
 func (c *cluster) maxRedisConnections(except int) int {
-	gauge, counts := regexp.MustCompile(`\nstarling_redis_connections (\d+)`), make([]int, c.n+1)
+	gauge := regexp.MustCompile(`\nstarling_redis_connections (\d+)`)
+	counts := make([]int, c.n+1)
 	for i := 1; i <= c.n; i++ {
 		counts[i], _ = strconv.Atoi(string(gauge.FindSubmatch(c.do(200, "GET", i, "/metrics", "").body)[1]))
 	}
@@ -190,7 +193,8 @@ func daemon(t *testing.T, dir string, env []string, command ...string) *log {
 	noError(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		if _ = cmd.Wait(); t.Failed() {
+		_ = cmd.Wait()
+		if t.Failed() {
 			t.Logf("%s:\n%s", command[0], tailOf(output.String()))
 		}
 	})
@@ -229,7 +233,8 @@ func (a *webApp) browse(t *testing.T, over *atomic.Bool) {
 			a.failed.Add(1)
 			continue
 		}
-		if a.served.Add(1); query != "" {
+		a.served.Add(1)
+		if query != "" {
 			saved = i
 		}
 		if n, _ := strconv.Atoi(body); n < saved {

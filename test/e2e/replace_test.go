@@ -55,7 +55,8 @@ func exportBucket(t *testing.T, cl *client.Client, bucket string) (puts []client
 	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings, Typed: true}) {
 		noError(t, err)
 		v := key.Value
-		if contexts = append(contexts, v.Context); v.Siblings == nil {
+		contexts = append(contexts, v.Context)
+		if v.Siblings == nil {
 			v.Siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Expires: v.Expires}}
 		}
 		slices.SortFunc(v.Siblings, func(a, b client.Sibling) int { return bytes.Compare(a.Data, b.Data) })
@@ -115,7 +116,8 @@ type interruptedTransport struct {
 
 func (i *interruptedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodPost {
-		if i.batches--; i.batches < 0 {
+		i.batches--
+		if i.batches < 0 {
 			i.kept = r.Clone(context.Background())
 			return nil, io.ErrUnexpectedEOF
 		}
@@ -125,7 +127,8 @@ func (i *interruptedTransport) RoundTrip(r *http.Request) (*http.Response, error
 
 func TestEveryModeSurvivesExportAndImport(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_REDIS_DATABASES=redis"}, func(t *testing.T, c *cluster) {
-		ctx, cl := t.Context(), c.dial(1, 2, 3)
+		ctx := t.Context()
+		cl := c.dial(1, 2, 3)
 		for _, mode := range datatype.ModeNames() {
 			fillBucket(t, c, cl, mode)
 			puts, _ := exportBucket(t, cl, mode)
@@ -164,7 +167,8 @@ func TestEveryModeSurvivesExportAndImport(t *testing.T) {
 
 func TestImportDoesNotRenewTTL(t *testing.T) {
 	simulate(t, 1, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
-		ctx, cl := t.Context(), c.dial(1)
+		ctx := t.Context()
+		cl := c.dial(1)
 		// importAll imports one key into a bucket of each mode, and returns the keys' contexts.
 		importAll := func(ttl time.Duration) (contexts []string) {
 			for _, mode := range []string{"siblings", "lww", "max", "counter", "redis", "linearizable"} {
@@ -191,11 +195,13 @@ func TestImportDoesNotRenewTTL(t *testing.T) {
 // before it resumes.
 func TestResumedImportKeepsIncrements(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
-		ctx, cl := t.Context(), c.dial(2)
+		ctx := t.Context()
+		cl := c.dial(2)
 		_, err := cl.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"})
 		noError(t, err)
 		for batches, isComplete := 1, false; !isComplete; batches++ {
-			key, j := fmt.Sprint(batches), journal{}
+			key := fmt.Sprint(batches)
+			j := journal{}
 			transport := &interruptedTransport{next: c.http.Transport, batches: batches}
 			killed, err := client.New(client.Options{Endpoints: []string{c.url(1, "")}, HTTPClient: &http.Client{Transport: transport}, DisableRing: true, Attempts: 1})
 			noError(t, err)
@@ -209,7 +215,8 @@ func TestResumedImportKeepsIncrements(t *testing.T) {
 		}
 
 		// A rejected increment is computed again, from the count that the resumed import finds.
-		line, j := newImport([]client.Op{{Kind: client.OpPut, Key: "1", Data: []byte("-9223372036854775808")}}), journal{}
+		line := newImport([]client.Op{{Kind: client.OpPut, Key: "1", Data: []byte("-9223372036854775808")}})
+		j := journal{}
 		if err := replaceWith(ctx, cl, j, "hits", line, true); err == nil {
 			t.Fatal("the difference fits in 64 bits")
 		}
@@ -221,7 +228,8 @@ func TestResumedImportKeepsIncrements(t *testing.T) {
 
 func TestImportOverOtherValues(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
-		ctx, cl := t.Context(), c.dial(1, 2)
+		ctx := t.Context()
+		cl := c.dial(1, 2)
 		put := func(value string) []client.Op {
 			return newImport([]client.Op{{Kind: client.OpPut, Key: "k", Data: []byte(value)}})
 		}
@@ -257,8 +265,10 @@ func TestImportOverOtherValues(t *testing.T) {
 func TestRepeatedImportSurvivesLossOfReplica(t *testing.T) {
 	settings := []string{"STARLING_PARTITIONS=4", "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false"}
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
-		ctx, cl := t.Context(), c.dial(1)
-		modes, keys := []string{"siblings", "lww", "max", "redis", "counter"}, []string{"replaced", "copied"}
+		ctx := t.Context()
+		cl := c.dial(1)
+		modes := []string{"siblings", "lww", "max", "redis", "counter"}
+		keys := []string{"replaced", "copied"}
 		for _, mode := range modes {
 			c.declare(mode, `{"conflicts":"`+mode+`"}`)
 		}

@@ -30,7 +30,9 @@ func TestRestoreMergesOnlyIntoOtherBuckets(t *testing.T) {
 	dir := t.TempDir()
 	settings := backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s")
 	simulate(t, 1, settings, func(t *testing.T, c *cluster) {
-		ctx, old, all := t.Context(), newOperator(t, c.sim.Cluster, 1, dir), client.BackupRequest{}
+		ctx := t.Context()
+		old := newOperator(t, c.sim.Cluster, 1, dir)
+		all := client.BackupRequest{}
 		declare := func(o *operator) {
 			for _, mode := range []string{"counter", "map", "linearizable"} {
 				o.mustSucceed(o.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
@@ -109,7 +111,8 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 	const keys = 40
 	dir := t.TempDir()
 	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_BYTES_PER_SECOND=64KiB"), func(t *testing.T, c *cluster) {
-		ctx, o := t.Context(), newOperator(t, c.sim.Cluster, 3, dir)
+		ctx := t.Context()
+		o := newOperator(t, c.sim.Cluster, 3, dir)
 		for _, name := range []string{"old", "new"} {
 			o.mustSucceed(o.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "counter"}))
 		}
@@ -140,7 +143,8 @@ func TestRestoreMergesOnceUnderTraffic(t *testing.T) {
 		for node := range 2 {
 			through := &operator{c.dial(node + 1), t, dir}
 			work.Go(func() {
-				if job, err := through.try(client.JobRestore, request, func(client.BackupJob) {}); err != nil || job.Failed > 0 {
+				job, err := through.try(client.JobRestore, request, func(client.BackupJob) {})
+				if err != nil || job.Failed > 0 {
 					t.Errorf("%+v, %v", job, err)
 				}
 			})
@@ -188,7 +192,8 @@ func TestFencingNumbersGrowInANewerCluster(t *testing.T) {
 func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
-		ctx, old := t.Context(), newOperator(t, c.sim.Cluster, 1, dir)
+		ctx := t.Context()
+		old := newOperator(t, c.sim.Cluster, 1, dir)
 		lockAndUnlock := func(o *operator, whileHeld func()) uint64 {
 			lease, err := o.Lock(ctx, "locks", "k", nil)
 			noError(t, err)
@@ -208,7 +213,8 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 		restoreAndWantLeases := func(want int) {
 			job := fresh.job(client.JobRestore, client.BackupRequest{})
 			wantSummary(t, job, "0 restored, 0 merged, 0 equal, 1 kept, 0 left deleted, 0 expired, 0 failed")
-			if notes := fmt.Sprint(job.Notes); strings.Count(notes, "was acquired before the restore") != want || strings.Contains(notes, "could not be checked") {
+			notes := fmt.Sprint(job.Notes)
+			if strings.Count(notes, "was acquired before the restore") != want || strings.Contains(notes, "could not be checked") {
 				t.Errorf("want notes about %d leases, got %s", want, notes)
 			}
 		}
@@ -227,7 +233,8 @@ func TestFencingNumbersGrowIfTrafficCameFirst(t *testing.T) {
 func TestFencingNumbersGrowIfTheBackupHasNoLeases(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
-		ctx, old := t.Context(), newOperator(t, c.sim.Cluster, 1, dir)
+		ctx := t.Context()
+		old := newOperator(t, c.sim.Cluster, 1, dir)
 		firstFence := func(o *operator) uint64 {
 			o.mustSucceed(o.CreateBucket(ctx, "locks", client.BucketProperties{Conflicts: "linearizable"}))
 			lease, err := o.Lock(ctx, "locks", "k", nil)
@@ -251,7 +258,8 @@ func TestFencingNumbersGrowIfTheBackupHasNoLeases(t *testing.T) {
 
 func TestUsersSurviveTheLossOfTheCluster(t *testing.T) {
 	t.Parallel()
-	s, addr := newShell(t), fmt.Sprint("127.0.0.1:", freeBase(t)+10)
+	s := newShell(t)
+	addr := fmt.Sprint("127.0.0.1:", freeBase(t)+10)
 	s.env = append(s.env, "STARLING_ENDPOINT="+addr, "STARLING_HTTP="+addr, "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
 		"STARLING_PARTITIONS=4", "STARLING_REPLICAS=1", "STARLING_PASSWORD="+password, "STARLING_CERTS_DIR=certs/admin", "STARLING_BACKUP_TARGETS="+s.dir+"/backups")
 	s.want(0, "starling cert ca; starling cert node n1; starling cert client stolen; mkdir -p backups/plain backups/encrypted; echo none >key; chmod 600 key")

@@ -74,7 +74,8 @@ func (s *shell) start(log, line string) (_ *os.Process, stop func()) {
 		_ = cmd.Wait()
 	}
 	s.t.Cleanup(func() {
-		if stop(); s.t.Failed() {
+		stop()
+		if s.t.Failed() {
 			s.t.Logf("%s:\n%s", log, tail([]byte(s.read(log)), 2000))
 		}
 	})
@@ -96,7 +97,8 @@ const password = "correct hörse battery"
 // is in the file "token". The shell runs commands as the admin.
 func secureNode(t *testing.T, env ...string) (s *shell, addr string, node *os.Process, stop func()) {
 	base := freeBase(t) + 10
-	s, addr = newShell(t), fmt.Sprint("127.0.0.1:", base)
+	s = newShell(t)
+	addr = fmt.Sprint("127.0.0.1:", base)
 	s.env = append(s.env, "STARLING_ENDPOINT="+addr, "STARLING_HTTP="+addr, "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
 		"STARLING_PARTITIONS=16", "STARLING_REPLICAS=1", "STARLING_PASSWORD="+password, "STARLING_CERTS_DIR=certs/admin")
 	s.env = append(s.env, env...)
@@ -230,7 +232,8 @@ func testConsoleSignIn(b *browser) {
 // public CA can connect.
 func TestExpiryIsAnnounced(t *testing.T) {
 	t.Parallel()
-	s, port := newShell(t), freeBase(t)+10
+	s := newShell(t)
+	port := freeBase(t) + 10
 	s.env = append(s.env, fmt.Sprint("STARLING_ENDPOINT=127.0.0.1:", port), "STARLING_CERTS_DIR=certs/admin")
 	s.want(0, "starling cert ca --lifetime 20d; starling cert node n1 --lifetime 7d; starling cert ca --dir public; starling cert node --dir public db=db.example.com")
 	// The certificates of starling cert also cover loopback, so the node shows the public one there.

@@ -50,7 +50,8 @@ func TestAnyNodeServesAnyKeyWithOneNodeDown(t *testing.T) {
 			}
 		}
 		c.run("start", fmt.Sprint(down))
-		if a := c.do(200, "GET", down, keys+"k?consistency=one", ""); string(a.body) != "before" && !strings.HasPrefix(string(a.body), "from") {
+		a := c.do(200, "GET", down, keys+"k?consistency=one", "")
+		if string(a.body) != "before" && !strings.HasPrefix(string(a.body), "from") {
 			t.Fatalf("after its restart n%d reads %q", down, a.body)
 		}
 		last := c.do(200, "GET", down, keys+"k?consistency=quorum", "")

@@ -15,7 +15,8 @@ func TestTraces(t *testing.T) {
 	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
 		const key = "/v1/buckets/b/keys/secret"
 		owners := c.owners(1, "b", "secret")
-		other, slow := c.others(owners)[0], fmt.Sprint(owners[2])
+		other := c.others(owners)[0]
+		slow := fmt.Sprint(owners[2])
 		c.do(204, "PUT", other, key, "secret", "X-Starling-Trace", "t")
 		c.wantSpans(other, `^put 204 .*bucket:b`, `put/forward n. ok`, `forward/coordinate ok .*w:2`, `coordinate/write ok`, `coordinate/sync ok`,
 			`(?s)(coordinate/replicate n. ok.*){2}`)
@@ -54,7 +55,8 @@ func (c *cluster) wantSpans(node int, patterns ...string) {
 		doc = client.Trace{}
 		return json.Unmarshal(body, &doc) == nil && doc.State == client.TraceComplete
 	})
-	text, parents := "", map[string]string{}
+	text := ""
+	parents := map[string]string{}
 	for _, s := range doc.Spans {
 		parents[s.ID] = s.Name + "/"
 		text += fmt.Sprintf("%s%s %s %v", parents[s.Parent], strings.TrimSpace(s.Name+" "+s.Peer), s.Outcome, s.Attributes)

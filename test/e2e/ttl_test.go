@@ -70,7 +70,8 @@ func TestKeysExpire(t *testing.T) {
 		}
 		c.do(204, "PUT", 1, "/v1/buckets/mortal/keys/longer?ttl=1h", "by its own time")
 		last := time.Now()
-		if a := c.do(200, "GET", 2, "/v1/buckets/mortal/keys/"+name(49), ""); a.Header.Get("Starling-Expires-At") == "" {
+		a := c.do(200, "GET", 2, "/v1/buckets/mortal/keys/"+name(49), "")
+		if a.Header.Get("Starling-Expires-At") == "" {
 			t.Errorf("a read does not report the expiry time: %v", a.Header)
 		}
 		if seen == 0 {
@@ -109,7 +110,8 @@ func TestKeysExpire(t *testing.T) {
 			c.do(200, "GET", i, "/v1/buckets/mortal/keys/longer", "")
 		}
 
-		previous, since := c.countRepairedKeys(), time.Now()
+		previous := c.countRepairedKeys()
+		since := time.Now()
 		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
@@ -128,7 +130,8 @@ func (c *cluster) wantExpired(n int, name func(int) string) {
 			gets = append(gets, map[string]any{"op": "get", "key": name(k)})
 		}
 		c.mustBatch(404, i, "?consistency=one", gets)
-		if a := c.do(200, "GET", i, "/v1/buckets/b/keys?prefix=key-&limit=1", ""); strings.Contains(string(a.body), "key-0") {
+		a := c.do(200, "GET", i, "/v1/buckets/b/keys?prefix=key-&limit=1", "")
+		if strings.Contains(string(a.body), "key-0") {
 			c.t.Errorf("n%d lists %s", i, a.body)
 		}
 	}

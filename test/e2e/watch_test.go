@@ -170,13 +170,15 @@ func TestHundredWaitersDoNotDisturbALease(t *testing.T) {
 			return int(c.metric(1, name, labels...) + c.metric(2, name, labels...) + c.metric(3, name, labels...))
 		}
 		c.declare("locks", linearizable)
-		holder, via := c.lock(c.dial(1), "first", 0), c.dial(1, 2, 3)
+		holder := c.lock(c.dial(1), "first", 0)
+		via := c.dial(1, 2, 3)
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
 		defer all.Wait()
 		defer cancel()
 		var leaders atomic.Int32
-		elected, resign := make(chan context.Context, waiters), make(chan struct{})
+		elected := make(chan context.Context, waiters)
+		resign := make(chan struct{})
 		for range waiters {
 			all.Go(func() {
 				_ = via.Elect(ctx, "locks", "k", &client.LockOptions{TTL: leaseTTL}, func(term context.Context, _ uint64) error {
@@ -199,7 +201,8 @@ func TestHundredWaitersDoNotDisturbALease(t *testing.T) {
 		}
 
 		const rounds = "starling_register_rounds_total"
-		prepares, confirms := sum(rounds, `"prepare"`), sum(rounds, `"confirm"`)
+		prepares := sum(rounds, `"prepare"`)
+		confirms := sum(rounds, `"confirm"`)
 		for range renewals {
 			before, extended := holder.Deadline()
 			<-extended

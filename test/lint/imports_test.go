@@ -170,7 +170,8 @@ func TestTopLevel(t *testing.T) {
 			got = append(got, e.Name())
 		}
 	}
-	if slices.SortFunc(want, cmp.Compare); !slices.Equal(got, want) {
+	slices.SortFunc(want, cmp.Compare)
+	if !slices.Equal(got, want) {
 		t.Errorf("the top level has\n%v, want\n%v", got, want)
 	}
 }

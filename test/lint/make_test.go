@@ -142,7 +142,8 @@ func TestOnlySkiptestSkips(t *testing.T) {
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok {
-				if f, ok := call.Fun.(*ast.SelectorExpr); ok && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, f.Sel.Name) {
+				f, ok := call.Fun.(*ast.SelectorExpr)
+				if ok && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, f.Sel.Name) {
 					t.Errorf("%s skips a test: use package internal/skiptest, or a build tag", s.set.Position(n.Pos()))
 				}
 			}

@@ -17,7 +17,8 @@ func TestPagesShowTheRecipes(t *testing.T) {
 	shown := map[string]bool{}
 	for _, page := range pages(t) {
 		for _, m := range shownFile.FindAllStringSubmatch(read(t, page), -1) {
-			if shown[m[1]] = true; m[2] != read(t, m[1]) {
+			shown[m[1]] = true
+			if m[2] != read(t, m[1]) {
 				t.Errorf("%s differs from %s: copy the file into the page", page, m[1])
 			}
 		}

@@ -118,7 +118,8 @@ func TestConfiguredAddressIsKeptAndReported(t *testing.T) {
 		c.move(3, 0)
 		time.Sleep(time.Minute)
 		c.wantFindings(1, "AddressLost n3")
-		if f := getDocument[api.Health](c, 3, "/v1/health").Findings[0]; !strings.HasSuffix(f.Summary, ": advertise_rpc=10.1.0.3:4701, advertise_gossip=10.1.0.3:4702.") {
+		f := getDocument[api.Health](c, 3, "/v1/health").Findings[0]
+		if !strings.HasSuffix(f.Summary, ": advertise_rpc=10.1.0.3:4701, advertise_gossip=10.1.0.3:4702.") {
 			t.Errorf("n3 reports %+v", f)
 		}
 		c.Stop(3)

@@ -15,7 +15,8 @@ func (r *run) startBulkClients(all *sync.WaitGroup, end time.Duration) (finish f
 	for _, users := range r.s.BatchUsers() {
 		all.Go(func() { r.ledger.RunBatches(r.t.Context(), users, end, r.anyNode) })
 	}
-	finishPlain, finishScripts := r.startPipelines(all, end, r.s.Pipelines, false), r.startPipelines(all, end, r.s.Scripts, true)
+	finishPlain := r.startPipelines(all, end, r.s.Pipelines, false)
+	finishScripts := r.startPipelines(all, end, r.s.Scripts, true)
 	return func() {
 		finishPlain()
 		finishScripts()

@@ -66,7 +66,8 @@ func (c *Cluster) putKeys(n int, value string) (want map[string]string) {
 	}
 	for ops := range slices.Chunk(ops, max(1, min(100, 1<<20/len(value)))) {
 		body, _ := json.Marshal(map[string]any{"operations": ops})
-		if a := c.request(1, "POST", "/v1/buckets/b/batch?consistency=all", string(body), "Content-Type", "application/json"); a.Status != http.StatusOK {
+		a := c.request(1, "POST", "/v1/buckets/b/batch?consistency=all", string(body), "Content-Type", "application/json")
+		if a.Status != http.StatusOK {
 			c.t.Fatalf("batch: %d %s", a.Status, a.Body)
 		}
 	}
@@ -92,7 +93,8 @@ func (c *Cluster) reconnect() {
 func (c *Cluster) changeMember(i int, action string, member int) {
 	c.t.Helper()
 	c.await(fmt.Sprintf("n%d to %s", member, action), func() error {
-		if a := c.request(i, "POST", "/v1/cluster/"+action, fmt.Sprintf(`{"node":"%v"}`, c.member(member).node.ID())); a.Status != http.StatusAccepted {
+		a := c.request(i, "POST", "/v1/cluster/"+action, fmt.Sprintf(`{"node":"%v"}`, c.member(member).node.ID()))
+		if a.Status != http.StatusAccepted {
 			return fmt.Errorf("%d %s", a.Status, a.Body)
 		}
 		return nil
@@ -175,7 +177,8 @@ func (r *feedReader) read() feedState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.state
-	s.values, s.events = maps.Clone(s.values), slices.Clone(s.events)
+	s.values = maps.Clone(s.values)
+	s.events = slices.Clone(s.events)
 	return s
 }
 
@@ -186,7 +189,8 @@ func (r *feedReader) connect(i int) {
 	if cursor := r.state.checkpoint.Cursor; cursor != "" {
 		path = strings.Replace(path, "since=now", "", 1) + "&since=" + cursor
 	}
-	r.state.status, r.state.checkpoint.Through = 0, client.Time{}
+	r.state.status = 0
+	r.state.checkpoint.Through = client.Time{}
 	ctx, cancel := context.WithCancel(context.Background())
 	started, done := make(chan struct{}), make(chan struct{})
 	r.stop = func() { cancel(); <-done }
@@ -229,14 +233,17 @@ func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func(
 			for _, sibling := range e.Siblings {
 				values = append(values, sibling.Value)
 			}
-			if slices.Sort(values); e.SiblingDocument != nil {
+			slices.Sort(values)
+			if e.SiblingDocument != nil {
 				values = []string{e.Value}
 			}
 			s.values[e.Key] = strings.Join(values, "+")
-			s.events, batch = append(s.events, e.Key+"="+s.values[e.Key]), batch+1
+			s.events = append(s.events, e.Key+"="+s.values[e.Key])
+			batch = batch + 1
 		case client.FeedDelete:
 			delete(s.values, e.Key)
-			s.events, batch = append(s.events, e.Key), batch+1
+			s.events = append(s.events, e.Key)
+			batch = batch + 1
 		case client.FeedCheckpoint:
 			s.checkpoint, s.batch, batch = *e.Checkpoint, max(s.batch, batch), 0
 			onCheckpoint()
@@ -253,7 +260,8 @@ func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func(
 func (r *feedReader) await(description string, isMet func(feedState) bool) (s feedState) {
 	r.c.t.Helper()
 	waittest.NoError(r.c.t, description, func() error {
-		switch s = r.read(); {
+		s = r.read()
+		switch {
 		case isMet(s):
 			return nil
 		case s.status != 0:
@@ -287,7 +295,8 @@ func (r *feedReader) awaitValues(want map[string]string) feedState {
 // wantEnd waits until the stream has ended, and checks the error.
 func (r *feedReader) wantEnd(status int, detail string) {
 	r.c.t.Helper()
-	if s := r.await("the stream to end", func(s feedState) bool { return s.status != 0 }); s.status != status || !strings.Contains(s.detail, detail) {
+	s := r.await("the stream to end", func(s feedState) bool { return s.status != 0 })
+	if s.status != status || !strings.Contains(s.detail, detail) {
 		r.c.t.Fatalf("the stream ended with %d: %s; want %d: %s", s.status, s.detail, status, detail)
 	}
 }

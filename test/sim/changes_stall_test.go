@@ -30,7 +30,8 @@ func TestFeedDoesNotDeliverAKeyThatDamageHasRolledBack(t *testing.T) {
 			c.Start(i)
 		}
 		c.await("the older value to be restored", func() error {
-			if a := c.request(1, "GET", "/v1/buckets/b/keys/k?consistency=all", ""); !bytes.Equal(a.Body, []byte("old")) {
+			a := c.request(1, "GET", "/v1/buckets/b/keys/k?consistency=all", "")
+			if !bytes.Equal(a.Body, []byte("old")) {
 				return fmt.Errorf("%d %.200q", a.Status, a.Body)
 			}
 			return nil
@@ -43,7 +44,8 @@ func TestFeedDoesNotDeliverAKeyThatDamageHasRolledBack(t *testing.T) {
 		c.awaitStatus(200, 1, "POST", "/v1/cluster/accept-loss", "")
 		r.wantEnd(410, "data loss was accepted")
 		c.await("the feed to start again", func() error {
-			if r = c.follow(1, "b", ""); r.read().status != 0 {
+			r = c.follow(1, "b", "")
+			if r.read().status != 0 {
 				return errors.New(r.read().detail)
 			}
 			return nil

@@ -76,7 +76,8 @@ func TestFeedDeliversAWriteThatIsAcknowledgedAfterItsEntryWasRead(t *testing.T) 
 		status := make(chan int, 1)
 		go func() { status <- c.request(3, "PUT", "/v1/buckets/b/keys/"+key+strict, "v2").Status }()
 		r.awaitValues(map[string]string{key: "v2"})
-		if r.stop(); len(status) > 0 {
+		r.stop()
+		if len(status) > 0 {
 			c.t.Fatalf("the write returned %d before it could reach n2", <-status)
 		}
 		c.net.add(linkFaults{cut: -1}, link{ip(3), ip(2)})
@@ -218,7 +219,8 @@ func (c *Cluster) awaitKeyPurged(key string) {
 	c.t.Helper()
 	c.await("the tombstone to be purged", func() error {
 		var doc client.Explanation
-		if err := c.getJSON(1, "/v1/explain/b/"+key, &doc); err != nil || !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
+		err := c.getJSON(1, "/v1/explain/b/"+key, &doc)
+		if err != nil || !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
 			return err
 		}
 		return fmt.Errorf("%+v", doc)
@@ -314,7 +316,8 @@ func TestFeedExpiresIfASecondNodeIsLostBeforeTheFirstIsReplaced(t *testing.T) {
 
 func TestFeedCountsALostLogAsALostJournal(t *testing.T) {
 	withFeed(t, 3, func(c *Cluster) {
-		connected, away := c.follow(1, "b", "since=now"), c.takeCursor()
+		connected := c.follow(1, "b", "since=now")
+		away := c.takeCursor()
 		for i := 2; i <= 3; i++ {
 			c.putKey(1, "k", "?consistency=all", fmt.Sprint(i))
 			connected.catchUp()
@@ -353,7 +356,8 @@ func TestFeedReportsExpiry(t *testing.T) {
 			}
 			c.putKey(1, "renewed", "?ttl=1h", value)
 			want["renewed"] = value
-			if s := r.awaitValues(want); time.Since(expiry) > 5*time.Second || time.Since(expiry) < 0 || slices.Contains(s.events, "renewed") {
+			s := r.awaitValues(want)
+			if time.Since(expiry) > 5*time.Second || time.Since(expiry) < 0 || slices.Contains(s.events, "renewed") {
 				c.t.Errorf("%s: %v after the expiry, the last events are %q", mode, time.Since(expiry), s.events[lasting:])
 			}
 		}, fewPartitions, cacheForManyKeys(), "STARLING_TOMBSTONES_MIN_AGE=0")
@@ -371,7 +375,8 @@ func TestFeedCursorExpiresWithItsFeed(t *testing.T) {
 	withFeed(t, 3, func(c *Cluster) {
 		c.follow(1, "b", "since="+foreign).wantEnd(410, "another cluster")
 		for _, changes := range [][]string{{"", `{"changes":"1h"}`}, {`{}`, `{"changes":"1h"}`}, {`{"changes":"1h","conflicts":"lww"}`}} {
-			connected, away := c.follow(2, "b", "since=now"), c.takeCursor()
+			connected := c.follow(2, "b", "since=now")
+			away := c.takeCursor()
 			for _, properties := range changes {
 				if properties == "" {
 					c.drop(1, "b")
@@ -519,7 +524,8 @@ func TestFeedSnapshotResumesInTheMiddle(t *testing.T) {
 		r := c.newFeedReader("b", "")
 		r.stopAfter = 100
 		r.connect(1)
-		if s := r.await("the first part", func(s feedState) bool { return s.status != 0 }); !s.checkpoint.InSnapshot || !s.checkpoint.Through.IsZero() {
+		s := r.await("the first part", func(s feedState) bool { return s.status != 0 })
+		if !s.checkpoint.InSnapshot || !s.checkpoint.Through.IsZero() {
 			c.t.Fatalf("the reader stopped at %+v with %d: %s", s.checkpoint, s.status, s.detail)
 		}
 		c.putKey(1, "key-0", strict, "changed")

@@ -120,7 +120,8 @@ const clientIP = "127.1.0.1"
 // [testing/synctest] bubble, and the caller must call StopAll before the bubble ends.
 func New(t *testing.T, o Options) *Cluster {
 	c := &Cluster{t: t, o: o, net: newNetwork(o.Seed), members: make([]*member, 1)}
-	c.net.networks, c.net.firewalled = o.Networks, o.Firewalled
+	c.net.networks = o.Networks
+	c.net.firewalled = o.Firewalled
 	if o.Beside != nil {
 		c.net, c.site = o.Beside.net, o.Beside.site+1
 	}
@@ -216,7 +217,10 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	}
 	if c.o.Networks > 0 {
 		// These are set after loading, which would derive the advertised addresses from the real machine.
-		cfg.HTTP, cfg.RPC, cfg.Gossip, cfg.Insecure = ":4700", ":4701", ":4702", cfg.CertsDir == ""
+		cfg.HTTP = ":4700"
+		cfg.RPC = ":4701"
+		cfg.Gossip = ":4702"
+		cfg.Insecure = cfg.CertsDir == ""
 	}
 	gossip, err := m.host.gossip(cfg.Gossip)
 	if err != nil {
@@ -231,7 +235,8 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	if c.o.Log != nil {
 		o.Logger = c.o.Log(i)
 	}
-	if m.process.Do(func() { m.node, err = server.New(o) }); err != nil {
+	m.process.Do(func() { m.node, err = server.New(o) })
+	if err != nil {
 		m.host.crash()
 		return err
 	}
@@ -286,7 +291,8 @@ func (c *Cluster) crash(i int, left vfs.CrashCloneCfg) *vfs.MemFS {
 func (c *Cluster) Stop(i int) {
 	m := c.member(i)
 	m.stop()
-	if <-m.done; m.err != nil && !m.host.dead {
+	<-m.done
+	if m.err != nil && !m.host.dead {
 		c.t.Errorf("n%d exited with an error: %v", i, m.err)
 	}
 }

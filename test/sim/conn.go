@@ -140,7 +140,8 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 			s.sent, s.bytes = nil, 0
 		}
 	case len(s.sent) > 0:
-		if next = s.sent[0].arrivesAt; !next.After(now) {
+		next = s.sent[0].arrivesAt
+		if !next.After(now) {
 			return s.take(b, now), nil, nil
 		}
 	case s.reset, r.senderDead:
@@ -159,11 +160,13 @@ func (s *stream) take(b []byte, now time.Time) (n int) {
 		first := &s.sent[0]
 		k := copy(b[n:], first.b)
 		n += k
-		if first.b = first.b[k:]; len(first.b) == 0 {
+		first.b = first.b[k:]
+		if len(first.b) == 0 {
 			s.sent = s.sent[1:]
 		}
 	}
-	if s.bytes -= n; full {
+	s.bytes -= n
+	if full {
 		s.wake() // the writer may be blocked on the window
 	}
 	return n

@@ -48,7 +48,8 @@ func changeFile(disk *vfs.MemFS, path string, change func([]byte) []byte) error 
 	if err := errors.Join(err, f.Close(), disk.Remove(path)); err != nil {
 		return err
 	}
-	if content = change(content); content == nil {
+	content = change(content)
+	if content == nil {
 		return nil
 	}
 	if f, err = disk.Create(path, vfs.WriteCategoryUnspecified); err != nil {

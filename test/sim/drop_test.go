@@ -148,7 +148,8 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 				c.awaitStatus(204, 2, "PUT", keys+"later"+strict, "v")
 				outcome, later.Status = "done", 204
 			}
-			if c.net.heal(); step%3 == 0 {
+			c.net.heal()
+			if step%3 == 0 {
 				c.Start(1)
 			}
 			c.rejoin()

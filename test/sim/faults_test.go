@@ -281,7 +281,8 @@ func (r *run) stop(i int) {
 func (r *run) restart(i int, disk *vfs.MemFS, settings ...string) {
 	opened := r.stall(i) // it listens while it opens its store
 	err := r.boot(i, disk, settings...)
-	switch opened(); {
+	opened()
+	switch {
 	case errors.Is(err, store.ErrCorrupt) && r.faultStates[i].flipped.Load():
 		r.Notef("n%d does not start: %v", i, err)
 		r.replace(i)
@@ -368,7 +369,8 @@ func (r *run) restore(i int, age time.Duration) {
 	disk := r.member(i).disk
 	outdated := disk.CrashClone(vfs.CrashCloneCfg{})
 	r.restart(i, disk)
-	if time.Sleep(age); r.member(i).disk != disk || r.checkRestartPropagated(i) != nil || !r.restoring.TryLock() {
+	time.Sleep(age)
+	if r.member(i).disk != disk || r.checkRestartPropagated(i) != nil || !r.restoring.TryLock() {
 		return // A peer might legitimately accept the copy as current.
 	}
 	defer r.restoring.Unlock()
@@ -402,7 +404,8 @@ func (r *run) rollBack(i int, age time.Duration) {
 		}
 		return r.checkRestartPropagated(i)
 	})
-	if time.Sleep(time.Second); m.hasExited() && errors.Is(m.err, gossip.ErrStaleDataDir) {
+	time.Sleep(time.Second)
+	if m.hasExited() && errors.Is(m.err, gossip.ErrStaleDataDir) {
 		r.replace(i)
 	}
 	r.faultStates[i].hidden.Store(false)
@@ -418,7 +421,8 @@ func (r *run) dropScratch(i int) {
 	outcome := oracle.Unknown
 	switch {
 	case a.Status == http.StatusNoContent:
-		outcome, c.Level = oracle.Acknowledged, oracle.Strict
+		outcome = oracle.Acknowledged
+		c.Level = oracle.Strict
 	case a.Status == http.StatusOK:
 		outcome = oracle.Acknowledged
 	case !linear.MaybeApplied(a):

@@ -88,7 +88,8 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 			time.Sleep(15 * time.Second)
 			c.wantFindings(1, f.want...)
 			c.wantFindings(2, f.want...)
-			if s := getDocument[api.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2"); s.Safe != f.safe || len(s.Findings) < len(f.want) {
+			s := getDocument[api.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2")
+			if s.Safe != f.safe || len(s.Findings) < len(f.want) {
 				t.Errorf("%q: %+v", f.want, s)
 			}
 			f.repair()
@@ -184,7 +185,8 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 func (c *Cluster) wantNoFaultEvents(i int, left string) {
 	c.t.Helper()
 	c.wantFindings(i)
-	if notes := fmt.Sprint(getDocument[api.Health](c, i, "/v1/health").Findings); strings.Contains(notes, "SettingsDiffer") {
+	notes := fmt.Sprint(getDocument[api.Health](c, i, "/v1/health").Findings)
+	if strings.Contains(notes, "SettingsDiffer") {
 		c.t.Errorf("the nodes differ only in their addresses, but n%d finds %s", i, notes)
 	}
 	events := fmt.Sprint(getDocument[api.Events](c, i, "/v1/events"))
@@ -204,7 +206,8 @@ func (c *Cluster) wantNoFaultEvents(i int, left string) {
 			c.t.Errorf("the metrics of n%d should have %q: %v", i, text, want)
 		}
 	}
-	if writes := getDocument[api.History](c, i, "/v1/history").Cluster.Writes; !slices.ContainsFunc(writes, func(w *float64) bool { return w != nil && *w > 0 }) {
+	writes := getDocument[api.History](c, i, "/v1/history").Cluster.Writes
+	if !slices.ContainsFunc(writes, func(w *float64) bool { return w != nil && *w > 0 }) {
 		c.t.Errorf("the history of n%d has no writes", i)
 	}
 }
@@ -217,7 +220,8 @@ func TestHintSpaceWarnsBeforeHintsAreDropped(t *testing.T) {
 		defer c.StopAll()
 		c.Kill(3)
 		for key := range 8 {
-			if a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10)); a.Status != 204 {
+			a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10))
+			if a.Status != 204 {
 				t.Fatalf("%d %s", a.Status, a.Body)
 			}
 		}
@@ -235,7 +239,8 @@ func TestPutsSucceedWhileHintsAreDropped(t *testing.T) {
 		c.Kill(3)
 		const keys = 40
 		for key := range keys {
-			if a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10)); a.Status != 204 {
+			a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10))
+			if a.Status != 204 {
 				t.Fatalf("put %d: %d %s", key, a.Status, a.Body)
 			}
 		}
@@ -247,7 +252,8 @@ func TestPutsSucceedWhileHintsAreDropped(t *testing.T) {
 		c.Kill(1)
 		c.Kill(2)
 		for key := range keys {
-			if a := c.request(3, "GET", fmt.Sprint("/v1/buckets/b/keys/", key, "?consistency=one"), ""); a.Status != 200 {
+			a := c.request(3, "GET", fmt.Sprint("/v1/buckets/b/keys/", key, "?consistency=one"), "")
+			if a.Status != 200 {
 				t.Errorf("key %d at the returned owner: %d %s", key, a.Status, a.Body)
 			}
 		}

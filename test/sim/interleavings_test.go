@@ -75,7 +75,8 @@ func (s *keyFixture) wantFinalValue(want string) {
 	for i := range s.members[1:] {
 		var a clients.Response
 		s.await("every node reads", func() error {
-			if a = s.request(i+1, "GET", fixtureKeyPath+strict, ""); a.Status == 0 || a.Status >= 500 {
+			a = s.request(i+1, "GET", fixtureKeyPath+strict, "")
+			if a.Status == 0 || a.Status >= 500 {
 				return fmt.Errorf("n%d answers with %d: %s", i+1, a.Status, a.Body)
 			}
 			return nil
@@ -140,7 +141,8 @@ func TestWritesInFlightDuringRingChange(t *testing.T) {
 		for k := range keys {
 			writes.Go(func() {
 				s.await("a write is acknowledged", func() error {
-					if a := s.request(far, "PUT", fmt.Sprintf("/v1/buckets/b/keys/%d%s", k, strict), "v"); a.Status != 204 {
+					a := s.request(far, "PUT", fmt.Sprintf("/v1/buckets/b/keys/%d%s", k, strict), "v")
+					if a.Status != 204 {
 						return fmt.Errorf("%d: %s", a.Status, a.Body)
 					}
 					return nil

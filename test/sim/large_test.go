@@ -56,10 +56,12 @@ func TestLargeCluster(t *testing.T) {
 			c.Add()
 			c.poll(time.Second, "nothing moves", func() error { return c.checkMetricsContain(1, "\nstarling_ring_moving_partitions 0\n") })
 		})
-		if events := fmt.Sprint(getDocument[api.Events](c, 2, "/v1/events")); strings.Contains(events, "do not get through") {
+		events := fmt.Sprint(getDocument[api.Events](c, 2, "/v1/events"))
+		if strings.Contains(events, "do not get through") {
 			t.Errorf("a link was wrongly reported as broken: %s", events)
 		}
-		if reads := getDocument[api.History](c, 1, "/v1/history").Nodes["n2"].Reads; len(reads) == 0 || slices.Contains(reads[len(reads)-8:][:4], nil) {
+		reads := getDocument[api.History](c, 1, "/v1/history").Nodes["n2"].Reads
+		if len(reads) == 0 || slices.Contains(reads[len(reads)-8:][:4], nil) {
 			t.Error("the history has gaps")
 		}
 	})
@@ -103,7 +105,10 @@ func (c *Cluster) checkMetricsContain(i int, text string) error {
 
 // measure logs the average cost per node during do, and returns the bytes sent per node and second.
 func (c *Cluster) measure(description string, do func()) (rate float64) {
-	start, cpu, sent, writes := time.Now(), cpuTime(), c.net.sent.Load(), c.net.writes.Load()
+	start := time.Now()
+	cpu := cpuTime()
+	sent := c.net.sent.Load()
+	writes := c.net.writes.Load()
 	do()
 	took := time.Since(start).Seconds()
 	nodeSeconds := took * float64(c.size())

@@ -136,7 +136,8 @@ func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 		if err := a.api.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
-		if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}}); job.State != client.JobDone {
+		job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}})
+		if job.State != client.JobDone {
 			t.Fatalf("restoring the dropped bucket: %+v", job)
 		}
 		wantError(t, tryLink(a, b, "b"), "must be empty")
@@ -162,7 +163,8 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 		awaitValues(map[string]string{"saved": "", "later": "v"}, a, b)
 		awaitPurge(a, b)
 
-		if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id}); !strings.Contains(job.Error, "accepts only its own backups") {
+		job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id})
+		if !strings.Contains(job.Error, "accepts only its own backups") {
 			t.Fatalf("restoring the other site's backup: %+v", job)
 		}
 		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Rewind: true}); job.State != client.JobDone {
@@ -226,7 +228,8 @@ func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
 // increment adds delta to the key k of a counter bucket.
 func (s *site) increment(bucket string, delta int) {
 	s.t.Helper()
-	if r := s.request(1, "POST", "/v1/buckets/"+bucket+"/keys/k/add", fmt.Sprintf(`{"delta":%d}`, delta)); r.Status/100 != 2 {
+	r := s.request(1, "POST", "/v1/buckets/"+bucket+"/keys/k/add", fmt.Sprintf(`{"delta":%d}`, delta))
+	if r.Status/100 != 2 {
 		s.t.Fatalf("increment: %d %s", r.Status, r.Body)
 	}
 }
@@ -290,7 +293,8 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 		a.awaitStatus(200, 1, "POST", "/v1/links/b/pause", "{}")
 		a.awaitStatus(200, 1, "POST", "/v1/links/b/invite", `{"renew":true}`)
 		for hours := 1; hours <= 3; hours++ {
-			if r := a.request(3, "PUT", "/v1/buckets/b?confirm=b", fmt.Sprintf(`{"changes":"%dh"}`, hours)); r.Status/100 != 2 {
+			r := a.request(3, "PUT", "/v1/buckets/b?confirm=b", fmt.Sprintf(`{"changes":"%dh"}`, hours))
+			if r.Status/100 != 2 {
 				t.Fatalf("declare: %d %s", r.Status, r.Body)
 			}
 		}
@@ -319,7 +323,9 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 			c.Add(c.settingsAt(1, certs.Require)...)
 			sites[i], beside = c, c.Cluster
 		}
-		a, b, ctx := sites[0].admin(1), sites[1].admin(1), t.Context()
+		a := sites[0].admin(1)
+		b := sites[1].admin(1)
+		ctx := t.Context()
 		replicate := func(value string) {
 			t.Helper()
 			for _, pair := range [][2]*client.Client{{a, b}, {b, a}} {
@@ -362,7 +368,8 @@ func TestLinkedBucketAcceptsItsBackupFromBeforeItWasDeclared(t *testing.T) {
 		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
 		linkSites(a, b, "b")
 		a.deleteKey("key-0")
-		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Rewind: true}); job.State != client.JobDone {
+		job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Rewind: true})
+		if job.State != client.JobDone {
 			t.Fatal(job.Error)
 		}
 		awaitValues(want, a, b)

@@ -23,7 +23,8 @@ func TestClientDoesNotRetryAtTheOtherSite(t *testing.T) {
 		c := must(client.New(client.Options{Endpoints: []string{a.urls[0], b.urls[0]}, HTTPClient: a.http, DisableRing: true}))
 		defer c.Close()
 		_, err := c.Add(t.Context(), "b", "k", 1, nil)
-		if p, ok := errors.AsType[*client.Problem](err); !ok || p.Status != http.StatusMisdirectedRequest || !client.MaybeApplied(err) {
+		p, ok := errors.AsType[*client.Problem](err)
+		if !ok || p.Status != http.StatusMisdirectedRequest || !client.MaybeApplied(err) {
 			t.Fatalf("got %v, want status 421 and an unknown outcome", err)
 		}
 		if differences, _ := a.verify(); len(differences) > 0 {

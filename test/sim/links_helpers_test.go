@@ -51,10 +51,12 @@ func withSites(t *testing.T, test func(t *testing.T, a, b *site), settings ...st
 func withSitesOf(t *testing.T, first, second Options, test func(t *testing.T, a, b *site)) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
-		first.Seed, first.Settings = 1, slices.Concat([]string{"STARLING_PARTITIONS=8"}, quickPurge, first.Settings)
+		first.Seed = 1
+		first.Settings = slices.Concat([]string{"STARLING_PARTITIONS=8"}, quickPurge, first.Settings)
 		a, stopA := newSite(t, first)
 		defer stopA()
-		second.Beside, second.Settings = a.Cluster, slices.Concat([]string{"STARLING_PARTITIONS=16"}, quickPurge, second.Settings)
+		second.Beside = a.Cluster
+		second.Settings = slices.Concat([]string{"STARLING_PARTITIONS=16"}, quickPurge, second.Settings)
 		b, stopB := newSite(t, second)
 		defer stopB()
 		test(t, a, b)
@@ -70,7 +72,9 @@ func newSite(t *testing.T, o Options) (s *site, stop func()) {
 		server := &http.Server{Handler: s.proxyTo(must(url.Parse(s.URL(i))))}
 		listener := must(s.clientHost.listen(addr))
 		go func() { _ = server.Serve(listener) }() // Serve ends with an error when it is closed.
-		endpoints, s.urls, servers = append(endpoints, s.URL(i)), append(s.urls, "http://"+addr), append(servers, server)
+		endpoints = append(endpoints, s.URL(i))
+		s.urls = append(s.urls, "http://"+addr)
+		servers = append(servers, server)
 	}
 	s.api = must(client.New(client.Options{Endpoints: endpoints, HTTPClient: s.http, DisableRing: true}))
 	return s, func() {
@@ -98,7 +102,8 @@ func (s *site) proxyTo(target *url.URL) http.Handler {
 				if intercept := s.intercept.Load(); intercept != nil {
 					body = (*intercept)(op, body)
 				}
-				resp.Body, resp.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+				resp.Body = io.NopCloser(bytes.NewReader(body))
+				resp.ContentLength = int64(len(body))
 			}
 			resp.Body = countingBody{resp.Body, &s.sentBytes}
 			return nil

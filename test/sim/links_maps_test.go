@@ -71,9 +71,11 @@ func (m *cartModel) add(s *site, ttl time.Duration, item string, keys ...string)
 	}
 	patch := fmt.Sprintf(`[{"op":"add-to-set","path":"/items","value":%q},{"op":"increment","path":"/edits","delta":1}]`, item)
 	for _, key := range keys {
-		c, id := liveCarts(m.carts)[key], fmt.Sprint(time.Now().UnixNano())
+		c := liveCarts(m.carts)[key]
+		id := fmt.Sprint(time.Now().UnixNano())
 		s.await("a cart to be edited", func() error {
-			if a := s.request(1, "PATCH", "/v1/buckets/b/keys/"+key+query, patch, "Idempotency-Key", id); a.Status != http.StatusOK {
+			a := s.request(1, "PATCH", "/v1/buckets/b/keys/"+key+query, patch, "Idempotency-Key", id)
+			if a.Status != http.StatusOK {
 				return fmt.Errorf("%d %s", a.Status, a.Body)
 			}
 			return nil
@@ -108,9 +110,11 @@ func (m *cartModel) backUp(s *site) (restore func(client.BackupRequest)) {
 		}
 		return job.Backup
 	}
-	id, saved := run(client.BackupRequest{Kind: client.JobCreate}), maps.Clone(m.carts)
+	id := run(client.BackupRequest{Kind: client.JobCreate})
+	saved := maps.Clone(m.carts)
 	return func(r client.BackupRequest) {
-		if m.carts = liveCarts(m.carts); r.Rewind {
+		m.carts = liveCarts(m.carts)
+		if r.Rewind {
 			clear(m.carts)
 		}
 		for key, c := range liveCarts(saved) {
@@ -173,7 +177,8 @@ func (m *cartModel) check(event string) {
 	for _, s := range m.sites {
 		s.await("the site to equal the model after "+event, func() error {
 			var page struct{ Keys []struct{ Key string } }
-			err, got := s.getJSON(1, "/v1/buckets/b/keys", &page), map[string]string{}
+			err := s.getJSON(1, "/v1/buckets/b/keys", &page)
+			got := map[string]string{}
 			for _, k := range page.Keys {
 				if got[k.Key], err = s.values(k.Key); err != nil {
 					break

@@ -28,7 +28,8 @@ func TestLinkCopiesAndFollows(t *testing.T) {
 		linkSites(a, b, "b")
 		want["from-b"] = "x"
 		wantValues(want, a, b)
-		if l := b.awaitLink("b", client.LinkFollowing); l.ComparedKeys < 250 || l.TotalKeys < 300 || len(l.Pullers) != 2 || l.Pullers[0] == l.Pullers[1] {
+		l := b.awaitLink("b", client.LinkFollowing)
+		if l.ComparedKeys < 250 || l.TotalKeys < 300 || len(l.Pullers) != 2 || l.Pullers[0] == l.Pullers[1] {
 			t.Errorf("after the copy, the link is %+v", l)
 		}
 
@@ -58,7 +59,8 @@ func TestLinkSendsEachValueOnce(t *testing.T) {
 		sent()
 		want := a.putKeys(100, strings.Repeat("a", 4000))
 		awaitValues(want, b)
-		if time.Sleep(2 * time.Second); sent() > 100*4400 {
+		time.Sleep(2 * time.Second)
+		if sent() > 100*4400 {
 			t.Error("new keys took more than a tenth in addition to their values")
 		}
 
@@ -128,7 +130,8 @@ func TestLinkRejectsACopyFromBeforeThePurge(t *testing.T) {
 			from.deleteKey("k")
 			from.await("the tombstone to be counted", func() error { return errorUnless(must(from.convergence()).Tombstones > 0) })
 			awaitPurge(a, b)
-			if close(release); time.Since(heldAt) > 12*time.Second {
+			close(release)
+			if time.Since(heldAt) > 12*time.Second {
 				t.Fatal("the purge took so long that the fetch may have timed out")
 			}
 			for range 50 {
@@ -220,13 +223,15 @@ func TestLinkPrunesOnlyWhatBothSitesHaveSuperseded(t *testing.T) {
 			a.Start(1)
 			a.putKey(1, "k", "", "last")
 		}
-		if time.Sleep(20 * time.Second); actors(a) != 10 {
+		time.Sleep(20 * time.Second)
+		if actors(a) != 10 {
 			t.Fatalf("the vector has %d entries while the other site holds the first value, want 10", actors(a))
 		}
 		setReachable(true, a, b)
 		a.await("both sites to prune", func() error { return errorUnless(actors(a) == 1 && actors(b) == 1) })
 		time.Sleep(10 * time.Second)
-		if wantValues(map[string]string{"k": "last"}, a, b); actors(a)+actors(b) != 2 {
+		wantValues(map[string]string{"k": "last"}, a, b)
+		if actors(a)+actors(b) != 2 {
 			t.Error("the pruned entries have returned")
 		}
 	})
@@ -374,7 +379,8 @@ func TestLinkAdvancesAtASlowSite(t *testing.T) {
 		setReachable(false, a)
 		want := map[string]string{}
 		for i := range 300 {
-			key, value := fmt.Sprint(i), "v"
+			key := fmt.Sprint(i)
+			value := "v"
 			if i%100 == 99 {
 				value = strings.Repeat("v", 600<<10)
 			}
@@ -419,7 +425,8 @@ func TestLinkIsRateLimited(t *testing.T) {
 		want := a.putKeys(48, strings.Repeat("v", 64<<10))
 		began := time.Now()
 		linkSites(a, b, "b")
-		if wantValues(want, b); time.Since(began) < 12*time.Second {
+		wantValues(want, b)
+		if time.Since(began) < 12*time.Second {
 			t.Errorf("3 MiB were copied in %v", time.Since(began))
 		}
 	})
@@ -438,7 +445,8 @@ func TestLinkYieldsToTheClientsOfBothSites(t *testing.T) {
 				body, upload := io.Pipe()
 				defer upload.CloseWithError(io.ErrUnexpectedEOF)
 				go func() {
-					if resp, err := busy.http.Do(must(http.NewRequest("PUT", busy.URL(1)+"/v1/buckets/other/keys/k", body))); err == nil {
+					resp, err := busy.http.Do(must(http.NewRequest("PUT", busy.URL(1)+"/v1/buckets/other/keys/k", body)))
+					if err == nil {
 						_ = resp.Body.Close()
 					}
 				}()

@@ -93,7 +93,8 @@ func TestLinkVerificationContinues(t *testing.T) {
 			must(a.api.Put(t.Context(), "b", key, []byte("v"), nil))
 		}
 		got, steps := a.verify()
-		if want := "!first peer=true delayed=false,~last peer=true delayed=false"; strings.Join(got, ",") != want || steps < 4 {
+		want := "!first peer=true delayed=false,~last peer=true delayed=false"
+		if strings.Join(got, ",") != want || steps < 4 {
 			t.Fatalf("got %q in %d steps, want %q in at least 4", got, steps, want)
 		}
 	}, "STARLING_LINK_BYTES_PER_SECOND=64KiB")

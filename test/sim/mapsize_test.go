@@ -19,7 +19,8 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 		addAndRemove := func(n int) {
 			for range n {
 				patch := fmt.Sprintf(`[{"op":%q,"path":"/items","value":%d}]`, [...]string{"add-to-set", "remove-from-set"}[edits%2], edits/2)
-				if a := c.request(1, "PATCH", path+"?consistency=all", patch, "Idempotency-Key", fmt.Sprint(edits)); a.Status != http.StatusOK {
+				a := c.request(1, "PATCH", path+"?consistency=all", patch, "Idempotency-Key", fmt.Sprint(edits))
+				if a.Status != http.StatusOK {
 					c.t.Fatalf("edit %d: %d %s", edits, a.Status, a.Body)
 				}
 				edits++

@@ -57,7 +57,8 @@ func TestMonth(t *testing.T) {
 	simulate(t, s, io.Discard, func(r *run) {
 		samples := map[string][]int64{}
 		for day := 1; day <= *days && len(r.Result().Violations) == 0; day++ {
-			if s.Seed, s.Faults = uint64(day), dailyFaults(s); *month == "busy" {
+			s.Seed, s.Faults = uint64(day), dailyFaults(s)
+			if *month == "busy" {
 				r.runScenario(s)
 				r.deleteAll()
 			} else if day == 1 {

@@ -237,9 +237,13 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	for {
 		n.mu.Lock()
-		source, machine := n.source(h.ip, ip), n.machineAt(ip)
-		there, back := n.links[link{h.ip, machine}], n.links[link{machine, h.ip}]
-		cut, changed, roundTrip := there.cut+back.cut > 0 || source == "" || machine == "", n.changed, n.delay(there)+n.delay(back)
+		source := n.source(h.ip, ip)
+		machine := n.machineAt(ip)
+		there := n.links[link{h.ip, machine}]
+		back := n.links[link{machine, h.ip}]
+		cut := there.cut+back.cut > 0 || source == "" || machine == ""
+		changed := n.changed
+		roundTrip := n.delay(there) + n.delay(back)
 		n.mu.Unlock()
 		var arrived <-chan time.Time
 		if !cut {
@@ -291,7 +295,8 @@ func (g gossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	n := g.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	source, machine := n.source(g.host.ip, ip), n.machineAt(ip)
+	source := n.source(g.host.ip, ip)
+	machine := n.machineAt(ip)
 	t := n.links[link{g.host.ip, machine}]
 	if g.host.dead || source == "" || t.cut > 0 || n.isLossTriggered(t, lossOneIn) {
 		return now, nil

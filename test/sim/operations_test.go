@@ -39,7 +39,8 @@ type operator struct {
 
 // runOperations runs the site's operations in order. It repeats each until the faults let it succeed.
 func (r *run) runOperations() {
-	o, began := operator{run: r}, r.now()
+	o := operator{run: r}
+	began := r.now()
 	for _, op := range r.s.Operations {
 		time.Sleep(max(time.Millisecond, began+op.At-r.now())) // The oracle orders calls by their times.
 		if !r.eventuallyWithin(3*healTime, fmt.Sprintf("%q has succeeded", op), func() error { return o.attempt(op) }) {
@@ -58,8 +59,11 @@ func (o *operator) attempt(op scenario.Operation) (err error) {
 	c := o.ledger.Begin(oracle.Call{Client: "operator", Kind: op.Kind, Level: oracle.Strict, Site: o.site, Bucket: scenario.Maps, Key: op.Prefix})
 	request := client.BackupRequest{Kind: client.JobCreate, Target: fmt.Sprint(o.backupTarget, "/", o.site), Buckets: []string{c.Bucket}}
 	if op.Kind.IsRestore() {
-		request.Kind, request.Backup, c.Saved = client.JobRestore, o.backup, o.saved
-		request.Undelete, request.Rewind = op.Kind == oracle.Undelete, op.Kind == oracle.Rewind
+		request.Kind = client.JobRestore
+		request.Backup = o.backup
+		c.Saved = o.saved
+		request.Undelete = op.Kind == oracle.Undelete
+		request.Rewind = op.Kind == oracle.Rewind
 	}
 	var job client.BackupJob
 	if op.Kind == oracle.DeletePrefix {
@@ -78,7 +82,8 @@ func (o *operator) attempt(op scenario.Operation) (err error) {
 		outcome, response = oracle.Unknown, err.Error()
 	}
 	c.Tries = []oracle.Try{{Node: o.nodeBase + i, Response: response}}
-	if o.End(c, outcome); op.Kind.IsRestore() {
+	o.End(c, outcome)
+	if op.Kind.IsRestore() {
 		o.Count("maps restored", int(job.Keys))
 		o.Count("maps that a restore left alone", int(job.Kept+job.LeftDeleted))
 	}
@@ -100,7 +105,8 @@ func (o *operator) deletePrefix(i int, prefix string) error {
 	for {
 		var doc client.DeletedKeysDocument
 		err := o.send(i, "DELETE", "/v1/buckets/"+scenario.Maps+"/keys?"+query.Encode(), "", &doc)
-		if o.Count("maps deleted by prefix", doc.Count); err != nil || doc.Complete {
+		o.Count("maps deleted by prefix", doc.Count)
+		if err != nil || doc.Complete {
 			return err
 		}
 		query.Set("after", doc.Next)
@@ -115,7 +121,8 @@ func (o *operator) runJob(i int, request client.BackupRequest) (job client.Backu
 	m := o.member(i)
 	o.eventuallyWithin(3*healTime, "a backup job has ended", func() error {
 		var doc client.BackupJobs
-		if err := o.send(i, "GET", "/v1/backup-jobs?node="+job.Node, "", &doc); (err != nil || len(doc.Unreachable) > 0) && !m.hasExited() {
+		err := o.send(i, "GET", "/v1/backup-jobs?node="+job.Node, "", &doc)
+		if (err != nil || len(doc.Unreachable) > 0) && !m.hasExited() {
 			return fmt.Errorf("n%d does not list its jobs (error: %v)", i, err)
 		}
 		n := slices.IndexFunc(doc.Jobs, func(j client.BackupJob) bool { return j.ID == job.ID })

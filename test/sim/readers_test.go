@@ -38,7 +38,8 @@ func TestReaderOfALeavingNodeKeepsItsCursor(t *testing.T) {
 		}
 		<-c.member(1).done
 		resumed := open(2, last.Cursor)
-		if _ = resumed.Body.Close(); resumed.StatusCode != http.StatusOK {
+		_ = resumed.Body.Close()
+		if resumed.StatusCode != http.StatusOK {
 			t.Errorf("resuming from the last cursor: got status %d, want 200", resumed.StatusCode)
 		}
 	}, "STARLING_REPLICAS=2", "STARLING_PARTITIONS=8")

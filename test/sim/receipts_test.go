@@ -42,13 +42,15 @@ func (l *receipts) keep(c *oracle.Call, a clients.Response) {
 	var doc client.Receipt
 	_ = json.Unmarshal(a.Body, &doc) // Other responses have no dot.
 	x := receipt{call: c.ID, ref: object.Ref{Bucket: c.Bucket, Key: c.Key}, at: time.Now()}
-	if _, err := fmt.Sscanf(doc.Dot, "%x:%d", &x.dot.Actor, &x.dot.Seq); err != nil || x.dot.Seq == 0 || c.Bucket == scenario.Scratch {
+	_, err := fmt.Sscanf(doc.Dot, "%x:%d", &x.dot.Actor, &x.dot.Seq)
+	if err != nil || x.dot.Seq == 0 || c.Bucket == scenario.Scratch {
 		return // nothing was written, or it is stored under another name
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, replica := range doc.Replicas {
-		if x.node = replica.Node; replica.Outcome == "acked" {
+		x.node = replica.Node
+		if replica.Outcome == "acked" {
 			l.all = append(l.all, x)
 		}
 	}

@@ -13,7 +13,8 @@ import (
 
 func TestRelayedRequestsKeepTheCallersPermissions(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
-		ctx, admin := t.Context(), c.admin(1)
+		ctx := t.Context()
+		admin := c.admin(1)
 		app := c.client(c.dir(api.FirstAdmin), c.token(1).Secret, 1)
 		must(admin.CreateUser(ctx, "oncall"))
 		must(admin.Grant(ctx, "oncall", api.ParseGrant("operate")))

@@ -186,7 +186,8 @@ func (r *run) runScenario(s scenario.Scenario) {
 		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
 	}
 	isHealed := r.eventually("the cluster has healed", r.checkHealed)
-	if finishReaders(isHealed); isHealed {
+	finishReaders(isHealed)
+	if isHealed {
 		registers.Finish(r.t.Context())
 		finishBulkClients()
 		for _, key := range r.ledger.Keys() {

@@ -50,7 +50,8 @@ func TestRefusalIsReportedByOtherNodes(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		var health struct{ Findings []client.Finding }
 		err := c.getJSON(2, "/v1/health", &health)
-		if text := fmt.Sprint(health); !strings.Contains(text, "EVAL (1)") || !strings.Contains(text, "conflicts=linearizable") {
+		text := fmt.Sprint(health)
+		if !strings.Contains(text, "EVAL (1)") || !strings.Contains(text, "conflicts=linearizable") {
 			t.Errorf("got %s and %v, want the command and its remedy", text, err)
 		}
 	})

@@ -25,7 +25,8 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 		defer c.StopAll()
 		paths := corruptibleKeys(nodes)
 		for k, path := range paths {
-			if a := c.request(1, "PUT", path+"?consistency=all&sloppy=false", string(corruptibleValue(k))); a.Status != 204 {
+			a := c.request(1, "PUT", path+"?consistency=all&sloppy=false", string(corruptibleValue(k)))
+			if a.Status != 204 {
 				t.Fatalf("PUT %s: %d %s", path, a.Status, a.Body)
 			}
 		}
@@ -50,11 +51,13 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 		time.Sleep(time.Until(began.Add(interval)))
 
 		for i, m := range getDocument[api.ScrubStatus](c, 1, "/v1/scrub").Members {
-			if healed := c.counter(i+1, "starling_store_damage_healed_total"); healed != "1" || m.Repairing || m.KeysLost {
+			healed := c.counter(i+1, "starling_store_damage_healed_total")
+			if healed != "1" || m.Repairing || m.KeysLost {
 				t.Errorf("%s has repaired damage %s times: %+v", m.Node, healed, m)
 			}
 		}
-		if age := getDocument[api.Convergence](c, 1, "/v1/convergence").VerifiedSecondsAgo; age == nil || *age > interval.Seconds() {
+		age := getDocument[api.Convergence](c, 1, "/v1/convergence").VerifiedSecondsAgo
+		if age == nil || *age > interval.Seconds() {
 			t.Errorf("the data was not verified within the interval: %v", age)
 		}
 		c.request(2, "POST", "/v1/scrub", "")
@@ -65,7 +68,8 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 			}
 		}
 		for k, path := range paths {
-			if a := c.request(1+k%nodes, "GET", path+"?consistency=all&sloppy=false", ""); !bytes.Equal(a.Body, corruptibleValue(k)) {
+			a := c.request(1+k%nodes, "GET", path+"?consistency=all&sloppy=false", "")
+			if !bytes.Equal(a.Body, corruptibleValue(k)) {
 				t.Errorf("GET %s: status %d", path, a.Status)
 			}
 		}

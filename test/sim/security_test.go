@@ -67,9 +67,12 @@ func (c *secureCluster) settingsAt(i int, level certs.Level) []string {
 // client returns a client that tries each of the given nodes at most once per call. Without a
 // directory it uses plain HTTP.
 func (c *secureCluster) client(dir, token string, nodes ...int) *api.Client {
-	transport, scheme := c.http.Transport.(*http.Transport).Clone(), "http"
+	transport := c.http.Transport.(*http.Transport).Clone()
+	scheme := "http"
 	if dir != "" {
-		transport.TLSClientConfig, transport.ForceAttemptHTTP2, scheme = must(api.LoadTLS(dir)), true, "https"
+		transport.TLSClientConfig = must(api.LoadTLS(dir))
+		transport.ForceAttemptHTTP2 = true
+		scheme = "https"
 	}
 	o := api.Options{HTTPClient: &http.Client{Transport: transport}, Token: token, DisableRing: true, Attempts: len(nodes)}
 	for _, i := range nodes {
@@ -82,7 +85,8 @@ func (c *secureCluster) admin(i int) *api.Client { return c.client(c.dir(api.Fir
 
 // token creates a token for the user app, who may write the bucket b.
 func (c *secureCluster) token(i int) *api.Token {
-	admin, ctx := c.admin(i), c.t.Context()
+	admin := c.admin(i)
+	ctx := c.t.Context()
 	must(admin.CreateUser(ctx, "app"))
 	must(admin.Grant(ctx, "app", api.ParseGrant("write b")))
 	return must(admin.CreateToken(ctx, "app", time.Hour, ""))
@@ -95,7 +99,8 @@ func (c *secureCluster) load(consistency api.Consistency, clients ...*api.Client
 	for i, cl := range clients {
 		writers.Go(func() {
 			for !stopped.Load() {
-				if _, err := cl.Put(c.t.Context(), "b", fmt.Sprint(i), []byte("v"), &api.PutOptions{Consistency: consistency}); err != nil {
+				_, err := cl.Put(c.t.Context(), "b", fmt.Sprint(i), []byte("v"), &api.PutOptions{Consistency: consistency})
+				if err != nil {
 					c.t.Errorf("at %s: %v", time.Now().Format(time.TimeOnly), err)
 					return
 				}
@@ -159,7 +164,8 @@ func TestSecuringRunningCluster(t *testing.T) {
 				stop = c.load(quorum, c.client(c.ca.Dir, c.token(1).Secret, 1, 2, 3))
 			}
 			open := slices.ContainsFunc(must(c.admin(1).Health(t.Context())).Findings, func(f api.Finding) bool { return f.Name == "Insecure" })
-			if plain := c.request(1, "GET", "/v1/cluster", "").Status; (plain == 200) != (level < certs.Require) || open != (plain == 200) {
+			plain := c.request(1, "GET", "/v1/cluster", "").Status
+			if (plain == 200) != (level < certs.Require) || open != (plain == 200) {
 				t.Errorf("at %v a plain request gets %d, and the finding Insecure is there: %v", level, plain, open)
 			}
 		}
@@ -169,7 +175,8 @@ func TestSecuringRunningCluster(t *testing.T) {
 // No write may fail, though each needs all three owners and is sent only once.
 func TestRotationsUnderLoad(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
-		ctx, token := t.Context(), c.token(1)
+		ctx := t.Context()
+		token := c.token(1)
 		apps := []*api.Client{c.client(c.ca.Dir, token.Secret, 1), c.client(c.ca.Dir, token.Secret, 2), c.client(c.ca.Dir, token.Secret, 3)}
 		time.Sleep(time.Second)
 		defer c.load(api.Consistency{Level: "all", Strict: true}, apps...)()
@@ -231,7 +238,9 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		must(admin.RemoveUser(ctx, "app"))
 		later := c.token(3).Secret  // n3 has not received that change.
 		time.Sleep(2 * time.Minute) // Each side now considers the other dead.
-		if apart, together := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds, must(admin.Session(ctx)).AgeSeconds; apart < 120 || together > 3 {
+		apart := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds
+		together := must(admin.Session(ctx)).AgeSeconds
+		if apart < 120 || together > 3 {
 			t.Errorf("the node that is cut off says that its knowledge is %d s old, and another %d s", apart, together)
 		}
 		transport := c.http.Transport.(*http.Transport).Clone()
@@ -254,7 +263,8 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		c.Kill(3)
 		c.Wipe(3)
 		c.start(3, c.members[3].disk, c.settingsAt(3, certs.Require)...)
-		if <-c.members[3].done; !strings.Contains(fmt.Sprint(c.members[3].err), "--replace n3") {
+		<-c.members[3].done
+		if !strings.Contains(fmt.Sprint(c.members[3].err), "--replace n3") {
 			t.Errorf("n3 without its disk: %v", c.members[3].err)
 		}
 		c.Kill(3)
@@ -265,7 +275,8 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 
 func TestRevokedNodeIsRejected(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
-		ctx, admin := t.Context(), c.admin(1)
+		ctx := t.Context()
+		admin := c.admin(1)
 		c.Stop(2)
 		must(admin.RevokeCertificate(ctx, certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n3"), certs.CertFile)))[0])))
 		injected := c.token(3).Secret
@@ -275,7 +286,8 @@ func TestRevokedNodeIsRejected(t *testing.T) {
 			t.Errorf("a token that the revoked node has made gets %d at another", got)
 		}
 		for _, i := range []int{1, 3} {
-			if f := must(c.admin(i).Health(ctx)).Findings[0]; f.Subject != "n3" || !strings.Contains(f.Summary, "its certificate is rejected") {
+			f := must(c.admin(i).Health(ctx)).Findings[0]
+			if f.Subject != "n3" || !strings.Contains(f.Summary, "its certificate is rejected") {
 				t.Errorf("n%d finds: %s", i, f.Summary)
 			}
 		}
@@ -289,7 +301,9 @@ func TestRevokedNodeIsRejected(t *testing.T) {
 
 func TestUntrustedPeersOnRPCPort(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
-		ctx, untrusted, port := t.Context(), c.net.host("127.0.2.1"), net.JoinHostPort(ip(1), "4701")
+		ctx := t.Context()
+		untrusted := c.net.host("127.0.2.1")
+		port := net.JoinHostPort(ip(1), "4701")
 		as := func(source *certs.Source, id ring.NodeID) gossip.RPCExchanger {
 			transport := must(rpc.New(rpc.Options{
 				Node: id, Certs: source, Dial: untrusted.dial, Logger: slog.New(slog.DiscardHandler), Resolve: func(ring.NodeID) (string, bool) { return "", false },
@@ -312,7 +326,8 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 
 		// These clients trust the cluster's CA, so the rejection must come from the node.
 		foreign := must(api.LoadTLS(other.Make(certs.Node, "n2")))
-		foreign.RootCAs, foreign.ServerName = c.ca.Client("").RootCAs, "localhost"
+		foreign.RootCAs = c.ca.Client("").RootCAs
+		foreign.ServerName = "localhost"
 		for words, config := range map[string]*tls.Config{"unknown authority": foreign, "is not a node certificate": c.ca.Client("alice"), "didn't provide a certificate": c.ca.Client("")} {
 			conn := tls.Client(must(untrusted.dial(ctx, port)), config)
 			if _, err := io.ReadAll(conn); err == nil {
@@ -328,7 +343,8 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		victim := must(m.Find("n2"))
 		rejected(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
 		c.wantAudited("is not valid for member n2")
-		victim.Name, victim.Version = "n9", victim.Version+1
+		victim.Name = "n9"
+		victim.Version = victim.Version + 1
 		rejected(newcomer, m.With(victim), "names cannot change")
 
 		must(c.admin(2).RevokeCertificate(ctx, certs.Fingerprint(n9.Certificate())))

@@ -150,7 +150,8 @@ func (r *run) runSites(s scenario.Scenario) {
 	all.Wait()
 	r.awaitLastWrites()
 	isHealed := r.awaitSites()
-	if finishReaders(isHealed); isHealed {
+	finishReaders(isHealed)
+	if isHealed {
 		r.readAllSites()
 	}
 	r.Report(r.ledger.History.Check()...)

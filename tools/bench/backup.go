@@ -63,7 +63,8 @@ type backupRun struct {
 const specialKeys = 1000
 
 func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
-	file, key := filepath.Join(r.home, "backup.key"), sha256.Sum256([]byte(rand.Text()))
+	file := filepath.Join(r.home, "backup.key")
+	key := sha256.Sum256([]byte(rand.Text()))
 	if err := os.WriteFile(file, hex.AppendEncode(nil, key[:]), 0o600); err != nil {
 		return err
 	}
@@ -71,7 +72,9 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 	if err := r.startNodes(ctx, 5, r.settings...); err != nil {
 		return err
 	}
-	r.access.AttemptTimeout, r.access.Attempts = time.Minute, 20 // a slow batch must not end the run
+	// a slow batch must not end the run
+	r.access.AttemptTimeout = time.Minute
+	r.access.Attempts = 20
 	if r.client, err = r.dial(); err != nil {
 		return err
 	}
@@ -83,7 +86,8 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 		key := strconv.Itoa(i)
 		first, err := r.client.Put(ctx, "siblings", key, nil, nil)
 		for side := 0; side < 2 && err == nil; side++ {
-			if _, err = r.client.Put(ctx, "siblings", key, fmt.Append(nil, i, side), &client.PutOptions{Context: first.Context, TTL: 24 * time.Hour}); err == nil {
+			_, err = r.client.Put(ctx, "siblings", key, fmt.Append(nil, i, side), &client.PutOptions{Context: first.Context, TTL: 24 * time.Hour})
+			if err == nil {
 				_, err = r.client.Add(ctx, "counters", key, int64(i+1), nil)
 			}
 		}
@@ -129,7 +133,8 @@ func (r *backupRun) rounds(ctx context.Context, more func(round int) bool) (map[
 func (r *backupRun) interleave(ctx context.Context) error {
 	lab.Logf("alternating trials with and without a backup")
 	once := func(round int) bool { return round < 1 }
-	with, without := map[operation][]trialResult{}, map[operation][]trialResult{}
+	with := map[operation][]trialResult{}
+	without := map[operation][]trialResult{}
 	for range r.pairs {
 		baseline, err := r.rounds(ctx, once)
 		if err != nil {
@@ -162,7 +167,8 @@ func (r *backupRun) interleave(ctx context.Context) error {
 
 // createUnderLoad takes a backup while clients send requests at the maximum rate.
 func (r *backupRun) createUnderLoad(ctx context.Context, description string, full bool) (job client.BackupJob, trials map[operation][]trialResult, err error) {
-	ended, began := make(chan error, 1), time.Now()
+	ended := make(chan error, 1)
+	began := time.Now()
 	var took time.Duration
 	go func() {
 		var err error
@@ -210,14 +216,16 @@ func (r *backupRun) measure(ctx context.Context) error {
 		return err
 	}
 	for _, op := range slices.Sorted(maps.Keys(before)) {
-		rateBefore, rateDuring := medianOf(before[op]).perSecond, medianOf(during[op]).perSecond
+		rateBefore := medianOf(before[op]).perSecond
+		rateDuring := medianOf(during[op]).perSecond
 		r.checkGoal(rateDuring >= 0.8*rateBefore, string(op)+"s per second during the backup", "0.8 of before", "%.2f: %.0f; before %.0f, after %.0f", rateDuring/rateBefore, rateDuring, rateBefore, medianOf(after[op]).perSecond)
 	}
 	next, _, err := r.createUnderLoad(ctx, "incremental backup with 1 % changed", false)
 	if err != nil {
 		return err
 	}
-	read, sent := 100*float64(next.ReadBytes)/float64(full.ReadBytes), 100*float64(next.SentBytes)/float64(full.SentBytes)
+	read := 100 * float64(next.ReadBytes) / float64(full.ReadBytes)
+	sent := 100 * float64(next.SentBytes) / float64(full.SentBytes)
 	r.checkGoal(read < 3 && sent < 3, "incremental as a share of full", "under 3 %", "read %.2f %%, sent %.2f %%", read, sent)
 	return nil
 }

@@ -78,14 +78,16 @@ func (r *faultyRun) starling(ctx context.Context, job *client.BackupJob, args ..
 // backupWithKill runs a full backup on n1 under load and kills the node victim halfway through. If
 // victim is 0, it kills the S3 server.
 func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
-	description, bucket := map[int]string{0: "the storage server", 1: "the node running the backup", 3: "an owner"}[victim], fmt.Sprint("load", victim)
+	description := map[int]string{0: "the storage server", 1: "the node running the backup", 3: "an owner"}[victim]
+	bucket := fmt.Sprint("load", victim)
 	var job client.BackupJob
 	var createErr error
 	acknowledged := map[string]time.Time{}
 	var working sync.WaitGroup
 	running, stop := context.WithCancel(ctx)
 	working.Go(func() {
-		writer, next := load.Engine{Workers: 1, ThinkTime: func(int) time.Duration { return 5 * time.Millisecond }}, 0
+		writer := load.Engine{Workers: 1, ThinkTime: func(int) time.Duration { return 5 * time.Millisecond }}
+		next := 0
 		_ = writer.Run(running, func(load.Slot) (load.Outcome, error) { // the callback never returns an error
 			key := strconv.Itoa(next)
 			next++
@@ -101,7 +103,8 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		createErr = errors.Join(sleep.For(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
 	})
 	err := r.awaitHalfDone(running)
-	if lab.Logf("kill -9 of %s", description); victim == 0 {
+	lab.Logf("kill -9 of %s", description)
+	if victim == 0 {
 		r.s3.kill()
 		err = errors.Join(err, sleep.For(ctx, 10*time.Second), r.s3.start(ctx))
 		working.Wait()
@@ -184,7 +187,8 @@ type s3Server struct {
 
 // setUp starts the server for the first time, and returns the settings that nodes need to use it.
 func (s *s3Server) setUp(ctx context.Context) (settings []string, err error) {
-	address, file := fmt.Sprint("127.0.0.1:", s.port), filepath.Join(s.dir, "credentials")
+	address := fmt.Sprint("127.0.0.1:", s.port)
+	file := filepath.Join(s.dir, "credentials")
 	s.Client, err = minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(s3User, s.secret, ""), MaxRetries: 1})
 	if err := errors.Join(err, os.Mkdir(s.dir, 0o700),
 		os.WriteFile(file, fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3User, s.secret), 0o600),

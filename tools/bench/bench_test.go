@@ -18,7 +18,8 @@ func TestReport(t *testing.T) {
 	r.addMeasurement("keys", "%d", 3)
 	r.checkGoal(true, "reached", "< 3", "%d", 2)
 	var b strings.Builder
-	if err := r.print(&b, true); err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
+	err := r.print(&b, true)
+	if err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
 		t.Errorf("all goals reached: %v\n%s", err, b.String())
 	}
 	b.Reset()
@@ -49,7 +50,8 @@ func TestRequestsAboveIdleBaseline(t *testing.T) {
 			`starling_rpc_requests_total{method="ping",result="ok",side="client"}`: ping,
 		}}
 	}
-	busy, idle := span{requested(0, 0), requested(12, 20), 10 * time.Second}, span{requested(12, 20), requested(12, 30), 5 * time.Second}
+	busy := span{requested(0, 0), requested(12, 20), 10 * time.Second}
+	idle := span{requested(12, 20), requested(12, 30), 5 * time.Second}
 	if got := formatExtraRequests(busy, idle); got != "keys 12" {
 		t.Errorf("%q", got)
 	}

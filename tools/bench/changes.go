@@ -26,7 +26,8 @@ const (
 func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 15)
 	return func(ctx context.Context) error {
-		plain, journaled := standardTraffic(opUpdate), standardTraffic(opUpdate)
+		plain := standardTraffic(opUpdate)
+		journaled := standardTraffic(opUpdate)
 		journaled.hasFeed = true
 		if err := r.prepare(ctx, plain, b); err != nil {
 			return err
@@ -103,7 +104,8 @@ func followFromNow(ctx context.Context, c *client.Client, bucket string, handle 
 // a reader. A change that is delivered before its writer has the response counts as no delay.
 func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffic) error {
 	var mu sync.Mutex
-	acknowledged, delivered := map[string]time.Time{}, map[string]time.Time{}
+	acknowledged := map[string]time.Time{}
+	delivered := map[string]time.Time{}
 	throughs := make(chan time.Time, 1)
 	stop, err := followFromNow(ctx, c, t.bucket(), func(e client.FeedEvent) {
 		mu.Lock()

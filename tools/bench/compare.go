@@ -45,7 +45,8 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 		args := []string{"bench", "compare", "--endpoints", strings.Join(b.Endpoints, ","), "--echo", strings.TrimSpace(address), "--connections", "32", "--value-bytes", valueBytes}
 		measure := exec.CommandContext(ctx, binary, append(args, strings.Fields(*more)...)...)
-		measure.Stdout, measure.Stderr = os.Stdout, os.Stderr
+		measure.Stdout = os.Stdout
+		measure.Stderr = os.Stderr
 		measure.Cancel = func() error { return measure.Process.Signal(syscall.SIGTERM) }
 		return errors.Join(measure.Run(), b.costs(ctx, r, *longTrial))
 	}
@@ -60,7 +61,8 @@ func (b *bench) costs(ctx context.Context, r *rounds, longTrial time.Duration) e
 	for _, op := range operations {
 		var full float64
 		for _, percent := range []float64{100, 75, 50, 25} {
-			t, r := standardTraffic(op), *r
+			t := standardTraffic(op)
+			r := *r
 			if percent == 50 {
 				r.length = longTrial
 			}

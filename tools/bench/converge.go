@@ -194,7 +194,8 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 
 // reportCost compares the bytes sent during a repair with the size of the repaired objects.
 func (c *convergeBench) reportCost(repair, idle span) {
-	objects, sent := repair.increase(shippedBytes), repair.increase(sentBytes, outgoingLabel)
+	objects := repair.increase(shippedBytes)
+	sent := repair.increase(sentBytes, outgoingLabel)
 	idleRate := idle.increase(sentBytes, outgoingLabel) / idle.took.Seconds()
 	extra := sent - idleRate*repair.took.Seconds()
 	ratio := extra / max(objects, 1)
@@ -373,14 +374,18 @@ func costOf(s span) cost {
 // baseline measures several windows. It returns the median bytes and CPU time, and the total number
 // of shipped objects.
 func (c *convergeBench) baseline(ctx context.Context, compare bool) (cost, error) {
-	shipped, sent, cpu := 0.0, []float64(nil), []float64(nil)
+	shipped := 0.0
+	sent := []float64(nil)
+	cpu := []float64(nil)
 	for range baselineWindows {
 		w, err := c.window(ctx, compare)
 		if err != nil {
 			return cost{}, err
 		}
 		measured := costOf(w)
-		shipped, sent, cpu = shipped+measured.shipped, append(sent, measured.sent), append(cpu, measured.cpu)
+		shipped = shipped + measured.shipped
+		sent = append(sent, measured.sent)
+		cpu = append(cpu, measured.cpu)
 	}
 	return cost{shipped, load.Median(sent), load.Median(cpu)}, nil
 }

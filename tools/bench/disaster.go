@@ -129,7 +129,10 @@ func (d *drill) setUp(ctx context.Context) error {
 
 func (d *drill) command(ctx context.Context, script string, env ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", script)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = d.home, slices.Concat(d.env, env), os.Stderr, os.Stderr
+	cmd.Dir = d.home
+	cmd.Env = slices.Concat(d.env, env)
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
 	return cmd
 }
 

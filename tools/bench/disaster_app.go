@@ -152,7 +152,8 @@ func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c c
 	for _, h := range a.keys {
 		name := h.bucket.name + "/" + h.key
 		// The times of a backup are truncated to milliseconds.
-		lower, upper := countBefore(h.acknowledged, began), countBefore(h.sent, ended.Add(time.Millisecond))
+		lower := countBefore(h.acknowledged, began)
+		upper := countBefore(h.sent, ended.Add(time.Millisecond))
 		var allowed []string
 		for n := lower; n <= upper; n++ {
 			allowed = append(allowed, h.bucket.want(h.key, n))

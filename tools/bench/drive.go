@@ -91,7 +91,8 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 	contexts := make([][]byte, max(t.keys, len(b.contexts[t.bucket()])))
 	from := copy(contexts, b.contexts[t.bucket()])
 	b.contexts[t.bucket()] = contexts
-	value, size := t.values(), min(500, 1+1<<20/t.valueBytes)
+	value := t.values()
+	size := min(500, 1+1<<20/t.valueBytes)
 	return load.ForEach(ctx, (t.keys-from+size-1)/size, 4, func(ctx context.Context, batch int) error {
 		first := from + batch*size
 		ops := make([]client.Op, min(size, t.keys-first))
@@ -103,7 +104,8 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 		for try := 1; ; try++ {
 			results, err := c.Batch(ctx, t.bucket(), ops, nil)
 			for i, r := range results {
-				if err = cmp.Or(err, r.Err); r.Err == nil {
+				err = cmp.Or(err, r.Err)
+				if r.Err == nil {
 					contexts[first+i] = []byte(r.Written.Context)
 				}
 			}
@@ -158,8 +160,10 @@ func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Durat
 	if d <= 0 {
 		return trialResult{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
 	}
-	callers, value := make([]*rawClient, t.connections), t.values()
-	dial, head := new(net.Dialer).DialContext, t.query+" HTTP/1.1\r\nHost: bench\r\n"
+	callers := make([]*rawClient, t.connections)
+	value := t.values()
+	dial := new(net.Dialer).DialContext
+	head := t.query + " HTTP/1.1\r\nHost: bench\r\n"
 	if b.access.TLS != nil {
 		dial, head = (&tls.Dialer{Config: b.access.TLS}).DialContext, head+"Authorization: "+b.access.Authorization()+"\r\n"
 	}

@@ -33,7 +33,8 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		strict, agreed := standardTraffic(opUpdate), standardTraffic(opUpdate)
-		strict.query, agreed.mode = "?sloppy=false", "linearizable"
+		strict.query = "?sloppy=false"
+		agreed.mode = "linearizable"
 		if err := r.prepare(ctx, strict, b); err != nil {
 			return err
 		}
@@ -70,8 +71,10 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 	lab.Logf("measuring against etcd: %s", op)
 	var h2c http.Protocols
 	h2c.SetUnencryptedHTTP2(true)
-	http1, grpc := &http.Transport{MaxIdleConnsPerHost: t.connections}, &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
-	value, share := t.values(), t.keys/t.connections
+	http1 := &http.Transport{MaxIdleConnsPerHost: t.connections}
+	grpc := &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
+	value := t.values()
+	share := t.keys / t.connections
 	transports := []func(ctx context.Context, client int, key string) error{
 		func(ctx context.Context, i int, key string) error {
 			_, err := roundTrip(ctx, http1, http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
@@ -85,7 +88,8 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 		},
 	}
 	trials, err := alternate(r, len(transports), func(transport int) (trialResult, error) {
-		engine, began := load.Engine{Workers: t.connections, Duration: r.length}, time.Now()
+		engine := load.Engine{Workers: t.connections, Duration: r.length}
+		began := time.Now()
 		err := engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 			key := fmt.Sprint(s.Worker*t.keys/t.connections + rand.N(share))
 			if op == opInsert {
@@ -102,7 +106,8 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 	leaderRatio, overLeader := speedup(trials[0], trials[2])
 	b.note("%s via net/http: %.0f per second; etcd %.0f, ratio %s; etcd leader only %.0f, ratio %s", op,
 		medianOf(trials[0]).perSecond, medianOf(trials[1]).perSecond, text, medianOf(trials[2]).perSecond, overLeader)
-	if ratio = min(ratio, leaderRatio); ratio <= 1 {
+	ratio = min(ratio, leaderRatio)
+	if ratio <= 1 {
 		b.recordMiss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
 	}
 	return nil

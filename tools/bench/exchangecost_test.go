@@ -56,7 +56,9 @@ func BenchmarkExchangeCost(b *testing.B) {
 		if none*10 > some {
 			b.Fatalf("%v comparisons in a window that should have none, %v in the one before", none, some)
 		}
-		with, without, compared = append(with, on), append(without, off), compared+some
+		with = append(with, on)
+		without = append(without, off)
+		compared = compared + some
 	}
 	if len(with) < costMinPairs {
 		b.Logf("%d pairs of windows are too few: use -benchtime %dx or more", len(with), costMinPairs)

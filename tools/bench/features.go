@@ -76,7 +76,8 @@ func (f *feature) record(err error) {
 }
 
 func (f *feature) endStall() {
-	f.longestStall, f.lastSuccess = max(f.longestStall, time.Since(f.lastSuccess)), time.Now()
+	f.longestStall = max(f.longestStall, time.Since(f.lastSuccess))
+	f.lastSuccess = time.Now()
 }
 
 // randomBytes returns n incompressible bytes.
@@ -161,7 +162,8 @@ func (l *featureLoad) checkProgress() {
 // between the sites.
 func (l *featureLoad) compareSites(ctx context.Context) {
 	ended := time.Now()
-	if err := l.awaitLinks(ctx, "up to date", func(link client.Link) bool { return link.Through.After(ended) }); err != nil {
+	err := l.awaitLinks(ctx, "up to date", func(link client.Link) bool { return link.Through.After(ended) })
+	if err != nil {
 		l.recordMiss("%v", err)
 	} else {
 		l.note("the links caught up in %v", time.Since(ended).Round(time.Second))

@@ -32,7 +32,8 @@ func TestFeatureThatStallsMissesItsGoal(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), tc.length)
 			defer cancel()
 			l.run(ctx)
-			if l.checkProgress(); len(l.missed) != tc.misses {
+			l.checkProgress()
+			if len(l.missed) != tc.misses {
 				t.Errorf("a feature that fails %s: got the misses %q, want %d", tc.name, l.missed, tc.misses)
 			}
 		})

@@ -219,7 +219,8 @@ func (g *growBench) checkBalance(ctx context.Context) error {
 	}
 	slices.Sort(shares)
 	even := float64(sum) / float64(len(shares))
-	smallest, largest := float64(shares[0])/even, float64(shares[len(shares)-1])/even
+	smallest := float64(shares[0]) / even
+	largest := float64(shares[len(shares)-1]) / even
 	g.note("balance of %d nodes: %.2f to %.2f of an even share of the partitions", len(shares), smallest, largest)
 	if smallest < minShare || largest > maxShare {
 		g.recordMiss("shares of %.2f to %.2f, wanted %.2f to %.2f", smallest, largest, minShare, maxShare)
@@ -234,7 +235,8 @@ func (g *growBench) shrink(ctx context.Context) error {
 	return g.change(ctx, "n4 and n5 leave, n4 is killed half-way", true, func(ctx context.Context) error {
 		errs := make(chan error, 2)
 		for _, i := range []int{4, 5} {
-			if _, err := lab.Do(ctx, http.MethodPost, g.endpoint(1)+"/v1/cluster/leave", fmt.Sprintf(`{"node":"n%d"}`, i)); err != nil {
+			_, err := lab.Do(ctx, http.MethodPost, g.endpoint(1)+"/v1/cluster/leave", fmt.Sprintf(`{"node":"n%d"}`, i))
+			if err != nil {
 				return err
 			}
 		}
@@ -363,7 +365,8 @@ func (g *growBench) awaitInSync(ctx context.Context, first, last int) error {
 				if m.State == "removed" {
 					continue
 				}
-				if present++; m.State != "active" || m.Pending > 0 || !m.Alive {
+				present++
+				if m.State != "active" || m.Pending > 0 || !m.Alive {
 					return fmt.Errorf("%s is %s, %d partitions pending", m.Name, m.State, m.Pending)
 				}
 			}
@@ -453,7 +456,8 @@ type pairs struct {
 // has enough measurements, no partition is pending, or ctx is done. It resumes transfers before it
 // returns.
 func (g *growBench) measurePairs(ctx context.Context, name string, nodes int) (p pairs, err error) {
-	if p.name = name; g.trialCount == 0 {
+	p.name = name
+	if g.trialCount == 0 {
 		return p, nil
 	}
 	defer func() {

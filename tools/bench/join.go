@@ -32,9 +32,11 @@ func join(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := other.install(ctx, *with); err != nil {
 			return fmt.Errorf("building %s: %w", *with, err)
 		}
-		rates, settings := joinRates, []string{"STARLING_DURABILITY=sync"}
+		rates := joinRates
+		settings := []string{"STARLING_DURABILITY=sync"}
 		if *unthrottled {
-			rates, settings = rates[:1], append(settings, "STARLING_TRANSFER_BYTES_PER_SECOND=64GiB")
+			rates = rates[:1]
+			settings = append(settings, "STARLING_TRANSFER_BYTES_PER_SECOND=64GiB")
 		}
 		t := standardTraffic(opMixed)
 		t.keys = *keys
@@ -56,7 +58,9 @@ func join(b *bench, f *flag.FlagSet) func(context.Context) error {
 		for i, joins := range trials {
 			var seconds, cpu, p99 []float64
 			for _, j := range joins {
-				seconds, cpu, p99 = append(seconds, j.seconds), append(cpu, j.cpuSeconds), append(p99, j.p99)
+				seconds = append(seconds, j.seconds)
+				cpu = append(cpu, j.cpuSeconds)
+				p99 = append(p99, j.p99)
 			}
 			medians[i] = joinResult{load.Median(seconds), load.Median(cpu), load.Median(p99)}
 			b.row("%.0f\t%s\t%s\t%s\t%s\t", rates[i], []string{"this tree", *with}[buildOf(i)], formatQuartiles(seconds, 1), formatQuartiles(cpu, 1), formatQuartiles(p99, 0))
@@ -111,7 +115,8 @@ func (j *joinTemplate) create(ctx context.Context, settings []string) error {
 // startCopy starts three nodes on a copy of the template, and waits until they are idle.
 func (j *joinTemplate) startCopy(ctx context.Context) error {
 	// Without the sync, the kernel would write the copy to disk during the trial.
-	if out, err := exec.CommandContext(ctx, "sh", "-c", `cp -R "$1" "$2" && sync`, "sh", j.templateDir(), j.nodesDir()).CombinedOutput(); err != nil {
+	out, err := exec.CommandContext(ctx, "sh", "-c", `cp -R "$1" "$2" && sync`, "sh", j.templateDir(), j.nodesDir()).CombinedOutput()
+	if err != nil {
 		return fmt.Errorf("copying the data directories: %w: %s", err, out)
 	}
 	contexts := make([][]byte, len(j.fillContexts))

@@ -35,7 +35,8 @@ func linearizable(b *bench, f *flag.FlagSet) func(context.Context) error {
 		b.row("RUN\tSECONDS\tFAULTS\tDONE\tREFUSED\tSETTLED BY A RETRY\tUNKNOWN\tFAILED\tVIOLATIONS\t")
 		for run := 1; run <= *runs; run++ {
 			lab.Logf("run %d of %d", run, *runs)
-			if err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.report) }); err != nil {
+			err := withTrial(ctx, uint64(run), func(t *trial) error { return t.history(ctx, &b.report) })
+			if err != nil {
 				return err
 			}
 		}
@@ -86,7 +87,8 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	users.Go(func() { h.RunClients(working, 10, t.seed) })
 	faults, err := t.injectFaults(ctx)
 	stop()
-	if users.Wait(); err != nil {
+	users.Wait()
+	if err != nil {
 		return err
 	}
 	h.Finish(ctx)
@@ -203,7 +205,8 @@ func (t *trial) create(ctx context.Context, path, me string, unknown *atomic.Int
 	defer cancel()
 	err := lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
 		a := clients.Send(ctx, t.http, clients.Request{Method: http.MethodPut, URL: t.anyNode() + path, Body: me, Header: []string{"If-None-Match", "*", "Idempotency-Key", me}})
-		if won = a.Status == http.StatusNoContent; won || a.Status == http.StatusPreconditionFailed {
+		won = a.Status == http.StatusNoContent
+		if won || a.Status == http.StatusPreconditionFailed {
 			return nil
 		}
 		if linear.MaybeApplied(a) {

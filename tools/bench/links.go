@@ -115,7 +115,8 @@ func (p *sitePair) countDifferences(ctx context.Context, bucket string) (differe
 		if v, err = p.sites[0].VerifyLink(ctx, bucket, v.Cursor); err != nil {
 			return 0, fmt.Errorf("verify the link of bucket %s: %w", bucket, err)
 		}
-		if differences += len(v.Differences); v.Cursor == "" {
+		differences += len(v.Differences)
+		if v.Cursor == "" {
 			return differences, nil
 		}
 	}
@@ -152,14 +153,17 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 	lab.Logf("writing %d keys a second for %v", linkRate, length)
 	var mu sync.Mutex
 	writes := make([]timedWrite, int(linkRate*length.Seconds()))
-	remaining, allReadable := len(writes), make(chan struct{})
+	remaining := len(writes)
+	allReadable := make(chan struct{})
 	for site, c := range p.sites {
 		stop, err := followFromNow(ctx, c, linkedBucket, func(e client.FeedEvent) {
 			mu.Lock()
 			defer mu.Unlock()
-			if i, err := strconv.Atoi(strings.TrimPrefix(e.Key, "key-")); err == nil && i%2 != site && writes[i].readable.IsZero() {
+			i, err := strconv.Atoi(strings.TrimPrefix(e.Key, "key-"))
+			if err == nil && i%2 != site && writes[i].readable.IsZero() {
 				writes[i].readable = time.Now()
-				if remaining--; remaining == 0 {
+				remaining--
+				if remaining == 0 {
 					close(allReadable)
 				}
 			}
@@ -175,7 +179,9 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 	}
 	engine := load.Engine{Workers: 64, Rate: linkRate, Limit: len(writes)}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
-		c, key, value := p.sites[s.Index%2], fmt.Sprintf("key-%08d", s.Index), make([]byte, linkValueBytes)
+		c := p.sites[s.Index%2]
+		key := fmt.Sprintf("key-%08d", s.Index)
+		value := make([]byte, linkValueBytes)
 		_, _ = rand.Read(value) // rand.Read never fails.
 		_, err := c.Put(ctx, linkedBucket, key, value, nil)
 		acknowledged := time.Now()
@@ -239,7 +245,8 @@ func (m *cartModel) edit(ctx context.Context, c *client.Client, site, cart int, 
 	ops := []client.MapOp{client.AddToSet("/items", item), client.Increment("/edits", 1)}
 	m.mu.Lock()
 	if own := m.removable[cart][site]; len(own) > 0 && mathrand.N(2) == 0 {
-		ops, m.removable[cart][site] = append(ops, client.RemoveFromSet("/items", own[0])), own[1:]
+		ops = append(ops, client.RemoveFromSet("/items", own[0]))
+		m.removable[cart][site] = own[1:]
 		delete(m.items[cart], own[0])
 	}
 	m.mu.Unlock()
@@ -264,7 +271,8 @@ func (m *cartModel) countWrong(ctx context.Context, c *client.Client) (wrong int
 		if err != nil {
 			return 0, err
 		}
-		if slices.Sort(got.Items); got.Edits != m.edits[cart] || !slices.Equal(got.Items, slices.Sorted(maps.Keys(m.items[cart]))) {
+		slices.Sort(got.Items)
+		if got.Edits != m.edits[cart] || !slices.Equal(got.Items, slices.Sorted(maps.Keys(m.items[cart]))) {
 			wrong++
 		}
 	}
@@ -302,7 +310,8 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 	}
 	var requests, failures atomic.Int64
 	count := func(err error) {
-		if requests.Add(1); err != nil && failures.Add(1) <= maxShown {
+		requests.Add(1)
+		if err != nil && failures.Add(1) <= maxShown {
 			lab.Logf("%v", err)
 		}
 	}

@@ -27,7 +27,8 @@ func mapCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.prepare(ctx, puts, b); err != nil {
 			return err
 		}
-		if _, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/"+maps.bucket(), `{"conflicts":"map"}`); err != nil {
+		_, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/"+maps.bucket(), `{"conflicts":"map"}`)
+		if err != nil {
 			return err
 		}
 		if err := b.fill(ctx, maps); err != nil {

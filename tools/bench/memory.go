@@ -178,7 +178,8 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 		_ = engine.Run(loading, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
 			c := &workers[s.Worker]
 			err := c.request(loading, c.key)
-			if c.key += clients; c.key >= len(r.keys) {
+			c.key += clients
+			if c.key >= len(r.keys) {
 				c.key = s.Worker
 			}
 			if err != nil {
@@ -305,7 +306,8 @@ func (c *memoryClient) request(ctx context.Context, key int) error {
 
 // sendHTTP writes a key, or reads it if header is nil. sendRedis does the same over Redis.
 func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byte) error {
-	method, body := http.MethodGet, io.Reader(nil)
+	method := http.MethodGet
+	body := io.Reader(nil)
 	if header != nil {
 		method, body = http.MethodPut, io.MultiReader(bytes.NewReader(header), bytes.NewReader(rest))
 	}

@@ -190,11 +190,13 @@ func (m *mirrorBench) apply(e client.FeedEvent) error {
 		if err != nil || version < m.newest[e.Key] {
 			return fmt.Errorf("key %s was delivered as %q after version %d", e.Key, e.Value.Data, m.newest[e.Key])
 		}
-		m.values[e.Key], m.newest[e.Key] = version, version
+		m.values[e.Key] = version
+		m.newest[e.Key] = version
 	default:
 		return nil
 	}
-	if m.events++; strings.HasPrefix(e.Key, "idle-") {
+	m.events++
+	if strings.HasPrefix(e.Key, "idle-") {
 		m.idleEvents++
 	}
 	return nil
@@ -246,8 +248,13 @@ func (m *mirrorBench) check(ctx context.Context, c *client.Client, step string, 
 		return err
 	}
 	m.mu.Lock()
-	mirror, events, idleEvents, reconnects := maps.Clone(m.values), m.events, m.idleEvents, m.reconnects
-	m.events, m.idleEvents, m.reconnects = 0, 0, 0
+	mirror := maps.Clone(m.values)
+	events := m.events
+	idleEvents := m.idleEvents
+	reconnects := m.reconnects
+	m.events = 0
+	m.idleEvents = 0
+	m.reconnects = 0
 	m.mu.Unlock()
 	keys, different := 0, 0
 	for key, err := range c.Keys(ctx, mirrorBucket, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings}) {
@@ -263,7 +270,8 @@ func (m *mirrorBench) check(ctx context.Context, c *client.Client, step string, 
 	if step != "snapshot" && idleEvents > 0 {
 		m.recordMiss("%s: %d keys were delivered although they have not changed", step, idleEvents)
 	}
-	if different += len(mirror); different > 0 {
+	different += len(mirror)
+	if different > 0 {
 		m.recordMiss("%s: %d keys differ between the mirror and the bucket", step, different)
 	}
 	m.row("%s\t%.0f\t%d\t%d\t%d\t%d\t%d\t", step, took.Seconds(), keys, different, events, idleEvents, reconnects)

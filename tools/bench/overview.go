@@ -120,7 +120,8 @@ func measureOverviewRow(ctx context.Context, r *rounds, w workload, clusters []*
 		var rates []float64
 		var count float64
 		for _, t := range trials[i] {
-			rates, count = append(rates, t.perSecond), count+t.operations
+			rates = append(rates, t.perSecond)
+			count = count + t.operations
 		}
 		row.results[i] = overviewResult{
 			trialResult: medianOf(trials[i]), throughput: formatQuartiles(rates, 0),

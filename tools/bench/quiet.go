@@ -112,7 +112,8 @@ func (q *quietDay) observeIdle(ctx context.Context) bool {
 	}
 	for sleep.For(idleCtx, 7*time.Second) == nil {
 		if doc, err := q.client.Convergence(idleCtx, client.NoPairs); err == nil {
-			if q.polls++; doc.Converged {
+			q.polls++
+			if doc.Converged {
 				q.converged++
 			}
 		}
@@ -144,7 +145,8 @@ func (q *quietDay) checkAlarms(ctx context.Context) error {
 	} {
 		var doc struct{ Data struct{ Result []any } }
 		query := fmt.Sprintf("sum by (alertname, finding, subject) (count_over_time(%s[%.0fs]))", c.series, time.Since(q.began).Seconds())
-		if err := lab.GetJSON(ctx, fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc); err != nil {
+		err := lab.GetJSON(ctx, fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc)
+		if err != nil {
 			return err
 		}
 		q.checkGoal(len(doc.Data.Result) > 0 == c.wanted, c.description, map[bool]string{true: "some", false: "none"}[c.wanted], "%v", doc.Data.Result)

@@ -88,7 +88,9 @@ func (b *bench) compareVariants(r *rounds, variants []variant) error {
 		return err
 	}
 	for i, v := range variants {
-		m, cpu, ratio := medianOf(trials[i]), "", ""
+		m := medianOf(trials[i])
+		cpu := ""
+		ratio := ""
 		if m.cpuMicros > 0 {
 			cpu = fmt.Sprintf("%.0f", m.cpuMicros)
 		}

@@ -55,7 +55,8 @@ func (r *report) checkGoal(reached bool, description, goal, format string, args 
 		r.alignLeft = true
 		r.row("WHAT\tMEASURED\tGOAL\t")
 	}
-	measured, result := fmt.Sprintf(format, args...), ""
+	measured := fmt.Sprintf(format, args...)
+	result := ""
 	switch {
 	case !reached:
 		result = "MISS"

@@ -37,7 +37,8 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 		for _, n := range []int{16, 1 << 10, 32 << 10, 1 << 20} {
 			bySize = append(bySize, traffic{keys: min(t.keys, 128<<20/n), connections: t.connections, valueBytes: n})
 		}
-		if err := b.measureEach(ctx, r, byConnections, func(t traffic) string { return fmt.Sprint("connections: ", t.connections) }); err != nil {
+		err := b.measureEach(ctx, r, byConnections, func(t traffic) string { return fmt.Sprint("connections: ", t.connections) })
+		if err != nil {
 			return err
 		}
 		return b.measureEach(ctx, r, bySize, func(t traffic) string { return fmt.Sprint("bytes: ", t.valueBytes) })
@@ -47,7 +48,8 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 // scaleKeys grows a second cluster in steps, and at each step compares it with the small cluster b
 // in alternating trials.
 func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, maxKeys int) error {
-	large, many := b.newSideCluster(), few
+	large := b.newSideCluster()
+	many := few
 	if err := r.prepare(ctx, few, b, large); err != nil {
 		return err
 	}
@@ -94,7 +96,8 @@ func (b *bench) awaitCompactions(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if quiet++; r.sum("starling_store_compactions_running") > 0 {
+		quiet++
+		if r.sum("starling_store_compactions_running") > 0 {
 			quiet = 0
 		}
 	}

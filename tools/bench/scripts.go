@@ -76,7 +76,8 @@ func (b *bench) repeatCommand(ctx context.Context, conns []*load.RedisConn, comm
 		return result, err
 	}
 	var count atomic.Int64
-	start, keyIndex := time.Now(), slices.Index(command, "KEY")
+	start := time.Now()
+	keyIndex := slices.Index(command, "KEY")
 	err = load.ForEach(ctx, len(conns), len(conns), func(ctx context.Context, i int) (err error) {
 		for args := slices.Clone(command); err == nil && ctx.Err() == nil && time.Since(start) < d; count.Add(1) {
 			args[keyIndex] = fmt.Sprint("rate:", rand.IntN(scriptKeys))

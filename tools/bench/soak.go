@@ -209,7 +209,8 @@ func (s *soakBench) injectFaults(ctx, loaded context.Context) error {
 		{"left, and a new one joined", fault.Leave, 0},
 	}
 	for round := 0; sleep.For(loaded, s.interval) == nil; round++ {
-		step, node := steps[round%len(steps)], 1+round%len(s.Endpoints)
+		step := steps[round%len(steps)]
+		node := 1 + round%len(s.Endpoints)
 		began := time.Now()
 		if err := s.Hold(ctx, lab.Fault{Kind: step.kind, Nodes: []int{node}}, step.down); err != nil {
 			return err
@@ -393,7 +394,8 @@ func (s *soakBench) samplesBetween(m int, from, until float64) []float64 {
 // findGrowth describes each resource whose use kept growing under constant load.
 func (s *soakBench) findGrowth() (missed []string) {
 	for m, resource := range resources {
-		early, late := load.Median(s.samplesBetween(m, 0.25, 0.5)), load.Median(s.samplesBetween(m, 0.75, 1))
+		early := load.Median(s.samplesBetween(m, 0.25, 0.5))
+		late := load.Median(s.samplesBetween(m, 0.75, 1))
 		if late > early*resource.growth+resource.slack/2 {
 			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load", resource.name, early/resource.unit, late/resource.unit))
 		}

@@ -65,14 +65,16 @@ type session struct {
 
 func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 	a.mu.Lock()
-	id, previous := "", session{}
+	id := ""
+	previous := session{}
 	if len(a.known) > rng.IntN(sessions) {
 		for id, previous = range a.known { // pick an arbitrary session
 			break
 		}
 		delete(a.known, id)
 	}
-	if a.next++; id == "" {
+	a.next++
+	if id == "" {
 		id = fmt.Sprintf("%p/%d", a, a.next)
 	}
 	a.mu.Unlock()
@@ -97,7 +99,8 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 		number := updated.puts.Begin()
 		updated.expires = time.Now().Add(sessionTTL)
 		value := strconv.Itoa(number) + strings.Repeat(".", 200)
-		if _, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{Consistency: strict, TTL: sessionTTL}); err != nil {
+		_, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{Consistency: strict, TTL: sessionTTL})
+		if err != nil {
 			return err // the outcome is unknown, so stop tracking the session
 		}
 		updated.puts.Ack(number, "")
@@ -123,7 +126,8 @@ func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
 	name := func(n int) string { return fmt.Sprintf("%d/%d", kind, n) }
 	a.mu.Lock()
 	a.next++
-	old, item := "", strconv.Itoa(a.next)
+	old := ""
+	item := strconv.Itoa(a.next)
 	if n := a.carts[kind]; len(a.items[name(n)]) >= cartItems {
 		a.carts[kind]++
 		old = name(n - 1) // no worker uses that cart any more

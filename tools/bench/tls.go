@@ -20,7 +20,8 @@ import (
 func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 21)
 	return func(ctx context.Context) error {
-		secure, warm := b.newSideCluster(), standardTraffic(opUpdate)
+		secure := b.newSideCluster()
+		warm := standardTraffic(opUpdate)
 		stop, err := secure.startSecureNodes(ctx)
 		defer stop()
 		if err != nil {
@@ -99,7 +100,8 @@ func (b *bench) getToken(ctx context.Context) error {
 	}
 	defer admin.Close()
 	for _, e := range b.Endpoints {
-		if err := lab.Until(ctx, time.Second/4, func(ctx context.Context) error { _, err := admin.Ready(ctx, e); return err }); err != nil {
+		err := lab.Until(ctx, time.Second/4, func(ctx context.Context) error { _, err := admin.Ready(ctx, e); return err })
+		if err != nil {
 			return err
 		}
 	}

@@ -111,7 +111,8 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 	rate := f.Float64("rate", 0, "requests per second, for comparing latencies; 0 means unlimited")
 	r := defineRounds(f, 15)
 	return func(ctx context.Context) error {
-		names, clusters := strings.Split("this tree,"+*others, ","), []*bench{b}
+		names := strings.Split("this tree,"+*others, ",")
+		clusters := []*bench{b}
 		for _, name := range names[1:] {
 			other := b.newSideCluster()
 			if err := other.install(ctx, name); err != nil {

@@ -104,7 +104,9 @@ func (w *waitBench) measure(ctx context.Context, c *client.Client, keys int) err
 		return 100 * (s.after[node].Sum(cpuSeconds) - s.before[node].Sum(cpuSeconds)) / s.took.Seconds()
 	}
 	mib := func(s span) float64 { return s.after[0].Sum("process_resident_memory_bytes") / (1 << 20) }
-	held, cpu, memory := busy.after[0].Sum("starling_http_waiting_requests"), percent(busy, 0)-percent(idle, 0), mib(busy)-mib(idle)
+	held := busy.after[0].Sum("starling_http_waiting_requests")
+	cpu := percent(busy, 0) - percent(idle, 0)
+	memory := mib(busy) - mib(idle)
 	w.checkGoal(held >= 0.99*float64(w.requests) && len(changes) == 0, name+": waiting", "all", "%.0f", held)
 	w.checkGoal(cpu < goalWaitCPUPercent, name+": % of a core added on n1", fmt.Sprint("< ", goalWaitCPUPercent), "%.1f (%.1f in total)", cpu, percent(busy, 0))
 	w.checkGoal(memory < goalWaitMiB, name+": MiB added on n1", fmt.Sprint("< ", goalWaitMiB), "%.0f (%.0f in total)", memory, mib(busy))

@@ -110,7 +110,8 @@ var (
 
 func declare(kind Kind, description string, spec Spec) Kind {
 	spec.Description = description
-	all, specs[kind] = append(all, kind), spec
+	all = append(all, kind)
+	specs[kind] = spec
 	return kind
 }
 

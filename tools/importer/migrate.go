@@ -132,7 +132,8 @@ func (c *copier) buffer(ctx context.Context, r source.Record) error {
 	for _, v := range r.Values {
 		c.size += len(v.Data)
 	}
-	if c.records++; c.records == batchRecords || c.size >= batchBytes {
+	c.records++
+	if c.records == batchRecords || c.size >= batchBytes {
 		c.flush(ctx)
 	}
 	return nil
@@ -158,10 +159,12 @@ func (c *copier) addToReport(r source.Record, count *int64) error {
 	for _, note := range r.Notes {
 		i := slices.IndexFunc(c.report.Notes, func(n *NoteCount) bool { return n.Outcome == note.Outcome && n.Reason == note.Reason })
 		if i < 0 {
-			i, c.report.Notes = len(c.report.Notes), append(c.report.Notes, &NoteCount{Outcome: note.Outcome, Reason: note.Reason})
+			i = len(c.report.Notes)
+			c.report.Notes = append(c.report.Notes, &NoteCount{Outcome: note.Outcome, Reason: note.Reason})
 		}
 		n := c.report.Notes[i]
-		if n.Count++; n.Count <= maxExamples {
+		n.Count++
+		if n.Count <= maxExamples {
 			n.Examples = append(n.Examples, example(r, note))
 		}
 	}
@@ -218,7 +221,8 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) err
 	for _, err := range c.Client.Keys(ctx, b.Name, &client.KeysOptions{Limit: 1}) {
 		return err
 	}
-	if b.Properties.Conflicts = mode; c.DryRun {
+	b.Properties.Conflicts = mode
+	if c.DryRun {
 		return nil
 	}
 	declared, err := c.Client.CreateBucket(ctx, b.Name, client.BucketProperties{Conflicts: mode})

@@ -212,7 +212,8 @@ func (r *Replacer) read(ctx context.Context, keys []*replacement) error {
 			k.stored = nil
 			denied++
 		} else {
-			k.stored, k.result.Err = &held[i], cmp.Or(k.result.Err, errs[i])
+			k.stored = &held[i]
+			k.result.Err = cmp.Or(k.result.Err, errs[i])
 		}
 	}
 	if denied > 0 && denied == len(keys) {

@@ -57,7 +57,8 @@ func (c *copier) write(ctx context.Context, t *target, records []source.Record) 
 		case len(rejected) == sent:
 			r.Values, r.Notes = nil, rejected
 		default:
-			count, r.Notes = &t.Written, append(r.Notes, rejected...)
+			count = &t.Written
+			r.Notes = append(r.Notes, rejected...)
 			if len(existing[i].Siblings) > 0 {
 				r.Note(source.Replaced, "the key had another value or expiry", "")
 			}
@@ -92,7 +93,8 @@ func (c *copier) read(ctx context.Context, t *target, records []source.Record) (
 // on a single replica.
 func enableWriteBack(reads *client.BatchOptions, writes client.Consistency) {
 	reads.WriteBack = cmp.Or(writes.Level, client.Quorum)
-	reads.Consistency.W, reads.Consistency.PW = writes.W, writes.PW
+	reads.Consistency.W = writes.W
+	reads.Consistency.PW = writes.PW
 }
 
 // read returns the current context and siblings of each key, or the reason why the key could not be
@@ -102,9 +104,11 @@ func (t *target) read(ctx context.Context, c *client.Client, keys []string, o cl
 	for i, key := range keys {
 		gets[i] = client.Op{Kind: client.OpGet, Key: key}
 	}
-	o.Resolve, o.Typed = client.LatestModified, t.Mode == "map"
+	o.Resolve = client.LatestModified
+	o.Typed = t.Mode == "map"
 	results, err := c.Batch(ctx, t.Name, gets, &o)
-	held, errs = make([]client.Value, len(results)), make([]error, len(results))
+	held = make([]client.Value, len(results))
+	errs = make([]error, len(results))
 	for i, r := range results {
 		var absent *client.NotFoundError
 		switch v := r.Value; {
@@ -129,7 +133,8 @@ func (t *target) adapt(r *source.Record, now time.Time) {
 	case !r.Expires.IsZero() && !r.Expires.After(now):
 		r.Drop(source.Skipped, "it has expired", "")
 	case r.TTL > maxTTL || r.Expires.After(now.Add(maxTTL)):
-		r.Expires, r.TTL = time.Time{}, maxTTL
+		r.Expires = time.Time{}
+		r.TTL = maxTTL
 		r.Note(source.Changed, "its TTL was reduced to ten years", "")
 	case r.Expires.IsZero() && r.TTL == 0 && t.properties.TTL > 0:
 		r.TTL = t.properties.TTL
@@ -192,7 +197,8 @@ func (t *target) sameValue(v source.Value, s client.Sibling) bool {
 		if json.Unmarshal(s.Data, &held) != nil {
 			return false
 		}
-		s.Data, s.ContentType = held.Value, "application/json"
+		s.Data = held.Value
+		s.ContentType = "application/json"
 	}
 	v = t.normalize(v)
 	return bytes.Equal(v.Data, s.Data) && v.ContentType == s.ContentType && maps.Equal(v.Meta, s.Meta)
@@ -248,7 +254,10 @@ func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (rejectio
 		return rejections, nil
 	}
 	o := c.Batch
-	o.Consistency.Level, o.Consistency.Strict, o.Consistency.Sloppy = cmp.Or(o.Consistency.Level, "quorum"), true, false // see read
+	// see read
+	o.Consistency.Level = cmp.Or(o.Consistency.Level, "quorum")
+	o.Consistency.Strict = true
+	o.Consistency.Sloppy = false
 	for len(ops) > 0 {
 		n := batchLen(ops)
 		results, err := c.Client.Batch(ctx, t.Name, ops[:n], &o)

@@ -191,7 +191,8 @@ func seriesName(series model.Metric) string {
 	}
 
 	name := string(series[model.MetricNameLabel])
-	if labels = append(labels, last...); len(labels) == 0 {
+	labels = append(labels, last...)
+	if len(labels) == 0 {
 		return name
 	}
 	return name + "{" + strings.Join(labels, ",") + "}"

@@ -155,7 +155,8 @@ func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.D
 		if err != nil {
 			return err
 		}
-		if last = check; len(check.Findings) > 0 {
+		last = check
+		if len(check.Findings) > 0 {
 			return errMissing
 		}
 		return nil

@@ -23,7 +23,8 @@ func TestMissedGoals(t *testing.T) {
 	} {
 		r := FaultResult{Check: load.Check{Findings: tt.findings}, Windows: []Window{
 			window("healthy", 3000, 0), window("onset", 3000, tt.onset), window("then", 3000, tt.then), window("repaired", 3000, tt.repaired)}}
-		if got := strings.Join(r.missedGoals(), "; "); (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
+		got := strings.Join(r.missedGoals(), "; ")
+		if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 			t.Errorf("%+v: %q", tt, got)
 		}
 	}

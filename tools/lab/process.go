@@ -33,14 +33,17 @@ type process struct {
 // call runs a command of cluster.sh on a scratch cluster. It supports the commands that change
 // nodes, and "endpoints".
 func (s *scratch) call(ctx context.Context, settings []string, args ...string) (string, error) {
-	verb, i, limit := args[0], 0, commandTimeout
+	verb := args[0]
+	i := 0
+	limit := commandTimeout
 	if verb == "leave" {
 		limit = leaveTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if verb != "add" && verb != "endpoints" {
-		if i, _ = strconv.Atoi(args[len(args)-1]); i < 1 || i > MaxNodes {
+		i, _ = strconv.Atoi(args[len(args)-1])
+		if i < 1 || i > MaxNodes {
 			return "", fmt.Errorf("%s needs a number from 1 to %d", verb, MaxNodes)
 		}
 	}
@@ -51,7 +54,8 @@ func (s *scratch) call(ctx context.Context, settings []string, args ...string) (
 	case "endpoints":
 		return strings.Join(s.endpoints(), "\n") + "\n", nil
 	case "add":
-		if i = slices.Max(append(s.members(), 0)) + 1; i > MaxNodes {
+		i = slices.Max(append(s.members(), 0)) + 1
+		if i > MaxNodes {
 			return "", fmt.Errorf("there are %d nodes already", MaxNodes)
 		}
 		return s.endpoint(i) + "\n", s.start(ctx, i, settings)
@@ -203,7 +207,10 @@ func (s *scratch) launch(i int, settings []string) (*process, error) {
 		return nil, err
 	}
 	defer log.Close()
-	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = slices.Concat(s.env, settings), log, log, detached
+	cmd.Env = slices.Concat(s.env, settings)
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = detached
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}

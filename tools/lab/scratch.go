@@ -66,7 +66,8 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 	if s.base, err = s.reservePorts(); err != nil {
 		return nil, err
 	}
-	if s.dir, err = safefile.InTempDir(func(dir string) (string, error) { return os.MkdirTemp(dir, scratchPrefix) }); err != nil {
+	s.dir, err = safefile.InTempDir(func(dir string) (string, error) { return os.MkdirTemp(dir, scratchPrefix) })
+	if err != nil {
 		return nil, err
 	}
 	if err := s.startJanitor(); err != nil {

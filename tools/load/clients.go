@@ -469,7 +469,8 @@ func numbersOf(key string, values []string, size int) ([]int, error) {
 	numbers := make([]int, len(values))
 	for i, v := range values {
 		rest, ok := strings.CutPrefix(v, key+" put ")
-		if _, err := fmt.Sscanf(rest, "%d", &numbers[i]); !ok || err != nil || v != string(valueOf(key, numbers[i], size)) {
+		_, err := fmt.Sscanf(rest, "%d", &numbers[i])
+		if !ok || err != nil || v != string(valueOf(key, numbers[i], size)) {
 			return nil, fmt.Errorf("read a value that was never written: %.80q", v)
 		}
 	}

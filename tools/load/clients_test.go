@@ -227,7 +227,8 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 	}))
 	c := newClients(t, ClientOptions{Endpoints: []string{endpoint}, Clients: 4, KeysPerClient: 4, Rate: rate, Timeout: time.Minute})
 	trace := c.runFor(t, all.handled(rate))
-	first, last := trace.Requests[0].Start, time.Duration(0)
+	first := trace.Requests[0].Start
+	last := time.Duration(0)
 	late := 0
 	for _, r := range trace.Requests {
 		if r.Failed {
@@ -236,7 +237,8 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 		if r.Took > stall/2 {
 			late++
 		}
-		first, last = min(first, r.Start), max(last, r.Start)
+		first = min(first, r.Start)
+		last = max(last, r.Start)
 	}
 	if want := 1 + int((last-first+time.Microsecond).Seconds()*rate); len(trace.Requests) != want {
 		t.Errorf("%d requests in %v, want %d", len(trace.Requests), last-first, want)
@@ -392,7 +394,8 @@ func TestRejectedPutsAreBounded(t *testing.T) {
 
 func TestValuesEncodePutNumber(t *testing.T) {
 	value := func(n int) string { return string(valueOf("k", n, 100)) }
-	if numbers, err := numbersOf("k", []string{value(12), value(7)}, 100); err != nil || !slices.Equal(numbers, []int{7, 12}) {
+	numbers, err := numbersOf("k", []string{value(12), value(7)}, 100)
+	if err != nil || !slices.Equal(numbers, []int{7, 12}) {
 		t.Errorf("%v, %v", numbers, err)
 	}
 	for _, v := range []string{"", "k put", "k put x ", "j put 1 .", "k put 1", value(1) + ".", value(1)[:99], value(1)[:99] + "x", " " + value(1)} {

@@ -160,7 +160,8 @@ func (c *Comparison) round(ctx context.Context, o *CompareOptions, i int, echo, 
 	if r.EchoPut == 0 || r.EchoGet == 0 {
 		return r, fmt.Errorf("load: no request to the echo server succeeded: %s", c.FirstError)
 	}
-	r.PutRatio, r.GetRatio = r.StorePut/r.EchoPut, r.StoreGet/r.EchoGet
+	r.PutRatio = r.StorePut / r.EchoPut
+	r.GetRatio = r.StoreGet / r.EchoGet
 	return r, nil
 }
 
@@ -181,7 +182,8 @@ func (c *Comparison) conclude() {
 		PutRatio: column(func(r Round) float64 { return r.PutRatio }),
 		GetRatio: column(func(r Round) float64 { return r.GetRatio }),
 	}
-	c.PutPass, c.GetPass = c.Median.PutRatio >= c.PutGoal, c.Median.GetRatio >= c.GetGoal
+	c.PutPass = c.Median.PutRatio >= c.PutGoal
+	c.GetPass = c.Median.GetRatio >= c.GetGoal
 	c.Pass = c.PutPass && c.GetPass && c.Errors == 0
 }
 

@@ -64,11 +64,13 @@ func TestConclude(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	c.Errors = 1
-	if c.conclude(); c.Pass {
+	c.conclude()
+	if c.Pass {
 		t.Error("passed with errors")
 	}
 	c.Errors, c.PutGoal = 0, 0.071
-	if c.conclude(); c.Pass || c.PutPass {
+	c.conclude()
+	if c.Pass || c.PutPass {
 		t.Error("passed below the goal")
 	}
 }

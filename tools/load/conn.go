@@ -70,10 +70,13 @@ type reply struct {
 }
 
 func newConn(o *Options, first int, id string) (*conn, error) {
-	prefix, parse := "/v1/buckets/"+o.Target.Bucket+"/keys/user", o.Target.Access.Endpoint
+	prefix := "/v1/buckets/" + o.Target.Bucket + "/keys/user"
+	parse := o.Target.Access.Endpoint
 	var redis *redisLink
 	if o.Target.Redis {
-		prefix, parse, redis = "bench:user", o.Target.redisEndpoint, &redisLink{opts: o}
+		prefix = "bench:user"
+		parse = o.Target.redisEndpoint
+		redis = &redisLink{opts: o}
 	}
 	c := &conn{
 		transport: &http.Transport{
@@ -160,7 +163,8 @@ func (c *conn) doPut(record int, value []byte, token string) (reply, error) {
 	}
 	c.body.Reset(value)
 	c.body.closed.Store(false)
-	c.put.Body, c.put.ContentLength = c.body, int64(len(value))
+	c.put.Body = c.body
+	c.put.ContentLength = int64(len(value))
 	return c.do(c.put)
 }
 

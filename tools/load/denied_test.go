@@ -32,7 +32,8 @@ func TestFillStopsAtTheFirstDenial(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = l.Fill(t.Context(), nil)
-		if p, ok := errors.AsType[*starling.Problem](err); !ok || p.Status != 403 || !strings.Contains(p.Detail, "bucket bench") {
+		p, ok := errors.AsType[*starling.Problem](err)
+		if !ok || p.Status != 403 || !strings.Contains(p.Detail, "bucket bench") {
 			t.Errorf("after %q: %v", denial, err)
 		}
 		l.Close()

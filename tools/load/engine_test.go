@@ -13,7 +13,8 @@ import (
 // A server that stalls must not lower the number of operations that count as slow.
 func TestEngineCountsTheWaitBehindASlowOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e, late := Engine{Workers: 1, Rate: 100, Duration: time.Second}, 0
+		e := Engine{Workers: 1, Rate: 100, Duration: time.Second}
+		late := 0
 		err := e.Run(t.Context(), func(s Slot) (Outcome, error) {
 			if s.Index == 0 {
 				time.Sleep(500 * time.Millisecond)
@@ -59,7 +60,8 @@ func TestEngineBacksOffAndCounts(t *testing.T) {
 		var waits []float64
 		previous := time.Now()
 		err := e.Run(t.Context(), func(s Slot) (Outcome, error) {
-			waits, previous = append(waits, s.Start.Sub(previous).Seconds()), s.Start
+			waits = append(waits, s.Start.Sub(previous).Seconds())
+			previous = s.Start
 			return outcomes[s.Index], nil
 		})
 		if want := []float64{1, 11, 21, 1, 31, 1, 11}; err != nil || !slices.Equal(waits, want) {
@@ -102,7 +104,8 @@ func TestTheClosedLoopDoesNotAllocate(t *testing.T) {
 func TestForEach(t *testing.T) {
 	for _, n := range []int{0, 1, 100} {
 		calls := make([]atomic.Int64, n)
-		if err := ForEach(t.Context(), n, 4, func(_ context.Context, i int) error { calls[i].Add(1); return nil }); err != nil {
+		err := ForEach(t.Context(), n, 4, func(_ context.Context, i int) error { calls[i].Add(1); return nil })
+		if err != nil {
 			t.Error(err)
 		}
 		for i := range calls {

@@ -176,7 +176,8 @@ func (v *verifier) verifyClient(c *client) error {
 	for k := range c.keys {
 		key := KeyName(c.index, k)
 		var ring struct{ Owners []string }
-		if err := getJSON(v.ctx, v.transport, fmt.Sprintf("%s/v1/ring/%s/%s", v.all.endpoints[v.live], v.all.opts.Bucket, key), &ring); err != nil {
+		err := getJSON(v.ctx, v.transport, fmt.Sprintf("%s/v1/ring/%s/%s", v.all.endpoints[v.live], v.all.opts.Bucket, key), &ring)
+		if err != nil {
 			return err
 		}
 		for _, owner := range ring.Owners {

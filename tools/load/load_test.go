@@ -51,7 +51,8 @@ func TestFill(t *testing.T) {
 func TestFillFailsAfterRetries(t *testing.T) {
 	reject := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
 	l := newLoad(t, Options{Target: Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(reject))}}, Connections: 2, Records: 5, Timeout: time.Second})
-	if err := l.Fill(context.Background(), nil); err == nil || !strings.Contains(err.Error(), "filling store") || !strings.Contains(err.Error(), "503") {
+	err := l.Fill(context.Background(), nil)
+	if err == nil || !strings.Contains(err.Error(), "filling store") || !strings.Contains(err.Error(), "503") {
 		t.Errorf("%v", err)
 	}
 }
@@ -264,7 +265,8 @@ func TestAStallAtTheEndCounts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := r.Operations["read"].Latency.Max; r.Ops != 1 || got < stall.Microseconds() || r.DurationSeconds < stall.Seconds() {
+	got := r.Operations["read"].Latency.Max
+	if r.Ops != 1 || got < stall.Microseconds() || r.DurationSeconds < stall.Seconds() {
 		t.Errorf("%d reads; the longest took %d µs, the run %v s", r.Ops, got, r.DurationSeconds)
 	}
 }

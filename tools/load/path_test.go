@@ -8,7 +8,8 @@ func TestEndpointWithPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.begin(t.Context())
-	if c.setRecord(7); c.url.String() != "http://proxy:1/db/v1/buckets/b/keys/user000000000007" {
+	c.setRecord(7)
+	if c.url.String() != "http://proxy:1/db/v1/buckets/b/keys/user000000000007" {
 		t.Error(c.url)
 	}
 }

@@ -16,7 +16,8 @@ func drive(t *testing.T, stall time.Duration) (sent, slow, unsent int64) {
 		if r.dropOverdue(s) {
 			return Skipped, nil
 		}
-		if sent++; sent == 100 {
+		sent++
+		if sent == 100 {
 			time.Sleep(stall)
 		}
 		if time.Since(s.Start) > 0 {

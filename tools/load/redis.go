@@ -136,7 +136,8 @@ type redisLink struct {
 }
 
 func (l *redisLink) dial(ctx context.Context, to *url.URL) error {
-	access, plain := l.opts.Target.Access, &net.Dialer{Timeout: l.opts.Timeout}
+	access := l.opts.Target.Access
+	plain := &net.Dialer{Timeout: l.opts.Timeout}
 	dial := plain.DialContext
 	if to.Scheme == "rediss" {
 		dial = (&tls.Dialer{NetDialer: plain, Config: access.TLS}).DialContext

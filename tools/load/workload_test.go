@@ -80,7 +80,8 @@ func TestChooserDistributions(t *testing.T) {
 	if _, count := top(Uniform, zipfian{}); count > draws/n*14/10 {
 		t.Errorf("uniform: a record is drawn %d times of %d", count, draws)
 	}
-	if record, count := top(Zipfian, newZipfian(scrambledItems, scrambledZeta)); record != int(scatter(0)%n) || count < draws/30 {
+	record, count := top(Zipfian, newZipfian(scrambledItems, scrambledZeta))
+	if record != int(scatter(0)%n) || count < draws/30 {
 		t.Errorf("zipfian: the top record is %d, drawn %d times", record, count)
 	}
 	if record, count := top(Latest, newZipfian(n, zetaSum(n))); record != n-1 || count < draws/7 {

@@ -95,7 +95,8 @@ func (d Dashboard) JSON() ([]byte, error) {
 			}
 			id++
 			panels = append(panels, d.panel(p, id, object{"x": x, "y": y, "w": p.Width, "h": height}))
-			x, high = x+p.Width, max(high, height)
+			x = x + p.Width
+			high = max(high, height)
 		}
 		y += high
 	}

@@ -67,7 +67,8 @@ func TestRunbooks(t *testing.T) {
 			titles = append(titles, p.Title)
 		}
 	}
-	alerts, named := Alerts(), 0
+	alerts := Alerts()
+	named := 0
 	for _, page := range pages {
 		name := strings.TrimSuffix(filepath.Base(page), ".md")
 		i := slices.IndexFunc(alerts, func(a Alert) bool { return a.Name == name })
@@ -137,7 +138,8 @@ func TestCheckRunbook(t *testing.T) {
 		{"2. Start it.\n", "", "2. "},
 	} {
 		wrong, panels := checkRunbook(a, strings.Replace(good, tt.old, tt.new, 1), []string{"Hints kept"})
-		if got := strings.Join(wrong, "; "); panels != 1 || !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
+		got := strings.Join(wrong, "; ")
+		if panels != 1 || !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
 			t.Errorf("%q for %q: %q, %d panels", tt.new, tt.old, got, panels)
 		}
 	}
@@ -158,7 +160,8 @@ func TestAlertsAndPanelsHaveDescriptions(t *testing.T) {
 		if a.Severity != Critical && a.Severity != Warning || a.Summary == "" {
 			t.Errorf("%s: severity %q, summary %q", a.Name, a.Severity, a.Summary)
 		}
-		if rest := labelValue.ReplaceAllString(a.Summary, ""); strings.Contains(rest, "{{") || strings.Contains(a.expandSummary(a.Fires.Labels), "{{") {
+		rest := labelValue.ReplaceAllString(a.Summary, "")
+		if strings.Contains(rest, "{{") || strings.Contains(a.expandSummary(a.Fires.Labels), "{{") {
 			t.Errorf("%s: the summary uses something that the case's labels do not have: %s", a.Name, a.Summary)
 		}
 		for _, c := range []Case{a.Fires, a.Silent} {

@@ -26,7 +26,8 @@ type binary struct {
 }
 
 func (r *release) build(platform string) (*binary, error) {
-	b, path := new(binary), filepath.Join(r.scratch, "starling")
+	b := new(binary)
+	path := filepath.Join(r.scratch, "starling")
 	b.os, b.arch, _ = strings.Cut(platform, "/")
 	// Without -buildvcs=false the binary would depend on the kind of checkout, and on the tags in it.
 	_, err := output("env", "GOOS="+b.os, "GOARCH="+b.arch, "CGO_ENABLED=0", "GOAMD64=v1", "GOARM64=v8.0", "GOFLAGS=-mod=readonly", "GOWORK=off",
@@ -128,7 +129,8 @@ func (r *release) billOfMaterials(b *binary) error {
 		Hashes:   &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sha256.Sum256(b.data))}},
 	}}
 	var text bytes.Buffer
-	if err := cdx.NewBOMEncoder(&text, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(bom, cdx.SpecVersion1_6); err != nil {
+	err := cdx.NewBOMEncoder(&text, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(bom, cdx.SpecVersion1_6)
+	if err != nil {
 		return err
 	}
 	return os.WriteFile(r.path(b, "cdx.json"), text.Bytes(), 0o644)

@@ -100,7 +100,8 @@ func (r *release) identify(version string) error {
 	if changes != "" {
 		tag, untagged = "", untagged+".dirty"
 	}
-	if r.version = strings.TrimPrefix(cmp.Or(version, tag, untagged), "v"); !validVersion.MatchString(r.version) {
+	r.version = strings.TrimPrefix(cmp.Or(version, tag, untagged), "v")
+	if !validVersion.MatchString(r.version) {
 		return fmt.Errorf("invalid version %q: use a form such as v1.2.3 or v1.2.3-rc.1", r.version)
 	}
 	return nil

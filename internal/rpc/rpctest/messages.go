@@ -158,7 +158,8 @@ func Golden(t *testing.T, name string, got []byte) {
 	path := filepath.Join("testdata", "golden", name+".hex")
 	text := hex.Dump(got)
 	if *update {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
+		err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -120,7 +120,9 @@ func (c caller) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint, 
 
 func (n *Network) deliver(ctx context.Context, c Call) error {
 	n.mu.Lock()
-	fault, delay, handlers := n.faults[c.To], n.delay, n.handlers[c.To]
+	fault := n.faults[c.To]
+	delay := n.delay
+	handlers := n.handlers[c.To]
 	n.mu.Unlock()
 	switch fault {
 	case Down:

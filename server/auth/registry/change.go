@@ -112,7 +112,8 @@ func (c *Change) set(r Record, secret, text string) {
 // older copy of its disk does not reuse a number.
 func (c *Change) revoke(r Record) {
 	seq := max(uint64(c.now.UnixMilli()), r.Revocations.Max(c.by)+1)
-	r.Revocations, r.Value = version.Merge(r.Revocations, version.Vector{{Actor: c.by, Seq: seq}}), Value{}
+	r.Revocations = version.Merge(r.Revocations, version.Vector{{Actor: c.by, Seq: seq}})
+	r.Value = Value{}
 	c.records = append(c.records, r)
 }
 
@@ -208,7 +209,8 @@ func (c *Change) AddSession(parent Record, session Credential) {
 		c.reject(ErrConflict, "user %s has reached the limit of %d sign-ins per week with this password or token; use a new password or token", parent.Parent.Name, maxSessions)
 	}
 	r := c.attach(parent, Key{Session, session.ID})
-	if r.ExpiresMS = session.Expires.UnixMilli(); parent.ExpiresMS != 0 {
+	r.ExpiresMS = session.Expires.UnixMilli()
+	if parent.ExpiresMS != 0 {
 		r.ExpiresMS = min(r.ExpiresMS, parent.ExpiresMS)
 	}
 	c.set(r, session.Hash, "")

@@ -75,7 +75,8 @@ func TestRevocationWinsAndMergeIsAJoin(t *testing.T) {
 	granted := 0
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		nodes, twins := [3]*Registry{New(), New(), New()}, [3]history{{}, {}, {}}
+		nodes := [3]*Registry{New(), New(), New()}
+		twins := [3]history{{}, {}, {}}
 		for step := range 60 {
 			i, j := rng.IntN(3), rng.IntN(3)
 			name := strings.Fields("create create grant grant revoke token remove merge merge merge")[rng.IntN(10)]
@@ -95,7 +96,8 @@ func TestRevocationWinsAndMergeIsAJoin(t *testing.T) {
 			maps.DeleteFunc(h, func(_ int, op operation) bool { return op.name == "revoke" && !twins[i].survives(op, "remove") })
 			r := nodes[i]
 			got := fmt.Sprint(r.Get(Key{User, "u"}).IsSet(), len(r.Grants("u")) > 0, len(r.Live(Token)))
-			if want := fmt.Sprint(h.count("create", "remove") > 0, h.count("grant", "remove", "revoke") > 0, h.count("token", "remove")); got != want {
+			want := fmt.Sprint(h.count("create", "remove") > 0, h.count("grant", "remove", "revoke") > 0, h.count("token", "remove"))
+			if got != want {
 				t.Fatalf("seed %d, step %d, %s: user, grant and tokens are %s, want %s", seed, step, name, got, want)
 			}
 			granted += len(r.Grants("u"))
@@ -164,7 +166,8 @@ func TestFullRegistryAcceptsRevocations(t *testing.T) {
 		users[i] = Record{Key: Key{User, fmt.Sprint(i)}, Value: Value{SetMS: 1}}
 	}
 	full := New().Merge(users, now)
-	if _, err := try(full, 1, now, func(c *Change) { c.CreateUser("more") }); full.Len() > MaxMerged || !errors.Is(err, ErrConflict) {
+	_, err := try(full, 1, now, func(c *Change) { c.CreateUser("more") })
+	if full.Len() > MaxMerged || !errors.Is(err, ErrConflict) {
 		t.Errorf("one more than %d records: %v", full.Len(), err)
 	}
 	after := change(t, full, 1, func(c *Change) { c.RemoveUser("0"); c.RevokeCertificate(strings.Repeat("a", 64)) })

@@ -54,7 +54,9 @@ func (c *Change) Restore(users, credentials []Record) (result client.RestoredUse
 		if !isAdded || c.before.Has(r.Key) || r.Expired(c.now) {
 			continue
 		}
-		user, parent, isCredential := &result.Added[at], parents.Get(r.Parent), i >= len(users)
+		user := &result.Added[at]
+		parent := parents.Get(r.Parent)
+		isCredential := i >= len(users)
 		switch {
 		case !parents.InForce(r):
 			continue

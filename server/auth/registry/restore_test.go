@@ -78,7 +78,8 @@ func TestRestoreLosesToConcurrentRevocation(t *testing.T) {
 	first, _ := restore(t, New(), users, credentials)
 	first = change(t, first, 2, func(c *Change) { c.RevokeCredential(Key{Token, "shop"}) })
 	second, _ := restore(t, New(), users, credentials)
-	if both := join(second, first); hasToken(both, "shop") || !hasToken(both, "blog") || !both.InForce(both.Password("blog")) {
+	both := join(second, first)
+	if hasToken(both, "shop") || !hasToken(both, "blog") || !both.InForce(both.Password("blog")) {
 		t.Errorf("want only the revoked token gone: %+v", both.Except(nil))
 	}
 }
@@ -90,7 +91,8 @@ func TestRestoreRejectsForgedRecords(t *testing.T) {
 			t.Errorf("a secret outside the credentials: %+v", r)
 		}
 	}
-	shop, set := Key{User, "shop"}, Value{SetMS: 1, Text: "admin"}
+	shop := Key{User, "shop"}
+	set := Value{SetMS: 1, Text: "admin"}
 	for name, forged := range map[string]Record{
 		"a password among the users": credentials[0],
 		"a token among the users":    credentials[1],
@@ -98,7 +100,8 @@ func TestRestoreRejectsForgedRecords(t *testing.T) {
 		"a gossip key":               {Key: Key{GossipKey, "1"}, Parent: shop, Value: set},
 		"a user name":                {Key: Key{User, "a b"}, Value: set},
 	} {
-		if _, err := try(New(), 1, now, func(c *Change) { c.Restore(append(users[:len(users):len(users)], forged), nil) }); !errors.Is(err, ErrInvalid) {
+		_, err := try(New(), 1, now, func(c *Change) { c.Restore(append(users[:len(users):len(users)], forged), nil) })
+		if !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}

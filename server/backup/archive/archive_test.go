@@ -102,7 +102,8 @@ func inMemory(t *testing.T, files map[string][]byte, keys string) *Archive {
 
 // backUp takes the nth backup, which inherits every part that it can and adds the key "secret-n".
 func backUp(a *Archive, n int) error {
-	ctx, began := context.Background(), client.Time{Time: epoch.Add(time.Duration(n) * time.Second)}
+	ctx := context.Background()
+	began := client.Time{Time: epoch.Add(time.Duration(n) * time.Second)}
 	m := Manifest{Backup: client.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
 		Registry: bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.LWW}}}}
 	base, err := a.Begin(ctx, m.Backup, func(string) bool { return true })
@@ -116,17 +117,21 @@ func backUp(a *Archive, n int) error {
 	}
 	p, err := a.WritePart(ctx, m.ID, &b)
 	p.MarkDead(0)
-	m.Partitions, m.StoredBytes = append(base, []Part{p}), 1
+	m.Partitions = append(base, []Part{p})
+	m.StoredBytes = 1
 	return errors.Join(err, a.Checkpoint(ctx, m), a.Finish(ctx, m))
 }
 
 func TestCredentialsAreStoredOnlyEncrypted(t *testing.T) {
-	ctx, credentials := t.Context(), []byte("hashes")
+	ctx := t.Context()
+	credentials := []byte("hashes")
 	for keys, want := range map[string]string{oldKey: "hashes", "none": "", "none " + oldKey: ""} {
-		a, m := inMemory(t, map[string][]byte{}, keys), Manifest{Backup: client.Backup{ID: NewID(epoch)}, Users: []byte("users"), Credentials: credentials}
+		a := inMemory(t, map[string][]byte{}, keys)
+		m := Manifest{Backup: client.Backup{ID: NewID(epoch)}, Users: []byte("users"), Credentials: credentials}
 		must(t, a.Finish(ctx, m))
 		got, err := a.Manifest(ctx, m.ID, client.BackupComplete)
-		if must(t, err); string(got.Users) != "users" || string(got.Credentials) != want {
+		must(t, err)
+		if string(got.Users) != "users" || string(got.Credentials) != want {
 			t.Errorf("with the keys %q: got %q and %q", keys, got.Users, got.Credentials)
 		}
 	}
@@ -256,7 +261,8 @@ func TestKeys(t *testing.T) {
 func TestErrorsDoNotLeakSecrets(t *testing.T) {
 	bad := fileWith(t, "[default]\nhunter2\n")
 	for target, c := range map[string]Config{"s3://b/1": {KeyFile: bad}, "s3://b/2": {S3CredentialsFile: bad}, "s3://me:hunter2@b": {}} {
-		c.Targets, c.S3Endpoint = []string{"s3://b"}, "http://127.0.0.1:1"
+		c.Targets = []string{"s3://b"}
+		c.S3Endpoint = "http://127.0.0.1:1"
 		if _, err := Open(c, target); err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%+v: got %v", c, err)
 		}
@@ -343,7 +349,8 @@ func TestInDoubtBackupDoesNotExpireOthers(t *testing.T) {
 	backup := func(keysInDoubt int) client.Backup {
 		return client.Backup{State: client.BackupComplete, Began: client.Time{Time: epoch}, KeysInDoubt: keysInDoubt}
 	}
-	if expired := (Retention{Keep: 1}).Expired([]client.Backup{backup(1), backup(0), backup(2)}, epoch); len(expired) != 1 || expired[0].KeysInDoubt != 2 {
+	expired := (Retention{Keep: 1}).Expired([]client.Backup{backup(1), backup(0), backup(2)}, epoch)
+	if len(expired) != 1 || expired[0].KeysInDoubt != 2 {
 		t.Errorf("got %+v, want only the oldest backup", expired)
 	}
 }
@@ -367,7 +374,8 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 	a := inMemory(t, start, "none")
 	must(t, backUp(a, 0))
 	for seed := range uint64(300) {
-		files, rng := maps.Clone(start), rand.New(rand.NewPCG(seed, 0))
+		files := maps.Clone(start)
+		rng := rand.New(rand.NewPCG(seed, 0))
 		var steps []func() (struct{}, bool)
 		var current func(struct{}) bool
 		a.storage = memory{files, func() {
@@ -412,11 +420,14 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 // base is removed.
 func TestBaseRemovedDuringPrune(t *testing.T) {
 	for step := 1; step <= 5; step++ {
-		files, left := map[string][]byte{}, step
-		pruner, other := inMemory(t, files, "none"), inMemory(t, files, "none")
+		files := map[string][]byte{}
+		left := step
+		pruner := inMemory(t, files, "none")
+		other := inMemory(t, files, "none")
 		must(t, backUp(other, 0))
 		pruner.storage = memory{files, func() {
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				_, err := other.Begin(t.Context(), client.Backup{ID: NewID(epoch), Cluster: "c"}, func(string) bool { return true })
 				must(t, err)
 				prune(other, func(b client.Backup) bool { return b.State == client.BackupComplete })

@@ -97,7 +97,8 @@ func newCatalog(files map[string]int64) catalog {
 	isListed := func(file string) bool { _, ok := files[file]; return ok }
 	for file, size := range files {
 		_, name, _ := strings.Cut(file, "/")
-		id, marked := idPrefix.FindString(name), strings.TrimSuffix(name, damageMarkers.suffix)
+		id := idPrefix.FindString(name)
+		marked := strings.TrimSuffix(name, damageMarkers.suffix)
 		switch {
 		case id == "" || file == abandoned.file(id):
 		// Later backups can reuse the parts of an abandoned run, so its markers are not leftovers.
@@ -165,7 +166,8 @@ func (a *Archive) lookUp(ctx context.Context, c *catalog, id string) error {
 	if found, err := a.exists(ctx, abandoned.file(id)); found || err != nil {
 		return err
 	}
-	c.states[id], c.unlisted = state, append(c.unlisted, id)
+	c.states[id] = state
+	c.unlisted = append(c.unlisted, id)
 	return nil
 }
 

@@ -125,7 +125,8 @@ func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (st
 	if err != nil {
 		return "", err
 	}
-	all, marked := m.Parts(), 0
+	all := m.Parts()
+	marked := 0
 	for _, p := range all {
 		if c.damaged[p.Name] {
 			marked++

@@ -79,7 +79,8 @@ func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 			if errors.Is(err, ErrMissing) { // The backup was just pruned.
 				continue
 			}
-			if b.Unlisted = slices.Contains(c.unlisted, id); !yield(b, err) || err != nil {
+			b.Unlisted = slices.Contains(c.unlisted, id)
+			if !yield(b, err) || err != nil {
 				return
 			}
 		}
@@ -99,7 +100,8 @@ func (a *Archive) inspect(ctx context.Context, c catalog, id string) (client.Bac
 	}
 	b, err := a.describe(ctx, id, client.BackupComplete)
 	if err == nil {
-		if b.Error, err = a.findMarkedFiles(ctx, c, id); b.Error != "" {
+		b.Error, err = a.findMarkedFiles(ctx, c, id)
+		if b.Error != "" {
 			b.State = client.BackupDamaged
 		}
 	}
@@ -146,7 +148,10 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	var m Manifest
 	var content manifestBody
 	if err = errors.Join(json.Unmarshal(first, &m.Backup), json.Unmarshal(second, &content)); err == nil {
-		m.Partitions, m.Epoch, m.Doubts, m.Users = content.Partitions, content.Epoch, content.Doubts, content.Users
+		m.Partitions = content.Partitions
+		m.Epoch = content.Epoch
+		m.Doubts = content.Doubts
+		m.Users = content.Users
 		m.Registry, err = bucket.Decode(content.Registry)
 	}
 	if err != nil {

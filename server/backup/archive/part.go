@@ -98,11 +98,14 @@ func decodeIndex(b []byte) ([]Item, error) {
 	if n < 0 || count > uint64(len(b)-n)/8 {
 		return nil, errIndex
 	}
-	items, hashes, names := make([]Item, count), b[n:], b[n+8*int(count):]
+	items := make([]Item, count)
+	hashes := b[n:]
+	names := b[n+8*int(count):]
 	for i := range items {
 		it := &items[i]
 		for _, text := range []*string{&it.Bucket, &it.Key} {
-			if *text, n = protowire.ConsumeString(names); n < 0 {
+			*text, n = protowire.ConsumeString(names)
+			if n < 0 {
 				return nil, errIndex
 			}
 			names = names[n:]
@@ -111,7 +114,10 @@ func decodeIndex(b []byte) ([]Item, error) {
 		if n < 0 || size>>1 > maxSectionBytes {
 			return nil, errIndex
 		}
-		it.Hash, it.Bytes, it.Deleted, names = binary.BigEndian.Uint64(hashes[8*i:]), int(size>>1), size&1 == 1, names[n:]
+		it.Hash = binary.BigEndian.Uint64(hashes[8*i:])
+		it.Bytes = int(size >> 1)
+		it.Deleted = size&1 == 1
+		names = names[n:]
 	}
 	return items, nil
 }
@@ -151,7 +157,8 @@ func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 		if err != nil || o.Hash(it.Bucket, it.Key) != it.Hash {
 			return nil, damagedError(name, fmt.Sprintf("object %d does not match its index entry", i))
 		}
-		if objects = objects[it.Bytes:]; p.IsLive(i) {
+		objects = objects[it.Bytes:]
+		if p.IsLive(i) {
 			entries = append(entries, object.Entry{Ref: object.Ref{Bucket: it.Bucket, Key: it.Key}, Object: o})
 		}
 	}

@@ -59,7 +59,8 @@ func (a *Archive) Protection(ctx context.Context, id string) (p Protection, err 
 // and never weakens its mode. want must come from [Archive.Protection]. If
 // confirm is set, ExtendLock also reads the new lock back.
 func (a *Archive) ExtendLock(ctx context.Context, p Part, want Lock, confirm bool) error {
-	s, name := a.storage.(*s3), parts.file(p.Name)
+	s := a.storage.(*s3)
+	name := parts.file(p.Name)
 	return a.call(ctx, "locking", name, func(ctx context.Context) error {
 		h, err := s.readHeader(ctx, name)
 		have := parseLock(h)

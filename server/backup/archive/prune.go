@@ -123,7 +123,9 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 		return Garbage{}, err
 	}
 	// After the loop, unused and markers hold only the files that no backup needs.
-	unused, markers, omitsParts := maps.Clone(sizes), maps.Clone(before.damaged), false
+	unused := maps.Clone(sizes)
+	markers := maps.Clone(before.damaged)
+	omitsParts := false
 	for id, state := range before.states {
 		if dryRun && slices.ContainsFunc(removed, func(b client.Backup) bool { return b.ID == id }) {
 			continue
@@ -168,7 +170,8 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 	}
 	g := Garbage{Files: before.leftovers}
 	for name, size := range unused {
-		g.Files, g.Bytes = append(g.Files, parts.folder+"/"+name), g.Bytes+size
+		g.Files = append(g.Files, parts.folder+"/"+name)
+		g.Bytes = g.Bytes + size
 	}
 	for name := range markers {
 		g.Files = append(g.Files, damageMarkers.file(name))

@@ -43,7 +43,8 @@ func openS3(c Config, location string) (storage, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, secure := &s3{storageClass: c.S3StorageClass}, endpoint.Scheme == "https"
+	s := &s3{storageClass: c.S3StorageClass}
+	secure := endpoint.Scheme == "https"
 	s.bucket, s.prefix, _ = strings.Cut(location, "/")
 	if s.transport, err = minio.DefaultTransport(secure); err != nil {
 		return nil, err
@@ -169,7 +170,8 @@ func (s *s3) list(ctx context.Context, folder string) (map[string]int64, error) 
 }
 
 func (s *s3) listWith(ctx context.Context, folder string, versions bool) (map[string]int64, error) {
-	sizes, prefix := map[string]int64{}, path.Join(s.prefix, folder)+"/"
+	sizes := map[string]int64{}
+	prefix := path.Join(s.prefix, folder) + "/"
 	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix, WithVersions: versions}) {
 		if o.Err != nil {
 			return nil, classify(o.Err)

@@ -90,7 +90,8 @@ func loadKeys(file string) ([]key, error) {
 
 // seal compresses and encrypts content, and appends it to dst as a section of the named file.
 func (a *Archive) seal(dst []byte, name, section string, content []byte) []byte {
-	k, start := a.keys[0], len(dst)
+	k := a.keys[0]
+	start := len(dst)
 	dst = slices.Grow(dst, headerBytes+nonceBytes+a.encoder.MaxEncodedSize(len(content))+chacha20poly1305.Overhead+sha256.Size)
 	dst = append(append(dst, 0, 0, 0, 0, format), k.id[:]...)
 	if k.aead == nil {
@@ -131,7 +132,8 @@ func (a *Archive) unseal(b []byte, name, section string) (content []byte, err er
 		return nil, fmt.Errorf("%s %w: it has format %d, but this release requires format %d; "+
 			"use the release that wrote it", name, ErrUnreadable, b[lengthBytes], format)
 	}
-	id, payload := [keyIDBytes]byte(b[lengthBytes+1:]), b[headerBytes:end]
+	id := [keyIDBytes]byte(b[lengthBytes+1:])
+	payload := b[headerBytes:end]
 	switch i := slices.IndexFunc(a.keys, func(k key) bool { return k.id == id }); {
 	case i < 0 && id == key{}.id:
 		return nil, fmt.Errorf("%s %w: it is not encrypted; to accept unencrypted backups, add a line with the word none to backup_key_file", name, ErrUnreadable)

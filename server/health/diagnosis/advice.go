@@ -65,7 +65,8 @@ func (j *evaluation) checkConfiguration() {
 	j.checkSettingsMatch(j.checkUnsafeSettings())
 	for _, n := range j.reporters {
 		r := n.report
-		if wanted, _ := strconv.Atoi(r.setting("max_connections")); r.ConnectionLimit < wanted && !j.has(n, fileDescriptorsLow) {
+		wanted, _ := strconv.Atoi(r.setting("max_connections"))
+		if r.ConnectionLimit < wanted && !j.has(n, fileDescriptorsLow) {
 			j.addFinding(connectionsLimited, n.Name, "%s has file descriptors for %d client connections, but max_connections is %d.", n.Name, r.ConnectionLimit, wanted).
 				withImpact("Above that limit it closes idle connections or rejects new ones.").
 				withStep("Raise its limit (ulimit -n, LimitNOFILE), or lower max_connections.", "")
@@ -93,7 +94,8 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 	var facts, impacts, fixes []string
 	for _, u := range safetySettings {
 		value := func(r *Report) string { return cmp.Or(r.setting(u.name), u.safe) }
-		if at := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return value(n.report) == u.safe }); len(at) > 0 {
+		at := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return value(n.report) == u.safe })
+		if len(at) > 0 {
 			named, impacts = append(named, u.name), append(impacts, u.impact)
 			facts = append(facts, u.name+" is "+strings.Join(groupByValue(at, value), ", "))
 			fixes = append(fixes, u.name+" to "+u.safe)
@@ -114,7 +116,8 @@ func (j *evaluation) checkSettingsMatch(except []string) {
 	var facts []string
 	for line := range strings.Lines(j.reporters[0].report.Settings) {
 		name, _, _ := strings.Cut(line, "=")
-		if values := groupByValue(j.reporters, func(r *Report) string { return r.setting(name) }); len(values) > 1 && !slices.Contains(except, name) {
+		values := groupByValue(j.reporters, func(r *Report) string { return r.setting(name) })
+		if len(values) > 1 && !slices.Contains(except, name) {
 			facts = append(facts, name+" is "+strings.Join(values, ", "))
 		}
 	}

@@ -24,7 +24,8 @@ func (j *evaluation) reportNotJoined(name string) {
 // An isolated node cannot determine whether the others are down, so it does not report them as
 // down.
 func (j *evaluation) checkIsolation() bool {
-	if by := names(j.nodes, func(n *node) bool { return n.link == Rejecting }); len(by) > 0 && len(names(j.nodes, (*node).isUp)) == 1 {
+	by := names(j.nodes, func(n *node) bool { return n.link == Rejecting })
+	if len(by) > 0 && len(names(j.nodes, (*node).isUp)) == 1 {
 		j.addFinding(nodeIsolated, j.selfName(), "%s reaches no other member: its certificate is rejected by %s.", j.selfName(), words.List(by)).
 			withImpact("Quorum requests sent to it fail, and it does not receive revocations.").
 			withStep("Their audit logs give the reason. If the certificate is revoked or has expired, issue a new one:", "starling cert node --renew "+words.ShellQuote(j.selfName()))
@@ -162,7 +163,8 @@ func (j *evaluation) checkRequests() {
 			withImpact("Clients see high latency, and those with short timeouts get errors.").
 			withStep("Resolve the other findings first. If there are none, the nodes lack the CPU or disk capacity for this load: add nodes.", "")
 	}
-	if manySiblingReads := j.traffic[traffic.ManySiblingReads]; isSignificant(manySiblingReads, j.traffic[traffic.Reads]) {
+	manySiblingReads := j.traffic[traffic.ManySiblingReads]
+	if isSignificant(manySiblingReads, j.traffic[traffic.Reads]) {
 		j.addFinding(manySiblings, "", "%s of the reads find more than %d siblings.", percent(manySiblingReads, j.traffic[traffic.Reads]), traffic.ManySiblings).withDelay(sustainedDelay).
 			withImpact("These keys become slower, and writes to them are rejected once they reach max_siblings.").
 			withStep("Make the application write with the context from its last read, or give the bucket a mode that resolves conflicts.", "")
@@ -181,7 +183,8 @@ func (j *evaluation) checkTransfers() {
 	pending := 0
 	for _, n := range j.nodes {
 		if n.pending > 0 && !n.isRecovering() {
-			receivers, pending = append(receivers, n.Name), pending+n.pending
+			receivers = append(receivers, n.Name)
+			pending = pending + n.pending
 		}
 	}
 	if pending > 0 {
@@ -204,7 +207,8 @@ func (j *evaluation) checkBackgroundWork() {
 	}
 	// Ignore nodes whose map changed recently, because the change may still be propagating.
 	steady := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return n.report.LayoutAge < time.Minute })
-	if layouts := groupByValue(steady, func(r *Report) string { return fmt.Sprintf("%016x", r.Layout) }); len(layouts) > 1 {
+	layouts := groupByValue(steady, func(r *Report) string { return fmt.Sprintf("%016x", r.Layout) })
+	if len(layouts) > 1 {
 		j.addFinding(ringDisagreement, "", "The nodes disagree on partition ownership: map %s.", strings.Join(layouts, "; ")).
 			withImpact("Requests that involve nodes with different maps are slower, or fail.").
 			withStep("Check their logs for errors in exchanging or saving the cluster map.", "")

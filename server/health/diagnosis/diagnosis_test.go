@@ -109,7 +109,8 @@ func (w *world) hear(i, from int) {
 
 func (w *world) probe(i, to int) bool {
 	p := w.probes[[2]int{i, to}]
-	if p.State = max(p.State, w.nodes[to].away); p.State == Reachable {
+	p.State = max(p.State, w.nodes[to].away)
+	if p.State == Reachable {
 		p.ClockOffset = new(w.nodes[to].ahead - w.nodes[i].ahead)
 		w.nodes[i].tracker.RecordPing(id(to), i != w.noGossip && to != w.noGossip)
 		w.nodes[to].tracker.RecordRequest(w.now, id(i), w.nodes[i].Boot)
@@ -169,7 +170,10 @@ var situations = []struct {
 	{"all is well", 3 * time.Hour, "", nil},
 	{"dead", soon, "NodeDown n3", func(w *world, n *machine) { n.away, w.nodes[1].Hints = Refused, 12 }},
 	{"dead for hours", 3 * time.Hour, "NodeDown n3; PurgeBlocked", func(w *world, n *machine) {
-		n.away, w.nodes[1].Hints, w.nodes[1].ComparisonOverdue, w.nodes[2].PurgeBlocked = Unresponsive, 1, n.Uptime, true
+		n.away = Unresponsive
+		w.nodes[1].Hints = 1
+		w.nodes[1].ComparisonOverdue = n.Uptime
+		w.nodes[2].PurgeBlocked = true
 	}},
 	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
 	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
@@ -180,12 +184,18 @@ var situations = []struct {
 		n.away = WrongNode
 		w.edit(5, func(m *state.Member) { m.RPC = "n3:4701" })
 	}},
-	{"another node took its address, and it gossips", soon, "PeerUnreachable n3", func(w *world, n *machine) { n.away, w.gossiping = WrongNode, 3 }},
+	{"another node took its address, and it gossips", soon, "PeerUnreachable n3", func(w *world, n *machine) {
+		n.away = WrongNode
+		w.gossiping = 3
+	}},
 	{"another node took its address, and one member receives its requests", soon, "PeerUnreachable n3", func(w *world, n *machine) {
 		n.away = WrongNode
 		w.nodes[5].tracker.RecordRequest(w.now, id(3), n.Boot)
 	}},
-	{"refuses connections, and gossips", soon, "NodeDown n3", func(w *world, n *machine) { n.away, w.gossiping = Refused, 3 }},
+	{"refuses connections, and gossips", soon, "NodeDown n3", func(w *world, n *machine) {
+		n.away = Refused
+		w.gossiping = 3
+	}},
 	{"crashing", soon, "NodeRestarting n3", func(w *world, n *machine) { w.start(3, n.Boot+1); w.nodes[3].Crashed = true }},
 	{"restarted often", soon, "", func(w *world, n *machine) { w.start(3, n.Boot+1) }},
 	{"two dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4", func(w *world, n *machine) {
@@ -203,11 +213,16 @@ var situations = []struct {
 	}},
 	{"slow network", soon, "NodeSlow n3", func(w *world, _ *machine) { w.link(Probe{RTT: 300 * time.Millisecond}, 1, 2, 4, 5) }},
 	{"freezing, and so slow", soon, "ProcessPauses n3", func(w *world, n *machine) {
-		n.Total.Pauses, n.Total.PauseTime, n.Total.DiskHangs = n.Total.Pauses+3, n.Total.PauseTime+2600*time.Millisecond, 1
+		n.Total.Pauses = n.Total.Pauses + 3
+		n.Total.PauseTime = n.Total.PauseTime + 2600*time.Millisecond
+		n.Total.DiskHangs = 1
 		w.link(Probe{RTT: 400 * time.Millisecond}, 1, 2, 4, 5)
 	}},
 	{"freezing and full, and frozen just now", soon, "DiskFull n3; ProcessPauses n3", func(_ *world, n *machine) {
-		n.DiskFull, n.DiskFree, n.Total.Pauses, n.Total.PauseTime = true, 0, 2, 6*time.Second
+		n.DiskFull = true
+		n.DiskFree = 0
+		n.Total.Pauses = 2
+		n.Total.PauseTime = 6 * time.Second
 		if n.Uptime > 12*time.Second {
 			n.away = Unresponsive
 		}
@@ -259,8 +274,15 @@ var situations = []struct {
 		n.Total.Traffic[traffic.Failed] += 300
 	}},
 	{"few errors", soon, "", func(_ *world, n *machine) { n.Total.Traffic[traffic.Failed] += 10 }},
-	{"full and dead", soon, "WritesRefused; NodeDown n4; DiskFull n3", func(w *world, n *machine) { n.DiskFull, n.DiskFree, w.nodes[4].away = true, 0, Refused }},
-	{"13 MiB above the floor", soon, "DiskSpaceLow n3", func(_ *world, n *machine) { n.DiskUsed, n.DiskFree = 1<<20, n.DiskFloor+13<<20 }},
+	{"full and dead", soon, "WritesRefused; NodeDown n4; DiskFull n3", func(w *world, n *machine) {
+		n.DiskFull = true
+		n.DiskFree = 0
+		w.nodes[4].away = Refused
+	}},
+	{"13 MiB above the floor", soon, "DiskSpaceLow n3", func(_ *world, n *machine) {
+		n.DiskUsed = 1 << 20
+		n.DiskFree = n.DiskFloor + 13<<20
+	}},
 	{"disk of unknown size", soon, "", func(_ *world, n *machine) { n.DiskFree, n.DiskTotal = -1, -1 }},
 	{"disk hangs", soon, "DiskSlow n3", func(_ *world, n *machine) { n.Total.DiskHangs++ }},
 	{"disk slow", time.Minute, "DiskSlow n3", func(_ *world, n *machine) { n.Total.Syncs += 100; n.Total.SlowSyncs += 40 }},
@@ -275,12 +297,21 @@ var situations = []struct {
 		w.edit(4, loseLog)
 	}},
 	{"lost keys", soon, "KeysLost n3; CorruptionDetected n3", func(_ *world, n *machine) {
-		n.Total.Corruptions, n.LostKeys, n.UnknownKeyPartitions, n.LostKeyNames = 1, 2, 1, ` "carts/ada" "carts/bob"`
+		n.Total.Corruptions = 1
+		n.LostKeys = 2
+		n.UnknownKeyPartitions = 1
+		n.LostKeyNames = ` "carts/ada" "carts/bob"`
 	}},
 	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
-	{"scrub overdue", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubAge, n.ScrubOverdue = 9*24*time.Hour, 48*time.Hour }},
-	{"scrub fails", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) { n.ScrubOverdue, n.ScrubError = 48*time.Hour, "permission denied" }},
+	{"scrub overdue", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) {
+		n.ScrubAge = 9 * 24 * time.Hour
+		n.ScrubOverdue = 48 * time.Hour
+	}},
+	{"scrub fails", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) {
+		n.ScrubOverdue = 48 * time.Hour
+		n.ScrubError = "permission denied"
+	}},
 	{"scrub catches up", 5 * time.Minute, "", func(_ *world, n *machine) { n.ScrubOverdue = 48 * time.Hour }},
 	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},
 	{"certificate about to expire", soon, "CertificateExpiring n3", expiring(Expiry{Remaining: 20 * oneDay, Lifetime: 365 * oneDay})},
@@ -301,7 +332,10 @@ var situations = []struct {
 	{"lacks the new CA", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Rejecting }},
 	{"audit log", soon, "AuditFailing n3", func(_ *world, n *machine) { n.AuditError = "no space left on device" }},
 	{"backups not shared", soon, "BackupFailing n3", func(_ *world, n *machine) { n.BackupError = "/mnt/backups is not shared with n1" }},
-	{"old backup", soon, "BackupOverdue", func(_ *world, n *machine) { n.BackupAge, n.BackupMaxAge = 13*time.Hour, 12*time.Hour }},
+	{"old backup", soon, "BackupOverdue", func(_ *world, n *machine) {
+		n.BackupAge = 13 * time.Hour
+		n.BackupMaxAge = 12 * time.Hour
+	}},
 	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
 	{"refused Redis commands", soon, "RedisCommandsRefused", func(_ *world, n *machine) {
 		n.Refusals = []Refusal{{"MULTI", "Use --multi batch.", 3, time.Minute}, {"MULTI", "Map the keys.", 4, time.Hour}, {"EVAL", "Map the keys.", 1, time.Hour}}
@@ -321,9 +355,14 @@ var situations = []struct {
 	{"no proof", time.Hour, "ConvergenceStale", func(_ *world, n *machine) { n.ComparisonOverdue = 2 * time.Hour }},
 	{"a long join", 3 * time.Hour, "DataMoving", func(w *world, n *machine) { joining(w, n); n.Total.Transferred++ }},
 	{"a stalled join", time.Hour, "TransferStalled n3; DataMoving", joining},
-	{"a paused join", time.Hour, "DataMoving; TransfersThrottled", func(w *world, n *machine) { joining(w, n); n.TransferLimit, n.TransferLimitRemaining = 0, time.Hour }},
+	{"a paused join", time.Hour, "DataMoving; TransfersThrottled", func(w *world, n *machine) {
+		joining(w, n)
+		n.TransferLimit = 0
+		n.TransferLimitRemaining = time.Hour
+	}},
 	{"advice", soon, "UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited n3", func(_ *world, n *machine) {
-		n.Version, n.Settings = "v2", "durability=none\nmax_connections=90000\n"
+		n.Version = "v2"
+		n.Settings = "durability=none\nmax_connections=90000\n"
 	}},
 	{"a link follows", soon, "", linkIn(client.LinkFollowing, 2, 40)},
 	{"a link lags", soon, "LinkLagging 5e1f", linkIn(client.LinkFollowing, 200, 90_000)},
@@ -424,7 +463,8 @@ func TestHistorySurvivesRollingRestart(t *testing.T) {
 	}
 	h := n.tracker.History(w.now, w.now)
 	before := int(died.Add(-30*time.Second).Sub(h.Start.Time) / step)
-	if all, dead := h.Cluster, h.Nodes["n3"]; *all.Reads[before] != 500 || *dead.Reads[before] != 100 || *all.Reads[steps-1] != 400 || dead.Reads[steps-1] != nil {
+	all, dead := h.Cluster, h.Nodes["n3"]
+	if *all.Reads[before] != 500 || *dead.Reads[before] != 100 || *all.Reads[steps-1] != 400 || dead.Reads[steps-1] != nil {
 		t.Errorf("reads before %v, at n3 %v; now %v", *all.Reads[before], *dead.Reads[before], *all.Reads[steps-1])
 	}
 	if p50 := *h.Cluster.P50MS[before]; p50 < 0.7 || p50 > 1.4 || h.Cluster.Reads[0] != nil {
@@ -436,7 +476,8 @@ func TestExitNoticeAppliesToOneBoot(t *testing.T) {
 	w := newWorld(t)
 	w.pass(soon, stopped)
 	w.nodes[5].tracker.RecordRequest(w.now, id(3), 2) // The node crashes right afterwards.
-	if w.pass(3*time.Second, nil); brief(w.nodes[1].health) != "NodeDown n3" {
+	w.pass(3*time.Second, nil)
+	if brief(w.nodes[1].health) != "NodeDown n3" {
 		t.Error(brief(w.nodes[1].health))
 	}
 }
@@ -450,7 +491,8 @@ func TestMemoryIsBounded(t *testing.T) {
 			tracker.RecordAction(w.now, "Somebody did it.")
 		}
 	})
-	if events := fmt.Sprint(tracker.Events(w.now, w.now)); strings.Count(events, "Somebody") != eventsPerKind || !strings.Contains(events, "n3 is down") {
+	events := fmt.Sprint(tracker.Events(w.now, w.now))
+	if strings.Count(events, "Somebody") != eventsPerKind || !strings.Contains(events, "n3 is down") {
 		t.Errorf("the events: %s", events)
 	}
 	w.edit(3, func(m *state.Member) { m.State, m.InSync = state.Removed, nil })

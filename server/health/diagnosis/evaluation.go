@@ -138,7 +138,8 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 			case n.isUp():
 				n.degradedLinks = append(n.degradedLinks, l)
 			default:
-				n.link, n.showsLife = max(n.link, l.State), n.showsLife || l.Calling
+				n.link = max(n.link, l.State)
+				n.showsLife = n.showsLife || l.Calling
 			}
 		}
 	}

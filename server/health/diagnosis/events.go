@@ -42,7 +42,8 @@ func (t *Tracker) addEvent(at time.Time, kind client.EventKind, format string, a
 		if e.kind != kind {
 			continue
 		}
-		if count++; count > eventsPerKind {
+		count++
+		if count > eventsPerKind {
 			t.events = slices.Delete(t.events, i, i+1)
 			return
 		}

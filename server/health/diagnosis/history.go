@@ -120,7 +120,8 @@ func (h *history) set(name string, p point) {
 		h.series[name] = new(series)
 	}
 	if s := h.series[name]; s.points[p.step%steps].step < p.step {
-		s.points[p.step%steps], s.newest = p, max(s.newest, p.step)
+		s.points[p.step%steps] = p
+		s.newest = max(s.newest, p.step)
 	}
 }
 

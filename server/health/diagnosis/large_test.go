@@ -27,7 +27,8 @@ func newCrowd(t testing.TB, members int) *crowd {
 	if c.View, err = c.Map.View(); err != nil {
 		t.Fatal(err)
 	}
-	c.Tracker, c.now = NewTracker(c.Map.Members[0].ID, c.start), c.start
+	c.Tracker = NewTracker(c.Map.Members[0].ID, c.start)
+	c.now = c.start
 	c.round(0)
 	return c
 }
@@ -52,7 +53,8 @@ func (c *crowd) round(after time.Duration, links ...Link) (found []string) {
 
 func TestHistorySpansInfrequentRounds(t *testing.T) {
 	const members = 301
-	c, interval := newCrowd(t, members), Interval(members-1)
+	c := newCrowd(t, members)
+	interval := Interval(members - 1)
 	for range 4 {
 		c.round(interval)
 	}
@@ -76,7 +78,8 @@ func TestHistorySpansInfrequentRounds(t *testing.T) {
 // A member has returned, and the others have not probed it yet.
 func TestStaleLinksInALargeCluster(t *testing.T) {
 	c := newCrowd(t, 100)
-	stale, alive := Link{Peer: c.Map.Members[7].ID, State: Refused}, func(ring.NodeID) bool { return true }
+	stale := Link{Peer: c.Map.Members[7].ID, State: Refused}
+	alive := func(ring.NodeID) bool { return true }
 	c.round(Recheck, stale)
 	if got := len(c.Disputes()); got != maxWitnesses {
 		t.Errorf("%d peers are due for another probe, want %d", got, maxWitnesses)
@@ -84,7 +87,8 @@ func TestStaleLinksInALargeCluster(t *testing.T) {
 	if found := c.round(Recheck, stale); len(found) > 0 || !c.NeedsRecheck(c.now, alive) {
 		t.Errorf("before all members have probed: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))
 	}
-	if found := c.round(time.Minute, stale); len(found) != 1 || found[0] != peerUnreachable.Name || c.NeedsRecheck(c.now, alive) {
+	found := c.round(time.Minute, stale)
+	if len(found) != 1 || found[0] != peerUnreachable.Name || c.NeedsRecheck(c.now, alive) {
 		t.Errorf("a minute later: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))
 	}
 }

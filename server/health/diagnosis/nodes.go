@@ -51,7 +51,8 @@ func (j *evaluation) reportUnreachable(n *node) {
 		f = j.addFinding(dataDirectoryLost, n.Name, "%s shows no sign of life, and a node without its data is running at %s.", n.Name, n.RPC).
 			withStep("If its machine now has another address, start or reconnect the node there.", "").
 			withStep("If its disk is just not mounted, stop that node, mount the disk and restart it.", "")
-		if successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.isUp() }); len(successors) > 0 {
+		successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.isUp() })
+		if len(successors) > 0 {
 			f.withStep("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.ShellQuote(n.Name), words.ShellQuote(successors[0])))
 		} else {
 			f.withStep("If the disk is lost, restart that node as its replacement. Add its other settings to this command:", j.replaceCommand(n))
@@ -119,7 +120,8 @@ func (j *evaluation) reportPauses(n *node, r *Report) {
 // and repeated crashes.
 func (j *evaluation) checkPeerReports(n *node) {
 	var delays []time.Duration
-	witnesses, crashes := len(j.reporters), 0
+	witnesses := len(j.reporters)
+	crashes := 0
 	if n.report != nil {
 		witnesses--
 	}
@@ -150,7 +152,8 @@ func (j *evaluation) checkPeerReports(n *node) {
 func (j *evaluation) checkDisk(n *node, r *Report) {
 	const freeSpaceAdvice = "Free space on its disk, enlarge the disk, or delete keys."
 	// Compactions and transfers need free space in proportion to the stored data.
-	available, needed := r.DiskFree-r.DiskFloor, max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
+	available := r.DiskFree - r.DiskFloor
+	needed := max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
 	switch {
 	case r.DiskFull:
 		j.addFinding(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
@@ -207,9 +210,11 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 		f = j.addFinding(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
 			withImpact(j.unlessCritical("Reads and writes continue."), "Until it is done, it does not count towards read quorums.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
-		outcome, impact := "has repaired the damaged files", "Clients are not affected now, but a disk that has damaged data once may do so again."
+		outcome := "has repaired the damaged files"
+		impact := "Clients are not affected now, but a disk that has damaged data once may do so again."
 		if lost {
-			outcome, impact = "could not repair all of it", "A disk that has damaged data once may do so again."
+			outcome = "could not repair all of it"
+			impact = "A disk that has damaged data once may do so again."
 		}
 		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).withImpact(impact)
 		if r.DamageAge >= minVisible {
@@ -261,7 +266,9 @@ func (j *evaluation) checkScrub(n *node, r *Report) {
 func (j *evaluation) checkProcess(n *node, r *Report) {
 	// Client connections have their own limit. The store and peer connections need the remaining
 	// descriptors.
-	if used, rest := r.Descriptors-r.Connections, r.DescriptorLimit-r.ConnectionLimit; r.Descriptors > 0 && (used > rest/5*4 || r.Descriptors >= r.DescriptorLimit) {
+	used := r.Descriptors - r.Connections
+	rest := r.DescriptorLimit - r.ConnectionLimit
+	if r.Descriptors > 0 && (used > rest/5*4 || r.Descriptors >= r.DescriptorLimit) {
 		state := "is running"
 		if r.Descriptors >= r.DescriptorLimit {
 			state = "has run"
@@ -346,7 +353,8 @@ func (j *evaluation) forEachBrokenLink(broken func(from *node, l Link) bool, rep
 	}
 	for len(brokenLinks) > 0 {
 		worst := slices.MaxFunc(j.nodes, func(a, b *node) int { return len(brokenLinks[a]) - len(brokenLinks[b]) })
-		switch others := names(j.nodes, func(n *node) bool { return slices.Contains(brokenLinks[worst], n) }); len(others) {
+		others := names(j.nodes, func(n *node) bool { return slices.Contains(brokenLinks[worst], n) })
+		switch len(others) {
 		case 0:
 			return
 		case 1:

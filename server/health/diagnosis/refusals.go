@@ -24,12 +24,14 @@ type Refusal struct {
 
 // checkRefusals reports the refusals of all nodes as one finding, with one step for each remedy.
 func (j *evaluation) checkRefusals() {
-	counts, commandsByRemedy := map[string]uint64{}, map[string][]string{}
+	counts := map[string]uint64{}
+	commandsByRemedy := map[string][]string{}
 	var ages []time.Duration
 	for _, n := range j.reporters {
 		for _, r := range n.report.Refusals {
 			counts[r.Command] += r.Count
-			commandsByRemedy[r.Remedy], ages = append(commandsByRemedy[r.Remedy], r.Command), append(ages, r.Age)
+			commandsByRemedy[r.Remedy] = append(commandsByRemedy[r.Remedy], r.Command)
+			ages = append(ages, r.Age)
 		}
 	}
 	if len(counts) == 0 {

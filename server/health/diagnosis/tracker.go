@@ -178,8 +178,10 @@ func median(all []time.Duration) time.Duration {
 }
 
 func (p *peer) link(now time.Time, freshFor time.Duration) (l Link) {
-	if l.State = p.state; l.State != Reachable {
-		if l.Calling = now.Sub(p.lastCall) < freshFor; l.Calling && p.lastCall.Sub(p.firstCall) > 2*redialWithin {
+	l.State = p.state
+	if l.State != Reachable {
+		l.Calling = now.Sub(p.lastCall) < freshFor
+		if l.Calling && p.lastCall.Sub(p.firstCall) > 2*redialWithin {
 			l.State = max(l.State, InboundOnly)
 		}
 		if p.returnedAt.IsZero() || now.Sub(p.returnedAt) < redialWithin {
@@ -216,12 +218,14 @@ type Probe struct {
 // [Tracker.RecordReport] next.
 func (t *Tracker) RecordProbe(id ring.NodeID, probe Probe) {
 	p := t.peer(id)
-	p.state, p.clockOffset = probe.State, probe.ClockOffset
+	p.state = probe.State
+	p.clockOffset = probe.ClockOffset
 	if probe.State == Reachable {
 		p.rtts = [3]time.Duration{p.rtts[1], p.rtts[2], probe.RTT}
 		p.firstCall, p.lastCall = time.Time{}, time.Time{}
 	} else {
-		p.rtts, p.noGossip = [3]time.Duration{}, false
+		p.rtts = [3]time.Duration{}
+		p.noGossip = false
 	}
 }
 
@@ -241,7 +245,8 @@ func (t *Tracker) IsUnreachable(now time.Time) (is bool) {
 		if id == t.self || p.report == nil || !p.current && now.Sub(p.receivedAt) >= t.freshFor {
 			continue
 		}
-		if is = slices.ContainsFunc(p.report.Links, failsToReachSelf); !is {
+		is = slices.ContainsFunc(p.report.Links, failsToReachSelf)
+		if !is {
 			break
 		}
 	}
@@ -262,7 +267,9 @@ func (t *Tracker) RecordReport(now time.Time, name string, r *Report) {
 	case r.Boot > before.Boot && r.Crashed && p.exitBoot != r.Boot-1:
 		p.crashes = append(p.crashes[max(0, len(p.crashes)+1-manyCrashes):], now)
 	}
-	p.report, p.receivedAt, p.current = r, now, true
+	p.report = r
+	p.receivedAt = now
+	p.current = true
 	p.markRunning(now, r.Boot)
 	t.history.add(now, name, before, r)
 	t.addReportEvents(now, name, before, r)
@@ -272,7 +279,9 @@ func (t *Tracker) RecordReport(now time.Time, name string, r *Report) {
 // [Outdated].
 func (t *Tracker) RecordExit(id ring.NodeID, boot uint64, reason LinkState) {
 	p := t.peer(id)
-	p.exitState, p.exitBoot, p.returnedAt = reason, boot, time.Time{}
+	p.exitState = reason
+	p.exitBoot = boot
+	p.returnedAt = time.Time{}
 	p.firstCall, p.lastCall = time.Time{}, time.Time{} // Earlier requests are no sign of life any more.
 }
 
@@ -280,10 +289,12 @@ func (t *Tracker) RecordExit(id ring.NodeID, boot uint64, reason LinkState) {
 // first sign of life from a peer that was unreachable.
 func (t *Tracker) RecordRequest(now time.Time, id ring.NodeID, boot uint64) (first bool) {
 	p := t.peer(id)
-	if p.markRunning(now, boot); p.state == Reachable {
+	p.markRunning(now, boot)
+	if p.state == Reachable {
 		return false
 	}
-	if first = now.Sub(p.lastCall) >= t.freshFor; first {
+	first = now.Sub(p.lastCall) >= t.freshFor
+	if first {
 		p.firstCall = now
 	}
 	p.lastCall = now
@@ -314,7 +325,8 @@ func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
 			unreachable = append(unreachable, id)
 		}
 	}
-	disputes, witnesses := map[ring.NodeID][]ring.NodeID{}, map[ring.NodeID]int{}
+	disputes := map[ring.NodeID][]ring.NodeID{}
+	witnesses := map[ring.NodeID]int{}
 	for witnessID, witness := range t.peers {
 		if witnessID == t.self || witness.state != Reachable || !witness.current {
 			continue
@@ -414,7 +426,8 @@ func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*findin
 		}
 		for _, o := range p.report.Onsets {
 			// The margin prevents clock drift between nodes from moving an onset ever earlier.
-			key, remote := identity{o.Name, o.Subject}, p.receivedAt.Add(-o.Age)
+			key := identity{o.Name, o.Subject}
+			remote := p.receivedAt.Add(-o.Age)
 			if local, ok := onsets[key]; ok && local.Sub(remote) > o.Age/1000 {
 				onsets[key] = remote
 			}

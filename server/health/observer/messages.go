@@ -63,7 +63,8 @@ func codeHealthRequest(c *rpc.Codec, q *healthRequest) {
 
 // codeID encodes or decodes a required node ID as field 1.
 func codeID(c *rpc.Codec, id *ring.NodeID) {
-	if c.ID(1, id); c.Reading() && id.IsZero() {
+	c.ID(1, id)
+	if c.Reading() && id.IsZero() {
 		c.FailMessage("missing node ID")
 	}
 }
@@ -199,7 +200,8 @@ func codePast(c *rpc.Codec, p *diagnosis.Past) {
 	if !c.Reading() {
 		b, _ = json.Marshal(p) // cannot fail: p holds only strings, times and finite numbers
 	}
-	if c.Bytes(1, &b, maxPast); c.Reading() {
+	c.Bytes(1, &b, maxPast)
+	if c.Reading() {
 		if err := json.Unmarshal(b, p); err != nil {
 			c.FailMessage("%v", err)
 		}

@@ -80,7 +80,8 @@ func New(o Options) *Observer {
 func (o *Observer) Run(ctx context.Context) error {
 	defer close(o.ended)
 	for roundNum := 0; ctx.Err() == nil; roundNum++ {
-		c, began := o.opts.Cluster(), time.Now()
+		c := o.opts.Cluster()
+		began := time.Now()
 		peers := o.peers(c.Map)
 		o.runRound(ctx, c, peers, roundNum)
 		o.awaitNextRound(ctx, began, diagnosis.Interval(len(peers)))
@@ -92,7 +93,8 @@ func (o *Observer) Run(ctx context.Context) error {
 func (o *Observer) awaitNextRound(ctx context.Context, last time.Time, interval time.Duration) {
 	due := time.NewTimer(time.Until(last.Add(interval)))
 	defer due.Stop()
-	kick, recheck := o.kick, time.Tick(diagnosis.Recheck)
+	kick := o.kick
+	recheck := time.Tick(diagnosis.Recheck)
 	for needsRecheck := false; !needsRecheck; {
 		select {
 		case <-ctx.Done():
@@ -138,7 +140,8 @@ func (o *Observer) runRound(ctx context.Context, c diagnosis.Cluster, peers []st
 	var done chan struct{}
 	o.withTracker(func(t *diagnosis.Tracker, _ time.Time) {
 		t.Begin()
-		done, o.next = o.next, make(chan struct{})
+		done = o.next
+		o.next = make(chan struct{})
 	})
 	forEachMember(peers, func(i int, m state.Member) {
 		if o.probe(ctx, m) != nil && (i == roundNum%len(peers) || o.Link(m.ID).NoGossip) {
@@ -293,7 +296,8 @@ func (o *Observer) resolveDisputes(ctx context.Context, m state.Map, peers []sta
 func (o *Observer) inherit(ctx context.Context) {
 	var oldest ring.NodeID
 	var ok bool
-	if o.withTracker(func(t *diagnosis.Tracker, _ time.Time) { oldest, ok = t.OldestPeer() }); !ok {
+	o.withTracker(func(t *diagnosis.Tracker, _ time.Time) { oldest, ok = t.OldestPeer() })
+	if !ok {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)

@@ -20,12 +20,14 @@ func TestRoundIntervalInLargeCluster(t *testing.T) {
 		"health is requested": {kick: true, want: 3 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			o, start := New(Options{Alive: func(ring.NodeID) bool { return !tc.dead }}), time.Now()
+			o := New(Options{Alive: func(ring.NodeID) bool { return !tc.dead }})
+			start := time.Now()
 			o.tracker.RecordProbe(ring.NodeID{2}, diagnosis.Probe{State: diagnosis.Reachable})
 			if tc.kick {
 				o.Kick()
 			}
-			if o.awaitNextRound(t.Context(), start, interval); time.Since(start) != tc.want {
+			o.awaitNextRound(t.Context(), start, interval)
+			if time.Since(start) != tc.want {
 				t.Errorf("%s: the next round comes after %v, want %v", name, time.Since(start), tc.want)
 			}
 		})

@@ -20,7 +20,8 @@ func TestQuantileMatchesSortedSamples(t *testing.T) {
 		}
 		slices.Sort(all)
 		for _, q := range []float64{0.5, 0.99, 1} {
-			got, want := c.Quantile(q), all[int(math.Ceil(q*float64(len(all))))-1]
+			got := c.Quantile(q)
+			want := all[int(math.Ceil(q*float64(len(all))))-1]
 			if off := math.Abs(math.Log2(float64(got) / float64(want))); off > 0.5 {
 				t.Fatalf("quantile %v of %d is %v, want about %v", q, len(all), got, want)
 			}
@@ -31,7 +32,8 @@ func TestQuantileMatchesSortedSamples(t *testing.T) {
 func TestSlow(t *testing.T) {
 	for took, want := range map[time.Duration]uint64{-1: 0, 0: 0, SlowAfter: 0, SlowAfter + time.Microsecond: 1, math.MaxInt64: 1} {
 		var c Counts
-		if c[Bucket(took)]++; c.Slow() != want || c.Quantile(1) == 0 {
+		c[Bucket(took)]++
+		if c.Slow() != want || c.Quantile(1) == 0 {
 			t.Errorf("%v: %d slow, quantile %v", took, c.Slow(), c.Quantile(1))
 		}
 	}

@@ -126,7 +126,8 @@ func tonumber(c call) int {
 			digits = strings.TrimPrefix(strings.TrimPrefix(digits, "0x"), "0X")
 		}
 		parsed, err := strconv.ParseUint(digits, base, 64)
-		n, ok = float64(parsed), err == nil
+		n = float64(parsed)
+		ok = err == nil
 	}
 	if !ok {
 		return c.results(lua.LNil)
@@ -181,7 +182,8 @@ var tableFunctions = map[string]function{
 }
 
 func tableConcat(c call) int {
-	t, separator := c.CheckTable(1), ""
+	t := c.CheckTable(1)
+	separator := ""
 	if c.Get(2) != lua.LNil {
 		separator = c.text(2)
 	}
@@ -192,7 +194,8 @@ func tableConcat(c call) int {
 		if !ok {
 			return c.failf("invalid value at index %d in table for 'concat'", i)
 		}
-		if c.write(&joined, item); i < last {
+		c.write(&joined, item)
+		if i < last {
 			c.write(&joined, separator)
 		}
 	}
@@ -224,7 +227,8 @@ func tableRemove(c call) int {
 }
 
 func tableSort(c call) int {
-	t, less := c.CheckTable(1), c.Get(2)
+	t := c.CheckTable(1)
+	less := c.Get(2)
 	c.allocate(t.Len() * slotBytes)
 	items := make([]lua.LValue, t.Len())
 	for i := range items {

@@ -92,7 +92,10 @@ func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 
 // shrink frees the spare capacity of a compiled function, and returns an estimate of its size in bytes.
 func shrink(p *lua.FunctionProto) int {
-	p.Code, p.DbgSourcePositions, p.DbgCalls, p.DbgLocals = slices.Clone(p.Code), slices.Clone(p.DbgSourcePositions), nil, nil
+	p.Code = slices.Clone(p.Code)
+	p.DbgSourcePositions = slices.Clone(p.DbgSourcePositions)
+	p.DbgCalls = nil
+	p.DbgLocals = nil
 	size := 2048 + 12*len(p.Code) + 80*len(p.Constants) + 16*len(p.DbgUpvalues)
 	for _, inner := range p.FunctionPrototypes {
 		size += shrink(inner)
@@ -113,7 +116,8 @@ type rewriter struct {
 // search counts the worst case of n lookups, each of which visits all enclosing blocks, all variables in
 // scope and all constants. Each node of the syntax tree causes only a few lookups.
 func (w *rewriter) search(n int) {
-	if w.searches += n * (w.depth + w.locals + w.constants); w.searches > maxSearches {
+	w.searches += n * (w.depth + w.locals + w.constants)
+	if w.searches > maxSearches {
 		panic(limitError("%d steps of compilation; use fewer variables and constants", maxSearches))
 	}
 }
@@ -134,7 +138,8 @@ func (w *rewriter) declare(n int) (restore func()) {
 }
 
 func (w *rewriter) descend() (ascend func()) {
-	if w.depth++; w.depth > maxNesting {
+	w.depth++
+	if w.depth > maxNesting {
 		panic(limitError("%d nested blocks and expressions", maxNesting))
 	}
 	w.search(1)
@@ -220,9 +225,11 @@ const loopVariables = 8
 // upvalues of inner blocks only if the body itself has a captured variable.
 func (w *rewriter) loopBody(loop ast.Stmt, body []ast.Stmt) []ast.Stmt {
 	defer w.declare(loopVariables)()
-	before, names := *w, []string{"(loop)"}
+	before := *w
+	names := []string{"(loop)"}
 	start := []ast.Stmt{&ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{&ast.TrueExpr{}}}}
-	if body = w.block(body); w.functions > before.functions && w.breaks > before.breaks {
+	body = w.block(body)
+	if w.functions > before.functions && w.breaks > before.breaks {
 		closure := &ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: []ast.Stmt{&ast.ReturnStmt{Exprs: []ast.Expr{variable(loop, names[0])}}}}
 		start = append(start, &ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{w.expression(closure)}})
 	}
@@ -290,7 +297,8 @@ func (w *rewriter) expression(e ast.Expr) ast.Expr {
 	case *ast.TableExpr:
 		return w.table(e)
 	case *ast.FunctionExpr:
-		if w.functions++; w.functions > maxFunctions {
+		w.functions++
+		if w.functions > maxFunctions {
 			panic(limitError("%d functions", maxFunctions))
 		}
 		w.search(w.locals) // The function may capture each variable in scope.
@@ -322,7 +330,8 @@ func (w *rewriter) expression(e ast.Expr) ast.Expr {
 func (w *rewriter) arithmetic(operands ...*ast.Expr) {
 	w.arithmeticDepth++
 	w.constants++ // The result may be folded into a new constant.
-	if w.folds += w.arithmeticDepth; w.folds > maxFolds {
+	w.folds += w.arithmeticDepth
+	if w.folds > maxFolds {
 		panic(LimitError("nested arithmetic operators; split long expressions with local variables"))
 	}
 	for _, operand := range operands {
@@ -342,7 +351,8 @@ func (w *rewriter) table(e *ast.TableExpr) ast.Expr {
 	items := 0
 	itemCount := func() ast.Expr { return w.expression(at(e, &ast.NumberExpr{Value: strconv.Itoa(items)})) }
 	for _, f := range e.Fields {
-		if f.Value = firstValue(w.expression(f.Value)); f.Key != nil {
+		f.Value = firstValue(w.expression(f.Value))
+		if f.Key != nil {
 			f.Key = callOperator(e, opKey, w.expression(f.Key))
 		} else if items++; items >= lua.FieldsPerFlush {
 			f.Key = itemCount()

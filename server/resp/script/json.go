@@ -20,7 +20,8 @@ var jsonFunctions = map[string]function{
 	"decode": func(c call) int {
 		text := c.text(1)
 		// Package json would silently replace bytes that are not UTF-8.
-		if c.allocate(3 * len(text)); !utf8.ValidString(text) || !json.Valid([]byte(text)) {
+		c.allocate(3 * len(text))
+		if !utf8.ValidString(text) || !json.Valid([]byte(text)) {
 			return c.failf("bad argument #1 to 'decode' (expected valid JSON in UTF-8)")
 		}
 		d := json.NewDecoder(strings.NewReader(text))
@@ -97,7 +98,8 @@ func (c call) jsonArrayLength(t *lua.LTable) int {
 		if n < 1 || float64(n) != math.Trunc(float64(n)) {
 			return 0
 		}
-		highest, count = max(highest, n), count+1
+		highest = max(highest, n)
+		count = count + 1
 	}
 	if highest > max(10, 2*count) {
 		c.failf("Cannot serialise table: excessively sparse array")

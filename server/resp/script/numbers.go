@@ -23,7 +23,8 @@ func parseNumber(s string) (float64, bool) {
 	if len(s) > maxNumberBytes || strings.Contains(s, "_") {
 		return 0, false
 	}
-	if s = strings.Trim(s, whitespace); strings.ContainsAny(s, "xX") && !strings.ContainsAny(s, "pP") {
+	s = strings.Trim(s, whitespace)
+	if strings.ContainsAny(s, "xX") && !strings.ContainsAny(s, "pP") {
 		s += "p0" // Go requires an exponent in a hexadecimal number.
 	}
 	n, err := strconv.ParseFloat(s, 64)
@@ -132,7 +133,8 @@ func fold(f func(a, b float64) float64) function {
 }
 
 func random(c call) int {
-	fraction, low := rand.New(&c.random).Float64(), 1.0
+	fraction := rand.New(&c.random).Float64()
+	low := 1.0
 	if c.GetTop() == 0 {
 		return c.results(lua.LNumber(fraction))
 	}
@@ -160,9 +162,11 @@ var bitFunctions = map[string]function{
 	"rol":     binary(bitwise(func(a, n uint32) uint32 { return bits.RotateLeft32(a, int(n%32)) })),
 	"ror":     binary(bitwise(func(a, n uint32) uint32 { return bits.RotateLeft32(a, -int(n%32)) })),
 	"tohex": func(c call) int {
-		text, digits := fmt.Sprintf("%08x", toBits(c.number(1))), c.integerOr(2, 8)
+		text := fmt.Sprintf("%08x", toBits(c.number(1)))
+		digits := c.integerOr(2, 8)
 		if digits < 0 {
-			text, digits = strings.ToUpper(text), -digits
+			text = strings.ToUpper(text)
+			digits = -digits
 		}
 		return c.results(lua.LString(text[max(0, 8-digits):]))
 	},

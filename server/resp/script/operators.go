@@ -23,7 +23,8 @@ var operators = map[string]function{
 	opSet:    setField,
 	opNumber: func(c call) int { return c.results(lua.LNumber(c.number(1))) },
 	opTable: func(c call) int {
-		t, items := c.CheckTable(1), max(0, c.integer(2))
+		t := c.CheckTable(1)
+		items := max(0, c.integer(2))
 		c.allocate(tableBytes + (items+c.GetTop())*slotBytes)
 		for i := 3; i <= c.GetTop(); i++ {
 			t.RawSetInt(items+i-2, c.Get(i))

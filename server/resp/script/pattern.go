@@ -35,7 +35,8 @@ func newMatcher(c call) *matcher {
 // search reports whether there is a match at or after an offset.
 func (m *matcher) search(from int) bool {
 	for m.start = from; m.start <= len(m.subject) && (m.start == from || !m.isAnchored); m.start++ {
-		if m.captures = m.captures[:0]; m.matches(m.start, m.pattern, 0) {
+		m.captures = m.captures[:0]
+		if m.matches(m.start, m.pattern, 0) {
 			return true
 		}
 	}
@@ -66,7 +67,8 @@ func (m *matcher) matches(i int, p string, depth int) bool {
 		m.exceed("%d repetitions and captures in a pattern", maxCallDepth)
 	}
 	for ok := true; ok; {
-		switch m.step(1); {
+		m.step(1)
+		switch {
 		case p == "" || p == "$":
 			m.end = i
 			return p == "" || i == len(m.subject)
@@ -88,14 +90,16 @@ func (m *matcher) matches(i int, p string, depth int) bool {
 }
 
 func (m *matcher) matchesAfterOpening(i int, p string, depth int) bool {
-	count, c := len(m.captures), capture{i, openCapture}
+	count := len(m.captures)
+	c := capture{i, openCapture}
 	if count == maxCaptures {
 		m.failf("too many captures")
 	}
 	if strings.HasPrefix(p, ")") {
 		p, c.end = p[1:], positionCapture
 	}
-	if m.captures = append(m.captures, c); m.matches(i, p, depth) {
+	m.captures = append(m.captures, c)
+	if m.matches(i, p, depth) {
 		return true
 	}
 	m.captures = m.captures[:count]
@@ -110,7 +114,8 @@ func (m *matcher) matchesAfterClosing(i int, p string, depth int) bool {
 	if last < 0 {
 		m.failf("invalid pattern capture")
 	}
-	if m.captures[last].end = i; m.matches(i, p, depth) {
+	m.captures[last].end = i
+	if m.matches(i, p, depth) {
 		return true
 	}
 	m.captures[last].end = openCapture
@@ -151,7 +156,8 @@ func (m *matcher) skipSpecial(i int, kind byte, p string) (next int, rest string
 		}
 		open := 1
 		for i++; i < len(m.subject) && open > 0; i++ {
-			switch m.step(1); m.subject[i] {
+			m.step(1)
+			switch m.subject[i] {
 			case p[1]:
 				open--
 			case p[0]:
@@ -230,7 +236,8 @@ func inClass(b byte, class string) bool {
 		for set != "" && !found {
 			switch {
 			case len(set) > 1 && set[0] == '%':
-				found, set = inClass(b, set[:2]), set[2:]
+				found = inClass(b, set[:2])
+				set = set[2:]
 			case len(set) > 2 && set[1] == '-':
 				found, set = set[0] <= b && b <= set[2], set[3:]
 			default:

@@ -167,7 +167,8 @@ func (r *run) appendTable(b []byte, t *lua.LTable, depth int) []byte {
 	}
 	kind, items := aggregateOf(t)
 	count := len(items)
-	if r.allocate(count * slotBytes); !r.RESP3 {
+	r.allocate(count * slotBytes)
+	if !r.RESP3 {
 		kind = "*"
 	} else if kind == "%" {
 		count /= 2

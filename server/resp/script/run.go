@@ -112,7 +112,8 @@ func (s *Script) Run(env Env) (reply []byte, err error) {
 		case r.aborted != nil: // See abort.
 			reply, err = nil, r.aborted
 		case v != nil: // A protected call does not recover from a panic in its own error handling.
-			reply, err = nil, fmt.Errorf("the Lua interpreter failed: %.256v", v)
+			reply = nil
+			err = fmt.Errorf("the Lua interpreter failed: %.256v", v)
 		}
 	}()
 	r.keys, r.args = r.newList(env.Keys), r.newList(env.Args)
@@ -181,13 +182,15 @@ func (r *run) exceed(limit string, value any) { r.abort(limitError(limit, value)
 
 // step charges n steps.
 func (r *run) step(n int) {
-	switch r.steps += n; {
+	r.steps += n
+	switch {
 	case r.aborted != nil:
 		r.abort(r.aborted)
 	case r.steps > maxSteps:
 		r.exceed("%d instructions", maxSteps)
 	case r.steps >= r.nextClockCheck || r.bytes >= slowStepBytes:
-		if r.nextClockCheck = r.steps + stepsPerClockCheck; time.Until(r.Env.Deadline) < 0 {
+		r.nextClockCheck = r.steps + stepsPerClockCheck
+		if time.Until(r.Env.Deadline) < 0 {
 			r.exceed("%v", MaxTime)
 		}
 	}
@@ -195,7 +198,8 @@ func (r *run) step(n int) {
 
 // visit charges for converting one value that is nested in depth tables.
 func (r *run) visit(depth int) {
-	if r.step(1); depth > maxTableDepth {
+	r.step(1)
+	if depth > maxTableDepth {
 		r.exceed("%d nested tables", maxTableDepth)
 	}
 }
@@ -208,7 +212,8 @@ func (r *run) allocate(n int) {
 	if n > maxBytes-r.bytes {
 		r.exceed("%d bytes of allocated memory", maxBytes)
 	}
-	if r.bytes += n; r.bytes > r.heldBytes {
+	r.bytes += n
+	if r.bytes > r.heldBytes {
 		more := max(r.bytes-r.heldBytes, holdBytes)
 		if err := r.Hold(more); err != nil {
 			r.abort(err)

@@ -31,7 +31,8 @@ func fromStart(position, length int) int {
 }
 
 func substring(s string, first, last int) string {
-	if first, last = max(1, fromStart(first, len(s))), min(len(s), fromStart(last, len(s))); first > last {
+	first, last = max(1, fromStart(first, len(s))), min(len(s), fromStart(last, len(s)))
+	if first > last {
 		return ""
 	}
 	return s[first-1 : last]
@@ -70,7 +71,8 @@ func stringChars(c call) int {
 	for i := range b {
 		c.step(1)
 		code := c.integer(i + 1)
-		if b[i] = byte(code); int(b[i]) != code {
+		b[i] = byte(code)
+		if int(b[i]) != code {
 			return c.failf("bad argument #%d to 'char' (invalid value)", i+1)
 		}
 	}
@@ -78,7 +80,8 @@ func stringChars(c call) int {
 }
 
 func repeat(c call) int {
-	s, count := c.text(1), max(0, c.integer(2))
+	s := c.text(1)
+	count := max(0, c.integer(2))
 	c.allocate(int(min(int64(len(s))*int64(count), maxBytes+1)))
 	return c.results(lua.LString(strings.Repeat(s, count)))
 }
@@ -91,10 +94,12 @@ func format(c call) int {
 	for rest, arg := c.text(1), 2; ; {
 		c.step(1)
 		literal, after, found := strings.Cut(rest, "%")
-		if c.write(&out, literal); !found {
+		c.write(&out, literal)
+		if !found {
 			return c.results(lua.LString(out.String()))
 		}
-		if rest, found = strings.CutPrefix(after, "%"); found {
+		rest, found = strings.CutPrefix(after, "%")
+		if found {
 			c.write(&out, "%")
 			continue
 		}
@@ -103,7 +108,8 @@ func format(c call) int {
 			return c.failf("invalid option '%%%.1s' to 'format'", after)
 		}
 		c.write(&out, c.formatArg(arg, parts[1], parts[2], parts[3], parts[4]))
-		rest, arg = after[len(parts[0]):], arg+1
+		rest = after[len(parts[0]):]
+		arg = arg + 1
 	}
 }
 
@@ -122,7 +128,8 @@ func (c call) formatArg(arg int, flags, width, precision, verb string) (text str
 	case "c":
 		text = string([]byte{byte(c.integer(arg))})
 	case "s":
-		if text = c.text(arg); precision != "" {
+		text = c.text(arg)
+		if precision != "" {
 			length, _ := strconv.Atoi(precision[1:]) // No digits mean 0.
 			text = substring(text, 1, length)
 		}
@@ -171,7 +178,8 @@ func (r *run) index(s, wanted string) int {
 			break
 		}
 		r.step(1 + len(wanted)/bytesPerStep)
-		if from += skipped; strings.HasPrefix(s[from:], wanted) {
+		from += skipped
+		if strings.HasPrefix(s[from:], wanted) {
 			return from
 		}
 	}
@@ -187,7 +195,9 @@ func match(c call) int {
 
 func gmatch(c call) int {
 	c.allocate(entryBytes)
-	subject, pattern, from := c.text(1), c.text(2), 0
+	subject := c.text(1)
+	pattern := c.text(2)
+	from := 0
 	return c.results(function(func(c call) int {
 		m := matcher{call: c, subject: subject, pattern: pattern}
 		if !m.search(from) {
@@ -200,7 +210,8 @@ func gmatch(c call) int {
 
 func gsub(c call) int {
 	c.CheckTypes(3, lua.LTString, lua.LTNumber, lua.LTTable, lua.LTFunction)
-	m, limit := newMatcher(c), c.integerOr(4, math.MaxInt)
+	m := newMatcher(c)
+	limit := c.integerOr(4, math.MaxInt)
 	if m.isAnchored {
 		limit = min(limit, 1)
 	}
@@ -209,7 +220,8 @@ func gsub(c call) int {
 	for from := 0; count < limit && m.search(from); count++ {
 		c.write(&out, m.subject[copied:m.start])
 		m.writeReplacement(&out, c.Get(3))
-		copied, from = m.end, max(m.end, m.start+1)
+		copied = m.end
+		from = max(m.end, m.start+1)
 	}
 	c.write(&out, m.subject[copied:])
 	return c.results(lua.LString(out.String()), lua.LNumber(count))
@@ -240,7 +252,8 @@ func (m *matcher) writeTemplate(out *strings.Builder, template string) {
 	for values := m.values(); ; {
 		m.step(1)
 		literal, rest, _ := strings.Cut(template, "%")
-		if m.write(out, literal); rest == "" {
+		m.write(out, literal)
+		if rest == "" {
 			return
 		}
 		switch n := int(rest[0] - '0'); {

@@ -100,7 +100,8 @@ func parseDocument(contentType string, body []byte) (kind Kind, fields map[strin
 	next := func() []byte {
 		token, _ := d.Token() // The body has been validated.
 		text, isString := token.(string)
-		if ok = ok && isString; !encoded {
+		ok = ok && isString
+		if !encoded {
 			return []byte(text)
 		}
 		b, err := base64.StdEncoding.DecodeString(text)
@@ -110,7 +111,8 @@ func parseDocument(contentType string, body []byte) (kind Kind, fields map[strin
 	fields = map[string][]byte{}
 	for ok && d.More() && len(fields) < MaxFields {
 		name := string(next())
-		if fields[name] = nil; kind == Hash {
+		fields[name] = nil
+		if kind == Hash {
 			fields[name] = next()
 		}
 	}

@@ -121,7 +121,8 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	case Assign:
 		s = object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: e.ExpiresMS, IsExpiryDefault: e.IsExpiryDefault, Value: e.Value}
 		if e.KeepExpiry && res.Existed {
-			s.ExpiresMS, s.IsExpiryDefault = old.ExpiresMS, old.IsExpiryDefault
+			s.ExpiresMS = old.ExpiresMS
+			s.IsExpiryDefault = old.IsExpiryDefault
 		}
 		return s, res, nil
 	case Delete:
@@ -136,11 +137,13 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 		}
 		c.openGeneration(e, at, nowMS).increment(e.Name, e.Delta, at)
 	case Add:
-		l, fields := c.openGeneration(e, at, nowMS), e.byName()
+		l := c.openGeneration(e, at, nowMS)
+		fields := e.byName()
 		res.N = int64(len(fields) - c.remove(fields))
 		l.add(fields, at)
 	case Remove:
-		if res.N = int64(c.remove(e.byName())); res.N == 0 {
+		res.N = int64(c.remove(e.byName()))
+		if res.N == 0 {
 			return s, res, ErrUnchanged
 		}
 	}

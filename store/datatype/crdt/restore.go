@@ -120,7 +120,8 @@ func fieldOverflows(entries []entry) bool {
 			restored.Add(&restored, big.NewInt(e.sum))
 		default:
 			n, isNumber := ParseInt(e.value)
-			if restored.SetInt64(0); isNumber {
+			restored.SetInt64(0)
+			if isNumber {
 				restored.SetInt64(n)
 			}
 		}
@@ -145,7 +146,8 @@ func (c Contribution) Sibling(atMS int64) object.Sibling {
 
 // Replace is like [Value.Replace], but the entries remain marked as restored from their buckets.
 func (c Contribution) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
-	l, at := c.generation, newest(o).next(dot, nowMS)
+	l := c.generation
+	at := newest(o).next(dot, nowMS)
 	l.created, l.expirySet = at, at
 	value := state{floor: at, generations: []generation{l}}.encode()
 	return object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: l.expiresMS, ContentType: encodedType, Value: value}
@@ -168,7 +170,10 @@ func AdoptExpiry(o object.Object, dot version.Dot, nowMS int64) (_ object.Siblin
 	for _, l := range c.generations {
 		isSetByClient := !l.expirySet.isRestored() && (l.expiresMS != 0 || l.expirySet != l.created)
 		if l.kind == kind && !l.expired(nowMS) && isSetByClient && l.expirySet.compare(target.expirySet) >= 0 {
-			target.expiresMS, target.isExpiryDefault, target.expirySet, ok = l.expiresMS, l.isExpiryDefault, l.expirySet, true
+			target.expiresMS = l.expiresMS
+			target.isExpiryDefault = l.isExpiryDefault
+			target.expirySet = l.expirySet
+			ok = true
 		}
 	}
 	if !ok {

@@ -117,7 +117,8 @@ func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
 	isEmpty := true
 	for _, l := range c.generations {
 		if len(l.entries) > 0 {
-			s.ExpiresMS, isEmpty = object.LaterExpiry(s.ExpiresMS, l.expiresMS), false
+			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, l.expiresMS)
+			isEmpty = false
 		}
 	}
 	if isEmpty && c.floor == (timestamp{}) {

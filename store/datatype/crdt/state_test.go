@@ -113,7 +113,8 @@ func TestConcurrentEdits(t *testing.T) {
 			b.hear(first)
 			a.do(t, tc.a...)
 			b.do(t, tc.b...)
-			if a.hear(b); a.String() != tc.want {
+			a.hear(b)
+			if a.String() != tc.want {
 				t.Errorf("%s, clocks %v: %v, want %s", name, clocks, a, tc.want)
 			}
 		}
@@ -128,7 +129,8 @@ func TestJoinLaws(t *testing.T) {
 				t.Fatalf("seed %d: not %s:\n%+v\n%+v", seed, law, a, b)
 			}
 		}
-		rs, cells := replicas(100, 103, 90), []state{{}}
+		rs := replicas(100, 103, 90)
+		cells := []state{{}}
 		for range 60 {
 			r, other := pick(rng, rs...), pick(rng, rs...)
 			r.nowMS += rng.Int64N(2)
@@ -140,7 +142,9 @@ func TestJoinLaws(t *testing.T) {
 				_, _ = r.apply(randomEdit(rng, r.nowMS)) // Some edits are expected to be rejected.
 				same("moving up", stateOf(r.Object), join(before, stateOf(r.Object)))
 			}
-			a, b, c := stateOf(r.Object), pick(rng, cells...), pick(rng, cells...)
+			a := stateOf(r.Object)
+			b := pick(rng, cells...)
+			c := pick(rng, cells...)
 			same("idempotent", join(a, a), a)
 			same("commutative", join(a, b), join(b, a))
 			same("associative", join(join(a, b), c), join(a, join(b, c)))
@@ -205,7 +209,8 @@ func (w *modelKey) at(nowMS int64) string {
 func TestEditsInSequenceMatchASingleServer(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 0))
 	rs := replicas(100, 100, 100)
-	last, w := rs[0], modelKey{}
+	last := rs[0]
+	w := modelKey{}
 	for step := range 20_000 {
 		r := pick(rng, rs...)
 		r.hear(last)
@@ -228,7 +233,8 @@ func TestEditsInSequenceMatchASingleServer(t *testing.T) {
 func TestEveryIncrementCountsOnce(t *testing.T) {
 	for seed := range uint64(100) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		rs, sent := replicas(100, 150, 50), []replica{{}}
+		rs := replicas(100, 150, 50)
+		sent := []replica{{}}
 		for range 50 {
 			r, late := pick(rng, rs...), pick(rng, sent...)
 			r.hear(&late)
@@ -236,7 +242,8 @@ func TestEveryIncrementCountsOnce(t *testing.T) {
 			sent = append(sent, *r)
 		}
 		rs[0].hear(rs[1])
-		if rs[0].hear(rs[2]); rs[0].String() != "string 50 until 900" {
+		rs[0].hear(rs[2])
+		if rs[0].String() != "string 50 until 900" {
 			t.Fatalf("seed %d: %v after 50 increments", seed, rs[0])
 		}
 	}
@@ -250,8 +257,10 @@ func TestDroppingStaleReplicaLosesNoData(t *testing.T) {
 	b.do(t, expire(200))
 	a.nowMS = 150
 	a.do(t, expire(900))
-	b.Object, a.nowMS = b.DropExpired(300), 300
-	if a.hear(b); a.String() != "string session until 900" {
+	b.Object = b.DropExpired(300)
+	a.nowMS = 300
+	a.hear(b)
+	if a.String() != "string session until 900" {
 		t.Error(a)
 	}
 }
@@ -262,7 +271,8 @@ func TestResurrectedPurgedKeyLosesNoData(t *testing.T) {
 		slow, purged := rs[0], rs[1]
 		slow.do(t, set("5"), end)
 		purged.do(t, incr(1))
-		if purged.hear(slow); purged.String() != "string 1" {
+		purged.hear(slow)
+		if purged.String() != "string 1" {
 			t.Errorf("after %+v: %v", end, purged)
 		}
 	}
@@ -323,7 +333,8 @@ func TestFieldsAreBounded(t *testing.T) {
 	full := Replace(object.Object{}, object.Sibling{Dot: version.Dot{Actor: 1, Seq: 1}, ContentType: setType, Value: marshal(members[1:])}, 1)
 	for name, want := range map[string]error{"0": object.ErrTooLarge, "1": nil} {
 		add := Edit{Verb: Add, Kind: Set, Fields: []Field{{Name: name}}}
-		if _, _, err := add.Apply(object.Object{Siblings: []object.Sibling{full}}, version.Dot{Actor: 1, Seq: 2}, 2); !errors.Is(err, want) {
+		_, _, err := add.Apply(object.Object{Siblings: []object.Sibling{full}}, version.Dot{Actor: 1, Seq: 2}, 2)
+		if !errors.Is(err, want) {
 			t.Errorf("adding %s to a full set: %v, want %v", name, err, want)
 		}
 	}

@@ -87,10 +87,14 @@ func (c state) read(nowMS int64) (v Value) {
 		switch {
 		case len(l.entries) == 0 || l.expired(nowMS):
 		case v.Kind == None:
-			v.Kind, v.ExpiresMS, v.IsExpiryDefault, entries = l.kind, l.expiresMS, l.isExpiryDefault, l.entries
+			v.Kind = l.kind
+			v.ExpiresMS = l.expiresMS
+			v.IsExpiryDefault = l.isExpiryDefault
+			entries = l.entries
 		case v.Kind == l.kind:
 			if object.LaterExpiry(v.ExpiresMS, l.expiresMS) != v.ExpiresMS {
-				v.ExpiresMS, v.IsExpiryDefault = l.expiresMS, l.isExpiryDefault
+				v.ExpiresMS = l.expiresMS
+				v.IsExpiryDefault = l.isExpiryDefault
 			}
 			entries = slices.Concat(entries, l.entries)
 			slices.SortFunc(entries, byField)

@@ -120,7 +120,8 @@ func (p *parser) peek() byte {
 }
 
 func (p *parser) value(depth int) (Value, error) {
-	if p.values++; p.values > MaxValues {
+	p.values++
+	if p.values > MaxValues {
 		return Value{}, fmt.Errorf("the text has more than %d values", MaxValues)
 	}
 	switch p.peek() {

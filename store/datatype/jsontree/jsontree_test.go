@@ -30,7 +30,8 @@ func TestDuplicateNameErrorGivesPath(t *testing.T) {
 		`[{},{"value":[0,0,{"b":1,"\u0062":2}]}]`:       "/1/value/2/b",
 		`{"a/b":{"":{"~":1,"~":2}}}`:                    "/a~1b//~0",
 	} {
-		if _, err := Parse([]byte(text), 8); err == nil || !strings.Contains(err.Error(), "at "+strconv.Quote(pointer)) {
+		_, err := Parse([]byte(text), 8)
+		if err == nil || !strings.Contains(err.Error(), "at "+strconv.Quote(pointer)) {
 			t.Errorf("Parse(%s) returned %v, want an error that names %s", text, err, pointer)
 		}
 	}

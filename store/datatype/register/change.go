@@ -145,7 +145,8 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 	if s.value.Expired(nowMS) {
 		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
 		// the value back.
-		next.state.value, next.ChangesState = object.Sibling{Tombstone: true}, true
+		next.state.value = object.Sibling{Tombstone: true}
+		next.ChangesState = true
 	}
 	next.Outcome = next.state.current().outcome()
 	if p.Reads() {
@@ -168,7 +169,8 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 // finds one, or the history is too short to rule one out, it sets the result in next and returns
 // true.
 func (p *Proposer) findEarlierAttempt(next *Proposal) bool {
-	s, op := &next.state, tag(p.Value.Op)
+	s := &next.state
+	op := tag(p.Value.Op)
 	switch i := slices.IndexFunc(s.writes, func(w write) bool { return w.op == op }); {
 	case i >= 0:
 		next.Outcome = s.writes[i].outcome()
@@ -217,7 +219,8 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 		// Record the rejection, so that the first attempt cannot succeed later if the condition
 		// holds again.
 		if isRetry {
-			s.rejections, next.ChangesState = appendHistory(s.rejections, tag(p.Value.Op)), true
+			s.rejections = appendHistory(s.rejections, tag(p.Value.Op))
+			next.ChangesState = true
 		}
 		return
 	}
@@ -233,12 +236,16 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 	if !s.value.Tombstone && !value.Tombstone && bytes.Equal(s.value.Value, value.Value) {
 		w.fence = s.current().fence
 	}
-	value.Op, value.Attempt, value.ModifiedMS = object.OpID{}, object.AttemptOnly, nowMS
+	value.Op = object.OpID{}
+	value.Attempt = object.AttemptOnly
+	value.ModifiedMS = nowMS
 	if value.Expired(nowMS) {
 		value = object.Sibling{Tombstone: true}
 	}
 	s.value, s.writes = value, appendHistory(s.writes, w)
-	next.Outcome.Version, next.Outcome.Fence, next.Outcome.ModifiedMS = w.version, w.fence, w.ms
+	next.Outcome.Version = w.version
+	next.Outcome.Fence = w.fence
+	next.Outcome.ModifiedMS = w.ms
 	next.ChangesState, next.wrote = true, true
 }
 
@@ -262,7 +269,8 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 		s = object.Sibling{}
 		s.ContentType, s.Value = v.Document()
 	}
-	s.ExpiresMS, s.IsExpiryDefault = v.ExpiresMS, v.IsExpiryDefault
+	s.ExpiresMS = v.ExpiresMS
+	s.IsExpiryDefault = v.IsExpiryDefault
 	if p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.CanGrow() {
 		err = fmt.Errorf("%w: %d bytes including the existing fields, the limit is %d", object.ErrTooLarge, len(s.Value), p.MaxBytes)
 	}

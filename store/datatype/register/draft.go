@@ -56,7 +56,8 @@ func (p *Proposer) evaluate(next *Proposal, nowMS int64) (value object.Sibling, 
 	// The first attempt on a new key has ballot 1, but the draft needs a non-zero version below it.
 	d := Draft{NowMS: nowMS, value: next.state.value, ballot: max(next.Ballot, 2), maxBytes: p.MaxBytes}
 	reply, commit := p.Interpret(p.Program, &d)
-	if next.Outcome.Reply = reply; !commit || !d.isChanged {
+	next.Outcome.Reply = reply
+	if !commit || !d.isChanged {
 		return value, crdt.ErrUnchanged
 	}
 	return d.value, nil

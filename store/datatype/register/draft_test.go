@@ -26,7 +26,8 @@ func TestProgramTakesEffectAtMostOnce(t *testing.T) {
 	want := func(p *Proposer, replyAndValue string, wantErr error) {
 		t.Helper()
 		next := k.propose(p)
-		if got := fmt.Sprintf("%s/%s", next.Outcome.Reply, text(VisibleValue(k.o))); got != replyAndValue || !errors.Is(next.Err, wantErr) {
+		got := fmt.Sprintf("%s/%s", next.Outcome.Reply, text(VisibleValue(k.o)))
+		if got != replyAndValue || !errors.Is(next.Err, wantErr) {
 			t.Errorf("got %s and %v, want %s and %v", got, next.Err, replyAndValue, wantErr)
 		}
 	}

@@ -76,7 +76,8 @@ func (k *key) want(c Change, want string) {
 	if errors.Is(next.Err, ErrForgotten) {
 		got = "forgotten"
 	}
-	if got = strings.TrimSpace(got); got != want {
+	got = strings.TrimSpace(got)
+	if got != want {
 		k.t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -206,7 +207,8 @@ func (n *network) round(r *Round, won func()) {
 	for i := range n.acceptors {
 		n.underWay = append(n.underWay, func() {
 			if reply := n.ask(i, r.Request); len(voters) < 2 && r.AddReply(reply) {
-				if voters[i] = true; len(voters) == 2 {
+				voters[i] = true
+				if len(voters) == 2 {
 					won()
 				}
 			}
@@ -235,7 +237,8 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 			if !strings.HasPrefix(got, atStart) || !strings.HasPrefix(got, latest) && !strings.HasPrefix(latest, got) {
 				t.Fatalf("seed %d: %q is chosen beside %q, and after %q", seed, got, latest, atStart)
 			}
-			latest, answers = max(latest, got), answers+1
+			latest = max(latest, got)
+			answers = answers + 1
 		}
 		var accept func(base object.Object, b Ballot, atStart string)
 		propose := func(base object.Object, b Ballot, atStart string) (next Proposal, won func()) {
@@ -243,7 +246,8 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 			value := fmt.Sprint(text(VisibleValue(base)), ops, ",")
 			next, _ = (&Proposer{Change: put(ops, value, always)}).Propose(base, b, 0)
 			return next, func() {
-				if answer(value, atStart); n.rng.IntN(2) == 0 {
+				answer(value, atStart)
+				if n.rng.IntN(2) == 0 {
 					accept(Accept(next).Request.Merge, b+1, latest)
 				}
 			}

@@ -104,7 +104,8 @@ func (s *state) object(b Ballot) object.Object {
 		buf = binary.BigEndian.AppendUint64(buf, op)
 	}
 	sibling := s.value
-	sibling.Dot, sibling.Value = b.Dot(), append(buf, s.value.Value...)
+	sibling.Dot = b.Dot()
+	sibling.Value = append(buf, s.value.Value...)
 	return object.Object{Vector: version.Vector{b.Dot(), {Actor: object.PromisedActor, Seq: uint64(b)}}, Siblings: []object.Sibling{sibling}}
 }
 
@@ -122,7 +123,8 @@ func stateOf(o object.Object) (state, error) {
 	if len(b) < 3 || b[0] != format || max(b[1], b[2]) > MaxHistory || b[1] == 0 && !s.value.Tombstone {
 		return state{}, ErrMalformed
 	}
-	s.writes, s.rejections = make([]write, b[1], b[1]+1), make([]uint64, b[2])
+	s.writes = make([]write, b[1], b[1]+1)
+	s.rejections = make([]uint64, b[2])
 	d := varint.NewReader(b[3:])
 	var w write
 	for i := range s.writes {

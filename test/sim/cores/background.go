@@ -53,12 +53,15 @@ func (n *node) deliverHints() {
 			continue
 		}
 		h.deliveringRun = n.boot
-		pl, sent, to := n.view.Placement(int(h.key.ref.Partition)), h.row, []ring.NodeID{h.target}
+		pl := n.view.Placement(int(h.key.ref.Partition))
+		sent := h.row
+		to := []ring.NodeID{h.target}
 		if !pl.IsWriter(h.target) {
 			to = pl.AppendWriters(nil)
 		}
 		fanOut(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) }, func(delivered int) {
-			if h.deliveringRun = 0; delivered == len(to) && h.row.Equal(sent) {
+			h.deliveringRun = 0
+			if delivered == len(to) && h.row.Equal(sent) {
 				n.write(&h.row, object.Object{})
 				n.w.Count("hints delivered", 1)
 			}
@@ -218,7 +221,8 @@ func (n *node) purge() {
 
 // runPurgeRound executes the current step of r, and then the remaining steps.
 func (n *node) runPurgeRound(r *purge.Round) {
-	if n.purging = r.Step() != purge.Done; !n.purging {
+	n.purging = r.Step() != purge.Done
+	if !n.purging {
 		if res := r.Result(); res.Purged+res.Pruned > 0 {
 			n.w.Notef("%v purged %d keys and pruned %d", n, res.Purged, res.Pruned)
 			n.w.Count("keys purged", res.Purged)
@@ -272,17 +276,20 @@ func (n *node) matchesLayout(q purge.Request, p uint32) bool {
 func (n *node) verify(q purge.Request) purge.Verification {
 	v := purge.Verification{Epoch: n.view.Epoch(), Boot: n.boot, Actors: slices.Clone(n.actors[:])}
 	for _, part := range q.Partitions {
-		p, has := int(part.Number), purge.NoData
+		p := int(part.Number)
+		has := purge.NoData
 		switch {
 		case !n.matchesLayout(q, part.Number):
 			has = purge.Unknown
 		case n.owns(p), slices.ContainsFunc(n.w.keys[p], func(k *key) bool { return !k.rows[n.number].Absent() || !n.mergedHints(k).Absent() }):
 			has = purge.HasData
 		}
-		v.Presence, v.HintWrites = append(v.Presence, has), append(v.HintWrites, n.hintWrites[p])
+		v.Presence = append(v.Presence, has)
+		v.HintWrites = append(v.HintWrites, n.hintWrites[p])
 	}
 	for _, requested := range q.Keys {
-		k, is := n.w.key(requested.Ref.Bucket, requested.Ref.Key), purge.Differs
+		k := n.w.key(requested.Ref.Bucket, requested.Ref.Key)
+		is := purge.Differs
 		switch o, owner := k.rows[n.number], n.owns(int(k.ref.Partition)); {
 		case !n.mergedHints(k).Absent():
 			is = purge.Hinted

@@ -93,7 +93,8 @@ func (n *node) after(d time.Duration, do func()) {
 }
 
 func (n *node) start() {
-	n.up, n.memory = !n.removed, memory{}
+	n.up = !n.removed
+	n.memory = memory{}
 	n.boot++
 	n.tick()
 }
@@ -125,7 +126,8 @@ func (n *node) sync(done func()) {
 	}
 	n.after(n.w.randomDuration(duration), func() {
 		if upTo > n.synced {
-			n.unsynced, n.synced = n.unsynced[upTo-n.synced:], upTo
+			n.unsynced = n.unsynced[upTo-n.synced:]
+			n.synced = upTo
 		}
 		done()
 	})
@@ -153,7 +155,8 @@ func (n *node) rowFor(target ring.NodeID, k *key) *object.Object {
 	n.hintWrites[k.ref.Partition]++
 	i := slices.IndexFunc(n.hints, func(h *hint) bool { return h.key == k && h.target == target })
 	if i < 0 {
-		i, n.hints = len(n.hints), append(n.hints, &hint{key: k, target: target})
+		i = len(n.hints)
+		n.hints = append(n.hints, &hint{key: k, target: target})
 	}
 	return &n.hints[i].row
 }
@@ -190,7 +193,8 @@ func (n *node) adopt(m state.Map) {
 // change updates a member's record in this node's cluster map.
 func (n *node) change(id ring.NodeID, change func(*state.Member)) {
 	r, _ := n.cluster.Member(id)
-	if change(&r); id == n.id {
+	change(&r)
+	if id == n.id {
 		r.Version = n.w.next()
 	}
 	n.adopt(n.cluster.With(r))

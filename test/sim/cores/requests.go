@@ -49,7 +49,8 @@ func (w *world) runUser(u *scenario.User) {
 // attemptCall sends one request for c, and retries if needed. prior is the combined outcome of the
 // earlier attempts.
 func (w *world) attemptCall(c *oracle.Call, prior oracle.Outcome, done func()) {
-	k, n := w.key(c.Bucket, c.Key), w.nodes[1+w.rng.IntN(w.size)]
+	k := w.key(c.Bucket, c.Key)
+	n := w.nodes[1+w.rng.IntN(w.size)]
 	// Writes are usually forwarded to an owner. Otherwise the node behaves as if all owners were
 	// down.
 	if owners := n.view.Placement(int(k.ref.Partition)).Owners; c.Kind != oracle.Get && len(owners) > 0 && !w.oneIn(8) {
@@ -143,7 +144,8 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 	o, dot := n.applyWrite(c, k, pl.Owners[cfg.Self])
 	report := func(event func(int), replica int) {
 		before := core.Status()
-		switch event(replica); {
+		event(replica)
+		switch {
 		case core.Status() == before:
 		case core.Status() == quorum.Done:
 			seen := datatype.Reply(o, n.w.contexts[c.Context], dot, valueOf(c))
@@ -162,12 +164,15 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 				report(core.Ack, i)
 				return
 			}
-			if report(core.Fail, i); i == cfg.Self {
+			report(core.Fail, i)
+			if i == cfg.Self {
 				return
 			}
 			holder, kept := n.id, core.HintWithoutVote
 			if len(fallbacks) > 0 {
-				holder, kept, fallbacks = fallbacks[0], core.Hint, fallbacks[1:]
+				holder = fallbacks[0]
+				kept = core.Hint
+				fallbacks = fallbacks[1:]
 			}
 			n.push(holder, id, pl, []entry{{k, o}}, func(ok bool) {
 				if !ok {

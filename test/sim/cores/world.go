@@ -118,7 +118,9 @@ func (w *world) heal() {
 			}
 			for _, k := range keys {
 				c := w.history.Begin(oracle.Call{Client: n.String(), Kind: oracle.Get, Level: oracle.Final, Bucket: k.ref.Bucket, Key: k.ref.Key}, w.now)
-				c.Values, c.Ended, c.Outcome = n.values(k.rows[n.number]), w.now, oracle.Acknowledged
+				c.Values = n.values(k.rows[n.number])
+				c.Ended = w.now
+				c.Outcome = oracle.Acknowledged
 			}
 		}
 	}
@@ -239,7 +241,8 @@ func call[T any](from *node, id ring.NodeID, serve func(n *node, reply func(T, b
 // fanOut calls do concurrently for each member in ids, and then passes the number of successes to
 // done.
 func fanOut(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done func(succeeded int)) {
-	left, succeeded := len(ids), 0
+	left := len(ids)
+	succeeded := 0
 	if left == 0 {
 		done(0)
 	}
@@ -248,7 +251,8 @@ func fanOut(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done fu
 			if ok {
 				succeeded++
 			}
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				done(succeeded)
 			}
 		})

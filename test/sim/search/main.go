@@ -85,7 +85,8 @@ func build(ctx context.Context, withMutants bool) (binary string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if binary = filepath.Join(outDir, "runner"); withMutants {
+	binary = filepath.Join(outDir, "runner")
+	if withMutants {
 		binary = filepath.Join(outDir, "runner-with-mutants")
 		if err := o.injectMutants("."); err != nil {
 			return "", err
@@ -239,7 +240,8 @@ func search(ctx context.Context, title string, p runner, scenarios []scenario.Sc
 			for event, n := range r.Counts {
 				counts[event] += n
 			}
-			if results = append(results, r); len(r.Violations) > 0 {
+			results = append(results, r)
+			if len(r.Violations) > 0 {
 				errs = append(errs, report(ctx, p, chunk[i], r, len(errs) == 0 && *shouldShrink))
 			}
 		}
@@ -300,7 +302,8 @@ func replay(ctx context.Context) error {
 	p.timeline = os.Stdout
 	r := p.runAll(ctx, s)[0]
 	fmt.Printf("\n%d calls succeeded, %d failed", r.Counts["calls answered"], r.Counts["calls failed"])
-	if fmt.Printf("\n%d violations, digest %016x\n", len(r.Violations), r.Digest); len(r.Violations) > 0 {
+	fmt.Printf("\n%d violations, digest %016x\n", len(r.Violations), r.Digest)
+	if len(r.Violations) > 0 {
 		return errors.New(r.Violations[0].String())
 	}
 	return nil
@@ -312,6 +315,8 @@ func runMonth(ctx context.Context) error {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, binary, "-test.run=^TestMonth$", "-test.v", "-month="+*month, fmt.Sprint("-days=", *days))
-	cmd.Env, cmd.Stdout, cmd.Stderr = []string{"GOMAXPROCS=1", "GOGC=400"}, os.Stdout, os.Stderr
+	cmd.Env = []string{"GOMAXPROCS=1", "GOGC=400"}
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	return cmd.Run()
 }

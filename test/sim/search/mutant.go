@@ -66,12 +66,14 @@ func (o overlay) injectMutants(root string) error {
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	if s.Link != nil {
 		link := *s.Link
-		if s.Link = &link; !strings.HasPrefix(m.name, "operator-") {
+		s.Link = &link
+		if !strings.HasPrefix(m.name, "operator-") {
 			s.Operations, link.Site.Operations = nil, nil
 		}
 	}
 	if !strings.HasPrefix(m.name, "feed-") {
-		if s.Readers, s.MapTTL = nil, 0; s.Link != nil {
+		s.Readers, s.MapTTL = nil, 0
+		if s.Link != nil {
 			s.Link.Site.Readers = nil
 		}
 	}
@@ -91,7 +93,8 @@ func (m mutant) scenarios(n int) (list []scenario.Scenario) {
 	}
 	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {
 		s := m.adapt(generate(m.layer, seed))
-		if text := s.String(); !slices.ContainsFunc(m.needs, func(p *regexp.Regexp) bool { return !p.MatchString(text) }) {
+		text := s.String()
+		if !slices.ContainsFunc(m.needs, func(p *regexp.Regexp) bool { return !p.MatchString(text) }) {
 			list = append(list, s)
 		}
 	}
@@ -115,13 +118,15 @@ func (m mutant) detect(ctx context.Context, binary string) (tried int, seed uint
 
 // detectAll prints how many seeds it takes to detect each mutant in list.
 func detectAll(ctx context.Context, binary string, list []mutant) error {
-	rows, escaped := make([]string, len(list)), make([]error, len(list))
+	rows := make([]string, len(list))
+	escaped := make([]error, len(list))
 	var all sync.WaitGroup
 	for i, m := range list {
 		all.Go(func() {
 			tried, seed, by := m.detect(ctx, binary)
 			if by == "" {
-				by, escaped[i] = "ESCAPED", fmt.Errorf("mutant %s was not detected within %d seeds", m.name, tried)
+				by = "ESCAPED"
+				escaped[i] = fmt.Errorf("mutant %s was not detected within %d seeds", m.name, tried)
 			}
 			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n", m.name, m.layer, tried, seed, by, m.description)
 		})

@@ -87,7 +87,9 @@ func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (
 	}
 	in, _ := json.Marshal(scenarios) // marshaling numbers and strings cannot fail
 	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &stdout, &stderr
+	cmd.Stdin = bytes.NewReader(in)
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	if p.timeline != nil {
 		cmd.Stderr = p.timeline
 	}

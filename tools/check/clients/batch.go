@@ -75,7 +75,8 @@ func (b *batch) send(ctx context.Context, r Request) Response {
 // batchOperation returns the operation that is equivalent to a single request.
 func batchOperation(r Request, key, ttl string) (op client.OpDocument) {
 	key, isAdd := strings.CutSuffix(key, "/add")
-	op.Op, op.Key = client.OpKind(strings.ToLower(r.Method)), &key
+	op.Op = client.OpKind(strings.ToLower(r.Method))
+	op.Key = &key
 	switch {
 	case isAdd:
 		op.Op = client.OpAdd
@@ -107,7 +108,8 @@ func splitResponse(whole Response, n int) []Response {
 	}
 	responses := make([]Response, n)
 	for i := range responses {
-		if responses[i] = whole; whole.Status != http.StatusOK {
+		responses[i] = whole
+		if whole.Status != http.StatusOK {
 			continue
 		}
 		r := doc.Results[i]

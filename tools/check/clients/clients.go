@@ -139,27 +139,33 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 	if c.Kind == oracle.Add && len(l.adds[c.Key]) == maxAdds {
 		c.Kind = oracle.Get
 	}
-	method, path = strings.ToUpper(string(c.Kind)), "/v1/buckets/"+c.Bucket+"/keys/"+c.Key
+	method = strings.ToUpper(string(c.Kind))
+	path = "/v1/buckets/" + c.Bucket + "/keys/" + c.Key
 	query := queries[c.Level]
 	switch {
 	case c.Map != nil:
-		if body = l.encodeMapCall(c); c.Kind != oracle.Get && c.Level == oracle.Strict {
+		body = l.encodeMapCall(c)
+		if c.Kind != oracle.Get && c.Level == oracle.Strict {
 			query = queries[oracle.Sloppy] // A write of a map must be strict by default.
 		}
 	case c.Kind == oracle.Add:
-		method, path, body = "POST", path+"/add", fmt.Sprintf(`{"delta":%d}`, int64(1)<<(2*len(l.adds[c.Key])))
+		method = "POST"
+		path = path + "/add"
+		body = fmt.Sprintf(`{"delta":%d}`, int64(1)<<(2*len(l.adds[c.Key])))
 		l.adds[c.Key] = append(l.adds[c.Key], c.ID)
 	case c.Kind == oracle.Put:
 		body = value(c.Bucket, c.ID)
 	}
-	if path += "?" + query + "&timeout=" + scenario.Timeout.String(); c.TTL > 0 {
+	path += "?" + query + "&timeout=" + scenario.Timeout.String()
+	if c.TTL > 0 {
 		path += "&ttl=" + c.TTL.String()
 	}
 	if c.Context > 0 || c.Kind == oracle.Put && !c.Blind {
 		header = append(header, "X-Starling-Context", l.contexts[c.Context])
 	}
 	if c.Kind != oracle.Get {
-		if header = append(header, "Prefer", "return=representation"); mayRetry(c) {
+		header = append(header, "Prefer", "return=representation")
+		if mayRetry(c) {
 			header = append(header, "Idempotency-Key", fmt.Sprint(c.ID, "-", c.Began.Milliseconds()))
 		}
 		if key := [2]string{c.Bucket, c.Key}; !slices.Contains(l.keys, key) {
@@ -190,7 +196,8 @@ func (l *Ledger) decode(c *oracle.Call, a Response) {
 	case c.Bucket == scenario.Counters:
 		sum, err := strconv.ParseUint(strings.TrimSpace(string(a.Body)), 10, 64)
 		for _, id := range l.adds[c.Key] {
-			c.Values, sum = append(c.Values, slices.Repeat([]int{id}, int(sum%4))...), sum/4
+			c.Values = append(c.Values, slices.Repeat([]int{id}, int(sum%4))...)
+			sum = sum / 4
 		}
 		if err != nil || sum > 0 {
 			c.Values = append(c.Values, 0)
@@ -221,7 +228,8 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (nod
 	for (outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)) && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.RetryWindow {
 		at, send := route()
 		c.Site = at / SiteStride
-		began, header := l.Recorder.Now(), slices.Clip(header)
+		began := l.Recorder.Now()
+		header := slices.Clip(header)
 		if c.Kind != oracle.Get && mayRetry(c) {
 			// The age must be 0 on the first attempt, or the server treats it as a retry.
 			var age int64
@@ -277,7 +285,8 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 		if c.Bucket == scenario.Maps {
 			c.Map = &oracle.MapCall{}
 		}
-		if l.Call(ctx, c, func() int { return via - via%SiteStride + int(owner.Node[1]-'0') }); c.Outcome != oracle.Acknowledged {
+		l.Call(ctx, c, func() int { return via - via%SiteStride + int(owner.Node[1]-'0') })
+		if c.Outcome != oracle.Acknowledged {
 			return errors.New(c.String())
 		}
 	}

@@ -63,12 +63,14 @@ func (l *Ledger) NewFollower(s scenario.Scenario, site, i int) *Follower {
 
 // startOver discards the mirror and the cursor.
 func (f *Follower) startOver(sinceNow bool) {
-	f.cursor, f.mirror = "", &oracle.Mirror{
+	f.cursor = ""
+	f.mirror = &oracle.Mirror{
 		Reader: f.name, Site: f.site, Bucket: f.Bucket, Prefix: f.Prefix, SinceNow: sinceNow,
 		StaysConnected: f.Habit == scenario.Connected, Linearizable: f.Bucket == scenario.Registers,
 	}
 	f.mu.Lock()
-	f.through, f.expiring = 0, map[string]bool{}
+	f.through = 0
+	f.expiring = map[string]bool{}
 	f.mu.Unlock()
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
@@ -114,7 +116,8 @@ func (f *Follower) Run(ctx context.Context, node func() int) {
 		at := node()
 		err := f.follow(ctx, at)
 		f.l.Recorder.Notef("%s disconnects from n%d: %v", f.name, at, err)
-		switch pause = scenario.RandomDuration(f.rng, 0, 2*reconnectDelay); {
+		pause = scenario.RandomDuration(f.rng, 0, 2*reconnectDelay)
+		switch {
 		case !errors.Is(err, errAway):
 		case f.Habit == scenario.Intermittent:
 			pause *= time.Duration(1) << f.rng.IntN(6)
@@ -234,7 +237,8 @@ func (f *Follower) recordProblem(at int, p feedProblem) error {
 	err := fmt.Errorf("%d %s", p.Status, p.Detail)
 	switch p.Status {
 	case http.StatusGone:
-		f.mirror.Ended, f.mirror.Expiry = f.l.Recorder.Now(), fmt.Sprintf("n%d: %v", at, err)
+		f.mirror.Ended = f.l.Recorder.Now()
+		f.mirror.Expiry = fmt.Sprintf("n%d: %v", at, err)
 		f.startOver(false)
 	case http.StatusServiceUnavailable:
 	default:

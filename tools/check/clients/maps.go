@@ -61,8 +61,10 @@ func (l *Ledger) encodeMapCall(c *oracle.Call) string {
 	case len(c.Map.Removes) == 0:
 		n := len(l.edits[c.Key])
 		l.edits[c.Key] = append(l.edits[c.Key], c.ID)
-		field, counter := fmt.Sprint("/fields/", c.ID), fmt.Sprint("/hits/", n/maxAdds)
-		c.Map.Sets, c.Map.Increments = []string{field, "/last"}, counter
+		field := fmt.Sprint("/fields/", c.ID)
+		counter := fmt.Sprint("/hits/", n/maxAdds)
+		c.Map.Sets = []string{field, "/last"}
+		c.Map.Increments = counter
 		c.Map.Adds = []string{fmt.Sprint("/items/", c.ID), "/items/" + sharedMember}
 		ops = []mapOp{
 			{Op: "add-to-set", Path: "/items", Value: c.ID},
@@ -103,7 +105,8 @@ func modify(document string, c *oracle.Call) string {
 	if doc.Fields == nil {
 		doc.Fields = map[string]int{}
 	}
-	doc.Fields[fmt.Sprint(c.ID)], c.Map.Sets = c.ID, []string{fmt.Sprint("/fields/", c.ID)}
+	doc.Fields[fmt.Sprint(c.ID)] = c.ID
+	c.Map.Sets = []string{fmt.Sprint("/fields/", c.ID)}
 	body, _ := json.Marshal(doc) // Marshaling numbers and strings cannot fail.
 	return string(body)
 }
@@ -122,7 +125,8 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 	const invalid = -1
 	var doc mapDocument
 	d := json.NewDecoder(strings.NewReader(l.documents[c.ID]))
-	if d.DisallowUnknownFields(); d.Decode(&doc) != nil {
+	d.DisallowUnknownFields()
+	if d.Decode(&doc) != nil {
 		show("", invalid)
 	}
 	for _, name := range slices.Sorted(maps.Keys(doc.Fields)) {
@@ -170,7 +174,10 @@ func (l *Ledger) ReusePurgedMaps(ctx context.Context, node func() int) (purged i
 				{Kind: oracle.Delete, Context: lastRead[c.Key], Map: &oracle.MapCall{Removes: []string{""}}},
 				{Kind: oracle.Get, Map: &oracle.MapCall{}},
 			} {
-				next.Client, next.Level, next.Bucket, next.Key = "inspector", oracle.Strict, scenario.Maps, c.Key
+				next.Client = "inspector"
+				next.Level = oracle.Strict
+				next.Bucket = scenario.Maps
+				next.Key = c.Key
 				time.Sleep(time.Millisecond) // The oracle orders calls by their times.
 				l.Call(ctx, l.Begin(next), node)
 			}

@@ -99,7 +99,8 @@ func (p *Pipelines) ReadAll() error {
 func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.sent++; p.writes == nil {
+	p.sent++
+	if p.writes == nil {
 		p.writes = map[string][]*command{}
 	}
 	commands := make([]*command, 1+rng.IntN(maxCommands))
@@ -114,8 +115,10 @@ func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
 		case choice == 4 && len(p.keys) > 0:
 			c.args[1] = p.keys[max(0, len(p.keys)-1-int(3*rng.ExpFloat64()))]
 		}
-		if key = c.args[1]; c.args[0] != "GET" {
-			if p.writes[key] = append(p.writes[key], c); len(p.writes[key]) == 1 {
+		key = c.args[1]
+		if c.args[0] != "GET" {
+			p.writes[key] = append(p.writes[key], c)
+			if len(p.writes[key]) == 1 {
 				p.keys = append(p.keys, key)
 			}
 		}
@@ -217,8 +220,10 @@ func (p *Pipelines) record(c *command, reply string) {
 		p.Recorder.Violatef(oracle.Failed, "%v returned %s", c, reply)
 		return
 	}
-	c.outcome, c.lastSent = oracle.Acknowledged, p.sent
-	if p.Recorder.Count("pipelined commands", 1); err != nil {
+	c.outcome = oracle.Acknowledged
+	c.lastSent = p.sent
+	p.Recorder.Count("pipelined commands", 1)
+	if err != nil {
 		return
 	}
 	for _, w := range p.writes[c.args[1]] {

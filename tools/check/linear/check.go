@@ -53,7 +53,8 @@ func (c *call) String() string {
 	if c.expires {
 		text += " with a TTL"
 	}
-	if text += ": " + string(c.outcome); c.method == "GET" && c.outcome == done {
+	text += ": " + string(c.outcome)
+	if c.method == "GET" && c.outcome == done {
 		text += fmt.Sprint(", #", c.found)
 	}
 	return fmt.Sprintf("%s, version %x", text, c.version)
@@ -104,7 +105,8 @@ func (h *History) Check() (violations []oracle.Violation) {
 func check(calls []*call, steps int) oracle.Rule {
 	ops := make([]porcupine.Operation, len(calls))
 	for i, c := range calls {
-		if ops[i] = (porcupine.Operation{Input: c, Call: c.began, Return: c.ended}); c.outcome == unknown {
+		ops[i] = (porcupine.Operation{Input: c, Call: c.began, Return: c.ended})
+		if c.outcome == unknown {
 			ops[i].Return = math.MaxInt64
 		}
 	}

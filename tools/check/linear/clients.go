@@ -86,12 +86,15 @@ func (h *History) runClient(ctx context.Context, rng *rand.Rand) {
 		switch last, roll := seen[c.key], rng.IntN(4); {
 		case c.method == "GET" || roll == 0:
 		case last != nil && roll > 1:
-			c.expectedVersion, condition = last.found, []string{"If-Match", fmt.Sprintf(`"%d"`, last.version)}
+			c.expectedVersion = last.found
+			condition = []string{"If-Match", fmt.Sprintf(`"%d"`, last.version)}
 		case c.method == "PUT":
-			c.expectedVersion, condition = absent, []string{"If-None-Match", "*"}
+			c.expectedVersion = absent
+			condition = []string{"If-None-Match", "*"}
 		}
 		c.expires = c.method == "PUT" && rng.IntN(5) == 0
-		if h.call(context.WithoutCancel(ctx), c, condition); c.found != absent {
+		h.call(context.WithoutCancel(ctx), c, condition)
+		if c.found != absent {
 			seen[c.key] = c
 		}
 	}
@@ -116,7 +119,8 @@ func (h *History) Finish(ctx context.Context) {
 	for _, key := range slices.Sorted(maps.Keys(h.calls)) {
 		for _, method := range []string{"GET", "PUT"} {
 			c := &call{key: key, method: method, expectedVersion: anyVersion, isFinal: method == "GET"}
-			if h.call(ctx, c, nil); c.outcome != done {
+			h.call(ctx, c, nil)
+			if c.outcome != done {
 				h.Recorder.Violatef(oracle.Stuck, "after all faults: %v", c)
 			}
 		}
@@ -125,7 +129,8 @@ func (h *History) Finish(ctx context.Context) {
 
 // call retries c on random nodes until its outcome is known or scenario.RetryWindow has elapsed.
 func (h *History) call(ctx context.Context, c *call, condition []string) {
-	c.began, c.outcome = h.clock.Add(1), failed
+	c.began = h.clock.Add(1)
+	c.outcome = failed
 	if h.Ledger != nil {
 		defer h.addToLedger(c)()
 	}
@@ -144,7 +149,8 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 		a := clients.Send(ctx, h.HTTP, r)
 		cancel()
-		if responses = append(responses, a.String()); h.handleResponse(c, a) {
+		responses = append(responses, a.String())
+		if h.handleResponse(c, a) {
 			break
 		}
 	}
@@ -204,7 +210,8 @@ func (h *History) handleResponse(c *call, a clients.Response) bool {
 	case c.method == "PUT":
 		c.found = c.began
 	case a.Status == http.StatusOK:
-		if c.found, _ = strconv.ParseInt(string(a.Body), 10, 64); c.found <= 0 {
+		c.found, _ = strconv.ParseInt(string(a.Body), 10, 64)
+		if c.found <= 0 {
 			h.Recorder.Violatef(oracle.Invented, "%v reads %q", c, a.Body)
 		}
 	}

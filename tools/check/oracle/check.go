@@ -83,7 +83,8 @@ type call struct {
 
 func (k *key) add(c *Call) {
 	x := &call{Call: c, index: len(k.writes)}
-	k.calls, k.byID[c.ID] = append(k.calls, x), x
+	k.calls = append(k.calls, x)
+	k.byID[c.ID] = x
 	if c.Kind != Get {
 		k.writes = append(k.writes, x)
 	}
@@ -164,7 +165,9 @@ func (k *key) accountedWrites(r *call, lenient bool) (all set) {
 				all = all.with(i)
 			}
 			if all.has(i) || lenient {
-				all, followed[i], more = all.union(w.mayReplace), true, true
+				all = all.union(w.mayReplace)
+				followed[i] = true
+				more = true
 			}
 		}
 	}
@@ -266,7 +269,8 @@ func (k *key) replacesUnseen(w, v *call) bool {
 func (h *History) violation(rule Rule, text string, calls ...*Call) *Violation {
 	v := &Violation{Rule: rule, Text: text}
 	for _, c := range calls {
-		if v.Calls = append(v.Calls, c); c.Context > 0 {
+		v.Calls = append(v.Calls, c)
+		if c.Context > 0 {
 			v.Calls = append(v.Calls, h.Calls[c.Context-1])
 		}
 	}
@@ -344,7 +348,9 @@ func (k *key) checkDrops(r *call) *Violation {
 // checkFreshness verifies that r reflects every write that its consistency level and session
 // require.
 func (k *key) checkFreshness(r *call) *Violation {
-	shown, explained, session := k.returnedWrites(r), k.accountedWrites(r, false), k.context(r).session
+	shown := k.returnedWrites(r)
+	explained := k.accountedWrites(r, false)
+	session := k.context(r).session
 	excused := explained
 	if k.mayMissSuccessor(r) {
 		excused = k.accountedWrites(r, true)
@@ -388,7 +394,8 @@ func (k *key) checkConvergence(r *call) *Violation {
 		}
 		return s
 	}
-	if k.final = cmp.Or(k.final, r); !slices.Equal(lasting(k.final), lasting(r)) {
+	k.final = cmp.Or(k.final, r)
+	if !slices.Equal(lasting(k.final), lasting(r)) {
 		return k.violation(Diverged, fmt.Sprintf("#%d and #%d differ", k.final.ID, r.ID), k.final, r)
 	}
 	return nil

@@ -63,7 +63,8 @@ func (h *History) ExpiryCause(m *Mirror) string {
 		case x.Effect == Loss:
 			lost, hadSpare = lost+1, hadSpare && !isBeforeStart
 		case x.Effect == Departure:
-			if members--; isBeforeStart {
+			members--
+			if isBeforeStart {
 				membersAtStart--
 			}
 			switch isUndisturbed := h.isUndisturbed(x); {

@@ -146,7 +146,8 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 		if r.Kind != Get || r.Outcome != Acknowledged || !isStrict || len(transitions) == 0 {
 			continue
 		}
-		has, mayLack := r.elements(), k.key.mayLack(r)
+		has := r.elements()
+		mayLack := k.key.mayLack(r)
 		for _, t := range transitions {
 			if t.by.Ended >= r.Began && (!isOwn || t.by.ID >= r.ID) {
 				break
@@ -191,7 +192,8 @@ func (k *mirroredKey) checkFinalState() *Violation {
 	}
 	v := k.checkState(len(k.indexes), Final, k.Ended, k.Ended)
 	if v != nil {
-		v.Rule, v.Text = Missed, fmt.Sprintf("the mirror of %s differs from the bucket: %s", k.Reader, v.Text)
+		v.Rule = Missed
+		v.Text = fmt.Sprintf("the mirror of %s differs from the bucket: %s", k.Reader, v.Text)
 	}
 	return v
 }
@@ -206,7 +208,9 @@ func (k *mirroredKey) checkState(n int, level Level, began, ended time.Duration)
 	switch {
 	case n > 0:
 		last := k.Deliveries[k.indexes[n-1]]
-		r.ID, r.Values, r.Map = last.ID, last.Values, last.Map
+		r.ID = last.ID
+		r.Values = last.Values
+		r.Map = last.Map
 	case k.SinceNow:
 		return k.checkUnchanged(r)
 	}

@@ -10,16 +10,22 @@ import (
 // of call 2 on a connection that was opened at time 0. "checkpoint" is through its own start, and "end" makes
 // the mirror final. The latter two take up a call number, like every step.
 func mirrorHistory(t *testing.T, text string, sinceNow bool) *History {
-	h, m := history(t, text), &Mirror{SinceNow: sinceNow, Started: 5 * time.Second}
+	h := history(t, text)
+	m := &Mirror{SinceNow: sinceNow, Started: 5 * time.Second}
 	h.Mirrors = []*Mirror{m}
 	for _, c := range h.Calls {
 		switch c.Kind {
 		case "event":
 			c.Kind, c.Mirror, c.Began, m.Deliveries = Get, m, 0, append(m.Deliveries, c)
 		case "checkpoint":
-			c.Kind, c.Outcome, m.Checkpoints = Get, Rejected, append(m.Checkpoints, Checkpoint{c.Ended, c.Began, len(m.Deliveries)})
+			c.Kind = Get
+			c.Outcome = Rejected
+			m.Checkpoints = append(m.Checkpoints, Checkpoint{c.Ended, c.Began, len(m.Deliveries)})
 		case "end":
-			c.Kind, c.Outcome, m.IsFinal, m.Ended = Get, Rejected, true, c.Began
+			c.Kind = Get
+			c.Outcome = Rejected
+			m.IsFinal = true
+			m.Ended = c.Began
 		}
 	}
 	return h

@@ -11,7 +11,8 @@ import (
 func CheckGrowth(resource string, samples []int64, tolerance int64) []Violation {
 	third := len(samples) / 3
 	median := func(from int) int64 { return slices.Sorted(slices.Values(samples[from : from+third]))[third/2] }
-	before, after := median(len(samples)-2*third), median(len(samples)-third)
+	before := median(len(samples) - 2*third)
+	after := median(len(samples) - third)
 	if after <= before+before/20+tolerance {
 		return nil
 	}

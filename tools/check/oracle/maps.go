@@ -101,7 +101,8 @@ func (h *History) checkMap(calls []*Call) *Violation {
 
 func (k *mapKey) add(c *Call) {
 	x := &mapCall{Call: c, index: len(k.writes), from: k.byID[c.Context], paths: slices.Concat(c.Map.Sets, c.Map.Adds), returned: map[Element]bool{}, returnedPaths: map[string]bool{}}
-	k.calls, k.byID[c.ID] = append(k.calls, x), x
+	k.calls = append(k.calls, x)
+	k.byID[c.ID] = x
 	if c.Map.Increments != "" {
 		x.paths = append(x.paths, c.Map.Increments)
 	}
@@ -243,7 +244,8 @@ func (k *mapKey) checkElementsWritten(r *mapCall) *Violation {
 		case r.returned[e]:
 			return k.violation(Siblings, fmt.Sprintf("#%d returned %s of #%d twice", r.ID, e.Path, e.Write), cmp.Or(v, r), r)
 		}
-		r.returned[e], r.returnedPaths[e.Path] = true, true
+		r.returned[e] = true
+		r.returnedPaths[e.Path] = true
 	}
 	return nil
 }
@@ -318,7 +320,8 @@ func (k *mapKey) checkConvergence(r *mapCall) *Violation {
 	if r.Level != Final || k.HintsOnly {
 		return nil
 	}
-	if k.final = cmp.Or(k.final, r); !slices.Equal(k.final.Map.Elements, r.Map.Elements) {
+	k.final = cmp.Or(k.final, r)
+	if !slices.Equal(k.final.Map.Elements, r.Map.Elements) {
 		return k.violation(Diverged, fmt.Sprintf("#%d and #%d differ", k.final.ID, r.ID), k.final, r)
 	}
 	return nil

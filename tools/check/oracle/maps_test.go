@@ -37,12 +37,15 @@ func mapHistory(t *testing.T, text string) *History {
 				rest = append(rest, word)
 			}
 		}
-		steps, calls = append(steps, strings.Join(rest, " ")), append(calls, &m)
+		steps = append(steps, strings.Join(rest, " "))
+		calls = append(calls, &m)
 	}
 	h := history(t, strings.Join(steps, ", "))
 	for i, c := range h.Calls {
-		if c.Map = calls[i]; c.Kind.IsRestore() {
-			c.Saved, c.Context = map[string]*Call{"": h.Calls[c.Context-1]}, 0
+		c.Map = calls[i]
+		if c.Kind.IsRestore() {
+			c.Saved = map[string]*Call{"": h.Calls[c.Context-1]}
+			c.Context = 0
 		}
 	}
 	h.TombstoneAge = 15 * time.Second

@@ -24,7 +24,9 @@ func withOperations(calls, operations []*Call) []*Call {
 			continue
 		}
 		w := *o
-		if w.Key, w.Map = calls[0].Key, new(MapCall); o.Kind == DeletePrefix || o.Kind == Rewind {
+		w.Key = calls[0].Key
+		w.Map = new(MapCall)
+		if o.Kind == DeletePrefix || o.Kind == Rewind {
 			w.Map.Removes = []string{""}
 		}
 		all = append(all, &w)

@@ -40,7 +40,8 @@ func (s *Scenario) generateBulk(rng *rand.Rand) {
 	if rng.IntN(3) > 0 {
 		return
 	}
-	level, every := pick(rng, append(s.levels(), s.levels()[0])...), pick(rng, 250*ms, time.Second/2)
+	level := pick(rng, append(s.levels(), s.levels()[0])...)
+	every := pick(rng, 250*ms, time.Second/2)
 	for _, w := range []Workload{pick(rng, Own, Plain, Expire), pick(rng, Careful, Plain), Audit} {
 		s.Batches = append(s.Batches, Client{w, level, Batched, every})
 	}

@@ -100,7 +100,8 @@ func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 		u.last = h.Begin(u.nextMapCall(now), now)
 		return u.last
 	}
-	key, hasRead := int(now/u.keys), u.seen == u.last && u.last.Kind == oracle.Get
+	key := int(now / u.keys)
+	hasRead := u.seen == u.last && u.last.Kind == oracle.Get
 	if u.Workload == Sweep || u.Workload == Audit {
 		key = max(0, key-int(3*u.Rand.ExpFloat64()))
 	}

@@ -44,7 +44,8 @@ func Generate(seed uint64) Scenario {
 			swarm = append(swarm, pick(rng, append(slices.Clip(swarmKinds), fault.Crash, fault.Crash, fault.Split, fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full)...))
 		}
 		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
-			if s.Faults = append(s.Faults, s.generateFault(rng, pick(rng, swarm...))); s.Validate() != nil || s.History().HintsOnly && s.LosesDiskData() {
+			s.Faults = append(s.Faults, s.generateFault(rng, pick(rng, swarm...)))
+			if s.Validate() != nil || s.History().HintsOnly && s.LosesDiskData() {
 				s.Faults = s.Faults[:len(s.Faults)-1]
 			}
 		}
@@ -74,7 +75,8 @@ func GenerateRegisters(seed uint64) Scenario {
 	for want := 6 + rng.IntN(7); len(s.Faults) < want; {
 		f := s.generateFault(rng, pick(rng, choices...))
 		f.For = min(f.For, 4*time.Second)
-		if s.Faults = append(s.Faults, f); s.Validate() != nil || f.Kind == fault.Drop || f.Kind == fault.Rollback {
+		s.Faults = append(s.Faults, f)
+		if s.Validate() != nil || f.Kind == fault.Drop || f.Kind == fault.Rollback {
 			s.Faults = s.Faults[:len(s.Faults)-1]
 		}
 	}
@@ -93,7 +95,8 @@ func (s *Scenario) generateMoves(rng *rand.Rand) {
 		return
 	}
 	moving := *s
-	moving.Networks, moving.Faults = 1+rng.IntN(2), slices.Clone(s.Faults)
+	moving.Networks = 1 + rng.IntN(2)
+	moving.Faults = slices.Clone(s.Faults)
 	for range 1 + rng.IntN(2) {
 		moving.Faults = append(moving.Faults, moving.generateFault(rng, fault.Move))
 	}
@@ -128,12 +131,14 @@ func (s *Scenario) generateFault(rng *rand.Rand, kind fault.Kind) Fault {
 		n = pick(rng, 1, 1, 2, 1+rng.IntN(len(nodes)))
 	}
 	if kind == fault.Rot {
-		nodes, n = rng.Perm(s.Nodes), s.Nodes
+		nodes = rng.Perm(s.Nodes)
+		n = s.Nodes
 	}
 	for _, i := range nodes[:min(n, len(nodes))] {
 		f.Nodes = append(f.Nodes, i+1)
 	}
-	if i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == fault.Split }); kind == fault.Drop && i >= 0 {
+	i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == fault.Split })
+	if kind == fault.Drop && i >= 0 {
 		// Dropping a bucket is most likely to expose bugs during a network partition.
 		split := s.Faults[i]
 		f.At = (split.At + min(split.For, max(0, s.For-split.At))/4).Round(ms)
@@ -191,7 +196,9 @@ func Shrink(s Scenario, fails func(Scenario) (Scenario, bool)) Scenario {
 func (s Scenario) simplifications() (list []Scenario) {
 	with := func(change func(*Scenario)) {
 		c := s
-		c.Settings, c.Clients, c.Faults = slices.Clone(s.Settings), slices.Clone(s.Clients), slices.Clone(s.Faults)
+		c.Settings = slices.Clone(s.Settings)
+		c.Clients = slices.Clone(s.Clients)
+		c.Faults = slices.Clone(s.Faults)
 		change(&c)
 		c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), func(r Reader) bool { return !slices.Contains(c.followableBuckets(), r.Bucket) })
 		if !c.HasMaps() {

@@ -68,7 +68,8 @@ func (u *User) nextMapCall(now time.Duration) oracle.Call {
 		c.Key, c.Context = u.last.Key, u.last.ID
 		switch n := u.Rand.IntN(8); {
 		case u.Workload == Sweep || n == 0:
-			c.Kind, c.Map.Removes = oracle.Delete, []string{""}
+			c.Kind = oracle.Delete
+			c.Map.Removes = []string{""}
 		case n == 1:
 			c.Kind = oracle.Put
 		case n <= 3:

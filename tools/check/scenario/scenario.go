@@ -264,7 +264,8 @@ func (s Scenario) String() string {
 	if s.Networks > 0 {
 		fmt.Fprintln(&b, "networks", s.Networks)
 	}
-	if s.writeEvents(&b); s.Link != nil {
+	s.writeEvents(&b)
+	if s.Link != nil {
 		b.WriteString(s.Link.String())
 	}
 	return b.String()

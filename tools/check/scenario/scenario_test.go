@@ -42,7 +42,8 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 			t.Errorf("none of the first 100 seeds has %q", word)
 		}
 	}
-	if s := Shrink(GenerateSites(1), func(s Scenario) (Scenario, bool) { return s, true }); len(s.Link.Faults)+len(s.Link.Site.Faults) > 0 {
+	s := Shrink(GenerateSites(1), func(s Scenario) (Scenario, bool) { return s, true })
+	if len(s.Link.Faults)+len(s.Link.Site.Faults) > 0 {
 		t.Errorf("a scenario that always fails was shrunk to\n%v", s)
 	}
 }
@@ -101,7 +102,8 @@ func TestShrinkRemovesIrrelevantParts(t *testing.T) {
 		generated, failing = fails(Generate(seed))
 	}
 	s := Shrink(generated, fails)
-	if _, ok := fails(s); !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= generated.For {
+	_, ok := fails(s)
+	if !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= generated.For {
 		t.Errorf("shrunk to\n%v", s)
 	}
 }

@@ -54,7 +54,10 @@ func (f LinkFault) String() string { return fmt.Sprintf("link at %v for %v %s", 
 // first site, and use the same keys. s.Link must not be nil.
 func (s Scenario) SecondSite() Scenario {
 	second := s.Link.Site
-	second.Seed, second.For, second.Keys, second.MapTTL = ^s.Seed, s.For, s.Keys, s.MapTTL
+	second.Seed = ^s.Seed
+	second.For = s.For
+	second.Keys = s.Keys
+	second.MapTTL = s.MapTTL
 	return second
 }
 
@@ -114,8 +117,12 @@ func GenerateSites(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 2))
 	site := func(isSecond bool) Scenario {
 		for {
-			if s := Generate(rng.Uint64()); s.Nodes <= 4 && s.Networks == 0 && !s.History().HintsOnly && !(isSecond && s.usesScratch()) {
-				s.Readers, s.Batches, s.Pipelines, s.Scripts = nil, nil, 0, 0
+			s := Generate(rng.Uint64())
+			if s.Nodes <= 4 && s.Networks == 0 && !s.History().HintsOnly && !(isSecond && s.usesScratch()) {
+				s.Readers = nil
+				s.Batches = nil
+				s.Pipelines = 0
+				s.Scripts = 0
 				if rng.IntN(3) == 0 { // A purge needs all members of both sites, so many faults would prevent it.
 					s.Faults = slices.DeleteFunc(s.Faults, func(f Fault) bool { return f.For > 2*time.Second })
 				}
@@ -174,7 +181,8 @@ func (s Scenario) linkSimplifications() (list []Scenario) {
 	}
 	for _, site := range s.Link.Site.simplifications() {
 		l := *s.Link
-		if l.Site = site; l.String() != s.Link.String() { // The second site has no duration of its own to shorten.
+		l.Site = site
+		if l.String() != s.Link.String() { // The second site has no duration of its own to shorten.
 			with(l)
 		}
 	}

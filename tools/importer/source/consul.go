@@ -88,7 +88,8 @@ func (c Consul) snapshot(archive *tar.Reader, emit func(Record) error) error {
 	for err == nil {
 		var kind byte
 		var e consulEntry
-		switch kind, err = r.ReadByte(); {
+		kind, err = r.ReadByte()
+		switch {
 		case err == io.EOF:
 			return nil
 		case err != nil:

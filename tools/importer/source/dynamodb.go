@@ -130,7 +130,8 @@ func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) 
 	if err != nil {
 		return err
 	}
-	d, continued := jsontext.NewDecoder(r), false
+	d := jsontext.NewDecoder(r)
+	continued := false
 	for d.PeekKind() != jsontext.KindInvalid {
 		if continued, err = readPage(d, visit); err != nil {
 			return err

@@ -49,7 +49,8 @@ func (e Etcd) Read(ctx context.Context, emit func(Record) error) error {
 // emitLatest emits the current value of each key. It iterates over the revisions backwards, so the
 // first revision it finds for a key is the current one.
 func (e Etcd) emitLatest(ctx context.Context, tx *bbolt.Tx, emit func(Record) error) error {
-	revisions, leases := tx.Bucket([]byte("key")), tx.Bucket([]byte("lease"))
+	revisions := tx.Bucket([]byte("key"))
+	leases := tx.Bucket([]byte("lease"))
 	if revisions == nil || leases == nil {
 		return errors.New("not an etcd 3 snapshot")
 	}

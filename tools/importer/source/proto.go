@@ -25,7 +25,8 @@ func parseMessage(b []byte) (message, error) {
 			return nil, protowire.ParseError(n)
 		}
 		b = b[n:]
-		switch n = protowire.ConsumeFieldValue(num, typ, b); {
+		n = protowire.ConsumeFieldValue(num, typ, b)
+		switch {
 		case n < 0 && typ == protowire.VarintType && len(b) >= binary.MaxVarintLen64:
 			return nil, errOverflow
 		case n < 0:
@@ -35,7 +36,8 @@ func parseMessage(b []byte) (message, error) {
 		if typ == protowire.BytesType {
 			value, _ = protowire.ConsumeBytes(value)
 		}
-		m[num], b = append(m[num], value), b[n:]
+		m[num] = append(m[num], value)
+		b = b[n:]
 	}
 	return m, nil
 }

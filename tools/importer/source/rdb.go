@@ -160,15 +160,18 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 	out = make([]byte, 0, size)
 	for len(in) >= 2 && len(out) < size {
 		n, low := int(in[0]>>5), int(in[0]&0x1f)
-		if in = in[1:]; n == 0 {
+		in = in[1:]
+		if n == 0 {
 			if low >= len(in) {
 				return nil, false
 			}
-			out, in = append(out, in[:low+1]...), in[low+1:]
+			out = append(out, in[:low+1]...)
+			in = in[low+1:]
 			continue
 		}
 		if n == 7 {
-			n, in = n+int(in[0]), in[1:]
+			n = n + int(in[0])
+			in = in[1:]
 		}
 		if len(in) == 0 || low<<8|int(in[0]) >= len(out) {
 			return nil, false
@@ -194,7 +197,8 @@ func (d *rdbReader) appendWithinLimit(list [][]byte, more ...[]byte) [][]byte {
 // packed reads a string that contains a packed list, and decodes the list with unpack.
 func (d *rdbReader) packed(unpack func(*rdbReader) [][]byte) [][]byte {
 	inner := rdbReader{keyBytes: d.keyBytes, items: d.items}
-	if inner.r = bytes.NewReader(d.string()); d.tooLarge() {
+	inner.r = bytes.NewReader(d.string())
+	if d.tooLarge() {
 		return nil
 	}
 	list := unpack(&inner)
@@ -258,7 +262,8 @@ func listpack(d *rdbReader) (list [][]byte) {
 	d.skip(6) // total size, and a count that may have overflowed
 	for first := d.byte(); first != packedEnd && d.err == nil; first = d.byte() {
 		entry, size := listpackEntry(d, first)
-		if list = d.appendWithinLimit(list, entry); d.tooLarge() {
+		list = d.appendWithinLimit(list, entry)
+		if d.tooLarge() {
 			break
 		}
 		// Skip the entry's size, which is encoded with seven bits per byte. Some Redis versions
@@ -279,13 +284,16 @@ func listpackEntry(d *rdbReader, first byte) (entry []byte, size int) {
 	case first < 0x80:
 		return d.decimal(int64(first)), 1
 	case first < 0xc0:
-		entry, size = d.bytes(uint64(first&0x3f)), 1
+		entry = d.bytes(uint64(first & 0x3f))
+		size = 1
 	case first < 0xe0: // a signed 13-bit integer
 		return d.decimal(int64(int8(first<<3))<<5 | int64(d.byte())), 2
 	case first < 0xf0:
-		entry, size = d.bytes(uint64(first&0x0f)<<8|d.bigEndian(1)), 2
+		entry = d.bytes(uint64(first&0x0f)<<8 | d.bigEndian(1))
+		size = 2
 	case first == 0xf0:
-		entry, size = d.bytes(uint64(uint32(d.int(4)))), 5
+		entry = d.bytes(uint64(uint32(d.int(4))))
+		size = 5
 	case listpackInts[first] > 0:
 		return d.decimal(d.int(listpackInts[first])), 1 + listpackInts[first]
 	default:

@@ -79,7 +79,8 @@ func (r *Record) Note(outcome Outcome, reason, detail string) {
 // Drop discards the record's values and notes, and adds a note with the reason why the record is
 // not written.
 func (r *Record) Drop(outcome Outcome, reason, detail string) {
-	r.Values, r.Notes = nil, []Note{{outcome, reason, detail}}
+	r.Values = nil
+	r.Notes = []Note{{outcome, reason, detail}}
 }
 
 // Reasons that are used by both the sources and the importer.

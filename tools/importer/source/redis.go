@@ -117,7 +117,8 @@ func (d *rdbFile) records(bucket string, emit func(Record) error) error {
 			d.readOpcode(mark, &r)
 		default:
 			r.Key = string(d.string())
-			if d.value(mark, &r); d.err != nil {
+			d.value(mark, &r)
+			if d.err != nil {
 				return fmt.Errorf("key %.100q of %s: %w", r.Key, r.Bucket.Origin, d.err)
 			}
 			d.skipIfIncoming(&r)
@@ -186,7 +187,8 @@ func (d *rdbFile) unknown(typ byte) {
 func (d *rdbFile) skipModule() string {
 	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	const end, signed, unsigned, float, double, text = 0, 1, 2, 3, 4, 5
-	id, name := d.length(), make([]byte, 9)
+	id := d.length()
+	name := make([]byte, 9)
 	for i := range name {
 		name[i] = alphabet[id>>(58-6*i)&63]
 	}

@@ -42,7 +42,8 @@ func matchesRedis(want expectation, r Record) bool {
 			case map[string]any:
 				v.Fields = append(v.Fields, crdt.Field{Name: string(must(base64.StdEncoding.DecodeString(f["base64"].(string))))})
 			case []any:
-				v.Kind, v.Fields = crdt.Hash, append(v.Fields, crdt.Field{Name: f[0].(string), Value: []byte(f[1].(string))})
+				v.Kind = crdt.Hash
+				v.Fields = append(v.Fields, crdt.Field{Name: f[0].(string), Value: []byte(f[1].(string))})
 			}
 		}
 		contentType, body := v.Document()
@@ -136,7 +137,8 @@ func TestKeySlot(t *testing.T) {
 // that ZSCORE returned after the same text had been added to the sorted set "scores".
 func TestRedisNumbersKeepTheirText(t *testing.T) {
 	got := readAll(t, Redis{"testdata/redis/numbers.rdb", "b"})
-	elements, scores := decode[[][2]any](got["b/array"].Values[0].Data), decode[[][2]any](got["b/scores"].Values[0].Data)
+	elements := decode[[][2]any](got["b/array"].Values[0].Data)
+	scores := decode[[][2]any](got["b/scores"].Values[0].Data)
 	for i, line := range strings.Split(strings.TrimSpace(string(sample("redis/numbers.txt"))), "\n") {
 		element, score, _ := strings.Cut(line, " ")
 		if elements[i][1] != element || !slices.Contains(scores, [2]any{element, score}) {

@@ -42,7 +42,8 @@ func doubleText(f float64) string {
 // does not: for about one number in a thousand it gives 330.10819300000003 in place of 330.108193.
 func grisu2(f float64) (n uint64, scale int) {
 	// f is mantissa × 2^exponent, and the numbers between low and high round to it.
-	mantissa, exponent := math.Float64bits(f)&(1<<52-1), int(math.Float64bits(f)>>52)
+	mantissa := math.Float64bits(f) & (1<<52 - 1)
+	exponent := int(math.Float64bits(f) >> 52)
 	if exponent > 0 {
 		mantissa |= 1 << 52
 	}
@@ -68,7 +69,8 @@ func grisu2(f float64) (n uint64, scale int) {
 	}
 	isWithin := func() bool { return rest < width || rest == width && scale >= -power.decimal }
 	for n, rest = rest/unit, rest%unit; !isWithin(); n, rest = 10*n+rest/unit, rest%unit {
-		if scale--; scale >= -power.decimal {
+		scale--
+		if scale >= -power.decimal {
 			unit /= 10
 		} else {
 			rest, width, distance = 10*rest, 10*width, 10*distance

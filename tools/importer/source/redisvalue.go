@@ -118,7 +118,8 @@ func (d *rdbFile) element(typ byte, earliest int64) [][]byte {
 	case rdbZSet:
 		return [][]byte{d.string(), d.double()}
 	case rdbZSetText:
-		member, size := d.string(), d.byte()
+		member := d.string()
+		size := d.byte()
 		if size >= 254 {
 			return [][]byte{member, []byte([]string{"inf", "-inf"}[size-254])}
 		}
@@ -214,7 +215,8 @@ func (d *rdbFile) byScore(list [][]byte) [][2]any {
 // array returns pairs of index and element.
 func (d *rdbFile) array() [][2]any {
 	const text, integer, double, shortText = 0, 1, 2, 3
-	pairs, n := [][2]any{}, d.length()
+	pairs := [][2]any{}
+	n := d.length()
 	if hasCursor := d.length() != 0; hasCursor {
 		d.length()
 	}
@@ -229,7 +231,8 @@ func (d *rdbFile) array() [][2]any {
 		case double:
 			// Redis stores an element as a double only if this gives back its text. Without the
 			// point, it would have stored an integer.
-			if element = d.double(); !bytes.ContainsAny(element, ".en") {
+			element = d.double()
+			if !bytes.ContainsAny(element, ".en") {
 				element = append(element, ".0"...)
 			}
 		default:
@@ -309,7 +312,8 @@ func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 				fields = append(fields, next())
 			}
 		}
-		if next(); flags&deleted == 0 && !d.tooLarge() {
+		next()
+		if flags&deleted == 0 && !d.tooLarge() {
 			entries = append(entries, [2]any{id, jsonTexts(fields)})
 		}
 	}

@@ -112,12 +112,15 @@ func (s Riak) list(ctx context.Context, code byte, req request, names *keySet) (
 		if i == len(s.Nodes)+maxExtraListings {
 			return []Note{{Outcome: LeftOut, Reason: "keys may be missing because listings kept growing: stop writes, and wait for handoffs to finish"}}, nil
 		}
-		before, c := names.len, riakConn{address: s.Nodes[i%len(s.Nodes)]}
+		before := names.len
+		c := riakConn{address: s.Nodes[i%len(s.Nodes)]}
 		err := c.list(ctx, code, req, names)
-		if c.close(); err != nil {
+		c.close()
+		if err != nil {
 			return nil, err
 		}
-		if quiet++; names.len > before {
+		quiet++
+		if names.len > before {
 			quiet = 0
 		}
 	}
@@ -201,7 +204,8 @@ func (b *riakBucket) destination(datatype string) Bucket {
 		home.Name += "." + kind
 	}
 	if datatype == "" {
-		if home.Mode = "lww"; b.Props.AllowMult && !b.Props.LastWriteWins {
+		home.Mode = "lww"
+		if b.Props.AllowMult && !b.Props.LastWriteWins {
 			home.Mode = "siblings"
 		}
 	}

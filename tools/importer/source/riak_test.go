@@ -87,7 +87,8 @@ func TestRiakListingsDiffer(t *testing.T) {
 	if len(got) != 2 || !hasValue(got["counters.visits/down"], "-3") {
 		t.Errorf("a key that one listing has: %s", describe(got))
 	}
-	if got = listings(func(n int) string { return fmt.Sprint("new", n) }); !hasNote(got["counters.visits"], LeftOut) {
+	got = listings(func(n int) string { return fmt.Sprint("new", n) })
+	if !hasNote(got["counters.visits"], LeftOut) {
 		t.Errorf("listings that never settle: %s", describe(got))
 	}
 }
@@ -109,7 +110,8 @@ func TestRiakFails(t *testing.T) {
 		}
 	})
 	t.Run("key", func(t *testing.T) {
-		if got := readAll(t, failing(t, riakGet, riakAttempts, riakErrorFrame("bad_crc"))); !hasNote(got["hlls.uniques/k"], LeftOut) {
+		got := readAll(t, failing(t, riakGet, riakAttempts, riakErrorFrame("bad_crc")))
+		if !hasNote(got["hlls.uniques/k"], LeftOut) {
 			t.Error(describe(got))
 		}
 	})
@@ -128,7 +130,8 @@ func TestMetadataBeyondTheLimits(t *testing.T) {
 		meta[fmt.Sprint("c", i)] = nil
 	}
 	var r Record
-	if fit := fitMeta(meta, &r); len(fit) != 31 || len(r.Notes) != 11 || r.Notes[0].Detail != "a" || r.Notes[1].Detail[0] != 'b' {
+	fit := fitMeta(meta, &r)
+	if len(fit) != 31 || len(r.Notes) != 11 || r.Notes[0].Detail != "a" || r.Notes[1].Detail[0] != 'b' {
 		t.Errorf("kept %d, and noted %v", len(fit), r.Notes)
 	}
 }

@@ -78,7 +78,8 @@ func (c *riakConn) read(ctx context.Context, code byte, req request) (response m
 func (c *riakConn) list(ctx context.Context, code byte, req request, set *keySet) error {
 	// Ping first. Riak's HTTP port does not respond to a frame, which would look like a slow
 	// listing.
-	if err := c.exchange(ctx, frame(riakPing, nil), riakDialTimeout, func(message) (bool, error) { return true, nil }); err != nil {
+	err := c.exchange(ctx, frame(riakPing, nil), riakDialTimeout, func(message) (bool, error) { return true, nil })
+	if err != nil {
 		return fmt.Errorf("%w (use Riak's protocol buffers port, 8087 by default)", err)
 	}
 	const names, done = 1, 2
@@ -129,7 +130,8 @@ func readResponse(r io.Reader, want byte) (message, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
-	size, code := binary.BigEndian.Uint32(head[:]), head[4]
+	size := binary.BigEndian.Uint32(head[:])
+	code := head[4]
 	switch {
 	case size == 0 || code != want && code != riakError:
 		return nil, errors.New("response is not in Riak's protocol")

@@ -83,7 +83,8 @@ func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (record
 		return nil, err
 	}
 	siblings = slices.DeleteFunc(siblings, func(s message) bool { return s.uint(contentDeleted) != 0 })
-	datatype, live := b.Props.Datatype, len(siblings)
+	datatype := b.Props.Datatype
+	live := len(siblings)
 	if b.typ == "default" {
 		datatype = "counter" // legacy counters predate bucket types
 	}
@@ -96,7 +97,8 @@ func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (record
 	}
 	if len(siblings) < live {
 		merged := Record{Bucket: b.destination(datatype), Key: key}
-		if err = b.fetchDatatype(ctx, c, &merged); merged.Values != nil {
+		err = b.fetchDatatype(ctx, c, &merged)
+		if merged.Values != nil {
 			records = append(records, merged)
 		}
 	}
@@ -168,9 +170,11 @@ func riakMap(entries [][]byte, path string, types *client.TypedMap) (map[string]
 			return nil, err
 		}
 		field, err := parseMessage(entry.bytes(1))
-		name, suffix := field.text(1), ""
+		name := field.text(1)
+		suffix := ""
 		if !utf8.ValidString(name) {
-			name, suffix = base64.StdEncoding.EncodeToString([]byte(name)), "_base64"
+			name = base64.StdEncoding.EncodeToString([]byte(name))
+			suffix = "_base64"
 		}
 		switch field.uint(2) {
 		case counter:
@@ -230,7 +234,8 @@ func riakSiblings(siblings []message, r *Record) error {
 // riakValue converts a sibling. Attributes that have no Starling equivalent become metadata, and
 // are noted in r.
 func riakValue(s message, r *Record) (Value, error) {
-	v, meta := Value{Data: s.bytes(contentValue), ContentType: s.text(contentType)}, map[string][]string{}
+	v := Value{Data: s.bytes(contentValue), ContentType: s.text(contentType)}
+	meta := map[string][]string{}
 	add := func(name, value string) { meta[name] = append(meta[name], value) }
 	if charset := s.text(contentCharset); charset != "" {
 		v.ContentType = cmp.Or(v.ContentType, "application/octet-stream") + "; charset=" + charset
@@ -265,7 +270,8 @@ func riakValue(s message, r *Record) (Value, error) {
 // fitMeta adapts metadata to Starling's limits, so that no value is rejected because of its
 // metadata. It leaves room for riakModified.
 func fitMeta(meta map[string][]string, r *Record) map[string]string {
-	fit, room := map[string]string{}, client.MaxMetaBytes-64
+	fit := map[string]string{}
+	room := client.MaxMetaBytes - 64
 	for _, name := range slices.Sorted(maps.Keys(meta)) {
 		value := strings.Join(meta[name], ", ")
 		if !fitsHeader(value) {

@@ -67,7 +67,8 @@ func readAll(t *testing.T, s Source) map[string]Record {
 // wantError returns the number of records that came before the error.
 func wantError(t *testing.T, s Source, text string) (records int) {
 	t.Helper()
-	if err := s.Read(t.Context(), func(Record) error { records++; return nil }); err == nil || !strings.Contains(err.Error(), text) {
+	err := s.Read(t.Context(), func(Record) error { records++; return nil })
+	if err == nil || !strings.Contains(err.Error(), text) {
 		t.Errorf("got the error %v, want one with %q", err, text)
 	}
 	return records
@@ -205,7 +206,8 @@ func exportOfScan(t *testing.T) (dir string) {
 			must(fmt.Fprintf(z, "{\"Item\":%s}\n", it))
 		}
 		must(0, z.Close())
-		name, sum := fmt.Sprintf("data/%d.json.gz", i), md5.Sum(file.Bytes())
+		name := fmt.Sprintf("data/%d.json.gz", i)
+		sum := md5.Sum(file.Bytes())
 		write(t, filepath.Join(dir, name), file.Bytes())
 		manifest = fmt.Appendf(manifest, `{"md5Checksum":%q,"dataFileS3Key":"AWSDynamoDB/01/%s"}`+"\n", base64.StdEncoding.EncodeToString(sum[:]), name)
 	}
@@ -214,7 +216,8 @@ func exportOfScan(t *testing.T) (dir string) {
 }
 
 func TestDynamoDB(t *testing.T) {
-	export, key := exportOfScan(t), []string{"id", "n"}
+	export := exportOfScan(t)
+	key := []string{"id", "n"}
 	for _, path := range []string{"testdata/dynamodb/scan.json", export} {
 		compare(t, DynamoDB{path, "b", key, "expires"}, "dynamodb/expected.ndjson", func(want expectation, r Record) bool {
 			got := decode[map[string]any](r.Values[0].Data)

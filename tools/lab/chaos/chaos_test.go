@@ -31,7 +31,8 @@ func TestPlan(t *testing.T) {
 		}
 		var busyUntil [scenario.MaxNodes + 1]time.Duration
 		for _, f := range s.Faults {
-			if _, err := effectOf(f); err != nil || !lab.Supports(f.Kind) || !slices.IsSorted(f.Nodes) || f.At+f.For > s.For {
+			_, err := effectOf(f)
+			if err != nil || !lab.Supports(f.Kind) || !slices.IsSorted(f.Nodes) || f.At+f.For > s.For {
 				t.Errorf("seed %d: cannot make %v", seed, f)
 			}
 			for _, i := range f.Nodes {
@@ -54,7 +55,8 @@ func TestSavedReportCanBeRechecked(t *testing.T) {
 		"contains no history":           func(r *Report) { r.History = nil },
 		"call #1 is missing or damaged": func(r *Report) { r.History.Calls = r.History.Calls[1:] },
 	} {
-		r, dir := &Report{History: &oracle.History{}}, filepath.Join(t.TempDir(), "kept")
+		r := &Report{History: &oracle.History{}}
+		dir := filepath.Join(t.TempDir(), "kept")
 		r.History.Begin(oracle.Call{Kind: oracle.Put, Level: oracle.Strict, Outcome: oracle.Acknowledged, Ended: 2}, 1)
 		r.History.Begin(oracle.Call{Kind: oracle.Get, Level: oracle.Final, Outcome: oracle.Acknowledged, Ended: 4, Values: []int{1}}, 3)
 		change(r)

@@ -99,9 +99,11 @@ func Plan(o Options) (scenario.Scenario, error) {
 			victims = 2
 		}
 		for _, i := range slices.Sorted(slices.Values(free[:victims])) {
-			f.Nodes, busyUntil[i] = append(f.Nodes, i+1), at+f.For+time.Second
+			f.Nodes = append(f.Nodes, i+1)
+			busyUntil[i] = at + f.For + time.Second
 		}
-		s.Faults, remaining = append(s.Faults, f), remaining[1:]
+		s.Faults = append(s.Faults, f)
+		remaining = remaining[1:]
 	}
 	return s, s.Validate()
 }

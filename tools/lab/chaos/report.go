@@ -97,7 +97,8 @@ func (r *Report) Check() Result {
 		case c.Outcome != oracle.Acknowledged:
 			v.Failed++
 		case c.Kind == oracle.Get:
-			if v.Reads++; c.Level == oracle.Final {
+			v.Reads++
+			if c.Level == oracle.Final {
 				delete(unread, key)
 			}
 		default:

@@ -67,7 +67,8 @@ func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Repor
 	report.Observed = r.Result().Violations
 	for i := range s.Nodes {
 		log, unread := os.ReadFile(filepath.Join(c.Dir(i+1), "log"))
-		report.logs, err = append(report.logs, log), errors.Join(err, unread)
+		report.logs = append(report.logs, log)
+		err = errors.Join(err, unread)
 	}
 	return report, err
 }

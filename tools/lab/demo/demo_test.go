@@ -65,7 +65,9 @@ func TestConsoleRejectsCrossSiteCommands(t *testing.T) {
 		"a rebound name": func(r *http.Request) { r.Host = "evil.example:8000" },
 		"a similar name": func(r *http.Request) { r.Host = "127.0.0.1.evil.example:8000" },
 	} {
-		c, d, w := &Console{}, newIdleDemo(), httptest.NewRecorder()
+		c := &Console{}
+		d := newIdleDemo()
+		w := httptest.NewRecorder()
 		t.Cleanup(d.stopLoad)
 		c.Attach(d)
 		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1:8000/lab", strings.NewReader(`{"command":"load 7"}`))

@@ -113,7 +113,8 @@ func (c *call) join(ctx context.Context) error {
 	defer c.mu.Unlock()
 	i := slices.IndexFunc(c.nodes, func(n node) bool { return n.URL == endpoint }) // the endpoint of a node that has left may be reused
 	if i < 0 {
-		i, c.nodes = len(c.nodes), append(c.nodes, node{})
+		i = len(c.nodes)
+		c.nodes = append(c.nodes, node{})
 	}
 	c.nodes[i] = node{i + 1, endpoint, running}
 	if addErr != nil {
@@ -266,7 +267,8 @@ func (c *call) wait(ctx context.Context) error {
 	if err := c.requireAllReachable(); err != nil {
 		return err
 	}
-	if err := lab.Until(ctx, pollInterval, func(ctx context.Context) error { return lab.Healthy(ctx, c.Endpoints()) }); err != nil {
+	err := lab.Until(ctx, pollInterval, func(ctx context.Context) error { return lab.Healthy(ctx, c.Endpoints()) })
+	if err != nil {
 		return err
 	}
 	c.printf("All nodes are in touch, and nothing is waiting to be delivered.")

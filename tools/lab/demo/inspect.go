@@ -29,12 +29,14 @@ func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedR
 	rows := make([]string, len(members))
 	var all sync.WaitGroup
 	for i, n := range members {
-		if rows[i] = n.State; n.State != running {
+		rows[i] = n.State
+		if n.State != running {
 			continue
 		}
 		all.Go(func() {
 			var doc client.Explanation
-			if rows[i] = "fallback\tnothing"; lab.GetJSON(ctx, n.URL+"/v1/explain/"+bucket+"/"+key, &doc) != nil {
+			rows[i] = "fallback\tnothing"
+			if lab.GetJSON(ctx, n.URL+"/v1/explain/"+bucket+"/"+key, &doc) != nil {
 				rows[i] = "no response"
 			}
 			for _, r := range doc.Replicas {
@@ -119,7 +121,8 @@ func (c *call) list(ctx context.Context) error {
 		}
 		keys = append(keys, fmt.Sprintf("%.40q", key.Name))
 	}
-	if c.printf("%s", words.Count(len(keys), "key")); len(keys) > 0 {
+	c.printf("%s", words.Count(len(keys), "key"))
+	if len(keys) > 0 {
 		c.printf("%s", words.List(keys))
 	}
 	return nil

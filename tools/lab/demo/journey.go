@@ -46,7 +46,8 @@ func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
 		if c.getJSON(ctx, "/v1/trace/"+name, &now) != nil { // a request that the HTTP front end rejects has no trace
 			return t
 		}
-		if t = now; t.State == client.TraceComplete || sleep.For(ctx, 50*time.Millisecond) != nil {
+		t = now
+		if t.State == client.TraceComplete || sleep.For(ctx, 50*time.Millisecond) != nil {
 			return t
 		}
 	}

@@ -43,7 +43,8 @@ type backgroundLoad struct {
 func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if previous, l.engine = l.engine, nil; previous != nil {
+	previous, l.engine = l.engine, nil
+	if previous != nil {
 		l.end()
 	}
 	if rate == 0 || d.loadCtx.Err() != nil {

@@ -25,7 +25,8 @@ type Prompt struct {
 func NewPrompt(in io.Reader, out io.Writer) *Prompt {
 	p := &Prompt{Out: out, lines: bufio.NewScanner(in)}
 	if f, ok := in.(*os.File); ok && inForeground(int(f.Fd())) {
-		p.fd, p.editor = int(f.Fd()), term.NewTerminal(struct {
+		p.fd = int(f.Fd())
+		p.editor = term.NewTerminal(struct {
 			io.Reader
 			io.Writer
 		}{in, out}, "")
@@ -60,7 +61,8 @@ func (p *Prompt) Read(ctx context.Context, prompt string) (string, error) {
 	}()
 	select {
 	case err := <-done:
-		if line = strings.TrimSpace(line); line == "exit" || line == "q" {
+		line = strings.TrimSpace(line)
+		if line == "exit" || line == "q" {
 			line = "quit"
 		}
 		return line, err

@@ -67,8 +67,10 @@ func (c *call) bucket(ctx context.Context) error {
 // request sends a request for a key without retrying, and prints the response and the request's
 // path through the nodes.
 func (c *call) request(ctx context.Context, method, suffix, body string) error {
-	trace, caller := rand.Text(), c.takeOption("as")
-	header, memory := []string{"X-Starling-Trace", trace}, [2]string{caller, c.args[0]}
+	trace := rand.Text()
+	caller := c.takeOption("as")
+	header := []string{"X-Starling-Trace", trace}
+	memory := [2]string{caller, c.args[0]}
 	if id := c.takeOption("id"); id != "" {
 		header = append(header, "Idempotency-Key", id)
 	}
@@ -153,7 +155,8 @@ func describeProblem(method string, p client.Problem) string {
 // formatValues formats the values in the response to a get for display on a terminal.
 func formatValues(a clients.Response) string {
 	show := func(value string) string {
-		if value = strings.TrimSpace(value); len(value) <= 200 && json.Valid([]byte(value)) && strconv.CanBackquote(value) {
+		value = strings.TrimSpace(value)
+		if len(value) <= 200 && json.Valid([]byte(value)) && strconv.CanBackquote(value) {
 			return value
 		}
 		return fmt.Sprintf("%.200q", value)

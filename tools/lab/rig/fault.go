@@ -54,18 +54,24 @@ func parse(line string) (f Fault, err error) {
 	if kind == "clock" { // the name that the demo and "lab chaos --faults" use
 		kind = string(fault.Ahead)
 	}
-	if f.Kind = fault.Kind(kind); !slices.Contains(supported, f.Kind) {
+	f.Kind = fault.Kind(kind)
+	if !slices.Contains(supported, f.Kind) {
 		return f, fmt.Errorf("want one of %v", supported)
 	}
-	format, fields, by := "n%d", []any{&f.Node}, "0"
+	format := "n%d"
+	fields := []any{&f.Node}
+	by := "0"
 	if f.Kind.AffectsLinks() {
-		format, fields = format+" n%d", append(fields, &f.Peer)
+		format = format + " n%d"
+		fields = append(fields, &f.Peer)
 	}
 	switch f.Kind.Spec().Amount {
 	case fault.Duration:
-		format, fields = format+" %s", append(fields, &by)
+		format = format + " %s"
+		fields = append(fields, &by)
 	case fault.Percent:
-		format, fields = format+" %d", append(fields, &f.Percent)
+		format = format + " %d"
+		fields = append(fields, &f.Percent)
 	}
 	if _, err = fmt.Sscanf(rest, format, fields...); err == nil {
 		f.By, err = time.ParseDuration(by)
@@ -84,7 +90,8 @@ func Read(file string) (faults []Fault, err error) {
 		return nil, err
 	}
 	for line := range strings.Lines(string(text)) {
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
 		}
 		f, err := parse(line)

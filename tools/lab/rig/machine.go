@@ -42,7 +42,9 @@ func (m *Machine) find(kind fault.Kind, node, peer int) (sum Fault, found bool) 
 	}
 	for _, f := range m.faults {
 		if f.Kind == kind && f.Node == node && f.Peer == peer {
-			sum.By, sum.Percent, found = sum.By+f.By, sum.Percent+f.Percent, true
+			sum.By = sum.By + f.By
+			sum.Percent = sum.Percent + f.Percent
+			found = true
 		}
 	}
 	return sum, found
@@ -69,7 +71,8 @@ func (d disk) Unwrap() vfs.FS { return d.FS }
 func (d disk) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	usage, err := d.FS.GetDiskUsage(path)
 	if _, full := d.m.find(fault.Full, d.m.Node, 0); full {
-		usage.AvailBytes, usage.UsedBytes = 0, usage.TotalBytes
+		usage.AvailBytes = 0
+		usage.UsedBytes = usage.TotalBytes
 	}
 	return usage, err
 }

@@ -65,7 +65,8 @@ func TestStreams(t *testing.T) {
 			defer c.Close()
 			set(tt.faults...)
 			defer time.AfterFunc(heals, func() { set() }).Stop()
-			began, echo := time.Now(), make([]byte, len(text))
+			began := time.Now()
+			echo := make([]byte, len(text))
 			for _, b := range []byte(text) {
 				_, err := c.Write([]byte{b})
 				must(t, err)

@@ -189,7 +189,8 @@ func (g *Guide) readChoice(ctx context.Context, prompt string, letters int) (int
 				return -1, leave
 			}
 		}
-		if g.Prompt.Show(g.demo.Run(ctx, line)); line == "help" {
+		g.Prompt.Show(g.demo.Run(ctx, line))
+		if line == "help" {
 			g.printParagraph(navigationHelp)
 		}
 	}

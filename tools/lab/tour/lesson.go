@@ -131,7 +131,8 @@ func (s *step) parseLine(prefix, text string) error {
 		s.command = text
 	case "=", "!", "~":
 		pattern, err := regexp.Compile("(?m)" + strings.ReplaceAll(text, " ", " +"))
-		s.assertions, s.repeat = append(s.assertions, assertion{pattern, prefix != "!"}), s.repeat || prefix == "~"
+		s.assertions = append(s.assertions, assertion{pattern, prefix != "!"})
+		s.repeat = s.repeat || prefix == "~"
 		return err
 	case "@":
 		s.picture = text
@@ -168,8 +169,10 @@ func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
 		if err := lab.GetJSON(ctx, d.Endpoints()[0]+"/v1/ring/"+key, &p); err != nil {
 			return nil, err
 		}
-		if slices.Sort(p.Owners); slices.Equal(p.Owners, []string{"n1", "n2", "n3"}) {
-			steps, r := slices.Clone(l.steps), strings.NewReplacer("{key}", key)
+		slices.Sort(p.Owners)
+		if slices.Equal(p.Owners, []string{"n1", "n2", "n3"}) {
+			steps := slices.Clone(l.steps)
+			r := strings.NewReplacer("{key}", key)
 			for i, s := range steps {
 				steps[i].prose, steps[i].command = r.Replace(s.prose), r.Replace(s.command)
 			}

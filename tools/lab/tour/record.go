@@ -33,7 +33,8 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, screenshot func(name s
 			response = fmt.Sprintf("The answer is (%s). ", letter(s.correct))
 		case s.command != "":
 			output, err := s.run(ctx, d)
-			if fmt.Fprintf(&page, "```text\n> %s\n%s\n```\n\n", s.command, output); err != nil {
+			fmt.Fprintf(&page, "```text\n> %s\n%s\n```\n\n", s.command, output)
+			if err != nil {
 				return page.String(), fmt.Errorf("%s: %w", s.command, err)
 			}
 			if s.picture != "" {

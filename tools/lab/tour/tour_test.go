@@ -30,7 +30,8 @@ func TestEveryLessonIsComplete(t *testing.T) {
 				t.Errorf("%s: nothing checks the answer to %q", l.Name, s.question)
 			}
 			// A failed request does not make its command fail.
-			if verb, _, _ := strings.Cut(s.command, " "); slices.Contains([]string{"get", "put", "patch", "add", "delete"}, verb) && len(s.assertions) == 0 {
+			verb, _, _ := strings.Cut(s.command, " ")
+			if slices.Contains([]string{"get", "put", "patch", "add", "delete"}, verb) && len(s.assertions) == 0 {
 				t.Errorf("%s: nothing checks %q", l.Name, s.command)
 			}
 		}
@@ -55,7 +56,8 @@ func TestThePageIsUpToDate(t *testing.T) {
 	rest := unwrap(string(page))
 	for _, text := range texts {
 		var found bool
-		if _, rest, found = strings.Cut(rest, unwrap(text)); !found {
+		_, rest, found = strings.Cut(rest, unwrap(text))
+		if !found {
 			t.Fatalf("docs/tour.md lacks %q: run make record NAME=tour", text)
 		}
 	}

@@ -69,7 +69,8 @@ func (s *selection) At() storage.Series { return s.at }
 
 func (s *selection) Next() bool {
 	for len(s.left) > 0 {
-		if s.at, s.left = s.left[0], s.left[1:]; s.matchers.Matches(s.at.Labels()) {
+		s.at, s.left = s.left[0], s.left[1:]
+		if s.matchers.Matches(s.at.Labels()) {
 			return true
 		}
 	}
@@ -127,14 +128,16 @@ func TestHistogramsOfEitherKind(t *testing.T) {
 		}
 	}
 	for kind, series := range map[string][]string{"classic": classic, "native": native, "both": append(native, classic...)} {
-		ask, checked := load(t, series), 0
+		ask := load(t, series)
+		checked := 0
 		for _, query := range queries {
 			v := ask(query, 10*time.Minute)
 			for _, name := range histograms {
 				if !strings.Contains(query, "("+name) {
 					continue
 				}
-				if checked++; len(v) != 1 || !(v[0].F > 1 && v[0].F <= 2) {
+				checked++
+				if len(v) != 1 || !(v[0].F > 1 && v[0].F <= 2) {
 					t.Errorf("%s: %s gives %v", kind, query, v)
 				}
 			}

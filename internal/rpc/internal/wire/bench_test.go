@@ -56,7 +56,8 @@ func benchmarkStarling(b *testing.B, callers int) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	body, addr := make([]byte, echoBytes), ln.Addr().String()
+	body := make([]byte, echoBytes)
+	addr := ln.Addr().String()
 	measure(b, callers, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()

@@ -198,7 +198,8 @@ func (c *crowd) refused(conn *Conn, size int) {
 	ctx, cancel := within(time.Second)
 	defer cancel()
 	_, err := callConn(ctx, conn, strings.Repeat("x", size))
-	if got := remoteText(c.r.t, err); !strings.HasPrefix(got, ErrOverloaded.Error()) || !strings.Contains(got, "all peers") {
+	got := remoteText(c.r.t, err)
+	if !strings.HasPrefix(got, ErrOverloaded.Error()) || !strings.Contains(got, "all peers") {
 		c.r.t.Fatalf("refused with %q", got)
 	}
 	if c.ran.Load() != before {

@@ -69,7 +69,8 @@ func (b *Buffer) Release() {
 // reset clears the payload and all metadata.
 func (b *Buffer) reset() {
 	b.B = b.B[:HeaderBytes]
-	b.Hold, b.h = nil, header{}
+	b.Hold = nil
+	b.h = header{}
 	b.deadline = time.Time{}
 }
 
@@ -78,6 +79,7 @@ func (b *Buffer) payloadBytes() int { return len(b.B) - HeaderBytes }
 
 // seal writes the frame header, computing the remaining timeout relative to now.
 func (b *Buffer) seal(now time.Time, clock uint64) {
-	b.h.budget, b.h.clock = budget(b.deadline, now), clock
+	b.h.budget = budget(b.deadline, now)
+	b.h.clock = clock
 	b.h.seal(b.B)
 }

@@ -70,7 +70,8 @@ func TestRepliesOutOfOrder(t *testing.T) {
 
 func TestDeadlineReachesHandler(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		left, ended := make(chan time.Duration, 1), make(chan time.Time, 1)
+		left := make(chan time.Duration, 1)
+		ended := make(chan time.Time, 1)
 		r := newRig(t, func(ctx context.Context, _ uint8, _ []byte, _ *Buffer) error {
 			d, ok := ctx.Deadline()
 			if !ok {
@@ -170,7 +171,8 @@ func TestContextEndedBeforeTheCall(t *testing.T) {
 
 func TestCancelReachesHandler(t *testing.T) {
 	bubble(t, func(t *testing.T) {
-		running, ended := make(chan struct{}), make(chan error, 1)
+		running := make(chan struct{})
+		ended := make(chan error, 1)
 		r := newRig(t, func(ctx context.Context, _ uint8, _ []byte, _ *Buffer) error {
 			derived, cancel := context.WithTimeout(ctx, time.Hour)
 			defer cancel()
@@ -288,7 +290,8 @@ func TestQueuedCallIsNotReportedAsLost(t *testing.T) {
 					wantErr(t, err, ErrLost)
 				})
 				synctest.Wait()
-				ctx, cancel := t.Context(), context.CancelFunc(func() {})
+				ctx := t.Context()
+				cancel := context.CancelFunc(func() {})
 				want := error(ErrDown)
 				if !lost {
 					ctx, cancel = within(time.Second / 2)
@@ -372,7 +375,9 @@ func TestDuplicateRequestIDEndsConnection(t *testing.T) {
 // The caller's clock is a lower bound of the server's, whatever the delays and within the allowed drift.
 func TestRequestAgeIsNeverUnderestimated(t *testing.T) {
 	at := func(ms int) time.Time { return time.Unix(0, 0).Add(time.Duration(ms) * time.Millisecond) }
-	server, caller := &clock{origin: at(0)}, &clock{origin: at(300), isCaller: true} // the preface took 300 ms
+	// the preface took 300 ms
+	server := &clock{origin: at(0)}
+	caller := &clock{origin: at(300), isCaller: true}
 	age := func(sent, arrived int) time.Duration {
 		return at(arrived).Sub(server.sentAt(caller.read(at(sent)), at(arrived)))
 	}

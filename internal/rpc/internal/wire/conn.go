@@ -89,7 +89,8 @@ func (c *Conn) Call(ctx context.Context, method uint8, req *Buffer) ([]byte, err
 func (c *Conn) Start(deadline time.Time, method uint8, req *Buffer, to Receiver) (id uint64) {
 	var timeout time.Duration
 	if !deadline.IsZero() {
-		if timeout = time.Until(deadline); timeout <= 0 {
+		timeout = time.Until(deadline)
+		if timeout <= 0 {
 			req.Release()
 			to.Receive(nil, fmt.Errorf("wire: request not sent: %w", context.DeadlineExceeded))
 			return 0
@@ -109,7 +110,8 @@ func (c *Conn) start(method uint8, req *Buffer, to Receiver, timeout time.Durati
 		return 0
 	}
 	defer c.mu.Unlock()
-	switch w.to, w.hasTimer = to, timeout > 0; {
+	w.to, w.hasTimer = to, timeout > 0
+	switch {
 	case !w.hasTimer:
 	case w.timer == nil:
 		w.timer = time.AfterFunc(timeout, func() { c.Stop(w.id, context.DeadlineExceeded) })

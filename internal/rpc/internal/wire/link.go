@@ -38,7 +38,8 @@ type link struct {
 // init initializes a link for the socket nc. afterFail is called once, when the link is closed.
 func (l *link) init(opts *Options, nc net.Conn, afterFail func(error)) {
 	l.opts, l.nc, l.stream, l.afterFail = opts, nc, nc, afterFail
-	l.wake, l.done = make(chan struct{}, 1), make(chan struct{})
+	l.wake = make(chan struct{}, 1)
+	l.done = make(chan struct{})
 	l.count = &countingReader{r: nc, bytes: opts.Metrics.recordRead}
 	l.in = newFrameReader(l.count, opts.maxPayload)
 	l.out = writer{out: nc, bound: opts.QueueBytes, fail: l.fail, metrics: opts.Metrics, wg: &l.wg}
@@ -168,7 +169,8 @@ func (l *link) exchangePrefaces(dialled bool, secure func() error) error {
 		return err
 	}
 	// The server starts its clock before it sends its preface, and the caller after it has received it.
-	l.out.clock.origin, l.out.clock.isCaller = time.Now(), dialled
+	l.out.clock.origin = time.Now()
+	l.out.clock.isCaller = dialled
 	if !dialled {
 		// Send our preface even if we are about to reject the peer, so that the peer can report the
 		// mismatch to its operator.

@@ -39,7 +39,8 @@ func TestDetectsHungPeer(t *testing.T) {
 				_, err := r.call(t.Context(), "")
 				wantErr(t, err, ErrLost)
 				wantErr(t, err, ErrDead)
-				if took := time.Since(start); took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
+				took := time.Since(start)
+				if took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 					t.Fatalf("noticed after %v", took)
 				}
 				if got := pings.Load(); c.reads && got != 3 {
@@ -74,7 +75,8 @@ func TestLaterCallGetsFullLivenessTimeout(t *testing.T) {
 		start := time.Now()
 		_, err := callConn(t.Context(), conn, "")
 		wantErr(t, err, ErrDead)
-		if took := time.Since(start); took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
+		took := time.Since(start)
+		if took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 			t.Fatalf("noticed after %v", took)
 		}
 	})
@@ -98,7 +100,8 @@ func TestDetectsHungPeerDespiteShortTimeouts(t *testing.T) {
 				wantErr(t, err, context.DeadlineExceeded)
 			}
 			<-conn.done
-			if took := time.Since(start); took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
+			took := time.Since(start)
+			if took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 				t.Fatalf("%d calls: noticed after %v", calls, took)
 			}
 		})
@@ -206,7 +209,8 @@ func testComeback(t *testing.T, every, hung time.Duration) {
 		ctx, cancel := within(every)
 		_, err := r.pool.Probe(ctx, "srv", anyone, Interactive)
 		cancel()
-		if back = err == nil; !back {
+		back = err == nil
+		if !back {
 			time.Sleep(time.Until(asked.Add(every)))
 		}
 	}
@@ -232,7 +236,8 @@ func TestDetectsStalledWrite(t *testing.T) {
 		start := time.Now()
 		_, err := r.call(ctx, "")
 		wantErr(t, err, ErrDead)
-		if took := time.Since(start); took < DefaultLivenessTimeout || took > DefaultLivenessTimeout+DefaultPingInterval/4 {
+		took := time.Since(start)
+		if took < DefaultLivenessTimeout || took > DefaultLivenessTimeout+DefaultPingInterval/4 {
 			t.Fatalf("noticed after %v", took)
 		}
 	})

@@ -29,7 +29,8 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	bytes := counterVec("bytes_total", "Bytes sent to and received from other nodes.", "direction")
 	rejected := counterVec("refused_total", "Requests rejected because a bounded queue or table was full.", "side")
 	m.framesIn, m.framesOut = frames.WithLabelValues("in"), frames.WithLabelValues("out")
-	m.bytesIn, m.bytesOut = bytes.WithLabelValues("in"), bytes.WithLabelValues("out")
+	m.bytesIn = bytes.WithLabelValues("in")
+	m.bytesOut = bytes.WithLabelValues("out")
 	m.rejectedClient, m.rejectedServer = rejected.WithLabelValues("client"), rejected.WithLabelValues("server")
 	m.perWrite = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Namespace: "starling", Subsystem: "rpc", Name: "frames_per_write",

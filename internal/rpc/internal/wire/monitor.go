@@ -71,10 +71,13 @@ func (w *livenessMonitor) step() time.Duration {
 
 // check records a new sample and returns the action to take.
 func (w *livenessMonitor) check(now time.Time, s activity) action {
-	elapsed, last := now.Sub(w.lastCheck), w.lastSample
+	elapsed := now.Sub(w.lastCheck)
+	last := w.lastSample
 	w.lastCheck, w.lastSample = now, s
 	if elapsed > w.interval()+w.busyLivenessTimeout/2 {
-		w.silence, w.busySilence, w.stalled = 0, 0, 0
+		w.silence = 0
+		w.busySilence = 0
+		w.stalled = 0
 		return actionNone
 	}
 	step := min(elapsed, w.step())

@@ -144,7 +144,9 @@ func (p *Pool) connOrDial(key peerKey, node [16]byte, alwaysWait bool) (*Conn, *
 	}
 	if pr.dial == nil {
 		if pr.isDifferentNode(node) {
-			pr.failures, pr.retryAt, pr.failFast = 0, time.Time{}, false
+			pr.failures = 0
+			pr.retryAt = time.Time{}
+			pr.failFast = false
 		}
 		if time.Now().Before(pr.retryAt) {
 			return nil, nil, pr.lastErr
@@ -214,7 +216,10 @@ func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 
 // adopt makes conn the peer's active connection. p.mu must be held.
 func (p *Pool) adopt(addr string, pr *peer, conn *Conn) {
-	pr.conn, pr.failures, pr.failFast, pr.lastErr = conn, 0, false, nil
+	pr.conn = conn
+	pr.failures = 0
+	pr.failFast = false
+	pr.lastErr = nil
 	p.conns[conn] = struct{}{}
 	conn.onRetire = func(reason error) { p.drop(addr, pr, conn, reason) }
 }
@@ -262,7 +267,8 @@ func (p *Pool) drop(addr string, pr *peer, conn *Conn, reason error) {
 	pr.conn = nil
 	if errors.Is(reason, ErrDead) {
 		pr.failedNode = conn.Peer().Node
-		pr.failFast, pr.lastErr = true, fmt.Errorf("%w: %s: %w", ErrDown, addr, reason)
+		pr.failFast = true
+		pr.lastErr = fmt.Errorf("%w: %s: %w", ErrDown, addr, reason)
 	}
 }
 

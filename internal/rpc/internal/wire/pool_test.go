@@ -214,7 +214,8 @@ func TestPoolDropsConnectionBeforeCallsFail(t *testing.T) {
 			drop(reason)
 		}
 		conn.fail(ErrDead)
-		if <-w; !dropped {
+		<-w
+		if !dropped {
 			t.Error("the pool was not notified")
 		}
 	})

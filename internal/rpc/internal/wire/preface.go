@@ -86,7 +86,8 @@ func ReadPreface(r io.Reader) (Preface, error) {
 	if _, err := io.ReadFull(r, rest); err != nil {
 		return Preface{}, fmt.Errorf("wire: truncated preface: %w", err)
 	}
-	body, sum := rest[:n], binary.LittleEndian.Uint32(rest[n:])
+	body := rest[:n]
+	sum := binary.LittleEndian.Uint32(rest[n:])
 	if crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body) != sum {
 		return Preface{}, fmt.Errorf("%w: preface checksum mismatch", ErrCorrupt)
 	}

@@ -56,12 +56,18 @@ func TestServerRejectsGarbage(t *testing.T) {
 
 func TestOptionsAreChecked(t *testing.T) {
 	for name, breakIt := range map[string]func(o *Options){
-		"Cluster":             func(o *Options) { o.Cluster = nil },
-		"MaxPending":          func(o *Options) { o.MaxPending = -1 },
-		"LivenessTimeout":     func(o *Options) { o.PingInterval, o.LivenessTimeout = time.Second, 1999*time.Millisecond },
-		"BusyLivenessTimeout": func(o *Options) { o.BusyPingInterval, o.BusyLivenessTimeout = time.Second, 1999*time.Millisecond },
-		"MaxServerInFlight":   func(o *Options) { o.MaxServerInFlight = -1 },
-		"DrainTimeout":        func(o *Options) { o.DrainTimeout = -1 },
+		"Cluster":    func(o *Options) { o.Cluster = nil },
+		"MaxPending": func(o *Options) { o.MaxPending = -1 },
+		"LivenessTimeout": func(o *Options) {
+			o.PingInterval = time.Second
+			o.LivenessTimeout = 1999 * time.Millisecond
+		},
+		"BusyLivenessTimeout": func(o *Options) {
+			o.BusyPingInterval = time.Second
+			o.BusyLivenessTimeout = 1999 * time.Millisecond
+		},
+		"MaxServerInFlight": func(o *Options) { o.MaxServerInFlight = -1 },
+		"DrainTimeout":      func(o *Options) { o.DrainTimeout = -1 },
 	} {
 		o := testOptions(t, &fabric{})
 		if _, err := NewPool(o); err != nil {

@@ -41,7 +41,8 @@ func (c *serverConn) serve(ctx context.Context) {
 			c.opts.OnAuthFailure(c.nc.RemoteAddr(), c.cert, err)
 			return
 		}
-		level, unauthenticated := log.Warn, c.cert == nil && c.opts.Certs.Level() == certs.Require
+		level := log.Warn
+		unauthenticated := c.cert == nil && c.opts.Certs.Level() == certs.Require
 		if unauthenticated || errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMisdirected) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
 			// expected for port probes, during shutdown, or already reported to OnMisdirected
 			level = log.Debug

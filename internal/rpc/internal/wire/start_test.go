@@ -45,9 +45,11 @@ func TestStartCallsReceiverOnce(t *testing.T) {
 				releases := make(chan func(error), 1)
 				r := newRig(t, holding(releases))
 				r.start()
-				conn, heard := r.get(t.Context()), make(waiter, 2)
+				conn := r.get(t.Context())
+				heard := make(waiter, 2)
 				id := conn.Start(time.Now().Add(time.Second/2), 1, message("x"), heard)
-				if synctest.Wait(); len(heard) > 0 {
+				synctest.Wait()
+				if len(heard) > 0 {
 					t.Fatal("a held reply has arrived")
 				}
 				c.end(call{conn, id, <-releases})
@@ -55,7 +57,8 @@ func TestStartCallsReceiverOnce(t *testing.T) {
 					t.Errorf("the call ended with %q, %v", o.payload, o.err)
 				}
 				conn.Stop(id, context.Canceled)
-				if time.Sleep(time.Second); len(heard) > 0 {
+				time.Sleep(time.Second)
+				if len(heard) > 0 {
 					t.Errorf("the call ended a second time: %v", (<-heard).err)
 				}
 			})
@@ -71,7 +74,8 @@ func TestStartAfterTheDeadlineSendsNothing(t *testing.T) {
 		heard := make(waiter, 1)
 		r.get(t.Context()).Start(time.Now(), 1, message("x"), heard)
 		synctest.Wait()
-		if err := (<-heard).err; !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrLost) || len(releases) > 0 {
+		err := (<-heard).err
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrLost) || len(releases) > 0 {
 			t.Errorf("%v, and %d requests ran", err, len(releases))
 		}
 	})
@@ -83,7 +87,8 @@ func TestReusedTimerDoesNotStopLaterCall(t *testing.T) {
 		releases := make(chan func(error), 1)
 		r := newRig(t, holding(releases))
 		r.start()
-		conn, heard := r.get(t.Context()), make(waiter, 1)
+		conn := r.get(t.Context())
+		heard := make(waiter, 1)
 		for i := range 10 {
 			var deadline time.Time
 			if i%2 == 0 {

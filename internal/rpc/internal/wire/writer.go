@@ -206,7 +206,9 @@ func (w *writer) nextBatch(done []*Buffer, doneBytes int) []*Buffer {
 func (w *writer) write(batch []*Buffer) (n int, err error) {
 	scratch := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(scratch)
-	pending, frames, writes := (*scratch)[:0], 0, 0
+	pending := (*scratch)[:0]
+	frames := 0
+	writes := 0
 	out := func(p []byte) {
 		if err == nil && len(p) > 0 {
 			err = w.writeOut(p)

@@ -7,7 +7,8 @@ import (
 )
 
 func main() {
-	l, limit := redis_rate.NewLimiter(connect()), redis_rate.PerHour(100)
+	l := redis_rate.NewLimiter(connect())
+	limit := redis_rate.PerHour(100)
 	checkLimit(func() bool { return must(l.Allow(ctx, "user", limit)).Allowed == 1 })
 	wait := must(l.Allow(ctx, "user", limit)).RetryAfter
 	require(wait > 0 && wait <= time.Hour/100, wait)
