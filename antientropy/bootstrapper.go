@@ -38,7 +38,13 @@ func NewBootstrapper(o BootstrapperOptions) (*Bootstrapper, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Bootstrapper{opts: o, kick: make(chan struct{}, 1), limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure)}
+
+	f := &Bootstrapper{
+		opts:    o,
+		kick:    make(chan struct{}, 1),
+		limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure),
+	}
+
 	if f.metrics, err = newBootstrapMetrics(f); err != nil {
 		return nil, fmt.Errorf("register bootstrap metrics: %w", err)
 	}
@@ -52,6 +58,7 @@ func (f *Bootstrapper) Kick() { sleep.Wake(f.kick) }
 func (f *Bootstrapper) Run(ctx context.Context) error {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -59,10 +66,12 @@ func (f *Bootstrapper) Run(ctx context.Context) error {
 		case <-f.kick:
 		case <-retry.C:
 		}
+
 		more, err := f.round(ctx)
 		if err != nil && ctx.Err() == nil {
 			f.opts.Logger.Debug("bootstrap round failed", "pending", len(f.pending()), "err", err)
 		}
+
 		switch {
 		case more && !f.limiter.Paused():
 			retry.Reset(0)
@@ -104,6 +113,7 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 	if err := f.release(ctx, v); err != nil {
 		return false, err
 	}
+
 	if more, err = f.transfer(ctx, v); err != nil {
 		return more, err
 	}
@@ -113,6 +123,7 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 			f.opts.OnInSync()
 		}
 	}
+
 	return more, nil
 }
 
@@ -120,7 +131,8 @@ func (f *Bootstrapper) round(ctx context.Context) (more bool, err error) {
 // is up to date.
 func isAnnounced(v *ring.View, self ring.NodeID) bool {
 	toBootstrap := v.PartitionsToBootstrap(self)
-	return len(toBootstrap) == len(v.PendingFor(self)) && !slices.ContainsFunc(toBootstrap, func(p int) bool { return !v.IsBootstrapping(self, p) })
+	return len(toBootstrap) == len(v.PendingFor(self)) &&
+		!slices.ContainsFunc(toBootstrap, func(p int) bool { return !v.IsBootstrapping(self, p) })
 }
 
 // releaseBatch is the number of partitions that are released together. Batching limits the work
@@ -146,6 +158,7 @@ func (f *Bootstrapper) release(ctx context.Context, v *ring.View) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -156,10 +169,12 @@ func (f *Bootstrapper) releasable(ctx context.Context, v *ring.View) []ring.Part
 	if len(outgoing) == 0 {
 		return nil
 	}
+
 	p := emptyPlan()
 	for _, part := range outgoing {
 		p.add(v.Placement(part))
 	}
+
 	if err := f.confirm(ctx, p); err != nil {
 		f.opts.Logger.Debug("failed to confirm new owners", "err", err)
 	}
@@ -172,10 +187,13 @@ const releaseStreams = DefaultPartStreams
 
 // handOver returns the partitions that may be released. For under-replicated partitions, it first
 // pushes any missing data to the owners.
-func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, versions []ring.PartitionVersion) (done []ring.PartitionVersion) {
+func (f *Bootstrapper) handOver(
+	ctx context.Context, v *ring.View, versions []ring.PartitionVersion,
+) (done []ring.PartitionVersion) {
 	var mu sync.Mutex // guards done
 	var streams errgroup.Group
 	streams.SetLimit(releaseStreams)
+
 	for _, c := range versions {
 		streams.Go(func() error {
 			if !f.mayRelease(ctx, v, c) {
@@ -187,6 +205,7 @@ func (f *Bootstrapper) handOver(ctx context.Context, v *ring.View, versions []ri
 			return nil
 		})
 	}
+
 	_ = streams.Wait() // The goroutines never return an error.
 	return done
 }
@@ -201,6 +220,7 @@ func (f *Bootstrapper) mayRelease(ctx context.Context, v *ring.View, c ring.Part
 	if f.opts.HandOver == nil {
 		return false
 	}
+
 	err := f.opts.HandOver(ctx, c, v.Placement(part).Owners)
 	if err != nil {
 		f.opts.Logger.Debug("failed to hand over partition", "partition", part, "err", err)
@@ -215,6 +235,7 @@ func (f *Bootstrapper) transfer(ctx context.Context, v *ring.View) (more bool, e
 	if len(p.owners) == 0 || f.limiter.Paused() {
 		return false, nil
 	}
+
 	err = f.confirm(ctx, p)
 	c := newRound(f, p)
 	c.fetchSizes(ctx)
@@ -233,20 +254,25 @@ func (f *Bootstrapper) confirm(ctx context.Context, p *plan) error {
 		if !f.opts.Membership.Alive(owner) {
 			continue
 		}
+
 		calls.Go(func() error {
 			callCtx, cancel := context.WithTimeout(ctx, f.opts.CallTimeout)
 			defer cancel()
+
 			agreed, err := ConfirmMethod.Call(callCtx, f.opts.Peers, owner, versions)
 			if err != nil || len(agreed) < len(versions) {
 				err = errors.Join(err, f.opts.Membership.Refresh(callCtx, owner))
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
+
 			errs = append(errs, err)
 			p.recordReply(owner, agreed)
 			return nil
 		})
 	}
+
 	_ = calls.Wait() // Errors are collected in errs.
 	return errors.Join(errs...)
 }
@@ -257,10 +283,14 @@ func (f *Bootstrapper) markInSync(bootstrapped []ring.PartitionVersion) error {
 	v := f.opts.Replica.View()
 	done, err := f.opts.Membership.SetInSync(bootstrapped, true)
 	f.tracker.recordInSync(done)
-	ownerless := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool { return len(v.Placement(int(c.Partition)).Owners) > 0 })
+	ownerless := slices.DeleteFunc(slices.Clone(done), func(c ring.PartitionVersion) bool {
+		return len(v.Placement(int(c.Partition)).Owners) > 0
+	})
 	if len(ownerless) > 0 {
-		f.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained", "partitions", len(ownerless))
+		f.opts.Logger.Warn("recreated partitions that lost all owners from the data that remained",
+			"partitions", len(ownerless))
 	}
+
 	return err
 }
 
@@ -310,8 +340,8 @@ type BootstrapperOptions struct {
 	// objects and their names. A busy node receives less, but at least a tenth of the limit. A
 	// limit of 0 pauses transfers. The default is [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
-	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
-	// node counts as idle.
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
+	// the node counts as idle.
 	Pressure func() float64
 	// RetryInterval is the delay before the next round if some partitions are still pending. The
 	// default is 200 ms. A new view starts a round immediately.
@@ -321,7 +351,9 @@ type BootstrapperOptions struct {
 	// FetchMetadata copies the metadata of the given partitions from an owner. It is called after
 	// their objects have been copied, and returns the partitions for which it succeeded. It may be
 	// nil if there is no metadata.
-	FetchMetadata func(ctx context.Context, owner ring.NodeID, versions []ring.PartitionVersion) (fetched []ring.PartitionVersion, err error)
+	FetchMetadata func(
+		ctx context.Context, owner ring.NodeID, versions []ring.PartitionVersion,
+	) (fetched []ring.PartitionVersion, err error)
 	// HasForcedRemoval reports whether an administrator has removed a member by force, and so
 	// accepted data loss. If so, partitions without an owner are recreated from the data that
 	// remains on other members. If it is nil, such partitions stay pending.
@@ -343,6 +375,7 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 	case o.Streams < 0 || o.Streams > MaxStreams || o.RetryInterval < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: Streams, RetryInterval or CallTimeout is out of range")
 	}
+
 	o.Streams = cmp.Or(o.Streams, DefaultStreams)
 	setDefaultRateLimit(&o.RateLimit)
 	o.RetryInterval = cmp.Or(o.RetryInterval, 200*time.Millisecond)
@@ -350,6 +383,7 @@ func (o BootstrapperOptions) withDefaults() (BootstrapperOptions, error) {
 	if o.PageBytes == 0 {
 		o.PageBytes = DefaultPageBytes
 	}
+
 	o.PageBytes = min(max(o.PageBytes, MinPageBytes), MaxPageBytes)
 	o.Pressure = transferPressure(o.Pressure)
 	if o.Logger == nil {
@@ -379,9 +413,14 @@ type plan struct {
 
 func emptyPlan() *plan {
 	return &plan{
-		owners: map[uint32]int{}, versions: map[ring.NodeID][]ring.PartitionVersion{},
-		confirmed: map[uint32][]ring.NodeID{}, rejected: map[uint32]bool{}, hashes: map[uint32]uint64{},
-		competitors: map[uint32][]ring.NodeID{}, ownerless: map[uint32]bool{}, needsAll: map[uint32]bool{},
+		owners:      map[uint32]int{},
+		versions:    map[ring.NodeID][]ring.PartitionVersion{},
+		confirmed:   map[uint32][]ring.NodeID{},
+		rejected:    map[uint32]bool{},
+		hashes:      map[uint32]uint64{},
+		competitors: map[uint32][]ring.NodeID{},
+		ownerless:   map[uint32]bool{},
+		needsAll:    map[uint32]bool{},
 	}
 }
 
@@ -396,6 +435,7 @@ func newPlan(v *ring.View, self ring.NodeID, forcedRemoval bool) *plan {
 		if !v.CanMarkInSync(self, part) || !v.IsBootstrapping(self, part) || v.LogLoss(part) == ring.MajorityLost {
 			continue
 		}
+
 		pl := v.Placement(part)
 		switch {
 		case len(pl.Owners) > 0:
@@ -405,11 +445,13 @@ func newPlan(v *ring.View, self ring.NodeID, forcedRemoval bool) *plan {
 		default:
 			continue // There is no owner that could confirm.
 		}
+
 		p.needsAll[uint32(part)] = v.LogLoss(part) == ring.MinorityLost
 		if v.IsUnderReplicated(part) {
 			p.addCompetitors(pl, self)
 		}
 	}
+
 	return p
 }
 
@@ -432,7 +474,10 @@ func (p *plan) addOwnerless(pl ring.Placement, r *ring.Ring, self ring.NodeID) {
 	p.ownerless[uint32(pl.Partition)] = true
 	for _, m := range r.Members() {
 		if m.ID != self && !slices.Contains(pl.Pending, m.ID) {
-			p.versions[m.ID] = append(p.versions[m.ID], ring.PartitionVersion{Partition: uint32(pl.Partition), PlacementHash: pl.Hash})
+			p.versions[m.ID] = append(p.versions[m.ID], ring.PartitionVersion{
+				Partition:     uint32(pl.Partition),
+				PlacementHash: pl.Hash,
+			})
 		}
 	}
 }
@@ -453,11 +498,13 @@ func (p *plan) recordReply(id ring.NodeID, agreed []ring.PartitionVersion) {
 	for _, c := range agreed {
 		isAgreed[c] = true
 	}
+
 	for _, c := range p.versions[id] {
 		if !isAgreed[c] {
 			p.rejected[c.Partition] = true
 			continue
 		}
+
 		competitor := slices.Index(p.competitors[c.Partition], id)
 		if competitor >= 0 {
 			p.competitors[c.Partition] = slices.Delete(p.competitors[c.Partition], competitor, competitor+1)
@@ -482,6 +529,7 @@ func (p *plan) ready() []uint32 {
 			ready = append(ready, part)
 		}
 	}
+
 	slices.Sort(ready)
 	return ready
 }

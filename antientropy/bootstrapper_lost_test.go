@@ -56,12 +56,14 @@ func (w *world) leftovers(parts []int) (refs []object.Ref) {
 			r.MustMerge(ref, written(w.t, 100, version.Dot{Actor: version.Actor(i + 1), Seq: 1}))
 			refs = append(refs, ref)
 		}
+
 		shared := keyIn(p, len(w.stores))
 		for i, r := range w.stores[:min(2, len(w.stores))] {
 			r.MustMerge(shared, written(w.t, 100, version.Dot{Actor: version.Actor(i + 1), Seq: 2}))
 		}
 		refs = append(refs, shared)
 	}
+
 	return refs
 }
 
@@ -87,13 +89,18 @@ func TestAbandonedPartitionRestartsEmpty(t *testing.T) {
 		if len(mine) == 0 || len(mine) == len(w.current().PendingFor(w.self())) {
 			t.Fatal("vacuous test: the setup produced nothing to check")
 		}
+
 		w.onSettle = func(parts []int) {
-			w.hasAll(slices.DeleteFunc(slices.Clone(refs), func(r object.Ref) bool { return !slices.Contains(parts, int(r.Partition)) }))
+			w.hasAll(slices.DeleteFunc(slices.Clone(refs), func(r object.Ref) bool {
+				return !slices.Contains(parts, int(r.Partition))
+			}))
 		}
+
 		_, _ = f.round(t.Context())
 		if got := w.settledParts(); !slices.Equal(got, mine) {
 			t.Errorf("in sync for %v, want %v, where the node is the first pending node", got, mine)
 		}
+
 		w.hasAll(refs)
 		v := w.current()
 		for _, p := range mine {
@@ -149,21 +156,26 @@ func TestConditionsForRestartingAnAbandonedPartition(t *testing.T) {
 				refs := w.leftovers(mine)
 				var want []int
 				tc.hinder(w, f)
+
 				for _, p := range mine {
 					if tc.settles(w, p) {
 						want = append(want, p)
 					}
 				}
+
 				_, _ = f.round(t.Context())
 				if got := w.settledParts(); !slices.Equal(got, want) {
 					t.Errorf("settled %v, want %v of %v", got, want, mine)
 				}
+
 				w.Reconnect(w.IDs...)
 				w.fail = nil
 				f.opts.HasForcedRemoval = func() bool { return true }
+
 				for range 2 {
 					_, _ = f.round(t.Context())
 				}
+
 				if got := w.settledParts(); !slices.Equal(got, mine) {
 					t.Errorf("finally in sync for %v, want %v", got, mine)
 				}
@@ -198,6 +210,7 @@ func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 		for slices.Contains(v.Placement(0).Pending, w.IDs[idle]) {
 			idle++
 		}
+
 		w.leftovers([]int{0})
 		claim := ring.PartitionVersion{Partition: 0, PlacementHash: v.Placement(0).Hash}
 		ctx := t.Context()
@@ -210,33 +223,42 @@ func TestAnyMemberServesAPartitionWithoutOwners(t *testing.T) {
 			if len(agreed) == 0 {
 				errs["confirm"] = replica.ErrStaleRing
 			}
+
 			page, err := s.HandlePull(ctx, PullRequest{Partitions: []ring.PartitionVersion{c}})
 			errs["pull"] = err
 			if err == nil && len(page.Entries) == 0 {
 				t.Error("a pull gave nothing")
 			}
+
 			_, errs["keys"] = r.HandleKeys(ctx, KeysRequest{PartitionVersion: c})
 			fetched, err := r.HandleFetch(ctx, FetchRequest{PartitionVersion: c, Refs: []object.Ref{ref}})
 			errs["fetch"] = err
 			if err == nil && len(fetched.Entries) != 1 {
 				t.Error("a fetch gave nothing")
 			}
+
 			_, errs["push"] = r.HandlePush(ctx, PushRequest{PartitionVersion: c})
 			return errs
 		}
+
 		for method, err := range ask(claim) {
 			if (method == "push") != errors.Is(err, replica.ErrStaleRing) || method != "push" && err != nil {
 				t.Errorf("%s: %v", method, err)
 			}
 		}
+
 		for method, err := range ask(ring.PartitionVersion{Partition: 0, PlacementHash: claim.PlacementHash + 1}) {
 			if !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("%s with another placement hash: %v", method, err)
 			}
 		}
+
 		w.unsettled = false
 		w.spread()
-		for method, err := range ask(ring.PartitionVersion{Partition: 0, PlacementHash: w.current().Placement(0).Hash}) {
+		for method, err := range ask(ring.PartitionVersion{
+			Partition:     0,
+			PlacementHash: w.current().Placement(0).Hash,
+		}) {
 			if !slices.Contains(w.current().Placement(0).Owners, w.IDs[idle]) && !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("%s with owners: %v", method, err)
 			}

@@ -45,15 +45,18 @@ func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 		if p := newPlan(v, second, false); p.owners[claim.Partition] != 0 {
 			t.Fatalf("partition %d: %v would settle before %v", part, second, first)
 		}
+
 		p := newPlan(v, first, false)
 		p.recordReply(owner, p.versions[owner])
 		if slices.Contains(p.ready(), claim.Partition) {
 			t.Fatalf("partition %d: ready without the other pending node", part)
 		}
+
 		p.recordReply(second, p.versions[second])
 		if !slices.Contains(p.ready(), claim.Partition) || len(p.confirmed[claim.Partition]) != 1 {
 			t.Fatalf("partition %d: not ready though all agreed, or copied from one that is pending", part)
 		}
+
 		p = newPlan(v, first, false)
 		p.recordReply(owner, p.versions[owner])
 		p.recordReply(second, nil)
@@ -61,6 +64,7 @@ func TestPendingNodesBootstrapSequentiallyWithFewOwners(t *testing.T) {
 			t.Fatalf("partition %d: ready although the other pending node has another placement", part)
 		}
 	}
+
 	if full := shortView(t, members, owner, a, b); len(newPlan(full, a, false).owners) != 0 {
 		t.Fatal("there is a plan where nothing is pending")
 	}
@@ -100,11 +104,17 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 	if len(v.Outgoing(self)) != partitions {
 		t.Fatal("the leaver is not outgoing")
 	}
+
 	broken := v.Outgoing(self)[0]
 	m := &clearing{}
 	var mu sync.Mutex // Partitions are handed over concurrently.
 	var handed []int
-	f := &Bootstrapper{opts: BootstrapperOptions{Replica: replica.New(self, nil), Membership: m, Peers: agreeing{}, CallTimeout: DefaultCallTimeout,
+
+	f := &Bootstrapper{opts: BootstrapperOptions{
+		Replica:     replica.New(self, nil),
+		Membership:  m,
+		Peers:       agreeing{},
+		CallTimeout: DefaultCallTimeout,
 		HandOver: func(_ context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
 			if int(c.Partition) == broken {
 				return errors.New("an owner is down")
@@ -115,18 +125,24 @@ func TestVoteIsReleasedAfterHandoverWithFewOwners(t *testing.T) {
 			if slices.Contains(m.cleared, c) {
 				t.Error("handed over after the vote was released")
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
+
 			handed = append(handed, int(c.Partition))
 			return nil
-		}}}
+		},
+	}}
+
 	f.opts.Logger = slog.New(slog.DiscardHandler)
 	if err := f.release(t.Context(), v); err != nil {
 		t.Fatal(err)
 	}
 	if len(handed) != partitions-1 || len(m.cleared) != partitions-1 {
-		t.Fatalf("%d handed over and %d released, of %d partitions with one failing", len(handed), len(m.cleared), partitions)
+		t.Fatalf("%d handed over and %d released, of %d partitions with one failing",
+			len(handed), len(m.cleared), partitions)
 	}
+
 	m.cleared = nil
 	f.opts.HandOver = nil
 	if err := f.release(t.Context(), v); err != nil || len(m.cleared) > 0 {

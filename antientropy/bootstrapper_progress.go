@@ -70,10 +70,12 @@ type bootstrapTracker struct {
 func (f *bootstrapTracker) setPending(pending []int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.since.IsZero() && len(pending) > 0 {
 		f.since = time.Now()
 		f.parts = map[uint32]*partitionProgress{}
 	}
+
 	remaining := make(map[uint32]*partitionProgress, len(pending))
 	for _, p := range pending {
 		remaining[uint32(p)] = f.parts[uint32(p)]
@@ -95,6 +97,7 @@ func (f *bootstrapTracker) get(partition uint32) *partitionProgress {
 func (f *bootstrapTracker) recordInSync(versions []ring.PartitionVersion) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	for _, c := range versions {
 		part := f.parts[c.Partition]
 		if part == nil {
@@ -119,12 +122,21 @@ func (f *bootstrapTracker) reset() {
 func (f *bootstrapTracker) progress() Progress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p := Progress{Partitions: f.done + len(f.parts), InSync: f.done, BytesDone: f.doneBytes, BytesTotal: f.doneBytes, Since: f.since}
+
+	p := Progress{
+		Partitions: f.done + len(f.parts),
+		InSync:     f.done,
+		BytesDone:  f.doneBytes,
+		BytesTotal: f.doneBytes,
+		Since:      f.since,
+	}
+
 	for _, part := range f.parts {
 		size := part.size.Load()
 		p.BytesDone += min(part.received.Load(), size)
 		p.BytesTotal += size
 	}
+
 	return p
 }
 
@@ -135,27 +147,44 @@ type bootstrapMetrics struct {
 }
 
 func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
-	received := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_transfer_received_total",
-		Help: "Objects and bytes that this node received while bootstrapping partitions, by method (snapshot or key)."}, []string{"by", "unit"})
+	received := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_transfer_received_total",
+		Help: "Objects and bytes that this node received while bootstrapping partitions, by method (snapshot or key).",
+	}, []string{"by", "unit"})
+
 	m := &bootstrapMetrics{
-		streamed: shippedMetrics{received.WithLabelValues("snapshot", "objects"), received.WithLabelValues("snapshot", "bytes")},
-		fetched:  shippedMetrics{received.WithLabelValues("key", "objects"), received.WithLabelValues("key", "bytes")},
-		interrupted: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_transfer_broken_total",
-			Help: "Transfers of partitions to this node that were interrupted; they resume later."}),
+		streamed: shippedMetrics{
+			received.WithLabelValues("snapshot", "objects"), received.WithLabelValues("snapshot", "bytes"),
+		},
+		fetched: shippedMetrics{received.WithLabelValues("key", "objects"), received.WithLabelValues("key", "bytes")},
+		interrupted: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_transfer_broken_total",
+			Help: "Transfers of partitions to this node that were interrupted; they resume later.",
+		}),
 	}
+
 	gauge := func(name, help string, value func(Progress) float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return value(f.Progress()) })
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+			return value(f.Progress())
+		})
 	}
+
 	if f.opts.Metrics == nil {
 		return m, nil
 	}
+
 	var errs []error
 	for _, c := range []prometheus.Collector{
 		received, m.interrupted,
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_pending_partitions",
-			Help: "Partitions that this node has yet to bootstrap."}, func() float64 { return float64(len(f.pending())) }),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_transfer_pace_bytes_per_second",
-			Help: "Rate limit for receiving partitions, before throttling for delayed clients; 0 while transfers are paused."},
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "starling_pending_partitions",
+			Help: "Partitions that this node has yet to bootstrap.",
+		}, func() float64 { return float64(len(f.pending())) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "starling_transfer_pace_bytes_per_second",
+			Help: "Rate limit for receiving partitions, before throttling for delayed clients; " +
+				"0 while transfers are paused.",
+		},
 			func() float64 { return float64(f.opts.RateLimit.Rate()) }),
 		gauge("starling_transfer_bytes", "Estimated bytes of the transfer in progress; 0 if there is none.",
 			func(p Progress) float64 { return float64(p.BytesTotal) }),
@@ -166,5 +195,6 @@ func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
 	} {
 		errs = append(errs, f.opts.Metrics.Register(c))
 	}
+
 	return m, errors.Join(errs...)
 }

@@ -22,36 +22,51 @@ func TestBootstrapCopiesKeysThatOnlyOneOwnerHolds(t *testing.T) {
 		if len(targets) < partitions/2 {
 			t.Fatalf("the newcomer is pending in %d partitions only", len(targets))
 		}
+
 		var refs []object.Ref
 		for k := range 400 { // far more than a page holds
 			key := fmt.Sprintf("key-%03d", k)
 			holder := k % 3
-			refs = append(refs, w.stores[holder].add(t, key, 2000, version.Dot{Actor: version.Actor(holder + 1), Seq: uint64(k + 1)}))
+			refs = append(refs, w.stores[holder].add(t, key, 2000, version.Dot{
+				Actor: version.Actor(holder + 1),
+				Seq:   uint64(k + 1),
+			}))
 		}
+
 		w.fill(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
 		}
+
 		for ref, n := range w.seen.streamed {
 			if n+w.seen.fetched[ref] > 1 {
 				t.Errorf("%v was sent %d times", ref, n+w.seen.fetched[ref])
 			}
 		}
+
 		want := 0
 		for _, ref := range refs {
 			if !slices.Contains(targets, int(ref.Partition)) {
 				continue
 			}
+
 			// Only keys that an owner of the partition held are expected.
 			holder := w.IDs[(int(ref.Key[6]-'0')+10*int(ref.Key[5]-'0')+100*int(ref.Key[4]-'0'))%3]
-			if !slices.Contains(ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true }).Placement(int(ref.Partition)).Owners, holder) {
+			if !slices.Contains(
+				ringtest.NewView(
+					w.ringOf(3), func(ring.NodeID, int) bool { return true },
+				).Placement(int(ref.Partition)).Owners,
+				holder,
+			) {
 				continue
 			}
+
 			want++
 			if w.newcomer().MustGet(ref).Absent() {
 				t.Errorf("%v was not pulled from its only holder", ref)
 			}
 		}
+
 		if c := w.seen.calls; want < 100 || c["pull"] < 6 || c["fetch"] < 6 {
 			t.Fatalf("vacuous test: %d objects, %v", want, c)
 		}
@@ -67,6 +82,7 @@ func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 		if p := newPlan(w.current(), w.self(), false); len(p.owners) > 0 {
 			t.Fatalf("%d partitions would be filled without an announcement", len(p.owners))
 		}
+
 		w.onSettle = func(partitions []int) {
 			for _, p := range partitions {
 				for _, owner := range w.current().Placement(p).Owners {
@@ -76,6 +92,7 @@ func TestNodeAnnouncesAPartitionBeforeItIsInSync(t *testing.T) {
 				}
 			}
 		}
+
 		w.fill(2)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
@@ -112,6 +129,7 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 		old := ringtest.NewView(w.ringOf(3), func(ring.NodeID, int) bool { return true })
 		w.views[1].set(old)
 		w.fill(1)
+
 		if w.seen.calls["pull"] != 0 && w.pending() < before {
 			for p := range w.settled {
 				if slices.Contains(old.Placement(p).Owners, w.IDs[1]) {
@@ -119,9 +137,11 @@ func TestStaleRingIsRefreshedBeforeMarkingInSync(t *testing.T) {
 				}
 			}
 		}
+
 		if w.refresh == 0 {
 			t.Fatal("the old ring was not refreshed")
 		}
+
 		w.fill(1)
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are still pending", n)
@@ -138,14 +158,17 @@ func TestFailedPullMarksNothingInSync(t *testing.T) {
 				t.Fatalf("partition %d is in sync without one owner's pages", p)
 			}
 		}
+
 		w.Reconnect(w.IDs[1])
 		w.stores[3].SetDiskFull(true)
 		w.stores[0].add(t, "k", 1, version.Dot{Actor: 1, Seq: 1})
 		w.fill(1)
+
 		p := ring.Partition("b", "k", partitions)
 		if w.settled[p] && slices.Contains(w.current().Placement(p).Owners, w.IDs[0]) {
 			t.Fatal("a partition is in sync although its objects could not be stored")
 		}
+
 		w.stores[3].SetDiskFull(false)
 		w.fill(1)
 		if n := w.pending(); n != 0 {
@@ -189,30 +212,37 @@ func TestOutgoingNodeClearsItsBit(t *testing.T) {
 		if len(outgoing) == 0 {
 			t.Fatal("vacuous test: no node is outgoing")
 		}
+
 		for _, p := range outgoing {
 			w.settled[p] = true
 		}
+
 		w.views[0].set(v)
 		f := w.bootstrapper(func(o *BootstrapperOptions) {
 			o.Replica = w.views[0].Replica
 		})
+
 		// The other nodes have a different ring, so they may be about to release their votes too.
 		other := ringtest.NewViewAtEpoch(w.ringOf(5), 9, func(ring.NodeID, int) bool { return true })
 		for _, view := range w.views[1:] {
 			view.set(other)
 		}
+
 		_, _ = f.round(t.Context())
 		for _, p := range outgoing {
 			if !w.settled[p] {
 				t.Fatalf("partition %d lost its bit though its owners had not confirmed", p)
 			}
 		}
+
 		for _, view := range w.views {
 			view.set(v)
 		}
+
 		if _, err := f.round(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, p := range outgoing {
 			if w.settled[p] {
 				t.Fatalf("partition %d keeps its bit", p)
@@ -224,12 +254,16 @@ func TestOutgoingNodeClearsItsBit(t *testing.T) {
 func TestOnlyOwnersServePulls(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		p := w.current().PendingFor(w.self())[0]
-		_, err := w.server(w.self()).HandlePull(t.Context(), PullRequest{Partitions: []ring.PartitionVersion{{Partition: uint32(p)}}})
+		_, err := w.server(w.self()).HandlePull(t.Context(), PullRequest{
+			Partitions: []ring.PartitionVersion{{Partition: uint32(p)}},
+		})
 		if err == nil {
 			t.Fatal("a pending node served a pull")
 		}
+
 		mine := ring.PartitionVersion{Partition: uint32(p), PlacementHash: w.current().Placement(p).Hash}
-		agreed, err := w.server(w.self()).HandleConfirm(t.Context(), []ring.PartitionVersion{mine, {Partition: 1 << 30, PlacementHash: 1}})
+		agreed, err := w.server(w.self()).HandleConfirm(t.Context(),
+			[]ring.PartitionVersion{mine, {Partition: 1 << 30, PlacementHash: 1}})
 		if err != nil || !slices.Equal(agreed, []ring.PartitionVersion{mine}) {
 			t.Fatalf("agreed %v, %v; want a pending node to confirm its placement", agreed, err)
 		}
@@ -242,10 +276,15 @@ func TestPlacementChangeDuringPullDefersPartition(t *testing.T) {
 	inWorld(t, 4, func(t *testing.T, w *world) {
 		pending := w.current().PendingFor(w.self())
 		for k := range 400 {
-			w.stores[k%3].add(t, fmt.Sprintf("key-%03d", k), 500, version.Dot{Actor: version.Actor(k%3 + 1), Seq: uint64(k + 1)})
+			w.stores[k%3].add(t, fmt.Sprintf("key-%03d", k), 500, version.Dot{
+				Actor: version.Actor(k%3 + 1),
+				Seq:   uint64(k + 1),
+			})
 		}
+
 		moved, here := pending[0], pending[1]
 		w.stores[3].refuse(here, 1)
+
 		// After the owners have confirmed, one of them sees another placement.
 		owner := w.current().Placement(moved).Owners[2]
 		var once sync.Once
@@ -254,18 +293,24 @@ func TestPlacementChangeDuringPullDefersPartition(t *testing.T) {
 				return
 			}
 			once.Do(func() {
-				w.views[w.index(owner)].set(announcedView(w.ringOf(4), 7, func(id ring.NodeID, p int) bool { return id != w.self() || w.settled[p] }))
+				w.views[w.index(owner)].set(announcedView(w.ringOf(4), 7, func(id ring.NodeID, p int) bool {
+					return id != w.self() || w.settled[p]
+				}))
 			})
 		}
+
 		f := w.bootstrapper()
 		_, _ = f.round(t.Context())
 		if w.settled[moved] || w.settled[here] {
-			t.Errorf("marked in sync after a placement change: at the owner %v, locally %v", w.settled[moved], w.settled[here])
+			t.Errorf("marked in sync after a placement change: at the owner %v, locally %v",
+				w.settled[moved], w.settled[here])
 		}
+
 		w.spread()
 		for range 3 {
 			_, _ = f.round(t.Context())
 		}
+
 		if w.pending() != 0 {
 			t.Errorf("%d partitions never became in sync", w.pending())
 		}
@@ -279,6 +324,7 @@ func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 		for _, id := range w.IDs[:3] {
 			w.Net.SetFault(rpctest.Down, id)
 		}
+
 		f := w.bootstrapper()
 		settled := make(chan struct{}, 100)
 		f.opts.OnInSync = func() { settled <- struct{}{} }
@@ -290,11 +336,13 @@ func TestRunRetriesUntilNothingIsPending(t *testing.T) {
 		if len(settled) > 0 || w.pending() == 0 {
 			t.Fatal("marked in sync although every pull failed")
 		}
+
 		w.Reconnect(w.IDs...)
 		<-settled
 		if w.pending() != 0 {
 			t.Fatal("OnInSync came early")
 		}
+
 		stop()
 		if err := <-done; err != nil {
 			t.Fatal(err)

@@ -27,18 +27,24 @@ func TestCatchUpTrafficIsProportionalToMissedData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 1024
 		candidate := func(k int) string { return fmt.Sprintf("key-%06d", k*7) }
-		// An exchange sees a leaf without a difference only as a digest of fixed size. To save time, the
-		// stores get all keys of the leaves that may differ, and a sample of the others.
+
+		// An exchange sees a leaf without a difference only as a digest of fixed size. To save
+		// time, the stores get all keys of the leaves that may differ, and a sample of the others.
 		mayDiffer := map[[2]uint32]bool{}
 		leafOf := func(ref object.Ref) [2]uint32 { return [2]uint32{ref.Partition, uint32(exLeaf(ref))} }
 		for k := range 2 * changed {
 			mayDiffer[leafOf(costRef(candidate(k), parts))] = true
 		}
-		c := newCostCluster(t, 5, parts, 200_000, func(k int, ref object.Ref) bool { return k%32 == 0 || mayDiffer[leafOf(ref)] })
+
+		c := newCostCluster(t, 5, parts, 200_000, func(k int, ref object.Ref) bool {
+			return k%32 == 0 || mayDiffer[leafOf(ref)]
+		})
+
 		missed := 0
 		for k := 0; k < 2*changed && missed < changed; k++ {
 			missed += c.change(candidate(k), c.nodes[2])
 		}
+
 		s := c.catchUp(c.nodes[2])
 		t.Logf("%v", s)
 		if s.objects != changed {
@@ -54,9 +60,13 @@ func TestCatchUpTrafficIsProportionalToMissedData(t *testing.T) {
 func TestRepairOfOneKeyTransfersFewBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		partition := costRef("key-000070", 16).Partition
-		c := newCostCluster(t, 3, 16, 16_000, func(k int, ref object.Ref) bool { return k%32 == 0 || ref.Partition == partition })
-		// This is the cheapest case. The returning node fetches the key, because it starts the exchanges of
-		// this partition, and no other key has to be listed, because the key has a leaf to itself.
+		c := newCostCluster(t, 3, 16, 16_000, func(k int, ref object.Ref) bool {
+			return k%32 == 0 || ref.Partition == partition
+		})
+
+		// This is the cheapest case. The returning node fetches the key, because it starts the
+		// exchanges of this partition, and no other key has to be listed, because the key has a
+		// leaf to itself.
 		for _, e := range c.nodes[0].store.Entries(partition) {
 			_, leaf, err := c.nodes[0].store.LeafOf(e.Ref)
 			if err != nil {
@@ -67,8 +77,10 @@ func TestRepairOfOneKeyTransfersFewBytes(t *testing.T) {
 				break
 			}
 		}
+
 		s := c.catchUp(c.nodes[2])
 		t.Logf("%v", s)
+
 		// The roots of all partitions come first.
 		steps := s.total() - s.objectBytes - s.bytes["roots"]
 		if s.objects != 1 || steps > 2*s.objectBytes {
@@ -92,7 +104,12 @@ func newCostCluster(t *testing.T, nodes, partitions, keys int, include func(k in
 			}
 		}
 	})
-	c := &costCluster{exCluster: newExCluster(t, clustertest.Options{Nodes: nodes, Partitions: partitions, Image: image}, ExchangerOptions{Enabled: true})}
+
+	c := &costCluster{
+		exCluster: newExCluster(t, clustertest.Options{Nodes: nodes, Partitions: partitions, Image: image},
+			ExchangerOptions{Enabled: true}),
+	}
+
 	c.Net.Intercept(c.meter)
 	return c
 }
@@ -104,9 +121,13 @@ func costRef(key string, partitions int) object.Ref {
 // costWrite supersedes an object with a 100-byte value.
 func costWrite(o object.Object, actor version.Actor, seq uint64) object.Object {
 	s := object.Sibling{
-		Dot: version.Dot{Actor: actor<<40 + 12345, Seq: seq}, Op: object.OpID{byte(seq), 15: 1},
-		ContentType: "text/plain", Value: make([]byte, 100), ModifiedMS: 1_700_000_000_000 + int64(seq),
+		Dot:         version.Dot{Actor: actor<<40 + 12345, Seq: seq},
+		Op:          object.OpID{byte(seq), 15: 1},
+		ContentType: "text/plain",
+		Value:       make([]byte, 100),
+		ModifiedMS:  1_700_000_000_000 + int64(seq),
 	}
+
 	o, err := o.Update(o.Vector, s, object.Limits{})
 	if err != nil {
 		panic(err)
@@ -121,6 +142,7 @@ func (c *costCluster) change(key string, but *exNode) (missed int) {
 	if !slices.Contains(owners, but) {
 		return 0
 	}
+
 	next := costWrite(but.store.MustGet(ref), 2, 1_000_000)
 	for _, n := range owners {
 		if n != but {
@@ -161,10 +183,12 @@ func (c *costCluster) catchUp(away *exNode) spent {
 			n.start()
 		}
 	}
+
 	c.await(func(p Pair) bool { return p.StillEqual || p.Peer == away.id })
 	c.mu.Lock()
 	c.spent = spent{bytes: map[string]int{}, calls: map[string]int{}}
 	c.mu.Unlock()
+
 	c.revive(away)
 	c.await(func(p Pair) bool { return p.StillEqual })
 	c.stop()
@@ -176,21 +200,25 @@ func (c *costCluster) await(wanted func(Pair) bool) {
 	c.t.Helper()
 	const interval = 20 * time.Millisecond
 	time.Sleep(interval)
+
 	waittest.NoError(c.t, "the replicas converge", func() error {
 		for _, n := range c.nodes {
 			if !c.Alive(n.id) {
 				continue
 			}
+
 			r, err := n.x.HandleReport(c.t.Context())
 			if err != nil {
 				c.t.Fatal(err)
 			}
+
 			for _, p := range r.Pairs {
 				if !wanted(p) {
 					return fmt.Errorf("%s reports %+v", n.id, p)
 				}
 			}
 		}
+
 		return nil
 	}, waittest.Within(20*time.Second), waittest.Every(interval))
 }
@@ -215,25 +243,32 @@ func (c *costCluster) meter(ctx context.Context, call rpctest.Call, next rpctest
 	}
 }
 
-func carry[Q, A any](ctx context.Context, c *costCluster, step string, m *rpc.Method[Q, A], call rpctest.Call, next rpctest.Deliver) error {
+func carry[Q, A any](
+	ctx context.Context, c *costCluster, step string, m *rpc.Method[Q, A], call rpctest.Call, next rpctest.Deliver,
+) error {
 	b := m.Request.Append(nil, *call.Request.(*Q))
 	bytes := len(b)
 	request, err := m.Request.Decode(b)
 	if err != nil {
 		return err
 	}
+
 	call.Request = &request
 	if err := next(ctx, call); err != nil {
 		return err
 	}
+
 	reply := call.Reply.(*A)
 	b = m.Reply.Append(nil, *reply)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if s := &c.spent; s.bytes != nil {
 		s.bytes[step] += bytes + len(b) + 2*rpctest.HeaderBytes
 		s.calls[step]++
 	}
+
 	*reply, err = m.Reply.Decode(b)
 	return err
 }

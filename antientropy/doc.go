@@ -97,10 +97,10 @@
 //
 //   - The node is not an owner, pending or outgoing, and no other node is pending or outgoing. That
 //     is, the new owners are in sync.
-//   - Every owner has durably received what it lacked, and equal roots or comparisons under two salts
-//     have shown that it lacks nothing more. All this happened under one placement hash, with no other view in
-//     between. The local keys are read once, at the start. If any owner does not respond, the
-//     replica is kept.
+//   - Every owner has durably received what it lacked, and equal roots or comparisons under two
+//     salts have shown that it lacks nothing more. All this happened under one placement hash, with
+//     no other view in between. The local keys are read once, at the start. If any owner does not
+//     respond, the replica is kept.
 //   - That placement hash is still current. This is checked under the same lock that admits writes.
 //
 // No data is lost. A write is sent to a node only under a view in which the node is an owner,

@@ -43,7 +43,14 @@ func NewExchanger(o ExchangerOptions) (*Exchanger, error) {
 	if err != nil {
 		return nil, err
 	}
-	x := &Exchanger{opts: o, limiter: throttle.NewLimiter(throttle.Repair, throttle.Fixed(o.BytesPerSecond), o.Pressure), kick: make(chan struct{}, 1), start: time.Now()}
+
+	x := &Exchanger{
+		opts:    o,
+		limiter: throttle.NewLimiter(throttle.Repair, throttle.Fixed(o.BytesPerSecond), o.Pressure),
+		kick:    make(chan struct{}, 1),
+		start:   time.Now(),
+	}
+
 	x.ledger = ledger{self: o.Replica.Self(), interval: o.Interval, periodic: o.Enabled}
 	if x.metrics, err = newExchangeMetrics(x); err != nil {
 		return nil, fmt.Errorf("register anti-entropy metrics: %w", err)
@@ -69,10 +76,13 @@ func (x *Exchanger) Run(ctx context.Context) error {
 		return errors.New("antientropy: already running")
 	}
 	defer x.setRunning(false)
+
 	var passes sync.WaitGroup
 	defer passes.Wait()
+
 	ticker := time.NewTicker(min(max(x.opts.Interval/ticksPerInterval, minTick), maxTick))
 	defer ticker.Stop()
+
 	for ctx.Err() == nil {
 		x.updateLedger()
 		for _, peer := range x.begin() {
@@ -84,6 +94,7 @@ func (x *Exchanger) Run(ctx context.Context) error {
 		case <-x.kick:
 		}
 	}
+
 	return nil
 }
 
@@ -101,9 +112,11 @@ func (x *Exchanger) updateLedger() {
 	view := x.opts.Replica.View()
 	x.mu.Lock()
 	x.ledger.update(view, x.now())
+
 	// The slice is never modified in place, so it is safe to iterate without the lock.
 	peers := x.ledger.peers
 	x.mu.Unlock()
+
 	for _, p := range peers {
 		x.observePeer(p.id)
 	}
@@ -160,6 +173,7 @@ func (x *Exchanger) Admits(peer ring.NodeID, partition uint32, begins bool) bool
 func (x *Exchanger) reserve(peer ring.NodeID, partition uint32) (release func(), ok bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	ok = x.ledger.reserve(x.now(), partition, peer, math.MaxInt64)
 	return func() {
 		x.mu.Lock()
@@ -218,6 +232,7 @@ func (x *Exchanger) Repair(req RepairRequest) (RepairStatus, error) {
 	x.updateLedger()
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	err := ErrNotRunning
 	if x.running {
 		err = x.ledger.startRepair(x.now(), time.Now(), req)
@@ -242,15 +257,18 @@ func (x *Exchanger) HandleReport(context.Context) (Report, error) {
 	if v := x.opts.Replica.View(); v != nil {
 		r.Bootstrapping = len(v.PendingFor(x.opts.Replica.Self()))
 	}
+
 	for _, t := range x.opts.Replica.HintTotals() {
 		r.Hints += t.Hints
 	}
+
 	if x.opts.Blockers != nil {
 		r.Blockers = x.opts.Blockers()
 	}
 	if x.opts.ScrubAge != nil {
 		r.ScrubAge = x.opts.ScrubAge()
 	}
+
 	var err error
 	if r.Tombstones, err = x.opts.Replica.Tombstones(); err != nil {
 		return Report{}, fmt.Errorf("count tombstones: %w", err)
@@ -293,7 +311,8 @@ const (
 // MaxPeers is the maximum number of peers with which a node initiates exchanges concurrently.
 const MaxPeers = 2
 
-// timeSlice is how long a node runs exchanges with one peer before it yields to other waiting peers.
+// timeSlice is how long a node runs exchanges with one peer before it yields to other waiting
+// peers.
 const timeSlice = time.Second
 
 // Liveness is the part of the cluster map that an [Exchanger] uses.
@@ -322,8 +341,8 @@ type ExchangerOptions struct {
 	// BytesPerSecond limits the total rate at which exchanges fetch and push data, counting encoded
 	// objects and their names.
 	BytesPerSecond int64
-	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
-	// node counts as idle.
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
+	// the node counts as idle.
 	Pressure func() float64
 	// PageBytes is the page size of a fetch or push, from [MinPageBytes] to [MaxPageBytes].
 	PageBytes int
@@ -349,6 +368,7 @@ func (o ExchangerOptions) withDefaults() (ExchangerOptions, error) {
 	case o.Interval < 0 || o.BytesPerSecond < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: exchanger options must not be negative")
 	}
+
 	o.Interval = cmp.Or(o.Interval, DefaultInterval)
 	o.BytesPerSecond = cmp.Or(o.BytesPerSecond, DefaultBytesPerSecond)
 	o.PageBytes = cmp.Or(o.PageBytes, DefaultPageBytes)
@@ -363,6 +383,7 @@ func (o ExchangerOptions) withDefaults() (ExchangerOptions, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	return o, nil
 }
 
@@ -377,43 +398,70 @@ type exchangeMetrics struct {
 type shippedMetrics struct{ keys, bytes prometheus.Counter }
 
 func newExchangeMetrics(x *Exchanger) (*exchangeMetrics, error) {
-	exchanges := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_antientropy_exchanges_total",
-		Help: "Comparisons of a partition with another owner that this node started, by result."}, []string{"result"})
-	keys := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_antientropy_shipped_keys_total",
-		Help: "Objects that this node fetched from other owners and pushed to them because replicas differed."}, []string{"direction"})
-	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_antientropy_shipped_bytes_total",
-		Help: "Bytes of the objects that were fetched and pushed."}, []string{"direction"})
+	exchanges := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_antientropy_exchanges_total",
+		Help: "Comparisons of a partition with another owner that this node started, by result.",
+	}, []string{"result"})
+
+	keys := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_antientropy_shipped_keys_total",
+		Help: "Objects that this node fetched from other owners and pushed to them because replicas differed.",
+	}, []string{"direction"})
+
+	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_antientropy_shipped_bytes_total",
+		Help: "Bytes of the objects that were fetched and pushed.",
+	}, []string{"direction"})
+
 	m := &exchangeMetrics{
 		fetched: shippedMetrics{keys.WithLabelValues("fetched"), bytes.WithLabelValues("fetched")},
 		pushed:  shippedMetrics{keys.WithLabelValues("pushed"), bytes.WithLabelValues("pushed")},
-		redundantPush: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_antientropy_redundant_pushes_total",
-			Help: "Objects that this node pushed to an owner that already had them."}),
+		redundantPush: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_antientropy_redundant_pushes_total",
+			Help: "Objects that this node pushed to an owner that already had them.",
+		}),
 	}
+
 	for o := range m.exchanges {
 		m.exchanges[o] = exchanges.WithLabelValues(outcomeNames[o])
 	}
+
 	if x.opts.Metrics == nil {
 		return m, nil
 	}
-	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_oldest_proof_seconds",
-		Help: "Longest time since any replica on this node was last verified to be in sync with another owner's replica."}, func() float64 {
+
+	oldest := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_antientropy_oldest_proof_seconds",
+		Help: "Longest time since any replica on this node was last verified to be in sync with " +
+			"another owner's replica.",
+	}, func() float64 {
 		age, _ := x.OldestComparison()
 		return age.Seconds()
 	})
-	open := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_open_pairs",
-		Help: "Replica pairs that are not known to be in sync. A pair is this node's replica of a partition and another owner's replica."}, func() float64 {
+
+	open := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_antientropy_open_pairs",
+		Help: "Replica pairs that are not known to be in sync. " +
+			"A pair is this node's replica of a partition and another owner's replica.",
+	}, func() float64 {
 		_, n := x.OldestComparison()
 		return float64(n)
 	})
-	pairs := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_antientropy_pairs",
-		Help: "Replica pairs that anti-entropy compares. A pair is this node's replica of a partition and another owner's replica."}, func() float64 {
+
+	pairs := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_antientropy_pairs",
+		Help: "Replica pairs that anti-entropy compares. " +
+			"A pair is this node's replica of a partition and another owner's replica.",
+	}, func() float64 {
 		return float64(x.pairCount())
 	})
+
 	for _, c := range []prometheus.Collector{exchanges, keys, bytes, m.redundantPush, oldest, open, pairs} {
 		if err := x.opts.Metrics.Register(c); err != nil {
 			return nil, err
 		}
 	}
+
 	return m, nil
 }
 

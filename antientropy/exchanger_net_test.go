@@ -35,6 +35,7 @@ func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpcte
 	method := call.Method
 	request := call.Request
 	answer := call.Reply
+
 	var loseRequest, loseAnswer error
 	delay := time.Millisecond
 	c.change(func() {
@@ -44,6 +45,7 @@ func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpcte
 		for _, n := range c.flying[from] {
 			busy += min(n, 1)
 		}
+
 		c.seen.mostAll = max(c.seen.mostAll, busy)
 		c.seen.calls[method.Name]++
 		c.seen.bytes += exBytes(request)
@@ -55,6 +57,7 @@ func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpcte
 		}
 	})
 	defer c.change(func() { c.flying[from][to]-- })
+
 	if err := sleep.For(ctx, delay); err != nil {
 		return err
 	}
@@ -64,6 +67,7 @@ func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpcte
 	if c.before != nil {
 		c.before(from, to, method.Name)
 	}
+
 	exShips(c, from, to, request)
 	if err := next(ctx, call); err != nil {
 		return fmt.Errorf("from far: %w", err)
@@ -71,10 +75,12 @@ func (c *exCluster) intercept(ctx context.Context, call rpctest.Call, next rpcte
 	if c.forge != nil {
 		c.forge(answer)
 	}
+
 	c.change(func() { c.seen.bytes += exBytes(answer) })
 	if err := cmp.Or(loseAnswer, sleep.For(ctx, delay)); err != nil {
 		return err
 	}
+
 	exShips(c, to, from, answer)
 	return nil
 }
@@ -88,6 +94,7 @@ func exShips(c *exCluster, from, to ring.NodeID, message any) {
 	case *FetchPage:
 		entries = m.Entries
 	}
+
 	c.change(func() {
 		for _, e := range entries {
 			c.seen.shipped = append(c.seen.shipped, exShipped{from, to, e.Ref})
@@ -131,6 +138,7 @@ func exBytes(message any) int {
 			bytes += e.Object.Size()
 		}
 	}
+
 	return bytes
 }
 

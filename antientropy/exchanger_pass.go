@@ -37,14 +37,19 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 		x.mu.Unlock()
 		x.Kick() // Other peers may be waiting for a free slot.
 	}()
+
 	p := &pass{x: x, since: time.Now()}
 	p.session = session{
-		replica: x.opts.Replica, index: x.opts.Replica,
-		peers: x.opts.Peers, peer: peer, timeout: x.opts.CallTimeout,
+		replica: x.opts.Replica,
+		index:   x.opts.Replica,
+		peers:   x.opts.Peers,
+		peer:    peer,
+		timeout: x.opts.CallTimeout,
 		// Ignore the reported duration. The pass measures its own work time, including time spent
 		// waiting for the peer.
 		yield: func(ctx context.Context, _ time.Duration) error { return p.throttle(ctx) },
 	}
+
 	var due []uint32
 	for !p.hasTimeSliceEnded() {
 		var generation uint64
@@ -57,6 +62,7 @@ func (x *Exchanger) pass(ctx context.Context, peer ring.NodeID) {
 			break
 		}
 	}
+
 	if p.rejected && ctx.Err() == nil {
 		p.refresh(ctx)
 	}
@@ -105,6 +111,7 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 			p.recordResult(exchangeResult{partition: partition, outcome: o})
 		}
 	}
+
 	replies, err := p.compare(ctx, req)
 	if end := p.throttle(ctx); end != nil {
 		return end
@@ -112,12 +119,14 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 	if p.deadline.IsZero() {
 		p.deadline = time.Now().Add(timeSlice)
 	}
+
 	var unequal []exchangeResult
 	for i, root := range req.Roots {
 		e := exchangeResult{partition: root.Partition, generation: generation, began: began, outcome: outcomeFailed}
 		if err == nil {
 			e.outcome = outcomeOf(replies[i].Result)
 		}
+
 		if e.outcome == outcomeUnfinished {
 			e.differed = true
 			unequal = append(unequal, e)
@@ -125,11 +134,14 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 		}
 		p.recordResult(e)
 	}
-	for len(unequal) > 0 && err == nil && !p.hasTimeSliceEnded() { // Partitions that are not reached remain scheduled for the next pass.
+
+	// Partitions that are not reached remain scheduled for the next pass.
+	for len(unequal) > 0 && err == nil && !p.hasTimeSliceEnded() {
 		n := min(len(unequal), MaxSketches)
 		err = p.repairBatch(ctx, unequal[:n])
 		unequal = unequal[n:]
 	}
+
 	return err
 }
 
@@ -144,6 +156,7 @@ func outcomeOf(v CompareResult) outcome {
 	case CompareBusy:
 		return outcomeBusy
 	}
+
 	return outcomeRejected
 }
 
@@ -154,6 +167,7 @@ func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
 	if err != nil {
 		return PartitionRoot{}, outcomeRejected
 	}
+
 	root, err := p.x.opts.Replica.Root(partition)
 	if err != nil {
 		if !errors.Is(err, store.ErrCorrupt) { // The store has logged the damage already.
@@ -169,7 +183,8 @@ func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
 func (p *pass) currentVersion(partition uint32) (ring.PartitionVersion, error) {
 	pl, ok := p.x.opts.Replica.View().LookupPlacement(partition)
 	if !ok || !slices.Contains(pl.Owners, p.x.opts.Replica.Self()) || !slices.Contains(pl.Owners, p.peer) {
-		return ring.PartitionVersion{}, fmt.Errorf("%w: partition %d is not shared with the peer", replica.ErrStaleRing, partition)
+		return ring.PartitionVersion{}, fmt.Errorf("%w: partition %d is not shared with the peer",
+			replica.ErrStaleRing, partition)
 	}
 	return ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}, nil
 }
@@ -190,6 +205,7 @@ func (p *pass) finishExchange(ctx context.Context, e exchangeResult, err error) 
 	default:
 		e.outcome = outcomeFailed
 	}
+
 	p.recordResult(e)
 	if errors.Is(err, errPeer) {
 		return err
@@ -257,6 +273,7 @@ func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error 
 			continue
 		}
 		defer release()
+
 		e.began = p.x.now()
 		x, err := p.open(e.partition)
 		if err != nil {
@@ -265,15 +282,18 @@ func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error 
 			}
 			continue
 		}
+
 		started, results = append(started, x), append(results, e)
 		req.Roots = append(req.Roots, PartitionRoot{x.version, x.tree.Root()})
 		req.Sketches = append(req.Sketches, x.tree.Sketch(req.Salt))
 	}
+
 	replies, failure := p.compare(ctx, req)
 	for i, x := range started {
 		if i > 0 && p.hasTimeSliceEnded() {
 			break // Leave the remaining partitions for the next pass.
 		}
+
 		err := failure
 		if err == nil {
 			err = x.finish(ctx, &results[i], req.Salt, &replies[i])
@@ -282,6 +302,7 @@ func (p *pass) repairBatch(ctx context.Context, unequal []exchangeResult) error 
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -301,18 +322,26 @@ func (e *exchange) finish(ctx context.Context, end *exchangeResult, salt uint64,
 	switch reply.Result {
 	case CompareListed:
 		var plan keyPlan
-		plan, err = e.plan(ctx, &KeysRequest{PartitionVersion: e.version, Inner: allInner}, &KeysPage{Leaves: reply.Leaves})
+		plan, err = e.plan(ctx, &KeysRequest{PartitionVersion: e.version, Inner: allInner},
+			&KeysPage{Leaves: reply.Leaves})
 		if err == nil {
 			err = e.ship(ctx, &plan)
 		}
 	case CompareDiffers:
 		inner := e.tree.DiffInner(salt, &reply.Inner)
 		leaves := e.tree.LeafDigests(salt, inner)
-		err = e.walk(ctx, KeysRequest{PartitionVersion: e.version, Salt: salt, Inner: inner, Leaves: leaves, MaxKeys: MaxKeysPage}, e.ship)
+		err = e.walk(ctx, KeysRequest{
+			PartitionVersion: e.version,
+			Salt:             salt,
+			Inner:            inner,
+			Leaves:           leaves,
+			MaxKeys:          MaxKeysPage,
+		}, e.ship)
 	default:
 		end.outcome = outcomeOf(reply.Result)
 		return nil
 	}
+
 	end.outcome = outcomeRepaired
 	if e.found == 0 {
 		end.outcome = outcomeVanished
@@ -339,15 +368,18 @@ func (e *exchange) fetch(ctx context.Context, refs []object.Ref, pushBack bool) 
 		if e.x.isHeld(e.version.Partition) {
 			return errHeld
 		}
+
 		page, err := e.fetchPage(ctx, e.version, refs, e.pageBytes())
 		if err != nil {
 			return err
 		}
+
 		refs = refs[page.Done:]
 		merged, bytes, err := e.merge(e.version, page.Entries)
 		if err != nil {
 			return err
 		}
+
 		e.x.metrics.fetched.add(len(page.Entries), bytes)
 		e.count(len(page.Entries), bytes)
 		if err := e.waitForRate(ctx, bytes); err != nil {
@@ -363,6 +395,7 @@ func (e *exchange) fetch(ctx context.Context, refs []object.Ref, pushBack bool) 
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -373,6 +406,7 @@ func (e *exchange) push(ctx context.Context, refs []object.Ref) error {
 		if err != nil {
 			return err
 		}
+
 		refs = refs[page.Done:]
 		if err := e.pushPage(ctx, page.Entries, bytes); err != nil {
 			return err
@@ -381,6 +415,7 @@ func (e *exchange) push(ctx context.Context, refs []object.Ref) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -394,11 +429,13 @@ func (e *exchange) pushAll(ctx context.Context, entries []object.Entry) error {
 			bytes += sizeOf(entries[n].Ref, entries[n].Object)
 			n++
 		}
+
 		if err := e.pushPage(ctx, entries[:n], bytes); err != nil {
 			return err
 		}
 		entries = entries[n:]
 	}
+
 	return nil
 }
 
@@ -412,10 +449,12 @@ func (e *exchange) pushPage(ctx context.Context, page []object.Entry, bytes int)
 	if e.x.isHeld(e.version.Partition) {
 		return errHeld
 	}
+
 	changed, err := e.send(ctx, e.version, page)
 	if err != nil {
 		return err
 	}
+
 	e.x.metrics.pushed.add(len(page), bytes)
 	e.x.metrics.redundantPush.Add(float64(max(0, len(page)-changed)))
 	e.count(len(page), bytes)
@@ -431,7 +470,8 @@ func (e *exchange) count(keys, bytes int) {
 	e.x.ledger.recordShipped(e.peer, e.version.Partition, keys, bytes)
 }
 
-// pause throttles the exchange after a page. It returns errTimeSliceEnded if the time slice has ended.
+// pause throttles the exchange after a page. It returns errTimeSliceEnded if the time slice has
+// ended.
 func (e *exchange) pause(ctx context.Context) error {
 	if err := e.throttle(ctx); err != nil {
 		return err

@@ -22,21 +22,25 @@ func someListing(rng *rand.Rand) []listedKey {
 			if rng.IntN(3) == 0 {
 				continue
 			}
+
 			ref := object.Ref{Partition: 7, Bucket: fmt.Sprint("b", k%2), Key: fmt.Sprintf("%d-%d", 9-leaf, k)}
 			var v version.Vector
 			for actor := range 2 {
 				v = v.With(version.Dot{Actor: version.Actor(actor), Seq: uint64(rng.IntN(3))})
 			}
+
 			hash := uint64(1)
 			for _, d := range v {
 				hash = hash*31 + uint64(d.Actor)*7 + d.Seq
 			}
+
 			if rng.IntN(8) == 0 {
 				hash++ // the same vector with different siblings
 			}
 			keys = append(keys, listedKey{leaf, object.Digest{Ref: ref, Hash: hash, Vector: v}})
 		}
 	}
+
 	slices.SortFunc(keys, func(a, b listedKey) int { return a.position().Compare(b.position()) })
 	return keys
 }
@@ -52,6 +56,7 @@ func naivePlan(mine, theirs []listedKey) map[object.Ref]string {
 		}
 		return nil
 	}
+
 	knows := func(a, b version.Vector) bool { // reports whether a descends from b
 		for _, d := range b {
 			if a.Max(d.Actor) < d.Seq {
@@ -60,11 +65,13 @@ func naivePlan(mine, theirs []listedKey) map[object.Ref]string {
 		}
 		return true
 	}
+
 	for _, k := range mine {
 		if find(theirs, k) == nil {
 			plan[k.Ref] = "push"
 		}
 	}
+
 	for _, k := range theirs {
 		m := find(mine, k)
 		switch {
@@ -79,6 +86,7 @@ func naivePlan(mine, theirs []listedKey) map[object.Ref]string {
 			plan[k.Ref] = "both"
 		}
 	}
+
 	return plan
 }
 
@@ -107,6 +115,7 @@ func TestPagedPlansMatchTheReference(t *testing.T) {
 			if pages > 100 {
 				t.Fatalf("seed %d, case %d: the plan does not end", seed, n)
 			}
+
 			p := planKeys(page(mine, after, myPage), page(theirs, after, theirPage))
 			for what, refs := range map[string][]object.Ref{"fetch": p.fetch, "push": p.push, "both": p.concurrent} {
 				for _, ref := range refs {
@@ -117,6 +126,7 @@ func TestPagedPlansMatchTheReference(t *testing.T) {
 					seen[what]++
 				}
 			}
+
 			if !p.more {
 				break
 			}
@@ -125,10 +135,12 @@ func TestPagedPlansMatchTheReference(t *testing.T) {
 			}
 			after = p.upTo
 		}
+
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Fatalf("seed %d, case %d:\ngot  %v\nwant %v", seed, n, got, want)
 		}
 	}
+
 	if len(seen) != 3 || min(seen["fetch"], seen["push"], seen["both"]) < 150 {
 		t.Fatalf("vacuous test: planned %v", seen)
 	}
@@ -146,22 +158,26 @@ func TestExecutingAPlanMakesReplicasEqual(t *testing.T) {
 			if rng.IntN(3) == 0 {
 				sides[i] = object.Merge(sides[0], sides[1])
 			}
+
 			s := object.Sibling{Dot: version.Dot{Actor: version.Actor(i + 1), Seq: seq + 1}}
 			var c version.Vector
 			if rng.IntN(2) == 0 {
 				c = sides[i].Vector
 			}
+
 			var err error
 			if sides[i], err = sides[i].Update(c, s, object.Limits{}); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		list := func(o object.Object) (l listing) {
 			if !o.Absent() {
 				l.keys = []listedKey{{0, object.Digest{Ref: ref, Hash: o.Hash("b", "k"), Vector: o.Vector}}}
 			}
 			return l
 		}
+
 		want := object.Merge(sides[0], sides[1])
 		p := planKeys(list(sides[0]), list(sides[1]))
 		if len(p.fetch)+len(p.concurrent) > 0 {
@@ -178,9 +194,18 @@ func TestExecutingAPlanMakesReplicasEqual(t *testing.T) {
 
 func TestPagesAreCheckedAgainstTheirRequest(t *testing.T) {
 	key := func(leaf uint16, name string) LeafKeys {
-		return LeafKeys{Leaf: leaf, Keys: []object.Digest{{Ref: object.Ref{Partition: 7, Bucket: "b", Key: name}, Hash: 1}}}
+		return LeafKeys{
+			Leaf: leaf,
+			Keys: []object.Digest{{Ref: object.Ref{Partition: 7, Bucket: "b", Key: name}, Hash: 1}},
+		}
 	}
-	req := KeysRequest{PartitionVersion: ring.PartitionVersion{Partition: 7}, Inner: 1 | 1<<31, After: KeyPosition{Leaf: 3, Ref: object.Ref{Partition: 7, Bucket: "b", Key: "k"}}}
+
+	req := KeysRequest{
+		PartitionVersion: ring.PartitionVersion{Partition: 7},
+		Inner:            1 | 1<<31,
+		After:            KeyPosition{Leaf: 3, Ref: object.Ref{Partition: 7, Bucket: "b", Key: "k"}},
+	}
+
 	last := uint16(merkle.Leaves - 1)
 	for name, leaves := range map[string][]LeafKeys{
 		"leaf before":          {key(2, "z")},
@@ -188,22 +213,34 @@ func TestPagesAreCheckedAgainstTheirRequest(t *testing.T) {
 		"leaf beyond the last": {key(merkle.Leaves, "a")},
 		"leaf twice":           {key(3, "l"), key(3, "m")},
 		"key at the position":  {key(3, "k")},
-		"absent key":           {{Leaf: 4, Keys: []object.Digest{{Ref: object.Ref{Partition: 7, Bucket: "b", Key: "a"}}}}},
-		"other partition":      {{Leaf: 4, Keys: []object.Digest{{Ref: object.Ref{Partition: 8, Bucket: "b", Key: "a"}, Hash: 1}}}},
+		"absent key": {{
+			Leaf: 4,
+			Keys: []object.Digest{{Ref: object.Ref{Partition: 7, Bucket: "b", Key: "a"}}},
+		}},
+		"other partition": {{
+			Leaf: 4,
+			Keys: []object.Digest{{Ref: object.Ref{Partition: 8, Bucket: "b", Key: "a"}, Hash: 1}},
+		}},
 	} {
 		if _, err := req.list(&KeysPage{Leaves: leaves}); !errors.Is(err, errBadReply) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	good := KeysPage{Leaves: []LeafKeys{key(3, "l"), {Leaf: 5}, key(last, "a")}, More: true}
 	l, err := req.list(&good)
 	if err != nil || len(l.keys) != 2 || !l.more || l.keys[1].leaf != last {
 		t.Errorf("a good page: %+v, %v", l, err)
 	}
+
 	many := KeysPage{Leaves: []LeafKeys{{Leaf: 4}}}
 	for i := range MaxKeysPage + 1 {
-		many.Leaves[0].Keys = append(many.Leaves[0].Keys, object.Digest{Ref: object.Ref{Partition: 7, Bucket: "b", Key: fmt.Sprintf("%06d", i)}, Hash: 1})
+		many.Leaves[0].Keys = append(many.Leaves[0].Keys, object.Digest{
+			Ref:  object.Ref{Partition: 7, Bucket: "b", Key: fmt.Sprintf("%06d", i)},
+			Hash: 1,
+		})
 	}
+
 	if _, err := req.list(&many); !errors.Is(err, errBadReply) {
 		t.Errorf("too many keys: %v", err)
 	}

@@ -28,10 +28,12 @@ func (c *exCluster) scatter(rng *rand.Rand, keys int) {
 			s := object.Sibling{Tombstone: rng.IntN(3) == 0}
 			s.Dot.Actor = version.Actor(n.id[0]) + 1
 			s.Dot.Seq = uint64(k)*10 + seq + 1
+
 			next, err := o.Update(o.Vector, s, object.Limits{})
 			if err != nil {
 				c.t.Fatal(err)
 			}
+
 			for _, to := range owners {
 				if to == n || rng.IntN(3) == 0 {
 					to.store.MustMerge(ref, next)
@@ -46,55 +48,62 @@ func (c *exCluster) scatter(rng *rand.Rand, keys int) {
 func TestConvergesFromRandomDifferences(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			inExCluster(t, 5, 64, 3, ExchangerOptions{Enabled: true, PageBytes: MinPageBytes}, func(t *testing.T, c *exCluster) {
-				rng := rand.New(rand.NewPCG(seed, 99))
-				c.scatter(rng, 600)
-				want := map[object.Ref]object.Object{}
-				for _, n := range c.nodes {
-					for ref, o := range n.all() {
-						want[ref] = object.Merge(want[ref], o)
-					}
-				}
-				c.fault = func(_, _ ring.NodeID, _ string) (time.Duration, error, error) {
-					delay := time.Duration(c.rng.IntN(300)) * time.Millisecond
-					switch c.rng.IntN(8) {
-					case 0:
-						return delay, errLost, nil
-					case 1:
-						return delay, nil, errLost
-					}
-					return delay, nil, nil
-				}
-				c.start()
-				for range 10 { // faults
-					time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
-					n := c.nodes[rng.IntN(5)]
-					switch rng.IntN(3) {
-					case 0:
-						c.kill(n)
-						time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
-						c.revive(n)
-					case 1: // Only one node learns of a new epoch, so the others must refresh.
-						n.setView(c.epoch())
-					}
-				}
-				c.change(func() { c.fault = nil })
-				took := c.converge(time.Minute)
-				t.Logf("converged %v after the last fault, %d objects shipped", took, len(c.log().shipped))
-				for ref, o := range want {
-					for _, n := range c.owners(ref.Partition) {
-						if got, _ := n.store.Get(ref); !got.Equal(o) {
-							t.Fatalf("%s: %s holds %+v, want %+v", ref.Key, n.id, got.Vector, o.Vector)
+			inExCluster(t, 5, 64, 3, ExchangerOptions{Enabled: true, PageBytes: MinPageBytes},
+				func(t *testing.T, c *exCluster) {
+					rng := rand.New(rand.NewPCG(seed, 99))
+					c.scatter(rng, 600)
+					want := map[object.Ref]object.Object{}
+					for _, n := range c.nodes {
+						for ref, o := range n.all() {
+							want[ref] = object.Merge(want[ref], o)
 						}
 					}
-				}
-				if c.log().calls["fetch"] < 50 || c.log().calls["push"] < 50 || c.log().refreshes == 0 {
-					t.Fatalf("vacuous test: %v, %d refreshes", c.log().calls, c.log().refreshes)
-				}
-				if c.log().mostEach > 1 || c.log().mostAll > MaxPeers {
-					t.Fatalf("up to %d requests of a node to another at once, and to %d others", c.log().mostEach, c.log().mostAll)
-				}
-			})
+
+					c.fault = func(_, _ ring.NodeID, _ string) (time.Duration, error, error) {
+						delay := time.Duration(c.rng.IntN(300)) * time.Millisecond
+						switch c.rng.IntN(8) {
+						case 0:
+							return delay, errLost, nil
+						case 1:
+							return delay, nil, errLost
+						}
+						return delay, nil, nil
+					}
+
+					c.start()
+					for range 10 { // faults
+						time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
+						n := c.nodes[rng.IntN(5)]
+						switch rng.IntN(3) {
+						case 0:
+							c.kill(n)
+							time.Sleep(time.Duration(rng.IntN(3000)) * time.Millisecond)
+							c.revive(n)
+						case 1: // Only one node learns of a new epoch, so the others must refresh.
+							n.setView(c.epoch())
+						}
+					}
+
+					c.change(func() { c.fault = nil })
+					took := c.converge(time.Minute)
+					t.Logf("converged %v after the last fault, %d objects shipped", took, len(c.log().shipped))
+
+					for ref, o := range want {
+						for _, n := range c.owners(ref.Partition) {
+							if got, _ := n.store.Get(ref); !got.Equal(o) {
+								t.Fatalf("%s: %s holds %+v, want %+v", ref.Key, n.id, got.Vector, o.Vector)
+							}
+						}
+					}
+
+					if c.log().calls["fetch"] < 50 || c.log().calls["push"] < 50 || c.log().refreshes == 0 {
+						t.Fatalf("vacuous test: %v, %d refreshes", c.log().calls, c.log().refreshes)
+					}
+					if c.log().mostEach > 1 || c.log().mostAll > MaxPeers {
+						t.Fatalf("up to %d requests of a node to another at once, and to %d others",
+							c.log().mostEach, c.log().mostAll)
+					}
+				})
 		})
 	}
 }
@@ -106,11 +115,13 @@ func TestReturningNodeReceivesOnlyMissedWrites(t *testing.T) {
 		for k := range 4000 {
 			c.everywhere(fmt.Sprintf("key-%05d", k), uint64(k+1), 200)
 		}
+
 		c.start()
 		c.converge(15 * time.Second)
 		if n := len(c.log().shipped); n != 0 {
 			t.Fatalf("%d objects shipped though all replicas were equal", n)
 		}
+
 		away := c.nodes[2]
 		c.kill(away)
 		missed := map[object.Ref]bool{}
@@ -125,13 +136,16 @@ func TestReturningNodeReceivesOnlyMissedWrites(t *testing.T) {
 				}
 			}
 		}
+
 		time.Sleep(time.Minute)
 		if n := len(c.log().shipped); n != 0 || c.converged() {
 			t.Fatalf("%d objects shipped while the only stale node was down; converged %v", n, c.converged())
 		}
+
 		c.clearLog()
 		c.revive(away)
 		took := c.converge(20 * time.Second)
+
 		to := c.shippedTo()
 		size := 0
 		for ref, times := range to[away.id] {
@@ -141,16 +155,21 @@ func TestReturningNodeReceivesOnlyMissedWrites(t *testing.T) {
 			o, _ := away.store.Get(ref)
 			size += sizeOf(ref, o)
 		}
+
 		if len(to) != 1 || len(to[away.id]) != len(missed) || len(missed) < 300 {
-			t.Fatalf("%d objects shipped to it, %d missed, %d nodes were shipped to", len(to[away.id]), len(missed), len(to))
+			t.Fatalf("%d objects shipped to it, %d missed, %d nodes were shipped to",
+				len(to[away.id]), len(missed), len(to))
 		}
-		t.Logf("%d objects of %d bytes in %v, %d bytes on the wire, %v", len(missed), size, took, c.log().bytes, c.log().calls)
+
+		t.Logf("%d objects of %d bytes in %v, %d bytes on the wire, %v",
+			len(missed), size, took, c.log().bytes, c.log().calls)
 		if took > 5*time.Second {
 			t.Errorf("it took %v on an idle cluster", took)
 		}
 		if c.log().bytes > 3*size {
 			t.Errorf("%d bytes on the wire for %d bytes of objects", c.log().bytes, size)
 		}
+
 		sent := 0
 		for _, n := range c.nodes {
 			sent += n.metric("starling_antientropy_shipped_keys_total", "")
@@ -158,6 +177,7 @@ func TestReturningNodeReceivesOnlyMissedWrites(t *testing.T) {
 				t.Errorf("%d redundant pushes", r)
 			}
 		}
+
 		if sent != len(missed) {
 			t.Errorf("the metrics count %d objects, want %d", sent, len(missed))
 		}
@@ -171,9 +191,11 @@ func TestIdleClusterTransfersNoKeys(t *testing.T) {
 		for k := range 200 {
 			c.everywhere(fmt.Sprintf("key-%05d", k), uint64(k+1), 20)
 		}
+
 		c.start()
 		c.converge(15 * time.Second)
 		c.clearLog()
+
 		oldest := time.Duration(0)
 		for range 60 {
 			time.Sleep(time.Minute)
@@ -187,15 +209,18 @@ func TestIdleClusterTransfersNoKeys(t *testing.T) {
 				}
 			}
 		}
+
 		l := c.log()
 		if len(l.shipped) != 0 || l.calls["keys"]+l.calls["fetch"]+l.calls["push"] != 0 {
 			t.Fatalf("%d objects shipped, %v", len(l.shipped), l.calls)
 		}
+
 		// Each pair of nodes compares each partition once in an interval.
 		const most = nodes * (nodes - 1) / 2 * parts * 3600 / 10
 		if n := l.calls["compare"]; n > most || n < most/10 {
 			t.Errorf("%d messages in an hour, at most %d expected", n, most)
 		}
+
 		// Every pair is proven equal once per 10 s interval, at most one tick late.
 		if oldest > 12*time.Second {
 			t.Errorf("a proof was %v old", oldest)
@@ -224,14 +249,17 @@ func TestDifferencesShareMessages(t *testing.T) {
 			c.nodes[k%2].store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
 			differ[ref.Partition] = true
 		}
+
 		c.start()
 		c.converge(time.Second)
+
 		// Each node compares its half of the partitions, uses sketches for those that differ, and
 		// then compares them again.
 		l := c.log()
 		most := 4 + len(differ)/MaxSketches + 2
 		if l.calls["compare"] > most || l.calls["keys"] != 0 || len(l.shipped) != 120 {
-			t.Errorf("%v for %d partitions that differ, at most %d comparisons expected; %d objects shipped", l.calls, len(differ), most, len(l.shipped))
+			t.Errorf("%v for %d partitions that differ, at most %d comparisons expected; %d objects shipped",
+				l.calls, len(differ), most, len(l.shipped))
 		}
 	})
 }
@@ -241,6 +269,7 @@ func TestOneDifferenceAmongManyKeysTransfersFewBytes(t *testing.T) {
 		const parts = 128
 		o := exPut(t, object.Object{}, 1, 1, 100)
 		ref := refOf("key-054321", parts)
+
 		// The partition that will differ has its full share of 100,000 keys. Of the others only the
 		// roots are compared, so a few keys are enough.
 		image := storetest.NewImage(t, func(s *storetest.Store) {
@@ -250,7 +279,9 @@ func TestOneDifferenceAmongManyKeysTransfersFewBytes(t *testing.T) {
 				}
 			}
 		})
-		c := newExCluster(t, clustertest.Options{Nodes: 2, Partitions: parts, Replicas: 2, Image: image}, ExchangerOptions{Enabled: true})
+
+		c := newExCluster(t, clustertest.Options{Nodes: 2, Partitions: parts, Replicas: 2, Image: image},
+			ExchangerOptions{Enabled: true})
 		a, b := c.nodes[0], c.nodes[1]
 		c.start()
 		c.await(15 * time.Second)
@@ -258,15 +289,18 @@ func TestOneDifferenceAmongManyKeysTransfersFewBytes(t *testing.T) {
 		if _, err := b.store.Merge(ref, exPut(t, o, 1, 2, 100)); err != nil {
 			t.Fatal(err)
 		}
+
 		// Each root is sent at most once before the difference is found.
 		for len(c.log().shipped) == 0 {
 			time.Sleep(time.Second)
 		}
+
 		c.await(15 * time.Second)
 		l := c.log()
 		if len(l.shipped) != 1 || l.shipped[0] != (exShipped{b.id, a.id, ref}) {
 			t.Fatalf("shipped %v", l.shipped)
 		}
+
 		t.Logf("%d bytes, %v", l.bytes, l.calls)
 		if l.bytes > 20_000 || l.calls["keys"] != 0 {
 			t.Errorf("%d bytes for one key, %v", l.bytes, l.calls)
@@ -291,29 +325,35 @@ func TestPlacementChangeAbortsAnExchange(t *testing.T) {
 					c.nodes[1].store.MustMerge(refs[1], base)
 					c.nodes[0].store.MustMerge(refs[2], exPut(t, base, 2, 1, 10))
 					c.nodes[1].store.MustMerge(refs[2], exPut(t, base, 3, 1, 10))
+
 					for k := range 20 * strings.Count(method, "keys") { // too many to be listed
 						c.nodes[0].store.MustMerge(c.ref(fmt.Sprint("key-", k)), base)
 					}
+
 					changed := false // guarded by the cluster
 					refused := func() int {
 						return c.nodes[0].metric("starling_antientropy_exchanges_total", "refused")
 					}
+
 					c.before = func(from, to ring.NodeID, m string) {
 						first := false
 						c.change(func() { first = m == method && !changed; changed = changed || first })
 						if !first {
 							return
 						}
+
 						if whose == "mine" {
 							c.node(from).setView(c.epoch())
 						} else {
 							c.node(to).setView(c.epoch())
 						}
 					}
+
 					c.start()
 					c.converge(30 * time.Second)
 					if !changed || refused() == 0 || c.log().refreshes == 0 {
-						t.Fatalf("the placement change was not detected: changed %v, %d rejected, %d refreshes", changed, refused(), c.log().refreshes)
+						t.Fatalf("the placement change was not detected: changed %v, %d rejected, %d refreshes",
+							changed, refused(), c.log().refreshes)
 					}
 				})
 			})
@@ -337,8 +377,10 @@ func TestPeerRestartInvalidatesComparisons(t *testing.T) {
 					proven++
 				}
 			}
+
 			return holds, proven
 		}
+
 		a, b, other := c.nodes[0], c.nodes[1], c.nodes[2]
 		c.kill(b)
 		if holds, proven := holding(a, b); holds != 0 || proven != 16 {
@@ -347,10 +389,12 @@ func TestPeerRestartInvalidatesComparisons(t *testing.T) {
 		if holds, _ := holding(a, other); holds != 16 {
 			t.Fatalf("%d pairs with the third node count as equal", holds)
 		}
+
 		c.revive(b)
 		if holds, proven := holding(b, a); holds != 0 || proven != 0 {
 			t.Fatalf("%d pairs count as equal on a node that just started, %d are proven", holds, proven)
 		}
+
 		c.converge(5 * time.Second)
 
 		// The restart is visible only in the boot counter.
@@ -358,6 +402,7 @@ func TestPeerRestartInvalidatesComparisons(t *testing.T) {
 		if holds, _ := holding(a, b); holds != 0 {
 			t.Fatalf("%d pairs count as equal although the peer restarted", holds)
 		}
+
 		a.x.Kick()
 		c.converge(12 * time.Second)
 		if n := a.metric("starling_antientropy_open_pairs", ""); n != 0 {
@@ -376,11 +421,13 @@ func TestStoreErrorDoesNotProveEquality(t *testing.T) {
 			failing.Fail(store.ErrCorrupt, allCalls...)
 			c.start()
 			time.Sleep(time.Minute)
+
 			for _, n := range c.nodes {
 				if pairs := n.x.pairs(); len(pairs) != 1 || pairs[0].Proven || pairs[0].StillEqual {
 					t.Fatalf("report %+v", pairs)
 				}
 			}
+
 			failing.Fail(nil, allCalls...)
 			c.converge(30 * time.Second)
 		})

@@ -52,14 +52,17 @@ func (n *exNode) start() {
 	n.reg = prometheus.NewRegistry()
 	o := n.opts
 	o.Replica, o.Peers, o.Liveness, o.Metrics = n.Replica, n.c.Net.Caller(n.id), exLiveness{n.c.Cluster, n}, n.reg
+
 	x, err := NewExchanger(o)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server, err := NewReplicaServer(ReplicaServerOptions{Replica: n.Replica, ComparisonTracker: x})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n.c.change(func() { n.x = x })
 	n.c.Net.Serve(n.id, server.Handlers()...)
 	n.stop = n.c.Run(x.Run)
@@ -88,6 +91,7 @@ func (n *exNode) metric(name, label string) int {
 	if err != nil {
 		n.c.t.Fatal(err)
 	}
+
 	sum := 0.0
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
@@ -96,6 +100,7 @@ func (n *exNode) metric(name, label string) int {
 			}
 		}
 	}
+
 	return int(sum)
 }
 
@@ -141,13 +146,19 @@ var errLost = errors.New("connection lost")
 
 func newExCluster(t *testing.T, shape clustertest.Options, opts ExchangerOptions) *exCluster {
 	c := &exCluster{
-		Cluster: clustertest.New(t, shape), t: t, parts: shape.Partitions, rng: rand.New(rand.NewPCG(1, 2)),
-		seen: exSeen{calls: map[string]int{}}, flying: map[ring.NodeID]map[ring.NodeID]int{},
+		Cluster: clustertest.New(t, shape),
+		t:       t,
+		parts:   shape.Partitions,
+		rng:     rand.New(rand.NewPCG(1, 2)),
+		seen:    exSeen{calls: map[string]int{}},
+		flying:  map[ring.NodeID]map[ring.NodeID]int{},
 	}
+
 	for _, n := range c.Nodes {
 		c.nodes = append(c.nodes, &exNode{c: c, id: n.ID, store: n.Store, Replica: n.Replica, opts: opts})
 		c.flying[n.ID] = map[ring.NodeID]int{}
 	}
+
 	c.view = ringtest.NewView(c.Ring, settledEverywhere)
 	c.SetView(c.view)
 	c.Net.Intercept(c.intercept)
@@ -238,6 +249,7 @@ func (c *exCluster) converged() bool {
 			}
 		}
 	}
+
 	return true
 }
 
@@ -245,7 +257,8 @@ func (c *exCluster) converged() bool {
 func (c *exCluster) await(within time.Duration) time.Duration {
 	c.t.Helper()
 	start := time.Now()
-	waittest.Eventually(c.t, "the replicas converge", c.converged, waittest.Within(within), waittest.Every(50*time.Millisecond))
+	waittest.Eventually(c.t, "the replicas converge", c.converged,
+		waittest.Within(within), waittest.Every(50*time.Millisecond))
 	return time.Since(start)
 }
 
@@ -264,11 +277,13 @@ func (c *exCluster) equal() {
 	for _, n := range c.nodes {
 		stores[n.id] = n.all()
 	}
+
 	for _, n := range c.nodes {
 		for ref, o := range stores[n.id] {
 			for _, owner := range c.owners(ref.Partition) {
 				if !stores[owner.id][ref].Equal(o) {
-					c.t.Fatalf("%s: %s holds %v, %s %v", ref.Key, n.id, o.Vector, owner.id, stores[owner.id][ref].Vector)
+					c.t.Fatalf("%s: %s holds %v, %s %v",
+						ref.Key, n.id, o.Vector, owner.id, stores[owner.id][ref].Vector)
 				}
 			}
 		}

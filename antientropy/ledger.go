@@ -127,6 +127,7 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 	if v == nil || v == l.view {
 		return
 	}
+
 	l.view = v
 	before := l.peers
 	l.peers = nil
@@ -134,26 +135,35 @@ func (l *ledger) update(v *ring.View, now time.Duration) {
 	if len(l.parts) != partitions { // This is the first view. The partition count never changes.
 		l.parts = make([]partLedger, partitions)
 	}
+
 	index := make(map[ring.NodeID]*peerLedger)
 	for p := range partitions {
 		owners := v.Placement(p).Owners
 		if !slices.Contains(owners, l.self) {
 			continue
 		}
+
 		for _, id := range owners {
 			if id == l.self {
 				continue
 			}
+
 			peer, ok := index[id]
 			if !ok {
 				peer = inherit(before, id)
 				index[id] = peer
 				l.peers = append(l.peers, peer)
 			}
+
 			partition := uint32(p)
-			peer.pairs = append(peer.pairs, pair{partition: partition, initiator: isInitiator(partition, l.self, id), due: now})
+			peer.pairs = append(peer.pairs, pair{
+				partition: partition,
+				initiator: isInitiator(partition, l.self, id),
+				due:       now,
+			})
 		}
 	}
+
 	slices.SortFunc(l.peers, func(a, b *peerLedger) int { return a.id.Compare(b.id) })
 	for _, old := range before {
 		l.carryOver(old, index[old.id])
@@ -189,7 +199,10 @@ func (p *peerLedger) find(partition uint32) *pair {
 	if p == nil {
 		return nil
 	}
-	i, ok := slices.BinarySearchFunc(p.pairs, partition, func(p pair, n uint32) int { return int(int64(p.partition) - int64(n)) })
+
+	i, ok := slices.BinarySearchFunc(p.pairs, partition, func(p pair, n uint32) int {
+		return int(int64(p.partition) - int64(n))
+	})
 	if !ok {
 		return nil
 	}
@@ -213,10 +226,12 @@ func (l *ledger) observePeer(now time.Duration, id ring.NodeID, alive bool, boot
 	if p == nil {
 		return
 	}
+
 	recovered := alive && (!p.alive || boot != p.boot)
 	if !alive || recovered {
 		p.invalidateProofs()
 	}
+
 	p.alive, p.boot = alive, boot
 	switch {
 	case recovered:
@@ -245,6 +260,7 @@ func (l *ledger) recordComparison(now time.Duration, id ring.NodeID, partition u
 	if p == nil {
 		return
 	}
+
 	p.stillEqual = equal && peer.alive
 	if equal {
 		p.known, p.proven = true, now
@@ -277,15 +293,18 @@ func (l *ledger) verified(pl ring.Placement) bool {
 	if pl.Partition >= len(l.parts) { // No view has been installed yet.
 		return false
 	}
+
 	part := &l.parts[pl.Partition]
 	if part.verifiedAt == pl.Hash {
 		return true
 	}
+
 	for _, id := range pl.Owners {
 		if p := l.peer(id).find(uint32(pl.Partition)); id != l.self && (p == nil || !p.known) {
 			return false
 		}
 	}
+
 	part.verifiedAt = pl.Hash
 	return true
 }
@@ -303,6 +322,7 @@ func (l *ledger) report(now time.Duration) []Pair {
 			pairs = append(pairs, entry)
 		}
 	}
+
 	return pairs
 }
 
@@ -323,6 +343,7 @@ func (l *ledger) oldest(now time.Duration) (oldest time.Duration, open int) {
 			}
 		}
 	}
+
 	return oldest, open
 }
 
@@ -361,9 +382,10 @@ type RepairStatus struct {
 	// KeysShipped and BytesShipped count the objects fetched and pushed for
 	// these pairs.
 	KeysShipped, BytesShipped uint64
-	// Unreachable lists the peers with which the repair could not compare some partition, because the
-	// peer was down or its exchanges kept failing. Each such pair of a partition and a peer counts in
-	// PairsTotal but not in PairsDone, so a repair can end with PairsDone below PairsTotal.
+	// Unreachable lists the peers with which the repair could not compare some partition, because
+	// the peer was down or its exchanges kept failing. Each such pair of a partition and a peer
+	// counts in PairsTotal but not in PairsDone, so a repair can end with PairsDone below
+	// PairsTotal.
 	Unreachable []ring.NodeID
 }
 
@@ -385,8 +407,14 @@ func (r *repairLedger) running() bool { return r.done+r.skipped < r.total }
 
 func (r *repairLedger) status() RepairStatus {
 	return RepairStatus{
-		ID: r.id, Running: r.running(), Started: r.started, PairsDone: r.done, PairsTotal: r.total,
-		KeysShipped: r.keys, BytesShipped: r.bytes, Unreachable: slices.Clone(r.unreachable),
+		ID:           r.id,
+		Running:      r.running(),
+		Started:      r.started,
+		PairsDone:    r.done,
+		PairsTotal:   r.total,
+		KeysShipped:  r.keys,
+		BytesShipped: r.bytes,
+		Unreachable:  slices.Clone(r.unreachable),
 	}
 }
 
@@ -400,11 +428,13 @@ func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairReq
 	case req.Partition != nil && int64(*req.Partition) >= int64(len(l.parts)):
 		return fmt.Errorf("%w: %d of %d", ErrNoPartition, *req.Partition, len(l.parts))
 	}
+
 	l.repair = repairLedger{id: l.repair.id + 1, started: started}
 	for _, peer := range l.peers {
 		if !req.Node.IsZero() && req.Node != l.self && req.Node != peer.id {
 			continue
 		}
+
 		for i := range peer.pairs {
 			p := &peer.pairs[i]
 			if p.initiator && (req.Partition == nil || *req.Partition == p.partition) {
@@ -415,11 +445,13 @@ func (l *ledger) startRepair(now time.Duration, started time.Time, req RepairReq
 				l.repair.total++
 			}
 		}
+
 		peer.failures, peer.pausedUntil = 0, 0
 		if !peer.alive {
 			l.skipPeer(peer)
 		}
 	}
+
 	return nil
 }
 

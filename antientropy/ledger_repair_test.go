@@ -18,10 +18,12 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 		if c.log().calls["compare"] != 0 {
 			t.Fatalf("%v although no repair was requested", c.log().calls)
 		}
+
 		n := c.nodes[0]
 		if s := n.x.RepairStatus(); s.ID != 0 || s.Running {
 			t.Errorf("status %+v before the first repair", s)
 		}
+
 		none := uint32(8)
 		if _, err := n.x.Repair(RepairRequest{Partition: &none}); !errors.Is(err, ErrNoPartition) {
 			t.Errorf("partition 8 of 8: %v", err)
@@ -36,6 +38,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 		if _, err := n.x.Repair(RepairRequest{}); !errors.Is(err, ErrRepairRunning) {
 			t.Errorf("another repair: %v", err)
 		}
+
 		time.Sleep(3 * time.Second)
 		s = n.x.RepairStatus()
 		for _, shipped := range c.log().shipped {
@@ -43,6 +46,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 				t.Errorf("%v shipped for partition %d", shipped.ref, partition)
 			}
 		}
+
 		if s.Running || s.PairsDone != 2 || s.KeysShipped != uint64(len(c.log().shipped)) || s.KeysShipped == 0 {
 			t.Errorf("status %+v, %d shipped", s, len(c.log().shipped))
 		}
@@ -53,6 +57,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 		if err != nil || s.PairsTotal != 4 {
 			t.Fatalf("status %+v, %v", s, err)
 		}
+
 		time.Sleep(3 * time.Second)
 		for id := range c.shippedTo() {
 			if id != c.nodes[1].id {
@@ -66,6 +71,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		time.Sleep(5 * time.Second)
 		c.equal()
 		total := uint64(0)
@@ -76,6 +82,7 @@ func TestRepairSelectsRequestedPairs(t *testing.T) {
 				total += s.BytesShipped
 			}
 		}
+
 		if total == 0 || total > 2*uint64(size) {
 			t.Errorf("%d bytes sent, want at most twice %d", total, size)
 		}
@@ -89,22 +96,26 @@ func TestRepairSkipsUnreachablePeers(t *testing.T) {
 		c.start()
 		down, failing := c.nodes[1], c.nodes[2]
 		c.kill(down)
+
 		c.fault = func(_, to ring.NodeID, _ string) (time.Duration, error, error) {
 			if to == failing.id {
 				return 0, errLost, nil
 			}
 			return time.Millisecond, nil, nil
 		}
+
 		n := c.nodes[0]
 		s, err := n.x.Repair(RepairRequest{})
 		if err != nil || s.PairsTotal != 12 || !slices.Equal(s.Unreachable, []ring.NodeID{down.id}) {
 			t.Fatalf("status %+v, %v", s, err)
 		}
+
 		time.Sleep(2 * time.Minute)
 		s = n.x.RepairStatus()
 		if s.Running || s.PairsDone != 4 || !slices.Equal(s.Unreachable, []ring.NodeID{down.id, failing.id}) {
 			t.Errorf("status %+v", s)
 		}
+
 		down.start()
 		synctest.Wait()
 		c.Reconnect(down.id)
@@ -112,11 +123,13 @@ func TestRepairSkipsUnreachablePeers(t *testing.T) {
 		if s, err = n.x.Repair(RepairRequest{Node: n.id}); err != nil || s.PairsTotal != 12 || s.ID != 2 {
 			t.Fatalf("status %+v, %v", s, err)
 		}
+
 		time.Sleep(time.Minute)
 		s = n.x.RepairStatus()
 		if s.Running || s.PairsDone != 12 || len(s.Unreachable) != 0 {
 			t.Errorf("status %+v", s)
 		}
+
 		n.stop()
 		if _, err := n.x.Repair(RepairRequest{}); !errors.Is(err, ErrNotRunning) {
 			t.Errorf("after the end: %v", err)

@@ -74,20 +74,24 @@ func (l *ledger) begin(now time.Duration) []ring.NodeID {
 			ready = append(ready, p)
 		}
 	}
+
 	slices.SortStableFunc(ready, func(a, b *peerLedger) int { return cmp.Compare(a.lastPassAt, b.lastPassAt) })
 	// Prioritize only one lagging peer at a time, so that long repairs do not starve the other
 	// peers.
 	isBehind := func(p *peerLedger) bool {
 		return p != nil && slices.ContainsFunc(p.pairs, func(pr pair) bool { return pr.behind && l.isDue(now, &pr) })
 	}
+
 	isCatchingUp := slices.ContainsFunc(l.busy, func(id ring.NodeID) bool { return isBehind(l.peer(id)) })
 	if i := slices.IndexFunc(ready, isBehind); i > 0 && !isCatchingUp {
 		ready = slices.Concat(ready[i:i+1], ready[:i], ready[i+1:])
 	}
+
 	freeSlots := MaxPeers - len(l.busy)
 	for _, p := range ready[:min(len(ready), freeSlots)] {
 		l.busy = append(l.busy, p.id)
 	}
+
 	return l.busy[len(l.busy)-min(len(ready), freeSlots):]
 }
 
@@ -116,6 +120,7 @@ func (l *ledger) takeDue(now time.Duration, id ring.NodeID, dst []uint32) (due [
 	if peer == nil || !peer.alive || peer.pausedUntil > now {
 		return dst, 0
 	}
+
 	for i := range peer.pairs {
 		if p := &peer.pairs[i]; l.isDue(now, p) {
 			dst = append(dst, p.partition)
@@ -124,6 +129,7 @@ func (l *ledger) takeDue(now time.Duration, id ring.NodeID, dst []uint32) (due [
 			}
 		}
 	}
+
 	return dst, peer.generation
 }
 
@@ -149,6 +155,7 @@ func (l *ledger) recordResult(now time.Duration, e exchangeResult) {
 	if e.outcome != outcomeFailed {
 		peer.failures = 0
 	}
+
 	equal := e.outcome == outcomeEqual
 	recheck := p.attempts == 0 && (e.outcome == outcomeRepaired || e.outcome == outcomeVanished)
 	if equal || e.outcome == outcomeRepaired || e.outcome == outcomeVanished {
@@ -157,11 +164,14 @@ func (l *ledger) recordResult(now time.Duration, e exchangeResult) {
 	if p.inRepair && !recheck {
 		l.recordRepairOutcome(peer, p, e.outcome)
 	}
+
 	// A tombstone purge briefly suspends exchanges and changes placement hashes. Keep treating the
 	// replicas as in sync in that case, unless the peer keeps rejecting comparisons.
-	postponed := !e.differed && (e.outcome == outcomeBusy || e.outcome == outcomeRejected && p.attempts < toleratedRejections)
+	postponed := !e.differed &&
+		(e.outcome == outcomeBusy || e.outcome == outcomeRejected && p.attempts < toleratedRejections)
 	proven := equal && e.generation == peer.generation
 	p.stillEqual = proven || p.stillEqual && postponed
+
 	switch {
 	case recheck: // The replicas should be equal now, so compare them again immediately.
 		p.attempts, p.due = 1, now

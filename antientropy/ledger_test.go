@@ -29,16 +29,20 @@ func newLedger(t testing.TB, nodes, parts int) (*ledger, *ring.View) {
 	for i := range nodes {
 		members = append(members, ring.Member{ID: nodeID(i), Weight: 100})
 	}
+
 	r, err := ring.New(ring.Config{Partitions: parts, Replicas: 3}, members)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	v := ringtest.NewView(r, settledEverywhere)
 	l := &ledger{self: nodeID(0), interval: 10 * time.Second, periodic: true}
 	l.update(v, 0)
+
 	for _, p := range l.peers {
 		l.observePeer(0, p.id, true, 1)
 	}
+
 	return l, v
 }
 
@@ -48,9 +52,16 @@ func proveAll(l *ledger, now time.Duration) {
 		due, generation := l.takeDue(now, peer.id, nil)
 		for ; len(due) > 0; due, generation = l.takeDue(now, peer.id, nil) {
 			for _, p := range due {
-				l.recordResult(now, exchangeResult{peer: peer.id, partition: p, generation: generation, began: now, outcome: outcomeEqual})
+				l.recordResult(now, exchangeResult{
+					peer:       peer.id,
+					partition:  p,
+					generation: generation,
+					began:      now,
+					outcome:    outcomeEqual,
+				})
 			}
 		}
+
 		for i := range peer.pairs {
 			l.recordComparison(now, peer.id, peer.pairs[i].partition, true)
 		}
@@ -76,6 +87,7 @@ func TestEachPairHasOneInitiator(t *testing.T) {
 			}
 		}
 	}
+
 	for id, n := range begun {
 		if n < 3*1024/5*8/10 || n > 3*1024/5*12/10 {
 			t.Errorf("%s begins %d exchanges", id, n)
@@ -98,6 +110,7 @@ func TestComparisonsSpreadOverTheInterval(t *testing.T) {
 				}
 				perTenth[(at-now-1)*10/interval]++
 			}
+
 			for _, n := range perTenth {
 				if n < 80 || n > 120 {
 					t.Fatalf("interval %v: %v comparisons in each tenth", interval, perTenth)
@@ -116,11 +129,20 @@ func TestReplyFromEarlierGenerationProvesNothing(t *testing.T) {
 	if n := pairsOf(l, holding); n != 0 {
 		t.Fatalf("%d pairs count as equal because of a reply from before the restart", n)
 	}
+
 	again, generation := l.takeDue(3, peer, nil)
 	if !slices.Equal(again, due) {
 		t.Fatalf("due %v, want %v again", again, due)
 	}
-	l.recordResult(4, exchangeResult{peer: peer, partition: due[0], generation: generation, began: 3, outcome: outcomeEqual})
+
+	l.recordResult(4, exchangeResult{
+		peer:       peer,
+		partition:  due[0],
+		generation: generation,
+		began:      3,
+		outcome:    outcomeEqual,
+	})
+
 	if n := pairsOf(l, holding); n != 1 {
 		t.Fatalf("%d pairs hold, want 1", n)
 	}
@@ -143,8 +165,15 @@ func TestProofOutlastsAPostponedComparison(t *testing.T) {
 		proveAll(l, 0)
 		peer := l.peers[0]
 		for range tt.times {
-			l.recordResult(time.Minute, exchangeResult{peer: peer.id, generation: peer.generation, began: time.Minute, outcome: tt.outcome, differed: tt.differed})
+			l.recordResult(time.Minute, exchangeResult{
+				peer:       peer.id,
+				generation: peer.generation,
+				began:      time.Minute,
+				outcome:    tt.outcome,
+				differed:   tt.differed,
+			})
 		}
+
 		if got := l.report(time.Minute)[0]; got.StillEqual != tt.holds || got.Age != time.Minute {
 			t.Errorf("%+v: %+v", tt, got)
 		}
@@ -160,9 +189,12 @@ func TestProofInvalidation(t *testing.T) {
 		"nothing":       {func(*ledger, *ring.View) {}, true},
 		"the same boot": {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, true, 1) }, true},
 		"down":          {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, false, 1) }, false},
-		"down and back": {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, false, 1); l.observePeer(6, peer, true, 1) }, false},
-		"restarted":     {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, true, 2) }, false},
-		"other peer":    {func(l *ledger, _ *ring.View) { l.observePeer(5, nodeID(2), false, 1) }, true},
+		"down and back": {
+			func(l *ledger, _ *ring.View) { l.observePeer(5, peer, false, 1); l.observePeer(6, peer, true, 1) },
+			false,
+		},
+		"restarted":  {func(l *ledger, _ *ring.View) { l.observePeer(5, peer, true, 2) }, false},
+		"other peer": {func(l *ledger, _ *ring.View) { l.observePeer(5, nodeID(2), false, 1) }, true},
 		"found equal while it is down": {func(l *ledger, _ *ring.View) {
 			l.observePeer(5, peer, false, 1)
 			for p := range uint32(8) {
@@ -174,7 +206,10 @@ func TestProofInvalidation(t *testing.T) {
 				l.recordComparison(5, peer, p, false)
 			}
 		}, false},
-		"same view, new epoch": {func(l *ledger, v *ring.View) { l.update(ringtest.NewViewAtEpoch(v.Ring(), 9, settledEverywhere), 5) }, true},
+		"same view, new epoch": {
+			func(l *ledger, v *ring.View) { l.update(ringtest.NewViewAtEpoch(v.Ring(), 9, settledEverywhere), 5) },
+			true,
+		},
 		"ownership lost and regained": {func(l *ledger, v *ring.View) {
 			l.update(ringtest.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != peer }), 5)
 			l.update(v, 6)
@@ -186,12 +221,14 @@ func TestProofInvalidation(t *testing.T) {
 		if n := pairsOf(l, holding); n != 16 {
 			t.Fatalf("initially %d of 16 pairs count as equal", n)
 		}
+
 		tc.event(l, v)
 		n := pairsOf(l, func(p Pair) bool { return p.Peer == peer && p.StillEqual })
 		if n != map[bool]int{true: 8}[tc.holds] {
 			t.Errorf("%s: %d of 8 pairs count as equal", name, n)
 		}
-		if n := pairsOf(l, func(p Pair) bool { return p.Peer != peer && p.StillEqual }); n != 8 && name != "other peer" {
+		if n := pairsOf(l, func(p Pair) bool { return p.Peer != peer && p.StillEqual }); n != 8 &&
+			name != "other peer" {
 			t.Errorf("%s: %d of 8 pairs with another peer count as equal", name, n)
 		}
 		if _, open := l.oldest(7); tc.holds && open != 0 && name != "other peer" || !tc.holds && open != 8 {
@@ -208,19 +245,29 @@ func TestRetriesBackOff(t *testing.T) {
 	proveAll(l, 0)
 	l.observePeer(0, peer, false, 1)
 	l.observePeer(0, peer, true, 1)
+
 	now := time.Duration(0)
 	var pauses []time.Duration
 	for range 10 {
 		due, generation := l.takeDue(now, peer, nil)
 		partition := due[0]
-		l.recordResult(now, exchangeResult{peer: peer, partition: partition, generation: generation, outcome: outcomeVanished})
+		l.recordResult(now, exchangeResult{
+			peer:       peer,
+			partition:  partition,
+			generation: generation,
+			outcome:    outcomeVanished,
+		})
+
 		p := l.peer(peer).find(partition)
 		pauses = append(pauses, p.due-now)
 		now = p.due
 	}
-	if pauses[0] != 0 || pauses[1] != 2*retryPause || pauses[2] != 4*retryPause || pauses[9] != l.interval || !slices.IsSorted(pauses) {
+
+	if pauses[0] != 0 || pauses[1] != 2*retryPause || pauses[2] != 4*retryPause ||
+		pauses[9] != l.interval || !slices.IsSorted(pauses) {
 		t.Errorf("pauses %v", pauses)
 	}
+
 	l.backOff(now, peer)
 	l.backOff(now, peer)
 	if due, _ := l.takeDue(now+retryPause, peer, nil); len(due) != 0 {
@@ -242,17 +289,20 @@ func TestPeersAreScheduledInRotation(t *testing.T) {
 		if len(began) != MaxPeers || len(l.begin(now)) != 0 {
 			t.Fatalf("%d passes began, and then more", len(began))
 		}
+
 		for _, id := range began {
 			now++
 			served[id]++
 			l.end(now, id)
 		}
 	}
+
 	for id, n := range served {
 		if n != 20 {
 			t.Errorf("%s had %d turns of 100 among 5 peers", id, n)
 		}
 	}
+
 	if len(served) != 5 {
 		t.Errorf("%d peers had turns", len(served))
 	}
@@ -261,28 +311,39 @@ func TestPeersAreScheduledInRotation(t *testing.T) {
 func TestPeerWithDroppedHintsIsRepairedFirst(t *testing.T) {
 	l, _ := newLedger(t, 5, 64)
 	proveAll(l, 0)
+
 	// By ID and by the time of the last pass, this peer would come last.
 	peer := l.peers[len(l.peers)-1]
 	peer.lastPassAt = time.Second
+
 	var partition uint32
 	for _, p := range peer.pairs {
 		if p.initiator {
 			partition = p.partition
 		}
 	}
+
 	l.hintDropped(peer.id, partition)
 	now := 2 * l.interval
 	if first := l.begin(now); first[0] != peer.id {
 		t.Errorf("passes begin with %v, want %v first", first, peer.id)
 	}
+
 	_, generation := l.takeDue(now, peer.id, nil)
 	for _, step := range []struct {
 		outcome outcome
 		want    int64
 	}{{outcomeFailed, 1}, {outcomeUnfinished, 1}, {outcomeRepaired, 0}} {
-		l.recordResult(now, exchangeResult{peer: peer.id, partition: partition, generation: generation, outcome: step.outcome})
+		l.recordResult(now, exchangeResult{
+			peer:       peer.id,
+			partition:  partition,
+			generation: generation,
+			outcome:    step.outcome,
+		})
+
 		if got := l.droppedHints(); got != step.want {
-			t.Errorf("after an exchange that ended as %s, %d hints count as dropped, want %d", outcomeNames[step.outcome], got, step.want)
+			t.Errorf("after an exchange that ended as %s, %d hints count as dropped, want %d",
+				outcomeNames[step.outcome], got, step.want)
 		}
 	}
 }
@@ -292,10 +353,12 @@ func TestRepairEndsAfterItsPairsAreRemoved(t *testing.T) {
 	if err := l.startRepair(1, time.Time{}, RepairRequest{Node: nodeID(1)}); err != nil || !l.repair.running() {
 		t.Fatal(err)
 	}
+
 	l.update(ringtest.NewView(v.Ring(), func(id ring.NodeID, p int) bool { return id != nodeID(1) || p < 2 }), 2)
 	if s := l.repair.status(); !s.Running || s.PairsTotal != 1 {
 		t.Errorf("with one pair left: %+v", s)
 	}
+
 	l.update(ringtest.NewView(v.Ring(), func(id ring.NodeID, _ int) bool { return id != nodeID(1) }), 3)
 	if s := l.repair.status(); s.Running || s.PairsTotal != 0 {
 		t.Errorf("with none left: %+v", s)
@@ -314,12 +377,15 @@ func TestPartitionIsExchangedWithOneOwnerAtATime(t *testing.T) {
 	check("the first", l.reserve(10, 3, a, 20), true)
 	check("another", l.reserve(11, 3, b, 21), false)
 	check("another partition", l.reserve(11, 4, b, 21), true)
+
 	l.release(12, 3, b)
 	check("released by another", l.reserve(13, 3, b, 36), false)
 	check("the same again", l.reserve(27, 3, a, 37), true)
+
 	l.recordComparison(28, a, 3, true)
 	check("after equality", l.reserve(28, 3, b, 38), true)
 	check("after it ran out", l.reserve(50, 3, a, math.MaxInt64), true)
+
 	l.observePeer(51, a, false, 1)
 	check("while its owner is down", l.reserve(52, 3, b, 60), true)
 	l.hold([]uint32{5, 1 << 31}, 100)
@@ -339,6 +405,7 @@ func BenchmarkIdleLook(b *testing.B) {
 					peer.pairs[i].due = math.MaxInt64
 				}
 			}
+
 			b.ReportAllocs()
 			for b.Loop() {
 				l.update(v, 1)
@@ -358,6 +425,7 @@ func TestReplicaIsVerifiedByAllOtherOwners(t *testing.T) {
 	if l.verified(v.Placement(5)) {
 		t.Error("verified by one owner of two")
 	}
+
 	l.recordComparison(0, nodeID(2), 5, true)
 	l.observePeer(0, nodeID(2), false, 1) // Later changes of other peers do not matter.
 	if !l.verified(v.Placement(5)) || l.verified(v.Placement(6)) {

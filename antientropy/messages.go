@@ -22,23 +22,30 @@ import (
 var (
 	// ConfirmMethod returns the partition versions that match the receiver's own ring. Once the
 	// receiver has replied, no write routed by an older ring can reach its replica.
-	ConfirmMethod = rpc.NewMethod(6, "confirm", rpc.Interactive, rpc.Message((*rpc.Codec).PartitionVersions), rpc.Message((*rpc.Codec).PartitionVersions))
+	ConfirmMethod = rpc.NewMethod(6, "confirm", rpc.Interactive,
+		rpc.Message((*rpc.Codec).PartitionVersions), rpc.Message((*rpc.Codec).PartitionVersions))
 	// SizesMethod returns the estimated sizes of partitions.
-	SizesMethod = rpc.NewMethod(19, "sizes", rpc.Interactive, rpc.Message(codeSizesRequest), rpc.Message(codeSizesReply)).WithReplyCheck(checkSizesReply)
-	pullMethod  = rpc.NewMethod(7, "pull", rpc.Bulk, rpc.Message(codePullRequest), rpc.Message(codePullPage))
+	SizesMethod = rpc.NewMethod(
+		19, "sizes", rpc.Interactive, rpc.Message(codeSizesRequest), rpc.Message(codeSizesReply),
+	).WithReplyCheck(checkSizesReply)
+	pullMethod = rpc.NewMethod(7, "pull", rpc.Bulk, rpc.Message(codePullRequest), rpc.Message(codePullPage))
 
 	// These methods implement an anti-entropy exchange. On a placement mismatch, compare returns
 	// [CompareRejected] and the others fail with [replica.ErrStaleRing].
-	compareMethod = rpc.NewMethod(10, "compare", rpc.Interactive, rpc.Message(codeCompareRequest), rpc.Message(codeComparisons)).WithReplyCheck(checkCompareReply)
-	keysMethod    = rpc.NewMethod(11, "keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage))
-	fetchMethod   = rpc.NewMethod(12, "fetch", rpc.Bulk, rpc.Message(codeFetchRequest), rpc.Message(codeFetchPage)).WithReplyCheck(checkFetchReply)
-	pushMethod    = rpc.NewMethod(13, "push", rpc.Bulk, rpc.Message(codePushRequest), rpc.Message(codeCount))
+	compareMethod = rpc.NewMethod(
+		10, "compare", rpc.Interactive, rpc.Message(codeCompareRequest), rpc.Message(codeComparisons),
+	).WithReplyCheck(checkCompareReply)
+	keysMethod  = rpc.NewMethod(11, "keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage))
+	fetchMethod = rpc.NewMethod(12, "fetch", rpc.Bulk, rpc.Message(codeFetchRequest), rpc.Message(codeFetchPage)).
+			WithReplyCheck(checkFetchReply)
+	pushMethod = rpc.NewMethod(13, "push", rpc.Bulk, rpc.Message(codePushRequest), rpc.Message(codeCount))
 
 	// ReportMethod returns a node's [Report].
 	ReportMethod = rpc.NewMethod(14, "report", rpc.Interactive, rpc.None, rpc.Message(codeReport))
 	// RepairMethod starts the requested repair. If the request is nil, it only returns the status
 	// of the latest repair.
-	RepairMethod = rpc.NewMethod(18, "repair", rpc.Interactive, rpc.Message(codeRepairRequest), rpc.Message(codeRepairStatus))
+	RepairMethod = rpc.NewMethod(18, "repair", rpc.Interactive,
+		rpc.Message(codeRepairRequest), rpc.Message(codeRepairStatus))
 )
 
 // The following functions check that the lists in a reply match the length of the request's list.
@@ -53,19 +60,27 @@ func checkCompareReply(q CompareRequest, a []Comparison) error {
 
 func checkFetchReply(q FetchRequest, a FetchPage) error {
 	if int(a.Done) > len(q.Refs) || len(a.Entries) > int(a.Done) {
-		return rpc.Malformed("reply has %d objects for %d keys, but %d keys were requested", len(a.Entries), a.Done, len(q.Refs))
+		return rpc.Malformed("reply has %d objects for %d keys, but %d keys were requested",
+			len(a.Entries), a.Done, len(q.Refs))
 	}
 	return nil
 }
 
 // Handlers returns the handlers for requests from bootstrapping nodes.
 func (s *Server) Handlers() []rpc.Handler {
-	return []rpc.Handler{ConfirmMethod.Handle(s.HandleConfirm), pullMethod.Handle(s.HandlePull), SizesMethod.Handle(s.HandleSizes)}
+	return []rpc.Handler{
+		ConfirmMethod.Handle(s.HandleConfirm), pullMethod.Handle(s.HandlePull), SizesMethod.Handle(s.HandleSizes),
+	}
 }
 
 // Handlers returns the handlers for exchanges that other owners initiate.
 func (s *ReplicaServer) Handlers() []rpc.Handler {
-	return []rpc.Handler{compareMethod.Handle(s.HandleCompare), keysMethod.Handle(s.HandleKeys), fetchMethod.Handle(s.HandleFetch), pushMethod.Handle(s.HandlePush)}
+	return []rpc.Handler{
+		compareMethod.Handle(s.HandleCompare),
+		keysMethod.Handle(s.HandleKeys),
+		fetchMethod.Handle(s.HandleFetch),
+		pushMethod.Handle(s.HandlePush),
+	}
 }
 
 // Handlers returns the handler for [ReportMethod].
@@ -119,9 +134,11 @@ func codeCompareRequest(c *rpc.Codec, q *CompareRequest) {
 	c.Flag(2, &q.Inner)
 	c.Fixed(3, &q.Salt)
 	rpc.List(c, 4, &q.Roots, maxRoots, codeRoot)
+
 	for i := 0; rpc.More(c, 5, &q.Sketches, i, maxSketches); i++ {
 		rpc.Array(c, 5, q.Sketches[i][:])
 	}
+
 	if n := len(q.Sketches); n > 0 && n != len(q.Roots) {
 		c.FailMessage("%d sketches of %d trees", n, len(q.Roots))
 	}
@@ -142,6 +159,7 @@ func codeComparisons(c *rpc.Codec, a *[]Comparison) {
 	for i := range *a {
 		results[i] = (*a)[i].Result
 	}
+
 	rpc.Codes(c, 1, &results, maxRoots, math.MaxUint8)
 	if c.Reading() && len(results) > 0 {
 		*a = make([]Comparison, len(results))
@@ -152,23 +170,31 @@ func codeComparisons(c *rpc.Codec, a *[]Comparison) {
 			}
 		}
 	}
-	differing := codeDetails(c, 2, *a, CompareDiffers, func(c *rpc.Codec, x *Comparison) { rpc.ArrayOrNone(c, 2, x.Inner[:]) })
+
+	differing := codeDetails(c, 2, *a, CompareDiffers, func(c *rpc.Codec, x *Comparison) {
+		rpc.ArrayOrNone(c, 2, x.Inner[:])
+	})
+
 	if c.Reading() && c.At(2) {
 		c.Fail("digests of a tree that does not differ")
 	}
+
 	listed := codeDetails(c, 3, *a, CompareListed, codeLeaves)
 	if c.Reading() && c.At(3) {
 		c.Fail("leaves of a tree that is not listed")
 	}
 	if differing > 0 || listed > 0 {
-		c.FailMessage("reply lacks the digests of %d differing trees and the leaves of %d listed trees", differing, listed)
+		c.FailMessage("reply lacks the digests of %d differing trees and the leaves of %d listed trees",
+			differing, listed)
 	}
 }
 
 // codeDetails encodes or decodes the details of the comparisons whose verdict is v, as one field
 // per comparison. It returns the number of those comparisons that have no such field in the
 // message.
-func codeDetails(c *rpc.Codec, num protowire.Number, a []Comparison, v CompareResult, detail func(*rpc.Codec, *Comparison)) (missing int) {
+func codeDetails(
+	c *rpc.Codec, num protowire.Number, a []Comparison, v CompareResult, detail func(*rpc.Codec, *Comparison),
+) (missing int) {
 	for i := range a {
 		switch {
 		case a[i].Result != v:
@@ -181,6 +207,7 @@ func codeDetails(c *rpc.Codec, num protowire.Number, a []Comparison, v CompareRe
 			}
 		}
 	}
+
 	return missing
 }
 
@@ -227,6 +254,7 @@ func codeKeysPage(c *rpc.Codec, a *KeysPage) {
 		if i > 0 && leaf.Leaf <= a.Leaves[i-1].Leaf {
 			c.Fail("leaf %d out of order", leaf.Leaf)
 		}
+
 		keys += len(leaf.Keys)
 		if keys > maxKeys {
 			c.Fail("field 2 more than %d times in all leaves", maxKeys)
@@ -271,6 +299,7 @@ func codePushRequest(c *rpc.Codec, q *PushRequest) {
 
 // codeCount encodes or decodes the reply to a push.
 func codeCount(c *rpc.Codec, n *uint32) { rpc.Number(c, 1, n, math.MaxUint32) }
+
 func codeReport(c *rpc.Codec, a *Report) {
 	rpc.List(c, 1, &a.Pairs, maxPairs, codePair)
 	rpc.Number(c, 2, &a.Tombstones, math.MaxInt64)
@@ -291,6 +320,7 @@ func codePair(c *rpc.Codec, x *Pair) {
 	if c.Reading() {
 		x.Age = time.Duration(age) * time.Millisecond
 	}
+
 	c.Flag(5, &x.StillEqual)
 	if x.Peer == (ring.NodeID{}) {
 		c.FailMessage("pair without a peer")
@@ -304,6 +334,7 @@ func CodeBlockers(c *rpc.Codec, num protowire.Number, x *[]purge.Blocker) {
 	if !c.Reading() {
 		truncated = truncated[:min(len(truncated), maxBlockers)]
 	}
+
 	rpc.List(c, num, &truncated, maxBlockers, codeBlocker)
 	if c.Reading() {
 		*x = truncated
@@ -323,11 +354,13 @@ func codeRepairStart(c *rpc.Codec, x *RepairRequest) {
 	if x.Partition != nil {
 		after = uint64(*x.Partition) + 1
 	}
+
 	rpc.Number(c, 1, &after, rpc.MaxPartition+1)
 	if c.Reading() && after > 0 {
 		p := uint32(after - 1)
 		x.Partition = &p
 	}
+
 	c.Text(2, &x.Bucket, maxBucket)
 	c.ID(3, &x.Node)
 }
@@ -340,6 +373,7 @@ func codeRepairStatus(c *rpc.Codec, a *RepairStatus) {
 	if c.Reading() && started > 0 {
 		a.Started = time.UnixMilli(started)
 	}
+
 	rpc.Count(c, 4, &a.PairsDone, maxPairs)
 	rpc.Count(c, 5, &a.PairsTotal, maxPairs)
 	rpc.Number(c, 6, &a.KeysShipped, math.MaxUint64)

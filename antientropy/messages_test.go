@@ -25,15 +25,25 @@ import (
 var (
 	fullRef    = object.Ref{Partition: 1023, Bucket: "birds", Key: "murmuration"}
 	fullVector = version.Vector{{Actor: 7, Seq: 300}, {Actor: 1 << 63, Seq: 2}}
-	fullClaims = []ring.PartitionVersion{{Partition: 1, PlacementHash: 0x0102030405060708}, {Partition: 65535, PlacementHash: math.MaxUint64}}
+	fullClaims = []ring.PartitionVersion{
+		{Partition: 1, PlacementHash: 0x0102030405060708},
+		{Partition: 65535, PlacementHash: math.MaxUint64},
+	}
 	fullObject = object.Object{
 		Vector:   fullVector,
 		Replaced: []object.Replaced{{Op: object.OpID{8}, ModifiedMS: 3, Retried: true}},
 		Siblings: []object.Sibling{{
-			Dot: version.Dot{Actor: 7, Seq: 300}, Op: object.OpID{1, 15: 2}, ContentType: "text/plain",
-			Meta: []object.Field{{Name: "a", Value: "1"}}, Value: []byte("chirp"), ModifiedMS: 1_700_000_000_000, ExpiresMS: 1_800_000_000_000,
+			Dot:         version.Dot{Actor: 7, Seq: 300},
+			Op:          object.OpID{1, 15: 2},
+			ContentType: "text/plain",
+			Meta:        []object.Field{{Name: "a", Value: "1"}},
+			Value:       []byte("chirp"),
+			ModifiedMS:  1_700_000_000_000,
+			ExpiresMS:   1_800_000_000_000,
 		}, {
-			Dot: version.Dot{Actor: 1 << 63, Seq: 2}, Tombstone: true, ModifiedMS: 5,
+			Dot:        version.Dot{Actor: 1 << 63, Seq: 2},
+			Tombstone:  true,
+			ModifiedMS: 5,
 		}},
 	}
 	fullSizes      = SizesRequest{Partitions: []uint32{65535, 0, 3}}
@@ -49,17 +59,27 @@ func fullPull() PullRequest {
 }
 
 func fullPage() PullPage {
-	return PullPage{Done: 2, Entries: []object.Entry{
-		{Ref: fullRef, Object: fullObject},
-		{Ref: object.Ref{Partition: 5, Bucket: "b", Key: "k"}, Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}}},
-	}}
+	return PullPage{
+		Done: 2,
+		Entries: []object.Entry{
+			{Ref: fullRef, Object: fullObject},
+			{
+				Ref:    object.Ref{Partition: 5, Bucket: "b", Key: "k"},
+				Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}},
+			},
+		},
+	}
 }
 
 func fullKeys() KeysRequest {
 	q := KeysRequest{
-		PartitionVersion: fullClaim, Salt: math.MaxUint64, Inner: 1<<31 | 1, MaxKeys: maxKeys,
-		After: KeyPosition{Leaf: merkle.Leaves - 1, Ref: fullRef},
+		PartitionVersion: fullClaim,
+		Salt:             math.MaxUint64,
+		Inner:            1<<31 | 1,
+		MaxKeys:          maxKeys,
+		After:            KeyPosition{Leaf: merkle.Leaves - 1, Ref: fullRef},
 	}
+
 	for i := range 2 * merkle.Fanout {
 		q.Leaves = append(q.Leaves, merkle.Digest(math.MaxUint32-i))
 	}
@@ -68,17 +88,27 @@ func fullKeys() KeysRequest {
 
 func fullKeysPage() KeysPage {
 	key := func(key string) object.Digest {
-		return object.Digest{Ref: object.Ref{Partition: 1023, Bucket: "b", Key: key}, Hash: math.MaxUint64, Vector: fullVector}
+		return object.Digest{
+			Ref:    object.Ref{Partition: 1023, Bucket: "b", Key: key},
+			Hash:   math.MaxUint64,
+			Vector: fullVector,
+		}
 	}
-	return KeysPage{More: true, Leaves: []LeafKeys{
-		{Leaf: 1, Keys: []object.Digest{{Ref: fullRef, Hash: 1, Vector: version.Vector{{Actor: 1, Seq: 1}}}}},
-		{Leaf: merkle.Leaves - 1, Keys: []object.Digest{key("k"), key("l")}},
-	}}
+
+	return KeysPage{
+		More: true,
+		Leaves: []LeafKeys{
+			{Leaf: 1, Keys: []object.Digest{{Ref: fullRef, Hash: 1, Vector: version.Vector{{Actor: 1, Seq: 1}}}}},
+			{Leaf: merkle.Leaves - 1, Keys: []object.Digest{key("k"), key("l")}},
+		},
+	}
 }
 
 func fullFetch() FetchRequest {
 	return FetchRequest{
-		PartitionVersion: fullClaim, Refs: []object.Ref{fullRef, {Partition: 1, Bucket: "b", Key: "k"}}, MaxBytes: math.MaxUint32,
+		PartitionVersion: fullClaim,
+		Refs:             []object.Ref{fullRef, {Partition: 1, Bucket: "b", Key: "k"}},
+		MaxBytes:         math.MaxUint32,
 	}
 }
 
@@ -92,10 +122,22 @@ func fullReport() Report {
 	return Report{
 		Pairs: []Pair{
 			{Partition: 1023, Peer: nodeA, Proven: true, Age: 9500 * time.Millisecond, StillEqual: true},
-			{Partition: 1, Peer: nodeB, Proven: true, Age: time.Duration(maxAgeMS) * time.Millisecond, StillEqual: true},
+			{
+				Partition:  1,
+				Peer:       nodeB,
+				Proven:     true,
+				Age:        time.Duration(maxAgeMS) * time.Millisecond,
+				StillEqual: true,
+			},
 		},
-		Tombstones: math.MaxInt64, Hints: 3, Bootstrapping: 65536, ScrubAge: time.Hour,
-		Blockers: []purge.Blocker{{Node: nodeB, Reason: "unreachable"}, {Node: nodeA, Reason: strings.Repeat("r", rpc.MaxShort)}},
+		Tombstones:    math.MaxInt64,
+		Hints:         3,
+		Bootstrapping: 65536,
+		ScrubAge:      time.Hour,
+		Blockers: []purge.Blocker{
+			{Node: nodeB, Reason: "unreachable"},
+			{Node: nodeA, Reason: strings.Repeat("r", rpc.MaxShort)},
+		},
 	}
 }
 
@@ -106,16 +148,28 @@ func fullRepair() *RepairRequest {
 
 func fullRepairStatus() RepairStatus {
 	return RepairStatus{
-		ID: 3, Running: true, Started: time.UnixMilli(1_700_000_000_000), PairsDone: 5, PairsTotal: 700,
-		KeysShipped: math.MaxUint64, BytesShipped: 1 << 40, Unreachable: []ring.NodeID{nodeA, nodeB},
+		ID:           3,
+		Running:      true,
+		Started:      time.UnixMilli(1_700_000_000_000),
+		PairsDone:    5,
+		PairsTotal:   700,
+		KeysShipped:  math.MaxUint64,
+		BytesShipped: 1 << 40,
+		Unreachable:  []ring.NodeID{nodeA, nodeB},
 	}
 }
 
 func fullCompare() CompareRequest {
-	q := CompareRequest{From: nodeA, Inner: true, Salt: 0x1112131415161718, Roots: []PartitionRoot{
-		{PartitionVersion: fullClaim, Root: merkle.Node{Sum: 1 << 60, Keys: 300}},
-		{PartitionVersion: fullClaims[1], Root: merkle.Node{Sum: math.MaxUint64, Keys: math.MaxUint64}},
-	}}
+	q := CompareRequest{
+		From:  nodeA,
+		Inner: true,
+		Salt:  0x1112131415161718,
+		Roots: []PartitionRoot{
+			{PartitionVersion: fullClaim, Root: merkle.Node{Sum: 1 << 60, Keys: 300}},
+			{PartitionVersion: fullClaims[1], Root: merkle.Node{Sum: math.MaxUint64, Keys: math.MaxUint64}},
+		},
+	}
+
 	for i := range q.Roots {
 		var s merkle.Sketch
 		for k := range s {
@@ -123,6 +177,7 @@ func fullCompare() CompareRequest {
 		}
 		q.Sketches = append(q.Sketches, s)
 	}
+
 	return q
 }
 
@@ -184,7 +239,11 @@ func TestMixedComparisons(t *testing.T) {
 		rpctest.Of("compare-request", rootsAlone(), compareMethod.Request),
 		rpctest.Of("compare-reply", []Comparison{fullComparison(1), fullComparison(2)}, compareMethod.Reply),
 		// The first leaf has number zero, and one that differs may have no keys here.
-		rpctest.Of("keys-page-without", KeysPage{Leaves: []LeafKeys{{}, {Leaf: 7}, {Leaf: 8, Keys: fullKeysPage().Leaves[0].Keys}, {Leaf: 9}}}, keysMethod.Reply),
+		rpctest.Of(
+			"keys-page-without",
+			KeysPage{Leaves: []LeafKeys{{}, {Leaf: 7}, {Leaf: 8, Keys: fullKeysPage().Leaves[0].Keys}, {Leaf: 9}}},
+			keysMethod.Reply,
+		),
 	))
 }
 
@@ -195,11 +254,16 @@ func rootsAlone() CompareRequest {
 }
 
 func TestRepliesOfWrongLengthAreRejected(t *testing.T) {
-	rpctest.CheckReplyIsRejected(t, compareMethod, fullCompare(), []Comparison{fullComparison(1)}, "1 comparisons, want 2")
-	rpctest.CheckReplyIsRejected(t, fetchMethod, fullFetch(), FetchPage{Done: 3}, "0 objects for 3 keys, but 2 keys were requested")
-	rpctest.CheckReplyIsRejected(t, fetchMethod, fullFetch(), FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects for 1 keys")
+	rpctest.CheckReplyIsRejected(t, compareMethod, fullCompare(),
+		[]Comparison{fullComparison(1)}, "1 comparisons, want 2")
+	rpctest.CheckReplyIsRejected(t, fetchMethod, fullFetch(),
+		FetchPage{Done: 3}, "0 objects for 3 keys, but 2 keys were requested")
+	rpctest.CheckReplyIsRejected(t, fetchMethod, fullFetch(),
+		FetchPage{Entries: fullPage().Entries, Done: 1}, "2 objects for 1 keys")
+
 	for _, of := range []int{0, 2, 4} {
-		rpctest.CheckReplyIsRejected(t, SizesMethod, fullSizes, SizesReply{Bytes: make([]uint64, of)}, fmt.Sprintf("%d sizes, want 3", of))
+		rpctest.CheckReplyIsRejected(t, SizesMethod, fullSizes,
+			SizesReply{Bytes: make([]uint64, of)}, fmt.Sprintf("%d sizes, want 3", of))
 	}
 }
 
@@ -214,6 +278,7 @@ func TestCompareIsSmall(t *testing.T) {
 		})
 		a = append(a, Comparison{Result: CompareEqual})
 	}
+
 	q.From, q.Salt = nodeA, math.MaxUint64
 	got := len(compareMethod.Request.Append(nil, q)) + len(compareMethod.Reply.Append(nil, a)) + 2*rpctest.HeaderBytes
 	if got > 7<<10 {
@@ -229,12 +294,14 @@ func TestLargestPagesFitMessageLimits(t *testing.T) {
 	for i := range 20 {
 		v = append(v, version.Dot{Actor: version.Actor(i), Seq: math.MaxUint64})
 	}
+
 	keys := KeysPage{Leaves: make([]LeafKeys, 2)}
 	keys.Leaves[1].Leaf = 5
 	for i := range MaxKeysPage {
 		leaf := &keys.Leaves[i%2]
 		leaf.Keys = append(leaf.Keys, object.Digest{Ref: ref, Hash: math.MaxUint64, Vector: v})
 	}
+
 	b := keysMethod.Reply.Append(nil, keys)
 	if got, err := keysMethod.Reply.Decode(b); err != nil || !reflect.DeepEqual(got, keys) {
 		t.Errorf("the page changed in a round trip (error: %v)", err)
@@ -249,16 +316,19 @@ func TestPushTooLarge(t *testing.T) {
 	caller, to, _ := rpctest.Pair(t, pushMethod.Handle(func(_ context.Context, q PushRequest) (uint32, error) {
 		return uint32(len(q.Entries)), nil
 	}))
+
 	big := PushRequest{PartitionVersion: fullClaim}
 	o := object.Object{Vector: fullVector, Siblings: []object.Sibling{{Dot: fullVector[0], Value: make([]byte, 8<<20)}}}
 	for range 8 {
 		big.Entries = append(big.Entries, object.Entry{Ref: fullRef, Object: o})
 	}
+
 	_, err := pushMethod.Call(t.Context(), caller, to, big)
 	want := fmt.Sprintf("bytes, limit is %d", rpctest.MaxPayload)
 	if !errors.Is(err, rpc.ErrInvalid) || errors.Is(err, rpc.ErrUnknown) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
+
 	if news, err := pushMethod.Call(t.Context(), caller, to, fullPush()); err != nil || news != 2 {
 		t.Errorf("got %d, %v", news, err)
 	}
@@ -270,8 +340,10 @@ func TestLongReportIsTruncated(t *testing.T) {
 	for range maxBlockers + 10 {
 		a.Blockers = append(a.Blockers, purge.Blocker{Node: nodeA, Reason: strings.Repeat("é", rpc.MaxShort)})
 	}
+
 	got, err := ReportMethod.Reply.Decode(ReportMethod.Reply.Append(nil, a))
-	if err != nil || len(got.Blockers) != maxBlockers || len(got.Blockers[0].Reason) != rpc.MaxShort || got.Pairs[0].Age != 0 {
+	if err != nil || len(got.Blockers) != maxBlockers ||
+		len(got.Blockers[0].Reason) != rpc.MaxShort || got.Pairs[0].Age != 0 {
 		t.Errorf("%d blockers, %v", len(got.Blockers), err)
 	}
 }
@@ -295,32 +367,51 @@ func TestMalformedMessages(t *testing.T) {
 	leaf := func(number uint64, rest ...[]byte) []byte {
 		return rpctest.Text(nil, 1, append(rpctest.Uint(nil, 1, number), join(rest...)...))
 	}
+
 	pairOf := func(rest []byte) []byte { return text(1, append(text(2, nodeA[:]), rest...)) }
 	refuses := rpctest.ExpectMalformed(t)
-	refuses("too many roots", compare, bytes.Repeat(text(4, rpctest.Uint(nil, 4, 1)), maxRoots+1), "more than 1024 times")
+	refuses("too many roots", compare,
+		bytes.Repeat(text(4, rpctest.Uint(nil, 4, 1)), maxRoots+1), "more than 1024 times")
 	refuses("short asker", compare, text(1, digest(3)), "3 bytes, want 16")
 	refuses("root of a partition too high", compare, text(4, rpctest.Uint(nil, 1, 65536)), "limit is 65535")
 	refuses("too many verdicts", comparisons, text(1, digest(maxRoots+1)), "1025 bytes, limit is 1024")
 	refuses("unknown verdict", comparisons, text(1, []byte{5}), "verdict 5, at most 4")
 	refuses("digests of none", comparisons, text(2, digest(innerBytes)), "does not differ")
-	refuses("digests of an equal tree", comparisons, join(text(1, []byte{1}), text(2, digest(innerBytes))), "does not differ")
-	refuses("no digests", comparisons, join(text(1, []byte{2, 2}), text(2, digest(innerBytes))), "lacks the digests of 1 differing trees")
+	refuses("digests of an equal tree", comparisons,
+		join(text(1, []byte{1}), text(2, digest(innerBytes))), "does not differ")
+	refuses("no digests", comparisons, join(text(1, []byte{2, 2}), text(2, digest(innerBytes))),
+		"lacks the digests of 1 differing trees")
 	refuses("few digests", comparisons, join(text(1, []byte{2}), text(2, digest(innerBytes-4))), "124 bytes, want 128")
 	refuses("sketch cut short", compare, text(5, digest(sketchBytes-4)), "60 bytes, want 64")
 	refuses("sketch of no tree", compare, text(5, digest(sketchBytes)), "1 sketches of 0 trees")
-	refuses("too many sketches", compare, bytes.Repeat(text(5, digest(sketchBytes)), maxSketches+1), "more than 64 times")
+	refuses("too many sketches", compare,
+		bytes.Repeat(text(5, digest(sketchBytes)), maxSketches+1), "more than 64 times")
 	refuses("leaves of none", comparisons, text(3, leaf(1)), "tree that is not listed")
-	refuses("leaves of a tree that differs", comparisons, join(text(1, []byte{2}), text(2, nil), text(3, leaf(1))), "tree that is not listed")
+	refuses("leaves of a tree that differs", comparisons,
+		join(text(1, []byte{2}), text(2, nil), text(3, leaf(1))), "tree that is not listed")
 	refuses("no leaves", comparisons, text(1, []byte{4}), "the leaves of 1 listed trees")
-	refuses("too many leaves listed", comparisons, join(text(1, []byte{4}), text(3, join(leaf(1), leaf(2), leaf(3), leaf(4), leaf(5), leaf(6), leaf(7), leaf(8), leaf(9)))), "too many leaves in a comparison: 9")
+
+	refuses(
+		"too many leaves listed",
+		comparisons,
+		join(text(1, []byte{4}),
+			text(3, join(leaf(1), leaf(2), leaf(3), leaf(4), leaf(5), leaf(6), leaf(7), leaf(8), leaf(9)))),
+		"too many leaves in a comparison: 9",
+	)
+
 	refuses("more than is listed", comparisons, join(text(1, []byte{4}), text(3, rpctest.Uint(nil, 2, 1))), "more=true")
-	refuses("listed leaf again", comparisons, join(text(1, []byte{4}), text(3, join(leaf(5), leaf(5)))), "leaf 5 out of order")
+	refuses("listed leaf again", comparisons,
+		join(text(1, []byte{4}), text(3, join(leaf(5), leaf(5)))), "leaf 5 out of order")
 	refuses("digests are a number", comparisons, join(text(1, []byte{2}), rpctest.Uint(nil, 2, 1)), "wire type 0")
-	refuses("digests of zero written out", comparisons, join(text(1, []byte{2}), text(2, make([]byte, innerBytes))), "field 2 has an explicit zero value")
+	refuses("digests of zero written out", comparisons,
+		join(text(1, []byte{2}), text(2, make([]byte, innerBytes))), "field 2 has an explicit zero value")
 	refuses("leaves of no node", keys, text(5, digest(4)), "digests of 1 leaves, want 0")
-	refuses("too few leaves", keys, join(rpctest.Uint(nil, 4, 5), text(5, digest(innerBytes))), "digests of 32 leaves, want 64")
-	refuses("a leaf cut short", keys, join(rpctest.Uint(nil, 4, 1), text(5, digest(innerBytes-1))), "not a multiple of 4")
-	refuses("too many leaves", keys, join(rpctest.Uint(nil, 4, math.MaxUint32), text(5, digest(4*merkle.Leaves+4))), "4100 bytes, limit is 4096")
+	refuses("too few leaves", keys, join(rpctest.Uint(nil, 4, 5), text(5, digest(innerBytes))),
+		"digests of 32 leaves, want 64")
+	refuses("a leaf cut short", keys,
+		join(rpctest.Uint(nil, 4, 1), text(5, digest(innerBytes-1))), "not a multiple of 4")
+	refuses("too many leaves", keys, join(rpctest.Uint(nil, 4, math.MaxUint32), text(5, digest(4*merkle.Leaves+4))),
+		"4100 bytes, limit is 4096")
 	refuses("too many nodes", keys, rpctest.Uint(nil, 4, math.MaxUint32+1), "limit is 4294967295")
 	refuses("position in no leaf", keys, text(6, rpctest.Uint(nil, 4, merkle.Leaves)), "is 1024, limit is 1023")
 	refuses("empty position written out", keys, text(6, nil), "field 6 has an explicit zero value")
@@ -329,7 +420,8 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("leaf again", page, join(leaf(5), leaf(5)), "leaf 5 out of order")
 	refuses("leaf before", page, join(leaf(5), leaf(4)), "leaf 4 out of order")
 	refuses("key without a vector", page, leaf(1, text(2, ref)), "without a vector")
-	refuses("too many keys", page, join(leaf(1, text(2, key)), leaf(2, bytes.Repeat(text(2, key), maxKeys))), "more than 16384 times")
+	refuses("too many keys", page,
+		join(leaf(1, text(2, key)), leaf(2, bytes.Repeat(text(2, key), maxKeys))), "more than 16384 times")
 	refuses("too many refs", fetch, bytes.Repeat(text(3, ref), maxRefs+1), "more than 4096 times")
 	refuses("ref without a key", fetch, text(3, rpctest.Text(nil, 2, "b")), "without a key")
 	refuses("entry of nothing", push, text(3, nil), "has no object")

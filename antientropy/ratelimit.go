@@ -96,9 +96,9 @@ const (
 	maxSendWait = 2 * time.Second
 )
 
-// BusyRate estimates the bytes per second that an owner sends while clients are delayed, given the rate
-// limit and the average object size; see [ServerOptions]. A bootstrapping node then
-// receives at about the same rate.
+// BusyRate estimates the bytes per second that an owner sends while clients are delayed, given the
+// rate limit and the average object size; see [ServerOptions]. A bootstrapping node then receives
+// at about the same rate.
 func BusyRate(bytesPerSecond int64, objectBytes float64) int64 {
 	cost := objectBytes + float64(objectCost)/float64(runtime.GOMAXPROCS(0))
 	return int64(float64(bytesPerSecond) * sendShare * objectBytes / cost)
@@ -122,12 +122,18 @@ func streamShare(part float64, streams int) float64 {
 // transferPause returns how long a stream must sleep after working for the given duration. It is
 // zero without pressure.
 func transferPause(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Class{BusyShare: streamShare(transferShare, streams), Floor: streamShare(minTransferShare, streams)}.PauseAfter(worked, pressure)
+	return throttle.Class{
+		BusyShare: streamShare(transferShare, streams),
+		Floor:     streamShare(minTransferShare, streams),
+	}.PauseAfter(worked, pressure)
 }
 
 // reclaimPause is like transferPause, for the streams that compare old replicas.
 func reclaimPause(worked time.Duration, pressure float64, streams int) time.Duration {
-	return throttle.Class{BusyShare: streamShare(reclaimShare, streams), Floor: streamShare(minReclaimShare, streams)}.PauseAfter(worked, pressure)
+	return throttle.Class{
+		BusyShare: streamShare(reclaimShare, streams),
+		Floor:     streamShare(minReclaimShare, streams),
+	}.PauseAfter(worked, pressure)
 }
 
 // sendClass throttles a node that sends partitions. The limit is based on the bytes and objects
@@ -154,6 +160,7 @@ func (s *Server) delayPage(ctx context.Context, cost int) error {
 	if s.limiter.Paused() {
 		return sleep.For(ctx, maxSendWait)
 	}
+
 	if s.pressure() > 0 {
 		bounded, cancel := context.WithTimeout(ctx, maxSendWait)
 		defer cancel()

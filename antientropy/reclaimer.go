@@ -39,6 +39,7 @@ func NewReclaimer(o ReclaimerOptions) (*Reclaimer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Reclaimer{opts: o, limiter: throttle.NewLimiter(throttle.Repair, o.RateLimit.Rate, o.Pressure)}
 	if p.metrics, err = newReclaimMetrics(o.Metrics); err != nil {
 		return nil, fmt.Errorf("register reclaimer metrics: %w", err)
@@ -57,22 +58,25 @@ func (p *Reclaimer) Run(ctx context.Context) error {
 		p.runRound(ctx)
 		lastRound = time.Now()
 	}
+
 	return nil
 }
 
-// transferInterval is the time between rounds while partitions are moving away from a node that stays in
-// the cluster. Many partitions share an sstable, so dropping them as they move would rewrite the same
-// sstables again and again, in competition with the transfer.
+// transferInterval is the time between rounds while partitions are moving away from a node that
+// stays in the cluster. Many partitions share an sstable, so dropping them as they move would
+// rewrite the same sstables again and again, in competition with the transfer.
 const transferInterval = time.Minute
 
-// expectsMoreOldReplicas reports whether this node owns a partition that another node is still receiving.
-// It returns false on a leaving node, which drops nothing and must not delay its handover.
+// expectsMoreOldReplicas reports whether this node owns a partition that another node is still
+// receiving. It returns false on a leaving node, which drops nothing and must not delay its
+// handover.
 func (p *Reclaimer) expectsMoreOldReplicas() bool {
 	v := p.opts.Replica.View()
 	self := p.opts.Replica.Self()
 	if v == nil || isLeaving(v, self) {
 		return false
 	}
+
 	for n := range v.Ring().Config().Partitions {
 		if pl := v.Placement(n); len(pl.Pending) > 0 && slices.Contains(pl.Owners, self) {
 			return true
@@ -90,16 +94,19 @@ func (p *Reclaimer) Remaining() int {
 	if v == nil {
 		return 0
 	}
+
 	n := 0
 	for part := range v.Ring().Config().Partitions {
 		pl := v.Placement(part)
-		if slices.Contains(pl.Owners, p.opts.Replica.Self()) || slices.Contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.presence(uint32(part)) {
+		if slices.Contains(pl.Owners, p.opts.Replica.Self()) ||
+			slices.Contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.presence(uint32(part)) {
 			continue
 		}
 		if held, err := p.opts.Replica.HasPartition(uint32(part)); held || err != nil {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -110,31 +117,38 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 	if v == nil || v == p.cleanView {
 		return // A replica can become old only when the view changes.
 	}
+
 	l := newReclaimRound(p)
 	for n := range v.Ring().Config().Partitions {
 		if old, err := p.hasOldReplica(n); err != nil || old {
 			l.remaining = append(l.remaining, uint32(n))
 		}
 	}
+
 	p.metrics.due.Set(float64(len(l.remaining)))
 	if len(l.remaining) == 0 {
 		p.cleanView = v
 	}
+
 	var workers sync.WaitGroup
 	for range min(p.opts.Streams, len(l.remaining)) {
 		workers.Go(func() { l.work(ctx) })
 	}
+
 	for _, n := range l.remaining {
 		l.partitions <- n
 	}
+
 	close(l.partitions)
 	workers.Wait()
 	if ctx.Err() != nil {
 		return // The round was cancelled, so its failures are not meaningful.
 	}
+
 	for w, n := range l.kept {
 		p.metrics.kept[w].Set(float64(n))
 	}
+
 	if l.completed > 0 {
 		message := "dropped replicas of partitions that moved to other nodes"
 		if isLeaving(v, p.opts.Replica.Self()) {
@@ -159,7 +173,12 @@ type reclaimRound struct {
 }
 
 func newReclaimRound(p *Reclaimer) *reclaimRound {
-	return &reclaimRound{p: p, lost: map[ring.NodeID]bool{}, partitions: make(chan uint32), dropping: make(chan struct{}, 1)}
+	return &reclaimRound{
+		p:          p,
+		lost:       map[ring.NodeID]bool{},
+		partitions: make(chan uint32),
+		dropping:   make(chan struct{}, 1),
+	}
 }
 
 // work reclaims partitions until the channel is closed. Once ctx is done, it only drains the
@@ -177,11 +196,13 @@ func (l *reclaimRound) work(ctx context.Context) {
 func (l *reclaimRound) recordResult(partition uint32, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if err == nil {
 		l.completed++
 		l.p.metrics.due.Dec()
 		return
 	}
+
 	l.kept[reasonFor(err)]++
 	l.p.opts.Logger.Debug("cannot drop old replica yet", "partition", partition, "err", err)
 }
@@ -214,6 +235,7 @@ func reasonFor(err error) waitReason {
 	case errors.Is(err, throttle.ErrPaused):
 		return waitHeld
 	}
+
 	return waitFailed
 }
 
@@ -221,7 +243,10 @@ func reasonFor(err error) waitReason {
 // nodes. On a leaving node, it returns false once the new owners have received those rows.
 func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	v := p.opts.Replica.View()
-	if v == nil || partition >= v.Ring().Config().Partitions || v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
+	if v == nil ||
+		partition >= v.Ring().Config().Partitions ||
+		v.Placement(partition).IsWriter(p.opts.Replica.Self()) ||
+		p.handedOver.presence(uint32(partition)) {
 		return false, nil
 	}
 	return p.opts.Replica.HasPartition(uint32(partition))
@@ -241,9 +266,11 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 	case p.limiter.Paused():
 		return throttle.ErrPaused
 	}
+
 	if slices.ContainsFunc(pl.Owners, l.isUnreachable) {
 		return errPeer
 	}
+
 	version := ring.PartitionVersion{Partition: partition, PlacementHash: pl.Hash}
 	if owner, err := p.handOver(ctx, version, pl.Owners); err != nil {
 		if errors.Is(err, errPeer) {
@@ -255,6 +282,7 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 		p.handedOver.add(partition)
 		return nil
 	}
+
 	return p.drop(ctx, v, version, l)
 }
 
@@ -263,6 +291,7 @@ func (p *Reclaimer) reclaim(ctx context.Context, partition uint32, l *reclaimRou
 func (p *Reclaimer) drop(ctx context.Context, v *ring.View, version ring.PartitionVersion, l *reclaimRound) error {
 	l.dropping <- struct{}{}
 	defer func() { <-l.dropping }()
+
 	// Compare views rather than placement hashes. If the placement changed and then changed back,
 	// the replica may have received writes that were not compared.
 	if p.opts.Replica.View() != v {
@@ -271,6 +300,7 @@ func (p *Reclaimer) drop(ctx context.Context, v *ring.View, version ring.Partiti
 	if err := p.opts.Replica.DropPartition(version.Partition, version.PlacementHash); err != nil {
 		return err
 	}
+
 	p.metrics.dropped.Inc()
 	p.pause(ctx)
 	return nil
@@ -286,23 +316,31 @@ func (p *Reclaimer) HandOver(ctx context.Context, version ring.PartitionVersion,
 	if p.limiter.Paused() {
 		return throttle.ErrPaused
 	}
+
 	_, err := p.handOver(ctx, version, owners)
 	return err
 }
 
 // handOver syncs each owner in turn. On failure it returns the owner that failed.
-func (p *Reclaimer) handOver(ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID) (ring.NodeID, error) {
+func (p *Reclaimer) handOver(
+	ctx context.Context, version ring.PartitionVersion, owners []ring.NodeID,
+) (ring.NodeID, error) {
 	index := newCachingReader(p.opts.Replica)
 	for _, owner := range owners {
 		s := &session{
-			replica: p.opts.Replica, index: index,
-			peers: p.opts.Peers, peer: owner, timeout: p.opts.CallTimeout,
-			yield: p.throttle,
+			replica: p.opts.Replica,
+			index:   index,
+			peers:   p.opts.Peers,
+			peer:    owner,
+			timeout: p.opts.CallTimeout,
+			yield:   p.throttle,
 		}
+
 		if err := p.syncOwner(ctx, s, version); err != nil {
 			return owner, fmt.Errorf("%s: %w", p.opts.PeerName(owner), err)
 		}
 	}
+
 	return ring.NodeID{}, nil
 }
 
@@ -316,11 +354,13 @@ var errOwnerIncomplete = errors.New("owner still lacks objects that were pushed 
 // syncOwner compares keys with an owner and pushes the objects that it lacks, until consecutive
 // passes under different salts find nothing missing.
 func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.PartitionVersion) error {
-	// Equal Merkle roots prove that the owner has every object, and are much cheaper to compare than
-	// keys. The roots are normally equal unless the partition has been written to since it moved.
+	// Equal Merkle roots prove that the owner has every object, and are much cheaper to compare
+	// than keys. The roots are normally equal unless the partition has been written to since it
+	// moved.
 	if same, err := s.equal(ctx, []ring.PartitionVersion{version}); err != nil || same[version.Partition] {
 		return err
 	}
+
 	clean := 0
 	for range maxPasses {
 		changed := 0
@@ -336,22 +376,27 @@ func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.Part
 			clean = 0
 			continue
 		}
+
 		clean++
 		if clean == salts {
 			return nil
 		}
 	}
+
 	return errOwnerIncomplete
 }
 
 // push reads objects and sends them to an owner, page by page. It returns the number of objects
 // that changed the owner's replica.
-func (p *Reclaimer) push(ctx context.Context, s *session, version ring.PartitionVersion, refs []object.Ref) (changed int, err error) {
+func (p *Reclaimer) push(
+	ctx context.Context, s *session, version ring.PartitionVersion, refs []object.Ref,
+) (changed int, err error) {
 	for len(refs) > 0 {
 		page, bytes, err := s.readPage(refs, pageBytes(p.limiter, p.opts.PageBytes))
 		if err != nil {
 			return changed, err
 		}
+
 		refs = refs[page.Done:]
 		if len(page.Entries) == 0 {
 			continue
@@ -359,13 +404,16 @@ func (p *Reclaimer) push(ctx context.Context, s *session, version ring.Partition
 		if err := p.limiter.Wait(ctx, bytes); err != nil {
 			return changed, err
 		}
+
 		n, err := s.send(ctx, version, page.Entries)
 		if err != nil {
 			return changed, err
 		}
+
 		changed += n
 		p.metrics.pushed.add(len(page.Entries), bytes)
 	}
+
 	return changed, nil
 }
 
@@ -405,8 +453,8 @@ type ReclaimerOptions struct {
 	// names. A busy node pushes less, but at least a tenth of the limit. At 0, no replica is
 	// compared or dropped. The default is [DefaultTransferBytesPerSecond].
 	RateLimit *Limit
-	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
-	// node counts as idle.
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
+	// the node counts as idle.
 	Pressure func() float64
 	// PageBytes is the page size of a push, from [MinPageBytes] to [MaxPageBytes].
 	PageBytes int
@@ -430,6 +478,7 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	case o.Interval < 0 || o.DropPause < 0 || o.PageBytes < 0 || o.CallTimeout < 0:
 		return o, errors.New("antientropy: reclaimer options must not be negative")
 	}
+
 	o.Interval = cmp.Or(o.Interval, DefaultPartInterval)
 	o.Streams = cmp.Or(o.Streams, DefaultPartStreams)
 	o.DropPause = cmp.Or(o.DropPause, DefaultDropPause)
@@ -444,6 +493,7 @@ func (o ReclaimerOptions) withDefaults() (ReclaimerOptions, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	return o, nil
 }
 
@@ -521,6 +571,7 @@ func (r *cachingReader) KeyDigests(partition uint32, leaf uint16, after object.R
 	case after != object.Ref{} || r.capacity == 0:
 		return r.indexReader.KeyDigests(partition, leaf, after)
 	}
+
 	return func(yield func(object.Digest, error) bool) {
 		var keys []object.Digest
 		for k, err := range r.indexReader.KeyDigests(partition, leaf, after) {
@@ -533,6 +584,7 @@ func (r *cachingReader) KeyDigests(partition uint32, leaf uint16, after object.R
 				return
 			}
 		}
+
 		if r.capacity > 0 {
 			r.keys[leaf] = keys
 			r.capacity -= len(keys)
@@ -575,21 +627,36 @@ type reclaimMetrics struct {
 }
 
 func newReclaimMetrics(reg prometheus.Registerer) (*reclaimMetrics, error) {
-	kept := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_old_copies_waiting",
-		Help: "Old replicas that the last attempt could not drop, by reason: moving (transfer in progress), placement (nodes use different rings), unreachable (an owner did not respond), held (transfers are paused), failed."},
+	kept := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "starling_old_copies_waiting",
+		Help: "Old replicas that the last attempt could not drop, by reason: moving (transfer in progress), " +
+			"placement (nodes use different rings), unreachable (an owner did not respond), " +
+			"held (transfers are paused), failed.",
+	},
 		[]string{"waits_for"})
-	pushed := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_old_copies_pushed_total",
-		Help: "Objects and bytes that this node sent to owners before dropping its old replicas."}, []string{"unit"})
+
+	pushed := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_old_copies_pushed_total",
+		Help: "Objects and bytes that this node sent to owners before dropping its old replicas.",
+	}, []string{"unit"})
+
 	m := &reclaimMetrics{
 		pushed: shippedMetrics{pushed.WithLabelValues("objects"), pushed.WithLabelValues("bytes")},
-		due: prometheus.NewGauge(prometheus.GaugeOpts{Name: "starling_old_copies",
-			Help: "Partitions that this node still stores but no longer needs, excluding those handed over while leaving."}),
-		dropped: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_old_copies_dropped_total",
-			Help: "Old partition replicas that this node dropped after every owner had received their data."}),
+		due: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "starling_old_copies",
+			Help: "Partitions that this node still stores but no longer needs, " +
+				"excluding those handed over while leaving.",
+		}),
+		dropped: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_old_copies_dropped_total",
+			Help: "Old partition replicas that this node dropped after every owner had received their data.",
+		}),
 	}
+
 	for w := range m.kept {
 		m.kept[w] = kept.WithLabelValues(waitingNames[w])
 	}
+
 	if reg == nil {
 		return m, nil
 	}

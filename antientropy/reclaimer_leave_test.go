@@ -42,6 +42,7 @@ func (w *parted) wantGiven() (given int) {
 		if !w.p.handedOver.presence(p) {
 			continue
 		}
+
 		given++
 		for _, e := range w.old.Entries(p) {
 			for _, owner := range w.ownersNow(p) {
@@ -51,6 +52,7 @@ func (w *parted) wantGiven() (given int) {
 			}
 		}
 	}
+
 	return given
 }
 
@@ -65,14 +67,17 @@ func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 				if n := w.p.Remaining(); n != partitions {
 					t.Errorf("%d copies remain, want %d", n, partitions)
 				}
+
 				views := []*ring.View{w.old.view.View()}
 				for epoch := range uint64(8) {
 					views = append(views, w.leaverView(epoch+1, slices.Contains[[]ring.NodeID]))
 				}
+
 				w.Net.SetDelay(time.Millisecond)
 				w.before = func(to ring.NodeID, _ string) {
 					w.mu.Lock()
 					defer w.mu.Unlock()
+
 					switch rng.IntN(30) {
 					case 0:
 						w.Net.SetFault(rpctest.Down, to)
@@ -82,11 +87,13 @@ func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 						w.Reconnect(to)
 					}
 				}
+
 				for range 10 {
 					w.run(400 * time.Millisecond)
 					w.wantGiven()
 					w.everybody(views[rng.IntN(len(views))])
 				}
+
 				w.before = nil
 				w.Reconnect(w.IDs...)
 				w.run(10 * time.Second)
@@ -96,6 +103,7 @@ func TestLeavingNodeHandsOverWithoutDropping(t *testing.T) {
 				if len(w.seen.pushed) == 0 || testutil.ToFloat64(w.p.metrics.due) != 0 {
 					t.Errorf("%d keys pushed, %v copies due", len(w.seen.pushed), testutil.ToFloat64(w.p.metrics.due))
 				}
+
 				w.forget()
 				w.everybody(w.leaverView(99, slices.Contains[[]ring.NodeID]))
 				w.run(10 * time.Second)
@@ -126,11 +134,15 @@ func TestLeavingNodeWaitsForOwners(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inLeaving(t, nil, func(t *testing.T, w *parted) {
 				w.scatter(rand.New(rand.NewPCG(1, 6)), 200)
-				w.everybody(w.leaverView(0, func(targets []ring.NodeID, id ring.NodeID) bool { return settled(w, targets, id) }))
+				w.everybody(w.leaverView(0, func(targets []ring.NodeID, id ring.NodeID) bool {
+					return settled(w, targets, id)
+				}))
+
 				w.run(10 * time.Second)
 				if n := w.wantGiven(); n > 0 || w.p.Remaining() != partitions {
 					t.Errorf("%d handed over, %d remain", n, w.p.Remaining())
 				}
+
 				w.Reconnect(w.IDs...)
 				w.everybody(w.leaverView(0, slices.Contains[[]ring.NodeID]))
 				w.run(2 * leaveInterval)
@@ -149,13 +161,16 @@ func TestHandoverRepeatsAfterRestart(t *testing.T) {
 		w.run(5 * time.Second)
 		o := w.p.opts
 		o.Metrics = nil
+
 		var err error
 		if w.p, err = NewReclaimer(o); err != nil {
 			t.Fatal(err)
 		}
+
 		if n := w.p.Remaining(); n != partitions {
 			t.Errorf("%d remain after a restart, want %d", n, partitions)
 		}
+
 		w.forget()
 		w.run(5 * time.Second)
 		if w.p.Remaining() != 0 || len(w.seen.pushed) > 0 || w.seen.calls["keys"] == 0 {
@@ -173,11 +188,13 @@ func TestHandoverOfEmptyReplica(t *testing.T) {
 		if err := w.p.HandOver(t.Context(), claim, pl.Owners); err != nil || len(w.seen.calls) > 0 {
 			t.Errorf("an empty copy: %v, %v", err, w.seen.calls)
 		}
+
 		w.scatter(rand.New(rand.NewPCG(1, 9)), 100)
 		err := w.p.HandOver(t.Context(), claim, pl.Owners)
 		if err != nil || w.seen.calls["keys"] == 0 || len(w.seen.pushed) == 0 {
 			t.Errorf("a copy: %v, %v", err, w.seen.calls)
 		}
+
 		w.old.Fail(store.ErrCorrupt, store.CallScan)
 		if err := w.p.HandOver(t.Context(), claim, pl.Owners); err == nil {
 			t.Error("an unreadable copy was handed over")

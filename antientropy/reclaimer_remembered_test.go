@@ -29,12 +29,16 @@ func fewLeaves(t *testing.T, s *storetest.Store) map[uint16]int {
 	for i := range 3000 {
 		ref := object.Ref{Partition: 1, Bucket: "b", Key: fmt.Sprint(i)}
 		dot := version.Dot{Actor: 1, Seq: uint64(i + 1)}
-		_, err := s.Merge(ref, object.Object{Vector: version.Vector{}.With(dot), Siblings: []object.Sibling{{Dot: dot}}})
+		_, err := s.Merge(ref, object.Object{
+			Vector:   version.Vector{}.With(dot),
+			Siblings: []object.Sibling{{Dot: dot}},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		keys[exLeaf(ref)]++
 	}
+
 	return keys
 }
 
@@ -50,6 +54,7 @@ func digestsOf(t *testing.T, s indexReader, leaf uint16, after object.Ref, most 
 			break
 		}
 	}
+
 	return refs
 }
 
@@ -61,6 +66,7 @@ func TestCachingReaderKeepsFirstRead(t *testing.T) {
 	r := newCachingReader(s)
 	reads := 0
 	s.Before(store.CallDigest, func(object.Ref) error { reads++; return nil })
+
 	for leaf, n := range keys {
 		if n < 3 {
 			continue
@@ -68,18 +74,23 @@ func TestCachingReaderKeepsFirstRead(t *testing.T) {
 		if part := digestsOf(t, r, leaf, object.Ref{}, 1); len(part) != 1 {
 			t.Fatalf("%d keys of a page of one", len(part))
 		}
+
 		reads = 0
 		all := digestsOf(t, r, leaf, object.Ref{}, n+1)
 		if len(all) != n || reads != n {
-			t.Fatalf("leaf %d: %d of %d keys, %d read: a partial read must not be cached as a whole leaf", leaf, len(all), n, reads)
+			t.Fatalf("leaf %d: %d of %d keys, %d read: a partial read must not be cached as a whole leaf",
+				leaf, len(all), n, reads)
 		}
+
 		reads = 0
 		again := digestsOf(t, r, leaf, object.Ref{}, n+1)
 		rest := digestsOf(t, r, leaf, all[0], n+1)
 		if len(again) != n || len(rest) != n-1 || rest[0] != all[1] || reads != 0 {
-			t.Fatalf("leaf %d: %d of %d keys again, %d of %d after the first, %d read", leaf, len(again), n, len(rest), n-1, reads)
+			t.Fatalf("leaf %d: %d of %d keys again, %d of %d after the first, %d read",
+				leaf, len(again), n, len(rest), n-1, reads)
 		}
 	}
+
 	for range 3 {
 		leaves, err := r.Leaves(1)
 		if err != nil || leaves[0].Keys != uint64(keys[0]) {
@@ -87,6 +98,7 @@ func TestCachingReaderKeepsFirstRead(t *testing.T) {
 		}
 		leaves[0].Keys++ // The caller owns the result.
 	}
+
 	if s.leafReads != 1 {
 		t.Errorf("the leaves were read %d times", s.leafReads)
 	}
@@ -98,6 +110,7 @@ func TestCachingReaderIsBounded(t *testing.T) {
 	keys := fewLeaves(t, s)
 	r := newCachingReader(s)
 	r.capacity = 2
+
 	for leaf, n := range keys {
 		for range 2 {
 			if got := len(digestsOf(t, r, leaf, object.Ref{}, n+1)); got != n {
@@ -105,10 +118,12 @@ func TestCachingReaderIsBounded(t *testing.T) {
 			}
 		}
 	}
+
 	held := 0
 	for _, list := range r.keys {
 		held += len(list)
 	}
+
 	if held > 2 {
 		t.Errorf("%d keys are cached, want at most 2", held)
 	}

@@ -29,20 +29,24 @@ func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 				rng := rand.New(rand.NewPCG(seed, 3))
 				w.scatter(rng, 400)
 				w.nothingIsLost()
+
 				kept := map[int]int{}
 				for p := range partitions {
 					if !slices.Contains(w.away, p) {
 						kept[p] = len(w.old.Entries(uint32(p)))
 					}
 				}
+
 				if n := w.p.Remaining(); n != len(w.away) {
 					t.Errorf("%d copies remain, want %d", n, len(w.away))
 				}
+
 				w.Net.SetDelay(time.Millisecond)
 				// Inject random events during the reclaimer's requests.
 				w.before = func(to ring.NodeID, _ string) {
 					w.mu.Lock()
 					defer w.mu.Unlock()
+
 					switch rng.IntN(60) {
 					case 0:
 						w.Net.SetFault(rpctest.Down, to)
@@ -53,23 +57,27 @@ func TestOldReplicasAreDroppedOnceOwnersHaveTheData(t *testing.T) {
 						w.Reconnect(to)
 					}
 				}
+
 				for range 20 { // the others learn of an epoch a while later
 					w.run(3 * time.Second)
 					w.mu.Lock()
 					w.everybody(w.restingView(w.epoch))
 					w.mu.Unlock()
 				}
+
 				w.before = nil
 				w.Reconnect(w.IDs...)
 				w.run(time.Minute)
 				if parts := w.left(); len(parts) > 0 || w.p.Remaining() != 0 {
 					t.Errorf("copies of %v are left, %d remain", parts, w.p.Remaining())
 				}
+
 				for p, n := range kept {
 					if got := len(w.old.Entries(uint32(p))); got < n {
 						t.Errorf("%d of %d keys are left of partition %d, which is to be kept", got, n, p)
 					}
 				}
+
 				if n := int(testutil.ToFloat64(w.p.metrics.dropped)); n != len(w.away) || len(w.seen.pushed) == 0 {
 					t.Errorf("%d of %d copies dropped, %d keys pushed", n, len(w.away), len(w.seen.pushed))
 				}
@@ -90,6 +98,7 @@ func TestDigestCollisionDoesNotHideMissingKeys(t *testing.T) {
 				*page = KeysPage{}
 			}
 		}
+
 		w.run(time.Minute)
 		if parts := w.left(); len(parts) > 0 && w.kept(waitFailed) != len(parts) {
 			t.Errorf("copies of %v are left", parts)
@@ -113,6 +122,7 @@ func TestUnreachableOwnerPreventsDrop(t *testing.T) {
 						stays = append(stays, p)
 					}
 				}
+
 				fail(w, away)
 				w.run(30 * time.Second)
 				if left := w.left(); !slices.Equal(left, stays) || len(stays) == 0 || len(stays) == len(w.away) {
@@ -121,10 +131,12 @@ func TestUnreachableOwnerPreventsDrop(t *testing.T) {
 				if n := w.kept(waitUnreachable); n != len(stays) {
 					t.Errorf("%d copies wait for an owner, want %d", n, len(stays))
 				}
+
 				// A hung owner costs one call per round, not one per replica.
 				if looks := 10; w.seen.calls["keys"] > 100+looks*len(stays) {
 					t.Errorf("%d calls", w.seen.calls["keys"])
 				}
+
 				w.Reconnect(away)
 				w.run(10 * time.Second)
 				if left := w.left(); len(left) > 0 {
@@ -159,7 +171,8 @@ func TestNoDropDuringTransfer(t *testing.T) {
 	}
 }
 
-// Old replicas are dropped together while a transfer continues, but a stalled transfer does not keep them forever.
+// Old replicas are dropped together while a transfer continues, but a stalled transfer does not
+// keep them forever.
 func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		defer w.Run(w.p.Run)()
@@ -169,10 +182,12 @@ func TestDropsAreBatchedWhileOtherPartitionsMove(t *testing.T) {
 		w.everybody(ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return slices.Contains(r.Targets(p), id) && (slices.Contains(w.away, p) || id == w.old.id)
 		}))
+
 		time.Sleep(transferInterval / 2)
 		if len(w.left()) != len(w.away) {
 			t.Errorf("only %v of %v are left, want no drops yet", w.left(), w.away)
 		}
+
 		time.Sleep(transferInterval)
 		if len(w.left()) > 0 {
 			t.Errorf("%v are left, want none", w.left())
@@ -200,10 +215,12 @@ func TestPlacementChangePreventsDrop(t *testing.T) {
 						change(w)
 					}
 				}
+
 				w.old.beforeDrop(func(uint32) error { t.Error("it was dropped"); return nil })
 				if err := w.p.reclaim(t.Context(), p, newReclaimRound(w.p)); !errors.Is(err, replica.ErrStaleRing) {
 					t.Errorf("part: %v", err)
 				}
+
 				w.forgeKeys = nil
 				w.old.Before(store.CallDrop, nil)
 				w.everybody(w.restingView(2))
@@ -219,7 +236,8 @@ func TestPlacementChangePreventsDrop(t *testing.T) {
 func TestDropUnderStalePlacementIsRejected(t *testing.T) {
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		w.scatter(rand.New(rand.NewPCG(1, 5)), 200)
-		w.old.beforeDrop(func(uint32) error { return replica.ErrStaleRing }) // The placement changed after the last check.
+		// The placement changed after the last check.
+		w.old.beforeDrop(func(uint32) error { return replica.ErrStaleRing })
 		w.run(5 * time.Second)
 		if left := w.left(); len(left) != len(w.away) || w.kept(waitPlacement) != len(w.away) {
 			t.Errorf("%v left of %v, %d wait for the placement", left, w.away, w.kept(waitPlacement))
@@ -239,17 +257,20 @@ func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 					key := fmt.Sprint("k", k)
 					ref = object.Ref{Partition: uint32(ring.Partition("b", key, partitions)), Bucket: "b", Key: key}
 				}
+
 				stale := storetest.Written(t, storetest.Value(1, 1))
 				w.old.MustMerge(ref, stale)
 				for _, owner := range w.ownersNow(p) {
 					owner.MustMerge(ref, storetest.Written(t, storetest.Value(1, 1), storetest.Tombstone(1, 2)))
 				}
+
 				purge := func() {
 					w.old.Remove(ref)
 					for _, owner := range w.ownersNow(p) {
 						owner.Remove(ref)
 					}
 				}
+
 				if when == "after" {
 					w.forgeKeys = func(ring.NodeID, *KeysPage) { purge() }
 				} else {
@@ -259,6 +280,7 @@ func TestOldReplicaDoesNotResurrectPurgedKeys(t *testing.T) {
 						}
 					}
 				}
+
 				_ = w.p.reclaim(t.Context(), p, newReclaimRound(w.p))
 				for _, owner := range w.ownersNow(p) {
 					if o := owner.MustGet(ref); !o.Absent() {
@@ -277,20 +299,22 @@ func TestDropsAreRateLimited(t *testing.T) {
 		1: {180 * time.Millisecond, 220 * time.Millisecond},
 	} {
 		t.Run(fmt.Sprint("pressure ", pressure), func(t *testing.T) {
-			inParted(t, func(o *ReclaimerOptions) { o.Pressure = func() float64 { return pressure } }, func(t *testing.T, w *parted) {
-				w.scatter(rand.New(rand.NewPCG(1, 6)), 50)
-				var drops []time.Time
-				w.old.beforeDrop(func(uint32) error { drops = append(drops, time.Now()); return nil })
-				w.run(30 * time.Second)
-				if len(drops) != len(w.away) {
-					t.Fatalf("%d of %d copies dropped", len(drops), len(w.away))
-				}
-				for i := range drops[1:] {
-					if pause := drops[i+1].Sub(drops[i]); pause < within[0] || pause > within[1] {
-						t.Errorf("a pause of %v", pause)
+			inParted(t, func(o *ReclaimerOptions) { o.Pressure = func() float64 { return pressure } },
+				func(t *testing.T, w *parted) {
+					w.scatter(rand.New(rand.NewPCG(1, 6)), 50)
+					var drops []time.Time
+					w.old.beforeDrop(func(uint32) error { drops = append(drops, time.Now()); return nil })
+					w.run(30 * time.Second)
+					if len(drops) != len(w.away) {
+						t.Fatalf("%d of %d copies dropped", len(drops), len(w.away))
 					}
-				}
-			})
+
+					for i := range drops[1:] {
+						if pause := drops[i+1].Sub(drops[i]); pause < within[0] || pause > within[1] {
+							t.Errorf("a pause of %v", pause)
+						}
+					}
+				})
 		})
 	}
 }
@@ -306,6 +330,7 @@ func TestOwnerThatLosesPushesPreventsDrop(t *testing.T) {
 				}
 			}
 		}
+
 		// The owners acknowledge pushes without storing them.
 		w.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			if q, ok := call.Request.(*PushRequest); ok {
@@ -314,6 +339,7 @@ func TestOwnerThatLosesPushesPreventsDrop(t *testing.T) {
 			}
 			return next(ctx, call)
 		})
+
 		w.run(10 * time.Second)
 		if left := w.left(); len(left) != len(w.away) || w.kept(waitFailed) != len(w.away) {
 			t.Errorf("%v left of %v, %d failed", left, w.away, w.kept(waitFailed))
@@ -325,6 +351,7 @@ func TestReclaimerOptions(t *testing.T) {
 	if _, err := NewReclaimer(ReclaimerOptions{}); err == nil {
 		t.Error("no error without options")
 	}
+
 	inParted(t, nil, func(t *testing.T, w *parted) {
 		o := w.p.opts
 		o.Metrics = nil

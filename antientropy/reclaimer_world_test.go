@@ -42,13 +42,23 @@ func inParted(t *testing.T, change func(*ReclaimerOptions), test func(t *testing
 				w.away = append(w.away, p)
 			}
 		}
+
 		if len(w.away) < 3 {
 			t.Fatal("vacuous test: the node keeps nearly every partition")
 		}
-		o := ReclaimerOptions{Replica: w.old.view.Replica, Streams: 1, Peers: w.Net.Caller(w.old.id), PageBytes: MinPageBytes, Metrics: w.reg}
+
+		o := ReclaimerOptions{
+			Replica:   w.old.view.Replica,
+			Streams:   1,
+			Peers:     w.Net.Caller(w.old.id),
+			PageBytes: MinPageBytes,
+			Metrics:   w.reg,
+		}
+
 		if change != nil {
 			change(&o)
 		}
+
 		var err error
 		if w.p, err = NewReclaimer(o); err != nil {
 			t.Fatal(err)
@@ -87,11 +97,13 @@ func (w *parted) scatter(rng *rand.Rand, keys int) {
 			if rng.IntN(2) == 0 {
 				c = old.Vector
 			}
+
 			dot := version.Dot{Actor: version.Actor(from.id[0]) + 1, Seq: uint64(10*k + seq + 1)}
 			o, err := old.Update(c, object.Sibling{Dot: dot, Value: make([]byte, rng.IntN(300))}, object.Limits{})
 			if err != nil {
 				w.t.Fatal(err)
 			}
+
 			for _, to := range nodes {
 				if to == from || rng.IntN(2) == 0 {
 					to.MustMerge(ref, o)
@@ -107,7 +119,8 @@ func (w *parted) nothingIsLost() {
 		for _, e := range w.old.Entries(p) {
 			for _, owner := range w.ownersIn(w.old.view.View(), p) {
 				if !owner.MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
-					w.t.Errorf("%v is dropped with %v, and %v has %v", e.Ref, e.Object.Vector, owner.id, owner.MustGet(e.Ref).Vector)
+					w.t.Errorf("%v is dropped with %v, and %v has %v",
+						e.Ref, e.Object.Vector, owner.id, owner.MustGet(e.Ref).Vector)
 				}
 			}
 		}

@@ -65,6 +65,7 @@ func (s *ReplicaServer) HandleCompare(ctx context.Context, req CompareRequest) (
 	if err := req.checkLimits(); err != nil {
 		return nil, err
 	}
+
 	listable := MaxListedBytes
 	replies := make([]Comparison, len(req.Roots))
 	for i := range req.Roots {
@@ -73,6 +74,7 @@ func (s *ReplicaServer) HandleCompare(ctx context.Context, req CompareRequest) (
 			return nil, err
 		}
 	}
+
 	return replies, nil
 }
 
@@ -82,8 +84,10 @@ func (req *CompareRequest) checkLimits() error {
 	case len(req.Roots) > MaxRoots:
 		return fmt.Errorf("%w: %d roots; the limit is %d", ErrTooLarge, len(req.Roots), MaxRoots)
 	case sketches > MaxSketches || sketches > 0 && sketches != len(req.Roots):
-		return fmt.Errorf("%w: %d sketches for %d roots; must be none, or one per root and at most %d", ErrTooLarge, sketches, len(req.Roots), MaxSketches)
+		return fmt.Errorf("%w: %d sketches for %d roots; must be none, or one per root and at most %d",
+			ErrTooLarge, sketches, len(req.Roots), MaxSketches)
 	}
+
 	return nil
 }
 
@@ -96,14 +100,17 @@ func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int,
 	if err != nil {
 		return Comparison{}
 	}
+
 	owner := slices.Contains(pl.Owners, req.From)
 	if !s.opts.ComparisonTracker.Admits(req.From, remote.Partition, req.Inner && owner) {
 		return Comparison{Result: CompareBusy}
 	}
+
 	root, err := s.opts.Replica.Root(remote.Partition)
 	if err != nil {
 		return Comparison{}
 	}
+
 	c := Comparison{Result: CompareEqual}
 	if root != remote.Root {
 		if c, err = s.describeDifference(ctx, req, i, listable); err != nil {
@@ -113,20 +120,25 @@ func (s *ReplicaServer) compare(ctx context.Context, req *CompareRequest, i int,
 	if owner {
 		s.opts.ComparisonTracker.RecordComparison(req.From, remote.Partition, c.Result == CompareEqual)
 	}
+
 	return c
 }
 
 // describeDifference builds the reply for a root that differs.
-func (s *ReplicaServer) describeDifference(ctx context.Context, req *CompareRequest, i int, listable *int) (c Comparison, err error) {
+func (s *ReplicaServer) describeDifference(
+	ctx context.Context, req *CompareRequest, i int, listable *int,
+) (c Comparison, err error) {
 	c.Result = CompareDiffers
 	if !req.Inner {
 		return c, nil
 	}
+
 	partition := req.Roots[i].Partition
 	tree, err := readTree(s.opts.Replica, partition)
 	if err != nil {
 		return c, err
 	}
+
 	if len(req.Sketches) > 0 {
 		local := tree.Sketch(req.Salt)
 		if leaves, decoded := local.Diff(&req.Sketches[i]); decoded {
@@ -140,6 +152,7 @@ func (s *ReplicaServer) describeDifference(ctx context.Context, req *CompareRequ
 			}
 		}
 	}
+
 	return Comparison{Result: CompareDiffers, Inner: tree.InnerDigests(req.Salt)}, nil
 }
 
@@ -176,16 +189,24 @@ func (s *ReplicaServer) HandleKeys(ctx context.Context, req KeysRequest) (KeysPa
 	if _, err := s.checkReadable(req.PartitionVersion); err != nil {
 		return KeysPage{}, err
 	}
+
 	tree, err := readTree(s.opts.Replica, req.Partition)
 	if err != nil {
 		return KeysPage{}, fmt.Errorf("antientropy: partition %d: %w", req.Partition, err)
 	}
+
 	leaves, err := tree.DiffLeaves(req.Salt, req.Inner, req.Leaves)
 	if err != nil {
 		return KeysPage{}, err
 	}
-	r := keyReader{store: s.opts.Replica, partition: req.Partition,
-		maxKeys: int(min(max(req.MaxKeys, 1), MaxKeysPage)), maxBytes: MaxKeysBytes}
+
+	r := keyReader{
+		store:     s.opts.Replica,
+		partition: req.Partition,
+		maxKeys:   int(min(max(req.MaxKeys, 1), MaxKeysPage)),
+		maxBytes:  MaxKeysBytes,
+	}
+
 	page, err := r.readLeaves(ctx, leaves, req.After)
 	if err != nil {
 		return KeysPage{}, err
@@ -202,25 +223,30 @@ func (s *ReplicaServer) HandleFetch(ctx context.Context, req FetchRequest) (Fetc
 	if _, err := s.checkReadable(req.PartitionVersion); err != nil {
 		return FetchPage{}, err
 	}
+
 	limit := int(min(max(req.MaxBytes, MinPageBytes), MaxPageBytes))
 	var page FetchPage
 	for _, ref := range req.Refs {
 		if ref.Partition != req.Partition {
 			return FetchPage{}, fmt.Errorf("%w: key of another partition", errBadReply)
 		}
+
 		o, err := s.opts.Replica.Get(ref)
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return FetchPage{}, fmt.Errorf("antientropy: partition %d: %w", ref.Partition, err)
 		}
+
 		limit -= sizeOf(ref, o)
 		if limit < 0 && len(page.Entries) > 0 {
 			break
 		}
+
 		page.Done++
 		if !o.Absent() {
 			page.Entries = append(page.Entries, object.Entry{Ref: ref, Object: o})
 		}
 	}
+
 	return page, nil
 }
 
@@ -240,6 +266,7 @@ func (s *ReplicaServer) HandlePush(ctx context.Context, req PushRequest) (uint32
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	_, changed, err := mergeEntries(s.opts.Replica, req.PlacementHash, req.Entries, false)
 	return uint32(changed), err
 }
@@ -248,6 +275,7 @@ func (req *PushRequest) checkLimits() error {
 	if len(req.Entries) > MaxRefs {
 		return fmt.Errorf("%w: %d objects", ErrTooLarge, len(req.Entries))
 	}
+
 	bytes := 0
 	for _, e := range req.Entries {
 		if bytes > MaxPageBytes {
@@ -258,18 +286,25 @@ func (req *PushRequest) checkLimits() error {
 		}
 		bytes += sizeOf(e.Ref, e.Object)
 	}
+
 	return nil
 }
 
 // mergeEntries merges objects from another node into the local replica, and waits until they are
-// durable. It returns the merged objects, and the number of keys that changed. If it returns an error,
-// some objects may have been merged. isTransfer is true if the objects belong to a partition that is
-// moving to this node, and so get no journal entries.
-func mergeEntries(r *replica.Replica, placementHash uint64, entries []object.Entry, isTransfer bool) (merged []object.Entry, changed int, err error) {
+// durable. It returns the merged objects, and the number of keys that changed. If it returns an
+// error, some objects may have been merged. isTransfer is true if the objects belong to a partition
+// that is moving to this node, and so get no journal entries.
+func mergeEntries(
+	r *replica.Replica, placementHash uint64, entries []object.Entry, isTransfer bool,
+) (merged []object.Entry, changed int, err error) {
 	writes := make([]replica.Write, len(entries))
 	for i, e := range entries {
-		writes[i] = replica.Write{Write: store.Write{Ref: e.Ref, Object: e.Object, Transferred: isTransfer}, PlacementHash: placementHash}
+		writes[i] = replica.Write{
+			Write:         store.Write{Ref: e.Ref, Object: e.Object, Transferred: isTransfer},
+			PlacementHash: placementHash,
+		}
 	}
+
 	r.Apply(writes)
 	merged = slices.Clone(entries)
 	for i := range writes {
@@ -282,6 +317,7 @@ func mergeEntries(r *replica.Replica, placementHash uint64, entries []object.Ent
 			changed++
 		}
 	}
+
 	return merged, changed, err
 }
 
@@ -307,7 +343,9 @@ type keyReader struct {
 func (r *keyReader) isFull() bool { return r.maxKeys <= 0 || r.maxBytes <= 0 }
 
 // readLeaves reads the given leaves, starting after a position, until the reader is full.
-func (r *keyReader) readLeaves(ctx context.Context, numbers []uint16, after KeyPosition) (leaves []LeafKeys, err error) {
+func (r *keyReader) readLeaves(
+	ctx context.Context, numbers []uint16, after KeyPosition,
+) (leaves []LeafKeys, err error) {
 	for _, leaf := range numbers {
 		switch {
 		case leaf < after.Leaf:
@@ -315,12 +353,14 @@ func (r *keyReader) readLeaves(ctx context.Context, numbers []uint16, after KeyP
 		case r.isFull():
 			return leaves, nil
 		}
+
 		keys, err := r.read(ctx, leaf, after)
 		if err != nil {
 			return nil, err
 		}
 		leaves = append(leaves, LeafKeys{Leaf: leaf, Keys: keys})
 	}
+
 	return leaves, nil
 }
 
@@ -330,6 +370,7 @@ func (r *keyReader) read(ctx context.Context, leaf uint16, after KeyPosition) ([
 	if leaf == after.Leaf {
 		from = after.Ref
 	}
+
 	var keys []object.Digest
 	for k, err := range r.store.KeyDigests(r.partition, leaf, from) {
 		if err == nil {
@@ -338,6 +379,7 @@ func (r *keyReader) read(ctx context.Context, leaf uint16, after KeyPosition) ([
 		if err != nil {
 			return nil, fmt.Errorf("antientropy: partition %d, leaf %d: %w", r.partition, leaf, err)
 		}
+
 		keys = append(keys, k)
 		r.maxKeys--
 		r.maxBytes -= digestBytes(&k)
@@ -345,6 +387,7 @@ func (r *keyReader) read(ctx context.Context, leaf uint16, after KeyPosition) ([
 			break
 		}
 	}
+
 	return keys, nil
 }
 

@@ -39,6 +39,7 @@ func answering(t *testing.T) (*ReplicaServer, *exNode, *heard, ring.PartitionVer
 	c := newExCluster(t, clustertest.Options{Nodes: 4, Partitions: 8, Sync: true}, ExchangerOptions{})
 	n := c.owners(0)[0]
 	h := &heard{}
+
 	s, err := NewReplicaServer(ReplicaServerOptions{Replica: n.Replica, ComparisonTracker: h})
 	if err != nil {
 		t.Fatal(err)
@@ -62,23 +63,34 @@ func TestCompareDetectsDifferences(t *testing.T) {
 	root, _ := n.store.Root(0)
 	strange := claim
 	strange.PlacementHash++
+
 	notOwned := ring.PartitionVersion{}
 	for p := range uint32(8) {
 		if pl := n.View().Placement(int(p)); !slices.Contains(pl.Owners, n.id) {
 			notOwned = pl.PartitionVersion()
 		}
 	}
-	req := CompareRequest{From: other, Salt: 5, Inner: true, Roots: []PartitionRoot{
-		{claim, root}, {claim, merkle.Node{}}, {strange, root}, {ring.PartitionVersion{Partition: 1 << 31, PlacementHash: 1}, root}, {notOwned, merkle.Node{}}}}
+
+	req := CompareRequest{
+		From:  other,
+		Salt:  5,
+		Inner: true,
+		Roots: []PartitionRoot{
+			{claim, root}, {claim, merkle.Node{}}, {strange, root},
+			{ring.PartitionVersion{Partition: 1 << 31, PlacementHash: 1}, root}, {notOwned, merkle.Node{}}},
+	}
+
 	answers, err := s.HandleCompare(t.Context(), req)
 	var verdicts []CompareResult
 	for _, a := range answers {
 		verdicts = append(verdicts, a.Result)
 	}
+
 	want := []CompareResult{CompareEqual, CompareDiffers, CompareRejected, CompareRejected, CompareRejected}
 	if err != nil || !slices.Equal(verdicts, want) {
 		t.Fatalf("verdicts %v, %v; want %v", verdicts, err, want)
 	}
+
 	tree, _ := readTree(n.store, 0)
 	if answers[1].Inner != tree.InnerDigests(5) || answers[0].Inner != [merkle.Fanout]merkle.Digest{} {
 		t.Error("wrong inner digests")
@@ -86,26 +98,32 @@ func TestCompareDetectsDifferences(t *testing.T) {
 	if !slices.Equal(h.proofs, []bool{true, false}) {
 		t.Errorf("the tracker recorded %v", h.proofs)
 	}
+
 	req.Inner = false
 	answers, _ = s.HandleCompare(t.Context(), req)
 	if !reflect.DeepEqual(answers[1], Comparison{Result: CompareDiffers}) {
 		t.Errorf("inner digests that were not asked for: %+v", answers[1])
 	}
+
 	h.busy = true
 	answers, _ = s.HandleCompare(t.Context(), req)
 	if answers[0].Result != CompareBusy || answers[2].Result != CompareRejected {
 		t.Errorf("while busy: %v", answers)
 	}
+
 	// A non-owner gets a reply, but its request reserves nothing and proves nothing.
 	h.busy, h.begins, req.From, req.Inner = false, nil, nodeID(99), true
 	answers, _ = s.HandleCompare(t.Context(), req)
-	if answers[0].Result != CompareEqual || answers[1].Inner != tree.InnerDigests(5) || len(h.proofs) != 4 || slices.Contains(h.begins, true) {
+	if answers[0].Result != CompareEqual || answers[1].Inner != tree.InnerDigests(5) ||
+		len(h.proofs) != 4 || slices.Contains(h.begins, true) {
 		t.Errorf("a non-owner: %v, the tracker recorded %v, begins %v", answers[:2], h.proofs, h.begins)
 	}
+
 	req.Roots = make([]PartitionRoot, MaxRoots+1)
 	if _, err := s.HandleCompare(t.Context(), req); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many roots: %v", err)
 	}
+
 	n.store.Fail(store.ErrCorrupt, allCalls...)
 	req.Roots = []PartitionRoot{{claim, root}}
 	req.From = other
@@ -123,24 +141,35 @@ func TestExchangeRequiresCurrentPlacementHash(t *testing.T) {
 	steps := func(c ring.PartitionVersion) []error {
 		_, err1 := s.HandleKeys(t.Context(), KeysRequest{PartitionVersion: c})
 		_, err2 := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: c, Refs: []object.Ref{ref}})
-		_, err3 := s.HandlePush(t.Context(), PushRequest{PartitionVersion: c, Entries: []object.Entry{{Ref: ref, Object: o}}})
+		_, err3 := s.HandlePush(t.Context(), PushRequest{
+			PartitionVersion: c,
+			Entries:          []object.Entry{{Ref: ref, Object: o}},
+		})
 		return []error{err1, err2, err3}
 	}
-	for _, c := range []ring.PartitionVersion{{PlacementHash: claim.PlacementHash + 1}, {Partition: 1 << 31, PlacementHash: 1}, {}} {
+
+	for _, c := range []ring.PartitionVersion{
+		{PlacementHash: claim.PlacementHash + 1},
+		{Partition: 1 << 31, PlacementHash: 1},
+		{},
+	} {
 		for i, err := range steps(c) {
 			if !errors.Is(err, replica.ErrStaleRing) {
 				t.Errorf("step %d under %v: %v", i+1, c, err)
 			}
 		}
 	}
+
 	if len(n.all()) != 0 {
 		t.Fatal("a refused step had an effect")
 	}
+
 	for i, err := range steps(claim) {
 		if err != nil {
 			t.Errorf("step %d: %v", i+1, err)
 		}
 	}
+
 	if len(n.all()) != 1 {
 		t.Errorf("%d objects", len(n.all()))
 	}
@@ -155,18 +184,28 @@ func TestKeyPagesAreBounded(t *testing.T) {
 		n.store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 10))
 		keys[ref] = true
 	}
+
 	empty, _ := merkle.Build(make([]merkle.Node, merkle.Leaves))
 	const all = 1<<32 - 1
 	for _, size := range []uint32{0, 1, 7, 1000, MaxKeysPage, all} {
 		if size <= 1 && testing.Short() {
 			continue
 		}
+
 		bound := int(min(max(size, 1), MaxKeysPage))
 		inner := uint32(all)
 		if bound < 100 {
 			inner = 1 << 5
 		}
-		req := KeysRequest{PartitionVersion: claim, Salt: 3, Inner: inner, Leaves: empty.LeafDigests(3, inner), MaxKeys: size}
+
+		req := KeysRequest{
+			PartitionVersion: claim,
+			Salt:             3,
+			Inner:            inner,
+			Leaves:           empty.LeafDigests(3, inner),
+			MaxKeys:          size,
+		}
+
 		got := 0
 		for more := true; more; {
 			before := n.store.Count(store.CallDigest)
@@ -174,34 +213,41 @@ func TestKeyPagesAreBounded(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if read := n.store.Count(store.CallDigest) - before; read > MaxKeysPage {
 				t.Errorf("%d digests were read for one page", read)
 			}
+
 			l, err := req.list(&page)
 			if err != nil || len(l.keys) > bound {
 				t.Fatalf("page of %d keys, at most %d asked for: %v", len(l.keys), bound, err)
 			}
+
 			for _, k := range l.keys {
 				if !keys[k.Ref] || exLeaf(k.Ref) != k.leaf {
 					t.Fatalf("key %v in leaf %d", k.Ref, k.leaf)
 				}
 			}
+
 			got += len(l.keys)
 			if l.more {
 				req.After = l.keys[len(l.keys)-1].position()
 			}
 			more = l.more
 		}
+
 		want := 0
 		for ref := range keys {
 			if inner>>(exLeaf(ref)/merkle.Fanout)&1 != 0 {
 				want++
 			}
 		}
+
 		if got != want || want == 0 {
 			t.Errorf("pages of %d have %d keys, want %d", bound, got, want)
 		}
 	}
+
 	req := KeysRequest{PartitionVersion: claim, Inner: 1, Leaves: make([]merkle.Digest, 5)}
 	if _, err := s.HandleKeys(t.Context(), req); !errors.Is(err, merkle.ErrShape) {
 		t.Errorf("digests missing: %v", err)
@@ -216,15 +262,23 @@ func TestPagesOfKeysAreBoundedInBytes(t *testing.T) {
 		ref := object.Ref{Partition: 0, Bucket: "b", Key: fmt.Sprintf("%s%d", long, i)}
 		n.store.MustMerge(ref, exPut(t, object.Object{}, 1, 1, 1))
 	}
+
 	empty, _ := merkle.Build(make([]merkle.Node, merkle.Leaves))
 	const all = 1<<32 - 1
-	page, err := s.HandleKeys(t.Context(), KeysRequest{PartitionVersion: claim, Inner: all, Leaves: empty.LeafDigests(0, all), MaxKeys: MaxKeysPage})
+	page, err := s.HandleKeys(t.Context(), KeysRequest{
+		PartitionVersion: claim,
+		Inner:            all,
+		Leaves:           empty.LeafDigests(0, all),
+		MaxKeys:          MaxKeysPage,
+	})
+
 	bytes := 0
 	for _, l := range page.Leaves {
 		for i := range l.Keys {
 			bytes += digestBytes(&l.Keys[i])
 		}
 	}
+
 	if err != nil || !page.More || bytes < MaxKeysBytes || bytes > MaxKeysBytes+2000 {
 		t.Errorf("page of %d bytes, more %v: %v", bytes, page.More, err)
 	}
@@ -239,28 +293,36 @@ func TestFetchIsBoundedAndInOrder(t *testing.T) {
 			n.store.MustMerge(refs[i], exPut(t, object.Object{}, 1, 1, 1500))
 		}
 	}
+
 	got, fetches := 0, 0
 	for rest := refs; len(rest) > 0; fetches++ {
 		page, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: rest, MaxBytes: 1})
 		if err != nil || page.Done == 0 || len(page.Entries) > 2 {
 			t.Fatalf("%d objects, %d done: %v", len(page.Entries), page.Done, err)
 		}
+
 		for _, e := range page.Entries {
 			if e.Object.Absent() || !slices.Contains(rest[:page.Done], e.Ref) {
 				t.Fatalf("answered %v", e.Ref)
 			}
 		}
+
 		got += len(page.Entries)
 		rest = rest[page.Done:]
 	}
+
 	if got != 9 || fetches < 4 {
 		t.Errorf("%d objects in %d pages", got, fetches)
 	}
+
 	_, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: make([]object.Ref, MaxRefs+1)})
 	if !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
-	if _, err := s.HandleFetch(t.Context(), FetchRequest{PartitionVersion: claim, Refs: []object.Ref{refIn(1, 0)}}); !errors.Is(err, errBadReply) {
+	if _, err := s.HandleFetch(t.Context(), FetchRequest{
+		PartitionVersion: claim,
+		Refs:             []object.Ref{refIn(1, 0)},
+	}); !errors.Is(err, errBadReply) {
 		t.Errorf("another partition: %v", err)
 	}
 }
@@ -272,19 +334,23 @@ func TestPushWaitsForTheDisk(t *testing.T) {
 	var waited int
 	var syncErr error
 	n.store.Before(store.CallSync, func(object.Ref) error { waited++; return syncErr })
+
 	req := PushRequest{PartitionVersion: claim}
 	for i := range 4 {
 		req.Entries = append(req.Entries, object.Entry{Ref: refIn(0, i), Object: exPut(t, object.Object{}, 1, 1, 10)})
 	}
+
 	n.store.MustMerge(req.Entries[2].Ref, req.Entries[2].Object)
 	if news, err := s.HandlePush(t.Context(), req); err != nil || news != 3 || waited != 4 {
 		t.Fatalf("%d of 3 objects changed, %d of 4 writes awaited: %v", news, waited, err)
 	}
+
 	waited = 0
 	syncErr = errors.New("disk gone")
 	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, syncErr) {
 		t.Errorf("not durable: %v", err)
 	}
+
 	waited, syncErr = 0, nil
 	n.store.Before(store.CallWrite, func(ref object.Ref) error {
 		if ref == req.Entries[2].Ref {
@@ -292,9 +358,11 @@ func TestPushWaitsForTheDisk(t *testing.T) {
 		}
 		return nil
 	})
+
 	if _, err := s.HandlePush(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) || waited != 3 {
 		t.Errorf("refused in the middle: %v, %d of 3 waited for", err, waited)
 	}
+
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if _, err := s.HandlePush(ended, req); !errors.Is(err, context.Canceled) || waited != 3 {
@@ -319,7 +387,11 @@ func (l looked) Err() error {
 func TestPushMergesUnderRequestPlacementHash(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.x = &Exchanger{} // The test needs an exchanger to kick.
-	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
+	req := PushRequest{
+		PartitionVersion: claim,
+		Entries:          []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}},
+	}
+
 	_, err := s.HandlePush(looked{t.Context(), func() { n.setView(n.c.epoch()) }}, req)
 	if !errors.Is(err, replica.ErrStaleRing) || len(n.all()) != 0 {
 		t.Errorf("%v, %d objects merged", err, len(n.all()))
@@ -332,14 +404,22 @@ func TestPushIsBounded(t *testing.T) {
 	if !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
+
 	big := exPut(t, object.Object{}, 1, 1, MaxPageBytes+1)
 	entries := []object.Entry{{Ref: refIn(0, 0), Object: big}, {Ref: refIn(0, 1), Object: big}}
-	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: entries}); !errors.Is(err, ErrTooLarge) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{
+		PartitionVersion: claim,
+		Entries:          entries,
+	}); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too large: %v", err)
 	}
-	if _, err := s.HandlePush(t.Context(), PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(1, 0), Object: big}}}); !errors.Is(err, errBadReply) {
+	if _, err := s.HandlePush(t.Context(), PushRequest{
+		PartitionVersion: claim,
+		Entries:          []object.Entry{{Ref: refIn(1, 0), Object: big}},
+	}); !errors.Is(err, errBadReply) {
 		t.Errorf("another partition: %v", err)
 	}
+
 	if len(n.all()) != 0 {
 		t.Error("something was merged")
 	}
@@ -352,7 +432,11 @@ func TestPushIsBounded(t *testing.T) {
 func TestPushOfADroppedBucket(t *testing.T) {
 	s, n, _, claim := answering(t)
 	n.SetBuckets(bucket.Registry{bucket.Record{Name: "b"}.Drop([16]byte{1})})
-	req := PushRequest{PartitionVersion: claim, Entries: []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}}}
+	req := PushRequest{
+		PartitionVersion: claim,
+		Entries:          []object.Entry{{Ref: refIn(0, 1), Object: exPut(t, object.Object{}, 1, 1, 10)}},
+	}
+
 	if news, err := s.HandlePush(t.Context(), req); news != 0 || err != nil || len(n.all()) != 0 {
 		t.Errorf("%d changed, %v, %d objects merged", news, err, len(n.all()))
 	}

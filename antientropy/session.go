@@ -59,6 +59,7 @@ func (s *session) compare(ctx context.Context, req CompareRequest) ([]Comparison
 	if len(req.Roots) == 0 {
 		return nil, nil
 	}
+
 	replies, err := call(ctx, s, compareMethod, req)
 	if err == nil && len(replies) != len(req.Roots) {
 		err = fmt.Errorf("%w: %w: %d verdicts for %d roots", errPeer, errBadReply, len(replies), len(req.Roots))
@@ -77,14 +78,17 @@ func (s *session) equal(ctx context.Context, versions []ring.PartitionVersion) (
 				req.Roots = append(req.Roots, PartitionRoot{PartitionVersion: c, Root: root})
 			}
 		}
+
 		replies, err := s.compare(ctx, req)
 		if err != nil {
 			return nil, err
 		}
+
 		for i, a := range replies {
 			same[req.Roots[i].Partition] = a.Result == CompareEqual
 		}
 	}
+
 	return same, nil
 }
 
@@ -106,6 +110,7 @@ func (s *session) walkAll(ctx context.Context, version ring.PartitionVersion, sh
 	if err != nil {
 		return fmt.Errorf("antientropy: partition %d: %w", version.Partition, err)
 	}
+
 	req := KeysRequest{PartitionVersion: version, Salt: rand.Uint64(), Inner: allInner, MaxKeys: MaxKeysPage}
 	req.Leaves = tree.LeafDigests(req.Salt, req.Inner)
 	if err := s.yield(ctx, time.Since(began)); err != nil {
@@ -124,6 +129,7 @@ func (s *session) walk(ctx context.Context, req KeysRequest, ship shipFunc) erro
 		if err != nil {
 			return err
 		}
+
 		plan, err := s.plan(ctx, &req, &page)
 		if err != nil {
 			return err
@@ -133,6 +139,7 @@ func (s *session) walk(ctx context.Context, req KeysRequest, ship shipFunc) erro
 		}
 		req.After = plan.upTo
 	}
+
 	return nil
 }
 
@@ -142,6 +149,7 @@ func (s *session) plan(ctx context.Context, req *KeysRequest, page *KeysPage) (k
 	if err != nil {
 		return keyPlan{}, fmt.Errorf("%w: %w", errPeer, err)
 	}
+
 	began := time.Now()
 	local, err := req.listLocal(ctx, s.index, page)
 	if err != nil {
@@ -152,7 +160,9 @@ func (s *session) plan(ctx context.Context, req *KeysRequest, page *KeysPage) (k
 
 // fetchPage fetches the objects for a prefix of refs, and checks that the reply contains no others.
 // Objects that the peer no longer has are omitted.
-func (s *session) fetchPage(ctx context.Context, version ring.PartitionVersion, refs []object.Ref, maxBytes int) (FetchPage, error) {
+func (s *session) fetchPage(
+	ctx context.Context, version ring.PartitionVersion, refs []object.Ref, maxBytes int,
+) (FetchPage, error) {
 	req := FetchRequest{PartitionVersion: version, Refs: refs[:min(len(refs), MaxRefs)], MaxBytes: uint32(maxBytes)}
 	page, err := call(ctx, s, fetchMethod, req)
 	if err != nil {
@@ -164,7 +174,9 @@ func (s *session) fetchPage(ctx context.Context, version ring.PartitionVersion, 
 // merge merges fetched objects into the local replica and waits until they are durable. version
 // must be the partition version used for the fetch. It returns the merged objects and the number of
 // bytes received.
-func (s *session) merge(version ring.PartitionVersion, entries []object.Entry) (merged []object.Entry, bytes int, err error) {
+func (s *session) merge(
+	version ring.PartitionVersion, entries []object.Entry,
+) (merged []object.Entry, bytes int, err error) {
 	if merged, _, err = mergeEntries(s.replica, version.PlacementHash, entries, s.isTransfer); err != nil {
 		return nil, 0, err
 	}
@@ -180,6 +192,7 @@ func (s *session) readPage(refs []object.Ref, maxBytes int) (page FetchPage, byt
 		if len(page.Entries) == MaxRefs || bytes >= maxBytes {
 			break
 		}
+
 		o, err := s.replica.Get(ref)
 		if err != nil {
 			return FetchPage{}, 0, err
@@ -190,12 +203,15 @@ func (s *session) readPage(refs []object.Ref, maxBytes int) (page FetchPage, byt
 		}
 		page.Done++
 	}
+
 	return page, bytes, nil
 }
 
 // send pushes objects to the peer, which merges them durably. It returns how many changed the
 // peer's replica.
-func (s *session) send(ctx context.Context, version ring.PartitionVersion, entries []object.Entry) (changed int, err error) {
+func (s *session) send(
+	ctx context.Context, version ring.PartitionVersion, entries []object.Entry,
+) (changed int, err error) {
 	n, err := call(ctx, s, pushMethod, PushRequest{PartitionVersion: version, Entries: entries})
 	return int(n), err
 }
@@ -205,7 +221,8 @@ var errBadReply = errors.New("malformed message")
 
 // Compare orders positions by leaf, bucket, key.
 func (p KeyPosition) Compare(o KeyPosition) int {
-	return cmp.Or(cmp.Compare(p.Leaf, o.Leaf), cmp.Compare(p.Ref.Bucket, o.Ref.Bucket), cmp.Compare(p.Ref.Key, o.Ref.Key))
+	return cmp.Or(cmp.Compare(p.Leaf, o.Leaf),
+		cmp.Compare(p.Ref.Bucket, o.Ref.Bucket), cmp.Compare(p.Ref.Key, o.Ref.Key))
 }
 
 // listedKey is a key with its leaf.
@@ -246,6 +263,7 @@ func planKeys(local, remote listing) keyPlan {
 			p.more, p.upTo = true, end
 		}
 	}
+
 	a, b := local.keys, remote.keys
 	for len(a) > 0 || len(b) > 0 {
 		order := nextKey(a, b)
@@ -256,6 +274,7 @@ func planKeys(local, remote listing) keyPlan {
 		if p.more && first[0].position().Compare(p.upTo) > 0 {
 			break
 		}
+
 		switch order {
 		case -1:
 			p.push = append(p.push, a[0].Ref)
@@ -268,6 +287,7 @@ func planKeys(local, remote listing) keyPlan {
 			a, b = a[1:], b[1:]
 		}
 	}
+
 	return p
 }
 
@@ -310,6 +330,7 @@ func (req *KeysRequest) list(page *KeysPage) (listing, error) {
 		if i > 0 && leaf.Leaf <= page.Leaves[i-1].Leaf || !req.includesLeaf(leaf.Leaf) {
 			return listing{}, fmt.Errorf("%w: leaf %d", errBadReply, leaf.Leaf)
 		}
+
 		for _, k := range leaf.Keys {
 			key := listedKey{leaf.Leaf, k}
 			if k.Ref.Partition != req.Partition || k.Hash == 0 || key.position().Compare(last) <= 0 {
@@ -319,6 +340,7 @@ func (req *KeysRequest) list(page *KeysPage) (listing, error) {
 			l.keys = append(l.keys, key)
 		}
 	}
+
 	if len(l.keys) > MaxKeysPage || l.more && len(l.keys) == 0 {
 		return listing{}, fmt.Errorf("%w: page of %d keys", errBadReply, len(l.keys))
 	}
@@ -338,14 +360,17 @@ func (req *KeysRequest) listLocal(ctx context.Context, store indexReader, page *
 		if err != nil {
 			return listing{}, err
 		}
+
 		for _, k := range keys {
 			l.keys = append(l.keys, listedKey{leaf.Leaf, k})
 		}
+
 		l.more = r.isFull()
 		if l.more {
 			break
 		}
 	}
+
 	return l, nil
 }
 
@@ -354,6 +379,7 @@ func (req *FetchRequest) check(page *FetchPage) error {
 	if page.Done == 0 || int64(page.Done) > int64(len(req.Refs)) {
 		return fmt.Errorf("%w: %w: %d of %d keys", errPeer, errBadReply, page.Done, len(req.Refs))
 	}
+
 	requested := req.Refs[:page.Done]
 	for _, entry := range page.Entries {
 		for len(requested) > 0 && requested[0] != entry.Ref {
@@ -364,5 +390,6 @@ func (req *FetchRequest) check(page *FetchPage) error {
 		}
 		requested = requested[1:]
 	}
+
 	return nil
 }

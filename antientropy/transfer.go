@@ -50,7 +50,12 @@ type round struct {
 func newRound(f *Bootstrapper, p *plan) *round {
 	c := &round{f: f, unreachable: map[ring.NodeID]bool{}}
 	for _, n := range p.ready() {
-		part := &part{PartitionVersion: ring.PartitionVersion{Partition: n, PlacementHash: p.hashes[n]}, confirmed: p.confirmed[n], partitionProgress: f.tracker.get(n)}
+		part := &part{
+			PartitionVersion:  ring.PartitionVersion{Partition: n, PlacementHash: p.hashes[n]},
+			confirmed:         p.confirmed[n],
+			partitionProgress: f.tracker.get(n),
+		}
+
 		part.setPlacement(part.PlacementHash)
 		if len(part.confirmed) == 0 { // The partition has no owner, and there is no other member.
 			c.copied = append(c.copied, part.PartitionVersion)
@@ -58,6 +63,7 @@ func newRound(f *Bootstrapper, p *plan) *round {
 		}
 		c.parts = append(c.parts, part)
 	}
+
 	c.queue = newQueue(c.parts)
 	return c
 }
@@ -72,18 +78,22 @@ func (c *round) fetchSizes(ctx context.Context) {
 				unsized = append(unsized, p)
 			}
 		}
+
 		if len(unsized) == 0 {
 			continue
 		}
+
 		req := SizesRequest{Partitions: make([]uint32, len(unsized))}
 		for i, p := range unsized {
 			req.Partitions[i] = p.Partition
 		}
+
 		reply, err := call(ctx, c.session(source), SizesMethod, req)
 		if err != nil || len(reply.Bytes) != len(unsized) {
 			c.f.opts.Logger.Debug("failed to fetch partition sizes", "owner", source, "err", err)
 			continue
 		}
+
 		for i, p := range unsized {
 			p.size.Store(int64(min(reply.Bytes[i], 1<<62)))
 			p.hasSize.Store(true)
@@ -99,6 +109,7 @@ func (c *round) run(ctx context.Context) (more bool) {
 	for range min(c.f.opts.Streams, len(c.parts)) {
 		streams.Go(func() { c.work(ctx) })
 	}
+
 	streams.Wait()
 	c.publishInSync(ctx, true)
 	return c.more
@@ -131,6 +142,7 @@ func (c *round) take() (group, bool) {
 	shouldStop := c.shouldStop()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if shouldStop {
 		c.more = true
 		return group{}, false
@@ -148,9 +160,11 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 			c.abandon(p, err)
 		}
 	}
+
 	if err := c.stream(ctx, g); err != nil {
 		c.handleFailure(ctx, g.source, g.parts, err)
 	}
+
 	for _, owner := range g.owners() {
 		if c.shouldStop() {
 			c.requestNextRound()
@@ -160,6 +174,7 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 			c.handleFailure(ctx, owner, nil, err)
 		}
 	}
+
 	for _, p := range g.parts {
 		// If an owner is down, it is unknown which of the copied versions it lacks.
 		owners := c.f.opts.Replica.View().Placement(int(p.Partition)).Owners
@@ -169,8 +184,10 @@ func (c *round) copyGroup(ctx context.Context, g group) {
 			}
 		}
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, p := range g.parts {
 		if p.complete() {
 			c.copied = append(c.copied, p.PartitionVersion)
@@ -184,10 +201,12 @@ func (c *round) begin(p *part) error {
 	if p.started {
 		return nil
 	}
+
 	held, err := c.f.opts.Replica.HasPartition(p.Partition)
 	if err != nil {
 		return err
 	}
+
 	if held {
 		localBytes, err := c.f.opts.Replica.PartitionBytes(p.Partition)
 		if err != nil {
@@ -196,6 +215,7 @@ func (c *round) begin(p *part) error {
 		p.received.Store(localBytes)
 		p.streamed = !p.hasSize.Load() || localBytes*streamThreshold >= p.size.Load()
 	}
+
 	p.started = true
 	return nil
 }
@@ -222,14 +242,18 @@ func (c *round) handleFailure(ctx context.Context, owner ring.NodeID, parts []*p
 			c.abandon(p, err)
 		}
 	}
+
 	if !errors.Is(err, errPeer) || ctx.Err() != nil {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.unreachable[owner] {
 		c.f.opts.Logger.Info("partition transfer was interrupted and will resume later", "owner", owner, "err", err)
 	}
+
 	c.unreachable[owner] = true
 	c.queue.removeSource(owner)
 	if len(c.errs) < maxErrors {
@@ -253,6 +277,7 @@ func (c *round) publishInSync(ctx context.Context, last bool) {
 		return // Another stream is already publishing.
 	}
 	defer c.publishMu.Unlock()
+
 	wait := publishInterval - time.Since(c.f.markedAt)
 	c.mu.Lock()
 	bootstrapped := c.copied
@@ -260,12 +285,14 @@ func (c *round) publishInSync(ctx context.Context, last bool) {
 		c.copied = nil
 	}
 	c.mu.Unlock()
+
 	if len(bootstrapped) == 0 || wait > 0 && !last {
 		return
 	}
 	if wait > 0 && sleep.For(ctx, wait) != nil {
 		return
 	}
+
 	c.f.markedAt = time.Now()
 	if err := c.f.markInSync(bootstrapped); err != nil {
 		c.mu.Lock()
@@ -277,15 +304,19 @@ func (c *round) publishInSync(ctx context.Context, last bool) {
 // session returns a session with an owner.
 func (c *round) session(owner ring.NodeID) *session {
 	return &session{
-		replica: c.f.opts.Replica, index: c.f.opts.Replica,
-		peers: c.f.opts.Peers, peer: owner, timeout: c.f.opts.CallTimeout,
-		yield: c.pauseAfterWork,
+		replica: c.f.opts.Replica,
+		index:   c.f.opts.Replica,
+		peers:   c.f.opts.Peers,
+		peer:    owner,
+		timeout: c.f.opts.CallTimeout,
+		yield:   c.pauseAfterWork,
 	}
 }
 
 // throttle throttles a stream after a page, for both the bytes received and the time worked.
 func (c *round) throttle(ctx context.Context, bytes int, worked time.Duration) error {
-	if err := c.f.limiter.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) { // If transfers are paused, shouldStop ends the round.
+	// If transfers are paused, shouldStop ends the round.
+	if err := c.f.limiter.Wait(ctx, bytes); err != nil && !errors.Is(err, throttle.ErrPaused) {
 		return err
 	}
 	return c.pauseAfterWork(ctx, worked)
@@ -343,6 +374,7 @@ func (g group) owners() []ring.NodeID {
 			}
 		}
 	}
+
 	return owners
 }
 
@@ -366,9 +398,11 @@ func newQueue(parts []*part) *queue {
 		})
 		q.waiting[source] = append(q.waiting[source], p)
 	}
+
 	for id := range q.waiting {
 		q.sources = append(q.sources, id)
 	}
+
 	slices.SortFunc(q.sources, ring.NodeID.Compare)
 	return q
 }
@@ -382,9 +416,11 @@ func (q *queue) take(bytes int64) (g group, ok bool) {
 			g.source, ok = id, true
 		}
 	}
+
 	if !ok {
 		return group{}, false
 	}
+
 	waiting := q.waiting[g.source]
 	n := 1
 	for sum := waiting[0].size.Load(); n < min(len(waiting), maxGroup); n++ {
@@ -393,6 +429,7 @@ func (q *queue) take(bytes int64) (g group, ok bool) {
 			break
 		}
 	}
+
 	g.parts = waiting[:n]
 	q.waiting[g.source] = waiting[n:]
 	q.busy[g.source]++

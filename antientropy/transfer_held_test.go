@@ -21,23 +21,29 @@ func TestPausedTransferResumes(t *testing.T) {
 		f := w.bootstrapper(func(o *BootstrapperOptions) { o.RateLimit = limit })
 		stop := w.run(f)
 		time.Sleep(time.Duration(float64(sum) / 100_000 / 2 * float64(time.Second)))
+
 		hold := time.Hour
 		limit.Change(0, time.Now().Add(hold))
 		time.Sleep(5 * time.Second) // Let in-flight pages finish.
 		pending := w.pending()
+
 		calls := w.seen.calls["pull"]
 		if pending == 0 || calls == 0 {
 			t.Fatalf("vacuous test: %d partitions are pending after %d pages", pending, calls)
 		}
+
 		time.Sleep(hold - 10*time.Second)
 		if w.pending() != pending || w.seen.calls["pull"] != calls {
-			t.Errorf("%d partitions are pending after %d pages, which were %d and %d when it was held", w.pending(), w.seen.calls["pull"], pending, calls)
+			t.Errorf("%d partitions are pending after %d pages, which were %d and %d when it was held",
+				w.pending(), w.seen.calls["pull"], pending, calls)
 		}
+
 		w.await(time.Minute)
 		stop()
 		if pages := w.seen.calls["pull"]; pages > 2*calls+pending {
 			t.Errorf("the transfer restarted: %d pages in total, %d of them before the pause", pages, calls)
 		}
+
 		for _, p := range parts {
 			if lacks := w.lacks(uint32(p)); len(lacks) > 0 {
 				t.Errorf("the newcomer lacks %d keys of partition %d, %v the first", len(lacks), p, lacks[0])
@@ -56,6 +62,7 @@ func TestNoTransferStartsWhilePaused(t *testing.T) {
 		if len(w.seen.calls) > 0 {
 			t.Errorf("calls: %v", w.seen.calls)
 		}
+
 		limit.Reset()
 		w.await(time.Minute)
 		stop()
@@ -71,28 +78,40 @@ func TestPausedOwnerSendsOneObjectPerPage(t *testing.T) {
 			ref := w.stores[0].add(t, string(rune('a'+i)), 300, version.Dot{Actor: 1, Seq: i + 1})
 			byPartition[ref.Partition]++
 		}
+
 		tried := false
 		for p, n := range byPartition {
 			pl := w.views[0].View().Placement(int(p))
 			if n < 2 || !slices.Contains(pl.Owners, w.IDs[0]) {
 				continue
 			}
+
 			tried = true
 			for _, pressure := range []float64{0, 1} {
 				limit := NewLimit(1 << 30)
 				limit.Change(0, time.Now().Add(time.Hour))
-				s, err := NewServer(ServerOptions{Replica: w.views[0].Replica,
-					Pressure: func() float64 { return pressure }, RateLimit: limit})
+				s, err := NewServer(ServerOptions{
+					Replica:   w.views[0].Replica,
+					Pressure:  func() float64 { return pressure },
+					RateLimit: limit,
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				start := time.Now()
-				page, err := s.HandlePull(t.Context(), PullRequest{Partitions: []ring.PartitionVersion{pl.PartitionVersion()}, MaxBytes: MaxPageBytes})
+				page, err := s.HandlePull(t.Context(), PullRequest{
+					Partitions: []ring.PartitionVersion{pl.PartitionVersion()},
+					MaxBytes:   MaxPageBytes,
+				})
+
 				if took := time.Since(start); err != nil || len(page.Entries) != 1 || took != maxSendWait {
-					t.Errorf("pressure %v: %d objects after %v, %v; want one after %v", pressure, len(page.Entries), took, err, maxSendWait)
+					t.Errorf("pressure %v: %d objects after %v, %v; want one after %v",
+						pressure, len(page.Entries), took, err, maxSendWait)
 				}
 			}
 		}
+
 		if !tried {
 			t.Fatal("no partition has two keys at the owner")
 		}
@@ -108,8 +127,10 @@ func TestOldReplicasStayWhilePaused(t *testing.T) {
 		limit.Change(0, time.Now().Add(time.Minute+time.Second))
 		w.run(time.Minute)
 		if n := len(w.left()); n != all || w.kept(waitHeld) != all || w.seen.calls["keys"] > 0 {
-			t.Errorf("%d of %d copies are left, of which %d are held, after %d comparisons", n, all, w.kept(waitHeld), w.seen.calls["keys"])
+			t.Errorf("%d of %d copies are left, of which %d are held, after %d comparisons",
+				n, all, w.kept(waitHeld), w.seen.calls["keys"])
 		}
+
 		w.run(time.Minute)
 		if parts := w.left(); len(parts) > 0 {
 			t.Errorf("copies of %v are left", parts)

@@ -18,19 +18,27 @@ func TestQueueBalancesSources(t *testing.T) {
 	a, b, c := nodeID(1), nodeID(2), nodeID(3)
 	var parts []*part
 	for n := range uint32(30) {
-		p := &part{PartitionVersion: ring.PartitionVersion{Partition: n}, confirmed: []ring.NodeID{a, b, c}, partitionProgress: &partitionProgress{}}
+		p := &part{
+			PartitionVersion:  ring.PartitionVersion{Partition: n},
+			confirmed:         []ring.NodeID{a, b, c},
+			partitionProgress: &partitionProgress{},
+		}
+
 		if n%3 == 0 {
 			p.confirmed = []ring.NodeID{c, b}
 		}
+
 		p.size.Store(int64(10 * (n%2 + 1)))
 		parts = append(parts, p)
 	}
+
 	q := newQueue(parts)
 	for _, id := range q.sources {
 		if n := len(q.waiting[id]); n != 10 {
 			t.Errorf("%d of 30 partitions are to come from %v", n, id)
 		}
 	}
+
 	sources := map[ring.NodeID]int{}
 	taken := map[uint32]bool{}
 	var groups []group
@@ -39,6 +47,7 @@ func TestQueueBalancesSources(t *testing.T) {
 		if !ok {
 			t.Fatal("nothing to take")
 		}
+
 		sources[g.source]++
 		groups = append(groups, g)
 		sum := int64(0)
@@ -49,18 +58,22 @@ func TestQueueBalancesSources(t *testing.T) {
 			}
 			taken[p.Partition] = true
 		}
+
 		if sum > 35 {
 			t.Errorf("a group of %d bytes", sum)
 		}
 	}
+
 	if sources[a] != 2 || sources[b] != 2 || sources[c] != 2 {
 		t.Errorf("six streams from %v", sources)
 	}
+
 	for _, g := range groups {
 		if g.source != b {
 			q.release(g)
 		}
 	}
+
 	q.removeSource(a)
 	for range 3 {
 		if g, _ := q.take(1); g.source != c || len(g.parts) != 1 { // however large it is
@@ -68,6 +81,7 @@ func TestQueueBalancesSources(t *testing.T) {
 		}
 		q.busy[c]--
 	}
+
 	q.removeSource(b)
 	if len(q.waiting[b]) != 0 {
 		t.Error("b was not marked as failed")
@@ -94,13 +108,15 @@ func TestTransferPause(t *testing.T) {
 		want     time.Duration
 	}{
 		{0, procs, 0}, {-1, procs, 0},
-		{0.5, procs, 7333 * time.Microsecond}, {0.5, 2 * procs, 15667 * time.Microsecond}, // Pause for 88% and 94% of the time.
+		// Pause for 88% and 94% of the time.
+		{0.5, procs, 7333 * time.Microsecond}, {0.5, 2 * procs, 15667 * time.Microsecond},
 		{1, procs, 40667 * time.Microsecond},
 	} {
 		if got := transferPause(time.Millisecond, c.pressure, c.streams); got.Round(time.Microsecond) != c.want {
 			t.Errorf("pressure %v, %d streams: pause of %v, want %v", c.pressure, c.streams, got, c.want)
 		}
 	}
+
 	if got := streamShare(1, 1); got != 1 {
 		t.Errorf("one stream may work %v of the time", got)
 	}
@@ -120,6 +136,7 @@ func TestBootstrapperOptions(t *testing.T) {
 			t.Errorf("%s: no error", name)
 		}
 	}
+
 	if _, err := NewServer(ServerOptions{}); err == nil {
 		t.Error("an empty server: no error")
 	}
@@ -128,20 +145,29 @@ func TestBootstrapperOptions(t *testing.T) {
 func TestSizes(t *testing.T) {
 	w := newWorld(t, 4)
 	ref := w.stores[0].add(t, "k", 1000, version.Dot{Actor: 1, Seq: 1})
-	got, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: []uint32{ref.Partition, ref.Partition ^ 1, 1 << 30}})
-	if err != nil || len(got.Bytes) != 3 || got.Bytes[0] < 1000 || got.Bytes[0] > 2000 || got.Bytes[1] != 0 || got.Bytes[2] != 0 {
+	got, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{
+		Partitions: []uint32{ref.Partition, ref.Partition ^ 1, 1 << 30},
+	})
+	if err != nil || len(got.Bytes) != 3 || got.Bytes[0] < 1000 ||
+		got.Bytes[0] > 2000 || got.Bytes[1] != 0 || got.Bytes[2] != 0 {
 		t.Errorf("%v, %v", got, err)
 	}
-	if _, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: make([]uint32, MaxSizes+1)}); !errors.Is(err, ErrTooLarge) {
+	if _, err := w.server(w.IDs[0]).HandleSizes(
+		t.Context(), SizesRequest{Partitions: make([]uint32, MaxSizes+1)},
+	); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("too many: %v", err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := w.server(w.IDs[0]).HandleSizes(ctx, SizesRequest{Partitions: []uint32{1}}); err == nil {
 		t.Error("no error after the end")
 	}
+
 	w.stores[0].Fail(store.ErrCorrupt, allCalls...)
-	if got, err := w.server(w.IDs[0]).HandleSizes(t.Context(), SizesRequest{Partitions: []uint32{ref.Partition}}); err != nil || got.Bytes[0] != 0 {
+	if got, err := w.server(w.IDs[0]).HandleSizes(
+		t.Context(), SizesRequest{Partitions: []uint32{ref.Partition}},
+	); err != nil || got.Bytes[0] != 0 {
 		t.Errorf("an unreadable partition: %v, %v", got, err)
 	}
 }

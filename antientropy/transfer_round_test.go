@@ -18,6 +18,7 @@ func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 		if half {
 			keys = 2 * MaxKeysPage
 		}
+
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, 4, func(t *testing.T, w *world) {
 				refs := w.crowd(uint32(w.current().PendingFor(w.self())[0]), keys)
@@ -26,11 +27,13 @@ func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 						w.newcomer().MustMerge(ref, w.owners(ref.Partition)[0].MustGet(ref))
 					}
 				}
+
 				w.settlesWithEverything()
 				f := w.bootstrapper(func(o *BootstrapperOptions) {
 					o.PageBytes = 32 << 10
 					o.RateLimit = NewLimit(32 << 10)
 				})
+
 				rounds := 0
 				for more := true; more; rounds++ {
 					start := time.Now()
@@ -43,9 +46,11 @@ func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 						t.Errorf("a round took %v", took)
 					}
 				}
+
 				if w.pending() > 0 || rounds < 2 {
 					t.Errorf("%d pending after %d rounds", w.pending(), rounds)
 				}
+
 				for ref, n := range w.seen.streamed {
 					if n+w.seen.fetched[ref] > 1 {
 						t.Fatalf("%v was sent %d times", ref, n+w.seen.fetched[ref])
@@ -64,6 +69,7 @@ func (w *world) crowd(p uint32, keys int) (refs []object.Ref) {
 		if ring.Partition("b", key, partitions) != int(p) {
 			continue
 		}
+
 		ref := object.Ref{Partition: p, Bucket: "b", Key: key}
 		o := written(w.t, 10, version.Dot{Actor: 1, Seq: uint64(k + 1)})
 		for _, r := range owners {
@@ -71,6 +77,7 @@ func (w *world) crowd(p uint32, keys int) (refs []object.Ref) {
 		}
 		refs = append(refs, ref)
 	}
+
 	return refs
 }
 
@@ -85,6 +92,7 @@ func TestPlacementChangeSkipsOnlyAffectedPartition(t *testing.T) {
 			if n := w.pending(); n != 1 || w.settled[p] {
 				t.Fatalf("%d partitions are pending, of which one refuses", n)
 			}
+
 			clear(w.settled)
 			for p := range uint32(partitions) {
 				if err := w.newcomer().DropPartition(p); err != nil {
@@ -108,6 +116,7 @@ func TestHangingOwnerIsSkipped(t *testing.T) {
 			calls++
 			return errLost
 		}
+
 		w.fill(1)
 		if calls < 1 || calls > 1+DefaultStreams { // plus one call for the sizes
 			t.Errorf("the hung owner was called %d times", calls)

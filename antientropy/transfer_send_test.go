@@ -25,14 +25,17 @@ func TestBusyOwnerThrottlesPages(t *testing.T) {
 		pressure := 0.0
 		s := sender(64<<20, func() float64 { return pressure })
 		began := time.Now()
+
 		for range 100 {
 			if err := s.delayPage(t.Context(), 64<<20); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if took := time.Since(began); took > 0 {
 			t.Errorf("an idle owner delayed pages by %v", took)
 		}
+
 		pressure = throttle.PressureThreshold
 		paid := 0
 		began = time.Now()
@@ -42,10 +45,12 @@ func TestBusyOwnerThrottlesPages(t *testing.T) {
 			}
 			paid += s.maxPageCost()
 		}
+
 		rate := float64(paid) / time.Since(began).Seconds()
 		if rate > 1.05*sendShare*(64<<20) || rate < 0.9*sendShare*(64<<20) {
 			t.Errorf("%.0f per second, want about %.0f", rate, sendShare*(64<<20))
 		}
+
 		idle := s.limiter.Rate()
 		pressure = 1
 		if s.limiter.Rate() > idle || s.limiter.Rate() < minSendShare*(64<<20) {
@@ -64,11 +69,14 @@ func TestWaitForAPageIsBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if took := time.Since(began); took > 3*maxSendWait {
 			t.Errorf("three pages waited for %v", took)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), maxSendWait/2)
 		defer cancel()
+
 		if err := s.delayPage(ctx, 1); err == nil {
 			t.Error("a canceled request was served")
 		}
@@ -87,6 +95,7 @@ func TestBusyRateMatchesTheSendLimiter(t *testing.T) {
 	s := sender(rate, func() float64 { return throttle.PressureThreshold })
 	seconds := float64(pageCost(objects*size, objects)) / s.limiter.Rate()
 	got := float64(BusyRate(rate, size))
+
 	want := objects * size / seconds
 	if got < want*0.99 || got > want*1.01 || got > rate/8 {
 		t.Errorf("%.0f bytes a second, want %.0f", got, want)
@@ -102,22 +111,32 @@ func TestPagesOfABusyOwnerAreSmall(t *testing.T) {
 			ref := w.stores[0].add(t, fmt.Sprint(i), 300, version.Dot{Actor: 1, Seq: uint64(i + 1)})
 			byPartition[ref.Partition]++
 		}
+
 		for p, n := range byPartition {
 			pl := w.views[0].View().Placement(int(p))
 			if n < 2 || !slices.Contains(pl.Owners, w.IDs[0]) {
 				continue
 			}
+
 			for pressure, want := range map[float64]int{0: n, 1: 1} {
-				s, err := NewServer(ServerOptions{Replica: w.views[0].Replica,
-					Pressure: func() float64 { return pressure }, RateLimit: NewLimit(64 << 10)})
+				s, err := NewServer(ServerOptions{
+					Replica:   w.views[0].Replica,
+					Pressure:  func() float64 { return pressure },
+					RateLimit: NewLimit(64 << 10),
+				})
 				if err != nil {
 					t.Fatal(err)
 				}
-				page, err := s.HandlePull(t.Context(), PullRequest{Partitions: []ring.PartitionVersion{pl.PartitionVersion()}, MaxBytes: MaxPageBytes})
+
+				page, err := s.HandlePull(t.Context(), PullRequest{
+					Partitions: []ring.PartitionVersion{pl.PartitionVersion()},
+					MaxBytes:   MaxPageBytes,
+				})
 				if err != nil || len(page.Entries) != want {
 					t.Errorf("pressure %v: %d objects of %d, %v; want %d", pressure, len(page.Entries), n, err, want)
 				}
 			}
+
 			return
 		}
 		t.Fatal("no partition has two keys at the owner")

@@ -22,8 +22,8 @@ const (
 type ServerOptions struct {
 	// Replica holds this node's data.
 	Replica *replica.Replica
-	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
-	// node counts as idle.
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
+	// the node counts as idle.
 	Pressure func() float64
 	// RateLimit throttles pages while clients are delayed. The node then slows down to an eighth
 	// of the limit, or a tenth if it is overloaded, and each object is charged a few KiB on top
@@ -44,9 +44,14 @@ func NewServer(o ServerOptions) (*Server, error) {
 	if o.Replica == nil {
 		return nil, errors.New("antientropy: Replica must be set")
 	}
+
 	setDefaultRateLimit(&o.RateLimit)
 	pressure := transferPressure(o.Pressure)
-	return &Server{opts: o, pressure: pressure, limiter: throttle.NewLimiter(sendClass, o.RateLimit.Rate, pressure)}, nil
+	return &Server{
+		opts:     o,
+		pressure: pressure,
+		limiter:  throttle.NewLimiter(sendClass, o.RateLimit.Rate, pressure),
+	}, nil
 }
 
 // HandleConfirm returns the requested partition versions that match this node's ring. It confirms a
@@ -56,10 +61,12 @@ func (s *Server) HandleConfirm(_ context.Context, versions []ring.PartitionVersi
 	var agreed []ring.PartitionVersion
 	for _, c := range versions {
 		pl, ok := s.placement(c.Partition)
-		if ok && pl.Hash == c.PlacementHash && (mayServe(pl, s.opts.Replica.Self()) || slices.Contains(pl.Pending, s.opts.Replica.Self())) {
+		if ok && pl.Hash == c.PlacementHash &&
+			(mayServe(pl, s.opts.Replica.Self()) || slices.Contains(pl.Pending, s.opts.Replica.Self())) {
 			agreed = append(agreed, c)
 		}
 	}
+
 	return agreed, nil
 }
 
@@ -83,6 +90,7 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 	maxCost := s.maxPageCost()
 	bytes := 0
 	after := req.After
+
 	for _, c := range req.Partitions {
 		pl, ok := s.placement(c.Partition)
 		if !ok || pl.Hash != c.PlacementHash || !mayServe(pl, s.opts.Replica.Self()) {
@@ -91,10 +99,12 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 			}
 			return PullPage{}, 0, fmt.Errorf("%w: partition %d", replica.ErrStaleRing, c.Partition)
 		}
+
 		for e, err := range s.opts.Replica.Scan(c.Partition, after) {
 			if err != nil {
 				return PullPage{}, 0, fmt.Errorf("antientropy: partition %d: %w", c.Partition, err)
 			}
+
 			size := e.Object.Size()
 			if n := len(page.Entries); n > 0 && (bytes+size > limit || pageCost(bytes+size, n+1) > maxCost) {
 				return page, pageCost(bytes, n), nil
@@ -102,15 +112,18 @@ func (s *Server) pull(ctx context.Context, req PullRequest) (page PullPage, cost
 			if page.Entries == nil { // Assume that the other objects have a similar size.
 				page.Entries = make([]object.Entry, 0, min(limit/size+1, MaxRefs))
 			}
+
 			bytes += size
 			page.Entries = append(page.Entries, e)
 		}
+
 		page.Done++
 		after = object.Ref{}
 		if bytes >= limit || ctx.Err() != nil {
 			break
 		}
 	}
+
 	return page, pageCost(bytes, len(page.Entries)), ctx.Err()
 }
 
@@ -120,6 +133,7 @@ func (s *Server) HandleSizes(ctx context.Context, req SizesRequest) (SizesReply,
 	if len(req.Partitions) > MaxSizes {
 		return SizesReply{}, fmt.Errorf("%w: the sizes of %d partitions", ErrTooLarge, len(req.Partitions))
 	}
+
 	reply := SizesReply{Bytes: make([]uint64, len(req.Partitions))}
 	for i, p := range req.Partitions {
 		if err := ctx.Err(); err != nil {
@@ -132,6 +146,7 @@ func (s *Server) HandleSizes(ctx context.Context, req SizesRequest) (SizesReply,
 			reply.Bytes[i] = uint64(bytes)
 		}
 	}
+
 	return reply, nil
 }
 

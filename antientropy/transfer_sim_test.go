@@ -50,16 +50,19 @@ func (s *sim) put(key int) {
 	ref := object.Ref{Partition: uint32(ring.Partition("b", name, partitions)), Bucket: "b", Key: name}
 	pl := s.w.views[s.intN(len(s.w.views))].View().Placement(int(ref.Partition))
 	coordinator := s.w.stores[s.w.index(pl.Owners[s.intN(len(pl.Owners))])]
+
 	o, ok := s.mint(coordinator, ref, pl.Hash)
 	if !ok {
 		return
 	}
+
 	acks := 1
 	var sends sync.WaitGroup
 	for _, id := range pl.AppendWriters(nil) {
 		if id == coordinator.id || s.intN(4) == 0 { // The message is lost.
 			continue
 		}
+
 		sends.Go(func() {
 			time.Sleep(s.short())
 			_, err := s.w.stores[s.w.index(id)].apply(ref, pl.Hash, o)
@@ -72,9 +75,11 @@ func (s *sim) put(key int) {
 			}
 		})
 	}
+
 	sends.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if acks >= simW+pl.ExtraAcks() {
 		s.acked = append(s.acked, object.Entry{Ref: ref, Object: o})
 	}
@@ -85,21 +90,25 @@ func (s *sim) put(key int) {
 func (s *sim) mint(r *member, ref object.Ref, stamp uint64) (object.Object, bool) {
 	s.minting.Lock()
 	defer s.minting.Unlock()
+
 	s.mu.Lock()
 	s.seq++
 	dot := version.Dot{Actor: version.Actor(r.id[0]) + 1, Seq: s.seq}
 	replaces := s.rng.IntN(3) > 0
 	s.mu.Unlock()
+
 	old := r.MustGet(ref)
 	var c version.Vector
 	if replaces || len(old.Siblings) > 3 {
 		c = old.Vector
 	}
+
 	o, err := old.Update(c, object.Sibling{Dot: dot, Value: make([]byte, 50)}, object.Limits{})
 	if err != nil {
 		s.w.t.Error(err)
 		return o, false
 	}
+
 	written, err := r.apply(ref, stamp, o)
 	return written.Object, err == nil
 }
@@ -126,8 +135,10 @@ func (s *sim) check(p int) {
 		defer s.w.mu.Unlock()
 		return id != s.w.self() || part == p || s.w.settled[part]
 	})
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.settled[p] = true
 	owners := view.Placement(p).Owners
 	for i, e := range s.acked {
@@ -135,16 +146,20 @@ func (s *sim) check(p int) {
 			continue
 		}
 		if i < s.before && !s.w.newcomer().MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
-			s.w.t.Errorf("partition %d is in sync without %v at %v, which was acknowledged earlier", p, e.Object.Vector, e.Ref)
+			s.w.t.Errorf("partition %d is in sync without %v at %v, which was acknowledged earlier",
+				p, e.Object.Vector, e.Ref)
 		}
+
 		lack := 0
 		for _, id := range owners {
 			if !s.w.stores[s.w.index(id)].MustGet(e.Ref).Vector.Descends(e.Object.Vector) {
 				lack++
 			}
 		}
+
 		if lack >= simR {
-			s.w.t.Errorf("partition %d: %d of %d owners lack %v at %v, which was acknowledged", p, lack, len(owners), e.Object.Vector, e.Ref)
+			s.w.t.Errorf("partition %d: %d of %d owners lack %v at %v, which was acknowledged",
+				p, lack, len(owners), e.Object.Vector, e.Ref)
 		}
 	}
 }
@@ -162,24 +177,31 @@ func TestNoWriteIsLostDuringBootstrap(t *testing.T) {
 				for _, v := range w.views {
 					v.set(old)
 				}
+
 				for key := range 200 {
 					s.put(key)
 				}
+
 				s.before = len(s.acked)
 				w.lag = s.short
 				w.Net.SetDelay(3 * time.Millisecond)
+
 				w.onSettle = func(parts []int) {
 					for _, p := range parts {
 						s.check(p)
 					}
 				}
+
 				s.simulate()
 				w.late.Wait()
 				for p := range s.settled {
 					s.check(p)
 				}
-				t.Logf("%d of %d acknowledged writes before, %d refused, %v", s.before, len(s.acked), s.refused, w.seen.calls)
-				if len(s.acked) < s.before*3/2 || s.before < 100 || s.refused == 0 || len(s.settled) < partitions/2 || w.seen.calls["fetch"] == 0 {
+
+				t.Logf("%d of %d acknowledged writes before, %d refused, %v",
+					s.before, len(s.acked), s.refused, w.seen.calls)
+				if len(s.acked) < s.before*3/2 || s.before < 100 || s.refused == 0 ||
+					len(s.settled) < partitions/2 || w.seen.calls["fetch"] == 0 {
 					t.Errorf("vacuous simulation: %d partitions are in sync", len(s.settled))
 				}
 			})
@@ -195,6 +217,7 @@ func (s *sim) simulate() {
 	for range 8 {
 		writers.Go(func() { s.write(end) })
 	}
+
 	w.spreadLate() // the nodes learn of the newcomer
 	slow := func(o *BootstrapperOptions) { o.RateLimit = NewLimit(20_000) }
 	stop := w.run(w.bootstrapper(slow))
@@ -218,6 +241,7 @@ func (s *sim) simulate() {
 			w.Reconnect(victim)
 		}
 	}
+
 	w.await(time.Minute) // while the writes continue
 	stop()
 	close(end)

@@ -23,6 +23,7 @@ func (c *round) stream(ctx context.Context, g group) error {
 			c.requestNextRound()
 			return nil
 		}
+
 		run := remaining[:runLength(remaining)]
 		page, err := c.page(ctx, g.source, run)
 		if errors.Is(err, replica.ErrStaleRing) { // The error refers to the first partition; see HandlePull.
@@ -30,23 +31,28 @@ func (c *round) stream(ctx context.Context, g group) error {
 			remaining = remaining[1:]
 			continue
 		}
+
 		if err != nil {
 			return err
 		}
+
 		began := time.Now()
 		bytes, err := c.merge(page, run)
 		if err != nil {
 			return err
 		}
+
 		advance(page, run)
 		remaining = remaining[page.Done:]
 		if len(remaining) > 0 && remaining[0].abandoned {
 			remaining = remaining[1:]
 		}
+
 		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -63,13 +69,20 @@ func runLength(parts []*part) int {
 
 // page requests one page. The owner sends nothing more until the next request.
 func (c *round) page(ctx context.Context, source ring.NodeID, run []*part) (page PullPage, err error) {
-	req := PullRequest{Partitions: make([]ring.PartitionVersion, len(run)), After: run[0].after, MaxBytes: uint32(pageBytes(c.f.limiter, int(c.f.opts.PageBytes)))}
+	req := PullRequest{
+		Partitions: make([]ring.PartitionVersion, len(run)),
+		After:      run[0].after,
+		MaxBytes:   uint32(pageBytes(c.f.limiter, int(c.f.opts.PageBytes))),
+	}
+
 	for i, p := range run {
 		req.Partitions[i] = p.PartitionVersion
 	}
+
 	page, err = call(ctx, c.session(source), pullMethod, req)
 	if err == nil && (int64(page.Done) > int64(len(run)) || page.Done == 0 && len(page.Entries) == 0) {
-		err = fmt.Errorf("%w: %w: page makes no progress (%d of %d partitions done)", errPeer, errBadReply, page.Done, len(run))
+		err = fmt.Errorf("%w: %w: page makes no progress (%d of %d partitions done)",
+			errPeer, errBadReply, page.Done, len(run))
 	}
 	return page, err
 }
@@ -83,10 +96,13 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 		for len(run) > 0 && run[0].Partition != e.Ref.Partition { // The entries and run are in the same order.
 			run = run[1:]
 		}
+
 		if len(run) == 0 {
-			err = fmt.Errorf("%w: %w: page contains an object of partition %d, which was not requested", errPeer, errBadReply, e.Ref.Partition)
+			err = fmt.Errorf("%w: %w: page contains an object of partition %d, which was not requested",
+				errPeer, errBadReply, e.Ref.Partition)
 			break
 		}
+
 		bytes += sizeOf(e.Ref, e.Object)
 		if !run[0].abandoned {
 			w := store.Write{Ref: e.Ref, Object: e.Object, Transferred: true}
@@ -94,6 +110,7 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 			parts = append(parts, run[0])
 		}
 	}
+
 	c.f.opts.Replica.Apply(writes)
 	stored := 0
 	for i, p := range parts {
@@ -106,10 +123,12 @@ func (c *round) merge(page PullPage, run []*part) (bytes int, err error) {
 		case !p.abandoned:
 			c.abandon(p, mergeErr)
 		}
+
 		if w.Err == nil {
 			stored++
 		}
 	}
+
 	c.f.metrics.streamed.add(stored, bytes)
 	return bytes, err
 }
@@ -122,6 +141,7 @@ func advance(page PullPage, run []*part) {
 			p.after = object.Ref{}
 		}
 	}
+
 	n := len(page.Entries)
 	if n == 0 || int(page.Done) == len(run) {
 		return
@@ -140,21 +160,25 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 	if len(open) == 0 || c.isUnreachable(owner) {
 		return nil
 	}
+
 	versions := make([]ring.PartitionVersion, len(open))
 	for i, p := range open {
 		versions[i] = p.PartitionVersion
 	}
+
 	s := c.session(owner)
 	same, err := s.equal(ctx, versions)
 	if err != nil {
 		return err
 	}
+
 	var equal []*part
 	for _, p := range open {
 		err := error(nil)
 		if !same[p.Partition] {
 			err = c.compare(ctx, s, p)
 		}
+
 		switch {
 		case err == nil:
 			equal = append(equal, p)
@@ -166,6 +190,7 @@ func (c *round) catchUp(ctx context.Context, owner ring.NodeID, parts []*part) e
 			c.abandon(p, err)
 		}
 	}
+
 	return c.fetchMetadata(ctx, owner, equal)
 }
 
@@ -176,6 +201,7 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 	for i, p := range parts {
 		versions[i] = p.PartitionVersion
 	}
+
 	if c.f.opts.FetchMetadata != nil && len(versions) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, c.f.opts.CallTimeout)
 		defer cancel()
@@ -184,9 +210,11 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 			return peerError(err)
 		}
 	}
+
 	for _, p := range parts {
 		p.caughtUp[owner] = p.caughtUp[owner] || slices.Contains(versions, p.PartitionVersion)
 	}
+
 	return nil
 }
 
@@ -194,8 +222,9 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 // On success, this node has all data that the owner held when the call began.
 //
 // A version may arrive without a journal entry only if all owners have it; see "Ring changes" in
-// docs/design/changes.md. The snapshot and the versions from the first owner get no entries, because
-// the comparisons with the other owners follow. Each of those journals every difference that it finds.
+// docs/design/changes.md. The snapshot and the versions from the first owner get no entries,
+// because the comparisons with the other owners follow. Each of those journals every difference
+// that it finds.
 func (c *round) compare(ctx context.Context, s *session, p *part) error {
 	s.isTransfer = !slices.ContainsFunc(p.confirmed, func(id ring.NodeID) bool { return p.caughtUp[id] })
 	for range salts {
@@ -209,12 +238,14 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 			if plan.more && c.shouldStop() {
 				return errRoundTimeout
 			}
+
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -225,20 +256,24 @@ func (c *round) fetch(ctx context.Context, s *session, p *part, refs []object.Re
 		if err != nil {
 			return err
 		}
+
 		began := time.Now()
 		_, bytes, err := s.merge(p.PartitionVersion, page.Entries)
 		if err != nil {
 			return err
 		}
+
 		p.received.Add(int64(bytes))
 		c.f.metrics.fetched.add(len(page.Entries), bytes)
 		if err := c.throttle(ctx, bytes, time.Since(began)); err != nil {
 			return err
 		}
+
 		refs = refs[page.Done:]
 		if len(refs) > 0 && c.shouldStop() {
 			return errRoundTimeout // The objects fetched so far are durable, so no progress is lost.
 		}
 	}
+
 	return nil
 }

@@ -38,6 +38,7 @@ func (w *world) load(keys, bytes int) (refs []object.Ref, sum int) {
 			sum += sizeOf(ref, w.owners(ref.Partition)[0].MustGet(ref))
 		}
 	}
+
 	return refs, sum
 }
 
@@ -51,14 +52,17 @@ func TestSnapshotComesFromOneOwner(t *testing.T) {
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are pending", n)
 		}
+
 		for _, ref := range refs {
 			if w.seen.streamed[ref] != 1 {
 				t.Fatalf("%v was streamed %d times", ref, w.seen.streamed[ref])
 			}
 		}
+
 		if c := w.seen.calls; c["keys"]+c["fetch"]+c["push"] > 0 {
 			t.Errorf("%v though the owners were equal", c)
 		}
+
 		for _, id := range w.IDs[:3] {
 			if pages := w.seen.from[id]; pages < w.seen.calls["pull"]/4 {
 				t.Errorf("%d of %d pages came from %v", pages, w.seen.calls["pull"], id)
@@ -86,6 +90,7 @@ func TestInterruptedTransferResumes(t *testing.T) {
 		f    *Bootstrapper
 		stop func()
 	}
+
 	for name, interrupt := range map[string]func(r *run){
 		"the bootstrapping node is killed": func(r *run) {
 			r.stop()
@@ -123,15 +128,19 @@ func TestInterruptedTransferResumes(t *testing.T) {
 					w.count(func(s *worldSeen) { n = len(s.streamed) })
 					return n
 				}
+
 				for streamed() < len(refs)/2 { // half-way
 					time.Sleep(10 * time.Millisecond)
 				}
+
 				if w.pending() == 0 {
 					t.Fatal("the transfer finished before it was interrupted")
 				}
+
 				interrupt(r)
 				w.await(time.Minute)
 				r.stop()
+
 				again := 0
 				for _, ref := range refs {
 					if n := w.seen.streamed[ref] + w.seen.fetched[ref]; n == 0 {
@@ -140,6 +149,7 @@ func TestInterruptedTransferResumes(t *testing.T) {
 						again += n - 1
 					}
 				}
+
 				// Allow one page in flight per stream, plus amounts below the streaming threshold.
 				if most := DefaultStreams*(MinPageBytes/1000+1) + len(refs)/streamThreshold; again > most {
 					t.Errorf("%d of %d objects were sent again, at most %d expected", again, len(refs), most)
@@ -162,11 +172,14 @@ func TestExistingDataIsNotStreamedAgain(t *testing.T) {
 				lacking[ref] = true
 			}
 		}
+
 		w.settlesWithEverything()
 		w.fill(2)
 		if w.pending() != 0 || w.seen.calls["pull"] != 0 || len(w.seen.fetched) != len(lacking) {
-			t.Fatalf("%d pending, %d pulls, %d of %d objects fetched", w.pending(), w.seen.calls["pull"], len(w.seen.fetched), len(lacking))
+			t.Fatalf("%d pending, %d pulls, %d of %d objects fetched",
+				w.pending(), w.seen.calls["pull"], len(w.seen.fetched), len(lacking))
 		}
+
 		for ref, n := range w.seen.fetched {
 			if !lacking[ref] || n != 1 {
 				t.Errorf("%v was fetched %d times; it was lacking: %v", ref, n, lacking[ref])
@@ -183,22 +196,27 @@ func TestPlacementChangeInvalidatesCatchUp(t *testing.T) {
 		p := uint32(w.current().PendingFor(w.self())[0])
 		owners := w.owners(p)
 		w.settlesWithEverything()
+
 		w.fail = func(to ring.NodeID, method string) error {
 			if to == owners[2].id && method != "confirm" && method != "pull" {
 				return errLost
 			}
 			return nil
 		}
+
 		f := w.bootstrapper()
 		_, _ = f.round(t.Context())
 		got := f.tracker.get(p)
-		if w.settled[int(p)] || got.caughtUp[owners[2].id] || !got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {
+		if w.settled[int(p)] || got.caughtUp[owners[2].id] ||
+			!got.caughtUp[owners[0].id] || !got.caughtUp[owners[1].id] {
 			t.Fatalf("settled %v, caught up with %v", w.settled[int(p)], got.caughtUp)
 		}
+
 		changed := owners[0].Entries(p)[0]
 		for _, r := range owners[:2] {
 			r.MustMerge(changed.Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1}))
 		}
+
 		w.bump()
 		w.fail = nil
 		_, _ = f.round(t.Context())
@@ -231,9 +249,12 @@ func TestBootstrapFindsKeysOnSingleOwner(t *testing.T) {
 				p := uint32(w.current().PendingFor(w.self())[0])
 				holder := w.owners(p)[owner]
 				changed := holder.Entries(p)[0]
-				if _, err := holder.Merge(changed.Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1})); err != nil { // a sibling
+
+				// a sibling
+				if _, err := holder.Merge(changed.Ref, written(t, 5, version.Dot{Actor: 2, Seq: 1})); err != nil {
 					t.Fatal(err)
 				}
+
 				chance := true
 				w.forgeKeys = func(_ ring.NodeID, page *KeysPage) {
 					if chance {
@@ -241,6 +262,7 @@ func TestBootstrapFindsKeysOnSingleOwner(t *testing.T) {
 					}
 					chance = !chance
 				}
+
 				w.settlesWithEverything()
 				f := w.bootstrapper(func(o *BootstrapperOptions) { o.Streams = 1 })
 				if _, err := f.round(t.Context()); err != nil {
@@ -260,26 +282,33 @@ func TestReceiverMemoryIsBounded(t *testing.T) {
 		const streams, size = 3, 1000
 		w.load(700, size)
 		w.Net.SetDelay(5 * time.Millisecond)
+
 		w.newcomer().Before(store.CallWrite, func(ref object.Ref) error {
 			bytes := sizeOf(ref, w.owners(ref.Partition)[0].MustGet(ref))
 			w.count(func(s *worldSeen) { s.held -= bytes })
 			return nil
 		})
+
 		f := w.bootstrapper(func(o *BootstrapperOptions) { o.Streams = streams })
 		stop := w.run(f)
 		w.await(time.Minute)
 		stop()
 		s := w.seen
+
 		most := MinPageBytes + 2*size
 		if s.mostPulling != streams || s.largest > most || s.largest < size || s.mostHeld > streams*most {
-			t.Errorf("%d pages in flight at once, the largest of %d bytes; %d bytes were held", s.mostPulling, s.largest, s.mostHeld)
+			t.Errorf("%d pages in flight at once, the largest of %d bytes; %d bytes were held",
+				s.mostPulling, s.largest, s.mostHeld)
 		}
 	})
 }
 
 // Transfers respect the rate limit, and use a tenth of it under maximum pressure.
 func TestTransfersRespectRateLimit(t *testing.T) {
-	for _, c := range []struct{ rate, pressure, least, most float64 }{{50_000, 0, 0.8, 1.05}, {1_000_000, 1, 0.06, 0.105}} {
+	for _, c := range []struct{ rate, pressure, least, most float64 }{
+		{50_000, 0, 0.8, 1.05},
+		{1_000_000, 1, 0.06, 0.105},
+	} {
 		t.Run(fmt.Sprint("pressure ", c.pressure), func(t *testing.T) {
 			inWorld(t, 4, func(t *testing.T, w *world) {
 				_, sum := w.load(500, 1000)
@@ -287,10 +316,12 @@ func TestTransfersRespectRateLimit(t *testing.T) {
 					o.RateLimit = NewLimit(int64(c.rate))
 					o.Pressure = func() float64 { return c.pressure }
 				})
+
 				stop := w.run(f)
 				took := w.await(5 * time.Minute)
 				stop()
 				slack := float64(DefaultStreams+1) * 2 * MinPageBytes
+
 				share := float64(sum) / took.Seconds() / c.rate
 				if share < c.least || share > c.most+slack/took.Seconds()/c.rate {
 					t.Errorf("%d bytes in %v: %.3f of the rate", sum, took, share)
@@ -312,10 +343,12 @@ func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 			}
 			estimate += bytes
 		}
+
 		f := w.bootstrapper(func(o *BootstrapperOptions) { o.RateLimit = NewLimit(100_000) })
 		if p := f.Progress(); p != (Progress{}) {
 			t.Errorf("progress before the start: %+v", p)
 		}
+
 		stop := w.run(f)
 		start := time.Now()
 		targets := w.pending()
@@ -326,23 +359,29 @@ func TestPartitionsAreMarkedInSyncIncrementally(t *testing.T) {
 			if w.pending() == 0 {
 				break
 			}
-			if p.Partitions != targets || p.BytesDone < last.BytesDone || p.InSync < last.InSync || !p.Since.Equal(start) {
+			if p.Partitions != targets || p.BytesDone < last.BytesDone ||
+				p.InSync < last.InSync || !p.Since.Equal(start) {
 				t.Fatalf("progress %+v after %+v", p, last)
 			}
 			last = p
 		}
+
 		took := time.Since(start)
 		stop()
 		if last.BytesTotal != estimate || last.BytesDone < int64(sum)*8/10 || last.InSync < targets/2 {
-			t.Errorf("the last progress was %+v, of %d bytes (estimated %d) and %d partitions", last, sum, estimate, targets)
+			t.Errorf("the last progress was %+v, of %d bytes (estimated %d) and %d partitions",
+				last, sum, estimate, targets)
 		}
 		if p := f.Progress(); p != (Progress{}) {
 			t.Errorf("progress after the end: %+v", p)
 		}
+
 		settles := w.seen.settles
 		if len(settles) < 4 || settles[0].Sub(start) > took/2 {
-			t.Errorf("in-sync bits were published %d times, first after %v of %v", len(settles), settles[0].Sub(start), took)
+			t.Errorf("in-sync bits were published %d times, first after %v of %v",
+				len(settles), settles[0].Sub(start), took)
 		}
+
 		for i := range settles[1:] {
 			if pause := settles[i+1].Sub(settles[i]); pause < publishInterval {
 				t.Errorf("in-sync bits were published again after %v", pause)
@@ -360,6 +399,7 @@ func TestBootstrapperStopsWhileAnOwnerHangs(t *testing.T) {
 		f := w.bootstrapper(func(o *BootstrapperOptions) { o.OnInSync = func() { settled.Store(true) } })
 		stop := w.run(f)
 		time.Sleep(time.Second)
+
 		start := time.Now()
 		stop()
 		if took := time.Since(start); took > time.Second || settled.Load() {
@@ -376,10 +416,13 @@ func TestInSyncWaitsForMetadata(t *testing.T) {
 		refuse := true
 		f := w.bootstrapper(func(o *BootstrapperOptions) {
 			o.Streams = 1
-			o.FetchMetadata = func(_ context.Context, owner ring.NodeID, claims []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
+			o.FetchMetadata = func(
+				_ context.Context, owner ring.NodeID, claims []ring.PartitionVersion,
+			) ([]ring.PartitionVersion, error) {
 				if refuse {
 					return claims[:len(claims)-1], nil // The owner has a different placement for the last partition.
 				}
+
 				for _, c := range claims {
 					if learned[c] == nil {
 						learned[c] = map[ring.NodeID]bool{}
@@ -389,15 +432,18 @@ func TestInSyncWaitsForMetadata(t *testing.T) {
 				return claims, nil
 			}
 		})
+
 		_, _ = f.round(t.Context())
 		if w.pending() == 0 {
 			t.Fatal("marked in sync without the owners' metadata")
 		}
+
 		refuse = false
 		pending := w.current().PendingFor(w.self())
 		for range 3 {
 			_, _ = f.round(t.Context())
 		}
+
 		if n := w.pending(); n != 0 {
 			t.Fatalf("%d partitions are pending", n)
 		}

@@ -89,13 +89,20 @@ type worldSeen struct {
 }
 
 func newWorld(t *testing.T, n int) *world {
-	w := &world{Cluster: clustertest.New(t, clustertest.Options{Nodes: n, Partitions: partitions}), t: t, rings: map[int]*ring.Ring{}, settled: map[int]bool{}}
+	w := &world{
+		Cluster: clustertest.New(t, clustertest.Options{Nodes: n, Partitions: partitions}),
+		t:       t,
+		rings:   map[int]*ring.Ring{},
+		settled: map[int]bool{},
+	}
+
 	for _, node := range w.Nodes {
 		m := &member{Store: node.Store, id: node.ID, view: &view{Replica: node.Replica}}
 		w.views = append(w.views, m.view)
 		w.stores = append(w.stores, m)
 		w.Net.Serve(m.id, append(w.server(m.id).Handlers(), w.replicaServer(m.id).Handlers()...)...)
 	}
+
 	w.Net.Intercept(w.intercept)
 	w.forget()
 	w.spread()
@@ -104,8 +111,13 @@ func newWorld(t *testing.T, n int) *world {
 
 // forget resets the counters.
 func (w *world) forget() {
-	w.seen = worldSeen{calls: map[string]int{}, streamed: map[object.Ref]int{}, fetched: map[object.Ref]int{},
-		pushed: map[object.Ref]int{}, from: map[ring.NodeID]int{}}
+	w.seen = worldSeen{
+		calls:    map[string]int{},
+		streamed: map[object.Ref]int{},
+		fetched:  map[object.Ref]int{},
+		pushed:   map[object.Ref]int{},
+		from:     map[ring.NodeID]int{},
+	}
 }
 
 func (w *world) self() ring.NodeID { return w.IDs[len(w.IDs)-1] }
@@ -125,10 +137,12 @@ func (w *world) ringOf(n int) *ring.Ring {
 func (w *world) current() *ring.View {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	makeView := announcedView
 	if w.unannounced {
 		makeView = ringtest.NewViewAtEpoch
 	}
+
 	return makeView(w.ringOf(len(w.IDs)), w.epoch, func(id ring.NodeID, p int) bool {
 		if id == w.self() {
 			return w.settled[p]
@@ -188,6 +202,7 @@ func (w *world) admit(to ring.NodeID, method string) (err error) {
 		err = w.fail(to, method)
 	}
 	w.mu.Unlock()
+
 	if before != nil {
 		before(to, method)
 	}
@@ -226,6 +241,7 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 		})
 		defer w.count(func(s *worldSeen) { s.pulling-- })
 	}
+
 	if err := w.admit(to, method.Name); err != nil {
 		return err
 	}
@@ -237,6 +253,7 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 			w.count(func(s *worldSeen) { s.pushed[e.Ref]++ })
 		}
 	}
+
 	switch page := call.Reply.(type) {
 	case *PullPage:
 		bytes := 0
@@ -244,11 +261,13 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 			bytes += sizeOf(e.Ref, e.Object)
 			w.count(func(s *worldSeen) { s.streamed[e.Ref]++ })
 		}
+
 		w.count(func(s *worldSeen) {
 			s.largest = max(s.largest, bytes)
 			s.held = s.held + bytes
 			s.mostHeld = max(s.mostHeld, s.held)
 		})
+
 		if w.forge != nil {
 			w.forge(page)
 		}
@@ -261,6 +280,7 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 			w.count(func(s *worldSeen) { s.fetched[e.Ref]++ })
 		}
 	}
+
 	return nil
 }
 
@@ -287,23 +307,28 @@ func (w *world) SetInSync(claims []ring.PartitionVersion, settled bool) (done []
 			done, parts = append(done, c), append(parts, int(c.Partition))
 		}
 	}
+
 	if len(done) == 0 {
 		return nil, nil
 	}
 	if w.onSettle != nil && settled {
 		w.onSettle(parts)
 	}
+
 	w.mu.Lock()
 	for _, p := range parts {
 		w.settled[p] = settled
 	}
+
 	w.seen.settles = append(w.seen.settles, time.Now())
 	lag := w.lag
 	w.mu.Unlock()
+
 	if lag == nil {
 		w.spread()
 		return done, nil
 	}
+
 	w.newcomer().view.set(w.current())
 	w.spreadLate()
 	return done, nil
@@ -321,10 +346,18 @@ func (w *world) spreadLate() {
 
 // bootstrapper returns a bootstrapper for the last node.
 func (w *world) bootstrapper(change ...func(*BootstrapperOptions)) *Bootstrapper {
-	o := BootstrapperOptions{Replica: w.newcomer().view.Replica, Peers: w.Net.Caller(w.self()), Membership: w, PageBytes: MinPageBytes, Logger: slog.New(slog.DiscardHandler)}
+	o := BootstrapperOptions{
+		Replica:    w.newcomer().view.Replica,
+		Peers:      w.Net.Caller(w.self()),
+		Membership: w,
+		PageBytes:  MinPageBytes,
+		Logger:     slog.New(slog.DiscardHandler),
+	}
+
 	for _, c := range change {
 		c(&o)
 	}
+
 	f, err := NewBootstrapper(o)
 	if err != nil {
 		w.t.Fatal(err)
@@ -393,6 +426,7 @@ func (w *world) await(within time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()
 	waittest.Eventually(w.t, "no partition is pending", func() bool { return w.pending() == 0 },
-		waittest.Within(within), waittest.Every(10*time.Millisecond), waittest.Reason(func() string { return fmt.Sprint(w.pending(), " are pending") }))
+		waittest.Within(within), waittest.Every(10*time.Millisecond),
+		waittest.Reason(func() string { return fmt.Sprint(w.pending(), " are pending") }))
 	return time.Since(start)
 }

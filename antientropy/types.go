@@ -32,8 +32,9 @@ type CompareRequest struct {
 
 // Limits of a comparison.
 const (
-	// MaxRoots is the maximum number of partitions in a comparison. MaxSketches replaces that limit for a
-	// comparison that includes a sketch of each partition, because a sketch takes about 100 bytes.
+	// MaxRoots is the maximum number of partitions in a comparison. MaxSketches replaces that limit
+	// for a comparison that includes a sketch of each partition, because a sketch takes about 100
+	// bytes.
 	MaxRoots    = 256
 	MaxSketches = 16
 	// MaxListedBytes limits the total size of the keys in a reply.

@@ -28,6 +28,7 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}
+
 	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: x509.NewCertPool()}
 	if !config.RootCAs.AppendCertsFromPEM(cas) {
 		return nil, fmt.Errorf("client: %s contains no PEM certificate", caFile)
@@ -35,6 +36,7 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	if _, err := os.Stat(certFile); errors.Is(err, fs.ErrNotExist) {
 		return config, nil
 	}
+
 	var last atomic.Pointer[tls.Certificate]
 	load := func() error {
 		pair, err := tls.LoadX509KeyPair(certFile, filepath.Join(dir, "tls.key"))
@@ -43,14 +45,17 @@ func LoadTLS(dir string) (*tls.Config, error) {
 		}
 		return err
 	}
+
 	if err := load(); err != nil {
 		return nil, fmt.Errorf("client: load certificate from %s: %w", dir, err)
 	}
+
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		// The two files do not match halfway through a renewal. Keep using the last valid pair.
 		_ = load()
 		return last.Load(), nil
 	}
+
 	return config, nil
 }
 
@@ -70,7 +75,8 @@ const (
 	RightWrite  Right = "write"
 	RightDelete Right = "delete"
 	RightList   Right = "list"
-	// RightScript allows Redis scripts on a key. Each command in a script also needs its own rights.
+	// RightScript allows Redis scripts on a key. Each command in a script also needs its own
+	// rights.
 	RightScript Right = "script"
 	// RightOperate gives access to status, metrics, hints and repair, but not to keys or values.
 	RightOperate Right = "operate"
@@ -222,30 +228,35 @@ func (c *Client) CreateUser(ctx context.Context, name string) (*User, error) {
 // RemoveUser deletes a user and revokes the user's grants, password, tokens, sessions and
 // certificates. They stay revoked if a user of the same name is created later.
 func (c *Client) RemoveUser(ctx context.Context, name string) (*Propagation, error) {
-	return callJSON[Propagation](ctx, c, newAccessCall("remove-user", http.MethodDelete, nil, "users", name).confirm(name))
+	return callJSON[Propagation](ctx, c,
+		newAccessCall("remove-user", http.MethodDelete, nil, "users", name).confirm(name))
 }
 
 // SetPassword sets a user's password, which must be 12 to 256 bytes long, and ends the sessions
 // that were opened with the old password. Users who authenticate with a password may change their
 // own.
 func (c *Client) SetPassword(ctx context.Context, user, password string) (*User, error) {
-	return callJSON[User](ctx, c, newAccessCall("set-password", http.MethodPut, map[string]any{"password": password}, "users", user, "password"))
+	return callJSON[User](ctx, c,
+		newAccessCall("set-password", http.MethodPut, map[string]any{"password": password}, "users", user, "password"))
 }
 
 // RemovePassword removes a user's password and ends the sessions that were opened with it.
 func (c *Client) RemovePassword(ctx context.Context, user string) (*User, error) {
-	return callJSON[User](ctx, c, newAccessCall("remove-password", http.MethodDelete, nil, "users", user, "password").confirm(user))
+	return callJSON[User](ctx, c,
+		newAccessCall("remove-password", http.MethodDelete, nil, "users", user, "password").confirm(user))
 }
 
 // Grant gives rights to a user. It applies either all of the grants or none.
 func (c *Client) Grant(ctx context.Context, user string, grants ...Grant) (*User, error) {
-	return callJSON[User](ctx, c, newAccessCall("grant", http.MethodPost, map[string]any{"grants": grants}, "users", user, "grant"))
+	return callJSON[User](ctx, c,
+		newAccessCall("grant", http.MethodPost, map[string]any{"grants": grants}, "users", user, "grant"))
 }
 
 // Revoke removes grants from a user. Each must exactly match a grant that was given. A revocation
 // takes precedence over a concurrent [Client.Grant].
 func (c *Client) Revoke(ctx context.Context, user string, grants ...Grant) (*User, error) {
-	return callJSON[User](ctx, c, newAccessCall("revoke", http.MethodPost, map[string]any{"grants": grants}, "users", user, "revoke"))
+	return callJSON[User](ctx, c,
+		newAccessCall("revoke", http.MethodPost, map[string]any{"grants": grants}, "users", user, "revoke"))
 }
 
 // Tokens lists the tokens that are not revoked, including those that expired within the last week.
@@ -267,7 +278,8 @@ func (c *Client) RevokeToken(ctx context.Context, id string) (*Propagation, erro
 	if rest, ok := strings.CutPrefix(id, TokenPrefix); ok {
 		id, _, _ = strings.Cut(rest, "_")
 	}
-	return callJSON[Propagation](ctx, c, newAccessCall("revoke-token", http.MethodDelete, nil, "tokens", id).confirm(id))
+	return callJSON[Propagation](ctx, c,
+		newAccessCall("revoke-token", http.MethodDelete, nil, "tokens", id).confirm(id))
 }
 
 // TokenPrefix is the prefix of every token. It lets secret scanners detect leaked tokens.
@@ -281,7 +293,8 @@ func (c *Client) Revocations(ctx context.Context) (*RevocationsDocument, error) 
 // RevokeCertificate permanently revokes a client or node certificate. See [Revocation] for the
 // format of the fingerprint.
 func (c *Client) RevokeCertificate(ctx context.Context, fingerprint string) (*Propagation, error) {
-	return callJSON[Propagation](ctx, c, newAccessCall("revoke-certificate", http.MethodPut, nil, "revocations", fingerprint).confirm(fingerprint))
+	return callJSON[Propagation](ctx, c,
+		newAccessCall("revoke-certificate", http.MethodPut, nil, "revocations", fingerprint).confirm(fingerprint))
 }
 
 // GossipKeys describes the keys that encrypt gossip.
@@ -304,6 +317,7 @@ func newAccessCall(op, method string, body map[string]any, segments ...string) *
 	for _, s := range segments {
 		k.path, k.rawPath = k.path+"/"+s, k.rawPath+"/"+url.PathEscape(s)
 	}
+
 	if method != http.MethodGet {
 		k.write, k.timeout = true, accessTimeout
 	}
@@ -321,11 +335,13 @@ type RestoredUsers struct {
 	Existing []string `json:"existing,omitempty"`
 	Removed  []string `json:"removed,omitempty"`
 	// RevokedUsers names the users that had been removed from the backup's cluster, and
-	// RevokedCertificates holds the fingerprints that it had revoked. They are now revoked here too.
+	// RevokedCertificates holds the fingerprints that it had revoked. They are now revoked here
+	// too.
 	RevokedUsers        []string `json:"revoked_users,omitempty"`
 	RevokedCertificates []string `json:"revoked_certificates,omitempty"`
 	// NotRevoked names the users that had been removed from the backup's cluster, but exist in this
-	// one. They keep their access. [FirstAdmin] is the usual case, because every cluster starts with it.
+	// one. They keep their access. [FirstAdmin] is the usual case, because every cluster starts
+	// with it.
 	NotRevoked []string `json:"not_revoked,omitempty"`
 }
 

@@ -51,14 +51,27 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 	if o == nil {
 		o = &AddOptions{}
 	}
+
 	k, err := newCall("add", http.MethodPost, bucket, key)
 	if err != nil {
 		return nil, err
 	}
+
 	timeout, until := c.addTimeouts(o.Timeout)
-	if err := k.setParams(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, timeout, o.TTL); err != nil {
+	if err := k.setParams(
+		Consistency{
+			Level:  o.Consistency.Level,
+			W:      o.Consistency.W,
+			PW:     o.Consistency.PW,
+			Strict: o.Consistency.Strict,
+			Sloppy: o.Consistency.Sloppy,
+		},
+		timeout,
+		o.TTL,
+	); err != nil {
 		return nil, err
 	}
+
 	k.path = k.path + "/add"
 	k.rawPath = k.rawPath + "/add"
 	k.retryUntil = until
@@ -66,16 +79,27 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 	k.body = append(k.body, '}')
 	k.header.Set("Content-Type", "application/json")
 	k.setIdempotencyKey(o.IdempotencyKey)
+
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
 	}
+
 	var doc struct {
 		Value *int64 `json:"value"`
 	}
+
 	if err := json.Unmarshal(a.body, &doc); err != nil || doc.Value == nil {
-		return nil, &Error{Op: k.op, Bucket: bucket, Key: key, Attempts: 1, MaybeApplied: true, Err: fmt.Errorf("%w: counter value is missing", errMalformedResponse)}
+		return nil, &Error{
+			Op:           k.op,
+			Bucket:       bucket,
+			Key:          key,
+			Attempts:     1,
+			MaybeApplied: true,
+			Err:          fmt.Errorf("%w: counter value is missing", errMalformedResponse),
+		}
 	}
+
 	return &AddResult{WriteResult: *a.writeResult(), Value: *doc.Value}, nil
 }
 

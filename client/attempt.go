@@ -64,11 +64,14 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	if err := k.checkHeader(); err != nil {
 		return nil, err
 	}
+
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, max(c.opts.Timeout, k.timeout+deadlineSlack)+time.Duration(c.maxAttempts(k))*k.wait)
+		ctx, cancel = context.WithTimeout(ctx,
+			max(c.opts.Timeout, k.timeout+deadlineSlack)+time.Duration(c.maxAttempts(k))*k.wait)
 		defer cancel()
 	}
+
 	c.maybeRefreshRing()
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
 	hash := keyHash(k.bucket, k.key)
@@ -76,9 +79,11 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	if k.rotation != nil {
 		rotation = *k.rotation
 	}
+
 	var tried []*endpoint
 	// An error response is more informative than a later connection failure, so it is kept.
 	gotResponse := false
+
 	// If a member's own address times out, a firewall may have closed all such addresses. Trying
 	// them one by one would use up the call's time, so the configured endpoints come next.
 	membersMayBeUnreachable := false
@@ -89,6 +94,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		if out.maybeApplied && k.began == 0 {
 			k.began = start
 		}
+
 		fail.Attempts++
 		// A failed condition proves that the earlier attempts were not applied either.
 		fail.MaybeApplied = (fail.MaybeApplied || out.maybeApplied) && !errors.Is(out.err, ErrConditionFailed)
@@ -102,16 +108,23 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		if k.rotation != nil {
 			*k.rotation++ // A hung node would block for a whole wait, so start the next call elsewhere.
 		}
+
 		if !out.noResponse || !gotResponse {
 			fail.Err = out.err
 		}
+
 		gotResponse = gotResponse || !out.noResponse
 		membersMayBeUnreachable = e.advertised && isTimeout(out.err)
 		tried = append(tried, e)
-		if !out.retryable || k.atMostOnce && fail.MaybeApplied || fail.Attempts >= c.maxAttempts(k) || !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
+		if !out.retryable ||
+			k.atMostOnce && fail.MaybeApplied ||
+			fail.Attempts >= c.maxAttempts(k) ||
+			!c.waitToRetry(ctx, k, rotation, tried, out) ||
+			c.pastRetryDeadline(k) {
 			break
 		}
 	}
+
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(fail.Err, cause) {
 		fail.Err = fmt.Errorf("%w; last error: %w", cause, fail.Err)
 	}
@@ -124,9 +137,11 @@ func (c *Client) maxAttempts(k *call) int {
 	case c.opts.Attempts > 0:
 		return c.opts.Attempts
 	case k.accessesKeys && k.wait == 0: // A watch reports its failures, and retries by itself.
-		// A few attempts end within a second, before a proxy or the cluster has noticed a dead node.
+		// A few attempts end within a second, before a proxy or the cluster has noticed a dead
+		// node.
 		return math.MaxInt
 	}
+
 	return DefaultAttempts
 }
 
@@ -138,6 +153,7 @@ func (c *Client) pickEndpoint(k *call, hash, rotation uint64, tried []*endpoint,
 			return given
 		}
 	}
+
 	// Writes prefer the first owner, so that a single replica assigns the key's dots and the
 	// version vector stays short. Reads are spread over all owners.
 	e, _ := c.routesFor(k).pick(hash, rotation, !k.write, tried, c.now())
@@ -173,12 +189,14 @@ func (c *Client) waitToRetry(ctx context.Context, k *call, rotation uint64, trie
 	if ctx.Err() != nil {
 		return false
 	}
+
 	wait := c.backoff(len(tried))
 	if out.failover {
 		if _, fresh := c.routesFor(k).pick(keyHash(k.bucket, k.key), rotation, false, tried, c.now()); fresh {
 			return true
 		}
 	}
+
 	wait = max(wait, out.minDelay)
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= wait {
 		return false
@@ -196,6 +214,7 @@ func (c *Client) backoff(failures int) time.Duration {
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
+
 	select {
 	case <-t.C:
 		return true
@@ -210,11 +229,14 @@ func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 	if k.timeout > 0 {
 		limit = k.timeout + deadlineSlack
 	}
+
 	attemptCtx, cancel := context.WithTimeout(ctx, limit+k.wait)
 	defer cancel()
+
 	if err := c.identifyCluster(attemptCtx, k, e); err != nil {
 		return c.classifyTransportError(ctx, k, e, err, false)
 	}
+
 	var sent atomic.Bool
 	sent.Store(!c.traced)
 	if k.write && c.traced {
@@ -222,6 +244,7 @@ func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 			GotConn: func(httptrace.GotConnInfo) { sent.Store(true) },
 		})
 	}
+
 	a, err := c.send(attemptCtx, k, e)
 	switch {
 	case errors.Is(err, ErrTooLarge):
@@ -231,6 +254,7 @@ func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 	case err != nil:
 		return c.classifyTransportError(ctx, k, e, err, sent.Load())
 	}
+
 	return c.classifyResponse(k, e, a)
 }
 
@@ -240,18 +264,21 @@ func (c *Client) classifyTransportError(ctx context.Context, k *call, e *endpoin
 	if errors.As(err, &op) && op.Op == "dial" && !c.traced {
 		sent = false
 	}
+
 	out := outcome{maybeApplied: k.write && sent, noResponse: true}
 	if ctx.Err() != nil {
 		// The caller's context ended, which is not the node's fault.
 		out.err = err
 		return out
 	}
+
 	suspension := e.recordFailure(c.now())
 	c.opts.Logger.Debug("node unreachable; avoiding it temporarily", "node", e.url.Host, "for", suspension, "err", err)
 	c.refreshRingSoon()
 	if errors.As(err, new(*tls.CertificateVerificationError)) {
 		c.reloadCredentials() // The node may have a certificate from a CA that was just added.
 	}
+
 	out.err = fmt.Errorf("%w: %w", ErrUnreachable, err)
 	out.retryable, out.failover = true, true
 	return out
@@ -265,10 +292,19 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 	if a.status <= http.StatusMultipleChoices || a.status == http.StatusNotModified && k.wait > 0 {
 		return outcome{resp: a}
 	}
+
 	p := a.problem(time.Now())
 	if token, ok := a.header[headerContext]; a.status == http.StatusNotFound && (ok || p.Type == problemKeyNotFound) {
-		return outcome{err: &NotFoundError{Bucket: k.bucket, Key: k.key, Context: strings.Join(token, ""), ETag: a.header.Get("Etag")}}
+		return outcome{
+			err: &NotFoundError{
+				Bucket:  k.bucket,
+				Key:     k.key,
+				Context: strings.Join(token, ""),
+				ETag:    a.header.Get("Etag"),
+			},
+		}
 	}
+
 	out := outcome{err: p, maybeApplied: k.write && *p.MaybeApplied}
 	switch a.status {
 	case http.StatusUnauthorized:
@@ -295,6 +331,7 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 			e.suspendFor(c.now(), p.RetryAfter)
 		}
 	}
+
 	return out
 }
 
@@ -302,12 +339,18 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Request {
 	u := e.resolve(k.path, k.rawPath, k.query)
 	req := (&http.Request{
-		Method: k.method, URL: u, Host: u.Host, Header: k.header.Clone(),
-		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+		Method:     k.method,
+		URL:        u,
+		Host:       u.Host,
+		Header:     k.header.Clone(),
+		Proto:      "HTTP/1.1",
+		ProtoMajor: 1,
+		ProtoMinor: 1,
 	}).WithContext(ctx)
 	if req.Header == nil {
 		req.Header = http.Header{}
 	}
+
 	if k.method == http.MethodPut || k.body != nil {
 		req.ContentLength = int64(len(k.body))
 		req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(k.body)), nil }
@@ -316,18 +359,21 @@ func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Req
 			req.Body = http.NoBody
 		}
 	}
+
 	if k.cluster == "" && k.pinned == nil {
 		k.cluster = c.cluster.get()
 	}
 	if k.cluster != "" {
 		req.Header.Set(headerCluster, k.cluster)
 	}
+
 	// net/http silently resends requests that have this header, which would hide that the first
 	// attempt may have been applied. It does not recognize the lower-case spelling.
 	if key, ok := req.Header["Idempotency-Key"]; ok {
 		delete(req.Header, "Idempotency-Key")
 		req.Header[strings.ToLower("Idempotency-Key")] = key
 	}
+
 	// A caller-supplied idempotency key may be older than this call. For a conditional write, an
 	// underestimated age is still safer than no age.
 	if k.write && (k.freshKeys || k.began != 0 && k.header.Get("If-Match")+k.header.Get("If-None-Match") != "") {
@@ -337,6 +383,7 @@ func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Req
 		}
 		req.Header.Set("Idempotency-Age", strconv.FormatInt(age.Milliseconds(), 10))
 	}
+
 	return req
 }
 
@@ -348,6 +395,7 @@ func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, err
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if k.pinned == nil {
 		c.recordCluster(e, resp.Header)
 	}
@@ -361,6 +409,7 @@ func (c *Client) readResponse(resp *http.Response, generation uint64) (_ *respon
 	if a.status >= 400 {
 		limit = maxProblemBytes
 	}
+
 	a.body, err = readBody(resp, limit)
 	if err != nil && a.status >= 400 {
 		// The status code is enough to report the error.

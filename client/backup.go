@@ -57,8 +57,8 @@ type Backup struct {
 	Keys        int64 `json:"keys"`
 	StoredBytes int64 `json:"stored_bytes"`
 	NewBytes    int64 `json:"new_bytes"`
-	// PartitionsInDoubt counts the partitions, and KeysInDoubt the further keys, whose latest writes
-	// the cluster may have lost before the backup read them.
+	// PartitionsInDoubt counts the partitions, and KeysInDoubt the further keys, whose latest
+	// writes the cluster may have lost before the backup read them.
 	PartitionsInDoubt int `json:"partitions_in_doubt,omitempty"`
 	KeysInDoubt       int `json:"keys_in_doubt,omitempty"`
 	// Buckets is sorted by name. [Client.Backups] omits it.
@@ -120,12 +120,12 @@ type BackupRequest struct {
 	Rewind    bool `json:"rewind,omitempty"`
 	// Users makes a restore also add the users of the backup that the cluster has no record of.
 	Users bool `json:"users,omitempty"`
-	// A prune keeps this cluster's latest Keep intact backups (at least one) of each set of buckets,
-	// plus all backups younger than KeepSeconds. If both are 0, it keeps every backup.
+	// A prune keeps this cluster's latest Keep intact backups (at least one) of each set of
+	// buckets, plus all backups younger than KeepSeconds. If both are 0, it keeps every backup.
 	Keep        int64 `json:"keep,omitempty"`
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
-	// Cluster makes a prune apply Keep and KeepSeconds to the backups of another cluster. It is that
-	// cluster's ID, or at least its first 8 digits.
+	// Cluster makes a prune apply Keep and KeepSeconds to the backups of another cluster. It is
+	// that cluster's ID, or at least its first 8 digits.
 	Cluster string `json:"cluster,omitempty"`
 	// DryRun makes a restore or prune report what it would do without changing anything.
 	DryRun bool `json:"dry_run,omitempty"`
@@ -173,14 +173,15 @@ type BackupJob struct {
 	// Merged counts the keys whose value was combined with the value in the backup.
 	Merged int64 `json:"merged,omitempty"`
 	// Equal counts the keys that already had the backup's value, or had been merged with it before.
-	// Kept counts the keys that kept a different value, and LeftDeleted those that remained deleted.
+	// Kept counts the keys that kept a different value, and LeftDeleted those that remained
+	// deleted.
 	Equal       int64 `json:"equal,omitempty"`
 	Kept        int64 `json:"kept,omitempty"`
 	LeftDeleted int64 `json:"left_deleted,omitempty"`
 	// Expired counts the keys that have no live value in the backup.
 	Expired int64 `json:"expired,omitempty"`
-	// Failed counts the keys that were in damaged files, that the job did not reach, or whose merged
-	// number would overflow 64 bits.
+	// Failed counts the keys that were in damaged files, that the job did not reach, or whose
+	// merged number would overflow 64 bits.
 	Failed int64 `json:"failed,omitempty"`
 	// Deleted counts the keys that a rewind deleted because the backup has no live value for them.
 	Deleted int64 `json:"deleted,omitempty"`
@@ -225,15 +226,25 @@ const (
 
 // Backups lists the backups in a target. An empty target selects the first of the node's targets.
 func (c *Client) Backups(ctx context.Context, target string) (*Backups, error) {
-	return callJSON[Backups](ctx, c, &call{op: "backups", method: http.MethodGet, path: "/v1/backups",
-		query: "target=" + url.QueryEscape(target), timeout: BackupTimeout})
+	return callJSON[Backups](ctx, c, &call{
+		op:      "backups",
+		method:  http.MethodGet,
+		path:    "/v1/backups",
+		query:   "target=" + url.QueryEscape(target),
+		timeout: BackupTimeout,
+	})
 }
 
 // ShowBackup describes a backup, including its buckets. The ID "latest" selects the backup that a
 // restore would use by default.
 func (c *Client) ShowBackup(ctx context.Context, target, id string) (*Backup, error) {
-	return callJSON[Backup](ctx, c, &call{op: "backup", method: http.MethodGet, path: "/v1/backups/" + id,
-		query: "target=" + url.QueryEscape(target), timeout: BackupTimeout})
+	return callJSON[Backup](ctx, c, &call{
+		op:      "backup",
+		method:  http.MethodGet,
+		path:    "/v1/backups/" + id,
+		query:   "target=" + url.QueryEscape(target),
+		timeout: BackupTimeout,
+	})
 }
 
 // StartBackupJob starts a job on one node and returns without waiting for it. If that node is
@@ -243,7 +254,14 @@ func (c *Client) StartBackupJob(ctx context.Context, r BackupRequest) (*BackupJo
 	if err != nil {
 		return nil, err
 	}
-	return callJSON[BackupJob](ctx, c, &call{op: string(r.Kind), method: http.MethodPost, path: jobsPath, body: body, timeout: BackupTimeout})
+
+	return callJSON[BackupJob](ctx, c, &call{
+		op:      string(r.Kind),
+		method:  http.MethodPost,
+		path:    jobsPath,
+		body:    body,
+		timeout: BackupTimeout,
+	})
 }
 
 // BackupJobs lists the jobs of the named member, or of all members if node is empty.
@@ -275,11 +293,13 @@ func (c *Client) AwaitBackupJob(ctx context.Context, job BackupJob, progress fun
 		if job.State != JobInterrupted || attempt == maxJobAttempts {
 			return job, fmt.Errorf("client: %s job on %s: %s", job.Request.Kind, job.Node, job.Error)
 		}
+
 		resume := job.Request
 		if job.Backup != "" {
 			resume.Backup = job.Backup
 			resume.At = Time{}
 		}
+
 		next, err := c.StartBackupJob(ctx, resume)
 		if err != nil {
 			return job, fmt.Errorf("client: job was interrupted on %s and could not be restarted: %w", job.Node, err)
@@ -296,6 +316,7 @@ func (c *Client) pollJob(ctx context.Context, job *BackupJob, progress func(Back
 			return context.Cause(ctx)
 		case <-time.After(jobPollInterval):
 		}
+
 		list, err := c.BackupJobs(ctx, job.Node)
 		if p, ok := errors.AsType[*Problem](err); ok && !p.Retryable && p.Status < http.StatusInternalServerError {
 			return err
@@ -308,13 +329,19 @@ func (c *Client) pollJob(ctx context.Context, job *BackupJob, progress func(Back
 		if time.Since(lastSeen) <= jobLostAfter {
 			continue
 		}
+
 		job.State = JobInterrupted
 		job.Error = "the node is not responding or was restarted"
+
 		// The node may only be partitioned away. In that case it would resume the restore later,
 		// and could overwrite client writes made after a replacement job has finished.
 		if r := job.Request; (r.Undelete || r.Overwrite || r.Rewind) && !r.DryRun {
-			return fmt.Errorf("client: %s no longer reports job %s: make sure that the job has ended on that node, then run the restore again", job.Node, job.ID)
+			return fmt.Errorf(
+				"client: %s no longer reports job %s: make sure that the job has ended on that node, "+
+					"then run the restore again",
+				job.Node, job.ID)
 		}
 	}
+
 	return nil
 }

@@ -19,6 +19,7 @@ func (survivingNode) RoundTrip(r *http.Request) (*http.Response, error) {
 		_ = json.NewDecoder(r.Body).Decode(&job.Request)
 		doc = job
 	}
+
 	w := httptest.NewRecorder()
 	err := json.NewEncoder(w).Encode(doc)
 	return w.Result(), err
@@ -26,15 +27,28 @@ func (survivingNode) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestRestoreWithUnresponsiveNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, err := New(Options{Endpoints: []string{"n2:4700"}, DisableRing: true, HTTPClient: &http.Client{Transport: survivingNode{}}})
+		c, err := New(Options{
+			Endpoints:   []string{"n2:4700"},
+			DisableRing: true,
+			HTTPClient:  &http.Client{Transport: survivingNode{}},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		begun := BackupJob{Node: "n1", State: JobRunning, Backup: "B1", Request: BackupRequest{Kind: JobRestore, At: Time{time.Now()}}}
-		if job, err := c.AwaitBackupJob(t.Context(), begun, func(BackupJob) {}); err != nil || job.Request.Backup != "B1" || !job.Request.At.IsZero() {
+
+		begun := BackupJob{
+			Node:    "n1",
+			State:   JobRunning,
+			Backup:  "B1",
+			Request: BackupRequest{Kind: JobRestore, At: Time{time.Now()}},
+		}
+
+		if job, err := c.AwaitBackupJob(t.Context(), begun, func(BackupJob) {}); err != nil ||
+			job.Request.Backup != "B1" || !job.Request.At.IsZero() {
 			t.Errorf("want another node to resume the same backup: %+v, %v", job, err)
 		}
+
 		begun.Request.Rewind = true
 		if job, err := c.AwaitBackupJob(t.Context(), begun, func(BackupJob) {}); err == nil || job.Node != "n1" {
 			t.Errorf("want no second rewind while the first may still be running: %+v, %v", job, err)

@@ -38,7 +38,8 @@ type Op struct {
 	Kind OpKind
 	Key  string
 	// Data is the value that a put writes. ContentType, Meta and TTL are stored with it. TTL also
-	// applies to an add and a patch. For a patch, Data is a JSON merge patch or a JSON list of [MapOp].
+	// applies to an add and a patch. For a patch, Data is a JSON merge patch or a JSON list of
+	// [MapOp].
 	Data        []byte
 	ContentType string
 	Meta        map[string]string
@@ -81,13 +82,13 @@ type BatchOptions struct {
 	// FirstTry declares that none of the idempotency keys of the puts and deletes has been sent
 	// before. See [PutOptions] for the cost that this avoids.
 	FirstTry bool
-	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no effect
-	// in other buckets.
+	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no
+	// effect in other buckets.
 	Typed bool
-	// WriteBack, unless it is empty, makes the result of each get as durable as a write at this level,
-	// and requires write permission. The key's version and expiry do not change. Set it if you skip
-	// writes to keys that already have the right value, because a failed write may have left that value
-	// on only one replica.
+	// WriteBack, unless it is empty, makes the result of each get as durable as a write at this
+	// level, and requires write permission. The key's version and expiry do not change. Set it if
+	// you skip writes to keys that already have the right value, because a failed write may have
+	// left that value on only one replica.
 	WriteBack Level
 }
 
@@ -99,22 +100,25 @@ type BatchOptions struct {
 // increments or patches is also subject to the time limit of [Client.Add].
 //
 // If the error wraps [ErrInvalid], the arguments were invalid and nothing was sent. Any other error
-// means that a request failed, and [MaybeApplied] reports whether any write of the batch may have been
-// applied. The results are then nil, unless an earlier request had a response. In that case they show
-// which operations have succeeded and must not be repeated.
+// means that a request failed, and [MaybeApplied] reports whether any write of the batch may have
+// been applied. The results are then nil, unless an earlier request had a response. In that case
+// they show which operations have succeeded and must not be repeated.
 func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOptions) ([]Result, error) {
 	if o == nil {
 		o = &BatchOptions{}
 	}
+
 	b, err := c.newBatch(bucket, ops, o)
 	if err != nil || len(ops) == 0 {
 		return nil, err
 	}
+
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, max(c.opts.Timeout, o.Timeout+deadlineSlack))
 		defer cancel()
 	}
+
 	for round := 1; len(b.pending) > 0; round++ {
 		if err := b.send(ctx, round); err != nil && round == 1 {
 			return nil, err
@@ -126,6 +130,7 @@ func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOpt
 			break
 		}
 	}
+
 	return b.results, nil
 }
 
@@ -153,14 +158,30 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	if len(ops) > MaxBatch {
 		return nil, fmt.Errorf("%w: batch has %d operations; the limit is %d", ErrInvalid, len(ops), MaxBatch)
 	}
+
 	path := "/v1/buckets/" + bucket + "/batch"
-	b := &batch{c: c, bucket: bucket, resolve: o.Resolve, ops: ops, docs: make([]OpDocument, len(ops)),
-		results: make([]Result, len(ops)), maybeApplied: make([]bool, len(ops)), pending: make([]int, len(ops)),
-		call: &call{op: "batch", accessesKeys: true, method: http.MethodPost, path: path, rawPath: path, header: make(http.Header, 1)},
+	b := &batch{
+		c:            c,
+		bucket:       bucket,
+		resolve:      o.Resolve,
+		ops:          ops,
+		docs:         make([]OpDocument, len(ops)),
+		results:      make([]Result, len(ops)),
+		maybeApplied: make([]bool, len(ops)),
+		pending:      make([]int, len(ops)),
+		call: &call{
+			op:           "batch",
+			accessesKeys: true,
+			method:       http.MethodPost,
+			path:         path,
+			rawPath:      path,
+			header:       make(http.Header, 1),
+		},
 	}
 	if b.resolve == nil {
 		b.resolve = c.opts.Resolve
 	}
+
 	b.call.header.Set("Content-Type", "application/json")
 	b.call.freshKeys = o.FirstTry || !slices.ContainsFunc(ops, func(op Op) bool { return op.IdempotencyKey != "" })
 	if slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpAdd || op.Kind == OpPatch }) {
@@ -172,12 +193,14 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 	} else if err := b.call.setParams(o.Consistency, o.Timeout, 0); err != nil {
 		return nil, err
 	}
+
 	if o.Typed {
 		b.call.query = strings.TrimPrefix(b.call.query+"&typed=true", "&")
 	}
 	if o.WriteBack != "" {
 		b.call.query = strings.TrimPrefix(b.call.query+"&write_back="+url.QueryEscape(string(o.WriteBack)), "&")
 	}
+
 	for i := range ops {
 		b.pending[i] = i
 		if err := b.docs[i].set(bucket, &ops[i]); err != nil {
@@ -185,6 +208,7 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 		}
 		b.call.write = b.call.write || ops[i].Kind != OpGet
 	}
+
 	return b, nil
 }
 
@@ -193,6 +217,7 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	if err := checkNames(bucket, op.Key); err != nil {
 		return err
 	}
+
 	isAdd, isPatch := op.Kind == OpAdd, op.Kind == OpPatch
 	hasValue := op.Data != nil && !isPatch || op.ContentType != "" || len(op.Meta) > 0 || op.Replace
 	switch {
@@ -208,7 +233,16 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	case op.TTL < 0:
 		return fmt.Errorf("%w: TTL must not be negative", ErrInvalid)
 	}
-	*d = OpDocument{Op: op.Kind, Context: orNull(op.Context), ContentType: orNull(op.ContentType), Meta: op.Meta, IdempotencyKey: orNull(op.IdempotencyKey), Replace: op.Replace}
+
+	*d = OpDocument{
+		Op:             op.Kind,
+		Context:        orNull(op.Context),
+		ContentType:    orNull(op.ContentType),
+		Meta:           op.Meta,
+		IdempotencyKey: orNull(op.IdempotencyKey),
+		Replace:        op.Replace,
+	}
+
 	d.Key, d.KeyBase64 = textOrBase64([]byte(op.Key))
 	switch op.Kind {
 	case OpPut:
@@ -218,6 +252,7 @@ func (d *OpDocument) set(bucket string, op *Op) error {
 	case OpPatch:
 		d.Patch = op.Data
 	}
+
 	if op.TTL > 0 {
 		d.TTL = orNull(op.TTL.String())
 	}
@@ -245,12 +280,14 @@ func (b *batch) send(ctx context.Context, round int) error {
 	for _, i := range b.pending {
 		doc.Operations = append(doc.Operations, b.docs[i])
 	}
+
 	var body bytes.Buffer
 	e := json.NewEncoder(&body)
 	e.SetEscapeHTML(false) // Escaping would make a value full of '<' six times as long.
 	if err := e.Encode(doc); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
+
 	b.call.body = body.Bytes()
 	start := b.c.now()
 	a, err := b.c.do(ctx, b.call)
@@ -261,11 +298,19 @@ func (b *batch) send(ctx context.Context, round int) error {
 		}
 		return err
 	}
+
 	var results ResultsDocument
 	if err := json.Unmarshal(a.body, &results); err != nil || len(results.Results) != len(b.pending) {
-		return &Error{Op: "batch", Bucket: b.bucket, Attempts: 1, MaybeApplied: b.call.write,
-			Err: fmt.Errorf("expected results for %d operations: %w", len(b.pending), errors.Join(err, errMalformedResponse))}
+		return &Error{
+			Op:           "batch",
+			Bucket:       b.bucket,
+			Attempts:     1,
+			MaybeApplied: b.call.write,
+			Err: fmt.Errorf("expected results for %d operations: %w",
+				len(b.pending), errors.Join(err, errMalformedResponse)),
+		}
 	}
+
 	var retry []int
 	b.truncated = true
 	for k, i := range b.pending {
@@ -274,27 +319,39 @@ func (b *batch) send(ctx context.Context, round int) error {
 			b.truncated = b.truncated && r.tooLarge()
 		}
 	}
+
 	b.truncated = b.truncated && len(retry) < len(b.pending)
 	if b.call.began == 0 && slices.Contains(b.maybeApplied, true) {
 		b.call.began = start
 	}
+
 	b.pending = retry
 	return nil
 }
 
-// failPending records that the request for the pending operations failed with err. It then updates err
-// to account for the writes of the earlier rounds.
+// failPending records that the request for the pending operations failed with err. It then updates
+// err to account for the writes of the earlier rounds.
 func (b *batch) failPending(err error, round int) {
 	e, ok := errors.AsType[*Error](err)
 	if !ok {
 		return // Nothing was sent, so the results of the previous round still hold.
 	}
+
 	for _, i := range b.pending {
 		op := &b.ops[i]
 		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && e.MaybeApplied
-		b.results[i].Err = &Error{Op: string(op.Kind), Bucket: b.bucket, Key: op.Key, Attempts: round, MaybeApplied: b.maybeApplied[i], Err: e.Err}
+		b.results[i].Err = &Error{
+			Op:           string(op.Kind),
+			Bucket:       b.bucket,
+			Key:          op.Key,
+			Attempts:     round,
+			MaybeApplied: b.maybeApplied[i],
+			Err:          e.Err,
+		}
 	}
-	e.MaybeApplied = slices.Contains(b.maybeApplied, true) || slices.ContainsFunc(b.results, func(r Result) bool { return r.Written != nil })
+
+	e.MaybeApplied = slices.Contains(b.maybeApplied, true) ||
+		slices.ContainsFunc(b.results, func(r Result) bool { return r.Written != nil })
 }
 
 var errMalformedResponse = errors.New("malformed response")
@@ -310,7 +367,15 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 	case r.Status >= 400:
 		p := r.problem()
 		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && (*p.MaybeApplied || a.repeated)
-		res.Err = &Error{Op: string(op.Kind), Bucket: b.bucket, Key: op.Key, Attempts: round, MaybeApplied: b.maybeApplied[i], Err: p}
+		res.Err = &Error{
+			Op:           string(op.Kind),
+			Bucket:       b.bucket,
+			Key:          op.Key,
+			Attempts:     round,
+			MaybeApplied: b.maybeApplied[i],
+			Err:          p,
+		}
+
 		return r.Status == http.StatusTooManyRequests || r.Status == http.StatusServiceUnavailable ||
 			r.Status == http.StatusGatewayTimeout || r.tooLarge()
 	case op.Kind == OpGet:
@@ -329,6 +394,7 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 			res.Document = []byte(r.Value)
 		}
 	}
+
 	return false
 }
 
@@ -341,6 +407,7 @@ func (b *batch) waitForNextRound(ctx context.Context, round int) bool {
 	if round >= b.c.maxAttempts(b.call) {
 		return false
 	}
+
 	tried := make([]*endpoint, round)
 	return b.c.waitToRetry(ctx, b.call, 0, tried, outcome{}) && !b.c.pastRetryDeadline(b.call)
 }
@@ -371,6 +438,7 @@ func (r *ResultDocument) value(a *response, resolve Resolver) (*Value, error) {
 		}
 		return v, v.resolve(resolve)
 	}
+
 	s, err := r.sibling()
 	v.Data = s.Data
 	v.ContentType = s.ContentType

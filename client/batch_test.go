@@ -26,27 +26,33 @@ type batchServer struct {
 func (s *batchServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.URL.Path != "/v1/buckets/b/batch" || r.Method != http.MethodPost || r.Header.Get("Content-Type") != "application/json" {
+
+	if r.URL.Path != "/v1/buckets/b/batch" || r.Method != http.MethodPost ||
+		r.Header.Get("Content-Type") != "application/json" {
 		fakeProblem(w, http.StatusNotFound, "no-such-resource", nil)
 		return
 	}
+
 	var doc struct{ Operations []map[string]any }
 	var raw json.RawMessage
 	if json.NewDecoder(r.Body).Decode(&raw) != nil || json.Unmarshal(raw, &doc) != nil {
 		fakeProblem(w, http.StatusBadRequest, "bad-body", nil)
 		return
 	}
+
 	s.requests = append(s.requests, string(raw))
 	s.queries = append(s.queries, r.URL.RawQuery)
 	if s.fail != nil && s.fail(w, len(s.requests)) {
 		return
 	}
+
 	results := []any{}
 	for _, op := range doc.Operations {
 		key, _ := op["key"].(string)
 		s.tries[key]++
 		results = append(results, s.respond(op, s.tries[key]))
 	}
+
 	w.Header().Set(headerCoordinator, "n1")
 	_ = json.NewEncoder(w).Encode(map[string]any{"results": results})
 }
@@ -56,7 +62,13 @@ func batchClient(t *testing.T, respond func(op map[string]any, try int) any) (*C
 	s := &batchServer{tries: map[string]int{}, respond: respond}
 	srv := httptest.NewServer(s)
 	t.Cleanup(srv.Close)
-	return newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true, Backoff: time.Millisecond, Attempts: 3}), s
+
+	return newClient(t, Options{
+		Endpoints:   []string{srv.URL},
+		DisableRing: true,
+		Backoff:     time.Millisecond,
+		Attempts:    3,
+	}), s
 }
 
 type object = map[string]any
@@ -70,8 +82,16 @@ func failedResult(status int, slug string, more object) object {
 }
 
 func TestBatchResults(t *testing.T) {
-	one := object{"dot": "d1", "content_type": "text/plain", "modified": "2026-03-01T12:00:00.5Z", "expires_at": "2026-03-01T13:00:00Z",
-		"meta": object{"A": "b"}, "encoding": "base64", "value": "/w=="}
+	one := object{
+		"dot":          "d1",
+		"content_type": "text/plain",
+		"modified":     "2026-03-01T12:00:00.5Z",
+		"expires_at":   "2026-03-01T13:00:00Z",
+		"meta":         object{"A": "b"},
+		"encoding":     "base64",
+		"value":        "/w==",
+	}
+
 	c, s := batchClient(t, func(op object, _ int) any {
 		switch op["key"] {
 		case "one":
@@ -81,54 +101,92 @@ func TestBatchResults(t *testing.T) {
 			}
 			return r
 		case "two":
-			return object{"status": 300, "context": "both", "siblings": []object{one, {"dot": "d2", "modified": "2026-03-02T12:00:00Z", "encoding": "utf-8", "value": "new"}}}
+			return object{
+				"status":  300,
+				"context": "both",
+				"siblings": []object{
+					one, {"dot": "d2", "modified": "2026-03-02T12:00:00Z", "encoding": "utf-8", "value": "new"},
+				},
+			}
 		case "absent":
 			return failedResult(404, "key-not-found", nil)
 		case "large":
 			return failedResult(413, "value-too-large", nil)
 		}
-		return object{"status": 204, "context": "written", "etag": `"w"`, "replicas": "acked=3 hinted=0 required=2", "coordinator": "n2"}
+
+		return object{
+			"status":      204,
+			"context":     "written",
+			"etag":        `"w"`,
+			"replicas":    "acked=3 hinted=0 required=2",
+			"coordinator": "n2",
+		}
 	})
+
 	ops := []Op{
 		{Kind: OpGet, Key: "one", Context: "before"}, {Kind: OpGet, Key: "two"}, {Kind: OpGet, Key: "absent"},
 		{Kind: OpPut, Key: "large", Data: []byte("x")},
-		{Kind: OpPut, Key: "put", Data: []byte("v"), ContentType: "text/plain", TTL: time.Hour, Meta: map[string]string{"a": "b"}, IdempotencyKey: "me"},
-		{Kind: OpPut, Key: "\xff", Data: []byte{0xfe}, Replace: true}, {Kind: OpPut, Key: "empty"}, {Kind: OpDelete, Key: "gone"},
+		{
+			Kind:           OpPut,
+			Key:            "put",
+			Data:           []byte("v"),
+			ContentType:    "text/plain",
+			TTL:            time.Hour,
+			Meta:           map[string]string{"a": "b"},
+			IdempotencyKey: "me",
+		},
+		{Kind: OpPut, Key: "\xff", Data: []byte{0xfe}, Replace: true},
+		{Kind: OpPut, Key: "empty"}, {Kind: OpDelete, Key: "gone"},
 	}
+
 	rs, err := c.Batch(t.Context(), "b", ops, &BatchOptions{Consistency: Consistency{Level: All}, Timeout: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if v := rs[0].Value; v == nil || string(v.Data) != "\xff" || v.ContentType != "text/plain" || v.Meta["a"] != "b" || v.Context != "seen" ||
+	if v := rs[0].Value; v == nil || string(v.Data) != "\xff" ||
+		v.ContentType != "text/plain" || v.Meta["a"] != "b" || v.Context != "seen" ||
 		v.ETag != `"e"` || v.Coordinator != "n1" || v.Expires.IsZero() || v.Modified.Nanosecond() != 5e8 {
 		t.Errorf("a value: %+v, %v", v, rs[0].Err)
 	}
 	if v, ok := Siblings(rs[1].Err); !ok || len(v.Siblings) != 2 || v.Context != "both" {
 		t.Errorf("siblings: %v", rs[1].Err)
 	}
+
 	var absent *NotFoundError
 	if !errors.As(rs[2].Err, &absent) || absent.Context != "seen" || absent.Key != "absent" {
 		t.Errorf("an absent key: %v", rs[2].Err)
 	}
+
 	var p *Problem
 	var e *Error
-	if !errors.As(rs[3].Err, &p) || p.Status != 413 || !errors.As(rs[3].Err, &e) || e.Op != "put" || e.Key != "large" || e.MaybeApplied || e.Attempts != 1 {
+	if !errors.As(rs[3].Err, &p) || p.Status != 413 || !errors.As(rs[3].Err, &e) ||
+		e.Op != "put" || e.Key != "large" || e.MaybeApplied || e.Attempts != 1 {
 		t.Errorf("a large value: %v", rs[3].Err)
 	}
+
 	w := rs[4].Written
-	if w == nil || *w != (WriteResult{Context: "written", ETag: `"w"`, Replicas: "acked=3 hinted=0 required=2", Coordinator: "n2"}) {
+	if w == nil || *w != (WriteResult{
+		Context:     "written",
+		ETag:        `"w"`,
+		Replicas:    "acked=3 hinted=0 required=2",
+		Coordinator: "n2",
+	}) {
 		t.Errorf("a put: %+v, %v", w, rs[4].Err)
 	}
+
 	for _, want := range []string{`{"op":"get","key":"one","context":"before"}`,
 		`{"op":"put","key":"put","value":"v","content_type":"text/plain","meta":{"a":"b"},"ttl":"1h0m0s","idempotency_key":"me"}`,
-		`{"op":"put","key_base64":"/w==","value_base64":"/g==","idempotency_key":"`, `"replace":true`, `"key":"empty","value":""`, `{"op":"delete","key":"gone","idempotency_key":"`} {
+		`{"op":"put","key_base64":"/w==","value_base64":"/g==","idempotency_key":"`, `"replace":true`,
+		`"key":"empty","value":""`, `{"op":"delete","key":"gone","idempotency_key":"`} {
 		if !strings.Contains(s.requests[0], want) {
 			t.Errorf("%s is not in %s", want, s.requests[0])
 		}
 	}
+
 	if len(s.requests) != 1 || s.queries[0] != "consistency=all&timeout=1s" {
 		t.Errorf("%d requests, %q", len(s.requests), s.queries)
 	}
+
 	rs, err = c.Batch(t.Context(), "b", ops[1:2], &BatchOptions{Resolve: LatestModified})
 	if err != nil || rs[0].Err != nil || string(rs[0].Value.Data) != "new" {
 		t.Errorf("resolved: %+v, %v", rs, err)
@@ -144,6 +202,7 @@ func TestBatchRetries(t *testing.T) {
 		} else if ok && keys[op["key"]] != key {
 			return failedResult(400, "another-key", nil)
 		}
+
 		switch {
 		case op["key"] == "never":
 			return failedResult(503, "quorum-not-reached", object{"maybe_applied": try == 1})
@@ -152,13 +211,16 @@ func TestBatchRetries(t *testing.T) {
 		case op["key"] == "wrong":
 			return failedResult(409, "too-many-siblings", nil)
 		}
+
 		return object{"status": 204}
 	})
+
 	put := func(key string) Op { return Op{Kind: OpPut, Key: key} }
 	rs, err := c.Batch(t.Context(), "b", []Op{put("now"), put("never"), put("soon"), put("wrong")}, nil)
 	if err != nil || rs[0].Err != nil || rs[2].Err != nil || rs[2].Written == nil {
 		t.Fatalf("%+v, %v", rs, err)
 	}
+
 	var e *Error
 	if !errors.As(rs[1].Err, &e) || e.Attempts != 3 || !e.MaybeApplied {
 		t.Errorf("an operation whose first attempt may have been applied: %+v", rs[1].Err)
@@ -179,22 +241,27 @@ func TestBatchResumesTruncatedResponse(t *testing.T) {
 		}
 		return object{"status": 200, "encoding": "utf-8", "value": op["key"]}
 	}
+
 	var ops []Op
 	for i := range 500 {
 		ops = append(ops, Op{Kind: OpGet, Key: fmt.Sprint("k", i)})
 	}
+
 	rs, err := c.Batch(t.Context(), "b", ops, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, r := range rs {
 		if r.Err != nil || string(r.Value.Data) != ops[i].Key {
 			t.Fatalf("%s: %+v", ops[i].Key, r)
 		}
 	}
+
 	if len(s.requests) <= 3 {
 		t.Errorf("got %d requests, want more than the attempt limit", len(s.requests))
 	}
+
 	s.respond = func(object, int) any { return failedResult(413, "batch-answer-too-large", nil) }
 	if rs, err := c.Batch(t.Context(), "b", ops[:1], nil); err != nil || rs[0].Err == nil {
 		t.Errorf("a value that never fits: %+v, %v", rs, err)
@@ -210,9 +277,11 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 		}
 		return request == 1
 	}
+
 	if rs, err := c.Batch(t.Context(), "b", put, nil); err != nil || rs[0].Err != nil {
 		t.Errorf("after a refusal: %+v, %v", rs, err)
 	}
+
 	for body, maybeApplied := range map[string]bool{`{"results":[]}`: true, "x": true} {
 		s.fail = func(w http.ResponseWriter, _ int) bool { _, _ = w.Write([]byte(body)); return true }
 		rs, err := c.Batch(t.Context(), "b", put, nil)
@@ -220,24 +289,33 @@ func TestBatchFailsAsAWhole(t *testing.T) {
 			t.Errorf("%s: %+v, %v", body, rs, err)
 		}
 	}
+
 	s.fail = func(w http.ResponseWriter, _ int) bool {
 		fakeProblem(w, http.StatusRequestEntityTooLarge, "value-too-large", nil)
 		return true
 	}
+
 	_, err := c.Batch(t.Context(), "b", put, nil)
-	if err == nil || MaybeApplied(err) || !strings.HasPrefix(err.Error(), "client: batch b: D value-too-large (HTTP 413)") {
+	if err == nil || MaybeApplied(err) ||
+		!strings.HasPrefix(err.Error(), "client: batch b: D value-too-large (HTTP 413)") {
 		t.Errorf("a refused document: %v", err)
 	}
+
 	sent := len(s.requests)
 	for name, ops := range map[string][]Op{
-		"kind": {{Kind: "increment", Key: "k"}}, "key": {{Kind: OpGet}}, "get with data": {{Kind: OpGet, Key: "k", Data: []byte{}}},
-		"named get": {{Kind: OpGet, Key: "k", IdempotencyKey: "x"}}, "TTL": {{Kind: OpPut, Key: "k", TTL: -1}},
-		"replace": {{Kind: OpPut, Key: "k", Replace: true, Context: "c"}}, "too many": make([]Op, MaxBatch+1),
+		"kind":          {{Kind: "increment", Key: "k"}},
+		"key":           {{Kind: OpGet}},
+		"get with data": {{Kind: OpGet, Key: "k", Data: []byte{}}},
+		"named get":     {{Kind: OpGet, Key: "k", IdempotencyKey: "x"}},
+		"TTL":           {{Kind: OpPut, Key: "k", TTL: -1}},
+		"replace":       {{Kind: OpPut, Key: "k", Replace: true, Context: "c"}},
+		"too many":      make([]Op, MaxBatch+1),
 	} {
 		if _, err := c.Batch(t.Context(), "b", ops, nil); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	if rs, err := c.Batch(t.Context(), "b", nil, nil); err != nil || rs != nil || len(s.requests) != sent {
 		t.Errorf("nothing: %v, %v, %d requests", rs, err, len(s.requests)-sent)
 	}
@@ -248,6 +326,7 @@ func TestBatchReportsWritesOfEarlierRequests(t *testing.T) {
 	results := func(list string) func() *http.Response {
 		return func() *http.Response { return reply(200, "application/json", `{"results":[`+list+`]}`) }
 	}
+
 	for name, tc := range map[string]struct {
 		outcomes []any
 		want     bool
@@ -259,7 +338,10 @@ func TestBatchReportsWritesOfEarlierRequests(t *testing.T) {
 	} {
 		s := &scriptedTransport{outcomes: tc.outcomes}
 		c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 2, Backoff: time.Microsecond})
-		rs, err := c.Batch(t.Context(), "b", []Op{{Kind: OpAdd, Key: "x", Delta: 1}, {Kind: OpAdd, Key: "y", Delta: 1}}, nil)
+		rs, err := c.Batch(t.Context(), "b", []Op{
+			{Kind: OpAdd, Key: "x", Delta: 1},
+			{Kind: OpAdd, Key: "y", Delta: 1},
+		}, nil)
 		if err == nil {
 			err = rs[0].Err
 		}

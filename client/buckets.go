@@ -62,8 +62,8 @@ type BucketProperties struct {
 	// Changes is how long the nodes keep the journal of the bucket's change feed, from 1 s to 365
 	// days. Zero means that the bucket has no feed. See [Client.Changes].
 	Changes time.Duration
-	// Multi is "batch" to let Redis clients run MULTI over several keys, as a batch that is atomic only
-	// for each key. If it is empty, such transactions are refused.
+	// Multi is "batch" to let Redis clients run MULTI over several keys, as a batch that is atomic
+	// only for each key. If it is empty, such transactions are refused.
 	Multi string
 }
 
@@ -99,11 +99,26 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 	if err := json.Unmarshal(text, &doc); err != nil {
 		return err
 	}
+
 	d := &doc.Properties
-	*b = Bucket{Name: doc.Name, Declared: doc.Declared, Incarnation: doc.Incarnation, Pending: doc.Pending, Usage: doc.Usage, Properties: BucketProperties{
-		Conflicts: d.Conflicts, Consistency: d.Consistency, R: orZero(d.R), W: orZero(d.W), Sloppy: d.Sloppy,
-		MaxSiblings: orZero(d.MaxSiblings), MaxValueBytes: orZero(d.MaxValueBytes), Multi: d.Multi,
-	}}
+	*b = Bucket{
+		Name:        doc.Name,
+		Declared:    doc.Declared,
+		Incarnation: doc.Incarnation,
+		Pending:     doc.Pending,
+		Usage:       doc.Usage,
+		Properties: BucketProperties{
+			Conflicts:     d.Conflicts,
+			Consistency:   d.Consistency,
+			R:             orZero(d.R),
+			W:             orZero(d.W),
+			Sloppy:        d.Sloppy,
+			MaxSiblings:   orZero(d.MaxSiblings),
+			MaxValueBytes: orZero(d.MaxValueBytes),
+			Multi:         d.Multi,
+		},
+	}
+
 	if d.TTL != nil {
 		if b.Properties.TTL, err = time.ParseDuration(*d.TTL); err != nil {
 			return fmt.Errorf("client: parse ttl of bucket %s: %w", doc.Name, err)
@@ -114,18 +129,34 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 			return fmt.Errorf("client: parse changes of bucket %s: %w", doc.Name, err)
 		}
 	}
+
 	return nil
 }
 
 // MarshalJSON encodes a bucket in its representation in the HTTP API.
 func (b Bucket) MarshalJSON() ([]byte, error) {
-	return json.Marshal(bucketDocument{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation,
-		Properties: b.Properties.document(), Pending: b.Pending, Usage: b.Usage})
+	return json.Marshal(bucketDocument{
+		Name:        b.Name,
+		Declared:    b.Declared,
+		Incarnation: b.Incarnation,
+		Properties:  b.Properties.document(),
+		Pending:     b.Pending,
+		Usage:       b.Usage,
+	})
 }
 
 func (p *BucketProperties) document() propertiesDocument {
-	d := propertiesDocument{Conflicts: p.Conflicts, Consistency: p.Consistency, R: orNull(p.R), W: orNull(p.W), Sloppy: p.Sloppy,
-		MaxSiblings: orNull(p.MaxSiblings), MaxValueBytes: orNull(p.MaxValueBytes), Multi: p.Multi}
+	d := propertiesDocument{
+		Conflicts:     p.Conflicts,
+		Consistency:   p.Consistency,
+		R:             orNull(p.R),
+		W:             orNull(p.W),
+		Sloppy:        p.Sloppy,
+		MaxSiblings:   orNull(p.MaxSiblings),
+		MaxValueBytes: orNull(p.MaxValueBytes),
+		Multi:         p.Multi,
+	}
+
 	if p.TTL != 0 {
 		d.TTL = orNull(FormatDuration(p.TTL))
 	}
@@ -190,17 +221,26 @@ func (c *Client) CountBuckets(ctx context.Context, exact bool) (all []Bucket, _ 
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline)
 	}
+
 	for {
-		doc, err := callJSON[BucketsDocument](ctx, c, &call{op: "buckets", method: http.MethodGet, path: "/v1/buckets", query: query.Encode(), timeout: timeout})
+		doc, err := callJSON[BucketsDocument](ctx, c, &call{
+			op:      "buckets",
+			method:  http.MethodGet,
+			path:    "/v1/buckets",
+			query:   query.Encode(),
+			timeout: timeout,
+		})
 		if err != nil {
 			return nil, err
 		}
+
 		all = append(all, doc.Buckets...)
 		if doc.Next == "" {
 			return all, nil
 		}
 		if doc.Next <= query.Get("after") {
-			return nil, fmt.Errorf("%w: bucket cursor did not advance: after=%q, next=%q", errMalformedResponse, query.Get("after"), doc.Next)
+			return nil, fmt.Errorf("%w: bucket cursor did not advance: after=%q, next=%q",
+				errMalformedResponse, query.Get("after"), doc.Next)
 		}
 		query.Set("after", doc.Next)
 	}
@@ -226,7 +266,15 @@ func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperti
 	if err := checkBucket(name); err != nil {
 		return nil, err
 	}
-	k := &call{op: "create-bucket", method: http.MethodPut, path: "/v1/buckets/" + name, write: true, timeout: bucketTimeout}
+
+	k := &call{
+		op:      "create-bucket",
+		method:  http.MethodPut,
+		path:    "/v1/buckets/" + name,
+		write:   true,
+		timeout: bucketTimeout,
+	}
+
 	var err error
 	if k.body, err = json.Marshal(p.document()); err != nil { // Marshaling strings and numbers cannot fail.
 		panic(err)
@@ -248,11 +296,21 @@ func (c *Client) DropBucket(ctx context.Context, name string) (pending []string,
 	if err := checkBucket(name); err != nil {
 		return nil, err
 	}
-	k := &call{op: "drop-bucket", method: http.MethodDelete, path: "/v1/buckets/" + name, write: true, timeout: bucketTimeout, header: make(http.Header)}
+
+	k := &call{
+		op:      "drop-bucket",
+		method:  http.MethodDelete,
+		path:    "/v1/buckets/" + name,
+		write:   true,
+		timeout: bucketTimeout,
+		header:  make(http.Header),
+	}
+
 	a, err := c.do(ctx, k.confirm(name))
 	if err != nil || a.status == http.StatusNoContent {
 		return nil, err
 	}
+
 	var doc DroppedDocument
 	if err := json.Unmarshal(a.body, &doc); err != nil {
 		return nil, fmt.Errorf("client: %s: %w", k.op, err)

@@ -31,6 +31,7 @@ func (n *bucketNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fakeProblem(w, n.status, "conflicts-differ", nil)
 		return
 	}
+
 	w.WriteHeader(n.status)
 	_, _ = io.WriteString(w, n.body)
 }
@@ -43,23 +44,48 @@ func bucketClient(t *testing.T, status int, body string) (*Client, *bucketNode) 
 	return newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true}), n
 }
 
-const sessionsDoc = `{"name":"sessions","declared":true,"incarnation":2,"properties":{"conflicts":"lww","consistency":"one","r":1,"w":2,"sloppy":false,"ttl":"1h30m","max_siblings":7,"max_value_bytes":1000}}`
+const sessionsDoc = `{"name":"sessions","declared":true,"incarnation":2,"properties":{"conflicts":"lww",` +
+	`"consistency":"one","r":1,"w":2,"sloppy":false,"ttl":"1h30m","max_siblings":7,"max_value_bytes":1000}}`
 
-var sessions = Bucket{Name: "sessions", Declared: true, Incarnation: 2, Properties: BucketProperties{
-	Conflicts: "lww", Consistency: One, R: 1, W: 2, Sloppy: new(false), TTL: 90 * time.Minute, MaxSiblings: 7, MaxValueBytes: 1000}}
+var sessions = Bucket{
+	Name:        "sessions",
+	Declared:    true,
+	Incarnation: 2,
+	Properties: BucketProperties{
+		Conflicts:     "lww",
+		Consistency:   One,
+		R:             1,
+		W:             2,
+		Sloppy:        new(false),
+		TTL:           90 * time.Minute,
+		MaxSiblings:   7,
+		MaxValueBytes: 1000,
+	},
+}
 
 func TestBuckets(t *testing.T) {
-	c, n := bucketClient(t, 200, `{"buckets":[`+sessionsDoc+`,{"name":"x","declared":false,"incarnation":1,"properties":{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"ttl":null,"max_siblings":null,"max_value_bytes":null}}]}`)
+	c, n := bucketClient(
+		t,
+		200,
+		`{"buckets":[`+sessionsDoc+
+			`,{"name":"x","declared":false,"incarnation":1,"properties":{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"ttl":null,"max_siblings":null,"max_value_bytes":null}}]}`,
+	)
+
 	got, err := c.Buckets(context.Background())
-	want := []Bucket{sessions, {Name: "x", Incarnation: 1, Properties: BucketProperties{Conflicts: "siblings", Consistency: Quorum}}}
+	want := []Bucket{
+		sessions,
+		{Name: "x", Incarnation: 1, Properties: BucketProperties{Conflicts: "siblings", Consistency: Quorum}},
+	}
 	if err != nil || !reflect.DeepEqual(got, want) || n.method+n.path != "GET/v1/buckets" {
 		t.Errorf("%s %s: %+v, %v", n.method, n.path, got, err)
 	}
+
 	c, n = bucketClient(t, 200, sessionsDoc)
 	one, err := c.ShowBucket(context.Background(), "sessions")
 	if err != nil || !reflect.DeepEqual(*one, sessions) || n.method+n.path != "GET/v1/buckets/sessions" {
 		t.Errorf("%s %s: %+v, %v", n.method, n.path, one, err)
 	}
+
 	text, err := json.Marshal(sessions)
 	var second Bucket
 	if err != nil || json.Unmarshal(text, &second) != nil || !reflect.DeepEqual(second, sessions) {
@@ -72,17 +98,30 @@ func TestCreateBucket(t *testing.T) {
 	if _, err := c.CreateBucket(context.Background(), "sessions", sessions.Properties); err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]any{"conflicts": "lww", "consistency": "one", "r": 1.0, "w": 2.0, "sloppy": false, "ttl": "1h30m", "max_siblings": 7.0, "max_value_bytes": 1000.0}
+
+	want := map[string]any{
+		"conflicts":       "lww",
+		"consistency":     "one",
+		"r":               1.0,
+		"w":               2.0,
+		"sloppy":          false,
+		"ttl":             "1h30m",
+		"max_siblings":    7.0,
+		"max_value_bytes": 1000.0,
+	}
 	if !reflect.DeepEqual(n.sent, want) || n.method+n.path != "PUT/v1/buckets/sessions" {
 		t.Errorf("%s %s %v", n.method, n.path, n.sent)
 	}
+
 	_, err := c.CreateBucket(context.Background(), "sessions", BucketProperties{})
 	if err != nil || slices.ContainsFunc(slices.Collect(maps.Values(n.sent)), func(v any) bool { return v != nil }) {
 		t.Errorf("non-default properties were sent: %v, %v", n.sent, err)
 	}
+
 	n.status = 409
 	var p *Problem
-	if _, err := c.CreateBucket(context.Background(), "sessions", sessions.Properties); !errors.As(err, &p) || p.Status != 409 || MaybeApplied(err) {
+	if _, err := c.CreateBucket(context.Background(), "sessions", sessions.Properties); !errors.As(err, &p) ||
+		p.Status != 409 || MaybeApplied(err) {
 		t.Errorf("error %v", err)
 	}
 	if _, err := c.CreateBucket(context.Background(), "a/b", BucketProperties{}); !errors.Is(err, ErrInvalid) {
@@ -96,8 +135,10 @@ func TestDropBucket(t *testing.T) {
 	if err != nil || pending != nil || n.method+n.path != "DELETE/v1/buckets/b" {
 		t.Errorf("%s %s: %v, %v", n.method, n.path, pending, err)
 	}
+
 	n.status, n.body = 200, `{"pending":["n2","n4"]}`
-	if pending, err := c.DropBucket(context.Background(), "b"); err != nil || !reflect.DeepEqual(pending, []string{"n2", "n4"}) {
+	if pending, err := c.DropBucket(context.Background(), "b"); err != nil ||
+		!reflect.DeepEqual(pending, []string{"n2", "n4"}) {
 		t.Errorf("%v, %v", pending, err)
 	}
 	if _, err := c.DropBucket(context.Background(), ""); !errors.Is(err, ErrInvalid) {
@@ -107,7 +148,9 @@ func TestDropBucket(t *testing.T) {
 
 func TestFormatDuration(t *testing.T) {
 	for d, want := range map[time.Duration]string{
-		time.Second: "1s", time.Minute: "1m", time.Hour: "1h", 90 * time.Minute: "1h30m", time.Hour + time.Second: "1h0m1s", 1500 * time.Millisecond: "1.5s", 10 * time.Minute: "10m", 100 * time.Hour: "100h",
+		time.Second: "1s", time.Minute: "1m", time.Hour: "1h", 90 * time.Minute: "1h30m",
+		time.Hour + time.Second: "1h0m1s", 1500 * time.Millisecond: "1.5s",
+		10 * time.Minute: "10m", 100 * time.Hour: "100h",
 	} {
 		if got := FormatDuration(d); got != want {
 			t.Errorf("%v: %q, want %q", d, got, want)

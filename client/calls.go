@@ -148,7 +148,8 @@ type call struct {
 	// The request is not idempotent, so it is not repeated once it may have been applied.
 	atMostOnce bool
 
-	// cluster is the ID of the only cluster that may execute the request, or "" while it is unknown.
+	// cluster is the ID of the only cluster that may execute the request, or "" while it is
+	// unknown.
 	cluster string
 	// The client has already reconnected once after its certificate was rejected.
 	reconnected bool
@@ -159,12 +160,18 @@ func newCall(op, method, bucket, key string) (*call, error) {
 	if err := checkNames(bucket, key); err != nil {
 		return nil, err
 	}
+
 	prefix := "/v1/buckets/" + bucket + "/keys/"
 	return &call{
-		op: op, accessesKeys: true, method: method, bucket: bucket, key: key,
-		path: prefix + key, rawPath: prefix + EscapeKey(key),
-		header: make(http.Header, 4),
-		write:  method != http.MethodGet,
+		op:           op,
+		accessesKeys: true,
+		method:       method,
+		bucket:       bucket,
+		key:          key,
+		path:         prefix + key,
+		rawPath:      prefix + EscapeKey(key),
+		header:       make(http.Header, 4),
+		write:        method != http.MethodGet,
 	}, nil
 }
 
@@ -183,6 +190,7 @@ func checkBucket(bucket string) error {
 	if len(bucket) == 0 || len(bucket) > MaxBucketBytes {
 		return fmt.Errorf("%w: bucket name is %d bytes long; must be 1 to %d", ErrInvalid, len(bucket), MaxBucketBytes)
 	}
+
 	for i := range len(bucket) {
 		if c := bucket[i]; !isAlphanumeric(c) && c != '.' && c != '_' && c != '-' {
 			return fmt.Errorf("%w: bucket name contains %q; allowed characters are A-Z a-z 0-9 . _ -", ErrInvalid, c)
@@ -196,10 +204,12 @@ func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 	if timeout < 0 || ttl < 0 {
 		return fmt.Errorf("%w: timeout and TTL must not be negative", ErrInvalid)
 	}
+
 	q := url.Values{}
 	if c.Level != "" {
 		q.Set("consistency", string(c.Level))
 	}
+
 	for _, n := range []struct {
 		name  string
 		value int
@@ -211,6 +221,7 @@ func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 			q.Set(n.name, strconv.Itoa(n.value))
 		}
 	}
+
 	if c.Strict && c.Sloppy {
 		return fmt.Errorf("%w: Strict and Sloppy are both set; set at most one", ErrInvalid)
 	}
@@ -223,6 +234,7 @@ func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 	if ttl > 0 {
 		q.Set("ttl", ttl.String())
 	}
+
 	k.query = q.Encode()
 	k.timeout = timeout
 	return nil
@@ -268,6 +280,7 @@ func (k *call) checkHeader() error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -292,14 +305,17 @@ func (c *Client) Get(ctx context.Context, bucket, key string, o *GetOptions) (*V
 	if err != nil {
 		return nil, err
 	}
+
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
 	}
+
 	resolve := c.opts.Resolve
 	if o != nil && o.Resolve != nil {
 		resolve = o.Resolve
 	}
+
 	v, err := a.value(resolve)
 	if err != nil {
 		return nil, fmt.Errorf("client: get %s/%q: %w", bucket, key, err)
@@ -318,11 +334,13 @@ func (c *Client) Previous(ctx context.Context, bucket, key string, o *GetOptions
 	if err != nil {
 		return nil, err
 	}
+
 	k.addParam("previous=true")
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := a.previous()
 	if err != nil {
 		return nil, fmt.Errorf("client: previous %s/%q: %w", bucket, key, err)
@@ -338,13 +356,22 @@ func newGetCall(op, bucket, key string, o *GetOptions) (*call, error) {
 	if o == nil {
 		o = &GetOptions{}
 	}
-	if err := k.setParams(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, 0); err != nil {
+
+	if err := k.setParams(Consistency{
+		Level:  o.Consistency.Level,
+		R:      o.Consistency.R,
+		PR:     o.Consistency.PR,
+		Strict: o.Consistency.Strict,
+		Sloppy: o.Consistency.Sloppy,
+	}, o.Timeout, 0); err != nil {
 		return nil, err
 	}
+
 	k.header.Set("Accept", acceptSiblings)
 	if o.Typed {
 		k.header.Set("Accept", TypedMapContentType+", "+acceptSiblings)
 	}
+
 	k.setHeader(headerContext, o.Context)
 	return k, nil
 }
@@ -355,16 +382,30 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	if o == nil {
 		o = &PutOptions{}
 	}
+
 	k, err := newCall("put", http.MethodPut, bucket, key)
 	if err != nil {
 		return nil, err
 	}
-	if err := k.setParams(Consistency{Level: o.Consistency.Level, W: o.Consistency.W, PW: o.Consistency.PW, Strict: o.Consistency.Strict, Sloppy: o.Consistency.Sloppy}, o.Timeout, o.TTL); err != nil {
+
+	if err := k.setParams(
+		Consistency{
+			Level:  o.Consistency.Level,
+			W:      o.Consistency.W,
+			PW:     o.Consistency.PW,
+			Strict: o.Consistency.Strict,
+			Sloppy: o.Consistency.Sloppy,
+		},
+		o.Timeout,
+		o.TTL,
+	); err != nil {
 		return nil, err
 	}
+
 	if !o.Expires.IsZero() {
 		k.addParam("expires_at=" + url.QueryEscape(o.Expires.UTC().Format(time.RFC3339Nano)))
 	}
+
 	k.body = data
 	k.header.Set("Content-Type", "application/octet-stream")
 	k.setHeader("Content-Type", o.ContentType)
@@ -372,16 +413,20 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	k.setHeader("If-None-Match", o.IfNoneMatch)
 	k.setHeader(headerContext, o.Context)
 	k.setIdempotencyKey(o.IdempotencyKey)
+
 	for name, value := range o.Meta {
 		k.header.Set(headerMeta+name, value)
 	}
+
 	if o.Receipt {
 		k.header.Set("Prefer", "return=representation")
 	}
+
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
 	}
+
 	w := a.writeResult()
 	if o.Receipt {
 		w.Receipt = a.receipt()
@@ -394,10 +439,12 @@ func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOption
 	if o == nil {
 		o = &DeleteOptions{}
 	}
+
 	k, err := newCall("delete", http.MethodDelete, bucket, key)
 	if err != nil {
 		return nil, err
 	}
+
 	consistency := o.Consistency
 	if o.Context != "" {
 		consistency.R, consistency.PR = 0, 0
@@ -405,6 +452,7 @@ func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOption
 	if err := k.setParams(consistency, o.Timeout, 0); err != nil {
 		return nil, err
 	}
+
 	k.setHeader(headerContext, o.Context)
 	k.setHeader("If-Match", o.IfMatch)
 	k.setIdempotencyKey(o.IdempotencyKey)

@@ -16,7 +16,8 @@ import (
 	"time"
 )
 
-// SinceNow is the value of [ChangesOptions.Since] that skips the existing keys and all past changes.
+// SinceNow is the value of [ChangesOptions.Since] that skips the existing keys and all past
+// changes.
 const SinceNow = "now"
 
 const (
@@ -25,8 +26,8 @@ const (
 	// feedIdleTimeout is how long the client waits for data before it reconnects. A node sends a
 	// checkpoint at least every 5 s.
 	feedIdleTimeout = 20 * time.Second
-	// maxFeedQueryBytes is the length of the longest query that includes a cursor. A longer cursor is
-	// sent in the body of a POST, because nginx rejects a request line above 8 KiB.
+	// maxFeedQueryBytes is the length of the longest query that includes a cursor. A longer cursor
+	// is sent in the body of a POST, because nginx rejects a request line above 8 KiB.
 	maxFeedQueryBytes = 4 << 10
 	// maxFeedFailures bounds the list of endpoints that have failed since the last healthy stream.
 	maxFeedFailures = 256
@@ -40,10 +41,12 @@ type FeedEventType string
 const (
 	// FeedPut reports the current value of a key.
 	FeedPut FeedEventType = "put"
-	// FeedDelete reports that a key was deleted or has expired. The reader may never have seen the key.
+	// FeedDelete reports that a key was deleted or has expired. The reader may never have seen the
+	// key.
 	FeedDelete FeedEventType = "delete"
-	// FeedSnapshotStart is the first event of a feed that starts without a cursor. The existing keys
-	// follow as puts, mixed with the changes made during the snapshot. A mirror must discard its keys.
+	// FeedSnapshotStart is the first event of a feed that starts without a cursor. The existing
+	// keys follow as puts, mixed with the changes made during the snapshot. A mirror must discard
+	// its keys.
 	FeedSnapshotStart FeedEventType = "snapshot_start"
 	// FeedSnapshotEnd reports that all existing keys have been delivered.
 	FeedSnapshotEnd FeedEventType = "snapshot_end"
@@ -65,32 +68,35 @@ type FeedEvent struct {
 
 // Checkpoint is a position in a change feed, together with the state of the feed at that position.
 type Checkpoint struct {
-	// Cursor resumes the feed after this checkpoint, on any node. It is opaque, is safe in a URL, and
-	// is valid only with the same bucket and prefix.
+	// Cursor resumes the feed after this checkpoint, on any node. It is opaque, is safe in a URL,
+	// and is valid only with the same bucket and prefix.
 	Cursor string `json:"cursor"`
 	// InSnapshot is true until all existing keys have been delivered.
 	InSnapshot bool `json:"in_snapshot,omitempty"`
-	// Through is a time before which every write that a strict quorum acknowledged has been delivered.
-	// It is zero until the node knows such a time.
+	// Through is a time before which every write that a strict quorum acknowledged has been
+	// delivered. It is zero until the node knows such a time.
 	Through Time `json:"through,omitzero"`
-	// LagSeconds is the age of the oldest change that the node knows of and has not delivered, or 0.
+	// LagSeconds is the age of the oldest change that the node knows of and has not delivered,
+	// or 0.
 	LagSeconds float64 `json:"lag_seconds"`
 	// Unreachable names the members whose journals cannot be read now. A change that only they hold
 	// is delayed.
 	Unreachable []string `json:"unreachable,omitempty"`
-	// Blocked is set while a changed key cannot be read, which delays the changes after it. It describes
-	// the failure.
+	// Blocked is set while a changed key cannot be read, which delays the changes after it. It
+	// describes the failure.
 	Blocked string `json:"blocked,omitempty"`
 }
 
-// ChangesOptions configures [Client.Changes]. Nil selects all keys, starting with the existing ones.
+// ChangesOptions configures [Client.Changes]. Nil selects all keys, starting with the existing
+// ones.
 type ChangesOptions struct {
 	// Prefix restricts the feed to keys that start with it. It is limited to 1024 bytes.
 	Prefix string
-	// Since is the [Checkpoint.Cursor] to resume from, or [SinceNow]. If it is empty, the feed starts
-	// with a snapshot of the existing keys.
+	// Since is the [Checkpoint.Cursor] to resume from, or [SinceNow]. If it is empty, the feed
+	// starts with a snapshot of the existing keys.
 	Since string
-	// Resolve overrides [Options.Resolve]. Use [KeepSiblings] to receive siblings without merging them.
+	// Resolve overrides [Options.Resolve]. Use [KeepSiblings] to receive siblings without merging
+	// them.
 	Resolve Resolver
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap].
 	Typed bool
@@ -100,27 +106,29 @@ type ChangesOptions struct {
 }
 
 // Changes follows the change feed of a bucket that has [BucketProperties.Changes]. Every key that
-// changes is yielded at least once, with its current value or as deleted, and a key never goes back to
-// an older state. Changes of one key in quick succession may be combined, and different keys arrive in
-// no particular order.
+// changes is yielded at least once, with its current value or as deleted, and a key never goes back
+// to an older state. Changes of one key in quick succession may be combined, and different keys
+// arrive in no particular order.
 //
-// A checkpoint follows each group of changes, and at least every 5 s. To resume after a restart, save
-// its cursor once all earlier events have been processed, and pass it in [ChangesOptions.Since].
+// A checkpoint follows each group of changes, and at least every 5 s. To resume after a restart,
+// save its cursor once all earlier events have been processed, and pass it in
+// [ChangesOptions.Since].
 //
-// If a node fails, is cut off from its cluster, or sends nothing for 20 s, Changes resumes from the last
-// checkpoint on another node. Any event after that checkpoint may then be yielded again. Changes keeps
-// retrying while the cluster is unavailable. It ends by yielding an error: the cause of ctx,
-// [ErrClosed], or an error that a retry cannot fix. If that error is [ErrCursorExpired], changes may
-// have been missed, and the caller must start over without a cursor.
+// If a node fails, is cut off from its cluster, or sends nothing for 20 s, Changes resumes from the
+// last checkpoint on another node. Any event after that checkpoint may then be yielded again.
+// Changes keeps retrying while the cluster is unavailable. It ends by yielding an error: the cause
+// of ctx, [ErrClosed], or an error that a retry cannot fix. If that error is [ErrCursorExpired],
+// changes may have been missed, and the caller must start over without a cursor.
 //
-// A key that has siblings and no resolver is yielded as a [FeedPut] without a Value, together with a
-// [*SiblingsError]. The caller may continue to iterate after that error.
+// A key that has siblings and no resolver is yielded as a [FeedPut] without a Value, together with
+// a [*SiblingsError]. The caller may continue to iterate after that error.
 func (c *Client) Changes(ctx context.Context, bucket string, o *ChangesOptions) iter.Seq2[FeedEvent, error] {
 	o = cmp.Or(o, &ChangesOptions{})
 	return func(yield func(FeedEvent, error) bool) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		defer context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })()
+
 		f := &feedReader{c: c, bucket: bucket, opts: *o, yield: yield}
 		if f.opts.Resolve == nil {
 			f.opts.Resolve = c.opts.Resolve
@@ -147,6 +155,7 @@ func (f *feedReader) run(ctx context.Context) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
+
 	var tried []*endpoint
 	membersMayBeUnreachable := false // see [Client.do]
 	reconnected := false             // see [call]
@@ -155,10 +164,12 @@ func (f *feedReader) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		k.reconnected = reconnected
 		c.maybeRefreshRing()
 		e := c.pickEndpoint(k, 0, rotation, tried, membersMayBeUnreachable)
 		start := c.now()
+
 		out := f.attempt(ctx, k, e)
 		if out.err == nil {
 			return nil
@@ -166,11 +177,14 @@ func (f *feedReader) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
-		// A node may send a checkpoint and fail at once, so only a stream that lasted resets the backoff.
+
+		// A node may send a checkpoint and fail at once, so only a stream that lasted resets the
+		// backoff.
 		reconnected = k.reconnected
 		if f.checkpointAt-start >= maxBackoff {
 			tried, reconnected = nil, false
 		}
+
 		tried = append(tried[max(0, len(tried)-maxFeedFailures):], e)
 		membersMayBeUnreachable = e.advertised && isTimeout(out.err)
 		err = &Error{Op: k.op, Bucket: f.bucket, Attempts: 1, Err: out.err}
@@ -184,6 +198,7 @@ func (f *feedReader) run(ctx context.Context) error {
 			<-ctx.Done() // The deadline is too close for another attempt.
 		}
 	}
+
 	return context.Cause(ctx)
 }
 
@@ -192,17 +207,26 @@ func (f *feedReader) newCall() (*call, error) {
 	if err := checkBucket(f.bucket); err != nil {
 		return nil, err
 	}
+
 	o := &f.opts
 	if len(o.Prefix) > MaxKeyBytes {
 		return nil, fmt.Errorf("%w: Prefix is %d bytes long; the limit is %d", ErrInvalid, len(o.Prefix), MaxKeyBytes)
 	}
-	k := &call{op: "changes", method: http.MethodGet, path: "/v1/buckets/" + f.bucket + "/changes", header: http.Header{"Accept": {ndjsonType}}}
+
+	k := &call{
+		op:     "changes",
+		method: http.MethodGet,
+		path:   "/v1/buckets/" + f.bucket + "/changes",
+		header: http.Header{"Accept": {ndjsonType}},
+	}
+
 	if o.Prefix != "" {
 		k.addParam("prefix=" + url.QueryEscape(o.Prefix))
 	}
 	if o.Typed {
 		k.addParam("typed=true")
 	}
+
 	switch {
 	case len(k.query)+len(o.Since) > maxFeedQueryBytes:
 		k.method = http.MethodPost
@@ -211,6 +235,7 @@ func (f *feedReader) newCall() (*call, error) {
 	case o.Since != "":
 		k.addParam("since=" + url.QueryEscape(o.Since))
 	}
+
 	return k, nil
 }
 
@@ -220,28 +245,36 @@ func (f *feedReader) attempt(ctx context.Context, k *call, e *endpoint) outcome 
 	c := f.c
 	connCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	silence := time.AfterFunc(c.opts.AttemptTimeout+feedOpenTime, cancel)
 	defer silence.Stop()
+
 	broken := func(err error) outcome {
 		if connCtx.Err() != nil {
 			err = fmt.Errorf("%s stopped responding: %w", e.url.Host, os.ErrDeadlineExceeded)
 		}
 		return c.classifyTransportError(ctx, k, e, err, true)
 	}
+
 	generation := c.files.generation.Load()
 	resp, err := c.roundTrip(c.newRequest(connCtx, k, e))
 	if err != nil {
 		return broken(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	c.recordCluster(e, resp.Header)
 	if resp.StatusCode >= http.StatusBadRequest {
 		a, _ := c.readResponse(resp, generation) // It never fails for an error status.
 		return c.classifyResponse(k, e, a)
 	}
 	if got := resp.Header.Get("Content-Type"); resp.StatusCode != http.StatusOK || !strings.HasPrefix(got, ndjsonType) {
-		return outcome{err: fmt.Errorf("%w: status %d with content type %q is not a change feed", errMalformedResponse, resp.StatusCode, got)}
+		return outcome{
+			err: fmt.Errorf("%w: status %d with content type %q is not a change feed",
+				errMalformedResponse, resp.StatusCode, got),
+		}
 	}
+
 	e.recordResponse()
 	lines := bufio.NewReaderSize(&timedReader{resp.Body, silence}, 32<<10)
 	for ctx.Err() == nil {
@@ -252,10 +285,12 @@ func (f *feedReader) attempt(ctx context.Context, k *call, e *endpoint) outcome 
 		case err != nil:
 			return broken(fmt.Errorf("the stream from %s was cut off: %w", e.url.Host, err))
 		}
+
 		if out, more := f.deliver(line); !more {
 			return out
 		}
 	}
+
 	return outcome{err: ctx.Err()}
 }
 
@@ -265,6 +300,7 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 	if err := json.Unmarshal(line, &doc); err != nil {
 		return outcome{err: fmt.Errorf("%w: %w", errMalformedResponse, err)}, false
 	}
+
 	event := FeedEvent{Type: doc.Type}
 	switch doc.Type {
 	case FeedPut, FeedDelete:
@@ -286,13 +322,14 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 	case FeedError:
 		p := cmp.Or(doc.Error, &Problem{Status: http.StatusInternalServerError})
 		p.inferMaybeApplied(true)
-		// Credentials that expired during the stream may have been replaced since it began. If they have not,
-		// the next attempt fails with an error that is not retried.
+		// Credentials that expired during the stream may have been replaced since it began. If they
+		// have not, the next attempt fails with an error that is not retried.
 		return outcome{err: p, retryable: p.Status == http.StatusUnauthorized, failover: true}, false
 	case FeedSnapshotStart, FeedSnapshotEnd:
 	default:
 		return outcome{}, true // A later release may add types.
 	}
+
 	return outcome{}, f.yield(event, nil)
 }
 

@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// feedNodes responds to each request with the next script, and records the requests with their times.
-// The steps of a script are a text to send, a duration to pause for, or a status to fail with. The
-// last script is repeated.
+// feedNodes responds to each request with the next script, and records the requests with their
+// times. The steps of a script are a text to send, a duration to pause for, or a status to fail
+// with. The last script is repeated.
 type feedNodes struct {
 	scripts  [][]any
 	requests []string
@@ -29,12 +29,14 @@ const forever = 1000 * time.Hour
 
 func (n *feedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, _ := io.ReadAll(cmp.Or[io.Reader](r.Body, http.NoBody))
-	n.requests = append(n.requests, fmt.Sprintf("%v %s %s %s%.20s", time.Since(n.start).Truncate(time.Second), r.URL.Host, r.Method, r.URL.RawQuery, body))
+	n.requests = append(n.requests, fmt.Sprintf("%v %s %s %s%.20s",
+		time.Since(n.start).Truncate(time.Second), r.URL.Host, r.Method, r.URL.RawQuery, body))
 	script := n.scripts[0]
 	w := httptest.NewRecorder()
 	if len(n.scripts) > 1 {
 		n.scripts = n.scripts[1:]
 	}
+
 	switch first := script[0].(type) {
 	case int:
 		fakeProblem(w, first, map[int]string{410: "cursor-expired"}[first], nil)
@@ -46,6 +48,7 @@ func (n *feedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, r.Context().Err()
 		}
 	}
+
 	in, out := io.Pipe()
 	go func() {
 		defer out.Close()
@@ -57,16 +60,23 @@ func (n *feedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 			}
 		}
 	}()
+
 	return &http.Response{StatusCode: 200, Header: http.Header{"Content-Type": {ndjsonType}}, Body: in}, nil
 }
 
 func newFeedNodes(t *testing.T, scripts ...[]any) (*feedNodes, *Client) {
 	n := &feedNodes{scripts: scripts, start: time.Now()}
-	return n, newClient(t, Options{Endpoints: []string{"a:1", "b:1"}, DisableRing: true, MaxResponseBytes: 100 << 10, HTTPClient: &http.Client{Transport: n}})
+	return n, newClient(t, Options{
+		Endpoints:        []string{"a:1", "b:1"},
+		DisableRing:      true,
+		MaxResponseBytes: 100 << 10,
+		HTTPClient:       &http.Client{Transport: n},
+	})
 }
 
 func putLine(key, value string) string {
-	return fmt.Sprintf(`{"type":"put","key":%q,"context":"c","etag":"e","encoding":"utf-8","value":%q}`+"\n", key, value)
+	return fmt.Sprintf(`{"type":"put","key":%q,"context":"c","etag":"e","encoding":"utf-8","value":%q}`+"\n",
+		key, value)
 }
 
 func checkpointLine(cursor string) string {
@@ -83,6 +93,7 @@ func describeFeed(ctx context.Context, c *Client, o *ChangesOptions) (events []s
 		if err != nil {
 			return events, err
 		}
+
 		text := strings.TrimSpace(string(e.Type) + " " + e.Key)
 		if e.Value != nil {
 			text += fmt.Sprintf("=%.10s/%d", e.Value.Data, len(e.Value.Siblings))
@@ -92,6 +103,7 @@ func describeFeed(ctx context.Context, c *Client, o *ChangesOptions) (events []s
 		}
 		events = append(events, text)
 	}
+
 	return events, nil
 }
 
@@ -100,21 +112,43 @@ func TestChangesResumesFromTheLastCheckpoint(t *testing.T) {
 		const pause = 5 * time.Second
 		nodes, c := newFeedNodes(t,
 			// The connection breaks in the middle of a checkpoint, which therefore does not count.
-			[]any{`{"type":"snapshot_start"}` + "\n", pause, checkpointLine("c1"), putLine("k", "1"), strings.TrimSpace(checkpointLine("cut"))},
-			[]any{putLine("k", strings.Repeat("2", 70<<10)), `{"type":"snapshot_end"}` + "\n", `{"type":"future"}` + "\n", pause, checkpointLine("c2"), forever},
+			[]any{
+				`{"type":"snapshot_start"}` + "\n",
+				pause,
+				checkpointLine("c1"),
+				putLine("k", "1"),
+				strings.TrimSpace(checkpointLine("cut")),
+			},
+			[]any{
+				putLine("k", strings.Repeat("2", 70<<10)),
+				`{"type":"snapshot_end"}` + "\n",
+				`{"type":"future"}` + "\n",
+				pause,
+				checkpointLine("c2"),
+				forever,
+			},
 			[]any{forever},
-			[]any{`{"type":"delete","key_base64":"/w=="}` + "\n", pause, checkpointLine("c3"), errorEventLine(503, "feed-unavailable"), forever},
+			[]any{
+				`{"type":"delete","key_base64":"/w=="}` + "\n",
+				pause,
+				checkpointLine("c3"),
+				errorEventLine(503, "feed-unavailable"),
+				forever,
+			},
 			[]any{502},
 			[]any{checkpointLine(strings.Repeat("x", maxFeedQueryBytes)), errorEventLine(401, "unauthenticated")},
 			[]any{errorEventLine(410, "cursor-expired")},
 		)
+
 		retries := 0
 		events, err := describeFeed(t.Context(), c, &ChangesOptions{Prefix: "a&", OnRetry: func(error) { retries++ }})
 		if want := []string{
-			"snapshot_start", "checkpoint c1", "put k=1/0", "put k=2222222222/0", "snapshot_end", "checkpoint c2", "delete \xff", "checkpoint c3", "checkpoint xxxxxxxxxx",
+			"snapshot_start", "checkpoint c1", "put k=1/0", "put k=2222222222/0", "snapshot_end",
+			"checkpoint c2", "delete \xff", "checkpoint c3", "checkpoint xxxxxxxxxx",
 		}; !slices.Equal(events, want) || !errors.Is(err, ErrCursorExpired) || retries != 6 {
 			t.Errorf("got %q and %v after %d retries, want %q", events, err, retries, want)
 		}
+
 		if want := []string{
 			"0s a:1 GET prefix=a%26",
 			"5s b:1 GET prefix=a%26&since=c1",
@@ -130,7 +164,9 @@ func TestChangesResumesFromTheLastCheckpoint(t *testing.T) {
 }
 
 func TestChangesBacksOff(t *testing.T) {
-	for _, script := range [][]any{{503}, {500}, {checkpointLine("c")}, {checkpointLine("c"), errorEventLine(503, "not-ready")}} {
+	for _, script := range [][]any{
+		{503}, {500}, {checkpointLine("c")}, {checkpointLine("c"), errorEventLine(503, "not-ready")},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, c := newFeedNodes(t, script)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -157,7 +193,8 @@ func TestChangesEndsWithFinalErrors(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, c := newFeedNodes(t, script)
 			events, err := describeFeed(t.Context(), c, nil)
-			if len(events) > 0 || !strings.Contains(fmt.Sprint(err), want) || len(nodes.requests) != 1 || errors.Is(err, ErrCursorExpired) != (want == "HTTP 410") {
+			if len(events) > 0 || !strings.Contains(fmt.Sprint(err), want) ||
+				len(nodes.requests) != 1 || errors.Is(err, ErrCursorExpired) != (want == "HTTP 410") {
 				t.Errorf("got %q and %v after %d requests, want %s", events, err, len(nodes.requests), want)
 			}
 		})
@@ -193,7 +230,9 @@ func TestChangesWithASlowCallerAndClose(t *testing.T) {
 func TestChangesWithSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		siblings := fakeSiblings("c", []fakeSibling{{dot: 1, data: []byte("old")}, {dot: 2, data: []byte("new")}})
-		_, c := newFeedNodes(t, []any{`{"type":"put","key":"k",` + string(siblings[1:]) + "\n", errorEventLine(403, "forbidden")})
+		_, c := newFeedNodes(t, []any{
+			`{"type":"put","key":"k",` + string(siblings[1:]) + "\n", errorEventLine(403, "forbidden"),
+		})
 		unresolved, _ := describeFeed(t.Context(), c, &ChangesOptions{Resolve: KeepSiblings})
 		resolved, _ := describeFeed(t.Context(), c, &ChangesOptions{Resolve: LatestModified})
 		if got := fmt.Sprint(unresolved, resolved); got != "[put k=/2] [put k=new/2]" {
@@ -203,7 +242,8 @@ func TestChangesWithSiblings(t *testing.T) {
 }
 
 func TestChangesReportsSiblingsAndContinues(t *testing.T) {
-	const conflict = `{"type":"put","key":"k","siblings":[{"encoding":"utf-8","value":"a"},{"encoding":"utf-8","value":"b"}]}` + "\n"
+	const conflict = `{"type":"put","key":"k","siblings":[{"encoding":"utf-8","value":"a"},{"encoding":"utf-8",` +
+		`"value":"b"}]}` + "\n"
 	_, c := newFeedNodes(t, []any{conflict, putLine("z", "1"), errorEventLine(410, "cursor-expired")})
 	var got []string
 	for e, err := range c.Changes(t.Context(), "b", nil) {
@@ -211,6 +251,7 @@ func TestChangesReportsSiblingsAndContinues(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s value=%t siblings=%t", e.Key, e.Value != nil, siblings))
 		}
 	}
+
 	if want := []string{"k value=false siblings=true", "z value=true siblings=false"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

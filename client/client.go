@@ -38,6 +38,7 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Client{opts: o, start: time.Now(), wallNow: func() time.Time { return time.Now().Round(0) }}
 	var all []*endpoint
 	for _, s := range slices.Concat(o.Endpoints, o.Fallbacks) {
@@ -47,20 +48,24 @@ func New(o Options) (*Client, error) {
 		}
 		all = append(all, &endpoint{url: *u})
 	}
+
 	c.configured = all[:len(o.Endpoints)]
 	if header := o.Authorization(); header != "" {
 		c.authorization.Store(&header)
 	}
+
 	h := o.HTTPClient
 	if h == nil {
 		h = newHTTPClient(o.TLS)
 	}
+
 	c.http.Store(h)
 	_, c.traced = h.Transport.(*http.Transport)
 	c.traced = c.traced || h.Transport == nil
 	if err := c.loadCredentials(); err != nil {
 		return nil, err
 	}
+
 	c.routes.Store(&routes{all: all})
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c, nil
@@ -83,6 +88,7 @@ func (c *Client) Close() {
 	c.ring.mu.Lock()
 	c.ring.closed = true
 	c.ring.mu.Unlock()
+
 	c.cancel()
 	c.ring.wg.Wait()
 	if c.opts.HTTPClient == nil {

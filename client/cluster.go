@@ -216,8 +216,16 @@ func callJSONForKey[T any](ctx context.Context, c *Client, op, path, bucket, key
 	if err := checkNames(bucket, key); err != nil {
 		return nil, err
 	}
+
 	path += bucket + "/"
-	return callJSON[T](ctx, c, &call{op: op, method: http.MethodGet, bucket: bucket, key: key, path: path + key, rawPath: path + EscapeKey(key)})
+	return callJSON[T](ctx, c, &call{
+		op:      op,
+		method:  http.MethodGet,
+		bucket:  bucket,
+		key:     key,
+		path:    path + key,
+		rawPath: path + EscapeKey(key),
+	})
 }
 
 // Hints returns a summary of the hints stored by the node at address, such as [Member.HTTP].
@@ -233,6 +241,7 @@ func (c *Client) ReplayHints(ctx context.Context, address, target string) (pendi
 	if target != "" {
 		k.query = url.Values{"target": {target}}.Encode()
 	}
+
 	doc, err := callNodeJSON[ReplayDocument](ctx, c, address, k)
 	if err != nil {
 		return 0, err
@@ -246,10 +255,12 @@ func callJSON[T any](ctx context.Context, c *Client, k *call) (*T, error) {
 	if k.body != nil {
 		k.header.Set("Content-Type", "application/json")
 	}
+
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
 	}
+
 	doc := new(T)
 	if err := json.Unmarshal(a.body, doc); err != nil {
 		return nil, fmt.Errorf("client: %s: response is not from a Starling node: %w", k.op, err)
@@ -283,6 +294,7 @@ func (c *Client) directTo(k *call, address string) (err error) {
 		k.pinned, err = c.endpoint(address)
 		return err
 	}
+
 	target := url.URL{Path: k.path, RawQuery: k.query}
 	k.query = url.Values{"node": {member}, "method": {k.method}, "path": {target.RequestURI()}}.Encode()
 	k.method = http.MethodPost
@@ -296,10 +308,12 @@ func (c *Client) endpoint(address string) (*endpoint, error) {
 	if !strings.Contains(address, "://") {
 		address = c.configured[0].url.Scheme + "://" + strings.TrimSpace(address)
 	}
+
 	u, err := c.opts.Endpoint(address)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
+
 	for _, e := range c.routes.Load().all {
 		if e.address() == u.Host+u.Path && e.isUsable() {
 			return e, nil

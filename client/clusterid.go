@@ -6,11 +6,11 @@ import (
 	"sync/atomic"
 )
 
-// This file keeps each call within one cluster. A cluster does not recognize the retry of a write that
-// another cluster has applied, so linked clusters would count a retried increment twice.
+// This file keeps each call within one cluster. A cluster does not recognize the retry of a write
+// that another cluster has applied, so linked clusters would count a retried increment twice.
 
-// headerCluster holds the ID of the node's cluster in a response. In a request, it makes the nodes of all
-// other clusters respond with status 421.
+// headerCluster holds the ID of the node's cluster in a response. In a request, it makes the nodes
+// of all other clusters respond with status 421.
 const headerCluster = "X-Starling-Cluster"
 
 // clusterID holds the ID of a cluster, or "" if it is unknown. It is safe for concurrent use.
@@ -23,14 +23,15 @@ func (c *clusterID) get() string {
 	return ""
 }
 
-// recordCluster notes which cluster has responded at an endpoint. The client stays with the first cluster
-// that responds. It moves only if a configured endpoint of that cluster starts to lead to another one, as
-// after a failover by DNS. Calls in progress do not move.
+// recordCluster notes which cluster has responded at an endpoint. The client stays with the first
+// cluster that responds. It moves only if a configured endpoint of that cluster starts to lead to
+// another one, as after a failover by DNS. Calls in progress do not move.
 func (c *Client) recordCluster(e *endpoint, header http.Header) {
 	ids := header[headerCluster]
 	if e.advertised || len(ids) == 0 || ids[0] == e.cluster.get() {
 		return
 	}
+
 	id, before := ids[0], ""
 	if previous := e.cluster.id.Swap(&id); previous != nil {
 		before = *previous
@@ -40,12 +41,14 @@ func (c *Client) recordCluster(e *endpoint, header http.Header) {
 	}
 }
 
-// identifyCluster learns the cluster's ID from an endpoint, if k is a write that could otherwise be applied
-// by one cluster and retried at another. It returns an error only if the endpoint does not respond.
+// identifyCluster learns the cluster's ID from an endpoint, if k is a write that could otherwise be
+// applied by one cluster and retried at another. It returns an error only if the endpoint does not
+// respond.
 func (c *Client) identifyCluster(ctx context.Context, k *call, e *endpoint) error {
 	if !k.write || !k.accessesKeys || len(c.configured) < 2 || c.cluster.get() != "" || e.hidesCluster.Load() {
 		return nil
 	}
+
 	a, err := c.send(ctx, &call{method: http.MethodGet, path: "/healthz"}, e)
 	if err == nil && a.status < http.StatusInternalServerError && a.header[headerCluster] == nil {
 		e.hidesCluster.Store(true)

@@ -36,7 +36,8 @@ type Convergence struct {
 	// PurgeBlockers lists the reasons why tombstones cannot be purged.
 	PurgeBlockers []PurgeBlocker `json:"purge_blockers"`
 	// VerifiedSecondsAgo is the age of the oldest last complete scrub among the members that
-	// responded, or nil if one of them has never completed a scrub. Converged does not depend on it.
+	// responded, or nil if one of them has never completed a scrub. Converged does not depend on
+	// it.
 	VerifiedSecondsAgo *float64 `json:"verified_seconds_ago"`
 }
 
@@ -119,7 +120,12 @@ const (
 // Convergence reports when each pair of owners was last proven equal, and what prevents
 // convergence. The node that receives the request queries all other members.
 func (c *Client) Convergence(ctx context.Context, listed Pairs) (*Convergence, error) {
-	return callJSON[Convergence](ctx, c, &call{op: "convergence", method: http.MethodGet, path: "/v1/convergence", query: string(listed)})
+	return callJSON[Convergence](ctx, c, &call{
+		op:     "convergence",
+		method: http.MethodGet,
+		path:   "/v1/convergence",
+		query:  string(listed),
+	})
 }
 
 // Repair makes the members compare and repair their replicas now, instead of waiting for background
@@ -141,7 +147,13 @@ func (c *Client) Repair(ctx context.Context, o *RepairOptions) (*RepairStatus, e
 			query.Set("node", o.Node)
 		}
 	}
-	return callJSON[RepairStatus](ctx, c, &call{op: "repair", method: http.MethodPost, path: "/v1/repair", query: query.Encode()})
+
+	return callJSON[RepairStatus](ctx, c, &call{
+		op:     "repair",
+		method: http.MethodPost,
+		path:   "/v1/repair",
+		query:  query.Encode(),
+	})
 }
 
 // RepairStatus returns the progress of every member's latest repair.

@@ -23,6 +23,7 @@ func LoadToken(path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("client: %w", err)
 	}
+
 	tokens := strings.Fields(string(text))
 	if len(tokens) != 1 {
 		return "", fmt.Errorf("client: %s must contain exactly one token", path)
@@ -48,6 +49,7 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	if int64(now) >= next && c.files.next.CompareAndSwap(next, int64(now+reloadInterval)) {
 		c.reloadCredentials()
 	}
+
 	if header := c.authorization.Load(); header != nil && req.URL.Scheme == "https" {
 		req.Header["Authorization"] = []string{*header}
 	}
@@ -74,10 +76,12 @@ func (c *Client) loadTokenFileLocked() error {
 	if c.opts.TokenFile == "" {
 		return nil
 	}
+
 	token, err := LoadToken(c.opts.TokenFile)
 	if err != nil || token == c.files.token {
 		return err
 	}
+
 	c.files.token = token
 	c.SetToken(token)
 	c.files.generation.Add(1)
@@ -90,21 +94,25 @@ func (c *Client) loadCertsDirLocked() error {
 	if c.opts.CertsDir == "" {
 		return nil
 	}
+
 	var certs [3]string
 	for i, name := range []string{"ca.crt", "tls.crt", "tls.key"} {
 		text, _ := os.ReadFile(filepath.Join(c.opts.CertsDir, name)) // LoadTLS reports the errors that matter.
 		certs[i] = string(text)
 	}
+
 	switch previous := c.files.certs; {
 	case certs == previous && certs != [3]string{}:
 		return nil
 	case certs[1] == "" && previous[1] != "":
 		return fmt.Errorf("client: the certificate in %s is missing or empty", c.opts.CertsDir)
 	}
+
 	config, err := LoadTLS(c.opts.CertsDir)
 	if err != nil {
 		return err
 	}
+
 	c.files.certs = certs
 	c.http.Swap(newHTTPClient(config)).CloseIdleConnections()
 	c.files.generation.Add(1)

@@ -40,6 +40,7 @@ func (n *tokenNode) RoundTrip(r *http.Request) (*http.Response, error) {
 	case r.Method == http.MethodGet:
 		return reply(404, "", "", headerContext, "c"), nil
 	}
+
 	return okResponse(), nil
 }
 
@@ -49,7 +50,14 @@ func TestTokenFileIsReloaded(t *testing.T) {
 		var n tokenNode
 		n.prefix.Store("a")
 		writeTestFile(t, file, "a1\n")
-		c := newClient(t, Options{Endpoints: []string{"n:1"}, TokenFile: file, DisableRing: true, HTTPClient: &http.Client{Transport: &n}})
+
+		c := newClient(t, Options{
+			Endpoints:   []string{"n:1"},
+			TokenFile:   file,
+			DisableRing: true,
+			HTTPClient:  &http.Client{Transport: &n},
+		})
+
 		for _, step := range []struct {
 			text, accepted string
 			wait           time.Duration
@@ -72,6 +80,7 @@ func TestTokenFileIsReloaded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		first, extended := lease.Deadline()
 		n.prefix.Store("c") // revoked before the new token is deployed
 		time.Sleep(DefaultLeaseTTL / 2)
@@ -80,6 +89,7 @@ func TestTokenFileIsReloaded(t *testing.T) {
 		if second, _ := lease.Deadline(); lease.Context().Err() != nil || second.Sub(first) < DefaultLeaseTTL/2 {
 			t.Errorf("the deadline moved by %v; lease: %v", second.Sub(first), lease.Context().Err())
 		}
+
 		deadline, _ := lease.Deadline()
 		n.prefix.Store("d")
 		<-lease.Context().Done()
@@ -96,14 +106,21 @@ func selfSigned(t *testing.T) tls.Certificate {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: rand.Text()}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
+		Subject:               pkix.Name{CommonName: rand.Text()},
+		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(time.Hour),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
 		t.Fatal(err)
@@ -121,6 +138,7 @@ func TestCertsDirIsReloaded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for name, block := range map[string]*pem.Block{
 			"ca.crt":  {Type: "CERTIFICATE", Bytes: node.Leaf.Raw},
 			"tls.crt": {Type: "CERTIFICATE", Bytes: user.Leaf.Raw},
@@ -128,17 +146,35 @@ func TestCertsDirIsReloaded(t *testing.T) {
 		} {
 			writeTestFile(t, filepath.Join(dir, name), string(pem.EncodeToMemory(block)))
 		}
+
 		pool := x509.NewCertPool()
 		pool.AddCert(user.Leaf)
-		config.Store(&tls.Config{Certificates: []tls.Certificate{node}, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert})
+		config.Store(&tls.Config{
+			Certificates: []tls.Certificate{node},
+			ClientCAs:    pool,
+			ClientAuth:   tls.RequireAndVerifyClientCert,
+		})
 	}
+
 	rotate()
 	srv := httptest.NewUnstartedServer(newFakeStore())
 	srv.Config.ErrorLog = log.New(io.Discard, "", 0)
-	srv.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return config.Load(), nil }}
+	srv.TLS = &tls.Config{
+		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return config.Load(), nil },
+	}
+
 	srv.StartTLS()
 	defer srv.Close()
-	c := newClient(t, Options{Endpoints: []string{srv.URL}, CertsDir: dir, DisableRing: true, Backoff: time.Millisecond, AttemptTimeout: time.Minute, Timeout: time.Minute})
+
+	c := newClient(t, Options{
+		Endpoints:      []string{srv.URL},
+		CertsDir:       dir,
+		DisableRing:    true,
+		Backoff:        time.Millisecond,
+		AttemptTimeout: time.Minute,
+		Timeout:        time.Minute,
+	})
+
 	put(t, c, "before")
 	for _, change := range []func(){
 		rotate,
@@ -150,6 +186,7 @@ func TestCertsDirIsReloaded(t *testing.T) {
 		srv.CloseClientConnections()
 		put(t, c, "after")
 	}
+
 	c.reloadCredentials()
 	put(t, c, "without a certificate file")
 }
@@ -159,11 +196,20 @@ func TestOptionsFromEnv(t *testing.T) {
 	if _, err := FromEnv(); err == nil {
 		t.Error("FromEnv succeeded without an endpoint")
 	}
-	for name, value := range map[string]string{"ENDPOINT": "a:1, b:1,", "CERTS_DIR": "certs", "TOKEN": "token\n", "USER": "ada", "PASSWORD": "secret"} {
+
+	for name, value := range map[string]string{
+		"ENDPOINT":  "a:1, b:1,",
+		"CERTS_DIR": "certs",
+		"TOKEN":     "token\n",
+		"USER":      "ada",
+		"PASSWORD":  "secret",
+	} {
 		t.Setenv("STARLING_"+name, value)
 	}
+
 	o, err := OptionsFromEnv()
-	if err != nil || len(o.Endpoints) != 2 || o.Endpoints[1] != "b:1" || o.CertsDir != "certs" || o.Token != "token" || o.User != "ada" || o.Password != "secret" {
+	if err != nil || len(o.Endpoints) != 2 || o.Endpoints[1] != "b:1" || o.CertsDir != "certs" ||
+		o.Token != "token" || o.User != "ada" || o.Password != "secret" {
 		t.Errorf("got %+v and %v", o, err)
 	}
 }

@@ -67,11 +67,13 @@ func (c *Client) DeletePrefix(ctx context.Context, bucket, prefix string, o *Del
 	if o == nil {
 		o = &DeletePrefixOptions{}
 	}
+
 	for done := (DeletedKeys{Next: o.After}); ; {
 		k, err := newDeletePrefixCall(bucket, prefix, done.Next, o)
 		if err != nil {
 			return done, err
 		}
+
 		doc, err := callJSON[DeletedKeysDocument](ctx, c, k)
 		if err != nil {
 			if e, ok := errors.AsType[*Error](err); ok && k.write && done.Next != o.After {
@@ -101,6 +103,7 @@ func (d *DeletedKeys) add(doc *DeletedKeysDocument) error {
 		}
 		d.First = append(d.First, key.Name)
 	}
+
 	if doc.Complete {
 		d.Next = ""
 		return nil
@@ -113,23 +116,37 @@ func newDeletePrefixCall(bucket, prefix, after string, o *DeletePrefixOptions) (
 		return nil, err
 	}
 	if prefix == "" || len(prefix) > MaxKeyBytes || len(after) > MaxKeyBytes {
-		return nil, fmt.Errorf("%w: the prefix is %d bytes and After is %d bytes; the prefix must not be empty, and neither may exceed %d bytes",
+		return nil, fmt.Errorf(
+			"%w: the prefix is %d bytes and After is %d bytes; the prefix must not be empty, "+
+				"and neither may exceed %d bytes",
 			ErrInvalid, len(prefix), len(after), MaxKeyBytes)
 	}
+
 	path := "/v1/buckets/" + bucket + "/keys"
-	k := &call{op: "delete by prefix", accessesKeys: true, method: http.MethodDelete, path: path, rawPath: path, write: !o.DryRun}
+	k := &call{
+		op:           "delete by prefix",
+		accessesKeys: true,
+		method:       http.MethodDelete,
+		path:         path,
+		rawPath:      path,
+		write:        !o.DryRun,
+	}
+
 	if err := k.setParams(o.Consistency, o.Timeout, 0); err != nil {
 		return nil, err
 	}
+
 	q := url.Values{"prefix": {prefix}}
 	if o.DryRun {
 		q.Set("dry_run", "true")
 	} else {
 		q.Set("confirm", bucket)
 	}
+
 	if after != "" {
 		q.Set("after", after)
 	}
+
 	k.query = strings.TrimPrefix(k.query+"&"+q.Encode(), "&")
 	return k, nil
 }

@@ -24,8 +24,8 @@
 // buckets. [Client.Add] increments a key in a counter bucket, [Client.Patch] edits a JSON document
 // in a map bucket, and [Client.Previous] returns the losing values in a last-write-wins bucket.
 // [Client.Keys] iterates over the keys of a bucket in byte order, and [Client.DeletePrefix] deletes
-// the keys with a prefix. [Client.Batch] executes many operations in one request.
-// [Client.Watch] iterates over the changes of a key, and [Client.Changes] over the changes of a bucket.
+// the keys with a prefix. [Client.Batch] executes many operations in one request. [Client.Watch]
+// iterates over the changes of a key, and [Client.Changes] over the changes of a bucket.
 // [WatchJSON] follows a setting that has a default.
 //
 // # Cluster administration
@@ -36,8 +36,8 @@
 // [Client.Hints], [Client.ReplayHints], [Client.TransferLimit] and [Client.SetTransferLimit]
 // address a specific node, as does [Client.Fetch], which reads routes that have no dedicated
 // method. [Client.Plan], [Client.SafeToStop], [Client.Leave], [Client.Remove] and [Client.Replace]
-// plan and make membership changes. [Client.InviteLink], [Client.AcceptLink] and [Client.Links] manage the
-// replication of buckets to other clusters.
+// plan and make membership changes. [Client.InviteLink], [Client.AcceptLink] and [Client.Links]
+// manage the replication of buckets to other clusters.
 //
 // The server marshals the types of this package directly, so their comments also document the JSON
 // of the HTTP API.
@@ -58,10 +58,12 @@
 //     ([Error.MaybeApplied]). The flag is false only if no attempt can have been applied.
 //   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no
 //     deadline, or after [Options.Attempts] attempts. The exceptions are [Client.Watch],
-//     [Client.Changes], [Client.Lock] and [Client.Elect], which keep trying until their context ends.
-//   - All attempts of a call are executed by the same cluster. The client stays with the first cluster that
-//     responds, and a call that reaches an endpoint of another cluster fails with a [*Problem] of status 421.
-//     If an endpoint itself moves to another cluster, later calls follow it.
+//     [Client.Changes], [Client.Lock] and [Client.Elect], which keep trying until their context
+//     ends.
+//   - All attempts of a call are executed by the same cluster. The client stays with the first
+//     cluster that responds, and a call that reaches an endpoint of another cluster fails with a
+//     [*Problem] of status 421. If an endpoint itself moves to another cluster, later calls follow
+//     it.
 //   - Keys reach the server byte for byte, including slashes, percent signs, dots and NUL.
 //   - The client never reads more than [Options.MaxResponseBytes] of a response, or of one event of
 //     a change feed.

@@ -25,8 +25,9 @@ type endpoint struct {
 	advertised bool
 	// confirmed is set once the cluster has responded at an advertised address.
 	confirmed atomic.Bool
-	// cluster is the cluster that last responded at a configured endpoint. hidesCluster is set if the
-	// endpoint did not report one when it was asked, for example because a proxy removes the header.
+	// cluster is the cluster that last responded at a configured endpoint. hidesCluster is set if
+	// the endpoint did not report one when it was asked, for example because a proxy removes the
+	// header.
 	cluster      clusterID
 	hidesCluster atomic.Bool
 }
@@ -45,6 +46,7 @@ func (e *endpoint) resolve(path, rawPath, query string) *url.URL {
 	if rawPath != "" {
 		rawPath = u.EscapedPath() + rawPath
 	}
+
 	u.Path = u.Path + path
 	u.RawPath = rawPath
 	u.RawQuery = query
@@ -104,7 +106,9 @@ func (r *routes) ownersOf(hash uint64) []uint16 {
 //
 // rotation spreads requests over equally good candidates. If it is 0, the owners are tried in ring
 // order. fresh reports whether the chosen endpoint is neither tried nor suspended.
-func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*endpoint, now time.Duration) (e *endpoint, fresh bool) {
+func (r *routes) pick(
+	hash uint64, rotation uint64, rotateOwners bool, tried []*endpoint, now time.Duration,
+) (e *endpoint, fresh bool) {
 	owners := r.ownersOf(hash)
 	candidate := func(i int) *endpoint {
 		if i < len(owners) {
@@ -115,12 +119,14 @@ func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*
 		}
 		return r.all[(uint64(i-len(owners))+rotation)%uint64(len(r.all))]
 	}
+
 	var untried, available, last *endpoint
 	for i := range len(owners) + len(r.all) {
 		e := candidate(i)
 		if e == nil || !e.isUsable() {
 			continue
 		}
+
 		seen := slices.Contains(tried, e)
 		suspended := e.isSuspended(now)
 		switch {
@@ -131,14 +137,17 @@ func (r *routes) pick(hash uint64, rotation uint64, rotateOwners bool, tried []*
 		case !suspended && available == nil:
 			available = e
 		}
+
 		if last == nil {
 			last = e
 		}
 	}
+
 	for _, e := range []*endpoint{untried, available, last} {
 		if e != nil {
 			return e, false
 		}
 	}
+
 	return nil, false
 }

@@ -19,7 +19,8 @@ var (
 	// was applied. The [*Problem] holds the current ETag.
 	ErrConditionFailed = errors.New("client: write condition failed")
 	// ErrCursorExpired indicates that a change feed cannot continue from its cursor without missing
-	// changes (HTTP 410). The reader must start over without a cursor. The [*Problem] gives the reason.
+	// changes (HTTP 410). The reader must start over without a cursor. The [*Problem] gives the
+	// reason.
 	ErrCursorExpired = errors.New("client: the cursor of the change feed has expired")
 	// ErrUnreachable indicates that no attempt received a response.
 	ErrUnreachable = errors.New("endpoint unreachable")
@@ -78,9 +79,11 @@ func (e *Error) Error() string {
 	case e.Bucket != "":
 		fmt.Fprintf(&b, " %s/%q", e.Bucket, e.Key)
 	}
+
 	if e.Attempts > 1 {
 		fmt.Fprintf(&b, " after %d attempts", e.Attempts)
 	}
+
 	fmt.Fprintf(&b, ": %v", e.Err)
 	p, isProblem := errors.AsType[*Problem](e.Err)
 	reportsNotApplied := isProblem && strings.Contains(strings.ToLower(p.Detail), "nothing was ")
@@ -97,6 +100,7 @@ func (e *Error) Error() string {
 	case e.Op == "add":
 		b.WriteString(" (nothing was added)")
 	}
+
 	return b.String()
 }
 
@@ -184,10 +188,12 @@ const problemKeyNotFound = "/problems/key-not-found"
 // to convert a Retry-After date into a delay.
 func (a *response) problem(now time.Time) *Problem {
 	p := &Problem{}
-	fromNode := strings.HasPrefix(a.header.Get("Content-Type"), "application/problem+json") && json.Unmarshal(a.body, p) == nil
+	fromNode := strings.HasPrefix(a.header.Get("Content-Type"), "application/problem+json") &&
+		json.Unmarshal(a.body, p) == nil
 	if !fromNode {
 		p = &Problem{}
 	}
+
 	p.Status, p.RetryAfter = a.status, parseRetryAfter(a.header.Get("Retry-After"), now)
 	p.inferMaybeApplied(fromNode)
 	return p
@@ -199,6 +205,7 @@ func (p *Problem) inferMaybeApplied(fromNode bool) {
 	if p.MaybeApplied != nil {
 		return
 	}
+
 	maybeApplied := false
 	switch p.Status {
 	case http.StatusServiceUnavailable:

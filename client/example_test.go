@@ -21,10 +21,12 @@ func node() *httptest.Server {
 		w.Header().Set("X-Starling-Replicas", "acked=2 hinted=0 required=2")
 		w.WriteHeader(http.StatusNoContent)
 	})
+
 	mux.HandleFunc("GET /v1/buckets/carts/keys/alice", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Starling-Context", "token-1")
 		_, _ = w.Write([]byte("apples"))
 	})
+
 	mux.HandleFunc("GET /v1/buckets/carts/keys/bob", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Starling-Context", "token-1")
 		w.WriteHeader(http.StatusMultipleChoices)
@@ -32,10 +34,12 @@ func node() *httptest.Server {
 			{"dot": "a:1", "content_type": "text/plain", "modified": "2026-03-01T12:00:00Z", "encoding": "utf-8", "value": "apples,pears"},
 			{"dot": "b:2", "content_type": "text/plain", "modified": "2026-03-01T12:00:01Z", "encoding": "utf-8", "value": "apples,milk"}]}`))
 	})
+
 	mux.HandleFunc("GET /v1/buckets/carts/keys/carol", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Starling-Context", "token-1")
 		w.WriteHeader(http.StatusNotFound)
 	})
+
 	return httptest.NewServer(mux)
 }
 
@@ -50,6 +54,7 @@ func counters() *httptest.Server {
 func ExampleClient_Add() {
 	srv := counters()
 	defer srv.Close()
+
 	c, err := client.New(client.Options{Endpoints: []string{srv.URL}})
 	if err != nil {
 		log.Fatal(err)
@@ -70,6 +75,7 @@ func ExampleClient_Add() {
 func Example() {
 	srv := node()
 	defer srv.Close()
+
 	c, err := client.New(client.Options{Endpoints: []string{srv.URL}})
 	if err != nil {
 		log.Fatal(err)
@@ -88,6 +94,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	fmt.Println("written:", w.Replicas)
 
 	_, err = c.Get(ctx, "carts", "carol", &client.GetOptions{Consistency: client.Consistency{Level: client.One}})
@@ -104,6 +111,7 @@ func union(siblings []client.Sibling) (client.Sibling, error) {
 	for _, s := range siblings {
 		items = append(items, strings.Split(string(s.Data), ",")...)
 	}
+
 	slices.Sort(items)
 	merged := siblings[0]
 	merged.Data = []byte(strings.Join(slices.Compact(items), ","))
@@ -113,6 +121,7 @@ func union(siblings []client.Sibling) (client.Sibling, error) {
 func ExampleClient_Update() {
 	srv := node()
 	defer srv.Close()
+
 	c, err := client.New(client.Options{Endpoints: []string{srv.URL}, Resolve: union})
 	if err != nil {
 		log.Fatal(err)
@@ -132,6 +141,7 @@ func ExampleClient_Update() {
 func ExampleSiblings() {
 	srv := node()
 	defer srv.Close()
+
 	c, err := client.New(client.Options{Endpoints: []string{srv.URL}})
 	if err != nil {
 		log.Fatal(err)
@@ -163,16 +173,18 @@ func feed() *httptest.Server {
 	}))
 }
 
-// A mirror applies each event, and saves the cursor of each checkpoint together with its data. If the
-// cursor expires, the mirror starts over with a new snapshot.
+// A mirror applies each event, and saves the cursor of each checkpoint together with its data. If
+// the cursor expires, the mirror starts over with a new snapshot.
 func ExampleClient_Changes() {
 	srv := feed()
 	defer srv.Close()
+
 	c, err := client.New(client.Options{Endpoints: []string{srv.URL}})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
+
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 
@@ -180,10 +192,14 @@ func ExampleClient_Changes() {
 	prices := map[string]string{}
 	cursor := ""
 	follow := func() error {
-		for event, err := range c.Changes(ctx, "prices", &client.ChangesOptions{Since: cursor, Resolve: client.LatestModified}) {
+		for event, err := range c.Changes(ctx, "prices", &client.ChangesOptions{
+			Since:   cursor,
+			Resolve: client.LatestModified,
+		}) {
 			if err != nil {
 				return err
 			}
+
 			switch event.Type {
 			case client.FeedSnapshotStart:
 				clear(prices)
@@ -199,8 +215,10 @@ func ExampleClient_Changes() {
 				}
 			}
 		}
+
 		return nil
 	}
+
 	for err = follow(); errors.Is(err, client.ErrCursorExpired); err = follow() {
 		cursor = ""
 	}

@@ -51,6 +51,7 @@ var fakeModified = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 func (f *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	rest, ok := strings.CutPrefix(r.URL.EscapedPath(), "/v1/buckets/")
 	bucket, rawKey, found := strings.Cut(rest, "/keys/")
 	key, err := url.PathUnescape(rawKey)
@@ -58,12 +59,14 @@ func (f *fakeStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fakeProblem(w, http.StatusNotFound, "no-such-resource", nil)
 		return
 	}
+
 	id := bucket + "\x00" + key
 	o := f.objects[id]
 	if o == nil {
 		o = &fakeObject{}
 		f.objects[id] = o
 	}
+
 	switch r.Method {
 	case http.MethodGet:
 		o.get(w, r)
@@ -77,30 +80,44 @@ func (f *fakeStore) write(w http.ResponseWriter, r *http.Request, o *fakeObject)
 	if err != nil {
 		return
 	}
+
 	f.context = r.Header.Get(headerContext)
 	covered := fakeDots(f.context)
 	if r.Method == http.MethodDelete && len(covered) == 0 {
 		covered = slices.Clone(o.seen)
 	}
-	kept := slices.DeleteFunc(slices.Clone(o.siblings), func(s fakeSibling) bool { return slices.Contains(covered, s.dot) })
+
+	kept := slices.DeleteFunc(slices.Clone(o.siblings), func(s fakeSibling) bool {
+		return slices.Contains(covered, s.dot)
+	})
 	if f.cap > 0 && r.Method == http.MethodPut && len(kept) >= f.cap {
 		fakeProblem(w, http.StatusConflict, "too-many-siblings", nil)
 		return
 	}
+
 	if op := r.Header.Get("Idempotency-Key"); !f.ops[op] {
 		f.ops[op] = true
 		f.next++
 		o.seen = append(o.seen, f.next)
+
 		if r.Method == http.MethodPut {
-			s := fakeSibling{dot: f.next, data: body, contentType: r.Header.Get("Content-Type"), meta: readMeta(r.Header)}
+			s := fakeSibling{
+				dot:         f.next,
+				data:        body,
+				contentType: r.Header.Get("Content-Type"),
+				meta:        readMeta(r.Header),
+			}
+
 			if ttl, err := time.ParseDuration(r.URL.Query().Get("ttl")); err == nil {
 				s.expires = fakeModified.Add(ttl)
 			}
 			kept = append(kept, s)
 		}
+
 		o.siblings = kept
 		covered = append(covered, f.next)
 	}
+
 	w.Header().Set(headerContext, fakeContext(covered))
 	w.Header().Set(headerReplicas, "acked=2 hinted=0 required=2")
 	w.Header().Set(headerCoordinator, "n1")
@@ -112,6 +129,7 @@ func (o *fakeObject) get(w http.ResponseWriter, r *http.Request) {
 	h.Set(headerContext, fakeContext(o.seen))
 	h.Set(headerReplicas, "acked=2 hinted=0 required=2")
 	h.Set(headerCoordinator, "n1")
+
 	switch len(o.siblings) {
 	case 0:
 		fakeProblem(w, http.StatusNotFound, "key-not-found", nil)
@@ -120,9 +138,11 @@ func (o *fakeObject) get(w http.ResponseWriter, r *http.Request) {
 		h.Set("Content-Type", s.contentType)
 		h.Set("Last-Modified", fakeModified.Format(http.TimeFormat))
 		h.Set("Etag", strconv.Quote(fmt.Sprint(s.dot)))
+
 		for name, value := range s.meta {
 			h.Set(headerMeta+name, value)
 		}
+
 		if !s.expires.IsZero() {
 			h.Set(headerExpires, s.expires.Format(time.RFC3339))
 		}
@@ -151,6 +171,7 @@ func fakeSiblings(context string, siblings []fakeSibling) []byte {
 		}
 		list = append(list, doc)
 	}
+
 	b, err := json.Marshal(map[string]any{"context": context, "siblings": list})
 	if err != nil {
 		panic(err)
@@ -178,10 +199,12 @@ func fakeProblem(w http.ResponseWriter, status int, slug string, more map[string
 	for k, v := range more {
 		doc[k] = v
 	}
+
 	b, err := json.Marshal(doc)
 	if err != nil {
 		panic(err)
 	}
+
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
 	_, _ = w.Write(b)
@@ -195,6 +218,7 @@ func newClient(t testing.TB, o Options) *Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
+
 	for _, e := range c.configured {
 		e.hidesCluster.Store(true) // The fakes report no cluster, and expect no request for it.
 	}

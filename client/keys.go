@@ -33,10 +33,11 @@ type KeysOptions struct {
 	Limit int
 	// Values requests that [Key.Value] be set.
 	Values bool
-	// Resolve overrides [Options.Resolve]. Use [KeepSiblings] to receive siblings without merging them.
+	// Resolve overrides [Options.Resolve]. Use [KeepSiblings] to receive siblings without merging
+	// them.
 	Resolve Resolver
-	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no effect
-	// in other buckets.
+	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no
+	// effect in other buckets.
 	Typed bool
 }
 
@@ -52,9 +53,9 @@ type Key struct {
 // that exists throughout appears exactly once.
 //
 // Iteration stops at the first error, which is an [*Error], or wraps [ErrInvalid] or the resolver's
-// error. To resume, call Keys again with [KeysOptions.After] set to the last key. The exception is a
-// [*SiblingsError] for a key that has siblings and no resolver. It is yielded together with the key's
-// name, and the caller may continue to iterate.
+// error. To resume, call Keys again with [KeysOptions.After] set to the last key. The exception is
+// a [*SiblingsError] for a key that has siblings and no resolver. It is yielded together with the
+// key's name, and the caller may continue to iterate.
 func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.Seq2[Key, error] {
 	return func(yield func(Key, error) bool) {
 		want := KeysOptions{}
@@ -64,12 +65,14 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 		if want.Resolve == nil {
 			want.Resolve = c.opts.Resolve
 		}
+
 		for left := want.Limit; ; {
 			page, err := c.fetchKeysPage(ctx, bucket, &want, left)
 			if err != nil {
 				yield(Key{}, err)
 				return
 			}
+
 			for i := range page.Keys {
 				key, err := page.Keys[i].key(want.Values, want.Resolve)
 				if err != nil {
@@ -80,6 +83,7 @@ func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.S
 					return
 				}
 			}
+
 			left -= len(page.Keys)
 			if page.Complete || want.Limit > 0 && left <= 0 {
 				return
@@ -98,10 +102,12 @@ func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOption
 	if o.Limit > 0 {
 		limit = min(limit, left)
 	}
+
 	k, err := newKeysCall(bucket, o, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	page, err := callJSON[KeysDocument](ctx, c, k)
 	if err != nil || page.Complete {
 		return page, err
@@ -122,6 +128,7 @@ func advanceCursor(after *string, text, encoded string) error {
 	case next <= *after:
 		return fmt.Errorf("cursor did not advance: after=%q, next=%q", *after, next)
 	}
+
 	*after = next
 	return nil
 }
@@ -131,14 +138,25 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 		return nil, err
 	}
 	if o.Limit < 0 || len(o.Prefix) > MaxKeyBytes || len(o.After) > MaxKeyBytes {
-		return nil, fmt.Errorf("%w: Limit is %d, Prefix is %d bytes and After is %d bytes; Limit must not be negative, and Prefix and After must not exceed %d bytes",
+		return nil, fmt.Errorf(
+			"%w: Limit is %d, Prefix is %d bytes and After is %d bytes; Limit must not be negative, "+
+				"and Prefix and After must not exceed %d bytes",
 			ErrInvalid, o.Limit, len(o.Prefix), len(o.After), MaxKeyBytes)
 	}
+
 	path := "/v1/buckets/" + bucket + "/keys"
-	k := &call{op: "keys", accessesKeys: true, method: http.MethodGet, path: path, rawPath: path}
+	k := &call{
+		op:           "keys",
+		accessesKeys: true,
+		method:       http.MethodGet,
+		path:         path,
+		rawPath:      path,
+	}
+
 	if err := k.setParams(Consistency{Level: o.Level, R: o.R}, o.Timeout, 0); err != nil {
 		return nil, err
 	}
+
 	q := url.Values{"limit": {strconv.Itoa(limit)}}
 	if o.Prefix != "" {
 		q.Set("prefix", o.Prefix)
@@ -152,18 +170,22 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	if o.Typed {
 		q.Set("typed", "true")
 	}
+
 	if k.query != "" {
 		k.query += "&"
 	}
+
 	k.query += q.Encode()
 	return k, nil
 }
 
-// key decodes a key and, if values is set, its value. Siblings cause a *SiblingsError if resolve is nil.
+// key decodes a key and, if values is set, its value. Siblings cause a *SiblingsError if resolve is
+// nil.
 func (d *KeyDocument) key(values bool, resolve Resolver) (k Key, err error) {
 	if k.Name, err = decodeTextOrBase64(d.Key, d.KeyBase64); err != nil || !values {
 		return k, err
 	}
+
 	k.Value = &Value{Context: d.Context}
 	if len(d.Siblings) > 0 {
 		if err := k.Value.setSiblings(d.Siblings); err != nil {
@@ -171,10 +193,12 @@ func (d *KeyDocument) key(values bool, resolve Resolver) (k Key, err error) {
 		}
 		return k, k.Value.resolve(resolve)
 	}
+
 	s, err := d.sibling()
 	if err != nil {
 		return k, err
 	}
+
 	v := k.Value
 	v.Data = s.Data
 	v.ContentType = s.ContentType

@@ -58,7 +58,8 @@ type leaseDocument struct {
 	ID    string `json:"id"`
 }
 
-// Lease is a lock that is renewed in the background until [Lease.Unlock]. It is safe for concurrent use.
+// Lease is a lock that is renewed in the background until [Lease.Unlock]. It is safe for concurrent
+// use.
 type Lease struct {
 	// Fence is a fencing token that is higher than the token of every earlier holder. A holder can
 	// be paused and resume after its lease has expired, so the protected resource must reject
@@ -85,14 +86,14 @@ type leaseTerm struct {
 	extended    chan struct{} // Closed when the next term begins.
 }
 
-// wallCheckInterval is how often a lease reads the wall clock. Timers and the monotonic clock stop while
-// the machine sleeps, but the lease expires regardless.
+// wallCheckInterval is how often a lease reads the wall clock. Timers and the monotonic clock stop
+// while the machine sleeps, but the lease expires regardless.
 const wallCheckInterval = 100 * time.Millisecond
 
 // Lock acquires the lease on a key in a linearizable bucket. It keeps retrying, even while the
-// cluster is unavailable, until it succeeds or ctx ends. While the lease is held, Lock watches the key,
-// so it notices a release or an expiry at once. Waiters are not served in any particular order. After
-// Lock returns, ctx has no effect on the lease.
+// cluster is unavailable, until it succeeds or ctx ends. While the lease is held, Lock watches the
+// key, so it notices a release or an expiry at once. Waiters are not served in any particular
+// order. After Lock returns, ctx has no effect on the lease.
 //
 // If Lock returns an error, the lease may still have been acquired. It then expires unused.
 func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (*Lease, error) {
@@ -101,11 +102,13 @@ func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (
 	if l.ttl < time.Second {
 		return nil, fmt.Errorf("%w: lease TTL is %v; must be at least 1s", ErrInvalid, l.ttl)
 	}
+
 	host, _ := os.Hostname() // The host name is only a label, so an error is harmless.
 	l.value, _ = json.Marshal(leaseDocument{cmp.Or(o.Owner, fmt.Sprint(host, ":", os.Getpid())), newIdempotencyKey()})
 	if err := l.acquire(ctx, o.NoWait); err != nil {
 		return nil, err
 	}
+
 	l.ctx, l.cancel = context.WithCancelCause(c.ctx)
 	l.background.Go(l.renewLoop)
 	l.background.Go(l.watchWallClock)
@@ -151,6 +154,7 @@ func (l *Lease) acquire(ctx context.Context, noWait bool) error {
 		if err == nil {
 			held, err = l.acquireFrom(ctx, v)
 		}
+
 		retryable := errors.Is(err, ErrLocked) || errors.Is(err, errNoNewETag) || isTransient(err)
 		if err == nil || noWait || !retryable && ctx.Err() == nil {
 			return err
@@ -158,8 +162,9 @@ func (l *Lease) acquire(ctx context.Context, noWait bool) error {
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}
-		// After an error, the next read does not wait. A client therefore falls back to polling if the
-		// nodes reject its waits, or if a proxy keeps them from working.
+
+		// After an error, the next read does not wait. A client therefore falls back to polling if
+		// the nodes reject its waits, or if a proxy keeps them from working.
 		if ctx.Err() != nil || held == "" && !l.waitToRetry(ctx) {
 			return fmt.Errorf("%w; last error: %w", context.Cause(ctx), last)
 		}
@@ -174,6 +179,7 @@ func (l *Lease) readAfter(ctx context.Context, watch *keyWatch, etag string) (*V
 			return change.Value, err
 		}
 	}
+
 	v, err := l.c.Get(ctx, l.bucket, l.key, &GetOptions{Timeout: l.timeout()})
 	if errors.Is(err, ErrNotFound) {
 		return nil, nil
@@ -181,8 +187,9 @@ func (l *Lease) readAfter(ctx context.Context, watch *keyWatch, etag string) (*V
 	return v, err
 }
 
-// acquireFrom tries once to take the lease, given the value v of its key, which is nil if the key has
-// none. If another client holds the lease, it returns ErrLocked and the ETag from which to wait.
+// acquireFrom tries once to take the lease, given the value v of its key, which is nil if the key
+// has none. If another client holds the lease, it returns ErrLocked and the ETag from which to
+// wait.
 func (l *Lease) acquireFrom(ctx context.Context, v *Value) (held string, _ error) {
 	var o PutOptions
 	switch {
@@ -197,17 +204,20 @@ func (l *Lease) acquireFrom(ctx context.Context, v *Value) (held string, _ error
 		}
 		return v.ETag, fmt.Errorf("%w by %s", ErrLocked, h.Owner)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, l.validity())
 	defer cancel()
+
 	w, err := l.write(ctx, o)
 	if errors.Is(err, ErrConditionFailed) {
-		// The key may hold this client's own lease, from an earlier attempt that arrived late. So the
-		// next read must return the value instead of waiting for it to change.
+		// The key may hold this client's own lease, from an earlier attempt that arrived late. So
+		// the next read must return the value instead of waiting for it to change.
 		return unknownETag, ErrLocked
 	}
 	if err == nil {
 		l.Fence = w.Fence
 	}
+
 	return "", err
 }
 
@@ -222,6 +232,7 @@ func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
 			close(previous.extended)
 		}
 	}
+
 	return w, err
 }
 
@@ -231,8 +242,8 @@ func (l *Lease) renewLoop() {
 	}
 }
 
-// watchWallClock ends the lease soon after the machine wakes up too late to renew it, even if a renewal is
-// in progress.
+// watchWallClock ends the lease soon after the machine wakes up too late to renew it, even if a
+// renewal is in progress.
 func (l *Lease) watchWallClock() {
 	for sleep(l.ctx, wallCheckInterval) {
 		if l.sleptFor(l.term.Load()) > 0 && !l.isValid() {
@@ -241,8 +252,8 @@ func (l *Lease) watchWallClock() {
 	}
 }
 
-// sleptFor returns how much further the wall clock has advanced than the monotonic clock since t began. It
-// ignores the small differences that come from reading the clocks one after the other.
+// sleptFor returns how much further the wall clock has advanced than the monotonic clock since t
+// began. It ignores the small differences that come from reading the clocks one after the other.
 func (l *Lease) sleptFor(t *leaseTerm) time.Duration {
 	if d := l.c.wallNow().Sub(t.wallWritten) - time.Since(t.written); d > 10*time.Millisecond {
 		return d
@@ -263,11 +274,15 @@ func (l *Lease) renew() {
 		l.cancel(errPaused)
 		return
 	}
+
 	deadline, _ := l.Deadline()
 	ctx, cancel := context.WithDeadline(l.ctx, deadline)
 	defer cancel()
+
 	for {
-		err := writeIfFenceMatches(l.Fence, l.etag, func(etag string) (*WriteResult, error) { return l.write(ctx, PutOptions{IfMatch: etag}) })
+		err := writeIfFenceMatches(l.Fence, l.etag, func(etag string) (*WriteResult, error) {
+			return l.write(ctx, PutOptions{IfMatch: etag})
+		})
 		switch {
 		case err == nil:
 		case errors.Is(err, ErrLeaseLost):
@@ -277,6 +292,7 @@ func (l *Lease) renew() {
 		default:
 			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, err))
 		}
+
 		return
 	}
 }
@@ -299,8 +315,9 @@ func writeIfFenceMatches(fence uint64, etag string, write func(etag string) (*Wr
 }
 
 // Context returns a context that is canceled when the lease is lost, the lease is unlocked, or the
-// client is closed. If the lease was lost, the cause is [ErrLeaseLost]. If the machine sleeps past the
-// lease's deadline, or its wall clock is set past it, the context is canceled within 100 ms afterwards.
+// client is closed. If the lease was lost, the cause is [ErrLeaseLost]. If the machine sleeps past
+// the lease's deadline, or its wall clock is set past it, the context is canceled within 100 ms
+// afterwards.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Deadline returns the time at which the lease counts as lost unless it is renewed, and a channel
@@ -326,7 +343,8 @@ func (c *Client) BreakLease(ctx context.Context, bucket, key string, fence uint6
 	if fence == 0 {
 		return fmt.Errorf("%w: fencing token must not be 0", ErrInvalid)
 	}
-	return c.deleteLease(ctx, bucket, key, fence, `"0"`) // No value has this ETag, so the error response reveals the current one.
+	// No value has this ETag, so the error response reveals the current one.
+	return c.deleteLease(ctx, bucket, key, fence, `"0"`)
 }
 
 func (c *Client) deleteLease(ctx context.Context, bucket, key string, fence uint64, etag string) error {
@@ -349,6 +367,7 @@ func holderOf(v *Value) (*Holder, error) {
 	if v.Fence == 0 || v.Expires.IsZero() {
 		return nil, fmt.Errorf("%w: a lease must have a TTL and be in a bucket with conflicts=linearizable", ErrNoLease)
 	}
+
 	var doc leaseDocument
 	// The lease was written by another kind of client, for example with Redis SET NX.
 	if json.Unmarshal(v.Data, &doc) != nil || doc.Owner == "" {
@@ -362,7 +381,9 @@ func holderOf(v *Value) (*Holder, error) {
 //
 // If the lease was lost, Elect campaigns again. Otherwise it releases the lease and returns the
 // result of lead. It also returns any error from [Client.Lock].
-func (c *Client) Elect(ctx context.Context, bucket, key string, o *LockOptions, lead func(ctx context.Context, fence uint64) error) error {
+func (c *Client) Elect(
+	ctx context.Context, bucket, key string, o *LockOptions, lead func(ctx context.Context, fence uint64) error,
+) error {
 	for {
 		l, err := c.Lock(ctx, bucket, key, o)
 		if err != nil {

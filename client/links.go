@@ -14,27 +14,28 @@ type LinkState string
 const (
 	// LinkWaiting means that the link's first invitation has not been accepted yet.
 	LinkWaiting LinkState = "waiting"
-	// LinkCopying means that the site compares all keys with the other site and copies those that differ.
-	// It also follows new changes during the copy.
+	// LinkCopying means that the site compares all keys with the other site and copies those that
+	// differ. It also follows new changes during the copy.
 	LinkCopying LinkState = "copying"
 	// LinkFollowing is the normal state.
 	LinkFollowing LinkState = "following"
-	// LinkBlocked means that a key cannot be read at the other site, or cannot be stored at this one. Later
-	// changes may wait behind it.
+	// LinkBlocked means that a key cannot be read at the other site, or cannot be stored at this
+	// one. Later changes may wait behind it.
 	LinkBlocked LinkState = "blocked"
 	// LinkDisconnected means that the other site cannot be reached, or cannot serve its changes.
 	LinkDisconnected LinkState = "disconnected"
-	// LinkPaused and LinkPeerPaused mean that an administrator has paused the link at this site, or at the
-	// other site.
+	// LinkPaused and LinkPeerPaused mean that an administrator has paused the link at this site, or
+	// at the other site.
 	LinkPaused     LinkState = "paused"
 	LinkPeerPaused LinkState = "peer-paused"
-	// LinkRejected means that the other site does not accept this site's credential, for example because it
-	// has removed the link or dropped the bucket.
+	// LinkRejected means that the other site does not accept this site's credential, for example
+	// because it has removed the link or dropped the bucket.
 	LinkRejected LinkState = "rejected"
 )
 
-// Link describes a link between a bucket and the bucket of the same name in another cluster. Its state and
-// lag refer to the changes that this site pulls. The other site reports the opposite direction.
+// Link describes a link between a bucket and the bucket of the same name in another cluster. Its
+// state and lag refer to the changes that this site pulls. The other site reports the opposite
+// direction.
 type Link struct {
 	// ID identifies this site's half of the link in logs and in [PurgeBlocker.Reason].
 	ID string `json:"id"`
@@ -49,16 +50,17 @@ type Link struct {
 	PeerURLs    []string `json:"peer_urls,omitempty"`
 	// Pullers names the member that pulls each shard of the keys.
 	Pullers []string `json:"pullers,omitempty"`
-	// LagSeconds is the age of the oldest change that this site may lack, not counting the keys that it has
-	// yet to copy. It includes any difference between the sites' clocks, and grows while the link is down.
+	// LagSeconds is the age of the oldest change that this site may lack, not counting the keys
+	// that it has yet to copy. It includes any difference between the sites' clocks, and grows
+	// while the link is down.
 	LagSeconds float64 `json:"lag_seconds"`
 	// LagKeys estimates the changes that the other site had yet to send when it last responded.
 	LagKeys int64 `json:"lag_keys"`
-	// Through is a time, by the other site's clock, before which all writes that a strict quorum acknowledged
-	// there have been merged here. It is zero until the first copy is complete.
+	// Through is a time, by the other site's clock, before which all writes that a strict quorum
+	// acknowledged there have been merged here. It is zero until the first copy is complete.
 	Through Time `json:"through,omitzero"`
-	// ComparedKeys is the progress of the current or last copy, out of about TotalKeys. It also counts deleted
-	// and changed keys, so it can exceed TotalKeys. TotalKeys is 0 if it is unknown.
+	// ComparedKeys is the progress of the current or last copy, out of about TotalKeys. It also
+	// counts deleted and changed keys, so it can exceed TotalKeys. TotalKeys is 0 if it is unknown.
 	ComparedKeys int64 `json:"compared_keys"`
 	TotalKeys    int64 `json:"total_keys"`
 }
@@ -76,11 +78,11 @@ type InvitationDocument struct {
 
 // InviteOptions are the options of [Client.InviteLink]. Nil selects the defaults.
 type InviteOptions struct {
-	// URLs lists up to 16 base URLs, such as https://a.example:4700, at which the other site reaches this
-	// one. The default is the advertised addresses of the current members.
+	// URLs lists up to 16 base URLs, such as https://a.example:4700, at which the other site
+	// reaches this one. The default is the advertised addresses of the current members.
 	URLs []string `json:"urls,omitempty"`
-	// Renew issues a new invitation for an existing link, to replace its credentials, addresses and CAs. The
-	// link is interrupted until the other site accepts the invitation.
+	// Renew issues a new invitation for an existing link, to replace its credentials, addresses and
+	// CAs. The link is interrupted until the other site accepts the invitation.
 	Renew bool `json:"renew,omitempty"`
 }
 
@@ -88,7 +90,8 @@ type InviteOptions struct {
 type LinkVerification struct {
 	// Cursor continues the verification. It is empty once all keys have been compared.
 	Cursor string `json:"cursor,omitempty"`
-	// ComparedKeys counts the keys of this call. A verification compares each key once for each site that has it.
+	// ComparedKeys counts the keys of this call. A verification compares each key once for each
+	// site that has it.
 	ComparedKeys int64            `json:"compared_keys"`
 	Differences  []LinkDifference `json:"differences"`
 }
@@ -126,6 +129,7 @@ func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions
 	if o == nil {
 		o = &InviteOptions{}
 	}
+
 	doc, err := changeLink[InvitationDocument](ctx, c, bucket, "invite", o)
 	if err != nil {
 		return "", err
@@ -133,13 +137,13 @@ func (c *Client) InviteLink(ctx context.Context, bucket string, o *InviteOptions
 	return doc.Invitation, nil
 }
 
-// AcceptLink links a bucket with the cluster that issued the invitation, or renews that link. Both sites
-// then copy each other's keys in the background. urls is as in [InviteOptions], and may be nil. A failed
-// call may be repeated with the same invitation.
+// AcceptLink links a bucket with the cluster that issued the invitation, or renews that link. Both
+// sites then copy each other's keys in the background. urls is as in [InviteOptions], and may be
+// nil. A failed call may be repeated with the same invitation.
 //
-// It fails with a [*Problem] of status 409 if the buckets have different modes, or if one has had a link
-// before, and the other has too or is not empty. It also fails in this way if both buckets have keys, and
-// either was restored from the backup of another bucket.
+// It fails with a [*Problem] of status 409 if the buckets have different modes, or if one has had a
+// link before, and the other has too or is not empty. It also fails in this way if both buckets
+// have keys, and either was restored from the backup of another bucket.
 func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, urls []string) (*Link, error) {
 	return changeLink[Link](ctx, c, bucket, "accept", struct {
 		Invitation string   `json:"invitation"`
@@ -158,20 +162,30 @@ func (c *Client) ResumeLink(ctx context.Context, bucket string) (*Link, error) {
 	return changeLink[Link](ctx, c, bucket, "resume", struct{}{})
 }
 
-// RemoveLink removes this site's half of a link, and works while the other site is unreachable. Both
-// buckets keep their keys. They can be linked again only after one of them has been dropped.
+// RemoveLink removes this site's half of a link, and works while the other site is unreachable.
+// Both buckets keep their keys. They can be linked again only after one of them has been dropped.
 func (c *Client) RemoveLink(ctx context.Context, bucket string) error {
 	if err := checkBucket(bucket); err != nil {
 		return err
 	}
-	k := &call{op: "remove-link", method: http.MethodDelete, path: "/v1/links/" + bucket, write: true, timeout: LinkTimeout, header: make(http.Header)}
+
+	k := &call{
+		op:      "remove-link",
+		method:  http.MethodDelete,
+		path:    "/v1/links/" + bucket,
+		write:   true,
+		timeout: LinkTimeout,
+		header:  make(http.Header),
+	}
+
 	_, err := c.do(ctx, k.confirm(bucket))
 	return err
 }
 
-// VerifyLink compares the next keys of a linked bucket at both sites. Start with an empty cursor, and repeat
-// the call with [LinkVerification.Cursor] until that is empty. Clients may keep writing to both sites during
-// the comparison: a write is reported only if the link has passed it, or has not delivered it within 20 seconds.
+// VerifyLink compares the next keys of a linked bucket at both sites. Start with an empty cursor,
+// and repeat the call with [LinkVerification.Cursor] until that is empty. Clients may keep writing
+// to both sites during the comparison: a write is reported only if the link has passed it, or has
+// not delivered it within 20 seconds.
 //
 // If no call reports a difference, each site has every write that a strict quorum of the other site
 // acknowledged before the first call.
@@ -183,13 +197,23 @@ func changeLink[T any](ctx context.Context, c *Client, bucket, action string, fi
 	return callLink[T](ctx, c, bucket, action, LinkTimeout, fields)
 }
 
-func callLink[T any](ctx context.Context, c *Client, bucket, action string, timeout time.Duration, fields any) (*T, error) {
+func callLink[T any](
+	ctx context.Context, c *Client, bucket, action string, timeout time.Duration, fields any,
+) (*T, error) {
 	if err := checkBucket(bucket); err != nil {
 		return nil, err
 	}
+
 	body, err := json.Marshal(fields)
 	if err != nil {
 		return nil, err
 	}
-	return callJSON[T](ctx, c, &call{op: action + "-link", method: http.MethodPost, path: "/v1/links/" + bucket + "/" + action, body: body, timeout: timeout})
+
+	return callJSON[T](ctx, c, &call{
+		op:      action + "-link",
+		method:  http.MethodPost,
+		path:    "/v1/links/" + bucket + "/" + action,
+		body:    body,
+		timeout: timeout,
+	})
 }

@@ -72,8 +72,8 @@ type PingResult struct {
 	Error       string  `json:"error"`
 }
 
-// Limits for [Client.SetTransferLimit]. MinTransferRate and MaxTransferRate bound a non-zero rate, in bytes per second.
-// MaxTransferLimitDuration bounds the duration of the override.
+// Limits for [Client.SetTransferLimit]. MinTransferRate and MaxTransferRate bound a non-zero rate,
+// in bytes per second. MaxTransferLimitDuration bounds the duration of the override.
 const (
 	MinTransferRate          = 64 << 10
 	MaxTransferRate          = 64 << 30
@@ -101,7 +101,8 @@ type Probe struct {
 	Version string `json:"version"`
 }
 
-// Node returns information about the node at address, such as [Member.HTTP] or the result of [Relayed].
+// Node returns information about the node at address, such as [Member.HTTP] or the result of
+// [Relayed].
 func (c *Client) Node(ctx context.Context, address string) (*Node, error) {
 	return callNodeJSON[Node](ctx, c, address, &call{op: "node", method: http.MethodGet, path: "/v1/node"})
 }
@@ -115,32 +116,58 @@ func (c *Client) Ready(ctx context.Context, address string) (*Probe, error) {
 // CheckConnectivity makes the node at address test its connectivity to the other members. The test
 // takes up to two seconds.
 func (c *Client) CheckConnectivity(ctx context.Context, address string) (*Connectivity, error) {
-	return callNodeJSON[Connectivity](ctx, c, address, &call{op: "reach", method: http.MethodGet, path: "/v1/node/peers"})
+	return callNodeJSON[Connectivity](ctx, c, address, &call{
+		op:     "reach",
+		method: http.MethodGet,
+		path:   "/v1/node/peers",
+	})
 }
 
 const transferLimitPath = "/v1/node/pace"
 
 // TransferLimit returns the rate limit for partition transfers of the node at address.
 func (c *Client) TransferLimit(ctx context.Context, address string) (*TransferLimit, error) {
-	return callNodeJSON[TransferLimit](ctx, c, address, &call{op: "transfer-limit", method: http.MethodGet, path: transferLimitPath})
+	return callNodeJSON[TransferLimit](ctx, c, address, &call{
+		op:     "transfer-limit",
+		method: http.MethodGet,
+		path:   transferLimitPath,
+	})
 }
 
-// SetTransferLimit temporarily overrides the rate limit for partition transfers of the node at address. The
-// rate must be between [MinTransferRate] and [MaxTransferRate], or 0 to pause transfers. The override ends after
-// span or when the node restarts. span is rounded up to whole seconds and must not exceed
-// [MaxTransferLimitDuration].
-func (c *Client) SetTransferLimit(ctx context.Context, address string, bytesPerSecond int64, span time.Duration) (*TransferLimit, error) {
-	if bytesPerSecond != 0 && (bytesPerSecond < MinTransferRate || bytesPerSecond > MaxTransferRate) || span <= 0 || span > MaxTransferLimitDuration {
-		return nil, fmt.Errorf("%w: rate limit of %d bytes per second for %v: the rate must be 0 or between %d and %d, and the duration must be positive and at most %v",
+// SetTransferLimit temporarily overrides the rate limit for partition transfers of the node at
+// address. The rate must be between [MinTransferRate] and [MaxTransferRate], or 0 to pause
+// transfers. The override ends after span or when the node restarts. span is rounded up to whole
+// seconds and must not exceed [MaxTransferLimitDuration].
+func (c *Client) SetTransferLimit(
+	ctx context.Context, address string, bytesPerSecond int64, span time.Duration,
+) (*TransferLimit, error) {
+	if bytesPerSecond != 0 && (bytesPerSecond < MinTransferRate || bytesPerSecond > MaxTransferRate) ||
+		span <= 0 || span > MaxTransferLimitDuration {
+		return nil, fmt.Errorf(
+			"%w: rate limit of %d bytes per second for %v: the rate must be 0 or between %d and %d, "+
+				"and the duration must be positive and at most %v",
 			ErrInvalid, bytesPerSecond, span, MinTransferRate, MaxTransferRate, MaxTransferLimitDuration)
 	}
+
 	body := fmt.Appendf(nil, `{"bytes_per_second":%d,"seconds":%d}`, bytesPerSecond, (span+time.Second-1)/time.Second)
-	return callNodeJSON[TransferLimit](ctx, c, address, &call{op: "set-transfer-limit", method: http.MethodPut, path: transferLimitPath, body: body, write: true})
+	return callNodeJSON[TransferLimit](ctx, c, address, &call{
+		op:     "set-transfer-limit",
+		method: http.MethodPut,
+		path:   transferLimitPath,
+		body:   body,
+		write:  true,
+	})
 }
 
-// ResetTransferLimit restores the configured rate limit for partition transfers on the node at address.
+// ResetTransferLimit restores the configured rate limit for partition transfers on the node at
+// address.
 func (c *Client) ResetTransferLimit(ctx context.Context, address string) (*TransferLimit, error) {
-	return callNodeJSON[TransferLimit](ctx, c, address, &call{op: "reset-transfer-limit", method: http.MethodDelete, path: transferLimitPath, write: true})
+	return callNodeJSON[TransferLimit](ctx, c, address, &call{
+		op:     "reset-transfer-limit",
+		method: http.MethodDelete,
+		path:   transferLimitPath,
+		write:  true,
+	})
 }
 
 // Fetch sends a GET request to the node at address and returns the raw response body. Use it for
@@ -148,10 +175,18 @@ func (c *Client) ResetTransferLimit(ctx context.Context, address string) (*Trans
 // document without parsing it. path may include a query string.
 func (c *Client) Fetch(ctx context.Context, address, path string) ([]byte, error) {
 	path, query, _ := strings.Cut(path, "?")
-	k := &call{op: "fetch", method: http.MethodGet, path: path, query: query, header: make(http.Header)}
+	k := &call{
+		op:     "fetch",
+		method: http.MethodGet,
+		path:   path,
+		query:  query,
+		header: make(http.Header),
+	}
+
 	if err := c.directTo(k, address); err != nil {
 		return nil, err
 	}
+
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err

@@ -30,8 +30,8 @@ const (
 type Options struct {
 	// Endpoints lists the addresses of nodes or proxies, as "http://host:port", "https://host:port"
 	// or "host:port". The last form uses https if TLS or credentials are set. An address may end in
-	// a path, under which a proxy serves the API. One endpoint is enough to discover the other nodes
-	// from the ring. With several, the client can start even if one is down.
+	// a path, under which a proxy serves the API. One endpoint is enough to discover the other
+	// nodes from the ring. With several, the client can start even if one is down.
 	Endpoints []string
 	// Fallbacks lists further addresses, which are used only while Endpoints fail. It requires
 	// DisableRing, because otherwise the ring provides them.
@@ -57,8 +57,9 @@ type Options struct {
 	// AttemptTimeout limits a single attempt, so that an unresponsive node does not use up the time
 	// of the whole call. The default is 3 s.
 	AttemptTimeout time.Duration
-	// Attempts is the maximum number of times that a request is sent. By default, reads and writes of
-	// keys are retried until the call's deadline, and other requests are sent up to [DefaultAttempts] times.
+	// Attempts is the maximum number of times that a request is sent. By default, reads and writes
+	// of keys are retried until the call's deadline, and other requests are sent up to
+	// [DefaultAttempts] times.
 	Attempts int
 	// Backoff is the maximum delay before the second attempt. It doubles with each further attempt,
 	// up to 2 s. The actual delay is chosen at random between half of the maximum and the maximum.
@@ -82,18 +83,23 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// OptionsFromEnv returns the endpoints and credentials in the environment variables that the starling
-// command also reads. STARLING_ENDPOINT is required, and holds addresses that are separated by commas.
-// STARLING_CERTS_DIR, STARLING_TOKEN, STARLING_USER and STARLING_PASSWORD are optional.
+// OptionsFromEnv returns the endpoints and credentials in the environment variables that the
+// starling command also reads. STARLING_ENDPOINT is required, and holds addresses that are
+// separated by commas. STARLING_CERTS_DIR, STARLING_TOKEN, STARLING_USER and STARLING_PASSWORD are
+// optional.
 func OptionsFromEnv() (Options, error) {
 	o := Options{
 		Endpoints: strings.Fields(strings.ReplaceAll(os.Getenv("STARLING_ENDPOINT"), ",", " ")),
-		CertsDir:  os.Getenv("STARLING_CERTS_DIR"), Token: strings.TrimSpace(os.Getenv("STARLING_TOKEN")),
-		User: os.Getenv("STARLING_USER"), Password: os.Getenv("STARLING_PASSWORD"),
+		CertsDir:  os.Getenv("STARLING_CERTS_DIR"),
+		Token:     strings.TrimSpace(os.Getenv("STARLING_TOKEN")),
+		User:      os.Getenv("STARLING_USER"),
+		Password:  os.Getenv("STARLING_PASSWORD"),
 	}
 	if len(o.Endpoints) == 0 {
-		return Options{}, errors.New("client: STARLING_ENDPOINT is not set; set it to the address of a node, such as 127.0.0.1:4700")
+		return Options{}, errors.New(
+			"client: STARLING_ENDPOINT is not set; set it to the address of a node, such as 127.0.0.1:4700")
 	}
+
 	return o, nil
 }
 
@@ -106,8 +112,11 @@ func (o Options) withDefaults() (Options, error) {
 		return o, errors.New("client: Options.Fallbacks requires Options.DisableRing")
 	}
 	if (o.TLS != nil || o.CertsDir != "") && o.HTTPClient != nil {
-		return o, errors.New("client: Options.TLS and Options.CertsDir have no effect on Options.HTTPClient: configure that client's transport instead")
+		return o, errors.New(
+			"client: Options.TLS and Options.CertsDir have no effect on Options.HTTPClient: " +
+				"configure that client's transport instead")
 	}
+
 	for _, d := range []struct {
 		name  string
 		value *time.Duration
@@ -125,6 +134,7 @@ func (o Options) withDefaults() (Options, error) {
 			*d.value = d.def
 		}
 	}
+
 	if o.Attempts < 0 || o.MaxResponseBytes < 0 {
 		return o, errors.New("client: Options.Attempts and Options.MaxResponseBytes must not be negative")
 	}
@@ -134,6 +144,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	return o, nil
 }
 
@@ -158,8 +169,11 @@ func (o Options) Endpoint(s string) (*url.URL, error) {
 	case !strings.Contains(s, "://"):
 		u.Scheme = "https"
 	case u.Scheme != "https":
-		return nil, fmt.Errorf("client: endpoint %q is plain HTTP, but certificates or credentials are set: use https://%s", s, u.Host+u.EscapedPath())
+		return nil, fmt.Errorf(
+			"client: endpoint %q is plain HTTP, but certificates or credentials are set: use https://%s",
+			s, u.Host+u.EscapedPath())
 	}
+
 	return u, err
 }
 
@@ -170,10 +184,12 @@ func ParseEndpoint(s string) (*url.URL, error) {
 	if strings.ContainsAny(s, "@?") { // The error does not quote s, which may contain a secret.
 		return nil, errors.New("client: endpoint must not contain credentials or a query; use http://host:port")
 	}
+
 	text := strings.TrimSpace(s)
 	if !strings.Contains(text, "://") {
 		text = "http://" + text
 	}
+
 	u, err := url.Parse(text)
 	switch {
 	case err != nil:
@@ -183,9 +199,16 @@ func ParseEndpoint(s string) (*url.URL, error) {
 	case u.Hostname() == "":
 		return nil, fmt.Errorf("client: endpoint %q has no host; use http://host:port", s)
 	case u.Fragment != "":
-		return nil, fmt.Errorf("client: endpoint %q must not have a fragment; use http://host:port or http://host:port/path", s)
+		return nil, fmt.Errorf(
+			"client: endpoint %q must not have a fragment; use http://host:port or http://host:port/path", s)
 	}
-	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimRight(u.Path, "/"), RawPath: strings.TrimRight(u.RawPath, "/")}, nil
+
+	return &url.URL{
+		Scheme:  u.Scheme,
+		Host:    u.Host,
+		Path:    strings.TrimRight(u.Path, "/"),
+		RawPath: strings.TrimRight(u.RawPath, "/"),
+	}, nil
 }
 
 // newTransport returns the default transport. It keeps many idle connections, because a typical

@@ -76,10 +76,12 @@ func (op MapOp) MarshalJSON() ([]byte, error) {
 	default:
 		fields["value"] = op.Value
 	}
+
 	return json.Marshal(fields)
 }
 
-// PatchOptions configures [Client.PatchWith] and [Client.PatchJSON]. Nil or the zero value selects a quorum write.
+// PatchOptions configures [Client.PatchWith] and [Client.PatchJSON]. Nil or the zero value selects
+// a quorum write.
 type PatchOptions struct {
 	// Consistency is the consistency of the write and of the read that precedes it. Strict and
 	// Sloppy are ignored.
@@ -95,8 +97,9 @@ type PatchOptions struct {
 	// IdempotencyKey identifies the patch. Patches with the same key count once within 30 minutes,
 	// and must be identical. If it is empty, the client generates a key for this call.
 	IdempotencyKey string
-	// SingleAttempt sends no idempotency key, and does not retry a patch that may have been applied.
-	// A patch with a key needs a majority of the owners, and one without needs only Consistency.
+	// SingleAttempt sends no idempotency key, and does not retry a patch that may have been
+	// applied. A patch with a key needs a majority of the owners, and one without needs only
+	// Consistency.
 	SingleAttempt bool
 	// Typed requests the typed form in [PatchResult.Data]; see [TypedMap].
 	Typed bool
@@ -120,7 +123,9 @@ func (c *Client) Patch(ctx context.Context, bucket, key string, ops ...MapOp) (*
 }
 
 // PatchWith is like [Client.Patch], but takes options.
-func (c *Client) PatchWith(ctx context.Context, bucket, key string, o *PatchOptions, ops ...MapOp) (*PatchResult, error) {
+func (c *Client) PatchWith(
+	ctx context.Context, bucket, key string, o *PatchOptions, ops ...MapOp,
+) (*PatchResult, error) {
 	body, err := json.Marshal(append([]MapOp{}, ops...))
 	if err != nil {
 		return nil, fmt.Errorf("%w: encode the operations: %w", ErrInvalid, err)
@@ -128,23 +133,38 @@ func (c *Client) PatchWith(ctx context.Context, bucket, key string, o *PatchOpti
 	return c.PatchJSON(ctx, bucket, key, body, o)
 }
 
-// PatchJSON is like [Client.PatchWith], but takes JSON text: either a JSON Merge Patch (RFC 7396), or
-// an array of operations.
-func (c *Client) PatchJSON(ctx context.Context, bucket, key string, body []byte, o *PatchOptions) (*PatchResult, error) {
+// PatchJSON is like [Client.PatchWith], but takes JSON text: either a JSON Merge Patch (RFC 7396),
+// or an array of operations.
+func (c *Client) PatchJSON(
+	ctx context.Context, bucket, key string, body []byte, o *PatchOptions,
+) (*PatchResult, error) {
 	if o == nil {
 		o = &PatchOptions{}
 	}
 	if o.SingleAttempt && o.IdempotencyKey != "" {
 		return nil, fmt.Errorf("%w: SingleAttempt and IdempotencyKey are both set; set at most one", ErrInvalid)
 	}
+
 	k, err := newCall("patch", http.MethodPatch, bucket, key)
 	if err != nil {
 		return nil, err
 	}
+
 	timeout, until := c.addTimeouts(o.Timeout)
-	if err := k.setParams(Consistency{Level: o.Consistency.Level, R: o.Consistency.R, PR: o.Consistency.PR, W: o.Consistency.W, PW: o.Consistency.PW}, timeout, o.TTL); err != nil {
+	if err := k.setParams(
+		Consistency{
+			Level: o.Consistency.Level,
+			R:     o.Consistency.R,
+			PR:    o.Consistency.PR,
+			W:     o.Consistency.W,
+			PW:    o.Consistency.PW,
+		},
+		timeout,
+		o.TTL,
+	); err != nil {
 		return nil, err
 	}
+
 	k.body = body
 	k.retryUntil = until
 	k.atMostOnce = o.SingleAttempt
@@ -156,6 +176,7 @@ func (c *Client) PatchJSON(ctx context.Context, bucket, key string, body []byte,
 	if !o.SingleAttempt {
 		k.setIdempotencyKey(o.IdempotencyKey)
 	}
+
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err

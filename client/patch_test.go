@@ -10,7 +10,8 @@ import (
 )
 
 func TestPatchIsRetriedOnlyWithAnIdempotencyKey(t *testing.T) {
-	const want = `[{"op":"set","path":"/a~1b/~0","value":null},{"op":"remove","path":"/b"},{"delta":0,"op":"increment","path":"/n"}]`
+	const want = `[{"op":"set","path":"/a~1b/~0","value":null},{"op":"remove","path":"/b"},{"delta":0,` +
+		`"op":"increment","path":"/n"}]`
 	keys := make(chan string, 8)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if body, _ := io.ReadAll(r.Body); r.Method != http.MethodPatch || string(body) != want {
@@ -22,6 +23,7 @@ func TestPatchIsRetriedOnlyWithAnIdempotencyKey(t *testing.T) {
 		_, _ = io.WriteString(w, `{"status":503,"maybe_applied":true}`)
 	}))
 	defer srv.Close()
+
 	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true, Attempts: 2, Backoff: time.Microsecond})
 	patch := func(o *PatchOptions) (sent []string) {
 		ops := []MapOp{SetField(FieldPath("a/b", "~"), nil), RemoveField("/b"), Increment("/n", 0)}
@@ -33,6 +35,7 @@ func TestPatchIsRetriedOnlyWithAnIdempotencyKey(t *testing.T) {
 		}
 		return sent
 	}
+
 	if sent := patch(nil); len(sent) != 2 || sent[0] == "" || sent[0] != sent[1] {
 		t.Errorf("sent the keys %q, want the same key twice", sent)
 	}

@@ -15,6 +15,7 @@ func EscapeKey(key string) string {
 		if i > 0 {
 			b.WriteString("%2F")
 		}
+
 		dots := segment == "." || segment == ".."
 		for j := range len(segment) {
 			c := segment[j]
@@ -27,5 +28,6 @@ func EscapeKey(key string) string {
 			b.WriteByte(hexDigits[c&15])
 		}
 	}
+
 	return b.String()
 }

@@ -34,6 +34,7 @@ func FuzzEscapeKey(f *testing.F) {
 	for _, s := range []string{"a/../b", ".", "%2F", "\x00\xff", "a//b"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, key string) {
 		escaped := EscapeKey(key)
 		if got, err := url.PathUnescape(escaped); err != nil || got != key {
@@ -54,8 +55,12 @@ func TestKeysArriveExactly(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	defer srv.Close()
+
 	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true})
-	for _, key := range []string{"a/b", "a%2Fb", "..", "../../etc", "a/./b", "a//b", "/", "\x00", "x\x00y", "\xff\xfe", "ü", "a?b=c", "#", "%", "a;b", "+", " "} {
+	for _, key := range []string{
+		"a/b", "a%2Fb", "..", "../../etc", "a/./b", "a//b", "/", "\x00",
+		"x\x00y", "\xff\xfe", "ü", "a?b=c", "#", "%", "a;b", "+", " ",
+	} {
 		if _, err := c.Put(context.Background(), "b", key, nil, nil); err != nil {
 			t.Fatal(err)
 		}

@@ -16,20 +16,24 @@ import (
 // throughProxy returns a client that is given only the endpoint proxy:1/prefix. If direct returns a
 // response or an error, it replaces the result of a request to a member's own address.
 func throughProxy(t *testing.T, f *fakeCluster, direct func(*http.Request) (*http.Response, error)) *Client {
-	return newClient(t, Options{Endpoints: []string{"proxy:1/prefix/"}, HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
-		r = r.Clone(r.Context())
-		var hasPrefix bool
-		r.URL.Path, hasPrefix = strings.CutPrefix(r.URL.Path, "/prefix")
-		if hasPrefix != (r.URL.Host == "proxy:1") {
-			t.Errorf("request to %s with prefix: %v", r.URL.Host, hasPrefix)
-		}
-		if !hasPrefix {
-			if resp, err := direct(r); resp != nil || err != nil {
-				return resp, err
+	return newClient(t, Options{
+		Endpoints: []string{"proxy:1/prefix/"},
+		HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+			r = r.Clone(r.Context())
+			var hasPrefix bool
+			r.URL.Path, hasPrefix = strings.CutPrefix(r.URL.Path, "/prefix")
+			if hasPrefix != (r.URL.Host == "proxy:1") {
+				t.Errorf("request to %s with prefix: %v", r.URL.Host, hasPrefix)
 			}
-		}
-		return f.RoundTrip(r)
-	})}})
+			if !hasPrefix {
+				if resp, err := direct(r); resp != nil || err != nil {
+					return resp, err
+				}
+			}
+
+			return f.RoundTrip(r)
+		})},
+	})
 }
 
 func dropPackets(r *http.Request) (*http.Response, error) {
@@ -42,7 +46,12 @@ func TestClientStaysWithProxy(t *testing.T) {
 		"dropped packets": dropPackets,
 		"another server":  func(*http.Request) (*http.Response, error) { return reply(404, "text/html", ""), nil },
 		"another cluster": func(*http.Request) (*http.Response, error) {
-			b, err := json.Marshal(Ring{Partitions: 1, Hash: ringHash, Members: []RingMember{{Name: "n0", ID: "other"}}, Owners: [][]uint16{{0}}})
+			b, err := json.Marshal(Ring{
+				Partitions: 1,
+				Hash:       ringHash,
+				Members:    []RingMember{{Name: "n0", ID: "other"}},
+				Owners:     [][]uint16{{0}},
+			})
 			return reply(200, "application/json", string(b)), err
 		},
 	} {
@@ -71,6 +80,7 @@ func TestClientFollowsTheFirewall(t *testing.T) {
 			}
 			return dropPackets(r)
 		})
+
 		warmUpRing(t, c, f)
 		time.Sleep(2 * DefaultRingRefresh)
 		isOpen.Store(true)
@@ -79,6 +89,7 @@ func TestClientFollowsTheFirewall(t *testing.T) {
 		if !slices.Equal(f.takeRequestedHosts(), []string{f.owner("k", 0)}) {
 			t.Error("the client does not use a member that has become reachable")
 		}
+
 		isOpen.Store(false)
 		start := time.Now()
 		put(t, c, "k")
@@ -93,6 +104,7 @@ func TestFallbacksAreUsedOnlyWhileEndpointsFail(t *testing.T) {
 		f := newFakeCluster(2, 1, 1)
 		c := f.client(t, Options{Fallbacks: []string{"n1:1"}, DisableRing: true})
 		defer c.Close()
+
 		for _, want := range []string{"n0:1", "n0:1", "n1:1", "n0:1", "n0:1"} {
 			f.down["n0:1"] = want != "n0:1"
 			put(t, c, "k")
@@ -111,12 +123,14 @@ func TestEndpointWithPath(t *testing.T) {
 		_, _ = w.Write([]byte("{}"))
 	}))
 	defer srv.Close()
+
 	endpoint := srv.URL + "/team%20a/db/"
 	c := newClient(t, Options{Endpoints: []string{endpoint}, DisableRing: true})
 	put(t, c, "a/../b")
 	if last.Load() != "/team%20a/db/v1/buckets/b/keys/a%2F%2E%2E%2Fb" {
 		t.Errorf("put: %s", last.Load())
 	}
+
 	for address, want := range map[string]string{endpoint: "/team%20a/db/v1/node", srv.URL: "/v1/node"} {
 		if _, err := c.Node(t.Context(), address); err != nil || last.Load() != want {
 			t.Errorf("node %s: %s, %v", address, last.Load(), err)

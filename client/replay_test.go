@@ -17,11 +17,19 @@ func TestWriteOnBrokenConnectionIsMarkedAsRetry(t *testing.T) {
 		w.WriteHeader(http.StatusNoContent)
 	}))
 	defer node.Close()
-	c, err := New(Options{Endpoints: []string{node.URL}, DisableRing: true, Backoff: time.Millisecond, Timeout: time.Hour, AttemptTimeout: time.Hour})
+
+	c, err := New(Options{
+		Endpoints:      []string{node.URL},
+		DisableRing:    true,
+		Backoff:        time.Millisecond,
+		Timeout:        time.Hour,
+		AttemptTimeout: time.Hour,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	for _, o := range []PutOptions{{}, {IfNoneMatch: "*", IdempotencyKey: "mine"}} {
 		for range 2 { // the second reuses the connection
 			if _, err := c.Put(t.Context(), "b", "k", []byte("v"), &o); err != nil {

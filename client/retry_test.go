@@ -39,7 +39,8 @@ func reply(status int, contentType, body string, headers ...string) *http.Respon
 }
 
 func problemReply(status int, members string, headers ...string) *http.Response {
-	return reply(status, "application/problem+json", fmt.Sprintf(`{"type":"/problems/x","title":"x","detail":"y"%s}`, members), headers...)
+	return reply(status, "application/problem+json",
+		fmt.Sprintf(`{"type":"/problems/x","title":"x","detail":"y"%s}`, members), headers...)
 }
 
 // sent is one attempt as the scriptedTransport received it.
@@ -62,7 +63,14 @@ func (s *scriptedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		body, _ = io.ReadAll(r.Body)
 	}
-	s.sent = append(s.sent, sent{r.URL.Host, strings.Join(r.Header[strings.ToLower("Idempotency-Key")], ","), time.Since(s.start), string(body)})
+
+	s.sent = append(s.sent, sent{
+		r.URL.Host,
+		strings.Join(r.Header[strings.ToLower("Idempotency-Key")], ","),
+		time.Since(s.start),
+		string(body),
+	})
+
 	step := s.outcomes[min(len(s.sent), len(s.outcomes))-1]
 	switch step := step.(type) {
 	case error:
@@ -93,6 +101,7 @@ func TestOutcomes(t *testing.T) {
 			return problemReply(503, fmt.Sprintf(`,"required":2,"received":1,"maybe_applied":%v`, maybeApplied))
 		}
 	}
+
 	status := func(n int) func() *http.Response { return func() *http.Response { return problemReply(n, "") } }
 	for name, tc := range map[string]struct {
 		outcomes     []any
@@ -100,21 +109,29 @@ func TestOutcomes(t *testing.T) {
 		maybeApplied bool
 		done         bool
 	}{
-		"at once":                        {outcomes: []any{okResponse}, attempts: 1, done: true},
-		"refused connections":            {outcomes: []any{errDial}, attempts: 3},
-		"a refused connection, then ok":  {outcomes: []any{errDial, okResponse}, attempts: 2, done: true},
-		"a reset, then ok":               {outcomes: []any{errReset, okResponse}, attempts: 2, done: true},
-		"resets":                         {outcomes: []any{errReset}, attempts: 3, maybeApplied: true},
-		"a reset, then refused":          {outcomes: []any{errReset, errDial}, attempts: 3, maybeApplied: true},
-		"a reset, then a 400":            {outcomes: []any{errReset, status(400)}, attempts: 2, maybeApplied: true},
-		"overload":                       {outcomes: []any{plain503}, attempts: 3},
-		"too many requests":              {outcomes: []any{status(429)}, attempts: 3},
-		"quorum, nothing applied":        {outcomes: []any{quorum(false)}, attempts: 3},
-		"quorum, maybe applied":          {outcomes: []any{quorum(true)}, attempts: 3, maybeApplied: true},
-		"quorum maybe, then nothing":     {outcomes: []any{quorum(true), quorum(false)}, attempts: 3, maybeApplied: true},
-		"quorum maybe, then ok":          {outcomes: []any{quorum(true), okResponse}, attempts: 2, done: true},
-		"deadline":                       {outcomes: []any{status(504)}, attempts: 3, maybeApplied: true},
-		"a proxy's 503":                  {outcomes: []any{func() *http.Response { return reply(503, "text/html", "<h1>") }}, attempts: 3, maybeApplied: true},
+		"at once":                       {outcomes: []any{okResponse}, attempts: 1, done: true},
+		"refused connections":           {outcomes: []any{errDial}, attempts: 3},
+		"a refused connection, then ok": {outcomes: []any{errDial, okResponse}, attempts: 2, done: true},
+		"a reset, then ok":              {outcomes: []any{errReset, okResponse}, attempts: 2, done: true},
+		"resets":                        {outcomes: []any{errReset}, attempts: 3, maybeApplied: true},
+		"a reset, then refused":         {outcomes: []any{errReset, errDial}, attempts: 3, maybeApplied: true},
+		"a reset, then a 400":           {outcomes: []any{errReset, status(400)}, attempts: 2, maybeApplied: true},
+		"overload":                      {outcomes: []any{plain503}, attempts: 3},
+		"too many requests":             {outcomes: []any{status(429)}, attempts: 3},
+		"quorum, nothing applied":       {outcomes: []any{quorum(false)}, attempts: 3},
+		"quorum, maybe applied":         {outcomes: []any{quorum(true)}, attempts: 3, maybeApplied: true},
+		"quorum maybe, then nothing": {
+			outcomes:     []any{quorum(true), quorum(false)},
+			attempts:     3,
+			maybeApplied: true,
+		},
+		"quorum maybe, then ok": {outcomes: []any{quorum(true), okResponse}, attempts: 2, done: true},
+		"deadline":              {outcomes: []any{status(504)}, attempts: 3, maybeApplied: true},
+		"a proxy's 503": {
+			outcomes:     []any{func() *http.Response { return reply(503, "text/html", "<h1>") }},
+			attempts:     3,
+			maybeApplied: true,
+		},
 		"internal error is not repeated": {outcomes: []any{status(500)}, attempts: 1, maybeApplied: true},
 		"disk full is not repeated":      {outcomes: []any{status(507)}, attempts: 1},
 		"bad request":                    {outcomes: []any{status(400)}, attempts: 1},
@@ -128,15 +145,18 @@ func TestOutcomes(t *testing.T) {
 			if (err == nil) != tc.done || len(s.sent) != tc.attempts || MaybeApplied(err) != tc.maybeApplied {
 				t.Errorf("%s: %d attempts, maybe %v, %v", name, len(s.sent), MaybeApplied(err), err)
 			}
+
 			var e *Error
 			if err != nil && (!errors.As(err, &e) || e.Attempts != tc.attempts) {
 				t.Errorf("%s: %#v", name, err)
 			}
+
 			for _, a := range s.sent {
 				if len(a.idempotency) != 32 || a.idempotency != s.sent[0].idempotency {
 					t.Errorf("%s: idempotency keys %v", name, s.sent)
 				}
 			}
+
 			for i := 1; i < len(s.sent); i++ {
 				if s.sent[i].at == s.sent[i-1].at && s.sent[i].host == s.sent[i-1].host {
 					t.Errorf("%s: the same endpoint twice without a pause: %v", name, s.sent)
@@ -149,7 +169,10 @@ func TestOutcomes(t *testing.T) {
 // An error response from a live node takes precedence over connection errors from other nodes.
 func TestErrorResponseIsPreferredToConnectionError(t *testing.T) {
 	for name, outcomes := range map[string][]any{
-		"before": {plain503, errDial}, "between": {errDial, plain503, errReset}, "behind": {errDial, errReset, plain503}, "a hung node": {plain503, "hang"},
+		"before":      {plain503, errDial},
+		"between":     {errDial, plain503, errReset},
+		"behind":      {errDial, errReset, plain503},
+		"a hung node": {plain503, "hang"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &scriptedTransport{outcomes: outcomes}
@@ -171,6 +194,7 @@ func TestPutsGenerateDistinctIdempotencyKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if s.sent[0].idempotency == s.sent[1].idempotency {
 		t.Errorf("two puts with the key %s", s.sent[0].idempotency)
 	}
@@ -182,18 +206,27 @@ func TestRetryAfter(t *testing.T) {
 	maybeApplied := func() *http.Response {
 		return problemReply(503, `,"required":2,"maybe_applied":true`, "Retry-After", "7")
 	}
+
 	for name, tc := range map[string]struct {
 		endpoints []string
 		outcomes  []any
 		// from and to bound the time between the last two attempts.
 		from, to time.Duration
 	}{
-		"one busy node is waited for":              {[]string{"a:1"}, []any{busy, okResponse}, 7 * time.Second, 7 * time.Second},
-		"another node is asked at once":            {[]string{"a:1", "b:1"}, []any{busy, okResponse}, 0, 0},
-		"another node may have a quorum":           {[]string{"a:1", "b:1"}, []any{quorum, okResponse}, 0, 0},
-		"no node has a quorum":                     {[]string{"a:1", "b:1"}, []any{quorum, quorum, okResponse}, 7 * time.Second, 7 * time.Second},
-		"an unknown outcome waits":                 {[]string{"a:1", "b:1"}, []any{maybeApplied, okResponse}, 7 * time.Second, 7 * time.Second},
-		"the backoff is short without Retry-After": {[]string{"a:1"}, []any{plain503, okResponse}, 25 * time.Millisecond, 50 * time.Millisecond},
+		"one busy node is waited for": {
+			[]string{"a:1"}, []any{busy, okResponse}, 7 * time.Second, 7 * time.Second,
+		},
+		"another node is asked at once":  {[]string{"a:1", "b:1"}, []any{busy, okResponse}, 0, 0},
+		"another node may have a quorum": {[]string{"a:1", "b:1"}, []any{quorum, okResponse}, 0, 0},
+		"no node has a quorum": {
+			[]string{"a:1", "b:1"}, []any{quorum, quorum, okResponse}, 7 * time.Second, 7 * time.Second,
+		},
+		"an unknown outcome waits": {
+			[]string{"a:1", "b:1"}, []any{maybeApplied, okResponse}, 7 * time.Second, 7 * time.Second,
+		},
+		"the backoff is short without Retry-After": {
+			[]string{"a:1"}, []any{plain503, okResponse}, 25 * time.Millisecond, 50 * time.Millisecond,
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &scriptedTransport{outcomes: tc.outcomes}
@@ -201,6 +234,7 @@ func TestRetryAfter(t *testing.T) {
 			if _, err := c.Put(context.Background(), "b", "k", nil, nil); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
+
 			last := s.sent[len(s.sent)-2:]
 			if got := last[1].at - last[0].at; got < tc.from || got > tc.to || len(s.sent) != len(tc.outcomes) {
 				t.Errorf("%s: %v between attempts: %v", name, got, s.sent)
@@ -208,6 +242,7 @@ func TestRetryAfter(t *testing.T) {
 			if len(tc.endpoints) > 1 && s.sent[0].host == s.sent[1].host {
 				t.Errorf("%s: the same endpoint twice: %v", name, s.sent)
 			}
+
 			for _, a := range s.sent {
 				if a.idempotency != s.sent[0].idempotency {
 					t.Errorf("%s: another put: %v", name, s.sent)
@@ -220,7 +255,9 @@ func TestRetryAfter(t *testing.T) {
 // The client does not start a pause that would outlast its deadline.
 func TestRetryAfterBeyondTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "60") }}}
+		s := &scriptedTransport{
+			outcomes: []any{func() *http.Response { return problemReply(503, "", "Retry-After", "60") }},
+		}
 		c := s.client(t, Options{Endpoints: []string{"a:1"}})
 		_, err := c.Put(context.Background(), "b", "k", nil, nil)
 		var p *Problem
@@ -237,6 +274,7 @@ func TestBackoffGrowsToItsBound(t *testing.T) {
 		if _, err := c.Get(context.Background(), "b", "k", nil); err == nil {
 			t.Fatal("no error")
 		}
+
 		longest := 50 * time.Millisecond
 		for i := 1; i < len(s.sent); i++ {
 			if got := s.sent[i].at - s.sent[i-1].at; got < longest/2 || got > longest {
@@ -244,6 +282,7 @@ func TestBackoffGrowsToItsBound(t *testing.T) {
 			}
 			longest = min(2*longest, 2*time.Second)
 		}
+
 		if len(s.sent) != 12 {
 			t.Errorf("%d attempts", len(s.sent))
 		}
@@ -256,10 +295,13 @@ func TestTheCallersContextEndsTheCall(t *testing.T) {
 		c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
+
 		_, err := c.Put(ctx, "b", "k", nil, nil)
-		if !errors.Is(err, context.DeadlineExceeded) || !MaybeApplied(err) || len(s.sent) != 1 || time.Since(s.start) != time.Second {
+		if !errors.Is(err, context.DeadlineExceeded) || !MaybeApplied(err) ||
+			len(s.sent) != 1 || time.Since(s.start) != time.Second {
 			t.Errorf("%v after %v", err, time.Since(s.start))
 		}
+
 		reason := errors.New("the user left")
 		ctx2, leave := context.WithCancelCause(context.Background())
 		time.AfterFunc(time.Second, func() { leave(reason) })
@@ -301,20 +343,31 @@ func TestOutcomesOverSockets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closed := l.Addr().String()
 	_ = l.Close()
-	cut := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	cut := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		panic(http.ErrAbortHandler)
+	}))
 	defer cut.Close()
+
 	for _, tc := range []struct {
 		endpoint     string
 		maybeApplied bool
 	}{{closed, false}, {cut.URL, true}} {
-		c := newClient(t, Options{Endpoints: []string{tc.endpoint}, DisableRing: true, Attempts: 2, Backoff: time.Millisecond})
+		c := newClient(t, Options{
+			Endpoints:   []string{tc.endpoint},
+			DisableRing: true,
+			Attempts:    2,
+			Backoff:     time.Millisecond,
+		})
+
 		_, err := c.Put(context.Background(), "b", "k", []byte("v"), nil)
 		if !errors.Is(err, ErrUnreachable) || MaybeApplied(err) != tc.maybeApplied {
 			t.Errorf("%s: %v", tc.endpoint, err)
 		}
 	}
+
 	store := newFakeStore()
 	first := true
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -327,6 +380,7 @@ func TestOutcomesOverSockets(t *testing.T) {
 		store.ServeHTTP(w, r)
 	}))
 	defer srv.Close()
+
 	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true})
 	if _, err := c.Put(context.Background(), "b", "k", []byte("v"), nil); err != nil {
 		t.Fatal(err)
@@ -337,7 +391,12 @@ func TestOutcomesOverSockets(t *testing.T) {
 }
 
 func TestErrorTexts(t *testing.T) {
-	s := &scriptedTransport{outcomes: []any{func() *http.Response { return problemReply(503, `,"required":2,"received":1,"maybe_applied":true`) }}}
+	s := &scriptedTransport{
+		outcomes: []any{
+			func() *http.Response { return problemReply(503, `,"required":2,"received":1,"maybe_applied":true`) },
+		},
+	}
+
 	c := s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
 	_, err := c.Put(context.Background(), "b", "k", nil, nil)
 	const want = `client: put b/"k": y (HTTP 503, 1 of 2 required replicas) (the write may have been applied)`
@@ -347,16 +406,21 @@ func TestErrorTexts(t *testing.T) {
 }
 
 func TestForeign404IsNotKeyNotFound(t *testing.T) {
-	s := &scriptedTransport{outcomes: []any{func() *http.Response { return reply(404, "text/plain", "404 page not found") }}}
+	s := &scriptedTransport{
+		outcomes: []any{func() *http.Response { return reply(404, "text/plain", "404 page not found") }},
+	}
+
 	c := s.client(t, Options{Endpoints: []string{"a:1"}})
 	_, err := c.Get(context.Background(), "b", "k", nil)
 	var p *Problem
 	if errors.Is(err, ErrNotFound) || !errors.As(err, &p) || p.Status != 404 {
 		t.Errorf("%v", err)
 	}
+
 	s.outcomes = []any{func() *http.Response {
 		return reply(404, "application/problem+json", `{"type":"/problems/key-not-found"}`)
 	}}
+
 	if _, err := c.Get(context.Background(), "b", "k", nil); !errors.Is(err, ErrNotFound) {
 		t.Errorf("%v", err)
 	}
@@ -375,11 +439,15 @@ func TestRedirectIsNotSuccess(t *testing.T) {
 // A load balancer keeps sending requests to a dead node until its health checks have failed.
 func TestKeyCallsRetryUntilTheirDeadline(t *testing.T) {
 	for name, call := range map[string]func(context.Context, *Client){
-		"get":           func(ctx context.Context, c *Client) { _, _ = c.Get(ctx, "b", "k", nil) },
-		"add":           func(ctx context.Context, c *Client) { _, _ = c.Add(ctx, "b", "k", 1, nil) },
-		"batch":         func(ctx context.Context, c *Client) { _, _ = c.Batch(ctx, "b", []Op{{Kind: OpGet, Key: "k"}}, nil) },
+		"get": func(ctx context.Context, c *Client) { _, _ = c.Get(ctx, "b", "k", nil) },
+		"add": func(ctx context.Context, c *Client) { _, _ = c.Add(ctx, "b", "k", 1, nil) },
+		"batch": func(ctx context.Context, c *Client) {
+			_, _ = c.Batch(ctx, "b", []Op{{Kind: OpGet, Key: "k"}}, nil)
+		},
 		"delete prefix": func(ctx context.Context, c *Client) { _, _ = c.DeletePrefix(ctx, "b", "k", nil) },
-		"keys":          func(ctx context.Context, c *Client) { c.Keys(ctx, "b", nil)(func(Key, error) bool { return false }) },
+		"keys": func(ctx context.Context, c *Client) {
+			c.Keys(ctx, "b", nil)(func(Key, error) bool { return false })
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const timeout = 30 * time.Second

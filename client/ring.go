@@ -84,16 +84,19 @@ func (d *Ring) check() error {
 	case len(d.Members) > maxRingMembers:
 		return fmt.Errorf("client: ring has too many members (%d)", len(d.Members))
 	}
+
 	for p, owners := range d.Owners {
 		if len(owners) > maxRingOwners {
 			return fmt.Errorf("client: partition %d has too many owners (%d)", p, len(owners))
 		}
 		for _, i := range owners {
 			if int(i) >= len(d.Members) {
-				return fmt.Errorf("client: partition %d has owner index %d, but the ring has only %d members", p, i, len(d.Members))
+				return fmt.Errorf("client: partition %d has owner index %d, but the ring has only %d members",
+					p, i, len(d.Members))
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -120,11 +123,14 @@ func (c *Client) maybeRefreshRing() {
 	if c.opts.DisableRing || int64(c.now()) < c.ring.next.Load() {
 		return
 	}
+
 	c.ring.mu.Lock()
 	defer c.ring.mu.Unlock()
+
 	if c.ring.running || c.ring.closed {
 		return
 	}
+
 	c.ring.running = true
 	c.ring.wg.Go(func() {
 		pause := c.opts.RingRefresh
@@ -132,8 +138,10 @@ func (c *Client) maybeRefreshRing() {
 			pause = min(pause, ringRetry)
 			c.opts.Logger.Debug("failed to refresh ring", "err", err)
 		}
+
 		c.confirmMembers()
 		c.ring.next.Store(int64(c.now() + pause))
+
 		c.ring.mu.Lock()
 		c.ring.running = false
 		c.ring.mu.Unlock()
@@ -166,6 +174,7 @@ func (c *Client) fetchRing() error {
 			return nil
 		}
 	}
+
 	return err
 }
 
@@ -174,6 +183,7 @@ func (c *Client) fetchRingFrom(e *endpoint) error {
 	if c.ring.allOwnersUsable {
 		etag = c.ring.etag
 	}
+
 	doc, etag, err := c.requestRing(e, etag)
 	if doc != nil {
 		c.ring.etag, c.ring.members = etag, doc.Members
@@ -183,16 +193,18 @@ func (c *Client) fetchRingFrom(e *endpoint) error {
 }
 
 // confirmMembers requests the ring from each advertised address that is not confirmed yet, and
-// confirms the addresses at which this cluster responds. No call waits for the result, so an address
-// that drops packets delays nothing.
+// confirms the addresses at which this cluster responds. No call waits for the result, so an
+// address that drops packets delays nothing.
 func (c *Client) confirmMembers() {
 	var probes sync.WaitGroup
 	defer probes.Wait()
+
 	slots := make(chan struct{}, maxProbes)
 	for _, e := range c.routes.Load().all {
 		if e.isUsable() {
 			continue
 		}
+
 		slots <- struct{}{}
 		probes.Go(func() {
 			defer func() { <-slots }()
@@ -220,6 +232,7 @@ func (d *Ring) sharesMember(members []RingMember) bool {
 func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string, err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.opts.AttemptTimeout)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.resolve("/v1/ring", "", "").String(), nil)
 	if err != nil {
 		return nil, "", err
@@ -230,12 +243,14 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 	if id := c.cluster.get(); id != "" {
 		req.Header.Set(headerCluster, id)
 	}
+
 	resp, err := c.roundTrip(req)
 	if err != nil {
 		e.recordFailure(c.now())
 		return nil, "", err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	e.recordResponse()
 	c.recordCluster(e, resp.Header)
 	switch resp.StatusCode {
@@ -245,10 +260,12 @@ func (c *Client) requestRing(e *endpoint, known string) (doc *Ring, etag string,
 	default:
 		return nil, "", fmt.Errorf("client: GET /v1/ring returned %s", resp.Status)
 	}
+
 	body, err := readBody(resp, maxRingBytes)
 	if err != nil {
 		return nil, "", err
 	}
+
 	doc = new(Ring)
 	if err := json.Unmarshal(body, doc); err != nil {
 		return nil, "", fmt.Errorf("client: decode ring: %w", err)
@@ -268,26 +285,31 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 	for _, e := range old.all {
 		known[e.address()] = e
 	}
+
 	r := &routes{
 		all:     append([]*endpoint(nil), c.configured...),
 		members: make([]*endpoint, len(doc.Members)),
 		owners:  doc.Owners,
 		shift:   uint(64 - bits.TrailingZeros(uint(doc.Partitions))),
 	}
+
 	for i, m := range doc.Members {
 		if host, _, err := net.SplitHostPort(m.HTTP); err != nil || host == "" || !m.Alive {
 			continue
 		}
+
 		e := known[m.HTTP]
 		if e == nil {
 			e = &endpoint{url: url.URL{Scheme: scheme, Host: m.HTTP}, advertised: true}
 			known[m.HTTP] = e
 		}
+
 		r.members[i] = e
 		if !slices.Contains(r.all, e) {
 			r.all = append(r.all, e)
 		}
 	}
+
 	c.routes.Store(r)
 	for _, owners := range doc.Owners {
 		for _, i := range owners {
@@ -296,6 +318,7 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 			}
 		}
 	}
+
 	return true
 }
 
@@ -305,11 +328,13 @@ func readBody(resp *http.Response, limit int64) ([]byte, error) {
 	if n > limit {
 		return nil, fmt.Errorf("%w: %d bytes; the limit is %d", ErrTooLarge, n, limit)
 	}
+
 	if n >= 0 {
 		b := make([]byte, n)
 		_, err := io.ReadFull(resp.Body, b)
 		return b, err
 	}
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err == nil && int64(len(b)) > limit {
 		err = fmt.Errorf("%w: more than %d bytes", ErrTooLarge, limit)

@@ -32,15 +32,30 @@ func newFakeCluster(nodes, partitions, replicas int) *fakeCluster {
 	f := &fakeCluster{down: map[string]bool{}, etag: `"1"`}
 	members := []map[string]any{}
 	owners := make([][]int, partitions)
+
 	for i := range nodes {
-		members = append(members, map[string]any{"name": fmt.Sprint("n", i), "http": fmt.Sprintf("n%d:1", i), "alive": true, "state": "active"})
+		members = append(members, map[string]any{
+			"name":  fmt.Sprint("n", i),
+			"http":  fmt.Sprintf("n%d:1", i),
+			"alive": true,
+			"state": "active",
+		})
 	}
+
 	for p := range partitions {
 		for i := range replicas {
 			owners[p] = append(owners[p], (p+i)%nodes)
 		}
 	}
-	f.ring = map[string]any{"partitions": partitions, "replicas": replicas, "hash": "xxh64", "members": members, "owners": owners}
+
+	f.ring = map[string]any{
+		"partitions": partitions,
+		"replicas":   replicas,
+		"hash":       "xxh64",
+		"members":    members,
+		"owners":     owners,
+	}
+
 	return f
 }
 
@@ -53,6 +68,7 @@ func (f *fakeCluster) setAlive(i int, alive bool) {
 func (f *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	host := r.URL.Host
 	if f.down[host] {
 		return nil, &net.OpError{Op: "dial", Err: errors.New("refused")}
@@ -65,6 +81,7 @@ func (f *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		f.matched++
 		return reply(304, "", ""), nil
 	}
+
 	f.rings++
 	b, err := json.Marshal(f.ring)
 	if err != nil {
@@ -118,6 +135,7 @@ func TestRequestsGoToOwners(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{})
 		defer c.Close()
+
 		warmUpRing(t, c, f)
 		seen := map[string]bool{}
 		for i := range 40 {
@@ -128,9 +146,11 @@ func TestRequestsGoToOwners(t *testing.T) {
 			}
 			seen[f.owner(key, 0)] = true
 		}
+
 		if len(seen) != 5 {
 			t.Errorf("forty keys have the first owners %v", slices.Sorted(maps.Keys(seen)))
 		}
+
 		reads := map[string]int{}
 		for range 30 {
 			if _, err := c.Get(context.Background(), "b", "k", nil); err != nil {
@@ -138,6 +158,7 @@ func TestRequestsGoToOwners(t *testing.T) {
 			}
 			reads[f.takeRequestedHosts()[0]]++
 		}
+
 		want := map[string]int{f.owner("k", 0): 10, f.owner("k", 1): 10, f.owner("k", 2): 10}
 		if !maps.Equal(reads, want) {
 			t.Errorf("reads went to %v, want %v", reads, want)
@@ -150,10 +171,12 @@ func TestDeadOwnerIsSkipped(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{})
 		defer c.Close()
+
 		warmUpRing(t, c, f)
 		for i := range 3 {
 			f.down[f.owner("k", i)] = true
 		}
+
 		put(t, c, "k") // served by the two remaining nodes, which are not owners
 		if got := f.takeRequestedHosts(); len(got) != 1 || f.down[got[0]] {
 			t.Errorf("asked %v, down are %v", got, f.down)
@@ -171,11 +194,13 @@ func TestLivenessIsFollowed(t *testing.T) {
 		f.setAlive(index, false)
 		c := f.client(t, Options{Endpoints: []string{f.owner("k", 1)}})
 		defer c.Close()
+
 		warmUpRing(t, c, f)
 		put(t, c, "k")
 		if got := f.takeRequestedHosts(); !slices.Equal(got, []string{f.owner("k", 1)}) {
 			t.Errorf("with the first owner dead: %v", got)
 		}
+
 		f.setAlive(index, true)
 		time.Sleep(DefaultRingRefresh + time.Second)
 		put(t, c, "k")
@@ -196,25 +221,31 @@ func TestRefreshIsLazyAndConditional(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{})
 		defer c.Close()
+
 		warmUpRing(t, c, f)
 		for range 10 {
 			put(t, c, "k")
 			synctest.Wait()
 		}
+
 		if f.rings != 1 || f.matched != 0 {
 			t.Fatalf("after ten puts: %d rings, %d 304s", f.rings, f.matched)
 		}
+
 		time.Sleep(10 * DefaultRingRefresh)
 		if f.matched != 0 {
 			t.Error("an idle client refreshed its ring")
 		}
+
 		for range 10 {
 			put(t, c, "k")
 			synctest.Wait()
 		}
+
 		if f.rings != 1 || f.matched != 1 {
 			t.Errorf("after a pause: %d rings, %d 304s", f.rings, f.matched)
 		}
+
 		f.takeRequestedHosts()
 		put(t, c, "k")
 		if got := f.takeRequestedHosts(); !slices.Equal(got, []string{f.owner("k", 0)}) {
@@ -230,6 +261,7 @@ func TestFailuresRefreshTheRing(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{Endpoints: []string{"n0:1", "n1:1", "n2:1", "n3:1", "n4:1"}})
 		defer c.Close()
+
 		warmUpRing(t, c, f)
 		dead := f.owner("k", 0)
 		f.down[dead] = true
@@ -237,13 +269,16 @@ func TestFailuresRefreshTheRing(t *testing.T) {
 		f.etag = `"2"`
 		put(t, c, "k")
 		time.Sleep(ringRetry)
+
 		for range 10 {
 			put(t, c, "k")
 			synctest.Wait()
 		}
+
 		if f.rings != 2 {
 			t.Errorf("%d rings were fetched", f.rings)
 		}
+
 		f.takeRequestedHosts()
 		time.Sleep(time.Minute)
 		f.down[dead] = false
@@ -268,13 +303,16 @@ func TestInvalidRingsAreRejected(t *testing.T) {
 			corrupt(f.ring)
 			c := f.client(t, Options{})
 			defer c.Close()
+
 			warmUpRing(t, c, f)
 			if f.rings != 1 {
 				t.Fatalf("%s: %d rings", name, f.rings)
 			}
+
 			for i := range 5 {
 				put(t, c, fmt.Sprint(i))
 			}
+
 			if got := strings.Join(f.takeRequestedHosts(), " "); got != "n0:1 n0:1 n0:1 n0:1 n0:1" {
 				t.Errorf("%s: requests went to %s", name, got)
 			}
@@ -290,10 +328,12 @@ func TestRingWithGaps(t *testing.T) {
 		members[0]["http"], members[1]["http"], members[2]["http"] = "", "nowhere", ":4700"
 		c := f.client(t, Options{Endpoints: []string{"n4:1"}})
 		defer c.Close()
+
 		warmUpRing(t, c, f)
 		for range 4 {
 			put(t, c, "k")
 		}
+
 		if got := f.takeRequestedHosts(); !slices.Contains(got, "n3:1") || !slices.Contains(got, "n4:1") {
 			t.Errorf("asked %v", got)
 		}
@@ -318,10 +358,12 @@ func TestDisableRing(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{Endpoints: []string{"n0:1", "n1:1"}, DisableRing: true})
 		defer c.Close()
+
 		for range 4 {
 			put(t, c, "k")
 			synctest.Wait()
 		}
+
 		if got := strings.Join(f.takeRequestedHosts(), " "); f.rings != 0 || got != "n0:1 n1:1 n0:1 n1:1" {
 			t.Errorf("%d rings, asked %s", f.rings, got)
 		}
@@ -334,6 +376,7 @@ func TestFailuresDoNotStarveTheRefresh(t *testing.T) {
 		f := newFakeCluster(5, 8, 3)
 		c := f.client(t, Options{Endpoints: []string{"n0:1", "n1:1", "n2:1", "n3:1", "n4:1"}})
 		defer c.Close()
+
 		warmUpRing(t, c, f)
 		f.etag = `"2"`
 		for i := range 8 { // The failures are less than a second apart.
@@ -343,6 +386,7 @@ func TestFailuresDoNotStarveTheRefresh(t *testing.T) {
 			synctest.Wait()
 			time.Sleep(ringRetry * 3 / 4)
 		}
+
 		if f.rings < 2 {
 			t.Errorf("%d rings were fetched", f.rings)
 		}
@@ -363,22 +407,27 @@ func TestClose(t *testing.T) {
 	const finalLog = time.Second
 	synctest.Test(t, func(t *testing.T) {
 		refreshes := 0
-		c, err := New(Options{Endpoints: []string{"a:1"}, HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
-			if r.URL.Path == "/v1/ring" {
-				refreshes++
-				<-r.Context().Done()
-				time.Sleep(finalLog)
-				return nil, r.Context().Err()
-			}
-			return okResponse(), nil
-		})}})
+		c, err := New(Options{
+			Endpoints: []string{"a:1"},
+			HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+				if r.URL.Path == "/v1/ring" {
+					refreshes++
+					<-r.Context().Done()
+					time.Sleep(finalLog)
+					return nil, r.Context().Err()
+				}
+				return okResponse(), nil
+			})},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for range 3 {
 			put(t, c, "k")
 			synctest.Wait()
 		}
+
 		start := time.Now()
 		c.Close()
 		c.Close()

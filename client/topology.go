@@ -148,6 +148,7 @@ func (c *Client) Replace(ctx context.Context, node, by string, force bool) (*Cha
 	if by == "" {
 		return nil, fmt.Errorf("%w: replace: the replacement member is required", ErrInvalid)
 	}
+
 	return c.change(ctx, "replace", node, struct {
 		Node  string `json:"node"`
 		By    string `json:"by"`
@@ -166,14 +167,28 @@ type AcceptedLoss struct {
 // AcceptLoss makes the keys of linearizable buckets available again in partitions that lost two
 // owners at the same time. The keys resume from the surviving data, which may be out of date.
 func (c *Client) AcceptLoss(ctx context.Context) (*AcceptedLoss, error) {
-	return callJSON[AcceptedLoss](ctx, c, &call{op: "accept-loss", method: http.MethodPost, path: "/v1/cluster/accept-loss", write: true, timeout: changeTimeout})
+	return callJSON[AcceptedLoss](ctx, c, &call{
+		op:      "accept-loss",
+		method:  http.MethodPost,
+		path:    "/v1/cluster/accept-loss",
+		write:   true,
+		timeout: changeTimeout,
+	})
 }
 
 func (c *Client) change(ctx context.Context, op, node string, body any) (*Change, error) {
 	if node == "" {
 		return nil, fmt.Errorf("%w: %s: a member name or ID is required", ErrInvalid, op)
 	}
-	k := &call{op: op, method: http.MethodPost, path: "/v1/cluster/" + op, write: true, timeout: changeTimeout}
+
+	k := &call{
+		op:      op,
+		method:  http.MethodPost,
+		path:    "/v1/cluster/" + op,
+		write:   true,
+		timeout: changeTimeout,
+	}
+
 	var err error
 	if k.body, err = json.Marshal(body); err != nil { // Marshaling strings and booleans cannot fail.
 		panic(err)
@@ -191,7 +206,14 @@ func (c *Client) Plan(ctx context.Context, p Proposal) (*Plan, error) {
 			query[name] = values
 		}
 	}
-	return callJSON[Plan](ctx, c, &call{op: "plan", method: http.MethodGet, path: "/v1/cluster/plan", query: query.Encode(), timeout: changeTimeout})
+
+	return callJSON[Plan](ctx, c, &call{
+		op:      "plan",
+		method:  http.MethodGet,
+		path:    "/v1/cluster/plan",
+		query:   query.Encode(),
+		timeout: changeTimeout,
+	})
 }
 
 // SafeToStop reports whether the member with the given name or ID can be stopped safely.
@@ -199,6 +221,13 @@ func (c *Client) SafeToStop(ctx context.Context, node string) (*Safety, error) {
 	if node == "" {
 		return nil, fmt.Errorf("%w: safe-to-stop: a member name or ID is required", ErrInvalid)
 	}
+
 	query := url.Values{"node": {node}}.Encode()
-	return callJSON[Safety](ctx, c, &call{op: "safe-to-stop", method: http.MethodGet, path: "/v1/cluster/safe-to-stop", query: query, timeout: changeTimeout})
+	return callJSON[Safety](ctx, c, &call{
+		op:      "safe-to-stop",
+		method:  http.MethodGet,
+		path:    "/v1/cluster/safe-to-stop",
+		query:   query,
+		timeout: changeTimeout,
+	})
 }

@@ -20,25 +20,55 @@ const (
 )
 
 var wantPlan = Plan{
-	Nodes: []NodePlan{{Node: "n1", ID: "01", State: "leaving", Down: true, PartitionsBefore: 9, PartitionsAfter: 8, In: 2, Out: 3, BytesIn: 20, BytesOut: 30, BytesSent: 40},
-		{Node: "n6", State: "joining"}},
-	Partitions: 4, Replicas: 5, Bytes: 50, Seconds: 2.5, SurvivesBefore: FaultTolerance{1, 0}, SurvivesAfter: FaultTolerance{2, -1},
-	LostPartitions: []int{7}, AtRiskPartitions: []int{8, 9}, UnreachablePartitions: []int{10}, Warnings: []string{"w"},
+	Nodes: []NodePlan{
+		{
+			Node:             "n1",
+			ID:               "01",
+			State:            "leaving",
+			Down:             true,
+			PartitionsBefore: 9,
+			PartitionsAfter:  8,
+			In:               2,
+			Out:              3,
+			BytesIn:          20,
+			BytesOut:         30,
+			BytesSent:        40,
+		},
+		{Node: "n6", State: "joining"},
+	},
+	Partitions:            4,
+	Replicas:              5,
+	Bytes:                 50,
+	Seconds:               2.5,
+	SurvivesBefore:        FaultTolerance{1, 0},
+	SurvivesAfter:         FaultTolerance{2, -1},
+	LostPartitions:        []int{7},
+	AtRiskPartitions:      []int{8, 9},
+	UnreachablePartitions: []int{10},
+	Warnings:              []string{"w"},
 }
 
 func TestPlan(t *testing.T) {
 	d := &documentServer{responses: map[string]string{"GET /v1/cluster/plan": planBody}}
 	c, _ := documentsClient(t, d)
 	got, err := c.Plan(context.Background(), Proposal{
-		Leave: []string{"n 1", "n2"}, Remove: []string{"n3"}, Join: []string{"n6:eu:200"}, Replace: []string{"n4:n7"}, Weight: []string{"n5:50"}, Zone: []string{"n5:"},
+		Leave:   []string{"n 1", "n2"},
+		Remove:  []string{"n3"},
+		Join:    []string{"n6:eu:200"},
+		Replace: []string{"n4:n7"},
+		Weight:  []string{"n5:50"},
+		Zone:    []string{"n5:"},
 	})
 	if err != nil || !reflect.DeepEqual(got, &wantPlan) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, wantPlan)
 	}
+
 	if _, err = c.Plan(context.Background(), Proposal{}); err != nil {
 		t.Error(err)
 	}
-	if got := strings.Join(d.requests, " "); got != "GET /v1/cluster/plan?join=n6%3Aeu%3A200&leave=n+1&leave=n2&remove=n3&replace=n4%3An7&weight=n5%3A50&zone=n5%3A GET /v1/cluster/plan?" {
+	if got := strings.Join(d.requests, " "); got !=
+		"GET /v1/cluster/plan?join=n6%3Aeu%3A200&leave=n+1&leave=n2&remove=n3&replace=n4%3An7&weight=n5%3A50&zone=n5%3A "+
+			"GET /v1/cluster/plan?" {
 		t.Errorf("asked %s", got)
 	}
 }
@@ -51,6 +81,7 @@ func TestSafeToStop(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) || d.requests[0] != "GET /v1/cluster/safe-to-stop?node=n%263" {
 		t.Errorf("%+v, %v, asked %v", got, err, d.requests)
 	}
+
 	if _, err := c.SafeToStop(context.Background(), ""); !errors.Is(err, ErrInvalid) || len(d.requests) != 1 {
 		t.Errorf("without a node name: %v", err)
 	}
@@ -67,6 +98,7 @@ func TestChanges(t *testing.T) {
 		_, _ = io.WriteString(w, `{"node":"n3","id":"03","state":"leaving","plan":`+planBody+`}`)
 	}))
 	t.Cleanup(srv.Close)
+
 	c := newClient(t, Options{Endpoints: []string{srv.URL}, DisableRing: true})
 	ctx := context.Background()
 	want := &Change{Node: "n3", ID: "03", State: "leaving", Plan: wantPlan}
@@ -75,9 +107,15 @@ func TestChanges(t *testing.T) {
 		do   func() (*Change, error)
 	}{
 		{`leave application/json {"node":"n\"3"}`, func() (*Change, error) { return c.Leave(ctx, `n"3`) }},
-		{`remove application/json {"node":"n3","force":false}`, func() (*Change, error) { return c.Remove(ctx, "n3", false) }},
-		{`remove application/json {"node":"n3","force":true}`, func() (*Change, error) { return c.Remove(ctx, "n3", true) }},
-		{`replace application/json {"node":"n3","by":"n6","force":true}`, func() (*Change, error) { return c.Replace(ctx, "n3", "n6", true) }},
+		{`remove application/json {"node":"n3","force":false}`, func() (*Change, error) {
+			return c.Remove(ctx, "n3", false)
+		}},
+		{`remove application/json {"node":"n3","force":true}`, func() (*Change, error) {
+			return c.Remove(ctx, "n3", true)
+		}},
+		{`replace application/json {"node":"n3","by":"n6","force":true}`, func() (*Change, error) {
+			return c.Replace(ctx, "n3", "n6", true)
+		}},
 	} {
 		sent = nil
 		got, err := call.do()
@@ -85,6 +123,7 @@ func TestChanges(t *testing.T) {
 			t.Errorf("%+v, %v; sent %q, want %s", got, err, sent, call.sent)
 		}
 	}
+
 	sent = nil
 	for name, do := range map[string]func() (*Change, error){
 		"leave":   func() (*Change, error) { return c.Leave(ctx, "") },
@@ -100,14 +139,25 @@ func TestChanges(t *testing.T) {
 
 // A failed precondition lists its partitions, is not retried, and means that nothing has changed.
 func TestChangeRejected(t *testing.T) {
-	s := &scriptedTransport{outcomes: []any{func() *http.Response {
-		body, _ := json.Marshal(map[string]any{"type": ProblemPrecondition, "title": "T", "status": 409, "detail": "D", "lost_partitions": []int{3}, "at_risk_partitions": []int{4, 5}})
-		return reply(409, "application/problem+json", string(body))
-	}}}
+	s := &scriptedTransport{
+		outcomes: []any{func() *http.Response {
+			body, _ := json.Marshal(map[string]any{
+				"type":               ProblemPrecondition,
+				"title":              "T",
+				"status":             409,
+				"detail":             "D",
+				"lost_partitions":    []int{3},
+				"at_risk_partitions": []int{4, 5},
+			})
+			return reply(409, "application/problem+json", string(body))
+		}},
+	}
+
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1"}})
 	_, err := c.Remove(context.Background(), "n3", false)
 	var p *Problem
-	if !errors.As(err, &p) || p.Type != ProblemPrecondition || !reflect.DeepEqual(p.LostPartitions, []int{3}) || !reflect.DeepEqual(p.AtRiskPartitions, []int{4, 5}) ||
+	if !errors.As(err, &p) || p.Type != ProblemPrecondition || !reflect.DeepEqual(p.LostPartitions, []int{3}) ||
+		!reflect.DeepEqual(p.AtRiskPartitions, []int{4, 5}) ||
 		MaybeApplied(err) || len(s.sent) != 1 || err.Error() != "client: remove: D (HTTP 409)" {
 		t.Errorf("%v, %+v, after %v", err, p, s.sent)
 	}
@@ -116,20 +166,28 @@ func TestChangeRejected(t *testing.T) {
 // A change without a response is retried on another node with the same body. If no node responds,
 // the change may have been applied.
 func TestChangeFailsOver(t *testing.T) {
-	s := &scriptedTransport{outcomes: []any{errDial, errReset, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) }}}
+	s := &scriptedTransport{
+		outcomes: []any{
+			errDial, errReset, func() *http.Response { return reply(202, "application/json", `{"node":"n3"}`) },
+		},
+	}
+
 	c := s.client(t, Options{Endpoints: []string{"a:1", "b:1", "c:1"}})
 	if got, err := c.Leave(context.Background(), "n3"); err != nil || got.Node != "n3" || len(s.sent) != 3 {
 		t.Errorf("%+v, %v, after %v", got, err, s.sent)
 	}
+
 	for i, r := range s.sent {
 		if r.body != `{"node":"n3"}` {
 			t.Errorf("attempt %d sent %q", i, r.body)
 		}
 	}
+
 	s = &scriptedTransport{outcomes: []any{errReset}}
 	c = s.client(t, Options{Endpoints: []string{"a:1"}, Attempts: 1})
 	_, err := c.Leave(context.Background(), "n3")
-	if !MaybeApplied(err) || !strings.HasSuffix(err.Error(), "(the change may have been applied; it is safe to retry)") {
+	if !MaybeApplied(err) ||
+		!strings.HasSuffix(err.Error(), "(the change may have been applied; it is safe to retry)") {
 		t.Errorf("cut off: %v", err)
 	}
 }

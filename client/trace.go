@@ -26,7 +26,8 @@ type Trace struct {
 
 // Span is one step of a request. docs/how-to/tracing.md lists the names, outcomes and attributes.
 type Span struct {
-	// ID and Parent are 16 hex digits. The first span has a parent only if the request had a traceparent.
+	// ID and Parent are 16 hex digits. The first span has a parent only if the request had a
+	// traceparent.
 	ID     string `json:"id"`
 	Parent string `json:"parent,omitempty"`
 	Name   string `json:"name"`

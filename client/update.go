@@ -54,25 +54,32 @@ type UpdateOptions struct {
 // many siblings (409), or the read because the requested version is not yet visible (412). Neither
 // rejection has any effect, and Update starts over: with backoff until ctx ends in the first case,
 // and up to a few times in the second.
-func (c *Client) Update(ctx context.Context, bucket, key string, fn func(current *Value) ([]byte, error)) (*WriteResult, error) {
+func (c *Client) Update(
+	ctx context.Context, bucket, key string, fn func(current *Value) ([]byte, error),
+) (*WriteResult, error) {
 	return c.UpdateWith(ctx, bucket, key, nil, fn)
 }
 
 // UpdateWith is like [Client.Update], but takes options.
-func (c *Client) UpdateWith(ctx context.Context, bucket, key string, o *UpdateOptions, fn func(current *Value) ([]byte, error)) (*WriteResult, error) {
+func (c *Client) UpdateWith(
+	ctx context.Context, bucket, key string, o *UpdateOptions, fn func(current *Value) ([]byte, error),
+) (*WriteResult, error) {
 	if o == nil {
 		o = &UpdateOptions{}
 	}
+
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.opts.Timeout)
 		defer cancel()
 	}
+
 	for round := 1; ; round++ {
 		w, err := c.updateOnce(ctx, bucket, key, o, fn)
 		if errors.Is(err, ErrConditionFailed) && sleep(ctx, rand.N(c.opts.Backoff)) {
 			continue
 		}
+
 		var p *Problem
 		switch {
 		case MaybeApplied(err) || !errors.As(err, &p):
@@ -87,7 +94,9 @@ func (c *Client) UpdateWith(ctx context.Context, bucket, key string, o *UpdateOp
 	}
 }
 
-func (c *Client) updateOnce(ctx context.Context, bucket, key string, o *UpdateOptions, fn func(*Value) ([]byte, error)) (*WriteResult, error) {
+func (c *Client) updateOnce(
+	ctx context.Context, bucket, key string, o *UpdateOptions, fn func(*Value) ([]byte, error),
+) (*WriteResult, error) {
 	put := &PutOptions{Consistency: o.Consistency, ContentType: o.ContentType, TTL: o.TTL}
 	current, err := c.Get(ctx, bucket, key, &GetOptions{Consistency: o.Consistency, Resolve: o.Resolve})
 	var absent *NotFoundError
@@ -104,6 +113,7 @@ func (c *Client) updateOnce(ctx context.Context, bucket, key string, o *UpdateOp
 			put.Expires = expiryOf(current)
 		}
 	}
+
 	data, err := fn(current)
 	if err != nil {
 		return nil, fmt.Errorf("client: update %s/%q: %w", bucket, key, err)
@@ -116,6 +126,7 @@ func expiryOf(v *Value) time.Time {
 	if !v.Expires.IsZero() {
 		return v.Expires
 	}
+
 	var last time.Time
 	for _, s := range v.Siblings {
 		if s.Expires.IsZero() {
@@ -125,5 +136,6 @@ func expiryOf(v *Value) time.Time {
 			last = s.Expires
 		}
 	}
+
 	return last
 }

@@ -152,8 +152,8 @@ func LatestModified(siblings []Sibling) (Sibling, error) {
 	}), nil
 }
 
-// KeepSiblings is a [Resolver] for callers that handle siblings themselves, such as an export. A key
-// with siblings is then not an error: [Value.Siblings] holds them, and [Value.Data] is empty.
+// KeepSiblings is a [Resolver] for callers that handle siblings themselves, such as an export. A
+// key with siblings is then not an error: [Value.Siblings] holds them, and [Value.Data] is empty.
 func KeepSiblings([]Sibling) (Sibling, error) { return Sibling{}, nil }
 
 // value decodes a response with status 200 or 300.
@@ -164,12 +164,14 @@ func (a *response) value(resolve Resolver) (*Value, error) {
 		Replicas:    a.header.Get(headerReplicas),
 		Coordinator: a.header.Get(headerCoordinator),
 	}
+
 	if a.status == http.StatusMultipleChoices {
 		if err := v.readSiblings(a.body); err != nil {
 			return nil, err
 		}
 		return v, v.resolve(resolve)
 	}
+
 	v.Data, v.Fence = a.body, a.fence()
 	v.ContentType = a.header.Get("Content-Type")
 	v.Meta = readMeta(a.header)
@@ -183,6 +185,7 @@ func (s *SiblingDocument) sibling() (Sibling, error) {
 	if s == nil {
 		return Sibling{}, fmt.Errorf("%w: value is missing", errMalformedResponse)
 	}
+
 	data := []byte(s.Value)
 	switch s.Encoding {
 	case "utf-8":
@@ -194,9 +197,14 @@ func (s *SiblingDocument) sibling() (Sibling, error) {
 	default:
 		return Sibling{}, fmt.Errorf("decode siblings: unknown encoding %q", s.Encoding)
 	}
+
 	return Sibling{
-		Dot: s.Dot, Data: data, ContentType: s.ContentType, Meta: lowerNames(s.Meta),
-		Modified: s.Modified.Time, Expires: s.ExpiresAt.Time,
+		Dot:         s.Dot,
+		Data:        data,
+		ContentType: s.ContentType,
+		Meta:        lowerNames(s.Meta),
+		Modified:    s.Modified.Time,
+		Expires:     s.ExpiresAt.Time,
 	}, nil
 }
 
@@ -236,7 +244,13 @@ func (a *response) previous() (p *Previous, err error) {
 	if err := json.Unmarshal(a.body, &doc); err != nil {
 		return nil, err
 	}
-	p = &Previous{Context: doc.Context, Replicas: a.header.Get(headerReplicas), Coordinator: a.header.Get(headerCoordinator)}
+
+	p = &Previous{
+		Context:     doc.Context,
+		Replicas:    a.header.Get(headerReplicas),
+		Coordinator: a.header.Get(headerCoordinator),
+	}
+
 	p.Values, err = siblingList(doc.Previous)
 	return p, err
 }
@@ -247,10 +261,12 @@ func (v *Value) resolve(r Resolver) error {
 	if r == nil {
 		return &SiblingsError{Value: v}
 	}
+
 	s, err := r(slices.Clone(v.Siblings))
 	if err != nil {
 		return fmt.Errorf("resolve %d siblings: %w", len(v.Siblings), err)
 	}
+
 	v.Data = s.Data
 	v.ContentType = s.ContentType
 	v.Meta = s.Meta
@@ -296,6 +312,7 @@ func readMeta(h http.Header) map[string]string {
 			meta[strings.ToLower(rest)] = values[0]
 		}
 	}
+
 	return meta
 }
 
@@ -303,6 +320,7 @@ func lowerNames(m map[string]string) map[string]string {
 	if len(m) == 0 {
 		return nil
 	}
+
 	out := make(map[string]string, len(m))
 	for name, value := range m {
 		out[strings.ToLower(name)] = value

@@ -28,13 +28,19 @@ func (s *scriptedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
 	}
+
 	w := httptest.NewRecorder()
 	next(w, r)
 	return w.Result(), nil
 }
 
 func (s *scriptedNodes) client(t *testing.T) *Client {
-	return newClient(t, Options{Endpoints: []string{"a:1", "b:1"}, DisableRing: true, Attempts: 2, HTTPClient: &http.Client{Transport: s}})
+	return newClient(t, Options{
+		Endpoints:   []string{"a:1", "b:1"},
+		DisableRing: true,
+		Attempts:    2,
+		HTTPClient:  &http.Client{Transport: s},
+	})
 }
 
 func respondState(status int, etag, body string) http.HandlerFunc {
@@ -61,8 +67,11 @@ func TestWatchResumesFromItsETag(t *testing.T) {
 			respondState(300, `W/"3"`, string(fakeSiblings("context", []fakeSibling{{dot: 1}, {dot: 2}}))),
 			func(w http.ResponseWriter, _ *http.Request) { fakeProblem(w, 403, "forbidden", nil) },
 		}}
+
 		var got []string
-		for change, err := range nodes.client(t).Watch(t.Context(), "b", "k", &WatchOptions{OnRetry: func(error) { got = append(got, "retry") }}) {
+		for change, err := range nodes.client(t).Watch(
+			t.Context(), "b", "k", &WatchOptions{OnRetry: func(error) { got = append(got, "retry") }},
+		) {
 			p, failed := errors.AsType[*Problem](err)
 			switch _, siblings := Siblings(err); {
 			case failed:
@@ -75,9 +84,11 @@ func TestWatchResumesFromItsETag(t *testing.T) {
 				got = append(got, string(change.Value.Data)+" "+change.ETag)
 			}
 		}
+
 		if want := []string{`absent "1"`, `one "2"`, "retry", `siblings W/"3"`, "403"}; !slices.Equal(got, want) {
 			t.Errorf("the watch yielded %q, want %q", got, want)
 		}
+
 		want := []string{`a:1 wait=1ms "0"`, `a:1 wait=30s "1"`, `a:1 wait=30s "1"`, `b:1 wait=30s "1"`,
 			`b:1 wait=30s "2"`, `a:1 wait=30s "2"`, `b:1 wait=30s "2"`, `b:1 wait=30s W/"3"`}
 		if !slices.Equal(nodes.requests, want) {
@@ -104,14 +115,17 @@ func TestWatchEnds(t *testing.T) {
 				c := (&scriptedNodes{handlers: []http.HandlerFunc{tc.response}}).client(t)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
+
 				if tc.end != nil {
 					time.AfterFunc(time.Second, func() { tc.end(c, cancel) })
 				}
+
 				var errs []error
 				began := time.Now()
 				for _, err := range c.Watch(ctx, "b", "k", &WatchOptions{ETag: `"1"`, Wait: tc.wait}) {
 					errs = append(errs, err)
 				}
+
 				if len(errs) != 1 || !errors.Is(errs[0], tc.want) || time.Since(began) > time.Second {
 					t.Errorf("the watch yielded %v after %v, want only %v", errs, time.Since(began), tc.want)
 				}
@@ -128,7 +142,11 @@ func TestLockPollsIfWaitsDoNotWork(t *testing.T) {
 			w.Header().Set(headerExpires, "2100-01-01T00:00:00.000Z")
 			respondState(200, `"1"`, "holder")(w, r)
 		}
-		nodes := &scriptedNodes{handlers: []http.HandlerFunc{held, held, respondState(404, `"2"`, ""), respondState(204, `"3"`, "")}}
+
+		nodes := &scriptedNodes{
+			handlers: []http.HandlerFunc{held, held, respondState(404, `"2"`, ""), respondState(204, `"3"`, "")},
+		}
+
 		began := time.Now()
 		if _, err := nodes.client(t).Lock(t.Context(), "b", "k", nil); err != nil {
 			t.Fatal(err)
@@ -141,15 +159,22 @@ func TestLockPollsIfWaitsDoNotWork(t *testing.T) {
 
 func TestWatchJSONFillsInDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := &scriptedNodes{handlers: []http.HandlerFunc{
-			respondState(200, `"1"`, `{"a":5,"c":6}`), respondState(200, `"2"`, `{"a":"text"}`), respondState(404, `"3"`, ""),
-			func(w http.ResponseWriter, _ *http.Request) { fakeProblem(w, 403, "forbidden", nil) },
-		}}
+		nodes := &scriptedNodes{
+			handlers: []http.HandlerFunc{
+				respondState(200, `"1"`, `{"a":5,"c":6}`),
+				respondState(200, `"2"`, `{"a":"text"}`), respondState(404, `"3"`, ""),
+				func(w http.ResponseWriter, _ *http.Request) { fakeProblem(w, 403, "forbidden", nil) },
+			},
+		}
+
 		var got []string
 		for state, err := range WatchJSON(t.Context(), nodes.client(t), "b", "k", map[string]int{"a": 1, "b": 2}, nil) {
 			got = append(got, fmt.Sprint(state, err != nil, errors.Is(err, ErrDecode)))
 		}
-		want := []string{"map[a:5 b:2 c:6] false false", "map[] true true", "map[a:1 b:2] false false", "map[] true false"}
+
+		want := []string{
+			"map[a:5 b:2 c:6] false false", "map[] true true", "map[a:1 b:2] false false", "map[] true false",
+		}
 		if !slices.Equal(got, want) {
 			t.Errorf("the watch yielded %q, want %q", got, want)
 		}
@@ -157,16 +182,23 @@ func TestWatchJSONFillsInDefaults(t *testing.T) {
 }
 
 func TestLeaseEndsSoonAfterMachineSlept(t *testing.T) {
-	for name, awake := range map[string]time.Duration{"between renewals": time.Second, "during a renewal": DefaultLeaseTTL/4 + time.Second} {
+	for name, awake := range map[string]time.Duration{
+		"between renewals": time.Second,
+		"during a renewal": DefaultLeaseTTL/4 + time.Second,
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := (&scriptedNodes{handlers: []http.HandlerFunc{respondState(404, `"1"`, ""), respondState(204, `"2"`, ""), nil}}).client(t)
+				c := (&scriptedNodes{
+					handlers: []http.HandlerFunc{respondState(404, `"1"`, ""), respondState(204, `"2"`, ""), nil},
+				}).client(t)
+
 				var slept atomic.Int64
 				c.wallNow = func() time.Time { return time.Now().Add(time.Duration(slept.Load())) }
 				l, err := c.Lock(t.Context(), "b", "k", nil)
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				time.Sleep(awake)
 				for _, d := range []time.Duration{-time.Hour, time.Second, DefaultLeaseTTL} {
 					slept.Store(int64(d))

@@ -32,28 +32,35 @@ func xxh64(b []byte) uint64 {
 		// The sum and the negation below overflow on purpose, which Go does not allow for
 		// constants.
 		p1, p2 := xxh1, xxh2
+
 		v := [4]uint64{p1 + p2, p2, 0, -p1}
 		for ; len(b) >= 32; b = b[32:] {
 			for i := range v {
 				v[i] = xxhRound(v[i], binary.LittleEndian.Uint64(b[8*i:]))
 			}
 		}
-		h = bits.RotateLeft64(v[0], 1) + bits.RotateLeft64(v[1], 7) + bits.RotateLeft64(v[2], 12) + bits.RotateLeft64(v[3], 18)
+
+		h = bits.RotateLeft64(v[0], 1) + bits.RotateLeft64(v[1], 7) +
+			bits.RotateLeft64(v[2], 12) + bits.RotateLeft64(v[3], 18)
 		for _, lane := range v {
 			h = (h^xxhRound(0, lane))*xxh1 + xxh4
 		}
 	}
+
 	h += n
 	for ; len(b) >= 8; b = b[8:] {
 		h = bits.RotateLeft64(h^xxhRound(0, binary.LittleEndian.Uint64(b)), 27)*xxh1 + xxh4
 	}
+
 	if len(b) >= 4 {
 		h = bits.RotateLeft64(h^uint64(binary.LittleEndian.Uint32(b))*xxh1, 23)*xxh2 + xxh3
 		b = b[4:]
 	}
+
 	for _, c := range b {
 		h = bits.RotateLeft64(h^uint64(c)*xxh5, 11) * xxh1
 	}
+
 	h = (h ^ h>>33) * xxh2
 	h = (h ^ h>>29) * xxh3
 	return h ^ h>>32

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// The expected values in this file were computed with libxxhash 0.8.1, the reference implementation.
+// The expected values in this file were computed with libxxhash 0.8.1, the reference
+// implementation.
 
 func TestXXH64EqualsReference(t *testing.T) {
 	var input []byte
@@ -16,6 +17,7 @@ func TestXXH64EqualsReference(t *testing.T) {
 		fmt.Fprintf(hashes, "%016x", h)
 		input = append(input, byte(h))
 	}
+
 	const want = "39f3f684fd8ec12ef17254e53ab445a09212fdd41566f92fe29e744a69aace66"
 	if got := fmt.Sprintf("%x", hashes.Sum(nil)); got != want {
 		t.Errorf("the digest of all hashes is %s, want %s", got, want)

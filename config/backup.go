@@ -29,29 +29,40 @@ func keyFile() kind[string] {
 }
 
 func backupTargets() kind[[]string] {
-	return kind[[]string]{label: "target,…", allowed: "absolute directories or s3://BUCKET/PREFIX, separated by commas",
-		format: func(v []string) string { return strings.Join(v, ",") },
+	return kind[[]string]{
+		label:   "target,…",
+		allowed: "absolute directories or s3://BUCKET/PREFIX, separated by commas",
+		format:  func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) (targets []string, ok bool) {
 			for part := range strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' }) {
 				target := strings.TrimSuffix(strings.TrimSpace(part), "/")
 				if filepath.IsAbs(target) {
 					target = filepath.Clean(target)
-				} else if location, ok := strings.CutPrefix(target, "s3://"); !ok || !s3Location.MatchString(location) || !fs.ValidPath(location) {
+				} else if location, ok := strings.CutPrefix(target, "s3://"); !ok ||
+					!s3Location.MatchString(location) || !fs.ValidPath(location) {
 					return nil, false
 				}
 				targets = append(targets, target)
 			}
+
 			return targets, true
-		}}
+		},
+	}
 }
 
 func serverURL() kind[string] {
-	return kind[string]{label: "url", allowed: "http://HOST or https://HOST, with an optional port", format: verbatim,
+	return kind[string]{
+		label:   "url",
+		allowed: "http://HOST or https://HOST, with an optional port",
+		format:  verbatim,
 		parse: func(s string) (string, bool) {
 			s = strings.TrimSuffix(s, "/")
 			u, err := url.Parse(s)
-			return s, err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && s == u.Scheme+"://"+u.Host
-		}}
+			return s,
+				err == nil && (u.Scheme == "http" || u.Scheme == "https") &&
+					u.Hostname() != "" && s == u.Scheme+"://"+u.Host
+		},
+	}
 }
 
 // sseSetting matches the values of the x-amz-server-side-encryption header that Starling can send.
@@ -59,8 +70,12 @@ func serverURL() kind[string] {
 var sseSetting = regexp.MustCompile(`^(AES256|aws:kms(:[\w:/.-]+)?)$`)
 
 func serverSideEncryption() kind[string] {
-	return kind[string]{label: "method", allowed: "AES256, aws:kms or aws:kms:KEY", format: verbatim,
-		parse: func(s string) (string, bool) { return s, sseSetting.MatchString(s) }}
+	return kind[string]{
+		label:   "method",
+		allowed: "AES256, aws:kms or aws:kms:KEY",
+		format:  verbatim,
+		parse:   func(s string) (string, bool) { return s, sseSetting.MatchString(s) },
+	}
 }
 
 // storageClassName matches any plausible name, because each provider defines its own classes.
@@ -69,11 +84,15 @@ var storageClassName = regexp.MustCompile(`^[A-Z][A-Z0-9_]*$`)
 // storageClass rejects the classes whose objects must be retrieved before they can be read. Every
 // backup reads the files of the previous one, and a restore must not have to wait for hours.
 func storageClass() kind[string] {
-	return kind[string]{label: "class", format: verbatim,
-		allowed: "a class that can be read immediately, such as STANDARD_IA or GLACIER_IR, but not GLACIER or DEEP_ARCHIVE",
+	return kind[string]{
+		label:  "class",
+		format: verbatim,
+		allowed: "a class that can be read immediately, such as STANDARD_IA or GLACIER_IR, " +
+			"but not GLACIER or DEEP_ARCHIVE",
 		parse: func(s string) (string, bool) {
 			return s, storageClassName.MatchString(s) && s != "GLACIER" && s != "DEEP_ARCHIVE"
-		}}
+		},
+	}
 }
 
 // deriveBackup computes the default of backup_max_age and checks that the backup schedule settings
@@ -82,9 +101,13 @@ func (c *Config) deriveBackup() Problems {
 	if !c.IsSet("backup_max_age") {
 		c.BackupMaxAge = 2 * c.BackupEvery
 	}
+
 	switch {
 	case c.BackupEvery == 0 && c.BackupMaxAge > 0:
-		return Problems{c.problem("backup_max_age", "backup_every to be set too, because the age of backups is only monitored when there is a schedule")}
+		return Problems{
+			c.problem("backup_max_age",
+				"backup_every to be set too, because the age of backups is only monitored when there is a schedule"),
+		}
 	case c.BackupEvery == 0:
 	case c.BackupEvery < 10*time.Second:
 		return Problems{c.problem("backup_every", "10s or more, or 0s for no schedule")}
@@ -93,5 +116,6 @@ func (c *Config) deriveBackup() Problems {
 	case c.BackupMaxAge <= c.BackupEvery:
 		return Problems{c.problem("backup_max_age", "more than backup_every")}
 	}
+
 	return nil
 }

@@ -57,7 +57,8 @@ type Config struct {
 	PublicCertsDir string
 	// NodeNames holds the name patterns that identify node certificates issued by an external CA.
 	NodeNames []string
-	// CORSOrigins lists the origins whose pages may call the HTTP API, spelled as browsers send them.
+	// CORSOrigins lists the origins whose pages may call the HTTP API, spelled as browsers send
+	// them.
 	CORSOrigins []string
 	// Insecure allows the node to listen on non-loopback addresses when Security is lower than
 	// [certs.Require].
@@ -147,8 +148,8 @@ type Config struct {
 	TraceEndpoint string
 	TraceRatio    float64
 	// HasOTelVariables reports whether the environment that was passed to [Load] configures
-	// OpenTelemetry. If not, the node ignores the OTEL_ variables of the process, so that a simulated
-	// node does not depend on them.
+	// OpenTelemetry. If not, the node ignores the OTEL_ variables of the process, so that a
+	// simulated node does not depend on them.
 	HasOTelVariables bool
 
 	// HugePages enables transparent huge pages for the heap.
@@ -236,14 +237,21 @@ func (c *Config) derive(m machine, invalid map[string]bool) Problems {
 	if !c.IsSet("hints_max_target_bytes") {
 		c.HintsMaxTargetBytes = c.HintsMaxBytes / 2
 	}
+
 	if !c.IsSet("name") {
 		name, err := m.hostname()
 		checked, ok := label(false).parse(name)
 		if err != nil || !ok {
-			problems = append(problems, Problem{Setting: "name", Value: name, Source: "default", Want: "an explicit name, because the host name is not a valid node name: " + label(false).allowed})
+			problems = append(problems, Problem{
+				Setting: "name",
+				Value:   name,
+				Source:  "default",
+				Want:    "an explicit name, because the host name is not a valid node name: " + label(false).allowed,
+			})
 		}
 		c.Name = checked
 	}
+
 	for _, a := range []struct {
 		listen, advertise string
 		from, to          *string
@@ -255,13 +263,19 @@ func (c *Config) derive(m machine, invalid map[string]bool) Problems {
 		if c.IsSet(a.advertise) || invalid[a.listen] {
 			continue
 		}
+
 		addr, ok := advertiseAddress(*a.from, m)
 		if !ok {
-			problems = append(problems, Problem{Setting: a.advertise, Source: "default",
-				Want: "an explicit address, because " + a.listen + " listens on all interfaces and this machine has only loopback addresses"})
+			problems = append(problems, Problem{
+				Setting: a.advertise,
+				Source:  "default",
+				Want: "an explicit address, because " + a.listen +
+					" listens on all interfaces and this machine has only loopback addresses",
+			})
 		}
 		*a.to = addr
 	}
+
 	return problems
 }
 
@@ -272,6 +286,7 @@ func advertiseAddress(listen string, m machine) (string, bool) {
 	if !ok || !isUnspecified(host) {
 		return listen, ok
 	}
+
 	all, err := m.addrs()
 	addr, ok := FirstAddress(all)
 	if err != nil || !ok {
@@ -296,6 +311,7 @@ func FirstAddress(all []net.Addr) (netip.Addr, bool) {
 			found = prefix.Addr()
 		}
 	}
+
 	return found, found.IsValid()
 }
 
@@ -325,7 +341,8 @@ func (p Problem) String() string {
 		return fmt.Sprintf("%s (%s): unknown setting; did you mean %s?", p.Setting, p.Source, p.Nearest)
 	}
 	if p.Want == "" {
-		return fmt.Sprintf(`%s (%s): unknown setting; run "starling serve --help" to list all settings`, p.Setting, p.Source)
+		return fmt.Sprintf(`%s (%s): unknown setting; run "starling serve --help" to list all settings`,
+			p.Setting, p.Source)
 	}
 	return fmt.Sprintf("%s = %q (%s): want %s", p.Setting, p.Value, p.Source, p.Want)
 }
@@ -338,6 +355,7 @@ func (p Problems) Error() string {
 	if len(p) == 1 {
 		return "config: " + p[0].String()
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "config: %d problems:", len(p))
 	for _, problem := range p {

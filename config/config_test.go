@@ -16,7 +16,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-var update = flag.Bool("update", false, "rewrite golden files and the generated part of docs/reference/configuration.md")
+var update = flag.Bool("update", false,
+	"rewrite golden files and the generated part of docs/reference/configuration.md")
 
 // host returns a machine with a name and these addresses, in CIDR form.
 func host(name string, cidrs ...string) machine {
@@ -32,6 +33,7 @@ func host(name string, cidrs ...string) machine {
 				network.IP = ip
 				out = append(out, network)
 			}
+
 			return out, nil
 		},
 	}
@@ -78,11 +80,15 @@ func problems(t *testing.T, fs *pflag.FlagSet, environ ...string) Problems {
 
 func TestDefaults(t *testing.T) {
 	c := mustLoad(t, nil)
-	if c.Name != "starling-1" || c.DataDir != "./starling-data" || c.HTTP != "127.0.0.1:4700" || c.AdvertiseRPC != "127.0.0.1:4701" ||
-		c.Replicas != 3 || c.Partitions != 1024 || c.Durability != "sync" || c.MaxValueBytes != 1<<20 || c.MaxSiblings != 100 ||
-		c.Weight != 100 || c.TombstonesMinAge != time.Hour || c.LogLevel != slog.LevelInfo || !c.ReadRepairEnabled || len(c.Join) != 0 {
+	if c.Name != "starling-1" || c.DataDir != "./starling-data" ||
+		c.HTTP != "127.0.0.1:4700" || c.AdvertiseRPC != "127.0.0.1:4701" ||
+		c.Replicas != 3 || c.Partitions != 1024 || c.Durability != "sync" ||
+		c.MaxValueBytes != 1<<20 || c.MaxSiblings != 100 ||
+		c.Weight != 100 || c.TombstonesMinAge != time.Hour ||
+		c.LogLevel != slog.LevelInfo || !c.ReadRepairEnabled || len(c.Join) != 0 {
 		t.Errorf("defaults: %+v", c)
 	}
+
 	for _, f := range fields {
 		if c.IsSet(f.name) {
 			t.Errorf("%s is set, though nothing was given", f.name)
@@ -92,10 +98,13 @@ func TestDefaults(t *testing.T) {
 
 func TestPrecedence(t *testing.T) {
 	yaml := file(t, "s.yaml", "replicas: 2\nzone: file\nweight: 20\njoin: [a:1, b:2]\nread_repair_enabled: false\n")
-	toml := file(t, "s.toml", "replicas = 2\nzone = \"file\"\nweight = 20\njoin = [\"a:1\", \"b:2\"]\nread_repair_enabled = false\n")
+	toml := file(t, "s.toml",
+		"replicas = 2\nzone = \"file\"\nweight = 20\njoin = [\"a:1\", \"b:2\"]\nread_repair_enabled = false\n")
 	for _, path := range []string{yaml, toml} {
 		fs := flags(t, "--config", path, "--zone=flag")
-		c := mustLoad(t, fs, "STARLING_ZONE=env", "STARLING_WEIGHT=30", "STARLING_REPLICAS=", "STARLING_CONFIG=/nowhere.yaml", "HOME=/root")
+		c := mustLoad(t, fs, "STARLING_ZONE=env", "STARLING_WEIGHT=30",
+			"STARLING_REPLICAS=", "STARLING_CONFIG=/nowhere.yaml", "HOME=/root")
+
 		want := map[string]Setting{
 			"zone":                {Value: "flag", Source: "flag --zone"},
 			"weight":              {Value: "30", Source: "env STARLING_WEIGHT"},
@@ -104,15 +113,18 @@ func TestPrecedence(t *testing.T) {
 			"read_repair_enabled": {Value: "false", Source: "file " + path},
 			"partitions":          {Value: "1024", Source: "default"},
 		}
+
 		for _, s := range c.Settings() {
 			if w, ok := want[s.Name]; ok && (s.Value != w.Value || s.Source != w.Source) {
 				t.Errorf("%s: %s = %q from %q, want %q from %q", path, s.Name, s.Value, s.Source, w.Value, w.Source)
 			}
 		}
+
 		if !c.IsSet("replicas") || c.IsSet("partitions") {
 			t.Error("IsSet: replicas must be, partitions must not")
 		}
-		if c.Zone != "flag" || c.Weight != 30 || c.Replicas != 2 || !slices.Equal(c.Join, []string{"a:1", "b:2"}) || c.ReadRepairEnabled {
+		if c.Zone != "flag" || c.Weight != 30 || c.Replicas != 2 ||
+			!slices.Equal(c.Join, []string{"a:1", "b:2"}) || c.ReadRepairEnabled {
 			t.Errorf("%s: %+v", path, c)
 		}
 	}
@@ -126,7 +138,13 @@ func TestFileNamedByVariable(t *testing.T) {
 }
 
 func TestFlagForms(t *testing.T) {
-	c := mustLoad(t, flags(t, "--join", "a:1", "--join=b:2,c:3", "--read-repair-enabled=false", "--hints-enabled", "--zone", ""), "STARLING_ZONE=env", "STARLING_JOIN=z:9")
+	c := mustLoad(
+		t,
+		flags(t, "--join", "a:1", "--join=b:2,c:3", "--read-repair-enabled=false", "--hints-enabled", "--zone", ""),
+		"STARLING_ZONE=env",
+		"STARLING_JOIN=z:9",
+	)
+
 	if got := strings.Join(c.Join, " "); got != "a:1 b:2 c:3" {
 		t.Errorf("join is %q", got)
 	}
@@ -137,7 +155,9 @@ func TestFlagForms(t *testing.T) {
 
 func TestUnknownSettingSuggestsNearestName(t *testing.T) {
 	path := file(t, "s.yaml", "data_dri: /x\nhints:\n  max_bytes: 1\nZone: a\nempty: {}\nauth: x\ncache: 1\n")
-	got := problems(t, flags(t, "--config", path), "STARLING_REPLICSA=3", "STARLING_ENDPOINT=x", "STARLING_HOME=y", "STARLING_PORT_BASE=1")
+	got := problems(t, flags(t, "--config", path), "STARLING_REPLICSA=3",
+		"STARLING_ENDPOINT=x", "STARLING_HOME=y", "STARLING_PORT_BASE=1")
+
 	want := map[string]string{
 		"STARLING_REPLICSA": "STARLING_REPLICAS",
 		"data_dri":          "data_dir",
@@ -150,6 +170,7 @@ func TestUnknownSettingSuggestsNearestName(t *testing.T) {
 	if len(got) != len(want) {
 		t.Errorf("got %d problems, want %d: %v", len(got), len(want), got)
 	}
+
 	for _, p := range got {
 		if want[p.Setting] != p.Nearest {
 			t.Errorf("%s: nearest is %q, want %q", p.Setting, p.Nearest, want[p.Setting])
@@ -163,17 +184,33 @@ func TestUnknownSettingSuggestsNearestName(t *testing.T) {
 // Kubernetes gives every pod variables for the Services of its namespace. A node must start even if
 // those variables look like Starling settings.
 func TestIgnoresKubernetesServiceVariables(t *testing.T) {
-	for _, service := range []string{"STARLING", "STARLING_HEADLESS", "STARLING_CLIENT", "STARLING_HTTP", "STARLING_RPC", "STARLING_GOSSIP", "STARLING_0"} {
+	for _, service := range []string{
+		"STARLING", "STARLING_HEADLESS", "STARLING_CLIENT", "STARLING_HTTP",
+		"STARLING_RPC", "STARLING_GOSSIP", "STARLING_0",
+	} {
 		var environ []string
-		for _, v := range []string{"SERVICE_HOST=10.96.0.12", "SERVICE_PORT=4700", "SERVICE_PORT_HTTP=4700", "SERVICE_PORT_RPC=4701", "SERVICE_PORT_GOSSIP=4702",
-			"PORT=tcp://10.96.0.12:4700", "PORT_4700_TCP=tcp://10.96.0.12:4700", "PORT_4700_TCP_ADDR=10.96.0.12", "PORT_4700_TCP_PORT=4700", "PORT_4700_TCP_PROTO=tcp"} {
+		for _, v := range []string{
+			"SERVICE_HOST=10.96.0.12", "SERVICE_PORT=4700", "SERVICE_PORT_HTTP=4700",
+			"SERVICE_PORT_RPC=4701", "SERVICE_PORT_GOSSIP=4702",
+			"PORT=tcp://10.96.0.12:4700", "PORT_4700_TCP=tcp://10.96.0.12:4700",
+			"PORT_4700_TCP_ADDR=10.96.0.12", "PORT_4700_TCP_PORT=4700", "PORT_4700_TCP_PROTO=tcp",
+		} {
 			environ = append(environ, service+"_"+v)
 		}
+
 		if c := mustLoad(t, nil, environ...); len(c.Ignored) != len(environ) || len(c.sources) > 0 {
-			t.Errorf("of the variables of a Service %s %q are ignored, and %v are settings", service, c.Ignored, c.sources)
+			t.Errorf("of the variables of a Service %s %q are ignored, and %v are settings",
+				service, c.Ignored, c.sources)
 		}
 	}
-	for _, near := range []string{"STARLING_DATADIR", "STARLING_ADVERTISED_RPC", "STARLING_HINT_MAX_BYTES", "STARLING_JION", "STARLING_ANTI_ENTROPY_INTERVAL"} {
+
+	for _, near := range []string{
+		"STARLING_DATADIR",
+		"STARLING_ADVERTISED_RPC",
+		"STARLING_HINT_MAX_BYTES",
+		"STARLING_JION",
+		"STARLING_ANTI_ENTROPY_INTERVAL",
+	} {
 		if p := problems(t, nil, near+"=x"); len(p) != 1 || p[0].Setting != near {
 			t.Errorf("%s: got %v", near, p)
 		}
@@ -189,7 +226,10 @@ func TestBootstrapOrJoin(t *testing.T) {
 
 // Remote members need both addresses, and it is easy to set only one.
 func TestRPCAndGossipAreBothOrNeitherOnLoopback(t *testing.T) {
-	for set, want := range map[string]string{"STARLING_RPC=10.0.0.7:4701": "advertise_gossip", "STARLING_GOSSIP=10.0.0.7:4702": "advertise_rpc"} {
+	for set, want := range map[string]string{
+		"STARLING_RPC=10.0.0.7:4701":    "advertise_gossip",
+		"STARLING_GOSSIP=10.0.0.7:4702": "advertise_rpc",
+	} {
 		if p := problems(t, nil, set); len(p) != 1 || p[0].Setting != want {
 			t.Errorf("%s: got %v, want a problem of %s", set, p, want)
 		}
@@ -201,12 +241,14 @@ func TestLoadReportsAllProblems(t *testing.T) {
 	path := file(t, "s.yaml", "partitions: 1000\nwieght: 3\nmax_value_bytes: 5MiB\n")
 	err := func() error {
 		_, err := load(flags(t, "--config", path, "--http", "nonsense", "--default-timeout=2m"),
-			[]string{"STARLING_DURABILITY=always", "STARLING_REPLICAS=9", "STARLING_JOIN=a:1,b", "STARLING_NOPE=1"}, host("bad host"))
+			[]string{"STARLING_DURABILITY=always", "STARLING_REPLICAS=9", "STARLING_JOIN=a:1,b", "STARLING_NOPE=1"},
+			host("bad host"))
 		return err
 	}()
 	if err == nil {
 		t.Fatal("no error")
 	}
+
 	for _, want := range []string{
 		`http = "nonsense" (flag --http): want host:port, for example 127.0.0.1:4700`,
 		`partitions = "1000" (file ` + path + `): want a power of two from 1 to 65536`,
@@ -231,15 +273,31 @@ func TestBounds(t *testing.T) {
 		name      string
 		good, bad []string
 	}{
-		{"name", []string{"n1", "A.b_c-9", strings.Repeat("x", 64)}, []string{"a b", "ä", "a/b", strings.Repeat("x", 65)}},
-		{"http", []string{":4700", "0.0.0.0:1", "[::1]:65535", "db.example:0"}, []string{"4700", "a:b", "a:65536", "::1:80", "a:-1", "a b:1", strings.Repeat("x", 128) + ":1"}},
+		{
+			"name",
+			[]string{"n1", "A.b_c-9", strings.Repeat("x", 64)},
+			[]string{"a b", "ä", "a/b", strings.Repeat("x", 65)},
+		},
+		{
+			"http",
+			[]string{":4700", "0.0.0.0:1", "[::1]:65535", "db.example:0"},
+			[]string{"4700", "a:b", "a:65536", "::1:80", "a:-1", "a b:1", strings.Repeat("x", 128) + ":1"},
+		},
 		{"advertise_http", []string{"10.0.0.1:4700", "db:0"}, []string{":4700", "0.0.0.0:4700", "[::]:4700"}},
-		{"join", []string{"a:1", "a:1, b:2", "a:1,"}, []string{"a", "a:0", ":1", "a:1;b:2", strings.Repeat("a:1,", 65)}},
+		{
+			"join",
+			[]string{"a:1", "a:1, b:2", "a:1,"},
+			[]string{"a", "a:0", ":1", "a:1;b:2", strings.Repeat("a:1,", 65)},
+		},
 		{"replicas", []string{"1", "7"}, []string{"0", "8", "-1", "three", "3.0", "1e0"}},
 		{"partitions", []string{"1", "2", "65536"}, []string{"0", "3", "131072", "-2"}},
 		{"weight", []string{"1", "10000"}, []string{"0", "10001", "-1", "4294967297"}},
 		{"durability", []string{"sync", "interval", "none"}, []string{"Sync", "fsync"}},
-		{"max_value_bytes", []string{"1", "4MiB", "4194304", "1MB", "512 KiB", "9B"}, []string{"0", "4194305", "-1", "1M", "MiB", "1.5MiB", "9223372036854775807KiB", "18014398509481985KiB"}},
+		{
+			"max_value_bytes",
+			[]string{"1", "4MiB", "4194304", "1MB", "512 KiB", "9B"},
+			[]string{"0", "4194305", "-1", "1M", "MiB", "1.5MiB", "9223372036854775807KiB", "18014398509481985KiB"},
+		},
 		{"free_floor_bytes", []string{"1MiB", "1TiB"}, []string{"0", "-1", "2TiB"}},
 		{"hints_max_bytes", []string{"0", "64TiB"}, []string{"-1", "65TiB"}},
 		{"hints_bytes_per_second", []string{"64KiB", "1GiB"}, []string{"0", "65535"}},
@@ -248,7 +306,11 @@ func TestBounds(t *testing.T) {
 		{"default_timeout", []string{"1ms", "30s"}, []string{"0s", "2", "1h1s", "-1s", "soon"}},
 		{"test_clock_offset", []string{"-24h", "87600h", "0s"}, []string{"1", "87601h"}},
 		{"trace_ratio", []string{"0", "1e-4", "1"}, []string{"-0.1", "2", "NaN", "1%"}},
-		{"trace_endpoint", []string{"http://c:4318", "https://c/otlp/v1/traces"}, []string{"c:4318", "http://", "grpc://c"}},
+		{
+			"trace_endpoint",
+			[]string{"http://c:4318", "https://c/otlp/v1/traces"},
+			[]string{"c:4318", "http://", "grpc://c"},
+		},
 		{"log_level", []string{"debug", "error"}, []string{"INFO", "trace"}},
 		{"read_repair_enabled", []string{"true", "0"}, []string{"yes", "on"}},
 	} {
@@ -258,9 +320,11 @@ func TestBounds(t *testing.T) {
 				t.Errorf("%s = %q: %v", tc.name, v, err)
 			}
 		}
+
 		for _, v := range tc.bad {
 			_, err := load(nil, []string{env + v}, host("h"))
-			if err == nil || !strings.Contains(err.Error(), tc.name) || !strings.Contains(err.Error(), fmt.Sprintf("%q", v)) {
+			if err == nil || !strings.Contains(err.Error(), tc.name) ||
+				!strings.Contains(err.Error(), fmt.Sprintf("%q", v)) {
 				t.Errorf("%s = %q: got error %v, want one that names both", tc.name, v, err)
 			}
 		}
@@ -280,13 +344,26 @@ func TestAdvertise(t *testing.T) {
 	} {
 		c, err := load(nil, []string{"STARLING_HTTP=" + tc.listen}, host("h", tc.cidrs...))
 		if err != nil || c.AdvertiseHTTP != tc.want {
-			t.Errorf("http %s on %v: advertises %q (error %v), want %q", tc.listen, tc.cidrs, c.AdvertiseHTTP, err, tc.want)
+			t.Errorf("http %s on %v: advertises %q (error %v), want %q",
+				tc.listen, tc.cidrs, c.AdvertiseHTTP, err, tc.want)
 		}
 	}
-	if _, err := load(nil, []string{"STARLING_RPC=:4701"}, host("h", "127.0.0.1/8")); err == nil || !strings.Contains(err.Error(), "advertise_rpc") {
+
+	if _, err := load(nil, []string{"STARLING_RPC=:4701"}, host("h", "127.0.0.1/8")); err == nil ||
+		!strings.Contains(err.Error(), "advertise_rpc") {
 		t.Errorf("no address to advertise: got error %v, want one about advertise_rpc", err)
 	}
-	c, err := load(nil, []string{"STARLING_RPC=:4701", "STARLING_ADVERTISE_RPC=db:1", "STARLING_GOSSIP=:4702", "STARLING_ADVERTISE_GOSSIP=db:2"}, host("h", "127.0.0.1/8"))
+
+	c, err := load(
+		nil,
+		[]string{
+			"STARLING_RPC=:4701",
+			"STARLING_ADVERTISE_RPC=db:1",
+			"STARLING_GOSSIP=:4702",
+			"STARLING_ADVERTISE_GOSSIP=db:2",
+		},
+		host("h", "127.0.0.1/8"),
+	)
 	if err != nil || c.AdvertiseRPC != "db:1" {
 		t.Errorf("an address that was given: %q, error %v", c.AdvertiseRPC, err)
 	}
@@ -297,6 +374,7 @@ func TestListenersMustDiffer(t *testing.T) {
 	if len(p) != 1 || p[0].Setting != "gossip" || !strings.Contains(p[0].Want, "http") {
 		t.Errorf("got %v, want gossip to need another port than http", p)
 	}
+
 	p = problems(t, nil, "STARLING_RPC=0.0.0.0:4700", "STARLING_ADVERTISE_RPC=127.0.0.1:4700")
 	if len(p) != 1 || p[0].Setting != "rpc" {
 		t.Errorf("got %v, want rpc on every address to collide with http", p)
@@ -310,6 +388,7 @@ func TestReplaceRequiresJoin(t *testing.T) {
 	if len(p) != 1 || p[0].Setting != "replace" || !strings.Contains(p[0].Want, "join") {
 		t.Errorf("got %v, want replace to need join", p)
 	}
+
 	if c := mustLoad(t, flags(t, "--replace", "n3", "--join", "a:1")); c.Replace != "n3" {
 		t.Errorf("replace is %q", c.Replace)
 	}
@@ -330,7 +409,8 @@ func TestUnusableFiles(t *testing.T) {
 		big: "regular file",
 	} {
 		p := problems(t, flags(t, "--config", path), "STARLING_WEIGHT=0")
-		if len(p) != 2 || p[0].Setting != "config" || p[0].Source != "flag --config" || !strings.Contains(p[0].String(), want) {
+		if len(p) != 2 || p[0].Setting != "config" ||
+			p[0].Source != "flag --config" || !strings.Contains(p[0].String(), want) {
 			t.Errorf("%s: got %v, want %q and the bad weight", path, p, want)
 		}
 	}
@@ -338,11 +418,13 @@ func TestUnusableFiles(t *testing.T) {
 
 // Loading the output of Settings must yield the same settings.
 func TestSettingsRoundTrip(t *testing.T) {
-	first := mustLoad(t, nil, "STARLING_DEFAULT_TIMEOUT=1500ms", "STARLING_MAX_TIMEOUT=1h", "STARLING_CACHE_BYTES=3000000", "STARLING_JOIN=a:1,b:2", "STARLING_LOG_LEVEL=warn")
+	first := mustLoad(t, nil, "STARLING_DEFAULT_TIMEOUT=1500ms", "STARLING_MAX_TIMEOUT=1h",
+		"STARLING_CACHE_BYTES=3000000", "STARLING_JOIN=a:1,b:2", "STARLING_LOG_LEVEL=warn")
 	var environ []string
 	for _, s := range first.Settings() {
 		environ = append(environ, envPrefix+strings.ToUpper(s.Name)+"="+s.Value)
 	}
+
 	second := mustLoad(t, nil, environ...)
 	for i, s := range second.Settings() {
 		if want := first.Settings()[i]; s.Value != want.Value {
@@ -371,6 +453,7 @@ func golden(t *testing.T, path, got string) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

@@ -8,12 +8,16 @@ import (
 )
 
 // originPattern matches an origin in lower case, and captures its scheme, host and port.
-var originPattern = regexp.MustCompile(`^(https?)://([a-z0-9_-]+(?:\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(?::([1-9][0-9]*))?/?$`)
+var originPattern = regexp.MustCompile(
+	`^(https?)://([a-z0-9_-]+(?:\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(?::([1-9][0-9]*))?/?$`,
+)
 
 func origins() kind[[]string] {
-	return kind[[]string]{label: "origin,…",
-		allowed: "http or https origins separated by commas, in ASCII and without paths or wildcards, for example https://app.example.com,http://localhost:5173",
-		format:  func(v []string) string { return strings.Join(v, ",") },
+	return kind[[]string]{
+		label: "origin,…",
+		allowed: "http or https origins separated by commas, in ASCII and without paths or wildcards, " +
+			"for example https://app.example.com,http://localhost:5173",
+		format: func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) (all []string, ok bool) {
 			for text := range strings.FieldsFuncSeq(s, func(r rune) bool { return r == ',' || r == ' ' }) {
 				origin, ok := parseOrigin(text)
@@ -23,7 +27,8 @@ func origins() kind[[]string] {
 				all = append(all, origin)
 			}
 			return all, true
-		}}
+		},
+	}
 }
 
 // parseOrigin returns an origin as a browser spells it in the Origin header: in lower case, and
@@ -33,6 +38,7 @@ func parseOrigin(text string) (origin string, ok bool) {
 	if m == nil {
 		return "", false
 	}
+
 	scheme, host, port := m[1], m[2], m[3]
 	if strings.HasPrefix(host, "[") {
 		addr, err := netip.ParseAddr(strings.Trim(host, "[]"))
@@ -41,9 +47,11 @@ func parseOrigin(text string) (origin string, ok bool) {
 		}
 		host = "[" + addr.String() + "]"
 	}
+
 	if port == "" || scheme == "http" && port == "80" || scheme == "https" && port == "443" {
 		return scheme + "://" + host, true
 	}
+
 	_, err := strconv.ParseUint(port, 10, 16)
 	return scheme + "://" + host + ":" + port, err == nil
 }

@@ -20,8 +20,10 @@ func TestOriginsAreSpelledAsBrowsersSendThem(t *testing.T) {
 }
 
 func TestBadOriginsAreRejected(t *testing.T) {
-	for text := range strings.FieldsSeq(`* null app.test https://*.app.test https://app.test/shop https://app.test?a https://u@app.test
-		file:// http://app.test:0 http://app.test:65536 http://[:] https://bücher.test https://app.test,*`) {
+	for text := range strings.FieldsSeq(
+		`* null app.test https://*.app.test https://app.test/shop https://app.test?a https://u@app.test
+		file:// http://app.test:0 http://app.test:65536 http://[:] https://bücher.test https://app.test,*`,
+	) {
 		_, err := Load(nil, []string{"STARLING_CORS_ORIGINS=" + text})
 		if err == nil || !strings.Contains(err.Error(), "without paths or wildcards") {
 			t.Errorf("%s: %v", text, err)

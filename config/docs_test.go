@@ -35,6 +35,7 @@ func settingsTable() string {
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.name, def, f.allowed, f.description)
 	}
+
 	return b.String()
 }
 
@@ -43,11 +44,13 @@ func TestDocumentationMatchesSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before, rest, found := strings.Cut(string(page), docBegin)
 	got, after, ended := strings.Cut(rest, docEnd)
 	if !found || !ended {
 		t.Fatalf("%s lacks the lines %q and %q", docPath, docBegin, docEnd)
 	}
+
 	want := settingsTable()
 	if *update {
 		if err := os.WriteFile(docPath, []byte(before+docBegin+want+docEnd+after), 0o644); err != nil {
@@ -56,7 +59,8 @@ func TestDocumentationMatchesSettings(t *testing.T) {
 		got = want
 	}
 	if got != want {
-		t.Errorf("%s does not show the table of settings (go test ./config -update writes it); it must be\n%s", docPath, want)
+		t.Errorf("%s does not show the table of settings (go test ./config -update writes it); it must be\n%s",
+			docPath, want)
 	}
 }
 
@@ -66,25 +70,32 @@ func TestDocumentedVariablesExist(t *testing.T) {
 	for _, f := range fields {
 		known = append(known, f.env())
 	}
+
 	seen := 0
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/how-to/*.md", "docs/reference/*.md", "docs/design/*.md", "deploy/local/*", ".ci/run"} {
+	for _, pattern := range []string{
+		"*.md", "docs/*.md", "docs/how-to/*.md", "docs/reference/*.md", "docs/design/*.md", "deploy/local/*", ".ci/run",
+	} {
 		paths, err := filepath.Glob(filepath.Join("..", filepath.FromSlash(pattern)))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, path := range paths {
 			text, err := os.ReadFile(path)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, name := range docVariables.FindAllString(string(text), -1) {
 				seen++
-				if !slices.Contains(known, name) && name != "STARLING_PORT" { // an example of a variable that Kubernetes sets
+				// an example of a variable that Kubernetes sets
+				if !slices.Contains(known, name) && name != "STARLING_PORT" {
 					t.Errorf("%s names %s, which does not exist", path, name)
 				}
 			}
 		}
 	}
+
 	if seen == 0 {
 		t.Error("no page names any variable")
 	}
@@ -95,6 +106,7 @@ func TestDocumentedFilesLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seen := make(map[string]bool)
 	for _, block := range docBlocks.FindAllStringSubmatch(string(page), -1) {
 		seen[block[1]] = true
@@ -103,6 +115,7 @@ func TestDocumentedFilesLoad(t *testing.T) {
 			t.Errorf("an example of %s does not load: %v", docPath, err)
 		}
 	}
+
 	if !seen["yaml"] || !seen["toml"] {
 		t.Errorf("%s has examples in %v, want yaml and toml", docPath, seen)
 	}

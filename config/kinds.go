@@ -37,8 +37,11 @@ func label(mayBeEmpty bool) kind[string] {
 	if mayBeEmpty {
 		minLen = 0
 	}
+
 	return kind[string]{
-		label: "name", allowed: fmt.Sprintf("%d to %d characters from A-Z a-z 0-9 . _ -", minLen, maxLabelBytes), format: verbatim,
+		label:   "name",
+		allowed: fmt.Sprintf("%d to %d characters from A-Z a-z 0-9 . _ -", minLen, maxLabelBytes),
+		format:  verbatim,
 		parse: func(s string) (string, bool) {
 			firstInvalid := strings.IndexFunc(s, func(r rune) bool { return !isLabelRune(r) })
 			return s, firstInvalid < 0 && len(s) >= minLen && len(s) <= maxLabelBytes
@@ -50,8 +53,9 @@ func label(mayBeEmpty bool) kind[string] {
 // the position of each name is significant.
 func bucketNames() kind[[]string] {
 	return kind[[]string]{
-		label: "bucket,…", allowed: "one or more bucket names, separated by commas",
-		format: func(v []string) string { return strings.Join(v, ",") },
+		label:   "bucket,…",
+		allowed: "one or more bucket names, separated by commas",
+		format:  func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) (names []string, ok bool) {
 			for part := range strings.SplitSeq(s, ",") {
 				name, ok := label(false).parse(strings.TrimSpace(part))
@@ -70,8 +74,12 @@ func isLabelRune(r rune) bool {
 }
 
 func path() kind[string] {
-	return kind[string]{label: "path", allowed: "a path", format: verbatim,
-		parse: func(s string) (string, bool) { return s, s != "" && !strings.ContainsRune(s, 0) }}
+	return kind[string]{
+		label:   "path",
+		allowed: "a path",
+		format:  verbatim,
+		parse:   func(s string) (string, bool) { return s, s != "" && !strings.ContainsRune(s, 0) },
+	}
 }
 
 // optional extends k to also accept the empty string.
@@ -87,7 +95,10 @@ func optional(k kind[string]) kind[string] {
 // collectorURL accepts the URL of a trace collector or the empty string. It rejects user info and
 // query strings, which may contain secrets, because every operator can read a node's settings.
 func collectorURL() kind[string] {
-	return kind[string]{label: "url", allowed: "an http or https URL without credentials or a query string, for example http://127.0.0.1:4318", format: verbatim,
+	return kind[string]{
+		label:   "url",
+		allowed: "an http or https URL without credentials or a query string, for example http://127.0.0.1:4318",
+		format:  verbatim,
 		parse: func(s string) (string, bool) {
 			u, err := url.Parse(s)
 			if s == "" || err != nil {
@@ -96,44 +107,58 @@ func collectorURL() kind[string] {
 			if u.Path == "" || u.Path == "/" {
 				u.Path = "/v1/traces"
 			}
-			return u.String(), (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && u.User == nil && u.RawQuery == ""
-		}}
+			return u.String(),
+				(u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && u.User == nil && u.RawQuery == ""
+		},
+	}
 }
 
 func ratio() kind[float64] {
-	return kind[float64]{label: "ratio", allowed: "0 to 1",
-		format: func(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) },
+	return kind[float64]{
+		label:   "ratio",
+		allowed: "0 to 1",
+		format:  func(v float64) string { return strconv.FormatFloat(v, 'f', -1, 64) },
 		parse: func(s string) (float64, bool) {
 			v, err := strconv.ParseFloat(s, 64)
 			return v, err == nil && v >= 0 && v <= 1
-		}}
+		},
+	}
 }
 
 // listenAddress accepts a host:port pair. The host may be empty or a wildcard address, and the port
 // may be 0.
 func listenAddress() kind[string] {
-	return kind[string]{label: "host:port", allowed: "host:port, for example 127.0.0.1:4700", format: verbatim,
+	return kind[string]{
+		label:   "host:port",
+		allowed: "host:port, for example 127.0.0.1:4700",
+		format:  verbatim,
 		parse: func(s string) (string, bool) {
 			_, _, ok := splitAddress(s)
 			return s, ok
-		}}
+		},
+	}
 }
 
 // peerAddress accepts a host:port pair that another machine can connect to. The host must not be
 // empty or a wildcard address.
 func peerAddress() kind[string] {
-	return kind[string]{label: "host:port", allowed: "host:port with a host that other machines can reach", format: verbatim,
+	return kind[string]{
+		label:   "host:port",
+		allowed: "host:port with a host that other machines can reach",
+		format:  verbatim,
 		parse: func(s string) (string, bool) {
 			host, _, ok := splitAddress(s)
 			return s, ok && !isUnspecified(host)
-		}}
+		},
+	}
 }
 
 func peerAddresses() kind[[]string] {
 	single := peerAddress()
 	return kind[[]string]{
-		label: "host:port,…", allowed: fmt.Sprintf("at most %d host:port pairs, separated by commas", maxAddresses),
-		format: func(v []string) string { return strings.Join(v, ",") },
+		label:   "host:port,…",
+		allowed: fmt.Sprintf("at most %d host:port pairs, separated by commas", maxAddresses),
+		format:  func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) ([]string, bool) {
 			var out []string
 			for part := range strings.SplitSeq(s, ",") {
@@ -147,6 +172,7 @@ func peerAddresses() kind[[]string] {
 				}
 				out = append(out, addr)
 			}
+
 			return out, len(out) <= maxAddresses
 		},
 	}
@@ -175,7 +201,10 @@ func isLoopback(address string) bool {
 }
 
 func choice(names ...string) kind[string] {
-	return kind[string]{label: strings.Join(names, "|"), allowed: joinWithOr(names), format: verbatim,
+	return kind[string]{
+		label:   strings.Join(names, "|"),
+		allowed: joinWithOr(names),
+		format:  verbatim,
 		parse: func(s string) (string, bool) {
 			for _, w := range names {
 				if s == w {
@@ -183,7 +212,8 @@ func choice(names ...string) kind[string] {
 				}
 			}
 			return "", false
-		}}
+		},
+	}
 }
 
 func joinWithOr(names []string) string {
@@ -192,11 +222,15 @@ func joinWithOr(names []string) string {
 }
 
 func boolean() kind[bool] {
-	return kind[bool]{label: "true|false", allowed: "true or false", format: strconv.FormatBool,
+	return kind[bool]{
+		label:   "true|false",
+		allowed: "true or false",
+		format:  strconv.FormatBool,
 		parse: func(s string) (bool, bool) {
 			v, err := strconv.ParseBool(s)
 			return v, err == nil
-		}}
+		},
+	}
 }
 
 var logLevels = []slog.Level{slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, slog.LevelError}
@@ -207,7 +241,11 @@ func logLevel() kind[slog.Level] {
 	for i, l := range logLevels {
 		names[i] = format(l)
 	}
-	return kind[slog.Level]{label: strings.Join(names, "|"), allowed: joinWithOr(names), format: format,
+
+	return kind[slog.Level]{
+		label:   strings.Join(names, "|"),
+		allowed: joinWithOr(names),
+		format:  format,
 		parse: func(s string) (slog.Level, bool) {
 			for i, w := range names {
 				if s == w {
@@ -215,16 +253,20 @@ func logLevel() kind[slog.Level] {
 				}
 			}
 			return 0, false
-		}}
+		},
+	}
 }
 
 func number[T int | uint32](lo, hi T) kind[T] {
-	return kind[T]{label: "number", allowed: fmt.Sprintf("%d to %d", lo, hi),
-		format: func(v T) string { return fmt.Sprint(v) },
+	return kind[T]{
+		label:   "number",
+		allowed: fmt.Sprintf("%d to %d", lo, hi),
+		format:  func(v T) string { return fmt.Sprint(v) },
 		parse: func(s string) (T, bool) {
 			n, err := strconv.ParseInt(s, 10, 64)
 			return T(n), err == nil && inRange(n, int64(lo), int64(hi))
-		}}
+		},
+	}
 }
 
 func powerOfTwo(limit int) kind[int] {
@@ -242,7 +284,8 @@ func inRange[T cmp.Ordered](v, lo, hi T) bool { return lo <= v && v <= hi }
 
 func duration(lo, hi time.Duration) kind[time.Duration] {
 	return kind[time.Duration]{
-		label: "duration", allowed: fmt.Sprintf("a duration from %s to %s", words.DurationLimit(lo), words.DurationLimit(hi)),
+		label:   "duration",
+		allowed: fmt.Sprintf("a duration from %s to %s", words.DurationLimit(lo), words.DurationLimit(hi)),
 		// The format must not change between releases, because the health check compares the nodes'
 		// settings as text.
 		format: client.FormatDuration,
@@ -265,8 +308,9 @@ var units = []struct {
 
 func size(lo, hi int64) kind[int64] {
 	return kind[int64]{
-		label: "size", allowed: fmt.Sprintf("%s to %s, as bytes or with a unit such as KiB or MB", formatSize(lo), formatSize(hi)),
-		format: formatSize,
+		label:   "size",
+		allowed: fmt.Sprintf("%s to %s, as bytes or with a unit such as KiB or MB", formatSize(lo), formatSize(hi)),
+		format:  formatSize,
 		parse: func(s string) (int64, bool) {
 			n, ok := ParseSize(s)
 			return n, ok && inRange(n, lo, hi)
@@ -285,6 +329,7 @@ func ParseSize(s string) (bytes int64, ok bool) {
 			break
 		}
 	}
+
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || n < 0 || n > (1<<62)/unit {
 		return 0, false

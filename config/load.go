@@ -24,7 +24,10 @@ const (
 
 // nonSettingVars lists the STARLING_ environment variables that are valid but are not node
 // settings. Most are read by client commands or by the local cluster scripts.
-var nonSettingVars = []string{fileEnv, "STARLING_ENDPOINT", "STARLING_TOKEN", "STARLING_USER", "STARLING_PASSWORD", "STARLING_HOME", "STARLING_PORT_BASE"}
+var nonSettingVars = []string{
+	fileEnv, "STARLING_ENDPOINT", "STARLING_TOKEN", "STARLING_USER",
+	"STARLING_PASSWORD", "STARLING_HOME", "STARLING_PORT_BASE",
+}
 
 // rawValue is the unparsed value of a setting together with its source.
 type rawValue struct{ text, source string }
@@ -60,14 +63,23 @@ func (c *Config) applyLayers(layers []layer, m machine) Problems {
 		} else if f.derived != "" {
 			continue // computed later by derive, because it may depend on other fields
 		}
+
 		if !f.set(c, v.text) {
 			invalid[f.name] = true
-			if strings.ContainsAny(v.text, "@?") && (f.label == "url" || f.name == "backup_targets") || backupKey.MatchString(v.text) {
+			if strings.ContainsAny(v.text, "@?") && (f.label == "url" || f.name == "backup_targets") ||
+				backupKey.MatchString(v.text) {
 				v.text = "(redacted: may contain a secret)"
 			}
-			problems = append(problems, Problem{Setting: f.name, Value: v.text, Source: c.source(f.name), Want: f.allowed})
+
+			problems = append(problems, Problem{
+				Setting: f.name,
+				Value:   v.text,
+				Source:  c.source(f.name),
+				Want:    f.allowed,
+			})
 		}
 	}
+
 	problems = append(problems, c.derive(m, invalid)...)
 	return append(problems, c.checkConsistency(invalid)...)
 }
@@ -86,25 +98,36 @@ func (f field) lookup(layers []layer) rawValue {
 func (c *Config) checkConsistency(invalid map[string]bool) Problems {
 	var problems Problems
 	if !invalid["default_timeout"] && !invalid["max_timeout"] && c.DefaultTimeout > c.MaxTimeout {
-		problems = append(problems, c.problem("default_timeout", "at most max_timeout, which is "+client.FormatDuration(c.MaxTimeout)))
+		problems = append(problems,
+			c.problem("default_timeout", "at most max_timeout, which is "+client.FormatDuration(c.MaxTimeout)))
 	}
 	if !invalid["replace"] && !invalid["join"] && c.Replace != "" && len(c.Join) == 0 {
-		problems = append(problems, c.problem("replace", "join to be set too, listing members of the dead member's cluster"))
+		problems = append(problems,
+			c.problem("replace", "join to be set too, listing members of the dead member's cluster"))
 	}
 	if !invalid["bootstrap"] && !invalid["join"] && c.Bootstrap && len(c.Join) > 0 {
-		problems = append(problems, c.problem("bootstrap", "false when join is set: new nodes that all have the same join list, including themselves, create the cluster automatically"))
+		problems = append(problems, c.problem("bootstrap",
+			"false when join is set: new nodes that all have the same join list, including themselves, "+
+				"create the cluster automatically"))
 	}
+
 	if c.AdvertiseRPC != "" && c.AdvertiseGossip != "" && isLoopback(c.AdvertiseRPC) != isLoopback(c.AdvertiseGossip) {
 		loopback, external := "advertise_gossip", "advertise_rpc"
 		if isLoopback(c.AdvertiseRPC) {
 			loopback, external = external, loopback
 		}
-		problems = append(problems, c.problem(loopback, "an address that other machines can reach, like "+external+": set "+strings.TrimPrefix(loopback, "advertise_")+" too"))
+		problems = append(problems, c.problem(loopback,
+			"an address that other machines can reach, like "+external+": set "+
+				strings.TrimPrefix(loopback, "advertise_")+" too"))
 	}
+
 	n := len(c.RedisDatabases)
-	if !invalid["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
-		problems = append(problems, c.problem("redis_prefixes", fmt.Sprintf("database numbers from 0 to %d, as defined by redis_databases", n-1)))
+	if !invalid["redis_databases"] &&
+		slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
+		problems = append(problems, c.problem("redis_prefixes",
+			fmt.Sprintf("database numbers from 0 to %d, as defined by redis_databases", n-1)))
 	}
+
 	listeners := c.listeners()
 	for i, a := range listeners {
 		for _, b := range listeners[:i] {
@@ -113,6 +136,7 @@ func (c *Config) checkConsistency(invalid map[string]bool) Problems {
 			}
 		}
 	}
+
 	return problems
 }
 
@@ -143,6 +167,7 @@ func starlingVars(environ []string) map[string]string {
 			out[name] = value
 		}
 	}
+
 	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
 	return out
 }
@@ -155,6 +180,7 @@ func fromEnv(vars map[string]string) (_ layer, ignored []string, _ Problems) {
 	for _, f := range fields {
 		known[f.env()] = f.name
 	}
+
 	out := make(layer)
 	var problems Problems
 	for _, env := range slices.Sorted(maps.Keys(vars)) {
@@ -171,6 +197,7 @@ func fromEnv(vars map[string]string) (_ layer, ignored []string, _ Problems) {
 			problems = append(problems, Problem{Setting: env, Source: "env " + env, Nearest: suggestion})
 		}
 	}
+
 	return out, ignored, problems
 }
 
@@ -179,6 +206,7 @@ func fromFlags(fs *pflag.FlagSet) layer {
 	if fs == nil {
 		return out
 	}
+
 	for _, f := range fields {
 		if flag := fs.Lookup(f.flag()); flag != nil && flag.Changed {
 			out[f.name] = rawValue{flag.Value.String(), "flag --" + f.flag()}
@@ -202,10 +230,12 @@ func fromFile(path, namedBy string) (layer, Problems) {
 	if path == "" {
 		return nil, nil
 	}
+
 	raw, err := decodeFile(path)
 	if err != nil {
 		return nil, Problems{{Setting: fileFlag, Value: path, Source: namedBy, Want: err.Error()}}
 	}
+
 	source := "file " + path
 	values := make(map[string]string)
 	flatten("", raw, values)
@@ -214,6 +244,7 @@ func fromFile(path, namedBy string) (layer, Problems) {
 	for i, f := range fields {
 		names[i] = f.name
 	}
+
 	out := make(layer)
 	var problems Problems
 	for _, key := range slices.Sorted(maps.Keys(values)) {
@@ -223,6 +254,7 @@ func fromFile(path, namedBy string) (layer, Problems) {
 		}
 		problems = append(problems, Problem{Setting: key, Source: source, Nearest: suggestName(key, names)})
 	}
+
 	return out, problems
 }
 
@@ -247,14 +279,17 @@ func decodeFile(path string) (map[string]any, error) {
 	if !slices.Contains([]string{"yaml", "yml", "toml"}, format) {
 		return nil, fmt.Errorf("a file name ending in .yaml, .yml or .toml")
 	}
+
 	b, err := readBounded(path)
 	if err != nil {
 		return nil, fmt.Errorf("a readable file: %w", err)
 	}
+
 	decoder, err := viper.NewCodecRegistry().Decoder(format)
 	if err != nil {
 		return nil, err
 	}
+
 	raw := make(map[string]any)
 	if err := decoder.Decode(b, raw); err != nil {
 		return nil, fmt.Errorf("a valid mapping of setting names to values: %w", err)
@@ -305,7 +340,9 @@ func asText(v any) string {
 // other problems.
 func Register(fs *pflag.FlagSet) {
 	for _, f := range fields {
-		flag := fs.VarPF(&textFlag{label: f.label, value: f.shownDefault(), repeats: f.repeats}, f.flag(), "", f.description)
+		flag := fs.VarPF(
+			&textFlag{label: f.label, value: f.shownDefault(), repeats: f.repeats}, f.flag(), "", f.description,
+		)
 		if f.label == boolean().label {
 			flag.NoOptDefVal = "true"
 		}

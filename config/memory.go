@@ -74,10 +74,12 @@ func (c *Config) deriveMemory(m machine) Problems {
 	if c.MemoryLimit == 0 {
 		return nil
 	}
+
 	needed := baseBytes + backgroundObjects*int64(c.MaxObjectBytes())
 	var derived []consumer
 	var explicit []string
 	var percents int64
+
 	for _, u := range c.consumers() {
 		if c.IsSet(u.setting) {
 			needed += u.value * u.cost
@@ -88,15 +90,18 @@ func (c *Config) deriveMemory(m machine) Problems {
 		derived = append(derived, u)
 		percents += u.percent
 	}
+
 	smallest := (needed*100/plannedPercent + mib - 1) / mib * mib
 	if c.MemoryLimit < smallest {
 		return Problems{c.lowMemoryProblem(smallest, explicit)}
 	}
+
 	surplus := max(0, c.MemoryLimit/100*plannedPercent-needed)
 	for _, u := range derived {
 		n := u.floor + surplus/percents*u.percent/u.cost
 		u.store(min(u.value, n-n%u.step))
 	}
+
 	return nil
 }
 
@@ -108,6 +113,7 @@ func (c *Config) lowMemoryProblem(smallest int64, explicit []string) Problem {
 	if c.MaxValueBytes > mib {
 		explicit = append(explicit, "max_value_bytes")
 	}
+
 	if len(explicit) > 0 {
 		p.Want += ". Raise the limit, or lower or unset " + strings.Join(explicit, ", ")
 	} else {

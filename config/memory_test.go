@@ -15,7 +15,8 @@ func loadInGroup(limit int64, environ ...string) (Config, error) {
 
 func budgetOf(c Config) string {
 	return fmt.Sprintf("cache %s, requests %s, peers %s, %d in flight, %d connections",
-		formatSize(c.CacheBytes), formatSize(c.MaxInflightBytes), formatSize(c.PeerBytes), c.MaxInflight, c.MaxConnections)
+		formatSize(c.CacheBytes), formatSize(c.MaxInflightBytes),
+		formatSize(c.PeerBytes), c.MaxInflight, c.MaxConnections)
 }
 
 func TestMemoryBudget(t *testing.T) {
@@ -26,13 +27,24 @@ func TestMemoryBudget(t *testing.T) {
 		environ []string
 		want    string
 	}{
-		"no limit":                        {want: defaults},
-		"a large limit raises nothing":    {group: 64 * gib, want: defaults},
-		"the control group's limit":       {group: 256 * mib, want: small},
-		"the setting overrides the group": {group: 64 * gib, environ: []string{"STARLING_MEMORY_LIMIT=256MiB"}, want: small},
-		"zero ignores the group":          {group: 256 * mib, environ: []string{"STARLING_MEMORY_LIMIT=0"}, want: defaults},
-		"a given value is kept": {group: 256 * mib, environ: []string{"STARLING_CACHE_BYTES=64MiB"},
-			want: "cache 64MiB, requests 12MiB, peers 5MiB, 51 in flight, 112 connections"},
+		"no limit":                     {want: defaults},
+		"a large limit raises nothing": {group: 64 * gib, want: defaults},
+		"the control group's limit":    {group: 256 * mib, want: small},
+		"the setting overrides the group": {
+			group:   64 * gib,
+			environ: []string{"STARLING_MEMORY_LIMIT=256MiB"},
+			want:    small,
+		},
+		"zero ignores the group": {
+			group:   256 * mib,
+			environ: []string{"STARLING_MEMORY_LIMIT=0"},
+			want:    defaults,
+		},
+		"a given value is kept": {
+			group:   256 * mib,
+			environ: []string{"STARLING_CACHE_BYTES=64MiB"},
+			want:    "cache 64MiB, requests 12MiB, peers 5MiB, 51 in flight, 112 connections",
+		},
 	} {
 		if c, err := loadInGroup(tt.group, tt.environ...); err != nil || budgetOf(c) != tt.want {
 			t.Errorf("%s: got %s and error %v, want %s", name, budgetOf(c), err, tt.want)
@@ -52,6 +64,7 @@ func TestLowMemoryLimitErrorReportsMinimum(t *testing.T) {
 		if named == nil || !strings.Contains(err.Error(), hint) || !strings.Contains(err.Error(), "control group") {
 			t.Fatalf("%v: the error is %v, want a limit and %q", environ, err, hint)
 		}
+
 		smallest, _ := ParseSize(named[1])
 		if _, err := loadInGroup(smallest, environ...); err != nil {
 			t.Errorf("%v: the named limit does not work: %v", environ, err)

@@ -31,6 +31,7 @@ func parseRedisPrefix(s string) (p RedisPrefix, ok bool) {
 		p.Database = int(n)
 		bucket = rest
 	}
+
 	p.Prefix = prefix
 	p.Bucket, ok = label(false).parse(bucket)
 	return p, ok && prefix != ""
@@ -38,8 +39,9 @@ func parseRedisPrefix(s string) (p RedisPrefix, ok bool) {
 
 func redisPrefixes() kind[[]RedisPrefix] {
 	return kind[[]RedisPrefix]{
-		label:   "bucket/prefix,…",
-		allowed: "BUCKET/PREFIX or DATABASE=BUCKET/PREFIX, separated by commas and quoted in YAML; prefixes must be unique within a database",
+		label: "bucket/prefix,…",
+		allowed: "BUCKET/PREFIX or DATABASE=BUCKET/PREFIX, separated by commas and quoted in YAML; " +
+			"prefixes must be unique within a database",
 		format: func(all []RedisPrefix) string {
 			texts := make([]string, len(all))
 			for i, p := range all {
@@ -51,13 +53,17 @@ func redisPrefixes() kind[[]RedisPrefix] {
 			if s == "" {
 				return nil, true
 			}
+
 			for part := range strings.SplitSeq(s, ",") {
 				p, ok := parseRedisPrefix(strings.TrimSpace(part))
-				if !ok || slices.ContainsFunc(all, func(q RedisPrefix) bool { return q.Database == p.Database && q.Prefix == p.Prefix }) {
+				if !ok || slices.ContainsFunc(all, func(q RedisPrefix) bool {
+					return q.Database == p.Database && q.Prefix == p.Prefix
+				}) {
 					return nil, false
 				}
 				all = append(all, p)
 			}
+
 			return all, true
 		},
 	}

@@ -32,6 +32,7 @@ func TestRedisPrefixesInAFile(t *testing.T) {
 	if want := []RedisPrefix{{0, "c", "x=/y:"}, {1, "d", "x=/y:"}}; !slices.Equal(c.RedisPrefixes, want) {
 		t.Errorf("got %v, want %v", c.RedisPrefixes, want)
 	}
+
 	// YAML parses this as a map, which must not be mistaken for the prefix without its colon.
 	path = file(t, "c.yaml", "redis_prefixes:\n- c/x:\n")
 	if p := problems(t, flags(t, "--config", path)); len(p) != 1 || !strings.Contains(p[0].Want, "quoted") {

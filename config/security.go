@@ -14,11 +14,16 @@ func securityLevel() kind[certs.Level] {
 	for level := range certs.Require + 1 {
 		names = append(names, level.String())
 	}
-	return kind[certs.Level]{label: strings.Join(names, "|"), allowed: joinWithOr(names), format: certs.Level.String,
+
+	return kind[certs.Level]{
+		label:   strings.Join(names, "|"),
+		allowed: joinWithOr(names),
+		format:  certs.Level.String,
 		parse: func(s string) (certs.Level, bool) {
 			i := slices.Index(names, s)
 			return certs.Level(max(i, 0)), i >= 0
-		}}
+		},
+	}
 }
 
 // namePattern requires at least one letter or digit, because a bare * would accept every
@@ -26,12 +31,17 @@ func securityLevel() kind[certs.Level] {
 var namePattern = regexp.MustCompile(`^[\w.*-]*[A-Za-z0-9][\w.*-]*$`)
 
 func namePatterns() kind[[]string] {
-	return kind[[]string]{label: "pattern,…", allowed: "names separated by commas, where * matches any characters except a dot, for example db-*.example.com",
-		format: func(v []string) string { return strings.Join(v, ",") },
+	return kind[[]string]{
+		label:   "pattern,…",
+		allowed: "names separated by commas, where * matches any characters except a dot, for example db-*.example.com",
+		format:  func(v []string) string { return strings.Join(v, ",") },
 		parse: func(s string) ([]string, bool) {
 			patterns := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
-			return append([]string(nil), patterns...), !slices.ContainsFunc(patterns, func(p string) bool { return !namePattern.MatchString(p) })
-		}}
+			return append([]string(nil), patterns...), !slices.ContainsFunc(patterns, func(p string) bool {
+				return !namePattern.MatchString(p)
+			})
+		},
+	}
 }
 
 // deriveSecurity computes the defaults that depend on certs_dir and checks that the security
@@ -43,14 +53,26 @@ func (c *Config) deriveSecurity() Problems {
 	if !c.IsSet("audit_log") && c.Security != certs.Off {
 		c.AuditLog = "-"
 	}
+
 	switch {
 	case c.Security != certs.Off && c.CertsDir == "":
-		return Problems{c.problem("security", "certs_dir to be set too, to the directory that starling cert node created for this node")}
+		return Problems{
+			c.problem("security",
+				"certs_dir to be set too, to the directory that starling cert node created for this node"),
+		}
 	case c.PublicCertsDir != "" && c.CertsDir == "":
-		return Problems{c.problem("public_certs_dir", "certs_dir to be set too, because nodes authenticate each other with the certificate in certs_dir")}
+		return Problems{
+			c.problem("public_certs_dir",
+				"certs_dir to be set too, because nodes authenticate each other with the certificate in certs_dir"),
+		}
 	case c.Security == certs.Require && c.Insecure:
-		return Problems{c.problem("insecure", "false, because security is require; to secure a running cluster, set security to accept and then prefer first")}
+		return Problems{
+			c.problem("insecure",
+				"false, because security is require; to secure a running cluster, "+
+					"set security to accept and then prefer first"),
+		}
 	}
+
 	return nil
 }
 
@@ -61,22 +83,28 @@ func (c Config) CheckExposure() error {
 	if c.Security == certs.Require || c.Insecure {
 		return nil
 	}
+
 	for _, l := range c.listeners() {
 		switch {
 		case isLoopback(l.addr):
 		case c.Security != certs.Off:
-			return fmt.Errorf("config: %s listens on %s, but security level %s allows unauthenticated access: set security to require, or set insecure to true until the whole cluster is ready for that",
+			return fmt.Errorf(
+				"config: %s listens on %s, but security level %s allows unauthenticated access: "+
+					"set security to require, or set insecure to true until the whole cluster is ready for that",
 				l.name, l.addr, c.Security)
 		default:
 			host, _, _ := splitAddress(c.AdvertiseHTTP)
-			return fmt.Errorf(`config: %[1]s listens on %[2]s without TLS and authentication, so anyone who can connect could read and modify all data. Either secure the node:
+			return fmt.Errorf(
+				`config: %[1]s listens on %[2]s without TLS and authentication, so anyone who can connect could read and modify all data. Either secure the node:
 
   starling cert ca
   starling cert node %[3]s=%[4]s
   starling serve --certs-dir certs/%[3]s ...
 
-or, on a fully trusted network, start it with --insecure (insecure: true). See docs/how-to/security.md`, l.name, l.addr, c.Name, host)
+or, on a fully trusted network, start it with --insecure (insecure: true). See docs/how-to/security.md`,
+				l.name, l.addr, c.Name, host)
 		}
 	}
+
 	return nil
 }

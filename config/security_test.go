@@ -27,6 +27,7 @@ func TestSecureByDefault(t *testing.T) {
 		for s := range strings.FieldsSeq(settings) {
 			environ = append(environ, envPrefix+s)
 		}
+
 		c, err := Load(nil, environ)
 		if err == nil {
 			err = c.CheckExposure()

@@ -26,12 +26,18 @@ const testRowBytes = 100 << 10
 func limitedCluster(t *testing.T, mode datatype.Mode) *cluster {
 	return newCluster(t, 3, func(o *Options) {
 		o.MaxObjectBytes = 4 * testRowBytes
-		o.Admission = admit.New(admit.Options{Bytes: 10 * testRowBytes, MinWindowBytes: 1, MaxWaiters: 1, MaxWait: time.Second, TargetLatency: time.Second})
+		o.Admission = admit.New(admit.Options{
+			Bytes:          10 * testRowBytes,
+			MinWindowBytes: 1,
+			MaxWaiters:     1,
+			MaxWait:        time.Second,
+			TargetLatency:  time.Second,
+		})
 	}).inMode(bucket.Properties{Mode: mode})
 }
 
-// A sloppy write may skip its read if owners are unreachable, but not if memory is short. It would exceed the
-// limit, and could bring a deleted value back while all owners are up.
+// A sloppy write may skip its read if owners are unreachable, but not if memory is short. It would
+// exceed the limit, and could bring a deleted value back while all owners are up.
 func TestSloppyWriteDoesNotSkipItsReadAtMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := limitedCluster(t, datatype.Max).withHints()
@@ -40,6 +46,7 @@ func TestSloppyWriteDoesNotSkipItsReadAtMemoryLimit(t *testing.T) {
 		others := c.nodes[at].opts.Admission.Hold()
 		others.Add(10 * testRowBytes)
 		defer others.Release()
+
 		_, err := c.put(at, putNumber(5))
 		if q, ok := errors.AsType[*QuorumError](err); !ok || q.MaybeApplied || !errors.Is(err, rpc.ErrOverloaded) {
 			t.Errorf("got the error %v, want a rejection for lack of memory", err)
@@ -61,20 +68,24 @@ func TestLargeRowsAreRejectedAtMemoryLimit(t *testing.T) {
 			if _, err := c.get(first, GetRequest{Bucket: "b", Key: "k"}); !errors.Is(err, rpc.ErrOverloaded) {
 				t.Errorf("%s: a get of a large row returned %v", mode, err)
 			}
+
 			at := first
 			if mode == datatype.Redis {
 				at = second // it forwards to the first owner, and must not take that owner's place
 			}
+
 			_, err := c.put(at, putReq("k", "new", Consistency{}))
 			if q, ok := errors.AsType[*QuorumError](err); !ok || q.MaybeApplied || !errors.Is(err, rpc.ErrOverloaded) {
 				t.Errorf("%s: a put on a large row returned %v", mode, err)
 			}
+
 			c.mustPut(first, putReq("small", "w", atAll))
 
 			others.Release()
 			if got, _ := c.show(first, mode, GetRequest{Bucket: "b", Key: "k"}); got != large {
 				t.Errorf("%s: the key holds %.20q", mode, got)
 			}
+
 			synctest.Wait()
 			for _, node := range c.nodes {
 				if used := node.opts.Admission.Stats().UsedBytes; used != 0 {
@@ -97,6 +108,7 @@ func TestPutHoldsMemoryUntilSlowestReplicaResponds(t *testing.T) {
 		if used := admission.Stats().UsedBytes; used < testRowBytes {
 			t.Errorf("%d bytes are counted while a replica has not responded", used)
 		}
+
 		time.Sleep(time.Minute)
 		if used := admission.Stats().UsedBytes; used != 0 {
 			t.Errorf("%d bytes are counted after the deadline", used)
@@ -111,6 +123,7 @@ func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
 		for _, value := range []string{"a", "b", "c", "d"} {
 			c.mustPut(at, putReq("k", value+strings.Repeat(".", testRowBytes), atAll))
 		}
+
 		got, _ := c.show(at, datatype.LWW, GetRequest{Bucket: "b", Key: "k"})
 		got = strings.ReplaceAll(got, ".", "")
 		if got != "d after c | b" {
@@ -119,7 +132,8 @@ func TestPreviousValuesMakeRoomForAPut(t *testing.T) {
 	})
 }
 
-// The other two replicas form a quorum, so each merge returns while its local write is still blocked.
+// The other two replicas form a quorum, so each merge returns while its local write is still
+// blocked.
 func TestMergesDoNotAccumulateBehindAStalledStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := limitedCluster(t, datatype.Siblings)
@@ -131,18 +145,26 @@ func TestMergesDoNotAccumulateBehindAStalledStore(t *testing.T) {
 			<-resume
 			return nil
 		})
+
 		dot := version.Dot{Actor: 1, Seq: 1}
-		o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: make([]byte, testRowBytes)}}}
+		o := object.Object{
+			Vector:   version.Vector{dot},
+			Siblings: []object.Sibling{{Dot: dot, Value: make([]byte, testRowBytes)}},
+		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		for i := range 30 {
 			if err := node.MergeStable(ctx, node.replica.View(), "b", strconv.Itoa(i), o); err != nil {
 				t.Error(err)
 			}
 		}
+
 		if n := blocked.Load(); n != 10 {
 			t.Errorf("%d rows wait for the store, want the 10 that fit in the memory limit", n)
 		}
+
 		close(resume)
 		synctest.Wait()
 		if used := node.opts.Admission.Stats().UsedBytes; used != 0 {
@@ -156,14 +178,20 @@ func TestReadIsNotRejectedByItsOwnRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := limitedCluster(t, datatype.Siblings)
 		dot := version.Dot{Actor: 1, Seq: 1}
-		o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: make([]byte, 10*testRowBytes)}}}
+		o := object.Object{
+			Vector:   version.Vector{dot},
+			Siblings: []object.Sibling{{Dot: dot, Value: make([]byte, 10*testRowBytes)}},
+		}
+
 		for _, id := range c.IDs[1:] {
 			c.stores[id].MustMerge(refOf("plain"), o)
 			c.stores[id].MustMerge(refOf("stable"), o)
 		}
+
 		if _, err := c.get(c.IDs[0], GetRequest{Bucket: "b", Key: "plain", Consistency: atAll}); err != nil {
 			t.Errorf("a get that receives two rows failed: %v", err)
 		}
+
 		synctest.Wait()
 		c.setFault(c.IDs[2], rpctest.Down)
 		if _, err := c.get(c.IDs[0], GetRequest{Bucket: "b", Key: "stable", stable: true}); err != nil {

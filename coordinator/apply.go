@@ -31,6 +31,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	if err != nil {
 		return PutResult{}, err
 	}
+
 	p := c.newPut(ref, pl, w, ownerIndex(pl, c.self), false)
 	p.blind = plan.Blind
 	if plan.MergeRead && !plan.Claim { // A reservation often makes the read unnecessary; see put.reserve.
@@ -41,11 +42,13 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 		defer rows.Release()
 		rows.Add(p.prior.Object.Size())
 	}
+
 	if w.resumesBlind {
 		if err := p.findFirstAttempt(ctx); err != nil {
 			return PutResult{}, err
 		}
 	}
+
 	res, err := p.run(ctx, func() (object.WriteResult, error) { return p.apply(ctx, t, plan) })
 	switch {
 	case err == nil && len(p.concurrent) > 0:
@@ -53,6 +56,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	case err != nil && !errors.Is(err, datatype.ErrUnchanged):
 		return PutResult{}, err
 	}
+
 	res.Edited = p.edited
 	return res, nil
 }
@@ -67,6 +71,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		w.Dot = dot
 		return w, err
 	}
+
 	_, isIncrement := p.req.Op.(*datatype.Add)
 	if plan.Claim {
 		release, err := p.reserve(ctx, t, plan)
@@ -74,7 +79,9 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 			return object.WriteResult{}, err
 		}
 		defer release()
-		if err := c.checkNotPaused(); err != nil { // Another node may have reserved the operation during a process pause.
+
+		// Another node may have reserved the operation during a process pause.
+		if err := c.checkNotPaused(); err != nil {
 			return object.WriteResult{}, err
 		}
 		if applied := p.reservation.Counted; applied != nil && !isIncrement && !p.prior.Object.Absent() {
@@ -84,8 +91,11 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 			return c.replica.Merge(p.ref, p.pl.Hash, object.Merge(p.prior.Object, *applied))
 		}
 	}
+
 	p.nowMS = c.nowMS()
-	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, func(
+		o object.Object, dot version.Dot,
+	) (version.Vector, object.Sibling, error) {
 		// Count the row against the memory limit. Even a small put copies the whole row if the old
 		// values remain as siblings.
 		if !plan.MergeRead && !o.Absent() && !p.rows.TryAdd(o.Size()) {
@@ -99,6 +109,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	if isIncrement && plan.Claim && err == nil {
 		c.closeOperation(p.ref, p.pl, p.req.ID)
 	}
+
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
 		// The data may appear to be gone only because an earlier, failed removal reached a single
 		// replica. Replicate the state that was read, so that the data cannot reappear after this
@@ -113,20 +124,24 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 func (p *put) reserve(ctx context.Context, t datatype.Type, plan datatype.Plan) (release func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, maxReserveTime)
 	defer cancel()
+
 	r, release, err := p.c.reserveOperation(ctx, p.ref, p.pl, p.req.ID)
 	if err != nil {
 		return nil, err
 	}
+
 	p.reservation = r.ClaimOutcome
 	if !plan.MergeRead {
 		return release, nil
 	}
+
 	if p.isQuorumRead(t, r) {
 		p.prior = GetResult{Object: r.local}
 	} else if p.prior, err = p.c.readBefore(ctx, p.req, plan, len(p.pl.Owners)); err != nil {
 		release()
 		return nil, err
 	}
+
 	p.rows.Add(p.prior.Object.Size())
 	return release, nil
 }
@@ -138,9 +153,11 @@ func (p *put) isQuorumRead(t datatype.Type, r reservation) bool {
 	if r.sameOwners < max(requiredReplicas(cons.R, cons.Level, len(p.pl.Owners)), cons.PR) {
 		return false
 	}
+
 	if loss := p.c.replica.View().LogLoss(p.pl.Partition); loss == ring.MinorityLost || loss == ring.MajorityLost {
 		return false
 	}
+
 	h, ok := t.(datatype.HistoryTracker)
 	return len(p.req.Context) == 0 || ok && len(h.Unseen(r.local, p.req.Context)) == 0
 }
@@ -148,28 +165,42 @@ func (p *put) isQuorumRead(t datatype.Type, r reservation) bool {
 var errUpdatePanicked = errors.New("coordinator: internal error while computing the write; see the node's log")
 
 // update computes the new sibling from o, this node's replica. It runs under the key's lock.
-func (p *put) update(t datatype.Type, o object.Object, dot version.Dot) (_ version.Vector, _ object.Sibling, err error) {
+func (p *put) update(
+	t datatype.Type, o object.Object, dot version.Dot,
+) (_ version.Vector, _ object.Sibling, err error) {
 	// In a batch, this function runs on a goroutine that commits the writes of many operations. The
 	// request's handler cannot recover a panic there, so one bad write would end the process.
 	defer func() {
 		if v := recover(); v != nil {
-			p.c.opts.Logger.Error("coordinator: panic while computing a write", "bucket", p.ref.Bucket, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+			p.c.opts.Logger.Error("coordinator: panic while computing a write",
+				"bucket", p.ref.Bucket, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 			err = errUpdatePanicked
 		}
 	}()
+
 	if !p.prior.Object.Absent() {
 		o = object.Merge(o, p.prior.Object)
 	}
+
 	p.priorIsDurable = o.Absent() || p.prior.onWriteQuorum && o.Equal(p.prior.Object)
 	if err := cmp.Or(p.req.checkFresh(), p.c.checkTimeToUpdate(t, o)); err != nil {
 		return nil, object.Sibling{}, err
 	}
+
 	limits := p.c.properties(p.ref.Bucket)
-	p.reservation.IsLinked = (limits.Mode == datatype.Counter || limits.Mode == datatype.Map) && p.c.hasHadLink(p.ref.Bucket)
+	p.reservation.IsLinked = (limits.Mode == datatype.Counter || limits.Mode == datatype.Map) &&
+		p.c.hasHadLink(p.ref.Bucket)
+
 	u, err := t.Apply(p.req.Mutation, datatype.Target{
-		Object: o, Dot: dot, NowMS: p.nowMS, Claim: p.reservation,
-		MaxValueBytes: limits.MaxValueBytes, MaxSiblings: int(limits.MaxSiblings), MaxObjectBytes: p.c.opts.MaxObjectBytes,
+		Object:         o,
+		Dot:            dot,
+		NowMS:          p.nowMS,
+		Claim:          p.reservation,
+		MaxValueBytes:  limits.MaxValueBytes,
+		MaxSiblings:    int(limits.MaxSiblings),
+		MaxObjectBytes: p.c.opts.MaxObjectBytes,
 	})
+
 	p.edited = u.Edited
 	return u.Supersedes, u.Sibling, err
 }
@@ -181,16 +212,19 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Pla
 	if plan.ObservedRemove {
 		get.Session = w.Context
 	}
+
 	switch cons := &get.Consistency; plan.Read {
 	case datatype.NoRead:
 		return GetResult{}, nil
 	case datatype.ReadQuorum:
 		return c.Get(ctx, get)
 	case datatype.ReadAtMostW:
-		// Require at most W responses, so that a write with a small W does not need more owners for its read.
+		// Require at most W responses, so that a write with a small W does not need more owners for
+		// its read.
 		cons.R = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners))
 		get.checkWriteQuorum = false
 	}
+
 	return c.readAvailable(ctx, get)
 }
 
@@ -205,16 +239,19 @@ func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetRes
 	if !c.isSloppy(req.Consistency) || req.Consistency.PR > 0 {
 		return c.Get(ctx, req)
 	}
+
 	ref, pl, err := c.place(req.Bucket, req.Key)
 	if err != nil {
 		return GetResult{}, err
 	}
+
 	numUsable := 0
 	for _, id := range pl.Owners {
 		if c.isUsable(id) {
 			numUsable++
 		}
 	}
+
 	if numUsable > 0 {
 		req.Consistency.R = min(numUsable, requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)))
 		ctx, cancel := shareOfDeadline(ctx, 2)
@@ -224,6 +261,7 @@ func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetRes
 			return res, err
 		}
 	}
+
 	o, err := c.read(ref, pl, true)
 	return GetResult{Object: o}, err
 }

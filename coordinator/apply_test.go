@@ -11,9 +11,9 @@ import (
 	"starling/store/object"
 )
 
-// mergingWrites lists the writes that any owner may apply, and that copy the key's old value into the
-// new one. The number before is chosen so that a read after write(before) and write(5) returns 5 only if
-// the old value is gone.
+// mergingWrites lists the writes that any owner may apply, and that copy the key's old value into
+// the new one. The number before is chosen so that a read after write(before) and write(5) returns
+// 5 only if the old value is gone.
 var mergingWrites = []struct {
 	name   string
 	mode   datatype.Mode
@@ -39,8 +39,8 @@ func (c *cluster) wantShown(mode datatype.Mode, want string) {
 	}
 }
 
-// A write that begins after a delete was acknowledged is not concurrent with the delete, even if the
-// owner that applies the write has missed it.
+// A write that begins after a delete was acknowledged is not concurrent with the delete, even if
+// the owner that applies the write has missed it.
 func TestStaleOwnerDoesNotResurrectDeletedValue(t *testing.T) {
 	for _, test := range mergingWrites {
 		for _, strict := range []bool{false, true} {
@@ -53,6 +53,7 @@ func TestStaleOwnerDoesNotResurrectDeletedValue(t *testing.T) {
 					del.Op = &datatype.Delete{}
 					del.Scope = datatype.SupersedeRead
 					c.putWithout(current, del, stale)
+
 					w := test.write(5)
 					w.Consistency.Strict = strict
 					c.mustPut(stale, w)
@@ -84,6 +85,7 @@ func TestStaleOwnerKeepsIncrementsOfRenewedCounter(t *testing.T) {
 		if test.mode != datatype.Counter {
 			continue
 		}
+
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil).inMode(counting)
@@ -93,6 +95,7 @@ func TestStaleOwnerKeepsIncrementsOfRenewedCounter(t *testing.T) {
 					w.Op.(*datatype.Add).ExpiresMS = time.Now().Add(ttl).UnixMilli()
 					return w
 				}
+
 				c.putWithout(stale, add(100, time.Minute))
 				c.putWithout(current, add(20, time.Hour), stale)
 				time.Sleep(2 * time.Minute)

@@ -20,17 +20,18 @@ import (
 	"starling/store/replica"
 )
 
-// The operations of a batch share network messages, Pebble iterators and commits, and nothing else. Each
-// runs as if it had been sent alone, with its own quorum, placement hash, hints, operation ID and
-// result. batchqueue.go combines their requests. The receiver of a message also gives each entry its own
-// result, but commits and syncs the entries together.
+// The operations of a batch share network messages, Pebble iterators and commits, and nothing else.
+// Each runs as if it had been sent alone, with its own quorum, placement hash, hints, operation ID
+// and result. batchqueue.go combines their requests. The receiver of a message also gives each
+// entry its own result, but commits and syncs the entries together.
 //
 // A message has a single response, so its entries wait for each other. To keep one slow entry from
 // making the others miss their deadline, a node that coordinates forwarded puts times each one out
 // shortly before the response is due.
 
-// ErrBatchFull is returned for a get or patch in a batch whose earlier gets and patches have returned
-// Options.BatchReadBytes. The operation was not executed, and can be sent in another batch.
+// ErrBatchFull is returned for a get or patch in a batch whose earlier gets and patches have
+// returned Options.BatchReadBytes. The operation was not executed, and can be sent in another
+// batch.
 var ErrBatchFull = errors.New("coordinator: the batch exceeded its read limit")
 
 // BatchOp is one operation of a batch. Exactly one field must be set.
@@ -86,14 +87,19 @@ const (
 // batches holds the state that all batches on a node share.
 type batches struct {
 	own, forwarded chan struct{} // semaphores for running operations
-	// hints combines the deliveries of hints. It has no running operations, so it sends a request at
-	// once unless an earlier message to the same node is in flight.
+	// hints combines the deliveries of hints. It has no running operations, so it sends a request
+	// at once unless an earlier message to the same node is in flight.
 	hints   *batch
 	metrics *batchMetrics
 }
 
 func newBatches(c *Coordinator, m *batchMetrics) batches {
-	return batches{own: make(chan struct{}, maxBatchOps), forwarded: make(chan struct{}, maxBatchOps), hints: &batch{c: c}, metrics: m}
+	return batches{
+		own:       make(chan struct{}, maxBatchOps),
+		forwarded: make(chan struct{}, maxBatchOps),
+		hints:     &batch{c: c},
+		metrics:   m,
+	}
 }
 
 // Batch executes gets and puts on arbitrary keys concurrently. It returns when all have finished,
@@ -106,9 +112,11 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 	results := make([]BatchResult, len(ops))
 	reads := &batchReader{c: c, slots: make(chan struct{}, maxGetsPerBatch), rows: c.opts.Admission.Hold()}
 	defer reads.rows.Release()
+
 	if c.opts.Admission != nil && slices.ContainsFunc(ops, BatchOp.isPatch) {
 		reads.beginSlowStart()
 	}
+
 	c.RunBatch(ctx, len(ops), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
 		r := &results[i]
 		switch op := ops[i]; {
@@ -130,6 +138,7 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 			r.Err = fmt.Errorf("%w: batch operation is neither a get nor a put", rpc.ErrInvalid)
 		}
 	})
+
 	return results
 }
 
@@ -144,9 +153,9 @@ type batchReader struct {
 }
 
 // beginSlowStart withholds slots, so that the running operations fit in the read limit even if each
-// returns a map of the maximum size. Each small result then frees one more slot. A node with a memory
-// limit needs this. It can discard the result of a get that turns out to be large, but not the result
-// of a patch.
+// returns a map of the maximum size. Each small result then frees one more slot. A node with a
+// memory limit needs this. It can discard the result of a get that turns out to be large, but not
+// the result of a patch.
 func (r *batchReader) beginSlowStart() {
 	for range cap(r.slots) - max(1, int(r.c.opts.BatchReadBytes/datatype.MaxMapBytes)) {
 		r.slots <- struct{}{}
@@ -159,9 +168,11 @@ func (r *batchReader) run(ctx context.Context, read func() (int, error)) error {
 	// This does not block indefinitely, because the running operations end at the batch's deadline.
 	acquireSlot(batchOf(ctx), r.slots, nil)
 	defer func() { <-r.slots }()
+
 	if r.bytes.Load() >= r.c.opts.BatchReadBytes {
 		return ErrBatchFull
 	}
+
 	size, err := read()
 	r.bytes.Add(int64(size))
 	r.rows.Add(size)
@@ -171,23 +182,26 @@ func (r *batchReader) run(ctx context.Context, read func() (int, error)) error {
 	return err
 }
 
-// RunBatch calls do for each index in [0, n), up to limit calls at a time, and returns when all calls
-// have returned. The puts and gets that do performs with its context share messages and commits. If a
-// call cannot be started before ctx ends, do receives an error that wraps [rpc.ErrOverloaded], and must
-// perform none. ctx must have a deadline. do must not call RunBatch.
+// RunBatch calls do for each index in [0, n), up to limit calls at a time, and returns when all
+// calls have returned. The puts and gets that do performs with its context share messages and
+// commits. If a call cannot be started before ctx ends, do receives an error that wraps
+// [rpc.ErrOverloaded], and must perform none. ctx must have a deadline. do must not call RunBatch.
 func (c *Coordinator) RunBatch(ctx context.Context, n, limit int, do func(ctx context.Context, i int, err error)) {
 	c.batches.metrics.operations[batchOwn].Add(float64(n))
 	c.runBatch(ctx, c.batches.own, n, limit, do)
 }
 
 // runBatch implements RunBatch. Each operation holds one of slots while it runs.
-func (c *Coordinator) runBatch(ctx context.Context, slots chan struct{}, n, limit int, do func(ctx context.Context, i int, err error)) {
+func (c *Coordinator) runBatch(
+	ctx context.Context, slots chan struct{}, n, limit int, do func(ctx context.Context, i int, err error),
+) {
 	workers := min(n, limit, c.opts.Admission.Parallelism(maxOpsPerBatch))
 	var b *batch
 	if workers > 1 {
 		b = &batch{c: c, running: workers}
 		ctx = withBatch(ctx, b)
 	}
+
 	var next atomic.Int64
 	work := func() {
 		for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
@@ -199,10 +213,12 @@ func (c *Coordinator) runBatch(ctx context.Context, slots chan struct{}, n, limi
 			<-slots
 		}
 	}
+
 	if b == nil {
 		work()
 		return
 	}
+
 	var wg sync.WaitGroup
 	wg.Add(workers)
 	worker := func() {
@@ -211,14 +227,16 @@ func (c *Coordinator) runBatch(ctx context.Context, slots chan struct{}, n, limi
 		work()
 		(&waiter{batch: b}).beginWait() // The batch must not wait for this worker again.
 	}
+
 	for range workers {
 		c.tasks.spawn(worker)
 	}
 	wg.Wait()
 }
 
-// growStack grows the stack of a new goroutine to the size that a put needs. The runtime would otherwise
-// double it several times, and would have to adjust more frames each time. i must be negative.
+// growStack grows the stack of a new goroutine to the size that a put needs. The runtime would
+// otherwise double it several times, and would have to adjust more frames each time. i must be
+// negative.
 //
 //go:noinline
 func growStack(i int) byte {
@@ -229,8 +247,8 @@ func growStack(i int) byte {
 	return frame[i]
 }
 
-// acquireSlot takes one of slots for an operation of b, which may be nil. It returns false if cancel is
-// closed before a slot is free.
+// acquireSlot takes one of slots for an operation of b, which may be nil. It returns false if
+// cancel is closed before a slot is free.
 func acquireSlot(b *batch, slots chan<- struct{}, cancel <-chan struct{}) bool {
 	select {
 	case <-cancel:
@@ -239,9 +257,11 @@ func acquireSlot(b *batch, slots chan<- struct{}, cancel <-chan struct{}) bool {
 		return true
 	default:
 	}
+
 	w := waiter{batch: b}
 	w.beginWait()
 	defer w.endWait()
+
 	select {
 	case <-cancel:
 		return false
@@ -260,6 +280,7 @@ func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) (
 			refs = append(refs, reqs[i].Ref)
 		}
 	}
+
 	c.replica.Prefetch(refs)
 	bytes := 0
 	for i, req := range reqs {
@@ -270,21 +291,28 @@ func (c *Coordinator) HandleReadBatch(ctx context.Context, reqs []ReadRequest) (
 		bytes += reply.Object.Size()
 		replies = append(replies, EntryResult[ReadReply]{reply, err})
 	}
+
 	return replies, nil
 }
 
 // HandleReplicateBatch merges each object as HandleReplicate does. It returns when all successful
 // merges are durable.
-func (c *Coordinator) HandleReplicateBatch(_ context.Context, reqs []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
+func (c *Coordinator) HandleReplicateBatch(
+	_ context.Context, reqs []ReplicateRequest,
+) ([]EntryResult[ReplicateReply], error) {
 	merges := make([]replica.Write, 0, len(reqs))
 	written := make([]EntryResult[object.WriteResult], len(reqs))
 	for i, req := range reqs {
 		if c.isHint(&req) {
 			written[i].Value, written[i].Err = c.acceptHint(req)
 		} else {
-			merges = append(merges, replica.Write{Write: store.Write{Ref: req.Ref, Object: req.Object, Base: req.Base}, PlacementHash: req.PlacementHash})
+			merges = append(merges, replica.Write{
+				Write:         store.Write{Ref: req.Ref, Object: req.Object, Base: req.Base},
+				PlacementHash: req.PlacementHash,
+			})
 		}
 	}
+
 	c.replica.Apply(merges)
 	replies := make([]EntryResult[ReplicateReply], len(reqs))
 	for i, w := range written {
@@ -298,6 +326,7 @@ func (c *Coordinator) HandleReplicateBatch(_ context.Context, reqs []ReplicateRe
 			replies[i].Value, replies[i].Err = c.replyTo(reqs[i], w.Value), waitDurable(w.Value)
 		}
 	}
+
 	return replies, nil
 }
 
@@ -309,6 +338,7 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-min(forwardMargin, time.Until(deadline)/4)))
 		defer cancel()
 	}
+
 	replies := make([]EntryResult[PutResult], len(reqs))
 	c.batches.metrics.operations[batchForwarded].Add(float64(len(reqs)))
 	c.runBatch(ctx, c.batches.forwarded, len(reqs), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
@@ -317,6 +347,7 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 		}
 		replies[i].Err = err
 	})
+
 	return replies, nil
 }
 
@@ -335,22 +366,33 @@ type batchMetrics struct {
 }
 
 func newBatchMetrics(reg prometheus.Registerer) (*batchMetrics, error) {
-	operations := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_batch_operations_total",
-		Help: "Operations received in batches, from clients or forwarded by other nodes."}, []string{"from"})
-	m := &batchMetrics{entries: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "starling_batch_message_entries",
-		Help:                        "Number of requests per message sent to another node on behalf of a batch.",
-		Buckets:                     prometheus.ExponentialBuckets(1, 2, 9),
-		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour})}
+	operations := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_batch_operations_total",
+		Help: "Operations received in batches, from clients or forwarded by other nodes.",
+	}, []string{"from"})
+
+	m := &batchMetrics{entries: prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name:                            "starling_batch_message_entries",
+		Help:                            "Number of requests per message sent to another node on behalf of a batch.",
+		Buckets:                         prometheus.ExponentialBuckets(1, 2, 9),
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
+	})}
+
 	for o := range numBatchOrigins {
 		m.operations[o] = operations.WithLabelValues(batchOriginNames[o])
 	}
+
 	if reg == nil {
 		return m, nil
 	}
+
 	for _, c := range []prometheus.Collector{operations, m.entries} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
 	}
+
 	return m, nil
 }

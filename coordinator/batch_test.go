@@ -34,6 +34,7 @@ func (n batchNet) intercept(ctx context.Context, call rpctest.Call, next rpctest
 	case *ReadRequest, *ReplicateRequest, *ForwardRequest:
 		n.travel()
 	}
+
 	return next(ctx, call)
 }
 
@@ -91,23 +92,27 @@ func TestBatchCombinesMessages(t *testing.T) {
 		c, net := newBatchCluster(t, 5)
 		const n = 200
 		wantDone(t, c.batch(c.IDs[0], puts("k", n, Consistency{})...))
+
 		time.Sleep(time.Second) // Let replication finish, in virtual time.
 		// About 80 puts are forwarded, and each put goes to two replicas. There are at most 4
 		// forwarding queues and 5 × 4 replication queues.
 		if m, e := net.messages.Load(), net.entries.Load(); m > 60 || e < 2*n {
 			t.Errorf("%d entries in %d messages", e, m)
 		}
+
 		net.messages.Store(0)
 		var gets []BatchOp
 		for i := range n {
 			gets = append(gets, getOp(fmt.Sprint("k", i), Consistency{}))
 		}
+
 		for i, r := range c.batch(c.IDs[1], gets...) {
 			live := r.Get.Object.Live(0)
 			if r.Err != nil || len(live) != 1 || string(live[0].Value) != fmt.Sprint("value ", i) {
 				t.Fatalf("get %d: %+v, %v", i, live, r.Err)
 			}
 		}
+
 		if m := net.messages.Load(); m > 30 {
 			t.Errorf("%d gets in %d messages", n, m)
 		}
@@ -123,6 +128,7 @@ func TestBatchSendsOneMessagePerPeer(t *testing.T) {
 		if m, e := net.messages.Swap(0), net.entries.Swap(0); m != 2 || e != 128 {
 			t.Errorf("64 puts sent %d entries in %d messages, want 128 in 2", e, m)
 		}
+
 		for i := range ops {
 			ops[i] = getOp(ops[i].Put.Key, Consistency{})
 		}
@@ -133,8 +139,8 @@ func TestBatchSendsOneMessagePerPeer(t *testing.T) {
 	})
 }
 
-// An operation that blocks on something unknown to its batch delays the others by at most batchLinger in
-// each round.
+// An operation that blocks on something unknown to its batch delays the others by at most
+// batchLinger in each round.
 func TestBlockedOperationDoesNotBlockItsBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -143,6 +149,7 @@ func TestBlockedOperationDoesNotBlockItsBatch(t *testing.T) {
 		written := make(chan struct{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		node.RunBatch(ctx, 2, 2, func(ctx context.Context, i int, _ error) {
 			if i == 0 {
 				<-written
@@ -168,6 +175,7 @@ func TestConcurrentHintDeliveriesShareMessages(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if m, e := net.messages.Load(), net.entries.Load(); m != 1 || e != 31 {
 			t.Errorf("%d entries followed the first hint, in %d messages, want 31 in 1", e, m)
@@ -192,6 +200,7 @@ func compareBatches(t *testing.T, seed uint64) {
 	both := []*cluster{single, batched}
 	old := settledView(t, 4)
 	seen := [2]map[string]version.Vector{{}, {}}
+
 	for range 12 {
 		at, odd := single.IDs[rng.IntN(5)], single.IDs[rng.IntN(5)]
 		kind := rng.IntN(3)
@@ -203,6 +212,7 @@ func compareBatches(t *testing.T, seed uint64) {
 				c.nodes[odd].replica.SetView(old)
 			}
 		}
+
 		ops := [2][]BatchOp{}
 		for _, k := range rng.Perm(40)[:20] {
 			drawn := drawOp(rng, fmt.Sprint("key-", k))
@@ -210,19 +220,23 @@ func compareBatches(t *testing.T, seed uint64) {
 				ops[i] = append(ops[i], drawn(seen[i]))
 			}
 		}
+
 		var one []BatchResult
 		for _, op := range ops[0] {
 			one = append(one, single.batch(at, op)...)
 		}
+
 		many := batched.batch(at, ops[1]...)
 		time.Sleep(time.Second) // Let background work finish, in virtual time.
 		for i := range ops[0] {
 			if a, b := outcomeOfOp(one[i]), outcomeOfOp(many[i]); a != b {
-				t.Fatalf("operation %s at %s (fault %d at %s): alone %s, in a batch %s", nameOfOp(ops[0][i]), at, kind, odd, a, b)
+				t.Fatalf("operation %s at %s (fault %d at %s): alone %s, in a batch %s",
+					nameOfOp(ops[0][i]), at, kind, odd, a, b)
 			}
 			learn(seen[0], ops[0][i], one[i])
 			learn(seen[1], ops[1][i], many[i])
 		}
+
 		for _, c := range both {
 			c.setFault(odd, healthy)
 			c.nodes[odd].replica.SetView(c.latest)
@@ -234,6 +248,7 @@ func compareBatches(t *testing.T, seed uint64) {
 			c.deliverAll()
 		}
 	}
+
 	for k := range 40 {
 		req := GetRequest{Key: fmt.Sprint("key-", k), Consistency: all}
 		a, err1 := single.get(single.IDs[0], req)
@@ -265,6 +280,7 @@ func drawOp(rng *rand.Rand, key string) func(seen map[string]version.Vector) Bat
 		case 4:
 			put.Context = seen[key]
 		}
+
 		return BatchOp{Put: &put}
 	}
 }
@@ -295,10 +311,12 @@ func outcomeOfOp(r BatchResult) string {
 	case r.Err != nil:
 		return r.Err.Error()
 	}
+
 	var values []string
 	for _, s := range r.Get.Object.Live(0) {
 		values = append(values, string(s.Value))
 	}
+
 	slices.Sort(values)
 	return fmt.Sprintf("required %d or %d, values %s", r.Get.Required, r.Put.Required, strings.Join(values, " "))
 }
@@ -312,6 +330,7 @@ func TestBatchWithAReplicaDownLeavesHints(t *testing.T) {
 			c.setFault(down, f)
 			ops := puts("k", 100, Consistency{})
 			wantDone(t, c.batch(c.IDs[0], ops...))
+
 			time.Sleep(3 * time.Second) // Let all hints be stored, in virtual time.
 			owned := 0
 			for _, op := range ops {
@@ -319,9 +338,11 @@ func TestBatchWithAReplicaDownLeavesHints(t *testing.T) {
 					owned++
 				}
 			}
+
 			if held := c.held(down); owned == 0 || held < owned {
 				t.Errorf("fault %d: %d hints for %d keys", f, held, owned)
 			}
+
 			c.setFault(down, healthy)
 			c.untilUsable(c.IDs[0])
 			for _, op := range ops {
@@ -338,10 +359,12 @@ func TestInvalidBatchOperationDoesNotAffectOthers(t *testing.T) {
 		ops[3].Put.ID = [16]byte{}
 		ops[5] = BatchOp{}
 		ops[7] = getOp("k7", Consistency{Level: LevelQuorum})
+
 		full := ops[9].Put
 		for _, id := range c.owners(full.Key) {
 			c.stores[id].SetDiskFull(true)
 		}
+
 		results := c.batch(c.IDs[0], ops...)
 		for i, r := range results {
 			owners := c.owners(fmt.Sprint("k", i))
@@ -355,6 +378,7 @@ func TestInvalidBatchOperationDoesNotAffectOthers(t *testing.T) {
 				t.Errorf("operation %d: %v", i, r.Err)
 			}
 		}
+
 		if results[9].Err == nil {
 			t.Error("a put succeeded although no owner accepted it")
 		}
@@ -369,6 +393,7 @@ func TestHungForwardedPutDoesNotDelayBatch(t *testing.T) {
 		var ops []BatchOp
 		stuck := map[int]bool{}
 		hangs := c.IDs[4]
+
 		for i := range 60 {
 			cons := Consistency{PW: 1}
 			op := putOp(fmt.Sprint("k", i), "v", cons)
@@ -382,6 +407,7 @@ func TestHungForwardedPutDoesNotDelayBatch(t *testing.T) {
 			}
 			ops = append(ops, op)
 		}
+
 		c.reportAllAlive.Store(true)
 		c.setFault(hangs, hung)
 		for i, r := range c.batch(at, ops...) {
@@ -410,15 +436,18 @@ func TestLargeBatchReadSpansSeveralReplies(t *testing.T) {
 		if m := net.messages.Load(); m > 0 {
 			t.Errorf("%d messages with more than one entry of %d bytes", m, len(large))
 		}
+
 		reader := c.nodes[c.IDs[1]]
 		for i := range 40 { // There is no local copy, so the other replicas must send their values.
 			c.stores[reader.self].Remove(refOf(fmt.Sprint("k", i)))
 		}
+
 		for i, r := range c.batch(reader.self, gets...) {
 			if live := r.Get.Object.Live(0); r.Err != nil || len(live) != 1 || len(live[0].Value) != len(large) {
 				t.Errorf("get %d: %d values, %v", i, len(live), r.Err)
 			}
 		}
+
 		if m := net.messages.Load(); m < 4 {
 			t.Errorf("40 copies of %d bytes came in %d messages", len(large), m)
 		}
@@ -434,6 +463,7 @@ func TestBatchReadLimit(t *testing.T) {
 		for range 200 {
 			gets = append(gets, getOp("k", Consistency{}))
 		}
+
 		read := 0
 		for i, r := range c.batch(c.IDs[0], gets...) {
 			switch {
@@ -443,6 +473,7 @@ func TestBatchReadLimit(t *testing.T) {
 				t.Fatalf("get %d: %v", i, r.Err)
 			}
 		}
+
 		if read < MaxBatchReadBytes>>20 || read > MaxBatchReadBytes>>20+maxGetsPerBatch {
 			t.Errorf("%d gets of 1 MiB were done", read)
 		}
@@ -455,6 +486,7 @@ func TestBatchWaitsForFreeSlot(t *testing.T) {
 		node := c.nodes[c.IDs[0]]
 		node.batches.own = make(chan struct{}, 1)
 		wantDone(t, c.batch(c.IDs[0], puts("k", 10, Consistency{})...)) // They run sequentially.
+
 		node.batches.own <- struct{}{}
 		for i, r := range c.batch(c.IDs[0], puts("l", 3, Consistency{})...) {
 			if !errors.Is(r.Err, rpc.ErrOverloaded) {
@@ -470,24 +502,33 @@ func TestCanceledBatchEntryIsNotSent(t *testing.T) {
 		c.setFault(c.IDs[1], delayed)
 		node := c.nodes[c.IDs[0]]
 		batched := withBatch(t.Context(), &batch{c: node})
+
 		pl := c.placement("k")
 		read := func(ctx context.Context) error {
-			_, err := callPeer(ctx, node, readMethod, remoteReads, c.IDs[1], ReadRequest{Ref: refOf("k"), PlacementHash: pl.Hash})
+			_, err := callPeer(ctx, node, readMethod, remoteReads, c.IDs[1], ReadRequest{
+				Ref:           refOf("k"),
+				PlacementHash: pl.Hash,
+			})
 			return err
 		}
+
 		first := make(chan error, 1)
 		go func() { first <- read(batched) }()
 		synctest.Wait() // The message is in flight.
 		ctx, cancel := context.WithTimeout(batched, batchLinger/2)
 		defer cancel()
+
 		if err := read(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, rpc.ErrUnknown) {
 			t.Errorf("canceled before it was sent: %v", err)
 		}
+
 		late, cancelLate := context.WithTimeout(batched, 10*batchLinger)
 		defer cancelLate()
+
 		if err := read(late); !errors.Is(err, rpc.ErrUnknown) {
 			t.Errorf("canceled after it was sent: %v", err)
 		}
+
 		c.Net.Release()
 		if err := <-first; err != nil {
 			t.Error(err)
@@ -498,8 +539,8 @@ func TestCanceledBatchEntryIsNotSent(t *testing.T) {
 	})
 }
 
-// A small edit replicates its whole object, so one batch can have more to send than a connection's send
-// queue holds. The network of this test rejects messages as such a queue does.
+// A small edit replicates its whole object, so one batch can have more to send than a connection's
+// send queue holds. The network of this test rejects messages as such a queue does.
 func TestBatchDoesNotOverflowTheSendQueue(t *testing.T) {
 	const queueMessages = 10
 	synctest.Test(t, func(t *testing.T) {
@@ -513,6 +554,7 @@ func TestBatchDoesNotOverflowTheSendQueue(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			return next(ctx, call)
 		})
+
 		var ops []BatchOp
 		for i := range 2 * queueMessages {
 			ops = append(ops, putOp(fmt.Sprint("k", i), string(make([]byte, maxMessageBytes)), all))

@@ -16,19 +16,21 @@ import (
 	"starling/store/version"
 )
 
-// The operations of a batch advance in rounds. Each operation runs the ordinary code of a put or get
-// until it needs this node's store or another node. It then adds its request to a queue and waits. Once
-// all operations are waiting, each queue is sent as one message, or is applied to the store in one call.
+// The operations of a batch advance in rounds. Each operation runs the ordinary code of a put or
+// get until it needs this node's store or another node. It then adds its request to a queue and
+// waits. Once all operations are waiting, each queue is sent as one message, or is applied to the
+// store in one call.
 //
 // Invariants:
 //
 //  1. Each queued request receives exactly one result, unless it is withdrawn before it is sent.
-//  2. A request is sent within batchLinger. The count of running operations only decides whether it is
-//     sent sooner, so a wrong count costs time but cannot block or fail an operation. That is why an
-//     operation may also wait for something that the batch does not know of, such as a consensus round.
+//  2. A request is sent within batchLinger. The count of running operations only decides whether it
+//     is sent sooner, so a wrong count costs time but cannot block or fail an operation. That is
+//     why an operation may also wait for something that the batch does not know of, such as a
+//     consensus round.
 //  3. A forwarded write is never sent with a later deadline than its own.
-//  4. As an exception to 2, a request waits for as long as its queue's window is full. Each message in
-//     flight ends by its deadline, and then flushes the queue.
+//  4. As an exception to 2, a request waits for as long as its queue's window is full. Each message
+//     in flight ends by its deadline, and then flushes the queue.
 
 // Limits of a batched message. It uses the same connections as single requests, so a larger message
 // would delay the requests queued after it.
@@ -37,9 +39,9 @@ const (
 	maxMessageBytes   = 256 << 10 // A larger entry is sent in a message of its own.
 	// batchLinger is the longest time that a request waits to be combined with others.
 	batchLinger = time.Millisecond
-	// writeWindowBytes limits the replica writes that a batch has in flight to one node. An edit of a few
-	// bytes replicates its whole object, so a small batch could otherwise overflow the connection's send
-	// queue. Its writes would then fail after this node had applied them.
+	// writeWindowBytes limits the replica writes that a batch has in flight to one node. An edit of
+	// a few bytes replicates its whole object, so a small batch could otherwise overflow the
+	// connection's send queue. Its writes would then fail after this node had applied them.
 	writeWindowBytes = 2 << 20
 )
 
@@ -49,8 +51,8 @@ type batch struct {
 
 	// mu guards the fields below, the queues and the waiters.
 	mu sync.Mutex
-	// running is the number of operations that are not waiting. It can be negative, because background
-	// tasks such as placing a hint also wait for their requests.
+	// running is the number of operations that are not waiting. It can be negative, because
+	// background tasks such as placing a hint also wait for their requests.
 	running int
 	// queues holds the queues that have requests waiting or in flight.
 	queues []flusher
@@ -59,12 +61,13 @@ type batch struct {
 	readPeers []ring.NodeID
 }
 
-// preferReadPeers moves the nodes that the batch already reads from to the front of order, after this
-// node, so that its reads need fewer messages. order holds indexes of owners, of which the caller will
-// read the first n.
+// preferReadPeers moves the nodes that the batch already reads from to the front of order, after
+// this node, so that its reads need fewer messages. order holds indexes of owners, of which the
+// caller will read the first n.
 func (b *batch) preferReadPeers(owners []ring.NodeID, order []int, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	chosen := 0
 	for k, i := range order {
 		if owners[i] == b.c.self || slices.Contains(b.readPeers, owners[i]) {
@@ -73,6 +76,7 @@ func (b *batch) preferReadPeers(owners []ring.NodeID, order []int, n int) {
 			chosen++
 		}
 	}
+
 	for ; chosen < min(n, len(order)); chosen++ {
 		b.readPeers = append(b.readPeers, owners[order[chosen]])
 	}
@@ -80,8 +84,8 @@ func (b *batch) preferReadPeers(owners []ring.NodeID, order []int, n int) {
 
 // A flusher is a queue of any request type.
 type flusher interface {
-	// flush sends the messages that are due, or all of them if force is true. It returns the number of
-	// requests that are still waiting, and of messages in flight. batch.mu must be held.
+	// flush sends the messages that are due, or all of them if force is true. It returns the number
+	// of requests that are still waiting, and of messages in flight. batch.mu must be held.
 	flush(force bool) (waiting, inFlight int)
 }
 
@@ -99,8 +103,8 @@ func withBatch(ctx context.Context, b *batch) context.Context {
 	return context.WithValue(ctx, batchKey{}, b)
 }
 
-// addRunning changes the number of running operations, and starts the next round if none is left. b.mu
-// must be held.
+// addRunning changes the number of running operations, and starts the next round if none is left.
+// b.mu must be held.
 func (b *batch) addRunning(n int) {
 	b.running += n
 	if n < 0 && b.running <= 0 {
@@ -116,6 +120,7 @@ func (b *batch) flush(force bool) {
 		remaining += waiting
 		return waiting+inFlight == 0
 	})
+
 	if remaining == 0 && b.linger != nil {
 		b.linger.Stop()
 		b.linger = nil
@@ -129,7 +134,8 @@ func (b *batch) onLingerExpired() {
 	b.flush(true)
 }
 
-// A waiter tells a batch when one of its operations is waiting. Its methods do nothing if batch is nil.
+// A waiter tells a batch when one of its operations is waiting. Its methods do nothing if batch is
+// nil.
 type waiter struct {
 	batch     *batch
 	isWaiting bool
@@ -145,8 +151,9 @@ func (w *waiter) beginWait() {
 	}
 }
 
-// endWait must be called when the operation resumes. Code that is about to wake the operation should
-// call it too, so that the next round does not start before the operation has been scheduled.
+// endWait must be called when the operation resumes. Code that is about to wake the operation
+// should call it too, so that the next round does not start before the operation has been
+// scheduled.
 func (w *waiter) endWait() {
 	if b := w.batch; b != nil {
 		b.mu.Lock()
@@ -164,11 +171,13 @@ func (w *waiter) endWaitLocked() {
 
 // requestKind describes how requests of one type are combined.
 type requestKind[Q, A any] struct {
-	// size estimates the encoded size of a request. It is nil if the requests do not leave this node.
+	// size estimates the encoded size of a request. It is nil if the requests do not leave this
+	// node.
 	size func(*Q) int
 	// send executes requests on a node. It returns the results of a non-empty prefix of them.
 	send func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) ([]EntryResult[A], error)
-	// useFirstDeadline gives a message the earliest of its entries' deadlines instead of the latest.
+	// useFirstDeadline gives a message the earliest of its entries' deadlines instead of the
+	// latest.
 	useFirstDeadline bool
 	// windowBytes, unless 0, is the size of the messages in flight at which a queue stops sending.
 	windowBytes int
@@ -203,6 +212,7 @@ func forwardBytes(q *ForwardRequest) int {
 	for _, f := range q.Sibling.Meta {
 		bytes += len(f.Name) + len(f.Value)
 	}
+
 	if e := q.Edit; e != nil {
 		bytes += len(e.Name) + len(e.Value)
 		for _, f := range e.Fields {
@@ -212,12 +222,15 @@ func forwardBytes(q *ForwardRequest) int {
 	if q.Patch { // The reply contains the whole map, so a message must not hold too many patches.
 		return max(bytes, maxMessageBytes/(MaxBatchReadBytes/datatype.MaxMapBytes))
 	}
+
 	return bytes
 }
 
-// sendMessage returns the send function for requests to a peer. The peer's health is updated once for
-// the message, not for each entry.
-func sendMessage[Q, A any](op int, single *rpc.Method[Q, A], batchOp int, batched *rpc.Method[[]Q, []EntryResult[A]]) func(context.Context, *Coordinator, ring.NodeID, []Q) ([]EntryResult[A], error) {
+// sendMessage returns the send function for requests to a peer. The peer's health is updated once
+// for the message, not for each entry.
+func sendMessage[Q, A any](
+	op int, single *rpc.Method[Q, A], batchOp int, batched *rpc.Method[[]Q, []EntryResult[A]],
+) func(context.Context, *Coordinator, ring.NodeID, []Q) ([]EntryResult[A], error) {
 	return func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) (replies []EntryResult[A], err error) {
 		c.batches.metrics.entries.Observe(float64(len(reqs)))
 		if len(reqs) == 1 {
@@ -227,6 +240,7 @@ func sendMessage[Q, A any](op int, single *rpc.Method[Q, A], batchOp int, batche
 				return err
 			})
 		}
+
 		err = c.trackCall(ctx, to, batchOp, func() (err error) {
 			replies, err = batched.Call(ctx, c.opts.Peers, to, reqs)
 			return err
@@ -235,15 +249,20 @@ func sendMessage[Q, A any](op int, single *rpc.Method[Q, A], batchOp int, batche
 	}
 }
 
-func prefetchRows(_ context.Context, c *Coordinator, _ ring.NodeID, refs []object.Ref) ([]EntryResult[struct{}], error) {
+func prefetchRows(
+	_ context.Context, c *Coordinator, _ ring.NodeID, refs []object.Ref,
+) ([]EntryResult[struct{}], error) {
 	c.replica.Prefetch(refs)
 	return make([]EntryResult[struct{}], len(refs)), nil
 }
 
-func applyWrites(_ context.Context, c *Coordinator, _ ring.NodeID, writes []replica.Write) ([]EntryResult[object.WriteResult], error) {
+func applyWrites(
+	_ context.Context, c *Coordinator, _ ring.NodeID, writes []replica.Write,
+) ([]EntryResult[object.WriteResult], error) {
 	if err := c.checkNotPaused(); err != nil { // The process may have paused while the writes were queued.
 		return nil, err
 	}
+
 	c.replica.Apply(writes)
 	results := make([]EntryResult[object.WriteResult], len(writes))
 	for i := range writes {
@@ -252,8 +271,8 @@ func applyWrites(_ context.Context, c *Coordinator, _ ring.NodeID, writes []repl
 	return results, nil
 }
 
-// prefetch waits until the batch b has loaded the row of a key together with its other rows. It returns
-// immediately if b is nil or the row is in memory.
+// prefetch waits until the batch b has loaded the row of a key together with its other rows. It
+// returns immediately if b is nil or the row is in memory.
 func (c *Coordinator) prefetch(b *batch, ref object.Ref) {
 	if b != nil && c.replica.NeedsPrefetch(ref) {
 		_, _ = localReads.call(context.Background(), b, c.self, ref) // The read that follows reports any error.
@@ -262,7 +281,9 @@ func (c *Coordinator) prefetch(b *batch, ref object.Ref) {
 
 // updateLocal is like [replica.Replica.Update]. If b is not nil, the write shares a commit with the
 // other writes of that batch.
-func (c *Coordinator) updateLocal(b *batch, ref object.Ref, placementHash uint64, op object.OpID, update store.UpdateFunc) (object.WriteResult, error) {
+func (c *Coordinator) updateLocal(
+	b *batch, ref object.Ref, placementHash uint64, op object.OpID, update store.UpdateFunc,
+) (object.WriteResult, error) {
 	if b == nil {
 		return c.replica.Update(ref, placementHash, op, update)
 	}
@@ -271,9 +292,11 @@ func (c *Coordinator) updateLocal(b *batch, ref object.Ref, placementHash uint64
 	return localWrites.call(context.Background(), b, c.self, w)
 }
 
-// callPeer sends a request to a peer and waits for the reply. If ctx belongs to a batch, the request may
-// share a message with others.
-func callPeer[Q, A any](ctx context.Context, c *Coordinator, method *rpc.Method[Q, A], kind *requestKind[Q, A], to ring.NodeID, req Q) (A, error) {
+// callPeer sends a request to a peer and waits for the reply. If ctx belongs to a batch, the
+// request may share a message with others.
+func callPeer[Q, A any](
+	ctx context.Context, c *Coordinator, method *rpc.Method[Q, A], kind *requestKind[Q, A], to ring.NodeID, req Q,
+) (A, error) {
 	if b := batchOf(ctx); b != nil {
 		return kind.call(ctx, b, to, req)
 	}
@@ -307,8 +330,10 @@ func (k *requestKind[Q, A]) enqueue(b *batch, to ring.NodeID, e *entry[Q, A]) *q
 	if k.size != nil {
 		e.bytes = k.size(&e.req)
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	q := k.queueOf(b, to)
 	q.waiting = append(q.waiting, e)
 	q.bytes = q.bytes + e.bytes
@@ -316,13 +341,15 @@ func (k *requestKind[Q, A]) enqueue(b *batch, to ring.NodeID, e *entry[Q, A]) *q
 	return q
 }
 
-// queueOf returns the batch's queue for the node to, and creates it if necessary. b.mu must be held.
+// queueOf returns the batch's queue for the node to, and creates it if necessary. b.mu must be
+// held.
 func (k *requestKind[Q, A]) queueOf(b *batch, to ring.NodeID) *queue[Q, A] {
 	for _, f := range b.queues {
 		if q, ok := f.(*queue[Q, A]); ok && q.to == to {
 			return q
 		}
 	}
+
 	q := &queue[Q, A]{batch: b, kind: k, to: to}
 	b.queues = append(b.queues, q)
 	return q
@@ -342,15 +369,18 @@ func (k *requestKind[Q, A]) call(ctx context.Context, b *batch, to ring.NodeID, 
 	q := k.enqueue(b, to, e)
 	e.waiter.beginWait()
 	defer e.waiter.endWait()
+
 	select {
 	case r := <-done:
 		return r.Value, r.Err
 	case <-ctx.Done():
 	}
+
 	var zero A
 	if q.withdraw(e) {
 		return zero, notSentError(ctx.Err())
 	}
+
 	select {
 	case r := <-done:
 		return r.Value, r.Err
@@ -367,6 +397,7 @@ func notSentError(cause error) error {
 func (q *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
 	q.batch.mu.Lock()
 	defer q.batch.mu.Unlock()
+
 	i := slices.Index(q.waiting, e)
 	if i >= 0 {
 		q.waiting = slices.Delete(q.waiting, i, i+1)
@@ -375,8 +406,8 @@ func (q *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
 	return i >= 0
 }
 
-// flush implements flusher. A message is due if it is full, or if no more requests are expected soon.
-// Requests that follow a message in flight wait for it, so that they can be combined.
+// flush implements flusher. A message is due if it is full, or if no more requests are expected
+// soon. Requests that follow a message in flight wait for it, so that they can be combined.
 func (q *queue[Q, A]) flush(force bool) (waiting, inFlight int) {
 	b := q.batch
 	force = force || b.running <= 0 && q.inFlight == 0
@@ -390,6 +421,7 @@ func (q *queue[Q, A]) flush(force bool) (waiting, inFlight int) {
 		q.inFlightBytes = q.inFlightBytes + bytes
 		b.c.tasks.spawn(func() { q.send(m, bytes) })
 	}
+
 	if q.canSend() && b.linger == nil {
 		b.linger = time.AfterFunc(batchLinger, b.onLingerExpired)
 	}
@@ -401,13 +433,15 @@ func (q *queue[Q, A]) canSend() bool {
 	return len(q.waiting) > 0 && (q.kind.windowBytes == 0 || q.inFlightBytes < q.kind.windowBytes)
 }
 
-// nextMessage dequeues the entries of the next message, and also returns their size. batch.mu must be held.
+// nextMessage dequeues the entries of the next message, and also returns their size. batch.mu must
+// be held.
 func (q *queue[Q, A]) nextMessage() ([]*entry[Q, A], int) {
 	n, bytes := 0, 0
 	for n < min(len(q.waiting), maxMessageEntries) && (n == 0 || bytes+q.waiting[n].bytes <= maxMessageBytes) {
 		bytes += q.waiting[n].bytes
 		n++
 	}
+
 	m := q.waiting[:n:n]
 	q.waiting, q.bytes = q.waiting[n:], q.bytes-bytes
 	return m, bytes
@@ -420,17 +454,19 @@ func failEntries[Q, A any](entries []*entry[Q, A], err error) {
 	}
 }
 
-// send sends the entries m and distributes their results. If the node handles only some of them, send
-// sends the others again.
+// send sends the entries m and distributes their results. If the node handles only some of them,
+// send sends the others again.
 func (q *queue[Q, A]) send(m []*entry[Q, A], bytes int) {
 	b := q.batch
 	defer b.c.tasks.done(1)
+
 	for m = dropExpired(m); len(m) > 0; m = dropExpired(m) {
 		results, err := q.roundTrip(m)
 		if err != nil {
 			failEntries(m, err)
 			break
 		}
+
 		// Mark all operations as running before any can wait again and start a round on its own.
 		b.mu.Lock()
 		for i := range results {
@@ -439,13 +475,16 @@ func (q *queue[Q, A]) send(m []*entry[Q, A], bytes int) {
 			}
 		}
 		b.mu.Unlock()
+
 		for i, r := range results {
 			m[i].receiver.Receive(r.Value, r.Err)
 		}
 		m = m[len(results):]
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	q.inFlight = q.inFlight - 1
 	q.inFlightBytes = q.inFlightBytes - bytes
 	b.flush(false)
@@ -473,8 +512,10 @@ func (q *queue[Q, A]) roundTrip(m []*entry[Q, A]) ([]EntryResult[A], error) {
 			deadline = e.deadline
 		}
 	}
+
 	ctx, cancel := rpc.DetachedContext(context.Background(), deadline)
 	defer cancel()
+
 	results, err := q.kind.send(ctx, q.batch.c, q.to, reqs)
 	if err == nil && (len(results) == 0 || len(results) > len(m)) {
 		err = fmt.Errorf("%w: batch response has %d results for %d entries", rpc.ErrUnknown, len(results), len(m))

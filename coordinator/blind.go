@@ -15,11 +15,11 @@ import (
 	"starling/store/version"
 )
 
-// A blind write is a put without a causal context. It supersedes whatever is stored, so if
-// R + W > N, two sequential blind writes leave one value, whichever nodes coordinate them. The owner
-// that assigns the dot supersedes its own values, and the replies of the W replicas list any other
-// values that earlier puts left there. Usually the lists are empty, and the write is done. Otherwise a
-// second round of messages extends the write to supersede those values.
+// A blind write is a put without a causal context. It supersedes whatever is stored, so if R + W >
+// N, two sequential blind writes leave one value, whichever nodes coordinate them. The owner that
+// assigns the dot supersedes its own values, and the replies of the W replicas list any other
+// values that earlier puts left there. Usually the lists are empty, and the write is done.
+// Otherwise a second round of messages extends the write to supersede those values.
 //
 // Two concurrent blind writes may each find the other. If both were extended, both values would be
 // lost. A write is therefore extended only to values that are older than itself, by timestamp and
@@ -36,11 +36,11 @@ import (
 //
 // A ring change can interrupt a blind write after its value was stored, but before the other values
 // were superseded. The coordinator then retries the write. Its client has sent it only once and
-// expects one value, so the retry resumes the first attempt: it replicates the stored version again,
-// and runs the second round for that version.
+// expects one value, so the retry resumes the first attempt: it replicates the stored version
+// again, and runs the second round for that version.
 //
-// Any other put that may be a retry must not supersede values written since its first attempt, so it first
-// reads from all owners:
+// Any other put that may be a retry must not supersede values written since its first attempt, so
+// it first reads from all owners:
 //
 //   - If an owner has a record of the put, even as a superseded one, the put is not applied again.
 //   - If all owners respond and none has a record, the put supersedes the values whose timestamps
@@ -101,12 +101,15 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 				kept = append(kept, s.Dot)
 			}
 		}
+
 		if replaced {
 			return done, nil // A later write has superseded this put.
 		}
+
 		older = version.Merge(older, o.Vector.Without(kept...))
 		all = version.Merge(all, o.Vector)
 	}
+
 	p.c.metrics.extended.Inc()
 	second := p.c.newPut(p.ref, p.pl, p.req, p.self, false)
 	res, err := second.run(ctx, func() (object.WriteResult, error) {
@@ -120,6 +123,7 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 	if errors.Is(err, errSuperseded) {
 		return done, nil
 	}
+
 	return res, withMaybeApplied(err, err != nil, p.c.self)
 }
 
@@ -131,7 +135,9 @@ var errSuperseded = errors.New("coordinator: put was superseded by a later write
 func (p *put) rewrite(first version.Dot, seen version.Vector) (object.WriteResult, error) {
 	p.req.ID = p.req.ID.ForRewrite(newOperationID())
 	p.req.Context = seen
-	return p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+	return p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(
+		o object.Object, _ version.Dot,
+	) (version.Vector, object.Sibling, error) {
 		if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first }) {
 			return nil, object.Sibling{}, errSuperseded
 		}
@@ -153,13 +159,16 @@ func isOlder(s, t *object.Sibling) bool {
 // context must supersede. found is false only if no quorum read could return a value. Reading a
 // tombstone is not enough to conclude that, because a failed delete may have reached only one
 // owner.
-func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype.PriorRead) (seen GetResult, found bool, err error) {
+func (c *Coordinator) readContext(
+	ctx context.Context, req *Write, kind datatype.PriorRead,
+) (seen GetResult, found bool, err error) {
 	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, checkWriteQuorum: true}
 	all := false
 	now := c.nowMS()
 	if req.Kind == object.AttemptRetry {
 		seen, all = c.readAllOwners(ctx, get)
 	}
+
 	if !all {
 		read := c.Get
 		if kind != datatype.ReadQuorum {
@@ -169,6 +178,7 @@ func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype
 			return seen, false, err
 		}
 	}
+
 	o := seen.Object
 	if _, known := o.FindOp(req.ID); known {
 		// The first attempt has already superseded the right values, though perhaps at only one
@@ -176,6 +186,7 @@ func (c *Coordinator) readContext(ctx context.Context, req *Write, kind datatype
 		req.Context = o.ReplyContext(nil, version.Dot{})
 		return seen, true, nil
 	}
+
 	req.Context = o.Vector
 	if req.Kind == object.AttemptRetry {
 		req.Context = o.Vector.Without(dotsAfterFirstAttempt(o, req, all, now)...)
@@ -196,6 +207,7 @@ func dotsAfterFirstAttempt(o object.Object, req *Write, allResponded bool, nowMS
 	case !allResponded:
 		age = cmp.Or(age, defaultRetryAge) + clockMargin
 	}
+
 	began := nowMS - age.Milliseconds()
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
@@ -206,6 +218,7 @@ func dotsAfterFirstAttempt(o object.Object, req *Write, allResponded bool, nowMS
 			newer = append(newer, s.Dot)
 		}
 	}
+
 	return newer
 }
 
@@ -281,10 +294,15 @@ func isLocalFault(err error) bool {
 	if _, isQuorumErr := errors.AsType[*QuorumError](err); err == nil || isQuorumErr {
 		return false
 	}
-	for _, e := range append(ownerIndependentErrors, replica.ErrStaleRing, rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, rpc.ErrUnknown, context.DeadlineExceeded, context.Canceled) {
+
+	for _, e := range append(
+		ownerIndependentErrors, replica.ErrStaleRing, rpc.ErrNotReady, rpc.ErrOverloaded,
+		rpc.ErrUnreachable, rpc.ErrUnknown, context.DeadlineExceeded, context.Canceled,
+	) {
 		if errors.Is(err, e) {
 			return false
 		}
 	}
+
 	return true
 }

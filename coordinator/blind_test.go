@@ -54,7 +54,11 @@ func TestBlindWritesLeaveOneValue(t *testing.T) {
 // A blind write goes through an owner that missed the previous put. The other owners report that
 // put, and only this case costs a second round of messages.
 func TestBlindWriteSupersedesValuesItsOwnerMissed(t *testing.T) {
-	for name, ahead := range map[string]time.Duration{"clocks agree": 0, "the other's clock is ahead": time.Hour, "is behind": -time.Hour} {
+	for name, ahead := range map[string]time.Duration{
+		"clocks agree":               0,
+		"the other's clock is ahead": time.Hour,
+		"is behind":                  -time.Hour,
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
@@ -78,7 +82,8 @@ func TestBlindWriteSupersedesValuesItsOwnerMissed(t *testing.T) {
 }
 
 // The coordinator retries a write if the ring changes while it is being replicated. The client has
-// sent its put only once, so the put must still supersede a value that the coordinating owner missed.
+// sent its put only once, so the put must still supersede a value that the coordinating owner
+// missed.
 func TestBlindWriteIsResumedAfterRingChange(t *testing.T) {
 	tests := map[string]struct {
 		round      int32         // the round of messages during which the ring changes
@@ -121,6 +126,7 @@ func TestBlindWriteIsResumedAfterRingChange(t *testing.T) {
 					default:
 						c.bumpEpoch()
 					}
+
 					return next(ctx, call)
 				})
 
@@ -128,6 +134,7 @@ func TestBlindWriteIsResumedAfterRingChange(t *testing.T) {
 				if tt.forwarded {
 					at = c.others("k")[0]
 				}
+
 				c.mustPut(at, plainReq("k", "after"))
 
 				if rounds.Load() <= tt.round {
@@ -166,8 +173,8 @@ func TestBlindWriteIsResumedAtAnotherOwner(t *testing.T) {
 }
 
 // A blind write that finds a newer timestamp is written a second time. A key remembers only two
-// replaced first attempts, so it can forget the original and then accept a retry as a new write. A read
-// must still return the value only once.
+// replaced first attempts, so it can forget the original and then accept a retry as a new write. A
+// read must still return the value only once.
 func TestRewrittenBlindWriteAndItsRetryAreOneValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
@@ -178,6 +185,7 @@ func TestRewrittenBlindWriteAndItsRetryAreOneValue(t *testing.T) {
 		write := plainReq("k", "v")
 		write.Kind = object.AttemptFirst
 		c.mustPut(c.IDs[0], write)
+
 		rewritten := c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "v").Object
 		if rewritten.Siblings[0].Op == write.ID {
 			t.Fatal("the put was not written a second time")
@@ -187,7 +195,11 @@ func TestRewrittenBlindWriteAndItsRetryAreOneValue(t *testing.T) {
 		retry := write.Sibling()
 		retry.Dot = version.Dot{Actor: 99, Seq: 1}
 		retry.Op = write.ID
-		merged := object.Merge(rewritten, object.Object{Vector: version.Vector(nil).With(retry.Dot), Siblings: []object.Sibling{retry}})
+
+		merged := object.Merge(rewritten, object.Object{
+			Vector:   version.Vector(nil).With(retry.Dot),
+			Siblings: []object.Sibling{retry},
+		})
 		if len(merged.Siblings) != 2 {
 			t.Fatalf("the merged object has %d siblings, want both versions", len(merged.Siblings))
 		}
@@ -207,20 +219,24 @@ func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 		c.setFault(c.IDs[0], refused)
 		c.mustPut(c.IDs[1], plainReq("k", "before"))
 		c.setFault(c.IDs[0], healthy)
+
 		ref, pl, err := c.nodes[c.IDs[0]].place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		p := c.nodes[c.IDs[0]].newPut(ref, pl, plainReq("k", "mine"), ownerIndex(pl, c.IDs[0]), false)
 		p.blind = true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		res, err := p.run(ctx, func() (object.WriteResult, error) {
 			return p.apply(ctx, datatype.Siblings.Type(), datatype.Plan{})
 		})
 		if err != nil || len(p.concurrent) == 0 {
 			t.Fatalf("found %d, error %v", len(p.concurrent), err)
 		}
+
 		next := putReq("k", "next", Consistency{Strict: true})
 		next.Context = res.Context
 		c.mustPut(c.IDs[2], next)
@@ -230,8 +246,11 @@ func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 		if _, err := p.supersedeConcurrent(ctx, res); err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: all})
-		if err != nil || !slices.ContainsFunc(got.Object.Siblings, func(s object.Sibling) bool { return string(s.Value) == "next" }) {
+		if err != nil || !slices.ContainsFunc(got.Object.Siblings, func(s object.Sibling) bool {
+			return string(s.Value) == "next"
+		}) {
 			t.Errorf("%v is left, error %v", got.Object.Siblings, err)
 		}
 	})
@@ -244,17 +263,21 @@ func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.mustPut(c.IDs[1], plainReq("k", "old"))
 		time.Sleep(time.Hour)
+
 		for _, id := range c.IDs[1:] {
 			c.setFault(id, refused)
 		}
+
 		first := plainReq("k", "mine")
 		first.Kind = object.AttemptFirst
 		if _, err := c.put(c.IDs[0], first); err == nil {
 			t.Fatal("a put that reached one of three owners was acknowledged")
 		}
+
 		for _, id := range c.IDs {
 			c.setFault(id, healthy)
 		}
+
 		c.setFault(c.IDs[0], refused)
 		time.Sleep(10 * time.Second)
 		c.mustPut(c.IDs[1], plainReq("k", "newer"))
@@ -263,10 +286,12 @@ func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {
 		again.Kind = object.AttemptRetry
 		again.Age = 20 * time.Second
 		c.mustPut(c.IDs[2], again)
+
 		res, err := c.get(c.IDs[1], GetRequest{Key: "k"})
 		if err != nil || len(res.Object.Live(0)) != 2 {
 			t.Fatalf("%v is left, error %v", res.Object.Siblings, err)
 		}
+
 		next := putReq("k", "next", Consistency{Strict: true})
 		next.Context = res.Object.Vector
 		c.mustPut(c.IDs[1], next)
@@ -291,8 +316,11 @@ func TestSlowRetryKeepsConcurrentPut(t *testing.T) {
 		time.Sleep(200 * time.Millisecond)
 		c.mustPut(c.IDs[1], plainReq("k", "newer"))
 		done.Wait()
+
 		res, err := c.get(c.IDs[2], GetRequest{Key: "k", Consistency: all})
-		if err != nil || !slices.ContainsFunc(res.Object.Live(0), func(s object.Sibling) bool { return string(s.Value) == "newer" }) {
+		if err != nil || !slices.ContainsFunc(res.Object.Live(0), func(s object.Sibling) bool {
+			return string(s.Value) == "newer"
+		}) {
 			t.Errorf("%v is left, error %v", res.Object.Live(0), err)
 		}
 	})
@@ -325,9 +353,11 @@ func TestRetriedDeleteTakesEffect(t *testing.T) {
 						o.Now = func() time.Time { return time.Now().Add(tc.ahead) }
 					}
 				})
+
 				if tc.down {
 					c.setFault(c.IDs[0], refused)
 				}
+
 				time.Sleep(max(0, tc.put))
 				c.mustPut(c.IDs[1], plainReq("k", "value"))
 				time.Sleep(max(0, -tc.put))
@@ -340,6 +370,7 @@ func TestRetriedDeleteTakesEffect(t *testing.T) {
 				if tc.woke {
 					c.simulatePause(c.IDs[2]) // paused for the last minute
 				}
+
 				c.mustPut(c.IDs[2], del)
 				res, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
 				if n := len(res.Object.Live(0)); err != nil || n != tc.left {
@@ -361,13 +392,16 @@ func TestDeleteCompletesEarlierFailedDelete(t *testing.T) {
 				for _, id := range c.IDs[1:] {
 					c.setFault(id, lostCopies)
 				}
+
 				del := deleteReq("k")
 				del.Consistency = cons
 				_, err := c.put(c.IDs[0], del)
 				wantQuorumError(t, err, requiredReplicas(cons.W, cons.Level, 3), 1, true)
+
 				for _, id := range c.IDs[1:] {
 					c.setFault(id, healthy)
 				}
+
 				c.untilUsable(c.IDs[0])
 				del.ID = object.OpID{1}
 				c.mustPut(c.IDs[0], del)
@@ -391,6 +425,7 @@ func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				first := write
 				first.Kind = object.AttemptFirst
 				supersedeAll := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
@@ -398,21 +433,25 @@ func TestRetryReplicatesEffectOfFirstAttempt(t *testing.T) {
 					s.ModifiedMS = time.Now().UnixMilli()
 					return o.Vector, s, nil
 				}
+
 				if _, err := c.stores[c.IDs[0]].Update(ref, first.ID, supersedeAll); err != nil {
 					t.Fatal(err)
 				}
+
 				again := write
 				again.Kind = object.AttemptRetry
 				again.Age = time.Second
 				c.mustPut(pl.Owners[1], again)
 				synctest.Wait()
 				c.setFault(c.IDs[0], refused)
+
 				res, err := c.get(c.IDs[1], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
 				for _, s := range res.Object.Live(0) {
 					if string(s.Value) == "old" {
 						t.Error("the old value is back")
 					}
 				}
+
 				if err != nil {
 					t.Error(err)
 				}
@@ -456,6 +495,7 @@ func (s *plainSearch) write(seed uint64) {
 	p.repeated = slices.ContainsFunc(s.IDs, func(id ring.NodeID) bool { return s.Net.Fault(id) >= hung })
 	s.puts = append(s.puts, p)
 	s.mu.Unlock()
+
 	req := plainReq("k", p.value)
 	began := time.Now()
 	tries := s.tries
@@ -464,21 +504,25 @@ func (s *plainSearch) write(seed uint64) {
 		req = deleteReq("k")
 		tries = 3
 	}
+
 	req.Kind = object.AttemptFirst
 	for range tries {
 		at := rng.IntN(len(s.IDs))
 		_, err := s.put(s.IDs[at], req)
 		s.t.Logf("put %s at %d, run %d: %v", p.value, at, req.Kind, err)
+
 		if err == nil {
 			s.mu.Lock()
 			p.acked, p.end = true, s.tick()
 			s.mu.Unlock()
 			return
 		}
+
 		s.mu.Lock()
 		p.first = cmp.Or(p.first, s.tick())
 		p.repeated = true
 		s.mu.Unlock()
+
 		time.Sleep(time.Duration(rng.IntN(100)) * time.Millisecond)
 		req.Kind = object.AttemptRetry
 		req.Age = max(time.Since(began), time.Millisecond)
@@ -493,10 +537,12 @@ func (s *plainSearch) check(t *testing.T) {
 	if err != nil {
 		return
 	}
+
 	shown := map[string]bool{}
 	for _, v := range res.Object.Live(0) {
 		shown[string(v.Value)] = true
 	}
+
 	s.t.Logf("read %v", slices.Sorted(maps.Keys(shown)))
 	last := &plainPut{}
 	for _, p := range s.puts {
@@ -504,15 +550,18 @@ func (s *plainSearch) check(t *testing.T) {
 			last = p
 		}
 	}
+
 	alone, deleted := last.acked, last.deletes
 	for _, p := range s.puts {
 		if shown[p.value] && p.acked && p.end < last.began {
-			t.Errorf("value %s, acknowledged at %d, is back; a write was acknowledged that began at %d", p.value, p.end, last.began)
+			t.Errorf("value %s, acknowledged at %d, is back; a write was acknowledged that began at %d",
+				p.value, p.end, last.began)
 		}
 		before := p.end != 0 && p.end < last.began
 		alone = alone && (p == last || before || p.first != 0 && p.first < last.began)
 		deleted = deleted || p.deletes && !before
 	}
+
 	if !deleted && (alone && !shown[last.value] || last.acked && len(shown) == 0) {
 		t.Errorf("value %s, acknowledged last, is gone: there is %v", last.value, shown)
 	}
@@ -543,12 +592,14 @@ func TestBlindWritesUnderFaults(t *testing.T) {
 			if skewed { // With clock skew, a retried put cannot be recognized as older.
 				s.tries = 1
 			}
+
 			s.cluster = newCluster(t, 3+2*s.rng.IntN(2), func(o *Options) {
 				o.ReadRepair = s.rng.IntN(2) == 0
 				if skew := time.Duration(s.rng.IntN(600)-300) * time.Millisecond; skewed {
 					o.Now = func() time.Time { return time.Now().Add(skew) }
 				}
 			})
+
 			s.reportAllAlive.Store(s.rng.IntN(2) == 0)
 			for range 40 {
 				switch s.rng.IntN(10) {
@@ -582,6 +633,7 @@ func TestBlindWritesUnderFaults(t *testing.T) {
 				s.check(t)
 			}
 		})
+
 		if t.Failed() {
 			t.Fatalf("replay with -run '^%s$' -plain.seed=%d -plain.runs=1", t.Name(), seed)
 		}

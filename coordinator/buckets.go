@@ -21,16 +21,24 @@ func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) erro
 		select {
 		case <-time.After(bucketPollInterval):
 		case <-ctx.Done():
-			return fmt.Errorf("%w: bucket %q was dropped, and the member that is purging its record is not responding: restart or remove that member, or use another bucket name", rpc.ErrNotReady, stored)
+			return fmt.Errorf(
+				"%w: bucket %q was dropped, and the member that is purging its record is not responding: "+
+					"restart or remove that member, or use another bucket name",
+				rpc.ErrNotReady, stored)
 		}
 	}
+
 	for c.replica.CheckSuspended(stored) != nil {
 		select {
 		case <-time.After(bucketPollInterval):
 		case <-ctx.Done():
-			return fmt.Errorf("%w: writes to bucket %q are suspended, because a member started to drop it or make it linearizable and has not finished: restart or remove that member, or drop the bucket again", rpc.ErrNotReady, stored)
+			return fmt.Errorf(
+				"%w: writes to bucket %q are suspended, because a member started to drop it or make it linearizable "+
+					"and has not finished: restart or remove that member, or drop the bucket again",
+				rpc.ErrNotReady, stored)
 		}
 	}
+
 	return c.replica.CheckBucket(stored)
 }
 
@@ -41,7 +49,8 @@ func (c *Coordinator) syncDroppedBucket(ctx context.Context, peer ring.NodeID, s
 		return
 	}
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer reported a dropped bucket", "peer", c.opts.PeerName(peer), "err", err)
+		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer reported a dropped bucket",
+			"peer", c.opts.PeerName(peer), "err", err)
 	}
 }
 
@@ -52,6 +61,7 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 	if len(g) == 0 {
 		return bucket.Properties{}
 	}
+
 	name, incarnation, ok := bucket.ParseStoredName(stored)
 	if r := g.Find(name); ok && r.Incarnation == incarnation {
 		return r.Properties
@@ -59,8 +69,8 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 	return bucket.Properties{}
 }
 
-// hasHadLink reports whether the bucket with the given stored name is or was linked with another cluster.
-// Objects from that cluster may still be in flight after the link has been removed.
+// hasHadLink reports whether the bucket with the given stored name is or was linked with another
+// cluster. Objects from that cluster may still be in flight after the link has been removed.
 func (c *Coordinator) hasHadLink(stored string) bool {
 	g := c.replica.Buckets()
 	if len(g) == 0 {

@@ -58,6 +58,7 @@ func (c *cluster) rowsOf(key string) (n int) {
 			}
 		}
 	}
+
 	return n
 }
 
@@ -69,6 +70,7 @@ func TestDroppedBucketRejectsWrites(t *testing.T) {
 		for _, id := range c.IDs {
 			c.nodes[id].replica.SetBuckets(dropped())
 		}
+
 		for _, at := range c.IDs { // both owners and non-owners
 			if _, err := c.put(at, putReq("k", "v", Consistency{Level: LevelAny})); !errors.Is(err, replica.ErrGone) {
 				t.Fatalf("a put at %s: %v", at, err)
@@ -77,24 +79,29 @@ func TestDroppedBucketRejectsWrites(t *testing.T) {
 				t.Fatalf("a get at %s: %v", at, err)
 			}
 		}
+
 		owner, ref, stamp := c.nodes[c.owners("k")[0]], refOf("k"), c.placement("k").Hash
 		o := oneValue("v")
 		if _, err := owner.replica.Merge(ref, stamp, o); !errors.Is(err, replica.ErrGone) {
 			t.Fatalf("a copy from another owner: %v", err)
 		}
+
 		for _, target := range []ring.NodeID{{}, c.owners("k")[1]} { // first as a replica write, then as a hint
 			req := ReplicateRequest{Ref: ref, PlacementHash: stamp, Object: o, HintFor: target}
 			if _, err := owner.HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrGone) {
 				t.Fatalf("a write for %s: %v", target, err)
 			}
 		}
+
 		err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil })
 		if !errors.Is(err, replica.ErrGone) {
 			t.Fatalf("a purge: %v", err)
 		}
+
 		if n := c.rowsOf("k"); n != 0 {
 			t.Fatalf("%d rows", n)
 		}
+
 		// The next incarnation has a name of its own.
 		next := putReq("k", "v", atAll)
 		next.Bucket = "b~1"
@@ -129,6 +136,7 @@ func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 					if owner {
 						at = c.owners("k")[0]
 					}
+
 					c.mustPut(c.owners("k")[1], putReq("k", "old", atAll))
 					synctest.Wait()
 					for _, id := range c.IDs {
@@ -136,12 +144,14 @@ func TestCoordinatorLearnsOfDropFromReplica(t *testing.T) {
 							c.nodes[id].replica.SetBuckets(dropped())
 						}
 					}
+
 					for range 2 {
 						var q *QuorumError
 						if err := request(c, at); !errors.Is(err, replica.ErrGone) || errors.As(err, &q) {
 							t.Fatalf("error %v, want only replica.ErrGone", err)
 						}
 					}
+
 					synctest.Wait()
 					if !c.nodes[at].replica.IsDropped("b") {
 						t.Fatal("the coordinator has not learned of the drop")
@@ -189,6 +199,7 @@ func TestHintForDroppedBucketIsDiscarded(t *testing.T) {
 				if c.held(away) != 1 {
 					t.Fatalf("%d hints, want 1", c.held(away))
 				}
+
 				c.setFault(away, healthy)
 				for _, id := range c.IDs {
 					c.untilUsable(id)
@@ -196,6 +207,7 @@ func TestHintForDroppedBucketIsDiscarded(t *testing.T) {
 						c.nodes[id].replica.SetBuckets(dropped())
 					}
 				}
+
 				c.deliverAll()
 				if c.held(away) != 0 {
 					t.Fatalf("%d hints are left", c.held(away))
@@ -217,12 +229,14 @@ func TestBucketSiblingLimit(t *testing.T) {
 		for _, id := range c.IDs {
 			c.nodes[id].replica.SetBuckets(bucket.Registry{few})
 		}
+
 		at := c.IDs[0]
 		c.mustPut(at, putReq("k", "one", atAll))
 		c.mustPut(at, putReq("k", "two", atAll))
 		if _, err := c.put(at, putReq("k", "three", atAll)); !errors.Is(err, object.ErrTooManySiblings) {
 			t.Fatalf("a third sibling: %v", err)
 		}
+
 		seen := c.wantValues(at, GetRequest{Key: "k", Consistency: atAll}, "one", "two")
 		both := putReq("k", "both", atAll)
 		both.Context = seen.Object.Vector
@@ -237,6 +251,7 @@ func TestBucketPropertiesFollowIncarnation(t *testing.T) {
 	if n := c.properties("b").MaxSiblings; n != 0 {
 		t.Fatalf("%d without a registry", n)
 	}
+
 	r := bucket.Record{Name: "b"}.Drop([16]byte{1}).Declare(bucket.Properties{MaxSiblings: 3}, [16]byte{1})
 	c.replica.SetBuckets(bucket.Registry{r})
 	for stored, want := range map[string]uint32{"b": 0, "b~1": 3, "b~2": 0, "a": 0, "b~": 0} {
@@ -267,25 +282,30 @@ func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 			for _, id := range c.IDs {
 				c.nodes[id].replica.SetBuckets(closed)
 			}
+
 			owner, ref, stamp := c.nodes[c.IDs[0]], refOf("k"), c.placement("k").Hash
 			if _, err := owner.replica.Merge(ref, stamp, oneValue("old")); !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatalf("a replica write from before the drop: %v", err)
 			}
+
 			err := owner.replica.WithPlacement(ref, stamp, func() error { t.Error("ran"); return nil })
 			if !errors.Is(err, replica.ErrStaleRing) {
 				t.Fatal(err)
 			}
+
 			next := putReq("k", "v", atAll)
 			next.Bucket = "b~1"
 			begun := time.Now()
 			if _, err := c.put(c.IDs[0], next); !errors.Is(err, rpc.ErrNotReady) || time.Since(begun) == 0 {
 				t.Fatalf("a put while it is closed: %v after %v", err, time.Since(begun))
 			}
+
 			put := make(chan error, 1)
 			go func() {
 				_, err := c.put(c.IDs[0], next)
 				put <- err
 			}()
+
 			synctest.Wait()
 			after := closed.Reopen(by, by)
 			want := error(nil)
@@ -294,6 +314,7 @@ func TestPutWaitsWhileBucketIsClosed(t *testing.T) {
 				after = closed.Purge(by, closed.LastChange(), func(string) bool { return false })
 				want = replica.ErrGone
 			}
+
 			c.nodes[c.IDs[0]].replica.SetBuckets(after) // the others learn of it from this one
 			if err := <-put; !errors.Is(err, want) {
 				t.Fatalf("forgotten %v: %v, want %v", forgotten, err, want)

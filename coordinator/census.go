@@ -41,7 +41,14 @@ const maxCensusPage = 10_000
 // NewCensus returns a Census that counts the rows in s and reaches other nodes through c.
 func NewCensus(c *Coordinator, s *store.Store) *Census {
 	// The standard error of a sample of n keys is 1/√n: 0.45 % here.
-	return &Census{c: c, store: s, running: make(chan struct{}, 1), sampleRows: 50_000, sampleBytes: 256 << 20, pageSize: maxCensusPage}
+	return &Census{
+		c:           c,
+		store:       s,
+		running:     make(chan struct{}, 1),
+		sampleRows:  50_000,
+		sampleBytes: 256 << 20,
+		pageSize:    maxCensusPage,
+	}
 }
 
 // CensusRequest selects the buckets to count.
@@ -107,20 +114,24 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 	if v == nil {
 		return CensusPage{}, rpc.ErrNotReady
 	}
+
 	var (
 		mu      sync.Mutex
 		pages   []CensusPage
 		failed  []ReplicaError
 		pending []uint32
 	)
+
 	for p := range v.Ring().Config().Partitions {
 		pending = append(pending, uint32(p))
 	}
+
 	for len(pending) > 0 {
 		shares, ok := s.assignPartitions(pending, failed, lagging)
 		if !ok || ctx.Err() != nil {
 			return CensusPage{}, &QuorumError{Op: "list", Required: 1, Timeout: ctx.Err() != nil, Causes: failed}
 		}
+
 		pending = nil
 		var calls sync.WaitGroup
 		for node, partitions := range shares {
@@ -138,12 +149,15 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 		}
 		calls.Wait()
 	}
+
 	return addPages(pages, s.pageSize), nil
 }
 
 // assignPartitions assigns each partition to an owner that has not failed, preferring one that is
 // usable and not lagging. ok is false if all owners of a partition have failed.
-func (s *Census) assignPartitions(partitions []uint32, failed []ReplicaError, lagging []ring.NodeID) (shares map[ring.NodeID][]uint32, ok bool) {
+func (s *Census) assignPartitions(
+	partitions []uint32, failed []ReplicaError, lagging []ring.NodeID,
+) (shares map[ring.NodeID][]uint32, ok bool) {
 	v := s.c.replica.View()
 	shares = map[ring.NodeID][]uint32{}
 	for _, p := range partitions {
@@ -153,13 +167,18 @@ func (s *Census) assignPartitions(partitions []uint32, failed []ReplicaError, la
 		if len(owners) == 0 {
 			return nil, false
 		}
-		best := slices.IndexFunc(owners, func(id ring.NodeID) bool { return s.c.isUsable(id) && !slices.Contains(lagging, id) })
+
+		best := slices.IndexFunc(owners, func(id ring.NodeID) bool {
+			return s.c.isUsable(id) && !slices.Contains(lagging, id)
+		})
 		if best < 0 {
 			best = max(0, slices.IndexFunc(owners, s.c.isUsable))
 		}
+
 		owner := owners[best]
 		shares[owner] = append(shares[owner], p)
 	}
+
 	return shares, true
 }
 
@@ -183,6 +202,7 @@ func addPages(pages []CensusPage, size int) (sum CensusPage) {
 			sum.Next = min(p.Next, cmp.Or(sum.Next, p.Next))
 		}
 	}
+
 	slices.SortFunc(all, func(a, b BucketCount) int { return strings.Compare(a.Name, b.Name) })
 	for _, b := range all {
 		switch n := len(sum.Buckets); {
@@ -198,6 +218,7 @@ func addPages(pages []CensusPage, size int) (sum CensusPage) {
 			sum.Buckets = append(sum.Buckets, b)
 		}
 	}
+
 	return sum
 }
 
@@ -210,14 +231,17 @@ func (s *Census) handleCount(ctx context.Context, req countRequest) (CensusPage,
 	case <-ctx.Done():
 		return CensusPage{}, ctx.Err()
 	}
+
 	if err := s.checkOwner(req.Partitions); err != nil {
 		return CensusPage{}, err
 	}
+
 	hints := s.store.HintTotals() // Read these first, because hints may be delivered during the count.
 	page, err := s.countLocal(ctx, req)
 	for _, h := range hints {
 		page.lagging = append(page.lagging, h.Target)
 	}
+
 	return page, cmp.Or(err, s.checkOwner(req.Partitions))
 }
 
@@ -226,6 +250,7 @@ func (s *Census) checkOwner(partitions []uint32) error {
 	if v == nil {
 		return rpc.ErrNotReady
 	}
+
 	for _, p := range partitions {
 		if int(p) >= v.Ring().Config().Partitions || ownerIndex(v.Placement(int(p)), s.c.self) < 0 {
 			return fmt.Errorf("%w: not an owner of partition %d", replica.ErrStaleRing, p)
@@ -253,6 +278,7 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 		}
 		return names
 	}
+
 	for i, partition := range req.Partitions {
 		for stored, err := range s.store.Buckets(partition) {
 			if err = cmp.Or(err, ctx.Err()); err != nil {
@@ -261,6 +287,7 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 			if len(samples) > 2*s.pageSize {
 				trim()
 			}
+
 			name, _, _ := bucket.ParseStoredName(stored)
 			if !req.matches(name) || page.Next != "" && name > page.Next || s.c.replica.IsDropped(stored) {
 				continue
@@ -268,22 +295,26 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 			if samples[name] == nil {
 				samples[name] = &sample{BucketCount: BucketCount{Name: name}}
 			}
+
 			b := samples[name]
 			b.Estimated = !req.Exact && (b.rows >= s.sampleRows || b.rowBytes >= s.sampleBytes)
 			if b.Estimated {
 				continue
 			}
+
 			b.partitions = i + 1
 			if err := s.read(ctx, object.Ref{Partition: partition, Bucket: stored}, b); err != nil {
 				return page, err
 			}
 		}
 	}
+
 	for _, name := range trim() {
 		if b := samples[name].extrapolate(len(req.Partitions)); b.Keys > 0 || b.Estimated {
 			page.Buckets = append(page.Buckets, b)
 		}
 	}
+
 	return page, nil
 }
 
@@ -295,6 +326,7 @@ func (s *Census) read(ctx context.Context, start object.Ref, b *sample) error {
 		if err = cmp.Or(err, ctx.Err()); err != nil || e.Ref.Bucket != start.Bucket {
 			return err
 		}
+
 		b.rows++
 		b.rowBytes += rowBytes(e)
 		for i, value := range datatype.Read(mode, e.Object, nowMS).Live {
@@ -305,6 +337,7 @@ func (s *Census) read(ctx context.Context, start object.Ref, b *sample) error {
 			b.Bytes += int64(len(value.Value))
 		}
 	}
+
 	return nil
 }
 

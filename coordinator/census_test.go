@@ -22,6 +22,7 @@ func newCensus(t *testing.T, keys map[string]int) *Census {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.Close() })
+
 	for name, n := range keys {
 		for i := range n {
 			ref := refOf(fmt.Sprintf("%05d", i))
@@ -31,6 +32,7 @@ func newCensus(t *testing.T, keys map[string]int) *Census {
 			}
 		}
 	}
+
 	return NewCensus(c.nodes[c.IDs[0]], s)
 }
 
@@ -45,6 +47,7 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 	if b := page.Buckets[0]; !b.Estimated || b.Keys < 900 || b.Keys > 1100 || b.Bytes < 9000 || b.Bytes > 11000 {
 		t.Errorf("1000 keys are estimated as %+v", b)
 	}
+
 	req.Exact = true
 	page, err = s.Count(t.Context(), req)
 	if err != nil || page.Buckets[0] != (BucketCount{"large", 1000, 10000, false}) {
@@ -60,6 +63,7 @@ func TestCensusIsPaginated(t *testing.T) {
 		keys[name] = 1 + i
 		want = append(want, BucketCount{Name: name, Keys: int64(1 + i), Bytes: int64(10 + 10*i)})
 	}
+
 	s := newCensus(t, keys)
 	s.pageSize = 2
 	for req := (CensusRequest{Patterns: []string{"*"}}); got == nil || req.After != ""; {
@@ -70,6 +74,7 @@ func TestCensusIsPaginated(t *testing.T) {
 		got = append(got, page.Buckets...)
 		req.After = page.Next
 	}
+
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -83,6 +88,7 @@ func TestAddPages(t *testing.T) {
 		{Buckets: []BucketCount{{"a", 10, 20, true}, one("d")}, Next: "d"},
 		{Buckets: []BucketCount{one("b")}},
 	}
+
 	sums := []BucketCount{{"a", 11, 22, true}, one("b"), one("c")}
 	for size, want := range map[int]CensusPage{9: {Buckets: sums, Next: "c"}, 2: {Buckets: sums[:2], Next: "b"}} {
 		if got := addPages(pages, size); !reflect.DeepEqual(got, want) {

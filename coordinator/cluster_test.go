@@ -112,24 +112,36 @@ func newClusterOf(t *testing.T, shape clustertest.Options, set func(*Options)) *
 	t.Helper()
 	c := &cluster{
 		Cluster: clustertest.New(t, shape),
-		t:       t, nodes: map[ring.NodeID]*Coordinator{}, stores: map[ring.NodeID]*storetest.Store{},
+		t:       t,
+		nodes:   map[ring.NodeID]*Coordinator{},
+		stores:  map[ring.NodeID]*storetest.Store{},
 	}
+
 	c.latest = c.Nodes[0].Replica.View()
 	c.Net.Intercept(c.interceptCopies)
 	for _, node := range c.Nodes {
-		o := Options{Replica: node.Replica, Peers: node.Peers, Membership: netMembers{c, node.ID}, Logger: slog.New(slog.DiscardHandler)}
+		o := Options{
+			Replica:    node.Replica,
+			Peers:      node.Peers,
+			Membership: netMembers{c, node.ID},
+			Logger:     slog.New(slog.DiscardHandler),
+		}
+
 		if set != nil {
 			set(&o)
 		}
+
 		coordinator, err := New(o)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.nodes[node.ID] = coordinator
 		c.stores[node.ID] = node.Store
 		c.Net.Serve(node.ID, append(coordinator.Handlers(), coordinator.DiagnosticHandlers()...)...)
 		c.Run(coordinator.Run)
 	}
+
 	return c
 }
 
@@ -137,10 +149,15 @@ func newClusterOf(t *testing.T, shape clustertest.Options, set func(*Options)) *
 func newLoneCoordinator(t *testing.T) (*Coordinator, *storetest.Store) {
 	t.Helper()
 	s := storetest.Open(t)
-	c, err := New(Options{Replica: replica.New(nodeID(0), s.Store), Peers: rpctest.NewNetwork().Caller(nodeID(0)), Membership: netMembers{}})
+	c, err := New(Options{
+		Replica:    replica.New(nodeID(0), s.Store),
+		Peers:      rpctest.NewNetwork().Caller(nodeID(0)),
+		Membership: netMembers{},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return c, s
 }
 
@@ -180,8 +197,10 @@ func (m netMembers) Refresh(_ context.Context, id ring.NodeID) error {
 	if m.c.Net.Fault(id) != healthy {
 		return rpc.ErrUnreachable
 	}
+
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
+
 	m.c.nodes[m.self].replica.SetView(m.c.latest)
 	m.c.nodes[id].replica.SetView(m.c.latest)
 	return nil
@@ -207,7 +226,8 @@ func (c *cluster) untilUsableBut(at ring.NodeID, but ...ring.NodeID) {
 // untilUnusable waits until a node stops sending requests to a peer.
 func (c *cluster) untilUnusable(at, other ring.NodeID) {
 	c.t.Helper()
-	waittest.Eventually(c.t, "the node is unusable", func() bool { return !c.nodes[at].isUsable(other) }, waittest.Every(tickInterval))
+	waittest.Eventually(c.t, "the node is unusable",
+		func() bool { return !c.nodes[at].isUsable(other) }, waittest.Every(tickInterval))
 }
 
 // placement returns the placement of a key in bucket "b".
@@ -277,10 +297,12 @@ func (c *cluster) wantValues(at ring.NodeID, req GetRequest, want ...string) Get
 	if err != nil {
 		c.t.Fatalf("get %q at %s: %v", req.Key, at, err)
 	}
+
 	var got []string
 	for _, s := range res.Object.Live(0) {
 		got = append(got, string(s.Value))
 	}
+
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		c.t.Fatalf("get %q at %s: values %q, want %q", req.Key, at, got, want)
 	}

@@ -62,8 +62,9 @@ type Options struct {
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
-	// NewInterpreter returns the interpreter for all evaluations of one [datatype.Program]. The proposer
-	// keeps their replies until it calls release. If NewInterpreter is nil, programs are rejected.
+	// NewInterpreter returns the interpreter for all evaluations of one [datatype.Program]. The
+	// proposer keeps their replies until it calls release. If NewInterpreter is nil, programs are
+	// rejected.
 	NewInterpreter func(ctx context.Context) (_ register.Interpreter, release func())
 	// IsVerified reports whether this node has checked that its replica of a partition was not
 	// rolled back, for example by restoring a disk snapshot. Until it has, the node's consensus
@@ -76,8 +77,8 @@ type Options struct {
 	// exceed the memory limit fails with rpc.ErrOverloaded before it writes anything. Admission may
 	// be nil.
 	Admission *admit.Controller
-	// BatchReadBytes limits the total bytes returned by the gets and patches of one batch. Once it is
-	// reached, the remaining ones fail with ErrBatchFull. The default is MaxBatchReadBytes.
+	// BatchReadBytes limits the total bytes returned by the gets and patches of one batch. Once it
+	// is reached, the remaining ones fail with ErrBatchFull. The default is MaxBatchReadBytes.
 	BatchReadBytes int64
 	// Now returns the current time, which is used for timestamps and expiry. The default is
 	// time.Now.
@@ -97,6 +98,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Replica == nil || o.Peers == nil || o.Membership == nil {
 		return o, errors.New("coordinator: Replica, Peers and Membership must be set")
 	}
+
 	o.SlowAfter = cmp.Or(o.SlowAfter, 100*time.Millisecond)
 	o.HedgePerMille = cmp.Or(o.HedgePerMille, 50)
 	o.RepairQueue = cmp.Or(o.RepairQueue, 1024)
@@ -110,6 +112,7 @@ func (o Options) withDefaults() (Options, error) {
 			return errors.New("coordinator: cannot raise the epoch: Options.NextEpoch is not set")
 		}
 	}
+
 	if o.IsVerified == nil {
 		o.IsVerified = func(uint32) bool { return true }
 	}
@@ -119,6 +122,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}
+
 	return o, nil
 }
 
@@ -154,15 +158,28 @@ func New(o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Coordinator{opts: o, self: o.Replica.Self(), replica: o.Replica, repairs: make(chan repair, o.RepairQueue), hedges: newHedges(o.HedgePerMille), pauses: newPauseDetector(), increments: newAttemptTracker(o.Replica.Self()), proposalLocks: newProposalLocks()}
+
+	c := &Coordinator{
+		opts:          o,
+		self:          o.Replica.Self(),
+		replica:       o.Replica,
+		repairs:       make(chan repair, o.RepairQueue),
+		hedges:        newHedges(o.HedgePerMille),
+		pauses:        newPauseDetector(),
+		increments:    newAttemptTracker(o.Replica.Self()),
+		proposalLocks: newProposalLocks(),
+	}
+
 	c.metrics, err = newMetrics(o.Metrics, peerCollector{c})
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
+
 	batched, err := newBatchMetrics(o.Metrics)
 	if err != nil {
 		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
+
 	c.batches = newBatches(c, batched)
 	return c, nil
 }
@@ -172,10 +189,12 @@ func New(o Options) (*Coordinator, error) {
 func (c *Coordinator) Run(ctx context.Context) error {
 	c.tasks.pool.Open()
 	defer c.tasks.pool.Close()
+
 	var loops sync.WaitGroup
 	for range c.opts.RepairWorkers {
 		loops.Go(func() { c.repairLoop(ctx) })
 	}
+
 	loops.Go(func() { c.tickLoop(ctx) })
 	loops.Go(func() { c.pruneLoop(ctx) })
 	<-ctx.Done()
@@ -198,8 +217,8 @@ func (c *Coordinator) place(bucket, key string) (object.Ref, ring.Placement, err
 	return object.Ref{Partition: uint32(p), Bucket: bucket, Key: key}, v.Placement(p), nil
 }
 
-// writeQuorum returns the number of acknowledgements that a write needs: W, plus one for each pending
-// or outgoing replica.
+// writeQuorum returns the number of acknowledgements that a write needs: W, plus one for each
+// pending or outgoing replica.
 func writeQuorum(cons Consistency, pl ring.Placement) int {
 	return max(requiredReplicas(cons.W, cons.Level, len(pl.Owners)), cons.PW) + pl.ExtraAcks()
 }
@@ -210,6 +229,7 @@ func requiredReplicas(number int, l Level, owners int) int {
 	if number > 0 {
 		return number
 	}
+
 	switch l {
 	case LevelOne, LevelAny:
 		return 1

@@ -14,6 +14,7 @@ func TestRequestsFailWithoutView(t *testing.T) {
 	c, _ := newLoneCoordinator(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
+
 	if _, err := c.Put(ctx, putReq("k", "v", one)); !errors.Is(err, rpc.ErrNotReady) {
 		t.Errorf("put: %v", err)
 	}
@@ -36,8 +37,10 @@ func TestStoppedCoordinatorRejectsRequests(t *testing.T) {
 	if err := c.Run(stopped); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
+
 	if _, err := c.Put(ctx, putReq("k", "v", one)); !errors.Is(err, rpc.ErrNotReady) {
 		t.Fatalf("error %v, want rpc.ErrNotReady", err)
 	}

@@ -64,25 +64,35 @@ func (c *compactions) end(ref object.Ref, now time.Time) {
 
 // addPrunable adds to run the IDs of earlier operations that this increment can remove from the
 // counter. closed holds the owners' replies about those operations, and need is the quorum size.
-func (c *Coordinator) addPrunable(ctx context.Context, ref object.Ref, pl ring.Placement, run *datatype.ClaimOutcome, closed map[datatype.Tag]*closeVotes, need int) {
+func (c *Coordinator) addPrunable(
+	ctx context.Context,
+	ref object.Ref,
+	pl ring.Placement,
+	run *datatype.ClaimOutcome,
+	closed map[datatype.Tag]*closeVotes,
+	need int,
+) {
 	hasHadLink := c.hasHadLink(ref.Bucket)
 	for op, n := range closed {
 		switch {
 		case hasHadLink && n[2] == n[0]+n[1]:
-			// Any quorum includes an owner that has recorded the claim, so the operation is from another
-			// site. Only that site knows how many nodes have applied it.
+			// Any quorum includes an owner that has recorded the claim, so the operation is from
+			// another site. Only that site knows how many nodes have applied it.
 		case n[0] >= need:
 			run.AppliedOnce = append(run.AppliedOnce, op)
 		case n[0]+n[1] >= need:
 			run.Finished = append(run.Finished, op)
 		}
 	}
+
 	// An operation in run.Finished prevents the removal of all later operations, so those in
 	// run.AppliedOnce also count towards the compaction threshold.
-	if len(run.Finished) == 0 || len(run.Finished)+len(run.AppliedOnce) < datatype.CompactAt || !c.compactions.begin(ref, time.Now()) {
+	if len(run.Finished) == 0 || len(run.Finished)+len(run.AppliedOnce) < datatype.CompactAt ||
+		!c.compactions.begin(ref, time.Now()) {
 		return
 	}
 	defer func() { c.compactions.end(ref, time.Now()) }()
+
 	var err error
 	if run.Replicas, err = c.readCounter(ctx, ref, pl); err != nil {
 		c.opts.Logger.Debug("coordinator: failed to read a counter for compaction", "bucket", ref.Bucket, "err", err)
@@ -104,12 +114,15 @@ func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.P
 			others = append(others, m.ID)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, compactTimeout)
 	defer cancel()
+
 	replicas, err := c.readEach(ctx, others, ref, pl)
 	if err != nil {
 		return nil, err
 	}
+
 	owned, err := c.readEach(ctx, owners, ref, pl)
 	if err != nil {
 		return nil, err
@@ -119,7 +132,9 @@ func (c *Coordinator) readCounter(ctx context.Context, ref object.Ref, pl ring.P
 
 // readEach reads the key from the given members in parallel, including their hints, and returns one
 // object per member.
-func (c *Coordinator) readEach(ctx context.Context, ids []ring.NodeID, ref object.Ref, pl ring.Placement) ([]object.Object, error) {
+func (c *Coordinator) readEach(
+	ctx context.Context, ids []ring.NodeID, ref object.Ref, pl ring.Placement,
+) ([]object.Object, error) {
 	replicas := make([]object.Object, len(ids))
 	reads, ctx := errgroup.WithContext(ctx)
 	for i, id := range ids {
@@ -128,11 +143,14 @@ func (c *Coordinator) readEach(ctx context.Context, ids []ring.NodeID, ref objec
 			return err
 		})
 	}
+
 	return replicas, reads.Wait()
 }
 
 // readFrom returns one member's replica of the key, merged with its hints for the key.
-func (c *Coordinator) readFrom(ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement) (object.Object, error) {
+func (c *Coordinator) readFrom(
+	ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement,
+) (object.Object, error) {
 	if id == c.self {
 		return c.read(ref, pl, true)
 	}

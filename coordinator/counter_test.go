@@ -34,7 +34,8 @@ func addTo(t *testing.T, o object.Object, actor version.Actor, ops []object.OpID
 	t.Helper()
 	from := o.Vector.Max(actor)
 	for i, delta := range deltas {
-		seen, s, err := new(datatype.ClaimOutcome).Add(o, version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
+		seen, s, err := new(datatype.ClaimOutcome).Add(o,
+			version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,6 +43,7 @@ func addTo(t *testing.T, o object.Object, actor version.Actor, ops []object.OpID
 			t.Fatal(err)
 		}
 	}
+
 	return o
 }
 
@@ -63,6 +65,7 @@ func remembering(t *testing.T, n int) (o object.Object) {
 		o = object.Merge(o, addTo(t, object.Object{}, actor, ops, deltas))
 		n -= len(ops)
 	}
+
 	return o
 }
 
@@ -73,6 +76,7 @@ func (c *cluster) count(at ring.NodeID, key string, cons Consistency) int64 {
 	if err != nil {
 		c.t.Fatalf("the counter %q at %s: %v", key, at, err)
 	}
+
 	n, ok := datatype.Count(res.Object, time.Now().UnixMilli())
 	if !ok && !res.Object.Absent() {
 		c.t.Fatalf("%q is not a counter", key)
@@ -89,11 +93,12 @@ func (c *cluster) remembers(id ring.NodeID, key string) (bytes int) {
 	return bytes
 }
 
-// If the coordinator lost power now, a quorum without the other owners would have no record of the increment,
-// and would let a retry apply it again.
+// If the coordinator lost power now, a quorum without the other owners would have no record of the
+// increment, and would let a retry apply it again.
 func TestIncrementIsNotReplicatedBeforeItsReservationIsDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).inMode(counting)
+		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).
+			inMode(counting)
 		at := c.owners("k")[0]
 		release := c.stores[at].HoldSyncs()
 		done := make(chan error, 1)
@@ -101,12 +106,14 @@ func TestIncrementIsNotReplicatedBeforeItsReservationIsDurable(t *testing.T) {
 			_, err := c.put(at, addReq("k", 1))
 			done <- err
 		}()
+
 		synctest.Wait()
 		for _, id := range c.IDs {
 			if c.remembers(id, "k") > 0 {
 				t.Errorf("%s has the increment", id)
 			}
 		}
+
 		release()
 		if err := <-done; err != nil {
 			t.Fatal(err)
@@ -116,14 +123,17 @@ func TestIncrementIsNotReplicatedBeforeItsReservationIsDurable(t *testing.T) {
 
 func TestIncrementTimesOutWhileItsReservationCannotBeSynced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).inMode(counting)
+		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).
+			inMode(counting)
 		at := c.owners("k")[0]
 		defer c.stores[at].HoldSyncs()()
+
 		done := make(chan error, 1)
 		go func() {
 			_, err := c.put(at, addReq("k", 1))
 			done <- err
 		}()
+
 		select {
 		case err := <-done:
 			if q, ok := errors.AsType[*QuorumError](err); !ok || !q.Timeout {
@@ -146,6 +156,7 @@ func TestReservationRecognizesAnIncrementAfterADelete(t *testing.T) {
 		del.Scope = datatype.SupersedeRead
 		c.mustPut(owners[0], add)
 		c.mustPut(owners[0], del)
+
 		for _, at := range owners {
 			ref, pl, _ := c.nodes[at].place("b", "k")
 			r, end, err := c.nodes[at].reserveOperation(t.Context(), ref, pl, add.ID)
@@ -172,12 +183,14 @@ func TestIncrementsByAnyNode(t *testing.T) {
 			}
 			synctest.Wait() // all owners have it
 		}
+
 		synctest.Wait()
 		for _, at := range c.owners("k") {
 			if n := c.count(at, "k", one); n != want {
 				t.Errorf("%d at %s, want %d", n, at, want)
 			}
 		}
+
 		del := putReq("k", "", atAll)
 		del.Op = &datatype.Delete{}
 		del.Scope = datatype.SupersedeRead
@@ -202,6 +215,7 @@ func countRetries(t *testing.T, seed uint64) {
 	c := newCluster(t, 5, nil).withHints().inMode(counting)
 	c.reportAllAlive.Store(true)
 	const clients, adds = 12, 80
+
 	done := make(chan struct{})
 	var meddling, running sync.WaitGroup
 	meddling.Go(func() {
@@ -210,16 +224,19 @@ func countRetries(t *testing.T, seed uint64) {
 			id := c.IDs[rng.IntN(5)]
 			f := fault(1 + rng.IntN(3))
 			c.setFault(id, f)
+
 			select {
 			case <-done:
 				c.setFault(id, healthy)
 				return
 			case <-time.After(time.Duration(rng.Int64N(int64(2 * time.Second)))):
 			}
+
 			c.setFault(id, healthy)
 			time.Sleep(time.Duration(rng.Int64N(int64(4 * time.Second)))) // All sleeps are in virtual time.
 		}
 	})
+
 	for w := range clients {
 		running.Go(func() {
 			rng := rand.New(rand.NewPCG(seed, 100+uint64(w)))
@@ -230,23 +247,28 @@ func countRetries(t *testing.T, seed uint64) {
 					if err == nil && rng.IntN(8) > 0 {
 						break
 					}
-					time.Sleep(time.Duration(rng.Int64N(int64(100 * time.Millisecond)))) // Some successful increments are retried too.
+					// Some successful increments are retried too.
+					time.Sleep(time.Duration(rng.Int64N(int64(100 * time.Millisecond))))
 				}
 				time.Sleep(time.Duration(rng.Int64N(int64(time.Second))))
 			}
 		})
 	}
+
 	running.Wait()
 	close(done)
 	meddling.Wait()
+
 	for _, id := range c.IDs {
 		c.untilUsable(id)
 	}
+
 	for _, at := range c.IDs {
 		if n := c.count(at, "k", Consistency{}); n != clients*adds {
 			t.Fatalf("%d at %s, want %d", n, at, clients*adds)
 		}
 	}
+
 	c.deliverAll()
 	for _, at := range c.owners("k") {
 		if n := c.count(at, "k", one); n != clients*adds {
@@ -267,6 +289,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 				c := newCluster(t, 5, nil).withHints().inMode(counting)
 				full := c.owners("k")[0]
 				began := time.Now()
+
 				want := int64(0)
 				for _, at := range c.IDs {
 					req := addReq("k", 1)
@@ -280,6 +303,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 					case "counted":
 						c.mustPut(full, req)
 					}
+
 					synctest.Wait()
 					c.failWrites(full, store.ErrDiskFull, false)
 					want++
@@ -291,9 +315,11 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 					}
 					c.failWrites(full, nil, false)
 				}
+
 				if took := time.Since(began); took > 0 {
 					t.Errorf("the increments waited for %v", took)
 				}
+
 				c.deliverAll()
 				for _, at := range c.owners("k") {
 					if n := c.count(at, "k", one); n != want {
@@ -313,6 +339,7 @@ func TestIncrementFailsIfTooFewOwnersCanWrite(t *testing.T) {
 		for _, id := range owners[:2] {
 			c.stores[id].SetDiskFull(true)
 		}
+
 		began := time.Now()
 		for _, at := range c.IDs {
 			_, err := c.put(at, addReq("k", 1))
@@ -321,6 +348,7 @@ func TestIncrementFailsIfTooFewOwnersCanWrite(t *testing.T) {
 				t.Errorf("%v does not say why", err)
 			}
 		}
+
 		if took := time.Since(began); took > 0 {
 			t.Errorf("the increments waited for %v", took)
 		}
@@ -339,16 +367,20 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 			for _, id := range c.owners("k") {
 				c.setFault(id, f)
 			}
+
 			req := addReq("k", 1)
 			req.ID = object.OpID{}
 			_, err := c.put(at, req)
 			wantQuorumError(t, err, 2, 0, f != refused)
+
 			for _, id := range c.owners("k") {
 				c.setFault(id, healthy)
 			}
+
 			for _, id := range c.IDs {
 				c.untilUsable(id)
 			}
+
 			if f == lostReply {
 				want++
 			}
@@ -356,15 +388,18 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 				t.Fatalf("fault %d: %d, want %d", f, n, want)
 			}
 		}
+
 		req := addReq("k", 1)
 		req.ID = object.OpID{}
 		req.Consistency = atAll
+
 		for range 10 {
 			want++
 			if res := c.mustPut(at, req); res.Count != want {
 				t.Fatalf("%d, want %d", res.Count, want)
 			}
 		}
+
 		if b := c.remembers(c.owners("k")[0], "k"); b > 200 {
 			t.Errorf("%d bytes are remembered", b)
 		}
@@ -377,6 +412,7 @@ func TestCountersDoNotUseFallbacks(t *testing.T) {
 		for _, id := range c.owners("k") {
 			c.setFault(id, refused)
 		}
+
 		req := addReq("k", 1)
 		req.Consistency = Consistency{Level: LevelAny}
 		_, err := c.put(c.others("k")[0], req)
@@ -396,7 +432,12 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 				c := newCluster(t, 5, nil).withHints().inMode(counting)
 				owners := c.owners("k")
 				others := c.others("k")
-				gone := map[string]ring.NodeID{"owner": owners[2], "other": others[0], "holder of a hint": others[1]}[away]
+				gone := map[string]ring.NodeID{
+					"owner":            owners[2],
+					"other":            others[0],
+					"holder of a hint": others[1],
+				}[away]
+
 				if away == "holder of a hint" {
 					c.setFault(owners[2], refused)
 					c.mustPut(owners[0], addReq("k", 1))
@@ -405,6 +446,7 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 				} else {
 					c.mustPut(owners[0], addReq("k", 1))
 				}
+
 				c.setFault(gone, hung)
 				var reqs []Write
 				const n = 3000
@@ -416,6 +458,7 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 						t.Fatalf("%d bytes after %d with %s away", b, i+1, gone)
 					}
 				}
+
 				time.Sleep(time.Minute)
 				for i, req := range reqs {
 					if i%97 == 0 {
@@ -424,10 +467,12 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 						}
 					}
 				}
+
 				c.setFault(gone, healthy)
 				for _, id := range c.IDs {
 					c.untilUsable(id)
 				}
+
 				c.deliverAll()
 				for _, at := range c.IDs {
 					if got := c.count(at, "k", atAll); got != n+1 {
@@ -454,12 +499,15 @@ func comeBackWith(t *testing.T, lost int) {
 	c := newCluster(t, 5, func(o *Options) {
 		o.Now = func() time.Time { return time.Now().Add(time.Duration(later.Load())) }
 	}).withHints().inMode(counting)
+
 	owners := c.owners("k")
 	// The node's replica writes time out, and so do its clients' requests.
 	c.reportAllAlive.Store(true)
+
 	for _, id := range c.IDs {
 		c.setFault(id, lostCopies)
 	}
+
 	var reqs []Write
 	for i := range lost {
 		reqs = append(reqs, addReq("k", 1))
@@ -468,20 +516,24 @@ func comeBackWith(t *testing.T, lost int) {
 		}
 		c.untilUsable(owners[0])
 	}
+
 	for i, want := range []int{lost, 0, 0} {
 		o, _ := c.stores[owners[i]].Get(refOf("k"))
 		if len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)) != want {
 			t.Fatalf("owner %d has not counted %d alone", i, want)
 		}
 	}
+
 	c.reportAllAlive.Store(false)
 	for _, id := range c.IDs {
 		c.setFault(id, healthy)
 	}
+
 	c.setFault(owners[0], refused)
 	for _, id := range c.IDs {
 		c.untilUsableBut(id, owners[0])
 	}
+
 	n := int64(lost)
 	for i, req := range reqs {
 		if res := c.mustPut(owners[1+i%2], req); res.Count != int64(i+1) {
@@ -489,38 +541,46 @@ func comeBackWith(t *testing.T, lost int) {
 		}
 		synctest.Wait()
 	}
+
 	for range 1000 {
 		c.mustPut(owners[1], addReq("k", 1))
 		n++
 	}
+
 	later.Add(int64(24 * time.Hour))
 	for _, id := range c.IDs {
 		if err := c.nodes[id].prune(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for range 100 {
 		c.mustPut(owners[2], addReq("k", 1))
 		n++
 	}
+
 	if b := c.remembers(owners[2], "k"); b > 2000 {
 		t.Errorf("%d bytes for %d in doubt", b, lost)
 	}
+
 	c.setFault(owners[0], healthy)
 	for _, id := range c.IDs {
 		c.untilUsable(id)
 	}
+
 	for range 100 { // Give compaction time to prune the IDs one by one.
 		c.mustPut(owners[0], addReq("k", 1))
 		time.Sleep(compactCooldown)
 		n++
 	}
+
 	c.deliverAll()
 	for _, at := range c.IDs {
 		if got := c.count(at, "k", atAll); got != n {
 			t.Errorf("%d at %s, want %d", got, at, n)
 		}
 	}
+
 	if b := c.remembers(owners[0], "k"); b > 500 {
 		t.Errorf("%d bytes are still remembered", b)
 	}
@@ -535,13 +595,16 @@ func TestOperationsOfAnotherSiteAreNotForgotten(t *testing.T) {
 			g[0].Link.Number = 1 // The bucket has had a link.
 			node.Replica.SetBuckets(g)
 		}
+
 		owners := c.owners("k")
 		op := []object.OpID{newOp()}
 		c.everywhere("k", addTo(t, object.Object{}, 1, op, []int64{100}))
+
 		for range 10 {
 			c.mustPut(owners[0], addReq("k", 1))
 			synctest.Wait()
 		}
+
 		c.everywhere("k", addTo(t, object.Object{}, 2, op, []int64{100}))
 		if got := c.count(owners[1], "k", atAll); got != 110 {
 			t.Errorf("the count is %d, want 110", got)
@@ -555,10 +618,20 @@ func TestOperationsOfAnotherSiteAreNotForgotten(t *testing.T) {
 // contest has some owners of a counter know that two nodes may have counted each of
 // the operations that it remembers, and nobody else may since closedMS.
 func (c *cluster) contest(key string, o object.Object, closedMS int64, owners []ring.NodeID) {
-	record := datatype.Record{Claimants: []datatype.Claimant{{Node: [16]byte{1}, Generation: 1, Attempt: 1}, {Node: [16]byte{2}, Generation: 1, Attempt: 1}}, ChangedMS: 1, ClosedMS: closedMS}
+	record := datatype.Record{
+		Claimants: []datatype.Claimant{
+			{Node: [16]byte{1}, Generation: 1, Attempt: 1},
+			{Node: [16]byte{2}, Generation: 1, Attempt: 1},
+		},
+		ChangedMS: 1,
+		ClosedMS:  closedMS,
+	}
+
 	for _, op := range datatype.TrackedOperations(o, datatype.MaxRecent, 0) {
 		for _, id := range owners {
-			_, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte { return record.Append(nil) })
+			_, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte {
+				return record.Append(nil)
+			})
 			if err != nil {
 				c.t.Fatal(err)
 			}
@@ -579,10 +652,12 @@ func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 			ops[i] = newOp()
 			deltas[i] = 1
 		}
+
 		twice := object.Merge(addTo(t, object.Object{}, 1, ops, deltas), addTo(t, object.Object{}, 2, ops, deltas))
 		c.everywhere("k", twice)
 		c.contest("k", twice, time.Now().UnixMilli(), owners[:1])
 		c.contest("k", twice, 0, owners[1:])
+
 		for _, want := range []int{n, 0} {
 			time.Sleep(datatype.ApplyWithinMS * time.Millisecond)
 			c.mustPut(owners[0], addReq("k", 1))
@@ -592,6 +667,7 @@ func TestClosingAnOperationRequiresQuorum(t *testing.T) {
 				t.Fatalf("%d are remembered, want %d and the latest", got, want)
 			}
 		}
+
 		if got := c.count(owners[1], "k", atAll); got != n+2 {
 			t.Errorf("%d, want %d", got, n+2)
 		}
@@ -605,6 +681,7 @@ func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
 		holder := c.others("k")[0]
+
 		const n = datatype.CompactAt + 10
 		ops := make([]object.OpID, n)
 		deltas := make([]int64, n)
@@ -612,15 +689,18 @@ func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 			ops[i] = newOp()
 			deltas[i] = 1
 		}
+
 		counted := addTo(t, object.Object{}, 1, ops, deltas)
 		c.everywhere("k", counted)
 		c.contest("k", counted, time.Now().UnixMilli(), owners)
+
 		// Another owner applied the last operation first. That owner is lost, and only a hint holds
 		// its write.
 		lost := addTo(t, object.Object{}, 2, ops[n-1:], deltas[n-1:])
 		if _, err := c.stores[holder].MergeHint(owners[2], refOf("k"), lost); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(datatype.ApplyWithinMS * time.Millisecond)
 		// The hint is delivered just before its holder is read.
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
@@ -629,11 +709,13 @@ func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
 			}
 			return next(ctx, call)
 		})
+
 		c.mustPut(owners[0], addReq("k", 1))
 		synctest.Wait()
 		if c.held(owners[2]) != 0 {
 			t.Fatal("the hint was not delivered")
 		}
+
 		for _, id := range c.IDs {
 			if got := c.count(id, "k", atAll); got != n+1 {
 				t.Errorf("%d at %s, want %d", got, id, n+1)
@@ -654,6 +736,7 @@ func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 					c.untilUnusable(owners[0], owners[1])
 					c.untilUnusable(owners[2], owners[1])
 				}
+
 				const n = 200
 				for range n {
 					req := addReq("k", 1)
@@ -667,6 +750,7 @@ func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 					}
 					both.Wait()
 				}
+
 				if got := c.count(owners[0], "k", Consistency{}); got != n {
 					t.Errorf("%d, want %d", got, n)
 				}
@@ -686,14 +770,17 @@ func TestCompactionsAreRateLimited(t *testing.T) {
 	if !c.begin(a, now) || c.begin(b, now) || c.begin(a, now) {
 		t.Fatal("compactions are not limited to one at a time")
 	}
+
 	c.end(a, now)
 	if c.begin(a, now.Add(compactCooldown-1)) || !c.begin(b, now) {
 		t.Fatal("want only the compacted counter to be rate limited")
 	}
+
 	c.end(b, now)
 	if !c.begin(a, now.Add(compactCooldown)) {
 		t.Fatal("the counter is rate limited forever")
 	}
+
 	c.end(a, now)
 	for i := range 3 * maxCooldowns {
 		c.end(refOf(fmt.Sprint(i)), now)
@@ -713,17 +800,25 @@ func TestReservationDecodesCounterOnce(t *testing.T) {
 		if w, err := c.stores[c.IDs[0]].Merge(ref, remembering(t, 1024)); err != nil || w.Wait() != nil {
 			t.Fatal(err)
 		}
+
 		allocations := func(closings int) float64 {
-			req := ReserveRequest{Ref: ref, PlacementHash: owner.replica.PlacementHash(ref.Partition), Op: datatype.TagOf(newOp())}
+			req := ReserveRequest{
+				Ref:           ref,
+				PlacementHash: owner.replica.PlacementHash(ref.Partition),
+				Op:            datatype.TagOf(newOp()),
+			}
+
 			for range closings {
 				req.Close = append(req.Close, datatype.TagOf(newOp()))
 			}
+
 			return testing.AllocsPerRun(10, func() {
 				if _, err := owner.HandleReserve(t.Context(), req); err != nil {
 					t.Fatal(err)
 				}
 			})
 		}
+
 		if none, many := allocations(0), allocations(closeBatchSize); many > 2*none {
 			t.Errorf("%.0f allocations with %d operations to close, %.0f without", many, closeBatchSize, none)
 		}

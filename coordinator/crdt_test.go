@@ -34,11 +34,13 @@ func (c *cluster) putWithout(at ring.NodeID, req Write, deaf ...ring.NodeID) {
 	for _, id := range deaf {
 		c.setFault(id, lostCopies)
 	}
+
 	c.mustPut(at, req)
 	synctest.Wait()
 	for _, id := range deaf {
 		c.setFault(id, healthy)
 	}
+
 	for _, id := range c.IDs {
 		c.untilUsable(id)
 	}
@@ -58,6 +60,7 @@ func TestRepeatedRemovalWaitsForSync(t *testing.T) {
 	member := func(verb crdt.Verb) Write {
 		return editReq(crdt.Edit{Verb: verb, Kind: crdt.Set, Fields: []crdt.Field{{Name: "m"}}})
 	}
+
 	for _, tc := range []struct {
 		mode        datatype.Mode
 		add, remove Write
@@ -68,14 +71,17 @@ func TestRepeatedRemovalWaitsForSync(t *testing.T) {
 		for name, stalled := range map[string][]int{"coordinator": {0}, "peers": {1, 2}} {
 			t.Run(tc.mode.String()+" with stalled "+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).inMode(bucket.Properties{Mode: tc.mode})
+					c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).
+						inMode(bucket.Properties{Mode: tc.mode})
 					owners := c.owners("k")
 					c.mustPut(owners[0], tc.add)
 					synctest.Wait()
+
 					var releases []func()
 					for _, i := range stalled {
 						releases = append(releases, c.stores[owners[i]].HoldSyncs())
 					}
+
 					done := make(chan error, 2)
 					for range 2 {
 						remove := tc.remove
@@ -86,12 +92,15 @@ func TestRepeatedRemovalWaitsForSync(t *testing.T) {
 						}()
 						synctest.Wait()
 					}
+
 					if len(done) > 0 {
 						t.Error("a removal returned before the disks had synced")
 					}
+
 					for _, release := range releases {
 						release()
 					}
+
 					if err := errors.Join(<-done, <-done); err != nil {
 						t.Error(err)
 					}
@@ -107,12 +116,18 @@ func TestEditDoesNotReviveAKeyThatExpiredWhileItWaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		first := c.owners("k")[0]
-		c.mustPut(first, editReq(crdt.Edit{Verb: crdt.Assign, Value: []byte("v"), ExpiresMS: time.Now().UnixMilli() + 100}))
+		c.mustPut(first, editReq(crdt.Edit{
+			Verb:      crdt.Assign,
+			Value:     []byte("v"),
+			ExpiresMS: time.Now().UnixMilli() + 100,
+		}))
+
 		c.stores[first].Before(store.CallWrite, func(object.Ref) error {
 			c.stores[first].Before(store.CallWrite, nil)
 			time.Sleep(200 * time.Millisecond)
 			return nil
 		})
+
 		if res := c.mustPut(first, editReq(crdt.Edit{Verb: crdt.Expire})); res.Edited.N != 0 {
 			t.Errorf("PERSIST of an expired key returned %d, want 0", res.Edited.N)
 		}
@@ -184,6 +199,7 @@ func TestEditsOfAKeyGoToOneOwner(t *testing.T) {
 				}
 			})
 		}
+
 		clients.Wait()
 		c.wantCell(c.IDs[0], "50")
 	})
@@ -220,10 +236,15 @@ func TestDeleteThatFindsNothingCompletesAnEarlierOne(t *testing.T) {
 func TestBucketLimitBoundsCRDTSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Redis, MaxValueBytes: 10})
-		_, err := c.put(c.IDs[0], editReq(crdt.Edit{Verb: crdt.Add, Kind: crdt.Set, Fields: []crdt.Field{{Name: "a long member"}}}))
+		_, err := c.put(c.IDs[0], editReq(crdt.Edit{
+			Verb:   crdt.Add,
+			Kind:   crdt.Set,
+			Fields: []crdt.Field{{Name: "a long member"}},
+		}))
 		if !errors.Is(err, object.ErrTooLarge) {
 			t.Errorf("error %v, want ErrTooLarge", err)
 		}
+
 		c.mustPut(c.IDs[0], putReq("k", "0123456789", Consistency{}))
 		c.mustPut(c.IDs[0], editReq(crdt.Edit{Verb: crdt.Expire}))
 	})
@@ -237,6 +258,7 @@ func (c *cluster) isolate(side ...ring.NodeID) (heal func()) {
 			c.setFault(id, refused)
 		}
 	}
+
 	return func() {
 		synctest.Wait()
 		for _, id := range c.IDs {
@@ -274,38 +296,45 @@ func TestLaterDeleteWinsOverConcurrentPut(t *testing.T) {
 	} {
 		for _, deleteAtMinority := range []bool{false, true} {
 			for _, deletedBefore := range []bool{false, true} {
-				t.Run(fmt.Sprintf("%s/minority=%v/deletedBefore=%v", test.name, deleteAtMinority, deletedBefore), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) {
-						c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: test.mode})
-						if deletedBefore {
-							c.mustPut(c.IDs[0], putReq("k", "first", all))
-							c.mustPut(c.IDs[0], test.del())
-							synctest.Wait()
-						}
-						putSide, deleteSide := c.sides()
-						if deleteAtMinority {
-							putSide, deleteSide = deleteSide, putSide
-						}
-						time.Sleep(time.Second)
-						heal := c.isolate(putSide...)
-						c.mustPut(putSide[0], putReq("k", "session", Consistency{}))
-						heal()
-						time.Sleep(time.Second)
-						heal = c.isolate(deleteSide...)
-						if c.mustPut(deleteSide[len(deleteSide)-1], test.del()).Edited.Existed {
-							t.Error("the delete reports that the key existed")
-						}
-						heal()
-						c.deliverAll()
-						for _, id := range c.owners("k") {
-							_, res := c.show(id, test.mode, GetRequest{Key: "k", Consistency: Consistency{Level: LevelOne}})
-							live := datatype.Read(test.mode, res.Object, time.Now().UnixMilli()).Live
-							if len(live) > 0 {
-								t.Errorf("%s holds %q after the delete", id, live[0].Value)
+				t.Run(fmt.Sprintf("%s/minority=%v/deletedBefore=%v", test.name, deleteAtMinority, deletedBefore),
+					func(t *testing.T) {
+						synctest.Test(t, func(t *testing.T) {
+							c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: test.mode})
+							if deletedBefore {
+								c.mustPut(c.IDs[0], putReq("k", "first", all))
+								c.mustPut(c.IDs[0], test.del())
+								synctest.Wait()
 							}
-						}
+
+							putSide, deleteSide := c.sides()
+							if deleteAtMinority {
+								putSide, deleteSide = deleteSide, putSide
+							}
+
+							time.Sleep(time.Second)
+							heal := c.isolate(putSide...)
+							c.mustPut(putSide[0], putReq("k", "session", Consistency{}))
+							heal()
+							time.Sleep(time.Second)
+							heal = c.isolate(deleteSide...)
+							if c.mustPut(deleteSide[len(deleteSide)-1], test.del()).Edited.Existed {
+								t.Error("the delete reports that the key existed")
+							}
+
+							heal()
+							c.deliverAll()
+							for _, id := range c.owners("k") {
+								_, res := c.show(id, test.mode, GetRequest{
+									Key:         "k",
+									Consistency: Consistency{Level: LevelOne},
+								})
+								live := datatype.Read(test.mode, res.Object, time.Now().UnixMilli()).Live
+								if len(live) > 0 {
+									t.Errorf("%s holds %q after the delete", id, live[0].Value)
+								}
+							}
+						})
 					})
-				})
 			}
 		}
 	}
@@ -320,13 +349,16 @@ func TestFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 			minority, majority := c.sides()
 			c.reportAllAlive.Store(!knowsOfPartition)
 			heal := c.isolate(minority...)
+
 			_, err := c.put(minority[0], putReq("k", "0", strict))
 			wantQuorumError(t, err, 2, 1, false)
 			heal()
 			heal = c.isolate(majority...)
+
 			for range 5 {
 				c.mustPut(majority[0], editReq(incrementCell))
 			}
+
 			heal()
 			c.deliverAll()
 			c.wantCell(minority[0], "15")
@@ -339,8 +371,13 @@ func TestRemovedFieldIsNotResurrected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil).withHints()
 		field := func(verb crdt.Verb, value string) Write {
-			return editReq(crdt.Edit{Verb: verb, Kind: crdt.Hash, Fields: []crdt.Field{{Name: "f", Value: []byte(value)}}})
+			return editReq(crdt.Edit{
+				Verb:   verb,
+				Kind:   crdt.Hash,
+				Fields: []crdt.Field{{Name: "f", Value: []byte(value)}},
+			})
 		}
+
 		minority, majority := c.sides()
 		// A hint on the minority's side lets its fallback vote in sloppy reads.
 		heal := c.isolate(minority...)
@@ -369,6 +406,7 @@ func TestGetDelReturnsEachValueOnce(t *testing.T) {
 						t.Errorf("SET was coordinated by %s, want the first owner: %v", res.Coordinator, err)
 						return
 					}
+
 					res, err = c.put(c.IDs[i%5], editReq(crdt.Edit{Verb: crdt.Delete, Kind: crdt.String, Fetch: true}))
 					_, twice := taken.LoadOrStore(string(res.Edited.Old), true)
 					if err != nil || twice && res.Edited.Existed {

@@ -14,13 +14,17 @@ import (
 // the peer rejects the request because its ring is out of date, callReplica sends it the current
 // cluster map and retries once. If the peer reports that the bucket was dropped, callReplica
 // fetches the peer's cluster map.
-func (c *Coordinator) callReplica(ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error) error {
+func (c *Coordinator) callReplica(
+	ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error,
+) error {
 	return c.handleReplicaError(ctx, to, op, ref, placementHash, send, c.trackCall(ctx, to, op, send))
 }
 
 // handleReplicaError implements the error handling of callReplica, given the result err of the
 // first attempt.
-func (c *Coordinator) handleReplicaError(ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error, err error) error {
+func (c *Coordinator) handleReplicaError(
+	ctx context.Context, to ring.NodeID, op int, ref object.Ref, placementHash uint64, send func() error, err error,
+) error {
 	if errors.Is(err, replica.ErrStaleRing) && c.refreshPeer(ctx, to, ref.Partition, placementHash) {
 		err = c.trackCall(ctx, to, op, send)
 	}
@@ -69,6 +73,7 @@ func (d *dispatch[Q, A]) Receive(reply A, err error) {
 func (d *dispatch[Q, A]) handleError(err error) {
 	ctx, cancel := rpc.DetachedContext(context.Background(), d.deadline)
 	defer cancel()
+
 	d.end(err, ctx.Err() != nil)
 	var reply A
 	err = d.c.handleReplicaError(ctx, d.to, d.op, d.ref, d.placementHash, func() (err error) {

@@ -71,7 +71,8 @@
 //     meantime; see pause.go.
 //  9. A leaving node accepts no new hints for partitions that it does not replicate. Other
 //     coordinators skip it, and it rejects such hints itself.
-//  10. The coordinator does not depend on a bucket's data type. The type plans a write, and computes
+//  10. The coordinator does not depend on a bucket's data type. The type plans a write, and
+//     computes
 //     the update under the key's lock on the replica that assigns the dot. All other replicas merge
 //     whole objects; see apply.go. A fallback never applies an increment, and a counter is
 //     compacted only after it has been read from all members; see counter.go.
@@ -81,7 +82,8 @@
 //  12. A [Watcher] stops reading a watched key only after a read whose sources all had a confirmed
 //     subscription before the read began. A notification, or a failed call of the subscription's
 //     session, starts another read; see docs/design/watch.md.
-//  13. An operation of a batch runs the same code as a single one. A batch only combines its requests to
+//  13. An operation of a batch runs the same code as a single one. A batch only combines its
+//     requests to
 //     the store and to other nodes, and each request keeps its own result; see batchqueue.go.
 //
 // Sections 4.4 to 4.6 of the Dynamo paper (DeCandia et al., 2007) describe the scheme, including

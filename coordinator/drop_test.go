@@ -44,6 +44,7 @@ func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 		before := c.placement("k")
 		c.mustPut(leaver, putReq("k", "v", all))
 		c.stores[c.others("k")[0]].MustMerge(refOf("k"), c.stores[leaver].MustGet(refOf("k")))
+
 		c.latest = leavingView(t, 4, nothing, leaver)
 		left := 0
 		leaves := func(object.Ref) error {
@@ -55,6 +56,7 @@ func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 			}
 			return nil
 		}
+
 		old := c.nodes[leaver].replica.View()
 
 		c.stores[leaver].Before(store.CallGet, leaves)
@@ -67,6 +69,7 @@ func TestReadOfDroppedPartitionIsNotReportedAsAbsent(t *testing.T) {
 		c.SetView(old)
 		c.mustPut(leaver, putReq("k", "v", all))
 		c.stores[leaver].Before(store.CallGet, leaves)
+
 		res, err := c.get(leaver, GetRequest{Key: "k", Consistency: one})
 		if err != nil || len(res.Object.Siblings) == 0 {
 			t.Fatalf("its own read: %+v, %v", res, err)

@@ -24,16 +24,19 @@ func (c *Coordinator) Explain(ctx context.Context, bucket, key string) (Explanat
 	if v == nil {
 		return Explanation{}, rpc.ErrNotReady
 	}
+
 	parts := v.Ring().Config().Partitions
 	ref := object.Ref{Partition: uint32(ring.Partition(bucket, key, parts)), Bucket: bucket, Key: key}
 	pl := v.Placement(int(ref.Partition))
 	e := Explanation{Partition: int(ref.Partition), Replicas: listRoles(v, pl)}
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
+
 	forEach(len(e.Replicas), func(i int) {
 		r := &e.Replicas[i]
 		r.Reply, r.Err = c.inspect(ctx, r.Node, ref)
 	})
+
 	e.Agree = allAgree(e.Replicas)
 	return e, nil
 }
@@ -46,14 +49,17 @@ func listRoles(v *ring.View, pl ring.Placement) []ExplainedReplica {
 			all = append(all, ExplainedReplica{Node: id, Role: role})
 		}
 	}
+
 	add(RoleOwner, pl.Owners)
 	add(RolePending, pl.Pending)
 	add(RoleOutgoing, pl.Outgoing)
+
 	for id := range v.Fallbacks(pl.Partition) {
 		if !pl.IsWriter(id) {
 			add(RoleFallback, []ring.NodeID{id})
 		}
 	}
+
 	return all
 }
 
@@ -69,6 +75,7 @@ func allAgree(replicas []ExplainedReplica) bool {
 		}
 		hash = r.Reply.Object.Hash
 	}
+
 	return true
 }
 
@@ -85,10 +92,12 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 	if c.replica.IsDropped(ref.Bucket) {
 		return InspectReply{}, nil
 	}
+
 	o, err := c.replica.Get(ref)
 	if err != nil {
 		return InspectReply{}, err
 	}
+
 	reply := InspectReply{Object: describeObject(ref, o)}
 	if c.opts.Hints {
 		hints, err := c.replica.HintsForKey(ref)
@@ -99,6 +108,7 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 			reply.Hints = append(reply.Hints, HintInfo{Target: h.Target, Object: describeObject(ref, h.Object)})
 		}
 	}
+
 	leaf, node, err := c.replica.LeafOf(ref)
 	reply.Leaf = leaf
 	reply.LeafSum = node.Sum
@@ -109,8 +119,15 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 func describeObject(ref object.Ref, o object.Object) ObjectInfo {
 	d := ObjectInfo{Vector: o.Vector, Hash: o.Hash(ref.Bucket, ref.Key), Siblings: make([]SiblingInfo, len(o.Siblings))}
 	for i, s := range o.Siblings {
-		d.Siblings[i] = SiblingInfo{Dot: s.Dot, Bytes: len(s.Value), ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS, Tombstone: s.Tombstone}
+		d.Siblings[i] = SiblingInfo{
+			Dot:        s.Dot,
+			Bytes:      len(s.Value),
+			ModifiedMS: s.ModifiedMS,
+			ExpiresMS:  s.ExpiresMS,
+			Tombstone:  s.Tombstone,
+		}
 	}
+
 	return d
 }
 
@@ -121,6 +138,7 @@ func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
 		s.Hints += t.Hints
 		s.HintBytes += t.Bytes
 	}
+
 	if v := c.replica.View(); v != nil {
 		s.Pending = len(v.PendingFor(c.self))
 	}
@@ -130,6 +148,7 @@ func (c *Coordinator) HandleStatus(context.Context) (NodeStatus, error) {
 	if c.opts.LeaveBlocker != nil {
 		s.Leaving = c.opts.LeaveBlocker()
 	}
+
 	return s, nil
 }
 
@@ -140,8 +159,10 @@ func (c *Coordinator) Statuses(ctx context.Context) map[ring.NodeID]NodeStatus {
 	if v == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
+
 	members := v.Ring().Members()
 	var mu sync.Mutex
 	all := make(map[ring.NodeID]NodeStatus, len(members))
@@ -155,6 +176,7 @@ func (c *Coordinator) Statuses(ctx context.Context) map[ring.NodeID]NodeStatus {
 		defer mu.Unlock()
 		all[id] = s
 	})
+
 	return all
 }
 

@@ -15,21 +15,25 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		owners := c.owners("k")
 		others := c.others("k")
 		c.mustPut(owners[0], putReq("k", "v", all))
+
 		explain := func() (roles string, e Explanation) {
 			e, err := c.nodes[others[0]].Explain(t.Context(), "b", "k")
 			if err != nil {
 				t.Fatal(err)
 			}
 			for _, r := range e.Replicas {
-				roles += fmt.Sprint(r.Role, " ", r.Err == nil, " ", len(r.Reply.Object.Siblings), " ", len(r.Reply.Hints), "; ")
+				roles += fmt.Sprint(r.Role, " ", r.Err == nil, " ",
+					len(r.Reply.Object.Siblings), " ", len(r.Reply.Hints), "; ")
 			}
 			return roles, e
 		}
+
 		roles, e := explain()
 		want := "owner true 1 0; owner true 1 0; owner true 1 0; fallback true 0 0; fallback true 0 0; "
 		if roles != want || !e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}
+
 		s := e.Replicas[0].Reply.Object.Siblings[0]
 		if s.Bytes != 1 || s.Tombstone || e.Replicas[0].Reply.Object.Hash == 0 {
 			t.Fatalf("%+v", e.Replicas[0])
@@ -41,10 +45,12 @@ func TestExplainShowsWhatEveryNodeHolds(t *testing.T) {
 		synctest.Wait()
 		c.untilUnusable(others[0], owners[1])
 		roles, e = explain()
+
 		want = "owner true 2 0; owner false 0 0; owner true 2 0; fallback true 0 1; fallback true 0 0; "
 		if roles != want || e.Agree {
 			t.Fatalf("%s, agree %v", roles, e.Agree)
 		}
+
 		h := e.Replicas[3].Reply.Hints[0]
 		if h.Target != owners[1] || h.Object.Hash != e.Replicas[0].Reply.Object.Hash {
 			t.Fatalf("hint %+v", h)
@@ -81,8 +87,12 @@ func TestStatusReportsTransferAndLeaveProgress(t *testing.T) {
 				o.LeaveBlocker = func() string { return waits }
 			}
 		})
+
 		r := ringOf(t, 4)
-		c.nodes[c.IDs[0]].replica.SetView(ringtest.NewView(r, func(id ring.NodeID, _ int) bool { return id != nodeID(0) }))
+		c.nodes[c.IDs[0]].replica.SetView(ringtest.NewView(r, func(id ring.NodeID, _ int) bool {
+			return id != nodeID(0)
+		}))
+
 		all := c.nodes[c.IDs[1]].Statuses(t.Context())
 		want := NodeStatus{Pending: r.Load(nodeID(0)), TransferDone: 5, TransferTotal: 7, Leaving: waits}
 		if want.Pending == 0 || all[c.IDs[0]] != want || all[c.IDs[2]] != (NodeStatus{}) {

@@ -52,6 +52,7 @@ func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint b
 			break
 		}
 	}
+
 	return nodes
 }
 
@@ -59,10 +60,12 @@ func (c *Coordinator) selectFallbacks(v *ring.View, pl ring.Placement, newHint b
 func (s *fallbackNodes) next() (ring.NodeID, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.load()
 	if len(s.nodes) == 0 {
 		return ring.NodeID{}, false
 	}
+
 	id := s.nodes[0]
 	s.nodes = s.nodes[1:]
 	return id, true
@@ -92,28 +95,35 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 		p.dropHint(i, errNoRoomForHints)
 		return
 	}
+
 	deadline, _ := ctx.Deadline()
 	if earliest := time.Now().Add(hintGrace); deadline.Before(earliest) {
 		deadline = earliest
 	}
+
 	ctx, cancel := rpc.DetachedContext(ctx, deadline)
 	defer cancel()
+
 	req := ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: o, HintFor: p.replicas[i]}
 	var full ReplicaError
 	for id, ok := p.fallbacks.next(); ok; id, ok = p.fallbacks.next() {
 		attemptCtx, cancel := context.WithTimeout(ctx, hintTimeout)
 		_, err := p.c.replicate(attemptCtx, id, req)
 		cancel()
+
 		if err == nil {
 			p.c.metrics.hintsPlaced.Inc()
 			p.events <- putEvent{replica: i, kind: putHinted, holder: id}
 			return
 		}
+
 		if errors.Is(err, replica.ErrGone) {
 			p.events <- putEvent{replica: i, kind: putBucketDropped, cause: ReplicaError{id, err}}
 			return
 		}
-		p.c.opts.Logger.Debug("coordinator: failed to store a hint on a fallback", "peer", p.c.opts.PeerName(id), "err", err)
+
+		p.c.opts.Logger.Debug("coordinator: failed to store a hint on a fallback",
+			"peer", p.c.opts.PeerName(id), "err", err)
 		if errors.Is(err, store.ErrHintsFull) {
 			full = ReplicaError{id, err}
 		}
@@ -127,6 +137,7 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 	if !p.c.opts.Hints {
 		return
 	}
+
 	span := p.span.Start("write")
 	span.SetNode("hint_for", p.replicas[i])
 	w, err := p.c.replica.MergeHint(p.replicas[i], p.ref, p.pl.Hash, o)
@@ -136,9 +147,11 @@ func (p *put) storeHintLocally(i int, o object.Object, full ReplicaError) {
 			w, err = p.c.replica.MergeHint(p.replicas[i], p.ref, req.PlacementHash, req.Object)
 		}
 	}
+
 	if err == nil {
 		err = waitDurable(w)
 	}
+
 	endSpan(span, err)
 	switch {
 	case err == nil:
@@ -184,6 +197,7 @@ func (p *put) rebuildRequest() (ReplicateRequest, error) {
 func (p *put) resend(ctx context.Context, i int, o object.Object) {
 	ctx, cancel := detach(ctx)
 	defer cancel()
+
 	if req, err := p.rebuildRequest(); err == nil && req.PlacementHash != p.pl.Hash {
 		if _, err := p.c.replicate(ctx, p.replicas[i], req); err == nil {
 			return
@@ -208,6 +222,7 @@ func (c *Coordinator) readHints(ref object.Ref) (o object.Object, err error) {
 	if !c.opts.Hints {
 		return o, nil
 	}
+
 	hints, err := c.replica.HintsForKey(ref)
 	for _, h := range hints {
 		o = object.Merge(o, h.Object)
@@ -230,6 +245,7 @@ func (c *Coordinator) Deliver(ctx context.Context, target ring.NodeID, ref objec
 	if v == nil {
 		return rpc.ErrNotReady
 	}
+
 	ctx = withBatch(ctx, c.batches.hints)
 	pl := v.Placement(int(ref.Partition))
 	if pl.IsWriter(target) {
@@ -243,6 +259,7 @@ func (c *Coordinator) deliverToAll(ctx context.Context, ref object.Ref, pl ring.
 	if len(pl.Owners)+len(pl.Pending) == 0 {
 		return fmt.Errorf("%w: partition %d has no replicas", rpc.ErrUnreachable, ref.Partition)
 	}
+
 	var errs []error
 	for _, id := range pl.AppendWriters(nil) {
 		errs = append(errs, c.deliverTo(ctx, id, ref, pl, o))
@@ -252,7 +269,9 @@ func (c *Coordinator) deliverToAll(ctx context.Context, ref object.Ref, pl ring.
 
 // deliverTo sends an object to one replica of the partition. It returns nil if the bucket has been
 // dropped, because the object is then no longer needed.
-func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement, o object.Object) error {
+func (c *Coordinator) deliverTo(
+	ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement, o object.Object,
+) error {
 	if c.replica.IsDropped(ref.Bucket) {
 		return nil
 	}
@@ -260,12 +279,12 @@ func (c *Coordinator) deliverTo(ctx context.Context, id ring.NodeID, ref object.
 	return ignoreDropped(c.replicateTo(ctx, id, req, 0))
 }
 
-// replicateTo is like replicate, but id may be this node. ownBytes is the memory that the calling operation has
-// already reserved, which must not cause the rejection of its local write.
+// replicateTo is like replicate, but id may be this node. ownBytes is the memory that the calling
+// operation has already reserved, which must not cause the rejection of its local write.
 func (c *Coordinator) replicateTo(ctx context.Context, id ring.NodeID, req ReplicateRequest, ownBytes int64) error {
 	if id == c.self {
-		// A local write cannot be canceled, and the caller may continue without it. During a write stall, such
-		// writes would accumulate until the node runs out of memory.
+		// A local write cannot be canceled, and the caller may continue without it. During a write
+		// stall, such writes would accumulate until the node runs out of memory.
 		rows := c.opts.Admission.Hold()
 		defer rows.Release()
 		if !rows.TryAddExcluding(req.Object.Size(), ownBytes) {
@@ -274,6 +293,7 @@ func (c *Coordinator) replicateTo(ctx context.Context, id ring.NodeID, req Repli
 		_, err := c.HandleReplicate(ctx, req)
 		return err
 	}
+
 	_, err := c.replicate(ctx, id, req)
 	return err
 }
@@ -310,6 +330,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	if v == nil {
 		return rpc.ErrNotReady
 	}
+
 	pl := v.Placement(int(ref.Partition))
 	if !pl.IsWriter(target) {
 		return c.deliverToAll(ctx, ref, pl, o)
@@ -317,24 +338,31 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	if c.replica.IsDropped(ref.Bucket) {
 		return nil
 	}
+
 	// The hint may have counted towards a sloppy quorum, and this node does not know which members
-	// hold the other copies. If the only receiver held one of them, the write would be left on fewer
-	// disks than a quorum. The receivers must therefore form a quorum on their own.
+	// hold the other copies. If the only receiver held one of them, the write would be left on
+	// fewer disks than a quorum. The receivers must therefore form a quorum on their own.
 	receivers := c.hintFallbacks(v, pl)
+
 	needed := ring.Majority(max(len(pl.Owners), len(v.Ring().Targets(pl.Partition))))
 	if len(receivers) < needed {
-		return fmt.Errorf("%w: cannot move a hint for %s: need %s up and not leaving, found %d; start or remove the members that are down",
+		return fmt.Errorf(
+			"%w: cannot move a hint for %s: need %s up and not leaving, found %d; "+
+				"start or remove the members that are down",
 			rpc.ErrUnreachable, c.opts.PeerName(target), words.Count(needed, "other member"), len(receivers))
 	}
+
 	req := ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: target}
 	var errs []error
 	for _, id := range receivers {
 		if err := ctx.Err(); err != nil {
 			return errors.Join(append(errs, err)...)
 		}
+
 		attemptCtx, cancel := context.WithTimeout(ctx, hintTimeout)
 		err := c.replicateTo(attemptCtx, id, req, 0)
 		cancel()
+
 		switch {
 		case errors.Is(err, replica.ErrGone):
 			return nil
@@ -347,6 +375,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 			}
 		}
 	}
+
 	return errors.Join(errs...)
 }
 

@@ -25,7 +25,8 @@ func outcomes(res PutResult) string {
 	for _, r := range res.Replicas {
 		n[r.Outcome]++
 	}
-	return fmt.Sprintf("acked %d hinted %d failed %d unknown %d", n[OutcomeAcked], n[OutcomeHinted], n[OutcomeFailed], n[OutcomeUnknown])
+	return fmt.Sprintf("acked %d hinted %d failed %d unknown %d",
+		n[OutcomeAcked], n[OutcomeHinted], n[OutcomeFailed], n[OutcomeUnknown])
 }
 
 func TestFallbackReplacesUnreachableOwner(t *testing.T) {
@@ -42,10 +43,14 @@ func TestFallbackReplacesUnreachableOwner(t *testing.T) {
 		if got := outcomes(res); got != "acked 2 hinted 1 failed 0 unknown 0" || res.Hinted != 1 || res.Acked != 2 {
 			t.Fatalf("%s (%+v)", got, res)
 		}
-		holder := res.Replicas[slices.IndexFunc(res.Replicas, func(r Receipt) bool { return r.Outcome == OutcomeHinted })].Holder
+
+		holder := res.Replicas[slices.IndexFunc(res.Replicas, func(r Receipt) bool {
+			return r.Outcome == OutcomeHinted
+		})].Holder
 		if c.placement("k").IsWriter(holder) {
 			t.Fatalf("the hint is kept by %s, a replica", holder)
 		}
+
 		c.setFault(owners[2], healthy)
 		c.untilUsable(holder)
 		c.deliverAll()
@@ -62,6 +67,7 @@ func TestTwoOwnersDown(t *testing.T) {
 		owners := c.owners("k")
 		c.setFault(owners[0], refused)
 		c.setFault(owners[1], hung)
+
 		for i, at := range []ring.NodeID{owners[2], c.others("k")[0], c.others("k")[1]} {
 			res := c.mustPut(at, putReq("k", fmt.Sprint("v", i), Consistency{}))
 			if res.Acked != 1 || res.Hinted != 2 {
@@ -71,17 +77,20 @@ func TestTwoOwnersDown(t *testing.T) {
 				t.Fatalf("one node holds two hints that count: %+v", h)
 			}
 		}
+
 		for _, at := range []ring.NodeID{owners[2], c.others("k")[0]} {
 			res := c.wantValues(at, GetRequest{Key: "k"}, "v0", "v1", "v2")
 			if res.Received != 2 || res.Hinted != 1 {
 				t.Fatalf("received %d, %d from hints", res.Received, res.Hinted)
 			}
 		}
+
 		// Only owners count towards these quorums.
 		for _, cons := range []Consistency{{PW: 2}, {Strict: true}} {
 			_, err := c.put(owners[2], putReq("k", "w", cons))
 			wantQuorumError(t, err, 2, 0, false)
 		}
+
 		_, err := c.get(owners[2], GetRequest{Key: "k", Consistency: Consistency{PR: 2}})
 		wantQuorumError(t, err, 2, 1, false)
 		_, err = c.get(owners[2], GetRequest{Key: "k", Consistency: Consistency{Strict: true}})
@@ -92,6 +101,7 @@ func TestTwoOwnersDown(t *testing.T) {
 		for _, at := range c.IDs {
 			c.untilUsable(at)
 		}
+
 		c.deliverAll()
 		for _, at := range owners {
 			c.wantValues(at, GetRequest{Key: "k", Consistency: one}, "v0", "v1", "v2")
@@ -105,17 +115,21 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		owners := c.owners("k")
 		others := c.others("k")
+
 		for i, id := range owners {
 			c.setFault(id, []fault{refused, hung, refused}[i])
 		}
+
 		res := c.mustPut(others[0], putReq("k", "v", Consistency{Level: LevelAny}))
 		if res.Acked != 0 || res.Hinted < 1 || res.Required != 1 {
 			t.Fatalf("%+v", res)
 		}
+
 		res = c.mustPut(others[1], putReq("k", "w", Consistency{}))
 		if res.Acked != 0 || res.Hinted < 2 || res.Required != 2 {
 			t.Fatalf("%+v", res)
 		}
+
 		for _, at := range others {
 			c.wantValues(at, GetRequest{Key: "k"}, "v", "w")
 			_, err := c.get(at, GetRequest{Key: "never written", Consistency: one})
@@ -123,22 +137,27 @@ func TestFallbackAcceptsPutWhenAllOwnersAreDown(t *testing.T) {
 				t.Fatal("the empty replies of fallbacks counted as votes")
 			}
 		}
+
 		// The caller saw both: its next write supersedes them wherever they are.
 		seen, err := c.get(others[0], GetRequest{Key: "k"})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		req := putReq("k", "x", Consistency{})
 		req.Context = seen.Object.Vector
 		c.mustPut(others[0], req)
 		_, err = c.put(others[0], putReq("k", "y", all))
 		wantQuorumError(t, err, 3, 0, false) // Only two nodes are alive.
+
 		for _, id := range owners {
 			c.setFault(id, healthy)
 		}
+
 		for _, at := range c.IDs {
 			c.untilUsable(at)
 		}
+
 		c.deliverAll()
 		for _, at := range owners {
 			c.wantValues(at, GetRequest{Key: "k", Consistency: one}, "x")
@@ -156,6 +175,7 @@ func TestCoordinatorStoresHintWithoutFallbacks(t *testing.T) {
 		if res.Acked != 2 || res.Hinted != 1 {
 			t.Fatalf("%+v", res)
 		}
+
 		_, err := c.put(c.IDs[0], putReq("k", "v", all))
 		wantQuorumError(t, err, 3, 0, false)
 		c.setFault(c.IDs[1], healthy)
@@ -176,6 +196,7 @@ func TestLateFailureLeavesAHint(t *testing.T) {
 		if got := outcomes(res); got != "acked 2 hinted 0 failed 0 unknown 1" {
 			t.Fatal(got)
 		}
+
 		time.Sleep(3 * time.Second) // the request's deadline of 2 s passes
 		synctest.Wait()
 		if n := c.held(owners[1]); n != 1 {
@@ -225,18 +246,24 @@ func (c *cluster) bumpEpoch() {
 func TestFullHintStoreFailsOnlyPutsThatNeedHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dropped atomic.Int64
-		c := newCluster(t, 5, func(o *Options) { o.HintDropped = func(ring.NodeID, uint32) { dropped.Add(1) } }).withHints()
+		c := newCluster(t, 5, func(o *Options) {
+			o.HintDropped = func(ring.NodeID, uint32) { dropped.Add(1) }
+		}).withHints()
+
 		owners := c.owners("k")
 		c.setFault(owners[2], refused)
 		c.untilUnusable(owners[0], owners[2])
+
 		for _, s := range c.stores {
 			s.Fail(store.ErrHintsFull, store.CallWriteHint)
 		}
+
 		c.mustPut(owners[0], putReq("k", "sloppy", Consistency{}))
 		c.mustPut(owners[0], putReq("k", "strict", Consistency{Strict: true}))
 		if n := dropped.Load(); n != 2 {
 			t.Errorf("%d dropped hints were reported, want 2", n)
 		}
+
 		// A put that needs the hint's vote is refused before anything is written.
 		_, err := c.put(owners[0], putReq("k", "refused", all))
 		wantQuorumError(t, err, 3, 0, false)
@@ -244,12 +271,14 @@ func TestFullHintStoreFailsOnlyPutsThatNeedHints(t *testing.T) {
 			t.Fatalf("%v does not say that hints are full", err)
 		}
 		c.wantValues(owners[0], GetRequest{Key: "k"}, "sloppy", "strict")
+
 		// Hints are placed again once a node has room.
 		time.Sleep(hintsFullBackoff)
 		c.stores[owners[0]].Fail(nil, store.CallWriteHint)
 		if res := c.mustPut(owners[0], putReq("k", "x", Consistency{})); res.Hinted != 1 {
 			t.Errorf("%s, want one hint", outcomes(res))
 		}
+
 		// When the owner is back nothing needs a hint.
 		c.stores[owners[0]].Fail(store.ErrHintsFull, store.CallWriteHint)
 		c.setFault(owners[2], healthy)
@@ -278,18 +307,28 @@ func TestHintsRequireCurrentPlacement(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		pl := c.placement("k")
 		other := c.others("k")[0]
-		req := ReplicateRequest{Ref: refOf("k"), PlacementHash: pl.Hash + 1, Object: objectOf("v"), HintFor: pl.Owners[0]}
+
+		req := ReplicateRequest{
+			Ref:           refOf("k"),
+			PlacementHash: pl.Hash + 1,
+			Object:        objectOf("v"),
+			HintFor:       pl.Owners[0],
+		}
+
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint with another placement hash: %v", err)
 		}
+
 		req.PlacementHash, req.HintFor = pl.Hash, c.others("k")[1]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("a hint for a node that is not a replica: %v", err)
 		}
+
 		req.HintFor = pl.Owners[0]
 		if _, err := c.nodes[other].HandleReplicate(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
+
 		// A node that receives a hint for itself stores the object as data.
 		req.HintFor = pl.Owners[1]
 		if _, err := c.nodes[pl.Owners[1]].HandleReplicate(t.Context(), req); err != nil {
@@ -310,6 +349,7 @@ func TestHintsForRemovedMemberGoToCurrentOwners(t *testing.T) {
 		if !c.nodes[holder].Usable(gone) {
 			t.Fatal("hints still wait for a node that is not a member")
 		}
+
 		o := objectOf("v")
 		down := c.owners("k")[1]
 		c.reportAllAlive.Store(true)
@@ -317,10 +357,12 @@ func TestHintsForRemovedMemberGoToCurrentOwners(t *testing.T) {
 		if err := c.nodes[holder].Deliver(t.Context(), gone, refOf("k"), o); err == nil {
 			t.Fatal("the hint counts as delivered although an owner rejected it")
 		}
+
 		c.setFault(down, healthy)
 		if err := c.nodes[holder].Deliver(t.Context(), gone, refOf("k"), o); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, id := range c.owners("k") {
 			if got, _ := c.stores[id].Get(refOf("k")); !got.Equal(o) {
 				t.Fatalf("%s has %v", id, got)
@@ -334,13 +376,16 @@ func TestDrainingNodeRejectsForwardedPuts(t *testing.T) {
 		c := newSloppyCluster(t, 5)
 		owners := c.owners("k")
 		at := c.others("k")[0]
+
 		for _, id := range owners[:2] {
 			c.nodes[id].Drain()
 		}
+
 		res := c.mustPut(at, putReq("k", "v", all))
 		if res.Coordinator != owners[2] || res.Acked != 3 {
 			t.Fatalf("coordinated by %s: %s", res.Coordinator, outcomes(res))
 		}
+
 		// Once the last owner is draining too, this node coordinates the write. The owners still
 		// accept replica writes.
 		c.nodes[owners[2]].Drain()
@@ -348,6 +393,7 @@ func TestDrainingNodeRejectsForwardedPuts(t *testing.T) {
 		if res.Coordinator != at || res.Required != 3 {
 			t.Fatalf("%+v", res)
 		}
+
 		synctest.Wait()
 		for _, id := range owners {
 			c.wantValues(id, GetRequest{Key: "k", Consistency: one}, "w", "v") // in the order of their actors

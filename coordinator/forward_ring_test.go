@@ -15,10 +15,16 @@ import (
 	"starling/store/replica"
 )
 
-// An owner can apply a forwarded write and then miss its quorum, because another replica has a different
-// ring. Its error wraps ErrStaleRing, but must not be mistaken for a rejection of the forwarded request.
+// An owner can apply a forwarded write and then miss its quorum, because another replica has a
+// different ring. Its error wraps ErrStaleRing, but must not be mistaken for a rejection of the
+// forwarded request.
 func TestForwardedWriteMissesItsQuorumDuringRingChange(t *testing.T) {
-	increment := Write{Bucket: "b", Key: "k", Mutation: datatype.Mutation{Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}}
+	increment := Write{
+		Bucket:   "b",
+		Key:      "k",
+		Mutation: datatype.Mutation{Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}},
+	}
+
 	for _, tt := range []struct {
 		name       string
 		properties bucket.Properties
@@ -40,9 +46,11 @@ func TestForwardedWriteMissesItsQuorumDuringRingChange(t *testing.T) {
 				}
 				return &QuorumError{Op: "put", MaybeApplied: true, Causes: []ReplicaError{{Err: replica.ErrStaleRing}}}
 			})
+
 			_, err := c.put(c.others("k")[0], tt.write)
 			if q, ok := errors.AsType[*QuorumError](err); !ok || !q.MaybeApplied || sent.Load() != tt.wantSent {
-				t.Errorf("%s: sent %d times with error %v; want %d times and an unknown outcome", tt.name, sent.Load(), err, tt.wantSent)
+				t.Errorf("%s: sent %d times with error %v; want %d times and an unknown outcome",
+					tt.name, sent.Load(), err, tt.wantSent)
 			}
 		})
 	}

@@ -31,6 +31,7 @@ func TestForwardTriesTheNextOwnerWithTheSameOperation(t *testing.T) {
 				for c.others(key)[0] != at || c.owners(key)[0] != id {
 					key += "x" // a key that this node forwards to this owner
 				}
+
 				c.mustPut(at, putReq(key, "v", Consistency{}))
 				c.setFault(id, healthy)
 				for _, other := range c.IDs {
@@ -48,11 +49,13 @@ func TestForwardFailsWithoutReachableOwner(t *testing.T) {
 		for _, id := range c.owners("k") {
 			c.setFault(id, refused)
 		}
+
 		_, err := c.put(c.others("k")[0], putReq("k", "v", Consistency{}))
 		wantQuorumError(t, err, 2, 0, false)
 		for _, id := range c.owners("k") {
 			c.setFault(id, lostReply)
 		}
+
 		_, err = c.put(c.others("k")[0], putReq("k", "v", Consistency{}))
 		wantQuorumError(t, err, 2, 0, true)
 	})
@@ -72,9 +75,9 @@ func TestForwardedPutIsNotForwardedAgain(t *testing.T) {
 	})
 }
 
-// The connection to the first owner breaks while that owner is about to lock the key for a forwarded
-// delete. Another owner acknowledges the retry, and the client writes the key again. Whenever the
-// first attempt gets the lock, it must not delete the new value.
+// The connection to the first owner breaks while that owner is about to lock the key for a
+// forwarded delete. Another owner acknowledges the retry, and the client writes the key again.
+// Whenever the first attempt gets the lock, it must not delete the new value.
 func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 	for _, stall := range []time.Duration{forwardWindow / 2, forwardWindow, 2 * forwardWindow} {
 		t.Run(fmt.Sprint("stalled for ", stall), func(t *testing.T) {
@@ -87,14 +90,17 @@ func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 				// The deadline is far away, so only forwardWindow limits the first attempt.
 				ctx, cancel := context.WithTimeout(t.Context(), 20*forwardWindow)
 				defer cancel()
+
 				if _, err := c.nodes[at].Put(ctx, editReq(crdt.Edit{Verb: crdt.Delete})); err != nil {
 					t.Fatal(err)
 				}
+
 				c.mustPut(at, putReq("k", "new", Consistency{}))
 
 				if err := <-attempt; errors.Is(err, errStaleForward) != (stall >= forwardWindow) {
 					t.Errorf("the first attempt returned %v", err)
 				}
+
 				c.untilUsable(at)
 				c.wantCell(at, "new")
 			})
@@ -102,9 +108,9 @@ func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 	}
 }
 
-// Two owners reject a forwarded delete because they know a newer ring, and the connection to the last
-// owner breaks. The delete is then retried under the new ring, so the attempt at the last owner must
-// not delete a later write either.
+// Two owners reject a forwarded delete because they know a newer ring, and the connection to the
+// last owner breaks. The delete is then retried under the new ring, so the attempt at the last
+// owner must not delete a later write either.
 func TestLateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
@@ -112,6 +118,7 @@ func TestLateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
 		last := c.owners("k")[2]
 		c.mustPut(at, putReq("k", "old", all))
 		attempt := c.loseFirstForward(2 * forwardWindow)
+
 		var ringChanged atomic.Bool
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			if call.Method != forwardMethod.Endpoint || ringChanged.Load() {
@@ -120,38 +127,45 @@ func TestLateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
 			if call.To != last {
 				return replica.ErrStaleRing
 			}
+
 			err := next(ctx, call)
 			c.setFault(last, refused)
+
 			c.mu.Lock()
 			defer c.mu.Unlock()
+
 			c.latest = clustertest.StableView(c.Ring, 1)
 			for id, node := range c.nodes {
 				if id != last {
 					node.replica.SetView(c.latest)
 				}
 			}
+
 			ringChanged.Store(true)
 			return err
 		})
 
 		ctx, cancel := context.WithTimeout(t.Context(), 20*forwardWindow)
 		defer cancel()
+
 		if _, err := c.nodes[at].Put(ctx, editReq(crdt.Edit{Verb: crdt.Delete})); err != nil {
 			t.Fatal(err)
 		}
+
 		c.mustPut(at, putReq("k", "new", Consistency{}))
 
 		if err := <-attempt; !errors.Is(err, errStaleForward) {
 			t.Errorf("the first attempt returned %v, want errStaleForward", err)
 		}
+
 		c.setFault(last, healthy)
 		c.untilUsable(at)
 		c.wantCell(at, "new")
 	})
 }
 
-// loseFirstForward breaks the connection of the next forwarded write when its owner is about to lock
-// the key. The owner continues after stall, and the channel receives its result.
+// loseFirstForward breaks the connection of the next forwarded write when its owner is about to
+// lock the key. The owner continues after stall, and the channel receives its result.
 func (c *cluster) loseFirstForward(stall time.Duration) <-chan error {
 	result := make(chan error, 1)
 	var lost atomic.Bool
@@ -159,6 +173,7 @@ func (c *cluster) loseFirstForward(stall time.Duration) <-chan error {
 		if call.Method != forwardMethod.Endpoint || lost.Swap(true) {
 			return next(ctx, call)
 		}
+
 		owner := c.stores[call.To]
 		stalled := make(chan struct{})
 		owner.Before(store.CallWrite, func(object.Ref) error {
@@ -167,7 +182,9 @@ func (c *cluster) loseFirstForward(stall time.Duration) <-chan error {
 			time.Sleep(stall)
 			return nil
 		})
-		// The handler outlives the call: it keeps the deadline, but not the cancellation or the reply.
+
+		// The handler outlives the call: it keeps the deadline, but not the cancellation or the
+		// reply.
 		deadline, _ := ctx.Deadline()
 		detached, cancel := rpc.DetachedContext(ctx, deadline)
 		call.Reply = new(PutResult)
@@ -175,8 +192,10 @@ func (c *cluster) loseFirstForward(stall time.Duration) <-chan error {
 			defer cancel()
 			result <- next(detached, call)
 		}()
+
 		<-stalled
 		return rpc.ErrUnknown
 	})
+
 	return result
 }

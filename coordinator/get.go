@@ -31,6 +31,7 @@ func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error
 			return c.getWithHistory(ctx, req, h)
 		}
 	}
+
 	return c.getWithRetry(ctx, req)
 }
 
@@ -100,6 +101,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	if err != nil {
 		return GetResult{}, err
 	}
+
 	needed := max(requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR)
 	switch c.replica.View().LogLoss(pl.Partition) {
 	case ring.MajorityLost:
@@ -107,7 +109,18 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	case ring.MinorityLost:
 		needed = max(needed, len(pl.Owners)) // An acknowledged write may survive on only one owner.
 	}
-	g := &get{c: c, ref: ref, pl: pl, waiter: waiter{batch: batchOf(ctx)}, sloppy: c.isSloppy(req.Consistency), session: c.sessionVector(req.Bucket, req.Session), nodes: pl.Owners, durable: req.stable}
+
+	g := &get{
+		c:       c,
+		ref:     ref,
+		pl:      pl,
+		waiter:  waiter{batch: batchOf(ctx)},
+		sloppy:  c.isSloppy(req.Consistency),
+		session: c.sessionVector(req.Bucket, req.Session),
+		nodes:   pl.Owners,
+		durable: req.stable,
+	}
+
 	order, numUsable := c.rankNodes(pl.Owners, breaker.Read)
 	if b := g.waiter.batch; b != nil {
 		b.preferReadPeers(pl.Owners, order[:numUsable], needed)
@@ -115,13 +128,19 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	if i := slices.Index(order, ownerIndex(pl, req.via)); i > 0 {
 		order[0], order[i] = order[i], order[0]
 	}
+
 	cfg := quorum.GetConfig{
-		Owners: len(pl.Owners), Order: order,
-		R: needed, PR: req.Consistency.PR, Session: g.session,
+		Owners:  len(pl.Owners),
+		Order:   order,
+		R:       needed,
+		PR:      req.Consistency.PR,
+		Session: g.session,
 	}
+
 	if numUsable < len(order) && g.sloppy {
 		cfg.Order = slices.Insert(order, numUsable, g.addFallbacks()...)
 	}
+
 	g.span = trace.From(ctx)
 	g.span.SetInt("partition", pl.Partition)
 	g.span.SetInt("r", cfg.R)
@@ -130,17 +149,26 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.rows = c.opts.Admission.Hold()
 	g.needed = needed
 	defer g.rows.Release()
+
 	timeout := g.run(ctx)
 	if g.abortErr != nil {
 		return GetResult{}, g.abortErr
 	}
+
 	switch g.core.Status() {
 	case quorum.Done:
-		res := GetResult{Object: g.core.Merged(), Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}
+		res := GetResult{
+			Object:   g.core.Merged(),
+			Required: cfg.R,
+			Received: g.core.Received(),
+			Hinted:   g.core.FromHints(),
+		}
+
 		if req.forWatch || req.stable {
 			err := g.stabilize(ctx, &res, req.via)
 			return res, err
 		}
+
 		g.repairStale()
 		res.onWriteQuorum = req.checkWriteQuorum && g.isOnWriteQuorum(req.Consistency)
 		if req.WriteBack != nil {
@@ -158,15 +186,23 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		if req.WriteBack != nil {
 			err = g.storeOnWriteQuorum(ctx, *req.WriteBack, o, nil)
 		}
+
 		return GetResult{Object: o, Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}, err
 	default:
 		need, received := g.core.Shortfall()
-		return GetResult{}, &QuorumError{Op: "get", Required: need, Received: received, Timeout: timeout, Causes: g.causes}
+		return GetResult{}, &QuorumError{
+			Op:       "get",
+			Required: need,
+			Received: received,
+			Timeout:  timeout,
+			Causes:   g.causes,
+		}
 	}
 }
 
 // isOnWriteQuorum reports whether the responses show that the merged object is as safe as an
-// acknowledged write at consistency cons. Only then may a write that would change nothing be skipped.
+// acknowledged write at consistency cons. Only then may a write that would change nothing be
+// skipped.
 func (g *get) isOnWriteQuorum(cons Consistency) bool {
 	return !g.unsynced && g.core.FromHints() == 0 && g.core.UpToDate() >= writeQuorum(cons, g.pl)
 }
@@ -176,6 +212,7 @@ func (g *get) durableOwners() (owners []ring.NodeID) {
 	if g.unsynced {
 		return nil
 	}
+
 	stale := g.core.Stale()
 	for _, i := range g.core.Responders() {
 		if i < len(g.pl.Owners) && !slices.Contains(stale, i) {
@@ -193,10 +230,12 @@ func (g *get) addFallbacks() []int {
 	if ownerIndex(g.pl, g.c.self) < 0 {
 		fallbacks = append([]ring.NodeID{g.c.self}, fallbacks...)
 	}
+
 	indexes := make([]int, len(fallbacks))
 	for k := range fallbacks {
 		indexes[k] = len(g.nodes) + k
 	}
+
 	g.nodes = append(g.nodes[:len(g.nodes):len(g.nodes)], fallbacks...)
 	return indexes
 }
@@ -209,12 +248,15 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 		g.causes = []ReplicaError{{Node: g.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.pl.Owners))}}
 		return false
 	}
+
 	g.sendReads(ctx)
 	if g.core.Status() != quorum.Waiting {
 		return false // The local replica was sufficient.
 	}
+
 	slow := time.NewTimer(g.untilHedge())
 	defer slow.Stop()
+
 	for g.core.Status() == quorum.Waiting && g.abortErr == nil {
 		switch e, ok := nextEvent(&g.waiter, g.events, ctx.Done(), slow.C); {
 		case ok:
@@ -225,10 +267,12 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 			g.hedge()
 			slow.Reset(g.untilHedge())
 		}
+
 		if !isExpired(ctx) {
 			g.sendReads(ctx)
 		}
 	}
+
 	timeout = isExpired(ctx) || g.timedOut
 	if g.core.Status() == quorum.Impossible && g.abortErr == nil {
 		drain(ctx, g.events, func() bool { return g.core.Outstanding() > 0 }, g.report)
@@ -272,6 +316,7 @@ func (g *get) scheduleHedge(id ring.NodeID) {
 	if after == 0 || after > g.c.opts.SlowAfter || g.waiter.batch != nil {
 		after = g.c.opts.SlowAfter
 	}
+
 	at := time.Now().Add(max(after, minHedgeDelay))
 	if g.hedgeAt.IsZero() || at.Before(g.hedgeAt) {
 		g.hedgeAt = at
@@ -292,23 +337,35 @@ func (g *get) sendReads(ctx context.Context) {
 			if !hints {
 				g.c.prefetch(g.waiter.batch, g.ref)
 			}
+
 			o, err := g.c.read(g.ref, g.pl, hints)
 			if err == nil && g.durable {
 				err = g.c.waitStable(g.ref)
 			}
+
 			endSpan(span, err)
 			if err == nil && !o.Absent() {
 				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
+
 			g.report(&getEvent{node: i, object: o, unsynced: !g.c.replica.IsDurable(g.ref), err: err})
 			continue
 		}
-		req := ReadRequest{Ref: g.ref, PlacementHash: g.pl.Hash, KnownHash: g.localHash, Hints: hints, Durable: g.durable}
+
+		req := ReadRequest{
+			Ref:           g.ref,
+			PlacementHash: g.pl.Hash,
+			KnownHash:     g.localHash,
+			Hints:         hints,
+			Durable:       g.durable,
+		}
+
 		if !g.c.tasks.start(1) {
 			endSpan(span, rpc.ErrNotReady)
 			g.report(&getEvent{node: i, err: rpc.ErrNotReady})
 			continue
 		}
+
 		g.scheduleHedge(g.nodes[i])
 		g.readRemote(ctx, i, req, span)
 	}
@@ -321,6 +378,7 @@ func (g *get) startReadSpan(i int) (span *trace.Span) {
 	} else {
 		span = g.span.Call("read", g.nodes[i])
 	}
+
 	if i >= len(g.pl.Owners) {
 		span.Set("fallback", "true")
 	}
@@ -350,9 +408,24 @@ func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trac
 		if err == nil && reply.Unchanged {
 			reply.Object = local
 		}
-		g.events <- &getEvent{node: i, object: reply.Object, shared: reply.Unchanged, unsynced: reply.Unsynced, err: err}
+
+		g.events <- &getEvent{
+			node:     i,
+			object:   reply.Object,
+			shared:   reply.Unchanged,
+			unsynced: reply.Unsynced,
+			err:      err,
+		}
 	}
-	d := &dispatch[ReadRequest, ReadReply]{method: readMethod, kind: remoteReads, ref: req.Ref, placementHash: req.PlacementHash, onDone: callback}
+
+	d := &dispatch[ReadRequest, ReadReply]{
+		method:        readMethod,
+		kind:          remoteReads,
+		ref:           req.Ref,
+		placementHash: req.PlacementHash,
+		onDone:        callback,
+	}
+
 	d.req, d.waiter = req, &g.waiter
 	d.deadline, _ = ctx.Deadline()
 	g.reads = append(g.reads, d.start(g.c, to, opRead))
@@ -379,15 +452,18 @@ func (g *get) report(e *getEvent) {
 		g.abortErr = g.c.outOfMemory("get", g.needed)
 		return
 	}
+
 	if e.err == nil {
 		g.unsynced = g.unsynced || e.unsynced
 		g.core.Reply(e.node, e.object)
 		return
 	}
+
 	if errors.Is(e.err, replica.ErrGone) {
 		g.abortErr = e.err
 		return
 	}
+
 	g.causes = append(g.causes, ReplicaError{Node: g.nodes[e.node], Err: e.err})
 	g.timedOut = g.timedOut || errors.Is(e.err, context.DeadlineExceeded)
 	if g.sloppy {

@@ -22,10 +22,12 @@ func TestGetHedgesWhenReplicaHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.mustPut(c.IDs[0], putReq("k", "v", all))
+
 		// Either peer may be queried first. The failure detector reports both as alive, so that the
 		// coordinator does not avoid the hung peer.
 		c.reportAllAlive.Store(true)
 		c.setFault(c.IDs[1], hung)
+
 		for range 4 {
 			start := time.Now()
 			c.wantValues(c.IDs[0], GetRequest{Key: "k"}, "v")
@@ -47,15 +49,18 @@ func TestUpToDateReplicasSkipStoreRead(t *testing.T) {
 			req.Context = c.stores[at].MustGet(refOf("k")).Vector
 			c.mustPut(at, req)
 		}
+
 		put("first")
 		put("second")
 		c.wantValues(at, GetRequest{Key: "k", Consistency: all}, "second")
+
 		// The second put and the get are each served from the cache of hashes.
 		reads := other.Count(store.CallGet)
 		recalled := other.Counter("starling_store_hash_cache_hits_total")
 		if reads != 0 || recalled != 2 {
 			t.Errorf("another replica has read the key %d times, and recalled its hash %v times", reads, recalled)
 		}
+
 		if _, err := other.Merge(refOf("k"), objectOf("beside")); err != nil {
 			t.Fatal(err)
 		}
@@ -74,13 +79,16 @@ func TestReadRepair(t *testing.T) {
 			synctest.Wait() // Replication to the unreachable node has failed.
 			c.setFault(c.IDs[0], healthy)
 			c.wantValues(c.IDs[0], GetRequest{Key: "k", Consistency: all}, "v")
+
 			synctest.Wait()
 			if o, _ := c.stores[c.IDs[0]].Get(refOf("k")); o.Absent() == on {
 				t.Fatalf("read repair %v: the stale replica holds %v", on, o)
 			}
+
 			before := c.replicated.Load()
 			c.mustPut(c.IDs[0], putReq("even", "v", all))
 			c.wantValues(c.IDs[0], GetRequest{Key: "even", Consistency: all}, "v")
+
 			synctest.Wait()
 			if sent := c.replicated.Load() - before; sent != 2 {
 				t.Fatalf("%d copies were sent for a put at all and a get of equal replicas, want 2", sent)
@@ -100,8 +108,14 @@ func TestWriteBackRequiresWriteQuorum(t *testing.T) {
 		c.setFault(owners[2], refused)
 		c.mustPut(owners[0], putReq("k", "v", Consistency{W: 1}))
 		synctest.Wait()
+
 		get := func() error {
-			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: Consistency{R: 1}, WriteBack: &Consistency{}})
+			_, err := c.get(owners[0], GetRequest{
+				Bucket:      "b",
+				Key:         "k",
+				Consistency: Consistency{R: 1},
+				WriteBack:   &Consistency{},
+			})
 			return err
 		}
 		wantQuorumError(t, get(), 2, 1, false)
@@ -119,6 +133,7 @@ func TestWriteBackWaitsForSync(t *testing.T) {
 		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil)
 		owners := c.owners("k")
 		defer c.stores[owners[2]].HoldSyncs()()
+
 		release := c.stores[owners[1]].HoldSyncs()
 		c.mustPut(owners[0], putReq("k", "v", Consistency{W: 1}))
 		synctest.Wait()
@@ -127,10 +142,12 @@ func TestWriteBackWaitsForSync(t *testing.T) {
 			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: &Consistency{}})
 			done <- err
 		}()
+
 		synctest.Wait()
 		if len(done) > 0 {
 			t.Error("the get returned before a second disk had synced")
 		}
+
 		release()
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -154,13 +171,17 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newSloppyCluster(t, 4)
 				owners := c.owners("k")
-				fallback := c.IDs[slices.IndexFunc(c.IDs, func(id ring.NodeID) bool { return !slices.Contains(owners, id) })]
+				fallback := c.IDs[slices.IndexFunc(c.IDs, func(id ring.NodeID) bool {
+					return !slices.Contains(owners, id)
+				})]
+
 				c.mustPut(owners[0], putReq("k", "v", all))
 				c.setFault(owners[1], hung)
 				c.setFault(owners[2], hung)
 				waittest.Eventually(t, "the owners to be marked as down", func() bool {
 					return !slices.ContainsFunc(owners[1:], c.nodes[owners[0]].isUsable)
 				})
+
 				for _, at := range []ring.NodeID{owners[0], fallback} {
 					_, err := c.get(at, GetRequest{Bucket: "b", Key: "k", Consistency: tc.cons, WriteBack: &tc.cons})
 					fail, _ := errors.AsType[*QuorumError](err)
@@ -168,6 +189,7 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 						t.Errorf("the get at %s returned %v, want success=%t without a timeout", at, err, tc.ok)
 					}
 				}
+
 				if tc.ok {
 					c.setFault(owners[0], refused)
 					c.wantValues(fallback, GetRequest{Key: "k", Consistency: tc.cons}, "v")
@@ -177,8 +199,9 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 	}
 }
 
-// Writes to a map are strict even if the request is sloppy. A hint must therefore not count towards the
-// write-back of a map, or an import would skip a key that strict reads of the other owners cannot find.
+// Writes to a map are strict even if the request is sloppy. A hint must therefore not count towards
+// the write-back of a map, or an import would skip a key that strict reads of the other owners
+// cannot find.
 func TestWriteBackOfMapIsStrict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: datatype.Map})
@@ -186,6 +209,7 @@ func TestWriteBackOfMapIsStrict(t *testing.T) {
 		c.setFault(owners[1], lostCopies)
 		c.setFault(owners[2], lostCopies)
 		c.reportAllAlive.Store(true)
+
 		_, err := c.put(owners[0], putReq("k", `{"a":1}`, Consistency{}))
 		wantQuorumError(t, err, 2, 1, true)
 		synctest.Wait()
@@ -197,8 +221,8 @@ func TestWriteBackOfMapIsStrict(t *testing.T) {
 	})
 }
 
-// An import reads counters from all owners, but writes them at a quorum. It must therefore not depend
-// on a joining node.
+// An import reads counters from all owners, but writes them at a quorum. It must therefore not
+// depend on a joining node.
 func TestWriteBackLevelIsIndependentOfRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 4, nil)
@@ -228,7 +252,8 @@ func TestWriteBackCountsOwnersDuringMove(t *testing.T) {
 // waiting for the disk.
 func TestWriteBackDoesNotWaitForStalledLocalHint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, clustertest.Options{Nodes: 4, Partitions: testPartitions, Sync: true}, func(o *Options) { o.Hints = true })
+		c := newClusterOf(t, clustertest.Options{Nodes: 4, Partitions: testPartitions, Sync: true},
+			func(o *Options) { o.Hints = true })
 		owners := c.owners("k")
 		fallback := c.IDs[slices.IndexFunc(c.IDs, func(id ring.NodeID) bool { return !slices.Contains(owners, id) })]
 		c.mustPut(owners[0], putReq("k", "v", all))
@@ -239,15 +264,17 @@ func TestWriteBackDoesNotWaitForStalledLocalHint(t *testing.T) {
 	})
 }
 
-// One owner is down, and another has a stalled disk. The third owner and a hint form a sloppy quorum,
-// but the stalled owner must not count towards PW.
+// One owner is down, and another has a stalled disk. The third owner and a hint form a sloppy
+// quorum, but the stalled owner must not count towards PW.
 func TestWriteBackStoresHintWhileOwnerIsStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, clustertest.Options{Nodes: 5, Partitions: testPartitions, Sync: true}, func(o *Options) { o.Hints = true })
+		c := newClusterOf(t, clustertest.Options{Nodes: 5, Partitions: testPartitions, Sync: true},
+			func(o *Options) { o.Hints = true })
 		owners := c.owners("k")
 		c.setFault(owners[2], refused)
 		c.untilUnusable(owners[0], owners[2])
 		defer c.stores[owners[1]].HoldSyncs()()
+
 		c.mustPut(owners[0], putReq("k", "v", Consistency{}))
 		c.wantValues(owners[0], GetRequest{Key: "k", WriteBack: &Consistency{}}, "v")
 
@@ -265,15 +292,18 @@ func TestGetStableWritesBackToRecoveredReplica(t *testing.T) {
 		staying := c.owners("k")[1]
 		from, to := c.startMove("k", false)
 		c.setFault(to, refused)
+
 		waittest.Eventually(t, "the circuit breaker to open", func() bool {
 			c.mustPut(from, putReq("k", "v", Consistency{}))
 			synctest.Wait()
 			return !c.nodes[from].isUsable(to)
 		})
+
 		c.setFault(to, healthy)
 		c.setFault(staying, refused)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if _, err := c.nodes[from].GetStable(ctx, "b", "k", to); err != nil {
 			t.Error(err)
 		}
@@ -287,6 +317,7 @@ func TestWriteBackStoresNoHintIfTooFewOwnersRemain(t *testing.T) {
 		owners := c.owners("k")
 		c.mustPut(owners[0], putReq("k", "v", all))
 		c.setFault(owners[2], refused)
+
 		_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", WriteBack: &Consistency{PW: 3}})
 		wantQuorumError(t, err, 3, 2, false)
 		synctest.Wait()
@@ -304,6 +335,7 @@ func TestWriteBackFailsIfBucketWasDropped(t *testing.T) {
 		c.mustPut(owners[0], putReq("k", "v", all))
 		c.setFault(owners[2], refused)
 		c.untilUnusable(owners[0], owners[2])
+
 		release := make(chan struct{})
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 			if call.Method == replicateMethod.Endpoint {
@@ -314,11 +346,13 @@ func TestWriteBackFailsIfBucketWasDropped(t *testing.T) {
 			}
 			return next(ctx, call)
 		})
+
 		done := make(chan error, 1)
 		go func() {
 			_, err := c.get(owners[0], GetRequest{Bucket: "b", Key: "k", Consistency: one, WriteBack: &Consistency{}})
 			done <- err
 		}()
+
 		synctest.Wait()
 		close(release)
 		if err := <-done; !errors.Is(err, replica.ErrGone) {

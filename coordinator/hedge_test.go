@@ -30,10 +30,12 @@ func TestReadsGoToFastestOwner(t *testing.T) {
 			}
 			return time.Millisecond
 		})
+
 		c.mustPut(at, putReq("k", "v", all))
 		for range 200 {
 			c.wantValues(at, GetRequest{Key: "k"}, "v")
 		}
+
 		if d.reads[slow] > 10 || d.reads[quick] < 190 {
 			t.Fatalf("%d of 200 reads went to the slow owner, %d to the quick one", d.reads[slow], d.reads[quick])
 		}
@@ -51,28 +53,34 @@ func TestHedgesAfterThe95thPercentileWithinABudget(t *testing.T) {
 			}
 			return 2 * time.Millisecond
 		})
+
 		c.mustPut(at, putReq("k", "v", all))
 		for range 400 {
 			c.wantValues(at, GetRequest{Key: "k"}, "v")
 		}
+
 		asked := func() int { return d.reads[c.IDs[1]] + d.reads[c.IDs[2]] }
 		if n := asked(); n > 400+20 {
 			t.Fatalf("%d replica reads for 400 gets of equally quick owners", n)
 		}
+
 		// Both peers hang: every get waits for its deadline, and hedges as long as
 		// the budget lasts.
 		hangs = true
 		before := asked()
 		start := time.Now()
+
 		for range 100 {
 			if _, err := c.get(at, GetRequest{Key: "k"}); err == nil {
 				t.Fatal("a quorum read succeeded with only one owner")
 			}
 		}
+
 		hedged := asked() - before - 100
 		if hedged > hedgeBurst+5+1 || hedged < hedgeBurst {
 			t.Fatalf("%d hedges for 100 gets, want the burst of %d and 5 %%", hedged, hedgeBurst)
 		}
+
 		if took := time.Since(start); took != 200*time.Second {
 			t.Fatalf("100 gets of 2 s took %v", took)
 		}
@@ -86,13 +94,16 @@ func (c *cluster) delay(at ring.NodeID, of func(ring.NodeID) time.Duration) *del
 		if call.From != at || call.Method != readMethod.Endpoint {
 			return next(ctx, call)
 		}
+
 		d.mu.Lock()
 		d.reads[call.To]++
 		d.mu.Unlock()
+
 		if err := sleep.For(ctx, of(call.To)); err != nil {
 			return fmt.Errorf("%w: %w", rpc.ErrUnknown, err)
 		}
 		return next(ctx, call)
 	})
+
 	return d
 }

@@ -35,6 +35,7 @@ func (c *cluster) firstFallback(id ring.NodeID) string {
 		if !slices.Equal(before.Targets(int(refOf(key).Partition)), c.owners(key)) {
 			continue
 		}
+
 		for first := range c.latest.Fallbacks(int(refOf(key).Partition)) {
 			if first == id {
 				return key
@@ -42,6 +43,7 @@ func (c *cluster) firstFallback(id ring.NodeID) string {
 			break
 		}
 	}
+
 	c.t.Fatalf("%s is not the first fallback of any key", id)
 	return ""
 }
@@ -57,6 +59,7 @@ func TestLeavingNodeRejectsNewHints(t *testing.T) {
 		pl := c.placement(key)
 		down := pl.Owners[1]
 		c.setFault(down, refused)
+
 		sent := c.replicated.Load()
 		res := c.mustPut(pl.Owners[0], putReq(key, "v", all))
 		synctest.Wait()
@@ -64,6 +67,7 @@ func TestLeavingNodeRejectsNewHints(t *testing.T) {
 		if got != "acked 2 hinted 1 failed 0 unknown 0" || c.held(down) != 1 || c.hintsAt(leaver) != 0 {
 			t.Fatalf("%s, %d hints, %d at the node that leaves", got, c.held(down), c.hintsAt(leaver))
 		}
+
 		if n := c.replicated.Load() - sent; n != 2 {
 			t.Fatalf("%d copies were sent, want one to an owner and one to the holder of the hint", n)
 		}
@@ -74,12 +78,14 @@ func TestLeavingNodeRejectsNewHints(t *testing.T) {
 		if old.Placement(pl.Partition).Hash != pl.Hash {
 			t.Fatal("the older ring has a different placement hash, so the coordinator would refresh it")
 		}
+
 		c.nodes[pl.Owners[0]].replica.SetView(old)
 		res = c.mustPut(pl.Owners[0], putReq(key, "w", all))
 		synctest.Wait()
 		if res.Hinted != 1 || c.hintsAt(leaver) != 0 {
 			t.Fatalf("%+v, %d hints at the node that leaves", res, c.hintsAt(leaver))
 		}
+
 		req := ReplicateRequest{Ref: refOf(key), PlacementHash: pl.Hash, Object: objectOf("v"), HintFor: down}
 		if _, err := c.nodes[leaver].HandleReplicate(t.Context(), req); !errors.Is(err, replica.ErrLeaving) {
 			t.Fatalf("a hint: %v, want ErrLeaving", err)
@@ -94,13 +100,16 @@ func TestLeavingNodeIsNotUsedAsFallback(t *testing.T) {
 		for _, id := range c.owners("k") {
 			c.setFault(id, refused)
 		}
+
 		_, err := c.put(leaver, putReq("k", "v", Consistency{Level: LevelAny}))
 		if !errors.Is(err, rpc.ErrUnreachable) {
 			t.Fatalf("it did not forward the put to the owners: %v", err)
 		}
+
 		if n := c.hintsAt(leaver); n != 0 {
 			t.Fatalf("the leaving node holds %d hints", n)
 		}
+
 		at := c.others("k")[0]
 		if at == leaver {
 			at = c.others("k")[1]
@@ -118,6 +127,7 @@ func TestLeavingNodeServesReadsFromHints(t *testing.T) {
 		if _, err := c.stores[leaver].MergeHint(pl.Owners[0], refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
+
 		c.setFault(pl.Owners[0], refused)
 		c.setFault(pl.Owners[1], refused)
 		res := c.wantValues(pl.Owners[2], GetRequest{Key: key}, "v")
@@ -139,14 +149,17 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 		done := c.latest
 		c.latest = filling
 		c.SetView(filling)
+
 		pl := c.placement("k")
 		if ownerIndex(pl, leaver) < 0 || !slices.Contains(pl.Pending, newcomer) {
 			t.Fatalf("%+v", pl)
 		}
+
 		down := pl.Owners[0]
 		if down == leaver {
 			down = pl.Owners[1]
 		}
+
 		c.setFault(down, refused)
 		res := c.mustPut(leaver, putReq("k", "v", Consistency{}))
 		if res.Hinted != 1 || c.hintsAt(leaver) != 1 {
@@ -163,6 +176,7 @@ func TestLeavingOwnerStoresHintsForItsOwnPuts(t *testing.T) {
 		c.nodes[leaver].replica.SetView(done)
 		kept := c.hintsAt(leaver)
 		stamp := done.Placement(pl.Partition).Hash
+
 		_, err := c.nodes[leaver].replica.MergeHint(newcomer, refOf("k"), stamp, objectOf("v"))
 		if !errors.Is(err, replica.ErrLeaving) || c.hintsAt(leaver) != kept {
 			t.Fatalf("got %v, and %d hints", err, c.hintsAt(leaver))
@@ -189,16 +203,19 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 		if !c.nodes[leaver].replica.IsLeaving() || c.nodes[c.IDs[0]].replica.IsLeaving() {
 			t.Fatal("the leaving node is not recognized")
 		}
+
 		key := c.firstFallback(leavers[1])
 		owners := c.owners(key)
 		target := owners[0]
 		c.setFault(target, refused)
+
 		var holders []ring.NodeID // in preference order
 		for id := range c.latest.Fallbacks(int(refOf(key).Partition)) {
 			if !slices.Contains(leavers, id) {
 				holders = append(holders, id)
 			}
 		}
+
 		holders = append(holders, owners[1], owners[2])
 		for i, holder := range holders[:len(holders)-1] {
 			value := fmt.Sprint("v", i)
@@ -211,6 +228,7 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			if n := c.held(target); n != 2 {
 				t.Fatalf("the members hold %d hints, want 2", n)
 			}
+
 			for _, id := range holders[i : i+2] {
 				if n := c.hintsAt(id); n != 1 {
 					t.Fatalf("%s holds %d hints, want 1", id, n)
@@ -219,16 +237,19 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			}
 			c.stores[holder].Fail(store.ErrHintsFull, store.CallWriteHint) // The next holder must take the hint.
 		}
+
 		if _, err := c.stores[leaver].MergeHint(target, refOf(key), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.moveAll(leaver); !errors.Is(err, store.ErrHintsFull) || c.hintsAt(leaver) != 1 {
 			t.Fatalf("only one member has room: %v, %d hints here", err, c.hintsAt(leaver))
 		}
+
 		for _, id := range holders[:len(holders)-1] {
 			c.setFault(id, refused)
 			c.untilUnusable(leaver, id)
 		}
+
 		if err := c.moveAll(leaver); !errors.Is(err, rpc.ErrUnreachable) || c.hintsAt(leaver) != 1 {
 			t.Fatalf("only one member is up: %v, %d hints here", err, c.hintsAt(leaver))
 		}
@@ -238,14 +259,18 @@ func TestLeavingNodeMovesHints(t *testing.T) {
 			c.stores[id].Fail(nil, store.CallWriteHint)
 			c.setFault(id, healthy)
 		}
+
 		c.untilUsableBut(leaver, target)
-		if err := c.moveAll(leaver); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 3 { // Two are from this move, and one from the move that failed.
+		// Two are from this move, and one from the move that failed.
+		if err := c.moveAll(leaver); err != nil || c.hintsAt(leaver) != 0 || c.held(target) != 3 {
 			t.Fatalf("%v, %d hints", err, c.held(target))
 		}
+
 		c.setFault(target, healthy)
 		for _, id := range holders {
 			c.untilUsable(id)
 		}
+
 		c.deliverAll()
 		c.wantValues(target, GetRequest{Key: key, Consistency: one}, "v")
 	})
@@ -259,15 +284,18 @@ func TestMovedHintStaysOnAQuorumOfDisks(t *testing.T) {
 		c := newLeavingCluster(t, 6, leaver)
 		pl := c.placement("k")
 		first := c.nodes[leaver].selectFallbacks(c.latest, pl, true)[0]
+
 		for i, holder := range []ring.NodeID{leaver, first} {
 			c.setFault(pl.Owners[i], refused)
 			if _, err := c.stores[holder].MergeHint(pl.Owners[i], refOf("k"), objectOf("v")); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if err := c.moveAll(leaver); err != nil {
 			t.Fatal(err)
 		}
+
 		holders := slices.DeleteFunc(slices.Clone(c.IDs), func(id ring.NodeID) bool { return c.hintsAt(id) == 0 })
 		if len(holders) != 2 || slices.Contains(holders, leaver) {
 			t.Fatalf("the write is on %v, want two members that stay", holders)
@@ -298,16 +326,19 @@ func TestMovedHintRequiresCurrentPlacement(t *testing.T) {
 		target := c.owners("k")[0]
 		c.setFault(target, refused)
 		r := c.latest.Ring()
+
 		c.latest = clustertest.StableView(r, 1)
 		for _, id := range c.IDs {
 			if id != leaver {
 				c.nodes[id].replica.SetView(c.latest)
 			}
 		}
+
 		err := c.nodes[leaver].Move(t.Context(), target, refOf("k"), objectOf("v"))
 		if !errors.Is(err, replica.ErrStaleRing) {
 			t.Fatalf("got %v, want replica.ErrStaleRing", err)
 		}
+
 		if n := c.held(target); n != 0 {
 			t.Fatalf("%d hints were placed by an old ring", n)
 		}
@@ -324,11 +355,13 @@ func TestHintForFormerOwnerGoesToCurrentOwners(t *testing.T) {
 		if err := c.nodes[leaver].Move(t.Context(), former, refOf("k"), objectOf("v")); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, id := range c.owners("k") {
 			if got, _ := c.stores[id].Get(refOf("k")); !got.Equal(objectOf("v")) {
 				t.Errorf("%s has %v", id, got)
 			}
 		}
+
 		if n := c.held(former); n != 0 {
 			t.Errorf("%d hints were placed", n)
 		}

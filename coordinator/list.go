@@ -63,11 +63,13 @@ type ListRequest struct {
 	Values bool
 	// IncludeDeleted also lists the keys that some replica has, but that have no live value.
 	IncludeDeleted bool
-	// IncludeHidden also lists the keys that read as absent, but still store a value that has not expired. A
-	// delete that wins over a concurrent write leaves such a key, which is not purged until it is deleted again.
+	// IncludeHidden also lists the keys that read as absent, but still store a value that has not
+	// expired. A delete that wins over a concurrent write leaves such a key, which is not purged
+	// until it is deleted again.
 	IncludeHidden bool
-	// IncludeUnconfirmed also lists the deleted or expired keys whose rows are not known to be on the disks of a
-	// write quorum. A failed delete leaves such a key, and its value can return unless it is deleted again.
+	// IncludeUnconfirmed also lists the deleted or expired keys whose rows are not known to be on
+	// the disks of a write quorum. A failed delete leaves such a key, and its value can return
+	// unless it is deleted again.
 	IncludeUnconfirmed bool
 }
 
@@ -76,7 +78,8 @@ type ListPage struct {
 	// Entries are sorted by key, and each has at least one live value unless the request set
 	// one of its Include fields. Only the Key field of their Refs is set.
 	Entries []object.Entry
-	// Unconfirmed holds the keys of the entries that are listed only because of IncludeUnconfirmed, in order.
+	// Unconfirmed holds the keys of the entries that are listed only because of IncludeUnconfirmed,
+	// in order.
 	Unconfirmed []string
 	// More is true if there may be keys after Next, even if this page is empty. Next is then
 	// greater than the request's After, and not less than any key on the page.
@@ -87,28 +90,38 @@ type ListPage struct {
 // ListWithin lists a page of the keys that start with any of the given prefixes, and ignores
 // req.Prefix. The prefixes must be sorted, and none may be a prefix of another. The page reveals no
 // other key, not even in Next.
-func ListWithin(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), prefixes []string, req ListRequest) (page ListPage, err error) {
+func ListWithin(
+	ctx context.Context,
+	list func(context.Context, ListRequest) (ListPage, error),
+	prefixes []string,
+	req ListRequest,
+) (page ListPage, err error) {
 	for i, prefix := range prefixes {
 		last := i == len(prefixes)-1
 		if !last && req.After > prefix && !strings.HasPrefix(req.After, prefix) {
 			continue // An earlier page has covered this prefix.
 		}
+
 		req.Prefix = prefix
 		if page, err = list(ctx, req); err != nil || page.More || last {
 			break
 		}
+
 		if n := len(page.Entries); n > 0 {
 			page.More = true
 			page.Next = page.Entries[n-1].Ref.Key
 			break
 		}
 	}
+
 	return page, err
 }
 
 // IsBucketEmpty reports whether a listing at the given level finds no keys. bucket is the bucket's
 // stored name.
-func IsBucketEmpty(ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string, level Level) (bool, error) {
+func IsBucketEmpty(
+	ctx context.Context, list func(context.Context, ListRequest) (ListPage, error), bucket string, level Level,
+) (bool, error) {
 	for req := (ListRequest{Bucket: bucket, Limit: 1, Consistency: Consistency{Level: level}}); ; {
 		page, err := list(ctx, req)
 		if err != nil || len(page.Entries) > 0 {
@@ -204,8 +217,14 @@ func NewLister(o ListerOptions) (*Lister, error) {
 	if o.Coordinator == nil || o.Store == nil {
 		return nil, errors.New("coordinator: ListerOptions.Coordinator and ListerOptions.Store must be set")
 	}
-	return &Lister{c: o.Coordinator, opts: o, scans: make(chan struct{}, maxScans), readers: make(chan struct{}, cmp.Or(o.MaxReaders, maxScans)),
-		bounds: listBounds{rows: MaxListRows, bytes: MaxListBytes, rounds: maxListRounds}}, nil
+
+	return &Lister{
+		c:       o.Coordinator,
+		opts:    o,
+		scans:   make(chan struct{}, maxScans),
+		readers: make(chan struct{}, cmp.Or(o.MaxReaders, maxScans)),
+		bounds:  listBounds{rows: MaxListRows, bytes: MaxListBytes, rounds: maxListRounds},
+	}, nil
 }
 
 // List returns a page of keys. ctx must have a deadline. If the deadline passes or owners fail
@@ -215,12 +234,16 @@ func NewLister(o ListerOptions) (*Lister, error) {
 // as [Coordinator.Get], except [ErrNotVisible].
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 	v := l.c.replica.View()
-	if v != nil && (req.Consistency.linearizable && len(v.PartitionsInDoubt()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
+	if v != nil &&
+		(req.Consistency.linearizable && len(v.PartitionsInDoubt()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
 		return ListPage{}, ErrInDoubt
 	}
+
 	if _, ok := ctx.Deadline(); !ok || req.Bucket == "" || req.Limit < 1 || req.Limit > MaxListLimit {
-		return ListPage{}, fmt.Errorf("%w: listing requires a deadline, a bucket, and a limit from 1 to %d", rpc.ErrInvalid, MaxListLimit)
+		return ListPage{}, fmt.Errorf("%w: listing requires a deadline, a bucket, and a limit from 1 to %d",
+			rpc.ErrInvalid, MaxListLimit)
 	}
+
 	p := pageBuilder{req: req, mode: l.c.properties(req.Bucket).Mode, bounds: l.bounds, after: req.After}
 	for range l.bounds.rounds {
 		err := l.runRound(ctx, &p)
@@ -233,6 +256,7 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 			return p.page(), nil
 		}
 	}
+
 	return p.page(), nil
 }
 
@@ -259,6 +283,7 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 	if err := l.c.awaitTimeIf(ctx, p.mode.Type().MayExpire(e.Object)); err != nil {
 		return false, err
 	}
+
 	o := e.Object
 	nowMS := l.c.nowMS()
 	if p.req.IncludeHidden && len(o.Live(nowMS)) > 0 {
@@ -267,6 +292,7 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 	if visible, certain := p.mode.Type().Visible(o, nowMS); certain {
 		return visible, nil
 	}
+
 	if !p.req.Values {
 		cons := p.req.Consistency
 		cons.Strict = true
@@ -276,6 +302,7 @@ func (l *Lister) isVisible(ctx context.Context, p *pageBuilder, e object.Entry) 
 		}
 		o = res.Object
 	}
+
 	return len(datatype.Read(p.mode, o, nowMS).Live) > 0, nil
 }
 
@@ -296,12 +323,19 @@ type pageBuilder struct {
 // whether another page follows.
 func (p *pageBuilder) nextScan() ScanRequest {
 	return ScanRequest{
-		Bucket: p.req.Bucket, Prefix: p.req.Prefix, After: p.after, Values: p.req.Values, Durable: p.req.IncludeUnconfirmed,
-		Limit: uint32(p.req.Limit-len(p.entries)) + 1, MaxRows: uint32(p.bounds.rows), MaxBytes: uint32(max(1, p.bounds.bytes-p.bytes)),
+		Bucket:   p.req.Bucket,
+		Prefix:   p.req.Prefix,
+		After:    p.after,
+		Values:   p.req.Values,
+		Durable:  p.req.IncludeUnconfirmed,
+		Limit:    uint32(p.req.Limit-len(p.entries)) + 1,
+		MaxRows:  uint32(p.bounds.rows),
+		MaxBytes: uint32(max(1, p.bounds.bytes-p.bytes)),
 	}
 }
 
-// add appends the visible rows of a round to the page, and the unconfirmed rows if the request asks for them.
+// add appends the visible rows of a round to the page, and the unconfirmed rows if the request asks
+// for them.
 func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, error)) error {
 	for e, responses := range g.merged() {
 		visible, err := isVisible(e)
@@ -318,10 +352,12 @@ func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, erro
 		if !visible {
 			p.unconfirmed = append(p.unconfirmed, e.Ref.Key)
 		}
+
 		p.entries = append(p.entries, e)
 		p.bytes += rowBytes(e)
 		p.after = e.Ref.Key
 	}
+
 	p.done = g.done
 	if !p.done {
 		p.after = g.upTo
@@ -350,12 +386,14 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 	if err := checkScan(req); err != nil {
 		return ScanReply{}, err
 	}
+
 	select {
 	case l.scans <- struct{}{}:
 	default:
 		return ScanReply{}, fmt.Errorf("%w: %d listing scans are already in progress", rpc.ErrOverloaded, maxScans)
 	}
 	defer func() { <-l.scans }()
+
 	reply, err := l.scanOwned(ctx, req)
 	if err == nil && req.Durable && len(reply.Rows) > 0 {
 		err = l.c.replica.Sync()
@@ -371,6 +409,7 @@ func (l *Lister) scanOwned(ctx context.Context, req ScanRequest) (ScanReply, err
 	case <-ctx.Done():
 		return ScanReply{}, ctx.Err()
 	}
+
 	var reply ScanReply
 	err := l.c.replica.RetryIfDropped(func() error {
 		partitions, rejected, err := l.splitByOwnership(req)
@@ -381,6 +420,7 @@ func (l *Lister) scanOwned(ctx context.Context, req ScanRequest) (ScanReply, err
 		reply.Rejected = rejected
 		return err
 	})
+
 	return reply, err
 }
 
@@ -390,16 +430,21 @@ func checkScan(req ScanRequest) error {
 	case req.Bucket == "":
 		return fmt.Errorf("%w: scan requires a bucket", rpc.ErrInvalid)
 	case len(req.Partitions) == 0 || len(req.Partitions) > ring.MaxPartitions:
-		return fmt.Errorf("%w: scan has %d partitions, want 1 to %d", rpc.ErrInvalid, len(req.Partitions), ring.MaxPartitions)
-	case req.Limit == 0 || req.MaxRows == 0 || req.MaxRows > MaxScanRows || req.MaxBytes == 0 || req.MaxBytes > MaxScanBytes:
-		return fmt.Errorf("%w: scan limits are %d keys, %d rows and %d bytes, want positive values with at most %d rows and %d bytes",
+		return fmt.Errorf("%w: scan has %d partitions, want 1 to %d",
+			rpc.ErrInvalid, len(req.Partitions), ring.MaxPartitions)
+	case req.Limit == 0 || req.MaxRows == 0 || req.MaxRows > MaxScanRows ||
+		req.MaxBytes == 0 || req.MaxBytes > MaxScanBytes:
+		return fmt.Errorf(
+			"%w: scan limits are %d keys, %d rows and %d bytes, want positive values with at most %d rows and %d bytes",
 			rpc.ErrInvalid, req.Limit, req.MaxRows, req.MaxBytes, MaxScanRows, MaxScanBytes)
 	}
+
 	for i := range req.Partitions[1:] {
 		if req.Partitions[i].Partition >= req.Partitions[i+1].Partition {
 			return fmt.Errorf("%w: scan partitions are not in ascending order", rpc.ErrInvalid)
 		}
 	}
+
 	return nil
 }
 
@@ -410,12 +455,14 @@ func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, er
 	if v == nil {
 		return nil, nil, rpc.ErrNotReady
 	}
+
 	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
 		return nil, nil, err
 	}
 	if last := req.Partitions[len(req.Partitions)-1].Partition; int(last) >= v.Ring().Config().Partitions {
 		return nil, nil, fmt.Errorf("%w: partition %d does not exist", rpc.ErrInvalid, last)
 	}
+
 	owned = make([]uint32, 0, len(req.Partitions))
 	for _, pv := range req.Partitions {
 		if pl := v.Placement(int(pv.Partition)); pl.Hash == pv.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
@@ -424,6 +471,7 @@ func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, er
 			rejected = append(rejected, pv.Partition)
 		}
 	}
+
 	return owned, rejected, nil
 }
 
@@ -433,11 +481,13 @@ func (l *Lister) scan(ctx context.Context, req ScanRequest, partitions []uint32)
 	if err != nil {
 		return ScanReply{}, err
 	}
+
 	defer func() {
 		if closeErr := reader.Close(); err == nil {
 			err = closeErr
 		}
 	}()
+
 	s := scan{req: req, reader: reader, nowMS: l.c.nowMS(), mode: l.c.properties(req.Bucket).Mode}
 	if req.Values {
 		s.fetch = func(ref object.Ref) (object.Object, error) { return l.c.replica.Get(ref) }

@@ -37,20 +37,30 @@ type readCount struct{ calls, seeks, rows atomic.Int64 }
 
 func newListCluster(t *testing.T, n int, set func(*Options)) *listCluster {
 	t.Helper()
-	c := &listCluster{cluster: newCluster(t, n, set), listers: map[ring.NodeID]*Lister{}, reads: map[ring.NodeID]*readCount{}}
+	c := &listCluster{
+		cluster: newCluster(t, n, set),
+		listers: map[ring.NodeID]*Lister{},
+		reads:   map[ring.NodeID]*readCount{},
+	}
+
 	for _, id := range c.IDs {
 		c.reads[id] = &readCount{}
-		l, err := NewLister(ListerOptions{Coordinator: c.nodes[id], Store: func(bucket, prefix string) (ListReader, error) {
-			c.reads[id].calls.Add(1)
-			list, err := c.stores[id].List(bucket, prefix)
-			return &countingReader{list, c, id}, err
-		}})
+		l, err := NewLister(ListerOptions{
+			Coordinator: c.nodes[id],
+			Store: func(bucket, prefix string) (ListReader, error) {
+				c.reads[id].calls.Add(1)
+				list, err := c.stores[id].List(bucket, prefix)
+				return &countingReader{list, c, id}, err
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.listers[id] = l
 		c.Net.Serve(id, l.Handlers()...)
 	}
+
 	return c
 }
 
@@ -64,7 +74,8 @@ type countingReader struct {
 func (r *countingReader) Read(partition uint32, after string, limit int) ([]object.Entry, error) {
 	if hook := r.c.hook.Swap(nil); hook != nil {
 		(*hook)(r.at)
-		// A list is a snapshot. Take a new one, as if the hook had run just before the list was opened.
+		// A list is a snapshot. Take a new one, as if the hook had run just before the list was
+		// opened.
 		list, err := r.c.stores[r.at].List("b", "")
 		if err != nil {
 			return nil, err
@@ -72,6 +83,7 @@ func (r *countingReader) Read(partition uint32, after string, limit int) ([]obje
 		_ = r.Close()
 		r.KeyList = list
 	}
+
 	rows, err := r.KeyList.Read(partition, after, limit)
 	r.c.reads[r.at].seeks.Add(1)
 	r.c.reads[r.at].rows.Add(int64(len(rows)))
@@ -94,15 +106,18 @@ func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object
 		if err != nil {
 			c.t.Fatalf("page after %q: %v", req.After, err)
 		}
+
 		pages++
 		if len(page.Entries) > req.Limit {
 			c.t.Fatalf("got %d keys, want at most %d", len(page.Entries), req.Limit)
 		}
+
 		for _, e := range page.Entries {
 			if e.Ref.Key <= req.After || page.More && e.Ref.Key > page.Next {
 				c.t.Fatalf("key %q of a page from %q to %q", e.Ref.Key, req.After, page.Next)
 			}
 		}
+
 		entries = append(entries, page.Entries...)
 		if !page.More {
 			return entries, pages
@@ -127,8 +142,16 @@ func (c *listCluster) store(key string, o object.Object, owners ...int) {
 // written returns an object that holds one actor's nth write, which is a value or a tombstone.
 func written(n uint64, value string, deleted bool) object.Object {
 	d := version.Dot{Actor: 7, Seq: n}
-	return object.Object{Vector: version.Vector{d}, Siblings: []object.Sibling{{
-		Dot: d, Op: object.OpID{1, byte(n)}, Value: []byte(value), Tombstone: deleted, ModifiedMS: int64(n)}}}
+	return object.Object{
+		Vector: version.Vector{d},
+		Siblings: []object.Sibling{{
+			Dot:        d,
+			Op:         object.OpID{1, byte(n)},
+			Value:      []byte(value),
+			Tombstone:  deleted,
+			ModifiedMS: int64(n),
+		}},
+	}
 }
 
 func names(entries []object.Entry) (keys []string) {
@@ -156,6 +179,7 @@ func TestListPagesMatchModel(t *testing.T) {
 			c := newListCluster(t, 5, nil)
 			model := map[string]string{}
 			used := map[string]bool{}
+
 			for range rng.IntN(600) {
 				key := randomKey(rng)
 				value := fmt.Sprint("v", rng.IntN(1000))
@@ -163,28 +187,37 @@ func TestListPagesMatchModel(t *testing.T) {
 				if used[key] {
 					continue
 				}
+
 				used[key] = true
 				if rng.IntN(3) > 0 { // an earlier write
 					c.store(key, written(1, "old", rng.IntN(3) == 0), rng.Perm(3)[:2+rng.IntN(2)]...)
 				}
+
 				c.store(key, written(2, value, deleted), rng.Perm(3)[:2+rng.IntN(2)]...)
 				model[key] = value
 				if deleted {
 					delete(model, key)
 				}
 			}
+
 			req := ListRequest{Limit: 1 + rng.IntN(50), Values: seed%2 == 0}
 			if rng.IntN(3) == 0 {
 				req.Prefix = randomKey(rng)[:1]
 			}
+
 			bounds := listBounds{rows: 1 + rng.IntN(400), bytes: 1 + rng.IntN(4000), rounds: 1 + rng.IntN(4)}
 			at := c.IDs[rng.IntN(len(c.IDs))]
 			c.listers[at].bounds = bounds
 			got, _ := c.listAll(at, req)
-			want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool { return req.Prefix != "" && k[0] != req.Prefix[0] })
+
+			want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool {
+				return req.Prefix != "" && k[0] != req.Prefix[0]
+			})
 			if !slices.Equal(names(got), want) {
-				t.Fatalf("seed %d, %+v, %+v: %d keys\n%q\nwant %d\n%q", seed, req, bounds, len(got), names(got), len(want), want)
+				t.Fatalf("seed %d, %+v, %+v: %d keys\n%q\nwant %d\n%q",
+					seed, req, bounds, len(got), names(got), len(want), want)
 			}
+
 			for _, e := range got {
 				value := ""
 				if req.Values {
@@ -215,6 +248,7 @@ func TestListCostWithManyDeletedKeys(t *testing.T) {
 		if err != nil || len(page.Entries) != 100 || !page.More || page.Next != "key-000990" {
 			t.Fatalf("%d keys, more %v after %q, %v", len(page.Entries), page.More, page.Next, err)
 		}
+
 		total := int64(0)
 		for _, id := range c.IDs {
 			n := c.reads[id]
@@ -223,6 +257,7 @@ func TestListCostWithManyDeletedKeys(t *testing.T) {
 				t.Errorf("%s was asked %d times", id, n.calls.Load())
 			}
 		}
+
 		// Expect 1000 rows from each of two replicas, plus read-ahead.
 		if total < 2000 || total > 6000 {
 			t.Errorf("%d rows were read", total)
@@ -237,12 +272,14 @@ func TestListRespectsRowBudget(t *testing.T) {
 		for i := range 3000 {
 			c.store(fmt.Sprintf("key-%06d", i), written(1, "", true), 0, 1, 2)
 		}
+
 		l := c.listers[c.IDs[0]]
 		l.bounds.rows = 300
 		page, err := c.list(c.IDs[0], ListRequest{Limit: 100})
 		if err != nil || len(page.Entries) != 0 || !page.More || page.Next < "key-000300" {
 			t.Fatalf("%+v, %v", page, err)
 		}
+
 		total := int64(0)
 		for _, id := range c.IDs {
 			n := c.reads[id]
@@ -251,6 +288,7 @@ func TestListRespectsRowBudget(t *testing.T) {
 				t.Errorf("%s was asked %d times", id, n.calls.Load())
 			}
 		}
+
 		if most := int64(maxListRounds * 2 * 300); total > most {
 			t.Errorf("%d rows were read, want at most %d", total, most)
 		}
@@ -268,6 +306,7 @@ func TestListWithOneOwnerDown(t *testing.T) {
 				for i := range 500 { // each at two owners
 					c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), i%3, (i+1)%3)
 				}
+
 				c.reportAllAlive.Store(true) // the failure detector has not noticed
 				c.setFault(c.IDs[3], f)
 				start := time.Now()
@@ -275,14 +314,18 @@ func TestListWithOneOwnerDown(t *testing.T) {
 				if len(got) != 500 {
 					t.Errorf("%d keys", len(got))
 				}
+
 				if took := time.Since(start); took > 2*listSlowAfter {
 					t.Errorf("it took %v", took)
 				}
+
 				_, err := c.list(c.IDs[0], ListRequest{Limit: 10, Consistency: all})
 				var q *QuorumError
-				if !errors.As(err, &q) || q.Op != "list" || q.Required != 3 || q.Received != 2 || q.Timeout != (f == hung) {
+				if !errors.As(err, &q) || q.Op != "list" || q.Required != 3 ||
+					q.Received != 2 || q.Timeout != (f == hung) {
 					t.Errorf("at all: %v", err)
 				}
+
 				got, _ = c.listAll(c.IDs[0], ListRequest{Limit: 1000, Consistency: Consistency{R: 2}})
 				if len(got) != 500 {
 					t.Errorf("with r=2: %d keys", len(got))
@@ -314,6 +357,7 @@ func TestListNeedsEnoughOwners(t *testing.T) {
 		if !errors.Is(err, ErrTooFewOwners) {
 			t.Errorf("%v", err)
 		}
+
 		for _, req := range []ListRequest{{}, {Limit: MaxListLimit + 1}, {Limit: -1}} {
 			if _, err := c.list(c.IDs[0], req); !errors.Is(err, rpc.ErrInvalid) {
 				t.Errorf("limit %d: %v", req.Limit, err)
@@ -330,20 +374,24 @@ func TestListRetriesAfterStaleRing(t *testing.T) {
 		for i := range 200 {
 			c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), 0, 1, 2)
 		}
+
 		r := ringOf(t, 5)
 		// Half of the partitions were taken from their first owner.
 		next := ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			targets := r.Targets(p)
 			return slices.Contains(targets, id) && (p%2 == 0 || id != targets[0])
 		})
+
 		for _, id := range c.IDs[1:] {
 			c.nodes[id].replica.SetView(next)
 		}
+
 		c.latest = next
 		got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 1000})
 		if len(got) != 200 || c.nodes[c.IDs[0]].replica.View() != next {
 			t.Errorf("%d keys", len(got))
 		}
+
 		// A replica is queried under a ring that it has not received yet.
 		c.latest = settledView(t, 5)
 		c.nodes[c.IDs[0]].replica.SetView(c.latest)
@@ -361,17 +409,20 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 		for i := range 200 {
 			c.store(fmt.Sprintf("key-%03d", i), written(1, "v", false), 0, 1, 2)
 		}
+
 		var once sync.Once
 		hook := func(at ring.NodeID) {
 			once.Do(func() {
 				gone := leavingView(t, 4, nothing, at)
 				c.latest = gone
 				c.nodes[at].replica.SetView(gone)
+
 				for p := range uint32(testPartitions) {
 					if err := c.nodes[at].replica.DropPartition(p, gone.Placement(int(p)).Hash); err != nil {
 						t.Error(err)
 					}
 				}
+
 				// The node's keys have been handed over to the new owners.
 				for i := range 200 {
 					key := fmt.Sprintf("key-%03d", i)
@@ -383,6 +434,7 @@ func TestPartitionDroppedDuringScan(t *testing.T) {
 				}
 			})
 		}
+
 		c.hook.Store(&hook)
 		got, _ := c.listAll(c.IDs[1], ListRequest{Limit: 1000, Consistency: Consistency{Level: LevelOne}})
 		if len(got) != 200 {
@@ -398,7 +450,15 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 		claim := func(p uint32) ring.PartitionVersion {
 			return ring.PartitionVersion{Partition: p, PlacementHash: c.latest.Placement(int(p)).Hash}
 		}
-		good := ScanRequest{Bucket: "b", Partitions: []ring.PartitionVersion{claim(1), claim(2)}, Limit: 1, MaxRows: 1, MaxBytes: 1}
+
+		good := ScanRequest{
+			Bucket:     "b",
+			Partitions: []ring.PartitionVersion{claim(1), claim(2)},
+			Limit:      1,
+			MaxRows:    1,
+			MaxBytes:   1,
+		}
+
 		for name, change := range map[string]func(*ScanRequest){
 			"bucket": func(q *ScanRequest) { q.Bucket = "" }, "claims": func(q *ScanRequest) { q.Partitions = nil },
 			"order": func(q *ScanRequest) { q.Partitions = []ring.PartitionVersion{claim(2), claim(1)} },
@@ -415,14 +475,17 @@ func TestScanRejectsRequestsOverLimits(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
+
 		good.Partitions[1].PlacementHash++
 		a, err := l.HandleList(t.Context(), good)
 		if err != nil || !a.Done || !slices.Equal(a.Rejected, []uint32{2}) {
 			t.Errorf("%+v, %v", a, err)
 		}
+
 		for range maxScans {
 			l.scans <- struct{}{}
 		}
+
 		if _, err := l.HandleList(t.Context(), good); !errors.Is(err, rpc.ErrOverloaded) {
 			t.Errorf("one too many: %v", err)
 		}
@@ -434,7 +497,13 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 	row := func(key string) object.Entry {
 		return object.Entry{Ref: object.Ref{Key: key}, Object: written(1, "", false)}
 	}
-	claims := []ring.PartitionVersion{{Partition: 1, PlacementHash: 1}, {Partition: 3, PlacementHash: 1}, {Partition: 5, PlacementHash: 1}}
+
+	claims := []ring.PartitionVersion{
+		{Partition: 1, PlacementHash: 1},
+		{Partition: 3, PlacementHash: 1},
+		{Partition: 5, PlacementHash: 1},
+	}
+
 	for name, a := range map[string]ScanReply{
 		"not after the start key": {Rows: []object.Entry{row("a")}, Done: true},
 		"out of order":            {Rows: []object.Entry{row("c"), row("b")}, Done: true},
@@ -449,6 +518,7 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	good := ScanReply{Rows: []object.Entry{row("b"), row("c")}, UpTo: "c", Rejected: []uint32{1, 5}}
 	if err := checkReply("a", &listCall{partitions: claims, reply: good}); err != nil {
 		t.Error(err)
@@ -460,15 +530,21 @@ func TestListOmitsCRDTValueThatLostToDelete(t *testing.T) {
 		c := newListCluster(t, 3, nil)
 		c.inMode(bucket.Properties{Mode: datatype.Redis})
 		dot := version.Dot{Actor: 8, Seq: 2}
-		tombstone := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Tombstone: true, ModifiedMS: 5}}}
+		tombstone := object.Object{
+			Vector:   version.Vector{dot},
+			Siblings: []object.Sibling{{Dot: dot, Tombstone: true, ModifiedMS: 5}},
+		}
+
 		for key, writtenMS := range map[string]uint64{"before": 4, "after": 6} {
 			c.store(key, written(writtenMS, "v", false), 0, 1, 2)
 			c.store(key, tombstone, 0, 1, 2)
 		}
+
 		for _, values := range []bool{false, true} {
 			got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 10, Values: values})
 			if !slices.Equal(names(got), []string{"after"}) {
-				t.Errorf("with values=%v the listing has %q, want only the key that was written after the delete", values, names(got))
+				t.Errorf("with values=%v the listing has %q, want only the key that was written after the delete",
+					values, names(got))
 			}
 		}
 	})
@@ -487,6 +563,7 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				del := deleteReq("k")
 				cons := Consistency{Strict: true, linearizable: mode == datatype.Linearizable}
 				put.Consistency, del.Consistency = cons, cons
+
 				list := ListRequest{Limit: 10, IncludeUnconfirmed: true, Consistency: cons}
 				wantUnconfirmed := func(keys ...string) {
 					t.Helper()
@@ -496,6 +573,7 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 						t.Fatalf("the listing returned %+v, %v, want the unconfirmed keys %q", page, err, keys)
 					}
 				}
+
 				c.mustPut(owners[0], put)
 				synctest.Wait()
 
@@ -503,11 +581,13 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				if cons.linearizable {
 					loss = refused
 				}
+
 				c.setFault(owners[1], loss)
 				c.setFault(owners[2], loss)
 				if _, err := c.put(owners[0], del); err == nil {
 					t.Fatal("the delete succeeded with one owner")
 				}
+
 				synctest.Wait()
 				c.setFault(owners[1], healthy)
 				c.setFault(owners[2], healthy)
@@ -521,9 +601,11 @@ func TestListIncludesUnconfirmedDeletes(t *testing.T) {
 				// The listing reads only two owners, which is not enough while the partition moves.
 				c.startMove("k", true)
 				wantUnconfirmed("k")
+
 				for _, id := range owners[1:] {
 					c.stores[id].Fail(errors.New("sync failed"), store.CallSync)
 				}
+
 				if _, err := c.list(owners[0], list); err == nil {
 					t.Error("the listing succeeded although only one owner could sync")
 				}

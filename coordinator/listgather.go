@@ -78,10 +78,20 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 	if v == nil {
 		return nil, rpc.ErrNotReady
 	}
+
 	if err := l.c.replica.CheckBucket(req.Bucket); err != nil {
 		return nil, err
 	}
-	g := &listRound{l: l, req: req, cons: of.Consistency, done: true, ended: make(chan *listCall), rank: l.c.rankForListing(v)}
+
+	g := &listRound{
+		l:     l,
+		req:   req,
+		cons:  of.Consistency,
+		done:  true,
+		ended: make(chan *listCall),
+		rank:  l.c.rankForListing(v),
+	}
+
 	g.parts = make([]listPart, v.Ring().Config().Partitions)
 	for i := range g.parts {
 		if of.To == 0 || of.From <= i && i < of.To { // Partitions outside the range need no responses.
@@ -89,6 +99,7 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 			g.wanted++
 		}
 	}
+
 	return g, g.run(ctx)
 }
 
@@ -105,6 +116,7 @@ func (c *Coordinator) rankForListing(v *ring.View) map[ring.NodeID]int {
 	for i, m := range members {
 		ids[i] = m.ID
 	}
+
 	order, _ := c.rankNodes(ids, breaker.List)
 	rank := make(map[ring.NodeID]int, len(ids))
 	for position, i := range order {
@@ -119,9 +131,11 @@ func (g *listRound) run(ctx context.Context) error {
 	callerCtx := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // Cancel the calls that are no longer needed.
+
 	g.l.c.hedges.earn()
 	slow := time.NewTicker(listSlowAfter / 4)
 	defer slow.Stop()
+
 	for {
 		if unsatisfiable := g.sendScans(ctx); unsatisfiable != nil {
 			drain(ctx, g.ended, func() bool { return len(g.inFlight) > 0 && g.droppedErr == nil }, g.report)
@@ -130,12 +144,14 @@ func (g *listRound) run(ctx context.Context) error {
 			}
 			return g.failure(unsatisfiable, g.timedOut)
 		}
+
 		if g.firstIncomplete() == nil {
 			return nil
 		}
 		if len(g.inFlight) == 0 {
 			continue // This node is shutting down, so the calls failed to start.
 		}
+
 		select {
 		case call := <-g.ended:
 			g.report(call)
@@ -144,6 +160,7 @@ func (g *listRound) run(ctx context.Context) error {
 		case <-callerCtx.Done():
 			return g.failure(g.firstIncomplete(), true)
 		}
+
 		if g.droppedErr != nil {
 			return g.droppedErr
 		}
@@ -160,7 +177,13 @@ func (g *listRound) firstIncomplete() *listPart {
 }
 
 func (g *listRound) failure(p *listPart, timeout bool) error {
-	return &QuorumError{Op: "list", Required: p.need, Received: p.responded, Timeout: timeout, Causes: g.causes}
+	return &QuorumError{
+		Op:       "list",
+		Required: p.need,
+		Received: p.responded,
+		Timeout:  timeout,
+		Causes:   g.causes,
+	}
 }
 
 // sendScans requests every partition that needs more replies, with one call per node. It returns a
@@ -174,25 +197,36 @@ func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 			if owner < 0 {
 				break
 			}
+
 			p.tried |= 1 << owner
 			p.fast++
 			id := p.pl.Owners[owner]
 			if calls[id] == nil {
 				calls[id] = &listCall{node: id}
 			}
-			calls[id].partitions = append(calls[id].partitions, ring.PartitionVersion{Partition: uint32(i), PlacementHash: p.pl.Hash})
+
+			calls[id].partitions = append(calls[id].partitions, ring.PartitionVersion{
+				Partition:     uint32(i),
+				PlacementHash: p.pl.Hash,
+			})
 			calls[id].generations = append(calls[id].generations, p.generation)
 		}
+
 		if p.need > len(p.pl.Owners) {
-			g.causes = append(g.causes, ReplicaError{Node: g.l.c.self, Err: fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(p.pl.Owners), i)})
+			g.causes = append(g.causes, ReplicaError{
+				Node: g.l.c.self,
+				Err:  fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(p.pl.Owners), i),
+			})
 		}
 		if p.responded+p.fast+p.slow < p.need {
 			return p
 		}
 	}
+
 	for _, call := range calls {
 		g.start(ctx, call)
 	}
+
 	return nil
 }
 
@@ -213,11 +247,13 @@ func (g *listRound) start(ctx context.Context, call *listCall) {
 	call.began = time.Now()
 	g.inFlight = append(g.inFlight, call)
 	req := g.requestFor(call)
+
 	if !g.l.c.tasks.start(1) {
 		call.err = rpc.ErrNotReady
 		g.report(call)
 		return
 	}
+
 	go func() {
 		defer g.l.c.tasks.done(1)
 		g.execute(ctx, call, req)
@@ -249,18 +285,21 @@ func (g *listRound) execute(ctx context.Context, call *listCall, req ScanRequest
 		call.refreshed = true
 		return
 	}
+
 	span := trace.From(ctx).Call("scan", call.node)
 	call.err = c.trackCall(ctx, call.node, opList, func() (err error) {
 		call.reply, err = listMethod.Call(ctx, g.l.c.opts.Peers, call.node, req)
 		return err
 	})
 	endSpan(span, call.err)
+
 	switch {
 	case errors.Is(call.err, replica.ErrGone):
 		c.syncDroppedBucket(ctx, call.node, req.Bucket)
 	case call.err == nil && len(call.reply.Rejected) > 0:
 		if err := c.opts.Membership.Refresh(ctx, call.node); err != nil {
-			c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a scan", "peer", c.opts.PeerName(call.node), "err", err)
+			c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a scan",
+				"peer", c.opts.PeerName(call.node), "err", err)
 			return
 		}
 		call.refreshed = true
@@ -277,6 +316,7 @@ func (g *listRound) hedge(now time.Time) {
 			g.l.c.metrics.hedgesDenied.Inc()
 			return
 		}
+
 		g.l.c.metrics.hedges.Inc()
 		call.slow = true
 		for p := range g.currentParts(call) {
@@ -308,12 +348,14 @@ func (g *listRound) report(call *listCall) {
 		g.droppedErr = call.err
 		return
 	}
+
 	rejected := call.reply.Rejected
 	responded := call.err == nil
 	if !responded {
 		g.timedOut = g.timedOut || errors.Is(call.err, context.DeadlineExceeded)
 		g.causes = append(g.causes, ReplicaError{Node: call.node, Err: call.err})
 	}
+
 	for p, pv := range g.currentParts(call) {
 		if call.slow {
 			p.slow--
@@ -324,6 +366,7 @@ func (g *listRound) report(call *listCall) {
 			p.responded++
 		}
 	}
+
 	if responded {
 		g.addRows(&call.reply)
 		g.reassignRejected(call)
@@ -346,6 +389,7 @@ func (g *listRound) reassignRejected(call *listCall) {
 	if len(call.reply.Rejected) == 0 {
 		return
 	}
+
 	v := g.l.c.replica.View()
 	failed := false
 	for _, n := range call.reply.Rejected {
@@ -365,8 +409,12 @@ func (g *listRound) reassignRejected(call *listCall) {
 			p.lookups, p.generation = lookups, generation
 		}
 	}
+
 	if failed {
-		g.causes = append(g.causes, ReplicaError{Node: call.node, Err: fmt.Errorf("%w: %d partitions", replica.ErrStaleRing, len(call.reply.Rejected))})
+		g.causes = append(g.causes, ReplicaError{
+			Node: call.node,
+			Err:  fmt.Errorf("%w: %d partitions", replica.ErrStaleRing, len(call.reply.Rejected)),
+		})
 	}
 }
 
@@ -379,17 +427,22 @@ func checkReply(after string, call *listCall) error {
 		}
 		last = a.Rows[i].Ref.Key
 	}
+
 	if !a.Done && (a.UpTo < last || a.UpTo <= after) {
 		return fmt.Errorf("%w: scan reply did not advance the cursor", rpc.ErrInvalid)
 	}
+
 	versions := call.partitions
 	for _, p := range a.Rejected {
-		i, requested := slices.BinarySearchFunc(versions, p, func(c ring.PartitionVersion, p uint32) int { return cmp.Compare(c.Partition, p) })
+		i, requested := slices.BinarySearchFunc(versions, p, func(c ring.PartitionVersion, p uint32) int {
+			return cmp.Compare(c.Partition, p)
+		})
 		if !requested {
 			return fmt.Errorf("%w: scan reply rejects partition %d, which was not requested", rpc.ErrInvalid, p)
 		}
 		versions = versions[i+1:]
 	}
+
 	return nil
 }
 
@@ -418,6 +471,7 @@ func (g *listRound) isOnWriteQuorum(e object.Entry, responses []object.Entry) bo
 	if p.generation > 0 {
 		return false // The placement has changed, so an owner may have responded twice.
 	}
+
 	equal := 0
 	for _, r := range responses {
 		if r.Object.Equal(e.Object) {

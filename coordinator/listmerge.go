@@ -69,6 +69,7 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 	if err := s.begin(ctx, partitions); err != nil {
 		return ScanReply{}, err
 	}
+
 	for len(s.heads) > 0 {
 		top := s.heads[0]
 		row := top.rows[0]
@@ -80,6 +81,7 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 			s.reply.UpTo = row.Ref.Key
 			return s.reply, nil
 		}
+
 		if len(top.rows) == 0 && !top.ended {
 			if s.budget == 0 {
 				s.reply.UpTo = row.Ref.Key
@@ -89,12 +91,14 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 				return ScanReply{}, err
 			}
 		}
+
 		if len(top.rows) == 0 {
 			heap.Pop(&s.heads)
 		} else {
 			heap.Fix(&s.heads, 0)
 		}
 	}
+
 	s.reply.Done = true
 	return s.reply, nil
 }
@@ -106,6 +110,7 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 	if len(partitions) == 0 {
 		return nil
 	}
+
 	chunk := max(1, min(1+2*int(s.req.Limit)/len(partitions), s.budget/(2*len(partitions)), maxChunk))
 	all := make([]head, len(partitions))
 	for i, p := range partitions {
@@ -119,6 +124,7 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 			s.heads = append(s.heads, h)
 		}
 	}
+
 	heap.Init(&s.heads)
 	return nil
 }
@@ -128,11 +134,13 @@ func (s *scan) refill(ctx context.Context, h *head, after string, limit int) err
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	n := min(h.chunk, limit)
 	rows, err := s.reader.Read(h.partition, after, n)
 	if err != nil {
 		return err
 	}
+
 	s.budget -= len(rows)
 	s.read += len(rows)
 	h.rows, h.ended, h.chunk = rows, len(rows) < n, max(h.chunk, min(2*h.chunk, grownChunk))
@@ -149,12 +157,14 @@ func (s *scan) addRow(row object.Entry) error {
 		}
 		row.Object = o
 	}
+
 	if row.Object.Absent() {
 		return nil
 	}
 	if visible {
 		s.liveRows++
 	}
+
 	row.Ref = object.Ref{Key: row.Ref.Key}
 	s.reply.Rows = append(s.reply.Rows, row)
 	s.bytes += rowBytes(row)

@@ -33,6 +33,7 @@ func (c *cluster) wantMap(at ring.NodeID, cons Consistency, want string) GetResu
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	live := datatype.Read(datatype.Map, res.Object, time.Now().UnixMilli()).Live
 	if len(live) != 1 || string(live[0].Value) != want {
 		c.t.Fatalf("the map is %+v, want %s", live, want)
@@ -40,14 +41,17 @@ func (c *cluster) wantMap(at ring.NodeID, cons Consistency, want string) GetResu
 	return res
 }
 
-// refuseOnly makes the requests to the given nodes fail, and waits until all other nodes are usable.
+// refuseOnly makes the requests to the given nodes fail, and waits until all other nodes are
+// usable.
 func (c *cluster) refuseOnly(ids ...ring.NodeID) {
 	for _, id := range c.IDs {
 		c.setFault(id, healthy)
 	}
+
 	for _, id := range ids {
 		c.setFault(id, refused)
 	}
+
 	for _, id := range c.IDs {
 		c.untilUsableBut(id, ids...)
 	}
@@ -56,7 +60,14 @@ func (c *cluster) refuseOnly(ids ...ring.NodeID) {
 // A patch of a few bytes returns the whole map, so it must count towards the batch's read limit.
 func TestBatchLimitsTheDocumentsOfItsPatches(t *testing.T) {
 	const patches = 2 * maxGetsPerBatch
-	limited := admit.Options{Bytes: 1 << 20, MinWindowBytes: 1, MaxWaiters: 1, MaxWait: time.Second, TargetLatency: time.Second}
+	limited := admit.Options{
+		Bytes:          1 << 20,
+		MinWindowBytes: 1,
+		MaxWaiters:     1,
+		MaxWait:        time.Second,
+		TargetLatency:  time.Second,
+	}
+
 	for _, tc := range []struct {
 		readBytes              int64
 		hasMemoryLimit         bool
@@ -69,10 +80,12 @@ func TestBatchLimitsTheDocumentsOfItsPatches(t *testing.T) {
 					o.Admission = admit.New(limited)
 				}
 			}).withHints().inMode(mapping)
+
 			ops := make([]BatchOp, patches)
 			for i := range ops {
 				ops[i].Put = new(patchReq(`[{"op":"increment","path":"/n","delta":1}]`))
 			}
+
 			applied := 0
 			for i, r := range c.batch(c.IDs[0], ops...) {
 				if r.Err == nil {
@@ -81,6 +94,7 @@ func TestBatchLimitsTheDocumentsOfItsPatches(t *testing.T) {
 					t.Fatalf("%+v: patch %d: %v", tc, i, r.Err)
 				}
 			}
+
 			if applied < tc.minApplied || applied > tc.maxApplied {
 				t.Errorf("%+v: %d patches were applied", tc, applied)
 			}
@@ -100,6 +114,7 @@ func TestConcurrentPatchesOfOneMapAllSucceed(t *testing.T) {
 				}
 			})
 		}
+
 		writers.Wait()
 		c.wantMap(c.IDs[0], atAll, `{"n":150}`)
 
@@ -108,6 +123,7 @@ func TestConcurrentPatchesOfOneMapAllSucceed(t *testing.T) {
 			synctest.Wait()
 			c.mustPut(c.IDs[0], patchReq(`[]`))
 		}
+
 		if ops := datatype.TrackedOperations(c.wantMap(c.IDs[0], atAll, `{"n":150}`).Object, 999, 0); len(ops) != 1 {
 			t.Errorf("the map remembers %d operations, want only the last", len(ops))
 		}
@@ -123,6 +139,7 @@ func TestPatchRetriedAfterTheFirstOwnerFailedCountsOnce(t *testing.T) {
 		c.reportAllAlive.Store(true)
 		c.setFault(owners[1], lostCopies)
 		c.setFault(owners[2], lostCopies)
+
 		_, err := c.put(owners[0], add)
 		wantQuorumError(t, err, 2, 1, true)
 		c.reportAllAlive.Store(false)
@@ -131,9 +148,11 @@ func TestPatchRetriedAfterTheFirstOwnerFailedCountsOnce(t *testing.T) {
 		c.untilUnusable(owners[1], owners[0])
 		c.mustPut(other, add)
 		c.mustPut(other, patchReq(`[{"op":"remove-from-set","path":"/s","value":1}]`))
+
 		for i := range 100 {
 			c.mustPut(other, patchReq(fmt.Sprintf(`{"i":%d}`, i)))
 		}
+
 		const want = `{"i":99,"n":1,"s":[]}`
 		c.refuseOnly()
 		c.wantMap(other, atAll, want)
@@ -159,6 +178,7 @@ func TestRemovalWithAContextAtAnOwnerThatLags(t *testing.T) {
 		if _, err := c.put(owners[0], remove); !errors.Is(err, ErrNotVisible) {
 			t.Fatalf("an owner that cannot catch up returned %v", err)
 		}
+
 		c.refuseOnly()
 		c.mustPut(owners[0], remove)
 		c.wantMap(owners[1], atAll, `{"b":2}`)
@@ -191,6 +211,7 @@ func TestPanicOfADataTypeFailsOnlyItsOwnWrite(t *testing.T) {
 		node := c.nodes[c.IDs[0]]
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		types := []datatype.Type{panickingType{datatype.Map.Type()}, datatype.Map.Type()}
 		node.RunBatch(ctx, len(types), len(types), func(ctx context.Context, i int, _ error) {
 			ref, pl, _ := node.place("b", "k")
@@ -204,10 +225,12 @@ func TestPanicOfADataTypeFailsOnlyItsOwnWrite(t *testing.T) {
 	})
 }
 
-// The reply to a forwarded patch contains the whole map. If a reply exceeded the maximum size of a message,
-// all its patches would fail although they had been applied.
+// The reply to a forwarded patch contains the whole map. If a reply exceeded the maximum size of a
+// message, all its patches would fail although they had been applied.
 func TestForwardedPatchesLeaveRoomForTheirReplies(t *testing.T) {
-	perMessage := min(maxMessageBytes/forwardBytes(&ForwardRequest{Bucket: "b", Key: "k", Patch: true}), maxMessageEntries)
+	perMessage := min(
+		maxMessageBytes/forwardBytes(&ForwardRequest{Bucket: "b", Key: "k", Patch: true}), maxMessageEntries,
+	)
 	if replyBytes := perMessage * datatype.MaxMapBytes; replyBytes > MaxBatchReadBytes {
 		t.Errorf("a message holds %d patches, whose reply can have %d bytes", perMessage, replyBytes)
 	}

@@ -20,28 +20,38 @@ import (
 
 // The RPC methods that nodes use for puts, gets and listings.
 var (
-	readMethod       = rpc.NewMethod(3, "read", rpc.Interactive, rpc.Message(codeReadRequest), rpc.Message(codeReadReply))
-	replicateMethod  = rpc.NewMethod(4, "replicate", rpc.Interactive, rpc.Message(codeReplicateRequest), rpc.Message(codeReplicateReply))
-	forwardMethod    = rpc.NewMethod(5, "forward", rpc.Interactive, rpc.Message(codeForwardRequest), rpc.Message(codePutResult))
-	inspectMethod    = rpc.NewMethod(8, "inspect", rpc.Interactive, rpc.Message((*rpc.Codec).Ref), rpc.Message(codeInspectReply))
-	statusMethod     = rpc.NewMethod(9, "status", rpc.Interactive, rpc.None, rpc.Message(codeNodeStatus))
-	listMethod       = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
-	reserveMethod    = rpc.NewMethod(24, "claim", rpc.Interactive, rpc.Message(codeReserveRequest), rpc.Message(codeReserveReply))
-	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk, rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
-	countMethod      = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
-	proposeMethod    = rpc.NewMethod(70, "propose", rpc.Interactive, rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
-	voteMethod       = rpc.NewMethod(71, "vote", rpc.Interactive, rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
+	readMethod = rpc.NewMethod(3, "read", rpc.Interactive,
+		rpc.Message(codeReadRequest), rpc.Message(codeReadReply))
+	replicateMethod = rpc.NewMethod(4, "replicate", rpc.Interactive,
+		rpc.Message(codeReplicateRequest), rpc.Message(codeReplicateReply))
+	forwardMethod = rpc.NewMethod(5, "forward", rpc.Interactive,
+		rpc.Message(codeForwardRequest), rpc.Message(codePutResult))
+	inspectMethod = rpc.NewMethod(8, "inspect", rpc.Interactive,
+		rpc.Message((*rpc.Codec).Ref), rpc.Message(codeInspectReply))
+	statusMethod  = rpc.NewMethod(9, "status", rpc.Interactive, rpc.None, rpc.Message(codeNodeStatus))
+	listMethod    = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
+	reserveMethod = rpc.NewMethod(24, "claim", rpc.Interactive,
+		rpc.Message(codeReserveRequest), rpc.Message(codeReserveReply))
+	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk,
+		rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
+	countMethod   = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
+	proposeMethod = rpc.NewMethod(70, "propose", rpc.Interactive,
+		rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
+	voteMethod = rpc.NewMethod(71, "vote", rpc.Interactive,
+		rpc.Message(codeVoteRequest), rpc.Message(codeVoteReply))
 
 	subscribeMethod = rpc.NewMethod(75, "subscribe", rpc.Interactive,
 		rpc.Message(codeSubscribeRequest), rpc.Message(codeSubscribeReply)).WithReplyCheck(checkAccepted)
-	notificationsMethod = rpc.NewMethod(76, "notifications", rpc.Interactive, rpc.Message(codeSessionID), rpc.Message(codeNotifications))
+	notificationsMethod = rpc.NewMethod(76, "notifications", rpc.Interactive,
+		rpc.Message(codeSessionID), rpc.Message(codeNotifications))
 
 	// The response to a batch has results for a non-empty prefix of its entries, in order. The
 	// remaining entries were not started, and may be sent again.
 	readBatchMethod = rpc.NewMethod(20, "read_batch", rpc.Interactive,
 		rpc.Message(codeReadBatch), rpc.Message(codeEntryResults(codeReadReply))).WithReplyCheck(checkResultCount)
 	replicateBatchMethod = rpc.NewMethod(21, "replicate_batch", rpc.Interactive,
-		rpc.Message(codeReplicateBatch), rpc.Message(codeEntryResults(codeReplicateReply))).WithReplyCheck(checkResultCount)
+		rpc.Message(codeReplicateBatch), rpc.Message(codeEntryResults(codeReplicateReply))).
+		WithReplyCheck(checkResultCount)
 	forwardBatchMethod = rpc.NewMethod(22, "forward_batch", rpc.Interactive,
 		rpc.Message(codeForwardBatch), rpc.Message(codeEntryResults(codePutResult))).WithReplyCheck(checkResultCount)
 )
@@ -49,10 +59,12 @@ var (
 // Handlers returns the RPC handlers that serve other nodes' coordinators.
 func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
-		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync), forwardMethod.Handle(c.HandleForward),
+		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync),
+		forwardMethod.Handle(c.HandleForward),
 		reserveMethod.Handle(c.HandleReserve), operationsMethod.Handle(c.HandleOperations),
 		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
-		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch), forwardBatchMethod.Handle(c.HandleForwardBatch),
+		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch),
+		forwardBatchMethod.Handle(c.HandleForwardBatch),
 	}
 }
 
@@ -78,11 +90,23 @@ func init() {
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
 		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: datatype.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
 	})
+
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
-		8: object.ErrTooManySiblings, 9: object.ErrTooLarge, 22: replica.ErrGone, 23: datatype.ErrModeMismatch, 24: datatype.ErrFuture, 25: datatype.ErrRange,
-		36: crdt.ErrWrongKind, 37: crdt.ErrNotInteger, 38: crdt.ErrOverflow, 51: register.ErrForgotten,
-		39: datatype.ErrMapFull, 40: datatype.ErrKeyReused, 41: datatype.ErrMapChanged,
+		8:  object.ErrTooManySiblings,
+		9:  object.ErrTooLarge,
+		22: replica.ErrGone,
+		23: datatype.ErrModeMismatch,
+		24: datatype.ErrFuture,
+		25: datatype.ErrRange,
+		36: crdt.ErrWrongKind,
+		37: crdt.ErrNotInteger,
+		38: crdt.ErrOverflow,
+		51: register.ErrForgotten,
+		39: datatype.ErrMapFull,
+		40: datatype.ErrKeyReused,
+		41: datatype.ErrMapChanged,
 	})
+
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
 	rpc.SendAs(rpc.ErrInvalid, store.ErrInvalid)
 	rpc.RegisterDetail(5, codeQuorumError)
@@ -157,10 +181,18 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 
 func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 	q := ForwardRequest{
-		Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, Context: w.Context, Age: w.Age, Sibling: w.Sibling(), PlacementHash: placementHash,
-		SupersedeRead: w.Scope == datatype.SupersedeRead, SupersedeStored: w.Scope == datatype.SupersedeStored,
-		ResumesBlind: w.resumesBlind,
+		Bucket:          w.Bucket,
+		Key:             w.Key,
+		Consistency:     w.Consistency,
+		Context:         w.Context,
+		Age:             w.Age,
+		Sibling:         w.Sibling(),
+		PlacementHash:   placementHash,
+		SupersedeRead:   w.Scope == datatype.SupersedeRead,
+		SupersedeStored: w.Scope == datatype.SupersedeStored,
+		ResumesBlind:    w.resumesBlind,
 	}
+
 	switch op := w.Op.(type) {
 	case *datatype.Add:
 		q.Add, q.Delta = true, op.Delta
@@ -169,6 +201,7 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 	case *datatype.Patch:
 		q.Patch, q.Typed = true, op.Typed
 	}
+
 	return q
 }
 
@@ -177,12 +210,14 @@ func (q *ForwardRequest) write() Write {
 	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency, resumesBlind: q.ResumesBlind}
 	w.Attempt = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age}
 	w.Context = q.Context
+
 	switch {
 	case q.SupersedeStored:
 		w.Scope = datatype.SupersedeStored
 	case q.SupersedeRead:
 		w.Scope = datatype.SupersedeRead
 	}
+
 	switch {
 	case q.Edit != nil:
 		w.Op = (*datatype.Edit)(q.Edit)
@@ -193,6 +228,7 @@ func (q *ForwardRequest) write() Write {
 	default:
 		w.Op = datatype.Store(q.Sibling)
 	}
+
 	return w
 }
 
@@ -205,6 +241,7 @@ func codeSibling(c *rpc.Codec, s *object.Sibling) {
 		c.Text(1, &f.Name, maxTextBytes)
 		c.Text(2, &f.Value, maxTextBytes)
 	})
+
 	rpc.Number(c, 12, &s.ModifiedMS, math.MaxUint64)
 	rpc.Number(c, 13, &s.ExpiresMS, math.MaxUint64)
 	c.Dot(14, &s.Dot)
@@ -324,11 +361,13 @@ func codePutResult(c *rpc.Codec, a *PutResult) {
 	rpc.Number(c, 5, &a.Hinted, rpc.MaxReplicas)
 	rpc.Number(c, 6, &a.Required, rpc.MaxReplicas)
 	c.ID(7, &a.Coordinator)
+
 	rpc.List(c, 8, &a.Replicas, rpc.MaxReplicas, func(c *rpc.Codec, r *Receipt) {
 		c.ID(1, &r.Node)
 		rpc.Number(c, 2, &r.Outcome, uint64(OutcomeHinted))
 		c.ID(3, &r.Holder)
 	})
+
 	c.Signed(9, &a.Count)
 	c.Signed(10, &a.Edited.N)
 	c.Flag(11, &a.Edited.Existed)
@@ -437,12 +476,14 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	c.Text(1, &q.Bucket, rpc.MaxName)
 	c.Text(2, &q.Prefix, rpc.MaxName)
 	c.Text(3, &q.After, rpc.MaxName)
+
 	partitions := make([]uint32, len(q.Partitions))
 	hashes := make([]uint64, len(q.Partitions))
 	for i, x := range q.Partitions {
 		partitions[i] = x.Partition
 		hashes[i] = x.PlacementHash
 	}
+
 	rpc.Packed(c, 4, &partitions, ring.MaxPartitions)
 	rpc.Packed(c, 5, &hashes, ring.MaxPartitions)
 	rpc.Number(c, 6, &q.Limit, math.MaxUint32)
@@ -453,11 +494,13 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	if !c.Reading() {
 		return
 	}
+
 	requireAscending(c, partitions)
 	if len(partitions) != len(hashes) {
 		c.FailMessage("%d placement hashes for %d partitions", len(hashes), len(partitions))
 		return
 	}
+
 	for i, p := range partitions {
 		q.Partitions = append(q.Partitions, ring.PartitionVersion{Partition: p, PlacementHash: hashes[i]})
 	}
@@ -480,6 +523,7 @@ func codeScanReply(c *rpc.Codec, a *ScanReply) {
 	rpc.Packed(c, 4, &a.Rejected, ring.MaxPartitions)
 	requireAscending(c, a.Rejected)
 }
+
 func codeInspectReply(c *rpc.Codec, a *InspectReply) {
 	codeObjectInfo(c, 1, &a.Object)
 	rpc.List(c, 2, &a.Hints, rpc.MaxReplicas, codeHintInfo)
@@ -536,6 +580,7 @@ func codeQuorumError(c *rpc.Codec, q *QuorumError) {
 		c.ID(1, &x.Node)
 		c.Cause(2, &x.Err)
 	})
+
 	if c.Reading() {
 		q.Causes = causes
 	}
@@ -555,6 +600,7 @@ func codeCensusPage(c *rpc.Codec, a *CensusPage) {
 		rpc.Number(c, 3, &b.Bytes, math.MaxInt64)
 		c.Flag(4, &b.Estimated)
 	})
+
 	c.Text(2, &a.Next, rpc.MaxName)
 	rpc.List(c, 3, &a.lagging, math.MaxUint16, func(c *rpc.Codec, id *ring.NodeID) { c.ID(1, id) })
 }

@@ -32,10 +32,17 @@ var (
 		Vector:   testVector,
 		Replaced: []object.Replaced{{Op: object.OpID{8}, ModifiedMS: 3, Retried: true}},
 		Siblings: []object.Sibling{{
-			Dot: version.Dot{Actor: 7, Seq: 300}, Op: object.OpID{1, 15: 2}, ContentType: "text/plain",
-			Meta: []object.Field{{Name: "a", Value: "1"}}, Value: []byte("chirp"), ModifiedMS: 1_700_000_000_000, ExpiresMS: 1_800_000_000_000,
+			Dot:         version.Dot{Actor: 7, Seq: 300},
+			Op:          object.OpID{1, 15: 2},
+			ContentType: "text/plain",
+			Meta:        []object.Field{{Name: "a", Value: "1"}},
+			Value:       []byte("chirp"),
+			ModifiedMS:  1_700_000_000_000,
+			ExpiresMS:   1_800_000_000_000,
 		}, {
-			Dot: version.Dot{Actor: 1 << 63, Seq: 2}, Tombstone: true, ModifiedMS: 5,
+			Dot:        version.Dot{Actor: 1 << 63, Seq: 2},
+			Tombstone:  true,
+			ModifiedMS: 5,
 		}},
 	}
 
@@ -51,13 +58,26 @@ func testContext() version.Vector {
 
 func testForward() ForwardRequest {
 	return ForwardRequest{
-		PlacementHash: 99,
-		Bucket:        testRef.Bucket, Key: testRef.Key, Context: testContext(), SupersedeRead: true, SupersedeStored: true, Age: 7, Add: true, Delta: math.MinInt64,
-		Consistency: Consistency{Level: LevelAny, R: 1, W: 2, PR: 3, PW: 4, Strict: true},
+		PlacementHash:   99,
+		Bucket:          testRef.Bucket,
+		Key:             testRef.Key,
+		Context:         testContext(),
+		SupersedeRead:   true,
+		SupersedeStored: true,
+		Age:             7,
+		Add:             true,
+		Delta:           math.MinInt64,
+		Consistency:     Consistency{Level: LevelAny, R: 1, W: 2, PR: 3, PW: 4, Strict: true},
 		Sibling: object.Sibling{
-			Dot: version.Dot{Actor: 3, Seq: 4}, Op: object.OpID{9}, Attempt: object.AttemptRetry, Tombstone: true, ContentType: "image/png",
-			Meta: []object.Field{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}}, Value: []byte{0, 1, 2},
-			ModifiedMS: 1_700_000_000_000, ExpiresMS: math.MaxInt64,
+			Dot:         version.Dot{Actor: 3, Seq: 4},
+			Op:          object.OpID{9},
+			Attempt:     object.AttemptRetry,
+			Tombstone:   true,
+			ContentType: "image/png",
+			Meta:        []object.Field{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
+			Value:       []byte{0, 1, 2},
+			ModifiedMS:  1_700_000_000_000,
+			ExpiresMS:   math.MaxInt64,
 		},
 	}
 }
@@ -72,9 +92,19 @@ func editForward() ForwardRequest {
 	q := tracedForward()
 	q.Sibling.IsExpiryDefault = true
 	q.Edit = &crdt.Edit{
-		Verb: crdt.Remove, Kind: crdt.Hash, If: crdt.IfEarlier, ExpiresMS: 5, KeepExpiry: true, IsExpiryDefault: true, Fetch: true,
-		Value: []byte("v"), Name: "n", Delta: -1, Fields: []crdt.Field{{Name: "f", Value: []byte("w")}},
+		Verb:            crdt.Remove,
+		Kind:            crdt.Hash,
+		If:              crdt.IfEarlier,
+		ExpiresMS:       5,
+		KeepExpiry:      true,
+		IsExpiryDefault: true,
+		Fetch:           true,
+		Value:           []byte("v"),
+		Name:            "n",
+		Delta:           -1,
+		Fields:          []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
+
 	q.MayBeRetried = true
 	q.Patch = true
 	q.Typed = true
@@ -91,8 +121,14 @@ func editResult() PutResult {
 
 func testResult(holders ...ring.NodeID) PutResult {
 	return PutResult{
-		Context: testContext(), Dot: version.Dot{Actor: 7, Seq: 301}, ModifiedMS: 1_700_000_000_000,
-		Acked: 2, Hinted: 1, Required: 3, Coordinator: nodeA, Count: -3,
+		Context:     testContext(),
+		Dot:         version.Dot{Actor: 7, Seq: 301},
+		ModifiedMS:  1_700_000_000_000,
+		Acked:       2,
+		Hinted:      1,
+		Required:    3,
+		Coordinator: nodeA,
+		Count:       -3,
 		Replicas: []Receipt{
 			{Node: nodeA, Outcome: OutcomeAcked, Holder: holders[0]},
 			{Node: nodeB, Outcome: OutcomeHinted, Holder: holders[1]},
@@ -114,42 +150,79 @@ func uncounted(a PutResult) PutResult {
 
 func testStatus() NodeStatus {
 	return NodeStatus{
-		Hints: 3, HintBytes: math.MaxInt64, Draining: true, Pending: ring.MaxPartitions,
-		TransferDone: 1 << 40, TransferTotal: math.MaxInt64, Leaving: "12 partitions are still here alone",
+		Hints:         3,
+		HintBytes:     math.MaxInt64,
+		Draining:      true,
+		Pending:       ring.MaxPartitions,
+		TransferDone:  1 << 40,
+		TransferTotal: math.MaxInt64,
+		Leaving:       "12 partitions are still here alone",
 	}
 }
 
 func testInspectReply() InspectReply {
 	held := func(hash uint64) ObjectInfo {
-		return ObjectInfo{Vector: testVector, Hash: hash, Siblings: []SiblingInfo{
-			{Dot: testVector[0], Bytes: 5, ModifiedMS: 1_700_000_000_000, ExpiresMS: 1_800_000_000_000, Tombstone: true},
-			{Dot: testVector[1], Bytes: math.MaxInt32, ModifiedMS: math.MinInt64, ExpiresMS: 1, Tombstone: true},
-		}}
+		return ObjectInfo{
+			Vector: testVector,
+			Hash:   hash,
+			Siblings: []SiblingInfo{
+				{
+					Dot:        testVector[0],
+					Bytes:      5,
+					ModifiedMS: 1_700_000_000_000,
+					ExpiresMS:  1_800_000_000_000,
+					Tombstone:  true,
+				},
+				{Dot: testVector[1], Bytes: math.MaxInt32, ModifiedMS: math.MinInt64, ExpiresMS: 1, Tombstone: true},
+			},
+		}
 	}
+
 	return InspectReply{
-		Object: held(1), Leaf: math.MaxUint16, LeafSum: 1 << 60, LeafKeys: math.MaxUint64,
-		Hints: []HintInfo{{Target: nodeA, Object: held(2)}, {Target: nodeB, Object: held(3)}},
+		Object:   held(1),
+		Leaf:     math.MaxUint16,
+		LeafSum:  1 << 60,
+		LeafKeys: math.MaxUint64,
+		Hints:    []HintInfo{{Target: nodeA, Object: held(2)}, {Target: nodeB, Object: held(3)}},
 	}
 }
 
 func testOperationClaim() ReserveRequest {
 	other := datatype.Claimant{Node: nodeB, Generation: 2, Attempt: math.MaxUint64}
 	return ReserveRequest{
-		Ref: testRef, PlacementHash: 1, Op: 7, Close: []datatype.Tag{8, math.MaxUint64},
-		Claim: datatype.Claim{By: testRunner, Idle: []datatype.Claimant{other, testRunner}, InDoubt: []datatype.Claimant{other}},
+		Ref:           testRef,
+		PlacementHash: 1,
+		Op:            7,
+		Close:         []datatype.Tag{8, math.MaxUint64},
+		Claim: datatype.Claim{
+			By:      testRunner,
+			Idle:    []datatype.Claimant{other, testRunner},
+			InDoubt: []datatype.Claimant{other},
+		},
 	}
 }
 
 func testOperationClaimed() ReserveReply {
 	return ReserveReply{
-		Applied: true, Object: testObject, Conflicts: []datatype.Claimant{testRunner, testRunner}, Idle: testRunner,
-		AppliedOnce: []datatype.Tag{1}, Finished: []datatype.Tag{2, 3}, Request: 4, Hash: 5, Unclaimed: []datatype.Tag{1},
+		Applied:     true,
+		Object:      testObject,
+		Conflicts:   []datatype.Claimant{testRunner, testRunner},
+		Idle:        testRunner,
+		AppliedOnce: []datatype.Tag{1},
+		Finished:    []datatype.Tag{2, 3},
+		Request:     4,
+		Hash:        5,
+		Unclaimed:   []datatype.Tag{1},
 	}
 }
 
 func testQuorumError() error {
 	return &QuorumError{
-		Op: "put", Required: 2, Received: 1, MaybeApplied: true, Timeout: true,
+		Op:           "put",
+		Required:     2,
+		Received:     1,
+		MaybeApplied: true,
+		Timeout:      true,
 		Causes: []ReplicaError{
 			{Node: nodeA, Err: replica.ErrStaleRing},
 			{Node: nodeB, Err: errors.New("something else")},
@@ -159,76 +232,158 @@ func testQuorumError() error {
 
 func testScan() ScanRequest {
 	return ScanRequest{
-		Bucket: "birds", Prefix: "m", After: "mur\xff", Values: true,
-		Partitions: []ring.PartitionVersion{{Partition: 1, PlacementHash: 0x0102030405060708}, {Partition: 65535, PlacementHash: math.MaxUint64}},
-		Limit:      101, MaxRows: math.MaxUint32, MaxBytes: 4 << 20,
+		Bucket: "birds",
+		Prefix: "m",
+		After:  "mur\xff",
+		Values: true,
+		Partitions: []ring.PartitionVersion{
+			{Partition: 1, PlacementHash: 0x0102030405060708},
+			{Partition: 65535, PlacementHash: math.MaxUint64},
+		},
+		Limit:    101,
+		MaxRows:  math.MaxUint32,
+		MaxBytes: 4 << 20,
 	}
 }
 
 func testScanned() ScanReply {
 	return ScanReply{
-		Done: true, UpTo: "murmur", Rejected: []uint32{7, 65535},
+		Done:     true,
+		UpTo:     "murmur",
+		Rejected: []uint32{7, 65535},
 		Rows: []object.Entry{
 			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "murmuration"}, Object: testObject},
-			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "n"}, Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}}},
+			{
+				Ref:    object.Ref{Partition: 1, Bucket: "b", Key: "n"},
+				Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}},
+			},
 		},
 	}
 }
 
 func testDecision(lastWrite register.Ballot, reply []byte) Decision {
-	return Decision{Proposer: nodeA, Voters: []ring.NodeID{nodeA, nodeB}, Outcome: register.Outcome{
-		Rejected: true, Version: math.MaxUint64, Fence: 256, ModifiedMS: 5, Value: testObject, Edited: editResult().Edited, LastWrite: lastWrite, Reply: reply,
-	}}
+	return Decision{
+		Proposer: nodeA,
+		Voters:   []ring.NodeID{nodeA, nodeB},
+		Outcome: register.Outcome{
+			Rejected:   true,
+			Version:    math.MaxUint64,
+			Fence:      256,
+			ModifiedMS: 5,
+			Value:      testObject,
+			Edited:     editResult().Edited,
+			LastWrite:  lastWrite,
+			Reply:      reply,
+		},
+	}
 }
 
 func testProposal(program []byte) proposeRequest {
 	match := register.Match{Any: true, Versions: []register.Ballot{256, math.MaxUint64}}
-	q := proposeRequest{Ref: testRef, PlacementHash: 1, Trace: tracedForward().Trace, Change: register.Change{
-		Value: testForward().Sibling, Age: 7, Edit: editForward().Edit, If: register.Condition{Match: match, NoneMatch: match}, Program: program,
-	}}
+	q := proposeRequest{
+		Ref:           testRef,
+		PlacementHash: 1,
+		Trace:         tracedForward().Trace,
+		Change: register.Change{
+			Value:   testForward().Sibling,
+			Age:     7,
+			Edit:    editForward().Edit,
+			If:      register.Condition{Match: match, NoneMatch: match},
+			Program: program,
+		},
+	}
+
 	q.Change.Value.IsExpiryDefault, q.Change.Edit.IsExpiryDefault = program != nil, program != nil
 	return q
 }
 
 // messages returns one message of each kind, with every field set.
 func messages() []rpctest.Message {
-	based := ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject, Base: testObject.WithoutValues(), HintFor: nodeB, WantConcurrent: true}
+	based := ReplicateRequest{
+		Ref:            testRef,
+		PlacementHash:  1,
+		Object:         testObject,
+		Base:           testObject.WithoutValues(),
+		HintFor:        nodeB,
+		WantConcurrent: true,
+	}
+
 	refused := rpctest.Remote(replica.ErrStaleRing)
 	durableScan := testScan()
 	durableScan.Durable = true
 	return []rpctest.Message{
-		rpctest.Of("read-request-durable", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}, readMethod.Request),
-		rpctest.Of("read-reply-unsynced", ReadReply{Object: testObject, Unchanged: true, Unsynced: true}, readMethod.Reply),
+		rpctest.Of(
+			"read-request-durable",
+			ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true},
+			readMethod.Request,
+		),
+		rpctest.Of("read-reply-unsynced",
+			ReadReply{Object: testObject, Unchanged: true, Unsynced: true}, readMethod.Reply),
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
 		rpctest.Of("propose-program-request", testProposal([]byte("program")), proposeMethod.Request),
 		rpctest.Of("propose-program-reply", testDecision(512, []byte("reply")), proposeMethod.Reply),
-		rpctest.Of("subscribe-request", subscribeRequest{nodeA, 1 << 60, []object.Ref{testRef}, []object.Ref{testRef, testRef}}, subscribeMethod.Request),
+		rpctest.Of(
+			"subscribe-request",
+			subscribeRequest{nodeA, 1 << 60, []object.Ref{testRef}, []object.Ref{testRef, testRef}},
+			subscribeMethod.Request,
+		),
 		rpctest.Of("subscribe-reply", subscribeReply{1 << 60, maxWatchBatch}, subscribeMethod.Reply),
 		rpctest.Of("notifications-request", 1<<60, notificationsMethod.Request),
 		rpctest.Of("notifications-reply", []object.Ref{testRef, testRef}, notificationsMethod.Reply),
-		rpctest.Of("vote-request", voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
-		rpctest.Of("vote-reply", register.Reply{Ballots: register.Ballots{Promised: 512, Accepted: 257}, Changed: true, Provisional: true, Object: testObject}, voteMethod.Reply),
+		rpctest.Of("vote-request",
+			voteRequest{testRef, 1, register.Request{Merge: testObject, Fetch: true, Have: 256}}, voteMethod.Request),
+		rpctest.Of(
+			"vote-reply",
+			register.Reply{
+				Ballots:     register.Ballots{Promised: 512, Accepted: 257},
+				Changed:     true,
+				Provisional: true,
+				Object:      testObject,
+			},
+			voteMethod.Reply,
+		),
 		rpctest.Of("claim-request", testOperationClaim(), reserveMethod.Request),
 		rpctest.Of("claim-reply", testOperationClaimed(), reserveMethod.Reply),
-		rpctest.Of("operations-request", OperationsRequest{Partitions: []ring.PartitionVersion{{Partition: 1023, PlacementHash: 1}, {Partition: 1, PlacementHash: 2}}, After: testOperation},
+		rpctest.Of("operations-request",
+			OperationsRequest{
+				Partitions: []ring.PartitionVersion{
+					{Partition: 1023, PlacementHash: 1},
+					{Partition: 1, PlacementHash: 2},
+				},
+				After: testOperation,
+			},
 			operationsMethod.Request),
-		rpctest.Of("operations-page", OperationsPage{Operations: []object.Operation{testOperation, testOperation}, Done: 1}, operationsMethod.Reply),
+		rpctest.Of(
+			"operations-page",
+			OperationsPage{Operations: []object.Operation{testOperation, testOperation}, Done: 1},
+			operationsMethod.Reply,
+		),
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),
 		rpctest.Of("inspect-reply", testInspectReply(), inspectMethod.Reply),
 		rpctest.Of("status-reply-leaving", testStatus(), statusMethod.Reply),
 		rpctest.Of("list-request-durable", durableScan, listMethod.Request),
 		rpctest.Of("list-reply", testScanned(), listMethod.Reply),
-		rpctest.Of("count-request", countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
-		rpctest.Of("count-reply", CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
-		rpctest.Of("read-batch-durable", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}}, readBatchMethod.Request),
+		rpctest.Of("count-request",
+			countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
+		rpctest.Of("count-reply",
+			CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
+		rpctest.Of(
+			"read-batch-durable",
+			[]ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}},
+			readBatchMethod.Request,
+		),
 		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers-unsynced", []EntryResult[ReadReply]{
 			{Value: ReadReply{Object: testObject, Unchanged: true, Unsynced: true}}, {}, {Err: refused},
 		}, readBatchMethod.Reply),
-		rpctest.Of("replicate-answers", []EntryResult[ReplicateReply]{{}, {Err: refused}, {Value: ReplicateReply{Concurrent: testObject}}}, replicateBatchMethod.Reply),
+		rpctest.Of(
+			"replicate-answers",
+			[]EntryResult[ReplicateReply]{{}, {Err: refused}, {Value: ReplicateReply{Concurrent: testObject}}},
+			replicateBatchMethod.Reply,
+		),
 		rpctest.Of("forward-answers-edit", []EntryResult[PutResult]{
 			{Value: editResult()}, {Err: rpctest.Remote(testQuorumError())},
 		}, forwardBatchMethod.Reply),
@@ -244,8 +399,13 @@ func partialMessages() []rpctest.Message {
 			{Value: ReadReply{Object: testObject, Unchanged: true}}, {}, {Err: rpctest.Remote(replica.ErrStaleRing)},
 		}, readBatchMethod.Reply),
 		rpctest.Of("list-request", testScan(), listMethod.Request),
-		rpctest.Of("read-request-hints", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
-		rpctest.Of("read-batch", []ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, {Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true}},
+		rpctest.Of("read-request-hints",
+			ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true}, readMethod.Request),
+		rpctest.Of("read-batch",
+			[]ReadRequest{
+				{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true},
+				{Ref: testRef, PlacementHash: 2, KnownHash: 3, Hints: true},
+			},
 			readBatchMethod.Request),
 		rpctest.Of("propose-reply-last-write", testDecision(512, nil), proposeMethod.Reply),
 		rpctest.Of("propose-request", testProposal(nil), proposeMethod.Request),
@@ -256,7 +416,8 @@ func partialMessages() []rpctest.Message {
 			{Value: testResult(nodeB, nodeA)}, {Err: rpctest.Remote(testQuorumError())},
 		}, forwardBatchMethod.Reply),
 		rpctest.Of("read-request", ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60}, readMethod.Request),
-		rpctest.Of("replicate-request", ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject}, replicateMethod.Request),
+		rpctest.Of("replicate-request",
+			ReplicateRequest{Ref: testRef, PlacementHash: 1, Object: testObject}, replicateMethod.Request),
 		rpctest.Of("forward-request", putOf(testForward()), forwardMethod.Request),
 		rpctest.Of("forward-reply-holder", uncounted(testResult(nodeB, nodeA)), forwardMethod.Reply),
 		rpctest.Of("status-reply", NodeStatus{Hints: 3, HintBytes: math.MaxInt64, Draining: true}, statusMethod.Reply),
@@ -298,15 +459,21 @@ func BenchmarkCalls(b *testing.B) {
 	batch := slices.Repeat([]ReplicateRequest{put}, 64)
 	forward := testForward()
 	forward.Sibling.Value = o.Siblings[0].Value
+
 	caller, to, _ := rpctest.Pair(b,
 		readMethod.Handle(func(context.Context, ReadRequest) (ReadReply, error) { return ReadReply{Object: o}, nil }),
-		replicateMethod.Handle(func(context.Context, ReplicateRequest) (ReplicateReply, error) { return ReplicateReply{}, nil }),
-		replicateBatchMethod.Handle(func(_ context.Context, reqs []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
+		replicateMethod.Handle(func(context.Context, ReplicateRequest) (ReplicateReply, error) {
+			return ReplicateReply{}, nil
+		}),
+		replicateBatchMethod.Handle(func(
+			_ context.Context, reqs []ReplicateRequest,
+		) ([]EntryResult[ReplicateReply], error) {
 			return make([]EntryResult[ReplicateReply], len(reqs)), nil
 		}),
 		forwardMethod.Handle(func(context.Context, ForwardRequest) (PutResult, error) {
 			return testResult(ring.NodeID{}, ring.NodeID{}), nil
 		}))
+
 	bench(b, "read", readMethod, caller, to, ReadRequest{Ref: testRef, PlacementHash: 1})
 	bench(b, "replicate", replicateMethod, caller, to, put)
 	bench(b, "replicate-batch", replicateBatchMethod, caller, to, batch)
@@ -328,6 +495,7 @@ func TestMalformedMessages(t *testing.T) {
 	tag := func(num protowire.Number, typ protowire.Type, rest ...byte) []byte {
 		return append(protowire.AppendTag(nil, num, typ), rest...)
 	}
+
 	text := func(num protowire.Number, s string) []byte { return rpctest.Text(nil, num, s) }
 	held := func(b []byte) []byte { return text(1, string(b)) }
 	sibling := func(b []byte) []byte { return held(text(3, string(b))) }
@@ -343,24 +511,31 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("short operation ID", forward, text(8, "short"), "5 bytes, want 16")
 	refuses("zero operation ID", forward, text(8, string(make([]byte, 16))), "zero value")
 	refuses("bad context", forward, text(6, "\x01\x02"), "field 6")
-	refuses("bytes after the context", forward, text(6, string(append(version.AppendVector(nil, testContext()), 0))), "1 bytes after")
+	refuses("bytes after the context", forward,
+		text(6, string(append(version.AppendVector(nil, testContext()), 0))), "1 bytes after")
 	refuses("empty context written out", forward, text(6, "\x00"), "zero value")
 	refuses("bad dot", forward, text(14, "short"), "field 14")
-	refuses("too many metadata fields", forward, bytes.Repeat(tag(11, protowire.BytesType, 0), object.MaxFields+1), "more than 1024 times")
-	refuses("too many receipts", result, bytes.Repeat(tag(8, protowire.BytesType, 0), rpc.MaxReplicas+1), "more than 1024 times")
+	refuses("too many metadata fields", forward,
+		bytes.Repeat(tag(11, protowire.BytesType, 0), object.MaxFields+1), "more than 1024 times")
+	refuses("too many receipts", result,
+		bytes.Repeat(tag(8, protowire.BytesType, 0), rpc.MaxReplicas+1), "more than 1024 times")
 	refuses("unknown outcome", result, text(8, string(tag(2, protowire.VarintType, 4))), "is 4, limit is 3")
 	refuses("short holder", result, text(8, string(text(3, "short"))), "5 bytes, want 16")
 	refuses("short target", replicate, text(6, "short"), "5 bytes, want 16")
 	refuses("hints of 2", read, tag(6, protowire.VarintType, 2), "is 2, limit is 1")
 	refuses("copy of nothing", inspect, tag(1, protowire.BytesType, 0), "field 1 has an explicit zero value")
 	refuses("bad vector", inspect, held(text(1, "\x01")), "field 1")
-	refuses("empty version vector must be omitted", inspect, held(text(1, "\x00")), "field 1 has an explicit zero value")
-	refuses("bytes after the vector", inspect, held(text(1, string(append(version.AppendVector(nil, testVector), 0)))), "1 bytes after the vector")
-	refuses("too many siblings", inspect, held(bytes.Repeat(text(3, string(dot)), object.MaxSiblings+1)), "more than 65536 times")
+	refuses("empty version vector must be omitted", inspect,
+		held(text(1, "\x00")), "field 1 has an explicit zero value")
+	refuses("bytes after the vector", inspect,
+		held(text(1, string(append(version.AppendVector(nil, testVector), 0)))), "1 bytes after the vector")
+	refuses("too many siblings", inspect,
+		held(bytes.Repeat(text(3, string(dot)), object.MaxSiblings+1)), "more than 65536 times")
 	refuses("sibling has no dot", inspect, sibling(tag(2, protowire.VarintType, 1)), "without a dot")
 	refuses("empty sibling", inspect, held(tag(3, protowire.BytesType, 0)), "without a dot")
 	refuses("value too long", inspect, sibling(rpctest.Uint(dot, 2, math.MaxInt32+1)), "limit is 2147483647")
-	refuses("too many hints", inspect, bytes.Repeat(tag(2, protowire.BytesType, 0), rpc.MaxReplicas+1), "more than 1024 times")
+	refuses("too many hints", inspect,
+		bytes.Repeat(tag(2, protowire.BytesType, 0), rpc.MaxReplicas+1), "more than 1024 times")
 	refuses("leaf too high", inspect, rpctest.Uint(nil, 3, math.MaxUint16+1), "is 65536, limit is 65535")
 	refuses("too many hints kept", status, rpctest.Uint(nil, 1, math.MaxInt64+1), "limit is")
 	refuses("too many partitions pending", status, rpctest.Uint(nil, 4, ring.MaxPartitions+1), "limit is 65536")
@@ -375,6 +550,7 @@ func TestMalformedListings(t *testing.T) {
 		b := packed.Append(nil, partitions)
 		return append(b, rpc.Message(func(c *rpc.Codec, x *[]uint64) { rpc.Packed(c, 5, x, 0) }).Append(nil, stamps)...)
 	}
+
 	refuses := rpctest.ExpectMalformed(t)
 	refuses("bucket too long", request, rpctest.Text(nil, 1, strings.Repeat("b", rpc.MaxName+1)), "limit is 4096")
 	refuses("a missing placement hash", request, claims([]uint32{1, 2}, 1), "1 placement hashes for 2 partitions")
@@ -383,7 +559,8 @@ func TestMalformedListings(t *testing.T) {
 	refuses("partitions backwards", request, claims([]uint32{2, 1}, 1, 1), "partition 1 out of order")
 	refuses("partition too high", request, claims([]uint32{ring.MaxPartitions}, 1), "partition 65536 out of order")
 	refuses("a truncated placement hash", request, rpctest.Text(nil, 5, "1234"), "not a multiple of 8")
-	refuses("too many partitions", request, rpctest.Text(nil, 4, strings.Repeat("\x00", 4*ring.MaxPartitions+4)), "limit is")
+	refuses("too many partitions", request,
+		rpctest.Text(nil, 4, strings.Repeat("\x00", 4*ring.MaxPartitions+4)), "limit is")
 	refuses("limit too high", request, rpctest.Uint(nil, 6, math.MaxUint32+1), "limit is")
 	refuses("row without an object", reply, rpctest.Text(nil, 1, string(rpctest.Text(nil, 3, "k"))), "has no object")
 	refuses("done twice", reply, append(rpctest.Uint(nil, 2, 1), rpctest.Uint(nil, 2, 1)...), "twice")
@@ -399,10 +576,12 @@ func TestMalformedBatches(t *testing.T) {
 	nested := func(num protowire.Number, parts ...[]byte) []byte {
 		return rpctest.Text(nil, num, bytes.Join(parts, nil))
 	}
+
 	entry := nested(1, rpctest.Text(nil, 3, "k"))
 	value := nested(1, rpctest.Uint(nil, 2, 1))
 	failed := nested(2, rpctest.Text(nil, 2, "x"))
-	refuses("entry is a number", reads, protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 1), "wire type 0")
+	refuses("entry is a number", reads,
+		protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 1), "wire type 0")
 	refuses("too many entries", reads, bytes.Repeat(entry, maxBatch+1), "more than 1024 times")
 	refuses("read without a key", reads, nested(1), "without a key")
 	refuses("put without a key", forwards, nested(1), "without a key")
@@ -417,28 +596,35 @@ func TestMalformedBatches(t *testing.T) {
 }
 
 func TestBatchesCarryEveryOutcome(t *testing.T) {
-	caller, to, _ := rpctest.Pair(t, forwardBatchMethod.Handle(func(_ context.Context, reqs []ForwardRequest) (a []EntryResult[PutResult], _ error) {
+	caller, to, _ := rpctest.Pair(t, forwardBatchMethod.Handle(func(
+		_ context.Context, reqs []ForwardRequest,
+	) (a []EntryResult[PutResult], _ error) {
 		for i := range reqs {
 			a = append(a, []EntryResult[PutResult]{
-				{Value: testResult(nodeB, nodeA)}, {Err: replica.ErrStaleRing}, {Err: testQuorumError()}, {}, {Err: errors.New("boom")},
+				{Value: testResult(nodeB, nodeA)}, {Err: replica.ErrStaleRing},
+				{Err: testQuorumError()}, {}, {Err: errors.New("boom")},
 			}[i])
 		}
 		return a, nil
 	}))
+
 	puts, err := forwardBatchMethod.Call(t.Context(), caller, to, slices.Repeat([]ForwardRequest{testForward()}, 5))
 	if err != nil || len(puts) != 5 {
 		t.Fatal(puts, err)
 	}
-	if !reflect.DeepEqual(puts[0], EntryResult[PutResult]{Value: testResult(nodeB, nodeA)}) || !reflect.DeepEqual(puts[3], EntryResult[PutResult]{}) {
+	if !reflect.DeepEqual(puts[0], EntryResult[PutResult]{Value: testResult(nodeB, nodeA)}) ||
+		!reflect.DeepEqual(puts[3], EntryResult[PutResult]{}) {
 		t.Errorf("puts that were done: %+v, %+v", puts[0], puts[3])
 	}
 	if err := puts[1].Err; !errors.Is(err, replica.ErrStaleRing) || errors.Is(err, rpc.ErrUnknown) {
 		t.Errorf("a put under an old ring: %v", err)
 	}
+
 	var q *QuorumError
 	if !errors.As(puts[2].Err, &q) || q.Required != 2 || !q.MaybeApplied {
 		t.Errorf("a put without a quorum: %v", puts[2].Err)
 	}
+
 	if err := puts[4].Err; !errors.Is(err, rpc.ErrUnknown) { // The cause is not transmitted.
 		t.Errorf("a put that went wrong: %v", err)
 	}
@@ -447,9 +633,12 @@ func TestBatchesCarryEveryOutcome(t *testing.T) {
 // A response that does not match its request leaves the outcome unknown.
 func TestBatchResponseMustMatchRequest(t *testing.T) {
 	count := 0
-	caller, to, _ := rpctest.Pair(t, replicateBatchMethod.Handle(func(context.Context, []ReplicateRequest) ([]EntryResult[ReplicateReply], error) {
+	caller, to, _ := rpctest.Pair(t, replicateBatchMethod.Handle(func(
+		context.Context, []ReplicateRequest,
+	) ([]EntryResult[ReplicateReply], error) {
 		return make([]EntryResult[ReplicateReply], count), nil
 	}))
+
 	reqs := []ReplicateRequest{{Ref: testRef}, {Ref: testRef}}
 	for _, count = range []int{0, 3} {
 		_, err := replicateBatchMethod.Call(t.Context(), caller, to, reqs)
@@ -457,6 +646,7 @@ func TestBatchResponseMustMatchRequest(t *testing.T) {
 			t.Errorf("%d answers: %v", count, err)
 		}
 	}
+
 	count = 1
 	if answers, err := replicateBatchMethod.Call(t.Context(), caller, to, reqs); err != nil || len(answers) != 1 {
 		t.Errorf("a partial response: %v, %v", answers, err)
@@ -476,9 +666,11 @@ func TestQuorumErrorRoundTrip(t *testing.T) {
 	if !far.MaybeApplied || !errors.Is(far, rpc.ErrUnknown) {
 		t.Error("maybe applied was lost")
 	}
+
 	if !errors.Is(got.Causes[0], replica.ErrStaleRing) || errors.Is(got.Causes[1], replica.ErrStaleRing) {
 		t.Error("the causes were mixed up")
 	}
+
 	got.Causes, want.Causes = nil, nil
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -490,12 +682,17 @@ func TestQuorumErrorRoundTrip(t *testing.T) {
 
 // A quorum error states whether the write may have been applied.
 func TestQuorumErrorDecidesTheOutcome(t *testing.T) {
-	far := rpctest.Remote(&QuorumError{Op: "get", Required: 2, Causes: []ReplicaError{
-		{Node: nodeA, Err: context.DeadlineExceeded},
-	}})
+	far := rpctest.Remote(&QuorumError{
+		Op:       "get",
+		Required: 2,
+		Causes: []ReplicaError{
+			{Node: nodeA, Err: context.DeadlineExceeded},
+		},
+	})
 	if far.MaybeApplied || !far.Retryable {
 		t.Errorf("got %+v", far)
 	}
+
 	var empty *QuorumError
 	far = rpctest.Remote(&QuorumError{})
 	if !errors.As(far, &empty) {
@@ -508,9 +705,11 @@ func TestLongErrorsAreTruncated(t *testing.T) {
 	for range 10 * maxCauses {
 		q.Causes = append(q.Causes, ReplicaError{Node: nodeA, Err: errors.New(strings.Repeat("é", 5000))})
 	}
+
 	if n, limit := len(rpctest.ErrorPayload(q)), (maxCauses+2)*(rpc.MaxShort+64); n > limit {
 		t.Errorf("%d bytes", n)
 	}
+
 	far := rpctest.Remote(q)
 	var got *QuorumError
 	if !errors.As(far, &got) || len(got.Causes) != maxCauses {

@@ -26,7 +26,9 @@ const (
 	numOps
 )
 
-var opNames = [numOps]string{"read", "replicate", "forward", "list", "read_batch", "replicate_batch", "forward_batch", "claim"}
+var opNames = [numOps]string{
+	"read", "replicate", "forward", "list", "read_batch", "replicate_batch", "forward_batch", "claim",
+}
 
 // Values of the result label of replica requests and the reason label of quorum failures.
 const (
@@ -41,7 +43,9 @@ const (
 	numResults
 )
 
-var resultNames = [numResults]string{"ok", "unreachable", "stale_ring", "timeout", "canceled", "unknown", "overloaded", "error"}
+var resultNames = [numResults]string{
+	"ok", "unreachable", "stale_ring", "timeout", "canceled", "unknown", "overloaded", "error",
+}
 
 func resultOf(err error) int {
 	switch {
@@ -103,11 +107,17 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
-	repairs := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_read_repairs_total",
-		Help: "Read repairs of stale owners, by result."}, []string{"result"})
+
+	repairs := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_read_repairs_total",
+		Help: "Read repairs of stale owners, by result.",
+	}, []string{"result"})
+
 	m := &metrics{
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_quorum_failures_total",
-			Help: "Requests that did not reach their quorum, by operation and reason."}, []string{"op", "reason"}),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "starling_quorum_failures_total",
+			Help: "Requests that did not reach their quorum, by operation and reason.",
+		}, []string{"op", "reason"}),
 		rerouted: counter("starling_requests_placed_anew_total",
 			"Requests that were routed again because a replica had a different version of the ring."),
 		hedges: counter("starling_hedged_reads_total",
@@ -117,64 +127,97 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		hintsPlaced: counter("starling_hints_placed_total",
 			"Hints stored, on any node, for replicas that missed a write coordinated by this node."),
 		hintsLost: counter("starling_hints_unplaced_total",
-			"Hints that no node accepted. The put fails only if it needed the hint for its quorum. Read repair and anti-entropy repair the replica."),
+			"Hints that no node accepted. The put fails only if it needed the hint for its quorum. "+
+				"Read repair and anti-entropy repair the replica."),
 		fallbackPuts: counter("starling_puts_without_owner_total",
 			"Puts that this node coordinated as a fallback because no owner could be reached."),
 		extended: counter("starling_puts_extended_total",
-			"Puts without a context that found other values at a replica, and needed a second round of messages to replace them."),
+			"Puts without a context that found other values at a replica, and needed a second round of "+
+				"messages to replace them."),
 		pauses: counter("starling_process_pauses_total",
 			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
 		listRows: counter("starling_list_rows_read_total",
-			"Rows that this node read to list keys, including deleted and expired rows. Counts listings that any node coordinates."),
+			"Rows that this node read to list keys, including deleted and expired rows. "+
+				"Counts listings that any node coordinates."),
 		repairsDone:    repairs.WithLabelValues("done"),
 		repairsFailed:  repairs.WithLabelValues("failed"),
 		repairsDropped: repairs.WithLabelValues("dropped"),
 	}
+
 	for _, op := range []string{"get", "put", "list"} {
-		for _, reason := range slices.Concat(resultNames[resultOK+1:], []string{"not_visible", "hints_full", "too_few_owners", "gone"}) {
+		for _, reason := range slices.Concat(
+			resultNames[resultOK+1:], []string{"not_visible", "hints_full", "too_few_owners", "gone"},
+		) {
 			// Create the series now, because rate() misses a counter's first nonzero sample.
 			m.failures.WithLabelValues(op, reason)
 		}
 	}
-	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_register_rounds_total",
-		Help: "Consensus rounds that this node started for keys in linearizable buckets, by kind (prepare, accept, confirm) and result."}, []string{"round", "result"})
+
+	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_register_rounds_total",
+		Help: "Consensus rounds that this node started for keys in linearizable buckets, by kind (prepare, accept, " +
+			"confirm) and result.",
+	}, []string{"round", "result"})
+
 	for kind, name := range roundNames {
 		r := &m.rounds[kind]
-		r.won, r.outvoted, r.failed = rounds.WithLabelValues(name, "won"), rounds.WithLabelValues(name, "outvoted"), rounds.WithLabelValues(name, "failed")
+		r.won, r.outvoted, r.failed = rounds.WithLabelValues(name, "won"),
+			rounds.WithLabelValues(name, "outvoted"), rounds.WithLabelValues(name, "failed")
 	}
+
 	if reg == nil {
 		return m, nil
 	}
+
 	for _, c := range []prometheus.Collector{peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied,
 		m.hintsPlaced, m.hintsLost, m.fallbackPuts, m.extended, m.pauses, m.listRows, repairs, rounds} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
 	}
+
 	return m, nil
 }
 
 func newPeerMetrics(name string) *peerMetrics {
-	requests := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_replica_requests_total",
-		Help: "Requests sent to other replicas, by peer, operation and result."}, []string{"peer", "op", "result"})
-	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "starling_replica_request_duration_seconds",
-		Help:                        "Latency of requests to other replicas, by peer and operation.",
-		Buckets:                     prometheus.ExponentialBuckets(0.0001, 2, 16),
-		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour}, []string{"peer", "op"})
-	breakers := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "starling_peer_breaker",
-		Help: "State of a peer's circuit breaker: 0 closed, 1 half open, 2 open."}, []string{"peer"})
-	openings := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_peer_breaker_opened_total",
-		Help: "Number of times a peer's circuit breaker opened."}, []string{"peer"})
+	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_replica_requests_total",
+		Help: "Requests sent to other replicas, by peer, operation and result.",
+	}, []string{"peer", "op", "result"})
+
+	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name:                            "starling_replica_request_duration_seconds",
+		Help:                            "Latency of requests to other replicas, by peer and operation.",
+		Buckets:                         prometheus.ExponentialBuckets(0.0001, 2, 16),
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
+	}, []string{"peer", "op"})
+
+	breakers := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "starling_peer_breaker",
+		Help: "State of a peer's circuit breaker: 0 closed, 1 half open, 2 open.",
+	}, []string{"peer"})
+
+	openings := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_peer_breaker_opened_total",
+		Help: "Number of times a peer's circuit breaker opened.",
+	}, []string{"peer"})
+
 	p := &peerMetrics{
-		name: name, series: []prometheus.Collector{requests, durations, breakers, openings},
-		breaker: breakers.WithLabelValues(name), opened: openings.WithLabelValues(name),
+		name:    name,
+		series:  []prometheus.Collector{requests, durations, breakers, openings},
+		breaker: breakers.WithLabelValues(name),
+		opened:  openings.WithLabelValues(name),
 	}
+
 	for op := range numOps {
 		p.duration[op] = durations.WithLabelValues(name, opNames[op])
 		for r := range numResults {
 			p.results[op][r] = requests.WithLabelValues(name, opNames[op], resultNames[r])
 		}
 	}
+
 	return p
 }
 
@@ -217,6 +260,7 @@ func (m *metrics) recordFailure(op string, err error) error {
 	if _, rejected := errors.AsType[*ConditionError](err); err == nil || rejected {
 		return err
 	}
+
 	var q *QuorumError
 	reason := resultNames[resultOf(err)]
 	switch {
@@ -231,6 +275,7 @@ func (m *metrics) recordFailure(op string, err error) error {
 	case errors.As(err, &q) && q.Timeout:
 		reason = "timeout"
 	}
+
 	m.failures.WithLabelValues(op, reason).Inc()
 	return err
 }

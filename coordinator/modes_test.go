@@ -20,6 +20,7 @@ func (c *cluster) inMode(p bucket.Properties, at ...ring.NodeID) *cluster {
 	if len(at) == 0 {
 		at = c.IDs
 	}
+
 	r := bucket.Record{Name: "b"}.Declare(p, [16]byte{1})
 	for _, id := range at {
 		c.nodes[id].replica.SetBuckets(bucket.Registry{r})
@@ -34,9 +35,11 @@ func shown(m datatype.Mode, o object.Object) string {
 	for _, s := range v.Live {
 		live = append(live, string(s.Value))
 	}
+
 	for _, s := range v.Previous {
 		lost = append(lost, string(s.Value))
 	}
+
 	if len(lost) > 0 {
 		return fmt.Sprint(strings.Join(live, " | "), " after ", strings.Join(lost, " | "))
 	}
@@ -72,10 +75,12 @@ func TestPutFollowsBucketMode(t *testing.T) {
 				c.mustPut(c.owners("k")[0], putReq("k", test.first, atAll))
 				time.Sleep(time.Millisecond) // Advance virtual time, for a later timestamp.
 				c.mustPut(other, putReq("k", test.second, atAll))
+
 				got, seen := c.show(other, test.mode, GetRequest{Key: "k"})
 				if got != test.together {
 					t.Fatalf("both are %s, want %s", got, test.together)
 				}
+
 				time.Sleep(time.Millisecond)
 				third := putReq("k", test.third, atAll)
 				third.Context = seen.Object.Vector
@@ -83,6 +88,7 @@ func TestPutFollowsBucketMode(t *testing.T) {
 				if got, _ := c.show(other, test.mode, GetRequest{Key: "k"}); got != test.corrected {
 					t.Fatalf("after a write with a context: %s, want %s", got, test.corrected)
 				}
+
 				time.Sleep(time.Millisecond)
 				c.mustPut(c.owners("k")[1], putReq("k", test.first, atAll))
 				if got, _ := c.show(other, test.mode, GetRequest{Key: "k"}); got != test.another {
@@ -114,6 +120,7 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 							c.setFault(id, refused)
 						}
 					}
+
 					req.Consistency = one
 					switch expiresMS := begun.Add(ttl).UnixMilli(); op := req.Op.(type) {
 					case *datatype.Put:
@@ -121,25 +128,34 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 					case *datatype.Add: // without an ID, which would need a majority
 						req.Mutation = datatype.Mutation{Op: &datatype.Add{Delta: op.Delta, ExpiresMS: expiresMS}}
 					}
+
 					c.mustPut(at, req)
 					synctest.Wait()
 					for _, id := range c.IDs {
 						c.setFault(id, healthy)
 					}
 				}
+
 				put(c.IDs[0], test.first, 8*time.Second)
 				put(c.IDs[1], test.second, 5*time.Minute)
 				for _, id := range c.IDs {
 					c.untilUsable(id)
 				}
+
 				for _, at := range []struct {
 					after time.Duration
 					want  string
-				}{{7 * time.Second, test.want}, {10 * time.Second, test.want}, {5*time.Minute - time.Second, test.want}, {5 * time.Minute, ""}} {
+				}{
+					{7 * time.Second, test.want},
+					{10 * time.Second, test.want},
+					{5*time.Minute - time.Second, test.want},
+					{5 * time.Minute, ""},
+				} {
 					time.Sleep(time.Until(begun.Add(at.after)))
 					got, seen := c.show(c.IDs[2], test.mode, GetRequest{Key: "k", Consistency: atAll})
 					if got != at.want || len(seen.Object.Siblings) != 2 {
-						t.Errorf("after %v: %s of %d siblings, want %s of 2", at.after, got, len(seen.Object.Siblings), at.want)
+						t.Errorf("after %v: %s of %d siblings, want %s of 2",
+							at.after, got, len(seen.Object.Siblings), at.want)
 					}
 				}
 			})
@@ -151,13 +167,17 @@ func TestConcurrentWritesExpireTogether(t *testing.T) {
 // nor hints are stored.
 func TestModeRejectionReachesCaller(t *testing.T) {
 	stamped := func(aheadMS int64) object.Object {
-		o, err := object.Object{}.Update(nil, object.Sibling{Dot: version.Dot{Actor: 7, Seq: 1}, Value: []byte("v"),
-			ModifiedMS: time.Now().UnixMilli() + aheadMS}, object.Limits{})
+		o, err := object.Object{}.Update(nil, object.Sibling{
+			Dot:        version.Dot{Actor: 7, Seq: 1},
+			Value:      []byte("v"),
+			ModifiedMS: time.Now().UnixMilli() + aheadMS,
+		}, object.Limits{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return o
 	}
+
 	for _, test := range []struct {
 		name    string
 		mode    datatype.Mode
@@ -167,9 +187,27 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 	}{
 		{"unfit", datatype.Max, nil, putReq("k", "many", atAll), datatype.ErrModeMismatch},
 		{"a put to a counter", datatype.Counter, nil, putReq("k", "1", atAll), datatype.ErrModeMismatch},
-		{"far ahead", datatype.LWW, func() object.Object { return stamped(datatype.MaxAheadMS + 1000) }, putReq("k", "v", atAll), datatype.ErrFuture},
-		{"out of range", datatype.Counter, func() object.Object { return counted(t, 1, 1<<62, 1<<62-1) }, addReq("k", 1), datatype.ErrRange},
-		{"busy", datatype.Counter, func() object.Object { return remembering(t, datatype.MaxRecent) }, addReq("k", 1), datatype.ErrBusy},
+		{
+			"far ahead",
+			datatype.LWW,
+			func() object.Object { return stamped(datatype.MaxAheadMS + 1000) },
+			putReq("k", "v", atAll),
+			datatype.ErrFuture,
+		},
+		{
+			"out of range",
+			datatype.Counter,
+			func() object.Object { return counted(t, 1, 1<<62, 1<<62-1) },
+			addReq("k", 1),
+			datatype.ErrRange,
+		},
+		{
+			"busy",
+			datatype.Counter,
+			func() object.Object { return remembering(t, datatype.MaxRecent) },
+			addReq("k", 1),
+			datatype.ErrBusy,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -178,10 +216,12 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 				if test.there != nil {
 					before = test.there()
 				}
+
 				c.everywhere("k", before)
 				c.contest("k", before, 0, c.owners("k"))
 				c.reportAllAlive.Store(true)
 				c.setFault(c.owners("k")[2], refused)
+
 				for _, at := range []ring.NodeID{c.owners("k")[0], c.others("k")[0]} {
 					req := test.req
 					req.Consistency = Consistency{}
@@ -190,12 +230,14 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 						t.Fatalf("at %s: %v, want %v", at, err, test.refused)
 					}
 				}
+
 				synctest.Wait()
 				for _, id := range c.owners("k") {
 					if o, _ := c.stores[id].Get(refOf("k")); !o.Equal(before) {
 						t.Errorf("%s holds something new", id)
 					}
 				}
+
 				if n := c.held(c.owners("k")[2]); n != 0 {
 					t.Errorf("%d hints", n)
 				}
@@ -210,6 +252,7 @@ func (c *cluster) everywhere(key string, o object.Object) {
 	if o.Absent() {
 		return
 	}
+
 	for _, id := range c.owners(key) {
 		if _, err := c.stores[id].Merge(refOf(key), o); err != nil {
 			c.t.Fatal(err)
@@ -226,10 +269,12 @@ func TestWriteAtNodeUnawareOfBucketMode(t *testing.T) {
 		for i, value := range []string{"3", "9", "5"} {
 			c.mustPut(c.IDs[i], putReq("k", value, atAll))
 		}
+
 		got, seen := c.show(c.IDs[1], datatype.Max, GetRequest{Key: "k"})
 		if got != "9" || len(seen.Object.Siblings) != 3 {
 			t.Fatalf("%s of %d siblings, want 9 of 3", got, len(seen.Object.Siblings))
 		}
+
 		c.mustPut(c.IDs[0], putReq("k", "1", atAll)) // This node knows the mode and folds the values.
 		got, seen = c.show(c.IDs[1], datatype.Max, GetRequest{Key: "k"})
 		if got != "9" || len(seen.Object.Siblings) != 1 {
@@ -249,10 +294,12 @@ func TestBucketLimitAppliesToMergedValue(t *testing.T) {
 		if got, _ := c.show(c.IDs[2], datatype.Max, GetRequest{Key: "k"}); got != "1000000000000000" {
 			t.Errorf("the maximum is %s", got)
 		}
+
 		c.inMode(bucket.Properties{Mode: datatype.Counter, MaxValueBytes: 12})
 		for range 20 {
 			c.mustPut(c.IDs[0], addReq("n", 1))
 		}
+
 		if got, _ := c.show(c.IDs[2], datatype.Counter, GetRequest{Key: "n"}); got != "20" {
 			t.Errorf("the counter is %s", got)
 		}
@@ -281,6 +328,7 @@ func TestWriteAfterReadWinsDespiteSlowClock(t *testing.T) {
 				o.Now = func() time.Time { return time.Now().Add(-time.Hour) }
 			}
 		}).withHints().inMode(bucket.Properties{Mode: datatype.LWW})
+
 		for k := range 12 {
 			key := fmt.Sprint("k", k)
 			for i := range 10 {
@@ -293,10 +341,12 @@ func TestWriteAfterReadWinsDespiteSlowClock(t *testing.T) {
 				if at == away || reader == away {
 					at, reader = c.IDs[(k+i+1)%5], c.IDs[(k+i+1)%5]
 				}
+
 				_, seen := c.show(reader, datatype.LWW, GetRequest{Key: key})
 				req := putReq(key, fmt.Sprint(i), Consistency{})
 				req.Context = seen.Object.Vector
 				c.mustPut(at, req)
+
 				for _, id := range c.IDs {
 					if id == away {
 						continue
@@ -305,6 +355,7 @@ func TestWriteAfterReadWinsDespiteSlowClock(t *testing.T) {
 						t.Fatalf("%s, written at %s, is %s at %s", req.Sibling().Value, at, got, id)
 					}
 				}
+
 				c.setFault(away, healthy)
 				for _, id := range c.IDs {
 					c.untilUsable(id)

@@ -40,6 +40,7 @@ func TestModesUnderFaults(t *testing.T) {
 					}
 					s.end()
 				})
+
 				if t.Failed() {
 					t.Fatalf("replay with -run '^%s$' -mode.seed=%d -mode.runs=1", t.Name(), seed)
 				}
@@ -74,11 +75,13 @@ func newModeSearch(t *testing.T, m datatype.Mode, seed uint64) *modeSearch {
 		skew := time.Duration(s.rng.IntN(5)-2) * time.Second
 		o.Now = func() time.Time { return time.Now().Add(skew + time.Duration(s.later.Load())) }
 	}).withHints()
+
 	s.reportAllAlive.Store(s.rng.IntN(2) == 0)
 	knowing := s.IDs
 	if s.rng.IntN(4) == 0 { // Some nodes have not learned the mode.
 		knowing = s.IDs[s.rng.IntN(5):]
 	}
+
 	s.inMode(bucket.Properties{Mode: m}, knowing...)
 	return s
 }
@@ -135,17 +138,21 @@ func (s *modeSearch) write() {
 	if s.puts == 60 {
 		return
 	}
+
 	s.puts++
 	put := modePut{n: s.puts - 1}
 	req := putReq(modeKey, s.value(put.n), Consistency{Level: []Level{LevelOne, LevelQuorum, LevelAll}[s.rng.IntN(3)]})
 	if s.mode == datatype.Counter {
 		req.Op = &datatype.Add{Delta: 1 << put.n}
 	}
+
 	var other sync.WaitGroup
 	defer other.Wait()
+
 	if at := s.node(); s.mode == datatype.Counter && s.rng.IntN(4) == 0 { // The client retries early.
 		other.Go(func() { _, _ = s.put(at, req) })
 	}
+
 	for range 1 + s.rng.IntN(3) {
 		res, err := s.put(s.node(), req)
 		if err == nil {
@@ -165,9 +172,11 @@ func (s *modeSearch) value(n int) string { return fmt.Sprint((n*37)%101 - 50) }
 // exchange makes the copies of two owners equal, as anti-entropy does.
 func (s *modeSearch) exchange(a, b ring.NodeID) {
 	pl := s.placement(modeKey)
-	if !slices.Contains(pl.Owners, a) || !slices.Contains(pl.Owners, b) || s.Net.Fault(a) != healthy || s.Net.Fault(b) != healthy {
+	if !slices.Contains(pl.Owners, a) || !slices.Contains(pl.Owners, b) ||
+		s.Net.Fault(a) != healthy || s.Net.Fault(b) != healthy {
 		return
 	}
+
 	for _, pair := range [][2]ring.NodeID{{a, b}, {b, a}} {
 		o, _ := s.stores[pair[0]].Get(refOf(modeKey))
 		_, err := s.nodes[pair[1]].replica.Merge(refOf(modeKey), pl.Hash, o)
@@ -184,9 +193,11 @@ func (s *modeSearch) end() {
 		s.setFault(id, healthy)
 		s.failWrites(id, nil, false)
 	}
+
 	for _, id := range s.IDs {
 		s.untilUsable(id)
 	}
+
 	synctest.Wait()
 	time.Sleep(hintGrace)
 	var all object.Object
@@ -197,6 +208,7 @@ func (s *modeSearch) end() {
 		}
 		all = object.Merge(all, o)
 	}
+
 	s.converge()
 	for _, id := range s.owners(modeKey) {
 		o, _ := s.stores[id].Get(refOf(modeKey))
@@ -216,6 +228,7 @@ func (s *modeSearch) converge() {
 		for _, id := range s.IDs {
 			s.nodes[id].opts.ReadRepair = true
 		}
+
 		for range 2 {
 			if _, err := s.get(s.node(), GetRequest{Key: modeKey, Consistency: all}); err != nil {
 				s.t.Fatal(err)
@@ -235,6 +248,7 @@ func (s *modeSearch) converge() {
 				if o.Absent() {
 					continue
 				}
+
 				ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
 				err := s.nodes[from].deliverToAll(ctx, refOf(modeKey), s.placement(modeKey), o)
 				cancel()
@@ -254,6 +268,7 @@ func (s *modeSearch) numbers(live []object.Sibling) (ns []int) {
 	if len(live) > 1 {
 		s.t.Fatalf("%d values", len(live))
 	}
+
 	value := live[0].Value
 	switch s.mode {
 	case datatype.Counter:
@@ -273,6 +288,7 @@ func (s *modeSearch) numbers(live []object.Sibling) (ns []int) {
 			}
 		}
 	}
+
 	return ns
 }
 
@@ -296,6 +312,7 @@ func (s *modeSearch) checkSome(o object.Object) {
 	if len(live) > 0 && len(ns) == 0 {
 		s.t.Fatalf("%s does not come from any put", live[0].Value)
 	}
+
 	for _, n := range ns {
 		if !has(s.acked, n) && !has(s.maybe, n) {
 			s.t.Fatalf("%s shows put %d, which was never tried", live[0].Value, n)
@@ -313,12 +330,15 @@ func (s *modeSearch) checkAcked(o object.Object) {
 			if !slices.Contains(ns, put.n) {
 				s.t.Fatalf("%s lacks put %d", view.Live[0].Value, put.n)
 			}
-		case s.mode == datatype.Max && s.number(view) < atoi(s.t, s.value(put.n)), s.mode == datatype.Min && s.number(view) > atoi(s.t, s.value(put.n)):
+		case s.mode == datatype.Max && s.number(view) < atoi(s.t, s.value(put.n)),
+			s.mode == datatype.Min && s.number(view) > atoi(s.t, s.value(put.n)):
 			s.t.Fatalf("%s, after %s was put", view.Live[0].Value, s.value(put.n))
 		case s.mode == datatype.LWW && view.Live[0].ModifiedMS < put.modifiedMS:
-			s.t.Fatalf("%s of %d wins over %s of %d", view.Live[0].Value, view.Live[0].ModifiedMS, s.value(put.n), put.modifiedMS)
+			s.t.Fatalf("%s of %d wins over %s of %d",
+				view.Live[0].Value, view.Live[0].ModifiedMS, s.value(put.n), put.modifiedMS)
 		}
 	}
+
 	if s.mode == datatype.LWW {
 		s.checkLost(o, view)
 	}
@@ -330,6 +350,7 @@ func (s *modeSearch) checkLost(o object.Object, view datatype.View) {
 	for _, lost := range view.Previous {
 		stamps = append(stamps, lost.ModifiedMS)
 	}
+
 	if !slices.IsSortedFunc(stamps, func(a, b int64) int { return int(b - a) }) {
 		s.t.Fatalf("not the newest first: %v", stamps)
 	}

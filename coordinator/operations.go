@@ -46,6 +46,7 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 		if err != nil {
 			return page, err
 		}
+
 		for op, err := range c.replica.ScanOperations(p.Partition, after) {
 			if err != nil {
 				return OperationsPage{}, err
@@ -55,9 +56,11 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 			}
 			page.Operations = append(page.Operations, op)
 		}
+
 		page.Done++
 		after = object.Operation{}
 	}
+
 	return page, ctx.Err()
 }
 
@@ -66,7 +69,9 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 // first, because a closed record implies that the object includes the increment. It returns the
 // partitions that were imported, which excludes those whose placement hash differs between the two
 // nodes.
-func (c *Coordinator) ImportOperations(ctx context.Context, from ring.NodeID, partitions []ring.PartitionVersion) (imported []ring.PartitionVersion, err error) {
+func (c *Coordinator) ImportOperations(
+	ctx context.Context, from ring.NodeID, partitions []ring.PartitionVersion,
+) (imported []ring.PartitionVersion, err error) {
 	req := OperationsRequest{Partitions: partitions}
 	for len(req.Partitions) > 0 {
 		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, req)
@@ -80,6 +85,7 @@ func (c *Coordinator) ImportOperations(ctx context.Context, from ring.NodeID, pa
 		if err != nil {
 			return imported, err
 		}
+
 		imported = append(imported, req.Partitions[:page.Done]...)
 		req = OperationsRequest{Partitions: req.Partitions[page.Done:]}
 		n := len(page.Operations)
@@ -88,20 +94,28 @@ func (c *Coordinator) ImportOperations(ctx context.Context, from ring.NodeID, pa
 			req.After.Record = nil
 		}
 	}
+
 	return imported, nil
 }
 
 // ReadOperations returns all idempotency records that another replica has for a partition. It
 // returns [replica.ErrStaleRing] if the two nodes have different placement hashes for it.
-func (c *Coordinator) ReadOperations(ctx context.Context, from ring.NodeID, partition uint32) (ops []object.Operation, err error) {
+func (c *Coordinator) ReadOperations(
+	ctx context.Context, from ring.NodeID, partition uint32,
+) (ops []object.Operation, err error) {
 	var after object.Operation
 	for {
 		pv := ring.PartitionVersion{Partition: partition, PlacementHash: c.replica.PlacementHash(partition)}
-		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{Partitions: []ring.PartitionVersion{pv}, After: after})
+		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{
+			Partitions: []ring.PartitionVersion{pv},
+			After:      after,
+		})
+
 		ops = append(ops, page.Operations...)
 		if err != nil || page.Done > 0 || len(page.Operations) == 0 {
 			return ops, err
 		}
+
 		after = ops[len(ops)-1]
 		after.Record = nil
 	}
@@ -113,11 +127,13 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 	if int(page.Done) > len(partitions) || page.Done == 0 && len(page.Operations) == 0 {
 		return fmt.Errorf("%w: page of idempotency records makes no progress", rpc.ErrInvalid)
 	}
+
 	wait := func() error { return nil }
 	for _, op := range page.Operations {
 		for len(partitions) > 0 && partitions[0].Partition != op.Ref.Partition { // both are in the same order
 			partitions = partitions[1:]
 		}
+
 		remote, err := datatype.DecodeRecord(op.Record)
 		if len(partitions) == 0 {
 			err = fmt.Errorf("partition %d was not requested", op.Ref.Partition)
@@ -125,6 +141,7 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 		if err != nil {
 			return fmt.Errorf("%w: page of idempotency records: %w", rpc.ErrInvalid, err)
 		}
+
 		err = c.replica.WithPlacement(op.Ref, partitions[0].PlacementHash, func() (err error) {
 			wait, err = c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
 				local, err := datatype.DecodeRecord(record)
@@ -139,6 +156,7 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 			return err
 		}
 	}
+
 	return wait() // Syncing the last record also syncs all earlier ones.
 }
 
@@ -149,6 +167,7 @@ const pruneInterval = datatype.DedupWindowMS / 6 * time.Millisecond
 func (c *Coordinator) pruneLoop(ctx context.Context) {
 	tick := time.NewTicker(pruneInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -166,6 +185,7 @@ func (c *Coordinator) prune(ctx context.Context) error {
 	if v == nil {
 		return nil
 	}
+
 	for p := range uint32(v.Ring().Config().Partitions) {
 		if err := errors.Join(ctx.Err(), c.replica.PruneOperations(p, c.isRecordExpired)); err != nil {
 			return err
@@ -180,10 +200,12 @@ func (c *Coordinator) isRecordExpired(ref object.Ref, op uint64, record []byte) 
 	if err == nil && c.opts.Clock != nil {
 		err = c.opts.Clock.Check()
 	}
+
 	nowMS := c.nowMS()
 	if err != nil || c.replica.IsDropped(ref.Bucket) || !r.IsStale(nowMS, false) {
 		return c.replica.IsDropped(ref.Bucket)
 	}
+
 	o, err := c.replica.Get(ref)
 	_, remembered := datatype.OperationLookup(o, nowMS)(datatype.Tag(op))
 	return err == nil && r.IsStale(nowMS, remembered)

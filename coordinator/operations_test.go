@@ -23,21 +23,28 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 			c.mustPut(owners[0], reqs[i])
 			synctest.Wait()
 		}
+
 		// The third owner lost its disk, and got the objects back.
 		c.forgetOperations(owners[2], "k")
 		pl := c.placement("k")
 		want := []ring.PartitionVersion{pl.PartitionVersion()}
-		other := ring.PartitionVersion{Partition: (uint32(pl.Partition) + 1) % testPartitions, PlacementHash: 1} // seen under another stamp
+
+		// seen under another stamp
+		other := ring.PartitionVersion{Partition: (uint32(pl.Partition) + 1) % testPartitions, PlacementHash: 1}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		learned, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0], []ring.PartitionVersion{other, want[0], other})
+
+		learned, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0],
+			[]ring.PartitionVersion{other, want[0], other})
 		if err != nil || len(learned) != 1 || learned[0] != want[0] {
 			t.Fatalf("learned %v, %v, want %v", learned, err, want)
 		}
+
 		// One owner alone may not know what a quorum without it has closed.
 		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[1], want); err != nil {
 			t.Fatal(err)
 		}
+
 		c.forgetOperations(owners[0], "k")
 		c.setFault(owners[1], refused)
 		for i, req := range reqs {
@@ -45,6 +52,7 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 				t.Fatalf("%d after a retry of the %d. one, want %d", res.Count, i, len(reqs))
 			}
 		}
+
 		c.setFault(owners[0], hung)
 		cancel()
 		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0], want); err == nil {
@@ -77,15 +85,20 @@ func TestOperationsArePaginated(t *testing.T) {
 	for i := range tags {
 		tags[i] = uint64(i + 1)
 	}
-	if _, err := c.stores[from].UpdateOperations(refOf("k"), tags, func(int, []byte) []byte { return []byte{2, 0, 0} }); err != nil {
+
+	if _, err := c.stores[from].UpdateOperations(refOf("k"), tags, func(int, []byte) []byte {
+		return []byte{2, 0, 0}
+	}); err != nil {
 		t.Fatal(err)
 	}
+
 	pl := c.placement("k")
 	learned, err := node.ImportOperations(t.Context(), from, []ring.PartitionVersion{pl.PartitionVersion()})
 	records := len(c.stores[c.IDs[0]].Operations(refOf("k").Partition))
 	if err != nil || len(learned) != 1 || records != MaxOperations+10 {
 		t.Errorf("learned %v, %d records, %v", learned, records, err)
 	}
+
 	for _, bad := range []OperationsPage{
 		{}, {Done: 2},
 		{Done: 1, Operations: []object.Operation{{Ref: refOf("another"), Record: []byte{2, 0, 0}}}},

@@ -61,12 +61,14 @@ func (p *pauseDetector) tick(now time.Time) time.Duration {
 		p.count.Add(1)
 		p.total.Add(int64(gap - tickInterval/2))
 	}
+
 	if last == 0 || gap < pauseThreshold {
 		gap = 0
 	} else {
 		p.pauseStart.Store(last)
 		p.pauseEnd.Store(at) // Store this before lastTick, or recentPause could miss the pause.
 	}
+
 	p.lastTick.Store(at)
 	return gap
 }
@@ -88,6 +90,7 @@ func (p *pauseDetector) recentPause(now time.Time) (since time.Duration, paused 
 	if last != 0 && time.Duration(at-last) >= pauseThreshold {
 		return time.Duration(at - last), true
 	}
+
 	if resumedAt := p.pauseEnd.Load(); resumedAt != 0 && time.Duration(at-resumedAt) < pauseQuarantine {
 		return time.Duration(at - p.pauseStart.Load()), true
 	}
@@ -100,17 +103,20 @@ func (c *Coordinator) tickLoop(ctx context.Context) {
 	defer c.pauses.stop()
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
+
 	var view *ring.View
 	var others []ring.NodeID
 	for ticks := 0; ; ticks++ {
 		if gap := c.pauses.tick(time.Now()); gap > 0 {
 			c.metrics.pauses.Inc()
-			c.opts.Logger.Warn("coordinator: process was paused; puts received during the pause may be stale", "duration", gap)
+			c.opts.Logger.Warn("coordinator: process was paused; puts received during the pause may be stale",
+				"duration", gap)
 		}
 		if v := c.replica.View(); v != view {
 			view, others = v, c.OtherMembers()
 			c.prunePeers(others)
 		}
+
 		c.pingSuspects(ctx, others, ticks)
 		select {
 		case <-ctx.Done():
@@ -122,7 +128,8 @@ func (c *Coordinator) tickLoop(ctx context.Context) {
 
 // errPaused rejects a put that may have been queued during a process pause. It wraps
 // [rpc.ErrNotReady], and nothing was written.
-var errPaused = fmt.Errorf("%w: process has just resumed from a pause and is rejecting writes that may be stale", rpc.ErrNotReady)
+var errPaused = fmt.Errorf("%w: process has just resumed from a pause and is rejecting writes that may be stale",
+	rpc.ErrNotReady)
 
 // checkNotPaused returns errPaused during a process pause and its quarantine.
 func (c *Coordinator) checkNotPaused() error {
@@ -141,6 +148,7 @@ func (c *Coordinator) WaitAfterPause(ctx context.Context) (delay time.Duration, 
 		if !paused {
 			return delay, nil
 		}
+
 		delay = since + tickInterval
 		select {
 		case <-ctx.Done():

@@ -26,6 +26,7 @@ func TestPauseDetector(t *testing.T) {
 	if wasPaused(now) {
 		t.Error("a detector that was never started reports a pause")
 	}
+
 	steps := []struct {
 		after time.Duration
 		beats bool
@@ -44,6 +45,7 @@ func TestPauseDetector(t *testing.T) {
 		{time.Minute, false, true}, {0, true, true}, // a third pause
 		{pauseQuarantine - 1, true, true}, {1, false, false},
 	}
+
 	for i, s := range steps {
 		now = now.Add(s.after)
 		if s.beats {
@@ -53,6 +55,7 @@ func TestPauseDetector(t *testing.T) {
 			t.Fatalf("step %d: paused is %v", i, got)
 		}
 	}
+
 	p.stop()
 	if wasPaused(now.Add(time.Hour)) {
 		t.Error("a stopped detector reports a pause")
@@ -76,14 +79,17 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		refused := func(when string) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
+
 			_, err := c.nodes[owner].HandleForward(ctx, newForwardRequest(putReq("k", "stale", one), pl.Hash))
 			if !errors.Is(err, rpc.ErrNotReady) {
 				t.Errorf("%s: forwarded put: %v", when, err)
 			}
+
 			time.AfterFunc(time.Millisecond, cancel) // The server then notices the closed connection.
 			if _, err := c.nodes[owner].Put(ctx, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 				t.Errorf("%s: own put: %v", when, err)
@@ -92,13 +98,20 @@ func TestStalePutsAreRejectedAfterPause(t *testing.T) {
 				t.Errorf("%s: it has %d siblings, %v", when, len(o.Siblings), err)
 			}
 		}
+
 		c.simulatePause(owner)
 		refused("before the first beat")
 		time.Sleep(2 * tickInterval)
 		refused("after the first beat")
-		if _, err := c.nodes[owner].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: objectOf("w")}); err != nil {
+
+		if _, err := c.nodes[owner].HandleReplicate(t.Context(), ReplicateRequest{
+			Ref:           ref,
+			PlacementHash: pl.Hash,
+			Object:        objectOf("w"),
+		}); err != nil {
 			t.Errorf("a copy: %v", err)
 		}
+
 		time.Sleep(pauseQuarantine)
 		res := c.mustPut(owner, putReq("k", "fresh", all))
 		if res.Acked != 3 {
@@ -118,6 +131,7 @@ func TestWaitingClientIsServedAfterPause(t *testing.T) {
 				c.mustPut(c.IDs[1], plainReq("k", "new"))
 				c.simulatePause(c.IDs[0]) // paused for the last minute
 				c.mustPut(c.IDs[0], write)
+
 				want := []string{"late"}
 				if write.Deletes() {
 					want = nil
@@ -135,19 +149,25 @@ func TestPauseBeforeCommitRejectsPut(t *testing.T) {
 		time.Sleep(time.Second)
 		owner := c.owners("k")[0]
 		n := c.nodes[owner]
+
 		ref, pl, err := n.place("b", "k")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c.simulatePause(owner)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if _, err := n.coordinate(ctx, ref, pl, putReq("k", "stale", one)); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as an owner: %v", err)
 		}
-		if _, err := n.putAsFallback(ctx, ref, pl, putReq("k", "stale", one), datatype.Plan{}); !errors.Is(err, rpc.ErrNotReady) {
+		if _, err := n.putAsFallback(
+			ctx, ref, pl, putReq("k", "stale", one), datatype.Plan{},
+		); !errors.Is(err, rpc.ErrNotReady) {
 			t.Errorf("as a fallback: %v", err)
 		}
+
 		synctest.Wait()
 		for id, s := range c.stores {
 			if o, err := s.Get(ref); err != nil || len(o.Siblings) != 0 || c.held(id) != 0 {
@@ -185,6 +205,7 @@ func TestPingsInALargeCluster(t *testing.T) {
 		if _, ok := self.suspects.Load(dead); !ok {
 			t.Error("the dead member was never checked")
 		}
+
 		_ = self.trackCall(t.Context(), back, opRead, func() error { return rpc.ErrUnreachable })
 		time.Sleep(3 * tickInterval)
 		if got := self.Peers()[0]; got.Node != back || got.Breaker != breaker.HalfOpen {

@@ -27,6 +27,7 @@ func (c *cluster) missWrite(at ring.NodeID, absent ...ring.NodeID) {
 		c.setFault(id, refused)
 		defer c.setFault(id, healthy)
 	}
+
 	c.mustPut(at, putReq("k", "missed", agreed))
 	synctest.Wait()
 }
@@ -37,6 +38,7 @@ func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 		req.If = register.Unchanged(register.Ballot(latest.Dot.Seq))
 		c.mustPut(at, req)
 	}
+
 	for what, do := range map[string]func(c *cluster, at ring.NodeID, latest PutResult){
 		"put":  func(c *cluster, at ring.NodeID, _ PutResult) { c.mustPut(at, putReq("k", "mine", agreed)) },
 		"swap": swap,
@@ -53,6 +55,7 @@ func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 							synctest.Wait()
 							c.mustPut(late, putReq("k", "second", agreed))
 						}
+
 						synctest.Wait()
 						c.setFault(late, refused)
 						var latest PutResult
@@ -60,6 +63,7 @@ func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 							latest = c.mustPut(at, putReq("k", "missed", agreed))
 							synctest.Wait()
 						}
+
 						c.setFault(late, healthy)
 						switch state {
 						case "has restarted":
@@ -67,6 +71,7 @@ func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 						case "lacks a partner":
 							c.setFault(owners[n-1], refused)
 						}
+
 						rounds := 3.0 // the lost round, prepare and accept
 						if what == "get" {
 							rounds = 2

@@ -53,8 +53,10 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	if err := q.castLocalVote(r.Request); err != nil {
 		return err
 	}
+
 	rows := p.c.opts.Admission.Hold()
 	defer rows.Release()
+
 	if size := max(q.reply.Object.Size(), q.merged.Object.Size()); kind == roundAccept {
 		// Count the value even if it exceeds the memory limit, because this node has already
 		// accepted it.
@@ -62,15 +64,19 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	} else if !rows.TryAdd(size) {
 		return errNoMemory
 	}
+
 	if sent != nil {
 		sent()
 	}
+
 	q.syncLocalVote(ctx, roundNames[kind])
-	if kind == roundAccept || !hasQuorum || q.reply.Provisional { // Every replica should store the value, or its vote may be needed.
+	// Every replica should store the value, or its vote may be needed.
+	if kind == roundAccept || !hasQuorum || q.reply.Provisional {
 		q.requestVotes(ctx, len(q.spare))
 	} else {
 		q.requestVotes(ctx, votesNeeded(p.pl)-1)
 	}
+
 	err = q.awaitQuorum(ctx, r)
 	p.highest = max(p.highest, r.Highest)
 	p.c.metrics.round(kind, err)
@@ -83,17 +89,21 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuoru
 	if !p.hasLock { // A read fetches the writes that this node has missed; see catchUp.
 		q.req.Fetch = true
 	}
+
 	replicas := p.pl.AppendWriters(nil)
 	order, numUsable := p.c.rankNodes(replicas, breaker.Write)
 	q.spare = make([]ring.NodeID, len(order))
 	q.votes = make(chan vote, len(order))
+
 	for k, i := range order {
 		q.spare[k] = replicas[i]
 	}
+
 	hasQuorum = numUsable >= votesNeeded(p.pl)
 	if hasQuorum {
 		q.spare, q.down = q.spare[:numUsable:numUsable], q.spare[numUsable:]
 	}
+
 	q.spare = slices.DeleteFunc(q.spare, func(id ring.NodeID) bool { return id == p.c.self })
 	return q, hasQuorum
 }
@@ -110,6 +120,7 @@ func (q *poll) syncLocalVote(ctx context.Context, step string) {
 		q.votes <- vote{from: q.c.self, err: rpc.ErrNotReady}
 		return
 	}
+
 	span := trace.From(ctx).Call(step, q.c.self)
 	reply := q.reply
 	q.c.afterDurable(q.merged, func(err error) {
@@ -131,12 +142,18 @@ func (q *poll) requestVotes(ctx context.Context, n int) {
 		}
 		return
 	}
+
 	deadline, _ := ctx.Deadline()
 	began := time.Now()
 	deadline = began.Add(max(deadline.Sub(began), corroborationWait))
 	for _, id := range voters {
 		span := trace.From(ctx).Call(roundNames[q.kind], id)
-		d := &dispatch[voteRequest, register.Reply]{method: voteMethod, ref: q.req.Ref, placementHash: q.req.PlacementHash}
+		d := &dispatch[voteRequest, register.Reply]{
+			method:        voteMethod,
+			ref:           q.req.Ref,
+			placementHash: q.req.PlacementHash,
+		}
+
 		d.req, d.deadline = q.req, deadline
 		d.onDone = func(reply register.Reply, err error) {
 			defer q.c.tasks.done(1)
@@ -167,6 +184,7 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 	provisional := false
 	slow := time.NewTimer(stragglersWait)
 	defer slow.Stop()
+
 	for fail.Received < needed {
 		if cap(q.votes)-len(q.down)-len(fail.Causes) < needed {
 			if cap(q.votes)-len(fail.Causes) < needed || q.mayWinLater(fail) {
@@ -174,17 +192,20 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 			}
 			q.requestAllVotes(ctx)
 		}
+
 		select {
 		case v := <-q.votes:
 			if errors.Is(v.err, replica.ErrGone) {
 				return v.err
 			}
+
 			if v.err == nil && r.AddReply(v.reply) {
 				q.voters = append(q.voters, v.from)
 				provisional = provisional || v.reply.Provisional
 				fail.Received++
 				continue
 			}
+
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 			fail.Timeout = fail.Timeout || errors.Is(v.err, context.DeadlineExceeded)
 			if !q.hasLock && !v.reply.Object.Absent() {
@@ -203,6 +224,7 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 		}
 		q.requestVotes(ctx, len(q.spare))
 	}
+
 	if provisional {
 		return q.corroborate(ctx, r, fail)
 	}
@@ -210,8 +232,9 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 }
 
 const (
-	// corroborationWait is how long a round that has its quorum waits for the vote of a replica that
-	// the failure detector reports as down. The detector may be out of date, especially after a start.
+	// corroborationWait is how long a round that has its quorum waits for the vote of a replica
+	// that the failure detector reports as down. The detector may be out of date, especially after
+	// a start.
 	corroborationWait = 500 * time.Millisecond
 	// slowVoterPeriod is how long rounds stop waiting for a replica after it has failed to vote
 	// within corroborationWait.
@@ -237,14 +260,17 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 	began := time.Now()
 	isUp := func(id ring.NodeID) bool { return id == q.c.self || q.c.opts.Membership.Alive(id) }
 	isAwaited := func(id ring.NodeID) bool {
-		if slices.Contains(q.voters, id) || slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id }) {
+		if slices.Contains(q.voters, id) ||
+			slices.ContainsFunc(fail.Causes, func(e ReplicaError) bool { return e.Node == id }) {
 			return false
 		}
 		return isUp(id) || time.Since(began) < corroborationWait && !q.c.isSlowVoter(id)
 	}
+
 	replicas := q.pl.AppendWriters(nil)
 	recheck := time.NewTicker(stragglersWait)
 	defer recheck.Stop()
+
 	for len(q.votes) > 0 || slices.ContainsFunc(replicas, isAwaited) {
 		select {
 		case v := <-q.votes:
@@ -254,17 +280,20 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 			fail.Causes = append(fail.Causes, ReplicaError{v.from, cmp.Or(v.err, ErrContended)})
 		case <-recheck.C:
 		case <-ctx.Done():
-			// The deadline has passed while a replica may still vote, so the round fails. If it succeeded
-			// without that vote, a client could skip the check for restored snapshots with a short timeout.
+			// The deadline has passed while a replica may still vote, so the round fails. If it
+			// succeeded without that vote, a client could skip the check for restored snapshots
+			// with a short timeout.
 			fail.Timeout = true
 			return fail
 		}
 	}
+
 	for i, cause := range fail.Causes {
 		if isUp(cause.Node) && isTransient(cause.Err) {
 			fail.Causes[i].Err = fmt.Errorf("%w: %w", errUncorroborated, cause.Err)
 		}
 	}
+
 	if q.mayWinLater(fail) || errors.Is(fail, replica.ErrGone) {
 		return fail
 	}
@@ -273,7 +302,8 @@ func (q *poll) corroborate(ctx context.Context, r *register.Round, fail *QuorumE
 
 // isTransient reports whether a call failed because its receiver was slow or its reply was lost.
 func isTransient(err error) bool {
-	return errors.Is(err, rpc.ErrOverloaded) || errors.Is(err, rpc.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
+	return errors.Is(err, rpc.ErrOverloaded) || errors.Is(err, rpc.ErrUnknown) ||
+		errors.Is(err, context.DeadlineExceeded)
 }
 
 // isSlowVoter reports whether a replica has recently taken longer than corroborationWait to vote.

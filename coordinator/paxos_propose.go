@@ -56,10 +56,17 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 	if err := c.awaitTimeIf(ctx, true); err != nil { // Even a read deletes a value that has expired.
 		return Decision{}, err
 	}
-	p := &proposer{c: c, ref: ref, Proposer: register.Proposer{Change: change, BeganMS: c.nowMS(), MaxBytes: c.opts.MaxObjectBytes}}
+
+	p := &proposer{
+		c:        c,
+		ref:      ref,
+		Proposer: register.Proposer{Change: change, BeganMS: c.nowMS(), MaxBytes: c.opts.MaxObjectBytes},
+	}
+
 	if bucketLimit := int(c.properties(ref.Bucket).MaxValueBytes); bucketLimit > 0 {
 		p.MaxBytes = min(bucketLimit, cmp.Or(p.MaxBytes, bucketLimit))
 	}
+
 	if change.Program != nil {
 		if c.opts.NewInterpreter == nil {
 			return Decision{}, fmt.Errorf("%w: this node cannot evaluate programs", rpc.ErrInvalid)
@@ -68,6 +75,7 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 		p.Interpret, release = c.opts.NewInterpreter(ctx)
 		defer release()
 	}
+
 	chosen, err := p.run(ctx)
 	if err == nil {
 		return Decision{Outcome: chosen.Outcome, Proposer: c.self, Voters: p.voters}, chosen.Err
@@ -76,6 +84,7 @@ func (c *Coordinator) propose(ctx context.Context, ref object.Ref, change regist
 		// ErrStaleRing would make the caller resend a request that may have been applied.
 		err = fmt.Errorf("%w: the ring changed during the request", rpc.ErrUnknown)
 	}
+
 	return Decision{}, withMaybeApplied(err, p.MaybeApplied(), c.self)
 }
 
@@ -90,10 +99,12 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 			return chosen, err
 		}
 	}
+
 	if !p.c.proposalLocks.lock(ctx, p.ref) {
 		return register.Proposal{}, ErrContended
 	}
 	defer p.c.proposalLocks.unlock(p.ref)
+
 	p.hasLock = true
 	for conflicts := 1; ; conflicts++ {
 		began := time.Now()
@@ -105,9 +116,12 @@ func (p *proposer) run(ctx context.Context) (register.Proposal, error) {
 			// Retry soon, while the register still records whether the proposal was chosen.
 			conflicts = min(conflicts, 2)
 		}
+
 		// Scale the backoff by the duration of this attempt, since a competing proposer needs about
 		// as long to finish.
-		maxDelay := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}.Delay(conflicts + 1)
+		maxDelay := backoff.Exponential{First: max(time.Since(began), minProposeBackoff), Max: maxProposeBackoff}.Delay(
+			conflicts + 1,
+		)
 		if sleep.For(ctx, rand.N(maxDelay)) != nil {
 			return chosen, err
 		}
@@ -125,6 +139,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 	if err := p.loadState(); err != nil {
 		return next, err
 	}
+
 	own := register.BallotsOf(p.own.Vector)
 	p.highest = max(p.highest, own.Promised)
 	if own.Backs(p.highest) {
@@ -140,9 +155,11 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 			return next, p.accept(ctx, next)
 		}
 	}
+
 	if !p.hasLock {
 		return next, ErrContended
 	}
+
 	ballot, ok := p.highest.NextTerm(p.epoch)
 	if !ok {
 		return next, cmp.Or(p.c.opts.NextEpoch(p.epoch), replica.StaleRingError(p.ref.Partition))
@@ -150,6 +167,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 	if p.ahead {
 		p.own = object.Object{}
 	}
+
 	prepare := register.Prepare(ballot, p.own)
 	if err := p.poll(ctx, roundPrepare, prepare, nil); err != nil {
 		return next, err
@@ -161,6 +179,7 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 	if next, err = p.Propose(prepare.Base, ballot, p.c.nowMS()); err != nil {
 		return next, err
 	}
+
 	return next, p.accept(ctx, next)
 }
 
@@ -179,7 +198,8 @@ func (p *proposer) loadState() (err error) {
 func (p *proposer) confirm(ctx context.Context, b register.Ballot) error {
 	err := p.poll(ctx, roundConfirm, register.Confirm(b), nil)
 	if onDisk := slices.Contains(p.voters, p.c.self); onDisk && p.highest == b && errors.Is(err, ErrContended) {
-		return p.poll(ctx, roundAccept, register.Repeat(p.own), nil) // The other replicas are only lagging; there is no competing ballot.
+		// The other replicas are only lagging; there is no competing ballot.
+		return p.poll(ctx, roundAccept, register.Repeat(p.own), nil)
 	}
 	return err
 }
@@ -223,17 +243,21 @@ func newProposalLocks() *proposalLocks {
 func (t *proposalLocks) lock(ctx context.Context, ref object.Ref) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if _, taken := t.waiting[ref]; !taken {
 		t.waiting[ref] = nil
 		return true
 	}
+
 	granted := make(chan struct{})
 	t.waiting[ref] = append(t.waiting[ref], granted)
 	t.mu.Unlock()
+
 	select {
 	case <-granted:
 	case <-ctx.Done():
 	}
+
 	t.mu.Lock()
 	i := slices.Index(t.waiting[ref], granted)
 	if i >= 0 {
@@ -245,6 +269,7 @@ func (t *proposalLocks) lock(ctx context.Context, ref object.Ref) bool {
 func (t *proposalLocks) unlock(ref object.Ref) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if queue := t.waiting[ref]; len(queue) > 0 {
 		close(queue[0])
 		t.waiting[ref] = queue[1:]
@@ -256,6 +281,7 @@ func (t *proposalLocks) unlock(ref object.Ref) {
 func (t *proposalLocks) saveTerm(ref object.Ref, won term) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if len(t.terms) >= maxTerms {
 		for other := range t.terms {
 			delete(t.terms, other)

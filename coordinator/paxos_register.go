@@ -60,7 +60,15 @@ type voteRequest struct {
 
 func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResult, error) {
 	d, err := c.decideVia(ctx, req.Bucket, req.Key, register.Change{}, req.via)
-	res := GetResult{Object: d.Value, Fence: d.Fence, LastWrite: d.LastWrite, Required: len(d.Voters), Received: len(d.Voters), sources: d.Voters}
+	res := GetResult{
+		Object:    d.Value,
+		Fence:     d.Fence,
+		LastWrite: d.LastWrite,
+		Required:  len(d.Voters),
+		Received:  len(d.Voters),
+		sources:   d.Voters,
+	}
+
 	return res, c.metrics.recordFailure("get", err)
 }
 
@@ -68,10 +76,12 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	if req.ID.IsZero() { // The proposer needs an ID to recognize its own proposals.
 		req.ID = newOperationID()
 	}
+
 	change, err := req.Change(req.If)
 	if err != nil {
 		return PutResult{}, fmt.Errorf("%w: %w", rpc.ErrInvalid, err)
 	}
+
 	d, err := c.Decide(ctx, req.Bucket, req.Key, change)
 	switch {
 	case err != nil:
@@ -79,13 +89,24 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	case d.Rejected:
 		return PutResult{}, &ConditionError{Version: d.Version, Fence: d.Fence}
 	}
-	res := PutResult{ModifiedMS: d.ModifiedMS, Acked: len(d.Voters), Required: len(d.Voters), Coordinator: d.Proposer, Edited: d.Edited, Reply: d.Reply}
+
+	res := PutResult{
+		ModifiedMS:  d.ModifiedMS,
+		Acked:       len(d.Voters),
+		Required:    len(d.Voters),
+		Coordinator: d.Proposer,
+		Edited:      d.Edited,
+		Reply:       d.Reply,
+	}
+
 	if !req.Deletes() && d.Version != 0 {
 		res.Dot, res.Context, res.Fence = d.Version.Dot(), version.Vector{d.Version.Dot()}, d.Fence
 	}
+
 	for _, id := range d.Voters {
 		res.Replicas = append(res.Replicas, Receipt{Node: id, Outcome: OutcomeAcked})
 	}
+
 	return res, nil
 }
 
@@ -97,10 +118,13 @@ func (c *Coordinator) Decide(ctx context.Context, bucket, key string, change reg
 }
 
 // decideVia implements Decide. If via is an owner of the key, no other node may be the proposer.
-func (c *Coordinator) decideVia(ctx context.Context, bucket, key string, change register.Change, via ring.NodeID) (Decision, error) {
+func (c *Coordinator) decideVia(
+	ctx context.Context, bucket, key string, change register.Change, via ring.NodeID,
+) (Decision, error) {
 	if batchOf(ctx) != nil {
 		ctx = withBatch(ctx, nil)
 	}
+
 	for attempt := 1; ; attempt++ {
 		before := c.replica.ChangeCount()
 		if !change.Reads() {
@@ -108,6 +132,7 @@ func (c *Coordinator) decideVia(ctx context.Context, bucket, key string, change 
 				return Decision{}, err
 			}
 		}
+
 		ref, pl, err := c.place(bucket, key)
 		if err != nil {
 			return Decision{}, err
@@ -115,6 +140,7 @@ func (c *Coordinator) decideVia(ctx context.Context, bucket, key string, change 
 		if len(pl.Owners) == 0 && c.replica.View().InDoubt(pl.Partition) { // No owner is left to return this error.
 			return Decision{}, ErrInDoubt
 		}
+
 		d, err := c.decideAtOwner(ctx, pl, proposeRequest{Ref: ref, PlacementHash: pl.Hash, Change: change}, via)
 		q, ok := errors.AsType[*QuorumError](err)
 		if ok && q.MaybeApplied || !c.waitToRetry(ctx, err, attempt, before) {
@@ -127,13 +153,16 @@ func (c *Coordinator) decideVia(ctx context.Context, bucket, key string, change 
 // it is an owner, and then uses ring order, so that few proposers compete. A write that may have
 // been proposed is not sent to another owner, because only its proposer can reliably determine its
 // outcome.
-func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req proposeRequest, via ring.NodeID) (Decision, error) {
+func (c *Coordinator) decideAtOwner(
+	ctx context.Context, pl ring.Placement, req proposeRequest, via ring.NodeID,
+) (Decision, error) {
 	switch {
 	case via == c.self && ownerIndex(pl, via) >= 0:
 		return c.propose(ctx, req.Ref, req.Change)
 	case ownerIndex(pl, via) >= 0:
 		return c.proposeAt(ctx, via, req, 1)
 	}
+
 	fail := &QuorumError{Op: opOf(&req.Change), Required: votesNeeded(pl)}
 	self := ownerIndex(pl, c.self)
 	if self >= 0 {
@@ -143,6 +172,7 @@ func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req 
 		}
 		fail.Causes = append(fail.Causes, ReplicaError{c.self, err})
 	}
+
 	order, _ := c.inRingOrder(pl.Owners)
 	order = slices.DeleteFunc(order, func(i int) bool { return i == self })
 	for n, i := range order {
@@ -150,6 +180,7 @@ func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req 
 		if err == nil || !shouldTryNextOwner(err) {
 			return d, err
 		}
+
 		fail.Causes = append(fail.Causes, ReplicaError{pl.Owners[i], err})
 		fail.Timeout = ctx.Err() != nil
 		fail.MaybeApplied = !req.Change.Reads() && errors.Is(err, rpc.ErrUnknown)
@@ -157,6 +188,7 @@ func (c *Coordinator) decideAtOwner(ctx context.Context, pl ring.Placement, req 
 			break
 		}
 	}
+
 	return Decision{}, fail
 }
 
@@ -169,12 +201,15 @@ func opOf(change *register.Change) string {
 
 // proposeAt sends req to one owner. ownersLeft is the number of owners still to be tried, including
 // this one.
-func (c *Coordinator) proposeAt(ctx context.Context, to ring.NodeID, req proposeRequest, ownersLeft int) (d Decision, err error) {
+func (c *Coordinator) proposeAt(
+	ctx context.Context, to ring.NodeID, req proposeRequest, ownersLeft int,
+) (d Decision, err error) {
 	if req.Change.Reads() {
 		var cancel context.CancelFunc
 		ctx, cancel = shareOfDeadline(ctx, ownersLeft)
 		defer cancel()
 	}
+
 	span := trace.From(ctx).Call("forward", to)
 	req.Trace = span.Propagate()
 	err = c.callReplica(ctx, to, opForward, req.Ref, req.PlacementHash, func() (err error) {
@@ -195,6 +230,7 @@ func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (De
 	if err := c.checkNotPaused(); err != nil && !req.Change.Reads() {
 		return Decision{}, err
 	}
+
 	span := c.opts.Tracer.Continue("coordinate", req.Trace)
 	d, err := c.propose(trace.With(ctx, span), req.Ref, req.Change)
 	endSpan(span, err)
@@ -215,7 +251,8 @@ func (c *Coordinator) handleVote(_ context.Context, req voteRequest) (register.R
 // linearizable, because otherwise it would not notify the other replicas if it lost data.
 func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.WriteResult, err error) {
 	if c.properties(req.Ref.Bucket).Mode != datatype.Linearizable && !c.replica.IsDropped(req.Ref.Bucket) {
-		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node", replica.ErrStaleRing, req.Ref.Bucket)
+		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node",
+			replica.ErrStaleRing, req.Ref.Bucket)
 	}
 	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {
 		return reply, w, err
@@ -223,6 +260,7 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 	if c.replica.IsLost(req.Ref) {
 		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
+
 	verified := c.opts.IsVerified(req.Ref.Partition) // This must be checked before the replica is read.
 	w, err = c.replica.Merge(req.Ref, req.PlacementHash, req.Merge)
 	reply = req.Reply(w)

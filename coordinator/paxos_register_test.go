@@ -37,7 +37,12 @@ func withRegistersOf(t *testing.T, replicas int, test func(t *testing.T, c *clus
 		c.latest = clustertest.StableView(ringWith(t, 5, replicas), 0)
 		for _, n := range c.nodes {
 			n.replica.SetView(c.latest)
-			n.replica.SetBuckets(bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.Linearizable}}})
+			n.replica.SetBuckets(bucket.Registry{{
+				Name:       "b",
+				Declared:   true,
+				Version:    1,
+				Properties: bucket.Properties{Mode: datatype.Linearizable},
+			}})
 		}
 		test(t, c, c.owners("k"))
 	})
@@ -101,12 +106,14 @@ func TestRegisterRequiresOnlyMajority(t *testing.T) {
 		c.setFault(owners[0], healthy)
 		c.setFault(owners[1], hung)
 		c.wantRegister(owners[0], "new")
+
 		c.mustPut(owners[0], putReq("k", "newer", agreed))
 
 		c.setFault(owners[2], refused)
 		if res, err := c.get(owners[0], GetRequest{Key: "k", Consistency: agreed}); err == nil {
 			t.Errorf("one owner reads %+v", res)
 		}
+
 		_, err := c.put(owners[0], putReq("k", "proposed", agreed))
 		wantQuorumError(t, err, 2, 1, true)
 		_, err = c.put(owners[0], putReq("k", "not even prepared", agreed))
@@ -128,13 +135,16 @@ func TestOwnerThatWasRolledBackDoesNotUndoAWrite(t *testing.T) {
 			if err := c.stores[owners[0]].DropPartition(refOf("k").Partition); err != nil {
 				t.Fatal(err)
 			}
+
 			c.restarted(owners[0])
 			c.setFault(owners[1], healthy)
 			witness := c.nodes[owners[at]].peer(owners[2])
+
 			witness.mu.Lock()
 			witness.health.Begin(time.Now()) // It appears slow, so it is queried last.
 			witness.health.End(time.Now(), breaker.Write, time.Second, breaker.OK)
 			witness.mu.Unlock()
+
 			c.wantRegister(owners[at], "first")
 
 			c.reportAllAlive.Store(false)
@@ -157,10 +167,12 @@ func TestProvisionalVotesDoNotKeepWaitingForAnOwnerThatIsDown(t *testing.T) {
 			_, err := c.nodes[owners[0]].Put(ctx, putReq("k", "v", agreed))
 			return err
 		}
+
 		for range 2 {
 			if hasty() == nil {
 				t.Fatal("a client's short deadline counted as an owner's timeout")
 			}
+
 			for range 20 {
 				time.Sleep(corroborationWait / 2)
 				if err := hasty(); err != nil {
@@ -175,7 +187,10 @@ func TestProvisionalVotesDoNotKeepWaitingForAnOwnerThatIsDown(t *testing.T) {
 func TestPendingNodeDoesNotReplaceOwnerVote(t *testing.T) {
 	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		settled := []ring.NodeID{owners[0], owners[1], c.others("k")[0]}
-		c.latest = ringtest.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool { return slices.Contains(settled, id) })
+		c.latest = ringtest.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool {
+			return slices.Contains(settled, id)
+		})
+
 		c.nodes[owners[0]].replica.SetView(c.latest)
 		c.setFault(settled[1], refused)
 		c.mustPut(owners[0], putReq("k", "three of four", agreed))
@@ -191,12 +206,21 @@ func TestContendingProposalsTerminate(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range register.MaxHistory {
 			all.Go(func() {
-				req := Write{Bucket: "b", Key: "k", Consistency: agreed, Mutation: datatype.Mutation{Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1}}}
+				req := Write{
+					Bucket:      "b",
+					Key:         "k",
+					Consistency: agreed,
+					Mutation: datatype.Mutation{
+						Op: &datatype.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 1},
+					},
+				}
+
 				if _, err := c.put(c.IDs[i%len(c.IDs)], req); err != nil {
 					t.Error(err)
 				}
 			})
 		}
+
 		all.Wait()
 		c.wantRegister(owners[0], fmt.Sprint(register.MaxHistory))
 	})
@@ -209,6 +233,7 @@ func TestForwardedWriteWithLostResponse(t *testing.T) {
 		first := putReq("k", "first", agreed)
 		second := putReq("k", "second", agreed)
 		first.If, second.If = register.Unchanged(0), register.Unchanged(0)
+
 		_, err := c.put(c.others("k")[0], first)
 		wantQuorumError(t, err, 2, 0, true)
 		_, err = c.put(owners[1], second)
@@ -227,10 +252,14 @@ func TestRegisterThatRunsOutOfBallotsRaisesTheEpoch(t *testing.T) {
 			n.replica.SetView(c.latest)
 			return nil
 		}
-		_, err := c.stores[owners[0]].Merge(refOf("k"), object.Object{Vector: version.Vector{{Actor: object.PromisedActor, Seq: 1<<32 - 256}}})
+
+		_, err := c.stores[owners[0]].Merge(refOf("k"), object.Object{
+			Vector: version.Vector{{Actor: object.PromisedActor, Seq: 1<<32 - 256}},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if fence := c.mustPut(owners[0], putReq("k", "v", agreed)).Fence; fence.String() != "1.1.0" {
 			t.Errorf("the version is %v", fence)
 		}
@@ -243,9 +272,11 @@ func TestProposalLockSkipsCanceledWaiters(t *testing.T) {
 		ref := refOf("k")
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if !turns.lock(brief, ref) || turns.lock(brief, ref) {
 			t.Fatal("the first caller must get the lock, and the second must not")
 		}
+
 		time.AfterFunc(time.Second, func() { turns.unlock(ref) })
 		turns.lock(t.Context(), ref)
 		turns.unlock(ref)

@@ -87,8 +87,16 @@ func outcomeOf(err error, ctxEnded bool) breaker.Outcome {
 
 // classOf maps request types to latency classes. Batched reads are not in the Read class, because
 // their latency would distort the percentile that triggers hedging of single reads.
-var classOf = [numOps]breaker.Class{opRead: breaker.Read, opReplicate: breaker.Write, opForward: breaker.Write, opList: breaker.List,
-	opReadBatch: breaker.Write, opReplicateBatch: breaker.Write, opForwardBatch: breaker.Write, opReserve: breaker.Write}
+var classOf = [numOps]breaker.Class{
+	opRead:           breaker.Read,
+	opReplicate:      breaker.Write,
+	opForward:        breaker.Write,
+	opList:           breaker.List,
+	opReadBatch:      breaker.Write,
+	opReplicateBatch: breaker.Write,
+	opForwardBatch:   breaker.Write,
+	opReserve:        breaker.Write,
+}
 
 // trackCall runs call, a request to a peer, and records it in the peer's metrics and health.
 // Requests in a batch are not recorded here, because their shared message is.
@@ -102,8 +110,8 @@ func (c *Coordinator) trackCall(ctx context.Context, to ring.NodeID, op int, cal
 	return err
 }
 
-// timing tracks a message to a peer from when it is sent until the response arrives. If peer is nil, the
-// request is part of a message that has its own timing.
+// timing tracks a message to a peer from when it is sent until the response arrives. If peer is
+// nil, the request is part of a message that has its own timing.
 type timing struct {
 	c     *Coordinator
 	to    ring.NodeID
@@ -124,16 +132,20 @@ func (t *timing) end(err error, ctxEnded bool) {
 	if t.peer == nil {
 		return
 	}
+
 	p := t.peer
 	elapsed := time.Since(t.began)
+
 	p.mu.Lock()
 	before := p.health.Breaker()
 	p.health.End(t.began.Add(elapsed), classOf[t.op], elapsed, outcomeOf(err, ctxEnded))
 	after := p.health.Breaker()
 	p.mu.Unlock()
+
 	if after != before {
 		t.c.onBreakerChange(t.to, before, after, err)
 	}
+
 	p.duration[t.op].Observe(elapsed.Seconds())
 	p.results[t.op][resultOf(err)].Inc()
 }
@@ -145,11 +157,14 @@ func (c *Coordinator) onBreakerChange(id ring.NodeID, before, after breaker.Stat
 		p.opened.Inc()
 		c.suspects.Store(id, nil)
 	}
+
 	level := slog.LevelDebug
 	if after == breaker.Open || after == breaker.Closed {
 		level = slog.LevelInfo
 	}
-	c.opts.Logger.Log(context.Background(), level, "coordinator: circuit breaker of a peer changed state", "peer", c.opts.PeerName(id),
+
+	c.opts.Logger.Log(context.Background(), level, "coordinator: circuit breaker of a peer changed state",
+		"peer", c.opts.PeerName(id),
 		"from", before.String(), "to", after.String(), "err", err)
 }
 
@@ -158,8 +173,10 @@ func (c *Coordinator) isUsable(id ring.NodeID) bool {
 	if id == c.self {
 		return true
 	}
+
 	alive := c.opts.Membership.Alive(id)
 	p := c.peer(id)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.health.Usable(time.Now(), alive)
@@ -203,6 +220,7 @@ func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order
 		numUsable bool
 		cost      time.Duration
 	}
+
 	choices := make([]choice, 0, 8) // on the stack
 	offset := int(c.rotation.Add(1))
 	for k := range nodes {
@@ -214,6 +232,7 @@ func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order
 		}
 		choices = append(choices, ch)
 	}
+
 	slices.SortStableFunc(choices, func(a, b choice) int {
 		switch {
 		case a.numUsable != b.numUsable && a.numUsable:
@@ -228,10 +247,12 @@ func (c *Coordinator) rankNodes(nodes []ring.NodeID, class breaker.Class) (order
 			return 0
 		}
 	})
+
 	order = make([]int, len(nodes))
 	for k, ch := range choices {
 		order[k] = ch.node
 	}
+
 	return order, numUsable
 }
 
@@ -247,6 +268,7 @@ func (c *Coordinator) pingSuspects(ctx context.Context, members []ring.NodeID, t
 	for i := range min(len(members), checksPerTick) {
 		c.checkPeer(ctx, members[(tick%len(members)*checksPerTick+i)%len(members)])
 	}
+
 	for key := range c.suspects.Range {
 		if id := key.(ring.NodeID); !slices.Contains(members, id) || !c.checkPeer(ctx, id) {
 			c.suspects.Delete(id) // If its breaker has just opened, the rotation adds it again.
@@ -259,10 +281,12 @@ func (c *Coordinator) pingSuspects(ctx context.Context, members []ring.NodeID, t
 func (c *Coordinator) checkPeer(ctx context.Context, id ring.NodeID) (suspect bool) {
 	alive := c.opts.Membership.Alive(id)
 	p := c.peer(id)
+
 	p.mu.Lock()
 	due := p.health.ProbeDue(time.Now(), alive)
 	suspect = !alive || p.health.Breaker() != breaker.Closed
 	p.mu.Unlock()
+
 	if suspect {
 		c.suspects.LoadOrStore(id, nil)
 	}
@@ -276,14 +300,17 @@ func (c *Coordinator) ping(ctx context.Context, id ring.NodeID) {
 	defer c.tasks.done(1)
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
+
 	start := time.Now()
 	err := rpc.Ping(ctx, c.opts.Peers, id)
 	p := c.peer(id)
+
 	p.mu.Lock()
 	before := p.health.Breaker()
 	p.health.RecordProbe(time.Now(), time.Since(start), err == nil)
 	after := p.health.Breaker()
 	p.mu.Unlock()
+
 	if after != before {
 		c.onBreakerChange(id, before, after, err)
 	}
@@ -313,13 +340,22 @@ func (c *Coordinator) Peers() (peers []PeerStatus) {
 		alive := c.opts.Membership.Alive(id)
 		p := c.peer(id)
 		now := time.Now()
+
 		p.mu.Lock()
 		s := p.health.Snapshot(now)
 		usable := p.health.Usable(now, alive)
 		p.mu.Unlock()
-		peers = append(peers, PeerStatus{Node: id, Usable: usable, Breaker: s.Breaker, InFlight: s.InFlight,
-			ReadP95: s.ReadP95, WriteP95: s.WriteP95})
+
+		peers = append(peers, PeerStatus{
+			Node:     id,
+			Usable:   usable,
+			Breaker:  s.Breaker,
+			InFlight: s.InFlight,
+			ReadP95:  s.ReadP95,
+			WriteP95: s.WriteP95,
+		})
 	}
+
 	return peers
 }
 

@@ -31,6 +31,7 @@ func TestStaleRingsAreRejectedAndRefreshed(t *testing.T) {
 				c.mustPut(c.IDs[k%5], putReq(key, "v", Consistency{}))
 				c.nodes[stale].replica.SetView(old)
 				c.wantValues(c.IDs[(k+1)%5], GetRequest{Key: key}, "v")
+
 				synctest.Wait()
 				for _, id := range c.others(key) {
 					if o, _ := c.stores[id].Get(refOf(key)); !o.Absent() && id != stale {
@@ -51,20 +52,24 @@ func TestPendingReplicasIncreaseWriteQuorum(t *testing.T) {
 		v := ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return id != newcomer && (slices.Contains(r.Targets(p), id) || slices.Contains(r.Targets(p), newcomer))
 		})
+
 		c.latest = v
 		c.SetView(v)
 		key := "k"
 		for len(c.placement(key).Pending) == 0 {
 			key += "k"
 		}
+
 		res := c.mustPut(newcomer, putReq(key, "v", Consistency{}))
 		if res.Required != 3 {
 			t.Fatalf("required %d, want 2 and one pending", res.Required)
 		}
+
 		synctest.Wait()
 		if o, _ := c.stores[newcomer].Get(refOf(key)); o.Absent() {
 			t.Fatal("the pending replica got no copy")
 		}
+
 		c.setFault(c.owners(key)[0], refused)
 		c.setFault(newcomer, refused)
 		_, err := c.put(c.owners(key)[1], putReq(key, "w", Consistency{}))
@@ -83,14 +88,17 @@ func TestOutgoingReplicasIncreaseWriteQuorum(t *testing.T) {
 		r := ringOf(t, 4)
 		c.latest = ringtest.NewView(r, func(ring.NodeID, int) bool { return true })
 		c.SetView(c.latest)
+
 		outgoing := c.placement("k").Outgoing
 		if len(outgoing) != 1 {
 			t.Fatalf("%d outgoing nodes, want 1", len(outgoing))
 		}
+
 		res := c.mustPut(outgoing[0], putReq("k", "v", Consistency{}))
 		if res.Required != 3 {
 			t.Fatalf("required %d, want 2 and one outgoing", res.Required)
 		}
+
 		synctest.Wait()
 		if o, _ := c.stores[outgoing[0]].Get(refOf("k")); o.Absent() {
 			t.Fatal("the outgoing replica got no copy")
@@ -106,6 +114,7 @@ func TestSetViewFencesWritesUnderOldView(t *testing.T) {
 	for old.Placement(part()).Hash == next.Placement(part()).Hash {
 		key += "k"
 	}
+
 	c, s := newLoneCoordinator(t)
 	entered, leave := make(chan struct{}), make(chan struct{})
 	s.Before(store.CallWrite, func(object.Ref) error {
@@ -113,25 +122,33 @@ func TestSetViewFencesWritesUnderOldView(t *testing.T) {
 		<-leave
 		return nil
 	})
+
 	c.replica.SetView(old)
 	write := func() error {
-		_, err := c.HandleReplicate(t.Context(), ReplicateRequest{Ref: refOf(key), PlacementHash: old.Placement(part()).Hash})
+		_, err := c.HandleReplicate(t.Context(), ReplicateRequest{
+			Ref:           refOf(key),
+			PlacementHash: old.Placement(part()).Hash,
+		})
 		return err
 	}
+
 	var others sync.WaitGroup
 	others.Go(func() {
 		if err := write(); err != nil {
 			t.Errorf("a write under the current view: %v", err)
 		}
 	})
+
 	<-entered
 	set := make(chan struct{})
 	others.Go(func() { c.replica.SetView(next); close(set) })
+
 	select {
 	case <-set:
 		t.Error("SetView returned while a write of the old view was being applied")
 	case <-time.After(20 * time.Millisecond): // Only a timeout can show that the call is blocked.
 	}
+
 	close(leave)
 	others.Wait()
 	if err := write(); !errors.Is(err, replica.ErrStaleRing) {
@@ -162,7 +179,9 @@ func (h *churn) change() {
 
 // view returns the current view.
 func (h *churn) view() *ring.View {
-	return ringtest.NewViewAtEpoch(h.ring, h.epoch, func(id ring.NodeID, p int) bool { return slices.Contains(h.ring.Targets(p), id) })
+	return ringtest.NewViewAtEpoch(h.ring, h.epoch, func(id ring.NodeID, p int) bool {
+		return slices.Contains(h.ring.Targets(p), id)
+	})
 }
 
 // refreshed is a node's membership.
@@ -196,9 +215,11 @@ func TestRequestsSurviveRepeatedRingChanges(t *testing.T) {
 				time.Sleep(h.lag)
 				h.c.nodes[h.c.IDs[0]].replica.SetView(h.view())
 			})
+
 			request()
 			changing.Wait()
 		}
+
 		self := h.c.IDs[0]
 		during(func() { h.c.mustPut(self, putReq("k", "v", Consistency{})) })
 		during(func() { h.c.wantValues(self, GetRequest{Key: "k", Consistency: Consistency{R: 3}}, "v") })
@@ -214,6 +235,7 @@ func (c *cluster) startMove(key string, copied bool) (from, to ring.NodeID) {
 	c.latest = ringtest.NewView(c.latest.Ring(), func(id ring.NodeID, _ int) bool {
 		return id == from || slices.Contains(owners[1:], id) || id == to && copied
 	})
+
 	c.SetView(c.latest)
 	return from, to
 }
@@ -253,6 +275,7 @@ func TestRepeatedDeleteSurvivesMove(t *testing.T) {
 			synctest.Wait()
 			return err
 		}
+
 		c.setFault(to, refused)
 		c.setFault(staying[0], refused)
 		wantQuorumError(t, del(), 3, 2, true)

@@ -82,12 +82,24 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self 
 	n := len(pl.Owners) + pl.ExtraAcks()
 	nodes := make([]ring.NodeID, n, 2*n)
 	p := &put{
-		c: c, ref: ref, pl: pl, req: req, self: self, asFallback: asFallback, nowMS: c.nowMS(),
+		c:          c,
+		ref:        ref,
+		pl:         pl,
+		req:        req,
+		self:       self,
+		asFallback: asFallback,
+		nowMS:      c.nowMS(),
 		core: quorum.NewPut(quorum.PutConfig{
-			Owners: len(pl.Owners), Extra: pl.ExtraAcks(),
-			W:    max(requiredReplicas(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW),
-			PW:   req.Consistency.PW,
-			Self: self, Fallback: asFallback, Hints: c.opts.Hints, Sloppy: c.isSloppy(req.Consistency),
+			Owners: len(pl.Owners),
+			Extra:  pl.ExtraAcks(),
+			W: max(
+				requiredReplicas(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW,
+			),
+			PW:       req.Consistency.PW,
+			Self:     self,
+			Fallback: asFallback,
+			Hints:    c.opts.Hints,
+			Sloppy:   c.isSloppy(req.Consistency),
 		}),
 		replicas: pl.AppendWriters(nodes[:0]),
 		up:       make([]bool, n),
@@ -95,6 +107,7 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self 
 		events:   make(chan putEvent, 3*n),
 		rows:     c.opts.Admission.Hold(),
 	}
+
 	p.fallbacks = &fallbackNodes{c: c, pl: pl}
 	return p
 }
@@ -118,12 +131,14 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 	if !p.c.tasks.start(len(p.replicas)) {
 		return PutResult{}, rpc.ErrNotReady
 	}
+
 	written, err := p.writeLocal(write)
 	p.rows.Release() // release the memory that write reserved for the old row, if any
 	if err != nil {
 		p.c.tasks.done(len(p.replicas))
 		return PutResult{}, err
 	}
+
 	p.blind = p.blind && written.Changed // A duplicate of an applied write supersedes nothing.
 	p.rows.Add(written.Object.Size())
 	p.running.Store(int32(len(p.replicas)))
@@ -132,11 +147,19 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 	if p.droppedErr != nil {
 		return PutResult{}, p.droppedErr
 	}
+
 	if p.core.Status() != quorum.Done {
 		need, received := p.core.Shortfall()
-		return PutResult{}, &QuorumError{Op: "put", Required: need, Received: received,
-			MaybeApplied: true, Timeout: timeout, Causes: p.causes}
+		return PutResult{}, &QuorumError{
+			Op:           "put",
+			Required:     need,
+			Received:     received,
+			MaybeApplied: true,
+			Timeout:      timeout,
+			Causes:       p.causes,
+		}
 	}
+
 	return p.result(written), nil
 }
 
@@ -182,10 +205,12 @@ func (p *put) writeLocal(write func() (object.WriteResult, error)) (object.Write
 	if err := p.c.checkNotPaused(); err != nil {
 		return object.WriteResult{}, err
 	}
+
 	span := p.span.Start("write")
 	if p.asFallback {
 		span.SetNode("hint_for", p.replicas[p.self])
 	}
+
 	w, err := write()
 	endSpan(span, err)
 	return w, err
@@ -201,20 +226,24 @@ func (p *put) precheck() error {
 		fail.Causes = []ReplicaError{{Node: p.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(p.pl.Owners))}}
 		return fail
 	}
+
 	for i, id := range p.replicas {
 		p.up[i] = p.c.isUsable(id)
 	}
+
 	if !p.hasEnoughUsable() { // As a last resort, include peers whose circuit breaker is half open.
 		for i, id := range p.replicas {
 			p.up[i] = p.up[i] || p.c.isHalfOpen(id)
 		}
 	}
+
 	for i, id := range p.replicas {
 		if !p.up[i] {
 			endSpan(p.span.Call("replicate", id), errDown)
 			p.report(putEvent{replica: i, kind: putFailed, cause: ReplicaError{id, errDown}})
 		}
 	}
+
 	if !p.hasEnoughUsable() {
 		fail.Causes = p.causes
 		return fail
@@ -233,9 +262,11 @@ func (p *put) hasEnoughUsable() bool {
 			ownersUp++
 		}
 	}
+
 	if down == 0 {
 		return true
 	}
+
 	votes := len(p.replicas) - down
 	if p.c.isSloppy(p.req.Consistency) {
 		fallbacks := p.fallbacks.count()
@@ -244,6 +275,7 @@ func (p *put) hasEnoughUsable() bool {
 		}
 		votes += min(down, fallbacks)
 	}
+
 	return ownersUp >= p.req.Consistency.PW && votes >= p.core.Required()
 }
 
@@ -255,10 +287,16 @@ func (p *put) checkHintSpace() error {
 			causes = append(causes, ReplicaError{Node: id, Err: errDown})
 		}
 	}
+
 	if len(p.replicas)-len(causes) >= p.core.Required() {
 		return nil
 	}
-	return &QuorumError{Op: "put", Required: p.core.Required(), Causes: append(causes, ReplicaError{Node: p.c.self, Err: errNoRoomForHints})}
+
+	return &QuorumError{
+		Op:       "put",
+		Required: p.core.Required(),
+		Causes:   append(causes, ReplicaError{Node: p.c.self, Err: errNoRoomForHints}),
+	}
 }
 
 var errNoRoomForHints = fmt.Errorf("%w on every node that could store the hint", store.ErrHintsFull)
@@ -269,7 +307,13 @@ var errDown = fmt.Errorf("%w: node is marked as down", rpc.ErrUnreachable)
 // dispatch asynchronously sends the write to replica i, a usable peer.
 func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 	span := p.span.Call("replicate", p.replicas[i])
-	d := &dispatch[ReplicateRequest, ReplicateReply]{method: replicateMethod, kind: remoteWrites, ref: p.ref, placementHash: p.pl.Hash}
+	d := &dispatch[ReplicateRequest, ReplicateReply]{
+		method:        replicateMethod,
+		kind:          remoteWrites,
+		ref:           p.ref,
+		placementHash: p.pl.Hash,
+	}
+
 	d.req, d.waiter = req, &p.waiter
 	d.deadline, _ = ctx.Deadline()
 	d.onDone = func(reply ReplicateReply, err error) {
@@ -288,6 +332,7 @@ func (p *put) writeReplica(ctx context.Context, i int, w object.WriteResult) {
 		span := p.span.Start("sync")
 		p.reportLocalSync(span, waitDurable(w))
 	}
+
 	switch {
 	case p.up[i]:
 		ctx, cancel := detach(ctx)
@@ -300,7 +345,13 @@ func (p *put) writeReplica(ctx context.Context, i int, w object.WriteResult) {
 }
 
 func (p *put) replicateRequest(w object.WriteResult) ReplicateRequest {
-	return ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: w.Object, Base: w.Base, WantConcurrent: p.blind}
+	return ReplicateRequest{
+		Ref:            p.ref,
+		PlacementHash:  p.pl.Hash,
+		Object:         w.Object,
+		Base:           w.Base,
+		WantConcurrent: p.blind,
+	}
 }
 
 // handleReply reports the response of replica i. If the replica did not store the write,
@@ -323,11 +374,14 @@ func (p *put) handleReply(ctx context.Context, i int, o object.Object, reply Rep
 }
 
 // replicate sends an object to one peer and waits for the reply.
-func (c *Coordinator) replicate(ctx context.Context, to ring.NodeID, req ReplicateRequest) (reply ReplicateReply, err error) {
+func (c *Coordinator) replicate(
+	ctx context.Context, to ring.NodeID, req ReplicateRequest,
+) (reply ReplicateReply, err error) {
 	span := trace.From(ctx).Call("replicate", to)
 	if req.HintFor != (ring.NodeID{}) {
 		span.SetNode("hint_for", req.HintFor)
 	}
+
 	err = c.callReplica(ctx, to, opReplicate, req.Ref, req.PlacementHash, func() error {
 		reply, err = callPeer(ctx, c, replicateMethod, remoteWrites, to, req)
 		return err
@@ -340,7 +394,8 @@ func (c *Coordinator) replicate(ctx context.Context, to ring.NodeID, req Replica
 // the hash is still current on this node, in which case a retry may succeed.
 func (c *Coordinator) refreshPeer(ctx context.Context, peer ring.NodeID, partition uint32, placementHash uint64) bool {
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a placement hash", "peer", c.opts.PeerName(peer), "err", err)
+		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a placement hash",
+			"peer", c.opts.PeerName(peer), "err", err)
 		return false
 	}
 	return c.replica.PlacementHash(partition) == placementHash
@@ -355,6 +410,7 @@ func (p *put) reportLocalSync(span *trace.Span, err error) {
 		onSuccess = putHinted
 		onFailure = putHintFailed
 	}
+
 	e.kind = onSuccess
 	endSpan(span, err)
 	if err != nil {
@@ -373,8 +429,10 @@ const stragglersWait = 50 * time.Millisecond
 func (p *put) collect(ctx context.Context) (timeout bool) {
 	report := func(e putEvent) {
 		p.report(e)
-		timeout = timeout || e.cause.Err != nil && (ctx.Err() != nil || errors.Is(e.cause.Err, context.DeadlineExceeded))
+		timeout = timeout ||
+			e.cause.Err != nil && (ctx.Err() != nil || errors.Is(e.cause.Err, context.DeadlineExceeded))
 	}
+
 	for p.core.Status() == quorum.Waiting && p.droppedErr == nil {
 		e, ok := nextEvent(&p.waiter, p.events, ctx.Done(), nil)
 		if !ok {
@@ -387,18 +445,21 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 		}
 		report(e)
 	}
+
 	if p.core.Status() == quorum.Impossible && p.droppedErr == nil {
 		drain(ctx, p.events, p.core.HasOutstanding, report)
 	}
 	return timeout
 }
 
-// nextEvent waits for an operation's next event. It returns false if done is closed or timer fires first.
+// nextEvent waits for an operation's next event. It returns false if done is closed or timer fires
+// first.
 func nextEvent[E any](w *waiter, events <-chan E, done <-chan struct{}, timer <-chan time.Time) (e E, ok bool) {
 	if len(events) == 0 {
 		w.beginWait()
 		defer w.endWait()
 	}
+
 	select {
 	case e = <-events:
 		return e, true
@@ -432,6 +493,7 @@ func (p *put) report(e putEvent) {
 	case putBucketDropped:
 		p.droppedErr = e.cause.Err
 	}
+
 	if e.cause.Err != nil {
 		p.causes = append(p.causes, e.cause)
 	}
@@ -442,6 +504,7 @@ func (p *put) report(e putEvent) {
 func drain[E any](ctx context.Context, events <-chan E, hasOutstanding func() bool, report func(E)) {
 	ctx, cancel := context.WithTimeout(ctx, stragglersWait)
 	defer cancel()
+
 	for hasOutstanding() {
 		select {
 		case e := <-events:
@@ -454,8 +517,13 @@ func drain[E any](ctx context.Context, events <-chan E, hasOutstanding func() bo
 
 func (p *put) result(w object.WriteResult) PutResult {
 	res := PutResult{
-		Dot: w.Dot, ModifiedMS: p.nowMS, Required: p.core.Required(), Coordinator: p.c.self, Replicas: make([]Receipt, len(p.replicas)),
+		Dot:         w.Dot,
+		ModifiedMS:  p.nowMS,
+		Required:    p.core.Required(),
+		Coordinator: p.c.self,
+		Replicas:    make([]Receipt, len(p.replicas)),
 	}
+
 	for i, id := range p.replicas {
 		r := Receipt{Node: id}
 		switch {
@@ -470,14 +538,17 @@ func (p *put) result(w object.WriteResult) PutResult {
 		}
 		res.Replicas[i] = r
 	}
+
 	r := p.req.Result(w.Object, w.Dot, p.nowMS)
 	res.Context = r.Context
 	res.Count = r.Count
 	res.Document = r.Document
+
 	for _, s := range w.Object.Siblings {
 		if s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.
 			res.ModifiedMS = s.ModifiedMS
 		}
 	}
+
 	return res
 }

@@ -26,21 +26,25 @@ func TestPutWaitsForItsOwnDisk(t *testing.T) {
 			_, err := c.put(at, putReq("k", "v", Consistency{Level: LevelOne}))
 			done <- err
 		}()
+
 		synctest.Wait()
 		select {
 		case err := <-done:
 			t.Fatalf("the put returned (%v) before the coordinator's replica was durable", err)
 		default:
 		}
+
 		for _, id := range c.IDs {
 			if o, _ := c.stores[id].Get(refOf("k")); o.Absent() {
 				t.Fatalf("%s has no copy: the fan-out waited for the local disk", id)
 			}
 		}
+
 		release()
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
+
 		// After a disk failure, the outcome is unknown.
 		c.stores[at].Fail(errors.New("disk died"), store.CallSync)
 		_, err := c.put(at, putReq("k", "w", Consistency{Level: LevelOne}))
@@ -72,11 +76,13 @@ func TestPutRejectedByAllStoresWritesNothing(t *testing.T) {
 		for _, id := range c.IDs {
 			c.stores[id].SetDiskFull(true)
 		}
+
 		var q *QuorumError
 		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{}))
 		if !errors.Is(err, store.ErrDiskFull) || errors.As(err, &q) && q.MaybeApplied {
 			t.Fatalf("error %v, want the store's error", err)
 		}
+
 		for _, id := range c.IDs {
 			c.stores[id].SetDiskFull(false)
 		}
@@ -97,12 +103,14 @@ func TestReplicationContinuesAfterPutReturns(t *testing.T) {
 		if err != nil || res.Acked != 2 {
 			t.Fatalf("acked %d, %v", res.Acked, err)
 		}
+
 		synctest.Wait()
 		c.Net.Release()
 		synctest.Wait()
 		if o, _ := c.stores[slow].Get(refOf("k")); o.Absent() {
 			t.Fatal("the third replica never got its copy")
 		}
+
 		for _, r := range res.Replicas {
 			if want := map[bool]Outcome{true: OutcomeUnknown, false: OutcomeAcked}[r.Node == slow]; r.Outcome != want {
 				t.Errorf("receipt of %s says %v, want %v", r.Node, r.Outcome, want)
@@ -120,13 +128,16 @@ func TestDeleteRemovesAllReadableValues(t *testing.T) {
 			req.Scope = datatype.SupersedeRead
 			return c.mustPut(at, req)
 		}
+
 		if res := del(c.IDs[0]); res.Dot != (version.Dot{}) {
 			t.Fatal("deleting nothing wrote a tombstone")
 		}
+
 		c.mustPut(c.IDs[0], putReq("k", "v", Consistency{}))
 		c.mustPut(c.IDs[1], putReq("k", "w", Consistency{}))
 		res := del(c.IDs[2])
 		c.wantValues(c.IDs[3], GetRequest{Key: "k"})
+
 		again := putReq("k", "x", Consistency{})
 		again.Context = res.Context
 		c.mustPut(c.IDs[4], again)

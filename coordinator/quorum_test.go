@@ -40,18 +40,22 @@ func TestOneOwnerDown(t *testing.T) {
 		c := newCluster(t, 5, nil)
 		down := c.owners("k")[1]
 		c.setFault(down, refused)
+
 		for _, at := range c.IDs {
 			if at == down {
 				continue
 			}
+
 			key := "k"
 			res := c.mustPut(at, putReq(key, "v", Consistency{}))
 			if res.Required != 2 || res.Acked != 2 {
 				t.Fatalf("acked %d of %d, want 2 of 2", res.Acked, res.Required)
 			}
+
 			if _, err := c.get(at, GetRequest{Key: key}); err != nil {
 				t.Fatal(err)
 			}
+
 			_, err := c.put(at, putReq(key, "v", all))
 			wantQuorumError(t, err, 3, 0, false) // known before anything is written
 			_, err = c.get(at, GetRequest{Key: key, Consistency: all})
@@ -71,6 +75,7 @@ func TestExplicitCountsOverrideLevel(t *testing.T) {
 		c.setFault(owners[2], refused)
 		c.mustPut(owners[0], putReq("k", "v", Consistency{Level: LevelAll, W: 1}))
 		c.wantValues(owners[0], GetRequest{Key: "k", Consistency: Consistency{Level: LevelAll, R: 1}}, "v")
+
 		_, err := c.put(owners[0], putReq("k", "w", Consistency{Level: LevelOne, PW: 2}))
 		wantQuorumError(t, err, 2, 0, false)
 		_, err = c.get(owners[0], GetRequest{Key: "k", Consistency: Consistency{Level: LevelOne, PR: 2}})
@@ -97,6 +102,7 @@ func TestRequestsFailAtDeadline(t *testing.T) {
 		c.setFault(c.IDs[1], hung)
 		c.setFault(c.IDs[2], hung)
 		start := time.Now()
+
 		_, err := c.put(c.IDs[0], putReq("k", "v", Consistency{}))
 		wantQuorumError(t, err, 2, 1, true)
 		var q *QuorumError
@@ -104,6 +110,7 @@ func TestRequestsFailAtDeadline(t *testing.T) {
 		if !q.Timeout {
 			t.Fatalf("%v is not reported as a timeout", err)
 		}
+
 		_, err = c.get(c.IDs[0], GetRequest{Key: "k"})
 		wantQuorumError(t, err, 2, 1, false)
 		if took := time.Since(start); took != 4*time.Second {
@@ -122,13 +129,16 @@ func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
 			c := newCluster(t, 5, func(o *Options) { o.ReadRepair = rng.IntN(2) == 0 })
 			acked := map[string][]version.Dot{}
 			failed, read := 0, 0
+
 			for range 300 {
 				for _, id := range c.IDs {
 					c.setFault(id, healthy)
 				}
+
 				for range rng.IntN(3) {
 					c.setFault(c.IDs[rng.IntN(5)], fault(1+rng.IntN(3)))
 				}
+
 				at := c.IDs[rng.IntN(5)]
 				key := fmt.Sprint("k", rng.IntN(4))
 				if rng.IntN(2) == 0 {
@@ -140,11 +150,13 @@ func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
 					}
 					continue
 				}
+
 				res, err := c.get(at, GetRequest{Key: key})
 				if err != nil {
 					failed++
 					continue
 				}
+
 				read++
 				for _, d := range acked[key] {
 					if !res.Object.Vector.Covers(d) {
@@ -152,6 +164,7 @@ func TestQuorumReadsSeeAcknowledgedWrites(t *testing.T) {
 					}
 				}
 			}
+
 			if failed == 0 || read < 30 {
 				t.Fatalf("seed %d: vacuous test: %d failures, %d reads", seed, failed, read)
 			}

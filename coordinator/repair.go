@@ -31,14 +31,17 @@ func (g *get) repairStale() {
 	if !g.c.opts.ReadRepair {
 		return
 	}
+
 	stale := g.core.Stale()
 	if len(stale) == 0 {
 		return
 	}
+
 	r := repair{ref: g.ref, placementHash: g.pl.Hash, merged: g.core.Merged(), span: g.span.Start("repair")}
 	for _, i := range stale {
 		r.owners = append(r.owners, g.pl.Owners[i])
 	}
+
 	if !g.c.queueRepair(r) {
 		g.c.metrics.repairsDropped.Inc()
 		r.span.End("overloaded", true)
@@ -56,6 +59,7 @@ func (c *Coordinator) queueRepair(r repair) bool {
 		default:
 		}
 	}
+
 	c.repairBytes.Add(-size)
 	return false
 }
@@ -77,18 +81,22 @@ func (c *Coordinator) repairLoop(ctx context.Context) {
 func (c *Coordinator) repair(ctx context.Context, r repair) {
 	ctx, cancel := context.WithTimeout(trace.With(ctx, r.span), repairTimeout)
 	defer cancel()
+
 	var failure error
 	defer func() { endSpan(r.span, failure) }()
+
 	req := ReplicateRequest{Ref: r.ref, PlacementHash: r.placementHash, Object: r.merged}
 	for _, id := range r.owners {
 		err := c.replicateTo(ctx, id, req, 0)
 		if errors.Is(err, replica.ErrGone) {
 			return // The bucket was dropped, so no owner needs the object.
 		}
+
 		if err != nil {
 			failure = err
 			c.metrics.repairsFailed.Inc()
-			c.opts.Logger.Debug("coordinator: read repair failed", "peer", c.opts.PeerName(id), "bucket", r.ref.Bucket, "err", err)
+			c.opts.Logger.Debug("coordinator: read repair failed",
+				"peer", c.opts.PeerName(id), "bucket", r.ref.Bucket, "err", err)
 			continue
 		}
 		c.metrics.repairsDone.Inc()

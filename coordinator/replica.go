@@ -33,6 +33,7 @@ func (c *Coordinator) readReplica(req ReadRequest) (ReadReply, error) {
 	if req.KnownHash != 0 && !req.Hints && c.replica.HasCachedHash(req.Ref, pl.Hash, req.KnownHash) {
 		return ReadReply{Unchanged: true}, nil
 	}
+
 	o, err := c.read(req.Ref, pl, req.Hints)
 	if err != nil {
 		return ReadReply{}, err

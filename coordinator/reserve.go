@@ -64,8 +64,8 @@ type ReserveReply struct {
 const (
 	// reserveTimeout is how long one reservation round waits for the owners.
 	reserveTimeout = time.Second
-	// maxReserveTime limits an attempt's rounds and its read, whatever the request's timeout, because
-	// the operation must be applied within datatype.ApplyWithinMS.
+	// maxReserveTime limits an attempt's rounds and its read, whatever the request's timeout,
+	// because the operation must be applied within datatype.ApplyWithinMS.
 	maxReserveTime = 10 * time.Second
 	// reserveBackoff and maxReserveBackoff are the first and the longest delay before retrying a
 	// reservation that another node holds.
@@ -90,6 +90,7 @@ func (c *Coordinator) reserveLocal(req ReserveRequest) (reply ReserveReply, wait
 	// Check for an attempt in progress before reading the replica. If an attempt finishes between
 	// the two steps, its increment is then visible in the replica.
 	reply.Idle = c.increments.idle(attemptID{req.Ref, req.Op}, req.Claim.By)
+
 	err = c.replica.WithPlacement(req.Ref, req.PlacementHash, func() (err error) {
 		if pl := c.replica.View().Placement(int(req.Ref.Partition)); !pl.IsWriter(c.self) {
 			return replica.StaleRingError(req.Ref.Partition)
@@ -107,6 +108,7 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 	if err != nil {
 		return nil, err
 	}
+
 	reply.Hash = o.Hash(req.Ref.Bucket, req.Ref.Key)
 	nowMS := c.nowMS()
 	ops := []uint64{uint64(req.Op)}
@@ -116,6 +118,7 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 			ops = append(ops, uint64(op))
 		}
 	}
+
 	var updateErr error
 	closed := false
 	wait, err = c.replica.UpdateOperations(req.Ref, ops, func(i int, record []byte) []byte {
@@ -124,10 +127,12 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 			updateErr = err
 			return nil
 		}
+
 		next := r
 		op := datatype.Tag(ops[i])
 		request, remembered := lookup(op)
 		request = cmp.Or(request, r.Request)
+
 		if i > 0 {
 			var closing datatype.DedupStatus
 			next, closing = r.Close(nowMS)
@@ -148,12 +153,15 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 		} else {
 			next, reply.Conflicts = r.Claim(req.Claim, nowMS)
 		}
+
 		if next.Equal(r) {
 			return nil
 		}
 		return next.Append(nil)
 	})
-	if err = errors.Join(err, updateErr); err == nil && closed { // The operation may have been closed after the read above.
+
+	// The operation may have been closed after the read above.
+	if err = errors.Join(err, updateErr); err == nil && closed {
 		reply.Object, err = c.replica.Get(req.Ref)
 	}
 	return wait, err
@@ -161,21 +169,23 @@ func (c *Coordinator) recordReservation(req ReserveRequest, reply *ReserveReply)
 
 // closeOperation closes this node's record of an increment that it has just applied. A counter
 // forgets its increments when it is deleted or expires, and without the closed record this node
-// would then tell a retry that it had never applied the increment. A map needs no such step, because
-// its tombstone keeps its log.
+// would then tell a retry that it had never applied the increment. A map needs no such step,
+// because its tombstone keeps its log.
 //
-// The record is not synced, and a failure is not reported: the increment itself has been stored, and
-// the next increment closes the record too.
+// The record is not synced, and a failure is not reported: the increment itself has been stored,
+// and the next increment closes the record too.
 func (c *Coordinator) closeOperation(ref object.Ref, pl ring.Placement, op object.OpID) {
 	_ = c.replica.WithPlacement(ref, pl.Hash, func() error {
-		_, err := c.replica.UpdateOperations(ref, []uint64{uint64(datatype.TagOf(op))}, func(_ int, record []byte) []byte {
-			r, err := datatype.DecodeRecord(record)
-			if err != nil || r.ClosedMS != 0 {
-				return nil
-			}
-			r, _ = r.Close(c.nowMS())
-			return r.Append(nil)
-		})
+		_, err := c.replica.UpdateOperations(ref, []uint64{uint64(datatype.TagOf(op))},
+			func(_ int, record []byte) []byte {
+				r, err := datatype.DecodeRecord(record)
+				if err != nil || r.ClosedMS != 0 {
+					return nil
+				}
+				r, _ = r.Close(c.nowMS())
+				return r.Append(nil)
+			})
+
 		return err
 	})
 }
@@ -221,6 +231,7 @@ func (t *attemptTracker) begin(ctx context.Context, id attemptID) (*incrementAtt
 			return attempt, nil
 		}
 		t.mu.Unlock()
+
 		select {
 		case <-before.done:
 		case <-ctx.Done():
@@ -249,11 +260,13 @@ func (t *attemptTracker) identity(y *incrementAttempt) datatype.Claimant {
 func (t *attemptTracker) startApplying(y *incrementAttempt) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if y.yielded {
 		t.last++
 		y.number, y.yielded = t.last, false
 		return false
 	}
+
 	y.applying = true
 	return true
 }
@@ -264,6 +277,7 @@ func (t *attemptTracker) startApplying(y *incrementAttempt) bool {
 func (t *attemptTracker) idle(id attemptID, by datatype.Claimant) datatype.Claimant {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	idle := datatype.Claimant{Node: t.self, Generation: t.generation, Attempt: t.last}
 	switch y := t.active[id]; {
 	case y == nil:
@@ -273,6 +287,7 @@ func (t *attemptTracker) idle(id attemptID, by datatype.Claimant) datatype.Claim
 		idle.Node = ring.NodeID{}
 		idle.Attempt = 0
 	}
+
 	return idle
 }
 
@@ -313,11 +328,14 @@ func (r *reserveRound) ownersWith(pl ring.Placement, hash uint64) (n int) {
 // reserveOperation blocks until this node has reserved the increment op or has found that it was
 // already applied. The result run indicates which. On success, the caller must call end after
 // applying the increment.
-func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID) (run reservation, end func(), err error) {
+func (c *Coordinator) reserveOperation(
+	ctx context.Context, ref object.Ref, pl ring.Placement, op object.OpID,
+) (run reservation, end func(), err error) {
 	y, err := c.increments.begin(ctx, attemptID{ref, datatype.TagOf(op)})
 	if err != nil {
 		return run, nil, err
 	}
+
 	end = func() { c.increments.end(y) }
 	if run, err = c.reserveWithRetry(ctx, ref, pl, y, datatype.RequestOf(op)); err != nil {
 		end()
@@ -328,12 +346,21 @@ func (c *Coordinator) reserveOperation(ctx context.Context, ref object.Ref, pl r
 
 // reserveWithRetry repeats reservation rounds until this node wins the operation or finds it
 // already applied.
-func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl ring.Placement, y *incrementAttempt, request uint64) (run reservation, err error) {
+func (c *Coordinator) reserveWithRetry(
+	ctx context.Context, ref object.Ref, pl ring.Placement, y *incrementAttempt, request uint64,
+) (run reservation, err error) {
 	o, err := c.replica.Get(ref)
 	if err != nil {
 		return run, err
 	}
-	req := ReserveRequest{Ref: ref, PlacementHash: pl.Hash, Op: y.id.op, Close: datatype.TrackedOperations(o, closeBatchSize, c.nowMS())}
+
+	req := ReserveRequest{
+		Ref:           ref,
+		PlacementHash: pl.Hash,
+		Op:            y.id.op,
+		Close:         datatype.TrackedOperations(o, closeBatchSize, c.nowMS()),
+	}
+
 	need := ring.Majority(len(pl.Owners)) + pl.ExtraAcks()
 	isUnavailable := func(id [16]byte) bool { return !pl.IsWriter(id) || !c.isUsable(id) }
 	for waits := 0; ; {
@@ -349,6 +376,7 @@ func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl r
 			run.Counted = r.counted
 			return run, nil
 		}
+
 		next, step := req.Claim.Next(r.replies, need, isUnavailable)
 		if step == datatype.Proceed && c.increments.startApplying(y) {
 			run.InDoubt = len(next.InDoubt) > 0
@@ -356,13 +384,22 @@ func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl r
 			c.addPrunable(ctx, ref, pl, &run.ClaimOutcome, r.closed, need)
 			return run, ctx.Err()
 		}
+
 		req.Claim = next
 		if len(r.replies) < need || ctx.Err() != nil {
-			return run, &QuorumError{Op: "put", Required: need, Received: r.granted, Timeout: ctx.Err() != nil, Causes: r.causes}
+			return run, &QuorumError{
+				Op:       "put",
+				Required: need,
+				Received: r.granted,
+				Timeout:  ctx.Err() != nil,
+				Causes:   r.causes,
+			}
 		}
+
 		if step != datatype.Wait {
 			continue
 		}
+
 		waits++
 		// If ctx ends, the next round reports the timeout.
 		_ = sleep.For(ctx, backoff.Exponential{First: reserveBackoff, Max: maxReserveBackoff}.Delay(waits))
@@ -375,19 +412,23 @@ func (c *Coordinator) reserveWithRetry(ctx context.Context, ref object.Ref, pl r
 // This node records the reservation first. If it cannot write the record, it could not apply the
 // increment either, and the other replicas should not reserve the ID for it. The record is synced
 // while the other replicas respond. It must be durable before this node's reply counts, because the
-// increment is replicated before its own sync. A power failure could otherwise leave the increment on
-// another owner, and the record on less than a quorum.
-func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, req ReserveRequest, need int) (reserveRound, error) {
+// increment is replicated before its own sync. A power failure could otherwise leave the increment
+// on another owner, and the record on less than a quorum.
+func (c *Coordinator) runReserveRound(
+	ctx context.Context, pl ring.Placement, req ReserveRequest, need int,
+) (reserveRound, error) {
 	type event struct {
 		from  ring.NodeID
 		reply ReserveReply
 		err   error
 	}
+
 	r := reserveRound{closed: map[datatype.Tag]*closeVotes{}}
 	own, waitForOwn, err := c.reserveLocal(req)
 	if err != nil {
 		return r, err
 	}
+
 	r.add(c.self, own)
 	replicas := pl.AppendWriters(nil)
 	replicas = slices.DeleteFunc(replicas, func(id ring.NodeID) bool {
@@ -400,21 +441,30 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 	if !c.tasks.start(len(replicas) + 1) {
 		return r, rpc.ErrNotReady
 	}
-	// Another goroutine waits for the sync, so that a stalled disk cannot hold the request past its deadline.
+
+	// Another goroutine waits for the sync, so that a stalled disk cannot hold the request past its
+	// deadline.
 	synced := make(chan error, 1)
 	c.tasks.spawn(func() {
 		defer c.tasks.done(1)
 		synced <- waitForOwn()
 	})
+
 	// The calls outlive ctx, because replies that arrive after the decision must still be received.
 	deadline := time.Now().Add(reserveTimeout)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
 		deadline = d
 	}
+
 	events := make(chan event, len(replicas))
 	for _, id := range replicas {
 		span := trace.From(ctx).Call("claim", id)
-		d := &dispatch[ReserveRequest, ReserveReply]{method: reserveMethod, ref: req.Ref, placementHash: req.PlacementHash}
+		d := &dispatch[ReserveRequest, ReserveReply]{
+			method:        reserveMethod,
+			ref:           req.Ref,
+			placementHash: req.PlacementHash,
+		}
+
 		d.req, d.deadline = req, deadline
 		d.onDone = func(reply ReserveReply, err error) {
 			defer c.tasks.done(1)
@@ -423,6 +473,7 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 		}
 		d.start(c, id, opReserve)
 	}
+
 	for range replicas {
 		if r.counted != nil || r.granted >= need {
 			break
@@ -433,16 +484,25 @@ func (c *Coordinator) runReserveRound(ctx context.Context, pl ring.Placement, re
 			r.add(e.from, e.reply)
 		}
 	}
+
 	select {
 	case err = <-synced:
 		return r, err
 	case <-ctx.Done():
 	}
+
 	if r.granted >= need { // Only the local sync is missing.
 		r.granted--
 		r.causes = append(r.causes, ReplicaError{c.self, ctx.Err()})
 	}
-	return r, &QuorumError{Op: "put", Required: need, Received: r.granted, Timeout: true, Causes: r.causes}
+
+	return r, &QuorumError{
+		Op:       "put",
+		Required: need,
+		Received: r.granted,
+		Timeout:  true,
+		Causes:   r.causes,
+	}
 }
 
 func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
@@ -455,6 +515,7 @@ func (r *reserveRound) add(from ring.NodeID, reply ReserveReply) {
 		r.counted = &reply.Object
 		r.request = reply.Request
 	}
+
 	for i, ops := range [...][]datatype.Tag{reply.AppliedOnce, reply.Finished, reply.Unclaimed} {
 		for _, op := range ops {
 			if r.closed[op] == nil {

@@ -38,7 +38,8 @@ func (c *cluster) gateVotes(from ring.NodeID, gate func(to ring.NodeID, req vote
 	}
 }
 
-// snapshot saves a node's replica of the key "k". The returned function restarts the node on the snapshot.
+// snapshot saves a node's replica of the key "k". The returned function restarts the node on the
+// snapshot.
 func (c *cluster) snapshot(id ring.NodeID) (rollBack func()) {
 	synctest.Wait()
 	saved, _ := c.stores[id].Get(refOf("k"))
@@ -59,6 +60,7 @@ func (c *cluster) antiEntropy(owners []ring.NodeID) {
 		o, _ := c.stores[id].Get(refOf("k"))
 		all = object.Merge(all, o)
 	}
+
 	for _, id := range owners {
 		_, _ = c.stores[id].Merge(refOf("k"), all)
 		c.nodes[id].opts.IsVerified = func(uint32) bool { return true }
@@ -71,76 +73,91 @@ func swapReq(from PutResult, value string) Write {
 	return req
 }
 
-// Ada's compare-and-swap is stuck in the network when its proposer is restored from a snapshot. Bob's
-// compare-and-swap must not get the ballot of Ada's, wherever and whenever her messages arrive.
+// Ada's compare-and-swap is stuck in the network when its proposer is restored from a snapshot.
+// Bob's compare-and-swap must not get the ballot of Ada's, wherever and whenever her messages
+// arrive.
 func TestDelayedRequestFromARolledBackProposer(t *testing.T) {
 	for _, stuck := range []string{"prepare", "accept", "accept without prepare"} {
 		for _, arrives := range []string{"before bob's write", "between bob's rounds", "after bob's write"} {
 			for variant := range 3 * 2 * 2 {
 				bobAt, receiver, verified := variant%3, 1+variant/3%2, variant/6 == 1
-				t.Run(fmt.Sprintf("%s reaches owner %d %s at owner %d, verified %v", stuck, receiver, arrives, bobAt, verified), func(t *testing.T) {
-					withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
-						c.reportAllAlive.Store(true)
-						firstAt := owners[2]
-						if stuck == "accept without prepare" {
-							firstAt = owners[0]
-						}
-						first := c.mustPut(firstAt, putReq("k", "first", agreed))
-						rollBack := c.snapshot(owners[0])
-
-						held := make(chan voteRequest, 2)
-						c.gateVotes(owners[0], func(to ring.NodeID, req voteRequest, deliver func() error) error {
-							if req.Fetch && stuck != "prepare" {
-								return deliver()
+				t.Run(
+					fmt.Sprintf("%s reaches owner %d %s at owner %d, verified %v",
+						stuck, receiver, arrives, bobAt, verified),
+					func(t *testing.T) {
+						withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+							c.reportAllAlive.Store(true)
+							firstAt := owners[2]
+							if stuck == "accept without prepare" {
+								firstAt = owners[0]
 							}
-							if to == owners[receiver] {
-								held <- req
-							}
-							return rpc.ErrUnknown
-						})
-						if _, err := c.put(owners[0], swapReq(first, "ada")); err == nil {
-							t.Fatal("ada's write was acknowledged")
-						}
-						c.gateVotes(owners[0], nil)
-						rollBack()
-						if verified {
-							c.antiEntropy(owners)
-						}
 
-						arrive := sync.OnceFunc(func() { _, _, _ = c.nodes[owners[receiver]].castVote(<-held) })
-						if arrives == "before bob's write" {
-							arrive()
-						}
-						c.gateVotes(owners[bobAt], func(_ ring.NodeID, req voteRequest, deliver func() error) error {
-							if !req.Fetch && arrives == "between bob's rounds" {
+							first := c.mustPut(firstAt, putReq("k", "first", agreed))
+							rollBack := c.snapshot(owners[0])
+
+							held := make(chan voteRequest, 2)
+							c.gateVotes(owners[0], func(to ring.NodeID, req voteRequest, deliver func() error) error {
+								if req.Fetch && stuck != "prepare" {
+									return deliver()
+								}
+								if to == owners[receiver] {
+									held <- req
+								}
+								return rpc.ErrUnknown
+							})
+
+							if _, err := c.put(owners[0], swapReq(first, "ada")); err == nil {
+								t.Fatal("ada's write was acknowledged")
+							}
+
+							c.gateVotes(owners[0], nil)
+							rollBack()
+							if verified {
+								c.antiEntropy(owners)
+							}
+
+							arrive := sync.OnceFunc(func() { _, _, _ = c.nodes[owners[receiver]].castVote(<-held) })
+							if arrives == "before bob's write" {
 								arrive()
 							}
-							return deliver()
-						})
-						want := "bob"
-						if _, err := c.put(owners[bobAt], swapReq(first, "bob")); err != nil {
-							// Ada's write may still win, provided that Bob's is rejected.
-							_, rejected := errors.AsType[*ConditionError](err)
-							want = "ada"
-							if !rejected {
-								t.Fatal(err)
+
+							c.gateVotes(owners[bobAt], func(
+								_ ring.NodeID, req voteRequest, deliver func() error,
+							) error {
+								if !req.Fetch && arrives == "between bob's rounds" {
+									arrive()
+								}
+								return deliver()
+							})
+
+							want := "bob"
+							if _, err := c.put(owners[bobAt], swapReq(first, "bob")); err != nil {
+								// Ada's write may still win, provided that Bob's is rejected.
+								_, rejected := errors.AsType[*ConditionError](err)
+								want = "ada"
+								if !rejected {
+									t.Fatal(err)
+								}
 							}
-						}
-						synctest.Wait()
-						arrive()
-						c.antiEntropy(owners)
-						for _, id := range owners {
-							c.wantRegister(id, want)
-						}
-					})
-				})
+
+							synctest.Wait()
+							arrive()
+							c.antiEntropy(owners)
+
+							for _, id := range owners {
+								c.wantRegister(id, want)
+							}
+						})
+					},
+				)
 			}
 		}
 	}
 }
 
-// An owner promises a ballot and is restored from a snapshot while its reply is delayed. The proposer
-// then counts a promise that the owner has forgotten, so anti-entropy must be able to restore it.
+// An owner promises a ballot and is restored from a snapshot while its reply is delayed. The
+// proposer then counts a promise that the owner has forgotten, so anti-entropy must be able to
+// restore it.
 func TestDelayedPromiseFromARolledBackVoter(t *testing.T) {
 	for _, adaLags := range []bool{false, true} {
 		withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
@@ -149,6 +166,7 @@ func TestDelayedPromiseFromARolledBackVoter(t *testing.T) {
 			if adaLags {
 				c.setFault(adaAt, refused)
 			}
+
 			c.mustPut(bobAt, putReq("k", "zero", agreed))
 			synctest.Wait()
 			first := c.mustPut(voter, putReq("k", "first", agreed))
@@ -163,6 +181,7 @@ func TestDelayedPromiseFromARolledBackVoter(t *testing.T) {
 				defer func() { <-release }()
 				return deliver()
 			})
+
 			ada := make(chan error)
 			go func() { _, err := c.put(adaAt, putReq("k", "ada", agreed)); ada <- err }()
 			rollBack()
@@ -173,6 +192,7 @@ func TestDelayedPromiseFromARolledBackVoter(t *testing.T) {
 			if err := <-ada; err != nil {
 				t.Fatal(err)
 			}
+
 			c.setFault(adaAt, healthy)
 			c.antiEntropy(owners)
 			if res := c.wantValues(bobAt, GetRequest{Key: "k", Consistency: agreed}, "ada"); res.Fence <= bob.Fence {
@@ -184,12 +204,17 @@ func TestDelayedPromiseFromARolledBackVoter(t *testing.T) {
 
 // One owner has a write, one has missed it, and one has lost it in a rollback.
 func TestSlowOwnerStillPreventsARollbackFromUndoingAWrite(t *testing.T) {
-	for name, fail := range map[string]error{"slow": nil, "overloaded": rpc.ErrOverloaded, "losing requests": rpc.ErrUnknown} {
+	for name, fail := range map[string]error{
+		"slow":            nil,
+		"overloaded":      rpc.ErrOverloaded,
+		"losing requests": rpc.ErrUnknown,
+	} {
 		t.Run(name, func(t *testing.T) {
 			withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 				rollBack := c.snapshot(owners[0])
 				c.missWrite(owners[2], owners[1])
 				rollBack()
+
 				recovers := time.Now().Add(9 * time.Second)
 				c.gateVotes(owners[0], func(to ring.NodeID, _ voteRequest, deliver func() error) error {
 					if to == owners[2] && time.Now().Before(recovers) {
@@ -200,6 +225,7 @@ func TestSlowOwnerStillPreventsARollbackFromUndoingAWrite(t *testing.T) {
 					}
 					return deliver()
 				})
+
 				for range 4 { // each of them waits for two seconds
 					if res, err := c.get(owners[0], GetRequest{Key: "k", Consistency: agreed}); err == nil {
 						t.Fatalf("read %+v without the only owner that has the write", res.Object)

@@ -28,21 +28,26 @@ func (c *Coordinator) sessionVector(stored string, session version.Vector) versi
 // getWithHistory performs a session read of a key whose contexts may cover more than its vector.
 // Only the data type can tell whether a result has caught up with such a context, so the read first
 // ignores the session, and is repeated for the part of the session that is still missing.
-func (c *Coordinator) getWithHistory(ctx context.Context, req GetRequest, h datatype.HistoryTracker) (GetResult, error) {
+func (c *Coordinator) getWithHistory(
+	ctx context.Context, req GetRequest, h datatype.HistoryTracker,
+) (GetResult, error) {
 	session := req.Session
 	req.Session = nil
 	first, err := c.getWithRetry(ctx, req)
 	if err != nil {
 		return GetResult{}, err
 	}
+
 	req.Session = h.Unseen(first.Object, session)
 	if len(req.Session) == 0 {
 		return first, nil
 	}
+
 	res, err := c.getWithRetry(ctx, req)
 	if err != nil {
 		return GetResult{}, err
 	}
+
 	res.Object = object.Merge(first.Object, res.Object)
 	res.onWriteQuorum = false
 	return res, nil
@@ -62,12 +67,14 @@ func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	if !g.core.AllOwnersResponded() || g.pl.ExtraAcks() > 0 {
 		return merged, false
 	}
+
 	var others []ring.NodeID
 	for _, m := range g.c.replica.View().Ring().Members() {
 		if !slices.Contains(g.pl.Owners, m.ID) {
 			others = append(others, m.ID)
 		}
 	}
+
 	hinted, readHints := g.readAll(ctx, others)
 	owned, readOwners := g.readAll(ctx, g.pl.Owners)
 	merged = object.Merge(merged, object.Merge(hinted, owned))
@@ -90,6 +97,7 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 			replies <- g.readWithHints(ctx, i, id)
 		}()
 	}
+
 	complete = pending == len(nodes)
 	for range pending {
 		// This does not block indefinitely, because the reads return when ctx is done.
@@ -100,6 +108,7 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 		}
 		merged = object.Merge(merged, e.object)
 	}
+
 	return merged, complete
 }
 

@@ -25,6 +25,7 @@ func TestSessionReads(t *testing.T) {
 		c.setFault(c.IDs[2], healthy)
 		c.wantValues(at, GetRequest{Key: "k", Consistency: one}) // this node's own empty copy
 		c.wantValues(at, GetRequest{Key: "k", Consistency: one, Session: res.Context}, "v")
+
 		c.setFault(holder, refused)
 		_, err := c.get(at, GetRequest{Key: "k", Consistency: one, Session: res.Context})
 		if !errors.Is(err, ErrNotVisible) {
@@ -42,10 +43,12 @@ func TestSessionOutlivesAPurge(t *testing.T) {
 		others := c.others("k")
 		c.mustPut(at, putReq("k", "v", all))
 		purged := version.Vector{{Actor: 9999, Seq: 3}}
+
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: purged}
 		for _, id := range c.IDs {
 			c.wantValues(id, session, "v")
 		}
+
 		for _, missing := range []int{0, 1} {
 			c.setFault(others[missing], refused)
 			if _, err := c.get(at, session); !errors.Is(err, ErrNotVisible) {
@@ -53,6 +56,7 @@ func TestSessionOutlivesAPurge(t *testing.T) {
 			}
 			c.setFault(others[missing], healthy)
 		}
+
 		c.setFault(c.owners("k")[2], refused)
 		if _, err := c.get(at, session); !errors.Is(err, ErrNotVisible) {
 			t.Errorf("without an owner: %v", err)
@@ -70,10 +74,17 @@ func TestSessionReadFindsHintedWrite(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{
+			Ref:           ref,
+			PlacementHash: pl.Hash,
+			Object:        o,
+			HintFor:       pl.Owners[1],
+		}); err != nil {
 			t.Fatal(err)
 		}
+
 		session := GetRequest{Bucket: "b", Key: "k", Consistency: one, Session: o.Vector}
 		c.wantValues(at, session, "hinted")
 		c.setFault(c.others("k")[0], refused) // The read does not need this node.
@@ -91,10 +102,17 @@ func TestSessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o := objectOf("hinted")
-		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o, HintFor: pl.Owners[1]}); err != nil {
+		if _, err := c.nodes[holder].HandleReplicate(t.Context(), ReplicateRequest{
+			Ref:           ref,
+			PlacementHash: pl.Hash,
+			Object:        o,
+			HintFor:       pl.Owners[1],
+		}); err != nil {
 			t.Fatal(err)
 		}
+
 		// The holder responds late, after it has delivered its hint to the owner.
 		c.setFault(holder, delayed)
 		done := make(chan error)
@@ -105,6 +123,7 @@ func TestSessionFindsAHintThatIsBeingDelivered(t *testing.T) {
 			}
 			done <- err
 		}()
+
 		synctest.Wait()
 		c.deliverAll()
 		c.Net.Release()
@@ -123,11 +142,14 @@ func TestSessionReadReturnsItsWriteOrNewer(t *testing.T) {
 			c := newCluster(t, 3, nil)
 			owners := c.owners("k")
 			put := func(at int, value string, seen version.Vector, missedBy ...ring.NodeID) version.Vector {
-				defer c.isolate(slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return slices.Contains(missedBy, id) })...)()
+				defer c.isolate(slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool {
+					return slices.Contains(missedBy, id)
+				})...)()
 				req := putReq("k", value, one)
 				req.Context = seen
 				return c.mustPut(owners[at], req).Context
 			}
+
 			alice := put(0, "alice", nil)
 			put(0, "bob", alice, owners[2])
 			carol := put(carolWritesAt, "carol 1", nil, owners[2])
@@ -139,6 +161,7 @@ func TestSessionReadReturnsItsWriteOrNewer(t *testing.T) {
 			if !errors.Is(err, ErrNotVisible) {
 				t.Errorf("Alice read %q with error %v, want ErrNotVisible", shown(datatype.Siblings, res.Object), err)
 			}
+
 			heal()
 			got, _ := c.show(owners[2], datatype.Siblings, GetRequest{Key: "k", Consistency: one, Session: alice})
 			if !strings.Contains(got, "bob") {
@@ -156,6 +179,7 @@ func TestSessionReadReturnsItsMergedWrite(t *testing.T) {
 		heal := c.isolate(owners[1])
 		session := c.mustPut(owners[1], putReq("k", "2", one)).Context
 		heal()
+
 		got, _ := c.show(owners[2], datatype.Max, GetRequest{Key: "k", Consistency: one, Session: session})
 		if got != "2" {
 			t.Errorf("the writer read %s, want 2", got)

@@ -13,6 +13,7 @@ func endSpan(s *trace.Span, err error) {
 	if s == nil {
 		return
 	}
+
 	var q *QuorumError
 	switch result := resultOf(err); {
 	case errors.As(err, &q): // Check this first, because it wraps the errors of other nodes.

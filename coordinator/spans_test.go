@@ -20,16 +20,19 @@ func TestSpansOfAHedgedGet(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx := trace.With(t.Context(), tracer.Begin("get", trace.Parent{}, "t"))
 		if _, err := c.nodes[at].Get(ctx, GetRequest{Bucket: "b", Key: "k"}); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		kept, _ := tracer.Gather(ctx, "t")
 		var got []string
 		for _, s := range kept.Spans[1:] {
 			got = append(got, fmt.Sprintf("%s %v %v", s.Outcome, s.Duration, s.Attrs))
 		}
+
 		if want := []string{"ok 0s []", "ok 1s []", "canceled 900ms [{hedge true}]"}; !slices.Equal(got, want) {
 			t.Errorf("reads %q, want %q", got, want)
 		}

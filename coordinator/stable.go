@@ -15,38 +15,53 @@ import (
 	"starling/store/replica"
 )
 
-// GetStable returns a state of a key that no later strict quorum read can undo, even after crashes, ring
-// changes and the loss of one replica. It reads a majority of the owners, counts only objects that are on
-// disk, and writes the result back to the replicas that lack it. This is the read of Attiya, Bar-Noy and
-// Dolev, "Sharing Memory Robustly in Message-Passing Systems" (1995). In a linearizable bucket, an
-// ordinary read already has this property.
+// GetStable returns a state of a key that no later strict quorum read can undo, even after crashes,
+// ring changes and the loss of one replica. It reads a majority of the owners, counts only objects
+// that are on disk, and writes the result back to the replicas that lack it. This is the read of
+// Attiya, Bar-Noy and Dolev, "Sharing Memory Robustly in Message-Passing Systems" (1995). In a
+// linearizable bucket, an ordinary read already has this property.
 //
-// If the node via is a replica of the key, the result includes its object, and GetStable fails if that
-// node does not respond. via may be zero.
+// If the node via is a replica of the key, the result includes its object, and GetStable fails if
+// that node does not respond. via may be zero.
 //
-// bucket is the stored name of a bucket with a change feed, because other buckets may acknowledge writes
-// that are not on disk. ctx must have a deadline. GetStable returns the same errors as [Coordinator.Get].
+// bucket is the stored name of a bucket with a change feed, because other buckets may acknowledge
+// writes that are not on disk. ctx must have a deadline. GetStable returns the same errors as
+// [Coordinator.Get].
 func (c *Coordinator) GetStable(ctx context.Context, bucket, key string, via ring.NodeID) (GetResult, error) {
 	consistency := Consistency{Level: LevelQuorum, Strict: true}.WithBucketDefaults(c.properties(bucket))
-	return c.Get(ctx, GetRequest{Bucket: bucket, Key: key, Consistency: consistency, stable: true, via: via})
+	return c.Get(ctx, GetRequest{
+		Bucket:      bucket,
+		Key:         key,
+		Consistency: consistency,
+		stable:      true,
+		via:         via,
+	})
 }
 
-// mergeLinger is how long MergeStable waits for the remaining replicas once a quorum has the object.
+// mergeLinger is how long MergeStable waits for the remaining replicas once a quorum has the
+// object.
 const mergeLinger = 250 * time.Millisecond
 
-// MergeStable merges an object from another cluster into the replicas of a key. It returns nil once every
-// later call of GetStable includes the object. It stores no hints, so anti-entropy must repair the replicas
-// that it does not reach.
+// MergeStable merges an object from another cluster into the replicas of a key. It returns nil once
+// every later call of GetStable includes the object. It stores no hints, so anti-entropy must
+// repair the replicas that it does not reach.
 //
-// v must have been this node's view before the object was read. If the key's placement hash has changed
-// since then, the error wraps [replica.ErrStaleRing], and the caller must read the object again. bucket and
-// ctx are as for GetStable. MergeStable returns [replica.ErrGone], [rpc.ErrNotReady] or a [*QuorumError].
+// v must have been this node's view before the object was read. If the key's placement hash has
+// changed since then, the error wraps [replica.ErrStaleRing], and the caller must read the object
+// again. bucket and ctx are as for GetStable. MergeStable returns [replica.ErrGone],
+// [rpc.ErrNotReady] or a [*QuorumError].
 func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key string, o object.Object) error {
-	ref := object.Ref{Partition: uint32(ring.Partition(bucket, key, v.Ring().Config().Partitions)), Bucket: bucket, Key: key}
+	ref := object.Ref{
+		Partition: uint32(ring.Partition(bucket, key, v.Ring().Config().Partitions)),
+		Bucket:    bucket,
+		Key:       key,
+	}
+
 	pl, err := c.replica.Check(ref, v.Placement(int(ref.Partition)).Hash)
 	if err != nil {
 		return err
 	}
+
 	fail := &QuorumError{Op: "put", Required: max(1, ring.Majority(len(pl.Owners))) + pl.ExtraAcks()}
 	targets := slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
 		isDown := !c.isUsable(id) && !c.isHalfOpen(id)
@@ -55,12 +70,15 @@ func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key
 		}
 		return isDown
 	})
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	results, ok := c.replicateToAll(ctx, targets, ReplicateRequest{Ref: ref, PlacementHash: pl.Hash, Object: o}, 0)
 	if !ok {
 		return rpc.ErrNotReady
 	}
+
 	var linger <-chan time.Time
 	for range targets {
 		select {
@@ -77,18 +95,22 @@ func (c *Coordinator) MergeStable(ctx context.Context, v *ring.View, bucket, key
 		}
 		break
 	}
+
 	if fail.Received < fail.Required {
 		return fail
 	}
 	return nil
 }
 
-// replicateToAll sends req to the targets concurrently, and returns a channel that receives one result for
-// each. ok is false if the coordinator has stopped. ownBytes is as for replicateTo.
-func (c *Coordinator) replicateToAll(ctx context.Context, targets []ring.NodeID, req ReplicateRequest, ownBytes int64) (_ <-chan ReplicaError, ok bool) {
+// replicateToAll sends req to the targets concurrently, and returns a channel that receives one
+// result for each. ok is false if the coordinator has stopped. ownBytes is as for replicateTo.
+func (c *Coordinator) replicateToAll(
+	ctx context.Context, targets []ring.NodeID, req ReplicateRequest, ownBytes int64,
+) (_ <-chan ReplicaError, ok bool) {
 	if !c.tasks.start(len(targets)) {
 		return nil, false
 	}
+
 	results := make(chan ReplicaError, len(targets))
 	for _, id := range targets {
 		c.tasks.spawn(func() {
@@ -99,9 +121,9 @@ func (c *Coordinator) replicateToAll(ctx context.Context, targets []ring.NodeID,
 	return results, true
 }
 
-// stabilize completes a get that has reached its quorum, and whose result res must not be undone by a
-// later read. It adds the object of the replica via to res if that replica has not responded, sets
-// res.sources, and writes the result back.
+// stabilize completes a get that has reached its quorum, and whose result res must not be undone by
+// a later read. It adds the object of the replica via to res if that replica has not responded,
+// sets res.sources, and writes the result back.
 func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) error {
 	var upToDate []ring.NodeID
 	stale := g.core.Stale()
@@ -111,11 +133,19 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 			upToDate = append(upToDate, g.nodes[i])
 		}
 	}
+
 	if g.pl.IsWriter(via) && !slices.Contains(res.sources, via) {
 		o, err := g.readDurable(ctx, via)
 		if err != nil {
-			return &QuorumError{Op: "get", Required: res.Received + 1, Received: res.Received, Timeout: isExpired(ctx), Causes: []ReplicaError{{via, err}}}
+			return &QuorumError{
+				Op:       "get",
+				Required: res.Received + 1,
+				Received: res.Received,
+				Timeout:  isExpired(ctx),
+				Causes:   []ReplicaError{{via, err}},
+			}
 		}
+
 		g.via = via
 		if merged := object.Merge(res.Object, o); !merged.Equal(res.Object) {
 			res.Object, upToDate = merged, nil
@@ -124,13 +154,16 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 			upToDate = append(upToDate, via)
 		}
 	}
-	// Like a write, the write-back needs one more acknowledgement for each pending or outgoing node.
+
+	// Like a write, the write-back needs one more acknowledgement for each pending or outgoing
+	// node.
 	return g.writeBack(ctx, res.Object, upToDate, writeBackQuorum{required: g.needed + g.pl.ExtraAcks()})
 }
 
-// waitStable waits until the object that this replica has just read may count towards a stable read. After
-// disk damage, the replica may hold an older object than a change feed has already delivered. It then
-// returns [store.ErrCorrupt] until an operator accepts the loss, which restarts the feed.
+// waitStable waits until the object that this replica has just read may count towards a stable
+// read. After disk damage, the replica may hold an older object than a change feed has already
+// delivered. It then returns [store.ErrCorrupt] until an operator accepts the loss, which restarts
+// the feed.
 func (c *Coordinator) waitStable(ref object.Ref) error {
 	if c.replica.IsLost(ref) {
 		return fmt.Errorf("%w: this replica may have lost the key's latest write", store.ErrCorrupt)
@@ -160,8 +193,8 @@ type writeBackQuorum struct {
 	fallbacks []ring.NodeID
 }
 
-// writeBack is the synchronous form of read repair. It returns nil once enough nodes have stored o to
-// satisfy q, or immediately if o is absent. upToDate lists the nodes that are known to have o.
+// writeBack is the synchronous form of read repair. It returns nil once enough nodes have stored o
+// to satisfy q, or immediately if o is absent. upToDate lists the nodes that are known to have o.
 func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.NodeID, q writeBackQuorum) error {
 	acks, ownerAcks := 0, 0
 	countAck := func(id ring.NodeID) {
@@ -170,10 +203,12 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 			ownerAcks++
 		}
 	}
+
 	hasQuorum := func() bool { return acks >= q.required && ownerAcks >= q.owners }
 	for _, id := range upToDate {
 		countAck(id)
 	}
+
 	if hasQuorum() || o.Absent() {
 		return nil
 	}
@@ -184,21 +219,26 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 	for _, id := range needHints {
 		fail.Causes = append(fail.Causes, ReplicaError{id, errDown})
 	}
+
 	results, ok := g.c.replicateToAll(ctx, targets, req, g.rows.Bytes())
 	if !ok {
 		return rpc.ErrNotReady
 	}
+
 	var hintResult <-chan ReplicaError // nil unless a hint for needHints[0] is in flight
 	for outstanding := len(targets); !hasQuorum() && !fail.Timeout && !errors.Is(fail, replica.ErrGone); {
-		// Hints do not wait for the outstanding replicas, because a stalled disk would use up the deadline.
+		// Hints do not wait for the outstanding replicas, because a stalled disk would use up the
+		// deadline.
 		if hintResult == nil && len(needHints) > 0 && len(q.fallbacks) > 0 && g.canHintsHelp(q, fail) {
 			req.HintFor = needHints[0]
 			hintResult = g.startHint(ctx, q.fallbacks[0], req)
 			q.fallbacks = q.fallbacks[1:]
 		}
+
 		if hintResult == nil && outstanding == 0 {
 			break
 		}
+
 		select {
 		case r := <-results:
 			outstanding--
@@ -220,6 +260,7 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 			fail.Timeout = true
 		}
 	}
+
 	switch {
 	case acks < q.required:
 		fail.Required, fail.Received = q.required, acks
@@ -228,6 +269,7 @@ func (g *get) writeBack(ctx context.Context, o object.Object, upToDate []ring.No
 	default:
 		return nil
 	}
+
 	fail.Timeout = fail.Timeout || isExpired(ctx)
 	return fail
 }
@@ -244,9 +286,9 @@ func (g *get) canHintsHelp(q writeBackQuorum, fail *QuorumError) bool {
 	return owners >= q.owners && !errors.Is(fail, replica.ErrStaleRing)
 }
 
-// selectWriteBackTargets divides the replicas that are not in upToDate into targets and nodes that are
-// down. Every reachable replica is a target, because the disk of any one replica may be slow or full.
-// A request to a node that is down could delay the outcome until the deadline.
+// selectWriteBackTargets divides the replicas that are not in upToDate into targets and nodes that
+// are down. Every reachable replica is a target, because the disk of any one replica may be slow or
+// full. A request to a node that is down could delay the outcome until the deadline.
 func (g *get) selectWriteBackTargets(upToDate []ring.NodeID) (targets, down []ring.NodeID) {
 	for _, id := range g.pl.AppendWriters(nil) {
 		if slices.Contains(upToDate, id) {
@@ -259,17 +301,23 @@ func (g *get) selectWriteBackTargets(upToDate []ring.NodeID) (targets, down []ri
 			down = append(down, id)
 		}
 	}
+
 	return targets, down
 }
 
-// storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas that
-// are known to have o on disk.
+// storeOnWriteQuorum implements GetRequest.WriteBack for the result o. upToDate lists the replicas
+// that are known to have o on disk.
 func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
 	q := writeBackQuorum{required: writeQuorum(cons, g.pl), owners: cons.PW}
-	// Some modes ignore a write's request for a sloppy quorum. Plan fails only in modes that have no puts.
-	if _, plan, err := g.c.plan(Write{Bucket: g.ref.Bucket, Mutation: datatype.Mutation{Op: &datatype.Put{}}}); err == nil && plan.Strict {
+	// Some modes ignore a write's request for a sloppy quorum. Plan fails only in modes that have
+	// no puts.
+	if _, plan, err := g.c.plan(Write{
+		Bucket:   g.ref.Bucket,
+		Mutation: datatype.Mutation{Op: &datatype.Put{}},
+	}); err == nil && plan.Strict {
 		cons.Strict = true
 	}
+
 	if g.c.isSloppy(cons) {
 		v := g.c.replica.View()
 		q.fallbacks = g.c.selectFallbacks(v, g.pl, true)
@@ -277,6 +325,7 @@ func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object
 			q.fallbacks = append(q.fallbacks, g.c.self)
 		}
 	}
+
 	err := g.writeBack(ctx, o, upToDate, q)
 	if fail, ok := errors.AsType[*QuorumError](err); ok {
 		fail.Op = "write-back"
@@ -284,8 +333,9 @@ func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object
 	return err
 }
 
-// startHint sends the hint req to a fallback. The first value on the returned channel is the result. It
-// arrives within hintTimeout, even if the fallback is this node and its disk has stalled.
+// startHint sends the hint req to a fallback. The first value on the returned channel is the
+// result. It arrives within hintTimeout, even if the fallback is this node and its disk has
+// stalled.
 func (g *get) startHint(ctx context.Context, fallback ring.NodeID, req ReplicateRequest) <-chan ReplicaError {
 	c, ownBytes := g.c, g.rows.Bytes()
 	result := make(chan ReplicaError, 2)
@@ -293,6 +343,7 @@ func (g *get) startHint(ctx context.Context, fallback ring.NodeID, req Replicate
 		result <- ReplicaError{fallback, rpc.ErrNotReady}
 		return result
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
 	stop := context.AfterFunc(ctx, func() { result <- ReplicaError{fallback, ctx.Err()} })
 	c.tasks.spawn(func() {
@@ -305,5 +356,6 @@ func (g *get) startHint(ctx context.Context, fallback ring.NodeID, req Replicate
 		}
 		result <- ReplicaError{fallback, err}
 	})
+
 	return result
 }

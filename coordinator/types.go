@@ -78,6 +78,7 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 	if !p.IsSloppy() && !c.Sloppy && c.Level != LevelAny {
 		c.Strict = true
 	}
+
 	c.linearizable = p.Mode == datatype.Linearizable
 	if c.Level != LevelDefault {
 		return c
@@ -93,6 +94,7 @@ func (c Consistency) WithBucketDefaults(p bucket.Properties) Consistency {
 			c.Level = level
 		}
 	}
+
 	return c
 }
 
@@ -103,8 +105,9 @@ type GetRequest struct {
 	// Session, if set, requires a result at least as new as this causal context.
 	Session version.Vector
 	// WriteBack, if not nil, makes the result as durable as a write that was acknowledged at this
-	// consistency. Set it if the caller skips a write when the key already has the value: a failed write
-	// may have left that value on only one replica. In a linearizable bucket, every read is that durable.
+	// consistency. Set it if the caller skips a write when the key already has the value: a failed
+	// write may have left that value on only one replica. In a linearizable bucket, every read is
+	// that durable.
 	WriteBack *Consistency
 
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
@@ -142,7 +145,8 @@ type Write struct {
 	// and Scope. If the condition is not met, the write fails with a [*ConditionError].
 	If register.Condition
 
-	// staleAt, unless zero, is the time from which a forwarded put must be rejected; see [forwardWindow].
+	// staleAt, unless zero, is the time from which a forwarded put must be rejected; see
+	// [forwardWindow].
 	staleAt time.Time
 	// resumesBlind marks a blind write that a ring change has interrupted; see blind.go.
 	resumesBlind bool
@@ -219,8 +223,8 @@ type ReadRequest struct {
 	// Hints asks the node to include its hints for the key, and allows it to respond even if it is
 	// not a replica. A node with no data returns the zero object.
 	Hints bool
-	// Durable asks the replica to respond only once its object is on disk, and to fail if disk damage
-	// may have replaced the object with an older one.
+	// Durable asks the replica to respond only once its object is on disk, and to fail if disk
+	// damage may have replaced the object with an older one.
 	Durable bool
 }
 
@@ -390,7 +394,8 @@ var (
 
 // QuorumError is returned if too few replicas responded successfully to a request.
 type QuorumError struct {
-	// Op is "get", "put" or "list", or "write-back" if a get failed to satisfy GetRequest.WriteBack.
+	// Op is "get", "put" or "list", or "write-back" if a get failed to satisfy
+	// GetRequest.WriteBack.
 	Op string
 	// Required and Received count successful responses.
 	Required, Received int
@@ -421,6 +426,7 @@ func (e *QuorumError) Error() string {
 	if e.Timeout {
 		b.WriteString(" before the deadline")
 	}
+
 	for i, c := range e.Causes {
 		if i == 0 {
 			b.WriteString(" (")
@@ -429,6 +435,7 @@ func (e *QuorumError) Error() string {
 		}
 		b.WriteString(c.Error())
 	}
+
 	if len(e.Causes) > 0 {
 		b.WriteString(")")
 	}

@@ -18,8 +18,9 @@ import (
 )
 
 // This file shares subscriptions and reads among the requests that wait for a key. watchread.go
-// decides when to read, watchclient.go maintains the subscriptions at other nodes, and watchserver.go
-// serves the subscriptions of other nodes. docs/design/watch.md has the safety argument.
+// decides when to read, watchclient.go maintains the subscriptions at other nodes, and
+// watchserver.go serves the subscriptions of other nodes. docs/design/watch.md has the safety
+// argument.
 
 const (
 	// watchLinger is how long a key stays subscribed after its last watch has closed. A client
@@ -84,9 +85,9 @@ type WatchResult struct {
 
 // Watch receives the readings of one key. Create it with [Watcher.Watch].
 type Watch struct {
-	// C first delivers the outcome of a read that began after the watch was created. It then delivers
-	// a reading whenever the key may have changed, or a read has failed. A new reading replaces one
-	// that has not been received.
+	// C first delivers the outcome of a read that began after the watch was created. It then
+	// delivers a reading whenever the key may have changed, or a read has failed. A new reading
+	// replaces one that has not been received.
 	C <-chan *WatchResult
 
 	latest  chan *WatchResult
@@ -99,20 +100,35 @@ func NewWatcher(o WatcherOptions) (*Watcher, error) {
 	if o.Coordinator == nil || o.MaxKeys <= 0 {
 		return nil, errors.New("coordinator: a watcher needs a Coordinator and a positive MaxKeys")
 	}
+
 	w := &Watcher{
-		c: o.Coordinator, maxKeys: o.MaxKeys, readSlots: make(chan struct{}, maxWatchReads), kick: make(chan struct{}, 1),
-		keys: map[object.Ref]*watchedKey{}, clients: map[ring.NodeID]*watchClient{},
-		subscribers: subscribers{limit: subscriptionsPerKey * o.MaxKeys, sessions: map[uint64]*watchSession{}, byKey: map[object.Ref][]*watchSession{}},
-		reads: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_watch_reads_total",
-			Help: "Reads of keys on behalf of waiting requests. Requests that wait for the same key share a read."}),
+		c:         o.Coordinator,
+		maxKeys:   o.MaxKeys,
+		readSlots: make(chan struct{}, maxWatchReads),
+		kick:      make(chan struct{}, 1),
+		keys:      map[object.Ref]*watchedKey{},
+		clients:   map[ring.NodeID]*watchClient{},
+		subscribers: subscribers{
+			limit:    subscriptionsPerKey * o.MaxKeys,
+			sessions: map[uint64]*watchSession{},
+			byKey:    map[object.Ref][]*watchSession{},
+		},
+		reads: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_watch_reads_total",
+			Help: "Reads of keys on behalf of waiting requests. Requests that wait for the same key share a read.",
+		}),
 	}
+
 	if o.Metrics != nil {
-		subscriptions := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_watch_subscriptions",
-			Help: "Subscriptions to keys that this node stores, from all nodes with waiting requests."}, func() float64 { return float64(w.subscribers.count.Load()) })
+		subscriptions := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "starling_watch_subscriptions",
+			Help: "Subscriptions to keys that this node stores, from all nodes with waiting requests.",
+		}, func() float64 { return float64(w.subscribers.count.Load()) })
 		if err := errors.Join(o.Metrics.Register(w.reads), o.Metrics.Register(subscriptions)); err != nil {
 			return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 		}
 	}
+
 	w.ctx, w.stop = context.WithCancel(context.Background())
 	w.c.replica.OnChange(w.subscribers.notify)
 	return w, nil
@@ -124,6 +140,7 @@ func NewWatcher(o WatcherOptions) (*Watcher, error) {
 func (w *Watcher) Run(ctx context.Context) error {
 	defer w.tasks.closeAndWait()
 	defer w.stop()
+
 	for {
 		select {
 		case <-w.kick:
@@ -149,8 +166,10 @@ func (w *Watcher) Watch(req GetRequest, timeout time.Duration) (*Watch, error) {
 	if err != nil || w.ctx.Err() != nil {
 		return nil, rpc.ErrNotReady
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	k := w.keys[ref]
 	if k == nil {
 		k = &watchedKey{ref: ref}
@@ -160,6 +179,7 @@ func (w *Watcher) Watch(req GetRequest, timeout time.Duration) (*Watch, error) {
 		k.idle.Stop()
 		k.idle = nil
 	}
+
 	i := slices.IndexFunc(k.reads, func(r *sharedRead) bool {
 		return r.req.Consistency == req.Consistency && slices.Equal(r.req.Session, req.Session)
 	})
@@ -168,6 +188,7 @@ func (w *Watcher) Watch(req GetRequest, timeout time.Duration) (*Watch, error) {
 		i = len(k.reads)
 		k.reads = append(k.reads, &sharedRead{w: w, key: k, req: req, watches: map[*Watch]struct{}{}})
 	}
+
 	latest := make(chan *WatchResult, 1)
 	watch := &Watch{C: latest, latest: latest, read: k.reads[i]}
 	watch.read.add(watch, timeout)
@@ -178,12 +199,15 @@ func (w *Watcher) Watch(req GetRequest, timeout time.Duration) (*Watch, error) {
 func (watch *Watch) Close() {
 	r := watch.read
 	w, k := r.w, r.key
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	r.remove(watch)
 	if !r.isUnused() {
 		return
 	}
+
 	k.reads = slices.DeleteFunc(k.reads, func(x *sharedRead) bool { return x == r })
 	switch {
 	case len(k.reads) > 0:
@@ -221,6 +245,7 @@ func (w *Watcher) placeKey(k *watchedKey) {
 	if slices.Equal(replicas, k.replicas) && mode == k.mode && dropped == k.dropped {
 		return
 	}
+
 	k.mode, k.dropped = mode, dropped
 	w.setReplicas(k, replicas)
 	for _, r := range k.reads {
@@ -242,6 +267,7 @@ func (w *Watcher) setReplicas(k *watchedKey, replicas []ring.NodeID) {
 			w.clients[id].remove(k.ref)
 		}
 	}
+
 	for _, id := range replicas {
 		if !slices.Contains(k.replicas, id) {
 			w.clientFor(id).add(k)
@@ -253,7 +279,9 @@ func (w *Watcher) setReplicas(k *watchedKey, replicas []ring.NodeID) {
 // subscribedAt returns the replicas that have confirmed a key's subscription. The caller must hold
 // w.mu.
 func (w *Watcher) subscribedAt(k *watchedKey) []ring.NodeID {
-	return slices.DeleteFunc(slices.Clone(k.replicas), func(id ring.NodeID) bool { return !w.clients[id].confirmed[k.ref] })
+	return slices.DeleteFunc(slices.Clone(k.replicas), func(id ring.NodeID) bool {
+		return !w.clients[id].confirmed[k.ref]
+	})
 }
 
 // invalidate makes all watches of the key read it again. The caller must hold the watcher's lock.

@@ -43,7 +43,9 @@ type watchCluster struct {
 func withWatchers(t *testing.T, maxKeys int, test func(t *testing.T, c *watchCluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		base := newCluster(t, 5, nil)
-		c := &watchCluster{base, map[ring.NodeID]*Watcher{}, map[ring.NodeID]func(){}, base.others("k")[0], base.owners("k")}
+		c := &watchCluster{
+			base, map[ring.NodeID]*Watcher{}, map[ring.NodeID]func(){}, base.others("k")[0], base.owners("k"),
+		}
 		for _, id := range c.IDs {
 			c.startWatcher(id, maxKeys)
 		}
@@ -79,7 +81,8 @@ func (c *watchCluster) open(key string, cons Consistency) *Watch {
 	return w
 }
 
-// watch is like open for the key "k", but checks the first reading and lets the subscription settle.
+// watch is like open for the key "k", but checks the first reading and lets the subscription
+// settle.
 func (c *watchCluster) watch(cons Consistency, want string) *Watch {
 	c.t.Helper()
 	w := c.open("k", cons)
@@ -93,6 +96,7 @@ func valuesOf(r *WatchResult) string {
 	if r.Err != nil {
 		return r.Err.Error()
 	}
+
 	var values []string
 	for _, s := range r.Object.Live(time.Now().UnixMilli()) {
 		values = append(values, string(s.Value))
@@ -133,7 +137,11 @@ func (c *watchCluster) wantIdle() {
 func (c *watchCluster) storeAt(n uint64, ids ...ring.NodeID) {
 	c.t.Helper()
 	dot := version.Dot{Actor: 7, Seq: n}
-	o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: fmt.Append(nil, "v", n)}}}
+	o := object.Object{
+		Vector:   version.Vector{dot},
+		Siblings: []object.Sibling{{Dot: dot, Value: fmt.Append(nil, "v", n)}},
+	}
+
 	for _, id := range ids {
 		if _, err := c.nodes[id].replica.Store.Merge(refOf("k"), o); err != nil {
 			c.t.Fatal(err)
@@ -157,6 +165,7 @@ func (c *watchCluster) failCalls(method *rpc.Endpoint, lose bool, to ...ring.Nod
 		<-ctx.Done()
 		return rpc.ErrUnknown
 	})
+
 	return failing
 }
 
@@ -165,8 +174,14 @@ func TestWatchReportsWritesAndExpiryWithoutPolling(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 				if cons == agreed {
-					c.declare(bucket.Record{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.Linearizable}})
+					c.declare(bucket.Record{
+						Name:       "b",
+						Declared:   true,
+						Version:    1,
+						Properties: bucket.Properties{Mode: datatype.Linearizable},
+					})
 				}
+
 				w := c.watch(cons, "")
 				c.wantIdle()
 				one := c.mustPut(c.owners[0], putReq("k", "one", cons))
@@ -215,6 +230,7 @@ func TestWatchSeesDeliveredHint(t *testing.T) {
 		if len(w.C) > 0 {
 			t.Fatal("the write has reached an owner without a hint")
 		}
+
 		failing.Store(false)
 		c.deliverAll()
 		c.wantNext(w, promptly, "hinted")
@@ -231,6 +247,7 @@ func TestWatchReadsAgainAfterSubscribing(t *testing.T) {
 			}
 			return next(ctx, call)
 		})
+
 		w := c.watch(Consistency{}, "")
 		c.storeAt(1, c.owners...)
 		close(release)
@@ -242,14 +259,17 @@ func TestWatchSurvivesLostNotifications(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		losing := c.failCalls(notificationsMethod.Endpoint, true, c.owners...)
 		w := c.watch(Consistency{}, "")
+
 		// New sessions fail too, so only abandoning the old ones can cause the read.
 		refusing := c.failCalls(subscribeMethod.Endpoint, false, c.owners...)
 		c.storeAt(1, c.owners...)
 		c.wantNext(w, notificationsHold+watchCallTimeout, "v1")
+
 		losing.Store(false)
 		refusing.Store(false)
 		time.Sleep(2 * sessionBackoff.Max)
 		c.wantIdle()
+
 		c.storeAt(2, c.owners...)
 		c.wantNext(w, promptly, "v2")
 	})
@@ -261,6 +281,7 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 		c.setFault(c.owners[0], refused)
 		c.stop[c.owners[0]]()
 		c.wantIdle() // The two remaining owners cover every read.
+
 		c.storeAt(1, c.owners[1:]...)
 		c.wantNext(w, promptly, "v1")
 
@@ -270,6 +291,7 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 			c.stop[id]()
 			c.startWatcher(id, 10)
 		}
+
 		c.storeAt(2, c.owners...)
 		c.wantNext(w, promptly, "v2")
 		time.Sleep(2 * sessionBackoff.Max)
@@ -280,6 +302,7 @@ func TestWatchSurvivesOwnerFailures(t *testing.T) {
 			c.setFault(id, refused)
 			c.stop[id]()
 		}
+
 		if r := <-w.C; !errors.As(r.Err, new(*QuorumError)) {
 			t.Errorf("without a quorum, the watch read %q", valuesOf(r))
 		}
@@ -296,6 +319,7 @@ func TestWatchFollowsMovedPartition(t *testing.T) {
 		c.watchers[c.at].Kick()
 		c.wantNext(w, promptly, "v1")
 		c.wantIdle()
+
 		c.storeAt(2, moved...)
 		c.wantNext(w, promptly, "v2")
 		if n := c.watchers[c.owners[0]].subscribers.count.Load(); n != 0 {
@@ -313,14 +337,18 @@ func TestWatchPollsReplicasWithoutSubscription(t *testing.T) {
 	withWatchers(t, 1, func(t *testing.T, c *watchCluster) {
 		// Another node's keys use up the limit of every owner.
 		for _, id := range c.owners {
-			opened, _ := c.watchers[id].handleSubscribe(t.Context(), subscribeRequest{Add: []object.Ref{refOf("1"), refOf("2"), refOf("3"), refOf("4"), refOf("5")}})
+			opened, _ := c.watchers[id].handleSubscribe(t.Context(), subscribeRequest{
+				Add: []object.Ref{refOf("1"), refOf("2"), refOf("3"), refOf("4"), refOf("5")},
+			})
 			if opened.Accepted != subscriptionsPerKey {
 				t.Fatalf("%d subscriptions were accepted, want %d", opened.Accepted, subscriptionsPerKey)
 			}
 		}
+
 		w := c.watch(Consistency{}, "")
 		c.storeAt(1, c.owners...)
 		c.wantNext(w, watchPollInterval, "v1")
+
 		time.Sleep(sessionExpiry + watchPollInterval)
 		c.wantIdle()
 	})
@@ -344,14 +372,15 @@ func TestWatchWritesBack(t *testing.T) {
 	})
 }
 
-// Two owners have a value, and one of them is about to be replaced by a pending node. The value is safe only
-// once a third node has it.
+// Two owners have a value, and one of them is about to be replaced by a pending node. The value is
+// safe only once a third node has it.
 func TestWatchWritesBackForPendingReplica(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
 		r := ringOf(t, 5)
 		c.latest = ringtest.NewView(r, func(id ring.NodeID, p int) bool {
 			return id != c.owners[0] && (slices.Contains(r.Targets(p), id) || id == c.at)
 		})
+
 		c.SetView(c.latest)
 		pl := c.placement("k")
 		c.storeAt(1, pl.Owners[:2]...)
@@ -377,9 +406,11 @@ func TestNewWatchIgnoresEarlierRead(t *testing.T) {
 			}
 			return err
 		})
+
 		c.watchers[c.at].mu.Lock() // The read begins only when all owners have the write.
 		c.storeAt(1, c.owners...)
 		c.watchers[c.at].mu.Unlock()
+
 		synctest.Wait()
 		c.storeAt(2, c.owners...)
 		second := c.open("k", Consistency{})
@@ -395,14 +426,17 @@ func TestWatchesShareSubscriptionAndRead(t *testing.T) {
 		for range 100 {
 			watches = append(watches, c.open("k", Consistency{}))
 		}
+
 		for _, w := range watches {
 			c.wantNext(w, promptly, "")
 		}
+
 		c.watch(Consistency{}, "") // A new watch does not wake the others.
 		c.storeAt(1, c.owners...)
 		for _, w := range watches {
 			c.wantNext(w, promptly, "v1")
 		}
+
 		if n := c.watchers[c.owners[0]].subscribers.count.Load(); n != 1 || c.reads() > 6 {
 			t.Errorf("100 watches made %d subscriptions at an owner, and %d reads", n, c.reads())
 		}
@@ -420,18 +454,22 @@ func TestClosedWatchesLeaveNothingBehind(t *testing.T) {
 			c.wantNext(w, promptly, "")
 			w.Close()
 		}
+
 		keys := func() (keys, clients int) {
 			watcher.mu.Lock()
 			defer watcher.mu.Unlock()
 			return len(watcher.keys), len(watcher.clients)
 		}
+
 		if n, _ := keys(); n != 2 {
 			t.Errorf("%d keys stay subscribed, want 2", n)
 		}
+
 		time.Sleep(watchLinger + sessionExpiry + time.Second)
 		if n, clients := keys(); n+clients > 0 {
 			t.Errorf("%d keys and %d clients remain", n, clients)
 		}
+
 		for id, w := range c.watchers {
 			w.subscribers.mu.Lock()
 			if s := &w.subscribers; len(s.sessions)+len(s.byKey) > 0 {
@@ -445,16 +483,25 @@ func TestClosedWatchesLeaveNothingBehind(t *testing.T) {
 // A read that began between a writer's prepare and accept rounds would make the writer retry.
 func TestWatchIgnoresPromises(t *testing.T) {
 	withWatchers(t, 10, func(t *testing.T, c *watchCluster) {
-		c.declare(bucket.Record{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.Linearizable}})
+		c.declare(bucket.Record{
+			Name:       "b",
+			Declared:   true,
+			Version:    1,
+			Properties: bucket.Properties{Mode: datatype.Linearizable},
+		})
+
 		c.mustPut(c.owners[0], putReq("k", "one", agreed))
 		c.watch(agreed, "one")
 		before := c.reads()
+
 		for _, id := range c.owners {
-			w, err := c.nodes[id].replica.Store.Merge(refOf("k"), register.Prepare(1<<40, object.Object{}).Request.Merge)
+			w, err := c.nodes[id].replica.Store.Merge(refOf("k"),
+				register.Prepare(1<<40, object.Object{}).Request.Merge)
 			if err != nil || !w.Changed {
 				t.Fatalf("the promise was not stored: %v", err)
 			}
 		}
+
 		time.Sleep(promptly)
 		if c.reads() != before {
 			t.Errorf("promises caused %d reads", c.reads()-before)
@@ -472,6 +519,7 @@ func TestUnwatchedWritesDoNotAllocate(t *testing.T) {
 	if _, err := w.handleSubscribe(t.Context(), subscribeRequest{Add: []object.Ref{refOf("watched")}}); err != nil {
 		t.Fatal(err)
 	}
+
 	ref := refOf("k")
 	if n := testing.AllocsPerRun(100, func() { w.subscribers.notify(ref) }); n > 0 {
 		t.Errorf("%v allocations for a key without subscribers", n)

@@ -18,33 +18,43 @@ const watchCallTimeout = 2 * time.Second
 // sessionBackoff sets the delay before a session is opened after earlier ones have failed.
 var sessionBackoff = backoff.Exponential{First: 50 * time.Millisecond, Max: time.Second}
 
-// watchClient maintains this node's subscriptions at one replica, which may be this node. It exists while
-// it has keys, and opens a new session whenever a call fails. Its maps are guarded by the watcher's
-// lock.
+// watchClient maintains this node's subscriptions at one replica, which may be this node. It exists
+// while it has keys, and opens a new session whenever a call fails. Its maps are guarded by the
+// watcher's lock.
 type watchClient struct {
 	w    *Watcher
 	node ring.NodeID
 	stop context.CancelFunc
-	// wanted holds the keys that should be subscribed, and confirmed those that are subscribed in the
-	// current session. unsent includes every key that is in only one of the two, unless a call for it
-	// is in progress.
+	// wanted holds the keys that should be subscribed, and confirmed those that are subscribed in
+	// the current session. unsent includes every key that is in only one of the two, unless a call
+	// for it is in progress.
 	wanted            map[object.Ref]*watchedKey
 	confirmed, unsent map[object.Ref]bool
 	changed           chan struct{} // signals that unsent has grown
 }
 
-// clientFor returns the watchClient for a node, and starts it if necessary. The caller must hold w.mu.
+// clientFor returns the watchClient for a node, and starts it if necessary. The caller must hold
+// w.mu.
 func (w *Watcher) clientFor(node ring.NodeID) *watchClient {
 	wc := w.clients[node]
 	if wc == nil {
 		ctx, stop := context.WithCancel(w.ctx)
-		wc = &watchClient{w: w, node: node, stop: stop, changed: make(chan struct{}, 1),
-			wanted: map[object.Ref]*watchedKey{}, confirmed: map[object.Ref]bool{}, unsent: map[object.Ref]bool{}}
+		wc = &watchClient{
+			w:         w,
+			node:      node,
+			stop:      stop,
+			changed:   make(chan struct{}, 1),
+			wanted:    map[object.Ref]*watchedKey{},
+			confirmed: map[object.Ref]bool{},
+			unsent:    map[object.Ref]bool{},
+		}
+
 		w.clients[node] = wc
 		if w.tasks.start(1) {
 			go wc.run(ctx)
 		}
 	}
+
 	return wc
 }
 
@@ -54,8 +64,8 @@ func (wc *watchClient) add(k *watchedKey) {
 	sleep.Wake(wc.changed)
 }
 
-// remove ends the subscription to a key. After the last key it stops the client, and leaves the session
-// to expire. The caller must hold the watcher's lock.
+// remove ends the subscription to a key. After the last key it stops the client, and leaves the
+// session to expire. The caller must hold the watcher's lock.
 func (wc *watchClient) remove(ref object.Ref) {
 	delete(wc.wanted, ref)
 	if len(wc.wanted) == 0 {
@@ -78,12 +88,14 @@ func (wc *watchClient) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		wc.abandonSession()
 		if time.Since(began) > notificationsHold {
 			failures = 1
 		}
 		if c := wc.w.c; failures == 1 {
-			c.opts.Logger.Debug("coordinator: subscriptions to watched keys failed, and will be renewed", "peer", c.opts.PeerName(wc.node), "err", err)
+			c.opts.Logger.Debug("coordinator: subscriptions to watched keys failed, and will be renewed",
+				"peer", c.opts.PeerName(wc.node), "err", err)
 		}
 		if sleep.For(ctx, sessionBackoff.Delay(failures)) != nil {
 			return
@@ -95,6 +107,7 @@ func (wc *watchClient) run(ctx context.Context) {
 func (wc *watchClient) abandonSession() {
 	wc.w.mu.Lock()
 	defer wc.w.mu.Unlock()
+
 	clear(wc.unsent)
 	for ref, k := range wc.wanted {
 		wc.unsent[ref] = true
@@ -111,6 +124,7 @@ func (wc *watchClient) runSession(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, fail := context.WithCancelCause(ctx)
 	var receiving sync.WaitGroup
 	receiving.Go(func() { fail(wc.receiveNotifications(ctx, opened.Session)) })
@@ -130,15 +144,18 @@ func (wc *watchClient) sendChanges(ctx context.Context, session uint64) error {
 			}
 			continue
 		}
+
 		reply, err := wc.subscribe(ctx, req)
 		if err != nil {
 			return err
 		}
+
 		wc.confirm(req.Add, reply.Accepted)
 		if reply.Accepted < len(req.Add) {
 			_ = sleep.For(ctx, watchPollInterval) // The replica is at its limit. The loop checks ctx.
 		}
 	}
+
 	return ctx.Err()
 }
 
@@ -147,6 +164,7 @@ func (wc *watchClient) sendChanges(ctx context.Context, session uint64) error {
 func (wc *watchClient) nextRequest(session uint64) subscribeRequest {
 	wc.w.mu.Lock()
 	defer wc.w.mu.Unlock()
+
 	req := subscribeRequest{Watcher: wc.w.c.self, Session: session}
 	for ref := range wc.unsent {
 		switch wanted := wc.wanted[ref] != nil; {
@@ -161,6 +179,7 @@ func (wc *watchClient) nextRequest(session uint64) subscribeRequest {
 		}
 		delete(wc.unsent, ref)
 	}
+
 	return req
 }
 
@@ -168,15 +187,18 @@ func (wc *watchClient) nextRequest(session uint64) subscribeRequest {
 func (wc *watchClient) confirm(added []object.Ref, n int) {
 	wc.w.mu.Lock()
 	defer wc.w.mu.Unlock()
+
 	for i, ref := range added {
 		if i < n {
 			wc.confirmed[ref] = true
 		}
+
 		k := wc.wanted[ref]
 		if k == nil || i >= n {
 			wc.unsent[ref] = true
 			continue
 		}
+
 		for _, r := range k.reads {
 			r.readIfCoverable()
 		}
@@ -190,6 +212,7 @@ func (wc *watchClient) receiveNotifications(ctx context.Context, session uint64)
 		if err != nil {
 			return err
 		}
+
 		wc.w.mu.Lock()
 		for _, ref := range refs {
 			if k := wc.wanted[ref]; k != nil {
@@ -197,6 +220,7 @@ func (wc *watchClient) receiveNotifications(ctx context.Context, session uint64)
 			}
 		}
 		wc.w.mu.Unlock()
+
 		if err := ctx.Err(); err != nil {
 			return err
 		}

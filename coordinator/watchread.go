@@ -17,26 +17,27 @@ const (
 	// maxWatchReads limits the concurrent reads of a watcher. After a replica has failed, thousands
 	// of keys may need to be read at once.
 	maxWatchReads = 64
-	// watchReadGap is the shortest time between the starts of two reads of a key. It limits the load
-	// from a key that is written, or waited for, thousands of times a second.
+	// watchReadGap is the shortest time between the starts of two reads of a key. It limits the
+	// load from a key that is written, or waited for, thousands of times a second.
 	watchReadGap = 10 * time.Millisecond
 	// watchPollInterval is the time between reads of a key whose last read was not covered by
 	// subscriptions. See sharedRead.covered.
 	watchPollInterval = time.Second
-	// expiryRetry is the time until a linearizable key is read again if its value has expired by this
-	// node's clock, but not yet by the clock of the owner that served the read.
+	// expiryRetry is the time until a linearizable key is read again if its value has expired by
+	// this node's clock, but not yet by the clock of the owner that served the read.
 	expiryRetry = 100 * time.Millisecond
 )
 
-// sharedRead reads a key on behalf of all watches that use the same consistency and session. It has a
-// goroutine only while a read is due. Unless noted otherwise, its methods require the watcher's lock.
+// sharedRead reads a key on behalf of all watches that use the same consistency and session. It has
+// a goroutine only while a read is due. Unless noted otherwise, its methods require the watcher's
+// lock.
 type sharedRead struct {
 	w   *Watcher
 	key *watchedKey
 	req GetRequest
 
-	// watches holds all open watches. arrived lists those that were opened after the last read began,
-	// and so need the outcome of the next read, even if it shows no change.
+	// watches holds all open watches. arrived lists those that were opened after the last read
+	// began, and so need the outcome of the next read, even if it shows no change.
 	watches map[*Watch]struct{}
 	arrived []*Watch
 	timeout time.Duration
@@ -89,6 +90,7 @@ func (r *sharedRead) invalidate() {
 	if r.running || r.isUnused() {
 		return
 	}
+
 	r.running = r.w.tasks.start(1)
 	if r.running {
 		go r.run()
@@ -105,7 +107,8 @@ func (r *sharedRead) readIfCoverable() {
 
 // covers reports whether the sources of a read are known, and are all among the subscribed nodes.
 func covers(subscribed, sources []ring.NodeID) bool {
-	return len(sources) > 0 && !slices.ContainsFunc(sources, func(id ring.NodeID) bool { return !slices.Contains(subscribed, id) })
+	return len(sources) > 0 &&
+		!slices.ContainsFunc(sources, func(id ring.NodeID) bool { return !slices.Contains(subscribed, id) })
 }
 
 // readAfter schedules a read after the duration d, replacing any read that is already scheduled. If
@@ -115,6 +118,7 @@ func (r *sharedRead) readAfter(d time.Duration) {
 		r.timer.Stop()
 		r.timer = nil
 	}
+
 	if d > 0 {
 		r.timer = time.AfterFunc(d, func() {
 			r.w.mu.Lock()
@@ -128,14 +132,18 @@ func (r *sharedRead) readAfter(d time.Duration) {
 func (r *sharedRead) run() {
 	w := r.w
 	defer w.tasks.done(1)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for r.due && !r.isUnused() && w.ctx.Err() == nil {
 		gap := time.Until(r.began.Add(watchReadGap))
 		w.mu.Unlock()
+
 		if gap > 0 {
 			_ = sleep.For(w.ctx, gap) // If the watcher has stopped, the read fails at once.
 		}
+
 		w.readSlots <- struct{}{}
 		w.mu.Lock()
 		if !r.isUnused() {
@@ -157,24 +165,30 @@ func (r *sharedRead) read() {
 	r.arrived = nil
 	r.wakeAll = false
 	r.sources = nil
+
 	for _, watch := range arrived {
 		watch.started = true
 	}
+
 	ctx, cancel := context.WithTimeout(w.ctx, r.timeout)
 	w.mu.Unlock()
+
 	w.reads.Inc()
 	res, err := w.c.Get(ctx, r.req)
 	cancel()
 	if err != nil && w.ctx.Err() != nil {
 		err = rpc.ErrNotReady
 	}
+
 	nowMS := w.c.nowMS()
 	seen := resultID{res.Object.Hash(r.req.Bucket, r.req.Key), res.LastWrite}
 	expiresMS := r.nextExpiry(res.Object, nowMS)
+
 	w.mu.Lock()
 	if r.isUnused() {
 		return
 	}
+
 	result := &WatchResult{res, err}
 	if expired := r.expiresMS != 0 && r.expiresMS <= nowMS; wakeAll || expired || err != nil || seen != r.seen {
 		for watch := range r.watches {
@@ -187,9 +201,11 @@ func (r *sharedRead) read() {
 			watch.deliver(result)
 		}
 	}
+
 	if err != nil {
 		res.sources, r.wakeAll = nil, true
 	}
+
 	r.seen, r.expiresMS, r.sources, r.covered = seen, expiresMS, res.sources, covers(subscribed, res.sources)
 	r.readAfter(r.untilNextRead(nowMS))
 	r.readIfCoverable()
@@ -203,6 +219,7 @@ func (r *sharedRead) untilNextRead(nowMS int64) (d time.Duration) {
 	} else if r.expiresMS != 0 {
 		d = expiryRetry
 	}
+
 	if !r.covered && (d == 0 || d > watchPollInterval) {
 		return watchPollInterval
 	}
@@ -210,12 +227,13 @@ func (r *sharedRead) untilNextRead(nowMS int64) (d time.Duration) {
 }
 
 // nextExpiry returns the first time at which the values of o can change without a write, in Unix
-// milliseconds, or 0 if no value expires. The time is after nowMS, except for a linearizable key, whose
-// value is live for as long as its owners return it. nextExpiry does not need the lock.
+// milliseconds, or 0 if no value expires. The time is after nowMS, except for a linearizable key,
+// whose value is live for as long as its owners return it. nextExpiry does not need the lock.
 func (r *sharedRead) nextExpiry(o object.Object, nowMS int64) (first int64) {
 	if r.req.Consistency.linearizable && len(o.Siblings) == 1 {
 		return o.Siblings[0].ExpiresMS
 	}
+
 	consider := func(siblings []object.Sibling) {
 		for i := range siblings {
 			if at := siblings[i].ExpiresMS; at > nowMS && (first == 0 || at < first) {
@@ -223,6 +241,7 @@ func (r *sharedRead) nextExpiry(o object.Object, nowMS int64) (first int64) {
 			}
 		}
 	}
+
 	consider(o.Siblings)
 	// A value can expire before the siblings that it is computed from, as after a Redis EXPIRE.
 	if mode := r.w.c.properties(r.req.Bucket).Mode; mode.Type().MayExpire(o) {

@@ -28,23 +28,23 @@ const (
 
 var errNoSession = fmt.Errorf("%w: the subscription session has ended", rpc.ErrNotReady)
 
-// subscribeRequest changes the keys of a session. If Session is 0, it opens a session, which replaces
-// the watcher's previous one.
+// subscribeRequest changes the keys of a session. If Session is 0, it opens a session, which
+// replaces the watcher's previous one.
 type subscribeRequest struct {
 	Watcher     ring.NodeID
 	Session     uint64
 	Remove, Add []object.Ref
 }
 
-// subscribeReply confirms that the first Accepted keys of the request's Add are subscribed. The other
-// keys exceed the replica's limit.
+// subscribeReply confirms that the first Accepted keys of the request's Add are subscribed. The
+// other keys exceed the replica's limit.
 type subscribeReply struct {
 	Session  uint64
 	Accepted int
 }
 
-// subscribers holds the subscriptions of all watchers to this node's replicas. It is only in memory:
-// after a restart, the watchers find that their sessions are unknown.
+// subscribers holds the subscriptions of all watchers to this node's replicas. It is only in
+// memory: after a restart, the watchers find that their sessions are unknown.
 type subscribers struct {
 	limit int
 	// count is the number of subscriptions. It is modified only while holding mu.
@@ -71,14 +71,18 @@ func (s *subscribers) notify(ref object.Ref) {
 	if s.count.Load() == 0 {
 		return
 	}
+
 	s.mu.RLock()
 	_, subscribed := s.byKey[ref]
 	s.mu.RUnlock()
+
 	if !subscribed {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, session := range s.byKey[ref] {
 		session.changed[ref] = struct{}{}
 		sleep.Wake(session.ready)
@@ -89,6 +93,7 @@ func (w *Watcher) handleSubscribe(_ context.Context, req subscribeRequest) (subs
 	s := &w.subscribers
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	session := s.sessions[req.Session]
 	if req.Session == 0 && w.ctx.Err() == nil {
 		session = s.open(req.Watcher)
@@ -96,13 +101,16 @@ func (w *Watcher) handleSubscribe(_ context.Context, req subscribeRequest) (subs
 	if session == nil {
 		return subscribeReply{}, errNoSession
 	}
+
 	for _, ref := range req.Remove {
 		s.remove(session, ref)
 	}
+
 	reply := subscribeReply{Session: session.id}
 	for reply.Accepted < len(req.Add) && s.add(session, req.Add[reply.Accepted]) {
 		reply.Accepted++
 	}
+
 	return reply, nil
 }
 
@@ -112,6 +120,7 @@ func (w *Watcher) handleSubscribe(_ context.Context, req subscribeRequest) (subs
 func (w *Watcher) handleNotifications(ctx context.Context, id uint64) ([]object.Ref, error) {
 	hold := time.NewTimer(notificationsHold)
 	defer hold.Stop()
+
 	for {
 		session, refs := w.subscribers.takeChanged(id)
 		if session == nil {
@@ -120,6 +129,7 @@ func (w *Watcher) handleNotifications(ctx context.Context, id uint64) ([]object.
 		if len(refs) > 0 {
 			return refs, nil
 		}
+
 		select {
 		case <-session.ready:
 		case <-hold.C:
@@ -132,15 +142,17 @@ func (w *Watcher) handleNotifications(ctx context.Context, id uint64) ([]object.
 	}
 }
 
-// takeChanged renews a session, and removes and returns some of its changed keys. The session is nil
-// if it is unknown.
+// takeChanged renews a session, and removes and returns some of its changed keys. The session is
+// nil if it is unknown.
 func (s *subscribers) takeChanged(id uint64) (session *watchSession, refs []object.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	session = s.sessions[id]
 	if session == nil {
 		return nil, nil
 	}
+
 	session.expiry.Reset(sessionExpiry)
 	for ref := range session.changed {
 		delete(session.changed, ref)
@@ -149,6 +161,7 @@ func (s *subscribers) takeChanged(id uint64) (session *watchSession, refs []obje
 			break
 		}
 	}
+
 	return session, refs
 }
 
@@ -159,14 +172,22 @@ func (s *subscribers) open(watcher ring.NodeID) *watchSession {
 			s.close(old)
 		}
 	}
+
 	// The ID is random so that it does not repeat after a restart, and odd so that it is not 0.
-	session := &watchSession{id: rand.Uint64() | 1, watcher: watcher, ready: make(chan struct{}, 1),
-		keys: map[object.Ref]struct{}{}, changed: map[object.Ref]struct{}{}}
+	session := &watchSession{
+		id:      rand.Uint64() | 1,
+		watcher: watcher,
+		ready:   make(chan struct{}, 1),
+		keys:    map[object.Ref]struct{}{},
+		changed: map[object.Ref]struct{}{},
+	}
+
 	session.expiry = time.AfterFunc(sessionExpiry, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.close(session)
 	})
+
 	s.sessions[session.id] = session
 	return session
 }
@@ -188,6 +209,7 @@ func (s *subscribers) add(session *watchSession, ref object.Ref) bool {
 	if s.count.Load() >= int64(s.limit) {
 		return false
 	}
+
 	session.keys[ref] = struct{}{}
 	s.byKey[ref] = append(s.byKey[ref], session)
 	s.count.Add(1)
@@ -198,6 +220,7 @@ func (s *subscribers) remove(session *watchSession, ref object.Ref) {
 	if _, ok := session.keys[ref]; !ok {
 		return
 	}
+
 	delete(session.keys, ref)
 	delete(session.changed, ref)
 	s.byKey[ref] = slices.DeleteFunc(s.byKey[ref], func(x *watchSession) bool { return x == session })

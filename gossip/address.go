@@ -36,20 +36,24 @@ func (g *Gossip) SetAddresses(ctx context.Context, a Addresses) error {
 		}
 		return nil
 	}
+
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil {
 		return err
 	}
 	if err := a.applyTo(g.self).Validate(); err != nil {
 		return err
 	}
+
 	cur := g.current.Load()
 	if self, _ := cur.Member(g.self.ID); g.isCurrentStart(self) {
 		if err := g.commit(cur.With(g.withNextVersion(a.applyTo(self))), true); err != nil {
 			return err
 		}
 	}
+
 	g.addresses.Store(&a)
 	sleep.Wake(g.moved)
 	return nil

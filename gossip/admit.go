@@ -32,6 +32,7 @@ func (g *Gossip) Admitted() bool {
 	if g.admitted.Load() {
 		return true
 	}
+
 	m := g.Map()
 	self, _ := m.Member(g.self.ID)
 	// If every established member was removed, no member could admit the node, so it admits itself.
@@ -60,11 +61,15 @@ func (g *Gossip) recordAdmission(peer ring.NodeID, remote state.Map) {
 // them has saved its current start.
 func (g *Gossip) requestAdmission(ctx context.Context) {
 	for !g.Admitted() || !g.StartSaved() {
-		peers := slices.DeleteFunc(slices.Clone(g.Map().Members), func(r state.Member) bool { return r.ID == g.self.ID || !isEstablished(r) })
+		peers := slices.DeleteFunc(slices.Clone(g.Map().Members), func(r state.Member) bool {
+			return r.ID == g.self.ID || !isEstablished(r)
+		})
+
 		rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 		for _, r := range peers[:min(len(peers), admissionPeers)] {
 			_, _ = g.sync.request(r.ID) // The syncer calls recordAdmission.
 		}
+
 		if sleep.For(ctx, admissionRetry) != nil {
 			return
 		}
@@ -72,7 +77,8 @@ func (g *Gossip) requestAdmission(ctx context.Context) {
 }
 
 // PublishStart exchanges maps with the nodes at the given RPC addresses, one at a time, until
-// [Gossip.StartSaved] is true. It may be called before Run, which keeps trying if all exchanges fail.
+// [Gossip.StartSaved] is true. It may be called before Run, which keeps trying if all exchanges
+// fail.
 func (g *Gossip) PublishStart(ctx context.Context, addrs []string) {
 	for _, addr := range addrs {
 		if g.StartSaved() {

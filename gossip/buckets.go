@@ -13,8 +13,8 @@ import (
 //
 // change receives the current registry and returns the next one, typically built with
 // [bucket.Registry.With]. It must not modify its argument or call methods of Gossip. An error from
-// change is returned as is, and returning an unchanged registry is a no-op. The changed records may be
-// renumbered before they are saved; see [state.Map.WithBuckets].
+// change is returned as is, and returning an unchanged registry is a no-op. The changed records may
+// be renumbered before they are saved; see [state.Map.WithBuckets].
 //
 // The new registry is saved before it is published, and is sent to live peers asynchronously. If
 // saving fails, the change may still take effect after a restart.
@@ -25,9 +25,11 @@ import (
 func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil {
 		return nil, err
 	}
+
 	m := g.current.Load().Map
 	next, err := change(m.Buckets)
 	if err != nil {
@@ -42,14 +44,17 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 	if m, err = m.Require(state.FeaturesOf(next) &^ state.FeaturesOf(m.Buckets)); err != nil {
 		return nil, err
 	}
+
 	if oldCount := len(m.Buckets.Linearizable()); len(next.Linearizable()) > oldCount {
-		// The bucket's versions must exceed every version that a dropped bucket with the same name used.
+		// The bucket's versions must exceed every version that a dropped bucket with the same name
+		// used.
 		m = m.RaiseEpoch(g.self.ID, 1)
 		if oldCount == 0 {
 			// there were no linearizable buckets, so earlier losses cannot affect one
 			m = m.AcceptLosses()
 		}
 	}
+
 	m = m.WithBuckets(g.self.ID, next)
 	if err := g.commit(m, true); err != nil {
 		return nil, err

@@ -38,10 +38,12 @@ func TestUpdateBucketsRules(t *testing.T) {
 		if err := d.declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
+
 		had := d.g.Map().Buckets
 		hash := d.g.MapHash()
 		saves := d.saves
 		errMine := errors.New("mine")
+
 		for _, tc := range []struct {
 			what   string
 			change func(bucket.Registry) (bucket.Registry, error)
@@ -55,7 +57,9 @@ func TestUpdateBucketsRules(t *testing.T) {
 			}, bucket.ErrInvalid},
 			{"all records lost", func(bucket.Registry) (bucket.Registry, error) { return nil, nil }, bucket.ErrInvalid},
 			{"other content under one version", func(g bucket.Registry) (bucket.Registry, error) {
-				return bucket.Registry{bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: datatype.Max}, d.self.ID)}, nil
+				return bucket.Registry{
+					bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: datatype.Max}, d.self.ID),
+				}, nil
 			}, bucket.ErrInvalid},
 			{"nothing", func(g bucket.Registry) (bucket.Registry, error) { return g, nil }, nil},
 		} {
@@ -67,10 +71,12 @@ func TestUpdateBucketsRules(t *testing.T) {
 				t.Errorf("%s: the map was changed or saved", tc.what)
 			}
 		}
+
 		got, err := d.g.UpdateBuckets(func(g bucket.Registry) (bucket.Registry, error) {
 			return g.With(g.Find("b").Drop(d.self.ID))
 		})
-		if err != nil || got.Find("b").Incarnation != 1 || !reflect.DeepEqual(got, d.g.Map().Buckets) || d.g.MapHash() == hash {
+		if err != nil || got.Find("b").Incarnation != 1 ||
+			!reflect.DeepEqual(got, d.g.Map().Buckets) || d.g.MapHash() == hash {
 			t.Errorf("a drop: %+v, %v", got, err)
 		}
 		if had.Find("b").Incarnation != 0 {
@@ -90,6 +96,7 @@ func TestBucketsAreSavedFirst(t *testing.T) {
 		if err := d.declare("b", datatype.LWW); !errors.Is(err, errDisk) || d.g.MapHash() != before {
 			t.Errorf("not saved: %v, the map changed: %v", err, d.g.MapHash() != before)
 		}
+
 		d.breakDisk(nil)
 		save := d.g.opt.Save
 		d.g.opt.Save = func(m state.Map) error {
@@ -98,6 +105,7 @@ func TestBucketsAreSavedFirst(t *testing.T) {
 			}
 			return save(m)
 		}
+
 		if err := d.declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
@@ -110,14 +118,18 @@ func TestBucketsAreSavedFirst(t *testing.T) {
 func TestBucketChangesArePersistedOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		time.Sleep(time.Second) // Let the messages in flight arrive.
 		for _, d := range nodes {
 			drain(d.g.Changes())
 		}
+
 		if err := nodes[3].declare("b", datatype.Counter); err != nil {
 			t.Fatal(err)
 		}
+
 		// The change is pushed to the peers before any announcement could make them pull it.
 		waittest.Eventually(t, "the bucket is known everywhere", func() bool {
 			for _, d := range nodes {
@@ -127,6 +139,7 @@ func TestBucketChangesArePersistedOnAllNodes(t *testing.T) {
 			}
 			return agree(nodes, 5)()
 		}, waittest.Within(20*time.Millisecond))
+
 		for _, d := range nodes {
 			select {
 			case <-d.g.Changes():
@@ -134,6 +147,7 @@ func TestBucketChangesArePersistedOnAllNodes(t *testing.T) {
 				t.Errorf("%s: no token in Changes", d.self.Name)
 			}
 		}
+
 		leaveAll(nodes)
 		_ = nodes[0].g.fail(ErrStaleDataDir)
 		if err := nodes[0].declare("b", datatype.Max); !errors.Is(err, ErrStopped) || !errors.Is(err, ErrStaleDataDir) {
@@ -148,13 +162,19 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		net.split(nodes[2].ip)
 		var wg sync.WaitGroup
 		for n, d := range nodes {
 			wg.Go(func() {
 				for i := range 10 {
-					err := errors.Join(d.declare(fmt.Sprintf("own-%d-%d", n, i), datatype.LWW), d.declare("shared", datatype.Max), d.declare("dropped", datatype.Max))
+					err := errors.Join(
+						d.declare(fmt.Sprintf("own-%d-%d", n, i), datatype.LWW),
+						d.declare("shared", datatype.Max),
+						d.declare("dropped", datatype.Max),
+					)
 					if err != nil {
 						t.Error(err)
 					}
@@ -162,10 +182,12 @@ func TestConcurrentBucketsConverge(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if err := nodes[2].drop("dropped"); err != nil {
 			t.Fatal(err)
 		}
+
 		net.split()
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(30*time.Second))
 		g := nodes[0].g.Map().Buckets
@@ -184,43 +206,54 @@ func TestReturningNodeLearnsOfBuckets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		if err := nodes[0].declare("b", datatype.LWW); err != nil {
 			t.Fatal(err)
 		}
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(time.Second))
+
 		back := nodes[2]
 		back.crash()
 		if err := errors.Join(nodes[1].drop("b"), nodes[1].declare("new", datatype.Max)); err != nil {
 			t.Fatal(err)
 		}
+
 		waittest.Eventually(t, "the others to agree and see the node as dead", func() bool {
 			return agree(nodes[:2], 3)() && !nodes[0].g.Alive(back.self.ID) && !nodes[1].g.Alive(back.self.ID)
 		}, waittest.Within(30*time.Second))
+
 		net.setMute(true) // Without announcements, the node learns only from its own exchanges.
 		begin := make(chan struct{})
+
 		net.mu.Lock()
 		net.hold = map[string]func(){back.ip: func() { <-begin }}
 		net.mu.Unlock()
+
 		back.start()
 		synctest.Wait() // Let its Run start.
 		if g := back.g.Map().Buckets; !g.Find("b").Declared || g.IsDropped("b") {
 			t.Fatalf("the node starts with %+v, want the saved buckets", g)
 		}
+
 		close(begin)
 		if err := back.g.Refresh(context.Background(), nodes[1].self.ID); err != nil {
 			t.Fatal(err)
 		}
+
 		net.mu.Lock()
 		net.hold = nil
 		net.mu.Unlock()
+
 		for what, g := range map[string]bucket.Registry{"map": back.g.Map().Buckets, "disk": back.saved().Buckets} {
 			if !g.IsDropped("b") || g.Find("new").Properties.Mode != datatype.Max {
 				t.Errorf("its %s has %+v", what, g)
 			}
 		}
+
 		net.setMute(false)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(30*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(30*time.Second))
 		if g := nodes[0].g.Map().Buckets; !g.IsDropped("b") {
 			t.Errorf("the node's saved map undid the drop: %+v", g)
 		}
@@ -237,6 +270,7 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 		if err := a.drop("b"); err != nil {
 			t.Fatal(err)
 		}
+
 		want := a.g.Map().Buckets
 		check := func(what string, m state.Map) {
 			t.Helper()
@@ -244,12 +278,14 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 				t.Errorf("%s: the buckets are %+v", what, m.Buckets)
 			}
 		}
+
 		c := newNode(t, net, 3)
 		m, err := Join(t.Context(), c.joinOptions(a.self.RPC))
 		if err != nil {
 			t.Fatal(err)
 		}
 		check("Join", m)
+
 		c.disk = m
 		c.start()
 		check("New", c.g.Map())
@@ -258,7 +294,9 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 			t.Fatal(err)
 		}
 		check("Update", a.g.Map())
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		b.crash()
 		if err := a.g.Replace(b.self.ID, c.self.ID, false); err != nil {
 			t.Fatal(err)
@@ -272,6 +310,7 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 		if err := a.leave(); err != nil {
 			t.Fatal(err)
 		}
+
 		a.start()
 		check("a restart", a.g.Map())
 		check("the disk after a restart", a.saved())

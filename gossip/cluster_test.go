@@ -14,7 +14,8 @@ import (
 func TestNodesConverge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
 		for _, d := range nodes {
 			if got := len(d.g.Peers()); got != 4 {
 				t.Errorf("%s lists %d peers", d.self.Name, got)
@@ -31,9 +32,11 @@ func TestUpdateIsPersistedOnAllNodes(t *testing.T) {
 		for _, d := range nodes {
 			drain(d.g.Changes())
 		}
+
 		if err := nodes[3].g.Update(func(m *state.Member) { m.InSync = m.InSync.With(7) }); err != nil {
 			t.Fatal(err)
 		}
+
 		waittest.Eventually(t, "the bit is known everywhere", func() bool {
 			for _, d := range nodes {
 				r, _ := d.saved().Member(nodes[3].self.ID)
@@ -43,6 +46,7 @@ func TestUpdateIsPersistedOnAllNodes(t *testing.T) {
 			}
 			return agree(nodes, 5)()
 		}, waittest.Within(500*time.Millisecond))
+
 		for _, d := range nodes {
 			select {
 			case <-d.g.Changes():
@@ -59,13 +63,17 @@ func TestHashIsAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		for _, d := range nodes {
 			net.serve(d.self.RPC, nil)
 		}
+
 		if err := nodes[0].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
+
 		waittest.Eventually(t, "both know its hash", func() bool {
 			a, _ := nodes[1].g.table.peer(nodes[0].self.ID)
 			b, _ := nodes[2].g.table.peer(nodes[0].self.ID)
@@ -80,7 +88,9 @@ func TestUpdateCostsFewExchanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 5)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		time.Sleep(10 * time.Second)
 		before := net.served()
 		for p := range 20 {
@@ -89,6 +99,7 @@ func TestUpdateCostsFewExchanges(t *testing.T) {
 			}
 			time.Sleep(1037 * time.Millisecond) // not in step with memberlist's tickers
 		}
+
 		// The founder's four updates change nothing. Expect 16 × 4 exchanges, plus 20 seconds of
 		// random exchanges.
 		if got := net.served() - before; got < 64 || got > 100 {
@@ -150,10 +161,13 @@ func TestConvergenceSurvivesPacketLoss(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 5)
 		waittest.Eventually(t, "all alive", alive(nodes), waittest.Within(2*time.Second))
+
 		net.setLoss(0.3)
 		time.Sleep(time.Minute)
 		settleAll(t, nodes)
-		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 5)() && allSettled(nodes)() }, waittest.Within(15*time.Second))
+		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 5)() && allSettled(nodes)() },
+			waittest.Within(15*time.Second))
+
 		net.setLoss(0)
 		waittest.Eventually(t, "all alive", alive(nodes))
 		leaveAll(nodes)
@@ -166,9 +180,11 @@ func TestIdleClusterIsQuiet(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 5)
 		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
+
 		time.Sleep(10 * time.Second)
 		before := net.served()
 		time.Sleep(100 * time.Second)
+
 		// Each of five nodes starts one exchange every ten seconds.
 		if got := net.served() - before; got < 40 || got > 60 {
 			t.Fatalf("%d exchanges in 100 s, want about 50", got)
@@ -191,31 +207,40 @@ func TestLongPartitionHeals(t *testing.T) {
 func partitionHeals(t *testing.T, n, cut int, lasts time.Duration) {
 	net := newNetwork(t)
 	nodes := cluster(t, net, n)
-	waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, n)() && alive(nodes)() }, waittest.Within(2*time.Second))
+	waittest.Eventually(t, "one map, all alive",
+		func() bool { return agree(nodes, n)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 	var hosts []string
 	for _, d := range nodes[:cut] {
 		hosts = append(hosts, d.ip)
 	}
+
 	net.split(hosts...)
 	left, right := nodes[0], nodes[n-1]
 	waittest.Eventually(t, "the sides believe each other dead", func() bool {
 		return !left.g.Alive(right.self.ID) && !right.g.Alive(left.self.ID)
 	})
+
 	time.Sleep(lasts)
 	for _, d := range []*node{left, right} {
 		if err := d.g.Update(func(m *state.Member) { m.Zone = "changed" }); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := right.g.AdvanceState(left.self.ID, state.Leaving); err != nil {
 		t.Fatal(err)
 	}
+
 	time.Sleep(time.Minute)
 	if got, _ := right.g.Map().Member(left.self.ID); got.Zone != "" {
 		t.Fatal("the partition leaks")
 	}
+
 	net.split()
-	waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, n)() && alive(nodes)() }, waittest.Within(30*time.Second))
+	waittest.Eventually(t, "one map, all alive",
+		func() bool { return agree(nodes, n)() && alive(nodes)() }, waittest.Within(30*time.Second))
+
 	a, _ := right.g.Map().Member(left.self.ID)
 	b, _ := left.g.Map().Member(right.self.ID)
 	if a.Zone != "changed" || a.State != state.Leaving || b.Zone != "changed" {
@@ -227,16 +252,21 @@ func partitionHeals(t *testing.T, n, cut int, lasts time.Duration) {
 func TestLiveness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 5)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		before := nodes[0].g.MapHash()
 		if err := nodes[4].leave(); err != nil {
 			t.Fatal(err)
 		}
+
 		waittest.Eventually(t, "a cleanly stopped node to be down", func() bool {
 			return !nodes[0].g.Alive(nodes[4].self.ID) && !nodes[1].g.Alive(nodes[4].self.ID)
 		}, waittest.Within(time.Second))
+
 		nodes[3].crash()
-		waittest.Eventually(t, "a crashed node is not alive", func() bool { return !nodes[0].g.Alive(nodes[3].self.ID) }, waittest.Within(20*time.Second))
+		waittest.Eventually(t, "a crashed node is not alive",
+			func() bool { return !nodes[0].g.Alive(nodes[3].self.ID) }, waittest.Within(20*time.Second))
 		if nodes[0].g.MapHash() != before {
 			t.Fatal("a death changed the cluster map")
 		}
@@ -248,13 +278,17 @@ func TestLiveness(t *testing.T) {
 func TestPeerIsNotDownBeforeFirstDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 4)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 4)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 4)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		back, gone := nodes[0], nodes[3]
 		gone.crash()
-		waittest.Eventually(t, "a crashed node is not alive", func() bool { return !nodes[1].g.Alive(gone.self.ID) }, waittest.Within(20*time.Second))
+		waittest.Eventually(t, "a crashed node is not alive",
+			func() bool { return !nodes[1].g.Alive(gone.self.ID) }, waittest.Within(20*time.Second))
 		if err := back.leave(); err != nil {
 			t.Fatal(err)
 		}
+
 		back.start()
 		waittest.Eventually(t, "an unreachable peer to be down", func() bool {
 			for _, d := range nodes[:3] {
@@ -279,6 +313,7 @@ func TestRestartUnderANewAddress(t *testing.T) {
 			r, _ := nodes[0].g.Map().Member(nodes[1].self.ID)
 			return r.RPC == "10.0.0.77:4701" && r.Boot == 2 && agree(nodes, 3)() && alive(nodes)()
 		}, waittest.Within(3*time.Second))
+
 		// The node's previous process is declared dead, but the node must stay alive.
 		for range 30 {
 			time.Sleep(time.Second)
@@ -296,15 +331,18 @@ func TestClusterReconnectsAfterAllAddressesChange(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		for _, d := range nodes {
 			d.crash()
 		}
+
 		for i, d := range nodes {
 			d.move(50 + i)
 			d.seeds = []string{"10.0.0.99", "10.0.0.50:4702"}
 			d.start()
 		}
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(20*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(20*time.Second))
 		leaveAll(nodes)
 	})
 }
@@ -316,10 +354,12 @@ func TestWholeClusterRestarts(t *testing.T) {
 		for _, d := range nodes {
 			d.crash()
 		}
+
 		for _, d := range nodes {
 			d.start()
 		}
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(3*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 5)() && alive(nodes)() }, waittest.Within(3*time.Second))
 		leaveAll(nodes)
 	})
 }

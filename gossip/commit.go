@@ -20,14 +20,17 @@ import (
 func (g *Gossip) Update(change func(*state.Member)) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil {
 		return err
 	}
+
 	cur := g.current.Load()
 	old, _ := cur.Member(g.self.ID)
 	if !g.isCurrentStart(old) {
 		return ErrDataDirUnverified
 	}
+
 	next := old
 	change(&next)
 	if err := checkUpdate(old, next); err != nil {
@@ -44,6 +47,7 @@ func (g *Gossip) Update(change func(*state.Member)) error {
 	if next.State > old.State && next.State >= state.Leaving {
 		next.Epoch = max(next.Epoch, cur.Epoch()+1)
 	}
+
 	return g.commit(cur.With(g.withNextVersion(next)), true)
 }
 
@@ -64,9 +68,11 @@ func (g *Gossip) withNextVersion(self state.Member) state.Member {
 func (g *Gossip) renew() error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil || !g.isStartPublished() {
 		return err
 	}
+
 	cur := g.current.Load()
 	self, _ := cur.Member(g.self.ID)
 	return g.commit(cur.With(g.withNextVersion(self)), true)
@@ -97,17 +103,20 @@ func checkUpdate(old, next state.Member) error {
 	if next.Forced != old.Forced {
 		return fmt.Errorf("%w: a member cannot remove itself by force", state.ErrInvalid)
 	}
+
 	if next.State < old.State {
 		return fmt.Errorf("%w: a member cannot go back from %v to %v", state.ErrInvalid, old.State, next.State)
 	}
 	if next.Epoch < old.Epoch {
 		return fmt.Errorf("%w: an epoch cannot go back from %d to %d", state.ErrInvalid, old.Epoch, next.Epoch)
 	}
+
 	if next.State == state.Removed {
 		next.InSync = nil
 		next.Starts = nil
 		next.SavedEpoch = 0
 	}
+
 	return next.Validate()
 }
 
@@ -121,9 +130,11 @@ func checkUpdate(old, next state.Member) error {
 func (g *Gossip) AdvanceState(id ring.NodeID, to state.Lifecycle) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil {
 		return err
 	}
+
 	m, err := withState(g.current.Load().Map, id, to)
 	if err != nil {
 		return err
@@ -141,6 +152,7 @@ func withState(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, erro
 	case r.State >= to:
 		return m, nil
 	}
+
 	r.State = to
 	if to >= state.Leaving {
 		r.Epoch = m.Epoch() + 1
@@ -154,18 +166,22 @@ func withState(m state.Map, id ring.NodeID, to state.Lifecycle) (state.Map, erro
 func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil {
 		return err
 	}
+
 	m, err := withState(g.current.Load().Map, id, state.Removed)
 	if err != nil {
 		return err
 	}
+
 	if current, _ := g.current.Load().Member(id); current.State != state.Removed {
 		r, _ := m.Member(id)
 		r.RecordDataLoss()
 		m = m.With(r)
 	}
+
 	if force {
 		m = m.MarkForced(id)
 	}
@@ -182,12 +198,14 @@ func (g *Gossip) Remove(id ring.NodeID, force bool) error {
 func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil {
 		return err
 	}
 	if dead == g.self.ID {
 		return fmt.Errorf("%w: this node (%v) is running and cannot be replaced", state.ErrInvalid, dead)
 	}
+
 	m, err := g.current.Load().Replace(dead, successor)
 	switch {
 	case errors.Is(err, state.ErrUnknownMember):
@@ -195,6 +213,7 @@ func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 	case err != nil:
 		return err
 	}
+
 	if force {
 		m = m.MarkForced(dead)
 	}
@@ -234,18 +253,22 @@ func (g *Gossip) Merge(remote state.Map) (state.Map, error) {
 func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if err := g.checkRunning(); err != nil {
 		return state.Map{}, false, err
 	}
+
 	cur := g.current.Load()
 	if cur.isSame(remote) && g.isStartPublished() {
 		g.recordStartSaved(remote)
 		return cur.Map, false, nil
 	}
+
 	merged, err := state.Merge(cur.Map, remote)
 	if err != nil {
 		return state.Map{}, false, err
 	}
+
 	if reason := state.DetectRollback(cur.Map, remote, g.self.ID); reason != "" {
 		return state.Map{}, false, g.fail(staleDataDirError(g.self, reason))
 	}
@@ -254,6 +277,7 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 			return state.Map{}, false, err
 		}
 	}
+
 	g.recordStartSaved(remote)
 	began := g.isStartPublished()
 	if merged, err = g.recordStart(merged, len(remote.Members) > 0); err != nil {
@@ -265,11 +289,12 @@ func (g *Gossip) merge(remote state.Map) (m state.Map, changed bool, err error) 
 	if err := g.commit(merged, !began); err != nil {
 		return state.Map{}, false, err
 	}
+
 	return merged, true, nil
 }
 
-// recordStartSaved records whether a peer's map contains the current start. A node saves a map before
-// it sends that map.
+// recordStartSaved records whether a peer's map contains the current start. A node saves a map
+// before it sends that map.
 func (g *Gossip) recordStartSaved(remote state.Map) {
 	if self, _ := remote.Member(g.self.ID); self.HasStart(g.token) && !g.startSaved.Swap(true) {
 		sleep.Wake(g.changes)
@@ -284,9 +309,11 @@ func (g *Gossip) recordConfirmation(by ring.NodeID, remote state.Map) {
 	self, _ := remote.Member(g.self.ID)
 	g.confirmMu.Lock()
 	defer g.confirmMu.Unlock()
+
 	if _, isInitial := g.initialPeers[by]; !isInitial || !self.HasStart(g.token) || g.isConfirmed() {
 		return
 	}
+
 	g.initialPeers[by] = true
 	confirmations := 0
 	for _, done := range g.initialPeers {
@@ -294,6 +321,7 @@ func (g *Gossip) recordConfirmation(by ring.NodeID, remote state.Map) {
 			confirmations++
 		}
 	}
+
 	if 2*confirmations > len(g.initialPeers) {
 		close(g.confirmed)
 	}
@@ -338,11 +366,13 @@ func (g *Gossip) commit(m state.Map, local bool) error {
 	if err := g.opt.Save(m); err != nil {
 		return fmt.Errorf("gossip: save the cluster map: %w", err)
 	}
+
 	g.current.Store(newSnapshot(m))
 	g.metrics.changes.Inc()
 	if local {
 		g.changedLocally.Store(true)
 	}
+
 	sleep.Wake(g.changes)
 	sleep.Wake(g.toAnnounce)
 	sleep.Wake(g.toSpread)
@@ -363,6 +393,7 @@ func (g *Gossip) fail(err error) error {
 		}
 		g.logger.Error("this node must stop", "err", err)
 	})
+
 	return err
 }
 

@@ -20,9 +20,9 @@ import (
 //
 // Each entry of the list must stand for one node. A host name may have several addresses, as on a
 // machine with several networks, if the same node responds at all of them. An address that does not
-// respond is ignored only if that node reports that it listens there. A name that leads to several nodes never
-// creates a cluster, because the nodes behind it change, and two groups of them could each see
-// only themselves.
+// respond is ignored only if that node reports that it listens there. A name that leads to several
+// nodes never creates a cluster, because the nodes behind it change, and two groups of them could
+// each see only themselves.
 //
 // The nodes do not query each other at the same instant, and a node may restart with a different ID
 // in between. The creator therefore first stops responding as a newcomer, and then queries all
@@ -53,20 +53,23 @@ func newcomerID(result error) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// resolveAliases finds the addresses that did not respond but belong to a newcomer that responded at
-// another address of the same name, as when one of its networks is firewalled. Each such address
+// resolveAliases finds the addresses that did not respond but belong to a newcomer that responded
+// at another address of the same name, as when one of its networks is firewalled. Each such address
 // takes its target and its result from the address that responded.
 func (o JoinOptions) resolveAliases(ctx context.Context, targets []target, results []error) {
 	if o.Identify == nil {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	for i, responder := range targets {
 		id, ok := newcomerID(results[i])
 		if !ok {
 			continue
 		}
+
 		var identity *Identity
 		for k, t := range targets {
 			if _, responded := newcomerID(results[k]); responded || t.join != responder.join || t.err != nil {
@@ -92,38 +95,55 @@ func (o JoinOptions) checkMayCreate(targets []target, results []error) error {
 	lowest := -1
 	foundSelf, foundOthers := false, false
 	idAt := func(i int) ring.NodeID { id, _ := newcomerID(results[i]); return id }
+
 	for i, t := range targets {
 		id, ok := newcomerID(results[i])
 		if !ok {
 			failures = append(failures, results[i])
 			continue
 		}
+
 		if first, seen := nodeOf[t.join]; !seen {
 			nodeOf[t.join] = i
 		} else if idAt(first) != id {
-			return fmt.Errorf("the join address %s leads to several nodes (at %s and %s), and such a name can only be used to join an existing cluster; "+
-				"to create one, list each of the first nodes under a name or address of its own", t.join, targets[first].addr, t.addr)
+			return fmt.Errorf(
+				"the join address %s leads to several nodes (at %s and %s), and such a name can only be used to "+
+					"join an existing cluster; "+
+					"to create one, list each of the first nodes under a name or address of its own",
+				t.join, targets[first].addr, t.addr)
 		}
+
 		if lowest < 0 || id.Compare(idAt(lowest)) < 0 {
 			lowest = i
 		}
+
 		foundSelf = foundSelf || id == o.ID
 		foundOthers = foundOthers || id != o.ID
 	}
+
 	switch {
 	case len(failures) > 0:
-		return fmt.Errorf("a cluster is created only when every join address responds as a new node, because a node that does not respond might be a member with data; "+
-			"start the missing nodes, or correct the join list (%s)", summarize(failures))
+		return fmt.Errorf(
+			"a cluster is created only when every join address responds as a new node, because a node that does not "+
+				"respond might be a member with data; "+
+				"start the missing nodes, or correct the join list (%s)",
+			summarize(failures))
 	case !foundSelf:
-		return errors.New("the join addresses lead only to new nodes, and this node cannot create a cluster because it is not among them; " +
-			"give all of the first nodes the same join list, which includes each of them")
+		return errors.New(
+			"the join addresses lead only to new nodes, and this node cannot create a cluster " +
+				"because it is not among them; " +
+				"give all of the first nodes the same join list, which includes each of them")
 	case idAt(lowest) != o.ID:
-		return fmt.Errorf("all join addresses lead to new nodes, and the one with the lowest ID, %s, creates the cluster; "+
-			"if that takes more than 20 seconds, check the status of that node, which needs the same join list", targets[lowest].join)
+		return fmt.Errorf(
+			"all join addresses lead to new nodes, and the one with the lowest ID, %s, creates the cluster; "+
+				"if that takes more than 20 seconds, check the status of that node, which needs the same join list",
+			targets[lowest].join)
 	case !foundOthers && !slices.Contains(o.Addrs, o.RPC):
 		return fmt.Errorf("the join list leads only to this node, by a name that may lead to other nodes later; "+
-			"list the other nodes too, or replace --join %s with --bootstrap for a cluster of one", targets[lowest].join)
+			"list the other nodes too, or replace --join %s with --bootstrap for a cluster of one",
+			targets[lowest].join)
 	}
+
 	return nil
 }
 
@@ -134,6 +154,7 @@ func summarize(errs []error) string {
 	for _, err := range errs[:min(len(errs), limit)] {
 		texts = append(texts, err.Error())
 	}
+
 	if len(errs) > limit {
 		texts = append(texts, fmt.Sprintf("and %d more", len(errs)-limit))
 	}
@@ -149,14 +170,17 @@ func (o JoinOptions) checkStillNew(ctx context.Context, targets []target, result
 			others = append(others, targets[i])
 		}
 	}
+
 	m, results := fetchAny(ctx, o.Fetch, others)
 	if !m.Settings.IsZero() {
 		return fmt.Errorf("gossip: another node has created cluster %x", m.Settings.Cluster)
 	}
+
 	for _, err := range results {
 		if !errors.As(err, new(*newcomerError)) {
 			return fmt.Errorf("gossip: could not confirm that all join addresses are still new nodes: %w", err)
 		}
 	}
+
 	return nil
 }

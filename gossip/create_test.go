@@ -21,7 +21,8 @@ import (
 	"starling/ring"
 )
 
-// freshNetwork is a network of machines whose nodes are started with one command line and empty directories.
+// freshNetwork is a network of machines whose nodes are started with one command line and empty
+// directories.
 type freshNetwork struct {
 	t        *testing.T
 	rng      *rand.Rand
@@ -80,8 +81,8 @@ func (w *freshNetwork) lookup(_ context.Context, host string) ([]string, error) 
 	return w.names[host], nil
 }
 
-// newID returns an ID that no other node has had, as Join requires. The first bytes are random, so that
-// any node can have the lowest ID.
+// newID returns an ID that no other node has had, as Join requires. The first bytes are random, so
+// that any node can have the lowest ID.
 func (w *freshNetwork) newID() ring.NodeID {
 	id := ring.NodeID{0: byte(w.rng.IntN(256)), 1: byte(w.rng.IntN(256))}
 	w.numIDs++
@@ -104,6 +105,7 @@ func (w *freshNetwork) Exchange(ctx context.Context, _ ring.NodeID, addr string,
 	if sleep.For(ctx, w.delay(there)) != nil {
 		return state.Map{}, ctx.Err()
 	}
+
 	m, err := w.answer(addr)
 	if sleep.For(ctx, w.delay(30*time.Millisecond)) != nil {
 		return state.Map{}, ctx.Err()
@@ -114,6 +116,7 @@ func (w *freshNetwork) Exchange(ctx context.Context, _ ring.NodeID, addr string,
 func (w *freshNetwork) answer(addr string) (state.Map, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	switch m := w.machines[cmp.Or(w.aliases[addr], addr)]; {
 	case m == nil || !m.up:
 		return state.Map{}, errUnreachable
@@ -130,6 +133,7 @@ func (w *freshNetwork) answer(addr string) (state.Map, error) {
 func (w *freshNetwork) start(addr string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	m := w.machines[addr]
 	m.up, m.committed = true, false
 	var ctx context.Context
@@ -139,6 +143,7 @@ func (w *freshNetwork) start(addr string) {
 		close(m.done)
 		return
 	}
+
 	id := m.id
 	go func() {
 		defer close(m.done)
@@ -147,30 +152,43 @@ func (w *freshNetwork) start(addr string) {
 			defer w.mu.Unlock()
 			m.committed = yes
 		}
-		got, err := Join(ctx, JoinOptions{Addrs: w.joinList(), Lookup: w.lookup, Fetch: w, ID: id, Name: id.String(), RPC: addr,
+
+		got, err := Join(ctx, JoinOptions{
+			Addrs:  w.joinList(),
+			Lookup: w.lookup,
+			Fetch:  w,
+			ID:     id,
+			Name:   id.String(),
+			RPC:    addr,
 			CreateCluster: func(ctx context.Context, alone func(context.Context) error) (state.Map, error) {
 				commit(true)
 				if err := alone(ctx); err != nil {
 					commit(false)
 					return state.Map{}, err
 				}
+
 				w.mu.Lock()
 				defer w.mu.Unlock()
+
 				w.founded++
 				s := testSettings()
 				s.Cluster[1] = byte(w.founded)
 				return state.NewCluster(s, state.Member{ID: id, Name: id.String(), Weight: 100, Boot: 1})
-			}})
+			},
+		})
 		if err != nil {
 			if ctx.Err() == nil {
 				w.t.Errorf("node %s at %s failed to join: %v", id, addr, err)
 			}
 			return
 		}
+
 		commit(true)
 		time.Sleep(w.delay(20 * time.Millisecond)) // the time to save the map
+
 		w.mu.Lock()
 		defer w.mu.Unlock()
+
 		if ctx.Err() == nil {
 			m.disk = got
 		}
@@ -199,6 +217,7 @@ func (w *freshNetwork) wipe(addr string) {
 func (w *freshNetwork) clusters() (ids [][16]byte, without int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for _, m := range w.machines {
 		switch id := m.disk.Settings.Cluster; {
 		case m.disk.Settings.IsZero():
@@ -207,6 +226,7 @@ func (w *freshNetwork) clusters() (ids [][16]byte, without int) {
 			ids = append(ids, id)
 		}
 	}
+
 	return ids, without
 }
 
@@ -220,6 +240,7 @@ func TestSharedJoinListFormsOneCluster(t *testing.T) {
 			if seed%2 == 0 && len(w.list) > 1 {
 				w.nameMachines()
 			}
+
 			var starts sync.WaitGroup
 			for _, addr := range w.list {
 				starts.Go(func() {
@@ -238,11 +259,13 @@ func TestSharedJoinListFormsOneCluster(t *testing.T) {
 					}
 				})
 			}
+
 			starts.Wait()
 			waittest.Eventually(t, fmt.Sprintf("seed %d: all have a cluster", seed), func() bool {
 				_, without := w.clusters()
 				return without == 0
 			})
+
 			if ids, _ := w.clusters(); len(ids) != 1 {
 				t.Errorf("seed %d: %d clusters", seed, len(ids))
 			}
@@ -263,6 +286,7 @@ func TestNoClusterIsCreatedIfMemberMayExist(t *testing.T) {
 			w.machines["10.0.0.8:4701"] = &machine{id: ring.NodeID{0xfe}, up: true}
 			w.machines["10.0.0.9:4701"] = &machine{id: ring.NodeID{0xff}, up: true}
 			change(w)
+
 			var started []string
 			for _, addr := range all {
 				if m := w.machines[addr]; m != nil && !m.committed {
@@ -271,13 +295,16 @@ func TestNoClusterIsCreatedIfMemberMayExist(t *testing.T) {
 					m.up = true
 				}
 			}
+
 			for _, addr := range started {
 				w.start(addr)
 			}
+
 			time.Sleep(time.Hour)
 			for _, addr := range started {
 				w.crash(addr)
 			}
+
 			if w.founded > 0 {
 				t.Errorf("%s: %d clusters were created", what, w.founded)
 			}
@@ -292,27 +319,38 @@ func TestJoinHostNameWithMultipleAddresses(t *testing.T) {
 		for _, addr := range w.list {
 			w.machines[addr].up = true
 		}
-		o := JoinOptions{Addrs: []string{"starling:4701"}, Fetch: w, ID: w.machines[w.list[0]].id, Name: "n", RPC: w.list[0],
+
+		o := JoinOptions{
+			Addrs: []string{"starling:4701"},
+			Fetch: w,
+			ID:    w.machines[w.list[0]].id,
+			Name:  "n",
+			RPC:   w.list[0],
 			CreateCluster: func(context.Context, func(context.Context) error) (state.Map, error) {
 				t.Error("founds a cluster")
 				return state.Map{}, errNotNew
-			}}
+			},
+		}
+
 		behind := []string{"10.0.0.1"} // The other nodes are not in DNS yet.
 		o.Lookup = func(context.Context, string) ([]string, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return append(slices.Clone(behind), "fd00::1"), nil
 		}
+
 		time.AfterFunc(time.Minute, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			behind = []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
 		})
+
 		time.AfterFunc(2*time.Minute, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.machines[w.list[2]].disk = state.Map{Settings: testSettings()}
 		})
+
 		m, err := Join(t.Context(), o)
 		if err != nil || m.Settings != testSettings() {
 			t.Fatalf("got %+v, %v", m, err)
@@ -324,9 +362,14 @@ func TestJoinHostNameWithMultipleAddresses(t *testing.T) {
 // list includes 10.0.0.9. Nothing responds at 10.0.2.x.
 func TestCreationRules(t *testing.T) {
 	names := map[string][]string{
-		"n1": {"10.0.0.1", "10.0.1.1"}, "n2": {"10.0.0.2", "10.0.1.2"}, "all": {"10.0.0.1", "10.0.0.2"}, "others": {"10.0.0.2", "10.0.0.3"},
-		"firewalled": {"10.0.2.2", "10.0.0.2"}, "half-down": {"10.0.0.2", "10.0.2.3"},
+		"n1":         {"10.0.0.1", "10.0.1.1"},
+		"n2":         {"10.0.0.2", "10.0.1.2"},
+		"all":        {"10.0.0.1", "10.0.0.2"},
+		"others":     {"10.0.0.2", "10.0.0.3"},
+		"firewalled": {"10.0.2.2", "10.0.0.2"},
+		"half-down":  {"10.0.0.2", "10.0.2.3"},
 	}
+
 	for list, want := range map[string]string{
 		"n1 n2":          "",
 		"n1 firewalled":  "",
@@ -344,15 +387,22 @@ func TestCreationRules(t *testing.T) {
 			w := newFreshNetwork(t, 1, 3)
 			w.nameMachines()
 			w.names = names
+
 			w.machines["10.0.0.9:4701"] = &machine{id: ring.NodeID{1}, up: true}
 			for i, addr := range w.list {
 				w.machines[addr] = &machine{id: ring.NodeID{byte(i + 2)}, up: true}
 			}
+
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
+
 			var reason string
 			_, err := Join(ctx, JoinOptions{
-				Addrs: strings.Fields(list), Lookup: w.lookup, Fetch: w, ID: ring.NodeID{2}, RPC: w.list[0],
+				Addrs:  strings.Fields(list),
+				Lookup: w.lookup,
+				Fetch:  w,
+				ID:     ring.NodeID{2},
+				RPC:    w.list[0],
 				Identify: func(context.Context, string) (Identity, error) {
 					return Identity{ring.NodeID{3}, []string{"10.0.0.2", "10.0.2.2"}}, nil
 				},

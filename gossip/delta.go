@@ -38,8 +38,8 @@ type Reply struct {
 	NeedMore bool
 }
 
-// OfferFunc sends an offer to a node, whose identity it checks like an [Exchanger]. [RPCExchanger.Offer] is the standard
-// implementation. It must be safe for concurrent use.
+// OfferFunc sends an offer to a node, whose identity it checks like an [Exchanger].
+// [RPCExchanger.Offer] is the standard implementation. It must be safe for concurrent use.
 type OfferFunc func(ctx context.Context, node ring.NodeID, rpcAddr string, o Offer) (Reply, error)
 
 // deltaExchanger exchanges maps, using deltas where possible to save bandwidth. Each side always
@@ -51,7 +51,9 @@ type deltaExchanger struct {
 
 // exchange returns the map of the node at addr. Unless fetchOnly is set, that node merges local
 // first.
-func (c deltaExchanger) exchange(ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool) (state.Map, error) {
+func (c deltaExchanger) exchange(
+	ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool,
+) (state.Map, error) {
 	if c.offer != nil && isLarge(local.Map) {
 		if remote, ok, err := c.exchangeDeltas(ctx, node, addr, local, fetchOnly); ok || err != nil {
 			return remote, err
@@ -60,17 +62,21 @@ func (c deltaExchanger) exchange(ctx context.Context, node ring.NodeID, addr str
 	if fetchOnly {
 		return c.full.Exchange(ctx, node, addr, state.Map{Settings: local.Map.Settings})
 	}
+
 	return c.full.Exchange(ctx, node, addr, local.Map)
 }
 
 // exchangeDeltas performs an exchange using offers. It returns ok == false and no error if the
 // caller must fall back to sending the full map.
-func (c deltaExchanger) exchangeDeltas(ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool) (remote state.Map, ok bool, err error) {
+func (c deltaExchanger) exchangeDeltas(
+	ctx context.Context, node ring.NodeID, addr string, local *state.Summarized, fetchOnly bool,
+) (remote state.Map, ok bool, err error) {
 	o := Offer{Map: local.HashOnly(), FetchOnly: fetchOnly}
 	if fetchOnly {
 		o.Map.Summary = local.Summary
 		o.Map.Rest.Settings = local.Map.Settings
 	}
+
 	for range maxOffers {
 		r, err := c.offer(ctx, node, addr, o)
 		switch {
@@ -82,6 +88,7 @@ func (c deltaExchanger) exchangeDeltas(ctx context.Context, node ring.NodeID, ad
 		}
 		o.Map = local.DeltaFor(r.Map.Summary)
 	}
+
 	return state.Map{}, false, nil
 }
 
@@ -99,9 +106,11 @@ func (g *Gossip) serveOffer(ctx context.Context, o Offer, merge MergeFunc) (Repl
 			o.Map.Summary = local.Summary
 		}
 	}
+
 	if _, err := merge(ctx, remote); err != nil {
 		return Reply{}, err
 	}
+
 	merged := g.current.Load().summarized
 	if merged.Hash == o.Map.Hash {
 		return Reply{Map: merged.HashOnly()}, nil
@@ -122,7 +131,9 @@ func (w RPCExchanger) Offer(ctx context.Context, node ring.NodeID, addr string, 
 
 // Fetch returns the map of the node at addr without changing that node's map. If known is a large
 // map, the parts that both maps share are not transferred.
-func (w RPCExchanger) Fetch(ctx context.Context, node ring.NodeID, addr string, known *state.Summarized) (state.Map, error) {
+func (w RPCExchanger) Fetch(
+	ctx context.Context, node ring.NodeID, addr string, known *state.Summarized,
+) (state.Map, error) {
 	return deltaExchanger{w, w.Offer}.exchange(ctx, node, addr, known, true)
 }
 

@@ -22,6 +22,7 @@ func grown(t *testing.T, net *network, n, partitions int) (nodes []*node) {
 	t.Helper()
 	m := state.Map{Settings: testSettings()}
 	m.Settings.Partitions = uint32(partitions)
+
 	empty := m
 	for i := range n {
 		d := newNode(t, net, i+1)
@@ -33,18 +34,22 @@ func grown(t *testing.T, net *network, n, partitions int) (nodes []*node) {
 		}
 		nodes, m = append(nodes, d), m.With(d.g.Map().Members[0])
 	}
+
 	v, err := m.View()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, r := range m.Members {
 		m.Members[i].InSync = r.InSync.With(v.PendingFor(r.ID)...)
 	}
+
 	shared := newSnapshot(m)
 	for _, d := range nodes {
 		d.disk = m
 		d.g.current.Store(shared)
 	}
+
 	return nodes
 }
 
@@ -77,6 +82,7 @@ func TestDeltaExchange(t *testing.T) {
 					a.mustRenew()
 					b.mustRenew()
 				}
+
 				offers, wholeMap := 0, 0
 				c := deltaExchanger{
 					full: exchangeFunc(func(_ context.Context, _ string, m state.Map) (state.Map, error) {
@@ -92,6 +98,7 @@ func TestDeltaExchange(t *testing.T) {
 						return r, err
 					},
 				}
+
 				theirs, err := c.exchange(t.Context(), AnyNode, "", a.g.Map().Summarize(), tc.askOnly)
 				if err != nil || theirs.Hash() != b.g.MapHash() {
 					t.Fatalf("the answer is not the peer's map: %v", err)
@@ -115,12 +122,16 @@ func TestFetchOverTheWire(t *testing.T) {
 	if _, err := (RPCExchanger{caller}).Fetch(t.Context(), nodeID(99), addr, known); !errors.Is(err, rpc.ErrWrongNode) {
 		t.Errorf("an offer for another node returned %v, want ErrWrongNode", err)
 	}
+
 	got, err := (RPCExchanger{caller}).Fetch(t.Context(), AnyNode, addr, known)
 	if err != nil || got.Hash() != d.g.MapHash() {
 		t.Errorf("the answer is not the peer's map: %v", err)
 	}
+
 	caller.SetCluster([16]byte{0xc2})
-	if _, err := (RPCExchanger{caller}).Fetch(t.Context(), AnyNode, addr, known); !errors.Is(err, state.ErrForeignCluster) {
+	if _, err := (RPCExchanger{caller}).Fetch(
+		t.Context(), AnyNode, addr, known,
+	); !errors.Is(err, state.ErrForeignCluster) {
 		t.Errorf("a node of another cluster: %v", err)
 	}
 }
@@ -137,11 +148,13 @@ func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 			d.run()
 		}
 		waittest.Eventually(t, "all alive", alive(nodes), waittest.Within(15*time.Second))
+
 		time.Sleep(3 * time.Second)
 
 		last, older, sent := nodes[n-1], nodes[0].saved(), net.sent.Load()
 		last.mustRenew()
 		waittest.Eventually(t, "one map", agree(nodes, n), waittest.Within(2*time.Second))
+
 		time.Sleep(time.Second)
 		if each, whole := int(net.sent.Load()-sent)/n, len(older.Append(nil)); each > whole {
 			t.Errorf("a change cost each node %d bytes, and the whole map has %d", each, whole)
@@ -151,6 +164,7 @@ func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 		waittest.Eventually(t, "all peers to see the node as down", func() bool {
 			return !slices.ContainsFunc(nodes[:n-1], func(d *node) bool { return d.g.Alive(last.self.ID) })
 		})
+
 		nodes[0].mustRenew()
 		time.Sleep(2 * time.Second)
 		net.split()
@@ -158,14 +172,17 @@ func TestLargeClusterSpreadsChangesWithoutHashBroadcasts(t *testing.T) {
 
 		newcomer := newNode(t, net, n+1)
 		newcomer.join(nodes[0].self.RPC)
-		waittest.Eventually(t, "all know the newcomer", agree(append(nodes, newcomer), n+1), waittest.Within(2*time.Second))
+		waittest.Eventually(t, "all know the newcomer",
+			agree(append(nodes, newcomer), n+1), waittest.Within(2*time.Second))
 
 		last.crash()
 		last.start()
 		waittest.Eventually(t, "the restart to be verified", last.g.isConfirmed, waittest.Within(2*time.Second))
+
 		last.crash()
 		last.disk = older
 		last.start()
-		waittest.Eventually(t, "the older copy stops", func() bool { return errors.Is(last.g.checkRunning(), ErrStaleDataDir) }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "the older copy stops",
+			func() bool { return errors.Is(last.g.checkRunning(), ErrStaleDataDir) }, waittest.Within(2*time.Second))
 	})
 }

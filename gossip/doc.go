@@ -13,7 +13,8 @@
 // recover from a long network partition by itself, so a background loop keeps dialing members that
 // are down.
 //
-// A node obtains its first map from [state.NewCluster] or [Join]. It then calls [New] and [Gossip.Run].
+// A node obtains its first map from [state.NewCluster] or [Join]. It then calls [New] and
+// [Gossip.Run].
 //
 // # Large clusters
 //

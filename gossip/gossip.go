@@ -120,9 +120,9 @@ func (g *Gossip) DataDirVerified() bool {
 }
 
 // StartSaved reports whether another member has saved this node's current start, or no other member
-// exists. It implies [Gossip.DataDirVerified]. The node must not count towards a quorum any earlier: if it
-// crashed, nothing would reveal that a copy of its directory from before the start lacks acknowledged writes.
-// [Gossip.Changes] is signalled when the result becomes true.
+// exists. It implies [Gossip.DataDirVerified]. The node must not count towards a quorum any
+// earlier: if it crashed, nothing would reveal that a copy of its directory from before the start
+// lacks acknowledged writes. [Gossip.Changes] is signalled when the result becomes true.
 func (g *Gossip) StartSaved() bool {
 	return g.startSaved.Load() || isOnlyMember(g.Map(), g.self.ID)
 }
@@ -168,10 +168,12 @@ func (g *Gossip) Refresh(ctx context.Context, id ring.NodeID) error {
 	if _, ok := g.rpcAddr(id); !ok {
 		return fmt.Errorf("%w: %v", ErrUnknownMember, id)
 	}
+
 	r, err := g.sync.request(id)
 	if err != nil {
 		return err
 	}
+
 	select {
 	case <-r.done:
 		return r.err
@@ -197,16 +199,22 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if !g.started.CompareAndSwap(false, true) {
 		return fmt.Errorf("%w: Run may only be called once", ErrStopped)
 	}
+
 	s, err := g.startSession(ctx, 0)
 	if err != nil {
 		return errors.Join(err, g.transport.close())
 	}
+
 	loops, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	g.sync.start(loops)
-	for _, loop := range []func(context.Context){g.watchPeers, g.spread, g.exchangeAtRandom, g.renewLoop, g.requestAdmission} {
+
+	for _, loop := range []func(context.Context){
+		g.watchPeers, g.spread, g.exchangeAtRandom, g.renewLoop, g.requestAdmission,
+	} {
 		wg.Go(func() { loop(loops) })
 	}
+
 	err = g.runSessions(ctx, s)
 	stop()
 	wg.Wait()

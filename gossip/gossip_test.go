@@ -53,14 +53,17 @@ func TestUpdateRules(t *testing.T) {
 				t.Errorf("%s: refused, and changed the map", tc.what)
 			}
 		}
+
 		saves := nodes[0].saves
 		if err := g.Update(func(m *state.Member) { m.Zone = "" }); err != nil || nodes[0].saves != saves {
 			t.Errorf("an empty change: %v, %d saves", err, nodes[0].saves-saves)
 		}
+
 		old, _ := g.Map().Member(nodes[0].self.ID)
 		if err := g.Update(func(m *state.Member) { m.Zone = "z"; m.State = state.Leaving }); err != nil {
 			t.Fatal(err)
 		}
+
 		got, _ := g.Map().Member(nodes[0].self.ID)
 		if got.Zone != "z" || got.State != state.Leaving || got.Version != old.Version+1 {
 			t.Errorf("got %+v after %+v", got, old)
@@ -82,17 +85,20 @@ func TestAdvanceStateRules(t *testing.T) {
 		if err := g.AdvanceState(id, state.Leaving); err != nil {
 			t.Error(err)
 		}
+
 		if err := g.AdvanceState(id, state.Active); err != nil {
 			t.Errorf("a member that is already in a later state: %v", err)
 		}
 		if r, _ := g.Map().Member(id); r.State != state.Leaving || r.Version>>32 != 1 {
 			t.Errorf("got %+v", r)
 		}
+
 		// The member keeps updating its own record.
 		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(time.Second))
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
+
 		waittest.Eventually(t, "both changes", func() bool {
 			r, _ := g.Map().Member(id)
 			return r.State == state.Leaving && r.Zone == "z"
@@ -111,14 +117,17 @@ func TestSavedBeforePublished(t *testing.T) {
 			<-goOn
 			return nil
 		}
+
 		before := d.g.MapHash()
 		done := make(chan error)
 		go func() { done <- d.g.Update(func(m *state.Member) { m.Zone = "z" }) }()
 		<-saving
+
 		meta, err := decodeMeta(delegate{d.g, Peer{ID: d.g.self.ID, Boot: 1}}.NodeMeta(512))
 		if err != nil || d.g.MapHash() != before || meta.MapHash != before {
 			t.Errorf("published before it was saved: %v", err)
 		}
+
 		close(goOn)
 		if err := <-done; err != nil {
 			t.Fatal(err)
@@ -134,6 +143,7 @@ func TestFailedSave(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		nodes[1].breakDisk(errDisk)
 		before := nodes[1].g.MapHash()
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); !errors.Is(err, errDisk) {
@@ -142,16 +152,19 @@ func TestFailedSave(t *testing.T) {
 		if err := nodes[0].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(5 * time.Minute)
 		if nodes[1].g.MapHash() != before {
 			t.Fatal("an unsaved map was published")
 		}
+
 		// The exchanges are retried in both directions, but with backoff.
 		asked := net.served()
 		time.Sleep(100 * time.Second)
 		if got := net.served() - asked; got > 120 {
 			t.Errorf("%d exchanges in 100 s", got)
 		}
+
 		nodes[1].breakDisk(nil)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(15*time.Second))
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
@@ -187,11 +200,14 @@ func TestRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		time.Sleep(30 * time.Second)
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
+
 		before := net.served()
 		var wg sync.WaitGroup
 		for range 100 {
@@ -204,6 +220,7 @@ func TestRefresh(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		// The count includes the exchanges of the update itself.
 		if got := net.served() - before; got > 8 {
@@ -215,9 +232,11 @@ func TestRefresh(t *testing.T) {
 		if err := nodes[0].g.Refresh(t.Context(), nodeID(9)); !errors.Is(err, ErrUnknownMember) {
 			t.Errorf("a stranger: %v", err)
 		}
+
 		net.split(nodes[1].ip)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if err := nodes[0].g.Refresh(ctx, nodes[1].self.ID); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("beyond its deadline: %v", err)
 		}
@@ -241,15 +260,19 @@ func TestRefreshIgnoresInFlightExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 2)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 2)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		began := make(chan struct{}, 1)
 		answer := make(chan struct{})
+
 		net.mu.Lock()
 		net.hold = map[string]func(){nodes[0].ip: func() {
 			sleep.Wake(began)
 			<-answer
 		}}
 		net.mu.Unlock()
+
 		first := make(chan error)
 		go func() { first <- nodes[0].g.Refresh(t.Context(), nodes[1].self.ID) }()
 		<-began
@@ -257,6 +280,7 @@ func TestRefreshIgnoresInFlightExchange(t *testing.T) {
 		if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 			t.Fatal(err)
 		}
+
 		second := make(chan error)
 		go func() { second <- nodes[0].g.Refresh(t.Context(), nodes[1].self.ID) }()
 		synctest.Wait()
@@ -291,7 +315,9 @@ func TestIdentityConfirmed(t *testing.T) {
 		a, b := newNode(t, net, 1), newNode(t, net, 2)
 		a.found()
 		b.join(a.self.RPC)
-		waittest.Eventually(t, "an old member to verify a new member", func() bool { return isIdentityConfirmed(b) }, waittest.Within(time.Second))
+		waittest.Eventually(t, "an old member to verify a new member",
+			func() bool { return isIdentityConfirmed(b) }, waittest.Within(time.Second))
+
 		time.Sleep(time.Minute)
 		if isIdentityConfirmed(a) {
 			t.Fatal("the founder was verified by a node that only echoed the founder's own map")
@@ -299,6 +325,7 @@ func TestIdentityConfirmed(t *testing.T) {
 		if err := a.leave(); err != nil {
 			t.Fatal(err)
 		}
+
 		// The member receives the founder's new record before the founder discovers the member.
 		// Their maps are then equal, but the founder must still start an exchange.
 		net.setMute(true)
@@ -306,13 +333,17 @@ func TestIdentityConfirmed(t *testing.T) {
 		if err := b.g.Refresh(t.Context(), a.self.ID); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(time.Second)
 		if isIdentityConfirmed(a) || !agree([]*node{a, b}, 2)() {
 			t.Fatal("the node was verified by an incoming exchange, or the maps differ")
 		}
+
 		net.setMute(false)
-		waittest.Eventually(t, "a peer is alive", func() bool { return a.g.Alive(b.self.ID) }, waittest.Within(10*time.Second))
-		waittest.Eventually(t, "a member to verify the restarted founder", func() bool { return isIdentityConfirmed(a) }, waittest.Within(time.Second))
+		waittest.Eventually(t, "a peer is alive",
+			func() bool { return a.g.Alive(b.self.ID) }, waittest.Within(10*time.Second))
+		waittest.Eventually(t, "a member to verify the restarted founder",
+			func() bool { return isIdentityConfirmed(a) }, waittest.Within(time.Second))
 	})
 }
 
@@ -323,6 +354,7 @@ func TestNewRejectsInvalidOptions(t *testing.T) {
 		d.host = d.net.plug(d.self.Gossip)
 		other := state.Member{ID: nodeID(2), Name: "n2", Weight: 100, State: state.Active, Boot: 1, Version: 1<<32 | 1}
 		d.disk = state.Map{Settings: testSettings()}.With(other)
+
 		for _, tc := range []struct {
 			what   string
 			change func(*Options)
@@ -362,15 +394,19 @@ func TestStartKeepsStateAndBits(t *testing.T) {
 		if err := d.leave(); err != nil {
 			t.Fatal(err)
 		}
+
 		d.self.Zone = "moved"
 		d.start()
 		r, _ := d.g.Map().Member(d.self.ID)
-		if r.State != state.Active || r.InSync.Count() != 16 || r.Boot != 2 || r.Version != state.FirstVersion(2) || r.Zone != "moved" || r.Epoch != 6 {
+		if r.State != state.Active || r.InSync.Count() != 16 || r.Boot != 2 ||
+			r.Version != state.FirstVersion(2) || r.Zone != "moved" || r.Epoch != 6 {
 			t.Fatalf("got %+v", r)
 		}
+
 		if got, _ := d.saved().Member(d.self.ID); got.Boot != 2 {
 			t.Fatal("this start was not saved")
 		}
+
 		synctest.Wait() // Let the first Run start.
 		if err := d.g.Run(t.Context()); !errors.Is(err, ErrStopped) {
 			t.Fatalf("a second Run: %v", err)
@@ -381,15 +417,20 @@ func TestStartKeepsStateAndBits(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		waittest.Eventually(t, "one map, all alive", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map, all alive",
+			func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+
 		nodes[2].crash()
-		waittest.Eventually(t, "one is down", func() bool { return !nodes[0].g.Alive(nodes[2].self.ID) }, waittest.Within(20*time.Second))
+		waittest.Eventually(t, "one is down",
+			func() bool { return !nodes[0].g.Alive(nodes[2].self.ID) }, waittest.Within(20*time.Second))
+
 		time.Sleep(time.Minute)
 		m := nodes[0].g.metrics
 		reg := prometheus.NewPedanticRegistry()
 		if err := m.register(reg); err != nil {
 			t.Fatal(err)
 		}
+
 		err := testutil.GatherAndCompare(reg, strings.NewReader(`
 # HELP starling_members Number of members in the cluster map, by state and by liveness as seen from this node.
 # TYPE starling_members gauge
@@ -405,14 +446,17 @@ starling_members{alive="true",state="removed"} 0
 		if err != nil {
 			t.Error(err)
 		}
+
 		for _, name := range []string{"starling_cluster_map_hash", "starling_gossip_health_score"} {
 			if got := testutil.CollectAndCount(m, name); got != 1 {
 				t.Errorf("%d of %s", got, name)
 			}
 		}
+
 		if up, down := testutil.ToFloat64(m.cameAlive), testutil.ToFloat64(m.wentDown); up != 2 || down != 1 {
 			t.Errorf("%v times alive and %v times down, want 2 and 1", up, down)
 		}
+
 		for what, c := range map[string]prometheus.Counter{
 			"changes": m.changes, "same": m.exchangeSame, "failed rejoins": m.rejoinFailed,
 		} {
@@ -420,6 +464,7 @@ starling_members{alive="true",state="removed"} 0
 				t.Errorf("no %s counted", what)
 			}
 		}
+
 		if err := m.register(reg); err == nil {
 			t.Error("registered twice")
 		}

@@ -55,6 +55,7 @@ func TestRestoredDirectoryStops(t *testing.T) {
 				nodes[1].backUp()
 				later(t, nodes)
 				waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 				original := nodes[1].saved()
 				last := nodes[1].self.Boot
 				nodes[1].crash()
@@ -67,14 +68,17 @@ func TestRestoredDirectoryStops(t *testing.T) {
 					wantLostTime(t, nodes[1].wait())
 					nodes[1].host.unplug()
 				}
+
 				if err := nodes[1].g.Update(func(m *state.Member) { m.Zone = "z" }); !errors.Is(err, ErrStaleDataDir) {
 					t.Errorf("Update afterwards: %v", err)
 				}
+
 				nodes[1].net.split()
 
 				nodes[1].disk, nodes[1].self.Boot = original, last
 				nodes[1].start()
-				waittest.Eventually(t, "the original directory to be accepted", known(nodes, 1), waittest.Within(10*time.Second))
+				waittest.Eventually(t, "the original directory to be accepted",
+					known(nodes, 1), waittest.Within(10*time.Second))
 				leaveAll(nodes)
 			})
 		})
@@ -117,6 +121,7 @@ func TestCopyIsStaleOnceTheStartIsSaved(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
 		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(2*time.Second))
+
 		d := nodes[1]
 		d.crash()
 		d.backUp()
@@ -126,8 +131,10 @@ func TestCopyIsStaleOnceTheStartIsSaved(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !d.g.DataDirVerified() || d.g.StartSaved() {
-			t.Fatalf("after receiving a map: verified %v, start saved %v; want true, false", d.g.DataDirVerified(), d.g.StartSaved())
+			t.Fatalf("after receiving a map: verified %v, start saved %v; want true, false",
+				d.g.DataDirVerified(), d.g.StartSaved())
 		}
+
 		net.split()
 		waittest.Eventually(t, "the start is saved", d.g.StartSaved, waittest.Within(10*time.Second))
 		d.crash()
@@ -156,9 +163,11 @@ func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		nodes[1].backUp()
 		nodes[2].backUp()
 		restart(t, nodes, 1)
+
 		for _, d := range nodes {
 			d.crash()
 		}
@@ -173,10 +182,12 @@ func TestIsolatedRestoredDirectoryStopsOnceDetected(t *testing.T) {
 			}
 			nodes[1].crash()
 		}
+
 		nodes[1].start()
 		nodes[2].restore() // It has published nothing since the backup, so it is not stale.
 		nodes[2].start()
 		waittest.Eventually(t, "both nodes to accept each other", known(nodes[1:], 0), waittest.Within(10*time.Second))
+
 		nodes[0].start()
 		wantLostTime(t, nodes[1].wait())
 		leaveAll([]*node{nodes[0], nodes[2]})
@@ -192,13 +203,16 @@ func TestStaleCopyOfFirstMember(t *testing.T) {
 		copied := a.saved()
 		b.join(a.self.RPC)
 		waittest.Eventually(t, "one map", agree([]*node{a, b}, 2), waittest.Within(2*time.Second))
+
 		a.crash()
 		b.crash()
 		a.disk = copied
+
 		for range 2 * state.MaxStarts {
 			a.start()
 			a.crash()
 		}
+
 		a.start()
 		b.start()
 		wantLostTime(t, a.wait())
@@ -221,6 +235,7 @@ func TestUnpublishedStartsAreNotStale(t *testing.T) {
 			default:
 			}
 		}
+
 		waittest.Eventually(t, "the node is a member like before", known(nodes, 1), waittest.Within(10*time.Second))
 		leaveAll(nodes)
 	})
@@ -246,6 +261,7 @@ func TestCrashAroundPublishing(t *testing.T) {
 				sleep.Wake(cut)
 				return !onDisk
 			}
+
 			node.start()
 			<-cut
 			node.crash()
@@ -264,6 +280,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		nodes[2].crash()
 		twin := newNode(t, net, 3)
 		twin.disk = nodes[2].saved()
@@ -272,11 +289,19 @@ func TestCopiedDirectoryStops(t *testing.T) {
 		net.split(nodes[0].ip, twin.ip)
 		twin.start()
 		nodes[2].start()
-		waittest.Eventually(t, "each node to be accepted by one member", func() bool { return twin.g.DataDirVerified() && nodes[2].g.DataDirVerified() }, waittest.Within(10*time.Second))
+
+		waittest.Eventually(
+			t,
+			"each node to be accepted by one member",
+			func() bool { return twin.g.DataDirVerified() && nodes[2].g.DataDirVerified() },
+			waittest.Within(10*time.Second),
+		)
+
 		time.Sleep(time.Minute)
 		if isIdentityConfirmed(twin) || isIdentityConfirmed(nodes[2]) {
 			t.Error("one member's confirmation was enough to reuse the old actors")
 		}
+
 		net.split()
 		stopped, other := nodes[2], twin
 		select {
@@ -287,6 +312,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 			t.Fatal("both run")
 		}
 		wantLostTime(t, stopped.wait())
+
 		select {
 		case <-other.done:
 			wantLostTime(t, other.wait())
@@ -303,12 +329,14 @@ func TestCopyOfARunningNode(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		twin := newNode(t, net, 2)
 		twin.disk = nodes[1].saved()
 		twin.self.Boot = nodes[1].self.Boot
 		twin.move(30)
 		twin.start()
 		wantLostTime(t, nodes[1].wait())
+
 		nodes[1] = twin
 		waittest.Eventually(t, "the copy to replace the original", known(nodes, 1), waittest.Within(10*time.Second))
 		leaveAll(nodes)
@@ -321,6 +349,7 @@ func TestRejectedCopyDoesNotStopOriginal(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		twin := newNode(t, net, 2)
 		twin.disk = nodes[1].saved()
 		twin.self.Boot = nodes[1].self.Boot + 20
@@ -331,6 +360,7 @@ func TestRejectedCopyDoesNotStopOriginal(t *testing.T) {
 		time.Sleep(time.Minute)
 		net.split()
 		wantLostTime(t, twin.wait())
+
 		time.Sleep(20 * time.Second)
 		if !known(nodes, 1)() {
 			t.Error("the maps changed")
@@ -346,6 +376,7 @@ func TestRemovedNodeStops(t *testing.T) {
 		if err := nodes[0].g.AdvanceState(nodes[2].self.ID, state.Removed); err != nil {
 			t.Fatal(err)
 		}
+
 		err := nodes[2].wait()
 		if !errors.Is(err, ErrRemoved) || !strings.Contains(err.Error(), "empty data directory") {
 			t.Fatalf("got %v", err)
@@ -364,13 +395,15 @@ func TestRemovedNodeStops(t *testing.T) {
 func TestNodeRemovesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := cluster(t, newNetwork(t), 3)
-		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() },
+			waittest.Within(2*time.Second))
 		if err := nodes[2].g.Quit(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if err := nodes[2].wait(); !errors.Is(err, ErrRemoved) {
 			t.Fatalf("got %v", err)
 		}
+
 		for _, d := range nodes[:2] {
 			if r, _ := d.g.Map().Member(nodes[2].self.ID); r.State != state.Removed {
 				t.Errorf("%s was not told: %v", d.self.Name, r.State)
@@ -388,7 +421,9 @@ func TestQuitWaitsForRemainingMemberToSave(t *testing.T) {
 		if err := other.g.AdvanceState(other.self.ID, state.Leaving); err != nil {
 			t.Fatal(err)
 		}
-		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() }, waittest.Within(2*time.Second))
+		waittest.Eventually(t, "one map", func() bool { return agree(nodes, 3)() && alive(nodes)() },
+			waittest.Within(2*time.Second))
+
 		removedAt := func(d *node) bool {
 			r, _ := d.saved().Member(leaver.self.ID)
 			return r.State == state.Removed
@@ -397,13 +432,15 @@ func TestQuitWaitsForRemainingMemberToSave(t *testing.T) {
 		net.split(hostOf(stayer.self.RPC))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		if err := leaver.g.Quit(ctx); err == nil || removedAt(leaver) {
 			t.Errorf("with only another leaver in reach: error %v, removed on its own disk: %v", err, removedAt(leaver))
 		}
 
 		time.AfterFunc(time.Minute, func() { net.split() })
 		if err := leaver.g.Quit(t.Context()); err != nil || !removedAt(stayer) || !removedAt(leaver) {
-			t.Errorf("after the split: error %v, removed on the other's disk: %v, on its own: %v", err, removedAt(stayer), removedAt(leaver))
+			t.Errorf("after the split: error %v, removed on the other's disk: %v, on its own: %v",
+				err, removedAt(stayer), removedAt(leaver))
 		}
 		if err := leaver.wait(); !errors.Is(err, ErrRemoved) {
 			t.Errorf("Run ended with %v", err)
@@ -418,12 +455,14 @@ func TestForeignClusterIsRejected(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 2)
 		waittest.Eventually(t, "one map", agree(nodes, 2), waittest.Within(2*time.Second))
+
 		nodes[1].crash()
 		stranger := newNode(t, net, 9)
 		stranger.move(2)
 		other := testSettings()
 		other.Cluster = [16]byte{0xc2}
 		stranger.foundWith(other)
+
 		before := nodes[0].g.MapHash()
 		_, err := nodes[0].g.Merge(stranger.g.Map())
 		if !errors.Is(err, state.ErrForeignCluster) {
@@ -435,6 +474,7 @@ func TestForeignClusterIsRejected(t *testing.T) {
 		if got := testutil.ToFloat64(nodes[0].g.metrics.exchangeRejected); got < 1 {
 			t.Error("no refused exchange counted")
 		}
+
 		time.Sleep(2 * time.Minute)
 		if nodes[0].g.MapHash() != before || len(stranger.g.Map().Members) != 1 || len(stranger.g.Peers()) != 0 {
 			t.Fatal("the clusters have mixed")

@@ -98,6 +98,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 	if len(o.Addrs) == 0 {
 		return state.Map{}, fmt.Errorf("%w: no join address", ErrOptions)
 	}
+
 	started := time.Now()
 	lastLogged := time.Time{}
 	for failures := 1; ; failures++ {
@@ -110,6 +111,7 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 			o.Logger.Info("found the cluster", "settings", m.Settings.String(), "members", len(m.Members))
 			return m, nil
 		}
+
 		err := errors.Join(results...)
 		if errors.Is(err, state.ErrNewerRelease) {
 			return state.Map{}, err
@@ -125,7 +127,10 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 			o.Logger.Info("waiting for a join address to respond with a cluster map", "addresses", o.Addrs,
 				"waited", time.Since(started).Round(time.Second), "err", err)
 		}
-		if sleep.For(ctx, jitter(backoff.Exponential{First: firstJoinPause, Max: maxJoinPause}.Delay(failures))) != nil {
+
+		if sleep.For(
+			ctx, jitter(backoff.Exponential{First: firstJoinPause, Max: maxJoinPause}.Delay(failures)),
+		) != nil {
 			return state.Map{}, fmt.Errorf("gossip: join: %w", errors.Join(context.Cause(ctx), err))
 		}
 	}
@@ -135,9 +140,13 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 // says why the node has to wait.
 func (o JoinOptions) tryCreate(ctx context.Context, targets []target, results []error) (state.Map, error) {
 	if o.CreateCluster == nil {
-		return state.Map{}, fmt.Errorf("a node that replaces a member or has belonged to a cluster never creates one, and no member has responded; "+
-			"start a member, or correct the join list (%s)", summarize(results))
+		return state.Map{}, fmt.Errorf(
+			"a node that replaces a member or has belonged to a cluster never creates one, "+
+				"and no member has responded; "+
+				"start a member, or correct the join list (%s)",
+			summarize(results))
 	}
+
 	o.resolveAliases(ctx, targets, results)
 	if err := o.checkMayCreate(targets, results); err != nil {
 		return state.Map{}, err
@@ -150,21 +159,31 @@ func (o JoinOptions) checkMap(m state.Map) error {
 	s := m.Settings
 	switch {
 	case o.Cluster != [16]byte{} && o.Cluster != s.Cluster:
-		return fmt.Errorf("%w: this data directory belongs to cluster %x, but the join address belongs to cluster %x: correct the join addresses or start with an empty data directory", state.ErrForeignCluster, o.Cluster, s.Cluster)
+		return fmt.Errorf(
+			"%w: this data directory belongs to cluster %x, but the join address belongs to cluster %x: "+
+				"correct the join addresses or start with an empty data directory",
+			state.ErrForeignCluster, o.Cluster, s.Cluster)
 	case o.Partitions != 0 && o.Partitions != int(s.Partitions):
-		return fmt.Errorf("%w: this node is configured for %d partitions, but cluster %x was created with %d: configure %d or leave the setting unset",
+		return fmt.Errorf(
+			"%w: this node is configured for %d partitions, but cluster %x was created with %d: "+
+				"configure %d or leave the setting unset",
 			state.ErrSettings, o.Partitions, s.Cluster, s.Partitions, s.Partitions)
 	case o.Replicas != 0 && o.Replicas != int(s.Replicas):
-		return fmt.Errorf("%w: this node is configured for %d replicas, but cluster %x was created with %d: configure %d or leave the setting unset",
+		return fmt.Errorf(
+			"%w: this node is configured for %d replicas, but cluster %x was created with %d: "+
+				"configure %d or leave the setting unset",
 			state.ErrSettings, o.Replicas, s.Cluster, s.Replicas, s.Replicas)
 	}
+
 	if err := s.Validate(); err != nil {
 		return err
 	}
+
 	self := state.Member{ID: o.ID, Name: o.Name, RPC: o.RPC, State: state.Joining}
 	if r, known := m.Member(o.ID); known && r.State != state.Removed {
 		return staleDataDirError(self, "the node is already a member, but this directory has no cluster map")
 	}
+
 	var replaced ring.NodeID
 	if o.Replace != "" {
 		r, err := m.Find(o.Replace)
@@ -173,6 +192,7 @@ func (o JoinOptions) checkMap(m state.Map) error {
 		}
 		replaced = r.ID
 	}
+
 	_, err := withSelf(m, self, replaced)
 	return err
 }
@@ -194,6 +214,7 @@ func resolveTargets(ctx context.Context, lookup LookupFunc, addrs []string) []ta
 			targets = append(targets, target{join, net.JoinHostPort(host, port), err})
 			continue
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 		ips, err := lookup(ctx, host)
 		cancel()
@@ -201,13 +222,16 @@ func resolveTargets(ctx context.Context, lookup LookupFunc, addrs []string) []ta
 		if err == nil && (len(ips) == 0 || len(ips) > maxJoinAddrs) {
 			err = fmt.Errorf("the name has %d addresses, but must have 1 to %d", len(ips), maxJoinAddrs)
 		}
+
 		for _, ip := range ips[:min(len(ips), maxJoinAddrs)] {
 			targets = append(targets, target{join: join, addr: net.JoinHostPort(ip, port)})
 		}
+
 		if err != nil {
 			targets = append(targets, target{join, join, fmt.Errorf("%s: %w", join, err)})
 		}
 	}
+
 	return targets
 }
 
@@ -222,8 +246,8 @@ func Resolve(ctx context.Context, lookup LookupFunc, addrs []string) (resolved [
 	return resolved
 }
 
-// preferIPv4 returns only the IPv4 addresses if there are any, because a node with a dual-stack name
-// often listens only on IPv4.
+// preferIPv4 returns only the IPv4 addresses if there are any, because a node with a dual-stack
+// name often listens only on IPv4.
 func preferIPv4(ips []string) []string {
 	isIPv6 := func(ip string) bool { return strings.Contains(ip, ":") }
 	if v4 := slices.DeleteFunc(slices.Clone(ips), isIPv6); len(v4) > 0 {
@@ -239,11 +263,13 @@ func fetchAny(ctx context.Context, fetch Exchanger, targets []target) (state.Map
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	type response struct {
 		from int
 		m    state.Map
 		err  error
 	}
+
 	responses := make(chan response, len(targets))
 	for i, t := range targets {
 		wg.Go(func() {
@@ -257,6 +283,7 @@ func fetchAny(ctx context.Context, fetch Exchanger, targets []target) (state.Map
 			responses <- a
 		})
 	}
+
 	errs := make([]error, len(targets))
 	for range targets {
 		a := <-responses
@@ -265,6 +292,7 @@ func fetchAny(ctx context.Context, fetch Exchanger, targets []target) (state.Map
 		}
 		errs[a.from] = a.err
 	}
+
 	return state.Map{}, errs
 }
 
@@ -275,6 +303,7 @@ func fetchNearbyPorts(ctx context.Context, fetch Exchanger, join string) (state.
 	if err != nil {
 		return state.Map{}, err
 	}
+
 	var first error
 	for _, addr := range addrs {
 		m, err := fetchOne(ctx, fetch, addr)
@@ -288,12 +317,14 @@ func fetchNearbyPorts(ctx context.Context, fetch Exchanger, join string) (state.
 			break // a node responded at the exact address, so the port is correct
 		}
 	}
+
 	return state.Map{}, first
 }
 
 func fetchOne(ctx context.Context, fetch Exchanger, addr string) (state.Map, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	m, err := fetch.Exchange(ctx, AnyNode, addr, state.Map{})
 	if err != nil {
 		// Operators read this error in the node's status, and each layer of it repeats the address.
@@ -302,6 +333,7 @@ func fetchOne(ctx context.Context, fetch Exchanger, addr string) (state.Map, err
 		}
 		return state.Map{}, fmt.Errorf("%s: %w", addr, err)
 	}
+
 	if m.Settings.IsZero() {
 		if len(m.Members) == 1 {
 			return state.Map{}, &newcomerError{addr, m.Members[0].ID}
@@ -316,6 +348,7 @@ func checkAddrs(addrs []string) error {
 	if len(addrs) > maxJoinAddrs {
 		return fmt.Errorf("%w: %d join addresses exceed the limit of %d", ErrOptions, len(addrs), maxJoinAddrs)
 	}
+
 	for _, addr := range addrs {
 		if _, err := candidates(addr); err != nil {
 			return fmt.Errorf("%w: join address %q: %w", ErrOptions, addr, err)
@@ -331,16 +364,19 @@ func candidates(join string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil || n == 0 {
 		return nil, fmt.Errorf("port %q: must be a number from 1 to 65535", port)
 	}
+
 	var list []string
 	for _, p := range []uint64{n, n - 1, n + 1} {
 		if p >= 1 && p <= 65535 {
 			list = append(list, net.JoinHostPort(host, strconv.FormatUint(p, 10)))
 		}
 	}
+
 	return list, nil
 }
 
@@ -355,6 +391,7 @@ func splitJoin(join string) (host, port string, err error) {
 			return "", "", err
 		}
 	}
+
 	if host == "" {
 		return "", "", errors.New("missing host")
 	}

@@ -48,6 +48,7 @@ func TestJoinFindsTheRightPort(t *testing.T) {
 		net := newNetwork(t)
 		first := newNode(t, net, 1)
 		first.found()
+
 		fresh := newNode(t, net, 2)
 		for _, addr := range []string{"10.0.0.1", "10.0.0.1:4700", "10.0.0.1:4701", "10.0.0.1:4702"} {
 			start := time.Now()
@@ -59,6 +60,7 @@ func TestJoinFindsTheRightPort(t *testing.T) {
 				t.Errorf("%s: waited %v for the address that does not answer", addr, took)
 			}
 		}
+
 		if got := len(first.g.Map().Members); got != 1 {
 			t.Fatalf("querying the cluster changed its size to %d members", got)
 		}
@@ -73,22 +75,26 @@ func TestJoinWaitsForAPeer(t *testing.T) {
 		o := fresh.joinOptions(first.self.RPC)
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		time.AfterFunc(3*time.Hour, first.found)
+
 		start := time.Now()
 		m, err := Join(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if took := time.Since(start); took < 3*time.Hour || took > 3*time.Hour+5*time.Second {
 			t.Errorf("took %v", took)
 		}
 		if m.Settings != testSettings() {
 			t.Errorf("got %v", m.Settings)
 		}
+
 		for _, want := range []string{"waiting for a join address", first.self.RPC, "found the cluster"} {
 			if !strings.Contains(log.String(), want) {
 				t.Errorf("the log does not say %q", want)
 			}
 		}
+
 		if lines := strings.Count(log.String(), "\n"); lines < 900 || lines > 1100 {
 			t.Errorf("%d lines of log in 3 hours, want one every 10 s", lines)
 		}
@@ -110,7 +116,8 @@ func TestJoinIgnoresMapWithoutSettings(t *testing.T) {
 
 func TestFailedDialNamesTheAddressOnce(t *testing.T) {
 	fetch := exchangeFunc(func(_ context.Context, addr string, _ state.Map) (state.Map, error) {
-		return state.Map{}, fmt.Errorf("no connection: %s: %w", addr, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")})
+		return state.Map{}, fmt.Errorf("no connection: %s: %w",
+			addr, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")})
 	})
 	if _, err := fetchOne(t.Context(), fetch, "10.0.0.2:4701"); fmt.Sprint(err) != "10.0.0.2:4701: connection refused" {
 		t.Errorf("got %v", err)
@@ -136,6 +143,7 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 	replaced := m.With(successor)
 	newer := m
 	newer.Settings.HashVersion = 2
+
 	for _, tc := range []struct {
 		what   string
 		m      state.Map
@@ -157,16 +165,52 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 			o.Name = "n1"
 		}, nil, ""},
 		{"a removed member to replace", m, func(o *JoinOptions) { o.Replace = "n2" }, nil, ""},
-		{"an unknown member to replace", m, func(o *JoinOptions) { o.Replace = "n7" }, state.ErrUnknownMember, "n1 (" + nodeID(1).String() + ", active)"},
-		{"a member that is already replaced", replaced, func(o *JoinOptions) { o.Replace = "n2" }, state.ErrInvalid, "was already replaced by"},
+		{
+			"an unknown member to replace",
+			m,
+			func(o *JoinOptions) { o.Replace = "n7" },
+			state.ErrUnknownMember,
+			"n1 (" + nodeID(1).String() + ", active)",
+		},
+		{
+			"a member that is already replaced",
+			replaced,
+			func(o *JoinOptions) { o.Replace = "n2" },
+			state.ErrInvalid,
+			"was already replaced by",
+		},
 		{"itself", m, func(o *JoinOptions) { o.ID, o.Replace = nodeID(2), "n2" }, ErrRemoved, "empty data directory"},
 		{"the name of a lost disk", m, func(o *JoinOptions) { o.Name, o.RPC = "n1", "10.0.0.1:4701" }, nil, ""},
-		{"other partitions", m, func(o *JoinOptions) { o.Partitions = 1024 }, state.ErrSettings, "configure 16 or leave the setting unset"},
-		{"other replicas", m, func(o *JoinOptions) { o.Replicas = 2 }, state.ErrSettings, "configure 3 or leave the setting unset"},
+		{
+			"other partitions",
+			m,
+			func(o *JoinOptions) { o.Partitions = 1024 },
+			state.ErrSettings,
+			"configure 16 or leave the setting unset",
+		},
+		{
+			"other replicas",
+			m,
+			func(o *JoinOptions) { o.Replicas = 2 },
+			state.ErrSettings,
+			"configure 3 or leave the setting unset",
+		},
 		{"a taken name", m, func(o *JoinOptions) { o.Name = "n1" }, state.ErrNameTaken, "choose another name"},
 		{"a removed ID", m, func(o *JoinOptions) { o.ID = nodeID(2) }, ErrRemoved, "empty data directory"},
-		{"another cluster", m, func(o *JoinOptions) { o.Cluster[0] = 9 }, state.ErrForeignCluster, "empty data directory"},
-		{"an unknown hash", newer, func(*JoinOptions) {}, state.ErrSettings, "run a release that supports the cluster's version"},
+		{
+			"another cluster",
+			m,
+			func(o *JoinOptions) { o.Cluster[0] = 9 },
+			state.ErrForeignCluster,
+			"empty data directory",
+		},
+		{
+			"an unknown hash",
+			newer,
+			func(*JoinOptions) {},
+			state.ErrSettings,
+			"run a release that supports the cluster's version",
+		},
 		{"no addresses", m, func(o *JoinOptions) { o.Addrs = nil }, ErrOptions, "no join address"},
 		{"a malformed address", m, func(o *JoinOptions) { o.Addrs = []string{"a:b"} }, ErrOptions, `"a:b"`},
 		{"too many addresses", m, func(o *JoinOptions) { o.Addrs = make([]string, 65) }, ErrOptions, "65"},

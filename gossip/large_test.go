@@ -24,7 +24,8 @@ func TestLargeCluster(t *testing.T) {
 		net := newNetwork(t)
 		partitions := max(1024, ring.PartitionsFor(n)) // at least the default
 		nodes := grown(t, net, n, partitions)
-		t.Logf("%d nodes, %d partitions, a map of %d kB; all costs are per node", n, partitions, len(nodes[0].disk.Append(nil))/1000)
+		t.Logf("%d nodes, %d partitions, a map of %d kB; all costs are per node",
+			n, partitions, len(nodes[0].disk.Append(nil))/1000)
 
 		// measure logs how long a change takes to reach every node, and its traffic until gossip is
 		// quiet again.
@@ -33,6 +34,7 @@ func TestLargeCluster(t *testing.T) {
 			cpu := cpuTime()
 			sent := net.sent.Load()
 			do()
+
 			waiting := slices.Clone(nodes)
 			waittest.Eventually(t, what, func() bool {
 				for len(waiting) > 0 && knows(waiting[0]) {
@@ -40,20 +42,25 @@ func TestLargeCluster(t *testing.T) {
 				}
 				return len(waiting) == 0
 			}, waittest.Within(10*time.Minute))
+
 			took := time.Since(start)
 			time.Sleep(2 * time.Second)
 			bytes = int(net.sent.Load()-sent) / len(nodes)
-			t.Logf("%-20s %6.1f s %8.1f kB %7.1f ms of CPU", what, took.Seconds(), float64(bytes)/1e3, (cpuTime()-cpu).Seconds()*1e3/float64(len(nodes)))
+			t.Logf("%-20s %6.1f s %8.1f kB %7.1f ms of CPU",
+				what, took.Seconds(), float64(bytes)/1e3, (cpuTime()-cpu).Seconds()*1e3/float64(len(nodes)))
 			return bytes
 		}
+
 		hasMapOf := func(source *node) func(*node) bool {
 			return func(d *node) bool { return d.g.MapHash() == source.g.MapHash() }
 		}
+
 		seesSurvivors := func(d *node) bool {
 			d.g.table.mu.Lock()
 			defer d.g.table.mu.Unlock()
 			return len(d.g.table.byName) == len(nodes)-1
 		}
+
 		// A machine without power does not even refuse connections, so these machines are also
 		// partitioned.
 		var dark []string
@@ -77,6 +84,7 @@ func TestLargeCluster(t *testing.T) {
 				time.Sleep(time.Second / time.Duration(n)) // so that their timers are not in step
 			}
 		}, seesSurvivors)
+
 		// memberlist keeps broadcasting the joins for a while.
 		waittest.Eventually(t, "quiet", func() bool {
 			sent := net.sent.Load()
@@ -89,17 +97,24 @@ func TestLargeCluster(t *testing.T) {
 		if bytes > 60*20e3 {
 			t.Errorf("an idle node sends %d bytes a second, want 20,000 at most", bytes/60)
 		}
+
 		var mem runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&mem)
-		t.Logf("memory, without the settled bits, which these nodes share: %.1f MB", float64(mem.HeapAlloc+mem.StackInuse)/1e6/float64(n))
+		t.Logf("memory, without the settled bits, which these nodes share: %.1f MB",
+			float64(mem.HeapAlloc+mem.StackInuse)/1e6/float64(n))
 
 		measure("a changed record", first.mustRenew, hasMapOf(first))
 		newcomer := newNode(t, net, n+1)
 		nodes = append(nodes, newcomer)
-		measure("a join", func() { newcomer.join(first.self.RPC) }, func(d *node) bool { return hasMapOf(newcomer)(d) && seesSurvivors(d) })
+		measure("a join", func() { newcomer.join(first.self.RPC) }, func(d *node) bool {
+			return hasMapOf(newcomer)(d) && seesSurvivors(d)
+		})
+
 		measure("a death", func() { crash(func(d *node) bool { return d == newcomer }) }, seesSurvivors)
-		measure("a zone of three lost", func() { crash(func(d *node) bool { return d.self.Zone == "zone2" }) }, seesSurvivors)
+		measure("a zone of three lost", func() {
+			crash(func(d *node) bool { return d.self.Zone == "zone2" })
+		}, seesSurvivors)
 	})
 }
 

@@ -48,6 +48,7 @@ func (g *Gossip) watchPeers(ctx context.Context) {
 			return
 		case <-g.table.dirty:
 		}
+
 		current := maps.Collect(g.table.each)
 		g.logLiveness(before, current)
 		largeCluster := isLarge(g.Map())
@@ -65,6 +66,7 @@ func (g *Gossip) watchPeers(ctx context.Context) {
 				g.sync.schedule(id, exchangeIfDifferent, randomDuration(minDiffPause, maxDiffPause))
 			}
 		}
+
 		before = current
 		if largeCluster {
 			_ = sleep.For(ctx, batchPause)
@@ -80,6 +82,7 @@ func (g *Gossip) logLiveness(before, current map[ring.NodeID]Peer) {
 			g.logger.Info("peer is alive", "peer", g.name(id), "id", id, "boot", p.Boot, "rpc", p.RPC)
 		}
 	}
+
 	for id := range before {
 		if _, ok := current[id]; !ok {
 			g.metrics.wentDown.Inc()
@@ -104,12 +107,14 @@ func (g *Gossip) spread(ctx context.Context) {
 			return
 		case <-g.toSpread:
 		}
+
 		local := g.changedLocally.Swap(false)
 		m := g.Map()
 		peers := g.table.sample(spreadPeers)
 		if next, ok := g.nextPeer(m); ok {
 			peers = append(peers, next)
 		}
+
 		for _, p := range peers {
 			pause := time.Duration(0)
 			if !local {
@@ -117,6 +122,7 @@ func (g *Gossip) spread(ctx context.Context) {
 			}
 			g.sync.schedule(p.ID, exchangeIfDifferent, pause)
 		}
+
 		if isLarge(m) {
 			_ = sleep.For(ctx, batchPause)
 		}
@@ -145,9 +151,11 @@ func (g *Gossip) announce(ctx context.Context, ml *memberlist.Memberlist) {
 			return
 		case <-g.toAnnounce:
 		}
+
 		if isLarge(g.Map()) {
 			return // records are never deleted, so the map stays large
 		}
+
 		// UpdateNode queues the broadcast and then waits for it to be sent. The wait is not needed,
 		// so use a minimal timeout.
 		if err := ml.UpdateNode(time.Millisecond); err != nil {
@@ -183,8 +191,10 @@ func (g *Gossip) renewLoop(ctx context.Context) {
 func (g *Gossip) announceRemoval(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, announceRemovalTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for _, p := range g.table.sample(spreadPeers) {
 		if p.MapHash == g.MapHash() {
 			continue

@@ -36,6 +36,7 @@ func (g *Gossip) memberlistConfig(ctx context.Context, s *session, addr string) 
 	c.Transport = s.transport
 	c.TCPTimeout = streamTimeout
 	c.GossipInterval = gossipInterval
+
 	// Messages are few and small, so compression is not worth the CPU time.
 	c.EnableCompression = false
 	if level := g.opt.Security; level != certs.Off {
@@ -43,15 +44,19 @@ func (g *Gossip) memberlistConfig(ctx context.Context, s *session, addr string) 
 		c.GossipVerifyOutgoing = level >= certs.Prefer
 		c.GossipVerifyIncoming = level == certs.Require
 	}
+
 	c.Delegate = delegate{g, s.self}
 	c.Events = s
 	c.Logger = log.New(&logWriter{logger: g.logger}, "", 0)
+
 	if ips, port, err := g.opt.Lookup.resolve(ctx, addr); err == nil {
 		s.ip, c.AdvertiseAddr = ips[0], ips[0].String()
 		c.AdvertisePort, _ = strconv.Atoi(port) // bind has already validated the port
 	} else {
-		g.logger.Warn("failed to resolve the advertised gossip address; advertising the bound address instead", "err", err)
+		g.logger.Warn("failed to resolve the advertised gossip address; advertising the bound address instead",
+			"err", err)
 	}
+
 	return c
 }
 
@@ -96,10 +101,12 @@ func bind(o Options) (*transport, error) {
 	if o.Transport != nil {
 		return t, nil
 	}
+
 	nt, err := Listen(o.Bind, o.Logger)
 	if err != nil {
 		return nil, err
 	}
+
 	t.Transport = nt
 	if t.advertised, err = advertise(nt, o.Self.Gossip); err != nil {
 		_ = t.close()
@@ -115,13 +122,20 @@ func Listen(addr string, logger *slog.Logger) (*memberlist.NetTransport, error) 
 	if err != nil {
 		return nil, err
 	}
-	c := &memberlist.NetTransportConfig{BindAddrs: []string{ip}, BindPort: port, Logger: log.New(&logWriter{logger: logger}, "", 0)}
+
+	c := &memberlist.NetTransportConfig{
+		BindAddrs: []string{ip},
+		BindPort:  port,
+		Logger:    log.New(&logWriter{logger: logger}, "", 0),
+	}
+
 	var nt *memberlist.NetTransport
 	for range bindAttempts {
 		if nt, err = memberlist.NewNetTransport(c); err == nil || port != 0 {
 			break
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("gossip: listen on %s: %w", addr, err)
 	}
@@ -135,6 +149,7 @@ func bindAddr(bind string) (ip string, port int, err error) {
 	if err != nil {
 		return "", 0, fmt.Errorf("%w: Bind: %w", ErrOptions, err)
 	}
+
 	number, err := strconv.ParseUint(service, 10, 16)
 	if err != nil {
 		return "", 0, fmt.Errorf("%w: Bind: invalid port %q", ErrOptions, service)
@@ -142,6 +157,7 @@ func bindAddr(bind string) (ip string, port int, err error) {
 	if host == "" {
 		return "0.0.0.0", int(number), nil
 	}
+
 	resolved, _, err := LookupFunc(nil).resolve(context.Background(), bind)
 	if err != nil {
 		return "", 0, fmt.Errorf("%w: Bind: %w", ErrOptions, err)
@@ -162,6 +178,7 @@ func advertise(nt *memberlist.NetTransport, want string) (string, error) {
 			return "", fmt.Errorf("%w: Self.Gossip: invalid port %q", ErrOptions, port)
 		}
 	}
+
 	if host == "" || isUnspecified(host) {
 		ip, _, err := nt.FinalAdvertiseAddr("", 0)
 		if err == nil && ip.IsUnspecified() {
@@ -172,6 +189,7 @@ func advertise(nt *memberlist.NetTransport, want string) (string, error) {
 		}
 		host = ip.String()
 	}
+
 	if port == "" || port == "0" {
 		port = strconv.Itoa(nt.GetAutoBindPort())
 	}
@@ -190,6 +208,7 @@ func (t *transport) close() error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer close(closed)
+
 	wg.Go(func() {
 		// Drain the channels, because the transport's listeners may be blocked sending on them.
 		for {
@@ -202,6 +221,7 @@ func (t *transport) close() error {
 			}
 		}
 	})
+
 	return t.Transport.Shutdown()
 }
 
@@ -212,7 +232,8 @@ func (t *transport) borrow() *transport {
 	return &borrowed
 }
 
-// Shutdown implements memberlist.Transport. It leaves the sockets open for the next session; see close.
+// Shutdown implements memberlist.Transport. It leaves the sockets open for the next session; see
+// close.
 func (t *transport) Shutdown() error { return nil }
 
 // WriteToAddress implements memberlist.NodeAwareTransport.
@@ -220,7 +241,8 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	return t.WriteTo(b, a.Addr)
 }
 
-// DialAddressTimeout implements memberlist.NodeAwareTransport. The connection is closed when the session ends.
+// DialAddressTimeout implements memberlist.NodeAwareTransport. The connection is closed when the
+// session ends.
 func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	return t.DialTimeout(a.Addr, timeout)
 }
@@ -234,6 +256,7 @@ func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 	} else {
 		conn, err = t.Transport.DialTimeout(addr, timeout)
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -295,12 +318,14 @@ func (w *logWriter) Write(line []byte) (int, error) {
 		w.since = time.Now()
 		w.lines = 0
 	}
+
 	if level > slog.LevelDebug {
 		w.lines++
 		if w.lines > linesPerMinute {
 			level = slog.LevelDebug
 		}
 	}
+
 	w.logger.Log(context.Background(), level, "memberlist: "+text)
 	return len(line), nil
 }

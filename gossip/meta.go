@@ -64,6 +64,7 @@ func (p Peer) encode(pad int) []byte {
 	if pad > 0 {
 		b = protowire.AppendBytes(protowire.AppendTag(b, metaPad, protowire.BytesType), make([]byte, pad))
 	}
+
 	return b
 }
 
@@ -71,19 +72,23 @@ func decodeMeta(b []byte) (Peer, error) {
 	if len(b) == 0 || b[0] != metaV1 {
 		return Peer{}, fmt.Errorf("%w: unknown format", errMeta)
 	}
+
 	var p Peer
 	for b = b[1:]; len(b) > 0; {
 		number, kind, n := protowire.ConsumeTag(b)
 		if n < 0 {
 			return Peer{}, fmt.Errorf("%w: %w", errMeta, protowire.ParseError(n))
 		}
+
 		size := protowire.ConsumeFieldValue(number, kind, b[n:])
 		if size < 0 {
 			return Peer{}, fmt.Errorf("%w: %w", errMeta, protowire.ParseError(size))
 		}
+
 		p.setField(number, kind, b[n:])
 		b = b[n+size:]
 	}
+
 	if p.ID.IsZero() || p.Boot == 0 {
 		return Peer{}, fmt.Errorf("%w: missing node ID or boot counter", errMeta)
 	}

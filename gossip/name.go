@@ -24,10 +24,12 @@ func withSelf(m state.Map, self state.Member, replace ring.NodeID) (state.Map, e
 			return m, fmt.Errorf("gossip: replace a member: %w", err)
 		}
 	}
+
 	name, err := chooseName(m, self, old)
 	if err != nil {
 		return m, err
 	}
+
 	self.Name = name
 	if known && (old.Weight != self.Weight || old.Zone != self.Zone) {
 		// A new weight or zone changes the ring, which may later return to this layout. See
@@ -81,12 +83,19 @@ func warnIfRenamed(logger *slog.Logger, before state.Map, self state.Member, con
 	if self.Name == configured {
 		return
 	}
+
 	action := "joins as a new member"
 	if _, known := before.Member(self.ID); known {
 		action = "is running as member"
 	}
+
 	previous, _ := before.OtherMemberNamed(configured, self.ID)
-	logger.Warn(fmt.Sprintf("the data directory of %[1]s (id %[2]v) is missing: this node %[4]s %[3]s; %[1]s remains a member and keeps its ring slot until you run `starling cluster replace %[1]s --by %[3]s` or `starling cluster remove %[1]s`; if its disk is only unmounted, stop this node and mount it", previous.Name, previous.ID, self.Name, action))
+	logger.Warn(fmt.Sprintf(
+		"the data directory of %[1]s (id %[2]v) is missing: this node %[4]s %[3]s; "+
+			"%[1]s remains a member and keeps its ring slot until you run "+
+			"`starling cluster replace %[1]s --by %[3]s` or `starling cluster remove %[1]s`; "+
+			"if its disk is only unmounted, stop this node and mount it",
+		previous.Name, previous.ID, self.Name, action))
 }
 
 // checkNoRenames rejects a map that renames a member. Certificates identify members by name, so a
@@ -94,7 +103,8 @@ func warnIfRenamed(logger *slog.Logger, before state.Map, self state.Member, con
 func checkNoRenames(before, after state.Map) error {
 	for _, old := range before.Members {
 		if is, ok := after.Member(old.ID); ok && is.Name != old.Name {
-			return fmt.Errorf("%w: the map renames member %s to %s, but names cannot change while security is required", state.ErrInvalid, old.Name, is.Name)
+			return fmt.Errorf("%w: the map renames member %s to %s, but names cannot change while security is required",
+				state.ErrInvalid, old.Name, is.Name)
 		}
 	}
 	return nil

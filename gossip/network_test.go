@@ -36,7 +36,13 @@ type network struct {
 // newNetwork returns a network whose nodes are stopped when the test ends. The cleanup gives
 // memberlist's goroutines some virtual time to exit.
 func newNetwork(t *testing.T) *network {
-	n := &network{rng: rand.New(rand.NewPCG(1, 2)), hosts: map[string]*host{}, side: map[string]int{}, rpc: map[string]*Gossip{}}
+	n := &network{
+		rng:   rand.New(rand.NewPCG(1, 2)),
+		hosts: map[string]*host{},
+		side:  map[string]int{},
+		rpc:   map[string]*Gossip{},
+	}
+
 	t.Cleanup(func() {
 		for _, d := range n.nodes {
 			if d.stop != nil {
@@ -45,6 +51,7 @@ func newNetwork(t *testing.T) *network {
 		}
 		time.Sleep(10 * time.Second)
 	})
+
 	return n
 }
 
@@ -122,6 +129,7 @@ func (h *host) unplug() {
 func (h *host) peer(addr string, lossy bool) (*host, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
+
 	p, ok := h.net.hosts[addr]
 	switch {
 	case !ok || h.net.hosts[h.addr] != h:
@@ -145,6 +153,7 @@ func (h *host) WriteTo(b []byte, addr string) (time.Time, error) {
 		default:
 		}
 	}
+
 	return time.Now(), nil
 }
 
@@ -159,6 +168,7 @@ func (h *host) DialTimeout(addr string, timeout time.Duration) (net.Conn, error)
 		}
 		return nil, err
 	}
+
 	mine, theirs := net.Pipe()
 	select {
 	case p.streams <- countedConn{theirs, h.net}:
@@ -201,7 +211,9 @@ func (x exchanger) Exchange(ctx context.Context, node ring.NodeID, addr string, 
 }
 
 func (x exchanger) Offer(ctx context.Context, node ring.NodeID, addr string, o Offer) (Reply, error) {
-	return call(ctx, x, node, addr, offerMethod, o, func(g *Gossip, o Offer) (Reply, error) { return g.serveOffer(ctx, o, mergeOf(g)) })
+	return call(ctx, x, node, addr, offerMethod, o, func(g *Gossip, o Offer) (Reply, error) {
+		return g.serveOffer(ctx, o, mergeOf(g))
+	})
 }
 
 func mergeOf(g *Gossip) MergeFunc {
@@ -215,15 +227,25 @@ func carry[T any](n *network, e rpc.Encoding[T], message T) (T, error) {
 	return e.Decode(b)
 }
 
-func call[Q, A any](ctx context.Context, x exchanger, node ring.NodeID, addr string, method *rpc.Method[Q, A], q Q, serve func(*Gossip, Q) (A, error)) (none A, _ error) {
+func call[Q, A any](
+	ctx context.Context,
+	x exchanger,
+	node ring.NodeID,
+	addr string,
+	method *rpc.Method[Q, A],
+	q Q,
+	serve func(*Gossip, Q) (A, error),
+) (none A, _ error) {
 	if sleep.For(ctx, time.Millisecond) != nil {
 		return none, context.Cause(ctx)
 	}
+
 	x.net.mu.Lock()
 	g := x.net.rpc[addr]
 	cut := x.net.side[hostOf(addr)] != x.net.side[x.from]
 	x.net.visits++
 	x.net.mu.Unlock()
+
 	switch {
 	case cut:
 		<-ctx.Done()
@@ -234,14 +256,17 @@ func call[Q, A any](ctx context.Context, x exchanger, node ring.NodeID, addr str
 		// Like the real transport, report a foreign cluster in preference to a wrong node.
 		return none, rpc.ErrWrongNode
 	}
+
 	sent, err := carry(x.net, method.Request, q)
 	if err != nil {
 		return none, err
 	}
+
 	a, err := serve(g, sent)
 	x.net.mu.Lock()
 	hold := x.net.hold[x.from]
 	x.net.mu.Unlock()
+
 	if hold != nil {
 		hold()
 	}

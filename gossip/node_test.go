@@ -67,12 +67,14 @@ func (d *node) move(n int) {
 func (d *node) save(m state.Map) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.saveErr != nil {
 		return d.saveErr
 	}
 	if d.saving != nil && d.saving(m) {
 		return errCrashed
 	}
+
 	d.disk = m
 	d.saves++
 	return nil
@@ -85,9 +87,20 @@ func (d *node) saved() state.Map {
 }
 
 func (d *node) options() Options {
-	return Options{Self: d.self, Map: d.saved(), Save: d.save, Exchanger: exchanger{d.net, d.ip}, Offer: exchanger{d.net, d.ip}.Offer,
-		Security: d.security, Keys: &d.keys,
-		Seeds: d.seeds, Transport: d.host, Replace: d.replace, Logger: d.logger, RenewInterval: cmp.Or(d.renew, time.Hour)}
+	return Options{
+		Self:          d.self,
+		Map:           d.saved(),
+		Save:          d.save,
+		Exchanger:     exchanger{d.net, d.ip},
+		Offer:         exchanger{d.net, d.ip}.Offer,
+		Security:      d.security,
+		Keys:          &d.keys,
+		Seeds:         d.seeds,
+		Transport:     d.host,
+		Replace:       d.replace,
+		Logger:        d.logger,
+		RenewInterval: cmp.Or(d.renew, time.Hour),
+	}
 }
 
 // start boots the node, and fails the test on an error.
@@ -115,6 +128,7 @@ func (d *node) boot() error {
 		d.host.unplug()
 		return err
 	}
+
 	d.g = g
 	return nil
 }
@@ -151,7 +165,13 @@ func (d *node) crash() {
 }
 
 func testSettings() state.Settings {
-	return state.Settings{Cluster: [16]byte{0xc1}, Partitions: 16, Replicas: 3, HashVersion: state.HashVersion, Secret: [32]byte{7}}
+	return state.Settings{
+		Cluster:     [16]byte{0xc1},
+		Partitions:  16,
+		Replicas:    3,
+		HashVersion: state.HashVersion,
+		Secret:      [32]byte{7},
+	}
 }
 
 // found creates a new cluster with the node as its first member.
@@ -168,6 +188,7 @@ func (d *node) foundWith(s state.Settings) {
 	if err != nil {
 		d.t.Fatal(err)
 	}
+
 	d.disk = m
 	d.start()
 }
@@ -200,6 +221,7 @@ func cluster(t *testing.T, net *network, n int) []*node {
 		}
 		nodes = append(nodes, d)
 	}
+
 	return nodes
 }
 

@@ -74,8 +74,8 @@ type Options struct {
 	// LostLog indicates that the node's store may have lost acknowledged writes. If it is set, the
 	// first record that this start publishes clears all in-sync bits. See [state.Map.WithLogLoss].
 	LostLog bool
-	// Map is the most recently saved map, or the result of [Join] or [state.NewCluster]. It must have
-	// settings.
+	// Map is the most recently saved map, or the result of [Join] or [state.NewCluster]. It must
+	// have settings.
 	Map state.Map
 	// Save persists a map. It is called synchronously for every change, and never concurrently.
 	Save func(state.Map) error
@@ -87,8 +87,8 @@ type Options struct {
 	// They are contacted while no peer is alive, so that a cluster can reconnect after all of its
 	// members have changed addresses.
 	Seeds []string
-	// Lookup resolves host names. If it is nil, gossip addresses are resolved by the system, and the
-	// Exchanger receives the names of seeds.
+	// Lookup resolves host names. If it is nil, gossip addresses are resolved by the system, and
+	// the Exchanger receives the names of seeds.
 	Lookup LookupFunc
 
 	// Bind is the host:port to listen on for TCP and UDP. Port 0 selects a free port. Bind is
@@ -131,12 +131,14 @@ func (o Options) withDefaults() (Options, error) {
 	case o.Transport != nil && o.Self.Gossip == "":
 		return o, fmt.Errorf("%w: Self.Gossip is required when Transport is set", ErrOptions)
 	}
+
 	if err := o.Map.Settings.Validate(); err != nil {
 		return o, err
 	}
 	if err := checkAddrs(o.Seeds); err != nil {
 		return o, err
 	}
+
 	for _, d := range []struct {
 		value    *time.Duration
 		fallback time.Duration
@@ -154,6 +156,7 @@ func (o Options) withDefaults() (Options, error) {
 			*d.value = d.fallback
 		}
 	}
+
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -34,8 +34,13 @@ type peerTable struct {
 }
 
 func newPeerTable(self ring.NodeID, dropped prometheus.Counter, logger *slog.Logger) *peerTable {
-	return &peerTable{self: self, dropped: dropped, logger: logger,
-		byName: make(map[string]Peer), dirty: make(chan struct{}, 1)}
+	return &peerTable{
+		self:    self,
+		dropped: dropped,
+		logger:  logger,
+		byName:  make(map[string]Peer),
+		dirty:   make(chan struct{}, 1),
+	}
 }
 
 // NotifyJoin implements memberlist.EventDelegate.
@@ -48,10 +53,12 @@ func (t *peerTable) NotifyUpdate(n *memberlist.Node) { t.update(n.Name, n.Meta) 
 func (t *peerTable) NotifyLeave(n *memberlist.Node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	departed, ok := t.byName[n.Name]
 	if !ok {
 		return
 	}
+
 	delete(t.byName, n.Name)
 	var latest Peer
 	for _, p := range t.byName {
@@ -59,6 +66,7 @@ func (t *peerTable) NotifyLeave(n *memberlist.Node) {
 			latest = p
 		}
 	}
+
 	if latest.ID.IsZero() {
 		t.live.Delete(departed.ID)
 	} else {
@@ -74,17 +82,21 @@ func (t *peerTable) update(name string, meta []byte) {
 		t.logger.Debug("ignored gossip node with invalid metadata", "name", name, "err", err)
 		return
 	}
+
 	if p.ID == t.self {
 		// an earlier start of this node or a copy of its directory; the map exchange decides which
 		// must stop
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if _, known := t.byName[name]; !known && len(t.byName) >= maxPeers {
 		t.dropped.Inc()
 		return
 	}
+
 	t.byName[name] = p
 	t.publish(p)
 }
@@ -103,10 +115,12 @@ func (t *peerTable) clear() {
 func (t *peerTable) setMapHash(id ring.NodeID, hash uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	p, ok := t.peer(id)
 	if !ok || p.MapHash == hash {
 		return
 	}
+
 	p.MapHash = hash
 	t.byName[p.nodeName()] = p
 	t.publish(p)
@@ -160,5 +174,6 @@ func (t *peerTable) sample(n int) (picked []Peer) {
 			picked[i] = p
 		}
 	}
+
 	return picked
 }

@@ -32,17 +32,20 @@ func TestPeerTableTracksLatestStart(t *testing.T) {
 	if p, _ := tab.peer(nodeID(2)); p != second {
 		t.Fatalf("got %+v", p)
 	}
+
 	second.MapHash = 7
 	tab.NotifyUpdate(mlNode(second))
 	tab.NotifyLeave(mlNode(first))
 	if p, _ := tab.peer(nodeID(2)); p != second {
 		t.Fatalf("got %+v", p)
 	}
+
 	tab.setMapHash(nodeID(2), 8)
 	tab.setMapHash(nodeID(3), 8)
 	if p, _ := tab.peer(nodeID(2)); p.MapHash != 8 || len(tab.all()) != 1 {
 		t.Fatalf("got %+v", p)
 	}
+
 	tab.NotifyLeave(mlNode(second))
 	if _, ok := tab.peer(nodeID(2)); ok {
 		t.Fatal("still alive")
@@ -67,6 +70,7 @@ func TestPeerTableIsBoundedAndCountsDrops(t *testing.T) {
 			break
 		}
 	}
+
 	tab.NotifyJoin(mlNode(Peer{ID: nodeID(2), Boot: 1}))
 	tab.NotifyJoin(&memberlist.Node{Name: "stranger", Meta: []byte("x")})
 	tab.NotifyJoin(&memberlist.Node{Name: "stranger", Meta: Peer{ID: nodeID(3), Boot: 1}.encode(0)})
@@ -83,10 +87,12 @@ func TestMetaFitsSizeLimit(t *testing.T) {
 	if len(b) > memberlist.MetaMaxSize {
 		t.Fatalf("%d bytes", len(b))
 	}
+
 	got, err := decodeMeta(b)
 	if err != nil || got != p {
 		t.Fatalf("got %+v, %v", got, err)
 	}
+
 	short := Peer{ID: nodeID(1), Boot: 3, RPC: "a:1", HTTP: "a:2", MapHash: 9}
 	const golden = "010a10010000000000000000000000000000ee10031a03613a312203613a32290900000000000000"
 	if got := hex.EncodeToString(short.encode(0)); got != golden {
@@ -95,6 +101,7 @@ func TestMetaFitsSizeLimit(t *testing.T) {
 	if got, err := decodeMeta(short.encode(3)); err != nil || got != short {
 		t.Errorf("padded: %+v, %v", got, err)
 	}
+
 	// A newer release may append fields.
 	if got, err := decodeMeta(append(b, 0x40, 0x01)); err != nil || got != p {
 		t.Fatalf("got %+v, %v", got, err)
@@ -121,13 +128,17 @@ func FuzzDecodeMeta(f *testing.F) {
 func TestLogLevels(t *testing.T) {
 	var log strings.Builder
 	w := logWriter{logger: slog.New(slog.NewTextHandler(&log, nil))}
-	for _, line := range []string{"[DEBUG] memberlist: quiet\n", "[INFO] memberlist: quiet\n", "[ERR] memberlist: told\n", "odd\n"} {
+	for _, line := range []string{
+		"[DEBUG] memberlist: quiet\n", "[INFO] memberlist: quiet\n", "[ERR] memberlist: told\n", "odd\n",
+	} {
 		if n, err := w.Write([]byte(line)); n != len(line) || err != nil {
 			t.Fatal(n, err)
 		}
 	}
+
 	got := log.String()
-	if strings.Contains(got, "quiet") || !strings.Contains(got, `"memberlist: told"`) || !strings.Contains(got, `"memberlist: odd"`) {
+	if strings.Contains(got, "quiet") || !strings.Contains(got, `"memberlist: told"`) ||
+		!strings.Contains(got, `"memberlist: odd"`) {
 		t.Fatalf("got %s", got)
 	}
 }

@@ -20,19 +20,23 @@ func (g *Gossip) Ping(ctx context.Context, id ring.NodeID) (time.Duration, error
 	if !ok {
 		return 0, fmt.Errorf("%w: %v is not alive", ErrUnknownMember, id)
 	}
+
 	s := g.session.Load()
 	if s == nil {
 		return 0, fmt.Errorf("%w: cannot send a probe", ErrStopped)
 	}
+
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	// Take the address from the cluster map. memberlist's node list returns pointers to structs
 	// that it modifies concurrently.
 	r, ok := g.Map().Member(id)
 	if !ok {
 		return 0, fmt.Errorf("%w: %v", ErrUnknownMember, id)
 	}
+
 	// memberlist's own measurement starts only after the packet has been sent
 	start := time.Now()
 	if _, err := s.list.Ping(p.nodeName(), packetAddr(r.Gossip)); err != nil {

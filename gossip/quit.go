@@ -31,6 +31,7 @@ func (g *Gossip) Quit(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if errors.Is(g.failure, ErrRemoved) {
 		return nil // the response was lost, but the removal came back through gossip
 	}
@@ -44,10 +45,14 @@ func (g *Gossip) tryQuit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	remaining := slices.DeleteFunc(slices.Clone(m.Members), func(r state.Member) bool { return r.State >= state.Leaving })
+
+	remaining := slices.DeleteFunc(slices.Clone(m.Members), func(r state.Member) bool {
+		return r.State >= state.Leaving
+	})
 	if len(remaining) == 0 {
 		return errors.New("gossip: all other members are leaving too")
 	}
+
 	rand.Shuffle(len(remaining), func(i, j int) { remaining[i], remaining[j] = remaining[j], remaining[i] })
 	live := slices.IndexFunc(remaining, func(r state.Member) bool { return g.Alive(r.ID) })
 	peer := remaining[max(live, 0)].ID
@@ -55,9 +60,11 @@ func (g *Gossip) tryQuit(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()
+
 	if _, err := g.opt.Exchanger.Exchange(ctx, peer, addr, m); err != nil {
 		return err
 	}
+
 	_, err = g.Merge(m)
 	return err
 }

@@ -40,6 +40,7 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, moved bo
 		if !g.table.isEmpty() || (round+1)*rejoinDials >= len(missing) {
 			g.dialed.Store(true) // every member was dialed, or a live peer has reported the others
 		}
+
 		next := jitter(g.opt.RejoinInterval)
 		wasIsolated := isolated
 		isolated = g.table.isEmpty()
@@ -53,6 +54,7 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, moved bo
 		case moved && len(g.downMembers()) > 0:
 			g.exchangeWithSeed(ctx, nil, round)
 		}
+
 		if sleep.For(ctx, next) != nil {
 			return
 		}
@@ -77,8 +79,10 @@ func (g *Gossip) dialMissing(ctx context.Context, ml *memberlist.Memberlist, mis
 		start := round * rejoinDials % len(missing)
 		missing = slices.Concat(missing[start:], missing[:start])[:rejoinDials]
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for _, r := range missing {
 		wg.Go(func() {
 			if err := g.dial(ctx, ml, r.Gossip); err != nil {
@@ -102,8 +106,8 @@ func (g *Gossip) dial(ctx context.Context, ml *memberlist.Memberlist, addr strin
 	return err
 }
 
-// resolve splits a host:port and returns at least one IP address of the host, preferring IPv4. A nil
-// lookup uses the system's resolver.
+// resolve splits a host:port and returns at least one IP address of the host, preferring IPv4. A
+// nil lookup uses the system's resolver.
 func (lookup LookupFunc) resolve(ctx context.Context, addr string) (ips []net.IP, port string, err error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -115,17 +119,21 @@ func (lookup LookupFunc) resolve(ctx context.Context, addr string) (ips []net.IP
 	if lookup == nil {
 		lookup = net.DefaultResolver.LookupHost
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
+
 	texts, err := lookup(ctx, host)
 	if err != nil {
 		return nil, "", err
 	}
+
 	for _, text := range preferIPv4(texts) {
 		if ip := net.ParseIP(text); ip != nil {
 			ips = append(ips, ip)
 		}
 	}
+
 	if len(ips) == 0 {
 		return nil, "", fmt.Errorf("%s has no address", host)
 	}
@@ -139,16 +147,20 @@ func (g *Gossip) exchangeWithSeed(ctx context.Context, missing []state.Member, r
 	for _, r := range missing {
 		known = append(known, r.RPC)
 	}
+
 	if len(known) == 0 {
 		return
 	}
+
 	// Try the addresses of a name concurrently, so that one on an unreachable network does not use
 	// up the time of the others.
 	resolved := Resolve(ctx, g.opt.Lookup, known[round%len(known):][:1])
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for _, seed := range resolved {
 		wg.Go(func() {
 			addrs, _ := candidates(seed) // An invalid address has no candidates.

@@ -23,6 +23,7 @@ func targets(t *testing.T, m state.Map, id ring.NodeID) (list []int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for p := range v.Ring().Config().Partitions {
 		if slices.Contains(v.Ring().Targets(p), id) {
 			list = append(list, p)
@@ -36,6 +37,7 @@ func TestReplace(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 4)
 		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
+
 		dead := nodes[3]
 		successor := newNode(t, net, 5)
 		g := nodes[0].g
@@ -43,6 +45,7 @@ func TestReplace(t *testing.T) {
 		successor.join(nodes[0].self.RPC) // It first gets its own slot.
 		nodes = append(nodes, successor)
 		waittest.Eventually(t, "one map", agree(nodes, 5), waittest.Within(2*time.Second))
+
 		dead.crash()
 		saves := nodes[0].saves
 		if err := g.Replace(dead.self.ID, successor.self.ID, false); err != nil {
@@ -51,6 +54,7 @@ func TestReplace(t *testing.T) {
 		if nodes[0].saves != saves+1 {
 			t.Errorf("%d saved changes, want one", nodes[0].saves-saves)
 		}
+
 		m := nodes[0].saved()
 		if r, _ := m.Member(dead.self.ID); r.State != state.Removed || r.Successor != successor.self.ID {
 			t.Errorf("saved %+v", r)
@@ -61,6 +65,7 @@ func TestReplace(t *testing.T) {
 		if err := g.Replace(dead.self.ID, successor.self.ID, false); err != nil || nodes[0].saves != saves+1 {
 			t.Errorf("again: %v, %d saved changes", err, nodes[0].saves-saves)
 		}
+
 		live := []*node{nodes[0], nodes[1], nodes[2], successor}
 		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
 		checkReplaceRefuses(t, nodes, dead, successor)
@@ -68,7 +73,9 @@ func TestReplace(t *testing.T) {
 		// The replaced node restarts with its old disk.
 		dead.start()
 		err := dead.wait()
-		if !errors.Is(err, ErrRemoved) || errors.Is(err, ErrStaleDataDir) || !strings.Contains(err.Error(), "n5 ("+successor.self.ID.String()+") has replaced it") {
+		if !errors.Is(err, ErrRemoved) ||
+			errors.Is(err, ErrStaleDataDir) ||
+			!strings.Contains(err.Error(), "n5 ("+successor.self.ID.String()+") has replaced it") {
 			t.Errorf("the replaced node: %v", err)
 		}
 		if err := dead.tryStart(); !errors.Is(err, ErrRemoved) {
@@ -98,6 +105,7 @@ func checkReplaceRefuses(t *testing.T, nodes []*node, dead, successor *node) {
 			t.Errorf("%s: %v, want %v", tc.what, err, tc.want)
 		}
 	}
+
 	if g.MapHash() != hash {
 		t.Error("refused, and changed the map")
 	}
@@ -109,6 +117,7 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 4)
 		waittest.Eventually(t, "one map", agree(nodes, 4), waittest.Within(2*time.Second))
+
 		dead := nodes[3]
 		dead.crash()
 		before := targets(t, nodes[0].g.Map(), dead.self.ID)
@@ -116,34 +125,42 @@ func TestReplaceAtTheFirstStart(t *testing.T) {
 		fresh.self.Name = dead.self.Name
 		o := fresh.joinOptions(nodes[0].self.RPC)
 		o.Replace = "n4"
+
 		m, err := Join(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		fresh.disk, fresh.replace = m, dead.self.ID
 		fresh.breakDisk(errDisk)
 		if err := fresh.tryStart(); !errors.Is(err, errDisk) {
 			t.Fatalf("started without a disk: %v", err)
 		}
+
 		fresh.breakDisk(nil)
 		fresh.start()
 		if fresh.saves != 1 {
 			t.Errorf("%d saved changes, want one", fresh.saves)
 		}
+
 		// A node that crashes before publishing the change restarts from its saved map.
 		fresh.crash()
 		fresh.start()
 		live := append(nodes[:3:3], fresh)
 		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
+
 		m = nodes[0].g.Map()
 		r, _ := m.Member(dead.self.ID)
 		successor, _ := m.Member(fresh.self.ID)
-		if r.State != state.Removed || r.Successor != fresh.self.ID || successor.State != state.Joining || successor.Name != "n4" {
+		if r.State != state.Removed || r.Successor != fresh.self.ID ||
+			successor.State != state.Joining || successor.Name != "n4" {
 			t.Errorf("the dead member is %+v, the successor %+v", r, successor)
 		}
+
 		if got := targets(t, m, fresh.self.ID); len(before) == 0 || !slices.Equal(got, before) {
 			t.Errorf("the successor has partitions %v, the dead member had %v", got, before)
 		}
+
 		// Restarting an existing member does not replace another member.
 		fresh.crash()
 		fresh.replace = nodes[2].self.ID
@@ -165,6 +182,7 @@ func TestReplacedByAnother(t *testing.T) {
 		if err := nodes[0].g.Replace(nodes[2].self.ID, nodes[1].self.ID, false); err != nil {
 			t.Fatal(err)
 		}
+
 		fresh := newNode(t, nodes[0].net, 4)
 		fresh.disk = nodes[0].g.Map()
 		fresh.replace = nodes[2].self.ID
@@ -200,6 +218,7 @@ func TestLostDisk(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		nodes[2].crash()
 		lose := func(n int) (*node, *journal) {
 			d := newNode(t, net, n)
@@ -209,6 +228,7 @@ func TestLostDisk(t *testing.T) {
 			d.move(3)
 			return d, log
 		}
+
 		fresh, log := lose(4)
 		fresh.join(nodes[0].self.RPC)
 		for _, want := range []string{
@@ -219,6 +239,7 @@ func TestLostDisk(t *testing.T) {
 				t.Errorf("the log does not say %q: %s", want, log)
 			}
 		}
+
 		live := []*node{nodes[0], nodes[1], fresh}
 		waittest.Eventually(t, "one map", agree(live, 4), waittest.Within(2*time.Second))
 		if r, _ := nodes[0].g.Map().Member(nodeID(3)); r.State == state.Removed || r.Name != "n3" {
@@ -247,6 +268,7 @@ func TestLostDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		waittest.Eventually(t, "one map", agree(live, 5), waittest.Within(2*time.Second))
+
 		restart(t, live, 2)
 		wantName(t, nodes[0], third, "n3")
 		leaveAll(live)
@@ -264,9 +286,19 @@ func wantName(t *testing.T, at, of *node, want string) {
 // that the member is not running.
 func TestNameConflicts(t *testing.T) {
 	member := func(n int, name, rpc string) state.Member {
-		return state.Member{ID: nodeID(n), Name: name, RPC: rpc, State: state.Active, Boot: 1, Version: state.FirstVersion(1), Weight: 100}
+		return state.Member{
+			ID:      nodeID(n),
+			Name:    name,
+			RPC:     rpc,
+			State:   state.Active,
+			Boot:    1,
+			Version: state.FirstVersion(1),
+			Weight:  100,
+		}
 	}
-	m := state.Map{Settings: testSettings()}.With(member(1, "n1", "a:1")).With(member(2, "n1-2", "b:1")).With(member(3, "n3", "c:1"))
+
+	m := state.Map{Settings: testSettings()}.With(member(1, "n1", "a:1")).With(member(2, "n1-2", "b:1")).
+		With(member(3, "n3", "c:1"))
 	for _, tc := range []struct {
 		what string
 		self state.Member
@@ -288,7 +320,16 @@ func TestNameConflicts(t *testing.T) {
 			t.Errorf("%s: named %q, %v, want %q", tc.what, r.Name, err, tc.want)
 		}
 	}
-	for name, want := range map[string]bool{"n1-2": true, "n1-17": true, "n1-1": false, "n1-": false, "n1": false, "n1-x": false, "n2-2": false} {
+
+	for name, want := range map[string]bool{
+		"n1-2":  true,
+		"n1-17": true,
+		"n1-1":  false,
+		"n1-":   false,
+		"n1":    false,
+		"n1-x":  false,
+		"n2-2":  false,
+	} {
 		if isNumbered(name, "n1") != want {
 			t.Errorf("%s is numbered: %v", name, !want)
 		}
@@ -302,6 +343,7 @@ func TestRingChangesIncrementEpoch(t *testing.T) {
 		net := newNetwork(t)
 		nodes := cluster(t, net, 3)
 		waittest.Eventually(t, "one map", agree(nodes, 3), waittest.Within(2*time.Second))
+
 		g, other := nodes[0].g, nodes[1]
 		for _, step := range []struct {
 			what string
@@ -312,16 +354,33 @@ func TestRingChangesIncrementEpoch(t *testing.T) {
 			{"leaving", func() error { return g.AdvanceState(other.self.ID, state.Leaving) }, 1},
 			{"removed", func() error { return g.AdvanceState(other.self.ID, state.Removed) }, 2},
 			{"removed again", func() error { return g.AdvanceState(other.self.ID, state.Removed) }, 2},
-			{"this node leaves", func() error { return g.Update(func(m *state.Member) { m.State = state.Leaving }) }, 3},
+			{
+				"this node leaves",
+				func() error { return g.Update(func(m *state.Member) { m.State = state.Leaving }) },
+				3,
+			},
 		} {
 			if err := step.do(); err != nil || g.Map().Epoch() != step.want {
 				t.Errorf("%s: epoch %d, want %d, %v", step.what, g.Map().Epoch(), step.want, err)
 			}
 		}
+
 		_ = other.wait() // it was removed
 		leaveAll([]*node{nodes[0], nodes[2]})
 	})
-	self := state.Member{ID: nodeID(1), Name: "n1", RPC: "h:1", HTTP: "h:2", Gossip: "h:3", Weight: 100, State: state.Active, Boot: 1, Version: 1 << 32}
+
+	self := state.Member{
+		ID:      nodeID(1),
+		Name:    "n1",
+		RPC:     "h:1",
+		HTTP:    "h:2",
+		Gossip:  "h:3",
+		Weight:  100,
+		State:   state.Active,
+		Boot:    1,
+		Version: 1 << 32,
+	}
+
 	before := state.Map{Settings: testSettings()}.With(self)
 	for weight, want := range map[uint32]uint64{100: 0, 200: 1} {
 		self.Boot, self.Weight = 2, weight

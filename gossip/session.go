@@ -34,11 +34,17 @@ type session struct {
 // sessions.
 func (g *Gossip) startSession(ctx context.Context, moves uint32) (_ *session, err error) {
 	a := g.Addresses()
-	s := &session{transport: g.transport.borrow(), table: g.table, self: Peer{ID: g.self.ID, Boot: g.self.Boot, Moves: moves, RPC: a.RPC, HTTP: a.HTTP}}
+	s := &session{
+		transport: g.transport.borrow(),
+		table:     g.table,
+		self:      Peer{ID: g.self.ID, Boot: g.self.Boot, Moves: moves, RPC: a.RPC, HTTP: a.HTTP},
+	}
+
 	if s.list, err = memberlist.Create(g.memberlistConfig(ctx, s, a.Gossip)); err != nil {
 		s.transport.cancel()
 		return nil, fmt.Errorf("gossip: start memberlist: %w", err)
 	}
+
 	ctx, s.stopLoops = context.WithCancel(ctx)
 	s.loops.Go(func() { g.announce(ctx, s.list) })
 	s.loops.Go(func() { g.rejoin(ctx, s.list, moves > 0 || g.startedElsewhere) })
@@ -56,10 +62,12 @@ func (g *Gossip) stopSession(s *session, leave bool) {
 			g.logger.Debug("failed to notify peers of shutdown", "err", err)
 		}
 	}
+
 	// Abort pending dials and streams, including those started by the rejoin loop.
 	s.transport.cancel()
 	s.loops.Wait()
 	_ = s.list.Shutdown() // It always returns nil.
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.table = nil
@@ -80,11 +88,13 @@ func (g *Gossip) runSessions(ctx context.Context, s *session) error {
 			return g.failure
 		case <-g.moved:
 		}
+
 		// The old name does not leave, because peers would then consider this node down until they
 		// learn the new one. They declare the old name dead after a few seconds.
 		g.stopSession(s, false)
 		g.dialed.Store(false)
 		g.table.clear()
+
 		var err error
 		if s, err = g.startSession(ctx, s.self.Moves+1); err != nil {
 			return err

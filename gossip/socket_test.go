@@ -24,14 +24,17 @@ func TestRealSockets(t *testing.T) {
 		mu.Unlock()
 		return g.Merge(mine)
 	})
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	var nodes []*Gossip
 	var m state.Map
+
 	for i := range 3 {
 		self := state.Member{ID: nodeID(i + 1), Name: "n", Weight: 100, Boot: 1, Gossip: "127.0.0.1:0"}
 		self.Name += self.ID.String()
 		self.RPC = self.Name + ":4701"
+
 		if i == 0 {
 			var err error
 			if m, err = state.NewCluster(testSettings(), self); err != nil {
@@ -40,18 +43,28 @@ func TestRealSockets(t *testing.T) {
 		} else {
 			m = nodes[0].Map()
 		}
-		g, err := New(Options{Self: self, Map: m, Save: func(state.Map) error { return nil }, Exchanger: rpc,
-			Bind: "127.0.0.1:0", RejoinInterval: 100 * time.Millisecond})
+
+		g, err := New(Options{
+			Self:           self,
+			Map:            m,
+			Save:           func(state.Map) error { return nil },
+			Exchanger:      rpc,
+			Bind:           "127.0.0.1:0",
+			RejoinInterval: 100 * time.Millisecond,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, port, _ := net.SplitHostPort(g.Addresses().Gossip)
 		if port == "0" || !strings.HasPrefix(g.Addresses().Gossip, "127.0.0.1:") {
 			t.Fatalf("advertises %s", g.Addresses().Gossip)
 		}
+
 		mu.Lock()
 		byRPC[self.RPC] = g
 		mu.Unlock()
+
 		nodes = append(nodes, g)
 		running.Go(func() {
 			if err := g.Run(ctx); err != nil {
@@ -59,6 +72,7 @@ func TestRealSockets(t *testing.T) {
 			}
 		})
 	}
+
 	converged := func() bool {
 		for _, g := range nodes {
 			if len(g.Peers()) != 2 || len(g.Map().Members) != 3 || g.MapHash() != nodes[0].MapHash() {
@@ -71,16 +85,19 @@ func TestRealSockets(t *testing.T) {
 	if err := nodes[2].Update(func(m *state.Member) { m.Zone = "z" }); err != nil {
 		t.Fatal(err)
 	}
+
 	waittest.Eventually(t, "the update is known", func() bool {
 		r, _ := nodes[0].Map().Member(nodeID(3))
 		return r.Zone == "z" && converged()
 	}, waittest.Within(10*time.Second))
+
 	if took, err := nodes[0].Ping(ctx, nodeID(2)); err != nil || took <= 0 || took > 500*time.Millisecond {
 		t.Errorf("a packet to a live member: %v, %v", took, err)
 	}
 	if _, err := nodes[0].Ping(ctx, nodeID(9)); !errors.Is(err, ErrUnknownMember) {
 		t.Errorf("a packet to an unknown member: %v", err)
 	}
+
 	cancel()
 	running.Wait()
 	if _, err := nodes[0].Ping(t.Context(), nodeID(2)); err == nil {
@@ -105,21 +122,31 @@ func TestCloseReleasesTheAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := Options{Self: self, Map: m, Save: func(state.Map) error { return nil },
-		Exchanger: exchangeFunc(nil), Bind: "localhost:0"}
+
+	o := Options{
+		Self:      self,
+		Map:       m,
+		Save:      func(state.Map) error { return nil },
+		Exchanger: exchangeFunc(nil),
+		Bind:      "localhost:0",
+	}
+
 	g, err := New(o)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// A connection that is never accepted must not block Close.
 	c, err := net.Dial("tcp", g.Addresses().Gossip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if err := g.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	rebind(t, g.Addresses().Gossip)
 	if err := g.Run(t.Context()); !errors.Is(err, ErrStopped) {
 		t.Fatalf("Run after Close: %v", err)

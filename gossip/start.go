@@ -24,10 +24,12 @@ func New(o Options) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t, err := bind(o)
 	if err != nil {
 		return nil, err
 	}
+
 	g, err := newGossip(o, t)
 	if err != nil {
 		return nil, errors.Join(err, t.close())
@@ -41,6 +43,7 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	self, _ := m.Member(o.Self.ID)
 	warnIfRenamed(o.Logger, o.Map, self, o.Self.Name)
 	g := &Gossip{
@@ -57,15 +60,18 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 		failed:       make(chan struct{}),
 		transport:    t,
 	}
+
 	g.addresses.Store(&Addresses{RPC: self.RPC, Gossip: self.Gossip, HTTP: self.HTTP})
 	g.metrics = newMetrics(g)
 	g.table = newPeerTable(self.ID, g.metrics.dropped, g.logger)
 	g.sync = newSyncer(g)
+
 	for _, r := range o.Map.Members {
 		if r.ID != self.ID && r.State != state.Removed {
 			g.initialPeers[r.ID] = false
 		}
 	}
+
 	g.current.Store(newSnapshot(o.Map))
 	previous, known := o.Map.Member(self.ID)
 	g.startedElsewhere = known && previous.Gossip != self.Gossip
@@ -78,6 +84,7 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 	if err := g.metrics.register(o.Metrics); err != nil {
 		return nil, err
 	}
+
 	return g, nil
 }
 
@@ -91,6 +98,7 @@ func (g *Gossip) recordStart(m state.Map, verified bool) (state.Map, error) {
 	if self.State == state.Removed || !verified && !isOnlyMember(m, g.self.ID) {
 		return m, nil
 	}
+
 	if !g.isCurrentStart(self) {
 		var err error
 		if m, err = withStartRecord(m, g.Addresses().applyTo(g.opt.Self), g.opt.Replace); err != nil {
@@ -102,6 +110,7 @@ func (g *Gossip) recordStart(m state.Map, verified bool) (state.Map, error) {
 		self, _ = m.Member(g.self.ID)
 		g.seq = uint32(self.Version)
 	}
+
 	if verified && !self.HasStart(g.token) {
 		m = m.With(self.WithStart(g.token))
 	}
@@ -122,12 +131,15 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 	self.Version = state.FirstVersion(self.Boot)
 	if old, known := m.Member(self.ID); known {
 		if old.Boot > self.Boot {
-			return m, staleDataDirError(self, fmt.Sprintf("the node has been started %d times, but this directory counts only %d starts", old.Boot, self.Boot))
+			return m, staleDataDirError(self, fmt.Sprintf(
+				"the node has been started %d times, but this directory counts only %d starts",
+				old.Boot, self.Boot))
 		}
 		if old.Version >= self.Version {
 			// state.NewCluster has already used the first version of this start.
 			self.Version = old.Version + 1
 		}
+
 		self.State = old.State
 		self.InSync = old.InSync
 		self.Epoch = old.Epoch
@@ -139,10 +151,12 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 	} else if self.State == 0 {
 		self.State = state.Joining
 	}
+
 	m, err := withSelf(m, self, replace)
 	if err != nil {
 		return m, err
 	}
+
 	self, _ = m.Member(self.ID)
 	return m, self.Validate()
 }
@@ -150,7 +164,12 @@ func withStartRecord(m state.Map, self state.Member, replace ring.NodeID) (state
 // staleDataDirError returns an ErrStaleDataDir with advice for the operator. reason describes the
 // information that the data directory lacks.
 func staleDataDirError(self state.Member, reason string) error {
-	return fmt.Errorf("%w: the cluster has newer information about %s (%v) than this directory: %s. The directory is an older copy, or another copy has been in use, and restarting will not help: start the node with an empty data directory. See \"Copying or moving a data directory\" in docs/how-to/operations.md for how to take over the old member's partitions and how to recover writes that exist only in this directory",
+	return fmt.Errorf(
+		"%w: the cluster has newer information about %s (%v) than this directory: %s. "+
+			"The directory is an older copy, or another copy has been in use, and restarting will not help: "+
+			"start the node with an empty data directory. "+
+			"See \"Copying or moving a data directory\" in docs/how-to/operations.md for how to take over the old "+
+			"member's partitions and how to recover writes that exist only in this directory",
 		ErrStaleDataDir, self.Name, self.ID, reason)
 }
 
@@ -171,5 +190,9 @@ func removedError(m state.Map, self state.Member) error {
 		successor, _ := m.Member(r.Successor)
 		detail = fmt.Sprintf(": %s (%v) has replaced it", successor.Name, r.Successor)
 	}
-	return fmt.Errorf("%w%s: %s (%v) cannot rejoin under its old identity: to use this machine again, start it as a new member with an empty data directory", ErrRemoved, detail, self.Name, self.ID)
+
+	return fmt.Errorf(
+		"%w%s: %s (%v) cannot rejoin under its old identity: to use this machine again, "+
+			"start it as a new member with an empty data directory",
+		ErrRemoved, detail, self.Name, self.ID)
 }

@@ -96,13 +96,16 @@ func (s *syncer) schedule(id ring.NodeID, condition exchangeCondition, delay tim
 func (s *syncer) request(id ring.NodeID) (*result, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.ctx == nil {
 		return nil, ErrStopped
 	}
+
 	f := s.ensureWorker(id, exchangeAlways, 0)
 	if f.next == nil {
 		f.next = &result{done: make(chan struct{})}
 	}
+
 	sleep.Wake(f.skipDelay)
 	return f.next, nil
 }
@@ -117,6 +120,7 @@ func (s *syncer) ensureWorker(id ring.NodeID, condition exchangeCondition, delay
 		ctx := s.ctx
 		s.wg.Go(func() { s.runWorker(ctx, id, f, delay) })
 	}
+
 	f.condition = max(f.condition, condition)
 	return f
 }
@@ -132,11 +136,13 @@ func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay
 		if condition == exchangeIfDifferent && !s.differs(id) {
 			continue
 		}
+
 		progress, err := s.exchange(ctx, id, f, waiting != nil)
 		waiting.finish(err)
 		if err != nil {
 			s.g.logger.Debug("map exchange failed", "peer", s.g.name(id), "id", id, "err", err)
 		}
+
 		delay = exchangePause
 		if progress {
 			failures = 0
@@ -144,6 +150,7 @@ func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay
 			failures++
 			delay = jitter(backoff.Exponential{First: 2 * exchangePause, Max: maxBackoff}.Delay(failures))
 		}
+
 		if s.differs(id) {
 			s.reschedule(f)
 		}
@@ -152,9 +159,12 @@ func (s *syncer) runWorker(ctx context.Context, id ring.NodeID, f *worker, delay
 
 // takeRequest returns and clears the peer's pending request. If no request is pending or ctx is
 // done, it unregisters the worker and returns false.
-func (s *syncer) takeRequest(ctx context.Context, id ring.NodeID, f *worker) (condition exchangeCondition, waiting *result, ok bool) {
+func (s *syncer) takeRequest(
+	ctx context.Context, id ring.NodeID, f *worker,
+) (condition exchangeCondition, waiting *result, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	condition, waiting = f.condition, f.next
 	f.condition, f.next = exchangeNever, nil
 	if ctx.Err() != nil {
@@ -165,6 +175,7 @@ func (s *syncer) takeRequest(ctx context.Context, id ring.NodeID, f *worker) (co
 		delete(s.workers, id)
 		return exchangeNever, nil, false
 	}
+
 	return condition, waiting, true
 }
 
@@ -187,6 +198,7 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 	if !ok || addr == "" || addr == s.g.Addresses().RPC {
 		return false, fmt.Errorf("%w: no RPC address for %v", ErrUnknownMember, id)
 	}
+
 	if !awaited {
 		select {
 		case s.slots <- struct{}{}:
@@ -197,11 +209,13 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 			return false, ErrStopped
 		}
 	}
+
 	before := s.g.MapHash()
 	remote, err := s.g.exchange(ctx, id, addr)
 	if err != nil {
 		return false, err
 	}
+
 	hash := s.g.current.Load().hashOf(remote)
 	after := s.g.MapHash()
 	s.g.table.setMapHash(id, hash)
@@ -216,11 +230,14 @@ func (s *syncer) exchange(ctx context.Context, id ring.NodeID, f *worker, awaite
 func (g *Gossip) exchange(ctx context.Context, node ring.NodeID, addr string) (remote state.Map, err error) {
 	ctx, cancel := context.WithTimeout(ctx, g.opt.ExchangeTimeout)
 	defer cancel()
+
 	fetchOnly := !g.isStartPublished()
-	remote, err = deltaExchanger{g.opt.Exchanger, g.opt.Offer}.exchange(ctx, node, addr, g.current.Load().summarized, fetchOnly)
+	remote, err = deltaExchanger{g.opt.Exchanger, g.opt.Offer}.exchange(ctx,
+		node, addr, g.current.Load().summarized, fetchOnly)
 	if errors.Is(err, state.ErrNewerRelease) {
 		return state.Map{}, g.fail(err)
 	}
+
 	if err != nil {
 		if errors.Is(err, state.ErrForeignCluster) || errors.Is(err, state.ErrSettings) {
 			g.metrics.exchangeRejected.Inc()
@@ -229,6 +246,7 @@ func (g *Gossip) exchange(ctx context.Context, node ring.NodeID, addr string) (r
 		}
 		return state.Map{}, fmt.Errorf("gossip: exchange maps with %s: %w", addr, err)
 	}
+
 	_, changed, err := g.merge(remote)
 	switch {
 	case err != nil:
@@ -239,6 +257,7 @@ func (g *Gossip) exchange(ctx context.Context, node ring.NodeID, addr string) (r
 	default:
 		g.metrics.exchangeSame.Inc()
 	}
+
 	if fetchOnly && g.isStartPublished() {
 		// The node serves no requests until a peer has saved its start, so send the start at once.
 		return g.exchange(ctx, node, addr)

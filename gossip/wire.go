@@ -19,6 +19,7 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 	if !c.Reading() {
 		b = m.Append(nil)
 	}
+
 	c.Bytes(1, &b, state.MaxMapBytes)
 	if !c.Reading() {
 		return
@@ -27,6 +28,7 @@ func codeMap(c *rpc.Codec, m *state.Map) {
 		c.FailMessage("map is missing")
 		return
 	}
+
 	var err error
 	if *m, err = state.Decode(b); err != nil {
 		c.Fail("%w", err)
@@ -44,7 +46,8 @@ func HandleExchange(merge MergeFunc) rpc.Handler {
 // RPCExchanger implements [Exchanger] over an RPC transport.
 type RPCExchanger struct{ Transport *rpc.Transport }
 
-// Exchange implements [Exchanger]. It returns [rpc.ErrWrongNode] if another node is listening at addr.
+// Exchange implements [Exchanger]. It returns [rpc.ErrWrongNode] if another node is listening at
+// addr.
 func (w RPCExchanger) Exchange(ctx context.Context, node ring.NodeID, addr string, local state.Map) (state.Map, error) {
 	remote, err := exchangeMethod.CallAt(ctx, w.Transport, addr, node, local)
 	return remote, markForeignCluster(err)

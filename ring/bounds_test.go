@@ -47,10 +47,12 @@ func checkLoads(t *testing.T, r *Ring) {
 	fair := fairShare(r)
 	highest, lowest := loads(r)
 	if most := max(1.10, math.Ceil(fair)/fair); highest > most {
-		t.Errorf("%+v, %d nodes: the highest load is %.4f of the fair share, want at most %.4f", r.cfg, len(r.members), highest, most)
+		t.Errorf("%+v, %d nodes: the highest load is %.4f of the fair share, want at most %.4f",
+			r.cfg, len(r.members), highest, most)
 	}
 	if lowest < 0.7 {
-		t.Errorf("%+v, %d nodes: the lowest load is %.4f of the fair share, want at least 0.7", r.cfg, len(r.members), lowest)
+		t.Errorf("%+v, %d nodes: the lowest load is %.4f of the fair share, want at least 0.7",
+			r.cfg, len(r.members), lowest)
 	}
 }
 
@@ -62,11 +64,13 @@ func TestLoadBounds(t *testing.T) {
 			checkLoads(t, mustNew(t, Config{least(nodes), 3}, equals(1000*nodes+set, nodes)))
 		}
 	}
+
 	for _, replicas := range []int{1, 2, 5, 7} {
 		for nodes := 1; nodes <= 42; nodes += 1 + nodes/3 {
 			checkLoads(t, mustNew(t, Config{least(nodes), replicas}, equals(nodes, nodes)))
 		}
 	}
+
 	for _, c := range []struct{ partitions, nodes int }{
 		{1024, 9}, {4096, 5}, {1024, 77}, {1024, 84}, {1024, 85}, {2048, 86}, {2048, 128}, {2048, 170}, {4096, 200},
 	} {
@@ -89,6 +93,7 @@ func ratios(t *testing.T, cfg Config, nodes, sets int) (join, leave float64) {
 		leaveMoved += gained(large, after)
 		leaveLeast += large.Load(members[0].ID)
 	}
+
 	return float64(joinMoved) / float64(joinLeast), float64(leaveMoved) / float64(leaveLeast)
 }
 
@@ -101,7 +106,8 @@ func TestMembershipChangesMoveFewPartitions(t *testing.T) {
 	}{{3, 4, 1.01}, {10, 4, 1.02}, {20, 3, 1.03}, {21, 8, 1.15}, {35, 3, 1.20}, {41, 4, 1.40}} {
 		join, leave := ratios(t, Config{512, 3}, c.nodes, c.sets)
 		if join > c.limit || leave > c.limit {
-			t.Errorf("512 partitions, %d nodes: a join moves %.3f and a leave %.3f of the least possible, want at most %.2f",
+			t.Errorf(
+				"512 partitions, %d nodes: a join moves %.3f and a leave %.3f of the least possible, want at most %.2f",
 				c.nodes, join, leave, c.limit)
 		}
 	}
@@ -115,6 +121,7 @@ func TestMovesByWeight(t *testing.T) {
 		}
 		return members
 	}
+
 	moved, least := 0, 0
 	for set := range 8 {
 		members := weigh(equals(set, 9))
@@ -122,6 +129,7 @@ func TestMovesByWeight(t *testing.T) {
 		moved += gained(mustNew(t, Config{512, 3}, members[:8]), large)
 		least += large.Load(members[8].ID)
 	}
+
 	if ratio := float64(moved) / float64(least); ratio > 1.15 {
 		t.Errorf("a join of a heavy node moves %.3f of the least possible", ratio)
 	}
@@ -136,13 +144,15 @@ func TestPartitionsFor(t *testing.T) {
 			t.Fatalf("%d members: %d partitions serve %d, and half as many %d", members, q, enough, half)
 		}
 	}
+
 	if got := (Config{1024, 3}).MaxBalancedMembers(); got != 85 {
 		t.Errorf("the defaults serve %d members, and the documentation says 85", got)
 	}
 }
 
-// BenchmarkLarge times the ring after a join, with the default number of partitions and with enough. It reports loads as
-// multiples of the fair share, and the copies that the joins move as a multiple of those that the newcomers get.
+// BenchmarkLarge times the ring after a join, with the default number of partitions and with
+// enough. It reports loads as multiples of the fair share, and the copies that the joins move as a
+// multiple of those that the newcomers get.
 func BenchmarkLarge(b *testing.B) {
 	for _, nodes := range []int{100, 300, 1000} {
 		for _, q := range []int{1024, PartitionsFor(nodes)} {
@@ -152,11 +162,13 @@ func BenchmarkLarge(b *testing.B) {
 				before := mustNew(b, cfg, members)
 				moved, needed := 0, 0
 				b.ReportAllocs()
+
 				for set := 1; b.Loop(); set++ {
 					newcomer := equals(set, 1)[0]
 					after := mustNew(b, cfg, append(members, newcomer))
 					moved, needed = moved+gained(before, after), needed+after.Load(newcomer.ID)
 				}
+
 				highest, lowest := loads(before)
 				b.ReportMetric(highest, "highest")
 				b.ReportMetric(lowest, "lowest")

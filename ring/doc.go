@@ -40,8 +40,8 @@
 //  1. A ring depends only on the set of members and the configuration. It does not depend on the
 //     order of the members, on earlier rings or on the platform (no floating point is used).
 //     Draining members do not affect the targets.
-//  2. The preference list of p contains every member once and begins with Targets(p), which are min(N, non-draining
-//     members) distinct, non-draining members.
+//  2. The preference list of p contains every member once and begins with Targets(p), which are
+//     min(N, non-draining members) distinct, non-draining members.
 //  3. The targets are in min(N, zones) distinct zones. If there are fewer than N zones, no zone has
 //     two more targets than another zone that still has an unused member.
 //  4. While Q >= 12 × nodes, no node is a target of more than max(1.10 × its fair share, its fair
@@ -131,11 +131,11 @@
 //
 // # Why read and write quorums overlap
 //
-// Let S be the in-sync nodes of a partition. The owners O are the first N nodes of S in the preference list, or
-// all of S if it is smaller, or one fewer if draining nodes are leaving (see below). The pending
-// nodes P are the nodes outside S that are targets or have announced that they are bootstrapping.
-// The outgoing nodes D are the rest of S. A write needs W + |P| + |D| acknowledgements from O ∪ P ∪
-// D. A read needs R responses from O.
+// Let S be the in-sync nodes of a partition. The owners O are the first N nodes of S in the
+// preference list, or all of S if it is smaller, or one fewer if draining nodes are leaving (see
+// below). The pending nodes P are the nodes outside S that are targets or have announced that they
+// are bootstrapping. The outgoing nodes D are the rest of S. A write needs W + |P| + |D|
+// acknowledgements from O ∪ P ∪ D. A read needs R responses from O.
 //
 // Lemma: in any set T ⊆ O ∪ P ∪ D, at least W + |T| - |O| nodes have acknowledged a successful
 // write, because at most |O| - W of all writers have not. A read that takes its R responses from

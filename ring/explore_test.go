@@ -105,6 +105,7 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 			draining |= node
 		}
 	}
+
 	var present []Member
 	node := map[NodeID]uint8{}
 	for i, m := range members {
@@ -114,9 +115,11 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 			present = append(present, m)
 		}
 	}
+
 	v := NextView(nil, mustNew(t, Config{1, e.replicas}, present), 0, func(id NodeID) MemberPartitions {
 		return MemberPartitions{InSync: []byte{min(settled&node[id], 1)}, Bootstrapping: []byte{min(node[id]&^idle, 1)}}
 	})
+
 	pl := v.Placement(0)
 	o := outlook{filling: ^idle, short: v.IsUnderReplicated(0), stamp: pl.Hash}
 	for i, list := range [][]NodeID{pl.Owners, pl.Pending, pl.Outgoing} {
@@ -127,6 +130,7 @@ func (e *explorer) outlook(t *testing.T, members []Member, settled, set uint8) o
 			}
 		}
 	}
+
 	return o
 }
 
@@ -139,6 +143,7 @@ func (e *explorer) misses() bool {
 		if o := e.views[s.read.view]; s.read.begun && o.owners != 0 && bits.OnesCount8(s.read.answers) >= o.quorum() {
 			return true
 		}
+
 		for node := range e.nodes {
 			e.hear(s, node)
 			e.change(s, node)
@@ -146,6 +151,7 @@ func (e *explorer) misses() bool {
 			e.answer(s, node)
 		}
 	}
+
 	return false
 }
 
@@ -164,6 +170,7 @@ func (e *explorer) hear(s scene, node int) {
 	for _, known := range s.known {
 		spread |= known
 	}
+
 	for i, f := range e.facts {
 		comesUp := f.kind == drains || f.kind <= announces && f.node == node
 		if s.known[node]>>i&1 == 0 && (comesUp || spread>>i&1 != 0) {
@@ -182,6 +189,7 @@ func (e *explorer) learn(s scene, node, at int) scene {
 			s.known[node] |= 1 << i
 		}
 	}
+
 	if e.of(&s, node).stamp != before {
 		s.ways[node] = way{}
 	}
@@ -198,10 +206,12 @@ func (e *explorer) change(s scene, node int) {
 	} else if o.outgoing&me == 0 {
 		return
 	}
+
 	for at, f := range e.facts {
 		if f != (fact{kind, node}) || s.known[node]>>at&1 != 0 {
 			continue
 		}
+
 		e.confirm(s, node, kind)
 		switch my := s.ways[node]; {
 		case !e.confirmed(o, my, kind, me):
@@ -257,6 +267,7 @@ func (e *explorer) copied(s scene, node int, kind factKind) scene {
 	case s.holders&my.confirmed != 0:
 		s.holders |= 1 << node
 	}
+
 	return s
 }
 
@@ -284,10 +295,12 @@ func (e *explorer) answer(s scene, node int) {
 		}
 		return
 	}
+
 	o := e.views[s.write.view]
 	if !s.write.begun || s.write.done || o.writers()&me == 0 || e.of(&s, node).stamp != o.stamp {
 		return
 	}
+
 	s.holders |= me
 	s.write.answers |= me
 	if bits.OnesCount8(s.write.answers) == o.quorum()+o.extra() {
@@ -308,19 +321,41 @@ func TestMajoritiesOverlap(t *testing.T) {
 		without         func(*explorer)
 		misses          bool
 	}{
-		{"from 3 nodes to 1 at once", 3, 3, 0b111, []fact{{drains, 1}, {drains, 2}, {clears, 1}, {clears, 2}}, whole, false},
-		{"from 1 node to 3 at once", 3, 3, 0b001, []fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}}, whole, false},
-		{"one of 2 leaves, another joins", 3, 3, 0b011, []fact{{joins, 2}, {settles, 2}, {drains, 1}, {clears, 1}}, whole, false},
+		{
+			"from 3 nodes to 1 at once", 3, 3, 0b111,
+			[]fact{{drains, 1}, {drains, 2}, {clears, 1}, {clears, 2}}, whole, false,
+		},
+		{
+			"from 1 node to 3 at once", 3, 3, 0b001,
+			[]fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}}, whole, false,
+		},
+		{
+			"one of 2 leaves, another joins", 3, 3, 0b011,
+			[]fact{{joins, 2}, {settles, 2}, {drains, 1}, {clears, 1}}, whole, false,
+		},
 		{"2 of 4 leave", 4, 4, 0b1111, []fact{{drains, 1}, {drains, 2}, {clears, 1}, {clears, 2}}, whole, false},
-		{"4 settled, 3 leave one by one", 3, 4, 0b1111, []fact{{drains, 1}, {drains, 2}, {clears, 1}, {clears, 2}, {clears, 3}}, whole, false},
-		{"from 2 nodes to 4 at once", 4, 4, 0b0011, []fact{{joins, 2}, {joins, 3}, {settles, 2}, {settles, 3}}, whole, false},
+		{
+			"4 settled, 3 leave one by one", 3, 4, 0b1111,
+			[]fact{{drains, 1}, {drains, 2}, {clears, 1}, {clears, 2}, {clears, 3}}, whole, false,
+		},
+		{
+			"from 2 nodes to 4 at once", 4, 4, 0b0011,
+			[]fact{{joins, 2}, {joins, 3}, {settles, 2}, {settles, 3}}, whole, false,
+		},
 
 		{"the leavers keep what they have", 3, 3, 0b111, []fact{{drains, 1}, {drains, 2}, {clears, 1}, {clears, 2}},
 			func(e *explorer) { e.keepsToItself = true }, true},
 		{"two settle at once", 3, 3, 0b001, []fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}},
 			func(e *explorer) { e.outOfTurn = true }, true},
-		{"two settle without knowing of each other", 3, 3, 0b001, []fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}},
-			func(e *explorer) { e.unheard = true }, true},
+		{
+			"two settle without knowing of each other",
+			3,
+			3,
+			0b001,
+			[]fact{{joins, 1}, {joins, 2}, {settles, 1}, {settles, 2}},
+			func(e *explorer) { e.unheard = true },
+			true,
+		},
 	} {
 		e := newExplorer(t, c.replicas, equals(1, c.nodes), c.settled, c.facts...)
 		c.without(e)
@@ -337,16 +372,20 @@ func TestMajoritiesOverlap(t *testing.T) {
 // targets while the first is bootstrapping. The first node still becomes an owner if it finishes,
 // so it must receive every write until then.
 func TestOverlappingJoins(t *testing.T) {
-	// In the order of preference, the nodes are: the second to join, two owners, the first to join, the third owner.
+	// In the order of preference, the nodes are: the second to join, two owners, the first to join,
+	// the third owner.
 	const second, first, owners = 0, 3, 0b10110
+
 	members := equals(1, 5)
 	for i, id := range slices.Collect(mustNew(t, Config{1, 3}, equals(1, 5)).Order(0)) {
 		members[i].ID = id
 	}
+
 	facts := []fact{{joins, first}, {announces, first}, {settles, first}, {joins, second}}
 	if e := newExplorer(t, 3, members, owners, facts...); e.misses() {
 		t.Error("a read misses a write")
 	}
+
 	e := newExplorer(t, 3, members, owners, facts...)
 	e.settlesUnannounced = true
 	if !e.misses() {

@@ -32,16 +32,19 @@ func golden(t *testing.T, name, text string) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := strings.SplitAfter(text, "\n")
 	for i, line := range strings.SplitAfter(string(want), "\n") {
 		if i >= len(got) || got[i] != line {
 			t.Fatalf("%s, line %d: got %q, want %q", path, i+1, append(got, "nothing")[min(i, len(got))], line)
 		}
 	}
+
 	if text != string(want) {
 		t.Fatalf("%s: more lines than frozen", path)
 	}
@@ -50,7 +53,8 @@ func golden(t *testing.T, name, text string) {
 func TestGoldenHash(t *testing.T) {
 	var b strings.Builder
 	for _, c := range [][2]string{
-		{"", ""}, {"b", ""}, {"", "b"}, {"b", "k"}, {"default", "user:1"}, {"default", "user:2"}, {"sessions", "user:1"},
+		{"", ""}, {"b", ""}, {"", "b"}, {"b", "k"}, {"default", "user:1"},
+		{"default", "user:2"}, {"sessions", "user:1"},
 		{"bucket", "key with spaces"}, {"bucket", "ключ"}, {"bucket", "a\x00b"}, {"bucket", "\xff\xfe"},
 		{"bucket", strings.Repeat("k", 31)}, {strings.Repeat("b", 64), strings.Repeat("k", 1024)},
 	} {
@@ -73,6 +77,7 @@ func TestHashIsXXH64(t *testing.T) {
 			t.Fatalf("the reference implementation hashes %q to %#x, want %#x", c.text, got, c.want)
 		}
 	}
+
 	rng := rand.New(rand.NewPCG(3, 3))
 	for range 500 {
 		text := make([]byte, rng.IntN(150))
@@ -88,11 +93,18 @@ func TestHashIsXXH64(t *testing.T) {
 }
 
 func naiveXXH64(b []byte) uint64 {
-	const p1, p2, p3, p4, p5 = 11400714785074694791, 14029467366897019727, 1609587929392839161, 9650029242287828579, 2870177450012600261
+	const (
+		p1 = 11400714785074694791
+		p2 = 14029467366897019727
+		p3 = 1609587929392839161
+		p4 = 9650029242287828579
+		p5 = 2870177450012600261
+	)
 	round := func(acc, lane uint64) uint64 { return bits.RotateLeft64(acc+lane*p2, 31) * p1 }
 	one := uint64(p1)
 	h := uint64(p5)
 	total := uint64(len(b))
+
 	if len(b) >= 32 {
 		acc := [4]uint64{one + p2, p2, 0, -one}
 		for ; len(b) >= 32; b = b[32:] {
@@ -100,22 +112,28 @@ func naiveXXH64(b []byte) uint64 {
 				acc[i] = round(acc[i], binary.LittleEndian.Uint64(b[8*i:]))
 			}
 		}
-		h = bits.RotateLeft64(acc[0], 1) + bits.RotateLeft64(acc[1], 7) + bits.RotateLeft64(acc[2], 12) + bits.RotateLeft64(acc[3], 18)
+
+		h = bits.RotateLeft64(acc[0], 1) + bits.RotateLeft64(acc[1], 7) +
+			bits.RotateLeft64(acc[2], 12) + bits.RotateLeft64(acc[3], 18)
 		for _, a := range acc {
 			h = (h^round(0, a))*p1 + p4
 		}
 	}
+
 	h += total
 	for ; len(b) >= 8; b = b[8:] {
 		h = bits.RotateLeft64(h^round(0, binary.LittleEndian.Uint64(b)), 27)*p1 + p4
 	}
+
 	if len(b) >= 4 {
 		h = bits.RotateLeft64(h^uint64(binary.LittleEndian.Uint32(b))*p1, 23)*p2 + p3
 		b = b[4:]
 	}
+
 	for _, c := range b {
 		h = bits.RotateLeft64(h^uint64(c)*p5, 11) * p1
 	}
+
 	h = (h ^ h>>33) * p2
 	h = (h ^ h>>29) * p3
 	return h ^ h>>32
@@ -131,6 +149,7 @@ func TestPartitionRange(t *testing.T) {
 			t.Fatalf("partitions of %q do not nest", key)
 		}
 	}
+
 	for p, n := range counts {
 		if n < 140 || n > 260 {
 			t.Errorf("partition %d has %d of 12800 keys", p, n)
@@ -147,11 +166,13 @@ func TestGoldenPlacement(t *testing.T) {
 		}
 		return members
 	}
+
 	mixed := zoned(17, 4)
 	for i := range mixed {
 		mixed[i].Weight = uint32(20 + 37*i%200)
 		mixed[i].Draining = i%5 == 2
 	}
+
 	var b strings.Builder
 	for _, c := range []struct {
 		name    string
@@ -163,7 +184,15 @@ func TestGoldenPlacement(t *testing.T) {
 		{"zones", Config{256, 3}, zoned(9, 3)},
 		{"two zones", Config{64, 5}, zoned(8, 2)},
 		{"mixed", Config{256, 3}, mixed},
-		{"heavy", Config{64, 2}, []Member{{ID: names(1, 1)[0], Weight: 10000}, {ID: names(2, 1)[0], Weight: 1}, {ID: names(3, 1)[0], Weight: 3}}},
+		{
+			"heavy",
+			Config{64, 2},
+			[]Member{
+				{ID: names(1, 1)[0], Weight: 10000},
+				{ID: names(2, 1)[0], Weight: 1},
+				{ID: names(3, 1)[0], Weight: 3},
+			},
+		},
 		{"many", Config{1024, 3}, equals(85, 85)},
 		{"crowded", Config{64, 3}, equals(60, 60)},
 	} {
@@ -187,10 +216,13 @@ func TestGoldenPlacementHash(t *testing.T) {
 		{}, {owners: ids[:3]}, {owners: ids[:2], pending: ids[2:3]}, {owners: ids[:3], pending: ids[3:4]},
 		{owners: ids[:3], outgoing: ids[3:4]}, {owners: ids[:3], pending: ids[3:5], outgoing: ids[5:7]},
 	} {
-		fmt.Fprintf(&b, "%d %d %d: %016x\n", len(c.owners), len(c.pending), len(c.outgoing), placementHash(0, c.owners, c.pending, c.outgoing))
+		fmt.Fprintf(&b, "%d %d %d: %016x\n",
+			len(c.owners), len(c.pending), len(c.outgoing), placementHash(0, c.owners, c.pending, c.outgoing))
 	}
+
 	fmt.Fprintf(&b, "3 0 0, epoch 7: %016x\n", placementHash(7, ids[:3], nil, nil))
-	fmt.Fprintf(&b, "3 1 0, announcement 9: %016x\n", hashAnnouncement(placementHash(0, ids[:3], ids[3:4], nil), ids[3], 9))
+	fmt.Fprintf(&b, "3 1 0, announcement 9: %016x\n",
+		hashAnnouncement(placementHash(0, ids[:3], ids[3:4], nil), ids[3], 9))
 	golden(t, "stamp.golden", b.String())
 }
 

@@ -53,6 +53,7 @@ func randomCluster(rng *rand.Rand) (Config, []Member) {
 		}
 		m.Draining = rng.IntN(oneIn) == 0 && oneIn > 1
 	}
+
 	return cfg, members
 }
 

@@ -13,12 +13,16 @@ func TestNodeIDText(t *testing.T) {
 	if id.String() != text {
 		t.Errorf("String() = %s, want %s", id, text)
 	}
+
 	for _, s := range []string{text, strings.ToUpper(text)} {
 		if got, err := ParseNodeID(s); err != nil || got != id {
 			t.Errorf("ParseNodeID(%q) = %v, %v", s, got, err)
 		}
 	}
-	for _, s := range []string{"", "00", text[1:], text + "00", text + " ", "0x" + text[2:], text[:31] + "g", text[:16] + "-" + text[17:]} {
+
+	for _, s := range []string{
+		"", "00", text[1:], text + "00", text + " ", "0x" + text[2:], text[:31] + "g", text[:16] + "-" + text[17:],
+	} {
 		if got, err := ParseNodeID(s); !errors.Is(err, ErrNodeID) || got != (NodeID{}) {
 			t.Errorf("ParseNodeID(%q) = %v, %v, want ErrNodeID", s, got, err)
 		}
@@ -31,10 +35,13 @@ func TestNodeIDJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var decoded map[NodeID]NodeID
-	if err := json.Unmarshal(encoded, &decoded); err != nil || len(decoded) != 1 || decoded[names(1, 2)[0]] != names(1, 2)[1] {
+	if err := json.Unmarshal(encoded, &decoded); err != nil ||
+		len(decoded) != 1 || decoded[names(1, 2)[0]] != names(1, 2)[1] {
 		t.Errorf("%s became %v, %v", encoded, decoded, err)
 	}
+
 	id := names(1, 1)[0]
 	if err := id.UnmarshalText([]byte("nonsense")); !errors.Is(err, ErrNodeID) || id != names(1, 1)[0] {
 		t.Errorf("a refused text made the ID %v, error %v", id, err)
@@ -56,6 +63,7 @@ func FuzzParseNodeID(f *testing.F) {
 	f.Add("000102030405060708090A0B0C0D0EFF")
 	f.Add("000102030405060708090a0b0c0d0ef")
 	f.Add("")
+
 	f.Fuzz(func(t *testing.T, s string) {
 		id, err := ParseNodeID(s)
 		if err != nil {

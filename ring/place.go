@@ -46,10 +46,12 @@ func newPlacer(partitions, width int, members []Member) *placer {
 		targets:    make([][]uint16, partitions),
 		load:       make([]int, len(members)),
 	}
+
 	backing := make([]uint16, partitions*width)
 	for i := range p.targets {
 		p.targets[i] = backing[i*width : i*width : (i+1)*width]
 	}
+
 	return p
 }
 
@@ -66,6 +68,7 @@ func (p *placer) assignByScore() {
 	for i := range q {
 		q[i] = cursor{candidate: p.row(i)[0], partition: i}
 	}
+
 	heap.Init(&q)
 	for len(q) > 0 {
 		c := &q[0]
@@ -73,11 +76,13 @@ func (p *placer) assignByScore() {
 		if p.load[member] < p.quotas[member].ceiling && p.zones.allows(p.targets[c.partition], member) {
 			p.add(c.partition, member)
 		}
+
 		c.at++
 		if c.at == p.members || len(p.targets[c.partition]) == p.width {
 			heap.Pop(&q)
 			continue
 		}
+
 		c.candidate = p.row(c.partition)[c.at]
 		heap.Fix(&q, 0)
 	}
@@ -145,6 +150,7 @@ func newQuota(partitions int, f fraction, slot NodeID) quota {
 	if share&(1<<shareBits-1) != 0 || rest != 0 {
 		up++
 	}
+
 	slack := share / 10
 	dither := min((max(slack, 2<<shareBits)-2<<shareBits)/4, 7<<shareBits/16)
 	slack -= scale(dither, xxhash.Sum64(slot[:])>>32, 1<<32)
@@ -186,11 +192,13 @@ func divide(total fraction, recipients []recipient) []fraction {
 	for i := range open {
 		open[i] = i
 	}
+
 	for len(open) > 0 {
 		var weights, over, under uint64
 		for _, i := range open {
 			weights += recipients[i].weight
 		}
+
 		// Express shares and limits as multiples of 1/(total.den × weights).
 		unit := total.den * weights
 		for _, i := range open {
@@ -199,9 +207,11 @@ func divide(total fraction, recipients []recipient) []fraction {
 			under += max(p.minShare*unit, share) - share
 			shares[i] = fraction{share, unit}
 		}
+
 		if over == 0 && under == 0 {
 			break
 		}
+
 		// Clamp the side (above the maximum or below the minimum) with the larger total violation.
 		// Those recipients stay at their limits however the rest is redistributed.
 		clampToMax := over >= under
@@ -217,10 +227,12 @@ func divide(total fraction, recipients []recipient) []fraction {
 				shares[i] = fraction{limit, 1}
 				taken += limit * total.den
 			}
+
 			return closed
 		})
 		total.num -= taken
 	}
+
 	return shares
 }
 
@@ -244,6 +256,7 @@ func negLog2(x uint64) uint64 {
 	if x == 0 {
 		return maxLog
 	}
+
 	zeros := bits.LeadingZeros64(x)
 	mantissa := x << zeros // 1 <= mantissa/2^63 < 2
 	var fraction uint64
@@ -253,6 +266,7 @@ func negLog2(x uint64) uint64 {
 		mantissa <<= 1 - bit
 		fraction = fraction<<1 | bit
 	}
+
 	return uint64(zeros+1)<<logBits - fraction
 }
 
@@ -268,6 +282,7 @@ func rankPartitions(slot NodeID, ranks []uint16, ties []uint32, scratch []uint64
 		ties[p] = uint32(h)
 		scratch[p] = h&^0xffff | uint64(p) // p < MaxPartitions = 2^16
 	}
+
 	slices.Sort(scratch)
 	for rank, hashed := range scratch {
 		ranks[hashed&0xffff] = uint16(rank)
@@ -302,6 +317,7 @@ func rankMembers(partitions int, members []Member, rates []uint64) []candidate {
 		// Use the midpoint of the rank's interval: 1-u = 1 - (2r+1)/2Q, as a fraction of 2^64.
 		logs[r] = negLog2(uint64(2*(partitions-r)-1) << (64 - bits.Len(uint(partitions))))
 	}
+
 	ranks := make([]uint16, partitions)
 	ties := make([]uint32, partitions)
 	scratch := make([]uint64, partitions)
@@ -313,9 +329,11 @@ func rankMembers(partitions int, members []Member, rates []uint64) []candidate {
 			rows[p*n+i] = candidate{score: score, tie: ties[p], member: uint16(i)}
 		}
 	}
+
 	for p := range partitions {
 		slices.SortFunc(rows[p*n:(p+1)*n], candidate.compare)
 	}
+
 	return rows
 }
 
@@ -356,6 +374,7 @@ func (p *placer) augment(partition int) bool {
 				p.applyPath(steps, at, c.member)
 				return true
 			}
+
 			visited[c.member] = true
 			for other := range p.partitions {
 				if slices.Contains(p.targets[other], c.member) && !pathContains(steps, at, other) {
@@ -364,6 +383,7 @@ func (p *placer) augment(partition int) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -410,7 +430,9 @@ func (p *placer) overload(partition int) {
 			return
 		}
 	}
-	panic("ring: no eligible member for a partition that needs another target") // unreachable: a set of too few targets can always be extended; see zoneRules
+
+	// unreachable: a set of too few targets can always be extended; see zoneRules
+	panic("ring: no eligible member for a partition that needs another target")
 }
 
 // raiseToFloors moves partitions to members whose load is below their floor. It takes them from
@@ -440,15 +462,18 @@ func (p *placer) takeOverPartition(member uint16, minDonorLoad func(quota) int) 
 		if partition >= 0 && row[position].compare(best) > 0 || slices.Contains(p.targets[at], member) {
 			continue
 		}
+
 		if from, ok := p.findDonor(at, member, minDonorLoad); ok {
 			best = row[position]
 			partition = at
 			donor = from
 		}
 	}
+
 	if partition < 0 {
 		return false
 	}
+
 	p.remove(partition, donor)
 	p.add(partition, member)
 	return true
@@ -466,6 +491,7 @@ func (p *placer) findDonor(partition int, member uint16, minDonorLoad func(quota
 			return target, true
 		}
 	}
+
 	return 0, false
 }
 
@@ -491,15 +517,18 @@ func newZoneRules(members []Member, width int) *zoneRules {
 			z.zone[i] = -1
 			continue
 		}
+
 		number, known := numbers[m.Zone]
 		if !known {
 			number = len(z.sizes)
 			numbers[m.Zone] = number
 			z.sizes = append(z.sizes, 0)
 		}
+
 		z.zone[i] = number
 		z.sizes[number]++
 	}
+
 	// In each round, every zone with an unused member takes one more replica. Stop at the round
 	// that places the last replica.
 	for {
@@ -510,6 +539,7 @@ func newZoneRules(members []Member, width int) *zoneRules {
 				capacity++
 			}
 		}
+
 		if capacity >= z.maxFullZones {
 			return z
 		}
@@ -523,6 +553,7 @@ func (z *zoneRules) allows(set []uint16, i uint16) bool {
 	if zone < 0 {
 		return false
 	}
+
 	sameZone := 0
 	for _, member := range set {
 		if member == i {
@@ -532,6 +563,7 @@ func (z *zoneRules) allows(set []uint16, i uint16) bool {
 			sameZone++
 		}
 	}
+
 	return sameZone+1 < z.maxPerZone || sameZone+1 == z.maxPerZone && z.fullZones(set) < z.maxFullZones
 }
 
@@ -549,6 +581,7 @@ func (z *zoneRules) fullZones(set []uint16) int {
 			full++
 		}
 	}
+
 	return full
 }
 
@@ -566,12 +599,14 @@ func (z *zoneRules) quotas(partitions, width int, members []Member) ([]quota, []
 			recipients[at] = recipient{weight: uint64(members[i].Weight), maxShare: 1}
 			weights += recipients[at].weight
 		}
+
 		for at, f := range divide(share, recipients) {
 			i := zoneMembers[at]
 			quotas[i] = newQuota(partitions, f, members[i].slot())
 			rates[i] = f.rate()
 		}
 	}
+
 	z.setDrainingRates(rates, weights, members)
 	return quotas, rates
 }
@@ -581,8 +616,10 @@ func (z *zoneRules) quotas(partitions, width int, members []Member) ([]quota, []
 func (z *zoneRules) zoneRecipients(members []Member) []recipient {
 	recipients := make([]recipient, len(z.sizes))
 	for zone, size := range z.sizes {
-		recipients[zone].minShare, recipients[zone].maxShare = uint64(min(size, z.maxPerZone-1)), uint64(min(size, z.maxPerZone))
+		recipients[zone].minShare, recipients[zone].maxShare = uint64(min(size, z.maxPerZone-1)),
+			uint64(min(size, z.maxPerZone))
 	}
+
 	for i, zone := range z.zone {
 		if zone >= 0 {
 			recipients[zone].weight += uint64(members[i].Weight)
@@ -609,9 +646,11 @@ func (z *zoneRules) setDrainingRates(rates []uint64, weights uint64, members []M
 	for _, rate := range rates {
 		sum += rate
 	}
+
 	if sum == 0 {
 		sum, weights = maxLog, MaxWeight
 	}
+
 	for i, zone := range z.zone {
 		if zone < 0 {
 			rates[i] = scale(sum, uint64(members[i].Weight), weights)

@@ -13,9 +13,11 @@ func TestNegLog2(t *testing.T) {
 			t.Errorf("-log2(2^%d/2^64) is %#x, want %#x", shift, got, want)
 		}
 	}
+
 	if got := negLog2(0); got != maxLog {
 		t.Errorf("-log2(0) is %#x", got)
 	}
+
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 10000 {
 		x := rng.Uint64() >> rng.IntN(64)
@@ -46,15 +48,18 @@ func TestRankings(t *testing.T) {
 			scores[c.member] = append(scores[c.member], c.score)
 		}
 	}
+
 	for i := range scores {
 		slices.Sort(scores[i])
 		if len(slices.Compact(slices.Clone(scores[i]))) != 64 {
 			t.Errorf("member %d has equal scores: %v", i, scores[i])
 		}
 	}
+
 	if !slices.Equal(scores[0], scores[1]) || !slices.Equal(scores[0], scores[2]) {
 		t.Errorf("members of equal rates have different scores: %v", scores[:3])
 	}
+
 	for at, score := range scores[3] {
 		if half := scores[0][at] / 2; score != half {
 			t.Errorf("score %d at twice the rate is %d, want %d", at, score, half)
@@ -70,23 +75,27 @@ func TestAssignByScoreIsGreedy(t *testing.T) {
 		if r.width == 0 {
 			return
 		}
+
 		p := newPlacer(cfg.Partitions, r.width, r.members)
 		type pair struct {
 			candidate
 			partition int
 		}
+
 		var pairs []pair
 		for partition := range cfg.Partitions {
 			for _, c := range p.row(partition) {
 				pairs = append(pairs, pair{c, partition})
 			}
 		}
+
 		slices.SortFunc(pairs, func(a, b pair) int {
 			if order := a.compare(b.candidate); order != 0 {
 				return order
 			}
 			return a.partition - b.partition
 		})
+
 		sets := make([][]uint16, cfg.Partitions)
 		load := make([]int, len(members))
 		for _, c := range pairs {
@@ -96,6 +105,7 @@ func TestAssignByScoreIsGreedy(t *testing.T) {
 				load[c.member]++
 			}
 		}
+
 		p.assignByScore()
 		for partition, set := range sets {
 			if !slices.Equal(set, p.targets[partition]) {
@@ -113,20 +123,24 @@ func TestOverload(t *testing.T) {
 	for i := range p.quotas {
 		p.quotas[i].ceiling = min(p.quotas[i].ceiling, 10)
 	}
+
 	p.assignByScore()
 	p.assignMissing()
 	over := 0
+
 	for partition, set := range p.targets {
 		if len(slices.Compact(slices.Sorted(slices.Values(set)))) != 3 {
 			t.Errorf("partition %d: targets %v", partition, set)
 		}
 	}
+
 	for i, load := range p.load {
 		if p.zones.zone[i] < 0 && load > 0 {
 			t.Errorf("the draining member has %d partitions", load)
 		}
 		over += max(load-10, 0)
 	}
+
 	if over != 3*32-5*10 {
 		t.Errorf("%d replicas above the bounds, want %d", over, 3*32-5*10)
 	}
@@ -139,15 +153,18 @@ func TestAugment(t *testing.T) {
 	for i, ceiling := range []int{2, 1, 1} {
 		p.quotas[i].ceiling = ceiling
 	}
+
 	p.add(0, 1)
 	p.add(0, 2)
 	p.add(1, 0)
 	p.assignMissing()
+
 	for partition, set := range p.targets {
 		if len(set) != 2 || !slices.Contains(set, 0) {
 			t.Errorf("partition %d: targets %v, want member 0 and another", partition, set)
 		}
 	}
+
 	if !slices.Equal(p.load, []int{2, 1, 1}) {
 		t.Errorf("loads %v", p.load)
 	}
@@ -158,10 +175,12 @@ func TestRaiseToFloors(t *testing.T) {
 	for partition := range 16 {
 		p.add(partition, uint16(partition%3)) // member 3 has nothing
 	}
+
 	p.raiseToFloors()
 	if want := p.quotas[3].floor; p.load[3] != want || want != 3 {
 		t.Errorf("loads %v, want %d for the last", p.load, want)
 	}
+
 	for i, load := range p.load[:3] {
 		if load < 4 {
 			t.Errorf("member %d gave below its fair share: loads %v", i, p.load)
@@ -178,12 +197,14 @@ func TestTakeOverPartitionChoosesByRank(t *testing.T) {
 			p.add(partition, (i+uint16(partition%4))%6) // member 6 has nothing; members 0 and 5 have least
 		}
 	}
+
 	const spare = 40
 	var want struct {
 		candidate
 		partition int
 		leaver    uint16
 	}
+
 	for partition := range 64 {
 		row := p.row(partition)
 		leaver := -1
@@ -192,6 +213,7 @@ func TestTakeOverPartitionChoosesByRank(t *testing.T) {
 				leaver = int(c.member)
 			}
 		}
+
 		own := row[slices.IndexFunc(row, func(c candidate) bool { return c.member == 6 })]
 		if leaver >= 0 && (want.score == 0 || own.compare(want.candidate) < 0) {
 			want.candidate = own
@@ -199,10 +221,12 @@ func TestTakeOverPartitionChoosesByRank(t *testing.T) {
 			want.leaver = uint16(leaver)
 		}
 	}
+
 	before := slices.Clone(p.targets[want.partition])
 	if !p.takeOverPartition(6, func(quota) int { return spare }) || want.score == 0 {
 		t.Fatalf("no exchange, loads %v", p.load)
 	}
+
 	after := p.targets[want.partition]
 	if !slices.Contains(after, 6) || slices.Contains(after, want.leaver) || !slices.Contains(before, want.leaver) {
 		t.Errorf("partition %d: %v became %v, want %d to leave for 6", want.partition, before, after, want.leaver)

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// modelNodes is the size of the exhaustive model: all views that this many nodes can have of one partition.
+// modelNodes is the size of the exhaustive model: all views that this many nodes can have of one
+// partition.
 const modelNodes = 5
 
 // lists holds the lists of a placement, and the in-sync nodes that they derive from, as bit sets.
@@ -24,12 +25,14 @@ func allLists(t *testing.T, replicas int) []lists {
 	for i, m := range members {
 		ids[i], number[m.ID] = m.ID, 1<<i
 	}
+
 	set := func(ids []NodeID) (s uint) {
 		for _, id := range ids {
 			s |= number[id]
 		}
 		return s
 	}
+
 	seen := map[lists]bool{}
 	var all []lists
 	permute(modelNodes, func(order []uint16) {
@@ -45,6 +48,7 @@ func allLists(t *testing.T, replicas int) []lists {
 			}
 		}
 	})
+
 	return all
 }
 
@@ -57,6 +61,7 @@ func permute(n int, use func([]uint16)) {
 			use(order)
 			return
 		}
+
 	next:
 		for i := range uint16(n) {
 			for _, taken := range order {
@@ -72,8 +77,8 @@ func permute(n int, use func([]uint16)) {
 	extend()
 }
 
-// missed looks for a read that misses a write: R+W > N, the write acknowledged by W+extra of the writers, the read
-// answered by R of the voters, none of whom acknowledged.
+// missed looks for a read that misses a write: R+W > N, the write acknowledged by W+extra of the
+// writers, the read answered by R of the voters, none of whom acknowledged.
 func missed(replicas int, writers uint, extra int, voters uint) error {
 	for w := 1; w <= replicas; w++ {
 		r := replicas + 1 - w
@@ -83,6 +88,7 @@ func missed(replicas int, writers uint, extra int, voters uint) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -98,6 +104,7 @@ func TestQuorumsOverlap(t *testing.T) {
 				if err != nil {
 					t.Fatalf("N=%d, written under %05b, read under the older %05b: %v", replicas, write, read, err)
 				}
+
 				// If the reader's view is newer, each node that has become in sync since was
 				// pending in the writer's view.
 				if read.settled&^write.settled&^write.pending != 0 {
@@ -116,7 +123,8 @@ func TestWritesMustIncludeOutgoingNodes(t *testing.T) {
 	all := allLists(t, 3)
 	for _, write := range all {
 		for _, read := range all {
-			if read.settled == write.settled && missed(3, write.owners|write.pending, bits.OnesCount(write.pending), read.owners) != nil {
+			if read.settled == write.settled &&
+				missed(3, write.owners|write.pending, bits.OnesCount(write.pending), read.owners) != nil {
 				return
 			}
 		}

@@ -40,7 +40,8 @@ type Config struct {
 func (c Config) Validate() error {
 	switch {
 	case c.Partitions < 1 || c.Partitions > MaxPartitions || bits.OnesCount(uint(c.Partitions)) != 1:
-		return fmt.Errorf("%w: partitions must be a power of two from 1 to %[3]d, got %[2]d", ErrConfig, c.Partitions, MaxPartitions)
+		return fmt.Errorf("%w: partitions must be a power of two from 1 to %[3]d, got %[2]d",
+			ErrConfig, c.Partitions, MaxPartitions)
 	case c.Replicas < 1 || c.Replicas > MaxReplicas:
 		return fmt.Errorf("%w: replicas must be from 1 to %[3]d, got %[2]d", ErrConfig, c.Replicas, MaxReplicas)
 	}
@@ -88,7 +89,8 @@ func (m Member) slot() NodeID {
 	return m.Slot
 }
 
-// Ring is the placement of all partitions on a set of members. It is immutable and safe for concurrent use.
+// Ring is the placement of all partitions on a set of members. It is immutable and safe for
+// concurrent use.
 type Ring struct {
 	cfg     Config
 	members []Member // sorted by slot
@@ -109,6 +111,7 @@ func New(cfg Config, members []Member) (*Ring, error) {
 	if err := checkMembers(members); err != nil {
 		return nil, err
 	}
+
 	sorted := slices.Clone(members)
 	slices.SortFunc(sorted, func(a, b Member) int { return a.slot().Compare(b.slot()) })
 	r := &Ring{cfg: cfg, members: sorted, ids: make([]NodeID, len(sorted)), byID: make([]uint16, len(sorted))}
@@ -119,6 +122,7 @@ func New(cfg Config, members []Member) (*Ring, error) {
 			r.width++
 		}
 	}
+
 	slices.SortFunc(r.byID, func(a, b uint16) int { return r.ids[a].Compare(r.ids[b]) })
 	r.width = min(r.width, cfg.Replicas)
 	r.copyPlacement(place(cfg.Partitions, r.width, sorted))
@@ -137,6 +141,7 @@ func (r *Ring) copyPlacement(p *placer) {
 				r.targets = append(r.targets, r.ids[c.member])
 			}
 		}
+
 		for _, c := range p.row(partition) {
 			if !slices.Contains(set, c.member) {
 				r.order = append(r.order, c.member)
@@ -149,6 +154,7 @@ func checkMembers(members []Member) error {
 	if len(members) > MaxMembers {
 		return fmt.Errorf("%w: %d members exceed the limit of %d", ErrMember, len(members), MaxMembers)
 	}
+
 	ids := make(map[NodeID]bool, len(members))
 	slots := make(map[NodeID]NodeID, len(members))
 	for _, m := range members {
@@ -164,6 +170,7 @@ func checkMembers(members []Member) error {
 		}
 		ids[m.ID], slots[m.slot()] = true, m.ID
 	}
+
 	return nil
 }
 

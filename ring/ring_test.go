@@ -35,14 +35,17 @@ func TestNewRejectsInvalidInput(t *testing.T) {
 	seated[2].Slot = seated[0].ID
 	apart := equals(1, 3)
 	apart[2].ID, apart[2].Slot = apart[0].ID, apart[2].ID
+
 	for name, members := range map[string][]Member{
 		"one slot": slots, "another's own slot": seated, "twice on different slots": apart,
-		"twice": twice, "zero ID": {{Weight: 100}}, "no weight": light, "too heavy": heavy, "too many": equals(1, MaxMembers+1),
+		"twice": twice, "zero ID": {{Weight: 100}}, "no weight": light,
+		"too heavy": heavy, "too many": equals(1, MaxMembers+1),
 	} {
 		if _, err := New(cfg, members); !errors.Is(err, ErrMember) {
 			t.Errorf("%s: error %v, want ErrMember", name, err)
 		}
 	}
+
 	if _, err := New(Config{3, 3}, equals(1, 3)); !errors.Is(err, ErrConfig) {
 		t.Errorf("3 partitions: error %v, want ErrConfig", err)
 	}
@@ -62,6 +65,7 @@ func TestRingInvariants(t *testing.T) {
 				eligible++
 			}
 		}
+
 		sum := map[NodeID]int{}
 		for p := range cfg.Partitions {
 			targets := r.Targets(p)
@@ -69,6 +73,7 @@ func TestRingInvariants(t *testing.T) {
 			if len(targets) != min(cfg.Replicas, eligible) || !slices.Equal(order[:len(targets)], targets) {
 				t.Errorf("partition %d: targets %v, order %v", p, targets, order)
 			}
+
 			seen := map[NodeID]bool{}
 			for _, id := range order {
 				if _, known := byID[id]; !known || seen[id] {
@@ -76,9 +81,11 @@ func TestRingInvariants(t *testing.T) {
 				}
 				seen[id] = true
 			}
+
 			if len(order) != len(members) {
 				t.Errorf("partition %d: %d nodes in the order, want %d", p, len(order), len(members))
 			}
+
 			inZone := map[string]int{}
 			for _, id := range targets {
 				sum[id]++
@@ -89,6 +96,7 @@ func TestRingInvariants(t *testing.T) {
 			}
 			checkZones(t, p, inZone, zones, len(targets))
 		}
+
 		for _, m := range members {
 			if r.Load(m.ID) != sum[m.ID] {
 				t.Errorf("load of %v is %d, counted %d", m.ID, r.Load(m.ID), sum[m.ID])
@@ -104,6 +112,7 @@ func checkZones(t *testing.T, p int, inZone, zones map[string]int, width int) {
 	if len(inZone) != min(width, len(zones)) {
 		t.Errorf("partition %d: %d zones of %d for %d targets", p, len(inZone), len(zones), width)
 	}
+
 	for low, size := range zones {
 		for high := range zones {
 			if inZone[high] > inZone[low]+1 && inZone[low] < size {
@@ -149,6 +158,7 @@ func TestDrainingMemberKeepsTypicalRank(t *testing.T) {
 			first++
 		}
 	}
+
 	// It comes first wherever it ranks among the first four of eleven, which is in about 372
 	// partitions.
 	if first < 250 || first > 450 {
@@ -161,9 +171,11 @@ func TestNoMembers(t *testing.T) {
 	if got := r.Targets(3); len(got) != 0 {
 		t.Errorf("targets of an empty ring: %v", got)
 	}
+
 	for id := range r.Order(0) {
 		t.Errorf("order of an empty ring has %v", id)
 	}
+
 	if n := r.Load(names(1, 1)[0]); n != 0 {
 		t.Errorf("load of a non-member: %d", n)
 	}
@@ -181,6 +193,7 @@ func TestMembersIsACopy(t *testing.T) {
 	r := mustNew(t, Config{4, 3}, members)
 	members[0].Weight = 7
 	r.Members()[1].Weight = 8
+
 	for _, m := range r.Members() {
 		if m.Weight != 100 {
 			t.Errorf("the weight of %v became %d", m.ID, m.Weight)
@@ -196,18 +209,24 @@ func TestDiff(t *testing.T) {
 	if !slices.IsSortedFunc(moves, func(a, b Move) int { return a.Partition - b.Partition }) || len(moves) == 0 {
 		t.Fatalf("moves: %+v", moves)
 	}
+
 	for p := range 64 {
 		i := slices.IndexFunc(moves, func(m Move) bool { return m.Partition == p })
 		var m Move
 		if i >= 0 {
 			m = moves[i]
 		}
-		kept := slices.DeleteFunc(slices.Clone(from.Targets(p)), func(id NodeID) bool { return slices.Contains(m.Removed, id) })
+
+		kept := slices.DeleteFunc(slices.Clone(from.Targets(p)), func(id NodeID) bool {
+			return slices.Contains(m.Removed, id)
+		})
+
 		after := append(kept, m.Added...)
 		if len(after) != 3 || !sameSet(after, to.Targets(p)) || i >= 0 && len(m.Added) == 0 {
 			t.Errorf("partition %d: %v and move %+v do not make %v", p, from.Targets(p), m, to.Targets(p))
 		}
 	}
+
 	if moves := Diff(from, from); moves != nil {
 		t.Errorf("a ring differs from itself: %+v", moves)
 	}
@@ -230,11 +249,13 @@ func TestLoadIsProportionalToWeight(t *testing.T) {
 		for i := range members {
 			members[i].Weight = []uint32{50, 100, 100, 200, 400}[rng.IntN(5)]
 		}
+
 		r := mustNew(t, Config{512, 3}, members)
 		for i, share := range naiveShares(512, 3, members) {
 			load := float64(r.Load(members[i].ID))
 			if load > max(1.10*share, math.Ceil(share-1e-6)) || load < 0.7*share-1e-6 {
-				t.Errorf("seed %d: %v of weight %d has %.0f partitions, want about %.1f", seed, members[i].ID, members[i].Weight, load, share)
+				t.Errorf("seed %d: %v of weight %d has %.0f partitions, want about %.1f",
+					seed, members[i].ID, members[i].Weight, load, share)
 			}
 		}
 	}
@@ -252,6 +273,7 @@ func TestLoadStaysWithinQuotas(t *testing.T) {
 				t.Errorf("%v has %d partitions, want %d to %d", r.ids[i], r.load[i], q.floor, q.ceiling)
 			}
 		}
+
 		if want := float64(cfg.Partitions * r.width); math.Abs(shares-want) > 1e-3 {
 			t.Errorf("the shares sum up to %f, want %f", shares, want)
 		}
@@ -268,12 +290,14 @@ func naiveShares(partitions, replicas int, members []Member) []float64 {
 				weights += float64(m.Weight)
 			}
 		}
+
 		drop := left
 		for i, m := range members {
 			if shares[i] < float64(partitions) {
 				drop = min(drop, (float64(partitions)-shares[i])*weights/float64(m.Weight))
 			}
 		}
+
 		for i, m := range members {
 			if room := float64(partitions) - shares[i]; room > 0 {
 				shares[i] += drop * float64(m.Weight) / weights
@@ -284,6 +308,7 @@ func naiveShares(partitions, replicas int, members []Member) []float64 {
 		}
 		left -= drop
 	}
+
 	return shares
 }
 
@@ -294,11 +319,13 @@ func TestZoneDiversityOverridesLoadBounds(t *testing.T) {
 	for i := range members {
 		members[i].Zone = []string{"a", "b", "b", "c", "c", "c", "c", "c", "c"}[i]
 	}
+
 	r := mustNew(t, Config{256, 3}, members)
 	inZone := map[string]int{}
 	for _, m := range members {
 		inZone[m.Zone] += r.Load(m.ID)
 	}
+
 	for zone, load := range inZone {
 		if load != 256 {
 			t.Errorf("zone %s has %d replicas, want 256", zone, load)
@@ -341,6 +368,7 @@ func Diff(from, to *Ring) []Move {
 	if from.cfg.Partitions != to.cfg.Partitions {
 		return nil
 	}
+
 	var moves []Move
 	for p := range from.cfg.Partitions {
 		added := without(to.Targets(p), from.Targets(p))
@@ -349,6 +377,7 @@ func Diff(from, to *Ring) []Move {
 			moves = append(moves, Move{Partition: p, Added: added, Removed: removed})
 		}
 	}
+
 	return moves
 }
 

@@ -16,6 +16,7 @@ func replace(rng *rand.Rand, members []Member) (after []Member, successors map[N
 			after[i].ID, after[i].Slot = id, after[i].slot()
 		}
 	}
+
 	rng.Shuffle(len(after), func(i, j int) { after[i], after[j] = after[j], after[i] })
 	return after, successors
 }
@@ -28,6 +29,7 @@ func TestReplacementPreservesPlacement(t *testing.T) {
 		first, successors := replace(rng, members)
 		second, again := replace(rng, first) // Successors can be replaced too.
 		after := mustNew(t, cfg, second)
+
 		successor := func(id NodeID) NodeID {
 			for _, step := range []map[NodeID]NodeID{successors, again} {
 				if successor, ok := step[id]; ok {
@@ -36,6 +38,7 @@ func TestReplacementPreservesPlacement(t *testing.T) {
 			}
 			return id
 		}
+
 		for p := range cfg.Partitions {
 			var order []NodeID
 			for id := range before.Order(p) {
@@ -46,6 +49,7 @@ func TestReplacementPreservesPlacement(t *testing.T) {
 				t.Errorf("partition %d: order %v, targets %v, want %v", p, got, after.Targets(p), order)
 			}
 		}
+
 		for _, m := range members {
 			if got := after.Load(successor(m.ID)); got != before.Load(m.ID) {
 				t.Errorf("%v has %d partitions, %v had %d", successor(m.ID), got, m.ID, before.Load(m.ID))
@@ -55,6 +59,7 @@ func TestReplacementPreservesPlacement(t *testing.T) {
 			}
 		}
 	}
+
 	eachCluster(t, check)
 	check(t, rand.New(rand.NewPCG(1, 1)), Config{1024, 3}, equals(1, 45)) // at different load bounds
 }
@@ -65,14 +70,17 @@ func TestMembersWithSlots(t *testing.T) {
 	for i, slot := range names(2, 5) {
 		members[i].Slot = slot
 	}
+
 	r := mustNew(t, Config{64, 3}, members)
 	if !slices.IsSortedFunc(r.members, func(a, b Member) int { return a.slot().Compare(b.slot()) }) {
 		t.Error("members of equal scores are not ranked by their slots")
 	}
+
 	slices.SortFunc(members, func(a, b Member) int { return a.ID.Compare(b.ID) })
 	if got := r.Members(); !slices.Equal(got, members) {
 		t.Errorf("members %v, want %v", got, members)
 	}
+
 	sum := 0
 	for _, m := range members {
 		if !r.Has(m.ID) || !m.Slot.IsZero() && r.Has(m.Slot) {
@@ -80,6 +88,7 @@ func TestMembersWithSlots(t *testing.T) {
 		}
 		sum += r.Load(m.ID)
 	}
+
 	if sum != 3*64 {
 		t.Errorf("the loads sum up to %d", sum)
 	}

@@ -32,8 +32,10 @@ func TestSweep(t *testing.T) {
 				highest = max(highest, high)
 				lowest = min(lowest, low)
 			}
+
 			join, leave := ratios(t, cfg, nodes, *sweepSets)
-			fmt.Printf("%5d  %d %5d  %8.3f  %8.3f  %5.3f  %5.3f\n", c.q, c.replicas, nodes, highest, lowest, join, leave)
+			fmt.Printf("%5d  %d %5d  %8.3f  %8.3f  %5.3f  %5.3f\n",
+				c.q, c.replicas, nodes, highest, lowest, join, leave)
 		}
 	}
 }

@@ -86,6 +86,7 @@ type MemberPartitions struct {
 }
 
 func (h *MemberPartitions) isInSync(p int) bool { return bitset(h.InSync).get(p) }
+
 func (h *MemberPartitions) isBootstrapping(p int) bool {
 	return bitset(h.Bootstrapping).get(p) && !h.isInSync(p)
 }
@@ -110,6 +111,7 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 	for i, id := range r.ids {
 		v.members[i] = partitionsOf(id)
 	}
+
 	var changed []bool // nil means that all partitions changed
 	if prev != nil && prev.ring == r {
 		changed = v.changedSince(prev)
@@ -117,6 +119,7 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 			return prev
 		}
 	}
+
 	numInSync, numBootstrapping := make([]int, q), make([]int, q)
 	for i := range v.members {
 		h := &v.members[i]
@@ -129,6 +132,7 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 			}
 		}
 	}
+
 	v.placements = make([]Placement, q)
 	for p := range q {
 		pl := &v.placements[p]
@@ -137,6 +141,7 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 		} else if *pl = prev.placements[p]; prev.epoch == epoch {
 			continue
 		}
+
 		pl.Hash = placementHash(epoch, pl.Owners, pl.Pending, pl.Outgoing)
 		for _, id := range pl.Pending {
 			if h := v.partitionsOf(id); h.isBootstrapping(p) {
@@ -144,6 +149,7 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 			}
 		}
 	}
+
 	return v
 }
 
@@ -157,12 +163,15 @@ func (v *View) changedSince(prev *View) []bool {
 		if !announced && bytes.Equal(cur.InSync, old.InSync) && bytes.Equal(cur.Bootstrapping, old.Bootstrapping) {
 			continue
 		}
+
 		for p := range changed {
-			if cur.isInSync(p) != old.isInSync(p) || cur.isBootstrapping(p) != old.isBootstrapping(p) || announced && cur.isBootstrapping(p) {
+			if cur.isInSync(p) != old.isInSync(p) || cur.isBootstrapping(p) != old.isBootstrapping(p) ||
+				announced && cur.isBootstrapping(p) {
 				changed[p] = true
 			}
 		}
 	}
+
 	return changed
 }
 
@@ -175,11 +184,13 @@ func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 	inSync := make([]NodeID, 0, numInSync)
 	pending := []NodeID{}
 	inSyncTargets := 0
+
 	for place, i := range r.row(p) {
 		target := place < r.width
 		if !target && len(inSync) == numInSync && numBootstrapping == 0 {
 			break
 		}
+
 		switch h := &v.members[i]; {
 		case h.isInSync(p):
 			inSync = append(inSync, r.ids[i])
@@ -193,9 +204,15 @@ func (v *View) place(p, numInSync, numBootstrapping int) Placement {
 			pending = append(pending, r.ids[i])
 		}
 	}
+
 	owners := min(numInSync, r.maxOwners(numInSync, inSyncTargets))
 	// Clip the slices so that a caller's append cannot overwrite shared memory.
-	return Placement{Partition: p, Owners: inSync[:owners:owners], Pending: slices.Clip(pending), Outgoing: inSync[owners:]}
+	return Placement{
+		Partition: p,
+		Owners:    inSync[:owners:owners],
+		Pending:   slices.Clip(pending),
+		Outgoing:  inSync[owners:],
+	}
 }
 
 // maxOwners returns the maximum number of owners of a partition. If the ring has fewer than N
@@ -306,6 +323,7 @@ func (v *View) Fallbacks(p int) iter.Seq[NodeID] {
 			} else if place < r.width || h.isBootstrapping(p) {
 				continue // pending
 			}
+
 			if !yield(r.ids[i]) {
 				return
 			}
@@ -398,11 +416,13 @@ func placementHash(epoch uint64, lists ...[]NodeID) uint64 {
 			_, _ = d.Write(list[i][:])
 		}
 	}
+
 	if epoch > 0 {
 		var b [8]byte
 		binary.BigEndian.PutUint64(b[:], epoch)
 		_, _ = d.Write(b[:])
 	}
+
 	return max(1, d.Sum64())
 }
 

@@ -16,6 +16,7 @@ func eachView(t *testing.T, check func(t *testing.T, v *View, settled func(NodeI
 			id NodeID
 			p  int
 		}
+
 		bits := map[at]bool{}
 		percent := rng.IntN(101)
 		for _, m := range members {
@@ -23,6 +24,7 @@ func eachView(t *testing.T, check func(t *testing.T, v *View, settled func(NodeI
 				bits[at{m.ID, p}] = rng.IntN(100) < percent
 			}
 		}
+
 		settled := func(id NodeID, p int) bool { return bits[at{id, p}] }
 		check(t, NewView(r, settled), settled)
 	})
@@ -47,11 +49,15 @@ func TestPlacementLists(t *testing.T) {
 				}
 				fallbacks = append(fallbacks, id)
 			}
+
 			pl := v.Placement(p)
-			if pl.Partition != p || !slices.Equal(pl.Owners, owners) || !slices.Equal(pl.Pending, pending) || !slices.Equal(pl.Outgoing, outgoing) {
+			if pl.Partition != p || !slices.Equal(pl.Owners, owners) ||
+				!slices.Equal(pl.Pending, pending) || !slices.Equal(pl.Outgoing, outgoing) {
 				t.Errorf("placement %+v, want owners %v, pending %v, outgoing %v", pl, owners, pending, outgoing)
 			}
-			_, _, _ = append(pl.Owners, NodeID{}), append(pl.Pending, NodeID{}), append(pl.Outgoing, NodeID{}) // must not write into v
+
+			// must not write into v
+			_, _, _ = append(pl.Owners, NodeID{}), append(pl.Pending, NodeID{}), append(pl.Outgoing, NodeID{})
 			again := v.Placement(p)
 			if !slices.Equal(again.Pending, pending) || !slices.Equal(again.Outgoing, outgoing) {
 				t.Errorf("partition %d: appending to a list changed another", p)
@@ -62,8 +68,10 @@ func TestPlacementLists(t *testing.T) {
 			if got := slices.Collect(v.Fallbacks(p)); !slices.Equal(got, fallbacks) {
 				t.Errorf("partition %d: fallbacks %v, want %v", p, got, fallbacks)
 			}
+
 			writers := pl.AppendWriters(nil)
-			if !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) || pl.ExtraAcks() != len(pending)+len(outgoing) {
+			if !slices.Equal(writers, slices.Concat(owners, pending, outgoing)) ||
+				pl.ExtraAcks() != len(pending)+len(outgoing) {
 				t.Errorf("partition %d: writers %v, %d extra", p, writers, pl.ExtraAcks())
 			}
 		}
@@ -80,6 +88,7 @@ func naiveVoters(r *Ring, p int, settled func(NodeID, int) bool) int {
 			return voters
 		}
 	}
+
 	if len(targets) > 0 && len(targets) < voters {
 		voters--
 	}
@@ -96,19 +105,22 @@ func TestOwnersLeaveOneByOne(t *testing.T) {
 		for _, c := range []struct{ settled, owners, outgoing int }{{3, 2, 1}, {2, 1, 1}, {1, 1, 0}} {
 			v := NewView(r, func(id NodeID, _ int) bool { return slices.Contains(order[:c.settled], id) })
 			pl := v.Placement(p)
-			if !slices.Equal(pl.Owners, order[:c.owners]) || !slices.Equal(pl.Outgoing, order[c.owners:c.settled]) || len(pl.Outgoing) != c.outgoing {
+			if !slices.Equal(pl.Owners, order[:c.owners]) ||
+				!slices.Equal(pl.Outgoing, order[c.owners:c.settled]) || len(pl.Outgoing) != c.outgoing {
 				t.Errorf("partition %d, %d settled: %+v of %v", p, c.settled, pl, order)
 			}
 			if !v.IsUnderReplicated(p) {
 				t.Errorf("partition %d, %d owners of 3: not short", p, c.owners)
 			}
 		}
+
 		// No owner leaves while the remaining node is not in sync, or if no node remains.
 		v := NewView(r, func(id NodeID, _ int) bool { return id != members[0].ID })
 		if pl := v.Placement(p); len(pl.Owners) != 2 || !slices.Equal(pl.Pending, []NodeID{members[0].ID}) {
 			t.Errorf("partition %d: %+v", p, pl)
 		}
 	}
+
 	members[0].Draining = true
 	v := NewView(mustNew(t, Config{8, 3}, members), func(NodeID, int) bool { return true })
 	for p := range 8 {
@@ -125,6 +137,7 @@ func TestCanMarkInSync(t *testing.T) {
 			if short := len(pl.Owners) < v.Ring().Config().Replicas; v.IsUnderReplicated(p) != short {
 				t.Errorf("partition %d: short %v, want %v", p, v.IsUnderReplicated(p), short)
 			}
+
 			for _, m := range v.Ring().Members() {
 				at := slices.Index(pl.Pending, m.ID)
 				if want := at == 0 || at > 0 && !v.IsUnderReplicated(p); v.CanMarkInSync(m.ID, p) != want {
@@ -165,7 +178,9 @@ func TestPartitionsOfANode(t *testing.T) {
 					outgoing = append(outgoing, p)
 				}
 			}
-			if v.OwnedBy(m.ID) != owned || !slices.Equal(v.PendingFor(m.ID), pending) || !slices.Equal(v.Outgoing(m.ID), outgoing) {
+
+			if v.OwnedBy(m.ID) != owned || !slices.Equal(v.PendingFor(m.ID), pending) ||
+				!slices.Equal(v.Outgoing(m.ID), outgoing) {
 				t.Errorf("%v: owns %d, pending for %v, outgoing in %v; want %d, %v, %v",
 					m.ID, v.OwnedBy(m.ID), v.PendingFor(m.ID), v.Outgoing(m.ID), owned, pending, outgoing)
 			}
@@ -196,6 +211,7 @@ func TestPlacementHashDistinguishesPlacements(t *testing.T) {
 			}
 		}
 	}
+
 	if placementHash(0, ids[:2], nil, nil) == placementHash(0, []NodeID{ids[1], ids[0]}, nil, nil) {
 		t.Error("the placement hash ignores the order of the owners")
 	}
@@ -211,10 +227,12 @@ func TestEpochChangesEveryPlacementHash(t *testing.T) {
 		if v.Epoch() != epoch {
 			t.Errorf("epoch %d, want %d", v.Epoch(), epoch)
 		}
+
 		pl, plain := v.Placement(5), NewView(r, settled).Placement(5)
 		if other, taken := seen[pl.Hash]; taken {
 			t.Errorf("epochs %d and %d have the same placement hash", epoch, other)
 		}
+
 		seen[pl.Hash] = epoch
 		pl.Hash = plain.Hash
 		if !reflect.DeepEqual(pl, plain) {
@@ -224,7 +242,10 @@ func TestEpochChangesEveryPlacementHash(t *testing.T) {
 }
 
 func TestPlacementDoesNotAllocate(t *testing.T) {
-	v := NewView(mustNew(t, Config{1024, 3}, equals(1, 20)), func(id NodeID, p int) bool { return (int(id[0])+p)%3 > 0 })
+	v := NewView(mustNew(t, Config{1024, 3}, equals(1, 20)), func(id NodeID, p int) bool {
+		return (int(id[0])+p)%3 > 0
+	})
+
 	p := 0
 	if n := testing.AllocsPerRun(100, func() {
 		p = (p + len(v.Placement(p).Owners) + 1) % 1024
@@ -265,12 +286,14 @@ func TestIncrementalViewMatchesFullRebuild(t *testing.T) {
 	next := func(prev *View, r *Ring) *View {
 		return NextView(prev, r, epoch, func(id NodeID) MemberPartitions { return holdings[id] })
 	}
+
 	flip := func(old []byte) []byte {
 		b := make([]byte, 8)
 		copy(b, old)
 		b[rng.IntN(8)] ^= 1 << rng.IntN(8)
 		return b
 	}
+
 	v := next(nil, r)
 	for step := range 600 {
 		for range rng.IntN(8) {
@@ -286,9 +309,11 @@ func TestIncrementalViewMatchesFullRebuild(t *testing.T) {
 			}
 			holdings[id] = h
 		}
+
 		if step%50 == 49 {
 			epoch++
 		}
+
 		to := next(v, r)
 		if !reflect.DeepEqual(to.placements, next(nil, r).placements) {
 			t.Fatalf("step %d: the placements differ from a full rebuild", step)
@@ -298,6 +323,7 @@ func TestIncrementalViewMatchesFullRebuild(t *testing.T) {
 		}
 		v = to
 	}
+
 	if to := next(v, other); to.Ring() != other || !reflect.DeepEqual(to, next(nil, other)) {
 		t.Error("the view of another ring differs from a full rebuild")
 	}
@@ -318,6 +344,7 @@ func TestBootstrappingNodeStaysPending(t *testing.T) {
 			return MemberPartitions{}
 		})
 	}
+
 	v := viewWith(MemberPartitions{Bootstrapping: []byte{1}, Announcement: 1})
 	if pl := v.Placement(0); !slices.Equal(pl.Owners, r.Targets(0)) || !slices.Equal(pl.Pending, []NodeID{last}) {
 		t.Errorf("owners %v, pending %v; want the targets, and %v", pl.Owners, pl.Pending, last)
@@ -328,6 +355,7 @@ func TestBootstrappingNodeStaysPending(t *testing.T) {
 	if v.CanMarkInSync(last, 0) || len(v.PartitionsToBootstrap(last)) > 0 {
 		t.Error("a node that is not a target may become an owner")
 	}
+
 	again := viewWith(MemberPartitions{Bootstrapping: []byte{1}, Announcement: 2})
 	if again.Placement(0).Hash == v.Placement(0).Hash {
 		t.Error("two announcements have the same placement hash")
@@ -342,7 +370,8 @@ func TestMajorityIsTheSmallestNumberThatOverlaps(t *testing.T) {
 	}
 }
 
-// NewView and NewViewAtEpoch match the functions of package ringtest, which these tests cannot import.
+// NewView and NewViewAtEpoch match the functions of package ringtest, which these tests cannot
+// import.
 func NewView(r *Ring, inSync func(id NodeID, p int) bool) *View { return NewViewAtEpoch(r, 0, inSync) }
 
 func NewViewAtEpoch(r *Ring, epoch uint64, inSync func(id NodeID, p int) bool) *View {

@@ -38,7 +38,8 @@ type advertiser struct {
 	machine Machine
 	certs   *certs.Source // nil if security is off
 	log     *slog.Logger
-	// peers is set when the node is assembled. The certificate checks run earlier, and do not use it.
+	// peers is set when the node is assembled. The certificate checks run earlier, and do not use
+	// it.
 	peers advertiserPeers
 
 	// chosenIP is the IP address of the advertised addresses that the node chooses itself, and
@@ -91,7 +92,12 @@ func (a *advertiser) advertisedAddrs(self *state.Member) []advertisedAddr {
 	describe := func(setting, listen string, addr *string) advertisedAddr {
 		return advertisedAddr{setting, addr, isWildcard(listen) && !a.cfg.IsSet("advertise_"+setting)}
 	}
-	return []advertisedAddr{describe("rpc", a.cfg.RPC, &self.RPC), describe("gossip", a.cfg.Gossip, &self.Gossip), describe("http", a.cfg.HTTP, &self.HTTP)}
+
+	return []advertisedAddr{
+		describe("rpc", a.cfg.RPC, &self.RPC),
+		describe("gossip", a.cfg.Gossip, &self.Gossip),
+		describe("http", a.cfg.HTTP, &self.HTTP),
+	}
 }
 
 // peerAddrs returns the RPC addresses of some other members of m, followed by the join list.
@@ -113,25 +119,33 @@ func (a *advertiser) resolveAdvertised(ctx context.Context, self state.Member, p
 		a.chosenIP = a.chooseIP(ctx, routes, netip.Addr{})
 		self = a.withIP(ctx, self, a.chosenIP)
 	}
+
 	for _, entry := range a.advertisedAddrs(&self) {
 		switch {
 		case len(routes) == 0 || !isLoopback(*entry.addr):
 		case entry.setting == "http":
-			a.log.Warn("advertising a loopback HTTP address that clients on other machines cannot reach; set http or advertise_http, unless every client runs next to a node",
+			a.log.Warn(
+				"advertising a loopback HTTP address that clients on other machines cannot reach; "+
+					"set http or advertise_http, unless every client runs next to a node",
 				"http", *entry.addr)
 		default:
 			_, port, _ := net.SplitHostPort(*entry.addr)
 			example := cmp.Or(routes[0].source, netip.IPv4Unspecified())
-			return self, fmt.Errorf("%s is on another machine and cannot reach this node at %s: start it with --%s %s, or another address that the other nodes can reach (likewise for --rpc, --gossip and --http)",
+			return self, fmt.Errorf(
+				"%s is on another machine and cannot reach this node at %s: start it with --%s %s, "+
+					"or another address that the other nodes can reach (likewise for --rpc, --gossip and --http)",
 				routes[0].peer, *entry.addr, entry.setting, net.JoinHostPort(example.String(), port))
 		}
 	}
+
 	return self, nil
 }
 
 // choosesAddress reports whether the node chooses any of its advertised addresses.
 func (a *advertiser) choosesAddress() bool {
-	return slices.ContainsFunc(a.advertisedAddrs(new(state.Member)), func(entry advertisedAddr) bool { return entry.automatic })
+	return slices.ContainsFunc(a.advertisedAddrs(new(state.Member)), func(entry advertisedAddr) bool {
+		return entry.automatic
+	})
 }
 
 // chooseIP returns the local address from which the most peers respond. A tie goes to preferred,
@@ -144,6 +158,7 @@ func (a *advertiser) chooseIP(ctx context.Context, routes []route, preferred net
 			sources = append(sources, r.source)
 		}
 	}
+
 	switch len(sources) {
 	case 0:
 		all, _ := a.machine.Addresses() // After an error there is no address to choose.
@@ -152,6 +167,7 @@ func (a *advertiser) chooseIP(ctx context.Context, routes []route, preferred net
 	case 1:
 		return sources[0]
 	}
+
 	peers := a.countPeers(ctx, routes)
 	return slices.MaxFunc(sources, func(x, y netip.Addr) int { return peers[x] - peers[y] })
 }
@@ -160,26 +176,33 @@ func (a *advertiser) chooseIP(ctx context.Context, routes []route, preferred net
 func (a *advertiser) countPeers(ctx context.Context, routes []route) map[netip.Addr]int {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
+
 	type response struct {
 		source netip.Addr
 		id     ring.NodeID
 	}
+
 	responses := make([]response, len(routes))
 	var calls sync.WaitGroup
 	members := a.peers.knownMap().Members
 	for i, r := range routes {
-		// Do not query a member that is known to respond. A transfer may be saturating that connection.
-		k := slices.IndexFunc(members, func(m state.Member) bool { return m.RPC == r.peer && m.ID != a.peers.self && m.State != state.Removed })
+		// Do not query a member that is known to respond. A transfer may be saturating that
+		// connection.
+		k := slices.IndexFunc(members, func(m state.Member) bool {
+			return m.RPC == r.peer && m.ID != a.peers.self && m.State != state.Removed
+		})
 		if k >= 0 && a.peers.isReachable(members[k]) {
 			responses[i] = response{r.source, members[k].ID}
 			continue
 		}
+
 		calls.Go(func() {
 			if peer, err := a.peers.identify(ctx, r.peer); err == nil && peer.ID != a.peers.self {
 				responses[i] = response{r.source, peer.ID}
 			}
 		})
 	}
+
 	calls.Wait()
 	counts := map[netip.Addr]int{}
 	for i, r := range responses {
@@ -187,6 +210,7 @@ func (a *advertiser) countPeers(ctx context.Context, routes []route) map[netip.A
 			counts[r.source]++
 		}
 	}
+
 	return counts
 }
 
@@ -197,6 +221,7 @@ func (a *advertiser) withIP(ctx context.Context, self state.Member, ip netip.Add
 		if !entry.automatic || !ip.IsValid() {
 			continue
 		}
+
 		old, port, _ := net.SplitHostPort(*entry.addr)
 		host := ip.String()
 		if entry.setting == "http" && a.certs != nil && !a.certs.Covers(host) {
@@ -208,6 +233,7 @@ func (a *advertiser) withIP(ctx context.Context, self state.Member, ip netip.Add
 		}
 		*entry.addr = net.JoinHostPort(host, port)
 	}
+
 	return self
 }
 
@@ -221,6 +247,7 @@ func (a *advertiser) identity() gossip.Identity {
 			identity.IPs = append(identity.IPs, ip.String())
 		}
 	}
+
 	return identity
 }
 
@@ -246,29 +273,41 @@ func (a *advertiser) advertiseCertifiedHost() error {
 		return nil
 	}
 	if cfg.IsSet("advertise_http") || len(a.advertisableHosts()) == 0 {
-		return fmt.Errorf("the advertised host %s is not among the certificate's subject alternative names, %q: issue a certificate that includes it, or set advertise_http to one of those names",
+		return fmt.Errorf(
+			"the advertised host %s is not among the certificate's subject alternative names, %q: "+
+				"issue a certificate that includes it, or set advertise_http to one of those names",
 			host, a.certifiedHosts())
 	}
+
 	certified := a.findCertifiedHost(context.Background())
 	if certified == "" {
-		a.log.Warn("no host in the certificate leads to this node; renew the certificate for this machine, or set advertise_http", "http", cfg.AdvertiseHTTP, "hosts", a.advertisableHosts())
+		a.log.Warn(
+			"no host in the certificate leads to this node; renew the certificate for this machine, "+
+				"or set advertise_http",
+			"http", cfg.AdvertiseHTTP, "hosts", a.advertisableHosts())
 		return nil
 	}
+
 	cfg.AdvertiseHTTP = net.JoinHostPort(certified, port)
-	a.log.Info("advertising a host name from the certificate to clients", "http", cfg.AdvertiseHTTP, "not_covered", host)
+	a.log.Info("advertising a host name from the certificate to clients",
+		"http", cfg.AdvertiseHTTP, "not_covered", host)
 	return nil
 }
 
 // advertisableHosts returns the hosts in the node's certificates that are neither wildcards nor
 // loopback addresses.
 func (a *advertiser) advertisableHosts() []string {
-	return slices.DeleteFunc(a.certifiedHosts(), func(h string) bool { return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, "0")) })
+	return slices.DeleteFunc(a.certifiedHosts(), func(h string) bool {
+		return strings.HasPrefix(h, "*") || isLoopback(net.JoinHostPort(h, "0"))
+	})
 }
 
-// findCertifiedHost returns the first advertisable host that leads to this node, or "" if none does.
+// findCertifiedHost returns the first advertisable host that leads to this node, or "" if none
+// does.
 func (a *advertiser) findCertifiedHost(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
+
 	for _, host := range a.advertisableHosts() {
 		if a.machine.resolvesToListener(ctx, host, a.cfg.HTTP) {
 			return host
@@ -288,6 +327,7 @@ func (m Machine) resolvesToListener(ctx context.Context, host, listen string) bo
 	if isWildcard(listen) {
 		return true
 	}
+
 	listenHost, _, _ := net.SplitHostPort(listen)
 	bound := m.resolve(ctx, listenHost)
 	return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return ip.IsLoopback() || slices.Contains(bound, ip) })

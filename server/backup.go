@@ -17,15 +17,33 @@ func (n *Node) newBackups() *backup.Service {
 	if n.guard.Certs() != nil {
 		users = n.guard
 	}
+
 	return backup.New(backup.Options{
-		Archive: archive.Config{Targets: cfg.BackupTargets, KeyFile: cfg.BackupKeyFile,
-			S3Endpoint: cfg.BackupS3Endpoint, S3Region: cfg.BackupS3Region, S3CredentialsFile: cfg.BackupS3CredentialsFile,
-			S3CAFile: cfg.BackupS3CAFile, S3Encryption: cfg.BackupS3SSE, S3StorageClass: cfg.BackupS3StorageClass},
+		Archive: archive.Config{
+			Targets:           cfg.BackupTargets,
+			KeyFile:           cfg.BackupKeyFile,
+			S3Endpoint:        cfg.BackupS3Endpoint,
+			S3Region:          cfg.BackupS3Region,
+			S3CredentialsFile: cfg.BackupS3CredentialsFile,
+			S3CAFile:          cfg.BackupS3CAFile,
+			S3Encryption:      cfg.BackupS3SSE,
+			S3StorageClass:    cfg.BackupS3StorageClass,
+		},
 		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
-		BytesPerSecond: cfg.BackupBytesPerSecond, Pressure: n.pressure,
-		Replica: n.local, Peers: n.transport, Membership: members{n}, Buckets: bucketChanges{n}, Registers: registers{n}, Links: backupLinks{n}, Users: users,
-		Cluster:  func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
-		PeerName: n.peerName, Now: n.clock.Now, AwaitTime: n.clock.Await, Logger: n.log,
+		BytesPerSecond: cfg.BackupBytesPerSecond,
+		Pressure:       n.pressure,
+		Replica:        n.local,
+		Peers:          n.transport,
+		Membership:     members{n},
+		Buckets:        bucketChanges{n},
+		Registers:      registers{n},
+		Links:          backupLinks{n},
+		Users:          users,
+		Cluster:        func() string { return fmt.Sprintf("%x", n.store.Identity().Cluster) },
+		PeerName:       n.peerName,
+		Now:            n.clock.Now,
+		AwaitTime:      n.clock.Await,
+		Logger:         n.log,
 	})
 }
 
@@ -42,13 +60,19 @@ func (r registers) Empty(ctx context.Context, bucket string) (bool, error) {
 }
 
 func (r registers) ExpiringKeys(ctx context.Context, bucket, after string) (keys []string, next string, err error) {
-	page, err := r.n.lister.List(ctx, coordinator.ListRequest{Bucket: bucket, After: after, Limit: coordinator.MaxListLimit,
-		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum}})
+	page, err := r.n.lister.List(ctx, coordinator.ListRequest{
+		Bucket:      bucket,
+		After:       after,
+		Limit:       coordinator.MaxListLimit,
+		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum},
+	})
+
 	for _, e := range page.Entries {
 		if e.Object.Siblings[0].ExpiresMS != 0 {
 			keys = append(keys, e.Ref.Key)
 		}
 	}
+
 	if page.More {
 		next = page.Next
 	}

@@ -40,15 +40,20 @@ type registryChange = func(bucket.Registry) (bucket.Registry, error)
 //
 // Callers must use the records of the returned registry, whose incarnations, versions and feed IDs
 // may be higher than change has proposed.
-func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange) (bucket.Registry, []ring.NodeID, error) {
+func (b bucketChanges) ChangeBuckets(
+	ctx context.Context, change registryChange,
+) (bucket.Registry, []ring.NodeID, error) {
 	if b.n.local.View() == nil {
 		return nil, nil, rpc.ErrNotReady
 	}
+
 	g := b.n.gossip.Load()
 	// Refresh the map first. A change based on a stale map would be overridden by newer changes.
 	unresponsive := b.exchange(ctx, nil)
 	next, started, err := b.tryChange(ctx, change, unresponsive)
-	for errors.Is(err, errSuperseded) || errors.Is(err, bucket.ErrClosing) || errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.IsUnused) {
+	for errors.Is(err, errSuperseded) ||
+		errors.Is(err, bucket.ErrClosing) ||
+		errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.IsUnused) {
 		select {
 		case <-time.After(changeRetryDelay):
 		case <-ctx.Done():
@@ -56,12 +61,14 @@ func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange)
 		}
 		next, started, err = b.tryChange(ctx, change, unresponsive)
 	}
+
 	if err == nil {
 		err = b.n.apply()
 	}
 	if err != nil {
 		return nil, nil, err
 	}
+
 	pending := b.exchange(context.WithoutCancel(ctx), unresponsive)
 	if len(started) > 0 {
 		if err := b.checkMajorities(pending); err != nil {
@@ -73,7 +80,9 @@ func (b bucketChanges) ChangeBuckets(ctx context.Context, change registryChange)
 
 // tryChange makes one attempt at a change. It returns the new registry and the records in it that
 // start a new incarnation. The members in unresponsive are not contacted.
-func (b bucketChanges) tryChange(ctx context.Context, change registryChange, unresponsive []ring.NodeID) (next, started bucket.Registry, err error) {
+func (b bucketChanges) tryChange(
+	ctx context.Context, change registryChange, unresponsive []ring.NodeID,
+) (next, started bucket.Registry, err error) {
 	next, err = b.n.gossip.Load().UpdateBuckets(func(current bucket.Registry) (bucket.Registry, error) {
 		next, err := change(current)
 		started = current.NewIncarnations(next)
@@ -85,6 +94,7 @@ func (b bucketChanges) tryChange(ctx context.Context, change registryChange, unr
 	if err == nil && len(started) > 0 {
 		next, err = b.startIncarnations(ctx, change, started, unresponsive)
 	}
+
 	return next, started, err
 }
 
@@ -93,6 +103,7 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	if b.n.local.View() == nil {
 		return 0, nil, rpc.ErrNotReady
 	}
+
 	pending = b.exchange(ctx, nil)
 	affected := make(map[int]bool)
 	v := b.n.local.View()
@@ -101,6 +112,7 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 			affected[p] = true
 		}
 	}
+
 	lostKeys := func(accept bool) (missing []ring.NodeID) {
 		replies, missing := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) ([]uint32, error) {
 			if slices.Contains(pending, id) {
@@ -108,6 +120,7 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 			}
 			return b.n.healer.LostPartitions(ctx, id, accept)
 		})
+
 		for _, partitions := range replies {
 			for _, p := range partitions {
 				affected[int(p)] = true
@@ -115,12 +128,14 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 		}
 		return missing
 	}
+
 	if missing := lostKeys(false); len(affected) == 0 {
 		return 0, missing, nil
 	}
 	if err := errors.Join(b.n.gossip.Load().AcceptLosses(), b.n.apply()); err != nil {
 		return 0, nil, err
 	}
+
 	// Distribute the new epoch before the members resume voting on the lost keys. Otherwise a key's
 	// version could go backwards.
 	pending = b.exchange(ctx, nil)
@@ -134,6 +149,7 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 func (b bucketChanges) exchange(ctx context.Context, skip []ring.NodeID) (missing []ring.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
+
 	confirmed, _ := callAll(ctx, b.n, func(ctx context.Context, id ring.NodeID) (struct{}, error) {
 		switch m := (members)(b); {
 		case id == b.n.id:
@@ -144,10 +160,12 @@ func (b bucketChanges) exchange(ctx context.Context, skip []ring.NodeID) (missin
 			return struct{}{}, m.Refresh(ctx, id)
 		}
 	})
+
 	for _, m := range b.n.gossip.Load().Map().Members {
 		if _, ok := confirmed[m.ID]; !ok && m.State != state.Removed {
 			missing = append(missing, m.ID)
 		}
 	}
+
 	return missing
 }

@@ -26,6 +26,7 @@ func (p *proc) bucketNames() (names []string) {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -38,15 +39,18 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	const keys = 200
 	for i := range keys {
 		for _, b := range []string{"b", "other"} {
-			status, text := nodes[i%3].request("PUT", fmt.Sprintf("/v1/buckets/%s/keys/k%d?consistency=all", b, i), "old")
+			status, text := nodes[i%3].request("PUT",
+				fmt.Sprintf("/v1/buckets/%s/keys/k%d?consistency=all", b, i), "old")
 			if status != 204 {
 				t.Fatal(status, text)
 			}
 		}
 	}
+
 	if status, text := nodes[1].request("DELETE", "/v1/buckets/b?confirm=b", ""); status != 204 {
 		t.Fatal(status, text)
 	}
+
 	for i := range keys {
 		at := nodes[i%3]
 		for _, level := range []string{"one", "quorum", "all"} {
@@ -55,18 +59,23 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 				t.Fatalf("at %s: %d %s", level, status, text)
 			}
 		}
+
 		status, text := at.request("PUT", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), "new")
 		if status != 204 {
 			t.Fatal(status, text)
 		}
 	}
+
 	for _, p := range nodes {
-		waittest.Eventually(t, "the old keys are deleted", func() bool { return slices.Equal(p.bucketNames(), []string{"b~1", "other"}) })
+		waittest.Eventually(t, "the old keys are deleted", func() bool {
+			return slices.Equal(p.bucketNames(), []string{"b~1", "other"})
+		})
 		waittest.Eventually(t, "the keys to be counted", func() bool {
 			_, metrics := p.request("GET", "/metrics", "")
 			return strings.Contains(metrics, fmt.Sprintf("\nstarling_bucket_rows_dropped_total %d\n", keys))
 		})
 	}
+
 	waittest.Eventually(t, "the copies are equal", func() bool {
 		for part := range uint32(16) {
 			root, err := nodes[0].store.Root(part)
@@ -77,8 +86,10 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 				}
 			}
 		}
+
 		return true
 	})
+
 	for i := range keys {
 		for b, want := range map[string]string{"b": "new", "other": "old"} {
 			status, text := nodes[i%3].request("GET", fmt.Sprintf("/v1/buckets/%s/keys/k%d", b, i), "")
@@ -87,11 +98,13 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 			}
 		}
 	}
+
 	// All nodes have the new properties once the request returns.
 	status, text := nodes[2].request("PUT", "/v1/buckets/b?confirm=b", `{"max_value_bytes":3}`)
 	if status != 200 || strings.Contains(text, "pending") {
 		t.Fatal(status, text)
 	}
+
 	for _, p := range nodes {
 		if status, text := p.request("PUT", "/v1/buckets/b/keys/k", "four"); status != 413 {
 			t.Errorf("%s: %d %s", p.cfg.Name, status, text)
@@ -102,12 +115,14 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 // Requests succeed during a drop, in either the old or the new incarnation. A value written before
 // an acknowledged drop is never read after it.
 func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
-	// Not in parallel: a member that other tests starve for a second is rightly reported as pending.
+	// Not in parallel: a member that other tests starve for a second is rightly reported as
+	// pending.
 	nodes := form(t, 3, "STARLING_PARTITIONS=8")
 	const drops, clients = 8, 4
 	var dropped atomic.Int64 // the number of acknowledged drops
 	stop := make(chan struct{})
 	var busy sync.WaitGroup
+
 	for c := range clients {
 		busy.Go(func() {
 			for i := c; ; i++ {
@@ -116,11 +131,13 @@ func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
 					return
 				default:
 				}
+
 				before := dropped.Load()
 				path := fmt.Sprintf("/v1/buckets/b/keys/k%d", i%20)
 				if status, text := nodes[i%3].request("PUT", path, fmt.Sprint(before)); status != 204 && status != 409 {
 					t.Errorf("put: %d %s", status, text)
 				}
+
 				since := dropped.Load()
 				status, text := nodes[(i+1)%3].request("GET", path, "")
 				for _, value := range values(status, text) {
@@ -132,6 +149,7 @@ func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
 			}
 		})
 	}
+
 	for range drops {
 		time.Sleep(100 * time.Millisecond)
 		if status, text := nodes[0].request("DELETE", "/v1/buckets/b?confirm=b", ""); status != 204 {
@@ -139,6 +157,7 @@ func TestRequestsSucceedDuringBucketDrop(t *testing.T) {
 		}
 		dropped.Add(1)
 	}
+
 	close(stop)
 	busy.Wait()
 	for _, p := range nodes {
@@ -165,6 +184,7 @@ func values(status int, text string) (all []string) {
 			return all
 		}
 	}
+
 	return []string{"an answer that should not be"}
 }
 
@@ -176,28 +196,34 @@ func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 	if status, text := nodes[1].request("PUT", "/v1/buckets/b/keys/k?consistency=all", "old"); status != 204 {
 		t.Fatal(status, text)
 	}
+
 	nodes[1].shut()
 	status, text := nodes[0].request("DELETE", "/v1/buckets/b?confirm=b", "")
 	if status != 200 || !strings.Contains(text, `"pending":["n2"]`) {
 		t.Fatal(status, text)
 	}
+
 	back, err := New(Options{Config: configure(t, dir, "n2")})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer func() {
 		if err := back.close(); err != nil {
 			t.Error(err)
 		}
 	}()
+
 	if m, err := back.loadMap(); err != nil || m.Buckets != nil {
 		t.Fatalf("the saved map has %v, %v", m.Buckets, err)
 	}
+
 	g, err := back.enterCluster(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = g.Close() }()
+
 	if !back.local.IsDropped("b") {
 		t.Error("the node serves a dropped bucket")
 	}

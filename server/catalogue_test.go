@@ -32,6 +32,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k?consistency=all", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
+
 	_, _, err := bucketChanges{n.Node}.ChangeBuckets(t.Context(), func(g bucket.Registry) (bucket.Registry, error) {
 		return g.With(g.Declare("feed", bucket.Properties{Changes: time.Hour}, n.id))
 	})
@@ -41,11 +42,13 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	nodes[1].shut()
 	waittest.Eventually(t, "a hint", func() bool {
 		code, _ := n.request("PUT", "/v1/buckets/b/keys/k?consistency=any", "v")
 		return code == 204 && len(n.store.HintTotals()) > 0
 	})
+
 	n.request("GET", "/v1/health", "") // produces a finding
 	gathered := gatherTypes(t, n)
 	got := make([]catalogue.Metric, 0, len(gathered))
@@ -53,6 +56,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		if !strings.HasPrefix(m.Name, "starling_") {
 			continue
 		}
+
 		kind, ok := gathered[m.Name]
 		if !ok && strings.HasSuffix(m.Name, "_total") {
 			kind, ok = "counter", true // a vector without any series yet
@@ -60,11 +64,14 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		if !ok {
 			t.Errorf("%s is described but was not gathered, so its type is unknown: make the test produce it", m.Name)
 		}
+
 		m.Type = kind
 		got = append(got, m)
 	}
+
 	slices.SortFunc(got, func(a, b catalogue.Metric) int { return strings.Compare(a.Name, b.Name) })
-	got = slices.CompactFunc(got, func(a, b catalogue.Metric) bool { return a.Name == b.Name }) // one for each constant label
+	// one for each constant label
+	got = slices.CompactFunc(got, func(a, b catalogue.Metric) bool { return a.Name == b.Name })
 	if *update {
 		path := filepath.Join("catalogue", "catalogue.tsv")
 		if err := os.WriteFile(path, catalogue.Format(got), 0o644); err != nil {
@@ -72,9 +79,12 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 		}
 		return
 	}
+
 	if diff := differences(got, catalogue.All()); len(diff) > 0 {
-		t.Errorf("the catalogue differs from a node's metrics; run \"make monitoring\" to regenerate it:\n%s", strings.Join(diff, "\n"))
+		t.Errorf("the catalogue differs from a node's metrics; run \"make monitoring\" to regenerate it:\n%s",
+			strings.Join(diff, "\n"))
 	}
+
 	for _, m := range catalogue.Runtime() {
 		if _, ok := gathered[m.Name]; !ok {
 			t.Errorf("queries use %s, which a node does not expose here", m.Name)
@@ -90,6 +100,7 @@ func gatherTypes(t *testing.T, n *proc) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	types := make(map[string]string)
 	var own []*dto.MetricFamily
 	for _, f := range families {
@@ -97,26 +108,33 @@ func gatherTypes(t *testing.T, n *proc) map[string]string {
 		if strings.HasPrefix(f.GetName(), "starling_") {
 			own = append(own, f)
 		}
+
 		if f.GetType() == dto.MetricType_HISTOGRAM && strings.HasPrefix(f.GetName(), "starling_") {
 			for _, m := range f.GetMetric() {
 				h := m.GetHistogram()
 				if len(h.GetBucket()) == 0 || h.Schema == nil && f.GetName() != "starling_store_wal_fsync_seconds" {
-					t.Errorf("%s has %d classic buckets, native: %v; want both", f.GetName(), len(h.GetBucket()), h.Schema != nil)
+					t.Errorf("%s has %d classic buckets, native: %v; want both",
+						f.GetName(), len(h.GetBucket()), h.Schema != nil)
 				}
 			}
 		}
 	}
+
 	problems, err := promlint.NewWithMetricFamilies(own).Lint()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range problems {
 		t.Errorf("%s: %s", p.Metric, p.Text)
 	}
+
 	return types
 }
 
-var descPattern = regexp.MustCompile(`^Desc\{fqName: ("(?:[^"\\]|\\.)*"), help: ("(?:[^"\\]|\\.)*"), unit: "[a-z_]*", constLabels: \{(.*)\}, variableLabels: \{(.*)\}\}$`)
+var descPattern = regexp.MustCompile(
+	`^Desc\{fqName: ("(?:[^"\\]|\\.)*"), help: ("(?:[^"\\]|\\.)*"), unit: "[a-z_]*", constLabels: \{(.*)\}, variableLabels: \{(.*)\}\}$`,
+)
 
 var constLabel = regexp.MustCompile(`([a-z_]+)="(?:[^"\\]|\\.)*"`)
 
@@ -129,16 +147,19 @@ func describe(t *testing.T, r *prometheus.Registry) []catalogue.Metric {
 		defer close(ch)
 		r.Describe(ch)
 	}()
+
 	var descs []*prometheus.Desc // Collect all before anything can fail, because the registry is locked until then.
 	for d := range ch {
 		descs = append(descs, d)
 	}
+
 	var out []catalogue.Metric
 	for _, d := range descs {
 		parts := descPattern.FindStringSubmatch(d.String())
 		if parts == nil {
 			t.Fatalf("unexpected description format: %s", d)
 		}
+
 		var m catalogue.Metric
 		for i, into := range []*string{&m.Name, &m.Help} {
 			text, err := strconv.Unquote(parts[1+i])
@@ -147,15 +168,19 @@ func describe(t *testing.T, r *prometheus.Registry) []catalogue.Metric {
 			}
 			*into = text
 		}
+
 		for _, l := range constLabel.FindAllStringSubmatch(parts[3], -1) {
 			m.Labels = append(m.Labels, l[1])
 		}
+
 		if parts[4] != "" {
 			m.Labels = append(m.Labels, strings.Split(parts[4], ",")...)
 		}
+
 		slices.Sort(m.Labels)
 		out = append(out, m)
 	}
+
 	return out
 }
 
@@ -168,17 +193,20 @@ func differences(got, want []catalogue.Metric) (diff []string) {
 		}
 		return lines
 	}
+
 	have, expected := text(got), text(want)
 	for name, line := range have {
 		if expected[name] != line {
 			diff = append(diff, fmt.Sprintf("node:      %scatalogue: %s", line, expected[name]))
 		}
 	}
+
 	for name := range expected {
 		if have[name] == "" {
 			diff = append(diff, "a node does not expose "+name)
 		}
 	}
+
 	slices.Sort(diff)
 	return diff
 }

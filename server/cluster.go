@@ -33,6 +33,7 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := n.initialMap(ctx, self)
 	if err != nil {
 		return nil, err
@@ -43,8 +44,10 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if err := n.checkName(m); err != nil {
 		return nil, err
 	}
+
 	n.startMap.Store(&m)
 	n.transport.SetCluster(m.Settings.Cluster)
+
 	// Initialize access control before saving the map. Once the map is saved, the node no longer
 	// counts as new, so a crash in between would skip the setup for new nodes.
 	_, member := m.Member(n.id)
@@ -54,17 +57,33 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if err := n.adopt(m); err != nil {
 		return nil, err
 	}
+
 	g, err := gossip.New(gossip.Options{
-		Self: self, Replace: n.replaces, LostLog: n.store.LogLoss() != "", Map: m, Save: n.saveMap, Exchanger: n.maps, Offer: n.maps.Offer, Seeds: n.cfg.Join, Lookup: n.machine.Lookup, Bind: n.cfg.Gossip,
-		Security: n.cfg.Security, Keys: &n.keyring, Transport: n.machine.Gossip, Logger: n.log, Metrics: n.registry,
+		Self:      self,
+		Replace:   n.replaces,
+		LostLog:   n.store.LogLoss() != "",
+		Map:       m,
+		Save:      n.saveMap,
+		Exchanger: n.maps,
+		Offer:     n.maps.Offer,
+		Seeds:     n.cfg.Join,
+		Lookup:    n.machine.Lookup,
+		Bind:      n.cfg.Gossip,
+		Security:  n.cfg.Security,
+		Keys:      &n.keyring,
+		Transport: n.machine.Gossip,
+		Logger:    n.log,
+		Metrics:   n.registry,
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	if n.mustAwaitSecondMember(g.Map()) {
 		n.log.Info("not serving clients yet", "why", errNeedsSecondMember)
 		n.needsSecondMember.Store(true)
 	}
+
 	n.gossip.Store(g)
 	if call, ok := n.misdirected.within(n.quietTime); ok && n.canAbandon(g.Map()) {
 		n.abandonCluster(call) // the call arrived while the cluster was being created
@@ -72,13 +91,16 @@ func (n *Node) enterCluster(ctx context.Context) (*gossip.Gossip, error) {
 	if len(n.startupCheck.merged.Members) > 0 {
 		_, err = g.Merge(n.startupCheck.merged)
 	}
+
 	if err == nil {
-		// Without this step, the node would report that it is ready just before it can reach a quorum.
+		// Without this step, the node would report that it is ready just before it can reach a
+		// quorum.
 		publishing, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 		defer cancel()
 		g.PublishStart(publishing, n.startupCheck.responders)
 		err = n.apply()
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, g.Close())
 	}
@@ -103,26 +125,46 @@ func (n *Node) updateHandlers(verified bool) {
 // initialHandlers returns the RPC handlers that are safe to serve before the data directory is
 // verified.
 func (n *Node) initialHandlers() []rpc.Handler {
-	return []rpc.Handler{gossip.HandleIdentify(n.advertiser.identity), gossip.HandleExchange(n.exchange), n.gossip.Load().HandleOffer(n.exchange), n.guard.Handler(), n.clock.Handler()}
+	return []rpc.Handler{
+		gossip.HandleIdentify(n.advertiser.identity),
+		gossip.HandleExchange(n.exchange),
+		n.gossip.Load().HandleOffer(n.exchange),
+		n.guard.Handler(),
+		n.clock.Handler(),
+	}
 }
 
 // handlers returns all RPC handlers of a full member.
 func (n *Node) handlers() []rpc.Handler {
 	return slices.Concat(
-		n.initialHandlers(), []rpc.Handler{antientropy.RepairMethod.Handle(n.handleRepair), n.forgetter.Handler(), hintedBucketsMethod.Handle(n.hintedBuckets)},
-		rpc.WithDelay(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay), n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(), n.watcher.Handlers(), n.feeds.Handlers(),
-		n.transferServer.Handlers(), n.exchanger.Handlers(), n.replicaServer.Handlers(), n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(), n.links.Handlers(),
-		n.healer.Handlers(), n.redis.Handlers(), []rpc.Handler{scrubMethod.Handle(n.handleScrub), relayMethod.Handle(n.handleRelay)},
+		n.initialHandlers(),
+		[]rpc.Handler{
+			antientropy.RepairMethod.Handle(n.handleRepair),
+			n.forgetter.Handler(),
+			hintedBucketsMethod.Handle(n.hintedBuckets),
+		},
+		rpc.WithDelay(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay),
+		n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(),
+		n.watcher.Handlers(), n.feeds.Handlers(),
+		n.transferServer.Handlers(), n.exchanger.Handlers(), n.replicaServer.Handlers(),
+		n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(), n.links.Handlers(),
+		n.healer.Handlers(), n.redis.Handlers(),
+		[]rpc.Handler{scrubMethod.Handle(n.handleScrub), relayMethod.Handle(n.handleRelay)},
 	)
 }
 
 // selfRecord returns the member record that this process publishes.
 func (n *Node) selfRecord() state.Member {
 	return state.Member{
-		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, Weight: n.cfg.Weight, Boot: n.store.Identity().Boot, Features: state.Supported(),
-		HTTP:   withPort(n.cfg.AdvertiseHTTP, n.HTTPAddr()),
-		RPC:    withPort(n.cfg.AdvertiseRPC, n.RPCAddr()),
-		Gossip: n.cfg.AdvertiseGossip,
+		ID:       n.id,
+		Name:     n.cfg.Name,
+		Zone:     n.cfg.Zone,
+		Weight:   n.cfg.Weight,
+		Boot:     n.store.Identity().Boot,
+		Features: state.Supported(),
+		HTTP:     withPort(n.cfg.AdvertiseHTTP, n.HTTPAddr()),
+		RPC:      withPort(n.cfg.AdvertiseRPC, n.RPCAddr()),
+		Gossip:   n.cfg.AdvertiseGossip,
 	}
 }
 
@@ -139,8 +181,10 @@ func withPort(advertised, bound string) string {
 func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, error) {
 	saved, err := n.loadMap()
 	if err == nil && saved.Settings.IsZero() && n.isNew() {
-		n.transport.SetHandlers(gossip.HandleIdentify(n.advertiser.identity), gossip.HandleExchange(n.exchangeAsNewcomer))
+		n.transport.SetHandlers(gossip.HandleIdentify(n.advertiser.identity),
+			gossip.HandleExchange(n.exchangeAsNewcomer))
 	}
+
 	switch {
 	case err != nil:
 		return state.Map{}, err
@@ -152,6 +196,7 @@ func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, er
 		if err := n.checkSettings(saved.Settings); err != nil {
 			return saved, err
 		}
+
 		n.transport.SetCluster(saved.Settings.Cluster)
 		n.guard.FetchRevocations(ctx)
 		n.startupCheck, err = n.checkPeers(ctx, saved)
@@ -159,7 +204,9 @@ func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, er
 	case len(n.cfg.Join) > 0:
 		return n.join(ctx, self)
 	case n.store.Identity().Cluster != [16]byte{}:
-		return state.Map{}, fmt.Errorf("%s belongs to cluster %x but has no cluster map: start the node with --join and the address of a member of that cluster",
+		return state.Map{}, fmt.Errorf(
+			"%s belongs to cluster %x but has no cluster map: "+
+				"start the node with --join and the address of a member of that cluster",
 			n.cfg.DataDir, n.store.Identity().Cluster)
 	default:
 		return n.createStandalone(ctx, self)
@@ -167,8 +214,20 @@ func (n *Node) initialMap(ctx context.Context, self state.Member) (state.Map, er
 }
 
 func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
-	o := gossip.JoinOptions{Addrs: n.cfg.Join, Fetch: n.maps, ID: n.id, Name: n.cfg.Name, RPC: self.RPC, Replace: n.cfg.Replace,
-		Cluster: n.store.Identity().Cluster, Lookup: n.machine.Lookup, Identify: n.maps.Identify, OnWait: n.setWaitReason, Logger: n.log}
+	o := gossip.JoinOptions{
+		Addrs:    n.cfg.Join,
+		Fetch:    n.maps,
+		ID:       n.id,
+		Name:     n.cfg.Name,
+		RPC:      self.RPC,
+		Replace:  n.cfg.Replace,
+		Cluster:  n.store.Identity().Cluster,
+		Lookup:   n.machine.Lookup,
+		Identify: n.maps.Identify,
+		OnWait:   n.setWaitReason,
+		Logger:   n.log,
+	}
+
 	if n.isNew() {
 		o.CreateCluster = n.createForJoinList(self)
 	}
@@ -178,6 +237,7 @@ func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
 	if n.cfg.IsSet("replicas") {
 		o.Replicas = n.cfg.Replicas
 	}
+
 	m, err := gossip.Join(ctx, o)
 	n.committed.Store(true)
 	if err == nil && n.cfg.Replace != "" {
@@ -196,22 +256,31 @@ func (n *Node) prepareReplacement(ctx context.Context, m state.Map, self state.M
 	if dead.Successor == n.id {
 		return nil
 	}
+
 	n.transport.SetCluster(m.Settings.Cluster)
 	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
+
 	if dead.RPC != self.RPC { // otherwise this process would respond to its own request
 		if _, err := n.maps.Exchange(ctx, dead.ID, dead.RPC, state.Map{Settings: m.Settings}); err == nil {
-			return fmt.Errorf("cannot replace %s: it is still running at %s; stop it permanently first, or use `starling cluster leave`", dead.Name, dead.RPC)
+			return fmt.Errorf(
+				"cannot replace %s: it is still running at %s; stop it permanently first, "+
+					"or use `starling cluster leave`",
+				dead.Name, dead.RPC)
 		}
 	}
+
 	impact, err := topology.AssessRemoval(m, dead.ID, func(id ring.NodeID) bool { return id != dead.ID })
 	if err != nil {
 		return err
 	}
 	if len(impact.Lost) > 0 {
-		return fmt.Errorf("cannot replace %s: it holds the last complete replica of %s; bring it back, or accept the data loss with `starling cluster remove %s --force` and start this node without --replace",
+		return fmt.Errorf(
+			"cannot replace %s: it holds the last complete replica of %s; bring it back, or accept the data loss "+
+				"with `starling cluster remove %s --force` and start this node without --replace",
 			dead.Name, words.Count(len(impact.Lost), "partition"), dead.Name)
 	}
+
 	n.replaces = dead.ID
 	return nil
 }
@@ -227,10 +296,13 @@ func (n *Node) checkSettings(s state.Settings) error {
 		{"partitions", int(s.Partitions), n.cfg.Partitions},
 	} {
 		if n.cfg.IsSet(c.name) && c.have != c.want {
-			return fmt.Errorf("the cluster in %s was created with %s=%d, but the configuration specifies %d: this setting cannot be changed, so set %s to %d or omit it",
+			return fmt.Errorf(
+				"the cluster in %s was created with %s=%d, but the configuration specifies %d: "+
+					"this setting cannot be changed, so set %s to %d or omit it",
 				n.cfg.DataDir, c.name, c.have, c.want, c.name, c.have)
 		}
 	}
+
 	return nil
 }
 
@@ -255,6 +327,7 @@ type peerCheck struct {
 func (n *Node) checkPeers(ctx context.Context, saved state.Map) (check peerCheck, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
+
 	selfAddr := n.selfRecord().RPC
 	addrs := slices.DeleteFunc(slices.Clone(n.cfg.Join), func(addr string) bool { return addr == selfAddr })
 	for _, m := range saved.Members {
@@ -262,12 +335,14 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) (check peerCheck
 			addrs = append(addrs, m.RPC)
 		}
 	}
+
 	type response struct {
 		addr   string
 		node   ring.NodeID
 		remote state.Map
 		err    error
 	}
+
 	responses := make(chan response, len(addrs))
 	known := saved.Summarize()
 	for _, addr := range addrs {
@@ -276,6 +351,7 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) (check peerCheck
 			responses <- response{addr, node, remote, err}
 		}()
 	}
+
 	errs := []error{n.checkDuplicate(ctx, saved)}
 	responded := map[ring.NodeID]bool{n.id: true}
 	for range addrs {
@@ -284,20 +360,25 @@ func (n *Node) checkPeers(ctx context.Context, saved state.Map) (check peerCheck
 			check.responders = append(check.responders, a.addr)
 			responded[a.node] = true
 		}
+
 		merged, err := state.Merge(check.merged, a.remote)
 		if err == nil {
 			check.merged = merged
 		}
 		errs = append(errs, a.err, err)
 	}
+
 	isMissing := func(m state.Member) bool { return m.State != state.Removed && !responded[m.ID] }
-	check.allResponded = len(check.responders) == len(addrs) && len(addrs) > 0 && !slices.ContainsFunc(saved.Members, isMissing)
+	check.allResponded = len(check.responders) == len(addrs) &&
+		len(addrs) > 0 && !slices.ContainsFunc(saved.Members, isMissing)
 	return check, errors.Join(errs...)
 }
 
 // checkPeer fetches the cluster map of the node at addr. It returns a zero map if there is no
 // response. node is the member that responded at its saved address, or else [gossip.AnyNode].
-func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summarized) (node ring.NodeID, remote state.Map, err error) {
+func (n *Node) checkPeer(
+	ctx context.Context, addr string, known *state.Summarized,
+) (node ring.NodeID, remote state.Map, err error) {
 	saved := known.Map
 	for _, m := range saved.Members {
 		if m.RPC == addr && m.ID != n.id && m.State != state.Removed {
@@ -322,12 +403,15 @@ func (n *Node) checkPeer(ctx context.Context, addr string, known *state.Summariz
 		n.log.Warn("a member's address is in use by a node of another cluster", "addr", addr, "err", err)
 		return node, state.Map{}, nil
 	case errors.Is(err, state.ErrForeignCluster) && slices.Contains(n.cfg.Join, addr):
-		return node, state.Map{}, fmt.Errorf("%s belongs to cluster %x, but join address %s belongs to another cluster: join a member of the original cluster, or use an empty data directory to join the other one (%w)",
+		return node, state.Map{}, fmt.Errorf(
+			"%s belongs to cluster %x, but join address %s belongs to another cluster: "+
+				"join a member of the original cluster, or use an empty data directory to join the other one (%w)",
 			n.cfg.DataDir, saved.Settings.Cluster, addr, err)
 	case err != nil:
 		n.log.Debug("peer did not respond to the startup check", "addr", addr, "err", err)
 		return node, state.Map{}, nil
 	}
+
 	return node, remote, gossip.CheckRemoved(remote, n.id)
 }
 
@@ -339,12 +423,16 @@ func (n *Node) checkDuplicate(ctx context.Context, saved state.Map) error {
 	if last.RPC == "" || last.RPC == n.selfRecord().RPC {
 		return nil
 	}
+
 	// The old address may still resolve to this process. The exchange then fails, as it should,
 	// because this process does not serve map exchanges yet.
 	if _, err := n.maps.Exchange(ctx, n.id, last.RPC, state.Map{Settings: saved.Settings}); err != nil {
 		return nil
 	}
-	return fmt.Errorf("%s (%v) is already running at %s, and %s is a copy of its data directory: stop that node first, or start this one with an empty data directory as a new member",
+
+	return fmt.Errorf(
+		"%s (%v) is already running at %s, and %s is a copy of its data directory: "+
+			"stop that node first, or start this one with an empty data directory as a new member",
 		last.Name, n.id, last.RPC, n.cfg.DataDir)
 }
 
@@ -357,6 +445,7 @@ func (n *Node) confirmActors(ctx context.Context) error {
 	if !n.startupCheck.allResponded {
 		return nil
 	}
+
 	select {
 	case <-n.gossip.Load().IdentityConfirmed():
 		n.store.ConfirmIdentity()
@@ -379,9 +468,12 @@ func (n *Node) adopt(m state.Map) error {
 		}
 	}
 	if have := n.store.Identity().Cluster; have != m.Settings.Cluster {
-		return fmt.Errorf("%s belongs to cluster %x, but its cluster map belongs to cluster %x: restore the directory or start with an empty one",
+		return fmt.Errorf(
+			"%s belongs to cluster %x, but its cluster map belongs to cluster %x: "+
+				"restore the directory or start with an empty one",
 			n.cfg.DataDir, have, m.Settings.Cluster)
 	}
+
 	return nil
 }
 
@@ -390,6 +482,7 @@ func (n *Node) loadMap() (state.Map, error) {
 	if err != nil || b == nil {
 		return state.Map{}, err
 	}
+
 	m, err := state.Decode(b)
 	if err != nil {
 		return m, fmt.Errorf("decode cluster map in %s: %w", n.cfg.DataDir, err)
@@ -404,6 +497,7 @@ func (n *Node) saveMap(m state.Map) error { return n.store.SaveMeta(mapRecord, m
 func (n *Node) apply() error {
 	n.applyMu.Lock()
 	defer n.applyMu.Unlock()
+
 	g := n.gossip.Load()
 	verified := g.StartSaved() && g.Admitted() // must be checked before the map is read
 	if verified {
@@ -413,9 +507,11 @@ func (n *Node) apply() error {
 			return err
 		}
 	}
+
 	if err := n.applyLocked(); err != nil {
 		return err
 	}
+
 	n.updateHandlers(verified)
 	if n.local.View() != nil && !n.isPlaced() {
 		close(n.placed)
@@ -450,10 +546,12 @@ func (n *Node) applyLocked() error {
 		// must already stop voting.
 		m = m.WithLogLoss(n.id)
 	}
+
 	v, err := m.ViewFrom(n.local.View())
 	if err != nil {
 		return fmt.Errorf("compute partition placement: %w", err)
 	}
+
 	if !slices.Equal(n.local.Buckets(), m.Buckets) {
 		n.local.SetBuckets(m.Buckets)
 		n.sweeper.Kick()
@@ -461,6 +559,7 @@ func (n *Node) applyLocked() error {
 		n.watcher.Kick()
 		n.forgetter.Changed(m.Buckets)
 	}
+
 	// Update the prepared changes after the buckets. In the opposite order, writes to a bucket
 	// could resume before its committed change is installed.
 	n.local.SetPrepared(m.Prepared())
@@ -471,12 +570,14 @@ func (n *Node) applyLocked() error {
 		n.memberRecords = len(m.Members)
 		n.clock.Kick()
 	}
+
 	if n.local.View() != v {
 		n.local.SetView(v)
 		n.bootstrapper.Kick()
 		n.exchanger.Kick()
 		n.watcher.Kick()
 	}
+
 	if len(m.Members) > 1 {
 		// Clear the flag only after installing the view, so that the first write is also sent to
 		// the second member.
@@ -503,8 +604,12 @@ func (n *Node) followMap(ctx context.Context) error {
 // and then returns it.
 func (n *Node) exchange(_ context.Context, remote state.Map) (state.Map, error) {
 	if n.clusterAbandoned.Load() {
-		return state.Map{}, fmt.Errorf("%w: the node has stopped serving the cluster that it created, because another cluster lists its address as a member", rpc.ErrNotReady)
+		return state.Map{}, fmt.Errorf(
+			"%w: the node has stopped serving the cluster that it created, "+
+				"because another cluster lists its address as a member",
+			rpc.ErrNotReady)
 	}
+
 	merged, err := n.gossip.Load().Merge(remote)
 	if err != nil {
 		return merged, err
@@ -566,6 +671,7 @@ func (m members) AnnounceBootstrap() error {
 func (m members) SetInSync(versions []ring.PartitionVersion, inSync bool) (done []ring.PartitionVersion, err error) {
 	m.n.applyMu.Lock()
 	defer m.n.applyMu.Unlock()
+
 	v := m.n.local.View()
 	var partitions []int
 	for _, c := range versions {
@@ -573,9 +679,11 @@ func (m members) SetInSync(versions []ring.PartitionVersion, inSync bool) (done 
 			done, partitions = append(done, c), append(partitions, p)
 		}
 	}
+
 	if len(done) == 0 {
 		return nil, nil
 	}
+
 	err = m.n.gossip.Load().Update(func(self *state.Member) {
 		if inSync {
 			self.MarkInSync(v, partitions...)
@@ -586,6 +694,7 @@ func (m members) SetInSync(versions []ring.PartitionVersion, inSync bool) (done 
 	if err != nil {
 		return nil, err
 	}
+
 	return done, m.n.applyLocked()
 }
 

@@ -26,17 +26,30 @@ const (
 // assembleCollector creates the tombstone collector and the server that handles its requests.
 func (n *Node) assembleCollector() (err error) {
 	n.purges, err = gc.NewPurgeServer(gc.PurgeServerOptions{
-		Replica: n.local, Boot: n.store.Identity().Boot, Epoch: epoch{n}, BumpInterval: n.cfg.AntientropyInterval / bumpsPerInterval,
-		MinAge: n.cfg.TombstonesMinAge, Now: n.clock.VerifiedNow, Hold: n.exchanger.Hold,
+		Replica:      n.local,
+		Boot:         n.store.Identity().Boot,
+		Epoch:        epoch{n},
+		BumpInterval: n.cfg.AntientropyInterval / bumpsPerInterval,
+		MinAge:       n.cfg.TombstonesMinAge,
+		Now:          n.clock.VerifiedNow,
+		Hold:         n.exchanger.Hold,
 	})
 	if err != nil {
 		return err
 	}
+
 	n.collector, err = gc.NewCollector(gc.CollectorOptions{
-		MemberList: memberList{n}, Local: n.purges, Peers: n.transport, Sites: n.links,
-		Interval: n.cfg.AntientropyInterval, SweepPause: n.cfg.TombstonesMinAge / sweepsPerMinAge,
-		PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
+		MemberList: memberList{n},
+		Local:      n.purges,
+		Peers:      n.transport,
+		Sites:      n.links,
+		Interval:   n.cfg.AntientropyInterval,
+		SweepPause: n.cfg.TombstonesMinAge / sweepsPerMinAge,
+		PeerName:   n.peerName,
+		Logger:     n.log,
+		Metrics:    n.registry,
 	})
+
 	return err
 }
 
@@ -54,6 +67,7 @@ func (r memberList) Members() (all []ring.NodeID, bumper ring.NodeID) {
 	if g == nil {
 		return nil, bumper
 	}
+
 	for _, m := range g.Map().Members { // sorted by ID
 		if m.State == state.Removed {
 			continue
@@ -63,6 +77,7 @@ func (r memberList) Members() (all []ring.NodeID, bumper ring.NodeID) {
 		}
 		all = append(all, m.ID)
 	}
+
 	return all, bumper
 }
 
@@ -79,6 +94,7 @@ func (f epoch) Bump(ctx context.Context) (uint64, error) {
 	if err := f.n.nextEpoch(bumped - 1); err != nil {
 		return 0, err
 	}
+
 	saved, err := f.broadcast(ctx)
 	if err != nil {
 		return 0, err
@@ -89,6 +105,7 @@ func (f epoch) Bump(ctx context.Context) (uint64, error) {
 	if _, err := f.broadcast(ctx); err != nil {
 		return 0, err
 	}
+
 	return bumped, nil
 }
 
@@ -112,5 +129,6 @@ func (f epoch) broadcast(ctx context.Context) ([]ring.NodeID, error) {
 	if len(missing) > 0 {
 		return nil, &gc.EpochError{Missing: missing, Err: errors.New("failed to exchange cluster maps")}
 	}
+
 	return slices.Collect(maps.Keys(done)), nil
 }

@@ -12,15 +12,28 @@ import (
 // assembleExchange creates the anti-entropy exchanger and the server that handles its requests.
 func (n *Node) assembleExchange() (err error) {
 	n.exchanger, err = antientropy.NewExchanger(antientropy.ExchangerOptions{
-		Replica: n.local, Peers: n.transport, Liveness: members{n},
-		Enabled: n.cfg.AntientropyEnabled, Interval: n.cfg.AntientropyInterval, BytesPerSecond: n.cfg.AntientropyBytesPerSecond,
-		Pressure: n.pressure, Blockers: n.purgeBlockers, ScrubAge: n.scrubber.Age,
-		PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
+		Replica:        n.local,
+		Peers:          n.transport,
+		Liveness:       members{n},
+		Enabled:        n.cfg.AntientropyEnabled,
+		Interval:       n.cfg.AntientropyInterval,
+		BytesPerSecond: n.cfg.AntientropyBytesPerSecond,
+		Pressure:       n.pressure,
+		Blockers:       n.purgeBlockers,
+		ScrubAge:       n.scrubber.Age,
+		PeerName:       n.peerName,
+		Logger:         n.log,
+		Metrics:        n.registry,
 	})
 	if err != nil {
 		return err
 	}
-	n.replicaServer, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{Replica: n.local, ComparisonTracker: n.exchanger})
+
+	n.replicaServer, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{
+		Replica:           n.local,
+		ComparisonTracker: n.exchanger,
+	})
+
 	return err
 }
 
@@ -48,6 +61,7 @@ func (n *Node) handleRepair(_ context.Context, start *antientropy.RepairRequest)
 	if start == nil {
 		return n.exchanger.RepairStatus(), nil
 	}
+
 	status, err := n.exchanger.Repair(*start)
 	if errors.Is(err, antientropy.ErrRepairRunning) {
 		return n.exchanger.RepairStatus(), nil
@@ -61,7 +75,9 @@ type allMembers struct{ n *Node }
 
 // callAll runs call concurrently for every member. It returns the responses and the members for
 // which the call failed.
-func callAll[T any](ctx context.Context, n *Node, call func(ctx context.Context, id ring.NodeID) (T, error)) (responses map[ring.NodeID]T, missing []ring.NodeID) {
+func callAll[T any](
+	ctx context.Context, n *Node, call func(ctx context.Context, id ring.NodeID) (T, error),
+) (responses map[ring.NodeID]T, missing []ring.NodeID) {
 	all, _ := memberList{n}.Members()
 	return rpc.Gather(ctx, all, call)
 }
@@ -75,7 +91,9 @@ func (e allMembers) Reports(ctx context.Context) (reports map[ring.NodeID]antien
 	})
 }
 
-func (e allMembers) Repair(ctx context.Context, req antientropy.RepairRequest, local bool) (map[ring.NodeID]antientropy.RepairStatus, error) {
+func (e allMembers) Repair(
+	ctx context.Context, req antientropy.RepairRequest, local bool,
+) (map[ring.NodeID]antientropy.RepairStatus, error) {
 	localStatus, err := e.n.exchanger.Repair(req)
 	if err != nil {
 		return nil, err
@@ -83,6 +101,7 @@ func (e allMembers) Repair(ctx context.Context, req antientropy.RepairRequest, l
 	if local {
 		return map[ring.NodeID]antientropy.RepairStatus{e.n.id: localStatus}, nil
 	}
+
 	started := e.repairs(ctx, &req)
 	started[e.n.id] = localStatus
 	return started, nil
@@ -94,7 +113,9 @@ func (e allMembers) RepairStatuses(ctx context.Context) map[ring.NodeID]antientr
 
 // repairs sends a repair request to all other members and returns each member's status. The local
 // node only reports its status.
-func (e allMembers) repairs(ctx context.Context, start *antientropy.RepairRequest) map[ring.NodeID]antientropy.RepairStatus {
+func (e allMembers) repairs(
+	ctx context.Context, start *antientropy.RepairRequest,
+) map[ring.NodeID]antientropy.RepairStatus {
 	replies, _ := callAll(ctx, e.n, func(ctx context.Context, id ring.NodeID) (antientropy.RepairStatus, error) {
 		if id == e.n.id {
 			return e.n.exchanger.RepairStatus(), nil

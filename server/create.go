@@ -42,8 +42,10 @@ const (
 	misdirectedLogInterval = time.Minute
 )
 
-var errNeedsSecondMember = errors.New("the node has created a cluster and is waiting for a second node to join, so that writes are replicated; " +
-	"if this persists, check that the other nodes are running and read their logs, or remove the join setting and restart this node to run a single-node cluster")
+var errNeedsSecondMember = errors.New(
+	"the node has created a cluster and is waiting for a second node to join, so that writes are replicated; " +
+		"if this persists, check that the other nodes are running and read their logs, or remove the join setting " +
+		"and restart this node to run a single-node cluster")
 
 // misdirectedCalls tracks calls from other clusters that expected one of their members at this
 // address.
@@ -64,6 +66,7 @@ func (m *misdirectedCalls) within(d time.Duration) (rpc.MisdirectedCall, bool) {
 func (m *misdirectedCalls) record(call rpc.MisdirectedCall) (shouldLog bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	now := time.Now()
 	m.last, m.at = call, now
 	shouldLog = m.reported.IsZero() || now.Sub(m.reported) >= misdirectedLogInterval
@@ -78,13 +81,16 @@ func (m *misdirectedCalls) record(call rpc.MisdirectedCall) (shouldLog bool) {
 func (n *Node) checkJoined() error {
 	if g := n.gossip.Load(); g != nil && !n.clusterAbandoned.Load() {
 		if !g.Admitted() {
-			return errors.New("the node is joining, but has not reached any active member at its RPC address yet; if this lasts, check that it shares a network with the advertised addresses of the members")
+			return errors.New(
+				"the node is joining, but has not reached any active member at its RPC address yet; " +
+					"if this lasts, check that it shares a network with the advertised addresses of the members")
 		}
 		if n.needsSecondMember.Load() {
 			return errNeedsSecondMember
 		}
 		return nil
 	}
+
 	if call, ok := n.misdirected.within(n.quietTime); ok || n.clusterAbandoned.Load() {
 		return n.misdirectedError(call)
 	}
@@ -102,7 +108,14 @@ func (n *Node) misdirectedError(call rpc.MisdirectedCall) error {
 	if err != nil {
 		host = call.From.String()
 	}
-	return fmt.Errorf("this address belongs to member %v of cluster %x (a node at %s is calling it), but %s does not hold that member's data: "+"if the disk is not mounted, stop this node, mount it and restart; if the data is lost, start with an empty directory and --join a member of that cluster; "+"to create a separate cluster, give this node another address, or restart it once that member has announced its new address or has been removed",
+
+	return fmt.Errorf(
+		"this address belongs to member %v of cluster %x (a node at %s is calling it), "+
+			"but %s does not hold that member's data: "+
+			"if the disk is not mounted, stop this node, mount it and restart; "+
+			"if the data is lost, start with an empty directory and --join a member of that cluster; "+
+			"to create a separate cluster, give this node another address, or restart it once that member has "+
+			"announced its new address or has been removed",
 		call.Member, call.Cluster, host, n.cfg.DataDir)
 }
 
@@ -122,7 +135,9 @@ func (n *Node) onMisdirectedCall(call rpc.MisdirectedCall) {
 	case n.canAbandon(g.Map()):
 		n.abandonCluster(call)
 	case shouldLog:
-		n.log.Error("rejected a call from another cluster that expects one of its members at this address; if that member has moved, this ends when it announces its new address",
+		n.log.Error(
+			"rejected a call from another cluster that expects one of its members at this address; "+
+				"if that member has moved, this ends when it announces its new address",
 			"from", call.From, "cluster", fmt.Sprintf("%x", call.Cluster), "member", call.Member)
 	}
 }
@@ -133,7 +148,9 @@ func (n *Node) abandonCluster(call rpc.MisdirectedCall) {
 	if !n.clusterAbandoned.CompareAndSwap(false, true) {
 		return
 	}
-	n.log.Error("no longer serving the cluster that this node created; its data remains in the data directory", "why", n.misdirectedError(call))
+
+	n.log.Error("no longer serving the cluster that this node created; its data remains in the data directory",
+		"why", n.misdirectedError(call))
 	if err := n.store.SaveMeta(abandonedRecord, []byte{1}); err != nil {
 		n.log.Error("failed to record that the cluster was abandoned", "err", err)
 	}
@@ -148,14 +165,14 @@ func (n *Node) canAbandon(m state.Map) bool {
 	return !n.created.IsZero() && time.Since(n.created) < newClusterAge || n.isEmpty(m)
 }
 
-// mustAwaitSecondMember reports whether this node must reject clients until another node has joined.
-// A cluster starts with one member, and quorums are computed from the members that exist. Without
-// the wait, a cluster that is configured for several nodes would acknowledge its first writes with
-// one replica.
+// mustAwaitSecondMember reports whether this node must reject clients until another node has
+// joined. A cluster starts with one member, and quorums are computed from the members that exist.
+// Without the wait, a cluster that is configured for several nodes would acknowledge its first
+// writes with one replica.
 //
-// A node that already has data keeps serving. A waiting node accepts no writes, so it is still empty
-// after a restart and waits again. m.Members includes removed members, so a cluster that has shrunk
-// to one node does not wait.
+// A node that already has data keeps serving. A waiting node accepts no writes, so it is still
+// empty after a restart and waits again. m.Members includes removed members, so a cluster that has
+// shrunk to one node does not wait.
 func (n *Node) mustAwaitSecondMember(m state.Map) bool {
 	return len(n.cfg.Join) > 1 && m.Settings.Replicas > 1 && len(m.Members) == 1 && n.isEmpty(m)
 }
@@ -171,6 +188,7 @@ func (n *Node) isEmpty(m state.Map) bool {
 	if len(m.Buckets) > 0 {
 		return false
 	}
+
 	for p := range m.Settings.Partitions {
 		if hasData, err := n.store.HasPartition(p); hasData || err != nil {
 			return false
@@ -190,6 +208,7 @@ func (n *Node) exchangeAsNewcomer(_ context.Context, remote state.Map) (state.Ma
 	case n.committed.Load():
 		return state.Map{}, fmt.Errorf("%w: the node is about to join or create a cluster", rpc.ErrNotReady)
 	}
+
 	return gossip.NewcomerMap(n.selfRecord()), nil
 }
 
@@ -202,7 +221,8 @@ func (n *Node) checkQuiet(period time.Duration) error {
 		return n.misdirectedError(call)
 	}
 	if remaining := period - time.Since(n.started); remaining > 0 {
-		return fmt.Errorf("waiting another %v for calls from an existing cluster before serving a new one", remaining.Round(time.Second))
+		return fmt.Errorf("waiting another %v for calls from an existing cluster before serving a new one",
+			remaining.Round(time.Second))
 	}
 	return nil
 }
@@ -224,11 +244,13 @@ func (n *Node) resumeAbandoned(ctx context.Context) error {
 func (n *Node) awaitQuiet(ctx context.Context, period time.Duration) error {
 	ticker := time.NewTicker(min(max(period/20, time.Millisecond), time.Second))
 	defer ticker.Stop()
+
 	for {
 		err := n.checkQuiet(period)
 		if err == nil {
 			return nil
 		}
+
 		n.setWaitReason(err)
 		select {
 		case <-ctx.Done():
@@ -250,12 +272,16 @@ func (n *Node) quietPeriod(self state.Member) time.Duration {
 // other machines and --bootstrap is not set, it blocks until ctx is done instead.
 func (n *Node) createStandalone(ctx context.Context, self state.Member) (state.Map, error) {
 	if !isLoopback(self.RPC) && !n.cfg.Bootstrap {
-		reason := fmt.Errorf("%s is empty and this node is reachable from other machines, so it may be a member that lost its disk: "+"restart it with --join to join an existing cluster, or with --bootstrap to create a new one", n.cfg.DataDir)
+		reason := fmt.Errorf(
+			"%s is empty and this node is reachable from other machines, so it may be a member that lost its disk: "+
+				"restart it with --join to join an existing cluster, or with --bootstrap to create a new one",
+			n.cfg.DataDir)
 		n.log.Warn("waiting for --join or --bootstrap", "why", reason)
 		n.setWaitReason(reason)
 		<-ctx.Done()
 		return state.Map{}, context.Cause(ctx)
 	}
+
 	if err := n.awaitQuiet(ctx, n.quietPeriod(self)); err != nil {
 		return state.Map{}, err
 	}
@@ -264,7 +290,9 @@ func (n *Node) createStandalone(ctx context.Context, self state.Member) (state.M
 
 // createForJoinList returns the function that [gossip.Join] calls to create a cluster when every
 // node in the join list is new.
-func (n *Node) createForJoinList(self state.Member) func(context.Context, func(context.Context) error) (state.Map, error) {
+func (n *Node) createForJoinList(
+	self state.Member,
+) func(context.Context, func(context.Context) error) (state.Map, error) {
 	return func(ctx context.Context, checkStillNew func(context.Context) error) (state.Map, error) {
 		if err := n.checkQuiet(n.quietPeriod(self)); err != nil {
 			return state.Map{}, err
@@ -280,21 +308,28 @@ func (n *Node) createForJoinList(self state.Member) func(context.Context, func(c
 
 func (n *Node) create(self state.Member) (state.Map, error) {
 	s := state.Settings{
-		Partitions: uint32(n.cfg.Partitions), Replicas: uint32(n.cfg.Replicas), HashVersion: state.HashVersion,
+		Partitions:  uint32(n.cfg.Partitions),
+		Replicas:    uint32(n.cfg.Replicas),
+		HashVersion: state.HashVersion,
 	}
+
 	// crypto/rand.Read never returns an error. It crashes the process instead.
 	_, _ = rand.Read(s.Cluster[:])
 	_, _ = rand.Read(s.Secret[:])
 	self.Epoch = state.FirstEpoch(time.Now())
+
 	m, err := state.NewCluster(s, self)
 	if err == nil {
 		n.created = time.Now()
 		n.log.Info("created a cluster", "settings", s.String(), "max_nodes", ring.MaxMembers)
 		if maxBalanced := s.Ring().MaxBalancedMembers(); maxBalanced < ring.MaxMembers {
-			n.log.Info(fmt.Sprintf("%d partitions balance the load well on up to %d nodes; the count is fixed, so create clusters that will grow to twice that size with --partitions %d",
+			n.log.Info(fmt.Sprintf(
+				"%d partitions balance the load well on up to %d nodes; "+
+					"the count is fixed, so create clusters that will grow to twice that size with --partitions %d",
 				s.Partitions, maxBalanced, ring.PartitionsFor(min(2*maxBalanced, ring.MaxMembers))))
 		}
 	}
+
 	return m, err
 }
 

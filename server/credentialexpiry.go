@@ -17,33 +17,48 @@ func (n *Node) expiries() (all []diagnosis.Expiry) {
 	if n.certs == nil {
 		return nil
 	}
+
 	addChain := func(kind diagnosis.CredentialKind, chain []*x509.Certificate) {
 		for i, c := range chain {
-			e := diagnosis.Expiry{Kind: kind, Remaining: max(0, time.Until(c.NotAfter)), Lifetime: c.NotAfter.Sub(c.NotBefore)}
+			e := diagnosis.Expiry{
+				Kind:      kind,
+				Remaining: max(0, time.Until(c.NotAfter)),
+				Lifetime:  c.NotAfter.Sub(c.NotBefore),
+			}
 			if i > 0 {
 				e.CA = c.Subject.String()
 			}
 			all = append(all, e)
 		}
 	}
+
 	addChain(diagnosis.NodeCertificate, n.certs.Chain())
 	addChain(diagnosis.PublicCertificate, n.certs.PublicChain())
 	for _, u := range n.guard.RecentUses() {
 		e := diagnosis.Expiry{
-			Kind: diagnosis.ClientCertificate, User: u.User, ID: u.Credential, CA: u.CA,
-			Remaining: max(0, time.Until(time.UnixMilli(u.ExpiresMS))), Lifetime: u.Lifetime, Idle: max(0, time.Since(time.UnixMilli(u.UsedMS))),
+			Kind:      diagnosis.ClientCertificate,
+			User:      u.User,
+			ID:        u.Credential,
+			CA:        u.CA,
+			Remaining: max(0, time.Until(time.UnixMilli(u.ExpiresMS))),
+			Lifetime:  u.Lifetime,
+			Idle:      max(0, time.Since(time.UnixMilli(u.UsedMS))),
 		}
+
 		if u.Method == auth.ByToken {
 			e.Kind = diagnosis.Token
 		}
 		all = append(all, e)
 	}
+
 	return all
 }
 
 var (
 	expiryDesc = prometheus.NewDesc("starling_credential_remaining_seconds",
-		"Time until the first credential of a kind expires, or +Inf if there is none. Certificates include their CAs. Client certificates and tokens count if they were used on this node in the last week and expire within 30 days.",
+		"Time until the first credential of a kind expires, or +Inf if there is none. "+
+			"Certificates include their CAs. Client certificates and tokens count if they were used on this node in "+
+			"the last week and expire within 30 days.",
 		[]string{"kind"}, nil)
 	credentialKindLabels = [...]string{
 		diagnosis.NodeCertificate: "node_certificate", diagnosis.PublicCertificate: "public_certificate",

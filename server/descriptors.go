@@ -22,8 +22,8 @@ func connectionLimit(wanted int, descriptors uint64) int {
 }
 
 // waiterLimit returns the number of requests that may wait for a key to change. A waiting request
-// needs little more memory than its connection, which the memory budget already covers. A quarter of
-// the connections is left for other requests.
+// needs little more memory than its connection, which the memory budget already covers. A quarter
+// of the connections is left for other requests.
 func waiterLimit(connections int) int { return max(1, connections/4*3) }
 
 // clientConnections computes, logs and returns the connection limit for each protocol that this
@@ -35,12 +35,15 @@ func (n *Node) clientConnections() int {
 	if n.cfg.Redis != "" {
 		protocols++
 	}
+
 	limit := max(1, connectionLimit(protocols*wanted, uint64(descriptors))/protocols)
 	if limit < wanted {
 		n.log.Warn("the file descriptor limit is too low for max_connections; raise it (ulimit -n, LimitNOFILE)",
-			"connections", limit, "max_connections", wanted, "descriptors", descriptors, "wanted_descriptors", protocols*wanted+reservedDescriptors)
+			"connections", limit, "max_connections", wanted, "descriptors", descriptors,
+			"wanted_descriptors", protocols*wanted+reservedDescriptors)
 	} else {
 		n.log.Info("client connection limit set", "connections", limit, "descriptors", descriptors)
 	}
+
 	return limit
 }

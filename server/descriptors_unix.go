@@ -24,6 +24,7 @@ func openDescriptors(limit int) int {
 	if dir, err := os.Stat("/proc/self/fd"); err == nil && dir.Size() > 0 {
 		return int(dir.Size()) // Linux 6.2 and later
 	}
+
 	// open returns the lowest unused descriptor, so the number it returns is a lower bound on the
 	// count of open descriptors.
 	fd, err := syscall.Open(os.DevNull, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)

@@ -35,10 +35,14 @@ const benchPartitions = 64
 func benchReplicas(b *testing.B) (mine, theirs *benchReplica) {
 	b.Helper()
 	ids := []ring.NodeID{{1}, {2}}
-	r, err := ring.New(ring.Config{Partitions: benchPartitions, Replicas: 2}, []ring.Member{{ID: ids[0], Weight: 100}, {ID: ids[1], Weight: 100}})
+	r, err := ring.New(
+		ring.Config{Partitions: benchPartitions, Replicas: 2},
+		[]ring.Member{{ID: ids[0], Weight: 100}, {ID: ids[1], Weight: 100}},
+	)
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	view := ringtest.NewView(r, func(ring.NodeID, int) bool { return true })
 	replicas := make([]*benchReplica, len(ids))
 	for i, id := range ids {
@@ -47,20 +51,24 @@ func benchReplicas(b *testing.B) (mine, theirs *benchReplica) {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { _ = s.Close() })
+
 		copies := replica.New(id, s)
 		copies.SetView(view)
 		rep := &benchReplica{id: id, view: view, store: s}
 		rep.server, err = antientropy.NewReplicaServer(antientropy.ReplicaServerOptions{
-			Replica: copies, ComparisonTracker: rep,
+			Replica:           copies,
+			ComparisonTracker: rep,
 		})
 		if err != nil {
 			b.Fatal(err)
 		}
 		replicas[i] = rep
 	}
+
 	for k := range 200 * benchPartitions {
 		write(b, 1, k, replicas...)
 	}
+
 	return replicas[0], replicas[1]
 }
 
@@ -70,10 +78,12 @@ func write(b *testing.B, seq uint64, k int, at ...*benchReplica) {
 	key := fmt.Sprintf("key-%06d", k)
 	ref := object.Ref{Partition: uint32(k % benchPartitions), Bucket: "default", Key: key}
 	s := object.Sibling{Dot: version.Dot{Actor: 7, Seq: seq}, Value: make([]byte, 100)}
+
 	o, err := object.Object{}.Update(nil, s, object.Limits{})
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	for _, r := range at {
 		if _, err := r.store.Merge(ref, o); err != nil {
 			b.Fatal(err)
@@ -94,6 +104,7 @@ func benchCompare(b *testing.B, differing int) {
 	for k := range differing * benchPartitions {
 		write(b, 2, k, theirs)
 	}
+
 	want := []antientropy.CompareResult{antientropy.CompareEqual, antientropy.CompareListed}[differing]
 	b.ReportAllocs()
 	for p := uint32(0); b.Loop(); p = (p + antientropy.MaxSketches) % benchPartitions {
@@ -104,24 +115,29 @@ func benchCompare(b *testing.B, differing int) {
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			req.Roots = append(req.Roots, antientropy.PartitionRoot{PartitionVersion: claim, Root: root})
 			if differing == 0 {
 				continue
 			}
+
 			nodes, err := mine.store.Leaves(p + i)
 			if err != nil {
 				b.Fatal(err)
 			}
+
 			tree, err := merkle.Build(nodes)
 			if err != nil {
 				b.Fatal(err)
 			}
 			req.Sketches = append(req.Sketches, tree.Sketch(req.Salt))
 		}
+
 		answers, err := theirs.server.HandleCompare(b.Context(), req)
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		for _, a := range answers {
 			if a.Result != want {
 				b.Fatalf("verdict %d, want %d", a.Result, want)

@@ -32,6 +32,7 @@ func TestFeaturesWaitForAllMembers(t *testing.T) {
 		_, text := p.request(method, path, body)
 		wantAll(t, text, part)
 	}
+
 	p.announce(0)
 	want("to use telepathy, first upgrade or remove n1", "PUT", "/v1/buckets/thoughts", `{"conflicts":"lww"}`)
 	want(`"declared":true`, "PUT", "/v1/buckets/b", `{"conflicts":"lww"}`)
@@ -56,8 +57,13 @@ func TestOlderReleaseCannotJoin(t *testing.T) {
 	if _, err := newer.gossip.Load().Merge(m); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = running.gossip.Load().Refresh(t.Context(), newer.id) // which it would soon do by itself
-	for _, p := range []*proc{running, launch(t, stopped.cfg.DataDir, "n3"), launch(t, t.TempDir(), "n4", "STARLING_JOIN="+newer.RPCAddr())} {
+	for _, p := range []*proc{
+		running,
+		launch(t, stopped.cfg.DataDir, "n3"),
+		launch(t, t.TempDir(), "n4", "STARLING_JOIN="+newer.RPCAddr()),
+	} {
 		wantAll(t, p.ended(), "needs a newer release", "feature 41")
 	}
 

@@ -36,12 +36,14 @@ func TestDroppedBucketRecordsArePurged(t *testing.T) {
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	slices.SortFunc(nodes, func(a, b *proc) int { return a.id.Compare(b.id) })
 	leader, away := nodes[0], nodes[2]
+
 	do := func(at *proc, want int, method, path, body string) {
 		t.Helper()
 		if status, text := at.insist(method, path, body); status != want {
 			t.Fatalf("%s %s at %s: %d %s", method, path, at.cfg.Name, status, text)
 		}
 	}
+
 	const buckets, keys = 4, 30
 	each := func(visit func(name, path string, i int)) {
 		for i := range buckets * keys {
@@ -49,20 +51,24 @@ func TestDroppedBucketRecordsArePurged(t *testing.T) {
 			visit(name, fmt.Sprintf("/v1/buckets/%s/keys/k%d", name, i/buckets), i)
 		}
 	}
+
 	do(leader, 200, "PUT", "/v1/buckets/hits", `{"conflicts":"counter"}`)
 	do(leader, 200, "POST", "/v1/buckets/hits/keys/home/add", `{"delta":1}`)
 	each(func(_, path string, i int) { do(nodes[i%3], 204, "PUT", path+"?consistency=all", "old") })
 	away.shut()
 	each(func(_, path string, i int) { do(nodes[i%2], 204, "PUT", path, "old, with a hint") })
 	old := cluster.Map(cluster{leader.Node})
+
 	for i := range buckets {
 		do(nodes[i%2], 200, "DELETE", fmt.Sprint("/v1/buckets/run-", i, "?confirm=run-", i), "")
 	}
+
 	do(leader, 200, "DELETE", "/v1/buckets/hits?confirm=hits", "")
 	dropped := cluster.Map(cluster{leader.Node})
 	if err := leader.forgetter.Round(t.Context(), 0); err == nil {
 		t.Fatal("buckets were forgotten while a member was down")
 	}
+
 	known := func(p *proc) bucket.Registry { return cluster.Map(cluster{p.Node}).Buckets }
 	if n := len(known(leader)); n != buckets+1 {
 		t.Fatalf("%d buckets are known", n)
@@ -73,6 +79,7 @@ func TestDroppedBucketRecordsArePurged(t *testing.T) {
 		_ = leader.forgetter.Round(t.Context(), 0) // An error only means that the purge must wait.
 		return !slices.ContainsFunc(nodes, func(p *proc) bool { return len(known(p).Buckets()) > 0 })
 	})
+
 	each(func(_, path string, i int) { do(nodes[i%3], 404, "GET", path+"?consistency=all", "") })
 
 	each(func(_, path string, i int) {
@@ -80,15 +87,18 @@ func TestDroppedBucketRecordsArePurged(t *testing.T) {
 			do(nodes[i%3], 204, "PUT", path+"?consistency=all", "new")
 		}
 	})
+
 	for i, late := range []state.Map{old, dropped} {
 		if _, err := nodes[i].exchange(context.Background(), late); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	each(func(name, path string, i int) {
 		if i%2 == 1 {
 			do(nodes[i%3], 404, "GET", path+"?consistency=all", "")
-		} else if status, text := nodes[i%3].insist("GET", path+"?consistency=all", ""); status != 200 || text != "new" {
+		} else if status, text := nodes[i%3].insist("GET", path+"?consistency=all", ""); status != 200 ||
+			text != "new" {
 			t.Fatalf("%s in %s: %d %s", path, name, status, text)
 		}
 	})
@@ -114,8 +124,10 @@ func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 			}
 		}
 	}()
+
 	stopRounds := sync.OnceFunc(func() { close(stop); <-stopped })
 	defer stopRounds() // After a failure, the loop would otherwise starve the remaining tests.
+
 	forgotten := 0
 	for i := range 60 {
 		at, other := nodes[i%3], nodes[(i+1)%3]
@@ -123,19 +135,24 @@ func TestWritesDuringBucketPurgeAreKept(t *testing.T) {
 			t.Fatalf("drop %d: %d %s", i, status, text)
 		}
 		if i%3 == 0 {
-			waittest.Eventually(t, "the bucket is forgotten", func() bool { return cluster.Map(cluster{at.Node}).Buckets.Find("b").Version == 0 })
+			waittest.Eventually(t, "the bucket is forgotten", func() bool {
+				return cluster.Map(cluster{at.Node}).Buckets.Find("b").Version == 0
+			})
 			forgotten++
 		}
+
 		value := fmt.Sprint(i)
 		if status, text := at.insist("PUT", "/v1/buckets/b/keys/k", value); status != 204 {
 			t.Fatalf("put %d: %d %s", i, status, text)
 		}
+
 		for range 3 {
 			if status, text := other.insist("GET", "/v1/buckets/b/keys/k", ""); status != 200 || text != value {
 				t.Fatalf("get %d: %d %s", i, status, text)
 			}
 		}
 	}
+
 	stopRounds()
 	if forgotten == 0 || rounds < forgotten {
 		t.Errorf("forgotten %d times in %d rounds", forgotten, rounds)
@@ -157,9 +174,11 @@ func TestInterruptedBucketPurgeReopensBucket(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	p.shut()
 	p = launch(t, p.cfg.DataDir, "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "the node to be ready", p.ready)
+
 	for _, name := range []string{"own", "abandoned"} {
 		waittest.Eventually(t, "the bucket can be written to: "+name, func() bool {
 			_ = p.forgetter.Round(t.Context(), time.Hour) // Do not wait for the next scheduled round.
@@ -176,37 +195,44 @@ func (p *proc) receiveMap(m state.Map) {
 	}
 }
 
-// overrideDeclarations declares a bucket three times, and then receives a concurrent drop. It returns the map
-// with the last declaration, whose change number is no longer in the node's registry.
+// overrideDeclarations declares a bucket three times, and then receives a concurrent drop. It
+// returns the map with the last declaration, whose change number is no longer in the node's
+// registry.
 func (p *proc) overrideDeclarations(name string) state.Map {
 	p.t.Helper()
 	dropped := p.gossip.Load().Map()
 	dropped.Buckets = bucket.Merge(dropped.Buckets, bucket.Registry{dropped.Buckets.Drop(name, [16]byte{1})})
+
 	for _, properties := range []string{`{"ttl":"1h"}`, `{"ttl":"2h"}`, `{"changes":"1h"}`} {
 		if status, text := p.insist("PUT", "/v1/buckets/"+name+"?confirm="+name, properties); status != 200 {
 			p.t.Fatal(status, text)
 		}
 	}
+
 	lost := p.gossip.Load().Map()
 	p.receiveMap(dropped)
 	return lost
 }
 
-// A drop wins against concurrent declarations, even if they have higher change numbers. Those numbers then
-// vanish from the registry, but must not be reused, and the purge must still cover them.
+// A drop wins against concurrent declarations, even if they have higher change numbers. Those
+// numbers then vanish from the registry, but must not be reused, and the purge must still cover
+// them.
 func TestOverriddenDeclarationStaysPurged(t *testing.T) {
 	t.Parallel()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "the node to be ready", p.ready)
+
 	current := func() state.Map { return p.gossip.Load().Map() }
 
 	late := p.overrideDeclarations("purged")
 	p.shut()
 	p = launch(t, p.cfg.DataDir, "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "the node to be ready", p.ready)
+
 	waittest.Eventually(t, "the record is purged", func() bool {
 		return p.forgetter.Round(t.Context(), 0) == nil && len(current().Buckets.Buckets()) == 0
 	})
+
 	p.receiveMap(late)
 	if r := current().Buckets.Find("purged"); r.Declared {
 		t.Errorf("a late map brought back version %d of the purged record", r.Version)
@@ -217,15 +243,18 @@ func TestOverriddenDeclarationStaysPurged(t *testing.T) {
 	if r := current().Buckets.Find("declared"); r.Version <= used || r.Feed != r.Version {
 		t.Errorf("the declaration after change %d has version %d and feed %d", used, r.Version, r.Feed)
 	}
+
 	used = p.overrideDeclarations("dropped").Buckets.LastChange()
 	p.insist("DELETE", "/v1/buckets/dropped?confirm=dropped", "")
 	if r := current().Buckets.Find("dropped"); r.Incarnation <= used {
 		t.Errorf("the drop after change %d has incarnation %d", used, r.Incarnation)
 	}
+
 	used = p.overrideDeclarations("other").Buckets.LastChange()
 	err := p.gossip.Load().AcceptLosses()
 	if r := current().Buckets.Find("declared"); err != nil || r.Feed <= used || r.FeedRestart != r.Feed {
-		t.Errorf("the restart after change %d has number %d and feed %d, and returned %v", used, r.FeedRestart, r.Feed, err)
+		t.Errorf("the restart after change %d has number %d and feed %d, and returned %v",
+			used, r.FeedRestart, r.Feed, err)
 	}
 }
 
@@ -235,11 +264,13 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 	target := t.TempDir()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16", "STARLING_BACKUP_TARGETS="+target)
 	waittest.Eventually(t, "the node to be ready", p.ready)
+
 	c, err := client.New(client.Options{Endpoints: []string{"http://" + p.HTTPAddr()}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	run := func(kind client.JobKind, buckets ...string) {
 		t.Helper()
 		job, err := c.StartBackupJob(t.Context(), client.BackupRequest{Kind: kind, Target: target, Buckets: buckets})
@@ -250,6 +281,7 @@ func TestRestoreOfALinearizableBucketAfterAnOverriddenDeclaration(t *testing.T) 
 			t.Fatalf("the job ended as %+v (error: %v)", job, err)
 		}
 	}
+
 	p.mustPut("/v1/buckets/locks", `{"conflicts":"linearizable"}`)
 	p.mustPut("/v1/buckets/locks/keys/k", "saved")
 	run(client.JobCreate)
@@ -263,12 +295,14 @@ func TestBucketPurgeKeepsAConcurrentDeclaration(t *testing.T) {
 	t.Parallel()
 	p := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "the node to be ready", p.ready)
+
 	p.overrideDeclarations("purged")
 	var concurrent state.Map
 	waittest.Eventually(t, "the record is purged", func() bool {
 		concurrent = p.gossip.Load().Map()
 		return p.forgetter.Round(t.Context(), 0) == nil && len(p.gossip.Load().Map().Buckets.Buckets()) == 0
 	})
+
 	declared := concurrent.Buckets.Declare("new", bucket.Properties{}, [16]byte{1})
 	concurrent = concurrent.WithBuckets(p.id, bucket.Merge(concurrent.Buckets, bucket.Registry{declared}))
 	declared = concurrent.Buckets.Find("new")

@@ -26,6 +26,7 @@ func damageLargestTable(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	largest := ""
 	size := int64(0)
 	for _, name := range tables {
@@ -37,13 +38,16 @@ func damageLargestTable(t *testing.T, dir string) {
 			largest, size = name, info.Size()
 		}
 	}
+
 	b, err := os.ReadFile(largest)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 6 {
 		b[len(b)/3+i] ^= 0x55
 	}
+
 	if err := os.WriteFile(largest, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -56,6 +60,7 @@ func (p *proc) metric(name string) float64 {
 	if err != nil {
 		p.t.Fatal(err)
 	}
+
 	sum := 0.0
 	for _, f := range families {
 		if f.GetName() == name {
@@ -64,6 +69,7 @@ func (p *proc) metric(name string) float64 {
 			}
 		}
 	}
+
 	return sum
 }
 
@@ -81,11 +87,13 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 			return code == 204
 		})
 	}
+
 	dir := nodes[2].cfg.DataDir
 	nodes[2].shut()
 	damageLargestTable(t, dir)
 	hurt := launch(t, dir, "n3", append(env, "STARLING_JOIN="+nodes[0].RPCAddr())...)
 	waittest.Eventually(t, "n3 to be ready", hurt.ready)
+
 	read := func() (bad int) {
 		for i := range keys {
 			code, body := hurt.request("GET", fmt.Sprintf("/v1/buckets/b/keys/k%d?consistency=all", i), "")
@@ -95,20 +103,26 @@ func TestDamagedTableHealsOnce(t *testing.T) {
 		}
 		return bad
 	}
+
 	waittest.Eventually(t, "the damage to be detected and repaired", func() bool {
 		return read() == 0 && hurt.metric("starling_store_damage_healed_total") == 1
 	})
 	waittest.Eventually(t, "all transfers to finish", func() bool { return hurt.Pending() == 0 })
+
 	met := hurt.metric("starling_store_corruption_events_total")
 	if met == 0 {
 		t.Fatal("there was no damage")
 	}
+
 	since := time.Now()
 	waittest.Eventually(t, "every partition is compared again", func() bool {
 		r, err := hurt.exchanger.HandleReport(t.Context())
 		return err == nil && len(r.Pairs) > 0 &&
-			!slices.ContainsFunc(r.Pairs, func(p antientropy.Pair) bool { return !p.Proven || p.Age > time.Since(since) })
+			!slices.ContainsFunc(r.Pairs, func(p antientropy.Pair) bool {
+				return !p.Proven || p.Age > time.Since(since)
+			})
 	})
+
 	if n := read(); n > 0 {
 		t.Errorf("%d keys cannot be read at n3", n)
 	}
@@ -128,11 +142,13 @@ func TestDamageAtEveryReplica(t *testing.T) {
 			t.Parallel()
 			nodes := form(t, 3, "STARLING_PARTITIONS=1", "STARLING_ANTIENTROPY_INTERVAL=1s")
 			nodes[0].mustPut("/v1/buckets/b", `{"conflicts":"`+mode+`"}`)
+
 			path := func(k int) string { return fmt.Sprintf("/v1/buckets/b/keys/k%02d", k) }
 			const keys, lost = 12, 9
 			for k := range keys {
 				nodes[0].mustPut(path(k), string(incompressibleValue(k)))
 			}
+
 			waittest.Eventually(t, "all replicas to be equal", func() bool {
 				first, _ := nodes[0].store.Root(0)
 				return !slices.ContainsFunc(nodes, func(p *proc) bool {
@@ -140,47 +156,58 @@ func TestDamageAtEveryReplica(t *testing.T) {
 					return root != first
 				})
 			})
+
 			for _, p := range nodes {
 				p.shut()
 			}
+
 			for i, damaged := range [][]int{{1, 7, lost}, {3, 7, lost}, {5, lost}} {
 				damageValues(t, nodes[i].cfg.DataDir, damaged...)
 				nodes[i] = nodes[i].again(nodes[i].cfg.DataDir)
 			}
+
 			for _, p := range nodes {
 				p.awaitRepair()
 				if named := p.healer.LostKeys().Keys; len(named) != 1 || named[0].Key != "k09" {
 					t.Errorf("%s has lost %v", p.cfg.Name, named)
 				}
 			}
+
 			n := nodes[0]
 			for k := range keys {
 				if k != lost {
 					n.eventuallyReads(path(k), 200, string(incompressibleValue(k)))
 				}
 			}
+
 			if code, body := n.request("GET", path(lost), ""); code < 500 {
 				t.Errorf("the lost key reads %d %s", code, body)
 			}
 			n.eventuallyReads("/v1/buckets/b/keys", 200, "k11")
 
-			// The loss moves with the partition: after a leave, the new node is certain to be an owner.
+			// The loss moves with the partition: after a leave, the new node is certain to be an
+			// owner.
 			joined := launch(t, t.TempDir(), "n4", "STARLING_PARTITIONS=1", "STARLING_JOIN="+n.RPCAddr())
 			waittest.Eventually(t, "n4 to be ready", joined.ready)
+
 			waittest.Eventually(t, "n3 to begin leaving", func() bool {
 				code, _ := nodes[2].request("POST", "/v1/cluster/leave", "")
 				return code/100 == 2
 			})
+
 			waittest.Eventually(t, "n4 to own the partition", func() bool {
 				return slices.Contains(joined.local.View().Placement(0).Owners, joined.id)
 			})
+
 			if named := joined.healer.LostKeys().Keys; len(named) != 1 || named[0].Key != "k09" {
 				t.Fatalf("the new owner has lost %v", named)
 			}
+
 			code, body := joined.request("GET", path(lost)+"?consistency=one", "")
 			if code < 500 && mode == "siblings" {
 				t.Errorf("at the new owner, the lost key reads %d %s", code, body)
 			}
+
 			nodes[2] = joined
 			n.eventuallyReads("/v1/health", 200, "b/k09")
 			waittest.Eventually(t, "the loss to be accepted", func() bool {
@@ -193,8 +220,8 @@ func TestDamageAtEveryReplica(t *testing.T) {
 }
 
 // One replica has a key that the other owners never received, and its disk damages that key. In a
-// linearizable bucket no write to the key can have succeeded, so nothing is lost. In other buckets, a
-// write may have been acknowledged at consistency=one.
+// linearizable bucket no write to the key can have succeeded, so nothing is lost. In other buckets,
+// a write may have been acknowledged at consistency=one.
 func TestDamageToTheOnlyCopy(t *testing.T) {
 	for mode, wantLost := range map[string]int{"siblings": 1, "linearizable": 0} {
 		t.Run(mode, func(t *testing.T) {
@@ -202,6 +229,7 @@ func TestDamageToTheOnlyCopy(t *testing.T) {
 			nodes := form(t, 3, "STARLING_PARTITIONS=1", "STARLING_ANTIENTROPY_ENABLED=false")
 			n := nodes[0]
 			n.mustPut("/v1/buckets/b", `{"conflicts":"`+mode+`"}`)
+
 			// The neighbours keep the damaged key in a block of its own.
 			n.mustPut("/v1/buckets/b/keys/k1?consistency=all", string(incompressibleValue(1)))
 			n.mustPut("/v1/buckets/b/keys/k3?consistency=all", string(incompressibleValue(3)))
@@ -211,17 +239,20 @@ func TestDamageToTheOnlyCopy(t *testing.T) {
 				o, _ = n.store.Get(ref)
 				return len(o.Siblings) > 0
 			})
+
 			o.Siblings = slices.Clone(o.Siblings)
 			ref.Key, o.Siblings[0].Value = "k2", incompressibleValue(2)
 			if w, err := n.store.Merge(ref, o); err != nil || w.Wait() != nil {
 				t.Fatalf("failed to store k2: %v", err)
 			}
+
 			n.shut()
 			damageValues(t, n.cfg.DataDir, 2)
 			n = n.again(n.cfg.DataDir)
 			if _, err := n.store.Get(ref); err == nil && n.metric("starling_store_corruption_events_total") == 0 {
 				t.Fatal("k2 was not damaged")
 			}
+
 			n.awaitRepair()
 			if lost := n.healer.LostKeys().Keys; len(lost) != wantLost {
 				t.Errorf("the lost keys are %v, want %d", lost, wantLost)
@@ -230,8 +261,8 @@ func TestDamageToTheOnlyCopy(t *testing.T) {
 	}
 }
 
-// Two owners acknowledge a linearizable write. One is removed and the other damages its copy. The third
-// owner has missed the write, so its state of the key must not be taken as current.
+// Two owners acknowledge a linearizable write. One is removed and the other damages its copy. The
+// third owner has missed the write, so its state of the key must not be taken as current.
 func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
 	for name, hasOlderValue := range map[string]bool{"new key": false, "overwritten key": true} {
 		t.Run(name, func(t *testing.T) {
@@ -241,6 +272,7 @@ func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
 			n.mustPut("/v1/buckets/b", `{"conflicts":"linearizable"}`)
 			n.mustPut("/v1/buckets/b/keys/k1", string(incompressibleValue(1)))
 			n.mustPut("/v1/buckets/b/keys/k3", string(incompressibleValue(3)))
+
 			if hasOlderValue {
 				n.mustPut("/v1/buckets/b/keys/k2", "old")
 				waittest.Eventually(t, "n3 to store the older value", func() bool {
@@ -248,6 +280,7 @@ func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
 					return len(o.Siblings) > 0
 				})
 			}
+
 			nodes[2].shut()
 			n.mustPut("/v1/buckets/b/keys/k2", string(incompressibleValue(2)))
 			nodes[1].shut()
@@ -259,6 +292,7 @@ func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
 				code, _ := n.request("POST", "/v1/cluster/remove", `{"node":"n2"}`)
 				return code/100 == 2
 			})
+
 			n.awaitRepair()
 			if lost := n.healer.LostKeys().Keys; len(lost) != 1 || lost[0].Key != "k2" {
 				t.Errorf("the lost keys are %v, want k2", lost)
@@ -319,6 +353,7 @@ func damageTables(t *testing.T, dir string) {
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("tables %v, %v", tables, err)
 	}
+
 	for _, table := range tables {
 		b, err := os.ReadFile(table)
 		if err != nil {
@@ -338,6 +373,7 @@ func TestNodeWithDamagedRecordsStartsAndHeals(t *testing.T) {
 	if status, text := nodes[0].insist("PUT", "/v1/buckets/b/keys/k?consistency=all", "v"); status != 204 {
 		t.Fatal(status, text)
 	}
+
 	old := nodes[2]
 	old.shut()
 	damageTables(t, old.cfg.DataDir)
@@ -347,13 +383,15 @@ func TestNodeWithDamagedRecordsStartsAndHeals(t *testing.T) {
 		o, err := p.store.Get(ref)
 		return err == nil && len(o.Siblings) == 1 && len(p.store.Damaged()) == 0
 	})
+
 	if p.id != old.id {
 		t.Errorf("the node was %v, and is now %v", old.id, p.id)
 	}
 }
 
-// Pebble 2.1 refuses to open a database in which a table is missing or has the wrong size, and names
-// the table only in the text of its error. A member starts nevertheless, and recovers the keys.
+// Pebble 2.1 refuses to open a database in which a table is missing or has the wrong size, and
+// names the table only in the text of its error. A member starts nevertheless, and recovers the
+// keys.
 func TestMemberRecoversLostTable(t *testing.T) {
 	for name, lose := range map[string]func(table string) error{
 		"missing":   os.Remove,
@@ -365,11 +403,14 @@ func TestMemberRecoversLostTable(t *testing.T) {
 			old := nodes[2]
 			old.mustPut("/v1/buckets/b/keys/k?consistency=all&sloppy=false", "v")
 			old.shut()
+
 			tables, err := filepath.Glob(filepath.Join(old.cfg.DataDir, "*.sst"))
 			if err != nil || len(tables) == 0 || lose(slices.Max(tables)) != nil {
 				t.Fatalf("tables %v, %v", tables, err)
 			}
-			p := launch(t, old.cfg.DataDir, old.cfg.Name, "STARLING_PARTITIONS=16", "STARLING_ANTIENTROPY_ENABLED=false", "STARLING_JOIN="+nodes[0].RPCAddr())
+
+			p := launch(t, old.cfg.DataDir, old.cfg.Name, "STARLING_PARTITIONS=16",
+				"STARLING_ANTIENTROPY_ENABLED=false", "STARLING_JOIN="+nodes[0].RPCAddr())
 			ref := object.Ref{Partition: uint32(ring.Partition("b", "k", 16)), Bucket: "b", Key: "k"}
 			waittest.Eventually(t, "the key to be recovered", func() bool {
 				o, err := p.store.Get(ref)
@@ -378,6 +419,7 @@ func TestMemberRecoversLostTable(t *testing.T) {
 				}
 				return err == nil && p.metric("starling_store_damage_healed_total") > 0 && len(p.store.Damaged()) == 0
 			})
+
 			if lost := p.healer.LostKeys().Partitions(); len(lost) > 0 {
 				t.Errorf("keys are lost in the partitions %v", lost)
 			}
@@ -390,11 +432,13 @@ func TestSingleNodeWithMissingTableDoesNotStart(t *testing.T) {
 	dir := t.TempDir()
 	p := launch(t, dir, "n1")
 	waittest.Eventually(t, "the node to be ready", p.ready)
+
 	p.shut()
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	if err != nil || len(tables) == 0 || os.Remove(tables[0]) != nil {
 		t.Fatalf("tables %v, %v", tables, err)
 	}
+
 	_, err = New(Options{Config: configure(t, dir, "n1")})
 	if !errors.Is(err, store.ErrCorrupt) {
 		t.Fatalf("a start without a table: %v", err)

@@ -16,32 +16,50 @@ import (
 
 // perNodeSettings are the settings that may differ between nodes or that matter only when a cluster
 // is created. All other settings should be equal on all nodes.
-var perNodeSettings = []string{"name", "data_dir", "http", "rpc", "gossip", "redis", "advertise_http", "advertise_rpc", "advertise_gossip",
-	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas", "certs_dir", "public_certs_dir", "audit_log", "log_level", "log_format"}
+var perNodeSettings = []string{
+	"name", "data_dir", "http", "rpc", "gossip", "redis", "advertise_http", "advertise_rpc", "advertise_gossip",
+	"join", "bootstrap", "replace", "zone", "weight", "partitions", "replicas",
+	"certs_dir", "public_certs_dir", "audit_log", "log_level", "log_format",
+}
 
 // assembleObserver creates the component that evaluates the cluster's health.
 func (n *Node) assembleObserver() error {
 	identity := n.store.Identity()
-	base := diagnosis.Sample{Boot: identity.Boot, Crashed: !identity.Clean && !identity.Created, Version: n.version, HintLimitBytes: n.cfg.HintsMaxBytes}
+	base := diagnosis.Sample{
+		Boot:           identity.Boot,
+		Crashed:        !identity.Clean && !identity.Created,
+		Version:        n.version,
+		HintLimitBytes: n.cfg.HintsMaxBytes,
+	}
+
 	if commit := revision(); len(commit) >= 7 && !strings.Contains(n.version, commit[:7]) {
 		base.Version += " " + commit[:7]
 	}
+
 	for _, s := range n.cfg.Settings() {
 		if !slices.Contains(perNodeSettings, s.Name) {
 			base.Settings += s.Name + "=" + s.Value + "\n"
 		}
 	}
+
 	n.observer = observer.New(observer.Options{
-		Self: n.id, Name: n.cfg.Name, Boot: identity.Boot, Transport: n.transport,
-		Cluster: n.observedCluster, Sample: func() diagnosis.Sample { return n.sample(base) },
+		Self:          n.id,
+		Name:          n.cfg.Name,
+		Boot:          identity.Boot,
+		Transport:     n.transport,
+		Cluster:       n.observedCluster,
+		Sample:        func() diagnosis.Sample { return n.sample(base) },
 		LostAddresses: n.advertiser.currentLostAddresses,
-		Settings:      base.Settings, Alive: cluster{n}.Alive,
+		Settings:      base.Settings,
+		Alive:         cluster{n}.Alive,
 		Ping: func(ctx context.Context, id ring.NodeID) bool {
 			_, err := n.gossip.Load().Ping(ctx, id)
 			return err == nil
 		},
-		Now: n.wallTime, Logger: n.log,
+		Now:    n.wallTime,
+		Logger: n.log,
 	})
+
 	return n.registry.Register(n.observer)
 }
 
@@ -50,6 +68,7 @@ func (n *Node) observedCluster() diagnosis.Cluster {
 	if reason := n.checkJoined(); reason != nil {
 		return diagnosis.Cluster{WaitReason: reason.Error()}
 	}
+
 	m := n.gossip.Load().Map()
 	view := n.local.View()
 	if view == nil {
@@ -76,6 +95,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.DiskFull = st.Full
 	s.Damaged = min(st.Damaged, n.partitions())
 	s.Hints = st.Hints
+
 	s.HintBytes = st.HintBytes
 	for _, t := range n.store.HintTotals() {
 		limit := n.cfg.HintsMaxTargetBytes
@@ -83,8 +103,13 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 			s.HintBytes, s.HintLimitBytes = t.Bytes, limit
 		}
 	}
+
 	s.Total = diagnosis.Counters{
-		Syncs: st.Syncs, SlowSyncs: st.SlowSyncs, DiskHangs: st.Hangs, Stalled: st.Stalled, Corruptions: st.Corruptions,
+		Syncs:          st.Syncs,
+		SlowSyncs:      st.SlowSyncs,
+		DiskHangs:      st.Hangs,
+		Stalled:        st.Stalled,
+		Corruptions:    st.Corruptions,
 		HintsDelivered: st.HintsDeleted,
 	}
 
@@ -110,6 +135,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 		oldest, _ := n.exchanger.OldestComparison()
 		s.ComparisonOverdue = max(0, oldest-n.cfg.AntientropyInterval)
 	}
+
 	s.DroppedHints = n.exchanger.DroppedHints()
 	s.PurgeBlocked = len(n.collector.Blockers()) > 0
 	if repair := n.exchanger.RepairStatus(); !repair.Running {
@@ -128,6 +154,7 @@ func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
 	if n.cfg.Security != certs.Off {
 		return
 	}
+
 	for _, ref := range lost.Keys {
 		bucketName, _, _ := bucket.ParseStoredName(ref.Bucket)
 		name := fmt.Sprintf(" %q", bucketName+"/"+ref.Key)

@@ -20,9 +20,15 @@ type host struct{ n *Node }
 // secrets are in the cluster map, which is not reported.
 func (h host) Report() client.Node {
 	r := client.Node{
-		Version: h.n.version, Revision: revision(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0),
-		Started: client.Time{Time: h.n.started},
+		Version:  h.n.version,
+		Revision: revision(),
+		Go:       runtime.Version(),
+		OS:       runtime.GOOS,
+		Arch:     runtime.GOARCH,
+		CPUs:     runtime.GOMAXPROCS(0),
+		Started:  client.Time{Time: h.n.started},
 	}
+
 	for _, s := range h.n.cfg.Settings() {
 		r.Settings = append(r.Settings, client.Setting{Name: s.Name, Value: s.Value, Source: s.Source})
 	}
@@ -36,12 +42,14 @@ func (h host) ProbeMembers(ctx context.Context) []httpapi.Reachability {
 	if g == nil {
 		return nil
 	}
+
 	var results []httpapi.Reachability
 	for _, m := range g.Map().Members {
 		if m.ID != h.n.id && m.State != state.Removed {
 			results = append(results, httpapi.Reachability{Node: m.ID, Alive: g.Alive(m.ID)})
 		}
 	}
+
 	var probes sync.WaitGroup
 	for i := range results {
 		result := &results[i]
@@ -55,6 +63,7 @@ func (h host) ProbeMembers(ctx context.Context) []httpapi.Reachability {
 			}
 		})
 	}
+
 	probes.Wait()
 	return results
 }

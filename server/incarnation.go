@@ -46,17 +46,21 @@ func isLinearizable(r bucket.Record) bool { return r.Properties.Mode == datatype
 // startIncarnations applies a bucket change using two-phase commit, and returns the new registry.
 // started lists the buckets for which the change starts a new incarnation. If it returns an error,
 // the change never takes effect, unless the error came from saving the cluster map.
-func (b bucketChanges) startIncarnations(ctx context.Context, change registryChange, started bucket.Registry, unresponsive []ring.NodeID) (bucket.Registry, error) {
+func (b bucketChanges) startIncarnations(
+	ctx context.Context, change registryChange, started bucket.Registry, unresponsive []ring.NodeID,
+) (bucket.Registry, error) {
 	// Preparing suspends writes to the bucket, so fail early if too many members are already known
 	// to be unresponsive.
 	if err := b.checkQuorum(started, unresponsive); err != nil {
 		return nil, err
 	}
+
 	select {
 	case b.n.preparing <- struct{}{}:
 	case <-ctx.Done():
 		return nil, errSuperseded
 	}
+
 	defer func() {
 		<-b.n.preparing
 		if err := b.withdraw(); err != nil {
@@ -72,12 +76,15 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 	if err := b.checkQuorum(prepared, b.exchange(ctx, unresponsive)); err != nil {
 		return nil, err
 	}
+
 	before := g.Map()
 	for _, r := range prepared {
 		if old := before.Buckets.Find(r.Name); isLinearizable(r) && !old.Declared {
 			// Abort if a concurrent drop has prepared the same incarnation number. It would allow
 			// non-linearizable writes to the new incarnation.
-			if slices.ContainsFunc(before.Prepared(), func(o bucket.Record) bool { return o.StoredName() == r.StoredName() && !isLinearizable(o) }) {
+			if slices.ContainsFunc(before.Prepared(), func(o bucket.Record) bool {
+				return o.StoredName() == r.StoredName() && !isLinearizable(o)
+			}) {
 				return nil, errSuperseded
 			}
 			if err := b.checkEmpty(ctx, old); err != nil {
@@ -85,11 +92,13 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 			}
 		}
 	}
+
 	return g.UpdateBuckets(func(current bucket.Registry) (bucket.Registry, error) {
 		next, err := change(current)
 		if err != nil {
 			return nil, err
 		}
+
 		next = slices.Clone(next)
 		for i, r := range next {
 			old := current.Find(r.Name)
@@ -101,6 +110,7 @@ func (b bucketChanges) startIncarnations(ctx context.Context, change registryCha
 				return nil, errSuperseded
 			}
 		}
+
 		return next, nil
 	})
 }
@@ -114,10 +124,12 @@ func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error)
 	err := g.Update(func(self *state.Member) {
 		m := g.Map() // the map cannot change during an update
 		highest := m.LastBucketChange()
+
 		// Include removed members, whose commits may not have reached this node yet.
 		for _, member := range m.Members {
 			highest = max(highest, member.Prepared.LastChange())
 		}
+
 		for i := range prepared {
 			prepared[i].Incarnation = max(prepared[i].Incarnation, highest+1)
 		}
@@ -126,6 +138,7 @@ func (b bucketChanges) prepare(started bucket.Registry) (bucket.Registry, error)
 	if err != nil {
 		return nil, err
 	}
+
 	return prepared, b.n.apply()
 }
 
@@ -139,6 +152,7 @@ func (b bucketChanges) withdraw() error {
 	default:
 		return nil
 	}
+
 	g := b.n.gossip.Load()
 	if self, _ := g.Map().Member(b.n.id); len(self.Prepared) == 0 {
 		return nil
@@ -160,6 +174,7 @@ func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
 			wait = retryAfter
 		}
 	}
+
 	return nil
 }
 
@@ -168,7 +183,8 @@ func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
 // partition's owners.
 func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeID) error {
 	if len(missing) > 0 && slices.ContainsFunc(started, isLinearizable) {
-		return fmt.Errorf("%w: making a bucket linearizable needs every member, and %s did not respond", bucket.ErrNoQuorum, b.formatNames(missing))
+		return fmt.Errorf("%w: making a bucket linearizable needs every member, and %s did not respond",
+			bucket.ErrNoQuorum, b.formatNames(missing))
 	}
 	if err := b.checkMajorities(missing); err != nil {
 		return fmt.Errorf("%w: %w", bucket.ErrNoQuorum, err)
@@ -184,13 +200,17 @@ func (b bucketChanges) checkMajorities(missing []ring.NodeID) error {
 	withoutMajority := 0
 	for p := range b.n.partitions() {
 		owners := v.Placement(p).Owners
-		present := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return slices.Contains(missing, id) })
+		present := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool {
+			return slices.Contains(missing, id)
+		})
 		if len(owners) > 0 && len(present) < ring.Majority(len(owners)) {
 			withoutMajority++
 		}
 	}
+
 	if withoutMajority > 0 {
-		return fmt.Errorf("without %s, there is no majority of owners for %s", b.formatNames(missing), words.Count(withoutMajority, "partition"))
+		return fmt.Errorf("without %s, there is no majority of owners for %s",
+			b.formatNames(missing), words.Count(withoutMajority, "partition"))
 	}
 	return nil
 }
@@ -218,11 +238,13 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 	if len(missing) > 0 {
 		return fmt.Errorf("%w: %s did not report on hints", bucket.ErrNoQuorum, b.formatNames(missing))
 	}
+
 	for id, stored := range hinted {
 		if slices.Contains(stored, r.StoredName()) {
 			return fmt.Errorf("%w: %s holds hints with writes to %s", bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
 		}
 	}
+
 	switch empty, err := coordinator.IsBucketEmpty(ctx, b.n.lister.List, r.StoredName(), coordinator.LevelAll); {
 	case errors.Is(err, replica.ErrGone):
 		return errSuperseded
@@ -233,6 +255,7 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 	case !empty:
 		return fmt.Errorf("%w: %s has keys", bucket.ErrNotEmpty, r.Name)
 	}
+
 	return nil
 }
 

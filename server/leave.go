@@ -51,12 +51,14 @@ func (n *Node) leaveBlocker() string {
 	if !n.gossip.Load().DataDirVerified() {
 		return "another member to respond"
 	}
+
 	pausedNote := ""
 	if n.transferLimit.Rate() == 0 {
 		pausedNote = ", while transfers are paused"
 	}
 	if votes := v.OwnedBy(n.id) + len(v.Outgoing(n.id)); votes > 0 {
-		return words.Count(votes, "partition") + " until others hold " + words.ChooseForm(votes, "it", "them") + pausedNote
+		return words.Count(votes, "partition") + " until others hold " +
+			words.ChooseForm(votes, "it", "them") + pausedNote
 	}
 	if rows := n.reclaimer.Remaining(); rows > 0 {
 		return words.Count(rows, "partition") + " for a last comparison with the owners" + pausedNote
@@ -67,11 +69,12 @@ func (n *Node) leaveBlocker() string {
 	if n.feeds.DelaysLeave() {
 		return "the readers of change feeds to reach the end of its journals"
 	}
+
 	return ""
 }
 
-// describeDownTargets returns a clause that names the unreachable targets of this node's hints, or ""
-// if there are none.
+// describeDownTargets returns a clause that names the unreachable targets of this node's hints, or
+// "" if there are none.
 func (n *Node) describeDownTargets() string {
 	var names []string
 	for _, t := range n.store.HintTotals() {
@@ -79,9 +82,11 @@ func (n *Node) describeDownTargets() string {
 			names = append(names, n.peerName(t.Target))
 		}
 	}
+
 	if len(names) == 0 {
 		return ""
 	}
+
 	slices.Sort(names)
 	return " (cannot reach " + words.List(names) + ")"
 }
@@ -91,6 +96,7 @@ func (n *Node) describeDownTargets() string {
 func (n *Node) leave(ctx context.Context, stopFrontend context.CancelCauseFunc) error {
 	ticker := time.NewTicker(leavePollInterval)
 	defer ticker.Stop()
+
 	var loggedAt time.Time
 	for {
 		select {
@@ -98,15 +104,18 @@ func (n *Node) leave(ctx context.Context, stopFrontend context.CancelCauseFunc) 
 			return nil
 		case <-ticker.C:
 		}
+
 		if !n.isLeaving() {
 			continue
 		}
+
 		blocker := n.leaveBlocker()
 		if blocker == "" {
 			n.log.Info("handoff complete, shutting down")
 			stopFrontend(errLeft)
 			return nil
 		}
+
 		if time.Since(loggedAt) >= leaveLogInterval {
 			loggedAt = time.Now()
 			n.log.Info("leaving the cluster", "waits_for", blocker)
@@ -123,10 +132,12 @@ func (n *Node) depart(running context.Context, drained, gossipDone <-chan struct
 	ctx, cancel := context.WithCancel(context.WithoutCancel(running))
 	defer cancel()
 	defer context.AfterFunc(running, func() { time.AfterFunc(handOverTimeout, cancel) })()
+
 	logTimer := time.AfterFunc(leaveLogInterval, func() {
 		n.log.Warn("leaving the cluster", "waits_for", cmp.Or(n.leaveBlocker(), "another member to respond"))
 	})
 	defer logTimer.Stop()
+
 	<-drained // the drainer stops with the client-facing components
 	if blocker := n.drain(ctx, n.leaveBlocker); blocker != "" {
 		return fmt.Errorf("leave is incomplete: still waiting for %s; restart the node to resume", blocker)
@@ -134,6 +145,7 @@ func (n *Node) depart(running context.Context, drained, gossipDone <-chan struct
 	if err := n.gossip.Load().Quit(ctx); err != nil {
 		return fmt.Errorf("leave is incomplete: no member has confirmed it (%w); restart the node to resume", err)
 	}
+
 	<-gossipDone // gossip announces the departure before it stops
 	n.log.Info("left the cluster")
 	return nil
@@ -152,9 +164,11 @@ func (n *Node) handOver(ctx context.Context, drained <-chan struct{}) {
 		n.log.Warn("failed to hand over hints to other members", "err", err)
 		return
 	}
+
 	n.participating.Store(true) // safe because the node no longer serves clients
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
+
 	blocker := n.drain(ctx, func() string {
 		if hints := n.hintCount(); hints > 0 {
 			return words.Count(hints, "hint")
@@ -175,12 +189,15 @@ func (n *Node) drain(ctx context.Context, blocker func() string) (remaining stri
 		defer close(ended)
 		_ = n.drainer.Run(ctx) // cannot fail, because no other Run is active
 	}()
+
 	defer func() {
 		stop()
 		<-ended
 	}()
+
 	ticker := time.NewTicker(leavePollInterval)
 	defer ticker.Stop()
+
 	for {
 		remaining = blocker()
 		if remaining == "" {

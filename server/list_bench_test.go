@@ -57,39 +57,54 @@ func newListWorld(b *testing.B) (*listWorld, *coordinator.Lister) {
 	for i := range 5 {
 		members = append(members, ring.Member{ID: ring.NodeID{byte(i + 1)}, Weight: 100})
 	}
+
 	r, err := ring.New(ring.Config{Partitions: 1024, Replicas: 3}, members)
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	targets := func(id ring.NodeID, p int) bool {
 		return r.Targets(p)[0] == id || r.Targets(p)[1] == id || r.Targets(p)[2] == id
 	}
+
 	w.view = ringtest.NewView(r, targets)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	b.Cleanup(func() { stop(); running.Wait() })
+
 	for _, m := range members {
 		s, err := store.Open(store.Options{Dir: "data", FS: vfs.NewMem(), Durability: store.None, FreeFloorBytes: -1})
 		if err != nil {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { _ = s.Close() })
+
 		copies := replica.New(m.ID, s)
 		copies.SetView(w.view)
-		c, err := coordinator.New(coordinator.Options{Replica: copies, Peers: w, Membership: w, Logger: slog.New(slog.DiscardHandler)})
+		c, err := coordinator.New(coordinator.Options{
+			Replica:    copies,
+			Peers:      w,
+			Membership: w,
+			Logger:     slog.New(slog.DiscardHandler),
+		})
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		running.Go(func() { _ = c.Run(ctx) })
 		w.stores[m.ID] = s
-		w.listers[m.ID], err = coordinator.NewLister(coordinator.ListerOptions{Coordinator: c, Store: func(bucket, prefix string) (coordinator.ListReader, error) {
-			l, err := s.List(bucket, prefix)
-			return countedList{l, w}, err
-		}})
+		w.listers[m.ID], err = coordinator.NewLister(coordinator.ListerOptions{
+			Coordinator: c,
+			Store: func(bucket, prefix string) (coordinator.ListReader, error) {
+				l, err := s.List(bucket, prefix)
+				return countedList{l, w}, err
+			},
+		})
 		if err != nil {
 			b.Fatal(err)
 		}
 	}
+
 	return w, w.listers[members[0].ID]
 }
 
@@ -104,6 +119,7 @@ func (w *listWorld) fill(b *testing.B, n int, most bool) {
 		if most && k%10 != 0 {
 			sib = object.Sibling{Dot: d, Tombstone: true, ModifiedMS: 1}
 		}
+
 		o := object.Object{Vector: version.Vector{d}, Siblings: []object.Sibling{sib}}
 		for _, id := range w.view.Placement(p).Owners {
 			if _, err := w.stores[id].Merge(object.Ref{Partition: uint32(p), Bucket: "b", Key: key}, o); err != nil {
@@ -140,10 +156,12 @@ func (w *listWorld) bench(b *testing.B, l *coordinator.Lister, values bool) {
 		if err != nil || page.More && len(page.Entries) != 100 {
 			b.Fatalf("%d keys, %v", len(page.Entries), err)
 		}
+
 		after = page.Next
 		longest = max(longest, time.Since(start))
 		pages = pages + 1
 	}
+
 	b.ReportMetric(float64(w.rows.Load())/float64(pages), "rows/page")
 	b.ReportMetric(float64(w.calls.Load())/float64(pages), "seeks/page")
 	b.ReportMetric(float64(longest.Microseconds()), "max-us/page")

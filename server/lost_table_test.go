@@ -16,21 +16,26 @@ func TestTableLossAtMajorityOfOwnersIsReported(t *testing.T) {
 		"tables at one, manifest at other": {"MANIFEST-*", "mirror-*"},
 	} {
 		// The cases do not run in parallel. With the race detector, all nodes share one thread, and
-		// failed reads of a missing table take so much CPU time that requests between nodes time out.
+		// failed reads of a missing table take so much CPU time that requests between nodes time
+		// out.
 		t.Run(name, func(t *testing.T) { testLossAtTwoOwners(t, patterns) })
 	}
 }
 
-// testLossAtTwoOwners removes the tables of one owner, and the files of another that match patterns.
+// testLossAtTwoOwners removes the tables of one owner, and the files of another that match
+// patterns.
 func testLossAtTwoOwners(t *testing.T, patterns []string) {
 	settings := []string{"STARLING_PARTITIONS=1", "STARLING_ANTIENTROPY_ENABLED=false"}
 	nodes := form(t, 3, settings...)
 	restart := func(i int, seed *proc) {
-		nodes[i] = launch(t, nodes[i].cfg.DataDir, nodes[i].cfg.Name, append(settings, "STARLING_JOIN="+seed.RPCAddr())...)
+		nodes[i] = launch(t, nodes[i].cfg.DataDir, nodes[i].cfg.Name,
+			append(settings, "STARLING_JOIN="+seed.RPCAddr())...)
 	}
+
 	const path = "/v1/buckets/b/keys/k?consistency=quorum&sloppy=false"
 	nodes[2].shut()
 	nodes[0].mustPut(path, "v")
+
 	for i, patterns := range [][]string{{"*.sst"}, patterns} {
 		nodes[i].shut()
 		for _, pattern := range patterns {
@@ -45,20 +50,24 @@ func testLossAtTwoOwners(t *testing.T, patterns []string) {
 			}
 		}
 	}
+
 	nodes[2] = launch(t, nodes[2].cfg.DataDir, nodes[2].cfg.Name, settings...)
 	restart(1, nodes[2])
 	restart(0, nodes[2])
 	waittest.Eventually(t, "n1 to repair its tables", func() bool {
 		return nodes[0].metric("starling_store_damage_healed_total") > 0
 	})
+
 	for _, n := range nodes {
 		waittest.Eventually(t, "all three nodes to be intact owners", func() bool {
 			return n.ready() && len(n.store.Damaged()) == 0 && len(n.local.View().Placement(0).Owners) == 3
 		})
 	}
+
 	if code, body := nodes[0].request("GET", path, ""); code < 500 {
 		t.Fatalf("the lost key reads %d %s", code, body)
 	}
+
 	nodes[0].eventuallyReads("/v1/health", 200, "accept-loss")
 	waittest.Eventually(t, "the loss to be accepted", func() bool {
 		nodes[0].request("POST", "/v1/cluster/accept-loss", "")

@@ -46,6 +46,7 @@ func (m Machine) withDefaults() Machine {
 	if m.Source == nil {
 		m.Source = sourceAddr
 	}
+
 	if m.Now == nil {
 		m.Now = time.Now
 	}
@@ -92,6 +93,7 @@ func (m Machine) resolve(ctx context.Context, host string) (ips []netip.Addr) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip.Unmap()}
 	}
+
 	texts, _ := m.Lookup(ctx, host)
 	for _, text := range texts {
 		if ip, err := netip.ParseAddr(text); err == nil {
@@ -112,6 +114,7 @@ type route struct {
 func (m Machine) routesTo(ctx context.Context, addrs []string) (routes []route) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
+
 	for _, addr := range gossip.Resolve(ctx, m.Lookup, addrs) {
 		if peer, err := netip.ParseAddrPort(addr); err == nil && !m.owns(peer.Addr()) {
 			routes = append(routes, route{addr, m.Source(peer.Addr())})

@@ -10,18 +10,42 @@ import (
 // values and clean up dropped buckets.
 func (n *Node) assembleMaintenance() (err error) {
 	n.healer = heal.NewHealer(heal.HealerOptions{
-		Replica: n.local, Peers: n.transport, Liveness: members{n}, Damage: n.damage, HasJoined: n.participating.Load,
-		NextEpoch: n.nextEpoch, ReadOperations: n.coord.ReadOperations, PeerName: n.peerName, Logger: n.log,
+		Replica:           n.local,
+		Peers:             n.transport,
+		Liveness:          members{n},
+		Damage:            n.damage,
+		HasJoined:         n.participating.Load,
+		NextEpoch:         n.nextEpoch,
+		ReadOperations:    n.coord.ReadOperations,
+		PeerName:          n.peerName,
+		Logger:            n.log,
 		HasLostMemberData: func() bool { return n.gossip.Load().Map().HasUnacceptedLoss() },
 	})
+
 	n.expirer = &gc.Expirer{Store: n.store, Now: n.clock.VerifiedNow, Pressure: n.pressure, Logger: n.log}
 	n.sweeper, err = gc.NewSweeper(gc.SweeperOptions{
-		Store: n.store, IsDropped: n.local.IsDropped, Partitions: n.partitions, Pressure: n.pressure, Logger: n.log, Metrics: n.registry,
+		Store:      n.store,
+		IsDropped:  n.local.IsDropped,
+		Partitions: n.partitions,
+		Pressure:   n.pressure,
+		Logger:     n.log,
+		Metrics:    n.registry,
 	})
+
 	n.forgetter = gc.NewForgetter(gc.ForgetterOptions{
-		Self: n.id, Store: n.store, Sweeper: n.sweeper, Peers: n.transport, MemberList: memberList{n}, Liveness: members{n}, Epoch: epoch{n},
-		Buckets: bucketRegistry{n}, HasJoined: n.participating.Load, PeerName: n.peerName, Logger: n.log,
+		Self:       n.id,
+		Store:      n.store,
+		Sweeper:    n.sweeper,
+		Peers:      n.transport,
+		MemberList: memberList{n},
+		Liveness:   members{n},
+		Epoch:      epoch{n},
+		Buckets:    bucketRegistry{n},
+		HasJoined:  n.participating.Load,
+		PeerName:   n.peerName,
+		Logger:     n.log,
 	})
+
 	return err
 }
 
@@ -36,7 +60,9 @@ func (b bucketRegistry) Known() (bucket.Registry, bucket.Prepared) {
 func (b bucketRegistry) LastChange() uint64 { return b.n.gossip.Load().Map().LastBucketChange() }
 
 func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) error {
-	_, err := b.n.gossip.Load().UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) { return change(r), nil })
+	_, err := b.n.gossip.Load().UpdateBuckets(func(r bucket.Registry) (bucket.Registry, error) {
+		return change(r), nil
+	})
 	if err != nil {
 		return err
 	}

@@ -15,18 +15,28 @@ import (
 // newRegistry returns a registry with the build, Go runtime and process metrics.
 func newRegistry(version string) (*prometheus.Registry, error) {
 	reg := prometheus.NewRegistry()
-	build := prometheus.NewGauge(prometheus.GaugeOpts{Name: "starling_build_info",
-		Help:        "Always 1; the labels give the release, its commit and the Go version that built it.",
-		ConstLabels: prometheus.Labels{"version": version, "revision": cmp.Or(revision(), "unknown"), "goversion": runtime.Version()}})
+	build := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "starling_build_info",
+		Help: "Always 1; the labels give the release, its commit and the Go version that built it.",
+		ConstLabels: prometheus.Labels{
+			"version":   version,
+			"revision":  cmp.Or(revision(), "unknown"),
+			"goversion": runtime.Version(),
+		},
+	})
+
 	build.Set(1)
 	for _, c := range []prometheus.Collector{
-		collectors.NewGoCollector(collectors.WithGoCollectorRuntimeMetrics(collectors.MetricsScheduler, collectors.MetricsGC)),
+		collectors.NewGoCollector(collectors.WithGoCollectorRuntimeMetrics(
+			collectors.MetricsScheduler, collectors.MetricsGC,
+		)),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), build,
 	} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
 	}
+
 	return reg, nil
 }
 
@@ -63,12 +73,16 @@ var (
 	clockDesc = prometheus.NewDesc("starling_clock_seconds",
 		"This node's uncorrected wall clock, in seconds since the Unix epoch.", nil, nil)
 	pressureDesc = prometheus.NewDesc("starling_background_pressure_ratio",
-		"How far background work yields to clients. At 0 it runs at its configured rate. Delayed requests raise the value up to 0.5, and a shortage of request slots up to 1.", nil, nil)
+		"How far background work yields to clients. At 0 it runs at its configured rate. "+
+			"Delayed requests raise the value up to 0.5, and a shortage of request slots up to 1.",
+		nil, nil)
 	partitionsDesc = prometheus.NewDesc("starling_ring_partitions",
-		"Partitions of the whole ring as this node sees them, by the state of their owners: all_alive, some_down (or missing), no_quorum (no majority is alive).",
+		"Partitions of the whole ring as this node sees them, by the state of their owners: "+
+			"all_alive, some_down (or missing), no_quorum (no majority is alive).",
 		[]string{"owners"}, nil)
 	movingDesc = prometheus.NewDesc("starling_ring_moving_partitions",
-		"Partitions of the whole ring that a new owner is still receiving or a former one has not released yet.", nil, nil)
+		"Partitions of the whole ring that a new owner is still receiving or a former one has not released yet.",
+		nil, nil)
 	ownedDesc = prometheus.NewDesc("starling_owned_partitions",
 		"Partitions that this node owns and has complete data for.", nil, nil)
 )
@@ -79,7 +93,9 @@ type collector struct{ n *Node }
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{infoDesc, readyDesc, stateDesc, clockDesc, pressureDesc, partitionsDesc, movingDesc, ownedDesc} {
+	for _, d := range []*prometheus.Desc{
+		infoDesc, readyDesc, stateDesc, clockDesc, pressureDesc, partitionsDesc, movingDesc, ownedDesc,
+	} {
 		ch <- d
 	}
 }
@@ -89,24 +105,29 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
+
 	n := c.n
 	gauge(infoDesc, 1, n.cfg.Name, n.id.String(), n.cfg.Zone)
 	gauge(readyDesc, boolToFloat(n.Ready() == nil))
 	gauge(clockDesc, float64(n.wallTime().UnixMicro())/1e6)
 	gauge(pressureDesc, n.pressure())
 	g := n.gossip.Load()
+
 	view := n.local.View()
 	if g == nil || view == nil {
 		return
 	}
+
 	self, _ := g.Map().Member(n.id)
 	for s := state.Joining; s <= state.Removed; s++ {
 		gauge(stateDesc, boolToFloat(s == self.State), s.String())
 	}
+
 	owners, moving := countPartitions(view, g.Alive)
 	for o, count := range owners {
 		gauge(partitionsDesc, float64(count), ownersNames[o])
 	}
+
 	gauge(movingDesc, float64(moving))
 	gauge(ownedDesc, float64(view.OwnedBy(n.id)))
 }
@@ -129,6 +150,7 @@ func countPartitions(view *ring.View, alive func(ring.NodeID) bool) (owners [num
 				live++
 			}
 		}
+
 		switch {
 		case live < len(pl.Owners)/2+1:
 			owners[ownersNoQuorum]++
@@ -137,10 +159,12 @@ func countPartitions(view *ring.View, alive func(ring.NodeID) bool) (owners [num
 		default:
 			owners[ownersAlive]++
 		}
+
 		if pl.ExtraAcks() > 0 {
 			moving++
 		}
 	}
+
 	return owners, moving
 }
 

@@ -27,6 +27,7 @@ func BenchmarkMetricsShare(b *testing.B) {
 	key := func(n int) string {
 		return fmt.Sprintf("http://%s/v1/buckets/b/keys/k%d", nodes[n%len(nodes)].HTTPAddr(), n)
 	}
+
 	var put int // Use a new key for each put, to avoid siblings.
 	b.Run("put", func(b *testing.B) {
 		measureShare(b, nodes, func(int) (*http.Request, error) {
@@ -34,6 +35,7 @@ func BenchmarkMetricsShare(b *testing.B) {
 			return http.NewRequest(http.MethodPut, key(put), bytes.NewReader(value))
 		})
 	})
+
 	b.Run("get", func(b *testing.B) {
 		if put == 0 {
 			b.Fatal("this benchmark reads the keys of the put benchmark: run both")
@@ -42,6 +44,7 @@ func BenchmarkMetricsShare(b *testing.B) {
 			return http.NewRequest(http.MethodGet, key(1+n%put), nil)
 		})
 	})
+
 	b.Run("scrape", func(b *testing.B) {
 		for b.Loop() {
 			if _, err := nodes[0].registry.Gather(); err != nil {
@@ -55,6 +58,7 @@ func measureShare(b *testing.B, nodes []*Node, request func(n int) (*http.Reques
 	counted := countAll(b, nodes)
 	observed := observedAll(b, nodes)
 	began := cpuTime(b)
+
 	n := 0
 	for b.Loop() {
 		n++
@@ -62,16 +66,19 @@ func measureShare(b *testing.B, nodes []*Node, request func(n int) (*http.Reques
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		_, _ = io.Copy(io.Discard, resp.Body)
 		_ = resp.Body.Close()
 		if resp.StatusCode >= 300 {
 			b.Fatal(resp.Status)
 		}
 	}
+
 	took := cpuTime(b) - began
 	counted, observed = countAll(b, nodes)-counted, observedAll(b, nodes)-observed
 	count, observe := unitCosts()
@@ -87,22 +94,35 @@ func benchNodes(b *testing.B, n int) (nodes []*Node) {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, n)
 	for i := range n {
-		env := []string{fmt.Sprint("STARLING_NAME=n", i+1), "STARLING_DATA_DIR=" + b.TempDir(), "STARLING_HTTP=127.0.0.1:0", "STARLING_RPC=127.0.0.1:0",
-			"STARLING_GOSSIP=127.0.0.1:0", "STARLING_FREE_FLOOR_BYTES=1MiB", "STARLING_PARTITIONS=64", "STARLING_ANTIENTROPY_ENABLED=false"}
+		env := []string{
+			fmt.Sprint("STARLING_NAME=n", i+1),
+			"STARLING_DATA_DIR=" + b.TempDir(),
+			"STARLING_HTTP=127.0.0.1:0",
+			"STARLING_RPC=127.0.0.1:0",
+			"STARLING_GOSSIP=127.0.0.1:0",
+			"STARLING_FREE_FLOOR_BYTES=1MiB",
+			"STARLING_PARTITIONS=64",
+			"STARLING_ANTIENTROPY_ENABLED=false",
+		}
+
 		if i > 0 {
 			env = append(env, "STARLING_JOIN="+nodes[0].RPCAddr())
 		}
+
 		cfg, err := config.Load(nil, env)
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		node, err := New(Options{Config: cfg, Version: "bench"})
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		nodes = append(nodes, node)
 		go func() { ended <- node.Run(ctx) }()
 	}
+
 	b.Cleanup(func() {
 		stop()
 		for range nodes {
@@ -111,11 +131,13 @@ func benchNodes(b *testing.B, n int) (nodes []*Node) {
 			}
 		}
 	})
+
 	waittest.Eventually(b, "every node is ready", func() bool {
 		return !slices.ContainsFunc(nodes, func(node *Node) bool {
 			return node.Ready() != nil || node.Pending() > 0 || len(node.gossip.Load().Map().Members) != n
 		})
 	})
+
 	return nodes
 }
 
@@ -128,11 +150,16 @@ func countAll(b *testing.B, nodes []*Node) (n float64) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		for _, f := range families {
 			name := f.GetName()
-			if !strings.HasSuffix(name, "_total") || !strings.HasPrefix(name, "starling_") || strings.HasPrefix(name, "starling_store_") || strings.Contains(name, "bytes") {
+			if !strings.HasSuffix(name, "_total") ||
+				!strings.HasPrefix(name, "starling_") ||
+				strings.HasPrefix(name, "starling_store_") ||
+				strings.Contains(name, "bytes") {
 				continue // Store metrics are computed only during a scrape.
 			}
+
 			for _, m := range f.GetMetric() {
 				n += m.GetCounter().GetValue()
 				if name == "starling_rpc_requests_total" {
@@ -144,6 +171,7 @@ func countAll(b *testing.B, nodes []*Node) (n float64) {
 			}
 		}
 	}
+
 	return n
 }
 
@@ -155,6 +183,7 @@ func observedAll(b *testing.B, nodes []*Node) (n float64) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		for _, f := range families {
 			if strings.HasPrefix(f.GetName(), "starling_") && f.GetName() != "starling_store_wal_fsync_seconds" {
 				for _, m := range f.GetMetric() {
@@ -163,6 +192,7 @@ func observedAll(b *testing.B, nodes []*Node) (n float64) {
 			}
 		}
 	}
+
 	return n
 }
 
@@ -170,16 +200,24 @@ func observedAll(b *testing.B, nodes []*Node) (n float64) {
 func unitCosts() (count, observe time.Duration) {
 	const times = 1_000_000
 	c := prometheus.NewCounter(prometheus.CounterOpts{Name: "c"})
-	h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "h", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
-		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour})
+	h := prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name:                            "h",
+		Buckets:                         prometheus.ExponentialBuckets(0.0001, 2, 16),
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
+	})
+
 	begun := time.Now()
 	for range times {
 		c.Inc()
 	}
+
 	counted := time.Now()
 	for i := range times {
 		h.Observe(time.Since(begun).Seconds() + float64(i%1000)*1e-5)
 	}
+
 	return counted.Sub(begun) / times, time.Since(counted) / times
 }
 

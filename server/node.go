@@ -115,8 +115,8 @@ type Node struct {
 	applyMu sync.Mutex
 	// memberRecords is the number of member records in the most recently applied map.
 	memberRecords int
-	// placed is closed when the node has its first view of the ring, and has enabled the requests that
-	// it may serve under that view.
+	// placed is closed when the node has its first view of the ring, and has enabled the requests
+	// that it may serve under that view.
 	placed        chan struct{}
 	participating atomic.Bool // whether node-to-node requests are enabled; see updateHandlers
 	draining      atomic.Bool
@@ -147,8 +147,18 @@ func New(o Options) (*Node, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	n := &Node{cfg: o.Config, machine: o.Machine.withDefaults(), version: o.Version, started: time.Now(), log: o.Logger, listeners: map[string]net.Listener{},
-		quietTime: quietTime, placed: make(chan struct{})}
+
+	n := &Node{
+		cfg:       o.Config,
+		machine:   o.Machine.withDefaults(),
+		version:   o.Version,
+		started:   time.Now(),
+		log:       o.Logger,
+		listeners: map[string]net.Listener{},
+		quietTime: quietTime,
+		placed:    make(chan struct{}),
+	}
+
 	n.damage = make(chan struct{}, 1)
 	n.abandoned = make(chan struct{}, 1)
 	n.preparing = make(chan struct{}, 1)
@@ -163,10 +173,12 @@ func (n *Node) open() error {
 	if err := n.loadCerts(); err != nil {
 		return err
 	}
+
 	registry, err := newRegistry(n.version)
 	if err != nil {
 		return err
 	}
+
 	n.registry = registry
 	for protocol, addr := range map[string]string{"http": n.cfg.HTTP, "rpc": n.cfg.RPC, "redis": n.cfg.Redis} {
 		if addr == "" {
@@ -178,22 +190,32 @@ func (n *Node) open() error {
 		}
 		n.listeners[protocol] = l
 	}
+
 	if n.store, err = n.openStore(); err != nil {
 		return err
 	}
 	if _, err := n.loadMap(); errors.Is(err, state.ErrNewerRelease) {
 		return err // fail before any component reads data that this build does not support
 	}
+
 	identity := n.store.Identity()
 	n.id = ring.NodeID(identity.ID)
 	if identity.Created {
 		n.log.Info("data directory created", "dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot)
 	} else {
-		n.log.Info("data directory opened", "dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot, "clean", identity.Clean)
+		n.log.Info("data directory opened",
+			"dir", n.cfg.DataDir, "id", n.id, "boot", identity.Boot, "clean", identity.Clean)
 	}
+
 	if loss := n.store.LogLoss(); loss != "" {
-		n.log.Error("the write-ahead log is missing or damaged: this node keeps the readable data, but does not vote until it has caught up with the other owners. "+"If it is the only owner, or most owners are affected, the keys stay unavailable until you run \"starling cluster accept-loss\"", "loss", loss)
+		n.log.Error(
+			"the write-ahead log is missing or damaged: this node keeps the readable data, "+
+				"but does not vote until it has caught up with the other owners. "+
+				"If it is the only owner, or most owners are affected, the keys stay unavailable until you run "+
+				"\"starling cluster accept-loss\"",
+			"loss", loss)
 	}
+
 	return n.assemble()
 }
 
@@ -206,47 +228,85 @@ func (n *Node) assemble() (err error) {
 	if err = n.assembleGuard(); err != nil {
 		return err
 	}
+
 	n.maps = gossip.RPCExchanger{Transport: n.transport}
 	n.clock = clock.New(clock.Options{Wall: n.wallTime, Peers: n.otherMembers, Caller: n.transport, Logger: n.log})
 	n.hasClock.Store(true)
 	n.local = replica.New(n.id, n.store)
+
 	n.tracer, err = trace.New(trace.Options{
-		Node: n.cfg.Name, Version: n.version, Peers: n.transport, PeerName: n.peerName,
-		Endpoint: n.cfg.TraceEndpoint, Ratio: n.cfg.TraceRatio, Logger: n.log, Metrics: n.registry,
-		RatioIsExplicit: n.cfg.IsSet("trace_ratio"), UseEnvironment: n.cfg.HasOTelVariables,
+		Node:            n.cfg.Name,
+		Version:         n.version,
+		Peers:           n.transport,
+		PeerName:        n.peerName,
+		Endpoint:        n.cfg.TraceEndpoint,
+		Ratio:           n.cfg.TraceRatio,
+		Logger:          n.log,
+		Metrics:         n.registry,
+		RatioIsExplicit: n.cfg.IsSet("trace_ratio"),
+		UseEnvironment:  n.cfg.HasOTelVariables,
 	})
 	if err != nil {
 		return err
 	}
+
 	admission := n.newAdmission()
 	co := coordinator.Options{
-		Replica: n.local, Hints: n.cfg.HintsEnabled, Peers: n.transport, Membership: members{n},
-		Transfer: n.transferProgress, LeaveBlocker: n.leaveReason, ReadRepair: n.cfg.ReadRepairEnabled, Now: n.clock.Now, Clock: n.clock,
-		NextEpoch: n.nextEpoch, NewInterpreter: n.newInterpreter, MaxObjectBytes: n.cfg.MaxObjectBytes(), Admission: admission, BatchReadBytes: n.batchReadBytes(),
-		IsVerified:  func(partition uint32) bool { return n.exchanger.Verified(partition) },
-		HintDropped: func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
-		Tracer:      n.tracer, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
+		Replica:        n.local,
+		Hints:          n.cfg.HintsEnabled,
+		Peers:          n.transport,
+		Membership:     members{n},
+		Transfer:       n.transferProgress,
+		LeaveBlocker:   n.leaveReason,
+		ReadRepair:     n.cfg.ReadRepairEnabled,
+		Now:            n.clock.Now,
+		Clock:          n.clock,
+		NextEpoch:      n.nextEpoch,
+		NewInterpreter: n.newInterpreter,
+		MaxObjectBytes: n.cfg.MaxObjectBytes(),
+		Admission:      admission,
+		BatchReadBytes: n.batchReadBytes(),
+		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
+		HintDropped:    func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
+		Tracer:         n.tracer,
+		Logger:         n.log,
+		Metrics:        n.registry,
+		PeerName:       n.peerName,
 	}
+
 	if n.coord, err = coordinator.New(co); err != nil {
 		return err
 	}
+
 	n.census = coordinator.NewCensus(n.coord, n.store)
 	n.lister, err = coordinator.NewLister(coordinator.ListerOptions{
-		Coordinator: n.coord, Store: n.openList, MaxReaders: n.shareOfMemory(8, coordinator.ScanRows*int(n.cfg.MaxValueBytes), 1),
+		Coordinator: n.coord,
+		Store:       n.openList,
+		MaxReaders:  n.shareOfMemory(8, coordinator.ScanRows*int(n.cfg.MaxValueBytes), 1),
 	})
 	if err != nil {
 		return err
 	}
+
 	n.drainer, err = hint.New(hint.Options{
-		Store: n.store, Deliverer: n.coord, Mover: n.coord, Pressure: n.pressure, BytesPerSecond: n.cfg.HintsBytesPerSecond,
-		Members: n.coord.OtherMembers, Logger: n.log, Metrics: n.registry, PeerName: n.peerName,
+		Store:          n.store,
+		Deliverer:      n.coord,
+		Mover:          n.coord,
+		Pressure:       n.pressure,
+		BytesPerSecond: n.cfg.HintsBytesPerSecond,
+		Members:        n.coord.OtherMembers,
+		Logger:         n.log,
+		Metrics:        n.registry,
+		PeerName:       n.peerName,
 	})
 	if err != nil {
 		return err
 	}
+
 	if n.feeds, err = n.newFeeds(); err != nil {
 		return err
 	}
+
 	n.links = n.newLinks()
 	n.scrubber, err = heal.NewScrubber(heal.ScrubberOptions{
 		Store:      n.store,
@@ -260,32 +320,81 @@ func (n *Node) assemble() (err error) {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(n.assembleTransfer(), n.assembleExchange(), n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver())
+
+	err = errors.Join(n.assembleTransfer(), n.assembleExchange(),
+		n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver())
 	if err != nil {
 		return err
 	}
+
 	n.connectAdvertiser()
 	n.backups = n.newBackups()
 	connections := n.clientConnections()
+
 	waiters := waiterLimit(connections)
-	n.watcher, err = coordinator.NewWatcher(coordinator.WatcherOptions{Coordinator: n.coord, MaxKeys: waiters, Metrics: n.registry})
+	n.watcher, err = coordinator.NewWatcher(coordinator.WatcherOptions{
+		Coordinator: n.coord,
+		MaxKeys:     waiters,
+		Metrics:     n.registry,
+	})
 	if err != nil {
 		return err
 	}
+
 	n.api, err = httpapi.New(httpapi.Options{
-		Watcher: n.watcher, Feeds: httpFeeds{n.feeds}, MaxWaiters: waiters,
-		KV: n.coord, Batches: n.coord, Lists: n.lister, Census: n.census, Cluster: cluster{n}, Diagnostics: n.coord, Hints: n.drainer, Convergence: allMembers{n},
-		Scrubs: allMembers{n}, Topology: membership{n}, Buckets: bucketChanges{n}, Host: host{n}, Relay: host{n}, Observer: n.observer, TransferLimit: n.transferLimit, Profiles: n.cfg.ProfilesEnabled,
-		Self: n.id, Name: n.cfg.Name, Version: n.version, Ready: n.Ready, Draining: n.draining.Load, WaitAfterPause: n.coord.WaitAfterPause,
-		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxObjectBytes: n.cfg.MaxObjectBytes(), MaxInflight: n.cfg.MaxInflight,
-		MaxInflightBytes: n.maxInflightBytes(), MaxConnections: connections, LowMemory: n.machine.LowMemory,
-		Admission: admission, BatchReadBytes: n.batchReadBytes(), Congestion: n.congestion,
-		DefaultTimeout: n.cfg.DefaultTimeout, MaxTimeout: n.cfg.MaxTimeout,
-		ShutdownGrace: n.cfg.ShutdownGrace, DrainDelay: n.cfg.DrainDelay,
-		Backups: n.backups, Links: n.links, Guard: n.guard, CORSOrigins: n.cfg.CORSOrigins, Now: n.clock.Now, TTLStart: n.clock.TTLStart, Wall: n.wallTime,
-		Tracer: n.tracer, Logger: n.log, Metrics: n.registry, Gatherer: n.registry,
+		Watcher:          n.watcher,
+		Feeds:            httpFeeds{n.feeds},
+		MaxWaiters:       waiters,
+		KV:               n.coord,
+		Batches:          n.coord,
+		Lists:            n.lister,
+		Census:           n.census,
+		Cluster:          cluster{n},
+		Diagnostics:      n.coord,
+		Hints:            n.drainer,
+		Convergence:      allMembers{n},
+		Scrubs:           allMembers{n},
+		Topology:         membership{n},
+		Buckets:          bucketChanges{n},
+		Host:             host{n},
+		Relay:            host{n},
+		Observer:         n.observer,
+		TransferLimit:    n.transferLimit,
+		Profiles:         n.cfg.ProfilesEnabled,
+		Self:             n.id,
+		Name:             n.cfg.Name,
+		Version:          n.version,
+		Ready:            n.Ready,
+		Draining:         n.draining.Load,
+		WaitAfterPause:   n.coord.WaitAfterPause,
+		MaxValueBytes:    int(n.cfg.MaxValueBytes),
+		MaxObjectBytes:   n.cfg.MaxObjectBytes(),
+		MaxInflight:      n.cfg.MaxInflight,
+		MaxInflightBytes: n.maxInflightBytes(),
+		MaxConnections:   connections,
+		LowMemory:        n.machine.LowMemory,
+		Admission:        admission,
+		BatchReadBytes:   n.batchReadBytes(),
+		Congestion:       n.congestion,
+		DefaultTimeout:   n.cfg.DefaultTimeout,
+		MaxTimeout:       n.cfg.MaxTimeout,
+		ShutdownGrace:    n.cfg.ShutdownGrace,
+		DrainDelay:       n.cfg.DrainDelay,
+		Backups:          n.backups,
+		Links:            n.links,
+		Guard:            n.guard,
+		CORSOrigins:      n.cfg.CORSOrigins,
+		Now:              n.clock.Now,
+		TTLStart:         n.clock.TTLStart,
+		Wall:             n.wallTime,
+		Tracer:           n.tracer,
+		Logger:           n.log,
+		Metrics:          n.registry,
+		Gatherer:         n.registry,
 	})
-	return errors.Join(err, n.assembleRedis(connections, admission), n.registry.Register(collector{n}), n.registry.Register(n.links))
+
+	return errors.Join(err, n.assembleRedis(connections, admission),
+		n.registry.Register(collector{n}), n.registry.Register(n.links))
 }
 
 // pressure returns how far background work must yield to clients, from 0 (not at all) to 1. It must
@@ -326,10 +435,12 @@ func (n *Node) Ready() error {
 	if n.isRejected() {
 		return errors.New("the other members reject this node's certificate")
 	}
+
 	rollout := n.cfg.Readiness == "rollout"
 	if rollout && !n.participating.Load() {
 		return errors.New("the node has not reached another member since it started")
 	}
+
 	self, _ := n.gossip.Load().Map().Member(n.id)
 	switch self.State {
 	case state.Active:
@@ -341,8 +452,10 @@ func (n *Node) Ready() error {
 		}
 		return fmt.Errorf(leavingCluster+"waits for %s", cmp.Or(n.leaveBlocker(), "shutdown"))
 	default:
-		return fmt.Errorf("the node is %v: %s still to be bootstrapped", self.State, words.Count(n.Pending(), "partition"))
+		return fmt.Errorf("the node is %v: %s still to be bootstrapped",
+			self.State, words.Count(n.Pending(), "partition"))
 	}
+
 	return nil
 }
 
@@ -373,11 +486,13 @@ func (n *Node) close() error {
 	if n.links != nil {
 		n.links.Close()
 	}
+
 	for _, l := range n.listeners {
 		if err := l.Close(); !errors.Is(err, net.ErrClosed) {
 			errs = append(errs, err)
 		}
 	}
+
 	errs = append(errs, n.audit.Close())
 	if n.store != nil {
 		errs = append(errs, n.store.Close())
@@ -391,6 +506,7 @@ func (n *Node) Run(ctx context.Context) error {
 	frontendCtx, stopFrontend := context.WithCancelCause(ctx)
 	backendCtx, stopBackend := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopBackend()
+
 	var parts sync.WaitGroup
 	start := func(ctx context.Context, part func(context.Context) error) {
 		parts.Go(func() {
@@ -399,14 +515,17 @@ func (n *Node) Run(ctx context.Context) error {
 			}
 		})
 	}
+
 	start(backendCtx, func(ctx context.Context) error { return n.transport.Serve(ctx, n.listeners["rpc"]) })
 	start(backendCtx, n.coord.Run)
 	start(backendCtx, n.watcher.Run)
 	start(backendCtx, n.feeds.Run)
 	start(backendCtx, n.tracer.Run)
 	start(backendCtx, n.watchCerts)
+
 	observing, stopObserving := context.WithCancel(backendCtx)
 	defer stopObserving()
+
 	start(observing, n.observer.Run)
 	// These channels are closed when gossip and the hint drainer have stopped.
 	gossipDone, drained := make(chan struct{}), make(chan struct{})
@@ -415,6 +534,7 @@ func (n *Node) Run(ctx context.Context) error {
 		defer stopBackend() // background components run until the last client request has finished
 		err := n.serveClients(serving)
 		stopObserving()
+
 		switch cause := context.Cause(serving); {
 		case errors.Is(cause, errLeft):
 			n.observer.AnnounceExit(backendCtx, cluster{n}.Map(), diagnosis.Stopped)
@@ -425,8 +545,10 @@ func (n *Node) Run(ctx context.Context) error {
 		case ctx.Err() != nil: // a requested shutdown, not a failure
 			n.observer.AnnounceExit(backendCtx, cluster{n}.Map(), diagnosis.Stopped)
 		}
+
 		return err
 	})
+
 	stopped := context.AfterFunc(frontendCtx, func() {
 		n.draining.Store(true)
 		n.coord.Drain()
@@ -462,16 +584,21 @@ func (n *Node) Run(ctx context.Context) error {
 		start(frontendCtx, n.afterFirstView(n.links.Run))
 		if n.cfg.AntientropyEnabled {
 			start(frontendCtx, n.afterFirstView(n.collector.Run))
-			start(frontendCtx, n.afterFirstView(func(ctx context.Context) error { return n.collector.RunHiddenScan(ctx, n.pressure) }))
+			start(frontendCtx, n.afterFirstView(func(ctx context.Context) error {
+				return n.collector.RunHiddenScan(ctx, n.pressure)
+			}))
 		}
+
 		start(frontendCtx, closeWhenDone(drained, n.afterFirstView(n.drainer.Run)))
 		start(frontendCtx, func(ctx context.Context) error { return n.leave(ctx, stopFrontend) })
 	}
+
 	parts.Wait()
 	err = errors.Join(departed, n.close())
 	if cause := context.Cause(frontendCtx); ctx.Err() == nil && cause != nil && !errors.Is(cause, errLeft) {
 		err = errors.Join(cause, err)
 	}
+
 	stopFrontend(nil)
 	return err
 }

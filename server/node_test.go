@@ -34,10 +34,15 @@ type proc struct {
 // launch makes and runs a node on free loopback ports.
 func launch(t testing.TB, dir, name string, env ...string) *proc {
 	t.Helper()
-	n, err := New(Options{Config: configure(t, dir, name, env...), Version: "test", Logger: slog.New(slog.NewTextHandler(testWriter{t}, nil))})
+	n, err := New(Options{
+		Config:  configure(t, dir, name, env...),
+		Version: "test",
+		Logger:  slog.New(slog.NewTextHandler(testWriter{t}, nil)),
+	})
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	p := &proc{Node: n, t: t, stop: stop, done: make(chan error, 1)}
 	go func() { p.done <- n.Run(ctx) }()
@@ -48,11 +53,13 @@ func launch(t testing.TB, dir, name string, env ...string) *proc {
 func configure(t testing.TB, dir, name string, env ...string) config.Config {
 	t.Helper()
 	cfg, err := config.Load(nil, append([]string{
-		"STARLING_NAME=" + name, "STARLING_DATA_DIR=" + dir, "STARLING_HTTP=127.0.0.1:0", "STARLING_RPC=" + freeAddrs(t, 1)[0],
+		"STARLING_NAME=" + name, "STARLING_DATA_DIR=" + dir,
+		"STARLING_HTTP=127.0.0.1:0", "STARLING_RPC=" + freeAddrs(t, 1)[0],
 		"STARLING_GOSSIP=127.0.0.1:0", "STARLING_CACHE_BYTES=8MiB", "STARLING_FREE_FLOOR_BYTES=1MiB"}, env...))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return cfg
 }
 
@@ -110,11 +117,13 @@ func (p *proc) request(method, path, body string) (int, string) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	b, _ := io.ReadAll(resp.Body)
 	return resp.StatusCode, string(b)
 }
@@ -125,20 +134,25 @@ func form(t testing.TB, n int, env ...string) []*proc {
 	t.Helper()
 	nodes := []*proc{launch(t, t.TempDir(), "n1", env...)}
 	for i := 2; i <= n; i++ {
-		nodes = append(nodes, launch(t, t.TempDir(), fmt.Sprint("n", i), append(env, "STARLING_JOIN="+nodes[0].RPCAddr())...))
+		nodes = append(nodes,
+			launch(t, t.TempDir(), fmt.Sprint("n", i), append(env, "STARLING_JOIN="+nodes[0].RPCAddr())...))
 	}
+
 	waittest.Eventually(t, "all active and nothing pending in one map", func() bool {
 		for _, p := range nodes {
-			if !p.ready() || p.Pending() > 0 || cluster.Map(cluster{p.Node}).Hash() != cluster.Map(cluster{nodes[0].Node}).Hash() {
+			if !p.ready() || p.Pending() > 0 ||
+				cluster.Map(cluster{p.Node}).Hash() != cluster.Map(cluster{nodes[0].Node}).Hash() {
 				return false
 			}
 		}
 		return len(cluster.Map(cluster{nodes[0].Node}).Members) == n
 	})
+
 	waittest.Eventually(t, "all nodes to have the same placement, with no transfers", func() bool {
 		_, moving := countPartitions(nodes[0].local.View(), func(ring.NodeID) bool { return true })
 		return moving == 0 && !slices.ContainsFunc(nodes[1:], func(p *proc) bool { return !samePlacement(p, nodes[0]) })
 	})
+
 	return nodes
 }
 
@@ -162,6 +176,7 @@ func TestFreshNodesFormOneCluster(t *testing.T) {
 			t.Errorf("partition %d: %d owners, %d pending", p, len(pl.Owners), len(pl.Pending))
 		}
 	}
+
 	for i, n := range nodes {
 		if code, body := n.request("PUT", "/v1/buckets/b/keys/k"+fmt.Sprint(i), "v"); code != 204 {
 			t.Errorf("PUT at %s: %d %s", n.cfg.Name, code, body)
@@ -179,6 +194,7 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 	nodes := form(t, 3, "STARLING_PARTITIONS=16")
 	moved := launch(t, dir, "n4", "STARLING_JOIN="+nodes[0].RPCAddr())
 	waittest.Eventually(t, "n4 to be active", moved.ready)
+
 	id, owned := moved.id, moved.local.View().OwnedBy(moved.id)
 	// The former owners release their partitions one after another. A put that coincides with each
 	// of these changes may be rejected, so retry it.
@@ -186,20 +202,25 @@ func TestRestartKeepsIdentityUnderANewAddress(t *testing.T) {
 		code, _ := moved.request("PUT", "/v1/buckets/b/keys/k?consistency=all", "v")
 		return code == 204
 	})
+
 	moved.shut()
 	back := launch(t, dir, "n4", "STARLING_JOIN="+nodes[0].RPCAddr())
 	waittest.Eventually(t, "n4 to be ready again", back.ready)
 	if back.id != id || back.local.View().OwnedBy(id) != owned {
-		t.Fatalf("identity %v with %d partitions became %v with %d", id, owned, back.id, back.local.View().OwnedBy(back.id))
+		t.Fatalf("identity %v with %d partitions became %v with %d",
+			id, owned, back.id, back.local.View().OwnedBy(back.id))
 	}
+
 	waittest.Eventually(t, "n1 to know the new address", func() bool {
 		m, _ := nodes[0].gossip.Load().Map().Member(id)
 		return m.RPC == back.RPCAddr() && members.Alive(members{nodes[0].Node}, id)
 	})
+
 	waittest.Eventually(t, "a put at all through n1", func() bool {
 		code, _ := nodes[0].request("PUT", "/v1/buckets/b/keys/k2?consistency=all", "v")
 		return code == 204
 	})
+
 	if n := len(nodes[0].gossip.Load().Map().Members); n != 4 {
 		t.Fatalf("%d members, want 4", n)
 	}
@@ -212,6 +233,7 @@ func TestSingleNodeServesAndRestartsAlone(t *testing.T) {
 	if code, body := n.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
+
 	cluster := n.gossip.Load().Map().Settings.Cluster
 	n.shut()
 	n = launch(t, dir, "n1")
@@ -237,12 +259,14 @@ func TestJoiningNodeWaitsForPeer(t *testing.T) {
 		code, _ := joiner.request("GET", "/healthz", "")
 		return code == 200
 	})
+
 	if code, _ := joiner.request("GET", "/readyz", ""); code != 503 {
 		t.Fatalf("readyz of a node without a cluster: %d", code)
 	}
 	if code, body := joiner.request("PUT", "/v1/buckets/b/keys/k", "v"); code != 503 {
 		t.Fatalf("PUT at a node without a cluster: %d %s", code, body)
 	}
+
 	first = launch(t, dir, "n1", "STARLING_RPC="+addr)
 	waittest.Eventually(t, "the joiner to be ready", joiner.ready)
 	if a, b := first.gossip.Load().Map().Settings.Cluster, joiner.gossip.Load().Map().Settings.Cluster; a != b {
@@ -254,32 +278,42 @@ func TestInvalidStartupErrorsSuggestFix(t *testing.T) {
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	other := launch(t, t.TempDir(), "m1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "both ready", func() bool { return first.ready() && other.ready() })
+
 	dir := t.TempDir()
 	second := launch(t, dir, "n2", "STARLING_JOIN="+first.RPCAddr())
 	waittest.Eventually(t, "n2 ready", second.ready)
+
 	second.shut()
 
 	t.Run("changed N", func(t *testing.T) {
 		wantAll(t, launch(t, dir, "n2", "STARLING_REPLICAS=5").ended(), "replicas", "3", "5", dir)
 	})
+
 	t.Run("changed Q", func(t *testing.T) {
 		wantAll(t, launch(t, dir, "n2", "STARLING_PARTITIONS=32").ended(), "partitions", "16", "32", dir)
 	})
+
 	t.Run("wrong cluster", func(t *testing.T) {
-		wantAll(t, launch(t, dir, "n2", "STARLING_JOIN="+other.RPCAddr()).ended(), "another cluster", other.RPCAddr(), "empty data directory")
+		wantAll(t, launch(t, dir, "n2", "STARLING_JOIN="+other.RPCAddr()).ended(),
+			"another cluster", other.RPCAddr(), "empty data directory")
 	})
+
 	t.Run("join with another N", func(t *testing.T) {
-		wantAll(t, launch(t, t.TempDir(), "n3", "STARLING_REPLICAS=5", "STARLING_JOIN="+first.RPCAddr()).ended(), "replicas")
+		wantAll(t, launch(t, t.TempDir(), "n3", "STARLING_REPLICAS=5", "STARLING_JOIN="+first.RPCAddr()).ended(),
+			"replicas")
 	})
+
 	t.Run("name taken", func(t *testing.T) {
 		wantAll(t, launch(t, t.TempDir(), "n2", "STARLING_JOIN="+first.RPCAddr()).ended(), "n2", "name")
 	})
+
 	t.Run("directory in use", func(t *testing.T) {
 		_, err := New(Options{Config: configure(t, first.cfg.DataDir, "n9")})
 		if err == nil || !strings.Contains(err.Error(), first.cfg.DataDir) {
 			t.Fatalf("error %v, want one that names %s", err, first.cfg.DataDir)
 		}
 	})
+
 	t.Run("port in use", func(t *testing.T) {
 		_, err := New(Options{Config: configure(t, t.TempDir(), "n9", "STARLING_HTTP="+first.HTTPAddr())})
 		if err == nil || !strings.Contains(err.Error(), first.HTTPAddr()) {
@@ -320,6 +354,7 @@ func TestStaleDataDirIsRejected(t *testing.T) {
 	t.Parallel()
 	first := launch(t, t.TempDir(), "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
+
 	dir := t.TempDir()
 	join := "STARLING_JOIN=" + first.RPCAddr()
 	var backups []string
@@ -329,11 +364,13 @@ func TestStaleDataDirIsRejected(t *testing.T) {
 		second.shut()
 		backups = append(backups, copyOf(t, dir))
 	}
+
 	for _, backup := range backups[:2] {
 		for range 4 {
 			wantAll(t, launch(t, backup, "n2", join).ended(), "stale data directory", "empty data directory")
 		}
 	}
+
 	back := launch(t, dir, "n2", join) // The original directory is accepted.
 	back.knownBy(first)
 	back.shut()
@@ -354,6 +391,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 	copied := copyOf(t, nodes[1].cfg.DataDir)
 	nodes[1] = nodes[1].again(nodes[1].cfg.DataDir)
 	nodes[1].knownBy(nodes[0])
+
 	for _, n := range nodes {
 		n.shut()
 	}
@@ -364,9 +402,11 @@ func testCopyAlone(t *testing.T, stops bool) {
 		alone = alone.again(copied)
 		waittest.Eventually(t, "the copy to serve", alone.ready)
 	}
+
 	if code, body := alone.request("PUT", "/v1/buckets/b/keys/k?consistency=one", "v"); code != 204 {
 		t.Fatalf("PUT: %d %s", code, body)
 	}
+
 	_, err := antientropy.ReportMethod.Call(t.Context(), alone.transport, nodes[0].id, struct{}{})
 	if err == nil || !strings.Contains(err.Error(), "exchanged cluster maps") {
 		t.Errorf("the node sends requests before its peers know of its start: %v", err)
@@ -374,6 +414,7 @@ func testCopyAlone(t *testing.T, stops bool) {
 	if stops {
 		alone.shut()
 	}
+
 	first := nodes[0].again(nodes[0].cfg.DataDir)
 	third := nodes[2].again(nodes[2].cfg.DataDir)
 	if stops {
@@ -400,18 +441,20 @@ func TestRestartedNodeIsKnownToAPeerBeforeItServes(t *testing.T) {
 	}
 }
 
-// A join list that is shared by all nodes has each node's own address, often under a host name. If a node
-// exchanged maps with itself, any stale copy of its data directory would pass verification.
+// A join list that is shared by all nodes has each node's own address, often under a host name. If
+// a node exchanged maps with itself, any stale copy of its data directory would pass verification.
 func TestNodeDoesNotVerifyItself(t *testing.T) {
 	t.Parallel()
 	nodes := form(t, 2, "STARLING_PARTITIONS=16")
 	for _, n := range nodes {
 		n.shut()
 	}
+
 	alone := nodes[1].again(nodes[1].cfg.DataDir)
 	waittest.Eventually(t, "the node to serve", alone.ready)
 	g := alone.gossip.Load()
-	_, err := alone.maps.Exchange(t.Context(), ring.NodeID{}, strings.Replace(alone.RPCAddr(), "127.0.0.1", "localhost", 1), g.Map())
+	_, err := alone.maps.Exchange(t.Context(), ring.NodeID{},
+		strings.Replace(alone.RPCAddr(), "127.0.0.1", "localhost", 1), g.Map())
 	if !errors.Is(err, rpc.ErrWrongNode) || g.DataDirVerified() {
 		t.Errorf("the exchange returned %v, and verified is %v; want ErrWrongNode and false", err, g.DataDirVerified())
 	}
@@ -422,16 +465,20 @@ func TestCopyOfRunningNodeIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	first := launch(t, dir, "n1", "STARLING_PARTITIONS=16")
 	waittest.Eventually(t, "n1 ready", first.ready)
+
 	first.shut()
 	copied := copyOf(t, dir)
 	first = first.again(dir)
 	waittest.Eventually(t, "n1 ready", first.ready)
+
 	for range 3 {
 		wantAll(t, launch(t, copied, "n1").ended(), "is already running", first.RPCAddr(), copied)
 	}
+
 	if !first.ready() {
 		t.Error("the node itself stopped")
 	}
+
 	first.shut()
 	_, port, _ := net.SplitHostPort(first.RPCAddr())
 	first = launch(t, dir, "n1", "STARLING_RPC="+first.RPCAddr(), "STARLING_ADVERTISE_RPC=localhost:"+port)
@@ -451,11 +498,13 @@ func TestCopiesOfUnjoinedDataDir(t *testing.T) {
 	if err := image.close(); err != nil {
 		t.Fatal(err)
 	}
+
 	second := launch(t, copyOf(t, image.cfg.DataDir), "n2", join)
 	second.knownBy(first)
 	for range 3 {
 		wantAll(t, launch(t, image.cfg.DataDir, "n3", join).ended(), "stale data directory", "empty data directory")
 	}
+
 	if !second.ready() {
 		t.Error("the member stopped")
 	}
@@ -469,14 +518,17 @@ func TestAllMembersRecordSavedEpoch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, n := range nodes {
 		m, err := n.loadMap()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, r := range m.Members {
 			if r.SavedEpoch != bumped || m.Epoch() < bumped {
-				t.Errorf("%s has epoch %d and knows that %s has %d, want %d", n.cfg.Name, m.Epoch(), r.Name, r.SavedEpoch, bumped)
+				t.Errorf("%s has epoch %d and knows that %s has %d, want %d",
+					n.cfg.Name, m.Epoch(), r.Name, r.SavedEpoch, bumped)
 			}
 		}
 	}
@@ -491,6 +543,7 @@ func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 	join := "STARLING_JOIN=" + nodes[0].RPCAddr()
 	third := launch(t, dir, "n3", join)
 	waittest.Eventually(t, "n3 ready and nothing pending", func() bool { return third.ready() && third.Pending() == 0 })
+
 	minted := func(p *proc) int {
 		for k := range 200 { // some for every partition
 			code, body := p.request("PUT", fmt.Sprint("/v1/buckets/b/keys/k", k, "?consistency=one"), "v")
@@ -498,28 +551,36 @@ func TestActorsAreReusedOnlyIfAllMembersRespond(t *testing.T) {
 				t.Fatalf("PUT: %d %s", code, body)
 			}
 		}
+
 		_, text := p.request("GET", "/metrics", "")
 		const name = "starling_store_actors_minted_total "
 		_, rest, found := strings.Cut(text, "\n"+name)
 		if !found {
 			t.Fatalf("no metric %s", name)
 		}
+
 		var n int
 		if _, err := fmt.Sscan(rest, &n); err != nil {
 			t.Fatal(err)
 		}
 		return n
 	}
+
 	if n := minted(third); n != 16 {
 		t.Fatalf("a new node created %d actors for 16 partitions", n)
 	}
+
 	third.shut()
 
 	third = launch(t, dir, "n3", join)
-	waittest.Eventually(t, "n3's identity to be confirmed", func() bool { return third.ready() && third.actorsConfirmed.Load() })
+	waittest.Eventually(t, "n3's identity to be confirmed", func() bool {
+		return third.ready() && third.actorsConfirmed.Load()
+	})
+
 	if n := minted(third); n != 0 {
 		t.Fatalf("a confirmed restart created %d actors", n)
 	}
+
 	third.shut()
 
 	nodes[1].shut()

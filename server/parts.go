@@ -23,27 +23,43 @@ func (n *Node) openStore() (*store.Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := store.Open(store.Options{
-		Dir: cfg.DataDir, FS: n.machine.FS, Durability: durability, SyncEvery: cfg.DurabilityInterval,
-		CacheBytes: cfg.CacheBytes, FreeFloorBytes: cfg.FreeFloorBytes,
-		MaxConcurrentLoads: n.shareOfMemory(16, cfg.MaxObjectBytes(), 2), MaxSublevels: n.shareOfMemory(4, cfg.MaxObjectBytes(), 12),
+		Dir:                cfg.DataDir,
+		FS:                 n.machine.FS,
+		Durability:         durability,
+		SyncEvery:          cfg.DurabilityInterval,
+		CacheBytes:         cfg.CacheBytes,
+		FreeFloorBytes:     cfg.FreeFloorBytes,
+		MaxConcurrentLoads: n.shareOfMemory(16, cfg.MaxObjectBytes(), 2),
+		MaxSublevels:       n.shareOfMemory(4, cfg.MaxObjectBytes(), 12),
 		Limits: object.Limits{
 			Siblings: cfg.MaxSiblings,
 			Bytes:    cfg.MaxObjectBytes(),
 		},
-		HintsMaxBytes: cfg.HintsMaxBytes, HintsMaxTargetBytes: cfg.HintsMaxTargetBytes, IndexHashes: len(cfg.BackupTargets) > 0,
-		JournalMaxBytes: cfg.ChangesMaxBytes, Now: n.verifiedTime,
-		Logger: n.log, Metrics: n.registry,
-		OnDamage: func() { sleep.Wake(n.damage) }, HasReplicas: hasReplicas,
+		HintsMaxBytes:       cfg.HintsMaxBytes,
+		HintsMaxTargetBytes: cfg.HintsMaxTargetBytes,
+		IndexHashes:         len(cfg.BackupTargets) > 0,
+		JournalMaxBytes:     cfg.ChangesMaxBytes,
+		Now:                 n.verifiedTime,
+		Logger:              n.log,
+		Metrics:             n.registry,
+		OnDamage:            func() { sleep.Wake(n.damage) },
+		HasReplicas:         hasReplicas,
 	})
 	if errors.Is(err, store.ErrCorrupt) {
 		// The damaged records tracked which dots and boot numbers other members have seen. They
 		// cannot be repaired, so this directory must never rejoin the cluster.
-		err = fmt.Errorf("cannot start, because the data directory %s is damaged. If other members have replicas of its data, replace this node: "+
-			"start it with an empty --data-dir, --join with the address of another member, and --replace %s. "+
-			"If it has the only replica, accept the loss of its data with \"mv %s %s\", start it again, and restore a backup. Cause: %w",
-			cfg.DataDir, cfg.Name, words.ShellQuote(cfg.DataDir), words.ShellQuote(filepath.Clean(cfg.DataDir)+".damaged"), err)
+		err = fmt.Errorf(
+			"cannot start, because the data directory %s is damaged. If other members have replicas of its data, "+
+				"replace this node: "+
+				"start it with an empty --data-dir, --join with the address of another member, and --replace %s. "+
+				"If it has the only replica, accept the loss of its data with \"mv %s %s\", start it again, "+
+				"and restore a backup. Cause: %w",
+			cfg.DataDir, cfg.Name, words.ShellQuote(cfg.DataDir),
+			words.ShellQuote(filepath.Clean(cfg.DataDir)+".damaged"), err)
 	}
+
 	return s, err
 }
 
@@ -75,12 +91,16 @@ func (n *Node) newAdmission() *admit.Controller {
 	if cfg.MemoryLimit == 0 {
 		return nil
 	}
+
 	// A request spends at most a quarter of its timeout in the queue. The rest is several times the
 	// target latency, so an admitted request is likely to finish in time.
 	wait := min(time.Second, cfg.DefaultTimeout/4)
 	return admit.New(admit.Options{
-		Bytes: cfg.MaxInflightBytes, MinWindowBytes: int64(cfg.MaxObjectBytes() / 2),
-		MaxWaiters: 2 * cfg.MaxConnections, MaxWait: wait, TargetLatency: wait / 2,
+		Bytes:          cfg.MaxInflightBytes,
+		MinWindowBytes: int64(cfg.MaxObjectBytes() / 2),
+		MaxWaiters:     2 * cfg.MaxConnections,
+		MaxWait:        wait,
+		TargetLatency:  wait / 2,
 	})
 }
 
@@ -98,9 +118,19 @@ const maxQueueBytes = 16 << 20
 
 func (n *Node) rpcOptions() rpc.Options {
 	return rpc.Options{
-		Node: n.id, Resolve: n.rpcAddress, Dial: n.machine.Dial, Logger: n.log, Metrics: n.registry, Congestion: n.congestion,
-		OnMisdirected: n.onMisdirectedCall, Ready: n.participating.Load, Certs: n.certs, Admit: n.admitPeer, OnAuthFailure: n.onPeerAuthFailure,
-		MaxServerInFlightBytes: int(n.cfg.PeerBytes), QueueBytes: int(min(n.cfg.PeerBytes/2, maxQueueBytes)),
+		Node:                   n.id,
+		Resolve:                n.rpcAddress,
+		Dial:                   n.machine.Dial,
+		Logger:                 n.log,
+		Metrics:                n.registry,
+		Congestion:             n.congestion,
+		OnMisdirected:          n.onMisdirectedCall,
+		Ready:                  n.participating.Load,
+		Certs:                  n.certs,
+		Admit:                  n.admitPeer,
+		OnAuthFailure:          n.onPeerAuthFailure,
+		MaxServerInFlightBytes: int(n.cfg.PeerBytes),
+		QueueBytes:             int(min(n.cfg.PeerBytes/2, maxQueueBytes)),
 	}
 }
 
@@ -124,8 +154,8 @@ func (n *Node) peerName(id ring.NodeID) string {
 // n.clock instead.
 func (n *Node) wallTime() time.Time { return n.machine.Now().Add(n.cfg.TestClockOffset) }
 
-// verifiedTime returns [clock.Clock.VerifiedNow]. The store, which is opened before the clock exists, may
-// call it at any time.
+// verifiedTime returns [clock.Clock.VerifiedNow]. The store, which is opened before the clock
+// exists, may call it at any time.
 func (n *Node) verifiedTime() time.Time {
 	if !n.hasClock.Load() {
 		return time.Unix(0, 0)

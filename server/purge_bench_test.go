@@ -21,17 +21,20 @@ import (
 //
 // All three nodes store every key. They share this process and its CPUs.
 func BenchmarkPurge(b *testing.B) {
-	nodes := form(b, 3, "STARLING_TOMBSTONES_MIN_AGE=0s", "STARLING_ANTIENTROPY_ENABLED=false", "STARLING_ANTIENTROPY_INTERVAL=1s")
+	nodes := form(b, 3, "STARLING_TOMBSTONES_MIN_AGE=0s",
+		"STARLING_ANTIENTROPY_ENABLED=false", "STARLING_ANTIENTROPY_INTERVAL=1s")
 	fillExpired(b, nodes, b.N)
 	ctx, stop := context.WithCancel(b.Context())
 	var purging sync.WaitGroup
 	defer purging.Wait()
 	defer stop()
+
 	b.ResetTimer()
 	before := processorTime(b)
 	for _, p := range nodes {
 		purging.Go(func() { _ = p.collector.Run(ctx) }) // Run never fails.
 	}
+
 	waittest.Eventually(b, "all keys to be purged", func() bool {
 		left := 0
 		for _, p := range nodes {
@@ -39,6 +42,7 @@ func BenchmarkPurge(b *testing.B) {
 		}
 		return left == 0
 	})
+
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "keys/s")
 	b.ReportMetric(float64((processorTime(b)-before).Microseconds())/float64(b.N), "cpu-µs/key")
 	b.ReportMetric(float64(cluster.Map(cluster{nodes[0].Node}).Epoch()), "epochs")
@@ -63,7 +67,8 @@ func fillExpired(b *testing.B, nodes []*proc, keys int) {
 				key := fmt.Sprintf("session-%08d", i)
 				dot := version.Dot{Actor: 1, Seq: uint64(i + 1)}
 				ref := object.Ref{Partition: uint32(ring.Partition("b", key, p.cfg.Partitions)), Bucket: "b", Key: key}
-				o, err := object.Object{}.Update(nil, object.Sibling{Dot: dot, Value: value, ModifiedMS: 1, ExpiresMS: 2}, object.Limits{})
+				o, err := object.Object{}.Update(nil,
+					object.Sibling{Dot: dot, Value: value, ModifiedMS: 1, ExpiresMS: 2}, object.Limits{})
 				if err == nil {
 					_, err = p.store.Merge(ref, o)
 				}
@@ -87,5 +92,6 @@ func rowsLeft(b *testing.B, p *proc) (left int) {
 		}
 		left += int(root.Keys)
 	}
+
 	return left
 }

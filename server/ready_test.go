@@ -22,6 +22,7 @@ func TestReadinessForRollouts(t *testing.T) {
 	if status, text := p.request("PUT", "/v1/buckets/b/keys/k?consistency=one", "v"); status != 204 {
 		t.Fatal(status, text)
 	}
+
 	peer.shut() // so that the leave cannot end
 	if err := p.gossip.Load().AdvanceState(p.id, state.Leaving); err != nil {
 		t.Fatal(err)

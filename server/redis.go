@@ -16,18 +16,37 @@ func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err erro
 	for _, p := range n.cfg.RedisPrefixes {
 		routes = append(routes, resp.Route(p))
 	}
+
 	n.redis, err = resp.New(resp.Options{
-		KV: n.coord, Lists: n.lister, Cluster: cluster{n}, Admission: n.api, Queue: queue, Guard: n.guard,
-		Records: n.store, Peers: n.transport, OtherMembers: n.otherMembers,
-		Databases: n.cfg.RedisDatabases, Routes: routes, Version: n.version,
-		MaxValueBytes: int(n.cfg.MaxValueBytes), MaxInflightBytes: n.maxInflightBytes(), MaxConnections: connections, Timeout: n.cfg.DefaultTimeout,
-		DrainDelay: n.cfg.DrainDelay, ShutdownGrace: n.cfg.ShutdownGrace,
-		Now: n.clock.Now, TTLStart: n.clock.TTLStart, Logger: n.log, Metrics: n.registry,
+		KV:               n.coord,
+		Lists:            n.lister,
+		Cluster:          cluster{n},
+		Admission:        n.api,
+		Queue:            queue,
+		Guard:            n.guard,
+		Records:          n.store,
+		Peers:            n.transport,
+		OtherMembers:     n.otherMembers,
+		Databases:        n.cfg.RedisDatabases,
+		Routes:           routes,
+		Version:          n.version,
+		MaxValueBytes:    int(n.cfg.MaxValueBytes),
+		MaxInflightBytes: n.maxInflightBytes(),
+		MaxConnections:   connections,
+		Timeout:          n.cfg.DefaultTimeout,
+		DrainDelay:       n.cfg.DrainDelay,
+		ShutdownGrace:    n.cfg.ShutdownGrace,
+		Now:              n.clock.Now,
+		TTLStart:         n.clock.TTLStart,
+		Logger:           n.log,
+		Metrics:          n.registry,
 	})
+
 	return err
 }
 
-// newInterpreter lets the coordinator evaluate programs, although it is created before the Redis server.
+// newInterpreter lets the coordinator evaluate programs, although it is created before the Redis
+// server.
 func (n *Node) newInterpreter(ctx context.Context) (_ register.Interpreter, release func()) {
 	return n.redis.NewInterpreter(ctx)
 }
@@ -37,8 +56,10 @@ func (n *Node) newInterpreter(ctx context.Context) (_ register.Interpreter, rele
 func (n *Node) serveClients(ctx context.Context) error {
 	var redis sync.WaitGroup
 	defer redis.Wait()
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	if ln := n.listeners["redis"]; ln != nil {
 		n.log.Info("serving the Redis protocol", "address", ln.Addr().String(), "databases", n.cfg.RedisDatabases)
 		redis.Go(func() { n.redis.Serve(ctx, ln) })

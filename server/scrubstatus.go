@@ -11,7 +11,8 @@ import (
 
 // scrubMethod is the RPC that returns a member's scrub status. If its argument is true, the member
 // first starts a pass.
-var scrubMethod = rpc.NewMethod(83, "scrub", rpc.Interactive, rpc.Message(func(c *rpc.Codec, start *bool) { c.Flag(1, start) }), rpc.Message(codeScrubStatus))
+var scrubMethod = rpc.NewMethod(83, "scrub", rpc.Interactive,
+	rpc.Message(func(c *rpc.Codec, start *bool) { c.Flag(1, start) }), rpc.Message(codeScrubStatus))
 
 func codeScrubStatus(c *rpc.Codec, s *httpapi.ScrubStatus) {
 	rpc.Number(c, 1, &s.Pass, math.MaxUint64)
@@ -29,6 +30,7 @@ func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, 
 	if start {
 		n.scrubber.Request()
 	}
+
 	// Read the scrub status, the damaged tables and the lost keys in this order. Corruption moves
 	// through these states in the same order, so it cannot be missed by all three reads.
 	scrub := n.scrubber.Status()
@@ -41,6 +43,7 @@ func (n *Node) handleScrub(_ context.Context, start bool) (httpapi.ScrubStatus, 
 		Error:        scrub.Error,
 		Age:          scrub.Age,
 	}
+
 	status.Repairing = len(n.store.Damaged()) > 0
 	status.KeysLost = len(n.healer.LostKeys().Partitions()) > 0
 	return status, nil

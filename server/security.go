@@ -48,20 +48,30 @@ func (n *Node) loadCerts() (err error) {
 	if err := cfg.CheckExposure(); err != nil || cfg.Security == certs.Off {
 		return err
 	}
+
 	o := certs.Options{Dir: cfg.CertsDir, Level: cfg.Security, NodeNames: cfg.NodeNames, PublicDir: cfg.PublicCertsDir}
 	if cfg.IsSet("name") {
 		o.Name = cfg.Name
 	}
+
 	if n.certs, err = certs.Load(o); err != nil {
-		// Client commands read the same variable, so a shell often has it set to a client's directory.
+		// Client commands read the same variable, so a shell often has it set to a client's
+		// directory.
 		if cfg.IsFromEnv("certs_dir") {
-			return fmt.Errorf("%w (certs_dir is set by STARLING_CERTS_DIR; if that variable is meant for client commands, unset it or pass --certs-dir)", err)
+			return fmt.Errorf(
+				"%w (certs_dir is set by STARLING_CERTS_DIR; if that variable is meant for client commands, "+
+					"unset it or pass --certs-dir)",
+				err)
 		}
 		return err
 	}
+
 	cfg.Name = n.certs.Name()
 	n.advertiser.certs = n.certs
-	n.log.Info("certificate loaded", "name", cfg.Name, "hosts", n.advertiser.certifiedHosts(), "expires", certs.Expiry(n.certs.Chain()), "security", cfg.Security)
+	n.log.Info("certificate loaded",
+		"name", cfg.Name, "hosts", n.advertiser.certifiedHosts(),
+		"expires", certs.Expiry(n.certs.Chain()), "security", cfg.Security)
+
 	return n.advertiser.advertiseCertifiedHost()
 }
 
@@ -72,19 +82,32 @@ func (n *Node) assembleGuard() error {
 		return err
 	}
 	if saved != nil && n.certs == nil && !n.cfg.IsSet("security") {
-		return fmt.Errorf("%s belongs to a cluster with users and TLS, but certs_dir is not set, which would expose its data: set certs_dir, or --security off if that is intended", n.cfg.DataDir)
+		return fmt.Errorf(
+			"%s belongs to a cluster with users and TLS, but certs_dir is not set, which would expose its data: "+
+				"set certs_dir, or --security off if that is intended",
+			n.cfg.DataDir)
 	}
 	if n.audit, err = auth.OpenAudit(n.cfg.AuditLog, n.cfg.Name, n.log); err != nil {
 		return err
 	}
+
 	n.guard, err = auth.New(auth.Options{
-		Certs: n.certs, Self: n.id, Peers: n.transport, Members: n.otherMembers, Alive: cluster{n}.Alive, Changed: n.applyRegistry,
-		Saved: saved, Save: func(b []byte) error { return n.store.SaveMeta(accessRecord, b) },
-		Audit: n.audit, Logger: n.log, Metrics: n.registry,
+		Certs:   n.certs,
+		Self:    n.id,
+		Peers:   n.transport,
+		Members: n.otherMembers,
+		Alive:   cluster{n}.Alive,
+		Changed: n.applyRegistry,
+		Saved:   saved,
+		Save:    func(b []byte) error { return n.store.SaveMeta(accessRecord, b) },
+		Audit:   n.audit,
+		Logger:  n.log,
+		Metrics: n.registry,
 	})
 	if err != nil {
 		return err
 	}
+
 	return n.registry.Register(expiryCollector{n})
 }
 
@@ -118,6 +141,7 @@ func (n *Node) applyRegistry(known *registry.Registry) {
 	for _, key := range known.GossipKeys() {
 		keys = append(keys, []byte(key.Secret))
 	}
+
 	if err := n.keyring.Set(keys); err != nil {
 		n.log.Error("invalid gossip key; run starling cluster keys rotate", "err", err)
 	}
@@ -150,6 +174,7 @@ func (n *Node) isRejected() (rejected bool) {
 			rejected = true
 		}
 	}
+
 	return rejected
 }
 
@@ -161,12 +186,17 @@ func (n *Node) checkName(m state.Map) error {
 	switch {
 	case n.certs == nil:
 	case known && self.Name != n.cfg.Name:
-		return fmt.Errorf("%s holds the data of member %s, but the certificate is for %s: a member cannot be renamed while TLS is on, so start it with the certificate of %[2]s",
+		return fmt.Errorf(
+			"%s holds the data of member %s, but the certificate is for %s: "+
+				"a member cannot be renamed while TLS is on, so start it with the certificate of %[2]s",
 			n.cfg.DataDir, self.Name, n.cfg.Name)
 	case !known && taken && holder.ID != n.replaces:
-		return fmt.Errorf("the certificate is for member %[1]s, but %[2]s does not hold that member's data: if the disk is not mounted, mount it; if the data is lost, start with --replace %[1]s",
+		return fmt.Errorf(
+			"the certificate is for member %[1]s, but %[2]s does not hold that member's data: "+
+				"if the disk is not mounted, mount it; if the data is lost, start with --replace %[1]s",
 			holder.Name, n.cfg.DataDir)
 	}
+
 	return nil
 }
 
@@ -178,6 +208,7 @@ func (n *Node) sampleSecurity(s *diagnosis.Sample) {
 	if n.certs == nil {
 		return
 	}
+
 	s.Expiries = diagnosis.MostUrgent(n.expiries())
 	if self, known := n.knownMap().Member(n.id); known {
 		if host, _, _ := net.SplitHostPort(self.HTTP); !n.certs.Covers(host) {
@@ -213,9 +244,11 @@ func (n *Node) watchCerts(ctx context.Context) error {
 		} else if time.Since(lastGood) >= reloadGracePeriod && n.certsErr.Swap(&err) == nil {
 			n.log.Error("failed to reload the certificate files; keeping the previous certificate", "err", err)
 		}
+
 		if changed {
 			n.log.Info("certificate reloaded", "expires", certs.Expiry(n.certs.Chain()))
-			n.guard.AuditAction(&auth.Caller{Action: "reload certs_dir"}, "certificate "+certs.Fingerprint(n.certs.Certificate()), "")
+			n.guard.AuditAction(&auth.Caller{Action: "reload certs_dir"},
+				"certificate "+certs.Fingerprint(n.certs.Certificate()), "")
 		}
 		n.transport.Reverify()
 	})
@@ -226,6 +259,7 @@ func (n *Node) watchCerts(ctx context.Context) error {
 func (n *Node) pollIfSecure(ctx context.Context, check func()) error {
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
+
 	for n.certs != nil {
 		select {
 		case <-ctx.Done():
@@ -234,6 +268,7 @@ func (n *Node) pollIfSecure(ctx context.Context, check func()) error {
 			check()
 		}
 	}
+
 	return nil
 }
 
@@ -265,21 +300,32 @@ func Recover(ctx context.Context, dataDir, user string) (token *client.Token, do
 	if _, err := os.Stat(filepath.Join(dataDir, "LOCK")); err != nil {
 		return nil, false, fmt.Errorf("--data-dir must be a node's data directory that you own: %w", err)
 	}
+
 	secret, credential := auth.NewSecret(recoveryLifetime)
-	token = &client.Token{ID: credential.ID, User: user, Secret: secret, Created: client.Time{Time: time.Now()}, Expires: client.Time{Time: credential.Expires}}
+	token = &client.Token{
+		ID:      credential.ID,
+		User:    user,
+		Secret:  secret,
+		Created: client.Time{Time: time.Now()},
+		Expires: client.Time{Time: credential.Expires},
+	}
+
 	request := recovery{user, credential.ID, []byte(credential.Hash), credential.Expires}
 	trial := registry.New().Change(0, time.Now())
 	request.apply(trial)
 	if _, _, err := trial.Done(); err != nil {
 		return nil, false, err
 	}
+
 	path := filepath.Join(dataDir, recoveryFile)
 	text, _ := json.Marshal(request) // marshaling strings and times cannot fail
+
 	// The file is world-readable so that the node can read it if root wrote it. The directory's
 	// permissions exclude other users.
 	if err := certs.WriteFile(path, text, 0o644); err != nil {
 		return nil, false, err
 	}
+
 	for {
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 			return token, true, nil
@@ -309,21 +355,32 @@ func (n *Node) recoverAdmin(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
+
 	var request recovery
 	if err := json.Unmarshal(text, &request); err != nil {
 		return err
 	}
+
 	// Ignore the request if it has expired or the user was removed after it was written. Otherwise
 	// a leftover file, for example from a backup, could restore revoked access.
 	known := n.guard.Registry()
 	removed := known.Get(registry.Key{Kind: registry.User, Name: request.User}).RevokedAt()
+
 	isValid := time.Now().Before(request.Expires) && removed.Before(request.Expires.Add(-recoveryLifetime))
 	if isValid && !known.Has(registry.Key{Kind: registry.Token, Name: request.ID}) {
 		if _, err := n.guard.Change(ctx, request.apply); err != nil {
 			return err
 		}
-		n.guard.AuditAction(&auth.Caller{From: n.cfg.DataDir, Action: "user recover"}, fmt.Sprintf("admin and token %s for %s", request.ID, request.User), "")
-		n.observer.RecordAction(fmt.Sprintf("A user with access to the data directory of %s made %s an admin.", n.cfg.Name, request.User))
+
+		n.guard.AuditAction(
+			&auth.Caller{From: n.cfg.DataDir, Action: "user recover"},
+			fmt.Sprintf("admin and token %s for %s", request.ID, request.User),
+			"",
+		)
+
+		n.observer.RecordAction(fmt.Sprintf("A user with access to the data directory of %s made %s an admin.",
+			n.cfg.Name, request.User))
 	}
+
 	return os.Remove(path)
 }

@@ -47,6 +47,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 	if !ok {
 		return fmt.Errorf("%w: %v is not a member", topology.ErrChange, req.Node)
 	}
+
 	switch {
 	case req.Kind == httpapi.ChangeLeave:
 		if member.State >= state.Leaving {
@@ -62,6 +63,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 		}
 		return nil
 	}
+
 	if err := t.checkRemovable(ctx, g, member, req.Force); err != nil {
 		return err
 	}
@@ -71,6 +73,7 @@ func (t membership) change(ctx context.Context, g *gossip.Gossip, req httpapi.Ch
 	if _, err := topology.Apply(g.Map(), topology.Change{Remove: []ring.NodeID{req.Node}}); err != nil {
 		return err
 	}
+
 	return g.Remove(req.Node, req.Force)
 }
 
@@ -81,27 +84,39 @@ func (t membership) checkRemovable(ctx context.Context, g *gossip.Gossip, member
 	if force {
 		return nil
 	}
+
 	if g.Alive(member.ID) || t.n.observer.Link(member.ID).Calling {
-		return &httpapi.PreconditionError{Reason: fmt.Sprintf("%s is alive, or was a few seconds ago: use `starling cluster leave`, or stop it and try again", member.Name)}
+		return &httpapi.PreconditionError{
+			Reason: fmt.Sprintf(
+				"%s is alive, or was a few seconds ago: use `starling cluster leave`, or stop it and try again",
+				member.Name),
+		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
+
 	var requests sync.WaitGroup
 	for _, p := range g.Peers() {
 		requests.Go(func() {
 			if err := members(t).Refresh(ctx, p.ID); err != nil {
-				t.n.log.Debug("failed to refresh a peer's cluster map before a removal", "peer", t.n.peerName(p.ID), "err", err)
+				t.n.log.Debug("failed to refresh a peer's cluster map before a removal",
+					"peer", t.n.peerName(p.ID), "err", err)
 			}
 		})
 	}
+
 	requests.Wait()
 	impact, err := topology.AssessRemoval(g.Map(), member.ID, g.Alive)
 	if err != nil || len(impact.Lost) == 0 {
 		return err
 	}
+
 	return &httpapi.PreconditionError{
-		Reason: fmt.Sprintf("%s has the last complete copy of %s", member.Name, words.Count(len(impact.Lost), "partition")),
-		Lost:   impact.Lost, AtRisk: impact.AtRisk,
+		Reason: fmt.Sprintf("%s has the last complete copy of %s",
+			member.Name, words.Count(len(impact.Lost), "partition")),
+		Lost:   impact.Lost,
+		AtRisk: impact.AtRisk,
 	}
 }
 
@@ -112,10 +127,13 @@ func (t membership) Plan(ctx context.Context, c topology.Change) (topology.Plan,
 	if err != nil {
 		return topology.Plan{}, err
 	}
+
 	bytes := t.sizes(ctx)
 	return topology.NewPlan(before, after, topology.Facts{
-		Alive: cluster(t).Alive, Bytes: func(partition int) int64 { return bytes[partition] },
-		BytesPerSecond: t.n.cfg.TransferBytesPerSecond, BusyBytesPerSecond: t.n.busyRate(),
+		Alive:              cluster(t).Alive,
+		Bytes:              func(partition int) int64 { return bytes[partition] },
+		BytesPerSecond:     t.n.cfg.TransferBytesPerSecond,
+		BusyBytesPerSecond: t.n.busyRate(),
 	})
 }
 
@@ -125,9 +143,11 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 	if err != nil {
 		return topology.Safety{}, nil, err
 	}
+
 	m := cluster(t).Map()
 	statuses := t.n.coord.Statuses(ctx)
 	stopped, _ := m.Member(id)
+
 	facts := topology.Facts{
 		Alive: func(id ring.NodeID) bool {
 			r, _ := m.Member(id)
@@ -138,23 +158,33 @@ func (t membership) SafeToStop(ctx context.Context, id ring.NodeID) (topology.Sa
 			return s.Hints, ok
 		},
 	}
+
 	for _, r := range m.Members {
 		// Treat a live member as impaired if it cannot be relied on for a quorum, for example
 		// because it has just restarted and receives no requests yet, or is about to stop.
 		s, responded := statuses[r.ID]
-		if r.ID != id && health.IsUp(r.Name) && (!responded || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
+		if r.ID != id && health.IsUp(r.Name) &&
+			(!responded || s.Draining || diagnosis.Impaired(health.Findings, r.Name, stopped.Name)) {
 			facts.Impaired = append(facts.Impaired, r.ID)
 		}
 	}
+
 	safety := topology.SafeToStop(m, id, facts)
 	// If the node is unreachable but not known to have exited, report the result as unknown. The
 	// node may be about to return, or may be serving clients on the other side of a network
 	// partition.
 	missed := func(r topology.Reason) bool { return r.Kind == topology.KindDown && r.Partitions > 0 }
 	if slices.ContainsFunc(safety.Reasons, missed) && !t.n.observer.Link(id).State.Ended() {
-		safety = topology.Safety{Reasons: []topology.Reason{{Kind: topology.KindUnknown, Partitions: safety.Reasons[0].Partitions,
-			Detail: stopped.Name + " does not respond to " + health.Node + ", but may be running, and partitions have no quorum without it."}}}
+		safety = topology.Safety{
+			Reasons: []topology.Reason{{
+				Kind:       topology.KindUnknown,
+				Partitions: safety.Reasons[0].Partitions,
+				Detail: stopped.Name + " does not respond to " + health.Node +
+					", but may be running, and partitions have no quorum without it.",
+			}},
+		}
 	}
+
 	return safety, health.Findings, nil
 }
 
@@ -166,23 +196,27 @@ func (n *Node) busyRate() int64 {
 	if v == nil {
 		return 0
 	}
+
 	var bytes, keys float64
 	sampled := 0
 	for p := uint32(0); int(p) < v.Ring().Config().Partitions && sampled < sampledPartitions; p++ {
 		if !slices.Contains(v.Placement(int(p)).Owners, n.id) {
 			continue
 		}
+
 		sampled++
 		size, err := n.store.PartitionBytes(p)
 		if err != nil {
 			continue // the other partitions may still be readable
 		}
+
 		root, err := n.store.Root(p)
 		if err != nil {
 			continue
 		}
 		bytes, keys = bytes+float64(size), keys+float64(root.Keys)
 	}
+
 	if bytes == 0 || keys == 0 {
 		return 0
 	}
@@ -196,9 +230,11 @@ func (t membership) sizes(ctx context.Context) []int64 {
 	if v == nil {
 		return nil
 	}
+
 	sizes := make([]int64, v.Ring().Config().Partitions)
 	ctx, cancel := context.WithTimeout(ctx, sizesTimeout)
 	defer cancel()
+
 	var mu sync.Mutex
 	var requests sync.WaitGroup
 	for owner, partitions := range t.assignToOwners(v) {
@@ -208,13 +244,16 @@ func (t membership) sizes(ctx context.Context) []int64 {
 				t.n.log.Debug("failed to fetch partition sizes", "peer", t.n.peerName(owner), "err", err)
 				return
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
+
 			for i, p := range partitions {
 				sizes[p] = int64(reply.Bytes[i])
 			}
 		})
 	}
+
 	requests.Wait()
 	return sizes
 }
@@ -232,10 +271,13 @@ func (t membership) assignToOwners(v *ring.View) map[ring.NodeID][]uint32 {
 			}
 		}
 	}
+
 	return byOwner
 }
 
-func (t membership) sizesAt(ctx context.Context, id ring.NodeID, req antientropy.SizesRequest) (antientropy.SizesReply, error) {
+func (t membership) sizesAt(
+	ctx context.Context, id ring.NodeID, req antientropy.SizesRequest,
+) (antientropy.SizesReply, error) {
 	if id == t.n.id {
 		return t.n.transferServer.HandleSizes(ctx, req)
 	}

@@ -12,35 +12,55 @@ import (
 func (n *Node) assembleTransfer() (err error) {
 	n.transferLimit = antientropy.NewLimit(n.cfg.TransferBytesPerSecond)
 	n.transferServer, err = antientropy.NewServer(antientropy.ServerOptions{
-		Replica: n.local, Pressure: n.pressure, RateLimit: n.transferLimit,
+		Replica:   n.local,
+		Pressure:  n.pressure,
+		RateLimit: n.transferLimit,
 	})
 	if err != nil {
 		return err
 	}
+
 	n.bootstrapper, err = antientropy.NewBootstrapper(antientropy.BootstrapperOptions{
-		Replica: n.local, Peers: n.transport, Membership: members{n}, RateLimit: n.transferLimit, Pressure: n.pressure,
+		Replica:    n.local,
+		Peers:      n.transport,
+		Membership: members{n},
+		RateLimit:  n.transferLimit,
+		Pressure:   n.pressure,
 		HandOver: func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
 			return n.reclaimer.HandOver(ctx, c, owners) // the reclaimer is created below
 		},
-		FetchMetadata: n.copyPartitionState, HasForcedRemoval: func() bool {
+		FetchMetadata: n.copyPartitionState,
+		HasForcedRemoval: func() bool {
 			m := cluster{n}.Map()
 			return m.HasForcedRemoval() || m.HasAcceptedLogLoss()
 		},
-		OnInSync: n.becomeActive, Logger: n.log, Metrics: n.registry,
+		OnInSync: n.becomeActive,
+		Logger:   n.log,
+		Metrics:  n.registry,
 	})
 	if err != nil {
 		return err
 	}
+
 	n.reclaimer, err = antientropy.NewReclaimer(antientropy.ReclaimerOptions{
-		Replica: n.local, Peers: n.transport, RateLimit: n.transferLimit, Pressure: n.pressure, PeerName: n.peerName, Logger: n.log, Metrics: n.registry,
+		Replica:   n.local,
+		Peers:     n.transport,
+		RateLimit: n.transferLimit,
+		Pressure:  n.pressure,
+		PeerName:  n.peerName,
+		Logger:    n.log,
+		Metrics:   n.registry,
 	})
+
 	return err
 }
 
 // copyPartitionState copies the idempotency records and the lists of lost keys for the given
 // partitions from owner. It is called after the partitions' objects have been transferred, and
 // returns the partitions whose state was copied and persisted.
-func (n *Node) copyPartitionState(ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion) ([]ring.PartitionVersion, error) {
+func (n *Node) copyPartitionState(
+	ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion,
+) ([]ring.PartitionVersion, error) {
 	if err := n.healer.InheritLosses(ctx, owner, partitions); err != nil {
 		return nil, err
 	}

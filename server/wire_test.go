@@ -25,36 +25,51 @@ import (
 func TestMethods(t *testing.T) {
 	const bulk, greeting = rpc.Bulk, rpc.Greeting
 	want := []rpc.Endpoint{
-		{Number: 1, Name: "ping"}, {Number: 2, Name: "exchange", Class: greeting}, {Number: 3, Name: "read"}, {Number: 4, Name: "replicate"},
-		{Number: 5, Name: "forward"}, {Number: 6, Name: "confirm"}, {Number: 7, Name: "pull", Class: bulk}, {Number: 8, Name: "inspect"},
-		{Number: 9, Name: "status"}, {Number: 10, Name: "compare"}, {Number: 11, Name: "keys", Class: bulk}, {Number: 12, Name: "fetch", Class: bulk},
-		{Number: 13, Name: "push", Class: bulk}, {Number: 14, Name: "report"}, {Number: 15, Name: "bump"}, {Number: 16, Name: "verify", Class: bulk},
-		{Number: 17, Name: "purge", Class: bulk}, {Number: 18, Name: "repair"}, {Number: 19, Name: "sizes"}, {Number: 20, Name: "read_batch"},
-		{Number: 21, Name: "replicate_batch"}, {Number: 22, Name: "forward_batch"}, {Number: 23, Name: "list", Class: bulk},
-		{Number: 24, Name: "claim"}, {Number: 25, Name: "operations", Class: bulk}, {Number: 26, Name: "buckets", Class: bulk},
+		{Number: 1, Name: "ping"}, {Number: 2, Name: "exchange", Class: greeting},
+		{Number: 3, Name: "read"}, {Number: 4, Name: "replicate"},
+		{Number: 5, Name: "forward"}, {Number: 6, Name: "confirm"},
+		{Number: 7, Name: "pull", Class: bulk}, {Number: 8, Name: "inspect"},
+		{Number: 9, Name: "status"}, {Number: 10, Name: "compare"},
+		{Number: 11, Name: "keys", Class: bulk}, {Number: 12, Name: "fetch", Class: bulk},
+		{Number: 13, Name: "push", Class: bulk}, {Number: 14, Name: "report"},
+		{Number: 15, Name: "bump"}, {Number: 16, Name: "verify", Class: bulk},
+		{Number: 17, Name: "purge", Class: bulk}, {Number: 18, Name: "repair"},
+		{Number: 19, Name: "sizes"}, {Number: 20, Name: "read_batch"},
+		{Number: 21, Name: "replicate_batch"}, {Number: 22, Name: "forward_batch"},
+		{Number: 23, Name: "list", Class: bulk},
+		{Number: 24, Name: "claim"}, {Number: 25, Name: "operations", Class: bulk},
+		{Number: 26, Name: "buckets", Class: bulk},
 		{Number: 27, Name: "health"}, {Number: 28, Name: "farewell"}, {Number: 29, Name: "past", Class: bulk},
 		{Number: 32, Name: "spans"}, {Number: 33, Name: "registry", Class: rpc.Secret},
-		{Number: 50, Name: "offer", Class: bulk}, {Number: 51, Name: "identify", Class: greeting}, {Number: 52, Name: "relay", Class: bulk},
-		{Number: 55, Name: "backup_inventory", Class: bulk}, {Number: 56, Name: "backup_root", Class: bulk}, {Number: 57, Name: "backup_keys", Class: bulk},
-		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk}, {Number: 60, Name: "backup_write", Class: bulk},
+		{Number: 50, Name: "offer", Class: bulk}, {Number: 51, Name: "identify", Class: greeting},
+		{Number: 52, Name: "relay", Class: bulk},
+		{Number: 55, Name: "backup_inventory", Class: bulk},
+		{Number: 56, Name: "backup_root", Class: bulk}, {Number: 57, Name: "backup_keys", Class: bulk},
+		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk},
+		{Number: 60, Name: "backup_write", Class: bulk},
 		{Number: 61, Name: "backup_jobs"},
 		{Number: 65, Name: "count", Class: bulk},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
 		{Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
 		{Number: 77, Name: "journal"},
-		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk}, {Number: 82, Name: "lost_keys", Class: bulk},
-		{Number: 83, Name: "scrub"}, {Number: 84, Name: "lost_names", Class: bulk}, {Number: 85, Name: "hinted_buckets", Class: bulk},
+		{Number: 80, Name: "salvage", Class: bulk}, {Number: 81, Name: "names", Class: bulk},
+		{Number: 82, Name: "lost_keys", Class: bulk},
+		{Number: 83, Name: "scrub"}, {Number: 84, Name: "lost_names", Class: bulk},
+		{Number: 85, Name: "hinted_buckets", Class: bulk},
 		{Number: 90, Name: "time"},
 		{Number: 95, Name: "find_script"}, {Number: 96, Name: "load_script"}, {Number: 97, Name: "flush_scripts"},
 		{Number: 110, Name: "link_progress", Class: bulk},
 	}
+
 	got := rpc.Endpoints()
 	if len(got) != len(want) {
 		t.Fatalf("%d methods, want %d", len(got), len(want))
 	}
+
 	for i, w := range want {
 		if g := got[i]; g.Number != w.Number || g.Name != w.Name || g.Class != w.Class {
-			t.Errorf("method %d, %s, of class %d, want %d, %s, %d", g.Number, g.Name, g.Class, w.Number, w.Name, w.Class)
+			t.Errorf("method %d, %s, of class %d, want %d, %s, %d",
+				g.Number, g.Name, g.Class, w.Number, w.Name, w.Class)
 		}
 	}
 }
@@ -65,6 +80,7 @@ func TestEveryMethodHasHandler(t *testing.T) {
 	for _, h := range (&Node{redis: &resp.Server{}}).handlers() {
 		answered[h.Endpoint]++
 	}
+
 	for _, e := range rpc.Endpoints()[1:] {
 		if answered[e] != 1 {
 			t.Errorf("%s has %d handlers", e.Name, answered[e])
@@ -110,15 +126,18 @@ func TestErrorsSurviveRPC(t *testing.T) {
 		"range":             {datatype.ErrRange, 25, false, false},
 		"busy":              {datatype.ErrBusy, 26, true, false},
 	}
+
 	for name, c := range all {
 		near := fmt.Errorf("partition 7: %w", c.err)
 		far := rpctest.Remote(near)
 		if far.Error() != near.Error() || far.Retryable != c.retryable || far.MaybeApplied != c.open {
 			t.Errorf("%s: got %q, retryable %v, maybe applied %v", name, far, far.Retryable, far.MaybeApplied)
 		}
+
 		if codes := string([]byte{0x0a, 1, c.code}); !strings.HasPrefix(string(rpctest.ErrorPayload(near)), codes) {
 			t.Errorf("%s: sent as %x, want only the code %d", name, rpctest.ErrorPayload(near), c.code)
 		}
+
 		for other, o := range all {
 			want := errors.Is(near, o.err) || o.err == rpc.ErrUnknown && c.open
 			if got := errors.Is(far, o.err); got != want {
@@ -126,6 +145,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 			}
 		}
 	}
+
 	for _, c := range []struct{ near, far, not error }{
 		{store.ErrInvalid, rpc.ErrInvalid, store.ErrInvalid},
 		{antientropy.ErrTooLarge, rpc.ErrInvalid, antientropy.ErrTooLarge},
@@ -139,6 +159,16 @@ func TestErrorsSurviveRPC(t *testing.T) {
 }
 
 func TestScrubMessage(t *testing.T) {
-	status := httpapi.ScrubStatus{Pass: 1, Running: true, BytesDone: 2, BytesTotal: 3, DamagedFiles: 4, Error: "denied", Age: 5, Repairing: true, KeysLost: true}
+	status := httpapi.ScrubStatus{
+		Pass:         1,
+		Running:      true,
+		BytesDone:    2,
+		BytesTotal:   3,
+		DamagedFiles: 4,
+		Error:        "denied",
+		Age:          5,
+		Repairing:    true,
+		KeysLost:     true,
+	}
 	rpctest.Check(t, []rpctest.Message{rpctest.Of("scrub", status, scrubMethod.Reply)})
 }

@@ -52,6 +52,7 @@ type actors struct {
 func (a *actors) nextDot(row []byte, partition uint32, storedVector, remoteVector version.Vector) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	t, ok := a.byPartition[partition]
 	if !ok || (t.inherited && !a.confirmed) || a.hasLostDataWrites(row, t.actor, storedVector, remoteVector) {
 		actor, err := a.newActor(storedVector, remoteVector)
@@ -61,15 +62,19 @@ func (a *actors) nextDot(row []byte, partition uint32, storedVector, remoteVecto
 		t = partitionActor{actor: actor}
 		a.byPartition[partition] = t
 	}
+
 	return version.Dot{Actor: t.actor, Seq: a.nextSequence()}, nil
 }
 
 // nextHintDot returns a new dot for a hint row. It reuses the row's previous actor only if the row
 // still contains the last dot of that actor, which proves that none of the actor's writes were
 // lost. The caller must call recordHintDot after it has written the dot to the row.
-func (a *actors) nextHintDot(row []byte, partition uint32, storedVector, remoteVector version.Vector) (version.Dot, error) {
+func (a *actors) nextHintDot(
+	row []byte, partition uint32, storedVector, remoteVector version.Vector,
+) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	last, ok := a.hintDots[a.rowID(row)]
 	if !ok || storedVector.Max(last.Actor) != last.Seq || hasLostWrites(last.Actor, storedVector, remoteVector) {
 		data := version.Vector{{Actor: a.byPartition[partition].actor, Seq: 1}}
@@ -79,6 +84,7 @@ func (a *actors) nextHintDot(row []byte, partition uint32, storedVector, remoteV
 		}
 		last.Actor = actor
 	}
+
 	return version.Dot{Actor: last.Actor, Seq: a.nextSequence()}, nil
 }
 
@@ -106,6 +112,7 @@ func recordDot(dots map[uint64]version.Dot, limit int, id uint64, d version.Dot)
 func (a *actors) recordPurge(row []byte, partition uint32, storedVector version.Vector) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	t := a.byPartition[partition]
 	d := version.Dot{Actor: t.actor, Seq: storedVector.Max(t.actor)}
 	id := a.rowID(row)
@@ -166,10 +173,12 @@ func (a *actors) drop(partition uint32) {
 func (a *actors) listActive(partition uint32) []version.Actor {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	list := make([]version.Actor, 0, 1+len(a.hintDots))
 	if t, ok := a.byPartition[partition]; ok {
 		list = append(list, t.actor)
 	}
+
 	for _, d := range a.hintDots {
 		list = append(list, d.Actor)
 	}
@@ -225,6 +234,7 @@ const partitionActorBytes = 4 + 8
 func (a *actors) encode() []byte {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	b := make([]byte, 0, len(a.byPartition)*partitionActorBytes)
 	for p, t := range a.byPartition {
 		if t.inherited && !a.confirmed {
@@ -233,6 +243,7 @@ func (a *actors) encode() []byte {
 		b = binary.BigEndian.AppendUint32(b, p)
 		b = binary.BigEndian.AppendUint64(b, uint64(t.actor))
 	}
+
 	return b
 }
 
@@ -241,6 +252,7 @@ func (a *actors) inherit(b []byte) error {
 	if len(b)%partitionActorBytes != 0 {
 		return fmt.Errorf("%w: saved actor list has an invalid length of %d bytes", ErrCorrupt, len(b))
 	}
+
 	for ; len(b) > 0; b = b[partitionActorBytes:] {
 		actor := version.Actor(binary.BigEndian.Uint64(b[4:]))
 		a.byPartition[binary.BigEndian.Uint32(b)] = partitionActor{actor: actor, inherited: true}

@@ -36,6 +36,7 @@ func (l ledger) fill(t testing.TB, s *Store) [4]version.Actor {
 			actors[p] = w.Dot.Actor
 		}
 	}
+
 	return actors
 }
 
@@ -56,6 +57,7 @@ func TestActorsOverCleanStops(t *testing.T) {
 	rand := newRand(1)
 	o := small(fs)
 	o.Rand = rand
+
 	l := ledger{}
 	boot := func(confirmIdentity bool) [4]version.Actor {
 		s := mustOpen(t, o)
@@ -65,6 +67,7 @@ func TestActorsOverCleanStops(t *testing.T) {
 		}
 		return l.fill(t, s)
 	}
+
 	first := boot(false)
 	for p, a := range first {
 		for q, b := range first {
@@ -73,14 +76,17 @@ func TestActorsOverCleanStops(t *testing.T) {
 			}
 		}
 	}
+
 	if kept := boot(true); kept != first {
 		t.Error("actors were not kept across a clean shutdown")
 	}
+
 	second := boot(false)
 	wantNew(t, second, first)
 	if boot(true) != second {
 		t.Error("actors created before the identity was confirmed were not kept")
 	}
+
 	// Inherited actors are discarded at the next boot unless the store's identity was confirmed,
 	// even if they were never used. Another copy of the directory may be using them.
 	s := mustOpen(t, o)
@@ -88,6 +94,7 @@ func TestActorsOverCleanStops(t *testing.T) {
 	mustClose(t, s)
 	s = openFor(t, o)
 	s.ConfirmIdentity()
+
 	third := l.fill(t, s)
 	wantNew(t, [4]version.Actor(append([]version.Actor{one.Dot.Actor}, third[1:]...)), second)
 	if third[0] != one.Dot.Actor {
@@ -106,10 +113,12 @@ func TestLateIdentityConfirmation(t *testing.T) {
 	s = openFor(t, o)
 	early := l.put(t, s, testRef(0, "k"), nil)
 	s.ConfirmIdentity()
+
 	now := l.fill(t, s)
 	if early.Dot.Actor == first[0] || now[0] != early.Dot.Actor {
 		t.Error("partition 0 must keep the actor that it chose before the identity was confirmed")
 	}
+
 	for p := 1; p < 4; p++ {
 		if now[p] != first[p] {
 			t.Errorf("partition %d did not reuse its actor after the identity was confirmed", p)
@@ -126,10 +135,12 @@ func TestActorsAfterCrash(t *testing.T) {
 	first := l.fill(t, s)
 	o.FS = copyFS(fs) // Nothing is lost, but the store cannot know that.
 	mustClose(t, s)
+
 	s = openFor(t, o)
 	if s.Identity().Clean {
 		t.Fatal("a crash looks like a clean stop")
 	}
+
 	s.ConfirmIdentity()
 	wantNew(t, l.fill(t, s), first)
 }
@@ -140,11 +151,13 @@ func TestRestoredCopy(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	rand := newRand(4)
 	l := ledger{}
+
 	open := func(fs *vfs.MemFS) *Store {
 		o := small(fs)
 		o.Rand = rand
 		return mustOpen(t, o)
 	}
+
 	s := open(fs)
 	l.fill(t, s)
 	mustClose(t, s)
@@ -160,6 +173,7 @@ func TestRestoredCopy(t *testing.T) {
 	if got := s.Identity(); !got.Clean || got.Boot != 2 {
 		t.Fatalf("the copy is %+v", got)
 	}
+
 	l.fill(t, s)
 	mustClose(t, s)
 	s = open(backup)
@@ -174,6 +188,7 @@ func TestRestoredCopy(t *testing.T) {
 	if err := s.Checkpoint("checkpoint"); err != nil {
 		t.Fatal(err)
 	}
+
 	l.fill(t, s)
 	o := small(fs)
 	o.Dir, o.Rand = "checkpoint", rand
@@ -181,11 +196,13 @@ func TestRestoredCopy(t *testing.T) {
 	if a, b := c.Identity(), s.Identity(); a.ID != b.ID || a.Clean {
 		t.Errorf("the checkpoint is %+v of %+v", a, b)
 	}
+
 	c.ConfirmIdentity()
 	wantNew(t, l.fill(t, c), before)
 	for p := range uint32(4) {
 		checkPartition(t, c, p)
 	}
+
 	mustClose(t, c)
 	mustClose(t, s)
 }
@@ -207,6 +224,7 @@ func TestSequenceNumbersAreMonotonic(t *testing.T) {
 			}
 			last = w.Dot.Seq
 		}
+
 		put()
 		s.actors.next = s.actors.limit - 1 // go to the end of the block
 		put()
@@ -215,6 +233,7 @@ func TestSequenceNumbersAreMonotonic(t *testing.T) {
 			mustClose(t, s)
 			continue
 		}
+
 		after := crash(fs, 0, uint64(i))
 		mustClose(t, s)
 		fs = after
@@ -235,21 +254,25 @@ func TestLostWriteRetiresActor(t *testing.T) {
 			return mustPut(t, s, ref, o.Vector, "new")
 		},
 	}
+
 	for name, f := range show {
 		t.Run(name, func(t *testing.T) {
 			s := openFor(t, small(vfs.NewMem()))
 			first := mustPut(t, s, ref, nil, "old")
+
 			// Receiving an object that the store still holds does not retire the actor.
 			a := first.Dot.Actor
 			if w := f(s, first.Object); w.Dot.Actor != a {
 				t.Fatal("the actor was retired although no write was lost")
 			}
+
 			for _, ahead := range []uint64{1, 1 << 40} {
 				lost := claim(a, mustGet(t, s, ref).Vector.Max(a)+ahead)
 				w := f(s, lost)
 				if w.Dot.Actor == a {
 					t.Error("an actor that lost a write is still in use")
 				}
+
 				// A replica that holds the lost write also keeps the new write.
 				if o := object.Merge(lost, w.Object); !hasDot(o, w.Dot) {
 					t.Error("the new write is lost in a merge")

@@ -51,6 +51,7 @@ func overwrite(s *Store, i int, op uint64, value []byte) (object.WriteResult, er
 	if err != nil {
 		return object.WriteResult{}, err
 	}
+
 	sib := object.Sibling{Value: value, ModifiedMS: 1_700_000_000_000}
 	binary.BigEndian.PutUint64(sib.Op[:], op)
 	return s.Put(ref, o.Vector, sib)
@@ -87,6 +88,7 @@ func share(b *testing.B, workers int, do func(*rand.Rand) error) {
 	var group errgroup.Group
 	b.ReportAllocs()
 	b.ResetTimer()
+
 	before := cpuTime(b)
 	for i := range workers {
 		group.Go(func() error {
@@ -99,9 +101,11 @@ func share(b *testing.B, workers int, do func(*rand.Rand) error) {
 			return nil
 		})
 	}
+
 	if err := group.Wait(); err != nil {
 		b.Fatal(err)
 	}
+
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 	b.ReportMetric(float64((cpuTime(b)-before).Nanoseconds())/1e3/float64(b.N), "cpu-µs/op")
 }
@@ -127,6 +131,7 @@ func fill(b *testing.B, s *Store, n int) {
 		}
 		last = w
 	}
+
 	if err := last.Wait(); err != nil {
 		b.Fatal(err)
 	}
@@ -143,6 +148,7 @@ func BenchmarkGet(b *testing.B) {
 			if err := errors.Join(s.db.Flush(), s.db.Compact(b.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
 				b.Fatal(err)
 			}
+
 			share(b, 2, func(rng *rand.Rand) error {
 				ref := benchRef(rng.IntN(keys))
 				if absent {
@@ -163,6 +169,7 @@ func BenchmarkRoot(b *testing.B) {
 			s := benchStore(b, Options{Durability: None})
 			fill(b, s, 64_000)
 			b.ReportAllocs()
+
 			for i := 0; b.Loop(); i++ {
 				if writes { // Write to a key of partition 0.
 					if _, err := overwrite(s, i%1000*64, 0, nil); err != nil {
@@ -206,6 +213,7 @@ func BenchmarkHinted(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
+
 			share(b, 2, func(rng *rand.Rand) error {
 				_, err := s.HintsForKey(benchRef(benchKeys + rng.IntN(benchKeys)))
 				return err
@@ -237,7 +245,12 @@ func BenchmarkTombstoneSpace(b *testing.B) {
 	s := benchStore(b, Options{})
 	rng := rand.New(rand.NewPCG(1, 2))
 	for i := range b.N {
-		ref := object.Ref{Partition: rng.Uint32N(1024), Bucket: "redis", Key: fmt.Sprintf("sess:%016x%016x", rng.Uint64(), rng.Uint64())}
+		ref := object.Ref{
+			Partition: rng.Uint32N(1024),
+			Bucket:    "redis",
+			Key:       fmt.Sprintf("sess:%016x%016x", rng.Uint64(), rng.Uint64()),
+		}
+
 		sib := object.Sibling{Tombstone: true, ModifiedMS: 1_700_000_000_000 + int64(i)}
 		binary.BigEndian.PutUint64(sib.Op[:], rng.Uint64())
 		binary.BigEndian.PutUint64(sib.Op[8:], rng.Uint64())
@@ -245,6 +258,7 @@ func BenchmarkTombstoneSpace(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	if err := s.db.Compact(b.Context(), []byte{0}, []byte{0xff}, true); err != nil {
 		b.Fatal(err)
 	}

@@ -65,6 +65,7 @@ func prefixInterval(start, end []byte) sstable.BlockInterval {
 	if !oneTarget && bytes.HasPrefix(start, []byte{kindHint}) {
 		i.Lower = prefixNumber([]byte{kindHint})
 	}
+
 	endPrefix := partitionBytes
 	if bytes.HasPrefix(end, []byte{kindHint}) {
 		endPrefix += targetBytes
@@ -72,6 +73,7 @@ func prefixInterval(start, end []byte) sstable.BlockInterval {
 			i.Upper = prefixNumber([]byte{kindHint + 1})
 		}
 	}
+
 	// A key that sorts before end can still have the same prefixNumber. That happens if end is
 	// longer than the prefix, or if the key is shorter and is padded with zeros.
 	if len(end) != endPrefix || end[len(end)-1] == 0 {

@@ -17,9 +17,14 @@ func TestPrefixIntervalContainsEveryKeyInItsRange(t *testing.T) {
 		for _, i := range []int{1, 4, 5, targetBytes, targetBytes + 1, targetBytes + 4, targetBytes + 5} {
 			key[i] = byte(rng.IntN(5) / 3)
 		}
-		lengths := []int{1, 3, partitionBytes, partitionBytes + 1, 1 + targetBytes, 3 + targetBytes, targetBytes + partitionBytes, len(key)}
+
+		lengths := []int{
+			1, 3, partitionBytes, partitionBytes + 1, 1 + targetBytes,
+			3 + targetBytes, targetBytes + partitionBytes, len(key),
+		}
 		return key[:lengths[rng.IntN(len(lengths))]]
 	}
+
 	for range 500_000 {
 		start, key, end := randomKey(), randomKey(), randomKey()
 		if bytes.Compare(start, key) > 0 || bytes.Compare(key, end) >= 0 {
@@ -35,12 +40,15 @@ func TestScanSkipsTheBlocksOfOtherPartitions(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	noise := make([]byte, 20<<10)
 	_, _ = newRand(1).Read(noise) // it never fails
+
 	for _, partition := range []uint32{1, 3} {
 		mustPut(t, s, testRef(partition, "large"), nil, string(noise))
 	}
+
 	if err := s.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	for partition, want := range map[uint32]bool{1: true, 2: false, 3: true} {
 		it, err := s.db.NewIter(rangeOptions(partitionRange(kindData, partition)))
 		if err != nil {

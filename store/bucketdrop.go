@@ -37,6 +37,7 @@ func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys in
 	if err := checkBucketName(bucket); err != nil {
 		return err
 	}
+
 	start, end := bucketRange(partition, bucket)
 	for {
 		dropped, last, err := s.dropBatch(partition, start, end)
@@ -49,6 +50,7 @@ func (s *Store) DropBucket(partition uint32, bucket string, onBatch func(keys in
 		if last == nil {
 			return s.dropOperations(partition, bucket)
 		}
+
 		// Resume after the last key, because iterating over the deleted keys would be slow.
 		start = append(last, 0)
 	}
@@ -60,12 +62,14 @@ func (s *Store) dropOperations(partition uint32, bucket string) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	name := append(appendPrefix(nil, kindOperation, partition), bucket...)
 	start := append(slices.Clip(name), 0)
 	end := append(slices.Clip(name), 1)
 	if first, err := s.readFirstKeys(start, end); err != nil || len(first) == 0 {
 		return s.partitionError("reading the bucket's operation records", partition, err)
 	}
+
 	b := s.db.NewBatch()
 	_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	s.removals.commit(func() { s.applyNoSync(b) })
@@ -80,7 +84,8 @@ func bucketRange(partition uint32, bucket string) (start, end []byte) {
 
 func checkBucketName(bucket string) error {
 	if bucket == "" || len(bucket) > MaxBucketBytes || strings.IndexByte(bucket, 0) >= 0 {
-		return fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte", ErrInvalid, len(bucket), MaxBucketBytes)
+		return fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte",
+			ErrInvalid, len(bucket), MaxBucketBytes)
 	}
 	return nil
 }
@@ -92,9 +97,11 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 		return 0, nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.admitDelete(); err != nil {
 		return 0, nil, err
 	}
+
 	keys, err := s.readFirstKeys(start, end)
 	if err != nil {
 		return 0, nil, s.partitionError("reading the bucket's keys", partition, err)
@@ -103,26 +110,31 @@ func (s *Store) dropBatch(partition uint32, start, end []byte) (dropped int, las
 		return 0, nil, nil
 	}
 	defer s.lockStripes(keys)()
+
 	b := s.db.NewBatch()
 	change, size, seen, err := s.deleteRows(b, keys)
 	if err != nil {
 		_ = b.Close() // only releases memory
 		return 0, nil, s.reportIfCorrupt(partition, err)
 	}
+
 	dropped = int(-int64(change.Keys))
 	if dropped == 0 {
 		_ = b.Close() // only releases memory
 		return 0, keys[seen-1], nil
 	}
+
 	p := s.states.get(partition)
 	p.begin()
 	s.removals.commit(func() { s.applyNoSync(b) })
 	p.end(change, 0)
+
 	for _, key := range keys[:seen] {
 		if ref, err := parseDataKey(key); err == nil {
 			s.promises.remove(ref)
 		}
 	}
+
 	s.garbage.add(partition, int64(size))
 	return dropped, keys[seen-1], nil
 }
@@ -133,6 +145,7 @@ func (s *Store) readFirstKeys(start, end []byte) (keys [][]byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for ok := it.First(); ok && len(keys) < dropRows; ok = len(keys) < dropRows && it.Next() {
 		keys = append(keys, bytes.Clone(it.Key()))
 	}
@@ -146,11 +159,13 @@ func (s *Store) lockStripes(keys [][]byte) (unlock func()) {
 	for i, k := range keys {
 		held[i] = nameHash(k) % stripeCount
 	}
+
 	slices.Sort(held)
 	held = slices.Compact(held)
 	for _, n := range held {
 		s.stripes[n].lockRows()
 	}
+
 	return func() {
 		for _, n := range held {
 			s.stripes[n].unlockRows()
@@ -162,16 +177,21 @@ func (s *Store) lockStripes(keys [][]byte) (unlock func()) {
 // and at least one. It returns the change to the Merkle root, the total size of the deleted values
 // and the number of keys processed. The caller must hold the locks of all the keys.
 func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, size, seen int, err error) {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: keys[0], UpperBound: append(slices.Clip(keys[len(keys)-1]), 0)})
+	it, err := s.db.NewIter(&pebble.IterOptions{
+		LowerBound: keys[0],
+		UpperBound: append(slices.Clip(keys[len(keys)-1]), 0),
+	})
 	if err != nil {
 		return change, 0, 0, wrap("reading a bucket", err)
 	}
+
 	seen = len(keys)
 	next := keys
 	err = visitAll(it, func(key, value []byte) error {
 		for len(next) > 0 && bytes.Compare(next[0], key) < 0 {
 			next = next[1:] // the row was deleted after the keys were listed
 		}
+
 		if len(next) == 0 || !bytes.Equal(next[0], key) {
 			return nil // the row was created after the keys were listed, so it is not locked
 		}
@@ -179,6 +199,7 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 			seen = len(keys) - len(next)
 			return errStop
 		}
+
 		size += len(value)
 		d, err := s.deleteRow(b, next[0], value)
 		change = change.Plus(d)
@@ -188,6 +209,7 @@ func (s *Store) deleteRows(b *pebble.Batch, keys [][]byte) (change merkle.Node, 
 	if err == errStop {
 		err = nil
 	}
+
 	return change, size, seen, wrap("reading a bucket", err)
 }
 
@@ -198,14 +220,17 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 	if err != nil {
 		return change, err
 	}
+
 	o, err := decode(value)
 	if err != nil {
 		return change, err
 	}
+
 	r := row{ref: ref, key: key, hash: nameHash(key), old: loadedObject{Object: o, size: len(value)}}
 	if r.unlisted, err = s.isUnlisted(&r); err != nil {
 		return change, err
 	}
+
 	change = s.updateDerivedRows(b, &r, object.Object{})
 	_ = b.Delete(key, nil) // can fail only for an indexed batch
 	s.stripes[r.hash%stripeCount].cache.evict(r.hash, r.oldTag)
@@ -231,11 +256,13 @@ func (s *Store) eachBucket(partition uint32, visit func(name string) bool) error
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	start, end := partitionRange(kindData, partition)
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
 		return s.partitionError("listing buckets", partition, err)
 	}
+
 	for ok := it.First(); ok; {
 		ref, err := parseDataKey(it.Key())
 		if err != nil {
@@ -245,9 +272,11 @@ func (s *Store) eachBucket(partition uint32, visit func(name string) bool) error
 		if !visit(ref.Bucket) {
 			break
 		}
+
 		_, bucketEnd := bucketRange(partition, ref.Bucket)
 		ok = it.SeekGE(bucketEnd)
 	}
+
 	return s.partitionError("listing buckets", partition, it.Close())
 }
 
@@ -258,12 +287,18 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	names := map[string]bool{}
-	for kind, at := range map[byte]int{kindData: partitionBytes, kindOperation: partitionBytes, kindHint: partitionBytes + targetBytes} {
+	for kind, at := range map[byte]int{
+		kindData:      partitionBytes,
+		kindOperation: partitionBytes,
+		kindHint:      partitionBytes + targetBytes,
+	} {
 		if err := s.bucketNames(names, kind, at); err != nil {
 			return nil, wrap("listing buckets", err)
 		}
 	}
+
 	return names, nil
 }
 
@@ -284,6 +319,7 @@ func (s *Store) bucketNames(names map[string]bool, kind byte, offset int) error 
 	if err != nil {
 		return err
 	}
+
 	for ok := it.First(); ok; {
 		key := it.Key()
 		n := bytes.IndexByte(key[min(offset, len(key)):], 0)
@@ -294,5 +330,6 @@ func (s *Store) bucketNames(names map[string]bool, kind byte, offset int) error 
 		names[string(key[offset:offset+n])] = true
 		ok = it.SeekGE(append(bytes.Clone(key[:offset+n]), 1))
 	}
+
 	return it.Close()
 }

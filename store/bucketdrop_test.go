@@ -47,6 +47,7 @@ func randomObject(rng *rand.Rand, i int) object.Object {
 	case 2:
 		o = wide(9, object.Sibling{Value: []byte("v")})
 	}
+
 	return o
 }
 
@@ -59,6 +60,7 @@ func TestDropBucket(t *testing.T) {
 		fs := vfs.NewCrashableMem()
 		o := hinting(fs)
 		o.Durability = Durability(rng.IntN(2)) // A drop does not depend on this setting.
+
 		s := openFor(t, o)
 		const partitions = 3
 		want := [partitions]map[object.Ref]object.Object{}
@@ -68,17 +70,20 @@ func TestDropBucket(t *testing.T) {
 			if p == 1 {
 				keys = 1500
 			}
+
 			for i := range keys {
 				ref := object.Ref{Partition: p, Bucket: names[rng.IntN(len(names))], Key: key(rng.IntN(1000))}
 				w := mustMergeLazily(t, s, ref, randomObject(rng, i))
 				want[p][ref] = w
 			}
 		}
+
 		hinted := hintName{testTarget(1), object.Ref{Partition: 1, Bucket: "b", Key: "k"}}
 		mustMergeHint(t, s, hinted, foreign(1, 1, "v"))
 		if rng.IntN(2) == 0 {
 			mustRoot(t, s, 1) // caches the root
 		}
+
 		gone := map[string]bool{"b": true, names[rng.IntN(len(names))]: true, "b~1": true}
 		batches, crashAt := 0, 1+rng.IntN(4)
 		var crashed *vfs.MemFS
@@ -95,12 +100,14 @@ func TestDropBucket(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		dropFrom(want[1], gone)
 		for p := range uint32(partitions) {
 			if got := checkPartition(t, s, p); !maps.EqualFunc(got, want[p], object.Object.Equal) {
 				t.Errorf("seed %d: partition %d holds %d keys, want %d", seed, p, len(got), len(want[p]))
 			}
 		}
+
 		left := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return gone[n] })
 		if got := buckets(t, s, 1); !slices.Equal(got, left) {
 			t.Errorf("seed %d: the buckets are %q, want %q", seed, got, left)
@@ -111,11 +118,13 @@ func TestDropBucket(t *testing.T) {
 		if hints, err := s.HintsForKey(hinted.ref); err != nil || len(hints) != 1 {
 			t.Errorf("seed %d: hints %v, %v", seed, hints, err)
 		}
+
 		s = openFor(t, small(crashed))
 		checkPartition(t, s, 1)
 		for name := range gone {
 			mustDropBucket(t, s, 1, name)
 		}
+
 		for ref := range checkPartition(t, s, 1) {
 			if gone[ref.Bucket] {
 				t.Fatalf("seed %d: %v is there after a crash and another drop", seed, ref)
@@ -147,6 +156,7 @@ func TestDropBucketUnderWrites(t *testing.T) {
 	for i := range keys {
 		mustMergeLazily(t, s, object.Ref{Partition: 1, Bucket: "gone", Key: key(i)}, foreign(1, 1, "v"))
 	}
+
 	rng := rand.New(rand.NewPCG(1, 1))
 	var busy sync.WaitGroup
 	for w := range 3 {
@@ -157,11 +167,13 @@ func TestDropBucketUnderWrites(t *testing.T) {
 			}
 		})
 	}
+
 	batches := 0
 	err := s.DropBucket(1, "gone", func(n int) error {
 		if n < 1 || n > dropRows {
 			t.Errorf("%d keys in one batch", n)
 		}
+
 		batches++
 		if batches == 5 {
 			_, err := s.Root(1)
@@ -170,8 +182,10 @@ func TestDropBucketUnderWrites(t *testing.T) {
 		if rng.IntN(4) == 0 { // The counts must match the data at all times.
 			mustMergeLazily(t, s, object.Ref{Partition: 1, Bucket: "mine", Key: key(batches)}, foreign(9, 1, "v"))
 		}
+
 		return nil
 	})
+
 	busy.Wait()
 	if err != nil || batches < keys/dropRows {
 		t.Fatalf("%d batches: %v", batches, err)
@@ -201,6 +215,7 @@ func TestDropBucketUnderItsOwnWrites(t *testing.T) {
 			}
 		})
 	}
+
 	for i := range 200 {
 		if i%20 == 0 { // Deleted rows slow down scans until they are compacted.
 			if err := s.flush(); err != nil {
@@ -209,6 +224,7 @@ func TestDropBucketUnderItsOwnWrites(t *testing.T) {
 		}
 		mustDropBucket(t, s, 1, "b")
 	}
+
 	close(stop)
 	writing.Wait()
 	checkPartition(t, s, 1)
@@ -223,6 +239,7 @@ func TestDropBucketIsBounded(t *testing.T) {
 	for i := range values {
 		mustMergeLazily(t, s, testRef(1, key(i)), foreign(1, 1, string(make([]byte, size))))
 	}
+
 	enough := errors.New("enough")
 	var batches []int
 	err := s.DropBucket(1, "b", func(n int) error {
@@ -233,11 +250,13 @@ func TestDropBucketIsBounded(t *testing.T) {
 		return nil
 	})
 	wantError(t, err, enough)
+
 	for _, n := range batches {
 		if n > dropBytes/size+1 {
 			t.Errorf("%d values of %d bytes in one batch", n, size)
 		}
 	}
+
 	if left := len(checkPartition(t, s, 1)); left != values-batches[0]-batches[1] {
 		t.Errorf("%d keys are left after %v", left, batches)
 	}
@@ -255,9 +274,11 @@ func TestDropBucketErrors(t *testing.T) {
 	wantError(t, s.DropBucket(MaxPartitions, "b", none), ErrInvalid)
 	wantError(t, s.DropBucket(1, "", none), ErrInvalid)
 	wantError(t, s.DropBucket(1, "a\x00b", none), ErrInvalid)
+
 	for _, err := range s.Buckets(MaxPartitions) {
 		wantError(t, err, ErrInvalid)
 	}
+
 	mustClose(t, s)
 	wantError(t, s.DropBucket(1, "b", none), ErrClosed)
 	for _, err := range s.Buckets(1) {
@@ -276,6 +297,7 @@ func TestBucketNames(t *testing.T) {
 		}
 	}
 	want()
+
 	for _, p := range []uint32{0, 7} {
 		for _, name := range []string{"a", "a~1", "b"} {
 			mustMergeLazily(t, s, object.Ref{Partition: p, Bucket: name, Key: "k"}, foreign(1, 1, "v"))
@@ -283,9 +305,11 @@ func TestBucketNames(t *testing.T) {
 		keep(t, s, object.Ref{Partition: p, Bucket: "b", Key: "k"}, "x", 1)
 		keep(t, s, object.Ref{Partition: p, Bucket: "c", Key: "k"}, "x", 1)
 	}
+
 	hinted := object.Ref{Partition: 7, Bucket: "d", Key: "k"}
 	mustMergeHint(t, s, hintName{testTarget(1), hinted}, foreign(1, 1, "v"))
 	want("a", "a~1", "b", "c", "d")
+
 	for _, p := range []uint32{0, 7} {
 		mustDropBucket(t, s, p, "a")
 		mustDropBucket(t, s, p, "b")

@@ -7,8 +7,8 @@ import (
 	"starling/store/object"
 )
 
-// Limits of a group, which is the set of writes that share one Pebble batch. A group holds the locks
-// of all its keys until the batch is committed, so larger groups would delay other writers.
+// Limits of a group, which is the set of writes that share one Pebble batch. A group holds the
+// locks of all its keys until the batch is committed, so larger groups would delay other writers.
 const (
 	// MaxGroupWrites is the maximum number of writes that [Store.Apply] commits together.
 	MaxGroupWrites = 64
@@ -24,8 +24,8 @@ type Write struct {
 	Update UpdateFunc
 	// If Update is nil, the write is equivalent to calling [Store.MergeOver] with Object and Base.
 	Object, Base object.Object
-	// Transferred is true if Object belongs to a partition that is moving to this store. The merge then
-	// adds no journal entry, because the key has not changed. See [Store.JournalKeys].
+	// Transferred is true if Object belongs to a partition that is moving to this store. The merge
+	// then adds no journal entry, because the key has not changed. See [Store.JournalKeys].
 	Transferred bool
 
 	// Result and Err are set by Apply to what the equivalent call would have returned.
@@ -33,10 +33,10 @@ type Write struct {
 	Err    error
 }
 
-// Apply performs many writes at a lower cost than separate calls, because they share Pebble iterators
-// and batches. The writes are independent: each succeeds or fails on its own, and they become visible in
-// any order, except that writes to the same key are applied in the given order. Like Update, Apply does
-// not wait for the results to become durable.
+// Apply performs many writes at a lower cost than separate calls, because they share Pebble
+// iterators and batches. The writes are independent: each succeeds or fails on its own, and they
+// become visible in any order, except that writes to the same key are applied in the given order.
+// Like Update, Apply does not wait for the results to become durable.
 func (s *Store) Apply(writes []*Write) {
 	pending := make([]groupWrite, 0, len(writes))
 	for _, w := range writes {
@@ -50,6 +50,7 @@ func (s *Store) Apply(writes []*Write) {
 		r.stripe = &s.stripes[r.hash%stripeCount]
 		pending = append(pending, groupWrite{w, r})
 	}
+
 	if !s.gate.enter() {
 		for _, w := range pending {
 			w.Err = ErrClosed
@@ -58,6 +59,7 @@ func (s *Store) Apply(writes []*Write) {
 		return
 	}
 	defer s.gate.leave()
+
 	for len(pending) > 0 {
 		group := nextGroup(pending)
 		s.prefetchGroup(group)
@@ -85,13 +87,15 @@ func nextGroup(pending []groupWrite) []*groupWrite {
 	return group
 }
 
-// prefetchGroup caches the rows that the group will read, so that it does not hold all its locks while
-// it waits for the disk.
+// prefetchGroup caches the rows that the group will read, so that it does not hold all its locks
+// while it waits for the disk.
 func (s *Store) prefetchGroup(group []*groupWrite) {
 	refs := make([]object.Ref, 0, len(group))
 	for _, w := range group {
 		base := usableBase(w.Base, w.Object)
-		if base.Absent() || s.checkRef(w.Ref, w.row.hash) == nil && !w.row.stripe.cache.has(s.tagOf(w.row.key, base.Hash(w.Ref.Bucket, w.Ref.Key))) {
+		if base.Absent() ||
+			s.checkRef(w.Ref, w.row.hash) == nil &&
+				!w.row.stripe.cache.has(s.tagOf(w.row.key, base.Hash(w.Ref.Bucket, w.Ref.Key))) {
 			refs = append(refs, w.Ref)
 		}
 	}
@@ -102,9 +106,10 @@ func (s *Store) prefetchGroup(group []*groupWrite) {
 // outcomes and frees their rows.
 func (s *Store) applyGroup(group []*groupWrite) {
 	defer s.lockGroup(group)()
-	// Pebble does not add a batch larger than half a memtable to the memtable. It flushes such a batch
-	// separately.
+	// Pebble does not add a batch larger than half a memtable to the memtable. It flushes such a
+	// batch separately.
 	budget := min(maxGroupBytes, int(s.opts.MemtableBytes/4))
+
 	rows := make([]*row, 0, len(group))
 	defer func() {
 		for i, r := range rows {
@@ -113,6 +118,7 @@ func (s *Store) applyGroup(group []*groupWrite) {
 			group[i].row = nil
 		}
 	}()
+
 	// Plan all writes before adding any to the batch. If an UpdateFunc panics, no commit has begun.
 	for i := 0; i < len(group) && budget > 0; i++ {
 		w, r := group[i], group[i].row
@@ -127,22 +133,26 @@ func (s *Store) applyGroup(group []*groupWrite) {
 		}
 		budget -= r.old.size + r.result.Object.Size()
 	}
+
 	s.commit(rows...)
 	for i, r := range rows {
 		group[i].Result, group[i].Err = r.result, r.err
 	}
 }
 
-// lockGroup locks the stripes of a group in ascending order, and returns a function that unlocks them.
+// lockGroup locks the stripes of a group in ascending order, and returns a function that unlocks
+// them.
 func (s *Store) lockGroup(group []*groupWrite) (unlock func()) {
 	held := make([]uint64, len(group))
 	for i, w := range group {
 		held[i] = w.row.hash % stripeCount
 	}
+
 	slices.Sort(held)
 	for _, n := range held {
 		s.stripes[n].mu.Lock()
 	}
+
 	return func() {
 		for _, n := range held {
 			s.stripes[n].mu.Unlock()
@@ -150,27 +160,32 @@ func (s *Store) lockGroup(group []*groupWrite) (unlock func()) {
 	}
 }
 
-// Prefetch loads the rows of keys that are about to be read into the row cache. It reads them in sorted
-// order with one iterator, which is cheaper than an iterator for each. Prefetch is only an optimization.
-// It stops at the first row that is unreadable or too large for the cache, and reports no errors.
+// Prefetch loads the rows of keys that are about to be read into the row cache. It reads them in
+// sorted order with one iterator, which is cheaper than an iterator for each. Prefetch is only an
+// optimization. It stops at the first row that is unreadable or too large for the cache, and
+// reports no errors.
 func (s *Store) Prefetch(refs []object.Ref) {
 	if len(refs) < 2 || !s.gate.enter() {
 		return
 	}
 	defer s.gate.leave()
+
 	misses := s.uncachedRows(refs)
 	if len(misses) < 2 {
 		return
 	}
+
 	slices.SortFunc(misses, func(a, b uncachedRow) int { return bytes.Compare(a.key, b.key) })
 	s.loads.acquire()
 	defer s.loads.release()
+
 	// The iterator reads a snapshot, so it must be created after the generations have been read.
 	it, err := s.newPointIter()
 	if err != nil {
 		return
 	}
 	defer it.Close() // The read of the key reports any error.
+
 	for _, m := range misses {
 		if !it.SeekPrefixGE(m.key) {
 			if it.Error() != nil {
@@ -178,6 +193,7 @@ func (s *Store) Prefetch(refs []object.Ref) {
 			}
 			continue
 		}
+
 		var o loadedObject
 		if o.value, err = it.ValueAndErr(); err == nil {
 			o.Object, err = decode(o.value)
@@ -211,7 +227,8 @@ func (s *Store) uncachedRows(refs []object.Ref) (misses []uncachedRow) {
 func (s *Store) isUncached(ref object.Ref, key []byte) (generation, bool) {
 	hash := nameHash(key)
 	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
-	return gen, value == nil && !gen.isChanging() && !s.filter.excludes(hash) && s.checkRef(ref, hash) == nil && s.damageScans.check(ref, false) == nil
+	return gen, value == nil && !gen.isChanging() && !s.filter.excludes(hash) &&
+		s.checkRef(ref, hash) == nil && s.damageScans.check(ref, false) == nil
 }
 
 // NeedsPrefetch reports whether [Store.Prefetch] would read the key. It never reads from disk.

@@ -57,6 +57,7 @@ func randomWrite(rng *rand.Rand) Write {
 		seq := 1 + rng.IntN(4)
 		w.Object = foreign(version.Actor(1+rng.IntN(2)), uint64(seq), strconv.Itoa(seq))
 	}
+
 	return w
 }
 
@@ -65,6 +66,7 @@ func TestApplyMatchesSingleWrites(t *testing.T) {
 	bulk := openFor(t, small(vfs.NewMem()))
 	setJournal(single, 1, time.Hour)
 	setJournal(bulk, 1, time.Hour)
+
 	describe := func(w object.WriteResult, err error) string {
 		var sizes []int
 		for _, s := range w.Object.Siblings {
@@ -73,6 +75,7 @@ func TestApplyMatchesSingleWrites(t *testing.T) {
 		slices.Sort(sizes)
 		return fmt.Sprint(w.Changed, w.Dot.Seq > 0, w.Base.Absent(), sizes, err)
 	}
+
 	var changes []string
 	bulk.OnChange(func(ref object.Ref) { changes = append(changes, ref.Key) })
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -81,6 +84,7 @@ func TestApplyMatchesSingleWrites(t *testing.T) {
 		for i := range writes {
 			writes[i] = new(randomWrite(rng))
 		}
+
 		bulk.Apply(writes)
 		for i, w := range writes {
 			var want string
@@ -93,10 +97,12 @@ func TestApplyMatchesSingleWrites(t *testing.T) {
 				t.Fatalf("round %d, write %d of %q: got %s, want %s", round, i, w.Ref.Key, got, want)
 			}
 		}
+
 		checkPartition(t, bulk, 0)
 		checkPartition(t, bulk, 1)
 		evictCachedRows(bulk)
 	}
+
 	want, _ := readJournal(t, single, Position{})
 	got, _ := readJournal(t, bulk, Position{})
 	slices.Sort(want)
@@ -111,8 +117,8 @@ func evictCachedRows(s *Store) {
 	}
 }
 
-// Groups that lock the same stripes in different orders must neither deadlock nor lose an update, and a
-// concurrent Prefetch must not cache an outdated row.
+// Groups that lock the same stripes in different orders must neither deadlock nor lose an update,
+// and a concurrent Prefetch must not cache an outdated row.
 func TestConcurrentGroups(t *testing.T) {
 	const keys, writers, rounds = 100, 4, 30
 	s := openFor(t, small(vfs.NewMem()))
@@ -129,6 +135,7 @@ func TestConcurrentGroups(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	for i := range keys {
 		wantValues(t, mustGet(t, s, testRef(0, key(i))), strconv.Itoa(writers*rounds))
@@ -170,13 +177,16 @@ func TestPrefetchCachesRows(t *testing.T) {
 			mustPut(t, s, refs[len(refs)-1], nil, key(i))
 		}
 	}
+
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Prefetch(refs)
 	if n := len(s.uncachedRows(refs)); n != 10 {
 		t.Errorf("%d rows are not cached, want only the 10 absent ones", n)
 	}
+
 	for p := range uint32(3) {
 		checkPartition(t, s, p)
 	}

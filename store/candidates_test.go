@@ -52,23 +52,33 @@ func TestCandidates(t *testing.T) {
 		pruned     bool  // regardless of the time
 		tombstones int64
 	}{
-		"value":                          {o: siblings(living(50))},
-		"tombstone":                      {o: siblings(tombstone(50)), deletedMS: 50, tombstones: 1},
-		"tombstones":                     {o: siblings(tombstone(50), tombstone(70), tombstone(60)), deletedMS: 70, tombstones: 1},
-		"tombstone and value":            {o: siblings(tombstone(50), living(40))},
-		"expiring":                       {o: siblings(expiring(50, 90)), deletedMS: 90},
-		"expiring twice":                 {o: siblings(expiring(50, 90), expiring(51, 80)), deletedMS: 90},
-		"dropped":                        {o: siblings(expiring(50, 90)).DropExpired(91), deletedMS: 90, tombstones: 1},
-		"dropped and value":              {o: siblings(siblings(expiring(50, 90)).DropExpired(91).Siblings[0], living(40))},
+		"value":     {o: siblings(living(50))},
+		"tombstone": {o: siblings(tombstone(50)), deletedMS: 50, tombstones: 1},
+		"tombstones": {
+			o:          siblings(tombstone(50), tombstone(70), tombstone(60)),
+			deletedMS:  70,
+			tombstones: 1,
+		},
+		"tombstone and value": {o: siblings(tombstone(50), living(40))},
+		"expiring":            {o: siblings(expiring(50, 90)), deletedMS: 90},
+		"expiring twice":      {o: siblings(expiring(50, 90), expiring(51, 80)), deletedMS: 90},
+		"dropped":             {o: siblings(expiring(50, 90)).DropExpired(91), deletedMS: 90, tombstones: 1},
+		"dropped and value": {
+			o: siblings(siblings(expiring(50, 90)).DropExpired(91).Siblings[0], living(40)),
+		},
 		"expiring and value":             {o: siblings(living(40), expiring(50, 90))},
 		"expiring and earlier tombstone": {o: siblings(tombstone(60), expiring(50, 90)), deletedMS: 90},
 		"expiring and later tombstone":   {o: siblings(tombstone(95), expiring(50, 90)), deletedMS: 95},
-		"nothing":                        {o: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}}, deletedMS: 1, tombstones: 1},
-		"many entries":                   {o: wide(9, living(50)), pruned: true},
-		"many exceptions":                {o: excepting(50)},
-		"not too many entries":           {o: wide(8, living(50))},
-		"many entries, tombstone":        {o: wide(9, tombstone(50)), deletedMS: 50, pruned: true, tombstones: 1},
-		"many entries, expiring":         {o: wide(9, expiring(50, 90)), deletedMS: 90, pruned: true},
+		"nothing": {
+			o:          object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}}},
+			deletedMS:  1,
+			tombstones: 1,
+		},
+		"many entries":            {o: wide(9, living(50)), pruned: true},
+		"many exceptions":         {o: excepting(50)},
+		"not too many entries":    {o: wide(8, living(50))},
+		"many entries, tombstone": {o: wide(9, tombstone(50)), deletedMS: 50, pruned: true, tombstones: 1},
+		"many entries, expiring":  {o: wide(9, expiring(50, 90)), deletedMS: 90, pruned: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := openFor(t, small(vfs.NewMem()))
@@ -76,6 +86,7 @@ func TestCandidates(t *testing.T) {
 			mustPut(t, s, testRef(1, "j"), nil, "v")
 			mustPut(t, s, testRef(1, "l"), nil, "v")
 			mustMerge(t, s, ref, tt.o)
+
 			for nowMS := range int64(100) {
 				got := candidates(t, s, 1, nowMS)
 				deletes := tt.deletedMS > 0 && nowMS > tt.deletedMS || tt.o.Siblings == nil && nowMS > 0
@@ -85,19 +96,23 @@ func TestCandidates(t *testing.T) {
 					}
 					continue
 				}
-				if len(got) != 1 || got[0].Ref != ref || got[0].Hash != tt.o.Hash("b", "k") || !got[0].Vector.Equal(tt.o.Vector) {
+				if len(got) != 1 || got[0].Ref != ref || got[0].Hash != tt.o.Hash("b", "k") ||
+					!got[0].Vector.Equal(tt.o.Vector) {
 					t.Fatalf("at %d: %+v", nowMS, got)
 				}
 				if got[0].Delete != deletes {
 					t.Errorf("at %d: due for deletion is %v, want %v", nowMS, got[0].Delete, deletes)
 				}
 			}
+
 			wantTombstones(t, s, tt.tombstones)
 			checkPartition(t, s, 1)
+
 			// Overwrite the object with a live value, and then remove it.
 			mustPut(t, s, ref, tt.o.Vector, "v")
 			wantTombstones(t, s, 0)
 			checkPartition(t, s, 1)
+
 			mustPurge(t, s, ref, mustGet(t, s, ref))
 			checkPartition(t, s, 1)
 		})
@@ -118,6 +133,7 @@ func TestOrdinaryKeysHaveNoExtraRows(t *testing.T) {
 		mustPut(t, s, testRef(1, key(i%10)), mustGet(t, s, testRef(1, key(i%10))).Vector, "v")
 		mustMerge(t, s, testRef(1, key(i%10)), foreign(9, uint64(i+1), "m"))
 	}
+
 	for _, kind := range []byte{kindCandidate, kindCounts} {
 		if n := rowCount(t, s, kind, 1); n != 0 {
 			t.Errorf("%d rows of kind %c", n, kind)
@@ -143,11 +159,13 @@ func TestCandidatesArePaginated(t *testing.T) {
 			}
 		}
 	}
+
 	for i := range len(want) + 1 {
 		after := object.Ref{}
 		if i > 0 {
 			after = want[i-1]
 		}
+
 		var got []object.Ref
 		for c, err := range s.Candidates(1, after, maxTimeMS) {
 			if err != nil {
@@ -155,10 +173,12 @@ func TestCandidatesArePaginated(t *testing.T) {
 			}
 			got = append(got, c.Ref)
 		}
+
 		if !slices.Equal(got, want[i:]) {
 			t.Errorf("after %v: got %v, want %v", after, got, want[i:])
 		}
 	}
+
 	wantTombstones(t, s, int64(len(partitions)*len(want)))
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
@@ -167,6 +187,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 	if got := candidates(t, s, 1, maxTimeMS); len(got) > 0 {
 		t.Errorf("a dropped partition has the candidates %v", got)
 	}
+
 	// A candidate that changes during the iteration is returned in its current state.
 	n := 0
 	for c, err := range s.Candidates(2, object.Ref{}, maxTimeMS) {
@@ -180,6 +201,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 			mustPurge(t, s, ref, mustGet(t, s, ref))
 		}
 	}
+
 	if n != len(want)-2 {
 		t.Errorf("%d candidates, want %d", n, len(want)-2)
 	}
@@ -203,10 +225,12 @@ func TestPurgeStatusMatchesReference(t *testing.T) {
 			}
 			o.Siblings = append(o.Siblings, sib)
 		}
+
 		want := int64(maxTimeMS)
 		if times := modelDueTimes(o); len(times) > 0 {
 			want = slices.Min(times)
 		}
+
 		st := purgeStatusOf(o)
 		if st.dueMS() != want || st.isCandidate() != (want != maxTimeMS) || st.tombstones != onlyTombstones(o) {
 			t.Fatalf("%+v is %+v, want due %d", o, st, want)
@@ -223,15 +247,18 @@ func TestDamagedPurgeRows(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	key := appendDataKey(nil, testRef(1, "k"))
 	key[0] = kindCandidate
 	set(key)
+
 	for c, err := range s.Candidates(1, object.Ref{}, maxTimeMS) {
 		wantError(t, err, ErrCorrupt)
 		if err == nil {
 			t.Errorf("a damaged row gives %+v", c)
 		}
 	}
+
 	set(appendPrefix(nil, kindCounts, 2))
 	wantTombstones(t, s, 1) // Partition 2 holds no keys, so its counts are not read.
 	set(appendPrefix(nil, kindCounts, 1))
@@ -253,11 +280,13 @@ func TestLostCandidates(t *testing.T) {
 			for p := range uint32(lossPartitions) {
 				mustPut(t, s, testRef(p, "k"), nil, "v")
 			}
+
 			mustDelete(t, s, testRef(3, "k"), dueMS)
 			b := s.db.NewBatch()
 			for _, k := range []string{"d", "f", "gz"} { // each ends a block
 				_ = b.Set([]byte(k), make([]byte, 30_000), nil)
 			}
+
 			s.saveRows(b)
 			mustClose(t, s)
 			fs = copyFS(fs)
@@ -268,6 +297,7 @@ func TestLostCandidates(t *testing.T) {
 					hit = true
 				}
 			}
+
 			s = openFor(t, small(fs))
 			for p := range uint32(lossPartitions) {
 				var want, got error
@@ -278,12 +308,14 @@ func TestLostCandidates(t *testing.T) {
 				}
 				wantError(t, got, want)
 			}
+
 			if _, err := s.Tombstones(); (err != nil) != (name == "counts") {
 				t.Errorf("tombstones are counted with the error %v", err)
 			}
 			if !hit {
 				t.Fatal("nothing is damaged")
 			}
+
 			// Counts and candidates are rebuilt without another replica.
 			const left = 1
 			if name == "counts" {
@@ -291,10 +323,12 @@ func TestLostCandidates(t *testing.T) {
 			} else {
 				healAll(t, s, []uint32{3}, noCopy)
 			}
+
 			if got := candidates(t, s, 3, maxTimeMS); len(got) != left {
 				t.Errorf("afterwards there are %v", got)
 			}
 			wantTombstones(t, s, left)
+
 			for p := range uint32(lossPartitions) {
 				checkPartition(t, s, p)
 			}

@@ -24,11 +24,12 @@ import (
 
 var (
 	costValueBytes = flag.Int("value", 1024, "size of the values in TestStorageCosts")
-	costMiB        = flag.Int("mib", 48, "size of the keys and values in TestStorageCosts, which stands for 64 times as much")
+	costMiB        = flag.Int("mib", 48,
+		"size of the keys and values in TestStorageCosts, which stands for 64 times as much")
 )
 
-// costScale divides the sizes of the cache, the memtables, the levels and the tables, and the number of
-// partitions. A small store then has the shape of a large one.
+// costScale divides the sizes of the cache, the memtables, the levels and the tables, and the
+// number of partitions. A small store then has the shape of a large one.
 const costScale = 64
 
 // countingFS counts the bytes that are read and written, and skips syncs.
@@ -77,13 +78,19 @@ func (countingFile) SyncData() error                { return nil }
 func (countingFile) SyncTo(int64) (bool, error)     { return false, nil }
 func (countingFile) Preallocate(int64, int64) error { return nil }
 
-// TestStorageCosts prints the bytes that a store writes and reads with the current engine settings, and with
-// alternatives. One writer stores every key, and then overwrites as many at random, while compactions keep up.
-// The figures are counts, so they do not depend on the speed of the machine.
+// TestStorageCosts prints the bytes that a store writes and reads with the current engine settings,
+// and with alternatives. One writer stores every key, and then overwrites as many at random, while
+// compactions keep up. The figures are counts, so they do not depend on the speed of the machine.
 func TestStorageCosts(t *testing.T) {
 	out := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
 	defer out.Flush()
-	fmt.Fprintln(out, "SETTINGS\tWRITTEN PER BYTE\tSPACE\tINDEX KiB\tCACHE KiB\tGET: READS\tBYTES\tALLOCATED\tCACHE KiB\tGET: READS\tBYTES\tALLOCATED\t")
+
+	fmt.Fprintln(
+		out,
+		"SETTINGS\tWRITTEN PER BYTE\tSPACE\tINDEX KiB\tCACHE KiB\tGET: READS\tBYTES\tALLOCATED\tCACHE KiB\tGET: "+
+			"READS\tBYTES\tALLOCATED\t",
+	)
+
 	for _, variant := range []struct {
 		name string
 		tune func(*pebble.Options)
@@ -101,8 +108,21 @@ func TestStorageCosts(t *testing.T) {
 			o.LBaseMaxBytes = 4 * o.LBaseMaxBytes
 		}},
 	} {
-		m := &costModel{t: t, fs: &countingFS{FS: vfs.Default}, rand: rand.New(rand.NewPCG(1, 1)), keys: *costMiB << 20 / (*costValueBytes + costNameBytes)}
-		o := Options{Dir: t.TempDir(), FS: m.fs, Durability: None, FreeFloorBytes: -1, CacheBytes: DefaultCacheBytes / costScale}
+		m := &costModel{
+			t:    t,
+			fs:   &countingFS{FS: vfs.Default},
+			rand: rand.New(rand.NewPCG(1, 1)),
+			keys: *costMiB << 20 / (*costValueBytes + costNameBytes),
+		}
+
+		o := Options{
+			Dir:            t.TempDir(),
+			FS:             m.fs,
+			Durability:     None,
+			FreeFloorBytes: -1,
+			CacheBytes:     DefaultCacheBytes / costScale,
+		}
+
 		o.tuneEngine = func(o *pebble.Options) {
 			o.LBaseMaxBytes /= costScale
 			for i := range o.TargetFileSizes {
@@ -110,13 +130,15 @@ func TestStorageCosts(t *testing.T) {
 			}
 			variant.tune(o)
 		}
+
 		m.s = mustOpen(t, o)
 		m.write(func(i int) int { return i })
 		before := m.fs.written.Load()
 		m.write(func(int) int { return m.rand.IntN(m.keys) })
 		userBytes := float64(m.keys * (*costValueBytes + costNameBytes))
 		tableBytes, indexBytes := m.tableSizes()
-		fmt.Fprintf(out, "%s\t%.1f\t%.2f\t%d\t", variant.name, float64(m.fs.written.Load()-before)/userBytes, float64(tableBytes)/userBytes, indexBytes>>10)
+		fmt.Fprintf(out, "%s\t%.1f\t%.2f\t%d\t",
+			variant.name, float64(m.fs.written.Load()-before)/userBytes, float64(tableBytes)/userBytes, indexBytes>>10)
 		fmt.Fprint(out, o.CacheBytes>>10, "\t", m.read())
 		mustClose(t, m.s)
 
@@ -142,15 +164,26 @@ type costModel struct {
 
 func (m *costModel) ref(i int) object.Ref {
 	key := fmt.Sprintf("user%012d", i)
-	return object.Ref{Partition: uint32(xxhash.Sum64String("bench\x00"+key) % (1024 / costScale)), Bucket: "bench", Key: key}
+	return object.Ref{
+		Partition: uint32(xxhash.Sum64String("bench\x00"+key) % (1024 / costScale)),
+		Bucket:    "bench",
+		Key:       key,
+	}
 }
 
 // write performs as many puts as there are keys. choose returns the key of each.
 func (m *costModel) write(choose func(i int) int) {
 	defer m.s.pacer.suspend()()
 	for i := range m.keys {
-		sib := object.Sibling{Value: noise(m.rand.Uint64(), *costValueBytes), ContentType: "application/octet-stream", ModifiedMS: time.Now().UnixMilli()}
-		_, err := m.s.Update(m.ref(choose(i)), object.OpID(noise(m.rand.Uint64(), 16)), func(old object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+		sib := object.Sibling{
+			Value:       noise(m.rand.Uint64(), *costValueBytes),
+			ContentType: "application/octet-stream",
+			ModifiedMS:  time.Now().UnixMilli(),
+		}
+
+		_, err := m.s.Update(m.ref(choose(i)), object.OpID(noise(m.rand.Uint64(), 16)), func(
+			old object.Object, _ version.Dot,
+		) (version.Vector, object.Sibling, error) {
 			return old.Vector, sib, nil
 		})
 		if err != nil {
@@ -160,6 +193,7 @@ func (m *costModel) write(choose func(i int) int) {
 			m.awaitCompactions()
 		}
 	}
+
 	if err := m.s.flush(); err != nil {
 		m.t.Fatal(err)
 	}
@@ -179,6 +213,7 @@ func (m *costModel) tableSizes() (total, index uint64) {
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	for _, level := range levels {
 		for _, table := range level {
 			total = total + table.Size
@@ -188,7 +223,8 @@ func (m *costModel) tableSizes() (total, index uint64) {
 	return total, index
 }
 
-// read gets random keys, and returns the cost of one get as table cells. The first gets only fill the cache.
+// read gets random keys, and returns the cost of one get as table cells. The first gets only fill
+// the cache.
 func (m *costModel) read() string {
 	const gets = 8000
 	var before, after runtime.MemStats
@@ -201,6 +237,8 @@ func (m *costModel) read() string {
 			mustGet(m.t, m.s, m.ref(m.rand.IntN(m.keys)))
 		}
 	}
+
 	runtime.ReadMemStats(&after)
-	return fmt.Sprintf("%.2f\t%d\t%d\t", float64(m.fs.reads.Load()-reads)/gets, (m.fs.read.Load()-bytes)/gets, (after.TotalAlloc-before.TotalAlloc)/gets)
+	return fmt.Sprintf("%.2f\t%d\t%d\t",
+		float64(m.fs.reads.Load()-reads)/gets, (m.fs.read.Load()-bytes)/gets, (after.TotalAlloc-before.TotalAlloc)/gets)
 }

@@ -57,8 +57,11 @@ type purgeAttempt struct {
 
 func newHistory() *history {
 	return &history{
-		writes: map[version.Dot]attempt{}, byName: map[hintName][]version.Dot{}, acked: map[version.Dot]bool{},
-		delivered: map[hintName]object.Object{}, purges: map[hintName][]purgeAttempt{},
+		writes:    map[version.Dot]attempt{},
+		byName:    map[hintName][]version.Dot{},
+		acked:     map[version.Dot]bool{},
+		delivered: map[hintName]object.Object{},
+		purges:    map[hintName][]purgeAttempt{},
 	}
 }
 
@@ -89,14 +92,17 @@ func (h *history) past() past {
 func (h *history) tried(t testing.TB, d version.Dot, a attempt) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if _, ok := h.writes[d]; ok {
 		t.Errorf("dot %v was issued twice", d)
 	}
+
 	for _, o := range a.earlier {
 		if o.Vector.Covers(d) {
 			t.Errorf("dot %v of %v is covered by the purged %v", d, a.name, o.Vector)
 		}
 	}
+
 	h.writes[d] = a
 	h.byName[a.name] = append(h.byName[a.name], d)
 }
@@ -136,6 +142,7 @@ func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) 
 		t.Error(err)
 		return
 	}
+
 	dead := len(modelDueTimes(object.Object{Siblings: old.Siblings})) > 0
 	wait := noWait
 	switch n := rng.IntN(8); {
@@ -161,6 +168,7 @@ func (h *history) purge(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) 
 			defer h.acknowledge(w.Dot)
 		}
 	}
+
 	if err == nil {
 		err = wait()
 	}
@@ -196,10 +204,12 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 		h.purge(t, s, rng, ref)
 		return
 	}
+
 	name := hintName{ref: ref}
 	put := s.Put
 	merge := s.Merge
 	read := s.Get
+
 	if rng.IntN(2) == 0 {
 		name.target = testTarget(1 + rng.IntN(crashTargets))
 		put = func(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
@@ -210,6 +220,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 		}
 		read = func(ref object.Ref) (object.Object, error) { return hintOf(t, s, name), nil }
 	}
+
 	earlier := h.purgeAttemptsOf(name)
 	value := fmt.Sprintf("%d-%s", rng.Uint32(), strings.Repeat("v", rng.IntN(3000)))
 	var c version.Vector
@@ -218,6 +229,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 		t.Error(err)
 		return
 	}
+
 	var w object.WriteResult
 	switch n := rng.IntN(8); {
 	case n < 2 && name.target != [16]byte{}:
@@ -239,6 +251,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 			h.tried(t, w.Dot, attempt{name: name, value: value, context: c, earlier: earlier})
 		}
 	}
+
 	if err == nil && rng.IntN(4) > 0 {
 		err = w.Wait()
 		var dots []version.Dot
@@ -249,6 +262,7 @@ func (h *history) step(t testing.TB, s *Store, rng *rand.Rand, ref object.Ref) {
 			h.acknowledge(dots...) // The acknowledgment covers the whole object.
 		}
 	}
+
 	if err != nil {
 		t.Error(err)
 	}
@@ -261,6 +275,7 @@ func (h *history) check(t testing.TB, s *Store, p past) {
 	if loss := s.LogLoss(); loss != "" {
 		t.Errorf("a power failure was reported as data loss: %s", loss)
 	}
+
 	objects := checkHints(t, s)
 	tombstones := int64(0)
 	for p := range uint32(crashPartitions) {
@@ -272,8 +287,10 @@ func (h *history) check(t testing.TB, s *Store, p past) {
 		}
 	}
 	wantTombstones(t, s, tombstones)
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	for name, o := range objects {
 		for _, sib := range o.Siblings {
 			if a, ok := h.writes[sib.Dot]; !ok || a.name != name || a.value != string(sib.Value) {
@@ -281,9 +298,11 @@ func (h *history) check(t testing.TB, s *Store, p past) {
 			}
 		}
 	}
+
 	for name, o := range p.delivered {
 		objects[name] = object.Merge(o, objects[name])
 	}
+
 	for d := range p.acked {
 		a := h.writes[d]
 		if o := objects[a.name]; !hasDot(o, d) && !h.superseded(o, d) && !h.dead(d) {
@@ -298,6 +317,7 @@ func (h *history) superseded(o object.Object, d version.Dot) bool {
 	if !o.Vector.Covers(d) {
 		return false
 	}
+
 	for _, e := range h.byName[h.writes[d].name] {
 		if e != d && h.writes[e].context.Covers(d) && (hasDot(o, e) || h.superseded(o, e)) {
 			return true
@@ -318,9 +338,11 @@ func (h *history) run(t testing.TB, s *Store, fs *vfs.MemFS, seed uint64) (after
 	power := func() *vfs.MemFS { return crash(fs, kept, seed) }
 	var mu sync.Mutex
 	done := 0
+
 	for p := range uint32(crashPartitions) {
 		mustRoot(t, s, p)
 	}
+
 	var wg sync.WaitGroup
 	for g := range crashWriters {
 		wg.Go(func() {
@@ -336,10 +358,12 @@ func (h *history) run(t testing.TB, s *Store, fs *vfs.MemFS, seed uint64) (after
 			}
 		})
 	}
+
 	wg.Wait()
 	for p := range uint32(crashPartitions) {
 		mustRoot(t, s, p)
 	}
+
 	if after == nil {
 		after, p = h.crash(power)
 	}
@@ -354,6 +378,7 @@ func TestCrashes(t *testing.T) {
 		source := newRand(seed)
 		fs := vfs.NewCrashableMem()
 		rng := rand.New(rand.NewPCG(seed, 99))
+
 		for boot := range uint64(4) {
 			o := hinting(fs)
 			o.Rand = source
@@ -367,6 +392,7 @@ func TestCrashes(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				s.ConfirmIdentity()
 			}
+
 			after, p := h.run(t, s, fs, seed*100+boot)
 			mustClose(t, s)
 			if rng.IntN(4) == 0 {
@@ -374,15 +400,18 @@ func TestCrashes(t *testing.T) {
 			} else if o.Durability != Sync {
 				p.acked = nil // Writes may be lost, but the remaining rows must be consistent.
 			}
+
 			fs = after
 			o.FS = copyFS(after)
 			s = mustOpen(t, o)
 			h.check(t, s, p)
+
 			mustClose(t, s)
 			h.acked = make(map[version.Dot]bool)
 			h.delivered = p.delivered
 			h.acknowledge(slices.Collect(maps.Keys(p.acked))...)
 		}
+
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
 		}
@@ -400,6 +429,7 @@ func TestCrashAtEveryWrite(t *testing.T) {
 		what string
 		boot uint64 // the last boot number that Open returned
 	}
+
 	var mu sync.Mutex
 	var moments []moment
 	boot := uint64(0)
@@ -413,23 +443,28 @@ func TestCrashAtEveryWrite(t *testing.T) {
 		}
 		return nil
 	}))
+
 	source := newRand(1)
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 2 {
 		o := hinting(fs)
 		o.Rand = source
 		s := mustOpen(t, o)
+
 		mu.Lock()
 		boot = s.Identity().Boot
 		mu.Unlock()
+
 		for i := range 8 {
 			h.step(t, s, rng, testRef(uint32(i%2), key(i%3)))
 		}
+
 		if err := s.SaveMeta("m", []byte("saved")); err != nil {
 			t.Fatal(err)
 		}
 		mustClose(t, s)
 	}
+
 	t.Logf("%d moments", len(moments))
 	for i, m := range moments {
 		o := small(m.fs)
@@ -442,6 +477,7 @@ func TestCrashAtEveryWrite(t *testing.T) {
 			t.Errorf("boot %d after boot %d was served", id.Boot, m.boot)
 		}
 		h.check(t, s, m.past)
+
 		w := mustPut(t, s, testRef(0, "after"), nil, "v")
 		h.tried(t, w.Dot, attempt{name: hintName{ref: testRef(0, "after")}, value: "v"})
 		mustClose(t, s)
@@ -475,6 +511,7 @@ func TestPowerLossWhileTheManifestIsReplaced(t *testing.T) {
 	if len(fs.left) == 0 {
 		t.Fatal("the manifest was not replaced")
 	}
+
 	for _, after := range fs.left {
 		s := mustOpen(t, small(after))
 		wantValues(t, mustGet(t, s, ref), "v")

@@ -18,8 +18,8 @@ import (
 )
 
 // A damaged partition is repaired in place, key by key. The store first scans it to find the keys
-// that cannot be read. The caller fetches those keys from other replicas, and Repair (repair.go) rewrites
-// the damaged parts of the tables. All other keys can be read and written in the meantime.
+// that cannot be read. The caller fetches those keys from other replicas, and Repair (repair.go)
+// rewrites the damaged parts of the tables. All other keys can be read and written in the meantime.
 
 // damageScan records which keys of a damaged partition exist and which are unreadable.
 type damageScan struct {
@@ -45,8 +45,10 @@ func (v *damageScans) with(partition uint32, use func(*damageScan)) bool {
 	if !v.any.Load() {
 		return false
 	}
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	scan := v.byPartition[partition]
 	if scan != nil {
 		use(scan)
@@ -59,9 +61,11 @@ func (v *damageScans) with(partition uint32, use func(*damageScan)) bool {
 func (v *damageScans) set(partition uint32, scan *damageScan) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if v.byPartition == nil {
 		v.byPartition = make(map[uint32]*damageScan)
 	}
+
 	v.byPartition[partition] = scan
 	if scan == nil {
 		delete(v.byPartition, partition)
@@ -87,21 +91,25 @@ func CompareRefs(a, b object.Ref) int {
 	return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Key, b.Key))
 }
 
-// ScanDamage returns the unreadable keys of a damaged partition. It checks the keys that the store can
-// list itself, plus the keys in others. complete reports whether the store could list all its keys.
-// If not, the caller should call ScanDamage again with the keys that other replicas hold. Each
-// unreadable key is tried only once, because Pebble takes up to 100 ms to fail a read.
-func (s *Store) ScanDamage(ctx context.Context, partition uint32, others []object.Ref) (unreadable []object.Ref, complete bool, err error) {
+// ScanDamage returns the unreadable keys of a damaged partition. It checks the keys that the store
+// can list itself, plus the keys in others. complete reports whether the store could list all its
+// keys. If not, the caller should call ScanDamage again with the keys that other replicas hold.
+// Each unreadable key is tried only once, because Pebble takes up to 100 ms to fail a read.
+func (s *Store) ScanDamage(
+	ctx context.Context, partition uint32, others []object.Ref,
+) (unreadable []object.Ref, complete bool, err error) {
 	if !s.gate.enter() {
 		return nil, false, ErrClosed
 	}
 	defer s.gate.leave()
+
 	listed := false
 	if !s.damageScans.with(partition, func(scan *damageScan) { listed = scan.listed }) {
 		unlock := s.lockAll()
 		s.damageScans.set(partition, &damageScan{keys: make(map[object.Ref]bool)})
 		unlock()
 	}
+
 	if !listed {
 		var localRefs []object.Ref
 		if localRefs, complete, err = s.ListKeys(ctx, partition); err != nil {
@@ -109,11 +117,13 @@ func (s *Store) ScanDamage(ctx context.Context, partition uint32, others []objec
 		}
 		others = slices.Concat(localRefs, others)
 	}
+
 	for _, ref := range others {
 		if err := errors.Join(ctx.Err(), s.probe(partition, ref)); err != nil {
 			return nil, false, err
 		}
 	}
+
 	found := s.damageScans.with(partition, func(scan *damageScan) {
 		if !listed {
 			scan.listed, scan.complete = true, complete
@@ -128,6 +138,7 @@ func (s *Store) ScanDamage(ctx context.Context, partition uint32, others []objec
 	if !found {
 		return nil, false, fmt.Errorf("store: partition %d was dropped during its scan", partition)
 	}
+
 	slices.SortFunc(unreadable, CompareRefs)
 	return unreadable, complete, nil
 }
@@ -138,9 +149,11 @@ func (s *Store) probe(partition uint32, ref object.Ref) error {
 	if ref.Partition != partition || s.checkRef(ref, hash) != nil {
 		return nil // the store cannot contain this key
 	}
+
 	stripe := &s.stripes[hash%stripeCount]
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
+
 	_, err := s.readForRepair(ref)
 	return ignoreCorrupt(err)
 }
@@ -151,6 +164,7 @@ func (s *Store) readForRepair(ref object.Ref) (object.Object, error) {
 	if err := s.damageScans.check(ref, true); err != nil {
 		return object.Object{}, err
 	}
+
 	o, err := s.readNewest(ref)
 	if errors.Is(err, ErrCorrupt) {
 		s.damageScans.with(ref.Partition, func(scan *damageScan) { scan.keys[ref] = true })
@@ -168,6 +182,7 @@ func (s *Store) readNewest(ref object.Ref) (object.Object, error) {
 	if err != nil {
 		return object.Object{}, wrap("reading an object", err)
 	}
+
 	value = bytes.Clone(value)
 	if err := closer.Close(); err != nil {
 		return object.Object{}, wrap("reading an object", err)
@@ -183,15 +198,18 @@ func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
 		return object.Object{}, ErrClosed
 	}
 	defer s.gate.leave()
+
 	hash := nameHash(appendDataKey(nil, ref))
 	if err := errors.Join(s.checkRef(ref, hash), s.damageScans.check(ref, false)); err != nil {
 		return object.Object{}, err
 	}
+
 	stripe := &s.stripes[hash%stripeCount]
 	stripe.mu.Lock()
 	o, err := s.readNewest(ref)
 	wait := s.waitFor(stripe.last)
 	stripe.mu.Unlock()
+
 	if err != nil {
 		return o, s.reportIfCorrupt(ref.Partition, err)
 	}
@@ -212,6 +230,7 @@ func (s *Store) ListKeys(ctx context.Context, partition uint32) (refs []object.R
 		return nil, false, ErrClosed
 	}
 	defer s.gate.leave()
+
 	names := make(map[object.Ref]bool)
 	lost, unnamed := s.LostKeys()
 	for _, ref := range lost {
@@ -219,6 +238,7 @@ func (s *Store) ListKeys(ctx context.Context, partition uint32) (refs []object.R
 			names[ref] = true
 		}
 	}
+
 	add := func(key, _ []byte) error {
 		parse := parseDataKey
 		if key[0] == kindIndex {
@@ -229,6 +249,7 @@ func (s *Store) ListKeys(ctx context.Context, partition uint32) (refs []object.R
 		}
 		return nil
 	}
+
 	// Every key has an index row and a data row, so either kind gives a complete list.
 	for _, kind := range []byte{kindIndex, kindData} {
 		start, end := partitionRange(kind, partition)
@@ -239,6 +260,7 @@ func (s *Store) ListKeys(ctx context.Context, partition uint32) (refs []object.R
 			break
 		}
 	}
+
 	return slices.SortedFunc(maps.Keys(names), CompareRefs), complete && !slices.Contains(unnamed, partition), nil
 }
 
@@ -251,14 +273,17 @@ func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []by
 			return err == nil, err
 		}
 	}
+
 	// A Pebble iterator stops at the first damaged sstable, so read each sstable separately.
 	if err := s.flushWithTimeout(ctx); err != nil {
 		return false, err
 	}
+
 	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(g.start, g.end))
 	if err != nil {
 		return false, wrap("listing tables", err)
 	}
+
 	complete = true
 	slices.Reverse(levels[0]) // Pebble lists the oldest sstable of level 0 first.
 	for _, t := range slices.Concat(levels...) {
@@ -269,6 +294,7 @@ func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []by
 			return false, err
 		}
 	}
+
 	return complete, nil
 }
 
@@ -280,25 +306,30 @@ func (s *Store) visitTable(path string, g gap, visit func(key, _ []byte) error) 
 		return wrap("opening "+path, err)
 	}
 	defer func() { _ = r.Close() }() // opened read-only
+
 	it, err := r.NewIter(sstable.NoTransforms, g.start, g.end, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return wrap("reading "+path, err)
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
+
 	for kv := it.SeekGE(g.start, 0); kv != nil; kv = it.Next() {
 		if err := visit(kv.K.UserKey, nil); err != nil {
 			return err
 		}
 	}
+
 	damage := it.Error()
 	if damage == nil {
 		return nil
 	}
+
 	for kv := it.SeekLT(g.end, 0); kv != nil; kv = it.Prev() {
 		if err := visit(kv.K.UserKey, nil); err != nil {
 			return err
 		}
 	}
+
 	return wrap("reading "+path, damage)
 }
 

@@ -41,6 +41,7 @@ func TestLogErrorIsFatal(t *testing.T) {
 		},
 		"dirsync": func(op errorfs.Op) bool { return op.Path == testDir && isSync(op.Kind) },
 	}
+
 	for name, which := range kinds {
 		for d := range None + 1 {
 			t.Run(name+"/"+d.String(), func(t *testing.T) {
@@ -50,6 +51,7 @@ func TestLogErrorIsFatal(t *testing.T) {
 				o.Durability = d
 				o.SyncEvery = time.Millisecond
 				o.MemtableBytes = MinMemtableBytes
+
 				o.OnFatal = func(err error) {
 					select {
 					case fatal <- err:
@@ -57,12 +59,16 @@ func TestLogErrorIsFatal(t *testing.T) {
 					}
 					select {} // A real process would have exited.
 				}
+
 				s := mustOpen(t, o) // never closed, because a real process would have exited
 				on.Store(true)
 				var kept atomic.Int64
 				go func() {
 					for i := 0; ; i++ { // Without syncs, the error appears only when a log fills up.
-						w, err := s.Put(testRef(1, key(i%100)), nil, object.Sibling{Value: make([]byte, 4000), Op: op(i + 1)})
+						w, err := s.Put(testRef(1, key(i%100)), nil, object.Sibling{
+							Value: make([]byte, 4000),
+							Op:    op(i + 1),
+						})
 						if err != nil {
 							t.Error(err)
 							return
@@ -72,6 +78,7 @@ func TestLogErrorIsFatal(t *testing.T) {
 						}
 					}
 				}()
+
 				err := <-fatal
 				wantError(t, err, syscall.EIO)
 				if n := kept.Load(); d == Sync && (name == "write" || name == "sync") && n > 0 {
@@ -111,6 +118,7 @@ func TestReadErrors(t *testing.T) {
 	o := small(failing(mem, &on, syscall.ETIMEDOUT, func(op errorfs.Op) bool {
 		return onTable(op) && op.Kind.ReadOrWrite() == errorfs.OpIsRead && rng.IntN(4) == 0
 	}))
+
 	o.MemtableBytes = MinMemtableBytes
 	o.CacheBytes = 1
 	s := openFor(t, o)
@@ -118,9 +126,11 @@ func TestReadErrors(t *testing.T) {
 	for i := range n {
 		mustPut(t, s, testRef(1, key(i)), nil, strings.Repeat("v", 500)+key(i))
 	}
+
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	on.Store(true)
 	failed := 0
 	count := func(err error) {
@@ -131,6 +141,7 @@ func TestReadErrors(t *testing.T) {
 			}
 		}
 	}
+
 	for i := range n {
 		ref := testRef(1, key(i))
 		o, err := s.Get(ref)
@@ -138,11 +149,13 @@ func TestReadErrors(t *testing.T) {
 		if err == nil {
 			wantValues(t, o, strings.Repeat("v", 500)+key(i))
 		}
+
 		w, err := s.Put(ref, o.Vector, object.Sibling{Value: []byte(strings.Repeat("v", 500) + key(i))})
 		count(err)
 		if err == nil && o.Absent() != (len(w.Object.Siblings) == 2) {
 			t.Errorf("a put overwrote %d siblings that it could not read", len(o.Siblings))
 		}
+
 		if i%20 == 0 {
 			keys := 0
 			for e, err := range s.Scan(1, object.Ref{}) {
@@ -156,9 +169,11 @@ func TestReadErrors(t *testing.T) {
 					keys = n
 				}
 			}
+
 			if keys != n {
 				t.Errorf("a scan gave %d of %d keys and no error", keys, n)
 			}
+
 			if leaves, err := s.Leaves(1); err == nil {
 				sum := merkle.Node{}
 				for _, l := range leaves {
@@ -172,6 +187,7 @@ func TestReadErrors(t *testing.T) {
 			}
 		}
 	}
+
 	on.Store(false)
 	if failed == 0 {
 		t.Error("no read failed")
@@ -199,17 +215,20 @@ func TestOneIOErrorIsNotDamage(t *testing.T) {
 	o := small(failing(vfs.NewMem(), &on, syscall.EIO, func(op errorfs.Op) bool {
 		return onTable(op) && op.Kind == errorfs.OpFileReadAt && on.Swap(false)
 	}))
+
 	s := openFor(t, o)
 	mustPut(t, s, testRef(1, "k"), nil, "v")
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	on.Store(true)
 	for _, err := range s.Scan(1, object.Ref{}) {
 		if err != nil {
 			t.Error(err)
 		}
 	}
+
 	if on.Load() || len(s.Damaged()) > 0 {
 		t.Errorf("a read has failed: %v; damaged partitions: %v", !on.Load(), s.Damaged())
 	}

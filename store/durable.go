@@ -52,8 +52,8 @@ func (s *Store) applyNoSync(b *pebble.Batch) (seq uint64) {
 }
 
 // The store keeps the batches of large objects in a pool of its own. Pebble's pool discards a batch
-// above 1 MiB. Raising that limit would let large buffers spread to the hundreds of small writes that
-// can be in progress.
+// above 1 MiB. Raising that limit would let large buffers spread to the hundreds of small writes
+// that can be in progress.
 const minLargeBatchBytes, maxLargeBatchBytes = 512 << 10, 4 << 20
 
 // newBatch returns an empty batch for objects of the given total size.
@@ -98,6 +98,7 @@ func (s *Store) waitFor(seq uint64) func() error {
 func (s *Store) IsDurable(ref object.Ref) bool {
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)
+
 	r.key = appendDataKey(r.key[:0], ref)
 	stripe := &s.stripes[nameHash(r.key)%stripeCount]
 	if !stripe.mu.TryLock() {
@@ -117,6 +118,7 @@ func (s *Store) Sync() error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	s.syncLog()
 	return nil
 }
@@ -177,6 +179,7 @@ func addsValue(old, next object.Object) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -192,6 +195,7 @@ func (s *Store) saveRows(b *pebble.Batch) {
 func (s *Store) syncLoop(ctx context.Context) {
 	tick := time.NewTicker(s.opts.SyncEvery)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():

@@ -67,8 +67,11 @@ func TestNoOpWriteWaitsForEarlierWrite(t *testing.T) {
 		"merge": func(s *Store, first object.WriteResult) (object.WriteResult, error) {
 			return s.Merge(ref, first.Object)
 		},
-		"less": func(s *Store, _ object.WriteResult) (object.WriteResult, error) { return s.Merge(ref, object.Object{}) },
+		"less": func(s *Store, _ object.WriteResult) (object.WriteResult, error) {
+			return s.Merge(ref, object.Object{})
+		},
 	}
+
 	for name, f := range again {
 		t.Run(name, func(t *testing.T) {
 			h := newHeldSyncs()
@@ -78,6 +81,7 @@ func TestNoOpWriteWaitsForEarlierWrite(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			second, err := f(s, first)
 			if err != nil {
 				t.Fatal(err)
@@ -85,8 +89,10 @@ func TestNoOpWriteWaitsForEarlierWrite(t *testing.T) {
 			if second.Changed {
 				t.Fatalf("the second write is new: %+v", second)
 			}
+
 			release := time.AfterFunc(50*time.Millisecond, func() { h.hold(false) })
 			defer release.Stop()
+
 			err = second.Wait()
 			after := crash(h.MemFS, 0, 1)
 			h.hold(false)
@@ -107,6 +113,7 @@ func TestWaitSkipsSyncOfDurableWrite(t *testing.T) {
 	first := mustPut(t, s, ref, nil, "v")
 	h.hold(true)
 	defer h.hold(false)
+
 	w, err := s.Merge(ref, first.Object)
 	if err != nil {
 		t.Fatal(err)
@@ -125,10 +132,12 @@ func TestLargeBatch(t *testing.T) {
 	s := openFor(t, o)
 	ref := testRef(1, "k")
 	big := strings.Repeat("big", MinMemtableBytes)
+
 	w, err := s.Put(ref, nil, object.Sibling{Value: []byte(big), Op: op(1)})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	retry, err := s.Put(ref, nil, object.Sibling{Value: []byte(big), Op: op(1)})
 	if err != nil {
 		t.Fatal(err)
@@ -150,6 +159,7 @@ func TestWritersShareASync(t *testing.T) {
 		s := openFor(t, small(h.fs()))
 		h.hold(true)
 		defer h.hold(false)
+
 		const writers = 8
 		var answered atomic.Int32
 		before := h.syncs.Load()
@@ -158,6 +168,7 @@ func TestWritersShareASync(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			w.OnDurable(func(err error) {
 				if synced := h.syncs.Load() - before; err != nil || synced != int64(min(i+1, 2)) {
 					t.Errorf("write %d was acknowledged after %d syncs: %v", i, synced, err)
@@ -166,11 +177,13 @@ func TestWritersShareASync(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		h.hold(false)
 		synctest.Wait()
 		if n := answered.Load(); n != writers {
 			t.Errorf("%d of %d writes were acknowledged", n, writers)
 		}
+
 		after := openFor(t, small(crash(h.MemFS, 0, 1)))
 		for i := range writers {
 			wantValues(t, mustGet(t, after, testRef(1, key(i))), "v")
@@ -205,6 +218,7 @@ func TestIntervalDurability(t *testing.T) {
 		s := mustOpen(t, o)
 		ref := testRef(1, "k")
 		mustPut(t, s, ref, nil, "v")
+
 		lost := crash(fs, 0, 1)
 		time.Sleep(o.SyncEvery)
 		synctest.Wait()
@@ -215,6 +229,7 @@ func TestIntervalDurability(t *testing.T) {
 		if o := mustGet(t, s, ref); !o.Absent() {
 			t.Errorf("a write was synced at once: %+v", o)
 		}
+
 		mustClose(t, s)
 		o.FS = kept
 		s = mustOpen(t, o)
@@ -230,6 +245,7 @@ func TestNoneDurability(t *testing.T) {
 	o := small(fs)
 	o.Durability = None
 	o.MemtableBytes = MinMemtableBytes
+
 	s := mustOpen(t, o)
 	l := ledger{}
 	for i := range 300 {
@@ -239,12 +255,14 @@ func TestNoneDurability(t *testing.T) {
 			t.Fatal("merging the store's own object changed it")
 		}
 	}
+
 	lost := crash(fs, 30, 1)
 	mustClose(t, s)
 	s = openFor(t, o)
 	if n := len(checkPartition(t, s, 1)); n != 50 {
 		t.Errorf("%d keys after a clean stop, want 50", n)
 	}
+
 	o.FS = lost
 	s = openFor(t, o)
 	checkPartition(t, s, 1)

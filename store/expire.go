@@ -71,6 +71,7 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error 
 		if err != nil || len(due) == 0 {
 			return errors.Join(err, damage)
 		}
+
 		for _, key := range due {
 			switch err := s.dropExpired(key, beforeMS); {
 			case errors.Is(err, ErrCorrupt):
@@ -79,6 +80,7 @@ func (s *Store) DropExpired(beforeMS int64, onBatch func(keys int) error) error 
 				return err
 			}
 		}
+
 		if err := onBatch(len(due)); err != nil {
 			return err
 		}
@@ -93,17 +95,21 @@ func (s *Store) readExpiryKeys(start []byte, beforeMS int64, limit int) (keys []
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	end := appendExpiryKey(nil, max(beforeMS, 0), nil)
 	if bytes.Compare(start, end) >= 0 {
 		return nil, nil
 	}
+
 	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return nil, wrap("reading the expiry index", err)
 	}
+
 	for ok := it.First(); ok && len(keys) < limit; ok = len(keys) < limit && it.Next() {
 		keys = append(keys, bytes.Clone(it.Key()))
 	}
+
 	return keys, wrap("reading the expiry index", it.Close())
 }
 
@@ -115,6 +121,7 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 		return err
 	}
 	defer s.release(r)
+
 	if r.old.DropAtMS() != int64(binary.BigEndian.Uint64(expiryKey[1:])) {
 		if err := s.admitDelete(); err != nil {
 			return err
@@ -124,12 +131,14 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 		s.applyNoSync(b)
 		return nil
 	}
+
 	next := r.old.DropExpired(beforeMS)
 	b := s.db.NewBatch()
 	if err := s.prepare(b, r, next); err != nil {
 		_ = b.Close() // only releases memory
 		return err
 	}
+
 	s.endCommit(r, s.applyNoSync(b), r.staged.change)
 	s.garbage.add(r.garbageOf(), int64(r.old.size-r.staged.size))
 	s.counts.expired.Add(1)
@@ -145,6 +154,7 @@ func (s *Store) lockExpiring(rowKey []byte) (*row, error) {
 		}
 		return s.lockHint(target, ref)
 	}
+
 	ref, err := parseDataKey(rowKey)
 	if err != nil {
 		return nil, fmt.Errorf("parsing an expiry row: %w", err)

@@ -33,23 +33,27 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 	t.Helper()
 	got, want = map[string]bool{}, map[string]bool{}
 	visitKind(t, s, kindExpiry, func(key, _ []byte) { got[hex.EncodeToString(key)] = true })
+
 	for _, kind := range []byte{kindData, kindHint} {
 		visitKind(t, s, kind, func(key, value []byte) {
 			o, err := object.Decode(value)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			last := int64(0)
 			worth := false
 			for _, sib := range o.Siblings {
 				last = max(last, sib.DeadAtMS())
 				worth = worth || !sib.Tombstone && len(sib.Value) >= 128
 			}
+
 			if worth && last != maxTimeMS {
 				want[hex.EncodeToString(appendExpiryKey(nil, last, key))] = true
 			}
 		})
 	}
+
 	return got, want
 }
 
@@ -57,8 +61,16 @@ func expiryRows(t testing.TB, s *Store) (got, want map[string]bool) {
 func TestDropExpired(t *testing.T) {
 	s := openFor(t, hinting(vfs.NewMem()))
 	expires := func(ms int64) object.Sibling {
-		return object.Sibling{Op: op(int(ms)), Attempt: object.AttemptFirst, ModifiedMS: 5, ExpiresMS: ms, ContentType: "a/b", Value: large(uint64(ms))}
+		return object.Sibling{
+			Op:          op(int(ms)),
+			Attempt:     object.AttemptFirst,
+			ModifiedMS:  5,
+			ExpiresMS:   ms,
+			ContentType: "a/b",
+			Value:       large(uint64(ms)),
+		}
 	}
+
 	ref, other := testRef(1, "k"), testRef(1, "other")
 	before := siblings(expires(20), expires(30), tombstone(25), expiring(5, 20))
 	mustMerge(t, s, ref, before)
@@ -66,6 +78,7 @@ func TestDropExpired(t *testing.T) {
 	mustMergeHint(t, s, hintName{testTarget(1), ref}, siblings(expires(20)))
 	root := mustRoot(t, s, 1)
 	due := candidates(t, s, 1, maxTimeMS)
+
 	for _, tt := range []struct {
 		beforeMS int64
 		keys     int
@@ -74,6 +87,7 @@ func TestDropExpired(t *testing.T) {
 		if n := mustDropExpired(t, s, tt.beforeMS); n != tt.keys {
 			t.Errorf("before %d: %d keys changed, want %d", tt.beforeMS, n, tt.keys)
 		}
+
 		o := mustGet(t, s, ref)
 		var left []int
 		for i, sib := range o.Siblings {
@@ -81,10 +95,12 @@ func TestDropExpired(t *testing.T) {
 			if len(sib.Value) > 0 {
 				left = append(left, i)
 			}
-			if sib.Dot != was.Dot || sib.Op != was.Op || sib.Attempt != was.Attempt || sib.ModifiedMS != was.ModifiedMS || sib.ExpiresMS != was.ExpiresMS {
+			if sib.Dot != was.Dot || sib.Op != was.Op || sib.Attempt != was.Attempt ||
+				sib.ModifiedMS != was.ModifiedMS || sib.ExpiresMS != was.ExpiresMS {
 				t.Errorf("%+v became %+v", was, sib)
 			}
 		}
+
 		if !slices.Equal(left, tt.left) {
 			t.Errorf("before %d: the siblings %v have values, want %v", tt.beforeMS, left, tt.left)
 		}
@@ -97,12 +113,14 @@ func TestDropExpired(t *testing.T) {
 		if now := mustRoot(t, s, 1); now != root || o.Hash("b", "k") != before.Hash("b", "k") {
 			t.Errorf("before %d: replicas would compare unequal", tt.beforeMS)
 		}
+
 		if got, want := expiryRows(t, s); !maps.Equal(got, want) {
 			t.Errorf("before %d: expiry rows %v, want %v", tt.beforeMS, got, want)
 		}
 		checkPartition(t, s, 1)
 		checkHints(t, s)
 	}
+
 	if now := candidates(t, s, 1, maxTimeMS); len(now) != len(due) {
 		t.Errorf("the candidates are %v, were %v", now, due)
 	}
@@ -110,6 +128,7 @@ func TestDropExpired(t *testing.T) {
 	// A merge does not restore the dropped value.
 	mustMerge(t, s, ref, before)
 	mustMerge(t, s, ref, object.Merge(before, foreign(9, 1, "new")))
+
 	for _, sib := range mustGet(t, s, ref).Siblings {
 		if sib.ExpiresMS != 0 && len(sib.Value) > 0 {
 			t.Errorf("%+v is back", sib)
@@ -131,10 +150,12 @@ func TestExpiryRows(t *testing.T) {
 		if rng.IntN(3) > 0 {
 			sib.ExpiresMS = nowMS + 1 + rng.Int64N(200)
 		}
+
 		var seen version.Vector
 		if rng.IntN(3) > 0 {
 			seen = mustGet(t, s, ref).Vector
 		}
+
 		var err error
 		switch rng.IntN(8) {
 		case 0, 1, 2:
@@ -152,6 +173,7 @@ func TestExpiryRows(t *testing.T) {
 		case 7:
 			_, _, err = s.Purge(ref, mustGet(t, s, ref).Hash(ref.Bucket, ref.Key))
 		}
+
 		if err != nil && !errors.Is(err, object.ErrTooManySiblings) {
 			t.Fatal(err)
 		}
@@ -164,9 +186,11 @@ func TestExpiryRows(t *testing.T) {
 			t.Fatalf("after %d changes there are the expiry rows %v, want %v", i, got, want)
 		}
 	}
+
 	if dropped < 100 {
 		t.Errorf("%d keys lost a value", dropped)
 	}
+
 	after := openFor(t, hinting(crash(fs, 50, 3)))
 	if got, want := expiryRows(t, after); !maps.Equal(got, want) {
 		t.Errorf("after a crash there are the expiry rows %v, want %v", got, want)
@@ -183,10 +207,12 @@ func TestExpiriesOfDroppedPartition(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	put(20)
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
+
 	put(40)
 	mustDropExpired(t, s, 30)
 	if len(mustGet(t, s, ref).Live(30)) != 1 {

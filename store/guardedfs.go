@@ -68,6 +68,7 @@ func (g *guardedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, erro
 		}
 		return g.newTable(&compactedTable{File: f, fs: g}), nil
 	}
+
 	return g.openForWriting(name, "creating", func() (vfs.File, error) {
 		if err := g.syncBeforeMarker(name); err != nil {
 			return nil, err
@@ -90,7 +91,9 @@ func (g *guardedFS) syncBeforeMarker(name string) error {
 // ReuseForWrite implements vfs.FS.
 func (g *guardedFS) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	g.untrack(oldname)
-	return g.openForWriting(newname, "reusing", func() (vfs.File, error) { return g.FS.ReuseForWrite(oldname, newname, c) })
+	return g.openForWriting(newname, "reusing", func() (vfs.File, error) {
+		return g.FS.ReuseForWrite(oldname, newname, c)
+	})
 }
 
 // Remove implements vfs.FS.
@@ -102,6 +105,7 @@ func (g *guardedFS) Remove(name string) error {
 	if err := g.syncBeforeMarker(name); err != nil {
 		return err
 	}
+
 	g.untrack(name)
 	return g.FS.Remove(name)
 }
@@ -163,6 +167,7 @@ func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, e
 		}
 		return g.newTable(f), nil
 	}
+
 	number, isLog := g.logNumber(name)
 	err = g.retryOnDiskFull(func() error {
 		if isLog {
@@ -183,6 +188,7 @@ func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, e
 	case isLog:
 		return g.track(name, g.newLog(name, f))
 	}
+
 	return g.track(name, essentialFile{f, g})
 }
 
@@ -216,11 +222,13 @@ func (g *guardedFS) listLogs() (files []logFile, newest int, err error) {
 	if err != nil {
 		return nil, 0, err
 	}
+
 	for _, name := range names {
 		number, ok := g.logNumber(name)
 		if !ok {
 			continue
 		}
+
 		path := g.PathJoin(g.dir, name)
 		info, err := g.Stat(path)
 		if err != nil {
@@ -228,6 +236,7 @@ func (g *guardedFS) listLogs() (files []logFile, newest int, err error) {
 		}
 		files = append(files, logFile{path, number, info.Size()})
 	}
+
 	return files, g.newest, nil
 }
 
@@ -236,14 +245,17 @@ func (g *guardedFS) listLogs() (files []logFile, newest int, err error) {
 func (g *guardedFS) emptyLogs(last int) error {
 	g.logs.Lock()
 	defer g.logs.Unlock()
+
 	files, _, err := g.listLogs()
 	if err != nil {
 		return err
 	}
+
 	for _, l := range files {
 		if l.number > last || l.bytes == 0 {
 			continue
 		}
+
 		f, err := g.FS.Create(l.path, vfs.WriteCategoryUnspecified) // replaces the old file
 		if err != nil {
 			return err
@@ -252,6 +264,7 @@ func (g *guardedFS) emptyLogs(last int) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -356,6 +369,7 @@ func (f *compactedTable) Write(p []byte) (int, error) {
 			return 0, fmt.Errorf("%w: compaction aborted to keep %d bytes free", syscall.ENOSPC, headroom)
 		}
 	}
+
 	return f.File.Write(p)
 }
 

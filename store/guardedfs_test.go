@@ -27,6 +27,7 @@ func startPut(s *Store) <-chan error {
 		}
 		done <- err
 	}()
+
 	return done
 }
 
@@ -39,6 +40,7 @@ func TestBlockedWriteDoesNotBlockFileRemoval(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		full.Store(true)
 		put := startPut(s)
 		time.Sleep(diskFullBackoff + diskFullBackoff/2) // the first try has failed
@@ -48,6 +50,7 @@ func TestBlockedWriteDoesNotBlockFileRemoval(t *testing.T) {
 		if len(put) != 0 || len(removed) != 1 {
 			t.Errorf("%d puts and %d removals have ended, want 0 and 1", len(put), len(removed))
 		}
+
 		full.Store(false)
 		if err := errors.Join(<-put, <-removed, f.Close()); err != nil {
 			t.Error(err)
@@ -89,13 +92,16 @@ func TestFailedTableIsClosed(t *testing.T) {
 			s := openFor(t, small(openTables{failing(vfs.NewMem(), &full, syscall.ENOSPC, func(op errorfs.Op) bool {
 				return onTable(op) && op.Kind == kind && failures.Add(1) <= 4
 			}), &open}))
+
 			for i := range 8 { // more than is buffered
 				mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), tableBufferBytes/4)))
 			}
+
 			full.Store(true)
 			if err := s.flush(); err != nil {
 				t.Fatal(err)
 			}
+
 			synctest.Wait()
 			if failures.Load() < 4 || open.Load() != 0 {
 				t.Errorf("after %d tries %d tables are open", failures.Load(), open.Load())
@@ -112,6 +118,7 @@ func TestWriteOverQuotaPauses(t *testing.T) {
 		s := openFor(t, small(failing(vfs.NewMem(), &full, syscall.EDQUOT, func(op errorfs.Op) bool {
 			return onLogWrite(op) && tries.Add(1) <= failures
 		})))
+
 		full.Store(true)
 		began := time.Now()
 		mustPut(t, s, testRef(1, "k"), nil, "v")
@@ -134,6 +141,7 @@ func TestFullDiskIsNotSlow(t *testing.T) {
 				}
 				return onLogWrite(op)
 			}))
+
 			o.Dir = t.TempDir()
 			s := openFor(t, o)
 			on.Store(true)
@@ -161,12 +169,14 @@ func TestLogZeroFillConditions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = f.WriteAt(make([]byte, tt.reused), 0)
 		log := guardedLog{File: f}
 		for range tt.syncs {
 			_, writeErr := log.Write(make([]byte, tt.each))
 			err = errors.Join(err, writeErr, log.SyncData())
 		}
+
 		info, statErr := f.Stat()
 		if err := errors.Join(err, statErr); err != nil {
 			t.Fatal(err)

@@ -64,6 +64,7 @@ func (c *hashCache) find(t, owner tag) *tag {
 	if len(c.sets) == 0 {
 		return nil
 	}
+
 	set := c.setOf(owner)
 	if i := slices.Index(set[:], t); i >= 0 {
 		return &set[i]
@@ -85,6 +86,7 @@ func (c *hashCache) add(t tag) {
 	if c.tags >= growAtLoad*len(c.sets) && len(c.sets) < c.maxSets {
 		c.grow()
 	}
+
 	if free := c.find(0, t); free != nil {
 		*free = t
 		c.tags++
@@ -98,6 +100,7 @@ func (c *hashCache) grow() {
 	c.clear()
 	c.sets = make([][tagsPerSet]tag, min(max(1, 2*len(old)), c.maxSets))
 	c.release = c.reserve(len(c.sets) * setBytes)
+
 	for i := range old {
 		for _, t := range old[i] {
 			c.add(t)
@@ -136,9 +139,11 @@ func (s *Store) HasCachedHash(ref object.Ref, hash uint64) bool {
 		return false
 	}
 	defer s.gate.leave()
+
 	s.pacer.markUsed()
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)
+
 	r.key = appendDataKey(r.key[:0], ref)
 	return s.hasCachedHash(r.key, nameHash(r.key), hash)
 }

@@ -16,10 +16,14 @@ import (
 func TestHashCacheIsBoundedWithoutFalsePositives(t *testing.T) {
 	const maxSets = 100
 	reserved := 0
-	c := hashCache{maxSets: maxSets, reserve: func(bytes int) func() {
-		reserved += bytes
-		return func() { reserved -= bytes }
-	}}
+	c := hashCache{
+		maxSets: maxSets,
+		reserve: func(bytes int) func() {
+			reserved += bytes
+			return func() { reserved -= bytes }
+		},
+	}
+
 	r := rand.New(rand.NewPCG(1, 2))
 	var present, removed []tag
 	held := func(tags []tag) (n int) {
@@ -30,6 +34,7 @@ func TestHashCacheIsBoundedWithoutFalsePositives(t *testing.T) {
 		}
 		return n
 	}
+
 	for i := range 3 * maxSets * tagsPerSet {
 		present = append(present, tag(r.Uint64()))
 		c.add(present[len(present)-1])
@@ -42,12 +47,15 @@ func TestHashCacheIsBoundedWithoutFalsePositives(t *testing.T) {
 			t.Errorf("the cache holds %d of %d tags", held(present), n)
 		}
 	}
+
 	if held(removed) > 0 || c.has(0) || held(present) != c.tags {
-		t.Errorf("the cache holds %d tags, counts %d, and has %d that were removed", held(present), c.tags, held(removed))
+		t.Errorf("the cache holds %d tags, counts %d, and has %d that were removed",
+			held(present), c.tags, held(removed))
 	}
 	if len(c.sets) != maxSets || reserved != maxSets*setBytes {
 		t.Errorf("the cache has %d sets and has reserved %d bytes", len(c.sets), reserved)
 	}
+
 	c.clear()
 	if held(present) > 0 || reserved != 0 {
 		t.Errorf("the cleared cache holds %d tags and %d bytes", held(present), reserved)
@@ -59,13 +67,18 @@ func TestHashesAreCachedAfterWriteOrRead(t *testing.T) {
 	ref := testRef(1, "k")
 	s := mustOpen(t, o)
 	hash := mustPut(t, s, ref, nil, "v").Object.Hash(ref.Bucket, ref.Key)
-	if !s.HasCachedHash(ref, hash) || s.HasCachedHash(ref, hash+1) || s.HasCachedHash(testRef(2, "k"), hash) || s.HasCachedHash(testRef(MaxPartitions, "k"), hash) {
+	if !s.HasCachedHash(ref, hash) ||
+		s.HasCachedHash(ref, hash+1) ||
+		s.HasCachedHash(testRef(2, "k"), hash) ||
+		s.HasCachedHash(testRef(MaxPartitions, "k"), hash) {
 		t.Error("after a put, the cache does not match exactly the new hash")
 	}
+
 	mustClose(t, s)
 	if s.HasCachedHash(ref, hash) {
 		t.Error("a closed store reports a cache hit")
 	}
+
 	s = openFor(t, o)
 	mustGet(t, s, ref)
 	if !s.HasCachedHash(ref, hash) {
@@ -79,21 +92,26 @@ func TestDamagedStoreIgnoresHashCache(t *testing.T) {
 	s := openFor(t, healOptions(fs))
 	ref := testRef(1, key(0))
 	o := foreign(7, 1, healValue(1, 0))
+
 	for i := range 40 {
 		mustMerge(t, s, testRef(1, key(i)), foreign(7, 1, healValue(1, i)))
 	}
+
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 100)
 	_, err := s.Get(ref)
 	wantError(t, err, ErrCorrupt)
+
 	_, err = s.MergeOver(ref, foreign(7, 2, "next"), o.WithoutValues())
 	wantError(t, err, ErrCorrupt)
 	waittest.Eventually(t, "the damage is found", func() bool { return len(s.Damaged()) > 0 })
 	if s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key)) {
 		t.Error("the hash of a lost row is still cached")
 	}
+
 	waittest.Eventually(t, "the hash cache to work again after the repair", func() bool {
 		for _, partitions := range s.Damaged() {
 			if err := repair(t, s, partitions, noCopy, nil); err != nil {
@@ -115,6 +133,7 @@ func rowsOf(t *testing.T, s *Store) map[string]string {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	return rows
 }
 
@@ -126,6 +145,7 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 		o.Durability, o.IndexHashes = None, true
 		return openFor(t, o)
 	}
+
 	writers := []*Store{open(), open()}
 	reading := open()
 	recalling := open()
@@ -135,6 +155,7 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 		ref object.Ref
 		object.WriteResult
 	}
+
 	var sent []message
 	for i := range 1500 {
 		ref := testRef(1, key(i/50+r.IntN(3)))
@@ -147,26 +168,32 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 			sib.Op = op(i - 1 - r.IntN(3))
 			sib.Attempt = object.AttemptRetry
 		}
+
 		var seen version.Vector
 		if !oneIn(10) {
 			seen = mustGet(t, writer, ref).Vector
 		}
+
 		w, err := writer.Put(ref, seen, sib)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		sent = append(sent, message{ref, w})
 		m := sent[len(sent)-1]
 		if oneIn(8) {
 			m = sent[max(0, len(sent)-2-r.IntN(5))]
 		}
+
 		mustMerge(t, writers[0], m.ref, m.Object)
 		mustMerge(t, writers[1], m.ref, m.Object)
 		want := mustMerge(t, reading, m.ref, m.Object)
 		got, err := recalling.MergeOver(m.ref, m.Object, m.Base)
-		if err != nil || got.Changed != want.Changed || string(got.Object.Append(nil)) != string(want.Object.Append(nil)) {
+		if err != nil || got.Changed != want.Changed ||
+			string(got.Object.Append(nil)) != string(want.Object.Append(nil)) {
 			t.Fatalf("step %d: MergeOver gives %+v, %v; Merge %+v", i, got.Object, err, want.Object)
 		}
+
 		for _, s := range []*Store{reading, recalling} {
 			if i%10 == 0 {
 				if err := s.DropExpired(1500, func(int) error { return nil }); err != nil {
@@ -174,10 +201,12 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 				}
 			}
 		}
+
 		if i%7 == 0 && !maps.Equal(rowsOf(t, recalling), rowsOf(t, reading)) {
 			t.Fatalf("step %d: the rows differ", i)
 		}
 	}
+
 	if !maps.Equal(opsOf(recalling), opsOf(reading)) {
 		t.Error("the stores remember different puts")
 	}

@@ -42,18 +42,23 @@ type LeafHashes struct {
 // It uses the hashes in the index if they add up to the leaf's sum. Otherwise it reads the leaf's
 // objects and rewrites their index rows. [Options.IndexHashes] therefore affects only the cost, not
 // the result.
-func (s *Store) KeyHashes(partition uint32, known *[merkle.Leaves]uint64, first uint16, visit func(LeafHashes) bool) (read int, err error) {
+func (s *Store) KeyHashes(
+	partition uint32, known *[merkle.Leaves]uint64, first uint16, visit func(LeafHashes) bool,
+) (read int, err error) {
 	err = s.withIterator(func(it *pebble.Iterator) error {
 		h := hashReader{it: it, partition: partition}
 		defer func() { read += h.read }()
+
 		sums, err := h.readSums()
 		if err != nil {
 			return err
 		}
+
 		for leaf := first; leaf < merkle.Leaves; leaf++ {
 			if sums[leaf] == known[leaf] {
 				continue
 			}
+
 			keys, sum, err := h.readKeys(leaf)
 			if err == nil && sum != sums[leaf] {
 				keys, err = s.rehash(keys, &read)
@@ -62,8 +67,10 @@ func (s *Store) KeyHashes(partition uint32, known *[merkle.Leaves]uint64, first 
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	return read, s.partitionError("listing hashes", partition, err)
 }
 
@@ -73,6 +80,7 @@ func (s *Store) withIterator(read func(*pebble.Iterator) error) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	it, err := s.db.NewIter(&pebble.IterOptions{KeyTypes: pebble.IterKeyTypePointsOnly})
 	if err != nil {
 		return err
@@ -109,6 +117,7 @@ func (h *hashReader) readKeys(leaf uint16) (keys []KeyHash, sum uint64, err erro
 		h.read += len(key) + len(value)
 		return err
 	})
+
 	return keys, sum, err
 }
 
@@ -120,6 +129,7 @@ func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		*read += r.old.size
 		if hash := r.old.Hash(d.Ref.Bucket, d.Ref.Key); hash != 0 { // 0 means that the key was just purged
 			if hash != d.Hash && s.space.check() == nil {
@@ -131,6 +141,7 @@ func (s *Store) rehash(keys []KeyHash, read *int) ([]KeyHash, error) {
 		}
 		s.release(r)
 	}
+
 	return found, nil
 }
 
@@ -150,6 +161,7 @@ func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 				}
 				wanted = yield(o, nil)
 			}
+
 			return nil
 		})
 		if err != nil && wanted {
@@ -162,6 +174,7 @@ func seekObject(it *pebble.Iterator, key []byte) (object.Object, error) {
 	if !it.SeekPrefixGE(key) { // the comparer treats the whole key as the prefix
 		return object.Object{}, it.Error()
 	}
+
 	value, err := it.ValueAndErr()
 	if err != nil {
 		return object.Object{}, err

@@ -23,8 +23,11 @@ func TestKeyHashes(t *testing.T) {
 		want := map[object.Ref]uint64{}
 		put := func(i int) {
 			ref := testRef(1, key(i))
-			want[ref] = mustPut(t, s, ref, mustGet(t, s, ref).Vector, strings.Repeat("v", valueBytes)).Object.Hash(ref.Bucket, ref.Key)
+			want[ref] = mustPut(t, s, ref, mustGet(t, s, ref).Vector, strings.Repeat("v", valueBytes)).Object.Hash(
+				ref.Bucket, ref.Key,
+			)
 		}
+
 		list := func(known [merkle.Leaves]uint64, readsValues bool) (sums [merkle.Leaves]uint64) {
 			t.Helper()
 			got := map[object.Ref]uint64{}
@@ -38,11 +41,14 @@ func TestKeyHashes(t *testing.T) {
 			if err != nil || !maps.Equal(got, want) || read > valueBytes != readsValues {
 				t.Fatalf("IndexHashes %v: got %v after %d bytes, %v; want %v", kept, got, read, err, want)
 			}
+
 			return sums
 		}
+
 		for i := range 10 {
 			put(i)
 		}
+
 		sums := list([merkle.Leaves]uint64{}, false)
 		clear(want)
 		list(sums, false)
@@ -57,11 +63,13 @@ func TestObjects(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	mustPut(t, s, testRef(1, "ab"), nil, "one")
 	mustPut(t, s, testRef(2, "c"), nil, "two")
+
 	var got []string
 	for o, err := range s.Objects([]object.Ref{testRef(2, "c"), testRef(1, "a"), testRef(1, "ab")}) {
 		wantError(t, err, nil)
 		got = append(got, strings.Join(values(o), ""))
 	}
+
 	if want := []string{"two", "", "one"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

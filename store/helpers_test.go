@@ -47,9 +47,9 @@ func small(fs vfs.FS) Options {
 	return Options{Dir: testDir, FS: fs, MemtableBytes: DefaultMemtableBytes}
 }
 
-// withBlockSize sets the size of data blocks. Tests of corruption use small blocks, because Pebble tries
-// flipping every bit of a damaged block. Index blocks shrink too, so that small tables have the two-level
-// index of large ones.
+// withBlockSize sets the size of data blocks. Tests of corruption use small blocks, because Pebble
+// tries flipping every bit of a damaged block. Index blocks shrink too, so that small tables have
+// the two-level index of large ones.
 func withBlockSize(bytes int) func(*pebble.Options) {
 	return func(o *pebble.Options) {
 		for i := range o.Levels {
@@ -102,6 +102,7 @@ func mustPut(t testing.TB, s *Store, ref object.Ref, c version.Vector, value str
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -114,6 +115,7 @@ func mustMerge(t testing.TB, s *Store, ref object.Ref, o object.Object) object.W
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -170,14 +172,17 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		objects[e.Ref] = e.Object
 		if got := mustGet(t, s, e.Ref); !bytes.Equal(got.Append(nil), e.Object.Append(nil)) {
 			t.Errorf("%v: Get returns %+v, but the row holds %+v", e.Ref, got, e.Object)
 		}
+
 		leaf := merkle.LeafOf(nameHash(appendDataKey(nil, e.Ref)))
 		want[leaf] = want[leaf].Plus(merkle.Node{Sum: e.Object.Hash(e.Ref.Bucket, e.Ref.Key), Keys: 1})
 		keys[leaf] = append(keys[leaf], e.Ref)
 	}
+
 	got, err := s.Leaves(partition)
 	if err != nil {
 		t.Fatal(err)
@@ -185,14 +190,17 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 	if !slices.Equal(got, want) {
 		t.Errorf("partition %d: the leaves are not the sums over the objects", partition)
 	}
+
 	var sum merkle.Node
 	for _, l := range want {
 		sum = sum.Plus(l)
 	}
+
 	if root, err := s.Root(partition); err != nil || root != sum {
 		t.Errorf("partition %d: the root is %+v, %v, want %+v", partition, root, err, sum)
 	}
 	checkPurge(t, s, partition, objects)
+
 	indexed := 0
 	for leaf := range uint16(merkle.Leaves) {
 		if want[leaf].Keys == 0 && got[leaf].Keys == 0 {
@@ -204,6 +212,7 @@ func checkPartition(t testing.TB, s *Store, partition uint32) map[object.Ref]obj
 			t.Errorf("partition %d leaf %d: index has %v, want %v", partition, leaf, refs, keys[leaf])
 		}
 	}
+
 	if n := rowCount(t, s, kindIndex, partition); n != indexed {
 		t.Errorf("partition %d: %d index rows, want %d", partition, n, indexed)
 	}
@@ -219,6 +228,7 @@ func leafKeys(t testing.TB, s *Store, partition uint32, leaf uint16) []object.Re
 		}
 		refs = append(refs, ref)
 	}
+
 	return refs
 }
 
@@ -245,12 +255,14 @@ func filesWith(t testing.TB, fs vfs.FS, suffix string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var out []string
 	for _, name := range names {
 		if len(name) > len(suffix) && name[len(name)-len(suffix):] == suffix {
 			out = append(out, fs.PathJoin(testDir, name))
 		}
 	}
+
 	slices.Sort(out)
 	return out
 }
@@ -268,10 +280,12 @@ func flipBits(t testing.TB, fs vfs.FS, name string, at int64, mask byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var b [1]byte
 	if _, err := f.ReadAt(b[:], at); err != nil {
 		t.Fatal(err)
 	}
+
 	b[0] ^= mask
 	_, err = f.WriteAt(b[:], at)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
@@ -317,11 +331,14 @@ func (s *Store) Checkpoint(dir string) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.db.Checkpoint(dir, pebble.WithFlushedWAL()); err != nil {
 		return wrap("writing a checkpoint", err)
 	}
+
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
+
 	save := func(name string, value []byte) error {
 		var f slotFile
 		err := f.open(s.opts.FS, dir, name)
@@ -330,7 +347,9 @@ func (s *Store) Checkpoint(dir string) error {
 		}
 		return errors.Join(err, f.close())
 	}
-	return wrap("writing a checkpoint", errors.Join(save(positionsName, positionSet{}.encode()), save(recordsName, s.encodeRecords())))
+
+	return wrap("writing a checkpoint",
+		errors.Join(save(positionsName, positionSet{}.encode()), save(recordsName, s.encodeRecords())))
 }
 
 // Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.

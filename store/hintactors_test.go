@@ -26,18 +26,24 @@ func TestHintActorAfterDelivery(t *testing.T) {
 				mustMerge(t, owner, name.ref, o)
 				mustDropHint(t, holder, name, o)
 			}
+
 			var want []string
 			for i := range 4 {
 				if late && i == 3 {
 					// The new hint starts without some of the dots that the actor has issued.
 					first := mustGet(t, owner, name.ref).Siblings[0]
-					mustMergeHint(t, holder, name, object.Object{Vector: version.Vector{first.Dot}, Siblings: []object.Sibling{first}})
+					mustMergeHint(t, holder, name, object.Object{
+						Vector:   version.Vector{first.Dot},
+						Siblings: []object.Sibling{first},
+					})
 				}
+
 				for j := range 2 {
 					value := fmt.Sprintf("value %d-%d", i, j)
 					mustPutHint(t, holder, name, nil, object.Sibling{Value: []byte(value)})
 					want = append(want, value)
 				}
+
 				deliver()
 				wantValues(t, mustGet(t, owner, name.ref), want...)
 			}
@@ -59,6 +65,7 @@ func TestHintActors(t *testing.T) {
 		t.Helper()
 		return mustPutHint(t, s, name, c, object.Sibling{Value: []byte("v")}).Dot
 	}
+
 	last := version.Dot{}
 	fresh := func(why string, d version.Dot) {
 		t.Helper()
@@ -67,6 +74,7 @@ func TestHintActors(t *testing.T) {
 		}
 		seen[d.Actor], last = why, d
 	}
+
 	goesOn := func(why string, d version.Dot) {
 		t.Helper()
 		if d.Actor != last.Actor || d.Seq <= last.Seq {
@@ -74,6 +82,7 @@ func TestHintActors(t *testing.T) {
 		}
 		last = d
 	}
+
 	fresh("data", mustPut(t, s, ref, nil, "v").Dot)
 	fresh("another target", put(hintName{testTarget(2), ref}, nil))
 	fresh("another key", put(hintName{testTarget(1), testRef(1, "l")}, nil))
@@ -86,6 +95,7 @@ func TestHintActors(t *testing.T) {
 	if dropped, err := s.DropHint(name.target, ref, 1); dropped || err != nil {
 		t.Fatal(dropped, err)
 	}
+
 	goesOn("a drop that did nothing", put(name, nil))
 
 	ahead := func() object.Object { return foreign(last.Actor, last.Seq+1, "lost") }
@@ -96,6 +106,7 @@ func TestHintActors(t *testing.T) {
 	whole := hintOf(t, s, name)
 	mustDropHint(t, s, name, whole)
 	fresh("after the drop", put(name, nil))
+
 	for range 2 {
 		whole = hintOf(t, s, name)
 		mustDropHint(t, s, name, whole)
@@ -118,9 +129,15 @@ func TestHintActors(t *testing.T) {
 // The test writes more hints than the store can remember actors for.
 func TestHintActorsAreBounded(t *testing.T) {
 	a := actors{
-		rand: newRand(1), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
-		hintDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		rand:       newRand(1),
+		onNewActor: func() {},
+		reserve:    func(uint64) {},
+		next:       1,
+		limit:      1 << 40,
+		hintDots:   make(map[uint64]version.Dot),
+		seed:       maphash.MakeSeed(),
 	}
+
 	mint := func(n int, held version.Vector) version.Dot {
 		t.Helper()
 		row := appendHintKey(nil, testTarget(1), testRef(1, fmt.Sprint(n)))
@@ -131,23 +148,28 @@ func TestHintActorsAreBounded(t *testing.T) {
 		a.recordHintDot(row, d)
 		return d
 	}
+
 	const more = 1000
 	dots := make([]version.Dot, maxHintActors+more)
 	for n := range dots {
 		dots[n] = mint(n, nil)
 	}
+
 	if len(a.hintDots) != maxHintActors {
 		t.Errorf("%d hints are remembered, want %d", len(a.hintDots), maxHintActors)
 	}
+
 	kept := 0
 	for n, d := range dots {
 		if a.hintDots[a.rowID(appendHintKey(nil, testTarget(1), testRef(1, fmt.Sprint(n))))] == d {
 			kept++
 		}
 	}
+
 	if kept != maxHintActors {
 		t.Errorf("%d hints are remembered rightly, want %d", kept, maxHintActors)
 	}
+
 	d := mint(len(dots)-1, version.Vector{dots[len(dots)-1]}) // The newest actor is probably cached, but need not be.
 	if again := mint(len(dots)-1, version.Vector{d}); again.Actor != d.Actor {
 		t.Error("the last hint is forgotten")
@@ -158,9 +180,15 @@ func TestHintActorsAreBounded(t *testing.T) {
 // dot that it has issued.
 func TestHintIDsThatCollide(t *testing.T) {
 	a := actors{
-		rand: newRand(2), onNewActor: func() {}, reserve: func(uint64) {}, next: 1, limit: 1 << 40,
-		hintDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		rand:       newRand(2),
+		onNewActor: func() {},
+		reserve:    func(uint64) {},
+		next:       1,
+		limit:      1 << 40,
+		hintDots:   make(map[uint64]version.Dot),
+		seed:       maphash.MakeSeed(),
 	}
+
 	row := []byte("both")
 	var one, two version.Vector
 	mint := func(v *version.Vector) version.Actor {
@@ -173,6 +201,7 @@ func TestHintIDsThatCollide(t *testing.T) {
 		*v = v.With(d)
 		return d.Actor
 	}
+
 	first := mint(&one)
 	if mint(&one) != first {
 		t.Error("a row lost its actor")
@@ -190,9 +219,15 @@ func TestHintIDsThatCollide(t *testing.T) {
 func TestHintActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 9, 15: 5, 23: 10})
 	a := actors{
-		rand: source, onNewActor: func() {}, byPartition: map[uint32]partitionActor{1: {actor: 5}}, next: 1, limit: 2,
-		hintDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		rand:        source,
+		onNewActor:  func() {},
+		byPartition: map[uint32]partitionActor{1: {actor: 5}},
+		next:        1,
+		limit:       2,
+		hintDots:    make(map[uint64]version.Dot),
+		seed:        maphash.MakeSeed(),
 	}
+
 	d, err := a.nextHintDot([]byte("row"), 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
 	if err != nil || d.Actor != 10 {
 		t.Errorf("minted %v, %v, want actor 10", d, err)

@@ -37,6 +37,7 @@ func mustPutHint(t testing.TB, s *Store, name hintName, c version.Vector, sib ob
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -49,6 +50,7 @@ func mustMergeHint(t testing.TB, s *Store, name hintName, o object.Object) objec
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -67,6 +69,7 @@ func hintOf(t testing.TB, s *Store, name hintName) object.Object {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, h := range hints {
 		if h.Target == name.target {
 			return h.Object
@@ -83,18 +86,22 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 	rows := map[[16]byte]hintTotals{}
 	onDisk := map[[16]byte]hintTotals{}
 	inMemory := map[[16]byte]hintTotals{}
+
 	visitKind(t, s, kindHint, func(key, value []byte) {
 		target, ref, err := parseHintKey(key)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o, err := object.Decode(append([]byte{}, value...))
 		if err != nil || o.Absent() {
 			t.Fatalf("hint %x holds %v, %v", key, o, err)
 		}
+
 		rows[target] = rows[target].plus(hintTotals{1, int64(len(key) + len(value))})
 		hints[hintName{target, ref}] = o
 	})
+
 	visitKind(t, s, kindTotals, func(key, value []byte) {
 		sum, err := decodeLeaf(value)
 		if err != nil {
@@ -104,6 +111,7 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 			onDisk[[16]byte(key[1:])] = hintTotals{int64(sum.Keys), int64(sum.Sum)}
 		}
 	})
+
 	last := [16]byte{}
 	for _, total := range s.HintTotals() {
 		if string(total.Target[:]) <= string(last[:]) {
@@ -112,23 +120,29 @@ func checkHints(t testing.TB, s *Store) map[hintName]object.Object {
 		last = total.Target
 		inMemory[total.Target] = hintTotals{total.Hints, total.Bytes}
 	}
+
 	all := hintTotals{}
 	ranged := 0
 	for target, want := range rows {
 		if onDisk[target] != want || inMemory[target] != want {
-			t.Errorf("totals of %x are %+v on disk and %+v in memory, want %+v", target, onDisk[target], inMemory[target], want)
+			t.Errorf("totals of %x are %+v on disk and %+v in memory, want %+v",
+				target, onDisk[target], inMemory[target], want)
 		}
+
 		all = all.plus(want)
 		for h, err := range s.Hints(target, object.Ref{}) {
 			o, ok := hints[hintName{target, h.Ref}]
-			if err != nil || h.Target != target || !ok || !o.Equal(h.Object) || !hintOf(t, s, hintName{target, h.Ref}).Equal(o) {
+			if err != nil || h.Target != target || !ok || !o.Equal(h.Object) ||
+				!hintOf(t, s, hintName{target, h.Ref}).Equal(o) {
 				t.Errorf("hint %+v of %x, %v, want %+v", h, target, err, o)
 			}
 			ranged++
 		}
 	}
+
 	if len(onDisk) != len(rows) || len(inMemory) != len(rows) || s.hints.total() != all || ranged != len(hints) {
-		t.Errorf("%d targets have hints, %d totals on disk, %d in memory; in all %+v, want %+v; ranged over %d, want %d",
+		t.Errorf(
+			"%d targets have hints, %d totals on disk, %d in memory; in all %+v, want %+v; ranged over %d, want %d",
 			len(rows), len(onDisk), len(inMemory), s.hints.total(), all, ranged, len(hints))
 	}
 	return hints

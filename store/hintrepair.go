@@ -28,10 +28,12 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 		target := [targetBytes]byte(key[1:])
 		totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
 	}
+
 	damage, err := s.visitAroundDamage(allHints, count)
 	if err != nil {
 		return err
 	}
+
 	// The batch is not indexed, so its operations cannot fail.
 	if damage != nil {
 		_ = b.DeleteRange(damage.start, damage.end, nil)
@@ -43,11 +45,13 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 			return err
 		}
 	}
+
 	_ = b.DeleteRange([]byte{kindTotals}, []byte{kindTotals + 1}, nil)
 	for target, t := range totals {
 		_ = b.Set(totalsKey(target), totalsValue(t), nil)
 		s.hints.add(target, t)
 	}
+
 	s.log.Error("hint totals were damaged and have been recomputed", "hints_discarded", damage != nil)
 	return nil
 }
@@ -61,6 +65,7 @@ func (s *Store) readHintsInGaps(ctx context.Context, gaps []gap) (hints []keyVal
 		if bytes.Compare(start, end) >= 0 {
 			continue
 		}
+
 		damage, err := s.visitAroundDamage(gap{start, end}, add)
 		if err == nil && damage != nil {
 			err = s.salvageHints(ctx, *damage, add)
@@ -69,6 +74,7 @@ func (s *Store) readHintsInGaps(ctx context.Context, gaps []gap) (hints []keyVal
 			return nil, err
 		}
 	}
+
 	return hints, nil
 }
 
@@ -80,6 +86,7 @@ func (s *Store) visitAroundDamage(g gap, visit func(key, value []byte)) (*gap, e
 		return nil, wrap("reading hints", err)
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
+
 	visitRow := func() (ok bool) {
 		value, err := it.ValueAndErr()
 		if err == nil {
@@ -87,15 +94,19 @@ func (s *Store) visitAroundDamage(g gap, visit func(key, value []byte)) (*gap, e
 		}
 		return err == nil
 	}
+
 	for ok := it.First(); ok && visitRow(); ok = it.Next() {
 		g.start = append(bytes.Clone(it.Key()), 0)
 	}
+
 	if !pebble.IsCorruptionError(it.Error()) {
 		return nil, wrap("reading hints", it.Error())
 	}
+
 	for ok := it.Last(); ok && bytes.Compare(it.Key(), g.start) >= 0 && visitRow(); ok = it.Prev() {
 		g.end = bytes.Clone(it.Key())
 	}
+
 	if err := ignoreCorrupt(wrap("reading hints", it.Error())); err != nil || bytes.Compare(g.start, g.end) >= 0 {
 		return nil, err
 	}
@@ -108,11 +119,13 @@ func (s *Store) visitAroundDamage(g gap, visit func(key, value []byte)) (*gap, e
 func (s *Store) salvageHints(ctx context.Context, damage gap, visit func(key, value []byte)) error {
 	seen := make(map[string]bool)
 	failures := 0
+
 	// Newer sstables come first, so the limit on failures affects only hints beneath the damage.
 	_, err := s.visitReadable(ctx, damage, func(key, _ []byte) error {
 		if seen[string(key)] || failures == maxFailedHintReads {
 			return nil
 		}
+
 		seen[string(key)] = true
 		value, closer, err := s.db.Get(key)
 		switch {
@@ -125,8 +138,10 @@ func (s *Store) salvageHints(ctx context.Context, damage gap, visit func(key, va
 			failures++
 			return nil
 		}
+
 		return wrap("reading a hint", err)
 	})
+
 	return err
 }
 
@@ -141,6 +156,7 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) 
 			recounted = recounted.plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
 			return nil
 		}
+
 		from, isDamaged := all.start, false
 		for _, g := range gaps {
 			start, end := intersect(g, all)
@@ -152,22 +168,26 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) 
 			}
 			from, isDamaged = end, true
 		}
+
 		if !isDamaged {
 			continue
 		}
 		if err := s.visitRange(from, all.end, count); err != nil {
 			return lost, err
 		}
+
 		for _, h := range surviving {
 			if bytes.HasPrefix(h.key, all.start[:1+targetBytes]) {
 				_ = count(h.key, h.value) // never fails
 			}
 		}
+
 		before := s.hints.forTarget(target)
 		change := hintTotals{hints: recounted.hints - before.hints, bytes: recounted.bytes - before.bytes}
 		countHints(b, target, change)
 		s.hints.add(target, change)
 		lost -= change.hints
 	}
+
 	return lost, nil
 }

@@ -17,18 +17,21 @@ import (
 	"starling/store/version"
 )
 
-// PutHint assigns a new dot to a sibling, which supersedes the siblings that the given context covers.
-// Unlike [Store.Update], it writes to the hint for target, the ID of the node that should
+// PutHint assigns a new dot to a sibling, which supersedes the siblings that the given context
+// covers. Unlike [Store.Update], it writes to the hint for target, the ID of the node that should
 // have received the write. A coordinator uses it when it cannot reach any replica of the key. The
 // dot comes from an actor that is used only for this hint. A retried put gets the same dot as long
 // as the hint still records the operation.
 //
-// PutHint returns the same errors as Update, or [ErrHintsFull] if the hint would exceed a size limit.
-// On error, nothing has been written.
-func (s *Store) PutHint(target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
+// PutHint returns the same errors as Update, or [ErrHintsFull] if the hint would exceed a size
+// limit. On error, nothing has been written.
+func (s *Store) PutHint(
+	target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling,
+) (object.WriteResult, error) {
 	if err := s.intercept(CallWriteHint, ref); err != nil {
 		return object.WriteResult{}, err
 	}
+
 	r, err := s.lockHint(target, ref)
 	if err != nil {
 		return object.WriteResult{}, err
@@ -47,6 +50,7 @@ func (s *Store) MergeHint(target [16]byte, ref object.Ref, o object.Object) (obj
 	if err := s.intercept(CallWriteHint, ref); err != nil {
 		return object.WriteResult{}, err
 	}
+
 	r, err := s.lockHint(target, ref)
 	if err != nil {
 		return object.WriteResult{}, err
@@ -66,14 +70,17 @@ func (s *Store) HintsForKey(ref object.Ref) ([]object.Hint, error) {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	r := rowPool.Get().(*row)
 	defer r.free()
+
 	var hints []object.Hint
 	for _, target := range targets {
 		r.key = appendHintKey(r.key[:0], target, ref)
 		if err := s.checkRef(ref, nameHash(r.key[targetBytes:])); err != nil {
 			return nil, err
 		}
+
 		o, found, err := s.read(r.key)
 		if err != nil {
 			return nil, err
@@ -82,6 +89,7 @@ func (s *Store) HintsForKey(ref object.Ref) ([]object.Hint, error) {
 			hints = append(hints, object.Hint{Target: target, Ref: ref, Object: o})
 		}
 	}
+
 	return hints, nil
 }
 
@@ -95,8 +103,10 @@ func (s *Store) HasHintsIn(partition uint32) (bool, error) {
 		return false, ErrClosed
 	}
 	defer s.gate.leave()
+
 	for _, target := range s.hints.targets() {
-		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, partition), appendHintPrefix(nil, target, partition+1)))
+		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, partition),
+			appendHintPrefix(nil, target, partition+1)))
 		if err != nil {
 			return false, wrap("reading hints", err)
 		}
@@ -105,32 +115,38 @@ func (s *Store) HasHintsIn(partition uint32) (bool, error) {
 			return found, wrap("reading hints", err)
 		}
 	}
+
 	return false, nil
 }
 
-// HintedPartitions returns the partitions in which the store has a hint for any target, in ascending order. It
-// reads each block at most once. Calling [Store.HasHintsIn] for every partition would instead load the same large
-// values again and again.
+// HintedPartitions returns the partitions in which the store has a hint for any target, in
+// ascending order. It reads each block at most once. Calling [Store.HasHintsIn] for every partition
+// would instead load the same large values again and again.
 func (s *Store) HintedPartitions() (partitions []uint32, err error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	for _, target := range s.hints.targets() {
-		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)))
+		it, err := s.db.NewIter(rangeOptions(appendHintPrefix(nil, target, 0),
+			appendHintPrefix(nil, target, MaxPartitions)))
 		if err != nil {
 			return nil, wrap("reading hints", err)
 		}
+
 		for next := uint32(0); err == nil && it.SeekGE(appendHintPrefix(nil, target, next)); {
 			var ref object.Ref
 			_, ref, err = parseHintKey(it.Key())
 			partitions = append(partitions, ref.Partition)
 			next = ref.Partition + 1
 		}
+
 		if err := errors.Join(err, it.Error(), it.Close()); err != nil {
 			return nil, wrap("reading hints", err)
 		}
 	}
+
 	slices.Sort(partitions)
 	return slices.Compact(partitions), nil
 }
@@ -146,14 +162,17 @@ func (s *Store) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, er
 	if err := s.admitDelete(); err != nil {
 		return false, err
 	}
+
 	r, err := s.lockHint(target, ref)
 	if err != nil {
 		return false, err
 	}
 	defer s.release(r)
+
 	if r.old.size == 0 || r.old.Hash(ref.Bucket, ref.Key) != hash {
 		return false, nil
 	}
+
 	freed := hintTotals{hints: -1, bytes: -int64(len(r.key) + r.old.size)}
 	b := s.db.NewBatch()
 	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
@@ -194,6 +213,7 @@ func (s *Store) countHint(b *pebble.Batch, r *row, size int) error {
 		s.counts.hintsRejected.Add(1)
 		return fmt.Errorf("%w: cannot add %d bytes for node %x", err, d.bytes, r.target)
 	}
+
 	countHints(b, r.target, d)
 	return nil
 }
@@ -219,6 +239,7 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 		var damage error // reported once the next readable position is known
 		start := append(appendHintKey(nil, target, after), 0)
 		end := appendHintPrefix(nil, target, MaxPartitions)
+
 		for bytes.Compare(start, end) < 0 {
 			p := s.hintPage(start, end)
 			for _, h := range p.hints {
@@ -228,6 +249,7 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 				}
 				damage = nil
 			}
+
 			if p.end != nil {
 				yield(cursor, p.end)
 				return
@@ -237,6 +259,7 @@ func (s *Store) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint, 
 			}
 			start = p.next
 		}
+
 		if damage != nil {
 			cursor.Ref = object.Ref{Partition: MaxPartitions} // sorts after all hints
 			yield(cursor, damage)
@@ -266,11 +289,13 @@ func (s *Store) hintPage(start, end []byte) (p hintPage) {
 		return hintPage{end: ErrClosed}
 	}
 	defer s.gate.leave()
+
 	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return hintPage{end: wrap("reading hints", err)}
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
+
 	last := bytes.Clone(start)
 	size := 0
 	for ok := it.First(); ok; ok = it.Next() {
@@ -278,14 +303,17 @@ func (s *Store) hintPage(start, end []byte) (p hintPage) {
 			p.next = bytes.Clone(it.Key())
 			return p
 		}
+
 		value, err := it.ValueAndErr()
 		if err != nil {
 			break // it.Error returns the same error
 		}
+
 		last = append(last[:0], it.Key()...)
 		size += len(last) + len(value)
 		p.hints = append(p.hints, decodeHint(last, value))
 	}
+
 	if err := it.Error(); err != nil {
 		p.damage = wrap("reading hints", err)
 		p.next = skipDamagedHints(it, last, end)
@@ -302,6 +330,7 @@ func decodeHint(key, value []byte) readHint {
 	if h.err != nil {
 		h.err = fmt.Errorf("hint for partition %d, bucket %q, key %q: %w", ref.Partition, ref.Bucket, ref.Key, h.err)
 	}
+
 	return h
 }
 
@@ -317,6 +346,7 @@ func skipDamagedHints(it *pebble.Iterator, last, end []byte) []byte {
 		it.First()
 		return it.Error() == nil
 	})
+
 	found := appendHintPrefix(nil, target, first)
 	it.SetBounds(append(bytes.Clone(last), 0), found)
 	for ok := it.Last(); ok; ok = it.Prev() {
@@ -325,6 +355,7 @@ func skipDamagedHints(it *pebble.Iterator, last, end []byte) []byte {
 		}
 		found = bytes.Clone(it.Key())
 	}
+
 	return found
 }
 
@@ -347,7 +378,11 @@ type hints struct {
 }
 
 func newHints(o Options) *hints {
-	h := &hints{max: o.HintsMaxBytes, maxTarget: o.HintsMaxTargetBytes, byTarget: make(map[[targetBytes]byte]hintTotals)}
+	h := &hints{
+		max:       o.HintsMaxBytes,
+		maxTarget: o.HintsMaxTargetBytes,
+		byTarget:  make(map[[targetBytes]byte]hintTotals),
+	}
 	h.sort()
 	return h
 }
@@ -380,6 +415,7 @@ func (h *hints) addLocked(target [targetBytes]byte, d hintTotals) {
 	} else {
 		h.byTarget[target] = t
 	}
+
 	if len(h.byTarget) != before {
 		h.sort()
 	}
@@ -387,7 +423,9 @@ func (h *hints) addLocked(target [targetBytes]byte, d hintTotals) {
 
 // sort rebuilds the sorted list of targets. The caller must hold h.mu.
 func (h *hints) sort() {
-	list := slices.SortedFunc(maps.Keys(h.byTarget), func(a, b [targetBytes]byte) int { return bytes.Compare(a[:], b[:]) })
+	list := slices.SortedFunc(maps.Keys(h.byTarget), func(a, b [targetBytes]byte) int {
+		return bytes.Compare(a[:], b[:])
+	})
 	h.sorted.Store(&list)
 }
 
@@ -425,6 +463,7 @@ func (s *Store) HintTotals() []object.HintTotals {
 	h := s.hints
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	totals := make([]object.HintTotals, 0, len(h.byTarget))
 	for _, target := range h.targets() {
 		t := h.byTarget[target]
@@ -450,6 +489,7 @@ func (s *Store) loadHints(b *pebble.Batch) error {
 	if s.isDamaged(kindTotals) {
 		return s.restoreHintTotals(b)
 	}
+
 	it, err := s.db.NewIter(rangeOptions([]byte{kindTotals}, []byte{kindTotals + 1}))
 	if err == nil {
 		err = visitAll(it, func(key, value []byte) error { return s.loadTotals(b, key, value) })
@@ -462,6 +502,7 @@ func (s *Store) loadTotals(b *pebble.Batch, key, value []byte) error {
 	if err != nil {
 		return err
 	}
+
 	t := hintTotals{hints: int64(sum.Keys), bytes: int64(sum.Sum)}
 	if len(key) != 1+targetBytes || t.hints < 0 || t.bytes < 0 || (t.hints == 0) != (t.bytes == 0) {
 		return fmt.Errorf("%w: invalid hint totals %x at key %x", ErrCorrupt, value, key)
@@ -470,6 +511,7 @@ func (s *Store) loadTotals(b *pebble.Batch, key, value []byte) error {
 		_ = b.Delete(key, nil) // can fail only for an indexed batch
 		return nil
 	}
+
 	s.hints.add([targetBytes]byte(key[1:]), t)
 	return nil
 }

@@ -26,24 +26,30 @@ func TestHints(t *testing.T) {
 	if hints, err := s.HintsForKey(ref); err != nil || len(hints) != 0 || len(s.HintTotals()) != 0 {
 		t.Fatalf("a new store has hints: %v, %v", hints, err)
 	}
+
 	sent := foreign(7, 1, "sent")
 	mustMergeHint(t, s, two, sent)
 	w := mustPutHint(t, s, one, nil, object.Sibling{Value: []byte("put")})
 	if !w.Changed || !hasDot(w.Object, w.Dot) {
 		t.Errorf("put %+v", w)
 	}
+
 	more := mustMergeHint(t, s, one, sent)
 	wantValues(t, more.Object, "put", "sent")
+
 	// Hints and data are stored separately.
 	if o := mustGet(t, s, ref); !o.Absent() || len(checkPartition(t, s, 1)) != 0 {
 		t.Errorf("the hint shows as data: %+v", o)
 	}
+
 	mustPut(t, s, ref, nil, "data")
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
+
 	hints, err := s.HintsForKey(ref)
-	if err != nil || len(hints) != 2 || hints[0].Target != one.target || hints[1].Target != two.target || hints[0].Ref != ref {
+	if err != nil || len(hints) != 2 || hints[0].Target != one.target ||
+		hints[1].Target != two.target || hints[0].Ref != ref {
 		t.Fatalf("hinted are %+v, %v", hints, err)
 	}
 	wantValues(t, hints[0].Object, "put", "sent")
@@ -51,6 +57,7 @@ func TestHints(t *testing.T) {
 	if n := len(checkHints(t, s)); n != 2 {
 		t.Errorf("%d hints, want 2", n)
 	}
+
 	// A merge that changes nothing needs no space.
 	s.hints.max = 0
 	for _, o := range []object.Object{sent, more.Object, {}} {
@@ -58,24 +65,29 @@ func TestHints(t *testing.T) {
 			t.Errorf("merging the stored object changed %v to %+v", w.Changed, w.Object)
 		}
 	}
+
 	if w := mustMergeHint(t, s, hintName{testTarget(3), ref}, object.Object{}); w.Changed {
 		t.Error("an absent object was stored as a hint")
 	}
+
 	// A hint is dropped only if it matches the delivered object, and only once.
 	for _, hash := range []uint64{0, w.Object.Hash("b", "k")} {
 		if dropped, err := s.DropHint(one.target, ref, hash); dropped || err != nil {
 			t.Errorf("a hint that changed was dropped: %v, %v", dropped, err)
 		}
 	}
+
 	mustClose(t, s)
 	s = openFor(t, hinting(fs))
 	if n := len(checkHints(t, s)); n != 2 {
 		t.Errorf("%d hints after a restart, want 2", n)
 	}
+
 	mustDropHint(t, s, one, more.Object)
 	if dropped, err := s.DropHint(one.target, ref, more.Object.Hash("b", "k")); dropped || err != nil {
 		t.Errorf("a hint was dropped twice: %v, %v", dropped, err)
 	}
+
 	mustDropHint(t, s, two, sent)
 	if n := len(checkHints(t, s)); n != 0 || s.hints.total() != (hintTotals{}) {
 		t.Errorf("%d hints are left, %+v", n, s.hints.total())
@@ -91,18 +103,22 @@ func TestBootDeletesZeroHintTotals(t *testing.T) {
 		visitKind(t, s, kindTotals, func(_, _ []byte) { n++ })
 		return n
 	}
+
 	for n := range 3 {
 		mustMergeHint(t, s, hintName{testTarget(n), testRef(1, "k")}, foreign(7, 1, "v"))
 	}
+
 	mustDropHint(t, s, hintName{testTarget(1), testRef(1, "k")}, foreign(7, 1, "v"))
 	if n := totals(); n != 3 {
 		t.Errorf("%d totals, want 3", n)
 	}
+
 	mustClose(t, s)
 	s = openFor(t, hinting(fs))
 	if n := totals(); n != 2 {
 		t.Errorf("%d totals after a restart, want 2", n)
 	}
+
 	mustMergeHint(t, s, hintName{testTarget(1), testRef(1, "k")}, foreign(7, 1, "v"))
 	checkHints(t, s)
 }
@@ -115,8 +131,10 @@ func TestHintErrors(t *testing.T) {
 	ref := testRef(uint32(nameHash(appendDataKey(nil, testRef(0, "k")))>>60), "k")
 	name := hintName{testTarget(1), ref}
 	mustPutHint(t, s, name, nil, object.Sibling{})
+
 	for _, bad := range []hintName{
-		{[16]byte{}, ref}, {name.target, testRef(ref.Partition^1, "k")}, {name.target, object.Ref{Partition: ref.Partition, Bucket: "b"}},
+		{[16]byte{}, ref}, {name.target, testRef(ref.Partition^1, "k")},
+		{name.target, object.Ref{Partition: ref.Partition, Bucket: "b"}},
 	} {
 		_, err1 := s.PutHint(bad.target, bad.ref, nil, object.Sibling{})
 		_, err2 := s.MergeHint(bad.target, bad.ref, foreign(1, 1, "v"))
@@ -125,39 +143,48 @@ func TestHintErrors(t *testing.T) {
 			wantError(t, err, ErrInvalid)
 		}
 	}
+
 	_, err := s.HintsForKey(testRef(ref.Partition^1, "k"))
 	wantError(t, err, ErrInvalid)
 	mustPutHint(t, s, name, nil, object.Sibling{})
 	_, err = s.PutHint(name.target, ref, nil, object.Sibling{})
 	wantError(t, err, object.ErrTooManySiblings)
+
 	mustMergeHint(t, s, name, foreign(1, 1, "v")) // A merge never rejects a write that another replica accepted.
 	if n := len(hintOf(t, s, name).Siblings); n != 3 {
 		t.Errorf("%d siblings, want 3", n)
 	}
+
 	// A rejected put does not retire the actor.
 	resolved := mustPutHint(t, s, name, hintOf(t, s, name).Vector, object.Sibling{})
 	if n := len(resolved.Object.Vector); n != 2 {
 		t.Errorf("the vector is %v", resolved.Object.Vector)
 	}
+
 	for _, o := range []Options{{Dir: "d", HintsMaxBytes: -1}, {Dir: "d", HintsMaxTargetBytes: -1}} {
 		_, err := o.withDefaults()
 		wantError(t, err, ErrInvalid)
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err1 := s.PutHint(name.target, ref, nil, object.Sibling{})
 	_, err2 := s.MergeHint(name.target, ref, object.Object{})
 	_, err3 := s.DropHint(name.target, ref, 1)
 	_, err4 := s.HintsForKey(ref)
+
 	for _, err := range []error{err1, err2, err3, err4} {
 		wantError(t, err, ErrClosed)
 	}
+
 	n := 0
 	for _, err := range s.Hints(name.target, object.Ref{}) {
 		wantError(t, err, ErrClosed)
 		n++
 	}
+
 	if n != 1 {
 		t.Errorf("a closed store gives %d hints", n)
 	}
@@ -171,6 +198,7 @@ func TestHintBounds(t *testing.T) {
 	o := hinting(vfs.NewMem())
 	o.HintsMaxBytes = 5 * row
 	o.HintsMaxTargetBytes = 3 * row
+
 	s := openFor(t, o)
 	full := func(target, i, bytes int) {
 		t.Helper()
@@ -183,10 +211,12 @@ func TestHintBounds(t *testing.T) {
 			t.Errorf("totals are %v, before the refusal %v", s.HintTotals(), before)
 		}
 	}
+
 	merge := func(target, i int) {
 		t.Helper()
 		mustMergeHint(t, s, hintName{testTarget(target), ref(i)}, sized(100))
 	}
+
 	merge(1, 0)
 	merge(1, 1)
 	full(1, 2, 150)
@@ -199,12 +229,18 @@ func TestHintBounds(t *testing.T) {
 	full(2, 1, 1)
 	full(3, 1, 1)
 	merge(1, 1) // nothing new
+
 	// A retry and a smaller value are accepted, because they do not enlarge the hint.
-	fits := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, sized(100).Vector, object.Sibling{Value: []byte("v"), Op: op(1)})
+	fits := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, sized(100).Vector, object.Sibling{
+		Value: []byte("v"),
+		Op:    op(1),
+	})
+
 	w := mustPutHint(t, s, hintName{testTarget(1), ref(0)}, nil, object.Sibling{Value: []byte("v"), Op: op(1)})
 	if w.Dot != fits.Dot {
 		t.Errorf("a retry got %v, want %v", w.Dot, fits.Dot)
 	}
+
 	full(4, 0, 100)
 	// Deleting a hint frees space.
 	mustDropHint(t, s, hintName{testTarget(1), ref(1)}, sized(100))
@@ -234,6 +270,7 @@ func TestOpenWithHintsOverLimit(t *testing.T) {
 	mustClose(t, s)
 	s = openFor(t, small(fs))
 	checkHints(t, s)
+
 	_, err := s.MergeHint(name.target, name.ref, foreign(7, 1, ""))
 	wantError(t, err, ErrHintsFull)
 	w = mustPutHint(t, s, name, w.Object.Vector, object.Sibling{Value: make([]byte, 500)})
@@ -250,6 +287,7 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 	s := openFor(t, o)
 	var left atomic.Int64
 	left.Store(writers)
+
 	var wg sync.WaitGroup
 	for g := range writers {
 		wg.Go(func() {
@@ -260,19 +298,22 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 				var err error
 				switch rng.IntN(3) {
 				case 0:
-					_, err = s.MergeHint(name.target, name.ref, foreign(version.Actor(100+g), uint64(i+1), strings.Repeat("v", rng.IntN(1000))))
+					_, err = s.MergeHint(name.target, name.ref,
+						foreign(version.Actor(100+g), uint64(i+1), strings.Repeat("v", rng.IntN(1000))))
 				case 1:
 					_, err = s.PutHint(name.target, name.ref, nil, object.Sibling{Value: make([]byte, rng.IntN(1000))})
 				default:
 					o := hintOf(t, s, name)
 					_, err = s.DropHint(name.target, name.ref, o.Hash(name.ref.Bucket, name.ref.Key))
 				}
+
 				if err != nil && !errors.Is(err, ErrHintsFull) {
 					t.Error(err)
 				}
 			}
 		})
 	}
+
 	for left.Load() > 0 {
 		all := int64(0)
 		for _, total := range s.HintTotals() {
@@ -281,10 +322,12 @@ func TestHintLimitsUnderConcurrency(t *testing.T) {
 				t.Errorf("target has %+v", total)
 			}
 		}
+
 		if all > o.HintsMaxBytes {
 			t.Errorf("%d bytes of hints", all)
 		}
 	}
+
 	wg.Wait()
 	if s.counts.hintsRejected.Load() == 0 || s.counts.hintsDeleted.Load() == 0 {
 		t.Error("nothing was refused, or nothing was dropped")
@@ -302,6 +345,7 @@ func TestHintModel(t *testing.T) {
 		o.Rand = newRand(seed)
 		o.HintsMaxBytes = 40_000
 		o.HintsMaxTargetBytes = 20_000
+
 		s := mustOpen(t, o)
 		model := make(map[hintName]object.Object)
 		refused := 0
@@ -320,10 +364,12 @@ func TestHintModel(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				want, err := old.Update(c, object.Sibling{Dot: w.Dot, Value: []byte(value)}, object.Limits{})
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				same(t, w.Object, want)
 				model[name] = want
 			case n < 8:
@@ -336,6 +382,7 @@ func TestHintModel(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				want := object.Merge(old, sent)
 				same(t, w.Object, want)
 				model[name] = want
@@ -345,6 +392,7 @@ func TestHintModel(t *testing.T) {
 				if stale {
 					hash ^= 1
 				}
+
 				dropped, err := s.DropHint(name.target, name.ref, hash)
 				if err != nil || dropped != (!stale && !old.Absent()) {
 					t.Fatalf("dropped %v, %v", dropped, err)
@@ -365,11 +413,13 @@ func TestHintModel(t *testing.T) {
 				o.FS = after
 				s = mustOpen(t, o)
 			}
+
 			same(t, hintOf(t, s, name), model[name])
 			if step%50 == 0 {
 				checkModel(t, s, model)
 			}
 		}
+
 		checkModel(t, s, model)
 		mustClose(t, s)
 		if refused == 0 {
@@ -388,6 +438,7 @@ func checkModel(t *testing.T, s *Store, model map[hintName]object.Object) {
 		same(t, got[name], want)
 		delete(got, name)
 	}
+
 	if len(got) > 0 {
 		t.Errorf("unexpected hints: %v", got)
 	}
@@ -407,6 +458,7 @@ func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 			return s.MergeHint(name.target, name.ref, object.Object{})
 		},
 	}
+
 	for what, f := range again {
 		t.Run(what, func(t *testing.T) {
 			h := newHeldSyncs()
@@ -416,6 +468,7 @@ func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			second, err := f(s, first)
 			if err != nil {
 				t.Fatal(err)
@@ -423,8 +476,10 @@ func TestNoOpHintWriteWaitsForSync(t *testing.T) {
 			if second.Changed {
 				t.Fatalf("the second write is new: %+v", second)
 			}
+
 			release := time.AfterFunc(50*time.Millisecond, func() { h.hold(false) })
 			defer release.Stop()
+
 			err = second.Wait()
 			after := crash(h.MemFS, 0, 1)
 			h.hold(false)
@@ -446,23 +501,28 @@ func TestHintsOnFullDisk(t *testing.T) {
 			time.Sleep(spaceCheckInterval)
 			synctest.Wait()
 		}
+
 		free(2 * floor)
 		o := hinting(fs)
 		o.FreeFloorBytes = floor
 		s := mustOpen(t, o)
 		defer mustClose(t, s)
+
 		name := hintName{testTarget(1), testRef(1, "k")}
 		first := mustPutHint(t, s, name, nil, object.Sibling{Op: op(1)})
 		free(floor / 2)
 		_, err := s.PutHint(name.target, name.ref, nil, object.Sibling{})
 		wantError(t, err, ErrDiskFull)
+
 		_, err = s.MergeHint(name.target, name.ref, foreign(7, 1, "v"))
 		wantError(t, err, ErrDiskFull)
 		checkHints(t, s)
+
 		// Writes that add no data or that free space still succeed.
 		if w := mustPutHint(t, s, name, nil, object.Sibling{Op: op(1)}); w.Dot != first.Dot {
 			t.Errorf("a retry got %v, want %v", w.Dot, first.Dot)
 		}
+
 		mustMergeHint(t, s, name, first.Object)
 		mustDropHint(t, s, name, first.Object)
 		free(2 * floor)

@@ -29,6 +29,7 @@ func hintsFrom(t testing.TB, s *Store, target [16]byte, after object.Ref) []plac
 		}
 		out = append(out, place{h.Ref, err != nil})
 	}
+
 	return out
 }
 
@@ -43,6 +44,7 @@ func TestHintOrder(t *testing.T) {
 			}
 		}
 	}
+
 	for _, i := range []int{3, 1, 2, 0} {
 		for n := range want {
 			w := want[(n*37+i)%len(want)]
@@ -51,9 +53,11 @@ func TestHintOrder(t *testing.T) {
 			}
 		}
 	}
+
 	if got := hintsFrom(t, s, testTarget(2), object.Ref{}); !slices.Equal(got, want) {
 		t.Errorf("hints are %v, want %v", got, want)
 	}
+
 	for n, w := range want {
 		if got := hintsFrom(t, s, testTarget(2), w.ref); !slices.Equal(got, want[n+1:]) {
 			t.Errorf("after %v: got %v", w.ref, got)
@@ -63,14 +67,21 @@ func TestHintOrder(t *testing.T) {
 			t.Errorf("the scan from partition %d returned %v", w.ref.Partition, got)
 		}
 	}
-	for _, after := range []object.Ref{{Partition: MaxPartitions}, {Partition: MaxPartitions - 1, Bucket: "z"}, {Partition: 1 << 31}} {
+
+	for _, after := range []object.Ref{
+		{Partition: MaxPartitions},
+		{Partition: MaxPartitions - 1, Bucket: "z"},
+		{Partition: 1 << 31},
+	} {
 		if got := hintsFrom(t, s, testTarget(2), after); len(got) != 0 {
 			t.Errorf("the scan after the last hint returned %v", got)
 		}
 	}
+
 	if got := hintsFrom(t, s, testTarget(4), object.Ref{}); len(got) != 0 {
 		t.Errorf("a target without hints has %v", got)
 	}
+
 	n := 0
 	for range s.Hints(testTarget(2), object.Ref{}) {
 		n++
@@ -78,6 +89,7 @@ func TestHintOrder(t *testing.T) {
 			break
 		}
 	}
+
 	if n != 3 {
 		t.Errorf("%d hints until the loop was left", n)
 	}
@@ -90,12 +102,15 @@ func TestHintPages(t *testing.T) {
 	const n = 40
 	value := func(i int) string { return strings.Repeat(key(i), hintPageBytes/80) }
 	name := func(i int) hintName { return hintName{testTarget(1), testRef(uint32(i/7), key(i))} }
+
 	for i := range n {
 		mustMergeHint(t, s, name(i), foreign(7, 1, value(i)))
 	}
+
 	if err := s.flush(); err != nil { // The scan then reads blocks and reuses their memory.
 		t.Fatal(err)
 	}
+
 	var came []object.Hint
 	for h, err := range s.Hints(testTarget(1), object.Ref{}) {
 		if err != nil {
@@ -106,14 +121,17 @@ func TestHintPages(t *testing.T) {
 		}
 		came = append(came, h)
 	}
+
 	for i, h := range came {
 		if h.Ref != name(i).ref || !slices.Equal(values(h.Object), []string{value(i)}) {
 			t.Errorf("hint %d is %v with %.20q", i, h.Ref, values(h.Object))
 		}
 	}
+
 	if left := len(checkHints(t, s)); len(came) != n || left != n/2 {
 		t.Errorf("%d hints, %d are left", len(came), left)
 	}
+
 	i := 0
 	var last error
 	for _, err := range s.Hints(testTarget(1), object.Ref{}) {
@@ -140,6 +158,7 @@ func TestUndecodableHint(t *testing.T) {
 		mustMergeHint(t, s, name, foreign(7, 1, "v"))
 		want = append(want, place{name.ref, i == 2})
 	}
+
 	bad := hintName{testTarget(1), want[2].ref}
 	b := s.db.NewBatch()
 	_ = b.Set(appendHintKey(nil, bad.target, bad.ref), []byte("nonsense"), nil)
@@ -164,9 +183,11 @@ func wantCorruptHint(t *testing.T, s *Store, name hintName) {
 	_, err2 := s.MergeHint(name.target, name.ref, foreign(8, 1, "over"))
 	_, err3 := s.PutHint(name.target, name.ref, object.Object{}.Vector, object.Sibling{})
 	dropped, err4 := s.DropHint(name.target, name.ref, 0)
+
 	for _, err := range []error{err1, err2, err3, err4} {
 		wantError(t, err, ErrCorrupt)
 	}
+
 	if dropped || !slices.Equal(s.HintTotals(), before) {
 		t.Errorf("dropped %v, totals are %v, before %v", dropped, s.HintTotals(), before)
 	}
@@ -179,6 +200,7 @@ func TestUnparsableHint(t *testing.T) {
 	for _, p := range []uint32{1, 3} {
 		mustMergeHint(t, s, hintName{target, testRef(p, "k")}, foreign(7, 1, "v"))
 	}
+
 	b := s.db.NewBatch()
 	_ = b.Set(append(appendHintPrefix(nil, target, 2), "no bucket"...), encode(foreign(7, 1, "v")), nil)
 	s.saveRows(b)
@@ -197,6 +219,7 @@ func TestDamagedHints(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	o := hinting(fs)
 	o.tuneEngine = withBlockSize(16 << 10) // The offsets below depend on the size of the blocks.
+
 	s := mustOpen(t, o)
 	var all []object.Ref
 	for p := range uint32(partitions) {
@@ -205,9 +228,11 @@ func TestDamagedHints(t *testing.T) {
 			mustMergeHint(t, s, hintName{target, testRef(p, key(i))}, foreign(7, 1, value(i)))
 		}
 	}
+
 	for i := range keys {
 		mustMergeHint(t, s, hintName{testTarget(3), testRef(partitions, key(i))}, foreign(7, 1, value(i)))
 	}
+
 	mustClose(t, s)
 
 	for name, parts := range map[string][]float64{"two": {0.005, 0.6}, "last": {0.76}} {
@@ -218,6 +243,7 @@ func TestDamagedHints(t *testing.T) {
 			for _, part := range parts {
 				damage(t, fs, table, int64(part*float64(size(t, fs, table))))
 			}
+
 			o := hinting(fs)
 			s := openFor(t, o)
 			lost := make(map[object.Ref]bool)
@@ -227,11 +253,14 @@ func TestDamagedHints(t *testing.T) {
 					lost[ref] = true
 				}
 			}
+
 			if len(lost) == 0 || name == "two" && !lost[all[0]] || name == "last" && !lost[all[len(all)-1]] {
 				t.Fatalf("%d hints are damaged, which does not match the case %q", len(lost), name)
 			}
+
 			got := hintsFrom(t, s, target, object.Ref{})
 			wantAround(t, got, all, lost)
+
 			// A caller that restarts the scan after every error also makes progress.
 			var again []place
 			for after := (object.Ref{}); ; {
@@ -244,17 +273,21 @@ func TestDamagedHints(t *testing.T) {
 						break
 					}
 				}
+
 				if !failed {
 					break
 				}
 			}
+
 			if !slices.Equal(again, got) {
 				t.Errorf("restarted scans returned %v, want %v", again, got)
 			}
+
 			for ref := range lost {
 				wantCorruptHint(t, s, hintName{target, ref})
 				break
 			}
+
 			// Damaged hints cause no partition to be lost, and the readable hints remain.
 			healAll(t, s, nil, noCopy)
 			var want []place
@@ -263,6 +296,7 @@ func TestDamagedHints(t *testing.T) {
 					want = append(want, place{ref, false})
 				}
 			}
+
 			if got := hintsFrom(t, s, target, object.Ref{}); !slices.Equal(got, want) {
 				t.Errorf("afterwards there are %d hints, want the %d that were readable", len(got), len(want))
 			}
@@ -282,10 +316,12 @@ func wantAround(t *testing.T, got []place, all []object.Ref, lost map[object.Ref
 			errs++
 			continue
 		}
+
 		at := slices.Index(all, p.ref)
 		if at < next || lost[p.ref] {
 			t.Fatalf("hint %v follows %v", p.ref, all[next])
 		}
+
 		for _, skipped := range all[next:at] {
 			if !lost[skipped] {
 				want = append(want, place{ref: skipped})
@@ -293,12 +329,14 @@ func wantAround(t *testing.T, got []place, all []object.Ref, lost map[object.Ref
 		}
 		next = at + 1
 	}
+
 	runs := 0
 	for i, ref := range all {
 		if lost[ref] && (i == 0 || !lost[all[i-1]]) {
 			runs++
 		}
 	}
+
 	if errs != runs || len(want) > runs || lost[all[len(all)-1]] != (next < len(all)) {
 		t.Errorf("%d runs of hints are lost: got %d errors, and %v are missing", runs, errs, want)
 	}

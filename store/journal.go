@@ -17,8 +17,8 @@ import (
 )
 
 // A journal lists the keys of one bucket that have changed in this store, in order. An entry holds
-// the name of a key and no value, and is written in the same batch as the change. Package feed merges
-// the journals of all nodes into a change feed; docs/design/changes.md describes the design.
+// the name of a key and no value, and is written in the same batch as the change. Package feed
+// merges the journals of all nodes into a change feed; docs/design/changes.md describes the design.
 //
 // This file writes and reads entries. journalset.go starts, stops and trims journals, and timers.go
 // adds the entries for values that expire.
@@ -30,8 +30,9 @@ var ErrNoJournal = errors.New("store: no such journal")
 // A Position is a place between two entries of a journal. Positions are comparable only within one
 // store and bucket. The zero Position precedes all entries.
 type Position struct {
-	// Boot is the store's boot counter. A crash can discard the last entries after a reader has seen
-	// them, so their offsets are used again. Boot orders the new entries after the discarded ones.
+	// Boot is the store's boot counter. A crash can discard the last entries after a reader has
+	// seen them, so their offsets are used again. Boot orders the new entries after the discarded
+	// ones.
 	Boot uint64
 	// Offset is the total size of all entries up to this place, in bytes.
 	Offset uint64
@@ -118,9 +119,11 @@ func decodeEntry(key, value []byte) (e JournalEntry, err error) {
 	if len(key) < positionBytes || len(value) < 8 {
 		return e, fmt.Errorf("%w: malformed journal row %x", ErrCorrupt, key)
 	}
+
 	position := key[len(key)-positionBytes:]
 	e.End = Position{uint64(binary.BigEndian.Uint32(position)), binary.BigEndian.Uint64(position[4:])}
 	e.Hash = binary.BigEndian.Uint64(value)
+
 	value = value[8:]
 	var numbers [3]uint64
 	for i := range numbers {
@@ -131,6 +134,7 @@ func decodeEntry(key, value []byte) (e JournalEntry, err error) {
 		}
 		value = value[n:]
 	}
+
 	e.uptime = numbers[0]
 	e.TimeMS = int64(numbers[1])
 	e.ExpiredMS = int64(numbers[2])
@@ -138,8 +142,8 @@ func decodeEntry(key, value []byte) (e JournalEntry, err error) {
 	return e, nil
 }
 
-// addEntry adds e to the batch, and returns the offset at which it starts. The caller must commit the
-// batch and then pass the offset to j.publish. Until then, readers see no later entry either.
+// addEntry adds e to the batch, and returns the offset at which it starts. The caller must commit
+// the batch and then pass the offset to j.publish. Until then, readers see no later entry either.
 func (s *Store) addEntry(b *pebble.Batch, j *journal, e JournalEntry) (start uint64) {
 	e.TimeMS, e.uptime = s.nowMS(), s.uptime()
 	var buf [8 + 3*binary.MaxVarintLen64]byte
@@ -165,12 +169,14 @@ func (s *Store) addEntry(b *pebble.Batch, j *journal, e JournalEntry) (start uin
 func (j *journal) publish(starts ...uint64) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	before := j.readableEnd()
 	for _, start := range starts {
 		i, _ := slices.BinarySearch(j.inFlight, start)
 		j.inFlight = slices.Delete(j.inFlight, i, i+1)
 		j.lastCommitted = max(j.lastCommitted, start)
 	}
+
 	if j.readableEnd() > before {
 		j.wakeReaders()
 	}
@@ -186,7 +192,8 @@ func (j *journal) readableEnd() uint64 {
 	return j.end
 }
 
-// whenGrown returns a channel that is closed when more entries become readable. The caller must hold j.mu.
+// whenGrown returns a channel that is closed when more entries become readable. The caller must
+// hold j.mu.
 func (j *journal) whenGrown() <-chan struct{} {
 	if j.grown == nil {
 		j.grown = make(chan struct{})
@@ -208,6 +215,7 @@ func (s *Store) journalChange(b *pebble.Batch, r *row, next object.Object) (star
 	if r.journal == nil || isPromiseOnly(r.old.Object, next) {
 		return 0, false
 	}
+
 	s.updateTimers(b, r, next)
 	if r.skipEntry {
 		return 0, false
@@ -247,9 +255,9 @@ func (b *journalBatch) commit() {
 	b.publish()
 }
 
-// JournalKeys adds a journal entry for each of the keys whose bucket has a journal, although the keys
-// have not changed. The entries are durable after the next sync. It can fail with [ErrDiskFull] or
-// [ErrClosed].
+// JournalKeys adds a journal entry for each of the keys whose bucket has a journal, although the
+// keys have not changed. The entries are durable after the next sync. It can fail with
+// [ErrDiskFull] or [ErrClosed].
 func (s *Store) JournalKeys(refs []object.Ref) error {
 	if len(refs) == 0 || !s.HasJournals() {
 		return nil
@@ -258,17 +266,21 @@ func (s *Store) JournalKeys(refs []object.Ref) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.admitDelete(); err != nil {
 		return err
 	}
+
 	s.journals.mu.Lock()
 	defer s.journals.mu.Unlock()
+
 	b := s.newJournalBatch(s.db.NewBatch())
 	for _, ref := range refs {
 		if j := s.journalOf(ref.Bucket); j != nil {
 			b.add(j, JournalEntry{Key: ref.Key})
 		}
 	}
+
 	b.commit()
 	return nil
 }
@@ -287,10 +299,12 @@ func (s *Store) JournalPartition(partition uint32) (err error) {
 			}
 			return err
 		}, func(scanErr error) { err = scanErr })
+
 		if err = cmp.Or(err, s.JournalKeys(refs)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -324,8 +338,8 @@ type JournalPage struct {
 	// Entries are all the selected entries between the query's After and Next, in order.
 	Entries []JournalEntry
 	Next    Position
-	// Tail is the end of the journal. It follows every entry whose write had returned before the last
-	// call of [Store.WaitForJournal].
+	// Tail is the end of the journal. It follows every entry whose write had returned before the
+	// last call of [Store.WaitForJournal].
 	Tail Position
 	// HasGap is true if entries that the query selects may have been deleted.
 	HasGap bool
@@ -337,13 +351,14 @@ type JournalPage struct {
 }
 
 // WaitForJournal waits until the entries of all writes to a bucket that have returned are readable.
-// That takes time only if an earlier entry is still being committed. WaitForJournal fails only if ctx
-// is done.
+// That takes time only if an earlier entry is still being committed. WaitForJournal fails only if
+// ctx is done.
 func (s *Store) WaitForJournal(ctx context.Context, bucket string) error {
 	j := s.journalOf(bucket)
 	if j == nil {
 		return nil
 	}
+
 	j.mu.Lock()
 	for last := j.lastCommitted; j.readableEnd() < last; j.mu.Lock() {
 		grown := j.whenGrown()
@@ -359,17 +374,19 @@ func (s *Store) WaitForJournal(ctx context.Context, bucket string) error {
 }
 
 // ReadJournal returns a page of a journal, and a channel that is closed when the journal has grown
-// beyond the page's Tail or has been stopped. A reader never delays writes. ReadJournal can fail with
-// [ErrNoJournal], [ErrCorrupt] or [ErrClosed].
+// beyond the page's Tail or has been stopped. A reader never delays writes. ReadJournal can fail
+// with [ErrNoJournal], [ErrCorrupt] or [ErrClosed].
 func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan struct{}, err error) {
 	if !s.gate.enter() {
 		return page, nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	j := s.journalOf(q.Bucket)
 	if j == nil || j.id != q.ID {
 		return page, nil, fmt.Errorf("%w: journal %d of bucket %q", ErrNoJournal, q.ID, q.Bucket)
 	}
+
 	j.mu.Lock()
 	page.Tail, grown = Position{s.journals.boot, j.readableEnd()}, j.whenGrown()
 	j.mu.Unlock()
@@ -378,10 +395,12 @@ func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan stru
 	if q.Limit > 0 && q.After.Compare(page.Tail) < 0 {
 		err = s.readEntries(j, q, &page)
 	}
-	// Read the trim position last. It is advanced before entries are deleted, so it covers any entry
-	// that was missing above.
+
+	// Read the trim position last. It is advanced before entries are deleted, so it covers any
+	// entry that was missing above.
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	page.HasGap = q.After.Compare(j.state.Trimmed) < 0 && j.state.TrimmedMS >= q.NotBeforeMS
 	page.Confirmed = j.state.Confirmed
 	page.LogLossBoot = s.journals.logLossBoot
@@ -396,8 +415,9 @@ func (s *Store) readEntries(j *journal, q JournalQuery, page *JournalPage) error
 		if err != nil {
 			return err
 		}
-		// If the clock has gone back since the timer fired, rewindTimers has set the timer again. A reader
-		// must not stop at this entry until the value really expires.
+
+		// If the clock has gone back since the timer fired, rewindTimers has set the timer again. A
+		// reader must not stop at this entry until the value really expires.
 		if firedMS := s.journals.firedMS.Load(); firedMS > 0 && e.ExpiredMS > firedMS {
 			e.ExpiredMS = 0
 		}
@@ -405,9 +425,11 @@ func (s *Store) readEntries(j *journal, q JournalQuery, page *JournalPage) error
 			page.Entries = append(page.Entries, e)
 			keyBytes = keyBytes + len(e.Key)
 		}
+
 		page.Next = e.End
 		examined++
-		if len(page.Entries) >= min(q.Limit, MaxJournalPage) || keyBytes >= maxJournalPageBytes || examined == maxJournalScan {
+		if len(page.Entries) >= min(q.Limit, MaxJournalPage) ||
+			keyBytes >= maxJournalPageBytes || examined == maxJournalScan {
 			return errStop
 		}
 		return nil
@@ -415,6 +437,7 @@ func (s *Store) readEntries(j *journal, q JournalQuery, page *JournalPage) error
 	if err == nil {
 		page.Next = page.Tail
 	}
+
 	return ignoreStop(err)
 }
 

@@ -17,7 +17,8 @@ import (
 	"starling/store/object"
 )
 
-// setJournal gives the test bucket a journal with the given ID, or stops its journal if the ID is 0.
+// setJournal gives the test bucket a journal with the given ID, or stops its journal if the ID
+// is 0.
 func setJournal(s *Store, id uint64, retention time.Duration) {
 	configs := map[string]JournalConfig{}
 	if id != 0 {
@@ -26,8 +27,8 @@ func setJournal(s *Store, id uint64, retention time.Duration) {
 	s.SetJournals(configs, func(string) bool { return false })
 }
 
-// readJournal reads journal 1 of the test bucket from a position to its end. It returns the keys of the
-// entries, and the last page.
+// readJournal reads journal 1 of the test bucket from a position to its end. It returns the keys of
+// the entries, and the last page.
 func readJournal(t *testing.T, s *Store, after Position) (keys []string, page JournalPage) {
 	t.Helper()
 	for hasGap := false; ; after = page.Next {
@@ -36,9 +37,11 @@ func readJournal(t *testing.T, s *Store, after Position) (keys []string, page Jo
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, e := range page.Entries {
 			keys = append(keys, e.Key)
 		}
+
 		hasGap = hasGap || page.HasGap
 		if page.Next == page.Tail {
 			page.HasGap = hasGap
@@ -92,14 +95,19 @@ func TestJournalRecordsOnlyChanges(t *testing.T) {
 	if _, _, err := s.Purge(testRef(0, "put"), w.Object.Hash("b", "put")); err != nil {
 		t.Fatal(err)
 	}
+
 	end := wantJournal(t, s, Position{}, "put", "merged")
 
-	if err := errors.Join(s.JournalKeys([]object.Ref{testRef(0, "named"), {Bucket: "other", Key: "k"}}), s.JournalPartition(2)); err != nil {
+	if err := errors.Join(
+		s.JournalKeys([]object.Ref{testRef(0, "named"), {Bucket: "other", Key: "k"}}), s.JournalPartition(2),
+	); err != nil {
 		t.Fatal(err)
 	}
 	wantJournal(t, s, end, "named", "moved")
+
 	page, _, err := s.ReadJournal(JournalQuery{Bucket: "b", ID: 1, Prefix: "m", Limit: 1})
-	if err != nil || len(page.Entries) != 1 || page.Entries[0].Hash != foreign(1, 1, "v").Hash("b", "merged") || page.Next != end {
+	if err != nil || len(page.Entries) != 1 ||
+		page.Entries[0].Hash != foreign(1, 1, "v").Hash("b", "merged") || page.Next != end {
 		t.Errorf("the first entry with the prefix is %+v, %v", page, err)
 	}
 }
@@ -123,9 +131,11 @@ func TestJournalDoesNotSkipEntriesAfterACrash(t *testing.T) {
 	setJournal(s, 1, time.Hour)
 	mustPut(t, s, testRef(0, "synced"), nil, "v")
 	crashed := crash(fs, 0, 1)
+
 	for i := range 10 {
 		mustPut(t, s, testRef(0, key(i)), nil, "v")
 	}
+
 	_, page := readJournal(t, s, Position{})
 
 	s = openFor(t, small(crashed))
@@ -168,6 +178,7 @@ func TestJournalAgesOnlyWhileTheStoreIsOpen(t *testing.T) {
 		advanceTime(20 * time.Second)
 		wantGap(t, s, Position{})
 		wantJournal(t, s, afterOld, "new")
+
 		advanceTime(time.Minute)
 		wantGap(t, s, afterOld)
 		wantJournal(t, s, end) // A reader that has read everything never falls behind.
@@ -185,9 +196,11 @@ func TestJournalIsLimitedInSize(t *testing.T) {
 		o.JournalMaxBytes = 4096
 		s := openFor(t, o)
 		setJournal(s, 1, time.Hour)
+
 		for i := range 200 {
 			mustPut(t, s, testRef(0, key(i)), nil, "v")
 		}
+
 		advanceTime(2 * journalInterval)
 		keys, page := readJournal(t, s, Position{})
 		size := s.journalOf("b").size()
@@ -210,9 +223,12 @@ func TestRestartedJournalReportsAGap(t *testing.T) {
 	<-grown
 	_, _, err := s.ReadJournal(JournalQuery{Bucket: "b", ID: 1})
 	wantError(t, err, ErrNoJournal)
-	if err := s.visitRange([]byte{kindJournal}, []byte{kindTimer + 1}, func(key, _ []byte) error { return fmt.Errorf("row %q remains", key) }); err != nil {
+	if err := s.visitRange([]byte{kindJournal}, []byte{kindTimer + 1}, func(key, _ []byte) error {
+		return fmt.Errorf("row %q remains", key)
+	}); err != nil {
 		t.Error(err)
 	}
+
 	setJournal(s, 1, time.Hour) // Concurrent changes of a bucket can bring back the same feed.
 	wantGap(t, s, end)
 }
@@ -221,12 +237,14 @@ func TestJournalReportsLogLoss(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, small(fs))
 	setJournal(s, 1, time.Hour)
+
 	var lost *vfs.MemFS
 	waittest.Eventually(t, "the log's position to be on disk", func() bool {
 		lost = crash(fs, 0, 1)
 		saved, _, _ := readSlots(lost, testDir, positionsName)
 		return slices.Equal(saved, s.positions.encode())
 	})
+
 	removeFiles(t, lost, ".log")
 	for range 2 { // The loss is still reported after it has been acknowledged.
 		s := mustOpen(t, small(lost))
@@ -246,21 +264,25 @@ func TestTimersJournalEveryExpiry(t *testing.T) {
 		mustMerge(t, s, testRef(0, "long expired"), expiringAfter(1, -time.Minute))
 		mustMerge(t, s, testRef(1, "older than the journal"), expiringAfter(1, 10*time.Second))
 		setJournal(s, 1, time.Hour)
-		// Let the scan of existing values finish. If it overlapped the renewal below, it could recreate the
-		// replaced timer, which repeats a key as the feed is allowed to.
+
+		// Let the scan of existing values finish. If it overlapped the renewal below, it could
+		// recreate the replaced timer, which repeats a key as the feed is allowed to.
 		synctest.Wait()
 		mustMerge(t, s, testRef(0, "renewed"), expiringAfter(1, 10*time.Second))
 		mustMerge(t, s, testRef(0, "renewed"), expiringAfter(2, time.Hour))
 		mustMerge(t, s, testRef(0, "sibling"), object.Merge(expiringAfter(1, 20*time.Second), foreign(2, 1, "lasting")))
+
 		purged := expiringAfter(1, 30*time.Second)
 		mustMerge(t, s, testRef(0, "purged"), purged)
 		if err := mergeTransferred(s, testRef(0, "moved"), expiringAfter(1, 40*time.Second)); err != nil {
 			t.Fatal(err)
 		}
+
 		end := wantJournal(t, s, Position{}, "renewed", "renewed", "sibling", "purged")
 		if _, _, err := s.Purge(testRef(0, "purged"), purged.Hash("b", "purged")); err != nil {
 			t.Fatal(err)
 		}
+
 		advanceTime(10*time.Second + timerMargin - time.Millisecond)
 		wantJournal(t, s, end)
 		for _, key := range []string{"older than the journal", "sibling", "purged", "moved"} {
@@ -282,14 +304,20 @@ func TestTimersWaitUntilTheTimeIsKnown(t *testing.T) {
 			}
 			return time.Now()
 		}
+
 		s := openFor(t, o)
-		s.SetJournals(map[string]JournalConfig{"b": {ID: 1, Mode: datatype.Redis, Retention: time.Hour}}, func(string) bool { return false })
+		s.SetJournals(
+			map[string]JournalConfig{"b": {ID: 1, Mode: datatype.Redis, Retention: time.Hour}},
+			func(string) bool { return false },
+		)
+
 		mustMerge(t, s, testRef(0, "k"), expiringAfter(1, time.Second))
 		advanceTime(50 * time.Second)
 		end := wantJournal(t, s, Position{}, "k")
 		if s.TimersFiredThrough(time.Now().Add(-time.Minute / 2).UnixMilli()) {
 			t.Error("timers are reported as fired")
 		}
+
 		advanceTime(20 * time.Second)
 		wantJournal(t, s, end, "k")
 	})
@@ -308,16 +336,19 @@ func TestTimersFireAfterTheClockWentBack(t *testing.T) {
 			mustMerge(t, s, testRef(0, "revived"), expiringAfter(1, 10*time.Second))
 			offset.Store(int64(time.Minute))
 			advanceTime(2 * journalInterval)
+
 			end := wantJournal(t, s, Position{}, "revived", "revived")
 			if restarts {
 				if err := s.Close(); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			offset.Store(0)
 			if restarts {
 				s = openFor(t, o)
 			}
+
 			advanceTime(15 * time.Second)
 			end = wantJournal(t, s, end, "revived")
 
@@ -336,17 +367,21 @@ func TestRepairKeepsTheTailOfADamagedJournal(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, healOptions(fs))
 	setJournal(s, 1, time.Hour)
+
 	var refs []object.Ref
 	for i := range 2000 {
 		refs = append(refs, testRef(0, fmt.Sprintf("%x", noise(uint64(i), 16))))
 	}
+
 	if err := errors.Join(s.JournalKeys(refs), s.flush()); err != nil {
 		t.Fatal(err)
 	}
+
 	table := slices.Max(filesWith(t, fs, ".sst"))
 	damage(t, fs, table, size(t, fs, table)/2)
 	end := Position{s.Identity().Boot, s.journalOf("b").size()}
 	mustPut(t, s, testRef(0, "last"), nil, "v")
+
 	err := s.visitRange([]byte{kindJournal}, []byte{kindJournal + 1}, func(_, _ []byte) error { return nil })
 	if !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("reading the journal: got %v, want corruption", err)
@@ -359,8 +394,9 @@ func TestRepairKeepsTheTailOfADamagedJournal(t *testing.T) {
 	wantJournal(t, s, end, "last")
 }
 
-// A reader that could not reach this node starts at a time instead of a position. Entries that were deleted
-// before that time are no gap for it, even if the node did not know the time when it deleted them.
+// A reader that could not reach this node starts at a time instead of a position. Entries that were
+// deleted before that time are no gap for it, even if the node did not know the time when it
+// deleted them.
 func TestJournalDatesItsGapOnceTheTimeIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var isTimeKnown atomic.Bool
@@ -371,6 +407,7 @@ func TestJournalDatesItsGapOnceTheTimeIsKnown(t *testing.T) {
 			}
 			return time.Now()
 		}
+
 		s := mustOpen(t, o)
 		setJournal(s, 2, time.Hour)
 		setJournal(s, 1, time.Hour) // As at a restart after the feed was turned off and on.
@@ -399,7 +436,8 @@ func TestJournalDatesItsGapOnceTheTimeIsKnown(t *testing.T) {
 	})
 }
 
-// The second write has returned, so a checkpoint must not claim to cover it before its entry is readable.
+// The second write has returned, so a checkpoint must not claim to cover it before its entry is
+// readable.
 func TestWaitForJournalWaitsOnlyForHiddenEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := openFor(t, small(vfs.NewMem()))
@@ -408,9 +446,11 @@ func TestWaitForJournalWaitsOnlyForHiddenEntries(t *testing.T) {
 		slow.add(s.journalOf("b"), JournalEntry{Key: "first"})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if err := s.WaitForJournal(ctx, "b"); err != nil {
 			t.Fatal(err)
 		}
+
 		mustPut(t, s, testRef(0, "second"), nil, "v")
 		wantError(t, s.WaitForJournal(ctx, "b"), context.DeadlineExceeded)
 		time.AfterFunc(time.Second, slow.commit)

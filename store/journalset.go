@@ -25,8 +25,8 @@ const (
 	journalInterval = time.Second
 	// journalBatchRows limits the entries and timers that background work commits in one batch.
 	journalBatchRows = 256
-	// maxTrimDelay limits how long entries outlive their retention time. They are deleted in groups,
-	// because every range deletion causes a flush.
+	// maxTrimDelay limits how long entries outlive their retention time. They are deleted in
+	// groups, because every range deletion causes a flush.
 	maxTrimDelay = 10 * time.Minute
 	// maxSalvagedEntries limits the entries of each journal that a repair keeps in memory, and so
 	// the entries that survive damage to the journal.
@@ -35,8 +35,8 @@ const (
 
 // JournalConfig describes the journal of a bucket.
 type JournalConfig struct {
-	// ID identifies the journal, and must not be 0. Mode is the mode of the bucket. A change of either
-	// discards the bucket's entries and starts another journal.
+	// ID identifies the journal, and must not be 0. Mode is the mode of the bucket. A change of
+	// either discards the bucket's entries and starts another journal.
 	ID   uint64
 	Mode datatype.Mode
 	// Retention is how long entries are kept. Time during which the store is closed does not count.
@@ -74,17 +74,17 @@ type journalSet struct {
 
 	// active holds the journals that have not been stopped, by bucket. The map is never modified.
 	active atomic.Pointer[map[string]*journal]
-	// firedMS is the time up to which timers have fired or are about to. firedAllMS is set to firedMS once
-	// all of those timers have fired. Both are in Unix milliseconds.
+	// firedMS is the time up to which timers have fired or are about to. firedAllMS is set to
+	// firedMS once all of those timers have fired. Both are in Unix milliseconds.
 	firedMS, firedAllMS atomic.Int64
 	// hasEarlyTimers is true if a timer has been set for a time before firedMS.
 	hasEarlyTimers atomic.Bool
 
-	// mu serializes all changes to journals other than the writes of keys. It is acquired before the
-	// stripe locks and metaMu.
+	// mu serializes all changes to journals other than the writes of keys. It is acquired before
+	// the stripe locks and metaMu.
 	mu sync.Mutex
-	// all holds the journals by bucket. It includes the stopped ones, so that a new journal of the same
-	// bucket can report a gap to the readers of the old one.
+	// all holds the journals by bucket. It includes the stopped ones, so that a new journal of the
+	// same bucket can report a gap to the readers of the old one.
 	all         map[string]*journal
 	savedUptime uint64
 }
@@ -126,22 +126,33 @@ func (s *Store) loadJournals() error {
 	set.opened = time.Now()
 	set.kick = make(chan struct{}, 1)
 	set.all = map[string]*journal{}
+
 	record := s.records[journalsRecord]
 	if record == nil {
 		return nil
 	}
+
 	var saved savedJournals
 	if err := json.Unmarshal(record, &saved); err != nil {
 		return fmt.Errorf("%w: reading the state of the journals: %w", ErrCorrupt, err)
 	}
+
 	set.uptimeAtOpen = saved.Uptime
 	set.savedUptime = saved.Uptime
 	set.logLossBoot = saved.LogLossBoot
+
 	hasLostLog := s.LogLoss() != ""
 	for bucket, state := range saved.Journals {
-		j := &journal{bucket: bucket, id: state.ID, mode: state.Mode, state: state, end: state.Trimmed.Offset}
-		// An unreadable row only makes the journal appear smaller and younger. The new boot orders the
-		// next entries after it in any case.
+		j := &journal{
+			bucket: bucket,
+			id:     state.ID,
+			mode:   state.Mode,
+			state:  state,
+			end:    state.Trimmed.Offset,
+		}
+
+		// An unreadable row only makes the journal appear smaller and younger. The new boot orders
+		// the next entries after it in any case.
 		if last, _ := s.readLastEntries(j, 1); len(last) > 0 {
 			if e, err := decodeEntry(last[0].key, last[0].value); err == nil {
 				j.end = max(j.end, e.End.Offset)
@@ -150,11 +161,13 @@ func (s *Store) loadJournals() error {
 				set.firedMS.Store(max(set.firedMS.Load(), e.TimeMS-timerMargin.Milliseconds()))
 			}
 		}
+
 		if hasLostLog {
 			j.requestTimerScan(0)
 		}
 		set.all[bucket] = j
 	}
+
 	set.updateActive()
 	if hasLostLog {
 		set.logLossBoot = set.boot
@@ -166,10 +179,14 @@ func (s *Store) loadJournals() error {
 // readLastEntries returns up to limit rows from the end of a journal, newest first. It stops at the
 // first row that it cannot read. complete is true if the journal has no other rows.
 func (s *Store) readLastEntries(j *journal, limit int) (rows []keyValue, complete bool) {
-	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: j.keyAfter(j.state.Trimmed), UpperBound: j.rows(kindJournal).end})
+	it, err := s.db.NewIter(&pebble.IterOptions{
+		LowerBound: j.keyAfter(j.state.Trimmed),
+		UpperBound: j.rows(kindJournal).end,
+	})
 	if err != nil {
 		return nil, false
 	}
+
 	for ok := it.Last(); ok && len(rows) < limit; ok = it.Prev() {
 		rows = append(rows, keyValue{bytes.Clone(it.Key()), bytes.Clone(it.Value())})
 	}
@@ -184,6 +201,7 @@ func (set *journalSet) updateActive() {
 		set.active.Store(nil)
 		return
 	}
+
 	set.active.Store(&active)
 	select {
 	case set.kick <- struct{}{}:
@@ -207,12 +225,14 @@ func (s *Store) saveJournalsLocked(b *pebble.Batch) {
 	for bucket, j := range set.all {
 		saved.Journals[bucket] = j.state
 	}
+
 	record, _ := json.Marshal(saved)                           // cannot fail for these types
 	_ = b.Set(metaKey(scopeUser, journalsRecord), record, nil) // can fail only for an indexed batch
 	s.saveRows(b)
 	s.records[journalsRecord] = record
 	if err := s.copyRecords(); err != nil {
-		// The copy is used only after the write-ahead log is lost, and that loss is reported to readers.
+		// The copy is used only after the write-ahead log is lost, and that loss is reported to
+		// readers.
 		s.log.Warn("failed to copy the state of the journals", "err", err)
 	}
 }
@@ -224,9 +244,10 @@ func (j *journal) updateState(change func(*journalState)) {
 	change(&j.state)
 }
 
-// SetJournals starts and stops journals, so that exactly the buckets in configs have one. Buckets are
-// identified by their stored names. Stopping a journal deletes its entries. The change is durable, and
-// applies to all writes that begin after SetJournals returns. No write may be in progress.
+// SetJournals starts and stops journals, so that exactly the buckets in configs have one. Buckets
+// are identified by their stored names. Stopping a journal deletes its entries. The change is
+// durable, and applies to all writes that begin after SetJournals returns. No write may be in
+// progress.
 //
 // isDropped reports whether a bucket will never be used again, so that the store can forget that it
 // once had a journal.
@@ -235,9 +256,11 @@ func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(buc
 		return
 	}
 	defer s.gate.leave()
+
 	set := &s.journals
 	set.mu.Lock()
 	defer set.mu.Unlock()
+
 	b := s.db.NewBatch()
 	changed := false
 	var replaced []*journal
@@ -259,10 +282,12 @@ func (s *Store) SetJournals(configs map[string]JournalConfig, isDropped func(buc
 		}
 		changed = true
 	}
+
 	if !changed {
 		_ = b.Close() // only releases memory
 		return
 	}
+
 	s.saveJournals(b)
 	set.updateActive()
 	for _, j := range replaced {
@@ -284,11 +309,13 @@ func (s *Store) replaceJournal(b *pebble.Batch, old *journal, config JournalConf
 	j := s.newJournal(old.bucket, config)
 	old.mu.Lock()
 	defer old.mu.Unlock()
+
 	j.end = old.end + 1
 	j.state.Trimmed, j.state.TrimmedMS = Position{s.journals.boot, j.end}, s.latestTimeOf(s.uptime())
 	for _, rows := range []gap{old.rows(kindJournal), old.rows(kindTimer)} {
 		_ = b.DeleteRange(rows.start, rows.end, nil) // can fail only for an indexed batch
 	}
+
 	// A reader of the old journal may be between reading its rows and reading its trim position.
 	old.state.Trimmed = j.state.Trimmed
 	old.state.TrimmedMS = j.state.TrimmedMS
@@ -305,9 +332,9 @@ func (s *Store) latestTimeOf(uptime uint64) int64 {
 	return nowMS - max(0, int64(s.uptime()-uptime)-1)*1000
 }
 
-// ConfirmJournal durably sets [JournalPage.Confirmed] for the journal with the given ID, if it exists.
-// The store only saves the flag. Package feed uses it to record that all members keep the journal. It
-// can fail with [ErrDiskFull] or [ErrClosed].
+// ConfirmJournal durably sets [JournalPage.Confirmed] for the journal with the given ID, if it
+// exists. The store only saves the flag. Package feed uses it to record that all members keep the
+// journal. It can fail with [ErrDiskFull] or [ErrClosed].
 func (s *Store) ConfirmJournal(bucket string, id uint64) error {
 	return s.withJournalsLocked(func() error {
 		if j := s.journalOf(bucket); j != nil && j.id == id && !j.state.Confirmed {
@@ -318,16 +345,18 @@ func (s *Store) ConfirmJournal(bucket string, id uint64) error {
 	})
 }
 
-// withJournalsLocked calls fn while holding journalSet.mu, provided that the store is open and has room
-// for small writes.
+// withJournalsLocked calls fn while holding journalSet.mu, provided that the store is open and has
+// room for small writes.
 func (s *Store) withJournalsLocked(fn func() error) error {
 	if !s.gate.enter() {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.admitDelete(); err != nil {
 		return err
 	}
+
 	s.journals.mu.Lock()
 	defer s.journals.mu.Unlock()
 	return fn()
@@ -344,6 +373,7 @@ func (s *Store) maintainJournals(ctx context.Context) {
 			}
 			continue
 		}
+
 		err := errors.Join(s.fireTimers(ctx), s.trimJournals(ctx), s.scanForTimers(ctx))
 		switch {
 		case err == nil:
@@ -363,12 +393,14 @@ func (j *journal) size() uint64 {
 	return j.end - min(j.end, j.state.Trimmed.Offset)
 }
 
-// trimJournals deletes the entries that exceed the retention time or the size limit of their journal.
+// trimJournals deletes the entries that exceed the retention time or the size limit of their
+// journal.
 func (s *Store) trimJournals(ctx context.Context) (err error) {
 	if !s.gate.enter() {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	lastEntries := map[*journal]JournalEntry{}
 	hasEntries := false
 	for _, j := range s.activeJournals() {
@@ -379,27 +411,30 @@ func (s *Store) trimJournals(ctx context.Context) (err error) {
 		}
 		hasEntries = hasEntries || j.size() > 0
 	}
+
 	return errors.Join(err, s.withJournalsLocked(func() error {
-		// The uptime must be saved periodically, or the entries of an idle store that restarts often would
-		// never age.
+		// The uptime must be saved periodically, or the entries of an idle store that restarts
+		// often would never age.
 		isUptimeDue := hasEntries && s.uptime() >= s.journals.savedUptime+uint64(maxTrimDelay/time.Second)
 		if changed := s.limitTrimTimes(); !changed && !isUptimeDue && len(lastEntries) == 0 {
 			return nil
 		}
+
 		b := s.db.NewBatch()
 		for _, j := range s.activeJournals() {
 			if last, ok := lastEntries[j]; ok {
 				s.trim(b, j, last.End, last.uptime)
 			}
 		}
+
 		s.saveJournals(b)
 		return nil
 	}))
 }
 
-// limitTrimTimes lowers every TrimmedMS that is in the future, and reports whether there was one. Such a
-// journal was trimmed while the time was unknown, and would report a gap to every query with a NotBeforeMS.
-// The caller must hold journalSet.mu, and must save the journals.
+// limitTrimTimes lowers every TrimmedMS that is in the future, and reports whether there was one.
+// Such a journal was trimmed while the time was unknown, and would report a gap to every query with
+// a NotBeforeMS. The caller must hold journalSet.mu, and must save the journals.
 func (s *Store) limitTrimTimes() (changed bool) {
 	nowMS := s.nowMS()
 	for _, j := range s.activeJournals() {
@@ -412,8 +447,8 @@ func (s *Store) limitTrimTimes() (changed bool) {
 }
 
 // trim adds the deletion of a journal's entries up to the position p to the batch. None of them may
-// have been written after the given uptime. The caller must hold journalSet.mu, and must pass the batch
-// to saveJournals.
+// have been written after the given uptime. The caller must hold journalSet.mu, and must pass the
+// batch to saveJournals.
 func (s *Store) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
 	if p.Compare(j.state.Trimmed) > 0 {
 		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = p, s.latestTimeOf(uptime) })
@@ -421,22 +456,25 @@ func (s *Store) trim(b *pebble.Batch, j *journal, p Position, uptime uint64) {
 	}
 }
 
-// findTrimPoint returns the last entry of a journal that should be deleted now, or the zero entry. It
-// returns the zero entry until a limit has been exceeded by enough to make a range deletion
+// findTrimPoint returns the last entry of a journal that should be deleted now, or the zero entry.
+// It returns the zero entry until a limit has been exceeded by enough to make a range deletion
 // worthwhile.
 func (s *Store) findTrimPoint(ctx context.Context, j *journal) (last JournalEntry, err error) {
 	j.mu.Lock()
 	state, tail := j.state, Position{s.journals.boot, j.readableEnd()}
 	j.mu.Unlock()
+
 	now := s.uptime()
 	maxBytes := uint64(s.opts.JournalMaxBytes)
-	// Old entries are kept while the time is unknown, as it is just after a start. Trimming them now could
-	// not record an accurate TrimmedMS, so a reader that began while this node was down would see a gap
-	// after its NotBeforeMS.
+
+	// Old entries are kept while the time is unknown, as it is just after a start. Trimming them
+	// now could not record an accurate TrimmedMS, so a reader that began while this node was down
+	// would see a gap after its NotBeforeMS.
 	isTimeKnown := s.nowMS() > 0
 	isOlder := func(e JournalEntry, age time.Duration) bool {
 		return isTimeKnown && now > e.uptime+uint64(age/time.Second)
 	}
+
 	isTooLarge := j.size() > maxBytes
 	err = s.visitRange(j.keyAfter(state.Trimmed), j.keyAfter(tail), func(key, value []byte) error {
 		e, err := decodeEntry(key, value)
@@ -444,12 +482,15 @@ func (s *Store) findTrimPoint(ctx context.Context, j *journal) (last JournalEntr
 		case err != nil || ctx.Err() != nil:
 			return errors.Join(err, ctx.Err())
 		case isTooLarge && e.End.Offset+maxBytes-maxBytes/8 < tail.Offset:
-		case last.End == Position{} && !isOlder(e, state.Retention+min(state.Retention/8, maxTrimDelay)), !isOlder(e, state.Retention):
+		case last.End == Position{} && !isOlder(e, state.Retention+min(state.Retention/8, maxTrimDelay)),
+			!isOlder(e, state.Retention):
 			return errStop
 		}
+
 		last = e
 		return nil
 	})
+
 	return last, ignoreStop(err)
 }
 
@@ -464,6 +505,7 @@ func (s *Store) salvageJournals(gaps []gap) (rows []keyValue) {
 			return bytes.Compare(start, end) < 0
 		})
 	}
+
 	changed := false
 	for _, j := range s.activeJournals() {
 		if isDamaged(j.rows(kindTimer)) {
@@ -473,11 +515,13 @@ func (s *Store) salvageJournals(gaps []gap) (rows []keyValue) {
 		if !isDamaged(j.rows(kindJournal)) {
 			continue
 		}
+
 		kept, complete := s.readLastEntries(j, maxSalvagedEntries)
 		rows = append(rows, kept...)
 		if complete {
 			continue
 		}
+
 		trimmed := Position{s.journals.boot, j.end}
 		if len(kept) > 0 {
 			oldest := kept[len(kept)-1]
@@ -485,9 +529,13 @@ func (s *Store) salvageJournals(gaps []gap) (rows []keyValue) {
 				trimmed = Position{e.End.Boot, e.End.Offset - uint64(len(oldest.key)+len(oldest.value))}
 			}
 		}
-		j.updateState(func(state *journalState) { state.Trimmed, state.TrimmedMS = trimmed, s.latestTimeOf(s.uptime()) })
+
+		j.updateState(func(state *journalState) {
+			state.Trimmed, state.TrimmedMS = trimmed, s.latestTimeOf(s.uptime())
+		})
 		changed = true
 	}
+
 	if changed {
 		s.saveJournalsLocked(s.db.NewBatch())
 	}

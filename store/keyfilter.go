@@ -91,9 +91,11 @@ func (s *Store) maintainFilter(ctx context.Context) {
 			return
 		case <-s.filter.buildDue:
 		}
+
 		if err := s.buildFilter(ctx); err != nil {
 			s.log.Debug("failed to build the key filter; continuing without it", "reason", err)
 		}
+
 		// Delay the next rebuild until lookups of absent keys have cost more than the rebuild
 		// would. One lookup costs more than scanning keysPerWord index rows.
 		s.filter.missesUntilBuild.Store(int64(max(s.filter.words, firstFilterMisses)))
@@ -120,6 +122,7 @@ func (s *Store) buildFilter(ctx context.Context) error {
 		s.filter.current.Store(nil)
 		return err
 	}
+
 	k.complete.Store(true)
 	return nil
 }

@@ -19,11 +19,13 @@ func TestKeyFilterIsBuiltAfterManyMisses(t *testing.T) {
 	s := mustOpen(t, o)
 	mustPut(t, s, testRef(1, key(0)), nil, "before the restart")
 	mustClose(t, s)
+
 	s = openFor(t, o)
 	for range firstFilterMisses {
 		mustGet(t, s, testRef(1, key(1)))
 	}
 	waittest.Eventually(t, "an absent key is excluded", func() bool { return excluded(s, 1) })
+
 	mustPut(t, s, testRef(1, key(1)), nil, "after the build")
 	wantValues(t, mustGet(t, s, testRef(1, key(0))), "before the restart")
 	wantValues(t, mustGet(t, s, testRef(1, key(1))), "after the build")
@@ -31,6 +33,7 @@ func TestKeyFilterIsBuiltAfterManyMisses(t *testing.T) {
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
+
 	waittest.Eventually(t, "a rebuilt filter to exclude a deleted key", func() bool {
 		s.filter.missesUntilBuild.CompareAndSwap(int64(s.filter.words), 1)
 		mustGet(t, s, testRef(1, key(0)))
@@ -44,11 +47,13 @@ func TestKeyFilterLosesNoKeyWrittenDuringABuild(t *testing.T) {
 	var builder sync.WaitGroup
 	defer builder.Wait()
 	defer cancel()
+
 	builder.Go(func() {
 		for s.buildFilter(ctx) == nil && ctx.Err() == nil {
 			continue
 		}
 	})
+
 	for i := range firstFilterMisses / 2 {
 		mustPut(t, s, testRef(1, key(i)), nil, "v")
 		for j := max(0, i-20); j <= i; j++ {

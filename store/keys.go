@@ -102,7 +102,9 @@ func appendHintKey(dst []byte, target [targetBytes]byte, ref object.Ref) []byte 
 }
 
 func appendOperationKey(dst []byte, ref object.Ref, tag uint64) []byte {
-	return binary.BigEndian.AppendUint64(appendName(appendPrefix(dst, kindOperation, ref.Partition), ref.Bucket, ref.Key), tag)
+	return binary.BigEndian.AppendUint64(
+		appendName(appendPrefix(dst, kindOperation, ref.Partition), ref.Bucket, ref.Key), tag,
+	)
 }
 
 func totalsKey(target [targetBytes]byte) []byte { return append([]byte{kindTotals}, target[:]...) }

@@ -41,16 +41,21 @@ func TestGoldenKeys(t *testing.T) {
 		fmt.Fprintf(&b, "counts %x\n", appendPrefix(nil, kindCounts, ref.Partition))
 		fmt.Fprintf(&b, "op     %x\n", appendOperationKey(nil, ref, 0x0102030405060708))
 	}
+
 	fmt.Fprintf(&b, "totals %x\n", totalsKey(goldenTarget))
 	for _, name := range []string{metaFormat, metaID, metaCluster, metaBoot, metaSequence, metaClean, metaActors} {
 		fmt.Fprintf(&b, "meta   %q\n", metaKey(scopeStore, name))
 	}
+
 	fmt.Fprintf(&b, "saved  %q\n", metaKey(scopeUser, "map"))
-	fmt.Fprintf(&b, "value  %x of leaf sum 0x0102030405060708, 3 keys\n", appendLeaf(nil, merkle.Node{Sum: 0x0102030405060708, Keys: 3}))
+	fmt.Fprintf(&b, "value  %x of leaf sum 0x0102030405060708, 3 keys\n",
+		appendLeaf(nil, merkle.Node{Sum: 0x0102030405060708, Keys: 3}))
 
-	fmt.Fprintf(&b, "value  %x of totals of 0x0102030405060708 bytes, 3 hints\n", totalsValue(hintTotals{hints: 3, bytes: 0x0102030405060708}))
+	fmt.Fprintf(&b, "value  %x of totals of 0x0102030405060708 bytes, 3 hints\n",
+		totalsValue(hintTotals{hints: 3, bytes: 0x0102030405060708}))
 
-	fmt.Fprintf(&b, "value  %x of counts of 0x0102030405060708 tombstones, 3 candidates\n", purgeCounts{0x0102030405060708, 3}.value(nil))
+	fmt.Fprintf(&b, "value  %x of counts of 0x0102030405060708 tombstones, 3 candidates\n",
+		purgeCounts{0x0102030405060708, 3}.value(nil))
 
 	const file = "testdata/keys.golden"
 	if *update {
@@ -58,6 +63,7 @@ func TestGoldenKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -74,6 +80,7 @@ func goldenCandidate(t *testing.T, dataKey []byte) string {
 	b := new(pebble.Batch)
 	setCandidate(b, dataKey, purgeStatus{deleteMS: 0x0102030405060708, pruneMS: maxTimeMS})
 	rows := b.Reader()
+
 	kind, key, value, ok, err := rows.Next()
 	if !ok || err != nil || kind != pebble.InternalKeyKindSet {
 		t.Fatalf("a batch with %v %x, %v", kind, key, err)
@@ -88,19 +95,26 @@ func TestKeysRoundTrip(t *testing.T) {
 		if got, err := parseDataKey(appendDataKey(nil, ref)); err != nil || got != ref {
 			t.Fatalf("data key of %+v: %+v, %v", ref, got, err)
 		}
+
 		tag := rng.Uint64()
 		if got, op, err := parseOperationKey(appendOperationKey(nil, ref, tag)); err != nil || got != ref || op != tag {
 			t.Fatalf("operation key of %+v: %+v, %x, %v", ref, got, op, err)
 		}
+
 		got, err := parseIndexKey(appendIndexKey(nil, ref.Partition, 7, ref.Bucket, ref.Key))
 		if err != nil || got != ref {
 			t.Fatalf("index key of %+v: %+v, %v", ref, got, err)
 		}
-		if target, got, err := parseHintKey(appendHintKey(nil, goldenTarget, ref)); err != nil || got != ref || target != goldenTarget {
+		if target, got, err := parseHintKey(appendHintKey(nil, goldenTarget, ref)); err != nil ||
+			got != ref || target != goldenTarget {
 			t.Fatalf("hint key of %+v: %x, %+v, %v", ref, target, got, err)
 		}
 	}
-	for _, k := range []string{"", "d", "d0000", "d0000bucket", "i000000bucket", "x0000b\x00k", "h0123456789abcdef000", "h0123456789abcdef0000bucket"} {
+
+	for _, k := range []string{
+		"", "d", "d0000", "d0000bucket", "i000000bucket", "x0000b\x00k",
+		"h0123456789abcdef000", "h0123456789abcdef0000bucket",
+	} {
 		if ref, err := parseDataKey([]byte(k)); err == nil {
 			t.Errorf("%q parses as data key %+v", k, ref)
 		}
@@ -145,6 +159,7 @@ func TestLeavesAreIndependentOfPartitions(t *testing.T) {
 	if mask>>48 != 0 {
 		t.Errorf("leaf bits %#x overlap the 16 partition bits", mask)
 	}
+
 	for bit := range 64 {
 		h := uint64(1) << bit
 		if changes := merkle.LeafOf(h) != 0; changes != (h&mask != 0) {
@@ -162,6 +177,7 @@ func TestLeafMerger(t *testing.T) {
 			l := merkle.Node{Sum: rng.Uint64(), Keys: rng.Uint64N(3) - 1}
 			parts[i], want = appendLeaf(nil, l), want.Plus(l)
 		}
+
 		// Any grouping in any order gives the same sum.
 		for len(parts) > 1 {
 			i := rng.IntN(len(parts) - 1)
@@ -169,6 +185,7 @@ func TestLeafMerger(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			add := m.MergeNewer
 			if rng.IntN(2) == 0 {
 				add = m.MergeOlder
@@ -176,19 +193,23 @@ func TestLeafMerger(t *testing.T) {
 			if err := add(parts[i+1]); err != nil {
 				t.Fatal(err)
 			}
+
 			sum, _, err := m.Finish(rng.IntN(2) == 0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			parts = append(append(parts[:i:i], sum), parts[i+2:]...)
 		}
+
 		if got, err := decodeLeaf(parts[0]); err != nil || got != want {
 			t.Fatalf("sum %+v, want %+v (%v)", got, want, err)
 		}
 	}
+
 	if _, err := leafMerger.Merge(nil, []byte("short")); err == nil {
 		t.Error("a truncated row was accepted as a leaf")
 	}
+
 	m, _ := leafMerger.Merge(nil, appendLeaf(nil, merkle.Node{}))
 	wantError(t, m.MergeNewer([]byte(hex.EncodeToString(make([]byte, 16)))), ErrCorrupt)
 }

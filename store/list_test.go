@@ -32,12 +32,14 @@ func TestList(t *testing.T) {
 			}
 		}
 	}
+
 	slices.SortFunc(refs, func(a, b object.Ref) int { return strings.Compare(a.Key, b.Key) })
 	for _, prefix := range []string{"", "a", "\xff", "\xff\xff", "\x00", "aa\xff\xff\xff", "z"} {
 		l, err := s.List("b", prefix)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for range 60 {
 			p := uint32(rng.IntN(4))
 			limit := 1 + rng.IntN(60)
@@ -45,12 +47,15 @@ func TestList(t *testing.T) {
 			if rng.IntN(3) > 0 {
 				after = refs[rng.IntN(len(refs))].Key
 			}
+
 			var want []string
 			for _, ref := range refs {
-				if ref.Partition == p && ref.Bucket == "b" && strings.HasPrefix(ref.Key, prefix) && ref.Key > after && len(want) < limit {
+				if ref.Partition == p && ref.Bucket == "b" &&
+					strings.HasPrefix(ref.Key, prefix) && ref.Key > after && len(want) < limit {
 					want = append(want, ref.Key)
 				}
 			}
+
 			entries, err := l.Read(p, after, limit)
 			var got []string
 			for _, e := range entries {
@@ -59,10 +64,13 @@ func TestList(t *testing.T) {
 					t.Errorf("row %+v of partition %d", e.Ref, p)
 				}
 			}
+
 			if err != nil || !slices.Equal(got, want) {
-				t.Fatalf("partition %d, prefix %q, after %q, limit %d: %q, %v, want %q", p, prefix, after, limit, got, err, want)
+				t.Fatalf("partition %d, prefix %q, after %q, limit %d: %q, %v, want %q",
+					p, prefix, after, limit, got, err, want)
 			}
 		}
+
 		if err := l.Close(); err != nil {
 			t.Error(err)
 		}
@@ -73,30 +81,42 @@ func TestList(t *testing.T) {
 func TestListOmitsValues(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	d := version.Dot{Actor: 9, Seq: 1}
-	whole := object.Sibling{Dot: d, Op: op(1), ContentType: "text/plain", Meta: []object.Field{{Name: "a", Value: "1"}},
-		Value: []byte("value"), ModifiedMS: 5, ExpiresMS: 7}
+	whole := object.Sibling{
+		Dot:         d,
+		Op:          op(1),
+		ContentType: "text/plain",
+		Meta:        []object.Field{{Name: "a", Value: "1"}},
+		Value:       []byte("value"),
+		ModifiedMS:  5,
+		ExpiresMS:   7,
+	}
+
 	mustMerge(t, s, testRef(1, "k"), object.Object{Vector: version.Vector{d}, Siblings: []object.Sibling{whole}})
 	l, err := s.List("b", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
+
 	mustPut(t, s, testRef(1, "later"), nil, "v") // invisible to the listing
 	entries, err := l.Read(1, "", 10)
 	if err != nil || len(entries) != 1 {
 		t.Fatalf("%v, %v", entries, err)
 	}
+
 	o := entries[0].Object
 	if got := o.Siblings[0]; len(o.Vector) != 1 || got.Value != nil || got.ContentType != "" || got.Meta != nil ||
 		got.Dot != d || got.Op != op(1) || got.ModifiedMS != 5 || got.ExpiresMS != 7 || got.Tombstone {
 		t.Errorf("%+v", got)
 	}
+
 	if got := mustGet(t, s, testRef(1, "k")); string(got.Siblings[0].Value) != "value" {
 		t.Errorf("the row was changed: %v", got)
 	}
 	if entries, err = l.Read(1, "", 0); len(entries) != 0 || err != nil {
 		t.Errorf("of none: %v, %v", entries, err)
 	}
+
 	_, err = l.Read(MaxPartitions, "", 1)
 	wantError(t, err, ErrInvalid)
 }
@@ -107,6 +127,7 @@ func TestListErrors(t *testing.T) {
 		_, err := s.List(bucket, "")
 		wantError(t, err, ErrInvalid)
 	}
+
 	mustClose(t, s)
 	_, err := s.List("b", "")
 	wantError(t, err, ErrClosed)
@@ -121,15 +142,18 @@ func BenchmarkListSeek(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+
 	if err := s.db.Flush(); err != nil {
 		b.Fatal(err)
 	}
+
 	n := uint32(0)
 	l, err := s.List("bench", "")
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
+
 	for b.Loop() {
 		n++
 		if rows, err := l.Read(n%1024, "key-00050000", 1); err != nil || len(rows) != 1 {
@@ -139,7 +163,12 @@ func BenchmarkListSeek(b *testing.B) {
 }
 
 func TestPrefixEndOfBinaryPrefix(t *testing.T) {
-	for prefix, want := range map[string]string{"a": "b", "a\xff\xff": "b", "a\x80": "a\x81", "a\uFFFD": "a\xef\xbf\xbe"} {
+	for prefix, want := range map[string]string{
+		"a":         "b",
+		"a\xff\xff": "b",
+		"a\x80":     "a\x81",
+		"a\uFFFD":   "a\xef\xbf\xbe",
+	} {
 		if got := string(prefixEnd([]byte(prefix))); got != want {
 			t.Errorf("the successor of %q is %q, want %q", prefix, got, want)
 		}

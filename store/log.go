@@ -46,6 +46,7 @@ func (s *Store) newUringWriter(name string, f vfs.File) (durableWriter, error) {
 	if err := w.BypassCache(name); err != nil {
 		s.log.Debug("direct I/O is unavailable; using the page cache for the write-ahead log", "why", err)
 	}
+
 	return w, nil
 }
 
@@ -100,12 +101,14 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 	for ; f.preallocated < f.written+int64(len(p))+logStep; f.preallocated += logStep {
 		_ = f.File.Preallocate(f.preallocated, logStep)
 	}
+
 	if f.direct == nil {
 		f.written += int64(len(p))
 		n, err := f.File.Write(p)
 		f.fs.fail("writing", err)
 		return n, err
 	}
+
 	for chunk := range slices.Chunk(p, logBufferBytes) {
 		f.pages = append(f.pages, chunk...)
 		f.written = f.written + int64(len(chunk))
@@ -115,6 +118,7 @@ func (f *guardedLog) Write(p []byte) (int, error) {
 		}
 		f.pages = append(f.pages[:0], f.pages[len(f.pages)&^(pageBytes-1):]...)
 	}
+
 	return len(p), nil
 }
 
@@ -133,6 +137,7 @@ func (f *guardedLog) writePages() error {
 		// The direct write may be incomplete. Repeat it as a regular write, which can wait for disk
 		// space.
 	}
+
 	f.clean = false
 	return f.fs.retryOnDiskFull(func() error {
 		_, err := f.WriteAt(padToPage(f.pages, 0), start)
@@ -173,6 +178,7 @@ func (f *guardedLog) SyncData() (err error) {
 		err = f.File.SyncData()
 		f.fs.fail("syncing", err)
 	}
+
 	f.synced, f.clean = f.written, true
 	return err
 }

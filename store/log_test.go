@@ -60,6 +60,7 @@ func (m modelWriter) WriteAt(p []byte, offset int64) (int, error) {
 		writeInto(&m.cached, p[:len(p)/2], offset)
 		return 0, err
 	}
+
 	m.directWrites++
 	writeInto(&m.cached, p, offset)
 	writeInto(&m.disk, p, offset)
@@ -72,8 +73,13 @@ func modelLog(t *testing.T, fail func() error, fatal func(error)) (vfs.File, *mo
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := &modelDisk{File: f, fail: fail}
-	g := &guardedFS{fatal: fatal, serving: new(atomic.Bool), direct: func(string, vfs.File) (durableWriter, error) { return modelWriter{m}, nil }}
+	g := &guardedFS{
+		fatal:   fatal,
+		serving: new(atomic.Bool),
+		direct:  func(string, vfs.File) (durableWriter, error) { return modelWriter{m}, nil },
+	}
 	return g.newLog("1.log", m), m
 }
 
@@ -92,13 +98,16 @@ func TestDirectAndOrdinaryWritesMix(t *testing.T) {
 			}
 			want = append(want, p...)
 		}
+
 		if err := log.SyncData(); err != nil || !bytes.HasPrefix(m.disk, want) || !bytes.Equal(m.disk, m.cached) {
-			t.Fatalf("after sync %d the disk has %d bytes, the cache %d, and the log %d; %v", i, len(m.disk), len(m.cached), len(want), err)
+			t.Fatalf("after sync %d the disk has %d bytes, the cache %d, and the log %d; %v",
+				i, len(m.disk), len(m.cached), len(want), err)
 		}
 		if rest := bytes.Trim(m.disk[len(want):], "\x00"); len(rest) > 0 {
 			t.Fatalf("after sync %d the log is followed by %d bytes that are not zeros", i, len(rest))
 		}
 	}
+
 	if m.directWrites == 0 || len(want) < 2*zeroStep {
 		t.Errorf("vacuous test: only %d direct writes and %d bytes", m.directWrites, len(want))
 	}
@@ -108,10 +117,12 @@ func TestDirectWritesIncludeZeroFill(t *testing.T) {
 	log, m := modelLog(t, func() error { return nil }, func(err error) { t.Fatal(err) })
 	const syncs, each = 300, 1000
 	_ = log.SyncData()
+
 	for range syncs {
 		_, _ = log.Write(make([]byte, each))
 		_ = log.SyncData()
 	}
+
 	if m.directWrites != syncs || len(m.disk) < 2*zeroStep {
 		t.Errorf("%d syncs took %d direct writes and left %d bytes", syncs, m.directWrites, len(m.disk))
 	}
@@ -136,10 +147,12 @@ func TestRealLogsAreReplayed(t *testing.T) {
 		if n%67 > 0 {
 			continue
 		}
+
 		copied := filepath.Join(dir, key(n))
 		if err := s.Checkpoint(copied); err != nil {
 			t.Fatal(err)
 		}
+
 		after := openFor(t, Options{Dir: copied})
 		for i := 1; i <= n; i++ {
 			wantValues(t, mustGet(t, after, testRef(1, key(i))), value(i))

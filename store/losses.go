@@ -83,6 +83,7 @@ func (l *losses) insideGap(start, end []byte) bool {
 func (l *losses) add(n loss) {
 	l.mu.Lock()
 	defer l.updateAndUnlock()
+
 	l.list = slices.DeleteFunc(l.list, func(o loss) bool {
 		if !n.overlaps(o) {
 			return false
@@ -90,6 +91,7 @@ func (l *losses) add(n loss) {
 		n = n.union(o)
 		return true
 	})
+
 	l.list = append(l.list, n)
 	l.unreported = true
 	l.wake()
@@ -118,9 +120,11 @@ func (n loss) union(o loss) loss {
 func (l *losses) queueInspection(table string, now time.Time) {
 	l.mu.Lock()
 	defer l.updateAndUnlock()
+
 	if until, ok := l.inspectAfter[table]; ok && now.Before(until) || len(l.suspects) == maxSuspects {
 		return
 	}
+
 	l.inspectAfter[table] = now.Add(24 * 365 * time.Hour) // do not queue it again until it has been inspected
 	l.suspects = append(l.suspects, table)
 	l.wake()
@@ -146,9 +150,11 @@ func (l *losses) wake() {
 func (l *losses) next() (table string, notify bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if len(l.suspects) > 0 {
 		return l.suspects[0], false
 	}
+
 	notify = l.unreported
 	l.unreported = false
 	return "", notify
@@ -176,9 +182,11 @@ func (l *losses) forget(partition uint32) {
 func (l *losses) markRepaired(n loss, now time.Time) {
 	l.mu.Lock()
 	defer l.updateAndUnlock()
+
 	l.list = slices.DeleteFunc(l.list, func(o loss) bool {
 		return slices.Equal(n.partitions, o.partitions) && len(n.gaps) == len(o.gaps)
 	})
+
 	for _, table := range n.tables {
 		l.inspectAfter[table] = now
 	}
@@ -221,6 +229,7 @@ func (s *Store) reportIfCorrupt(partition uint32, err error) error {
 	if !errors.Is(err, ErrCorrupt) || pebble.ExtractDataCorruptionInfo(err) != nil || s.losses.has(partition) {
 		return err
 	}
+
 	s.log.Error("partition has corrupt rows and needs repair", "partition", partition, "err", err)
 	s.recordLoss(loss{partitions: []uint32{partition}})
 	return err
@@ -245,6 +254,7 @@ func (s *Store) watchLosses(ctx context.Context) {
 			return
 		case <-s.losses.work:
 		}
+
 		table, notify := s.losses.next()
 		for ; table != "" && ctx.Err() == nil; table, notify = s.losses.next() {
 			if _, err := s.inspectTable(table); err != nil {
@@ -252,6 +262,7 @@ func (s *Store) watchLosses(ctx context.Context) {
 			}
 			s.losses.finishInspection()
 		}
+
 		if notify {
 			s.opts.OnDamage()
 		}
@@ -270,6 +281,7 @@ func (s *Store) inspectTable(table string) (lost bool, err error) {
 		s.losses.allowReinspection(table, time.Now().Add(reinspectDelay))
 		return false, err
 	}
+
 	n := loss{partitions: partitions, tables: []string{table}, gaps: gaps}
 	s.log.Error("found a damaged sstable", "table", table, "partitions", len(n.partitions), "gaps", len(gaps))
 	s.recordLoss(n)
@@ -308,13 +320,14 @@ func mergeGaps(gaps []gap) (merged []gap) {
 		}
 		merged = append(merged, g)
 	}
+
 	return merged
 }
 
 // A segment is the smallest key range that is treated as lost. There is one segment for each row
 // kind and partition, and one for each hint target and partition. The expiry rows, the journal
-// entries, the timers, the promise slots, the hint totals and the store's records each form a single segment. A segment is
-// identified by the common prefix of its keys.
+// entries, the timers, the promise slots, the hint totals and the store's records each form a
+// single segment. A segment is identified by the common prefix of its keys.
 
 // segmentOf returns the prefix of the segment that contains key.
 func segmentOf(key []byte) []byte {
@@ -373,6 +386,7 @@ func nextReadable(segment []byte, readable func(from []byte) bool) []byte {
 				return segmentAfter(segment, n+1)
 			}
 		}
+
 		segment = nextRunStart(segment)
 		if segment[0] > kindMeta || readable(segment) {
 			return segment
@@ -401,6 +415,7 @@ func (s *Store) hasLostRows(partition uint32, gaps []gap) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -444,6 +459,7 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 		found = it.First()
 		return found, it.Error() == nil
 	}
+
 	for p := first; p <= last; p++ {
 		found, readable := seek(p)
 		switch {
@@ -457,6 +473,7 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 				_, readable := seek(p + n)
 				return readable
 			})
+
 			if len(kinds) > 1 {
 				held = appendHeld(held, it, kinds[1:], p, lastDamaged)
 			} else {
@@ -467,6 +484,7 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 			p = lastDamaged
 		}
 	}
+
 	return held
 }
 
@@ -476,11 +494,13 @@ func (s *Store) openTable(path string) (*sstable.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	readable, err := sstable.NewSimpleReadable(f)
 	if err != nil {
 		_ = f.Close() // return the earlier error instead
 		return nil, err
 	}
+
 	r, err := sstable.NewReader(context.Background(), readable, s.tables)
 	if err != nil {
 		_ = readable.Close() // return the earlier error instead
@@ -495,6 +515,7 @@ func (s *Store) gapsOf(path string) (gaps []gap, err error) {
 	if err != nil {
 		return nil, wrap("listing tables", err)
 	}
+
 	for _, t := range slices.Concat(levels...) {
 		if s.tablePath(t) != path {
 			continue
@@ -505,6 +526,7 @@ func (s *Store) gapsOf(path string) (gaps []gap, err error) {
 		}
 		gaps = append(gaps, in...)
 	}
+
 	return mergeGaps(gaps), nil
 }
 
@@ -527,15 +549,18 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 		return nil, wrap("opening a damaged table", err)
 	}
 	defer func() { _ = r.Close() }() // opened read-only
+
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return all, nil
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
+
 	readable := func(from []byte) bool {
 		it.SeekGE(from, 0)
 		return it.Error() == nil
 	}
+
 	for from := segmentOf(first); bytes.Compare(from, last) <= 0; {
 		// The gap starts at the segment of the last readable row, because that segment may continue
 		// into the damaged block. If it is the first segment read, the gap starts where the
@@ -551,15 +576,18 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 			}
 			segment = segmentOf(kv.K.UserKey)
 		}
+
 		if it.Error() == nil {
 			break
 		}
 		if segment == nil {
 			segment = from
 		}
+
 		from = nextReadable(segment, readable)
 		gaps = append(gaps, gap{start, from})
 	}
+
 	if !hasReadableMetadata(r, it) {
 		return all, nil
 	}
@@ -573,6 +601,7 @@ func hasReadableMetadata(r *sstable.Reader, it sstable.Iterator) bool {
 	if it.Error() != nil {
 		return false
 	}
+
 	ranges, err := r.NewRawRangeDelIter(context.Background(), sstable.NoFragmentTransforms, sstable.NoReadEnv)
 	if err == nil && ranges != nil {
 		ranges.Close()

@@ -36,12 +36,17 @@ func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 			mustPut(t, s, testRef(p, key(i)), nil, lossValue(p, i))
 		}
 	}
+
 	mustClose(t, s)
 	fs = copyFS(fs)
-	table := slices.MaxFunc(filesWith(t, fs, ".sst"), func(a, b string) int { return int(size(t, fs, a) - size(t, fs, b)) })
+	table := slices.MaxFunc(filesWith(t, fs, ".sst"), func(a, b string) int {
+		return int(size(t, fs, a) - size(t, fs, b))
+	})
+
 	for _, part := range parts {
 		damage(t, fs, table, int64(part*float64(size(t, fs, table))))
 	}
+
 	return fs
 }
 
@@ -49,13 +54,16 @@ func damagedStore(t *testing.T, parts ...float64) *vfs.MemFS {
 func lostPartitions(s *Store) []uint32 { return slices.Concat(s.Damaged()...) }
 
 // repair repairs a group, taking the objects of its unreadable keys from source.
-func repair(t testing.TB, s *Store, group []uint32, source func(object.Ref) RecoveredObject, names func(uint32) []object.Ref) error {
+func repair(
+	t testing.TB, s *Store, group []uint32, source func(object.Ref) RecoveredObject, names func(uint32) []object.Ref,
+) error {
 	t.Helper()
 	recoveries := make(map[uint32]Recovery)
 	for _, p := range group {
 		if p >= healPartitions {
 			break
 		}
+
 		unreadable, complete, err := s.ScanDamage(t.Context(), p, nil)
 		if err == nil && !complete && names != nil {
 			unreadable, _, err = s.ScanDamage(t.Context(), p, names(p))
@@ -63,11 +71,17 @@ func repair(t testing.TB, s *Store, group []uint32, source func(object.Ref) Reco
 		if err != nil {
 			return err
 		}
-		recoveries[p] = Recovery{Objects: make(map[object.Ref]RecoveredObject), HasUnknownKeys: !complete && names == nil}
+
+		recoveries[p] = Recovery{
+			Objects:        make(map[object.Ref]RecoveredObject),
+			HasUnknownKeys: !complete && names == nil,
+		}
+
 		for _, ref := range unreadable {
 			recoveries[p].Objects[ref] = source(ref)
 		}
 	}
+
 	return s.Repair(t.Context(), group, recoveries)
 }
 
@@ -86,6 +100,7 @@ func healAll(t testing.TB, s *Store, want []uint32, source func(object.Ref) Reco
 			repaired = append(repaired, group...)
 		}
 	}
+
 	slices.Sort(repaired)
 	if !slices.Equal(repaired, want) {
 		t.Errorf("repaired %d: %.100s, want %v", len(repaired), fmt.Sprint(repaired), want)
@@ -108,6 +123,7 @@ func readAll(t *testing.T, s *Store) map[uint32]int {
 			wantValues(t, o, lossValue(p, i))
 		}
 	}
+
 	return lost
 }
 
@@ -118,10 +134,12 @@ func TestDamagedTable(t *testing.T) {
 	o.OnDamage = func() { told <- struct{}{} }
 	s := openFor(t, o)
 	s.ConfirmIdentity()
+
 	lost := readAll(t, s)
 	if len(lost) != 1 || lost[0] == 0 || lost[0] == lossKeys {
 		t.Fatalf("one damaged block lost %v", lost)
 	}
+
 	// An unreadable key cannot be overwritten.
 	bad := 0
 	for i := range lossKeys {
@@ -137,9 +155,11 @@ func TestDamagedTable(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	if bad != lost[0] {
 		t.Errorf("%d keys are lost, then %d", lost[0], bad)
 	}
+
 	seen := false
 	for _, err := range s.Scan(0, object.Ref{}) {
 		if err != nil {
@@ -147,9 +167,11 @@ func TestDamagedTable(t *testing.T) {
 			seen = true
 		}
 	}
+
 	if !seen {
 		t.Error("a scan skipped a damaged block without an error")
 	}
+
 	<-told
 	if s.counts.corruptions.Load() == 0 {
 		t.Error("no corruption was counted")
@@ -162,6 +184,7 @@ func TestDamagedTable(t *testing.T) {
 	if len(named) == 0 || len(named) > lost[0] || n != lossKeys-len(named) || unnamed != nil {
 		t.Fatalf("%d keys are left; %v and unnamed keys of %v are lost", n, named, unnamed)
 	}
+
 	restarted := openFor(t, small(crash(fs, 0, 1)))
 	for _, ref := range named {
 		_, err := restarted.Get(ref)
@@ -182,10 +205,14 @@ func TestDamagedTable(t *testing.T) {
 func TestUnconfirmedCopies(t *testing.T) {
 	fs := damagedStore(t)
 	intact := openFor(t, small(copyFS(fs)))
-	table := slices.MaxFunc(filesWith(t, fs, ".sst"), func(a, b string) int { return int(size(t, fs, a) - size(t, fs, b)) })
+	table := slices.MaxFunc(filesWith(t, fs, ".sst"), func(a, b string) int {
+		return int(size(t, fs, a) - size(t, fs, b))
+	})
+
 	damage(t, fs, table, size(t, fs, table)/200)
 	s := openFor(t, small(fs))
 	readAll(t, s)
+
 	var stale object.Ref
 	healAll(t, s, []uint32{0}, func(ref object.Ref) RecoveredObject {
 		if stale == (object.Ref{}) {
@@ -194,6 +221,7 @@ func TestUnconfirmedCopies(t *testing.T) {
 		}
 		return RecoveredObject{Object: mustGet(t, intact, ref)}
 	})
+
 	if named, _ := s.LostKeys(); !slices.Equal(named, []object.Ref{stale}) || !s.IsLost(stale) {
 		t.Errorf("%v are lost, want %v", named, stale)
 	}
@@ -210,12 +238,14 @@ func TestPowerFailureDuringRepair(t *testing.T) {
 		_, _ = fmt.Sscanf(ref.Key, "key-%d", &i)
 		return RecoveredObject{Object: foreign(9, 1, lossValue(0, i)), Confirmed: true}
 	}
+
 	scanFails := func(s *Store) (failed bool) {
 		for _, err := range s.Scan(0, object.Ref{}) {
 			failed = err != nil
 		}
 		return failed
 	}
+
 	for _, after := range atEveryWrite(fs, func(fs vfs.FS) {
 		s := mustOpen(t, small(fs))
 		scanFails(s)
@@ -240,9 +270,11 @@ func TestActorAfterLoss(t *testing.T) {
 	actor := func(p uint32) version.Actor {
 		return mustPut(t, s, testRef(p, "new key"), nil, "v").Dot.Actor
 	}
+
 	kept := func(p uint32) version.Actor {
 		return mustGet(t, s, testRef(p, key(lossKeys-1))).Siblings[0].Dot.Actor
 	}
+
 	if lost := readAll(t, s); lost[0] == 0 || len(lost) != 1 {
 		t.Fatalf("lost %v", lost)
 	}
@@ -250,10 +282,12 @@ func TestActorAfterLoss(t *testing.T) {
 	if actor(5) != kept(5) {
 		t.Error("an intact partition changed its actor")
 	}
+
 	now := actor(0)
 	if now == kept(0) {
 		t.Error("a partition that lost rows kept its actor")
 	}
+
 	readAll(t, s)
 	if actor(0) != now {
 		t.Error("one loss was counted several times")
@@ -269,12 +303,14 @@ func TestUndecodableRow(t *testing.T) {
 	_ = b.Set(appendLeafKey(nil, 4, merkle.Leaves), appendLeaf(nil, merkle.Node{}), nil)
 	_ = b.Set(append(appendIndexPrefix(nil, 5, 7), "no bucket"...), nil, nil)
 	s.saveRows(b)
+
 	_, err := s.Get(testRef(2, "k"))
 	wantError(t, err, ErrCorrupt)
 	for p := uint32(3); p <= 4; p++ {
 		_, err = s.Leaves(p)
 		wantError(t, err, ErrCorrupt)
 	}
+
 	err = nil
 	for _, err = range s.LeafKeys(5, 7) {
 	}
@@ -287,10 +323,12 @@ func TestUndecodableRow(t *testing.T) {
 	if err := s.DropPartition(2); err != nil {
 		t.Fatal(err)
 	}
+
 	healAll(t, s, []uint32{3, 4, 5}, noCopy)
 	b = s.db.NewBatch()
 	_ = b.Set(appendDataKey(nil, testRef(2, "k")), []byte("nonsense"), nil)
 	s.saveRows(b)
+
 	_, err = s.Get(testRef(2, "k"))
 	wantError(t, err, ErrCorrupt)
 	healAll(t, s, []uint32{2}, noCopy)
@@ -303,6 +341,7 @@ func content(t *testing.T, fs vfs.FS, name string) []byte {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	b, err := io.ReadAll(f)
 	if err != nil {
 		t.Fatal(err)
@@ -328,7 +367,8 @@ func TestDamagedSpan(t *testing.T) {
 	}
 }
 
-// However many keys are lost, a repair completes. It keeps the damaged tables until the loss is accepted.
+// However many keys are lost, a repair completes. It keeps the damaged tables until the loss is
+// accepted.
 func TestLostKeyListOverflow(t *testing.T) {
 	fs := damagedStore(t, 0.005)
 	s := mustOpen(t, small(fs))
@@ -336,6 +376,7 @@ func TestLostKeyListOverflow(t *testing.T) {
 	for i := 0; full.add(testRef(9, strings.Repeat("k", 500)+key(i)), true); i++ {
 		continue
 	}
+
 	s.lostKeys.Store(full)
 	unreadable := readAll(t, s)[0]
 	healAll(t, s, []uint32{0}, noCopy)
@@ -345,15 +386,18 @@ func TestLostKeyListOverflow(t *testing.T) {
 	if named, unnamed := s.LostKeys(); len(named) != len(full.named) || !slices.Contains(unnamed, 0) {
 		t.Errorf("%d keys and the partitions %v are lost", len(named), unnamed)
 	}
+
 	left := len(checkPartition(t, s, 0))
 	if unreadable == 0 || left != lossKeys-unreadable || readAll(t, s)[0] != unreadable {
 		t.Errorf("%d keys were unreadable, and %d are left", unreadable, left)
 	}
+
 	kept := s.path(numberedName(beforeRepairPrefix, 1))
 	names, _ := fs.List(kept)
 	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
 		t.Errorf("%s holds %v", kept, names)
 	}
+
 	if err := s.AcceptLostKeys(); err != nil {
 		t.Fatal(err)
 	}

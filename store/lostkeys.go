@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// lostKeysRecord is the name under which the lost keys are stored among the records of SaveMeta.
+	// lostKeysRecord is the name under which the lost keys are stored among the records of
+	// SaveMeta.
 	lostKeysRecord = "store/lost-keys"
 	// maxLostKeysBytes limits the size of the list of lost keys, which is kept in memory and
 	// rewritten by every SaveMeta. It fits about 70,000 short keys. Further keys are only logged,
@@ -56,6 +57,7 @@ func (l *lostKeys) clone() *lostKeys {
 			return cmp.Or(CompareRefs(a, b), cmp.Compare(a.Partition, b.Partition))
 		})
 	})
+
 	if l != nil {
 		c.bytes = l.bytes
 		maps.Copy(c.named, l.named)
@@ -77,6 +79,7 @@ func (l *lostKeys) add(ref object.Ref, absent bool) (named bool) {
 		l.named[ref] = true
 		l.bytes += 1 + len(appendDataKey(nil, ref))
 	}
+
 	return true
 }
 
@@ -95,6 +98,7 @@ func (l *lostKeys) encode() (b []byte) {
 	for _, ref := range named {
 		add(appendDataKey(nil, ref))
 	}
+
 	for _, p := range unnamed {
 		add(appendPrefix(nil, kindData, p))
 	}
@@ -105,6 +109,7 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
+
 	l := (*lostKeys)(nil).clone()
 	for b = bytes.Clone(b); len(b) > 0; {
 		var key []byte
@@ -113,12 +118,14 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 			l.unnamed[partitionOf(key)] = true
 			continue
 		}
+
 		ref, err := parseDataKey(key)
 		if err != nil {
 			return nil, fmt.Errorf("decoding the list of lost keys: %w", err)
 		}
 		l.add(ref, false)
 	}
+
 	return l, nil
 }
 
@@ -140,9 +147,11 @@ func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
 		}
 		lost.add(ref, o.Absent())
 	}
+
 	for _, p := range unnamed {
 		lost.unnamed[p] = true
 	}
+
 	encoded := lost.encode()
 	if len(encoded) == 0 {
 		return nil
@@ -150,6 +159,7 @@ func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
 	if err := s.SaveMeta(lostKeysRecord, encoded); err != nil {
 		return err
 	}
+
 	s.lostKeys.Store(lost)
 	return nil
 }
@@ -172,17 +182,21 @@ func (s *Store) preserveTables(gaps []gap) error {
 	if len(gaps) == 0 {
 		return nil
 	}
+
 	var spans []pebble.CheckpointSpan
 	for _, g := range gaps {
 		spans = append(spans, pebble.CheckpointSpan{Start: g.start, End: g.end})
 	}
+
 	dir, err := s.unusedPath(beforeRepairPrefix)
 	if err == nil {
 		err = s.db.Checkpoint(dir, pebble.WithRestrictToSpans(spans))
 	}
 	if err == nil {
-		s.log.Warn("a repair could not recover all keys; the damaged tables are kept until the loss is accepted", "dir", dir)
+		s.log.Warn("a repair could not recover all keys; the damaged tables are kept until the loss is accepted",
+			"dir", dir)
 	}
+
 	return wrap("keeping the damaged tables", err)
 }
 
@@ -202,10 +216,12 @@ func (s *Store) AcceptLostKeys() error {
 	if s.lostKeys.Load() == nil {
 		return nil
 	}
+
 	err := s.SaveMeta(lostKeysRecord, nil)
 	if err != nil {
 		return err
 	}
+
 	s.lostKeys.Store(nil)
 	names, err := s.opts.FS.List(s.opts.Dir)
 	for _, name := range names {
@@ -213,6 +229,7 @@ func (s *Store) AcceptLostKeys() error {
 			err = errors.Join(err, s.opts.FS.RemoveAll(s.path(name)))
 		}
 	}
+
 	if err != nil {
 		s.log.Warn("failed to delete the tables that were kept before a repair", "err", err)
 	}

@@ -23,35 +23,42 @@ func TestMissingTableNeverYieldsOldData(t *testing.T) {
 		o.HasReplicas = func(func(string) []byte) bool { return true }
 		return o
 	}
+
 	live := vfs.NewCrashableMem()
 	s := mustOpen(t, options(live))
 	old := testRef(1, "old")
 	overwritten := testRef(1, "overwritten")
 	purged := testRef(2, "purged")
+
 	refs := []object.Ref{old, overwritten, purged}
 	for _, ref := range refs {
 		mustPut(t, s, ref, nil, "first")
 	}
+
 	if err := errors.Join(s.flush(), s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
 		t.Fatal(err)
 	}
+
 	mustPut(t, s, overwritten, nil, "second")
 	// The newer table holds the Pebble tombstone that a purge would leave.
 	if err := errors.Join(s.db.Delete(appendDataKey(nil, purged), nil), s.flush()); err != nil {
 		t.Fatal(err)
 	}
+
 	intact := crash(live, 100, 1)
 	mustClose(t, s)
 	tables := filesWith(t, intact, ".sst")
 	if len(tables) < 2 {
 		t.Fatalf("the tables are %v, want several", tables)
 	}
+
 	siblings := []int{1, 2, 0}
 	for _, table := range slices.Sorted(slices.Values(tables)) {
 		fs := crash(intact, 100, 1)
 		if err := errors.Join(fs.Remove(table), syncDir(fs, testDir)); err != nil {
 			t.Fatal(err)
 		}
+
 		moments := atEveryWrite(fs, func(fs vfs.FS) { mustClose(t, mustOpen(t, options(fs))) })
 		for i, after := range append(moments, fs) {
 			s := mustOpen(t, options(after))
@@ -76,10 +83,12 @@ func TestUnreadableTableDoesNotFloodTheLog(t *testing.T) {
 	mustPut(t, s, testRef(1, "k"), nil, "v")
 	mustClose(t, s)
 	removeFiles(t, fs, ".sst")
+
 	var log strings.Builder
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	s = mustOpen(t, o)
 	waittest.Eventually(t, "Pebble to retry", func() bool { return s.counts.backgroundErrors.Load() > 10 })
+
 	mustClose(t, s)
 	if lines := strings.Count(log.String(), "level=ERROR"); lines > 10 {
 		t.Errorf("the log has %d errors, and begins:\n%.2000s", lines, &log)
@@ -95,6 +104,7 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 	o.HintsMaxTargetBytes = 1 << 20
 	o.tuneEngine = disableCompactions
 	o.HasReplicas = func(func(string) []byte) bool { return true }
+
 	s := mustOpen(t, o)
 	target := [16]byte{7}
 	putHint := func(name string) object.Object {
@@ -104,6 +114,7 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 		}
 		return result.Object
 	}
+
 	ref := testRef(1, "delivered")
 	delivered := putHint(ref.Key)
 	if err := errors.Join(s.flush(), s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)); err != nil {
@@ -112,11 +123,13 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 	if dropped, err := s.DropHint(target, ref, delivered.Hash(ref.Bucket, ref.Key)); err != nil || !dropped {
 		t.Fatal(dropped, err)
 	}
+
 	putHint("a lost hint")
 	putHint("the other lost hint")
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	missing := slices.Max(filesWith(t, o.FS, ".sst"))
 	putHint("newer")
 	mustClose(t, s)
@@ -126,12 +139,14 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
+
 	waittest.Eventually(t, "the damage to be found", func() bool { return len(s.Damaged()) > 0 })
 	for _, group := range s.Damaged() {
 		if err := s.Repair(t.Context(), group, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	var keys []string
 	for hint, err := range s.Hints(target, object.Ref{}) {
 		if err != nil {
@@ -139,6 +154,7 @@ func TestMissingTableKeepsNewerHints(t *testing.T) {
 		}
 		keys = append(keys, hint.Ref.Key)
 	}
+
 	if counted := s.hints.forTarget(target).hints; !slices.Equal(keys, []string{"newer"}) || counted != 1 {
 		t.Errorf("the hints are %q and %d are counted, want only the newer hint", keys, counted)
 	}

@@ -64,8 +64,10 @@ func (s *Store) SetCluster(id [16]byte) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
+
 	switch s.identity.Cluster {
 	case id:
 		if id == ([16]byte{}) {
@@ -76,9 +78,11 @@ func (s *Store) SetCluster(id [16]byte) error {
 	default:
 		return fmt.Errorf("%w: its cluster ID is %x, not %x", ErrClusterSet, s.identity.Cluster, id)
 	}
+
 	if err := s.checkStalled(); err != nil {
 		return err
 	}
+
 	b := s.db.NewBatch()
 	setMeta(b, metaCluster, id[:])
 	s.saveRows(b)
@@ -91,17 +95,21 @@ func (s *Store) SetCluster(id [16]byte) error {
 // puts, as long as the memtables have room. Otherwise it returns [ErrDiskFull].
 func (s *Store) SaveMeta(name string, b []byte) error {
 	if name == "" || len(name) > MaxMetaNameBytes || len(b) > MaxMetaBytes {
-		return fmt.Errorf("%w: record has %d bytes (limit %d) and a name of %d bytes (must be 1 to %d)", ErrInvalid, len(b), MaxMetaBytes, len(name), MaxMetaNameBytes)
+		return fmt.Errorf("%w: record has %d bytes (limit %d) and a name of %d bytes (must be 1 to %d)",
+			ErrInvalid, len(b), MaxMetaBytes, len(name), MaxMetaNameBytes)
 	}
 	if !s.gate.enter() {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.checkStalled(); err != nil {
 		return err
 	}
+
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
+
 	batch := s.db.NewBatch()
 	_ = batch.Set(metaKey(scopeUser, name), b, nil) // can fail only for an indexed batch
 	s.saveRows(batch)
@@ -132,6 +140,7 @@ func (s *Store) loadRecords() error {
 			return nil
 		})
 	}
+
 	return wrap("reading records", err)
 }
 
@@ -141,6 +150,7 @@ func (s *Store) metaRows() (rows []keyValue) {
 	add := func(scope byte, name string, value []byte) {
 		rows = append(rows, keyValue{metaKey(scope, name), value})
 	}
+
 	add(scopeStore, metaFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
 	add(scopeStore, metaID, s.identity.ID[:])
 	add(scopeStore, metaBoot, binary.BigEndian.AppendUint64(nil, s.identity.Boot))
@@ -148,9 +158,11 @@ func (s *Store) metaRows() (rows []keyValue) {
 	if s.identity.Cluster != ([16]byte{}) {
 		add(scopeStore, metaCluster, s.identity.Cluster[:])
 	}
+
 	for name, value := range s.records {
 		add(scopeUser, name, value)
 	}
+
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	return rows
 }
@@ -164,6 +176,7 @@ func (s *Store) meta(scope byte, name string) ([]byte, error) {
 	if err != nil {
 		return nil, wrap("reading record "+name, err)
 	}
+
 	b = append([]byte{}, b...)
 	return b, wrap("reading record "+name, closer.Close())
 }
@@ -197,16 +210,22 @@ func (s *Store) isInitialized() (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	if b != nil {
 		if v := binary.BigEndian.Uint32(b); v != formatVersion {
-			return false, fmt.Errorf("%w: %s has format version %d, but this release requires version %d; to keep the data, start the release that wrote it, export the buckets, and import them here", ErrFormat, s.opts.Dir, v, formatVersion)
+			return false, fmt.Errorf(
+				"%w: %s has format version %d, but this release requires version %d; "+
+					"to keep the data, start the release that wrote it, export the buckets, and import them here",
+				ErrFormat, s.opts.Dir, v, formatVersion)
 		}
 		return true, nil
 	}
+
 	it, err := s.db.NewIter(nil)
 	if err != nil {
 		return false, wrap("checking whether the database is empty", err)
 	}
+
 	foreign := it.First()
 	if err := it.Close(); err != nil {
 		return false, wrap("checking whether the database is empty", err)
@@ -223,6 +242,7 @@ func (s *Store) create() error {
 	if _, err := io.ReadFull(s.opts.Rand, id[:]); err != nil {
 		return fmt.Errorf("store: generating the store ID: %w", err)
 	}
+
 	id[6] = id[6]&0x0f | 0x40 // a random UUID, RFC 9562
 	id[8] = id[8]&0x3f | 0x80
 	b := s.db.NewBatch()
@@ -250,6 +270,7 @@ func (s *Store) boot() error {
 	if id == nil || boot == nil || sequence == nil {
 		return fmt.Errorf("%w: the store's ID, boot counter or sequence record is missing", ErrCorrupt)
 	}
+
 	last := binary.BigEndian.Uint64(boot)
 	s.identity = Identity{ID: [16]byte(id), Boot: last + 1, Created: last == 0}
 	if cluster != nil {
@@ -261,12 +282,14 @@ func (s *Store) boot() error {
 			return err
 		}
 	}
+
 	s.actors.next = binary.BigEndian.Uint64(sequence)
 	s.actors.limit = s.actors.next + sequenceBlock
 	b := s.db.NewBatch()
 	if err := s.loadHints(b); err != nil {
 		return errors.Join(err, b.Close())
 	}
+
 	setMeta(b, metaID, id) // makes the log's first record unique to this store
 	setMetaNumber(b, metaBoot, s.identity.Boot)
 	setMetaNumber(b, metaSequence, s.actors.limit)
@@ -276,6 +299,7 @@ func (s *Store) boot() error {
 	if err := s.recordsCopy.open(s.opts.FS, s.opts.Dir, recordsName); err != nil {
 		return s.classifyOpenError(err)
 	}
+
 	return s.copyRecords()
 }
 
@@ -321,6 +345,7 @@ func (s *Store) restoreRecords() error {
 	if !damaged && s.LogLoss() == "" {
 		return nil
 	}
+
 	b := s.db.NewBatch()
 	if damaged {
 		// The range tombstone prevents reads from reaching the damaged block until a repair has
@@ -328,11 +353,13 @@ func (s *Store) restoreRecords() error {
 		_ = b.DeleteRange([]byte{kindMeta}, []byte{kindMeta + 1}, nil) // can fail only for an indexed batch
 		s.log.Error("store metadata is damaged; restoring it from the backup copy")
 	}
+
 	for r := batchrepr.Read(saved); ; {
 		_, key, value, ok, _ := r.Next() // the slotFile has verified the checksum
 		if !ok {
 			break
 		}
+
 		if name := string(key[2:]); !damaged && key[1] == scopeStore && (name == metaBoot || name == metaSequence) {
 			stored, err := s.meta(scopeStore, name)
 			if err != nil {
@@ -344,6 +371,7 @@ func (s *Store) restoreRecords() error {
 		}
 		_ = b.Set(key, value, nil) // can fail only for an indexed batch
 	}
+
 	deleteMeta(b, metaClean)
 	s.saveRows(b)
 	return nil

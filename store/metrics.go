@@ -101,10 +101,19 @@ func (s *Store) Stats() Stats {
 	hints := s.hints.total()
 	_, stalled := c.stallTotals()
 	return Stats{
-		UsedBytes: c.usedBytes.Load(), FreeBytes: s.space.avail.Load(), TotalBytes: s.space.total.Load(), Full: s.space.full.Load(),
-		Syncs: c.syncs.Load(), SlowSyncs: c.slowSyncs.Load(), Hangs: c.slowDisk.Load(), Stalled: stalled,
-		Corruptions: c.corruptions.Load(), Damaged: len(slices.Concat(s.Damaged()...)),
-		Hints: hints.hints, HintBytes: hints.bytes, HintsDeleted: c.hintsDeleted.Load(),
+		UsedBytes:    c.usedBytes.Load(),
+		FreeBytes:    s.space.avail.Load(),
+		TotalBytes:   s.space.total.Load(),
+		Full:         s.space.full.Load(),
+		Syncs:        c.syncs.Load(),
+		SlowSyncs:    c.slowSyncs.Load(),
+		Hangs:        c.slowDisk.Load(),
+		Stalled:      stalled,
+		Corruptions:  c.corruptions.Load(),
+		Damaged:      len(slices.Concat(s.Damaged()...)),
+		Hints:        hints.hints,
+		HintBytes:    hints.bytes,
+		HintsDeleted: c.hintsDeleted.Load(),
 	}
 }
 
@@ -145,64 +154,148 @@ func gauge(name, help string, get func(sample) float64) metric {
 func load(c *atomic.Uint64) float64 { return float64(c.Load()) }
 
 var metricList = []metric{
-	counter("wal_bytes_total", "Bytes written to the write-ahead log.", func(s sample) float64 { return float64(s.WAL.BytesWritten) }),
+	counter("wal_bytes_total", "Bytes written to the write-ahead log.", func(s sample) float64 {
+		return float64(s.WAL.BytesWritten)
+	}),
 	counter("wal_fsyncs_total", "Syncs of the write-ahead log.", func(s sample) float64 { return s.fsyncCount }),
-	gauge("wal_files", "Files of the write-ahead log that are still needed.", func(s sample) float64 { return float64(s.WAL.Files) }),
-	gauge("wal_size_bytes", "Disk space of the write-ahead log.", func(s sample) float64 { return float64(s.WAL.PhysicalSize + s.WAL.ObsoletePhysicalSize) }),
-	counter("write_stalls_total", "Times that memtables or level 0 stalled writes.", func(s sample) float64 { return float64(s.stalls) }),
-	counter("write_stall_seconds_total", "Total time that writes were stalled.", func(s sample) float64 { return s.stallTime.Seconds() }),
-	counter("block_cache_hits_total", "Blocks found in the cache.", func(s sample) float64 { return float64(s.BlockCache.Hits) }),
-	counter("block_cache_misses_total", "Blocks read from disk.", func(s sample) float64 { return float64(s.BlockCache.Misses) }),
-	counter("hash_cache_hits_total", "Key reads avoided because the cached hash matched the coordinator's version.", func(s sample) float64 { return load(&s.store.counts.hashCacheHits) }),
-	counter("file_cache_hits_total", "Accesses to an sstable that was already open.", func(s sample) float64 { return float64(s.FileCache.Hits) }),
-	counter("file_cache_misses_total", "Accesses to an sstable that had to be opened.", func(s sample) float64 { return float64(s.FileCache.Misses) }),
+	gauge("wal_files", "Files of the write-ahead log that are still needed.", func(s sample) float64 {
+		return float64(s.WAL.Files)
+	}),
+	gauge("wal_size_bytes", "Disk space of the write-ahead log.", func(s sample) float64 {
+		return float64(s.WAL.PhysicalSize + s.WAL.ObsoletePhysicalSize)
+	}),
+	counter("write_stalls_total", "Times that memtables or level 0 stalled writes.", func(s sample) float64 {
+		return float64(s.stalls)
+	}),
+	counter("write_stall_seconds_total", "Total time that writes were stalled.", func(s sample) float64 {
+		return s.stallTime.Seconds()
+	}),
+	counter("block_cache_hits_total", "Blocks found in the cache.", func(s sample) float64 {
+		return float64(s.BlockCache.Hits)
+	}),
+	counter("block_cache_misses_total", "Blocks read from disk.", func(s sample) float64 {
+		return float64(s.BlockCache.Misses)
+	}),
+	counter("hash_cache_hits_total", "Key reads avoided because the cached hash matched the coordinator's version.",
+		func(s sample) float64 { return load(&s.store.counts.hashCacheHits) }),
+	counter("file_cache_hits_total", "Accesses to an sstable that was already open.", func(s sample) float64 {
+		return float64(s.FileCache.Hits)
+	}),
+	counter("file_cache_misses_total", "Accesses to an sstable that had to be opened.", func(s sample) float64 {
+		return float64(s.FileCache.Misses)
+	}),
 	gauge("open_files", "Number of open sstables.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),
-	gauge("open_iterators", "Number of open sstable iterators.", func(s sample) float64 { return float64(s.TableIters) }),
+	gauge("open_iterators", "Number of open sstable iterators.", func(s sample) float64 {
+		return float64(s.TableIters)
+	}),
 	// Use the value for L0, which receives all flushes. Pebble's total over all levels also
 	// includes the bytes written to the WAL.
-	counter("flushed_bytes_total", "Bytes of tables flushed from memtables.", func(s sample) float64 { return float64(s.Levels[0].TableBytesFlushed) }),
+	counter("flushed_bytes_total", "Bytes of tables flushed from memtables.", func(s sample) float64 {
+		return float64(s.Levels[0].TableBytesFlushed)
+	}),
 	counter("flushes_total", "Memtables flushed.", func(s sample) float64 { return float64(s.Flush.Count) }),
 	counter("compactions_total", "Compactions completed.", func(s sample) float64 { return float64(s.Compact.Count) }),
-	counter("compaction_seconds_total", "Total time spent in compactions.", func(s sample) float64 { return s.Compact.Duration.Seconds() }),
-	counter("compaction_read_bytes_total", "Bytes of tables that compactions read.", func(s sample) float64 { return float64(s.levels.TableBytesRead) }),
-	counter("compaction_written_bytes_total", "Bytes of tables that compactions wrote.", func(s sample) float64 { return float64(s.levels.TableBytesCompacted) }),
-	counter("paced_seconds_total", "Total time that flushes and compactions were paused to reduce request latency.", func(s sample) float64 { return time.Duration(s.store.pacer.pausedNanos.Load()).Seconds() }),
-	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 { return float64(s.Compact.NumInProgress) }),
-	counter("background_errors_total", "Flushes and compactions that failed.", func(s sample) float64 { return load(&s.store.counts.backgroundErrors) }),
-	counter("slow_disk_total", "Disk operations that hung for seconds.", func(s sample) float64 { return load(&s.store.counts.slowDisk) }),
-	counter("corruption_events_total", "Damaged blocks or files that a read, a compaction or the scrub found.", func(s sample) float64 { return load(&s.store.counts.corruptions) }),
-	counter("damage_healed_total", "Times that damaged tables were rewritten from their readable rows and from other replicas.", func(s sample) float64 { return load(&s.store.counts.repairs) }),
-	counter("actors_minted_total", "Actor IDs created: one on the first put to each partition, one for each hint that coordinates puts, and more after an unclean shutdown or data loss.", func(s sample) float64 { return load(&s.store.counts.actors) }),
-	counter("retries_answered_total", "Retried puts that were recognized as already applied, here or on another replica, and returned the original dot.", func(s sample) float64 { return load(&s.store.counts.retries) }),
-	counter("hints_stored_total", "Hints stored for other nodes.", func(s sample) float64 { return load(&s.store.counts.hintsStored) }),
-	counter("hints_refused_total", "Hints rejected because a hint size limit was reached.", func(s sample) float64 { return load(&s.store.counts.hintsRejected) }),
-	counter("hints_deleted_total", "Hints deleted after delivery.", func(s sample) float64 { return load(&s.store.counts.hintsDeleted) }),
+	counter("compaction_seconds_total", "Total time spent in compactions.", func(s sample) float64 {
+		return s.Compact.Duration.Seconds()
+	}),
+	counter("compaction_read_bytes_total", "Bytes of tables that compactions read.", func(s sample) float64 {
+		return float64(s.levels.TableBytesRead)
+	}),
+	counter("compaction_written_bytes_total", "Bytes of tables that compactions wrote.", func(s sample) float64 {
+		return float64(s.levels.TableBytesCompacted)
+	}),
+	counter("paced_seconds_total", "Total time that flushes and compactions were paused to reduce request latency.",
+		func(s sample) float64 { return time.Duration(s.store.pacer.pausedNanos.Load()).Seconds() }),
+	gauge("compactions_running", "Compactions in progress.", func(s sample) float64 {
+		return float64(s.Compact.NumInProgress)
+	}),
+	counter("background_errors_total", "Flushes and compactions that failed.", func(s sample) float64 {
+		return load(&s.store.counts.backgroundErrors)
+	}),
+	counter("slow_disk_total", "Disk operations that hung for seconds.", func(s sample) float64 {
+		return load(&s.store.counts.slowDisk)
+	}),
+	counter("corruption_events_total", "Damaged blocks or files that a read, a compaction or the scrub found.",
+		func(s sample) float64 { return load(&s.store.counts.corruptions) }),
+	counter("damage_healed_total",
+		"Times that damaged tables were rewritten from their readable rows and from other replicas.",
+		func(s sample) float64 { return load(&s.store.counts.repairs) }),
+	counter("actors_minted_total",
+		"Actor IDs created: one on the first put to each partition, one for each hint that coordinates puts, "+
+			"and more after an unclean shutdown or data loss.",
+		func(s sample) float64 { return load(&s.store.counts.actors) }),
+	counter("retries_answered_total",
+		"Retried puts that were recognized as already applied, here or on another replica, "+
+			"and returned the original dot.",
+		func(s sample) float64 { return load(&s.store.counts.retries) }),
+	counter("hints_stored_total", "Hints stored for other nodes.", func(s sample) float64 {
+		return load(&s.store.counts.hintsStored)
+	}),
+	counter("hints_refused_total", "Hints rejected because a hint size limit was reached.", func(s sample) float64 {
+		return load(&s.store.counts.hintsRejected)
+	}),
+	counter("hints_deleted_total", "Hints deleted after delivery.", func(s sample) float64 {
+		return load(&s.store.counts.hintsDeleted)
+	}),
 	gauge("hints", "Hints currently stored for other nodes.", func(s sample) float64 { return float64(s.hints.hints) }),
-	gauge("hint_bytes", "Bytes of the hints' keys and values.", func(s sample) float64 { return float64(s.hints.bytes) }),
+	gauge("hint_bytes", "Bytes of the hints' keys and values.", func(s sample) float64 {
+		return float64(s.hints.bytes)
+	}),
 	counter("purged_total", "Keys that were purged.", func(s sample) float64 { return load(&s.store.counts.purged) }),
-	counter("expired_dropped_total", "Keys and hints whose expired values were dropped before the key was purged.", func(s sample) float64 { return load(&s.store.counts.expired) }),
-	counter("pruned_total", "Objects whose version vectors were pruned of retired actors.", func(s sample) float64 { return load(&s.store.counts.pruned) }),
-	gauge("tombstones", "Keys that contain only tombstones, including keys whose expired values were dropped; -1 if unknown.", func(s sample) float64 { return float64(s.purge.tombstones) }),
-	gauge("purge_candidates", "Keys that may be purged or pruned, because all their values are deleted or have a TTL, or because their version vector is long; -1 if unknown.", func(s sample) float64 { return float64(s.purge.candidates) }),
-	gauge("hints_limit_bytes", "Maximum total size of hints. Above it, writes that need another hint are rejected.", func(s sample) float64 { return float64(s.store.opts.HintsMaxBytes) }),
-	gauge("block_cache_limit_bytes", "Memory limit of the block cache and the memtables together.", func(s sample) float64 { return float64(s.store.opts.CacheBytes) }),
-	gauge("hash_cache_bytes", "Size of the hash cache. This memory is taken from the block cache.", func(s sample) float64 { return float64(s.store.counts.hashCacheBytes.Load()) }),
-	gauge("block_cache_bytes", "Size of the cached blocks.", func(s sample) float64 { return float64(s.BlockCache.Size) }),
+	counter("expired_dropped_total", "Keys and hints whose expired values were dropped before the key was purged.",
+		func(s sample) float64 { return load(&s.store.counts.expired) }),
+	counter("pruned_total", "Objects whose version vectors were pruned of retired actors.", func(s sample) float64 {
+		return load(&s.store.counts.pruned)
+	}),
+	gauge("tombstones",
+		"Keys that contain only tombstones, including keys whose expired values were dropped; -1 if unknown.",
+		func(s sample) float64 { return float64(s.purge.tombstones) }),
+	gauge("purge_candidates",
+		"Keys that may be purged or pruned, because all their values are deleted or have a TTL, "+
+			"or because their version vector is long; -1 if unknown.",
+		func(s sample) float64 { return float64(s.purge.candidates) }),
+	gauge("hints_limit_bytes", "Maximum total size of hints. Above it, writes that need another hint are rejected.",
+		func(s sample) float64 { return float64(s.store.opts.HintsMaxBytes) }),
+	gauge("block_cache_limit_bytes", "Memory limit of the block cache and the memtables together.",
+		func(s sample) float64 { return float64(s.store.opts.CacheBytes) }),
+	gauge("hash_cache_bytes", "Size of the hash cache. This memory is taken from the block cache.",
+		func(s sample) float64 { return float64(s.store.counts.hashCacheBytes.Load()) }),
+	gauge("block_cache_bytes", "Size of the cached blocks.", func(s sample) float64 {
+		return float64(s.BlockCache.Size)
+	}),
 	gauge("memtable_bytes", "Memory of the memtables.", func(s sample) float64 { return float64(s.MemTable.Size) }),
-	gauge("memtables", "Memtables, including those waiting to be flushed.", func(s sample) float64 { return float64(s.MemTable.Count) }),
-	gauge("compaction_debt_bytes", "Estimated bytes that are waiting to be compacted.", func(s sample) float64 { return float64(s.Compact.EstimatedDebt) }),
+	gauge("memtables", "Memtables, including those waiting to be flushed.", func(s sample) float64 {
+		return float64(s.MemTable.Count)
+	}),
+	gauge("compaction_debt_bytes", "Estimated bytes that are waiting to be compacted.", func(s sample) float64 {
+		return float64(s.Compact.EstimatedDebt)
+	}),
 	gauge("l0_files", "Tables in level 0.", func(s sample) float64 { return float64(s.Levels[0].TablesCount) }),
-	gauge("l0_sublevels", "Number of level 0 sublevels. A read may visit one sstable in each.", func(s sample) float64 { return float64(s.Levels[0].Sublevels) }),
-	gauge("disk_used_bytes", "Disk space that the store uses.", func(s sample) float64 { return float64(s.DiskSpaceUsage()) }),
-	gauge("disk_free_bytes", "Free disk space as last measured; -1 if unknown.", func(s sample) float64 { return s.freeBytes }),
-	gauge("disk_total_bytes", "Size of the disk as last measured; -1 if unknown.", func(s sample) float64 { return s.totalBytes }),
-	gauge("disk_floor_bytes", "Free disk space below which new values are rejected.", func(s sample) float64 { return float64(s.store.space.floor) }),
-	gauge("read_amplification", "Tables that a read of an absent key may visit.", func(s sample) float64 { return float64(s.ReadAmp()) }),
-	gauge("disk_full", "1 while new values are rejected because the disk is full, otherwise 0.", func(s sample) float64 { return s.diskFull }),
+	gauge("l0_sublevels", "Number of level 0 sublevels. A read may visit one sstable in each.", func(s sample) float64 {
+		return float64(s.Levels[0].Sublevels)
+	}),
+	gauge("disk_used_bytes", "Disk space that the store uses.", func(s sample) float64 {
+		return float64(s.DiskSpaceUsage())
+	}),
+	gauge("disk_free_bytes", "Free disk space as last measured; -1 if unknown.", func(s sample) float64 {
+		return s.freeBytes
+	}),
+	gauge("disk_total_bytes", "Size of the disk as last measured; -1 if unknown.", func(s sample) float64 {
+		return s.totalBytes
+	}),
+	gauge("disk_floor_bytes", "Free disk space below which new values are rejected.", func(s sample) float64 {
+		return float64(s.store.space.floor)
+	}),
+	gauge("read_amplification", "Tables that a read of an absent key may visit.", func(s sample) float64 {
+		return float64(s.ReadAmp())
+	}),
+	gauge("disk_full", "1 while new values are rejected because the disk is full, otherwise 0.",
+		func(s sample) float64 { return s.diskFull }),
 }
 
 var (
-	fsyncDesc = describe("wal_fsync_seconds", "Duration of syncs of the write-ahead log; each covers all writes before it.")
+	fsyncDesc = describe("wal_fsync_seconds",
+		"Duration of syncs of the write-ahead log; each covers all writes before it.")
 
 	levelFilesDesc = describe("level_files", "Number of sstables in each LSM level.", "level")
 	levelBytesDesc = describe("level_bytes", "Total size of the sstables in each LSM level.", "level")
@@ -210,14 +303,22 @@ var (
 
 // newSyncWaits returns the histogram of the time that writes wait for a sync.
 func newSyncWaits() prometheus.Histogram {
-	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: "starling_store_sync_wait_seconds",
-		Help:                        "Time from applying a write until a sync made it durable.",
-		Buckets:                     prometheus.ExponentialBuckets(0.0001, 2, 16),
-		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour})
+	return prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name:                            "starling_store_sync_wait_seconds",
+		Help:                            "Time from applying a write until a sync made it durable.",
+		Buckets:                         prometheus.ExponentialBuckets(0.0001, 2, 16),
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
+	})
 }
 
-// journalBytesDesc has no label for the bucket, because the right to read metrics does not reveal bucket names.
-var journalBytesDesc = describe("journal_bytes", "Uncompressed size of the change feed journals on this node: all of them, and the largest. The setting changes_max_bytes limits each journal.", "of")
+// journalBytesDesc has no label for the bucket, because the right to read metrics does not reveal
+// bucket names.
+var journalBytesDesc = describe("journal_bytes",
+	"Uncompressed size of the change feed journals on this node: all of them, and the largest. "+
+		"The setting changes_max_bytes limits each journal.",
+	"of")
 
 // collector exports the metrics of one store.
 type collector struct{ s *Store }
@@ -229,6 +330,7 @@ func (c collector) Describe(out chan<- *prometheus.Desc) {
 	out <- levelBytesDesc
 	out <- journalBytesDesc
 	c.s.syncWaits.Describe(out)
+
 	for _, m := range metricList {
 		out <- m.desc
 	}
@@ -241,15 +343,23 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	defer s.gate.leave()
-	v := sample{Metrics: s.db.Metrics(), store: s, hints: s.hints.total(),
-		freeBytes: float64(s.space.avail.Load()), totalBytes: float64(s.space.total.Load())}
+
+	v := sample{
+		Metrics:    s.db.Metrics(),
+		store:      s,
+		hints:      s.hints.total(),
+		freeBytes:  float64(s.space.avail.Load()),
+		totalBytes: float64(s.space.total.Load()),
+	}
+
 	v.levels = v.Total()
-	// Pebble reports the size that a recycled log had when it was opened, although the file may have
-	// grown since.
+	// Pebble reports the size that a recycled log had when it was opened, although the file may
+	// have grown since.
 	if size, err := s.measureLogs(); err == nil {
 		v.WAL.PhysicalSize = size
 		v.WAL.ObsoletePhysicalSize = 0
 	}
+
 	v.stalls, v.stallTime = s.counts.stallTotals()
 	var err error
 	if v.purge, err = s.purgeCounts(); err != nil {
@@ -262,6 +372,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		v.fsyncCount = float64(count)
 		out <- h
 	}
+
 	s.syncWaits.Collect(out)
 	for i := range v.Levels {
 		level := strconv.Itoa(i)
@@ -269,12 +380,14 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(levelFilesDesc, prometheus.GaugeValue, float64(l.TablesCount), level)
 		out <- prometheus.MustNewConstMetric(levelBytesDesc, prometheus.GaugeValue, float64(l.TablesSize), level)
 	}
+
 	var all, largest float64
 	for _, j := range s.activeJournals() {
 		size := float64(j.size())
 		all = all + size
 		largest = max(largest, size)
 	}
+
 	out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, all, "all")
 	out <- prometheus.MustNewConstMetric(journalBytesDesc, prometheus.GaugeValue, largest, "largest")
 	for _, m := range metricList {
@@ -289,6 +402,7 @@ func fsyncHistogram(h prometheus.Histogram) (uint64, prometheus.Metric, error) {
 	if err := h.Write(&m); err != nil {
 		return 0, nil, err
 	}
+
 	from := m.GetHistogram()
 	buckets := make(map[float64]uint64)
 	bound := 100e3 // nanoseconds
@@ -298,6 +412,7 @@ func fsyncHistogram(h prometheus.Histogram) (uint64, prometheus.Metric, error) {
 			bound = 1.9 * b.GetUpperBound()
 		}
 	}
+
 	count := from.GetSampleCount()
 	c, err := prometheus.NewConstHistogram(fsyncDesc, count, from.GetSampleSum()/1e9, buckets)
 	return count, c, err
@@ -315,6 +430,7 @@ func (s *Store) measureLogs() (size uint64, _ error) {
 			size += uint64(info.Size())
 		}
 	}
+
 	return size, err
 }
 

@@ -53,6 +53,7 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 	o.Metrics = r
 	o.CacheBytes = 8 << 20
 	o.MemtableBytes = 1 << 20
+
 	s := openFor(t, o)
 	random := newRand(1)
 	for i := range 600 {
@@ -65,12 +66,14 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 		}
 		mustPut(t, s, testRef(uint32(i%4), key(i)), nil, string(value))
 	}
+
 	if err := s.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	sizeOf := func(suffix string) (sum float64) {
 		names, _ := fs.List(o.Dir)
 		for _, name := range names {
@@ -81,32 +84,38 @@ func TestByteMetricsMatchTheFileSystem(t *testing.T) {
 		}
 		return sum
 	}
+
 	var mismatches []any
 	defer func() {
 		if t.Failed() {
 			t.Log(mismatches...)
 		}
 	}()
+
 	waittest.Eventually(t, "the metrics to match, once obsolete files are deleted", func() bool {
 		got := scrape(t, r)
 		tables, logs, all := sizeOf(".sst"), sizeOf(".log"), sizeOf("")
+
 		fs.mu.Lock()
 		defer fs.mu.Unlock()
+
 		mismatches = nil
 		for name, want := range map[string]float64{
 			"wal_bytes_total":                fs.written["pebble-wal"],
 			"flushed_bytes_total":            fs.written["pebble-memtable-flush"],
 			"compaction_written_bytes_total": fs.written["pebble-compaction"],
 			// Every table that no longer exists was read by a compaction, and read only once.
-			"compaction_read_bytes_total": fs.written["pebble-memtable-flush"] + fs.written["pebble-compaction"] - tables,
-			"level_bytes":                 tables,
-			"wal_size_bytes":              logs,
-			"disk_used_bytes":             all,
+			"compaction_read_bytes_total": fs.written["pebble-memtable-flush"] +
+				fs.written["pebble-compaction"] - tables,
+			"level_bytes":     tables,
+			"wal_size_bytes":  logs,
+			"disk_used_bytes": all,
 		} {
 			if value := got["starling_store_"+name]; want == 0 || math.Abs(value-want) > 0.03*want {
 				mismatches = append(mismatches, name, "is", int(value), "but measured", int(want), "\n")
 			}
 		}
+
 		return mismatches == nil
 	})
 }

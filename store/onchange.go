@@ -6,9 +6,9 @@ import (
 	"starling/store/object"
 )
 
-// OnChange sets the function that is called after an update or a merge has changed a key. The change
-// is then visible to reads, but may not be durable. fn runs under the key's lock, so it must be fast
-// and must not call the store.
+// OnChange sets the function that is called after an update or a merge has changed a key. The
+// change is then visible to reads, but may not be durable. fn runs under the key's lock, so it must
+// be fast and must not call the store.
 //
 // fn is not called for changes that cannot affect a key's values: hints, Paxos promises, purging,
 // pruning, and dropping expired values, partitions or buckets.
@@ -23,5 +23,6 @@ func (s *Store) reportChange(r *row, next object.Object) {
 
 // isPromiseOnly reports whether next is a register with the same accepted proposal as old.
 func isPromiseOnly(old, next object.Object) bool {
-	return next.IsRegister() && slices.EqualFunc(old.Siblings, next.Siblings, func(a, b object.Sibling) bool { return a.Dot == b.Dot })
+	return next.IsRegister() &&
+		slices.EqualFunc(old.Siblings, next.Siblings, func(a, b object.Sibling) bool { return a.Dot == b.Dot })
 }

@@ -28,6 +28,7 @@ func TestIdentity(t *testing.T) {
 		t.Fatalf("new store is %+v", first)
 	}
 	wantError(t, s.SetCluster([16]byte{}), ErrInvalid)
+
 	cluster := [16]byte{1, 2}
 	for range 2 { // The second call changes nothing.
 		if err := s.SetCluster(cluster); err != nil {
@@ -35,6 +36,7 @@ func TestIdentity(t *testing.T) {
 		}
 	}
 	wantError(t, s.SetCluster([16]byte{9}), ErrClusterSet)
+
 	mustClose(t, s)
 	for boot := uint64(2); boot < 5; boot++ {
 		s := mustOpen(t, small(fs))
@@ -45,6 +47,7 @@ func TestIdentity(t *testing.T) {
 		wantError(t, s.SetCluster([16]byte{9}), ErrClusterSet)
 		mustClose(t, s)
 	}
+
 	other := openFor(t, small(vfs.NewMem()))
 	if other.Identity().ID == first.ID {
 		t.Error("two stores have one ID")
@@ -57,18 +60,21 @@ func TestMeta(t *testing.T) {
 	if b, err := s.LoadMeta("map"); b != nil || err != nil {
 		t.Errorf("a record never saved is %q, %v", b, err)
 	}
+
 	save := func(name, value string) {
 		t.Helper()
 		if err := s.SaveMeta(name, []byte(value)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	save("map", "one")
 	save("map", "two")
 	save("empty", "")
 	save(metaBoot, "not the boot counter")
 	wantError(t, s.SaveMeta("", nil), ErrInvalid)
 	wantError(t, s.SaveMeta(strings.Repeat("n", MaxMetaNameBytes+1), nil), ErrInvalid)
+
 	// The record is durable when the call returns, regardless of the durability setting.
 	crashed := openFor(t, small(crash(fs, 0, 1)))
 	for name, want := range map[string]string{"map": "two", "empty": "", metaBoot: "not the boot counter"} {
@@ -76,6 +82,7 @@ func TestMeta(t *testing.T) {
 			t.Errorf("record %s is %q, %v", name, b, err)
 		}
 	}
+
 	if got := crashed.Identity(); got.Boot != 2 || got.Clean {
 		t.Errorf("after a crash the store is %+v", got)
 	}
@@ -88,34 +95,42 @@ func TestClosedStoreRejectsCalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := s.Merge(testRef(1, "k"), w.Object)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	mustClose(t, s)
 	mustClose(t, s) // Close is idempotent.
+
 	// Closing made both durable.
 	if err := errors.Join(w.Wait(), again.Wait()); err != nil {
 		t.Error(err)
 	}
+
 	_, err = s.Get(testRef(1, "k"))
 	wantError(t, err, ErrClosed)
 	_, err = s.Put(testRef(1, "k"), nil, object.Sibling{})
 	wantError(t, err, ErrClosed)
+
 	_, err = s.Merge(testRef(1, "k"), object.Object{})
 	wantError(t, err, ErrClosed)
 	_, err = s.Leaves(1)
 	wantError(t, err, ErrClosed)
+
 	_, err = s.LoadMeta("m")
 	wantError(t, err, ErrClosed)
 	for _, err := range []error{s.SaveMeta("m", nil), s.SetCluster([16]byte{1}), s.DropPartition(1)} {
 		wantError(t, err, ErrClosed)
 	}
+
 	seen := false
 	for _, err := range s.Scan(1, object.Ref{}) {
 		seen = true
 		wantError(t, err, ErrClosed)
 	}
+
 	if !seen {
 		t.Error("a scan of a closed store looks empty")
 	}
@@ -129,16 +144,19 @@ func TestCloseWaitsForRunningScan(t *testing.T) {
 		for i := range 10 {
 			mustPut(t, s, testRef(1, key(i)), nil, "v")
 		}
+
 		closed := make(chan error, 1)
 		n := 0
 		for _, err := range s.Scan(1, object.Ref{}) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			n++
 			if n > 1 {
 				continue
 			}
+
 			go func() { closed <- s.Close() }()
 			synctest.Wait()
 			_, err := s.Put(testRef(1, "new"), nil, object.Sibling{})
@@ -147,6 +165,7 @@ func TestCloseWaitsForRunningScan(t *testing.T) {
 				t.Errorf("closed under a scan: %v", <-closed)
 			}
 		}
+
 		if err := <-closed; err != nil || n != 10 {
 			t.Errorf("scan of %d rows, close: %v", n, err)
 		}
@@ -167,6 +186,7 @@ func TestConcurrentSetClusterHasOneWinner(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if won.Load() != 1 {
 		t.Errorf("%d clusters were set", won.Load())
@@ -193,20 +213,24 @@ func TestLockedByProcess(t *testing.T) {
 		}
 		return
 	}
+
 	dir := t.TempDir() + "/deep/data"
 	s := mustOpen(t, Options{Dir: dir, FreeFloorBytes: -1})
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.Command(exe, "-test.run=^TestLockedByProcess$")
 	cmd.Env = append(os.Environ(), env+"="+dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("in the other process: %v\n%s", err, out)
 	}
+
 	t.Chdir(dir) // the same directory by another name
 	_, err = Open(Options{Dir: ".", FreeFloorBytes: -1})
 	wantError(t, err, ErrLocked)
+
 	mustClose(t, s)
 	s = mustOpen(t, Options{Dir: dir, FreeFloorBytes: -1})
 	mustClose(t, s)
@@ -220,6 +244,7 @@ func TestUnknownFormat(t *testing.T) {
 		setMeta(b, metaFormat, binary.BigEndian.AppendUint32(nil, version))
 		s.saveRows(b)
 		mustClose(t, s)
+
 		_, err := Open(small(fs))
 		wantError(t, err, ErrFormat)
 		if !strings.Contains(err.Error(), fmt.Sprintf("version %d", version)) {
@@ -229,13 +254,19 @@ func TestUnknownFormat(t *testing.T) {
 
 	// A database of another program.
 	fs := vfs.NewMem()
-	db, err := pebble.Open(testDir, &pebble.Options{FS: fs, FormatMajorVersion: engineFormat, Merger: leafMerger, Logger: quiet})
+	db, err := pebble.Open(testDir, &pebble.Options{
+		FS:                 fs,
+		FormatMajorVersion: engineFormat,
+		Merger:             leafMerger,
+		Logger:             quiet,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(db.Set([]byte("foreign"), []byte("row"), pebble.Sync), db.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = Open(small(fs))
 	wantError(t, err, ErrFormat)
 
@@ -246,6 +277,7 @@ func TestUnknownFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range names {
 		if stem, ok := strings.CutPrefix(name, "marker.format-version."); ok {
 			from := fs.PathJoin(testDir, name)
@@ -255,6 +287,7 @@ func TestUnknownFormat(t *testing.T) {
 			}
 		}
 	}
+
 	_, err = Open(small(fs))
 	wantError(t, err, ErrFormat)
 }
@@ -265,6 +298,7 @@ func TestDamagedEngineFiles(t *testing.T) {
 	s := mustOpen(t, small(intact))
 	mustPut(t, s, testRef(1, "k"), nil, "v")
 	mustClose(t, s)
+
 	names := filesWith(t, intact, "")
 	newest := func(part string) (path string) {
 		for _, name := range names {
@@ -274,6 +308,7 @@ func TestDamagedEngineFiles(t *testing.T) {
 		}
 		return path
 	}
+
 	remove := func(fs vfs.FS, path string) {
 		if err := fs.Remove(path); err != nil {
 			t.Fatal(err)
@@ -297,9 +332,11 @@ func TestDamagedEngineFiles(t *testing.T) {
 	damage(t, fs, options, 0)
 	_, err := Open(small(fs))
 	wantError(t, err, ErrFormat)
-	if errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), options) || !strings.Contains(err.Error(), "delete the file") {
+	if errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), options) ||
+		!strings.Contains(err.Error(), "delete the file") {
 		t.Errorf("damaged options: %v", err)
 	}
+
 	remove(fs, options)
 	wantValues(t, mustGet(t, openFor(t, small(fs)), testRef(1, "k")), "v")
 }
@@ -323,11 +360,13 @@ func TestBadOptions(t *testing.T) {
 		_, err := Open(o)
 		wantError(t, err, ErrInvalid)
 	}
+
 	for d := range None + 1 {
 		if got, err := ParseDurability(d.String()); err != nil || got != d {
 			t.Errorf("%v parses as %v, %v", d, got, err)
 		}
 	}
+
 	_, err := ParseDurability("fast")
 	wantError(t, err, ErrInvalid)
 }

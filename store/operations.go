@@ -16,26 +16,32 @@ import (
 const MaxOperationBytes = 4 << 10
 
 // UpdateOperations atomically updates the records of the operations ops on a key. It calls change
-// with each index into ops and the current record (nil for an unknown operation). change returns the new
-// record, or nil to leave it unchanged. It runs under the key's lock and must not call the store.
+// with each index into ops and the current record (nil for an unknown operation). change returns
+// the new record, or nil to leave it unchanged. It runs under the key's lock and must not call the
+// store.
 //
 // Once wait returns nil, the records are as durable as puts. They precede all later writes in the
 // log. Like deletes, updates may use the disk reserve. If the reserve is exhausted and change
 // modifies a record, UpdateOperations writes nothing and returns [ErrDiskFull]. A call that changes
 // no record succeeds even on a full disk, so that other nodes can still check which operations this
 // node has applied.
-func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int, record []byte) []byte) (wait func() error, err error) {
+func (s *Store) UpdateOperations(
+	ref object.Ref, ops []uint64, change func(i int, record []byte) []byte,
+) (wait func() error, err error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	hash := nameHash(appendDataKey(nil, ref))
 	if err := s.checkRef(ref, hash); err != nil {
 		return nil, err
 	}
+
 	stripe := &s.stripes[hash%stripeCount]
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
+
 	b := s.db.NewBatch()
 	for i, op := range ops {
 		key := appendOperationKey(nil, ref, op)
@@ -43,9 +49,11 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 		if err == nil {
 			record = change(i, record)
 			if len(record) > MaxOperationBytes {
-				err = fmt.Errorf("%w: operation record has %d bytes, limit is %d", ErrInvalid, len(record), MaxOperationBytes)
+				err = fmt.Errorf("%w: operation record has %d bytes, limit is %d",
+					ErrInvalid, len(record), MaxOperationBytes)
 			}
 		}
+
 		if err != nil {
 			_ = b.Close() // only releases memory
 			return nil, s.reportIfCorrupt(ref.Partition, err)
@@ -54,6 +62,7 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 			_ = b.Set(key, record, nil) // can fail only for an indexed batch
 		}
 	}
+
 	if b.Empty() {
 		_ = b.Close()
 		return s.waitFor(stripe.last), nil
@@ -62,6 +71,7 @@ func (s *Store) UpdateOperations(ref object.Ref, ops []uint64, change func(i int
 		_ = b.Close()
 		return nil, err
 	}
+
 	seq, wait := s.apply(b)
 	if seq > 0 {
 		stripe.last = seq
@@ -78,6 +88,7 @@ func (s *Store) operation(key []byte) ([]byte, error) {
 	if err != nil {
 		return nil, wrap("reading an operation", err)
 	}
+
 	value = bytes.Clone(value)
 	return value, wrap("reading an operation", closer.Close())
 }
@@ -89,6 +100,7 @@ func (s *Store) ScanOperations(partition uint32, after object.Operation) iter.Se
 	if after.Ref != (object.Ref{}) {
 		start = append(appendOperationKey(nil, after.Ref, after.Tag), 0)
 	}
+
 	return func(yield func(object.Operation, error) bool) {
 		s.scan(partition, start, end, func(key, record []byte) error {
 			ref, tag, err := parseOperationKey(key)
@@ -113,12 +125,14 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
 	}
+
 	start, end := partitionRange(kindOperation, partition)
 	for start != nil {
 		var keys, records [][]byte
 		var failure error
 		from := start
 		start = nil
+
 		s.scan(partition, from, end, func(key, record []byte) error {
 			ref, op, err := parseOperationKey(key)
 			if err != nil {
@@ -132,8 +146,10 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 				start = append(bytes.Clone(key), 0)
 				return errStop
 			}
+
 			return nil
 		}, func(err error) { failure = err })
+
 		if failure != nil {
 			return failure
 		}
@@ -141,6 +157,7 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -151,9 +168,11 @@ func (s *Store) deleteOperations(keys, records [][]byte) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.checkStalled(); err != nil {
 		return err
 	}
+
 	for i, key := range keys {
 		stripe := &s.stripes[nameHash(key[:len(key)-tagBytes])%stripeCount]
 		stripe.mu.Lock()
@@ -164,9 +183,11 @@ func (s *Store) deleteOperations(keys, records [][]byte) error {
 			s.applyNoSync(b)
 		}
 		stripe.mu.Unlock()
+
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -49,6 +49,7 @@ func TestOperations(t *testing.T) {
 	keep(t, s, a, "x", 1, 1<<60)
 	keep(t, s, b, "y", 2)
 	keep(t, s, testRef(2, "a"), "z", 1)
+
 	var seen []string
 	wait, err := s.UpdateOperations(a, []uint64{1, 7, 1 << 60}, func(i int, record []byte) []byte {
 		seen = append(seen, fmt.Sprintf("%d:%s", i, record))
@@ -60,6 +61,7 @@ func TestOperations(t *testing.T) {
 	if err != nil || wait() != nil || !slices.Equal(seen, []string{"0:x", "1:", "2:x"}) {
 		t.Fatalf("%q, %v", seen, err)
 	}
+
 	all := []string{"a\x00/2=y", "a/1=x", "a/1152921504606846976=changed"}
 	wantKept(t, kept(t, s, 1, object.Operation{}), all...)
 	wantKept(t, kept(t, s, 1, object.Operation{Ref: a, Tag: 1}), all[2:]...)
@@ -74,6 +76,7 @@ func TestOperations(t *testing.T) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}
+
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
@@ -89,6 +92,7 @@ func TestPruneOperations(t *testing.T) {
 	for i := range uint64(n) {
 		keep(t, s, ref, "old", i)
 	}
+
 	keep(t, s, ref, "new", n)
 	err := s.PruneOperations(1, func(_ object.Ref, op uint64, record []byte) bool {
 		if op == 5 {

@@ -113,8 +113,8 @@ type Options struct {
 	// JournalMaxBytes limits the size of each bucket's journal. Beyond it, the oldest entries are
 	// deleted before their retention time is over. 0 selects the default.
 	JournalMaxBytes int64
-	// Now returns the time for journal entries and for the expiry of values in buckets with a journal.
-	// It returns the Unix epoch while the time is unknown. If nil, time.Now is used.
+	// Now returns the time for journal entries and for the expiry of values in buckets with a
+	// journal. It returns the Unix epoch while the time is unknown. If nil, time.Now is used.
 	Now func() time.Time
 	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes] does not have
 	// to read values. It adds one row write to every update.
@@ -165,12 +165,18 @@ func (o Options) withDefaults() (Options, error) {
 	case int(o.Durability) >= len(durabilityNames):
 		return o, fmt.Errorf("%w: unknown %s", ErrInvalid, o.Durability)
 	case o.Partitions < 0 || o.Partitions > MaxPartitions || bits.OnesCount(uint(o.Partitions)) > 1:
-		return o, fmt.Errorf("%w: Partitions is %d, must be a power of two up to %d", ErrInvalid, o.Partitions, MaxPartitions)
-	case o.CacheBytes < 0 || o.MemtableBytes < 0 || o.SyncEvery < 0 || o.HintsMaxBytes < 0 || o.HintsMaxTargetBytes < 0 || o.JournalMaxBytes < 0:
-		return o, fmt.Errorf("%w: cache size, memtable size, hint and journal limits and sync interval must not be negative", ErrInvalid)
+		return o, fmt.Errorf("%w: Partitions is %d, must be a power of two up to %d",
+			ErrInvalid, o.Partitions, MaxPartitions)
+	case o.CacheBytes < 0 || o.MemtableBytes < 0 || o.SyncEvery < 0 ||
+		o.HintsMaxBytes < 0 || o.HintsMaxTargetBytes < 0 || o.JournalMaxBytes < 0:
+		return o, fmt.Errorf(
+			"%w: cache size, memtable size, hint and journal limits and sync interval must not be negative",
+			ErrInvalid)
 	case o.MemtableBytes != 0 && (o.MemtableBytes < MinMemtableBytes || o.MemtableBytes > MaxMemtableBytes):
-		return o, fmt.Errorf("%w: memtable size is %d bytes, must be between %d and %d", ErrInvalid, o.MemtableBytes, MinMemtableBytes, MaxMemtableBytes)
+		return o, fmt.Errorf("%w: memtable size is %d bytes, must be between %d and %d",
+			ErrInvalid, o.MemtableBytes, MinMemtableBytes, MaxMemtableBytes)
 	}
+
 	if o.FS == nil || o.FS == vfs.Default {
 		o.FS = privateFS{vfs.Default}
 		// Use the absolute path, because within a process the directory lock is identified by its
@@ -181,12 +187,15 @@ func (o Options) withDefaults() (Options, error) {
 		}
 		o.Dir = dir
 	}
+
 	o.SyncEvery = cmp.Or(o.SyncEvery, DefaultSyncEvery)
 	o.CacheBytes = cmp.Or(o.CacheBytes, DefaultCacheBytes)
-	o.MemtableBytes = cmp.Or(o.MemtableBytes, min(DefaultMemtableBytes, max(o.CacheBytes/memtableShare, MinMemtableBytes)))
+	o.MemtableBytes = cmp.Or(o.MemtableBytes,
+		min(DefaultMemtableBytes, max(o.CacheBytes/memtableShare, MinMemtableBytes)))
 	if o.MaxSublevels <= 0 || o.MaxSublevels > defaultMaxSublevels {
 		o.MaxSublevels = defaultMaxSublevels
 	}
+
 	o.FreeFloorBytes = cmp.Or(o.FreeFloorBytes, DefaultFreeFloorBytes)
 	o.Limits.Siblings = cmp.Or(o.Limits.Siblings, DefaultMaxSiblings)
 	o.Limits.Bytes = cmp.Or(o.Limits.Bytes, DefaultMaxObjectBytes)
@@ -203,5 +212,6 @@ func (o Options) withDefaults() (Options, error) {
 	if o.OnDamage == nil {
 		o.OnDamage = func() {}
 	}
+
 	return o, nil
 }

@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// pacerWorkSlice is how long an sstable writer works between pauses. Each pause lasts a multiple of
-	// this time.
+	// pacerWorkSlice is how long an sstable writer works between pauses. Each pause lasts a
+	// multiple of this time.
 	pacerWorkSlice = 500 * time.Microsecond
 	// pacerMaxPause limits a single pause, so that an already slow disk is not slowed much further.
 	pacerMaxPause = 20 * time.Millisecond
-	// pacerUpdateInterval is how often the pause ratio is recomputed while sstables are being written.
+	// pacerUpdateInterval is how often the pause ratio is recomputed while sstables are being
+	// written.
 	pacerUpdateInterval = 50 * time.Millisecond
 )
 
@@ -81,6 +82,7 @@ func (p *pacer) run(ctx context.Context, ratio func() int64) {
 			return
 		case <-p.working:
 		}
+
 		if p.used.Swap(false) {
 			p.pauseRatio.Store(ratio())
 		} else {
@@ -97,10 +99,12 @@ func (p *pacer) step(since time.Time) time.Time {
 	if worked < pacerWorkSlice {
 		return since
 	}
+
 	select {
 	case p.working <- struct{}{}:
 	default:
 	}
+
 	if p.waiters.Load() == 0 && p.unflushed.Load() < p.backlogLimit {
 		pause := min(worked*time.Duration(p.pauseRatio.Load()), pacerMaxPause)
 		time.Sleep(pause)

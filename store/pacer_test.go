@@ -28,6 +28,7 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 		write := func() { p.wrote(1) }
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
+
 		go p.run(ctx, func() int64 { return 7 })
 		// restAfter returns the last pause of a writer that works for the given time between steps.
 		restAfter := func(work time.Duration, duringWork func()) (last time.Duration) {
@@ -41,6 +42,7 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 			}
 			return last
 		}
+
 		want := func(when string, got, want time.Duration) {
 			t.Helper()
 			if got != want {
@@ -49,18 +51,22 @@ func TestTableWritesAreThrottledWhileStoreIsInUse(t *testing.T) {
 		}
 		want("under writes", restAfter(time.Millisecond, write), 7*time.Millisecond)
 		want("on a slow disk", restAfter(time.Second, write), pacerMaxPause)
+
 		done := p.suspend()
 		want("in a hurry", restAfter(time.Millisecond, write), 0)
 		done()
 		want("after a hurry", restAfter(time.Millisecond, write), 7*time.Millisecond)
+
 		p.flushBegins(pebble.FlushInfo{InputBytes: 2000})
 		want("early in a flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
 		p.wrote(1000)
 		want("when the next memtable is half full", restAfter(time.Millisecond, write), 0)
+
 		p.flushEnds(pebble.FlushInfo{})
 		want("after that flush", restAfter(time.Millisecond, write), 7*time.Millisecond)
 		want("under reads", restAfter(time.Millisecond, p.markUsed), 7*time.Millisecond)
 		want("without requests", restAfter(time.Millisecond, func() {}), 0)
+
 		restAfter(time.Millisecond, write)
 		stop()
 		want("while the store closes", restAfter(time.Millisecond, write), 0)
@@ -76,6 +82,7 @@ func throttledStore(t *testing.T, memtableBytes int64, writes int, pause time.Du
 		}
 		return nil
 	})))
+
 	o.MemtableBytes = memtableBytes
 	s := openFor(t, o)
 	random := rand.NewChaCha8([32]byte{})
@@ -85,6 +92,7 @@ func throttledStore(t *testing.T, memtableBytes int64, writes int, pause time.Du
 		mustMerge(t, s, testRef(uint32(i%16), key(i)), foreign(7, 1, string(value)))
 		time.Sleep(pause)
 	}
+
 	return s
 }
 
@@ -93,7 +101,11 @@ func TestThrottledStoreKeepsUp(t *testing.T) {
 		memtableBytes int64
 		writes        int
 		pause         time.Duration
-	}{{4 << 20, 3000, 5 * time.Millisecond}, {4 << 20, 4000, 200 * time.Microsecond}, {1 << 20, 1500, 120 * time.Microsecond}} {
+	}{
+		{4 << 20, 3000, 5 * time.Millisecond},
+		{4 << 20, 4000, 200 * time.Microsecond},
+		{1 << 20, 1500, 120 * time.Microsecond},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := throttledStore(t, c.memtableBytes, c.writes, c.pause)
 			if s.pacer.pausedNanos.Load() == 0 {
@@ -120,6 +132,7 @@ func TestReadsSlowAFlushDown(t *testing.T) {
 				read(s)
 				time.Sleep(pacerUpdateInterval / 2)
 			}
+
 			if rested := time.Duration(s.pacer.pausedNanos.Load()); (rested > 0) != (name != "nothing") {
 				t.Errorf("during %s the flush paused for %v", name, rested)
 			}
@@ -143,6 +156,7 @@ func TestWorkThatFreesSpaceIsNotThrottled(t *testing.T) {
 		if s.pauseRatio() == 0 {
 			t.Error("other work is not throttled either")
 		}
+
 		s.space.recordFull(ErrDiskFull)
 		if s.pauseRatio() > 0 {
 			t.Error("work is throttled on a full disk")

@@ -30,32 +30,38 @@ func (s *Store) DropPartition(partition uint32) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.admitDelete(); err != nil {
 		return err
 	}
 	defer s.lockAll()()
+
 	start, end := garbageRange(partition, partition)
 	size, err := s.db.EstimateDiskUsage(start, end)
 	if err != nil {
 		size = 0 // an sstable is damaged; its space is reclaimed when it is repaired
 	}
+
 	s.states.get(partition).drops.Add(1)
 	for i := range s.stripes {
 		// Clear the whole row cache. Searching it for the partition's rows would delay writers, and
 		// hot rows are cached again after one miss.
 		s.stripes[i].cache.evictRows()
 	}
+
 	b := s.db.NewBatch()
 	for _, kind := range partitionKinds {
 		start, end := partitionRange(kind, partition)
 		_ = b.DeleteRange(start, end, nil) // can fail only for an indexed batch
 	}
+
 	s.removals.commit(func() { s.saveRows(b) })
 	for _, ref := range s.promises.readKeys() {
 		if ref.Partition == partition {
 			s.promises.remove(ref)
 		}
 	}
+
 	s.states.get(partition).reset(merkle.Node{})
 	s.actors.drop(partition)
 	s.losses.forget(partition)
@@ -173,6 +179,7 @@ func (p *partitionStates) changed() iter.Seq[uint32] {
 			if page == nil {
 				continue
 			}
+
 			for j := range page {
 				st := &page[j]
 				st.mu.Lock()
@@ -201,12 +208,14 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 		return merkle.Node{}, ErrClosed
 	}
 	defer s.gate.leave()
+
 	p := s.states.get(partition)
 	p.mu.Lock()
 	if p.known {
 		defer p.mu.Unlock()
 		return p.sum, nil
 	}
+
 	// If no batch is in flight, the iterator sees exactly the writes that p.sum includes. The sum
 	// of the leaves can then replace the deltas accumulated so far, and later deltas can be added
 	// to it.
@@ -214,6 +223,7 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	it, err := s.db.NewIter(rangeOptions(start, end))
 	exact, changed := p.writing == 0, p.sum
 	p.mu.Unlock()
+
 	var root merkle.Node
 	if err == nil {
 		err = visitAll(it, leafVisitor(func(_ int, l merkle.Node) { root = root.Plus(l) }))
@@ -221,8 +231,10 @@ func (s *Store) Root(partition uint32) (merkle.Node, error) {
 	if err != nil {
 		return merkle.Node{}, s.partitionError("summing Merkle leaves", partition, err)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if exact && !p.known {
 		p.sum = p.sum.Plus(root).Minus(changed)
 		p.known = true
@@ -237,10 +249,12 @@ func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
 		return 0, merkle.Node{}, ErrClosed
 	}
 	defer s.gate.leave()
+
 	hash := nameHash(appendDataKey(nil, ref))
 	if err := s.checkRef(ref, hash); err != nil {
 		return 0, merkle.Node{}, err
 	}
+
 	leaf = int(merkle.LeafOf(hash))
 	l, err = s.readLeaf(appendLeafKey(nil, ref.Partition, merkle.LeafOf(hash)))
 	return leaf, l, s.reportIfCorrupt(ref.Partition, err)
@@ -256,6 +270,7 @@ func (s *Store) readLeaf(key []byte) (merkle.Node, error) {
 	if err != nil {
 		return merkle.Node{}, wrap("reading a leaf", err)
 	}
+
 	l, err := decodeLeaf(b)
 	return l, errors.Join(err, wrap("reading a leaf", closer.Close()))
 }
@@ -280,6 +295,7 @@ func (s *Store) HasPartition(partition uint32) (held bool, err error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return false, err
 	}
+
 	// Check the index rows first. They are small, whereas seeking to a data row loads its value.
 	for _, kind := range append([]byte{kindIndex}, partitionKinds[:]...) {
 		start, end := partitionRange(kind, partition)
@@ -291,6 +307,7 @@ func (s *Store) HasPartition(partition uint32) (held bool, err error) {
 			break
 		}
 	}
+
 	return held, err
 }
 
@@ -306,6 +323,7 @@ func (s *Store) PartitionBytes(partition uint32) (int64, error) {
 	if err != nil || root.Keys == 0 {
 		return 0, err
 	}
+
 	var seen sizeSample
 	start, end := partitionRange(kindIndex, partition)
 	s.scan(partition, start, end, func(key, _ []byte) error { return seen.add(s, key) },
@@ -329,10 +347,12 @@ func (p *sizeSample) add(s *Store, indexKey []byte) error {
 	if len(indexKey) < leafBytes {
 		return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, indexKey)
 	}
+
 	leaf := binary.BigEndian.Uint16(indexKey[partitionBytes:])
 	if p.keys >= sampleKeys && leaf != p.leaf {
 		return errStop
 	}
+
 	p.leaf = leaf
 	p.dataKey = append(appendPrefix(p.dataKey[:0], kindData, partitionOf(indexKey)), indexKey[leafBytes:]...)
 	value, closer, err := s.db.Get(p.dataKey)
@@ -342,6 +362,7 @@ func (p *sizeSample) add(s *Store, indexKey []byte) error {
 	if err != nil {
 		return err
 	}
+
 	p.keys++
 	p.bytes += int64(len(value) + len(indexKey) - leafBytes)
 	return closer.Close()

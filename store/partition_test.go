@@ -19,18 +19,21 @@ func TestScan(t *testing.T) {
 			want = append(want, object.Ref{Partition: 1, Bucket: bucket, Key: key})
 		}
 	}
+
 	for _, p := range []uint32{0, 1, 2, MaxPartitions - 1} {
 		for _, ref := range want {
 			ref.Partition = p
 			mustPut(t, s, ref, nil, fmt.Sprint(p, ref.Bucket, ref.Key))
 		}
 	}
+
 	slices.SortFunc(want, func(a, b object.Ref) int {
 		if c := strings.Compare(a.Bucket, b.Bucket); c != 0 {
 			return c
 		}
 		return strings.Compare(a.Key, b.Key)
 	})
+
 	page := func(p uint32, after object.Ref, n int) []object.Ref {
 		t.Helper()
 		var refs []object.Ref
@@ -42,18 +45,22 @@ func TestScan(t *testing.T) {
 				t.Errorf("partition %d gives %+v", p, e.Ref)
 			}
 			wantValues(t, e.Object, fmt.Sprint(p, e.Ref.Bucket, e.Ref.Key))
+
 			e.Ref.Partition = 1
 			refs = append(refs, e.Ref)
 			if len(refs) == n {
 				break
 			}
 		}
+
 		return refs
 	}
+
 	for _, p := range []uint32{0, 1, 2, MaxPartitions - 1} {
 		if got := page(p, object.Ref{}, -1); !slices.Equal(got, want) {
 			t.Errorf("partition %d holds %v, want %v", p, got, want)
 		}
+
 		var paged []object.Ref
 		for after := (object.Ref{}); ; after = paged[len(paged)-1] {
 			refs := page(p, after, 3)
@@ -62,10 +69,12 @@ func TestScan(t *testing.T) {
 			}
 			paged = append(paged, refs...)
 		}
+
 		if !slices.Equal(paged, want) {
 			t.Errorf("pages of partition %d are %v, want %v", p, paged, want)
 		}
 	}
+
 	// The start position need not be an existing key.
 	got := page(1, object.Ref{Bucket: "a", Key: "kzz"}, 1)
 	if got[0] != (object.Ref{Partition: 1, Bucket: "a", Key: "\xff"}) {
@@ -82,12 +91,14 @@ func TestScanIsASnapshot(t *testing.T) {
 	for i := range 10 {
 		mustPut(t, s, testRef(1, key(i)), nil, "old")
 	}
+
 	n := 0
 	for e, err := range s.Scan(1, object.Ref{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		wantValues(t, e.Object, "old")
+
 		n++
 		if n == 1 {
 			for i := range 20 {
@@ -95,6 +106,7 @@ func TestScanIsASnapshot(t *testing.T) {
 			}
 		}
 	}
+
 	if n != 10 {
 		t.Errorf("the scan saw %d objects, want 10", n)
 	}
@@ -104,6 +116,7 @@ func TestDropPartition(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openFor(t, small(fs))
 	s.ConfirmIdentity()
+
 	put := func(p uint32, i int) object.WriteResult {
 		t.Helper()
 		w, err := s.Put(testRef(p, key(i)), nil, object.Sibling{Value: []byte("v"), Op: op(i + 1)})
@@ -115,27 +128,32 @@ func TestDropPartition(t *testing.T) {
 		}
 		return w
 	}
+
 	var before [3]object.WriteResult
 	for p := range uint32(3) {
 		for i := range 20 {
 			before[p] = put(p, i)
 		}
 	}
+
 	for range 2 { // The second call drops an empty partition.
 		if err := s.DropPartition(1); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for p, want := range []int{20, 0, 20} {
 		if n := len(checkPartition(t, s, uint32(p))); n != want {
 			t.Errorf("partition %d holds %d keys, want %d", p, n, want)
 		}
 	}
+
 	for _, kind := range partitionKinds {
 		if n := rowCount(t, s, kind, 1); n != 0 {
 			t.Errorf("%d rows of kind %c are left", n, kind)
 		}
 	}
+
 	// The drop is durable, and does not affect other partitions.
 	crashed := openFor(t, small(crash(fs, 0, 1)))
 	for p, want := range []int{20, 0, 20} {
@@ -143,11 +161,13 @@ func TestDropPartition(t *testing.T) {
 			t.Errorf("after a crash partition %d holds %d keys, want %d", p, n, want)
 		}
 	}
+
 	// A retry of a put that was dropped is a new put, under a new actor.
 	again := put(1, 19)
 	if !again.Changed || again.Dot.Actor == before[1].Dot.Actor {
 		t.Errorf("after the drop a put is %+v, before %+v", again, before[1])
 	}
+
 	if w := put(2, 100); w.Dot.Actor != before[2].Dot.Actor {
 		t.Error("the drop changed the actor of another partition")
 	}
@@ -169,12 +189,14 @@ func TestDropUnderWrites(t *testing.T) {
 			}
 		}
 	}()
+
 	for range 20 {
 		mustPut(t, s, testRef(1, "mine"), nil, "v")
 		if err := s.DropPartition(1); err != nil {
 			t.Error(err)
 		}
 	}
+
 	close(stop)
 	<-done
 	checkPartition(t, s, 1)
@@ -186,13 +208,16 @@ func TestCheckpoint(t *testing.T) {
 	for i := range 20 {
 		mustPut(t, s, testRef(1, key(i)), nil, "v")
 	}
+
 	if err := s.Checkpoint("copy"); err != nil {
 		t.Fatal(err)
 	}
+
 	mustPut(t, s, testRef(1, "later"), nil, "v")
 	if err := s.Checkpoint("copy"); err == nil {
 		t.Error("a checkpoint overwrote another checkpoint")
 	}
+
 	o := small(fs)
 	o.Dir = "copy"
 	c := openFor(t, o)

@@ -1,7 +1,7 @@
 package store
 
-// This file has all the code that depends on the text of Pebble's errors, for conditions that Pebble
-// reports in no other way. Check each text against Pebble's source after an update.
+// This file has all the code that depends on the text of Pebble's errors, for conditions that
+// Pebble reports in no other way. Check each text against Pebble's source after an update.
 
 import (
 	"regexp"
@@ -13,7 +13,8 @@ import (
 // only in the error text.
 var (
 	missingTable   = regexp.MustCompile(`L\d: (\d+): file \d+ \(type sstable\) unknown to the objstorage provider`)
-	wrongSizeTable = regexp.MustCompile(`L\d: (\d+): object size mismatch \(.*?\): (\d+) \(disk\) != (\d+) \(MANIFEST\)`)
+	wrongSizeTable = regexp.MustCompile(
+		`L\d: (\d+): object size mismatch \(.*?\): (\d+) \(disk\) != (\d+) \(MANIFEST\)`)
 )
 
 // missingTables returns the file numbers of the sstables that err reports as missing.

@@ -46,16 +46,19 @@ func (s *Store) Persist(ctx context.Context, refs []object.Ref) error {
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	committed := s.removals.count()
 	if s.removals.flushed.Load() == committed && s.areFlushed(refs) {
 		return nil
 	}
+
 	if err := s.admitDelete(); err != nil {
 		return err
 	}
 	if err := s.flushUntil(ctx); err != nil {
 		return err
 	}
+
 	s.removals.flushed.Store(committed)
 	return nil
 }
@@ -66,19 +69,23 @@ func (s *Store) areFlushed(refs []object.Ref) (flushed bool) {
 	if err != nil {
 		return false
 	}
+
 	tables, err := s.db.NewIter(&pebble.IterOptions{UseL6Filters: true, OnlyReadGuaranteedDurable: true})
 	if err != nil {
 		_ = all.Close() // the caller flushes instead
 		return false
 	}
 	defer func() { flushed = errors.Join(all.Close(), tables.Close()) == nil && flushed }()
+
 	var key []byte
 	for _, ref := range refs {
 		key = appendDataKey(key[:0], ref)
 		found := all.SeekPrefixGE(key)
-		if found != tables.SeekPrefixGE(key) || all.Error() != nil || tables.Error() != nil || found && !bytes.Equal(all.Value(), tables.Value()) {
+		if found != tables.SeekPrefixGE(key) || all.Error() != nil ||
+			tables.Error() != nil || found && !bytes.Equal(all.Value(), tables.Value()) {
 			return false
 		}
 	}
+
 	return true
 }

@@ -65,7 +65,8 @@ type encodedPosition struct {
 func (p positionSet) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(p.manifest))
 	for _, number := range slices.Sorted(maps.Keys(p.files)) {
-		b, _ = binary.Append(b, binary.BigEndian, encodedPosition{int64(number), p.files[number]}) // the type has a fixed size
+		// The type has a fixed size.
+		b, _ = binary.Append(b, binary.BigEndian, encodedPosition{int64(number), p.files[number]})
 	}
 	return b
 }
@@ -76,6 +77,7 @@ func decodePositions(b []byte) (p positionSet, ok bool) {
 	if len(b) < 8 {
 		return p, false
 	}
+
 	p.manifest = int(binary.BigEndian.Uint64(b))
 	for b = b[8:]; len(b) > 0; {
 		var e encodedPosition
@@ -85,6 +87,7 @@ func decodePositions(b []byte) (p positionSet, ok bool) {
 		}
 		p.files[int(e.Number)], b = e.Position, b[n:]
 	}
+
 	return p, true
 }
 
@@ -108,7 +111,12 @@ type engineFile struct {
 }
 
 func newPositionTracker(file *slotFile, recorded positionSet) *positionTracker {
-	return &positionTracker{changed: make(chan struct{}, 1), file: file, recorded: recorded, synced: maps.Clone(recorded.files)}
+	return &positionTracker{
+		changed:  make(chan struct{}, 1),
+		file:     file,
+		recorded: recorded,
+		synced:   maps.Clone(recorded.files),
+	}
 }
 
 // update changes the tracker under its lock, and wakes recordPositions.
@@ -134,15 +142,18 @@ func (t *positionTracker) syncDir(sync func() error) error {
 	t.mu.Lock()
 	files := slices.Clone(t.unlinked)
 	t.mu.Unlock()
+
 	if err := sync(); err != nil || len(files) == 0 {
 		return err
 	}
+
 	t.update(func() {
 		for _, f := range files {
 			i := slices.Index(t.unlinked, f)
 			if i < 0 {
 				continue // a concurrent sync has recorded it
 			}
+
 			t.unlinked = slices.Delete(t.unlinked, i, i+1)
 			if f.manifest {
 				delete(t.recorded.files, t.recorded.manifest)
@@ -151,6 +162,7 @@ func (t *positionTracker) syncDir(sync func() error) error {
 			t.recorded.files[f.number] = t.synced[f.number]
 		}
 	})
+
 	return nil
 }
 
@@ -209,6 +221,7 @@ func (s *Store) recordPositions(ctx context.Context) {
 				syncDue = time.After(positionsSyncInterval)
 			}
 		}
+
 		if err != nil && !failing {
 			s.log.Error("failed to record the synced log position; a truncated log may go undetected", "err", err)
 		}
@@ -229,6 +242,7 @@ func (f *trackedFile) Write(p []byte) (int, error) {
 	if f.written.Length < int64(len(f.written.Head)) {
 		copy(f.written.Head[f.written.Length:], p)
 	}
+
 	// Compute the checksum first, because a vfs.File may modify p. It does not matter if the write
 	// then fails, because Pebble does not use a log or manifest after a failed write.
 	f.written.Checksum = crc32.Update(f.written.Checksum, castagnoli, p)
@@ -293,11 +307,13 @@ func (g *guardedFS) track(name string, f vfs.File) (vfs.File, error) {
 	if !g.isOwn(name) {
 		return f, nil // part of a checkpoint
 	}
+
 	base := g.PathBase(name)
 	if number, ok := g.logNumber(name); ok {
 		g.positions.created(engineFile{number: number})
 		return &trackedFile{File: f, tracker: g.positions, number: number}, nil
 	}
+
 	number, ok := numberAfter(base, manifestPrefix)
 	switch {
 	case !ok:
@@ -306,6 +322,7 @@ func (g *guardedFS) track(name string, f vfs.File) (vfs.File, error) {
 		g.positions.created(engineFile{number: number, manifest: true})
 		return f, nil
 	}
+
 	mirror, err := g.Create(g.PathJoin(g.dir, numberedName(mirrorPrefix, number)), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -318,11 +335,14 @@ func (g *guardedFS) untrack(name string) {
 	if !g.isOwn(name) {
 		return
 	}
+
 	if number, ok := g.logNumber(name); ok {
 		g.positions.forget(number)
-	} else if number, ok := numberAfter(name, manifestPrefix); ok && strings.HasPrefix(g.PathBase(name), manifestPrefix) {
+	} else if number, ok := numberAfter(name, manifestPrefix); ok &&
+		strings.HasPrefix(g.PathBase(name), manifestPrefix) {
 		g.positions.forget(number)
-		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(mirrorPrefix, number))) // if this fails, the next Open removes the file
+		// If this fails, the next Open removes the file.
+		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(mirrorPrefix, number)))
 	}
 }
 

@@ -45,6 +45,7 @@ func isBarePromise(o object.Object) bool { return len(o.Siblings) == 0 && o.IsRe
 func (u *promiseTracker) add(ref object.Ref) (slot byte, ok bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	i := slices.Index(u.taken[:], false)
 	if i >= 0 {
 		u.slots[ref] = byte(i)
@@ -82,6 +83,7 @@ func (s *Store) recordPromise(b *pebble.Batch, r *row, next object.Object) bool 
 	if r.old.size > 0 || !isBarePromise(next) {
 		return false
 	}
+
 	slot, ok := s.promises.add(r.ref)
 	if ok {
 		_ = b.Set([]byte{kindPromise, slot}, r.key, nil) // can fail only for an indexed batch
@@ -93,6 +95,7 @@ func (s *Store) recordPromise(b *pebble.Batch, r *row, next object.Object) bool 
 func (s *Store) listPromisesLoop(ctx context.Context) {
 	tick := time.NewTicker(promiseListInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -119,8 +122,10 @@ func (s *Store) listPromises() {
 func (s *Store) listPromise(ref object.Ref) {
 	r := row{ref: ref, key: appendDataKey(nil, ref)}
 	stripe := &s.stripes[nameHash(r.key)%stripeCount]
+
 	stripe.mu.Lock()
 	defer stripe.mu.Unlock()
+
 	if s.promises.has(ref) {
 		b := s.db.NewBatch()
 		updatePurgeRows(b, &r, purgeStatus{tombstones: true, deleteMS: minTimeMS, pruneMS: maxTimeMS})
@@ -143,8 +148,10 @@ func (s *Store) loadPromises() error {
 		if r.unlisted && !s.promises.has(r.ref) {
 			s.promises.slots[r.ref], s.promises.taken[key[1]] = key[1], true
 		}
+
 		return ignoreCorrupt(err)
 	})
+
 	return ignoreCorrupt(wrap("reading promise slots", err))
 }
 
@@ -155,6 +162,7 @@ func (s *Store) isUnlisted(r *row) (bool, error) {
 	if bare := isBarePromise(r.old.Object); !bare || s.promises.has(r.ref) {
 		return bare, nil
 	}
+
 	_, closer, err := s.db.Get(append([]byte{kindCandidate}, r.key[1:]...))
 	if err == nil {
 		return false, closer.Close()

@@ -22,7 +22,10 @@ func promiseOf(ballot uint64) object.Object {
 
 func proposalOf(ballot uint64) object.Object {
 	dot := version.Dot{Actor: object.AcceptedActor, Seq: ballot}
-	return object.Object{Vector: version.Vector{dot, {Actor: object.PromisedActor, Seq: ballot}}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
+	return object.Object{
+		Vector:   version.Vector{dot, {Actor: object.PromisedActor, Seq: ballot}},
+		Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}},
+	}
 }
 
 func mergeDurably(t *testing.T, s *Store, ref object.Ref, o object.Object) {
@@ -46,12 +49,15 @@ func TestUnlistedPromises(t *testing.T) {
 		"a value":          func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, proposalOf(1)); return nil },
 		"a higher promise": func(t *testing.T, s *Store) error { mergeDurably(t, s, ref, promiseOf(2)); return nil },
 		"partition drop":   func(_ *testing.T, s *Store) error { return s.DropPartition(1) },
-		"bucket drop":      func(_ *testing.T, s *Store) error { return s.DropBucket(1, ref.Bucket, func(int) error { return nil }) },
+		"bucket drop": func(_ *testing.T, s *Store) error {
+			return s.DropBucket(1, ref.Bucket, func(int) error { return nil })
+		},
 		"a purge": func(_ *testing.T, s *Store) error {
 			_, _, err := s.Purge(ref, promiseOf(1).Hash(ref.Bucket, ref.Key))
 			return err
 		},
 	}
+
 	for name, sequel := range sequels {
 		for _, crashes := range []string{"never", "before", "after"} {
 			t.Run(name+", crash "+crashes, func(t *testing.T) {
@@ -64,10 +70,12 @@ func TestUnlistedPromises(t *testing.T) {
 				if err := errors.Join(sequel(t, s), s.Sync()); err != nil {
 					t.Fatal(err)
 				}
+
 				mergeDurably(t, s, testRef(1, "next"), promiseOf(1)) // takes the slot if it is free
 				if crashes == "after" {
 					s = openFor(t, small(crash(fs, 0, 1)))
 				}
+
 				s.listPromises()
 				checkPartition(t, s, 1)
 				if left := s.promises.readKeys(); len(left) > 0 {
@@ -85,9 +93,11 @@ func TestLongLivedPromisesBecomeCandidates(t *testing.T) {
 		for i := range promiseSlots + beyondSlots {
 			mergeDurably(t, s, testRef(1, key(i)), promiseOf(1))
 		}
+
 		if n := len(candidates(t, s, 1, maxTimeMS)); n != beyondSlots {
 			t.Errorf("%d candidates at once, want %d", n, beyondSlots)
 		}
+
 		time.Sleep(promiseListInterval)
 		synctest.Wait()
 		checkPartition(t, s, 1)
@@ -124,23 +134,27 @@ func TestCloseTimesOutDuringWriteStall(t *testing.T) {
 		}
 		return onTable(op)
 	}))
+
 	o.MemtableBytes = MinMemtableBytes
 	o.closeTimeout = 100 * time.Millisecond
 	s := mustOpen(t, o)
 	mergeDurably(t, s, testRef(2, "r"), promiseOf(1))
 	full.Store(true)
+
 	go func() {
 		for i, err := 0, error(nil); err == nil; i++ {
 			_, err = s.Put(testRef(1, key(i)), nil, object.Sibling{Value: make([]byte, 2000)})
 		}
 	}()
 	waittest.Eventually(t, "the engine stalls", s.counts.isStalled)
+
 	s.writers.Go(func() { s.listPromise(testRef(2, "r")) })
 	synced := make(chan error, 1)
 	s.syncer.after(func(err error) { synced <- err })
 	close(flush)
 	wantError(t, s.Close(), ErrDiskFull)
 	wantError(t, <-synced, ErrClosed)
+
 	full.Store(false)
 	s.writers.Wait()
 }

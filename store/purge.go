@@ -33,14 +33,17 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() err
 	if err := s.admitDelete(); err != nil {
 		return false, nil, err
 	}
+
 	r, err := s.lock(ref)
 	if err != nil {
 		return false, nil, err
 	}
 	defer s.release(r)
+
 	if !r.hasHash(hash) {
 		return r.old.size == 0, s.waitFor(r.stripe.last), nil
 	}
+
 	b := s.db.NewBatch()
 	change := s.updateDerivedRows(b, r, object.Object{})
 	_ = b.Delete(r.key, nil) // can fail only for an indexed batch
@@ -67,10 +70,12 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 		return false, nil, err
 	}
 	defer s.release(r)
+
 	next := r.old.PruneVector(dead)
 	if len(next.Vector) == len(r.old.Vector) {
 		return !sharesActor(next.Vector, dead), s.waitFor(r.stripe.last), nil
 	}
+
 	r.skipEntry = true
 	r.isPruned = true
 	r.result = object.WriteResult{Object: next, Changed: true}
@@ -78,6 +83,7 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 	if r.err != nil {
 		return false, nil, r.err
 	}
+
 	s.counts.pruned.Add(1)
 	return !sharesActor(next.Vector, dead), r.result.Wait, nil
 }
@@ -137,10 +143,12 @@ func purgeStatusOf(o object.Object) purgeStatus {
 	if o.Absent() {
 		return purgeStatus{deleteMS: maxTimeMS, pruneMS: maxTimeMS}
 	}
+
 	st := purgeStatus{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: maxTimeMS}
 	for i := range o.Siblings {
 		st.tombstones = st.tombstones && o.Siblings[i].Tombstone
 	}
+
 	if countActors(o.Vector) > pruneEntries {
 		st.pruneMS = minTimeMS
 	}
@@ -198,10 +206,12 @@ func updatePurgeRows(b *pebble.Batch, r *row, after purgeStatus) {
 	if before.dueMS() != after.dueMS() {
 		setCandidate(b, r.key, after)
 	}
+
 	c, d := after.counts(), before.counts()
 	if c == d {
 		return
 	}
+
 	c = purgeCounts{c.tombstones - d.tombstones, c.candidates - d.candidates}
 	op := b.MergeDeferred(partitionBytes, leafValueBytes)
 	appendPrefix(op.Key[:0], kindCounts, r.ref.Partition)
@@ -218,6 +228,7 @@ func setCandidate(b *pebble.Batch, dataKey []byte, st purgeStatus) {
 	} else {
 		op = b.DeleteDeferred(len(dataKey))
 	}
+
 	copy(op.Key, dataKey)
 	op.Key[0] = kindCandidate
 	_ = op.Finish() // can fail only for an indexed batch
@@ -251,12 +262,14 @@ func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64
 		if counts.candidates == 0 {
 			return
 		}
+
 		var dataKey []byte
 		s.scan(partition, start, end, func(key, value []byte) error {
 			dueMS, err := decodeDue(value)
 			if err != nil || dueMS >= dueBeforeMS {
 				return err
 			}
+
 			dataKey = append(dataKey[:0], key...)
 			dataKey[0] = kindData
 			c, due, err := s.candidate(dataKey, dueBeforeMS)
@@ -283,10 +296,12 @@ func (s *Store) digest(dataKey []byte) (object.Digest, purgeStatus, error) {
 	if err != nil {
 		return object.Digest{}, purgeStatus{}, err
 	}
+
 	o, err := s.load(dataKey)
 	if err != nil {
 		return object.Digest{}, purgeStatus{}, err
 	}
+
 	d := object.Digest{Ref: ref, Hash: o.Hash(ref.Bucket, ref.Key), Vector: o.Vector}
 	return d, purgeStatusOf(o.Object), o.close()
 }
@@ -306,6 +321,7 @@ func (s *Store) purgeCounts() (sum purgeCounts, err error) {
 		return sum, ErrClosed
 	}
 	defer s.gate.leave()
+
 	held, err := s.heldPartitions()
 	for _, p := range held {
 		if err != nil {
@@ -316,5 +332,6 @@ func (s *Store) purgeCounts() (sum purgeCounts, err error) {
 		sum.tombstones += c.tombstones
 		sum.candidates += c.candidates
 	}
+
 	return sum, err
 }

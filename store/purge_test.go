@@ -22,6 +22,7 @@ func TestPurgeLeavesNoTrace(t *testing.T) {
 	mustPut(t, s, other, nil, "v")
 	before := mustRoot(t, s, 1)
 	mustPut(t, s, ref, nil, "v")
+
 	stale := mustGet(t, s, ref)
 	o := mustDelete(t, s, ref, 1).Object
 	nothing := func(ref object.Ref, hash uint64) {
@@ -35,6 +36,7 @@ func TestPurgeLeavesNoTrace(t *testing.T) {
 			t.Errorf("gone %v, %v", gone, err)
 		}
 	}
+
 	nothing(ref, 0)
 	nothing(ref, stale.Hash("b", "k"))
 	nothing(testRef(1, "never heard of"), 0)
@@ -42,10 +44,12 @@ func TestPurgeLeavesNoTrace(t *testing.T) {
 	mustPurge(t, s, ref, o)
 	nothing(ref, o.Hash("b", "k"))
 	nothing(ref, 0)
+
 	for _, s := range []*Store{s, openFor(t, small(crash(fs, 0, 1)))} {
 		if !mustGet(t, s, ref).Absent() || mustRoot(t, s, 1) != before {
 			t.Error("the key is still there")
 		}
+
 		for _, kind := range []byte{kindData, kindIndex, kindCandidate} {
 			want := map[byte]int{kindData: 1, kindIndex: 1}[kind]
 			if n := rowCount(t, s, kind, 1); n != want {
@@ -71,6 +75,7 @@ func TestPurgeAndCrash(t *testing.T) {
 				ref := testRef(1, "k")
 				hash := mustDelete(t, s, ref, 1).Object.Hash("b", "k")
 				s.syncLog()
+
 				purged, wait, err := s.Purge(ref, hash)
 				if waits == "later" {
 					_, wait, err = s.Purge(ref, hash)
@@ -81,6 +86,7 @@ func TestPurgeAndCrash(t *testing.T) {
 				if !purged || err != nil {
 					t.Fatal(purged, err)
 				}
+
 				crashed := openFor(t, small(crash(fs, 50*int(seed%2), seed)))
 				n := len(checkPartition(t, crashed, 1))
 				wantTombstones(t, crashed, int64(n))
@@ -103,6 +109,7 @@ func TestPurgeRacesPut(t *testing.T) {
 		if i%2 == 0 {
 			c = dead.Vector
 		}
+
 		var purged bool
 		var err error
 		var w object.WriteResult
@@ -113,6 +120,7 @@ func TestPurgeRacesPut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o := mustGet(t, s, ref)
 		if !hasDot(o, w.Dot) {
 			t.Fatalf("the value is lost; purged %v", purged)
@@ -120,11 +128,13 @@ func TestPurgeRacesPut(t *testing.T) {
 		if purged {
 			purges++
 		}
+
 		// If the put has no context, the tombstone remains unless it was purged.
 		if kept := hasDot(o, dead.Siblings[0].Dot); i%2 == 1 && kept == purged {
 			t.Fatalf("purged %v, and the tombstone is there %v", purged, kept)
 		}
 	}
+
 	t.Logf("%d purges came first", purges)
 	checkPartition(t, s, 1)
 }
@@ -142,22 +152,32 @@ func TestPrune(t *testing.T) {
 	}{
 		"all entries except the sibling's": {dead: full.Vector[:11], want: full.Vector[11:]},
 		"one":                              {dead: full.Vector[:1], want: full.Vector[1:]},
-		"an entry in the middle":           {dead: full.Vector[10:11], want: slices.Concat(full.Vector[:10], full.Vector[11:])},
-		"none":                             {},
-		"a missing entry":                  {dead: rest(version.Dot{Actor: 5000, Seq: 1})},
-		"including the sibling's entry":    {dead: full.Vector, kept: true},
-		"only the sibling's entry":         {dead: full.Vector[11:], kept: true},
-		"a lower sequence number":          {dead: rest(version.Dot{Actor: 1000, Seq: 4}), kept: true},
-		"a higher sequence number":         {dead: rest(version.Dot{Actor: 1000, Seq: 6}), kept: true},
-		"an entry with an exception":       {dead: slices.Concat(rest(version.Dot{Actor: 1000, Seq: 4}), full.Vector[:1]), kept: true},
-		"one exact entry and one lower entry": {dead: rest(version.Dot{Actor: 1000, Seq: 4}, full.Vector[1]),
-			want: slices.Concat(full.Vector[:1], full.Vector[2:]), kept: true},
+		"an entry in the middle": {
+			dead: full.Vector[10:11],
+			want: slices.Concat(full.Vector[:10], full.Vector[11:]),
+		},
+		"none":                          {},
+		"a missing entry":               {dead: rest(version.Dot{Actor: 5000, Seq: 1})},
+		"including the sibling's entry": {dead: full.Vector, kept: true},
+		"only the sibling's entry":      {dead: full.Vector[11:], kept: true},
+		"a lower sequence number":       {dead: rest(version.Dot{Actor: 1000, Seq: 4}), kept: true},
+		"a higher sequence number":      {dead: rest(version.Dot{Actor: 1000, Seq: 6}), kept: true},
+		"an entry with an exception": {
+			dead: slices.Concat(rest(version.Dot{Actor: 1000, Seq: 4}), full.Vector[:1]),
+			kept: true,
+		},
+		"one exact entry and one lower entry": {
+			dead: rest(version.Dot{Actor: 1000, Seq: 4}, full.Vector[1]),
+			want: slices.Concat(full.Vector[:1], full.Vector[2:]),
+			kept: true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
 			s := openFor(t, small(fs))
 			ref := testRef(1, "k")
 			mustMerge(t, s, ref, full)
+
 			pruned, wait, err := s.Prune(ref, tt.dead)
 			if err == nil {
 				err = wait()
@@ -165,16 +185,19 @@ func TestPrune(t *testing.T) {
 			if err != nil || pruned == tt.kept {
 				t.Errorf("pruned %v, %v", pruned, err)
 			}
+
 			want := full
 			if tt.want != nil {
 				want.Vector = tt.want
 			}
+
 			for _, s := range []*Store{s, openFor(t, small(crash(fs, 0, 1)))} {
 				if o := mustGet(t, s, ref); !o.Equal(want) {
 					t.Errorf("it is %+v, want %+v", o, want)
 				}
 				checkPartition(t, s, 1)
 			}
+
 			// Merging another owner's unpruned object restores the entries and changes nothing
 			// else.
 			if o := mustMerge(t, s, ref, full).Object; !o.Equal(full) {
@@ -183,6 +206,7 @@ func TestPrune(t *testing.T) {
 			checkPartition(t, s, 1)
 		})
 	}
+
 	s := openFor(t, small(vfs.NewMem()))
 	if pruned, _, err := s.Prune(testRef(1, "absent"), full.Vector); !pruned || err != nil {
 		t.Errorf("an absent key has entries: %v, %v", pruned, err)
@@ -202,6 +226,7 @@ func TestHasHintsIn(t *testing.T) {
 			t.Errorf("%s: the hinted partitions are %v, %v", what, got, err)
 		}
 	}
+
 	mustPut(t, s, testRef(2, "k"), nil, "v")
 	check("only data")
 	first := hintName{testTarget(1), testRef(1, "k")}
@@ -209,6 +234,7 @@ func TestHasHintsIn(t *testing.T) {
 	mustMergeHint(t, s, first, foreign(9, 1, "v"))
 	mustMergeHint(t, s, second, foreign(9, 1, "v"))
 	check("two targets", 1, 3)
+
 	mustDropHint(t, s, first, hintOf(t, s, first))
 	check("one delivered", 3)
 	if _, err := s.HasHintsIn(MaxPartitions); !errors.Is(err, ErrInvalid) {
@@ -222,9 +248,11 @@ func TestHintedPartitionsLoadsEachBlockOnce(t *testing.T) {
 	for _, p := range want {
 		mustMergeHint(t, s, hintName{testTarget(1), testRef(p, "k")}, foreign(9, 1, string(make([]byte, 64<<10))))
 	}
+
 	if err := s.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	loads := func() int64 { c := s.db.Metrics().BlockCache; return c.Hits + c.Misses }
 	before := loads()
 	if got, err := s.HintedPartitions(); err != nil || !slices.Equal(got, want) || loads()-before > 50 {
@@ -238,6 +266,7 @@ func TestHintWrites(t *testing.T) {
 	o.HintsMaxTargetBytes = 1000
 	s := openFor(t, o)
 	name := hintName{testTarget(1), testRef(1, "k")}
+
 	want := uint64(0)
 	check := func(what string, more uint64) {
 		t.Helper()
@@ -247,19 +276,23 @@ func TestHintWrites(t *testing.T) {
 		}
 	}
 	check("nothing", 0)
+
 	mustPut(t, s, name.ref, nil, "v")
 	check("data", 0)
 	w := mustPutHint(t, s, name, nil, object.Sibling{Op: op(1)})
 	check("a put", 1)
+
 	mustPutHint(t, s, name, nil, object.Sibling{Op: op(1)})
 	check("the put again", 0)
 	mustMergeHint(t, s, name, w.Object)
 	check("a merge that changes nothing", 0)
+
 	mustMergeHint(t, s, name, foreign(9, 1, "v"))
 	check("a merge", 1)
 	_, err := s.MergeHint(name.target, testRef(1, "large"), foreign(9, 1, string(make([]byte, 1000))))
 	wantError(t, err, ErrHintsFull)
 	check("a hint without room", 0)
+
 	mustDropHint(t, s, name, hintOf(t, s, name))
 	check("a drop", 0)
 	mustMergeHint(t, s, name, foreign(9, 1, "v"))
@@ -282,28 +315,34 @@ func TestActorsListsActiveActors(t *testing.T) {
 		for _, a := range list {
 			got[a] = true
 		}
+
 		for _, a := range want {
 			if !got[a] {
 				t.Errorf("%s: %v is not in %v", what, a, list)
 			}
 		}
+
 		if len(list) != len(want) {
 			t.Errorf("%s: %v, want %v", what, list, want)
 		}
 	}
+
 	check("a new store")
 	a := mustPut(t, s, testRef(1, "k"), nil, "v").Dot.Actor
 	mustPut(t, s, testRef(2, "k"), nil, "v")
 	check("a put", a)
+
 	name := hintName{testTarget(1), testRef(1, "k")}
 	hint := mustPutHint(t, s, name, nil, object.Sibling{})
 	elsewhere := mustPutHint(t, s, hintName{testTarget(1), testRef(2, "k")}, nil, object.Sibling{})
 	check("hints", a, hint.Dot.Actor, elsewhere.Dot.Actor)
+
 	mustDropHint(t, s, name, hint.Object)
 	check("one hint gone", a, elsewhere.Dot.Actor)
 	mustClose(t, s)
 	s = mustOpen(t, o)
 	check("a clean restart", a)
+
 	b := mustPut(t, s, testRef(1, "k"), nil, "v").Dot.Actor // The identity is unconfirmed.
 	check("before the identity is confirmed", b)
 	mustClose(t, s)
@@ -322,6 +361,7 @@ func TestPurgingAClosedStore(t *testing.T) {
 	o := mustDelete(t, s, ref, 1).Object
 	mustRoot(t, s, 1)
 	mustClose(t, s)
+
 	hash := o.Hash("b", "k")
 	for name, call := range map[string]func() error{
 		"Root":       func() error { _, err := s.Root(1); return err },

@@ -38,6 +38,7 @@ func (r *restartableStore) restart(clean, confirmIdentity bool) {
 	if !clean {
 		after = copyFS(r.fs)
 	}
+
 	mustClose(r.t, r.s)
 	r.fs, r.o.FS = after, after
 	r.s = mustOpen(r.t, r.o)
@@ -61,6 +62,7 @@ func (r *restartableStore) put(c version.Vector) (sameActor bool) {
 			}
 		}
 	}
+
 	sameActor = r.actor == w.Dot.Actor
 	r.actor = w.Dot.Actor
 	return sameActor
@@ -85,10 +87,16 @@ func TestActorsAfterPurge(t *testing.T) {
 		"clean restart":                       func(r *restartableStore) { r.restart(true, true) },
 		"clean restart, identity unconfirmed": func(r *restartableStore) { r.restart(true, false) },
 		"unclean restart":                     func(r *restartableStore) { r.restart(false, true) },
-		"clean, then unclean restart":         func(r *restartableStore) { r.restart(true, true); r.restart(false, true) },
-		"another key written":                 func(r *restartableStore) { r.dots.put(r.t, r.s, testRef(1, "other"), nil) },
-		"partition dropped and filled":        func(r *restartableStore) { r.drop() },
+		"clean, then unclean restart": func(r *restartableStore) {
+			r.restart(true, true)
+			r.restart(false, true)
+		},
+		"another key written": func(r *restartableStore) {
+			r.dots.put(r.t, r.s, testRef(1, "other"), nil)
+		},
+		"partition dropped and filled": func(r *restartableStore) { r.drop() },
 	}
+
 	keeps := map[string]bool{"nothing": true, "another key written": true}
 	again := map[string]func(r *restartableStore) bool{
 		"put":            func(r *restartableStore) bool { return r.put(nil) },
@@ -113,6 +121,7 @@ func TestActorsAfterPurge(t *testing.T) {
 			return r.put(r.lastDead().Vector)
 		},
 	}
+
 	for name, between := range between {
 		for what, again := range again {
 			t.Run(name+"/"+what, func(t *testing.T) {
@@ -149,8 +158,12 @@ func TestLostWriteAfterPurge(t *testing.T) {
 		"of the key, far ahead": func(r *restartableStore, d version.Dot) {
 			mustMerge(r.t, r.s, r.ref, foreign(d.Actor, d.Seq+1<<40, "lost"))
 		},
-		"of another key": func(r *restartableStore, d version.Dot) { mustMerge(r.t, r.s, other, foreign(d.Actor, d.Seq, "lost")) },
-		"in a context":   func(r *restartableStore, d version.Dot) { mustPut(r.t, r.s, other, r.lastDead().Vector, "v") },
+		"of another key": func(r *restartableStore, d version.Dot) {
+			mustMerge(r.t, r.s, other, foreign(d.Actor, d.Seq, "lost"))
+		},
+		"in a context": func(r *restartableStore, d version.Dot) {
+			mustPut(r.t, r.s, other, r.lastDead().Vector, "v")
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRestartableStore(t)
@@ -166,19 +179,27 @@ func TestLostWriteAfterPurge(t *testing.T) {
 
 // The test purges more keys than the store can remember, some of them twice.
 func TestPurgeRequestsAreBounded(t *testing.T) {
-	a := actors{byPartition: map[uint32]partitionActor{1: {actor: 5}}, purgedDots: map[uint64]version.Dot{}, seed: newRecentPutTable().seed}
+	a := actors{
+		byPartition: map[uint32]partitionActor{1: {actor: 5}},
+		purgedDots:  map[uint64]version.Dot{},
+		seed:        newRecentPutTable().seed,
+	}
+
 	for i := range maxPurged - 100 {
 		a.purgedDots[uint64(i)] = version.Dot{Actor: 5, Seq: 3}
 	}
+
 	for i := range 200 {
 		a.recordPurge([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 3}})
 		a.recordPurge([]byte(key(i)), 1, version.Vector{{Actor: 5, Seq: 2}}) // an older object came back
 	}
+
 	a.recordPurge([]byte("foreign"), 1, version.Vector{{Actor: 6, Seq: 3}})
 	a.recordPurge([]byte("nobody's"), 2, version.Vector{{Actor: 5, Seq: 3}})
 	if len(a.purgedDots) != maxPurged {
 		t.Errorf("%d purged keys are remembered, want %d", len(a.purgedDots), maxPurged)
 	}
+
 	for _, d := range a.purgedDots {
 		if d != (version.Dot{Actor: 5, Seq: 3}) {
 			t.Fatalf("the last dot is %v", d)
@@ -194,14 +215,19 @@ func TestPruneOwnActor(t *testing.T) {
 		Vector:   mustGet(t, r.s, r.ref).Vector.With(version.Dot{Actor: 9, Seq: 1}),
 		Siblings: []object.Sibling{{Dot: version.Dot{Actor: 9, Seq: 1}, Value: []byte("over it")}},
 	}).Object
-	pruned, _, err := r.s.Prune(r.ref, o.Vector[slices.IndexFunc(o.Vector, func(d version.Dot) bool { return d.Actor != 9 }):][:1])
+
+	pruned, _, err := r.s.Prune(r.ref, o.Vector[slices.IndexFunc(o.Vector, func(d version.Dot) bool {
+		return d.Actor != 9
+	}):][:1])
 	if !pruned || err != nil {
 		t.Fatal(pruned, err)
 	}
+
 	r.dead = append(r.dead, o)
 	if !r.put(nil) {
 		t.Error("the actor was retired")
 	}
+
 	mustMerge(t, r.s, r.ref, o)
 	r.put(nil)
 	wantValues(t, mustGet(t, r.s, r.ref), "over it", "v", "v")

@@ -21,6 +21,7 @@ func mustDelete(t testing.TB, s *Store, ref object.Ref, modifiedMS int64) object
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -48,8 +49,8 @@ func wide(entries int, sib object.Sibling) object.Object {
 	return o
 }
 
-// modelDueTimes is a naive reference implementation of purgeStatusOf. It returns when an object is due
-// for deletion and for pruning, omitting whichever never happens.
+// modelDueTimes is a naive reference implementation of purgeStatusOf. It returns when an object is
+// due for deletion and for pruning, omitting whichever never happens.
 func modelDueTimes(o object.Object) (dueMS []int64) {
 	var ends []int64
 	for _, sib := range o.Siblings {
@@ -59,13 +60,16 @@ func modelDueTimes(o object.Object) (dueMS []int64) {
 			ends = append(ends, sib.ModifiedMS)
 		}
 	}
+
 	if len(ends) == len(o.Siblings) {
 		dueMS = append(dueMS, slices.Max(append(ends, 0)))
 	}
+
 	actors := map[version.Actor]bool{}
 	for _, d := range o.Vector {
 		actors[d.Actor] = true
 	}
+
 	if len(actors) > 8 {
 		dueMS = append(dueMS, 0)
 	}
@@ -91,18 +95,21 @@ func checkPurge(t testing.TB, s *Store, partition uint32, objects map[object.Ref
 			want.tombstones++
 		}
 	}
+
 	start, end := partitionRange(kindCandidate, partition)
 	s.scan(partition, start, end, func(key, value []byte) error {
 		ref, err := parseName(key, partitionBytes)
 		rows[ref] = int64(binary.BigEndian.Uint64(value))
 		return err
 	}, func(err error) { t.Fatal(err) })
+
 	if !maps.Equal(rows, due) {
 		t.Errorf("partition %d: the candidate rows are %v, want %v", partition, rows, due)
 	}
 	if got, err := s.countsOf(partition); err != nil || got != want {
 		t.Errorf("partition %d: the counts are %+v, %v, want %+v", partition, got, err, want)
 	}
+
 	for _, c := range candidates(t, s, partition, maxTimeMS) {
 		o := objects[c.Ref]
 		if _, ok := due[c.Ref]; !ok || c.Hash != o.Hash(c.Ref.Bucket, c.Ref.Key) || !c.Vector.Equal(o.Vector) {
@@ -110,6 +117,7 @@ func checkPurge(t testing.TB, s *Store, partition uint32, objects map[object.Ref
 		}
 		delete(due, c.Ref)
 	}
+
 	if len(due) > 0 {
 		t.Errorf("partition %d: the range lacks the candidates %v", partition, due)
 	}
@@ -134,14 +142,17 @@ func mustRoot(t testing.TB, s *Store, partition uint32) merkle.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	leaves, err := s.Leaves(partition)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var sum merkle.Node
 	for _, l := range leaves {
 		sum = sum.Plus(l)
 	}
+
 	if root != sum {
 		t.Errorf("partition %d: the root is %+v, the leaves add up to %+v", partition, root, sum)
 	}

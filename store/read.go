@@ -22,10 +22,12 @@ func (s *Store) checkRef(ref object.Ref, hash uint64) error {
 	case ref.Partition >= MaxPartitions:
 		return fmt.Errorf("%w: partition %d is out of range", ErrInvalid, ref.Partition)
 	case ref.Bucket == "" || len(ref.Bucket) > MaxBucketBytes || strings.IndexByte(ref.Bucket, 0) >= 0:
-		return fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte", ErrInvalid, len(ref.Bucket), MaxBucketBytes)
+		return fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte",
+			ErrInvalid, len(ref.Bucket), MaxBucketBytes)
 	case ref.Key == "" || len(ref.Key) > MaxKeyBytes:
 		return fmt.Errorf("%w: key has %d bytes, must have 1 to %d", ErrInvalid, len(ref.Key), MaxKeyBytes)
 	}
+
 	if q := s.opts.Partitions; q > 0 {
 		if p := uint32(hash >> (64 - bits.TrailingZeros(uint(q)))); p != ref.Partition {
 			return fmt.Errorf("%w: key belongs to partition %d, not %d", ErrInvalid, p, ref.Partition)
@@ -57,6 +59,7 @@ func (o *loadedObject) close() error {
 func (s *Store) load(key []byte) (loadedObject, error) {
 	s.loads.acquire()
 	defer s.loads.release()
+
 	it, err := s.newPointIter()
 	if err != nil {
 		return loadedObject{}, wrap("reading an object", err)
@@ -64,10 +67,12 @@ func (s *Store) load(key []byte) (loadedObject, error) {
 	if !it.SeekPrefixGE(key) { // the comparer treats the whole key as the prefix
 		return loadedObject{}, wrap("reading an object", it.Close())
 	}
+
 	b, err := it.ValueAndErr()
 	if err != nil {
 		return loadedObject{}, errors.Join(wrap("reading an object", err), it.Close())
 	}
+
 	o, err := decode(b)
 	if err != nil {
 		return loadedObject{}, errors.Join(err, it.Close())
@@ -94,6 +99,7 @@ func (s *Store) loadData(key []byte, hash uint64) (o loadedObject, gen generatio
 			s.filter.recordMiss()
 		}
 	}
+
 	return o, gen, s.reportIfCorrupt(partitionOf(key), err)
 }
 
@@ -137,9 +143,11 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 		return object.Object{}, ErrClosed
 	}
 	defer s.gate.leave()
+
 	s.pacer.markUsed()
 	r := rowPool.Get().(*row)
 	defer rowPool.Put(r)
+
 	r.key = appendDataKey(r.key[:0], ref)
 	hash := nameHash(r.key)
 	if err := s.checkRef(ref, hash); err != nil {
@@ -148,6 +156,7 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if err := s.damageScans.check(ref, false); err != nil {
 		return object.Object{}, err
 	}
+
 	o, gen, err := s.loadData(r.key, hash)
 	if err != nil {
 		return object.Object{}, err
@@ -158,11 +167,13 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 	if o.value != nil {
 		s.cacheRow(ref, r.key, o, gen)
 	}
+
 	return o.detach()
 }
 
-// cacheRow adds a data row that was read from Pebble, and its tag, to the caches. gen is the generation
-// of the row's stripe from before the read. cacheRow returns false if the row is too large to be cached.
+// cacheRow adds a data row that was read from Pebble, and its tag, to the caches. gen is the
+// generation of the row's stripe from before the read. cacheRow returns false if the row is too
+// large to be cached.
 func (s *Store) cacheRow(ref object.Ref, key []byte, o loadedObject, gen generation) (fits bool) {
 	hash := nameHash(key)
 	cache := &s.stripes[hash%stripeCount].cache
@@ -170,6 +181,7 @@ func (s *Store) cacheRow(ref object.Ref, key []byte, o loadedObject, gen generat
 	if isHashCacheable(o.Object) {
 		t = s.tagOf(key, o.Hash(ref.Bucket, ref.Key))
 	}
+
 	copied := cache.copyOf(key, o.value)
 	cache.fill(hash, copied, t, gen)
 	return copied.data != nil
@@ -186,6 +198,7 @@ func (s *Store) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry,
 			if err != nil {
 				return err
 			}
+
 			o, err := decode(cloneValue(value))
 			if err != nil {
 				return err
@@ -205,6 +218,7 @@ func leafRange(partition uint32, leaf uint16, after object.Ref) (start, end []by
 	if after != (object.Ref{}) {
 		start = append(appendName(start, after.Bucket, after.Key), 0) // the immediate successor of after
 	}
+
 	_, end = partitionRange(kindIndex, partition)
 	if leaf < merkle.Leaves-1 {
 		end = appendIndexPrefix(nil, partition, leaf+1)
@@ -227,6 +241,7 @@ func (s *Store) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter
 			if err := s.intercept(CallDigest, object.Ref{Partition: partition}); err != nil {
 				return err
 			}
+
 			dataKey = append(appendPrefix(dataKey[:0], kindData, partition), key[leafBytes:]...)
 			d, _, err := s.digest(dataKey)
 			// A zero hash means that the key was purged after the iteration began.
@@ -244,10 +259,12 @@ func (s *Store) Leaves(partition uint32) ([]merkle.Node, error) {
 	leaves := make([]merkle.Node, merkle.Leaves)
 	start, end := partitionRange(kindLeaf, partition)
 	var failure error
-	s.scan(partition, start, end, leafVisitor(func(n int, l merkle.Node) { leaves[n] = l }), func(err error) { failure = err })
+	s.scan(partition, start, end, leafVisitor(func(n int, l merkle.Node) { leaves[n] = l }),
+		func(err error) { failure = err })
 	if failure != nil {
 		return nil, failure
 	}
+
 	return leaves, nil
 }
 
@@ -258,6 +275,7 @@ func leafVisitor(visit func(n int, l merkle.Node)) func(key, value []byte) error
 		if err != nil {
 			return err
 		}
+
 		n := -1
 		if len(key) == leafBytes {
 			n = int(key[partitionBytes])<<8 | int(key[partitionBytes+1])
@@ -265,6 +283,7 @@ func leafVisitor(visit func(n int, l merkle.Node)) func(key, value []byte) error
 		if n < 0 || n >= merkle.Leaves {
 			return fmt.Errorf("%w: malformed leaf key %x", ErrCorrupt, key)
 		}
+
 		visit(n, l)
 		return nil
 	}
@@ -285,9 +304,11 @@ func (s *Store) scan(partition uint32, start, end []byte, visit func(key, value 
 		return
 	}
 	defer s.gate.leave()
+
 	if bytes.Compare(start, end) >= 0 {
 		return
 	}
+
 	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err == nil {
 		err = visitAll(it, visit)
@@ -318,6 +339,7 @@ func visitRows(it *pebble.Iterator, visit func(key, value []byte) error) error {
 			return err
 		}
 	}
+
 	return it.Error()
 }
 
@@ -337,18 +359,23 @@ type KeyList struct {
 // List returns a KeyList for the keys of a bucket that start with prefix, which may be empty.
 func (s *Store) List(bucket, prefix string) (*KeyList, error) {
 	if bucket == "" || len(bucket) > MaxBucketBytes || strings.IndexByte(bucket, 0) >= 0 {
-		return nil, fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte", ErrInvalid, len(bucket), MaxBucketBytes)
+		return nil, fmt.Errorf("%w: bucket name has %d bytes, must have 1 to %d and no NUL byte",
+			ErrInvalid, len(bucket), MaxBucketBytes)
 	}
 	if !s.gate.enter() {
 		return nil, ErrClosed
 	}
+
 	it, err := s.db.NewIter(&pebble.IterOptions{
-		LowerBound: []byte{kindData}, UpperBound: []byte{kindData + 1}, KeyTypes: pebble.IterKeyTypePointsOnly,
+		LowerBound: []byte{kindData},
+		UpperBound: []byte{kindData + 1},
+		KeyTypes:   pebble.IterKeyTypePointsOnly,
 	})
 	if err != nil {
 		s.gate.leave()
 		return nil, wrap("opening a list of keys", err)
 	}
+
 	base := appendName(nil, bucket, prefix)
 	return &KeyList{store: s, it: it, base: base, end: prefixEnd(base)}, nil
 }
@@ -377,15 +404,18 @@ func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entr
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, err
 	}
+
 	bucket := l.base[:bytes.IndexByte(l.base, 0)]
 	l.lower = append(appendPrefix(l.lower[:0], kindData, partition), l.base...)
 	l.upper = append(appendPrefix(l.upper[:0], kindData, partition), l.end...)
 	if prefix := l.base[len(bucket)+1:]; after >= string(prefix) && after != "" {
-		l.lower = append(append(l.lower[:partitionBytes+len(bucket)+1], after...), 0) // the immediate successor of after
+		// the immediate successor of after
+		l.lower = append(append(l.lower[:partitionBytes+len(bucket)+1], after...), 0)
 	}
 	if limit <= 0 || bytes.Compare(l.lower, l.upper) >= 0 {
 		return nil, nil
 	}
+
 	entries := make([]object.Entry, 0, min(limit, 16))
 	l.it.SetBounds(l.lower, l.upper)
 	for ok := l.it.First(); ok && len(entries) < limit; ok = len(entries) < limit && l.it.Next() {
@@ -395,6 +425,7 @@ func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entr
 		}
 		entries = append(entries, e)
 	}
+
 	return entries, l.store.partitionError("listing", partition, l.it.Error())
 }
 
@@ -404,18 +435,28 @@ func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 	if err != nil {
 		return object.Entry{}, err
 	}
+
 	o, err := decode(value)
 	if err != nil {
 		return object.Entry{}, err
 	}
+
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		*s = object.Sibling{Dot: s.Dot, Op: s.Op, Tombstone: s.Tombstone, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
+		*s = object.Sibling{
+			Dot:        s.Dot,
+			Op:         s.Op,
+			Tombstone:  s.Tombstone,
+			ModifiedMS: s.ModifiedMS,
+			ExpiresMS:  s.ExpiresMS,
+		}
 	}
+
 	key := l.it.Key()
 	if len(key) <= partitionBytes+len(bucket)+1 {
 		return object.Entry{}, fmt.Errorf("%w: malformed data key %x", ErrCorrupt, key)
 	}
+
 	return object.Entry{
 		Ref:    object.Ref{Partition: partition, Bucket: bucket, Key: string(key[partitionBytes+len(bucket)+1:])},
 		Object: o,

@@ -91,6 +91,7 @@ func (g *garbage) total() (sum int64) {
 func (s *Store) reclaim(ctx context.Context) {
 	tick := time.NewTicker(reclaimInterval)
 	defer tick.Stop()
+
 	for {
 		s.counts.usedBytes.Store(int64(s.db.Metrics().DiskSpaceUsage()))
 		isIdle := true // on a full disk, reclaiming space takes priority
@@ -101,6 +102,7 @@ func (s *Store) reclaim(ctx context.Context) {
 		case <-tick.C:
 			isIdle = s.space.isIdle() || s.space.full.Load()
 		}
+
 		if s.garbage.total() >= minReclaimBytes {
 			if err := s.compactGarbage(ctx, isIdle); err != nil && ctx.Err() == nil {
 				s.log.Warn("failed to reclaim the space of deleted values; will retry", "err", err)
@@ -123,6 +125,7 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 			s.garbage.add(p, n)
 		}
 	}()
+
 	parts := slices.Sorted(maps.Keys(dead))
 	flushed := false
 	for len(parts) > 0 {
@@ -130,10 +133,12 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 		if err != nil {
 			return err
 		}
+
 		freed := int64(0)
 		for _, p := range parts[:n] {
 			freed += dead[p]
 		}
+
 		isWorthwhile := freed >= minReclaimBytes && freed >= size/reclaimShare
 		// Flush only if it will help. A small amount of garbage may remain indefinitely, and must
 		// not cause a flush on every round.
@@ -144,21 +149,25 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 			flushed = true
 			continue // the flush added sstables, so estimate again
 		}
+
 		if isWorthwhile {
 			began := time.Now()
 			start, end := garbageRange(parts[0], parts[n-1])
 			if err := s.compact(ctx, start, end); err != nil {
 				return err
 			}
+
 			for _, p := range parts[:n] {
 				delete(dead, p)
 			}
+
 			if !isIdle && !sleep(ctx, busyPauseRatio*time.Since(began)) {
 				return ctx.Err()
 			}
 		}
 		parts = parts[n:]
 	}
+
 	return nil
 }
 
@@ -169,6 +178,7 @@ func (s *Store) compact(ctx context.Context, start, end []byte) error {
 	defer s.pacer.suspend()() // the caller does its own throttling
 	done := make(chan error, 1)
 	go func() { done <- s.db.Compact(ctx, start, end, false) }()
+
 	for flushed := int64(0); ; {
 		select {
 		case err := <-done:
@@ -193,6 +203,7 @@ func (s *Store) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 	if free := s.space.avail.Load(); free >= 0 {
 		limit = min(limit, uint64(free)/2)
 	}
+
 	for n < len(parts) && (n == 0 || parts[n] != hintGarbage) {
 		start, end := garbageRange(parts[0], parts[n])
 		bytes, err := s.db.EstimateDiskUsage(start, end)
@@ -202,9 +213,11 @@ func (s *Store) groupAdjacent(parts []uint32) (n int, size int64, err error) {
 		if n > 0 && bytes > limit { // a single partition may exceed the limit
 			break
 		}
+
 		n = n + 1
 		size = int64(bytes)
 	}
+
 	return n, size, nil
 }
 
@@ -226,10 +239,12 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	size := int64(0)
 	for _, l := range files {
 		size += l.bytes
 	}
+
 	limit := int64(keptLogBytes)
 	if s.space.full.Load() {
 		limit = fullLogBytes
@@ -237,6 +252,7 @@ func (s *Store) shrinkLogs(ctx context.Context) error {
 	if size <= limit {
 		return nil
 	}
+
 	// After the flush, all log files up to newest are obsolete.
 	if err := s.flushUntil(ctx); err != nil {
 		return err
@@ -252,6 +268,7 @@ func (s *Store) flushUntil(ctx context.Context) error {
 	if err != nil {
 		return wrap("flushing", err)
 	}
+
 	select {
 	case <-done:
 		return nil
@@ -264,6 +281,7 @@ func (s *Store) flushUntil(ctx context.Context) error {
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
+
 	select {
 	case <-t.C:
 		return true
@@ -331,6 +349,7 @@ func (s *scheduler) begin() bool {
 	allowed := s.db.GetAllowedWithoutPermission()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.waiting = s.closed || s.running >= allowed || time.Now().Before(s.until)
 	if !s.waiting {
 		s.running++
@@ -372,6 +391,7 @@ func (s *scheduler) end() {
 func (s *scheduler) recordResult(i pebble.CompactionInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case i.Err == nil:
 		s.pause = 0
@@ -389,12 +409,14 @@ func (s *scheduler) run() {
 	defer close(s.done)
 	timer := time.NewTimer(compactionPollInterval)
 	defer timer.Stop()
+
 	for {
 		var retry <-chan time.Time
 		if wait := s.next(); wait > 0 {
 			timer.Reset(wait)
 			retry = timer.C
 		}
+
 		select {
 		case <-s.stop:
 			return
@@ -425,6 +447,7 @@ func (s *scheduler) grant() {
 			s.mu.Unlock()
 			return
 		}
+
 		if !s.begin() {
 			return
 		}

@@ -65,9 +65,14 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 			_, err = s.DropHint(target, ref, hints[0].Object.Hash(ref.Bucket, ref.Key))
 			return err
 		},
-		"expiry":             func(s *Store, _ object.Ref) error { return s.DropExpired(expiresMS+1, func(int) error { return nil }) },
-		"expiry of the hint": func(s *Store, _ object.Ref) error { return s.DropExpired(expiresMS+1, func(int) error { return nil }) },
+		"expiry": func(s *Store, _ object.Ref) error {
+			return s.DropExpired(expiresMS+1, func(int) error { return nil })
+		},
+		"expiry of the hint": func(s *Store, _ object.Ref) error {
+			return s.DropExpired(expiresMS+1, func(int) error { return nil })
+		},
 	}
+
 	for name, remove := range ways {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -77,6 +82,7 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 				o.HintsMaxTargetBytes = 1 << 30
 				s := mustOpen(t, o)
 				defer mustClose(t, s)
+
 				hinted := strings.HasSuffix(name, "of the hint")
 				for i := range keys {
 					ref := testRef(uint32(i%8), key(i))
@@ -87,10 +93,12 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 					} else {
 						_, err = s.Put(ref, nil, sib)
 					}
+
 					if err != nil {
 						t.Fatal(err)
 					}
 				}
+
 				mustPut(t, s, testRef(9, "stays"), nil, "here")
 				if err := s.flush(); err != nil {
 					t.Fatal(err)
@@ -98,11 +106,13 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 				if full := filesBytes(t, fs, ".sst"); full < keys*valueBytes {
 					t.Fatalf("%d bytes of tables", full)
 				}
+
 				for i := range keys {
 					if err := remove(s, testRef(uint32(i%8), key(i))); err != nil {
 						t.Fatal(err)
 					}
 				}
+
 				time.Sleep(time.Minute)
 				synctest.Wait()
 				if left := filesBytes(t, fs, ".sst"); left > keys*valueBytes/20 {
@@ -119,16 +129,19 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := mustOpen(t, small(vfs.NewMem()))
 		defer mustClose(t, s)
+
 		for i := range 20 {
 			_, err := s.Put(testRef(1, key(i)), nil, object.Sibling{Value: noise(uint64(i), minReclaimBytes)})
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		ref := testRef(1, key(0))
 		if _, err := s.Put(ref, mustGet(t, s, ref).Vector, object.Sibling{Tombstone: true}); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if n := s.db.Metrics().Compact.Count; n > 0 {
@@ -137,11 +150,13 @@ func TestFewDeletesCompactNothing(t *testing.T) {
 		if n := s.garbage.total(); n < minReclaimBytes {
 			t.Errorf("%d deleted bytes are remembered", n)
 		}
+
 		flushes := s.db.Metrics().Flush.Count
 		for i := range 5 {
 			mustPut(t, s, testRef(2, key(i)), nil, "small")
 			time.Sleep(reclaimInterval)
 		}
+
 		if n := s.db.Metrics().Flush.Count - flushes; n > 0 {
 			t.Errorf("%d more flushes although nothing is compacted", n)
 		}
@@ -156,6 +171,7 @@ func TestIdleStoreShrinksLogs(t *testing.T) {
 	o.MemtableBytes = 1 << 20
 	s := mustOpen(t, o)
 	defer mustClose(t, s)
+
 	var writers sync.WaitGroup
 	var acknowledged atomic.Int64
 	const perWriter = 120
@@ -167,25 +183,30 @@ func TestIdleStoreShrinksLogs(t *testing.T) {
 			}
 		})
 	}
+
 	check := func(when string) {
 		t.Helper()
 		want := int(acknowledged.Load())
 		after := mustOpen(t, small(crash(fs, 100, 1)))
 		defer mustClose(t, after)
+
 		found := 0
 		for w := range uint32(4) {
 			found += len(checkPartition(t, after, w))
 		}
+
 		if found < want {
 			t.Errorf("%s: %d of %d keys are left after a crash", when, found, want)
 		}
 	}
+
 	for i := range 5 {
 		if err := s.shrinkLogs(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		check(fmt.Sprintf("while there are writers, %d", i))
 	}
+
 	writers.Wait()
 	for range 3 {
 		if err := s.shrinkLogs(t.Context()); err != nil {
@@ -218,6 +239,7 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 		fs := stuckCompactions{vfs.NewMem(), make(chan struct{})}
 		s := openFor(t, small(fs))
 		defer close(fs.resume)
+
 		var seen version.Vector
 		for range flushDepth + 6 {
 			seen = mustPut(t, s, testRef(1, "k"), seen, "v").Object.Vector
@@ -225,6 +247,7 @@ func TestFlushesStopBeforeWritesStall(t *testing.T) {
 			s.space.lowSpace <- struct{}{}
 			synctest.Wait()
 		}
+
 		if depth := s.db.Metrics().Levels[0].Sublevels; depth != flushDepth {
 			t.Errorf("tables overlap %d deep, want %d", depth, flushDepth)
 		}

@@ -85,6 +85,7 @@ func (s *Store) AcknowledgeLogLoss() error {
 	if err := syncDir(s.opts.FS, s.opts.Dir); err != nil {
 		return wrap("removing "+lossName, err)
 	}
+
 	s.logLoss.Store(nil)
 	return nil
 }
@@ -101,25 +102,33 @@ type fileCheck struct {
 	firstLog int
 }
 
-// checkFiles verifies the manifest and the logs, repairs what it can, and starts tracking positions.
+// checkFiles verifies the manifest and the logs, repairs what it can, and starts tracking
+// positions.
 func (s *Store) checkFiles() (c fileCheck, err error) {
 	fsys, dir := s.opts.FS, s.opts.Dir
 	encoded, file, err := readSlots(fsys, dir, positionsName)
 	if err != nil {
 		return c, wrap("reading "+positionsName, err)
 	}
+
 	c.recorded, c.known = decodePositions(encoded)
 	if s.savedRecords, s.recordsCopy, err = readSlots(fsys, dir, recordsName); err != nil {
 		return c, wrap("reading "+recordsName, err)
 	}
+
 	engine, err := pebble.Peek(dir, fsys)
 	if err != nil {
 		return c, s.classifyOpenError(err)
 	}
+
 	if engine.Exists && !c.known && s.savedRecords == nil {
-		return c, fmt.Errorf("%w: %s has a database without the files %s-* and %s-*: another program or an older release wrote it, or the files were deleted; "+
-			"to keep the data of an older release, start that release, export the buckets, and import them here", ErrFormat, dir, positionsName, recordsName)
+		return c, fmt.Errorf(
+			"%w: %s has a database without the files %s-* and %s-*: another program or an older release wrote it, "+
+				"or the files were deleted; "+
+				"to keep the data of an older release, start that release, export the buckets, and import them here",
+			ErrFormat, dir, positionsName, recordsName)
 	}
+
 	current, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
 	c.firstLog, err = s.checkManifest(current, c.recorded)
 	if errors.Is(err, errNoManifest) && s.hasReplicas() {
@@ -131,6 +140,7 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	if err != nil {
 		return c, err
 	}
+
 	loss, err := s.checkLogs(c)
 	if err != nil {
 		return c, err
@@ -138,12 +148,14 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	if !c.known && engine.Exists {
 		loss = fmt.Sprintf("the log cannot be verified, because the files %s-* are missing or damaged", positionsName)
 	}
+
 	if earlier, err := readFile(fsys, s.path(lossName)); err != nil {
 		return c, wrap("reading "+lossName, err)
 	} else if earlier != nil {
 		text := string(earlier) + " (found at an earlier start)"
 		s.logLoss.Store(&text)
 	}
+
 	s.positions = newPositionTracker(file, positionSet{c.recorded.manifest, maps.Clone(c.recorded.files)})
 	if err := file.open(fsys, dir, positionsName); err != nil {
 		return c, s.classifyOpenError(err)
@@ -151,6 +163,7 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	if loss != "" {
 		return c, s.setLogsAside(c, loss)
 	}
+
 	if !c.known {
 		// Write the POSITIONS file before creating the database, so that a database without that
 		// file can be recognized as created by another program.
@@ -158,6 +171,7 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 			return c, s.classifyOpenError(err)
 		}
 	}
+
 	return c, nil
 }
 
@@ -173,19 +187,27 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return 0, wrap("reading the manifest", err)
 	}
+
 	if number == 0 {
 		// Without a manifest, Pebble would create an empty database and then delete the existing
 		// sstables as obsolete.
 		if slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") }) {
-			return 0, fmt.Errorf("%w: %s has tables, but the marker.manifest file and the files %s-* are missing; no file was deleted", ErrCorrupt, s.opts.Dir, positionsName)
+			return 0, fmt.Errorf(
+				"%w: %s has tables, but the marker.manifest file and the files %s-* are missing; no file was deleted",
+				ErrCorrupt, s.opts.Dir, positionsName)
 		}
 		return 0, nil
 	}
+
 	// A manifest that is newer than the recorded one has no recorded position, so its mirror is the
 	// only evidence that this store wrote it.
 	if recorded.manifest != 0 && number > recorded.manifest && mirror == nil {
-		return 0, fmt.Errorf("%w: the marker.manifest file in %s names %s, which this store is not known to have written; no file was deleted", ErrCorrupt, s.opts.Dir, name)
+		return 0, fmt.Errorf(
+			"%w: the marker.manifest file in %s names %s, which this store is not known to have written; "+
+				"no file was deleted",
+			ErrCorrupt, s.opts.Dir, name)
 	}
+
 	// scan returns zero edits if the manifest contents in b do not match the recorded position.
 	scan := func(b []byte) (edits, firstLog int) {
 		p := recorded.files[number]
@@ -194,16 +216,22 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 		}
 		return scanManifest(b)
 	}
+
 	edits, firstLog := scan(primary)
 	mirrorEdits, mirrorFirstLog := scan(mirror)
 	if edits == 0 && mirrorEdits == 0 {
 		return 0, fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, s.path(name), errNoManifest)
 	}
+
 	for _, other := range names {
 		if n, ok := numberAfter(other, mirrorPrefix); ok && n > number && marked != number {
-			return 0, fmt.Errorf("%w: the marker.manifest file in %s is missing or outdated, and it is unknown which manifest is current; no file was deleted", ErrCorrupt, s.opts.Dir)
+			return 0, fmt.Errorf(
+				"%w: the marker.manifest file in %s is missing or outdated, and it is unknown which manifest is "+
+					"current; no file was deleted",
+				ErrCorrupt, s.opts.Dir)
 		}
 	}
+
 	// After a power failure, the mirror may be one edit ahead of an intact manifest. In that case
 	// either copy is valid.
 	if mirrorEdits > edits {
@@ -212,6 +240,7 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 		}
 		firstLog = mirrorFirstLog
 	}
+
 	if marked != number {
 		marker, _, err := atomicfs.LocateMarker(fsys, s.opts.Dir, "manifest")
 		if err == nil {
@@ -221,15 +250,19 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 			return 0, s.classifyOpenError(err)
 		}
 	}
+
 	if edits == 0 || marked != number {
 		s.counts.corruptions.Add(1)
-		s.log.Error("the manifest or its marker was missing or damaged, and has been restored without loss", "manifest", s.path(name))
+		s.log.Error("the manifest or its marker was missing or damaged, and has been restored without loss",
+			"manifest", s.path(name))
 	}
+
 	for _, other := range names {
 		if n, ok := numberAfter(other, mirrorPrefix); ok && n < number {
 			_ = fsys.Remove(s.path(other)) // best effort: a leftover mirror only wastes space
 		}
 	}
+
 	return firstLog, nil
 }
 
@@ -255,25 +288,42 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 	if err := errors.Join(writeFile(fsys, s.path(lossName), []byte(loss)), makeDir(fsys, dir)); err != nil {
 		return err
 	}
+
 	names, err := fsys.List(s.opts.Dir)
 	if err != nil {
 		return err
 	}
-	for _, patterns := range [][]string{{"*.sst", "*.log", salvagePrefix + "*", manifestPrefix + "*", mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*"}, {"marker.*"}} {
+
+	for _, patterns := range [][]string{
+		{
+			"*.sst", "*.log", salvagePrefix + "*", manifestPrefix + "*",
+			mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*",
+		},
+		{"marker.*"},
+	} {
 		for i, name := range names {
-			if slices.ContainsFunc(patterns, func(pattern string) bool { ok, _ := path.Match(pattern, name); return ok }) {
+			if slices.ContainsFunc(patterns, func(pattern string) bool {
+				ok, _ := path.Match(pattern, name)
+				return ok
+			}) {
 				if err := fsys.Rename(s.path(name), fsys.PathJoin(dir, name)); err != nil {
 					return err
 				}
 				names[i] = ""
 			}
 		}
+
 		if err := errors.Join(syncDir(fsys, dir), syncDir(fsys, s.opts.Dir)); err != nil {
 			return err
 		}
 	}
+
 	s.counts.corruptions.Add(1)
-	s.log.Error("the manifest and its mirror are both missing or damaged: the database has been moved aside; delete it when this node has caught up", "dir", dir)
+	s.log.Error(
+		"the manifest and its mirror are both missing or damaged: the database has been moved aside; "+
+			"delete it when this node has caught up",
+		"dir", dir)
+
 	if err = positions.open(fsys, s.opts.Dir, positionsName); err == nil {
 		err = positions.save(positionSet{}.encode())
 	}
@@ -289,6 +339,7 @@ func (s *Store) openWithPlaceholders() error {
 	if !errors.Is(err, ErrCorrupt) || !s.hasReplicas() {
 		return err
 	}
+
 	// The error for a missing sstable does not include its size. Create an empty file and open
 	// again, so that Pebble reports the expected size.
 	if missing := missingTables(err); len(missing) > 0 {
@@ -301,13 +352,16 @@ func (s *Store) openWithPlaceholders() error {
 			return nil
 		}
 	}
+
 	mismatches := wrongSizeTables(err)
 	if len(mismatches) == 0 {
 		return err
 	}
+
 	for _, m := range mismatches {
 		name, found := m.number+".sst", m.found
 		want, err := strconv.Atoi(m.want)
+
 		// If the original has been kept already, this file is a placeholder that a crash cut short.
 		original := s.path(wrongSizePrefix + m.number)
 		if _, statErr := s.opts.FS.Stat(original); err == nil && found != "0" && statErr != nil {
@@ -319,18 +373,21 @@ func (s *Store) openWithPlaceholders() error {
 		if err != nil {
 			return s.classifyOpenError(err)
 		}
+
 		s.counts.corruptions.Add(1)
 		s.losses.queueInspection(s.path(name), time.Now())
 		s.log.Error("a table is missing or has the wrong size; its keys will be copied from other replicas",
 			"table", s.path(name), "bytes", found, "expected_bytes", want)
 	}
+
 	return s.openOnce()
 }
 
 // scanManifest returns the number of intact version edits at the start of a manifest, and the
 // number of the oldest unflushed log according to those edits.
 func scanManifest(b []byte) (edits, firstLog int) {
-	// These are the first two fields of a version edit, both optional. Pebble's decoder is internal.
+	// These are the first two fields of a version edit, both optional. Pebble's decoder is
+	// internal.
 	const tagComparator, tagLogNumber = 1, 2
 	for r := record.NewReader(bytes.NewReader(b), 0); ; edits++ {
 		edit, err := nextRecord(r)
@@ -366,6 +423,7 @@ func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 			break
 		}
 	}
+
 	return loss, wrap("verifying the log", err)
 }
 
@@ -380,6 +438,7 @@ func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	sum := crc32.New(castagnoli)
 	n, err := io.Copy(sum, io.LimitReader(f, p.Length))
 	err = errors.Join(err, f.Close())
@@ -389,46 +448,57 @@ func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	case n < p.Length:
 		return fmt.Sprintf("the log file %s is damaged: it has %d bytes, but %d were synced", name, n, p.Length), nil
 	case sum.Sum32() != p.Checksum:
-		return fmt.Sprintf("the log file %s is damaged or was replaced: its first %d bytes differ from those that were synced", name, p.Length), nil
+		return fmt.Sprintf(
+			"the log file %s is damaged or was replaced: its first %d bytes differ from those that were synced",
+			name, p.Length), nil
 	}
+
 	return "", nil
 }
 
 // setLogsAside records a loss and renames the unflushed logs, so that Pebble does not replay them.
 func (s *Store) setLogsAside(c fileCheck, loss string) error {
 	if s.savedRecords == nil {
-		return fmt.Errorf("%w: in %s %s, and the files %s-* are missing or damaged too; no file was deleted", ErrCorrupt, s.opts.Dir, loss, recordsName)
+		return fmt.Errorf("%w: in %s %s, and the files %s-* are missing or damaged too; no file was deleted",
+			ErrCorrupt, s.opts.Dir, loss, recordsName)
 	}
+
 	fsys := s.opts.FS
 	if err := writeFile(fsys, s.path(lossName), []byte(loss)); err != nil {
 		return s.classifyOpenError(err)
 	}
+
 	s.logLoss.Store(&loss)
 	s.counts.corruptions.Add(1)
 	logs, _, err := s.newGuardedFS(fsys).logFiles()
 	if err != nil {
 		return wrap("listing the logs", err)
 	}
+
 	for _, l := range logs {
 		if l.number < c.firstLog {
 			continue
 		}
+
 		prefix := salvagePrefix
 		if p, listed := c.recorded.files[l.number]; c.known && (!listed || s.isForeign(l, p)) {
 			prefix = foreignPrefix
 			s.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
 		}
+
 		// Pebble may reuse the file number, so include the generation to make the new name unique.
 		name := fmt.Sprintf("%s%020d-%06d", prefix, s.positions.file.generation, l.number)
 		if err := fsys.Rename(l.path, s.path(name)); err != nil {
 			return s.classifyOpenError(err)
 		}
 	}
+
 	for number := range c.recorded.files {
 		if number != c.recorded.manifest {
 			s.positions.forget(number)
 		}
 	}
+
 	if err = syncDir(fsys, s.opts.Dir); err == nil {
 		err = s.positions.save()
 	}
@@ -445,11 +515,13 @@ func (s *Store) isForeign(l logFile, p position) bool {
 	if loss, _ := s.checkLog(l.number, p); loss == "" {
 		return false // if the log cannot be read, salvageLog reports that
 	}
+
 	f, err := s.opts.FS.Open(l.path)
 	if err != nil {
 		return false
 	}
 	defer func() { _ = f.Close() }() // opened read-only
+
 	var head [len(p.Head)]byte
 	_, _ = f.ReadAt(head[:], 0) // a file that is too short has no intact record
 	for r := newLogReader(record.NewReader, f, l.number); ; {
@@ -462,7 +534,8 @@ func (s *Store) isForeign(l logFile, p position) bool {
 	}
 }
 
-// newLogReader calls record.NewReader, whose second parameter has a type that is internal to Pebble.
+// newLogReader calls record.NewReader, whose second parameter has a type that is internal to
+// Pebble.
 func newLogReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, r io.Reader, number int) *record.Reader {
 	return newReader(r, N(number))
 }
@@ -473,6 +546,7 @@ func (s *Store) salvageLogs() error {
 	if err != nil {
 		return wrap("listing the logs", err)
 	}
+
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, salvagePrefix) })
 	slices.Sort(names)
 	for _, name := range names {
@@ -486,6 +560,7 @@ func (s *Store) salvageLogs() error {
 			return wrap("removing "+name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -496,10 +571,12 @@ func (s *Store) salvageLog(name string) error {
 		return err
 	}
 	defer func() { _ = f.Close() }() // opened read-only
+
 	info, err := f.Stat()
 	if err != nil {
 		return err
 	}
+
 	number, _ := numberAfter(name, "-")
 	for start := int64(0); start < info.Size(); {
 		r := newLogReader(record.NewReader, io.NewSectionReader(f, start, info.Size()-start), number)
@@ -511,6 +588,7 @@ func (s *Store) salvageLog(name string) error {
 				return err
 			}
 		}
+
 		switch {
 		case errors.Is(err, record.ErrInvalidChunk), errors.Is(err, record.ErrZeroedChunk):
 			// The reader returns these errors only if intact records follow the damage, so resume
@@ -522,6 +600,7 @@ func (s *Store) salvageLog(name string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -537,6 +616,7 @@ func (s *Store) mergeBatch(batch []byte) error {
 		if kind != pebble.InternalKeyKindSet || len(key) == 0 {
 			continue
 		}
+
 		// A key in a damaged table is recovered from the other replicas later.
 		if err := ignoreCorrupt(s.mergeRow(key, value)); err != nil && !errors.Is(err, ErrHintsFull) {
 			return err
@@ -568,5 +648,6 @@ func (s *Store) mergeRow(key, value []byte) error {
 		_ = b.Set(key, value, nil) // can fail only for an indexed batch
 		s.applyNoSync(b)
 	}
+
 	return nil
 }

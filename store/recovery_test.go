@@ -27,6 +27,7 @@ func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Ide
 	mustClose(t, mustOpen(t, small(live))) // leaves the clean-shutdown marker in a table
 	s := mustOpen(t, small(live))
 	defer mustClose(t, s)
+
 	for i := range flushedKeys + loggedKeys {
 		if i == flushedKeys {
 			if err := errors.Join(s.flush(), s.SaveMeta("map", []byte("latest"))); err != nil {
@@ -35,14 +36,17 @@ func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Ide
 		}
 		mustPut(t, s, testRef(1, key(i)), nil, strings.Repeat(value, 1000))
 	}
+
 	if err := s.SaveMeta("map", []byte("latest")); err != nil {
 		t.Fatal(err)
 	}
+
 	waittest.Eventually(t, "the positions are on disk", func() bool {
 		fs = crash(live, 0, 1)
 		saved, _, _ := readSlots(fs, testDir, positionsName)
 		return slices.Equal(saved, s.positions.encode())
 	})
+
 	return fs, slices.Max(filesWith(t, fs, ".log")), s.Identity()
 }
 
@@ -69,19 +73,28 @@ func TestLostLog(t *testing.T) {
 	other, otherLog, _ := crashedStore(t, "w")
 	whole := content(t, intact, log)
 	const all = flushedKeys + loggedKeys
+
 	for name, c := range map[string]struct {
 		harm        func(fs vfs.FS)
 		least, most int // bounds on the number of surviving keys
 	}{
-		"missing":           {func(fs vfs.FS) { removeFiles(t, fs, ".log") }, flushedKeys, flushedKeys},
-		"empty":             {func(fs vfs.FS) { replaceFile(t, fs, log, nil) }, flushedKeys, flushedKeys},
-		"zeroed":            {func(fs vfs.FS) { replaceFile(t, fs, log, make([]byte, len(whole))) }, flushedKeys, flushedKeys},
+		"missing": {func(fs vfs.FS) { removeFiles(t, fs, ".log") }, flushedKeys, flushedKeys},
+		"empty":   {func(fs vfs.FS) { replaceFile(t, fs, log, nil) }, flushedKeys, flushedKeys},
+		"zeroed": {
+			func(fs vfs.FS) { replaceFile(t, fs, log, make([]byte, len(whole))) }, flushedKeys, flushedKeys,
+		},
 		"shortened":         {func(fs vfs.FS) { replaceFile(t, fs, log, whole[:100_000]) }, 80, 110},
 		"damaged at first":  {func(fs vfs.FS) { damage(t, fs, log, 1) }, all - 35, all - 1},
 		"damaged in middle": {func(fs vfs.FS) { damage(t, fs, log, 70_000) }, all - 35, all - 1},
-		"damaged at end":    {func(fs vfs.FS) { damage(t, fs, log, int64(strings.LastIndex(string(whole), "vvvv"))) }, all - 1, all - 1},
-		"replaced":          {func(fs vfs.FS) { replaceFile(t, fs, log, content(t, other, otherLog)) }, flushedKeys, flushedKeys},
-		"no positions":      {func(fs vfs.FS) { removeFiles(t, fs, positionsName) }, all, all},
+		"damaged at end": {
+			func(fs vfs.FS) { damage(t, fs, log, int64(strings.LastIndex(string(whole), "vvvv"))) },
+			all - 1,
+			all - 1,
+		},
+		"replaced": {
+			func(fs vfs.FS) { replaceFile(t, fs, log, content(t, other, otherLog)) }, flushedKeys, flushedKeys,
+		},
+		"no positions": {func(fs vfs.FS) { removeFiles(t, fs, positionsName) }, all, all},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := copyFS(intact)
@@ -100,6 +113,7 @@ func TestLostLog(t *testing.T) {
 				if n := len(checkPartition(t, s, 1)); n < c.least || n > c.most {
 					t.Errorf("%d keys are left, want %d to %d", n, c.least, c.most)
 				}
+
 				if boot == id.Boot+2 {
 					if err := s.AcknowledgeLogLoss(); err != nil {
 						t.Fatal(err)
@@ -136,6 +150,7 @@ func atEveryWrite(mem *vfs.MemFS, use func(vfs.FS)) (moments []*vfs.MemFS) {
 		}
 		return nil
 	})))
+
 	return moments
 }
 
@@ -148,6 +163,7 @@ func TestPowerFailureDuringRecoveryKeepsTheLoss(t *testing.T) {
 		want = len(checkPartition(t, s, 1))
 		mustClose(t, s)
 	})
+
 	for i, after := range moments {
 		s := mustOpen(t, small(after))
 		if n := len(checkPartition(t, s, 1)); s.LogLoss() == "" || n != want {
@@ -171,6 +187,7 @@ func TestPowerFailureIsNotReportedAsLogLoss(t *testing.T) {
 				mustClose(t, s)
 			}
 		})
+
 		for i, after := range moments {
 			s := mustOpen(t, small(after))
 			if s.LogLoss() != "" || s.Stats().Corruptions > 0 {
@@ -185,8 +202,11 @@ func TestLostManifest(t *testing.T) {
 	intact, _, _ := crashedStore(t, "v")
 	other, _, _ := crashedStore(t, "wx")
 	newest := func(fs vfs.FS) string {
-		return slices.Max(slices.DeleteFunc(filesWith(t, fs, ""), func(p string) bool { return !strings.Contains(p, "/"+manifestPrefix) }))
+		return slices.Max(slices.DeleteFunc(filesWith(t, fs, ""), func(p string) bool {
+			return !strings.Contains(p, "/"+manifestPrefix)
+		}))
 	}
+
 	manifest := newest(intact)
 	whole := content(t, intact, manifest)
 	harms := []func(fs vfs.FS){
@@ -195,11 +215,13 @@ func TestLostManifest(t *testing.T) {
 		func(fs vfs.FS) { removeFiles(t, fs, mirrorPrefix) },
 		func(fs vfs.FS) { replaceFile(t, fs, manifest, content(t, other, newest(other))) },
 	}
+
 	for at := 0; at < len(whole); at += 17 {
 		harms = append(harms,
 			func(fs vfs.FS) { damage(t, fs, manifest, int64(at)) },
 			func(fs vfs.FS) { replaceFile(t, fs, manifest, whole[:at]) })
 	}
+
 	for i, harm := range harms {
 		fs := copyFS(intact)
 		harm(fs)
@@ -214,6 +236,7 @@ func TestLostManifest(t *testing.T) {
 	damage(t, fs, manifest, int64(len(whole)-1))
 	removeFiles(t, fs, mirrorPrefix)
 	before := filesWith(t, fs, "")
+
 	_, err := Open(small(fs))
 	wantError(t, err, ErrCorrupt)
 	if after := filesWith(t, fs, ""); !slices.Equal(before, after) {
@@ -230,17 +253,21 @@ func TestLostManifestWithReplicas(t *testing.T) {
 	if err := s.SaveMeta("map", []byte("peers")); err != nil {
 		t.Fatal(err)
 	}
+
 	before := s.Identity()
 	mustClose(t, s)
 	removeFiles(t, broken, mirrorPrefix)
+
 	for _, name := range filesWith(t, broken, "") {
 		if strings.HasPrefix(broken.PathBase(name), manifestPrefix) {
 			damage(t, broken, name, 10)
 		}
 	}
+
 	if err := syncDir(broken, testDir); err != nil { // or a power failure would bring the mirror back
 		t.Fatal(err)
 	}
+
 	tables := filesWith(t, broken, ".sst")
 	options := func(fs vfs.FS) Options {
 		o := small(fs)
@@ -261,17 +288,23 @@ func TestLostManifestWithReplicas(t *testing.T) {
 		}
 		return nil
 	}))))
+
 	mustClose(t, s)
 	for i, fs := range crashes {
 		s := mustOpen(t, options(fs))
 		record, _ := s.LoadMeta("map")
 		id := s.Identity()
-		if id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" || !strings.Contains(s.LogLoss(), setAsidePrefix) {
+		if id.ID != before.ID || id.Boot <= before.Boot || string(record) != "peers" ||
+			!strings.Contains(s.LogLoss(), setAsidePrefix) {
 			t.Fatalf("crash %d: identity %+v, record %q, loss %q", i, id, record, s.LogLoss())
 		}
 		wantValues(t, mustGet(t, s, testRef(1, "k")))
+
 		names, _ := fs.List(s.opts.Dir)
-		aside := names[slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, setAsidePrefix) })]
+		aside := names[slices.IndexFunc(names, func(name string) bool {
+			return strings.HasPrefix(name, setAsidePrefix)
+		})]
+
 		for _, table := range tables {
 			if _, err := fs.Stat(fs.PathJoin(s.path(aside), fs.PathBase(table))); err != nil {
 				t.Fatalf("crash %d: %v", i, err)
@@ -290,6 +323,7 @@ func TestPersist(t *testing.T) {
 	hinted := foreign(9, 1, "v")
 	mustPut(t, s, ref, nil, "v")
 	mustMergeHint(t, s, hint, hinted)
+
 	persist := func(refs ...object.Ref) *Store {
 		if err := s.Persist(t.Context(), refs); err != nil {
 			t.Fatal(err)
@@ -298,6 +332,7 @@ func TestPersist(t *testing.T) {
 		removeFiles(t, after, ".log")
 		return openFor(t, hinting(after))
 	}
+
 	persist(ref)
 	mustDelete(t, s, ref, 1)
 	if o := mustGet(t, persist(ref), ref); !onlyTombstones(o) {
@@ -309,6 +344,7 @@ func TestPersist(t *testing.T) {
 	if hints := checkHints(t, persist()); len(hints) > 0 {
 		t.Errorf("the deleted hint is back: %v", hints)
 	}
+
 	flushes := s.db.Metrics().Flush.Count
 	mustPut(t, s, testRef(1, "other"), nil, "v")
 	persist(ref)
@@ -317,21 +353,24 @@ func TestPersist(t *testing.T) {
 	}
 }
 
-// The engine deletes every table that its manifest does not list, so it must not be opened without a
-// manifest, or with the manifest of another store.
+// The engine deletes every table that its manifest does not list, so it must not be opened without
+// a manifest, or with the manifest of another store.
 func TestTablesOutliveAnUnknownManifest(t *testing.T) {
 	intact, _, _ := crashedStore(t, "v")
 	other := vfs.NewMem()
 	for range 12 { // every start begins a manifest with a higher number
 		mustClose(t, mustOpen(t, small(other)))
 	}
+
 	for name, harm := range map[string]func(fs vfs.FS){
 		"no marker and no positions": func(fs vfs.FS) {
 			removeFiles(t, fs, "marker.manifest")
 			removeFiles(t, fs, positionsName)
 		},
 		"only tables": func(fs vfs.FS) {
-			for _, part := range []string{"marker.", manifestPrefix, mirrorPrefix, positionsName, recordsName, ".log", "OPTIONS"} {
+			for _, part := range []string{
+				"marker.", manifestPrefix, mirrorPrefix, positionsName, recordsName, ".log", "OPTIONS",
+			} {
 				removeFiles(t, fs, part)
 			}
 		},
@@ -352,6 +391,7 @@ func TestTablesOutliveAnUnknownManifest(t *testing.T) {
 			if err == nil {
 				mustClose(t, s)
 			}
+
 			if after := filesWith(t, fs, ""); !slices.Equal(before, after) {
 				t.Errorf("the start changed the files %v to %v", before, after)
 			}
@@ -369,11 +409,13 @@ func TestDamagedRecordsAreRestoredFromTheirCopy(t *testing.T) {
 	if err := errors.Join(s.SaveMeta("map", []byte("peers")), s.flush()); err != nil {
 		t.Fatal(err)
 	}
+
 	before := s.Identity()
 	mustClose(t, s)
 	for _, table := range filesWith(t, fs, ".sst") {
 		damage(t, fs, table, 20)
 	}
+
 	for range 2 {
 		s = mustOpen(t, small(fs))
 		record, _ := s.LoadMeta("map")
@@ -392,6 +434,7 @@ func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 	fs := vfs.NewMem()
 	o := small(fs)
 	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.tuneEngine = 1<<20, 1<<20, withBlockSize(1) // a block for each row
+
 	s := mustOpen(t, o)
 	target := [16]byte{7}
 	for i := range 3 {
@@ -399,16 +442,19 @@ func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want := s.HintTotals()
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	mustClose(t, s)
 	for _, table := range filesWith(t, fs, ".sst") {
 		if at := bytes.Index(content(t, fs, table), totalsKey(target)[:2]); at >= 0 {
 			damage(t, fs, table, int64(at))
 		}
 	}
+
 	var log strings.Builder
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	s = mustOpen(t, o)
@@ -426,12 +472,15 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.tuneEngine = 1<<20, 1<<20, withBlockSize(1) // a block for each row
 	s := mustOpen(t, o)
 	target := [16]byte{7}
-	// An iterator that moves backwards reads one row ahead, so it misses the row next to the damage.
+
+	// An iterator that moves backwards reads one row ahead, so it misses the row next to the
+	// damage.
 	for i, value := range []string{"before", "in a damaged block", "next to it", "after"} {
 		if _, err := s.PutHint(target, testRef(1, key(i)), nil, object.Sibling{Value: []byte(value)}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	mustClose(t, s)
 	for _, table := range filesWith(t, fs, ".sst") {
 		for _, part := range [][]byte{totalsKey(target)[:2], []byte("in a damaged block")} {
@@ -440,8 +489,10 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 			}
 		}
 	}
+
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
+
 	if got := s.hints.forTarget(target).hints; got != 3 {
 		t.Errorf("%d hints are counted, want 3", got)
 	}

@@ -42,7 +42,8 @@ type RecoveredObject struct {
 	// by a quorum.
 	Confirmed bool
 	// WritesNeedQuorum is true if every acknowledged write to the key reached a quorum, as in a
-	// linearizable bucket. If Object is confirmed to be absent, the damaged row then held no such write.
+	// linearizable bucket. If Object is confirmed to be absent, the damaged row then held no such
+	// write.
 	WritesNeedQuorum bool
 }
 
@@ -62,38 +63,56 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 		return ErrClosed
 	}
 	defer s.gate.leave()
+
 	if err := s.admitDelete(); err != nil {
 		return err
 	}
+
 	n, ok := s.losses.find(partitions)
 	if !ok {
-		return fmt.Errorf("%w: the %d given partitions do not match any group of damaged partitions", ErrInvalid, len(partitions))
+		return fmt.Errorf("%w: the %d given partitions do not match any group of damaged partitions",
+			ErrInvalid, len(partitions))
 	}
+
 	for _, g := range n.gaps {
 		if err := s.checkEdges(g); err != nil {
 			return err
 		}
 	}
 	defer s.pacer.suspend()()
+
 	// Flush before taking the locks, to shorten the time that writes are blocked.
 	if err := s.flushWithTimeout(ctx); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	s.journals.mu.Lock()
 	defer s.journals.mu.Unlock()
 	defer s.lockAll()()
+
 	s.metaMu.Lock()
 	defer s.metaMu.Unlock()
+
 	if affected := s.newlyAffectedPartitions(n); len(affected) > 0 {
 		s.recordLoss(loss{partitions: affected, gaps: n.gaps})
-		return fmt.Errorf("%w: %d more partitions have received writes in the damaged key range", ErrInvalid, len(affected))
+		return fmt.Errorf("%w: %d more partitions have received writes in the damaged key range",
+			ErrInvalid, len(affected))
 	}
+
 	hints, err := s.readHintsInGaps(ctx, n.gaps)
 	if err != nil {
 		return err
 	}
-	r := &rebuild{s: s, loss: n, batch: s.db.NewIndexedBatch(), lost: s.lostKeys.Load().clone(), roots: make(map[uint32]merkle.Node)}
+
+	r := &rebuild{
+		s:     s,
+		loss:  n,
+		batch: s.db.NewIndexedBatch(),
+		lost:  s.lostKeys.Load().clone(),
+		roots: make(map[uint32]merkle.Node),
+	}
+
 	rows, lostHints, err := r.prepare(ctx, recoveries, hints)
 	if err == nil && r.losesKeys {
 		err = s.preserveTables(n.gaps)
@@ -101,19 +120,24 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	if err != nil {
 		return errors.Join(err, r.batch.Close())
 	}
+
 	// The batch makes the store consistent by shadowing the damaged rows with new ones. Each excise
 	// then replaces a range with the same logical contents, so a crash between these steps is
 	// harmless.
 	if err := r.commit(); err != nil {
 		return err
 	}
+
 	for _, ref := range r.overflow {
-		s.log.Error("key lost to disk damage; the list of lost keys is full, so this is the only record of it", "bucket", ref.Bucket, "key", ref.Key)
+		s.log.Error("key lost to disk damage; the list of lost keys is full, so this is the only record of it",
+			"bucket", ref.Bucket, "key", ref.Key)
 	}
+
 	entries := s.salvageJournals(n.gaps)
 	if err := s.flushWithTimeout(ctx); err != nil {
 		return err
 	}
+
 	rows = slices.Concat(rows, hints, entries, s.hints.rows(), s.metaRows())
 	slices.SortFunc(rows, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	for _, g := range n.gaps {
@@ -121,6 +145,7 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 			return wrap("replacing a damaged table", err)
 		}
 	}
+
 	s.losses.markRepaired(n, time.Now())
 	if len(n.gaps) > 0 {
 		s.counts.repairs.Add(1)
@@ -154,7 +179,9 @@ var derivedKinds = [...]byte{kindCounts, kindCandidate, kindIndex, kindLeaf}
 // prepare writes the recovered rows, the rows derived from them and the corrected hint totals to
 // r.batch. It returns the derived rows and operation records that fall in the damaged key ranges,
 // which the caller must write back when it excises those ranges, and the number of hints lost.
-func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, hints []keyValue) (rows []keyValue, lostHints int64, err error) {
+func (r *rebuild) prepare(
+	ctx context.Context, recoveries map[uint32]Recovery, hints []keyValue,
+) (rows []keyValue, lostHints int64, err error) {
 	for _, p := range r.loss.partitions {
 		recovery, ok := recoveries[p]
 		if !ok {
@@ -164,6 +191,7 @@ func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, h
 			return nil, 0, err
 		}
 	}
+
 	for _, g := range r.loss.gaps {
 		it, err := r.batch.NewBatchOnlyIter(ctx, &pebble.IterOptions{LowerBound: g.start, UpperBound: g.end})
 		if err == nil {
@@ -174,10 +202,12 @@ func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, h
 				return nil
 			})
 		}
+
 		if err != nil {
 			return nil, 0, wrap("reading the repaired rows", err)
 		}
 	}
+
 	if slices.ContainsFunc(r.loss.gaps, func(g gap) bool { return g.start[0] == kindCounts }) {
 		counts, err := r.s.countRows(r.loss)
 		if err != nil {
@@ -185,6 +215,7 @@ func (r *rebuild) prepare(ctx context.Context, recoveries map[uint32]Recovery, h
 		}
 		rows = append(rows, counts...)
 	}
+
 	lostHints, err = r.s.recountHints(r.batch, r.loss.gaps, hints)
 	return rows, lostHints, err
 }
@@ -197,13 +228,16 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 			keys = maps.Clone(scan.keys)
 		}
 	})
+
 	if keys == nil {
 		return fmt.Errorf("%w: partition %d has not been scanned for damage", ErrInvalid, p)
 	}
+
 	for _, kind := range derivedKinds {
 		start, end := partitionRange(kind, p)
 		_ = r.batch.DeleteRange(start, end, nil) // any error is reported when the batch is read
 	}
+
 	leaves := make(map[uint16]merkle.Node)
 	suspects := make(map[uint16][]object.Ref) // keys that may have lost a write, by leaf
 	for _, ref := range slices.SortedFunc(maps.Keys(keys), CompareRefs) {
@@ -211,6 +245,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		row.hash = nameHash(row.key)
 		leaf := merkle.LeafOf(row.hash)
 		fetched, ok := recovery.Objects[ref]
+
 		o := fetched.Object
 		switch {
 		case !keys[ref]:
@@ -238,9 +273,11 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 				suspects[leaf] = append(suspects[leaf], ref)
 			}
 		}
+
 		if o.Absent() {
 			continue
 		}
+
 		hash := o.Hash(ref.Bucket, ref.Key)
 		leaves[leaf] = leaves[leaf].Plus(merkle.Node{Sum: hash, Keys: 1})
 		setIndex(r.batch, &row, hash)
@@ -248,15 +285,18 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		updateExpiry(r.batch, &row, o)
 		r.keys = append(r.keys, ref)
 	}
+
 	var root merkle.Node
 	for _, leaf := range slices.Sorted(maps.Keys(leaves)) {
 		_ = r.batch.Set(appendLeafKey(nil, p, leaf), appendLeaf(nil, leaves[leaf]), nil)
 		root = root.Plus(leaves[leaf])
 	}
+
 	r.roots[p] = root
 	if recovery.Expendable {
 		return nil
 	}
+
 	for _, leaf := range slices.Sorted(maps.Keys(suspects)) {
 		// If the Merkle leaf has the same sum as before the damage, the recovered objects are
 		// identical to the lost ones.
@@ -265,6 +305,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 				continue
 			}
 		}
+
 		for _, ref := range suspects[leaf] {
 			r.losesKeys = true
 			if !r.lost.add(ref, recovery.Objects[ref].Object.Absent()) {
@@ -272,6 +313,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 			}
 		}
 	}
+
 	if recovery.HasUnknownKeys {
 		r.lost.unnamed[p], r.losesKeys = true, true
 	}
@@ -287,12 +329,13 @@ func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
 	return err == nil && closer.Close() == nil
 }
 
-// wasDead reports whether the key has a readable candidate row that shows that all of its values were
-// deleted or have expired.
+// wasDead reports whether the key has a readable candidate row that shows that all of its values
+// were deleted or have expired.
 func (r *rebuild) wasDead(ref object.Ref) bool {
 	if r.loss.covers(kindCandidate, ref.Partition) {
 		return false
 	}
+
 	key := appendDataKey(nil, ref)
 	key[0] = kindCandidate
 	value, closer, err := r.s.db.Get(key)
@@ -300,6 +343,7 @@ func (r *rebuild) wasDead(ref object.Ref) bool {
 		return false
 	}
 	defer closer.Close()
+
 	dueMS, err := decodeDue(value)
 	// A key with a long vector is due at minTimeMS, whether or not it is live.
 	return err == nil && dueMS != minTimeMS && dueMS < r.s.nowMS()
@@ -311,6 +355,7 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.O
 	if !r.loss.covers(kindOperation, p) {
 		return nil
 	}
+
 	records := make(map[string]datatype.Record)
 	add := func(key, encoded []byte) {
 		record, err := datatype.DecodeRecord(encoded)
@@ -322,20 +367,24 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.O
 		}
 		records[string(key)] = record
 	}
+
 	start, end := partitionRange(kindOperation, p)
 	_, err := r.s.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
 		record, err := r.s.operation(key)
 		add(key, record)
 		return ignoreCorrupt(err)
 	})
+
 	for _, op := range remote {
 		if op.Ref.Partition == p {
 			add(appendOperationKey(nil, op.Ref, op.Tag), op.Record)
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(records)) {
 		_ = r.batch.Set([]byte(key), records[key].Append(nil), nil)
 	}
+
 	return err
 }
 
@@ -349,9 +398,11 @@ func (r *rebuild) commit() error {
 		// Publish the lost keys first, so that readers never mistake a lost key for an absent one.
 		s.lostKeys.Store(r.lost)
 	}
+
 	for i := range s.stripes {
 		s.stripes[i].cache.evictAll()
 	}
+
 	// A recovered object may be newer than the lost one, so it counts as a change.
 	entries := s.newJournalBatch(r.batch)
 	for _, ref := range r.recovered {
@@ -359,6 +410,7 @@ func (r *rebuild) commit() error {
 			entries.add(j, JournalEntry{Key: ref.Key})
 		}
 	}
+
 	s.removals.commit(func() { s.saveRows(r.batch) })
 	entries.publish()
 	for _, ref := range s.promises.readKeys() {
@@ -366,11 +418,13 @@ func (r *rebuild) commit() error {
 			s.promises.remove(ref)
 		}
 	}
+
 	for p, root := range r.roots {
 		s.states.get(p).reset(root)
 		s.actors.drop(p)
 		s.damageScans.set(p, nil)
 	}
+
 	if len(lost) > 0 {
 		return s.copyRecords()
 	}
@@ -382,6 +436,7 @@ func (s *Store) lockAll() (unlock func()) {
 	for i := range s.stripes {
 		s.stripes[i].lockRows()
 	}
+
 	return func() {
 		for i := range s.stripes {
 			s.stripes[i].unlockRows()
@@ -397,12 +452,14 @@ func (s *Store) checkEdges(g gap) error {
 	if err != nil {
 		return wrap("listing tables", err)
 	}
+
 	for _, t := range slices.Concat(levels...) {
 		before := bytes.Compare(t.Smallest.UserKey, g.start) < 0
 		after := bytes.Compare(t.Largest.UserKey, g.end) >= 0
 		if !before && !after {
 			continue
 		}
+
 		path := s.tablePath(t)
 		if err := s.checkEdge(path, g, before, after); err != nil {
 			s.losses.allowReinspection(path, time.Time{})
@@ -410,6 +467,7 @@ func (s *Store) checkEdges(g gap) error {
 			return wrap("reading "+path+" next to a damaged range", err)
 		}
 	}
+
 	return nil
 }
 
@@ -421,6 +479,7 @@ func (s *Store) checkEdge(path string, g gap, before, after bool) error {
 		return err
 	}
 	defer func() { _ = r.Close() }() // opened read-only
+
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {
 		return err
@@ -433,6 +492,7 @@ func (s *Store) checkEdge(path string, g gap, before, after bool) error {
 		it.SeekGE(g.end, 0)
 		err = it.Error()
 	}
+
 	return errors.Join(err, it.Close())
 }
 
@@ -446,6 +506,7 @@ func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []objec
 	if err != nil {
 		return err
 	}
+
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.newTables)
 	kept := 0
 	inGap := func(key []byte) bool { return bytes.Compare(key, g.start) >= 0 && bytes.Compare(key, g.end) < 0 }
@@ -457,7 +518,11 @@ func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []objec
 			}
 		}
 	}
-	afterData, _ := slices.BinarySearchFunc(rows, kindData, func(row keyValue, kind byte) int { return cmp.Compare(row.key[0], kind) })
+
+	afterData, _ := slices.BinarySearchFunc(rows, kindData, func(row keyValue, kind byte) int {
+		return cmp.Compare(row.key[0], kind)
+	})
+
 	writeRows(rows[:afterData])
 	for _, ref := range keys {
 		if key := appendDataKey(nil, ref); err == nil && inGap(key) {
@@ -466,6 +531,7 @@ func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []objec
 			writeRows([]keyValue{{key, o.Append(nil)}})
 		}
 	}
+
 	writeRows(rows[afterData:])
 	if err = errors.Join(err, w.Close()); err == nil && kept > 0 {
 		_, err = s.db.IngestAndExcise(ctx, []string{path}, nil, nil, span) // Pebble takes ownership of the file
@@ -474,6 +540,7 @@ func (s *Store) excise(ctx context.Context, g gap, rows []keyValue, keys []objec
 	if err == nil {
 		err = s.db.Excise(ctx, span)
 	}
+
 	return errors.Join(err, s.opts.FS.Remove(path))
 }
 
@@ -494,10 +561,12 @@ func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 			return err
 		})
 	}
+
 	first := uint32(0)
 	for p := range uint32(MaxPartitions + 1) {
 		_, dropped := slices.BinarySearch(n.partitions, p)
-		if p < MaxPartitions && !dropped && !slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kindCandidate, p) }) {
+		if p < MaxPartitions && !dropped &&
+			!slices.ContainsFunc(n.gaps, func(g gap) bool { return g.covers(kindCandidate, p) }) {
 			continue
 		}
 		if first < p {
@@ -507,9 +576,11 @@ func (s *Store) countRows(n loss) (rows []keyValue, err error) {
 		}
 		first = p + 1
 	}
+
 	for _, p := range slices.Sorted(maps.Keys(counts)) {
 		rows = append(rows, keyValue{appendPrefix(nil, kindCounts, p), counts[p].value(nil)})
 	}
+
 	return rows, nil
 }
 
@@ -534,6 +605,7 @@ func (s *Store) visitRange(start, end []byte, visit func(key, value []byte) erro
 	if bytes.Compare(start, end) >= 0 {
 		return nil
 	}
+
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err == nil {
 		err = visitAll(it, visit)

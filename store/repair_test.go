@@ -46,6 +46,7 @@ func healStore(t *testing.T) *vfs.MemFS {
 				if i%5 == 0 {
 					o.Siblings[0].ExpiresMS = int64(1000 + i)
 				}
+
 				mustMerge(t, s, ref, o)
 				if i%7 == 0 {
 					mustDelete(t, s, ref, int64(i))
@@ -55,6 +56,7 @@ func healStore(t *testing.T) *vfs.MemFS {
 				}
 			}
 		}
+
 		if err := s.SaveMeta("map", []byte(strings.Repeat("map", 1000))); err != nil {
 			t.Fatal(err)
 		}
@@ -67,6 +69,7 @@ func healStore(t *testing.T) *vfs.MemFS {
 			}
 		}
 	}
+
 	mustClose(t, s)
 	return copyFS(fs)
 }
@@ -77,12 +80,14 @@ func TestRepairRestoresDamagedTables(t *testing.T) {
 	whole := healStore(t)
 	intact := openFor(t, healOptions(copyFS(whole)))
 	for seed := range uint64(*healSeeds) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { testHeal(t, copyFS(whole), intact, rand.New(rand.NewPCG(seed, 15))) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			testHeal(t, copyFS(whole), intact, rand.New(rand.NewPCG(seed, 15)))
+		})
 	}
 }
 
-// The other replicas lack a key that this replica cannot read. If the key had no live value, they have
-// purged it, and nothing is lost.
+// The other replicas lack a key that this replica cannot read. If the key had no live value, they
+// have purged it, and nothing is lost.
 func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
 	for name, c := range map[string]struct {
 		expiresMS         int64
@@ -98,6 +103,7 @@ func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
 			s := mustOpen(t, healOptions(fs))
+
 			// Large neighbours keep the damaged key in a block of its own.
 			for i := range 3 {
 				o := foreign(1, 1, string(noise(uint64(i), 4<<10)))
@@ -107,15 +113,21 @@ func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
 				}
 				mustMerge(t, s, testRef(1, key(i)), o)
 			}
+
 			if err := s.flush(); err != nil {
 				t.Fatal(err)
 			}
+
 			mustClose(t, s)
 			damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 6<<10)
 			s = openFor(t, healOptions(fs))
 			_, err := s.Get(testRef(1, key(1)))
 			wantError(t, err, ErrCorrupt)
-			healAll(t, s, []uint32{1}, func(object.Ref) RecoveredObject { return RecoveredObject{Confirmed: c.confirmed} })
+
+			healAll(t, s, []uint32{1}, func(object.Ref) RecoveredObject {
+				return RecoveredObject{Confirmed: c.confirmed}
+			})
+
 			if lost, _ := s.LostKeys(); (len(lost) > 0) != c.isLost {
 				t.Errorf("the lost keys are %v", lost)
 			}
@@ -128,14 +140,17 @@ func TestRepairRestoresSmallTable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := mustOpen(t, healOptions(fs))
 	defer mustClose(t, s)
+
 	ref := testRef(1, "k")
 	mustMerge(t, s, ref, foreign(1, 1, "v"))
 	mustDelete(t, s, ref, 1)
+
 	// A large hint ends the first block, so that the leaves after it can be read.
 	mustMergeHint(t, s, hintName{testTarget(1), ref}, foreign(9, 1, string(noise(1, 2<<10))))
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	damage(t, fs, slices.Max(filesWith(t, fs, ".sst")), 0)
 	_, err := s.Tombstones()
 	wantError(t, err, ErrCorrupt)
@@ -154,6 +169,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 		table := tables[rng.IntN(len(tables))]
 		damage(t, fs, table, rng.Int64N(size(t, fs, table)))
 	}
+
 	s, err := Open(healOptions(fs))
 	if err != nil {
 		wantError(t, err, ErrCorrupt) // The store's metadata is damaged.
@@ -173,24 +189,29 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 		if round == 8 {
 			t.Fatal("the damage keeps recurring")
 		}
+
 		waittest.Eventually(t, "the damage to be examined", func() bool {
 			s.losses.mu.Lock()
 			defer s.losses.mu.Unlock()
 			return len(s.losses.suspects) == 0
 		})
+
 		for _, group := range s.Damaged() {
 			for _, p := range group {
 				repaired[p] = true
 			}
+
 			source := func(ref object.Ref) RecoveredObject {
 				return RecoveredObject{Object: mustGet(t, intact, ref), Confirmed: true}
 			}
+
 			names := func(p uint32) []object.Ref { return slices.Collect(maps.Keys(checkPartition(t, intact, p))) }
 			if err := repair(t, s, group, source, names); err != nil {
 				t.Logf("repairing %v: %v", group, err)
 			}
 		}
 	}
+
 	for p := range damagedIn {
 		if !repaired[p] {
 			t.Errorf("partition %d lost rows but was not reported", p)
@@ -200,6 +221,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 	// Apart from compactions that were already running, nothing encounters the damage again, before
 	// or after a restart.
 	waittest.Eventually(t, "compactions end", func() bool { return s.db.Metrics().Compact.NumInProgress == 0 })
+
 	for again := range 2 {
 		before := s.counts.corruptions.Load()
 		if left := touchAll(s); len(left) > 0 {
@@ -215,6 +237,7 @@ func testHeal(t *testing.T, fs *vfs.MemFS, intact *Store, rng *rand.Rand) {
 		if t.Failed() {
 			return
 		}
+
 		mustClose(t, s)
 		s = mustOpen(t, hinting(fs))
 	}
@@ -232,12 +255,14 @@ func touchAll(s *Store) map[uint32]bool {
 				s.scan(p, start, end, func(_, _ []byte) error { return nil }, func(error) { bad[p] = true })
 			}
 		}
+
 		for i := 0; i < healKeys && !bad[p]; i++ {
 			if _, err := s.Get(testRef(p, key(i))); err != nil {
 				bad[p] = true
 			}
 		}
 	}
+
 	return bad
 }
 
@@ -250,6 +275,7 @@ func checkHealed(t *testing.T, s *Store) {
 		if len(objects) != healKeys {
 			t.Errorf("partition %d has %d keys of %d, and lost none", p, len(objects), healKeys)
 		}
+
 		for i := range healKeys {
 			o := objects[testRef(p, key(i))]
 			if i%7 == 0 {
@@ -259,6 +285,7 @@ func checkHealed(t *testing.T, s *Store) {
 			}
 		}
 	}
+
 	wantTombstones(t, s, tombstones)
 	checkHints(t, s)
 	if b, err := s.LoadMeta("map"); err != nil || !bytes.Equal(b, []byte(strings.Repeat("map", 1000))) {
@@ -270,9 +297,15 @@ func checkHealed(t *testing.T, s *Store) {
 // memory.
 func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
-	if err := errors.Join(s.SetCluster([16]byte{1}), s.SaveMeta("b", []byte("two")), s.SaveMeta("a", nil), s.SaveMeta("b", []byte("three"))); err != nil {
+	if err := errors.Join(
+		s.SetCluster([16]byte{1}),
+		s.SaveMeta("b", []byte("two")),
+		s.SaveMeta("a", nil),
+		s.SaveMeta("b", []byte("three")),
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	mustPut(t, s, testRef(1, "k"), nil, "v") // reserves sequence numbers
 	var stored []keyValue
 	err := s.visitRange([]byte{kindMeta}, []byte{kindMeta + 1}, func(key, value []byte) error {
@@ -282,6 +315,7 @@ func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	same := func(a, b keyValue) bool { return bytes.Equal(a.key, b.key) && bytes.Equal(a.value, b.value) }
 	if got := s.metaRows(); !slices.EqualFunc(got, stored, same) {
 		t.Errorf("in memory are %q, on disk %q", got, stored)

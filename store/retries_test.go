@@ -20,6 +20,7 @@ func putOp(t *testing.T, s *Store, ref object.Ref, c version.Vector, n int) obje
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -40,11 +41,13 @@ func TestRetries(t *testing.T) {
 		t.Helper()
 		return putOp(t, s, ref, c, n)
 	}
+
 	first := put(ref, nil, 1)
 	wantRetry(t, put(ref, nil, 1), first)
 	if w := put(other, nil, 1); !w.Changed || w.Dot == first.Dot {
 		t.Error("the same operation on another key was treated as a retry")
 	}
+
 	second := put(ref, first.Object.Vector, 2)
 	wantRetry(t, put(ref, nil, 1), first) // superseded, but remembered
 	wantValues(t, mustGet(t, s, ref), "2")
@@ -56,6 +59,7 @@ func TestRetries(t *testing.T) {
 	if w := put(ref, nil, 3); w.Changed || w.Dot != sent.Siblings[0].Dot {
 		t.Errorf("retry of a put that another replica applied: %+v", w)
 	}
+
 	// A restart clears the table of recent puts, but the sibling still identifies the retry.
 	mustClose(t, s)
 	s = openFor(t, small(fs))
@@ -66,6 +70,7 @@ func TestRetries(t *testing.T) {
 	if got := s.counts.retries.Load(); got != 1 {
 		t.Errorf("%d retries counted, want 1", got)
 	}
+
 	// A put without an operation ID is never a retry.
 	mustPut(t, s, other, nil, "x")
 	if w := mustPut(t, s, other, nil, "x"); !w.Changed {
@@ -79,12 +84,14 @@ func TestRecentPutTableIsBounded(t *testing.T) {
 	for i := range maxRecentPuts + 10 {
 		r.add(id(i), version.Dot{Actor: 1, Seq: uint64(i + 1)}, nil)
 	}
+
 	if len(r.dots) != maxRecentPuts || len(r.ring) != maxRecentPuts {
 		t.Errorf("%d dots and %d places, want %d", len(r.dots), len(r.ring), maxRecentPuts)
 	}
 	if _, ok := r.find(id(9)); ok {
 		t.Error("the oldest puts are still there")
 	}
+
 	for _, n := range []int{10, maxRecentPuts + 9} {
 		if d, ok := r.find(id(n)); !ok || d.Seq != uint64(n+1) {
 			t.Errorf("put %d is %v %v", n, d, ok)
@@ -97,6 +104,7 @@ func TestRecentPutTableIsBounded(t *testing.T) {
 func TestRetryAtAnotherReplica(t *testing.T) {
 	ref := testRef(1, "k")
 	var old version.Vector
+
 	// Each function delivers the first put and a superseding put to b.
 	ways := map[string]func(a, b *Store) (first object.WriteResult){
 		"merged, then superseded by a put": func(a, b *Store) object.WriteResult {
@@ -127,6 +135,7 @@ func TestRetryAtAnotherReplica(t *testing.T) {
 			return first
 		},
 	}
+
 	for name, way := range ways {
 		t.Run(name, func(t *testing.T) {
 			a := openFor(t, small(vfs.NewMem()))
@@ -135,6 +144,7 @@ func TestRetryAtAnotherReplica(t *testing.T) {
 			before := mustGet(t, b, ref)
 			wantValues(t, before, "2")
 			wantRetry(t, putOp(t, b, ref, old, 1), first)
+
 			same(t, mustGet(t, b, ref), before)
 			checkPartition(t, b, 1)
 			if w := putOp(t, b, testRef(1, "other"), old, 1); !w.Changed {
@@ -154,16 +164,19 @@ func TestRetryOfPutWithTwoDots(t *testing.T) {
 		o.Siblings[0].Op = op(1)
 		return o
 	}
+
 	for _, actor := range []version.Actor{8, 7} {
 		w := mustMerge(t, s, ref, stamped(actor))
 		mustPut(t, s, ref, w.Object.Vector, "next")
 	}
+
 	if w := putOp(t, s, ref, nil, 1); w.Changed || w.Dot.Actor != 8 {
 		t.Errorf("retry is %v, changed %v", w.Dot, w.Changed)
 	}
 	if err := s.DropPartition(1); err != nil {
 		t.Fatal(err)
 	}
+
 	mustPut(t, s, ref, mustMerge(t, s, ref, stamped(7)).Object.Vector, "next")
 	if w := putOp(t, s, ref, nil, 1); w.Changed || w.Dot.Actor != 7 {
 		t.Errorf("retry after the partition was filled again is %v, changed %v", w.Dot, w.Changed)
@@ -180,6 +193,7 @@ func TestRetriesOfHints(t *testing.T) {
 		t.Helper()
 		return mustPutHint(t, s, name, c, object.Sibling{Op: op(n), Value: []byte(fmt.Sprint(n))})
 	}
+
 	first := put(nil, 1)
 	wantRetry(t, put(nil, 1), first)
 	second := put(first.Object.Vector, 2)
@@ -188,6 +202,7 @@ func TestRetriesOfHints(t *testing.T) {
 	if n := s.counts.retries.Load(); n != 3 {
 		t.Errorf("%d retries counted, want 3", n)
 	}
+
 	// The put is new to the data row and to another target's hint.
 	if w := putOp(t, s, ref, nil, 1); !w.Changed {
 		t.Error("a put to the data was treated as a retry of a hinted put")
@@ -195,6 +210,7 @@ func TestRetriesOfHints(t *testing.T) {
 	if w := mustPutHint(t, s, hintName{testTarget(2), ref}, nil, object.Sibling{Op: op(1)}); !w.Changed {
 		t.Error("a put to one hint was treated as a retry of a put to another")
 	}
+
 	// A hint that received the put through a merge also recognizes the retry.
 	other := openFor(t, hinting(vfs.NewMem()))
 	mustMergeHint(t, other, name, first.Object)
@@ -218,11 +234,13 @@ func TestBootstrapDoesNotEvictRecentPuts(t *testing.T) {
 	ref := testRef(1, "k")
 	first := putOp(t, s, ref, nil, 1)
 	putOp(t, s, ref, first.Object.Vector, 2)
+
 	for i := range 100 {
 		o := foreign(7, 1, "v")
 		o.Siblings[0].Op = op(i + 10)
 		mustMerge(t, s, testRef(2, key(i)), o)
 	}
+
 	if n := len(s.recent.dots); n != 1 {
 		t.Errorf("%d puts are remembered, want 1", n)
 	}

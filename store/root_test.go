@@ -28,25 +28,31 @@ func TestRootFollowsWrites(t *testing.T) {
 	if err := s.db.Merge(appendLeafKey(nil, 1, 3), appendLeaf(nil, merkle.Node{Sum: 5}), pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
+
 	check := func(what string) {
 		t.Helper()
 		if got, err := s.Root(1); err != nil || got != want {
 			t.Errorf("%s: the root is %+v, %v, want %+v", what, got, err, want)
 		}
 	}
+
 	mustPut(t, s, testRef(2, "k"), nil, "v")
 	mustMerge(t, s, ref, old)
 	mustMergeHint(t, s, hintName{testTarget(1), ref}, old)
 	check("nothing")
+
 	next := mustPut(t, s, ref, nil, "v").Object
 	want.Sum += next.Hash("b", "k") - old.Hash("b", "k")
 	check("a put")
+
 	mustMerge(t, s, testRef(1, "other"), old)
 	want = want.Plus(merkle.Node{Sum: old.Hash("b", "other"), Keys: 1})
 	check("a new key")
+
 	mustPurge(t, s, ref, next)
 	want = want.Minus(merkle.Node{Sum: next.Hash("b", "k"), Keys: 1})
 	check("a purge")
+
 	mustClose(t, s)
 	s = openFor(t, small(fs))
 	want.Sum += 5
@@ -73,6 +79,7 @@ func TestRootUnderWrites(t *testing.T) {
 				}
 			}
 		})
+
 		both.Go(func() {
 			defer done.Store(true)
 			rng := rand.New(rand.NewPCG(1, uint64(w)))
@@ -94,15 +101,18 @@ func TestRootComputedConcurrently(t *testing.T) {
 	const partitions, keys = 50, 15
 	o := small(vfs.NewMem())
 	o.Durability = None
+
 	s := mustOpen(t, o)
 	put := func(p uint32, i int) {
 		if _, err := s.Put(testRef(p, key(i)), nil, object.Sibling{}); err != nil {
 			t.Error(err)
 		}
 	}
+
 	for i := range partitions * keys {
 		put(uint32(i/keys), i%keys)
 	}
+
 	mustClose(t, s)
 	s = openFor(t, o) // Reopening clears the cached roots.
 	for p := range uint32(partitions) {
@@ -116,6 +126,7 @@ func TestRootComputedConcurrently(t *testing.T) {
 				}
 			})
 		}
+
 		all.Go(func() {
 			<-start
 			if p%3 > 0 {
@@ -125,6 +136,7 @@ func TestRootComputedConcurrently(t *testing.T) {
 				t.Error(err)
 			}
 		})
+
 		close(start)
 		all.Wait()
 		mustRoot(t, s, p)
@@ -140,6 +152,7 @@ func TestRootWithInFlightWrite(t *testing.T) {
 	if err := s.db.Merge(appendLeafKey(nil, 1, 3), appendLeaf(nil, change), pebble.NoSync); err != nil {
 		t.Fatal(err)
 	}
+
 	mustRoot(t, s, 1)
 	s.states.get(1).end(change, 0)
 	mustRoot(t, s, 1)
@@ -181,6 +194,7 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 			changePartition(t, s, rng, testRef(1, key(rng.IntN(8))), uint64(i+1))
 		}
 	}()
+
 	for ended := false; !ended; {
 		runtime.Gosched() // On a single thread, this loop would otherwise starve the writer.
 		select {
@@ -188,6 +202,7 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 			ended = true
 		default:
 		}
+
 		now := s.db.NewSnapshot()
 		rows := func(kind byte) (n uint64, sum merkle.Node) {
 			start, end := partitionRange(kind, 1)
@@ -201,19 +216,24 @@ func TestDerivedRowsAreUpdatedAtomically(t *testing.T) {
 					return nil
 				})
 			}
+
 			if err != nil {
 				t.Error(err)
 			}
 			return n, sum
 		}
+
 		data, _ := rows(kindData)
 		index, _ := rows(kindIndex)
 		due, _ := rows(kindCandidate)
 		_, leaves := rows(kindLeaf)
+
 		_, counts := rows(kindCounts)
 		if index != data || leaves.Keys != data || counts.Keys != due || counts.Sum > due {
-			t.Errorf("%d keys, %d in the index, %d in the leaves; %d candidates, counted %+v", data, index, leaves.Keys, due, counts)
+			t.Errorf("%d keys, %d in the index, %d in the leaves; %d candidates, counted %+v",
+				data, index, leaves.Keys, due, counts)
 		}
+
 		if err := now.Close(); err != nil {
 			t.Error(err)
 		}
@@ -231,6 +251,7 @@ func TestRootWhileAWriteHangs(t *testing.T) {
 			}
 			return nil
 		})))
+
 		o.MemtableBytes = MinMemtableBytes
 		s := mustOpen(t, o)
 		var stop atomic.Bool
@@ -244,10 +265,12 @@ func TestRootWhileAWriteHangs(t *testing.T) {
 			}
 			done <- nil
 		}()
+
 		synctest.Wait()
 		if !s.counts.isStalled() {
 			t.Fatal("the writer is not blocked")
 		}
+
 		before := mustRoot(t, s, 1)
 		stop.Store(true)
 		close(flushed)
@@ -272,11 +295,13 @@ func TestRootOfPartitions(t *testing.T) {
 			mustPut(t, s, testRef(p, key(k)), nil, "v")
 		}
 	}
+
 	for i, p := range all {
 		if root := mustRoot(t, s, p); root.Keys != uint64(i+1) {
 			t.Errorf("partition %d has the root %+v", p, root)
 		}
 	}
+
 	_, err := s.Root(MaxPartitions)
 	wantError(t, err, ErrInvalid)
 	wantError(t, s.DropPartition(MaxPartitions), ErrInvalid)
@@ -293,19 +318,23 @@ func TestLeafOf(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		mustPut(t, s, ref, nil, "v")
 		leaf, after, err := s.LeafOf(ref)
 		if err != nil || leaf != before || after.Keys != l.Keys+1 {
 			t.Errorf("leaf %d %+v became %d %+v, %v", before, l, leaf, after, err)
 		}
+
 		leaves, err := s.Leaves(1)
 		if err != nil || leaves[leaf] != after {
 			t.Errorf("leaf %d is %+v, %v, want %+v", leaf, leaves[leaf], err, after)
 		}
+
 		if refs := leafKeys(t, s, 1, uint16(leaf)); !slices.Contains(refs, ref) {
 			t.Errorf("leaf %d has %v, not %v", leaf, refs, ref)
 		}
 	}
+
 	_, _, err := s.LeafOf(object.Ref{Partition: 1, Bucket: "b"})
 	wantError(t, err, ErrInvalid)
 }
@@ -323,6 +352,7 @@ func TestKeyDigests(t *testing.T) {
 			refs = append(refs, ref)
 		}
 	}
+
 	digests := func(after object.Ref) (list []object.Digest) {
 		t.Helper()
 		for d, err := range s.KeyDigests(1, leaf, after) {
@@ -333,15 +363,18 @@ func TestKeyDigests(t *testing.T) {
 		}
 		return list
 	}
+
 	for i := range len(refs) + 1 {
 		after := object.Ref{}
 		if i > 0 {
 			after = refs[i-1]
 		}
+
 		got := digests(after)
 		if len(got) != len(refs)-i {
 			t.Fatalf("%d keys after %v, want %d", len(got), after, len(refs)-i)
 		}
+
 		for j, d := range got {
 			o := mustGet(t, s, d.Ref)
 			if d.Ref != refs[i+j] || d.Hash != o.Hash(d.Ref.Bucket, d.Ref.Key) || !d.Vector.Equal(o.Vector) {
@@ -349,6 +382,7 @@ func TestKeyDigests(t *testing.T) {
 			}
 		}
 	}
+
 	// A key that is removed during the scan is skipped.
 	n := 0
 	for d, err := range s.KeyDigests(1, leaf, object.Ref{}) {
@@ -360,6 +394,7 @@ func TestKeyDigests(t *testing.T) {
 			mustPurge(t, s, refs[5], mustGet(t, s, refs[5]))
 		}
 	}
+
 	if n != len(refs)-1 {
 		t.Errorf("%d keys, want %d", n, len(refs)-1)
 	}

@@ -138,6 +138,7 @@ func (c *rowCache) set(hash uint64, r cachedRow) {
 	if r.data == nil {
 		return
 	}
+
 	c.bytes += r.cost()
 	if c.bytes > c.limit {
 		// Evict random rows. This needs no bookkeeping on a cache hit, and an evicted hot row costs
@@ -149,6 +150,7 @@ func (c *rowCache) set(hash uint64, r cachedRow) {
 			}
 		}
 	}
+
 	if c.rows == nil {
 		c.rows = make(map[uint64]cachedRow)
 	}

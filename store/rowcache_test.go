@@ -16,7 +16,8 @@ import (
 func TestRowCacheRejectsFillDuringWrite(t *testing.T) {
 	k := []byte("k")
 	for steps, cached := range map[string]bool{
-		"gf": true, "begf": true, "gfb": false, "gfbe": false, "gbfe": false, "gbef": false, "bgf": false, "bgfe": false, "bgef": false,
+		"gf": true, "begf": true, "gfb": false, "gfbe": false, "gbfe": false,
+		"gbef": false, "bgf": false, "bgfe": false, "bgef": false,
 	} {
 		c := rowCache{limit: 1 << 10, hashes: hashCache{maxSets: 1, reserve: func(int) func() { return func() {} }}}
 		var gen generation
@@ -32,6 +33,7 @@ func TestRowCacheRejectsFillDuringWrite(t *testing.T) {
 				c.end(1, cachedRow{}, 7, 0)
 			}
 		}
+
 		if v, _ := c.get(1, k); (v != nil) != cached {
 			t.Errorf("after %s the cache has %q", steps, v)
 		}
@@ -67,6 +69,7 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 		_, err := s.Put(ref, old.Vector, object.Sibling{Value: make([]byte, size)})
 		return err
 	}
+
 	for name, change := range map[string]func() error{
 		"put":            func() error { return put(1) },
 		"large put":      func() error { return put(64 << 10) },
@@ -79,23 +82,30 @@ func TestEveryChangeReachesTheRowCache(t *testing.T) {
 	} {
 		ref = testRef(1, name)
 		seen := mustMerge(t, s, ref, foreign(7, 1, "first")).Object.Vector
-		if _, err := s.Put(ref, seen, object.Sibling{Value: []byte(strings.Repeat("v", 200)), ExpiresMS: 1000}); err != nil {
+		if _, err := s.Put(ref, seen, object.Sibling{
+			Value:     []byte(strings.Repeat("v", 200)),
+			ExpiresMS: 1000,
+		}); err != nil {
 			t.Fatal(err)
 		}
+
 		old = mustGet(t, s, ref)
 		if again := mustGet(t, s, ref); &again.Siblings[0].Value[0] != &old.Siblings[0].Value[0] {
 			t.Fatalf("%s: the row is not cached", name)
 		}
+
 		hash := old.Hash(ref.Bucket, ref.Key)
 		if !s.HasCachedHash(ref, hash) {
 			t.Fatalf("%s: the hash is not cached", name)
 		}
+
 		if err := change(); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if s.HasCachedHash(ref, hash) {
 			t.Errorf("after %s the old hash is still cached", name)
 		}
+
 		want, _, err := s.read(appendDataKey(nil, ref))
 		if err != nil || bytes.Equal(want.Append(nil), old.Append(nil)) {
 			t.Fatalf("%s did not change the row: %v", name, err)
@@ -113,12 +123,14 @@ func TestGetNeverReturnsStaleCachedRow(t *testing.T) {
 	if err := s.buildFilter(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	for i, value := range []string{"unknown to the filter", "unknown to the cache"} {
 		mustGet(t, s, ref)
 		r, err := s.lock(ref)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b := s.db.NewBatch()
 		if err := s.prepare(b, r, foreign(7, uint64(i+1), value)); err != nil {
 			t.Error(err)
@@ -147,9 +159,11 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 		for i := 0; kept.Key == "" || stripeOf(kept) != stripeOf(dropped); i++ {
 			kept.Key = key(i)
 		}
+
 		recalled := func(ref object.Ref) bool { return s.HasCachedHash(ref, o.Hash(ref.Bucket, ref.Key)) }
 		mustMerge(t, s, kept, o)
 		mustGet(t, s, kept)
+
 		cached := &mustGet(t, s, kept).Siblings[0].Value[0]
 		for range 2 { // a partition may come back, with the same objects
 			mustMerge(t, s, dropped, o)
@@ -160,7 +174,8 @@ func TestDropsLeaveOtherKeysCached(t *testing.T) {
 				t.Fatal(err)
 			}
 			if recalled(dropped) || !recalled(kept) {
-				t.Errorf("%s: the dropped key is cached: %v, the other key: %v", name, recalled(dropped), recalled(kept))
+				t.Errorf("%s: the dropped key is cached: %v, the other key: %v",
+					name, recalled(dropped), recalled(kept))
 			}
 			if name == "bucket" && &mustGet(t, s, kept).Siblings[0].Value[0] != cached {
 				t.Error("the row of another bucket has left the cache")

@@ -54,6 +54,7 @@ func TestScheduler(t *testing.T) {
 		s := newScheduler()
 		s.Register(1, e)
 		defer s.Unregister()
+
 		want := func(when string, n int) {
 			t.Helper()
 			synctest.Wait()
@@ -61,29 +62,35 @@ func TestScheduler(t *testing.T) {
 				t.Errorf("%s: %d compactions begin, want %d", when, got, n)
 			}
 		}
+
 		try := func() bool { ok, _ := s.TrySchedule(); return ok }
 		for i := range 3 {
 			if try() != (i < 2) {
 				t.Fatal("two compactions may run")
 			}
 		}
+
 		e.mu.Lock()
 		e.waiting = 3
 		e.mu.Unlock()
+
 		time.Sleep(time.Minute)
 		want("while two run", 0)
 		s.recordResult(pebble.CompactionInfo{})
 		s.Done()
 		want("after one has ended", 1)
+
 		s.recordResult(pebble.CompactionInfo{Err: errors.New("damaged")})
 		s.Done()
 		want("after one has failed", 0)
+
 		time.Sleep(compactionPause)
 		want("after the pause", 1)
 		s.recordResult(pebble.CompactionInfo{Err: errors.New("damaged")})
 		s.Done()
 		time.Sleep(2*compactionPause - time.Nanosecond)
 		want("within the second pause", 0)
+
 		time.Sleep(time.Nanosecond)
 		want("after the second pause", 1)
 		s.recordResult(pebble.CompactionInfo{})
@@ -102,19 +109,23 @@ func TestFailingCompactionBacksOff(t *testing.T) {
 		fs := vfs.NewMem()
 		s := mustOpen(t, small(fs))
 		defer mustClose(t, s)
+
 		mustPut(t, s, testRef(1, "k"), nil, strings.Repeat("v", 1000))
 		if err := s.flush(); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, table := range filesWith(t, fs, ".sst") {
 			damage(t, fs, table, 10)
 		}
+
 		for i := range 6 { // Create tables that overlap the damaged table.
 			mustPut(t, s, testRef(2, key(i)), nil, "v")
 			if err := s.flush(); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		before := s.counts.backgroundErrors.Load()
 		time.Sleep(10 * time.Minute)
 		if n := s.counts.backgroundErrors.Load() - before; n == 0 || n > 60 {

@@ -57,10 +57,12 @@ func (s *Store) TableFiles() ([]TableFile, error) {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
+
 	levels, err := s.db.SSTables()
 	if err != nil {
 		return nil, wrap("listing tables", err)
 	}
+
 	files := make(map[uint64]TableFile)
 	for _, t := range slices.Concat(levels...) {
 		f := TableFile{Number: uint64(t.BackingSSTNum), Bytes: int64(t.Size)}
@@ -71,7 +73,10 @@ func (s *Store) TableFiles() ([]TableFile, error) {
 		}
 		files[f.Number] = f
 	}
-	return slices.SortedFunc(maps.Values(files), func(a, b TableFile) int { return cmp.Compare(a.Number, b.Number) }), nil
+
+	return slices.SortedFunc(maps.Values(files), func(a, b TableFile) int {
+		return cmp.Compare(a.Number, b.Number)
+	}), nil
 }
 
 // VerifyTable checks every block of a table file against its checksum, and reports whether it found
@@ -86,6 +91,7 @@ func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (dama
 		return false, ErrClosed
 	}
 	defer s.gate.leave()
+
 	path := s.tableFilePath(number)
 	restored, intact, err := s.verifyBlocks(path, throttle)
 	if !intact && (err == nil || pebble.IsCorruptionError(err)) {
@@ -97,6 +103,7 @@ func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (dama
 		}
 		damaged, err = s.inspectTable(path)
 	}
+
 	if err != nil {
 		files, listErr := s.TableFiles()
 		if listErr == nil && !slices.ContainsFunc(files, func(f TableFile) bool { return f.Number == number }) {
@@ -104,6 +111,7 @@ func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (dama
 		}
 		return false, wrap("verifying "+path, err)
 	}
+
 	damaged = damaged || restored
 	if damaged {
 		s.counts.corruptions.Add(1)
@@ -118,21 +126,25 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 	if err != nil {
 		return false, false, err
 	}
+
 	layout, err := r.Layout()
 	if err := cmp.Or(err, r.Close()); err != nil {
 		return false, false, err
 	}
+
 	cached, err := openForReading(s.opts.FS, path)
 	if err != nil {
 		return false, false, err
 	}
 	defer func() { _ = cached.Close() }() // opened read-only
+
 	// Opening the sstable verified the footer's checksum, but may have read it from the page cache.
 	// Save the footer to compare it with the bytes on disk.
 	footer := make([]byte, layout.Footer.Length)
 	if _, err := cached.ReadAt(footer, int64(layout.Footer.Offset)); err != nil {
 		return false, false, err
 	}
+
 	disk := newChunkReader(cached, throttle)
 	if fsys, ok := s.opts.FS.(pageCachedFS); ok {
 		if direct := fsys.openDirect(path, disk.buf); direct != nil {
@@ -140,6 +152,7 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 			disk.file = direct
 		}
 	}
+
 	intact = true
 	for _, e := range extentsOf(layout, footer) {
 		err := e.verify(disk)
@@ -147,14 +160,17 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 			disk.discard()
 			if err = e.verify(disk); err == nil {
 				restored = true
-				s.log.Error("a block was damaged on disk, and has been restored from the page cache", "table", path, "offset", e.start)
+				s.log.Error("a block was damaged on disk, and has been restored from the page cache",
+					"table", path, "offset", e.start)
 			}
 		}
+
 		if err != nil && !pebble.IsCorruptionError(err) {
 			return false, false, err
 		}
 		intact = intact && err == nil
 	}
+
 	return restored, intact, nil
 }
 
@@ -166,11 +182,13 @@ func (s *Store) restoreFromPageCache(path string, cached io.ReaderAt, e extent) 
 	if e.verify(r) != nil {
 		return false
 	}
+
 	f, err := s.opts.FS.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return false
 	}
 	err = r.copyTo(io.NewOffsetWriter(f, e.start), e.start, e.end)
+
 	// If a compaction has just deleted the file, the open above recreated it. That is harmless,
 	// because Pebble removes obsolete sstables on startup.
 	return errors.Join(err, f.Sync(), f.Close()) == nil
@@ -186,18 +204,27 @@ type extent struct {
 // extentsOf returns all extents of a table in the order of their offsets.
 func extentsOf(l *sstable.Layout, footer []byte) (extents []extent) {
 	handles := slices.Concat(l.Index, l.ValueBlock,
-		[]block.Handle{l.TopIndex, l.RangeDel, l.RangeKey, l.ValueIndex, l.Properties, l.MetaIndex, l.BlobReferenceIndex})
+		[]block.Handle{
+			l.TopIndex, l.RangeDel, l.RangeKey, l.ValueIndex, l.Properties, l.MetaIndex, l.BlobReferenceIndex,
+		})
+
 	for _, h := range l.Data {
 		handles = append(handles, h.Handle)
 	}
+
 	for _, h := range l.Filter {
 		handles = append(handles, h.Handle)
 	}
+
 	for _, h := range handles {
 		if h.Length > 0 {
-			extents = append(extents, extent{start: int64(h.Offset), end: int64(h.Offset + h.Length + block.TrailerLen)})
+			extents = append(extents, extent{
+				start: int64(h.Offset),
+				end:   int64(h.Offset + h.Length + block.TrailerLen),
+			})
 		}
 	}
+
 	slices.SortFunc(extents, func(a, b extent) int { return cmp.Compare(a.start, b.start) })
 	return append(extents, extent{int64(l.Footer.Offset), int64(l.Footer.Offset + l.Footer.Length), footer})
 }
@@ -214,6 +241,7 @@ func (e extent) verify(r *chunkReader) error {
 		sum := hash.Sum32()
 		want = binary.LittleEndian.AppendUint32(nil, (sum>>15|sum<<17)+0xa282ead8)
 	}
+
 	var got bytes.Buffer
 	if err := r.copyTo(&got, e.end-int64(len(want)), e.end); err != nil {
 		return err
@@ -253,12 +281,14 @@ func (r *chunkReader) copyTo(w io.Writer, start, end int64) error {
 				return err
 			}
 		}
+
 		n, err := w.Write(r.chunk[start-r.offset : min(end-r.offset, int64(len(r.chunk)))])
 		if err != nil {
 			return err
 		}
 		start += int64(n)
 	}
+
 	return nil
 }
 
@@ -270,10 +300,12 @@ func (r *chunkReader) fill(start, end int64) error {
 	if r.exact {
 		buf = buf[:min(int64(len(buf)), (end-r.offset+directAlignment-1)&^(directAlignment-1))]
 	}
+
 	n, err := r.file.ReadAt(buf, r.offset)
 	if err := r.throttle(n); err != nil {
 		return err
 	}
+
 	err = markBadSector(err)
 	switch {
 	case r.offset+int64(n) > start:
@@ -285,5 +317,6 @@ func (r *chunkReader) fill(start, end int64) error {
 		r.exact = true
 		return r.fill(start, end)
 	}
+
 	return err
 }

@@ -14,6 +14,7 @@ func (privateFS) openDirect(path string, buf []byte) readerAtCloser {
 	if err != nil {
 		return nil
 	}
+
 	// Some file systems accept the flag, and then reject the reads or need a larger alignment.
 	if _, err := unix.Pread(int(f.Fd()), buf[:directAlignment], 0); errors.Is(err, unix.EINVAL) {
 		_ = f.Close() // opened read-only

@@ -17,6 +17,7 @@ func TestOpenDirectBypassesThePageCache(t *testing.T) {
 	if err := os.WriteFile(path, want, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	buf := make([]byte, 2*directAlignment)
 	buf = buf[-uintptr(unsafe.Pointer(&buf[0]))%directAlignment:][:directAlignment]
 	f := privateFS{}.openDirect(path, buf)
@@ -30,9 +31,11 @@ func TestOpenDirectBypassesThePageCache(t *testing.T) {
 		return
 	}
 	defer f.Close()
+
 	if flags, err := unix.FcntlInt(f.(*os.File).Fd(), unix.F_GETFL, 0); err != nil || flags&unix.O_DIRECT == 0 {
 		t.Errorf("the file has the flags %#x, want O_DIRECT; error %v", flags, err)
 	}
+
 	clear(buf)
 	if _, err := f.ReadAt(buf, 0); err != nil || !bytes.Equal(buf, want) {
 		t.Errorf("read %q, %v", buf[:8], err)

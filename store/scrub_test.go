@@ -24,6 +24,7 @@ func scrubAll(t *testing.T, s *Store) (damaged int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range files {
 		bad, err := s.VerifyTable(f.Number, unthrottled)
 		if err != nil {
@@ -33,6 +34,7 @@ func scrubAll(t *testing.T, s *Store) (damaged int) {
 			damaged++
 		}
 	}
+
 	return damaged
 }
 
@@ -44,11 +46,13 @@ func largestTable(t *testing.T, s *Store) (TableFile, *sstable.Layout) {
 	if err := errors.Join(err, listErr); err != nil {
 		t.Fatal(err)
 	}
+
 	f := slices.MaxFunc(files, func(a, b TableFile) int { return int(a.Bytes - b.Bytes) })
 	r, err := s.openTable(s.tableFilePath(f.Number))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	layout, err := r.Layout()
 	if err := errors.Join(err, r.Close()); err != nil {
 		t.Fatal(err)
@@ -56,12 +60,14 @@ func largestTable(t *testing.T, s *Store) (TableFile, *sstable.Layout) {
 	return f, layout
 }
 
-// repairFrom repairs all known damage from an intact store, and checks that nothing is left or lost.
+// repairFrom repairs all known damage from an intact store, and checks that nothing is left or
+// lost.
 func repairFrom(t *testing.T, s, intact *Store) {
 	t.Helper()
 	source := func(ref object.Ref) RecoveredObject {
 		return RecoveredObject{Object: mustGet(t, intact, ref), Confirmed: true}
 	}
+
 	names := func(p uint32) []object.Ref { return slices.Collect(maps.Keys(checkPartition(t, intact, p))) }
 	waittest.Eventually(t, "the damage to be repaired", func() bool {
 		for _, group := range s.Damaged() {
@@ -71,6 +77,7 @@ func repairFrom(t *testing.T, s, intact *Store) {
 		}
 		return !s.losses.any.Load()
 	})
+
 	if n := scrubAll(t, s); n > 0 {
 		t.Errorf("after the repair the scrub finds %d damaged files", n)
 	}
@@ -103,9 +110,11 @@ func TestScrubFindsDamageInEveryKindOfBlock(t *testing.T) {
 			if n := scrubAll(t, s); n > 0 {
 				t.Fatalf("an intact store has %d damaged files", n)
 			}
+
 			for _, at := range offsets(layout) {
 				damage(t, fs, s.tableFilePath(f.Number), int64(at))
 			}
+
 			if n := scrubAll(t, s); n != 1 || len(s.Damaged()) == 0 || s.Stats().Corruptions == 0 {
 				t.Fatalf("the scrub finds %d damaged files, and the store lists %v", n, s.Damaged())
 			}
@@ -114,17 +123,20 @@ func TestScrubFindsDamageInEveryKindOfBlock(t *testing.T) {
 	}
 }
 
-// On a real file system the scrub reads every byte once, in bounded reads, without using the block cache.
+// On a real file system the scrub reads every byte once, in bounded reads, without using the block
+// cache.
 func TestScrubReadsEveryByte(t *testing.T) {
 	s := openFor(t, Options{Dir: t.TempDir(), Durability: None, FreeFloorBytes: -1})
-	// With two tables, the compaction drops the tombstones that Open wrote. A single table would only
-	// be moved, and Pebble would rewrite it in the background during the test.
+	// With two tables, the compaction drops the tombstones that Open wrote. A single table would
+	// only be moved, and Pebble would rewrite it in the background during the test.
 	if err := s.flush(); err != nil {
 		t.Fatal(err)
 	}
+
 	for i, bytes := range []int{10, 5000, 3 * scrubChunkBytes, 70_000} {
 		mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), bytes)))
 	}
+
 	f, layout := largestTable(t, s)
 	var end int64
 	for _, e := range extentsOf(layout, nil) {
@@ -133,24 +145,31 @@ func TestScrubReadsEveryByte(t *testing.T) {
 		}
 		end = e.end
 	}
+
 	var read int64
 	damaged, err := s.VerifyTable(f.Number, func(n int) error {
 		read += int64(n)
 		return nil
 	})
 	if damaged || err != nil || end != f.Bytes || read != f.Bytes {
-		t.Errorf("damaged %v, %v; the file has %d bytes, its blocks %d, and %d were read", damaged, err, f.Bytes, end, read)
+		t.Errorf("damaged %v, %v; the file has %d bytes, its blocks %d, and %d were read",
+			damaged, err, f.Bytes, end, read)
 	}
+
 	stop := errors.New("stop")
 	_, err = s.VerifyTable(f.Number, func(int) error { return stop })
 	wantError(t, err, stop)
-	// Damage the block that takes several reads. After a checksum mismatch Pebble searches the block for
-	// a flipped bit, and computes the whole checksum for each candidate. With any damage other than one
-	// bit near the start, that search takes many seconds.
-	long := slices.MaxFunc(extentsOf(layout, nil), func(a, b extent) int { return int((a.end - a.start) - (b.end - b.start)) })
+
+	// Damage the block that takes several reads. After a checksum mismatch Pebble searches the
+	// block for a flipped bit, and computes the whole checksum for each candidate. With any damage
+	// other than one bit near the start, that search takes many seconds.
+	long := slices.MaxFunc(extentsOf(layout, nil), func(a, b extent) int {
+		return int((a.end - a.start) - (b.end - b.start))
+	})
 	if long.end-long.start < 3*scrubChunkBytes {
 		t.Fatalf("the longest block has only %d bytes", long.end-long.start)
 	}
+
 	flipBits(t, vfs.Default, s.tableFilePath(f.Number), long.start, 1)
 	if n := scrubAll(t, s); n != 1 {
 		t.Errorf("the scrub finds %d damaged files", n)
@@ -178,8 +197,8 @@ type rottenFS struct {
 	bad atomic.Pointer[rot]
 }
 
-// rot is a bad byte. If it is cached, only direct reads see it, as a flipped bit, and a write repairs
-// it. Otherwise all reads of it fail.
+// rot is a bad byte. If it is cached, only direct reads see it, as a flipped bit, and a write
+// repairs it. Otherwise all reads of it fail.
 type rot struct {
 	path   string
 	offset int64
@@ -230,6 +249,7 @@ func (f rottenFile) ReadAt(p []byte, offset int64) (int, error) {
 	case f.direct:
 		p[bad.offset-offset] ^= 1
 	}
+
 	return n, err
 }
 
@@ -247,7 +267,8 @@ func TestScrubRestoresBlocksFromThePageCache(t *testing.T) {
 	for _, at := range []uint64{100, layout.Index[0].Offset, layout.Footer.Offset} {
 		fs.bad.Store(&rot{s.tableFilePath(f.Number), int64(at), true})
 		if n := scrubAll(t, s); n != 1 || fs.bad.Load() != nil || len(s.Damaged()) > 0 {
-			t.Errorf("offset %d: %d damaged files, %v is left on the disk, and %v need a repair", at, n, fs.bad.Load(), s.Damaged())
+			t.Errorf("offset %d: %d damaged files, %v is left on the disk, and %v need a repair",
+				at, n, fs.bad.Load(), s.Damaged())
 		}
 	}
 	repairFrom(t, s, s)

@@ -26,13 +26,22 @@ func TestHasPartition(t *testing.T) {
 	wantHolds(t, s, 1, false)
 	mustPut(t, s, testRef(1, "k"), nil, "v")
 	mustPut(t, s, testRef(MaxPartitions-1, "k"), nil, "v")
-	for p, want := range map[uint32]bool{0: false, 1: true, 2: false, MaxPartitions - 2: false, MaxPartitions - 1: true} {
+
+	for p, want := range map[uint32]bool{
+		0:                 false,
+		1:                 true,
+		2:                 false,
+		MaxPartitions - 2: false,
+		MaxPartitions - 1: true,
+	} {
 		wantHolds(t, s, p, want)
 	}
+
 	mustPutHint(t, s, hintName{testTarget(1), testRef(2, "k")}, nil, object.Sibling{})
 	wantHolds(t, s, 2, false) // A hint belongs to another node.
 	gone := mustDelete(t, s, testRef(1, "k"), 1)
 	wantHolds(t, s, 1, true) // A tombstone counts as data.
+
 	mustPurge(t, s, testRef(1, "k"), gone.Object)
 	wantHolds(t, s, 1, true) // The counts row that a purge leaves also counts.
 	for _, p := range []uint32{1, MaxPartitions - 1} {
@@ -41,6 +50,7 @@ func TestHasPartition(t *testing.T) {
 		}
 		wantHolds(t, s, p, false)
 	}
+
 	if _, err := s.HasPartition(MaxPartitions); !errors.Is(err, ErrInvalid) {
 		t.Errorf("a partition beyond the last: %v", err)
 	}
@@ -94,22 +104,27 @@ func TestPartitionBytes(t *testing.T) {
 	s := openFor(t, o)
 	rng := rand.New(rand.NewPCG(1, 2))
 	wantBytes(t, s, 1, 1) // an empty partition
+
 	put := func(p uint32, bucket string, n, bytes int) {
 		for i := range n {
 			putBytes(t, s, object.Ref{Partition: p, Bucket: bucket, Key: fmt.Sprintf("key-%05d", i)}, bytes)
 		}
 	}
+
 	put(1, "b", sampleKeys, 100)
 	wantBytes(t, s, 1, 1) // With so few keys, all are sampled.
 	put(2, "b", 1000, 1024)
 	wantBytes(t, s, 2, 1.01)
+
 	put(3, "small", 200, 10) // Both buckets have equally many keys, but one has almost all the bytes.
 	put(3, "tall", 200, 4000)
 	wantBytes(t, s, 3, 2)
+
 	for i := range 300 {
 		putBytes(t, s, testRef(4, fmt.Sprint(i)), rng.IntN(3000))
 	}
 	wantBytes(t, s, 4, 2)
+
 	put(4, "b", 300, 0) // an adjacent partition
 	wantBytes(t, s, 4, 2)
 	if err := s.DropPartition(4); err != nil {
@@ -132,11 +147,13 @@ func TestPartitionBytesSamplesWholeLeaves(t *testing.T) {
 		if n >= sampleKeys {
 			bucket, bytes = "tall", 4000
 		}
+
 		ref := object.Ref{Partition: 1, Bucket: bucket, Key: strconv.Itoa(i)}
 		dataKey = appendDataKey(dataKey[:0], ref)
 		if merkle.LeafOf(nameHash(dataKey)) != 0 {
 			continue
 		}
+
 		n++
 		putBytes(t, s, ref, bytes)
 	}
@@ -153,6 +170,7 @@ func TestSizesOfDamagedRows(t *testing.T) {
 	if _, err := s.PartitionBytes(1); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("got %v, want ErrCorrupt", err)
 	}
+
 	mustClose(t, s)
 	if _, err := s.HasPartition(1); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v, want ErrClosed", err)

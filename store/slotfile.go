@@ -45,16 +45,19 @@ func readSlots(fsys vfs.FS, dir, name string) (value []byte, f *slotFile, err er
 		if len(b) < slotHeaderBytes {
 			continue
 		}
+
 		end := slotHeaderBytes + int64(binary.BigEndian.Uint32(b[4:]))
 		if end > int64(len(b)) || crc32.Checksum(b[4:end], castagnoli) != binary.BigEndian.Uint32(b) {
 			continue
 		}
+
 		if generation := binary.BigEndian.Uint64(b[8:]); generation > f.generation {
 			value = b[slotHeaderBytes:end]
 			f.generation = generation
 			f.next = 1 - slot
 		}
 	}
+
 	return value, f, nil
 }
 
@@ -69,15 +72,18 @@ func (f *slotFile) open(fsys vfs.FS, dir, name string) (err error) {
 		} else {
 			f.files[slot], err = fsys.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 		}
+
 		if err != nil {
 			f.files[slot] = nil
 			return err
 		}
 		_ = f.files[slot].Preallocate(0, slotReserveBytes) // best effort
 	}
+
 	if created {
 		return syncDir(fsys, dir)
 	}
+
 	// Sync the newest value, because it may be only in the page cache if the previous process was
 	// killed.
 	return f.files[1-f.next].SyncData()
@@ -111,6 +117,7 @@ func (f *slotFile) close() (err error) {
 	if f == nil {
 		return nil
 	}
+
 	for _, file := range f.files {
 		if file != nil {
 			err = errors.Join(err, file.Close())
@@ -128,6 +135,7 @@ func readFile(fsys vfs.FS, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	b, err := io.ReadAll(f)
 	return b, errors.Join(err, f.Close())
 }
@@ -139,6 +147,7 @@ func writeFile(fsys vfs.FS, path string, b []byte) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(b)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err

@@ -24,6 +24,7 @@ func smallDisk(t *testing.T, size string) (dir string) {
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
 		skiptest.Missing(t, "the right to mount a file system (run as root): %v", err)
 	}
+
 	t.Cleanup(func() {
 		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
 			t.Error(err)
@@ -37,9 +38,14 @@ func smallDisk(t *testing.T, size string) (dir string) {
 func TestRecoveryFromFullDisk(t *testing.T) {
 	disk := smallDisk(t, "64m")
 	o := Options{
-		Dir: filepath.Join(disk, "data"), FreeFloorBytes: 24 << 20, CacheBytes: 8 << 20, MemtableBytes: 1 << 20, FS: vfs.Default,
-		OnFatal: func(err error) { panic(err) }, // A full disk must not be fatal.
+		Dir:            filepath.Join(disk, "data"),
+		FreeFloorBytes: 24 << 20,
+		CacheBytes:     8 << 20,
+		MemtableBytes:  1 << 20,
+		FS:             vfs.Default,
+		OnFatal:        func(err error) { panic(err) }, // A full disk must not be fatal.
 	}
+
 	s := mustOpen(t, o)
 	put := func(i int) error {
 		w, err := s.Put(testRef(uint32(i%16), key(i)), nil, object.Sibling{Value: noise(uint64(i), 100_000)})
@@ -48,6 +54,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		}
 		return err
 	}
+
 	remove := func(i int) error {
 		ref := testRef(uint32(i%16), key(i))
 		w, err := s.Put(ref, mustGet(t, s, ref).Vector, object.Sibling{Tombstone: true})
@@ -56,11 +63,13 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		}
 		return err
 	}
+
 	// settled reports whether compactions have stopped changing the free space.
 	settled := func() bool {
 		m := s.db.Metrics()
 		return m.Compact.NumInProgress == 0 && m.Table.ObsoleteCount == 0
 	}
+
 	// Each check writes, and so drives the store towards the condition.
 	often := waittest.Every(time.Millisecond)
 	keys := 0
@@ -75,6 +84,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		usage, err := o.FS.GetDiskUsage(disk)
 		return quiet && err == nil && usage.AvailBytes < uint64(o.FreeFloorBytes)*5/4
 	}, often)
+
 	if keys < 100 {
 		t.Fatalf("%d values of 100 kB were accepted", keys)
 	}
@@ -85,6 +95,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
+
 	const little = 14 << 20
 	var taken int64
 	waittest.Eventually(t, "deletes are rejected too", func() bool {
@@ -98,6 +109,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 		// some.
 		return quiet && n == 0 && s.space.checkDelete() != nil && taken > little
 	}, often)
+
 	wantError(t, remove(0), ErrDiskFull)
 	wantError(t, put(keys), ErrDiskFull)
 
@@ -108,6 +120,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 	}
 	waittest.Eventually(t, "deletes to be accepted", func() bool { return remove(0) == nil }, often)
 	wantError(t, put(keys), ErrDiskFull)
+
 	for i := range keys {
 		if i%4 == 0 {
 			continue
@@ -116,6 +129,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 			t.Fatalf("delete %d of %d: %v", i, keys, err)
 		}
 	}
+
 	waittest.Eventually(t, "puts to be accepted", func() bool { return put(keys) == nil }, often,
 		waittest.Reason(func() string {
 			return fmt.Sprintf("%d keys, %d bytes of garbage\n%v", keys, s.garbage.total(), s.db.Metrics())
@@ -124,6 +138,7 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 	mustClose(t, s)
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
+
 	for i := 4; i < keys; i += 4 {
 		got := mustGet(t, s, testRef(uint32(i%16), key(i)))
 		if len(got.Siblings) != 1 || string(got.Siblings[0].Value) != string(noise(uint64(i), 100_000)) {

@@ -67,10 +67,22 @@ func newSpace(o Options, stop <-chan struct{}) *space {
 	floor := max(0, o.FreeFloorBytes)
 	reserve := min(floor/4, spaceReserve)
 	return &space{
-		fs: o.FS, dir: o.Dir, floor: floor, reserve: reserve, step: min(max(floor/16, minMeasureBytes), maxMeasureBytes), log: o.Logger,
-		errFull:      fmt.Errorf("%w: new values are rejected while fewer than %d bytes are free: delete some keys, or free up space on the disk", ErrDiskFull, floor),
-		errExhausted: fmt.Errorf("%w: deletes are rejected too while fewer than %d bytes are free: free up space on the disk", ErrDiskFull, reserve),
-		kick:         make(chan struct{}, 1), lowSpace: make(chan struct{}, 1), stop: stop,
+		fs:      o.FS,
+		dir:     o.Dir,
+		floor:   floor,
+		reserve: reserve,
+		step:    min(max(floor/16, minMeasureBytes), maxMeasureBytes),
+		log:     o.Logger,
+		errFull: fmt.Errorf(
+			"%w: new values are rejected while fewer than %d bytes are free: "+
+				"delete some keys, or free up space on the disk",
+			ErrDiskFull, floor),
+		errExhausted: fmt.Errorf(
+			"%w: deletes are rejected too while fewer than %d bytes are free: free up space on the disk",
+			ErrDiskFull, reserve),
+		kick:     make(chan struct{}, 1),
+		lowSpace: make(chan struct{}, 1),
+		stop:     stop,
 	}
 }
 
@@ -99,6 +111,7 @@ func (s *space) recordWrite(n int) {
 	if s.written.Add(int64(n)) < s.step {
 		return
 	}
+
 	s.written.Store(0)
 	select {
 	case s.kick <- struct{}{}:
@@ -144,6 +157,7 @@ func (s *space) addCompactions(delta int) {
 func (s *space) run() {
 	tick := time.NewTicker(spaceCheckInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-s.stop:
@@ -166,10 +180,13 @@ func (s *space) measure() {
 		avail = int64(min(usage.AvailBytes, 1<<62))
 		total = int64(min(usage.TotalBytes, 1<<62))
 	}
+
 	s.avail.Store(avail)
 	s.total.Store(total)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	// A compaction may temporarily use half of the reserve, so lower the threshold to keep
 	// accepting deletes. Once deletes are rejected, the full reserve must be free before they
 	// resume.
@@ -177,14 +194,17 @@ func (s *space) measure() {
 	if s.compacting > 0 || time.Since(s.compacted) < diskFullCooldown {
 		threshold /= 4
 	}
+
 	switch {
 	case known && avail < threshold:
 		if !s.exhausted.Swap(true) {
-			s.log.Error("disk reserve is exhausted: rejecting deletes as well as new values", "free_bytes", avail, "reserve_bytes", s.reserve)
+			s.log.Error("disk reserve is exhausted: rejecting deletes as well as new values",
+				"free_bytes", avail, "reserve_bytes", s.reserve)
 		}
 	case !known || avail >= s.reserve+s.reserve/4:
 		s.exhausted.Store(false)
 	}
+
 	switch {
 	case known && avail < s.floor:
 		s.set(true, "free_bytes", avail, "floor_bytes", s.floor)
@@ -192,6 +212,7 @@ func (s *space) measure() {
 	case time.Since(s.lastFull) >= diskFullCooldown:
 		s.set(false, "free_bytes", avail)
 	}
+
 	if s.full.Load() {
 		select {
 		case s.lowSpace <- struct{}{}:
@@ -205,6 +226,7 @@ func (s *space) set(full bool, logAttrs ...any) {
 	if s.full.Swap(full) == full {
 		return
 	}
+
 	if full {
 		s.log.Error("disk is full: rejecting new values until space is freed", logAttrs...)
 	} else {
@@ -217,7 +239,8 @@ func (s *space) set(full bool, logAttrs ...any) {
 func (s *space) checkStartable() error {
 	usage, err := s.fs.GetDiskUsage(s.dir)
 	if err == nil && usage.AvailBytes < minFreeBytes {
-		return fmt.Errorf("%w: %d bytes are free in %s, %d are needed to start", ErrDiskFull, usage.AvailBytes, s.dir, minFreeBytes)
+		return fmt.Errorf("%w: %d bytes are free in %s, %d are needed to start",
+			ErrDiskFull, usage.AvailBytes, s.dir, minFreeBytes)
 	}
 	return nil
 }

@@ -25,17 +25,20 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 			time.Sleep(spaceCheckInterval)
 			synctest.Wait()
 		}
+
 		free(2 * floor)
 		o := small(fs)
 		o.FreeFloorBytes = floor
 		s := mustOpen(t, o)
 		defer mustClose(t, s)
+
 		ref := testRef(1, "k")
 		mustMerge(t, s, testRef(1, "wide"), wide(9, object.Sibling{}))
 		first, err := s.Put(ref, nil, object.Sibling{Value: []byte("v"), Op: op(1)})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		refused := func() bool {
 			t.Helper()
 			_, err := s.Put(ref, nil, object.Sibling{Value: []byte("new")})
@@ -45,6 +48,7 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 			}
 			return errors.Is(err, ErrDiskFull)
 		}
+
 		for _, step := range []struct {
 			bytes uint64
 			full  bool
@@ -57,6 +61,7 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 				t.Errorf("at %d bytes full is %v", step.bytes, got)
 			}
 		}
+
 		free(floor / 2)
 		// Operations that add no data or that free space still succeed.
 		if _, err := s.Get(ref); err != nil {
@@ -68,6 +73,7 @@ func TestFreeSpaceFloorRejectsWrites(t *testing.T) {
 		if _, err := s.Merge(ref, first.Object); err != nil {
 			t.Error(err)
 		}
+
 		many := wide(9, object.Sibling{})
 		if _, _, err := s.Prune(testRef(1, "wide"), nil); err != nil {
 			t.Error(err)
@@ -96,6 +102,7 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 		o.FreeFloorBytes = floor
 		s := mustOpen(t, o)
 		defer mustClose(t, s)
+
 		for i, step := range []struct {
 			before, bytes uint64
 			want          error
@@ -109,26 +116,33 @@ func TestDeletesMayUseSpaceBelowFloor(t *testing.T) {
 			put, merged := testRef(1, key(i)), testRef(2, key(i))
 			seen := mustPut(t, s, put, nil, "v").Object.Vector
 			old := mustMerge(t, s, merged, foreign(9, 1, "v")).Object
-			gone, err := old.Update(old.Vector, object.Sibling{Dot: version.Dot{Actor: 9, Seq: 2}, Tombstone: true}, object.Limits{})
+
+			gone, err := old.Update(old.Vector,
+				object.Sibling{Dot: version.Dot{Actor: 9, Seq: 2}, Tombstone: true}, object.Limits{})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, bytes := range []uint64{step.before, step.bytes} {
 				fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes, TotalBytes: 10 * floor})
 				time.Sleep(spaceCheckInterval)
 				synctest.Wait()
 			}
+
 			_, err = s.Put(put, nil, object.Sibling{Value: []byte("new")})
 			wantError(t, err, ErrDiskFull)
 			_, err = s.Put(put, seen, object.Sibling{Tombstone: true})
 			_, err2 := s.Merge(merged, gone)
 			_, err3 := s.MergeHint(testTarget(1), merged, gone)
 			_, err4 := s.UpdateOperations(put, []uint64{1}, func(int, []byte) []byte { return []byte{1} })
+
 			for way, err := range map[string]error{"put": err, "merge": err2, "hint": err3, "operation": err4} {
 				if !errors.Is(err, step.want) {
-					t.Errorf("with %d bytes free, the %s of a delete returned %v, want %v", step.bytes, way, err, step.want)
+					t.Errorf("with %d bytes free, the %s of a delete returned %v, want %v",
+						step.bytes, way, err, step.want)
 				}
 			}
+
 			var record []byte
 			_, err = s.UpdateOperations(put, []uint64{1}, func(_ int, r []byte) []byte { record = r; return nil })
 			if written := len(record) > 0; err != nil || written != (step.want == nil) {
@@ -143,6 +157,7 @@ func TestFreeSpaceIsMeasuredBetweenTicks(t *testing.T) {
 	const floor = 1 << 30
 	fs := vfs.NewMem()
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * floor, TotalBytes: 10 * floor})
+
 	s := newSpace(Options{FS: fs, Dir: "/", FreeFloorBytes: floor, Logger: Options{}.mustDefaults(t).Logger}, nil)
 	for i, asks := range []bool{false, true, false, true} {
 		s.recordWrite(maxMeasureBytes / 2)
@@ -152,10 +167,12 @@ func TestFreeSpaceIsMeasuredBetweenTicks(t *testing.T) {
 			asked = true
 		default:
 		}
+
 		if asked != asks {
 			t.Errorf("after %d writes a measurement is asked for: %v", i+1, asked)
 		}
 	}
+
 	s.recordWrite(maxMeasureBytes)
 	s.recordWrite(maxMeasureBytes) // must not block without a receiver
 }
@@ -169,11 +186,13 @@ func TestDiskFullStatePersistsDuringCooldown(t *testing.T) {
 			fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: avail})
 			s := newSpace(Options{FS: fs, Dir: "/", Logger: Options{}.mustDefaults(t).Logger}, nil)
 			s.recordFull(ErrDiskFull)
+
 			for range 3 {
 				s.measure()
 				wantError(t, s.check(), ErrDiskFull)
 				time.Sleep(diskFullCooldown / 4)
 			}
+
 			time.Sleep(diskFullCooldown / 4)
 			s.measure()
 			if err := s.check(); err != nil {
@@ -196,9 +215,11 @@ func TestDiskFull(t *testing.T) {
 			}
 			return full
 		}))
+
 		o.MemtableBytes = MinMemtableBytes
 		s := mustOpen(t, o)
 		defer mustClose(t, s)
+
 		put := func(i int) error {
 			w, err := s.Put(testRef(1, key(i)), nil, object.Sibling{Value: make([]byte, 2000)})
 			if err != nil {
@@ -206,6 +227,7 @@ func TestDiskFull(t *testing.T) {
 			}
 			return w.Wait()
 		}
+
 		on.Store(true)
 		taken := 0
 		for ; taken < 10_000; taken++ {
@@ -215,9 +237,11 @@ func TestDiskFull(t *testing.T) {
 			}
 			synctest.Wait() // Let a running flush fail.
 		}
+
 		if taken == 0 || taken == 10_000 {
 			t.Fatalf("%d writes were accepted", taken)
 		}
+
 		before := failures.Load()
 		const minute = 60
 		time.Sleep(minute * time.Second)
@@ -225,11 +249,13 @@ func TestDiskFull(t *testing.T) {
 			t.Errorf("the engine tried %d times in a minute: want some, but no hot loop", n)
 		}
 		wantError(t, put(taken), ErrDiskFull)
+
 		for i := range taken {
 			if o := mustGet(t, s, testRef(1, key(i))); o.Absent() {
 				t.Errorf("key %d is gone", i)
 			}
 		}
+
 		on.Store(false)
 		time.Sleep(diskFullCooldown + 2*spaceCheckInterval)
 		for i := range 100 {
@@ -237,6 +263,7 @@ func TestDiskFull(t *testing.T) {
 				t.Fatalf("after space came back: %v", err)
 			}
 		}
+
 		if n := len(checkPartition(t, s, 1)); n != taken+100 {
 			t.Errorf("%d keys, want %d", n, taken+100)
 		}
@@ -253,6 +280,7 @@ func TestCloseOnFullDisk(t *testing.T) {
 		o.MemtableBytes = MinMemtableBytes
 		s := mustOpen(t, o)
 		on.Store(true)
+
 		taken := 0
 		for ; taken < 10_000; taken++ {
 			w, err := s.Put(testRef(1, key(taken)), nil, object.Sibling{Value: make([]byte, 2000)})
@@ -265,6 +293,7 @@ func TestCloseOnFullDisk(t *testing.T) {
 			}
 			synctest.Wait() // Let a running flush fail.
 		}
+
 		mustClose(t, s)
 		s = mustOpen(t, small(mem))
 		if n := len(checkPartition(t, s, 1)); n != taken || s.Identity().Clean {
@@ -286,10 +315,12 @@ func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 			}
 			return onTable(op)
 		}))
+
 		o.MemtableBytes = MinMemtableBytes
 		s := mustOpen(t, o)
 		mustPut(t, s, testRef(2, "k"), nil, "v")
 		on.Store(true)
+
 		hung := make(chan error)
 		go func() {
 			for i := 0; ; i++ {
@@ -303,20 +334,25 @@ func TestStalledWriteDoesNotBlockOtherCalls(t *testing.T) {
 				}
 			}
 		}()
+
 		synctest.Wait()
 		if !s.counts.isStalled() {
 			t.Fatal("the writer is not blocked")
 		}
+
 		close(reached)
 		synctest.Wait()
 		wantValues(t, mustGet(t, s, testRef(2, "k")), "v")
+
 		_, err := s.Put(testRef(2, "k"), nil, object.Sibling{})
 		wantError(t, err, ErrDiskFull)
 		_, _, err = s.Purge(testRef(2, "k"), mustGet(t, s, testRef(2, "k")).Hash("b", "k"))
 		wantError(t, err, ErrDiskFull)
+
 		for _, err := range []error{s.SaveMeta("m", nil), s.SetCluster([16]byte{1}), s.DropPartition(2), s.Close()} {
 			wantError(t, err, ErrDiskFull)
 		}
+
 		on.Store(false) // Release the writer, which would otherwise end with the process.
 		wantError(t, <-hung, ErrClosed)
 		if err := s.closeEngine(); err != nil {
@@ -330,6 +366,7 @@ func TestOpenOnFullDisk(t *testing.T) {
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: minFreeBytes - 1, TotalBytes: 1 << 40})
 	_, err := Open(small(fs))
 	wantError(t, err, ErrDiskFull)
+
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: minFreeBytes, TotalBytes: 1 << 40})
 	s := openFor(t, small(fs))
 	_, err = s.Put(testRef(1, "k"), nil, object.Sibling{})
@@ -342,6 +379,7 @@ func TestReserveDuringCompaction(t *testing.T) {
 	fs := vfs.NewMem()
 	s := newSpace(Options{FS: fs, FreeFloorBytes: 1 << 30}.mustDefaults(t), nil)
 	s.addCompactions(1)
+
 	for i, step := range []struct {
 		free uint64
 		want error

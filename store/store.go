@@ -101,11 +101,22 @@ func Open(o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Store{
-		opts: o, log: o.Logger, gate: newGate(), cancel: cancel, filter: newKeyFilter(o.CacheBytes / filterShare),
-		recent: newRecentPutTable(), hints: newHints(o), space: newSpace(o, ctx.Done()), garbage: newGarbage(), losses: newLosses(), syncWaits: newSyncWaits(),
+		opts:      o,
+		log:       o.Logger,
+		gate:      newGate(),
+		cancel:    cancel,
+		filter:    newKeyFilter(o.CacheBytes / filterShare),
+		recent:    newRecentPutTable(),
+		hints:     newHints(o),
+		space:     newSpace(o, ctx.Done()),
+		garbage:   newGarbage(),
+		losses:    newLosses(),
+		syncWaits: newSyncWaits(),
 	}
+
 	s.loads, s.delay = newLoadThrottle(o), s.newWriteDelay()
 	s.salt = maphash.MakeSeed()
 	s.pacer = newPacer(o.MemtableBytes)
@@ -115,15 +126,27 @@ func Open(o Options) (*Store, error) {
 	if o.TestHook != nil {
 		s.afterSync = s.interceptedAfterSync
 	}
+
 	s.actors = actors{
-		rand: o.Rand, reserve: s.reserve, onNewActor: func() { s.counts.actors.Add(1) },
-		byPartition: make(map[uint32]partitionActor), hintDots: make(map[uint64]version.Dot), purgedDots: make(map[uint64]version.Dot), seed: maphash.MakeSeed(),
+		rand:        o.Rand,
+		reserve:     s.reserve,
+		onNewActor:  func() { s.counts.actors.Add(1) },
+		byPartition: make(map[uint32]partitionActor),
+		hintDots:    make(map[uint64]version.Dot),
+		purgedDots:  make(map[uint64]version.Dot),
+		seed:        maphash.MakeSeed(),
 	}
-	hashes := hashCache{maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes), reserve: s.reserveForHashes}
+
+	hashes := hashCache{
+		maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes),
+		reserve: s.reserveForHashes,
+	}
+
 	for i := range s.stripes {
 		s.stripes[i].cache.limit = int(o.CacheBytes / rowCacheShare / stripeCount)
 		s.stripes[i].cache.hashes = hashes
 	}
+
 	if err := s.lockDir(); err != nil {
 		cancel()
 		return nil, err
@@ -132,6 +155,7 @@ func Open(o Options) (*Store, error) {
 		cancel()
 		return nil, errors.Join(err, s.closeEngine())
 	}
+
 	return s, nil
 }
 
@@ -147,10 +171,12 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.restoreRecords(); err != nil {
 		return err
 	}
+
 	known, err := s.isInitialized()
 	if err != nil {
 		return err
 	}
+
 	if !known {
 		if err := s.reopenEngine(); err != nil {
 			return err
@@ -159,13 +185,16 @@ func (s *Store) start(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := s.boot(); err != nil {
 		return err
 	}
+
 	lost, err := decodeLostKeys(s.records[lostKeysRecord])
 	if err != nil {
 		return err
 	}
+
 	s.lostKeys.Store(lost)
 	if err := s.loadPromises(); err != nil {
 		return err
@@ -173,6 +202,7 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.loadJournals(); err != nil {
 		return err
 	}
+
 	s.space.measure()
 	if err := s.salvageLogs(); err != nil {
 		return err
@@ -183,6 +213,7 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.registerMetrics(); err != nil {
 		return fmt.Errorf("store: registering metrics: %w", err)
 	}
+
 	s.serving.Store(true)
 	s.writers.Go(s.syncer.run)
 	s.writers.Go(func() { s.listPromisesLoop(ctx) })
@@ -196,6 +227,7 @@ func (s *Store) start(ctx context.Context) error {
 	if s.opts.Durability == Interval {
 		s.writers.Go(func() { s.syncLoop(ctx) })
 	}
+
 	return nil
 }
 
@@ -204,19 +236,25 @@ func (s *Store) lockDir() error {
 	if err := makeDir(s.opts.FS, s.opts.Dir); err != nil {
 		return wrap("creating the data directory", err)
 	}
+
 	lock, err := pebble.LockDirectory(s.opts.Dir, s.opts.FS)
 	switch {
 	case err == nil:
 		s.dir = lock
 		if _, isOSFS := s.opts.FS.(privateFS); isOSFS {
 			if err := makePrivate(s.opts.Dir); err != nil {
-				s.opts.Logger.Warn("failed to restrict permissions on the data directory, so other users may be able to read it; use a directory owned by the node's user", "err", err)
+				s.opts.Logger.Warn(
+					"failed to restrict permissions on the data directory, so other users may be able to read it; "+
+						"use a directory owned by the node's user",
+					"err", err)
 			}
 		}
+
 		return nil
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist), isDiskFull(err):
 		return wrap("locking the directory", err)
 	}
+
 	return fmt.Errorf("%w: %s is open in another process or in this one: %w", ErrLocked, s.opts.Dir, err)
 }
 
@@ -229,14 +267,17 @@ func makeDir(fsys vfs.FS, dir string) error {
 		}
 		missing = append(missing, d)
 	}
+
 	if err := fsys.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+
 	for _, d := range missing {
 		if err := syncDir(fsys, fsys.PathDir(d)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -256,10 +297,12 @@ func (s *Store) openEngine() error {
 	if err != nil {
 		return err
 	}
+
 	old, err := pebble.Peek(s.opts.Dir, s.opts.FS)
 	if err != nil {
 		return s.classifyOpenError(err)
 	}
+
 	if old.OptionsFilename != "" {
 		if !old.Exists {
 			// Pebble would create a new database here and delete the existing sstables.
@@ -269,6 +312,7 @@ func (s *Store) openEngine() error {
 			return err
 		}
 	}
+
 	err = s.openWithPlaceholders()
 	if errors.Is(err, ErrCorrupt) && isLogReplayError(err) {
 		// The damage is beyond the recorded position. Pebble has not modified any file yet.
@@ -282,6 +326,7 @@ func (s *Store) openEngine() error {
 	if old.Exists && old.FormatMajorVersion < engineFormat || !old.Exists && s.LogLoss() != "" {
 		return s.reopenEngine()
 	}
+
 	return nil
 }
 
@@ -293,13 +338,18 @@ func (s *Store) checkOptionsFile(path string) error {
 	if err != nil {
 		return wrap("reading the engine's options", err)
 	}
+
 	text, err := io.ReadAll(f)
 	if err := errors.Join(err, f.Close()); err != nil {
 		return wrap("reading the engine's options", err)
 	}
+
 	o := pebble.Options{FS: s.opts.FS, Comparer: pebble.DefaultComparer, Merger: leafMerger}
 	if err := o.CheckCompatibility(s.opts.Dir, string(text)); err != nil {
-		return fmt.Errorf("%w: %s is damaged or belongs to another program (%w). It holds no data: if this is the right directory, delete the file and start again", ErrFormat, path, err)
+		return fmt.Errorf(
+			"%w: %s is damaged or belongs to another program (%w). It holds no data: if this is the right directory, "+
+				"delete the file and start again",
+			ErrFormat, path, err)
 	}
 	return nil
 }
@@ -319,12 +369,14 @@ func (s *Store) reopenEngine() error {
 func (s *Store) openOnce() error {
 	o := s.engineOptions()
 	defer o.Cache.Unref()
+
 	o.EnsureDefaults()
 	s.tables = o.MakeReaderOptions()
 	db, err := pebble.Open(s.opts.Dir, o)
 	if err != nil {
 		return s.classifyOpenError(err)
 	}
+
 	s.db, s.blocks = db, o.Cache
 	s.newTables = o.MakeWriterOptions(0, db.TableFormat())
 	return nil
@@ -341,6 +393,7 @@ func (s *Store) classifyOpenError(err error) error {
 	if isDiskFull(err) {
 		return fmt.Errorf("%w: opening %s: %w", ErrDiskFull, s.opts.Dir, err)
 	}
+
 	// Pebble does not count a missing file, or a missing or garbled marker, as corruption.
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) || isMarkerError(err) {
 		return fmt.Errorf("%w: opening %s: %w", ErrCorrupt, s.opts.Dir, err)
@@ -380,9 +433,11 @@ func (s *Store) stop() error {
 		s.syncer.stop(ErrClosed)
 		return fmt.Errorf("%w: cannot close the database because writes are blocked", ErrDiskFull)
 	}
+
 	s.syncLog() // for writers that have not called Wait yet
 	s.syncer.stop(nil)
 	s.writers.Wait()
+
 	var err error
 	if s.space.check() == nil {
 		// Skip this on a full disk, where the flush would block. The log contains all writes, and
@@ -392,6 +447,7 @@ func (s *Store) stop() error {
 			s.markClean()
 		}
 	}
+
 	return errors.Join(wrap("flushing", err), s.closeEngine())
 }
 
@@ -401,6 +457,7 @@ func (s *Store) drain() bool {
 	drained := s.gate.close()
 	tick := time.NewTicker(cmp.Or(s.opts.closeTimeout, diskFullTimeout))
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-drained:
@@ -425,6 +482,7 @@ func (s *Store) closeEngine() error {
 	if s.positions != nil {
 		err = errors.Join(err, wrap("closing "+positionsName, s.positions.file.close()))
 	}
+
 	err = errors.Join(err, wrap("closing "+recordsName, s.recordsCopy.close()))
 	return errors.Join(err, wrap("unlocking the directory", s.dir.Close()))
 }
@@ -463,6 +521,7 @@ func wrap(action string, err error) error {
 	case pebble.IsCorruptionError(err):
 		return fmt.Errorf("%w: %s: %w", ErrCorrupt, action, err)
 	}
+
 	return fmt.Errorf("store: %s: %w", action, err)
 }
 
@@ -475,8 +534,8 @@ func isDiskFull(err error) bool {
 // log from a truncated one, and sstable footers have checksums.
 const engineFormat = pebble.FormatTableFormatV6
 
-// blockBytes is the size of the data blocks and index blocks of sstables. A get that misses the cache
-// reads and decompresses a whole block of each kind. See docs/design/storage.md.
+// blockBytes is the size of the data blocks and index blocks of sstables. A get that misses the
+// cache reads and decompresses a whole block of each kind. See docs/design/storage.md.
 const blockBytes = 4 << 10
 
 // engineOptions returns the options for opening Pebble. The caller must unreference the cache once
@@ -484,7 +543,9 @@ const blockBytes = 4 << 10
 func (s *Store) engineOptions() *pebble.Options {
 	compactions := newScheduler()
 	o := &pebble.Options{
-		Cache:                       pebble.NewCache(s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare - s.opts.CacheBytes/filterShare),
+		Cache: pebble.NewCache(
+			s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare - s.opts.CacheBytes/filterShare,
+		),
 		FS:                          s.opts.FS,
 		Lock:                        s.dir,
 		FormatMajorVersion:          engineFormat,
@@ -507,10 +568,12 @@ func (s *Store) engineOptions() *pebble.Options {
 		FlushDelayDeleteRange:      flushDelay,
 		CompactionConcurrencyRange: func() (int, int) { return 1, min(4, max(1, runtime.NumCPU()/2)) },
 	}
+
 	o.Experimental.CompactionScheduler = compactions
-	// The size of tables doubles with every further level. Each new table allocates several buffers as large
-	// as its largest value, so smaller tables would make large values more expensive.
+	// The size of tables doubles with every further level. Each new table allocates several buffers
+	// as large as its largest value, so smaller tables would make large values more expensive.
 	copy(o.TargetFileSizes[:], []int64{8 << 20, 16 << 20, 16 << 20})
+
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = blockBytes
 		if s.delay != nil {
@@ -522,6 +585,7 @@ func (s *Store) engineOptions() *pebble.Options {
 		// The Bloom filters of the last level are used only by Store.load.
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 	}
+
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionFastest })
 	if s.opts.tuneEngine != nil {
 		s.opts.tuneEngine(o)
@@ -531,6 +595,7 @@ func (s *Store) engineOptions() *pebble.Options {
 		// space on a full disk would be reported as a slow write.
 		o.WithFSDefaults()
 	}
+
 	s.files = s.newGuardedFS(o.FS)
 	o.FS = s.files
 	return o
@@ -539,7 +604,16 @@ func (s *Store) engineOptions() *pebble.Options {
 // newGuardedFS wraps fs for use by Pebble. Writes that hit a full disk are retried, and a failure
 // to write the log terminates the process.
 func (s *Store) newGuardedFS(fs vfs.FS) *guardedFS {
-	g := &guardedFS{FS: vfs.OnDiskFull(fs, s.space.onFull), dir: s.opts.Dir, fatal: s.fatal, space: s.space, pacer: s.pacer, positions: s.positions, serving: &s.serving}
+	g := &guardedFS{
+		FS:        vfs.OnDiskFull(fs, s.space.onFull),
+		dir:       s.opts.Dir,
+		fatal:     s.fatal,
+		space:     s.space,
+		pacer:     s.pacer,
+		positions: s.positions,
+		serving:   &s.serving,
+	}
+
 	if _, isOSFS := s.opts.FS.(privateFS); isOSFS {
 		g.direct = s.newUringWriter
 	}
@@ -576,7 +650,8 @@ func (s *Store) onSlowDisk(i pebble.DiskSlowInfo) {
 	s.log.Warn("disk is slow", "what", i.String())
 }
 
-// tableStatsRetryDelay is the pause between Pebble's attempts to read the statistics of a damaged table.
+// tableStatsRetryDelay is the pause between Pebble's attempts to read the statistics of a damaged
+// table.
 const tableStatsRetryDelay = 50 * time.Millisecond
 
 func (s *Store) onBackgroundError(err error) {
@@ -585,6 +660,7 @@ func (s *Store) onBackgroundError(err error) {
 		s.space.recordFull(err) // logs only on a state change, because Pebble retries repeatedly
 		return
 	}
+
 	if pebble.ExtractDataCorruptionInfo(err) != nil {
 		// Do not log errors about a damaged table here, because it is logged once when it is
 		// inspected. If Pebble cannot open the table, it retries loading the table's statistics in

@@ -54,6 +54,7 @@ func (s *syncer) after(callback func(error)) {
 		callback(s.err)
 		return
 	}
+
 	s.waiters = append(s.waiters, waiter{time.Now(), callback})
 	s.mu.Unlock()
 	s.hasWaiters.Signal()
@@ -64,15 +65,18 @@ func (s *syncer) wait(seq uint64) error {
 	if s.isSynced(seq) {
 		return nil
 	}
+
 	var w struct {
 		sync.WaitGroup
 		err error
 	}
+
 	w.Add(1)
 	s.after(func(err error) {
 		w.err = err
 		w.Done()
 	})
+
 	w.Wait()
 	return w.err
 }
@@ -86,9 +90,11 @@ func (s *syncer) run() {
 		for range syncYields {
 			runtime.Gosched()
 		}
+
 		s.mu.Lock()
 		covered := len(s.waiters)
 		s.mu.Unlock()
+
 		s.durableSeqNum.Store(s.sync())
 		group = s.take(group[:0], covered)
 		now := time.Now()
@@ -130,6 +136,7 @@ func (s *syncer) stop(err error) {
 	s.stopped = true
 	s.err = err
 	s.mu.Unlock()
+
 	s.hasWaiters.Signal()
 	for _, w := range remaining {
 		w.callback(err)

@@ -15,9 +15,9 @@ import (
 	"starling/store/object"
 )
 
-// A value expires without a write, so its expiry would not appear in the journal. In a bucket with a
-// journal, the store therefore keeps a timer row for each time at which a value of a key expires. When
-// that time has passed, the timer fires: the store replaces it with a journal entry.
+// A value expires without a write, so its expiry would not appear in the journal. In a bucket with
+// a journal, the store therefore keeps a timer row for each time at which a value of a key expires.
+// When that time has passed, the timer fires: the store replaces it with a journal entry.
 //
 // A timer only names a key. It fires even if the key has since been purged or has moved to another
 // node, and a timer that fires needlessly only makes readers see a key again.
@@ -40,20 +40,22 @@ func (j *journal) timerKey(atMS int64, key string) []byte {
 }
 
 // updateTimers adds to the batch the changes to a row's timers for its new object next. It sets no
-// timer for a time whose timers have already fired, because a reader that processes the entry for this
-// write will find the value expired.
+// timer for a time whose timers have already fired, because a reader that processes the entry for
+// this write will find the value expired.
 func (s *Store) updateTimers(b *pebble.Batch, r *row, next object.Object) {
 	j := r.journal
 	firedMS := s.journals.firedMS.Load()
 	var oldBuf, nextBuf [4]int64
 	before := datatype.AppendExpiryTimes(oldBuf[:0], j.mode, r.old.Object)
 	after := datatype.AppendExpiryTimes(nextBuf[:0], j.mode, next)
+
 	// The batch is not indexed, so its operations cannot fail.
 	for _, atMS := range before {
 		if atMS > firedMS && !slices.Contains(after, atMS) {
 			_ = b.Delete(j.timerKey(atMS, r.ref.Key), nil)
 		}
 	}
+
 	for _, atMS := range after {
 		if slices.Contains(before, atMS) || atMS <= firedMS && atMS <= s.nowMS() {
 			continue
@@ -65,8 +67,8 @@ func (s *Store) updateTimers(b *pebble.Batch, r *row, next object.Object) {
 	}
 }
 
-// TimersFiredThrough reports whether the journals have an entry for every value that expired up to the
-// given time, in Unix milliseconds.
+// TimersFiredThrough reports whether the journals have an entry for every value that expired up to
+// the given time, in Unix milliseconds.
 func (s *Store) TimersFiredThrough(ms int64) bool {
 	return s.journals.firedAllMS.Load() >= ms && !slices.ContainsFunc(s.activeJournals(), (*journal).needsTimers)
 }
@@ -87,12 +89,16 @@ func (s *Store) fireTimers(ctx context.Context) error {
 	if dueMS <= set.firedAllMS.Load() {
 		return nil
 	}
+
 	// Wait for the writes that have read the previous value of firedMS. No timer up to dueMS can be
-	// added after that without setting hasEarlyTimers, so later calls need not look at these times again.
+	// added after that without setting hasEarlyTimers, so later calls need not look at these times
+	// again.
 	set.firedMS.Store(max(dueMS, set.firedMS.Load()))
+
 	for i := range s.stripes {
 		s.stripes[i].lastCommit()
 	}
+
 	for _, j := range s.activeJournals() {
 		start := j.appendTimerPrefix(nil, set.firedAllMS.Load()+1)
 		end := j.appendTimerPrefix(nil, dueMS+1)
@@ -106,12 +112,14 @@ func (s *Store) fireTimers(ctx context.Context) error {
 			}
 		}
 	}
+
 	set.firedAllMS.Store(dueMS)
 	return nil
 }
 
-// rewindTimers restores the timers after dueMS, which have fired while the clock was ahead. Their values
-// are live again, so a reader may receive them, and must then learn that they expire a second time.
+// rewindTimers restores the timers after dueMS, which have fired while the clock was ahead. Their
+// values are live again, so a reader may receive them, and must then learn that they expire a
+// second time.
 func (s *Store) rewindTimers(dueMS int64) error {
 	return s.withJournalsLocked(func() error {
 		s.journals.firedMS.Store(dueMS)
@@ -124,14 +132,16 @@ func (s *Store) rewindTimers(dueMS int64) error {
 	})
 }
 
-// fireTimerBatch fires the first timers in [start, end). It returns the key at which to continue, or
-// nil if no timer is left. The caller must hold journalSet.mu.
+// fireTimerBatch fires the first timers in [start, end). It returns the key at which to continue,
+// or nil if no timer is left. The caller must hold journalSet.mu.
 func (s *Store) fireTimerBatch(j *journal, start, end []byte) (next []byte, err error) {
 	if s.journalOf(j.bucket) != j {
 		return nil, nil
 	}
+
 	b := s.newJournalBatch(s.db.NewBatch())
 	defer b.commit()
+
 	prefix := len(j.rows(kindTimer).start)
 	fired := 0
 	err = s.visitRange(start, end, func(key, _ []byte) error {
@@ -143,11 +153,12 @@ func (s *Store) fireTimerBatch(j *journal, start, end []byte) (next []byte, err 
 		b.add(j, JournalEntry{Key: string(key[prefix+8:]), ExpiredMS: int64(binary.BigEndian.Uint64(key[prefix:]))})
 		return b.batch.Delete(key, nil)
 	})
+
 	return next, ignoreStop(err)
 }
 
-// timerScan is the progress of a scan for values without timers. It is not saved, so the scan starts
-// over after a restart.
+// timerScan is the progress of a scan for values without timers. It is not saved, so the scan
+// starts over after a restart.
 type timerScan struct {
 	// partitions lists the partitions that remain, once begun is true. next is the key at which the
 	// scan of the first partition continues, or nil.
@@ -156,8 +167,8 @@ type timerScan struct {
 	next       []byte
 }
 
-// requestTimerScan schedules a scan that recreates the timers for all times after afterMS. The caller
-// must hold journalSet.mu, and must save the journals.
+// requestTimerScan schedules a scan that recreates the timers for all times after afterMS. The
+// caller must hold journalSet.mu, and must save the journals.
 func (j *journal) requestTimerScan(afterMS int64) {
 	j.scan = timerScan{}
 	j.updateState(func(state *journalState) {
@@ -175,8 +186,8 @@ func (j *journal) needsTimers() bool {
 	return j.state.NeedsTimers
 }
 
-// scanForTimers creates the timers of values that were written before their bucket had a journal, or
-// whose timers were lost. It returns after timerScanTime, and continues in the next call.
+// scanForTimers creates the timers of values that were written before their bucket had a journal,
+// or whose timers were lost. It returns after timerScanTime, and continues in the next call.
 func (s *Store) scanForTimers(ctx context.Context) error {
 	deadline := time.Now().Add(timerScanTime)
 	for _, j := range s.activeJournals() {
@@ -187,6 +198,7 @@ func (s *Store) scanForTimers(ctx context.Context) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -205,8 +217,10 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 		s.saveJournals(s.db.NewBatch())
 		return nil
 	}
+
 	b := s.newJournalBatch(s.db.NewBatch())
 	defer b.commit()
+
 	start, end := bucketRange(scan.partitions[0], j.bucket)
 	prefix := len(start)
 	rows := 0
@@ -214,12 +228,14 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 	if scan.next != nil {
 		start = scan.next
 	}
+
 	err = s.visitRange(start, end, func(key, value []byte) error {
 		rows, size = rows+1, size+len(value)
 		if rows > journalBatchRows || rows > 1 && size > dropBytes {
 			scan.next = bytes.Clone(key)
 			return errStop
 		}
+
 		o, err := decode(value)
 		for _, atMS := range datatype.AppendExpiryTimes(nil, j.mode, o) {
 			switch name := string(key[prefix:]); {
@@ -230,6 +246,7 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 				_ = b.batch.Set(j.timerKey(atMS, name), nil, nil) // can fail only for an indexed batch
 			}
 		}
+
 		return err
 	})
 	if err == nil {
@@ -237,5 +254,6 @@ func (s *Store) scanTimerBatch(j *journal) (err error) {
 		scan.next = nil
 		return nil
 	}
+
 	return s.reportIfCorrupt(scan.partitions[0], ignoreStop(err))
 }

@@ -24,6 +24,7 @@ func increment(o object.Object, _ version.Dot) (version.Vector, object.Sibling, 
 		}
 		sum += n
 	}
+
 	return o.Vector, object.Sibling{Value: strconv.AppendInt(nil, int64(sum), 10)}, nil
 }
 
@@ -36,6 +37,7 @@ func mustUpdate(t *testing.T, s *Store, ref object.Ref, op object.OpID, make Upd
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -49,12 +51,15 @@ func TestUpdate(t *testing.T) {
 		sib.Dot, sib.Op = version.Dot{Actor: 9, Seq: 9}, op(9) // The store must overwrite these.
 		return c, sib, err
 	})
+
 	if got := w.Object.Siblings[0]; w.Dot != given || got.Dot != given || got.Op != op(1) || !w.Changed {
 		t.Errorf("%+v was given the dot %v", w, given)
 	}
+
 	mustMerge(t, s, ref, foreign(7, 1, "10"))
 	w = mustUpdate(t, s, ref, object.OpID{}, increment)
 	wantValues(t, w.Object, "12")
+
 	same(t, mustGet(t, s, ref), w.Object)
 	checkPartition(t, s, 1)
 }
@@ -66,20 +71,24 @@ func TestUpdateRejected(t *testing.T) {
 	refuse := func(object.Object, version.Dot) (version.Vector, object.Sibling, error) {
 		return nil, object.Sibling{Value: []byte("v")}, refusal
 	}
+
 	_, err := s.Update(ref, op(1), refuse)
 	wantError(t, err, refusal)
 	if o := mustGet(t, s, ref); !o.Absent() || rowCount(t, s, kindData, 1) != 0 {
 		t.Errorf("a refused update left %+v", o)
 	}
+
 	first := mustUpdate(t, s, ref, op(1), increment)
 	_, err = s.Update(ref, op(2), refuse)
 	wantError(t, err, refusal)
+
 	same(t, mustGet(t, s, ref), first.Object)
 	// The operation was not recorded either, so a later attempt is applied.
 	if w := mustUpdate(t, s, ref, op(2), increment); !w.Changed {
 		t.Error("a refused operation counts as done")
 	}
 	wantValues(t, mustGet(t, s, ref), "2")
+
 	// An update has the same limits as a put.
 	_, err = s.Update(testRef(1, ""), op(3), increment)
 	wantError(t, err, ErrInvalid)
@@ -93,6 +102,7 @@ func TestUpdateRetried(t *testing.T) {
 		t.Error("the update function was called for a retry")
 		return nil, object.Sibling{}, nil
 	}
+
 	first := mustUpdate(t, s, ref, op(1), increment)
 	wantRetry(t, mustUpdate(t, s, ref, op(1), unwanted), first)
 	mustUpdate(t, s, ref, op(2), increment) // supersedes it
@@ -101,6 +111,7 @@ func TestUpdateRetried(t *testing.T) {
 		t.Errorf("the retry is %v, changed %v, want %v", w.Dot, w.Changed, first.Dot)
 	}
 	wantValues(t, w.Object, "2")
+
 	// A put with the operation ID of an update is treated as its retry.
 	if w := putOp(t, s, ref, nil, 2); w.Changed {
 		t.Error("a put with the same operation ID was applied too")
@@ -114,6 +125,7 @@ func TestUpdateIsAtomic(t *testing.T) {
 	s := openFor(t, small(vfs.NewMem()))
 	ref := testRef(1, "hot")
 	var wg sync.WaitGroup
+
 	for g := range writers {
 		wg.Go(func() {
 			for i := range each {
@@ -131,6 +143,7 @@ func TestUpdateIsAtomic(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	mustUpdate(t, s, ref, object.OpID{}, increment)
 	wantValues(t, mustGet(t, s, ref), fmt.Sprint(writers*(each+1000)+1))
@@ -145,6 +158,7 @@ func TestUpdateAfterLostWriteUsesNewActor(t *testing.T) {
 	ref := testRef(1, "k")
 	var given []version.Dot
 	var claimed version.Dot
+
 	w := mustUpdate(t, s, ref, op(1), func(_ object.Object, d version.Dot) (version.Vector, object.Sibling, error) {
 		given = append(given, d)
 		if len(given) == 1 {

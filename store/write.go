@@ -58,8 +58,8 @@ type row struct {
 	// unread is true if old was matched in the hash cache instead of being read. It then has no
 	// values, and its size is an underestimate.
 	unread bool
-	// journal is the journal of a data row's bucket, or nil. If skipEntry is true, a change of the row
-	// gets no entry in it.
+	// journal is the journal of a data row's bucket, or nil. If skipEntry is true, a change of the
+	// row gets no entry in it.
 	journal   *journal
 	skipEntry bool
 	// isPruned is true if the write only prunes the version vector, which changes no value.
@@ -69,8 +69,8 @@ type row struct {
 	next            cachedRow
 	oldTag, nextTag tag
 
-	// result and err are the outcome of the row's write. planUpdate or planMerge sets them, and commit
-	// completes them. Until then, result.Object may alias Pebble's memory.
+	// result and err are the outcome of the row's write. planUpdate or planMerge sets them, and
+	// commit completes them. Until then, result.Object may alias Pebble's memory.
 	result object.WriteResult
 	err    error
 	// received is the object that a merge was given.
@@ -123,6 +123,7 @@ func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 		r.free()
 		return nil, ErrClosed
 	}
+
 	r.hash, r.stripe = hash, &s.stripes[hash%stripeCount]
 	r.stripe.mu.Lock()
 	if err := s.readRow(r, base); err != nil {
@@ -138,10 +139,12 @@ func (s *Store) readRow(r *row, base object.Object) error {
 	if !r.isHint() {
 		r.journal = s.journalOf(r.ref.Bucket)
 	}
+
 	err := s.checkRef(r.ref, r.hash)
 	if err == nil && !r.isHint() {
 		err = s.damageScans.check(r.ref, true)
 	}
+
 	switch {
 	case err != nil:
 	case r.isHint():
@@ -154,6 +157,7 @@ func (s *Store) readRow(r *row, base object.Object) error {
 			r.unlisted, err = s.isUnlisted(r)
 		}
 	}
+
 	return err
 }
 
@@ -177,6 +181,7 @@ func (r *row) detach(o object.Object) object.Object {
 	if r.old.closer == nil {
 		return o
 	}
+
 	old := r.old.Siblings
 	for i := range o.Siblings {
 		sib := &o.Siblings[i]
@@ -187,6 +192,7 @@ func (r *row) detach(o object.Object) object.Object {
 			sib.Value = cloneValue(sib.Value)
 		}
 	}
+
 	return o
 }
 
@@ -218,9 +224,9 @@ func constantUpdate(c version.Vector, sib object.Sibling) UpdateFunc {
 // Update atomically applies fn to the stored object of a key and writes the result. If op is not
 // zero and is already stored or was recently superseded, Update changes nothing, does not call fn,
 // and returns the original dot. An error from fn is returned unchanged. The other errors are the
-// errors of [object.Object.Update], [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed]. On error,
-// nothing has been written. See section 4.4 of the Dynamo paper; this implementation uses dotted
-// version vectors.
+// errors of [object.Object.Update], [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed]. On
+// error, nothing has been written. See section 4.4 of the Dynamo paper; this implementation uses
+// dotted version vectors.
 func (s *Store) Update(ref object.Ref, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
 	r, err := s.lock(ref)
 	if err != nil {
@@ -248,10 +254,12 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 		s.counts.retries.Add(1)
 		return s.unchangedResult(r, d), nil
 	}
+
 	c, sib, err := s.applyUpdate(r, fn)
 	if err != nil {
 		return object.WriteResult{}, err
 	}
+
 	sib.Op = op
 	next, err := r.old.Update(c, sib, s.opts.Limits)
 	if err != nil {
@@ -260,6 +268,7 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 		}
 		return object.WriteResult{}, err
 	}
+
 	w := object.WriteResult{Object: next, Dot: sib.Dot, Changed: true}
 	if isHashCacheable(r.old.Object) && canReplaceUnread(r.old.Object, next) {
 		w.Base = r.old.WithoutValues()
@@ -277,10 +286,12 @@ func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibli
 		if err != nil {
 			return nil, object.Sibling{}, err
 		}
+
 		seen, sib, err := fn(r.old.Object, dot)
 		if err != nil {
 			return nil, object.Sibling{}, err
 		}
+
 		sib.Dot = dot
 		if !hasLostWrites(dot.Actor, r.old.Vector, seen) || !hasLostWrites(dot.Actor, remoteVector, seen) {
 			return seen, sib, nil
@@ -313,10 +324,12 @@ func (s *Store) findRetry(r *row, op object.OpID) (d version.Dot, known bool) {
 	if op.IsZero() {
 		return version.Dot{}, false
 	}
+
 	d, known = r.old.FindOp(op)
 	if d.Seq > 0 {
 		return d, true
 	}
+
 	// Check that the row covers the dot, because the row may have been dropped since the first
 	// attempt.
 	if old, ok := s.recent.find(s.recent.id(op, r.key)); ok && r.old.Vector.Covers(old) {
@@ -384,18 +397,20 @@ func (s *Store) planMerge(r *row, obj object.Object) object.WriteResult {
 	if obj.Equal(r.old.Object) { // return the caller's object to avoid a copy
 		return object.WriteResult{Object: obj, Wait: s.waitFor(r.stripe.last)}
 	}
+
 	next := object.Merge(r.old.Object, obj)
 	if next.Equal(r.old.Object) {
 		s.recordSuperseded(r, obj, next)
 		return s.unchangedResult(r, version.Dot{})
 	}
+
 	r.received = obj
 	return object.WriteResult{Object: next, Changed: true}
 }
 
 // needsSync reports whether a write of o to the row r must wait for a sync. Regardless of
-// [Options].Durability, a crash must not undo a register's Paxos vote, nor a state that a change feed
-// has delivered.
+// [Options].Durability, a crash must not undo a register's Paxos vote, nor a state that a change
+// feed has delivered.
 func (s *Store) needsSync(r *row, o object.Object) bool {
 	return s.opts.Durability == Sync || o.IsRegister() || r.journal != nil
 }
@@ -423,20 +438,24 @@ func (s *Store) commit(rows ...*row) {
 			objectBytes += r.result.Object.Size()
 		}
 	}
+
 	b := s.newBatch(objectBytes)
 	needsSync := false
 	for _, r := range rows {
 		if !r.result.Changed {
 			continue
 		}
+
 		next := r.result.Object
 		if r.err = s.prepare(b, r, next); r.err != nil {
 			r.result = object.WriteResult{}
 			continue
 		}
+
 		r.staged.entry, r.staged.hasEntry = s.journalChange(b, r, next)
 		needsSync = needsSync || s.needsSync(r, next)
 	}
+
 	var seq uint64
 	var wait func() error
 	switch {
@@ -447,6 +466,7 @@ func (s *Store) commit(rows ...*row) {
 	default:
 		s.applyNoSync(b)
 	}
+
 	for _, r := range rows {
 		switch {
 		case !r.result.Changed:
@@ -458,7 +478,8 @@ func (s *Store) commit(rows ...*row) {
 	}
 }
 
-// finishWrite updates the in-memory state for a row that commit has written, and completes its result.
+// finishWrite updates the in-memory state for a row that commit has written, and completes its
+// result.
 func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 	w, next := r.result, r.result.Object
 	s.endCommit(r, seq, r.staged.change)
@@ -474,12 +495,14 @@ func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 	if purgeStatusOf(next).tombstones {
 		s.garbage.add(r.garbageOf(), int64(r.old.size-r.staged.size))
 	}
+
 	s.recordSuperseded(r, r.old.Object, next)
 	s.recordSuperseded(r, r.received, next)
 	if r.isPruned {
 		r.result.Wait = wait
 		return
 	}
+
 	s.reportChange(r, next)
 	w.Object, w.Wait, w.OnDurable = r.detach(next), wait, s.onDurableFunc(r, next)
 	r.result = s.delay.apply(w)
@@ -492,6 +515,7 @@ func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 	if err := s.admit(r.old.Object, next); err != nil {
 		return err
 	}
+
 	size := next.Size()
 	var change merkle.Node
 	if r.isHint() {
@@ -505,14 +529,17 @@ func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 			setIndex(b, r, next.Hash(r.ref.Bucket, r.ref.Key))
 		}
 	}
+
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)
 	finishOp(op, next.Append(op.Value[:0]), size)
+
 	// Do not cache new keys, so that keys written only once do not evict others. Promises are the
 	// exception, because another write follows shortly.
 	if !r.isHint() && (r.old.size > 0 || next.IsRegister() && len(next.Siblings) == 0) {
 		r.next = r.stripe.cache.copyOf(r.key, op.Value)
 	}
+
 	r.staged = stagedRow{size: size, change: change}
 	s.beginCommit(r)
 	return nil
@@ -533,6 +560,7 @@ func (s *Store) endCommit(r *row, seq uint64, change merkle.Node) {
 	if seq > 0 {
 		r.stripe.last = seq
 	}
+
 	hintWrites := uint64(0)
 	if r.isHint() {
 		hintWrites = 1
@@ -564,6 +592,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	if isHashCacheable(next) {
 		r.nextTag = s.tagOf(r.key, hash)
 	}
+
 	indexBytes := len(r.key) + leafBytes - partitionBytes
 	switch {
 	case next.Absent():
@@ -574,12 +603,14 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 		change.Keys++
 		setIndex(b, r, hash)
 	}
+
 	op := b.MergeDeferred(leafBytes, leafValueBytes)
 	appendLeafKey(op.Key[:0], partition, leaf)
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
 	if !s.recordPromise(b, r, next) {
 		updatePurgeRows(b, r, purgeStatusOf(next))
 	}
+
 	updateExpiry(b, r, next)
 	return change
 }
@@ -636,10 +667,12 @@ func (r *recentPutTable) find(id putID) (version.Dot, bool) {
 func (r *recentPutTable) add(id putID, d version.Dot, covered version.Vector) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	first, exists := r.dots[id]
 	if exists && covered.Covers(first) {
 		return
 	}
+
 	r.dots[id] = d
 	switch {
 	case exists:

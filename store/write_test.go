@@ -21,6 +21,7 @@ func TestPutAndGet(t *testing.T) {
 	if o := mustGet(t, s, ref); !o.Absent() {
 		t.Fatalf("a key never written is %+v", o)
 	}
+
 	first := mustPut(t, s, ref, nil, "one")
 	mustPut(t, s, ref, nil, "two") // An empty context creates a sibling.
 	o := mustGet(t, s, ref)
@@ -28,14 +29,22 @@ func TestPutAndGet(t *testing.T) {
 	if first.Dot.Seq == 0 || !o.Vector.Covers(first.Dot) || !first.Changed {
 		t.Errorf("first put was %+v", first)
 	}
+
 	w := mustPut(t, s, ref, o.Vector, "three")
 	wantValues(t, w.Object, "three")
 	wantValues(t, mustGet(t, s, ref), "three")
-	w, err := s.Put(ref, w.Object.Vector, object.Sibling{Tombstone: true, ModifiedMS: 5, Meta: []object.Field{{Name: "a", Value: "b"}}})
+
+	w, err := s.Put(ref, w.Object.Vector, object.Sibling{
+		Tombstone:  true,
+		ModifiedMS: 5,
+		Meta:       []object.Field{{Name: "a", Value: "b"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o := mustGet(t, s, ref); !o.Siblings[0].Tombstone || o.Siblings[0].ModifiedMS != 5 || o.Siblings[0].Meta[0].Value != "b" {
+
+	if o := mustGet(t, s, ref); !o.Siblings[0].Tombstone ||
+		o.Siblings[0].ModifiedMS != 5 || o.Siblings[0].Meta[0].Value != "b" {
 		t.Errorf("tombstone came back as %+v", o)
 	}
 	if err := w.Wait(); err != nil {
@@ -59,6 +68,7 @@ func TestObjectsDoNotAliasEngineMemory(t *testing.T) {
 		retry := mustMerge(t, s, ref, object.Object{})
 		kept = append(kept, m.Object, retry.Object, mustGet(t, s, ref))
 	}
+
 	for _, o := range kept {
 		for _, sib := range o.Siblings {
 			v := string(sib.Value)
@@ -75,6 +85,7 @@ func TestBounds(t *testing.T) {
 	o.Limits = object.Limits{Siblings: 2, Bytes: 1000}
 	s := openFor(t, o)
 	name := appendDataKey(nil, testRef(0, "k"))
+
 	right := uint32(nameHash(name) >> 60)
 	for _, bad := range []object.Ref{
 		{Partition: right ^ 1, Bucket: "b", Key: "k"},
@@ -93,13 +104,16 @@ func TestBounds(t *testing.T) {
 		_, err = s.Merge(bad, foreign(1, 1, "v"))
 		wantError(t, err, ErrInvalid)
 	}
+
 	ref := testRef(right, "k")
 	mustPut(t, s, ref, nil, "1")
 	mustPut(t, s, ref, nil, "2")
 	_, err := s.Put(ref, nil, object.Sibling{})
 	wantError(t, err, object.ErrTooManySiblings)
+
 	_, err = s.Put(ref, mustGet(t, s, ref).Vector, object.Sibling{Value: make([]byte, 2000)})
 	wantError(t, err, object.ErrTooLarge)
+
 	// A merge never rejects a write that another replica acknowledged.
 	mustMerge(t, s, ref, foreign(1, 1, strings.Repeat("m", 2000)))
 	if n := len(mustGet(t, s, ref).Siblings); n != 3 {
@@ -120,6 +134,7 @@ func TestHotKey(t *testing.T) {
 	var mu sync.Mutex
 	want := []string{}
 	dots := make(map[version.Dot]bool)
+
 	for g := range writers {
 		wg.Go(func() {
 			for i := range each {
@@ -131,6 +146,7 @@ func TestHotKey(t *testing.T) {
 				} else {
 					w, err = s.Merge(ref, foreign(version.Actor(100+g), uint64(i), v))
 				}
+
 				if err == nil {
 					err = w.Wait()
 				}
@@ -138,10 +154,12 @@ func TestHotKey(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				mu.Lock()
 				if i%2 == 0 && dots[w.Dot] {
 					t.Errorf("dot %v twice", w.Dot)
 				}
+
 				dots[w.Dot] = true
 				// Each object of a foreign actor supersedes the previous one, because its vector
 				// covers it.
@@ -152,6 +170,7 @@ func TestHotKey(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	slices.Sort(want)
 	got := mustGet(t, s, ref)
@@ -166,6 +185,7 @@ func TestAgainstModel(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		o := small(vfs.NewMem())
 		o.MemtableBytes = MinMemtableBytes
+
 		s := mustOpen(t, o)
 		model := make(map[object.Ref]object.Object)
 		remote := make(map[object.Ref]object.Object) // another replica, which receives some of the writes
@@ -184,7 +204,8 @@ func TestAgainstModel(t *testing.T) {
 				same(t, w.Object, want)
 			case 2:
 				next, err := remote[ref].Update(randomContext(rng, remote[ref]),
-					object.Sibling{Dot: version.Dot{Actor: 5, Seq: uint64(step + 1)}, Value: []byte(value)}, object.Limits{})
+					object.Sibling{Dot: version.Dot{Actor: 5, Seq: uint64(step + 1)}, Value: []byte(value)},
+					object.Limits{})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -202,6 +223,7 @@ func TestAgainstModel(t *testing.T) {
 			}
 			same(t, mustGet(t, s, ref), model[ref])
 		}
+
 		for p := range uint32(3) {
 			got := checkPartition(t, s, p)
 			for ref, want := range model {
@@ -210,10 +232,12 @@ func TestAgainstModel(t *testing.T) {
 					delete(got, ref)
 				}
 			}
+
 			if len(got) > 0 {
 				t.Errorf("unexpected objects: %v", got)
 			}
 		}
+
 		mustClose(t, s)
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
@@ -228,6 +252,7 @@ func randomContext(rng *rand.Rand, o object.Object) version.Vector {
 	case 1:
 		return o.Vector
 	}
+
 	var unseen []version.Dot
 	for _, s := range o.Siblings {
 		if rng.IntN(2) == 0 {
@@ -259,27 +284,34 @@ func TestMergeOrder(t *testing.T) {
 		if rng.IntN(3) == 0 {
 			*r = object.Merge(*r, replicas[rng.IntN(3)])
 		}
+
 		next, err := r.Update(randomContext(rng, *r), object.Sibling{
-			Dot: version.Dot{Actor: version.Actor(n + 1), Seq: uint64(i + 1)}, Value: []byte(fmt.Sprint(i)),
+			Dot:   version.Dot{Actor: version.Actor(n + 1), Seq: uint64(i + 1)},
+			Value: []byte(fmt.Sprint(i)),
 		}, object.Limits{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		*r = next
 		all = append(all, next)
 	}
+
 	var want object.Object
 	for _, o := range all {
 		want = object.Merge(want, o)
 	}
+
 	var hashes []merkle.Node
 	for range 4 {
 		s := openFor(t, small(vfs.NewMem()))
 		twice := append(slices.Clone(all), all[:10]...)
 		rng.Shuffle(len(twice), func(i, j int) { twice[i], twice[j] = twice[j], twice[i] })
+
 		for _, o := range twice {
 			mustMerge(t, s, ref, o)
 		}
+
 		same(t, mustGet(t, s, ref), want)
 		leaves, err := s.Leaves(1)
 		if err != nil {
@@ -287,6 +319,7 @@ func TestMergeOrder(t *testing.T) {
 		}
 		hashes = append(hashes, leaves...)
 	}
+
 	for i := merkle.Leaves; i < len(hashes); i++ {
 		if hashes[i] != hashes[i%merkle.Leaves] {
 			t.Fatal("equal stores have different leaves")

@@ -45,7 +45,10 @@ func (s *Store) newWriteDelay() *writeDelay {
 	if s.opts.MaxSublevels >= defaultMaxSublevels {
 		return nil
 	}
-	return &writeDelay{maxSublevels: s.opts.MaxSublevels, sublevels: func() int { return int(s.db.Metrics().Levels[0].Sublevels) }}
+	return &writeDelay{
+		maxSublevels: s.opts.MaxSublevels,
+		sublevels:    func() int { return int(s.db.Metrics().Levels[0].Sublevels) },
+	}
 }
 
 // rateAt returns the write rate limit in bytes per second for the given number of L0 sublevels, or
@@ -55,7 +58,8 @@ func (d *writeDelay) rateAt(sublevels int) float64 {
 	if sublevels < from {
 		return 0
 	}
-	return delayedRate / math.Exp2(delayHalvings*float64(min(sublevels, d.maxSublevels)-from)/float64(d.maxSublevels-from))
+	return delayedRate /
+		math.Exp2(delayHalvings*float64(min(sublevels, d.maxSublevels)-from)/float64(d.maxSublevels-from))
 }
 
 // reserve returns the time before which a write of size bytes must not be acknowledged, which is
@@ -63,6 +67,7 @@ func (d *writeDelay) rateAt(sublevels int) float64 {
 func (d *writeDelay) reserve(size int) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	now := time.Now()
 	if now.Sub(d.sampledAt) >= sublevelSampleInterval {
 		d.rate = d.rateAt(d.sublevels())
@@ -71,6 +76,7 @@ func (d *writeDelay) reserve(size int) time.Time {
 	if d.rate == 0 {
 		return time.Time{}
 	}
+
 	debt := max(d.paidUntil.Sub(now), 0) + time.Duration(float64(size)/d.rate*float64(time.Second))
 	d.paidUntil = now.Add(min(debt, maxWriteDelay))
 	return d.paidUntil
@@ -81,21 +87,26 @@ func (d *writeDelay) apply(w object.WriteResult) object.WriteResult {
 	if d == nil {
 		return w
 	}
+
 	size := w.Object.Size()
 	if size <= undelayedBytes {
 		return w
 	}
+
 	until := d.reserve(size)
 	if until.IsZero() {
 		return w
 	}
+
 	wait, callback := w.Wait, w.OnDurable
 	w.Wait = func() error {
 		time.Sleep(time.Until(until))
 		return wait()
 	}
+
 	w.OnDurable = func(done func(error)) {
 		callback(func(err error) { time.AfterFunc(time.Until(until), func() { done(err) }) })
 	}
+
 	return w
 }

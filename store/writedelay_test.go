@@ -17,7 +17,13 @@ func TestLargeWritesAreDelayedAsLevelZeroDeepens(t *testing.T) {
 		for i, tt := range []struct {
 			sublevels, size int
 			want            time.Duration
-		}{{5, size, 0}, {6, size, time.Second / 1024}, {18, size, time.Second / 16}, {18, 1 << 10, 0}, {99, 4 << 20, maxWriteDelay}} {
+		}{
+			{5, size, 0},
+			{6, size, time.Second / 1024},
+			{18, size, time.Second / 16},
+			{18, 1 << 10, 0},
+			{99, 4 << 20, maxWriteDelay},
+		} {
 			time.Sleep(sublevelSampleInterval)
 			s.delay.sublevels = func() int { return tt.sublevels }
 			began := time.Now()
@@ -25,14 +31,17 @@ func TestLargeWritesAreDelayedAsLevelZeroDeepens(t *testing.T) {
 			if err != nil || time.Since(began) != 0 {
 				t.Fatalf("the write itself took %v and returned %v", time.Since(began), err)
 			}
+
 			notified := make(chan time.Duration, 1)
 			w.OnDurable(func(error) { notified <- time.Since(began) })
 			if err := w.Wait(); err != nil {
 				t.Fatal(err)
 			}
+
 			for _, got := range []time.Duration{time.Since(began), <-notified} {
 				if got < tt.want || got > tt.want+tt.want/100 {
-					t.Errorf("%d bytes at %d sublevels were acknowledged after %v, want %v", tt.size, tt.sublevels, got, tt.want)
+					t.Errorf("%d bytes at %d sublevels were acknowledged after %v, want %v",
+						tt.size, tt.sublevels, got, tt.want)
 				}
 			}
 		}

@@ -60,10 +60,13 @@ type Sweeper struct {
 func NewSweeper(o SweeperOptions) (*Sweeper, error) {
 	s := &Sweeper{opts: o, kicks: make(chan struct{}, 1)}
 	s.dropped = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "starling_bucket_rows_dropped_total", Help: "Keys of dropped buckets that were deleted from the store.",
+		Name: "starling_bucket_rows_dropped_total",
+		Help: "Keys of dropped buckets that were deleted from the store.",
 	})
+
 	s.remaining = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "starling_bucket_drop_partitions", Help: "Partitions that still have keys of dropped buckets.",
+		Name: "starling_bucket_drop_partitions",
+		Help: "Partitions that still have keys of dropped buckets.",
 	})
 	return s, errors.Join(o.Metrics.Register(s.dropped), o.Metrics.Register(s.remaining))
 }
@@ -81,6 +84,7 @@ func (s *Sweeper) Run(ctx context.Context) error {
 		case <-s.kicks:
 		case <-retry:
 		}
+
 		retry = nil
 		if err := s.sweep(ctx); err != nil && ctx.Err() == nil {
 			s.opts.Logger.Warn("failed to delete the keys of dropped buckets; will retry", "err", err)
@@ -104,6 +108,7 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 			return err
 		}
 	}
+
 	s.remaining.Set(float64(len(found)))
 	start := time.Now()
 	keys := 0
@@ -115,8 +120,10 @@ func (s *Sweeper) sweep(ctx context.Context) error {
 			s.remaining.Dec()
 		}
 	}
+
 	if keys > 0 {
-		s.opts.Logger.Info("deleted the keys of dropped buckets", "keys", keys, "partitions", len(found), "took", time.Since(start))
+		s.opts.Logger.Info("deleted the keys of dropped buckets",
+			"keys", keys, "partitions", len(found), "took", time.Since(start))
 	}
 	return errors.Join(errs...)
 }
@@ -131,6 +138,7 @@ func (s *Sweeper) droppedIn(partition uint32) (names []string, err error) {
 			names = append(names, name)
 		}
 	}
+
 	return names, nil
 }
 
@@ -142,14 +150,17 @@ func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err err
 	names, err := s.droppedIn(partition)
 	s.deleting = names
 	s.mu.Unlock()
+
 	if err != nil {
 		return 0, err
 	}
+
 	defer func() {
 		s.mu.Lock()
 		s.deleting = nil
 		s.mu.Unlock()
 	}()
+
 	for _, name := range names {
 		start := time.Now()
 		err := s.opts.Store.DropBucket(partition, name, func(n int) error {
@@ -163,6 +174,7 @@ func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err err
 			return keys, err
 		}
 	}
+
 	return keys, nil
 }
 

@@ -30,6 +30,7 @@ type fakeRows struct {
 func (f *fakeRows) Buckets(partition uint32) iter.Seq2[string, error] {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	names := slices.Sorted(maps.Keys(f.keys[partition]))
 	return func(yield func(string, error) bool) {
 		for _, name := range names {
@@ -49,16 +50,19 @@ func (f *fakeRows) DropBucket(partition uint32, stored string, each func(keys in
 			f.mu.Unlock()
 			return errors.New("damaged")
 		}
+
 		n := min(10, f.keys[partition][stored])
 		f.keys[partition][stored] -= n
 		if f.keys[partition][stored] == 0 {
 			delete(f.keys[partition], stored)
 		}
 		f.mu.Unlock()
+
 		if err := each(n); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -71,12 +75,17 @@ func (f *fakeRows) left(partition uint32, stored string) int {
 func newSweeper(t *testing.T, rows *fakeRows, pressure *float64) *Sweeper {
 	t.Helper()
 	s, err := NewSweeper(SweeperOptions{
-		Store: rows, IsDropped: func(name string) bool { return strings.HasPrefix(name, "gone") }, Partitions: func() int { return 4 },
-		Pressure: func() float64 { return *pressure }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
+		Store:      rows,
+		IsDropped:  func(name string) bool { return strings.HasPrefix(name, "gone") },
+		Partitions: func() int { return 4 },
+		Pressure:   func() float64 { return *pressure },
+		Logger:     slog.New(slog.DiscardHandler),
+		Metrics:    prometheus.NewRegistry(),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return s
 }
 
@@ -102,7 +111,14 @@ func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(pressure), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				rows := &fakeRows{keys: map[uint32]map[string]int{0: {"gone": 25, "kept": 7}, 2: {"gone": 30, "gone~1": 40}, 3: {"kept": 1}}}
+				rows := &fakeRows{
+					keys: map[uint32]map[string]int{
+						0: {"gone": 25, "kept": 7},
+						2: {"gone": 30, "gone~1": 40},
+						3: {"kept": 1},
+					},
+				}
+
 				s := newSweeper(t, rows, &pressure)
 				s.running(t)
 				start := time.Now()
@@ -111,20 +127,28 @@ func TestSweeperDeletesDroppedBuckets(t *testing.T) {
 				if n := testutil.ToFloat64(s.remaining); n != 2 {
 					t.Errorf("%v partitions are to be swept, want 2", n)
 				}
+
 				for rows.left(2, "gone~1") > 0 {
 					time.Sleep(time.Millisecond)
 				}
+
 				const batches = 10
 				took := time.Since(start)
 				want := batches*10*time.Millisecond + (batches-1)*rest
 				if took < want || took > want+2*time.Millisecond {
 					t.Errorf("it took %v, want %v", took, want)
 				}
+
 				time.Sleep(time.Second) // Let the last pause end.
 				synctest.Wait()
-				if want := (map[uint32]map[string]int{0: {"kept": 7}, 2: {}, 3: {"kept": 1}}); !maps.EqualFunc(rows.keys, want, maps.Equal[map[string]int]) {
+				if want := (map[uint32]map[string]int{
+					0: {"kept": 7},
+					2: {},
+					3: {"kept": 1},
+				}); !maps.EqualFunc(rows.keys, want, maps.Equal[map[string]int]) {
 					t.Errorf("left is %v", rows.keys)
 				}
+
 				if n := testutil.ToFloat64(s.dropped); n != 95 {
 					t.Errorf("%v keys counted, want 95", n)
 				}
@@ -149,20 +173,25 @@ func TestSweeperRetries(t *testing.T) {
 		if rows.left(3, "gone") != 0 || rows.left(1, "gone") != 5 || testutil.ToFloat64(s.remaining) != 1 {
 			t.Errorf("after a failure: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.remaining))
 		}
+
 		time.Sleep(2 * sweepRetryDelay)
 		synctest.Wait()
 		if rows.left(1, "gone") != 0 || testutil.ToFloat64(s.remaining) != 0 {
 			t.Errorf("then: %v, %v partitions left", rows.keys, testutil.ToFloat64(s.remaining))
 		}
+
 		rows.mu.Lock()
 		rows.keys[0] = map[string]int{"gone": 10}
 		rows.keys[1] = map[string]int{"gone": 10}
 		rows.mu.Unlock()
+
 		s.Kick()
 		time.Sleep(5 * time.Millisecond) // in the middle of the sweep
+
 		rows.mu.Lock()
 		rows.keys[0]["gone~1"] = 10
 		rows.mu.Unlock()
+
 		s.Kick()
 		time.Sleep(time.Second)
 		synctest.Wait()

@@ -49,7 +49,8 @@ type CollectorOptions struct {
 	// members.
 	Local *PurgeServer
 	Peers rpc.Caller
-	// Sites contacts the other sites of linked buckets. If it is nil, those buckets are never purged.
+	// Sites contacts the other sites of linked buckets. If it is nil, those buckets are never
+	// purged.
 	Sites Sites
 	// Interval is the delay between rounds when there is nothing to purge or the purge is blocked.
 	Interval time.Duration
@@ -76,6 +77,7 @@ func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	case o.Interval < 0 || o.SweepPause < 0 || o.Keys < 0 || o.CallTimeout < 0:
 		return o, errors.New("gc: collector options must not be negative")
 	}
+
 	o.Interval = cmp.Or(o.Interval, DefaultCollectInterval)
 	o.Keys = cmp.Or(o.Keys, DefaultCollectKeys)
 	o.CallTimeout = cmp.Or(o.CallTimeout, antientropy.DefaultCallTimeout)
@@ -85,6 +87,7 @@ func (o CollectorOptions) withDefaults() (CollectorOptions, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	return o, nil
 }
 
@@ -122,6 +125,7 @@ func NewCollector(o CollectorOptions) (*Collector, error) {
 func (r *Collector) Run(ctx context.Context) error {
 	pause := time.NewTimer(untilNextMultiple(r.opts.Interval))
 	defer pause.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -155,16 +159,23 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 	if _, ok := r.view(); !ok {
 		return r.opts.Interval
 	}
+
 	linked := &linkedRound{r: r, buckets: r.opts.Local.opts.Replica.Buckets()}
 	keys, next, err := r.opts.Local.candidates(ctx, r.ledPartitions(), r.after, r.limit, roundBytes, linked.weight)
 	if ctx.Err() != nil {
 		return r.opts.Interval
 	}
+
 	if err != nil {
-		r.recordStopped([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "failed to read purge candidates: " + err.Error()}})
+		r.recordStopped([]purge.Blocker{{
+			Node:   r.opts.Local.opts.Replica.Self(),
+			Reason: "failed to read purge candidates: " + err.Error(),
+		}})
 		return r.opts.Interval
 	}
-	// The round must begin after the other sites have responded, so that its epoch is new to them too.
+
+	// The round must begin after the other sites have responded, so that its epoch is new to them
+	// too.
 	numCandidates := len(keys)
 	keys, keep := linked.check(ctx, keys)
 	v, _ := r.view()
@@ -178,6 +189,7 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 		// The round was cancelled, so its failures are not the fault of other nodes.
 		return r.opts.Interval
 	}
+
 	res := core.Result()
 	res.Blockers = linked.addBlockers(res.Blockers)
 	r.metrics.count(numCandidates, res)
@@ -188,6 +200,7 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 		r.recordStopped(res.Blockers)
 		return r.opts.Interval
 	}
+
 	r.limit = r.opts.Keys
 	return r.recordResult(res, next)
 }
@@ -205,6 +218,7 @@ func (r *Collector) ledPartitions() (partitions []uint32) {
 			}
 		}
 	}
+
 	return partitions
 }
 
@@ -215,10 +229,15 @@ func (r *Collector) view() (purge.View, bool) {
 	if v == nil {
 		return purge.View{}, false
 	}
+
 	members, _ := r.opts.MemberList.Members()
-	return purge.View{Epoch: v.Epoch(), Members: members, Place: func(p uint32) (ring.Placement, bool) {
-		return v.LookupPlacement(p)
-	}}, true
+	return purge.View{
+		Epoch:   v.Epoch(),
+		Members: members,
+		Place: func(p uint32) (ring.Placement, bool) {
+			return v.LookupPlacement(p)
+		},
+	}, true
 }
 
 // recordStopped records the nodes that caused a round to abort. The next round retries from the
@@ -234,6 +253,7 @@ func (r *Collector) recordResult(res purge.Result, next object.Ref) time.Duratio
 	for _, b := range res.Blockers {
 		r.sweep[b.Node] = b.Reason
 	}
+
 	r.after = next
 	if next != (object.Ref{}) {
 		// The scan is not finished. Keep reporting the blockers of the previous scan, which may
@@ -244,6 +264,7 @@ func (r *Collector) recordResult(res purge.Result, next object.Ref) time.Duratio
 		}
 		return r.opts.Interval
 	}
+
 	r.publish(r.sweep)
 	r.last = r.sweep
 	r.sweep = map[ring.NodeID]string{}
@@ -270,18 +291,22 @@ func (r *Collector) publish(maps ...map[ring.NodeID]string) {
 			all[id] = reason
 		}
 	}
+
 	var list []purge.Blocker
 	for id, reason := range all {
 		list = append(list, purge.Blocker{Node: id, Reason: reason})
 	}
+
 	slices.SortFunc(list, func(a, b purge.Blocker) int { return a.Node.Compare(b.Node) })
 	r.mu.Lock()
 	before := r.blockers
 	r.blockers = list
 	r.mu.Unlock()
+
 	if sameNodes(before, list) {
 		return
 	}
+
 	for _, b := range list {
 		r.opts.Logger.Debug("purge is blocked", "peer", r.opts.PeerName(b.Node), "reason", b.Reason)
 	}
@@ -312,15 +337,18 @@ func (r *Collector) runStep(ctx context.Context, core *purge.Round) {
 		r.bump(ctx, core, requests[0].Epoch)
 		return
 	}
+
 	reports := make([]func(), len(requests))
 	var calls errgroup.Group
 	calls.SetLimit(purgeCalls)
+
 	for i, a := range requests {
 		calls.Go(func() error {
 			reports[i] = r.send(ctx, core, a)
 			return nil
 		})
 	}
+
 	_ = calls.Wait() // The goroutines never return an error.
 	for _, report := range reports {
 		report()
@@ -333,6 +361,7 @@ func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (
 	failed := func(reason string) func() {
 		return func() { core.Failed(a.Step, a.To, reason) }
 	}
+
 	parts := a.Split(MaxPurgeKeys, purgeBytes)
 	if a.Step == purge.Clearing || a.Step == purge.Purging {
 		done := 0
@@ -345,6 +374,7 @@ func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (
 		}
 		return func() { core.Purged(a.Step, a.To, done) }
 	}
+
 	replies := make([]purge.Verification, len(parts))
 	for i, req := range parts {
 		var err error
@@ -352,6 +382,7 @@ func (r *Collector) send(ctx context.Context, core *purge.Round, a purge.Call) (
 			return failed("request failed: " + err.Error())
 		}
 	}
+
 	all, ok := purge.Join(parts, replies)
 	if !ok {
 		return failed("restarted during the round")
@@ -382,13 +413,18 @@ func (r *Collector) purge(ctx context.Context, to ring.NodeID, req purge.Request
 func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 	_, bumper := r.opts.MemberList.Members()
 	if bumper.IsZero() {
-		core.BumpFailed([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "found no active member that can raise the epoch"}})
+		core.BumpFailed([]purge.Blocker{{
+			Node:   r.opts.Local.opts.Replica.Self(),
+			Reason: "found no active member that can raise the epoch",
+		}})
 		return
 	}
+
 	// Extend the timeout, because the member rate-limits epoch increments and may wait up to
 	// Interval before it starts.
 	ctx, cancel := context.WithTimeout(ctx, r.opts.CallTimeout+r.opts.Interval)
 	defer cancel()
+
 	var bumped BumpReply
 	var err error
 	if bumper == r.opts.Local.opts.Replica.Self() {
@@ -396,6 +432,7 @@ func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 	} else {
 		bumped, err = bumpMethod.Call(ctx, r.opts.Peers, bumper, above)
 	}
+
 	v, ok := r.view()
 	switch {
 	case err != nil:
@@ -403,7 +440,10 @@ func (r *Collector) bump(ctx context.Context, core *purge.Round, above uint64) {
 	case len(bumped.Blockers) > 0:
 		core.BumpFailed(bumped.Blockers)
 	case !ok || v.Epoch < bumped.Epoch:
-		core.BumpFailed([]purge.Blocker{{Node: r.opts.Local.opts.Replica.Self(), Reason: "has not installed the new epoch"}})
+		core.BumpFailed([]purge.Blocker{{
+			Node:   r.opts.Local.opts.Replica.Self(),
+			Reason: "has not installed the new epoch",
+		}})
 	default:
 		core.Bumped(v)
 	}
@@ -417,29 +457,47 @@ type collectorMetrics struct {
 }
 
 func newCollectorMetrics(r *Collector) (*collectorMetrics, error) {
-	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_purge_rounds_total",
-		Help: "Purge rounds led by this node, by result: idle, purged (at least one key), blocked (by a node), waiting (for owners to agree, or for actors to retire)."},
+	rounds := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_purge_rounds_total",
+		Help: "Purge rounds led by this node, by result: idle, purged (at least one key), blocked (by a node), " +
+			"waiting (for owners to agree, or for actors to retire).",
+	},
 		[]string{"result"})
-	keys := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_purge_keys_total",
-		Help: "Keys that all owners purged, or whose vectors they pruned, in rounds led by this node."}, []string{"done"})
+
+	keys := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_purge_keys_total",
+		Help: "Keys that all owners purged, or whose vectors they pruned, in rounds led by this node.",
+	}, []string{"done"})
+
 	m := &collectorMetrics{
-		idle: rounds.WithLabelValues("idle"), purged: rounds.WithLabelValues("purged"),
-		blocked: rounds.WithLabelValues("blocked"), waiting: rounds.WithLabelValues("waiting"),
-		deletedKeys: keys.WithLabelValues("deleted"), prunedKeys: keys.WithLabelValues("pruned"),
-		epochs: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_purge_epochs_total",
-			Help: "Purge rounds led by this node that bumped the epoch. Rounds of several nodes share one epoch."}),
+		idle:        rounds.WithLabelValues("idle"),
+		purged:      rounds.WithLabelValues("purged"),
+		blocked:     rounds.WithLabelValues("blocked"),
+		waiting:     rounds.WithLabelValues("waiting"),
+		deletedKeys: keys.WithLabelValues("deleted"),
+		prunedKeys:  keys.WithLabelValues("pruned"),
+		epochs: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_purge_epochs_total",
+			Help: "Purge rounds led by this node that bumped the epoch. Rounds of several nodes share one epoch.",
+		}),
 	}
+
 	if r.opts.Metrics == nil {
 		return m, nil
 	}
-	blockers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_purge_blockers",
-		Help: "Nodes that block a purge, in the partitions whose purge this node leads."},
+
+	blockers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_purge_blockers",
+		Help: "Nodes that block a purge, in the partitions whose purge this node leads.",
+	},
 		func() float64 { return float64(len(r.Blockers())) })
+
 	for _, c := range []prometheus.Collector{rounds, keys, m.epochs, blockers} {
 		if err := r.opts.Metrics.Register(c); err != nil {
 			return nil, err
 		}
 	}
+
 	return m, nil
 }
 
@@ -454,6 +512,7 @@ func (m *collectorMetrics) count(keys int, res purge.Result) {
 	default:
 		m.idle.Inc()
 	}
+
 	m.deletedKeys.Add(float64(res.Purged))
 	m.prunedKeys.Add(float64(res.Pruned))
 	if res.Bumped {

@@ -49,9 +49,11 @@ func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 			gone = append(gone, ref)
 			w.deleted(ref)
 			if _, others := w.owners(ref); n%3 == 0 {
-				others[n%2].MustMerge(ref, storetest.Written(t, storetest.Value(1, 1))) // left over from an earlier ring
+				// left over from an earlier ring
+				others[n%2].MustMerge(ref, storetest.Written(t, storetest.Value(1, 1)))
 			}
 		}
+
 		for n := 40; n < 50; n++ {
 			ref := purgeRef(n)
 			kept = append(kept, ref)
@@ -60,33 +62,39 @@ func TestPurgeRemovesAllRowsOfDeletedKeys(t *testing.T) {
 				x.MustMerge(ref, storetest.Written(t, storetest.Value(1, 1)))
 			}
 		}
+
 		w.afterRounds(1)
 		for _, ref := range gone {
 			if n := w.traces(ref); n != 0 {
 				t.Errorf("%v is still at %d nodes", ref, n)
 			}
 		}
+
 		for _, ref := range kept {
 			if n := w.traces(ref); n != 3 {
 				t.Errorf("the live key %v is on %d nodes", ref, n)
 			}
 		}
+
 		if len(w.held) == 0 {
 			t.Error("exchanges continued during the deletions")
 		}
 		if b := w.blockers(); len(b) != 0 {
 			t.Errorf("blockers %v", b)
 		}
+
 		w.afterRounds(5)
 		if w.bumped != 1 {
 			t.Errorf("the epoch was bumped %d times for one purge", w.bumped)
 		}
+
 		sum, leaders := 0.0, 0
 		for _, r := range w.collectors {
 			if n := testutil.ToFloat64(r.metrics.deletedKeys); n > 0 {
 				sum, leaders = sum+n, leaders+1
 			}
 		}
+
 		if sum != 40 || leaders < 4 {
 			t.Errorf("%d nodes led the purge of %v keys", leaders, sum)
 		}
@@ -110,30 +118,37 @@ func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 		leader := w.nodes[w.leads(ref)]
 		followers := slices.DeleteFunc(slices.Clone(owners), func(x *purgeNode) bool { return x == leader })
 		writer := followers[0]
+
 		// The writer's actor is in use. The others belong to no store, so they are retired, and
 		// there are enough of them for the store to list the key as a candidate.
 		first := writer.put(ref)
 		stale := storetest.Overwrite(t, first.Object, storetest.Value(2, 2))
+
 		o := stale
 		for actor := uint64(3); actor < 20; actor++ {
 			o = storetest.Overwrite(t, o, storetest.Value(version.Actor(actor), actor))
 		}
+
 		others[0].MustMerge(ref, stale)
 		leader.MustMerge(ref, o)
 		writer.MustMerge(ref, o)
+
 		// The key is written continuously, so the followers have received another write since the
 		// leader read it.
 		followers[1].MustMerge(ref, writer.put(ref).Object)
 		w.afterRounds(1)
+
 		for _, x := range owners {
 			got := x.MustGet(ref)
 			if got.Vector.Max(first.Dot.Actor) == 0 || got.Vector.Max(2) != 0 || len(got.Siblings) != 1 {
 				t.Errorf("pruned to %v", got)
 			}
 		}
+
 		if !others[0].MustGet(ref).Absent() {
 			t.Error("a stale copy with the retired actor is left")
 		}
+
 		w.afterRounds(3)
 		if w.bumped != 1 {
 			t.Errorf("the epoch was bumped %d times", w.bumped)
@@ -155,21 +170,26 @@ func TestDownMembersAreReportedAsBlockers(t *testing.T) {
 				for _, id := range away {
 					fail(w, id)
 				}
+
 				var refs []object.Ref
 				for n := range 30 {
 					refs = append(refs, purgeRef(n))
 					w.deleted(refs[n])
 				}
+
 				w.afterRounds(3)
 				for _, ref := range refs {
 					if n := w.traces(ref); n != 3 || w.bumped > 0 {
 						t.Errorf("%d copies are left, the epoch was bumped %d times", n, w.bumped)
 					}
 				}
+
 				b := w.blockers()
-				if len(b) != 2 || b[0].Node != away[0] || b[1].Node != away[1] || !strings.Contains(b[0].Reason, "request failed") {
+				if len(b) != 2 || b[0].Node != away[0] || b[1].Node != away[1] ||
+					!strings.Contains(b[0].Reason, "request failed") {
 					t.Errorf("blockers %+v", b)
 				}
+
 				w.Reconnect(away...)
 				w.afterRounds(3)
 				for _, ref := range refs {
@@ -177,6 +197,7 @@ func TestDownMembersAreReportedAsBlockers(t *testing.T) {
 						t.Errorf("%d copies are left", n)
 					}
 				}
+
 				if b := w.blockers(); len(b) != 0 {
 					t.Errorf("blockers %v", b)
 				}
@@ -203,6 +224,7 @@ func TestSeveralLeadersOfOnePartition(t *testing.T) {
 		for n := range 40 {
 			w.deleted(purgeRef(n))
 		}
+
 		w.afterRounds(6)
 		for n := range 40 {
 			if left := w.traces(purgeRef(n)); left > 0 {
@@ -220,8 +242,10 @@ func TestPurgeWhenMembersMissEpoch(t *testing.T) {
 		lost := w.idOf(others[0])
 		w.onRaise = func() { w.Net.SetFault(rpctest.Down, lost) }
 		w.afterRounds(1)
+
 		b := w.blockers()
-		if w.traces(ref) != 3 || w.bumped != 1 || len(b) != 1 || b[0].Node != lost || !strings.Contains(b[0].Reason, "epoch") {
+		if w.traces(ref) != 3 || w.bumped != 1 || len(b) != 1 ||
+			b[0].Node != lost || !strings.Contains(b[0].Reason, "epoch") {
 			t.Errorf("%d copies, bumped %d times, blockers %+v", w.traces(ref), w.bumped, b)
 		}
 	})
@@ -240,28 +264,37 @@ func TestNoBumpWhileDataMoves(t *testing.T) {
 				moving := ringtest.NewViewAtEpoch(v.Ring(), v.Epoch(), func(id ring.NodeID, p int) bool {
 					return settled(slices.Contains(v.Placement(p).Owners, id), id, p)
 				})
+
 				for _, x := range w.nodes {
 					x.replica.SetView(moving)
 				}
+
 				w.afterRounds(2)
 				if b := w.blockers(); len(b) > 0 {
 					t.Errorf("blockers %v though nothing waits", b)
 				}
+
 				ref := purgeRef(0)
 				for n := 1; ref.Partition == 3; n++ {
 					ref = purgeRef(n)
 				}
+
 				w.deleted(ref)
 				w.afterRounds(2)
 				pl := moving.Placement(3)
 				want := len(pl.Pending) + len(pl.Outgoing)
+
 				b := w.blockers()
-				if w.traces(ref) != 3 || w.bumped > 0 || len(b) != want || want == 0 || !strings.Contains(b[0].Reason, "is bootstrapping") {
-					t.Errorf("%d copies, the epoch was bumped %d times, blockers %+v of %d", w.traces(ref), w.bumped, b, want)
+				if w.traces(ref) != 3 || w.bumped > 0 || len(b) != want ||
+					want == 0 || !strings.Contains(b[0].Reason, "is bootstrapping") {
+					t.Errorf("%d copies, the epoch was bumped %d times, blockers %+v of %d",
+						w.traces(ref), w.bumped, b, want)
 				}
+
 				for _, x := range w.nodes {
 					x.replica.SetView(v)
 				}
+
 				w.afterRounds(1)
 				if n := w.traces(ref); n != 0 || len(w.blockers()) != 0 {
 					t.Errorf("%d copies are left, blockers %v", n, w.blockers())
@@ -295,6 +328,7 @@ func TestHintWrittenDuringARoundBlocksThePurge(t *testing.T) {
 		if b := w.blockers(); w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "stored new hints") {
 			t.Errorf("%d copies, blockers %+v", w.traces(ref), b)
 		}
+
 		w.onRaise = nil
 		w.afterRounds(1)
 		if n := w.traces(ref); n != 0 {
@@ -310,11 +344,13 @@ func TestManyKeysArePurgedInSeveralRounds(t *testing.T) {
 		for n := range keys {
 			w.deleted(purgeRef(n))
 		}
+
 		w.afterRounds(4)
 		left := 0
 		for n := range keys {
 			left += w.traces(purgeRef(n))
 		}
+
 		// In 35 s, the rounds of 20 nodes can bump the epoch at most 36 times.
 		if left > 0 || w.bumped < 3 || w.bumped > 36 {
 			t.Errorf("%d copies are left after the epoch was bumped %d times", left, w.bumped)
@@ -337,6 +373,7 @@ func TestBlockersPersistThroughSweep(t *testing.T) {
 			}
 			blocker.keepHint(ref)
 		}
+
 		w.afterRounds(30)
 		for range 30 {
 			b := w.blockers()
@@ -345,9 +382,11 @@ func TestBlockersPersistThroughSweep(t *testing.T) {
 			}
 			w.afterRounds(1)
 		}
+
 		for _, h := range w.nodes[w.IDs[1]].AllHints() {
 			w.nodes[w.IDs[1]].RemoveHint(h)
 		}
+
 		w.afterRounds(60)
 		if b := w.blockers(); len(b) != 1 || b[0].Node != w.IDs[2] {
 			t.Errorf("blockers %v", b)
@@ -363,11 +402,13 @@ func TestCollectorPausesAfterSweep(t *testing.T) {
 		if w.bumped != 1 {
 			t.Errorf("the epoch was bumped %d times", w.bumped)
 		}
+
 		w.deleted(purgeRef(1))
 		w.afterRounds(5)
 		if w.traces(purgeRef(1)) != 3 || w.bumped != 1 {
 			t.Errorf("%d copies during the pause, the epoch was bumped %d times", w.traces(purgeRef(1)), w.bumped)
 		}
+
 		w.afterRounds(5)
 		if w.traces(purgeRef(1)) != 0 || w.bumped != 2 {
 			t.Errorf("%d copies after the pause, the epoch was bumped %d times", w.traces(purgeRef(1)), w.bumped)
@@ -391,6 +432,7 @@ func TestCollectorStopsDuringRound(t *testing.T) {
 		if len(w.calls) == 0 {
 			t.Error("no call was made")
 		}
+
 		start := time.Now()
 		cancel()
 		if err := <-done; err != nil || time.Since(start) > time.Second {

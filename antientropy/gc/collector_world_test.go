@@ -45,22 +45,33 @@ type purgeNode struct {
 
 func newPurgeWorld(t *testing.T, n int) *purgeWorld {
 	w := &purgeWorld{
-		Cluster: clustertest.New(t, clustertest.Options{Nodes: n, Partitions: partitions, Sync: true}),
-		t:       t, nodes: map[ring.NodeID]*purgeNode{}, collectors: map[ring.NodeID]*Collector{},
+		Cluster:    clustertest.New(t, clustertest.Options{Nodes: n, Partitions: partitions, Sync: true}),
+		t:          t,
+		nodes:      map[ring.NodeID]*purgeNode{},
+		collectors: map[ring.NodeID]*Collector{},
 	}
+
 	w.Net.SetDelay(time.Millisecond)
 	w.Net.Intercept(w.intercept)
 	for _, node := range w.Nodes {
 		x := &purgeNode{Store: node.Store, t: t, replica: node.Replica}
-		s, err := NewPurgeServer(PurgeServerOptions{Replica: x.replica, Boot: 1, Epoch: purgeEpoch{w}, BumpInterval: time.Second,
-			MinAge: time.Minute, Hold: func(parts []uint32, _ time.Duration) { w.hold(parts) }})
+		s, err := NewPurgeServer(PurgeServerOptions{
+			Replica:      x.replica,
+			Boot:         1,
+			Epoch:        purgeEpoch{w},
+			BumpInterval: time.Second,
+			MinAge:       time.Minute,
+			Hold:         func(parts []uint32, _ time.Duration) { w.hold(parts) },
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		x.server = s
 		w.nodes[node.ID] = x
 		w.Net.Serve(node.ID, s.Handlers()...)
 	}
+
 	return w
 }
 
@@ -82,14 +93,22 @@ func (w *purgeWorld) isDown(id ring.NodeID) bool {
 }
 
 func (w *purgeWorld) collector(id ring.NodeID, change func(*CollectorOptions)) *Collector {
-	o := CollectorOptions{MemberList: purgeRoster{w, id}, Peers: w.Net.Caller(id), Local: w.nodes[id].server, CallTimeout: time.Second}
+	o := CollectorOptions{
+		MemberList:  purgeRoster{w, id},
+		Peers:       w.Net.Caller(id),
+		Local:       w.nodes[id].server,
+		CallTimeout: time.Second,
+	}
+
 	if change != nil {
 		change(&o)
 	}
+
 	r, err := NewCollector(o)
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.collectors[id] = r
 	return r
 }
@@ -106,6 +125,7 @@ func (w *purgeWorld) blockers() (all []purge.Blocker) {
 			}
 		}
 	}
+
 	slices.SortFunc(all, func(a, b purge.Blocker) int { return a.Node.Compare(b.Node) })
 	return all
 }
@@ -140,22 +160,26 @@ func (f purgeEpoch) Bump(context.Context) (uint64, error) {
 	w := f.w
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.bumped++
 	if w.onRaise != nil {
 		w.onRaise()
 	}
+
 	var missing []ring.NodeID
 	for _, id := range w.IDs {
 		if w.isDown(id) {
 			missing = append(missing, id)
 		}
 	}
+
 	if missing != nil {
 		return 0, &EpochError{Missing: missing, Err: errors.New("unreachable")}
 	}
 	if w.stuck {
 		return w.epoch + 1, nil
 	}
+
 	w.setEpoch(w.epoch + 1)
 	return w.epoch, nil
 }
@@ -181,6 +205,7 @@ func (w *purgeWorld) owners(ref object.Ref) (owners, others []*purgeNode) {
 			others = append(others, w.nodes[id])
 		}
 	}
+
 	return owners, others
 }
 

@@ -60,22 +60,27 @@ func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	case <-ctx.Done():
 		return BumpReply{}, ctx.Err()
 	}
+
 	if r.reached > above {
 		return BumpReply{Epoch: r.reached}, nil
 	}
+
 	// All members start their purge rounds at the same time. Wait briefly, so that one increment
 	// serves all their requests.
 	pause := time.NewTimer(max(time.Until(r.last.Add(r.interval)), r.interval/8))
 	defer pause.Stop()
+
 	select {
 	case <-pause.C:
 	case <-ctx.Done():
 		return BumpReply{}, ctx.Err()
 	}
+
 	// A new epoch interrupts every transfer, and a transfer that keeps restarting may never finish.
 	if nodes := transferBlockers(r.replica.View()); len(nodes) > 0 {
 		return BumpReply{Blockers: nodes}, nil
 	}
+
 	r.last = time.Now()
 	epoch, err := r.epoch.Bump(ctx)
 	var missing *EpochError
@@ -85,6 +90,7 @@ func (r *bumper) bump(ctx context.Context, above uint64) (BumpReply, error) {
 	case err != nil:
 		return BumpReply{}, err
 	}
+
 	r.reached = epoch
 	return BumpReply{Epoch: epoch}, nil
 }
@@ -101,6 +107,7 @@ func transferBlockers(v *ring.View) []purge.Blocker {
 	if v == nil {
 		return nil
 	}
+
 	count := map[ring.NodeID]int{}
 	for p := range v.Ring().Config().Partitions {
 		pl := v.Placement(p)
@@ -111,9 +118,14 @@ func transferBlockers(v *ring.View) []purge.Blocker {
 			count[id]++
 		}
 	}
+
 	var list []purge.Blocker
 	for id, n := range count {
-		list = append(list, purge.Blocker{Node: id, Reason: fmt.Sprintf("is bootstrapping or handing over %s", words.Count(n, "partition"))})
+		list = append(list, purge.Blocker{
+			Node:   id,
+			Reason: fmt.Sprintf("is bootstrapping or handing over %s", words.Count(n, "partition")),
+		})
 	}
+
 	return list
 }

@@ -33,6 +33,7 @@ type Expirer struct {
 func (e *Expirer) Run(ctx context.Context) error {
 	tick := time.NewTicker(expireInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -53,6 +54,7 @@ func (e *Expirer) drop(ctx context.Context) error {
 	if due, err := e.Store.HasExpired(cutoffMS); err != nil || !due {
 		return err
 	}
+
 	start := time.Now()
 	return e.Store.DropExpired(cutoffMS, func(int) error {
 		err := sleep.For(ctx, deletionClass.PauseAfter(time.Since(start), e.Pressure()))

@@ -32,17 +32,27 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				begun := time.Now()
-				e := &Expirer{Store: s, Now: tt.now, Pressure: func() float64 { return 0 }, Logger: slog.New(slog.DiscardHandler)}
+				e := &Expirer{
+					Store:    s,
+					Now:      tt.now,
+					Pressure: func() float64 { return 0 },
+					Logger:   slog.New(slog.DiscardHandler),
+				}
+
 				put := func(key string, ttl time.Duration) object.Ref {
 					ref := object.Ref{Bucket: "b", Key: key}
 					sib := object.Sibling{Value: bytes.Repeat([]byte(key), 1000), ExpiresMS: begun.Add(ttl).UnixMilli()}
-					put := func(object.Object, version.Dot) (version.Vector, object.Sibling, error) { return nil, sib, nil }
+					put := func(object.Object, version.Dot) (version.Vector, object.Sibling, error) {
+						return nil, sib, nil
+					}
 					if _, err := s.Update(ref, sib.Op, put); err != nil {
 						t.Fatal(err)
 					}
 					return ref
 				}
+
 				has := func(ref object.Ref) bool {
 					o, err := s.Get(ref)
 					if err != nil || len(o.Siblings) != 1 {
@@ -50,6 +60,7 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 					}
 					return len(o.Siblings[0].Value) > 0
 				}
+
 				short, long := put("short", ttl), put("long", 10*hour)
 				ctx, stop := context.WithCancel(t.Context())
 				ended := make(chan error)
@@ -59,11 +70,13 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 				if drops == 0 {
 					drops = 3 * hour
 				}
+
 				time.Sleep(drops)
 				synctest.Wait()
 				if !has(short) {
 					t.Error("the value was dropped too early")
 				}
+
 				time.Sleep(30 * time.Second)
 				synctest.Wait()
 				if has(short) != (tt.drops == 0) {
@@ -72,6 +85,7 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 				if !has(long) {
 					t.Error("a live value was dropped")
 				}
+
 				stop()
 				if err := <-ended; err != nil {
 					t.Error(err)

@@ -40,7 +40,8 @@ type Buckets interface {
 	// Known returns the bucket registry, and the new bucket incarnations that members have prepared
 	// but not yet committed.
 	Known() (bucket.Registry, bucket.Prepared)
-	// LastChange returns the highest number that a change has used, even if the change has lost a merge.
+	// LastChange returns the highest number that a change has used, even if the change has lost a
+	// merge.
 	LastChange() uint64
 	// Update applies change to the registry, saves and publishes the result, and returns once the
 	// result is in effect on this node.
@@ -88,7 +89,8 @@ type Forgetter struct {
 	seen map[bucket.Record]time.Time
 }
 
-// NewForgetter returns a forgetter. Register its [Forgetter.Handler], and keep [Forgetter.Run] running.
+// NewForgetter returns a forgetter. Register its [Forgetter.Handler], and keep [Forgetter.Run]
+// running.
 func NewForgetter(o ForgetterOptions) *Forgetter {
 	return &Forgetter{opts: o, kicks: make(chan struct{}, 1)}
 }
@@ -117,6 +119,7 @@ func (f *Forgetter) isClosedBySelf(r bucket.Record) bool { return r.ClosedBy == 
 func (f *Forgetter) Run(ctx context.Context) error {
 	tick := time.NewTicker(forgetInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -124,6 +127,7 @@ func (f *Forgetter) Run(ctx context.Context) error {
 		case <-tick.C:
 		case <-f.kicks:
 		}
+
 		began := time.Now()
 		if err := f.Round(ctx, recordRetention); err != nil && ctx.Err() == nil {
 			f.opts.Logger.Debug("failed to purge the records of dropped buckets", "err", err)
@@ -140,6 +144,7 @@ func (f *Forgetter) Run(ctx context.Context) error {
 func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if !f.opts.HasJoined() {
 		return errors.New("this node has not reached its cluster yet")
 	}
@@ -148,37 +153,46 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 			return err
 		}
 	}
+
 	members, leader := f.opts.MemberList.Members()
 	if leader != f.opts.Self {
 		f.seen = nil
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
+
 	if err := f.reopenAbandoned(ctx, members); err != nil {
 		return err
 	}
+
 	due := f.dueBuckets(f.registry(), after)
 	if len(due) == 0 {
 		return nil
 	}
+
 	held, err := f.bucketsWithData(ctx)
 	if err != nil {
 		return err
 	}
+
 	for r := range f.seen {
 		if held[r.Name] { // The bucket is in use, or its keys have yet to be deleted.
 			f.seen[r] = time.Now()
 			delete(due, r.Name)
 		}
 	}
+
 	if len(due) == 0 {
 		return nil
 	}
+
 	err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry { return r.Close(due, f.opts.Self) })
 	if err != nil {
 		return err
 	}
+
 	last, err := f.agreeOnWatermark(ctx)
 	if err == nil {
 		held, err = f.bucketsWithData(ctx)
@@ -186,6 +200,7 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if current, _ := f.opts.MemberList.Members(); err == nil && !slices.Equal(current, members) {
 		err = errors.New("a member joined or was removed")
 	}
+
 	// Abort if a member has prepared a bucket incarnation whose number this purge would cover. Once
 	// committed, that incarnation would be mistaken for a purged one.
 	_, prepared := f.opts.Buckets.Known()
@@ -195,24 +210,27 @@ func (f *Forgetter) Round(ctx context.Context, after time.Duration) error {
 	if err != nil {
 		return errors.Join(err, f.reopen(f.opts.Self))
 	}
+
 	err = f.opts.Buckets.Update(func(r bucket.Registry) bucket.Registry {
 		return r.Purge(f.opts.Self, last, func(name string) bool { return held[name] })
 	})
 	if err != nil {
 		return err
 	}
+
 	f.opts.Logger.Info("purged the records of dropped buckets", "buckets", len(due))
 	return f.exchangeMaps(ctx)
 }
 
-// agreeOnWatermark raises the epoch, and returns a change number that covers every earlier record of the closed
-// buckets. This node has then received all changes up to that number, and no member will reuse such a number.
+// agreeOnWatermark raises the epoch, and returns a change number that covers every earlier record
+// of the closed buckets. This node has then received all changes up to that number, and no member
+// will reuse such a number.
 func (f *Forgetter) agreeOnWatermark(ctx context.Context) (uint64, error) {
 	if _, err := f.opts.Epoch.Bump(ctx); err != nil {
 		return 0, err
 	}
-	// Read the number after the bump, which delivers the closed records to all members. Until then, a member that
-	// had missed a drop could still declare the bucket under a higher number.
+	// Read the number after the bump, which delivers the closed records to all members. Until then,
+	// a member that had missed a drop could still declare the bucket under a higher number.
 	last := f.opts.Buckets.LastChange()
 	return last, f.exchangeMaps(ctx)
 }
@@ -226,15 +244,18 @@ func (f *Forgetter) dueBuckets(g bucket.Registry, after time.Duration) map[strin
 		if !r.IsUnused() {
 			continue
 		}
+
 		since, ok := f.seen[r]
 		if !ok {
 			since = time.Now()
 		}
+
 		seen[r] = since
 		if len(g) > eagerPurgeThreshold || time.Since(since) >= after {
 			due[r.Name] = true
 		}
 	}
+
 	f.seen = seen
 	return due
 }
@@ -252,14 +273,17 @@ func (f *Forgetter) localBucketsWithData(ctx context.Context, _ struct{}) ([]str
 	if err != nil {
 		return nil, err
 	}
+
 	// Make the deletions durable. Keys that reappeared after the loss of a log would never be
 	// deleted once the bucket's record is purged.
 	if err := f.opts.Store.Persist(ctx, nil); err != nil {
 		return nil, err
 	}
+
 	for _, s := range deleting {
 		stored[s] = true
 	}
+
 	known := f.registry()
 	names := map[string]bool{}
 	for s := range stored {
@@ -267,6 +291,7 @@ func (f *Forgetter) localBucketsWithData(ctx context.Context, _ struct{}) ([]str
 			names[name] = true
 		}
 	}
+
 	return slices.Collect(maps.Keys(names)), nil
 }
 
@@ -280,14 +305,17 @@ func (f *Forgetter) bucketsWithData(ctx context.Context) (map[string]bool, error
 		return bucketsMethod.Call(ctx, f.opts.Peers, id, struct{}{})
 	})
 	if len(missing) > 0 {
-		return nil, fmt.Errorf("%s did not respond, including %s", words.Count(len(missing), "member"), f.opts.PeerName(missing[0]))
+		return nil, fmt.Errorf("%s did not respond, including %s",
+			words.Count(len(missing), "member"), f.opts.PeerName(missing[0]))
 	}
+
 	held := map[string]bool{}
 	for _, names := range replies {
 		for _, name := range names {
 			held[name] = true
 		}
 	}
+
 	return held, nil
 }
 
@@ -304,6 +332,7 @@ func (f *Forgetter) exchangeMaps(ctx context.Context) error {
 	if len(missing) > 0 {
 		return fmt.Errorf("failed to exchange cluster maps with %s", words.Count(len(missing), "member"))
 	}
+
 	return nil
 }
 
@@ -322,9 +351,11 @@ func (f *Forgetter) reopenAbandoned(ctx context.Context, members []ring.NodeID) 
 	if !slices.ContainsFunc(f.registry(), abandoned) {
 		return nil
 	}
+
 	if err := f.exchangeMaps(ctx); err != nil {
 		return err
 	}
+
 	for _, r := range f.registry() {
 		if abandoned(r) {
 			if err := f.reopen(r.ClosedBy); err != nil {
@@ -332,5 +363,6 @@ func (f *Forgetter) reopenAbandoned(ctx context.Context, members []ring.NodeID) 
 			}
 		}
 	}
+
 	return nil
 }

@@ -1,6 +1,7 @@
 package gc
 
-// This file prepares keys with hidden values for the purge. See "Hidden values" in docs/design/deletes.md.
+// This file prepares keys with hidden values for the purge. See "Hidden values" in
+// docs/design/deletes.md.
 
 import (
 	"cmp"
@@ -18,20 +19,21 @@ import (
 )
 
 const (
-	// hiddenScanPeriod is the time in which all partitions are scanned for hidden values. The store cannot index
-	// those values, because it does not know the modes of buckets.
+	// hiddenScanPeriod is the time in which all partitions are scanned for hidden values. The store
+	// cannot index those values, because it does not know the modes of buckets.
 	hiddenScanPeriod = 24 * time.Hour
 	// hiddenScanKeys is the number of keys that the scan reads between two pauses.
 	hiddenScanKeys = 256
 )
 
-// RunHiddenScan erases hidden values in the partitions that this node leads, until ctx is done. The node must
-// have a ring. pressure returns the node's load from 0 to 1; see package throttle.
+// RunHiddenScan erases hidden values in the partitions that this node leads, until ctx is done. The
+// node must have a ring. pressure returns the node's load from 0 to 1; see package throttle.
 func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) error {
 	partitions := r.opts.Local.opts.Replica.View().Ring().Config().Partitions
 	interval := hiddenScanPeriod / time.Duration(partitions)
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
+
 	// The time of day selects the first partition, so that a restart does not start the scan over.
 	now := time.Now()
 	for i := int(now.Sub(now.Truncate(hiddenScanPeriod)) / interval); ; i++ {
@@ -40,16 +42,18 @@ func (r *Collector) RunHiddenScan(ctx context.Context, pressure func() float64) 
 			return nil
 		case <-tick.C:
 		}
+
 		partition := uint32(i % partitions)
 		if err := r.scanForHidden(ctx, partition, pressure); err != nil && ctx.Err() == nil {
-			r.opts.Logger.Warn("failed to erase the hidden values of deleted keys; will retry in a day", "partition", partition, "err", err)
+			r.opts.Logger.Warn("failed to erase the hidden values of deleted keys; will retry in a day",
+				"partition", partition, "err", err)
 		}
 	}
 }
 
-// scanForHidden erases the hidden values of one partition if this node leads it. It does nothing while a
-// member is down, and skips the buckets whose link is down, because no purge could follow. An error in one
-// bucket does not keep it from scanning the others. It returns the first error.
+// scanForHidden erases the hidden values of one partition if this node leads it. It does nothing
+// while a member is down, and skips the buckets whose link is down, because no purge could follow.
+// An error in one bucket does not keep it from scanning the others. It returns the first error.
 func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressure func() float64) error {
 	members, _ := r.opts.MemberList.Members()
 	local := r.opts.Local.opts.Replica
@@ -57,12 +61,14 @@ func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressur
 	if slices.ContainsFunc(members, isDown) || !slices.Contains(r.ledPartitions(), partition) {
 		return nil
 	}
+
 	linked := &linkedRound{r: r, buckets: local.Buckets()}
 	var firstErr error
 	for _, b := range linked.buckets.Buckets() {
 		if !b.Properties.Mode.CanHideValues() || linked.weight(b.StoredName()) == 0 {
 			continue
 		}
+
 		for after := (object.Ref{Partition: partition, Bucket: b.StoredName()}); after != (object.Ref{}); {
 			start := time.Now()
 			var err error
@@ -75,22 +81,26 @@ func (r *Collector) scanForHidden(ctx context.Context, partition uint32, pressur
 			}
 		}
 	}
+
 	return firstErr
 }
 
-// eraseHiddenAfter erases the hidden values among the next keys of the named bucket in one partition. It
-// returns the last key that it has examined, or the zero Ref if no keys remain.
+// eraseHiddenAfter erases the hidden values among the next keys of the named bucket in one
+// partition. It returns the last key that it has examined, or the zero Ref if no keys remain.
 func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last object.Ref, err error) {
 	list, err := s.opts.Replica.List(after.Bucket, "")
 	if err != nil {
 		return last, err
 	}
+
 	entries, err := list.Read(after.Partition, after.Key, hiddenScanKeys)
 	if err = errors.Join(err, list.Close()); err != nil {
 		return last, err
 	}
+
 	for _, e := range entries {
-		// Look up the mode for each key, because a change from lww to siblings makes hidden values visible.
+		// Look up the mode for each key, because a change from lww to siblings makes hidden values
+		// visible.
 		mode := s.opts.Replica.Buckets().Find(name).Properties.Mode
 		if datatype.MayBeHidden(mode, e.Object, s.cutoffMS()) {
 			if err := s.eraseHidden(mode, e.Ref); err != nil {
@@ -98,14 +108,15 @@ func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last obje
 			}
 		}
 	}
+
 	if len(entries) == hiddenScanKeys {
 		last = entries[len(entries)-1].Ref
 	}
 	return last, nil
 }
 
-// eraseHidden erases the hidden values of one key in the local replica. Anti-entropy carries the write to the
-// other owners.
+// eraseHidden erases the hidden values of one key in the local replica. Anti-entropy carries the
+// write to the other owners.
 func (s *PurgeServer) eraseHidden(mode datatype.Mode, ref object.Ref) error {
 	beforeMS := s.cutoffMS()
 	result, err := s.opts.Replica.Update(ref, s.opts.Replica.PlacementHash(ref.Partition), object.OpID{},
@@ -121,5 +132,6 @@ func (s *PurgeServer) eraseHidden(mode datatype.Mode, ref object.Ref) error {
 	case err != nil:
 		return err
 	}
+
 	return result.Wait()
 }

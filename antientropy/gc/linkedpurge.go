@@ -16,14 +16,15 @@ import (
 	"starling/store/version"
 )
 
-// This file adds one rule to the purge: a round may include a key of a linked bucket only if, before the
-// round began, every owner at the other site had confirmed the same object. docs/design/links.md has the
-// safety argument.
+// This file adds one rule to the purge: a round may include a key of a linked bucket only if,
+// before the round began, every owner at the other site had confirmed the same object.
+// docs/design/links.md has the safety argument.
 
 // Sites sends the purge's requests to the other sites of linked buckets. Its errors are shown to
 // operators, so they must not contain the names of buckets or keys.
 type Sites interface {
-	// CheckConnected returns an error if a request for the bucket is known to be futile. It does not block.
+	// CheckConnected returns an error if a request for the bucket is known to be futile. It does
+	// not block.
 	CheckConnected(b bucket.Record) error
 	// CheckPurge calls [Collector.HandleCheck] at the other site.
 	CheckPurge(ctx context.Context, b bucket.Record, p Proposal) (Consent, error)
@@ -36,7 +37,8 @@ const (
 	MaxProposalKeys = DefaultCollectKeys / linkedKeyWeight
 	// MaxProposalBytes limits the approximate encoded size of the keys and their objects.
 	MaxProposalBytes = 4 << 20
-	// linkedKeyWeight is the number of ordinary keys that a key of a linked bucket displaces from a round.
+	// linkedKeyWeight is the number of ordinary keys that a key of a linked bucket displaces from a
+	// round.
 	linkedKeyWeight = 4
 )
 
@@ -67,12 +69,14 @@ type Consent struct {
 
 var errLinkChanged = errors.New("the link was changed during the request")
 
-// HandleCheck reports which keys of a proposal all owners at this site hold on disk. It changes nothing.
+// HandleCheck reports which keys of a proposal all owners at this site hold on disk. It changes
+// nothing.
 func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal) (Consent, error) {
 	core, err := r.newProposedRound(b, p)
 	if err != nil {
 		return Consent{}, err
 	}
+
 	r.runUntil(ctx, core, purge.Bumping)
 	consent := Consent{Keep: core.KeptActors(), Obstacle: r.describe(core.Blockers())}
 	agreed := keysOf(core, b)
@@ -81,16 +85,19 @@ func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal
 			consent.Agreed = append(consent.Agreed, uint32(i))
 		}
 	}
+
 	return consent, ctx.Err()
 }
 
-// HandleFinish runs a complete round for the keys of a proposal. All owners at the proposing site must
-// have confirmed them. It returns an error if the round was aborted, but not if single keys were blocked.
+// HandleFinish runs a complete round for the keys of a proposal. All owners at the proposing site
+// must have confirmed them. It returns an error if the round was aborted, but not if single keys
+// were blocked.
 func (r *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposal) error {
 	core, err := r.newProposedRound(b, p)
 	if err != nil {
 		return err
 	}
+
 	r.runUntil(ctx, core, purge.Done)
 	res := core.Result()
 	r.metrics.count(len(p.Keys), res)
@@ -109,6 +116,7 @@ func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round,
 	if current := buckets.Find(b.Name); !ok || current.Link.ID != b.Link.ID || current.Link.Peer.ID != b.Link.Peer.ID {
 		return nil, errLinkChanged
 	}
+
 	v.Links = buckets.LinkDigest()
 	v.Keep = p.Keep
 	partitions := local.View().Ring().Config().Partitions
@@ -120,6 +128,7 @@ func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round,
 		ref := object.Ref{Partition: uint32(ring.Partition(stored, k.Key, partitions)), Bucket: stored, Key: k.Key}
 		keys[i] = purge.Key{Ref: ref, Hash: k.Object.Hash(stored, k.Key), Action: k.Action, Vector: k.Object.Vector}
 	}
+
 	slices.SortFunc(keys, func(a, b purge.Key) int { return a.Ref.Compare(b.Ref) })
 	return purge.New(v, keys), nil
 }
@@ -163,26 +172,31 @@ type linkedBucket struct {
 	err error
 }
 
-// find returns the state of the bucket with the given stored name, or nil if the bucket is not linked.
+// find returns the state of the bucket with the given stored name, or nil if the bucket is not
+// linked.
 func (l *linkedRound) find(stored string) *linkedBucket {
 	name, _, _ := bucket.ParseStoredName(stored)
 	record := l.buckets.Find(name)
 	if !record.Link.IsPaired() {
 		return nil
 	}
+
 	if i := slices.IndexFunc(l.links, func(b *linkedBucket) bool { return b.stored == stored }); i >= 0 {
 		return l.links[i]
 	}
+
 	b := &linkedBucket{record: record, stored: stored, err: errors.New("this node cannot contact other sites")}
 	if sites := l.r.opts.Sites; sites != nil && stored == record.StoredName() {
 		b.err = sites.CheckConnected(record)
 	}
+
 	l.links = append(l.links, b)
 	return b
 }
 
-// weight returns how much of a round's capacity a key of the bucket takes, or 0 if the scan should skip
-// the bucket. The tombstones that pile up while a site is away then do not delay other buckets.
+// weight returns how much of a round's capacity a key of the bucket takes, or 0 if the scan should
+// skip the bucket. The tombstones that pile up while a site is away then do not delay other
+// buckets.
 func (l *linkedRound) weight(stored string) int {
 	switch b := l.find(stored); {
 	case b == nil:
@@ -193,14 +207,15 @@ func (l *linkedRound) weight(stored string) int {
 	return linkedKeyWeight
 }
 
-// check proposes the candidates in linked buckets to their other sites. It returns the keys that the round
-// may include, in their original order, and the actors that it must not prune.
+// check proposes the candidates in linked buckets to their other sites. It returns the keys that
+// the round may include, in their original order, and the actors that it must not prune.
 func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys []purge.Key, keep []version.Actor) {
 	for i := range candidates {
 		if b := l.find(candidates[i].Ref.Bucket); b != nil {
 			l.propose(b, &candidates[i])
 		}
 	}
+
 	var mu sync.Mutex
 	agreed := map[[2]string]bool{}
 	l.forEachProposal(func(b *linkedBucket) {
@@ -211,8 +226,10 @@ func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys [
 		if consent.Obstacle != "" {
 			b.err = errors.New(consent.Obstacle)
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		keep = append(keep, consent.Keep...)
 		for _, i := range consent.Agreed {
 			if int(i) < len(b.proposal.Keys) {
@@ -220,18 +237,21 @@ func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys [
 			}
 		}
 	})
+
 	return slices.DeleteFunc(candidates, func(k purge.Key) bool {
 		return l.find(k.Ref.Bucket) != nil && !agreed[[2]string{k.Ref.Bucket, k.Ref.Key}]
 	}), keep
 }
 
-// propose adds a candidate to the proposal of its bucket, and updates k to describe the proposed object.
-// It skips a key that does not fit, cannot be read, or has been written since it became a tombstone.
+// propose adds a candidate to the proposal of its bucket, and updates k to describe the proposed
+// object. It skips a key that does not fit, cannot be read, or has been written since it became a
+// tombstone.
 func (l *linkedRound) propose(b *linkedBucket, k *purge.Key) {
 	o, err := l.r.opts.Local.opts.Replica.Get(k.Ref)
 	if err != nil || o.Absent() || k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) != k.Hash {
 		return
 	}
+
 	o = o.WithoutValues()
 	b.bytes += len(k.Ref.Key) + o.Size()
 	if b.bytes <= MaxProposalBytes && len(b.proposal.Keys) < MaxProposalKeys {
@@ -240,14 +260,15 @@ func (l *linkedRound) propose(b *linkedBucket, k *purge.Key) {
 	}
 }
 
-// finish asks the other sites to purge the keys that the round has proven. It withdraws the keys of a site
-// that fails to do so, because that site would only send the tombstones back.
+// finish asks the other sites to purge the keys that the round has proven. It withdraws the keys of
+// a site that fails to do so, because that site would only send the tombstones back.
 func (l *linkedRound) finish(ctx context.Context, core *purge.Round) {
 	for _, b := range l.links {
 		proven := keysOf(core, b.record)
 		b.proposal.Keys = slices.DeleteFunc(b.proposal.Keys, func(k ProposedKey) bool { return !proven[k.Key] })
 		b.proposal.Keep = core.KeptActors()
 	}
+
 	var mu sync.Mutex
 	l.forEachProposal(func(b *linkedBucket) {
 		if err := l.r.opts.Sites.FinishPurge(ctx, b.record, b.proposal); err != nil {
@@ -259,7 +280,8 @@ func (l *linkedRound) finish(ctx context.Context, core *purge.Round) {
 	})
 }
 
-// forEachProposal calls send concurrently for the buckets that have proposed keys, and waits for all calls.
+// forEachProposal calls send concurrently for the buckets that have proposed keys, and waits for
+// all calls.
 func (l *linkedRound) forEachProposal(send func(*linkedBucket)) {
 	var calls sync.WaitGroup
 	for _, b := range l.links {
@@ -270,8 +292,8 @@ func (l *linkedRound) forEachProposal(send func(*linkedBucket)) {
 	calls.Wait()
 }
 
-// addBlockers adds the links that have blocked keys to the blockers of a round. They are attributed to
-// this node, because the nodes of other sites are not members.
+// addBlockers adds the links that have blocked keys to the blockers of a round. They are attributed
+// to this node, because the nodes of other sites are not members.
 func (l *linkedRound) addBlockers(blockers []purge.Blocker) []purge.Blocker {
 	self := l.r.opts.Local.opts.Replica.Self()
 	for _, b := range l.links {
@@ -285,5 +307,6 @@ func (l *linkedRound) addBlockers(blockers []purge.Blocker) []purge.Blocker {
 			blockers = append(blockers, purge.Blocker{Node: self, Reason: reason})
 		}
 	}
+
 	return blockers
 }

@@ -69,11 +69,13 @@ func TestEveryFailureOfTheOtherSiteBlocksThePurge(t *testing.T) {
 			*err = errors.New("away")
 			w.afterRounds(1)
 			b := w.blockers()
-			if w.traces(ref) != 3 || len(b) != 1 || b[0].Reason != "waits for the other site of link 0000000000000001: away" {
+			if w.traces(ref) != 3 || len(b) != 1 ||
+				b[0].Reason != "waits for the other site of link 0000000000000001: away" {
 				t.Fatalf("%d copies, blockers %+v", w.traces(ref), b)
 			}
 			*err = nil
 		}
+
 		w.afterRounds(1)
 		if w.traces(ref) != 0 {
 			t.Errorf("%d copies are left", w.traces(ref))
@@ -81,7 +83,8 @@ func TestEveryFailureOfTheOtherSiteBlocksThePurge(t *testing.T) {
 	})
 }
 
-// A fetch that began under an epoch from before the other site's consent may still hold the deleted value.
+// A fetch that began under an epoch from before the other site's consent may still hold the deleted
+// value.
 func TestAnEpochFromDuringTheCheckDoesNotCount(t *testing.T) {
 	inLinkedWorld(t, func(w *purgeWorld, other *fakeSites, ref object.Ref) {
 		var atCheck, atFinish uint64
@@ -89,7 +92,8 @@ func TestAnEpochFromDuringTheCheckDoesNotCount(t *testing.T) {
 		other.onFinish = func() { atFinish = w.epoch }
 		w.afterRounds(1)
 		if w.traces(ref) != 0 || atFinish <= atCheck {
-			t.Errorf("%d copies are left; the check ended in epoch %d, and the proof in epoch %d", w.traces(ref), atCheck, atFinish)
+			t.Errorf("%d copies are left; the check ended in epoch %d, and the proof in epoch %d",
+				w.traces(ref), atCheck, atFinish)
 		}
 	})
 }
@@ -107,6 +111,7 @@ func TestMembersMustAgreeOnTheLinks(t *testing.T) {
 					w.onRaise()
 					w.onRaise = func() { w.setBuckets(leader) }
 				}
+
 				w.afterRounds(1)
 				b := w.blockers()
 				if w.traces(ref) != 3 || len(b) != 1 || !strings.Contains(b[0].Reason, "different list of links") {
@@ -124,15 +129,18 @@ func TestOnlyKeysThatAllOwnersHoldAreConfirmed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		partial, absent := purgeRef(1), purgeRef(2)
 		owners, _ = w.owners(partial)
 		owners[0].MustMerge(partial, tombstone)
 		owners[1].MustMerge(partial, tombstone)
+
 		var p Proposal
 		for _, r := range []object.Ref{absent, partial, ref} {
 			p.Keys = append(p.Keys, ProposedKey{Key: r.Key, Action: purge.Delete, Object: tombstone})
 		}
 		w.mu.Unlock()
+
 		consent, err := w.collectors[w.IDs[0]].HandleCheck(context.Background(), linkedRegistry()[0], p)
 		w.mu.Lock()
 		if err != nil || !slices.Equal(consent.Agreed, []uint32{2}) || w.traces(ref) != 3 || w.bumped != 0 {

@@ -15,8 +15,9 @@ import (
 // have been purged. The request is safe to retry.
 var (
 	bumpMethod   = rpc.NewMethod(15, "bump", rpc.Interactive, rpc.Message(codeBump), rpc.Message(codeBumped))
-	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).WithReplyCheck(checkVerifyReply)
-	purgeMethod  = rpc.NewMethod(17, "purge", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeCount))
+	verifyMethod = rpc.NewMethod(16, "verify", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeVerification)).
+			WithReplyCheck(checkVerifyReply)
+	purgeMethod = rpc.NewMethod(17, "purge", rpc.Bulk, rpc.Message(codePurgeRequest), rpc.Message(codeCount))
 )
 
 // Limits of purge messages.
@@ -44,7 +45,9 @@ const (
 
 // Handlers returns the handlers for requests from purge leaders.
 func (s *PurgeServer) Handlers() []rpc.Handler {
-	return []rpc.Handler{verifyMethod.Handle(s.HandleVerify), purgeMethod.Handle(s.HandlePurge), bumpMethod.Handle(s.HandleBump)}
+	return []rpc.Handler{
+		verifyMethod.Handle(s.HandleVerify), purgeMethod.Handle(s.HandlePurge), bumpMethod.Handle(s.HandleBump),
+	}
 }
 
 func checkVerifyReply(q purge.Request, a purge.Verification) error {

@@ -25,27 +25,43 @@ var (
 
 func fullPurge() purge.Request {
 	return purge.Request{
-		Epoch:      math.MaxUint64,
-		Partitions: []purge.Partition{{Number: 1, Layout: 1, Actors: true}, {Number: 65535, Layout: math.MaxUint64, Actors: true}},
+		Epoch: math.MaxUint64,
+		Partitions: []purge.Partition{
+			{Number: 1, Layout: 1, Actors: true},
+			{Number: 65535, Layout: math.MaxUint64, Actors: true},
+		},
 		Keys: []purge.Key{
 			{Ref: fullRef, Hash: math.MaxUint64, Action: purge.Delete, Vector: fullVector},
-			{Ref: object.Ref{Partition: 1, Bucket: "b", Key: "k"}, Hash: 1, Action: purge.Prune, Vector: fullVector[:1]},
+			{
+				Ref:    object.Ref{Partition: 1, Bucket: "b", Key: "k"},
+				Hash:   1,
+				Action: purge.Prune,
+				Vector: fullVector[:1],
+			},
 		},
 	}
 }
 
 func fullVerification() purge.Verification {
 	return purge.Verification{
-		Epoch: 7, Boot: math.MaxUint64, Presence: []purge.Presence{purge.Unknown, purge.NoData}, HintWrites: []uint64{0, math.MaxUint64},
-		States: []purge.State{purge.Rejected, purge.Agreed}, Actors: []version.Actor{math.MaxUint64, 0, 7}, Links: 1 << 63,
+		Epoch:      7,
+		Boot:       math.MaxUint64,
+		Presence:   []purge.Presence{purge.Unknown, purge.NoData},
+		HintWrites: []uint64{0, math.MaxUint64},
+		States:     []purge.State{purge.Rejected, purge.Agreed},
+		Actors:     []version.Actor{math.MaxUint64, 0, 7},
+		Links:      1 << 63,
 	}
 }
 
 func fullRaised() BumpReply {
-	return BumpReply{Epoch: math.MaxUint64, Blockers: []purge.Blocker{
-		{Node: nodeB, Reason: "unreachable"},
-		{Node: nodeA, Reason: strings.Repeat("r", rpc.MaxShort)},
-	}}
+	return BumpReply{
+		Epoch: math.MaxUint64,
+		Blockers: []purge.Blocker{
+			{Node: nodeB, Reason: "unreachable"},
+			{Node: nodeA, Reason: strings.Repeat("r", rpc.MaxShort)},
+		},
+	}
 }
 
 // messages returns an example of each message, with every field set.
@@ -78,7 +94,9 @@ func TestRepliesOfWrongLengthAreRejected(t *testing.T) {
 		{2, 3, 2, "3 counts of hint writes, want 2"},
 	} {
 		rpctest.CheckReplyIsRejected(t, verifyMethod, fullPurge(), purge.Verification{
-			Presence: make([]purge.Presence, c.holdings), States: make([]purge.State, c.states), HintWrites: make([]uint64, c.writes),
+			Presence:   make([]purge.Presence, c.holdings),
+			States:     make([]purge.State, c.states),
+			HintWrites: make([]uint64, c.writes),
 		}, c.want)
 	}
 }
@@ -93,7 +111,11 @@ func TestLargestPurgeFitsMessageLimits(t *testing.T) {
 	var verify purge.Request
 	var reply purge.Verification
 	for range MaxPurgeKeys {
-		verify.Partitions = append(verify.Partitions, purge.Partition{Number: 65535, Layout: math.MaxUint64, Actors: true})
+		verify.Partitions = append(verify.Partitions, purge.Partition{
+			Number: 65535,
+			Layout: math.MaxUint64,
+			Actors: true,
+		})
 		verify.Keys = append(verify.Keys, purge.Key{Ref: ref, Hash: math.MaxUint64, Action: purge.Delete, Vector: v})
 		reply.States = append(reply.States, purge.Agreed)
 		reply.Presence = append(reply.Presence, purge.NoData)
@@ -134,7 +156,8 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("unknown holding", verified, text(3, []byte{3}), "value 3 in field 3 exceeds the limit of 2")
 	refuses("unknown state", verified, text(5, []byte{5}), "value 5 in field 5 exceeds the limit of 4")
 	refuses("too many states", verified, text(5, make([]byte, maxPurgeKeys+1)), "4097 bytes, limit is 4096")
-	refuses("too many who block an epoch", bumped, bytes.Repeat(text(2, nil), 4*ring.MaxMembers+1), "more than 4096 times")
+	refuses("too many who block an epoch", bumped,
+		bytes.Repeat(text(2, nil), 4*ring.MaxMembers+1), "more than 4096 times")
 	refuses("too many hint writes", verified, text(4, make([]byte, maxPurgeKeys+1)), "more than 4096 numbers")
 	refuses("long form of hint writes", verified, text(4, []byte{0x80, 0x00}), "invalid number in field 4")
 	refuses("hint writes cut short", verified, text(4, []byte{0x80}), "invalid number in field 4")

@@ -53,6 +53,7 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	case o.MinAge < 0 || o.BumpInterval < 0:
 		return nil, errors.New("gc: MinAge and BumpInterval must not be negative")
 	}
+
 	if o.Hold == nil {
 		o.Hold = func([]uint32, time.Duration) {}
 	}
@@ -78,10 +79,12 @@ func (s *PurgeServer) HandleBump(ctx context.Context, above uint64) (BumpReply, 
 func (s *PurgeServer) cutoffMS() int64 { return s.opts.Now().Add(-s.opts.MinAge).UnixMilli() }
 
 // candidates returns the next batch of purgeable keys in the given partitions, starting after the
-// given key. The batch has at most limit keys and approximately the given size in bytes. A key counts
-// as often as the weight of its bucket, and buckets of weight 0 are skipped. next is the position to
-// resume from, or zero if no candidates remain.
-func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after object.Ref, limit, bytes int, weight func(bucket string) int) (keys []purge.Key, next object.Ref, err error) {
+// given key. The batch has at most limit keys and approximately the given size in bytes. A key
+// counts as often as the weight of its bucket, and buckets of weight 0 are skipped. next is the
+// position to resume from, or zero if no candidates remain.
+func (s *PurgeServer) candidates(
+	ctx context.Context, partitions []uint32, after object.Ref, limit, bytes int, weight func(bucket string) int,
+) (keys []purge.Key, next object.Ref, err error) {
 	due := s.cutoffMS()
 	for _, p := range partitions {
 		if p < after.Partition {
@@ -90,6 +93,7 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 		if p > after.Partition {
 			after = object.Ref{}
 		}
+
 		for c, err := range s.candidatesIn(p, after, due, weight) {
 			if err = errors.Join(err, ctx.Err()); err != nil {
 				return nil, next, fmt.Errorf("list purge candidates of partition %d: %w", p, err)
@@ -97,15 +101,18 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 			if limit <= 0 || bytes < 0 {
 				return keys, keys[len(keys)-1].Ref, nil
 			}
+
 			k := purge.Key{Ref: c.Ref, Hash: c.Hash, Action: purge.Prune, Vector: c.Vector}
 			if c.Delete {
 				k.Action = purge.Delete
 			}
+
 			keys = append(keys, k)
 			w := weight(c.Ref.Bucket)
 			limit, bytes = limit-w, bytes-w*purge.Size(c.Ref, c.Vector)
 		}
 	}
+
 	return keys, object.Ref{}, ctx.Err()
 }
 
@@ -113,7 +120,9 @@ func (s *PurgeServer) candidates(ctx context.Context, partitions []uint32, after
 var afterAllKeys = strings.Repeat("\xff", store.MaxKeyBytes+1)
 
 // candidatesIn is like [replica.Replica.Candidates], but seeks past the buckets of weight 0.
-func (s *PurgeServer) candidatesIn(partition uint32, after object.Ref, dueMS int64, weight func(bucket string) int) iter.Seq2[store.Candidate, error] {
+func (s *PurgeServer) candidatesIn(
+	partition uint32, after object.Ref, dueMS int64, weight func(bucket string) int,
+) iter.Seq2[store.Candidate, error] {
 	return func(yield func(store.Candidate, error) bool) {
 		for mustSeek := true; mustSeek; {
 			mustSeek = false
@@ -142,8 +151,14 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	if err != nil {
 		return purge.Verification{}, err
 	}
-	reply := purge.Verification{Boot: s.opts.Boot, Presence: make([]purge.Presence, len(req.Partitions)),
-		HintWrites: make([]uint64, len(req.Partitions)), States: make([]purge.State, len(req.Keys))}
+
+	reply := purge.Verification{
+		Boot:       s.opts.Boot,
+		Presence:   make([]purge.Presence, len(req.Partitions)),
+		HintWrites: make([]uint64, len(req.Partitions)),
+		States:     make([]purge.State, len(req.Keys)),
+	}
+
 	actors := map[version.Actor]struct{}{}
 	due := s.cutoffMS()
 	for i := range req.Keys {
@@ -155,10 +170,14 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 			reply.States[i] = s.verifyKey(slices.Contains(pl.Owners, s.opts.Replica.Self()), k, due, actors)
 		}
 	}
+
 	for i, part := range req.Partitions {
 		if pl, ok := p.of(part.Number); ok {
-			reply.Presence[i], reply.HintWrites[i] = s.checkPresence(slices.Contains(pl.Owners, s.opts.Replica.Self()), part.Number)
+			reply.Presence[i], reply.HintWrites[i] = s.checkPresence(
+				slices.Contains(pl.Owners, s.opts.Replica.Self()), part.Number,
+			)
 		}
+
 		// Read the actors after the rows, so that the list includes every actor that wrote to those
 		// rows.
 		if part.Actors && len(actors) <= MaxActors {
@@ -167,11 +186,13 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 			}
 		}
 	}
+
 	if len(actors) > MaxActors {
 		rejectPrunes(req, &reply)
 	} else {
 		reply.Actors = slices.Collect(maps.Keys(actors))
 	}
+
 	reply.Links = s.opts.Replica.Buckets().LinkDigest()
 	reply.Epoch = s.opts.Replica.View().Epoch()
 	var agreed []object.Ref
@@ -180,6 +201,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 			agreed = append(agreed, req.Keys[i].Ref)
 		}
 	}
+
 	if err := s.opts.Replica.Sync(); err != nil {
 		return purge.Verification{}, err
 	}
@@ -209,10 +231,12 @@ func (s *PurgeServer) matchPlacements(req purge.Request) (placements, error) {
 	if count := max(len(req.Keys), len(req.Partitions)); count > MaxPurgeKeys {
 		return nil, fmt.Errorf("purge request has %d keys or partitions, the limit is %d", count, MaxPurgeKeys)
 	}
+
 	v := s.opts.Replica.View()
 	if v == nil {
 		return nil, errors.New("gc: no ring yet")
 	}
+
 	p := placements{}
 	for _, part := range req.Partitions {
 		if pl, ok := v.LookupPlacement(part.Number); ok && v.Epoch() >= req.Epoch && pl.LayoutHash() == part.Layout {
@@ -230,10 +254,12 @@ func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purg
 	if owner {
 		return purge.HasData, writes
 	}
+
 	root, err := s.opts.Replica.Root(partition)
 	if err != nil {
 		return purge.Unknown, writes
 	}
+
 	hints, err := s.opts.Replica.HasHintsIn(partition)
 	switch {
 	case err != nil:
@@ -255,6 +281,7 @@ func (s *PurgeServer) verifyKey(owner bool, k *purge.Key, due int64, actors map[
 	if len(hints) > 0 {
 		return purge.Hinted
 	}
+
 	o, err := s.opts.Replica.Get(k.Ref)
 	switch {
 	case err != nil:
@@ -291,10 +318,12 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 	if err != nil {
 		return 0, err
 	}
+
 	held := make([]uint32, len(req.Partitions))
 	for i, part := range req.Partitions {
 		held[i] = part.Number
 	}
+
 	s.opts.Hold(held, holdTime)
 	var waits []func() error
 	var oldReplicas []object.Ref // Keys deleted from non-owners, whose rows may hold stale live values.
@@ -302,11 +331,13 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 		if err = ctx.Err(); err != nil {
 			break
 		}
+
 		k := &req.Keys[i]
 		pl, ok := p.of(k.Ref.Partition)
 		if !ok {
 			continue
 		}
+
 		finished, wait, failure := s.purgeKeyUnder(pl, k)
 		if wait != nil {
 			waits = append(waits, wait)
@@ -318,9 +349,11 @@ func (s *PurgeServer) HandlePurge(ctx context.Context, req purge.Request) (done 
 			done++
 		}
 	}
+
 	for _, wait := range slices.Backward(waits) { // Waiting for the last write covers the earlier ones.
 		err = errors.Join(err, wait())
 	}
+
 	if err == nil && len(oldReplicas) > 0 {
 		err = s.opts.Replica.Persist(ctx, oldReplicas)
 	}
@@ -353,10 +386,12 @@ func (s *PurgeServer) purgeKey(owner bool, k *purge.Key) (finished bool, wait fu
 	if owner && k.Action == purge.Prune {
 		return s.opts.Replica.Prune(k.Ref, k.Vector)
 	}
+
 	o, err := s.opts.Replica.Get(k.Ref)
 	if err != nil {
 		return false, nil, err
 	}
+
 	hash := o.Hash(k.Ref.Bucket, k.Ref.Key)
 	if o.Absent() || owner && hash == k.Hash && isDead(o, math.MaxInt64) || !owner && k.Vector.Descends(o.Vector) {
 		// An earlier deletion may not be durable yet, so call Purge even for an absent key to get

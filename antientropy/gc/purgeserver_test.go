@@ -30,8 +30,15 @@ func TestVerifyStates(t *testing.T) {
 	older := storetest.Written(t, storetest.Value(1, 1))
 	newer := storetest.Written(t, storetest.Value(1, 1), storetest.Tombstone(1, 2), storetest.Value(1, 3))
 	beside := storetest.Written(t, storetest.Value(2, 1))
-	young := storetest.Written(t, storetest.Value(1, 1), object.Sibling{Dot: storetest.Value(1, 2).Dot, Tombstone: true, ModifiedMS: 1 << 60})
-	dropped := storetest.Written(t, object.Sibling{Dot: storetest.Value(1, 1).Dot, ExpiresMS: 1 << 60}).DropExpired(1<<60 + 1)
+
+	young := storetest.Written(t, storetest.Value(1, 1), object.Sibling{
+		Dot:        storetest.Value(1, 2).Dot,
+		Tombstone:  true,
+		ModifiedMS: 1 << 60,
+	})
+
+	dropped := storetest.Written(t, object.Sibling{Dot: storetest.Value(1, 1).Dot, ExpiresMS: 1 << 60}).
+		DropExpired(1<<60 + 1)
 	to := func(o object.Object, action purge.Action) func(*purgeNode, *purge.Request) {
 		return func(_ *purgeNode, q *purge.Request) {
 			q.Keys[0].Hash = o.Hash(ref.Bucket, ref.Key)
@@ -39,6 +46,7 @@ func TestVerifyStates(t *testing.T) {
 			q.Keys[0].Action = action
 		}
 	}
+
 	for _, tc := range []struct {
 		name  string
 		other bool // The node is not an owner.
@@ -56,22 +64,77 @@ func TestVerifyStates(t *testing.T) {
 		{name: "a non-owner that holds something older", other: true, holds: older, want: purge.Agreed},
 		{name: "a non-owner that holds something newer", other: true, holds: newer, want: purge.Differs},
 		{name: "a non-owner that holds something else", other: true, holds: beside, want: purge.Differs},
-		{name: "a hint", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
-		{name: "a hint on a non-owner", other: true, spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) }, want: purge.Hinted},
-		{name: "another placement", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ }, want: purge.Rejected},
-		{name: "an epoch not reached", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }, want: purge.Rejected},
-		{name: "no such partition", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) {
-			q.Partitions[0].Number = partitions
-			q.Keys[0].Ref.Partition = partitions
-		}, want: purge.Rejected},
-		{name: "a partition that is not named", holds: deleted, spoil: func(_ *purgeNode, q *purge.Request) { q.Keys[0].Ref.Partition++ }, want: purge.Rejected},
-		{name: "a row that cannot be read", holds: deleted, spoil: func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallGet) }, want: purge.Rejected},
-		{name: "a live object that is to be deleted", holds: newer, spoil: to(newer, purge.Delete), want: purge.TooRecent},
-		{name: "a tombstone that is young by this clock", holds: young, spoil: to(young, purge.Delete), want: purge.TooRecent},
-		{name: "a value that was dropped, and is young by this clock", holds: dropped, spoil: to(dropped, purge.Delete), want: purge.TooRecent},
+		{
+			name:  "a hint",
+			holds: deleted,
+			spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) },
+			want:  purge.Hinted,
+		},
+		{
+			name:  "a hint on a non-owner",
+			other: true,
+			spoil: func(x *purgeNode, _ *purge.Request) { x.keepHint(ref) },
+			want:  purge.Hinted,
+		},
+		{
+			name:  "another placement",
+			holds: deleted,
+			spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ },
+			want:  purge.Rejected,
+		},
+		{
+			name:  "an epoch not reached",
+			holds: deleted,
+			spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 },
+			want:  purge.Rejected,
+		},
+		{
+			name:  "no such partition",
+			holds: deleted,
+			spoil: func(_ *purgeNode, q *purge.Request) {
+				q.Partitions[0].Number = partitions
+				q.Keys[0].Ref.Partition = partitions
+			},
+			want: purge.Rejected,
+		},
+		{
+			name:  "a partition that is not named",
+			holds: deleted,
+			spoil: func(_ *purgeNode, q *purge.Request) { q.Keys[0].Ref.Partition++ },
+			want:  purge.Rejected,
+		},
+		{
+			name:  "a row that cannot be read",
+			holds: deleted,
+			spoil: func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallGet) },
+			want:  purge.Rejected,
+		},
+		{
+			name:  "a live object that is to be deleted",
+			holds: newer,
+			spoil: to(newer, purge.Delete),
+			want:  purge.TooRecent,
+		},
+		{
+			name:  "a tombstone that is young by this clock",
+			holds: young,
+			spoil: to(young, purge.Delete),
+			want:  purge.TooRecent,
+		},
+		{
+			name:  "a value that was dropped, and is young by this clock",
+			holds: dropped,
+			spoil: to(dropped, purge.Delete),
+			want:  purge.TooRecent,
+		},
 		{name: "a live object that is to be pruned", holds: newer, spoil: to(newer, purge.Prune), want: purge.Agreed},
 		{name: "a prune candidate with a newer write", holds: newer, spoil: to(older, purge.Prune), want: purge.Agreed},
-		{name: "a prune candidate that lacks a write", holds: older, spoil: to(newer, purge.Prune), want: purge.Differs},
+		{
+			name:  "a prune candidate that lacks a write",
+			holds: older,
+			spoil: to(newer, purge.Prune),
+			want:  purge.Differs,
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newPurgeWorld(t, 5)
@@ -83,10 +146,12 @@ func TestVerifyStates(t *testing.T) {
 			if !tc.holds.Absent() {
 				x.MustMerge(ref, tc.holds)
 			}
+
 			q := w.asked(ref, deleted, purge.Delete)
 			if tc.spoil != nil {
 				tc.spoil(x, &q)
 			}
+
 			reply, err := x.server.HandleVerify(t.Context(), q)
 			if err != nil || len(reply.States) != 1 || reply.States[0] != tc.want {
 				t.Errorf("answered %+v, %v; want state %d", reply, err, tc.want)
@@ -103,10 +168,12 @@ func TestVerifyReportsPresence(t *testing.T) {
 	w.setEpoch(7)
 	ref := purgeRef(0)
 	o := w.deleted(ref)
+
 	owners, others := w.owners(ref)
 	for range 11 {
 		owners[0].wroteHint(ref)
 	}
+
 	for _, tc := range []struct {
 		name    string
 		node    *purgeNode
@@ -123,18 +190,27 @@ func TestVerifyReportsPresence(t *testing.T) {
 			x.Before(store.CallRoot, func(object.Ref) error { x.wroteHint(ref); return nil })
 		}, purge.HasData, 0},
 		{"an epoch not reached", owners[0], func(_ *purgeNode, q *purge.Request) { q.Epoch = 8 }, purge.Unknown, 0},
-		{"damage", others[0], func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallRoot) }, purge.Unknown, 1},
+		{
+			"damage",
+			others[0],
+			func(x *purgeNode, _ *purge.Request) { x.Fail(store.ErrCorrupt, store.CallRoot) },
+			purge.Unknown,
+			1,
+		},
 	} {
 		q := w.asked(ref, o, purge.Delete)
 		q.Epoch, q.Keys = 7, nil
 		if tc.spoil != nil {
 			tc.spoil(tc.node, &q)
 		}
+
 		reply, err := tc.node.server.HandleVerify(t.Context(), q)
-		if err != nil || reply.Epoch != 7 || reply.Boot != 1 || reply.Presence[0] != tc.holding || reply.HintWrites[0] != tc.writes {
+		if err != nil || reply.Epoch != 7 || reply.Boot != 1 ||
+			reply.Presence[0] != tc.holding || reply.HintWrites[0] != tc.writes {
 			t.Errorf("%s: answered %+v, %v", tc.name, reply, err)
 		}
 	}
+
 	_, err := owners[0].server.HandleVerify(t.Context(), purge.Request{Keys: make([]purge.Key, MaxPurgeKeys+1)})
 	if err == nil {
 		t.Error("a request with too many keys was accepted")
@@ -146,6 +222,7 @@ func TestVerifyReturnsLiveActors(t *testing.T) {
 	ref, other := purgeRef(0), purgeRef(1)
 	o := storetest.Written(t, storetest.Value(3, 1), storetest.Value(4, 2))
 	owners, others := w.owners(ref)
+
 	// Each node has two actors in use: one for the partition, and one for a hint.
 	inUse := map[*purgeNode][]version.Actor{}
 	for _, x := range []*purgeNode{owners[0], others[0]} {
@@ -157,6 +234,7 @@ func TestVerifyReturnsLiveActors(t *testing.T) {
 		inUse[x] = []version.Actor{x.put(beside).Dot.Actor, hint.Dot.Actor}
 		x.MustMerge(ref, o)
 	}
+
 	for _, tc := range []struct {
 		name string
 		node *purgeNode
@@ -174,7 +252,9 @@ func TestVerifyReturnsLiveActors(t *testing.T) {
 			t.Errorf("%s names %v, %v; want %v", tc.name, reply.Actors, err, tc.want)
 		}
 	}
-	// Neither a store nor an object can have MaxActors actors, so they come from the siblings of four keys.
+
+	// Neither a store nor an object can have MaxActors actors, so they come from the siblings of
+	// four keys.
 	req := w.asked(ref, o, purge.Prune)
 	for k := range 4 {
 		var many object.Object
@@ -187,6 +267,7 @@ func TestVerifyReturnsLiveActors(t *testing.T) {
 		owners[0].MustMerge(key, many)
 		req.Keys = append(req.Keys, purge.Key{Ref: key, Action: purge.Prune})
 	}
+
 	reply, err := owners[0].server.HandleVerify(t.Context(), req)
 	if err != nil || len(reply.Actors) > 0 || reply.Presence[0] != purge.Unknown {
 		t.Errorf("with too many actors: holding %d, %d actors, %v", reply.Presence[0], len(reply.Actors), err)
@@ -201,6 +282,7 @@ func TestPurgeAtOneNode(t *testing.T) {
 	live := storetest.Written(t, storetest.Value(1, 1), storetest.Value(2, 2))
 	pruned := object.Object{Vector: version.Vector{{Actor: 2, Seq: 2}}, Siblings: live.Siblings}
 	entries := func(_ *purgeNode, q *purge.Request) { q.Keys[0].Vector = version.Vector{{Actor: 1, Seq: 1}} }
+
 	for _, tc := range []struct {
 		name        string
 		other       bool
@@ -214,20 +296,69 @@ func TestPurgeAtOneNode(t *testing.T) {
 		{name: "an owner has already deleted it", of: deleted, action: purge.Delete, done: 1},
 		{name: "an owner keeps a newer write", holds: beside, left: beside, of: deleted, action: purge.Delete},
 		{name: "an owner keeps a live value", holds: live, left: live, of: live, action: purge.Delete},
-		{name: "a non-owner deletes an older object", other: true, holds: older, of: deleted, action: purge.Delete, done: 1},
+		{
+			name:   "a non-owner deletes an older object",
+			other:  true,
+			holds:  older,
+			of:     deleted,
+			action: purge.Delete,
+			done:   1,
+		},
 		{name: "a non-owner has nothing", other: true, of: deleted, action: purge.Delete, done: 1},
-		{name: "a non-owner keeps an object that is not superseded", other: true, holds: beside, left: beside, of: deleted, action: purge.Delete},
-		{name: "a non-owner deletes an object that owners prune", other: true, holds: older, of: live, action: purge.Prune, done: 1},
+		{
+			name:   "a non-owner keeps an object that is not superseded",
+			other:  true,
+			holds:  beside,
+			left:   beside,
+			of:     deleted,
+			action: purge.Delete,
+		},
+		{
+			name:   "a non-owner deletes an object that owners prune",
+			other:  true,
+			holds:  older,
+			of:     live,
+			action: purge.Prune,
+			done:   1,
+		},
 		{name: "an owner prunes it", holds: live, left: pruned, of: live, action: purge.Prune, done: 1, spoil: entries},
-		{name: "an owner has pruned it before", holds: pruned, left: pruned, of: live, action: purge.Prune, done: 1, spoil: entries},
-		{name: "another placement", holds: deleted, left: deleted, of: deleted, action: purge.Delete,
-			spoil: func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ }},
-		{name: "an epoch not reached", holds: deleted, left: deleted, of: deleted, action: purge.Delete,
-			spoil: func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 }},
-		{name: "a gate that is closed", holds: deleted, left: deleted, of: deleted, action: purge.Delete,
+		{
+			name:   "an owner has pruned it before",
+			holds:  pruned,
+			left:   pruned,
+			of:     live,
+			action: purge.Prune,
+			done:   1,
+			spoil:  entries,
+		},
+		{
+			name:   "another placement",
+			holds:  deleted,
+			left:   deleted,
+			of:     deleted,
+			action: purge.Delete,
+			spoil:  func(_ *purgeNode, q *purge.Request) { q.Partitions[0].Layout++ },
+		},
+		{
+			name:   "an epoch not reached",
+			holds:  deleted,
+			left:   deleted,
+			of:     deleted,
+			action: purge.Delete,
+			spoil:  func(_ *purgeNode, q *purge.Request) { q.Epoch = 1 },
+		},
+		{
+			name:   "a gate that is closed",
+			holds:  deleted,
+			left:   deleted,
+			of:     deleted,
+			action: purge.Delete,
 			spoil: func(x *purgeNode, q *purge.Request) {
-				x.replica.SetBuckets(bucket.Registry{bucket.Record{Name: q.Keys[0].Ref.Bucket}.Drop([16]byte{1})}.Close(map[string]bool{q.Keys[0].Ref.Bucket: true}, [16]byte{1}))
-			}},
+				x.replica.SetBuckets(bucket.Registry{bucket.Record{Name: q.Keys[0].Ref.Bucket}.Drop([16]byte{1})}.Close(
+					map[string]bool{q.Keys[0].Ref.Bucket: true}, [16]byte{1},
+				))
+			},
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := newPurgeWorld(t, 5)
@@ -239,16 +370,19 @@ func TestPurgeAtOneNode(t *testing.T) {
 			if !tc.holds.Absent() {
 				x.MustMerge(ref, tc.holds)
 			}
+
 			q := w.asked(ref, tc.of, tc.action)
 			if tc.spoil != nil {
 				tc.spoil(x, &q)
 			}
+
 			for range 2 { // a repetition changes nothing
 				done, err := x.server.HandlePurge(t.Context(), q)
 				if err != nil || done != tc.done || !x.MustGet(ref).Equal(tc.left) {
 					t.Errorf("done with %d keys, %v; left %v", done, err, x.MustGet(ref))
 				}
 			}
+
 			if tc.done > 0 && x.Count(store.CallSync) != 2 {
 				t.Errorf("%d waits for durability", x.Count(store.CallSync))
 			}
@@ -266,6 +400,7 @@ func TestPurgeWhileTheEpochIsBumped(t *testing.T) {
 	q := w.asked(ref, w.deleted(ref), purge.Delete)
 	owners, _ := w.owners(ref)
 	once := sync.OnceFunc(func() { w.setEpoch(5) })
+
 	done, err := owners[0].server.HandlePurge(hookedContext{t.Context(), once}, q)
 	if done != 1 || err != nil || !owners[0].MustGet(ref).Absent() {
 		t.Errorf("purged %d keys, %v", done, err)
@@ -279,12 +414,14 @@ func TestCandidatesArePaginated(t *testing.T) {
 	for p := uint32(1); p < partitions; p += 2 {
 		odd = append(odd, p)
 	}
+
 	want := 0
 	for n := range 100 {
 		ref := purgeRef(n)
 		x.MustMerge(ref, storetest.Written(t, storetest.Tombstone(1, 1)))
 		want += int(ref.Partition % 2)
 	}
+
 	var got, after object.Ref
 	count := 0
 	for {
@@ -292,6 +429,7 @@ func TestCandidatesArePaginated(t *testing.T) {
 		if err != nil || len(keys) > 7 || count > want {
 			t.Fatalf("%d candidates after %d, %v", len(keys), count, err)
 		}
+
 		for _, c := range keys {
 			if got.Compare(c.Ref) >= 0 || c.Ref.Partition%2 == 0 {
 				t.Fatalf("%v follows %v", c.Ref, got)
@@ -299,14 +437,17 @@ func TestCandidatesArePaginated(t *testing.T) {
 			got = c.Ref
 			count++
 		}
+
 		after = next
 		if next == (object.Ref{}) {
 			break
 		}
 	}
+
 	if count != want || want < 20 {
 		t.Errorf("%d candidates, want %d", count, want)
 	}
+
 	x.Fail(store.ErrCorrupt, store.CallScan)
 	if _, _, err := x.server.candidates(t.Context(), odd, object.Ref{}, 7, 1<<20, unitWeight); err == nil {
 		t.Error("an unreadable row was skipped")
@@ -320,6 +461,7 @@ func TestCandidatePagesAreBoundedInBytes(t *testing.T) {
 	for n := range 150 {
 		x.MustMerge(object.Ref{Bucket: "b", Key: fmt.Sprintf("%01000d", n)}, o)
 	}
+
 	keys, next, err := x.server.candidates(t.Context(), []uint32{0}, object.Ref{}, 1000, 100_000, unitWeight)
 	if n := len(keys); err != nil || next != keys[n-1].Ref || n*1000 > 100_000 || n < 90 {
 		t.Errorf("%d candidates, cursor %v, %v", n, next, err)
@@ -331,6 +473,7 @@ func TestCandidatesThatAreDue(t *testing.T) {
 	x := w.nodes[w.IDs[0]]
 	ref := purgeRef(0)
 	w.deleted(ref)
+
 	now := time.UnixMilli(1).Add(time.Minute)
 	for _, tc := range []struct {
 		name string

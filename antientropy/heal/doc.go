@@ -17,7 +17,8 @@
 //  1. A recovered key counts as current only if a read quorum of the other owners has supplied it.
 //  2. The Healer raises the epoch before it fetches a key, because the damage may have destroyed a
 //     Paxos promise.
-//  3. A node that bootstraps a partition inherits its list of lost keys; see [Healer.InheritLosses].
+//  3. A node that bootstraps a partition inherits its list of lost keys; see
+//     [Healer.InheritLosses].
 //  4. A scrub pass resumes after a restart, and is not complete if a file could not be verified.
 //
 // This extends the replica synchronization in section 4.7 of the Dynamo paper (DeCandia et al.,

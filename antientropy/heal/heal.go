@@ -23,7 +23,8 @@ import (
 var healBackoff = backoff.Exponential{First: time.Second, Max: 30 * time.Second}
 
 const (
-	// salvageTimeout bounds one request to another replica, which may have to search damaged tables.
+	// salvageTimeout bounds one request to another replica, which may have to search damaged
+	// tables.
 	salvageTimeout = 30 * time.Second
 	// fenceTimeout is the timeout for exchanging cluster maps with one replica.
 	fenceTimeout = 2 * time.Second
@@ -40,8 +41,8 @@ type HealerOptions struct {
 	Damage <-chan struct{}
 	// HasJoined reports whether the node has contacted its cluster since it started.
 	HasJoined func() bool
-	// HasLostMemberData reports whether a member has lost its data, for example by being removed, and
-	// no administrator has accepted that loss.
+	// HasLostMemberData reports whether a member has lost its data, for example by being removed,
+	// and no administrator has accepted that loss.
 	HasLostMemberData func() bool
 	// NextEpoch publishes and installs an epoch that exceeds the argument above.
 	NextEpoch func(above uint64) error
@@ -90,14 +91,17 @@ func (h *Healer) Run(ctx context.Context) error {
 	failures := 0
 	lastFailure := ""
 	logged := map[object.Ref]bool{}
+
 	for {
 		for _, ref := range h.LostKeys().Keys {
 			if !logged[ref] {
 				logged[ref] = true
 				name, _, _ := bucket.ParseStoredName(ref.Bucket)
-				h.opts.Logger.Error("a key was damaged on disk, and no replica has a copy that is known to be current", "bucket", name, "key", ref.Key)
+				h.opts.Logger.Error("a key was damaged on disk, and no replica has a copy that is known to be current",
+					"bucket", name, "key", ref.Key)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -105,10 +109,12 @@ func (h *Healer) Run(ctx context.Context) error {
 		case <-h.inherited:
 		case <-retry:
 		}
+
 		var failure error
 		for _, group := range h.opts.Replica.Damaged() {
 			failure = errors.Join(failure, h.Heal(ctx, group))
 		}
+
 		if failure == nil {
 			retry, failures, lastFailure = nil, 0, ""
 			continue
@@ -116,6 +122,7 @@ func (h *Healer) Run(ctx context.Context) error {
 		if ctx.Err() == nil && failure.Error() != lastFailure {
 			h.opts.Logger.Error("failed to repair damaged partitions; will retry", "err", failure)
 		}
+
 		failures++
 		retry, lastFailure = time.After(healBackoff.Delay(failures)), failure.Error()
 	}
@@ -143,6 +150,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 	if v == nil || !h.opts.HasJoined() {
 		return errors.New("the node has not reached its cluster yet")
 	}
+
 	var parts []*damagedPartition
 	for _, p := range group {
 		pl, exists := v.LookupPlacement(p)
@@ -155,10 +163,12 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 		}
 		parts = append(parts, part)
 	}
+
 	reached, err := h.fenceOldRequests(ctx, parts)
 	if err != nil {
 		return err
 	}
+
 	recoveries := make(map[uint32]store.Recovery)
 	for _, part := range parts {
 		p := uint32(part.Partition)
@@ -170,24 +180,37 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 		}
 		recoveries[p] = part.recovery
 	}
+
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 	return h.opts.Replica.Repair(ctx, group, recoveries)
 }
 
-// findUnreadableKeys finds the keys of a partition that this node cannot read. If the corruption prevents
-// it from listing all keys, it fetches the key names from the other replicas.
+// findUnreadableKeys finds the keys of a partition that this node cannot read. If the corruption
+// prevents it from listing all keys, it fetches the key names from the other replicas.
 func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quorum int) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
-	part := &damagedPartition{Placement: pl, quorum: quorum, recovery: store.Recovery{Objects: map[object.Ref]store.RecoveredObject{}, Expendable: !pl.IsWriter(h.opts.Replica.Self())}}
-	if pl.IsWriter(h.opts.Replica.Self()) {
-		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return id == h.opts.Replica.Self() })
+	part := &damagedPartition{
+		Placement: pl,
+		quorum:    quorum,
+		recovery: store.Recovery{
+			Objects:    map[object.Ref]store.RecoveredObject{},
+			Expendable: !pl.IsWriter(h.opts.Replica.Self()),
+		},
 	}
+
+	if pl.IsWriter(h.opts.Replica.Self()) {
+		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
+			return id == h.opts.Replica.Self()
+		})
+	}
+
 	var complete bool
 	var err error
 	if part.unreadable, complete, err = h.opts.Replica.ScanDamage(ctx, p, nil); err != nil || complete {
 		return part, err
 	}
+
 	var names []object.Ref
 	var peerErr error
 	completeOwners := 0
@@ -199,9 +222,11 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quor
 			completeOwners++
 		}
 	}
+
 	if peerErr != nil && completeOwners < quorum {
 		return nil, peerErr
 	}
+
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.requestedNames = true
 	part.recovery.HasUnknownKeys = completeOwners < quorum
@@ -229,14 +254,17 @@ func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition
 			peers = append(peers, part.peers...)
 		}
 	}
+
 	slices.SortFunc(peers, ring.NodeID.Compare)
 	peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool { return !h.opts.Liveness.Alive(id) })
 	if len(peers) == 0 {
 		return nil, nil
 	}
+
 	if err := h.opts.NextEpoch(h.opts.Replica.View().Epoch()); err != nil {
 		return nil, err
 	}
+
 	return slices.DeleteFunc(peers, func(id ring.NodeID) bool {
 		ctx, cancel := context.WithTimeout(ctx, fenceTimeout)
 		defer cancel()
@@ -258,25 +286,29 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 			if !slices.Contains(reached, id) {
 				err = rpc.ErrUnreachable
 			}
+
 			if err == nil {
 				ctx, cancel := context.WithTimeout(ctx, salvageTimeout)
 				err = query(ctx, id)
 				cancel()
 			}
+
 			if err == nil && slices.Contains(part.Owners, id) {
 				responded++
 			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				failed[id], peerErr = err, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 			}
 		}
+
 		if responded >= part.quorum {
 			return true, nil
 		}
 		return false, peerErr
 	}
-	// If a removal has left fewer owners than replicas, the damaged replica and the removed member may
-	// have been the quorum of the latest write. Other buckets continue with the remaining data, but a
-	// linearizable key must not.
+
+	// If a removal has left fewer owners than replicas, the damaged replica and the removed member
+	// may have been the quorum of the latest write. Other buckets continue with the remaining data,
+	// but a linearizable key must not.
 	mayLackQuorum := len(part.Owners) < h.opts.Replica.View().Ring().Config().Replicas && h.opts.HasLostMemberData()
 	linearizable := h.opts.Replica.Buckets().Linearizable()
 	for _, ref := range part.unreadable {
@@ -297,20 +329,25 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		}
 		part.recovery.Objects[ref] = c
 	}
+
 	if !h.opts.Replica.HasLostOperations(uint32(part.Partition)) {
 		return nil
 	}
+
 	_, err := queryPeers(func(ctx context.Context, id ring.NodeID) error {
 		ops, err := h.opts.ReadOperations(ctx, id, uint32(part.Partition))
 		part.recovery.Operations = append(part.recovery.Operations, ops...)
 		return err
 	})
+
 	return err
 }
 
 // fetchNames lists the keys that another replica has in a partition. complete is false if
 // corruption on that replica may have left keys out.
-func (h *Healer) fetchNames(ctx context.Context, method *rpc.Method[object.Ref, namesPage], id ring.NodeID, partition uint32) (names []object.Ref, complete bool, err error) {
+func (h *Healer) fetchNames(
+	ctx context.Context, method *rpc.Method[object.Ref, namesPage], id ring.NodeID, partition uint32,
+) (names []object.Ref, complete bool, err error) {
 	complete = true
 	for after := (object.Ref{Partition: partition}); ; after = names[len(names)-1] {
 		callCtx, cancel := context.WithTimeout(ctx, salvageTimeout)
@@ -319,6 +356,7 @@ func (h *Healer) fetchNames(ctx context.Context, method *rpc.Method[object.Ref, 
 		if err != nil {
 			return nil, false, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 		}
+
 		names = append(names, page.Refs...)
 		complete = complete && page.Complete
 		if !page.More || len(page.Refs) == 0 {
@@ -344,10 +382,12 @@ var (
 	namesMethod = rpc.NewMethod(81, "names", rpc.Bulk, rpc.Message((*rpc.Codec).Ref), rpc.Message(codeNamesPage))
 	// lostKeysMethod returns the partitions in which a member has unrecoverable keys. The request
 	// is the accept flag of [Healer.LostPartitions].
-	lostKeysMethod = rpc.NewMethod(82, "lost_keys", rpc.Bulk, rpc.Message(func(c *rpc.Codec, accept *bool) { c.Flag(1, accept) }),
+	lostKeysMethod = rpc.NewMethod(82, "lost_keys", rpc.Bulk,
+		rpc.Message(func(c *rpc.Codec, accept *bool) { c.Flag(1, accept) }),
 		rpc.Message(func(c *rpc.Codec, partitions *[]uint32) { rpc.Packed(c, 1, partitions, ring.MaxPartitions) }))
 	// lostNamesMethod is like namesMethod, but lists only the keys that the member has lost.
-	lostNamesMethod = rpc.NewMethod(84, "lost_names", rpc.Bulk, rpc.Message((*rpc.Codec).Ref), rpc.Message(codeNamesPage))
+	lostNamesMethod = rpc.NewMethod(84, "lost_names", rpc.Bulk,
+		rpc.Message((*rpc.Codec).Ref), rpc.Message(codeNamesPage))
 )
 
 func codeNamesPage(c *rpc.Codec, page *namesPage) {
@@ -382,28 +422,35 @@ func (h *Healer) InheritLosses(ctx context.Context, owner ring.NodeID, partition
 	if err != nil {
 		return err
 	}
+
 	var lost LostData
 	for _, p := range partitions {
 		if !slices.Contains(affected, p.Partition) {
 			continue
 		}
+
 		names, complete, err := h.fetchNames(ctx, lostNamesMethod, owner, p.Partition)
 		if err != nil {
 			return err
 		}
+
 		lost.Keys = append(lost.Keys, names...)
 		if !complete {
 			lost.UnknownKeyPartitions = append(lost.UnknownKeyPartitions, p.Partition)
 		}
 	}
+
 	if len(lost.Keys)+len(lost.UnknownKeyPartitions) == 0 {
 		return nil
 	}
+
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
+
 	if err := h.opts.Replica.AddLostKeys(lost.Keys, lost.UnknownKeyPartitions); err != nil {
 		return err
 	}
+
 	sleep.Wake(h.inherited)
 	return nil
 }

@@ -128,13 +128,24 @@ func NewScrubber(o ScrubberOptions) (*Scrubber, error) {
 	if err == nil && b != nil {
 		err = json.Unmarshal(b, &s.saved)
 	}
+
 	s.restore()
 	s.kick = make(chan struct{}, 1)
 	s.limiter = throttle.NewLimiter(throttle.Constant, s.rate, s.opts.Pressure)
-	s.bytes = prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_scrub_read_bytes_total", Help: "Bytes of table files that the scrub has read."})
-	s.passes = prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_scrub_passes_total", Help: "Passes of the scrub that verified all table files."})
-	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_scrub_age_seconds",
-		Help: "Time since the last complete scrub began, or since the node first started if none has completed."},
+	s.bytes = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "starling_scrub_read_bytes_total",
+		Help: "Bytes of table files that the scrub has read.",
+	})
+
+	s.passes = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "starling_scrub_passes_total",
+		Help: "Passes of the scrub that verified all table files.",
+	})
+
+	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_scrub_age_seconds",
+		Help: "Time since the last complete scrub began, or since the node first started if none has completed.",
+	},
 		func() float64 { return s.unverifiedFor().Seconds() })
 
 	return s, errors.Join(err, o.Metrics.Register(s.bytes), o.Metrics.Register(s.passes), o.Metrics.Register(age))
@@ -171,6 +182,7 @@ func (s *Scrubber) save() {
 	if len(s.opts.Store.Damaged()) == 0 {
 		s.update(func(st *scrubState) { st.Unrepaired = nil })
 	}
+
 	b, err := json.Marshal(s.state.shift(time.Now(), s.opts.Now().UTC()))
 	if err == nil {
 		err = s.opts.Store.SaveMeta(scrubRecordName, b)
@@ -187,6 +199,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 	if s.saved.Since.IsZero() {
 		s.save()
 	}
+
 	for _, number := range s.state.Unrepaired {
 		_, err := s.opts.Store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n) })
 		if ctx.Err() != nil {
@@ -195,12 +208,15 @@ func (s *Scrubber) Run(ctx context.Context) error {
 			s.opts.Logger.Error("failed to verify a table that was damaged before the restart", "err", err)
 		}
 	}
+
 	if len(s.state.Unrepaired) > 0 {
 		s.save()
 	}
+
 	for s.awaitPass(ctx) {
 		s.runPass(ctx)
 	}
+
 	return nil
 }
 
@@ -212,18 +228,29 @@ func (s *Scrubber) awaitPass(ctx context.Context) bool {
 		if s.state.Error != "" { // Back off after a failed pass.
 			wait = max(wait, s.window()/2-time.Since(s.state.Began))
 		}
+
 		s.mu.Lock()
 		if st := &s.state; s.requested || wait == 0 && !st.Running {
-			*st = scrubState{Since: st.Since, Verified: st.Verified, Unrepaired: st.Unrepaired,
-				Pass: st.Pass + 1, Began: time.Now(), Running: true, Requested: s.requested, Last: math.MaxUint64}
+			*st = scrubState{
+				Since:      st.Since,
+				Verified:   st.Verified,
+				Unrepaired: st.Unrepaired,
+				Pass:       st.Pass + 1,
+				Began:      time.Now(),
+				Running:    true,
+				Requested:  s.requested,
+				Last:       math.MaxUint64,
+			}
 			s.requested = false
 		}
 		s.mu.Unlock()
+
 		if s.state.Running {
 			return true
 		}
 		_ = sleep.OrWake(ctx, wait, s.kick) // The loop checks ctx.
 	}
+
 	return false
 }
 
@@ -232,11 +259,15 @@ func (s *Scrubber) awaitPass(ctx context.Context) bool {
 func (s *Scrubber) runPass(ctx context.Context) {
 	defer s.save()
 	files, err := s.opts.Store.TableFiles()
-	files = slices.DeleteFunc(files, func(f store.TableFile) bool { return f.Number < s.state.Next || f.Number > s.state.Last })
+	files = slices.DeleteFunc(files, func(f store.TableFile) bool {
+		return f.Number < s.state.Next || f.Number > s.state.Last
+	})
+
 	var remaining int64
 	for _, f := range files {
 		remaining += f.Bytes
 	}
+
 	s.update(func(st *scrubState) {
 		st.BytesTotal = max(st.BytesTotal, remaining)
 		if len(files) > 0 {
@@ -247,6 +278,7 @@ func (s *Scrubber) runPass(ctx context.Context) {
 			st.Error = err.Error()
 		}
 	})
+
 	s.opts.Logger.Info("scrub running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", remaining)
 	var savedAt time.Time
 	for _, f := range files {
@@ -258,6 +290,7 @@ func (s *Scrubber) runPass(ctx context.Context) {
 			return
 		}
 	}
+
 	s.update(func(st *scrubState) {
 		st.Running = false
 		if st.Error == "" {
@@ -265,11 +298,14 @@ func (s *Scrubber) runPass(ctx context.Context) {
 			s.passes.Inc()
 		}
 	})
-	s.opts.Logger.Info("scrub finished", "pass", s.state.Pass, "complete", s.state.Error == "", "bytes", s.state.BytesTotal,
+
+	s.opts.Logger.Info("scrub finished",
+		"pass", s.state.Pass, "complete", s.state.Error == "", "bytes", s.state.BytesTotal,
 		"damaged_files", s.state.DamagedFiles, "took", time.Since(s.state.Began).Round(time.Millisecond))
 }
 
-// verifyFile verifies one file of the pass and records the result. It returns false if it was interrupted.
+// verifyFile verifies one file of the pass and records the result. It returns false if it was
+// interrupted.
 func (s *Scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 	done := s.state.BytesDone + f.Bytes
 	damaged, err := s.opts.Store.VerifyTable(f.Number, func(n int) error {
@@ -285,6 +321,7 @@ func (s *Scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 	if err != nil && ctx.Err() != nil || errors.Is(err, errScrubRestarts) {
 		return false
 	}
+
 	s.update(func(st *scrubState) {
 		st.Next, st.BytesDone = f.Number+1, done
 		if err != nil {
@@ -297,6 +334,7 @@ func (s *Scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 			st.Unrepaired = append(st.Unrepaired, f.Number)
 		}
 	})
+
 	if err != nil {
 		s.opts.Logger.Error("scrub failed to verify a table", "err", err)
 	}
@@ -368,8 +406,17 @@ type ScrubStatus struct {
 func (s *Scrubber) Status() ScrubStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	st := &s.state
-	status := ScrubStatus{Pass: st.Pass, Running: st.Running, BytesDone: st.BytesDone, BytesTotal: st.BytesTotal, DamagedFiles: st.DamagedFiles, Error: st.Error}
+	status := ScrubStatus{
+		Pass:         st.Pass,
+		Running:      st.Running,
+		BytesDone:    st.BytesDone,
+		BytesTotal:   st.BytesTotal,
+		DamagedFiles: st.DamagedFiles,
+		Error:        st.Error,
+	}
+
 	if s.requested {
 		status = ScrubStatus{Pass: st.Pass + 1, Running: true}
 	}

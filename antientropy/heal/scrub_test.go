@@ -62,6 +62,7 @@ func (r *scrubRig) restart() {
 	r.found = nil
 	r.metrics = prometheus.NewRegistry()
 	var err error
+
 	r.Scrubber, err = NewScrubber(ScrubberOptions{
 		Store:      r,
 		Interval:   scrubWeek,
@@ -74,6 +75,7 @@ func (r *scrubRig) restart() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { _ = r.Run(ctx) })
@@ -92,6 +94,7 @@ func (r *scrubRig) VerifyTable(number uint64, throttle func(int) error) (damaged
 			return false, err
 		}
 	}
+
 	r.with(func() {
 		r.verified[number]++
 		damaged, err = r.rotten[number], r.failing[number]
@@ -121,6 +124,7 @@ func TestScrubKeepsItsIntervalAcrossRestarts(t *testing.T) {
 		if s := r.Status(); s != (ScrubStatus{}) {
 			t.Errorf("a new node has the status %+v", s)
 		}
+
 		// A pass takes 107 minutes, so every pass is interrupted several times.
 		for range 3 * scrubWeek / (20 * time.Minute) {
 			time.Sleep(20 * time.Minute)
@@ -129,6 +133,7 @@ func TestScrubKeepsItsIntervalAcrossRestarts(t *testing.T) {
 			}
 			r.restart()
 		}
+
 		for _, f := range r.files {
 			if n := r.verified[f.Number]; n != 3 {
 				t.Fatalf("file %d was verified %d times in three weeks", f.Number, n)
@@ -159,15 +164,22 @@ func TestScrubRates(t *testing.T) {
 				t.Errorf("%s pass over 1 GiB took %v, want %v", what, took, d)
 			}
 		}
+
 		time.Sleep(6*scrubDay + time.Second)
 		want("a scheduled", 1024*time.Second)
 		r.Request()
 		want("a requested", 16*time.Second)
+
 		r.with(func() { r.busy = 1 })
 		r.Request()
 		want("under load a requested", 64*time.Second)
 	})
-	large := Scrubber{opts: ScrubberOptions{Interval: scrubWeek}, state: scrubState{Running: true, Since: time.Now(), BytesTotal: 1 << 40}}
+
+	large := Scrubber{
+		opts:  ScrubberOptions{Interval: scrubWeek},
+		state: scrubState{Running: true, Since: time.Now(), BytesTotal: 1 << 40},
+	}
+
 	if took := (1 << 40) / large.rate(); took != 12*3600 {
 		t.Errorf("a scheduled pass over 1 TiB takes %d s, want 12 hours", took)
 	}
@@ -181,9 +193,11 @@ func TestRequestedScrub(t *testing.T) {
 		r.Request() // joins the requested pass
 		r.with(func() { r.files = append(r.files[:15], store.TableFile{Number: 17, Bytes: 1}) })
 		r.restart()
+
 		took := r.finish()
 		s := r.Status()
-		if s.Pass != 2 || s.BytesDone != 1<<30 || s.BytesTotal != 1<<30 || s.Age > 20*time.Second || took > 12*time.Second {
+		if s.Pass != 2 || s.BytesDone != 1<<30 || s.BytesTotal != 1<<30 ||
+			s.Age > 20*time.Second || took > 12*time.Second {
 			t.Errorf("after %v the status is %+v", took, s)
 		}
 		if r.verified[1] != 2 || r.verified[15] != 1 || r.verified[17] != 0 {
@@ -202,10 +216,12 @@ func TestScrubWithAnErrorIsNotComplete(t *testing.T) {
 		if s := r.Status(); s.Error == "" || s.Age != 0 || last != 1 {
 			t.Errorf("status %+v, and the last file was verified %d times", s, last)
 		}
+
 		time.Sleep(9*scrubDay + time.Hour)
 		if s := r.Status(); r.Overdue() < 49*time.Hour || s.Pass > 10 {
 			t.Errorf("overdue by %v after %d passes", r.Overdue(), s.Pass)
 		}
+
 		r.with(func() { r.failing = nil })
 		time.Sleep(12 * time.Hour)
 		if r.Overdue() > 0 || r.Age() == 0 {
@@ -219,6 +235,7 @@ func TestScrubRemembersUnrepairedDamage(t *testing.T) {
 		r.with(func() { r.rotten = map[uint64]bool{2: true} })
 		r.Request()
 		r.finish()
+
 		for range 2 {
 			r.restart()
 			time.Sleep(time.Minute)
@@ -239,6 +256,7 @@ func TestScrubWithAWrongClock(t *testing.T) {
 			if r.Age().Round(time.Minute) != time.Hour || r.Status().Pass != 1 {
 				t.Errorf("after a jump by %v the status is %+v", offset, r.Status())
 			}
+
 			// Across a restart the age depends on the clock. A wrong one only causes an early pass.
 			r.restart()
 			r.finish()

@@ -102,6 +102,7 @@ func (k *talk) say(words []string) string {
 	default:
 		k.tell(words[0], rest)
 	}
+
 	return k.wants()
 }
 
@@ -132,7 +133,14 @@ func (k *talk) tell(what string, rest []string) {
 func (k *talk) verification(s Step, from ring.NodeID, words []string) Verification {
 	v := Verification{Epoch: k.view.Epoch, Boot: 1}
 	holdings := map[string]Presence{"unknown": Unknown, "something": HasData, "nothing": NoData}
-	states := map[string]State{"refused": Rejected, "differs": Differs, "hinted": Hinted, "early": TooRecent, "agreed": Agreed}
+	states := map[string]State{
+		"refused": Rejected,
+		"differs": Differs,
+		"hinted":  Hinted,
+		"early":   TooRecent,
+		"agreed":  Agreed,
+	}
+
 	writes := uint64(0)
 	for i := 0; i < len(words); i++ {
 		if h, ok := holdings[words[i]]; ok {
@@ -143,6 +151,7 @@ func (k *talk) verification(s Step, from ring.NodeID, words []string) Verificati
 			v.States = append(v.States, s)
 			continue
 		}
+
 		i++
 		switch words[i-1] {
 		case "boot":
@@ -159,14 +168,17 @@ func (k *talk) verification(s Step, from ring.NodeID, words []string) Verificati
 			k.t.Fatalf("no answer %q", words[i-1])
 		}
 	}
+
 	for _, a := range k.round.Calls() {
 		for a.Step == s && a.To == from && len(v.Presence) < len(a.Partitions) {
 			v.Presence = append(v.Presence, NoData)
 		}
 	}
+
 	for range v.Presence {
 		v.HintWrites = append(v.HintWrites, writes)
 	}
+
 	return v
 }
 
@@ -180,10 +192,12 @@ func (k *talk) wants() string {
 	if k.round == nil || k.round.Step() == k.step {
 		return ""
 	}
+
 	k.step = k.round.Step()
 	if k.step == Done {
 		return "done" + describe(k.round.Result())
 	}
+
 	var out []string
 	for _, a := range k.round.Calls() {
 		out = append(out, k.describeAsk(a))
@@ -195,18 +209,21 @@ func (k *talk) describeAsk(a Call) string {
 	if a.Step == Bumping {
 		return fmt.Sprintf(" above %d", a.Epoch)
 	}
+
 	s := " " + string(a.To[0])
 	if a.Step == Polling || a.Step == Proving {
 		for _, p := range a.Partitions {
 			s += fmt.Sprintf(" %d", p.Number)
 		}
 	}
+
 	for _, key := range a.Keys {
 		s += fmt.Sprintf(" %d/%s", key.Ref.Partition, key.Ref.Key)
 		if k.step >= Clearing && key.Action == Prune {
 			s += fmt.Sprintf("%v", actorsOf(key.Vector))
 		}
 	}
+
 	return s
 }
 
@@ -239,6 +256,7 @@ func TestRoundScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	k := newTalk(t)
 	title := ""
 	scan := bufio.NewScanner(f)
@@ -251,11 +269,13 @@ func TestRoundScripts(t *testing.T) {
 		if line == "" || line[0] == '#' || line[0] == '=' {
 			continue
 		}
+
 		command, want, _ := strings.Cut(line, "->")
 		if got := k.say(strings.Fields(command)); got != strings.TrimSpace(want) {
 			t.Errorf("line %d (%s): %s: got %q", number, title, line, got)
 		}
 	}
+
 	if err := scan.Err(); err != nil || title == "" {
 		t.Fatalf("read to %q, error %v", title, err)
 	}

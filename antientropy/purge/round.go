@@ -54,7 +54,15 @@ type Round struct {
 // [Round.Calls] returns the first requests to send.
 func New(v View, keys []Key) *Round {
 	v.Members = sorted(v.Members)
-	r := &Round{view: v, epoch: v.Epoch, links: v.Links, blockers: tally{}, actors: actorSet{}, boots: make([]uint64, len(v.Members))}
+	r := &Round{
+		view:     v,
+		epoch:    v.Epoch,
+		links:    v.Links,
+		blockers: tally{},
+		actors:   actorSet{},
+		boots:    make([]uint64, len(v.Members)),
+	}
+
 	r.actors.add(v.Keep)
 	for len(keys) > 0 {
 		n := 1
@@ -64,6 +72,7 @@ func New(v View, keys []Key) *Round {
 		r.parts = append(r.parts, r.newPart(keys[:n]))
 		keys = keys[n:]
 	}
+
 	r.continueUnlessBlocked(func() { r.startStep(Polling) })
 	return r
 }
@@ -73,14 +82,21 @@ func New(v View, keys []Key) *Round {
 func (r *Round) newPart(keys []Key) *part {
 	number := keys[0].Ref.Partition
 	pl, ok := r.view.Place(number)
-	p := &part{Partition: Partition{Number: number, Layout: pl.LayoutHash()}, owners: pl.Owners,
-		writes: make([]uint64, len(r.view.Members)), queried: make([]bool, len(r.view.Members))}
+	p := &part{
+		Partition: Partition{Number: number, Layout: pl.LayoutHash()},
+		owners:    pl.Owners,
+		writes:    make([]uint64, len(r.view.Members)),
+		queried:   make([]bool, len(r.view.Members)),
+	}
+
 	for _, k := range keys {
 		p.items = append(p.items, &item{Key: k, part: p})
 	}
+
 	for _, id := range slices.Concat(pl.Pending, pl.Outgoing) {
 		r.blockers.count(id, blockMoving, len(keys))
 	}
+
 	p.excluded = !ok || len(pl.Owners) == 0 || pl.ExtraAcks() > 0
 	for _, id := range pl.Owners {
 		if m, member := r.member(id); member {
@@ -90,6 +106,7 @@ func (r *Round) newPart(keys []Key) *part {
 			p.excluded = true
 		}
 	}
+
 	return p
 }
 
@@ -126,8 +143,8 @@ func (r *Round) Refs() iter.Seq[object.Ref] {
 	}
 }
 
-// KeptActors returns the sorted actors that must stay in the vectors of the keys to prune, according to
-// the replies so far.
+// KeptActors returns the sorted actors that must stay in the vectors of the keys to prune,
+// according to the replies so far.
 func (r *Round) KeptActors() []version.Actor {
 	kept := actorSet{}
 	for _, p := range r.parts {
@@ -139,11 +156,12 @@ func (r *Round) KeptActors() []version.Actor {
 			}
 		}
 	}
+
 	return slices.Sorted(maps.Keys(kept))
 }
 
-// Withdraw removes the keys of a bucket from the round. It may be called only after [Proving], and before
-// any of the current [Round.Calls] has been sent. It replaces those calls.
+// Withdraw removes the keys of a bucket from the round. It may be called only after [Proving], and
+// before any of the current [Round.Calls] has been sent. It replaces those calls.
 func (r *Round) Withdraw(bucket string) {
 	for _, p := range r.parts {
 		for _, i := range p.items {
@@ -177,6 +195,7 @@ func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 	if !r.acceptReply(s, from) {
 		return
 	}
+
 	m, _ := r.member(from)
 	parts, items := r.scope(s, m)
 	switch {
@@ -213,6 +232,7 @@ func (r *Round) Purged(s Step, from ring.NodeID, done int) {
 	if !r.acceptReply(s, from) {
 		return
 	}
+
 	m, _ := r.member(from)
 	if _, queried := r.scope(s, m); done != len(queried) {
 		r.blockers.count(from, blockNotDeleted, max(1, len(queried)-done))
@@ -227,6 +247,7 @@ func (r *Round) BumpFailed(blockers []Blocker) {
 	if !r.acceptReply(Bumping, ring.NodeID{}) {
 		return
 	}
+
 	r.failed = true
 	for _, b := range blockers {
 		r.blockers.setMessage(b.Node, b.Reason)
@@ -239,6 +260,7 @@ func (r *Round) Failed(s Step, from ring.NodeID, reason string) {
 	if s == Bumping || !r.acceptReply(s, from) {
 		return
 	}
+
 	if s == Clearing || s == Purging {
 		r.blockers.setMessage(from, reason)
 		m, _ := r.member(from)
@@ -260,13 +282,17 @@ func (r *Round) proceed() {
 	if len(r.waiting) > 0 {
 		return
 	}
+
 	r.calls = nil
 	switch r.step {
 	case Polling:
 		r.continueUnlessBlocked(func() { r.startStep(Verifying) })
 	case Verifying:
 		r.findDead()
-		r.continueUnlessBlocked(func() { r.step = Bumping; r.addCall(Call{Step: Bumping, Request: Request{Epoch: r.epoch}}) })
+		r.continueUnlessBlocked(func() {
+			r.step = Bumping
+			r.addCall(Call{Step: Bumping, Request: Request{Epoch: r.epoch}})
+		})
 	case Bumping:
 		r.continueUnlessBlocked(func() { r.startStep(Proving) })
 	case Proving:
@@ -330,6 +356,7 @@ func (r *Round) scope(s Step, m int) (parts []*part, items []*item) {
 			parts = append(parts, p)
 		}
 	}
+
 	return parts, items
 }
 
@@ -342,13 +369,16 @@ func (r *Round) startStep(s Step) {
 		if len(parts) == 0 {
 			continue
 		}
+
 		q := Request{Partitions: make([]Partition, len(parts)), Keys: make([]Key, len(items))}
 		if s > Bumping {
 			q.Epoch = r.view.Epoch
 		}
+
 		for n, p := range parts {
 			q.Partitions[n] = p.Partition
 		}
+
 		for n, i := range items {
 			q.Keys[n] = i.Key
 			if s == Purging && i.Action == Prune {
@@ -453,6 +483,7 @@ func (r *reasons) text() string {
 	if r.message != "" {
 		parts = append(parts, r.message)
 	}
+
 	for w, n := range r.counts {
 		if n > 0 {
 			parts = append(parts, fmt.Sprintf(blockReasonTexts[w], n))
@@ -467,6 +498,7 @@ func (r *Round) applyReply(s Step, m int, parts []*part, items []*item, v Verifi
 	if s < Bumping {
 		r.epoch = max(r.epoch, v.Epoch)
 	}
+
 	r.actors.add(v.Actors)
 	for n, p := range parts {
 		if reason, blocked := p.applyReply(s, m, v.Presence[n], v.HintWrites[n]); blocked {
@@ -474,6 +506,7 @@ func (r *Round) applyReply(s Step, m int, parts []*part, items []*item, v Verifi
 			r.blockers.count(id, reason, len(p.items))
 		}
 	}
+
 	for n, i := range items {
 		if state := v.States[n]; state != Agreed {
 			i.excluded = true
@@ -496,6 +529,7 @@ func (p *part) applyReply(s Step, m int, h Presence, writes uint64) (reason bloc
 	case s == Proving && h == HasData && !p.queried[m]:
 		return blockDataAppeared, true
 	}
+
 	return 0, false
 }
 
@@ -511,6 +545,7 @@ func (r *Round) enterEpoch(v View) {
 		r.failed = true
 		return
 	}
+
 	r.view = v
 	for _, p := range r.parts {
 		if pl, ok := v.Place(p.Number); !ok || pl.LayoutHash() != p.Layout {
@@ -529,6 +564,7 @@ func symmetricDifference(a, b []ring.NodeID) []ring.NodeID {
 			}
 		}
 	}
+
 	return ids
 }
 
@@ -581,11 +617,13 @@ func (q Request) Split(limit, bytes int) []Request {
 		size = 0
 		first = end
 	}
+
 	n := 0
 	for _, p := range q.Partitions {
 		if len(next.Partitions) == limit {
 			flush(n)
 		}
+
 		next.Partitions = append(next.Partitions, p)
 		for ; n < len(q.Keys) && q.Keys[n].Ref.Partition == p.Number; n++ {
 			if n-first == limit || size > bytes {
@@ -595,6 +633,7 @@ func (q Request) Split(limit, bytes int) []Request {
 			size += Size(q.Keys[n].Ref, q.Keys[n].Vector)
 		}
 	}
+
 	flush(n)
 	return parts
 }
@@ -609,11 +648,13 @@ func Join(parts []Request, replies []Verification) (all Verification, ok bool) {
 		if i > 0 && (v.Boot != all.Boot || v.Links != all.Links) {
 			return Verification{}, false
 		}
+
 		all.Boot = v.Boot
 		all.Links = v.Links
 		all.Epoch = max(all.Epoch, v.Epoch)
 		all.States = append(all.States, v.States...)
 		all.Actors = append(all.Actors, v.Actors...)
+
 		for n, p := range parts[i].Partitions {
 			if at := len(all.Presence) - 1; int64(p.Number) == last {
 				all.Presence[at] = min(all.Presence[at], v.Presence[n])
@@ -625,5 +666,6 @@ func Join(parts []Request, replies []Verification) (all Verification, ok bool) {
 			all.HintWrites = append(all.HintWrites, v.HintWrites[n])
 		}
 	}
+
 	return all, true
 }

@@ -51,10 +51,12 @@ func simulate(seed uint64, f flaw) (failure string, s simStats) {
 		if w.chance(70) {
 			w.deleteAll()
 		}
+
 		w.mood(true)
 		w.startRound()
 		w.run(purgeTime)
 	}
+
 	if w.oracle.failure == "" && seed%10 == 0 {
 		w.heal()
 	}
@@ -77,6 +79,7 @@ func (w *world) calm() {
 			if !x.up {
 				x.start()
 			}
+
 			x.abandon()
 			for range 3 {
 				x.gossip()
@@ -98,6 +101,7 @@ func (w *world) deleteAll() {
 	if !x.up || !x.owns() {
 		return
 	}
+
 	if w.chance(50) {
 		p := x.putWith(ref, nil, object.Sibling{})
 		for range 1 + w.rng.IntN(4) {
@@ -107,6 +111,7 @@ func (w *world) deleteAll() {
 			w.run(w.rng.IntN(40))
 		}
 	}
+
 	if x.up && x.owns() {
 		x.putWith(ref, x.rows[ref].Vector, object.Sibling{Tombstone: true})
 	}
@@ -147,6 +152,7 @@ func simRuns(t *testing.T, runs uint64) uint64 {
 	if v == "" {
 		return runs
 	}
+
 	n, err := strconv.ParseUint(v, 10, 32)
 	if err != nil {
 		t.Fatal(err)
@@ -164,8 +170,10 @@ func TestPurgeNeverResurrectsOrLosesData(t *testing.T) {
 		}
 		sum.add(s)
 	}
+
 	t.Logf("%d runs: %+v", runs, sum)
-	if least := int(runs) / 10; sum.purged < least || sum.pruned < least/10 || sum.crashes < least || sum.rings < least || sum.late < least ||
+	if least := int(runs) / 10; sum.purged < least || sum.pruned < least/10 ||
+		sum.crashes < least || sum.rings < least || sum.late < least ||
 		sum.twins < least || sum.gaps < least || sum.replaced < least {
 		t.Error("the runs did not exercise the protocol")
 	}

@@ -44,6 +44,7 @@ func (x *member) start() {
 	x.filling = false
 	x.round = nil
 	x.delivering = map[hintKey]*int{}
+
 	x.write(func(r *record) {
 		r.version = x.boot << 32
 		if x.w.flaw == forgetfulEpoch {
@@ -169,7 +170,14 @@ func (x *member) send(to ring.NodeID, ref object.Ref, stamp uint64, o object.Obj
 	x.sendBy(x.w.post, to, ref, stamp, o, done)
 }
 
-func (x *member) sendBy(post func(int, func(x *member)), to ring.NodeID, ref object.Ref, stamp uint64, o object.Object, done func(ok bool)) {
+func (x *member) sendBy(
+	post func(int, func(x *member)),
+	to ring.NodeID,
+	ref object.Ref,
+	stamp uint64,
+	o object.Object,
+	done func(ok bool),
+) {
 	x.w.callBy(post, x, simIndex(to), func(y *member) func() {
 		ok := y.apply(ref, stamp, o)
 		if ok {

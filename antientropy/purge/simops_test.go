@@ -41,20 +41,24 @@ func (w *world) step() {
 	if w.crashAt == w.stats.steps {
 		w.crash(w.members[w.rng.IntN(simMembers)])
 	}
+
 	sum := 0
 	for _, n := range w.weights {
 		sum += n
 	}
+
 	n := w.rng.IntN(sum)
 	for i, weight := range w.weights {
 		n -= weight
 		if n >= 0 {
 			continue
 		}
+
 		x := w.members[w.rng.IntN(simMembers)]
 		if !x.up {
 			x.start()
 		}
+
 		actions[i].do(w, x)
 		return
 	}
@@ -66,6 +70,7 @@ func (w *world) mood(purging bool) {
 	if purging {
 		w.rate = 5
 	}
+
 	for i := range w.weights {
 		weight := actions[i].disorder
 		if purging {
@@ -142,6 +147,7 @@ func (x *member) put(ref object.Ref) {
 		s.Op = object.OpID{byte(x.w.nextOp >> 8), byte(x.w.nextOp)}
 		s.Attempt = object.AttemptFirst
 	}
+
 	var c version.Vector
 	if s.Tombstone || x.w.chance(50) {
 		c = x.w.context(ref)
@@ -182,6 +188,7 @@ func (x *member) putWith(ref object.Ref, c version.Vector, s object.Sibling) *pu
 		if _, known := x.hints[k].FindOp(s.Op); known {
 			return nil
 		}
+
 		s.Dot = x.mint(x.w.newActor())
 		p.o = x.update(x.hints[k], ref, c, s)
 		x.setHint(k, p.o)
@@ -190,6 +197,7 @@ func (x *member) putWith(ref object.Ref, c version.Vector, s object.Sibling) *pu
 	default:
 		return nil
 	}
+
 	x.w.stats.puts++
 	p.dot = s.Dot
 	for _, id := range p.pl.AppendWriters(nil) {
@@ -197,6 +205,7 @@ func (x *member) putWith(ref object.Ref, c version.Vector, s object.Sibling) *pu
 			p.replicate(id)
 		}
 	}
+
 	return p
 }
 
@@ -206,6 +215,7 @@ func (x *member) update(old object.Object, ref object.Ref, c version.Vector, s o
 		x.w.oracle.fail("put of %v on %v: %v", s.Dot, old, err)
 		return old
 	}
+
 	x.w.oracle.minted(ref, s, c)
 	if slices.ContainsFunc(o.Vector, func(d version.Dot) bool { return d.Seq < o.Vector.Max(d.Actor) }) {
 		x.w.stats.gaps++
@@ -229,6 +239,7 @@ func (p *putOp) replicate(id ring.NodeID) {
 			p.x.later(func() { p.keepHint(id) })
 		}
 	})
+
 	if p.x.w.chance(10) {
 		p.x.later(func() { p.hintAtFallback(id) })
 	}
@@ -243,6 +254,7 @@ func (p *putOp) hintAtFallback(id ring.NodeID) {
 		}
 		return
 	}
+
 	p.x.w.callSurely(p.x, other.id, 150, func(y *member) func() {
 		if y.pl.Hash != p.pl.Hash {
 			return nil
@@ -282,15 +294,18 @@ func (r *readOp) serve(y *member) func() {
 	if y.pl.Hash != r.pl.Hash {
 		return nil
 	}
+
 	var o object.Object
 	if holds(y.pl, y.self()) {
 		o = y.rows[r.ref]
 	}
+
 	for k, h := range y.hints {
 		if k.ref == r.ref {
 			o = object.Merge(o, h)
 		}
 	}
+
 	return func() {
 		r.merged = object.Merge(r.merged, o)
 		r.copies[y.self()] = o
@@ -305,6 +320,7 @@ func (r *readOp) finish() {
 	if !r.merged.Absent() {
 		r.x.w.contexts[r.ref] = append(r.x.w.contexts[r.ref], r.merged.Vector)
 	}
+
 	for _, id := range r.pl.Owners {
 		if o, heard := r.copies[id]; heard && !o.Equal(r.merged) {
 			r.x.send(id, r.ref, r.x.stampOf(r.pl), r.merged, ignore)
@@ -325,6 +341,7 @@ func (x *member) exchange(ref object.Ref) {
 	if !x.owns() {
 		return
 	}
+
 	pl := x.pl
 	id := pl.Owners[x.w.rng.IntN(len(pl.Owners))]
 	if x.w.chance(50) {
@@ -337,8 +354,10 @@ func (x *member) exchange(ref object.Ref) {
 				x.send(id, ref, x.stampOf(pl), o, ignore)
 			}
 		})
+
 		return
 	}
+
 	x.w.call(x, simIndex(id), func(y *member) func() {
 		if y.pl.Hash != pl.Hash || !y.owns() {
 			return nil

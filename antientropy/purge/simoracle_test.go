@@ -34,11 +34,13 @@ func (o *oracle) minted(ref object.Ref, s object.Sibling, c version.Vector) {
 	if o.writes[s.Dot] != nil {
 		o.fail("the dot %v was used before", s.Dot)
 	}
+
 	for d, earlier := range o.writes {
 		if earlier.ref == ref && c.Covers(d) {
 			o.each(earlier, func(x *write) { x.superseded = true })
 		}
 	}
+
 	next := &write{ref: ref, op: s.Op, tombstone: s.Tombstone}
 	o.each(next, func(x *write) {
 		next.superseded = next.superseded || x.superseded
@@ -92,6 +94,7 @@ func (o *oracle) checkAll() {
 			alive[s.Dot] = true
 		}
 	}
+
 	for _, x := range o.w.members {
 		for _, at := range x.rows {
 			see(x, at)
@@ -100,6 +103,7 @@ func (o *oracle) checkAll() {
 			see(x, at)
 		}
 	}
+
 	for d, x := range o.writes {
 		if x.acked && !x.superseded && !x.tombstone && !alive[d] {
 			o.fail("%v was acknowledged, never superseded, and is lost", d)
@@ -125,6 +129,7 @@ func (o *oracle) converged(last Result) {
 				}
 			}
 		}
+
 		if !first.Absent() && len(first.Live(0)) == 0 && len(last.Blockers) == 0 {
 			o.fail("the tombstone of %v remains at the end, and no blocker is reported", ref)
 		}

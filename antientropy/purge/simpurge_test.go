@@ -35,6 +35,7 @@ func (x *member) startRound() {
 	if !x.up {
 		return
 	}
+
 	x.w.stats.rounds++
 	x.round = &simRound{x: x, core: New(x.purgeView(), x.candidates()), sent: numSteps}
 	x.round.sendCalls()
@@ -54,11 +55,13 @@ func (r *simRound) sendCalls() {
 	if r.core.Step() == r.sent {
 		return
 	}
+
 	r.sent = r.core.Step()
 	if r.sent == Done {
 		r.over()
 		return
 	}
+
 	for _, a := range slices.Clone(r.core.Calls()) {
 		if a.Step == Bumping {
 			r.bump(a.Epoch)
@@ -73,6 +76,7 @@ func (r *simRound) over() {
 	if res.Bumped {
 		w.stats.bumped++
 	}
+
 	w.stats.purged += res.Purged
 	w.stats.pruned += res.Pruned
 	for _, a := range r.kept {
@@ -94,6 +98,7 @@ func (r *simRound) carryOut(a Call) {
 	case flaw == noEpoch:
 		a.Epoch = 0
 	}
+
 	r.x.w.callSurely(r.x, simIndex(a.To), 0, func(y *member) func() {
 		report := r.ask(a, y)
 		return func() { report(); r.sendCalls() }
@@ -102,10 +107,16 @@ func (r *simRound) carryOut(a Call) {
 
 // agreeingReply returns the reply that lets a purge proceed.
 func agreeingReply(q Request) Verification {
-	v := Verification{Presence: make([]Presence, len(q.Partitions)), HintWrites: make([]uint64, len(q.Partitions)), States: make([]State, len(q.Keys))}
+	v := Verification{
+		Presence:   make([]Presence, len(q.Partitions)),
+		HintWrites: make([]uint64, len(q.Partitions)),
+		States:     make([]State, len(q.Keys)),
+	}
+
 	for i := range v.Presence {
 		v.Presence[i] = HasData
 	}
+
 	for i := range v.States {
 		v.States[i] = Agreed
 	}
@@ -118,6 +129,7 @@ func (r *simRound) ask(a Call, y *member) (report func()) {
 		n := y.purge(a.Request)
 		return func() { r.core.Purged(a.Step, a.To, n) }
 	}
+
 	v := y.verify(a.Request)
 	if a.Step == Proving && y.w.flaw != lazyProof {
 		y.sync()
@@ -140,6 +152,7 @@ func (r *simRound) weaken(a Call, v Verification) Verification {
 	case flaw == noWrites:
 		v.HintWrites = make([]uint64, len(a.Partitions))
 	}
+
 	return v
 }
 
@@ -152,6 +165,7 @@ func (r *simRound) bump(above uint64) {
 		r.sendCalls()
 		return
 	}
+
 	if x.w.flaw == noEpoch {
 		v := x.purgeView()
 		v.Epoch++
@@ -159,9 +173,11 @@ func (r *simRound) bump(above uint64) {
 		r.sendCalls()
 		return
 	}
+
 	x.w.trouble(25)
 	epoch := x.saved.epoch() + 1
 	x.write(func(r *record) { r.epoch = epoch })
+
 	m := x.saved
 	missing := map[int]bool{}
 	slowness := x.w.rng.IntN([]int{10, 60, 150}[x.w.rng.IntN(3)]) // leaves time for faults between the verifications
@@ -169,6 +185,7 @@ func (r *simRound) bump(above uint64) {
 		if y == x {
 			continue
 		}
+
 		missing[y.id] = true
 		x.w.callSurely(x, y.id, slowness, func(y *member) func() {
 			y.adopt(m)
@@ -202,10 +219,12 @@ func (x *member) candidates() (keys []Key) {
 		}
 		keys = append(keys, c)
 	}
+
 	return keys
 }
 
-// matchesPlacement reports whether the member has the same placement for a partition as the request.
+// matchesPlacement reports whether the member has the same placement for a partition as the
+// request.
 func (x *member) matchesPlacement(q Request, partition uint32) bool {
 	return x.saved.epoch() >= q.Epoch && slices.ContainsFunc(q.Partitions, func(p Partition) bool {
 		return p.Number == partition && p.Layout == x.pl.LayoutHash()
@@ -222,6 +241,7 @@ func (x *member) verify(q Request) Verification {
 			}
 		}
 	}
+
 	for _, p := range q.Partitions {
 		v.Presence = append(v.Presence, x.holding(q, p.Number))
 		v.HintWrites = append(v.HintWrites, x.hintWrites[x.w.refs[p.Number]])
@@ -229,6 +249,7 @@ func (x *member) verify(q Request) Verification {
 			v.Actors = append(v.Actors, x.actor)
 		}
 	}
+
 	return v
 }
 
@@ -274,6 +295,7 @@ func (x *member) purge(q Request) (done int) {
 		if !x.matchesPlacement(q, k.Ref.Partition) {
 			continue
 		}
+
 		o := x.rows[k.Ref]
 		switch same := o.Hash(k.Ref.Bucket, k.Ref.Key) == k.Hash; {
 		case o.Absent():
@@ -288,6 +310,7 @@ func (x *member) purge(q Request) (done int) {
 		}
 		done++
 	}
+
 	x.sync()
 	return done
 }

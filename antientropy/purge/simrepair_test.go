@@ -16,6 +16,7 @@ func (w *world) deliverHint() {
 			keep = append(keep, x)
 		}
 	}
+
 	if len(keep) > 0 {
 		keep[w.rng.IntN(len(keep))].deliverHint()
 	}
@@ -29,10 +30,12 @@ func (x *member) deliverHint() {
 	if len(keys) == 0 {
 		return
 	}
+
 	k := keys[x.w.rng.IntN(len(keys))]
 	if x.delivering[k] != nil {
 		return
 	}
+
 	o := x.hints[k]
 	missing := new(int)
 	x.delivering[k] = missing
@@ -40,19 +43,23 @@ func (x *member) deliverHint() {
 	if x.w.chance(50) {
 		soon = func(task func()) { task() }
 	}
+
 	hintAtFallback := func() {
 		if x.delivering[k] == missing {
 			delete(x.delivering, k)
 		}
 	}
+
 	soon(func() {
 		if x.delivering[k] != missing && x.w.flaw != lateDelivery {
 			return // its row may be gone by now
 		}
+
 		to := []ring.NodeID{simID(k.target)}
 		if !holds(x.pl, to[0]) {
 			to = x.pl.AppendWriters(nil)
 		}
+
 		if y := x.w.rng.IntN(simMembers); holds(x.pl, to[0]) && y != x.id && y != k.target && x.w.chance(30) {
 			*missing = 1
 			x.moveHint(k, o, y, func(ok bool) {
@@ -63,8 +70,10 @@ func (x *member) deliverHint() {
 					}
 				}
 			})
+
 			return
 		}
+
 		*missing = len(to)
 		for _, id := range to {
 			x.sendBy(x.w.postTwice, id, k.ref, x.pl.Hash, o, func(ok bool) {
@@ -141,6 +150,7 @@ func (x *member) fill() {
 	pl := x.pl
 	heard := map[ring.NodeID]bool{}
 	x.later(func() { x.filling = false })
+
 	for _, id := range pl.Owners {
 		x.w.call(x, simIndex(id), func(y *member) func() {
 			if y.pl.Hash != pl.Hash {
@@ -152,7 +162,9 @@ func (x *member) fill() {
 	}
 }
 
-func (x *member) takePage(pl ring.Placement, heard map[ring.NodeID]bool, id ring.NodeID, page map[object.Ref]object.Object) {
+func (x *member) takePage(
+	pl ring.Placement, heard map[ring.NodeID]bool, id ring.NodeID, page map[object.Ref]object.Object,
+) {
 	for _, ref := range x.w.refs {
 		o := page[ref]
 		if x.w.flaw == ungatedPull {
@@ -161,6 +173,7 @@ func (x *member) takePage(pl ring.Placement, heard map[ring.NodeID]bool, id ring
 			return
 		}
 	}
+
 	heard[id] = true
 	if len(heard) == len(pl.Owners) && x.pl.Hash == pl.Hash {
 		x.sync()

@@ -76,22 +76,35 @@ func newWorld(seed uint64, f flaw) *world {
 	for k := range 1 + w.rng.IntN(2) {
 		w.refs = append(w.refs, object.Ref{Partition: uint32(k), Bucket: "b", Key: "k"})
 	}
+
 	for e := range w.orders {
 		w.orders[e] = w.rng.Perm(simMembers)
 	}
+
 	var first clusterMap
 	for _, i := range w.orders[0][:simReplicas] {
 		first.records[i].settled = true
 	}
+
 	for i := range simMembers {
-		x := &member{w: w, id: i, up: true, rows: map[object.Ref]object.Object{}, hints: map[hintKey]object.Object{}, saved: first}
+		x := &member{
+			w:     w,
+			id:    i,
+			up:    true,
+			rows:  map[object.Ref]object.Object{},
+			hints: map[hintKey]object.Object{},
+			saved: first,
+		}
+
 		x.start()
 		w.members = append(w.members, x)
 	}
+
 	w.twice = []int{5, 15, 30}[w.rng.IntN(3)]
 	for i := range w.taste {
 		w.taste[i] = []int{1, 2, 4}[w.rng.IntN(3)]
 	}
+
 	return w
 }
 
@@ -158,9 +171,11 @@ func (w *world) deliver() bool {
 			may++
 		}
 	}
+
 	if may == 0 {
 		return false
 	}
+
 	n := 0
 	skip := w.rng.IntN(may)
 	for ; skip > 0 || !w.mayCome(w.bag[n]); n++ {
@@ -168,6 +183,7 @@ func (w *world) deliver() bool {
 			skip--
 		}
 	}
+
 	m := w.bag[n]
 	x, came := w.members[m.to], m.deletions < w.deletions
 	if w.flood || !x.up || !w.chance(w.twice) {
@@ -177,12 +193,14 @@ func (w *world) deliver() bool {
 		m.late = m.late || w.chance(70)
 		m.deletions = w.deletions
 	}
+
 	if !x.up || !w.flood && !m.sure && w.chance(4) {
 		return true // The message is lost.
 	}
 	if came {
 		w.stats.late++
 	}
+
 	m.run(x)
 	return true
 }
@@ -229,6 +247,7 @@ func (w *world) place(m clusterMap) (pl ring.Placement) {
 			pl.Pending = append(pl.Pending, simID(i))
 		}
 	}
+
 	b := binary.BigEndian.AppendUint64(nil, m.epoch())
 	for _, list := range [][]ring.NodeID{pl.Owners, pl.Pending, pl.Outgoing} {
 		b = append(b, byte(len(list)))
@@ -236,6 +255,7 @@ func (w *world) place(m clusterMap) (pl ring.Placement) {
 			b = append(b, id[0])
 		}
 	}
+
 	pl.Hash = xxhash.Sum64(b)
 	return pl
 }

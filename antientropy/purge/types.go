@@ -114,8 +114,9 @@ type View struct {
 	Epoch   uint64
 	Members []ring.NodeID
 	Place   func(partition uint32) (ring.Placement, bool)
-	// Links is the digest of the links by which the round's keys were selected. Every member must report
-	// the same digest. Keep lists actors that other sites need. Only [New] uses these two fields.
+	// Links is the digest of the links by which the round's keys were selected. Every member must
+	// report the same digest. Keep lists actors that other sites need. Only [New] uses these two
+	// fields.
 	Links uint64
 	Keep  []version.Actor
 }

@@ -13,6 +13,7 @@ func newAddCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.AddOptions
 	var asJSON bool
+
 	cmd := &cobra.Command{
 		Use:   "add BUCKET KEY DELTA",
 		Short: "Add to a counter",
@@ -29,10 +30,12 @@ after the first attempt.`,
   starling get visits home`,
 		Args: exactArgs("BUCKET", "KEY", "DELTA"),
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
 			return err
 		}
+
 		delta, err := strconv.ParseInt(args[2], 10, 64)
 		switch {
 		case err != nil:
@@ -40,6 +43,7 @@ after the first attempt.`,
 		case o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0:
 			return usagef("invalid --ttl %v: must be positive", o.TTL)
 		}
+
 		o.Timeout = a.timeout
 		n, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.AddResult, error) {
 			return c.Add(ctx, args[0], args[1], delta, &o)
@@ -49,10 +53,13 @@ after the first attempt.`,
 		}
 		return a.printCounter(args[0], args[1], n, asJSON)
 	}
+
 	f := cmd.Flags()
 	quorum.add(cmd, false, true)
-	durationVar(f, &o.TTL, "ttl", 0, "expire the counter after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
-	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "unique ID of this increment; a retry with the same ID and delta is counted once (default random)")
+	durationVar(f, &o.TTL, "ttl", 0,
+		"expire the counter after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
+		"unique ID of this increment; a retry with the same ID and delta is counted once (default random)")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	cmd.ValidArgsFunction = a.completeBucket
 	return cmd
@@ -74,9 +81,16 @@ func (a *app) printCounter(bucket, key string, n *client.AddResult, asJSON bool)
 	if !asJSON && a.output != outputJSON {
 		return a.printLine(plain, "%d", n.Value)
 	}
+
 	counts := parseReplicaCounts(n.Replicas)
 	return a.printJSON(counterDoc{
-		Bucket: bucket, Key: key, Value: n.Value, Context: n.Context,
-		Acked: counts["acked"], Hinted: counts["hinted"], Required: counts["required"], Coordinator: n.Coordinator,
+		Bucket:      bucket,
+		Key:         key,
+		Value:       n.Value,
+		Context:     n.Context,
+		Acked:       counts["acked"],
+		Hinted:      counts["hinted"],
+		Required:    counts["required"],
+		Coordinator: n.Coordinator,
 	})
 }

@@ -23,6 +23,7 @@ func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	if err != nil || cmd == root || slices.Contains(args, "--") {
 		return args
 	}
+
 	var flags, positional []string
 	found := false
 	for i := 0; i < len(given); i++ {
@@ -41,9 +42,11 @@ func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 			}
 		}
 	}
+
 	if !found {
 		return args
 	}
+
 	path := strings.Fields(cmd.CommandPath())[1:]
 	return slices.Concat(path, flags, []string{"--"}, positional)
 }
@@ -61,6 +64,7 @@ func flagTakesValue(cmd *cobra.Command, flag string) bool {
 			return f.NoOptDefVal == ""
 		}
 	}
+
 	return false
 }
 
@@ -69,13 +73,15 @@ func addFlagErrorHint(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
 		if name := unknown.GetSpecifiedName(); name == "token" || name == "password" {
-			return fmt.Errorf("%w; other users can see arguments, so use --token-file, $%s or $%s", err, tokenEnv, passwordEnv)
+			return fmt.Errorf("%w; other users can see arguments, so use --token-file, $%s or $%s",
+				err, tokenEnv, passwordEnv)
 		}
 		if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && !isSubcommand(cmd, args[0]) {
 			return runGroup(cmd, args) // The flag is unknown because the subcommand is unknown.
 		}
 		return fmt.Errorf("%w; if this is not a flag, put the arguments after \" -- \"", err)
 	}
+
 	return err
 }
 

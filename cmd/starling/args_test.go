@@ -36,6 +36,7 @@ func TestEscapeNegativeArgs(t *testing.T) {
 			t.Errorf("%s: %s, want %s", given, got, want)
 		}
 	}
+
 	root := newRootCommand(&app{out: io.Discard, err: io.Discard, env: func(string) string { return "" }})
 	got := escapeNegativeArgs(root, []string{"put", "b", "k", "-5 apples"})
 	if !slices.Equal(got, []string{"put", "--", "b", "k", "-5 apples"}) {

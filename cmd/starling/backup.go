@@ -27,6 +27,7 @@ node does the work, using its own storage credentials and encryption key. Except
 for prune, TARGET defaults to the first of backup_targets.
 See docs/how-to/backup.md.`,
 	}
+
 	cmd.AddCommand(newBackupCreateCommand(a), newBackupLsCommand(a), newBackupShowCommand(a), newBackupVerifyCommand(a),
 		newBackupPruneCommand(a), newBackupStatusCommand(a), newBackupCancelCommand(a))
 	return cmd
@@ -35,7 +36,8 @@ See docs/how-to/backup.md.`,
 // targetArgs requires exactly one TARGET argument.
 var targetArgs = cobra.MatchAll(rejectEmptySelection, exactArgs("TARGET"))
 
-// optionalTargetArgs is for the commands that cannot destroy data, which may use the default target.
+// optionalTargetArgs is for the commands that cannot destroy data, which may use the default
+// target.
 var optionalTargetArgs = cobra.MatchAll(rejectEmptySelection, optionalArg("TARGET"))
 
 // rejectEmptySelection rejects an empty TARGET, --bucket, --backup or --cluster, because an unset
@@ -46,6 +48,7 @@ func rejectEmptySelection(cmd *cobra.Command, args []string) error {
 			return fmt.Errorf("--%s is empty: specify a %[1]s, or omit the flag", name)
 		}
 	}
+
 	if len(args) > 0 && args[0] == "" {
 		return errors.New("TARGET is empty: specify a directory or s3://BUCKET/PREFIX")
 	}
@@ -77,6 +80,7 @@ first target in it.`,
 		Args: optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), targetOf(args), r) },
 	}
+
 	cmd.Flags().StringSliceVar(&r.Buckets, "bucket", nil, "back up only this `bucket`; repeatable")
 	cmd.Flags().BoolVar(&r.Full, "full", false, "upload all data instead of reusing files from earlier backups")
 	return cmd
@@ -92,25 +96,32 @@ A backup is "damaged" if a job has found one of its files missing or damaged.`,
 		Example: `  starling backup ls /mnt/backups`,
 		Args:    optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := callBackupTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backups, error) {
+			list, err := callBackupTarget(cmd.Context(), a, func(
+				c *client.Client, ctx context.Context,
+			) (*client.Backups, error) {
 				return c.Backups(ctx, targetOf(args))
 			})
 			if err != nil {
 				return err
 			}
+
 			t := newTable("ID", "STATE", "CLUSTER", "BUCKETS", "KEYS", "SIZE", "NEW", "REMARKS")
 			for _, b := range list.Backups {
 				if !hasContents(b) {
 					t.add(amber, b.ID, string(b.State), "-", "-", "-", "-", "-", b.Error)
 					continue
 				}
+
 				color := plain
 				if b.State == client.BackupDamaged {
 					color = red
 				}
-				t.add(color, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster), cmp.Or(strings.Join(b.SelectedBuckets, ","), "all"),
+
+				t.add(color, b.ID, string(b.State), fmt.Sprintf("%.8s", b.Cluster),
+					cmp.Or(strings.Join(b.SelectedBuckets, ","), "all"),
 					fmt.Sprint(b.Keys), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes), backupRemarks(b))
 			}
+
 			return a.printJSONOrTable(list, t)
 		},
 	}
@@ -133,8 +144,10 @@ func backupRemarks(b client.Backup) string {
 	if b.KeyID != "" {
 		remarks = append(remarks, "encrypted")
 	}
+
 	if len(b.Unavailable) > 0 {
-		remarks = append(remarks, fmt.Sprintf("skipped %s (at most %d at a time)", words.List(b.Unavailable), b.MaxUnavailable))
+		remarks = append(remarks,
+			fmt.Sprintf("skipped %s (at most %d at a time)", words.List(b.Unavailable), b.MaxUnavailable))
 	}
 	if b.PartitionsInDoubt > 0 {
 		remarks = append(remarks, words.Count(b.PartitionsInDoubt, "partition")+" in doubt")
@@ -142,6 +155,7 @@ func backupRemarks(b client.Backup) string {
 	if b.KeysInDoubt > 0 {
 		remarks = append(remarks, words.Count(b.KeysInDoubt, "key")+" in doubt")
 	}
+
 	return strings.Join(remarks, ", ")
 }
 
@@ -155,7 +169,9 @@ each bucket.`,
 		Example: `  starling backup show /mnt/backups`,
 		Args:    optionalTargetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := callBackupTarget(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Backup, error) {
+			b, err := callBackupTarget(cmd.Context(), a, func(
+				c *client.Client, ctx context.Context,
+			) (*client.Backup, error) {
 				return c.ShowBackup(ctx, targetOf(args), id)
 			})
 			if err != nil {
@@ -164,6 +180,7 @@ each bucket.`,
 			return a.printBackup(*b)
 		},
 	}
+
 	cmd.Flags().StringVar(&id, "backup", "latest", "`ID` of the backup")
 	return cmd
 }
@@ -175,18 +192,22 @@ func (a *app) printBackup(b client.Backup) error {
 	if !hasContents(b) {
 		return a.printLine(amber, "Backup %s is %s. %s", b.ID, b.State, b.Error)
 	}
+
 	var l lines
 	l.add(bold, "Backup %s of cluster %s", b.ID, b.Cluster)
 	l.add(plain, "Created by %s; started %s, finished %s", b.Node, b.Began, b.Updated)
-	l.add(plain, "%s, %s in total, %s new", words.Count(b.Keys, "key"), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes))
+	l.add(plain, "%s, %s in total, %s new",
+		words.Count(b.Keys, "key"), words.Bytes(b.StoredBytes), words.Bytes(b.NewBytes))
 	if remarks := backupRemarks(b); remarks != "" {
 		l.add(plain, "Remarks: %s", remarks)
 	}
+
 	l.add(plain, "")
 	t := newTable("BUCKET", "CONFLICTS", "KEYS", "UNCOMPRESSED")
 	for _, bucket := range b.Buckets {
 		t.add(plain, bucket.Name, bucket.Conflicts, fmt.Sprint(bucket.Keys), words.Bytes(bucket.Bytes))
 	}
+
 	return errors.Join(a.printLines(l), a.printTable(t))
 }
 
@@ -206,6 +227,7 @@ and the next backup replaces the file. If you repair a file, verify again.`,
 		Args:    optionalTargetArgs,
 		RunE:    func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), targetOf(args), r) },
 	}
+
 	cmd.Flags().StringVar(&r.Backup, "backup", "", "verify only the backup with this `ID`")
 	return cmd
 }
@@ -235,11 +257,13 @@ backup needs. It is safe to prune while a backup is running.`,
 			return a.runJob(cmd.Context(), args[0], r)
 		},
 	}
+
 	f := cmd.Flags()
 	f.Int64Var(&r.Keep, "keep", 0, "keep this `number` of the latest backups")
 	durationVar(f, &keepFor, "keep-for", 0, "keep backups younger than this, for example 30d")
 	f.StringVar(&r.Backup, "backup", "", "remove the backup with this `ID`")
-	f.StringVar(&r.Cluster, "cluster", "", "apply --keep and --keep-for to the backups of the cluster with this `ID`, instead of this cluster's")
+	f.StringVar(&r.Cluster, "cluster", "",
+		"apply --keep and --keep-for to the backups of the cluster with this `ID`, instead of this cluster's")
 	f.BoolVar(&r.DryRun, "dry-run", false, "show what would be removed, without removing it")
 	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
@@ -254,10 +278,17 @@ members, including scheduled jobs. A node's job list is cleared when it restarts
 		Example: `  starling backup status`,
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			list, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.BackupJobs, error) { return c.BackupJobs(ctx, "") })
+			list, err := callNode(
+				cmd.Context(),
+				a,
+				func(c *client.Client, ctx context.Context) (*client.BackupJobs, error) {
+					return c.BackupJobs(ctx, "")
+				},
+			)
 			if err != nil {
 				return err
 			}
+
 			a.noteUnreachable(list.Unreachable)
 			t := newTable("JOB", "NODE", "KIND", "TARGET", "STATE", "STEPS", "ERROR")
 			for _, j := range list.Jobs {
@@ -265,8 +296,10 @@ members, including scheduled jobs. A node's job list is cleared when it restarts
 				if j.Request.DryRun {
 					kind += " (dry run)"
 				}
-				t.add(plain, j.ID, j.Node, kind, j.Request.Target, string(j.State), fmt.Sprintf("%d/%d", j.Done, j.Total), j.Error)
+				t.add(plain, j.ID, j.Node, kind, j.Request.Target, string(j.State),
+					fmt.Sprintf("%d/%d", j.Done, j.Total), j.Error)
 			}
+
 			return a.printJSONOrTable(list, t)
 		},
 	}
@@ -281,7 +314,9 @@ done is not rolled back.`,
 		Example: `  starling backup cancel 20270104T030000.000-k3v7q2xa`,
 		Args:    exactArgs("JOB"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			job, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.BackupJob, error) {
+			job, err := callNode(cmd.Context(), a, func(
+				c *client.Client, ctx context.Context,
+			) (*client.BackupJob, error) {
 				return c.CancelBackupJob(ctx, args[0])
 			})
 			switch {
@@ -292,6 +327,7 @@ done is not rolled back.`,
 			case job.State != client.JobRunning:
 				return a.printLine(plain, "The job has already ended (state: %s).", job.State)
 			}
+
 			return a.printLine(plain, "%s is canceling the job.", job.Node)
 		},
 	}
@@ -299,7 +335,9 @@ done is not rolled back.`,
 
 // callBackupTarget is like callNode, but with a longer default timeout, because the node has to
 // access the backup storage.
-func callBackupTarget[T any](ctx context.Context, a *app, call func(*client.Client, context.Context) (T, error)) (T, error) {
+func callBackupTarget[T any](
+	ctx context.Context, a *app, call func(*client.Client, context.Context) (T, error),
+) (T, error) {
 	defer func(given time.Duration) { a.timeout = given }(a.timeout)
 	a.timeout = cmp.Or(a.timeout, client.BackupTimeout)
 	return callNode(ctx, a, call)
@@ -325,17 +363,20 @@ func (a *app) runJob(ctx context.Context, target string, r client.BackupRequest)
 	} else if err != nil {
 		return err
 	}
+
 	var o client.Options
 	for _, m := range cluster.Members {
 		if m.Alive {
 			o.Endpoints = append(o.Endpoints, m.HTTP)
 		}
 	}
+
 	c, err := a.dial(o)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	interruptible := cancelOnSignal(ctx, func() {})
 	started, err := callBackupTarget(ctx, a, func(c *client.Client, ctx context.Context) (*client.BackupJob, error) {
 		return c.StartBackupJob(ctx, r)
@@ -343,6 +384,7 @@ func (a *app) runJob(ctx context.Context, target string, r client.BackupRequest)
 	if err != nil {
 		return err
 	}
+
 	bar := a.newProgressBar()
 	last := *started
 	job, err := c.AwaitBackupJob(interruptible, last, func(j client.BackupJob) {
@@ -356,6 +398,7 @@ func (a *app) runJob(ctx context.Context, target string, r client.BackupRequest)
 		last = j
 		bar.draw(jobProgressLine(j))
 	})
+
 	bar.clear()
 	if errors.Is(err, errSignal) {
 		if _, err := c.CancelBackupJob(ctx, job.ID); err != nil {
@@ -375,13 +418,16 @@ func (a *app) printJob(j client.BackupJob) error {
 	if a.output == outputJSON {
 		return a.printJSON(j)
 	}
+
 	var l lines
 	if j.Request.DryRun {
 		l.add(bold, "Dry run: nothing was changed. A real run would have this result:")
 	}
+
 	for _, id := range j.Pruned {
 		l.add(plain, "Removed %s.", id)
 	}
+
 	switch kind := j.Request.Kind; {
 	case kind == client.JobRestore:
 		l = append(l, restoreLines(j)...)
@@ -390,12 +436,15 @@ func (a *app) printJob(j client.BackupJob) error {
 		l.add(green, "Backup %s is complete: %s read %s and uploaded %s (keys and tombstones), %s in total.",
 			j.Backup, j.Node, words.Bytes(j.ReadBytes), words.Count(j.Keys, "object"), words.Bytes(j.SentBytes))
 	case kind == client.JobVerify:
-		l.add(green, "No damage found: verified %s with %s, %s in total.", words.Count(j.Total, "part"), words.Count(j.Keys, "object"), words.Bytes(j.FetchedBytes))
+		l.add(green, "No damage found: verified %s with %s, %s in total.",
+			words.Count(j.Total, "part"), words.Count(j.Keys, "object"), words.Bytes(j.FetchedBytes))
 	case kind == client.JobPrune:
 		l.add(plain, "Freed %s.", words.Bytes(j.FreedBytes))
 	}
+
 	for _, note := range j.Notes {
 		l.add(amber, "%s", note)
 	}
+
 	return a.printLines(l)
 }

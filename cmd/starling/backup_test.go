@@ -16,21 +16,65 @@ import (
 // TestBackupCommands checks the requests and the output of each command.
 func TestBackupCommands(t *testing.T) {
 	at := client.Time{Time: time.Date(2027, 1, 4, 3, 0, 0, 0, time.UTC)}
-	backup := client.Backup{ID: "B1", State: client.BackupComplete, Cluster: "0123456789abcdef", Node: "n1", Scheduled: true, Began: at, Updated: at,
-		KeyID: "k", Unavailable: []string{"n3"}, MaxUnavailable: 1, PartitionsInDoubt: 2, KeysInDoubt: 1, Keys: 12, StoredBytes: 4096, NewBytes: 1024,
-		Buckets: []client.BackupBucket{{Name: "carts", Conflicts: "map", Keys: 12, Bytes: 9000}}}
+	backup := client.Backup{
+		ID:                "B1",
+		State:             client.BackupComplete,
+		Cluster:           "0123456789abcdef",
+		Node:              "n1",
+		Scheduled:         true,
+		Began:             at,
+		Updated:           at,
+		KeyID:             "k",
+		Unavailable:       []string{"n3"},
+		MaxUnavailable:    1,
+		PartitionsInDoubt: 2,
+		KeysInDoubt:       1,
+		Keys:              12,
+		StoredBytes:       4096,
+		NewBytes:          1024,
+		Buckets:           []client.BackupBucket{{Name: "carts", Conflicts: "map", Keys: 12, Bytes: 9000}},
+	}
+
 	requests := make(chan []byte, 1)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		job := client.BackupJob{ID: "J1", Node: "n1", Request: client.BackupRequest{Kind: client.JobCreate, Target: "/b"}, State: client.JobDone,
-			Backup: "B1", Done: 2, Total: 2, Keys: 12, ReadBytes: 9000, FetchedBytes: 4096, SentBytes: 1024,
-			TotalKeys: 27, Merged: 4, Equal: 1, Kept: 2, LeftDeleted: 3, Expired: 5}
+		job := client.BackupJob{
+			ID:           "J1",
+			Node:         "n1",
+			Request:      client.BackupRequest{Kind: client.JobCreate, Target: "/b"},
+			State:        client.JobDone,
+			Backup:       "B1",
+			Done:         2,
+			Total:        2,
+			Keys:         12,
+			ReadBytes:    9000,
+			FetchedBytes: 4096,
+			SentBytes:    1024,
+			TotalKeys:    27,
+			Merged:       4,
+			Equal:        1,
+			Kept:         2,
+			LeftDeleted:  3,
+			Expired:      5,
+		}
+
 		var doc any = &job
 		switch r.Method + " " + r.URL.RequestURI() {
 		case "GET /v1/cluster":
 			doc = client.Cluster{}
 		case "GET /v1/backups?target=%2Fb", "GET /v1/backups?target=":
-			damaged := client.Backup{ID: "B0", State: client.BackupDamaged, Cluster: backup.Cluster, Error: "1 of its 2 parts is missing or damaged", Unlisted: true}
-			doc = client.Backups{Backups: []client.Backup{damaged, backup, {ID: "B2", State: client.BackupUnfinished, Error: "it was canceled"}}}
+			damaged := client.Backup{
+				ID:       "B0",
+				State:    client.BackupDamaged,
+				Cluster:  backup.Cluster,
+				Error:    "1 of its 2 parts is missing or damaged",
+				Unlisted: true,
+			}
+
+			doc = client.Backups{
+				Backups: []client.Backup{
+					damaged, backup, {ID: "B2", State: client.BackupUnfinished, Error: "it was canceled"},
+				},
+			}
 		case "GET /v1/backups/latest?target=%2Fb":
 			doc = backup
 		case "GET /v1/backup-jobs":
@@ -39,6 +83,7 @@ func TestBackupCommands(t *testing.T) {
 			body, _ := io.ReadAll(r.Body)
 			requests <- body
 			_ = json.Unmarshal(body, &job.Request)
+
 			if job.Request.Backup == "bad" {
 				job.State = client.JobFailed
 				job.Error = "1 file is damaged"
@@ -48,22 +93,34 @@ func TestBackupCommands(t *testing.T) {
 				job.FreedBytes = 2048
 			} else if job.Request.Users {
 				job.InDoubt, job.Users = 1, &client.RestoredUsers{
-					Added: []client.RestoredUser{{Name: "idle"}, {Name: "shop", Password: true, Tokens: []string{"T1"},
-						Grants: []client.Grant{client.ParseGrant("read carts"), client.ParseGrant("write carts")}}},
-					Existing: []string{"admin"}, Removed: []string{"eve"}, RevokedUsers: []string{"bob"}, RevokedCertificates: []string{"F1"},
+					Added: []client.RestoredUser{{Name: "idle"}, {
+						Name:     "shop",
+						Password: true,
+						Tokens:   []string{"T1"},
+						Grants:   []client.Grant{client.ParseGrant("read carts"), client.ParseGrant("write carts")},
+					}},
+					Existing:            []string{"admin"},
+					Removed:             []string{"eve"},
+					RevokedUsers:        []string{"bob"},
+					RevokedCertificates: []string{"F1"},
 				}
 			}
 		}
 		_ = json.NewEncoder(w).Encode(doc)
 	}))
 	defer node.Close()
+
 	var transcript strings.Builder
 	for _, line := range []string{
-		"backup create /b --bucket carts --full", "backup ls /b", "backup show /b", "backup verify /b", "backup verify /b --backup bad",
-		"backup prune /b --keep 2", "backup prune /b --keep 2 --keep-for 1h --yes", "backup ls", "backup create", "backup prune --yes",
+		"backup create /b --bucket carts --full", "backup ls /b",
+		"backup show /b", "backup verify /b", "backup verify /b --backup bad",
+		"backup prune /b --keep 2", "backup prune /b --keep 2 --keep-for 1h --yes",
+		"backup ls", "backup create", "backup prune --yes",
 		"backup prune /b --keep 1 --cluster 01234567 --yes", "backup status", "backup cancel J1",
-		"restore /b --rewind", "restore /b --users --yes", "restore /b --dry-run --bucket carts=old --at 2027-01-04T10:00:00+01:00",
-		"restore /b --yes --backup B1 --undelete --overwrite --rewind", "restore /b --yes --bucket=", "restore /b --yes --backup=",
+		"restore /b --rewind", "restore /b --users --yes",
+		"restore /b --dry-run --bucket carts=old --at 2027-01-04T10:00:00+01:00",
+		"restore /b --yes --backup B1 --undelete --overwrite --rewind",
+		"restore /b --yes --bucket=", "restore /b --yes --backup=",
 	} {
 		got := newCLI(t, node.URL).run(strings.Fields(line)...)
 		fmt.Fprintf(&transcript, "$ starling %s\n", line)
@@ -72,6 +129,13 @@ func TestBackupCommands(t *testing.T) {
 		}
 		fmt.Fprintf(&transcript, "%s%sexit %d\n\n", got.out, got.err, got.code)
 	}
-	fmt.Fprintln(&transcript, jobProgressLine(client.BackupJob{Request: client.BackupRequest{Kind: client.JobCreate}, Done: 1, Total: 4, Keys: 7, SentBytes: 2048}))
+
+	fmt.Fprintln(&transcript, jobProgressLine(client.BackupJob{
+		Request:   client.BackupRequest{Kind: client.JobCreate},
+		Done:      1,
+		Total:     4,
+		Keys:      7,
+		SentBytes: 2048,
+	}))
 	golden(t, "backup.txt", transcript.String())
 }

@@ -48,7 +48,8 @@ func (b *progressBar) clear() {
 // renderBar formats a bar with a percentage and a label. fraction is between 0 and 1.
 func renderBar(label string, fraction float64) string {
 	done := int(min(1, max(0, fraction)) * barWidth)
-	return fmt.Sprintf("[%s%s] %3.0f%% %s", strings.Repeat("#", done), strings.Repeat("-", barWidth-done), 100*fraction, label)
+	return fmt.Sprintf("[%s%s] %3.0f%% %s",
+		strings.Repeat("#", done), strings.Repeat("-", barWidth-done), 100*fraction, label)
 }
 
 func benchProgressLine(phase string, p load.Progress) string {

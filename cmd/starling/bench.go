@@ -41,11 +41,17 @@ func (b *benchFlags) validate() error {
 	if err := checkLevel(b.consistency, false); err != nil {
 		return err
 	}
-	for name, n := range map[string]int{"connections": b.connections, "records": b.records, "value-bytes": b.valueBytes} {
+
+	for name, n := range map[string]int{
+		"connections": b.connections,
+		"records":     b.records,
+		"value-bytes": b.valueBytes,
+	} {
 		if n < 1 {
 			return usagef("invalid --%s %d: must be at least 1", name, n)
 		}
 	}
+
 	if b.warmUp < 0 {
 		return usagef("invalid --warm-up %v: must not be negative", b.warmUp)
 	}
@@ -57,8 +63,15 @@ func (b *benchFlags) target(a *app) (load.Target, error) {
 	if a.timeout > 0 {
 		query.Set("timeout", a.timeout.String())
 	}
+
 	access, err := a.withCredentials(client.Options{Endpoints: a.endpoints()})
-	return load.Target{Name: "starling", Endpoints: a.endpoints(), Bucket: b.bucket, Query: query.Encode(), Access: access}, err
+	return load.Target{
+		Name:      "starling",
+		Endpoints: a.endpoints(),
+		Bucket:    b.bucket,
+		Query:     query.Encode(),
+		Access:    access,
+	}, err
 }
 
 func newBenchCommand(a *app) *cobra.Command {
@@ -67,6 +80,7 @@ func newBenchCommand(a *app) *cobra.Command {
 	var duration time.Duration
 	var rate uint32
 	var redis []string
+
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure a cluster with a YCSB workload",
@@ -95,6 +109,7 @@ under the equivalent HTTP status.`,
   starling bench --redis 127.0.0.1:4713,127.0.0.1:4723 --workload put --rate 2000`,
 		Args: exactArgs(),
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		workload, err := load.ParseWorkload(name)
 		if err != nil {
@@ -106,34 +121,51 @@ under the equivalent HTTP status.`,
 		if duration <= 0 {
 			return usagef("invalid --duration %v: must be positive", duration)
 		}
+
 		target, err := b.target(a)
 		if err != nil {
 			return err
 		}
+
 		if len(redis) > 0 {
 			if cmd.Flags().Changed("bucket") || cmd.Flags().Changed("consistency") {
-				return usagef("--bucket and --consistency cannot be used with --redis: the Redis database and its bucket determine both")
+				return usagef(
+					"--bucket and --consistency cannot be used with --redis: " +
+						"the Redis database and its bucket determine both")
 			}
 			target.Name = "redis"
 			target.Endpoints = redis
 			target.Redis = true
 		}
+
 		l, err := load.New(load.Options{
-			Target: target, Connections: b.connections, Records: b.records, ValueBytes: b.valueBytes, Seed: b.seed,
+			Target:      target,
+			Connections: b.connections,
+			Records:     b.records,
+			ValueBytes:  b.valueBytes,
+			Seed:        b.seed,
 		})
 		if err != nil {
 			return usageError{err}
 		}
 		defer l.Close()
+
 		ctx := cancelOnSignal(cmd.Context(), func() {})
 		bar := a.newProgressBar()
 		defer bar.clear()
+
 		if err := l.Fill(ctx, bar.phaseReporter("loading records")); err != nil {
 			return err
 		}
+
 		r, err := l.Run(ctx, load.Phase{
-			Workload: workload, WarmUp: b.warmUp, Duration: duration, Rate: float64(rate), Progress: bar.phaseReporter("workload " + workload.Name),
+			Workload: workload,
+			WarmUp:   b.warmUp,
+			Duration: duration,
+			Rate:     float64(rate),
+			Progress: bar.phaseReporter("workload " + workload.Name),
 		})
+
 		bar.clear()
 		if err != nil && r.Ops == 0 {
 			return err
@@ -144,11 +176,15 @@ under the equivalent HTTP status.`,
 		if err == nil && r.Ops == 0 {
 			err = fmt.Errorf("no operation succeeded: %s", r.FirstError)
 		}
+
 		return err
 	}
+
 	cmd.Flags().StringVar(&name, "workload", "a", "YCSB `workload`: a, b, c, d or f; or get or put")
-	cmd.Flags().Uint32Var(&rate, "rate", 0, "run an open loop at this many `operations` per second (default: as fast as possible)")
-	cmd.Flags().StringSliceVar(&redis, "redis", nil, "use the Redis protocol at these `addresses`: host:port, or redis[s]://host:port/database")
+	cmd.Flags().Uint32Var(&rate, "rate", 0,
+		"run an open loop at this many `operations` per second (default: as fast as possible)")
+	cmd.Flags().StringSliceVar(&redis, "redis", nil,
+		"use the Redis protocol at these `addresses`: host:port, or redis[s]://host:port/database")
 	durationVar(cmd.Flags(), &duration, "duration", 10*time.Second, "how long to measure")
 	b.add(cmd, 2*time.Second)
 	completeFlag(cmd, "workload", "a", "b", "c", "d", "f", "get", "put")
@@ -160,17 +196,23 @@ func (a *app) printBench(r *load.Result) error {
 	if a.output == outputJSON {
 		return a.printJSON(r)
 	}
+
 	err := a.printLine(bold, "workload %s: %s, %s of %s, %.1f s: %.0f ops/s", r.Workload,
-		words.Count(r.Connections, "connection"), words.Count(r.Records, "record"), words.Count(r.ValueBytes, "byte"), r.DurationSeconds, r.OpsPerSecond)
+		words.Count(r.Connections, "connection"), words.Count(r.Records, "record"),
+		words.Count(r.ValueBytes, "byte"), r.DurationSeconds, r.OpsPerSecond)
 	if err != nil {
 		return err
 	}
+
 	if r.Unsent > 0 {
-		err := a.printLine(red, "the rate is too high: %d operations were never sent and are not included in the latencies", r.Unsent)
+		err := a.printLine(red,
+			"the rate is too high: %d operations were never sent and are not included in the latencies",
+			r.Unsent)
 		if err != nil {
 			return err
 		}
 	}
+
 	t := newTable("OPERATION", "OPS/S", "OPS", "ERRORS", "P50", "P90", "P99", "P99.9", "MAX")
 	for _, name := range sortedKeys(r.Operations) {
 		o := r.Operations[name]
@@ -178,9 +220,12 @@ func (a *app) printBench(r *load.Result) error {
 		if o.Errors > 0 {
 			color = red
 		}
-		t.add(color, name, fmt.Sprintf("%.0f", o.OpsPerSecond), strconv.FormatInt(o.Ops, 10), strconv.FormatInt(o.Errors, 10),
-			formatLatency(o.Latency.P50), formatLatency(o.Latency.P90), formatLatency(o.Latency.P99), formatLatency(o.Latency.P999), formatLatency(o.Latency.Max))
+		t.add(color, name, fmt.Sprintf("%.0f", o.OpsPerSecond),
+			strconv.FormatInt(o.Ops, 10), strconv.FormatInt(o.Errors, 10),
+			formatLatency(o.Latency.P50), formatLatency(o.Latency.P90), formatLatency(o.Latency.P99),
+			formatLatency(o.Latency.P999), formatLatency(o.Latency.Max))
 	}
+
 	if err := a.printTable(t); err != nil || r.Errors == 0 {
 		return err
 	}
@@ -198,6 +243,7 @@ func errorSummary(r *load.Result) string {
 			}
 		}
 	}
+
 	if r.FirstError != "" {
 		parts = append(parts, "first error: "+r.FirstError)
 	}

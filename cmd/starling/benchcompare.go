@@ -26,6 +26,7 @@ func newCompareCommand(a *app) *cobra.Command {
 	var b benchFlags
 	var echo string
 	o := load.CompareOptions{}
+
 	cmd := &cobra.Command{
 		Use:   "compare --echo URL",
 		Short: "Compare a cluster's throughput with a bare echo server",
@@ -41,10 +42,12 @@ a measured request failed.`,
   starling bench compare --echo http://127.0.0.1:4699 --endpoint http://127.0.0.1:4710,http://127.0.0.1:4720`,
 		Args: exactArgs(),
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := b.validate(); err != nil {
 			return err
 		}
+
 		switch {
 		case echo == "":
 			return usagef("--echo is required: specify the URL of a running bench-echo")
@@ -53,12 +56,15 @@ a measured request failed.`,
 		case o.RoundDuration <= 0:
 			return usagef("invalid --round-duration %v: must be positive", o.RoundDuration)
 		}
+
 		target, err := b.target(a)
 		if err != nil {
 			return err
 		}
+
 		bar := a.newProgressBar()
 		defer bar.clear()
+
 		o.Store = target
 		o.Echo = load.Target{Name: "echo", Endpoints: []string{echo}, Bucket: b.bucket}
 		o.Connections = b.connections
@@ -67,10 +73,12 @@ a measured request failed.`,
 		o.Seed = b.seed
 		o.WarmUp = b.warmUp
 		o.Progress = bar.show
+
 		c, err := load.Compare(cancelOnSignal(cmd.Context(), func() {}), o)
 		if err != nil {
 			return err
 		}
+
 		bar.clear()
 		if err := a.printComparison(&c); err != nil {
 			return err
@@ -80,6 +88,7 @@ a measured request failed.`,
 		}
 		return nil
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&echo, "echo", "", "`URL` of a running starling bench-echo")
 	f.IntVar(&o.Rounds, "rounds", 5, "number of rounds; the result is their median")
@@ -94,32 +103,42 @@ func (a *app) printComparison(c *load.Comparison) error {
 	if a.output == outputJSON {
 		return a.printJSON(c)
 	}
+
 	err := a.printLine(bold, "%s, %s of %s; throughput in ops/s:",
 		words.Count(c.Connections, "connection"), words.Count(c.Records, "record"), words.Count(c.ValueBytes, "byte"))
 	if err != nil {
 		return err
 	}
+
 	t := newTable("ROUND", "ECHO PUT", "STORE PUT", "RATIO", "ECHO GET", "STORE GET", "RATIO")
 	addRow := func(name string, s style, r load.Round) {
 		n := func(f float64) string { return strconv.FormatFloat(f, 'f', 0, 64) }
-		t.add(s, name, n(r.EchoPut), n(r.StorePut), fmt.Sprintf("%.3f", r.PutRatio), n(r.EchoGet), n(r.StoreGet), fmt.Sprintf("%.3f", r.GetRatio))
+		t.add(s, name, n(r.EchoPut), n(r.StorePut), fmt.Sprintf("%.3f", r.PutRatio),
+			n(r.EchoGet), n(r.StoreGet), fmt.Sprintf("%.3f", r.GetRatio))
 	}
+
 	for i, r := range c.Rounds {
 		addRow(strconv.Itoa(i+1), plain, r)
 	}
+
 	addRow("median", bold, c.Median)
 	if err := a.printTable(t); err != nil {
 		return err
 	}
+
 	if c.Errors > 0 {
-		err := a.printLine(red, "%s failed, so the results are unreliable; first error: %s", words.Count(c.Errors, "request"), orDash(c.FirstError))
+		err := a.printLine(red, "%s failed, so the results are unreliable; first error: %s",
+			words.Count(c.Errors, "request"), orDash(c.FirstError))
 		if err != nil {
 			return err
 		}
 	}
+
 	result, s := "PASS", green
 	if !c.Pass {
 		result, s = "FAIL", red
 	}
-	return a.printLine(s, "%s: PUT %.3f (goal %.3f), GET %.3f (goal %.3f)", result, c.Median.PutRatio, c.PutGoal, c.Median.GetRatio, c.GetGoal)
+
+	return a.printLine(s, "%s: PUT %.3f (goal %.3f), GET %.3f (goal %.3f)",
+		result, c.Median.PutRatio, c.PutGoal, c.Median.GetRatio, c.GetGoal)
 }

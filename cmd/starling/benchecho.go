@@ -30,6 +30,7 @@ its address when it is ready, and runs until it is interrupted.`,
 			if valueBytes < 0 || valueBytes > maxInputBytes {
 				return usagef("invalid --bytes %d: must be between 0 and %d", valueBytes, maxInputBytes)
 			}
+
 			l, err := net.Listen("tcp", listen)
 			if err != nil {
 				return fmt.Errorf("--listen %s: %w", listen, err)
@@ -40,6 +41,7 @@ its address when it is ready, and runs until it is interrupted.`,
 			return serveUntil(cancelOnSignal(cmd.Context(), func() {}), l, load.Echo(valueBytes))
 		},
 	}
+
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "`address` to listen on; port 0 picks a free port")
 	cmd.Flags().IntVar(&valueBytes, "bytes", 1024, "size of the GET response body in bytes")
 	return cmd
@@ -51,17 +53,21 @@ func serveUntil(ctx context.Context, l net.Listener, h http.Handler) error {
 	srv := &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(l) }()
+
 	select {
 	case err := <-served:
 		return err
 	case <-ctx.Done():
 	}
+
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
+
 	err := srv.Shutdown(grace)
 	if err != nil {
 		err = srv.Close()
 	}
+
 	<-served
 	return err
 }

@@ -46,6 +46,7 @@ permission to list all its keys.`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.listBuckets(cmd.Context(), count) },
 	}
+
 	cmd.Flags().StringVar(&count, "count", "estimate", "`method` for counting keys: "+strings.Join(countModes, ", "))
 	completeFlag(cmd, "count", countModes...)
 	return cmd
@@ -67,6 +68,7 @@ default properties.`,
 			return a.printBucket(b)
 		},
 	}
+
 	cmd.ValidArgsFunction = a.completeBucket
 	return cmd
 }
@@ -77,6 +79,7 @@ func newBucketCreateCommand(a *app) *cobra.Command {
 	var p client.BucketProperties
 	var level string
 	var sloppy, yes bool
+
 	cmd := &cobra.Command{
 		Use:   "create BUCKET",
 		Short: "Declare a bucket or replace its properties",
@@ -110,39 +113,56 @@ do. Such a transaction is atomic for each key, but not as a whole.`,
 		SuggestFor: []string{"update", "set", "edit"},
 		Args:       exactArgs("BUCKET"),
 	}
+
 	f := cmd.Flags()
-	f.StringVar(&p.Conflicts, "conflicts", "", "conflict resolution `mode`: "+strings.Join(conflictModes, ", ")+" (default siblings)")
-	f.StringVar(&level, "consistency", "", "consistency `level` for requests that do not specify one: "+strings.Join(consistencyLevels[:len(consistencyLevels)-1], ", ")+" (default quorum)")
+	f.StringVar(&p.Conflicts, "conflicts", "",
+		"conflict resolution `mode`: "+strings.Join(conflictModes, ", ")+" (default siblings)")
+	f.StringVar(&level, "consistency", "",
+		"consistency `level` for requests that do not specify one: "+
+			strings.Join(consistencyLevels[:len(consistencyLevels)-1], ", ")+" (default quorum)")
+
 	f.IntVar(&p.R, "r", 0, "default number of replicas that must respond to a read; overrides --consistency")
 	f.IntVar(&p.W, "w", 0, "default number of replicas that must acknowledge a write; overrides --consistency")
-	f.BoolVar(&sloppy, "sloppy", false, "use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for map, redis and linearizable)")
-	durationVar(f, &p.TTL, "ttl", 0, "TTL for values that are written without one, for example 24h or 30d (default: no expiry)")
-	f.IntVar(&p.MaxSiblings, "max-siblings", 0, "maximum number of siblings that a put may leave on a key (default: the node's setting)")
+	f.BoolVar(&sloppy, "sloppy", false,
+		"use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for map, "+
+			"redis and linearizable)")
+
+	durationVar(f, &p.TTL, "ttl", 0,
+		"TTL for values that are written without one, for example 24h or 30d (default: no expiry)")
+	f.IntVar(&p.MaxSiblings, "max-siblings", 0,
+		"maximum number of siblings that a put may leave on a key (default: the node's setting)")
 	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "maximum size of a value in bytes (default: the node's setting)")
-	durationVar(f, &p.Changes, "changes", 0, "enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
+	durationVar(f, &p.Changes, "changes", 0,
+		"enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
 	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis transactions over several keys: batch (default: refuse them)")
 	f.BoolVar(&yes, "yes", false, "do not prompt before disabling or restarting a change feed")
 	completeFlag(cmd, "multi", "batch")
 	completeFlag(cmd, "conflicts", conflictModes...)
 	completeFlag(cmd, "consistency", consistencyLevels[:len(consistencyLevels)-1]...)
 	cmd.ValidArgsFunction = a.completeBucket
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if level != "" {
 			if err := checkLevel(level, false); err != nil {
 				return err
 			}
 		}
+
 		for name, bad := range map[string]bool{
-			"r": p.R < 1, "w": p.W < 1, "ttl": p.TTL <= 0, "max-siblings": p.MaxSiblings < 1, "max-value-bytes": p.MaxValueBytes < 1, "changes": p.Changes <= 0,
+			"r": p.R < 1, "w": p.W < 1, "ttl": p.TTL <= 0, "max-siblings": p.MaxSiblings < 1,
+			"max-value-bytes": p.MaxValueBytes < 1, "changes": p.Changes <= 0,
 		} {
 			if bad && cmd.Flags().Changed(name) {
-				return usagef("invalid --%s %s: must be positive; omit it to use the default", name, cmd.Flag(name).Value)
+				return usagef("invalid --%s %s: must be positive; omit it to use the default",
+					name, cmd.Flag(name).Value)
 			}
 		}
+
 		p.Consistency = client.Level(level)
 		if cmd.Flags().Changed("sloppy") {
 			p.Sloppy = &sloppy
 		}
+
 		old, err := a.fetchBucket(cmd.Context(), args[0])
 		if err != nil {
 			return err
@@ -155,6 +175,7 @@ do. Such a transaction is atomic for each key, but not as a whole.`,
 				return err
 			}
 		}
+
 		b, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
 			return c.CreateBucket(ctx, args[0], p)
 		})
@@ -164,8 +185,10 @@ do. Such a transaction is atomic for each key, but not as a whole.`,
 		if old.Declared {
 			a.warnOfResetProperties(cmd, old.Properties, b.Properties)
 		}
+
 		return a.printBucket(b)
 	}
+
 	return cmd
 }
 
@@ -175,14 +198,16 @@ func (a *app) isLinked(ctx context.Context, bucket string) bool {
 	return err == nil && slices.ContainsFunc(links, func(l client.Link) bool { return l.Bucket == bucket })
 }
 
-// warnOfResetProperties names the properties that have changed only because cmd omitted their flags.
+// warnOfResetProperties names the properties that have changed only because cmd omitted their
+// flags.
 func (a *app) warnOfResetProperties(cmd *cobra.Command, before, after client.BucketProperties) {
 	reset := slices.DeleteFunc(propertyFlags(before), func(flag string) bool {
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
 		return cmd.Flags().Changed(name) || slices.Contains(propertyFlags(after), flag)
 	})
 	if len(reset) > 0 {
-		a.note("Warning: omitted properties were reset to their defaults. To restore them, repeat the command with %s", strings.Join(reset, " "))
+		a.note("Warning: omitted properties were reset to their defaults. To restore them, repeat the command with %s",
+			strings.Join(reset, " "))
 	}
 }
 
@@ -194,6 +219,7 @@ func propertyFlags(p client.BucketProperties) (flags []string) {
 			flags = append(flags, fmt.Sprintf("--%s=%v", name, value))
 		}
 	}
+
 	add(p.Conflicts != "", "conflicts", p.Conflicts)
 	add(p.Consistency != "" && p.Consistency != client.Quorum, "consistency", p.Consistency)
 	add(p.R > 0, "r", p.R)
@@ -212,6 +238,7 @@ func (a *app) confirmFeedChange(b *client.Bucket, p *client.BucketProperties) er
 	if b.Properties.Changes == 0 {
 		return nil
 	}
+
 	old := &b.Properties
 	siblings := datatype.Siblings.String()
 	effect := "restarted"
@@ -220,9 +247,11 @@ func (a *app) confirmFeedChange(b *client.Bucket, p *client.BucketProperties) er
 	} else if cmp.Or(p.Conflicts, siblings) == cmp.Or(old.Conflicts, siblings) {
 		return nil
 	}
+
 	question := fmt.Sprintf("the change feed of bucket %s will be %s, and its readers must start over", b.Name, effect)
 	if !isTerminal(a.in) || !isTerminal(a.err) {
-		return usagef("--yes is required: %s (to keep the feed, pass --conflicts %s --changes %s)", question, cmp.Or(old.Conflicts, siblings), client.FormatDuration(old.Changes))
+		return usagef("--yes is required: %s (to keep the feed, pass --conflicts %s --changes %s)",
+			question, cmp.Or(old.Conflicts, siblings), client.FormatDuration(old.Changes))
 	}
 	return promptConfirm(a.in, a.err, question)
 }
@@ -242,13 +271,16 @@ do not reappear.`,
   starling bucket drop sessions --yes`,
 		Args: exactArgs("BUCKET"),
 	}
+
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation; required without a terminal")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the bucket without dropping it")
 	cmd.ValidArgsFunction = a.completeBucket
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		name := args[0]
 		question := "all keys in the bucket " + name + " will be deleted permanently"
+
 		if dryRun {
 			b, err := a.fetchBucket(ctx, name)
 			if err != nil {
@@ -256,6 +288,7 @@ do not reappear.`,
 			}
 			return a.printBucket(b)
 		}
+
 		if !yes {
 			if !isTerminal(a.in) || !isTerminal(a.err) {
 				return usagef("--yes is required: %s (use --dry-run to show the bucket)", question)
@@ -264,6 +297,7 @@ do not reappear.`,
 				return err
 			}
 		}
+
 		done, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*droppedDoc, error) {
 			pending, err := c.DropBucket(ctx, name)
 			return &droppedDoc{Bucket: name, Pending: append([]string{}, pending...)}, err
@@ -273,6 +307,7 @@ do not reappear.`,
 		}
 		return a.printDropped(done)
 	}
+
 	return cmd
 }
 
@@ -294,7 +329,9 @@ func (a *app) printDropped(d *droppedDoc) error {
 }
 
 func (a *app) fetchBucket(ctx context.Context, name string) (*client.Bucket, error) {
-	return callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) { return c.ShowBucket(ctx, name) })
+	return callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
+		return c.ShowBucket(ctx, name)
+	})
 }
 
 func (a *app) countBuckets(ctx context.Context, count string) ([]client.Bucket, error) {
@@ -304,6 +341,7 @@ func (a *app) countBuckets(ctx context.Context, count string) ([]client.Bucket, 
 	case count == "none":
 		return callNode(ctx, a, (*client.Client).Buckets)
 	}
+
 	a.timeout = cmp.Or(a.timeout, time.Minute) // the nodes' default max_timeout
 	list, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) ([]client.Bucket, error) {
 		return c.CountBuckets(ctx, count == "exact")
@@ -319,6 +357,7 @@ func (a *app) listBuckets(ctx context.Context, count string) error {
 	if err != nil {
 		return err
 	}
+
 	if a.output == outputJSON {
 		docs := make([]bucketDoc, len(list))
 		for i := range list {
@@ -354,8 +393,24 @@ type propertiesDoc struct {
 
 func newBucketDoc(b *client.Bucket) bucketDoc {
 	p := &b.Properties
-	d := bucketDoc{Name: b.Name, Declared: b.Declared, Incarnation: b.Incarnation, Pending: b.Pending, Usage: b.Usage, Properties: propertiesDoc{
-		Conflicts: p.Conflicts, Consistency: p.Consistency, R: p.R, W: p.W, Sloppy: p.Sloppy, MaxSiblings: p.MaxSiblings, MaxValueBytes: p.MaxValueBytes, Multi: p.Multi}}
+	d := bucketDoc{
+		Name:        b.Name,
+		Declared:    b.Declared,
+		Incarnation: b.Incarnation,
+		Pending:     b.Pending,
+		Usage:       b.Usage,
+		Properties: propertiesDoc{
+			Conflicts:     p.Conflicts,
+			Consistency:   p.Consistency,
+			R:             p.R,
+			W:             p.W,
+			Sloppy:        p.Sloppy,
+			MaxSiblings:   p.MaxSiblings,
+			MaxValueBytes: p.MaxValueBytes,
+			Multi:         p.Multi,
+		},
+	}
+
 	if p.TTL != 0 {
 		d.Properties.TTL = p.TTL.String()
 	}
@@ -381,20 +436,32 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 	if counted {
 		header = slices.Insert(header, 1, "KEYS", "SIZE")
 	}
+
 	hasFeeds := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Changes != 0 })
 	if hasFeeds {
 		header = append(header, "CHANGES")
 	}
+
 	hasMulti := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Multi != "" })
 	if hasMulti {
 		header = append(header, "MULTI")
 	}
+
 	t := newTable(header...)
 	for _, b := range list {
 		p := b.Properties
 		formatBool := map[bool]string{true: "yes", false: "no"}
-		row := []string{b.Name, formatBool[b.Declared], formatBool[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"], p.Conflicts, formatConsistency(p), formatDurationOrDash(p.TTL),
-			formatOrDash(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }), formatOrDash(p.MaxValueBytes, words.Bytes)}
+		row := []string{
+			b.Name,
+			formatBool[b.Declared],
+			formatBool[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"],
+			p.Conflicts,
+			formatConsistency(p),
+			formatDurationOrDash(p.TTL),
+			formatOrDash(int64(p.MaxSiblings), func(n int64) string { return strconv.FormatInt(n, 10) }),
+			formatOrDash(p.MaxValueBytes, words.Bytes),
+		}
+
 		if counted {
 			row = slices.Insert(row, 1, usageCells(b.Usage)...)
 		}
@@ -406,6 +473,7 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 		}
 		t.add(plain, row...)
 	}
+
 	return a.printTable(t)
 }
 
@@ -413,6 +481,7 @@ func usageCells(u *client.BucketUsage) []string {
 	if u == nil {
 		return []string{"-", "-"}
 	}
+
 	prefix := ""
 	if u.Estimated {
 		prefix = "~"
@@ -433,6 +502,7 @@ func formatConsistency(p client.BucketProperties) string {
 	if p.Sloppy != nil && !*p.Sloppy {
 		text += " sloppy=false"
 	}
+
 	return text
 }
 
@@ -455,10 +525,12 @@ func (a *app) completeBucket(cmd *cobra.Command, args []string, _ string) (names
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+
 	list, err := callNode(cmd.Context(), a, (*client.Client).Buckets)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+
 	for _, b := range list {
 		names = append(names, b.Name)
 	}

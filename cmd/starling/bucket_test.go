@@ -15,9 +15,19 @@ import (
 // withBuckets gives the fake node two buckets.
 func (f *fakeNode) withBuckets(pending ...string) {
 	sessions := map[string]any{"name": "sessions", "declared": true, "incarnation": 2, "properties": map[string]any{
-		"conflicts": "lww", "consistency": "one", "r": nil, "w": 2, "sloppy": false, "ttl": "24h", "max_siblings": 7, "max_value_bytes": 65536}}
+		"conflicts": "lww", "consistency": "one", "r": nil, "w": 2, "sloppy": false,
+		"ttl": "24h", "max_siblings": 7, "max_value_bytes": 65536}}
+
 	old := map[string]any{"name": "old", "declared": false, "incarnation": 1, "properties": map[string]any{
-		"conflicts": "siblings", "consistency": "quorum", "r": nil, "w": nil, "ttl": nil, "max_siblings": nil, "max_value_bytes": nil}}
+		"conflicts":       "siblings",
+		"consistency":     "quorum",
+		"r":               nil,
+		"w":               nil,
+		"ttl":             nil,
+		"max_siblings":    nil,
+		"max_value_bytes": nil,
+	}}
+
 	f.docs["/v1/buckets"] = func(r *http.Request) any {
 		count := r.URL.Query().Get("count")
 		switch {
@@ -26,10 +36,12 @@ func (f *fakeNode) withBuckets(pending ...string) {
 		case !r.URL.Query().Has("after"):
 			return map[string]any{"buckets": []any{old}, "next": "old"}
 		}
+
 		counted := maps.Clone(sessions)
 		counted["usage"] = client.BucketUsage{Keys: 1200300, Bytes: 5 << 30, Estimated: count != "exact"}
 		return map[string]any{"buckets": []any{counted}}
 	}
+
 	f.docs["/v1/buckets/old"] = old
 	f.docs["/v1/buckets/sessions"] = func(r *http.Request) any {
 		switch {
@@ -48,21 +60,36 @@ func TestBucketCommands(t *testing.T) {
 	c := newCLI(t, f.URL)
 	wantGolden(t, c, "buckets", exitDone, "bucket", "ls", "--count", "none")
 	wantGolden(t, c, "buckets-counted", exitDone, "bucket", "ls")
+
 	c.run("bucket", "ls", "--count", "exact").want(t, exitDone, " 1200300 ")
 	wantGolden(t, c, "bucket", exitDone, "bucket", "show", "sessions")
 	wantGolden(t, c, "bucket", exitDone, "bucket", "drop", "sessions", "--dry-run")
 	if f.last.Method != http.MethodGet {
 		t.Errorf("a dry run sent %s", f.last.Method)
 	}
+
 	f.withBuckets("n2", "n4")
 	wantGolden(t, c, "bucket-drop", exitDone, "bucket", "drop", "sessions", "--yes")
 	if f.last.Method != http.MethodDelete {
 		t.Errorf("drop sent %s", f.last.Method)
 	}
-	wantGolden(t, c, "bucket-create", exitDone, "bucket", "create", "sessions", "--conflicts", "lww", "--consistency", "one", "--w", "2",
+
+	wantGolden(t, c, "bucket-create", exitDone, "bucket", "create", "sessions",
+		"--conflicts", "lww", "--consistency", "one", "--w", "2",
 		"--sloppy=false", "--ttl", "24h", "--max-siblings", "7", "--max-value-bytes", "65536")
+
 	var sent map[string]any
-	want := map[string]any{"conflicts": "lww", "consistency": "one", "r": nil, "w": 2.0, "sloppy": false, "ttl": "24h", "max_siblings": 7.0, "max_value_bytes": 65536.0}
+	want := map[string]any{
+		"conflicts":       "lww",
+		"consistency":     "one",
+		"r":               nil,
+		"w":               2.0,
+		"sloppy":          false,
+		"ttl":             "24h",
+		"max_siblings":    7.0,
+		"max_value_bytes": 65536.0,
+	}
+
 	err := json.Unmarshal(f.body, &sent)
 	if err != nil || !reflect.DeepEqual(sent, want) || f.last.Method != http.MethodPut {
 		t.Errorf("create sent %s %s", f.last.Method, f.body)
@@ -71,15 +98,24 @@ func TestBucketCommands(t *testing.T) {
 
 func TestBucketWithChangeFeed(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/buckets/b"] = client.Bucket{Name: "b", Declared: true, Properties: client.BucketProperties{Changes: 48 * time.Hour}}
+	f.docs["/v1/buckets/b"] = client.Bucket{
+		Name:       "b",
+		Declared:   true,
+		Properties: client.BucketProperties{Changes: 48 * time.Hour},
+	}
+
 	c := newCLI(t, f.URL)
 	c.run("bucket", "create", "b", "--changes", "2d").want(t, exitDone, "CHANGES\n")
 	if !strings.Contains(string(f.body), `"changes":"48h"`) {
 		t.Errorf("create sent %s", f.body)
 	}
+
 	c.run("bucket", "show", "b", "-o", "json").want(t, exitDone, `"changes": "48h0m0s"`)
 
-	for effect, flags := range map[string][]string{"disabled": {"--ttl", "1h"}, "restarted": {"--conflicts", "lww", "--changes", "2d"}} {
+	for effect, flags := range map[string][]string{
+		"disabled":  {"--ttl", "1h"},
+		"restarted": {"--conflicts", "lww", "--changes", "2d"},
+	} {
 		args := append([]string{"bucket", "create", "b"}, flags...)
 		out := c.run(args...)
 		if out.code != exitUsage || !strings.Contains(out.err, effect) || f.last.Method != http.MethodGet {
@@ -104,15 +140,19 @@ func TestBucketUsage(t *testing.T) {
 	f.withBuckets()
 	c := newCLI(t, f.URL)
 	for _, args := range [][]string{
-		{"bucket", "drop", "sessions"}, {"bucket", "drop"}, {"bucket", "show", "a", "b"}, {"bucket", "list"}, {"bucket", "ls", "--count", "x"},
-		{"bucket", "create", "b", "--consistency", "any"}, {"bucket", "create", "b", "--r", "0"}, {"bucket", "create", "b", "--ttl", "-1s"},
-		{"bucket", "create", "b", "--max-siblings", "0"}, {"bucket", "create", "b", "--changes", "0s"}, {"bucket", "create", "a/b"}, {"bucket", "drop", "a/b", "--yes"},
+		{"bucket", "drop", "sessions"}, {"bucket", "drop"}, {"bucket", "show", "a", "b"},
+		{"bucket", "list"}, {"bucket", "ls", "--count", "x"},
+		{"bucket", "create", "b", "--consistency", "any"},
+		{"bucket", "create", "b", "--r", "0"}, {"bucket", "create", "b", "--ttl", "-1s"},
+		{"bucket", "create", "b", "--max-siblings", "0"}, {"bucket", "create", "b", "--changes", "0s"},
+		{"bucket", "create", "a/b"}, {"bucket", "drop", "a/b", "--yes"},
 	} {
 		f.last = nil
 		if out := c.run(args...); out.code != exitUsage || f.last != nil {
 			t.Errorf("%v: code %d, asked %v: %s", args, out.code, f.last != nil, out.err)
 		}
 	}
+
 	f = newFakeNode(t)
 	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusConflict, "conflicts-differ", "") }
 	if out := newCLI(t, f.URL).run("bucket", "create", "b", "--conflicts", "counter"); out.code != exitPrecondition {
@@ -129,6 +169,7 @@ func TestBucketCreateReportsResetProperties(t *testing.T) {
 		}
 		return client.Bucket{Name: "b", Declared: true, Properties: p}
 	}
+
 	out := newCLI(t, f.URL).run("bucket", "create", "b", "--w", "2")
 	if out.code != exitDone || !strings.HasSuffix(out.err, "with --conflicts=lww --ttl=1h\n") {
 		t.Errorf("got %+v, want a warning about the mode and the TTL", out)

@@ -51,13 +51,22 @@ func (q *quorumFlags) add(cmd *cobra.Command, reads, writes bool) {
 		f.IntVar(&q.w, "w", 0, "number of replicas that must acknowledge the write; overrides --consistency")
 		f.IntVar(&q.pw, "pw", 0, "number of owners (excluding fallbacks) that must acknowledge the write")
 	}
-	f.BoolVar(&q.sloppy, "sloppy", false, "use fallback nodes when owners are down; disable with --sloppy=false (default: the bucket's setting)")
+
+	f.BoolVar(&q.sloppy, "sloppy", false,
+		"use fallback nodes when owners are down; disable with --sloppy=false (default: the bucket's setting)")
 	completeFlag(cmd, "consistency", allowed...)
 }
 
 // consistency validates the flags and converts them to client options.
 func (q *quorumFlags) consistency(f *pflag.FlagSet, writes bool) (client.Consistency, error) {
-	c := client.Consistency{Level: client.Level(q.level), R: q.r, W: q.w, PR: q.pr, PW: q.pw}
+	c := client.Consistency{
+		Level: client.Level(q.level),
+		R:     q.r,
+		W:     q.w,
+		PR:    q.pr,
+		PW:    q.pw,
+	}
+
 	if f.Changed("sloppy") {
 		c.Strict, c.Sloppy = !q.sloppy, q.sloppy
 	}
@@ -66,11 +75,13 @@ func (q *quorumFlags) consistency(f *pflag.FlagSet, writes bool) (client.Consist
 			return c, err
 		}
 	}
+
 	for name, n := range map[string]int{"r": q.r, "w": q.w, "pr": q.pr, "pw": q.pw} {
 		if f.Lookup(name) != nil && f.Changed(name) && n < 1 {
 			return c, usagef("invalid --%s %d: must be between 1 and the number of replicas", name, n)
 		}
 	}
+
 	return c, nil
 }
 
@@ -104,7 +115,12 @@ func (a *app) dial(o client.Options) (*client.Client, error) {
 // retries for long enough to survive a node failure.
 func (a *app) dialBulk(consistency client.Consistency) (*client.Client, client.BatchOptions, error) {
 	timeout := cmp.Or(a.timeout, bulkTimeout)
-	c, err := a.newClient(client.Options{Endpoints: a.endpoints(), Attempts: bulkAttempts, AttemptTimeout: timeout, Timeout: bulkAttempts * timeout})
+	c, err := a.newClient(client.Options{
+		Endpoints:      a.endpoints(),
+		Attempts:       bulkAttempts,
+		AttemptTimeout: timeout,
+		Timeout:        bulkAttempts * timeout,
+	})
 	return c, client.BatchOptions{Consistency: consistency, Timeout: timeout}, err
 }
 
@@ -119,12 +135,15 @@ func (a *app) withTimeout(ctx context.Context) (context.Context, context.CancelF
 
 // callNode creates a client, runs call with the command's timeout, and closes the client. The
 // signature of call matches method expressions such as (*client.Client).Cluster.
-func callNode[T any](ctx context.Context, a *app, call func(*client.Client, context.Context) (T, error)) (result T, err error) {
+func callNode[T any](
+	ctx context.Context, a *app, call func(*client.Client, context.Context) (T, error),
+) (result T, err error) {
 	c, err := a.dial(client.Options{})
 	if err != nil {
 		return result, err
 	}
 	defer c.Close()
+
 	ctx, cancel := a.withTimeout(ctx)
 	defer cancel()
 	return call(c, ctx)
@@ -139,30 +158,44 @@ type memberResponse[T any] struct {
 
 // callMembers sends the same request to each of the members concurrently; see callMember. The
 // responses are in the same order as members.
-func callMembers[T any](ctx context.Context, a *app, members []client.Member, call func(*client.Client, context.Context, string) (*T, error)) ([]memberResponse[T], error) {
+func callMembers[T any](
+	ctx context.Context,
+	a *app,
+	members []client.Member,
+	call func(*client.Client, context.Context, string) (*T, error),
+) ([]memberResponse[T], error) {
 	c, err := a.dial(client.Options{Attempts: len(a.endpoints())})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	ctx, cancel := a.withTimeout(ctx)
 	defer cancel()
+
 	responses := make([]memberResponse[T], len(members))
 	forEachMember(members, func(i int, m client.Member) {
 		responses[i].member = m
-		responses[i].doc, responses[i].err = callMember(ctx, c, m, func(address string) (*T, error) { return call(c, ctx, address) })
+		responses[i].doc, responses[i].err = callMember(ctx, c, m, func(address string) (*T, error) {
+			return call(c, ctx, address)
+		})
 	})
+
 	return responses, nil
 }
 
 // callMember sends an idempotent request to a member through an endpoint, because the endpoints may
 // be the only addresses that this machine can reach. If the endpoint cannot relay the request,
-// callMember tries the member's own address, after checking that the member is the node that responds there.
-func callMember[T any](ctx context.Context, c *client.Client, m client.Member, call func(address string) (T, error)) (T, error) {
+// callMember tries the member's own address, after checking that the member is the node that
+// responds there.
+func callMember[T any](
+	ctx context.Context, c *client.Client, m client.Member, call func(address string) (T, error),
+) (T, error) {
 	doc, relayErr := call(client.Relayed(m.ID))
 	if relayErr == nil || !isRelayFailure(relayErr) {
 		return doc, relayErr
 	}
+
 	err := checkAddress(ctx, c, m)
 	if err == nil {
 		doc, err = call(m.HTTP)
@@ -191,5 +224,6 @@ const problemUnreachable = "/problems/unreachable"
 func isRelayFailure(err error) bool {
 	p, ok := errors.AsType[*client.Problem](err)
 	// The type "precondition" means that the response is too large.
-	return !ok || slices.Contains([]string{problemUnreachable, "/problems/overloaded", "/problems/precondition"}, p.Type)
+	return !ok ||
+		slices.Contains([]string{problemUnreachable, "/problems/overloaded", "/problems/precondition"}, p.Type)
 }

@@ -71,15 +71,18 @@ You can also use certificates from another CA; see docs/how-to/security.md.`,
   starling cert node n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
   starling --certs-dir certs/admin --endpoint 10.0.0.1:4700 status`,
 	}
+
 	dir := cmd.PersistentFlags().String("dir", "certs", "`directory` of the CA")
-	cmd.AddCommand(newCACommand(a, dir), newCertNodeCommand(a, dir), newCertClientCommand(a, dir), newCertListCommand(a, dir), newCertRevokeCommand(a, dir), newCertRevokedCommand(a))
+	cmd.AddCommand(newCACommand(a, dir), newCertNodeCommand(a, dir), newCertClientCommand(a, dir),
+		newCertListCommand(a, dir), newCertRevokeCommand(a, dir), newCertRevokedCommand(a))
 	return cmd
 }
 
 func openCA(dir string) (*certs.Authority, error) {
 	ca, err := certs.OpenAuthority(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("no CA found in %s: create one with starling cert ca, or set --dir to its directory (%w)", dir, err)
+		err = fmt.Errorf("no CA found in %s: create one with starling cert ca, or set --dir to its directory (%w)",
+			dir, err)
 	}
 	return ca, err
 }
@@ -100,14 +103,17 @@ nodes need no restart. Before step 3, wait three minutes for reconnections.
 		Example: "  starling cert ca",
 		Args:    exactArgs(),
 	}
+
 	validity := lifetimeFlag(cmd, 10*year)
 	rotate := cmd.Flags().Bool("rotate", false, "create a new CA for signing, and keep trusting the old one")
 	dropOld := cmd.Flags().Bool("drop-old", false, "stop trusting the CAs that were rotated out")
 	cmd.MarkFlagsMutuallyExclusive("rotate", "drop-old")
+
 	cmd.RunE = func(*cobra.Command, []string) error {
 		if !*rotate && !*dropOld {
 			return a.createCA(*dir, *validity)
 		}
+
 		ca, err := openCA(*dir)
 		switch {
 		case err != nil:
@@ -116,12 +122,14 @@ nodes need no restart. Before step 3, wait three minutes for reconnections.
 		default:
 			err = ca.DropOld()
 		}
+
 		if err != nil {
 			return err
 		}
 		defer a.note("Every ca.crt under %s has changed. Copy it to all nodes and clients before you continue.", *dir)
 		return a.printCerts(filepath.Join(*dir, certs.CAFile))
 	}
+
 	return cmd
 }
 
@@ -136,7 +144,8 @@ func (a *app) createCA(dir string, validity time.Duration) error {
 	if err != nil {
 		return err
 	}
-	defer a.note("Keep %s secret and do not copy it to the nodes. Next: starling cert node NAME=HOST ...", filepath.Join(dir, certs.CAKeyFile))
+	defer a.note("Keep %s secret and do not copy it to the nodes. Next: starling cert node NAME=HOST ...",
+		filepath.Join(dir, certs.CAKeyFile))
 	return a.printCerts(filepath.Join(dir, certs.CAFile), filepath.Join(dir, client.FirstAdmin, certs.CertFile))
 }
 
@@ -170,13 +179,16 @@ are stored in the cluster; see "starling user".`,
 // given role. The command validates all arguments before it writes any file.
 func newIssueCommand(a *app, dir *string, role certs.Role, cmd *cobra.Command) *cobra.Command {
 	validity := lifetimeFlag(cmd, year)
-	renew := cmd.Flags().Bool("renew", false, "replace existing certificates and their keys; the old ones stay valid unless revoked")
+	renew := cmd.Flags().Bool("renew", false,
+		"replace existing certificates and their keys; the old ones stay valid unless revoked")
 	cmd.Args = func(cmd *cobra.Command, args []string) error { return exactArgs("NAME")(cmd, args[:min(len(args), 1)]) }
+
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		ca, err := openCA(*dir)
 		if err != nil {
 			return err
 		}
+
 		requests := make([]certs.Request, len(args))
 		files := make([]string, len(args))
 		for i, arg := range args {
@@ -186,6 +198,7 @@ func newIssueCommand(a *app, dir *string, role certs.Role, cmd *cobra.Command) *
 				r.Name = name
 				r.Hosts = strings.Split(hosts, ",")
 			}
+
 			files[i] = filepath.Join(*dir, r.Name, certs.CertFile)
 			if slices.Contains(files[:i], files[i]) {
 				return usagef("%s is listed twice", r.Name)
@@ -194,17 +207,21 @@ func newIssueCommand(a *app, dir *string, role certs.Role, cmd *cobra.Command) *
 				return usageError{err}
 			}
 		}
+
 		for _, r := range requests {
 			if _, err := ca.Issue(r); err != nil {
 				return err
 			}
 		}
+
 		if *renew {
-			defer a.note("The old certificates stay valid until they expire or you run starling cert revoke --old NAME.")
+			defer a.note(
+				"The old certificates stay valid until they expire or you run starling cert revoke --old NAME.")
 		}
 		defer a.note("Copy each directory to its machine and pass it to --certs-dir there.")
 		return a.printCerts(files...)
 	}
+
 	return cmd
 }
 
@@ -223,6 +240,7 @@ func prepareCertRequest(r *certs.Request, file string, renew bool) error {
 	default:
 		hosts = certs.Hosts(old[0])
 	}
+
 	if r.Role == certs.Node && r.Hosts == nil {
 		r.Hosts = hosts
 	}
@@ -231,7 +249,8 @@ func prepareCertRequest(r *certs.Request, file string, renew bool) error {
 
 func newCertListCommand(a *app, dir *string) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"},
+		Use:     "ls",
+		Aliases: []string{"list"},
 		Short:   "List the certificates in a directory and their expiry dates",
 		Example: "  starling cert ls --dir /etc/starling/certs",
 		Args:    exactArgs(),
@@ -240,6 +259,7 @@ func newCertListCommand(a *app, dir *string) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			files := []string{filepath.Join(*dir, certs.CAFile)}
 			for _, d := range append(dirs, *dir) {
 				if file := filepath.Join(d, certs.CertFile); fileExists(file) {
@@ -266,7 +286,11 @@ func describeCert(file string, c *x509.Certificate) certDoc {
 	if c.IsCA {
 		role = "ca"
 	}
-	return certDoc{filepath.Dir(file), role, c.Subject.CommonName, certs.Hosts(c), client.Time{Time: c.NotAfter}, certs.Fingerprint(c)}
+
+	return certDoc{
+		filepath.Dir(file), role, c.Subject.CommonName, certs.Hosts(c),
+		client.Time{Time: c.NotAfter}, certs.Fingerprint(c),
+	}
 }
 
 func (a *app) printCerts(files ...string) error {
@@ -277,6 +301,7 @@ func (a *app) printCerts(files ...string) error {
 		if err != nil {
 			return err
 		}
+
 		for _, c := range all {
 			doc := describeCert(file, c)
 			colour, expires := formatExpiry(c.NotAfter)
@@ -284,6 +309,7 @@ func (a *app) printCerts(files ...string) error {
 			docs = append(docs, doc)
 		}
 	}
+
 	return a.printJSONOrTable(map[string]any{"certificates": docs}, t)
 }
 
@@ -303,29 +329,40 @@ run this command with --old.`,
 		Example: "  starling cert revoke alice\n  starling cert revoke --old n2",
 		Args:    exactArgs("CERTIFICATE"),
 	}
+
 	old := cmd.Flags().Bool("old", false, "revoke only NAME's earlier certificates, not the current one")
 	yes := cmd.Flags().Bool("yes", false, "confirm revoking a node's current certificate, which disconnects the node")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args[0]) == 64 && strings.Trim(args[0], "0123456789abcdef") == "" {
 			return a.revokeCerts(cmd.Context(), args)
 		}
+
 		found, err := findCerts(*dir, args[0], *old)
 		if err != nil {
 			return usageError{err}
 		}
+
 		isNode := certs.RoleOf(found[0]) == certs.Node
 		if isNode && !*old && !*yes {
-			return usagef("this disconnects %s until it gets a new certificate: confirm with --yes, or renew the certificate first and revoke with --old", found[0].Subject.CommonName)
+			return usagef(
+				"this disconnects %s until it gets a new certificate: "+
+					"confirm with --yes, or renew the certificate first and revoke with --old",
+				found[0].Subject.CommonName)
 		}
+
 		var fingerprints []string
 		for _, c := range found {
 			fingerprints = append(fingerprints, certs.Fingerprint(c))
 		}
+
 		if err = a.revokeCerts(cmd.Context(), fingerprints); err == nil && isNode {
-			a.note(`The node still has the gossip key: run starling cluster keys rotate. See "Responding to a compromised node" in docs/how-to/security.md.`)
+			a.note(
+				`The node still has the gossip key: run starling cluster keys rotate. ` +
+					`See "Responding to a compromised node" in docs/how-to/security.md.`)
 		}
 		return err
 	}
+
 	return cmd
 }
 
@@ -337,6 +374,7 @@ func findCerts(dir, arg string, onlyOld bool) ([]*x509.Certificate, error) {
 		if err != nil {
 			continue
 		}
+
 		found, err := certs.ListReplaced(sub)
 		if !onlyOld {
 			found = append(found, current[0])
@@ -345,13 +383,16 @@ func findCerts(dir, arg string, onlyOld bool) ([]*x509.Certificate, error) {
 		}
 		return found, err
 	}
+
 	switch chain, err := certs.Read(arg); {
 	case onlyOld:
 		return nil, fmt.Errorf("--old requires the name of a directory under %s, but got %q", dir, arg)
 	case err != nil:
-		return nil, fmt.Errorf("%q is not a directory under %s, a certificate file, or a fingerprint of 64 hex digits", arg, dir)
+		return nil, fmt.Errorf("%q is not a directory under %s, a certificate file, or a fingerprint of 64 hex digits",
+			arg, dir)
 	case chain[0].IsCA:
-		return nil, fmt.Errorf("%s is a CA certificate and cannot be revoked; to replace it, see starling cert ca --help", arg)
+		return nil, fmt.Errorf(
+			"%s is a CA certificate and cannot be revoked; to replace it, see starling cert ca --help", arg)
 	default:
 		return chain[:1], nil
 	}
@@ -387,12 +428,15 @@ func newCertRevokedCommand(a *app) *cobra.Command {
 }
 
 func newKeysCommand(a *app) *cobra.Command {
-	show := func(call func(*client.Client, context.Context) (*client.Keyring, error)) func(*cobra.Command, []string) error {
+	show := func(
+		call func(*client.Client, context.Context) (*client.Keyring, error),
+	) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
 			doc, err := callNode(cmd.Context(), a, call)
 			if err != nil {
 				return err
 			}
+
 			t := newTable("KEY", "USE", "SINCE")
 			for _, key := range doc.Keys {
 				use := "accepted"
@@ -405,6 +449,7 @@ func newKeysCommand(a *app) *cobra.Command {
 			return a.printJSONOrTable(doc, t)
 		}
 	}
+
 	cmd := &cobra.Command{
 		Use:   "keys",
 		Short: "List or rotate the keys that encrypt gossip",
@@ -414,6 +459,7 @@ over mutual TLS, so you never need to see or copy one.`,
 		Args:    exactArgs(),
 		RunE:    show((*client.Client).GossipKeys),
 	}
+
 	cmd.AddCommand(&cobra.Command{
 		Use:   "rotate",
 		Short: "Replace the gossip key without downtime",
@@ -424,5 +470,6 @@ new key when it returns. If the command is interrupted, run it again.`,
 		Args:    exactArgs(),
 		RunE:    show((*client.Client).RotateGossipKey),
 	})
+
 	return cmd
 }

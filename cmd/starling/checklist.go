@@ -20,20 +20,56 @@ type checklistItem struct {
 	findings          []string
 }
 
-// checklist is the production checklist. A test checks that docs/how-to/deploy.md lists the same items.
+// checklist is the production checklist. A test checks that docs/how-to/deploy.md lists the same
+// items.
 var checklist = []checklistItem{
 	{"health", "All members are up, and there is no fault.", (*clusterState).checkHealth, nil},
 	{"copies", "Every value has at least three replicas.", (*clusterState).checkReplicas, []string{"FewCopies"}},
 	{"zones", "The members are spread over at least three zones.", (*clusterState).checkZones, nil},
-	{"durability", "Writes are synced to disk, and all repair mechanisms are enabled.", nil, []string{"UnsafeSettings"}},
-	{"security", "TLS and credentials are required, and no audit log reports an error.", settingIsNot("security", "off"), []string{"Insecure", "AuditFailing"}},
-	{"certificates", "No certificate is unusable or about to expire.", nil, []string{"CertificateExpiring", "CertificateMismatch", "CertificateUnusable", "CertificateRefused"}},
-	{"backups", "Backups are scheduled, and neither failing nor overdue.", settingIsNot("backup_every", "0s"), []string{"BackupFailing", "BackupOverdue"}},
-	{"draining", "A stopping node gives load balancers time to redirect traffic.", settingIsNot("drain_delay", "0s"), nil},
+	{
+		"durability",
+		"Writes are synced to disk, and all repair mechanisms are enabled.",
+		nil,
+		[]string{"UnsafeSettings"},
+	},
+	{
+		"security",
+		"TLS and credentials are required, and no audit log reports an error.",
+		settingIsNot("security", "off"),
+		[]string{"Insecure", "AuditFailing"},
+	},
+	{
+		"certificates",
+		"No certificate is unusable or about to expire.",
+		nil,
+		[]string{"CertificateExpiring", "CertificateMismatch", "CertificateUnusable", "CertificateRefused"},
+	},
+	{
+		"backups",
+		"Backups are scheduled, and neither failing nor overdue.",
+		settingIsNot("backup_every", "0s"),
+		[]string{"BackupFailing", "BackupOverdue"},
+	},
+	{
+		"draining",
+		"A stopping node gives load balancers time to redirect traffic.",
+		settingIsNot("drain_delay", "0s"),
+		nil,
+	},
 	{"disks", "No disk is slow or low on space.", nil, []string{"DiskFull", "DiskSpaceLow", "DiskSlow"}},
 	{"clocks", "The clocks agree.", nil, []string{"ClockSkew"}},
-	{"descriptors", "There are file descriptors for all connections.", nil, []string{"ConnectionsLimited", "FileDescriptorsLow"}},
-	{"uniformity", "All members have the same release and settings.", nil, []string{"VersionsDiffer", "SettingsDiffer"}},
+	{
+		"descriptors",
+		"There are file descriptors for all connections.",
+		nil,
+		[]string{"ConnectionsLimited", "FileDescriptorsLow"},
+	},
+	{
+		"uniformity",
+		"All members have the same release and settings.",
+		nil,
+		[]string{"VersionsDiffer", "SettingsDiffer"},
+	},
 }
 
 // checklistResult is the result of evaluating one checklistItem.
@@ -62,16 +98,25 @@ func (e *clusterState) evaluateChecklist() (results []checklistResult) {
 				reasons = append(reasons, problem)
 			}
 		}
+
 		for _, f := range e.health.Findings {
 			if slices.Contains(item.findings, f.Name) {
 				reasons = append(reasons, f.Summary)
 			}
 		}
+
 		if reasons == nil && item.findings != nil && unreported != nil {
 			reasons = append(reasons, "There is no report from "+words.List(unreported)+".")
 		}
-		results = append(results, checklistResult{Name: item.name, Requirement: item.requirement, Met: reasons == nil, Reason: strings.Join(reasons, " ")})
+
+		results = append(results, checklistResult{
+			Name:        item.name,
+			Requirement: item.requirement,
+			Met:         reasons == nil,
+			Reason:      strings.Join(reasons, " "),
+		})
 	}
+
 	return results
 }
 
@@ -103,6 +148,7 @@ func (e *clusterState) checkZones() string {
 	for _, m := range currentMembers(e.cluster.Members) {
 		zones[m.Zone] = append(zones[m.Zone], m.Name)
 	}
+
 	switch {
 	case zones[""] != nil:
 		return "zone is not set on " + words.List(zones[""]) + "."
@@ -120,6 +166,7 @@ func settingIsNot(name, bad string) func(*clusterState) string {
 		if unreachable != nil {
 			return "The settings of " + words.List(unreachable) + " could not be fetched."
 		}
+
 		offenders := e.memberNames(func(n client.NodeHealth) bool {
 			value := e.nodes[n.Name].Setting(name)
 			return value == bad || value == ""
@@ -137,6 +184,7 @@ func (l *lines) addChecklist(results []checklistResult) {
 		l.add(plain, "")
 		l.add(bold, "Production checklist")
 	}
+
 	for _, p := range results {
 		if p.Met {
 			l.add(plain, "  ok  %-13s %s", p.Name, p.Requirement)

@@ -12,15 +12,23 @@ import (
 
 // productionReadyState returns a cluster that meets every item of the checklist.
 func productionReadyState() *clusterState {
-	e := &clusterState{health: &client.Health{Healthy: true}, nodes: map[string]*client.Node{},
-		cluster: &client.Cluster{Replicas: 3, Members: []client.Member{{Name: "gone", State: stateRemoved}}}}
+	e := &clusterState{
+		health:  &client.Health{Healthy: true},
+		nodes:   map[string]*client.Node{},
+		cluster: &client.Cluster{Replicas: 3, Members: []client.Member{{Name: "gone", State: stateRemoved}}},
+	}
+
 	for _, name := range []string{"n1", "n2", "n3"} {
 		e.health.Nodes = append(e.health.Nodes, client.NodeHealth{Name: name, Up: true, Vitals: &client.Vitals{}})
 		e.cluster.Members = append(e.cluster.Members, client.Member{Name: name, Zone: name})
-		e.nodes[name] = &client.Node{Settings: []client.Setting{
-			{Name: "security", Value: "require"}, {Name: "drain_delay", Value: "5s"}, {Name: "backup_every", Value: "24h"},
-		}}
+		e.nodes[name] = &client.Node{
+			Settings: []client.Setting{
+				{Name: "security", Value: "require"}, {Name: "drain_delay", Value: "5s"},
+				{Name: "backup_every", Value: "24h"},
+			},
+		}
 	}
+
 	return e
 }
 
@@ -39,7 +47,9 @@ func TestChecklist(t *testing.T) {
 		{"backups", func(e *clusterState) { e.nodes["n2"].Settings = e.nodes["n2"].Settings[:2] }},
 		{"durability", func(e *clusterState) { e.health.Findings = []client.Finding{{Name: "UnsafeSettings"}} }},
 		{"security backups draining", func(e *clusterState) { delete(e.nodes, "n3") }},
-		{"copies durability security certificates backups disks clocks descriptors uniformity", func(e *clusterState) { e.health.Nodes[0].Vitals = nil }},
+		{"copies durability security certificates backups disks clocks descriptors uniformity", func(e *clusterState) {
+			e.health.Nodes[0].Vitals = nil
+		}},
 	} {
 		e := productionReadyState()
 		c.violate(e)
@@ -49,6 +59,7 @@ func TestChecklist(t *testing.T) {
 				unmet = append(unmet, p.Name)
 			}
 		}
+
 		if got := strings.Join(unmet, " "); got != c.unmet {
 			t.Errorf("not met: %q, want %q", got, c.unmet)
 		}
@@ -60,6 +71,7 @@ func TestChecklistMatchesDocsAndFindings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range checklist {
 		if row := "| " + p.name + " | " + p.requirement + " |"; !strings.Contains(string(page), row) {
 			t.Errorf("docs/how-to/deploy.md lacks %s", row)

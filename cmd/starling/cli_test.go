@@ -25,12 +25,14 @@ func TestGolden(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	unchanged := func([]map[string]any) {}
+
 	unhealthy := func(m []map[string]any) {
 		m[1]["alive"], m[2]["pending"], m[2]["state"] = false, 3, "joining"
 		m[1]["answered"], m[1]["hints"], m[1]["breaker"], m[1]["usable"] = false, 0, "open", false
 		m[2]["breaker"], m[2]["draining"] = "half_open", true
 		m[0]["zone"] = "rack\x1b[31m-1" // an escape sequence must not reach the terminal
 	}
+
 	for _, tc := range []struct {
 		name   string
 		change func([]map[string]any)
@@ -56,6 +58,7 @@ func TestGolden(t *testing.T) {
 			delete(doc, "pairs") // The command does not request the pairs.
 			f.docs["/v1/convergence"] = doc
 		}
+
 		for _, format := range []string{outputTable, outputJSON} {
 			got := c.run(append(tc.args, "-o", format)...)
 			if got.code != tc.code {
@@ -94,6 +97,7 @@ func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
 	if got := newCLI(t, f.URL).run("status"); got.code != exitDone || strings.Contains(got.out, "n3") {
 		t.Errorf("%+v", got)
 	}
+
 	got := newCLI(t, f.URL).run("status", "--removed")
 	if got.code != exitDone || !strings.Contains(got.out, "n3    removed") {
 		t.Errorf("%+v", got)
@@ -103,7 +107,10 @@ func TestStatusListsRemovedMembersOnRequest(t *testing.T) {
 func TestStatusBeforeJoining(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/cluster"] = map[string]any{"cluster_id": "", "members": []any{}}
-	f.docs["/v1/health"] = client.Health{Findings: []client.Finding{{Severity: client.Planned, Summary: "n1 has not joined a cluster."}}}
+	f.docs["/v1/health"] = client.Health{
+		Findings: []client.Finding{{Severity: client.Planned, Summary: "n1 has not joined a cluster."}},
+	}
+
 	if got := newCLI(t, f.URL).run("status"); got.code != 4 || !strings.Contains(got.out, "not joined") {
 		t.Errorf("exit code %d: %s", got.code, got.out)
 	}
@@ -113,7 +120,13 @@ func TestStatusBeforeJoining(t *testing.T) {
 func TestJSONFlag(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
-	for _, args := range [][]string{{"get", "b", "k"}, {"put", "b", "k", "v"}, {"delete", "b", "k"}, {"add", "b", "k", "1"}, {"get", "b", "k", "--previous"}} {
+	for _, args := range [][]string{
+		{"get", "b", "k"},
+		{"put", "b", "k", "v"},
+		{"delete", "b", "k"},
+		{"add", "b", "k", "1"},
+		{"get", "b", "k", "--previous"},
+	} {
 		a := c.run(append(args, "--json")...)
 		b := c.run(append(args, "-o", "json")...)
 		if a.code != 0 || a.out != b.out || !json.Valid([]byte(a.out)) {
@@ -131,22 +144,27 @@ func TestGetSiblingsAndMissingKey(t *testing.T) {
 			{"dot":"a:1","content_type":"text/plain","modified":"2026-03-01T12:00:00.5Z","encoding":"utf-8","value":"pears\u001b[2J"},
 			{"dot":"b:2","content_type":"text/plain","modified":"2026-03-01T12:00:01Z","encoding":"base64","value":"/w=="}]}`)
 	}
+
 	got := c.run("get", "carts", "alice")
 	golden(t, "siblings.txt", got.out)
-	const help = "carts/alice has 2 concurrent values; to replace them all: starling put carts alice VALUE --context seen"
+	const help = "carts/alice has 2 concurrent values; to replace them all: " +
+		"starling put carts alice VALUE --context seen"
 	if got.code != exitPrecondition || !strings.Contains(got.err, help) {
 		t.Errorf("siblings: %+v", got)
 	}
+
 	got = c.run("get", "carts", "alice", "--json")
 	golden(t, "siblings.json", got.out)
 	if got.code != exitPrecondition || !strings.Contains(got.err, help) {
 		t.Errorf("siblings: %+v", got)
 	}
+
 	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusNotFound, "key-not-found", "") }
 	got = c.run("get", "carts", "alice")
 	if got.code != 1 || got.out != "" || !strings.Contains(got.err, "carts/alice: not found") {
 		t.Errorf("absent: %+v", got)
 	}
+
 	got = c.run("get", "carts", "alice", "--json")
 	golden(t, "absent.json", got.out)
 	if got.code != 1 {
@@ -161,11 +179,13 @@ func TestExitCodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closed := "http://" + l.Addr().String()
 	_ = l.Close()
 	node := func(status int, members string) func(w http.ResponseWriter) {
 		return func(w http.ResponseWriter) { problem(w, status, "x", members) }
 	}
+
 	for _, tc := range []struct {
 		args     string
 		response func(w http.ResponseWriter)
@@ -295,7 +315,8 @@ func TestExitCodes(t *testing.T) {
 		f.respond = tc.response
 		got := newCLI(t, f.URL).run(strings.Fields(tc.args)...)
 		if got.code != tc.code || !strings.Contains(got.err, tc.wantText) || (got.code == 0) != (got.err == "") {
-			t.Errorf("starling %s: exit code %d, want %d; %q, want %q in it", tc.args, got.code, tc.code, got.err, tc.wantText)
+			t.Errorf("starling %s: exit code %d, want %d; %q, want %q in it",
+				tc.args, got.code, tc.code, got.err, tc.wantText)
 		}
 		if got.code == exitUsage != strings.Contains(got.err, "--help' for usage") {
 			t.Errorf("starling %s: %q", tc.args, got.err)
@@ -309,6 +330,7 @@ func TestServeFailsWhenPortInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	got := newCLI(t).run("serve", "--data-dir", t.TempDir(), "--rpc", "127.0.0.1:0", "--http", l.Addr().String())
 	if got.code != exitFailed || !strings.Contains(got.err, "set --http to a free address") {
 		t.Errorf("%+v", got)
@@ -319,7 +341,10 @@ func TestTimeoutExitCode(t *testing.T) {
 	if got := exitCode(fmt.Errorf("x: %w", context.DeadlineExceeded)); got != exitUnreachable {
 		t.Errorf("a deadline: %d", got)
 	}
-	got := exitCode(&client.Error{Err: fmt.Errorf("%w; last: %w", context.DeadlineExceeded, &client.Problem{Status: 503})})
+
+	got := exitCode(&client.Error{
+		Err: fmt.Errorf("%w; last: %w", context.DeadlineExceeded, &client.Problem{Status: 503}),
+	})
 	if got != exitFailed {
 		t.Errorf("a deadline after an answer: %d", got)
 	}
@@ -335,6 +360,7 @@ func TestFlagsAreSentInRequests(t *testing.T) {
 	if err := os.WriteFile(file, []byte("from a file"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c.in = "from \x00 standard input"
 	for _, tc := range []struct {
 		args    []string
@@ -344,13 +370,35 @@ func TestFlagsAreSentInRequests(t *testing.T) {
 		body    string
 	}{
 		{
-			[]string{"put", "b", "a/../%k", "v", "--consistency", "all", "--w", "2", "--pw", "1", "--sloppy=false", "--ttl", "1h", "--timeout", "750ms",
-				"--context", "c", "--content-type", "text/x", "--meta", "a=1", "--idempotency-key", "op"},
+			[]string{
+				"put", "b", "a/../%k", "v", "--consistency", "all", "--w", "2",
+				"--pw", "1", "--sloppy=false", "--ttl", "1h", "--timeout", "750ms",
+				"--context", "c", "--content-type", "text/x", "--meta", "a=1", "--idempotency-key", "op",
+			},
 			"PUT /v1/buckets/b/keys/a%2F%2E%2E%2F%25k",
-			url.Values{"consistency": {"all"}, "w": {"2"}, "pw": {"1"}, "sloppy": {"false"}, "ttl": {"1h0m0s"}, "timeout": {"750ms"}},
-			map[string]string{"X-Starling-Context": "c", "Content-Type": "text/x", "X-Starling-Meta-A": "1", "Idempotency-Key": "op"}, "v",
+			url.Values{
+				"consistency": {"all"},
+				"w":           {"2"},
+				"pw":          {"1"},
+				"sloppy":      {"false"},
+				"ttl":         {"1h0m0s"},
+				"timeout":     {"750ms"},
+			},
+			map[string]string{
+				"X-Starling-Context": "c",
+				"Content-Type":       "text/x",
+				"X-Starling-Meta-A":  "1",
+				"Idempotency-Key":    "op",
+			},
+			"v",
 		},
-		{[]string{"put", "b", "k", "v", "--sloppy"}, "PUT /v1/buckets/b/keys/k", url.Values{"sloppy": {"true"}}, nil, "v"},
+		{
+			[]string{"put", "b", "k", "v", "--sloppy"},
+			"PUT /v1/buckets/b/keys/k",
+			url.Values{"sloppy": {"true"}},
+			nil,
+			"v",
+		},
 		{[]string{"put", "b", "k", "-"}, "PUT /v1/buckets/b/keys/k", url.Values{}, nil, c.in},
 		{[]string{"put", "b", "k", "@" + file}, "PUT /v1/buckets/b/keys/k", url.Values{}, nil, "from a file"},
 		{[]string{"put", "b", "k", ""}, "PUT /v1/buckets/b/keys/k", url.Values{}, nil, ""},
@@ -358,16 +406,34 @@ func TestFlagsAreSentInRequests(t *testing.T) {
 			[]string{"get", "b", "k", "--r", "2", "--pr", "1", "--context", "c"}, "GET /v1/buckets/b/keys/k",
 			url.Values{"r": {"2"}, "pr": {"1"}}, map[string]string{"X-Starling-Context": "c"}, "",
 		},
-		{[]string{"get", "b", "k", "--previous", "--r", "2"}, "GET /v1/buckets/b/keys/k", url.Values{"r": {"2"}, "previous": {"true"}}, nil, ""},
 		{
-			[]string{"add", "b", "a/k", "-7", "--consistency", "all", "--w", "2", "--ttl", "1h", "--timeout", "750ms", "--idempotency-key", "op"},
-			"POST /v1/buckets/b/keys/a%2Fk/add", url.Values{"consistency": {"all"}, "w": {"2"}, "ttl": {"1h0m0s"}, "timeout": {"750ms"}},
+			[]string{"get", "b", "k", "--previous", "--r", "2"},
+			"GET /v1/buckets/b/keys/k",
+			url.Values{"r": {"2"}, "previous": {"true"}},
+			nil,
+			"",
+		},
+		{
+			[]string{
+				"add", "b", "a/k", "-7", "--consistency", "all", "--w", "2",
+				"--ttl", "1h", "--timeout", "750ms", "--idempotency-key", "op",
+			},
+			"POST /v1/buckets/b/keys/a%2Fk/add",
+			url.Values{"consistency": {"all"}, "w": {"2"}, "ttl": {"1h0m0s"}, "timeout": {"750ms"}},
 			map[string]string{"Idempotency-Key": "op"}, `{"delta":-7}`,
 		},
-		{[]string{"add", "b", "--", "--k", "+7"}, "POST /v1/buckets/b/keys/--k/add", url.Values{"timeout": {"3s"}}, nil, `{"delta":7}`},
 		{
-			[]string{"delete", "b", "k", "--r", "2", "--w", "3", "--consistency", "any", "--idempotency-key", "op"}, "DELETE /v1/buckets/b/keys/k",
-			url.Values{"r": {"2"}, "w": {"3"}, "consistency": {"any"}}, map[string]string{"Idempotency-Key": "op", "X-Starling-Context": ""}, "",
+			[]string{"add", "b", "--", "--k", "+7"},
+			"POST /v1/buckets/b/keys/--k/add",
+			url.Values{"timeout": {"3s"}},
+			nil,
+			`{"delta":7}`,
+		},
+		{
+			[]string{"delete", "b", "k", "--r", "2", "--w", "3", "--consistency", "any", "--idempotency-key", "op"},
+			"DELETE /v1/buckets/b/keys/k",
+			url.Values{"r": {"2"}, "w": {"3"}, "consistency": {"any"}},
+			map[string]string{"Idempotency-Key": "op", "X-Starling-Context": ""}, "",
 		},
 	} {
 		if got := c.run(tc.args...); got.code != 0 {
@@ -379,11 +445,13 @@ func TestFlagsAreSentInRequests(t *testing.T) {
 		if got := f.last.URL.Query(); !maps.EqualFunc(got, tc.query, slices.Equal[[]string]) {
 			t.Errorf("%v: query %v, want %v", tc.args, got, tc.query)
 		}
+
 		for name, want := range tc.header {
 			if got := f.last.Header.Get(name); got != want {
 				t.Errorf("%v: %s is %q, want %q", tc.args, name, got, want)
 			}
 		}
+
 		if string(f.body) != tc.body {
 			t.Errorf("%v: body %q, want %q", tc.args, f.body, tc.body)
 		}
@@ -399,10 +467,12 @@ func TestGetBinaryValue(t *testing.T) {
 	if got := c.run("get", "b", "k"); got.out != "\x1b[31m\xff\x00\n" || got.code != 0 {
 		t.Errorf("%+v", got)
 	}
+
 	got := c.run("get", "b", "k", "--json")
 	if !strings.Contains(got.out, `"encoding": "base64"`) || !strings.Contains(got.out, `"value": "G1szMW3/AAo="`) {
 		t.Errorf("%+v", got)
 	}
+
 	f.respond = func(http.ResponseWriter) {}
 	if got := c.run("get", "b", "k", "--json"); !strings.Contains(got.out, `"value": ""`) {
 		t.Errorf("an empty value: %+v", got)
@@ -423,6 +493,7 @@ func TestVersion(t *testing.T) {
 	if got := c.run("version"); !regexp.MustCompile(`^starling \S+.* go1\S* \w+/\w+\n$`).MatchString(got.out) {
 		t.Errorf("%+v", got)
 	}
+
 	var doc map[string]any
 	err := json.Unmarshal([]byte(c.run("version", "-o", "json").out), &doc)
 	if err != nil || doc["go"] == "" || doc["version"] == "" {
@@ -437,24 +508,29 @@ func TestHelp(t *testing.T) {
 		if cmd.Name() == "completion" || cmd.Name() == "help" {
 			continue
 		}
+
 		examples := cmd.Example
 		for _, sub := range cmd.Commands() {
 			examples += sub.Example
 		}
+
 		if cmd.Short == "" || examples == "" {
 			t.Errorf("%s has no text or no example", cmd.Name())
 		}
+
 		got := newCLI(t).run(cmd.Name(), "--help")
 		if got.code != 0 || !strings.Contains(got.out, "Usage:") {
 			t.Errorf("%s --help: %+v", cmd.Name(), got)
 		}
 	}
+
 	for name, listed := range map[string]bool{"get": false, "ls": false, "put": true, "delete": true} {
 		got := newCLI(t).run(name, "--help")
 		if strings.Contains(got.out, "quorum, all, any") != listed || !strings.Contains(got.out, "quorum, all") {
 			t.Errorf("the level any in the help of %s: want %v", name, listed)
 		}
 	}
+
 	if got := newCLI(t).run(); strings.Contains(got.out, "bench-echo") {
 		t.Error("bench-echo is not hidden")
 	}
@@ -464,6 +540,7 @@ func TestColour(t *testing.T) {
 	table := newTable("NAME", "STATE")
 	table.add(red, "n1", "dead")
 	table.add(plain, "node-2", "well")
+
 	for colour, want := range map[bool]string{
 		false: "NAME    STATE\nn1      dead\nnode-2  well\n",
 		true:  "\x1b[1mNAME    STATE\x1b[0m\n\x1b[31mn1      dead\x1b[0m\nnode-2  well\n",
@@ -479,9 +556,12 @@ func TestCommandCompletion(t *testing.T) {
 	f := newFakeNode(t)
 	f.cluster(func([]map[string]any) {})
 	for line, want := range map[string]string{
-		"ad": "add\t", "get b k --prev": "--previous\t", "ex": "explain\t", "hi": "hints\t", "hints ": "ls\t", "hints r": "replay\t", "hints replay --ta": "--target\t", "hints replay --target ": "n1\nn2\nn3\n",
-		"conv": "convergence\t", "rep": "repair\t", "repair ": "start\t", "repair s": "status\t", "repair start --b": "--bucket\t",
-		"repair start --node ": "n1\nn2\nn3\n", "cluster ": "plan\t", "cluster leave ": "n1\nn2\nn3\n", "cluster replace n1 --by ": "n1\nn2\nn3\n",
+		"ad": "add\t", "get b k --prev": "--previous\t", "ex": "explain\t", "hi": "hints\t", "hints ": "ls\t",
+		"hints r": "replay\t", "hints replay --ta": "--target\t", "hints replay --target ": "n1\nn2\nn3\n",
+		"conv": "convergence\t", "rep": "repair\t", "repair ": "start\t",
+		"repair s": "status\t", "repair start --b": "--bucket\t",
+		"repair start --node ": "n1\nn2\nn3\n", "cluster ": "plan\t",
+		"cluster leave ": "n1\nn2\nn3\n", "cluster replace n1 --by ": "n1\nn2\nn3\n",
 		"cluster throttle ": "hold\ndefault\n", "cluster throttle hold --node ": "n1\nn2\nn3\n",
 		"cluster plan --re": "--remove\t", "safe-to-stop ": "n1\nn2\nn3\n", "cluster remove n1 ": ":4\n",
 	} {
@@ -510,11 +590,13 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, page := range pages {
 			text, err := os.ReadFile(page)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, m := range named.FindAllStringSubmatch(string(text), -1) {
 				seen++
 				cmd, rest, err := newRootCommand(&app{}).Find(strings.Fields(m[1]))
@@ -522,6 +604,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 					t.Errorf("%s: there is no command %q: %v", page, m[1], err)
 					continue
 				}
+
 				for _, word := range rest {
 					if name, ok := strings.CutPrefix(word, "--"); ok && cmd.Flag(name) == nil {
 						t.Errorf("%s: %q: there is no flag %s", page, m[1], word)
@@ -530,6 +613,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			}
 		}
 	}
+
 	if seen < 20 {
 		t.Errorf("only %d commands were found", seen)
 	}

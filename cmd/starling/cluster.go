@@ -18,7 +18,8 @@ func newClusterCommand(a *app) *cobra.Command {
 		Use:   "cluster",
 		Short: "Plan and make membership changes, and throttle transfers",
 	}
-	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a), newAcceptLossCommand(a), newThrottleCommand(a), newKeysCommand(a), newFeaturesCommand(a))
+	cmd.AddCommand(newPlanCommand(a), newLeaveCommand(a), newRemoveCommand(a), newReplaceCommand(a),
+		newAcceptLossCommand(a), newThrottleCommand(a), newKeysCommand(a), newFeaturesCommand(a))
 	return cmd
 }
 
@@ -46,6 +47,7 @@ To actually add a node or change a weight or zone, start the node with --join,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.showPlan(cmd.Context(), p) },
 	}
+
 	f := cmd.Flags()
 	f.StringArrayVar(&p.Leave, "leave", nil, "plan for this `node` to leave")
 	f.StringArrayVar(&p.Remove, "remove", nil, "plan to remove this dead `node`")
@@ -78,15 +80,18 @@ repeat the command.`,
   starling cluster leave n3 --yes --wait`,
 		Args: optionalArg("NODE"),
 	}
+
 	o.add(cmd)
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node has left")
 	cmd.ValidArgsFunction = a.completeMember
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		node, err := a.targetNode(ctx, args)
 		if err != nil {
 			return err
 		}
+
 		return a.changeMembership(ctx, memberChange{
 			proposal: client.Proposal{Leave: []string{node}},
 			question: node + " will transfer its data, leave the cluster permanently and stop",
@@ -94,6 +99,7 @@ repeat the command.`,
 			wait:     wait,
 		}, &o)
 	}
+
 	return cmd
 }
 
@@ -118,17 +124,22 @@ keys become unavailable. See "starling cluster accept-loss".`,
   starling cluster remove n3 --yes`,
 		Args: exactArgs("NODE"),
 	}
+
 	o.add(cmd)
 	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if data would be lost")
 	cmd.ValidArgsFunction = a.completeMember
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		node := args[0]
 		return a.changeMembership(cmd.Context(), memberChange{
 			proposal: client.Proposal{Remove: []string{node}},
 			question: node + " will be removed permanently, and any data stored only there will be lost",
-			apply:    func(c *client.Client, ctx context.Context) (*client.Change, error) { return c.Remove(ctx, node, force) },
+			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
+				return c.Remove(ctx, node, force)
+			},
 		}, &o)
 	}
+
 	return cmd
 }
 
@@ -155,6 +166,7 @@ If you removed or replaced nodes, first make sure that they are stopped, and wai
 		Example: `  starling cluster accept-loss --yes`,
 		Args:    exactArgs(),
 	}
+
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !yes {
@@ -166,6 +178,7 @@ If you removed or replaced nodes, first make sure that they are stopped, and wai
 				return err
 			}
 		}
+
 		switch doc, err := callNode(cmd.Context(), a, (*client.Client).AcceptLoss); {
 		case err != nil:
 			return err
@@ -177,6 +190,7 @@ If you removed or replaced nodes, first make sure that they are stopped, and wai
 			return a.printLine(plain, "accepted the loss in %s", words.Count(doc.Partitions, "partition"))
 		}
 	}
+
 	return cmd
 }
 
@@ -184,6 +198,7 @@ func newReplaceCommand(a *app) *cobra.Command {
 	var o changeFlags
 	var by string
 	var force bool
+
 	cmd := &cobra.Command{
 		Use:   "replace DEAD --by NODE",
 		Short: "Replace a dead node with another member",
@@ -198,17 +213,20 @@ overrides them in the same way.`,
   starling cluster replace n3 --by n3-2 --yes`,
 		Args: exactArgs("DEAD"),
 	}
+
 	o.add(cmd)
 	f := cmd.Flags()
 	f.StringVar(&by, "by", "", "the replacement `node`")
 	f.BoolVar(&force, "force", false, "replace the node even if data would be lost")
 	a.completeMemberFlag(cmd, "by")
 	cmd.ValidArgsFunction = a.completeMember
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dead := args[0]
 		if by == "" {
 			return usagef("--by is required: specify the node that replaces %s", dead)
 		}
+
 		return a.changeMembership(cmd.Context(), memberChange{
 			proposal: client.Proposal{Replace: []string{dead + ":" + by}},
 			question: by + " will replace " + dead + ", which will be removed from the cluster permanently",
@@ -217,6 +235,7 @@ overrides them in the same way.`,
 			},
 		}, &o)
 	}
+
 	return cmd
 }
 
@@ -246,6 +265,7 @@ func (a *app) changeMembership(ctx context.Context, c memberChange, o *changeFla
 			return err
 		}
 	}
+
 	var others []string // addresses to poll once the leaving node has stopped
 	if c.wait {
 		var err error
@@ -253,6 +273,7 @@ func (a *app) changeMembership(ctx context.Context, c memberChange, o *changeFla
 			return err
 		}
 	}
+
 	result, err := callNode(ctx, a, c.apply)
 	if err != nil {
 		return addLossDetails(err)
@@ -263,6 +284,7 @@ func (a *app) changeMembership(ctx context.Context, c memberChange, o *changeFla
 		}
 		result.State = stateRemoved
 	}
+
 	return a.printChange(result)
 }
 
@@ -283,10 +305,12 @@ func (a *app) confirmChange(ctx context.Context, c memberChange) error {
 	if !isTerminal(a.in) || !isTerminal(a.err) {
 		return usagef("--yes is required: %s (use --dry-run to show the plan)", c.question)
 	}
+
 	plan, err := a.fetchPlan(ctx, c.proposal)
 	if err != nil {
 		return err
 	}
+
 	toStderr := *a
 	toStderr.out = a.err // standard output is reserved for the result
 	if err := toStderr.printPlan(plan); err != nil {
@@ -302,6 +326,7 @@ func promptConfirm(in io.Reader, out io.Writer, question string) error {
 	if _, err := fmt.Fprintf(out, "%s. Continue? [y/N] ", printable(question)); err != nil {
 		return err
 	}
+
 	var response string
 	if _, err := fmt.Fscanln(in, &response); err != nil || response != "y" && response != "yes" {
 		return errAborted
@@ -318,8 +343,12 @@ func (a *app) printChange(change *client.Change) error {
 		return err
 	}
 	if a.hasCredentials() {
-		defer a.note("Once %s is gone, revoke its certificate (starling cert revoke) and rotate the gossip key (starling cluster keys rotate).", change.Node)
+		defer a.note(
+			"Once %s is gone, revoke its certificate (starling cert revoke) and rotate the gossip key "+
+				"(starling cluster keys rotate).",
+			change.Node)
 	}
+
 	return a.printPlan(&change.Plan)
 }
 
@@ -332,6 +361,7 @@ func (a *app) targetNode(ctx context.Context, args []string) (string, error) {
 	if len(a.endpoints()) > 1 {
 		return "", usagef("NODE is required when several endpoints are given")
 	}
+
 	doc, err := callNode(ctx, a, (*client.Client).Cluster)
 	if err != nil {
 		return "", err

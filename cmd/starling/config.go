@@ -18,6 +18,7 @@ func newConfigCommand(a *app) *cobra.Command {
 		Use:   "config",
 		Short: "Check or show the settings of a node",
 	}
+
 	check := &cobra.Command{
 		Use:     "check",
 		Short:   "Check the settings and certificates, and print every problem",
@@ -31,6 +32,7 @@ func newConfigCommand(a *app) *cobra.Command {
 			if err != nil {
 				return usageError{err}
 			}
+
 			for _, name := range cfg.Ignored {
 				if err := a.printLine(amber, "%s is not a known setting and is ignored", name); err != nil {
 					return err
@@ -39,6 +41,7 @@ func newConfigCommand(a *app) *cobra.Command {
 			return a.printLine(plain, "ok")
 		},
 	}
+
 	show := &cobra.Command{
 		Use:     "show",
 		Short:   "Print each setting, its value and where it came from",
@@ -46,10 +49,12 @@ func newConfigCommand(a *app) *cobra.Command {
 		Args:    exactArgs(),
 		RunE:    func(cmd *cobra.Command, _ []string) error { return showConfig(a, cmd) },
 	}
+
 	for _, c := range []*cobra.Command{check, show} {
 		config.Register(c.Flags())
 		cmd.AddCommand(c)
 	}
+
 	return cmd
 }
 
@@ -61,6 +66,7 @@ func showConfig(a *app, cmd *cobra.Command) error {
 	if a.output == outputJSON {
 		return a.printJSON(cfg.Settings())
 	}
+
 	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	_, _ = fmt.Fprintln(w, "SETTING\tVALUE\tSOURCE") // Flush reports what fails
 	for _, s := range cfg.Settings() {

@@ -51,6 +51,7 @@ The exit code is 4 if the cluster has not converged.`,
 			if !doc.Converged {
 				return errNotConverged
 			}
+
 			return nil
 		},
 	}
@@ -66,6 +67,7 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 	if a.output == outputJSON {
 		return a.printJSON(doc)
 	}
+
 	color := green
 	if !doc.Converged {
 		color = red
@@ -73,6 +75,7 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 	if err := a.printLine(color, "%s", formatConvergence(doc)); err != nil {
 		return err
 	}
+
 	if groups := staleGroups(doc.Pairs); len(groups) > 0 {
 		t := newTable("NODE A", "NODE B", "PAIRS", "NEVER PROVEN", "OLDEST PROOF")
 		for _, g := range groups {
@@ -82,6 +85,7 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 			return err
 		}
 	}
+
 	if err := a.printLine(plain, "%s", formatLastScrub(doc)); err != nil {
 		return err
 	}
@@ -91,11 +95,13 @@ func (a *app) printConvergence(doc *client.Convergence) error {
 			return err
 		}
 	}
+
 	for _, b := range doc.PurgeBlockers {
 		if err := a.printLine(amber, "tombstone purge is blocked by %s: %s", b.Node, b.Reason); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -129,6 +135,7 @@ func convergenceBlockers(doc *client.Convergence) []string {
 	if len(list) == 0 {
 		list = append(list, "no reason reported")
 	}
+
 	return list
 }
 
@@ -165,11 +172,13 @@ func staleGroups(pairs []client.ConvergencePair) []*staleGroup {
 		if p.Valid {
 			continue
 		}
+
 		g := groups[[2]string{p.A, p.B}]
 		if g == nil {
 			g = &staleGroup{a: p.A, b: p.B}
 			groups[[2]string{p.A, p.B}] = g
 		}
+
 		g.pairs++
 		if p.ProvenSecondsAgo == nil {
 			g.unproven++
@@ -177,6 +186,7 @@ func staleGroups(pairs []client.ConvergencePair) []*staleGroup {
 			g.oldestSeconds = max(g.oldestSeconds, *p.ProvenSecondsAgo)
 		}
 	}
+
 	return slices.SortedFunc(maps.Values(groups), func(x, y *staleGroup) int {
 		return cmp.Or(cmp.Compare(y.pairs, x.pairs), strings.Compare(x.a, y.a), strings.Compare(x.b, y.b))
 	})

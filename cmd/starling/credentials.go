@@ -28,9 +28,15 @@ const (
 type credentialFlags struct{ certsDir, tokenFile, user string }
 
 func (c *credentialFlags) add(flags *pflag.FlagSet) {
-	flags.StringVar(&c.certsDir, "certs-dir", "", "`directory` with ca.crt and, for certificate authentication, tls.crt and tls.key (default $"+certsEnv+")")
-	flags.StringVar(&c.tokenFile, "token-file", "", "authenticate with the token in this `file`, which is read again when it changes (default: the token in $"+tokenEnv+")")
-	flags.StringVar(&c.user, "user", "", "user `name` for password authentication; the password comes from $"+passwordEnv+" or a prompt (default $"+userEnv+")")
+	flags.StringVar(&c.certsDir, "certs-dir", "",
+		"`directory` with ca.crt and, for certificate authentication, tls.crt and tls.key (default $"+certsEnv+")")
+	flags.StringVar(&c.tokenFile, "token-file", "",
+		"authenticate with the token in this `file`, which is read again when it changes (default: the token in $"+
+			tokenEnv+")")
+
+	flags.StringVar(&c.user, "user", "",
+		"user `name` for password authentication; the password comes from $"+
+			passwordEnv+" or a prompt (default $"+userEnv+")")
 }
 
 // hasCredentials reports whether any certificates or credentials were given.
@@ -47,13 +53,15 @@ func (a *app) readCredentials() (o client.Options, err error) {
 			return o, fmt.Errorf("invalid --certs-dir: %w (create the directory with starling cert client)", err)
 		}
 	}
+
 	switch {
 	case a.auth.tokenFile != "" && a.auth.user != "":
 		return o, errors.New("--token-file and --user cannot be used together")
 	case strings.Contains(a.auth.tokenFile, client.TokenPrefix) && !fileExists(a.auth.tokenFile):
 		return o, errors.New("--token-file expects a file path; to pass the token itself, set $" + tokenEnv)
 	case a.auth.tokenFile != "":
-		if info, err := os.Stat(a.auth.tokenFile); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
+		// A pipe can be read only once.
+		if info, err := os.Stat(a.auth.tokenFile); err == nil && info.Mode().IsRegular() {
 			o.TokenFile = a.auth.tokenFile
 		}
 		o.Token, err = client.LoadToken(a.auth.tokenFile)
@@ -62,6 +70,7 @@ func (a *app) readCredentials() (o client.Options, err error) {
 		o.Token = strings.TrimSpace(a.env(tokenEnv))
 		return o, nil
 	}
+
 	o.User, o.Password = cmp.Or(a.auth.user, a.env(userEnv)), a.env(passwordEnv)
 	switch {
 	case o.User == "" || o.Password != "":
@@ -70,6 +79,7 @@ func (a *app) readCredentials() (o client.Options, err error) {
 	default:
 		err = errors.New("--user needs a password: set $" + passwordEnv + ", because standard input is not a terminal")
 	}
+
 	return o, err
 }
 
@@ -87,17 +97,20 @@ func (a *app) withCredentials(o client.Options) (client.Options, error) {
 		}
 		a.credentials = &loaded
 	}
+
 	o.TLS = a.credentials.TLS
 	o.Token = a.credentials.Token
 	o.User = a.credentials.User
 	o.Password = a.credentials.Password
 	o.CertsDir = a.credentials.CertsDir
 	o.TokenFile = a.credentials.TokenFile
+
 	for _, e := range o.Endpoints {
 		if _, err := o.Endpoint(e); err != nil {
 			return o, usageError{err}
 		}
 	}
+
 	return o, nil
 }
 
@@ -123,6 +136,7 @@ func (a *app) promptSecret(label string) (string, error) {
 		return "", err
 	}
 	defer func() { _ = term.Restore(fd, before) }() // fails only if the terminal is gone
+
 	secret, err := term.NewTerminal(struct {
 		io.Reader
 		io.Writer
@@ -143,10 +157,12 @@ func (a *app) readNewPassword() (string, error) {
 		}
 		return strings.TrimRight(line, "\r\n"), err
 	}
+
 	password, err := a.promptSecret("New password")
 	if err != nil {
 		return "", err
 	}
+
 	repeated, err := a.promptSecret("Repeat the password")
 	if err == nil && repeated != password {
 		err = errors.New("the passwords do not match; nothing was changed")

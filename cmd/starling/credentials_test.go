@@ -17,6 +17,7 @@ func TestCredentialFilesArePassedToTheClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
+
 	_, _ = w.WriteString("secret\n")
 	_ = w.Close()
 	dir := certstest.New(t).Make(certs.Client, "app")

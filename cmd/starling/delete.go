@@ -16,6 +16,7 @@ func newDeleteCommand(a *app) *cobra.Command {
 	var o client.DeleteOptions
 	var asJSON bool
 	var bulk prefixFlags
+
 	cmd := &cobra.Command{
 		Use:   "delete BUCKET (KEY | --prefix PREFIX)",
 		Short: "Delete a key, or all keys with a prefix",
@@ -42,6 +43,7 @@ written while it runs may survive. To empty a whole bucket, use
 			return exactArgs("BUCKET", "KEY")(cmd, args)
 		},
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
 			return err
@@ -49,6 +51,7 @@ written while it runs may survive. To empty a whole bucket, use
 		if asJSON {
 			a.output = outputJSON
 		}
+
 		if cmd.Flags().Changed("prefix") {
 			if err := rejectFlags(cmd, "a single key", "context", "if-match", "idempotency-key"); err != nil {
 				return err
@@ -56,6 +59,7 @@ written while it runs may survive. To empty a whole bucket, use
 			bulk.consistency = o.Consistency
 			return a.deletePrefix(cmd.Context(), args[0], &bulk)
 		}
+
 		if err := rejectFlags(cmd, "--prefix", "after", "yes", "dry-run"); err != nil {
 			return err
 		}
@@ -65,30 +69,37 @@ written while it runs may survive. To empty a whole bucket, use
 		if o.Context != "" && (quorum.r > 0 || quorum.pr > 0) {
 			return usagef("--r and --pr apply only to a delete without --context, which reads the key first")
 		}
+
 		o.Timeout = a.timeout
 		c, err := a.dial(client.Options{})
 		if err != nil {
 			return err
 		}
 		defer c.Close()
+
 		ctx, cancel := a.withTimeout(cmd.Context())
 		defer cancel()
+
 		w, err := c.Delete(ctx, args[0], args[1], &o)
 		if err != nil {
 			return err
 		}
 		return a.printWritten("deleted", args[0], args[1], w, asJSON)
 	}
+
 	f := cmd.Flags()
 	quorum.add(cmd, true, true)
-	f.StringVar(&o.Context, "context", "", "context `token` from an earlier read; delete only the values that it covers")
+	f.StringVar(&o.Context, "context", "",
+		"context `token` from an earlier read; delete only the values that it covers")
 	addIfMatchFlag(cmd, &o.IfMatch)
-	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "unique ID of this delete, which makes retries safe (default random)")
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
+		"unique ID of this delete, which makes retries safe (default random)")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	f.StringVar(&bulk.prefix, "prefix", "", "delete all keys that start with this `text`")
 	f.StringVar(&bulk.after, "after", "", "with --prefix: start after this `key`, to resume an earlier run")
 	f.BoolVar(&bulk.yes, "yes", false, "with --prefix: do not prompt for confirmation; required without a terminal")
-	f.BoolVar(&bulk.dryRun, "dry-run", false, "with --prefix: count the keys and show the first ten, without deleting them")
+	f.BoolVar(&bulk.dryRun, "dry-run", false,
+		"with --prefix: count the keys and show the first ten, without deleting them")
 	return cmd
 }
 
@@ -122,22 +133,36 @@ func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) e
 			return err
 		}
 	}
+
 	c, batch, err := a.dialBulk(f.consistency)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ctx = cancelOnSignal(ctx, func() {})
 	bar := a.newProgressBar()
 	done, err := c.DeletePrefix(ctx, bucket, f.prefix, &client.DeletePrefixOptions{
-		Consistency: f.consistency, Timeout: batch.Timeout, After: f.after, DryRun: f.dryRun,
-		Progress: func(d client.DeletedKeys) { bar.draw(listProgressLine(d.Count, d.Next)) },
+		Consistency: f.consistency,
+		Timeout:     batch.Timeout,
+		After:       f.after,
+		DryRun:      f.dryRun,
+		Progress:    func(d client.DeletedKeys) { bar.draw(listProgressLine(d.Count, d.Next)) },
 	})
+
 	bar.clear()
 	if err != nil && done.Next != "" && done.Next == printable(done.Next) && !f.dryRun {
-		a.note("run the command again to resume; add --after %s to skip the keys that are already deleted", words.ShellQuote(done.Next))
+		a.note("run the command again to resume; add --after %s to skip the keys that are already deleted",
+			words.ShellQuote(done.Next))
 	}
-	return errors.Join(err, a.printDeleted(deletedDoc{Bucket: bucket, Keys: done.Count, DryRun: f.dryRun, Complete: err == nil, First: done.First}))
+
+	return errors.Join(err, a.printDeleted(deletedDoc{
+		Bucket:   bucket,
+		Keys:     done.Count,
+		DryRun:   f.dryRun,
+		Complete: err == nil,
+		First:    done.First,
+	}))
 }
 
 func (a *app) printDeleted(d deletedDoc) error {

@@ -16,12 +16,14 @@ import (
 func (n *bucketNode) deletePrefix(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	q := r.URL.Query()
 	doc := client.DeletedKeysDocument{Complete: true}
 	for _, key := range slices.Sorted(maps.Keys(n.values)) {
 		if key <= q.Get("after") || !strings.HasPrefix(key, q.Get("prefix")) {
 			continue
 		}
+
 		if doc.Count == 500 || n.putStatus != nil && n.putStatus(key) != 0 {
 			doc.Complete = false
 			if doc.Count == 0 {
@@ -30,6 +32,7 @@ func (n *bucketNode) deletePrefix(w http.ResponseWriter, r *http.Request) {
 			}
 			break
 		}
+
 		doc.Count, doc.Next = doc.Count+1, key
 		if q.Get("confirm") == "b" {
 			delete(n.values, key)
@@ -46,13 +49,15 @@ func TestDeletePrefix(t *testing.T) {
 	for i := range 1100 {
 		n.values[fmt.Sprintf("k%04d", i)] = []string{"v"}
 	}
+
 	c := n.cli(t)
 	c.run("delete", "b", "--prefix", "k").want(t, exitUsage, "--yes")
 	c.run("delete", "b", "--prefix", "", "--yes").want(t, exitUsage, "bucket drop")
 	c.run("delete", "b", "j", "--prefix", "k", "--yes").want(t, exitUsage)
 	c.run("delete", "b", "j", "--dry-run").want(t, exitUsage, "can only be used with --prefix")
 	c.run("delete", "b", "--prefix", "k", "--after", "k1089", "--dry-run").want(t, exitDone, "would delete 10 keys")
-	c.run("delete", "b", "--prefix", "k", "--dry-run").want(t, exitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which these are the first 10")
+	c.run("delete", "b", "--prefix", "k", "--dry-run").
+		want(t, exitDone, "k0000\n", "k0009\nwould delete 1100 keys, of which these are the first 10")
 	if len(n.values) != 1102 {
 		t.Fatalf("%d keys remain after the dry runs, want 1102", len(n.values))
 	}

@@ -36,6 +36,7 @@ input, until it receives "quit" or a signal.`,
 			if rate < 0 || rate > demo.MaxRate {
 				return usagef("invalid --load %d: must be between 0 and %d", rate, demo.MaxRate)
 			}
+
 			var initial []string
 			if sample {
 				initial = append(initial, "sample")
@@ -43,20 +44,24 @@ input, until it receives "quit" or a signal.`,
 			if rate > 0 {
 				initial = append(initial, fmt.Sprint("load ", rate))
 			}
+
 			return withConsole(cmd.Context(), func(ctx context.Context, console *demo.Console) error {
 				d, err := demo.Start(ctx, lab.Options{Nodes: nodes})
 				if err != nil {
 					return err
 				}
+
 				console.Attach(d)
 				for i, endpoint := range d.Endpoints() {
 					fmt.Fprintf(a.out, "n%d  %s\n", i+1, endpoint)
 				}
+
 				fmt.Fprintf(a.out, demoWelcome, console.URL, d.Endpoints()[0])
 				return errors.Join(a.runDemoPrompt(ctx, d, initial), d.Close())
 			})
 		},
 	}
+
 	cmd.Flags().IntVar(&nodes, "nodes", 5, "number of nodes, at most 9")
 	cmd.Flags().BoolVar(&sample, "sample", false, "load sample data: some carts, a set and a counter")
 	cmd.Flags().IntVar(&rate, "load", 0, "send this many background `requests` per second")
@@ -83,6 +88,7 @@ func withConsole(ctx context.Context, fn func(context.Context, *demo.Console) er
 	if err = fn(ctx, console); errors.Is(context.Cause(ctx), errSignal) {
 		err = nil
 	}
+
 	return errors.Join(err, console.Close())
 }
 
@@ -92,6 +98,7 @@ func (a *app) runDemoPrompt(ctx context.Context, d *demo.Demo, initial []string)
 	for _, line := range initial {
 		p.Show(d.Run(ctx, line))
 	}
+
 	for {
 		switch line, err := p.Read(ctx, "> "); {
 		case errors.Is(err, io.EOF):

@@ -94,6 +94,7 @@ reason. The archive is then written without them, and the exit code is 5.`,
 			return a.writeDiagArchive(cmd.Context(), o)
 		},
 	}
+
 	f := cmd.Flags()
 	f.BoolVar(&o.profiles, "profiles", false, "include memory, goroutine and CPU profiles")
 	durationVar(f, &o.cpu, "cpu", o.cpu, "with --profiles: duration of the CPU profile")
@@ -116,6 +117,7 @@ func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if len(members) == 0 { // The node has no cluster yet, and is the only source.
 		self, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Node, error) {
 			return c.Node(ctx, a.endpoints()[0])
@@ -125,23 +127,28 @@ func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 		}
 		members = []client.Member{{Name: self.Name, HTTP: a.endpoints()[0]}}
 	}
+
 	limit := diagTimeout
 	if o.profiles {
 		limit += o.cpu
 	}
+
 	c, err := a.dial(client.Options{Attempts: len(a.endpoints()), AttemptTimeout: limit, Timeout: 2 * limit})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	f, err := safefile.Create(o.path, 0o600)
 	if err != nil {
 		return usageError{err}
 	}
+
 	out := &countingWriter{w: f}
 	if a.isStandardOutput(f.File) {
 		a.out = a.err // the summary must not end up in the archive
 	}
+
 	d := newDiagArchive(out)
 	a.fetchDiagnostics(ctx, d, c, members, o)
 	if err := d.close(); err != nil {
@@ -150,6 +157,7 @@ func (a *app) writeDiagArchive(ctx context.Context, o diagOptions) (err error) {
 	if err := f.Commit(); err != nil {
 		return err
 	}
+
 	d.doc.File, d.doc.Bytes = o.path, out.bytes
 	if err := a.printDiagSummary(d.doc); err != nil || len(d.doc.Failed) == 0 {
 		return err
@@ -161,12 +169,15 @@ func (a *app) printDiagSummary(doc diagDoc) error {
 	if a.output == outputJSON {
 		return a.printJSON(doc)
 	}
+
 	for _, f := range doc.Failed {
 		if err := a.printLine(amber, "missing: %s", f); err != nil {
 			return err
 		}
 	}
-	return a.printLine(plain, "%s: %s from %s, %s", doc.File, words.Count(doc.Files, "file"), words.Count(len(doc.Nodes), "node"), words.Bytes(doc.Bytes))
+
+	return a.printLine(plain, "%s: %s from %s, %s",
+		doc.File, words.Count(doc.Files, "file"), words.Count(len(doc.Nodes), "node"), words.Bytes(doc.Bytes))
 }
 
 // isStandardOutput reports whether f and standard output are the same file.
@@ -194,27 +205,35 @@ func (c *countingWriter) Write(b []byte) (int, error) {
 }
 
 // fetchDiagnostics adds the cluster-wide documents and every member's files to d.
-func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Client, members []client.Member, o diagOptions) {
+func (a *app) fetchDiagnostics(
+	ctx context.Context, d *diagArchive, c *client.Client, members []client.Member, o diagOptions,
+) {
 	convergence, err := a.fetchStalePairs(ctx)
 	d.addJSON("convergence.json", convergence, err)
 	plan, err := a.fetchPlan(ctx, client.Proposal{})
 	d.addJSON("plan.json", plan, err)
+
 	doctor, err := a.diagnose(ctx)
 	d.addJSON("doctor.json", doctor, err)
 	d.addJSON("cli.json", readVersion(), nil)
+
 	folders := assignFolders(members)
 	responded := make([]bool, len(members))
 	forEachMember(members, func(i int, m client.Member) {
 		files := diagFiles
 		if o.profiles {
-			files = slices.Concat(files, diagProfiles, []diagFile{{"cpu.pprof", fmt.Sprintf("/debug/pprof/profile?seconds=%d", int(o.cpu.Seconds()))}})
+			files = slices.Concat(files, diagProfiles, []diagFile{{
+				"cpu.pprof", fmt.Sprintf("/debug/pprof/profile?seconds=%d", int(o.cpu.Seconds())),
+			}})
 		}
+
 		for _, f := range files {
 			body, err := fetchMemberFile(ctx, c, m, f.path)
 			p, ok := errors.AsType[*client.Problem](err)
 			if ok && f.path == "/readyz" && p.Type == "/problems/not-ready" {
 				body, err = json.Marshal(p) // The file must record why the node is not ready.
 			}
+
 			d.add(folders[i], f.name, body, err)
 			responded[i] = responded[i] || err == nil
 			if errors.Is(err, client.ErrUnreachable) || errors.Is(err, errWrongNode) {
@@ -222,6 +241,7 @@ func (a *app) fetchDiagnostics(ctx context.Context, d *diagArchive, c *client.Cl
 			}
 		}
 	})
+
 	for i, m := range members {
 		if responded[i] {
 			d.doc.Nodes = append(d.doc.Nodes, m.Name)
@@ -250,7 +270,12 @@ type diagArchive struct {
 
 func newDiagArchive(w io.Writer) *diagArchive {
 	gz := gzip.NewWriter(w)
-	return &diagArchive{gz: gz, tar: tar.NewWriter(gz), now: time.Now(), doc: diagDoc{Nodes: []string{}, Failed: []string{}}}
+	return &diagArchive{
+		gz:  gz,
+		tar: tar.NewWriter(gz),
+		now: time.Now(),
+		doc: diagDoc{Nodes: []string{}, Failed: []string{}},
+	}
 }
 
 // assignFolders returns a distinct folder name for each member.
@@ -264,6 +289,7 @@ func assignFolders(members []client.Member) (folders []string) {
 		taken[folder] = true
 		folders = append(folders, folder)
 	}
+
 	return folders
 }
 
@@ -272,6 +298,7 @@ func assignFolders(members []client.Member) (folders []string) {
 func (d *diagArchive) add(folder, name string, body []byte, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	full := folder + name
 	if err != nil {
 		d.doc.Failed = append(d.doc.Failed, full+": "+errorText(err))
@@ -305,7 +332,13 @@ func (d *diagArchive) writeLocked(name string, body []byte) {
 	if d.err != nil {
 		return
 	}
-	d.err = d.tar.WriteHeader(&tar.Header{Name: "starling-diag/" + name, Mode: 0o644, Size: int64(len(body)), ModTime: d.now})
+
+	d.err = d.tar.WriteHeader(&tar.Header{
+		Name:    "starling-diag/" + name,
+		Mode:    0o644,
+		Size:    int64(len(body)),
+		ModTime: d.now,
+	})
 	if d.err == nil {
 		_, d.err = d.tar.Write(body)
 	}

@@ -23,10 +23,12 @@ func untar(t *testing.T, path string) map[string]string {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	gz, err := gzip.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	files := map[string]string{}
 	for r := tar.NewReader(gz); ; {
 		h, err := r.Next()
@@ -36,10 +38,12 @@ func untar(t *testing.T, path string) map[string]string {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		body, err := io.ReadAll(r)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, twice := files[h.Name]; twice {
 			t.Errorf("%s is there twice", h.Name)
 		}
@@ -50,7 +54,8 @@ func untar(t *testing.T, path string) map[string]string {
 func TestDiag(t *testing.T) {
 	nodes := fakeNodes(t)
 	for _, f := range nodes {
-		f.docs["/v1/hints"], f.docs["/v1/repair"], f.docs["/v1/scrub"], f.docs["/v1/buckets"] = struct{}{}, struct{}{}, struct{}{}, struct{}{}
+		f.docs["/v1/hints"], f.docs["/v1/repair"], f.docs["/v1/scrub"], f.docs["/v1/buckets"] = struct{}{},
+			struct{}{}, struct{}{}, struct{}{}
 		f.docs["/v1/history"], f.docs["/v1/events"] = struct{}{}, struct{}{}
 		f.docs["/v1/cluster/plan"] = map[string]any{"moves": []any{}}
 		for _, p := range append(diagProfiles, struct{ name, path string }{"", "/debug/pprof/profile"}) {
@@ -58,13 +63,17 @@ func TestDiag(t *testing.T) {
 			f.docs[path] = func(r *http.Request) any { return r.URL.String() }
 		}
 	}
+
 	c := newCLI(t, nodes[0].URL)
 	path := filepath.Join(t.TempDir(), "d.tar.gz")
-	if got := c.run("diag", path); got.code != exitDone || !strings.Contains(got.out, "from 3 nodes") || strings.Contains(got.out, "missing") {
+	if got := c.run("diag", path); got.code != exitDone ||
+		!strings.Contains(got.out, "from 3 nodes") || strings.Contains(got.out, "missing") {
 		t.Errorf("%+v", got)
 	}
+
 	files := untar(t, path)
-	if len(files) != 5+3*len(diagFiles) || files["starling-diag/errors.txt"] != "" || !strings.Contains(files["starling-diag/nodes/n2/node.json"], "v1.2.0") {
+	if len(files) != 5+3*len(diagFiles) || files["starling-diag/errors.txt"] != "" ||
+		!strings.Contains(files["starling-diag/nodes/n2/node.json"], "v1.2.0") {
 		t.Errorf("%d files: %v", len(files), files)
 	}
 	if !strings.Contains(files["starling-diag/doctor.json"], `"healthy": true`) {
@@ -76,16 +85,21 @@ func TestDiag(t *testing.T) {
 	delete(nodes[1].docs, "/v1/hints")
 	got := c.run("diag", path, "--profiles", "--cpu", "3s", "-o", "json")
 	var doc diagDoc
+
 	err := json.Unmarshal([]byte(got.out), &doc)
-	if err != nil || got.code != exitPrecondition || doc.File != path || doc.Bytes == 0 || len(doc.Nodes) != 2 || len(doc.Failed) != 2 {
+	if err != nil || got.code != exitPrecondition || doc.File != path ||
+		doc.Bytes == 0 || len(doc.Nodes) != 2 || len(doc.Failed) != 2 {
 		t.Fatalf("%v: %+v", err, got)
 	}
+
 	files = untar(t, path)
 	slices.Sort(doc.Failed)
-	if !strings.HasPrefix(doc.Failed[0], "nodes/n2/hints.json: ") || !strings.HasPrefix(doc.Failed[1], "nodes/n3/node.json: ") {
+	if !strings.HasPrefix(doc.Failed[0], "nodes/n2/hints.json: ") ||
+		!strings.HasPrefix(doc.Failed[1], "nodes/n3/node.json: ") {
 		t.Errorf("missing: %v", doc.Failed)
 	}
-	if !strings.Contains(files["starling-diag/errors.txt"], "nodes/n3/node.json") || files["starling-diag/nodes/n1/cpu.pprof"] != "\"/debug/pprof/profile?seconds=3\"\n" {
+	if !strings.Contains(files["starling-diag/errors.txt"], "nodes/n3/node.json") ||
+		files["starling-diag/nodes/n1/cpu.pprof"] != "\"/debug/pprof/profile?seconds=3\"\n" {
 		t.Errorf("%v", files)
 	}
 	if left, _ := filepath.Glob(path + "*"); len(left) != 1 {
@@ -93,7 +107,8 @@ func TestDiag(t *testing.T) {
 	}
 
 	nodes[1].docs["/v1/node"] = client.Node{Name: "stranger", ID: "7"}
-	if got := c.run("diag", path); got.code != exitPrecondition || !strings.Contains(got.out, "nodes/n2/node.json: another node responds") {
+	if got := c.run("diag", path); got.code != exitPrecondition ||
+		!strings.Contains(got.out, "nodes/n2/node.json: another node responds") {
 		t.Errorf("another node at the address of n2: %+v", got)
 	}
 
@@ -110,6 +125,7 @@ func TestDiagFolderNamesAreSafeAndUnique(t *testing.T) {
 	for _, name := range []string{"n1", "../a b\x1b/..", "n1", ".."} {
 		members = append(members, client.Member{Name: name, ID: "7"})
 	}
+
 	want := []string{"nodes/n1/", "nodes/_a_b__../", "nodes/n1-7/", "nodes/_/"}
 	if got := assignFolders(members); !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

@@ -17,17 +17,20 @@ func TestMentionedCommandsAndFlagsExist(t *testing.T) {
 		if err != nil || len(pages) == 0 {
 			t.Fatalf("no pages match %s: %v", pattern, err)
 		}
+
 		for _, page := range pages {
 			text, err := os.ReadFile(page)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, m := range mention.FindAllStringSubmatch(string(text), -1) {
 				cmd, args, err := newRootCommand(&app{}).Find(strings.Fields(m[1]))
 				if err != nil || !cmd.HasParent() {
 					t.Errorf("%s mentions the unknown command %q", page, m[1])
 					continue
 				}
+
 				for _, arg := range args {
 					name, isFlag := strings.CutPrefix(arg, "--")
 					name, _, _ = strings.Cut(name, "=")

@@ -54,6 +54,7 @@ item is not met.`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.doctor(cmd.Context(), production) },
 	}
+
 	cmd.Flags().BoolVar(&production, "production", false, "also verify the production checklist")
 	return cmd
 }
@@ -63,6 +64,7 @@ func (a *app) doctor(ctx context.Context, production bool) error {
 	if err != nil {
 		return err
 	}
+
 	if production && len(doc.Nodes) > 0 {
 		cluster, err := callNode(ctx, a, (*client.Client).Cluster)
 		if err != nil {
@@ -70,6 +72,7 @@ func (a *app) doctor(ctx context.Context, production bool) error {
 		}
 		doc.Checklist = (&clusterState{doc.Health, cluster, doc.nodeInfo}).evaluateChecklist()
 	}
+
 	switch err := a.printDoctor(doc); {
 	case err != nil:
 		return err
@@ -78,6 +81,7 @@ func (a *app) doctor(ctx context.Context, production bool) error {
 	case slices.ContainsFunc(doc.Checklist, func(p checklistResult) bool { return !p.Met }):
 		return errNotForProduction
 	}
+
 	return nil
 }
 
@@ -88,38 +92,47 @@ func (a *app) diagnose(ctx context.Context) (*doctorDoc, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := a.dial(client.Options{Attempts: len(a.endpoints())})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	var up []client.Member
 	for _, n := range health.Nodes {
 		if n.Up {
 			up = append(up, client.Member{Name: n.Name, HTTP: n.HTTP})
 		}
 	}
+
 	doc := &doctorDoc{Health: health, Unreachable: map[string]string{}, nodeInfo: map[string]*client.Node{}}
 	var mu sync.Mutex
 	ctx, cancel := a.withTimeout(ctx)
 	defer cancel()
+
 	direct, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	forEachMember(up, func(_ int, m client.Member) {
 		info, err := c.Node(direct, m.HTTP)
-		if err == nil && !strings.HasPrefix(m.Name+"-", info.Name+"-") { // a member's name may have a numeric suffix, as in n3-2
+		// A member's name may have a numeric suffix, as in n3-2.
+		if err == nil && !strings.HasPrefix(m.Name+"-", info.Name+"-") {
 			err = fmt.Errorf("%s responds at that address; check advertise_http", info.Name)
 		}
 		if err != nil {
 			info, _ = c.Node(ctx, client.Relayed(m.Name)) // The checklist reports a member without settings.
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		doc.nodeInfo[m.Name] = info
 		if err != nil {
 			doc.Unreachable[m.Name] = errorText(err)
 		}
 	})
+
 	return doc, nil
 }
 
@@ -127,33 +140,40 @@ func (a *app) printDoctor(doc *doctorDoc) error {
 	if a.output == outputJSON {
 		return a.printJSON(doc)
 	}
+
 	var text lines
 	t := newTable("NAME", "UP", "VERSION", "UPTIME", "CLOCK", "STORE", "DISK FREE", "HTTP")
 	for _, n := range doc.Nodes {
 		if reason, ok := doc.Unreachable[n.Name]; ok {
 			text.add(plain, "note: %s is up, but cannot be reached from this machine at %s: %s", n.Name, n.HTTP, reason)
 		}
+
 		v := n.Vitals
 		if v == nil {
 			t.add(nodeStyle(doc.Findings, n.Name), n.Name, yesNo(n.Up), "?", "?", "?", "?", "?", n.HTTP)
 			continue
 		}
+
 		free := "?"
 		if v.DiskFreeBytes >= 0 {
 			free = words.Bytes(v.DiskFreeBytes) + " of " + words.Bytes(v.DiskTotalBytes)
 		}
+
 		t.add(nodeStyle(doc.Findings, n.Name), n.Name, yesNo(n.Up), v.Version, formatDuration(v.UptimeSeconds),
 			fmt.Sprintf("%+.3f s", v.ClockOffsetSeconds), words.Bytes(v.DiskUsedBytes), free, n.HTTP)
 	}
+
 	for _, f := range doc.Findings {
 		text.add(plain, "")
 		text.addFinding(f, doc.At.Time)
 		text.addAdvice(f, a.endpointFlag)
 	}
+
 	if doc.Healthy {
 		text.add(plain, "")
 		text.add(green, "healthy: %s up, no fault found", words.Count(len(doc.Nodes), "node"))
 	}
+
 	text.addChecklist(doc.Checklist)
 	if err := a.printTable(t); err != nil {
 		return err
@@ -190,13 +210,15 @@ func (l *lines) addAdvice(f client.Finding, endpoints []string) {
 	l.add(plain, "  %s", f.Impact)
 	for _, step := range f.Steps {
 		l.add(plain, "  - %s", step.Text)
-		if len(endpoints) > 0 && strings.HasPrefix(step.Command, "starling ") && !strings.HasPrefix(step.Command, "starling serve ") {
+		if len(endpoints) > 0 && strings.HasPrefix(step.Command, "starling ") &&
+			!strings.HasPrefix(step.Command, "starling serve ") {
 			step.Command += " --endpoint " + words.ShellQuote(strings.Join(endpoints, ","))
 		}
 		if step.Command != "" {
 			l.add(bold, "      %s", step.Command)
 		}
 	}
+
 	if f.Runbook != "" {
 		l.add(plain, "  Runbook: %s", f.Runbook)
 	}

@@ -18,18 +18,35 @@ func healthOf(members []map[string]any) *client.Health {
 		if m["state"] == stateRemoved {
 			continue
 		}
+
 		n := client.NodeHealth{Name: m["name"].(string), HTTP: m["http"].(string), Up: m["alive"].(bool)}
 		if n.Up {
-			n.Vitals = &client.Vitals{Version: "v1.2.0", UptimeSeconds: 5400, ClockOffsetSeconds: -0.002, DiskUsedBytes: 10 << 30, DiskFreeBytes: 50 << 30, DiskTotalBytes: 64 << 30}
+			n.Vitals = &client.Vitals{
+				Version:            "v1.2.0",
+				UptimeSeconds:      5400,
+				ClockOffsetSeconds: -0.002,
+				DiskUsedBytes:      10 << 30,
+				DiskFreeBytes:      50 << 30,
+				DiskTotalBytes:     64 << 30,
+			}
 		} else {
 			h.Healthy, h.Findings = false, append(h.Findings, client.Finding{
-				Name: "NodeDown", Severity: client.Warning, Subject: n.Name, Since: client.Time{Time: testTime.Add(-3 * time.Minute)},
-				Summary: n.Name + " is down.\x1b[2J", Impact: "Its clients must use another node.", Runbook: "docs/runbooks/NodeDown.md",
-				Steps: []client.Step{{Text: "Read its log."}, {Text: "Start it, and watch:", Command: "starling status --watch"}},
+				Name:     "NodeDown",
+				Severity: client.Warning,
+				Subject:  n.Name,
+				Since:    client.Time{Time: testTime.Add(-3 * time.Minute)},
+				Summary:  n.Name + " is down.\x1b[2J",
+				Impact:   "Its clients must use another node.",
+				Runbook:  "docs/runbooks/NodeDown.md",
+				Steps: []client.Step{
+					{Text: "Read its log."},
+					{Text: "Start it, and watch:", Command: "starling status --watch"},
+				},
 			})
 		}
 		h.Nodes = append(h.Nodes, n)
 	}
+
 	return h
 }
 
@@ -38,7 +55,13 @@ func fakeNodes(t *testing.T) []*fakeNode {
 	list := []*fakeNode{newFakeNode(t), newFakeNode(t), newFakeNode(t)}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		f := list[i]
-		f.docs["/v1/node"], f.docs["/v1/node/peers"] = client.Node{Name: name, ID: strings.Repeat(name[1:], 32), Version: "v1.2.0"}, client.Connectivity{Node: name}
+		f.docs["/v1/node"], f.docs["/v1/node/peers"] = client.Node{
+			Name:    name,
+			ID:      strings.Repeat(name[1:], 32),
+			Version: "v1.2.0",
+		},
+			client.Connectivity{Node: name}
+
 		f.docs["/readyz"], f.docs["/metrics"] = map[string]any{"status": "ready"}, map[string]any{}
 		f.cluster(func(m []map[string]any) {
 			for k := range m {
@@ -46,16 +69,29 @@ func fakeNodes(t *testing.T) []*fakeNode {
 			}
 		})
 	}
+
 	return list
 }
 
 func TestDoctorGolden(t *testing.T) {
 	for name, alive := range map[string]bool{"doctor": true, "doctor-ill": false} {
-		doc := &doctorDoc{Unreachable: map[string]string{}, Health: healthOf([]map[string]any{
-			{"name": "n1", "http": "10.0.0.1:4700", "alive": true}, {"name": "n2", "http": "10.0.0.2:4700", "alive": alive},
-		})}
-		doc.Findings = append(doc.Findings, client.Finding{Name: "FewCopies", Severity: client.Note, Since: doc.At,
-			Summary: "There are few copies.", Impact: "It survives less.", Steps: []client.Step{{Text: "Add nodes."}}})
+		doc := &doctorDoc{
+			Unreachable: map[string]string{},
+			Health: healthOf([]map[string]any{
+				{"name": "n1", "http": "10.0.0.1:4700", "alive": true},
+				{"name": "n2", "http": "10.0.0.2:4700", "alive": alive},
+			}),
+		}
+
+		doc.Findings = append(doc.Findings, client.Finding{
+			Name:     "FewCopies",
+			Severity: client.Note,
+			Since:    doc.At,
+			Summary:  "There are few copies.",
+			Impact:   "It survives less.",
+			Steps:    []client.Step{{Text: "Add nodes."}},
+		})
+
 		for format, ext := range map[string]string{outputTable: ".txt", outputJSON: ".json"} {
 			var out strings.Builder
 			if err := (&app{out: &out, output: format}).printDoctor(doc); err != nil {
@@ -69,9 +105,11 @@ func TestDoctorGolden(t *testing.T) {
 func TestDoctor(t *testing.T) {
 	nodes := fakeNodes(t)
 	c := newCLI(t, nodes[1].URL)
-	if got := c.run("doctor"); got.code != exitDone || !strings.Contains(got.out, "healthy: 3 nodes up") || strings.Contains(got.out, "from here") {
+	if got := c.run("doctor"); got.code != exitDone ||
+		!strings.Contains(got.out, "healthy: 3 nodes up") || strings.Contains(got.out, "from here") {
 		t.Errorf("%+v", got)
 	}
+
 	nodes[0].docs["/v1/node"] = client.Node{Name: "stranger"}
 	nodes[1].docs["/v1/health"].(*client.Health).Healthy = false
 	nodes[2].Close()

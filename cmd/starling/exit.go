@@ -68,9 +68,11 @@ func exitCode(err error) int {
 		return exitCursorExpired
 	case errors.As(err, &usage), errors.Is(err, client.ErrInvalid):
 		return exitUsage
-	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errSitesDiffer), errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):
+	case errors.Is(err, errUnhealthy), errors.Is(err, errNotConverged), errors.Is(err, errSitesDiffer),
+		errors.Is(err, errNotSafe), errors.Is(err, errNotForProduction):
 		return exitUnhealthy
-	case errors.Is(err, errSiblings), errors.Is(err, errPartialImport), errors.Is(err, errPartialArchive), errors.Is(err, errTooOld):
+	case errors.Is(err, errSiblings), errors.Is(err, errPartialImport),
+		errors.Is(err, errPartialArchive), errors.Is(err, errTooOld):
 		return exitPrecondition
 	case errors.As(err, &problem):
 		switch problem.Status {
@@ -101,18 +103,24 @@ func connectionHint(err error, hasCredentials bool) string {
 	case strings.Contains(text, ":443: "):
 		return "An endpoint without a port uses port 443, but nodes serve clients on port 4700 by default."
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return "Nothing is listening at that address. Start the node, or choose another one with --endpoint or $" + endpointEnv + "."
+		return "Nothing is listening at that address. Start the node, or choose another one with --endpoint or $" +
+			endpointEnv + "."
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "Set --certs-dir or $" + certsEnv + " to a directory that contains this cluster's ca.crt. If the node has a public certificate, append its CA to that file."
+		return "Set --certs-dir or $" + certsEnv +
+			" to a directory that contains this cluster's ca.crt. If the node has a public certificate, " +
+			"append its CA to that file."
 	case strings.Contains(text, "x509: certificate has expired or is not yet valid"):
 		return "Renew the node's certificate with starling cert node --renew NAME, or correct this machine's clock."
 	case errors.As(err, new(x509.HostnameError)):
-		return "Use one of the certificate's hosts as --endpoint, or add this one with starling cert node --renew NAME=HOST,..."
+		return "Use one of the certificate's hosts as --endpoint, or add this one with starling cert " +
+			"node --renew NAME=HOST,..."
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return "The node does not use TLS: use http:// and omit certificates and credentials."
 	case exitCode(err) == exitDenied && !hasCredentials:
-		return "The cluster requires authentication: set --certs-dir to a directory with your certificate, or to one with ca.crt and put a token in $" + tokenEnv + "."
+		return "The cluster requires authentication: set --certs-dir to a directory with your certificate, " +
+			"or to one with ca.crt and put a token in $" + tokenEnv + "."
 	}
+
 	return ""
 }
 
@@ -123,6 +131,7 @@ func errorText(err error) string {
 	for _, prefix := range []string{"client: ", "load: ", "config: "} {
 		text = strings.ReplaceAll(strings.TrimPrefix(text, prefix), ": "+prefix, ": ")
 	}
+
 	lines := strings.Split(text, "\n")
 	for i := range lines {
 		lines[i] = printable(lines[i])

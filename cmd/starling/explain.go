@@ -30,7 +30,9 @@ response of GET /v1/explain.`,
   starling explain carts alice -o json | jq '.replicas[] | {node, vector, siblings}'`,
 		Args: exactArgs("BUCKET", "KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			doc, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Explanation, error) {
+			doc, err := callNode(cmd.Context(), a, func(
+				c *client.Client, ctx context.Context,
+			) (*client.Explanation, error) {
 				return c.Explain(ctx, args[0], args[1])
 			})
 			if err != nil {
@@ -39,6 +41,7 @@ response of GET /v1/explain.`,
 			if a.output == outputJSON {
 				return a.printJSON(doc)
 			}
+
 			return a.printExplanation(doc)
 		},
 	}
@@ -53,9 +56,11 @@ func (a *app) printExplanation(doc *client.Explanation) error {
 		}
 		t.add(plain, r.Node, r.Role, hashCell(r), storedCell(r.Siblings), hintsCell(r), "-")
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}
+
 	color := amber
 	if doc.Agree {
 		color = green
@@ -78,6 +83,7 @@ func storedCell(siblings []client.ExplainedSibling) string {
 			deleted++
 		}
 	}
+
 	text := strconv.Itoa(len(siblings))
 	if deleted > 0 {
 		text += fmt.Sprintf(" (%d deleted)", deleted)
@@ -90,6 +96,7 @@ func hintsCell(r client.ExplainedReplica) string {
 	if r.Hints == 0 {
 		return "0"
 	}
+
 	var names []string
 	for _, h := range r.HeldFor {
 		names = append(names, h.Node)

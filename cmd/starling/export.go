@@ -78,16 +78,19 @@ may not be included.`,
 			return exactArgs("BUCKET")(cmd, args)
 		},
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if level != "" {
 			if err := checkLevel(level, false); err != nil {
 				return err
 			}
 		}
+
 		o.Level = client.Level(level)
 		o.Timeout = a.timeout
 		o.Values = true
 		o.Typed = true
+
 		if len(args) == 1 || args[1] == "-" {
 			keys, err := a.exportTo(cmd.Context(), args[0], &o, a.out)
 			if err == nil && keys == 0 {
@@ -95,15 +98,20 @@ may not be included.`,
 			}
 			return err
 		}
+
 		return a.exportFile(cmd.Context(), args[0], &o, args[1])
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&o.Prefix, "prefix", "", "export only keys with this prefix")
-	f.Func("since", "export only values written at or after this `time`: 2026-03-01T12:00:00Z, or 2026-03-01 (UTC)", func(text string) (err error) {
-		o.since, err = parseSince(text)
-		return err
-	})
-	f.StringVar(&level, "consistency", "", "consistency `level`: "+strings.Join(allowedLevels(false), ", ")+" (default quorum)")
+	f.Func("since", "export only values written at or after this `time`: 2026-03-01T12:00:00Z, or 2026-03-01 (UTC)",
+		func(text string) (err error) {
+			o.since, err = parseSince(text)
+			return err
+		})
+
+	f.StringVar(&level, "consistency", "",
+		"consistency `level`: "+strings.Join(allowedLevels(false), ", ")+" (default quorum)")
 	completeFlag(cmd, "consistency", allowedLevels(false)...)
 	return cmd
 }
@@ -115,7 +123,8 @@ func parseSince(text string) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, errors.New("must be a time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z), or a date such as 2026-03-01")
+	return time.Time{}, errors.New(
+		"must be a time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z), or a date such as 2026-03-01")
 }
 
 // exportFile exports a bucket to the file, pipe or device at path.
@@ -123,10 +132,12 @@ func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, p
 	if strings.ContainsAny(bucket, `/\`) { // the name becomes part of a path before the client validates it
 		return usagef("invalid bucket name %q: starling export takes BUCKET [FILE]", bucket)
 	}
+
 	f, err := safefile.Resume(path, partialExportSuffix(bucket, o.filterID()), 0o600)
 	if err != nil {
 		return usageError{err}
 	}
+
 	if !f.IsStream() {
 		if o.After, err = resumeExport(f.File); err != nil {
 			return errors.Join(err, f.Close())
@@ -134,22 +145,29 @@ func (a *app) exportFile(ctx context.Context, bucket string, o *exportOptions, p
 		// Signals are not caught for a stream, because a write to it can block indefinitely.
 		ctx = cancelOnSignal(ctx, func() {})
 	}
+
 	if o.After != "" {
 		a.note("resuming after key %q; remove %s to start over", o.After, f.Name())
 	}
+
 	keys, err := a.exportTo(ctx, bucket, o, f)
 	if err == nil && keys == 0 && f.ReplacesData() {
-		err = fmt.Errorf("found no keys to export in bucket %s, so %s was not replaced: check the bucket's name, or remove the file", bucket, path)
+		err = fmt.Errorf(
+			"found no keys to export in bucket %s, so %s was not replaced: check the bucket's name, or remove the file",
+			bucket, path)
 	}
+
 	switch {
 	case err != nil && keys == 0 && o.After == "":
 		return errors.Join(err, f.Discard())
 	case err != nil:
 		return errors.Join(err, f.Close())
 	}
+
 	if err := f.Commit(); err != nil {
 		return err
 	}
+
 	a.note("%s exported", words.Count(keys, "key"))
 	return nil
 }
@@ -162,6 +180,7 @@ func resumeExport(f *os.File) (after string, err error) {
 	r := newLineReader(f, 0, 0)
 	var last string // the last key before offset; its lines start at lastStart
 	var offset, lastStart int64
+
 	for {
 		line, err := r.readLine()
 		start := line[:min(len(line), len(recordStart))]
@@ -171,6 +190,7 @@ func resumeExport(f *os.File) (after string, err error) {
 		if err != nil && !errors.Is(err, io.EOF) {
 			return "", fmt.Errorf("%s: %w", f.Name(), err)
 		}
+
 		op, _, err := parseRecord(bytes.TrimSpace(line))
 		if err != nil {
 			return "", fmt.Errorf("%s is not a partial export: %w", f.Name(), err)
@@ -180,9 +200,11 @@ func resumeExport(f *os.File) (after string, err error) {
 		}
 		offset += int64(len(line))
 	}
+
 	if err := f.Truncate(lastStart); err != nil {
 		return "", err
 	}
+
 	_, err = f.Seek(lastStart, io.SeekStart)
 	return after, err
 }
@@ -194,14 +216,17 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 		return 0, err
 	}
 	defer c.Close()
+
 	w := bufio.NewWriterSize(out, 256<<10)
 	bar := a.newProgressBar()
 	defer bar.clear()
+
 	keys := 0
 	withSiblings := 0
 	lines := 0
 	last := ""
 	lastDrawn := time.Time{}
+
 	for key, listErr := range c.Keys(ctx, bucket, &o.KeysOptions) {
 		if err = listErr; err == nil {
 			err = context.Cause(ctx)
@@ -212,6 +237,7 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 		if err != nil {
 			break
 		}
+
 		last = key.Name
 		keys += min(lines, 1)
 		if lines > 1 {
@@ -222,6 +248,7 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 			lastDrawn = now
 		}
 	}
+
 	err = errors.Join(err, w.Flush())
 	bar.clear()
 	if err == nil {
@@ -231,10 +258,13 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 		a.warnIfPartialAccess(ctx, c, bucket, o.Prefix, client.RightList, client.RightRead)
 	}
 	if withSiblings > 0 {
-		a.note("%s siblings; each sibling is on its own line, newest last", words.Count(withSiblings, "key")+words.ChooseForm(withSiblings, " has", " have"))
+		a.note("%s siblings; each sibling is on its own line, newest last",
+			words.Count(withSiblings, "key")+words.ChooseForm(withSiblings, " has", " have"))
 	}
+
 	if err != nil && keys > 0 {
-		err = fmt.Errorf("%w; %s written, up to %q", err, words.Count(keys, "key")+words.ChooseForm(keys, " was", " were"), last)
+		err = fmt.Errorf("%w; %s written, up to %q",
+			err, words.Count(keys, "key")+words.ChooseForm(keys, " was", " were"), last)
 	}
 	return keys, err
 }
@@ -249,11 +279,15 @@ func (a *app) noteConflictMode(ctx context.Context, c *client.Client, bucket str
 
 // warnIfPartialAccess prints a warning if the caller's grants may have hidden some keys. Without
 // it, a partial export could be mistaken for a full backup.
-func (a *app) warnIfPartialAccess(ctx context.Context, c *client.Client, bucket, prefix string, rights ...client.Right) {
+func (a *app) warnIfPartialAccess(
+	ctx context.Context, c *client.Client, bucket, prefix string, rights ...client.Right,
+) {
 	s, err := c.Session(ctx)
 	if err != nil {
 		a.note("could not check whether your grants cover all these keys: %s", errorText(err))
-	} else if slices.ContainsFunc(rights, func(r client.Right) bool { return !registry.Grants(s.Grants).Allows(r, bucket, prefix) }) {
+	} else if slices.ContainsFunc(rights, func(r client.Right) bool {
+		return !registry.Grants(s.Grants).Allows(r, bucket, prefix)
+	}) {
 		a.note("this covers only the keys in %s that %s may %s", bucket, s.User, words.List(rights))
 	}
 }
@@ -264,15 +298,26 @@ func writeRecords(w io.Writer, key *client.Key, since, now time.Time) (lines int
 	v := key.Value
 	siblings := v.Siblings
 	if len(siblings) == 0 {
-		siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Modified: v.Modified, Expires: v.Expires}}
+		siblings = []client.Sibling{{
+			Data:        v.Data,
+			ContentType: v.ContentType,
+			Meta:        v.Meta,
+			Modified:    v.Modified,
+			Expires:     v.Expires,
+		}}
 	}
-	siblings = slices.SortedStableFunc(slices.Values(siblings), func(x, y client.Sibling) int { return x.Modified.Compare(y.Modified) })
+
+	siblings = slices.SortedStableFunc(slices.Values(siblings), func(x, y client.Sibling) int {
+		return x.Modified.Compare(y.Modified)
+	})
+
 	siblings = slices.DeleteFunc(siblings, func(s client.Sibling) bool { return s.Modified.Before(since) })
 	for _, s := range siblings {
 		doc := recordDoc{ContentType: s.ContentType, Meta: s.Meta}
 		if len(siblings) > 1 {
 			doc.Siblings = len(siblings)
 		}
+
 		doc.Key, doc.KeyBase64 = encodeField([]byte(key.Name))
 		doc.Value, doc.ValueBase64 = encodeField(s.Data)
 		if doc.ContentType == defaultContentType {
@@ -281,6 +326,7 @@ func writeRecords(w io.Writer, key *client.Key, since, now time.Time) (lines int
 		if !s.Expires.IsZero() {
 			doc.TTL = max(time.Millisecond, s.Expires.Sub(now).Round(time.Millisecond)).String()
 		}
+
 		e := json.NewEncoder(w)
 		e.SetEscapeHTML(false)
 		if err := e.Encode(doc); err != nil {
@@ -288,5 +334,6 @@ func writeRecords(w io.Writer, key *client.Key, since, now time.Time) (lines int
 		}
 		lines++
 	}
+
 	return lines, nil
 }

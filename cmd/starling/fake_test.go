@@ -55,6 +55,7 @@ func golden(t *testing.T, name, got string) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -88,10 +89,12 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusConflict, "precondition", "")
 		return
 	}
+
 	body, _ := io.ReadAll(r.Body)
 	f.mu.Lock()
 	f.last, f.body = r, body
 	f.mu.Unlock()
+
 	if doc, ok := f.docs[r.URL.EscapedPath()]; ok {
 		if build, ok := doc.(func(*http.Request) any); ok {
 			doc = build(r)
@@ -100,10 +103,12 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(doc)
 		return
 	}
+
 	if !strings.HasPrefix(r.URL.Path, "/v1/buckets/") {
 		problem(w, http.StatusNotFound, f.missingProblem, "")
 		return
 	}
+
 	w.Header().Set("X-Starling-Context", "seen")
 	w.Header().Set("X-Starling-Coordinator", "n1")
 	switch {
@@ -130,22 +135,30 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(http.StatusNoContent)
 			return
 		}
-		_, _ = io.WriteString(w, `{"dot":"feed:7","replicas":[{"node":"n1","outcome":"acked"},{"node":"n2","outcome":"hinted","holder":"n3"}]}`)
+
+		_, _ = io.WriteString(
+			w,
+			`{"dot":"feed:7","replicas":[{"node":"n1","outcome":"acked"},{"node":"n2","outcome":"hinted","holder":"n3"}]}`,
+		)
 	}
 }
 
 // toNodeDocument gives a document the same fields, in the same order, as a real node would.
 func toNodeDocument(path string, doc any) any {
 	for prefix, typed := range map[string]any{
-		"/v1/convergence": &client.Convergence{}, "/v1/explain/": &client.Explanation{}, "/v1/repair": &client.RepairStatus{},
-		"/v1/scrub": &client.ScrubStatus{},
-		"/v1/ring":  &client.Ring{},
+		"/v1/convergence": &client.Convergence{},
+		"/v1/explain/":    &client.Explanation{},
+		"/v1/repair":      &client.RepairStatus{},
+		"/v1/scrub":       &client.ScrubStatus{},
+		"/v1/ring":        &client.Ring{},
 	} {
 		text, err := json.Marshal(doc)
-		if err == nil && (path == prefix || strings.HasSuffix(prefix, "/") && strings.HasPrefix(path, prefix)) && json.Unmarshal(text, typed) == nil {
+		if err == nil && (path == prefix || strings.HasSuffix(prefix, "/") && strings.HasPrefix(path, prefix)) &&
+			json.Unmarshal(text, typed) == nil {
 			return typed
 		}
 	}
+
 	return doc
 }
 
@@ -164,29 +177,47 @@ func (f *fakeNode) cluster(change func(members []map[string]any)) {
 		members = append(members, map[string]any{
 			"name": name, "id": strings.Repeat(fmt.Sprint(i+1), 32), "state": "active", "alive": true,
 			"http": fmt.Sprintf("127.0.0.1:47%d0", i+1), "rpc": fmt.Sprintf("127.0.0.1:47%d1", i+1),
-			"zone": "", "weight": 100, "settled": owns, "pending": 0, "answered": true, "hints": i, "hint_bytes": 10 * i, "draining": false,
+			"zone": "", "weight": 100, "settled": owns, "pending": 0,
+			"answered": true, "hints": i, "hint_bytes": 10 * i, "draining": false,
 		})
+
 		if i > 0 {
-			maps.Copy(members[i], map[string]any{"usable": true, "breaker": "closed", "in_flight": i, "read_p95_ms": 1.5, "write_p95_ms": 2})
+			maps.Copy(members[i], map[string]any{
+				"usable":       true,
+				"breaker":      "closed",
+				"in_flight":    i,
+				"read_p95_ms":  1.5,
+				"write_p95_ms": 2,
+			})
 		}
+
 		ring = append(ring, map[string]any{
 			"name": name, "id": strings.Repeat(fmt.Sprint(i+1), 32), "state": "active", "alive": true,
 			"http": fmt.Sprintf("127.0.0.1:47%d0", i+1), "zone": "", "weight": 100, "owns": owns,
 		})
 	}
+
 	ring[1]["zone"], ring[2]["alive"] = "rack-2", false
 	change(members)
 	f.docs["/v1/health"] = healthOf(members)
 	f.docs["/v1/cluster"] = map[string]any{
-		"cluster_id": strings.Repeat("ab", 16), "map_hash": "00000000deadbeef", "partitions": 8, "replicas": 2, "node": "n1", "members": members,
+		"cluster_id": strings.Repeat("ab", 16),
+		"map_hash":   "00000000deadbeef",
+		"partitions": 8,
+		"replicas":   2,
+		"node":       "n1",
+		"members":    members,
 	}
+
 	f.docs["/v1/ring"] = map[string]any{
 		"partitions": 4, "replicas": 2, "hash": "xxh64", "map_hash": "00000000deadbeef", "members": ring,
 		"owners": [][]int{{0, 1}, {1, 2}, {2, 0}, {0, 1}}, "pending": [][]int{{}, {0}, {}, {}},
 	}
+
 	f.docs["/v1/ring/carts/a%2Fb"] = map[string]any{
 		"partition": 3, "owners": []string{"n1", "n2"}, "pending": []string{}, "fallbacks": []string{"n3"},
 	}
+
 	f.docs["/v1/convergence"] = func(r *http.Request) any {
 		doc := convergedDoc()
 		if r.URL.Query().Get("pairs") == "false" {
@@ -194,16 +225,40 @@ func (f *fakeNode) cluster(change func(members []map[string]any)) {
 		}
 		return doc
 	}
+
 	f.docs["/v1/explain/carts/a%2Fb"] = map[string]any{
-		"bucket": "carts", "key": "a/b", "node": "n1", "partition": 3, "agree": false, "verdict": "1 of 2 owners holds the same version; n2 did not respond; n3 holds a hint for n2",
+		"bucket": "carts", "key": "a/b", "node": "n1", "partition": 3, "agree": false,
+		"verdict": "1 of 2 owners holds the same version; n2 did not respond; n3 holds a hint for n2",
 		"replicas": []map[string]any{
 			{"node": "n1", "role": "owner", "hash": "00000000000000aa", "vector": map[string]any{"feed": 2}, "hints": 0,
-				"siblings": []map[string]any{{"dot": "feed:1", "bytes": 0, "deleted": true}, {"dot": "feed:2", "bytes": 12}}, "held_for": []any{}, "error": ""},
-			{"node": "n2", "role": "owner", "hash": "", "vector": map[string]any{}, "siblings": []any{}, "hints": 0, "held_for": []any{}, "error": "peer unreachable\x1b[2J"},
-			{"node": "n3", "role": "fallback", "hash": "00000000000000aa", "hinted": true, "vector": map[string]any{"feed": 2}, "hints": 2,
-				"siblings": []map[string]any{{"dot": "feed:2", "bytes": 12}}, "held_for": []map[string]any{{"node": "n2", "hash": "00000000000000aa"}, {"node": "n9", "hash": "00000000000000bb"}}, "error": ""},
+				"siblings": []map[string]any{
+					{"dot": "feed:1", "bytes": 0, "deleted": true},
+					{"dot": "feed:2", "bytes": 12},
+				},
+				"held_for": []any{}, "error": ""},
+			{
+				"node":     "n2",
+				"role":     "owner",
+				"hash":     "",
+				"vector":   map[string]any{},
+				"siblings": []any{},
+				"hints":    0,
+				"held_for": []any{},
+				"error":    "peer unreachable\x1b[2J",
+			},
+			{
+				"node": "n3", "role": "fallback", "hash": "00000000000000aa",
+				"hinted": true, "vector": map[string]any{"feed": 2}, "hints": 2,
+				"siblings": []map[string]any{{"dot": "feed:2", "bytes": 12}},
+				"held_for": []map[string]any{
+					{"node": "n2", "hash": "00000000000000aa"},
+					{"node": "n9", "hash": "00000000000000bb"},
+				},
+				"error": "",
+			},
 		},
 	}
+
 	f.docs["/v1/explain/carts/nothing"] = map[string]any{
 		"partition": 1, "agree": true, "verdict": "2 of 2 owners hold no version",
 		"replicas": []map[string]any{{"node": "n1", "role": "owner", "hash": ""}},

@@ -38,6 +38,7 @@ that binary lacks a feature that the cluster requires.`,
 			if err := a.printFeatures(doc.Features); err != nil {
 				return err
 			}
+
 			return checkSupported(doc.Features)
 		},
 	}
@@ -58,6 +59,7 @@ func (a *app) printFeatures(features []client.Feature) error {
 		if len(f.UnsupportedBy) > 0 {
 			color, status = amber, "off: not supported by "+words.List(f.UnsupportedBy)
 		}
+
 		switch {
 		case f.Required:
 			downgrade = "impossible: already used"
@@ -66,6 +68,7 @@ func (a *app) printFeatures(features []client.Feature) error {
 		}
 		t.add(color, f.Name, status, downgrade)
 	}
+
 	return a.printTable(t)
 }
 
@@ -75,6 +78,7 @@ func checkSupported(features []client.Feature) error {
 	for f := range state.Supported().All() {
 		supported = append(supported, f.String())
 	}
+
 	for _, f := range features {
 		if f.Required && !slices.Contains(supported, f.Name) {
 			return fmt.Errorf("%w: it does not support %s", errTooOld, f.Name)

@@ -24,14 +24,17 @@ func TestFeatures(t *testing.T) {
 		{Name: "alchemy", UnsupportedBy: []string{"n2", "n3"}},
 		{Name: "telepathy", Permanent: true},
 	}
+
 	f.docs["/v1/cluster"] = client.Cluster{ID: "c", Features: features}
 	got := newCLI(t, f.URL).run("cluster", "features")
 	golden(t, "features.txt", got.out)
 	if got.code != exitDone {
 		t.Errorf("%+v", got)
 	}
+
 	features[2].Required = true
-	if got := newCLI(t, f.URL).run("cluster", "features"); got.code != exitPrecondition || !strings.Contains(got.err, "does not support telepathy") {
+	if got := newCLI(t, f.URL).run("cluster", "features"); got.code != exitPrecondition ||
+		!strings.Contains(got.err, "does not support telepathy") {
 		t.Errorf("with a feature of a later release: %+v", got)
 	}
 }

@@ -14,6 +14,7 @@ func newGetCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.GetOptions
 	var asJSON, previous bool
+
 	cmd := &cobra.Command{
 		Use:   "get BUCKET KEY",
 		Short: "Read a value",
@@ -32,18 +33,22 @@ first. Up to three such values are kept, each for ten minutes.`,
   starling get sessions alice --previous`,
 		Args: exactArgs("BUCKET", "KEY"),
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), false); err != nil {
 			return err
 		}
+
 		o.Timeout = a.timeout
 		c, err := a.dial(client.Options{})
 		if err != nil {
 			return err
 		}
 		defer c.Close()
+
 		ctx, cancel := a.withTimeout(cmd.Context())
 		defer cancel()
+
 		p := valuePrinter{app: a, bucket: args[0], key: args[1], json: asJSON || a.output == outputJSON}
 		if previous {
 			prev, err := c.Previous(ctx, args[0], args[1], &o)
@@ -52,14 +57,17 @@ first. Up to three such values are kept, each for ten minutes.`,
 			}
 			return p.printPrevious(prev)
 		}
+
 		v, err := c.Get(ctx, args[0], args[1], &o)
 		if siblings, ok := client.Siblings(err); ok {
 			v, err = siblings, nil
 		}
 		return p.print(v, err)
 	}
+
 	quorum.add(cmd, true, false)
-	cmd.Flags().StringVar(&o.Context, "context", "", "context `token` from an earlier response; do not return anything older")
+	cmd.Flags().StringVar(&o.Context, "context", "",
+		"context `token` from an earlier response; do not return anything older")
 	cmd.Flags().BoolVar(&previous, "previous", false, "in an lww bucket, show the values that lost to the current one")
 	cmd.Flags().BoolVar(&o.Typed, "typed", false, "in a map bucket, also list the fields that are sets and counters")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "shorthand for -o json")
@@ -82,10 +90,17 @@ func (p *valuePrinter) printPrevious(prev *client.Previous) error {
 	if !p.json {
 		return p.printTable(siblingsTable(prev.Values))
 	}
+
 	n := parseReplicaCounts(prev.Replicas)
 	return p.printJSON(previousDoc{
-		Bucket: p.bucket, Key: p.key, Context: prev.Context, Previous: append([]siblingDoc{}, siblingDocs(prev.Values)...),
-		Received: n["acked"] + n["hinted"], Hinted: n["hinted"], Required: n["required"], Coordinator: prev.Coordinator,
+		Bucket:      p.bucket,
+		Key:         p.key,
+		Context:     prev.Context,
+		Previous:    append([]siblingDoc{}, siblingDocs(prev.Values)...),
+		Received:    n["acked"] + n["hinted"],
+		Hinted:      n["hinted"],
+		Required:    n["required"],
+		Coordinator: prev.Coordinator,
 	})
 }
 
@@ -144,6 +159,7 @@ func (p *valuePrinter) print(v *client.Value, err error) error {
 	case p.json:
 		return p.printJSON(p.doc(v))
 	}
+
 	_, err = p.out.Write(v.Data)
 	return err
 }
@@ -151,25 +167,41 @@ func (p *valuePrinter) print(v *client.Value, err error) error {
 func (p *valuePrinter) doc(v *client.Value) valueDoc {
 	n := parseReplicaCounts(v.Replicas)
 	d := valueDoc{
-		Bucket: p.bucket, Key: p.key, Found: true, Context: v.Context, ETag: v.ETag,
-		Received: n["acked"] + n["hinted"], Hinted: n["hinted"], Required: n["required"], Coordinator: v.Coordinator,
+		Bucket:      p.bucket,
+		Key:         p.key,
+		Found:       true,
+		Context:     v.Context,
+		ETag:        v.ETag,
+		Received:    n["acked"] + n["hinted"],
+		Hinted:      n["hinted"],
+		Required:    n["required"],
+		Coordinator: v.Coordinator,
 	}
+
 	if len(v.Siblings) == 0 {
 		encoding, text := encodeText(v.Data)
 		d.Encoding, d.Value = encoding, &text
 		d.ContentType, d.Meta = v.ContentType, v.Meta
 		d.Modified, d.Expires = formatTime(v.Modified), formatTime(v.Expires)
 	}
+
 	d.Siblings = siblingDocs(v.Siblings)
 	return d
 }
 
 func siblingDocs(siblings []client.Sibling) (docs []siblingDoc) {
 	for _, s := range siblings {
-		doc := siblingDoc{Dot: s.Dot, ContentType: s.ContentType, Modified: formatTime(s.Modified), Expires: formatTime(s.Expires), Meta: s.Meta}
+		doc := siblingDoc{
+			Dot:         s.Dot,
+			ContentType: s.ContentType,
+			Modified:    formatTime(s.Modified),
+			Expires:     formatTime(s.Expires),
+			Meta:        s.Meta,
+		}
 		doc.Encoding, doc.Value = encodeText(s.Data)
 		docs = append(docs, doc)
 	}
+
 	return docs
 }
 
@@ -189,9 +221,11 @@ func (p *valuePrinter) printSiblings(v *client.Value) (err error) {
 	} else {
 		err = p.printTable(siblingsTable(v.Siblings))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return fmt.Errorf("%s/%s has %d %w; to replace them all: starling put %s %s VALUE --context %s",
 		p.bucket, p.key, len(v.Siblings), errSiblings, p.bucket, p.key, v.Context)
 }

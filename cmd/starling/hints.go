@@ -19,6 +19,7 @@ func newHintsCommand(a *app) *cobra.Command {
 		Use:   "hints",
 		Short: "List or deliver the writes stored for unavailable nodes",
 	}
+
 	list := &cobra.Command{
 		Use:   "ls",
 		Short: "List the hints of all members, by holder and target",
@@ -33,6 +34,7 @@ exit code is 1 if a live member does not respond.`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.listHints(cmd.Context()) },
 	}
+
 	var target string
 	replay := &cobra.Command{
 		Use:   "replay",
@@ -46,6 +48,7 @@ the number of hints that the member held when it received the request.`,
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.replayHints(cmd.Context(), target) },
 	}
+
 	replay.Flags().StringVar(&target, "target", "", "deliver only to this `node` (default all)")
 	a.completeMemberFlag(replay, "target")
 	cmd.AddCommand(list, replay)
@@ -54,7 +57,9 @@ the number of hints that the member held when it received the request.`,
 
 // completeMemberFlag registers shell completion of member names for a flag.
 func (a *app) completeMemberFlag(cmd *cobra.Command, flag string) {
-	err := cmd.RegisterFlagCompletionFunc(flag, func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+	err := cmd.RegisterFlagCompletionFunc(flag, func(
+		cmd *cobra.Command, _ []string, _ string,
+	) ([]string, cobra.ShellCompDirective) {
 		return a.memberNames(cmd.Context()), cobra.ShellCompDirectiveNoFileComp
 	})
 	if err != nil {
@@ -68,6 +73,7 @@ func (a *app) memberNames(ctx context.Context) (names []string) {
 	if err != nil {
 		return nil
 	}
+
 	for _, m := range sortedByName(doc.Members) {
 		names = append(names, m.Name)
 	}
@@ -86,6 +92,7 @@ func checkResponses[T any](a *app, responses []memberResponse[T]) ([]memberFailu
 		if r.err == nil {
 			continue
 		}
+
 		last = fmt.Errorf("%s: %w", r.member.Name, r.err)
 		failures = append(failures, memberFailure{Node: r.member.Name, Alive: r.member.Alive, Error: errorText(r.err)})
 		if r.member.Alive { // not wrapped, so one member's error does not set the exit code
@@ -94,6 +101,7 @@ func checkResponses[T any](a *app, responses []memberResponse[T]) ([]memberFailu
 		}
 		a.note("skipped %s, which is down", r.member.Name)
 	}
+
 	if len(failures) == len(responses) {
 		return failures, last
 	}
@@ -120,13 +128,16 @@ func (a *app) listHints(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	responses, err := callMembers(ctx, a, members, (*client.Client).Hints)
 	if err != nil {
 		return err
 	}
+
 	doc := hintsDoc{Holders: []client.Hints{}}
 	var failed error
 	doc.Unreachable, failed = checkResponses(a, responses)
+
 	for _, r := range responses {
 		if r.err == nil {
 			doc.Holders = append(doc.Holders, *r.doc)
@@ -134,6 +145,7 @@ func (a *app) listHints(ctx context.Context) error {
 			doc.Bytes += r.doc.Bytes
 		}
 	}
+
 	if a.output == outputJSON {
 		return errors.Join(a.printJSON(doc), failed)
 	}
@@ -155,10 +167,13 @@ func (a *app) printHints(doc *hintsDoc) error {
 				target.State, orDash(target.LastError))
 		}
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}
-	return a.printLine(plain, "%s (%s) on %s", words.Count(doc.Hints, "hint"), words.Bytes(doc.Bytes), words.Count(len(doc.Holders), "member"))
+
+	return a.printLine(plain, "%s (%s) on %s",
+		words.Count(doc.Hints, "hint"), words.Bytes(doc.Bytes), words.Count(len(doc.Holders), "member"))
 }
 
 // replayDoc is the JSON output of "hints replay".
@@ -182,7 +197,10 @@ func (a *app) replayHints(ctx context.Context, target string) error {
 	if err != nil {
 		return err
 	}
-	responses, err := callMembers(ctx, a, members, func(c *client.Client, ctx context.Context, address string) (*int64, error) {
+
+	responses, err := callMembers(ctx, a, members, func(
+		c *client.Client, ctx context.Context, address string,
+	) (*int64, error) {
 		pending, err := c.ReplayHints(ctx, address, target)
 		return &pending, err
 	})
@@ -192,15 +210,18 @@ func (a *app) replayHints(ctx context.Context, target string) error {
 	if err := ignoreUnknownTarget(responses); err != nil {
 		return err
 	}
+
 	doc := replayDoc{Holders: []replayHolder{}}
 	var failed error
 	doc.Unreachable, failed = checkResponses(a, responses)
+
 	for _, r := range responses {
 		if r.err == nil {
 			doc.Holders = append(doc.Holders, replayHolder{Node: r.member.Name, Pending: *r.doc})
 			doc.Pending += *r.doc
 		}
 	}
+
 	if a.output == outputJSON {
 		return errors.Join(a.printJSON(doc), failed)
 	}
@@ -223,6 +244,7 @@ func ignoreUnknownTarget(responses []memberResponse[int64]) error {
 			unknownErr, r.err = r.err, nil
 		}
 	}
+
 	if known {
 		return nil
 	}
@@ -234,6 +256,7 @@ func (a *app) printReplay(doc *replayDoc) error {
 	for _, h := range doc.Holders {
 		t.add(plain, h.Node, strconv.FormatInt(h.Pending, 10))
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}

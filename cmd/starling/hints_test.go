@@ -19,14 +19,25 @@ func hintedCluster(t *testing.T) []*fakeNode {
 		f.docs["/v1/hints/replay"] = map[string]any{"pending": 0}
 		nodes = append(nodes, f)
 	}
+
 	nodes[0].docs["/v1/hints"] = map[string]any{"node": "n1", "hints": 5, "bytes": 50, "targets": []map[string]any{
-		{"target": "n4", "id": "04", "hints": 2, "bytes": 20, "state": "waiting", "delivered": 0, "last_error": "peer unreachable\x1b[2J"},
+		{
+			"target":     "n4",
+			"id":         "04",
+			"hints":      2,
+			"bytes":      20,
+			"state":      "waiting",
+			"delivered":  0,
+			"last_error": "peer unreachable\x1b[2J",
+		},
 		{"target": "n5", "id": "05", "hints": 3, "bytes": 30, "state": "draining", "delivered": 7, "last_error": ""},
 		{"target": "n6", "id": "06", "hints": 0, "bytes": 0, "state": "idle", "delivered": 9, "last_error": ""},
 	}}
+
 	nodes[2].docs["/v1/hints"] = map[string]any{"node": "n3", "hints": 1, "bytes": 10, "targets": []map[string]any{
 		{"target": "n4", "id": "04", "hints": 1, "bytes": 10, "state": "waiting", "delivered": 0, "last_error": ""},
 	}}
+
 	nodes[0].docs["/v1/hints/replay"] = map[string]any{"pending": 5}
 	nodes[2].docs["/v1/hints/replay"] = map[string]any{"pending": 1}
 	setMemberAddresses(nodes, func([]map[string]any) {})
@@ -63,16 +74,19 @@ func TestHintsGolden(t *testing.T) {
 			// The second member is down, and a fourth has been removed.
 			setMemberAddresses(nodes, func(m []map[string]any) { m[1]["alive"], m[1]["http"] = false, dead })
 		}
+
 		for name, args := range map[string][]string{"hints": {"hints", "ls"}, "replay": {"hints", "replay"}} {
 			if unhealthy {
 				name += "-ill"
 			}
+
 			for _, format := range []string{outputTable, outputJSON} {
 				got := c.run(append(args, "-o", format)...)
 				if got.code != 0 || strings.Contains(got.err, "skipped n2, which is down") != unhealthy {
 					t.Errorf("%s: %+v", name, got)
 				}
-				golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], strings.ReplaceAll(got.out, dead, "ADDRESS"))
+				golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format],
+					strings.ReplaceAll(got.out, dead, "ADDRESS"))
 				if format == outputJSON && !json.Valid([]byte(got.out)) {
 					t.Errorf("%s: no JSON", name)
 				}
@@ -90,8 +104,12 @@ func TestHintsWithUnresponsiveMembers(t *testing.T) {
 		code     int
 		wantText string
 	}{
-		"a live member":    {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not respond: "},
-		"a removed member": {func(m []map[string]any) { m[1]["http"], m[1]["state"], m[1]["alive"] = dead, "removed", false }, exitDone, ""},
+		"a live member": {func(m []map[string]any) { m[1]["http"] = dead }, exitFailed, "n2 did not respond: "},
+		"a removed member": {
+			func(m []map[string]any) { m[1]["http"], m[1]["state"], m[1]["alive"] = dead, "removed", false },
+			exitDone,
+			"",
+		},
 		"all members, some dead": {func(m []map[string]any) {
 			m[0]["http"], m[1]["http"], m[2]["http"], m[1]["alive"] = dead, dead, dead, false
 		}, exitUnreachable, "refused"},
@@ -115,25 +133,31 @@ func TestHintsReplayToTarget(t *testing.T) {
 	if got := c.run("hints", "replay", "--target", "n 4"); got.code != 0 {
 		t.Fatalf("%+v", got)
 	}
+
 	for i, f := range nodes {
 		if f.last.Method != http.MethodPost || f.last.URL.Query().Get("target") != "n 4" {
 			t.Errorf("n%d was asked %s %s", i+1, f.last.Method, f.last.URL)
 		}
 	}
+
 	// A target that is no longer in the map is known only to the nodes that hold hints for it.
 	delete(nodes[1].docs, "/v1/hints/replay")
 	nodes[1].missingProblem = "no-such-node"
 	got := c.run("hints", "replay", "--target", "n4", "-o", "json")
 	var doc replayDoc
+
 	err := json.Unmarshal([]byte(got.out), &doc)
 	if err != nil || got.code != 0 || doc.Pending != 6 || len(doc.Holders) != 3 || len(doc.Unreachable) != 0 {
 		t.Errorf("%+v, %v", got, err)
 	}
+
 	for _, f := range nodes {
 		delete(f.docs, "/v1/hints/replay")
 		f.missingProblem = "no-such-node"
 	}
-	if got := c.run("hints", "replay", "--target", "n7"); got.code != exitFailed || !strings.Contains(got.err, "(HTTP 404)") {
+
+	if got := c.run("hints", "replay", "--target", "n7"); got.code != exitFailed ||
+		!strings.Contains(got.err, "(HTTP 404)") {
 		t.Errorf("an unknown target: %+v", got)
 	}
 }

@@ -30,8 +30,10 @@ func useHugePages(bytes int64) error {
 	case bytes > math.MaxInt/4:
 		return errors.New("the address space is too small")
 	}
+
 	// The runtime crashes if it cannot map memory, so first check that a larger mapping succeeds.
-	trial, err := syscall.Mmap(-1, 0, 2*int(bytes), syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_PRIVATE|syscall.MAP_ANON)
+	trial, err := syscall.Mmap(-1, 0, 2*int(bytes),
+		syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_PRIVATE|syscall.MAP_ANON)
 	if err == nil {
 		err = syscall.Munmap(trial)
 	}
@@ -39,6 +41,7 @@ func useHugePages(bytes int64) error {
 		return fmt.Errorf("mapping %d bytes: %w", 2*bytes, err)
 	}
 	defer debug.FreeOSMemory()
+
 	// Allocate many small blocks instead of a large one, because the runtime zeroes an entire block
 	// if any of its pages was used before.
 	const blockBytes = 8 << 20
@@ -49,6 +52,7 @@ func useHugePages(bytes int64) error {
 			return os.NewSyscallError("madvise", err)
 		}
 	}
+
 	runtime.KeepAlive(blocks)
 	return nil
 }

@@ -68,6 +68,7 @@ kind of data is converted.`,
   starling import --from riak riak1,riak2,riak3 --riak-bucket default --riak-bucket maps/users`,
 		Args: store.validate,
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
 			return err
@@ -78,6 +79,7 @@ kind of data is converted.`,
 		if store.from != "ndjson" {
 			return a.importStore(cmd.Context(), o, &store, store.source(args, o.concurrency))
 		}
+
 		o.bucket = args[0]
 		if len(args) == 1 || args[1] == "-" {
 			if o.statePath != "" {
@@ -85,11 +87,13 @@ kind of data is converted.`,
 			}
 			return a.importFrom(cmd.Context(), o, a.in, nil)
 		}
+
 		f, err := os.Open(args[1])
 		if err != nil {
 			return usageError{err}
 		}
 		defer func() { _ = f.Close() }() // the file is read-only
+
 		info, err := f.Stat()
 		switch {
 		case err != nil:
@@ -103,11 +107,14 @@ kind of data is converted.`,
 		case o.statePath == "":
 			o.statePath = args[1] + ".import-state"
 		}
+
 		return a.importFrom(cmd.Context(), o, f, f)
 	}
+
 	f := cmd.Flags()
 	f.IntVar(&o.concurrency, "concurrency", 4, "number of batches to send concurrently")
-	f.StringVar(&o.statePath, "state", "", "`file` in which to save the progress of the import (default FILE.import-state)")
+	f.StringVar(&o.statePath, "state", "",
+		"`file` in which to save the progress of the import (default FILE.import-state)")
 	f.BoolVar(&o.dryRun, "dry-run", false, "show what would be imported, without writing anything")
 	store.add(cmd)
 	quorum.add(cmd, true, true)
@@ -140,20 +147,24 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 		if _, err = file.Seek(imp.state.Offset, io.SeekStart); err != nil {
 			return err
 		}
+
 		info, err := file.Stat()
 		if err != nil {
 			return err
 		}
+
 		size = info.Size()
 		if imp.state.Offset > 0 {
 			a.note("resuming after line %d", imp.state.Lines)
 		}
 	}
+
 	c, batch, err := a.dialBulk(o.consistency)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	imp.send = func(context.Context, []client.Op, bool) ([]importer.Result, error) { return nil, nil }
 	if !o.dryRun {
 		replacer, err := importer.NewReplacer(ctx, c, o.bucket, batch)
@@ -165,21 +176,33 @@ func (a *app) importFrom(ctx context.Context, o importOptions, input io.Reader, 
 			replacer.Journal = imp
 		}
 	}
+
 	bar := a.newProgressBar()
 	defer bar.clear()
+
 	start := time.Now()
 	before := imp.state
 	imp.progress = func(s importState) { bar.draw(importProgressLine(s, before, size, time.Since(start))) }
 	err = imp.run(cancelOnSignal(ctx, func() {}), input)
 	bar.clear()
-	done := importDoc{Bucket: o.bucket, Lines: imp.state.Lines, Bytes: imp.state.Offset, Complete: err == nil,
-		Written: imp.written, Unchanged: imp.unchanged, Seconds: time.Since(start).Seconds(), DryRun: o.dryRun}
+
+	done := importDoc{
+		Bucket:    o.bucket,
+		Lines:     imp.state.Lines,
+		Bytes:     imp.state.Offset,
+		Complete:  err == nil,
+		Written:   imp.written,
+		Unchanged: imp.unchanged,
+		Seconds:   time.Since(start).Seconds(),
+		DryRun:    o.dryRun,
+	}
+
 	return errors.Join(err, a.printImport(done))
 }
 
 // importDoc is the JSON output of an import of JSON lines. Lines and Bytes measure the acknowledged
-// part of the input, including earlier runs. Written and Unchanged count only the lines of this run,
-// by whether their key was written.
+// part of the input, including earlier runs. Written and Unchanged count only the lines of this
+// run, by whether their key was written.
 type importDoc struct {
 	Bucket    string  `json:"bucket"`
 	Lines     int64   `json:"lines"`
@@ -198,12 +221,15 @@ func (a *app) printImport(d importDoc) error {
 	if d.DryRun {
 		return a.printLine(plain, "checked %s; nothing was written", words.Count(d.Lines, "line"))
 	}
+
 	s, state := plain, "imported"
 	if !d.Complete {
 		s, state = amber, "stopped after"
 	}
+
 	return a.printLine(s, "%s %s (%s); this run wrote %d and left %d unchanged in %.1f s, %.0f lines/s",
-		state, words.Count(d.Lines, "line"), words.Bytes(d.Bytes), d.Written, d.Unchanged, d.Seconds, float64(d.Written+d.Unchanged)/max(d.Seconds, 1e-3))
+		state, words.Count(d.Lines, "line"), words.Bytes(d.Bytes), d.Written,
+		d.Unchanged, d.Seconds, float64(d.Written+d.Unchanged)/max(d.Seconds, 1e-3))
 }
 
 // importProgressLine formats the progress of an import. size is the size of the input in bytes, or

@@ -40,7 +40,12 @@ type bucketNode struct {
 }
 
 func newBucketNode() *bucketNode {
-	return &bucketNode{values: map[string][]string{}, ops: map[string]bool{}, types: map[string]string{}, writes: map[string]int{}}
+	return &bucketNode{
+		values: map[string][]string{},
+		ops:    map[string]bool{},
+		types:  map[string]string{},
+		writes: map[string]int{},
+	}
 }
 
 type nodeOp struct {
@@ -71,6 +76,7 @@ func (n *bucketNode) batch(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusBadRequest, "bad-body", "")
 		return
 	}
+
 	results := []map[string]any{}
 	for _, op := range doc.Operations {
 		if op.Op == "get" {
@@ -79,6 +85,7 @@ func (n *bucketNode) batch(w http.ResponseWriter, r *http.Request) {
 			results = append(results, n.put(op))
 		}
 	}
+
 	n.mu.Lock()
 	if doc.Operations[0].Op != "get" {
 		n.batches++
@@ -91,10 +98,12 @@ func (n *bucketNode) batch(w http.ResponseWriter, r *http.Request) {
 func (n *bucketNode) get(key string) map[string]any {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	n.gets++
 	if n.isWriteOnly {
 		return map[string]any{"status": http.StatusForbidden}
 	}
+
 	doc := n.describe(key)
 	doc["context"], doc["status"] = fmt.Sprint(n.writes[key]), []int{404, 200, 300}[min(len(n.values[key]), 2)]
 	return doc
@@ -103,12 +112,20 @@ func (n *bucketNode) get(key string) map[string]any {
 func (n *bucketNode) describe(key string) map[string]any {
 	siblings := []map[string]any{}
 	for i, v := range n.values[key] {
-		siblings = append(siblings, map[string]any{"dot": "d", "content_type": cmp.Or(n.types[key], defaultContentType), "modified": fmt.Sprintf("2026-11-02T10:00:0%d.000Z", i), "encoding": "utf-8", "value": v})
+		siblings = append(siblings, map[string]any{
+			"dot":          "d",
+			"content_type": cmp.Or(n.types[key], defaultContentType),
+			"modified":     fmt.Sprintf("2026-11-02T10:00:0%d.000Z", i),
+			"encoding":     "utf-8",
+			"value":        v,
+		})
 	}
+
 	doc := map[string]any{"context": "c", "siblings": siblings}
 	if len(siblings) == 1 {
 		doc = siblings[0]
 	}
+
 	doc["key"] = key
 	return doc
 }
@@ -116,11 +133,16 @@ func (n *bucketNode) describe(key string) map[string]any {
 func (n *bucketNode) put(op nodeOp) map[string]any {
 	if n.putStatus != nil {
 		if status := n.putStatus(op.Key); status != 0 {
-			return map[string]any{"status": status, "problem": map[string]any{"type": "/problems/x", "title": "Refused", "status": status, "detail": "no"}}
+			return map[string]any{
+				"status":  status,
+				"problem": map[string]any{"type": "/problems/x", "title": "Refused", "status": status, "detail": "no"},
+			}
 		}
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if op.Op == "delete" {
 		delete(n.values, op.Key)
 		return map[string]any{"status": 204, "context": "c"}
@@ -128,6 +150,7 @@ func (n *bucketNode) put(op nodeOp) map[string]any {
 	if op.Replace {
 		n.replaced++
 	}
+
 	if id := op.Idempotency_Key + op.Context; !n.ops[id] {
 		n.ops[id] = true
 		if op.Replace || op.Context == fmt.Sprint(n.writes[op.Key]) {
@@ -137,12 +160,14 @@ func (n *bucketNode) put(op nodeOp) map[string]any {
 		n.values[op.Key] = append(n.values[op.Key], op.Value)
 		n.types[op.Key] = op.Content_Type
 	}
+
 	return map[string]any{"status": 204, "context": "c"}
 }
 
 func (n *bucketNode) list(w http.ResponseWriter, r *http.Request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	keys := []map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(n.values)) {
 		if key <= r.URL.Query().Get("after") || !strings.HasPrefix(key, r.URL.Query().Get("prefix")) {
@@ -175,9 +200,11 @@ func (n *bucketNode) wantLines(t *testing.T, count int) {
 	t.Helper()
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if len(n.values) != count {
 		t.Errorf("%d keys, want %d", len(n.values), count)
 	}
+
 	for key, values := range n.values {
 		var i int
 		_, err := fmt.Sscanf(key, "k%d", &i)
@@ -198,6 +225,7 @@ func (o outcome) want(t *testing.T, code int, words ...string) {
 	if o.code != code {
 		t.Fatalf("exit code %d, want %d: %s%s", o.code, code, o.out, o.err)
 	}
+
 	for _, w := range words {
 		if !strings.Contains(o.out+o.err, w) {
 			t.Errorf("%q is not in %s%s", w, o.out, o.err)
@@ -209,7 +237,8 @@ func TestImportAndExport(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	path := writeFile(t, linesOf(1200))
-	c.run("import", "b", path, "--concurrency", "1").want(t, 0, "imported 1200 lines", "wrote 1200 and left 0 unchanged")
+	c.run("import", "b", path, "--concurrency", "1").
+		want(t, 0, "imported 1200 lines", "wrote 1200 and left 0 unchanged")
 	n.wantLines(t, 1200)
 	if n.batches != 3 {
 		t.Errorf("%d batches", n.batches)
@@ -217,17 +246,20 @@ func TestImportAndExport(t *testing.T) {
 	if _, err := os.Stat(path + ".import-state"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state of a complete import: %v", err)
 	}
+
 	c.run("import", "b", path).want(t, 0, "wrote 0 and left 1200 unchanged")
 	n.wantLines(t, 1200)
 	if n.replaced != 1200 {
 		t.Errorf("two imports of 1200 lines sent %d puts", n.replaced)
 	}
+
 	out := path + ".out"
 	c.run("export", "b", out).want(t, 0, "1200 keys")
 	want, _ := os.ReadFile(path)
 	if got, err := os.ReadFile(out); err != nil || string(got) != string(want) {
 		t.Errorf("the export is not what was imported: %v, %.200s", err, got)
 	}
+
 	c.in = linesOf(3)
 	c.run("import", "b").want(t, 0, "imported 3 lines")
 	c.run("import", "b", "-", "--state", out).want(t, 2, "cannot be resumed")
@@ -243,6 +275,7 @@ func TestImportWithoutPermissionToRead(t *testing.T) {
 	if n.gets != maxImportLines {
 		t.Errorf("%d reads were denied", n.gets)
 	}
+
 	c.in = strings.Repeat(`{"key":"k","value":"v","siblings":2}`+"\n", 2)
 	c.run("import", "b").want(t, exitDenied, "line 1")
 }
@@ -256,6 +289,7 @@ func TestImportWithByteOrderMark(t *testing.T) {
 	path := writeFile(t, "\ufeff"+lines[0]+lines[1]+"\ufeff"+lines[2]+"\ufeff")
 	c.run("import", "b", path).want(t, 0, "imported 3 lines")
 	n.wantLines(t, 3)
+
 	for name, order := range map[string]binary.AppendByteOrder{"little": binary.LittleEndian, "big": binary.BigEndian} {
 		for _, mark := range []string{"", "\ufeff"} {
 			var text []byte
@@ -275,9 +309,11 @@ func TestImportWithByteOrderMark(t *testing.T) {
 func TestImportKeepsLastDuplicateKey(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
-	c.in = linesOf(600) + `{"key":"k0599","value":"value x"}` + "\n" + `{"key":"k0599","value":"value 599"}` + "\n" + `{"key":"k0001","value":"other"}` + "\n\n" + `{"key":"k0001","value":"value 1"}`
+	c.in = linesOf(600) + `{"key":"k0599","value":"value x"}` + "\n" + `{"key":"k0599","value":"value 599"}` +
+		"\n" + `{"key":"k0001","value":"other"}` + "\n\n" + `{"key":"k0001","value":"value 1"}`
 	c.run("import", "b").want(t, 0, "imported 605 lines")
 	n.wantLines(t, 600)
+
 	// A repeated line is a new put, because its value may have been overwritten in between.
 	c.in = linesOf(3) + `{"key":"k0001","value":"other"}` + "\n" + linesOf(2)
 	c.run("import", "b").want(t, 0)
@@ -288,18 +324,21 @@ func TestImportResumes(t *testing.T) {
 	n := newBucketNode()
 	c := n.cli(t)
 	path := writeFile(t, linesOf(3000))
+
 	full := func(key string) int {
 		if key >= "k1700" {
 			return http.StatusInsufficientStorage
 		}
 		return 0
 	}
+
 	n.putStatus = full
 	c.run("import", "b", path, "--concurrency", "2").want(t, 1, "line 1701", "stopped after 1500 lines")
 	n.putStatus = nil
 	before := len(n.ops)
 	c.run("import", "c", path).want(t, 2, "bucket b")
-	c.run("import", "b", path, "-o", "json").want(t, 0, `"written": 1300`, `"unchanged": 200`, "resuming after line 1500")
+	c.run("import", "b", path, "-o", "json").
+		want(t, 0, `"written": 1300`, `"unchanged": 200`, "resuming after line 1500")
 	n.wantLines(t, 3000)
 	if doubled := len(n.ops) - 3000; doubled != 0 || before <= 1500 {
 		t.Errorf("%d lines were sent as new puts (%d were done in the first run)", doubled, before)
@@ -313,14 +352,17 @@ func TestImportResumes(t *testing.T) {
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	state, err := os.ReadFile(path + ".import-state")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var s importState
 	if err := json.Unmarshal(state, &s); err != nil || s.Offset < 20_000 {
 		t.Fatalf("%v: %s", err, state)
 	}
+
 	at := s.Offset - 10
 	if err := os.WriteFile(path, append(text[:at:at], append([]byte("x"), text[at:]...)...), 0o600); err != nil {
 		t.Fatal(err)
@@ -336,8 +378,14 @@ func TestImportSavesIncrements(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
-		opts: importOptions{bucket: "b", concurrency: 1, statePath: path + ".state"}}
+
+	imp := &lineImporter{
+		file:     f,
+		state:    newImportState("b"),
+		progress: func(importState) {},
+		opts:     importOptions{bucket: "b", concurrency: 1, statePath: path + ".state"},
+	}
+
 	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
 		increments := map[string]importer.Increment{ops[0].IdempotencyKey: {Delta: int64(len(ops))}}
 		err := imp.Record(increments)
@@ -347,6 +395,7 @@ func TestImportSavesIncrements(t *testing.T) {
 		}
 		return make([]importer.Result, len(ops)), err
 	}
+
 	if err := imp.run(t.Context(), f); err != nil {
 		t.Error(err)
 	}
@@ -369,6 +418,7 @@ func TestImportRejectsInvalidLines(t *testing.T) {
 		}
 		n.wantLines(t, 2)
 	}
+
 	c.run("import", "b", "x", "y").want(t, 2)
 	c.run("import", "b", t.TempDir()).want(t, 2, "is a directory")
 	c.run("import", "b", "/dev/null", "--state", "s").want(t, 2, "requires a regular file")
@@ -386,9 +436,15 @@ func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	seconds := 0
-	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
-		opts: importOptions{bucket: "b", concurrency: 4, statePath: path + ".state"}}
+	imp := &lineImporter{
+		file:     f,
+		state:    newImportState("b"),
+		progress: func(importState) {},
+		opts:     importOptions{bucket: "b", concurrency: 4, statePath: path + ".state"},
+	}
+
 	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
 		for _, op := range ops {
 			if string(op.Data) != "second" {
@@ -400,8 +456,10 @@ func TestImportSavesStateBetweenDuplicateKeys(t *testing.T) {
 				t.Errorf("before the second line: %+v, %v", s, err)
 			}
 		}
+
 		return make([]importer.Result, len(ops)), nil
 	}
+
 	if err := imp.run(t.Context(), f); err != nil || imp.state.Lines != 2 || seconds != 1 {
 		t.Errorf("%v after %d lines, %d second ones", err, imp.state.Lines, seconds)
 	}
@@ -415,18 +473,26 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	dir := filepath.Join(t.TempDir(), "gone")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	imp := &lineImporter{file: f, state: newImportState("b"), progress: func(importState) {},
-		opts: importOptions{bucket: "b", concurrency: 1, statePath: filepath.Join(dir, "state")}}
+
+	imp := &lineImporter{
+		file:     f,
+		state:    newImportState("b"),
+		progress: func(importState) {},
+		opts:     importOptions{bucket: "b", concurrency: 1, statePath: filepath.Join(dir, "state")},
+	}
+
 	imp.send = func(_ context.Context, ops []client.Op, _ bool) ([]importer.Result, error) {
 		imp.mu.Lock()
 		defer imp.mu.Unlock()
 		imp.lastSaved = time.Time{}
 		return make([]importer.Result, len(ops)), os.RemoveAll(dir)
 	}
+
 	if err := imp.run(t.Context(), f); !errors.Is(err, os.ErrNotExist) || imp.state.Lines == 3*maxImportLines {
 		t.Errorf("%v after %d lines", err, imp.state.Lines)
 	}
@@ -437,9 +503,12 @@ func TestImportFailsIfStateCannotBeSaved(t *testing.T) {
 func TestImportRemovesStateFiles(t *testing.T) {
 	n := newBucketNode()
 	path := writeFile(t, linesOf(10))
-	if err := os.WriteFile(filepath.Join(filepath.Dir(path), ".lines.ndjson.import-state.starling-new"), []byte("half a sta"), 0o600); err != nil {
+	if err := os.WriteFile(
+		filepath.Join(filepath.Dir(path), ".lines.ndjson.import-state.starling-new"), []byte("half a sta"), 0o600,
+	); err != nil {
 		t.Fatal(err)
 	}
+
 	n.cli(t).run("import", "b", path).want(t, 0)
 	names, err := filepath.Glob(filepath.Join(filepath.Dir(path), "*"))
 	if err != nil || len(names) != 1 {
@@ -451,22 +520,26 @@ func TestExportSiblingsAndResume(t *testing.T) {
 	n := newBucketNode()
 	n.values = map[string][]string{"a": {"1"}, "b": {"old", "new"}, "c": {"3"}}
 	c := n.cli(t)
+
 	want := `{"key":"a","value":"1"}
 {"key":"b","value":"old","siblings":2}
 {"key":"b","value":"new","siblings":2}
 {"key":"c","value":"3"}
 `
+
 	o := c.run("export", "b")
 	o.want(t, 0, "1 key has siblings")
 	if o.out != want {
 		t.Errorf("exported\n%s", o.out)
 	}
-	if o := c.run("export", "b", "--since", "2026-11-02T10:00:01Z"); o.code != 0 || o.out != `{"key":"b","value":"new"}`+"\n" {
+	if o := c.run("export", "b", "--since", "2026-11-02T10:00:01Z"); o.code != 0 ||
+		o.out != `{"key":"b","value":"new"}`+"\n" {
 		t.Errorf("export since a timestamp: %+v", o)
 	}
 	if o := c.run("export", "b", "--since", "2026-11-03"); o.code != 0 || o.out != "" {
 		t.Errorf("export since a day: %+v", o)
 	}
+
 	c.run("export", "b", "--since", "yesterday").want(t, 2, "a date such as 2026-03-01")
 	path := filepath.Join(t.TempDir(), "out")
 	for cut := range len(want) + 1 { // Interrupt the export at every byte.
@@ -478,16 +551,23 @@ func TestExportSiblingsAndResume(t *testing.T) {
 			t.Fatalf("cut at %d: %s", cut, got)
 		}
 	}
+
 	if err := os.WriteFile(path+partialExportSuffix("b", ""), []byte("something else\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c.run("export", "b", path).want(t, 1, "not a partial export")
 	// A partial file is resumed only by the export that wrote it.
-	for _, other := range []string{path + partialExportSuffix("c", ""), path + partialExportSuffix("b", "a"), path + partialExportSuffix("b", "b")} {
+	for _, other := range []string{
+		path + partialExportSuffix("c", ""),
+		path + partialExportSuffix("b", "a"),
+		path + partialExportSuffix("b", "b"),
+	} {
 		if other == path+partialExportSuffix("b", "") {
 			t.Errorf("several exports share the file %s", other)
 		}
 	}
+
 	c.run("export", "b", path, "--prefix", "a").want(t, 0)
 	for _, tc := range []struct {
 		in   string
@@ -523,15 +603,18 @@ func TestExportKeepsExistingFiles(t *testing.T) {
 	if entries, err := os.ReadDir(filepath.Dir(path)); err != nil || len(entries) != 1 {
 		t.Errorf("the directory has %v, %v", entries, err)
 	}
+
 	part := path + partialExportSuffix("b", "")
 	if err := os.WriteFile(part, []byte("precious"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c.run("export", "b", path).want(t, 1, "not a partial export")
 	// The keys of an interrupted export are gone by the time that it is resumed.
 	if err := os.WriteFile(path+partialExportSuffix("b", "k"), []byte(linesOf(3)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c.run("export", "b", path, "--prefix", "k").want(t, 1, "was not replaced")
 	for _, file := range []string{path, part} {
 		if got, err := os.ReadFile(file); string(got) != "precious" {

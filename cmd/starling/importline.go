@@ -47,7 +47,9 @@ func parseRecord(line []byte) (op client.Op, siblings int, err error) {
 		return op, 0, errors.New("input is compressed with gzip: decompress it first")
 	}
 	if bytes.IndexByte(line, 0) >= 0 { // never valid in JSON
-		return op, 0, errors.New("input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f UTF-16 -t UTF-8; to import a dump of another store, use --from")
+		return op, 0, errors.New(
+			"input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f " +
+				"UTF-16 -t UTF-8; to import a dump of another store, use --from")
 	}
 
 	var doc recordDoc
@@ -63,6 +65,7 @@ func parseRecord(line []byte) (op client.Op, siblings int, err error) {
 	if doc.Siblings < 0 || doc.Siblings > client.MaxBatch {
 		return op, 0, fmt.Errorf("invalid siblings %d: must be between 1 and %d", doc.Siblings, client.MaxBatch)
 	}
+
 	key, err := decodeField("key", doc.Key, doc.KeyBase64)
 	if err == nil && (len(key) == 0 || len(key) > client.MaxKeyBytes) {
 		err = fmt.Errorf("key is %d bytes long; must be between 1 and %d", len(key), client.MaxKeyBytes)
@@ -70,10 +73,12 @@ func parseRecord(line []byte) (op client.Op, siblings int, err error) {
 	if err != nil {
 		return op, doc.Siblings, err
 	}
+
 	op = client.Op{Kind: client.OpPut, Key: string(key), ContentType: doc.ContentType, Meta: doc.Meta}
 	if op.Data, err = decodeField("value", doc.Value, doc.ValueBase64); err != nil || doc.TTL == "" {
 		return op, doc.Siblings, err
 	}
+
 	op.TTL, err = words.ParseDuration(doc.TTL)
 	if err == nil && op.TTL <= 0 {
 		err = fmt.Errorf("invalid ttl %q: must be positive", doc.TTL)

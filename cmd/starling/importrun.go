@@ -72,10 +72,12 @@ type importBatch struct {
 func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 	stop, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	i.unsavedKeys = map[string]struct{}{}
 	if err := i.saveState(); err != nil { // persist the import ID before any idempotency key uses it
 		return err
 	}
+
 	var inFlight sync.WaitGroup
 	slots := make(chan struct{}, i.opts.concurrency)
 	i.window = make(chan struct{}, windowFactor*i.opts.concurrency)
@@ -83,15 +85,18 @@ func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 		if len(b.ops) == 0 {
 			return
 		}
+
 		select {
 		case i.window <- struct{}{}:
 		case <-stop.Done():
 			return
 		}
+
 		slots <- struct{}{} // cannot block forever: batches end when ctx is done
 		i.mu.Lock()
 		i.batches = append(i.batches, b)
 		i.mu.Unlock()
+
 		inFlight.Go(func() {
 			defer func() { <-slots }()
 			if err := i.sendBatch(ctx, b); err != nil {
@@ -100,6 +105,7 @@ func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 			}
 		})
 	}
+
 	err := i.readBatches(stop, input, startBatch, &inFlight)
 	inFlight.Wait()
 	switch {
@@ -108,6 +114,7 @@ func (i *lineImporter) run(ctx context.Context, input io.Reader) error {
 	case i.failure != nil:
 		err = i.failure
 	}
+
 	return errors.Join(err, i.finish(err == nil))
 }
 
@@ -122,9 +129,12 @@ func (i *lineImporter) recordFailure(b *importBatch, err error) {
 
 // readBatches groups the input lines into batches and calls startBatch for each. It returns nil
 // only if it reached the end of the input.
-func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBatch func(*importBatch), inFlight *sync.WaitGroup) error {
+func (i *lineImporter) readBatches(
+	ctx context.Context, input io.Reader, startBatch func(*importBatch), inFlight *sync.WaitGroup,
+) error {
 	lines := newLineReader(input, i.state.Offset, i.state.Lines)
 	b := &importBatch{}
+
 	// The siblings of a key must be written together. While some have yet to be read, missing is
 	// their number, and complete is the batch without that key.
 	missing := 0
@@ -135,6 +145,7 @@ func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBa
 			startBatch(b)
 			return nil
 		}
+
 		if err != nil {
 			if missing > 0 {
 				b = &complete
@@ -142,12 +153,14 @@ func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBa
 			startBatch(b)
 			return err
 		}
+
 		op.IdempotencyKey = i.state.idempotencyKey(lines.offset, line)
 		if missing > 0 && siblings > 1 && op.Key == b.ops[len(b.ops)-1].Key {
 			missing--
 			i.add(b, op, lines, len(line))
 			continue
 		}
+
 		if i.hasUnsavedLine(op.Key) {
 			startBatch(b)
 			b = &importBatch{}
@@ -156,13 +169,16 @@ func (i *lineImporter) readBatches(ctx context.Context, input io.Reader, startBa
 				return err
 			}
 		}
+
 		if len(b.ops) >= maxImportLines || len(b.ops) > 0 && b.bytes+len(line) > maxImportBytes {
 			startBatch(b)
 			b = &importBatch{}
 		}
+
 		missing, complete = max(siblings-1, 0), *b
 		i.add(b, op, lines, len(line))
 	}
+
 	return ctx.Err()
 }
 
@@ -181,6 +197,7 @@ func (i *lineImporter) add(b *importBatch, op client.Op, lines *lineReader, byte
 	b.bytes += bytes
 	b.endOffset = lines.offset
 	b.lastLine = lines.lines
+
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.unsavedKeys[op.Key] = struct{}{}
@@ -192,6 +209,7 @@ func (i *lineImporter) sendBatch(ctx context.Context, b *importBatch) error {
 	if err != nil {
 		return fmt.Errorf("lines %d to %d: %w", b.lines[0], b.lines[len(b.lines)-1], err)
 	}
+
 	i.count(results)
 	for k, r := range results {
 		if r.Err != nil {
@@ -204,6 +222,7 @@ func (i *lineImporter) sendBatch(ctx context.Context, b *importBatch) error {
 func (i *lineImporter) count(results []importer.Result) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	for _, r := range results {
 		if r.Written {
 			i.written++
@@ -236,6 +255,7 @@ func (i *lineImporter) Record(byPutID map[string]importer.Increment) error {
 func (i *lineImporter) acknowledge(b *importBatch) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+
 	b.done = true
 	for len(i.batches) > 0 && i.batches[0].done {
 		first := i.batches[0]
@@ -248,6 +268,7 @@ func (i *lineImporter) acknowledge(b *importBatch) error {
 		i.batches = i.batches[1:]
 		<-i.window
 	}
+
 	now := time.Now()
 	if now.Sub(i.lastDrawn) >= importDrawInterval {
 		i.lastDrawn = now
@@ -256,6 +277,7 @@ func (i *lineImporter) acknowledge(b *importBatch) error {
 	if i.file != nil && now.Sub(i.lastSaved) < importSaveInterval {
 		return nil
 	}
+
 	return i.saveStateLocked()
 }
 
@@ -279,6 +301,7 @@ func (i *lineImporter) saveStateLocked() (err error) {
 		}
 		i.acked = nil
 	}
+
 	return err
 }
 

@@ -29,7 +29,8 @@ type importState struct {
 	// PrefixDigest is a digest of the bytes just before Offset. It detects that the input has been
 	// replaced or edited.
 	PrefixDigest string `json:"before"`
-	// Increments is the [importer.Journal] of an import of counters. It covers only lines after Offset.
+	// Increments is the [importer.Journal] of an import of counters. It covers only lines after
+	// Offset.
 	Increments map[string]importer.Increment `json:"increments,omitempty"`
 }
 
@@ -37,8 +38,8 @@ const (
 	importStateVersion = 1
 	// digestWindow is the number of bytes before the offset that the digest covers.
 	digestWindow = 4 << 10
-	// maxStateBytes is the maximum size of a state file. It fits the increments of all lines that can
-	// be in progress.
+	// maxStateBytes is the maximum size of a state file. It fits the increments of all lines that
+	// can be in progress.
 	maxStateBytes = 64 << 20
 )
 
@@ -64,14 +65,17 @@ func loadImportState(path, bucket string, input io.ReaderAt) (importState, error
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() { // it would be removed at the end
 		return importState{}, usagef("state file %s is not a regular file; use --state to choose another", path)
 	}
+
 	text, err := readBounded(path, maxStateBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		return newImportState(bucket), nil
 	}
+
 	var s importState
 	if err == nil {
 		err = json.Unmarshal(text, &s)
 	}
+
 	switch {
 	case err != nil:
 		return s, fmt.Errorf("read state file %s: %w", path, err)
@@ -82,6 +86,7 @@ func loadImportState(path, bucket string, input io.ReaderAt) (importState, error
 	case s.Bucket != bucket:
 		return s, usagef("state file %s belongs to an import into bucket %s; remove it to start over", path, s.Bucket)
 	}
+
 	before, err := digestBefore(input, s.Offset)
 	if err != nil || before != s.PrefixDigest {
 		return s, usagef("state file %s belongs to a different or modified input file; remove it to start over", path)

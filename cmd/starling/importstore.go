@@ -46,13 +46,17 @@ type storeFlags struct {
 func (s *storeFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&s.from, "from", "ndjson", "`format`: "+strings.Join(importFormats, ", "))
-	f.StringVar(&s.report, "report", "", "write a JSON line to this new `file` for each key that was left out, changed, skipped or replaced")
+	f.StringVar(&s.report, "report", "",
+		"write a JSON line to this new `file` for each key that was left out, changed, skipped or replaced")
 	f.StringToStringVar(&s.rename, "rename", nil, "import a bucket under a different name: `OLD=NEW`")
 	f.BoolVar(&s.skipLeased, "skip-leased", false, "etcd, consul: skip keys that have a lease or are locked")
 	f.StringSliceVar(&s.dynamoDB.Key, "key", nil, "dynamodb: the table's key attributes, `PARTITION[,SORT]`")
-	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "", "dynamodb: `name` of the attribute that holds an item's expiry time")
-	f.StringArrayVar(&s.riak.Buckets, "riak-bucket", nil, "riak: bucket type or bucket to import, `TYPE[/BUCKET]`; repeatable")
-	f.StringVar(&s.riak.HTTP, "riak-http", "", "riak: `URL` of a node's HTTP interface (default port 8098 of the first node)")
+	f.StringVar(&s.dynamoDB.TTLAttribute, "ttl-attribute", "",
+		"dynamodb: `name` of the attribute that holds an item's expiry time")
+	f.StringArrayVar(&s.riak.Buckets, "riak-bucket", nil,
+		"riak: bucket type or bucket to import, `TYPE[/BUCKET]`; repeatable")
+	f.StringVar(&s.riak.HTTP, "riak-http", "",
+		"riak: `URL` of a node's HTTP interface (default port 8098 of the first node)")
 	completeFlag(cmd, "from", importFormats...)
 }
 
@@ -61,15 +65,19 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	if !slices.Contains(importFormats, s.from) {
 		return usagef("invalid --from %s: must be one of %s", s.from, strings.Join(importFormats, ", "))
 	}
+
 	for _, only := range formatFlags {
 		err := rejectFlags(cmd, "--from "+strings.Join(only.formats, ", "), only.flags...)
 		if err != nil && !slices.Contains(only.formats, s.from) {
 			return err
 		}
 	}
+
 	switch {
 	case s.from == "riak" && len(s.riak.Buckets) == 0:
-		return usagef("--riak-bucket is required: Riak does not let clients list bucket types, so pass each type shown by riak admin bucket-type list, including default")
+		return usagef(
+			"--riak-bucket is required: Riak does not let clients list bucket types, so pass each type shown by riak " +
+				"admin bucket-type list, including default")
 	case s.from == "riak":
 		return exactArgs("NODE[,NODE...]")(cmd, args)
 	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
@@ -77,6 +85,7 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	case s.from == "ndjson" && len(args) != 2:
 		return exactArgs("BUCKET")(cmd, args)
 	}
+
 	return exactArgs("BUCKET", "FILE")(cmd, args)
 }
 
@@ -93,6 +102,7 @@ func (s *storeFlags) source(args []string, concurrency int) source.Source {
 		s.dynamoDB.Path = args[1]
 		return s.dynamoDB
 	}
+
 	for node := range strings.SplitSeq(args[0], ",") {
 		host, port, err := net.SplitHostPort(node)
 		if err != nil {
@@ -102,6 +112,7 @@ func (s *storeFlags) source(args []string, concurrency int) source.Source {
 		s.riak.Nodes = append(s.riak.Nodes, net.JoinHostPort(host, port))
 		s.riak.HTTP = cmp.Or(s.riak.HTTP, "http://"+net.JoinHostPort(host, "8098"))
 	}
+
 	s.riak.Readers = 4 * concurrency
 	return s.riak
 }
@@ -113,6 +124,7 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 		return err
 	}
 	defer c.Close()
+
 	notes := bufio.NewWriter(io.Discard)
 	if s.report != "" {
 		f, openErr := safefile.Create(s.report, 0o600)
@@ -120,33 +132,49 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 			return usagef("--report: %w", openErr)
 		}
 		if f.ReplacesData() { // a typo must not overwrite the dump
-			return errors.Join(usagef("--report: %s already exists: remove it, or choose another file", s.report), f.Discard())
+			return errors.Join(
+				usagef("--report: %s already exists: remove it, or choose another file", s.report), f.Discard(),
+			)
 		}
+
 		notes.Reset(f)
 		defer func() { err = errors.Join(err, notes.Flush(), f.Commit()) }()
 	}
-	opts := importer.Options{Client: c, Batch: batch, Concurrency: o.concurrency, Rename: s.rename, DryRun: o.dryRun}
+
+	opts := importer.Options{
+		Client:      c,
+		Batch:       batch,
+		Concurrency: o.concurrency,
+		Rename:      s.rename,
+		DryRun:      o.dryRun,
+	}
+
 	if o.dryRun {
 		limits := config.Config{MaxValueBytes: a.maxValueBytes(ctx)}
 		opts.MaxValueBytes, opts.MaxObjectBytes = int(limits.MaxValueBytes), limits.MaxObjectBytes()
 	}
+
 	bar := a.newProgressBar()
 	start := time.Now()
 	lastDrawn := time.Now()
 	keys := 0
 	bar.draw("scanning the source")
+
 	opts.Done = func(r source.Record) error {
 		keys++
 		if time.Since(lastDrawn) >= importDrawInterval {
 			lastDrawn = time.Now()
-			bar.draw(fmt.Sprintf("%s, %.0f keys/s, reading %s", words.Count(keys, "key"), float64(keys)/time.Since(start).Seconds(), printable(r.Bucket.Origin)))
+			bar.draw(fmt.Sprintf("%s, %.0f keys/s, reading %s",
+				words.Count(keys, "key"), float64(keys)/time.Since(start).Seconds(), printable(r.Bucket.Origin)))
 		}
 		return writeNotes(notes, r)
 	}
+
 	report, err := importer.Copy(cancelOnSignal(ctx, func() {}), from, opts)
 	bar.clear()
 	doc := storeImportDoc{Report: report, DryRun: o.dryRun, Complete: err == nil}
-	if err == nil && slices.ContainsFunc(report.Notes, func(n *importer.NoteCount) bool { return n.Outcome == source.LeftOut }) {
+	if err == nil &&
+		slices.ContainsFunc(report.Notes, func(n *importer.NoteCount) bool { return n.Outcome == source.LeftOut }) {
 		err = errPartialImport
 	}
 	return errors.Join(err, a.printStoreImport(doc))
@@ -163,6 +191,7 @@ func (a *app) maxValueBytes(ctx context.Context) int64 {
 			return size
 		}
 	}
+
 	a.note("could not read the node's max_value_bytes; assuming the default of 1 MiB")
 	return 1 << 20
 }
@@ -201,28 +230,35 @@ func (a *app) printStoreImport(d storeImportDoc) error {
 	case !d.Complete && len(d.Buckets) == 0:
 		return nil
 	}
-	t := newTable("FROM", "BUCKET", "CONFLICTS", map[bool]string{false: "WRITTEN", true: "TO WRITE"}[d.DryRun], "ALREADY EQUAL")
+
+	t := newTable("FROM", "BUCKET", "CONFLICTS",
+		map[bool]string{false: "WRITTEN", true: "TO WRITE"}[d.DryRun], "ALREADY EQUAL")
 	for _, b := range d.Buckets {
 		t.add(plain, b.Origin, b.Name, b.Mode, fmt.Sprint(b.Written), fmt.Sprint(b.Equal))
 	}
+
 	var l lines
 	for _, n := range d.Notes {
 		s := plain
 		if n.Outcome == source.LeftOut {
 			s = amber
 		}
+
 		l.add(s, "%d %s: %s", n.Count, n.Outcome, n.Reason)
 		for _, example := range n.Examples {
 			l.add(plain, "    %s", example)
 		}
+
 		if more := n.Count - int64(len(n.Examples)); more > 0 {
 			l.add(plain, "    and %d more; use --report to list them", more)
 		}
 	}
+
 	if d.DryRun {
 		l.add(plain, "this was a dry run: nothing was written")
 	} else if !d.Complete {
 		l.add(amber, "the import is incomplete; it is safe to run it again")
 	}
+
 	return errors.Join(a.printTable(t), a.printLines(l))
 }

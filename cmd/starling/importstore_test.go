@@ -24,7 +24,8 @@ func emptyNode(w http.ResponseWriter, r *http.Request) {
 		var doc client.ResultsDocument
 		_ = json.NewDecoder(r.Body).Decode(&batch)
 		for _, op := range batch.Operations {
-			doc.Results = append(doc.Results, client.ResultDocument{Status: map[string]int{"get": 404, "put": 204}[op.Op]})
+			doc.Results = append(doc.Results,
+				client.ResultDocument{Status: map[string]int{"get": 404, "put": 204}[op.Op]})
 		}
 		response = doc
 	}
@@ -36,13 +37,21 @@ func TestImportFromAnotherStore(t *testing.T) {
 	f := newFakeNode(t)
 	f.Config.Handler = http.HandlerFunc(emptyNode)
 	c := newCLI(t, f.URL)
-	wantGolden(t, c, "import-consul", exitPrecondition, "import", "--from", "consul", "b", dumps+"consul/export.json", "--dry-run")
-	c.run("import", "--from", "dynamodb", "b", dumps+"dynamodb/scan.json", "--key", "id,n", "-o", "json").want(t, exitDone, `"written": 13`)
+	wantGolden(t, c, "import-consul", exitPrecondition, "import",
+		"--from", "consul", "b", dumps+"consul/export.json", "--dry-run")
+
+	c.run("import", "--from", "dynamodb", "b", dumps+"dynamodb/scan.json", "--key", "id,n", "-o", "json").
+		want(t, exitDone, `"written": 13`)
 	c.run("import", "--from", "redis", "b", dumps+"redis/mixed.rdb").want(t, exitFailed, "needs redis")
-	c.run("import", "--from", "etcd", "b", dumps+"etcd/v3.7.snap", "--rename", "typo=c", "--dry-run").want(t, exitFailed, "had no effect for typo")
+	c.run("import", "--from", "etcd", "b", dumps+"etcd/v3.7.snap", "--rename", "typo=c", "--dry-run").
+		want(t, exitFailed, "had no effect for typo")
 
 	report := filepath.Join(t.TempDir(), "report")
-	etcd := []string{"import", "--from", "etcd", "a", dumps + "etcd/v3.7.snap", "--rename", "a=b", "--skip-leased", "--report", report}
+	etcd := []string{
+		"import", "--from", "etcd", "a", dumps + "etcd/v3.7.snap",
+		"--rename", "a=b", "--skip-leased", "--report", report,
+	}
+
 	c.run(etcd...).want(t, exitDone, "3 skipped")
 	c.run(etcd...).want(t, exitUsage, "exists")
 	const line = `{"origin":"etcd","bucket":"b","key":"lease/long","outcome":"skipped","reason":"it has a lease"}`
@@ -51,8 +60,13 @@ func TestImportFromAnotherStore(t *testing.T) {
 	}
 
 	for args, text := range map[string]string{
-		"--from mysql b f": "redis, etcd", "--from redis b": "FILE", "--from riak host": "--riak-bucket", "--from dynamodb b f": "--key",
-		"--from redis b f --skip-leased": "can only be used with --from etcd", "b f --report r": "can only be used with", "--from etcd b f --state s": "can only be used with",
+		"--from mysql b f":               "redis, etcd",
+		"--from redis b":                 "FILE",
+		"--from riak host":               "--riak-bucket",
+		"--from dynamodb b f":            "--key",
+		"--from redis b f --skip-leased": "can only be used with --from etcd",
+		"b f --report r":                 "can only be used with",
+		"--from etcd b f --state s":      "can only be used with",
 	} {
 		c.run(strings.Fields("import "+args)...).want(t, exitUsage, text)
 	}

@@ -25,6 +25,7 @@ requires no other programs or privileges. It always starts its own cluster and
 cannot affect any other. Ctrl-C stops all its processes and removes their data.`,
 		Example: "  starling lab tour\n  starling lab chaos --duration 10m",
 	}
+
 	cmd.AddCommand(newTourCommand(a), newChaosCommand(a), newCheckCommand(a))
 	return cmd
 }
@@ -59,8 +60,10 @@ saved only if it shows a violation or if fault injection had already finished.`,
 			if err != nil {
 				return usageError{err}
 			}
+
 			ctx := cancelOnSignal(cmd.Context(), func() {})
 			dir = cmp.Or(dir, fmt.Sprint(time.Now().Format("chaos-20060102-150405-"), os.Getpid()))
+
 			// Check that the directory can be created now, instead of failing after a long run.
 			if err := os.Mkdir(dir, 0o755); err != nil {
 				return usagef("%v: specify a new directory with --keep", err)
@@ -68,25 +71,32 @@ saved only if it shows a violation or if fault injection had already finished.`,
 			if err := os.Remove(dir); err != nil {
 				return err
 			}
+
 			timeline := a.out
 			if a.output == outputJSON {
 				timeline = a.err
 			}
+
 			report, err := chaos.Run(ctx, s, timeline)
 			if report == nil {
 				return cmp.Or(context.Cause(ctx), err)
 			}
+
 			v := report.Check()
 			if ctx.Err() != nil && time.Since(report.Began) < o.Duration && (len(v.Violations) == 0 || v.Writes == 0) {
 				fmt.Fprintln(timeline) // interrupted without a violation: save nothing
 			} else if saveErr := report.Save(dir); saveErr != nil {
 				err = errors.Join(err, saveErr)
 			} else {
-				fmt.Fprintf(timeline, "\nThe history and the logs were saved. To check them again: starling lab check %s\n\n", words.ShellQuote(dir))
+				fmt.Fprintf(timeline,
+					"\nThe history and the logs were saved. To check them again: starling lab check %s\n\n",
+					words.ShellQuote(dir))
 			}
+
 			return errors.Join(err, a.printChaosResult(v))
 		},
 	}
+
 	f := cmd.Flags()
 	durationVar(f, &o.Duration, "duration", time.Minute, "how long to run the clients and inject faults")
 	f.StringSliceVar(&o.Faults, "faults", chaos.Faults(), "faults to inject, comma-separated")
@@ -120,6 +130,7 @@ func (a *app) printChaosResult(v chaos.Result) (err error) {
 	} else {
 		_, err = fmt.Fprintln(a.out, v)
 	}
+
 	switch {
 	case len(v.Violations) > 0:
 		return errors.New("the cluster violated a consistency guarantee")

@@ -31,40 +31,55 @@ func newLabNodeCommand(a *app) *cobra.Command {
 			if err != nil {
 				return usageError{err}
 			}
+
 			for _, addr := range []string{cfg.HTTP, cfg.RPC, cfg.Gossip, cfg.Redis} {
 				if at, _ := netip.ParseAddrPort(addr); addr != "" && !at.Addr().IsLoopback() {
-					return usagef("%s: lab nodes may only listen on loopback; use starling serve for other addresses", addr)
+					return usagef("%s: lab nodes may only listen on loopback; use starling serve for other addresses",
+						addr)
 				}
 			}
+
 			ctx, stop := context.WithCancelCause(cmd.Context())
 			defer stop(nil)
+
 			m := &rig.Machine{File: args[0], Connect: socket.Dial, Abandoned: stop}
 			if _, err := fmt.Sscanf(cfg.Name, "n%d", &m.Node); err != nil {
 				return usagef("invalid --name %s: lab nodes must be named n1 to n9", cfg.Name)
 			}
+
 			// deploy/local/cluster.sh assigns node i the ten ports starting at base + 10*i.
 			base := portOf(cfg.HTTP) - 10*m.Node
 			m.NodeAt = func(addr string) int { return (portOf(addr) - base) / 10 }
 			if _, err := rig.Read(m.File); err != nil {
 				return err
 			}
+
 			packets, err := m.ListenGossip(cfg.Gossip, newLogger(a.err, cfg))
 			if err != nil {
 				return err
 			}
-			machine := server.Machine{Listen: socket.Listen, Dial: m.Dial, Gossip: packets, FS: m.Disk(), Now: m.Now}
+
+			machine := server.Machine{
+				Listen: socket.Listen,
+				Dial:   m.Dial,
+				Gossip: packets,
+				FS:     m.Disk(),
+				Now:    m.Now,
+			}
+
 			if err := a.serve(ctx, cfg, machine); err != nil {
 				return err
 			}
 			return context.Cause(ctx)
 		},
 	}
+
 	config.Register(cmd.Flags())
 	return cmd
 }
 
-// newLabJanitorCommand returns the hidden "lab-janitor" command, which cleans up after a lab even if
-// the lab is killed.
+// newLabJanitorCommand returns the hidden "lab-janitor" command, which cleans up after a lab even
+// if the lab is killed.
 func newLabJanitorCommand(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:     "lab-janitor DIR",

@@ -25,7 +25,8 @@ const (
 	copyPollInterval = 500 * time.Millisecond
 )
 
-// newLinkCommand returns the "link" command group, which manages the replication of buckets to other clusters.
+// newLinkCommand returns the "link" command group, which manages the replication of buckets to
+// other clusters.
 func newLinkCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "link",
@@ -35,13 +36,16 @@ cluster. Each cluster is called a site. Both sites accept writes, also while the
 is down, and each copies the other's changes in the background. Concurrent writes
 become siblings or are merged, as they are within one cluster.`,
 	}
-	cmd.AddCommand(newLinkAddCommand(a), newLinkListCommand(a), newLinkPauseCommand(a), newLinkResumeCommand(a), newLinkRemoveCommand(a), newLinkVerifyCommand(a))
+
+	cmd.AddCommand(newLinkAddCommand(a), newLinkListCommand(a), newLinkPauseCommand(a),
+		newLinkResumeCommand(a), newLinkRemoveCommand(a), newLinkVerifyCommand(a))
 	for _, sub := range cmd.Commands() {
 		if strings.HasSuffix(sub.Use, "BUCKET") {
 			sub.Args = exactArgs("BUCKET")
 			sub.ValidArgsFunction = a.completeBucket
 		}
 	}
+
 	return cmd
 }
 
@@ -49,6 +53,7 @@ func newLinkAddCommand(a *app) *cobra.Command {
 	var o client.InviteOptions
 	var file string
 	var wait bool
+
 	cmd := &cobra.Command{
 		Use:   "add BUCKET",
 		Short: "Link a bucket with another cluster",
@@ -72,11 +77,16 @@ the CAs or the credentials later, repeat both commands, with --renew in the firs
   starling --endpoint west:4700 link add carts --invitation invitation
   starling link add carts --renew --url https://east.example:4700`,
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&file, "invitation", "", "accept the invitation in this `file`, or on standard input if it is -")
-	f.StringSliceVar(&o.URLs, "url", nil, "`URL` at which the other site reaches this one; repeatable (default: the members' advertised addresses)")
-	f.BoolVar(&o.Renew, "renew", false, "issue a new invitation for an existing link, which stops until the invitation is accepted")
-	f.BoolVar(&wait, "wait", true, "with --invitation: wait until the existing keys have been copied; disable with --wait=false")
+	f.StringSliceVar(&o.URLs, "url", nil,
+		"`URL` at which the other site reaches this one; repeatable (default: the members' advertised addresses)")
+	f.BoolVar(&o.Renew, "renew", false,
+		"issue a new invitation for an existing link, which stops until the invitation is accepted")
+	f.BoolVar(&wait, "wait", true,
+		"with --invitation: wait until the existing keys have been copied; disable with --wait=false")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case !f.Changed("invitation"):
@@ -87,8 +97,10 @@ the CAs or the credentials later, repeat both commands, with --renew in the firs
 		case o.Renew:
 			return usagef("--renew cannot be used with --invitation, which also accepts a renewal")
 		}
+
 		return a.acceptLink(cmd.Context(), args[0], file, o.URLs, wait)
 	}
+
 	return cmd
 }
 
@@ -100,14 +112,21 @@ func callLink[T any](ctx context.Context, a *app, call func(*client.Client, cont
 }
 
 func (a *app) inviteLink(ctx context.Context, bucket string, o *client.InviteOptions) error {
-	invitation, err := callLink(ctx, a, func(c *client.Client, ctx context.Context) (string, error) { return c.InviteLink(ctx, bucket, o) })
+	invitation, err := callLink(ctx, a, func(c *client.Client, ctx context.Context) (string, error) {
+		return c.InviteLink(ctx, bucket, o)
+	})
 	if err != nil {
 		return err
 	}
 	if a.output == outputJSON {
 		return a.printJSON(client.InvitationDocument{Invitation: invitation})
 	}
-	defer a.note("Keep the invitation secret. To complete the link, run this at the other site: starling link add %s --invitation FILE", bucket)
+
+	defer a.note(
+		"Keep the invitation secret. To complete the link, run this at the other site: "+
+			"starling link add %s --invitation FILE",
+		bucket)
+
 	_, err = fmt.Fprintln(a.out, invitation)
 	return err
 }
@@ -115,8 +134,10 @@ func (a *app) inviteLink(ctx context.Context, bucket string, o *client.InviteOpt
 func (a *app) readInvitation(file string) (string, error) {
 	in := a.in
 	if strings.HasPrefix(file, "starling-link-") && !fileExists(file) {
-		return "", usagef("--invitation takes a file, or - for standard input, because other users can see a command line")
+		return "", usagef(
+			"--invitation takes a file, or - for standard input, because other users can see a command line")
 	}
+
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
@@ -125,6 +146,7 @@ func (a *app) readInvitation(file string) (string, error) {
 		defer func() { _ = f.Close() }() // The file is only read.
 		in = f
 	}
+
 	text, err := io.ReadAll(io.LimitReader(in, maxInvitationBytes))
 	return string(text), err
 }
@@ -134,6 +156,7 @@ func (a *app) acceptLink(ctx context.Context, bucket, file string, urls []string
 	if err != nil {
 		return err
 	}
+
 	l, err := callLink(ctx, a, func(c *client.Client, ctx context.Context) (*client.Link, error) {
 		return c.AcceptLink(ctx, bucket, invitation, urls)
 	})
@@ -144,22 +167,29 @@ func (a *app) acceptLink(ctx context.Context, bucket, file string, urls []string
 	if err != nil {
 		return err
 	}
+
 	return a.printLink(l)
 }
 
-// awaitCopy shows the progress of a link until it follows the other site. The link retries after every
-// failure, so awaitCopy only reports failures and keeps waiting.
+// awaitCopy shows the progress of a link until it follows the other site. The link retries after
+// every failure, so awaitCopy only reports failures and keeps waiting.
 func (a *app) awaitCopy(ctx context.Context, l *client.Link) (*client.Link, error) {
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
+
 	bar := a.newProgressBar()
 	reported := ""
 	defer bar.clear()
+
 	for l.State != client.LinkFollowing {
 		bar.draw(copyProgressLine(*l))
 		if sleep.For(ctx, copyPollInterval) != nil {
-			return nil, fmt.Errorf("stopped waiting while the link is %s; it continues in the background, and starling link ls shows its progress", l.State)
+			return nil, fmt.Errorf(
+				"stopped waiting while the link is %s; it continues in the background, "+
+					"and starling link ls shows its progress",
+				l.State)
 		}
+
 		links, err := callNode(ctx, a, (*client.Client).Links)
 		i := slices.IndexFunc(links, func(other client.Link) bool { return other.ID == l.ID })
 		var failure string
@@ -173,16 +203,19 @@ func (a *app) awaitCopy(ctx context.Context, l *client.Link) (*client.Link, erro
 		default:
 			l, failure = &links[i], links[i].Error
 		}
+
 		if failure != "" && failure != reported && ctx.Err() == nil {
 			bar.clear()
 			a.note("Still waiting: %s", printable(failure))
 			reported = failure
 		}
 	}
+
 	return l, nil
 }
 
-// copyProgressLine formats the progress of a copy. The total is an estimate, so the bar never reaches 100%.
+// copyProgressLine formats the progress of a copy. The total is an estimate, so the bar never
+// reaches 100%.
 func copyProgressLine(l client.Link) string {
 	if l.TotalKeys == 0 {
 		return formatCopied(l)
@@ -229,6 +262,7 @@ buckets and the errors.`,
 				a.note("No bucket is linked. See starling link add --help.")
 				return nil
 			}
+
 			return a.printLinks(links...)
 		},
 	}
@@ -248,11 +282,13 @@ func (a *app) printLinks(links ...client.Link) error {
 		lag := formatLag(l)
 		keys := "?"
 		name := cmp.Or(l.Bucket, l.ID)
+
 		if isConnected(l) {
 			keys = strconv.FormatInt(l.LagKeys, 10)
 		} else if l.State == client.LinkWaiting {
 			lag, keys = "-", "-"
 		}
+
 		t.add(linkStyle(l), orDash(l.Bucket), string(l.State), lag, keys, l.ID, orDash(strings.Join(l.PeerURLs, ",")))
 		if l.State == client.LinkCopying {
 			details.add(plain, "%s: %s", name, copyProgressLine(l))
@@ -264,13 +300,15 @@ func (a *app) printLinks(links ...client.Link) error {
 			details.add(amber, "%s: %s", name, l.Error)
 		}
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}
 	return a.printLines(details)
 }
 
-// isConnected reports whether the other site is responding, so that the number of waiting keys is known.
+// isConnected reports whether the other site is responding, so that the number of waiting keys is
+// known.
 func isConnected(l client.Link) bool {
 	return l.State == client.LinkFollowing || l.State == client.LinkCopying || l.State == client.LinkBlocked
 }
@@ -299,6 +337,7 @@ func summarizeLink(l client.Link) string {
 	case isConnected(l):
 		return fmt.Sprintf("%s, %s and %s behind", l.State, formatLag(l), words.Count(l.LagKeys, "key"))
 	}
+
 	return fmt.Sprintf("%s, %s behind", l.State, formatLag(l))
 }
 
@@ -323,9 +362,13 @@ func newLinkResumeCommand(a *app) *cobra.Command {
 }
 
 // changeLink returns the RunE of a command that applies change to the link of its argument.
-func (a *app) changeLink(change func(*client.Client, context.Context, string) (*client.Link, error)) func(*cobra.Command, []string) error {
+func (a *app) changeLink(
+	change func(*client.Client, context.Context, string) (*client.Link, error),
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		l, err := callLink(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Link, error) { return change(c, ctx, args[0]) })
+		l, err := callLink(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Link, error) {
+			return change(c, ctx, args[0])
+		})
 		if err != nil {
 			return err
 		}
@@ -335,6 +378,7 @@ func (a *app) changeLink(change func(*client.Client, context.Context, string) (*
 		if a.output == outputJSON {
 			return a.printJSON(l)
 		}
+
 		return a.printLine(plain, "%sd the link of bucket %s", cmd.Name(), args[0])
 	}
 }
@@ -354,7 +398,8 @@ link for a while, use "starling link pause".`,
 		Example:    `  starling link remove carts --yes`,
 		SuggestFor: []string{"rm", "delete"},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			question := "bucket " + args[0] + " will stop replicating, and can be linked again only after one site has dropped it"
+			question := "bucket " + args[0] +
+				" will stop replicating, and can be linked again only after one site has dropped it"
 			if !yes {
 				if !isTerminal(a.in) || !isTerminal(a.err) {
 					return usagef("--yes is required: %s", question)
@@ -363,7 +408,10 @@ link for a while, use "starling link pause".`,
 					return err
 				}
 			}
-			doc, err := callLink(cmd.Context(), a, func(c *client.Client, ctx context.Context) (map[string]string, error) {
+
+			doc, err := callLink(cmd.Context(), a, func(
+				c *client.Client, ctx context.Context,
+			) (map[string]string, error) {
 				return map[string]string{"bucket": args[0]}, c.RemoveLink(ctx, args[0])
 			})
 			if err != nil {
@@ -372,9 +420,11 @@ link for a while, use "starling link pause".`,
 			if a.output == outputJSON {
 				return a.printJSON(doc)
 			}
+
 			return a.printLine(plain, "removed the link of bucket %s at this site", args[0])
 		},
 	}
+
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation; required without a terminal")
 	return cmd
 }

@@ -15,23 +15,45 @@ func TestLinkOutput(t *testing.T) {
 	links := []client.Link{
 		{ID: "1", Bucket: "carts", State: client.LinkFollowing, PeerURLs: urls, LagSeconds: 0.25, LagKeys: 12},
 		{ID: "2", Bucket: "logs", State: client.LinkCopying, PeerURLs: urls, ComparedKeys: 250, TotalKeys: 1000},
-		{ID: "3", Bucket: "tags", State: client.LinkDisconnected, PeerURLs: urls, LagSeconds: 4000, Error: "no response\x1b[2J", Inviting: true},
+		{
+			ID:         "3",
+			Bucket:     "tags",
+			State:      client.LinkDisconnected,
+			PeerURLs:   urls,
+			LagSeconds: 4000,
+			Error:      "no response\x1b[2J",
+			Inviting:   true,
+		},
 		{ID: "4", State: client.LinkWaiting, Inviting: true},
 	}
+
 	f.docs["/v1/links"] = client.LinksDocument{Links: links}
 	f.docs["/v1/links/carts/verify"] = func(*http.Request) any {
 		if strings.Contains(string(f.body), "next") {
-			return client.LinkVerification{Differences: []client.LinkDifference{{KeyName: client.KeyName{Key: "/w==", KeyEncoding: "base64"}, AtPeer: true, Delayed: true}}}
+			return client.LinkVerification{
+				Differences: []client.LinkDifference{{
+					KeyName: client.KeyName{Key: "/w==", KeyEncoding: "base64"},
+					AtPeer:  true,
+					Delayed: true,
+				}},
+			}
 		}
-		return client.LinkVerification{Cursor: "next", Differences: []client.LinkDifference{{KeyName: client.KeyName{Key: "alice"}}}}
+
+		return client.LinkVerification{
+			Cursor:      "next",
+			Differences: []client.LinkDifference{{KeyName: client.KeyName{Key: "alice"}}},
+		}
 	}
+
 	var text strings.Builder
 	for _, line := range []string{
-		"link ls", "link verify carts", "link remove carts", "link add carts --invitation starling-link-x", "link add carts --invitation - --renew", "link add carts --wait=false",
+		"link ls", "link verify carts", "link remove carts", "link add carts --invitation starling-link-x",
+		"link add carts --invitation - --renew", "link add carts --wait=false",
 	} {
 		got := newCLI(t, f.URL).run(strings.Fields(line)...)
 		fmt.Fprintf(&text, "$ %s (exit code %d)\n%s%s", line, got.code, got.out, got.err)
 	}
+
 	for _, l := range links {
 		fmt.Fprintln(&text, summarizeLink(l))
 	}
@@ -41,13 +63,19 @@ func TestLinkOutput(t *testing.T) {
 func TestLinkAddWaitsForTheCopy(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/links/carts/accept"] = client.Link{ID: "1", State: client.LinkCopying}
-	states := []client.Link{{ID: "1", State: client.LinkDisconnected, Error: "no route"}, {ID: "1", State: client.LinkFollowing}}
+	states := []client.Link{
+		{ID: "1", State: client.LinkDisconnected, Error: "no route"},
+		{ID: "1", State: client.LinkFollowing},
+	}
+
 	f.docs["/v1/links"] = func(*http.Request) any {
 		defer func() { states = states[1:] }()
 		return client.LinksDocument{Links: states[:1]}
 	}
+
 	got := newCLI(t, f.URL).run("link", "add", "carts", "--invitation", "-")
-	if got.code != exitDone || !strings.Contains(got.err, "Still waiting: no route") || !strings.Contains(got.out, "following") {
+	if got.code != exitDone || !strings.Contains(got.err, "Still waiting: no route") ||
+		!strings.Contains(got.out, "following") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -45,16 +45,20 @@ The exit code is 4 if any key differs. The command stops after about 10,000 of t
 func (a *app) verifyLink(ctx context.Context, bucket string) (*client.LinkVerification, error) {
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
+
 	c, err := a.dial(client.Options{})
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	bar := a.newProgressBar()
 	defer bar.clear()
+
 	sum := &client.LinkVerification{Differences: []client.LinkDifference{}}
 	for isDone := false; !isDone; isDone = sum.Cursor == "" || len(sum.Differences) >= maxDifferences {
-		bar.draw(fmt.Sprintf("%s, %s", words.Count(sum.ComparedKeys, "comparison"), words.Count(len(sum.Differences), "difference")))
+		bar.draw(fmt.Sprintf("%s, %s",
+			words.Count(sum.ComparedKeys, "comparison"), words.Count(len(sum.Differences), "difference")))
 		step, err := c.VerifyLink(ctx, bucket, sum.Cursor)
 		if err != nil {
 			return nil, err
@@ -63,6 +67,7 @@ func (a *app) verifyLink(ctx context.Context, bucket string) (*client.LinkVerifi
 		sum.ComparedKeys = sum.ComparedKeys + step.ComparedKeys
 		sum.Differences = append(sum.Differences, step.Differences...)
 	}
+
 	return sum, nil
 }
 
@@ -73,6 +78,7 @@ func (a *app) printVerification(v *client.LinkVerification) error {
 	if len(v.Differences) == 0 {
 		return a.printLine(green, "the sites are equal (%s)", words.Count(v.ComparedKeys, "comparison"))
 	}
+
 	t := newTable("KEY", "WRITE", "AT")
 	for _, d := range v.Differences {
 		key, write, site := d.Key, "missing", "this site"
@@ -87,6 +93,7 @@ func (a *app) printVerification(v *client.LinkVerification) error {
 		}
 		t.add(plain, key, write, site)
 	}
+
 	if v.Cursor != "" {
 		defer a.note("Stopped after %d differences. There may be more.", len(v.Differences))
 	}

@@ -64,6 +64,7 @@ reject numbers lower than it has seen.`,
 			return nil
 		},
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.TTL < time.Second {
 			return usagef("invalid --ttl %v: must be at least 1s", o.TTL)
@@ -71,6 +72,7 @@ reject numbers lower than it has seen.`,
 		if _, err := exec.LookPath(args[2]); err != nil { // before waiting for the lease
 			return fmt.Errorf("%w: %w", leaseexec.ErrNotStarted, err)
 		}
+
 		return a.withLeaseClient(cmd.Context(), args[0], func(ctx context.Context, c *client.Client) error {
 			lease, err := c.Lock(ctx, args[0], args[1], &o)
 			if err != nil {
@@ -79,8 +81,10 @@ reject numbers lower than it has seen.`,
 			return a.runLocked(cmd.Context(), lease, args[2:], o.TTL/8)
 		})
 	}
+
 	f := cmd.Flags()
-	durationVar(f, &o.TTL, "ttl", client.DefaultLeaseTTL, "lease duration; other clients wait this long if this process dies")
+	durationVar(f, &o.TTL, "ttl", client.DefaultLeaseTTL,
+		"lease duration; other clients wait this long if this process dies")
 	f.StringVar(&o.Owner, "owner", "", "owner `name` shown to other clients (default HOST:PID)")
 	f.BoolVar(&o.NoWait, "no-wait", false, "fail immediately if the lease is already held")
 	return cmd
@@ -88,49 +92,66 @@ reject numbers lower than it has seen.`,
 
 // withLeaseClient checks that bucket is linearizable, as leases require, and calls fn with a
 // client. If --timeout is set, the context passed to fn expires after it.
-func (a *app) withLeaseClient(ctx context.Context, bucket string, fn func(context.Context, *client.Client) error) error {
+func (a *app) withLeaseClient(
+	ctx context.Context, bucket string, fn func(context.Context, *client.Client) error,
+) error {
 	b, err := a.fetchBucket(ctx, bucket)
 	if err != nil {
 		return err
 	}
 	if b.Properties.Conflicts != "linearizable" {
-		return usagef("bucket %s has conflicts=%s, but leases require a linearizable bucket; create one with: starling bucket create NAME --conflicts linearizable", bucket, b.Properties.Conflicts)
+		return usagef(
+			"bucket %s has conflicts=%s, but leases require a linearizable bucket; create one with: "+
+				"starling bucket create NAME --conflicts linearizable",
+			bucket, b.Properties.Conflicts)
 	}
-	c, err := a.newClient(client.Options{Endpoints: a.endpoints()}) // uses the ring, so it survives a failure of the endpoint
+
+	// uses the ring, so it survives a failure of the endpoint
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	if a.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, a.timeout, fmt.Errorf("timed out after %v (--timeout)", a.timeout))
 		defer cancel()
 	}
+
 	return fn(ctx, c)
 }
 
 // runLocked runs a command while the lease is held, and then releases the lease.
 func (a *app) runLocked(ctx context.Context, lease *client.Lease, args []string, grace time.Duration) error {
 	exit, err := leaseexec.Run(lease, leaseexec.Options{
-		Args: args, Env: append(os.Environ(), fmt.Sprint(fenceEnv, "=", lease.Fence)),
-		Stdin: a.in, Stdout: a.out, Stderr: a.err,
-		Grace: grace, ServeArgs: []string{guardCommand, "--"},
+		Args:      args,
+		Env:       append(os.Environ(), fmt.Sprint(fenceEnv, "=", lease.Fence)),
+		Stdin:     a.in,
+		Stdout:    a.out,
+		Stderr:    a.err,
+		Grace:     grace,
+		ServeArgs: []string{guardCommand, "--"},
 	})
 	if errors.Is(err, leaseexec.ErrExpired) {
 		err = fmt.Errorf("%w: %w", client.ErrLeaseLost, err)
 	}
+
 	if errors.Is(err, client.ErrLeaseLost) {
 		return fmt.Errorf("%s was stopped: %w", args[0], err)
 	}
+
 	switch err := lease.Unlock(ctx); {
 	case errors.Is(err, client.ErrLeaseLost):
 		return err
 	case err != nil:
 		a.note("Failed to release the lease; it will expire on its own: %s", errorText(err))
 	}
+
 	if err != nil || exit.Code == 0 {
 		return err
 	}
+
 	exit.Raise()
 	return commandError(exit.Code)
 }
@@ -168,6 +189,7 @@ fencing numbers.`,
 		Args:              exactArgs("BUCKET"),
 		ValidArgsFunction: a.completeBucket,
 	}
+
 	cmd.Flags().StringVar(&o.Prefix, "prefix", "", "list only keys that start with this `text`")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.withLeaseClient(cmd.Context(), args[0], func(ctx context.Context, c *client.Client) error {
@@ -177,6 +199,7 @@ fencing numbers.`,
 				if err != nil {
 					return err
 				}
+
 				switch h, err := c.Holder(ctx, args[0], key.Name); {
 				case err == nil:
 					docs = append(docs, leaseDoc{key.Name, h})
@@ -185,9 +208,11 @@ fencing numbers.`,
 					return err
 				}
 			}
+
 			return a.printJSONOrTable(map[string]any{"leases": docs}, t)
 		})
 	}
+
 	return cmd
 }
 
@@ -203,6 +228,7 @@ to a quarter of the TTL, or three quarters if the holder cannot reach the cluste
 		Args:              exactArgs("BUCKET", "KEY"),
 		ValidArgsFunction: a.completeBucket,
 	}
+
 	cmd.Flags().Uint64Var(&fence, "fence", 0, "break the lease only if it still has this fencing `number`")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.withLeaseClient(cmd.Context(), args[0], func(ctx context.Context, c *client.Client) error {
@@ -211,7 +237,8 @@ to a quarter of the TTL, or three quarters if the holder cannot reach the cluste
 				return err
 			}
 			if cmd.Flags().Changed("fence") && h.Fence != fence {
-				return fmt.Errorf("%w by %s with fencing number %d; nothing was changed", client.ErrLocked, h.Owner, h.Fence)
+				return fmt.Errorf("%w by %s with fencing number %d; nothing was changed",
+					client.ErrLocked, h.Owner, h.Fence)
 			}
 			if err := c.BreakLease(ctx, args[0], args[1], h.Fence); err != nil {
 				return err
@@ -219,8 +246,10 @@ to a quarter of the TTL, or three quarters if the holder cannot reach the cluste
 			if a.output == outputJSON {
 				return a.printJSON(leaseDoc{args[1], h})
 			}
+
 			return a.printLine(plain, "broke the lease of %s on %s/%s (fence %d)", h.Owner, args[0], args[1], h.Fence)
 		})
 	}
+
 	return cmd
 }

@@ -37,28 +37,33 @@ Fallback nodes are never read.`,
   starling ls carts -o json | jq -r '.keys[].key'`,
 		Args: exactArgs("BUCKET"),
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if level != "" {
 			if err := checkLevel(level, false); err != nil {
 				return err
 			}
 		}
+
 		switch {
 		case o.Limit < 0:
 			return usagef("invalid --limit %d: must be positive, or 0 for no limit", o.Limit)
 		case cmd.Flags().Changed("r") && o.R < 1:
 			return usagef("invalid --r %d: must be between 1 and the number of replicas", o.R)
 		}
+
 		o.Level = client.Level(level)
 		o.Timeout = a.timeout
 		return a.listKeys(cmd.Context(), args[0], &o)
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&o.Prefix, "prefix", "", "list only keys with this prefix")
 	f.StringVar(&o.After, "after", "", "list keys after this one")
 	f.IntVar(&o.Limit, "limit", 0, "maximum number of keys; 0 for all")
 	f.BoolVar(&o.Values, "values", false, "list the values too")
-	f.StringVar(&level, "consistency", "", "consistency `level`: "+strings.Join(allowedLevels(false), ", ")+" (default quorum)")
+	f.StringVar(&level, "consistency", "",
+		"consistency `level`: "+strings.Join(allowedLevels(false), ", ")+" (default quorum)")
 	f.IntVar(&o.R, "r", 0, "number of owners of each partition that must respond; overrides --consistency")
 	completeFlag(cmd, "consistency", allowedLevels(false)...)
 	return cmd
@@ -78,6 +83,7 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 		return err
 	}
 	defer c.Close()
+
 	var p keysPrinter = &keyLines{app: a}
 	switch {
 	case a.output == outputJSON:
@@ -85,12 +91,15 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 	case o.Values:
 		p = &keysTable{app: a}
 	}
+
 	bar := a.newListBar()
 	defer bar.clear()
+
 	n := 0
 	last := ""
 	lastDrawn := time.Time{}
 	err = p.begin()
+
 	for key, listErr := range c.Keys(ctx, bucket, o) {
 		if err == nil {
 			err = listErr
@@ -101,17 +110,20 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 		if err != nil {
 			break
 		}
+
 		n, last = n+1, key.Name
 		if now := time.Now(); now.Sub(lastDrawn) >= listDrawInterval {
 			bar.draw(listProgressLine(n, last))
 			lastDrawn = now
 		}
 	}
+
 	if endErr := p.end(); err == nil {
 		err = endErr
 	}
 	if err != nil && n > 0 {
-		err = fmt.Errorf("%w; %s listed, resume with --after %q", err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"), last)
+		err = fmt.Errorf("%w; %s listed, resume with --after %q",
+			err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"), last)
 	}
 	return err
 }
@@ -160,8 +172,10 @@ func (p *keysTable) add(k *client.Key) error {
 	if n := len(v.Siblings); n > 0 {
 		p.rows.add(amber, k.Name, "-", "-", "-", fmt.Sprintf("%d concurrent values", n))
 	} else {
-		p.rows.add(plain, k.Name, strconv.Itoa(len(v.Data)), orDash(v.ContentType), orDash(formatTime(v.Modified)), preview(v.Data))
+		p.rows.add(plain, k.Name, strconv.Itoa(len(v.Data)), orDash(v.ContentType),
+			orDash(formatTime(v.Modified)), preview(v.Data))
 	}
+
 	if len(p.rows.rows) < tableRows {
 		return nil
 	}
@@ -216,10 +230,12 @@ func (p *keysJSON) add(k *client.Key) error {
 	if err != nil {
 		return err
 	}
+
 	separator := ",\n    "
 	if !p.hasKeys {
 		p.hasKeys, separator = true, "\n    "
 	}
+
 	_, err = fmt.Fprintf(p.out, "%s%s", separator, line)
 	return err
 }
@@ -231,16 +247,20 @@ func newListedDoc(k *client.Key) (d listedDoc) {
 	} else {
 		d.Key = text
 	}
+
 	v := k.Value
 	if v == nil {
 		return d
 	}
+
 	d.Context, d.Siblings = v.Context, siblingDocs(v.Siblings)
 	if len(v.Siblings) == 0 {
 		encoding, text := encodeText(v.Data)
-		d.ContentType, d.Modified, d.Expires, d.Meta = v.ContentType, formatTime(v.Modified), formatTime(v.Expires), v.Meta
+		d.ContentType, d.Modified, d.Expires, d.Meta = v.ContentType,
+			formatTime(v.Modified), formatTime(v.Expires), v.Meta
 		d.Encoding, d.Value = encoding, &text
 	}
+
 	return d
 }
 

@@ -26,20 +26,45 @@ func TestLs(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	value := func(key, value string) map[string]any {
-		return map[string]any{"key": key, "context": "seen", "dot": "a:1", "content_type": "text/plain", "modified": "2026-03-01T12:00:00Z",
-			"encoding": "utf-8", "value": value, "meta": map[string]string{"owner": "Al"}}
+		return map[string]any{
+			"key":          key,
+			"context":      "seen",
+			"dot":          "a:1",
+			"content_type": "text/plain",
+			"modified":     "2026-03-01T12:00:00Z",
+			"encoding":     "utf-8",
+			"value":        value,
+			"meta":         map[string]string{"owner": "Al"},
+		}
 	}
+
 	several := map[string]any{"key": "bob", "context": "seen", "siblings": []map[string]any{
-		{"dot": "a:1", "content_type": "text/plain", "modified": "2026-03-01T12:00:00Z", "encoding": "utf-8", "value": "one"},
-		{"dot": "b:1", "content_type": "text/plain", "modified": "2026-03-01T12:00:01Z", "encoding": "base64", "value": "/w=="},
+		{
+			"dot":          "a:1",
+			"content_type": "text/plain",
+			"modified":     "2026-03-01T12:00:00Z",
+			"encoding":     "utf-8",
+			"value":        "one",
+		},
+		{
+			"dot":          "b:1",
+			"content_type": "text/plain",
+			"modified":     "2026-03-01T12:00:01Z",
+			"encoding":     "base64",
+			"value":        "/w==",
+		},
 	}}
+
 	for name, tc := range map[string]struct {
 		keys []map[string]any
 		args string
 	}{
-		"ls":        {[]map[string]any{{"key": "alice"}, {"key": "bob\x1b[2J"}, {"key": "zoë"}}, "ls carts"},
-		"ls-none":   {nil, "ls carts"},
-		"ls-values": {[]map[string]any{value("alice", "2 apples"), several, value("carol", strings.Repeat("long ", 20))}, "ls carts --values"},
+		"ls":      {[]map[string]any{{"key": "alice"}, {"key": "bob\x1b[2J"}, {"key": "zoë"}}, "ls carts"},
+		"ls-none": {nil, "ls carts"},
+		"ls-values": {
+			[]map[string]any{value("alice", "2 apples"), several, value("carol", strings.Repeat("long ", 20))},
+			"ls carts --values",
+		},
 	} {
 		f.docs["/v1/buckets/carts/keys"] = listedKeys(tc.keys...)
 		for _, format := range []string{outputTable, outputJSON} {
@@ -59,20 +84,37 @@ func TestLsFlags(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	f.docs["/v1/buckets/carts/keys"] = listedKeys()
-	got := c.run("ls", "carts", "--prefix", "user/", "--after", "user/4&", "--limit", "7", "--values", "--consistency", "all", "--r", "2", "--timeout", "750ms")
-	want := map[string]string{"prefix": "user/", "after": "user/4&", "limit": "7", "values": "true", "consistency": "all", "r": "2", "timeout": "750ms"}
+	got := c.run("ls", "carts", "--prefix", "user/", "--after", "user/4&", "--limit", "7",
+		"--values", "--consistency", "all", "--r", "2", "--timeout", "750ms")
+
+	want := map[string]string{
+		"prefix":      "user/",
+		"after":       "user/4&",
+		"limit":       "7",
+		"values":      "true",
+		"consistency": "all",
+		"r":           "2",
+		"timeout":     "750ms",
+	}
+
 	q := f.last.URL.Query()
 	for name, value := range want {
 		if q.Get(name) != value {
 			t.Errorf("%s is %q, want %q", name, q.Get(name), value)
 		}
 	}
+
 	if got.code != 0 || len(q) != len(want) {
 		t.Errorf("%+v, query %v", got, q)
 	}
+
 	for line, wantText := range map[string]string{
-		"ls": "BUCKET is missing", "ls a b": `unexpected argument "b"`, "ls carts --limit -1": "must be positive", "ls carts --r 0": "must be between 1 and",
-		"ls carts --consistency any": "valid levels are one, two, three, quorum, all\n", "ls a/b": "A-Z a-z 0-9",
+		"ls":                         "BUCKET is missing",
+		"ls a b":                     `unexpected argument "b"`,
+		"ls carts --limit -1":        "must be positive",
+		"ls carts --r 0":             "must be between 1 and",
+		"ls carts --consistency any": "valid levels are one, two, three, quorum, all\n",
+		"ls a/b":                     "A-Z a-z 0-9",
 	} {
 		if got := c.run(strings.Fields(line)...); got.code != exitUsage || !strings.Contains(got.err, wantText) {
 			t.Errorf("%s: %+v", line, got)
@@ -90,8 +132,10 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 		}
 		return map[string]any{"keys": []any{map[string]any{"key": "alice"}}, "next": "alice", "complete": false}
 	}
+
 	got := c.run("ls", "carts", "-o", "json")
-	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after "alice"`) || !json.Valid([]byte(got.out)) {
+	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after "alice"`) ||
+		!json.Valid([]byte(got.out)) {
 		t.Errorf("%+v", got)
 	}
 }

@@ -29,6 +29,7 @@ func (a *app) fetchMembers(ctx context.Context) ([]client.Member, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	members := currentMembers(s.cluster.Members)
 	for i := range members {
 		members[i].Alive = s.Members[i].Alive

@@ -69,9 +69,11 @@ func (t *table) print(w io.Writer, colour bool) error {
 			return err
 		}
 	}
+
 	if err := tw.Flush(); err != nil {
 		return err
 	}
+
 	lines := strings.Split(strings.TrimSuffix(aligned.String(), "\n"), "\n")
 	for i, line := range lines {
 		line = strings.TrimRight(line, " ")
@@ -82,6 +84,7 @@ func (t *table) print(w io.Writer, colour bool) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

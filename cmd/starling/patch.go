@@ -14,6 +14,7 @@ func newPatchCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.PatchOptions
 	var asJSON bool
+
 	cmd := &cobra.Command{
 		Use:   "patch BUCKET KEY (OPERATION... | JSON|-|@FILE)",
 		Short: "Edit the fields of a map",
@@ -45,6 +46,7 @@ command with the same --idempotency-key for up to 30 minutes after the first att
 			return exactArgs("BUCKET", "KEY", "OPERATION...")(cmd, args[:min(len(args), 3)])
 		},
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
 			return err
@@ -55,12 +57,16 @@ command with the same --idempotency-key for up to 30 minutes after the first att
 		if o.TTL < 0 || cmd.Flags().Changed("ttl") && o.TTL == 0 {
 			return usagef("invalid --ttl %v: must be positive", o.TTL)
 		}
+
 		body, err := a.readPatch(args[2:])
 		if err != nil {
 			return err
 		}
+
 		o.Timeout = a.timeout
-		res, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.PatchResult, error) {
+		res, err := callNode(cmd.Context(), a, func(
+			c *client.Client, ctx context.Context,
+		) (*client.PatchResult, error) {
 			return c.PatchJSON(ctx, args[0], args[1], body, &o)
 		})
 		if err != nil {
@@ -69,13 +75,26 @@ command with the same --idempotency-key for up to 30 minutes after the first att
 		if !asJSON && a.output != outputJSON {
 			return a.printLine(plain, "%s", res.Data)
 		}
+
 		return a.printJSON(patchedDoc{newWrittenDoc(args[0], args[1], &res.WriteResult), res.Data})
 	}
+
 	f := cmd.Flags()
 	quorum.add(cmd, true, true)
-	f.StringVar(&o.Context, "context", "", "context `token` from an earlier read; remove and overwrite only what that read saw")
-	durationVar(f, &o.TTL, "ttl", 0, "expire the key after this time, for example 1h or 30d (default: the bucket's TTL, or else the key keeps its expiry time)")
-	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "unique ID of this edit; a retry with the same ID and operations is applied once (default random)")
+	f.StringVar(&o.Context, "context", "",
+		"context `token` from an earlier read; remove and overwrite only what that read saw")
+
+	durationVar(
+		f,
+		&o.TTL,
+		"ttl",
+		0,
+		"expire the key after this time, for example 1h or 30d (default: "+
+			"the bucket's TTL, or else the key keeps its expiry time)",
+	)
+
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
+		"unique ID of this edit; a retry with the same ID and operations is applied once (default random)")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	cmd.ValidArgsFunction = a.completeBucket
 	return cmd
@@ -86,6 +105,7 @@ func (a *app) readPatch(args []string) ([]byte, error) {
 	if len(args) == 1 && !patchtext.IsOperation(args[0]) {
 		return readInput(a.in, args[0])
 	}
+
 	body, err := patchtext.Parse(args)
 	if err != nil {
 		return nil, usageError{err}

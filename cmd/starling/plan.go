@@ -43,29 +43,36 @@ func (a *app) printPlan(p *client.Plan) error {
 		t.add(color, n.Node, state, strconv.Itoa(n.PartitionsBefore), strconv.Itoa(n.PartitionsAfter),
 			strconv.Itoa(n.In), strconv.Itoa(n.Out), words.Bytes(n.BytesIn), words.Bytes(n.BytesSent))
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}
 	if err := a.printLine(plain, "%s", formatTransfers(p)); err != nil {
 		return err
 	}
+
 	toleranceColor := plain
 	if p.SurvivesAfter.Nodes < p.SurvivesBefore.Nodes || p.SurvivesAfter.Zones < p.SurvivesBefore.Zones {
 		toleranceColor = amber
 	}
-	err := a.printLine(toleranceColor, "failures tolerated: %s now, %s after the change", formatTolerance(p.SurvivesBefore), formatTolerance(p.SurvivesAfter))
+
+	err := a.printLine(toleranceColor, "failures tolerated: %s now, %s after the change",
+		formatTolerance(p.SurvivesBefore), formatTolerance(p.SurvivesAfter))
 	if err != nil {
 		return err
 	}
+
 	warningColor := amber
 	if len(p.LostPartitions) > 0 {
 		warningColor = red
 	}
+
 	for _, w := range p.Warnings {
 		if err := a.printLine(warningColor, "warning: %s", w); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -75,6 +82,7 @@ func formatTransfers(p *client.Plan) string {
 	if p.Replicas == 0 {
 		return "no data needs to be transferred"
 	}
+
 	text := fmt.Sprintf("transfers %s of %s, %s in total", words.Count(p.Replicas, "replica"),
 		words.Count(p.Partitions, "partition"), words.Bytes(p.Bytes))
 	if p.Seconds > 0 {
@@ -83,6 +91,7 @@ func formatTransfers(p *client.Plan) string {
 	if p.BusySeconds > 0 {
 		text += ", or " + formatDuration(p.BusySeconds) + " under heavy load"
 	}
+
 	return text
 }
 
@@ -102,8 +111,10 @@ func describeLoss(lost, atRisk []int) []string {
 		lines = append(lines, "would be lost (no complete replica left): "+formatPartitions(lost))
 	}
 	if len(atRisk) > 0 {
-		lines = append(lines, "would be at risk (less than a quorum of complete replicas left): "+formatPartitions(atRisk))
+		lines = append(lines,
+			"would be at risk (less than a quorum of complete replicas left): "+formatPartitions(atRisk))
 	}
+
 	return lines
 }
 
@@ -112,6 +123,7 @@ func formatPartitions(partitions []int) string {
 	for _, p := range partitions[:min(len(partitions), maxPartitionsShown)] {
 		shown = append(shown, strconv.Itoa(p))
 	}
+
 	text := words.Count(len(partitions), "partition") + " (" + strings.Join(shown, ", ")
 	if len(partitions) > maxPartitionsShown {
 		text += ", …"

@@ -34,6 +34,7 @@ The exit code is 0 if the node is ready, 1 if it is not, and 3 if it does not re
 			if err != nil {
 				return usageError{err}
 			}
+
 			doc, err := a.probe(cmd.Context(), cfg, wait)
 			if err != nil {
 				return err
@@ -44,6 +45,7 @@ The exit code is 0 if the node is ready, 1 if it is not, and 3 if it does not re
 			return a.printLine(green, "%s is ready (version %s)", doc.Node, doc.Version)
 		},
 	}
+
 	config.Register(cmd.Flags())
 	durationVar(cmd.Flags(), &wait, "wait", 0, "keep retrying for up to this long until the node is ready")
 	return cmd
@@ -54,6 +56,7 @@ func (a *app) probe(ctx context.Context, cfg config.Config, wait time.Duration) 
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host = "127.0.0.1"
 	}
+
 	address := net.JoinHostPort(host, port)
 	o := client.Options{Endpoints: []string{address}, DisableRing: true, Attempts: 1, Timeout: a.timeout}
 	if cfg.Security != certs.Off {
@@ -61,11 +64,13 @@ func (a *app) probe(ctx context.Context, cfg config.Config, wait time.Duration) 
 		// neither sends nor receives secrets.
 		o.TLS = &tls.Config{InsecureSkipVerify: true}
 	}
+
 	c, err := client.New(o)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	for deadline := time.Now().Add(wait); ; time.Sleep(probeInterval) {
 		if doc, err := c.Ready(ctx, address); err == nil || ctx.Err() != nil || !time.Now().Before(deadline) {
 			return doc, err

@@ -18,16 +18,19 @@ func TestProbe(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, `{"status":"ready","node":"n1","version":"v1.2.0"}`)
 	}))
+
 	_, port, _ := net.SplitHostPort(node.Listener.Addr().String())
 	probe := func(wait string) outcome {
 		return newCLI(t).run("probe", "--http", ":"+port, "--certs-dir", "unreadable", "--wait", wait)
 	}
+
 	if got := probe("0s"); got.code != exitFailed {
 		t.Errorf("not ready: %+v", got)
 	}
 	if got := probe("1m"); got.code != exitDone || got.out != "n1 is ready (version v1.2.0)\n" {
 		t.Errorf("ready at the second try: %+v", got)
 	}
+
 	node.Close()
 	if got := probe("0s"); got.code != exitUnreachable {
 		t.Errorf("stopped: %+v", got)

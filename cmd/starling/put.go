@@ -20,6 +20,7 @@ func newPutCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.PutOptions
 	var asJSON, ifAbsent bool
+
 	cmd := &cobra.Command{
 		Use:   "put BUCKET KEY VALUE|-|@FILE",
 		Short: "Write a value",
@@ -46,6 +47,7 @@ If one fails, nothing is written and the exit code is 5.`,
   starling put carts alice '3 apples' --context "$(starling get carts alice -o json | jq -r .context)"`,
 		Args: exactArgs("BUCKET", "KEY", "VALUE|-|@FILE"),
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Consistency, err = quorum.consistency(cmd.Flags(), true); err != nil {
 			return err
@@ -59,25 +61,30 @@ If one fails, nothing is written and the exit code is 5.`,
 		if ifAbsent {
 			o.IfNoneMatch = "*"
 		}
+
 		o.Timeout = a.timeout
 		o.Receipt = asJSON || a.output == outputJSON
 		data, err := readInput(a.in, args[2])
 		if err != nil {
 			return err
 		}
+
 		c, err := a.dial(client.Options{})
 		if err != nil {
 			return err
 		}
 		defer c.Close()
+
 		ctx, cancel := a.withTimeout(cmd.Context())
 		defer cancel()
+
 		w, err := c.Put(ctx, args[0], args[1], data, &o)
 		if err != nil {
 			return err
 		}
 		return a.printWritten("stored", args[0], args[1], w, asJSON)
 	}
+
 	f := cmd.Flags()
 	quorum.add(cmd, false, true)
 	f.StringVar(&o.Context, "context", "", "context `token` of the values that this write replaces, or none")
@@ -85,8 +92,10 @@ If one fails, nothing is written and the exit code is 5.`,
 	addIfMatchFlag(cmd, &o.IfMatch)
 	f.StringVar(&o.ContentType, "content-type", "", "media `type` to store with the value")
 	f.StringToStringVar(&o.Meta, "meta", nil, "`name=value` metadata to store with the value; repeatable")
-	durationVar(f, &o.TTL, "ttl", 0, "expire the value after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
-	f.StringVar(&o.IdempotencyKey, "idempotency-key", "", "unique ID of this write; a retry with the same ID and value has no further effect (default random)")
+	durationVar(f, &o.TTL, "ttl", 0,
+		"expire the value after this time, for example 1h or 30d (default: the bucket's TTL, if any)")
+	f.StringVar(&o.IdempotencyKey, "idempotency-key", "",
+		"unique ID of this write; a retry with the same ID and value has no further effect (default random)")
 	f.BoolVar(&asJSON, "json", false, "shorthand for -o json")
 	return cmd
 }
@@ -107,6 +116,7 @@ func readInput(stdin io.Reader, arg string) ([]byte, error) {
 	default:
 		return []byte(arg), nil
 	}
+
 	data, err := io.ReadAll(io.LimitReader(source, maxInputBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("reading the value: %w", err)
@@ -142,9 +152,16 @@ func (a *app) printWritten(verb, bucket, key string, w *client.WriteResult, asJS
 func newWrittenDoc(bucket, key string, w *client.WriteResult) writtenDoc {
 	n := parseReplicaCounts(w.Replicas)
 	doc := writtenDoc{
-		Bucket: bucket, Key: key, Context: w.Context, ETag: w.ETag,
-		Acked: n["acked"], Hinted: n["hinted"], Required: n["required"], Coordinator: w.Coordinator,
+		Bucket:      bucket,
+		Key:         key,
+		Context:     w.Context,
+		ETag:        w.ETag,
+		Acked:       n["acked"],
+		Hinted:      n["hinted"],
+		Required:    n["required"],
+		Coordinator: w.Coordinator,
 	}
+
 	if w.Receipt != nil {
 		doc.Dot = w.Receipt.Dot
 		doc.Replicas = w.Receipt.Replicas
@@ -166,20 +183,22 @@ func parseReplicaCounts(s string) map[string]int {
 
 // addIfMatchFlag registers --if-match, which accepts an ETag with or without quotes.
 func addIfMatchFlag(cmd *cobra.Command, etag *string) {
-	cmd.Flags().Func("if-match", "proceed only if the key has this `etag`; * matches any value", func(given string) error {
-		*etag = given
-		if given != "*" {
-			*etag = `"` + strings.Trim(given, `"`) + `"`
-		}
-		return nil
-	})
+	cmd.Flags().Func("if-match", "proceed only if the key has this `etag`; * matches any value",
+		func(given string) error {
+			*etag = given
+			if given != "*" {
+				*etag = `"` + strings.Trim(given, `"`) + `"`
+			}
+			return nil
+		})
 }
 
 // checkContext rejects an empty --context. That usually means that the command that was supposed to
 // produce the context failed, and the write would then replace values that the caller has not read.
 func checkContext(cmd *cobra.Command, token string) error {
 	if token == "" && cmd.Flags().Changed("context") {
-		return usagef("--context is empty, possibly because an earlier read failed; omit it to replace any current value")
+		return usagef(
+			"--context is empty, possibly because an earlier read failed; omit it to replace any current value")
 	}
 	return nil
 }

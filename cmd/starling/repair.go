@@ -30,6 +30,7 @@ func newRepairStartCommand(a *app) *cobra.Command {
 	var bucket, node string
 	var partition int
 	var wait bool
+
 	cmd := &cobra.Command{
 		Use:   "start",
 		Short: "Start a repair on all members",
@@ -49,12 +50,14 @@ then 1 if a member could not be reached or compared.`,
   starling repair start --partition 417 -o json`,
 		Args: exactArgs(),
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&bucket, "bucket", "", "repair only the partitions of this `bucket`")
 	f.IntVar(&partition, "partition", 0, "repair only the partition with this `number`, counted from 0")
 	f.StringVar(&node, "node", "", "compare only pairs that include this `node`")
 	f.BoolVar(&wait, "wait", false, "wait until the repair has finished")
 	a.completeMemberFlag(cmd, "node")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		o := client.RepairOptions{Bucket: bucket, Node: node}
 		if f.Changed("partition") {
@@ -63,6 +66,7 @@ then 1 if a member could not be reached or compared.`,
 			}
 			o.Partition = &partition
 		}
+
 		for name, value := range map[string]string{"bucket": bucket, "node": node} {
 			if f.Changed(name) && value == "" {
 				return usagef("--%s is empty: omit it to repair everything", name)
@@ -70,6 +74,7 @@ then 1 if a member could not be reached or compared.`,
 		}
 		return a.startRepair(cmd.Context(), &o, wait)
 	}
+
 	return cmd
 }
 
@@ -104,14 +109,18 @@ func (a *app) noteUnreachable(names []string) {
 }
 
 func (a *app) startRepair(ctx context.Context, o *client.RepairOptions, wait bool) error {
-	r, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.RepairStatus, error) { return c.Repair(ctx, o) })
+	r, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.RepairStatus, error) {
+		return c.Repair(ctx, o)
+	})
 	if err != nil {
 		return err
 	}
+
 	a.noteUnreachable(r.Unreachable)
 	if !wait {
 		return a.printRepair(r)
 	}
+
 	r, failed := a.awaitRepair(ctx, r, repairPollInterval)
 	return errors.Join(a.printRepair(r), failed)
 }
@@ -125,7 +134,9 @@ const (
 )
 
 // awaitRepair polls until the started repair has finished, and returns the last status received.
-func (a *app) awaitRepair(ctx context.Context, started *client.RepairStatus, interval time.Duration) (*client.RepairStatus, error) {
+func (a *app) awaitRepair(
+	ctx context.Context, started *client.RepairStatus, interval time.Duration,
+) (*client.RepairStatus, error) {
 	w := watchRepair(started)
 	last := started
 	progress := func() (string, bool) { return repairProgressLine(w.totals()), w.done() }
@@ -141,26 +152,35 @@ func (a *app) awaitRepair(ctx context.Context, started *client.RepairStatus, int
 	if err != nil {
 		return last, fmt.Errorf("stopped waiting, but the repair continues: %w", err)
 	}
+
 	return last, w.result()
 }
 
 // pollWithBar calls poll at the given interval and draws the line returned by progress, until
 // progress reports that the work is done. It returns an error on a signal or when --timeout
 // expires.
-func (a *app) pollWithBar(ctx context.Context, interval time.Duration, progress func() (line string, done bool), poll func(context.Context, *client.Client)) error {
+func (a *app) pollWithBar(
+	ctx context.Context,
+	interval time.Duration,
+	progress func() (line string, done bool),
+	poll func(context.Context, *client.Client),
+) error {
 	c, err := a.dial(client.Options{Attempts: len(a.endpoints())}) // the next poll is a retry anyway
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ctx = cancelOnSignal(ctx, func() {})
 	if a.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, a.timeout)
 		defer cancel()
 	}
+
 	bar := a.newProgressBar()
 	defer bar.clear()
+
 	for line, done := progress(); !done; line, done = progress() {
 		bar.draw(line)
 		if sleep.For(ctx, interval) != nil {
@@ -170,6 +190,7 @@ func (a *app) pollWithBar(ctx context.Context, interval time.Duration, progress 
 		}
 		poll(ctx, c)
 	}
+
 	return nil
 }
 
@@ -213,6 +234,7 @@ func (w *repairWatch) update(doc *client.RepairStatus, missingReason string) {
 		if r.lostReason != "" || !r.last.Running {
 			continue
 		}
+
 		at := slices.IndexFunc(doc.Members, func(m client.MemberRepair) bool { return m.Node == r.last.Node })
 		switch {
 		case at < 0:
@@ -251,6 +273,7 @@ func (w *repairWatch) result() error {
 	for _, name := range w.notStarted {
 		failed = append(failed, name+" did not start")
 	}
+
 	for i := range w.runs {
 		r := &w.runs[i]
 		switch {
@@ -262,6 +285,7 @@ func (w *repairWatch) result() error {
 			failed = append(failed, fmt.Sprintf("%s skipped %d pairs", r.last.Node, r.last.PairsTotal-r.last.PairsDone))
 		}
 	}
+
 	if failed == nil {
 		return nil
 	}
@@ -272,6 +296,7 @@ func (a *app) printRepair(r *client.RepairStatus) error {
 	if a.output == outputJSON {
 		return a.printJSON(r)
 	}
+
 	t := newTable("NODE", "STATE", "STARTED", "PAIRS", "KEYS", "SIZE", "UNREACHABLE")
 	for _, m := range r.Members {
 		color, state := plain, "done"
@@ -283,15 +308,20 @@ func (a *app) printRepair(r *client.RepairStatus) error {
 		case m.PairsDone < m.PairsTotal:
 			state = "incomplete"
 		}
+
 		if len(m.Unreachable) > 0 || state == "incomplete" {
 			color = amber
 		}
+
 		t.add(color, m.Node, state, orDash(formatTime(m.Started.Time)), fmt.Sprintf("%d/%d", m.PairsDone, m.PairsTotal),
-			strconv.FormatUint(m.KeysShipped, 10), words.Bytes(int64(m.BytesShipped)), orDash(strings.Join(m.Unreachable, ",")))
+			strconv.FormatUint(m.KeysShipped, 10), words.Bytes(int64(m.BytesShipped)),
+			orDash(strings.Join(m.Unreachable, ",")))
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}
+
 	state := "repair finished"
 	switch {
 	case r.Running:
@@ -301,6 +331,7 @@ func (a *app) printRepair(r *client.RepairStatus) error {
 	case r.PairsDone < r.PairsTotal:
 		state = "repair incomplete"
 	}
+
 	return a.printLine(plain, "%s: %d of %s compared, %s (%s) transferred", state, r.PairsDone,
 		words.Count(r.PairsTotal, "pair"), words.Count(r.KeysShipped, "key"), words.Bytes(int64(r.BytesShipped)))
 }

@@ -22,6 +22,7 @@ func memberRepairDoc(node string, id, done, total int, unreachable ...string) ma
 		"node": node, "id": id, "running": done < total, "pairs_done": done, "pairs_total": total,
 		"keys_shipped": done / 2, "bytes_shipped": 100 * done, "unreachable": unreachable,
 	}
+
 	if id > 0 {
 		doc["started"] = "2026-03-01T12:00:00.125Z"
 	}
@@ -45,6 +46,7 @@ func repairStatusDoc(unreachable []string, members ...map[string]any) map[string
 			sum[name] += m[name].(int)
 		}
 	}
+
 	doc := map[string]any{"node": "n1", "running": running, "members": members, "unreachable": unreachable}
 	for name, n := range sum {
 		doc[name] = n
@@ -59,16 +61,34 @@ func TestRepairGolden(t *testing.T) {
 		doc      map[string]any
 		wantText string
 	}{
-		"repair":            {repairStatusDoc([]string{}, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 1, 14, 14), memberRepairDoc("n3", 0, 0, 0)), ""},
-		"repair-ill":        {repairStatusDoc([]string{"n4\x1b[2J"}, memberRepairDoc("n1", 3, 5, 20, "n4\x1b[2J"), memberRepairDoc("n2", 1, 14, 14)), ", which did not respond\n"},
-		"repair-incomplete": {repairStatusDoc([]string{}, incompleteRepair("n1", 3, 18, 20), memberRepairDoc("n2", 1, 14, 14)), ""},
-		"repair-none":       {repairStatusDoc([]string{}), ""},
+		"repair": {
+			repairStatusDoc(
+				[]string{},
+				memberRepairDoc("n1", 3, 20, 20),
+				memberRepairDoc("n2", 1, 14, 14),
+				memberRepairDoc("n3", 0, 0, 0),
+			),
+			"",
+		},
+		"repair-ill": {
+			repairStatusDoc(
+				[]string{"n4\x1b[2J"},
+				memberRepairDoc("n1", 3, 5, 20, "n4\x1b[2J"),
+				memberRepairDoc("n2", 1, 14, 14),
+			),
+			", which did not respond\n",
+		},
+		"repair-incomplete": {
+			repairStatusDoc([]string{}, incompleteRepair("n1", 3, 18, 20), memberRepairDoc("n2", 1, 14, 14)), "",
+		},
+		"repair-none": {repairStatusDoc([]string{}), ""},
 	} {
 		f.docs["/v1/repair"] = tc.doc
 		for _, args := range [][]string{{"repair", "status"}, {"repair", "start"}} {
 			for _, format := range []string{outputTable, outputJSON} {
 				got := c.run(append(args, "-o", format)...)
-				if got.code != exitDone || !strings.HasSuffix(got.err, tc.wantText) || (got.err == "") != (tc.wantText == "") || strings.Contains(got.err, "\x1b") {
+				if got.code != exitDone || !strings.HasSuffix(got.err, tc.wantText) ||
+					(got.err == "") != (tc.wantText == "") || strings.Contains(got.err, "\x1b") {
 					t.Errorf("%s: %+v", name, got)
 				}
 				golden(t, name+"."+map[string]string{outputTable: "txt", outputJSON: "json"}[format], got.out)
@@ -90,9 +110,11 @@ func TestRepairRequests(t *testing.T) {
 	}{
 		"repair start":               {http.MethodPost, url.Values{}},
 		"repair start --partition 0": {http.MethodPost, url.Values{"partition": {"0"}}},
-		"repair start --bucket b --node n%4 --partition 7": {http.MethodPost, url.Values{"partition": {"7"}, "bucket": {"b"}, "node": {"n%4"}}},
-		"repair start --wait":                              {http.MethodPost, url.Values{}},
-		"repair status":                                    {http.MethodGet, url.Values{}},
+		"repair start --bucket b --node n%4 --partition 7": {
+			http.MethodPost, url.Values{"partition": {"7"}, "bucket": {"b"}, "node": {"n%4"}},
+		},
+		"repair start --wait": {http.MethodPost, url.Values{}},
+		"repair status":       {http.MethodGet, url.Values{}},
 	} {
 		if got := c.run(strings.Fields(args)...); got.code != exitDone {
 			t.Fatalf("%s: %+v", args, got)
@@ -106,7 +128,9 @@ func TestRepairRequests(t *testing.T) {
 // The exit code of a rejected repair follows the HTTP status.
 func TestRejectedRepairExitCode(t *testing.T) {
 	for status, want := range map[int]int{400: exitUsage, 404: exitFailed, 409: exitPrecondition, 503: exitFailed} {
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { problem(w, status, "x", "") }))
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			problem(w, status, "x", "")
+		}))
 		got := newCLI(t, srv.URL).run("repair", "start", "--wait")
 		if got.code != want || !strings.Contains(got.err, "The detail.") {
 			t.Errorf("%d: %+v", status, got)
@@ -117,7 +141,9 @@ func TestRejectedRepairExitCode(t *testing.T) {
 
 // runAwaitRepair waits for a repair, while a fake node returns the responses in order and then
 // repeats the last. It also returns the progress output.
-func runAwaitRepair(t *testing.T, timeout time.Duration, begun map[string]any, responses ...any) (last *client.RepairStatus, progress string, failed error) {
+func runAwaitRepair(
+	t *testing.T, timeout time.Duration, begun map[string]any, responses ...any,
+) (last *client.RepairStatus, progress string, failed error) {
 	t.Helper()
 	requests := 0
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -130,51 +156,83 @@ func runAwaitRepair(t *testing.T, timeout time.Duration, begun map[string]any, r
 		_ = json.NewEncoder(w).Encode(doc)
 	}))
 	defer srv.Close()
+
 	var out bytes.Buffer
 	a := &app{err: &out, endpointFlag: []string{srv.URL}, timeout: timeout, env: func(string) string { return "" }}
 	raw, err := json.Marshal(begun)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first := &client.RepairStatus{}
 	if err := json.Unmarshal(raw, first); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+
 	last, failed = a.awaitRepair(ctx, first, time.Millisecond)
 	return last, out.String(), failed
 }
 
 func TestRepairWait(t *testing.T) {
 	none := []string{}
-	begun := repairStatusDoc(none, memberRepairDoc("n1", 3, 0, 20), memberRepairDoc("n2", 1, 0, 14), memberRepairDoc("n3", 9, 0, 0))
+	begun := repairStatusDoc(none, memberRepairDoc("n1", 3, 0, 20),
+		memberRepairDoc("n2", 1, 0, 14), memberRepairDoc("n3", 9, 0, 0))
 	half := repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 1, 7, 14))
 	done := repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 1, 14, 14))
+
 	for name, tc := range map[string]struct {
 		begun     map[string]any
 		responses []any
 		wantText  string // empty if every pair was compared
 		pairs     int    // in the last status
 	}{
-		"nothing to do":                    {repairStatusDoc(none, memberRepairDoc("n1", 1, 0, 0)), []any{nil}, "", 0},
-		"until finished":                   {begun, []any{begun, half, done}, "", 34},
-		"across an outage":                 {begun, []any{half, nil, repairStatusDoc([]string{"n2"}), done}, "", 34},
-		"a member did not start":           {repairStatusDoc([]string{"n4"}, memberRepairDoc("n1", 3, 0, 20)), []any{done}, "n4 did not start", 34},
-		"a member could not reach another": {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20, "n4", "n5"), memberRepairDoc("n2", 1, 14, 14))}, "incomplete: n1 could not reach n4, n5", 34},
-		"a member abandoned pairs":         {begun, []any{repairStatusDoc(none, incompleteRepair("n1", 3, 17, 20), memberRepairDoc("n2", 1, 14, 14))}, "n1 skipped 3 pairs", 31},
-		"a member restarted":               {begun, []any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 0, 0, 0))}, "n2: restarted or started another repair", 20},
-		"a member is gone":                 {begun, []any{half, repairStatusDoc([]string{"n2"}, memberRepairDoc("n1", 3, 20, 20))}, "n2: stopped responding", 20},
-		"all are gone":                     {begun, []any{half, nil}, "n2: The detail. (HTTP 503)", 27},
+		"nothing to do":    {repairStatusDoc(none, memberRepairDoc("n1", 1, 0, 0)), []any{nil}, "", 0},
+		"until finished":   {begun, []any{begun, half, done}, "", 34},
+		"across an outage": {begun, []any{half, nil, repairStatusDoc([]string{"n2"}), done}, "", 34},
+		"a member did not start": {
+			repairStatusDoc([]string{"n4"}, memberRepairDoc("n1", 3, 0, 20)), []any{done}, "n4 did not start", 34,
+		},
+		"a member could not reach another": {
+			begun,
+			[]any{
+				repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20, "n4", "n5"), memberRepairDoc("n2", 1, 14, 14)),
+			},
+			"incomplete: n1 could not reach n4, n5",
+			34,
+		},
+		"a member abandoned pairs": {
+			begun,
+			[]any{repairStatusDoc(none, incompleteRepair("n1", 3, 17, 20), memberRepairDoc("n2", 1, 14, 14))},
+			"n1 skipped 3 pairs",
+			31,
+		},
+		"a member restarted": {
+			begun,
+			[]any{repairStatusDoc(none, memberRepairDoc("n1", 3, 20, 20), memberRepairDoc("n2", 0, 0, 0))},
+			"n2: restarted or started another repair",
+			20,
+		},
+		"a member is gone": {
+			begun,
+			[]any{half, repairStatusDoc([]string{"n2"}, memberRepairDoc("n1", 3, 20, 20))},
+			"n2: stopped responding",
+			20,
+		},
+		"all are gone": {begun, []any{half, nil}, "n2: The detail. (HTTP 503)", 27},
 	} {
 		last, progress, err := runAwaitRepair(t, 0, tc.begun, tc.responses...)
-		if (err == nil) != (tc.wantText == "") || err != nil && (!strings.Contains(err.Error(), tc.wantText) || exitCode(err) != exitFailed) {
+		if (err == nil) != (tc.wantText == "") ||
+			err != nil && (!strings.Contains(err.Error(), tc.wantText) || exitCode(err) != exitFailed) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if last.PairsDone != tc.pairs || progress != "" {
 			t.Errorf("%s: last %+v, printed %q where there is no terminal", name, last, progress)
 		}
 	}
+
 	_, _, err := runAwaitRepair(t, 30*time.Millisecond, begun, begun)
 	if err == nil || !strings.Contains(err.Error(), "the repair continues") || exitCode(err) != exitFailed {
 		t.Errorf("a wait that is cut short: %v", err)
@@ -190,6 +248,7 @@ func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 			w.update(&client.RepairStatus{}, "silence")
 		}
 	}
+
 	for range 3 {
 		silence(maxFailedPolls - 1)
 		w.update(&begun, "")
@@ -197,6 +256,7 @@ func TestRepairWatchDropsUnresponsiveMember(t *testing.T) {
 			t.Fatal("the command stopped waiting for a member that responds intermittently")
 		}
 	}
+
 	silence(maxFailedPolls)
 	if err := w.result(); !w.done() || err == nil || !strings.Contains(err.Error(), "n1: silence") {
 		t.Errorf("over %v, %v", w.done(), err)
@@ -214,6 +274,7 @@ func TestRepairStartWaitFlag(t *testing.T) {
 		requests++
 		return repairStatusDoc([]string{}, memberRepairDoc("n1", 3, 20, 20, "n4"))
 	}
+
 	got := newCLI(t, f.URL).run("repair", "start", "--wait", "-o", "json")
 	var doc client.RepairStatus
 	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || doc.PairsDone != 20 || requests != 1 {
@@ -226,9 +287,10 @@ func TestRepairStartWaitFlag(t *testing.T) {
 
 func TestRepairProgressLine(t *testing.T) {
 	for want, c := range map[string]client.RepairCount{
-		"[------------------------]   0% repairing: 0 of 34 pairs, 0 keys transferred":  {PairsTotal: 34},
-		"[############------------]  50% repairing: 17 of 34 pairs, 7 keys transferred": {PairsDone: 17, PairsTotal: 34, KeysShipped: 7},
-		"[########################] 100% repairing: 0 of 0 pairs, 0 keys transferred":   {},
+		"[------------------------]   0% repairing: 0 of 34 pairs, 0 keys transferred": {PairsTotal: 34},
+		"[############------------]  50% repairing: " +
+			"17 of 34 pairs, 7 keys transferred": {PairsDone: 17, PairsTotal: 34, KeysShipped: 7},
+		"[########################] 100% repairing: 0 of 0 pairs, 0 keys transferred": {},
 	} {
 		if got := repairProgressLine(c); got != want {
 			t.Errorf("%q, want %q", got, want)

@@ -46,19 +46,24 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 			return a.runJob(cmd.Context(), args[0], r)
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&r.Backup, "backup", "", "restore the backup with this `ID`")
-	f.Func("at", "restore the latest backup completed by this `time`, such as 2026-03-01T12:00:00Z", func(text string) (err error) {
-		if r.At.Time, err = time.Parse(time.RFC3339, text); err != nil {
-			return errors.New("must be a date and time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z)")
-		}
-		return nil
-	})
+	f.Func("at", "restore the latest backup completed by this `time`, such as 2026-03-01T12:00:00Z",
+		func(text string) (err error) {
+			if r.At.Time, err = time.Parse(time.RFC3339, text); err != nil {
+				return errors.New("must be a date and time such as 2026-03-01T12:00:00Z (or +02:00 in place of Z)")
+			}
+			return nil
+		})
+
 	f.StringSliceVar(&r.Buckets, "bucket", nil, "restore only this `bucket`; use NAME=NEW to rename it; repeatable")
 	f.BoolVar(&r.Undelete, "undelete", false, "also restore keys that were deleted")
 	f.BoolVar(&r.Overwrite, "overwrite", false, "also replace values that differ")
-	f.BoolVar(&r.Rewind, "rewind", false, "same as --undelete --overwrite, and also delete keys that are not in the backup")
-	f.BoolVar(&r.Users, "users", false, "also add the users that this cluster has no record of, with their grants and credentials")
+	f.BoolVar(&r.Rewind, "rewind", false,
+		"same as --undelete --overwrite, and also delete keys that are not in the backup")
+	f.BoolVar(&r.Users, "users", false,
+		"also add the users that this cluster has no record of, with their grants and credentials")
 	f.BoolVar(&r.DryRun, "dry-run", false, "count the keys that would be written, without writing them")
 	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
@@ -69,7 +74,8 @@ func restoreWarning(r client.BackupRequest) string {
 	if r.Undelete || r.Rewind {
 		return "Warning: keys that were deleted since the backup will return."
 	}
-	return "Warning: keys that were deleted since the backup will return, unless this cluster still has their tombstones."
+	return "Warning: keys that were deleted since the backup will return, " +
+		"unless this cluster still has their tombstones."
 }
 
 func restoreQuestion(r client.BackupRequest) string {
@@ -83,7 +89,9 @@ func restoreQuestion(r client.BackupRequest) string {
 	if r.Rewind {
 		effects = append(effects, "newer keys will be deleted")
 	}
-	question := fmt.Sprintf("in %s, %s", cmp.Or(strings.Join(r.Buckets, ", "), "all buckets of the backup"), words.List(effects))
+
+	question := fmt.Sprintf("in %s, %s",
+		cmp.Or(strings.Join(r.Buckets, ", "), "all buckets of the backup"), words.List(effects))
 	if r.Users {
 		question += "; missing users will be added"
 	}
@@ -94,15 +102,18 @@ func restoreLines(j client.BackupJob) (l lines) {
 	if j.State != client.JobDone && j.TotalKeys == 0 { // The job ended before it read any key.
 		return nil
 	}
+
 	// Failed is not set if the job's node stopped responding.
 	failed := j.Unrestored()
 	l.add(plain, "Backup %s, %s: %d restored, %d merged, %d kept, %d expired, %d failed.",
 		j.Backup, words.Count(j.TotalKeys, "key"), j.Keys, j.Merged, j.Equal+j.Kept+j.LeftDeleted, j.Expired, failed)
+
 	add := func(n int64, format string) {
 		if n > 0 {
 			l.add(plain, format, words.Count(n, "key"))
 		}
 	}
+
 	add(j.Equal, "Kept %s that already had the backup's data.")
 	add(j.Kept, "Kept %s with a different value; use --overwrite to replace such values.")
 	add(j.LeftDeleted, "Kept %s deleted; use --undelete to restore deleted keys.")
@@ -111,6 +122,7 @@ func restoreLines(j client.BackupJob) (l lines) {
 	if j.Users != nil {
 		l = append(l, restoredUsersLines(*j.Users, j.Request.DryRun)...)
 	}
+
 	return l
 }
 
@@ -119,6 +131,7 @@ func restoredUsersLines(users client.RestoredUsers, dryRun bool) (l lines) {
 	if dryRun {
 		verb = "Would add"
 	}
+
 	l.add(plain, "%s %s.", verb, words.Count(len(users.Added), "user"))
 	for _, u := range users.Added {
 		details := []string{"grants " + formatGrants(u.Grants)}
@@ -130,18 +143,25 @@ func restoredUsersLines(users client.RestoredUsers, dryRun bool) (l lines) {
 		}
 		l.add(plain, "  %s: %s", u.Name, strings.Join(details, "; "))
 	}
+
 	add := func(names []string, format string) {
 		if len(names) > 0 {
 			l.add(plain, format, strings.Join(names, ", "))
 		}
 	}
+
 	add(users.Existing, "Users that already exist, and got no grants or credentials from the backup: %s.")
 	add(users.Removed, "Users that were removed from this cluster, and stay removed: %s.")
 	add(users.RevokedUsers, "Users that the backup records as removed: %s.")
 	add(users.RevokedCertificates, "Certificates that are now revoked here too: %s.")
+
 	for _, name := range users.NotRevoked {
-		l.add(amber, "Warning: the backup records %[1]s as removed, but this cluster has that user, and its certificates work here. "+
-			"To remove it, sign in as another admin and run: starling user remove %[1]s", name)
+		l.add(amber,
+			"Warning: the backup records %[1]s as removed, but this cluster has that user, "+
+				"and its certificates work here. "+
+				"To remove it, sign in as another admin and run: starling user remove %[1]s",
+			name)
 	}
+
 	return l
 }

@@ -35,9 +35,11 @@ indexes into the list of members.`,
 			case all:
 				return a.printPartitions(ring)
 			}
+
 			return a.printRing(ring)
 		},
 	}
+
 	cmd.Flags().BoolVar(&all, "all", false, "list the owners of every partition")
 	return cmd
 }
@@ -47,27 +49,36 @@ func (a *app) printRing(doc *client.Ring) error {
 	for _, m := range doc.Members {
 		total += m.Owns
 	}
+
 	t := newTable("NAME", "STATE", "ALIVE", "WEIGHT", "OWNS", "OWNS%", "ZONE", "HTTP")
-	for _, m := range slices.SortedFunc(slices.Values(doc.Members), func(a, b client.RingMember) int { return strings.Compare(a.Name, b.Name) }) {
+	for _, m := range slices.SortedFunc(slices.Values(doc.Members), func(a, b client.RingMember) int {
+		return strings.Compare(a.Name, b.Name)
+	}) {
 		share := 0.0
 		if total > 0 {
 			share = 100 * float64(m.Owns) / float64(total)
 		}
+
 		color := plain
 		if !m.Alive && m.State != stateRemoved {
 			color = red
 		}
-		t.add(color, m.Name, m.State, yesNo(m.Alive), strconv.Itoa(m.Weight), strconv.Itoa(m.Owns), fmt.Sprintf("%.1f", share), orDash(m.Zone), m.HTTP)
+
+		t.add(color, m.Name, m.State, yesNo(m.Alive), strconv.Itoa(m.Weight),
+			strconv.Itoa(m.Owns), fmt.Sprintf("%.1f", share), orDash(m.Zone), m.HTTP)
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}
+
 	pending := 0
 	for _, p := range doc.Pending {
 		if len(p) > 0 {
 			pending++
 		}
 	}
+
 	return a.printLine(plain, "%s, %s each, %d with a pending owner; ring hash %s, cluster map hash %s",
 		words.Count(doc.Partitions, "partition"), words.Count(doc.Replicas, "replica"), pending, doc.Hash, doc.MapHash)
 }
@@ -77,6 +88,7 @@ func (a *app) printPartitions(doc *client.Ring) error {
 		if p >= len(indexes) {
 			return "-"
 		}
+
 		list := make([]string, len(indexes[p]))
 		for i, m := range indexes[p] {
 			list[i] = "?"
@@ -86,10 +98,12 @@ func (a *app) printPartitions(doc *client.Ring) error {
 		}
 		return orDash(strings.Join(list, ","))
 	}
+
 	t := newTable("PARTITION", "OWNERS", "PENDING")
 	for p := range doc.Owners {
 		t.add(plain, strconv.Itoa(p), names(doc.Owners, p), names(doc.Pending, p))
 	}
+
 	return a.printTable(t)
 }
 
@@ -111,7 +125,9 @@ The key does not have to exist.`,
   starling where carts alice -o json | jq -r '.owners[]'`,
 		Args: exactArgs("BUCKET", "KEY"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			doc, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Placement, error) {
+			doc, err := callNode(cmd.Context(), a, func(
+				c *client.Client, ctx context.Context,
+			) (*client.Placement, error) {
 				return c.Where(ctx, args[0], args[1])
 			})
 			if err != nil {
@@ -120,8 +136,10 @@ The key does not have to exist.`,
 			if a.output == outputJSON {
 				return a.printJSON(whereDoc{args[0], args[1], doc})
 			}
+
 			t := newTable("PARTITION", "OWNERS", "PENDING", "FALLBACKS")
-			t.add(plain, strconv.Itoa(doc.Partition), joinOrDash(doc.Owners), joinOrDash(doc.Pending), joinOrDash(doc.Fallbacks))
+			t.add(plain, strconv.Itoa(doc.Partition), joinOrDash(doc.Owners),
+				joinOrDash(doc.Pending), joinOrDash(doc.Fallbacks))
 			return a.printTable(t)
 		},
 	}

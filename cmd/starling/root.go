@@ -26,16 +26,19 @@ var commandGroups = []struct {
 		newDemoCommand, newLabCommand,
 	}},
 	{"Read and write data:", []func(*app) *cobra.Command{
-		newGetCommand, newWatchCommand, newPutCommand, newPatchCommand, newDeleteCommand, newAddCommand, newLsCommand, newBucketCommand, newLockCommand, newLockGuardCommand, newLeaseCommand,
+		newGetCommand, newWatchCommand, newPutCommand, newPatchCommand, newDeleteCommand, newAddCommand,
+		newLsCommand, newBucketCommand, newLockCommand, newLockGuardCommand, newLeaseCommand,
 	}},
 	{"Back up and migrate data:", []func(*app) *cobra.Command{
 		newBackupCommand, newRestoreCommand, newExportCommand, newImportCommand,
 	}},
 	{"Run a cluster:", []func(*app) *cobra.Command{
-		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand, newLinkCommand, newSafeToStopCommand, newLabNodeCommand, newLabJanitorCommand,
+		newServeCommand, newConfigCommand, newProbeCommand, newClusterCommand,
+		newLinkCommand, newSafeToStopCommand, newLabNodeCommand, newLabJanitorCommand,
 	}},
 	{"Monitor and troubleshoot:", []func(*app) *cobra.Command{
-		newStatusCommand, newDoctorCommand, newDiagCommand, newRingCommand, newWhereCommand, newExplainCommand, newBenchCommand, newBenchEchoCommand,
+		newStatusCommand, newDoctorCommand, newDiagCommand, newRingCommand,
+		newWhereCommand, newExplainCommand, newBenchCommand, newBenchEchoCommand,
 	}},
 	{"Check and repair replicas:", []func(*app) *cobra.Command{
 		newConvergenceCommand, newHintsCommand, newRepairCommand, newScrubCommand,
@@ -93,6 +96,7 @@ type app struct {
 func execute(ctx context.Context, a *app, args []string) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // stops the signal handlers when the command returns
+
 	root := newRootCommand(a)
 	root.SetArgs(append([]string{}, escapeNegativeArgs(root, args)...))
 	cmd, err := root.ExecuteContextC(ctx)
@@ -102,10 +106,13 @@ func execute(ctx context.Context, a *app, args []string) int {
 	if !a.started {
 		err = usageError{err}
 	}
-	_, _ = fmt.Fprintf(a.err, "starling: %s\n", errorText(safefile.ExplainAccess(err, ""))) // a failure here cannot be reported anywhere
+
+	// A failure here cannot be reported anywhere.
+	_, _ = fmt.Fprintf(a.err, "starling: %s\n", errorText(safefile.ExplainAccess(err, "")))
 	if hint := connectionHint(err, a.hasCredentials()); hint != "" {
 		a.note("%s", hint)
 	}
+
 	code := exitCode(err)
 	if code == exitUsage {
 		_, _ = fmt.Fprintf(a.err, "Run '%s --help' for usage.\n", cmd.CommandPath())
@@ -125,22 +132,29 @@ Dynamo. This program is its server, its client and its administration tool.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
+
 	root.SetIn(a.in)
 	root.SetOut(a.out)
 	root.SetErr(a.err)
 	root.SetFlagErrorFunc(addFlagErrorHint)
+
 	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		if name == "endpoints" {
 			name = "endpoint"
 		}
 		return pflag.NormalizedName(name)
 	})
+
 	flags := root.PersistentFlags()
-	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil, "address of a node, or URL of a proxy; repeatable or comma-separated (default $"+endpointEnv+" or "+defaultEndpoint+")")
+	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil,
+		"address of a node, or URL of a proxy; repeatable or comma-separated (default $"+
+			endpointEnv+" or "+defaultEndpoint+")")
+
 	flags.StringVarP(&a.output, "output", "o", outputTable, "output `format`: table or json")
 	durationVar(flags, &a.timeout, "timeout", 0, "how long to wait for the cluster (default 10s for the whole call)")
 	a.auth.add(flags)
 	completeFlag(root, "output", outputTable, outputJSON)
+
 	for _, group := range commandGroups {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
 		for _, newCommand := range group.commands {
@@ -149,6 +163,7 @@ Dynamo. This program is its server, its client and its administration tool.`,
 			root.AddCommand(cmd)
 		}
 	}
+
 	lastGroup := commandGroups[len(commandGroups)-1].title
 	root.SetHelpCommandGroupID(lastGroup)
 	root.SetCompletionCommandGroupID(lastGroup)
@@ -165,6 +180,7 @@ func (a *app) wrapCommands(cmd *cobra.Command) {
 		cmd.Args = cobra.ArbitraryArgs
 		cmd.RunE = runGroup
 	}
+
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			a.started = true
@@ -174,6 +190,7 @@ func (a *app) wrapCommands(cmd *cobra.Command) {
 			return run(cmd, args)
 		}
 	}
+
 	for _, sub := range cmd.Commands() {
 		a.wrapCommands(sub)
 	}
@@ -183,10 +200,12 @@ func runGroup(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return cmd.Help()
 	}
+
 	text := fmt.Sprintf("unknown command %q for %q", args[0], cmd.CommandPath())
 	if cmd.SuggestionsMinimumDistance <= 0 {
 		cmd.SuggestionsMinimumDistance = 2
 	}
+
 	if s := cmd.SuggestionsFor(args[0]); len(s) > 0 {
 		text += "; did you mean " + strings.Join(s, " or ") + "?"
 	} else if isSubcommand(cmd.Root(), args[0]) {
@@ -207,6 +226,7 @@ func (a *app) checkGlobalFlags() error {
 	if a.timeout < 0 {
 		return usagef("invalid --timeout %v: must be positive", a.timeout)
 	}
+
 	for _, e := range a.endpoints() {
 		if _, err := client.ParseEndpoint(e); err != nil {
 			return usageError{err}
@@ -221,6 +241,7 @@ func (a *app) endpoints() []string {
 	if len(a.endpointFlag) > 0 {
 		return a.endpointFlag
 	}
+
 	var list []string
 	for e := range strings.SplitSeq(a.env(endpointEnv), ",") {
 		e = strings.TrimSpace(e)
@@ -228,6 +249,7 @@ func (a *app) endpoints() []string {
 			list = append(list, e)
 		}
 	}
+
 	switch {
 	case len(list) > 0:
 		return list
@@ -254,6 +276,7 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		case len(args) > len(names):
 			return fmt.Errorf("unexpected argument %q: %s", args[len(names)], usage)
 		}
+
 		return nil
 	}
 }

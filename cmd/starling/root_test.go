@@ -16,14 +16,18 @@ func TestHelpGroupsCommandsBeforeExitCodes(t *testing.T) {
 	if strings.Contains(help, "Additional Commands:") {
 		t.Errorf("a command has no group:\n%s", help)
 	}
+
 	rest := help
-	for _, want := range []string{"Read and write data:", "\n  put ", "Run a cluster:", "\n  serve ", "\n  version ", "Exit codes:"} {
+	for _, want := range []string{
+		"Read and write data:", "\n  put ", "Run a cluster:", "\n  serve ", "\n  version ", "Exit codes:",
+	} {
 		var found bool
 		_, rest, found = strings.Cut(rest, want)
 		if !found {
 			t.Fatalf("%q is missing or out of order:\n%s", want, help)
 		}
 	}
+
 	if help := newCLI(t).run("put", "--help").out; strings.Contains(help, "Exit codes:") {
 		t.Errorf("a subcommand repeats the exit codes:\n%s", help)
 	}
@@ -40,10 +44,12 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 				t.Errorf("%s --%s: %v", cmd.CommandPath(), f.Name, err)
 			}
 		})
+
 		for _, sub := range cmd.Commands() {
 			check(sub)
 		}
 	}
+
 	check(newRootCommand(&app{}))
 
 	f := newFakeNode(t)

@@ -31,6 +31,7 @@ If stopping is not safe, the exit code is 4 and the reasons are listed by KIND:
 		Args: optionalArg("NODE"),
 		RunE: func(cmd *cobra.Command, args []string) error { return a.safeToStop(cmd.Context(), args) },
 	}
+
 	cmd.ValidArgsFunction = a.completeMember
 	return cmd
 }
@@ -40,7 +41,10 @@ func (a *app) safeToStop(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	s, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Safety, error) { return c.SafeToStop(ctx, node) })
+
+	s, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Safety, error) {
+		return c.SafeToStop(ctx, node)
+	})
 	if err != nil {
 		return err
 	}
@@ -50,6 +54,7 @@ func (a *app) safeToStop(ctx context.Context, args []string) error {
 	if !s.Safe {
 		return errNotSafe
 	}
+
 	return nil
 }
 
@@ -57,15 +62,18 @@ func (a *app) printSafety(s *client.Safety) error {
 	if a.output == outputJSON {
 		return a.printJSON(s)
 	}
+
 	var text lines
 	for _, f := range s.Findings {
 		if f.Severity != client.Note {
 			text.addFinding(f, time.Now())
 		}
 	}
+
 	if err := a.printLines(text); err != nil {
 		return err
 	}
+
 	if len(s.Reasons) > 0 {
 		t := newTable("KIND", "PARTITIONS", "DETAIL")
 		for _, r := range s.Reasons {
@@ -75,10 +83,12 @@ func (a *app) printSafety(s *client.Safety) error {
 			}
 			t.add(color, r.Kind, strconv.Itoa(r.Partitions), r.Detail)
 		}
+
 		if err := a.printTable(t); err != nil {
 			return err
 		}
 	}
+
 	if s.Safe {
 		return a.printLine(green, "%s may be stopped", s.Node)
 	}

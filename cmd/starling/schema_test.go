@@ -40,9 +40,11 @@ func collectJSONShape(path string, doc any, lines map[string]bool) {
 func TestJSONShapes(t *testing.T) {
 	store, stop := echoServer(t)
 	defer stop()
+
 	nodes := fakeNodes(t)
 	dir := t.TempDir()
 	bucket := newBucketNode()
+
 	bucketCLI := bucket.cli(t)
 	text := map[string]bool{}
 	for _, tc := range []struct {
@@ -51,13 +53,21 @@ func TestJSONShapes(t *testing.T) {
 		args []string
 	}{
 		{"config show", newCLI(t), []string{"config", "show"}},
-		{"bench", newCLI(t, store), []string{"bench", "--workload", "a", "--duration", "50ms", "--warm-up", "1ms", "--records", "5", "--connections", "2"}},
+		{
+			"bench",
+			newCLI(t, store),
+			[]string{
+				"bench", "--workload", "a", "--duration", "50ms",
+				"--warm-up", "1ms", "--records", "5", "--connections", "2",
+			},
+		},
 		{"diag", newCLI(t, nodes[0].URL), []string{"diag", filepath.Join(dir, "d.tar.gz")}},
 		{"import", bucketCLI, []string{"import", "b", writeFile(t, linesOf(3))}},
 	} {
 		got := tc.c.run(append(tc.args, "-o", "json")...)
 		var doc any
-		if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitDone && tc.name != "diag" { // The fake nodes lack some of its files.
+		// The fake nodes lack some of its files.
+		if err := json.Unmarshal([]byte(got.out), &doc); err != nil || got.code != exitDone && tc.name != "diag" {
 			t.Errorf("%s: %+v, %v", tc.name, got, err)
 		}
 		collectJSONShape(tc.name, doc, text)

@@ -52,6 +52,7 @@ damage could not be repaired. Repaired damage is reported, but is not an error.`
 			return errors.Join(a.printScrub(&w.ScrubStatus), err, w.result())
 		},
 	}
+
 	cmd.Flags().BoolVar(&wait, "wait", false, "wait until all members have finished")
 	cmd.AddCommand(&cobra.Command{
 		Use:   "status",
@@ -70,6 +71,7 @@ the last complete scrub began.`,
 			return a.printScrub(doc)
 		},
 	})
+
 	return cmd
 }
 
@@ -86,6 +88,7 @@ func (a *app) awaitScrub(ctx context.Context, w *scrubWatch, interval time.Durat
 	if err != nil {
 		return fmt.Errorf(`stopped waiting, but the scrub continues (see "starling scrub status"): %w`, err)
 	}
+
 	return nil
 }
 
@@ -101,7 +104,12 @@ type scrubWatch struct {
 }
 
 func watchScrub(started *client.ScrubStatus) *scrubWatch {
-	return &scrubWatch{ScrubStatus: *started, missedPolls: map[string]int{}, repairPolls: map[string]int{}, failures: map[string]string{}}
+	return &scrubWatch{
+		ScrubStatus: *started,
+		missedPolls: map[string]int{},
+		repairPolls: map[string]int{},
+		failures:    map[string]string{},
+	}
 }
 
 func (w *scrubWatch) isWaitingFor(m client.MemberScrub) bool {
@@ -114,6 +122,7 @@ func (w *scrubWatch) update(doc *client.ScrubStatus) {
 		if !w.isWaitingFor(last) {
 			continue
 		}
+
 		name := last.Node
 		at := slices.IndexFunc(doc.Members, func(m client.MemberScrub) bool { return m.Node == name })
 		if at < 0 {
@@ -123,6 +132,7 @@ func (w *scrubWatch) update(doc *client.ScrubStatus) {
 			}
 			continue
 		}
+
 		// A higher pass number is acceptable, because a later pass verifies the same data.
 		current := doc.Members[at]
 		if current.Pass < last.Pass {
@@ -150,7 +160,9 @@ func (w *scrubWatch) progress() (line string, isDone bool) {
 			activity = "scrubbing"
 		}
 	}
-	line = fmt.Sprintf("%s: %s of %s", renderBar(activity, float64(done)/float64(max(total, 1))), words.Bytes(done), words.Bytes(total))
+
+	line = fmt.Sprintf("%s: %s of %s",
+		renderBar(activity, float64(done)/float64(max(total, 1))), words.Bytes(done), words.Bytes(total))
 	if damaged > 0 {
 		line += ", " + words.Count(damaged, "damaged file")
 	}
@@ -163,6 +175,7 @@ func (w *scrubWatch) result() error {
 	for _, name := range w.Unreachable {
 		failed = append(failed, name+" did not respond")
 	}
+
 	for _, m := range w.Members {
 		switch {
 		case w.failures[m.Node] != "":
@@ -173,6 +186,7 @@ func (w *scrubWatch) result() error {
 			failed = append(failed, m.Node+" has damaged keys that no replica could restore")
 		}
 	}
+
 	if failed == nil {
 		return nil
 	}
@@ -183,6 +197,7 @@ func (a *app) printScrub(doc *client.ScrubStatus) error {
 	if a.output == outputJSON {
 		return a.printJSON(doc)
 	}
+
 	t := newTable("NODE", "STATE", "COVERED", "DAMAGED FILES", "LAST VERIFIED")
 	for _, m := range doc.Members {
 		color, state := amber, ""
@@ -202,15 +217,18 @@ func (a *app) printScrub(doc *client.ScrubStatus) error {
 		default:
 			color, state = plain, "done"
 		}
+
 		covered := "-"
 		if m.BytesTotal > 0 {
 			covered = words.Bytes(m.BytesDone) + " of " + words.Bytes(m.BytesTotal)
 		}
 		t.add(color, m.Node, state, covered, strconv.Itoa(m.DamagedFiles), formatAge(m.VerifiedSecondsAgo))
 	}
+
 	for _, name := range doc.Unreachable {
 		t.add(amber, name, "unreachable", "-", "-", "-")
 	}
+
 	return a.printTable(t)
 }
 
@@ -227,6 +245,7 @@ func formatLastScrub(doc *client.Convergence) string {
 	if doc.VerifiedSecondsAgo == nil {
 		return `at least one member has not verified its data on disk yet ("starling scrub" verifies it now)`
 	}
+
 	text := "data on disk last verified: " + formatAge(doc.VerifiedSecondsAgo)
 	if len(doc.Unreachable) > 0 {
 		text += ", not counting " + strings.Join(doc.Unreachable, ", ")

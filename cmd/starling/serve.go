@@ -60,6 +60,7 @@ and the defaults, in that order of precedence. "starling config show" lists them
 			return a.serve(cmd.Context(), cfg, server.Machine{Listen: socket.Listen, Dial: socket.Dial})
 		},
 	}
+
 	config.Register(cmd.Flags())
 	return cmd
 }
@@ -72,11 +73,13 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 	if cfg.HasOTelVariables {
 		trace.SetSDKLogger(log)
 	}
+
 	if cfg.MemoryLimit > 0 {
 		guard := memory.Limit(cfg.MemoryLimit)
 		machine.LowMemory = guard.Low
 		log.Info("memory budget", "memory_limit_mib", cfg.MemoryLimit>>20, "go_runtime_mib", guard.RuntimeLimit>>20,
-			"cache_mib", cfg.CacheBytes>>20, "client_requests_mib", cfg.MaxInflightBytes>>20, "peer_requests_mib", cfg.PeerBytes>>20,
+			"cache_mib", cfg.CacheBytes>>20, "client_requests_mib", cfg.MaxInflightBytes>>20,
+			"peer_requests_mib", cfg.PeerBytes>>20,
 			"max_inflight", cfg.MaxInflight, "max_connections", cfg.MaxConnections)
 	} else if cfg.HugePages {
 		// The garbage collector lets the heap grow to twice the live size.
@@ -84,6 +87,7 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 			log.Debug("not using huge pages", "reason", err)
 		}
 	}
+
 	// Catch SIGHUP before opening the store, which can take a long time. systemd does not restart a
 	// process that was killed by SIGHUP.
 	hangups := catchHangups()
@@ -91,20 +95,24 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 	if err != nil {
 		return err
 	}
+
 	defer handleSignals(hangups, func() {
 		if err := n.ReopenAudit(); err != nil {
 			log.Error("failed to reopen the audit log; still writing to the old file", "err", err)
 		}
 	})()
+
 	ctx = cancelOnSignal(ctx, func() {
 		log.Info("shutting down gracefully; a second signal exits immediately",
 			"requests_end_within", cfg.DrainDelay+cfg.ShutdownGrace)
 	})
+
 	log.Info("listening", "http", n.HTTPAddr(), "rpc", n.RPCAddr(), "version", version())
 	err = n.Run(ctx)
 	if err != nil {
 		return fmt.Errorf("the node stopped: %w", err)
 	}
+
 	log.Info("stopped")
 	return nil
 }

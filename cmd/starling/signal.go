@@ -18,14 +18,17 @@ func cancelOnSignal(parent context.Context, onSignal func()) context.Context {
 	ctx, cancel := context.WithCancelCause(parent)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, os.Interrupt)
+
 	go func() { // runs until parent is done
 		defer signal.Stop(signals)
 		defer cancel(errSignal)
+
 		select {
 		case <-signals:
 		case <-parent.Done():
 			return
 		}
+
 		onSignal()
 		cancel(errSignal)
 		select {
@@ -34,6 +37,7 @@ func cancelOnSignal(parent context.Context, onSignal func()) context.Context {
 		case <-parent.Done():
 		}
 	}()
+
 	return ctx
 }
 
@@ -55,6 +59,7 @@ func handleSignals(signals chan os.Signal, fn func()) (stop func()) {
 			fn()
 		}
 	})
+
 	return func() {
 		signal.Stop(signals)
 		close(signals)

@@ -33,8 +33,11 @@ func TestSignals(t *testing.T) {
 	}{{"1h", true, exitFailed}, {"1ms", false, exitDone}} {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
+
 		cmd := exec.CommandContext(ctx, os.Args[0], "serve", "--data-dir", t.TempDir(),
-			"--http", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--drain-delay", tc.delay, "--shutdown-grace", "7s")
+			"--http", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--gossip", "127.0.0.1:0",
+			"--drain-delay", tc.delay, "--shutdown-grace", "7s")
+
 		cmd.Env = append(os.Environ(), runAsCommandEnv+"=1")
 		stderr, err := cmd.StderrPipe()
 		if err != nil {
@@ -43,6 +46,7 @@ func TestSignals(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		var log strings.Builder
 		stopping := ""
 		for lines := bufio.NewScanner(stderr); lines.Scan(); {
@@ -54,10 +58,12 @@ func TestSignals(t *testing.T) {
 				stopping = lines.Text()
 				err = cmd.Process.Signal(syscall.SIGINT)
 			}
+
 			if err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		_ = cmd.Wait() // The exit code is checked instead.
 		if code := cmd.ProcessState.ExitCode(); code != tc.code {
 			t.Errorf("delay %s: exit code %d, want %d\n%s", tc.delay, code, tc.code, log.String())

@@ -73,10 +73,25 @@ type statusMember struct {
 
 func newStatusMember(m *client.Member) statusMember {
 	s := statusMember{
-		Name: m.Name, ID: m.ID, State: m.State, Alive: m.Alive, HTTP: m.HTTP, RPC: m.RPC, Gossip: m.Gossip, Zone: m.Zone, Weight: m.Weight,
-		InSync: m.InSync, Pending: m.Pending, Responded: m.Responded, Hints: m.Hints, Draining: m.Draining != nil && *m.Draining,
-		Transfer: m.Transfer, Leaving: m.Leaving, Peer: m.Peer,
+		Name:      m.Name,
+		ID:        m.ID,
+		State:     m.State,
+		Alive:     m.Alive,
+		HTTP:      m.HTTP,
+		RPC:       m.RPC,
+		Gossip:    m.Gossip,
+		Zone:      m.Zone,
+		Weight:    m.Weight,
+		InSync:    m.InSync,
+		Pending:   m.Pending,
+		Responded: m.Responded,
+		Hints:     m.Hints,
+		Draining:  m.Draining != nil && *m.Draining,
+		Transfer:  m.Transfer,
+		Leaving:   m.Leaving,
+		Peer:      m.Peer,
 	}
+
 	if m.HintBytes != nil {
 		s.HintBytes = *m.HintBytes
 	}
@@ -124,11 +139,14 @@ Without a terminal, the table is printed again whenever something changes. With
   until starling status >/dev/null; do sleep 1; done`,
 		Args: exactArgs(),
 	}
+
 	f := cmd.Flags()
 	f.BoolVar(&removed, "removed", false, "also list removed members")
 	f.BoolVar(&watch, "watch", false, "refresh the status until interrupted")
 	durationVar(f, &o.interval, "interval", o.interval, "with --watch: time between refreshes")
-	f.BoolVar(&o.untilSettled, "until-settled", false, "with --watch: exit once no member is joining, leaving or receiving data")
+	f.BoolVar(&o.untilSettled, "until-settled", false,
+		"with --watch: exit once no member is joining, leaving or receiving data")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
 		case watch && o.interval < minWatchInterval:
@@ -140,8 +158,10 @@ Without a terminal, the table is printed again whenever something changes. With
 		case f.Changed("interval") || o.untilSettled:
 			return usagef("--interval and --until-settled require --watch")
 		}
+
 		return a.showStatus(cmd.Context(), removed)
 	}
+
 	return cmd
 }
 
@@ -150,19 +170,24 @@ func (a *app) showStatus(ctx context.Context, removed bool) error {
 	if err != nil {
 		return err
 	}
+
 	for _, m := range sortedByName(s.cluster.Members) {
 		if removed && m.State == stateRemoved {
 			s.Members = append(s.Members, newStatusMember(&m))
 		}
 	}
+
 	convergence, convergenceErr := a.fetchConvergence(ctx, s.cluster)
 	s.Convergence = convergence
-	if err := errors.Join(a.printStatus(&s), a.printLeaving(&s), a.printConvergenceSummary(convergence, convergenceErr)); err != nil {
+	if err := errors.Join(
+		a.printStatus(&s), a.printLeaving(&s), a.printConvergenceSummary(convergence, convergenceErr),
+	); err != nil {
 		return err
 	}
 	if !s.Healthy {
 		return errUnhealthy
 	}
+
 	return nil
 }
 
@@ -181,6 +206,7 @@ func (a *app) printLeaving(s *statusDoc) error {
 	if a.output == outputJSON {
 		return nil
 	}
+
 	for _, m := range s.Members {
 		if m.State != stateLeaving {
 			continue
@@ -189,6 +215,7 @@ func (a *app) printLeaving(s *statusDoc) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -203,6 +230,7 @@ func (a *app) printConvergenceSummary(doc *client.Convergence, fetchErr error) e
 	case doc == nil:
 		return nil
 	}
+
 	color := green
 	if !doc.Converged {
 		color = amber
@@ -216,6 +244,7 @@ func fetchStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
 	if err != nil {
 		return statusDoc{}, err
 	}
+
 	doc, err := c.Cluster(ctx)
 	if err != nil {
 		return statusDoc{}, err
@@ -226,14 +255,25 @@ func fetchStatus(c *client.Client, ctx context.Context) (statusDoc, error) {
 func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
 	members := currentMembers(doc.Members)
 	s := statusDoc{
-		ClusterID: doc.ID, MapHash: doc.MapHash, Partitions: doc.Partitions, Replicas: doc.Replicas, SeenBy: doc.Node,
-		Healthy: health.Healthy, At: health.At, Findings: health.Findings, InSync: isSettled(doc),
-		Members: make([]statusMember, len(members)), Links: health.Links, cluster: doc,
+		ClusterID:  doc.ID,
+		MapHash:    doc.MapHash,
+		Partitions: doc.Partitions,
+		Replicas:   doc.Replicas,
+		SeenBy:     doc.Node,
+		Healthy:    health.Healthy,
+		At:         health.At,
+		Findings:   health.Findings,
+		InSync:     isSettled(doc),
+		Members:    make([]statusMember, len(members)),
+		Links:      health.Links,
+		cluster:    doc,
 	}
+
 	total, sum := 0, 0
 	for _, m := range members {
 		total += m.InSync
 	}
+
 	for i, m := range members {
 		s.Members[i] = newStatusMember(&m)
 		if total > 0 {
@@ -244,6 +284,7 @@ func newStatusDoc(doc *client.Cluster, health *client.Health) statusDoc {
 		s.Members[i].Alive = health.IsUp(m.Name)
 		s.InSync = s.InSync && m.Alive && health.IsUp(m.Name) && breakerState(m.Peer) != breakerOpen
 	}
+
 	return s
 }
 
@@ -254,7 +295,9 @@ func perMille(n, total int) int { return (2000*n + total) / (2 * total) }
 
 // sortedByName returns a copy of members sorted by name.
 func sortedByName(members []client.Member) []client.Member {
-	return slices.SortedFunc(slices.Values(members), func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(slices.Values(members), func(a, b client.Member) int {
+		return strings.Compare(a.Name, b.Name)
+	})
 }
 
 // breakerState returns the state of the queried node's circuit breaker for a member. It returns ""
@@ -277,6 +320,7 @@ func requestsCell(breaker string) string {
 	case "half_open":
 		return "retrying"
 	}
+
 	return orDash(breaker)
 }
 
@@ -284,6 +328,7 @@ func (a *app) printStatus(s *statusDoc) error {
 	if a.output == outputJSON {
 		return a.printJSON(s)
 	}
+
 	t := newTable("NAME", "STATE", "ALIVE", "REQUESTS", "OWNED", "OWNED%", "PENDING", "HINTS", "ZONE", "HTTP")
 	for _, m := range s.Members {
 		color := nodeStyle(s.Findings, m.Name)
@@ -294,25 +339,33 @@ func (a *app) printStatus(s *statusDoc) error {
 		if m.Responded {
 			hints = strconv.FormatInt(m.Hints, 10)
 		}
-		t.add(color, m.Name, state, yesNo(m.Alive), requestsCell(breakerState(m.Peer)), strconv.Itoa(m.InSync), fmt.Sprintf("%.1f", m.OwnedPercent),
+
+		t.add(color, m.Name, state, yesNo(m.Alive), requestsCell(breakerState(m.Peer)),
+			strconv.Itoa(m.InSync), fmt.Sprintf("%.1f", m.OwnedPercent),
 			strconv.Itoa(m.Pending), hints, orDash(m.Zone), m.HTTP)
 	}
+
 	if err := a.printTable(t); err != nil {
 		return err
 	}
+
 	var text lines
 	if s.Healthy {
-		text.add(green, "healthy: %s, %s each", words.Count(s.Partitions, "partition"), words.Count(s.Replicas, "replica"))
+		text.add(green, "healthy: %s, %s each",
+			words.Count(s.Partitions, "partition"), words.Count(s.Replicas, "replica"))
 	}
+
 	for _, l := range s.Links {
 		text.add(linkStyle(l), "link %s: %s", cmp.Or(l.Bucket, l.ID), summarizeLink(l))
 	}
+
 	for _, f := range s.Findings {
 		text.addFinding(f, s.At.Time)
 		if f.Severity != client.Note {
 			text.addAdvice(f, a.endpointFlag)
 		}
 	}
+
 	return a.printLines(text)
 }
 

@@ -39,11 +39,13 @@ type watchOptions struct {
 func (a *app) watchStatus(ctx context.Context, o watchOptions) error {
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
+
 	c, err := a.dial(client.Options{Attempts: len(a.endpoints())}) // the next poll is a retry anyway
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	w := newWatch()
 	for first := true; ; first = false {
 		s, err := fetchStatus(c, ctx)
@@ -62,6 +64,7 @@ func (a *app) watchStatus(ctx context.Context, o watchOptions) error {
 				return nil
 			}
 		}
+
 		if sleep.For(ctx, o.interval) != nil {
 			return watchInterrupted(ctx, o)
 		}
@@ -83,7 +86,8 @@ func watchInterrupted(ctx context.Context, o watchOptions) error {
 	if !o.untilSettled {
 		return nil
 	}
-	return fmt.Errorf("stopped waiting, but data is still being transferred: %v", context.Cause(ctx)) // %v, so the cause does not set the exit code
+	// %v, so the cause does not set the exit code
+	return fmt.Errorf("stopped waiting, but data is still being transferred: %v", context.Cause(ctx))
 }
 
 // isSettled reports whether no member is joining, leaving or receiving partitions.
@@ -98,6 +102,7 @@ func (a *app) printWatchUpdate(w *watch, s *statusDoc, now time.Time) error {
 	if a.output == outputJSON {
 		return a.printJSON(s)
 	}
+
 	timestamp := formatTime(now.Truncate(time.Second))
 	progress := w.update(s.cluster.Members, now)
 	changes := w.recordChanges(s, timestamp)
@@ -111,16 +116,19 @@ func (a *app) printWatchUpdate(w *watch, s *statusDoc, now time.Time) error {
 	default:
 		header = "\n" + header
 	}
+
 	if _, err := fmt.Fprintln(a.out, header); err != nil {
 		return err
 	}
 	if err := a.printStatus(s); err != nil {
 		return err
 	}
+
 	var text lines
 	for _, line := range progress {
 		text.add(amber, "%s", line)
 	}
+
 	return a.printLines(append(text, changes...))
 }
 
@@ -142,16 +150,21 @@ func (w *watch) recordChanges(s *statusDoc, timestamp string) (text lines) {
 			text.add(green, "%s resolved: “%s”", timestamp, f.Summary)
 		}
 	}
+
 	for _, f := range s.Findings {
 		if !slices.ContainsFunc(last.Findings, f.Matches) {
 			text.add(severityStyles[f.Severity], "%s began: %s", timestamp, f.Summary)
 		}
 	}
+
 	for _, m := range sortedByName(s.cluster.Members) {
-		if !slices.ContainsFunc(last.cluster.Members, func(previous client.Member) bool { return previous.ID == m.ID && previous.State == m.State }) {
+		if !slices.ContainsFunc(last.cluster.Members, func(previous client.Member) bool {
+			return previous.ID == m.ID && previous.State == m.State
+		}) {
 			text.add(plain, "%s %s is now %s", timestamp, m.Name, m.State)
 		}
 	}
+
 	w.last = s
 	w.log = append(w.log, text...)
 	w.log = w.log[max(0, len(w.log)-maxShownChanges):]
@@ -187,6 +200,7 @@ func (w *watch) update(members []client.Member, now time.Time) (lines []string) 
 		moving[m.ID] = progress
 		lines = append(lines, progress.update(m, now))
 	}
+
 	w.transfers = moving
 	return lines
 }
@@ -200,6 +214,7 @@ func (o *transferProgress) update(m client.Member, now time.Time) string {
 	if m.State == stateLeaving {
 		return o.updateLeaving(m)
 	}
+
 	o.peak = max(o.peak, m.Pending)
 	fraction := fractionDone(int64(o.peak-m.Pending), int64(o.peak))
 	text := fmt.Sprintf("%s to go", words.Count(m.Pending, "partition"))
@@ -214,6 +229,7 @@ func (o *transferProgress) update(m client.Member, now time.Time) string {
 			}
 		}
 	}
+
 	if !m.Alive {
 		text += ", not alive"
 	}
@@ -231,6 +247,7 @@ func (o *transferProgress) updateLeaving(m client.Member) string {
 	if m.InSync == 0 {
 		return m.Name + " is leaving: " + text
 	}
+
 	return renderBar(m.Name+" is leaving", fractionDone(int64(o.peak-m.InSync), int64(o.peak))) + ": " + text
 }
 
@@ -267,6 +284,7 @@ func (o *transferProgress) rate() float64 {
 	if len(o.samples) < 2 {
 		return 0
 	}
+
 	first, last := o.samples[0], o.samples[len(o.samples)-1]
 	seconds := last.at.Sub(first.at).Seconds()
 	if seconds <= 0 {
@@ -281,6 +299,7 @@ func (a *app) memberAddresses(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var list []string
 	for _, m := range sortedByName(doc.Members) {
 		if m.State != stateRemoved && m.HTTP != "" {
@@ -295,13 +314,16 @@ func (a *app) memberAddresses(ctx context.Context) ([]string, error) {
 func (a *app) awaitRemoval(ctx context.Context, id string, others []string, interval time.Duration) error {
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
+
 	c, err := a.dial(client.Options{Endpoints: others, Attempts: len(a.endpoints()) + len(others)})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	bar := a.newProgressBar()
 	defer bar.clear()
+
 	w := newWatch()
 	failedPolls := 0
 	reportedDown := false
@@ -327,6 +349,7 @@ func (a *app) awaitRemoval(ctx context.Context, id string, others []string, inte
 				a.note("%s is not alive; it will resume leaving when it is restarted", m.Name)
 			}
 		}
+
 		if sleep.For(ctx, interval) != nil { // %v below, so the cause does not set the exit code
 			return fmt.Errorf("stopped waiting, but the node continues to leave: %v", context.Cause(ctx))
 		}
@@ -339,6 +362,7 @@ func fetchMember(ctx context.Context, c *client.Client, id string) (client.Membe
 	if err != nil {
 		return client.Member{}, err
 	}
+
 	at := slices.IndexFunc(doc.Members, func(m client.Member) bool { return m.ID == id })
 	if at < 0 {
 		return client.Member{}, errors.New("the leaving node is not in the queried node's member list")

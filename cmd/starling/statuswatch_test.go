@@ -25,24 +25,43 @@ func TestWatchBootstrappingMember(t *testing.T) {
 	now := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	stopped := bootstrappingMember(10, 60*mib, 100*mib)
 	stopped.Alive = false
+
 	for _, step := range []struct {
 		member client.Member
 		want   string
 	}{
 		{bootstrappingMember(40, 0, 0), "[------------------------]   0% n6 is bootstrapping: 40 partitions to go"},
 		{bootstrappingMember(30, 0, 0), "[######------------------]  25% n6 is bootstrapping: 30 partitions to go"},
-		{bootstrappingMember(30, 20*mib, 100*mib), "[####--------------------]  20% n6 is bootstrapping: 20.0 MiB of 100.0 MiB, 30 partitions to go"},
-		{bootstrappingMember(20, 40*mib, 100*mib), "[#########---------------]  40% n6 is bootstrapping: 40.0 MiB of 100.0 MiB, 20 partitions to go, 20.0 MiB/s, about 3 s left"},
-		{stopped, "[##############----------]  60% n6 is bootstrapping: 60.0 MiB of 100.0 MiB, 10 partitions to go, 20.0 MiB/s, about 2 s left, not alive"},
+		{
+			bootstrappingMember(30, 20*mib, 100*mib),
+			"[####--------------------]  20% n6 is bootstrapping: 20.0 MiB of 100.0 MiB, 30 partitions to go",
+		},
+		{
+			bootstrappingMember(20, 40*mib, 100*mib),
+			"[#########---------------]  40% n6 is bootstrapping: 40.0 MiB of 100.0 MiB, 20 partitions to go, " +
+				"20.0 MiB/s, about 3 s left",
+		},
+		{
+			stopped,
+			"[##############----------]  60% n6 is bootstrapping: 60.0 MiB of 100.0 MiB, 10 partitions to go, " +
+				"20.0 MiB/s, about 2 s left, not alive",
+		},
 		// The member has restarted, which resets its counters.
-		{bootstrappingMember(9, 5*mib, 40*mib), "[###---------------------]  12% n6 is bootstrapping: 5.0 MiB of 40.0 MiB, 9 partitions to go"},
-		{bootstrappingMember(1, 50*mib, 40*mib), "[########################] 100% n6 is bootstrapping: 50.0 MiB of 40.0 MiB, 1 partition to go, 45.0 MiB/s"},
+		{
+			bootstrappingMember(9, 5*mib, 40*mib),
+			"[###---------------------]  12% n6 is bootstrapping: 5.0 MiB of 40.0 MiB, 9 partitions to go",
+		},
+		{
+			bootstrappingMember(1, 50*mib, 40*mib),
+			"[########################] 100% n6 is bootstrapping: 50.0 MiB of 40.0 MiB, 1 partition to go, 45.0 MiB/s",
+		},
 	} {
 		now = now.Add(time.Second)
 		if got := w.update([]client.Member{step.member}, now); len(got) != 1 || got[0] != step.want {
 			t.Errorf("%q, want %q", got, step.want)
 		}
 	}
+
 	done := bootstrappingMember(0, 0, 0)
 	removed := bootstrappingMember(1, 0, 0)
 	done.State, removed.State = stateActive, stateRemoved
@@ -58,6 +77,7 @@ func TestWatchDiscardsOldRateSamples(t *testing.T) {
 	for i := range 100 {
 		o.addSample(now.Add(time.Duration(i)*time.Second), int64(i*i))
 	}
+
 	if len(o.samples) != rateSamples || o.rate() != 99+90 {
 		t.Errorf("%d samples, rate %v", len(o.samples), o.rate())
 	}
@@ -73,8 +93,19 @@ func TestWatchLeavingMember(t *testing.T) {
 		want    string
 	}{
 		{40, true, "", "[------------------------]   0% n3 is leaving: 40 partitions to hand over"},
-		{10, true, "10 partitions until others hold them", "[##################------]  75% n3 is leaving: waiting for 10 partitions until others hold them"},
-		{1, false, "", "[#######################-]  98% n3 is leaving: 1 partition to hand over, not alive; it will resume when restarted"},
+		{
+			10,
+			true,
+			"10 partitions until others hold them",
+			"[##################------]  75% n3 is leaving: waiting for 10 partitions until others hold them",
+		},
+		{
+			1,
+			false,
+			"",
+			"[#######################-]  98% n3 is leaving: 1 partition to hand over, not alive; " +
+				"it will resume when restarted",
+		},
 		{0, true, "2 hints", "n3 is leaving: waiting for 2 hints"},
 	} {
 		m.InSync = step.settled
@@ -102,6 +133,7 @@ func TestIsSettled(t *testing.T) {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
+
 	if isSettled(&client.Cluster{}) {
 		t.Error("a node without a cluster has settled")
 	}
@@ -116,17 +148,36 @@ func newWatchedNode(t *testing.T, pending ...int) *fakeNode {
 		if pending[min(requests, len(pending)-1)] == 0 {
 			return client.Health{Healthy: true}
 		}
-		return client.Health{Findings: []client.Finding{{Name: "DataMoving", Severity: client.Planned, Summary: "Data moves."}}}
+		return client.Health{
+			Findings: []client.Finding{{Name: "DataMoving", Severity: client.Planned, Summary: "Data moves."}},
+		}
 	}
+
 	f.docs["/v1/cluster"] = func(*http.Request) any {
 		at := min(requests, len(pending)-1)
 		requests++
 		if pending[at] < 0 {
 			return "not a cluster"
 		}
-		member := map[string]any{"name": "n3", "id": "03", "state": "active", "alive": true, "answered": true, "pending": pending[at]}
-		return map[string]any{"cluster_id": "ab", "node": "n1", "partitions": 8, "replicas": 2, "members": []any{member}}
+
+		member := map[string]any{
+			"name":     "n3",
+			"id":       "03",
+			"state":    "active",
+			"alive":    true,
+			"answered": true,
+			"pending":  pending[at],
+		}
+
+		return map[string]any{
+			"cluster_id": "ab",
+			"node":       "n1",
+			"partitions": 8,
+			"replicas":   2,
+			"members":    []any{member},
+		}
 	}
+
 	return f
 }
 
@@ -134,14 +185,21 @@ func TestStatusWatch(t *testing.T) {
 	watch := []string{"status", "--watch", "--interval", "100ms", "--until-settled"}
 	got := newCLI(t, newWatchedNode(t, 4, -1, 1, 0).URL).run(watch...)
 	blocks := strings.Split(got.out, "\n\n")
-	if got.code != exitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") || !strings.Contains(got.err, "response is not from a Starling node") {
+	if got.code != exitDone || len(blocks) != 3 || strings.Contains(got.out, "\x1b") ||
+		!strings.Contains(got.err, "response is not from a Starling node") {
 		t.Fatalf("%+v", got)
 	}
-	for i, want := range []string{"  0% n3 is bootstrapping: 4 partitions to go", " 75% n3 is bootstrapping: 1 partition to go", "\nhealthy: 8 partitions"} {
+
+	for i, want := range []string{
+		"  0% n3 is bootstrapping: 4 partitions to go",
+		" 75% n3 is bootstrapping: 1 partition to go",
+		"\nhealthy: 8 partitions",
+	} {
 		if !strings.Contains(blocks[i], want) || !strings.Contains(blocks[i], "Z, as seen by n1\n") {
 			t.Errorf("block %d: %q, want %q in it", i, blocks[i], want)
 		}
 	}
+
 	got = newCLI(t, newWatchedNode(t, 4, 0).URL).run(append(watch, "-o", "json")...)
 	docs := json.NewDecoder(strings.NewReader(got.out))
 	for _, healthy := range []bool{false, true} {
@@ -150,6 +208,7 @@ func TestStatusWatch(t *testing.T) {
 			t.Errorf("healthy %v, %v: %+v", doc.Healthy, err, got)
 		}
 	}
+
 	if got.code != exitDone || docs.More() {
 		t.Errorf("%+v", got)
 	}
@@ -160,7 +219,9 @@ func TestStatusWatchExitConditions(t *testing.T) {
 	if got.code != exitDone || got.err != "" || strings.Count(got.out, "healthy: 8 partitions") != 1 {
 		t.Errorf("watching a stalled transfer: %+v", got)
 	}
-	if got := newCLI(t, newWatchedNode(t, 4).URL).run("status", "--watch", "--until-settled", "--timeout", "30ms"); got.code != exitFailed || !strings.Contains(got.err, "data is still being transferred") {
+	if got := newCLI(t, newWatchedNode(t, 4).URL).run(
+		"status", "--watch", "--until-settled", "--timeout", "30ms",
+	); got.code != exitFailed || !strings.Contains(got.err, "data is still being transferred") {
 		t.Errorf("a watch until all is settled: %+v", got)
 	}
 }
@@ -178,8 +239,11 @@ func TestStatusShowsLeavingMember(t *testing.T) {
 func TestWatchReportsChanges(t *testing.T) {
 	statusWith := func(state string, alive bool) *statusDoc {
 		health := healthOf([]map[string]any{{"name": "n3", "http": "", "state": state, "alive": alive}})
-		return new(newStatusDoc(&client.Cluster{Members: []client.Member{{Name: "n3", ID: "03", State: state}}}, health))
+		return new(newStatusDoc(&client.Cluster{
+			Members: []client.Member{{Name: "n3", ID: "03", State: state}},
+		}, health))
 	}
+
 	w := newWatch()
 	for _, step := range []struct {
 		status *statusDoc

@@ -63,27 +63,31 @@ rejects the change. It is safe to repeat the command.`,
 			return []string{throttleHold, throttleDefault}, cobra.ShellCompDirectiveNoFileComp
 		},
 	}
+
 	f := cmd.Flags()
 	durationVar(f, &duration, "for", duration, "how long RATE or hold stays in effect, 1s to 24h")
 	f.StringArrayVar(&nodes, "node", nil, "apply only to this `node`; repeatable")
 	a.completeMemberFlag(cmd, "node")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 0 || args[0] == throttleDefault {
 			if f.Changed("for") {
 				return usagef("--for %v can only be used with a RATE or hold", duration)
 			}
 		}
+
 		call, err := parseThrottleArgs(args, duration)
 		if err != nil {
 			return err
 		}
 		return a.runThrottle(cmd.Context(), call, len(args) > 0, nodes)
 	}
+
 	return cmd
 }
 
-// parseThrottleArgs returns the request for the command's argument. Without an argument, the request only
-// reads the current limit.
+// parseThrottleArgs returns the request for the command's argument. Without an argument, the
+// request only reads the current limit.
 func parseThrottleArgs(args []string, duration time.Duration) (throttleCall, error) {
 	switch {
 	case len(args) == 0:
@@ -93,10 +97,12 @@ func parseThrottleArgs(args []string, duration time.Duration) (throttleCall, err
 	case duration < time.Second || duration > client.MaxTransferLimitDuration:
 		return nil, usagef("invalid --for %v: must be between 1s and 24h", duration)
 	}
+
 	rate, err := parseRate(args[0])
 	if err != nil {
 		return nil, err
 	}
+
 	return func(c *client.Client, ctx context.Context, address string) (*client.TransferLimit, error) {
 		return c.SetTransferLimit(ctx, address, rate, duration)
 	}, nil
@@ -107,9 +113,13 @@ func parseRate(text string) (int64, error) {
 	if text == throttleHold {
 		return 0, nil
 	}
+
 	rate, ok := config.ParseSize(text)
 	if !ok || rate < client.MinTransferRate || rate > client.MaxTransferRate {
-		return 0, usagef("invalid RATE %s: must be hold, default, or between 64KiB and 64GiB per second, in bytes or with a unit such as KiB or MB", text)
+		return 0, usagef(
+			"invalid RATE %s: must be hold, default, or between 64KiB and 64GiB per second, "+
+				"in bytes or with a unit such as KiB or MB",
+			text)
 	}
 	return rate, nil
 }
@@ -125,6 +135,7 @@ func (a *app) runThrottle(ctx context.Context, call throttleCall, isUpdate bool,
 	if err != nil {
 		return err
 	}
+
 	doc := transferLimitsDoc{Nodes: []client.TransferLimit{}}
 	var failed error
 	if isUpdate {
@@ -132,12 +143,14 @@ func (a *app) runThrottle(ctx context.Context, call throttleCall, isUpdate bool,
 	} else {
 		doc.Unreachable, failed = checkResponses(a, responses)
 	}
+
 	for _, r := range responses {
 		if r.err == nil {
 			r.doc.Node = r.member.Name
 			doc.Nodes = append(doc.Nodes, *r.doc)
 		}
 	}
+
 	if a.output == outputJSON {
 		return errors.Join(a.printJSON(doc), failed)
 	}
@@ -145,7 +158,9 @@ func (a *app) runThrottle(ctx context.Context, call throttleCall, isUpdate bool,
 }
 
 // sendThrottleCall sends call to the named members, or to all current members if names is empty.
-func (a *app) sendThrottleCall(ctx context.Context, call throttleCall, names []string) ([]memberResponse[client.TransferLimit], error) {
+func (a *app) sendThrottleCall(
+	ctx context.Context, call throttleCall, names []string,
+) ([]memberResponse[client.TransferLimit], error) {
 	cluster, err := callNode(ctx, a, (*client.Client).Cluster)
 	if err != nil {
 		return nil, err
@@ -153,6 +168,7 @@ func (a *app) sendThrottleCall(ctx context.Context, call throttleCall, names []s
 	if cluster.ID == "" { // with no members, the command would succeed without any effect
 		return nil, notReadyError(cluster)
 	}
+
 	members, err := selectMembers(currentMembers(cluster.Members), names)
 	if err != nil {
 		return nil, err
@@ -165,6 +181,7 @@ func selectMembers(members []client.Member, names []string) ([]client.Member, er
 	if len(names) == 0 {
 		return members, nil
 	}
+
 	selected := map[string]bool{} // by ID
 	for _, name := range names {
 		var ids []string
@@ -177,15 +194,18 @@ func selectMembers(members []client.Member, names []string) ([]client.Member, er
 				ids = append(ids, m.ID)
 			}
 		}
+
 		switch len(ids) {
 		case 0:
 			return nil, usagef("invalid --node %s: no such member", name)
 		case 1:
 			selected[ids[0]] = true
 		default:
-			return nil, usagef("--node %s is ambiguous: it matches %s; specify the ID", name, strings.Join(ids, " and "))
+			return nil, usagef("--node %s is ambiguous: it matches %s; specify the ID",
+				name, strings.Join(ids, " and "))
 		}
 	}
+
 	return slices.DeleteFunc(members, func(m client.Member) bool { return !selected[m.ID] }), nil
 }
 
@@ -204,6 +224,7 @@ func checkThrottleUpdates(responses []memberResponse[client.TransferLimit]) ([]m
 		all = append(all, fmt.Errorf("%s: %w", r.member.Name, r.err))
 		texts = append(texts, r.member.Name+": "+errorText(r.err))
 	}
+
 	switch len(failures) {
 	case 0:
 		return failures, nil
@@ -225,7 +246,10 @@ func (a *app) printTransferLimits(responses []memberResponse[client.TransferLimi
 		case r.doc.BytesPerSecond != r.doc.Setting:
 			color = amber
 		}
-		t.add(color, r.member.Name, formatTransferLimit(r.doc), words.Bytes(r.doc.Setting)+"/s", orDash(formatTime(r.doc.Until.Time)))
+
+		t.add(color, r.member.Name, formatTransferLimit(r.doc),
+			words.Bytes(r.doc.Setting)+"/s", orDash(formatTime(r.doc.Until.Time)))
 	}
+
 	return a.printTable(t)
 }

@@ -31,20 +31,24 @@ func throttledCluster(t *testing.T) []*fakeNode {
 					Rate    int64 `json:"bytes_per_second"`
 					Seconds int64 `json:"seconds"`
 				}
+
 				err := json.Unmarshal(f.body, &requested)
 				if err != nil || r.Header.Get("Content-Type") != "application/json" {
 					t.Errorf("%q as %s: %v", f.body, r.Header.Get("Content-Type"), err)
 				}
+
 				doc.BytesPerSecond = requested.Rate
 				doc.Paused = requested.Rate == 0
 				doc.Until = client.Time{Time: expiry.Add(time.Duration(requested.Seconds) * time.Second)}
 			case http.MethodDelete:
 				doc = client.TransferLimit{BytesPerSecond: setting, Setting: setting}
 			}
+
 			return doc
 		}
 		nodes = append(nodes, f)
 	}
+
 	setMemberAddresses(nodes, func([]map[string]any) {})
 	return nodes
 }
@@ -56,12 +60,14 @@ func TestThrottleGolden(t *testing.T) {
 	wantGolden(t, c, "throttle-one", exitDone, "cluster", "throttle", "1536KiB", "--for", "90m", "--node", "n3")
 	wantGolden(t, c, "throttle-hold", exitDone, "cluster", "throttle", "hold")
 	wantGolden(t, c, "throttle-default", exitDone, "cluster", "throttle", "default")
+
 	// The second node runs a release without this route.
 	delete(nodes[1].docs, transferLimitPath)
 	at := strings.TrimPrefix(nodes[1].URL, "http://")
 	for format, suffix := range map[string]string{outputTable: "txt", outputJSON: "json"} {
 		got := c.run("cluster", "throttle", "hold", "-o", format)
-		if got.code != exitFailed || !strings.Contains(got.err, "failed to change the rate limit on n2: ") || !strings.Contains(got.err, "The detail.") {
+		if got.code != exitFailed || !strings.Contains(got.err, "failed to change the rate limit on n2: ") ||
+			!strings.Contains(got.err, "The detail.") {
 			t.Errorf("%+v", got)
 		}
 		golden(t, "throttle-ill."+suffix, strings.ReplaceAll(got.out, at, "ADDRESS"))
@@ -82,18 +88,30 @@ func TestThrottleRequests(t *testing.T) {
 		{"--node n2", "GET", "", []bool{false, true, false}},
 		{"hold", "PUT", `{"bytes_per_second":0,"seconds":3600}`, []bool{true, true, true}},
 		{"hold --for 1s --node n3 --node n1", "PUT", `{"bytes_per_second":0,"seconds":1}`, []bool{true, false, true}},
-		{"hold --for 1500ms --node n2 --node n2", "PUT", `{"bytes_per_second":0,"seconds":2}`, []bool{false, true, false}},
+		{
+			"hold --for 1500ms --node n2 --node n2",
+			"PUT",
+			`{"bytes_per_second":0,"seconds":2}`,
+			[]bool{false, true, false},
+		},
 		{"64KiB --for 24h", "PUT", `{"bytes_per_second":65536,"seconds":86400}`, []bool{true, true, true}},
-		{"68719476736 --node " + strings.Repeat("3", 32), "PUT", `{"bytes_per_second":68719476736,"seconds":3600}`, []bool{false, false, true}},
+		{
+			"68719476736 --node " + strings.Repeat("3", 32),
+			"PUT",
+			`{"bytes_per_second":68719476736,"seconds":3600}`,
+			[]bool{false, false, true},
+		},
 		{"default --node n1", "DELETE", "", []bool{true, false, false}},
 	} {
 		for _, f := range nodes {
 			f.last = nil
 		}
+
 		got := c.run(append([]string{"cluster", "throttle"}, strings.Fields(tc.args)...)...)
 		if got.code != exitDone || got.err != "" {
 			t.Errorf("throttle %s: %+v", tc.args, got)
 		}
+
 		for i, f := range nodes {
 			requested := f.last != nil && f.last.URL.Path == transferLimitPath
 			if requested != tc.requested[i] {
@@ -114,11 +132,13 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 	one := func(alive bool) func(m []map[string]any) {
 		return func(m []map[string]any) { m[1]["http"], m[1]["alive"] = dead, alive }
 	}
+
 	all := func(m []map[string]any) {
 		for i := range m {
 			m[i]["http"] = dead
 		}
 	}
+
 	removed := func(m []map[string]any) { m[1]["http"], m[1]["alive"], m[1]["state"] = dead, false, "removed" }
 	for name, tc := range map[string]struct {
 		change   func(m []map[string]any)
@@ -126,12 +146,17 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 		code     int
 		wantText string
 	}{
-		"shown, one dead":     {one(false), "", exitDone, "skipped n2, which is down"},
-		"shown, one silent":   {one(true), "", exitFailed, "n2 did not respond: "},
-		"shown, all silent":   {all, "", exitUnreachable, "refused"},
-		"held, one dead":      {one(false), "hold", exitFailed, "failed to change the rate limit on n2: "},
-		"held, one silent":    {one(true), "hold", exitFailed, "failed to change the rate limit on n2: "},
-		"held, address taken": {func(m []map[string]any) { m[1]["http"], m[1]["alive"] = m[2]["http"], false }, "hold --node n2", exitFailed, "another node responds"},
+		"shown, one dead":   {one(false), "", exitDone, "skipped n2, which is down"},
+		"shown, one silent": {one(true), "", exitFailed, "n2 did not respond: "},
+		"shown, all silent": {all, "", exitUnreachable, "refused"},
+		"held, one dead":    {one(false), "hold", exitFailed, "failed to change the rate limit on n2: "},
+		"held, one silent":  {one(true), "hold", exitFailed, "failed to change the rate limit on n2: "},
+		"held, address taken": {
+			func(m []map[string]any) { m[1]["http"], m[1]["alive"] = m[2]["http"], false },
+			"hold --node n2",
+			exitFailed,
+			"another node responds",
+		},
 		"held, all silent":    {all, "hold", exitUnreachable, "n3: "},
 		"held, another named": {one(false), "hold --node n1", exitDone, ""},
 		"held, dead named":    {one(false), "hold --node n2", exitUnreachable, "n2: "},
@@ -144,14 +169,22 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 			t.Errorf("%s: exit code %d, want %d; %q, want %q in it", name, got.code, tc.code, got.err, tc.wantText)
 		}
 	}
-	nodes[0].docs["/v1/cluster"] = map[string]any{"cluster_id": "", "waits_for": "waiting for a second node", "members": []any{}}
+
+	nodes[0].docs["/v1/cluster"] = map[string]any{
+		"cluster_id": "",
+		"waits_for":  "waiting for a second node",
+		"members":    []any{},
+	}
+
 	got := c.run("cluster", "throttle", "hold")
 	if got.code != exitFailed || !strings.Contains(got.err, "not ready: waiting for a second node") {
 		t.Errorf("while the node is not ready: %+v", got)
 	}
+
 	setMemberAddresses(nodes, func([]map[string]any) {})
 	nodes[2].docs[transferLimitPath] = "hold"
-	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed || !strings.Contains(got.err, "response is not from a Starling node") {
+	if got := c.run("cluster", "throttle", "hold"); got.code != exitFailed ||
+		!strings.Contains(got.err, "response is not from a Starling node") {
 		t.Errorf("an unrelated response: %+v", got)
 	}
 }
@@ -159,16 +192,27 @@ func TestThrottleWithUnresponsiveMembers(t *testing.T) {
 // Two members may have the same name.
 func TestSelectMembers(t *testing.T) {
 	members := []client.Member{{Name: "n1", ID: "a"}, {Name: "n1", ID: "b"}, {Name: "b", ID: "c"}}
-	for names, want := range map[string]string{"": "abc", "a": "a", "b": "b", "b,a": "ab", "c,c": "c", "n1": "matches a and b", "n1,a": "matches a and b", "x": "no such member"} {
+	for names, want := range map[string]string{
+		"":     "abc",
+		"a":    "a",
+		"b":    "b",
+		"b,a":  "ab",
+		"c,c":  "c",
+		"n1":   "matches a and b",
+		"n1,a": "matches a and b",
+		"x":    "no such member",
+	} {
 		var list []string
 		if names != "" {
 			list = strings.Split(names, ",")
 		}
+
 		got, err := selectMembers(append([]client.Member{}, members...), list)
 		var text string
 		for _, m := range got {
 			text += m.ID
 		}
+
 		if err != nil {
 			text = err.Error()
 		}
@@ -180,8 +224,10 @@ func TestSelectMembers(t *testing.T) {
 
 func TestParseRate(t *testing.T) {
 	for text, want := range map[string]int64{
-		"65536": 64 << 10, "64KiB": 64 << 10, "8MiB": 8 << 20, "64GiB": 64 << 30, "65536MiB": 64 << 30, "68719476736": 64 << 30,
-		"": 0, "0": 0, "-1": 0, "-8MiB": 0, "65535": 0, "63KiB": 0, "65GiB": 0, "68719476737": 0, "9223372036854775807GiB": 0,
+		"65536": 64 << 10, "64KiB": 64 << 10, "8MiB": 8 << 20,
+		"64GiB": 64 << 30, "65536MiB": 64 << 30, "68719476736": 64 << 30,
+		"": 0, "0": 0, "-1": 0, "-8MiB": 0, "65535": 0, "63KiB": 0, "65GiB": 0,
+		"68719476737": 0, "9223372036854775807GiB": 0,
 		"8": 0, "8M": 0, "1.5MiB": 0, "8MiB/s": 0, "MiB": 0,
 	} {
 		got, err := parseRate(text)

@@ -29,6 +29,7 @@ off. Your progress is saved in starling/tour in your user configuration director
 			if dir, err := os.UserConfigDir(); err == nil {
 				g.Bookmark = filepath.Join(dir, "starling", "tour")
 			}
+
 			from := tour.ReadBookmark(g.Bookmark)
 			if list {
 				for _, l := range tour.Lessons() {
@@ -39,6 +40,7 @@ off. Your progress is saved in starling/tour in your user configuration director
 				}
 				return nil
 			}
+
 			if len(args) > 0 {
 				l, ok := tour.Find(args[0])
 				if !ok {
@@ -46,12 +48,14 @@ off. Your progress is saved in starling/tour in your user configuration director
 				}
 				from = tour.Position{Lesson: l}
 			}
+
 			return withConsole(cmd.Context(), func(ctx context.Context, console *demo.Console) error {
 				g.Console = console
 				return g.Run(ctx, from)
 			})
 		},
 	}
+
 	cmd.Flags().BoolVar(&list, "list", false, "list the lessons")
 	return cmd
 }

@@ -25,7 +25,9 @@ token"), a password, or a certificate ("starling cert client").`,
   starling user grant shop read,write,delete carts
   starling token create shop`,
 	}
-	cmd.AddCommand(newUserListCommand(a), newUserCreateCommand(a), newUserRemoveCommand(a), newPasswordCommand(a), newRecoverCommand(a),
+
+	cmd.AddCommand(newUserListCommand(a), newUserCreateCommand(a),
+		newUserRemoveCommand(a), newPasswordCommand(a), newRecoverCommand(a),
 		newGrantCommand(a, (*client.Client).Grant, &cobra.Command{
 			Use:   "grant NAME RIGHT[,RIGHT...] [BUCKET[/PREFIX]]",
 			Short: "Grant rights to a user",
@@ -50,23 +52,34 @@ another.
 grants are shown, because one of them may still cover the same keys.`,
 			Example: "  starling user revoke alice list photos/2026/",
 		}))
+
 	return cmd
 }
 
 // notePending prints a note about the members that have not confirmed a change.
 func (a *app) notePending(s client.Propagation) {
 	if len(s.Pending) > 0 {
-		a.note("Not yet in effect on %s, which did not confirm the change. A member that is down or unreachable applies it when it reconnects.", words.List(s.Pending))
+		a.note(
+			"Not yet in effect on %s, which did not confirm the change. "+
+				"A member that is down or unreachable applies it when it reconnects.",
+			words.List(s.Pending))
 	}
 }
 
 // revoke removes the user, token or certificate id by invoking call, and prints message on success.
-func (a *app) revoke(ctx context.Context, call func(*client.Client, context.Context, string) (*client.Propagation, error), id, message string) error {
-	propagation, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Propagation, error) { return call(c, ctx, id) })
+func (a *app) revoke(
+	ctx context.Context,
+	call func(*client.Client, context.Context, string) (*client.Propagation, error),
+	id, message string,
+) error {
+	propagation, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*client.Propagation, error) {
+		return call(c, ctx, id)
+	})
 	if err != nil {
 		return err
 	}
 	defer a.notePending(*propagation)
+
 	if a.output == outputJSON {
 		return a.printJSON(propagation)
 	}
@@ -83,6 +96,7 @@ func formatGrants(grants []client.Grant) string {
 			b.WriteString(g.String() + "; ")
 		}
 	}
+
 	return cmp.Or(strings.TrimSuffix(b.String(), "; "), "none")
 }
 
@@ -95,6 +109,7 @@ func userTable(users ...client.User) *table {
 		}
 		t.add(plain, u.Name, password, formatGrants(u.Grants))
 	}
+
 	return t
 }
 
@@ -110,7 +125,8 @@ func (a *app) changeUser(ctx context.Context, call func(*client.Client, context.
 
 func newUserListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"},
+		Use:     "ls",
+		Aliases: []string{"list"},
 		Short:   "List the users and their grants",
 		Example: "  starling user ls",
 		Args:    exactArgs(),
@@ -126,19 +142,23 @@ func newUserListCommand(a *app) *cobra.Command {
 
 func newUserCreateCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "create NAME", Aliases: []string{"add"},
+		Use:     "create NAME",
+		Aliases: []string{"add"},
 		Short:   "Create a user with no rights, unless it already exists",
 		Example: "  starling user create alice",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.changeUser(cmd.Context(), func(c *client.Client, ctx context.Context) (*client.User, error) { return c.CreateUser(ctx, args[0]) })
+			return a.changeUser(cmd.Context(), func(c *client.Client, ctx context.Context) (*client.User, error) {
+				return c.CreateUser(ctx, args[0])
+			})
 		},
 	}
 }
 
 func newUserRemoveCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "remove NAME", Aliases: []string{"rm", "delete"},
+		Use:     "remove NAME",
+		Aliases: []string{"rm", "delete"},
 		Short:   "Remove a user with its grants, password, tokens, sessions and certificates",
 		Example: "  starling user remove alice",
 		Args:    exactArgs("NAME"),
@@ -150,8 +170,9 @@ func newUserRemoveCommand(a *app) *cobra.Command {
 
 func newPasswordCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "password NAME", Aliases: []string{"passwd"},
-		Short: "Set or remove a user's password",
+		Use:     "password NAME",
+		Aliases: []string{"passwd"},
+		Short:   "Set or remove a user's password",
 		Long: `Set a password of 12 to 256 bytes, read from a prompt or from the first line of
 standard input. Console sessions opened with the old password are closed. Admins can
 set any user's password. Other users can change their own if they authenticate
@@ -159,6 +180,7 @@ with it.`,
 		Example: "  starling user password alice\n  starling --user alice user password alice",
 		Args:    exactArgs("NAME"),
 	}
+
 	remove := cmd.Flags().Bool("remove", false, "remove the password instead")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *remove {
@@ -166,29 +188,39 @@ with it.`,
 				return c.RemovePassword(ctx, args[0])
 			})
 		}
-		if _, err := a.withCredentials(client.Options{}); err != nil { // prompt for the current password before the new one
+
+		// prompt for the current password before the new one
+		if _, err := a.withCredentials(client.Options{}); err != nil {
 			return err
 		}
+
 		password, err := a.readNewPassword()
 		if err != nil {
 			return err
 		}
+
 		return a.changeUser(cmd.Context(), func(c *client.Client, ctx context.Context) (*client.User, error) {
 			return c.SetPassword(ctx, args[0], password)
 		})
 	}
+
 	return cmd
 }
 
 // newGrantCommand adds argument checking and the implementation to cmd, which grants or revokes
 // rights by invoking call.
-func newGrantCommand(a *app, call func(*client.Client, context.Context, string, ...client.Grant) (*client.User, error), cmd *cobra.Command) *cobra.Command {
+func newGrantCommand(
+	a *app,
+	call func(*client.Client, context.Context, string, ...client.Grant) (*client.User, error),
+	cmd *cobra.Command,
+) *cobra.Command {
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 {
 			return nil
 		}
 		return exactArgs("NAME", "RIGHTS", "[BUCKET[/PREFIX]]")(cmd, args)
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var grants []client.Grant
 		bucket, prefix, _ := strings.Cut(strings.Join(args[2:], ""), "/")
@@ -199,6 +231,7 @@ func newGrantCommand(a *app, call func(*client.Client, context.Context, string, 
 			return call(c, ctx, args[0], grants...)
 		})
 	}
+
 	return cmd
 }
 
@@ -215,20 +248,31 @@ whose certificates come from another CA.`,
 		Example: "  export STARLING_TOKEN=$(starling user recover alice --data-dir /var/lib/starling)",
 		Args:    exactArgs("NAME"),
 	}
-	dir := cmd.Flags().String("data-dir", "", "the node's data `directory` (default $STARLING_DATA_DIR or ./starling-data)")
+
+	dir := cmd.Flags().String("data-dir", "",
+		"the node's data `directory` (default $STARLING_DATA_DIR or ./starling-data)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), cmp.Or(a.timeout, 5*time.Second))
 		defer cancel()
+
 		token, done, err := server.Recover(ctx, cmp.Or(*dir, a.env("STARLING_DATA_DIR"), "./starling-data"), args[0])
 		if err != nil {
 			return err
 		}
-		defer a.note("%s remains an admin, and keeps any earlier credentials, until you run starling user revoke or starling user remove.", token.User)
+
+		defer a.note(
+			"%s remains an admin, and keeps any earlier credentials, until you run starling user revoke "+
+				"or starling user remove.",
+			token.User)
+
 		if !done {
-			defer a.note("The node has not applied the change yet. The token will work once the node is running with certificates; if it already is, check its log.")
+			defer a.note(
+				"The node has not applied the change yet. " +
+					"The token will work once the node is running with certificates; if it already is, check its log.")
 		}
 		return a.printToken(token)
 	}
+
 	return cmd
 }
 
@@ -239,8 +283,10 @@ func (a *app) printToken(token *client.Token) error {
 	if a.output == outputJSON {
 		return a.printJSON(token)
 	}
+
 	_, expires := formatExpiry(token.Expires.Time)
-	defer a.note("This token for %s is shown only once. Its ID is %s, and it expires on %s.", token.User, token.ID, expires)
+	defer a.note("This token for %s is shown only once. Its ID is %s, and it expires on %s.",
+		token.User, token.ID, expires)
 	return a.printLine(plain, "%s", token.Secret)
 }
 
@@ -253,6 +299,7 @@ func newTokenCommand(a *app) *cobra.Command {
 rotate a token, create a new one, deploy it, and then revoke the old one.`,
 		Example: "  starling token create shop --lifetime 30d",
 	}
+
 	cmd.AddCommand(newTokenCreateCommand(a), newTokenListCommand(a), &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Revoke a token and close its console sessions",
@@ -264,6 +311,7 @@ token ls" shows the IDs. You can also pass the token itself; only its ID is sent
 			return a.revoke(cmd.Context(), (*client.Client).RevokeToken, args[0], "revoked the token")
 		},
 	})
+
 	return cmd
 }
 
@@ -274,6 +322,7 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 		Example: "  (umask 077; starling token create prometheus --note 'scrapes all nodes' >token)",
 		Args:    exactArgs("USER"),
 	}
+
 	validity := lifetimeFlag(cmd, 90*day)
 	note := cmd.Flags().String("note", "", "description of the token's purpose")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -285,12 +334,14 @@ func newTokenCreateCommand(a *app) *cobra.Command {
 		}
 		return a.printToken(token)
 	}
+
 	return cmd
 }
 
 func newTokenListCommand(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"},
+		Use:     "ls",
+		Aliases: []string{"list"},
 		Short:   "List tokens that have not been revoked",
 		Example: "  starling token ls",
 		Args:    exactArgs(),
@@ -299,6 +350,7 @@ func newTokenListCommand(a *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			t := newTable("ID", "USER", "CREATED", "EXPIRES", "NOTE")
 			for _, token := range doc.Tokens {
 				colour, expires := formatExpiry(token.Expires.Time)
@@ -323,7 +375,8 @@ node last synchronized its users and revocations with a majority of the members.
 				return err
 			}
 			t := newTable("USER", "METHOD", "SECURITY", "AS OF", "GRANTS")
-			t.add(plain, cmp.Or(s.User, "(anonymous)"), cmp.Or(s.Method, "none"), s.Security, fmt.Sprint(time.Duration(s.AgeSeconds)*time.Second, " ago"), formatGrants(s.Grants))
+			t.add(plain, cmp.Or(s.User, "(anonymous)"), cmp.Or(s.Method, "none"), s.Security,
+				fmt.Sprint(time.Duration(s.AgeSeconds)*time.Second, " ago"), formatGrants(s.Grants))
 			return a.printJSONOrTable(s, t)
 		},
 	}

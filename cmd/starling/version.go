@@ -34,6 +34,7 @@ func newVersionCommand(a *app) *cobra.Command {
 			if a.output == outputJSON {
 				return a.printJSON(doc)
 			}
+
 			revision := ""
 			if doc.Revision != "" {
 				revision = " (" + doc.Revision + ", " + doc.Time
@@ -42,6 +43,7 @@ func newVersionCommand(a *app) *cobra.Command {
 				}
 				revision += ")"
 			}
+
 			return a.printLine(plain, "starling %s%s %s %s/%s", doc.Version, revision, doc.Go, doc.OS, doc.Arch)
 		},
 	}
@@ -57,6 +59,7 @@ func readVersion() versionDoc {
 	if !ok {
 		return d
 	}
+
 	d.Version = cmp.Or(release, info.Main.Version, d.Version)
 	for _, s := range info.Settings {
 		switch s.Key {
@@ -68,5 +71,6 @@ func readVersion() versionDoc {
 			d.Modified = s.Value == "true"
 		}
 	}
+
 	return d
 }

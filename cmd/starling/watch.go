@@ -22,6 +22,7 @@ func newWatchCommand(a *app) *cobra.Command {
 	var o client.WatchOptions
 	var feed feedOptions
 	var count int
+
 	cmd := &cobra.Command{
 		Use:   "watch BUCKET [KEY]",
 		Short: "Print the changes of a key or a bucket",
@@ -63,20 +64,28 @@ feed cannot continue from its cursor, in which case you must start over without 
 		},
 		ValidArgsFunction: a.completeBucket,
 	}
+
 	quorum.add(cmd, true, false)
 	f := cmd.Flags()
-	f.StringVar(&o.ETag, "etag", "", "with a KEY, start with the first state whose ETag differs from this `tag`, including its quotes")
+	f.StringVar(&o.ETag, "etag", "",
+		"with a KEY, start with the first state whose ETag differs from this `tag`, including its quotes")
 	var keyFlags []string // all flags that have been defined so far
 	f.VisitAll(func(flag *pflag.Flag) { keyFlags = append(keyFlags, flag.Name) })
 	f.StringVar(&feed.Prefix, "prefix", "", "without a KEY, follow only the keys that start with this `text`")
-	f.StringVar(&feed.Since, "since", "", "without a KEY, start from this `cursor`, or from \"now\" (default: print the existing keys first)")
-	f.StringVar(&feed.cursorFile, "cursor-file", "", "without a KEY, save the cursor in this `file`; a cursor in the file overrides --since")
-	f.IntVar(&count, "count", 0, "exit after this `number` of states of a KEY, or at the first checkpoint after this many puts and deletes (default no limit)")
+	f.StringVar(&feed.Since, "since", "",
+		"without a KEY, start from this `cursor`, or from \"now\" (default: print the existing keys first)")
+	f.StringVar(&feed.cursorFile, "cursor-file", "",
+		"without a KEY, save the cursor in this `file`; a cursor in the file overrides --since")
+	f.IntVar(&count, "count", 0,
+		"exit after this `number` of states of a KEY, or at the first checkpoint after this many puts and "+
+			"deletes (default no limit)")
+
 	f.BoolVar(&o.Typed, "typed", false, "in a map bucket, also list the fields that are sets and counters")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if count < 0 {
 			return usagef("invalid --count %d: must be positive, or 0 for no limit", count)
 		}
+
 		if len(args) == 1 {
 			if err := rejectFlags(cmd, "a KEY", keyFlags...); err != nil {
 				return err
@@ -84,6 +93,7 @@ feed cannot continue from its cursor, in which case you must start over without 
 			feed.Typed, feed.count = o.Typed, count
 			return a.watchFeed(cmd.Context(), args[0], feed)
 		}
+
 		if err := rejectFlags(cmd, "a BUCKET and no KEY", "prefix", "since", "cursor-file"); err != nil {
 			return err
 		}
@@ -92,11 +102,12 @@ feed cannot continue from its cursor, in which case you must start over without 
 		}
 		return a.watchKey(cmd.Context(), args[0], args[1], o, count)
 	}
+
 	return cmd
 }
 
-// retryNoter returns a function that reports the failed attempts of a watch to read what, at most once
-// per retryNoteInterval.
+// retryNoter returns a function that reports the failed attempts of a watch to read what, at most
+// once per retryNoteInterval.
 func (a *app) retryNoter(what string) func(error) {
 	var noted time.Time
 	return func(err error) {
@@ -109,13 +120,16 @@ func (a *app) retryNoter(what string) func(error) {
 
 // watchKey prints the states of a key. It stops after count states, unless count is 0.
 func (a *app) watchKey(ctx context.Context, bucket, key string, o client.WatchOptions, count int) error {
-	c, err := a.newClient(client.Options{Endpoints: a.endpoints()}) // uses the ring, so it survives a failure of the endpoint
+	// uses the ring, so it survives a failure of the endpoint
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
+
 	o.OnRetry = a.retryNoter("the key")
 	p := valuePrinter{app: a, bucket: bucket, key: key, json: a.output == outputJSON}
 	printed := 0
@@ -129,13 +143,16 @@ func (a *app) watchKey(ctx context.Context, bucket, key string, o client.WatchOp
 		if err == nil {
 			err = p.printChange(change)
 		}
+
 		printed++
 		if err != nil || printed == count {
 			return err
 		}
 	}
+
 	if count > 0 {
-		return fmt.Errorf("stopped waiting after %d of %d states: %v", printed, count, context.Cause(ctx)) // %v, so the cause does not set the exit code
+		// %v, so the cause does not set the exit code
+		return fmt.Errorf("stopped waiting after %d of %d states: %v", printed, count, context.Cause(ctx))
 	}
 	return nil
 }
@@ -158,6 +175,7 @@ func (p *valuePrinter) printChange(change client.KeyChange) error {
 	case len(v.Siblings) > 0:
 		return p.printTable(siblingsTable(v.Siblings))
 	}
+
 	_, err := p.out.Write(append(bytes.TrimSuffix(v.Data, []byte("\n")), '\n'))
 	return err
 }

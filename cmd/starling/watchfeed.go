@@ -16,8 +16,8 @@ import (
 	"starling/internal/safefile"
 )
 
-// cursorSaveInterval is the shortest time between two writes of a cursor file. A busy feed has hundreds
-// of checkpoints per second, and each write waits for the disk.
+// cursorSaveInterval is the shortest time between two writes of a cursor file. A busy feed has
+// hundreds of checkpoints per second, and each write waits for the disk.
 const cursorSaveInterval = time.Second
 
 // feedOptions holds the flags of "watch" without a key.
@@ -34,38 +34,57 @@ func (a *app) watchFeed(ctx context.Context, bucket string, o feedOptions) error
 		return err
 	}
 	o.Since, o.OnRetry = cmp.Or(file.saved, o.Since), a.retryNoter("the change feed")
-	c, err := a.newClient(client.Options{Endpoints: a.endpoints(), Resolve: client.KeepSiblings}) // uses the ring, so it survives a failure of the endpoint
+
+	// uses the ring, so it survives a failure of the endpoint
+	c, err := a.newClient(client.Options{Endpoints: a.endpoints(), Resolve: client.KeepSiblings})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
+
 	err = a.printFeed(ctx, c, bucket, &o, &file)
 	var problemType string
 	if p, ok := errors.AsType[*client.Problem](err); ok {
 		problemType = p.Type
 	}
+
 	switch saveErr := file.save(); {
 	case problemType == "/problems/no-change-feed":
-		// "bucket create" resets the properties that it is not given, so suggest a command that has them all.
+		// "bucket create" resets the properties that it is not given, so suggest a command that has
+		// them all.
 		if b, showErr := a.fetchBucket(ctx, bucket); showErr == nil {
-			return fmt.Errorf("%w\nTo enable the feed, run: starling bucket create %s --changes=24h %s", err, bucket, strings.Join(propertyFlags(b.Properties), " "))
+			return fmt.Errorf("%w\nTo enable the feed, run: starling bucket create %s --changes=24h %s",
+				err, bucket, strings.Join(propertyFlags(b.Properties), " "))
 		}
-		return fmt.Errorf("%w\nTo enable the feed, run \"starling bucket create %s --changes 24h\", and repeat any other properties that \"starling bucket show %[2]s\" lists", err, bucket)
+
+		return fmt.Errorf(
+			"%w\nTo enable the feed, run \"starling bucket create %s --changes 24h\", "+
+				"and repeat any other properties that \"starling bucket show %[2]s\" lists",
+			err, bucket)
 	case problemType == "/problems/bad-cursor" && file.saved != "":
-		return fmt.Errorf("%w\nThe cursor was read from %s. To start over, discard what you have built from this feed, and delete that file", err, file.path)
+		return fmt.Errorf(
+			"%w\nThe cursor was read from %s. To start over, discard what you have built from this feed, "+
+				"and delete that file",
+			err, file.path)
 	case errors.Is(err, client.ErrCursorExpired) && file.saved != "":
-		return fmt.Errorf("%w\nTo start over, discard what you have built from this feed, delete %s, and run the command without --since", err, file.path)
+		return fmt.Errorf(
+			"%w\nTo start over, discard what you have built from this feed, delete %s, "+
+				"and run the command without --since",
+			err, file.path)
 	case errors.Is(err, client.ErrCursorExpired):
-		return fmt.Errorf("%w\nTo start over, discard what you have built from this feed, and run the command without --since", err)
+		return fmt.Errorf(
+			"%w\nTo start over, discard what you have built from this feed, and run the command without --since",
+			err)
 	default:
 		return cmp.Or(err, saveErr)
 	}
 }
 
-// printFeed prints events until ctx ends or o.count is reached. It passes a cursor to file only after
-// every earlier event has been written.
+// printFeed prints events until ctx ends or o.count is reached. It passes a cursor to file only
+// after every earlier event has been written.
 func (a *app) printFeed(ctx context.Context, c *client.Client, bucket string, o *feedOptions, file *cursorFile) error {
 	var last client.Checkpoint
 	changes := 0
@@ -79,20 +98,24 @@ func (a *app) printFeed(ctx context.Context, c *client.Client, bucket string, o 
 		if err != nil {
 			return err
 		}
+
 		switch event.Type {
 		case client.FeedPut, client.FeedDelete:
 			changes++
 		case client.FeedCheckpoint:
 			a.noteFeedState(&last, event.Checkpoint)
 			last = *event.Checkpoint
-			// Stopping between two checkpoints would make the next run print the same changes again.
+			// Stopping between two checkpoints would make the next run print the same changes
+			// again.
 			if err := file.advance(last.Cursor); err != nil || o.count > 0 && changes >= o.count {
 				return err
 			}
 		}
 	}
+
 	if o.count > 0 {
-		return fmt.Errorf("stopped waiting after %d of %d changes: %v", changes, o.count, context.Cause(ctx)) // %v, so the cause does not set the exit code
+		// %v, so the cause does not set the exit code
+		return fmt.Errorf("stopped waiting after %d of %d changes: %v", changes, o.count, context.Cause(ctx))
 	}
 	return nil
 }
@@ -126,6 +149,7 @@ func (a *app) printFeedEvent(e *client.FeedEvent) error {
 	case e.Type == client.FeedSnapshotEnd:
 		a.note("All existing keys have been printed.")
 	}
+
 	return nil
 }
 
@@ -138,6 +162,7 @@ func (a *app) noteFeedState(was, is *client.Checkpoint) {
 	default:
 		a.note("Warning: cannot reach %s. Changes that no other member holds are delayed.", names)
 	}
+
 	switch {
 	case was.Blocked == "" && is.Blocked != "":
 		a.note("Warning: the feed is blocked until a changed key can be read: %s.", is.Blocked)
@@ -160,10 +185,12 @@ func (f *cursorFile) load() error {
 	if f.path == "" {
 		return nil
 	}
+
 	text, err := os.ReadFile(f.path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read cursor file: %w", err)
 	}
+
 	f.saved = strings.TrimSpace(string(text))
 	f.latest = f.saved
 	if strings.ContainsAny(f.saved, " \n{") {
@@ -186,6 +213,7 @@ func (f *cursorFile) save() error {
 	if f.path == "" || f.latest == f.saved {
 		return nil
 	}
+
 	// After a power failure, the cursor must not be ahead of output that was redirected to a file.
 	if out, ok := f.output.(*os.File); ok {
 		if info, err := out.Stat(); err == nil && info.Mode().IsRegular() {
@@ -195,9 +223,11 @@ func (f *cursorFile) save() error {
 			}
 		}
 	}
+
 	if err := safefile.WriteFile(f.path, []byte(f.latest+"\n"), 0o644); err != nil {
 		return fmt.Errorf("save cursor: %w", err)
 	}
+
 	f.saved = f.latest
 	f.savedAt = time.Now()
 	return nil

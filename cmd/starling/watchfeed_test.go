@@ -12,22 +12,25 @@ import (
 	"testing"
 )
 
-// newFeedCLI returns a command line whose node has a change feed with the cursors c1 to c3. The last
-// of them has expired.
+// newFeedCLI returns a command line whose node has a change feed with the cursors c1 to c3. The
+// last of them has expired.
 func newFeedCLI(t *testing.T) *cli {
 	const fromC2 = `{"type":"put","key":"later","encoding":"utf-8","value":""}
 {"type":"checkpoint","cursor":"c3"}
 {"type":"error","error":{"type":"/problems/cursor-expired","status":410,"detail":"Too old."}}
 `
+
 	const fromC1 = `{"type":"put","key":"a<","context":"x","etag":"\"1\"","fence":"18446744073709551615","content_type":"text/plain","modified":"2026-03-01T12:00:00.000Z","encoding":"utf-8","value":"one\n"}
 {"type":"put","key":"both","context":"y","siblings":[{"dot":"a:1","encoding":"utf-8","value":"1"},{"dot":"b:1","encoding":"base64","value":"/w=="}]}
 {"type":"snapshot_end"}
 {"type":"delete","key_base64":"/w==","context":"z","etag":"\"absent-0\""}
 {"type":"checkpoint","cursor":"c2","through":"2026-03-01T12:00:01.000Z"}
 ` + fromC2
+
 	feeds := map[string]string{"c1": fromC1, "c2": fromC2, "": `{"type":"snapshot_start"}
 {"type":"checkpoint","cursor":"c1","in_snapshot":true,"lag_seconds":1.5,"unreachable":["n2","n3"],"blocked":"no quorum"}
 ` + fromC1}
+
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		events, ok := feeds[r.URL.Query().Get("since")]
 		if !ok || r.URL.Path != "/v1/buckets/b/changes" {
@@ -49,6 +52,7 @@ Warning: the feed is blocked until a changed key can be read: no quorum.
 All members are reachable again.
 The feed is no longer blocked.
 `
+
 	got := c.run("watch", "b", "--count", "1", "-o", "json")
 	golden(t, "watch-feed.json", got.out)
 	if got.code != exitDone || got.err != notes {
@@ -70,17 +74,20 @@ func TestWatchFeedCursorFile(t *testing.T) {
 	c := newFeedCLI(t)
 	path := filepath.Join(t.TempDir(), "cursor")
 	args := []string{"watch", "b", "--cursor-file", path}
+
 	wantCursor := func(want string) {
 		t.Helper()
 		if got, err := os.ReadFile(path); string(got) != want+"\n" {
 			t.Fatalf("the cursor file has %q (%v), want %s", got, err, want)
 		}
 	}
+
 	a := &app{out: fullDisk("delete"), err: io.Discard, env: func(name string) string { return c.env[name] }}
 	if code := execute(t.Context(), a, args); code != exitFailed {
 		t.Errorf("exit code %d after a failed write", code)
 	}
 	wantCursor("c1")
+
 	c.run(append(args, "--count", "1", "--since", "now")...).want(t, exitDone, "put both")
 	wantCursor("c2")
 	got := c.run(args...)
@@ -93,6 +100,7 @@ func TestWatchFeedCursorFile(t *testing.T) {
 	if err := os.Truncate(path, 0); err != nil {
 		t.Fatal(err)
 	}
+
 	c.run(append(args, "--count", "3")...).want(t, exitDone, "put both")
 	wantCursor("c2")
 }
@@ -119,6 +127,7 @@ func TestWatchFeedErrorsSayWhatToDo(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "cursor")
 	args := []string{"watch", "b", "--cursor-file", path}
 	newFeedCLI(t).run(append(args, "--count", "1")...) // saves a cursor
+
 	for _, tc := range []struct {
 		status     int
 		kind, want string
@@ -141,5 +150,6 @@ func TestAdviceToEnableFeedKeepsProperties(t *testing.T) {
 	f.withBuckets()
 	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusConflict, "no-change-feed", "") }
 	newCLI(t, f.URL).run("watch", "sessions").want(t, exitPrecondition,
-		"starling bucket create sessions --changes=24h --conflicts=lww --consistency=one --w=2 --sloppy=false --ttl=24h --max-siblings=7 --max-value-bytes=65536\n")
+		"starling bucket create sessions --changes=24h --conflicts=lww --consistency=one --w=2 --sloppy=false "+
+			"--ttl=24h --max-siblings=7 --max-value-bytes=65536\n")
 }

@@ -18,7 +18,14 @@ const (
 // inBubble runs a test in virtual time with a window of 2 to 8 MiB, and checks that nothing leaks.
 func inBubble(t *testing.T, test func(t *testing.T, c *Controller)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := New(Options{Bytes: 16 * mib, MinWindowBytes: 2 * mib, MaxWaiters: 100, MaxWait: time.Second, TargetLatency: time.Second / 2})
+		c := New(Options{
+			Bytes:          16 * mib,
+			MinWindowBytes: 2 * mib,
+			MaxWaiters:     100,
+			MaxWait:        time.Second,
+			TargetLatency:  time.Second / 2,
+		})
+
 		test(t, c)
 		if s := c.Stats(); s.UsedBytes != 0 || s.Waiters != 0 || c.held != 0 {
 			t.Errorf("at the end: %+v and %d bytes in holds", s, c.held)
@@ -52,6 +59,7 @@ func TestRequestsOfAnySizeAreAdmittedInOrder(t *testing.T) {
 			})
 			synctest.Wait()
 		}
+
 		first.Release()
 		all.Wait()
 	})
@@ -67,13 +75,16 @@ func TestWaitAndTheQueueAreBounded(t *testing.T) {
 			}
 		}
 		expectRejection(t.Context(), 100*time.Millisecond, 50*time.Millisecond)
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
+
 		expectRejection(ctx, timeout, time.Millisecond)
 		var all sync.WaitGroup
 		for range c.opts.MaxWaiters {
 			all.Go(func() { expectRejection(t.Context(), timeout, c.opts.MaxWait) })
 		}
+
 		synctest.Wait()
 		expectRejection(t.Context(), timeout, 0)
 		all.Wait()
@@ -108,6 +119,7 @@ func TestAdmittedRequestsGrowBeforeOthersAreAdmitted(t *testing.T) {
 				t.Errorf("a new request was served after %d batches, want 2", finished.Load())
 			}
 		})
+
 		for _, batch := range batches {
 			synctest.Wait()
 			all.Go(func() {
@@ -131,6 +143,7 @@ func TestOverloadKeepsGoodputAndBoundsLatency(t *testing.T) {
 		var running, done, late atomic.Int64
 		var all sync.WaitGroup
 		began := time.Now()
+
 		for range clients {
 			all.Go(func() {
 				for time.Since(began) < length {
@@ -139,11 +152,13 @@ func TestOverloadKeepsGoodputAndBoundsLatency(t *testing.T) {
 					if !ticket.Wait(t.Context(), mib, timeout) {
 						continue
 					}
+
 					running.Add(1)
 					admitted := time.Now()
 					for work := 0.0; work < ticksPerRequest; work += 1 / float64(running.Load()) {
 						time.Sleep(tick)
 					}
+
 					running.Add(-1)
 					done.Add(1)
 					if time.Since(admitted) > 2*time.Second {
@@ -153,13 +168,17 @@ func TestOverloadKeepsGoodputAndBoundsLatency(t *testing.T) {
 				}
 			})
 		}
+
 		all.Wait()
 		if done.Load() < 330 || late.Load() > 20 {
-			t.Errorf("%d requests finished and %d were slow, want about 360 and only the first few", done.Load(), late.Load())
+			t.Errorf("%d requests finished and %d were slow, want about 360 and only the first few",
+				done.Load(), late.Load())
 		}
+
 		for range 100 {
 			mustAdmit(t, c, mib).Release()
 		}
+
 		if got := c.Stats().WindowBytes; got != 8*mib {
 			t.Errorf("the window has %d bytes after quick requests, want it fully open", got)
 		}
@@ -172,10 +191,12 @@ func TestHoldsBlockAdmissionAndAreBounded(t *testing.T) {
 		if !h.TryAdd(15*mib) || !h.TryAdd(4*mib) || h.TryAdd(mib) || !h.TryAdd(smallBytes) {
 			t.Error("holds must take one row beyond their limit, and then only small ones")
 		}
+
 		h.Add(mib)
 		time.AfterFunc(time.Millisecond, h.Release)
 		ticket := c.Ticket()
 		defer ticket.Release()
+
 		if !ticket.Wait(t.Context(), mib, timeout) || ticket.Waited != time.Millisecond {
 			t.Errorf("a request waited %v, want it admitted when the rows are released", ticket.Waited)
 		}
@@ -190,11 +211,13 @@ func TestConcurrentReadsExceedTheLimitByAtMostOneRead(t *testing.T) {
 			reads[i] = c.Hold()
 			defer reads[i].Release()
 		}
+
 		for range rowsPerRead {
 			for i := range reads {
 				reads[i].TryAddExcluding(mib, reads[i].Bytes())
 			}
 		}
+
 		if excess := c.Stats().UsedBytes - c.opts.Bytes; excess <= 0 || excess > rowsPerRead*mib {
 			t.Errorf("the reads exceed the limit by %d bytes, want 1 to %d", excess, rowsPerRead*mib)
 		}
@@ -210,10 +233,12 @@ func TestRowSizeEstimateTracksObservedRows(t *testing.T) {
 				h.Release()
 			}
 		}
+
 		see(20, mib)
 		if c.RowBytes(10) < 9*mib || c.Parallelism(32) != 4 {
 			t.Errorf("after large rows: %d bytes a row, %d at once", c.RowBytes(1), c.Parallelism(32))
 		}
+
 		see(300, 100)
 		if c.RowBytes(1) > smallBytes || c.Parallelism(32) != 32 {
 			t.Errorf("after small rows: %d bytes a row, %d at once", c.RowBytes(1), c.Parallelism(32))
@@ -224,7 +249,10 @@ func TestRowSizeEstimateTracksObservedRows(t *testing.T) {
 func TestSlowClientIsAbortedOnlyUnderContention(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		slow := mustAdmit(t, c, 8*mib)
-		slow.Transfer(func() { time.Sleep(time.Minute) }, func() { t.Error("a client was cut off although no request was waiting") })
+		slow.Transfer(func() { time.Sleep(time.Minute) }, func() {
+			t.Error("a client was cut off although no request was waiting")
+		})
+
 		var all sync.WaitGroup
 		all.Go(func() {
 			next := c.Ticket()
@@ -233,6 +261,7 @@ func TestSlowClientIsAbortedOnlyUnderContention(t *testing.T) {
 				t.Error("a request was rejected because of a slow client")
 			}
 		})
+
 		aborted := make(chan struct{})
 		slow.Transfer(func() { <-aborted }, func() { close(aborted) })
 		slow.Release()

@@ -57,7 +57,13 @@ type waiter struct {
 
 // New returns a Controller whose admission window starts at its maximum size.
 func New(o Options) *Controller {
-	return &Controller{opts: o, minWindow: min(o.MinWindowBytes, o.Bytes/2), maxWindow: o.Bytes / 2, window: o.Bytes / 2, admittedAt: time.Now()}
+	return &Controller{
+		opts:       o,
+		minWindow:  min(o.MinWindowBytes, o.Bytes/2),
+		maxWindow:  o.Bytes / 2,
+		window:     o.Bytes / 2,
+		admittedAt: time.Now(),
+	}
 }
 
 // RowBytes estimates the size of n stored rows.
@@ -161,8 +167,9 @@ func (c *Controller) Hold() Hold { return Hold{c: c} }
 // which case the caller must discard the row.
 func (h *Hold) TryAdd(size int) bool { return h.TryAddExcluding(size, 0) }
 
-// TryAddExcluding is like TryAdd, but does not count ownBytes, which the same operation has already reserved,
-// against the limit. An operation whose own rows reach the limit would otherwise fail on every retry.
+// TryAddExcluding is like TryAdd, but does not count ownBytes, which the same operation has already
+// reserved, against the limit. An operation whose own rows reach the limit would otherwise fail on
+// every retry.
 func (h *Hold) TryAddExcluding(size int, ownBytes int64) bool {
 	return h.add(int64(size), ownBytes, false)
 }
@@ -179,15 +186,19 @@ func (h *Hold) add(size, ownBytes int64, force bool) bool {
 	if c == nil {
 		return true
 	}
+
 	c.observe(size)
 	if size <= smallBytes {
 		return true
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.held-ownBytes >= c.opts.Bytes && !force {
 		return false
 	}
+
 	c.held += size
 	c.used += size
 	h.bytes.Add(size)
@@ -199,9 +210,11 @@ func (h *Hold) Release() {
 	if h.bytes.Load() == 0 {
 		return
 	}
+
 	c := h.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	n := h.bytes.Swap(0)
 	c.held -= n
 	c.used -= n

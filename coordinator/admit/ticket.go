@@ -48,12 +48,15 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 	if c == nil || n <= smallBytes {
 		return true
 	}
+
 	n = min(t.bytes+n, c.opts.Bytes)
 	var w *waiter
 	var elem *list.Element
+
 	c.mu.Lock()
 	c.used -= t.bytes
 	t.bytes = 0
+
 	switch {
 	case c.used < c.window: // The queue is empty, unless this ticket's own bytes had filled the window.
 		c.take(n)
@@ -69,14 +72,18 @@ func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool 
 		c.mu.Unlock()
 		return false
 	}
+
 	if w != nil {
 		c.queuedAt = time.Now()
 	}
+
 	c.admitWaiters()
 	c.mu.Unlock()
+
 	if w != nil && !t.await(ctx, w, elem, min(c.opts.MaxWait, timeout/2-t.Waited)) {
 		return false
 	}
+
 	t.bytes = n
 	t.wasAdmitted = true
 	t.admittedAt = time.Now()
@@ -89,14 +96,17 @@ func (t *Ticket) await(ctx context.Context, w *waiter, elem *list.Element, limit
 	defer func(began time.Time) { t.Waited += time.Since(began) }(time.Now())
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+
 	select {
 	case <-w.admitted:
 		return true
 	case <-timer.C:
 	case <-ctx.Done():
 	}
+
 	t.c.mu.Lock()
 	defer t.c.mu.Unlock()
+
 	select {
 	case <-w.admitted:
 		return true
@@ -106,15 +116,18 @@ func (t *Ticket) await(ctx context.Context, w *waiter, elem *list.Element, limit
 	}
 }
 
-// Release returns the ticket's bytes to the window and resets Waited. The request may call Wait again.
+// Release returns the ticket's bytes to the window and resets Waited. The request may call Wait
+// again.
 func (t *Ticket) Release() {
 	t.Waited = 0
 	if t.bytes == 0 {
 		return
 	}
+
 	c := t.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.adjustWindow(t.bytes, t.admittedAt, time.Since(t.admittedAt)-t.transfers)
 	c.used -= t.bytes
 	t.bytes = 0
@@ -131,11 +144,13 @@ func (t *Ticket) Transfer(io, abort func()) {
 		io()
 		return
 	}
+
 	began := time.Now()
 	allowed := transferGrace + time.Duration(float64(t.bytes)/minTransferRate*float64(time.Second))
 	c := t.c
 	finished := make(chan struct{})
 	stopped := make(chan struct{})
+
 	overdue := time.AfterFunc(max(allowed-t.transfers, time.Millisecond), func() {
 		defer close(stopped)
 		for !c.isContended() {
@@ -147,6 +162,7 @@ func (t *Ticket) Transfer(io, abort func()) {
 		}
 		abort()
 	})
+
 	defer func() {
 		close(finished)
 		if !overdue.Stop() {

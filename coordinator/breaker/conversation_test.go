@@ -50,6 +50,7 @@ func (k *talk) say(t *testing.T, now time.Time, words []string) string {
 	default:
 		t.Fatalf("no command %q", words[0])
 	}
+
 	return k.peer.Snapshot(now).Breaker.String()
 }
 
@@ -66,6 +67,7 @@ func TestBreakerScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	k := newTalk()
 	title := ""
 	scan := bufio.NewScanner(f)
@@ -78,6 +80,7 @@ func TestBreakerScripts(t *testing.T) {
 		if line == "" || line[0] == '#' || line[0] == '=' {
 			continue
 		}
+
 		command, want, _ := strings.Cut(line, "->")
 		words := strings.Fields(command)
 		at, err := time.ParseDuration(words[0])
@@ -88,6 +91,7 @@ func TestBreakerScripts(t *testing.T) {
 			t.Errorf("line %d (%s): %s: got %q", number, title, line, got)
 		}
 	}
+
 	if err := scan.Err(); err != nil || title == "" {
 		t.Fatalf("read to %q, error %v", title, err)
 	}

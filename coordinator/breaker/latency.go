@@ -37,6 +37,7 @@ func (l *latency) average(now time.Time, elapsed time.Duration) {
 	} else {
 		weight = 1
 	}
+
 	l.mean = old + weight*(elapsed.Seconds()-old)
 	l.updatedAt = now
 }
@@ -47,6 +48,7 @@ func (l *latency) sampleLowerBound(now time.Time, elapsed time.Duration) {
 	if elapsed.Seconds() <= l.estimate(now) {
 		return
 	}
+
 	l.average(now, elapsed)
 	// A hedged read is abandoned shortly after the 95th percentile. Omitting such reads would cut
 	// the tail off the histogram, so each hedge would make the next one fire sooner. Recording them

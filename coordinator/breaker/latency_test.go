@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// exactLatencies is a reference implementation that keeps every sample and computes the exact percentile.
+// exactLatencies is a reference implementation that keeps every sample and computes the exact
+// percentile.
 type exactLatencies struct {
 	halving time.Duration
 	samples []exactSample
@@ -23,9 +24,11 @@ func (d *exactLatencies) p95(now time.Time) (p time.Duration, total float64) {
 	weight := func(s exactSample) float64 {
 		return math.Exp2(-now.Sub(s.at).Seconds() / d.halving.Seconds())
 	}
+
 	for _, s := range d.samples {
 		total += weight(s)
 	}
+
 	slices.SortFunc(d.samples, func(a, b exactSample) int { return int(a.took - b.took) })
 	sum := 0.0
 	for _, s := range d.samples {
@@ -34,6 +37,7 @@ func (d *exactLatencies) p95(now time.Time) (p time.Duration, total float64) {
 			return s.took, total
 		}
 	}
+
 	return 0, total
 }
 
@@ -46,6 +50,7 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 		d := &exactLatencies{halving: p.cfg.SampleHalfLife}
 		scale := math.Exp(r.Float64()*12) * 20 * float64(time.Microsecond)
 		pause := math.Exp(r.Float64()*9) * float64(time.Millisecond)
+
 		for i := range 400 {
 			now = now.Add(time.Duration(r.ExpFloat64() * pause))
 			took := time.Duration(scale * math.Exp(r.NormFloat64()))
@@ -56,25 +61,30 @@ func TestP95MatchesExactPercentile(t *testing.T) {
 			if i%8 > 0 && i > 20 {
 				continue
 			}
+
 			got := p.P95(now, Write)
 			want, total := d.p95(now)
 			if math.Abs(total-p.cfg.MinSamples) < 1e-6 {
 				continue // Both results are valid.
 			}
+
 			if total < p.cfg.MinSamples {
 				want = 0
 			} else {
 				compared++
 				want = max(want, minLatency)
 			}
+
 			if off := math.Abs(float64(got - want)); off > 0.1*float64(want) {
 				t.Fatalf("seed %d: %v, want %v", seed, got, want)
 			}
 		}
+
 		if other := p.P95(now, Read); other != 0 {
 			t.Fatalf("write latencies affected the read percentile: %v", other)
 		}
 	}
+
 	if compared < 1000 {
 		t.Errorf("only %d comparisons", compared)
 	}
@@ -88,19 +98,24 @@ func TestP95AfterALongTime(t *testing.T) {
 		now = now.Add(time.Second)
 		answer(p, now, Read, time.Millisecond)
 	}
+
 	if got := p.P95(now, Read); off(got, time.Millisecond) > 0.1 {
 		t.Errorf("%v, want 1ms", got)
 	}
+
 	total := p.latency[Read].hist.total(now, p.cfg.SampleHalfLife)
 	if off(time.Duration(total*1e6), time.Duration(1e6/(1-math.Exp2(-0.1)))) > 0.01 {
 		t.Errorf("%v samples counted", total)
 	}
+
 	if got := p.P95(now.Add(time.Minute), Read); got != 0 {
 		t.Errorf("%v after a minute of silence", got)
 	}
+
 	for i := range 20 {
 		answer(p, now.Add(24*time.Hour+time.Duration(i)), Read, time.Second)
 	}
+
 	if got := p.P95(now.Add(24*time.Hour), Read); off(got, time.Second) > 0.1 {
 		t.Errorf("got %v, want the current latency of 1s", got)
 	}
@@ -120,6 +135,7 @@ func TestBucketsCoverEveryLatency(t *testing.T) {
 			t.Errorf("%v lies in bucket %d, whose middle %v is %.0f %% off", took, b, bucketMidpoint(b), 100*d)
 		}
 	}
+
 	if b := bucketOf(math.MaxInt64); b != numBuckets-1 {
 		t.Errorf("the longest duration is in bucket %d", b)
 	}
@@ -134,20 +150,24 @@ func TestCostOrdersPeers(t *testing.T) {
 	if cost() != 0 {
 		t.Errorf("an unknown peer costs %v", cost())
 	}
+
 	p.Begin(epoch.Add(-10 * time.Millisecond))
 	p.End(epoch, Read, 10*time.Millisecond, OK)
 	if cost() != 10*time.Millisecond || p.Cost(epoch, Write) != 0 {
 		t.Errorf("read %v, want 10ms; write %v, want 0", cost(), p.Cost(epoch, Write))
 	}
+
 	p.Begin(epoch.Add(-burstTime))
 	p.Begin(epoch.Add(-burstTime))
 	if cost() != 30*time.Millisecond {
 		t.Errorf("with two calls in flight: got %v, want 30ms", cost())
 	}
+
 	p.End(epoch, Read, 20*time.Millisecond, OK)
 	if want := 2 * 12 * time.Millisecond; cost() != want {
 		t.Errorf("after an answer in 20ms %v, want %v", cost(), want)
 	}
+
 	p.End(epoch, Read, 0, Lost)
 	if want := 12 * time.Millisecond; cost() != want {
 		t.Errorf("after a lost call %v, want %v", cost(), want)
@@ -163,12 +183,18 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 			p.End(epoch, Read, time.Microsecond, Busy)
 		}
 	}
+
 	refuse(1)
-	for after, want := range map[time.Duration]time.Duration{0: 50 * time.Millisecond, time.Second: 30 * time.Millisecond, 2 * time.Second: 20 * time.Millisecond} {
+	for after, want := range map[time.Duration]time.Duration{
+		0:               50 * time.Millisecond,
+		time.Second:     30 * time.Millisecond,
+		2 * time.Second: 20 * time.Millisecond,
+	} {
 		if got := p.Cost(epoch.Add(after), Read); off(got, want) > 0.001 {
 			t.Errorf("%v after the refusal %v, want %v", after, got, want)
 		}
 	}
+
 	refuse(1000)
 	if got, want := p.Cost(epoch, Read), 650*time.Millisecond; off(got, want) > 0.001 {
 		t.Errorf("after very many refusals %v, want %v", got, want)
@@ -176,6 +202,7 @@ func TestOverloadedPeerCostsMoreForAWhile(t *testing.T) {
 	if got := p.P95(epoch, Read); got != 0 {
 		t.Errorf("refusals make a percentile of %v", got)
 	}
+
 	fresh := New(Config{})
 	fresh.Begin(epoch)
 	fresh.End(epoch, Read, time.Millisecond, Busy)
@@ -189,6 +216,7 @@ func TestSlowPeerEstimateDecaysAndRecovers(t *testing.T) {
 	for range 20 {
 		answer(p, epoch, Read, 500*time.Millisecond)
 	}
+
 	for after, want := range map[time.Duration]time.Duration{
 		2 * time.Second:  500 * time.Millisecond,
 		3 * time.Second:  250 * time.Millisecond,
@@ -198,6 +226,7 @@ func TestSlowPeerEstimateDecaysAndRecovers(t *testing.T) {
 			t.Errorf("after %v of silence %v, want %v", after, got, want)
 		}
 	}
+
 	now := epoch.Add(11 * time.Second)
 	answer(p, now, Read, 500*time.Millisecond)
 	if got := p.Cost(now, Read); off(got, 500*time.Millisecond) > 0.01 {
@@ -212,6 +241,7 @@ func TestAbandonedCallIsLowerBound(t *testing.T) {
 		p.End(epoch, Read, took, Expired)
 		return p.Cost(epoch, Read)
 	}
+
 	if got := giveUp(time.Second); got != time.Second {
 		t.Errorf("the cost of an unknown peer is %v, want the wait of 1s", got)
 	}
@@ -231,6 +261,7 @@ func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 	now := epoch
 	hedges := 0
 	const reads = 20_000
+
 	for range reads {
 		now = now.Add(10 * time.Millisecond)
 		took := time.Duration(r.ExpFloat64() * float64(10*time.Millisecond))
@@ -242,6 +273,7 @@ func TestHedgingDoesNotLowerPercentile(t *testing.T) {
 		p.Begin(now)
 		p.End(now, Read, took, o)
 	}
+
 	if share := float64(hedges) / reads; share > 0.08 || share < 0.03 {
 		t.Errorf("%.1f %% of the reads were hedged", 100*share)
 	}
@@ -259,6 +291,7 @@ func TestNonMonotonicTimes(t *testing.T) {
 	if got := p.latency[Read].hist.total(epoch, time.Second); got != 3 {
 		t.Errorf("%v samples, want 3", got)
 	}
+
 	p.End(epoch, Read, 0, OK)
 	if n := p.Snapshot(epoch).InFlight; n != 0 {
 		t.Errorf("%d calls in flight", n)
@@ -269,6 +302,7 @@ func BenchmarkCall(b *testing.B) {
 	p := New(Config{})
 	now := epoch
 	b.ReportAllocs()
+
 	for b.Loop() {
 		now = now.Add(time.Microsecond)
 		p.Begin(now)
@@ -281,6 +315,7 @@ func BenchmarkP95(b *testing.B) {
 	for i := range 100 {
 		answer(p, epoch, Read, time.Duration(i)*time.Millisecond)
 	}
+
 	b.ReportAllocs()
 	for b.Loop() {
 		p.P95(epoch, Read)
@@ -293,12 +328,14 @@ func TestBurstDoesNotRaiseCostImmediately(t *testing.T) {
 	now := epoch.Add(time.Second)
 	alone := p.Cost(now, Read)
 	later := now.Add(burstTime)
+
 	for calls := 1; calls <= maxBurst+1; calls++ {
 		p.Begin(now)
 		if got := p.Cost(now, Read); (got > alone) != (calls > maxBurst) {
 			t.Errorf("with %d calls at once the cost is %v, and %v without", calls, got, alone)
 		}
 	}
+
 	p.Begin(later)
 	if p.Cost(later, Read) < maxBurst*alone {
 		t.Errorf("calls without a reply left the cost at %v", p.Cost(later, Read))

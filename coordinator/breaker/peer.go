@@ -55,6 +55,7 @@ func (p *Peer) End(now time.Time, c Class, elapsed time.Duration, o Outcome) {
 	if !now.Add(-elapsed).Before(p.burstAt) {
 		p.burst = max(p.burst-1, 0)
 	}
+
 	p.breaker.end(now, now.Add(-elapsed), o, p.inFlight)
 	switch o {
 	case OK:
@@ -131,8 +132,10 @@ type Snapshot struct {
 // Snapshot returns the peer's current state.
 func (p *Peer) Snapshot(now time.Time) Snapshot {
 	return Snapshot{
-		Breaker: p.breaker.state, InFlight: p.inFlight,
-		ReadP95: p.P95(now, Read), WriteP95: p.P95(now, Write),
+		Breaker:  p.breaker.state,
+		InFlight: p.inFlight,
+		ReadP95:  p.P95(now, Read),
+		WriteP95: p.P95(now, Write),
 	}
 }
 
@@ -290,9 +293,11 @@ func (b *breaker) end(now, began time.Time, o Outcome, inFlight int) {
 	if b.state == HalfOpen && isCurrent && b.trials > 0 {
 		b.trials--
 	}
+
 	// If a caller reports a wrong duration, the trial still ends with the last call in flight. A
 	// half-open peer must never stay unusable forever.
 	b.trials = min(b.trials, inFlight)
+
 	switch o {
 	case OK, Busy:
 		b.respondedAt = now
@@ -326,6 +331,7 @@ func (b *breaker) probeDue(now time.Time, alive bool) bool {
 	if b.probing || !due {
 		return false
 	}
+
 	b.probing = true
 	return true
 }
@@ -336,6 +342,7 @@ func (b *breaker) recordProbe(now, sent time.Time, ok bool) {
 	if ok {
 		b.respondedAt = now
 	}
+
 	switch {
 	case b.state == Open && sent.Before(b.since):
 		// Ignore the probe: it was sent before the failure that opened the breaker.

@@ -53,17 +53,24 @@ func (l *life) end(i int, o Outcome) {
 	l.calls = l.calls[:len(l.calls)-1]
 	before := l.state()
 	l.peer.End(l.now, c.class, l.now.Sub(c.began), o)
+
 	after := l.state()
 	news := !c.began.Before(l.halfOpened)
 	switch {
 	case o == OK || o == Busy:
-		l.check(after == before || before == HalfOpen && after == Closed, "an answer led from "+before.String()+" to "+after.String())
+		l.check(
+			after == before || before == HalfOpen && after == Closed,
+			"an answer led from "+before.String()+" to "+after.String(),
+		)
 		l.check(after != HalfOpen, "still half open after an answer")
 	case o == Expired && before == HalfOpen:
 		if news && l.now.Sub(c.began) >= l.peer.cfg.MinTrialTime {
 			l.waited++
 		}
-		l.check((after == Open) == (l.waited == l.peer.cfg.ExpiredTrials), "wrong after trials that expired: "+after.String())
+		l.check(
+			(after == Open) == (l.waited == l.peer.cfg.ExpiredTrials),
+			"wrong after trials that expired: "+after.String(),
+		)
 	case o == Expired:
 		l.check(after == before, "an abandoned wait led to "+after.String())
 	case news:
@@ -79,6 +86,7 @@ func (l *life) note(before State) {
 	if before == after {
 		return
 	}
+
 	l.waited = 0
 	switch after {
 	case Open:
@@ -107,6 +115,7 @@ func (l *life) probed(ok bool) {
 	l.peer.RecordProbe(l.now, l.now.Sub(l.probe), ok)
 	old := before == Open && l.probe.Before(l.opened)
 	l.probe = time.Time{}
+
 	want := before
 	switch {
 	case ok && before == Open && !old:
@@ -134,6 +143,7 @@ func (l *life) askUsable(alive bool) {
 	case Closed:
 		l.check(usable || !alive, "closed and alive, but not usable")
 	}
+
 	if usable && l.rand.IntN(2) == 0 {
 		l.begin()
 	}
@@ -144,6 +154,7 @@ func (l *life) step() {
 	if l.rand.IntN(50) == 0 {
 		l.now = l.now.Add(time.Duration(l.rand.IntN(4)) * time.Second)
 	}
+
 	alive := l.rand.IntN(3) > 0
 	switch r := l.rand.IntN(10); {
 	case r < 3:
@@ -157,6 +168,7 @@ func (l *life) step() {
 	default:
 		l.askProbe(alive)
 	}
+
 	s := l.peer.Snapshot(l.now)
 	l.check(s.InFlight == len(l.calls), "wrong count of calls under way")
 	l.check(l.peer.Cost(l.now, Read) >= 0 && l.peer.Cost(l.now, Write) >= 0, "a cost below zero")
@@ -167,9 +179,11 @@ func (l *life) recover() {
 	if !l.probe.IsZero() {
 		l.probed(false)
 	}
+
 	for len(l.calls) > 0 {
 		l.end(0, Lost)
 	}
+
 	l.now = l.now.Add(l.peer.cfg.MaxBackoff)
 	if l.state() == Open {
 		l.askProbe(true)
@@ -177,6 +191,7 @@ func (l *life) recover() {
 		l.probed(true)
 	}
 	l.check(l.peer.Usable(l.now, true), "not usable after an answered probe")
+
 	l.begin()
 	l.end(0, OK)
 	l.check(l.state() == Closed, "not closed after an answered call")
@@ -193,6 +208,7 @@ func TestRandomEventSequences(t *testing.T) {
 		}
 		l.recover()
 	}
+
 	for s := Closed; s <= Open; s++ {
 		if visits[s] < 10_000 {
 			t.Errorf("the histories were %s only %d times", s, visits[s])
@@ -213,13 +229,16 @@ func TestPeerThatRespondsOnlyToPings(t *testing.T) {
 		if !p.Usable(now, true) {
 			continue
 		}
+
 		trials++
 		if now.Sub(epoch) > 2*time.Second {
 			late++
 		}
+
 		p.Begin(now)
 		p.End(now, Read, 0, Lost)
 	}
+
 	if trials > 65 || late > 58 || late < 50 {
 		t.Errorf("%d trials, %d of them after the first seconds", trials, late)
 	}
@@ -246,16 +265,19 @@ func TestBudgetNeverExceedsItsShare(t *testing.T) {
 		perMille, burst := r.IntN(1001), r.IntN(20)
 		b := NewBudget(perMille, burst)
 		reads, hedges := 0, 0
+
 		for range 2000 {
 			for range r.IntN(4) {
 				b.Earn()
 				reads++
 			}
+
 			if r.IntN(3) == 0 && b.Spend() {
 				hedges++
 			}
 			if 1000*hedges > perMille*reads+1000*burst {
-				t.Fatalf("seed %d: %d hedges for %d reads at %d per mille and %d before", seed, hedges, reads, perMille, burst)
+				t.Fatalf("seed %d: %d hedges for %d reads at %d per mille and %d before",
+					seed, hedges, reads, perMille, burst)
 			}
 		}
 	}
@@ -269,37 +291,44 @@ func TestBudgetAllowsItsFullShare(t *testing.T) {
 		}
 		return n
 	}
+
 	earn := func(reads int) {
 		for range reads {
 			b.Earn()
 		}
 	}
+
 	for _, step := range []struct{ reads, hedges int }{{0, 3}, {19, 0}, {1, 1}, {39, 1}, {1, 1}, {10_000, 3}} {
 		earn(step.reads)
 		if got := spend(); got != step.hedges {
 			t.Errorf("after %d reads %d hedges, want %d", step.reads, got, step.hedges)
 		}
 	}
+
 	// Even with a burst of zero, enough reads earn a hedge.
 	b = NewBudget(50, 0)
 	earn(100)
 	if got := spend(); got != 1 {
 		t.Errorf("%d hedges, want the one that may be saved", got)
 	}
+
 	b = NewBudget(0, 0)
 	if b.Spend() {
 		t.Error("an empty budget allowed a hedge")
 	}
+
 	b = NewBudget(-1, -1)
 	earn(10_000)
 	if b.Spend() {
 		t.Error("a negative budget allowed a hedge")
 	}
+
 	b = NewBudget(-1, 1)
 	earn(10_000)
 	if !b.Spend() {
 		t.Error("reads reduced the budget")
 	}
+
 	b = NewBudget(9000, 5)
 	spend()
 	earn(1)

@@ -19,16 +19,28 @@ import (
 
 var testRequest = Request{Bucket: "b", Prefix: "p"}
 
-// testMap returns a map with three replicas and one member for each letter, which is the member's state: a
-// for active, l for leaving, r for removed and f for removed by force. A dash skips a member.
+// testMap returns a map with three replicas and one member for each letter, which is the member's
+// state: a for active, l for leaving, r for removed and f for removed by force. A dash skips a
+// member.
 func testMap(states string) state.Map {
 	m := state.Map{Settings: state.Settings{Cluster: [16]byte{1}, Secret: [32]byte{2}, Replicas: 3}}
 	for i, letter := range states {
-		lifecycle, ok := map[rune]state.Lifecycle{'a': state.Active, 'l': state.Leaving, 'r': state.Removed, 'f': state.Removed}[letter]
+		lifecycle, ok := map[rune]state.Lifecycle{
+			'a': state.Active,
+			'l': state.Leaving,
+			'r': state.Removed,
+			'f': state.Removed,
+		}[letter]
 		if ok {
-			m.Members = append(m.Members, state.Member{ID: ring.NodeID{byte(i + 1)}, Name: fmt.Sprint("n", i+1), State: lifecycle, Forced: letter == 'f'})
+			m.Members = append(m.Members, state.Member{
+				ID:     ring.NodeID{byte(i + 1)},
+				Name:   fmt.Sprint("n", i+1),
+				State:  lifecycle,
+				Forced: letter == 'f',
+			})
 		}
 	}
+
 	return m
 }
 
@@ -46,7 +58,14 @@ func TestCursorSurvivesOneLostJournal(t *testing.T) {
 		{name: "one removal without a spare", from: "aaaa", to: "raaa", want: ErrExpired},
 		{name: "two removals", from: "aaaaa", to: "rraaa", hasSpare: true, want: ErrExpired},
 		{name: "forced removal", from: "aaaa", to: "faaa", hasSpare: true, want: ErrExpired},
-		{name: "two leave after they were read", from: "llaaa", to: "rraaa", hasSpare: true, finished: []int{0, 1}, wantSpare: true},
+		{
+			name:      "two leave after they were read",
+			from:      "llaaa",
+			to:        "rraaa",
+			hasSpare:  true,
+			finished:  []int{0, 1},
+			wantSpare: true,
+		},
 		{name: "a leave below three members", from: "laa", to: "raa", hasSpare: true, finished: []int{0}},
 		{name: "a leave to one member", from: "la", to: "ra", finished: []int{0}, want: ErrExpired},
 		{name: "one unseen member", from: "aaar-r", to: "aaarrr", hasSpare: true},
@@ -60,20 +79,25 @@ func TestCursorSurvivesOneLostJournal(t *testing.T) {
 			from, to := testMap(tc.from), testMap(tc.to)
 			c := newCursor(from, 1)
 			c.hasSpare = tc.hasSpare
+
 			var err error
 			for _, i := range tc.finished {
 				err = errors.Join(err, c.finish(from, c.members[i]))
 			}
+
 			for range 2 { // A removal is counted only once.
 				if err == nil {
 					err = c.update(to, func(*position) bool { return false })
 				}
 			}
+
 			if !errors.Is(err, tc.want) {
 				t.Fatalf("got %v, want %v", err, tc.want)
 			}
+
 			fresh := newCursor(to, 1)
-			if err == nil && (c.hasSpare != tc.wantSpare || c.removed != fresh.removed || len(c.members) != len(fresh.members)) {
+			if err == nil &&
+				(c.hasSpare != tc.wantSpare || c.removed != fresh.removed || len(c.members) != len(fresh.members)) {
 				t.Errorf("got %+v, want %+v with hasSpare %v", c, fresh, tc.wantSpare)
 			}
 		})
@@ -86,9 +110,11 @@ func TestCursorEncoding(t *testing.T) {
 	for _, p := range c.members {
 		p.Position = store.Position{Boot: 20, Offset: 1 << 33}
 	}
+
 	if n := len(c.encode(m.Settings, testRequest)); n > 125 {
 		t.Errorf("the cursor for five members has %d characters", n)
 	}
+
 	c.hasSpare = true
 	c.inSnapshot = true
 	c.snapshotAfter = "p\xff"
@@ -113,6 +139,7 @@ func TestCursorEncoding(t *testing.T) {
 	wantError(state.Settings{Cluster: [16]byte{3}}, req, ErrExpired)
 	wantError(m.Settings, Request{Bucket: "c", Prefix: "p", Since: req.Since}, ErrBadCursor)
 	wantError(m.Settings, Request{Bucket: "b", Since: req.Since}, ErrBadCursor)
+
 	for i := range len(req.Since) {
 		wantError(m.Settings, Request{Bucket: "b", Prefix: "p", Since: req.Since[:i]}, ErrBadCursor)
 		if changed := req.Since[:i] + strings.Replace(req.Since[i:], req.Since[i:i+1], "x", 1); changed != req.Since {
@@ -124,22 +151,47 @@ func TestCursorEncoding(t *testing.T) {
 func TestMessages(t *testing.T) {
 	p := store.Position{Boot: 3, Offset: 1 << 40}
 	rpctest.Check(t, []rpctest.Message{
-		rpctest.Of("journal-request", pollRequest{Hold: true, JournalQuery: store.JournalQuery{
-			Bucket: "b~1", ID: 9, After: p, Prefix: "p", NotBeforeMS: 1 << 41, Limit: store.MaxJournalPage,
-		}}, pollMethod.Request),
-		rpctest.Of("journal-reply", pollReply{Held: 5, Members: memberSet{5, 1 << 63}, IsRedundant: true, IsFinal: true, JournalPage: store.JournalPage{
-			Entries: []store.JournalEntry{{End: p, Key: "k", Hash: 1 << 63, TimeMS: 1 << 41, ExpiredMS: 1 << 40}},
-			Next:    p, Tail: p, HasGap: true, LogLossBoot: 2, Confirmed: true,
-		}}, pollMethod.Reply),
+		rpctest.Of("journal-request", pollRequest{
+			Hold: true,
+			JournalQuery: store.JournalQuery{
+				Bucket:      "b~1",
+				ID:          9,
+				After:       p,
+				Prefix:      "p",
+				NotBeforeMS: 1 << 41,
+				Limit:       store.MaxJournalPage,
+			},
+		}, pollMethod.Request),
+		rpctest.Of("journal-reply", pollReply{
+			Held:        5,
+			Members:     memberSet{5, 1 << 63},
+			IsRedundant: true,
+			IsFinal:     true,
+			JournalPage: store.JournalPage{
+				Entries: []store.JournalEntry{{
+					End:       p,
+					Key:       "k",
+					Hash:      1 << 63,
+					TimeMS:    1 << 41,
+					ExpiredMS: 1 << 40,
+				}},
+				Next:        p,
+				Tail:        p,
+				HasGap:      true,
+				LogLossBoot: 2,
+				Confirmed:   true,
+			},
+		}, pollMethod.Reply),
 	})
 }
 
-// The declaration that started feed 3 has lost a merge against a drop with a lower change number. Its readers
-// must start over, and must not wait for this node to receive the declaration.
+// The declaration that started feed 3 has lost a merge against a drop with a lower change number.
+// Its readers must start over, and must not wait for this node to receive the declaration.
 func TestCursorOfAnOverriddenDeclarationExpires(t *testing.T) {
 	m := testMap("aaa")
 	m.Buckets = append(m.Buckets, m.Buckets.Drop(testRequest.Bucket, m.Members[0].ID))
 	m.Members[1].LastBucketChange = 3
+
 	for feed, want := range map[uint64]error{3: ErrExpired, 4: errBehind} {
 		st := &Stream{req: testRequest, cursor: newCursor(m, feed)}
 		if err := st.checkCluster(m); !errors.Is(err, want) {

@@ -13,8 +13,8 @@ import (
 	"starling/ring"
 )
 
-// clockSlack is subtracted from the time at which a cursor starts in the journal of a member that it could
-// not reach. It is several times the error of the agreed time.
+// clockSlack is subtracted from the time at which a cursor starts in the journal of a member that
+// it could not reach. It is several times the error of the agreed time.
 const clockSlack = 10 * time.Second
 
 // open creates or restores the stream's cursor, and contacts all members.
@@ -23,6 +23,7 @@ func (st *Stream) open(ctx context.Context) error {
 	if st.req.Since == "" || st.req.Since == Now {
 		begin = st.start
 	}
+
 	err := begin(ctx)
 	if errors.Is(err, errBehind) && st.refreshMap(ctx) {
 		err = begin(ctx)
@@ -45,8 +46,11 @@ func (st *Stream) start(ctx context.Context) error {
 	now := st.s.opts.Now()
 	st.record = m.Buckets.Find(st.req.Bucket)
 	if st.record.Feed == 0 {
-		return fmt.Errorf("%w: set the property changes of bucket %s to the time for which changes should be kept, such as 24h", ErrDisabled, st.req.Bucket)
+		return fmt.Errorf(
+			"%w: set the property changes of bucket %s to the time for which changes should be kept, such as 24h",
+			ErrDisabled, st.req.Bucket)
 	}
+
 	st.cursor = newCursor(m, st.record.Feed)
 	st.cursor.inSnapshot = st.req.Since == ""
 	ids := memberIDs(m)
@@ -54,6 +58,7 @@ func (st *Stream) start(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	var unreachable []string
 	st.cursor.hasSpare = true
 	for i, r := range results {
@@ -72,16 +77,21 @@ func (st *Stream) start(ctx context.Context) error {
 			st.cursor.hasSpare = st.cursor.hasSpare && r.IsRedundant
 		}
 	}
+
 	switch names := strings.Join(unreachable, ", "); {
 	case !isConfirmed(m, results):
-		return fmt.Errorf("%w: a new feed starts once all members know about it, but this node cannot reach %s", ErrUnavailable, names)
+		return fmt.Errorf("%w: a new feed starts once all members know about it, but this node cannot reach %s",
+			ErrUnavailable, names)
 	case len(unreachable) > 1 || len(unreachable) == 1 && now.UnixMilli() <= 0:
-		return fmt.Errorf("%w: a new reader needs all members but one, and this node cannot reach %s", ErrUnavailable, names)
+		return fmt.Errorf("%w: a new reader needs all members but one, and this node cannot reach %s",
+			ErrUnavailable, names)
 	}
+
 	st.sources = nil
 	if err := st.updateMembers(m); err != nil {
 		return err
 	}
+
 	for i, r := range results {
 		if src := st.sources[i]; r.err == nil {
 			src.hasReplied, src.readAt = true, r.sentAt
@@ -89,21 +99,24 @@ func (st *Stream) start(ctx context.Context) error {
 			src.failPoll(r.err)
 		}
 	}
+
 	return st.checkConnected(0)
 }
 
-// resume restores the cursor of the request, and checks that every member that responds still has the
-// entries that follow it.
+// resume restores the cursor of the request, and checks that every member that responds still has
+// the entries that follow it.
 func (st *Stream) resume(ctx context.Context) (err error) {
 	m := st.s.opts.Cluster.Map()
 	if st.cursor, err = decodeCursor(m.Settings, st.req); err != nil {
 		return err
 	}
+
 	st.record = m.Buckets.Find(st.req.Bucket)
 	st.sources = nil
 	if err := st.checkCluster(m); err != nil {
 		return err
 	}
+
 	st.sendPolls()
 	for slices.ContainsFunc(st.sources, func(src *source) bool { return src.isPolling }) {
 		select {
@@ -115,11 +128,12 @@ func (st *Stream) resume(ctx context.Context) (err error) {
 			return ctx.Err()
 		}
 	}
+
 	return cmp.Or(st.checkCluster(st.s.opts.Cluster.Map()), st.checkConnected(0))
 }
 
-// checkCluster returns [ErrExpired] if the cluster map shows that the stream cannot continue, and otherwise
-// brings the stream's members up to date.
+// checkCluster returns [ErrExpired] if the cluster map shows that the stream cannot continue, and
+// otherwise brings the stream's members up to date.
 func (st *Stream) checkCluster(m state.Map) error {
 	if err := checkFeed(m.Buckets.Find(st.req.Bucket), m.LastBucketChange(), st.cursor.feed); err != nil {
 		return err
@@ -127,8 +141,9 @@ func (st *Stream) checkCluster(m state.Map) error {
 	return st.updateMembers(m)
 }
 
-// checkConnected returns [ErrUnavailable] if at least half of the members have been unreachable for the
-// given time. This node is then probably the one that is cut off, and its reader is better served elsewhere.
+// checkConnected returns [ErrUnavailable] if at least half of the members have been unreachable for
+// the given time. This node is then probably the one that is cut off, and its reader is better
+// served elsewhere.
 func (st *Stream) checkConnected(patience time.Duration) error {
 	var total, lost int
 	for _, src := range st.sources {
@@ -140,8 +155,11 @@ func (st *Stream) checkConnected(patience time.Duration) error {
 			lost++
 		}
 	}
+
 	if 2*lost < total {
 		return nil
 	}
-	return fmt.Errorf("%w: this node cannot reach %d of the %d members (%s); try another node", ErrUnavailable, lost, total, strings.Join(st.unreachable(), ", "))
+
+	return fmt.Errorf("%w: this node cannot reach %d of the %d members (%s); try another node",
+		ErrUnavailable, lost, total, strings.Join(st.unreachable(), ", "))
 }

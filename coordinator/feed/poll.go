@@ -23,12 +23,12 @@ const (
 	pollHold = 4 * time.Second
 	// pollTimeout is how long a stream waits for a reply, in addition to any hold.
 	pollTimeout = 2 * time.Second
-	// pollDelay is the time between the first new entry and the reply to a held poll. It lets entries
-	// accumulate, and lets their writes reach the other replicas before the keys are read.
+	// pollDelay is the time between the first new entry and the reply to a held poll. It lets
+	// entries accumulate, and lets their writes reach the other replicas before the keys are read.
 	pollDelay = 10 * time.Millisecond
-	// A leaving node exits once it has served no poll for leaveQuietTime, or after maxLeaveDelay at the
-	// latest. A stream does not poll while it reads the keys of a page, so leaveQuietTime must exceed
-	// readTimeout.
+	// A leaving node exits once it has served no poll for leaveQuietTime, or after maxLeaveDelay at
+	// the latest. A stream does not poll while it reads the keys of a page, so leaveQuietTime must
+	// exceed readTimeout.
 	leaveQuietTime, maxLeaveDelay = readTimeout + 2*time.Second, 30 * time.Second
 )
 
@@ -39,16 +39,16 @@ type pollRequest struct {
 	Hold bool
 }
 
-// pollReply is a page of a member's journal, and the member's view of the cluster just before it read
-// that page.
+// pollReply is a page of a member's journal, and the member's view of the cluster just before it
+// read that page.
 type pollReply struct {
 	store.JournalPage
 	// Held is the time from the arrival of the request until the page was read.
 	Held time.Duration
 	// Members summarizes the members that have not been removed.
 	Members memberSet
-	// IsRedundant is true if every partition has all of its owners, and the replication factor is at least
-	// three.
+	// IsRedundant is true if every partition has all of its owners, and the replication factor is
+	// at least three.
 	IsRedundant bool
 	// IsFinal is true if the member is leaving, and no change after Tail can be missing from the
 	// journals of the other members.
@@ -97,18 +97,21 @@ func codeEntry(c *rpc.Codec, e *store.JournalEntry) {
 // Handlers returns the handlers for the requests of other nodes.
 func (s *Service) Handlers() []rpc.Handler { return []rpc.Handler{pollMethod.Handle(s.handlePoll)} }
 
-// poll reads a page of a member's journal. If the reply shows that the two nodes have different cluster
-// maps, it exchanges maps before it returns.
+// poll reads a page of a member's journal. If the reply shows that the two nodes have different
+// cluster maps, it exchanges maps before it returns.
 func (s *Service) poll(ctx context.Context, id ring.NodeID, req pollRequest) (reply pollReply, err error) {
 	timeout := pollTimeout
 	if req.Hold {
 		timeout += pollHold
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	if id == s.opts.Replica.Self() {
 		return s.handlePoll(ctx, req)
 	}
+
 	reply, err = pollMethod.Call(ctx, s.opts.Peers, id, req)
 	isStale := errors.Is(err, replica.ErrStaleRing)
 	if isStale || err == nil && reply.Members != currentMembers(s.opts.Cluster.Map()) {
@@ -127,7 +130,8 @@ type pollResult struct {
 	sentAt time.Time
 }
 
-// describeJournals asks each of the members about its journal for a bucket, without reading entries.
+// describeJournals asks each of the members about its journal for a bucket, without reading
+// entries.
 func (s *Service) describeJournals(ctx context.Context, members []ring.NodeID, record bucket.Record) []pollResult {
 	results := make([]pollResult, len(members))
 	var polls sync.WaitGroup
@@ -135,30 +139,42 @@ func (s *Service) describeJournals(ctx context.Context, members []ring.NodeID, r
 		polls.Go(func() {
 			r := &results[i]
 			r.sentAt = time.Now()
-			r.pollReply, r.err = s.poll(ctx, id, pollRequest{JournalQuery: store.JournalQuery{Bucket: record.StoredName(), ID: record.Feed}})
+			r.pollReply, r.err = s.poll(ctx, id, pollRequest{
+				JournalQuery: store.JournalQuery{Bucket: record.StoredName(), ID: record.Feed},
+			})
 		})
 	}
+
 	polls.Wait()
 	return results
 }
 
-// handlePoll returns a page of this node's journal. It returns [replica.ErrStaleRing] if this node does
-// not have the journal, because its bucket registry differs from the sender's.
+// handlePoll returns a page of this node's journal. It returns [replica.ErrStaleRing] if this node
+// does not have the journal, because its bucket registry differs from the sender's.
 func (s *Service) handlePoll(ctx context.Context, req pollRequest) (pollReply, error) {
 	if !s.opts.Cluster.IsVerified() || s.opts.Replica.View() == nil {
 		return pollReply{}, rpc.ErrNotReady
 	}
 	defer s.trackPoll()()
+
 	arrived := time.Now()
 	hold := time.NewTimer(pollHold)
 	defer hold.Stop()
+
 	for {
 		// Describe the cluster first. The page then includes every entry that led to that state.
-		reply := pollReply{Held: time.Since(arrived), Members: currentMembers(s.opts.Cluster.Map()), IsRedundant: s.isRedundant(), IsFinal: s.isFinal()}
+		reply := pollReply{
+			Held:        time.Since(arrived),
+			Members:     currentMembers(s.opts.Cluster.Map()),
+			IsRedundant: s.isRedundant(),
+			IsFinal:     s.isFinal(),
+		}
+
 		err := s.opts.Replica.WaitForJournal(ctx, req.Bucket)
 		if err != nil {
 			return pollReply{}, err
 		}
+
 		var grown <-chan struct{}
 		reply.JournalPage, grown, err = s.opts.Replica.ReadJournal(req.JournalQuery)
 		switch {
@@ -169,6 +185,7 @@ func (s *Service) handlePoll(ctx context.Context, req pollRequest) (pollReply, e
 		case !req.Hold, len(reply.Entries) > 0, reply.Next != reply.Tail, reply.IsFinal, reply.HasGap:
 			return reply, nil
 		}
+
 		req.After = reply.Next // Entries with other prefixes need not be examined again.
 		select {
 		case <-grown:
@@ -195,24 +212,27 @@ func (s *Service) isRedundant() bool {
 	if cached := s.redundancy.Load(); cached != nil && cached.view == v {
 		return cached.isRedundant
 	}
+
 	config := v.Ring().Config()
 	isRedundant := config.Replicas >= 3
 	for p := 0; p < config.Partitions && isRedundant; p++ {
 		isRedundant = len(v.Placement(p).Owners) == config.Replicas
 	}
+
 	s.redundancy.Store(&redundancy{v, isRedundant})
 	return isRedundant
 }
 
-// isFinal computes [pollReply.IsFinal]. A leaving node that has stopped receiving writes never receives
-// any again. Its timers must also have fired up to that moment, because the nodes that took over its
-// keys set no timers for the past.
+// isFinal computes [pollReply.IsFinal]. A leaving node that has stopped receiving writes never
+// receives any again. Its timers must also have fired up to that moment, because the nodes that
+// took over its keys set no timers for the past.
 func (s *Service) isFinal() bool {
 	v := s.opts.Replica.View()
 	self := s.opts.Replica.Self()
 	if !v.IsDraining(self) || v.OwnedBy(self)+len(v.Outgoing(self))+len(v.PendingFor(self)) > 0 {
 		return false
 	}
+
 	s.drainedAtMS.CompareAndSwap(0, max(0, s.opts.Now().UnixMilli()))
 	atMS := s.drainedAtMS.Load()
 	return atMS != 0 && s.opts.Replica.TimersFiredThrough(atMS)
@@ -222,6 +242,7 @@ func (s *Service) isFinal() bool {
 func (s *Service) trackPoll() (done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.activePolls++
 	return func() {
 		s.mu.Lock()
@@ -232,11 +253,13 @@ func (s *Service) trackPoll() (done func()) {
 }
 
 // DelaysLeave reports whether a leaving node that has handed over its data should stay, so that
-// readers can reach the end of its journals. A reader that has not reached the end by then must treat
-// the node's journal as lost. DelaysLeave returns true for at most 30 seconds from its first call.
+// readers can reach the end of its journals. A reader that has not reached the end by then must
+// treat the node's journal as lost. DelaysLeave returns true for at most 30 seconds from its first
+// call.
 func (s *Service) DelaysLeave() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.leaveDeadline.IsZero() {
 		s.leaveDeadline = time.Now().Add(maxLeaveDelay)
 	}

@@ -24,8 +24,8 @@ import (
 const (
 	// maxBatchBytes limits the total size of the objects in a batch. A single object may exceed it.
 	maxBatchBytes = 256 << 10
-	// minWindow and maxWindow are the initial and the maximum number of keys that are read for one batch.
-	// The window shrinks when their objects do not fit, or cannot be read in time.
+	// minWindow and maxWindow are the initial and the maximum number of keys that are read for one
+	// batch. The window shrinks when their objects do not fit, or cannot be read in time.
 	minWindow, maxWindow = 4, 256
 	// maxConcurrentReads limits the reads that a stream has in progress.
 	maxConcurrentReads = 32
@@ -51,8 +51,8 @@ func (e *KeyError) Error() string { return fmt.Sprintf("cannot read key %q: %v",
 // Unwrap returns the error of the read.
 func (e *KeyError) Unwrap() error { return e.Err }
 
-// errPostponed means that a key was not read, or that its result was discarded, because the batch was
-// full or its time was up. It is not a failure.
+// errPostponed means that a key was not read, or that its result was discarded, because the batch
+// was full or its time was up. It is not a failure.
 var errPostponed = errors.New("feed: key is postponed to the next batch")
 
 // keyRead is the work on one key for one batch.
@@ -91,9 +91,11 @@ func (st *Stream) planReads() readPlan {
 	for len(plan.reads) < (st.window+1)/2 && plan.taken[&st.snapshot] < len(st.snapshot.entries) {
 		plan.take(&st.snapshot)
 	}
+
 	limit := max(st.window, len(plan.reads)+1)
 	for {
-		// Take the oldest entry first. The replicas' entries for one write then fall into the same batch.
+		// Take the oldest entry first. The replicas' entries for one write then fall into the same
+		// batch.
 		var oldest *queue
 		var entry *store.JournalEntry
 		for _, src := range st.sources {
@@ -102,6 +104,7 @@ func (st *Stream) planReads() readPlan {
 				oldest, entry = &src.queue, &src.entries[n]
 			}
 		}
+
 		if entry == nil || len(plan.reads) >= limit && plan.byKey[entry.Key] == nil {
 			return plan
 		}
@@ -119,11 +122,13 @@ func (plan *readPlan) take(q *queue) {
 		plan.byKey[e.Key] = r
 		plan.reads = append(plan.reads, r)
 	}
+
 	m := r.mentionIn(q)
 	if m == nil {
 		r.mentions = append(r.mentions, mention{queue: q, err: errPostponed})
 		m = &r.mentions[len(r.mentions)-1]
 	}
+
 	m.hash = e.Hash
 	m.expiredMS = max(m.expiredMS, e.ExpiredMS)
 }
@@ -136,8 +141,8 @@ func (r *keyRead) mentionIn(q *queue) *mention {
 }
 
 // countRead returns the number of entries at the head of a queue whose keys have been read, so that
-// the cursor may advance past them. If the read of the next entry's key failed, countRead also returns
-// that error.
+// the cursor may advance past them. If the read of the next entry's key failed, countRead also
+// returns that error.
 func (plan *readPlan) countRead(q *queue) (n int, failure error) {
 	for ; n < plan.taken[q]; n++ {
 		key := q.entries[n].Key
@@ -147,6 +152,7 @@ func (plan *readPlan) countRead(q *queue) (n int, failure error) {
 			return n, &KeyError{key, err}
 		}
 	}
+
 	return n, nil
 }
 
@@ -155,8 +161,10 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 	if len(plan.reads) == 0 {
 		return nil
 	}
+
 	if shared := st.req.SharedReads; shared != nil {
-		// The reader expects regular checkpoints, so all keys are postponed if the wait takes too long.
+		// The reader expects regular checkpoints, so all keys are postponed if the wait takes too
+		// long.
 		waitCtx, cancel := context.WithTimeout(ctx, checkpointInterval)
 		defer cancel()
 		if shared.Acquire(waitCtx, 1) != nil {
@@ -164,8 +172,10 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 		}
 		defer shared.Release(1)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
+
 	var started, bytes atomic.Int64
 	var readers sync.WaitGroup
 	for range min(maxConcurrentReads, len(plan.reads)) {
@@ -175,19 +185,23 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 				if i >= len(plan.reads) {
 					return
 				}
+
 				r := plan.reads[i]
 				st.readKey(ctx, r)
 				if r.change == nil {
 					continue
 				}
-				// The first key is never postponed, because the cursor cannot move without it. A small key that
-				// keeps changing could otherwise displace a large one from every batch.
+
+				// The first key is never postponed, because the cursor cannot move without it. A
+				// small key that keeps changing could otherwise displace a large one from every
+				// batch.
 				if size := int64(r.change.Result.Object.Size()); bytes.Add(size) > max(size, maxBatchBytes) && i > 0 {
 					r.postpone()
 				}
 			}
 		})
 	}
+
 	readers.Wait()
 	isOverloaded, batchBytes := false, 0
 	for _, r := range plan.reads {
@@ -195,14 +209,17 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 		if r.change == nil {
 			continue
 		}
+
 		batchBytes += r.change.Result.Object.Size()
 		if batchBytes > maxBatchBytes && len(changes) > 0 {
 			r.postpone() // The first key arrived later, and has taken its place.
 			continue
 		}
+
 		changes = append(changes, *r.change)
 		st.delivered.add(r.key, r.id)
 	}
+
 	// Reads of large values can all time out because they share a slow link.
 	allTimedOut := ctx.Err() != nil && len(changes) == 0
 	switch {
@@ -211,6 +228,7 @@ func (st *Stream) readKeys(ctx context.Context, plan readPlan) (changes []Change
 	case len(plan.reads) >= st.window/2:
 		st.window = min(2*st.window, maxWindow)
 	}
+
 	return changes
 }
 
@@ -222,8 +240,9 @@ func (r *keyRead) postpone() {
 	}
 }
 
-// readKey reads a key through each member whose object the stream has not seen yet, and sets r.change unless
-// the result has been delivered already. Usually all members name the same object, so one read is enough.
+// readKey reads a key through each member whose object the stream has not seen yet, and sets
+// r.change unless the result has been delivered already. Usually all members name the same object,
+// so one read is enough.
 func (st *Stream) readKey(ctx context.Context, r *keyRead) {
 	delivered, wasDelivered := st.delivered.find(r.key)
 	r.id = delivered
@@ -235,19 +254,22 @@ func (st *Stream) readKey(ctx context.Context, r *keyRead) {
 			m.err = nil
 			continue
 		}
+
 		var res coordinator.GetResult
 		if res, m.err = st.s.opts.Get(ctx, st.record.StoredName(), r.key, m.queue.id); m.err == nil {
 			m.err = st.resolve(r, res, m.expiredMS)
 		}
 	}
-	if r.change != nil && (wasDelivered && r.id == delivered || !inJournal && !st.req.Tombstones && len(r.change.View.Live) == 0) {
+
+	if r.change != nil &&
+		(wasDelivered && r.id == delivered || !inJournal && !st.req.Tombstones && len(r.change.View.Live) == 0) {
 		r.change = nil
 	}
 }
 
-// resolve sets r.change and r.id from the result of a read. expiredMS is not 0 if a timer has fired for that
-// time. resolve then returns an error if the value has not yet expired by the clock that serves the read,
-// because no further entry would follow.
+// resolve sets r.change and r.id from the result of a read. expiredMS is not 0 if a timer has fired
+// for that time. resolve then returns an error if the value has not yet expired by the clock that
+// serves the read, because no further entry would follow.
 func (st *Stream) resolve(r *keyRead, res coordinator.GetResult, expiredMS int64) error {
 	mode, o := st.record.Properties.Mode, res.Object
 	expiries := datatype.AppendExpiryTimes(nil, mode, o)
@@ -259,10 +281,12 @@ func (st *Stream) resolve(r *keyRead, res coordinator.GetResult, expiredMS int64
 		nowMS = st.s.opts.Now().UnixMilli()
 		view = datatype.Read(mode, o, nowMS)
 	}
+
 	pending := slices.DeleteFunc(expiries, func(atMS int64) bool { return atMS <= nowMS })
 	if slices.Contains(pending, expiredMS) || len(pending) > 0 && nowMS <= 0 && mode != datatype.Linearizable {
 		return ErrExpiryUnknown
 	}
+
 	r.change = &Change{Key: r.key, Result: res, View: view}
 	r.id = stateID{hash: o.Hash(st.record.StoredName(), r.key), lastWrite: res.LastWrite, pendingExpiries: len(pending)}
 	return nil
@@ -270,15 +294,17 @@ func (st *Stream) resolve(r *keyRead, res coordinator.GetResult, expiredMS int64
 
 // stateID identifies a state of a key without holding on to its values.
 type stateID struct {
-	// hash is the hash of the object, and lastWrite tells apart the absent states of a linearizable key.
+	// hash is the hash of the object, and lastWrite tells apart the absent states of a linearizable
+	// key.
 	hash      uint64
 	lastWrite register.Ballot
 	// pendingExpiries is the number of times at which values of the object have yet to expire.
 	pendingExpiries int
 }
 
-// deliveredCache remembers the last delivered state of recent keys, so that the entries of all replicas for one
-// write cause one read and one change. Forgetting a key only causes a duplicate. The zero value is empty.
+// deliveredCache remembers the last delivered state of recent keys, so that the entries of all
+// replicas for one write cause one read and one change. Forgetting a key only causes a duplicate.
+// The zero value is empty.
 type deliveredCache struct {
 	// The maps are keyed by a hash of the key. When recent is full, it replaces older.
 	recent, older map[uint64]stateID

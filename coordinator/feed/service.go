@@ -30,8 +30,8 @@ var (
 	ErrBadCursor = errors.New("invalid cursor")
 	// ErrExpired means that changes after the cursor may be missing, so the reader must start over.
 	ErrExpired = errors.New("the cursor has expired")
-	// ErrUnavailable means that this node cannot serve the feed now. The reader may retry with the same
-	// cursor, preferably at another node.
+	// ErrUnavailable means that this node cannot serve the feed now. The reader may retry with the
+	// same cursor, preferably at another node.
 	ErrUnavailable = errors.New("the change feed is unavailable")
 	// ErrTooManyStreams means that this node has reached [Options.MaxStreams].
 	ErrTooManyStreams = errors.New("too many change streams")
@@ -62,9 +62,9 @@ type Options struct {
 	Metrics    prometheus.Registerer
 }
 
-// Service serves the change feeds of all buckets to this node's clients, and this node's journals to the
-// streams on all nodes. Create it with [New], and keep [Service.Run] running. It is safe for concurrent
-// use.
+// Service serves the change feeds of all buckets to this node's clients, and this node's journals
+// to the streams on all nodes. Create it with [New], and keep [Service.Run] running. It is safe for
+// concurrent use.
 type Service struct {
 	opts    Options
 	stopped chan struct{} // closed when Run returns
@@ -86,25 +86,43 @@ type Service struct {
 // New creates a Service. It fails only if its metrics cannot be registered.
 func New(o Options) (*Service, error) {
 	s := &Service{
-		opts: o, stopped: make(chan struct{}), kick: make(chan struct{}, 1), streams: map[*Stream]struct{}{},
-		changes: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_changes_delivered_total",
-			Help: "Changed keys that the change streams on this node have delivered."}),
-		expiredCursors: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_changes_expired_cursors_total",
-			Help: "Change streams that this node rejected or ended with status 410, so that the reader had to start over."}),
+		opts:    o,
+		stopped: make(chan struct{}),
+		kick:    make(chan struct{}, 1),
+		streams: map[*Stream]struct{}{},
+		changes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_changes_delivered_total",
+			Help: "Changed keys that the change streams on this node have delivered.",
+		}),
+		expiredCursors: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_changes_expired_cursors_total",
+			Help: "Change streams that this node rejected or ended with status 410, " +
+				"so that the reader had to start over.",
+		}),
 	}
+
 	if o.Metrics == nil {
 		return s, nil
 	}
-	streams := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_changes_streams", Help: "Open change streams on this node."},
-		func() float64 { n, _ := s.describeStreams(); return float64(n) })
-	lag := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_changes_lag_seconds",
-		Help: "Age of the oldest change that any stream on this node has read from a journal, but has not delivered yet."},
+
+	streams := prometheus.NewGaugeFunc(
+		prometheus.GaugeOpts{Name: "starling_changes_streams", Help: "Open change streams on this node."},
+		func() float64 { n, _ := s.describeStreams(); return float64(n) },
+	)
+
+	lag := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_changes_lag_seconds",
+		Help: "Age of the oldest change that any stream on this node has read from a journal, " +
+			"but has not delivered yet.",
+	},
 		func() float64 { _, lag := s.describeStreams(); return lag.Seconds() })
+
 	for _, c := range []prometheus.Collector{s.changes, s.expiredCursors, streams, lag} {
 		if err := o.Metrics.Register(c); err != nil {
 			return nil, fmt.Errorf("feed: register metrics: %w", err)
 		}
 	}
+
 	return s, nil
 }
 
@@ -121,7 +139,8 @@ func (s *Service) describeStreams() (n int, maxLag time.Duration) {
 // confirmInterval is the time between attempts to confirm a new feed.
 const confirmInterval = 2 * time.Second
 
-// Run confirms new feeds until ctx is done, so that a reader can later start while a member is down.
+// Run confirms new feeds until ctx is done, so that a reader can later start while a member is
+// down.
 func (s *Service) Run(ctx context.Context) error {
 	defer close(s.stopped)
 	for {
@@ -129,6 +148,7 @@ func (s *Service) Run(ctx context.Context) error {
 		if !s.confirmFeeds(ctx) {
 			retry = time.After(confirmInterval)
 		}
+
 		select {
 		case <-s.kick:
 		case <-retry:
@@ -141,31 +161,38 @@ func (s *Service) Run(ctx context.Context) error {
 // Kick must be called after the bucket registry has changed. It does not block.
 func (s *Service) Kick() { sleep.Wake(s.kick) }
 
-// confirmFeeds tries to confirm the feeds that are not confirmed yet, and reports whether all now are.
+// confirmFeeds tries to confirm the feeds that are not confirmed yet, and reports whether all now
+// are.
 func (s *Service) confirmFeeds(ctx context.Context) bool {
 	for _, record := range s.opts.Replica.Buckets() {
 		if record.Feed == 0 {
 			continue
 		}
+
 		page, _, err := s.opts.Replica.ReadJournal(store.JournalQuery{Bucket: record.StoredName(), ID: record.Feed})
 		if err == nil && page.Confirmed {
 			continue
 		}
+
 		m := s.opts.Cluster.Map()
-		if !isConfirmed(m, s.describeJournals(ctx, memberIDs(m), record)) || s.opts.Replica.ConfirmJournal(record.StoredName(), record.Feed) != nil {
+		if !isConfirmed(m, s.describeJournals(ctx, memberIDs(m), record)) ||
+			s.opts.Replica.ConfirmJournal(record.StoredName(), record.Feed) != nil {
 			return false
 		}
 	}
+
 	return true
 }
 
 // isConfirmed reports whether all members are known to keep a journal, given the replies of all
-// members of m. That is the case if all of them have replied, or if a reply shows that the journal was
-// confirmed earlier. A node that joins later learns about the feed from the member that admits it.
+// members of m. That is the case if all of them have replied, or if a reply shows that the journal
+// was confirmed earlier. A node that joins later learns about the feed from the member that admits
+// it.
 func isConfirmed(m state.Map, results []pollResult) bool {
 	members := currentMembers(m)
 	return slices.ContainsFunc(results, func(r pollResult) bool { return r.err == nil && r.Confirmed }) ||
-		len(results) > 0 && !slices.ContainsFunc(results, func(r pollResult) bool { return r.err != nil || r.Members != members })
+		len(results) > 0 &&
+			!slices.ContainsFunc(results, func(r pollResult) bool { return r.err != nil || r.Members != members })
 }
 
 // memberIDs returns the IDs of the members that have not been removed, in the order of the map.
@@ -183,26 +210,28 @@ const Now = "now"
 
 // Request selects the changes of a [Stream].
 type Request struct {
-	// Bucket is the bucket's name, not its stored name. Only keys that start with Prefix are delivered.
+	// Bucket is the bucket's name, not its stored name. Only keys that start with Prefix are
+	// delivered.
 	Bucket, Prefix string
-	// Since is [Now], or the cursor of a [Checkpoint] for the same bucket and prefix. If it is empty, the
-	// stream delivers all existing keys as well as the changes from now on.
+	// Since is [Now], or the cursor of a [Checkpoint] for the same bucket and prefix. If it is
+	// empty, the stream delivers all existing keys as well as the changes from now on.
 	Since string
-	// If Shards is not 0, the partitions are divided into that many ranges, and only the keys in the range
-	// with the index Shard are delivered. A cursor does not record this, so a reader must resume with the
-	// same two values.
+	// If Shards is not 0, the partitions are divided into that many ranges, and only the keys in
+	// the range with the index Shard are delivered. A cursor does not record this, so a reader must
+	// resume with the same two values.
 	Shard, Shards int
 	// Tombstones makes the snapshot deliver the existing keys that have no live value too.
 	Tombstones bool
-	// SharedReads, if not nil, lets many streams share the memory for their batches. The stream holds one unit
-	// of the semaphore while it reads keys. The semaphore does not cover a batch that has been returned, so the
-	// caller must drop its references to the values before it blocks. Such streams do not count towards
-	// [Options.MaxStreams], so the caller must limit their number.
+	// SharedReads, if not nil, lets many streams share the memory for their batches. The stream
+	// holds one unit of the semaphore while it reads keys. The semaphore does not cover a batch
+	// that has been returned, so the caller must drop its references to the values before it
+	// blocks. Such streams do not count towards [Options.MaxStreams], so the caller must limit
+	// their number.
 	SharedReads *semaphore.Weighted
 }
 
-// partitionRange returns the range [from, to) of the partitions whose keys the request selects, out of
-// the given total.
+// partitionRange returns the range [from, to) of the partitions whose keys the request selects, out
+// of the given total.
 func (r *Request) partitionRange(total int) (from, to int) {
 	if r.Shards == 0 {
 		return 0, total
@@ -210,13 +239,14 @@ func (r *Request) partitionRange(total int) (from, to int) {
 	return r.Shard * total / r.Shards, (r.Shard + 1) * total / r.Shards
 }
 
-// Open starts a stream. It contacts all members once, which takes at most a few seconds. The caller must
-// close the stream. Open returns one of this package's errors, [rpc.ErrNotReady] if the node has not joined
-// its cluster yet, or the error of ctx.
+// Open starts a stream. It contacts all members once, which takes at most a few seconds. The caller
+// must close the stream. Open returns one of this package's errors, [rpc.ErrNotReady] if the node
+// has not joined its cluster yet, or the error of ctx.
 func (s *Service) Open(ctx context.Context, req Request) (*Stream, error) {
 	if s.opts.Replica.View() == nil {
 		return nil, rpc.ErrNotReady
 	}
+
 	st := newStream(s, req)
 	s.mu.Lock()
 	isFull := req.SharedReads == nil && s.countUnsharedStreams() >= s.opts.MaxStreams
@@ -224,7 +254,9 @@ func (s *Service) Open(ctx context.Context, req Request) (*Stream, error) {
 		s.streams[st] = struct{}{}
 	}
 	s.mu.Unlock()
-	err := fmt.Errorf("%w: this node has reached its limit of %d; try another node", ErrTooManyStreams, s.opts.MaxStreams)
+
+	err := fmt.Errorf("%w: this node has reached its limit of %d; try another node",
+		ErrTooManyStreams, s.opts.MaxStreams)
 	if !isFull {
 		err = st.open(ctx)
 	}
@@ -232,11 +264,12 @@ func (s *Service) Open(ctx context.Context, req Request) (*Stream, error) {
 		st.Close()
 		return nil, s.countError(err)
 	}
+
 	return st, nil
 }
 
-// countUnsharedStreams returns the number of streams that count towards [Options.MaxStreams]. The caller
-// must hold s.mu.
+// countUnsharedStreams returns the number of streams that count towards [Options.MaxStreams]. The
+// caller must hold s.mu.
 func (s *Service) countUnsharedStreams() (n int) {
 	for st := range s.streams {
 		if st.req.SharedReads == nil {
@@ -254,8 +287,8 @@ func (s *Service) countError(err error) error {
 	return err
 }
 
-// checkFeed returns an error unless the bucket with the given record has the feed that issued a cursor.
-// lastChange is the result of [state.Map.LastBucketChange].
+// checkFeed returns an error unless the bucket with the given record has the feed that issued a
+// cursor. lastChange is the result of [state.Map.LastBucketChange].
 func checkFeed(record bucket.Record, lastChange, feed uint64) error {
 	switch {
 	case record.Feed == feed:
@@ -265,6 +298,9 @@ func checkFeed(record bucket.Record, lastChange, feed uint64) error {
 	case record.Feed == 0:
 		return fmt.Errorf("%w: bucket %s was dropped, or its change feed was turned off", ErrExpired, record.Name)
 	}
-	return fmt.Errorf("%w: the change feed of bucket %s has restarted, because it was turned off and on, the bucket was recreated or changed its mode, or a data loss was accepted",
+
+	return fmt.Errorf(
+		"%w: the change feed of bucket %s has restarted, because it was turned off and on, "+
+			"the bucket was recreated or changed its mode, or a data loss was accepted",
 		ErrExpired, record.Name)
 }

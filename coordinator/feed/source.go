@@ -20,8 +20,8 @@ type queue struct {
 	// id is the member whose journal the entries are from, or zero for the snapshot.
 	id      ring.NodeID
 	entries []store.JournalEntry
-	// blocked is the error of the key at the head of the queue, if its last read failed. The queue is
-	// then empty, and is not filled again before retryAt.
+	// blocked is the error of the key at the head of the queue, if its last read failed. The queue
+	// is then empty, and is not filled again before retryAt.
 	blocked  error
 	failures int
 	retryAt  time.Time
@@ -49,13 +49,13 @@ type source struct {
 	oldestMS int64
 	// unpolled estimates the number of entries that followed the last page.
 	unpolled int64
-	// goal is the first reply whose Tail the position has not reached yet. A busy journal grows all the
-	// time, so the stream may never be at the Tail of the latest reply.
+	// goal is the first reply whose Tail the position has not reached yet. A busy journal grows all
+	// the time, so the stream may never be at the Tail of the latest reply.
 	goal *sourceReply
 	// readAt is a time before which all entries of the journal have been read.
 	readAt time.Time
-	// sawRedundancy is true if the position has reached the Tail of a reply that reported full redundancy,
-	// and that was requested after the last loss.
+	// sawRedundancy is true if the position has reached the Tail of a reply that reported full
+	// redundancy, and that was requested after the last loss.
 	sawRedundancy bool
 }
 
@@ -77,14 +77,15 @@ func (src *source) failPoll(err error) {
 	src.retryLater()
 }
 
-// updateMembers applies the membership changes in m to the cursor, and keeps one source for each of the
-// cursor's members.
+// updateMembers applies the membership changes in m to the cursor, and keeps one source for each of
+// the cursor's members.
 func (st *Stream) updateMembers(m state.Map) error {
 	// A member that has left is kept only while the stream holds its final page.
 	isDraining := func(p *position) bool {
 		i := slices.IndexFunc(st.sources, func(src *source) bool { return src.position == p })
 		return i >= 0 && st.sources[i].page != nil && st.sources[i].page.isLast()
 	}
+
 	removed := st.cursor.removed
 	members := currentMembers(m)
 	if err := st.cursor.update(m, isDraining); err != nil {
@@ -93,6 +94,7 @@ func (st *Stream) updateMembers(m state.Map) error {
 	if st.sources != nil && removed == st.cursor.removed && members == st.members {
 		return nil
 	}
+
 	st.members = members
 	st.forgetRedundancy()
 	old := st.sources
@@ -105,6 +107,7 @@ func (st *Stream) updateMembers(m state.Map) error {
 		r := m.Members[slices.IndexFunc(m.Members, func(r state.Member) bool { return keyOf(r.ID) == p.member })]
 		st.sources[i] = &source{queue: queue{id: r.ID}, position: p, name: r.Name}
 	}
+
 	return nil
 }
 
@@ -127,12 +130,22 @@ func (st *Stream) sendPolls() {
 		if src.isFinished || src.isPolling || src.page != nil || time.Now().Before(src.retryAt) {
 			continue
 		}
+
 		src.isPolling = true
-		// Hold the poll only if the member is known to be reachable, so that a new or returning member is
-		// reported promptly.
-		req := pollRequest{Hold: src.hasReplied && src.pollErr == nil, JournalQuery: store.JournalQuery{
-			Bucket: st.record.StoredName(), ID: st.cursor.feed, After: src.Position, Prefix: st.req.Prefix, NotBeforeMS: src.notBeforeMS, Limit: store.MaxJournalPage,
-		}}
+		// Hold the poll only if the member is known to be reachable, so that a new or returning
+		// member is reported promptly.
+		req := pollRequest{
+			Hold: src.hasReplied && src.pollErr == nil,
+			JournalQuery: store.JournalQuery{
+				Bucket:      st.record.StoredName(),
+				ID:          st.cursor.feed,
+				After:       src.Position,
+				Prefix:      st.req.Prefix,
+				NotBeforeMS: src.notBeforeMS,
+				Limit:       store.MaxJournalPage,
+			},
+		}
+
 		r := &sourceReply{src: src, epoch: st.epoch, pollResult: pollResult{sentAt: time.Now()}}
 		st.polls.Go(func() {
 			r.pollReply, r.err = st.s.poll(st.ctx, src.id, req)
@@ -144,8 +157,8 @@ func (st *Stream) sendPolls() {
 	}
 }
 
-// receive queues the entries of a reply. It returns [ErrExpired] if the member has lost entries that the
-// cursor needs.
+// receive queues the entries of a reply. It returns [ErrExpired] if the member has lost entries
+// that the cursor needs.
 func (st *Stream) receive(r *sourceReply) error {
 	src := r.src
 	src.isPolling = false
@@ -157,14 +170,17 @@ func (st *Stream) receive(r *sourceReply) error {
 		return nil
 	}
 	if err := st.checkPage(src, &r.pollReply); err != nil {
-		// The member may have trimmed its journal because the feed has ended. If so, report that cause.
+		// The member may have trimmed its journal because the feed has ended. If so, report that
+		// cause.
 		return cmp.Or(st.checkCluster(st.s.opts.Cluster.Map()), err)
 	}
+
 	r.Entries = st.selectShard(r.Entries)
 	src.unpolled = 0
 	if r.Next.Offset > src.Offset && r.Tail.Offset > r.Next.Offset {
 		src.unpolled = int64(uint64(len(r.Entries)) * (r.Tail.Offset - r.Next.Offset) / (r.Next.Offset - src.Offset))
 	}
+
 	src.hasReplied = true
 	src.pollErr = nil
 	src.page = r
@@ -180,6 +196,7 @@ func (st *Stream) selectShard(entries []store.JournalEntry) []store.JournalEntry
 	if st.req.Shards <= 1 {
 		return entries
 	}
+
 	total := st.s.opts.Replica.View().Ring().Config().Partitions
 	stored := st.record.StoredName()
 	from, to := st.req.partitionRange(total)
@@ -195,9 +212,12 @@ func (st *Stream) checkPage(src *source, r *pollReply) error {
 	case r.Tail.Compare(src.Position) < 0:
 		return fmt.Errorf("%w: the data directory of %s has been rolled back to an earlier state", ErrExpired, src.name)
 	case r.HasGap:
-		return fmt.Errorf("%w: the journal of %s no longer reaches back to it; bucket %s keeps changes for %v, within the limit changes_max_bytes of each node",
+		return fmt.Errorf(
+			"%w: the journal of %s no longer reaches back to it; bucket %s keeps changes for %v, "+
+				"within the limit changes_max_bytes of each node",
 			ErrExpired, src.name, st.req.Bucket, st.record.Properties.Changes)
 	}
+
 	return nil
 }
 
@@ -208,6 +228,7 @@ func (st *Stream) advance(src *source, n int) error {
 		next = src.entries[n-1].End
 		src.entries = src.entries[n:]
 	}
+
 	if len(src.entries) == 0 {
 		next = page.Next
 		src.page = nil
@@ -215,12 +236,14 @@ func (st *Stream) advance(src *source, n int) error {
 	} else {
 		src.oldestMS = src.entries[0].TimeMS
 	}
+
 	if n > 0 || src.page == nil {
 		src.blocked, src.failures = nil, 0
 	}
 	if n > 0 || next == page.Tail {
 		src.notBeforeMS = 0
 	}
+
 	m := st.s.opts.Cluster.Map()
 	if src.Boot < page.LogLossBoot && next.Boot >= page.LogLossBoot {
 		st.forgetRedundancy()
@@ -228,27 +251,32 @@ func (st *Stream) advance(src *source, n int) error {
 			return err
 		}
 	}
+
 	src.Position = next
 	for _, r := range []*sourceReply{src.goal, page} {
 		if r != nil && next.Compare(r.Tail) >= 0 {
 			st.reachTail(r)
 		}
 	}
+
 	if src.page == nil && page.isLast() {
 		st.forgetRedundancy()
 		st.isCursorUrgent = true
 		return st.cursor.finish(m, src.position)
 	}
+
 	return nil
 }
 
-// reachTail records that a source has read all entries that its journal held at the time of the reply r.
+// reachTail records that a source has read all entries that its journal held at the time of the
+// reply r.
 func (st *Stream) reachTail(r *sourceReply) {
 	src := r.src
 	src.goal = nil
 	if r.Members != st.members {
 		return // There may be members whose journals the stream does not read yet.
 	}
+
 	src.readAt = r.sentAt.Add(r.Held)
 	switch {
 	case !r.IsRedundant:
@@ -273,8 +301,8 @@ func (st *Stream) unreachable() (names []string) {
 	return names
 }
 
-// updateThrough advances st.through. A write that a quorum has acknowledged is in at least two journals, so
-// a stream with a spare journal need not wait for its slowest member.
+// updateThrough advances st.through. A write that a quorum has acknowledged is in at least two
+// journals, so a stream with a spare journal need not wait for its slowest member.
 func (st *Stream) updateThrough() {
 	var times []time.Time
 	for _, src := range st.sources {
@@ -282,6 +310,7 @@ func (st *Stream) updateThrough() {
 			times = append(times, src.readAt)
 		}
 	}
+
 	slices.SortFunc(times, time.Time.Compare)
 	if st.cursor.hasSpare && len(times) > 1 {
 		times = times[1:]

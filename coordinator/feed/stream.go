@@ -28,64 +28,71 @@ const (
 type Change struct {
 	Key    string
 	Result coordinator.GetResult
-	// View holds the values of Result when it was read. If it has no live value, the key has been deleted
-	// or has expired.
+	// View holds the values of Result when it was read. If it has no live value, the key has been
+	// deleted or has expired.
 	View datatype.View
 }
 
 // A Checkpoint describes the progress of a stream.
 type Checkpoint struct {
-	// Cursor resumes the stream at any node. It is URL-safe, and has about 50 characters plus 15 for each
-	// member. During the snapshot it also holds a key.
+	// Cursor resumes the stream at any node. It is URL-safe, and has about 50 characters plus 15
+	// for each member. During the snapshot it also holds a key.
 	Cursor string
 	// InSnapshot is true if the existing keys have not all been delivered yet.
 	InSnapshot bool
-	// Through is a time before which every write that a strict quorum acknowledged has been delivered, by
-	// this node's clock. It is zero until the stream has caught up for the first time.
+	// Through is a time before which every write that a strict quorum acknowledged has been
+	// delivered, by this node's clock. It is zero until the stream has caught up for the first
+	// time.
 	Through time.Time
-	// Lag is the age of the oldest change that the stream has found in a journal, and has not delivered.
+	// Lag is the age of the oldest change that the stream has found in a journal, and has not
+	// delivered.
 	Lag time.Duration
-	// Backlog estimates the number of changes that the journals hold, and the stream has not delivered.
+	// Backlog estimates the number of changes that the journals hold, and the stream has not
+	// delivered.
 	Backlog int64
 	// Unreachable lists the names of the members whose journals cannot be read now.
 	Unreachable []string
-	// Blocked is not nil while a key cannot be read, which also delays the changes that follow it in the
-	// same journal. The stream keeps retrying.
+	// Blocked is not nil while a key cannot be read, which also delays the changes that follow it
+	// in the same journal. The stream keeps retrying.
 	Blocked error
 }
 
 // A Batch is the next part of a stream.
 type Batch struct {
-	// Changes has each key at most once. Their objects total at most 256 KiB, unless there is only one.
+	// Changes has each key at most once. Their objects total at most 256 KiB, unless there is only
+	// one.
 	Changes []Change
-	// SnapshotEnd is true if all keys that existed when the reader started have now been delivered. Changes
-	// made in the meantime, including deletes, are delivered among those keys.
+	// SnapshotEnd is true if all keys that existed when the reader started have now been delivered.
+	// Changes made in the meantime, including deletes, are delivered among those keys.
 	SnapshotEnd bool
 	// Checkpoint covers Changes, so the reader must not store it before it has processed them.
 	Checkpoint Checkpoint
 }
 
-// A Stream delivers the changes of a bucket to one reader. Create it with [Service.Open]. It is not safe for
-// concurrent use.
+// A Stream delivers the changes of a bucket to one reader. Create it with [Service.Open]. It is not
+// safe for concurrent use.
 type Stream struct {
 	s      *Service
 	req    Request
 	record bucket.Record
 	cursor *cursor
 
-	// ctx ends when the stream is closed. It is the parent of all polls, whose outcomes arrive on replies.
+	// ctx ends when the stream is closed. It is the parent of all polls, whose outcomes arrive on
+	// replies.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	polls   sync.WaitGroup
 	replies chan *sourceReply
 
-	// sources has one element for each member of the cursor, and members summarizes the current members.
+	// sources has one element for each member of the cursor, and members summarizes the current
+	// members.
 	sources []*source
 	members memberSet
 	// epoch is incremented whenever the cluster may have lost redundancy.
 	epoch int
 
-	// snapshot holds the rest of snapshotPage, which is the listing that is being delivered, or nil.
+	// snapshot holds the rest of snapshotPage, which is the listing that is being delivered, or
+	// nil.
 	snapshot     queue
 	snapshotPage *coordinator.ListPage
 
@@ -99,9 +106,9 @@ type Stream struct {
 	// last is the checkpoint of the previous batch, which was returned at lastAt.
 	last   Checkpoint
 	lastAt time.Time
-	// isCursorUrgent is true if the current cursor would survive the removal of a member, but the last
-	// cursor sent to the reader would not. The reader needs the new cursor immediately, because this node
-	// may be about to leave too.
+	// isCursorUrgent is true if the current cursor would survive the removal of a member, but the
+	// last cursor sent to the reader would not. The reader needs the new cursor immediately,
+	// because this node may be about to leave too.
 	isCursorUrgent bool
 }
 
@@ -114,8 +121,8 @@ func newStream(s *Service, req Request) *Stream {
 	return st
 }
 
-// Record returns the bucket's record from when the stream was opened. Its stored name and mode do not change
-// during the stream.
+// Record returns the bucket's record from when the stream was opened. Its stored name and mode do
+// not change during the stream.
 func (st *Stream) Record() bucket.Record { return st.record }
 
 // Close ends the stream and waits for its goroutines.
@@ -127,25 +134,29 @@ func (st *Stream) Close() {
 	delete(st.s.streams, st)
 }
 
-// Next returns the next batch. The first call returns immediately with only a checkpoint. Later calls
-// return when there are changes or the stream's status has changed, and otherwise after about five
-// seconds.
+// Next returns the next batch. The first call returns immediately with only a checkpoint. Later
+// calls return when there are changes or the stream's status has changed, and otherwise after about
+// five seconds.
 //
-// Next returns [ErrExpired], [ErrUnavailable], [rpc.ErrNotReady] if the node is stopping, or the error of ctx.
-// After an error, the caller may only close the stream.
+// Next returns [ErrExpired], [ErrUnavailable], [rpc.ErrNotReady] if the node is stopping, or the
+// error of ctx. After an error, the caller may only close the stream.
 func (st *Stream) Next(ctx context.Context) (Batch, error) {
 	if st.lastAt.IsZero() {
 		return st.finishBatch(Batch{}, st.checkpoint()), nil
 	}
+
 	for {
 		b, err := st.step(ctx)
 		if err != nil {
 			return Batch{}, st.s.countError(err)
 		}
+
 		c := st.checkpoint()
-		if len(b.Changes) > 0 || b.SnapshotEnd || st.isCursorUrgent || c.differsFrom(st.last) || time.Since(st.lastAt) >= checkpointInterval {
+		if len(b.Changes) > 0 || b.SnapshotEnd || st.isCursorUrgent ||
+			c.differsFrom(st.last) || time.Since(st.lastAt) >= checkpointInterval {
 			return st.finishBatch(b, c), nil
 		}
+
 		if err := st.waitForWork(ctx); err != nil {
 			return Batch{}, st.s.countError(err)
 		}
@@ -162,30 +173,39 @@ func (st *Stream) step(ctx context.Context) (b Batch, err error) {
 			received = false
 		}
 	}
+
 	if err != nil {
 		return b, err
 	}
+
 	st.listSnapshotPage(ctx)
 	reads := st.planReads()
 	b.Changes = st.readKeys(ctx, reads)
+
 	// The map must be checked after the reads. See invariant 3.
-	if err := cmp.Or(ctx.Err(), st.checkCluster(st.s.opts.Cluster.Map()), st.checkConnected(isolationTimeout)); err != nil {
+	if err := cmp.Or(
+		ctx.Err(), st.checkCluster(st.s.opts.Cluster.Map()), st.checkConnected(isolationTimeout),
+	); err != nil {
 		return b, err
 	}
+
 	for _, src := range st.sources {
 		if src.page == nil {
 			continue
 		}
+
 		n, failure := reads.countRead(&src.queue)
 		if err := st.advance(src, n); err != nil {
 			return b, err
 		}
 		if failure != nil {
-			// Poll the member again instead of keeping its page, because it may be the member that failed.
+			// Poll the member again instead of keeping its page, because it may be the member that
+			// failed.
 			src.page, src.blocked = nil, failure
 			src.retryLater()
 		}
 	}
+
 	b.SnapshotEnd = st.advanceSnapshot(reads)
 	st.sendPolls()
 	return b, nil
@@ -199,16 +219,20 @@ func (st *Stream) waitForWork(ctx context.Context) error {
 			wakeAt = q.retryAt
 		}
 	}
+
 	for _, src := range st.sources {
 		if !src.isFinished && !src.isPolling {
 			wakeFor(&src.queue)
 		}
 	}
+
 	if st.cursor.inSnapshot {
 		wakeFor(&st.snapshot)
 	}
+
 	timer := time.NewTimer(time.Until(wakeAt))
 	defer timer.Stop()
+
 	select {
 	case r := <-st.replies:
 		return st.receive(r)
@@ -227,43 +251,59 @@ func (st *Stream) listSnapshotPage(ctx context.Context) {
 	if !st.cursor.inSnapshot || st.snapshotPage != nil || time.Now().Before(q.retryAt) {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	// The listing only supplies names. It includes the keys that appear deleted, because that delete may
-	// exist on a single replica and be lost with it. Reading the key writes the delete back.
+
+	// The listing only supplies names. It includes the keys that appear deleted, because that
+	// delete may exist on a single replica and be lost with it. Reading the key writes the delete
+	// back.
 	from, to := st.req.partitionRange(st.s.opts.Replica.View().Ring().Config().Partitions)
 	if from == to {
 		st.snapshotPage = &coordinator.ListPage{}
 		return
 	}
+
 	page, err := st.s.opts.List(ctx, coordinator.ListRequest{
-		Bucket: st.record.StoredName(), Prefix: st.req.Prefix, After: st.cursor.snapshotAfter, Limit: snapshotPageKeys, From: from, To: to,
-		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum}.WithBucketDefaults(st.record.Properties), IncludeDeleted: true,
+		Bucket: st.record.StoredName(),
+		Prefix: st.req.Prefix,
+		After:  st.cursor.snapshotAfter,
+		Limit:  snapshotPageKeys,
+		From:   from,
+		To:     to,
+		Consistency: coordinator.Consistency{Level: coordinator.LevelQuorum}.WithBucketDefaults(
+			st.record.Properties,
+		),
+		IncludeDeleted: true,
 	})
+
 	q.blocked = err
 	if err != nil {
 		q.retryLater()
 		return
 	}
+
 	for _, e := range page.Entries {
 		q.entries = append(q.entries, store.JournalEntry{Key: e.Ref.Key})
 	}
 	st.snapshotPage = &coordinator.ListPage{More: page.More, Next: page.Next}
 }
 
-// advanceSnapshot moves the cursor past the keys of the snapshot that have been read, and reports whether
-// that has completed the snapshot.
+// advanceSnapshot moves the cursor past the keys of the snapshot that have been read, and reports
+// whether that has completed the snapshot.
 func (st *Stream) advanceSnapshot(reads readPlan) (ended bool) {
 	q, page := &st.snapshot, st.snapshotPage
 	if page == nil {
 		return false
 	}
+
 	n, failure := reads.countRead(q)
 	if n > 0 {
 		st.cursor.snapshotAfter = q.entries[n-1].Key
 		q.entries = q.entries[n:]
 		q.failures = 0
 	}
+
 	switch {
 	case failure != nil:
 		st.snapshotPage, q.blocked = nil, failure
@@ -273,6 +313,7 @@ func (st *Stream) advanceSnapshot(reads readPlan) (ended bool) {
 		st.cursor.snapshotAfter = page.Next
 		st.cursor.inSnapshot = page.More
 	}
+
 	return !st.cursor.inSnapshot
 }
 
@@ -283,6 +324,7 @@ func (st *Stream) checkpoint() Checkpoint {
 	if !st.through.IsZero() && st.s.opts.Now().UnixMilli() > 0 {
 		c.Through = st.s.opts.Now().Add(-time.Since(st.through))
 	}
+
 	var oldestMS int64
 	for _, src := range st.sources {
 		c.Backlog += int64(len(src.entries)) + src.unpolled
@@ -291,7 +333,9 @@ func (st *Stream) checkpoint() Checkpoint {
 			oldestMS = min(src.oldestMS, cmp.Or(oldestMS, src.oldestMS))
 		}
 	}
-	c.Backlog /= int64(max(1, min(len(st.sources), st.s.opts.Replica.View().Ring().Config().Replicas))) // Every replica has an entry.
+
+	// Every replica has an entry.
+	c.Backlog /= int64(max(1, min(len(st.sources), st.s.opts.Replica.View().Ring().Config().Replicas)))
 	st.oldestMS.Store(oldestMS)
 	c.Lag = st.lag()
 	return c
@@ -305,9 +349,11 @@ func (st *Stream) lag() time.Duration {
 	return 0
 }
 
-// differsFrom reports whether c differs enough from the previous checkpoint o to be sent immediately.
+// differsFrom reports whether c differs enough from the previous checkpoint o to be sent
+// immediately.
 func (c Checkpoint) differsFrom(o Checkpoint) bool {
-	return !slices.Equal(c.Unreachable, o.Unreachable) || (c.Blocked == nil) != (o.Blocked == nil) || c.Through.IsZero() != o.Through.IsZero()
+	return !slices.Equal(c.Unreachable, o.Unreachable) ||
+		(c.Blocked == nil) != (o.Blocked == nil) || c.Through.IsZero() != o.Through.IsZero()
 }
 
 // finishBatch adds the checkpoint c and the cursor to a batch that is about to be returned.

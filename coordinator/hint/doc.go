@@ -60,10 +60,10 @@
 //     partition's current replicas, and returns nil only when all of them have the object.
 //   - An unreadable hint is left in place, counted and logged. The owners that acknowledged the
 //     write still have it, and anti-entropy propagates it.
-//   - A move makes the hint durable on N/2+1 receivers before dropping it here, where N is the number
-//     of replicas. A move therefore leaves a write on at least N/2+1 disks, even if a receiver already
-//     held another copy. A crash or a lost response may leave the hint on more nodes. That only
-//     causes duplicate deliveries.
+//   - A move makes the hint durable on N/2+1 receivers before dropping it here, where N is the
+//     number of replicas. A move therefore leaves a write on at least N/2+1 disks, even if a
+//     receiver already held another copy. A crash or a lost response may leave the hint on more
+//     nodes. That only causes duplicate deliveries.
 //
 // # Why a purge sees a hint that moves
 //

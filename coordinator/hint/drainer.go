@@ -41,10 +41,14 @@ func New(o Options) (*Drainer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Drainer{
-		opts: o, kick: make(chan struct{}, 1), limiter: throttle.NewLimiter(deliveryClass, throttle.Fixed(o.BytesPerSecond), o.Pressure),
+		opts:    o,
+		kick:    make(chan struct{}, 1),
+		limiter: throttle.NewLimiter(deliveryClass, throttle.Fixed(o.BytesPerSecond), o.Pressure),
 		targets: make(map[ring.NodeID]*target),
 	}
+
 	if d.metrics, err = newMetrics(d); err != nil {
 		return nil, fmt.Errorf("hint: register metrics: %w", err)
 	}
@@ -58,15 +62,19 @@ func (d *Drainer) Run(ctx context.Context) error {
 		return errors.New("hint: already running")
 	}
 	defer d.setRunning(false)
+
 	var passes sync.WaitGroup
 	defer passes.Wait()
+
 	ticker := time.NewTicker(d.opts.Tick)
 	defer ticker.Stop()
+
 	for {
 		d.forgetRemoved()
 		for _, t := range d.takeDueTargets() {
 			passes.Go(func() { d.runPass(ctx, t) })
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -96,6 +104,7 @@ func (d *Drainer) takeDueTargets() []*target {
 			due = append(due, t)
 		}
 	}
+
 	return due
 }
 
@@ -104,12 +113,15 @@ func (d *Drainer) forgetRemoved() {
 	if d.opts.Members == nil {
 		return
 	}
+
 	keep := d.opts.Members()
 	for _, total := range d.opts.Store.HintTotals() {
 		keep = append(keep, total.Target)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	maps.DeleteFunc(d.targets, func(id ring.NodeID, t *target) bool {
 		return !slices.Contains(keep, id) && t.canStartPass(time.Now())
 	})
@@ -125,6 +137,7 @@ func (d *Drainer) isLeaving() bool { return d.opts.Mover != nil && d.opts.Mover.
 func (d *Drainer) target(id ring.NodeID) *target {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	t, ok := d.targets[id]
 	if !ok {
 		t = newTarget(id, d.opts.MaxWindow)
@@ -145,9 +158,11 @@ func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 	d.mu.Lock()
 	running := d.running
 	d.mu.Unlock()
+
 	if !running {
 		return 0, ErrNotRunning
 	}
+
 	var pending int64
 	for _, total := range d.opts.Store.HintTotals() {
 		if id := ring.NodeID(total.Target); target.IsZero() || target == id {
@@ -155,6 +170,7 @@ func (d *Drainer) Replay(target ring.NodeID) (int64, error) {
 			pending += total.Hints
 		}
 	}
+
 	d.Kick()
 	return pending, nil
 }
@@ -167,12 +183,15 @@ func (d *Drainer) Targets() []Target {
 		totals[total.Target] = total
 		d.target(total.Target)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	list := make([]Target, 0, len(d.targets))
 	for id, t := range d.targets {
 		list = append(list, t.report(totals[id]))
 	}
+
 	slices.SortFunc(list, func(a, b Target) int { return a.Node.Compare(b.Node) })
 	return list
 }
@@ -218,6 +237,7 @@ func (d *Drainer) runPass(ctx context.Context, t *target) {
 		p.inFlight++
 		go func() { p.results <- d.deliver(ctx, h) }() // awaited below
 	}
+
 	for p.inFlight > 0 {
 		p.handleResult(<-p.results)
 	}
@@ -261,11 +281,13 @@ func sizeOf(h object.Hint) int64 {
 func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 	ctx, cancel := context.WithTimeout(ctx, d.opts.Timeout)
 	defer cancel()
+
 	start := time.Now()
 	send, move := d.opts.Deliverer.Deliver, !d.opts.Deliverer.Usable(h.Target) && d.isLeaving()
 	if move {
 		send = d.opts.Mover.Move
 	}
+
 	err := send(ctx, h.Target, h.Ref, h.Object)
 	r := result{elapsed: time.Since(start), err: err, moved: move}
 	if err == nil {
@@ -289,6 +311,7 @@ func (p *pass) handleResult(r result) {
 		p.done++
 		p.t.window.onSuccess(now, r.elapsed)
 		p.t.recordSuccess(r.dropped)
+
 		switch {
 		case !r.dropped:
 			m[changed].Add(1)
@@ -320,6 +343,7 @@ func (p *pass) recordDamage(at object.Ref, err error) {
 	if _, known := p.t.damaged[at]; known || len(p.t.damaged) == maxDamaged {
 		return
 	}
+
 	p.t.damaged[at] = struct{}{}
 	p.d.metrics.damaged.Inc()
 	p.d.opts.Logger.Error("hint: skipping unreadable hint", "peer", p.d.opts.PeerName(p.t.id),

@@ -51,6 +51,7 @@ func TestUnusableTargetWaits(t *testing.T) {
 		w.cluster.setDown(nodeID(1), true)
 		w.start()
 		time.Sleep(time.Hour)
+
 		got := w.target(nodeID(1))
 		if got.State != Waiting || got.Hints != 10 || got.Bytes == 0 || got.Delivered != 0 {
 			t.Errorf("reported as %+v", got)
@@ -64,11 +65,13 @@ func TestUnusableTargetWaits(t *testing.T) {
 		if n := w.store.walked(); n != 1 {
 			t.Errorf("%d walks over hints, want one of the target that is up", n)
 		}
+
 		hints := w.metric("starling_hints_pending", "node-1")
 		bytes := w.metric("starling_hints_pending_bytes", "node-1")
 		if hints != 10 || bytes != float64(got.Bytes) {
 			t.Errorf("metrics say %v hints and %v bytes", hints, bytes)
 		}
+
 		w.cluster.setDown(nodeID(1), false)
 		if took := w.drained(5 * time.Second); took > DefaultTick+100*time.Millisecond {
 			t.Errorf("took %v without any call", took)
@@ -98,6 +101,7 @@ func TestTargetThatGoesDownEndsThePass(t *testing.T) {
 				w.cluster.setDown(nodeID(1), true)
 			}
 		}
+
 		w.start()
 		time.Sleep(time.Minute)
 		if n := len(w.cluster.deliveries()); n > 20+DefaultMaxWindow {
@@ -106,6 +110,7 @@ func TestTargetThatGoesDownEndsThePass(t *testing.T) {
 		if got := w.target(nodeID(1)); got.State != Waiting || got.LastError != "" {
 			t.Errorf("reported as %+v", got)
 		}
+
 		w.cluster.setDown(nodeID(1), false)
 		w.drained(time.Second)
 	})
@@ -121,6 +126,7 @@ func TestDeliveryResumesAfterRestart(t *testing.T) {
 		if got := w.target(nodeID(1)); got.State != Draining {
 			t.Errorf("reported as %+v", got)
 		}
+
 		w.stop()
 		if got := w.target(nodeID(1)); got.State != Waiting || got.LastError != "" {
 			t.Errorf("after the end reported as %+v", got)
@@ -128,11 +134,13 @@ func TestDeliveryResumesAfterRestart(t *testing.T) {
 		if left := w.store.left(); left == 0 || left == 200 {
 			t.Fatalf("stopped with %d hints left, want a stop halfway", left)
 		}
+
 		before := len(w.cluster.deliveries())
 		time.Sleep(time.Minute)
 		if n := len(w.cluster.deliveries()); n != before {
 			t.Errorf("%d deliveries after the end", n-before)
 		}
+
 		w.start()
 		w.drained(10 * time.Second)
 	})
@@ -149,6 +157,7 @@ func TestRedeliveryAfterCrashIsIdempotent(t *testing.T) {
 		if got := w.target(nodeID(1)); got.Delivered != 0 || !strings.Contains(got.LastError, "power is gone") {
 			t.Errorf("reported as %+v", got)
 		}
+
 		w.stop()
 		w.store.setFailDrop(nil)
 		before := len(w.cluster.deliveries())
@@ -168,6 +177,7 @@ func TestHintChangedDuringDeliveryIsKept(t *testing.T) {
 				w.hint(nodeID(1), 3, valued(t, 1000, 50))
 			}
 		}
+
 		w.start()
 		w.drained(5 * time.Second)
 		if n := len(w.cluster.deliveries()); n != 11 {
@@ -187,11 +197,13 @@ func TestHintsBeforeCursorAreDeliveredInNextPass(t *testing.T) {
 		for n := range 20 {
 			w.hint(nodeID(1), 100+7*n, valued(t, 1, 10))
 		}
+
 		w.cluster.during = func(n int, _ name) {
 			if n == 10 {
 				w.hint(nodeID(1), 2, valued(t, 1, 10)) // in the same partition as the other hints
 			}
 		}
+
 		w.start()
 		w.drained(time.Second)
 	})
@@ -202,32 +214,40 @@ func TestFailurePausesAndRecovers(t *testing.T) {
 		healed := false
 		w.hint(nodeID(1), 0, valued(t, 1, 10))
 		w.cluster.took = func(int, int) time.Duration { return 0 }
+
 		w.cluster.err = func(int) error {
 			if healed {
 				return nil
 			}
 			return errors.New("test: it hurts")
 		}
+
 		w.opts.Tick = 10 * time.Millisecond
 		w.start()
 		time.Sleep(30 * time.Second)
 		if got := w.target(nodeID(1)); got.State != Waiting || got.LastError != "test: it hurts" {
 			t.Errorf("reported as %+v", got)
 		}
+
 		var at []time.Duration
 		for _, s := range w.cluster.deliveries() {
 			at = append(at, s.at)
 		}
+
 		ms := time.Millisecond
-		want := []time.Duration{0, 250 * ms, 750 * ms, 1750 * ms, 3750 * ms, 7750 * ms, 12750 * ms, 17750 * ms, 22750 * ms, 27750 * ms}
+		want := []time.Duration{
+			0, 250 * ms, 750 * ms, 1750 * ms, 3750 * ms, 7750 * ms, 12750 * ms, 17750 * ms, 22750 * ms, 27750 * ms,
+		}
 		if !slices.Equal(at, want) {
 			t.Errorf("tried at %v, want %v", at, want)
 		}
+
 		w.cluster.change(func() { healed = true })
 		w.drained(5 * time.Second)
 		if got := w.target(nodeID(1)); got.LastError != "" || got.State != Idle {
 			t.Errorf("after it healed, reported as %+v", got)
 		}
+
 		// The success has reset the backoff.
 		w.cluster.change(func() { healed = false })
 		before := len(w.cluster.deliveries())
@@ -248,6 +268,7 @@ func TestFailureEndsThePass(t *testing.T) {
 			}
 			return nil
 		}
+
 		w.start()
 		time.Sleep(200 * time.Millisecond)
 		if n := len(w.cluster.deliveries()); n >= 2*firstWindow {
@@ -263,12 +284,14 @@ func TestReplay(t *testing.T) {
 		w.hints(nodeID(1), 10, 10)
 		w.hints(nodeID(2), 5, 10)
 		w.cluster.setDown(nodeID(2), true)
+
 		w.cluster.err = func(int) error {
 			if healed {
 				return nil
 			}
 			return errors.New("test: it hurts")
 		}
+
 		w.opts.Tick = time.Hour
 		w.start()
 		time.Sleep(5 * time.Millisecond)
@@ -281,6 +304,7 @@ func TestReplay(t *testing.T) {
 		if n, err := w.drainer.Replay(nodeID(2)); n != 5 || err != nil {
 			t.Errorf("replay for the other target: %d hints, %v", n, err)
 		}
+
 		time.Sleep(10 * time.Millisecond)
 		if n := w.store.left(); n != 15 {
 			t.Errorf("%d hints are left: the replay of another target ended the pause", n)
@@ -288,18 +312,22 @@ func TestReplay(t *testing.T) {
 		if n, err := w.drainer.Replay(nodeID(1)); n != 10 || err != nil {
 			t.Errorf("%d hints, %v", n, err)
 		}
+
 		time.Sleep(50 * time.Millisecond)
 		if n := w.store.left(); n != 5 {
 			t.Errorf("%d hints are left, want only the hints for the target that is down", n)
 		}
+
 		w.cluster.setDown(nodeID(2), false)
 		if n, err := w.drainer.Replay(ring.NodeID{}); n != 5 || err != nil {
 			t.Errorf("replay for all targets: %d hints, %v", n, err)
 		}
+
 		w.drained(time.Second)
 		if n, err := w.drainer.Replay(nodeID(9)); n != 0 || err != nil {
 			t.Errorf("replay for an unknown target: %d hints, %v", n, err)
 		}
+
 		w.stop()
 		if _, err := w.drainer.Replay(ring.NodeID{}); !errors.Is(err, ErrNotRunning) {
 			t.Errorf("after the end: %v", err)
@@ -318,10 +346,12 @@ func TestDeliveryTimesOut(t *testing.T) {
 			}
 			return time.Millisecond
 		}
+
 		w.start()
 		if took := w.drained(5 * time.Second); took < time.Second+minBackoff {
 			t.Errorf("took %v", took)
 		}
+
 		d := w.cluster.deliveries()
 		if len(d) != 2 || d[0].end != time.Second || !errors.Is(d[0].err, context.DeadlineExceeded) {
 			t.Errorf("deliveries %+v", d)
@@ -340,13 +370,16 @@ func TestDamagedHintIsSkipped(t *testing.T) {
 		if n := w.store.left(); n != 1 {
 			t.Fatalf("%d hints are left, want the damaged one", n)
 		}
+
 		got := w.target(nodeID(1))
 		if got.State != Waiting || got.Hints != 1 || got.Delivered != 49 || got.LastError != errDamage.Error() {
 			t.Errorf("reported as %+v", got)
 		}
+
 		if n := w.metric("starling_hints_damaged_total", ""); n != 1 {
 			t.Errorf("counted %v times", n)
 		}
+
 		n := strings.Count(w.log.String(), "skipping unreadable hint")
 		if n != 1 || !strings.Contains(w.log.String(), "key=key-00017") {
 			t.Errorf("logged %d times:\n%s", n, w.log)
@@ -354,6 +387,7 @@ func TestDamagedHintIsSkipped(t *testing.T) {
 		if n := w.store.walked(); n > 130 {
 			t.Errorf("%d walks in ten minutes for a hint that cannot be read", n)
 		}
+
 		w.hint(nodeID(1), 1, valued(t, 99, 10))
 		time.Sleep(maxBackoff + time.Second)
 		if n := w.store.left(); n != 1 {
@@ -371,11 +405,13 @@ func TestRunWaitsForItsGoroutines(t *testing.T) {
 		w.cluster.took = func(int, int) time.Duration { return slowEnd }
 		w.start()
 		time.Sleep(100 * time.Millisecond)
+
 		start := time.Now()
 		w.stop()
 		if took := time.Since(start); took < slowEnd-100*time.Millisecond || took > slowEnd {
 			t.Errorf("stopping took %v", took)
 		}
+
 		for _, s := range w.cluster.deliveries() {
 			if s.end == 0 {
 				t.Errorf("%s is still being delivered", s.ref.Key)

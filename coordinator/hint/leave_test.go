@@ -36,6 +36,7 @@ func (m *mover) Leaving() bool {
 func (m *mover) Move(_ context.Context, target ring.NodeID, ref object.Ref, o object.Object) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	at := name{target, ref}
 	m.moves++
 	if m.during != nil {
@@ -44,6 +45,7 @@ func (m *mover) Move(_ context.Context, target ring.NodeID, ref object.Ref, o ob
 	if m.err != nil {
 		return m.err
 	}
+
 	m.kept[at] = object.Merge(m.kept[at], o)
 	return nil
 }
@@ -59,6 +61,7 @@ func (m *mover) moved() int {
 	m.w.t.Helper()
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for at, o := range m.kept {
 		if want := m.w.wrote[at]; !o.Equal(want) {
 			m.w.t.Errorf("%s for %s is kept as %+v, want %+v", at.ref.Key, at.target, o, want)
@@ -80,8 +83,11 @@ func inLeavingWorld(t *testing.T, f func(w *world, m *mover)) {
 // emptied waits until no hint is left here.
 func (w *world) emptied(within time.Duration) {
 	w.t.Helper()
-	waittest.Eventually(w.t, "no hint is left", func() bool { return w.store.left() == 0 }, waittest.Within(within), waittest.Every(time.Millisecond),
-		waittest.Reason(func() string { return fmt.Sprintf("%d hints are left: %+v", w.store.left(), w.drainer.Targets()) }))
+	waittest.Eventually(w.t, "no hint is left", func() bool { return w.store.left() == 0 },
+		waittest.Within(within), waittest.Every(time.Millisecond),
+		waittest.Reason(func() string {
+			return fmt.Sprintf("%d hints are left: %+v", w.store.left(), w.drainer.Targets())
+		}))
 }
 
 // storedHints returns the number and total size of the hints in the drainer's store.
@@ -100,10 +106,12 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 		w.cluster.setDown(nodeID(1), true)
 		w.start()
 		time.Sleep(time.Minute)
+
 		hints, bytes := w.storedHints()
 		if hints != 100 || bytes == 0 || m.moved() != 0 {
 			t.Fatalf("%d hints of %d bytes are left, %d moved, by a node that stays", hints, bytes, m.moved())
 		}
+
 		m.set(func() { m.leaving = true })
 		w.emptied(5 * time.Second)
 		time.Sleep(time.Second)
@@ -116,9 +124,11 @@ func TestHintsMoveWhenTheNodeLeaves(t *testing.T) {
 		if hints, bytes := w.storedHints(); hints != 0 || bytes != 0 {
 			t.Errorf("%d hints of %d bytes are left", hints, bytes)
 		}
+
 		if got := w.target(nodeID(1)); got.State != Idle || got.Delivered != 100 {
 			t.Errorf("reported as %+v", got)
 		}
+
 		for result, want := range map[string]float64{"moved": 100, "delivered": 20, "failed": 0} {
 			if got := w.metric("starling_hint_deliveries_total", result); got != want {
 				t.Errorf("metric says that %v were %s, want %v", got, result, want)
@@ -136,13 +146,16 @@ func TestHintIsKeptUntilMoveSucceeds(t *testing.T) {
 		w.cluster.setDown(nodeID(1), true)
 		w.start()
 		time.Sleep(time.Minute)
+
 		got := w.target(nodeID(1))
 		if got.Hints != 10 || got.State != Waiting || !strings.Contains(got.LastError, "no member is up") {
 			t.Errorf("reported as %+v", got)
 		}
+
 		if n := m.moves; n == 0 || n > 40 {
 			t.Errorf("%d tries in a minute", n)
 		}
+
 		m.set(func() { m.err = nil })
 		w.emptied(maxBackoff + time.Second)
 		if n := m.moved(); n != 10 {
@@ -160,11 +173,13 @@ func TestRecoveredTargetReceivesHints(t *testing.T) {
 				w.cluster.setDown(nodeID(1), false)
 			}
 		}
+
 		w.hints(nodeID(1), 200, 100)
 		w.cluster.setDown(nodeID(1), true)
 		w.start()
 		w.emptied(10 * time.Second)
 		moved := m.moved()
+
 		delivered := len(w.cluster.deliveries())
 		if moved < 10 || moved > 10+DefaultMaxWindow || moved+delivered != 200 {
 			t.Errorf("%d moved, %d delivered", moved, delivered)
@@ -182,6 +197,7 @@ func TestHintChangedDuringMoveIsMovedAgain(t *testing.T) {
 				w.hint(at.target, 3, valued(t, 1000, 50))
 			}
 		}
+
 		w.hints(nodeID(1), 10, 100)
 		w.cluster.setDown(nodeID(1), true)
 		w.start()

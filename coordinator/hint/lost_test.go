@@ -26,6 +26,7 @@ func (w *world) live(seed uint64) {
 	w.cluster.took = func(int, int) time.Duration {
 		return time.Duration(troubles.ExpFloat64() * float64(5*time.Millisecond))
 	}
+
 	w.cluster.err = func(int) error {
 		switch {
 		case !troubled || troubles.IntN(4) > 0:
@@ -35,6 +36,7 @@ func (w *world) live(seed uint64) {
 		}
 		return errors.New("test: it hurts")
 	}
+
 	w.opts.Timeout = 20 * time.Millisecond
 	w.start()
 	for step := range 400 {
@@ -57,6 +59,7 @@ func (w *world) live(seed uint64) {
 		}
 		time.Sleep(time.Duration(r.IntN(50)) * time.Millisecond)
 	}
+
 	w.cluster.change(func() { troubled = false })
 	for n := range 3 {
 		w.cluster.setDown(nodeID(1+n), false)

@@ -63,11 +63,13 @@ func (m *memory) left() int {
 func (m *memory) HintTotals() []object.HintTotals {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	byTarget := make(map[ring.NodeID]object.HintTotals)
 	for n, o := range m.hints {
 		t := byTarget[n.target]
 		byTarget[n.target] = object.HintTotals{Target: n.target, Hints: t.Hints + 1, Bytes: t.Bytes + int64(o.Size())}
 	}
+
 	totals := make([]object.HintTotals, 0, len(byTarget))
 	for _, t := range byTarget {
 		totals = append(totals, t)
@@ -79,6 +81,7 @@ func (m *memory) HintTotals() []object.HintTotals {
 func (m *memory) next(after name) (n name, o object.Object, damaged, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	i, found := slices.BinarySearchFunc(m.order, after, compareNames)
 	if found {
 		i++
@@ -86,6 +89,7 @@ func (m *memory) next(after name) (n name, o object.Object, damaged, ok bool) {
 	if i == len(m.order) || m.order[i].target != after.target {
 		return name{}, object.Object{}, false, false
 	}
+
 	n = m.order[i]
 	return n, m.hints[n], m.damaged[n], true
 }
@@ -94,6 +98,7 @@ func (m *memory) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint,
 	m.mu.Lock()
 	m.walks++
 	m.mu.Unlock()
+
 	return func(yield func(object.Hint, error) bool) {
 		at := name{target, after}
 		for {
@@ -101,6 +106,7 @@ func (m *memory) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint,
 			if !ok {
 				return
 			}
+
 			at = n
 			h := object.Hint{Target: target, Ref: n.ref, Object: o}
 			err := error(nil)
@@ -118,6 +124,7 @@ func (m *memory) Hints(target [16]byte, after object.Ref) iter.Seq2[object.Hint,
 func (m *memory) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	n := name{target, ref}
 	if m.failDrop != nil {
 		return false, m.failDrop
@@ -125,6 +132,7 @@ func (m *memory) DropHint(target [16]byte, ref object.Ref, hash uint64) (bool, e
 	if o, ok := m.hints[n]; !ok || o.Hash(ref.Bucket, ref.Key) != hash {
 		return false, nil
 	}
+
 	delete(m.hints, n)
 	i, _ := slices.BinarySearchFunc(m.order, n, compareNames)
 	m.order = slices.Delete(m.order, i, i+1)

@@ -27,28 +27,41 @@ type metrics struct {
 
 func newMetrics(d *Drainer) (*metrics, error) {
 	m := &metrics{
-		bytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_hint_delivered_bytes_total",
-			Help: "Bytes of delivered hints."}),
-		damaged: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_hints_damaged_total",
-			Help: "Locations in the store at which hints were found to be unreadable."}),
+		bytes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_hint_delivered_bytes_total",
+			Help: "Bytes of delivered hints.",
+		}),
+		damaged: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_hints_damaged_total",
+			Help: "Locations in the store at which hints were found to be unreadable.",
+		}),
 	}
+
 	if d.opts.Metrics == nil {
 		return m, nil
 	}
-	rate := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "starling_hint_rate_bytes_per_second",
-		Help: "Current limit on the rate of hint delivery; lower while client requests keep the node busy."}, d.limiter.Rate)
+
+	rate := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_hint_rate_bytes_per_second",
+		Help: "Current limit on the rate of hint delivery; lower while client requests keep the node busy.",
+	}, d.limiter.Rate)
+
 	for _, c := range []prometheus.Collector{m.bytes, m.damaged, rate, pendingCollector{d}} {
 		if err := d.opts.Metrics.Register(c); err != nil {
 			return nil, err
 		}
 	}
+
 	return m, nil
 }
 
 var (
-	deliveries   = prometheus.NewDesc("starling_hint_deliveries_total", "Deliveries of hints, by peer and result.", []string{"peer", "result"}, nil)
-	pendingHints = prometheus.NewDesc("starling_hints_pending", "Number of stored hints, by target peer.", []string{"peer"}, nil)
-	pendingBytes = prometheus.NewDesc("starling_hints_pending_bytes", "Size of stored hints in bytes, by target peer.", []string{"peer"}, nil)
+	deliveries = prometheus.NewDesc("starling_hint_deliveries_total", "Deliveries of hints, by peer and result.",
+		[]string{"peer", "result"}, nil)
+	pendingHints = prometheus.NewDesc("starling_hints_pending", "Number of stored hints, by target peer.",
+		[]string{"peer"}, nil)
+	pendingBytes = prometheus.NewDesc("starling_hints_pending_bytes", "Size of stored hints in bytes, by target peer.",
+		[]string{"peer"}, nil)
 )
 
 // pendingCollector exports the metrics for each hint target. It reports every member, even one
@@ -70,21 +83,25 @@ func (p pendingCollector) Collect(ch chan<- prometheus.Metric) {
 		hints, bytes int64
 		results      [numResults]uint64
 	}
+
 	kept := make(map[ring.NodeID]object.HintTotals)
 	if p.d.opts.Members != nil {
 		for _, id := range p.d.opts.Members() {
 			kept[id] = object.HintTotals{}
 		}
 	}
+
 	for _, t := range p.d.opts.Store.HintTotals() {
 		kept[t.Target] = t
 	}
+
 	sums := make(map[string]sum)
 	for id, t := range kept {
 		name := p.d.opts.PeerName(id)
 		s := sums[name]
 		s.hints = s.hints + t.Hints
 		s.bytes = s.bytes + t.Bytes
+
 		p.d.mu.Lock()
 		for r := 0; r < numResults && p.d.targets[id] != nil; r++ {
 			s.results[r] += p.d.targets[id].results[r].Load()
@@ -92,6 +109,7 @@ func (p pendingCollector) Collect(ch chan<- prometheus.Metric) {
 		p.d.mu.Unlock()
 		sums[name] = s
 	}
+
 	for name, s := range sums {
 		for r, n := range s.results {
 			ch <- prometheus.MustNewConstMetric(deliveries, prometheus.CounterValue, float64(n), name, resultNames[r])

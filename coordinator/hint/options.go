@@ -37,8 +37,8 @@ type Options struct {
 	Deliverer Deliverer
 	// Mover may be nil, in which case hints always wait for their targets.
 	Mover Mover
-	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil, the
-	// node is considered idle.
+	// Pressure returns the pressure from clients, from 0 to 1; see package throttle. If it is nil,
+	// the node is considered idle.
 	Pressure func() float64
 	// BytesPerSecond limits the combined rate of deliveries to all targets. It counts encoded
 	// objects plus their bucket names and keys.
@@ -68,6 +68,7 @@ func (o Options) withDefaults() (Options, error) {
 	case o.BytesPerSecond < 0 || o.Tick < 0 || o.MaxWindow < 0 || o.Timeout < 0:
 		return o, fmt.Errorf("%w: BytesPerSecond, Tick, MaxWindow and Timeout must not be negative", ErrOptions)
 	}
+
 	o.BytesPerSecond = cmp.Or(o.BytesPerSecond, DefaultBytesPerSecond)
 	o.Tick = cmp.Or(o.Tick, DefaultTick)
 	o.MaxWindow = cmp.Or(o.MaxWindow, DefaultMaxWindow)
@@ -81,6 +82,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.PeerName == nil {
 		o.PeerName = ring.NodeID.String
 	}
+
 	return o, nil
 }
 
@@ -112,10 +114,10 @@ type Deliverer interface {
 type Mover interface {
 	// Leaving reports whether this node is leaving the cluster and should move its hints.
 	Leaving() bool
-	// Move returns nil once N/2+1 other members have durably stored the object as a hint for target,
-	// where N is the number of replicas of a partition. If target no longer replicates the partition,
-	// the object must instead be durable on all nodes that do. Move returns soon after ctx ends. If it
-	// fails because a receiver is overloaded, the error wraps [rpc.ErrOverloaded].
+	// Move returns nil once N/2+1 other members have durably stored the object as a hint for
+	// target, where N is the number of replicas of a partition. If target no longer replicates the
+	// partition, the object must instead be durable on all nodes that do. Move returns soon after
+	// ctx ends. If it fails because a receiver is overloaded, the error wraps [rpc.ErrOverloaded].
 	Move(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error
 }
 

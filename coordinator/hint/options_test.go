@@ -25,10 +25,12 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	d, err := New(good)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	o := d.opts
 	if o.BytesPerSecond != 8<<20 || o.Tick != 250*time.Millisecond || o.MaxWindow != 32 || o.Timeout != 5*time.Second {
 		t.Errorf("defaults %+v", o)
@@ -36,6 +38,7 @@ func TestOptions(t *testing.T) {
 	if got := o.PeerName(nodeID(7)); got != nodeID(7).String() {
 		t.Errorf("a target is called %q", got)
 	}
+
 	good.Metrics = prometheus.NewRegistry()
 	if _, err := New(good); err != nil {
 		t.Error(err)

@@ -37,12 +37,15 @@ func TestByteRateIsLimited(t *testing.T) {
 		w.hints(nodeID(2), count/2, size)
 		w.start()
 		took := w.drained(time.Minute)
+
 		want := time.Duration(count*size*int64(time.Second)) / rate
 		if took < want-2*throttle.Burst || took > want+want/10 {
 			t.Errorf("took %v, want about %v", took, want)
 		}
+
 		sent := w.cluster.deliveries()
 		checkRate(t, sent, rate)
+
 		// Both targets get their share of the rate throughout.
 		first := 0
 		for _, s := range sent[:count/2] {
@@ -50,6 +53,7 @@ func TestByteRateIsLimited(t *testing.T) {
 				first++
 			}
 		}
+
 		if first < count/5 || first > count/2-count/5 {
 			t.Errorf("of the first %d deliveries %d went to one of two targets", count/2, first)
 		}
@@ -78,11 +82,13 @@ func TestPressureSlowsButFinishes(t *testing.T) {
 		if got := w.metric("starling_hint_rate_bytes_per_second", ""); got != throttle.MinBytesPerSecond {
 			t.Errorf("the metric says %v bytes/s", got)
 		}
+
 		want := count * size * time.Second / throttle.MinBytesPerSecond
 		if took := w.drained(time.Minute); took < want-want/10 || took > want+want/10 {
 			t.Errorf("took %v, want about %v", took, want)
 		}
 		checkRate(t, w.cluster.deliveries(), throttle.MinBytesPerSecond)
+
 		for _, s := range w.cluster.deliveries() {
 			if s.flying > 1 {
 				t.Fatalf("%d deliveries at once", s.flying)
@@ -101,16 +107,19 @@ func TestRateFollowsPressure(t *testing.T) {
 			synctest.Wait()
 			return len(w.cluster.deliveries()) - before
 		}
+
 		w.cluster.setPressure(1)
 		w.start()
 		if n := sentIn(2 * time.Second); n < 10 || n > 20 {
 			t.Errorf("%d at the highest pressure, want about 16", n)
 		}
+
 		w.cluster.setPressure(throttle.PressureThreshold)
 		time.Sleep(throttle.RecheckInterval)
 		if n := sentIn(time.Second); n < 200 || n > 300 {
 			t.Errorf("%d while clients are delayed, want about 256", n)
 		}
+
 		w.cluster.setPressure(0)
 		time.Sleep(throttle.RecheckInterval)
 		if n := sentIn(time.Second); n < 900 || n > 1150 {
@@ -129,6 +138,7 @@ func TestFallingPressureEndsRateLimitWait(t *testing.T) {
 		if n := len(w.cluster.deliveries()); n != 1 {
 			t.Fatalf("%d deliveries in a second of high pressure", n)
 		}
+
 		w.cluster.setPressure(0)
 		if took := w.drained(time.Minute); took > time.Second {
 			t.Errorf("took %v more", took)
@@ -158,20 +168,24 @@ func TestFailureEndsWaitBehindAnotherPass(t *testing.T) {
 		w.hints(nodeID(1), 3, 10_000)
 		w.hints(nodeID(2), 2, 10_000)
 		w.cluster.setDown(nodeID(2), true)
+
 		w.cluster.err = func(n int) error {
 			if n == 2 {
 				return errors.New("test: it hurts")
 			}
 			return nil
 		}
+
 		w.start()
 		time.Sleep(time.Second)
 		w.cluster.setDown(nodeID(2), false)
 		time.Sleep(20 * time.Second)
+
 		d := w.cluster.deliveries()
 		if len(d) != 3 || d[2].target != nodeID(2) || w.target(nodeID(1)).State != Draining {
 			t.Fatalf("the test did not reach the expected state: %+v", d)
 		}
+
 		if got := w.target(nodeID(2)); got.LastError == "" {
 			t.Errorf("reported as %+v", got)
 		}
@@ -199,12 +213,14 @@ func TestFailureResetsTheTargetWindow(t *testing.T) {
 		w.opts.BytesPerSecond = 1 << 30
 		w.hints(nodeID(1), 700, 10)
 		w.cluster.took = func(int, int) time.Duration { return 10 * time.Millisecond }
+
 		w.cluster.err = func(n int) error {
 			if n == fails {
 				return errors.New("test: only once")
 			}
 			return nil
 		}
+
 		w.start()
 		w.drained(time.Minute)
 		all := w.cluster.deliveries()
@@ -226,14 +242,17 @@ func TestRateAndWindowUnderPressure(t *testing.T) {
 		width    int
 	}{
 		{-1, most, 32}, {0, most, 32}, {0.5, most / 4, 32}, {0.75, most / 16, 16},
-		{0.95, throttle.MinBytesPerSecond, 3}, {0.99, throttle.MinBytesPerSecond, 1}, {1, throttle.MinBytesPerSecond, 1}, {7, throttle.MinBytesPerSecond, 1},
+		{0.95, throttle.MinBytesPerSecond, 3}, {0.99, throttle.MinBytesPerSecond, 1},
+		{1, throttle.MinBytesPerSecond, 1}, {7, throttle.MinBytesPerSecond, 1},
 	} {
 		rate := deliveryClass.Rate(c.pressure, most)
 		width := windowUnderPressure(c.pressure, 32)
 		if rate < 0.99*c.rate || rate > 1.01*c.rate || width != c.width {
-			t.Errorf("pressure %v: %.0f bytes/s and %d at once, want %.0f and %d", c.pressure, rate, width, c.rate, c.width)
+			t.Errorf("pressure %v: %.0f bytes/s and %d at once, want %.0f and %d",
+				c.pressure, rate, width, c.rate, c.width)
 		}
 	}
+
 	if got := deliveryClass.Rate(1, 1000); got != 1000 {
 		t.Errorf("a rate of 1000 bytes/s is raised to %v", got)
 	}
@@ -248,6 +267,7 @@ func TestWindowAdaptsToTargetCapacity(t *testing.T) {
 		w.cluster.took = func(_, flying int) time.Duration {
 			return 10*time.Millisecond + time.Duration(max(flying-fits, 0))*10*time.Millisecond
 		}
+
 		w.start()
 		w.drained(time.Minute)
 		sent := w.cluster.deliveries()
@@ -269,6 +289,7 @@ func TestWindowShrinksOnSlowResponses(t *testing.T) {
 			}
 			return 100 * time.Millisecond
 		}
+
 		w.start()
 		w.drained(10 * time.Minute)
 		sent := w.cluster.deliveries()
@@ -296,12 +317,14 @@ func TestOverloadedTargetIsThrottled(t *testing.T) {
 		w.hints(nodeID(1), 1500, 10)
 		w.opts.BytesPerSecond = 1 << 30
 		w.cluster.took = func(int, int) time.Duration { return 10 * time.Millisecond }
+
 		w.cluster.err = func(n int) error {
 			if from > 0 && n >= from {
 				return fmt.Errorf("test: refused: %w", rpc.ErrOverloaded)
 			}
 			return nil
 		}
+
 		w.start()
 		time.Sleep(400 * time.Millisecond)
 		synctest.Wait()
@@ -309,6 +332,7 @@ func TestOverloadedTargetIsThrottled(t *testing.T) {
 		if n := widest(wide[len(wide)-100:]); n < 8 {
 			t.Fatalf("only %d concurrent deliveries", n)
 		}
+
 		w.cluster.change(func() { from = len(wide) })
 		time.Sleep(240 * time.Millisecond)
 		synctest.Wait()
@@ -322,6 +346,7 @@ func TestOverloadedTargetIsThrottled(t *testing.T) {
 		if n := w.metric("starling_hint_deliveries_total", "busy"); n < 5 || n >= 2*DefaultMaxWindow {
 			t.Errorf("%v rejections before the drainer backed off", n)
 		}
+
 		w.cluster.change(func() { from = 0 })
 		w.drained(time.Minute)
 	})

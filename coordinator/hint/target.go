@@ -60,6 +60,7 @@ func (t *target) start() {
 func (t *target) finish(now time.Time, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.draining = false
 	if err != nil {
 		t.lastError = err.Error()
@@ -73,9 +74,11 @@ func (t *target) finish(now time.Time, err error) {
 func (t *target) recordSuccess(dropped bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if dropped {
 		t.delivered++
 	}
+
 	t.lastError = ""
 	t.failures = 0
 	t.notBefore = time.Time{}
@@ -92,6 +95,7 @@ func (t *target) resetBackoff() {
 func (t *target) report(total object.HintTotals) Target {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	state := Idle
 	switch {
 	case t.draining:
@@ -99,9 +103,14 @@ func (t *target) report(total object.HintTotals) Target {
 	case total.Hints > 0:
 		state = Waiting
 	}
+
 	return Target{
-		Node: t.id, Hints: total.Hints, Bytes: total.Bytes,
-		State: state, Delivered: t.delivered, LastError: t.lastError,
+		Node:      t.id,
+		Hints:     total.Hints,
+		Bytes:     total.Bytes,
+		State:     state,
+		Delivered: t.delivered,
+		LastError: t.lastError,
 	}
 }
 
@@ -145,11 +154,13 @@ func (w *window) onSuccess(now time.Time, elapsed time.Duration) {
 	if now.Add(-elapsed).Before(w.shrunkAt) {
 		return
 	}
+
 	w.responses++
 	w.sum += elapsed
 	if w.responses < w.size {
 		return
 	}
+
 	mean, filled := w.sum/time.Duration(w.responses), w.filled
 	w.newRound()
 	switch lowest := w.updateBaseline(now, mean); {
@@ -169,6 +180,7 @@ func (w *window) onOverload(now time.Time, elapsed time.Duration) bool {
 	if w.size == 1 {
 		return false
 	}
+
 	w.halve(now)
 	return true
 }
@@ -187,6 +199,7 @@ func (w *window) updateBaseline(now time.Time, mean time.Duration) time.Duration
 		w.lowest = [2]time.Duration{mean, w.lowest[0]}
 		w.periodBegan = now
 	}
+
 	w.lowest[0] = min(w.lowest[0], mean)
 	if w.lowest[1] == 0 {
 		return w.lowest[0]

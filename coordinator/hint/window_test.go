@@ -16,6 +16,7 @@ func TestWindowScript(t *testing.T) {
 		}
 		return w.size
 	}
+
 	for _, c := range []struct {
 		at, took time.Duration
 		want     int
@@ -47,6 +48,7 @@ func TestWindowGrowsOnlyWhenItIsFilled(t *testing.T) {
 	for range 100 {
 		w.onSuccess(now, time.Millisecond)
 	}
+
 	if w.size != firstWindow {
 		t.Errorf("grew to %d", w.size)
 	}
@@ -61,23 +63,28 @@ func TestWindowIgnoresResponsesFromBeforeShrink(t *testing.T) {
 	now := time.Unix(1000, 0)
 	w.size = 16
 	w.onSuccess(now, time.Second)
+
 	for range 16 {
 		if !w.onOverload(now, time.Second) {
 			t.Fatal("the window cannot shrink")
 		}
 	}
+
 	for range 100 {
 		w.onSuccess(now, time.Hour)
 	}
+
 	if w.size != 8 || w.responses != 0 {
 		t.Errorf("%d, with %d answers counted", w.size, w.responses)
 	}
+
 	now = now.Add(time.Minute)
 	for want := 4; want > 0; want /= 2 {
 		if !w.onOverload(now, 0) || w.size != want {
 			t.Errorf("%d, want %d", w.size, want)
 		}
 	}
+
 	if w.onOverload(now, 0) {
 		t.Error("a window of one shrank")
 	}

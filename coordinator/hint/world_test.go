@@ -79,8 +79,10 @@ type cluster struct {
 
 func newCluster() *cluster {
 	return &cluster{
-		began: time.Now(), down: make(map[ring.NodeID]bool),
-		flying: make(map[ring.NodeID]int), copies: make(map[name]object.Object),
+		began:  time.Now(),
+		down:   make(map[ring.NodeID]bool),
+		flying: make(map[ring.NodeID]int),
+		copies: make(map[name]object.Object),
 	}
 }
 
@@ -112,14 +114,21 @@ func (c *cluster) Deliver(ctx context.Context, target ring.NodeID, ref object.Re
 	at := name{target, ref}
 	c.mu.Lock()
 	n := len(c.sent)
+
 	c.flying[target]++
 	flying := c.flying[target]
-	c.sent = append(c.sent, sent{name: at, at: time.Since(c.began), flying: flying,
-		bytes: sizeOf(object.Hint{Ref: ref, Object: o})})
+	c.sent = append(c.sent, sent{
+		name:   at,
+		at:     time.Since(c.began),
+		flying: flying,
+		bytes:  sizeOf(object.Hint{Ref: ref, Object: o}),
+	})
 	c.mu.Unlock()
+
 	err := c.carryOut(ctx, n, flying, at)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.flying[target]--
 	c.sent[n].end = time.Since(c.began)
 	c.sent[n].err = err
@@ -134,19 +143,24 @@ func (c *cluster) carryOut(ctx context.Context, n, flying int, at name) error {
 	if c.took != nil {
 		c.change(func() { took = c.took(n, flying) })
 	}
+
 	timer := time.NewTimer(took)
 	defer timer.Stop()
+
 	ended := ctx.Done()
 	if c.stubborn {
 		ended = nil
 	}
+
 	select {
 	case <-timer.C:
 	case <-ended:
 		return ctx.Err()
 	}
+
 	c.hooks.Lock()
 	defer c.hooks.Unlock()
+
 	if c.during != nil {
 		c.during(n, at)
 	}
@@ -194,10 +208,20 @@ type world struct {
 func inWorld(t *testing.T, f func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, store: newMemory(), cluster: newCluster(), log: &strings.Builder{}, wrote: make(map[name]object.Object)}
-		w.opts = Options{PeerName: func(id ring.NodeID) string { return fmt.Sprintf("node-%d", id[0]) },
-			Members: func() []ring.NodeID { return []ring.NodeID{nodeID(1), nodeID(2), nodeID(3)} },
-			Logger:  slog.New(slog.NewTextHandler(w.log, nil))}
+		w := &world{
+			t:       t,
+			store:   newMemory(),
+			cluster: newCluster(),
+			log:     &strings.Builder{},
+			wrote:   make(map[name]object.Object),
+		}
+
+		w.opts = Options{
+			PeerName: func(id ring.NodeID) string { return fmt.Sprintf("node-%d", id[0]) },
+			Members:  func() []ring.NodeID { return []ring.NodeID{nodeID(1), nodeID(2), nodeID(3)} },
+			Logger:   slog.New(slog.NewTextHandler(w.log, nil)),
+		}
+
 		f(w)
 		if w.stop != nil {
 			w.stop()
@@ -214,14 +238,17 @@ func (w *world) start() {
 	o.Deliverer = w.cluster
 	o.Pressure = w.cluster.Pressure
 	o.Metrics = w.reg
+
 	d, err := New(o)
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.drainer = d
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
+
 	w.stop = func() {
 		w.t.Helper()
 		cancel()
@@ -255,19 +282,24 @@ func (w *world) drained(within time.Duration) time.Duration {
 	start := time.Now()
 	for w.store.left() > 0 {
 		if time.Since(start) > within {
-			w.t.Fatalf("%d hints are left after %v of %d deliveries", w.store.left(), within, len(w.cluster.deliveries()))
+			w.t.Fatalf("%d hints are left after %v of %d deliveries",
+				w.store.left(), within, len(w.cluster.deliveries()))
 		}
 		time.Sleep(time.Millisecond)
 	}
+
 	took := time.Since(start)
 	synctest.Wait()
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	for at, want := range w.wrote {
 		if got := w.cluster.copyAt(at); !got.Equal(want) {
 			w.t.Errorf("%s has %+v of %s, want %+v", at.target, got, at.ref.Key, want)
 		}
 	}
+
 	return took
 }
 
@@ -279,6 +311,7 @@ func (w *world) target(id ring.NodeID) Target {
 			return t
 		}
 	}
+
 	w.t.Fatalf("no report of %s", id)
 	return Target{}
 }
@@ -290,6 +323,7 @@ func (w *world) metric(metricName, label string) float64 {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	sum := 0.0
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
@@ -302,5 +336,6 @@ func (w *world) metric(metricName, label string) float64 {
 			}
 		}
 	}
+
 	return sum
 }

@@ -57,6 +57,7 @@ func (g *Get) Next() (int, bool) {
 	if g.next == len(g.cfg.Order) || g.outstanding >= g.wantedRequests() {
 		return 0, false
 	}
+
 	i := g.cfg.Order[g.next]
 	g.next++
 	g.outstanding++
@@ -86,12 +87,14 @@ func (g *Get) Reply(i int, o object.Object) {
 		g.finishRequest(i, failed)
 		return
 	}
+
 	g.finishRequest(i, acked)
 	g.copies[i] = o
 	g.received++
 	if g.isOwner(i) {
 		g.owners++
 	}
+
 	switch {
 	case g.received == 1:
 		g.merged = o

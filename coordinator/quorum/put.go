@@ -93,6 +93,7 @@ func (p *Put) Ack(i int) {
 	if p.state[i] != inFlight {
 		return
 	}
+
 	p.state[i] = acked
 	p.acks++
 	if p.hints[i] == hintCounted {
@@ -109,6 +110,7 @@ func (p *Put) Fail(i int) {
 	if p.state[i] != inFlight {
 		return
 	}
+
 	p.state[i] = failed
 	if p.isOwner(i) {
 		p.ownersFailed++
@@ -129,6 +131,7 @@ func (p *Put) Hint(i int) {
 	if p.hints[i] != hintPending {
 		return
 	}
+
 	p.hints[i] = hintCounted
 	if p.state[i] != acked {
 		p.hinted++
@@ -192,6 +195,7 @@ func (p *Put) awaitsHint() bool {
 	if !p.cfg.Hints {
 		return false
 	}
+
 	for i, s := range p.state {
 		if s == failed && p.hints[i] == hintPending && !p.hintSkipped[i] {
 			return true

@@ -32,6 +32,7 @@ func TestPutMatchesReferenceModel(t *testing.T) {
 		p := NewPut(cfg)
 		told := make([]modelReplica, n)
 		want := Waiting
+
 		for step := 0; step <= 4*n; step++ {
 			if want == Waiting {
 				want = modelPut(cfg, told)
@@ -42,10 +43,12 @@ func TestPutMatchesReferenceModel(t *testing.T) {
 			if got := p.Received(); got != modelVotes(cfg, told) {
 				t.Fatalf("round %d: %+v after %+v: received %d", round, cfg, told, got)
 			}
+
 			seen[want]++
 			report(p, told, rng.IntN(n), rng.IntN(12))
 		}
 	}
+
 	if seen[Done] < 1000 || seen[Impossible] < 1000 || seen[Waiting] < 1000 {
 		t.Fatalf("the rounds do not reach every verdict: %v", seen)
 	}
@@ -93,6 +96,7 @@ func modelPut(cfg PutConfig, told []modelReplica) Status {
 	ownerAcks := 0
 	ownerOpen := 0
 	owed := false
+
 	for i, r := range told {
 		mayBeHinted := cfg.Hints && cfg.Sloppy && r.hint == 0 && !r.excused
 		if hasVote := r.own == 'a' || (cfg.Sloppy && r.hint == 'c'); !hasVote && (r.own == 0 || mayBeHinted) {
@@ -108,11 +112,13 @@ func modelPut(cfg PutConfig, told []modelReplica) Status {
 			owed = owed || r.hint == 0
 		}
 	}
+
 	self := told[cfg.Self]
 	selfDone, selfFailed := self.own == 'a', self.own == 'f'
 	if cfg.Fallback {
 		selfDone, selfFailed = self.hint == 'c', self.hint == 'n'
 	}
+
 	need := cfg.W + cfg.Extra
 	switch {
 	case selfFailed, votes+open < need, ownerAcks+ownerOpen < cfg.PW:
@@ -132,6 +138,7 @@ func TestPutWaitsForPendingHint(t *testing.T) {
 	p.Fail(2)
 	p.Ack(1)
 	wantPut(t, p, Waiting)
+
 	p.Hint(2)
 	wantPut(t, p, Done)
 	if !p.Hinted(2) || p.Hinted(1) || p.Received() != 3 {
@@ -173,6 +180,7 @@ func TestHintOnReplicaIsNotAVote(t *testing.T) {
 	p.HintWithoutVote(1)
 	p.Fail(2)
 	wantPut(t, p, Waiting)
+
 	p.HintWithoutVote(2)
 	wantPut(t, p, Impossible)
 }
@@ -183,9 +191,11 @@ func TestFallbackCoordinatorCountsItsOwnHint(t *testing.T) {
 		p.Fail(i)
 	}
 	wantPut(t, p, Waiting)
+
 	p.HintWithoutVote(1)
 	p.HintWithoutVote(2)
 	wantPut(t, p, Waiting)
+
 	p.Hint(0)
 	wantPut(t, p, Done)
 }
@@ -254,9 +264,11 @@ func TestGetQueriesOnlyRNodes(t *testing.T) {
 	g := NewGet(GetConfig{Owners: 3, Order: []int{2, 0, 1}, R: 2})
 	wantAsked(t, g, 2, 0)
 	wantVerdict(t, g, Waiting)
+
 	g.Reply(2, obj(7, 1))
 	wantAsked(t, g)
 	wantVerdict(t, g, Waiting)
+
 	g.Reply(0, obj(7, 1))
 	wantVerdict(t, g, Done)
 	wantAsked(t, g)
@@ -270,6 +282,7 @@ func TestGetReplacesAFailedOwner(t *testing.T) {
 	wantAsked(t, g, 0, 1)
 	g.Fail(1)
 	wantAsked(t, g, 2)
+
 	g.Reply(0, obj(7, 1))
 	wantVerdict(t, g, Waiting)
 	g.Fail(2)
@@ -285,10 +298,12 @@ func TestGetHedgesSlowOwner(t *testing.T) {
 	g.Reply(0, obj(7, 1))
 	g.Hedge()
 	wantAsked(t, g, 2)
+
 	g.Hedge()
 	wantAsked(t, g) // No replica is left to query.
 	g.Reply(2, obj(8, 1))
 	wantVerdict(t, g, Done)
+
 	g.Reply(1, obj(9, 1)) // A late reply is merged, but not counted twice.
 	g.Reply(1, obj(9, 2))
 	if g.Received() != 3 {
@@ -301,6 +316,7 @@ func TestGetListsStaleOwners(t *testing.T) {
 	both := object.Merge(old, fresh)
 	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 3})
 	wantAsked(t, g, 0, 1, 2)
+
 	g.Reply(1, both)
 	g.Reply(0, old)
 	g.Reply(2, object.Object{})
@@ -317,9 +333,11 @@ func TestGetHonorsSessionContext(t *testing.T) {
 	old, fresh := obj(7, 1), obj(7, 2)
 	g := NewGet(GetConfig{Owners: 3, Order: []int{0, 1, 2}, R: 1, Session: fresh.Vector})
 	wantAsked(t, g, 0)
+
 	g.Reply(0, old)
 	wantVerdict(t, g, Waiting)
 	wantAsked(t, g, 1)
+
 	g.Fail(1)
 	wantAsked(t, g, 2)
 	g.Reply(2, fresh)
@@ -329,6 +347,7 @@ func TestGetHonorsSessionContext(t *testing.T) {
 	wantAsked(t, g, 0)
 	g.Reply(0, old)
 	wantAsked(t, g, 1)
+
 	g.Reply(1, object.Object{})
 	wantVerdict(t, g, NotVisible)
 }
@@ -345,6 +364,7 @@ func TestFallbackVotesOnlyWithHints(t *testing.T) {
 	g.Reply(3, object.Object{}) // A fallback's empty reply does not.
 	wantVerdict(t, g, Waiting)
 	wantAsked(t, g, 4)
+
 	g.Reply(4, obj(7, 1))
 	wantVerdict(t, g, Done)
 	if g.FromHints() != 1 || g.Received() != 2 {
@@ -362,9 +382,11 @@ func TestPRCountsOnlyOwners(t *testing.T) {
 	g.Reply(3, obj(7, 1))
 	wantVerdict(t, g, Waiting)
 	wantAsked(t, g, 1)
+
 	g.Fail(1)
 	wantVerdict(t, g, Waiting)
 	wantAsked(t, g, 2)
+
 	g.Fail(2)
 	wantVerdict(t, g, Impossible)
 }
@@ -376,10 +398,17 @@ func TestGetAlwaysEnds(t *testing.T) {
 	for round := range 40000 {
 		owners := 1 + rng.IntN(5)
 		fallbacks := rng.IntN(3)
-		cfg := GetConfig{Owners: owners, Order: rng.Perm(owners + fallbacks), R: 1 + rng.IntN(owners+1), PR: rng.IntN(owners + 2)}
+		cfg := GetConfig{
+			Owners: owners,
+			Order:  rng.Perm(owners + fallbacks),
+			R:      1 + rng.IntN(owners+1),
+			PR:     rng.IntN(owners + 2),
+		}
+
 		if rng.IntN(3) == 0 {
 			cfg.Session = obj(7, uint64(1+rng.IntN(3))).Vector
 		}
+
 		g := NewGet(cfg)
 		var open []int
 		votes, ownerVotes := 0, 0
@@ -392,9 +421,11 @@ func TestGetAlwaysEnds(t *testing.T) {
 				g.Hedge()
 				continue
 			}
+
 			k := rng.IntN(len(open))
 			i := open[k]
 			open = append(open[:k], open[k+1:]...)
+
 			switch what := rng.IntN(5); {
 			case what == 0:
 				g.Fail(i)
@@ -408,6 +439,7 @@ func TestGetAlwaysEnds(t *testing.T) {
 				g.Reply(i, obj(7, uint64(1+rng.IntN(3))))
 			}
 		}
+
 		v := g.Status()
 		if enough := votes >= cfg.R && ownerVotes >= cfg.PR; (v == Impossible) == enough {
 			t.Fatalf("round %d: %+v: %v after %d votes, %d of owners", round, cfg, v, votes, ownerVotes)

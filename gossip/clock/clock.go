@@ -76,6 +76,7 @@ func (c *Clock) bounds() (earliest, latest time.Time) {
 	if (wall - origin(c.polledWall.Load())).Abs() > tolerance {
 		c.Kick()
 	}
+
 	e := *c.estimate.Load()
 	if e.basis == unknown || e.basis == singleNode || e.confirms(wall) {
 		e.earliest, e.latest = wall, wall
@@ -95,10 +96,14 @@ func (c *Clock) Check() error {
 	case e.isKnown():
 		return nil
 	case e.basis == disputed:
-		return fmt.Errorf("%w: the request depends on the time, and the reachable clocks differ by %v with no majority; synchronize the clocks",
+		return fmt.Errorf(
+			"%w: the request depends on the time, and the reachable clocks differ by %v with no majority; "+
+				"synchronize the clocks",
 			rpc.ErrNotReady, (e.latest - e.earliest).Round(time.Second))
 	default:
-		return fmt.Errorf("%w: the request depends on the time, and the node has not yet compared its clock with another member's", rpc.ErrNotReady)
+		return fmt.Errorf(
+			"%w: the request depends on the time, and the node has not yet compared its clock with another member's",
+			rpc.ErrNotReady)
 	}
 }
 
@@ -148,15 +153,18 @@ func (c *Clock) Run(ctx context.Context) error {
 		if after != before {
 			c.logStatus(before, after)
 		}
+
 		maxInterval := intervalPerTenPeers * time.Duration(1+len(peers)/10)
 		pause := backoff.Exponential{First: 2 * minInterval, Max: maxInterval}.Delay(polls)
 		if after == usingWall && c.estimate.Load().basis == agreed || len(peers) == 0 {
 			pause = maxInterval
 		}
+
 		// The fixed part of the pause limits the rate of polls that requests can trigger.
 		if sleep.For(ctx, minInterval) != nil {
 			return nil
 		}
+
 		began := time.Now()
 		if sleep.OrWake(ctx, pause, c.kick) != nil {
 			return nil
@@ -172,12 +180,14 @@ func (c *Clock) Run(ctx context.Context) error {
 func (c *Clock) poll(ctx context.Context, peers []ring.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
+
 	local, _ := c.readWall()
 	c.polledWall.Store(int64(local))
 	responses := make(chan *sample, len(peers))
 	for _, id := range peers {
 		go func() { responses <- c.sample(ctx, id, local) }()
 	}
+
 	p := poll{members: len(peers) + 1, local: local}
 	for range peers {
 		if s := <-responses; s != nil {
@@ -185,6 +195,7 @@ func (c *Clock) poll(ctx context.Context, peers []ring.NodeID) {
 			c.update(p)
 		}
 	}
+
 	p.complete = true
 	c.update(p)
 }
@@ -205,6 +216,7 @@ func (c *Clock) sample(ctx context.Context, id ring.NodeID, local origin) *sampl
 	if err != nil || received-sent > pollTimeout {
 		return nil
 	}
+
 	// The peer read its clock at an unknown point of the round trip. If some point makes the two
 	// clocks equal, assume that they are. Otherwise assume the midpoint.
 	originOf := func(unixNanos int64) origin {
@@ -213,6 +225,7 @@ func (c *Clock) sample(ctx context.Context, id ring.NodeID, local origin) *sampl
 		}
 		return origin(unixNanos) - (sent+received)/2
 	}
+
 	return &sample{wall: originOf(r.Wall), agreed: originOf(r.Agreed), hasAgreed: r.Agreed != 0}
 }
 
@@ -247,7 +260,8 @@ func (c *Clock) logStatus(before, after status) {
 			"ahead_by", (origin(c.polledWall.Load()) - e.earliest).Round(time.Millisecond))
 	case after == inDispute:
 		c.opts.Logger.Warn("clock: the reachable clocks have no majority; synchronize them",
-			"range", (e.latest - e.earliest).Round(time.Millisecond), "rejecting_requests_that_depend_on_time", !e.isKnown())
+			"range", (e.latest - e.earliest).Round(time.Millisecond),
+			"rejecting_requests_that_depend_on_time", !e.isKnown())
 	case after == usingWall && before != unverified:
 		c.opts.Logger.Info("clock: the wall clock agrees with the other members again")
 	}

@@ -52,6 +52,7 @@ func (m *member) Call(ctx context.Context, to ring.NodeID, method *rpc.Endpoint,
 		<-ctx.Done()
 		return ctx.Err()
 	}
+
 	time.Sleep(time.Millisecond)
 	defer time.Sleep(3 * time.Millisecond)
 	return rpc.Dispatch(ctx, []rpc.Handler{target.Handler()}, method, request, reply)
@@ -62,6 +63,7 @@ func (c *cluster) start(indexes ...int) {
 	for _, i := range indexes {
 		c.members[i].stop()
 	}
+
 	for _, i := range indexes {
 		m := c.members[i]
 		var peers []ring.NodeID
@@ -70,11 +72,14 @@ func (c *cluster) start(indexes ...int) {
 				peers = append(peers, ring.NodeID{byte(j)})
 			}
 		}
+
 		clock := New(Options{
 			Wall:   func() time.Time { return time.Now().Add(time.Duration(m.wrongBy.Load())) },
 			Peers:  func() []ring.NodeID { return slices.Clone(peers) },
-			Caller: m, Logger: slog.New(slog.DiscardHandler),
+			Caller: m,
+			Logger: slog.New(slog.DiscardHandler),
 		})
+
 		m.clock.Store(clock)
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
@@ -93,9 +98,11 @@ func (c *cluster) expect(now, ttlStart time.Duration, indexes ...int) {
 		if err != nil {
 			c.t.Fatalf("member %d: %v", i, err)
 		}
+
 		gotNow, gotStart := time.Until(clock.VerifiedNow()), time.Until(start)
 		if (gotNow-now).Abs() > 5*time.Millisecond || (gotStart-ttlStart).Abs() > 5*time.Millisecond {
-			c.t.Errorf("member %d: Now is off by %v and TTLStart by %v, want %v and %v", i, gotNow, gotStart, now, ttlStart)
+			c.t.Errorf("member %d: Now is off by %v and TTLStart by %v, want %v and %v",
+				i, gotNow, gotStart, now, ttlStart)
 		}
 	}
 }
@@ -181,9 +188,11 @@ func TestClock(t *testing.T) {
 			for _, m := range c.members {
 				m.wrongBy.Store(0)
 			}
+
 			for _, m := range c.members {
 				m.clock.Load().Now() // notices the jump
 			}
+
 			time.Sleep(2 * minInterval)
 			c.expect(0, 0, 0, 1, 2)
 		},

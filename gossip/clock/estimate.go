@@ -61,10 +61,12 @@ func (e estimate) next(p poll) estimate {
 	if p.members == 1 {
 		return estimate{singleNode, p.local, p.local}
 	}
+
 	clocks := []origin{p.local}
 	for _, s := range p.peers {
 		clocks = append(clocks, s.wall)
 	}
+
 	slices.Sort(clocks)
 	group := largestGroup(clocks)
 	if 2*len(group) > p.members {
@@ -79,9 +81,11 @@ func (e estimate) next(p poll) estimate {
 	if !p.complete || len(p.peers) == 0 {
 		return e
 	}
+
 	if 2*len(group) > len(clocks) {
 		return agreedEstimate(median(group, p.local))
 	}
+
 	next := estimate{disputed, clocks[0], clocks[len(clocks)-1]}
 	if e.basis == disputed {
 		// The member with the correct clock may be the one that has stopped responding.
@@ -104,6 +108,7 @@ func largestGroup(sorted []origin) (group []origin) {
 			group = sorted[first : last+1]
 		}
 	}
+
 	return group
 }
 

@@ -15,6 +15,7 @@ func FullBits(n int) Bits {
 	if n <= 0 {
 		return nil
 	}
+
 	b := Bits(bytes.Repeat([]byte{0xff}, (n+7)/8))
 	if rest := n % 8; rest != 0 {
 		b[len(b)-1] = 1<<rest - 1
@@ -33,6 +34,7 @@ func (b Bits) With(partitions ...int) Bits {
 	for _, p := range partitions {
 		size = max(size, p/8+1)
 	}
+
 	c := make(Bits, size)
 	copy(c, b)
 	for _, p := range partitions {

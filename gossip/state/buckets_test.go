@@ -22,9 +22,14 @@ import (
 func goldenBuckets() Map {
 	m := Map{Settings: settings()}.With(member(1))
 	m.Buckets = bucket.Registry{
-		bucket.Record{Name: "birds"}.Declare(bucket.Properties{Mode: datatype.LWW, Level: "one", TTL: time.Hour}, id(1)),
+		bucket.Record{Name: "birds"}.Declare(bucket.Properties{
+			Mode:  datatype.LWW,
+			Level: "one",
+			TTL:   time.Hour,
+		}, id(1)),
 		bucket.Record{Name: "gone"}.Drop(id(2)),
 	}
+
 	return m
 }
 
@@ -40,10 +45,12 @@ func randomBuckets(r *rand.Rand) (g bucket.Registry) {
 				rec = rec.Drop(w)
 			}
 		}
+
 		if rec.Version > 0 {
 			g = append(g, rec)
 		}
 	}
+
 	return g
 }
 
@@ -55,6 +62,7 @@ func TestGoldenBuckets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -62,12 +70,14 @@ func TestGoldenBuckets(t *testing.T) {
 	if got != string(want) {
 		t.Fatalf("the encoding changed: old data directories and nodes cannot be read\n%s%s", got, want)
 	}
+
 	b, _ := hex.DecodeString(strings.TrimSpace(string(want)))
 	m, err := Decode(b)
 	if err != nil {
 		t.Fatal(err)
 	}
 	wantEqual(t, "decoded", m, goldenBuckets())
+
 	// The buckets are the last field, so the preceding bytes encode the map without buckets.
 	m.Buckets = nil
 	before := m.Append(nil)
@@ -80,11 +90,13 @@ func TestBucketMergeLaws(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
+
 	draw := func() Map {
 		m := randomMap(r)
 		m.Buckets = randomBuckets(r)
 		return m
 	}
+
 	for range 500 {
 		a, b, c := draw(), draw(), draw()
 		ab := mustMerge(t, a, b)
@@ -95,6 +107,7 @@ func TestBucketMergeLaws(t *testing.T) {
 		if want := bucket.Merge(a.Buckets, b.Buckets); !reflect.DeepEqual(ab.Buckets, want) {
 			t.Fatalf("merged buckets\n%+v, want\n%+v", ab.Buckets, want)
 		}
+
 		got, err := Decode(ab.Append(nil))
 		if err != nil {
 			t.Fatal(err)
@@ -110,11 +123,17 @@ func TestDecodeRejectsInvalidBuckets(t *testing.T) {
 	if m, err := Decode(field(empty, good.Append(nil))); err != nil || len(m.Buckets) != 2 {
 		t.Fatalf("only buckets: %+v, %v", m, err)
 	}
+
 	for what, b := range map[string][]byte{
-		"none":            field(empty, nil),
-		"not a registry":  field(empty, []byte("x")),
-		"order":           field(empty, bucket.Registry{good[1], good[0]}.Append(nil)),
-		"out of bounds":   field(empty, bucket.Registry{{Name: "b", Version: 1, Declared: true, Properties: bucket.Properties{R: 1000}}}.Append(nil)),
+		"none":           field(empty, nil),
+		"not a registry": field(empty, []byte("x")),
+		"order":          field(empty, bucket.Registry{good[1], good[0]}.Append(nil)),
+		"out of bounds": field(empty, bucket.Registry{{
+			Name:       "b",
+			Version:    1,
+			Declared:   true,
+			Properties: bucket.Properties{R: 1000},
+		}}.Append(nil)),
 		"twice":           field(field(empty, good.Append(nil)), good.Append(nil)),
 		"before a member": protofield.AppendBytes(field(empty, good.Append(nil)), mapMember, member(1).append(nil)),
 		"a number":        protowire.AppendVarint(protowire.AppendTag(empty, mapBuckets, protowire.VarintType), 1),
@@ -131,6 +150,7 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	gone := member(1)
 	gone.State = Removed
 	for what, got := range map[string]Map{
@@ -146,6 +166,7 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 			t.Errorf("%s: the buckets are %+v", what, got.Buckets)
 		}
 	}
+
 	first, err := NewCluster(settings(), member(1))
 	if err != nil || first.Buckets != nil {
 		t.Errorf("a new cluster has the buckets %+v, %v", first.Buckets, err)
@@ -159,6 +180,7 @@ func TestBucketsMoveNoData(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	changed := m
 	changed.Buckets = nil
 	next, err := changed.ViewFrom(v)
@@ -176,10 +198,12 @@ func TestBucketMergeBounds(t *testing.T) {
 		}
 		return m
 	}
+
 	var all Map
 	for n := range bucket.MaxMerged / bucket.MaxRecords {
 		all = mustMerge(t, all, side(n, bucket.MaxRecords))
 	}
+
 	if len(all.Buckets) != bucket.MaxMerged {
 		t.Fatalf("%d records", len(all.Buckets))
 	}
@@ -203,6 +227,7 @@ func TestLastBucketChangeSurvivesNewerRecordAndRemoval(t *testing.T) {
 	before, after := member(1), member(1)
 	before.LastBucketChange = 7
 	after.Version++
+
 	for _, after.State = range []Lifecycle{Active, Leaving, Removed} {
 		m, err := Merge(Map{}.With(before), Map{}.With(after))
 		if got := m.LastBucketChange(); err != nil || got != 7 {

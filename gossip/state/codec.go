@@ -73,6 +73,7 @@ func (m Map) encode(write func([]byte)) {
 	if !m.Settings.IsZero() {
 		part = protofield.AppendBytes(part, mapSettings, m.Settings.append(nil))
 	}
+
 	write(part)
 	var record []byte
 	for _, r := range m.Members {
@@ -80,6 +81,7 @@ func (m Map) encode(write func([]byte)) {
 		part = protofield.AppendBytes(part[:0], mapMember, record)
 		write(part)
 	}
+
 	if len(m.Buckets) > 0 {
 		write(protofield.AppendBytes(part[:0], mapBuckets, m.Buckets.Append(nil)))
 	}
@@ -109,6 +111,7 @@ func (r Member) append(dst []byte) []byte {
 	if len(r.InSync) > 0 {
 		dst = protofield.AppendBytes(dst, memberInSync, r.InSync)
 	}
+
 	dst = protofield.AppendNumber(dst, memberEpoch, r.Epoch)
 	if !r.Successor.IsZero() {
 		dst = protofield.AppendBytes(dst, memberSuccessor, r.Successor[:])
@@ -119,6 +122,7 @@ func (r Member) append(dst []byte) []byte {
 	if len(r.Starts) > 0 {
 		dst = protofield.AppendBytes(dst, memberStarts, appendStarts(nil, r.Starts))
 	}
+
 	dst = protofield.AppendNumber(dst, memberSavedEpoch, r.SavedEpoch)
 	dst = protofield.AppendNumber(dst, memberFeatures, uint64(r.Features))
 	dst = protofield.AppendNumber(dst, memberLost, r.Losses.Lost)
@@ -126,6 +130,7 @@ func (r Member) append(dst []byte) []byte {
 	if len(r.Losses.InDoubt) > 0 {
 		dst = protofield.AppendBytes(dst, memberInDoubt, r.Losses.InDoubt)
 	}
+
 	dst = protofield.AppendNumber(dst, memberInDoubtAt, r.Losses.InDoubtAt)
 	if len(r.Prepared) > 0 {
 		dst = protofield.AppendBytes(dst, memberPrepared, r.Prepared.Append(nil))
@@ -133,11 +138,13 @@ func (r Member) append(dst []byte) []byte {
 	if len(r.Losses.Behind) > 0 {
 		dst = protofield.AppendBytes(dst, memberBehind, r.Losses.Behind)
 	}
+
 	dst = protofield.AppendNumber(dst, memberBehindAt, r.Losses.BehindAt)
 	dst = protofield.AppendNumber(dst, memberBehindAccepted, r.Losses.BehindAccepted)
 	if len(r.Bootstrapping) > 0 {
 		dst = protofield.AppendBytes(dst, memberBootstrapping, r.Bootstrapping)
 	}
+
 	dst = protofield.AppendNumber(dst, memberBootstrapVersion, r.BootstrapVersion)
 	dst = protofield.AppendText(dst, memberRestored, r.Restored)
 	dst = protofield.AppendNumber(dst, memberLastBucketChange, r.LastBucketChange)
@@ -151,6 +158,7 @@ func Decode(b []byte) (Map, error) {
 	if err := checkRequired(b); err != nil {
 		return Map{}, err
 	}
+
 	m, err := decode(b)
 	if err != nil {
 		return Map{}, fmt.Errorf("%w: %w", ErrMalformed, err)
@@ -167,6 +175,7 @@ func decode(b []byte) (Map, error) {
 	case b[0] != formatV1:
 		return Map{}, fmt.Errorf("unsupported format %d: this build reads format %d", b[0], formatV1)
 	}
+
 	var m Map
 	extra, err := protofield.ForEach(b[1:], m.decodeField)
 	if err != nil {
@@ -180,6 +189,7 @@ func decode(b []byte) (Map, error) {
 	if err := m.checkLimits(); err != nil {
 		return Map{}, err
 	}
+
 	// Re-encode the map to detect non-canonical input, such as fields that are out of order,
 	// duplicated, zero or padded.
 	if !bytes.Equal(m.Append(make([]byte, 0, len(b))), b) {
@@ -203,6 +213,7 @@ func (m *Map) decodeField(f protofield.Field) error {
 		if len(m.Members) == MaxRecords {
 			return ErrTooManyMembers
 		}
+
 		m.Members = append(m.Members, r)
 		return nil
 	case mapBuckets:
@@ -213,6 +224,7 @@ func (m *Map) decodeField(f protofield.Field) error {
 		m.Required = Features(f.Value)
 		return f.CheckKind(protowire.VarintType)
 	}
+
 	return protofield.ErrUnknown
 }
 
@@ -230,8 +242,10 @@ func (s *Settings) decode(b []byte) error {
 		case settingsSecret:
 			return f.Fixed(s.Secret[:])
 		}
+
 		return protofield.ErrUnknown
 	})
+
 	s.extra = extra
 	if err == nil && len(extra) > MaxExtraBytes {
 		err = fmt.Errorf("unknown settings fields are too large: %d bytes", len(extra))
@@ -327,11 +341,13 @@ func (r *Member) decode(b []byte) error {
 			r.Features = Features(f.Value)
 			return f.CheckKind(protowire.VarintType)
 		}
+
 		return protofield.ErrUnknown
 	})
 	if err != nil {
 		return err
 	}
+
 	r.extra = extra
 	return r.Validate()
 }

@@ -61,6 +61,7 @@ func (o *Summarized) DeltaFor(remote Summary) Delta {
 			a.Rest.Members = append(a.Rest.Members, r)
 		}
 	}
+
 	if remote.Buckets == o.Summary.Buckets {
 		a.Rest.Buckets = nil
 	}
@@ -77,10 +78,12 @@ func (o *Summarized) Expand(a Delta) (Map, bool) {
 	if len(a.SavedEpochs) == 0 || len(a.SavedEpochs) != len(a.Summary.Members) {
 		return Map{}, false
 	}
+
 	m := a.Rest
 	if a.Summary.Buckets == o.Summary.Buckets {
 		m.Buckets = o.Map.Buckets
 	}
+
 	m.Members = make([]Member, 0, len(a.SavedEpochs))
 	local := o.Summary.positions()
 	sent := a.Rest.Summarize().Summary.positions()
@@ -93,12 +96,15 @@ func (o *Summarized) Expand(a Delta) (Map, bool) {
 		} else {
 			return Map{}, false
 		}
+
 		if i > 0 && m.Members[i-1].ID.Compare(r.ID) >= 0 {
 			return Map{}, false
 		}
+
 		r.SavedEpoch = a.SavedEpochs[i]
 		m.Members = append(m.Members, r.normalized())
 	}
+
 	if m.checkLimits() != nil || m.Hash() != a.Hash {
 		return Map{}, false
 	}

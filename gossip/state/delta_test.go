@@ -15,6 +15,7 @@ func TestDeltaExpandsExactlyOrFails(t *testing.T) {
 		m.Buckets = randomBuckets(r)
 		return m
 	}
+
 	refused := 0
 	for range 500 {
 		receiver, stranger := random(), random()
@@ -25,12 +26,14 @@ func TestDeltaExpandsExactlyOrFails(t *testing.T) {
 			t.Fatalf("%+v does not expand %+v", receiver, a)
 		}
 		wantEqual(t, "at the receiver", got, sender)
+
 		if got, ok := stranger.Summarize().Expand(a); ok {
 			wantEqual(t, "at another node", got, sender)
 		} else {
 			refused++
 		}
 	}
+
 	if refused == 0 {
 		t.Error("no map lacked a part")
 	}
@@ -45,11 +48,15 @@ func TestDeltaContainsOnlyChanges(t *testing.T) {
 
 func TestExpandRejectsInvalidMaps(t *testing.T) {
 	own := Map{Settings: settings()}.With(member(1)).With(member(2)).Summarize()
-	for name, members := range map[string][]Member{"unsorted": {member(2), member(1)}, "twice": {member(1), member(1)}} {
+	for name, members := range map[string][]Member{
+		"unsorted": {member(2), member(1)},
+		"twice":    {member(1), member(1)},
+	} {
 		if _, ok := own.Expand(Map{Settings: settings(), Members: members}.Summarize().DeltaFor(own.Summary)); ok {
 			t.Errorf("%s: expanded", name)
 		}
 	}
+
 	a := own.Map.With(member(3)).Summarize().DeltaFor(own.Summary)
 	a.SavedEpochs = slices.Delete(a.SavedEpochs, 0, 1)
 	if _, ok := own.Expand(a); ok {

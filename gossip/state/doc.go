@@ -13,7 +13,8 @@
 // A member's record has two kinds of fields. Any node may write the following, which only move
 // forward: State, SavedEpoch, three counters in [Losses] and, when it removes the member, Successor
 // and Forced. Only the member itself writes the other fields, and it increments Version with every
-// change. Epoch and LastBucketChange need no new Version, because a merge keeps their highest values.
+// change. Epoch and LastBucketChange need no new Version, because a merge keeps their highest
+// values.
 //
 // # Requirements
 //

@@ -70,8 +70,8 @@ func (l Losses) unacceptedInDoubt() Bits {
 	return l.InDoubt
 }
 
-// HasUnacceptedLoss reports whether a member has discarded replicas without handing them off, and no
-// administrator has accepted that loss.
+// HasUnacceptedLoss reports whether a member has discarded replicas without handing them off, and
+// no administrator has accepted that loss.
 func (m Map) HasUnacceptedLoss() bool {
 	for i := range m.Members {
 		if l := &m.Members[i].Losses; l.Lost > l.Accepted {
@@ -91,15 +91,18 @@ func (m Map) partitionsInDoubt(v *ring.View) (partitions []int) {
 			inDoubt = append(inDoubt, l.InDoubt)
 		}
 	}
+
 	if !lost && inDoubt == nil {
 		return nil
 	}
+
 	for p := range int(m.Settings.Partitions) {
 		tooFewOwners := len(v.Placement(p).Owners) < max(1, int(m.Settings.Replicas)-1)
 		if lost && tooFewOwners || slices.ContainsFunc(inDoubt, func(b Bits) bool { return b.Get(p) }) {
 			partitions = append(partitions, p)
 		}
 	}
+
 	return partitions
 }
 

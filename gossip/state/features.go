@@ -100,6 +100,7 @@ func (f Features) String() string {
 		}
 		names = append(names, name)
 	}
+
 	return strings.Join(names, ", ")
 }
 
@@ -118,7 +119,8 @@ func (m Map) MembersLacking(f Features) (names []string) {
 // CheckFeatures returns [ErrFeatureOff] unless all features in f are enabled.
 func (m Map) CheckFeatures(f Features) error {
 	if names := m.MembersLacking(f); len(names) > 0 {
-		return fmt.Errorf("%w: to use %v, first upgrade or remove %s", ErrFeatureOff, f&^m.Required, strings.Join(names, ", "))
+		return fmt.Errorf("%w: to use %v, first upgrade or remove %s",
+			ErrFeatureOff, f&^m.Required, strings.Join(names, ", "))
 	}
 	return nil
 }
@@ -140,6 +142,7 @@ func checkRequired(b []byte) error {
 	if len(b) == 0 || b[0] != formatV1 {
 		return nil
 	}
+
 	var unknown Features
 	_, err := protofield.ForEach(b[1:], func(f protofield.Field) error {
 		if f.Number == mapRequired {
@@ -150,6 +153,8 @@ func checkRequired(b []byte) error {
 	if err != nil || unknown == 0 {
 		return nil // decode reports malformed input
 	}
-	return fmt.Errorf("%w: the cluster has used %v, whose data this release would misread; run the same release as the other members",
+
+	return fmt.Errorf(
+		"%w: the cluster has used %v, whose data this release would misread; run the same release as the other members",
 		ErrNewerRelease, unknown)
 }

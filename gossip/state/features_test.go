@@ -27,7 +27,12 @@ func having(n byte, f Features) Member {
 }
 
 func TestFeatureRequiresSupportFromAllMembers(t *testing.T) {
-	for s, want := range map[Lifecycle]error{Joining: ErrFeatureOff, Active: ErrFeatureOff, Leaving: ErrFeatureOff, Removed: nil} {
+	for s, want := range map[Lifecycle]error{
+		Joining: ErrFeatureOff,
+		Active:  ErrFeatureOff,
+		Leaving: ErrFeatureOff,
+		Removed: nil,
+	} {
 		old := having(2, optionalFeature)
 		old.State = s
 		m := Map{}.With(having(1, Supported())).With(old)
@@ -45,11 +50,14 @@ func TestDowngradeDisablesOnlyOptionalFeatures(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	older := having(1, 0)
 	older.Version++
 	m = mustMerge(t, Map{}.With(older), m)
-	if m.MembersLacking(permanentFeature) != nil || !slices.Equal(m.MembersLacking(optionalFeature), []string{older.Name}) {
-		t.Errorf("%v lack the required feature, %v the other", m.MembersLacking(permanentFeature), m.MembersLacking(optionalFeature))
+	if m.MembersLacking(permanentFeature) != nil ||
+		!slices.Equal(m.MembersLacking(optionalFeature), []string{older.Name}) {
+		t.Errorf("%v lack the required feature, %v the other",
+			m.MembersLacking(permanentFeature), m.MembersLacking(optionalFeature))
 	}
 }
 
@@ -59,6 +67,7 @@ func TestMapsOfLaterReleases(t *testing.T) {
 	if _, err := Decode(m.Append(nil)); err != nil {
 		t.Fatalf("a feature that is only announced: %v", err)
 	}
+
 	m.Required = later
 	m.Buckets = bucket.Registry{bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: 200}, id(1))}
 	_, err := Decode(m.Append(nil))
@@ -82,6 +91,7 @@ func TestFeaturesAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for f := range (Supported() &^ (permanentFeature | optionalFeature)).All() {
 		permanent := map[bool]string{true: "yes", false: "no"}[f.IsPermanent()]
 		row := fmt.Sprintf(`\| %d \| .%v. \|.*\| %s \|`, bits.Len64(uint64(f)), f, permanent)

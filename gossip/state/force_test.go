@@ -19,6 +19,7 @@ func held() Map {
 		}
 		m = m.With(r)
 	}
+
 	return m
 }
 
@@ -44,12 +45,19 @@ func TestMarkForcedRequiresLostPartitions(t *testing.T) {
 		{"not removed", remove(held(), 2), 1, []int{8, 9, 10, 11, 12, 13, 14, 15}, false},
 		{"removed with the last copies", remove(held(), 1), 1, []int{0, 1, 2, 3, 4, 5, 6, 7}, true},
 		{"removed with nothing", remove(held(), 3), 3, nil, false},
-		{"removed with nothing after the last copies went", remove(held(), 1, 3), 3, []int{0, 1, 2, 3, 4, 5, 6, 7}, true},
+		{
+			"removed with nothing after the last copies went",
+			remove(held(), 1, 3),
+			3,
+			[]int{0, 1, 2, 3, 4, 5, 6, 7},
+			true,
+		},
 		{"an unknown member", remove(held(), 1), 9, []int{0, 1, 2, 3, 4, 5, 6, 7}, false},
 	} {
 		if got := tc.m.LostPartitions(); !reflect.DeepEqual(got, tc.lost) {
 			t.Errorf("%s: lost %v, want %v", tc.what, got, tc.lost)
 		}
+
 		after := tc.m.MarkForced(id(tc.force))
 		if after.HasForcedRemoval() != tc.marked || tc.m.HasForcedRemoval() {
 			t.Errorf("%s: forced removal is %v, want %v", tc.what, after.HasForcedRemoval(), tc.marked)
@@ -70,6 +78,7 @@ func TestForcedFlagSurvivesMerges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	newer, _ := held().Member(id(1))
 	newer.Version++
 	for what, other := range map[string]Map{

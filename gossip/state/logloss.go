@@ -20,6 +20,7 @@ func (m Map) WithLogLoss(id ring.NodeID) Map {
 		return m
 	}
 	r.InSync, r.Losses.Behind, r.Losses.BehindAt = nil, r.Losses.Behind.With(r.InSync.List()...), r.Version
+
 	// Raise the epoch. Otherwise the old placement hashes would recur once the member is in sync
 	// again, and a Paxos round could complete using a promise that the member has lost.
 	r.Epoch = m.Epoch() + 1
@@ -42,6 +43,7 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 			behind = append(behind, r.Losses.Behind)
 		}
 	}
+
 	for p := 0; p < int(m.Settings.Partitions) && behind != nil; p++ {
 		affected := 0
 		owners := len(v.Placement(p).Owners)
@@ -50,11 +52,13 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 				affected++
 			}
 		}
+
 		if affected > 0 && lostDisk {
 			// Also count removed owners whose successors have not finished bootstrapping, since
 			// their writes are lost too.
 			affected = max(affected, min(members, int(m.Settings.Replicas))-owners)
 		}
+
 		// A partition has at most (Replicas - owners) vacant positions. Any further affected
 		// members have already been replaced by other owners, so they do not count.
 		affected = min(affected, int(m.Settings.Replicas)-owners)
@@ -64,11 +68,13 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 		if losses == nil {
 			losses = make(map[int]ring.LogLoss)
 		}
+
 		losses[p] = ring.MinorityLost
 		if affected > owners {
 			losses[p] = ring.MajorityLost
 		}
 	}
+
 	return losses
 }
 

@@ -119,13 +119,14 @@ type Member struct {
 	// one starts a new incarnation of a bucket. Only the member writes this field. See
 	// [bucket.Prepared].
 	Prepared bucket.Registry
-	// Restored lists the names of the buckets into which this member has restored a backup of another
-	// bucket, separated by spaces. The bucket registry cannot hold this, because it has no records of
-	// undeclared buckets. See [Map.WasRestored].
+	// Restored lists the names of the buckets into which this member has restored a backup of
+	// another bucket, separated by spaces. The bucket registry cannot hold this, because it has no
+	// records of undeclared buckets. See [Map.WasRestored].
 	Restored string
-	// LastBucketChange is the value of [Map.LastBucketChange] after this member's latest change to the
-	// buckets. The member raises it without a new Version, so that a node can change buckets before it has
-	// published its start. A merge therefore keeps the higher number regardless of Version.
+	// LastBucketChange is the value of [Map.LastBucketChange] after this member's latest change to
+	// the buckets. The member raises it without a new Version, so that a node can change buckets
+	// before it has published its start. A merge therefore keeps the higher number regardless of
+	// Version.
 	LastBucketChange uint64
 
 	// extra holds the encoding of unknown fields written by a newer release.
@@ -185,6 +186,7 @@ func NewCluster(s Settings, self Member) (Map, error) {
 	if err := s.Validate(); err != nil {
 		return Map{}, err
 	}
+
 	self.State = Active
 	self.InSync = FullBits(int(s.Partitions))
 	if self.Version == 0 {
@@ -193,16 +195,18 @@ func NewCluster(s Settings, self Member) (Map, error) {
 	if err := self.Validate(); err != nil {
 		return Map{}, err
 	}
+
 	return Map{Settings: s}.With(self), nil
 }
 
-// MaxFirstEpoch is the highest result of [FirstEpoch]. It keeps a wrong clock from using up the 32 bits
-// that a Paxos ballot has for the epoch.
+// MaxFirstEpoch is the highest result of [FirstEpoch]. It keeps a wrong clock from using up the 32
+// bits that a Paxos ballot has for the epoch.
 const MaxFirstEpoch = 1 << 30
 
-// FirstEpoch returns the epoch of a cluster that is created at the given time, which is the number of
-// seconds since the start of 2026. A running cluster uses less than one epoch per second. A cluster that
-// replaces a lost cluster therefore issues higher fencing numbers, even before it has read a backup.
+// FirstEpoch returns the epoch of a cluster that is created at the given time, which is the number
+// of seconds since the start of 2026. A running cluster uses less than one epoch per second. A
+// cluster that replaces a lost cluster therefore issues higher fencing numbers, even before it has
+// read a backup.
 func FirstEpoch(created time.Time) uint64 {
 	origin := time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 	return uint64(min(max(created.Unix()-origin.Unix(), 0), MaxFirstEpoch))
@@ -232,8 +236,9 @@ func (m Map) LastBucketChange() uint64 {
 	return last
 }
 
-// WithBuckets returns a map in which the member writer has changed the bucket registry to next. It renumbers
-// the change if necessary, because a purge could mistake a record with a reused number for a purged record.
+// WithBuckets returns a map in which the member writer has changed the bucket registry to next. It
+// renumbers the change if necessary, because a purge could mistake a record with a reused number
+// for a purged record.
 func (m Map) WithBuckets(writer ring.NodeID, next bucket.Registry) Map {
 	if used := m.LastBucketChange(); used > m.Buckets.LastChange() {
 		next = m.Buckets.Renumber(next, used)
@@ -242,6 +247,7 @@ func (m Map) WithBuckets(writer ring.NodeID, next bucket.Registry) Map {
 		r.LastBucketChange = max(m.LastBucketChange(), next.LastChange())
 		m = m.With(r)
 	}
+
 	m.Buckets = next
 	return m
 }
@@ -279,6 +285,7 @@ func (m Map) With(r Member) Map {
 	if ok {
 		i++
 	}
+
 	m.Members = append(members, m.Members[i:]...)
 	return m
 }
@@ -316,8 +323,17 @@ func (m Map) Hash() uint64 {
 func (m Map) LayoutHash() uint64 {
 	layout := Map{Settings: m.Settings, Members: make([]Member, len(m.Members))}
 	for i, r := range m.Members {
-		layout.Members[i] = Member{ID: r.ID, Zone: r.Zone, Weight: r.Weight, State: r.State, InSync: r.InSync, Bootstrapping: r.Bootstrapping, Successor: r.Successor}
+		layout.Members[i] = Member{
+			ID:            r.ID,
+			Zone:          r.Zone,
+			Weight:        r.Weight,
+			State:         r.State,
+			InSync:        r.InSync,
+			Bootstrapping: r.Bootstrapping,
+			Successor:     r.Successor,
+		}
 	}
+
 	return layout.Hash()
 }
 
@@ -353,6 +369,7 @@ func (m Map) Find(nameOrID string) (Member, error) {
 			return r, nil
 		}
 	}
+
 	var present, removed []Member
 	for _, r := range m.Members {
 		switch {
@@ -363,16 +380,19 @@ func (m Map) Find(nameOrID string) (Member, error) {
 			present = append(present, r)
 		}
 	}
+
 	if len(present) == 0 {
 		present = removed
 	}
+
 	switch len(present) {
 	case 1:
 		return present[0], nil
 	case 0:
 		return Member{}, fmt.Errorf("%w: %q: the members are %s", ErrUnknownMember, nameOrID, m.formatCurrentMembers())
 	default:
-		return Member{}, fmt.Errorf("%w: %q matches %s: specify the member by ID", ErrUnknownMember, nameOrID, formatMembers(present))
+		return Member{}, fmt.Errorf("%w: %q matches %s: specify the member by ID",
+			ErrUnknownMember, nameOrID, formatMembers(present))
 	}
 }
 
@@ -395,6 +415,7 @@ func formatMembers(members []Member) string {
 	if len(members) == 0 {
 		return "none"
 	}
+
 	var b strings.Builder
 	for i, r := range members {
 		if i == maxListed {
@@ -406,6 +427,7 @@ func formatMembers(members []Member) string {
 		}
 		fmt.Fprintf(&b, "%s (%v, %v)", r.Name, r.ID, r.State)
 	}
+
 	return b.String()
 }
 
@@ -418,6 +440,7 @@ func (m Map) LostPartitions() (partitions []int) {
 			held[i] |= r.InSync[i]
 		}
 	}
+
 	for p := range int(m.Settings.Partitions) {
 		if !held.Get(p) {
 			partitions = append(partitions, p)
@@ -456,6 +479,7 @@ func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 	if !ok {
 		return Map{}, fmt.Errorf("%w: %v", ErrUnknownMember, dead)
 	}
+
 	next, ok := m.Member(successor)
 	if !ok {
 		return Map{}, fmt.Errorf("%w: %v", ErrUnknownMember, successor)
@@ -469,12 +493,15 @@ func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 	if !old.Successor.IsZero() {
 		return Map{}, fmt.Errorf("%w: %s (%v) was already replaced by %v", ErrInvalid, old.Name, dead, old.Successor)
 	}
+
 	if next.State >= Leaving {
-		return Map{}, fmt.Errorf("%w: %s (%v) is %v and cannot replace another member", ErrInvalid, next.Name, successor, next.State)
+		return Map{}, fmt.Errorf("%w: %s (%v) is %v and cannot replace another member",
+			ErrInvalid, next.Name, successor, next.State)
 	}
 	if before, ok := m.predecessors()[successor]; ok {
 		return Map{}, fmt.Errorf("%w: %s (%v) has already replaced %v", ErrInvalid, next.Name, successor, before)
 	}
+
 	old.State, old.Successor, old.Epoch = Removed, successor, m.Epoch()+1
 	old.RecordDataLoss()
 	return m.With(old), nil
@@ -520,6 +547,7 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 	if err := m.Settings.Validate(); err != nil {
 		return nil, err
 	}
+
 	members := m.ringMembers()
 	var r *ring.Ring
 	if prev != nil && prev.Ring().Config() == m.Settings.Ring() && slices.Equal(prev.Ring().Members(), members) {
@@ -530,11 +558,17 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 			return nil, err
 		}
 	}
+
 	v := ring.NextView(prev, r, m.Epoch(), func(id ring.NodeID) ring.MemberPartitions {
 		i, _ := m.index(id)
 		member := &m.Members[i]
-		return ring.MemberPartitions{InSync: member.InSync, Bootstrapping: member.Bootstrapping, Announcement: member.BootstrapVersion}
+		return ring.MemberPartitions{
+			InSync:        member.InSync,
+			Bootstrapping: member.Bootstrapping,
+			Announcement:  member.BootstrapVersion,
+		}
 	})
+
 	return v.WithPartitionsInDoubt(m.partitionsInDoubt(v)).WithLogLosses(m.logLosses(v)), nil
 }
 
@@ -546,8 +580,15 @@ func (m Map) ringMembers() []ring.Member {
 		if r.State == Removed {
 			continue
 		}
-		members = append(members, ring.Member{ID: r.ID, Zone: r.Zone, Weight: r.Weight, Draining: r.State == Leaving,
-			Slot: slot(r.ID, before)})
+
+		members = append(members, ring.Member{
+			ID:       r.ID,
+			Zone:     r.Zone,
+			Weight:   r.Weight,
+			Draining: r.State == Leaving,
+			Slot:     slot(r.ID, before),
+		})
 	}
+
 	return members
 }

@@ -14,10 +14,10 @@ import (
 )
 
 // Merge combines two maps. For each member, it keeps the most advanced State, the highest Epoch,
-// SavedEpoch, LastBucketChange and Successor, the Forced flag if either side has it, the newest Starts,
-// and the member-written fields with the highest Version. Different contents with the same Version, which
-// only a copied data directory can produce, are ordered bytewise. Buckets are merged with
-// [bucket.Merge], and the required features are the union of both sides.
+// SavedEpoch, LastBucketChange and Successor, the Forced flag if either side has it, the newest
+// Starts, and the member-written fields with the highest Version. Different contents with the same
+// Version, which only a copied data directory can produce, are ordered bytewise. Buckets are merged
+// with [bucket.Merge], and the required features are the union of both sides.
 //
 // If one map has zero settings, the other's are used. Otherwise the settings must be equal, or
 // Merge returns [ErrForeignCluster] or [ErrSettings].
@@ -28,7 +28,14 @@ func Merge(a, b Map) (Map, error) {
 	if err != nil {
 		return Map{}, err
 	}
-	m := Map{Settings: s, Members: mergeMembers(a.Members, b.Members), Buckets: bucket.Merge(a.Buckets, b.Buckets), Required: a.Required | b.Required}
+
+	m := Map{
+		Settings: s,
+		Members:  mergeMembers(a.Members, b.Members),
+		Buckets:  bucket.Merge(a.Buckets, b.Buckets),
+		Required: a.Required | b.Required,
+	}
+
 	if err := m.checkLimits(); err != nil {
 		return Map{}, err
 	}
@@ -42,10 +49,14 @@ func mergeSettings(a, b Settings) (Settings, error) {
 	case a.IsZero():
 		return b, nil
 	case a.Cluster != b.Cluster:
-		return Settings{}, fmt.Errorf("%w: one node belongs to cluster %x and the other to cluster %x: correct the join addresses, or restart the node that should change clusters with an empty data directory",
+		return Settings{}, fmt.Errorf(
+			"%w: one node belongs to cluster %x and the other to cluster %x: correct the join addresses, "+
+				"or restart the node that should change clusters with an empty data directory",
 			ErrForeignCluster, a.Cluster, b.Cluster)
 	default:
-		return Settings{}, fmt.Errorf("%w: cluster %x has %s on one node and %s on the other: restart the misconfigured node with an empty data directory and the cluster's settings",
+		return Settings{}, fmt.Errorf(
+			"%w: cluster %x has %s on one node and %s on the other: "+
+				"restart the misconfigured node with an empty data directory and the cluster's settings",
 			ErrSettings, a.Cluster, a.describeDiff(b), b.describeDiff(a))
 	}
 }
@@ -62,6 +73,7 @@ func (s Settings) describeDiff(o Settings) string {
 		}
 		list = fmt.Appendf(list, format, args...)
 	}
+
 	add(s.Partitions != o.Partitions, "%d partitions", s.Partitions)
 	add(s.Replicas != o.Replicas, "%d replicas", s.Replicas)
 	add(s.HashVersion != o.HashVersion, "hash version %d", s.HashVersion)
@@ -87,9 +99,11 @@ func mergeMembers(a, b []Member) []Member {
 			b = b[1:]
 		}
 	}
+
 	for _, r := range slices.Concat(a, b) {
 		merged = append(merged, r.normalized())
 	}
+
 	if len(merged) == 0 {
 		return nil
 	}
@@ -101,6 +115,7 @@ func mergeMember(a, b Member) Member {
 	if compareOwned(a, b) < 0 {
 		r = b
 	}
+
 	r.State = max(a.State, b.State)
 	r.Epoch = max(a.Epoch, b.Epoch)
 	r.LastBucketChange = max(a.LastBucketChange, b.LastBucketChange)
@@ -110,6 +125,7 @@ func mergeMember(a, b Member) Member {
 	r.Losses.BehindAccepted = max(a.Losses.BehindAccepted, b.Losses.BehindAccepted)
 	r.Starts = mergeStarts(a.Starts, b.Starts)
 	r.SavedEpoch = max(a.SavedEpoch, b.SavedEpoch)
+
 	r.Successor = a.Successor
 	if r.Successor.Compare(b.Successor) < 0 {
 		r.Successor = b.Successor
@@ -179,11 +195,15 @@ func (s Settings) Validate() error {
 	case s.Cluster == [16]byte{}:
 		return fmt.Errorf("%w: the cluster ID is zero", ErrSettings)
 	case s.HashVersion != HashVersion:
-		return fmt.Errorf("%w: cluster %x uses key hash version %d, but this build supports version %d: run a release that supports the cluster's version",
+		return fmt.Errorf(
+			"%w: cluster %x uses key hash version %d, but this build supports version %d: "+
+				"run a release that supports the cluster's version",
 			ErrSettings, s.Cluster, s.HashVersion, HashVersion)
 	case len(s.extra) > MaxExtraBytes:
-		return fmt.Errorf("%w: %d bytes of unknown settings exceed the limit of %d", ErrSettings, len(s.extra), MaxExtraBytes)
+		return fmt.Errorf("%w: %d bytes of unknown settings exceed the limit of %d",
+			ErrSettings, len(s.extra), MaxExtraBytes)
 	}
+
 	if err := s.Ring().Validate(); err != nil {
 		return fmt.Errorf("%w: %w", ErrSettings, err)
 	}
@@ -217,19 +237,22 @@ func (r Member) check() error {
 			return fmt.Errorf("%s %w", f.field, err)
 		}
 	}
+
 	switch {
 	case r.Weight < 1 || r.Weight > ring.MaxWeight:
 		return fmt.Errorf("weight %d: must be from 1 to %d", r.Weight, ring.MaxWeight)
 	case !r.State.Valid():
 		return fmt.Errorf("unknown state %d", r.State)
 	case r.LastBucketChange > bucket.MaxCount:
-		return fmt.Errorf("bucket change number %d exceeds the limit of %d", r.LastBucketChange, uint64(bucket.MaxCount))
+		return fmt.Errorf("bucket change number %d exceeds the limit of %d",
+			r.LastBucketChange, uint64(bucket.MaxCount))
 	case r.Boot > MaxBoot:
 		return fmt.Errorf("boot counter %d exceeds the limit of %d", r.Boot, uint64(MaxBoot))
 	case len(r.extra) > MaxExtraBytes:
 		return fmt.Errorf("%d bytes of unknown fields exceed the limit of %d", len(r.extra), MaxExtraBytes)
 	case r.InSync.end() > ring.MaxPartitions:
-		return fmt.Errorf("in-sync partition %d is out of range: the limit is %d partitions", r.InSync.end()-1, ring.MaxPartitions)
+		return fmt.Errorf("in-sync partition %d is out of range: the limit is %d partitions",
+			r.InSync.end()-1, ring.MaxPartitions)
 	case len(r.Bootstrapping) > ring.MaxPartitions/8:
 		return fmt.Errorf("bootstrap bitmap is longer than %d partitions", ring.MaxPartitions)
 	case max(len(r.Losses.InDoubt), len(r.Losses.Behind)) > ring.MaxPartitions/8:
@@ -247,6 +270,7 @@ func (r Member) check() error {
 	case r.Successor == r.ID:
 		return fmt.Errorf("member is its own successor")
 	}
+
 	return cmp.Or(r.Prepared.Validate(), checkStarts(r.Starts))
 }
 
@@ -257,6 +281,7 @@ func checkText(s string, maxBytes int) error {
 	if !utf8.ValidString(s) {
 		return fmt.Errorf("is not UTF-8")
 	}
+
 	for _, c := range s {
 		if unicode.IsControl(c) {
 			return fmt.Errorf("has a control character")
@@ -268,19 +293,23 @@ func checkText(s string, maxBytes int) error {
 // checkLimits returns ErrTooManyMembers or ErrTooManyBuckets if the map exceeds a limit.
 func (m Map) checkLimits() error {
 	if len(m.Members) > MaxRecords {
-		return fmt.Errorf("%w: %d records, including removed members (limit %d)", ErrTooManyMembers, len(m.Members), MaxRecords)
+		return fmt.Errorf("%w: %d records, including removed members (limit %d)",
+			ErrTooManyMembers, len(m.Members), MaxRecords)
 	}
+
 	live := 0
 	for _, r := range m.Members {
 		if r.State != Removed {
 			live++
 		}
 	}
+
 	if live > ring.MaxMembers {
 		return fmt.Errorf("%w: %d (limit %d)", ErrTooManyMembers, live, ring.MaxMembers)
 	}
 	if len(m.Buckets) > bucket.MaxMerged {
-		return fmt.Errorf("%w: %d declared or dropped buckets (limit %d)", ErrTooManyBuckets, len(m.Buckets), bucket.MaxMerged)
+		return fmt.Errorf("%w: %d declared or dropped buckets (limit %d)",
+			ErrTooManyBuckets, len(m.Buckets), bucket.MaxMerged)
 	}
 	return nil
 }
@@ -346,13 +375,20 @@ func DetectRollback(local, remote Map, id ring.NodeID) string {
 	if !known {
 		return ""
 	}
+
 	for _, s := range remoteRecord.Starts {
 		if !localRecord.includesStart(s) {
-			return fmt.Sprintf("other members have update %d from the node's start number %d, which this directory does not contain", uint32(s.Version), s.Version>>32)
+			return fmt.Sprintf(
+				"other members have update %d from the node's start number %d, which this directory does not contain",
+				uint32(s.Version), s.Version>>32)
 		}
 	}
+
 	if remoteRecord.SavedEpoch > local.Epoch() {
-		return fmt.Sprintf("the node has saved cluster epoch %d, but this directory has only epoch %d, and deleted keys may have been purged in between", remoteRecord.SavedEpoch, local.Epoch())
+		return fmt.Sprintf(
+			"the node has saved cluster epoch %d, but this directory has only epoch %d, "+
+				"and deleted keys may have been purged in between",
+			remoteRecord.SavedEpoch, local.Epoch())
 	}
 	return ""
 }
@@ -389,8 +425,10 @@ func appendStarts(dst []byte, starts []Start) []byte {
 
 func decodeStarts(b []byte) ([]Start, error) {
 	if len(b) == 0 || len(b)%startBytes != 0 || len(b) > MaxStarts*startBytes {
-		return nil, fmt.Errorf("list of process starts is %d bytes long; must be 1 to %d entries of %d bytes", len(b), MaxStarts, startBytes)
+		return nil, fmt.Errorf("list of process starts is %d bytes long; must be 1 to %d entries of %d bytes",
+			len(b), MaxStarts, startBytes)
 	}
+
 	var starts []Start
 	for ; len(b) > 0; b = b[startBytes:] {
 		starts = append(starts, Start{Version: binary.BigEndian.Uint64(b), Token: binary.BigEndian.Uint32(b[8:])})
@@ -403,6 +441,7 @@ func checkStarts(starts []Start) error {
 	if len(starts) > MaxStarts {
 		return fmt.Errorf("%d starts exceed the limit of %d", len(starts), MaxStarts)
 	}
+
 	for i := 1; i < len(starts); i++ {
 		if starts[i-1].compare(starts[i]) >= 0 {
 			return fmt.Errorf("start %d is not older than the one before it", i)

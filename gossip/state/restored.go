@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// maxRestoredBytes limits the length of [Member.Restored]. A longer list is replaced with allBuckets.
+	// maxRestoredBytes limits the length of [Member.Restored]. A longer list is replaced with
+	// allBuckets.
 	maxRestoredBytes = 2048
 	// allBuckets is the value of [Member.Restored] that marks every bucket as restored.
 	allBuckets = "*"
@@ -22,8 +23,9 @@ func (r *Member) MarkRestored(names []string) {
 	}
 }
 
-// WasRestored reports whether a current or removed member may have restored a backup of another bucket
-// into a bucket with the given name. The result stays true after the bucket has been dropped.
+// WasRestored reports whether a current or removed member may have restored a backup of another
+// bucket into a bucket with the given name. The result stays true after the bucket has been
+// dropped.
 func (m Map) WasRestored(name string) bool {
 	return slices.ContainsFunc(m.Members, func(r Member) bool {
 		return r.Restored == allBuckets || slices.Contains(strings.Fields(r.Restored), name)

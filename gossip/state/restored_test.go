@@ -13,7 +13,8 @@ func TestRestoredBucketsAreNeverForgotten(t *testing.T) {
 		removed := r
 		removed.State = Removed
 		m := Map{Members: []Member{{}, mergeMember(r, removed)}}
-		if !m.WasRestored("b0") || !m.WasRestored(name) || n < 100 && m.WasRestored("b") || len(r.Restored) > maxRestoredBytes {
+		if !m.WasRestored("b0") || !m.WasRestored(name) ||
+			n < 100 && m.WasRestored("b") || len(r.Restored) > maxRestoredBytes {
 			t.Fatalf("after %d buckets, the list is %q", n+1, r.Restored)
 		}
 	}

@@ -18,11 +18,21 @@ func settings() Settings {
 }
 
 func member(n byte) Member {
-	return Member{ID: id(n), Name: fmt.Sprintf("n%d", n), RPC: "host:4701", HTTP: "host:4700", Gossip: "host:4702",
-		Weight: 100, State: Active, Boot: 1, Version: FirstVersion(1)}
+	return Member{
+		ID:      id(n),
+		Name:    fmt.Sprintf("n%d", n),
+		RPC:     "host:4701",
+		HTTP:    "host:4700",
+		Gossip:  "host:4702",
+		Weight:  100,
+		State:   Active,
+		Boot:    1,
+		Version: FirstVersion(1),
+	}
 }
 
-// randomMember draws from few values, so that records of equal Version and different content are common.
+// randomMember draws from few values, so that records of equal Version and different content are
+// common.
 func randomMember(r *rand.Rand, n byte) Member {
 	m := member(n)
 	m.State = Lifecycle(1 + r.IntN(4))
@@ -35,11 +45,13 @@ func randomMember(r *rand.Rand, n byte) Member {
 	if successor := byte(r.IntN(6)); m.State == Removed && successor > 0 && successor != n {
 		m.Successor = id(successor)
 	}
+
 	m.Forced = m.State == Removed && r.IntN(3) == 0
 	for range r.IntN(2 * MaxStarts) {
 		start := Start{Version: uint64(r.IntN(2*MaxStarts))<<32 | uint64(r.IntN(2)), Token: uint32(r.IntN(2))}
 		m.Starts = mergeStarts(m.Starts, []Start{start})
 	}
+
 	m.SavedEpoch = uint64(r.IntN(2))
 	m.Bootstrapping, m.BootstrapVersion = FullBits(r.IntN(2)), r.Uint64N(2)
 	m.LastBucketChange = r.Uint64N(3)
@@ -55,6 +67,7 @@ func randomMap(r *rand.Rand) Map {
 	if r.IntN(4) > 0 {
 		m.Settings = settings()
 	}
+
 	for n := range byte(4) {
 		if r.IntN(3) > 0 {
 			m = m.With(randomMember(r, n+1))
@@ -83,6 +96,7 @@ func TestMergeLaws(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
+
 	for range 1500 {
 		a, b, c := randomMap(r), randomMap(r), randomMap(r)
 		ab := mustMerge(t, a, b)
@@ -105,11 +119,16 @@ func checkMerged(t *testing.T, a, b, ab Map) {
 			t.Fatalf("record %d: %v, want %v", n+1, in, inA || inB)
 		}
 		if got.State != max(x.State, y.State) || got.Version != max(x.Version, y.Version) {
-			t.Fatalf("record %d: merged %v to %v and version %x", n+1, []Lifecycle{x.State, y.State}, got.State, got.Version)
+			t.Fatalf("record %d: merged %v to %v and version %x",
+				n+1, []Lifecycle{x.State, y.State}, got.State, got.Version)
 		}
-		if got.Epoch != max(x.Epoch, y.Epoch) || got.Successor.Compare(x.Successor) < 0 || got.Successor.Compare(y.Successor) < 0 || got.Successor != x.Successor && got.Successor != y.Successor {
+		if got.Epoch != max(x.Epoch, y.Epoch) ||
+			got.Successor.Compare(x.Successor) < 0 ||
+			got.Successor.Compare(y.Successor) < 0 ||
+			got.Successor != x.Successor && got.Successor != y.Successor {
 			t.Fatalf("record %d: epoch %d, successor %v of %+v and %+v", n+1, got.Epoch, got.Successor, x, y)
 		}
+
 		if got.Forced != (x.Forced || y.Forced) {
 			t.Fatalf("record %d: forced %v of %v and %v", n+1, got.Forced, x.Forced, y.Forced)
 		}
@@ -121,7 +140,8 @@ func checkMerged(t *testing.T, a, b, ab Map) {
 		if got.State == Removed && got.InSync != nil {
 			t.Fatalf("record %d: removed, settled %x", n+1, got.InSync)
 		}
-		if x.Version > y.Version && (got.RPC != x.RPC || got.State != Removed && !reflect.DeepEqual(got.InSync, x.InSync)) {
+		if x.Version > y.Version &&
+			(got.RPC != x.RPC || got.State != Removed && !reflect.DeepEqual(got.InSync, x.InSync)) {
 			t.Fatalf("record %d: not the content of the later version", n+1)
 		}
 	}
@@ -134,6 +154,7 @@ func TestMergeRejectsOtherClusters(t *testing.T) {
 	if !errors.Is(err, ErrForeignCluster) {
 		t.Fatalf("got %v", err)
 	}
+
 	for _, want := range []string{"c100", "c200", "empty data directory"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q does not say %q", err, want)
@@ -158,6 +179,7 @@ func TestMergeRejectsOtherSettings(t *testing.T) {
 		if !errors.Is(err, ErrSettings) {
 			t.Fatalf("%v: got %v", tc.says, err)
 		}
+
 		for _, want := range tc.says {
 			if !strings.Contains(err.Error(), want) {
 				t.Errorf("%q does not say %q", err, want)
@@ -171,7 +193,8 @@ func TestSettingsHideTheSecret(t *testing.T) {
 	s.Secret = [32]byte([]byte("the-secret-of-thirty-two-bytes!!"))
 	for _, format := range []string{"%v", "%+v", "%#v", "%s"} {
 		text := fmt.Sprintf(format, Map{Settings: s})
-		if strings.Contains(text, "the-secret") || strings.Contains(text, "0x74, 0x68") || strings.Contains(text, "116 104") {
+		if strings.Contains(text, "the-secret") ||
+			strings.Contains(text, "0x74, 0x68") || strings.Contains(text, "116 104") {
 			t.Errorf("%s shows the secret: %s", format, text)
 		}
 	}
@@ -188,6 +211,7 @@ func TestMergeBounds(t *testing.T) {
 		}
 		return m
 	}
+
 	half := ring.MaxMembers / 2
 	if m := mustMerge(t, many(half, 0, Active), many(half, half, Active)); len(m.Members) != ring.MaxMembers {
 		t.Fatalf("%d members", len(m.Members))
@@ -204,12 +228,14 @@ func TestDetectRollback(t *testing.T) {
 	start := func(boot, n uint64, token uint32) Start { return Start{Version: boot<<32 | n, Token: token} }
 	mine := member(1)
 	mine.Boot, mine.Version = 5, 5<<32|2
+
 	mine.Starts = []Start{start(5, 2, 50), start(3, 9, 30)} // The fourth start was never published.
 	full := mine
 	full.Starts = nil
 	for boot := range uint64(MaxStarts) {
 		full.Starts = mergeStarts(full.Starts, []Start{start(boot+2, 1, 1)})
 	}
+
 	for _, tc := range []struct {
 		what   string
 		mine   Member
@@ -217,11 +243,26 @@ func TestDetectRollback(t *testing.T) {
 		lost   bool
 	}{
 		{"my record", mine, func(*Member) {}, false},
-		{"my previous record", mine, func(r *Member) { r.Version--; r.Starts = []Start{start(5, 1, 50), start(3, 9, 30)} }, false},
-		{"my record of an earlier start", mine, func(r *Member) { r.Version = 3<<32 | 8; r.Starts = []Start{start(3, 8, 30)} }, false},
+		{
+			"my previous record",
+			mine,
+			func(r *Member) { r.Version--; r.Starts = []Start{start(5, 1, 50), start(3, 9, 30)} },
+			false,
+		},
+		{
+			"my record of an earlier start",
+			mine,
+			func(r *Member) { r.Version = 3<<32 | 8; r.Starts = []Start{start(3, 8, 30)} },
+			false,
+		},
 		{"a later start", mine, func(r *Member) { r.Starts = []Start{start(6, 1, 60)} }, true},
 		{"the same start of a copy", mine, func(r *Member) { r.Starts = []Start{start(5, 1, 51)} }, true},
-		{"an earlier start of a copy", mine, func(r *Member) { r.Starts = []Start{start(5, 2, 50), start(4, 1, 40)} }, true},
+		{
+			"an earlier start of a copy",
+			mine,
+			func(r *Member) { r.Starts = []Start{start(5, 2, 50), start(4, 1, 40)} },
+			true,
+		},
 		{"the first start of a copy", mine, func(r *Member) { r.Starts = []Start{start(1, 1, 10)} }, true},
 		{"a newer version of an earlier start", mine, func(r *Member) { r.Starts = []Start{start(3, 10, 30)} }, true},
 		{"a newer version of this start", mine, func(r *Member) { r.Starts = []Start{start(5, 3, 50)} }, true},
@@ -241,6 +282,7 @@ func TestDetectRollback(t *testing.T) {
 			t.Errorf("%s: %q", tc.what, got)
 		}
 	}
+
 	if got := DetectRollback(Map{}, Map{}.With(member(2)), id(1)); got != "" {
 		t.Errorf("a stranger: %q", got)
 	}
@@ -271,6 +313,7 @@ func TestCheckName(t *testing.T) {
 	if err := m.CheckName("n2", id(3)); err != nil {
 		t.Errorf("the name of a removed member: %v", err)
 	}
+
 	err := m.CheckName("n1", id(3))
 	if !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), id(1).String()) {
 		t.Errorf("a taken name: %v", err)
@@ -281,12 +324,14 @@ func TestWithReplacesMemberRecord(t *testing.T) {
 	m := Map{}.With(member(3)).With(member(1)).With(member(2))
 	changed := member(2)
 	changed.Zone = "z"
+
 	n := m.With(changed)
 	for i, r := range n.Members {
 		if r.ID != id(byte(i+1)) {
 			t.Fatalf("order: %v at %d", r.ID, i)
 		}
 	}
+
 	if got, _ := n.Member(id(2)); got.Zone != "z" || len(n.Members) != 3 {
 		t.Fatalf("got %+v", n.Members)
 	}
@@ -300,17 +345,21 @@ func TestNewCluster(t *testing.T) {
 	self.State = 0
 	self.Version = 0
 	self.Boot = 2
+
 	m, err := NewCluster(settings(), self)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got, _ := m.Member(id(1))
 	if got.State != Active || got.InSync.Count() != 16 || got.Version != FirstVersion(2) {
 		t.Fatalf("got %+v", got)
 	}
+
 	if _, err := NewCluster(Settings{}, self); !errors.Is(err, ErrSettings) {
 		t.Fatalf("zero settings: %v", err)
 	}
+
 	self.Weight = 0
 	if _, err := NewCluster(settings(), self); !errors.Is(err, ErrInvalid) {
 		t.Fatalf("zero weight: %v", err)
@@ -323,6 +372,7 @@ func TestBits(t *testing.T) {
 	if !b.Get(3) || !b.Get(9) || !b.Get(64) || b.Get(4) || b.Get(-1) || b.Get(1000) || b.Count() != 3 {
 		t.Fatalf("got %x", b)
 	}
+
 	c := b.Without(64, 4, 700)
 	if c.Get(64) || c.Count() != 2 || len(c) != 2 || !b.Get(64) {
 		t.Fatalf("got %x from %x", c, b)
@@ -330,6 +380,7 @@ func TestBits(t *testing.T) {
 	if got := c.Without(3, 9); got != nil {
 		t.Fatalf("the empty set is %x, want nil", got)
 	}
+
 	for n := range 20 {
 		full := FullBits(n)
 		if full.Count() != n || full.Get(n) || n > 0 && !full.Get(n-1) {

@@ -18,6 +18,7 @@ func TestViewFollowsStates(t *testing.T) {
 		}
 		m = m.With(r)
 	}
+
 	v, err := m.View()
 	if err != nil {
 		t.Fatal(err)
@@ -25,13 +26,15 @@ func TestViewFollowsStates(t *testing.T) {
 	if got := len(v.Ring().Members()); got != 3 {
 		t.Fatalf("%d members ranked, want the three that are not removed", got)
 	}
+
 	for p := range 16 {
 		pl := v.Placement(p)
 		targets := v.Ring().Targets(p)
 		if len(targets) != 2 || slices.Contains(targets, id(3)) {
 			t.Fatalf("partition %d: targets %v, want the joining and the active member", p, targets)
 		}
-		if !slices.Equal(pl.Pending, []ring.NodeID{id(1)}) || len(pl.Owners) != 2 || !slices.Contains(pl.Owners, id(3)) {
+		if !slices.Equal(pl.Pending, []ring.NodeID{id(1)}) ||
+			len(pl.Owners) != 2 || !slices.Contains(pl.Owners, id(3)) {
 			t.Fatalf("partition %d: owners %v, pending %v", p, pl.Owners, pl.Pending)
 		}
 	}
@@ -43,6 +46,7 @@ func TestViewFromReusesTheRing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := member(1)
 	r.InSync = FullBits(16)
 	bits := m.With(r)
@@ -56,6 +60,7 @@ func TestViewFromReusesTheRing(t *testing.T) {
 	if len(v2.Placement(0).Owners) != 1 {
 		t.Errorf("the view ignores the in-sync bits: %+v", v2.Placement(0))
 	}
+
 	for what, changed := range map[string]Map{
 		"weight": m.With(func() Member { r := member(1); r.Weight = 50; return r }()),
 		"zone":   m.With(func() Member { r := member(1); r.Zone = "z"; return r }()),
@@ -78,6 +83,7 @@ func TestViewNeedsACluster(t *testing.T) {
 	if _, err := (Map{}).View(); !errors.Is(err, ErrSettings) {
 		t.Fatalf("got %v", err)
 	}
+
 	m := Map{Settings: settings()}
 	m.Settings.HashVersion = 2
 	if _, err := m.View(); !errors.Is(err, ErrSettings) {

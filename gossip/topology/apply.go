@@ -32,6 +32,7 @@ func Apply(m state.Map, c Change) (state.Map, error) {
 	if err := m.Settings.Validate(); err != nil {
 		return state.Map{}, fmt.Errorf("%w: %w", ErrChange, err)
 	}
+
 	e := edit{m: m, departures: map[ring.NodeID]string{}}
 	// Apply removals first because they free names. Assign successors after joins because a
 	// successor may be a new member.
@@ -40,12 +41,15 @@ func Apply(m state.Map, c Change) (state.Map, error) {
 			return state.Map{}, fmt.Errorf("%w: %w", ErrChange, err)
 		}
 	}
+
 	if err := checkMembers(m, e.m); err != nil {
 		return state.Map{}, fmt.Errorf("%w: %w", ErrChange, err)
 	}
+
 	for _, r := range removedMembers(m, e.m) {
 		e.m = e.m.MarkForced(r.ID)
 	}
+
 	return e.m, nil
 }
 
@@ -67,6 +71,7 @@ func (e *edit) member(id ring.NodeID) (state.Member, error) {
 	case r.State == state.Removed:
 		return r, fmt.Errorf("%s is already removed", displayName(r))
 	}
+
 	return r, nil
 }
 
@@ -76,6 +81,7 @@ func (e *edit) depart(id ring.NodeID, to state.Lifecycle, action string) error {
 	if err != nil {
 		return err
 	}
+
 	r.State = to
 	e.m = e.m.With(r)
 	e.departures[id] = action
@@ -88,6 +94,7 @@ func (e *edit) remove(c Change) error {
 			return err
 		}
 	}
+
 	for _, r := range c.Replace {
 		if err := e.depart(r.Dead, state.Removed, "replaced"); err != nil {
 			return err
@@ -110,7 +117,15 @@ func (e *edit) add(n NewMember) (ring.NodeID, error) {
 	if n.Weight == 0 {
 		n.Weight = defaultWeight
 	}
-	r := state.Member{ID: PlaceholderID(n.Name), Name: n.Name, Zone: n.Zone, Weight: n.Weight, State: state.Joining}
+
+	r := state.Member{
+		ID:     PlaceholderID(n.Name),
+		Name:   n.Name,
+		Zone:   n.Zone,
+		Weight: n.Weight,
+		State:  state.Joining,
+	}
+
 	if n.Name == "" {
 		return r.ID, fmt.Errorf("new member has no name")
 	}
@@ -123,6 +138,7 @@ func (e *edit) add(n NewMember) (ring.NodeID, error) {
 	if err := r.Validate(); err != nil {
 		return r.ID, fmt.Errorf("new member %s: %w", n.Name, err)
 	}
+
 	e.m = e.m.With(r)
 	return r.ID, nil
 }
@@ -137,6 +153,7 @@ func (e *edit) replace(c Change) error {
 		dead.Successor = successor
 		e.m = e.m.With(dead)
 	}
+
 	return nil
 }
 
@@ -153,17 +170,23 @@ func (e *edit) successor(n NewMember, dead state.Member) (ring.NodeID, error) {
 		}
 		return e.add(n)
 	}
+
 	switch {
 	case n.Zone != "" || n.Weight != 0:
-		return successor.ID, fmt.Errorf("%s is already a member: a replacement cannot set its zone or weight", displayName(successor))
+		return successor.ID, fmt.Errorf("%s is already a member: a replacement cannot set its zone or weight",
+			displayName(successor))
 	case successor.State == state.Leaving:
-		return successor.ID, fmt.Errorf("%s is leaving and cannot replace %s", displayName(successor), displayName(dead))
+		return successor.ID, fmt.Errorf("%s is leaving and cannot replace %s",
+			displayName(successor), displayName(dead))
 	}
+
 	for _, r := range e.m.Members {
 		if r.Successor == successor.ID {
-			return successor.ID, fmt.Errorf("%s has already replaced %s and cannot also replace %s", displayName(successor), displayName(r), displayName(dead))
+			return successor.ID, fmt.Errorf("%s has already replaced %s and cannot also replace %s",
+				displayName(successor), displayName(r), displayName(dead))
 		}
 	}
+
 	return successor.ID, nil
 }
 
@@ -193,6 +216,7 @@ func (e *edit) relabel(c Change) error {
 			ids = append(ids, id)
 		}
 	}
+
 	slices.SortFunc(ids, ring.NodeID.Compare)
 	for _, id := range ids {
 		r, err := e.member(id)
@@ -210,6 +234,7 @@ func (e *edit) relabel(c Change) error {
 		}
 		e.m = e.m.With(r)
 	}
+
 	return nil
 }
 
@@ -218,11 +243,13 @@ func checkMembers(before, after state.Map) error {
 	if countPlaced(before) > 0 && countPlaced(after) == 0 {
 		return fmt.Errorf("no member would be left to store data: add another member first")
 	}
+
 	switch live := len(currentMembers(after)); {
 	case live > ring.MaxMembers:
 		return fmt.Errorf("%w: %d (limit %d)", state.ErrTooManyMembers, live, ring.MaxMembers)
 	case len(after.Members) > state.MaxRecords:
-		return fmt.Errorf("%w: %d records, including removed members (limit %d)", state.ErrTooManyMembers, len(after.Members), state.MaxRecords)
+		return fmt.Errorf("%w: %d records, including removed members (limit %d)",
+			state.ErrTooManyMembers, len(after.Members), state.MaxRecords)
 	}
 	return nil
 }

@@ -30,6 +30,7 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 			t.Errorf("%s: the plan is %+v, without buckets %+v", what, got, want)
 		}
 	}
+
 	got, err := AssessRemoval(m, id(1), but(2))
 	want, _ := AssessRemoval(plain, id(1), but(2))
 	if err != nil || !reflect.DeepEqual(got, want) {

@@ -21,7 +21,12 @@ func member(n int) state.Member {
 }
 
 func settings(replicas int) state.Settings {
-	return state.Settings{Cluster: [16]byte{1}, Partitions: partitions, Replicas: uint32(replicas), HashVersion: state.HashVersion}
+	return state.Settings{
+		Cluster:     [16]byte{1},
+		Partitions:  partitions,
+		Replicas:    uint32(replicas),
+		HashVersion: state.HashVersion,
+	}
 }
 
 // cluster returns a map of the given members with no transfers pending.
@@ -57,6 +62,7 @@ func settle(t testing.TB, m state.Map) state.Map {
 		}
 		m = m.With(r)
 	}
+
 	return m
 }
 
@@ -116,6 +122,7 @@ func wantText(t testing.TB, texts []string, fragments ...string) {
 			t.Errorf("no sentence says %q:\n%s", f, strings.Join(texts, "\n"))
 		}
 	}
+
 	for _, s := range texts {
 		if !slices.ContainsFunc(fragments, func(f string) bool { return strings.Contains(s, f) }) {
 			t.Errorf("unexpected sentence\n%s", s)
@@ -133,16 +140,19 @@ func randomMap(r *rand.Rand) state.Map {
 		rec.State = state.Lifecycle(1 + r.IntN(4))
 		rec.Zone = []string{"", "a", "b"}[r.IntN(3)]
 		rec.Weight = uint32(50 + 50*r.IntN(3))
+
 		for p := range 8 {
 			if r.IntN(2) == 0 {
 				rec.InSync = rec.InSync.With(p)
 			}
 		}
+
 		if r.IntN(2) == 0 && rec.State == state.Removed {
 			rec.Successor = id(1 + r.IntN(names))
 		}
 		m = m.With(rec)
 	}
+
 	return m
 }
 
@@ -154,6 +164,7 @@ func randomChange(r *rand.Rand, m state.Map) (c Change) {
 		if rec.State == state.Removed {
 			continue
 		}
+
 		switch r.IntN(9) {
 		case 0:
 			c.Leave = append(c.Leave, rec.ID)
@@ -167,9 +178,11 @@ func randomChange(r *rand.Rand, m state.Map) (c Change) {
 			c.Zones[rec.ID] = "c"
 		}
 	}
+
 	for n := range r.IntN(3) {
 		c.Join = append(c.Join, NewMember{Name: fmt.Sprint("new ", n), Zone: []string{"", "a"}[r.IntN(2)]})
 	}
+
 	return c
 }
 
@@ -193,6 +206,7 @@ func each(t *testing.T, check func(t *testing.T, r *rand.Rand)) {
 	for seed := range uint64(200) {
 		seeds = append(seeds, seed)
 	}
+
 	for _, seed := range seeds {
 		check(t, rand.New(rand.NewPCG(seed, 5)))
 		if t.Failed() {

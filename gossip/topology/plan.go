@@ -18,18 +18,28 @@ func NewPlan(before, after state.Map, f Facts) (Plan, error) {
 	if before.Settings != after.Settings {
 		return Plan{}, fmt.Errorf("%w: the old and new maps belong to different clusters", ErrChange)
 	}
-	p := planner{facts: f, before: withoutBootstrapping(before), after: withoutBootstrapping(after), entries: map[ring.NodeID]*entry{}}
+
+	p := planner{
+		facts:   f,
+		before:  withoutBootstrapping(before),
+		after:   withoutBootstrapping(after),
+		entries: map[ring.NodeID]*entry{},
+	}
+
 	if err := p.buildViews(); err != nil {
 		return Plan{}, err
 	}
+
 	p.initEntries()
 	for part := range p.viewAfter.Ring().Config().Partitions {
 		p.countTransfers(part)
 	}
+
 	p.countDroppedReplicas()
 	if err := p.computeFaultTolerance(); err != nil {
 		return Plan{}, err
 	}
+
 	v := removalImpact(before, after, p.isAlive)
 	p.plan.Lost = v.Lost
 	p.plan.AtRisk = v.AtRisk
@@ -94,8 +104,12 @@ func (p *planner) initEntries() {
 		if old, ok := p.before.Member(r.ID); ok && old.State == state.Removed {
 			continue
 		}
+
 		p.entries[r.ID] = &entry{NodePlan: NodePlan{
-			ID: r.ID, Name: r.Name, State: r.State, Down: !p.isAlive(r.ID),
+			ID:               r.ID,
+			Name:             r.Name,
+			State:            r.State,
+			Down:             !p.isAlive(r.ID),
 			PartitionsBefore: p.viewBefore.Ring().Load(r.ID),
 			PartitionsAfter:  p.viewAfter.Ring().Load(r.ID),
 		}}
@@ -116,10 +130,12 @@ func (p *planner) countTransfers(part int) {
 	if len(pl.Pending) == 0 {
 		return
 	}
+
 	p.plan.Partitions++
 	p.plan.Replicas += len(pl.Pending)
 	p.plan.Bytes += size * int64(len(pl.Pending))
 	sources := slices.DeleteFunc(slices.Clone(pl.Owners), func(id ring.NodeID) bool { return p.entries[id].Down })
+
 	canStart := len(sources) >= ring.Majority(len(pl.Owners)) || p.canRebuild(pl)
 	created := 0
 	for _, id := range pl.Pending {
@@ -129,6 +145,7 @@ func (p *planner) countTransfers(part int) {
 		if slices.Contains(p.viewBefore.Placement(part).Pending, id) {
 			p.outstanding++
 		}
+
 		switch {
 		case e.Down:
 		case !canStart:
@@ -157,10 +174,12 @@ func (p *planner) recordBlocked(pl ring.Placement) {
 	if p.blocked == nil {
 		p.blocked = map[ring.NodeID]bool{}
 	}
+
 	needed := pl.Owners
 	if len(needed) == 0 && p.after.HasForcedRemoval() {
 		needed = pl.Pending
 	}
+
 	for _, id := range needed {
 		if p.entries[id].Down {
 			p.blocked[id] = true
@@ -204,14 +223,17 @@ func (p *planner) computeFaultTolerance() error {
 			m = m.With(r)
 		}
 	}
+
 	finalView, err := m.ViewFrom(p.viewAfter)
 	if err != nil {
 		return err
 	}
+
 	final, err := p.releaseOutgoing(m, finalView)
 	if err != nil {
 		return err
 	}
+
 	p.plan.ToleranceAfter = faultTolerance(final, p.isAlive)
 	return nil
 }
@@ -224,11 +246,13 @@ func (p *planner) releaseOutgoing(m state.Map, v *ring.View) (*ring.View, error)
 		if len(released) == 0 {
 			return v, nil
 		}
+
 		for id, parts := range released {
 			r, _ := m.Member(id)
 			r.InSync = r.InSync.Without(parts...)
 			m = m.With(r)
 		}
+
 		var err error
 		if v, err = m.ViewFrom(v); err != nil {
 			return nil, err
@@ -250,6 +274,7 @@ func (p *planner) releasable(v *ring.View) map[ring.NodeID][]int {
 			}
 		}
 	}
+
 	return parts
 }
 
@@ -260,9 +285,11 @@ func (p *planner) collect() {
 		busiest = max(busiest, e.readyBytes, e.BytesSent)
 		p.plan.Nodes = append(p.plan.Nodes, e.NodePlan)
 	}
+
 	slices.SortFunc(p.plan.Nodes, func(a, b NodePlan) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), a.ID.Compare(b.ID))
 	})
+
 	if p.facts.BytesPerSecond > 0 {
 		p.plan.Seconds = float64(busiest) / float64(p.facts.BytesPerSecond)
 	}
@@ -308,28 +335,38 @@ func listWithHas(names []string) string {
 
 // warnings returns the plan's warnings, most severe first.
 func (p *planner) warnings() []string {
-	return slices.Concat(p.warnDataLoss(), p.warnDepartures(), p.warnWaiting(), p.warnFailures(), p.warnMembers(), p.warnNumbers())
+	return slices.Concat(p.warnDataLoss(), p.warnDepartures(), p.warnWaiting(),
+		p.warnFailures(), p.warnMembers(), p.warnNumbers())
 }
 
 // warnDataLoss returns warnings about data that may be lost.
 func (p *planner) warnDataLoss() (w []string) {
 	removedNames := words.List(displayNames(removedMembers(p.before, p.after), func(state.Member) bool { return true }))
 	if n := len(p.plan.Lost); n > 0 {
-		w = append(w, fmt.Sprintf("The last in-sync %s of %s %s removed with %s: the data is lost, except for anything in hints and partial replicas (partitions %s).",
-			words.ChooseForm(n, "replica", "replicas"), words.Count(n, "partition"), words.ChooseForm(n, "is", "are"), removedNames, words.List(p.plan.Lost)))
+		w = append(w, fmt.Sprintf(
+			"The last in-sync %s of %s %s removed with %s: the data is lost, except for anything in hints and "+
+				"partial replicas (partitions %s).",
+			words.ChooseForm(n, "replica", "replicas"), words.Count(n, "partition"),
+			words.ChooseForm(n, "is", "are"), removedNames, words.List(p.plan.Lost)))
 	}
+
 	if n := len(p.plan.AtRisk); n > 0 {
 		need := words.Count(ring.Majority(p.config().Replicas), "in-sync replica")
-		w = append(w, fmt.Sprintf("%s %s fewer than %s until re-replicated: writes acknowledged only by %s are lost, and one more failure may lose the remaining data.",
+		w = append(w, fmt.Sprintf(
+			"%s %s fewer than %s until re-replicated: writes acknowledged only by %s are lost, "+
+				"and one more failure may lose the remaining data.",
 			words.Count(n, "partition"), words.ChooseForm(n, "keeps", "keep"), need, removedNames))
 	}
+
 	if n := len(p.plan.Unreachable); n > 0 {
 		down := p.downNames(func(r state.Member) bool {
 			return slices.ContainsFunc(p.plan.Unreachable, r.InSync.Get)
 		})
-		w = append(w, fmt.Sprintf("%s %s in-sync replicas only on members that are down (%s) and cannot be read until one of them is back.",
+		w = append(w, fmt.Sprintf(
+			"%s %s in-sync replicas only on members that are down (%s) and cannot be read until one of them is back.",
 			words.Count(n, "partition"), words.ChooseForm(n, "has", "have"), words.List(down)))
 	}
+
 	if n := len(ownerlessPartitions(p.viewBefore)); n > 0 {
 		w = append(w, fmt.Sprintf("%s %s no in-sync replica on any member, even before this change.",
 			words.Count(n, "partition"), words.ChooseForm(n, "has", "have")))
@@ -345,8 +382,11 @@ func (p *planner) warnDepartures() (w []string) {
 		w = append(w, fmt.Sprintf("%s up: let %s leave instead, so that %s can hand off data that no other member has.",
 			listWithIs(up), words.ChooseForm(len(up), "it", "them"), words.ChooseForm(len(up), "it", "they")))
 	}
+
 	if down := p.downNames(func(r state.Member) bool { return r.State == state.Leaving }); len(down) > 0 {
-		w = append(w, fmt.Sprintf("%s down and cannot hand off data: the leave waits until %s back. Remove or replace a member that is permanently gone.",
+		w = append(w, fmt.Sprintf(
+			"%s down and cannot hand off data: the leave waits until %s back. "+
+				"Remove or replace a member that is permanently gone.",
 			listWithIs(down), words.ChooseForm(len(down), "it is", "they are")))
 	}
 	return w
@@ -357,11 +397,14 @@ func (p *planner) warnWaiting() (w []string) {
 	for _, n := range p.plan.Nodes {
 		if n.Down && n.ReplicasIn > 0 {
 			w = append(w, fmt.Sprintf("%s is down: %s to it %s until it is back.",
-				displayNameOf(p.after, n.ID), words.Count(n.ReplicasIn, "transfer"), words.ChooseForm(n.ReplicasIn, "waits", "wait")))
+				displayNameOf(p.after, n.ID), words.Count(n.ReplicasIn, "transfer"),
+				words.ChooseForm(n.ReplicasIn, "waits", "wait")))
 		}
 	}
+
 	if p.numBlocked > 0 {
-		w = append(w, fmt.Sprintf("%s cannot start now, because too few members are available to confirm and send the data: %s.",
+		w = append(w, fmt.Sprintf(
+			"%s cannot start now, because too few members are available to confirm and send the data: %s.",
 			words.Count(p.numBlocked, "transfer"), p.blockedReason()))
 	}
 	return w
@@ -379,27 +422,38 @@ func (p *planner) blockedReason() string {
 func (p *planner) warnFailures() (w []string) {
 	before, after := p.plan.ToleranceBefore, p.plan.ToleranceAfter
 	if n := countPlaced(p.after); n < p.config().Replicas {
-		w = append(w, fmt.Sprintf("%s %s for a replication factor of %d: partitions have only %s until more members join.",
-			words.Count(n, "member"), words.ChooseForm(n, "remains", "remain"), p.config().Replicas, words.Count(n, "replica")))
+		w = append(w, fmt.Sprintf(
+			"%s %s for a replication factor of %d: partitions have only %s until more members join.",
+			words.Count(n, "member"), words.ChooseForm(n, "remains", "remain"),
+			p.config().Replicas, words.Count(n, "replica")))
 	}
 	if otherDown := p.otherDownMembers(); len(otherDown) > 0 {
-		w = append(w, fmt.Sprintf("%s down and counted as failed when computing fault tolerance.", listWithIs(otherDown)))
+		w = append(w,
+			fmt.Sprintf("%s down and counted as failed when computing fault tolerance.", listWithIs(otherDown)))
 	}
+
 	switch {
 	case p.toleranceDuring.Nodes < 0 && before.Nodes >= 0:
 		w = append(w, "During the transfers, some partitions cannot be read and written at quorum.")
 	case p.toleranceDuring.Nodes < min(before.Nodes, after.Nodes):
-		w = append(w, fmt.Sprintf("During the transfers, the cluster tolerates the failure of %s; it currently tolerates %d.",
+		w = append(w, fmt.Sprintf(
+			"During the transfers, the cluster tolerates the failure of %s; it currently tolerates %d.",
 			formatCount(p.toleranceDuring.Nodes, "member"), before.Nodes))
 	}
+
 	switch {
 	case after.Nodes < 0:
-		w = append(w, "Afterwards some partitions still cannot be read and written at quorum: members that are down must come back, or be removed or replaced.")
+		w = append(w,
+			"Afterwards some partitions still cannot be read and written at quorum: "+
+				"members that are down must come back, or be removed or replaced.")
 	case after.Nodes < before.Nodes:
-		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", formatCount(after.Nodes, "member"), before.Nodes))
+		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.",
+			formatCount(after.Nodes, "member"), before.Nodes))
 	}
+
 	if after.Nodes >= 0 && after.Zones < before.Zones {
-		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.", formatCount(after.Zones, "zone"), before.Zones))
+		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.",
+			formatCount(after.Zones, "zone"), before.Zones))
 	}
 	return w
 }
@@ -415,27 +469,38 @@ func (p *planner) otherDownMembers() []string {
 // warnMembers returns warnings about zones, weights and cluster sizes that are probably unintended.
 func (p *planner) warnMembers() (w []string) {
 	unzoned := displayNames(p.newMembers(), func(r state.Member) bool { return r.Zone == "" })
-	if len(unzoned) > 0 && slices.ContainsFunc(currentMembers(p.before), func(r state.Member) bool { return r.Zone != "" }) {
-		w = append(w, fmt.Sprintf("%s no zone, but other members do: members without a zone are assumed to fail together.", listWithHas(unzoned)))
+	if len(unzoned) > 0 &&
+		slices.ContainsFunc(currentMembers(p.before), func(r state.Member) bool { return r.Zone != "" }) {
+		w = append(w, fmt.Sprintf(
+			"%s no zone, but other members do: members without a zone are assumed to fail together.",
+			listWithHas(unzoned)))
 	}
+
 	for _, dead := range removedMembers(p.before, p.after) {
 		current, _ := p.after.Member(dead.ID)
 		successor, ok := p.after.Member(current.Successor)
 		if ok && (successor.Zone != dead.Zone || successor.Weight != dead.Weight) {
-			w = append(w, fmt.Sprintf("%s (zone %q, weight %d) differs from %s (zone %q, weight %d): more data will move than %s held.",
-				displayName(successor), successor.Zone, successor.Weight, displayName(dead), dead.Zone, dead.Weight, displayName(dead)))
+			w = append(w, fmt.Sprintf(
+				"%s (zone %q, weight %d) differs from %s (zone %q, weight %d): more data will move than %s held.",
+				displayName(successor), successor.Zone, successor.Weight,
+				displayName(dead), dead.Zone, dead.Weight, displayName(dead)))
 		}
 		if e := p.entries[current.Successor]; e != nil && e.PartitionsBefore > 0 {
-			w = append(w, fmt.Sprintf("%s is already a target of %s: replacing %s moves those partitions to other members.",
+			w = append(w, fmt.Sprintf(
+				"%s is already a target of %s: replacing %s moves those partitions to other members.",
 				displayName(successor), words.Count(e.PartitionsBefore, "partition"), displayName(dead)))
 		}
 	}
+
 	q := p.config().Partitions
 	n := countPlaced(p.after)
 	if n > countPlaced(p.before) && n > p.config().MaxBalancedMembers() {
-		w = append(w, fmt.Sprintf("%d partitions are too few for %s: load will be less even than usual (even load needs 12 partitions per member).",
+		w = append(w, fmt.Sprintf(
+			"%d partitions are too few for %s: load will be less even than usual (even load needs "+
+				"12 partitions per member).",
 			q, words.Count(n, "member")))
 	}
+
 	return w
 }
 
@@ -445,14 +510,22 @@ func (p *planner) warnNumbers() (w []string) {
 	for _, r := range p.after.Members {
 		successors[r.Successor] = true
 	}
-	unknown := displayNames(p.newMembers(), func(r state.Member) bool { return r.ID == PlaceholderID(r.Name) && !successors[r.ID] })
+
+	unknown := displayNames(p.newMembers(), func(r state.Member) bool {
+		return r.ID == PlaceholderID(r.Name) && !successors[r.ID]
+	})
+
 	if n := len(unknown); n > 0 {
-		w = append(w, fmt.Sprintf("The numbers are an estimate: which partitions %s %s depends on %s that %s will generate.",
-			words.List(unknown), words.ChooseForm(n, "gets", "get"), words.ChooseForm(n, "the ID", "the IDs"), words.ChooseForm(n, "its store", "their stores")))
+		w = append(w, fmt.Sprintf(
+			"The numbers are an estimate: which partitions %s %s depends on %s that %s will generate.",
+			words.List(unknown), words.ChooseForm(n, "gets", "get"),
+			words.ChooseForm(n, "the ID", "the IDs"), words.ChooseForm(n, "its store", "their stores")))
 	}
 	if p.outstanding > 0 {
-		w = append(w, fmt.Sprintf("%s still outstanding from earlier changes %s included.", words.Count(p.outstanding, "transfer"), words.ChooseForm(p.outstanding, "is", "are")))
+		w = append(w, fmt.Sprintf("%s still outstanding from earlier changes %s included.",
+			words.Count(p.outstanding, "transfer"), words.ChooseForm(p.outstanding, "is", "are")))
 	}
+
 	return w
 }
 

@@ -30,11 +30,41 @@ func TestAssessRemoval(t *testing.T) {
 	}{
 		{"healthy", five, 3, []int{3}, RemovalImpact{}},
 		{"another is down", five, 3, []int{3, 4}, RemovalImpact{}},
-		{"one copy", held(healthy(t, 1, 3), []int{1, 3}, []int{0, 5}, []int{7}), 2, nil, RemovalImpact{Lost: []int{0, 5}}},
-		{"a copy of three left", held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{2, 4}), 5, nil, RemovalImpact{Lost: []int{4}}},
-		{"a copy of two left", held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{4}), 4, nil, RemovalImpact{AtRisk: []int{2}}},
-		{"the others are down", held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil), 3, []int{1, 2}, RemovalImpact{Unreachable: []int{1, 2}}},
-		{"one other is down", held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil), 3, []int{1}, RemovalImpact{}},
+		{
+			"one copy",
+			held(healthy(t, 1, 3), []int{1, 3}, []int{0, 5}, []int{7}),
+			2,
+			nil,
+			RemovalImpact{Lost: []int{0, 5}},
+		},
+		{
+			"a copy of three left",
+			held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{2, 4}),
+			5,
+			nil,
+			RemovalImpact{Lost: []int{4}},
+		},
+		{
+			"a copy of two left",
+			held(five, []int{1, 2}, []int{1}, []int{1}, []int{2}, []int{4}),
+			4,
+			nil,
+			RemovalImpact{AtRisk: []int{2}},
+		},
+		{
+			"the others are down",
+			held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil),
+			3,
+			[]int{1, 2},
+			RemovalImpact{Unreachable: []int{1, 2}},
+		},
+		{
+			"one other is down",
+			held(five, []int{1, 2}, []int{1, 2}, []int{1, 2}, nil, nil),
+			3,
+			[]int{1},
+			RemovalImpact{},
+		},
 		{"it holds nothing", held(five, nil, []int{1}, []int{1}, nil, nil), 1, nil, RemovalImpact{}},
 		{"alone", healthy(t, 3, 1), 1, nil, RemovalImpact{Lost: all()}},
 	} {
@@ -45,6 +75,7 @@ func TestAssessRemoval(t *testing.T) {
 			}
 		})
 	}
+
 	removed := apply(t, five, Change{Remove: []ring.NodeID{id(2)}})
 	for _, dead := range []ring.NodeID{id(2), id(9)} {
 		if _, err := AssessRemoval(removed, dead, nil); !errors.Is(err, ErrChange) {
@@ -70,6 +101,7 @@ func TestReplaceMovesOnlyTheSlot(t *testing.T) {
 	if p.Partitions != load || p.Replicas != load {
 		t.Errorf("%d copies of %d partitions, want %d of as many", p.Replicas, p.Partitions, load)
 	}
+
 	for _, n := range p.Nodes {
 		want := [2]int{0, 0}
 		switch n.Name {
@@ -78,13 +110,16 @@ func TestReplaceMovesOnlyTheSlot(t *testing.T) {
 		case "n2":
 			want[1] = load
 		}
+
 		if got := [2]int{n.ReplicasIn, n.ReplicasOut}; got != want {
 			t.Errorf("%s: in and out %v, want %v", n.Name, got, want)
 		}
 	}
+
 	apart := planOf(t, m, apply(t, m, Change{Remove: []ring.NodeID{id(2)}, Join: []NewMember{{Name: "n6"}}}), f)
 	if apart.Replicas <= p.Replicas {
-		t.Errorf("a removal and a join make %d copies, a replacement %d: it should be fewer", apart.Replicas, p.Replicas)
+		t.Errorf("a removal and a join make %d copies, a replacement %d: it should be fewer",
+			apart.Replicas, p.Replicas)
 	}
 }
 
@@ -99,19 +134,23 @@ func TestPlanEstimatesDurationFromLiveSources(t *testing.T) {
 	if want := float64(newcomer.BytesIn) / (2 * mb); p.Seconds != want || p.BusySeconds != 8*want {
 		t.Errorf("%v s, %v s with clients, want %v and %v", p.Seconds, p.BusySeconds, want, 8*want)
 	}
+
 	for _, name := range []string{"n1", "n2", "n3"} {
 		if got, want := node(t, p, name).BytesSent, newcomer.BytesIn/3; got != want {
 			t.Errorf("%s sends %d bytes, want %d", name, got, want)
 		}
 	}
+
 	f.Alive = but(3)
 	p = planOf(t, m, apply(t, m, Change{Join: []NewMember{{Name: "n4"}}}), f)
 	if node(t, p, "n1").BytesSent != newcomer.BytesIn/2 || node(t, p, "n3").BytesSent != 0 {
 		t.Errorf("with n3 down n1 sends %d bytes and n3 %d, want %d and none",
 			node(t, p, "n1").BytesSent, node(t, p, "n3").BytesSent, newcomer.BytesIn/2)
 	}
+
 	f.BytesPerSecond, f.BusyBytesPerSecond = 0, 0
-	if p := planOf(t, m, apply(t, m, Change{Join: []NewMember{{Name: "n4"}}}), f); p.Seconds != 0 || p.BusySeconds != 0 {
+	if p := planOf(t, m, apply(t, m, Change{Join: []NewMember{{Name: "n4"}}}), f); p.Seconds != 0 ||
+		p.BusySeconds != 0 {
 		t.Errorf("%v s and %v s at an unknown rate, want 0", p.Seconds, p.BusySeconds)
 	}
 }
@@ -122,7 +161,8 @@ func TestPlanIncludesOutstandingTransfers(t *testing.T) {
 	joining := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	p := planOf(t, joining, joining, Facts{Bytes: size})
 	n := node(t, p, "n4")
-	if n.ReplicasIn == 0 || n.ReplicasIn != p.Replicas || n.PartitionsBefore != n.ReplicasIn || n.State != state.Joining {
+	if n.ReplicasIn == 0 || n.ReplicasIn != p.Replicas ||
+		n.PartitionsBefore != n.ReplicasIn || n.State != state.Joining {
 		t.Errorf("n4 %+v of %d copies", n, p.Replicas)
 	}
 	wantText(t, p.Warnings, "transfers still outstanding from earlier changes are included.")
@@ -145,6 +185,7 @@ func BenchmarkPlan(b *testing.B) {
 	for n := range 85 {
 		m = m.With(member(n + 1))
 	}
+
 	m = settle(b, m)
 	for b.Loop() {
 		after, err := Apply(m, Change{Leave: []ring.NodeID{id(3)}, Join: []NewMember{{Name: "x"}}})

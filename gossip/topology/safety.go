@@ -18,16 +18,22 @@ func SafeToStop(m state.Map, id ring.NodeID, f Facts) Safety {
 	case !ok:
 		return unsafeResult(KindUnknown, 0, fmt.Sprintf("No member has the ID %v.", id))
 	case r.State == state.Removed:
-		return Safety{Safe: true, Reasons: []Reason{{KindDown, 0, displayName(r) + " has been removed and no longer serves any partition."}}}
+		return Safety{
+			Safe:    true,
+			Reasons: []Reason{{KindDown, 0, displayName(r) + " has been removed and no longer serves any partition."}},
+		}
 	}
+
 	v, err := m.View()
 	if err != nil {
 		return unsafeResult(KindUnknown, 0, fmt.Sprintf("Cannot compute the ring: %v.", err))
 	}
+
 	s := stopCheck{m: m, r: r, v: v, f: f}
 	if !f.alive(id) {
 		return Safety{Safe: true, Reasons: []Reason{s.alreadyDownReason()}}
 	}
+
 	reasons := slices.Concat(s.quorumReasons(), s.hintReasons(), s.transferReasons())
 	return Safety{Safe: len(reasons) == 0, Reasons: reasons}
 }
@@ -54,7 +60,8 @@ func (s *stopCheck) isHealthy(id ring.NodeID) bool {
 func (s *stopCheck) eachPartition(do func(pl ring.Placement)) {
 	for p := range s.v.Ring().Config().Partitions {
 		pl := s.v.Placement(p)
-		if slices.Contains(pl.Owners, s.r.ID) || slices.Contains(pl.Pending, s.r.ID) || slices.Contains(pl.Outgoing, s.r.ID) {
+		if slices.Contains(pl.Owners, s.r.ID) || slices.Contains(pl.Pending, s.r.ID) ||
+			slices.Contains(pl.Outgoing, s.r.ID) {
 			do(pl)
 		}
 	}
@@ -68,9 +75,11 @@ func (s *stopCheck) alreadyDownReason() Reason {
 			noQuorum++
 		}
 	})
+
 	detail := s.name() + " is down already: stopping it changes nothing."
 	if noQuorum > 0 {
-		detail += fmt.Sprintf(" %s that it serves currently %s no quorum.", words.Count(noQuorum, "partition"), words.ChooseForm(noQuorum, "has", "have"))
+		detail += fmt.Sprintf(" %s that it serves currently %s no quorum.",
+			words.Count(noQuorum, "partition"), words.ChooseForm(noQuorum, "has", "have"))
 	}
 	return Reason{KindDown, noQuorum, detail}
 }
@@ -81,6 +90,7 @@ func (s *stopCheck) quorumReasons() []Reason {
 		q := s.v.Ring().Config().Partitions
 		return []Reason{{KindQuorum, q, s.name() + " is the only member: without it nothing can be read or written."}}
 	}
+
 	total, affected, alreadyDegraded, noOtherOwner := 0, 0, 0, 0
 	missing := map[ring.NodeID]bool{}
 	s.eachPartition(func(pl ring.Placement) {
@@ -88,6 +98,7 @@ func (s *stopCheck) quorumReasons() []Reason {
 		if spareWriters(pl, s.isHealthy) > 0 {
 			return
 		}
+
 		affected++
 		if spareWriters(pl, s.f.alive) < 0 {
 			alreadyDegraded++
@@ -95,20 +106,25 @@ func (s *stopCheck) quorumReasons() []Reason {
 		if !slices.ContainsFunc(pl.Owners, func(id ring.NodeID) bool { return id != s.r.ID && s.f.alive(id) }) {
 			noOtherOwner++
 		}
+
 		eachWriter(pl, func(id ring.NodeID) {
 			if !s.isHealthy(id) {
 				missing[id] = true
 			}
 		})
 	})
+
 	if affected == 0 {
 		return nil
 	}
 	return []Reason{{KindQuorum, affected, s.quorumDetail(total, affected, alreadyDegraded, noOtherOwner, missing)}}
 }
 
-func (s *stopCheck) quorumDetail(total, affected, alreadyDegraded, noOtherOwner int, missing map[ring.NodeID]bool) string {
-	detail := fmt.Sprintf("%d of the %s that need %s could not be read and written at quorum without it", affected, words.Count(total, "partition"), s.name())
+func (s *stopCheck) quorumDetail(
+	total, affected, alreadyDegraded, noOtherOwner int, missing map[ring.NodeID]bool,
+) string {
+	detail := fmt.Sprintf("%d of the %s that need %s could not be read and written at quorum without it",
+		affected, words.Count(total, "partition"), s.name())
 	switch replicas := s.replicaCount(); {
 	case slices.ContainsFunc(s.f.Impaired, func(id ring.NodeID) bool { return missing[id] }):
 		detail += fmt.Sprintf(", since %s cannot be relied on", words.List(s.sortedNames(missing)))
@@ -119,8 +135,10 @@ func (s *stopCheck) quorumDetail(total, affected, alreadyDegraded, noOtherOwner 
 	case replicas == 2:
 		detail += ", since each has 2 replicas and a majority requires both"
 	}
+
 	if alreadyDegraded > 0 {
-		detail += fmt.Sprintf("; %d already %s no quorum", alreadyDegraded, words.ChooseForm(alreadyDegraded, "has", "have"))
+		detail += fmt.Sprintf("; %d already %s no quorum",
+			alreadyDegraded, words.ChooseForm(alreadyDegraded, "has", "have"))
 	}
 	if noOtherOwner > 0 {
 		detail += fmt.Sprintf("; for %d, no other owner is available", noOtherOwner)
@@ -136,19 +154,28 @@ func (s *stopCheck) hintReasons() []Reason {
 	if s.f.Hints == nil {
 		return s.hintsUnknown()
 	}
+
 	switch n, ok := s.f.Hints(s.r.ID); {
 	case !ok:
 		return s.hintsUnknown()
 	case n > 0:
-		return []Reason{{KindHints, 0, fmt.Sprintf("%s holds %s that %s not been delivered: those writes are unavailable while it is down.",
-			s.name(), words.Count(n, "hint"), words.ChooseForm(n, "has", "have"))}}
+		return []Reason{{
+			KindHints,
+			0,
+			fmt.Sprintf("%s holds %s that %s not been delivered: those writes are unavailable while it is down.",
+				s.name(), words.Count(n, "hint"), words.ChooseForm(n, "has", "have")),
+		}}
 	default:
 		return nil
 	}
 }
 
 func (s *stopCheck) hintsUnknown() []Reason {
-	return []Reason{{KindUnknown, 0, fmt.Sprintf("It is not known whether %s holds hints for other members: it did not report a count.", s.name())}}
+	return []Reason{{
+		KindUnknown,
+		0,
+		fmt.Sprintf("It is not known whether %s holds hints for other members: it did not report a count.", s.name()),
+	}}
 }
 
 // transferReasons returns a reason for each way in which the member is involved in moving data.
@@ -168,24 +195,31 @@ func (s *stopCheck) transferReasons() (reasons []Reason) {
 			outgoing++
 		}
 	})
+
 	add := func(partitions int, format string, args ...any) {
 		reasons = append(reasons, Reason{KindTransfer, partitions, fmt.Sprintf(format, args...)})
 	}
+
 	if receiving > 0 {
 		add(receiving, "%s has %s still to bootstrap.", s.name(), words.Count(receiving, "partition"))
 	}
 	if sending > 0 {
-		add(sending, "%s of %s %s being copied to %s.", words.Count(sending, "partition"), s.name(), words.ChooseForm(sending, "is", "are"), s.describeReceivers(receivers))
+		add(sending, "%s of %s %s being copied to %s.",
+			words.Count(sending, "partition"), s.name(),
+			words.ChooseForm(sending, "is", "are"), s.describeReceivers(receivers))
 	}
 	if outgoing > 0 {
-		add(outgoing, "%s is handing off %s and is waiting for all owners to confirm.", s.name(), words.Count(outgoing, "partition"))
+		add(outgoing, "%s is handing off %s and is waiting for all owners to confirm.",
+			s.name(), words.Count(outgoing, "partition"))
 	}
+
 	switch s.r.State {
 	case state.Joining:
 		add(0, "%s is joining: it becomes active when it has bootstrapped its partitions.", s.name())
 	case state.Leaving:
 		add(0, "%s is leaving: it stops by itself when it has handed off all of its data.", s.name())
 	}
+
 	return reasons
 }
 
@@ -198,9 +232,11 @@ func (s *stopCheck) describeReceivers(receivers map[ring.NodeID]bool) string {
 			delete(receivers, id)
 		}
 	}
+
 	if len(receivers) > 0 {
 		down := s.sortedNames(receivers)
-		text += fmt.Sprintf(" (%s down: bring %s back or remove %s)", listWithIs(down), words.ChooseForm(len(down), "it", "them"), words.ChooseForm(len(down), "it", "them"))
+		text += fmt.Sprintf(" (%s down: bring %s back or remove %s)",
+			listWithIs(down), words.ChooseForm(len(down), "it", "them"), words.ChooseForm(len(down), "it", "them"))
 	}
 	return text
 }
@@ -243,6 +279,7 @@ func faultTolerance(v *ring.View, alive func(ring.NodeID) bool) FaultTolerance {
 	for _, m := range v.Ring().Members() {
 		zones[m.ID], up[m.ID] = m.Zone, alive(m.ID)
 	}
+
 	isUp := func(id ring.NodeID) bool { return up[id] }
 	tolerance := FaultTolerance{Nodes: len(zones), Zones: len(zones)}
 	for p := range v.Ring().Config().Partitions {
@@ -254,6 +291,7 @@ func faultTolerance(v *ring.View, alive func(ring.NodeID) bool) FaultTolerance {
 		tolerance.Nodes = min(tolerance.Nodes, n)
 		tolerance.Zones = min(tolerance.Zones, spareZones(pl, n, isUp, zones))
 	}
+
 	return tolerance
 }
 
@@ -266,10 +304,12 @@ func spareZones(pl ring.Placement, writers int, up func(ring.NodeID) bool, zones
 			inZone[zones[id]]++
 		}
 	})
+
 	sizes := make([]int, 0, len(inZone))
 	for _, n := range inZone {
 		sizes = append(sizes, n)
 	}
+
 	slices.Sort(sizes)
 	for n := range sizes {
 		writers -= sizes[len(sizes)-1-n]
@@ -277,6 +317,7 @@ func spareZones(pl ring.Placement, writers int, up func(ring.NodeID) bool, zones
 			return n
 		}
 	}
+
 	return len(sizes)
 }
 
@@ -302,16 +343,19 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 			affected[p] = affected[p] || r.InSync.Get(p)
 		}
 	}
+
 	need := ring.Majority(int(before.Settings.Replicas))
 	remaining := currentMembers(after)
 	up := make([]bool, len(remaining))
 	for i, r := range remaining {
 		up[i] = alive(r.ID)
 	}
+
 	for p := range q {
 		if !affected[p] {
 			continue
 		}
+
 		replicas, reachable := 0, 0
 		for i, r := range remaining {
 			if r.InSync.Get(p) {
@@ -321,6 +365,7 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 				}
 			}
 		}
+
 		switch {
 		case replicas == 0:
 			v.Lost = append(v.Lost, p)
@@ -330,6 +375,7 @@ func removalImpact(before, after state.Map, alive func(ring.NodeID) bool) (v Rem
 			v.Unreachable = append(v.Unreachable, p)
 		}
 	}
+
 	return v
 }
 

@@ -18,9 +18,11 @@ func TestSafeToStop(t *testing.T) {
 	hints := func(n int64, known bool) func(ring.NodeID) (int64, bool) {
 		return func(ring.NodeID) (int64, bool) { return n, known }
 	}
+
 	aliveBut := func(down ring.NodeID) func(ring.NodeID) bool {
 		return func(id ring.NodeID) bool { return id != down }
 	}
+
 	for _, tc := range []struct {
 		name  string
 		m     state.Map
@@ -40,26 +42,79 @@ func TestSafeToStop(t *testing.T) {
 			[]string{"n3 is down already: stopping it changes nothing."}},
 		{"it and another are down", five, id(3), but(3, 4), hints(0, false), true, []string{KindDown},
 			[]string{" that it serves currently have no quorum."}},
-		{"two zones, one node down", zoned(t), id(1), but(4), noHints, false, []string{KindQuorum}, []string{"since n4 is down"}},
+		{
+			"two zones, one node down", zoned(t), id(1), but(4), noHints, false,
+			[]string{KindQuorum}, []string{"since n4 is down"},
+		},
 		{"two zones", zoned(t), id(1), nil, noHints, true, nil, nil},
-		{"hints", five, id(3), nil, hints(12, true), false, []string{KindHints}, []string{"n3 holds 12 hints that have not been delivered"}},
-		{"a hint", five, id(3), nil, hints(1, true), false, []string{KindHints}, []string{"n3 holds 1 hint that has not been delivered"}},
-		{"hints not reported", five, id(3), nil, hints(0, false), false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
-		{"no source of hint counts", five, id(3), nil, nil, false, []string{KindUnknown}, []string{"It is not known whether n3 holds hints"}},
-		{"one copy", healthy(t, 1, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"without it, since each has 1 replica; for "}},
-		{"two copies", healthy(t, 2, 3), id(3), nil, noHints, false, []string{KindQuorum}, []string{"since each has 2 replicas and a majority requires both."}},
-		{"two nodes", healthy(t, 3, 2), id(1), nil, noHints, false, []string{KindQuorum}, []string{"128 of the 128 partitions that need n1 could not be read and written at quorum without it, since each has 2 replicas"}},
-		{"alone", healthy(t, 3, 1), id(1), nil, noHints, false, []string{KindQuorum}, []string{"n1 is the only member: without it nothing can be read or written."}},
+		{
+			"hints", five, id(3), nil, hints(12, true), false, []string{KindHints},
+			[]string{"n3 holds 12 hints that have not been delivered"},
+		},
+		{
+			"a hint", five, id(3), nil, hints(1, true), false, []string{KindHints},
+			[]string{"n3 holds 1 hint that has not been delivered"},
+		},
+		{
+			"hints not reported", five, id(3), nil, hints(0, false), false,
+			[]string{KindUnknown}, []string{"It is not known whether n3 holds hints"},
+		},
+		{
+			"no source of hint counts", five, id(3), nil, nil, false,
+			[]string{KindUnknown}, []string{"It is not known whether n3 holds hints"},
+		},
+		{
+			"one copy", healthy(t, 1, 3), id(3), nil, noHints, false,
+			[]string{KindQuorum}, []string{"without it, since each has 1 replica; for "},
+		},
+		{
+			"two copies", healthy(t, 2, 3), id(3), nil, noHints, false, []string{KindQuorum},
+			[]string{"since each has 2 replicas and a majority requires both."},
+		},
+		{
+			"two nodes",
+			healthy(t, 3, 2),
+			id(1),
+			nil,
+			noHints,
+			false,
+			[]string{KindQuorum},
+			[]string{
+				"128 of the 128 partitions that need n1 could not be read and written at quorum without it, " +
+					"since each has 2 replicas",
+			},
+		},
+		{
+			"alone", healthy(t, 3, 1), id(1), nil, noHints, false, []string{KindQuorum},
+			[]string{"n1 is the only member: without it nothing can be read or written."},
+		},
 		{"it joins", joining, newcomer, nil, noHints, false, []string{KindTransfer, KindTransfer},
 			[]string{"n4 has 93 partitions still to bootstrap.", "n4 is joining: "}},
-		{"another joins", joining, id(1), nil, noHints, false, []string{KindTransfer}, []string{"93 partitions of n1 are being copied to n4."}},
-		{"another joins and is down", joining, id(1), aliveBut(newcomer), noHints, false, []string{KindQuorum, KindTransfer},
-			[]string{"since n4 is down", "being copied to n4 (n4 is down: bring it back or remove it)."}},
+		{
+			"another joins", joining, id(1), nil, noHints, false, []string{KindTransfer},
+			[]string{"93 partitions of n1 are being copied to n4."},
+		},
+		{
+			"another joins and is down",
+			joining,
+			id(1),
+			aliveBut(newcomer),
+			noHints,
+			false,
+			[]string{KindQuorum, KindTransfer},
+			[]string{"since n4 is down", "being copied to n4 (n4 is down: bring it back or remove it)."},
+		},
 		{"it leaves", leaving, id(2), nil, noHints, false, []string{KindTransfer, KindTransfer},
 			[]string{" partitions of n2 are being copied to n1, n3, n4 and n5.", "n2 is leaving: "}},
-		{"it is removed", removed, id(2), nil, noHints, true, []string{KindDown}, []string{"n2 has been removed and no longer serves any partition."}},
+		{
+			"it is removed", removed, id(2), nil, noHints, true, []string{KindDown},
+			[]string{"n2 has been removed and no longer serves any partition."},
+		},
 		{"unknown", five, id(9), nil, noHints, false, []string{KindUnknown}, []string{"No member has the ID "}},
-		{"no cluster", state.Map{Members: five.Members}, id(1), nil, noHints, false, []string{KindUnknown}, []string{"Cannot compute the ring"}},
+		{
+			"no cluster", state.Map{Members: five.Members}, id(1), nil, noHints,
+			false, []string{KindUnknown}, []string{"Cannot compute the ring"},
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := SafeToStop(tc.m, tc.id, Facts{Alive: tc.alive, Hints: tc.hints})
@@ -90,7 +145,8 @@ func TestSafeToStopOutgoingMember(t *testing.T) {
 	m := apply(t, healthy(t, 3, 3), Change{Join: []NewMember{{Name: "n4"}}})
 	m = fill(t, m, PlaceholderID("n4"))
 	reasons := SafeToStop(m, id(1), Facts{Hints: noHints}).Reasons
-	if len(reasons) != 1 || reasons[0].Kind != KindTransfer || reasons[0].Partitions != len(view(t, m).Outgoing(id(1))) {
+	if len(reasons) != 1 || reasons[0].Kind != KindTransfer ||
+		reasons[0].Partitions != len(view(t, m).Outgoing(id(1))) {
 		t.Errorf("reasons %+v", reasons)
 	}
 }
@@ -110,14 +166,17 @@ func TestSafeToStopMatchesModel(t *testing.T) {
 		if r.IntN(3) > 0 {
 			m = settle(t, m)
 		}
+
 		up := randomAlive(r, m)
 		if r.IntN(2) == 0 {
 			up = but()
 		}
+
 		for _, rec := range currentMembers(m) {
 			if !up(rec.ID) {
 				continue
 			}
+
 			s := SafeToStop(m, rec.ID, Facts{Alive: up, Hints: noHints})
 			broken, moving := modelStop(t, m, rec.ID, up)
 			got := 0
@@ -126,10 +185,13 @@ func TestSafeToStopMatchesModel(t *testing.T) {
 					got = reason.Partitions
 				}
 			}
+
 			moving = moving || rec.State != state.Active
 			if got != broken || s.Safe != (broken == 0 && !moving) {
-				t.Errorf("%s: %+v; but %d partitions are without a quorum then, and data moves: %v", rec.Name, s, broken, moving)
+				t.Errorf("%s: %+v; but %d partitions are without a quorum then, and data moves: %v",
+					rec.Name, s, broken, moving)
 			}
+
 			if s.Safe {
 				safe++
 			} else {
@@ -137,6 +199,7 @@ func TestSafeToStopMatchesModel(t *testing.T) {
 			}
 		}
 	})
+
 	if safe < 20 || unsafe < 20 {
 		t.Errorf("poor coverage: %d safe and %d unsafe clusters", safe, unsafe)
 	}
@@ -156,6 +219,7 @@ func modelStop(t *testing.T, m state.Map, id ring.NodeID, up func(ring.NodeID) b
 			broken++
 		}
 	}
+
 	if len(currentMembers(m)) == 1 {
 		broken = v.Ring().Config().Partitions
 	}

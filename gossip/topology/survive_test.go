@@ -20,12 +20,16 @@ func hasQuorum(pl ring.Placement, up func(ring.NodeID) bool) bool {
 		}
 		return n
 	}
+
 	w := len(pl.Owners)/2 + 1
 	return count(pl.Owners) >= w && count(pl.AppendWriters(nil)) >= w+len(pl.Pending)+len(pl.Outgoing)
 }
 
-// toleratesFailures reports whether all partitions keep a quorum under every combination of n failures.
-func toleratesFailures(v *ring.View, things []string, of func(ring.NodeID) string, up func(ring.NodeID) bool, n int) bool {
+// toleratesFailures reports whether all partitions keep a quorum under every combination of n
+// failures.
+func toleratesFailures(
+	v *ring.View, things []string, of func(ring.NodeID) string, up func(ring.NodeID) bool, n int,
+) bool {
 	var failed []string
 	var try func(from int) bool
 	try = func(from int) bool {
@@ -38,6 +42,7 @@ func toleratesFailures(v *ring.View, things []string, of func(ring.NodeID) strin
 			}
 			return true
 		}
+
 		for i := from; i < len(things); i++ {
 			failed = append(failed, things[i])
 			ok := try(i + 1)
@@ -46,8 +51,10 @@ func toleratesFailures(v *ring.View, things []string, of func(ring.NodeID) strin
 				return false
 			}
 		}
+
 		return true
 	}
+
 	return try(0)
 }
 
@@ -74,6 +81,7 @@ func modelSurvives(v *ring.View, up func(ring.NodeID) bool) FaultTolerance {
 			}
 		}
 	}
+
 	return FaultTolerance{
 		Nodes: most(v, nodes, ring.NodeID.String, up),
 		Zones: most(v, zones, func(id ring.NodeID) string { return zone[id] }, up),
@@ -87,11 +95,13 @@ func TestFaultToleranceMatchesModel(t *testing.T) {
 		if r.IntN(2) == 0 {
 			m = settle(t, m) // Otherwise few clusters would tolerate any failure.
 		}
+
 		v := view(t, m)
 		up := randomAlive(r, m)
 		if r.IntN(2) == 0 {
 			up = but()
 		}
+
 		got := faultTolerance(v, up)
 		want := modelSurvives(v, up)
 		if got != want {
@@ -99,6 +109,7 @@ func TestFaultToleranceMatchesModel(t *testing.T) {
 		}
 		seen[got]++
 	})
+
 	for _, f := range []FaultTolerance{{-1, -1}, {0, 0}, {1, 0}, {1, 1}} {
 		if seen[f] == 0 {
 			t.Errorf("no cluster tolerates %+v: %v", f, seen)
@@ -112,6 +123,7 @@ func TestFaultTolerance(t *testing.T) {
 		r.Zone = zone
 		return r
 	}
+
 	for _, tc := range []struct {
 		name     string
 		replicas int
@@ -119,15 +131,51 @@ func TestFaultTolerance(t *testing.T) {
 		down     []int
 		want     FaultTolerance
 	}{
-		{"five of three", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, nil, FaultTolerance{1, 0}},
-		{"five of five", 5, []state.Member{member(1), member(2), member(3), member(4), member(5)}, nil, FaultTolerance{2, 0}},
-		{"one down", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, []int{4}, FaultTolerance{0, 0}},
-		{"two down", 3, []state.Member{member(1), member(2), member(3), member(4), member(5)}, []int{4, 1}, FaultTolerance{-1, -1}},
+		{
+			"five of three",
+			3,
+			[]state.Member{member(1), member(2), member(3), member(4), member(5)},
+			nil,
+			FaultTolerance{1, 0},
+		},
+		{
+			"five of five",
+			5,
+			[]state.Member{member(1), member(2), member(3), member(4), member(5)},
+			nil,
+			FaultTolerance{2, 0},
+		},
+		{
+			"one down",
+			3,
+			[]state.Member{member(1), member(2), member(3), member(4), member(5)},
+			[]int{4},
+			FaultTolerance{0, 0},
+		},
+		{
+			"two down",
+			3,
+			[]state.Member{member(1), member(2), member(3), member(4), member(5)},
+			[]int{4, 1},
+			FaultTolerance{-1, -1},
+		},
 		{"one copy", 1, []state.Member{member(1), member(2)}, nil, FaultTolerance{0, 0}},
 		{"two copies", 2, []state.Member{member(1), member(2), member(3)}, nil, FaultTolerance{0, 0}},
 		{"alone", 3, []state.Member{member(1)}, nil, FaultTolerance{0, 0}},
-		{"two zones", 3, []state.Member{inZone(1, "a"), inZone(2, "a"), inZone(3, "b"), inZone(4, "b")}, nil, FaultTolerance{1, 0}},
-		{"three zones", 3, []state.Member{inZone(1, "a"), inZone(2, "b"), inZone(3, "c"), inZone(4, "c")}, nil, FaultTolerance{1, 1}},
+		{
+			"two zones",
+			3,
+			[]state.Member{inZone(1, "a"), inZone(2, "a"), inZone(3, "b"), inZone(4, "b")},
+			nil,
+			FaultTolerance{1, 0},
+		},
+		{
+			"three zones",
+			3,
+			[]state.Member{inZone(1, "a"), inZone(2, "b"), inZone(3, "c"), inZone(4, "c")},
+			nil,
+			FaultTolerance{1, 1},
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if got := faultTolerance(view(t, cluster(t, tc.replicas, tc.members...)), but(tc.down...)); got != tc.want {

@@ -63,11 +63,13 @@ func OpenAuthority(dir string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	path := filepath.Join(dir, CAKeyFile)
 	text, err := readKey(path)
 	if err != nil {
 		return nil, err
 	}
+
 	if block, _ := pem.Decode(text); block != nil {
 		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
 		key, ok := parsed.(*ecdsa.PrivateKey)
@@ -77,6 +79,7 @@ func OpenAuthority(dir string) (*Authority, error) {
 			}
 		}
 	}
+
 	return nil, fmt.Errorf("%s does not contain a PKCS #8 ECDSA key that matches a certificate in %s", path, CAFile)
 }
 
@@ -87,15 +90,18 @@ func (a *Authority) Rotate(lifetime time.Duration) error {
 	template.IsCA = true
 	template.MaxPathLenZero = true
 	template.KeyUsage = x509.KeyUsageCertSign
+
 	cert, key, err := sign(template, nil, nil)
 	if err != nil {
 		return err
 	}
+
 	// Write the trust bundles before the key. If the rotation is interrupted, the old key still has
 	// its certificate in ca.crt.
 	if err := a.writeTrustBundles(append([]*x509.Certificate{cert}, a.trusted...)); err != nil {
 		return err
 	}
+
 	a.cert, a.key = cert, key
 	return writeKey(filepath.Join(a.dir, CAKeyFile), key)
 }
@@ -107,6 +113,7 @@ func (a *Authority) DropOld() error {
 	if err != nil {
 		return err
 	}
+
 	var old []string
 	for _, dir := range dirs {
 		chain, err := Read(filepath.Join(dir, CertFile))
@@ -117,8 +124,12 @@ func (a *Authority) DropOld() error {
 			old = append(old, dir)
 		}
 	}
+
 	if len(old) > 0 {
-		return fmt.Errorf("the certificates in %s were signed by an old CA: renew them first, or delete the directories that are no longer used", strings.Join(old, ", "))
+		return fmt.Errorf(
+			"the certificates in %s were signed by an old CA: "+
+				"renew them first, or delete the directories that are no longer used",
+			strings.Join(old, ", "))
 	}
 	return a.writeTrustBundles([]*x509.Certificate{a.cert})
 }
@@ -128,10 +139,12 @@ func (a *Authority) writeTrustBundles(cas []*x509.Certificate) error {
 	if err := writeCerts(filepath.Join(a.dir, CAFile), cas...); err != nil {
 		return err
 	}
+
 	dirs, err := ListIssued(a.dir)
 	for _, dir := range dirs {
 		err = errors.Join(err, a.writeTrustBundle(dir, cas))
 	}
+
 	a.trusted = cas
 	return err
 }
@@ -142,7 +155,8 @@ func (a *Authority) writeTrustBundle(dir string, cas []*x509.Certificate) error 
 	path := filepath.Join(dir, CAFile)
 	appended, _ := Read(path) // A missing or invalid file has nothing to keep.
 	appended = slices.DeleteFunc(appended, func(c *x509.Certificate) bool {
-		return strings.HasPrefix(c.Subject.CommonName, caNamePrefix) || slices.ContainsFunc(slices.Concat(a.trusted, cas), c.Equal)
+		return strings.HasPrefix(c.Subject.CommonName, caNamePrefix) ||
+			slices.ContainsFunc(slices.Concat(a.trusted, cas), c.Equal)
 	})
 	return writeCerts(path, slices.Concat(cas, appended)...)
 }
@@ -174,25 +188,35 @@ var (
 	validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 	// The last label must start with a letter, so that a mistyped IP address is not accepted as a
 	// DNS name.
-	validHost = regexp.MustCompile(`^(?i)(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	validHost = regexp.MustCompile(
+		`^(?i)(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`,
+	)
 )
 
 // Check returns an error if the request has an invalid name or host.
 func (r Request) Check() error {
 	switch {
 	case !validName.MatchString(r.Name) || r.Role == Node && strings.Contains(r.Name, "@"):
-		return fmt.Errorf("invalid name %q: use 1 to 64 characters from A-Z a-z 0-9 . _ - (and @ for a user), starting with a letter or digit", r.Name)
+		return fmt.Errorf(
+			"invalid name %q: use 1 to 64 characters from A-Z a-z 0-9 . "+
+				"_ - (and @ for a user), starting with a letter or digit",
+			r.Name)
 	case r.Name == CAFile || r.Name == CAKeyFile:
 		return fmt.Errorf("name %q is reserved for a CA file: choose another name", r.Name)
 	}
+
 	for _, host := range r.Hosts {
 		switch ip, err := netip.ParseAddr(host); {
 		case err == nil && (ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != ""):
-			return fmt.Errorf("clients cannot connect to %s: specify the address of the machine that runs %s", host, r.Name)
+			return fmt.Errorf("clients cannot connect to %s: specify the address of the machine that runs %s",
+				host, r.Name)
 		case err != nil && (len(host) > 253 || !validHost.MatchString(host)):
-			return fmt.Errorf("%q is neither an IP address nor a DNS name: specify only the host, without a scheme or port", host)
+			return fmt.Errorf(
+				"%q is neither an IP address nor a DNS name: specify only the host, without a scheme or port",
+				host)
 		}
 	}
+
 	return nil
 }
 
@@ -205,6 +229,7 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 	if time.Now().After(a.cert.NotAfter) {
 		return nil, fmt.Errorf("the CA expired on %s: rotate it first", a.cert.NotAfter.Format(time.DateOnly))
 	}
+
 	template := newTemplate(r.Name, min(r.Lifetime, time.Until(a.cert.NotAfter)))
 	template.Subject.OrganizationalUnit = []string{string(r.Role)}
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
@@ -220,10 +245,12 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 			}
 		}
 	}
+
 	cert, key, err := sign(template, a.cert, a.key)
 	if err != nil {
 		return nil, err
 	}
+
 	dir := filepath.Join(a.dir, r.Name)
 	if err := archiveCertificate(dir); err != nil {
 		return nil, err
@@ -234,6 +261,7 @@ func (a *Authority) Issue(r Request) (*x509.Certificate, error) {
 	if err := writeKey(filepath.Join(dir, KeyFile), key); err != nil {
 		return nil, err
 	}
+
 	return cert, writeCerts(filepath.Join(dir, CertFile), cert)
 }
 
@@ -244,6 +272,7 @@ func archiveCertificate(dir string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	earlier, earlierErr := ListReplaced(dir)
 	if err := errors.Join(err, earlierErr); err != nil {
 		return err
@@ -263,8 +292,11 @@ func ListReplaced(dir string) ([]*x509.Certificate, error) {
 func newTemplate(name string, lifetime time.Duration) *x509.Certificate {
 	now := time.Now()
 	return &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-backdate), NotAfter: now.Add(lifetime),
-		KeyUsage: x509.KeyUsageDigitalSignature, BasicConstraintsValid: true,
+		Subject:               pkix.Name{CommonName: name},
+		NotBefore:             now.Add(-backdate),
+		NotAfter:              now.Add(lifetime),
+		KeyUsage:              x509.KeyUsageDigitalSignature,
+		BasicConstraintsValid: true,
 	}
 }
 
@@ -277,10 +309,12 @@ func sign(template, parent *x509.Certificate, signer crypto.Signer) (*x509.Certi
 	if parent == nil {
 		parent, signer = template, key
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	cert, err := x509.ParseCertificate(der)
 	return cert, key, err
 }

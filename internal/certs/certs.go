@@ -99,6 +99,7 @@ func parse(path string, text []byte) (all []*x509.Certificate, err error) {
 		}
 		all = append(all, c)
 	}
+
 	if len(all) == 0 {
 		return nil, fmt.Errorf("%s contains no PEM certificate", path)
 	}
@@ -117,10 +118,15 @@ func Pool(all []*x509.Certificate) *x509.CertPool {
 // verify verifies chain, a leaf certificate followed by its intermediates, against roots. It
 // returns the path from the leaf to a root that stays valid the longest.
 func verify(chain []*x509.Certificate, roots *x509.CertPool, use x509.ExtKeyUsage) ([]*x509.Certificate, error) {
-	paths, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: Pool(chain[1:]), KeyUsages: []x509.ExtKeyUsage{use}})
+	paths, err := chain[0].Verify(x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: Pool(chain[1:]),
+		KeyUsages:     []x509.ExtKeyUsage{use},
+	})
 	if err != nil {
 		return nil, err
 	}
+
 	return slices.MaxFunc(paths, func(a, b []*x509.Certificate) int { return Expiry(a).Compare(Expiry(b)) }), nil
 }
 

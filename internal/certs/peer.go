@@ -46,10 +46,12 @@ func (p *Peer) Verify() error {
 	if known := p.verified.Load(); known != nil && known.bundle == b && time.Now().Before(known.until) {
 		return nil
 	}
+
 	chain, err := verify(p.chain, b.roots, x509.ExtKeyUsageClientAuth)
 	if err != nil {
 		return fmt.Errorf("certificate of %s is not valid: %w", p, err)
 	}
+
 	p.verified.Store(&verification{b, chain, Expiry(chain)})
 	return nil
 }

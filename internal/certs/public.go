@@ -52,6 +52,7 @@ func (s *Source) reloadPublic() (changed bool, err error) {
 	if dir == "" {
 		return false, nil
 	}
+
 	ca, err := os.ReadFile(filepath.Join(dir, CAFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
@@ -59,21 +60,27 @@ func (s *Source) reloadPublic() (changed bool, err error) {
 	if len(ca) == 0 {
 		ca = nil // A Kubernetes secret has an empty ca.crt if the issuer did not supply its root.
 	}
+
 	b, err := loadBundle(dir, ca, s.public.Load())
 	if b == nil {
 		return false, err
 	}
+
 	switch leaf, path := b.chain[0], filepath.Join(dir, CertFile); {
 	case len(Hosts(leaf)) == 0:
-		return false, fmt.Errorf("%s has no subject alternative names: issue a certificate for the hosts that clients use", path)
-	case len(leaf.ExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth) && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny):
+		return false, fmt.Errorf(
+			"%s has no subject alternative names: issue a certificate for the hosts that clients use", path)
+	case len(leaf.ExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth) &&
+		!slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny):
 		return false, fmt.Errorf("%s does not allow serverAuth: issue a server certificate", path)
 	}
+
 	// Find the root CA if possible, so that its expiry is reported too. Without ca.crt, b.roots is
 	// nil and the system's CAs are used.
 	if chain, err := verify(b.chain, b.roots, x509.ExtKeyUsageServerAuth); err == nil {
 		b.chain = chain
 	}
+
 	s.public.Store(b)
 	return true, nil
 }

@@ -64,6 +64,7 @@ func Load(o Options) (*Source, error) {
 	if o.Name == "" {
 		s.opts.Name = s.current.Load().names[0]
 	}
+
 	return s, nil
 }
 
@@ -96,6 +97,7 @@ func (s *Source) Reload() (changed bool, err error) {
 	if err != nil {
 		err = fmt.Errorf("certs_dir must contain a node's ca.crt, tls.crt and tls.key: %w", err)
 	}
+
 	publicChanged, publicErr := s.reloadPublic()
 	if publicErr != nil {
 		publicErr = fmt.Errorf("public_certs_dir must contain a server's tls.crt and tls.key: %w", publicErr)
@@ -108,10 +110,12 @@ func (s *Source) reloadNode() (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	b, err := loadBundle(s.opts.Dir, ca, s.current.Load())
 	if b == nil {
 		return false, err
 	}
+
 	b.names = s.nodeNames(b.chain[0])
 	if err = s.checkName(b); err == nil {
 		err = b.verifyNode()
@@ -119,6 +123,7 @@ func (s *Source) reloadNode() (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("%s: %w", filepath.Join(s.opts.Dir, CertFile), err)
 	}
+
 	s.current.Store(b)
 	return true, nil
 }
@@ -132,10 +137,12 @@ func loadBundle(dir string, ca []byte, previous *bundle) (*bundle, error) {
 	if err := errors.Join(certErr, keyErr); err != nil {
 		return nil, err
 	}
+
 	b := &bundle{text: slices.Concat(ca, cert, key)}
 	if previous != nil && bytes.Equal(b.text, previous.text) {
 		return nil, nil
 	}
+
 	var err error
 	if ca != nil {
 		cas, err := parse(in(CAFile), ca)
@@ -144,15 +151,18 @@ func loadBundle(dir string, ca []byte, previous *bundle) (*bundle, error) {
 		}
 		b.cas, b.roots = cas, Pool(cas)
 	}
+
 	if b.chain, err = parse(in(CertFile), cert); err != nil {
 		return nil, err
 	}
 	if bytes.Contains(key, []byte("ENCRYPTED")) {
-		return nil, fmt.Errorf("%s is protected by a passphrase: remove the passphrase, for example with openssl pkey", in(KeyFile))
+		return nil, fmt.Errorf("%s is protected by a passphrase: remove the passphrase, for example with openssl pkey",
+			in(KeyFile))
 	}
 	if b.pair, err = tls.X509KeyPair(cert, key); err != nil {
 		return nil, fmt.Errorf("%s does not match the first certificate in %s: %w", in(KeyFile), CertFile, err)
 	}
+
 	return b, nil
 }
 
@@ -162,14 +172,22 @@ func (s *Source) checkName(b *bundle) error {
 	isWildcard := func(name string) bool { return strings.HasPrefix(name, "*") }
 	switch {
 	case RoleOf(leaf) == Client:
-		return fmt.Errorf("certificate belongs to client %s: issue a node certificate with starling cert node", leaf.Subject.CommonName)
+		return fmt.Errorf("certificate belongs to client %s: issue a node certificate with starling cert node",
+			leaf.Subject.CommonName)
 	case len(b.names) == 0 && slices.ContainsFunc(subjectNames(leaf), isWildcard):
-		return fmt.Errorf("certificate is for %q, and a wildcard name does not identify a node: give each node a certificate with its own name that matches node_names, and put the wildcard certificate in public_certs_dir", subjectNames(leaf))
+		return fmt.Errorf(
+			"certificate is for %q, and a wildcard name does not identify a node: give each node a certificate with "+
+				"its own name that matches node_names, and put the wildcard certificate in public_certs_dir",
+			subjectNames(leaf))
 	case len(b.names) == 0:
-		return fmt.Errorf("certificate is for %q, which includes no node name: set node_names to patterns that match the full names of all nodes and nothing else (* does not match a dot)", subjectNames(leaf))
+		return fmt.Errorf(
+			"certificate is for %q, which includes no node name: set node_names to patterns that match the full "+
+				"names of all nodes and nothing else (* does not match a dot)",
+			subjectNames(leaf))
 	case s.opts.Name != "" && !slices.Contains(b.names, s.opts.Name):
 		return fmt.Errorf("certificate belongs to node %s, but this node is named %s", b.names[0], s.opts.Name)
 	}
+
 	return nil
 }
 
@@ -180,6 +198,7 @@ func (b *bundle) verifyNode() error {
 	if err == nil {
 		_, err = verify(b.chain, b.roots, x509.ExtKeyUsageClientAuth)
 	}
+
 	var invalid x509.CertificateInvalidError
 	switch {
 	case err == nil:
@@ -187,10 +206,14 @@ func (b *bundle) verifyNode() error {
 		return nil
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("certificate %q is valid only from %s to %s: renew it, or correct this machine's clock",
-			invalid.Cert.Subject.CommonName, invalid.Cert.NotBefore.Format(time.RFC3339), invalid.Cert.NotAfter.Format(time.RFC3339))
+			invalid.Cert.Subject.CommonName, invalid.Cert.NotBefore.Format(time.RFC3339),
+			invalid.Cert.NotAfter.Format(time.RFC3339))
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
-		return errors.New("a node certificate and its CAs must allow both serverAuth and clientAuth: a certificate that lacks clientAuth can be used only in public_certs_dir")
+		return errors.New(
+			"a node certificate and its CAs must allow both serverAuth and clientAuth: " +
+				"a certificate that lacks clientAuth can be used only in public_certs_dir")
 	}
+
 	return fmt.Errorf("certificate must be followed by any intermediates up to a valid CA in %s: %w", CAFile, err)
 }
 
@@ -199,7 +222,9 @@ func (b *bundle) verifyNode() error {
 func readKey(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err == nil && info.Mode().Perm()&0o007 != 0 && runtime.GOOS != "windows" {
-		return nil, fmt.Errorf("private key %s is accessible to all users (mode %04o): run chmod 600 on it, or mount it with mode 0440", path, info.Mode().Perm())
+		return nil, fmt.Errorf(
+			"private key %s is accessible to all users (mode %04o): run chmod 600 on it, or mount it with mode 0440",
+			path, info.Mode().Perm())
 	}
 	return os.ReadFile(path)
 }
@@ -224,14 +249,17 @@ func (s *Source) nodeNames(c *x509.Certificate) (names []string) {
 	case role == Node:
 		candidates = []string{c.Subject.CommonName} // ignore the DNS names, which may be shared with other nodes
 	}
+
 	for _, name := range candidates {
-		if validName.MatchString(firstLabel(name)) && slices.ContainsFunc(s.opts.NodeNames, func(pattern string) bool { return matches(pattern, name) }) {
+		if validName.MatchString(firstLabel(name)) &&
+			slices.ContainsFunc(s.opts.NodeNames, func(pattern string) bool { return matches(pattern, name) }) {
 			if role != Node {
 				names = append(names, firstLabel(name))
 			}
 			names = append(names, name)
 		}
 	}
+
 	return names
 }
 
@@ -253,12 +281,19 @@ func matches(pattern, name string) bool {
 // called. This allows the server to respond to an invalid certificate with an explanation instead
 // of a failed handshake.
 func (s *Source) ClientPort(protocols ...string) *tls.Config {
-	return &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		return &tls.Config{
-			MinVersion: tls.VersionTLS13, NextProtos: protocols, Certificates: []tls.Certificate{s.bundleFor(requestedHost(hello)).pair},
-			ClientAuth: tls.RequestClientCert, ClientCAs: s.current.Load().roots, DynamicRecordSizingDisabled: true,
-		}, nil
-	}}
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			return &tls.Config{
+				MinVersion:                  tls.VersionTLS13,
+				NextProtos:                  protocols,
+				Certificates:                []tls.Certificate{s.bundleFor(requestedHost(hello)).pair},
+				ClientAuth:                  tls.RequestClientCert,
+				ClientCAs:                   s.current.Load().roots,
+				DynamicRecordSizingDisabled: true,
+			}, nil
+		},
+	}
 }
 
 // MutualHandshake performs a mutual TLS handshake between two nodes, subject to the deadline of
@@ -268,8 +303,11 @@ func (s *Source) ClientPort(protocols ...string) *tls.Config {
 func (s *Source) MutualHandshake(conn net.Conn, dialled bool) (_ *tls.Conn, peer *Peer, err error) {
 	b := s.current.Load()
 	config := &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{b.pair}, ClientAuth: tls.RequireAnyClientCert,
-		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+		MinVersion:                  tls.VersionTLS13,
+		Certificates:                []tls.Certificate{b.pair},
+		ClientAuth:                  tls.RequireAnyClientCert,
+		SessionTicketsDisabled:      true,
+		DynamicRecordSizingDisabled: true,
 		// Node addresses can change, so nodes are identified by name. VerifyConnection replaces the
 		// standard verification, which would check the address.
 		InsecureSkipVerify: true,
@@ -284,13 +322,16 @@ func (s *Source) MutualHandshake(conn net.Conn, dialled bool) (_ *tls.Conn, peer
 			if len(peer.nodes) == 0 {
 				return fmt.Errorf("certificate of %s is not a node certificate", peer)
 			}
+
 			return nil
 		},
 	}
+
 	end := tls.Server
 	if dialled {
 		end = tls.Client
 	}
+
 	secure := end(conn, config)
 	err = secure.Handshake()
 	return secure, peer, err

@@ -67,18 +67,20 @@ func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, Net: rpctest.NewNetwork(), dead: map[ring.NodeID]bool{}, restarts: map[ring.NodeID]uint64{}}
 	c.Ring = NewRing(t, ring.Config{Partitions: o.Partitions, Replicas: cmp.Or(o.Replicas, 3)}, o.Nodes)
+
 	for i := range o.Nodes {
 		id := NodeID(i)
 		s := storetest.Options{Image: o.Image, Sync: o.Sync, Rand: newActorSource(i)}.Open(t)
 		c.IDs = append(c.IDs, id)
 		c.Nodes = append(c.Nodes, &Node{ID: id, Store: s, Replica: replica.New(id, s.Store), Peers: c.Net.Caller(id)})
 	}
+
 	c.SetView(StableView(c.Ring, 0))
 	return c
 }
 
-// actorSource replaces the random source of a store with a counter. Siblings are ordered by actor, so
-// this orders them by node, and a seeded test sees the same order in every run.
+// actorSource replaces the random source of a store with a counter. Siblings are ordered by actor,
+// so this orders them by node, and a seeded test sees the same order in every run.
 type actorSource struct{ last atomic.Uint64 }
 
 func newActorSource(node int) *actorSource {
@@ -100,8 +102,13 @@ func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *r
 	t.Helper()
 	var members []ring.Member
 	for i := range n {
-		members = append(members, ring.Member{ID: NodeID(i), Weight: 100, Draining: slices.Contains(leaving, NodeID(i))})
+		members = append(members, ring.Member{
+			ID:       NodeID(i),
+			Weight:   100,
+			Draining: slices.Contains(leaving, NodeID(i)),
+		})
 	}
+
 	r, err := ring.New(config, members)
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +119,9 @@ func NewRing(t testing.TB, config ring.Config, n int, leaving ...ring.NodeID) *r
 // StableView returns a view with no transfers in progress, in which each partition is owned by
 // exactly its target nodes.
 func StableView(r *ring.Ring, epoch uint64) *ring.View {
-	return ringtest.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool { return slices.Contains(r.Targets(p), id) })
+	return ringtest.NewViewAtEpoch(r, epoch, func(id ring.NodeID, p int) bool {
+		return slices.Contains(r.Targets(p), id)
+	})
 }
 
 // SetView gives every node the same view.
@@ -128,12 +137,14 @@ func (c *Cluster) Run(run func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- run(ctx) }()
+
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
 			c.t.Errorf("Run: %v", err)
 		}
 	})
+
 	c.t.Cleanup(stop)
 	return stop
 }

@@ -1,5 +1,5 @@
-// Package leaseexec runs a command under a lease, and ends the command and its descendants before the
-// lease expires, even if the process that holds the lease is killed or stopped.
+// Package leaseexec runs a command under a lease, and ends the command and its descendants before
+// the lease expires, even if the process that holds the lease is killed or stopped.
 //
 // A process that has received SIGKILL or SIGSTOP can do nothing for its children, so the holder of
 // the lease ([Run]) does not start the command itself. It starts a guard ([Serve]), which starts

@@ -50,6 +50,7 @@ func hold(args []string) int {
 	lease.ctx, cancel = context.WithCancelCause(context.Background())
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, loseLease, stopHolder, stopGroup)
+
 	go func() {
 		switch <-signals {
 		case loseLease:
@@ -60,18 +61,28 @@ func hold(args []string) int {
 		}
 		close(lease.extended)
 	}()
+
 	grace, _ := time.ParseDuration(os.Getenv("GRACE"))
-	exit, err := Run(lease, Options{Args: args, Env: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Grace: grace, ServeArgs: []string{"serve"}})
+	exit, err := Run(lease, Options{
+		Args:      args,
+		Env:       os.Environ(),
+		Stdin:     os.Stdin,
+		Stdout:    os.Stdout,
+		Stderr:    os.Stderr,
+		Grace:     grace,
+		ServeArgs: []string{"serve"},
+	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "error:", err)
 		return 99
 	}
+
 	exit.Raise()
 	return exit.Code
 }
 
-// fakeLease lasts for an hour. Once extended is closed it ends shortly, and the holder stops as soon
-// as it has told the guard.
+// fakeLease lasts for an hour. Once extended is closed it ends shortly, and the holder stops as
+// soon as it has told the guard.
 type fakeLease struct {
 	ctx      context.Context
 	extended chan struct{}
@@ -91,6 +102,7 @@ func (l *fakeLease) Deadline() (time.Time, <-chan struct{}) {
 		l.end = time.Now().Add(100 * time.Millisecond)
 		return l.end, l.extended
 	}
+
 	_ = syscall.Kill(l.stops, syscall.SIGSTOP)
 	return l.end, nil
 }
@@ -137,6 +149,7 @@ func newSession(t *testing.T, script string, env ...string) *session {
 			_ = s.cmd.Wait()
 		}
 	})
+
 	return s
 }
 
@@ -155,11 +168,13 @@ func startAtTerminal(t *testing.T, script string, env ...string) *session {
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	check(t, err)
 	check(t, unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0))
+
 	n, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
 	check(t, err)
 	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|syscall.O_NOCTTY, 0)
 	check(t, err)
 	defer terminal.Close()
+
 	s := newSession(t, script, env...)
 	s.input = master
 	s.cmd.Stdin = terminal
@@ -167,10 +182,12 @@ func startAtTerminal(t *testing.T, script string, env ...string) *session {
 	s.cmd.Stderr = terminal
 	s.cmd.SysProcAttr.Setctty = true
 	check(t, s.cmd.Start())
+
 	go func() { // ends when the last process closes the terminal
 		_, _ = io.Copy(s, master)
 		_ = master.Close()
 	}()
+
 	return s
 }
 
@@ -178,7 +195,9 @@ func startAtTerminal(t *testing.T, script string, env ...string) *session {
 func (s *session) expect(pattern string) (numbers []int) {
 	s.t.Helper()
 	re := regexp.MustCompile(pattern)
-	waittest.Eventually(s.t, "output that matches "+pattern, func() bool { return re.MatchString(s.output()) }, waittest.Reason(s.output))
+	waittest.Eventually(s.t, "output that matches "+pattern,
+		func() bool { return re.MatchString(s.output()) }, waittest.Reason(s.output))
+
 	for _, text := range re.FindStringSubmatch(s.output())[1:] {
 		n, err := strconv.Atoi(text)
 		check(s.t, err)
@@ -221,6 +240,7 @@ func TestNothingOutlivesTheLease(t *testing.T) {
 		to     string
 		signal syscall.Signal
 	}
+
 	for name, tc := range map[string]struct {
 		steps []step
 		want  string // in the holder's output, unless the holder is killed
@@ -234,19 +254,34 @@ func TestNothingOutlivesTheLease(t *testing.T) {
 		"guard stopped, then lost": {[]step{{"guard", syscall.SIGSTOP}, {"holder", loseLease}}, "error: lost"},
 		"command killed":           {[]step{{"command", syscall.SIGKILL}}, ""},
 	} {
-		for place, start := range map[string]func(*testing.T, string, ...string) *session{"pipes": start, "terminal": startAtTerminal} {
+		for place, start := range map[string]func(*testing.T, string, ...string) *session{
+			"pipes":    start,
+			"terminal": startAtTerminal,
+		} {
 			t.Run(name+"/"+place, func(t *testing.T) {
 				t.Parallel()
 				s := start(t, `trap "" HUP; exec $HOLD bash -c "$JOB"`, stubbornJob)
 				pids := s.expect(`pids (\d+) (\d+) (\d+) (\d+) (\d+)\n`)
 				holder := s.cmd.Process.Pid
 				awaitOwnSession(t, pids[0])
+
 				for _, step := range tc.steps {
-					check(t, syscall.Kill(map[string]int{"holder": holder, "group": -holder, "guard": pids[0], "command": pids[1]}[step.to], step.signal))
+					check(t, syscall.Kill(
+						map[string]int{
+							"holder":  holder,
+							"group":   -holder,
+							"guard":   pids[0],
+							"command": pids[1],
+						}[step.to],
+						step.signal,
+					))
 				}
+
 				for _, pid := range pids {
-					waittest.Eventually(t, fmt.Sprint("the end of ", pid), func() bool { return !isRunning(pid) }, waittest.Reason(s.output))
+					waittest.Eventually(t, fmt.Sprint("the end of ", pid),
+						func() bool { return !isRunning(pid) }, waittest.Reason(s.output))
 				}
+
 				_ = syscall.Kill(-holder, syscall.SIGCONT)
 				s.expect(tc.want)
 			})
@@ -256,7 +291,8 @@ func TestNothingOutlivesTheLease(t *testing.T) {
 
 func TestCommandMayCleanUp(t *testing.T) {
 	t.Parallel()
-	s := start(t, `exec $HOLD sh -c '(trap "echo cleaned; exit" TERM; echo ready; sleep 600 & wait) & wait'`, "GRACE=1h")
+	s := start(t, `exec $HOLD sh -c '(trap "echo cleaned; exit" TERM; echo ready; sleep 600 & wait) & wait'`,
+		"GRACE=1h")
 	s.expect("ready")
 	check(t, s.cmd.Process.Signal(loseLease))
 	s.expect("cleaned\nerror: lost")
@@ -269,6 +305,7 @@ func TestOnlyDaemonsAndUnrelatedProcessesOutliveTheCommand(t *testing.T) {
 	state := s.wait()
 	pids := s.expect(`pids (\d+) (\d+) (\d+)\n`)
 	defer signalAll([]int{pids[0], pids[2]}, syscall.SIGKILL)
+
 	got := fmt.Sprint(state, isRunning(pids[0]), isRunning(pids[1]), isRunning(pids[2]))
 	if got != "exit status 0true false true" {
 		t.Errorf("the holder's state, and whether the stranger, the leftover and the daemon run: %s", got)
@@ -284,7 +321,8 @@ func TestGuardIsTransparentToCommand(t *testing.T) {
 		`$HOLD sh -c 'cat <&3; cat $0' <(echo b) 3<<<a`:                        "a\nb\n",
 		`diff <(ls /proc/self/fd) <($HOLD ls /proc/self/fd) | grep '> [0-9]$'`: "",
 		`echo 'echo $1' >plain; chmod +x plain; $HOLD ./plain --help`:          "--help\n",
-		`echo '#!/none' >bad; chmod +x bad; $HOLD ./bad`:                       "error: failed to execute the command: ./bad: no such file or directory\n",
+		`echo '#!/none' >bad; chmod +x bad; $HOLD ./bad`: "error: failed to execute the " +
+			"command: ./bad: no such file or directory\n",
 	} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
@@ -359,21 +397,30 @@ func TestControlCArrivesOnce(t *testing.T) {
 
 func TestPipelineSharesTheTerminal(t *testing.T) {
 	t.Parallel()
-	s := startAtTerminal(t, `set -m; (read a; echo $a) | $HOLD sh -c 'read a; read b </dev/tty; echo $a $b; while echo; do :; done' | (read ab; read c </dev/tty; echo "<$ab $c>")`)
+	s := startAtTerminal(
+		t,
+		`set -m; (read a; echo $a) | $HOLD sh -c 'read a; read b </dev/tty; echo $a $b; while echo; do :; done' | (read ab; read c </dev/tty; echo "<$ab $c>")`,
+	)
 	s.send("one\ntwo\nthree\n")
 	s.expect("<one two three>")
 }
 
 func TestControlZSuspendsTheJob(t *testing.T) {
 	t.Parallel()
-	s := startAtTerminal(t, `set -m; $HOLD sh -c 'echo pid $$; read line; echo "<$line>"; exit 3'; echo suspended $?; read; fg; echo exit $?`)
+	s := startAtTerminal(
+		t,
+		`set -m; $HOLD sh -c 'echo pid $$; read line; echo "<$line>"; exit 3'; echo suspended $?; read; fg; echo exit $?`,
+	)
+
 	pid := s.expect(`pid (\d+)\s`)[0]
 	s.send("\x1a")
 	s.expect("suspended 148")
+
 	waittest.Eventually(t, "the command to stop", func() bool {
 		stat, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 		return bytes.Contains(stat, []byte(") T "))
 	})
+
 	s.send("\nresumed\n")
 	s.expect(`<resumed>\nexit 3\n`)
 }

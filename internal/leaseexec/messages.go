@@ -51,6 +51,7 @@ func receive[T any](socket io.Reader) <-chan T {
 			messages <- m
 		}
 	}()
+
 	return messages
 }
 

@@ -34,10 +34,12 @@ func (f processTree) end(killAt time.Duration, reap func()) {
 		// search, the search may miss the new child, but it still finds the parent as a zombie, and
 		// so the loop continues.
 		reap()
+
 		members := f.members()
 		if len(members) == 0 {
 			return
 		}
+
 		switch remaining := killAt - monotonicNow(); {
 		case remaining <= 0:
 			signalAll(members, syscall.SIGKILL)
@@ -59,7 +61,8 @@ func signalAll(pids []int, s syscall.Signal) {
 	}
 }
 
-// reapChildren collects all children that have exited. If pid is one of them, it returns its status.
+// reapChildren collects all children that have exited. If pid is one of them, it returns its
+// status.
 func reapChildren(pid int) (status syscall.WaitStatus, found bool) {
 	for {
 		var s syscall.WaitStatus

@@ -18,7 +18,8 @@ func executable() (string, error) { return "/proc/self/exe", nil }
 // adoptOrphans makes this process the parent of every descendant whose own parent exits.
 func adoptOrphans() error {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
-		return errors.New("cannot track the command's processes: /proc is not mounted, or belongs to another PID namespace")
+		return errors.New(
+			"cannot track the command's processes: /proc is not mounted, or belongs to another PID namespace")
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("cannot track the command's processes: become a subreaper: %w", err)
@@ -46,11 +47,13 @@ func (f processTree) members() []int {
 			children[parent] = append(children[parent], pid)
 		}
 	}
+
 	found := []int{os.Getpid()}
 	for i := 0; i < len(found); i++ {
 		found = append(found, children[found[i]]...)
 		delete(children, found[i]) // the entries were not read at one instant, so they could form a cycle
 	}
+
 	return found[1:]
 }
 

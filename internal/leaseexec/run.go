@@ -29,22 +29,26 @@ func Run(lease Lease, o Options) (Exit, error) {
 	if err := adoptOrphans(); err != nil {
 		return Exit{}, err
 	}
+
 	// This process may already have children that it inherited from a shell, as in "tail -f log &
 	// exec starling lock ...".
 	unrelated := processTree{}.members()
 	signals := catchSignals()
 	defer signal.Stop(signals)
+
 	w := startWitness()
 	g, err := startGuard(o)
 	if err != nil {
 		w.stop()
 		return Exit{}, fmt.Errorf("start the process that guards the command: %w", err)
 	}
+
 	last, received := g.supervise(lease, o.Grace, signals, w)
 	w.stop()
 	if !last.Done {
 		processTree{command: last.PID, excluded: unrelated}.end(monotonicNow(), func() { reapChildren(0) })
 	}
+
 	waitErr := g.wait()
 	switch {
 	case last.Error != "":
@@ -54,10 +58,13 @@ func Run(lease Lease, o Options) (Exit, error) {
 	case last.Expired:
 		return Exit{}, ErrExpired
 	case !last.Done:
-		return Exit{}, errors.Join(errors.New("the command was killed because the process that guards it has died"), waitErr)
+		return Exit{}, errors.Join(
+			errors.New("the command was killed because the process that guards it has died"), waitErr,
+		)
 	case !last.Status.Signaled():
 		return Exit{Code: last.Status.ExitStatus()}, nil
 	}
+
 	exit := Exit{Code: 128 + int(last.Status.Signal())}
 	if slices.Contains(received, os.Signal(last.Status.Signal())) {
 		exit.Signal = last.Status.Signal()
@@ -86,6 +93,7 @@ func startGuard(o Options) (*guardProcess, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Let the guard inherit its end of the socket under the descriptor number that the socket
 	// already has. Cmd.ExtraFiles would overwrite descriptor 3, which the user may have opened for
 	// the command.
@@ -94,12 +102,21 @@ func startGuard(o Options) (*guardProcess, error) {
 		return nil, err
 	}
 	defer func() { _ = syscall.Close(fds[1]) }() // nothing was written to it
+
 	syscall.CloseOnExec(fds[0])
-	g := &guardProcess{socket: os.NewFile(uintptr(fds[0]), "guard"), cmd: &exec.Cmd{
-		Path: program,
-		Args: slices.Concat([]string{processName}, o.ServeArgs, []string{strconv.Itoa(fds[1]), o.Grace.String()}, o.Args),
-		Env:  o.Env, Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr,
-	}}
+	g := &guardProcess{
+		socket: os.NewFile(uintptr(fds[0]), "guard"),
+		cmd: &exec.Cmd{
+			Path: program,
+			Args: slices.Concat([]string{processName}, o.ServeArgs,
+				[]string{strconv.Itoa(fds[1]), o.Grace.String()}, o.Args),
+			Env:    o.Env,
+			Stdin:  o.Stdin,
+			Stdout: o.Stdout,
+			Stderr: o.Stderr,
+		},
+	}
+
 	if err := g.cmd.Start(); err != nil {
 		return nil, errors.Join(err, g.socket.Close())
 	}
@@ -108,11 +125,14 @@ func startGuard(o Options) (*guardProcess, error) {
 
 // supervise sends deadlines and signals to the guard until the guard exits. It returns the guard's
 // last report, and the signals that this process has received.
-func (g *guardProcess) supervise(lease Lease, grace time.Duration, signals <-chan os.Signal, w *witness) (last report, received []os.Signal) {
+func (g *guardProcess) supervise(
+	lease Lease, grace time.Duration, signals <-chan os.Signal, w *witness,
+) (last report, received []os.Signal) {
 	reports := receive[report](g.socket)
 	extended := g.sendDeadline(lease)
 	lost := lease.Context().Done()
 	var overdue <-chan time.Time
+
 	for {
 		select {
 		case <-extended:

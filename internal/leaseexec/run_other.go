@@ -20,6 +20,7 @@ func Run(lease Lease, o Options) (Exit, error) {
 	if err := cmd.Run(); cmd.ProcessState == nil {
 		return Exit{}, fmt.Errorf("%w: %w", ErrNotStarted, err)
 	}
+
 	return Exit{Code: cmd.ProcessState.ExitCode()}, context.Cause(lease.Context())
 }
 

@@ -24,24 +24,29 @@ func Serve(args []string) error {
 	if len(args) < 3 {
 		return errors.New("expected a file descriptor, a grace period and a command")
 	}
+
 	fd, fdErr := strconv.Atoi(args[0])
 	grace, graceErr := time.ParseDuration(args[1])
 	if err := errors.Join(fdErr, graceErr, adoptOrphans()); err != nil {
 		return err
 	}
+
 	syscall.CloseOnExec(fd)
 	socket := os.NewFile(uintptr(fd), "holder")
 	send := func(r report) { _ = json.NewEncoder(socket).Encode(r) } // fails only if the holder has died
 	g := &guard{instructions: receive[instruction](socket), exits: make(chan os.Signal, 1), grace: grace}
+
 	g.deadline = (<-g.instructions).Deadline
 	if g.deadline <= monotonicNow() {
 		send(report{Done: true, Expired: true})
 		return nil
 	}
+
 	if err := g.start(args[2:]); err != nil {
 		send(report{Done: true, Error: err.Error()})
 		return nil
 	}
+
 	send(g.report)
 	g.watch()
 	send(g.report)
@@ -66,12 +71,14 @@ func (g *guard) start(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	g.holderGroup, _ = unix.Getpgid(0) // neither call can fail for this process
 	g.holderSession, _ = unix.Getsid(0)
 	attr := &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: commandAttributes()}
 	runtime.LockOSThread() // Linux sends the parent death signal when the starting thread exits
 	signal.Notify(g.exits, syscall.SIGCHLD)
 	catchSignals() // the holder decides which signals to pass on
+
 	g.report.PID, err = syscall.ForkExec(path, args, attr)
 	if errors.Is(err, syscall.ENOEXEC) { // a script without a "#!" line, which execvp also runs
 		g.report.PID, err = syscall.ForkExec(shell, slices.Concat([]string{shell, path}, args[1:]), attr)
@@ -79,6 +86,7 @@ func (g *guard) start(args []string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+
 	// The guard needs a new session, not just a new process group. The kernel does not consider a
 	// group orphaned while a member has a parent in another group of the same session. The guard is
 	// the command's parent, so it would affect how the holder's group responds to Ctrl-Z and when
@@ -119,6 +127,7 @@ func (g *guard) waitForExit() bool {
 			}
 		}
 	}
+
 	return true
 }
 

@@ -52,6 +52,7 @@ func startWitness() *witness {
 	for _, s := range forwarded {
 		fmt.Fprintf(&script, "trap 'exit %d' %d; ", 128+s, s)
 	}
+
 	cmd := exec.Command(shell, "-c", script.String()+"read line; exit 0")
 	cmd.Env = []string{}
 	input, err := cmd.StdinPipe()
@@ -74,6 +75,7 @@ func (w *witness) stop() syscall.Signal {
 	if w.cmd == nil {
 		return 0
 	}
+
 	// These calls fail only if a signal has killed the shell, in which case its exit status
 	// identifies the signal.
 	_ = w.input.Close()
@@ -82,6 +84,7 @@ func (w *witness) stop() syscall.Signal {
 	if w.cmd.ProcessState == nil {
 		return 0
 	}
+
 	status := w.cmd.ProcessState.Sys().(syscall.WaitStatus)
 	if status.Signaled() { // before it had set its traps
 		return status.Signal()

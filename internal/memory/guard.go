@@ -54,8 +54,10 @@ func Limit(bytes int64) *Guard {
 
 func newGuard(budget, soft int64) *Guard {
 	return &Guard{
-		RuntimeLimit: soft, threshold: uint64(budget / 100 * lowPercent), started: time.Now(),
-		samples: []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}},
+		RuntimeLimit: soft,
+		threshold:    uint64(budget / 100 * lowPercent),
+		started:      time.Now(),
+		samples:      []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}},
 	}
 }
 
@@ -75,6 +77,7 @@ func (g *Guard) sample() {
 	metrics.Read(g.samples)
 	low := g.samples[0].Value.Uint64()+g.samples[1].Value.Uint64() > g.threshold
 	g.low.Store(low)
+
 	if low && time.Since(g.collectedAt) >= collectInterval && g.collecting.CompareAndSwap(false, true) {
 		g.collectedAt = time.Now()
 		// no need to wait for this goroutine: it holds no resources and exits after the collection

@@ -27,6 +27,7 @@ func TestLowEndsWhenMemoryIsReleased(t *testing.T) {
 		t.Helper()
 		waittest.Eventually(t, fmt.Sprint("Low is ", want), func() bool { return g.Low() == want })
 	}
+
 	awaitLow(false)
 	held := make([]byte, 60<<20)
 	runtime.GC()

@@ -23,6 +23,7 @@ func (c *IdleCollector) CollectAfter(d time.Duration) {
 		return
 	}
 	defer c.mu.Unlock()
+
 	if time.Since(c.checked) < d {
 		return
 	}

@@ -11,6 +11,7 @@ func TestIdleCollectorCollectsOnlyWhenTheRuntimeDoesNot(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	var c IdleCollector
 	c.CollectAfter(time.Hour)
+
 	want := func(collections uint64, after time.Duration) {
 		t.Helper()
 		before := countCollections()
@@ -21,6 +22,7 @@ func TestIdleCollectorCollectsOnlyWhenTheRuntimeDoesNot(t *testing.T) {
 	}
 	want(0, time.Hour)
 	want(1, 0)
+
 	runtime.GC()
 	want(0, 0)
 	want(1, 0)

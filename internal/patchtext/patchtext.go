@@ -45,12 +45,15 @@ func Parse(words []string) ([]byte, error) {
 		name, want := words[0], operands[words[0]]
 		switch {
 		case want == nil:
-			return nil, fmt.Errorf("unknown operation %q: must be set, remove, add-to-set, remove-from-set or increment", name)
+			return nil, fmt.Errorf(
+				"unknown operation %q: must be set, remove, add-to-set, remove-from-set or increment", name)
 		case len(words) <= len(want):
 			return nil, fmt.Errorf("the operation %s must be followed by %s", name, strings.Join(want, " "))
 		case !strings.HasPrefix(words[1], "/"):
-			return nil, fmt.Errorf("invalid path %q after %s: must start with a slash, as in /items/milk", words[1], name)
+			return nil, fmt.Errorf("invalid path %q after %s: must start with a slash, as in /items/milk",
+				words[1], name)
 		}
+
 		op := operation{Op: name, Path: words[1]}
 		var err error
 		switch last := words[len(want)]; want[len(want)-1] {
@@ -62,17 +65,20 @@ func Parse(words []string) ([]byte, error) {
 				err = fmt.Errorf("invalid DELTA %q: must be an integer that fits in 64 bits", last)
 			}
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		ops = append(ops, op)
 		words = words[1+len(want):]
 	}
+
 	return json.Marshal(ops)
 }
 
-// parseValue returns word if it is JSON, and otherwise quotes it. It rejects a word that only starts
-// like JSON, because a typing error would otherwise store an object as a string.
+// parseValue returns word if it is JSON, and otherwise quotes it. It rejects a word that only
+// starts like JSON, because a typing error would otherwise store an object as a string.
 func parseValue(word string) (json.RawMessage, error) {
 	switch {
 	case json.Valid([]byte(word)):

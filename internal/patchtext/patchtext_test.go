@@ -7,10 +7,12 @@ import (
 
 func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
-		`set /city Berlin remove /old`:     `[{"op":"set","path":"/city","value":"Berlin"},{"op":"remove","path":"/old"}]`,
+		`set /city Berlin remove /old`: `[{"op":"set","path":"/city","value":"Berlin"},{"op":"remove",` +
+			`"path":"/old"}]`,
 		`add-to-set /ids 9007199254740993`: `[{"op":"add-to-set","path":"/ids","value":9007199254740993}]`,
 		`remove-from-set /zips "10115"`:    `[{"op":"remove-from-set","path":"/zips","value":"10115"}]`,
-		`set /a null increment /n 0`:       `[{"op":"set","path":"/a","value":null},{"op":"increment","path":"/n","delta":0}]`,
+		`set /a null increment /n 0`: `[{"op":"set","path":"/a","value":null},{"op":"increment","path":"/n",` +
+			`"delta":0}]`,
 		`set /a {"b":1`:                    "not valid JSON",
 		"set /caf\xe9 1":                   "must be UTF-8",
 		`set city Berlin`:                  "must start with a slash",

@@ -70,6 +70,7 @@ func Message[T any](describe func(*Codec, *T)) Encoding[T] {
 		codec   Codec
 		message T
 	}
+
 	pool := &sync.Pool{New: func() any { return new(arguments) }}
 	release := func(a *arguments) {
 		*a = arguments{}
@@ -142,6 +143,7 @@ func (c *Codec) Next() {
 		c.num = lastField
 		return
 	}
+
 	num, typ, n := protowire.ConsumeTag(c.b)
 	switch {
 	case n < 0 || n != protowire.SizeTag(num):
@@ -154,10 +156,12 @@ func (c *Codec) Next() {
 		c.Fail("field %d occurs twice", num)
 		return
 	}
+
 	b := c.b[n:]
 	c.num = num
 	c.typ = typ
 	c.once = false
+
 	c.int = 0
 	c.bytes = nil
 	n = -1
@@ -177,6 +181,7 @@ func (c *Codec) Next() {
 			n = -1
 		}
 	}
+
 	if n < 0 {
 		c.Fail("invalid value in field %d", num)
 		return
@@ -190,6 +195,7 @@ func (c *Codec) has(num protowire.Number, typ protowire.Type) bool {
 	if !c.At(num) {
 		return false
 	}
+
 	c.once = true
 	switch {
 	case c.typ != typ:
@@ -209,7 +215,9 @@ func (c *Codec) hasBytes(num protowire.Number, limit int) bool {
 }
 
 // Number encodes or decodes a varint field. Decoding fails if the value exceeds limit.
-func Number[T ~int | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](c *Codec, num protowire.Number, x *T, limit uint64) {
+func Number[T ~int | ~int64 | ~uint8 | ~uint16 | ~uint32 | ~uint64](
+	c *Codec, num protowire.Number, x *T, limit uint64,
+) {
 	if !c.reading {
 		c.b = appendUint(c.b, num, uint64(*x))
 	} else if c.hasUint(num, limit) {
@@ -320,9 +328,11 @@ func (c *Codec) Dot(num protowire.Number, x *version.Dot) {
 		}
 		return
 	}
+
 	if !c.hasBytes(num, math.MaxInt) {
 		return
 	}
+
 	d, rest, err := version.DecodeDot(c.bytes)
 	switch {
 	case err != nil:
@@ -344,6 +354,7 @@ func (c *Codec) Vector(num protowire.Number, x *version.Vector) {
 	if !c.hasBytes(num, math.MaxInt) {
 		return
 	}
+
 	v, rest, err := version.DecodeVector(c.bytes)
 	switch {
 	case err != nil:
@@ -367,9 +378,11 @@ func (c *Codec) Object(num protowire.Number, x *object.Object) {
 		}
 		return
 	}
+
 	if !c.hasBytes(num, math.MaxInt) {
 		return
 	}
+
 	o, err := object.Decode(c.bytes)
 	switch {
 	case err != nil:
@@ -394,6 +407,7 @@ func Reserve[T any](c *Codec, xs []T, size func(*T) int) {
 	if c.reading {
 		return
 	}
+
 	n := 32
 	for i := range xs {
 		n += size(&xs[i]) + 64
@@ -419,6 +433,7 @@ func (c *Codec) Open(num protowire.Number) outer {
 	if c.typ != protowire.BytesType {
 		c.Fail("field %d has unexpected wire type %d", num, c.typ)
 	}
+
 	o := outer{b: c.b, num: num, once: c.once}
 	c.b = c.bytes
 	c.num = 0
@@ -435,11 +450,13 @@ func (c *Codec) Close(o outer) {
 		c.once = o.once
 		return
 	}
+
 	size := len(c.b) - o.start
 	if size < 0x80 {
 		c.b[o.start-1] = byte(size)
 		return
 	}
+
 	var head [binary.MaxVarintLen64]byte
 	c.b = slices.Replace(c.b, o.start-1, o.start, protowire.AppendVarint(head[:0], uint64(size))...)
 }
@@ -492,6 +509,7 @@ func Optional[T any](c *Codec, num protowire.Number, x *T, message func(*Codec, 
 	if !c.NonEmpty(num, true) {
 		return false
 	}
+
 	in := c.Open(num)
 	message(c, x)
 	c.Close(in)
@@ -529,6 +547,7 @@ func More[T any](c *Codec, num protowire.Number, xs *[]T, i, limit int) bool {
 		c.Fail("field %d occurs more than %d times", num, limit)
 		return false
 	}
+
 	var x T
 	*xs = append(*xs, x)
 	return true
@@ -541,17 +560,21 @@ func Varints[T ~uint64](c *Codec, num protowire.Number, xs *[]T, limit int) {
 		for _, x := range *xs {
 			size += protowire.SizeVarint(uint64(x))
 		}
+
 		if size > 0 {
 			c.b = appendHead(c.b, num, size)
 		}
+
 		for _, x := range *xs {
 			c.b = protowire.AppendVarint(c.b, uint64(x))
 		}
 		return
 	}
+
 	if !c.hasBytes(num, math.MaxInt) {
 		return
 	}
+
 	for b := c.bytes; len(b) > 0; {
 		x, size := protowire.ConsumeVarint(b)
 		switch {
@@ -580,6 +603,7 @@ func Packed[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs *[]T, limit 
 		}
 		*xs = make([]T, len(c.bytes)/size)
 	}
+
 	if len(*xs) > 0 {
 		Array(c, num, *xs)
 	}
@@ -602,6 +626,7 @@ func Array[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 		}
 		return
 	}
+
 	switch {
 	case c.typ != protowire.BytesType:
 		c.Fail("field %d has unexpected wire type %d", num, c.typ)
@@ -610,6 +635,7 @@ func Array[T ~uint32 | ~uint64](c *Codec, num protowire.Number, xs []T) {
 		c.Fail("field %d has %d bytes, want %d", num, len(c.bytes), size*len(xs))
 		return
 	}
+
 	for i := range xs {
 		if size == 4 {
 			xs[i] = T(binary.LittleEndian.Uint32(c.bytes[4*i:]))
@@ -660,9 +686,11 @@ func Codes[T ~uint8](c *Codec, num protowire.Number, xs *[]T, limit int, maxCode
 		}
 		return
 	}
+
 	if !c.hasBytes(num, limit) {
 		return
 	}
+
 	*xs = make([]T, len(c.bytes))
 	for i, x := range c.bytes {
 		(*xs)[i] = T(x)

@@ -61,16 +61,31 @@ func codeClaims(c *rpc.Codec, x *claims) { c.PartitionVersions(&x.All) }
 
 func samples() []rpctest.Message {
 	vector := version.Vector{{Actor: 7, Seq: 300}}
-	all := claims{[]ring.PartitionVersion{{Partition: 1, PlacementHash: 1}, {Partition: 65535, PlacementHash: math.MaxUint64}}}
+	all := claims{
+		[]ring.PartitionVersion{{Partition: 1, PlacementHash: 1}, {Partition: 65535, PlacementHash: math.MaxUint64}},
+	}
+
 	ref := object.Ref{Partition: 1023, Bucket: "birds", Key: "murmuration"}
 	err, bad := sampleMessage.Decode(sampleMessage.Append(nil, sample{Err: rpc.ErrOverloaded}))
 	if bad != nil {
 		panic(bad)
 	}
+
 	return []rpctest.Message{rpctest.Of("sample", sample{
-		Ref: ref, Stamp: 1, Flag: true, Node: ring.NodeID{15: 1}, Dot: vector[0], Vector: vector, Level: 6,
-		Entries: []object.Entry{{Ref: ref, Object: object.Object{Vector: vector}}}, Numbers: []uint64{0, math.MaxUint64},
-		Halves: []uint32{0, 1}, Claims: all, Err: err.Err, Names: []string{"a", ""}, Settings: &claims{all.All[:1]},
+		Ref:      ref,
+		Stamp:    1,
+		Flag:     true,
+		Node:     ring.NodeID{15: 1},
+		Dot:      vector[0],
+		Vector:   vector,
+		Level:    6,
+		Entries:  []object.Entry{{Ref: ref, Object: object.Object{Vector: vector}}},
+		Numbers:  []uint64{0, math.MaxUint64},
+		Halves:   []uint32{0, 1},
+		Claims:   all,
+		Err:      err.Err,
+		Names:    []string{"a", ""},
+		Settings: &claims{all.All[:1]},
 	}, sampleMessage)}
 }
 
@@ -82,6 +97,7 @@ func TestMalformedMessages(t *testing.T) {
 	tag := func(num protowire.Number, typ protowire.Type, rest ...byte) []byte {
 		return append(protowire.AppendTag(nil, num, typ), rest...)
 	}
+
 	text := func(num protowire.Number, s string) []byte { return rpctest.Text(nil, num, s) }
 	read := rpctest.DecodeError(sampleMessage)
 	list := rpctest.DecodeError(claimsMessage)
@@ -98,7 +114,8 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("backwards", read, append(text(3, "a"), text(2, "b")...), "field 2 is out of order after field 3")
 	refuses("zero written out", read, tag(1, protowire.VarintType, 0), "field 1 has an explicit zero value")
 	refuses("empty text written out", read, tag(2, protowire.BytesType, 0), "field 2 has an explicit zero value")
-	refuses("zero stamp written out", read, tag(4, protowire.Fixed64Type, 0, 0, 0, 0, 0, 0, 0, 0), "field 4 has an explicit zero value")
+	refuses("zero stamp written out", read, tag(4, protowire.Fixed64Type, 0, 0, 0, 0, 0, 0, 0, 0),
+		"field 4 has an explicit zero value")
 	refuses("long form of a number", read, tag(1, protowire.VarintType, 0x81, 0x00), "invalid value in field 1")
 	refuses("long form of a length", read, tag(2, protowire.BytesType, 0x81, 0x00, 'x'), "invalid value in field 2")
 	refuses("length beyond the end", read, tag(2, protowire.BytesType, 5, 'x'), "invalid value in field 2")
@@ -121,9 +138,11 @@ func TestMalformedMessages(t *testing.T) {
 	refuses("empty message written out", read, text(13, ""), "field 13 has an explicit zero value")
 	refuses("codes out of order", read, text(14, string(text(1, "\x02\x01"))), "code 1 is out of order")
 	refuses("code 0", read, text(14, string(text(1, "\x00"))), "code 0")
-	refuses("too many codes", read, text(14, string(text(1, string(bytes.Repeat([]byte{1}, 65))))), "more than 64 numbers")
+	refuses("too many codes", read,
+		text(14, string(text(1, string(bytes.Repeat([]byte{1}, 65))))), "more than 64 numbers")
 	refuses("two errors", read, append(text(14, ""), text(14, "")...), "field 14 occurs twice")
-	refuses("text of an error too long", read, text(14, string(text(2, strings.Repeat("x", rpc.MaxShort+1)))), "limit is 1024")
+	refuses("text of an error too long", read,
+		text(14, string(text(2, strings.Repeat("x", rpc.MaxShort+1)))), "limit is 1024")
 	refuses("too many names", read, bytes.Repeat(text(15, "a"), 4), "more than 3 times")
 	refuses("too many claims", list, bytes.Repeat(text(1, ""), ring.MaxPartitions+1), "more than 65536 times")
 	refuses("claim is a number", list, tag(1, protowire.VarintType, 1), "wire type 0")

@@ -21,6 +21,7 @@ func TestWithDelay(t *testing.T) {
 			read:  func(context.Context, readRequest) (readReply, error) { now(); return readReply{}, nil },
 			write: func(context.Context, writeRequest) error { now(); return ErrInvalid },
 		}
+
 		caller, node, _ := pipePair(t, n, func(_, node *Options) { node.Metrics = reg })
 		node.SetHandlers(WithDelay(n.handlers(), delay)...)
 		for _, c := range []struct {
@@ -50,17 +51,21 @@ func TestWithDelay(t *testing.T) {
 			if handled.Load() != start.UnixNano() {
 				t.Errorf("%s: the request was delayed instead of the reply", c.name)
 			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), delay/3)
 			start = time.Now()
+
 			// The deadline ends the delay too, so the reply and the end of the call come at the
 			// same instant, and either may win.
 			if err := c.call(ctx); !errors.Is(err, c.err) && !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s with a deadline: %v", c.name, err)
 			}
+
 			cancel()
 			if took := time.Since(start); took != delay/3 {
 				t.Errorf("%s with a deadline took %v", c.name, took)
 			}
+
 			synctest.Wait()
 			if n := gather(t, reg)["starling_rpc_in_flight_requests side=server"]; n != 0 {
 				t.Errorf("%s: %v still run after their deadline", c.name, n)

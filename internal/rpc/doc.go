@@ -1,10 +1,13 @@
 // Package rpc sends requests between the nodes of a cluster over a custom wire protocol. It does
 // not define application messages. Each package declares its own methods and their encodings:
 //
-//	var readMethod = rpc.NewMethod(3, "read", rpc.Interactive, rpc.Message(codeReadRequest), rpc.Message(codeReadReply))
+//	var readMethod = rpc.NewMethod(3, "read", rpc.Interactive,
+//		rpc.Message(codeReadRequest), rpc.Message(codeReadReply))
 //
-//	reply, err := readMethod.Call(ctx, peers, to, request)                // on one node
-//	transport.SetHandlers(readMethod.Handle(func(ctx context.Context, q ReadRequest) (ReadReply, error) { … })) // on the other
+// One node calls the method, and another serves it:
+//
+//	reply, err := readMethod.Call(ctx, peers, to, request)
+//	transport.SetHandlers(readMethod.Handle(handleRead))
 //
 // Framing, deadlines, limits and connections are implemented by the internal package wire. Its
 // package comment documents the frame layout and invariants.
@@ -43,8 +46,8 @@
 //     provided that every list element has a required field. Each package has golden files
 //     with the encoding of its messages.
 //  6. A panic in a handler fails the request but does not crash the node.
-//  7. A node that is shutting down completes its running requests and rejects new ones. No
-//     caller gets [ErrUnknown], provided that the running requests finish before the drain times out.
+//  7. A node that is shutting down completes its running requests and rejects new ones. No caller
+//     gets [ErrUnknown], provided that the running requests finish before the drain times out.
 //
 // # Versions
 //

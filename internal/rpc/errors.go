@@ -97,7 +97,9 @@ func init() {
 	SendAs(ErrOverloaded, wire.ErrOverloaded)
 	SendAs(ErrUnknown, wire.ErrReplyDropped)
 	SendAs(ErrInvalid, ErrMalformed)
-	errorTable = append(errorTable, errorRow{wire.ErrExpired, codeDeadline, Retryable}) // retryable because the request never ran
+
+	// retryable because the request never ran
+	errorTable = append(errorTable, errorRow{wire.ErrExpired, codeDeadline, Retryable})
 }
 
 const codeDeadline = 13
@@ -170,6 +172,7 @@ func (e *RemoteError) Unwrap() []error {
 	if e.MaybeApplied {
 		errs = append(errs, ErrUnknown)
 	}
+
 	for _, c := range e.codes {
 		errs = append(errs, sentinels[c]...)
 	}
@@ -182,6 +185,7 @@ func toRemoteError(err error) *RemoteError {
 	if e, ok := err.(*RemoteError); ok {
 		return e
 	}
+
 	e := &RemoteError{Message: err.Error(), Retryable: true}
 	for _, row := range errorTable {
 		if !errors.Is(err, row.err) {
@@ -191,6 +195,7 @@ func toRemoteError(err error) *RemoteError {
 		e.Retryable = e.Retryable && row.class != Final
 		e.MaybeApplied = e.MaybeApplied || row.class == Ambiguous
 	}
+
 	slices.Sort(e.codes)
 	e.codes = slices.Compact(e.codes)
 	for _, d := range details {
@@ -199,6 +204,7 @@ func toRemoteError(err error) *RemoteError {
 			return e
 		}
 	}
+
 	if len(e.codes) == 0 {
 		e.Retryable, e.MaybeApplied = false, true
 	}
@@ -227,6 +233,7 @@ func (c *Codec) Error(num protowire.Number, x *error) {
 	if !c.present(num, *x != nil) {
 		return
 	}
+
 	e := &RemoteError{}
 	if c.reading {
 		*x = e
@@ -245,6 +252,7 @@ func (c *Codec) Cause(num protowire.Number, x *error) {
 	} else {
 		e = toRemoteError(*x)
 	}
+
 	c.codes(num, &e.codes)
 	c.Short(num+1, &e.Message)
 }
@@ -265,6 +273,7 @@ func truncate(s string) string {
 	if len(s) <= MaxShort {
 		return s
 	}
+
 	n := MaxShort
 	for n > 0 && !utf8.RuneStart(s[n]) {
 		n--

@@ -60,12 +60,14 @@ func TestRegisteredErrorsRoundTrip(t *testing.T) {
 		"method":        {ErrMethod, false, false},
 		"full":          {errFull, true, false},
 	}
+
 	for name, c := range all {
 		near := fmt.Errorf("partition 7: %w", c.err)
 		far := remoteOf(near)
 		if far.Error() != near.Error() || far.Retryable != c.retryable || far.MaybeApplied != c.open {
 			t.Errorf("%s: got %q, retryable %v, maybe applied %v", name, far, far.Retryable, far.MaybeApplied)
 		}
+
 		for other, o := range all {
 			want := errors.Is(near, o.err) || o.err == ErrUnknown && c.open
 			if got := errors.Is(far, o.err); got != want {
@@ -112,7 +114,8 @@ func TestErrorDetailsRoundTrip(t *testing.T) {
 	near := fmt.Errorf("forwarded: %w", &voteError{For: 3, Cause: fmt.Errorf("disk: %w", errFull)})
 	far := remoteOf(near)
 	var got *voteError
-	if !errors.As(far, &got) || got.For != 3 || far.Error() != near.Error() || got.Cause.Error() != "disk: full" || !errors.Is(got.Cause, errFull) {
+	if !errors.As(far, &got) || got.For != 3 || far.Error() != near.Error() ||
+		got.Cause.Error() != "disk: full" || !errors.Is(got.Cause, errFull) {
 		t.Fatalf("got %+v around %q", got, far)
 	}
 	if !far.MaybeApplied || !errors.Is(far, ErrUnknown) || !far.Retryable {
@@ -121,6 +124,7 @@ func TestErrorDetailsRoundTrip(t *testing.T) {
 	if again := remoteOf(far); !reflect.DeepEqual(again, far) {
 		t.Errorf("forwarding changed %+v to %+v", far, again)
 	}
+
 	// The error itself states whether the call had an effect.
 	far = remoteOf(&voteError{Known: true, Cause: context.DeadlineExceeded})
 	if far.MaybeApplied || !far.Retryable {
@@ -151,11 +155,13 @@ func TestTranslateError(t *testing.T) {
 	cancel()
 	late, cancelLate := context.WithTimeout(live, 0)
 	defer cancelLate()
+
 	wrap := func(errs ...error) error { return fmt.Errorf("x: %w", errors.Join(errs...)) }
 	all := []error{
 		ErrUnknown, ErrUnreachable, ErrOverloaded, ErrInvalid,
 		ErrWrongCluster, context.DeadlineExceeded, context.Canceled,
 	}
+
 	for _, c := range []struct {
 		name string
 		ctx  context.Context
@@ -163,14 +169,29 @@ func TestTranslateError(t *testing.T) {
 		want []error
 	}{
 		{"reply lost", live, wrap(wire.ErrLost, wire.ErrDead), []error{ErrUnknown}},
-		{"deadline after sending", late, wrap(wire.ErrLost, context.DeadlineExceeded), []error{ErrUnknown, context.DeadlineExceeded}},
+		{
+			"deadline after sending",
+			late,
+			wrap(wire.ErrLost, context.DeadlineExceeded),
+			[]error{ErrUnknown, context.DeadlineExceeded},
+		},
 		{"deadline before sending", late, wrap(context.DeadlineExceeded), []error{context.DeadlineExceeded}},
 		{"queue full", live, wrap(wire.ErrOverloaded), []error{ErrOverloaded}},
 		{"no connection", live, wrap(wire.ErrDown), []error{ErrUnreachable}},
 		{"the dial timed out", live, wrap(wire.ErrDown, context.DeadlineExceeded), []error{ErrUnreachable}},
-		{"deadline while dialling", late, wrap(wire.ErrDown, context.DeadlineExceeded), []error{ErrUnreachable, context.DeadlineExceeded}},
+		{
+			"deadline while dialling",
+			late,
+			wrap(wire.ErrDown, context.DeadlineExceeded),
+			[]error{ErrUnreachable, context.DeadlineExceeded},
+		},
 		{"canceled while dialling", canceled, wrap(wire.ErrDown, context.Canceled), []error{context.Canceled}},
-		{"another cluster", live, wrap(wire.ErrDown, &wire.WrongClusterError{}), []error{ErrUnreachable, ErrWrongCluster}},
+		{
+			"another cluster",
+			live,
+			wrap(wire.ErrDown, &wire.WrongClusterError{}),
+			[]error{ErrUnreachable, ErrWrongCluster},
+		},
 		{"too large", live, wrap(wire.ErrTooLarge), []error{ErrInvalid}},
 		{"garbage for an error", live, &wire.RemoteError{Payload: []byte{1}}, []error{ErrUnknown}},
 	} {

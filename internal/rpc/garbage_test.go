@@ -16,6 +16,7 @@ func raw(t *testing.T, tr *Transport, m uint8, payload string) error {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b := wire.NewBuffer(len(payload))
 	b.B = append(b.B, payload...)
 	if _, err = conn.Call(short(t), m, b); err != nil {
@@ -39,12 +40,16 @@ func TestRejectsMalformedRequest(t *testing.T) {
 		read:  func(context.Context, readRequest) (readReply, error) { return readReply{}, nil },
 		write: func(context.Context, writeRequest) error { return nil },
 	}
+
 	caller, _, _ := pair(t, n)
-	for _, e := range []*Endpoint{pingMethod.Endpoint, greetMethod.Endpoint, readMethod.Endpoint, writeMethod.Endpoint} {
+	for _, e := range []*Endpoint{
+		pingMethod.Endpoint, greetMethod.Endpoint, readMethod.Endpoint, writeMethod.Endpoint,
+	} {
 		err := raw(t, caller, e.Number, "\x02\x00")
 		wantErr(t, err, ErrInvalid)
 		certain(t, err)
 	}
+
 	for _, m := range []uint8{0, 5, 255} {
 		err := raw(t, caller, m, "")
 		wantErr(t, err, ErrMethod)
@@ -59,10 +64,13 @@ func TestGarbageInReply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	srv, err := wire.NewServer(wire.ServerOptions{
 		Options: wire.Options{
-			Node: nodeB, Cluster: func() [16]byte { return testCluster },
-			Metrics: metrics, Logger: slog.New(slog.DiscardHandler),
+			Node:    nodeB,
+			Cluster: func() [16]byte { return testCluster },
+			Metrics: metrics,
+			Logger:  slog.New(slog.DiscardHandler),
 		},
 		Handle: func(_ context.Context, m uint8, _ []byte, reply *wire.Buffer) error {
 			if m == pingMethod.Number {
@@ -76,15 +84,18 @@ func TestGarbageInReply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ln := listen(t, "127.0.0.1:0")
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- srv.Serve(ctx, ln) }()
 	c.locate(nodeB, ln.Addr().String())
 	caller := c.transport(c.options(nodeA))
+
 	_, err = readMethod.Call(short(t), caller, nodeB, readRequest{})
 	wantErr(t, err, ErrUnknown, ErrMalformed)
 	wantErr(t, Ping(short(t), caller, nodeB), ErrUnknown, ErrMalformed)
+
 	caller.Close()
 	cancel()
 	wantErr(t, <-done, nil)

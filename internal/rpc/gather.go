@@ -9,7 +9,9 @@ import (
 
 // Gather runs call for all nodes concurrently, and waits for every call. It returns the results of
 // the calls that succeeded, and the nodes whose calls failed.
-func Gather[T any](ctx context.Context, nodes []ring.NodeID, call func(context.Context, ring.NodeID) (T, error)) (results map[ring.NodeID]T, failed []ring.NodeID) {
+func Gather[T any](
+	ctx context.Context, nodes []ring.NodeID, call func(context.Context, ring.NodeID) (T, error),
+) (results map[ring.NodeID]T, failed []ring.NodeID) {
 	results = map[ring.NodeID]T{}
 	var mu sync.Mutex
 	var calls sync.WaitGroup
@@ -25,6 +27,7 @@ func Gather[T any](ctx context.Context, nodes []ring.NodeID, call func(context.C
 			results[id] = result
 		})
 	}
+
 	calls.Wait()
 	return results, failed
 }

@@ -64,8 +64,12 @@ var (
 	testRef    = object.Ref{Partition: 1023, Bucket: "birds", Key: "murmuration"}
 	testVector = version.Vector{{Actor: 7, Seq: 300}, {Actor: 1 << 63, Seq: 2}}
 	testObject = object.Object{
-		Vector:   testVector,
-		Siblings: []object.Sibling{{Dot: version.Dot{Actor: 7, Seq: 300}, Value: []byte("chirp"), ModifiedMS: 1_700_000_000_000}},
+		Vector: testVector,
+		Siblings: []object.Sibling{{
+			Dot:        version.Dot{Actor: 7, Seq: 300},
+			Value:      []byte("chirp"),
+			ModifiedMS: 1_700_000_000_000,
+		}},
 	}
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 )
@@ -82,11 +86,14 @@ func (n *fakeNode) handlers() (all []Handler) {
 		all = append(all, readMethod.Handle(n.read))
 	}
 	if n.write != nil {
-		all = append(all, writeMethod.Handle(func(ctx context.Context, q writeRequest) (struct{}, error) { return struct{}{}, n.write(ctx, q) }))
+		all = append(all, writeMethod.Handle(func(ctx context.Context, q writeRequest) (struct{}, error) {
+			return struct{}{}, n.write(ctx, q)
+		}))
 	}
 	if n.greet != nil {
 		all = append(all, greetMethod.Handle(n.greet))
 	}
+
 	return all
 }
 
@@ -136,10 +143,12 @@ func (c *cluster) serve(tr *Transport, ln net.Listener) (stop func()) {
 			c.t.Errorf("Serve: %v", err)
 		}
 	}()
+
 	stop = func() {
 		cancel()
 		<-done
 	}
+
 	c.t.Cleanup(stop)
 	c.locate(tr.opts.Node, ln.Addr().String())
 	return stop
@@ -162,6 +171,7 @@ func pair(t testing.TB, n *fakeNode) (caller, node *Transport, c *cluster) {
 	if n != nil {
 		node.SetHandlers(n.handlers()...)
 	}
+
 	c.serve(node, listen(t, "127.0.0.1:0"))
 	return c.transport(c.options(nodeA)), node, c
 }

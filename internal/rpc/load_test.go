@@ -29,12 +29,14 @@ func TestOverload(t *testing.T) {
 				gate := make(chan struct{})
 				open := sync.OnceFunc(func() { close(gate) })
 				defer open()
+
 				var ran atomic.Int64
 				caller, _, _ := pipePair(t, &fakeNode{write: func(context.Context, writeRequest) error {
 					ran.Add(1)
 					<-gate
 					return nil
 				}}, set)
+
 				var wg sync.WaitGroup
 				for range 2 {
 					wg.Go(func() {
@@ -42,15 +44,18 @@ func TestOverload(t *testing.T) {
 						wantErr(t, err, nil)
 					})
 				}
+
 				synctest.Wait()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
+
 				_, err := writeMethod.Call(ctx, caller, nodeB, testWrite())
 				wantErr(t, err, ErrOverloaded)
 				certain(t, err)
 				if ran.Load() != 2 {
 					t.Errorf("%d ran", ran.Load())
 				}
+
 				open()
 				wg.Wait()
 				_, err = writeMethod.Call(t.Context(), caller, nodeB, testWrite())
@@ -66,8 +71,10 @@ func TestHungPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ln := newPipeListener()
 		defer ln.Close()
+
 		var wg sync.WaitGroup
 		defer wg.Wait()
+
 		accept := func() net.Conn {
 			nc, err := ln.Accept()
 			if err != nil {
@@ -76,17 +83,22 @@ func TestHungPeer(t *testing.T) {
 			if _, err := wire.ReadPreface(nc); err != nil {
 				t.Fatal(err)
 			}
+
 			nc.Write(wire.AppendPreface(nil, wire.Preface{
-				Versions: wire.Versions{Min: wire.MinVersion, Max: wire.MaxVersion}, Cluster: testCluster, Node: nodeB,
+				Versions: wire.Versions{Min: wire.MinVersion, Max: wire.MaxVersion},
+				Cluster:  testCluster,
+				Node:     nodeB,
 			}))
 			return nc
 		}
+
 		c := newCluster(t)
 		o := c.options(nodeA)
 		o.Dial = ln.dial
 		o.BusyPingInterval = 100 * time.Millisecond
 		o.BusyLivenessTimeout = 400 * time.Millisecond
 		c.locate(nodeB, "pipe")
+
 		caller := c.transport(o)
 		defer caller.Close()
 
@@ -97,9 +109,11 @@ func TestHungPeer(t *testing.T) {
 		if took := time.Since(start); took < o.BusyLivenessTimeout || took > o.BusyLivenessTimeout+o.BusyPingInterval {
 			t.Errorf("noticed after %v", took)
 		}
+
 		start = time.Now()
 		_, err = writeMethod.Call(t.Context(), caller, nodeB, testWrite())
 		wantErr(t, err, ErrUnreachable)
+
 		certain(t, err)
 		if took := time.Since(start); took != 0 {
 			t.Errorf("a call to a peer known to be hung took %v", took)
@@ -110,6 +124,7 @@ func TestHungPeer(t *testing.T) {
 		synctest.Wait()
 		nc := accept()
 		defer nc.Close()
+
 		frame := make([]byte, wire.HeaderBytes)
 		if _, err := io.ReadFull(nc, frame); err != nil {
 			t.Fatal(err)
@@ -117,6 +132,7 @@ func TestHungPeer(t *testing.T) {
 		if frame[17] != pingMethod.Number {
 			t.Errorf("frame %x came first", frame)
 		}
+
 		caller.Close()
 		wantErr(t, <-pinged, ErrUnknown)
 	})
@@ -132,6 +148,7 @@ func TestStopUnderLoad(t *testing.T) {
 		time.Sleep(time.Duration(ran.Add(1)%3) * time.Millisecond)
 		return nil
 	}}).handlers()...)
+
 	stop := c.serve(node, listen(t, "127.0.0.1:0"))
 	caller := c.transport(c.options(nodeA))
 	stopping := make(chan struct{})
@@ -149,11 +166,13 @@ func TestStopUnderLoad(t *testing.T) {
 				if !errors.Is(err, ErrNotReady) && !errors.Is(err, ErrUnreachable) {
 					t.Errorf("got %v", err)
 				}
+
 				certain(t, err)
 				return
 			}
 		})
 	}
+
 	<-stopping
 	stop()
 	wg.Wait()

@@ -20,6 +20,7 @@ func TestJoining(t *testing.T) {
 		},
 		greet: func(_ context.Context, m string) (string, error) { return m, nil },
 	}
+
 	for _, newcomer := range []string{"caller", "node"} {
 		t.Run(newcomer, func(t *testing.T) {
 			c := newCluster(t)
@@ -29,6 +30,7 @@ func TestJoining(t *testing.T) {
 			} else {
 				ob.Cluster = [16]byte{}
 			}
+
 			caller, node := c.transport(oa), c.transport(ob)
 			node.SetHandlers(n.handlers()...)
 			c.serve(node, listen(t, "127.0.0.1:0"))
@@ -39,6 +41,7 @@ func TestJoining(t *testing.T) {
 			certain(t, err)
 			_, err = greetMethod.CallAt(short(t), caller, addr, ring.NodeID{}, "")
 			wantErr(t, err, nil)
+
 			caller.SetCluster(testCluster)
 			node.SetCluster(testCluster)
 			_, err = readMethod.Call(short(t), caller, nodeB, readRequest{})
@@ -53,6 +56,7 @@ func TestOtherCluster(t *testing.T) {
 	o.Cluster = [16]byte{0xc2}
 	stranger := c.transport(o)
 	addr, _ := c.resolve(nodeB)
+
 	_, err := greetMethod.CallAt(short(t), stranger, addr, ring.NodeID{}, "")
 	wantErr(t, err, ErrWrongCluster, ErrUnreachable)
 	certain(t, err)
@@ -72,10 +76,12 @@ func TestMisdirectedCallIsReported(t *testing.T) {
 		o.Cluster = own
 		o.OnMisdirected = func(m MisdirectedCall) { heard <- m }
 		c.serve(c.transport(o), listen(t, "127.0.0.1:0"))
+
 		addr, _ := c.resolve(nodeB)
 		caller := c.transport(c.options(nodeA))
 		gone := ring.NodeID{0xdd}
 		c.locate(gone, addr)
+
 		for ctx := short(t); len(heard) < 2; { // some pings fall into the pause after a failed dial
 			if Ping(ctx, caller, gone) == nil {
 				t.Fatal("the member that is gone answers")
@@ -84,16 +90,19 @@ func TestMisdirectedCallIsReported(t *testing.T) {
 				t.Fatalf("got %d reports", len(heard))
 			}
 		}
+
 		if m := <-heard; m.Cluster != testCluster || m.Member != gone || m.Caller != nodeA || m.From == nil {
 			t.Errorf("unexpected report %+v", m)
 		}
 	}
+
 	_, _, c := pair(t, nil) // Within one cluster, another member now has the address.
 	o := c.options(nodeB)
 	o.OnMisdirected = func(m MisdirectedCall) { t.Errorf("unexpected report %+v", m) }
 	c.serve(c.transport(o), listen(t, "127.0.0.1:0"))
 	addr, _ := c.resolve(nodeB)
 	c.locate(ring.NodeID{0xdd}, addr)
+
 	caller := c.transport(c.options(nodeA))
 	wantErr(t, Ping(short(t), caller, ring.NodeID{0xdd}), ErrUnreachable)
 	wantErr(t, Ping(short(t), caller, nodeB), nil)
@@ -106,6 +115,7 @@ func TestCallFailsIfAddressWasReused(t *testing.T) {
 	addr, _ := c.resolve(nodeB)
 	gone := ring.NodeID{0xdd}
 	c.locate(gone, addr)
+
 	err := Ping(short(t), caller, gone)
 	wantErr(t, err, ErrUnreachable)
 	for _, id := range []ring.NodeID{gone, nodeB} {
@@ -114,6 +124,7 @@ func TestCallFailsIfAddressWasReused(t *testing.T) {
 		}
 	}
 	wantErr(t, Ping(short(t), caller, nodeB), nil)
+
 	_, err = greetMethod.CallAt(short(t), caller, addr, ring.NodeID{}, "")
 	wantErr(t, err, nil)
 	wantErr(t, Ping(short(t), caller, ring.NodeID{0xee}), ErrUnreachable)
@@ -126,14 +137,17 @@ func TestRestartOnTheSameAddress(t *testing.T) {
 	stop := c.serve(first, ln)
 	caller := c.transport(c.options(nodeA))
 	wantErr(t, Ping(short(t), caller, nodeB), nil)
+
 	stop()
 	start := time.Now()
 	err := Ping(short(t), caller, nodeB)
 	wantErr(t, err, ErrUnreachable)
+
 	certain(t, err)
 	if took := time.Since(start); took > 2*time.Second {
 		t.Errorf("a refused connection took %v", took)
 	}
+
 	c.serve(c.transport(c.options(nodeB)), listen(t, ln.Addr().String()))
 	ctx := short(t)
 	for Ping(ctx, caller, nodeB) != nil {

@@ -85,14 +85,20 @@ type Method[Q, A any] struct {
 func NewMethod[Q, A any](number uint8, name string, class Class, request Encoding[Q], reply Encoding[A]) *Method[Q, A] {
 	for _, other := range Endpoints() {
 		if other.Number == number || other.Name == name {
-			panic(fmt.Sprintf("rpc: method %d (%s) conflicts with existing method %d (%s)", number, name, other.Number, other.Name))
+			panic(fmt.Sprintf("rpc: method %d (%s) conflicts with existing method %d (%s)",
+				number, name, other.Number, other.Name))
 		}
 	}
+
 	m := &Method[Q, A]{Request: request, Reply: reply}
-	m.Endpoint = &Endpoint{Number: number, Name: name, Class: class,
+	m.Endpoint = &Endpoint{
+		Number: number,
+		Name:   name,
+		Class:  class,
 		append: func(dst []byte, q any) []byte { return request.Append(dst, *q.(*Q)) },
 		read:   func(b []byte, q, a any) (err error) { *a.(*A), err = m.read(b, *q.(*Q)); return err },
 	}
+
 	endpoints[number] = m.Endpoint
 	return m
 }
@@ -153,6 +159,7 @@ func (m *Method[Q, A]) read(b []byte, q Q) (A, error) {
 		var zero A
 		return zero, err
 	}
+
 	return a, nil
 }
 
@@ -200,10 +207,12 @@ func (m *Method[Q, A]) HandleHeld(handle func(context.Context, Q) (A, Hold, erro
 			if err != nil {
 				return err
 			}
+
 			a, hold, err := handle(ctx, q)
 			if err != nil {
 				return err
 			}
+
 			reply.B = m.Reply.Append(reply.B, a)
 			reply.Hold = hold
 			return nil
@@ -227,6 +236,7 @@ func Dispatch(ctx context.Context, handlers []Handler, method *Endpoint, request
 	if method == pingMethod.Endpoint {
 		return nil
 	}
+
 	for _, h := range handlers {
 		if h.Endpoint == method {
 			return h.local(ctx, request, reply)
@@ -241,6 +251,7 @@ func WithDelay(handlers []Handler, delay time.Duration) []Handler {
 	if delay <= 0 {
 		return handlers
 	}
+
 	delayed := make([]Handler, len(handlers))
 	for i, h := range handlers {
 		delayed[i] = Handler{h.Endpoint, func(ctx context.Context, payload []byte, reply *wire.Buffer) error {
@@ -255,6 +266,7 @@ func WithDelay(handlers []Handler, delay time.Duration) []Handler {
 			}
 		}, h.local}
 	}
+
 	return delayed
 }
 

@@ -35,19 +35,24 @@ func (c *requestCounters) count(number uint8, r result) { c[number][r].Inc() }
 // be nil.
 func newRequestCounters(reg prometheus.Registerer) (client, server *requestCounters, err error) {
 	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Namespace: "starling", Subsystem: "rpc", Name: "requests_total",
-		Help: "Requests between nodes, by method, result and side (client or server).",
+		Namespace: "starling",
+		Subsystem: "rpc",
+		Name:      "requests_total",
+		Help:      "Requests between nodes, by method, result and side (client or server).",
 	}, []string{"side", "method", "result"})
+
 	if reg != nil {
 		if err := reg.Register(vec); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	client, server = &requestCounters{}, &requestCounters{}
 	for m, e := range endpoints {
 		if e == nil {
 			continue
 		}
+
 		for r := range numResults {
 			if side := "client"; r != resultPanic && m != 0 {
 				client[m][r] = vec.WithLabelValues(side, e.Name, resultNames[r])
@@ -57,6 +62,7 @@ func newRequestCounters(reg prometheus.Registerer) (client, server *requestCount
 			}
 		}
 	}
+
 	return client, server, nil
 }
 
@@ -69,14 +75,19 @@ func (c *byteCounters) sent(number uint8, bytes int)     { c[number].out.Add(flo
 
 // newByteCounters creates the counters and registers them with reg, which may be nil.
 func newByteCounters(reg prometheus.Registerer) (*byteCounters, error) {
-	vec := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_rpc_message_bytes_total",
-		Help: "Bytes of requests and replies received from (in) and sent to (out) other nodes, by method. Error responses are not counted."},
+	vec := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_rpc_message_bytes_total",
+		Help: "Bytes of requests and replies received from (in) and sent to (out) other nodes, by method. " +
+			"Error responses are not counted.",
+	},
 		[]string{"method", "direction"})
+
 	if reg != nil {
 		if err := reg.Register(vec); err != nil {
 			return nil, err
 		}
 	}
+
 	c := &byteCounters{}
 	for m, e := range endpoints {
 		if e == nil {
@@ -84,6 +95,7 @@ func newByteCounters(reg prometheus.Registerer) (*byteCounters, error) {
 		}
 		c[m].in, c[m].out = vec.WithLabelValues(e.Name, "in"), vec.WithLabelValues(e.Name, "out")
 	}
+
 	return c, nil
 }
 
@@ -103,6 +115,7 @@ func clientResult(err error) result {
 	if err == nil {
 		return resultOK // return early to avoid allocating remote
 	}
+
 	var remote *RemoteError
 	switch {
 	case errors.As(err, &remote):
@@ -123,6 +136,7 @@ func serverResult(err error) result {
 	if err == nil {
 		return resultOK
 	}
+
 	var panicked *wire.PanicError
 	switch {
 	case errors.As(err, &panicked):

@@ -15,6 +15,7 @@ func TestMetrics(t *testing.T) {
 	c := newCluster(t)
 	o := c.options(nodeB)
 	o.Metrics = reg
+
 	tr := c.transport(o) // calls itself: both sides count in one registry
 	tr.SetHandlers((&fakeNode{
 		read: func(context.Context, readRequest) (readReply, error) {
@@ -22,20 +23,25 @@ func TestMetrics(t *testing.T) {
 		},
 		write: func(context.Context, writeRequest) error { panic("boom") },
 	}).handlers()...)
+
 	c.serve(tr, listen(t, "127.0.0.1:0"))
 	for range 3 {
 		_, err := readMethod.Call(short(t), tr, nodeB, readRequest{Ref: object.Ref{Bucket: "b", Key: "k"}})
 		wantErr(t, err, nil)
 	}
+
 	_, err := writeMethod.Call(short(t), tr, nodeB, testWrite())
 	wantErr(t, err, ErrUnknown)
 	_, err = readMethod.Call(short(t), tr, ring.NodeID{0xdd}, readRequest{})
 	wantErr(t, err, ErrUnreachable)
+
 	got := gather(t, reg)
 	const bytes = "starling_rpc_bytes_total direction="
-	for ctx := short(t); (got["starling_rpc_frames_total direction=out"] < 8 || got[bytes+"out"] < got[bytes+"in"]) && ctx.Err() == nil; {
+	for ctx := short(t); (got["starling_rpc_frames_total direction=out"] < 8 || got[bytes+"out"] < got[bytes+"in"]) &&
+		ctx.Err() == nil; {
 		got = gather(t, reg) // a flush is counted after it was written
 	}
+
 	for name, want := range map[string]float64{
 		"starling_rpc_requests_total method=read result=ok side=client":          3,
 		"starling_rpc_requests_total method=read result=ok side=server":          3,
@@ -54,15 +60,18 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("%s = %v, %v; want %v", name, v, ok, want)
 		}
 	}
+
 	if in, out := got[bytes+"in"], got[bytes+"out"]; in == 0 || in != out {
 		t.Errorf("%v bytes in, %v out", in, out)
 	}
+
 	for _, method := range []string{"read", "write"} { // a node that calls itself receives all that it sends
 		in := got["starling_rpc_message_bytes_total direction=in method="+method]
 		if out := got["starling_rpc_message_bytes_total direction=out method="+method]; in == 0 || in != out {
 			t.Errorf("%s: %v bytes in, %v out", method, in, out)
 		}
 	}
+
 	if _, err := New(o); err == nil {
 		t.Error("a second transport in the same registry")
 	}
@@ -74,6 +83,7 @@ func gather(t *testing.T, reg *prometheus.Registry) map[string]float64 {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	values := map[string]float64{}
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
@@ -84,5 +94,6 @@ func gather(t *testing.T, reg *prometheus.Registry) map[string]float64 {
 			values[name] = m.GetCounter().GetValue() + m.GetGauge().GetValue()
 		}
 	}
+
 	return values
 }

@@ -77,6 +77,7 @@ func (t *Transport) existingConn(node ring.NodeID, e *Endpoint) (*wire.Conn, tar
 	if err != nil {
 		return nil, to
 	}
+
 	conn := t.pool.Lookup(to.addr, e.Class.wire(t.opts.Certs.Level()))
 	if conn == nil || conn.Peer().Node != node {
 		return nil, to

@@ -34,8 +34,8 @@ type Options struct {
 	// expecting one of its own members. It is called about once per second for as long as that node
 	// keeps trying.
 	OnMisdirected func(MisdirectedCall)
-	// Congestion supplies the level that is sent with each request, and records the levels that peers
-	// send. It may be nil.
+	// Congestion supplies the level that is sent with each request, and records the levels that
+	// peers send. It may be nil.
 	Congestion *throttle.Congestion
 	// Dial opens a connection. The default uses TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -55,8 +55,9 @@ type Options struct {
 	// MaxServerInFlight and MaxServerInFlightBytes limit the number and size of running requests
 	// across all peers. They may be exceeded by a small share that is reserved for each connection.
 	MaxServerInFlight, MaxServerInFlightBytes int
-	// While calls are pending, a ping is sent if a connection receives nothing for BusyPingInterval, and
-	// the connection is closed if it receives nothing for BusyLivenessTimeout.
+	// While calls are pending, a ping is sent if a connection receives nothing for
+	// BusyPingInterval, and the connection is closed if it receives nothing for
+	// BusyLivenessTimeout.
 	BusyPingInterval, BusyLivenessTimeout time.Duration
 }
 
@@ -87,6 +88,7 @@ func New(o Options) (*Transport, error) {
 	if o.Resolve == nil || o.Logger == nil {
 		return nil, errors.New("rpc: Resolve and Logger are required")
 	}
+
 	t := &Transport{opts: o}
 	t.cluster.Store(&o.Cluster)
 	t.SetHandlers()
@@ -100,14 +102,21 @@ func New(o Options) (*Transport, error) {
 	if t.bytes, err = newByteCounters(o.Metrics); err != nil {
 		return nil, fmt.Errorf("rpc: register metrics: %w", err)
 	}
+
 	w := t.wireOptions(metrics)
 	if t.pool, err = wire.NewPool(w); err != nil {
 		return nil, err
 	}
+
 	t.server, err = wire.NewServer(wire.ServerOptions{
-		Options: w, Handle: t.serveCounted, EncodeError: appendError,
-		Done: func(number uint8, err error) { t.serverRequests.count(declaredOrZero(number), serverResult(err)) },
+		Options:     w,
+		Handle:      t.serveCounted,
+		EncodeError: appendError,
+		Done: func(number uint8, err error) {
+			t.serverRequests.count(declaredOrZero(number), serverResult(err))
+		},
 	})
+
 	return t, err
 }
 
@@ -118,13 +127,27 @@ func (t *Transport) wireOptions(metrics *wire.Metrics) wire.Options {
 			o.OnMisdirected(MisdirectedCall{Cluster: p.Cluster, Member: p.Callee, Caller: p.Node, From: from})
 		}
 	}
+
 	return wire.Options{
-		Node: o.Node, Cluster: func() [16]byte { return *t.cluster.Load() }, AllowUnjoined: allowUnjoined, OnMisdirected: onMisdirected,
-		Metrics: metrics, Logger: o.Logger, Dial: o.Dial, Congestion: o.Congestion,
-		Certs: o.Certs, Admit: o.Admit, OnAuthFailure: o.OnAuthFailure, RequiresTLS: requiresTLS,
-		QueueBytes: o.QueueBytes, MaxPending: o.MaxPending, MaxInFlight: o.MaxInFlight,
-		MaxServerInFlight: o.MaxServerInFlight, MaxServerInFlightBytes: o.MaxServerInFlightBytes,
-		BusyPingInterval: o.BusyPingInterval, BusyLivenessTimeout: o.BusyLivenessTimeout,
+		Node:                   o.Node,
+		Cluster:                func() [16]byte { return *t.cluster.Load() },
+		AllowUnjoined:          allowUnjoined,
+		OnMisdirected:          onMisdirected,
+		Metrics:                metrics,
+		Logger:                 o.Logger,
+		Dial:                   o.Dial,
+		Congestion:             o.Congestion,
+		Certs:                  o.Certs,
+		Admit:                  o.Admit,
+		OnAuthFailure:          o.OnAuthFailure,
+		RequiresTLS:            requiresTLS,
+		QueueBytes:             o.QueueBytes,
+		MaxPending:             o.MaxPending,
+		MaxInFlight:            o.MaxInFlight,
+		MaxServerInFlight:      o.MaxServerInFlight,
+		MaxServerInFlightBytes: o.MaxServerInFlightBytes,
+		BusyPingInterval:       o.BusyPingInterval,
+		BusyLivenessTimeout:    o.BusyLivenessTimeout,
 	}
 }
 
@@ -172,6 +195,7 @@ func (t *Transport) serve(ctx context.Context, number uint8, payload []byte, rep
 	if declaredOrZero(number) == 0 {
 		return fmt.Errorf("%w: number %d", ErrMethod, number)
 	}
+
 	h := t.handlers.Load()[number]
 	if h == nil {
 		return notReady(endpoints[number])
@@ -201,7 +225,9 @@ func (t *Transport) Call(ctx context.Context, to ring.NodeID, e *Endpoint, reque
 
 // call performs one call and records its result in the metrics. appendRequest encodes the request,
 // and read decodes the reply.
-func (t *Transport) call(ctx context.Context, to target, e *Endpoint, appendRequest func([]byte) []byte, read func([]byte) error) error {
+func (t *Transport) call(
+	ctx context.Context, to target, e *Endpoint, appendRequest func([]byte) []byte, read func([]byte) error,
+) error {
 	to, err := t.resolve(to, e)
 	if err == nil {
 		err = t.roundTrip(ctx, to, e, appendRequest, read)
@@ -216,6 +242,7 @@ func (t *Transport) resolve(to target, e *Endpoint) (target, error) {
 	if to.addr != "" {
 		return to, nil
 	}
+
 	var ok bool
 	to.addr, ok = t.opts.Resolve(to.node)
 	switch {
@@ -224,10 +251,13 @@ func (t *Transport) resolve(to target, e *Endpoint) (target, error) {
 	case e != pingMethod.Endpoint && e.Class != Secret && t.opts.Ready != nil && !t.opts.Ready():
 		return to, fmt.Errorf("%w: this node has not exchanged cluster maps with another member yet", ErrUnreachable)
 	}
+
 	return to, nil
 }
 
-func (t *Transport) roundTrip(ctx context.Context, to target, e *Endpoint, appendRequest func([]byte) []byte, read func([]byte) error) error {
+func (t *Transport) roundTrip(
+	ctx context.Context, to target, e *Endpoint, appendRequest func([]byte) []byte, read func([]byte) error,
+) error {
 	conn, err := t.connect(ctx, to, e)
 	if err != nil {
 		return err
@@ -245,10 +275,13 @@ func (t *Transport) encode(e *Endpoint, appendRequest func([]byte) []byte) *wire
 
 // decode passes the payload of a successful call to read. If the call failed, it translates the
 // error.
-func (t *Transport) decode(ctx context.Context, to target, e *Endpoint, payload []byte, err error, read func([]byte) error) error {
+func (t *Transport) decode(
+	ctx context.Context, to target, e *Endpoint, payload []byte, err error, read func([]byte) error,
+) error {
 	if err != nil {
 		return translateError(ctx, to, err)
 	}
+
 	t.bytes.received(e.Number, len(payload))
 	if err = read(payload); err != nil {
 		return fmt.Errorf("%w: invalid reply from %s to %s request: %w", ErrUnknown, to.addr, e.Name, err)
@@ -263,20 +296,24 @@ func (t *Transport) connect(ctx context.Context, to target, e *Endpoint) (*wire.
 	if e == pingMethod.Endpoint {
 		get = t.pool.Probe
 	}
+
 	conn, err := get(ctx, to.addr, to.node, e.Class.wire(t.opts.Certs.Level()))
 	if err != nil {
 		return nil, translateError(ctx, to, err)
 	}
+
 	actual := ring.NodeID(conn.Peer().Node)
 	if to.node.IsZero() && actual == t.opts.Node && *t.cluster.Load() != [16]byte{} {
-		// A join list often has this node's own address under another name. A member must not mistake
-		// its own cluster map for a peer's, because that map would verify a stale data directory.
+		// A join list often has this node's own address under another name. A member must not
+		// mistake its own cluster map for a peer's, because that map would verify a stale data
+		// directory.
 		return nil, fmt.Errorf("%w: address %s belongs to this node", ErrWrongNode, to.addr)
 	}
 	if !to.node.IsZero() && actual != to.node {
 		return nil, fmt.Errorf("%w: address %s now belongs to node %s, not to %s",
 			ErrWrongNode, to.addr, actual, to.node)
 	}
+
 	return conn, nil
 }
 

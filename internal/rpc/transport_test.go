@@ -28,18 +28,23 @@ func TestRequestsAndReplies(t *testing.T) {
 		},
 		greet: func(_ context.Context, s string) (string, error) { return s + "!", nil },
 	})
+
 	ctx := short(t)
 	reply, err := readMethod.Call(ctx, caller, nodeB, read)
 	wantErr(t, err, nil)
+
 	same(t, reply, readReply{Object: testObject, Same: true})
 	reply, err = readMethod.Call(ctx, wrapped{caller}, nodeB, read)
 	wantErr(t, err, nil)
+
 	same(t, reply, readReply{Object: testObject, Same: true})
 	_, err = writeMethod.Call(ctx, caller, nodeB, write)
 	wantErr(t, err, nil)
+
 	addr, _ := caller.opts.Resolve(nodeB)
 	theirs, err := greetMethod.CallAt(ctx, caller, addr, ring.NodeID{}, "hello")
 	wantErr(t, err, nil)
+
 	same(t, theirs, "hello!")
 	_, err = greetMethod.CallAt(ctx, caller, addr, nodeA, "hello")
 	wantErr(t, err, ErrUnreachable)
@@ -54,9 +59,11 @@ func TestDispatch(t *testing.T) {
 	n := &fakeNode{read: func(_ context.Context, q readRequest) (readReply, error) {
 		return readReply{Same: q.Stamp == 5}, nil
 	}}
+
 	near := inMemory(n.handlers())
 	reply, err := readMethod.Call(t.Context(), near, nodeB, readRequest{Stamp: 5})
 	wantErr(t, err, nil)
+
 	same(t, reply, readReply{Same: true})
 	_, err = writeMethod.Call(t.Context(), near, nodeB, writeRequest{})
 	wantErr(t, err, ErrNotReady)
@@ -75,6 +82,7 @@ func TestHandlerErrorReachesCaller(t *testing.T) {
 		},
 		write: func(context.Context, writeRequest) error { return errors.New("disk on fire") },
 	})
+
 	_, err := readMethod.Call(short(t), caller, nodeB, readRequest{})
 	wantErr(t, err, errFull)
 	certain(t, err)
@@ -93,7 +101,10 @@ var countMethod = NewMethod(7, "count", Interactive, Message(codeReadRequest), M
 // A reply that does not match its request is discarded, and leaves the outcome unknown.
 func TestWithReplyCheck(t *testing.T) {
 	caller, node, _ := pair(t, nil)
-	node.SetHandlers(countMethod.Handle(func(context.Context, readRequest) (readReply, error) { return readReply{Object: testObject}, nil }))
+	node.SetHandlers(countMethod.Handle(func(context.Context, readRequest) (readReply, error) {
+		return readReply{Object: testObject}, nil
+	}))
+
 	for _, c := range []Caller{caller, wrapped{caller}} {
 		reply, err := countMethod.Call(short(t), c, nodeB, readRequest{Stamp: 1})
 		wantErr(t, err, nil)
@@ -119,6 +130,7 @@ func TestServeBeforeSetHandlers(t *testing.T) {
 			return err
 		},
 	}
+
 	for name, call := range calls {
 		err := call()
 		wantErr(t, err, ErrNotReady)
@@ -127,10 +139,12 @@ func TestServeBeforeSetHandlers(t *testing.T) {
 			t.Errorf("%q does not name %s", err, name)
 		}
 	}
+
 	n := &fakeNode{greet: func(_ context.Context, s string) (string, error) { return s, nil }}
 	node.SetHandlers(n.handlers()...)
 	wantErr(t, calls["greet"](), nil)
 	wantErr(t, calls["read"](), ErrNotReady)
+
 	n.read = func(context.Context, readRequest) (readReply, error) { return readReply{}, nil }
 	node.SetHandlers(n.handlers()...)
 	wantErr(t, calls["read"](), nil)
@@ -158,15 +172,18 @@ func TestPanicIsInternal(t *testing.T) {
 	node.SetHandlers((&fakeNode{
 		write: func(context.Context, writeRequest) error { panic("feathers everywhere") },
 	}).handlers()...)
+
 	stop := c.serve(node, listen(t, "127.0.0.1:0"))
 	caller := c.transport(c.options(nodeA))
 	_, err := writeMethod.Call(short(t), caller, nodeB, writeRequest{})
 	var remote *RemoteError
-	if !errors.As(err, &remote) || !remote.MaybeApplied || remote.Retryable || !strings.Contains(err.Error(), "feathers") {
+	if !errors.As(err, &remote) || !remote.MaybeApplied || remote.Retryable ||
+		!strings.Contains(err.Error(), "feathers") {
 		t.Errorf("got %v", err)
 	}
 	wantErr(t, err, ErrUnknown)
 	wantErr(t, Ping(short(t), caller, nodeB), nil)
+
 	caller.Close()
 	stop()
 	if !strings.Contains(logged.String(), "feathers") || !strings.Contains(logged.String(), "transport_test.go") {
@@ -186,6 +203,7 @@ func TestManyCallers(t *testing.T) {
 			return readReply{Object: o}, nil
 		},
 	})
+
 	var wg sync.WaitGroup
 	for g := range 16 {
 		wg.Go(func() {
@@ -199,6 +217,7 @@ func TestManyCallers(t *testing.T) {
 				}
 				kept[n] = reply.Object.Siblings[0].Value
 			}
+
 			for n, got := range kept {
 				if !bytes.Equal(got, value(n)) {
 					t.Errorf("reply %d was overwritten", n)

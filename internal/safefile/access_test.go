@@ -18,14 +18,17 @@ func TestExplainAccess(t *testing.T) {
 	if err := os.Chmod(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, path := range []string{dir, filepath.Join(dir, "missing", "file"), "relative"} {
 		err := ExplainAccess(fmt.Errorf("store: %w", &fs.PathError{Op: "open", Path: path, Err: syscall.EACCES}), dir)
 		text := ExplainAccess(err, "").Error()
-		if strings.Count(text, fmt.Sprintf("(%s is owned by user %d and group ", dir, os.Geteuid())) != 1 || !errors.Is(err, fs.ErrPermission) ||
+		if strings.Count(text, fmt.Sprintf("(%s is owned by user %d and group ", dir, os.Geteuid())) != 1 ||
+			!errors.Is(err, fs.ErrPermission) ||
 			!strings.Contains(text, fmt.Sprintf("mode 0750, and this process runs as user %d", os.Geteuid())) {
 			t.Errorf("%s: %s", path, text)
 		}
 	}
+
 	for _, err := range []error{nil, fs.ErrPermission, &fs.PathError{Path: dir, Err: syscall.ENOENT}} {
 		if got := ExplainAccess(err, dir); got != err {
 			t.Errorf("%v became %v", err, got)
@@ -41,11 +44,13 @@ func TestInTempDir(t *testing.T) {
 		}
 		return dir, nil
 	}
+
 	t.Setenv("TMPDIR", "")
 	want, _ := os.Getwd()
 	if got, err := InTempDir(readOnlyTemp); got != want {
 		t.Errorf("got %q, %v; want the working directory", got, err)
 	}
+
 	t.Setenv("TMPDIR", "/chosen")
 	if _, err := InTempDir(readOnlyTemp); !strings.Contains(fmt.Sprint(err), "mount one at /chosen") {
 		t.Errorf("got %v", err)

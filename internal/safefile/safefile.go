@@ -50,6 +50,7 @@ func WriteFile(path string, data []byte, perm fs.FileMode) error {
 	if err != nil {
 		return err
 	}
+
 	f.withheld = 0o007 &^ perm
 	if _, err := f.Write(data); err != nil {
 		return errors.Join(err, f.Discard())
@@ -83,6 +84,7 @@ func open(path, prefix, suffix string, perm fs.FileMode) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := &File{perm: perm}
 	switch info, statErr := os.Stat(path); {
 	case isDescriptor(path):
@@ -95,6 +97,7 @@ func open(path, prefix, suffix string, perm fs.FileMode) (*File, error) {
 		f.destination = path
 		f.File, err = openStaging(filepath.Join(filepath.Dir(path), prefix+filepath.Base(path)+suffix))
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -110,16 +113,19 @@ func followLinks(path string) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("write %s: %w", path, err)
 		}
+
 		path = filepath.Join(dir, name)
 		target, err := os.Readlink(path)
 		if err != nil || isDescriptor(path) {
 			return path, nil
 		}
+
 		path = target
 		if !filepath.IsAbs(target) {
 			path = dir + string(filepath.Separator) + target // Join would remove ".." without following links
 		}
 	}
+
 	return "", fmt.Errorf("write %s: too many levels of symbolic links", path)
 }
 
@@ -138,6 +144,7 @@ func (f *File) Commit() error {
 	if f.IsStream() {
 		return f.Close()
 	}
+
 	perm := f.perm
 	if old, err := os.Stat(f.destination); err == nil {
 		perm = old.Mode().Perm() &^ f.withheld
@@ -145,6 +152,7 @@ func (f *File) Commit() error {
 			perm &^= 0o070 // these permissions were meant for another group
 		}
 	}
+
 	// This fails on file systems without permissions. Otherwise the file remains private.
 	_ = f.Chmod(perm)
 	if err := f.Sync(); err != nil {

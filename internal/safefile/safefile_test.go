@@ -65,7 +65,9 @@ func TestWriteFileKeepsKeysPrivate(t *testing.T) {
 
 func TestLinksAreFollowed(t *testing.T) {
 	t.Chdir(t.TempDir())
-	check(t, os.MkdirAll("a/b", 0o700), os.Symlink("a/b", "dir"), os.Symlink("dir/link", "first"), os.Symlink("../file", "a/b/link"))
+	check(t, os.MkdirAll("a/b", 0o700), os.Symlink("a/b", "dir"),
+		os.Symlink("dir/link", "first"), os.Symlink("../file", "a/b/link"))
+
 	for _, text := range []string{"the target is missing", "the target exists"} {
 		check(t, WriteFile("first", []byte(text), 0o640))
 		wantFile(t, "a/file", text, 0o640)
@@ -82,6 +84,7 @@ func TestWriteToPipe(t *testing.T) {
 	reader, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	check(t, err)
 	defer reader.Close()
+
 	check(t, WriteFile(path, []byte("text"), 0o600))
 	if got, err := io.ReadAll(reader); string(got) != "text" {
 		t.Errorf("the reader got %q, %v", got, err)
@@ -94,9 +97,11 @@ func TestDescriptorKeepsItsPosition(t *testing.T) {
 	log, err := os.OpenFile("log", os.O_WRONLY|os.O_CREATE, 0o600)
 	check(t, err)
 	wantError(t, fmt.Sprint("/dev/fd/", log.Fd()), "bad file descriptor")
+
 	inherited, err := syscall.Dup(int(log.Fd())) // without the close-on-exec flag
 	check(t, err, os.Symlink(fmt.Sprint("/dev/fd/", inherited), "stdout"))
 	defer syscall.Close(inherited)
+
 	_, before := log.WriteString("a")
 	check(t, before, WriteFile("stdout", []byte("b"), 0o600))
 	_, after := log.WriteString("c")
@@ -109,7 +114,8 @@ func TestStagingFileIsExclusive(t *testing.T) {
 	f, err := Resume("busy", ".part", 0o600)
 	check(t, err)
 	wantError(t, "busy", "another process")
-	check(t, f.Close(), os.WriteFile("victim", []byte("data"), 0o600), os.Symlink("victim", "soft.part"), os.Link("victim", "hard.part"))
+	check(t, f.Close(), os.WriteFile("victim", []byte("data"), 0o600),
+		os.Symlink("victim", "soft.part"), os.Link("victim", "hard.part"))
 	wantError(t, "soft", "soft.part")
 	wantError(t, "hard", "in the way")
 	wantFile(t, "victim", "data", 0o600)

@@ -34,6 +34,7 @@ func openDescriptor(path string) (*os.File, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 	}
+
 	return os.NewFile(uintptr(fd), path), nil
 }
 
@@ -47,6 +48,7 @@ func openStaging(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Other errors mean that the file system has no locks, which should not prevent all writes.
 	isLocked := errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 	opened, err := f.Stat()
@@ -56,8 +58,10 @@ func openStaging(path string) (*os.File, error) {
 	case isLocked || !os.SameFile(opened, named):
 		err = fmt.Errorf("another process is writing %s: wait for it to finish, or choose another file", path)
 	case existed && !isOwnFile(opened):
-		err = fmt.Errorf("%s is in the way, and is not a regular file of this user: remove it, or choose another file", path)
+		err = fmt.Errorf("%s is in the way, and is not a regular file of this user: remove it, or choose another file",
+			path)
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -82,6 +86,7 @@ func renameAndClose(f *os.File, path string) error {
 	if err := errors.Join(os.Rename(f.Name(), path), f.Close()); err != nil {
 		return err
 	}
+
 	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return err

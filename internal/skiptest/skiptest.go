@@ -29,8 +29,8 @@ func Missing(t testing.TB, format string, args ...any) {
 	t.Skip(message)
 }
 
-// InShortMode skips a test if go test was run with -short. Unlike Missing, it neither fails the test
-// nor records it in SKIPPED_TESTS, because the user requested the skip.
+// InShortMode skips a test if go test was run with -short. Unlike Missing, it neither fails the
+// test nor records it in SKIPPED_TESTS, because the user requested the skip.
 func InShortMode(t testing.TB, reason string) {
 	t.Helper()
 	if testing.Short() {

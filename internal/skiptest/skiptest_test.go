@@ -37,6 +37,7 @@ func TestMissing(t *testing.T) {
 			var test sync.WaitGroup
 			test.Go(func() { Missing(r, "curl %d", 7) })
 			test.Wait()
+
 			list, _ := os.ReadFile(path) // a missing file is an empty list
 			if r.result != c.result || string(list) != c.list {
 				t.Errorf("the test %s with the list %q, want %s with %q", r.result, list, c.result, c.list)

@@ -14,8 +14,10 @@ func OrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 	if d <= 0 {
 		return ctx.Err()
 	}
+
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	select {
 	case <-timer.C:
 	case <-wake:
@@ -24,8 +26,9 @@ func OrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) error {
 	return ctx.Err()
 }
 
-// Wake signals the goroutine that receives from c, and never blocks. c must have a buffer of size 1,
-// so that a signal is kept while the receiver is busy. Further signals are merged with that signal.
+// Wake signals the goroutine that receives from c, and never blocks. c must have a buffer of size
+// 1, so that a signal is kept while the receiver is busy. Further signals are merged with that
+// signal.
 func Wake(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

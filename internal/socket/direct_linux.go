@@ -38,10 +38,12 @@ func direct(c net.Conn) net.Conn {
 	if !ok {
 		return c
 	}
+
 	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return c
 	}
+
 	d := &directConn{TCPConn: tcp, raw: raw}
 	d.read.trap = syscall.SYS_READ
 	d.read.try = d.read.invoke
@@ -66,8 +68,10 @@ func (c *directConn) Read(p []byte) (int, error) {
 	if len(p) == 0 || len(p) > maxDirectBytes {
 		return c.TCPConn.Read(p)
 	}
+
 	c.read.mu.Lock()
 	defer c.read.mu.Unlock()
+
 	c.read.p = p
 	n, err := c.result("read", &c.read, c.raw.Read(c.read.try))
 	if n == 0 && err == nil {
@@ -80,14 +84,17 @@ func (c *directConn) Read(p []byte) (int, error) {
 func (c *directConn) Write(p []byte) (int, error) {
 	c.write.mu.Lock()
 	defer c.write.mu.Unlock()
+
 	if len(p) == 0 || len(p) > maxDirectBytes {
 		return c.TCPConn.Write(p)
 	}
+
 	c.write.p = p
 	n, err := c.result("write", &c.write, c.raw.Write(c.write.try))
 	if err != nil || n == len(p) {
 		return n, err
 	}
+
 	rest, err := c.TCPConn.Write(p[n:])
 	return n + rest, err
 }
@@ -99,11 +106,19 @@ func (c *directConn) result(op string, d *directCall, err error) (int, error) {
 	if failed, ok := err.(*net.OpError); ok {
 		failed.Op = op
 	}
+
 	switch {
 	case err != nil:
 		return 0, err
 	case d.errno != 0:
-		return 0, &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: os.NewSyscallError(op, d.errno)}
+		return 0, &net.OpError{
+			Op:     op,
+			Net:    "tcp",
+			Source: c.LocalAddr(),
+			Addr:   c.RemoteAddr(),
+			Err:    os.NewSyscallError(op, d.errno),
+		}
 	}
+
 	return d.n, nil
 }

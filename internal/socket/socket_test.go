@@ -31,6 +31,7 @@ func pair(t *testing.T) (dialed, accepted tcp) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
+
 	keep := func(c net.Conn, err error) tcp {
 		if err != nil {
 			t.Fatal(err)
@@ -53,6 +54,7 @@ func TestPartialWritesAreCompleted(t *testing.T) {
 	if err := a.SetWriteBuffer(4 << 10); err != nil {
 		t.Fatal(err)
 	}
+
 	sent := make([]byte, 300_000)
 	_, _ = rand.Read(sent)
 	go func() {
@@ -63,6 +65,7 @@ func TestPartialWritesAreCompleted(t *testing.T) {
 			}
 		}
 	}()
+
 	if got, err := io.ReadAll(b); err != nil || !bytes.Equal(got, sent) {
 		t.Errorf("read %d of %d bytes, or others: %v", len(got), len(sent), err)
 	}
@@ -77,6 +80,7 @@ func TestErrorsMatchPackageNet(t *testing.T) {
 			t.Errorf("%d, %v; want %s: %v", n, err, op, want)
 		}
 	}
+
 	_ = b.SetDeadline(time.Unix(1, 0))
 	check(b.Read, "read", os.ErrDeadlineExceeded)
 	_ = b.SetLinger(0)

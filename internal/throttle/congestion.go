@@ -23,16 +23,17 @@ const MaxLevel = 16
 const (
 	// window is the interval at which the level is adjusted.
 	window = 250 * time.Millisecond
-	// A window is congested if the delay above the baseline keeps more than maxQueuedPerCore requests
-	// waiting on each core, or exceeds maxMeanDelay for the average request. The first limit protects
-	// the throughput of a busy node, and the second protects the latency of a quiet one.
+	// A window is congested if the delay above the baseline keeps more than maxQueuedPerCore
+	// requests waiting on each core, or exceeds maxMeanDelay for the average request. The first
+	// limit protects the throughput of a busy node, and the second protects the latency of a quiet
+	// one.
 	maxQueuedPerCore = 0.5
 	maxMeanDelay     = 20 * time.Millisecond
-	// A congested window raises the level by minStep times the factor by which it exceeds the limit,
-	// but by at most maxStep. Any other window lowers the level by one.
+	// A congested window raises the level by minStep times the factor by which it exceeds the
+	// limit, but by at most maxStep. Any other window lowers the level by one.
 	minStep, maxStep = 3, MaxLevel / 2
-	// A baseline follows a lower latency within about baselineFall windows, and a higher latency within
-	// about baselineRise windows.
+	// A baseline follows a lower latency within about baselineFall windows, and a higher latency
+	// within about baselineRise windows.
 	baselineFall, baselineRise = 4, 64
 	// peerTTL is how long the level of a peer remains in effect.
 	peerTTL = 2 * window
@@ -42,14 +43,16 @@ const (
 //
 // The method follows TCP Vegas (Brakmo and Peterson, IEEE JSAC 1995, section 3.2). Latency above a
 // baseline is attributed to queueing, and that delay times the request rate is the number of queued
-// requests. The level, from 0 to [MaxLevel], rises quickly while too many are queued and falls slowly
-// otherwise. The baseline rises only at MaxLevel, when background work has already yielded. A slow disk
-// or network therefore becomes part of the baseline, but the delay that background work causes does not.
+// requests. The level, from 0 to [MaxLevel], rises quickly while too many are queued and falls
+// slowly otherwise. The baseline rises only at MaxLevel, when background work has already yielded.
+// A slow disk or network therefore becomes part of the baseline, but the delay that background work
+// causes does not.
 //
-// A replica may have no clients of its own, so nodes also attach their level to the requests that they
-// send to each other.
+// A replica may have no clients of its own, so nodes also attach their level to the requests that
+// they send to each other.
 //
-// A Congestion is safe for concurrent use. A nil *Congestion records nothing and is never congested.
+// A Congestion is safe for concurrent use. A nil *Congestion records nothing and is never
+// congested.
 type Congestion struct {
 	maxQueued float64
 	level     atomic.Int32 // modified only while mu is held
@@ -77,15 +80,17 @@ func (c *Congestion) Observe(kind RequestKind, elapsed time.Duration) {
 	if c == nil {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.advance()
 	c.kinds[kind].count++
 	c.kinds[kind].sum += elapsed
 }
 
-// ObserveOverload records that the node has rejected a request for lack of resources, and raises the
-// level to [MaxLevel]. Latency does not reveal such an overload, because rejections are fast.
+// ObserveOverload records that the node has rejected a request for lack of resources, and raises
+// the level to [MaxLevel]. Latency does not reveal such an overload, because rejections are fast.
 func (c *Congestion) ObserveOverload() {
 	if c == nil {
 		return
@@ -101,8 +106,10 @@ func (c *Congestion) ObservePeer(level int) {
 	if c == nil || level <= 0 {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if level >= c.peerLevel || time.Since(c.peerAt) >= peerTTL {
 		c.peerLevel = min(level, MaxLevel)
 		c.peerAt = time.Now()
@@ -130,8 +137,10 @@ func (c *Congestion) Pressure(slotsUsed float64) float64 {
 	if c == nil {
 		return 0
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	level := c.advance()
 	if time.Since(c.peerAt) < peerTTL {
 		level = max(level, c.peerLevel)
@@ -146,6 +155,7 @@ func (c *Congestion) advance() int {
 	if ended <= 0 {
 		return level
 	}
+
 	c.began = c.began.Add(ended * window)
 	var delay time.Duration
 	requests := 0
@@ -153,22 +163,25 @@ func (c *Congestion) advance() int {
 		requests += c.kinds[i].count
 		delay += c.kinds[i].endWindow(level == MaxLevel)
 	}
+
 	limit := min(c.maxQueued*window.Seconds(), float64(requests)*maxMeanDelay.Seconds())
 	if delay.Seconds() > limit {
 		level = min(level+int(min(minStep*delay.Seconds()/limit, maxStep)), MaxLevel)
 		ended-- // The remaining windows had no requests.
 	}
+
 	level = max(level-int(min(ended, MaxLevel)), 0)
 	c.level.Store(int32(level))
 	return level
 }
 
-// endWindow returns the total delay of the window's requests above the baseline, updates the baseline
-// and starts a new window.
+// endWindow returns the total delay of the window's requests above the baseline, updates the
+// baseline and starts a new window.
 func (l *latency) endWindow(mayRaiseBaseline bool) (delay time.Duration) {
 	if l.count == 0 {
 		return 0
 	}
+
 	excess := l.sum/time.Duration(l.count) - l.baseline
 	delay = max(excess, 0) * time.Duration(l.count)
 	if excess < 0 {
@@ -176,6 +189,7 @@ func (l *latency) endWindow(mayRaiseBaseline bool) (delay time.Duration) {
 	} else if mayRaiseBaseline {
 		l.baseline += excess / baselineRise
 	}
+
 	l.count, l.sum = 0, 0
 	return delay
 }

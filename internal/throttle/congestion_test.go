@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// serve records perSecond reads a second for the duration d, and returns the mean pressure. latencyAt
-// returns the latency of a read under a given pressure.
+// serve records perSecond reads a second for the duration d, and returns the mean pressure.
+// latencyAt returns the latency of a read under a given pressure.
 func serve(c *Congestion, d time.Duration, perSecond int, latencyAt func(pressure float64) time.Duration) float64 {
 	sum := 0.0
 	n := int(d.Seconds() * float64(perSecond))
@@ -17,6 +17,7 @@ func serve(c *Congestion, d time.Duration, perSecond int, latencyAt func(pressur
 		sum += pressure
 		c.Observe(Read, latencyAt(pressure))
 	}
+
 	return sum / float64(n)
 }
 
@@ -57,6 +58,7 @@ func TestSlowNetworkBecomesTheBaseline(t *testing.T) {
 		if got := c.Pressure(0); got != 0 {
 			t.Errorf("the pressure is %v after a minute of constant latency, want 0", got)
 		}
+
 		serve(c, 5*time.Second, 100, constant(time.Millisecond))
 		serve(c, time.Second, 100, constant(40*time.Millisecond))
 		if got := c.Pressure(0); got != PressureThreshold {
@@ -69,10 +71,12 @@ func TestDelayFromBackgroundWorkNeverBecomesTheBaseline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewCongestion(2)
 		class := Class{BusyShare: 0.1}
+
 		// Clients leave 40% of the capacity free, and queue if background work takes more.
 		latencyAt := func(pressure float64) time.Duration {
 			return time.Millisecond + time.Duration(max(class.Share(pressure)-0.4, 0)*float64(200*time.Millisecond))
 		}
+
 		serve(c, 5*time.Minute, 40, latencyAt)
 		if share := class.Share(serve(c, time.Minute, 40, latencyAt)); share < 0.25 || share > 0.5 {
 			t.Errorf("background work runs at %.2f of its full speed, want about 0.4", share)
@@ -102,6 +106,7 @@ func TestPeerLevelExpiresAndIsNotPassedOn(t *testing.T) {
 		if got := c.Pressure(0); got != PressureThreshold || c.Level() != 0 {
 			t.Errorf("got pressure %v and level %d, want %v and 0", got, c.Level(), PressureThreshold)
 		}
+
 		time.Sleep(peerTTL)
 		if got := c.Pressure(0); got != 0 {
 			t.Errorf("the pressure is %v after the peer's level has expired", got)

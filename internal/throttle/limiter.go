@@ -42,7 +42,8 @@ func (l *Limiter) Rate() float64 { return l.class.Rate(l.pressure(), l.limit()) 
 func (l *Limiter) Paused() bool { return l.limit() <= 0 }
 
 // Wait blocks until the rate allows one more message, and then charges its size in bytes. A message
-// of any size is admitted. Wait returns the error of ctx, or [ErrPaused] if the limit is or becomes zero.
+// of any size is admitted. Wait returns the error of ctx, or [ErrPaused] if the limit is or becomes
+// zero.
 func (l *Limiter) Wait(ctx context.Context, bytes int) error {
 	return WaitWithEvents[struct{}](ctx, l, bytes, nil, nil)
 }
@@ -57,6 +58,7 @@ func WaitWithEvents[E any](ctx context.Context, l *Limiter, bytes int, events <-
 			<-l.lock
 		}
 	}()
+
 	for {
 		select {
 		case lock <- struct{}{}:
@@ -70,10 +72,12 @@ func WaitWithEvents[E any](ctx context.Context, l *Limiter, bytes int, events <-
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
 		rate := l.Rate()
 		if rate <= 0 {
 			return ErrPaused
 		}
+
 		wait := l.bucket.take(time.Now(), int64(bytes), rate)
 		if wait == 0 {
 			return ctx.Err()
@@ -99,6 +103,7 @@ func (b *bucket) take(now time.Time, bytes int64, rate float64) time.Duration {
 	if b.bytes < 0 {
 		return time.Duration(-b.bytes/rate*float64(time.Second)) + time.Nanosecond
 	}
+
 	b.bytes -= float64(bytes)
 	return 0
 }

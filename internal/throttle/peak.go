@@ -8,8 +8,9 @@ import (
 // peakTTL is how long a reported pressure remains in effect.
 const peakTTL = 2 * time.Second
 
-// A Peak holds the highest pressure that other nodes have reported in the last two seconds, so that work
-// can yield to their clients too. The zero value is ready to use, and it is safe for concurrent use.
+// A Peak holds the highest pressure that other nodes have reported in the last two seconds, so that
+// work can yield to their clients too. The zero value is ready to use, and it is safe for
+// concurrent use.
 type Peak struct {
 	mu       sync.Mutex
 	pressure float64

@@ -25,8 +25,8 @@ func YieldFactor(pressure float64) float64 {
 // every class runs at full speed.
 type Class struct {
 	// BusyShare is the fraction of full speed, from 0 to 1, that the work keeps at
-	// [PressureThreshold]. The share falls exponentially from 1 to BusyShare as the pressure rises to
-	// that point. Beyond it, the share is multiplied by the square of [YieldFactor].
+	// [PressureThreshold]. The share falls exponentially from 1 to BusyShare as the pressure rises
+	// to that point. Beyond it, the share is multiplied by the square of [YieldFactor].
 	BusyShare float64
 	// Floor is the fraction of full speed below which the work is never slowed, however high the
 	// pressure.

@@ -52,7 +52,8 @@ func (e environment) warnInvalid(name, allowed string) {
 	e.opts.Logger.Warn("trace: ignoring an invalid environment variable", "variable", name, "allowed", allowed)
 }
 
-// otlpName returns the name of an exporter variable. It prefers the variant for traces, if it is set.
+// otlpName returns the name of an exporter variable. It prefers the variant for traces, if it is
+// set.
 func (e environment) otlpName(suffix string) string {
 	if name := "OTEL_EXPORTER_OTLP_TRACES_" + suffix; e.get(name) != "" {
 		return name
@@ -115,6 +116,7 @@ func (e environment) endpoint() string {
 	if name == "OTEL_EXPORTER_OTLP_ENDPOINT" { // This variable is the base URL for all signals.
 		u = u.JoinPath("v1/traces")
 	}
+
 	return u.String()
 }
 
@@ -210,6 +212,7 @@ func (e environment) resource() *resource.Resource {
 		attribute.String("service.instance.id", e.opts.Node),
 		attribute.String("service.version", e.opts.Version),
 	}
+
 	if e.opts.UseEnvironment {
 		attrs = append(attrs, resource.Environment().Attributes()...)
 	}

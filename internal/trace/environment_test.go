@@ -43,6 +43,7 @@ func exportOneSpan(t *testing.T, o Options) *collector {
 			t.Errorf("the kept trace is %+v", got)
 		}
 	})
+
 	return c
 }
 
@@ -66,6 +67,7 @@ func TestEndpointPrecedence(t *testing.T) {
 		for _, r := range c.requests {
 			got += r.URL.String()
 		}
+
 		if got != tc.want {
 			t.Errorf("%+v: posted to %q", tc, got)
 		}
@@ -86,6 +88,7 @@ func TestHeadersAndResourceFromEnvironment(t *testing.T) {
 	if h.Get("Authorization") != "Bearer t" || h.Get("Content-Type") != "application/x-protobuf" {
 		t.Errorf("the headers are %v", h)
 	}
+
 	for _, want := range []string{"carts", "europe", "node-1"} {
 		if !strings.Contains(c.lastBody, want) {
 			t.Errorf("%q is missing from %q", want, c.lastBody)
@@ -124,6 +127,7 @@ func TestBatchLimitsFromEnvironment(t *testing.T) {
 			o := Options{Endpoint: endpoint, Transport: &collector{}, UseEnvironment: true, Logger: logTo(io.Discard)}
 			tr := newTracer(t, o)
 			defer stop(t, tr)
+
 			endSampledSpans(tr, 4)
 
 			for _, step := range []struct {
@@ -167,6 +171,7 @@ func TestCertificatesFromEnvironment(t *testing.T) {
 	accept := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	plain := httptest.NewServer(accept)
 	defer plain.Close()
+
 	secure := httptest.NewUnstartedServer(accept)
 	secure.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
 	secure.StartTLS()
@@ -176,6 +181,7 @@ func TestCertificatesFromEnvironment(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	file := filepath.Join(t.TempDir(), "tls.pem")
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw})
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...)
@@ -187,6 +193,7 @@ func TestCertificatesFromEnvironment(t *testing.T) {
 	for _, name := range []string{"CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"} {
 		t.Setenv("OTEL_EXPORTER_OTLP_"+name, file)
 	}
+
 	for _, url := range []string{secure.URL, plain.URL} {
 		tr := newTracer(t, Options{Endpoint: url, UseEnvironment: true})
 		if !tr.exports() {

@@ -64,6 +64,7 @@ func newExporter(endpoint string, env environment, counters spanCounters) (*expo
 		// A redirect to a login page would turn the POST into a GET that succeeds.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+
 	otlp, err := otlptracehttp.New(context.Background(),
 		otlptracehttp.WithEndpointURL(endpoint),
 		otlptracehttp.WithEncoding(env.encoding()),
@@ -85,6 +86,7 @@ func newExporter(endpoint string, env environment, counters spanCounters) (*expo
 		client:       client,
 		queueSize:    env.count("OTEL_BSP_MAX_QUEUE_SIZE", maxQueued),
 	}
+
 	e.running, e.stopRunning = context.WithCancel(context.Background())
 	e.sending, e.stopSending = context.WithCancel(context.Background())
 
@@ -94,9 +96,11 @@ func newExporter(endpoint string, env environment, counters spanCounters) (*expo
 		sdktrace.WithBatchTimeout(env.duration("OTEL_BSP_SCHEDULE_DELAY", batchDelay)),
 		sdktrace.WithExportTimeout(env.duration("OTEL_BSP_EXPORT_TIMEOUT", client.Timeout)),
 	}
+
 	e.batcher = sync.OnceValue(func() sdktrace.SpanProcessor {
 		return sdktrace.NewBatchSpanProcessor(&sender{SpanExporter: otlp, owner: e}, options...)
 	})
+
 	return e, nil
 }
 
@@ -112,6 +116,7 @@ func (e *exporter) OnEnd(s sdktrace.ReadOnlySpan) {
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	switch {
 	case e.running.Err() != nil:
 		e.failed.Inc()
@@ -162,6 +167,7 @@ func (s *sender) ExportSpans(ctx context.Context, batch []sdktrace.ReadOnlySpan)
 	failed := countFailed(err, len(batch))
 	e.exported.Add(float64(len(batch) - failed))
 	e.failed.Add(float64(failed))
+
 	e.mu.Lock()
 	e.pending -= len(batch)
 	e.mu.Unlock()
@@ -174,6 +180,7 @@ func (s *sender) ExportSpans(ctx context.Context, batch []sdktrace.ReadOnlySpan)
 	if failed == len(batch) {
 		_ = sleep.For(e.running, failPause) // A shutdown ends the pause.
 	}
+
 	return nil
 }
 
@@ -191,5 +198,6 @@ func countFailed(err error, spans int) int {
 			return int(min(max(rejected.Int(), 0), int64(spans)))
 		}
 	}
+
 	return spans
 }

@@ -106,6 +106,7 @@ func TestShutdownExportsQueuedSpans(t *testing.T) {
 					{"key": "starling.outcome", "value": {"stringValue": "503"}},
 					{"key": "starling.bucket", "value": {"stringValue": "b"}}],
 				"status": {"code": 2, "message": "503"}}]}]}]}`
+
 		decode := func(text string) (v any) { // OTLP allows either case in IDs.
 			if err := json.Unmarshal([]byte(strings.ToLower(text)), &v); err != nil {
 				t.Fatal(err)
@@ -177,9 +178,11 @@ func TestTracersInOneProcessAreIndependent(t *testing.T) {
 		root := first.Begin("put", Parent{}, "")
 		call := root.Call("forward", ring.NodeID{2})
 		remote := second.Continue("coordinate", call.Propagate())
+
 		for range maxSpans {
 			root.Start("write").End("ok", false)
 		}
+
 		call.End("ok", false)
 		root.End("204", false)
 		stop(t, first)

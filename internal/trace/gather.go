@@ -38,19 +38,24 @@ func (t *Tracer) Gather(ctx context.Context, name string) (Trace, bool) {
 	if s.req == nil {
 		return Trace{}, s.waiting()
 	}
+
 	localSpans, calls := s.req.snapshot()
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
+
 	parts := make([]Part, len(calls))
 	var wg sync.WaitGroup
 	for i, call := range calls {
-		wg.Go(func() { parts[i], _ = spansMethod.Call(ctx, t.opts.Peers, call.peer, call.rec.ID) }) // failures are reported in Trace.Missing
+		// failures are reported in Trace.Missing
+		wg.Go(func() { parts[i], _ = spansMethod.Call(ctx, t.opts.Peers, call.peer, call.rec.ID) })
 	}
+
 	wg.Wait()
 	trace := Trace{ID: s.req.trace, Part: localSpans}
 	for i, call := range calls {
 		trace.join(call.rec, parts[i])
 	}
+
 	return trace, true
 }
 
@@ -62,12 +67,14 @@ func (t *Trace) join(call Record, p Part) {
 		t.Missing = append(t.Missing, call.Peer)
 		return
 	}
+
 	root := p.Spans[0]
 	clockOffset := call.StartNS + int64(max(0, call.Duration-root.Duration)/2) - root.StartNS
 	for _, rec := range p.Spans {
 		rec.StartNS += clockOffset
 		t.Spans = append(t.Spans, rec)
 	}
+
 	t.Running = t.Running || p.Running
 	t.Omitted += p.Omitted
 }
@@ -83,6 +90,7 @@ type continuedCall struct {
 func (r *request) snapshot() (p Part, continued []continuedCall) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	p.Running, p.Omitted = r.open > 0, r.omitted
 	for _, s := range r.spans {
 		rec := s.record()
@@ -91,6 +99,7 @@ func (r *request) snapshot() (p Part, continued []continuedCall) {
 			continued = append(continued, continuedCall{s.peer, rec})
 		}
 	}
+
 	return p, continued
 }
 

@@ -42,6 +42,7 @@ func codeRecord(c *rpc.Codec, r *Record) {
 		c.Short(1, &a.Key)
 		c.Short(2, &a.Value)
 	})
+
 	if r.ID == 0 {
 		c.FailMessage("span has no ID")
 	}

@@ -65,6 +65,7 @@ func (r *request) now() time.Time { return r.began.Add(time.Since(r.began)) }
 func (r *request) start(parent context.Context, name string, kind oteltrace.SpanKind) *Span {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if len(r.spans) == maxSpans {
 		r.omitted++
 		if r.sampled && r.tracer.exports() {
@@ -78,6 +79,7 @@ func (r *request) start(parent context.Context, name string, kind oteltrace.Span
 		oteltrace.WithSpanKind(kind),
 		oteltrace.WithTimestamp(r.now()),
 		oteltrace.WithAttributes(outcomeKey.String("")))
+
 	s := &Span{req: r, ctx: ctx, sdk: span.(sdktrace.ReadWriteSpan)} // See recordingSampler.
 	r.spans = append(r.spans, s)
 	r.open++
@@ -202,6 +204,7 @@ func (s *Span) record() Record {
 		Duration: end.Sub(s.sdk.StartTime()),
 		Failed:   s.sdk.Status().Code == codes.Error,
 	}
+
 	for _, a := range s.sdk.Attributes() {
 		switch value := a.Value.AsString(); a.Key {
 		case outcomeKey:
@@ -212,5 +215,6 @@ func (s *Span) record() Record {
 			rec.Attrs = append(rec.Attrs, Attr{strings.TrimPrefix(string(a.Key), attrPrefix), value})
 		}
 	}
+
 	return rec
 }

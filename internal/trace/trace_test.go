@@ -88,6 +88,7 @@ func countSampled(t *testing.T, o Options, parent Parent) (n int) {
 		stop(t, tr)
 		n = resultsOf(tr).exported
 	})
+
 	return n
 }
 
@@ -110,15 +111,18 @@ func TestCapture(t *testing.T) {
 		tr.Capture("b", "add")
 		get := tr.Begin("get", Parent{}, "")
 		first := tr.Begin("put", Parent{}, "")
+
 		second := tr.Begin("put", Parent{}, "")
 		if get != nil || first == nil || second != nil {
 			t.Fatalf("traced %v, %v, %v; want only the first put", get, first, second)
 		}
+
 		first.Hold()
 		first.End("204", false)
 		if got, _ := tr.Gather(t.Context(), "a"); !got.Running {
 			t.Error("complete despite a hold")
 		}
+
 		time.Sleep(CaptureTimeout)
 		if _, ok := tr.Gather(t.Context(), "b"); ok || tr.Begin("add", Parent{}, "") != nil || tr.capturing.Load() {
 			t.Error("still catching after its time")
@@ -133,17 +137,21 @@ func TestBounds(t *testing.T) {
 		root.SetInt(fmt.Sprint(i), i)
 		root.Start("scan").End("ok", false)
 	}
+
 	got, _ := tr.Gather(t.Context(), "first")
 	if len(got.Spans) != maxSpans || got.Omitted != 1 || len(got.Spans[0].Attrs) != maxAttrs {
 		t.Errorf("%d spans, %d omitted, root %+v", len(got.Spans), got.Omitted, got.Spans[0])
 	}
+
 	root.End("200", false)
 	if got, _ := tr.Gather(t.Context(), "first"); got.Spans[0].Outcome != "200" {
 		t.Errorf("the limit on attributes dropped the outcome: %+v", got.Spans[0])
 	}
+
 	for i := range MaxKept {
 		tr.Capture(fmt.Sprint(i), "")
 	}
+
 	if _, ok := tr.Gather(t.Context(), "first"); ok {
 		t.Error("the oldest trace did not make room")
 	}

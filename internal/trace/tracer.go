@@ -37,11 +37,11 @@ type Options struct {
 	// UseEnvironment enables the OTEL_ environment variables that select an endpoint, a sampler and
 	// the limits of the export. docs/how-to/tracing.md lists them.
 	UseEnvironment bool
-	// Endpoint is the full URL that spans are posted to. If it is empty and the environment names no
-	// endpoint, spans are not exported.
+	// Endpoint is the full URL that spans are posted to. If it is empty and the environment names
+	// no endpoint, spans are not exported.
 	Endpoint string
-	// Ratio is the sampling probability, from 0 to 1, for requests without a parent. A sampler in the
-	// environment replaces it, unless RatioIsExplicit is set.
+	// Ratio is the sampling probability, from 0 to 1, for requests without a parent. A sampler in
+	// the environment replaces it, unless RatioIsExplicit is set.
 	Ratio           float64
 	RatioIsExplicit bool
 	// Transport replaces the network in tests.
@@ -86,13 +86,18 @@ func New(o Options) (*Tracer, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	spans := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_trace_spans_total",
-		Help: "Sampled spans, by whether they were exported or why they were dropped."}, []string{"result"})
+
+	spans := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "starling_trace_spans_total",
+		Help: "Sampled spans, by whether they were exported or why they were dropped.",
+	}, []string{"result"})
+
 	if o.Metrics != nil {
 		if err := o.Metrics.Register(spans); err != nil {
 			return nil, fmt.Errorf("trace: register metrics: %w", err)
 		}
 	}
+
 	counters := spanCounters{
 		exported:  spans.WithLabelValues("exported"),
 		failed:    spans.WithLabelValues("failed"),
@@ -110,12 +115,14 @@ func New(o Options) (*Tracer, error) {
 			AttributeValueLengthLimit: -1,
 			AttributeValueDepthLimit:  -1,
 		}))
+
 	t := &Tracer{opts: o, sdk: provider.Tracer(serviceName)}
 
 	endpoint := env.endpoint()
 	if endpoint == "" {
 		return t, nil
 	}
+
 	exporter, err := newExporter(endpoint, env, counters)
 	if err != nil {
 		o.Logger.Warn("trace: failed to create the exporter; spans are not exported", "err", err)
@@ -190,6 +197,7 @@ func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 	if t == nil {
 		return nil
 	}
+
 	p = t.sample(p)
 	if keepAs == "" && !t.capturing.Load() {
 		return t.startRoot(op, p)
@@ -197,6 +205,7 @@ func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	captures := func(s slot) bool { return s.waiting() && (s.op == "" || s.op == op) }
 	p.Keep = keepAs != "" || slices.ContainsFunc(t.slots, captures)
 	root := t.startRoot(op, p)
@@ -205,9 +214,11 @@ func (t *Tracer) Begin(op string, p Parent, keepAs string) *Span {
 			t.slots[i].req = root.req
 		}
 	}
+
 	if keepAs != "" {
 		t.add(slot{name: keepAs, req: root.req})
 	}
+
 	t.capturing.Store(slices.ContainsFunc(t.slots, slot.waiting))
 	return root
 }
@@ -218,6 +229,7 @@ func (t *Tracer) Continue(name string, p Parent) *Span {
 	if t == nil {
 		return nil
 	}
+
 	root := t.startRoot(name, p)
 	if p.Keep {
 		t.mu.Lock()
@@ -234,7 +246,14 @@ func (t *Tracer) startRoot(name string, p Parent) *Span {
 	if !p.Trace.IsValid() {
 		p.Trace = newID()
 	}
-	r := &request{tracer: t, trace: p.Trace, sampled: p.Sampled, kept: p.Keep, began: time.Now()}
+
+	r := &request{
+		tracer:  t,
+		trace:   p.Trace,
+		sampled: p.Sampled,
+		kept:    p.Keep,
+		began:   time.Now(),
+	}
 	return r.start(p.context(), name, oteltrace.SpanKindServer)
 }
 

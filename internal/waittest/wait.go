@@ -22,10 +22,12 @@ type options struct {
 func Within(timeout time.Duration) Option { return func(o *options) { o.timeout = timeout } }
 
 // Every sets a fixed interval between checks. By default the interval grows with the time waited,
-// so that a short wait ends promptly and a long wait takes little CPU time from the code under test.
+// so that a short wait ends promptly and a long wait takes little CPU time from the code under
+// test.
 func Every(interval time.Duration) Option { return func(o *options) { o.interval = interval } }
 
-// Reason adds the result of describe to the failure message. It is called once, after the last check.
+// Reason adds the result of describe to the failure message. It is called once, after the last
+// check.
 func Reason(describe func() string) Option { return func(o *options) { o.reason = describe } }
 
 // Eventually polls condition until it returns true, and calls t.Fatal if the timeout expires first.
@@ -51,6 +53,7 @@ func NoError(t testing.TB, description string, check func() error, opts ...Optio
 	for _, set := range opts {
 		set(&o)
 	}
+
 	start := time.Now()
 	for err := check(); err != nil; err = check() {
 		waited := time.Since(start)

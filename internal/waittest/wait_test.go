@@ -41,6 +41,7 @@ func TestTimeoutReportsLastReason(t *testing.T) {
 			NoError(r, "the node is up", func() error { return fmt.Errorf("down at %v", time.Since(start)) },
 				Within(5*time.Second), Every(2*time.Second), Reason(func() string { return "its log" }))
 		})
+
 		waiter.Wait()
 		if want := "timed out after 5s waiting for \"the node is up\": down at 5s\nits log"; r.message != want {
 			t.Errorf("got %q, want %q", r.message, want)

@@ -28,11 +28,13 @@ func parseDuration(text string) (time.Duration, bool) {
 		d, err := time.ParseDuration(text)
 		return d, err == nil
 	}
+
 	days, err := strconv.ParseInt(prefix, 10, 32)
 	days = max(days, -days)
 	if err != nil || days > int64(math.MaxInt64/day) {
 		return 0, false
 	}
+
 	d := time.Duration(days) * day
 	if rest != "" {
 		extra, err := time.ParseDuration(rest)
@@ -41,6 +43,7 @@ func parseDuration(text string) (time.Duration, bool) {
 		}
 		d += extra
 	}
+
 	if prefix[0] == '-' {
 		d = -d
 	}

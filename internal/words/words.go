@@ -48,9 +48,11 @@ func List[T any](items []T) string {
 		}
 		texts = append(texts, fmt.Sprint(item))
 	}
+
 	if len(texts) < 2 {
 		return strings.Join(texts, "")
 	}
+
 	last := len(texts) - 1
 	return strings.Join(texts[:last], ", ") + " and " + texts[last]
 }
@@ -61,6 +63,7 @@ func Bytes(n int64) string {
 	if n < 1<<10 {
 		return fmt.Sprintf("%d B", n)
 	}
+
 	value, unit := float64(n)/(1<<10), 0
 	for value >= 999.95 && unit < len(units)-1 {
 		value /= 1 << 10

@@ -52,9 +52,11 @@ func (p *Pool) Close() {
 func (p *Pool) stopIdle() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for _, next := range p.idle {
 		close(next)
 	}
+
 	if p.trim != nil {
 		p.trim.Stop()
 	}
@@ -76,6 +78,7 @@ func (p *Pool) Go(t Task) {
 		return
 	}
 	p.mu.Unlock()
+
 	// Pass the task through the channel. If the closure captured it, the goroutine would keep its
 	// first task from being garbage collected.
 	next := make(chan Task, 1)
@@ -97,9 +100,11 @@ func (p *Pool) work(next chan Task) {
 func (p *Pool) markIdle(next chan Task) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if !p.open || len(p.idle) == maxIdle {
 		return false
 	}
+
 	p.idle = append(p.idle, next)
 	if p.trim == nil {
 		p.trim = time.AfterFunc(idleTimeout, p.stopIdle)

@@ -20,10 +20,12 @@ func TestPool(t *testing.T) {
 					<-release
 				}))
 			}
+
 			synctest.Wait()
 			if got := started.Load(); got != int64(n) {
 				t.Errorf("%d of %d tasks have started", got, n)
 			}
+
 			whileRunning()
 			close(release)
 			synctest.Wait()
@@ -31,6 +33,7 @@ func TestPool(t *testing.T) {
 				t.Errorf("%d idle goroutines after %d tasks, want %d", len(p.idle), n, wantIdle)
 			}
 		}
+
 		burst(3, func() {}, 0)
 		burst(3, p.Open, 3)
 		burst(2, func() {}, 3)

@@ -76,10 +76,17 @@ func OpenAudit(path, node string, log *slog.Logger) (*Audit, error) {
 	if path == "" {
 		return nil, nil
 	}
+
 	a := &Audit{
-		path: path, node: node, log: log, file: os.Stdout, lock: make(chan struct{}, 1),
-		bySource: newLimiter(1000, 100*time.Millisecond), overall: newLimiter(10000, 10*time.Millisecond),
+		path:     path,
+		node:     node,
+		log:      log,
+		file:     os.Stdout,
+		lock:     make(chan struct{}, 1),
+		bySource: newLimiter(1000, 100*time.Millisecond),
+		overall:  newLimiter(10000, 10*time.Millisecond),
 	}
+
 	return a, a.Reopen()
 }
 
@@ -88,6 +95,7 @@ func (a *Audit) Reopen() error {
 	if a == nil || a.path == Stdout {
 		return nil
 	}
+
 	f, err := os.OpenFile(a.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return fmt.Errorf("audit_log: %w", err)
@@ -112,6 +120,7 @@ func (a *Audit) swap(next *os.File) error {
 		_ = next.Close() // The error is irrelevant: next is unused and may be nil.
 		return fmt.Errorf("audit_log: %w", errBlocked)
 	}
+
 	old := a.file
 	a.file = next
 	if old == os.Stdout || old == nil {
@@ -164,11 +173,13 @@ func (a *Audit) write(c *Caller, l Line) {
 	l.Time = client.Time{Time: time.Now()}
 	l.Node = a.node
 	l.User, l.Method, l.Credential, l.From = sanitize(c.User, maxTextBytes), c.Method, c.Credential(), c.From
-	l.Action, l.Subject, l.Reason = sanitize(c.Action, maxTextBytes), sanitize(l.Subject, maxSubjectBytes), sanitize(l.Reason, maxTextBytes)
+	l.Action, l.Subject, l.Reason = sanitize(c.Action, maxTextBytes),
+		sanitize(l.Subject, maxSubjectBytes), sanitize(l.Reason, maxTextBytes)
 	var line strings.Builder
 	encoder := json.NewEncoder(&line)
 	encoder.SetEscapeHTML(false)
 	_ = encoder.Encode(l) // Encoding strings and numbers cannot fail.
+
 	err := a.append(line.String())
 	a.failure.Store(&err)
 	if err != nil {
@@ -183,6 +194,7 @@ func (a *Audit) append(line string) error {
 	if len(a.lock) > 0 && a.Err() == errBlocked {
 		return errBlocked
 	}
+
 	timeout := time.After(writeTimeout)
 	done := make(chan error, 1)
 	select {
@@ -190,6 +202,7 @@ func (a *Audit) append(line string) error {
 	case <-timeout:
 		return errBlocked
 	}
+
 	go func() {
 		if a.torn {
 			line = "\n" + line
@@ -201,6 +214,7 @@ func (a *Audit) append(line string) error {
 		<-a.lock
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		return err

@@ -19,14 +19,17 @@ func (g *Guard) BackUpUsers(ctx context.Context) (users, credentials []byte) {
 }
 
 // RestoreUsers applies [registry.Change.Restore] to the results of [Guard.BackUpUsers], of which
-// credentials may be nil. It returns the members that have not confirmed the change. After an error,
-// or if dryRun is set, nothing has changed.
-func (g *Guard) RestoreUsers(ctx context.Context, users, credentials []byte, dryRun bool) (result client.RestoredUsers, pending []ring.NodeID, err error) {
+// credentials may be nil. It returns the members that have not confirmed the change. After an
+// error, or if dryRun is set, nothing has changed.
+func (g *Guard) RestoreUsers(
+	ctx context.Context, users, credentials []byte, dryRun bool,
+) (result client.RestoredUsers, pending []ring.NodeID, err error) {
 	u, usersErr := savedMessage.Decode(users)
 	c, credentialsErr := savedMessage.Decode(credentials)
 	if err := errors.Join(usersErr, credentialsErr); err != nil {
 		return result, nil, fmt.Errorf("decode the users of the backup: %w", err)
 	}
+
 	// Pull first, so that a user that was just created at another member counts as existing.
 	callAll(ctx, g.sampleMembers(), g.pull)
 	restore := func(change *registry.Change) { result = change.Restore(u.Records, c.Records) }
@@ -36,11 +39,15 @@ func (g *Guard) RestoreUsers(ctx context.Context, users, credentials []byte, dry
 		_, _, err = change.Done()
 		return result, nil, err
 	}
+
 	if pending, err = g.Change(ctx, restore); err != nil {
 		return client.RestoredUsers{}, nil, err
 	}
+
 	for _, user := range result.Added {
-		g.AuditAction(&Caller{Action: "restore --users"}, fmt.Sprintf("user %s with the grants %v and the tokens %v", user.Name, user.Grants, user.Tokens), "")
+		g.AuditAction(&Caller{Action: "restore --users"},
+			fmt.Sprintf("user %s with the grants %v and the tokens %v", user.Name, user.Grants, user.Tokens), "")
 	}
+
 	return result, pending, nil
 }

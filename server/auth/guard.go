@@ -94,6 +94,7 @@ func New(o Options) (*Guard, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	g := &Guard{opts: o, lastPull: map[ring.NodeID]time.Time{}}
 	if o.Certs != nil {
 		g.passwords = newPasswordVerifier()
@@ -106,20 +107,28 @@ func New(o Options) (*Guard, error) {
 
 func (g *Guard) register(metrics prometheus.Registerer) error {
 	g.rejections = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_access_refusals_total", Help: "Requests and connections rejected because of their credentials or rights, by reason.",
+		Name: "starling_access_refusals_total",
+		Help: "Requests and connections rejected because of their credentials or rights, by reason.",
 	}, []string{"reason"})
+
 	for _, kind := range []error{ErrUnauthenticated, ErrForbidden, ErrLimited, ErrNotReady} {
 		g.rejections.WithLabelValues(kind.Error())
 	}
+
 	g.anonymous = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "starling_access_anonymous_total", Help: "Requests without credentials that were allowed because the security level is accept or prefer.",
+		Name: "starling_access_anonymous_total",
+		Help: "Requests without credentials that were allowed because the security level is accept or prefer.",
 	})
+
 	if metrics == nil {
 		return nil
 	}
+
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "starling_access_age_seconds", Help: "Time since this node last compared users and revocations with a majority of the members.",
+		Name: "starling_access_age_seconds",
+		Help: "Time since this node last compared users and revocations with a majority of the members.",
 	}, func() float64 { return g.Age().Seconds() })
+
 	return errors.Join(metrics.Register(g.rejections), metrics.Register(g.anonymous), metrics.Register(age))
 }
 
@@ -199,6 +208,7 @@ func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) erro
 	if g.opts.Certs == nil {
 		return nil
 	}
+
 	*c = Caller{From: c.From, Action: c.Action}
 	reg := g.Registry()
 	var rejection *Rejection
@@ -223,6 +233,7 @@ func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) erro
 	case g.opts.Certs.Level() < certs.Require:
 		g.anonymous.Inc()
 	}
+
 	if rejection == nil || !g.open.Load() {
 		rejection = g.checkCredential(reg, c)
 	}
@@ -234,7 +245,10 @@ func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) erro
 // know, or that has been removed.
 func (g *Guard) IdentifyRelayed(c *Caller, user string) {
 	if g.opts.Certs != nil && user != "" {
-		c.User, c.Method, c.credential = user, ByRelay, new(g.Registry().Get(registry.Key{Kind: registry.User, Name: user}))
+		c.User, c.Method, c.credential = user, ByRelay, new(g.Registry().Get(registry.Key{
+			Kind: registry.User,
+			Name: user,
+		}))
 	}
 }
 
@@ -246,9 +260,15 @@ func (g *Guard) checkCredential(reg *registry.Registry, c *Caller) *Rejection {
 	case c.Method == "" && g.opts.Certs.Level() < certs.Require:
 		return nil
 	case c.Method == "":
-		return unauthenticated("no credentials", "Authentication is required. Provide a token, a user name and password, or a client certificate.")
+		return unauthenticated("no credentials",
+			"Authentication is required. Provide a token, a user name and password, or a client certificate.")
 	case !g.open.Load():
-		return &Rejection{ErrNotReady, "This node cannot check credentials because it has not joined its cluster yet. Try another node, or retry later.", "not ready"}
+		return &Rejection{
+			ErrNotReady,
+			"This node cannot check credentials because it has not joined its cluster yet. " +
+				"Try another node, or retry later.",
+			"not ready",
+		}
 	case c.credential == nil:
 		return badCredential(c.Method)
 	case c.certificate != nil:
@@ -258,6 +278,7 @@ func (g *Guard) checkCredential(reg *registry.Registry, c *Caller) *Rejection {
 	case c.credential.Expired(time.Now()):
 		return unauthenticated("expired", "The %s expired at %s.", c.Method, c.Expires().UTC().Format(time.RFC3339))
 	}
+
 	return nil
 }
 
@@ -275,16 +296,27 @@ func (g *Guard) checkCertificate(reg *registry.Registry, c *Caller) *Rejection {
 	case g.Revoked(cert):
 		return unauthenticated("revoked", "The certificate of %s was revoked.", cert)
 	case user.Name == "":
-		return unauthenticated("not a user's certificate", "The certificate of %s is a node certificate or has no common name. Use a certificate from starling cert client, or a token.", cert)
+		return unauthenticated("not a user's certificate",
+			"The certificate of %s is a node certificate or has no common name. "+
+				"Use a certificate from starling cert client, or a token.",
+			cert)
 	case user.Name == client.FirstAdmin && cert.HasExternalCA():
 		// This user is created automatically, and a corporate CA may have issued certificates named
 		// "admin" to unrelated people.
-		return unauthenticated("foreign certificate for the first admin", "A certificate from an external CA cannot authenticate the user %s. Create another admin with starling user recover.", user.Name)
+		return unauthenticated("foreign certificate for the first admin",
+			"A certificate from an external CA cannot authenticate the user %s. "+
+				"Create another admin with starling user recover.",
+			user.Name)
 	case c.User == "" || !isStillValid(reg, user):
-		return unauthenticated("no such user", "The certificate is valid, but there is no user %s. An admin can add it with starling user create.", cert)
+		return unauthenticated("no such user",
+			"The certificate is valid, but there is no user %s. An admin can add it with starling user create.",
+			cert)
 	case cert.IssuedAt().Before(user.RevokedAt().Truncate(time.Second)):
-		return unauthenticated("revoked", "The certificate of %s was issued before a user with that name was removed. Request a new certificate.", cert)
+		return unauthenticated("revoked",
+			"The certificate of %s was issued before a user with that name was removed. Request a new certificate.",
+			cert)
 	}
+
 	return nil
 }
 
@@ -334,6 +366,7 @@ func (g *Guard) AuthorizeList(c *Caller, bucket, prefix string, values bool) ([]
 	if err != nil {
 		return nil, err
 	}
+
 	parts := grants.Narrow(client.RightList, bucket, []string{prefix})
 	if len(parts) == 0 {
 		return nil, g.forbid(c, client.RightList, bucket)
@@ -344,6 +377,7 @@ func (g *Guard) AuthorizeList(c *Caller, bucket, prefix string, values bool) ([]
 			return nil, g.forbid(c, client.RightRead, bucket)
 		}
 	}
+
 	return parts, nil
 }
 
@@ -354,17 +388,30 @@ func (g *Guard) CheckBucket(c *Caller, bucket string) error {
 	if err != nil || grants.AllowsAny(bucket) {
 		return err
 	}
-	return g.Reject(c, &Rejection{ErrForbidden, fmt.Sprintf("User %s has no rights on bucket %s. An admin can grant them with starling user grant.", c.User, bucket), "no rights in " + bucket})
+
+	return g.Reject(c, &Rejection{
+		ErrForbidden,
+		fmt.Sprintf("User %s has no rights on bucket %s. An admin can grant them with starling user grant.",
+			c.User, bucket),
+		"no rights in " + bucket,
+	})
 }
 
 func (g *Guard) forbid(c *Caller, right client.Right, bucket string) error {
 	missing := client.Grant{Right: right, Bucket: bucket}
-	detail := fmt.Sprintf("User %s does not have permission for this operation. An admin can grant it with: starling user grant %[1]s %s", c.User, missing)
+	detail := fmt.Sprintf(
+		"User %s does not have permission for this operation. An admin can grant it with: starling user grant %[1]s %s",
+		c.User, missing)
+
 	if bucket != "" {
 		detail += "[/PREFIX]"
 	} else if right == client.RightAdmin {
-		detail = fmt.Sprintf("This operation requires the admin right, which user %s does not have. If no admin is left, see starling user recover.", c.User)
+		detail = fmt.Sprintf(
+			"This operation requires the admin right, which user %s does not have. "+
+				"If no admin is left, see starling user recover.",
+			c.User)
 	}
+
 	return g.Reject(c, &Rejection{ErrForbidden, detail, "lacks " + missing.String()})
 }
 
@@ -386,7 +433,8 @@ func (g *Guard) RejectPeer(c Caller, peer *certs.Peer, cause error) {
 	if peer != nil {
 		c.Method = ByCertificate
 	}
-	_ = g.Reject(&c, &Rejection{Kind: ErrUnauthenticated, Reason: cause.Error()}) // The connection is unusable, so the error cannot be sent to the peer.
+	// The connection is unusable, so the error cannot be sent to the peer.
+	_ = g.Reject(&c, &Rejection{Kind: ErrUnauthenticated, Reason: cause.Error()})
 }
 
 // AuditAction records an administrative action on subject in the audit log. failure is the reason

@@ -51,8 +51,12 @@ func guarded(t *testing.T, test func(*testing.T, *fixture)) {
 		f := &fixture{t: t, ca: certstest.New(t)}
 		audit := must(OpenAudit(filepath.Join(t.TempDir(), "audit"), "n1", slog.New(slog.DiscardHandler)))
 		defer audit.Close()
+
 		f.Guard = must(New(Options{
-			Certs: f.ca.Node("n1", certs.Require), Audit: audit, Members: func() []ring.NodeID { return nil }, Changed: func(*registry.Registry) {},
+			Certs:   f.ca.Node("n1", certs.Require),
+			Audit:   audit,
+			Members: func() []ring.NodeID { return nil },
+			Changed: func(*registry.Registry) {},
 			Save: func(b []byte) error {
 				if f.diskErr == nil {
 					f.disk = b
@@ -60,6 +64,7 @@ func guarded(t *testing.T, test func(*testing.T, *fixture)) {
 				return f.diskErr
 			},
 		}))
+
 		must(0, f.Open(t.Context(), false))
 		f.change(createAlice)
 		test(t, f)
@@ -107,6 +112,7 @@ func (f *fixture) want(want error, with Credentials) *Caller {
 	if err := f.Check(c, client.RightRead, "b", "k"); (err == nil) != (want == nil) {
 		f.t.Errorf("by %s, identified with %v: the check says %v", c.Method, want, err)
 	}
+
 	return c
 }
 
@@ -127,10 +133,12 @@ func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 			f.change(func(c *registry.Change) { c.RemoveUser("alice"); createAlice(c) })
 		}
 	}
+
 	revocable := func(f *fixture) (Credentials, func()) {
 		with, key := f.token()
 		return with, func() { f.change(func(c *registry.Change) { c.RevokeCredential(key) }) }
 	}
+
 	token := func(f *fixture) Credentials { with, _ := f.token(); return with }
 	after := func(d time.Duration) func() { return func() { time.Sleep(d) } }
 	for name, story := range map[string]func(*fixture) (with Credentials, end func()){
@@ -140,8 +148,12 @@ func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 		"cached password": func(f *fixture) (Credentials, func()) {
 			return f.password(password), func() { f.password("another password") }
 		},
-		"session expired":        func(f *fixture) (Credentials, func()) { return f.session(token(f)), after(SessionLifetime) },
-		"certificate expired":    func(f *fixture) (Credentials, func()) { return f.certificate("alice"), after(2 * certstest.Lifetime) },
+		"session expired": func(f *fixture) (Credentials, func()) {
+			return f.session(token(f)), after(SessionLifetime)
+		},
+		"certificate expired": func(f *fixture) (Credentials, func()) {
+			return f.certificate("alice"), after(2 * certstest.Lifetime)
+		},
 		"old user's certificate": func(f *fixture) (Credentials, func()) { return f.certificate("alice"), recreate(f) },
 		"session of a revoked token": func(f *fixture) (Credentials, func()) {
 			with, end := revocable(f)
@@ -153,7 +165,9 @@ func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 		},
 		"certificate revoked": func(f *fixture) (Credentials, func()) {
 			with := f.certificate("alice")
-			return with, func() { f.change(func(c *registry.Change) { c.RevokeCertificate(with.Certificate.Fingerprint) }) }
+			return with, func() {
+				f.change(func(c *registry.Change) { c.RevokeCertificate(with.Certificate.Fingerprint) })
+			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -166,10 +180,13 @@ func TestRetainedCallerLosesAccessWhenCredentialEnds(t *testing.T) {
 					t.Errorf("the caller that was kept: %v", err)
 				}
 				f.want(ErrUnauthenticated, with)
+
 				lines := f.lines()
-				if len(lines) != 3 || lines[0].Outcome != "refused" || lines[0].User != "alice" || lines[0].From != kept.From {
+				if len(lines) != 3 || lines[0].Outcome != "refused" ||
+					lines[0].User != "alice" || lines[0].From != kept.From {
 					t.Errorf("three refusals are audited as %+v", lines)
 				}
+
 				secret := with.Token + with.Password + with.Session
 				if secret != "" && strings.Contains(fmt.Sprint(lines, stored), secret[len(secret)-16:]) {
 					t.Error("the secret is on disk or in the audit log")
@@ -186,15 +203,22 @@ func TestWrongCredentials(t *testing.T) {
 		for _, with := range []Credentials{
 			{}, {Token: token.Token + "0"}, {Token: session.Session}, {Session: token.Token}, {User: "alice"},
 			{Token: "wrong", Certificate: f.certificate("alice").Certificate}, f.certificate("bob"),
-			f.presenting(f.ca.Node("alice", certs.Require).Certificate()), f.presenting(certstest.New(t).Client("alice").Certificates[0].Leaf),
+			f.presenting(f.ca.Node("alice", certs.Require).Certificate()),
+			f.presenting(certstest.New(t).Client("alice").Certificates[0].Leaf),
 		} {
 			f.want(ErrUnauthenticated, with)
 		}
+
 		if _, err := f.SignIn(t.Context(), f.want(nil, session)); err == nil {
 			t.Error("a session can prolong itself")
 		}
 		f.want(nil, f.certificate(client.FirstAdmin))
-		f.opts.Certs = must(certs.Load(certs.Options{Dir: f.ca.Make(certs.Node, "n1"), Level: certs.Require, NodeNames: []string{"n*"}}))
+
+		f.opts.Certs = must(certs.Load(certs.Options{
+			Dir:       f.ca.Make(certs.Node, "n1"),
+			Level:     certs.Require,
+			NodeNames: []string{"n*"},
+		}))
 		f.want(ErrUnauthenticated, f.certificate(client.FirstAdmin))
 	})
 }
@@ -206,11 +230,13 @@ func TestFailedAttemptsAreRateLimited(t *testing.T) {
 		for range 30 {
 			connections.Go(func() { f.want(nil, right) })
 		}
+
 		connections.Wait()
 		for i := range 10 {
 			f.want(ErrUnauthenticated, Credentials{User: "alice", Password: fmt.Sprint("guess ", i)})
 		}
 		f.want(ErrLimited, right) // although it is cached
+
 		time.Sleep(RateLimitRetryDelay)
 		f.want(nil, right)
 
@@ -218,6 +244,7 @@ func TestFailedAttemptsAreRateLimited(t *testing.T) {
 			f.passwords.hashing <- struct{}{}
 		}
 		f.want(nil, right)
+
 		time.Sleep(cacheTTL)
 		f.want(ErrNotReady, right)
 
@@ -226,9 +253,11 @@ func TestFailedAttemptsAreRateLimited(t *testing.T) {
 			f.want(ErrUnauthenticated, Credentials{Token: "guess"})
 		}
 		f.want(ErrLimited, Credentials{Token: "guess"})
+
 		token, _ := f.token()
 		f.want(nil, token)
 	})
+
 	a, b := sourceKey("[2001:db8::1]:1"), sourceKey("[2001:db8::2]:2")
 	if a != b || a == sourceKey("[2001:db8:0:1::1]:1") {
 		t.Errorf("sources %s and %s", a, b)
@@ -243,6 +272,7 @@ func TestRevocationIsEnforcedWithFullDisk(t *testing.T) {
 		if err == nil || len(f.Registry().Live(registry.User)) != 2 {
 			t.Errorf("a change that was not saved: %v", err)
 		}
+
 		elsewhere := f.Registry().Change(7, time.Now())
 		elsewhere.RevokeCredential(key)
 		_, records, _ := elsewhere.Done()
@@ -284,10 +314,12 @@ func TestNewNodeRejectsCallersBeforeSync(t *testing.T) {
 		f.Guard = must(New(o))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		if f.Open(ctx, true) == nil {
 			t.Error("the guard opens without a reply from any peer")
 		}
 		f.want(ErrNotReady, stolen)
+
 		network.member = member
 		must(0, f.Open(t.Context(), true))
 		f.want(ErrUnauthenticated, stolen)
@@ -300,6 +332,7 @@ func TestAuditLog(t *testing.T) {
 		for range 1500 {
 			_ = f.Identify(t.Context(), c, Credentials{})
 		}
+
 		must(0, os.Rename(audit.path, audit.path+".1"))
 		must(0, audit.Reopen())
 		token, _ := f.token()
@@ -308,6 +341,7 @@ func TestAuditLog(t *testing.T) {
 		if got := f.lines(); len(got) != 2 || got[0].Subject != "a line\nwith [token]" || got[1].Count != 500 {
 			t.Errorf("after a flood and a rotation: %+v", got)
 		}
+
 		must(0, audit.file.Close())
 		f.AuditAction(c, "", "")
 		if audit.Err() == nil {
@@ -323,9 +357,11 @@ func TestBlockedAuditLogDoesNotBlockRequests(t *testing.T) {
 	audit.file = must(pipe, err)
 	defer audit.Close()
 	defer unread.Close()
+
 	for range 1000 { // more than a pipe holds
 		audit.recordAction(&Caller{}, strings.Repeat("x", 2000), "", true)
 	}
+
 	if audit.Err() != errBlocked {
 		t.Errorf("the log's error is %v", audit.Err())
 	}
@@ -333,12 +369,21 @@ func TestBlockedAuditLogDoesNotBlockRequests(t *testing.T) {
 
 func messages() []rpctest.Message {
 	records := []registry.Record{{
-		Key: registry.Key{Kind: registry.Token, Name: "id"}, Parent: registry.Key{Kind: registry.User, Name: "alice"}, Generation: 1, ExpiresMS: 2,
-		Revocations: version.Vector{{Actor: 3, Seq: 4}}, Value: registry.Value{SetMS: 5, Secret: "\xff", Text: "note"},
+		Key:         registry.Key{Kind: registry.Token, Name: "id"},
+		Parent:      registry.Key{Kind: registry.User, Name: "alice"},
+		Generation:  1,
+		ExpiresMS:   2,
+		Revocations: version.Vector{{Actor: 3, Seq: 4}},
+		Value:       registry.Value{SetMS: 5, Secret: "\xff", Text: "note"},
 	}}
+
 	return []rpctest.Message{
 		rpctest.Of("exchange", exchange{Digest: 1, Records: records, Hashes: []uint64{2}}, exchangeMethod.Request),
-		rpctest.Of("saved", savedRegistry{AsOfMS: 1, Records: records, Uses: []Use{{ByToken, "alice", "3f9c", "CN=root", 2, 3, 4}}}, savedMessage),
+		rpctest.Of("saved", savedRegistry{
+			AsOfMS:  1,
+			Records: records,
+			Uses:    []Use{{ByToken, "alice", "3f9c", "CN=root", 2, 3, 4}},
+		}, savedMessage),
 	}
 }
 

@@ -23,7 +23,12 @@ type limiter struct {
 }
 
 func newLimiter(burst int, interval time.Duration) *limiter {
-	return &limiter{interval: interval, tolerance: time.Duration(burst-1) * interval, seed: maphash.MakeSeed(), start: time.Now()}
+	return &limiter{
+		interval:  interval,
+		tolerance: time.Duration(burst-1) * interval,
+		seed:      maphash.MakeSeed(),
+		start:     time.Now(),
+	}
 }
 
 func (l *limiter) slot(key string) *time.Duration {
@@ -34,11 +39,14 @@ func (l *limiter) slot(key string) *time.Duration {
 func (l *limiter) take(key string) bool {
 	replenishedAt := l.slot(key)
 	now := time.Since(l.start)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if *replenishedAt-now > l.tolerance {
 		return false
 	}
+
 	*replenishedAt = max(*replenishedAt, now) + l.interval
 	return true
 }

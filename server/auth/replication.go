@@ -91,22 +91,27 @@ func (g *Guard) load() error {
 	if err != nil {
 		return fmt.Errorf("decode saved users and tokens: %w", err)
 	}
+
 	asOf := time.Now()
 	if s.AsOfMS != 0 {
 		asOf = time.UnixMilli(s.AsOfMS)
 	}
+
 	g.syncedAt.Store(&asOf)
 	g.current.Store(registry.New().Merge(s.Records, time.Now()))
 	for _, u := range s.Uses {
 		g.uses.add(u)
 	}
+
 	g.opts.Saved = nil
 	return nil
 }
 
 // save writes a registry to disk. The caller holds commitMu.
 func (g *Guard) save(reg *registry.Registry) error {
-	err := g.opts.Save(savedMessage.Append(nil, savedRegistry{g.syncedAt.Load().UnixMilli(), reg.Except(nil), g.RecentUses()}))
+	err := g.opts.Save(savedMessage.Append(nil, savedRegistry{
+		g.syncedAt.Load().UnixMilli(), reg.Except(nil), g.RecentUses(),
+	}))
 	g.unsaved = err != nil
 	return err
 }
@@ -122,6 +127,7 @@ func (g *Guard) publish(reg *registry.Registry) {
 func (g *Guard) merge(records []registry.Record) error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	if next := g.Registry().Merge(records, time.Now()); next != g.Registry() {
 		g.publish(next)
 		g.unsaved = true
@@ -142,6 +148,7 @@ func (g *Guard) Handler() rpc.Handler {
 		if len(remote.Records) > 0 {
 			err = g.merge(remote.Records)
 		}
+
 		known := g.Registry()
 		local.Digest = known.Digest()
 		if len(remote.Hashes) > 0 {
@@ -172,26 +179,33 @@ func (g *Guard) pull(ctx context.Context, from ring.NodeID) error {
 			g.opts.Logger.Error("failed to save changes to users and tokens; they are still in effect", "err", err)
 		}
 	}
+
 	g.recordSync(from, began)
 	return nil
 }
 
 // callAll runs call for all members concurrently, and returns the members for which it failed.
-func callAll(ctx context.Context, members []ring.NodeID, call func(context.Context, ring.NodeID) error) (failed []ring.NodeID) {
+func callAll(
+	ctx context.Context, members []ring.NodeID, call func(context.Context, ring.NodeID) error,
+) (failed []ring.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	errs := make([]error, len(members))
 	var calls errgroup.Group
 	calls.SetLimit(maxCalls)
+
 	for i, id := range members {
 		calls.Go(func() error { errs[i] = call(ctx, id); return nil })
 	}
+
 	_ = calls.Wait() // The errors are collected in errs.
 	for i, err := range errs {
 		if err != nil {
 			failed = append(failed, members[i])
 		}
 	}
+
 	return failed
 }
 
@@ -211,6 +225,7 @@ func (g *Guard) recordSync(member ring.NodeID, at time.Time) {
 	members := g.opts.Members()
 	g.lastPullMu.Lock()
 	defer g.lastPullMu.Unlock()
+
 	g.lastPull[member] = at
 	times := []time.Time{time.Now()}
 	alive := 0
@@ -220,10 +235,12 @@ func (g *Guard) recordSync(member ring.NodeID, at time.Time) {
 			alive++
 		}
 	}
+
 	needed := len(times) / 2 // The number of other members that form a majority with this node.
 	if alive >= needed {
 		needed = min(needed, majoritySample)
 	}
+
 	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
 	if asOf := times[needed]; asOf.After(*g.syncedAt.Load()) {
 		g.syncedAt.Store(&asOf)
@@ -241,6 +258,7 @@ func (g *Guard) FetchRevocations(ctx context.Context) {
 	if g.opts.Certs == nil {
 		return
 	}
+
 	callAll(ctx, g.sampleMembers(), func(ctx context.Context, id ring.NodeID) error {
 		remote, err := g.fetch(ctx, id)
 		for _, r := range remote.Records {
@@ -250,6 +268,7 @@ func (g *Guard) FetchRevocations(ctx context.Context) {
 		}
 		return err
 	})
+
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
 	g.opts.Changed(g.Registry())
@@ -263,27 +282,31 @@ func (g *Guard) sampleMembers() []ring.NodeID {
 	return members[:min(len(members), 2*majoritySample)]
 }
 
-// Open syncs the registry with other members, creates a gossip key if the registry lacks one, and starts
-// accepting credentials. It normally takes at most two seconds. A newcomer has no registry of its
-// own to rely on, so it retries until a member responds or ctx ends.
+// Open syncs the registry with other members, creates a gossip key if the registry lacks one, and
+// starts accepting credentials. It normally takes at most two seconds. A newcomer has no registry
+// of its own to rely on, so it retries until a member responds or ctx ends.
 func (g *Guard) Open(ctx context.Context, newcomer bool) error {
 	if g.opts.Certs == nil {
 		return nil
 	}
+
 	for {
 		if newcomer {
 			g.FetchRevocations(ctx)
 		}
+
 		members := g.sampleMembers()
 		if failed := callAll(ctx, members, g.pull); !newcomer || len(failed) < len(members) {
 			break
 		}
+
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-time.After(pullInterval / 4):
 		}
 	}
+
 	g.recordSync(g.opts.Self, time.Now())
 	_, err := g.commit(func(c *registry.Change) {
 		if len(g.Registry().GossipKeys()) == 0 {
@@ -299,17 +322,21 @@ func (g *Guard) Run(ctx context.Context) error {
 	if g.opts.Certs == nil {
 		return nil
 	}
+
 	var pulls sync.WaitGroup
 	defer g.cleanUp()
 	defer pulls.Wait()
+
 	tick := time.NewTicker(pullInterval)
 	defer tick.Stop()
+
 	for round := 1; ; round++ {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
 		}
+
 		// Pull in the background, so that a hung member does not delay later rounds. Each pull ends
 		// within callTimeout.
 		pulls.Go(func() { callAll(ctx, g.pullTargets(round), g.pull) })
@@ -334,6 +361,7 @@ func (g *Guard) pullTargets(round int) (partners []ring.NodeID) {
 	self, _ := slices.BinarySearchFunc(members, g.opts.Self, ring.NodeID.Compare)
 	var nearby, dead []ring.NodeID
 	var alive uint
+
 	for _, id := range slices.Concat(members[self:], members[:self]) {
 		if !g.opts.Alive(id) {
 			dead = append(dead, id)
@@ -341,11 +369,13 @@ func (g *Guard) pullTargets(round int) (partners []ring.NodeID) {
 			nearby = append(nearby, id)
 		}
 	}
+
 	for _, group := range [][]ring.NodeID{nearby, dead} {
 		if len(group) > 0 {
 			partners = append(partners, group[round%len(group)])
 		}
 	}
+
 	return partners
 }
 
@@ -364,6 +394,7 @@ func (g *Guard) newChange() *registry.Change {
 func (g *Guard) commit(edit func(*registry.Change)) ([]registry.Record, error) {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()
+
 	change := g.newChange()
 	edit(change)
 	next, records, err := change.Done()
@@ -373,6 +404,7 @@ func (g *Guard) commit(edit func(*registry.Change)) ([]registry.Record, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g.publish(next)
 	return records, nil
 }
@@ -385,10 +417,12 @@ func (g *Guard) Change(ctx context.Context, edit func(*registry.Change)) (pendin
 	if !g.open.Load() {
 		return nil, errors.New("the user registry is not open yet")
 	}
+
 	records, err := g.commit(edit)
 	if err != nil {
 		return nil, err
 	}
+
 	return callAll(context.WithoutCancel(ctx), g.opts.Members(), func(ctx context.Context, id ring.NodeID) error {
 		_, err := exchangeMethod.Call(ctx, g.opts.Peers, id, exchange{Records: records})
 		return err
@@ -415,6 +449,7 @@ func (g *Guard) RotateGossipKey(ctx context.Context) (pending []ring.NodeID, err
 			break
 		}
 	}
+
 	return pending, err
 }
 
@@ -427,10 +462,14 @@ func addGossipKey(c *registry.Change) registry.Key {
 // use the session and returns the session's secret, which every node accepts.
 func (g *Guard) SignIn(ctx context.Context, c *Caller) (secret string, err error) {
 	if c.Method != ByPassword && c.Method != ByToken || c.credential == nil {
-		return "", g.Reject(c, unauthenticated("sign-in without password or token", "Signing in requires a password or a token in the Authorization header."))
+		return "", g.Reject(c, unauthenticated("sign-in without password or token",
+			"Signing in requires a password or a token in the Authorization header."))
 	}
+
 	secret, session := NewSecret(SessionLifetime)
-	if _, err := g.Change(ctx, func(change *registry.Change) { change.AddSession(*c.credential, session) }); err != nil {
+	if _, err := g.Change(ctx, func(change *registry.Change) {
+		change.AddSession(*c.credential, session)
+	}); err != nil {
 		return "", err
 	}
 	return secret, g.Identify(ctx, c, Credentials{Session: secret})

@@ -27,7 +27,8 @@ const (
 	secretBytes = 32
 )
 
-var tokenPattern = regexp.MustCompile(fmt.Sprintf(`%s[0-9a-f]{%d}_[0-9a-f]{%d}`, client.TokenPrefix, 2*idBytes, 2*secretBytes))
+var tokenPattern = regexp.MustCompile(fmt.Sprintf(`%s[0-9a-f]{%d}_[0-9a-f]{%d}`,
+	client.TokenPrefix, 2*idBytes, 2*secretBytes))
 
 // FindToken returns the ID of the first token in text, or "" if there is none.
 func FindToken(text string) (id string) {
@@ -68,6 +69,7 @@ func (g *Guard) verifySecret(reg *registry.Registry, c *Caller, kind registry.Ki
 		c.credential = &record
 		return nil
 	}
+
 	rejection := badCredential(c.Method)
 	if !g.passwords.bySource.take("secrets " + sourceKey(c.From)) {
 		rejection = rateLimited()
@@ -77,6 +79,7 @@ func (g *Guard) verifySecret(reg *registry.Registry, c *Caller, kind registry.Ki
 		// record only the ID that the caller claimed.
 		rejection.Reason = fmt.Sprintf("revoked %s %s of %s", c.Method, record.Name, reg.Owner(record))
 	}
+
 	return rejection
 }
 
@@ -95,7 +98,11 @@ func badCredential(m Method) *Rejection {
 const RateLimitRetryDelay = 10 * time.Second
 
 func rateLimited() *Rejection {
-	return &Rejection{ErrLimited, fmt.Sprintf("Too many failed authentication attempts. Try again in %v.", RateLimitRetryDelay), "too many tries"}
+	return &Rejection{
+		ErrLimited,
+		fmt.Sprintf("Too many failed authentication attempts. Try again in %v.", RateLimitRetryDelay),
+		"too many tries",
+	}
 }
 
 // The minimum and maximum length of a password, in bytes.
@@ -138,8 +145,12 @@ type passwordVerifier struct {
 
 func newPasswordVerifier() *passwordVerifier {
 	return &passwordVerifier{
-		hashing: make(chan struct{}, maxHashing), cacheKey: randomBytes(sha256.Size), cache: map[string]time.Time{},
-		byPair: newLimiter(10, RateLimitRetryDelay), bySource: newLimiter(50, time.Second), byUser: newLimiter(50, 2*time.Second),
+		hashing:  make(chan struct{}, maxHashing),
+		cacheKey: randomBytes(sha256.Size),
+		cache:    map[string]time.Time{},
+		byPair:   newLimiter(10, RateLimitRetryDelay),
+		bySource: newLimiter(50, time.Second),
+		byUser:   newLimiter(50, 2*time.Second),
 	}
 }
 
@@ -156,20 +167,29 @@ func (g *Guard) HashPassword(ctx context.Context, password string) (string, erro
 func (p *passwordVerifier) hash(ctx context.Context, password, salt string) (string, *Rejection) {
 	ctx, cancel := context.WithTimeout(ctx, hashWait)
 	defer cancel()
+
 	select {
 	case p.hashing <- struct{}{}:
 		defer func() { <-p.hashing }()
-		return hashFormat + salt + string(argon2.IDKey([]byte(password), []byte(salt), argonPasses, argonKiB, 1, sha256.Size)), nil
+		return hashFormat + salt +
+			string(argon2.IDKey([]byte(password), []byte(salt), argonPasses, argonKiB, 1, sha256.Size)), nil
 	case <-ctx.Done():
-		return "", &Rejection{ErrNotReady, "This node is busy checking other passwords. Try again, or use a token.", "busy with passwords"}
+		return "", &Rejection{
+			ErrNotReady,
+			"This node is busy checking other passwords. Try again, or use a token.",
+			"busy with passwords",
+		}
 	}
 }
 
-func (p *passwordVerifier) verify(ctx context.Context, reg *registry.Registry, c *Caller, creds Credentials) *Rejection {
+func (p *passwordVerifier) verify(
+	ctx context.Context, reg *registry.Registry, c *Caller, creds Credentials,
+) *Rejection {
 	if reg.Has(registry.Key{Kind: registry.User, Name: creds.User}) {
 		// An unknown name may be a password typed into the wrong field, so it is not logged.
 		c.User = creds.User
 	}
+
 	record := reg.Password(creds.User)
 	from := sourceKey(c.From)
 	// Check this limit before the cache. Otherwise an attacker could test guesses against the cache
@@ -177,9 +197,11 @@ func (p *passwordVerifier) verify(ctx context.Context, reg *registry.Registry, c
 	if p.byPair.exhausted(from + " " + creds.User) {
 		return rateLimited()
 	}
+
 	// The cache key includes the stored hash, so changing the password invalidates the entry.
 	mac := hmac.New(sha256.New, p.cacheKey)
 	fmt.Fprintf(mac, "%q %q %q %q", from, creds.User, creds.Password, record.Secret)
+
 	entry := string(mac.Sum(nil))
 	if !p.isCached(entry) {
 		// Deduplicate concurrent verifications, so that a client that opens many connections at
@@ -191,10 +213,12 @@ func (p *passwordVerifier) verify(ctx context.Context, reg *registry.Registry, c
 			}
 			return rejection, nil
 		})
+
 		if rejection := result.(*Rejection); rejection != nil {
 			return rejection
 		}
 	}
+
 	c.credential = &record
 	return nil
 }
@@ -207,10 +231,12 @@ func (p *passwordVerifier) compare(ctx context.Context, from string, creds Crede
 	if !p.byPair.take(pair) || !p.bySource.take(from) || !p.byUser.take(creds.User) {
 		return rateLimited()
 	}
+
 	salt := string(make([]byte, saltBytes))
 	if rest, ok := strings.CutPrefix(stored, hashFormat); ok && len(rest) > saltBytes {
 		salt = rest[:saltBytes]
 	}
+
 	hash, rejection := p.hash(ctx, creds.Password, salt)
 	if rejection != nil {
 		return rejection
@@ -218,6 +244,7 @@ func (p *passwordVerifier) compare(ctx context.Context, from string, creds Crede
 	if subtle.ConstantTimeCompare([]byte(hash), []byte(stored)) != 1 {
 		return badCredential(ByPassword)
 	}
+
 	p.byPair.refund(pair)
 	p.bySource.refund(from)
 	p.byUser.refund(creds.User)
@@ -233,6 +260,7 @@ func (p *passwordVerifier) isCached(entry string) bool {
 func (p *passwordVerifier) addToCache(entry string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	now := time.Now()
 	for other, until := range p.cache {
 		if len(p.cache) >= maxCached || now.After(until) {

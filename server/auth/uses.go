@@ -66,6 +66,7 @@ type useLog struct {
 func (l *useLog) add(u Use) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.byKey == nil {
 		l.byKey = make(map[useKey]Use)
 	}
@@ -80,12 +81,22 @@ func (g *Guard) recordUse(c *Caller) {
 	if c.credential == nil || c.Method != ByToken && c.Method != ByCertificate {
 		return
 	}
+
 	now := time.Now()
 	record := func(ca *x509.Certificate, issued, expires time.Time) {
 		if expires.Sub(now) >= useHorizon {
 			return
 		}
-		u := Use{Method: c.Method, User: c.User, Credential: c.Credential(), ExpiresMS: expires.UnixMilli(), UsedMS: now.UnixMilli(), Lifetime: max(0, expires.Sub(issued))}
+
+		u := Use{
+			Method:     c.Method,
+			User:       c.User,
+			Credential: c.Credential(),
+			ExpiresMS:  expires.UnixMilli(),
+			UsedMS:     now.UnixMilli(),
+			Lifetime:   max(0, expires.Sub(issued)),
+		}
+
 		if ca != nil {
 			u.CA = ca.Subject.String()
 		}
@@ -122,8 +133,10 @@ func (l *useLog) touch(key useKey, now time.Time) {
 func (g *Guard) RecentUses() (uses []Use) {
 	reg := g.Registry()
 	now := time.Now()
+
 	g.uses.mu.Lock()
 	defer g.uses.mu.Unlock()
+
 	for key, u := range g.uses.byKey {
 		if u.isObsolete(reg, now) {
 			delete(g.uses.byKey, key)
@@ -131,9 +144,12 @@ func (g *Guard) RecentUses() (uses []Use) {
 			uses = append(uses, u)
 		}
 	}
+
 	slices.SortFunc(uses, func(a, b Use) int {
-		return cmp.Or(cmp.Compare(a.ExpiresMS, b.ExpiresMS), cmp.Compare(a.Credential, b.Credential), cmp.Compare(a.CA, b.CA))
+		return cmp.Or(cmp.Compare(a.ExpiresMS, b.ExpiresMS),
+			cmp.Compare(a.Credential, b.Credential), cmp.Compare(a.CA, b.CA))
 	})
+
 	return uses
 }
 
@@ -145,5 +161,7 @@ func (u Use) isObsolete(reg *registry.Registry, now time.Time) bool {
 	case u.Method == ByToken:
 		return !reg.InForce(reg.Get(registry.Key{Kind: registry.Token, Name: u.Credential}))
 	}
-	return reg.Has(registry.Key{Kind: registry.Certificate, Name: u.Credential}) || !reg.Get(registry.Key{Kind: registry.User, Name: u.User}).IsSet()
+
+	return reg.Has(registry.Key{Kind: registry.Certificate, Name: u.Credential}) ||
+		!reg.Get(registry.Key{Kind: registry.User, Name: u.User}).IsSet()
 }

@@ -49,9 +49,22 @@ func inWorld(t *testing.T, story func(w *world)) {
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, Cluster: clustertest.New(t, clustertest.Options{Nodes: 5, Partitions: 1, Sync: true})}
 	w.Net.Intercept(w.intercept)
-	o := Options{Archive: archive.Config{Targets: []string{t.TempDir()}}, BytesPerSecond: 1 << 30, Pressure: func() float64 { return 0 },
-		Replica: replica.New(ring.NodeID{9}, nil), Peers: w.Net.Caller(ring.NodeID{9}), Membership: w, Buckets: w, Registers: noRegisters{}, Links: noLinks{}, Cluster: func() string { return "c" },
-		PeerName: func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) }, Now: time.Now, Logger: slog.New(slog.DiscardHandler)}
+	o := Options{
+		Archive:        archive.Config{Targets: []string{t.TempDir()}},
+		BytesPerSecond: 1 << 30,
+		Pressure:       func() float64 { return 0 },
+		Replica:        replica.New(ring.NodeID{9}, nil),
+		Peers:          w.Net.Caller(ring.NodeID{9}),
+		Membership:     w,
+		Buckets:        w,
+		Registers:      noRegisters{},
+		Links:          noLinks{},
+		Cluster:        func() string { return "c" },
+		PeerName:       func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) },
+		Now:            time.Now,
+		Logger:         slog.New(slog.DiscardHandler),
+	}
+
 	w.runner = New(o)
 	w.runner.setOpen(true)
 	for _, id := range slices.AppendSeq(w.Ring.Targets(0), clustertest.StableView(w.Ring, 0).Fallbacks(0)) {
@@ -61,6 +74,7 @@ func newWorld(t *testing.T) *world {
 		w.Net.Serve(id, member.handlers...)
 		w.members = append(w.members, member)
 	}
+
 	w.newEpoch(ring.NodeID{})
 	return w
 }
@@ -87,12 +101,15 @@ func (w *world) newEpoch(leaving ring.NodeID) {
 func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
 	i := slices.IndexFunc(w.members, func(s *Service) bool { return s.opts.Replica.Self() == call.To })
 	time.Sleep(time.Duration(1+i) * time.Millisecond) // gives concurrent requests a deterministic order
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.calls--
 	if w.calls == 0 {
 		w.event()
 	}
+
 	if err := w.fails[call.To]; err != nil && call.Method != inventoryMethod.Endpoint {
 		return err
 	}
@@ -101,7 +118,9 @@ func (w *world) intercept(ctx context.Context, call rpctest.Call, next rpctest.D
 
 func (*world) Refresh(context.Context, ring.NodeID) error { return nil }
 
-func (*world) ChangeBuckets(_ context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, []ring.NodeID, error) {
+func (*world) ChangeBuckets(
+	_ context.Context, change func(bucket.Registry) (bucket.Registry, error),
+) (bucket.Registry, []ring.NodeID, error) {
 	g, err := change(nil)
 	return g, nil, err
 }
@@ -120,7 +139,10 @@ func (noRegisters) EpochAbove(uint64) error { return nil }
 func (noRegisters) Empty(context.Context, string) (bool, error) { return false, nil }
 
 func (w *world) run(kind client.JobKind) client.BackupJob {
-	j, err := w.runner.start(w.t.Context(), client.BackupRequest{Kind: kind, Target: w.runner.opts.Archive.Targets[0]}, false)
+	j, err := w.runner.start(w.t.Context(), client.BackupRequest{
+		Kind:   kind,
+		Target: w.runner.opts.Archive.Targets[0],
+	}, false)
 	w.must(j, err)
 	<-j.ended
 	return j.report()
@@ -132,6 +154,7 @@ func (w *world) valueOf(ref object.Ref) (value string) {
 	keys, err := d.list(w.t.Context(), 0, new(listing), nil)
 	w.must(keys, err)
 	w.must(nil, d.copyChanged(w.t.Context(), keys))
+
 	for text, o := range map[string]object.Object{"old": older, "new": newer} {
 		if o.Hash(ref.Bucket, ref.Key) == keys[ref] {
 			return text
@@ -151,7 +174,10 @@ func (w *world) drop(i int) { w.must(nil, w.store(i).DropPartition(0)) }
 
 func written(seq uint64, value string) object.Object {
 	dot := version.Dot{Actor: 1, Seq: seq}
-	return object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte(value), Tombstone: value == ""}}}
+	return object.Object{
+		Vector:   version.Vector{dot},
+		Siblings: []object.Sibling{{Dot: dot, Value: []byte(value), Tombstone: value == ""}},
+	}
 }
 
 var older, newer, tombstone = written(1, "old"), written(2, "new"), written(3, "")
@@ -162,6 +188,7 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 		ref := object.Ref{Bucket: "b", Key: "k"}
 		hint := func(at int) { w.must(w.store(at).MergeHint(w.id(0), ref, newer)) }
 		unhint := func(at int) { w.must(w.store(at).DropHint(w.id(0), ref, newer.Hash(ref.Bucket, ref.Key))) }
+
 		purge := func(members ...int) {
 			for _, i := range members {
 				o, _ := w.store(i).Get(ref)
@@ -169,17 +196,34 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 				w.must(nil, err)
 			}
 		}
+
 		for _, c := range []struct {
 			name, want    string
 			before, event func()
 		}{
 			{"a hint is delivered", "new", func() { hint(4) }, func() { w.hold(ref, newer, 0); unhint(4) }},
-			{"a leaving member moves a hint", "new", func() { hint(4); w.newEpoch(w.id(4)) }, func() { hint(3); unhint(4) }},
+			{"a leaving member moves a hint", "new", func() { hint(4); w.newEpoch(w.id(4)) }, func() {
+				hint(3)
+				unhint(4)
+			}},
 			{"a member begins to leave", "new", func() { hint(4) }, func() { w.newEpoch(w.id(4)); hint(3); unhint(4) }},
-			{"a former owner hands over", "new", func() { w.hold(ref, newer, 3) }, func() { w.hold(ref, newer, 0, 1, 2); w.drop(3) }},
-			{"an owner fails", "new", func() { w.hold(ref, newer, 1, 2) }, func() { w.fails = map[ring.NodeID]error{w.id(1): store.ErrCorrupt} }},
-			{"a delete is purged", "", func() { w.hold(ref, tombstone, 1, 2) }, func() { w.newEpoch(ring.NodeID{}); purge(0, 1, 2) }},
-			{"a former owner is cleared", "", func() { w.hold(ref, older, 3); w.hold(ref, tombstone, 0, 1, 2) }, func() { purge(3, 0, 1, 2) }},
+			{"a former owner hands over", "new", func() { w.hold(ref, newer, 3) }, func() {
+				w.hold(ref, newer, 0, 1, 2)
+				w.drop(3)
+			}},
+			{"an owner fails", "new", func() { w.hold(ref, newer, 1, 2) }, func() {
+				w.fails = map[ring.NodeID]error{w.id(1): store.ErrCorrupt}
+			}},
+			{"a delete is purged", "", func() { w.hold(ref, tombstone, 1, 2) }, func() {
+				w.newEpoch(ring.NodeID{})
+				purge(0, 1, 2)
+			}},
+			{
+				"a former owner is cleared",
+				"",
+				func() { w.hold(ref, older, 3); w.hold(ref, tombstone, 0, 1, 2) },
+				func() { purge(3, 0, 1, 2) },
+			},
 		} {
 			for n := 1; n == 1 || w.calls <= 0; n++ {
 				w.newEpoch(ring.NodeID{})
@@ -191,6 +235,7 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 				if got := w.valueOf(ref); got != c.want {
 					t.Errorf("%s before request %d: got %q, want %q", c.name, n, got, c.want)
 				}
+
 				purge(0, 1, 2, 3)
 				unhint(3)
 				unhint(4)
@@ -199,20 +244,23 @@ func TestBackupIncludesWritesThatMove(t *testing.T) {
 	})
 }
 
-// A restore does not write a key that already has the saved value. An interrupted restore can have left
-// that value only in memory, or on fewer replicas than a moving partition requires.
+// A restore does not write a key that already has the saved value. An interrupted restore can have
+// left that value only in memory, or on fewer replicas than a moving partition requires.
 func TestRestoreSkipsOnlyDurableKeys(t *testing.T) {
 	inWorld(t, func(w *world) {
 		ref := object.Ref{Bucket: "b", Key: "k"}
 		w.hold(ref, older, 0, 1, 2)
 		w.run(client.JobCreate)
+
 		for i := range 3 {
 			w.drop(i)
 			w.must(w.store(i).Merge(ref, older)) // The write is not synced, because nothing waits for it.
 		}
+
 		if job := w.run(client.JobRestore); job.State != client.JobDone || job.Equal != 1 {
 			t.Fatalf("the restore ended as %+v", job)
 		}
+
 		for i := range 3 {
 			if !w.store(i).IsDurable(ref) {
 				t.Errorf("the restore succeeded before owner %d had synced the key", i)
@@ -225,6 +273,7 @@ func TestRestoreSkipsOnlyDurableKeys(t *testing.T) {
 		for _, s := range append(w.members, w.runner) {
 			s.opts.Replica.SetView(moving)
 		}
+
 		w.fails = map[ring.NodeID]error{w.id(2): store.ErrCorrupt, w.id(3): store.ErrCorrupt}
 		if job := w.run(client.JobRestore); job.State == client.JobDone {
 			t.Error("the restore succeeded with two of four replicas")
@@ -252,6 +301,7 @@ func TestInventoryOmitsFormerOwnersWithoutKeys(t *testing.T) {
 		disk := w.Nodes[slices.Index(w.IDs, w.id(formerOwner))].Store
 		disk.Fail(store.ErrCorrupt, store.CallRoot)
 		expect("a former owner whose root is damaged", formerOwner, 0)
+
 		disk.Before(store.CallRoot, nil)
 
 		disk.Before(store.CallScan, func(object.Ref) error { t.Error("the inventory searched the tables"); return nil })
@@ -261,13 +311,18 @@ func TestInventoryOmitsFormerOwnersWithoutKeys(t *testing.T) {
 	})
 }
 
-// Three owners and a former owner hold every combination of an old, a new and a concurrent large value.
+// Three owners and a former owner hold every combination of an old, a new and a concurrent large
+// value.
 func TestLargeValuesAreReadOnce(t *testing.T) {
 	const size = 2 * bulkThreshold
 	concurrent := written(1, strings.Repeat("c", size))
 	concurrent.Vector[0].Actor, concurrent.Siblings[0].Dot.Actor = 2, 2
-	versions := [...]object.Object{written(1, strings.Repeat("o", size)), written(2, strings.Repeat("n", size)), concurrent}
-	versions[1].Siblings[0].Attempt = object.AttemptFirst // A merge now prefers a copy without the value to the original.
+	versions := [...]object.Object{
+		written(1, strings.Repeat("o", size)), written(2, strings.Repeat("n", size)), concurrent,
+	}
+
+	// A merge now prefers a copy without the value to the original.
+	versions[1].Siblings[0].Attempt = object.AttemptFirst
 	inWorld(t, func(w *world) {
 		const n = len(versions)
 		for combination := range n * n * n * n {
@@ -278,12 +333,14 @@ func TestLargeValuesAreReadOnce(t *testing.T) {
 				w.hold(ref, versions[i], member)
 				want = object.Merge(want, versions[i])
 			}
+
 			c := newCluster(&job{Service: w.runner})
 			var got readResult
 			w.must(nil, c.step(w.t.Context(), func(v *inventory) (err error) {
 				got, err = c.read(w.t.Context(), v, []object.Ref{ref}, v.locate)
 				return err
 			}))
+
 			if !reflect.DeepEqual(got.objects[0], want) {
 				t.Errorf("versions %v: the result is not the merge of the replicas", held)
 			}
@@ -301,27 +358,34 @@ func TestPagesAndQuorums(t *testing.T) {
 		for _, s := range w.members {
 			s.pageBytes = pageBytes
 		}
+
 		const hints, large = pageBytes/keyCost + 2, 5
 		for i := range hints {
 			w.must(w.store(4).MergeHint(w.id(min(i, 1)), object.Ref{Bucket: "h", Key: fmt.Sprint(i)}, newer))
 		}
+
 		for i := range large {
 			w.hold(object.Ref{Bucket: "b", Key: fmt.Sprint(i)}, written(1, strings.Repeat("v", pageBytes/2)), i%2)
 		}
+
 		const long = pageBytes/store.MaxKeyBytes + 1
 		for i := range long {
 			w.hold(object.Ref{Bucket: "l", Key: fmt.Sprintf("%*d", store.MaxKeyBytes, i)}, newer, 0)
 		}
+
 		if job := w.run(client.JobCreate); job.State != client.JobDone || job.Keys != hints+large+long {
 			t.Errorf("backup: %+v", job)
 		}
+
 		w.drop(1)
-		if job := w.run(client.JobRestore); job.State != client.JobDone || job.Keys != large/2 || job.Keys+job.Equal != hints+large+long {
+		if job := w.run(client.JobRestore); job.State != client.JobDone ||
+			job.Keys != large/2 || job.Keys+job.Equal != hints+large+long {
 			t.Errorf("restore: %+v", job)
 		}
 		if root, _ := w.store(2).Root(0); root.Keys < large+long {
 			t.Errorf("the restore has left a replica with %d keys", root.Keys)
 		}
+
 		w.fails = map[ring.NodeID]error{w.id(0): store.ErrCorrupt, w.id(1): rpc.ErrOverloaded}
 		_, err := newCluster(&job{Service: w.runner}).list(w.t.Context(), 0, new(listing), []string{"b"})
 		if err == nil {
@@ -338,22 +402,30 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 			w.must(b, err)
 			return b
 		}
+
 		w.hold(ref("stale"), older, 0, 1, 2)
 		w.hold(ref("intact"), older, 0, 1, 2)
 		w.must(nil, w.store(0).AddLostKeys([]object.Ref{ref("stale"), ref("missing")}, nil))
 		if b := latest(); b.KeysInDoubt != 2 || b.PartitionsInDoubt != 0 {
 			t.Errorf("with two lost keys: %+v", b)
 		}
+
 		w.must(nil, w.store(0).AcceptLostKeys())
 
 		for i := range 3 {
 			w.drop(i)
 		}
+
 		w.hold(ref("missing"), newer, 0, 1, 2)
 		w.hold(ref("later"), newer, 0, 1, 2)
-		j, err := w.runner.start(w.t.Context(), client.BackupRequest{Kind: client.JobRestore, Target: w.runner.opts.Archive.Targets[0], Rewind: true}, false)
+		j, err := w.runner.start(w.t.Context(), client.BackupRequest{
+			Kind:   client.JobRestore,
+			Target: w.runner.opts.Archive.Targets[0],
+			Rewind: true,
+		}, false)
 		w.must(j, err)
 		<-j.ended
+
 		job := j.report()
 		if job.Keys != 2 || job.InDoubt != 1 || job.Deleted != 1 || w.valueOf(ref("missing")) != "new" {
 			t.Errorf("want a rewind that reports one key in doubt and does not delete the other: %+v", job)
@@ -362,10 +434,12 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 		if b := latest(); b.KeysInDoubt+b.PartitionsInDoubt != 0 {
 			t.Errorf("after the loss was accepted: %+v", b)
 		}
+
 		w.must(nil, w.store(1).AddLostKeys(nil, []uint32{0}))
 		if b := latest(); b.PartitionsInDoubt != 1 {
 			t.Errorf("with lost keys whose names are unknown: %+v", b)
 		}
+
 		w.must(nil, w.store(1).AcceptLostKeys())
 		local := w.runner.opts.Replica
 		local.SetView(local.View().WithLogLosses(map[int]ring.LogLoss{0: ring.MajorityLost}))
@@ -376,14 +450,20 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 }
 
 func TestSelectReusable(t *testing.T) {
-	parts := []oldPart{{bytes: archive.PartBytes, used: archive.PartBytes / 2}, {bytes: archive.PartBytes, used: archive.PartBytes/2 - 1}}
+	parts := []oldPart{
+		{bytes: archive.PartBytes, used: archive.PartBytes / 2},
+		{bytes: archive.PartBytes, used: archive.PartBytes/2 - 1},
+	}
+
 	for i := range maxSmallParts {
 		parts = append(parts, oldPart{bytes: 10 + i, used: 10 + i})
 	}
+
 	parts = selectReusable(parts)
 	if len(parts) != 1+maxSmallParts {
 		t.Errorf("%d parts are kept, want all but the one that is mostly dead", len(parts))
 	}
+
 	parts = selectReusable(append(parts, oldPart{bytes: 99, used: 99}))
 	if len(parts) != 1+keptSmallParts || parts[1].bytes != 99 {
 		t.Errorf("got %v, want the largest", parts)
@@ -391,7 +471,9 @@ func TestSelectReusable(t *testing.T) {
 }
 
 func TestRateLimit(t *testing.T) {
-	for _, c := range []struct{ cores, own, heard, seconds float64 }{{2, 0, 0, 10}, {2, 0.5, 0, 166}, {64, 0.5, 0, 50}, {4, 0, 0.5, 83}, {4, 0.1, 1, 200}} {
+	for _, c := range []struct{ cores, own, heard, seconds float64 }{
+		{2, 0, 0, 10}, {2, 0.5, 0, 166}, {64, 0.5, 0, 50}, {4, 0, 0.5, 83}, {4, 0.1, 1, 200},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newRateLimiter(1000, int(c.cores), func() float64 { return c.own })
 			began := time.Now()
@@ -409,10 +491,23 @@ func TestRateLimit(t *testing.T) {
 func TestBackupSelectionForRestore(t *testing.T) {
 	at := func(s int64) client.Time { return client.Time{Time: time.Unix(s, 0)} }
 	backup := func(id string, state client.BackupState, finished int64, only ...string) client.Backup {
-		return client.Backup{ID: id, State: state, Cluster: "c", Updated: at(finished), SelectedBuckets: only, Buckets: []client.BackupBucket{{Name: "a"}, {Name: "b"}}}
+		return client.Backup{
+			ID:              id,
+			State:           state,
+			Cluster:         "c",
+			Updated:         at(finished),
+			SelectedBuckets: only,
+			Buckets:         []client.BackupBucket{{Name: "a"}, {Name: "b"}},
+		}
 	}
-	all := []client.Backup{backup("running", client.BackupUnfinished, 40), backup("of a", client.BackupComplete, 30, "a"),
-		backup("second", client.BackupComplete, 20), backup("first", client.BackupComplete, 10)}
+
+	all := []client.Backup{
+		backup("running", client.BackupUnfinished, 40),
+		backup("of a", client.BackupComplete, 30, "a"),
+		backup("second", client.BackupComplete, 20),
+		backup("first", client.BackupComplete, 10),
+	}
+
 	for _, c := range []struct {
 		request client.BackupRequest
 		want    string
@@ -429,12 +524,14 @@ func TestBackupSelectionForRestore(t *testing.T) {
 			t.Errorf("%+v: got %q, %v; want %q", c.request, got.ID, err, c.want)
 		}
 	}
+
 	for _, c := range []struct{ damage, want string }{{"second", "first"}, {"first", "second"}} {
 		all[indexOf(all, c.damage)].State = client.BackupDamaged
 		if got, err := selectForRestore(all, client.BackupRequest{}); err != nil || got.ID != c.want {
 			t.Errorf("after damage to the %s backup: got %q, %v; want %q", c.damage, got.ID, err, c.want)
 		}
 	}
+
 	all[0] = client.Backup{State: client.BackupUnreadable}
 	if got, err := selectForRestore(all, client.BackupRequest{}); err == nil {
 		t.Errorf("%q was taken in place of a later one that is damaged", got.ID)
@@ -443,8 +540,10 @@ func TestBackupSelectionForRestore(t *testing.T) {
 
 func TestInvalidRequests(t *testing.T) {
 	for _, r := range []client.BackupRequest{
-		{}, {Kind: client.JobCreate, DryRun: true}, {Kind: client.JobCreate, Buckets: []string{"a=b"}}, {Kind: client.JobVerify, Rewind: true},
-		{Kind: client.JobPrune, Buckets: []string{"a"}}, {Kind: client.JobRestore, Buckets: []string{"a=b", "b"}}, {Kind: client.JobRestore, Buckets: []string{"a=b~1"}},
+		{}, {Kind: client.JobCreate, DryRun: true},
+		{Kind: client.JobCreate, Buckets: []string{"a=b"}}, {Kind: client.JobVerify, Rewind: true},
+		{Kind: client.JobPrune, Buckets: []string{"a"}}, {Kind: client.JobRestore, Buckets: []string{"a=b", "b"}},
+		{Kind: client.JobRestore, Buckets: []string{"a=b~1"}},
 	} {
 		r.Target = "/backups"
 		if err := validateRequest(r); !errors.Is(err, ErrInvalid) {

@@ -18,6 +18,7 @@ func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Bac
 	} else {
 		b, err = latestBackup(all, r)
 	}
+
 	switch {
 	case err != nil:
 		return b, err
@@ -26,12 +27,15 @@ func selectForRestore(all []client.Backup, r client.BackupRequest) (b client.Bac
 	case b.Cluster == "": // The manifest cannot be read.
 		return b, reject(ErrTarget, "%s; to restore a different backup, specify its ID", b.Error)
 	}
+
 	for _, name := range r.Buckets {
 		from, _ := parseRename(name)
 		if !slices.ContainsFunc(b.Buckets, func(in client.BackupBucket) bool { return in.Name == from }) {
-			return b, reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show", b.ID, from)
+			return b, reject(ErrNotFound, "backup %s has no bucket %s; list its buckets with starling backup show",
+				b.ID, from)
 		}
 	}
+
 	return b, nil
 }
 
@@ -44,8 +48,10 @@ func matchingBackups(all []client.Backup, r client.BackupRequest) []client.Backu
 			from, _ := parseRename(name)
 			return partial(b) && !slices.Contains(b.SelectedBuckets, from)
 		}
-		return b.State == client.BackupUnfinished || !r.At.IsZero() && b.Updated.After(r.At.Time) || slices.ContainsFunc(r.Buckets, lacks)
+		return b.State == client.BackupUnfinished ||
+			!r.At.IsZero() && b.Updated.After(r.At.Time) || slices.ContainsFunc(r.Buckets, lacks)
 	})
+
 	if complete := slices.DeleteFunc(slices.Clone(all), partial); len(r.Buckets) == 0 && len(complete) > 0 {
 		return complete
 	}
@@ -61,12 +67,15 @@ func matchingBackups(all []client.Backup, r client.BackupRequest) []client.Backu
 func latestBackup(all []client.Backup, r client.BackupRequest) (client.Backup, error) {
 	all = matchingBackups(all, r)
 	if len(all) == 0 {
-		return client.Backup{}, reject(ErrNotFound, "no complete backup in the target matches the request; list backups with starling backup ls")
+		return client.Backup{}, reject(ErrNotFound,
+			"no complete backup in the target matches the request; list backups with starling backup ls")
 	}
+
 	readable := slices.DeleteFunc(slices.Clone(all), func(b client.Backup) bool { return b.Cluster == "" })
 	if slices.ContainsFunc(readable, func(b client.Backup) bool { return b.Cluster != readable[0].Cluster }) {
 		return client.Backup{}, invalid("the target contains backups of several clusters; specify a backup ID")
 	}
+
 	if i := slices.IndexFunc(all, func(b client.Backup) bool { return b.State != client.BackupDamaged }); i >= 0 {
 		return all[i], nil
 	}
@@ -83,6 +92,7 @@ func (j *job) chooseBackup(ctx context.Context, all []client.Backup) (string, er
 	if err != nil {
 		return "", err
 	}
+
 	j.update(func(s *client.BackupJob) { s.Backup = b.ID })
 	j.noteChoice(all, b)
 	return b.ID, nil
@@ -95,6 +105,7 @@ func (j *job) selectIntact(ctx context.Context, all []client.Backup) (client.Bac
 	if err != nil {
 		return client.Backup{}, err
 	}
+
 	for {
 		b, err := selectForRestore(all, j.request)
 		if err != nil || b.State != client.BackupComplete {
@@ -107,8 +118,8 @@ func (j *job) selectIntact(ctx context.Context, all []client.Backup) (client.Bac
 	}
 }
 
-// noteChoice warns the operator if the chosen backup is damaged, or does not have the latest data of
-// every bucket.
+// noteChoice warns the operator if the chosen backup is damaged, or does not have the latest data
+// of every bucket.
 func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
 	if chosen.State == client.BackupDamaged {
 		j.addNote("Backup %s is damaged: %s.", chosen.ID, chosen.Error)
@@ -116,19 +127,25 @@ func (j *job) noteChoice(all []client.Backup, chosen client.Backup) {
 	if j.request.Backup != "" {
 		return
 	}
+
 	matching := matchingBackups(all, j.request)
 	for _, newer := range matching[:indexOf(matching, chosen.ID)] {
-		j.addNote("The newer backup %s was skipped because %s. To restore its intact files, use --backup.", newer.ID, newer.Error)
+		j.addNote("The newer backup %s was skipped because %s. To restore its intact files, use --backup.",
+			newer.ID, newer.Error)
 	}
+
 	if len(j.request.Buckets) > 0 {
 		return
 	}
 	if len(chosen.SelectedBuckets) > 0 {
-		j.addNote("This backup contains only %s. The target has no backup of all buckets.", words.List(chosen.SelectedBuckets))
+		j.addNote("This backup contains only %s. The target has no backup of all buckets.",
+			words.List(chosen.SelectedBuckets))
 	}
+
 	for _, newer := range all[:indexOf(all, chosen.ID)] {
 		if newer.State == client.BackupComplete && len(newer.SelectedBuckets) > 0 && j.request.At.IsZero() {
-			j.addNote("A newer backup contains only %s. Use --bucket to restore from it.", words.List(newer.SelectedBuckets))
+			j.addNote("A newer backup contains only %s. Use --bucket to restore from it.",
+				words.List(newer.SelectedBuckets))
 		}
 	}
 }

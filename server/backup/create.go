@@ -67,22 +67,44 @@ func (t totals) count(it archive.Item) {
 
 func (j *job) create(ctx context.Context) (err error) {
 	now := j.opts.Now()
-	c := &backupRun{cluster: newCluster(j), runID: archive.NewID(now), totals: totals{}, dropped: map[string]bool{}, copySlots: make(chan struct{}, workers)}
+	c := &backupRun{
+		cluster:   newCluster(j),
+		runID:     archive.NewID(now),
+		totals:    totals{},
+		dropped:   map[string]bool{},
+		copySlots: make(chan struct{}, workers),
+	}
+
 	if c.registry, err = j.changeBuckets(ctx, keepRegistry); err != nil {
 		return err
 	}
-	c.manifest = archive.Manifest{Registry: c.registry, Backup: client.Backup{
-		ID: c.runID, Cluster: j.opts.Cluster(), Node: j.selfName(), Scheduled: j.scheduled,
-		Began: client.Time{Time: now}, SelectedBuckets: slices.Sorted(slices.Values(j.request.Buckets)),
-	}}
+
+	c.manifest = archive.Manifest{
+		Registry: c.registry,
+		Backup: client.Backup{
+			ID:              c.runID,
+			Cluster:         j.opts.Cluster(),
+			Node:            j.selfName(),
+			Scheduled:       j.scheduled,
+			Began:           client.Time{Time: now},
+			SelectedBuckets: slices.Sorted(slices.Values(j.request.Buckets)),
+		},
+	}
+
 	for _, name := range c.manifest.SelectedBuckets {
 		c.onlyBuckets = append(c.onlyBuckets, c.registry.Find(name).StoredName())
 	}
-	// If only some of the buckets are missing, the others are still saved and the error is reported afterwards.
+
+	// If only some of the buckets are missing, the others are still saved and the error is reported
+	// afterwards.
 	names := c.manifest.SelectedBuckets
 	if len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return c.bucketMayExist(ctx, name) }) {
-		return fmt.Errorf("bucket %s does not exist (it is not declared and has no keys), so no backup was created; see starling bucket ls", names[0])
+		return fmt.Errorf(
+			"bucket %s does not exist (it is not declared and has no keys), so no backup was created; "+
+				"see starling bucket ls",
+			names[0])
 	}
+
 	if err := c.run(ctx); err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finalCheckpointTimeout)
 		defer cancel()
@@ -91,16 +113,22 @@ func (j *job) create(ctx context.Context) (err error) {
 		_ = j.archive.Checkpoint(ctx, c.snapshot())
 		return err
 	}
+
 	c.finalizeManifest()
 	c.saveUsers(ctx)
 	if err := j.archive.Finish(ctx, c.snapshot()); err != nil {
 		return err
 	}
+
 	for i, stored := range c.onlyBuckets { // Report a misspelled bucket name instead of succeeding silently.
 		if _, ok := c.totals[stored]; !ok {
-			return fmt.Errorf("the backup completed, but bucket %s does not exist (it is not declared and has no keys); see starling bucket ls", c.manifest.SelectedBuckets[i])
+			return fmt.Errorf(
+				"the backup completed, but bucket %s does not exist (it is not declared and has no keys); "+
+					"see starling bucket ls",
+				c.manifest.SelectedBuckets[i])
 		}
 	}
+
 	return nil
 }
 
@@ -111,15 +139,19 @@ func (c *backupRun) bucketMayExist(ctx context.Context, name string) bool {
 	if b.Declared {
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	empty, err := c.opts.Registers.Empty(ctx, b.StoredName())
 	return err != nil || !empty
 }
 
 // run saves all partitions, and records its progress in the target.
 func (c *backupRun) run(ctx context.Context) error {
-	base, err := c.archive.Begin(ctx, c.snapshot().Backup, func(id string) bool { return !c.request.Full || id == c.request.Backup })
+	base, err := c.archive.Begin(ctx, c.snapshot().Backup, func(id string) bool {
+		return !c.request.Full || id == c.request.Backup
+	})
 	if err != nil {
 		return err
 	}
@@ -129,16 +161,20 @@ func (c *backupRun) run(ctx context.Context) error {
 	if len(base) != c.partitions() {
 		base = make([][]archive.Part, c.partitions())
 	}
+
 	c.manifest.Partitions = slices.Clone(base)
 	if c.scheduled {
 		c.due = selectDueParts(slices.Concat(base...), c.opts.Now(), c.opts.Schedule.Every)
 	}
+
 	c.update(func(s *client.BackupJob) { s.Backup, s.Total = c.runID, len(base) })
 	g, ctx := errgroup.WithContext(ctx)
 	saved := make(chan struct{})
 	g.Go(func() error {
 		defer close(saved)
-		err := c.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error { return c.save(ctx, uint32(p), base[p]) })
+		err := c.runStepsLimited(ctx, maxActivePartitions, len(base), func(ctx context.Context, p int) error {
+			return c.save(ctx, uint32(p), base[p])
+		})
 		if err != nil {
 			return err
 		}
@@ -148,12 +184,14 @@ func (c *backupRun) run(ctx context.Context) error {
 		if err := c.recordSuspects(ctx); err != nil {
 			return err
 		}
+
 		m := c.snapshot()
 		if err := c.checkStored(ctx, m.Parts()); err != nil {
 			return err
 		}
 		return c.protect(ctx, m.Parts())
 	})
+
 	g.Go(func() error {
 		for {
 			select {
@@ -166,6 +204,7 @@ func (c *backupRun) run(ctx context.Context) error {
 			}
 		}
 	})
+
 	return g.Wait()
 }
 
@@ -173,9 +212,11 @@ func (c *backupRun) run(ctx context.Context) error {
 func (c *backupRun) snapshot() archive.Manifest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	m := c.manifest
 	m.Updated = client.Time{Time: c.opts.Now()}
 	m.Partitions = slices.Clone(m.Partitions)
+
 	for _, p := range m.Parts() {
 		m.StoredBytes += int64(p.FileBytes)
 		if strings.HasPrefix(p.Name, m.ID) {
@@ -188,7 +229,8 @@ func (c *backupRun) snapshot() archive.Manifest {
 // includesBucket reports whether the bucket with this stored name belongs in the backup.
 func (c *backupRun) includesBucket(stored string) bool {
 	name, incarnation, _ := bucket.ParseStoredName(stored)
-	return incarnation == c.registry.Find(name).Incarnation && (len(c.onlyBuckets) == 0 || slices.Contains(c.onlyBuckets, stored))
+	return incarnation == c.registry.Find(name).Incarnation &&
+		(len(c.onlyBuckets) == 0 || slices.Contains(c.onlyBuckets, stored))
 }
 
 // finalizeManifest records the buckets and the missed members in the manifest. It is called after
@@ -209,7 +251,11 @@ func (c *backupRun) finalizeManifest() {
 			}
 		}
 	}
-	m.Registry = slices.SortedFunc(maps.Values(records), func(a, b bucket.Record) int { return cmp.Compare(a.Name, b.Name) })
+
+	m.Registry = slices.SortedFunc(maps.Values(records), func(a, b bucket.Record) int {
+		return cmp.Compare(a.Name, b.Name)
+	})
+
 	for stored, b := range c.totals {
 		b.Name, _, _ = bucket.ParseStoredName(stored)
 		if c.dropped[stored] {
@@ -220,11 +266,13 @@ func (c *backupRun) finalizeManifest() {
 		m.Buckets = append(m.Buckets, b)
 		m.Keys = m.Keys + b.Keys
 	}
+
 	slices.SortFunc(m.Buckets, func(a, b client.BackupBucket) int { return cmp.Compare(a.Name, b.Name) })
 	m.Epoch = c.opts.Replica.View().Epoch()
 	m.Unavailable = c.missedNames()
 	m.MaxUnavailable = c.maxMissed
-	c.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.", words.Count(c.maxMissed, "node")))
+	c.noteMissed(fmt.Sprintf("The backup contains every earlier write that was stored on more than %s.",
+		words.Count(c.maxMissed, "node")))
 }
 
 // save backs up one partition, reusing the parts in base where possible.
@@ -234,25 +282,31 @@ func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.P
 	if err != nil {
 		return err
 	}
+
 	keys, err := c.list(ctx, partition, known, c.onlyBuckets)
 	if err != nil {
 		return err
 	}
+
 	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !c.includesBucket(ref.Bucket) })
 	if err := d.copyObjects(ctx, keys); err != nil {
 		return err
 	}
+
 	parts := append(d.liveParts(keys), d.written...)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.manifest.Partitions[partition] = parts
 	for stored, b := range d.totals {
 		c.totals.add(stored, b.Keys, b.Bytes)
 	}
+
 	for stored := range c.totals {
 		c.dropped[stored] = c.dropped[stored] || c.opts.Replica.IsDropped(stored)
 	}
+
 	return nil
 }
 
@@ -290,6 +344,7 @@ func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*li
 		if err := cmp.Or(err, d.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
 			return nil, err
 		}
+
 		old := oldPart{Part: p, items: items}
 		for i, it := range items {
 			old.bytes += it.Size()
@@ -299,6 +354,7 @@ func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*li
 		}
 		d.old = append(d.old, old)
 	}
+
 	d.old = selectReusable(d.old)
 	known := new(listing)
 	for _, p := range d.old {
@@ -309,6 +365,7 @@ func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*li
 			}
 		}
 	}
+
 	return known, nil
 }
 
@@ -330,12 +387,14 @@ func (d *partitionBackup) copyObjects(ctx context.Context, keys map[object.Ref]u
 	if len(keys) == 0 {
 		return nil
 	}
+
 	select {
 	case d.copySlots <- struct{}{}:
 		defer func() { <-d.copySlots }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	if err := d.copyChanged(ctx, keys); err != nil {
 		return err
 	}
@@ -353,6 +412,7 @@ func (d *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]u
 			agreed = append(agreed, ref)
 		}
 	}
+
 	err := d.fetch(ctx, agreed, d.singleOwner, func(ref object.Ref, hash uint64) bool {
 		if hash != keys[ref] {
 			disputedRefs = append(disputedRefs, ref)
@@ -362,6 +422,7 @@ func (d *partitionBackup) copyChanged(ctx context.Context, keys map[object.Ref]u
 	if err != nil {
 		return err
 	}
+
 	return d.fetch(ctx, disputedRefs, (*inventory).locate, func(ref object.Ref, hash uint64) bool {
 		keys[ref] = hash
 		return hash != 0 && hash != d.inherited[ref]
@@ -375,6 +436,7 @@ func (c *backupRun) singleOwner(v *inventory, partition uint32) (locations, erro
 	if err != nil {
 		return at, err
 	}
+
 	owner := at[replicaRows][0]
 	if self := c.opts.Replica.Self(); slices.Contains(at[replicaRows], self) {
 		owner = self
@@ -384,17 +446,25 @@ func (c *backupRun) singleOwner(v *inventory, partition uint32) (locations, erro
 
 // fetch reads refs from the members that from selects, and adds each object for which accept
 // returns true.
-func (d *partitionBackup) fetch(ctx context.Context, refs []object.Ref, from func(*inventory, uint32) (locations, error), accept func(ref object.Ref, hash uint64) bool) error {
+func (d *partitionBackup) fetch(
+	ctx context.Context,
+	refs []object.Ref,
+	from func(*inventory, uint32) (locations, error),
+	accept func(ref object.Ref, hash uint64) bool,
+) error {
 	slices.SortFunc(refs, object.Ref.Compare)
 	for len(refs) > 0 {
 		var r readResult
 		err := d.step(ctx, func(v *inventory) (err error) {
-			r, err = d.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (locations, error) { return from(v, p) })
+			r, err = d.read(ctx, v, refs[:min(len(refs), batchKeys)], func(p uint32) (locations, error) {
+				return from(v, p)
+			})
 			return err
 		})
 		if err != nil {
 			return err
 		}
+
 		addedKeys := int64(0)
 		for i, o := range r.objects {
 			if ref := refs[i]; accept(ref, o.Hash(ref.Bucket, ref.Key)) {
@@ -402,12 +472,14 @@ func (d *partitionBackup) fetch(ctx context.Context, refs []object.Ref, from fun
 				addedKeys++
 			}
 		}
+
 		d.update(func(s *client.BackupJob) { s.Keys += addedKeys })
 		if err := cmp.Or(d.flush(ctx, archive.PartBytes), d.limiter.waitBulk(ctx, r.cost, r.bulk)); err != nil {
 			return err
 		}
 		refs = refs[len(r.objects):]
 	}
+
 	return nil
 }
 
@@ -436,9 +508,11 @@ func (d *partitionBackup) liveParts(keys map[object.Ref]uint64) (parts []archive
 				p.MarkDead(i)
 			}
 		}
+
 		if needed {
 			parts = append(parts, p.Part)
 		}
 	}
+
 	return parts
 }

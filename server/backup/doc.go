@@ -1,7 +1,7 @@
 // Package backup creates, verifies and prunes backups of a running cluster, and restores them into
 // any cluster. Each operation runs as a job on one node, which reads from the other members and is
-// the only node that accesses the target. docs/design/backup.md states and justifies the guarantees.
-// Package archive implements the file format.
+// the only node that accesses the target. docs/design/backup.md states and justifies the
+// guarantees. Package archive implements the file format.
 //
 // # Invariants
 //

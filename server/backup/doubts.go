@@ -38,6 +38,7 @@ func (d lossTracker) add(v *inventory) {
 			d.linearizable[uint32(p)] = true
 		}
 	}
+
 	for _, h := range v.members {
 		for _, p := range h.LostPartitions {
 			d.partitions[p] = true
@@ -67,19 +68,27 @@ func (c *backupRun) markInDoubt(ctx context.Context) error {
 	if err := c.step(ctx, func(*inventory) error { return nil }); err != nil {
 		return err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	d, m := c.losses, &c.manifest
 	if !slices.ContainsFunc(c.opts.Replica.Buckets().Linearizable(), c.includesBucket) {
 		clear(d.linearizable)
 	}
+
 	maps.DeleteFunc(d.linearizable, func(p uint32, _ bool) bool { return d.partitions[p] })
-	m.Doubts = archive.Doubts{Partitions: slices.Sorted(maps.Keys(d.partitions)), Linearizable: slices.Sorted(maps.Keys(d.linearizable))}
+	m.Doubts = archive.Doubts{
+		Partitions:   slices.Sorted(maps.Keys(d.partitions)),
+		Linearizable: slices.Sorted(maps.Keys(d.linearizable)),
+	}
+
 	for ref := range d.keys {
 		if c.includesBucket(ref.Bucket) {
 			m.Doubts.Keys = append(m.Doubts.Keys, archive.InDoubtKey(ref.Bucket, ref.Key))
 		}
 	}
+
 	slices.SortFunc(m.Doubts.Keys, slices.Compare)
 	m.PartitionsInDoubt = len(d.partitions) + len(d.linearizable)
 	m.KeysInDoubt = len(m.Doubts.Keys)
@@ -90,7 +99,9 @@ func (c *backupRun) markInDoubt(ctx context.Context) error {
 // noteInDoubt adds a note if the backup has keys in doubt, followed by advice.
 func (j *job) noteInDoubt(b client.Backup, advice string) {
 	if b.HasKeysInDoubt() {
-		j.addNote("The backup has keys in doubt (%s and %s). The cluster may have lost their latest writes, so they may be outdated or missing. %s",
+		j.addNote(
+			"The backup has keys in doubt (%s and %s). The cluster may have lost their latest writes, "+
+				"so they may be outdated or missing. %s",
 			words.Count(b.PartitionsInDoubt, "partition"), words.Count(b.KeysInDoubt, "single key"), advice)
 	}
 }
@@ -101,6 +112,7 @@ func (r *restoreRun) countInDoubt(keys []savedKey, outcomes []outcome) {
 		if o := outcomes[i]; o != restored && o != merged || !r.manifest.IsInDoubt(k.dest.saved, k.key) {
 			continue
 		}
+
 		var n int64
 		r.update(func(s *client.BackupJob) { s.InDoubt++; n = s.InDoubt })
 		if name, _, _ := bucket.ParseStoredName(k.dest.saved); n <= maxNamedLosses {

@@ -15,14 +15,15 @@ import (
 	"time"
 )
 
-// fakeS3 is an S3 bucket in memory. It is an [http.RoundTripper], so it works in virtual time. Tests
-// may access its fields while no job runs.
+// fakeS3 is an S3 bucket in memory. It is an [http.RoundTripper], so it works in virtual time.
+// Tests may access its fields while no job runs.
 type fakeS3 struct {
 	mu      sync.Mutex
 	objects map[string]*s3Object
 	// fault, if not nil, returns the response to a request for a key, or nil to serve the request.
 	fault func(r *http.Request, key string) *http.Response
-	// isHidden, if not nil, reports whether listings, other than the listing of versions, omit a key.
+	// isHidden, if not nil, reports whether listings, other than the listing of versions, omit a
+	// key.
 	isHidden func(key string) bool
 	// versioned and retention are the bucket's settings for versioning and object lock.
 	versioned bool
@@ -63,12 +64,15 @@ func brokenOff() *http.Response {
 
 // keys returns the sorted keys that contain text.
 func (s *fakeS3) keys(text string) []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.objects)), func(key string) bool { return !strings.Contains(key, text) })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(s.objects)), func(key string) bool {
+		return !strings.Contains(key, text)
+	})
 }
 
 func (s *fakeS3) RoundTrip(r *http.Request) (*http.Response, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	key := strings.TrimPrefix(r.URL.Path, "/bucket/")
 	if s.fault != nil {
 		if response := s.fault(r, key); response != nil {
@@ -78,10 +82,12 @@ func (s *fakeS3) RoundTrip(r *http.Request) (*http.Response, error) {
 	if key == "" {
 		return s.serveBucket(r), nil
 	}
+
 	var body []byte
 	if r.Body != nil {
 		body, _ = io.ReadAll(r.Body)
 	}
+
 	switch o := s.objects[key]; {
 	case r.Method == http.MethodDelete:
 		delete(s.objects, key)
@@ -102,6 +108,7 @@ func (s *fakeS3) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		o.lockedUntil = lock.RetainUntilDate
 	}
+
 	return s3Response(http.StatusOK, ""), nil
 }
 
@@ -119,6 +126,7 @@ func (s *fakeS3) download(r *http.Request, o *s3Object) *http.Response {
 	if !s.ignoresEncryption {
 		response.Header.Set(sseHeader, o.header.Get(sseHeader))
 	}
+
 	return response
 }
 
@@ -129,20 +137,27 @@ func (s *fakeS3) serveBucket(r *http.Request) *http.Response {
 	case q.Has("versioning"):
 		return s3Response(http.StatusOK, "<VersioningConfiguration></VersioningConfiguration>")
 	case q.Has("object-lock") && s.retention > 0:
-		return s3Response(http.StatusOK, "<ObjectLockConfiguration><Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>")
+		return s3Response(
+			http.StatusOK,
+			"<ObjectLockConfiguration><Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+		)
 	case q.Has("object-lock"):
 		return s3Error(http.StatusNotFound, "ObjectLockConfigurationNotFoundError")
 	}
+
 	var rows bytes.Buffer
 	for _, key := range s.keys("") {
 		switch q := r.URL.Query(); {
 		case !strings.HasPrefix(key, q.Get("prefix")):
 		case q.Has("versions"): // Each object also has an old version, and a deleted neighbor.
-			fmt.Fprintf(&rows, `<Version><Key>%[1]s</Key><Size>%[2]d</Size><IsLatest>true</IsLatest></Version><Version><Key>%[1]s</Key><Size>1</Size></Version>
-				<DeleteMarker><Key>%[3]s20200101T000000.000-aaaaaaaa.running</Key><IsLatest>true</IsLatest></DeleteMarker>`, key, len(s.objects[key].content), q.Get("prefix"))
+			fmt.Fprintf(&rows,
+				`<Version><Key>%[1]s</Key><Size>%[2]d</Size><IsLatest>true</IsLatest></Version><Version><Key>%[1]s</Key><Size>1</Size></Version>
+				<DeleteMarker><Key>%[3]s20200101T000000.000-aaaaaaaa.running</Key><IsLatest>true</IsLatest></DeleteMarker>`,
+				key, len(s.objects[key].content), q.Get("prefix"))
 		case s.isHidden == nil || !s.isHidden(key):
 			fmt.Fprintf(&rows, "<Contents><Key>%s</Key><Size>%d</Size></Contents>", key, len(s.objects[key].content))
 		}
 	}
+
 	return s3Response(http.StatusOK, "<ListBucketResult>%s</ListBucketResult>", &rows)
 }

@@ -1,6 +1,7 @@
 package backup
 
-// This file checks the parts that a backup inherits from an earlier one, and the parts that it ends up with.
+// This file checks the parts that a backup inherits from an earlier one, and the parts that it ends
+// up with.
 
 import (
 	"cmp"
@@ -20,13 +21,15 @@ const (
 	// minVerifyBytes is the least that one scheduled backup verifies, so that a small backup is
 	// verified completely each time.
 	minVerifyBytes = 64 << 20
-	// inheritedStallLimit is how long a backup waits for data from an inherited part before it uploads
-	// the part's keys again. [backupRun.recordSuspects] decides later whether the part is damaged.
+	// inheritedStallLimit is how long a backup waits for data from an inherited part before it
+	// uploads the part's keys again. [backupRun.recordSuspects] decides later whether the part is
+	// damaged.
 	inheritedStallLimit = 10 * time.Second
 )
 
-// selectDueParts returns the names of the parts that a scheduled backup verifies: one period's share
-// of the verification cycle, starting with the least recently verified, and every part that is overdue.
+// selectDueParts returns the names of the parts that a scheduled backup verifies: one period's
+// share of the verification cycle, starting with the least recently verified, and every part that
+// is overdue.
 func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) map[string]bool {
 	// A time in the future comes from a wrong clock, and must not postpone verification.
 	verified := func(p archive.Part) int64 {
@@ -35,11 +38,13 @@ func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) m
 		}
 		return p.Verified
 	}
+
 	slices.SortStableFunc(parts, func(a, b archive.Part) int { return cmp.Compare(verified(a), verified(b)) })
 	total := 0.0
 	for _, p := range parts {
 		total += float64(p.FileBytes)
 	}
+
 	budget := max(minVerifyBytes, total*period.Seconds()/verifyCycle.Seconds())
 	due := map[string]bool{}
 	for _, p := range parts {
@@ -49,16 +54,18 @@ func selectDueParts(parts []archive.Part, now time.Time, period time.Duration) m
 		due[p.Name] = true
 		budget = budget - float64(p.FileBytes)
 	}
+
 	return due
 }
 
-// checkInherited returns the index of an inherited part, or an [archive.IsBadFile] error if the part
-// must not be reused. If the part is due, checkInherited verifies it and updates p.Verified.
+// checkInherited returns the index of an inherited part, or an [archive.IsBadFile] error if the
+// part must not be reused. If the part is due, checkInherited verifies it and updates p.Verified.
 func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items []archive.Item, err error) {
 	ctx = archive.WithStallLimit(ctx, inheritedStallLimit)
 	if err = c.inventory.Check(ctx, *p); err == nil {
 		items, err = c.archive.Index(ctx, *p)
 	}
+
 	if err == nil && c.due[p.Name] {
 		select { // Whole parts are in memory, so share the limit of the partitions that copy objects.
 		case c.copySlots <- struct{}{}:
@@ -69,14 +76,18 @@ func (c *backupRun) checkInherited(ctx context.Context, p *archive.Part) (items 
 		<-c.copySlots
 		p.Verified = c.opts.Now().Unix()
 	}
+
 	if archive.IsBadFile(err) {
-		c.addNote("Some parts of the previous backup are missing, damaged or too slow to read. Their keys were backed up again.")
+		c.addNote(
+			"Some parts of the previous backup are missing, damaged or too slow to read. " +
+				"Their keys were backed up again.")
 		if !c.inventory.IsMarked(*p) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.suspects = append(c.suspects, *p)
 		}
 	}
+
 	return items, err
 }
 
@@ -91,6 +102,7 @@ func (c *backupRun) recordSuspects(ctx context.Context) error {
 	if err == nil {
 		_ = c.reportBadFiles(ctx, bad) // This backup does not need the bad files, so they do not make it fail.
 	}
+
 	return err
 }
 
@@ -101,6 +113,7 @@ func (c *backupRun) checkStored(ctx context.Context, parts []archive.Part) error
 	if err != nil {
 		return err
 	}
+
 	bad, err := checkParts(ctx, inventory, parts)
 	if err != nil {
 		return err
@@ -109,7 +122,9 @@ func (c *backupRun) checkStored(ctx context.Context, parts []archive.Part) error
 		return fmt.Errorf("%w; take another backup, which will resume this one", err)
 	}
 	if n := inventory.Unlisted(); n > 0 {
-		c.addNote("The storage's listing omits %s that can be read by name. This backup is not affected.", words.Count(n, "part"))
+		c.addNote("The storage's listing omits %s that can be read by name. This backup is not affected.",
+			words.Count(n, "part"))
 	}
+
 	return nil
 }

@@ -20,12 +20,12 @@ import (
 const (
 	// callTimeout limits the duration of a request to a member.
 	callTimeout = 20 * time.Second
-	// A member that responds to inventory requests but fails maxFailures times in one step is excluded for
-	// exclusionPeriod.
+	// A member that responds to inventory requests but fails maxFailures times in one step is
+	// excluded for exclusionPeriod.
 	maxFailures     = 3
 	exclusionPeriod = time.Minute
-	// inventoryRetryInterval is how long an inventory with missing members is reused before those members are
-	// tried again.
+	// inventoryRetryInterval is how long an inventory with missing members is reused before those
+	// members are tried again.
 	inventoryRetryInterval = 5 * time.Second
 )
 
@@ -45,11 +45,13 @@ func (e *memberError) Unwrap() error { return e.err }
 func callMember[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], id ring.NodeID, q Q) (a A, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	if id == s.opts.Replica.Self() {
 		err = rpc.Dispatch(ctx, s.handlers, m.Endpoint, &q, &a)
 	} else {
 		a, err = m.Call(ctx, s.opts.Peers, id, q)
 	}
+
 	if err != nil {
 		return a, &memberError{id, s.opts.PeerName(id), err}
 	}
@@ -58,7 +60,9 @@ func callMember[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], 
 
 // callMembers sends a request to each member concurrently. The responses and errors are in the
 // order of ids.
-func callMembers[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A], ids []ring.NodeID, request func(ring.NodeID) Q) ([]A, []error) {
+func callMembers[Q, A any](
+	ctx context.Context, s *Service, m *rpc.Method[Q, A], ids []ring.NodeID, request func(ring.NodeID) Q,
+) ([]A, []error) {
 	responses := make([]A, len(ids))
 	errs := make([]error, len(ids))
 	var wg sync.WaitGroup
@@ -66,12 +70,13 @@ func callMembers[Q, A any](ctx context.Context, s *Service, m *rpc.Method[Q, A],
 		q := request(id)
 		wg.Go(func() { responses[i], errs[i] = callMember(ctx, s, m, id, q) })
 	}
+
 	wg.Wait()
 	return responses, errs
 }
 
-// inventory is an immutable inventory of which members store hints and rows for each partition, under
-// one ring view.
+// inventory is an immutable inventory of which members store hints and rows for each partition,
+// under one ring view.
 type inventory struct {
 	view    *ring.View
 	at      time.Time
@@ -100,6 +105,7 @@ func (v *inventory) locate(partition uint32) (at locations, err error) {
 	for id := range v.members {
 		leaving = leaving || v.view.IsDraining(id)
 	}
+
 	for id, h := range v.members {
 		if _, hinted := slices.BinarySearch(h.Hints, partition); v.view.IsDraining(id) {
 			at[leavingHints] = append(at[leavingHints], id)
@@ -110,6 +116,7 @@ func (v *inventory) locate(partition uint32) (at locations, err error) {
 			at[formerRows] = append(at[formerRows], id)
 		}
 	}
+
 	at[replicaRows] = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return v.missed[id] != nil })
 	return at, v.requireAvailable(partition, pl.Owners, max(1, (len(pl.Owners)+1)/2))
 }
@@ -122,8 +129,10 @@ func (v *inventory) requireAvailable(partition uint32, members []ring.NodeID, re
 			missed = append(missed, err)
 		}
 	}
+
 	if have := len(members) - len(missed); have < required {
-		return fmt.Errorf("%w for partition %d: %d responded, %d required: %v", errNoQuorum, partition, have, required, missed)
+		return fmt.Errorf("%w for partition %d: %d responded, %d required: %v",
+			errNoQuorum, partition, have, required, missed)
 	}
 	return nil
 }
@@ -147,7 +156,13 @@ type exclusion struct {
 }
 
 func newCluster(j *job) *cluster {
-	return &cluster{job: j, sem: make(chan struct{}, 1), excluded: map[ring.NodeID]exclusion{}, missed: map[string]bool{}, losses: newLossTracker()}
+	return &cluster{
+		job:      j,
+		sem:      make(chan struct{}, 1),
+		excluded: map[ring.NodeID]exclusion{},
+		missed:   map[string]bool{},
+		losses:   newLossTracker(),
+	}
 }
 
 func (c *cluster) lock() (unlock func()) {
@@ -155,14 +170,15 @@ func (c *cluster) lock() (unlock func()) {
 	return func() { <-c.sem }
 }
 
-// takeInventory returns an inventory for the current ring view. It reuses the previous inventory if that is still
-// valid.
+// takeInventory returns an inventory for the current ring view. It reuses the previous inventory if
+// that is still valid.
 func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
 	defer c.lock()()
 	view := c.opts.Replica.View()
 	if v := c.latest; v != nil && v.view == view && (len(v.missed) == 0 || time.Since(v.at) < inventoryRetryInterval) {
 		return v, nil
 	}
+
 	v := &inventory{view: view, members: map[ring.NodeID]holdings{}, missed: map[ring.NodeID]error{}}
 	var ids []ring.NodeID
 	for _, m := range view.Ring().Members() {
@@ -175,7 +191,11 @@ func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
 			ids = append(ids, m.ID)
 		}
 	}
-	responses, errs := callMembers(ctx, c.Service, inventoryMethod, ids, func(ring.NodeID) uint64 { return view.Epoch() })
+
+	responses, errs := callMembers(ctx, c.Service, inventoryMethod, ids, func(ring.NodeID) uint64 {
+		return view.Epoch()
+	})
+
 	for i, id := range ids {
 		switch err := errs[i]; {
 		case err == nil:
@@ -186,6 +206,7 @@ func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
 			return nil, err
 		}
 	}
+
 	v.at, c.latest = time.Now(), v
 	c.losses.add(v)
 	return v, nil
@@ -200,12 +221,14 @@ func (c *cluster) step(ctx context.Context, do func(*inventory) error) error {
 		if err == nil {
 			err = do(v)
 		}
+
 		failed, _ := errors.AsType[*memberError](err)
 		if failed != nil && errors.Is(failed, replica.ErrStaleRing) {
 			c.refresh(ctx, failed.id)
 			failed = nil
 		}
 		defer c.lock()()
+
 		switch {
 		case err == nil:
 			c.maxMissed = max(c.maxMissed, len(v.missed))
@@ -221,6 +244,7 @@ func (c *cluster) step(ctx context.Context, do func(*inventory) error) error {
 				c.excluded[failed.id] = exclusion{time.Now().Add(exclusionPeriod), failed}
 			}
 		}
+
 		c.latest = nil
 		return err
 	})

@@ -63,6 +63,7 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 			return nil, err
 		}
 	}
+
 	switch j.request.Kind {
 	case client.JobVerify:
 		selected, err := selectForVerify(all, j.request)
@@ -81,6 +82,7 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 			return j.restore(ctx, id)
 		}, err
 	}
+
 	return j.create, nil
 }
 
@@ -88,9 +90,11 @@ func (j *job) plan(all []client.Backup) (work func(context.Context) error, err e
 func (j *job) perform(ctx context.Context, work func(context.Context) error) {
 	defer close(j.ended)
 	defer j.cancel(nil)
+
 	log := j.opts.Logger.With("job", j.report().ID, "kind", j.request.Kind, "target", j.request.Target)
 	log.Info("backup job started")
 	j.archive.Retry = j.retry
+
 	err := work(ctx)
 	s := j.report()
 	switch cause := context.Cause(ctx); {
@@ -107,6 +111,7 @@ func (j *job) perform(ctx context.Context, work func(context.Context) error) {
 		}
 		log.Info("backup job ended early", "why", cause)
 	}
+
 	j.archive.Close()
 	j.update(func(status *client.BackupJob) { *status, j.archive = s, nil })
 }
@@ -121,6 +126,7 @@ func (j *job) update(change func(*client.BackupJob)) {
 func (j *job) report() client.BackupJob {
 	j.statusMu.Lock()
 	defer j.statusMu.Unlock()
+
 	s := j.status
 	s.ReadBytes = j.readBytes.Load()
 	if j.archive != nil {
@@ -147,7 +153,8 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 	for failures := 1; ; failures++ {
 		pause := retryBackoff.Delay(failures)
 		err := call()
-		transient := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) || errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
+		transient := errors.Is(err, archive.ErrUnavailable) || errors.Is(err, errNoQuorum) ||
+			errors.Is(err, errUndecided) || errors.As(err, new(*memberError))
 		if pause == maxRetryDelay { // Only report errors that have persisted for several attempts.
 			j.update(func(s *client.BackupJob) {
 				s.Error = ""
@@ -156,6 +163,7 @@ func (j *job) retry(ctx context.Context, call func() error) error {
 				}
 			})
 		}
+
 		if !transient || time.Since(began) > retryTimeout {
 			return err
 		}
@@ -198,7 +206,9 @@ func runConcurrentlyLimited(parent context.Context, limit, n int, do func(ctx co
 
 // changeBuckets applies change to the bucket registry. As a side effect, it syncs this node's
 // cluster map with all live members.
-func (j *job) changeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, error) {
+func (j *job) changeBuckets(
+	ctx context.Context, change func(bucket.Registry) (bucket.Registry, error),
+) (bucket.Registry, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	g, _, err := j.opts.Buckets.ChangeBuckets(ctx, change)

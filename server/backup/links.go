@@ -11,16 +11,18 @@ import (
 // Links is the part of a node that keeps restores and links between clusters from duplicating each
 // other's data. See "Restores" in docs/design/links.md.
 type Links interface {
-	// MarkRestored durably records in the cluster map that the named buckets hold data from the backup of
-	// another bucket.
+	// MarkRestored durably records in the cluster map that the named buckets hold data from the
+	// backup of another bucket.
 	MarkRestored(names []string) error
-	// CatchUp returns nil once both sites of a linked bucket have the writes that preceded the call.
+	// CatchUp returns nil once both sites of a linked bucket have the writes that preceded the
+	// call.
 	CatchUp(ctx context.Context, name string) error
 }
 
-// catchUpLinks waits for the other site of each linked bucket that can hold counters. A restore cancels
-// only the increments that it can read, so no delete may be in transit. Suppose that this site has deleted a
-// counter of 600 and rewinds it to 100, while the other site adds 1 to the 600. The merged count would be 601.
+// catchUpLinks waits for the other site of each linked bucket that can hold counters. A restore
+// cancels only the increments that it can read, so no delete may be in transit. Suppose that this
+// site has deleted a counter of 600 and rewinds it to 100, while the other site adds 1 to the 600.
+// The merged count would be 601.
 func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 	known := r.opts.Replica.Buckets()
 	names, _ := r.selectBuckets(known)
@@ -28,11 +30,16 @@ func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 		_, to := parseRename(name)
 		if b := known.Find(to); b.Link.IsPaired() && hasCounters(b) && !r.request.DryRun {
 			if err := r.opts.Links.CatchUp(ctx, to); err != nil {
-				return fmt.Errorf("bucket %s can be restored only while its link works, because deleted increments could otherwise return: %w; "+
-					"resume, repair or remove the link, or restore under another name with --bucket %[1]s=NEW; nothing was changed", to, err)
+				return fmt.Errorf(
+					"bucket %s can be restored only while its link works, because deleted increments "+
+						"could otherwise return: %w; "+
+						"resume, repair or remove the link, or restore under another name with --bucket %[1]s=NEW; "+
+						"nothing was changed",
+					to, err)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -40,10 +47,11 @@ func hasCounters(b bucket.Record) bool {
 	return b.Properties.Mode == datatype.Counter || b.Properties.Mode == datatype.Map
 }
 
-// markRestored tells the other members which buckets are about to receive the data of another bucket. If
-// such a bucket is being linked concurrently, then either [restoreRun.storedName] finds the link and stops
-// the restore, or the pairing finds the mark. In the second case, the pairing raises the epoch before it
-// concludes that the bucket is empty, so that the owners reject the restore's writes that are in flight.
+// markRestored tells the other members which buckets are about to receive the data of another
+// bucket. If such a bucket is being linked concurrently, then either [restoreRun.storedName] finds
+// the link and stops the restore, or the pairing finds the mark. In the second case, the pairing
+// raises the epoch before it concludes that the bucket is empty, so that the owners reject the
+// restore's writes that are in flight.
 func (r *restoreRun) markRestored(ctx context.Context) error {
 	var names []string
 	for _, d := range r.destinations {
@@ -51,12 +59,14 @@ func (r *restoreRun) markRestored(ctx context.Context) error {
 			names = append(names, d.Name)
 		}
 	}
+
 	if len(names) == 0 || r.request.DryRun {
 		return nil
 	}
 	if err := r.opts.Links.MarkRestored(names); err != nil {
 		return fmt.Errorf("record the restored buckets: %w", err)
 	}
+
 	_, err := r.changeBuckets(ctx, keepRegistry)
 	return err
 }

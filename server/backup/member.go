@@ -22,7 +22,8 @@ import (
 // Handlers returns the RPC handlers that serve the jobs of other members.
 func (s *Service) Handlers() []rpc.Handler {
 	return []rpc.Handler{
-		inventoryMethod.Handle(s.handleInventory), rootMethod.Handle(s.handleRoot), keysMethod.Handle(s.handleKeys), hintsMethod.Handle(s.handleHints),
+		inventoryMethod.Handle(s.handleInventory), rootMethod.Handle(s.handleRoot),
+		keysMethod.Handle(s.handleKeys), hintsMethod.Handle(s.handleHints),
 		readMethod.Handle(s.handleRead), writeMethod.Handle(s.handleWrite), jobsMethod.Handle(s.handleJobs),
 	}
 }
@@ -32,12 +33,15 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 	if v == nil {
 		return h, replica.ErrNoView
 	}
+
 	h.Hints, err = s.opts.Replica.HintedPartitions()
 	for p := range uint32(v.Ring().Config().Partitions) {
 		if ctx.Err() != nil { // The job will retry, and its abandoned requests must not accumulate.
 			return holdings{}, ctx.Err()
 		}
-		// If some hint cannot be read, report all partitions, so that the later request for that hint fails.
+
+		// If some hint cannot be read, report all partitions, so that the later request for that
+		// hint fails.
 		if err != nil {
 			h.Hints = append(h.Hints, p)
 		}
@@ -45,6 +49,7 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 			h.Rows = append(h.Rows, p)
 		}
 	}
+
 	h.LostKeys, h.LostPartitions = s.lostKeys()
 	// Check the epoch last, because a member that started leaving during the scan may already have
 	// handed off its hints.
@@ -54,14 +59,15 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 	return h, nil
 }
 
-// mayHaveKeys reports whether this node is a replica of the partition or may still store keys of it, including
-// tombstones. It reads only the Merkle root, which is cached. An inventory calls it before [Service.hasPartition],
-// because searching the tables for an absent partition loads the large values of the neighboring partitions.
-// Inventories must be fast, because they block all steps of a job, and a job takes a new inventory whenever it finds
-// that a former owner has dropped a partition.
+// mayHaveKeys reports whether this node is a replica of the partition or may still store keys of
+// it, including tombstones. It reads only the Merkle root, which is cached. An inventory calls it
+// before [Service.hasPartition], because searching the tables for an absent partition loads the
+// large values of the neighboring partitions. Inventories must be fast, because they block all
+// steps of a job, and a job takes a new inventory whenever it finds that a former owner has dropped
+// a partition.
 //
-// Reads must still call hasPartition. A drop deletes the rows before it resets the root, so a read that checked only
-// the root could report dropped keys as absent.
+// Reads must still call hasPartition. A drop deletes the rows before it resets the root, so a read
+// that checked only the root could report dropped keys as absent.
 func (s *Service) mayHaveKeys(pl ring.Placement) bool {
 	if pl.IsWriter(s.opts.Replica.Self()) {
 		return true
@@ -93,7 +99,9 @@ func (s *Service) canReadHashes(pl ring.Placement, layout uint64) bool {
 
 // withPlacementCheck runs read. It returns [replica.ErrStaleRing] unless valid is true for every
 // partition version both before and after the read.
-func (s *Service) withPlacementCheck(valid func(ring.Placement, uint64) bool, versions []ring.PartitionVersion, read func() error) error {
+func (s *Service) withPlacementCheck(
+	valid func(ring.Placement, uint64) bool, versions []ring.PartitionVersion, read func() error,
+) error {
 	check := func() error {
 		for _, c := range versions {
 			if pl, err := s.opts.Replica.Placement(c.Partition); err != nil {
@@ -104,6 +112,7 @@ func (s *Service) withPlacementCheck(valid func(ring.Placement, uint64) bool, ve
 		}
 		return nil
 	}
+
 	if err := check(); err != nil {
 		return err
 	}
@@ -126,7 +135,11 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		for _, d := range l.Keys {
 			size += keyCost + len(d.Ref.Key)
 		}
-		l.Keys = slices.DeleteFunc(l.Keys, func(d store.KeyHash) bool { return len(q.Buckets) > 0 && !slices.Contains(q.Buckets, d.Ref.Bucket) })
+
+		l.Keys = slices.DeleteFunc(l.Keys, func(d store.KeyHash) bool {
+			return len(q.Buckets) > 0 && !slices.Contains(q.Buckets, d.Ref.Bucket)
+		})
+
 		page.Leaves = append(page.Leaves, l)
 		if size >= s.pageBytes || ctx.Err() != nil {
 			page.Next = l.Leaf + 1
@@ -134,10 +147,12 @@ func (s *Service) handleKeys(ctx context.Context, q keysRequest) (keysPage, erro
 		}
 		return true
 	}
+
 	err := s.withPlacementCheck(s.canReadHashes, []ring.PartitionVersion{q.Layout}, func() (err error) {
 		page.ReadBytes, err = s.opts.Replica.KeyHashes(q.Layout.Partition, &q.Known, q.FirstLeaf, add)
 		return err
 	})
+
 	return page, err
 }
 
@@ -150,6 +165,7 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 			} else if order == 0 {
 				after = q.After
 			}
+
 			for h, err := range s.opts.Replica.Hints(t.Target, after) {
 				if err != nil {
 					return err
@@ -161,8 +177,10 @@ func (s *Service) handleHints(_ context.Context, q hintsRequest) (page hintsPage
 				page.Refs = append(page.Refs, h.Ref)
 			}
 		}
+
 		return nil
 	})
+
 	return page, err
 }
 
@@ -171,6 +189,7 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 	if q.Hints {
 		valid, objects = canReadHints, s.mergedHints(q.Refs)
 	}
+
 	page := readPage{Pressure: int(math.Ceil(min(s.opts.Pressure(), 1) * fullPressure))}
 	size := 0
 	err := s.withPlacementCheck(valid, q.Partitions, func() error {
@@ -183,16 +202,19 @@ func (s *Service) handleRead(_ context.Context, q readRequest) (readPage, error)
 		}
 		return nil
 	})
+
 	for i := range page.Objects {
 		if !s.opts.Replica.IsDurable(q.Refs[i]) {
 			page.Unsynced = append(page.Unsynced, uint32(i))
 		}
 	}
+
 	for _, k := range q.Known {
 		if k.Index < len(page.Objects) {
 			page.Objects[k.Index] = page.Objects[k.Index].OmitValues(k.Vector)
 		}
 	}
+
 	return page, err
 }
 
@@ -217,10 +239,15 @@ func (s *Service) handleWrite(_ context.Context, q writeRequest) (_ struct{}, er
 	for _, c := range q.Partitions {
 		hashes[c.Partition] = c.PlacementHash
 	}
+
 	writes := make([]replica.Write, len(q.Entries))
 	for i, e := range q.Entries {
-		writes[i] = replica.Write{Write: store.Write{Ref: e.Ref, Object: e.Object}, PlacementHash: hashes[e.Ref.Partition]}
+		writes[i] = replica.Write{
+			Write:         store.Write{Ref: e.Ref, Object: e.Object},
+			PlacementHash: hashes[e.Ref.Partition],
+		}
 	}
+
 	s.opts.Replica.Apply(writes)
 	for i := range writes {
 		if w := &writes[i]; w.Err != nil {
@@ -229,5 +256,6 @@ func (s *Service) handleWrite(_ context.Context, q writeRequest) (_ struct{}, er
 			err = cmp.Or(err, w.Result.Wait())
 		}
 	}
+
 	return struct{}{}, err
 }

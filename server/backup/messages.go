@@ -12,12 +12,19 @@ import (
 )
 
 var (
-	inventoryMethod = rpc.NewMethod(55, "backup_inventory", rpc.Bulk, rpc.Message(codeNumber), rpc.Message(codeHoldings))
-	rootMethod      = rpc.NewMethod(56, "backup_root", rpc.Bulk, rpc.Message((*rpc.Codec).PartitionVersion), rpc.Message(codeNumber))
-	keysMethod      = rpc.NewMethod(57, "backup_keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage)).WithReplyCheck(checkKeys)
-	hintsMethod     = rpc.NewMethod(58, "backup_hints", rpc.Bulk, rpc.Message(codeHintsRequest), rpc.Message(codeHintsPage))
-	readMethod      = rpc.NewMethod(59, "backup_read", rpc.Bulk, rpc.Message(codeReadRequest), rpc.Message(codeReadPage)).WithReplyCheck(checkRead)
-	writeMethod     = rpc.NewMethod(60, "backup_write", rpc.Bulk, rpc.Message(codeWriteRequest), rpc.None)
+	inventoryMethod = rpc.NewMethod(55, "backup_inventory", rpc.Bulk,
+		rpc.Message(codeNumber), rpc.Message(codeHoldings))
+	rootMethod = rpc.NewMethod(56, "backup_root", rpc.Bulk,
+		rpc.Message((*rpc.Codec).PartitionVersion), rpc.Message(codeNumber))
+	keysMethod = rpc.NewMethod(
+		57, "backup_keys", rpc.Bulk, rpc.Message(codeKeysRequest), rpc.Message(codeKeysPage),
+	).WithReplyCheck(checkKeys)
+	hintsMethod = rpc.NewMethod(58, "backup_hints", rpc.Bulk,
+		rpc.Message(codeHintsRequest), rpc.Message(codeHintsPage))
+	readMethod = rpc.NewMethod(
+		59, "backup_read", rpc.Bulk, rpc.Message(codeReadRequest), rpc.Message(codeReadPage),
+	).WithReplyCheck(checkRead)
+	writeMethod = rpc.NewMethod(60, "backup_write", rpc.Bulk, rpc.Message(codeWriteRequest), rpc.None)
 	// The request is the ID of a job to cancel, or empty. The response is the node's jobs in JSON.
 	jobsMethod = rpc.NewMethod(61, "backup_jobs", rpc.Interactive, rpc.Message(codeText), rpc.Message(codeText))
 )
@@ -36,8 +43,8 @@ const (
 
 // holdings is the response to an inventory request. Partitions are listed in ascending order.
 type holdings struct {
-	// Hints lists the partitions for which the member stores hints. Rows lists the partitions that it
-	// replicates or may still store keys of.
+	// Hints lists the partitions for which the member stores hints. Rows lists the partitions that
+	// it replicates or may still store keys of.
 	Hints, Rows []uint32
 	// LostKeys lists keys that the member has lost to disk damage. LostPartitions lists the
 	// partitions in which it may have lost other keys.
@@ -140,6 +147,7 @@ func codeKeysPage(c *rpc.Codec, p *keysPage) {
 			}
 		})
 	})
+
 	rpc.Number(c, 2, &p.Next, merkle.Leaves)
 	rpc.Count(c, 3, &p.ReadBytes, math.MaxInt)
 }

@@ -24,17 +24,23 @@ func TestObjectLockCoversInheritedParts(t *testing.T) {
 			for _, o := range s.s3.objects { // Half a day passes.
 				o.lockedUntil = o.lockedUntil.Add(-day / 2)
 			}
+
 			s.addKey("value")
 			job := s.succeeds(incremental)
 			manifest := s.s3.objects[manifestOf(job.Backup)]
 			for _, key := range s.s3.keys("parts/") {
 				if until := s.s3.objects[key].lockedUntil; until.Before(manifest.lockedUntil) || len(job.Notes) > 0 {
-					s.t.Fatalf("%s is locked until %v, and the manifest until %v: %+v", key, until, manifest.lockedUntil, job)
+					s.t.Fatalf("%s is locked until %v, and the manifest until %v: %+v",
+						key, until, manifest.lockedUntil, job)
 				}
 			}
 		}
 	})
-	for phrase, status := range map[string]int{"permission denied": http.StatusForbidden, "did not apply it": http.StatusOK} {
+
+	for phrase, status := range map[string]int{
+		"permission denied": http.StatusForbidden,
+		"did not apply it":  http.StatusOK,
+	} {
 		withFakeS3(t, phrase, func(s *site) {
 			s.s3.versioned, s.s3.retention = true, day
 			s.s3.fault = func(r *http.Request, _ string) *http.Response {
@@ -46,6 +52,7 @@ func TestObjectLockCoversInheritedParts(t *testing.T) {
 			s.backUp(full, "could not be extended", phrase)
 		})
 	}
+
 	withFakeS3(t, "hidden", func(s *site) {
 		s.s3.versioned = true
 		s.s3.retention = day
@@ -62,21 +69,29 @@ func TestServerSideEncryptionAndStorageClass(t *testing.T) {
 			}
 			return nil
 		}
+
 		s.fails(full, "backup_s3_sse")
 		s.config.S3StorageClass = "STANDARD_IA"
-		for setting, want := range map[string]string{"AES256": "AES256 ", "aws:kms": "aws:kms ", "aws:kms:alias/k": "aws:kms alias/k"} {
+		for setting, want := range map[string]string{
+			"AES256":          "AES256 ",
+			"aws:kms":         "aws:kms ",
+			"aws:kms:alias/k": "aws:kms alias/k",
+		} {
 			s.config.S3Encryption = setting
 			id := s.backUp(full)
 			for key, class := range map[string]string{partOf(id): "STANDARD_IA", manifestOf(id): ""} {
 				h := s.s3.objects[key].header
-				if h.Get(sseHeader)+" "+h.Get(sseHeader+"-Aws-Kms-Key-Id") != want || h.Get("X-Amz-Storage-Class") != class {
+				if h.Get(sseHeader)+" "+h.Get(sseHeader+"-Aws-Kms-Key-Id") != want ||
+					h.Get("X-Amz-Storage-Class") != class {
 					s.t.Errorf("with %s, %s was uploaded with %v", setting, key, h)
 				}
 			}
 		}
+
 		if job := s.succeeds(full); len(job.Notes) > 0 {
 			s.t.Errorf("unexpected notes: %+v", job)
 		}
+
 		s.s3.ignoresEncryption = true
 		s.succeeds(full, "may have ignored it")
 	})
@@ -90,14 +105,21 @@ func TestPrivateCertificateAuthority(t *testing.T) {
 		w.WriteHeader(response.StatusCode)
 		_, _ = io.Copy(w, response.Body)
 	}))
+
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	defer server.Close()
+
 	ca := filepath.Join(t.TempDir(), "ca.crt")
 	s := newSite(newWorld(t), server.URL, "s3://bucket")
-	s.must(nil, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
+	s.must(nil, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{
+		Type:  "CERTIFICATE",
+		Bytes: server.Certificate().Raw,
+	}), 0o600))
+
 	for _, c := range []struct{ setting, variable, want string }{
-		{"", "", "set backup_s3_ca_file"}, {ca, "/missing", ""}, {"", ca, ""}, {s.config.S3CredentialsFile, "", "in PEM format"},
+		{"", "", "set backup_s3_ca_file"}, {ca, "/missing", ""}, {"", ca, ""},
+		{s.config.S3CredentialsFile, "", "in PEM format"},
 	} {
 		s.config.S3CAFile = c.setting
 		t.Setenv("AWS_CA_BUNDLE", c.variable)

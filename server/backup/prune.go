@@ -20,10 +20,17 @@ const shortClusterID = 8
 // retention returns the policy that a prune request specifies for all, the backups in the target.
 func (j *job) retention(all []client.Backup) (archive.Retention, error) {
 	r := j.request
-	keep := archive.Retention{Cluster: j.opts.Cluster(), Keep: int(r.Keep), MaxAge: time.Duration(r.KeepSeconds) * time.Second, Scheduled: j.scheduled}
+	keep := archive.Retention{
+		Cluster:   j.opts.Cluster(),
+		Keep:      int(r.Keep),
+		MaxAge:    time.Duration(r.KeepSeconds) * time.Second,
+		Scheduled: j.scheduled,
+	}
+
 	var matches, others []string
 	for _, b := range all {
-		if len(r.Cluster) >= shortClusterID && strings.HasPrefix(b.Cluster, r.Cluster) && !slices.Contains(matches, b.Cluster) {
+		if len(r.Cluster) >= shortClusterID && strings.HasPrefix(b.Cluster, r.Cluster) &&
+			!slices.Contains(matches, b.Cluster) {
 			matches = append(matches, b.Cluster)
 		}
 		short := fmt.Sprintf("%.*s", shortClusterID, b.Cluster)
@@ -31,14 +38,19 @@ func (j *job) retention(all []client.Backup) (archive.Retention, error) {
 			others = append(others, short)
 		}
 	}
+
 	switch {
 	case len(matches) == 1:
 		keep.Cluster = matches[0]
 	case r.Cluster != "":
-		return keep, reject(ErrNotFound, "%q does not identify one cluster with backups in the target; use the CLUSTER column of starling backup ls", r.Cluster)
+		return keep, reject(ErrNotFound,
+			"%q does not identify one cluster with backups in the target; use the CLUSTER column of starling backup ls",
+			r.Cluster)
 	case len(others) > 0 && (keep.Keep > 0 || keep.MaxAge > 0):
-		j.addNote("The backups of other clusters (%s) were not considered. Use --cluster to prune them.", words.List(others))
+		j.addNote("The backups of other clusters (%s) were not considered. Use --cluster to prune them.",
+			words.List(others))
 	}
+
 	return keep, nil
 }
 
@@ -50,24 +62,31 @@ func (j *job) prune(ctx context.Context, keep archive.Retention, all []client.Ba
 		return err
 	}
 	err = j.remove(ctx, expired)
-	// Nodes are often denied the right to delete so that an intruder cannot destroy the backups. That
-	// must not make every scheduled backup look like a failure.
+	// Nodes are often denied the right to delete so that an intruder cannot destroy the backups.
+	// That must not make every scheduled backup look like a failure.
 	if j.scheduled && errors.Is(err, fs.ErrPermission) {
-		j.addNote("Old backups were not removed, because this node may not delete them (%v). Prune the target with other credentials.", err)
+		j.addNote(
+			"Old backups were not removed, because this node may not delete them (%v). "+
+				"Prune the target with other credentials.",
+			err)
 		return nil
 	}
+
 	return err
 }
 
 // selectExpired returns the backups to remove. Before a backup may displace an older one,
 // selectExpired checks that its files are present.
-func (j *job) selectExpired(ctx context.Context, keep archive.Retention, all []client.Backup) (expired []client.Backup, err error) {
+func (j *job) selectExpired(
+	ctx context.Context, keep archive.Retention, all []client.Backup,
+) (expired []client.Backup, err error) {
 	// A backup that is named explicitly is always removed, so it must not count toward the retained
 	// backups.
 	if i := indexOf(all, j.request.Backup); i >= 0 {
 		expired = append(expired, all[i])
 		all = slices.Delete(all, i, i+1)
 	}
+
 	now := j.opts.Now()
 	var inventory *archive.Inventory // It stays nil if no backup can be displaced.
 	if len(keep.Expired(all, now)) > 0 {
@@ -75,6 +94,7 @@ func (j *job) selectExpired(ctx context.Context, keep archive.Retention, all []c
 			return nil, err
 		}
 	}
+
 	for i := range all { // all is sorted newest first, so only the backups before i decide whether i expires.
 		b := &all[i]
 		if b.Cluster != keep.Cluster || indexOf(keep.Expired(all[:i+1], now), b.ID) >= 0 {
@@ -86,9 +106,13 @@ func (j *job) selectExpired(ctx context.Context, keep archive.Retention, all []c
 			}
 		}
 		if b.State == client.BackupDamaged {
-			j.addNote("Backup %s is damaged, so it does not count toward the backups to keep: %s. To remove it now, prune it with --backup %[1]s.", b.ID, b.Error)
+			j.addNote(
+				"Backup %s is damaged, so it does not count toward the backups to keep: %s. "+
+					"To remove it now, prune it with --backup %[1]s.",
+				b.ID, b.Error)
 		}
 	}
+
 	return append(expired, keep.Expired(all, now)...), nil
 }
 
@@ -102,6 +126,7 @@ func (j *job) remove(ctx context.Context, expired []client.Backup) error {
 	} else if err := j.archive.Remove(ctx, expired, report); err != nil {
 		return err
 	}
+
 	garbage, err := j.archive.FindGarbage(ctx, j.request.DryRun, expired)
 	if err != nil {
 		return err
@@ -112,14 +137,22 @@ func (j *job) remove(ctx context.Context, expired []client.Backup) error {
 	if j.request.DryRun {
 		garbage.Files = nil
 	}
+
 	j.update(func(s *client.BackupJob) { s.Total += len(garbage.Files) })
-	if err := j.runSteps(ctx, len(garbage.Files), func(ctx context.Context, i int) error { return j.archive.Discard(ctx, garbage.Files[i]) }); err != nil {
+	if err := j.runSteps(ctx, len(garbage.Files), func(ctx context.Context, i int) error {
+		return j.archive.Discard(ctx, garbage.Files[i])
+	}); err != nil {
 		return err
 	}
+
 	j.update(func(s *client.BackupJob) { s.FreedBytes = garbage.Bytes })
 	if garbage.Bytes > 0 && j.archive.KeepsVersions(ctx) {
 		j.update(func(s *client.BackupJob) { s.FreedBytes = 0 })
-		j.addNote("The bucket keeps old versions, so the %s of deleted files still use space. A lifecycle rule that expires noncurrent versions and delete markers frees it.", words.Bytes(garbage.Bytes))
+		j.addNote(
+			"The bucket keeps old versions, so the %s of deleted files still use space. "+
+				"A lifecycle rule that expires noncurrent versions and delete markers frees it.",
+			words.Bytes(garbage.Bytes))
 	}
+
 	return nil
 }

@@ -43,12 +43,15 @@ func TestIncompleteListings(t *testing.T) {
 		s.s3.hide("backups/")
 		s.expectPruneRejected(incomplete)
 		s.expectRestores(2)
+
 		index := s.s3.objects["runs/index"]
 		delete(s.s3.objects, "runs/index")
 		s.expectPruneRejected(incomplete)
+
 		s.s3.objects["runs/index"] = index
 		s.fails(incremental, incomplete)
 	})
+
 	// Only the index reveals a backup that has written no part of its own.
 	withFakeS3(t, "a backup of unchanged data is not listed", func(s *site) {
 		first := s.backUp(incremental)
@@ -58,6 +61,7 @@ func TestIncompleteListings(t *testing.T) {
 		s.s3.hide(second)
 		s.expectPruneRejected(incomplete)
 	})
+
 	withFakeS3(t, "only the leftover checkpoint of a backup is listed", func(s *site) {
 		s.s3.fault = denyDeletes
 		s.backUp(full)
@@ -67,16 +71,19 @@ func TestIncompleteListings(t *testing.T) {
 		s.expectPruneRejected(incomplete)
 		s.expectRestores(1)
 	})
+
 	withFakeS3(t, "the manifests have been moved away", func(s *site) {
 		delete(s.s3.objects, manifestOf(s.backUp(full)))
 		s.expectPruneRejected("lists no backup")
 	})
+
 	withFakeS3(t, "the last backup is removed on purpose", func(s *site) {
 		s.succeeds(client.BackupRequest{Kind: client.JobPrune, Backup: s.backUp(full)})
 		if left := s.s3.keys("parts/"); len(left) > 0 {
 			s.t.Errorf("the prune left %v", left)
 		}
 	})
+
 	for _, folder := range []string{"runs", "backups"} {
 		withFakeS3(t, "the first backup is not listed in "+folder, func(s *site) {
 			s.s3.hide(folder + "/")
@@ -84,7 +91,9 @@ func TestIncompleteListings(t *testing.T) {
 			s.fails(full, incomplete, `an object named "`+folder)
 		})
 	}
-	// On SeaweedFS 4.18 with versioning, a listing ends early once delete markers fill its first page.
+
+	// On SeaweedFS 4.18 with versioning, a listing ends early once delete markers fill its first
+	// page.
 	withFakeS3(t, "no part is listed", func(s *site) {
 		s.backUp(full)
 		s.s3.hide("parts/")
@@ -106,6 +115,7 @@ func TestRequestsForMissingFilesFail(t *testing.T) {
 			return nil
 		}
 	}
+
 	// Amazon S3 documents this response for credentials that may not list the whole bucket.
 	withFakeS3(t, "denied", func(s *site) {
 		failMissing(s, 403, "AccessDenied")
@@ -115,6 +125,7 @@ func TestRequestsForMissingFilesFail(t *testing.T) {
 		s.expectStates("complete")
 		s.expectRestores(2)
 	})
+
 	withFakeS3(t, "server error", func(s *site) {
 		first := s.backUp(full)
 		s.backUp(full)
@@ -137,6 +148,7 @@ func TestListingOfVersions(t *testing.T) {
 				s.t.Errorf("the prune left %v", left)
 			}
 			s.expectRestores(2)
+
 			// The manifest of an abandoned run must stay invisible, because its parts may be gone.
 			s.s3.objects["runs/"+s.backUp(full)+".abandoned"] = new(s3Object)
 			s.expectStates("complete")
@@ -160,6 +172,7 @@ func TestCredentialsWithoutDeletePermission(t *testing.T) {
 		s.succeeds(keepOne, "other clusters (01234567)")
 		s.fails(client.BackupRequest{Kind: client.JobPrune, Keep: 1, Cluster: "0"}, "does not identify")
 		s.expectStates("complete complete")
+
 		s.succeeds(client.BackupRequest{Kind: client.JobPrune, Keep: 1, Cluster: "01234567"})
 		s.expectStates("complete")
 		if left := s.s3.keys(".running"); len(left) > 0 {
@@ -176,6 +189,7 @@ func TestScheduleKeepsPreviousBackupUntilNewOneIsSynced(t *testing.T) {
 		s.addKey("value")
 		s.must(nil, s.runSchedule(1))
 		s.addKey("value")
+
 		before := s.s3.keys("parts/")
 		time.AfterFunc(30*time.Second, func() {
 			s.s3.mu.Lock()
@@ -184,6 +198,7 @@ func TestScheduleKeepsPreviousBackupUntilNewOneIsSynced(t *testing.T) {
 				s.s3.objects[key].content = nil
 			}
 		})
+
 		s.must(nil, s.runSchedule(1))
 		s.expectStates("complete damaged")
 	})
@@ -195,7 +210,12 @@ func TestDefaultTarget(t *testing.T) {
 		if list, err := s.runner.List(s.t.Context(), ""); err != nil || len(list.Backups) != 1 {
 			s.t.Errorf("got %+v, %v", list, err)
 		}
-		for kind, hasDefault := range map[client.JobKind]bool{client.JobVerify: true, client.JobPrune: false, client.JobRestore: false} {
+
+		for kind, hasDefault := range map[client.JobKind]bool{
+			client.JobVerify:  true,
+			client.JobPrune:   false,
+			client.JobRestore: false,
+		} {
 			j, err := s.runner.start(s.t.Context(), client.BackupRequest{Kind: kind}, false)
 			if (err == nil) != hasDefault {
 				s.t.Fatalf("%s without a target: got %v", kind, err)
@@ -216,6 +236,7 @@ func TestPruneReportsOldVersions(t *testing.T) {
 				}
 				return nil
 			}
+
 			s.backUp(full)
 			for _, s.s3.versioned = range []bool{false, true} {
 				s.backUp(full)

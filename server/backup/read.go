@@ -39,12 +39,15 @@ const disputed = 0
 // list returns all keys of a partition. Each key maps to the hash that all members agree on, or to
 // disputed. Only the leaves that differ from known are transferred. If onlyBuckets is not empty,
 // buckets that are not in it may be omitted.
-func (c *cluster) list(ctx context.Context, partition uint32, known *listing, onlyBuckets []string) (keys map[object.Ref]uint64, err error) {
+func (c *cluster) list(
+	ctx context.Context, partition uint32, known *listing, onlyBuckets []string,
+) (keys map[object.Ref]uint64, err error) {
 	err = c.step(ctx, func(v *inventory) error {
 		at, err := v.locate(partition)
 		if err != nil {
 			return err
 		}
+
 		keys = map[object.Ref]uint64{}
 		pl := v.view.Placement(int(partition))
 		for _, id := range slices.Concat(at[leavingHints], at[otherHints]) {
@@ -52,14 +55,22 @@ func (c *cluster) list(ctx context.Context, partition uint32, known *listing, on
 				return err
 			}
 		}
-		q := keysRequest{Layout: ring.PartitionVersion{Partition: partition, PlacementHash: pl.LayoutHash()}, Buckets: onlyBuckets}
+
+		q := keysRequest{
+			Layout:  ring.PartitionVersion{Partition: partition, PlacementHash: pl.LayoutHash()},
+			Buckets: onlyBuckets,
+		}
+
 		return c.listRows(ctx, slices.Concat(at[replicaRows], at[formerRows]), q, *known, keys)
 	})
+
 	return keys, err
 }
 
 // listHints marks every key for which a member stores a hint as disputed.
-func (c *cluster) listHints(ctx context.Context, id ring.NodeID, pv ring.PartitionVersion, keys map[object.Ref]uint64) error {
+func (c *cluster) listHints(
+	ctx context.Context, id ring.NodeID, pv ring.PartitionVersion, keys map[object.Ref]uint64,
+) error {
 	for q := (hintsRequest{Partition: pv}); ; {
 		page, err := callMember(ctx, c.Service, hintsMethod, id, q)
 		if err != nil || len(page.Refs) == 0 {
@@ -75,11 +86,15 @@ func (c *cluster) listHints(ctx context.Context, id ring.NodeID, pv ring.Partiti
 
 // listRows updates the listing first from the first member in ids, compares the other members with
 // it, and stores the result in keys.
-func (c *cluster) listRows(ctx context.Context, ids []ring.NodeID, q keysRequest, first listing, keys map[object.Ref]uint64) error {
-	roots, errs := callMembers(ctx, c.Service, rootMethod, ids, func(ring.NodeID) ring.PartitionVersion { return q.Layout })
+func (c *cluster) listRows(
+	ctx context.Context, ids []ring.NodeID, q keysRequest, first listing, keys map[object.Ref]uint64,
+) error {
+	roots, errs := callMembers(ctx, c.Service, rootMethod, ids,
+		func(ring.NodeID) ring.PartitionVersion { return q.Layout })
 	if err := cmp.Or(errs...); err != nil {
 		return err
 	}
+
 	for i, id := range ids {
 		var root uint64
 		// Skip a member whose root matches the listing or an earlier member, because it has no new
@@ -88,10 +103,12 @@ func (c *cluster) listRows(ctx context.Context, ids []ring.NodeID, q keysRequest
 		if roots[i] == root || slices.Contains(roots[:i], roots[i]) {
 			continue
 		}
+
 		leaves, err := c.fetchDifferingLeaves(ctx, id, q)
 		if err != nil {
 			return err
 		}
+
 		for _, l := range leaves {
 			if i == 0 {
 				first[l.Leaf] = l.Keys
@@ -100,6 +117,7 @@ func (c *cluster) listRows(ctx context.Context, ids []ring.NodeID, q keysRequest
 			}
 		}
 	}
+
 	for _, leaf := range first {
 		for _, d := range leaf {
 			if _, isDisputed := keys[d.Ref]; !isDisputed {
@@ -107,6 +125,7 @@ func (c *cluster) listRows(ctx context.Context, ids []ring.NodeID, q keysRequest
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -116,6 +135,7 @@ func markDisputed(keys map[object.Ref]uint64, a, b []store.KeyHash) {
 	for _, d := range slices.Concat(a, b) {
 		differences[d.Ref] ^= d.Hash
 	}
+
 	for ref, difference := range differences {
 		if difference != 0 {
 			keys[ref] = disputed
@@ -124,12 +144,15 @@ func markDisputed(keys map[object.Ref]uint64, a, b []store.KeyHash) {
 }
 
 // fetchDifferingLeaves fetches all pages of the response to q from one member.
-func (c *cluster) fetchDifferingLeaves(ctx context.Context, id ring.NodeID, q keysRequest) (leaves []store.LeafHashes, err error) {
+func (c *cluster) fetchDifferingLeaves(
+	ctx context.Context, id ring.NodeID, q keysRequest,
+) (leaves []store.LeafHashes, err error) {
 	for q.FirstLeaf < merkle.Leaves {
 		page, err := callMember(ctx, c.Service, keysMethod, id, q)
 		if err != nil {
 			return nil, err
 		}
+
 		leaves = append(leaves, page.Leaves...)
 		q.FirstLeaf = page.Next
 		c.readBytes.Add(int64(page.ReadBytes))
@@ -137,6 +160,7 @@ func (c *cluster) fetchDifferingLeaves(ctx context.Context, id ring.NodeID, q ke
 			return nil, err
 		}
 	}
+
 	return leaves, nil
 }
 
@@ -154,7 +178,9 @@ type readResult struct {
 
 // read reads refs from the members that locate selects, and merges the results. The keys may
 // belong to different partitions.
-func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, locate func(uint32) (locations, error)) (r readResult, err error) {
+func (c *cluster) read(
+	ctx context.Context, v *inventory, refs []object.Ref, locate func(uint32) (locations, error),
+) (r readResult, err error) {
 	at := map[uint32]locations{}
 	for _, ref := range refs {
 		if _, ok := at[ref.Partition]; !ok {
@@ -163,6 +189,7 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 			}
 		}
 	}
+
 	r = readResult{objects: make([]object.Object, len(refs)), unconfirmed: make([]bool, len(refs))}
 	seen := make([]bool, len(refs))
 	n := len(refs)
@@ -173,6 +200,7 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 				requested[id] = append(requested[id], i)
 			}
 		}
+
 		ids := slices.Collect(maps.Keys(requested))
 		pages, errs := callMembers(ctx, c.Service, readMethod, ids, func(id ring.NodeID) readRequest {
 			q := readRequest{Hints: round.location < replicaRows}
@@ -184,14 +212,17 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 			}
 			return q
 		})
+
 		if err := cmp.Or(errs...); err != nil {
 			return r, err
 		}
+
 		for from, page := range pages {
 			positions := requested[ids[from]]
 			if len(page.Objects) < len(positions) {
 				n = min(n, positions[len(page.Objects)])
 			}
+
 			for k, o := range page.Objects {
 				i := positions[k]
 				r.bulk += max(o.Size()-bulkThreshold, 0)
@@ -206,20 +237,29 @@ func (c *cluster) read(ctx context.Context, v *inventory, refs []object.Ref, loc
 			r.cost += c.recordPage(page)
 		}
 	}
+
 	r.objects = r.objects[:n]
 	return r, nil
 }
 
-// A readRound is one step of [cluster.read], in which the members of one location are read concurrently.
+// A readRound is one step of [cluster.read], in which the members of one location are read
+// concurrently.
 type readRound struct {
 	location int
-	// isFirstReplica selects only one member of replicaRows, and is false in the round for the others.
+	// isFirstReplica selects only one member of replicaRows, and is false in the round for the
+	// others.
 	isFirstReplica bool
 }
 
-// readRounds follows the order of the locations. One replica is read before the others, so that they need
-// not send the large values that it has supplied.
-var readRounds = []readRound{{location: leavingHints}, {location: otherHints}, {replicaRows, true}, {location: replicaRows}, {location: formerRows}}
+// readRounds follows the order of the locations. One replica is read before the others, so that
+// they need not send the large values that it has supplied.
+var readRounds = []readRound{
+	{location: leavingHints},
+	{location: otherHints},
+	{replicaRows, true},
+	{location: replicaRows},
+	{location: formerRows},
+}
 
 // members returns the members to read in this round.
 func (r readRound) members(at locations, self ring.NodeID) []ring.NodeID {
@@ -227,6 +267,7 @@ func (r readRound) members(at locations, self ring.NodeID) []ring.NodeID {
 	if r.location != replicaRows || len(ids) == 0 {
 		return ids
 	}
+
 	first := max(slices.Index(ids, self), 0) // Reading this node's own replica takes no round trip.
 	if r.isFirstReplica {
 		return ids[first : first+1]

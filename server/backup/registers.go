@@ -42,8 +42,8 @@ const (
 // by its leases remember its fencing tokens. That is so even if the backup has no linearizable
 // bucket, because the bucket may have been left out or declared later.
 //
-// A new cluster normally has a higher epoch already (see [state.FirstEpoch]), but this cluster may be
-// the older of the two, or may have been created with a wrong clock.
+// A new cluster normally has a higher epoch already (see [state.FirstEpoch]), but this cluster may
+// be the older of the two, or may have been created with a wrong clock.
 func (r *restoreRun) advanceEpoch() error {
 	if !r.advancesEpoch() {
 		return nil
@@ -55,9 +55,9 @@ func (r *restoreRun) advancesEpoch() bool {
 	return !r.request.DryRun && r.manifest.Cluster != r.opts.Cluster()
 }
 
-// sourceEpoch returns the highest epoch that the backup's cluster can have reached. That cluster may
-// have kept running until now. By default it starts a new epoch every five seconds, and sourceEpoch
-// allows for one per second.
+// sourceEpoch returns the highest epoch that the backup's cluster can have reached. That cluster
+// may have kept running until now. By default it starts a new epoch every five seconds, and
+// sourceEpoch allows for one per second.
 func (r *restoreRun) sourceEpoch() uint64 {
 	since := max(0, r.opts.Now().Sub(r.manifest.Began.Time))
 	return r.manifest.Epoch + uint64(since.Seconds())
@@ -75,35 +75,48 @@ func (r *restoreRun) noteEarlyLeases(ctx context.Context, known bucket.Registry)
 	if !r.advancesEpoch() {
 		return
 	}
+
 	var found atomic.Int64
 	for _, b := range known {
 		if b.Properties.Mode != datatype.Linearizable {
 			continue
 		}
+
 		err := r.eachLease(ctx, b.StoredName(), func(key string, fence register.Ballot) {
 			if fence.Epoch() <= r.sourceEpoch() && found.Add(1) <= maxNamedLeases {
-				r.addNote("The lease %.200q of bucket %s was acquired before the restore, so its fencing number %d may be lower than those of the old cluster. "+
-					"Restart its holder to get a higher number.", key, b.Name, uint64(fence))
+				r.addNote(
+					"The lease %.200q of bucket %s was acquired before the restore, so its fencing number %d may be "+
+						"lower than those of the old cluster. "+
+						"Restart its holder to get a higher number.",
+					key, b.Name, uint64(fence))
 			}
 		})
 		if err != nil { // The keys matter more than this check, so the restore continues.
-			r.addNote("Bucket %s could not be checked for leases with low fencing numbers (%v). Restart any holder that acquired its lease before the restore.", b.Name, err)
+			r.addNote(
+				"Bucket %s could not be checked for leases with low fencing numbers (%v). "+
+					"Restart any holder that acquired its lease before the restore.",
+				b.Name, err)
 		}
 	}
+
 	if n := found.Load(); n > maxNamedLeases {
 		r.addNote("In total, %d leases were acquired before the restore. List them with starling lease ls.", n)
 	}
 }
 
 // eachLease calls visit concurrently for each key with a TTL in a linearizable bucket.
-func (r *restoreRun) eachLease(ctx context.Context, stored string, visit func(key string, fence register.Ballot)) error {
+func (r *restoreRun) eachLease(
+	ctx context.Context, stored string, visit func(key string, fence register.Ballot),
+) error {
 	visitPage := func(after string) (next string, err error) {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
+
 		keys, next, err := r.opts.Registers.ExpiringKeys(ctx, stored, after)
 		if err != nil {
 			return "", err
 		}
+
 		return next, runConcurrently(ctx, len(keys), func(ctx context.Context, i int) error {
 			present, err := r.opts.Registers.Decide(ctx, stored, keys[i], register.Change{})
 			if err == nil && present.Fence != 0 {
@@ -112,6 +125,7 @@ func (r *restoreRun) eachLease(ctx context.Context, stored string, visit func(ke
 			return err
 		})
 	}
+
 	for after := ""; ; {
 		next, err := visitPage(after)
 		if err != nil || next == "" {
@@ -130,19 +144,23 @@ var errUndecided = errors.New("failed to restore a linearizable key")
 func (r *restoreRun) restoreRegister(ctx context.Context, ref object.Ref, k savedKey, known bool) (outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	present, err := r.opts.Registers.Decide(ctx, ref.Bucket, ref.Key, register.Change{})
 	if err != nil {
 		return ignored, fmt.Errorf("%w: %w", errUndecided, err)
 	}
+
 	want := datatype.Read(datatype.Linearizable, k.object, r.restorer.NowMS)
 	result := r.decide(k, want, datatype.View{Live: present.Value.Siblings}, known || present.Version != 0)
 	if result < restored {
 		return result, nil
 	}
+
 	change := register.Change{Value: object.Sibling{Tombstone: true}, If: register.Unchanged(present.Version)}
 	if result == restored {
 		change.Value = want.Live[0]
 	}
+
 	_, _ = rand.Read(change.Value.Op[:]) // crypto/rand.Read never fails.
 	switch written, err := r.opts.Registers.Decide(ctx, ref.Bucket, ref.Key, change); {
 	case err != nil:
@@ -150,5 +168,6 @@ func (r *restoreRun) restoreRegister(ctx context.Context, ref object.Ref, k save
 	case written.Rejected:
 		return ignored, fmt.Errorf("%w: it is being modified concurrently", errUndecided)
 	}
+
 	return result, nil
 }

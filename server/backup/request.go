@@ -58,17 +58,21 @@ func validateRequest(r client.BackupRequest) error {
 	case r.Backup != "" && !r.At.IsZero():
 		return invalid("specify either a backup ID or a time, not both")
 	}
+
 	sources, destinations := map[string]bool{}, map[string]bool{}
 	for _, name := range r.Buckets {
 		from, to := parseRename(name)
 		switch {
 		case !bucket.ValidName(from) || !bucket.ValidName(to) || create && name != from:
-			return invalid("invalid bucket name %q; use 1 to %d characters from A-Z a-z 0-9 . _ - or, for a restore, NAME=NEW", name, bucket.MaxNameBytes)
+			return invalid(
+				"invalid bucket name %q; use 1 to %d characters from A-Z a-z 0-9 . _ - or, for a restore, NAME=NEW",
+				name, bucket.MaxNameBytes)
 		case sources[from] || destinations[to]:
 			return invalid("%s repeats a bucket that is already listed", name)
 		}
 		sources[from], destinations[to] = true, true
 	}
+
 	return nil
 }
 
@@ -81,7 +85,8 @@ func findBackup(all []client.Backup, id string) (client.Backup, error) {
 	if i := indexOf(all, id); i >= 0 {
 		return all[i], nil
 	}
-	return client.Backup{}, reject(ErrNotFound, "backup %q was not found in the target; list backups with starling backup ls", id)
+	return client.Backup{}, reject(ErrNotFound,
+		"backup %q was not found in the target; list backups with starling backup ls", id)
 }
 
 // selectForVerify returns the backups that a verify request refers to.

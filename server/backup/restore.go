@@ -37,6 +37,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	if err = cmp.Or(err, j.reportBadFiles(ctx, bad)); err != nil {
 		return err
 	}
+
 	r := &restoreRun{cluster: newCluster(j), manifest: m, restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()}}
 	_, _ = rand.Read(r.restorer.Salt[:]) // crypto/rand.Read never fails.
 	if m.Cluster == j.opts.Cluster() {
@@ -51,25 +52,31 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 	if err := r.catchUpLinks(ctx); err != nil {
 		return err
 	}
+
 	if err := r.advanceEpoch(); err != nil {
 		return err
 	}
+
 	known, err := j.changeBuckets(ctx, r.declare) // This also propagates the new epoch.
 	if err != nil {
 		return err
 	}
+
 	r.refreshDestinations(known)
 	if err := r.markRestored(ctx); err != nil {
 		return err
 	}
+
 	r.noteEarlyLeases(ctx, known)
 	r.beginSummary()
 	r.noteInDoubt(m.Backup, "A rewind does not delete them. Restore an earlier backup to fill in the missing keys.")
-	// The users come last, so that the applications find their data when their tokens start to work.
-	// They are restored even if some keys are not.
+
+	// The users come last, so that the applications find their data when their tokens start to
+	// work. They are restored even if some keys are not.
 	defer func() { err = errors.Join(err, r.restoreUsers(ctx)) }()
 	defer j.update(func(s *client.BackupJob) { s.Failed = s.Unrestored() })
 	defer r.noteMissed("Anti-entropy will bring them up to date.")
+
 	parts := m.Parts()
 	j.update(func(s *client.BackupJob) {
 		s.Total = len(parts)
@@ -77,6 +84,7 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 			s.Total += j.partitions()
 		}
 	})
+
 	// Restore all readable parts, even if others are damaged.
 	bad, err = j.eachPart(ctx, parts, r.restorePart)
 	if err = cmp.Or(err, j.reportBadFiles(ctx, bad), r.overflowError()); err != nil || !j.request.Rewind {
@@ -116,17 +124,21 @@ func (r *restoreRun) selectBuckets(known bucket.Registry) (names, dropped []stri
 	if len(r.request.Buckets) > 0 {
 		return r.request.Buckets, nil
 	}
+
 	for _, b := range r.manifest.Buckets {
 		isDropped := known.IsDropped(r.manifest.Registry.Find(b.Name).StoredName())
-		if current := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() { // Incarnations from another cluster are not comparable.
+		// Incarnations from another cluster are not comparable.
+		if current := known.Find(b.Name); r.manifest.Cluster != r.opts.Cluster() {
 			isDropped = current.Incarnation > 0 && !current.Declared
 		}
+
 		if isDropped && !r.shouldUndelete() {
 			dropped = append(dropped, b.Name)
 		} else {
 			names = append(names, b.Name)
 		}
 	}
+
 	return names, dropped
 }
 
@@ -137,6 +149,7 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r.used = map[string]bool{}
 	names, _ := r.selectBuckets(known)
 	for _, name := range names {
@@ -144,6 +157,7 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 		if r.manifest.Registry.Find(from).Properties == (bucket.Properties{}) || known.Find(to).Declared {
 			continue
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		empty, err := r.opts.Registers.Empty(ctx, known.Find(to).StoredName())
 		cancel()
@@ -152,6 +166,7 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 		}
 		r.used[to] = !empty
 	}
+
 	return nil
 }
 
@@ -160,8 +175,10 @@ func (r *restoreRun) findUsed(ctx context.Context) error {
 func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err error) {
 	names, dropped := r.selectBuckets(known)
 	for _, name := range dropped {
-		r.addNote("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.", name)
+		r.addNote("Bucket %s was skipped because it was dropped after the backup. Name it explicitly to restore it.",
+			name)
 	}
+
 	g = known
 	r.destinations = map[string]*destination{}
 	for _, name := range names {
@@ -170,10 +187,16 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		want := clampQuorums(saved.Properties, r.opts.Replica.View().Ring().Config().Replicas)
 		switch inUse := present.Declared || r.used[to]; {
 		case inUse && present.Properties.Mode != want.Mode:
-			return nil, fmt.Errorf("bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; change its mode with starling bucket create, drop it, or restore under another name; nothing was changed",
+			return nil, fmt.Errorf(
+				"bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; change its mode with starling "+
+					"bucket create, drop it, or restore under another name; nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Link.Exists() && r.newDestination(saved, present).restorer.Origin.IsForeign():
-			return nil, fmt.Errorf("bucket %s has a link or an open invitation for a link, so it accepts only its own backups; restore at the site that took the backup, restore under another name, or remove the link; nothing was changed", to)
+			return nil, fmt.Errorf(
+				"bucket %s has a link or an open invitation for a link, so it accepts only its own backups; "+
+					"restore at the site that took the backup, restore under another name, or remove the link; "+
+					"nothing was changed",
+				to)
 		case present.Properties == present.KeepingFeed(want) && (present.Declared || !saved.Declared):
 		case inUse && !r.request.Rewind:
 			r.addNote("Bucket %s keeps its current properties, which differ from those in the backup.", to)
@@ -185,19 +208,25 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 				return nil, err
 			}
 		}
+
 		if saved.Link.Number != 0 && present.Link.Number == 0 {
-			r.addNote("Bucket %s was linked with another cluster. The link is not restored, and %s can only be linked with an empty bucket.", from, to)
+			r.addNote(
+				"Bucket %s was linked with another cluster. The link is not restored, "+
+					"and %s can only be linked with an empty bucket.",
+				from, to)
 		}
 		r.destinations[saved.StoredName()] = r.newDestination(saved, g.Find(to))
 	}
+
 	if r.request.DryRun {
 		return known, nil
 	}
 	return g, nil
 }
 
-// refreshDestinations replaces the records that declare has proposed with the committed records. The commit may
-// have given a linearizable bucket a higher incarnation, which the restore would otherwise mistake for a drop.
+// refreshDestinations replaces the records that declare has proposed with the committed records.
+// The commit may have given a linearizable bucket a higher incarnation, which the restore would
+// otherwise mistake for a drop.
 func (r *restoreRun) refreshDestinations(committed bucket.Registry) {
 	if r.request.DryRun {
 		return // A dry run commits nothing.
@@ -230,8 +259,12 @@ func (r *restoreRun) storedName(b *destination) (string, error) {
 		return "", fmt.Errorf("bucket %s was dropped during the restore", b.Name)
 	}
 	if current.Link.Exists() && b.restorer.Origin.IsForeign() {
-		return "", fmt.Errorf("bucket %s was linked with another cluster during the restore, and now accepts only its own backups; restore under another name with --bucket NAME=NEW", b.Name)
+		return "", fmt.Errorf(
+			"bucket %s was linked with another cluster during the restore, and now accepts only its own backups; "+
+				"restore under another name with --bucket NAME=NEW",
+			b.Name)
 	}
+
 	return current.StoredName(), nil
 }
 
@@ -243,16 +276,19 @@ func (r *restoreRun) restorePart(ctx context.Context, p archive.Part) error {
 			return err
 		}
 	}
+
 	entries, err := r.archive.Objects(ctx, p)
 	if err := cmp.Or(err, r.limiter.wait(ctx, p.FileBytes)); err != nil {
 		return err
 	}
+
 	var keys []savedKey
 	for _, e := range entries {
 		if b := r.destinations[e.Ref.Bucket]; b != nil {
 			keys = append(keys, savedKey{b, e.Ref.Key, e.Object})
 		}
 	}
+
 	return r.restoreKeys(ctx, keys)
 }
 
@@ -273,17 +309,20 @@ func (r *restoreRun) deleteKeysNotInBackup(ctx context.Context) error {
 		}
 		byStored[stored], storedAs[saved] = b, stored
 	}
+
 	width := max(1, r.partitions()/int(1+r.manifest.Keys/maxNamesInMemory))
 	for first := 0; first < r.partitions(); first += width {
 		names, err := r.savedNames(ctx, storedAs, first, first+width)
 		if err != nil {
 			return err
 		}
+
 		err = r.runSteps(ctx, min(width, r.partitions()-first), func(ctx context.Context, i int) error {
 			present, err := r.list(ctx, uint32(first+i), new(listing), nil)
 			if err != nil {
 				return err
 			}
+
 			var others []savedKey
 			for ref := range present {
 				_, saved := slices.BinarySearch(names, ring.Hash(ref.Bucket, ref.Key))
@@ -297,18 +336,22 @@ func (r *restoreRun) deleteKeysNotInBackup(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
 // savedNames returns the sorted hashes of the backup's keys that fall into the cluster's partitions
 // [first, end).
-func (r *restoreRun) savedNames(ctx context.Context, storedAs map[string]string, first, end int) (names []uint64, err error) {
+func (r *restoreRun) savedNames(
+	ctx context.Context, storedAs map[string]string, first, end int,
+) (names []uint64, err error) {
 	var mu sync.Mutex
 	parts := r.manifest.Parts()
 	err = runConcurrently(ctx, len(parts), func(ctx context.Context, n int) error {
 		items, err := r.archive.Index(ctx, parts[n])
 		mu.Lock()
 		defer mu.Unlock()
+
 		for i, it := range items {
 			stored, restored := storedAs[it.Bucket]
 			p := ring.Partition(stored, it.Key, r.partitions())
@@ -318,6 +361,7 @@ func (r *restoreRun) savedNames(ctx context.Context, storedAs map[string]string,
 		}
 		return err
 	})
+
 	slices.Sort(names)
 	return names, err
 }

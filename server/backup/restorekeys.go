@@ -33,13 +33,16 @@ func uniqueName(cluster string, b bucket.Record) string {
 
 func (r *restoreRun) newDestination(saved, present bucket.Record) *destination {
 	if !saved.Declared {
-		// A bucket gets its era only when it is declared, for example by adding a link. Its earlier backups must
-		// still count as its own. They have the mode siblings, so a restore never merges them.
+		// A bucket gets its era only when it is declared, for example by adding a link. Its earlier
+		// backups must still count as its own. They have the mode siblings, so a restore never
+		// merges them.
 		saved.Era = present.Era
 	}
+
 	d := &destination{present, saved.StoredName(), r.restorer}
 	m := r.manifest
-	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved), uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
+	d.restorer.Origin = datatype.NewOrigin(uniqueName(m.Cluster, saved),
+		uniqueName(r.opts.Cluster(), present), m.ID, m.Began.UnixMilli())
 	return d
 }
 
@@ -82,6 +85,7 @@ func (r *restoreRun) decide(k savedKey, want, have datatype.View, known bool) ou
 	case len(have.Live) > 0 && !r.shouldOverwrite():
 		return kept
 	}
+
 	return restored
 }
 
@@ -92,6 +96,7 @@ func (r *restoreRun) resolve(k savedKey, stored object.Object) (outcome, object.
 	want := datatype.Read(mode, k.object, restorer.NowMS)
 	have := datatype.Read(mode, stored, restorer.NowMS)
 	result := r.decide(k, want, have, !stored.Absent())
+
 	if len(want.Live) > 0 {
 		switch next, merge := restorer.Merge(mode, stored, k.object); {
 		case merge == datatype.AlreadyMerged && result == kept:
@@ -111,9 +116,11 @@ func (r *restoreRun) resolve(k savedKey, stored object.Object) (outcome, object.
 			return merged, next, nil
 		}
 	}
+
 	if result < restored {
 		return result, stored, nil
 	}
+
 	next, err := restorer.Restore(mode, stored, k.object)
 	return result, next, err
 }
@@ -131,6 +138,7 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 		if err != nil {
 			return err
 		}
+
 		r.count(keys[:n], outcomes)
 		r.countInDoubt(keys[:n], outcomes)
 		r.noteOverflows(keys[:n], outcomes)
@@ -139,13 +147,22 @@ func (r *restoreRun) restoreKeys(ctx context.Context, keys []savedKey) error {
 		}
 		keys, outcomes = keys[n:], outcomes[n:]
 	}
+
 	return nil
 }
 
 // count adds keys, whose writes have been acknowledged, to the job's summary.
 func (r *restoreRun) count(keys []savedKey, outcomes []outcome) {
 	r.update(func(s *client.BackupJob) {
-		counts := [...]*int64{equal: &s.Equal, kept: &s.Kept, skippedDeleted: &s.LeftDeleted, merged: &s.Merged, restored: &s.Keys, deleted: &s.Deleted}
+		counts := [...]*int64{
+			equal:          &s.Equal,
+			kept:           &s.Kept,
+			skippedDeleted: &s.LeftDeleted,
+			merged:         &s.Merged,
+			restored:       &s.Keys,
+			deleted:        &s.Deleted,
+		}
+
 		for i, k := range keys {
 			o := outcomes[i]
 			if counts[o] != nil {
@@ -167,7 +184,10 @@ const maxNamedOverflows = 20
 func (r *restoreRun) noteOverflows(keys []savedKey, outcomes []outcome) {
 	for i, k := range keys {
 		if outcomes[i] == overflowed && r.overflows.Add(1) <= maxNamedOverflows {
-			r.addNote("The key %.200q of bucket %s keeps its value, because adding the number in the backup would overflow 64 bits.", k.key, k.dest.Name)
+			r.addNote(
+				"The key %.200q of bucket %s keeps its value, because adding the number in the "+
+					"backup would overflow 64 bits.",
+				k.key, k.dest.Name)
 		}
 	}
 }
@@ -178,24 +198,36 @@ func (r *restoreRun) overflowError() error {
 	if n == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s could not be merged without overflowing 64 bits; to read the saved values, restore them into a new bucket with --bucket NAME=NEW", words.Count(n, "key"))
+
+	return fmt.Errorf(
+		"%s could not be merged without overflowing 64 bits; to read the saved values, "+
+			"restore them into a new bucket with --bucket NAME=NEW",
+		words.Count(n, "key"))
 }
 
 // restoreBatch restores the first n of keys. All reads and writes use the placement hashes of the
 // inventory v.
-func (r *restoreRun) restoreBatch(ctx context.Context, v *inventory, keys []savedKey, outcomes []outcome) (n, cost int, err error) {
+func (r *restoreRun) restoreBatch(
+	ctx context.Context, v *inventory, keys []savedKey, outcomes []outcome,
+) (n, cost int, err error) {
 	refs := make([]object.Ref, len(keys))
 	for i, k := range keys {
 		stored, err := r.storedName(k.dest)
 		if err != nil {
 			return 0, 0, err
 		}
-		refs[i] = object.Ref{Partition: uint32(ring.Partition(stored, k.key, r.partitions())), Bucket: stored, Key: k.key}
+		refs[i] = object.Ref{
+			Partition: uint32(ring.Partition(stored, k.key, r.partitions())),
+			Bucket:    stored,
+			Key:       k.key,
+		}
 	}
+
 	present, err := r.read(ctx, v, refs, v.locate)
 	if err != nil {
 		return 0, 0, err
 	}
+
 	var writes []object.Entry
 	var registers []int
 	for i, stored := range present.objects {
@@ -203,11 +235,13 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *inventory, keys []save
 			registers = append(registers, i)
 			continue
 		}
+
 		outcome, next, err := r.resolve(keys[i], stored)
 		if err != nil {
 			return 0, 0, err
 		}
 		outcomes[i] = max(outcomes[i], outcome)
+
 		// An earlier attempt may have reached fewer disks than a quorum. Skip a key only if its
 		// replicas agree and have synced it, and a write quorum is available.
 		isConfirmed := !present.unconfirmed[i] && (stored.Absent() || v.requireWriteQuorum(refs[i].Partition) == nil)
@@ -215,19 +249,23 @@ func (r *restoreRun) restoreBatch(ctx context.Context, v *inventory, keys []save
 			writes = append(writes, object.Entry{Ref: refs[i], Object: next})
 		}
 	}
+
 	if cost, err = r.write(ctx, v, writes); err != nil {
 		return 0, 0, err
 	}
+
 	err = runConcurrently(ctx, len(registers), func(ctx context.Context, n int) error {
 		i := registers[n]
 		outcome, err := r.restoreRegister(ctx, refs[i], keys[i], register.HasWrites(present.objects[i]))
 		outcomes[i] = max(outcomes[i], outcome)
 		return err
 	})
+
 	return len(present.objects), present.cost + cost, err
 }
 
-// requireWriteQuorum returns errNoQuorum unless enough replicas of a partition are available for a write.
+// requireWriteQuorum returns errNoQuorum unless enough replicas of a partition are available for a
+// write.
 func (v *inventory) requireWriteQuorum(partition uint32) error {
 	pl := v.view.Placement(int(partition))
 	return v.requireAvailable(partition, pl.AppendWriters(nil), ring.Majority(len(pl.Owners))+pl.ExtraAcks())
@@ -241,6 +279,7 @@ func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.E
 		if err := v.requireWriteQuorum(e.Ref.Partition); err != nil {
 			return 0, err
 		}
+
 		for _, id := range replicas {
 			if q := requests[id]; v.missed[id] == nil {
 				requests[id] = writeRequest{v.appendVersion(q.Partitions, e.Ref), append(q.Entries, e)}
@@ -248,6 +287,8 @@ func (r *restoreRun) write(ctx context.Context, v *inventory, entries []object.E
 			}
 		}
 	}
-	_, errs := callMembers(ctx, r.Service, writeMethod, slices.Collect(maps.Keys(requests)), func(id ring.NodeID) writeRequest { return requests[id] })
+
+	_, errs := callMembers(ctx, r.Service, writeMethod, slices.Collect(maps.Keys(requests)),
+		func(id ring.NodeID) writeRequest { return requests[id] })
 	return cost, cmp.Or(errs...)
 }

@@ -93,16 +93,21 @@ func (k *scheduler) tick(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	// A member that has just started may not have written its marker yet, so report only members
 	// that were also unmarked at the previous poll.
-	notSharing := slices.DeleteFunc(slices.Clone(current.unmarked), func(name string) bool { return !slices.Contains(k.seen.unmarked, name) })
+	notSharing := slices.DeleteFunc(slices.Clone(current.unmarked), func(name string) bool {
+		return !slices.Contains(k.seen.unmarked, name)
+	})
 	if len(notSharing) > 0 {
 		err = fmt.Errorf("%s is not shared with %s", k.opts.Archive.Targets[0], words.List(notSharing))
 	}
+
 	k.seen = current
 	if current.last.After(k.failedAt) {
 		k.failure = nil
 	}
+
 	switch {
 	case !current.last.Before(k.opts.Now().Truncate(k.opts.Schedule.Every)):
 		k.pollsWaited = 0
@@ -117,22 +122,26 @@ func (k *scheduler) tick(ctx context.Context) error {
 			k.pollsWaited = -2 * pollsPerMember // Back off, so that other members get a turn.
 		}
 	}
+
 	return err
 }
 
 func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
 	defer cancel()
+
 	a, err := archive.Open(k.opts.Archive, k.opts.Archive.Targets[0])
 	if err != nil {
 		return s, err
 	}
 	defer a.Close()
+
 	a.Retry = retryBriefly
 	marked, err := a.Mark(ctx, k.opts.Replica.Self().String())
 	if err != nil {
 		return s, err
 	}
+
 	s.live = k.members(k.opts.Membership.Alive)
 	up := map[string]bool{}
 	for _, id := range s.live {
@@ -141,6 +150,7 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 			s.unmarked = append(s.unmarked, k.opts.PeerName(id))
 		}
 	}
+
 	slices.Sort(s.unmarked)
 	now := k.opts.Now()
 	for b, err := range a.Backups(ctx) {
@@ -151,10 +161,12 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 		case b.State == client.BackupComplete:
 			s.last = b.Began.Time
 			return s, nil
-		case b.State == client.BackupUnfinished && b.Error == "" && up[b.Node] && now.Sub(b.Updated.Time) < runStaleAfter:
+		case b.State == client.BackupUnfinished && b.Error == "" &&
+			up[b.Node] && now.Sub(b.Updated.Time) < runStaleAfter:
 			s.running = true
 		}
 	}
+
 	return s, nil
 }
 
@@ -168,18 +180,22 @@ func (k *scheduler) backUp(ctx context.Context) error {
 		if r.Keep == 1 && sleep.For(ctx, min(syncDelay, s.Every/4)) != nil {
 			return nil
 		}
+
 		j, err := k.start(ctx, r, true)
 		if err != nil {
 			return err
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-j.ended:
 		}
+
 		if report := j.report(); report.State != client.JobDone {
 			return errors.New(string(r.Kind) + " failed: " + report.Error)
 		}
 	}
+
 	return nil
 }

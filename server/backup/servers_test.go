@@ -27,8 +27,8 @@ import (
 // realServer describes how to start an S3 server, and which features it has.
 type realServer struct {
 	program, condaPackage string
-	// command returns the arguments, given a function that returns the server's i-th port. Port 0 is
-	// for S3. The working directory is empty except for the folder "data".
+	// command returns the arguments, given a function that returns the server's i-th port. Port 0
+	// is for S3. The working directory is empty except for the folder "data".
 	command func(t *testing.T, dir string, port func(i int) int) []string
 	// setUp lists the commands that create the credentials after the server has started.
 	setUp []string
@@ -39,20 +39,35 @@ type realServer struct {
 }
 
 var realServers = []realServer{
-	{program: "minio", condaPackage: "minio-server", hasLocks: true, encryption: "may not support backup_s3_sse",
+	{
+		program:      "minio",
+		condaPackage: "minio-server",
+		hasLocks:     true,
+		encryption:   "may not support backup_s3_sse",
 		command: func(_ *testing.T, _ string, port func(int) int) []string {
 			return strings.Fields(fmt.Sprintf("server --certs-dir certs --address 127.0.0.1:%d data", port(0)))
-		}},
-	{program: "weed", condaPackage: "seaweedfs", hasLocks: true,
+		},
+	},
+	{
+		program:      "weed",
+		condaPackage: "seaweedfs",
+		hasLocks:     true,
 		command: func(_ *testing.T, _ string, port func(int) int) []string {
-			args := strings.Fields(`server -dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -s3 -s3.port.iceberg=0 -master.telemetry=false
-				-master.volumeSizeLimitMB=64 -volume.max=200 -filer.localSocket=filer.sock -s3.localSocket=s3.sock`)
+			args := strings.Fields(
+				`server -dir=data -ip=127.0.0.1 -ip.bind=127.0.0.1 -s3 -s3.port.iceberg=0 -master.telemetry=false
+				-master.volumeSizeLimitMB=64 -volume.max=200 -filer.localSocket=filer.sock -s3.localSocket=s3.sock`,
+			)
 			for i, service := range []string{"s3", "master", "volume", "filer"} {
-				args = append(args, fmt.Sprintf("-%s.port=%d", service, port(2*i)), fmt.Sprintf("-%s.port.grpc=%d", service, port(2*i+1)))
+				args = append(args, fmt.Sprintf("-%s.port=%d", service, port(2*i)),
+					fmt.Sprintf("-%s.port.grpc=%d", service, port(2*i+1)))
 			}
 			return args
-		}},
-	{program: "garage", condaPackage: "garage", encryption: "may have ignored it",
+		},
+	},
+	{
+		program:      "garage",
+		condaPackage: "garage",
+		encryption:   "may have ignored it",
 		command: func(t *testing.T, dir string, port func(int) int) []string {
 			config := fmt.Sprintf(`metadata_dir = "meta"
 				data_dir = "data"
@@ -62,18 +77,29 @@ var realServers = []realServer{
 				rpc_public_addr = "127.0.0.1:%[1]d"
 				rpc_secret = "%s"
 				s3_api = { s3_region = "us-east-1", api_bind_addr = "127.0.0.1:%d" }`, port(1), secretKey, port(0))
+
 			if err := os.WriteFile(filepath.Join(dir, "garage.toml"), []byte(config), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			return []string{"server"}
 		},
-		setUp: []string{`garage layout assign -z zone -c 1G "$(garage node id -q | cut -d @ -f 1)"`, "garage layout apply --version 1",
-			"garage key import --yes " + accessKey + " " + secretKey, "garage key allow --create-bucket " + accessKey}},
-	// rclone returns the header for server-side encryption as it was sent, without encrypting anything.
-	{program: "rclone", condaPackage: "rclone",
+		setUp: []string{
+			`garage layout assign -z zone -c 1G "$(garage node id -q | cut -d @ -f 1)"`,
+			"garage layout apply --version 1",
+			"garage key import --yes " + accessKey + " " + secretKey,
+			"garage key allow --create-bucket " + accessKey,
+		},
+	},
+	// rclone returns the header for server-side encryption as it was sent, without encrypting
+	// anything.
+	{
+		program:      "rclone",
+		condaPackage: "rclone",
 		command: func(_ *testing.T, _ string, port func(int) int) []string {
-			return strings.Fields(fmt.Sprintf("serve s3 --addr 127.0.0.1:%d --auth-key %s,%s data", port(0), accessKey, secretKey))
-		}},
+			return strings.Fields(fmt.Sprintf("serve s3 --addr 127.0.0.1:%d --auth-key %s,%s data",
+				port(0), accessKey, secretKey))
+		},
+	},
 }
 
 // runningServer is a started realServer.
@@ -95,6 +121,7 @@ func (r realServer) start(t *testing.T) runningServer {
 	if _, err := exec.LookPath(r.program); err != nil {
 		skiptest.Missing(t, "%s (conda-forge: %s)", r.program, r.condaPackage)
 	}
+
 	dir := t.TempDir()
 	ports := map[int]int{}
 	port := func(i int) int {
@@ -103,33 +130,46 @@ func (r realServer) start(t *testing.T) runningServer {
 		}
 		return ports[i]
 	}
+
 	command := func(program string, args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), program, args...)
 		cmd.Dir, cmd.Env = dir, append(os.Environ(), "AWS_ACCESS_KEY_ID="+accessKey, "AWS_SECRET_ACCESS_KEY="+secretKey,
-			"MINIO_ROOT_USER="+accessKey, "MINIO_ROOT_PASSWORD="+secretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off", "GARAGE_CONFIG_FILE=garage.toml")
+			"MINIO_ROOT_USER="+accessKey, "MINIO_ROOT_PASSWORD="+secretKey,
+			"MINIO_BROWSER=off", "MINIO_UPDATE=off", "GARAGE_CONFIG_FILE=garage.toml")
 		return cmd
 	}
+
 	server := command(r.program, r.command(t, dir, port)...)
-	c, err := minio.New(fmt.Sprint("127.0.0.1:", port(0)), &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1", MaxRetries: 1})
+	c, err := minio.New(fmt.Sprint("127.0.0.1:", port(0)), &minio.Options{
+		Creds:      credentials.NewStaticV4(accessKey, secretKey, ""),
+		Region:     "us-east-1",
+		MaxRetries: 1,
+	})
+
 	for _, err := range []error{err, os.Mkdir(filepath.Join(dir, "data"), 0o700), server.Start()} {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	t.Cleanup(func() { _ = server.Wait() }) // The end of the test's context kills the server.
+
 	for _, line := range r.setUp {
 		waittest.Eventually(t, line, func() bool { return command("sh", "-c", line).Run() == nil })
 	}
+
 	s := runningServer{c, dir}
 	waittest.Eventually(t, "the server stores objects", func() bool {
-		_ = c.MakeBucket(t.Context(), "ready", minio.MakeBucketOptions{}) // The bucket may exist after an earlier attempt.
+		// The bucket may exist after an earlier attempt.
+		_ = c.MakeBucket(t.Context(), "ready", minio.MakeBucketOptions{})
 		return s.put(t.Context(), "ready", "ready") == nil
 	})
+
 	return s
 }
 
 func (r runningServer) put(ctx context.Context, bucket, key string) error {
-	_, err := r.PutObject(ctx, bucket, key, strings.NewReader("x"), 1, minio.PutObjectOptions{DisableContentSha256: true})
+	_, err := r.PutObject(ctx, bucket, key, strings.NewReader("x"), 1,
+		minio.PutObjectOptions{DisableContentSha256: true})
 	return err
 }
 
@@ -148,25 +188,29 @@ func (r runningServer) flipBit(text string) (changed int, err error) {
 		if err != nil || !e.Type().IsRegular() {
 			return nil // The server may be moving its files.
 		}
+
 		content, _ := os.ReadFile(path)
 		at := bytes.Index(content, []byte(text))
 		if at < 0 {
 			return nil
 		}
+
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
+
 		changed++
 		_, err = f.WriteAt([]byte{content[at] ^ 1}, int64(at))
 		return err
 	})
+
 	return changed, err
 }
 
-// TestRealServers checks that real servers behave as fakeS3 assumes. docs/how-to/backup.md lists the
-// versions with which it has passed.
+// TestRealServers checks that real servers behave as fakeS3 assumes. docs/how-to/backup.md lists
+// the versions with which it has passed.
 func TestRealServers(t *testing.T) {
 	for _, server := range realServers {
 		t.Run(server.program, func(t *testing.T) {
@@ -183,6 +227,7 @@ func TestRealServers(t *testing.T) {
 				s.succeeds(verifyAll)
 				s.expectRestores(3)
 			})
+
 			r.run(t, "encryption", plain, func(s *site, _ string) {
 				s.config.S3Encryption = "AES256"
 				s.addKey("value")
@@ -192,6 +237,7 @@ func TestRealServers(t *testing.T) {
 					s.t.Errorf("got %+v, want %q", job, server.encryption)
 				}
 			})
+
 			r.run(t, "bit-rot", plain, r.testBitRot)
 			r.run(t, "stray-object", plain, r.testStrayObject)
 			if server.hasLocks {
@@ -211,9 +257,11 @@ func (r runningServer) testBitRot(s *site, _ string) {
 	if changed, err := r.flipBit(string(value[800<<10:][:32])); changed == 0 || err != nil {
 		s.t.Fatalf("changed %d files: %v", changed, err)
 	}
+
 	s.t.Log(s.fails(verifyAll, partOf(id)).Notes[0])
 	s.succeeds(keepOne)
 	s.expectStates("complete damaged")
+
 	s.succeeds(incremental, "backed up again")
 	s.expectRestores(2)
 }
@@ -234,6 +282,7 @@ func (r runningServer) testObjectLock(s *site, bucket string) {
 		s.must(until, err)
 		return *until
 	}
+
 	var ids []string
 	for _, days := range []uint{1, 30, 2} {
 		s.must(nil, r.SetObjectLockConfig(ctx, bucket, new(minio.Compliance), &days, new(minio.Days)))
@@ -248,6 +297,7 @@ func (r runningServer) testObjectLock(s *site, bucket string) {
 			}
 		}
 	}
+
 	s.backUp(full)
 	s.succeeds(keepOne, "old versions")
 	s.expectRestores(4)
@@ -258,14 +308,18 @@ func (r runningServer) testDeleteMarkers(s *site, bucket string) {
 	ctx := s.t.Context()
 	s.must(nil, r.EnableVersioning(ctx, bucket))
 	first := s.backUp(full)
+
 	for _, folder := range []string{"parts", "backups", "runs"} {
 		s.must(nil, runConcurrently(ctx, 1024, func(ctx context.Context, i int) error {
-			return r.RemoveObject(ctx, bucket, fmt.Sprintf("prefix/%s/20200101T000000.000-aaaaaaaa-%d", folder, i), minio.RemoveObjectOptions{})
+			return r.RemoveObject(ctx, bucket,
+				fmt.Sprintf("prefix/%s/20200101T000000.000-aaaaaaaa-%d", folder, i), minio.RemoveObjectOptions{})
 		}))
 	}
+
 	if job := s.succeeds(incremental); job.Keys > 0 {
 		s.t.Errorf("want the part reused: %+v", job)
 	}
+
 	s.backUp(full)
 	s.succeeds(keepOne, "old versions")
 	if _, err := r.StatObject(ctx, bucket, "prefix/"+partOf(first), minio.StatObjectOptions{}); err == nil {

@@ -32,7 +32,9 @@ type Membership interface {
 
 // Buckets changes the cluster's bucket registry, after exchanging cluster maps with all members.
 type Buckets interface {
-	ChangeBuckets(context.Context, func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
+	ChangeBuckets(
+		context.Context, func(bucket.Registry) (bucket.Registry, error),
+	) (known bucket.Registry, pending []ring.NodeID, err error)
 }
 
 // Options configures a [Service]. All fields are required except Archive, Schedule and Users.
@@ -84,7 +86,12 @@ type Service struct {
 
 // New creates a Service. It accepts jobs only while Run is running.
 func New(o Options) *Service {
-	s := &Service{opts: o, pageBytes: pageBytes, limiter: newRateLimiter(o.BytesPerSecond, runtime.GOMAXPROCS(0), o.Pressure)}
+	s := &Service{
+		opts:      o,
+		pageBytes: pageBytes,
+		limiter:   newRateLimiter(o.BytesPerSecond, runtime.GOMAXPROCS(0), o.Pressure),
+	}
+
 	s.handlers = s.Handlers()
 	s.health.Store(new(Health))
 	return s
@@ -97,6 +104,7 @@ func (s *Service) Run(ctx context.Context) error {
 	if s.opts.Schedule.Every > 0 {
 		s.runSchedule(ctx)
 	}
+
 	<-ctx.Done()
 	s.setOpen(false)
 	for _, j := range s.ownJobs() {
@@ -134,6 +142,7 @@ func (s *Service) resolveTarget(target string) string {
 func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Archive, all []client.Backup, err error) {
 	ctx, cancel := context.WithTimeout(ctx, client.BackupTimeout)
 	defer cancel()
+
 	if a, err = archive.Open(s.opts.Archive, s.resolveTarget(target)); err == nil {
 		a.Retry = retryBriefly
 		if all, err = a.List(ctx); err != nil {
@@ -143,6 +152,7 @@ func (s *Service) openTarget(ctx context.Context, target string) (a *archive.Arc
 	if err != nil && !errors.Is(err, archive.ErrNotAllowed) {
 		err = reject(ErrTarget, "node %s cannot use the backup target: %v", s.selfName(), err)
 	}
+
 	return a, all, err
 }
 
@@ -151,7 +161,8 @@ func retryBriefly(ctx context.Context, call func() error) error {
 	const attempts = 5
 	for failures := 1; ; failures++ {
 		err := call()
-		if !errors.Is(err, archive.ErrUnavailable) || failures == attempts || sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
+		if !errors.Is(err, archive.ErrUnavailable) || failures == attempts ||
+			sleep.For(ctx, retryBackoff.Delay(failures)) != nil {
 			return err
 		}
 	}
@@ -164,6 +175,7 @@ func (s *Service) List(ctx context.Context, target string) (client.Backups, erro
 		return client.Backups{}, err
 	}
 	defer a.Close()
+
 	slices.Reverse(all)
 	for i := range all {
 		all[i].Buckets = nil
@@ -179,6 +191,7 @@ func (s *Service) Show(ctx context.Context, target, id string) (client.Backup, e
 		return client.Backup{}, err
 	}
 	defer a.Close()
+
 	if id == "latest" {
 		return latestBackup(all, client.BackupRequest{})
 	}
@@ -201,8 +214,10 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 		return nil, err
 	}
 	if r.Users && s.opts.Users == nil {
-		return nil, invalid("users cannot be restored, because security is disabled on this node; see docs/how-to/security.md")
+		return nil, invalid(
+			"users cannot be restored, because security is disabled on this node; see docs/how-to/security.md")
 	}
+
 	r.Target = s.resolveTarget(r.Target)
 	// Retention and the expiry of restored values depend on the time, and so does a job's ID.
 	if s.opts.AwaitTime != nil {
@@ -210,12 +225,27 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 			return nil, err
 		}
 	}
+
 	a, all, err := s.openTarget(ctx, r.Target)
 	if err != nil {
 		return nil, err
 	}
-	j := &job{Service: s, request: r, scheduled: scheduled, archive: a, ended: make(chan struct{}),
-		status: client.BackupJob{ID: archive.NewID(s.opts.Now()), Node: s.selfName(), Request: r, State: client.JobRunning, Scheduled: scheduled}}
+
+	j := &job{
+		Service:   s,
+		request:   r,
+		scheduled: scheduled,
+		archive:   a,
+		ended:     make(chan struct{}),
+		status: client.BackupJob{
+			ID:        archive.NewID(s.opts.Now()),
+			Node:      s.selfName(),
+			Request:   r,
+			State:     client.JobRunning,
+			Scheduled: scheduled,
+		},
+	}
+
 	work, err := j.plan(all)
 	if err == nil {
 		started, err = s.launch(j, work)
@@ -229,15 +259,18 @@ func (s *Service) start(ctx context.Context, r client.BackupRequest, scheduled b
 func (s *Service) launch(j *job, work func(context.Context) error) (*job, error) {
 	s.jobsMu.Lock()
 	defer s.jobsMu.Unlock()
+
 	ended := func(j *job) bool { return !j.isRunning() }
 	running := slices.DeleteFunc(slices.Clone(s.jobs), ended)
 	for _, other := range running {
 		// Never reuse a running backup, because it may miss writes that the caller made after it
 		// started.
-		if j.request.Kind != client.JobCreate && other.scheduled == j.scheduled && reflect.DeepEqual(other.request, j.request) {
+		if j.request.Kind != client.JobCreate && other.scheduled == j.scheduled &&
+			reflect.DeepEqual(other.request, j.request) {
 			return other, nil
 		}
 	}
+
 	switch {
 	case !s.open:
 		return nil, fmt.Errorf("%w: the backup service is starting or stopping", rpc.ErrNotReady)
@@ -247,6 +280,7 @@ func (s *Service) launch(j *job, work func(context.Context) error) (*job, error)
 		oldest := slices.IndexFunc(s.jobs, ended)
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
+
 	ctx, cancel := context.WithCancelCause(context.Background())
 	j.cancel, s.jobs = cancel, append(s.jobs, j)
 	go j.perform(ctx, work) // Run waits for this goroutine.
@@ -266,12 +300,14 @@ func (s *Service) Cancel(ctx context.Context, id string) (client.BackupJob, erro
 			return j, nil
 		}
 	}
-	return client.BackupJob{}, reject(ErrNotFound, "the job was not found on any reachable member; list jobs with starling backup status")
+	return client.BackupJob{}, reject(ErrNotFound,
+		"the job was not found on any reachable member; list jobs with starling backup status")
 }
 
 func (s *Service) collectJobs(ctx context.Context, node, toCancel string) client.BackupJobs {
 	ctx, cancel := context.WithTimeout(ctx, jobsTimeout)
 	defer cancel()
+
 	ids := s.members(func(id ring.NodeID) bool { return node == "" || s.opts.PeerName(id) == node })
 	responses, errs := callMembers(ctx, s, jobsMethod, ids, func(ring.NodeID) string { return toCancel })
 	all := client.BackupJobs{Jobs: []client.BackupJob{}}
@@ -282,6 +318,7 @@ func (s *Service) collectJobs(ctx context.Context, node, toCancel string) client
 		}
 		all.Jobs = append(all.Jobs, jobs...)
 	}
+
 	slices.Sort(all.Unreachable)
 	slices.SortFunc(all.Jobs, func(a, b client.BackupJob) int { return cmp.Compare(a.ID, b.ID) })
 	return all
@@ -307,6 +344,7 @@ func (s *Service) handleJobs(_ context.Context, toCancel string) (string, error)
 			j.cancel(errCanceled)
 		}
 	}
+
 	text, err := json.Marshal(reports)
 	return string(text), err
 }

@@ -23,12 +23,22 @@ type site struct {
 }
 
 // The credentials for all S3 servers in the tests.
-const accessKey, secretKey = "GK0123456789abcdef01234567", "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+const (
+	accessKey = "GK0123456789abcdef01234567"
+	secretKey = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+)
 
 func newSite(w *world, endpoint, target string) *site {
 	credentials := filepath.Join(w.t.TempDir(), "credentials")
-	w.must(nil, os.WriteFile(credentials, []byte("[default]\naws_access_key_id="+accessKey+"\naws_secret_access_key="+secretKey+"\n"), 0o600))
-	w.runner.opts.Archive = archive.Config{Targets: []string{target}, S3Endpoint: endpoint, S3Region: "us-east-1", S3CredentialsFile: credentials}
+	w.must(nil, os.WriteFile(credentials,
+		[]byte("[default]\naws_access_key_id="+accessKey+"\naws_secret_access_key="+secretKey+"\n"), 0o600))
+
+	w.runner.opts.Archive = archive.Config{
+		Targets:           []string{target},
+		S3Endpoint:        endpoint,
+		S3Region:          "us-east-1",
+		S3CredentialsFile: credentials,
+	}
 	return &site{world: w, config: &w.runner.opts.Archive}
 }
 
@@ -113,10 +123,12 @@ func (s *site) expectStates(want string) {
 	s.t.Helper()
 	list, err := s.runner.List(s.t.Context(), s.config.Targets[0])
 	s.must(list, err)
+
 	var states []string
 	for _, b := range list.Backups {
 		states = append(states, string(b.State))
 	}
+
 	if got := strings.Join(states, " "); got != want {
 		s.t.Fatalf("the backups are %q, want %q: %+v", got, want, list)
 	}

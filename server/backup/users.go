@@ -12,11 +12,14 @@ import (
 
 // Users gives jobs access to the cluster's users. Their encoding is opaque to this package.
 type Users interface {
-	// BackUpUsers returns the users with their grants, and the hashes of their tokens and passwords.
+	// BackUpUsers returns the users with their grants, and the hashes of their tokens and
+	// passwords.
 	BackUpUsers(context.Context) (users, credentials []byte)
 	// RestoreUsers adds the users that the cluster has no record of, in one atomic change. It
 	// returns the members that have not confirmed the change.
-	RestoreUsers(ctx context.Context, users, credentials []byte, dryRun bool) (_ client.RestoredUsers, pending []ring.NodeID, _ error)
+	RestoreUsers(
+		ctx context.Context, users, credentials []byte, dryRun bool,
+	) (_ client.RestoredUsers, pending []ring.NodeID, _ error)
 }
 
 // saveUsers adds the users to the manifest. A backup of selected buckets has no users, because it
@@ -33,18 +36,23 @@ func (c *backupRun) saveUsers(ctx context.Context) {
 func (r *restoreRun) checkUsers(ctx context.Context) error {
 	m := r.manifest
 	if len(m.Users) == 0 && r.request.Users {
-		return errors.New("the backup has no users, because it covers only some buckets or its cluster ran without security; nothing was changed")
+		return errors.New(
+			"the backup has no users, because it covers only some buckets or its cluster ran without security; " +
+				"nothing was changed")
 	}
 	if len(m.Users) == 0 || r.opts.Users == nil {
 		return nil
 	}
+
 	users, _, err := r.opts.Users.RestoreUsers(ctx, m.Users, m.Credentials, true)
 	switch {
 	case r.request.Users && err != nil:
 		return fmt.Errorf("restore users: %w; nothing was changed", err)
 	case !r.request.Users && len(r.request.Buckets) == 0 && len(users.Added) > 0:
-		r.addNote("The backup has %s that this cluster lacks. Add --users to restore users.", words.Count(len(users.Added), "user"))
+		r.addNote("The backup has %s that this cluster lacks. Add --users to restore users.",
+			words.Count(len(users.Added), "user"))
 	}
+
 	return nil
 }
 
@@ -53,16 +61,23 @@ func (r *restoreRun) restoreUsers(ctx context.Context) error {
 	if !r.request.Users || ctx.Err() != nil {
 		return nil
 	}
+
 	users, pending, err := r.opts.Users.RestoreUsers(ctx, r.manifest.Users, r.manifest.Credentials, r.request.DryRun)
 	if err != nil {
 		return fmt.Errorf("restore users: %w", err)
 	}
+
 	r.update(func(s *client.BackupJob) { s.Users = &users })
 	if r.manifest.KeyID == "" && len(users.Added) > 0 {
-		r.addNote("The backup is not encrypted, so it has no tokens or passwords. Create new ones with starling token create and starling user password.")
+		r.addNote(
+			"The backup is not encrypted, so it has no tokens or passwords. " +
+				"Create new ones with starling token create and starling user password.")
 	}
+
 	for _, id := range pending {
-		r.addNote("%s has not confirmed the restored users. It receives them when it is reachable again.", r.opts.PeerName(id))
+		r.addNote("%s has not confirmed the restored users. It receives them when it is reachable again.",
+			r.opts.PeerName(id))
 	}
+
 	return nil
 }

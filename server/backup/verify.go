@@ -19,8 +19,9 @@ import (
 )
 
 // deliveryRounds describes the attempts to read a file that the storage fails to deliver. The file
-// counts as damaged only if all of them fail. The first stall limit is short, so that a download that
-// hangs soon frees its worker. The last is long, so that a slow file is not taken for a damaged one.
+// counts as damaged only if all of them fail. The first stall limit is short, so that a download
+// that hangs soon frees its worker. The last is long, so that a slow file is not taken for a
+// damaged one.
 var deliveryRounds = []struct{ pauseBefore, stallLimit time.Duration }{
 	{0, 2 * time.Second},
 	{time.Second, 10 * time.Second},
@@ -43,13 +44,16 @@ func eachFile(ctx context.Context, names []string, read func(ctx context.Context
 	for i := range pending {
 		pending[i] = i
 	}
+
 	for round := 0; ; round++ {
 		var undelivered []int
 		err := runConcurrently(ctx, len(pending), func(ctx context.Context, n int) error {
 			i := pending[n]
 			err := read(archive.WithStallLimit(ctx, deliveryRounds[round].stallLimit), i)
+
 			mu.Lock()
 			defer mu.Unlock()
+
 			switch {
 			case errors.Is(err, archive.ErrUndeliverable) && round+1 < len(deliveryRounds):
 				undelivered = append(undelivered, i)
@@ -58,6 +62,7 @@ func eachFile(ctx context.Context, names []string, read func(ctx context.Context
 			default:
 				return err
 			}
+
 			return nil
 		})
 		if err != nil || len(undelivered) == 0 {
@@ -78,7 +83,9 @@ func partNames(parts []archive.Part) (names []string) {
 }
 
 // eachPart is like [eachFile] for parts, and counts each part in the job's progress.
-func (j *job) eachPart(ctx context.Context, parts []archive.Part, read func(context.Context, archive.Part) error) (badFiles, error) {
+func (j *job) eachPart(
+	ctx context.Context, parts []archive.Part, read func(context.Context, archive.Part) error,
+) (badFiles, error) {
 	bad, err := eachFile(ctx, partNames(parts), func(ctx context.Context, i int) error {
 		err := read(ctx, parts[i])
 		if err == nil {
@@ -86,27 +93,35 @@ func (j *job) eachPart(ctx context.Context, parts []archive.Part, read func(cont
 		}
 		return err
 	})
+
 	j.update(func(s *client.BackupJob) { s.Done += len(bad) })
 	return bad, err
 }
 
-// reportBadFiles marks the bad files as damaged in the target, unless the job is a dry run, and adds
-// a note for each. It returns an error that counts them, or nil if bad is empty.
+// reportBadFiles marks the bad files as damaged in the target, unless the job is a dry run, and
+// adds a note for each. It returns an error that counts them, or nil if bad is empty.
 func (j *job) reportBadFiles(ctx context.Context, bad badFiles) error {
 	if len(bad) == 0 {
 		return nil
 	}
+
 	names := slices.Sorted(maps.Keys(bad))
 	if j.request.DryRun {
 		j.addNote("A dry run does not record damage. To record it, run: starling backup verify")
 	} else if err := j.markDamaged(ctx, names, bad); err != nil {
-		j.addNote("The damage could not be recorded in the target (%v). Take the next backup with --full, and remove the affected backups with prune --backup.", err)
+		j.addNote(
+			"The damage could not be recorded in the target (%v). Take the next backup with --full, "+
+				"and remove the affected backups with prune --backup.",
+			err)
 	}
+
 	// Leave room for the notes that explain the outcome of the job.
 	for _, name := range names[:min(len(names), maxNotes/2)] {
 		j.addNote("%v.", bad[name])
 	}
-	return fmt.Errorf("%s missing, damaged or unreadable", words.Count(len(bad), "file")+words.ChooseForm(len(bad), " is", " are"))
+
+	return fmt.Errorf("%s missing, damaged or unreadable",
+		words.Count(len(bad), "file")+words.ChooseForm(len(bad), " is", " are"))
 }
 
 func (j *job) markDamaged(ctx context.Context, names []string, bad badFiles) error {
@@ -114,6 +129,7 @@ func (j *job) markDamaged(ctx context.Context, names []string, bad badFiles) err
 	if err != nil {
 		return err
 	}
+
 	return runConcurrently(ctx, len(names), func(ctx context.Context, i int) error {
 		// A file that needs another key or another release is intact.
 		if name := names[i]; !marked[name] && !errors.Is(bad[name], archive.ErrUnreadable) {
@@ -139,6 +155,7 @@ func (j *job) checkFiles(ctx context.Context, inventory *archive.Inventory, b *c
 	if b.State != client.BackupComplete {
 		return nil
 	}
+
 	m, bad, err := j.readManifest(ctx, b.ID)
 	reason := "its manifest is missing or damaged"
 	if m != nil {
@@ -146,6 +163,7 @@ func (j *job) checkFiles(ctx context.Context, inventory *archive.Inventory, b *c
 		bad, err = checkParts(ctx, inventory, parts)
 		reason = archive.DescribeDamage(len(bad), len(parts))
 	}
+
 	if err == nil && j.reportBadFiles(ctx, bad) != nil {
 		b.State, b.Error = client.BackupDamaged, reason
 	}
@@ -154,7 +172,9 @@ func (j *job) checkFiles(ctx context.Context, inventory *archive.Inventory, b *c
 
 // checkParts returns the parts that fail [archive.Inventory.Check].
 func checkParts(ctx context.Context, inventory *archive.Inventory, parts []archive.Part) (badFiles, error) {
-	return eachFile(ctx, partNames(parts), func(ctx context.Context, i int) error { return inventory.Check(ctx, parts[i]) })
+	return eachFile(ctx, partNames(parts), func(ctx context.Context, i int) error {
+		return inventory.Check(ctx, parts[i])
+	})
 }
 
 // verifyPart reads and checks a whole part, and returns the number of its live objects.
@@ -163,6 +183,7 @@ func (j *job) verifyPart(ctx context.Context, p archive.Part) (objects int, err 
 	if err != nil {
 		return 0, err
 	}
+
 	size := 0
 	for _, e := range entries {
 		size += e.Object.Size()
@@ -177,6 +198,7 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 	if err != nil {
 		return err
 	}
+
 	// neededBy has the same keys as badFiles.
 	bad := badFiles{}
 	neededBy := map[string][]string{}
@@ -186,11 +208,13 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 		if err != nil {
 			return err
 		}
+
 		neededBy[b.ID] = []string{b.ID}
 		if m == nil {
 			maps.Copy(bad, badManifest)
 			continue
 		}
+
 		for _, p := range m.Parts() {
 			if neededBy[p.Name] == nil {
 				parts = append(parts, archive.Part{Name: p.Name})
@@ -198,25 +222,30 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 			neededBy[p.Name] = append(neededBy[p.Name], b.ID)
 		}
 	}
+
 	j.update(func(s *client.BackupJob) { s.Total = len(parts) })
 	badParts, err := j.eachPart(ctx, parts, func(ctx context.Context, p archive.Part) error {
 		objects, err := j.verifyPart(ctx, p)
 		j.update(func(s *client.BackupJob) { s.Keys += int64(objects) })
 		return err
 	})
+
 	for name, reason := range badParts {
 		bad[name] = fmt.Errorf("%w; it belongs to %s", reason, words.List(neededBy[name]))
 	}
+
 	if err != nil {
 		return cmp.Or(err, j.reportBadFiles(ctx, bad))
 	}
 	if err := j.ignorePruned(ctx, bad, neededBy); err != nil {
 		return err
 	}
+
 	maps.DeleteFunc(marked, func(name string, _ bool) bool { return neededBy[name] == nil || bad[name] != nil })
 	err = j.markIntact(ctx, slices.Collect(maps.Keys(marked)))
 	if damage := j.reportBadFiles(ctx, bad); damage != nil {
-		j.addNote("Take a new backup to replace the damaged files. See which backups are intact with: starling backup ls")
+		j.addNote(
+			"Take a new backup to replace the damaged files. See which backups are intact with: starling backup ls")
 		return damage
 	}
 	return err
@@ -228,10 +257,12 @@ func (j *job) ignorePruned(ctx context.Context, bad badFiles, neededBy map[strin
 	if len(bad) == 0 {
 		return nil
 	}
+
 	remaining, err := j.archive.List(ctx)
 	if err != nil {
 		return err
 	}
+
 	for name := range bad {
 		if !slices.ContainsFunc(neededBy[name], func(id string) bool { return indexOf(remaining, id) >= 0 }) {
 			j.addNote("Backups that were removed during the verification: %s.", words.List(neededBy[name]))
@@ -239,6 +270,7 @@ func (j *job) ignorePruned(ctx context.Context, bad badFiles, neededBy map[strin
 			delete(neededBy, name)
 		}
 	}
+
 	return nil
 }
 
@@ -247,10 +279,16 @@ func (j *job) markIntact(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	err := runConcurrently(ctx, len(names), func(ctx context.Context, i int) error { return j.archive.MarkIntact(ctx, names[i]) })
+
+	err := runConcurrently(ctx, len(names), func(ctx context.Context, i int) error {
+		return j.archive.MarkIntact(ctx, names[i])
+	})
 	if err != nil {
 		return fmt.Errorf("record that files which were marked as damaged are intact: %w", err)
 	}
-	j.addNote("%s marked as damaged, but %s intact now.", words.Count(len(names), "file")+words.ChooseForm(len(names), " was", " were"), words.ChooseForm(len(names), "is", "are"))
+
+	j.addNote("%s marked as damaged, but %s intact now.",
+		words.Count(len(names), "file")+words.ChooseForm(len(names), " was", " were"),
+		words.ChooseForm(len(names), "is", "are"))
 	return nil
 }

@@ -68,6 +68,7 @@ func TestAllJobsRespectVerification(t *testing.T) {
 				s.t.Errorf("verify took %v", took)
 			}
 			s.expectStates("complete damaged damaged") // The third backup was not verified, but shares the part.
+
 			s.succeeds(keepOne, second+" is damaged, so it does not count")
 			s.expectStates("complete damaged damaged")
 			s.expectRestores(1, second+" was skipped")
@@ -77,6 +78,7 @@ func TestAllJobsRespectVerification(t *testing.T) {
 			if job := s.succeeds(incremental, "backed up again"); job.Keys != 1 {
 				s.t.Errorf("want only the lost key uploaded: %+v", job)
 			}
+
 			s.succeeds(keepOne)
 			s.expectStates("complete")
 			s.expectRestores(3)
@@ -96,11 +98,13 @@ func TestDamagedManifest(t *testing.T) {
 			delete(s.s3.objects, "runs/index") // Another manifest must then show that the server works.
 			s.fails(verifyAll, manifestOf(second))
 			s.expectStates("complete damaged")
+
 			s.succeeds(keepOne, "may need any of the parts", "prune it with --backup "+second)
 			if s.s3.objects[partOf(second)] == nil {
 				s.t.Error("the prune deleted a part that the damaged manifest refers to")
 			}
 			s.expectRestores(1, "was skipped")
+
 			s.succeeds(client.BackupRequest{Kind: client.JobPrune, Backup: second})
 			s.expectRestores(1)
 		})
@@ -122,6 +126,7 @@ func TestDamageWithoutVerification(t *testing.T) {
 			})
 		}
 	}
+
 	withFakeS3(t, "dry run", func(s *site) {
 		s.backUp(full)
 		damages["deleted"](s.s3, partOf(s.backUp(full)))
@@ -144,6 +149,7 @@ func TestScheduleReplacesInheritedParts(t *testing.T) {
 			s.expectRestores(1)
 		})
 	}
+
 	withFakeS3(t, "a damaged backup does not count for its period", func(s *site) {
 		s.addKey("value")
 		damages["changed"](s.s3, partOf(s.succeeds(client.BackupRequest{Kind: client.JobCreate}).Backup))
@@ -162,13 +168,16 @@ func TestEveryPartIsVerifiedInEachCycle(t *testing.T) {
 	for i := range count {
 		parts[fmt.Sprint(i)] = archive.Part{Name: fmt.Sprint(i), FileBytes: archive.PartBytes, Verified: now.Unix()}
 	}
-	parts["0"] = archive.Part{Name: "0", FileBytes: archive.PartBytes, Verified: now.Add(1000 * time.Hour).Unix()} // Its node's clock was wrong.
+
+	// Its node's clock was wrong.
+	parts["0"] = archive.Part{Name: "0", FileBytes: archive.PartBytes, Verified: now.Add(1000 * time.Hour).Unix()}
 	for range 2 * verifyCycle / period {
 		now = now.Add(period)
 		due := selectDueParts(slices.Collect(maps.Values(parts)), now, period)
 		if share := int(count * period / verifyCycle); len(due) > share+1 {
 			t.Fatalf("%d parts are due at once, want about %d", len(due), share)
 		}
+
 		for name, p := range parts {
 			if due[name] {
 				p.Verified = now.Unix()
@@ -179,6 +188,7 @@ func TestEveryPartIsVerifiedInEachCycle(t *testing.T) {
 			}
 		}
 	}
+
 	if due := selectDueParts(slices.Collect(maps.Values(parts)), now.Add(verifyCycle), period); len(due) != count {
 		t.Errorf("after a pause of the schedule, %d parts are due, want all", len(due))
 	}
@@ -203,6 +213,7 @@ func TestUndeliverablePartsDoNotDelayOthers(t *testing.T) {
 		for range 2 * workers {
 			lost = append(lost, partOf(s.backUp(incremental)))
 		}
+
 		intact := partOf(s.backUp(incremental))
 		began := time.Now()
 		reached := time.Duration(0)
@@ -213,9 +224,11 @@ func TestUndeliverablePartsDoNotDelayOthers(t *testing.T) {
 			}
 			return brokenOff()
 		}, append(lost, intact)...)
+
 		job := s.fails(s.restoreCopy(), "8 files are missing, damaged")
 		if job.Keys != 1 || reached > time.Second || time.Since(began) > 10*time.Second {
-			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v", reached, time.Since(began), job)
+			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v",
+				reached, time.Since(began), job)
 		}
 		s.expectStates(strings.TrimSpace(strings.Repeat("damaged ", 2*workers+1)))
 	})
@@ -249,6 +262,7 @@ func TestHangingDownloadsDoNotDelayOthers(t *testing.T) {
 		for range workers {
 			lost = append(lost, partOf(s.backUp(incremental)))
 		}
+
 		intact := partOf(s.backUp(incremental))
 		began := time.Now()
 		reached := time.Duration(0)
@@ -259,9 +273,11 @@ func TestHangingDownloadsDoNotDelayOthers(t *testing.T) {
 			}
 			return s.s3.slowDownload(r, intact, time.Hour, 1)
 		}, append(lost, intact)...)
+
 		job := s.fails(s.restoreCopy(), lost[0]+" is damaged", "no data")
 		if job.Keys != 1 || reached > 3*time.Second || time.Since(began) > 90*time.Second {
-			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v", reached, time.Since(began), job)
+			s.t.Errorf("the restore reached the intact part after %v, and ended after %v: %+v",
+				reached, time.Since(began), job)
 		}
 		s.expectStates(strings.TrimSpace(strings.Repeat("damaged ", workers+1)))
 	})
@@ -282,11 +298,13 @@ func TestSlowDownloadsAreNotDamage(t *testing.T) {
 			isSlow := false // The delays begin with the first request for a part.
 			s.s3.fault = func(r *http.Request, key string) *http.Response {
 				isSlow = isSlow || strings.HasPrefix(key, "parts/")
-				if isSlow && r.Method == http.MethodGet && s.s3.objects[key] != nil && strings.HasPrefix(key, c.prefix) {
+				if isSlow && r.Method == http.MethodGet &&
+					s.s3.objects[key] != nil && strings.HasPrefix(key, c.prefix) {
 					return s.s3.slowDownload(r, key, c.pause, c.step)
 				}
 				return nil
 			}
+
 			s.succeeds(verifyAll)
 			s.s3.fault = nil
 			s.expectStates("complete")
@@ -317,10 +335,12 @@ func TestTemporaryFailuresAreNotDamage(t *testing.T) {
 				}
 				return nil
 			}
+
 			s.succeeds(verifyAll)
 			s.expectStates("complete")
 		})
 	}
+
 	// rclone 1.73.3 can break off the download of a file that is being replaced.
 	withFakeS3(t, "before the job starts", func(s *site) {
 		failures := 0
@@ -335,7 +355,8 @@ func TestTemporaryFailuresAreNotDamage(t *testing.T) {
 	})
 }
 
-// A backup must not succeed if it needs a part that was lost, or was marked, after the backup checked it.
+// A backup must not succeed if it needs a part that was lost, or was marked, after the backup
+// checked it.
 func TestPartIsLostDuringBackup(t *testing.T) {
 	for name, c := range map[string]struct {
 		// trigger is the suffix of the file whose upload coincides with the loss.
@@ -343,7 +364,9 @@ func TestPartIsLostDuringBackup(t *testing.T) {
 		lose            func(s *fakeS3, id string)
 	}{
 		"deleted": {".part", "damaged unfinished", func(s *fakeS3, id string) { delete(s.objects, partOf(id)) }},
-		"marked":  {".manifest", "damaged damaged", func(s *fakeS3, id string) { s.objects["backups/"+id+"-1.damaged"] = &s3Object{content: []byte("x")} }},
+		"marked": {".manifest", "damaged damaged", func(s *fakeS3, id string) {
+			s.objects["backups/"+id+"-1.damaged"] = &s3Object{content: []byte("x")}
+		}},
 	} {
 		withFakeS3(t, name, func(s *site) {
 			first := s.backUp(full)
@@ -353,9 +376,11 @@ func TestPartIsLostDuringBackup(t *testing.T) {
 				}
 				return nil
 			}
+
 			s.addKey("value")
 			s.fails(incremental, "take another backup")
 			s.expectStates(c.states)
+
 			s.succeeds(incremental)
 			s.expectRestores(2)
 		})

@@ -38,6 +38,7 @@ var parseCatalogue = sync.OnceValue(func() (all []Metric) {
 		}
 		all = append(all, m)
 	}
+
 	return all
 })
 
@@ -74,13 +75,22 @@ func (m Metric) Unit() string {
 var runtimeMetrics = []Metric{
 	{Name: "go_goroutines", Type: "gauge", Help: "Number of goroutines."},
 	{Name: "go_memstats_heap_inuse_bytes", Type: "gauge", Help: "Heap memory in use."},
-	{Name: "go_gc_duration_seconds", Type: "summary", Labels: []string{"quantile"}, Help: "Duration of garbage collection pauses."},
+	{
+		Name:   "go_gc_duration_seconds",
+		Type:   "summary",
+		Labels: []string{"quantile"},
+		Help:   "Duration of garbage collection pauses.",
+	},
 	{Name: "go_sched_latencies_seconds", Type: "histogram", Help: "Time that goroutines waited for a processor."},
 	{Name: "process_cpu_seconds_total", Type: "counter", Help: "CPU time."},
 	{Name: "process_resident_memory_bytes", Type: "gauge", Help: "Resident memory size of the process."},
 	{Name: "process_open_fds", Type: "gauge", Help: "Open file descriptors."},
 	{Name: "process_max_fds", Type: "gauge", Help: "Maximum number of open file descriptors."},
-	{Name: "process_start_time_seconds", Type: "gauge", Help: "Start time of the process, in seconds since the Unix epoch."},
+	{
+		Name: "process_start_time_seconds",
+		Type: "gauge",
+		Help: "Start time of the process, in seconds since the Unix epoch.",
+	},
 }
 
 // syntheticMetrics are the series that Prometheus generates itself.
@@ -101,10 +111,13 @@ func Lookup(series string) (Metric, bool) {
 				return m, true
 			}
 			suffix, hasPrefix := strings.CutPrefix(series, m.Name)
-			if hasPrefix && (m.Type == "histogram" && suffix == "_bucket" || (m.Type == "histogram" || m.Type == "summary") && (suffix == "_sum" || suffix == "_count")) {
+			if hasPrefix &&
+				(m.Type == "histogram" && suffix == "_bucket" ||
+					(m.Type == "histogram" || m.Type == "summary") && (suffix == "_sum" || suffix == "_count")) {
 				return m, true
 			}
 		}
 	}
+
 	return Metric{}, false
 }

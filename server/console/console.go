@@ -26,7 +26,8 @@ const page = "index.html"
 
 // policy is the Content-Security-Policy of every file.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
-	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; " +
+	"trusted-types 'none'"
 
 // mediaTypes maps file extensions to media types.
 var mediaTypes = map[string]string{
@@ -67,8 +68,12 @@ func With(extra fs.FS) Site {
 			tags += `<link rel="stylesheet" href="console/` + name + `">`
 		}
 	}
+
 	maps.Copy(site, files)
-	site[page] = newFile(bytes.Replace(files[page].body, []byte("</head>"), []byte(tags+"</head>"), 1), mediaTypes[".html"])
+	site[page] = newFile(
+		bytes.Replace(files[page].body, []byte("</head>"), []byte(tags+"</head>"), 1), mediaTypes[".html"],
+	)
+
 	return site
 }
 
@@ -80,20 +85,24 @@ func mustLoad(from fs.FS) Site {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		body, err := fs.ReadFile(from, name)
 		if err != nil {
 			return err
 		}
+
 		contentType, ok := mediaTypes[path.Ext(name)]
 		if !ok {
 			panic("console: no media type for " + name)
 		}
+
 		all[strings.TrimPrefix(name, "assets/")] = newFile(body, contentType)
 		return nil
 	})
 	if err != nil {
 		panic(err)
 	}
+
 	return all
 }
 
@@ -110,10 +119,12 @@ func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 			return false
 		}
 	}
+
 	f, ok := s.find(name)
 	if !ok {
 		return false
 	}
+
 	h := w.Header()
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -124,6 +135,7 @@ func (s Site) Serve(w http.ResponseWriter, r *http.Request) bool {
 		w.WriteHeader(http.StatusNotModified)
 		return true
 	}
+
 	h.Set("Content-Type", f.contentType)
 	h.Set("Content-Length", strconv.Itoa(len(f.body)))
 	w.WriteHeader(http.StatusOK)
@@ -155,5 +167,6 @@ func matchesETag(header []string, etag string) bool {
 			}
 		}
 	}
+
 	return false
 }

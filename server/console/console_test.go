@@ -21,6 +21,7 @@ func get(t *testing.T, target string, header ...string) *http.Response {
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Add(header[i], header[i+1])
 	}
+
 	w := httptest.NewRecorder()
 	if !Serve(w, r) {
 		t.Fatalf("%s is not served", target)
@@ -37,6 +38,7 @@ func addresses() (all []string) {
 			all = append(all, Prefix+name)
 		}
 	}
+
 	slices.Sort(all)
 	return all
 }
@@ -47,6 +49,7 @@ func TestHeaders(t *testing.T) {
 	if len(all) < 10 {
 		t.Fatalf("%d files: %q", len(all), all)
 	}
+
 	for _, target := range all {
 		resp := get(t, target)
 		want := mediaTypes[path.Ext(target)]
@@ -56,6 +59,7 @@ func TestHeaders(t *testing.T) {
 		if got := resp.Header.Get("Content-Type"); got != want || want == "" {
 			t.Errorf("%s: Content-Type %q, want %q", target, got, want)
 		}
+
 		for name, want := range map[string]string{
 			"Content-Security-Policy": policy, "X-Content-Type-Options": "nosniff",
 			"Referrer-Policy": "no-referrer", "Cache-Control": "no-cache",
@@ -64,6 +68,7 @@ func TestHeaders(t *testing.T) {
 				t.Errorf("%s: %s %q, want %q", target, name, got, want)
 			}
 		}
+
 		if resp.StatusCode != 200 || resp.ContentLength == 0 {
 			t.Errorf("%s: status %d with %d bytes", target, resp.StatusCode, resp.ContentLength)
 		}
@@ -76,6 +81,7 @@ func TestPolicy(t *testing.T) {
 	for directive := range strings.SplitSeq(policy, ";") {
 		directives = append(directives, strings.TrimSpace(directive))
 	}
+
 	for _, want := range []string{
 		"default-src 'none'", "script-src 'self'", "style-src 'self'", "connect-src 'self'", "img-src 'self' data:",
 		"base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'",
@@ -84,6 +90,7 @@ func TestPolicy(t *testing.T) {
 			t.Errorf("no directive %q in %q", want, policy)
 		}
 	}
+
 	for _, bad := range []string{"unsafe", "*", "http"} {
 		if strings.Contains(policy, bad) {
 			t.Errorf("the policy has %q: %s", bad, policy)
@@ -101,6 +108,7 @@ func TestNotModified(t *testing.T) {
 				t.Errorf("%s with If-None-Match: %s is answered %d", target, header, resp.StatusCode)
 			}
 		}
+
 		if resp := get(t, target, "If-None-Match", `"other"`); resp.StatusCode != 200 {
 			t.Errorf("%s with another tag is answered %d", target, resp.StatusCode)
 		}
@@ -109,15 +117,19 @@ func TestNotModified(t *testing.T) {
 
 func TestHead(t *testing.T) {
 	w := httptest.NewRecorder()
-	if !Serve(w, httptest.NewRequest(http.MethodHead, "/", nil)) || w.Code != 200 || w.Body.Len() != 0 || w.Header().Get("Content-Length") == "0" {
+	if !Serve(w, httptest.NewRequest(http.MethodHead, "/", nil)) || w.Code != 200 ||
+		w.Body.Len() != 0 || w.Header().Get("Content-Length") == "0" {
 		t.Errorf("HEAD: %d, %d bytes, %v", w.Code, w.Body.Len(), w.Header())
 	}
 }
 
 // Requests for other paths are passed on unchanged.
 func TestNotServed(t *testing.T) {
-	for _, target := range []string{"/console", "/console/", "/console/index.html", "/console/none.js", "/console/../app.js", "/app.js", "/x/console/app.js", "/console//app.js",
-		"/console/docs/", "/console/docs/runbooks", "/console/docs/docs.go", "/console/docs/../app.js"} {
+	for _, target := range []string{
+		"/console", "/console/", "/console/index.html", "/console/none.js",
+		"/console/../app.js", "/app.js", "/x/console/app.js", "/console//app.js",
+		"/console/docs/", "/console/docs/runbooks", "/console/docs/docs.go", "/console/docs/../app.js",
+	} {
 		r := httptest.NewRequest(http.MethodGet, "/", nil)
 		r.URL.Path = target
 		w := httptest.NewRecorder()
@@ -142,6 +154,7 @@ func TestReferences(t *testing.T) {
 		}
 		seen[to] = true
 	}
+
 	for _, m := range reference.FindAllStringSubmatch(string(files[page].body), -1) {
 		to, ok := strings.CutPrefix(m[1], strings.TrimPrefix(Prefix, "/"))
 		if !ok {
@@ -150,10 +163,12 @@ func TestReferences(t *testing.T) {
 		}
 		refer(page, to)
 	}
+
 	for name, f := range files {
 		if path.Ext(name) != ".js" {
 			continue
 		}
+
 		for _, m := range imported.FindAllStringSubmatch(string(f.body), -1) {
 			to, ok := strings.CutPrefix(m[1]+m[2], "./")
 			if !ok {
@@ -163,11 +178,13 @@ func TestReferences(t *testing.T) {
 			refer(name, to)
 		}
 	}
+
 	for name := range files {
 		if library := path.Dir(name); library != "." {
 			refer(name, library+"/LICENSE.txt")
 		}
 	}
+
 	for name := range files {
 		if !seen[name] {
 			t.Errorf("nothing refers to %s", name)
@@ -183,8 +200,10 @@ var allowedURL = regexp.MustCompile(`http://www\.w3\.org/2000/svg` +
 
 // forbidden matches code that would violate the policy or treat data as markup.
 var forbidden = map[string]*regexp.Regexp{
-	"an external URL":      regexp.MustCompile(`(?i)(https?:)?//[a-z0-9-]+\.[a-z]`),
-	"markup from a string": regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|createContextualFragment`),
+	"an external URL": regexp.MustCompile(`(?i)(https?:)?//[a-z0-9-]+\.[a-z]`),
+	"markup from a string": regexp.MustCompile(
+		`innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|createContextualFragment`,
+	),
 	"code from a string":   regexp.MustCompile(`\beval\(|new Function|setTimeout\(['"]|javascript:`),
 	"an inline style":      regexp.MustCompile(`(?i)<style|\sstyle="|setAttribute\('style'|cssText`),
 	"an inline script":     regexp.MustCompile(`(?i)<script(?:[^>]*)>[^<]|<script(?:[^s>]|s[^r])*>|\son[a-z]+="`),
@@ -201,6 +220,7 @@ func TestAssetsComplyWithPolicy(t *testing.T) {
 			}
 		}
 	}
+
 	for what, text := range map[string]string{
 		"an external URL":      `<img src="https://cdn.example.com/x.png">`,
 		"markup from a string": `e.innerHTML = key`,
@@ -231,6 +251,7 @@ func TestRunbooksAndTheirLinksAreServed(t *testing.T) {
 	if err != nil || len(runbooks) == 0 {
 		t.Fatalf("found no runbooks: %v", err)
 	}
+
 	link := regexp.MustCompile(`\]\(([^):#]+)[#)]`)
 	for _, name := range runbooks {
 		text, err := io.ReadAll(get(t, Prefix+"docs/"+name).Body)

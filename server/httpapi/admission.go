@@ -32,19 +32,28 @@ func (a *admission) enter() bool {
 // enter acquires a request slot, which q holds until it ends.
 func (s *Server) enter(q *keyRequest) *problem {
 	if isOverLimit(q.r) { // The rejection was counted when the connection was accepted.
-		return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d connections, and none of them is idle.", s.opts.MaxConnections))
+		return rejection(
+			&kindOverloaded,
+			q.op,
+			fmt.Sprintf("This node has reached its limit of %d connections, and none of them is idle.",
+				s.opts.MaxConnections),
+		)
 	}
+
 	if s.opts.LowMemory() {
 		s.metrics.countRejection(limitBytes)
-		return rejection(&kindOverloaded, q.op, "This node is close to its memory limit. Try another node, or try again later.")
+		return rejection(&kindOverloaded, q.op,
+			"This node is close to its memory limit. Try another node, or try again later.")
 	}
 	if q.params.wait > 0 || q.op == opChanges {
 		return s.enterWaiter(q)
 	}
+
 	q.admitted = s.admission.enter()
 	if !q.admitted {
 		s.metrics.countRejection(limitRequests)
-		return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d concurrent requests.", s.opts.MaxInflight))
+		return rejection(&kindOverloaded, q.op,
+			fmt.Sprintf("This node has reached its limit of %d concurrent requests.", s.opts.MaxInflight))
 	}
 	return nil
 }
@@ -58,10 +67,12 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem {
 	if q.waiting { // The watcher and the feed service limit the reads of these requests.
 		return nil
 	}
+
 	limit := int64(s.bodyLimit(q, q.r.Header.Get("Content-Type")))
 	if q.op == opBatch {
 		limit = s.maxBatchBytes()
 	}
+
 	body := q.r.ContentLength
 	switch {
 	case body > limit: // The request will be rejected without reading its body.
@@ -69,10 +80,12 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem {
 	case body < 0:
 		body = limit
 	}
+
 	if q.op != opBatch {
 		q.ticket.ReadOnly = !q.op.isWrite()
 		return s.queue(q, q.withDecoded(body+s.opts.Admission.RowBytes(1)))
 	}
+
 	// A small batch is queued only after its body has been parsed, when its cost is known.
 	if body <= smallResponseBytes {
 		return nil
@@ -102,11 +115,14 @@ func (s *Server) queue(q *keyRequest, n int64) *problem {
 	if s.opts.Admission == nil {
 		return nil
 	}
+
 	s.admission.requests.Add(-1)
 	defer s.admission.requests.Add(1)
+
 	if !q.ticket.Wait(q.r.Context(), n, q.params.timeout) {
 		s.metrics.countRejection(limitBytes)
-		return rejection(&kindOverloaded, q.op, "This node does not have enough memory available for the request. Try another node, or try again later.")
+		return rejection(&kindOverloaded, q.op,
+			"This node does not have enough memory available for the request. Try another node, or try again later.")
 	}
 	return nil
 }
@@ -116,7 +132,8 @@ func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 	b.admitted = q.ticket.Bytes() >= int64(b.size)
 	defer func(began time.Time) { q.receiving += time.Since(began) }(time.Now())
 	q.ticket.Transfer(func() { body, err = b.read() }, func() {
-		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now()) // This fails only if the connection is already closed.
+		// This fails only if the connection is already closed.
+		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now())
 	})
 	return body, err
 }
@@ -126,8 +143,10 @@ func (q *keyRequest) Write(b []byte) (n int, err error) {
 	if q.ticket.Bytes() == 0 {
 		return q.recorder.Write(b)
 	}
+
 	q.ticket.Transfer(func() { n, err = q.recorder.Write(b) }, func() {
-		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now()) // This fails only if the connection is already closed.
+		// This fails only if the connection is already closed.
+		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now())
 	})
 	return n, err
 }
@@ -174,6 +193,7 @@ func (s *Server) Enter() bool {
 		s.metrics.countRejection(limitBytes)
 		return false
 	}
+
 	ok := s.admission.enter()
 	if !ok {
 		s.metrics.countRejection(limitRequests)
@@ -197,6 +217,7 @@ func (s *Server) Hold(n int64) bool {
 		s.admission.bytes.Add(n)
 		return true
 	}
+
 	ok := s.admission.overdraw(n)
 	if !ok {
 		s.metrics.countRejection(limitBytes)
@@ -204,9 +225,9 @@ func (s *Server) Hold(n int64) bool {
 	return ok
 }
 
-// HoldSpare is like [Server.Hold] for memory that a request can do without, such as the buffers of a
-// Redis pipeline. It succeeds only while less than a quarter of MaxInflightBytes is in use, so that this
-// memory does not make other requests fail. A failure does not count as a rejection.
+// HoldSpare is like [Server.Hold] for memory that a request can do without, such as the buffers of
+// a Redis pipeline. It succeeds only while less than a quarter of MaxInflightBytes is in use, so
+// that this memory does not make other requests fail. A failure does not count as a rejection.
 func (s *Server) HoldSpare(n int64) bool {
 	return s.admission.bytes.Load() < s.admission.maxBytes/4 && s.admission.reserve(n)
 }
@@ -245,6 +266,7 @@ func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
 	if !s.admission.overdraw(n) {
 		return false
 	}
+
 	q.reserved += n
 	return true
 }
@@ -275,9 +297,10 @@ func (q *keyRequest) reject(p *problem) {
 	p.write(q)
 }
 
-// rejectAdmin is like [keyRequest.reject] for the other routes. It closes the connection of a chunked
-// request. To keep that connection open, net/http would read up to 256 KiB of the body before it sends
-// the response. Since Go 1.27 it then closes the body, and drain could not read the rest.
+// rejectAdmin is like [keyRequest.reject] for the other routes. It closes the connection of a
+// chunked request. To keep that connection open, net/http would read up to 256 KiB of the body
+// before it sends the response. Since Go 1.27 it then closes the body, and drain could not read the
+// rest.
 func rejectAdmin(w http.ResponseWriter, r *http.Request, p *problem) {
 	if len(r.TransferEncoding) > 0 {
 		w.Header()["Connection"] = closeConnection
@@ -292,7 +315,14 @@ func drain(w *recorder, r *http.Request) {
 	if w.status < http.StatusBadRequest || r.ContentLength == 0 {
 		return
 	}
-	rest := drainReader{body: r.Body, conn: http.NewResponseController(w.ResponseWriter), pause: drainPause, until: time.Now().Add(drainTime)}
+
+	rest := drainReader{
+		body:  r.Body,
+		conn:  http.NewResponseController(w.ResponseWriter),
+		pause: drainPause,
+		until: time.Now().Add(drainTime),
+	}
+
 	if r.Header.Get("Expect") != "" {
 		rest.pause = expectPause
 	}

@@ -57,6 +57,7 @@ func TestAdmission(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var held []int64
 	used := int64(0)
+
 	for range 10000 {
 		n := rng.Int64N(60)
 		switch rng.IntN(4) {
@@ -70,10 +71,12 @@ func TestAdmission(t *testing.T) {
 			if len(held) == 0 {
 				continue
 			}
+
 			take, want := a.reserve, used+n <= 100
 			if n%2 == 0 {
 				take, want = a.overdraw, used < 100
 			}
+
 			if got := take(n); got != want {
 				t.Fatalf("%d of 100 bytes are used, and %d more: %v", used, n, got)
 			} else if got {
@@ -87,6 +90,7 @@ func TestAdmission(t *testing.T) {
 				held = held[1:]
 			}
 		}
+
 		if a.requests.Load() != int64(len(held)) || a.bytes.Load() != used {
 			t.Fatalf("%d requests and %d bytes, want %d and %d", a.requests.Load(), a.bytes.Load(), len(held), used)
 		}
@@ -102,10 +106,12 @@ func TestAdmissionLimitsHoldUnderConcurrency(t *testing.T) {
 				if !a.enter() {
 					continue
 				}
+
 				var held int64
 				for a.reserve(7) {
 					held += 7
 				}
+
 				if used := a.bytes.Load(); used > 100 {
 					t.Errorf("%d bytes", used)
 				}
@@ -113,6 +119,7 @@ func TestAdmissionLimitsHoldUnderConcurrency(t *testing.T) {
 			}
 		})
 	}
+
 	callers.Wait()
 	if a.requests.Load() != 0 || a.bytes.Load() != 0 {
 		t.Errorf("%d requests and %d bytes are left", a.requests.Load(), a.bytes.Load())
@@ -129,11 +136,13 @@ func TestBytesInFlight(t *testing.T) {
 		o.MaxValueBytes = 100_000
 		o.DefaultTimeout = time.Minute // The blocked requests must not time out.
 	})
+
 	put := func(body string, headers ...string) <-chan *answer {
 		got := make(chan *answer, 1)
 		go func() { got <- f.do("PUT", testKey, body, headers...) }()
 		return got
 	}
+
 	first := put(strings.Repeat("x", 60_000))
 	<-kv.entered
 	second := put(chunked(strings.Repeat("y", 30_000)), "Transfer-Encoding: chunked")
@@ -146,11 +155,15 @@ func TestBytesInFlight(t *testing.T) {
 	if got := f.server.SlotsUsed(); got != 0.5 {
 		t.Errorf("2 of 4 requests use %v of the slots", got)
 	}
-	f.do("PUT", testKey, strings.Repeat("z", 20_000)).wantProblem(503, "overloaded", "100000 bytes", "Nothing was written")
-	f.do("PUT", testKey, chunked(strings.Repeat("z", 20_000)), "Transfer-Encoding: chunked").wantProblem(503, "overloaded")
+
+	f.do("PUT", testKey, strings.Repeat("z", 20_000)).
+		wantProblem(503, "overloaded", "100000 bytes", "Nothing was written")
+	f.do("PUT", testKey, chunked(strings.Repeat("z", 20_000)), "Transfer-Encoding: chunked").
+		wantProblem(503, "overloaded")
 	if n := testutil.ToFloat64(f.server.metrics.rejected[limitBytes]); n != 2 {
 		t.Errorf("%v refusals are counted", n)
 	}
+
 	close(kv.leave)
 	(<-first).want(204)
 	(<-second).want(204)
@@ -169,28 +182,45 @@ func TestBytesInFlight(t *testing.T) {
 func TestLargeResponsesCountTowardsByteLimit(t *testing.T) {
 	f := serve(t, func(o *Options) { o.MaxValueBytes, o.MaxInflightBytes = 4<<20, 4<<20 })
 	object := func(bytes int) coordinator.GetResult {
-		return coordinator.GetResult{Required: 1, Received: 1, Object: object.Object{Vector: version.Vector{{Actor: 1, Seq: 1}},
-			Siblings: []object.Sibling{{Dot: version.Dot{Actor: 1, Seq: 1}, ContentType: "a/b", Value: make([]byte, bytes)}}}}
+		return coordinator.GetResult{
+			Required: 1,
+			Received: 1,
+			Object: object.Object{
+				Vector: version.Vector{{Actor: 1, Seq: 1}},
+				Siblings: []object.Sibling{{
+					Dot:         version.Dot{Actor: 1, Seq: 1},
+					ContentType: "a/b",
+					Value:       make([]byte, bytes),
+				}},
+			},
+		}
 	}
+
 	res := object(16 << 20) // more than the socket buffers hold
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) { return res, nil }
 	conn := f.dial()
 	defer conn.Close()
+
 	if _, err := io.WriteString(conn, "GET "+testKey+" HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
+
 	r := bufio.NewReader(conn)
 	if line, err := r.ReadString('\n'); err != nil || !strings.Contains(line, "200") {
 		t.Fatal(line, err)
 	}
+
 	f.kv.mu.Lock()
 	res = object(smallResponseBytes + 1)
 	f.kv.mu.Unlock()
+
 	f.do("GET", testKey, "").wantProblem(503, "overloaded")
 	f.do("HEAD", testKey, "").want(200)
+
 	f.kv.mu.Lock()
 	res = object(smallResponseBytes)
 	f.kv.mu.Unlock()
+
 	f.do("GET", testKey, "").want(200)
 	if _, err := io.CopyN(io.Discard, r, 16<<20); err != nil {
 		t.Fatal(err)
@@ -207,6 +237,7 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 	first := make(chan int, 1)
 	go func() { first <- f.do("GET", testKey, "").status }()
 	<-held.entered
+
 	for _, tt := range []struct {
 		name, head, body string
 		keeps            bool
@@ -223,12 +254,14 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 		if _, err := io.WriteString(conn, request+tt.body); err != nil {
 			t.Fatal(err)
 		}
+
 		start := time.Now()
 		a := f.receive(r, request)
 		a.wantProblem(503, "overloaded")
 		if a.closes == tt.keeps {
 			t.Errorf("%s: the connection is closed: %v", tt.name, a.closes)
 		}
+
 		if tt.keeps {
 			if _, err := io.WriteString(conn, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
 				t.Fatal(err)
@@ -239,6 +272,7 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 		}
 		conn.Close()
 	}
+
 	fastest := time.Hour
 	for range 5 {
 		conn := f.dial()
@@ -251,9 +285,11 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 		fastest = min(fastest, time.Since(start))
 		conn.Close()
 	}
+
 	if fastest >= drainPause {
 		t.Errorf("the response took %v, so it waited for the body", fastest)
 	}
+
 	close(held.leave)
 	if status := <-first; status != 404 {
 		t.Errorf("the admitted request returned %d", status)
@@ -268,6 +304,7 @@ func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 	inChunks := chunked(body)
 	sized := fmt.Sprintf("Content-Length: %d\r\n", len(body))
 	const chunks = "Transfer-Encoding: chunked\r\n"
+
 	for _, tt := range []struct {
 		request, head string
 		status        int
@@ -285,6 +322,7 @@ func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 			if version == "1.0" && tt.head == chunks {
 				continue // it has no chunks
 			}
+
 			conn := f.dial()
 			_ = conn.(*net.TCPConn).SetWriteBuffer(64 << 10) // The body must not fit in the socket buffers.
 			request := tt.request + " HTTP/" + version + "\r\nHost: x\r\n" + tt.head + "\r\n"
@@ -292,6 +330,7 @@ func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
 			if tt.head == chunks {
 				sent = inChunks
 			}
+
 			_, err := io.Copy(conn, io.MultiReader(strings.NewReader(request), strings.NewReader(sent)))
 			if err != nil {
 				t.Errorf("%s, HTTP/%s: the connection ended while the body was sent: %v", tt.request, version, err)
@@ -320,9 +359,12 @@ func TestDrainingRejectedBodyIsLimited(t *testing.T) {
 				p, stop, served := bubble(t, Options{KV: &memoryKV{now: time.Now}})
 				k := keep(t, p)
 				start := time.Now()
-				if _, err := io.WriteString(k, "PUT "+testKey+" HTTP/1.1\r\nHost: x\r\nContent-Length: 9000000\r\n"+tt.head+"\r\n"); err != nil {
+				if _, err := io.WriteString(
+					k, "PUT "+testKey+" HTTP/1.1\r\nHost: x\r\nContent-Length: 9000000\r\n"+tt.head+"\r\n",
+				); err != nil {
 					t.Fatal(err)
 				}
+
 				resp, err := http.ReadResponse(k.r, nil)
 				if err != nil || resp.StatusCode != 413 || !resp.Close || time.Since(start) != 0 {
 					t.Fatalf("%+v, %v after %v", resp, err, time.Since(start))
@@ -330,6 +372,7 @@ func TestDrainingRejectedBodyIsLimited(t *testing.T) {
 				if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 					t.Fatal(err)
 				}
+
 				sent := make(chan struct{})
 				go func() {
 					defer close(sent)
@@ -338,10 +381,12 @@ func TestDrainingRejectedBodyIsLimited(t *testing.T) {
 						_, err = io.WriteString(k, "x")
 					}
 				}()
+
 				const closing = time.Second // the delay that net/http adds before closing
 				if took := k.end().Sub(start); took < tt.least || took > tt.least+drainPause+closing {
 					t.Errorf("the connection ended after %v, want %v", took, tt.least)
 				}
+
 				<-sent
 				stop()
 				if err := <-served; err != nil {
@@ -358,10 +403,15 @@ func TestRejectionAfterBodyKeepsConnection(t *testing.T) {
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, rpc.ErrOverloaded
 	}
+
 	conn := f.dial()
 	defer conn.Close()
+
 	r := bufio.NewReader(conn)
-	for _, body := range []string{"Content-Length: 10000\r\n\r\n" + strings.Repeat("x", 10_000), "Transfer-Encoding: chunked\r\n\r\n" + chunked("x")} {
+	for _, body := range []string{
+		"Content-Length: 10000\r\n\r\n" + strings.Repeat("x", 10_000),
+		"Transfer-Encoding: chunked\r\n\r\n" + chunked("x"),
+	} {
 		request := "PUT " + testKey + " HTTP/1.1\r\nHost: x\r\n" + body
 		if _, err := io.WriteString(conn, request); err != nil {
 			t.Fatal(err)
@@ -391,6 +441,7 @@ func TestMemoryUnderOverload(t *testing.T) {
 		boundBytes  = 16 << 20
 		marginBytes = 32 << 20 // for the connections and the test itself
 	)
+
 	kv := newHeldKV(inflight)
 	f := serve(t, func(o *Options) { o.KV, o.MaxInflight, o.MaxInflightBytes = kv, inflight, boundBytes })
 	before := heapInUse()
@@ -398,21 +449,26 @@ func TestMemoryUnderOverload(t *testing.T) {
 	head := fmt.Sprintf("PUT %s?timeout=1m HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", testKey, valueBytes)
 	statuses := make(chan int, clients)
 	var all sync.WaitGroup
+
 	for range clients {
 		all.Go(func() { statuses <- f.send(head, value) })
 	}
+
 	served := boundBytes / valueBytes
 	for range served {
 		<-kv.entered
 	}
+
 	for range clients - served {
 		if status := <-statuses; status != http.StatusServiceUnavailable {
 			t.Errorf("a request beyond the limit returned %d", status)
 		}
 	}
+
 	if grown := heapInUse() - before; grown > boundBytes+marginBytes || grown < boundBytes {
 		t.Errorf("the heap grew by %d MiB", grown>>20)
 	}
+
 	close(kv.leave)
 	all.Wait()
 	for range served {
@@ -430,6 +486,7 @@ func (f *fixture) send(head string, body []byte) int {
 		f.t.Error(err)
 		return 0
 	}
+
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
@@ -439,6 +496,7 @@ func (f *fixture) send(head string, body []byte) int {
 	}()
 	defer func() { <-written }()
 	defer func() { _ = conn.Close() }()
+
 	resp, err := http.ReadResponse(bufio.NewReaderSize(conn, 512), nil)
 	if err != nil {
 		f.t.Error(err)
@@ -474,10 +532,12 @@ func TestRejectionsForLackOfMemoryThrottleBackgroundWork(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		m.countRejection(limitWaiters)
 		if congestion.Level() != 0 {
 			t.Error("the limit on waiting requests counts as overload")
 		}
+
 		m.countRejection(limitBytes)
 		if congestion.Level() != throttle.MaxLevel {
 			t.Errorf("the congestion level is %d, want %d", congestion.Level(), throttle.MaxLevel)

@@ -60,9 +60,14 @@ var (
 // opRights lists the permissions that each operation requires on its key. An increment or a
 // patch also requires read permission, because it returns the new value.
 var opRights = [numOps][]client.Right{
-	opGet: {client.RightRead}, opHead: {client.RightRead}, opPut: {client.RightWrite},
-	opDelete: {client.RightDelete}, opAdd: {client.RightWrite, client.RightRead}, opPatch: {client.RightWrite, client.RightRead},
-	opDeletePrefix: {client.RightList, client.RightDelete}, opChanges: {client.RightList, client.RightRead},
+	opGet:          {client.RightRead},
+	opHead:         {client.RightRead},
+	opPut:          {client.RightWrite},
+	opDelete:       {client.RightDelete},
+	opAdd:          {client.RightWrite, client.RightRead},
+	opPatch:        {client.RightWrite, client.RightRead},
+	opDeletePrefix: {client.RightList, client.RightDelete},
+	opChanges:      {client.RightList, client.RightRead},
 }
 
 // checkRights checks that the caller may perform o on key. It is used for both single requests and
@@ -89,6 +94,7 @@ func authProblem(err error) *problem {
 	case errors.Is(err, auth.ErrNotReady):
 		k = &kindNotReady
 	}
+
 	return &problem{kind: k, detail: err.Error(), audited: true}
 }
 
@@ -110,14 +116,18 @@ func (s *Server) checkTransport(r *http.Request, c *auth.Caller) *problem {
 	if level == certs.Off {
 		return nil
 	}
+
 	if id, found := secretInURL(r.URL); found {
 		return s.deny(c, &kindUnauthenticated, strings.TrimSpace("credentials in the URL "+id),
-			"Credentials are not accepted in a URL, because proxies and browsers log URLs. Revoke these credentials and send new ones in the Authorization header.")
+			"Credentials are not accepted in a URL, because proxies and browsers log URLs. "+
+				"Revoke these credentials and send new ones in the Authorization header.")
 	}
 	if r.TLS == nil && (level == certs.Require || r.Header["Authorization"] != nil) {
 		return s.deny(c, &kindTLSRequired, strings.TrimSpace("no TLS "+auth.FindToken(r.Header.Get("Authorization"))),
-			"This node requires https://. If the request included credentials, they were sent unencrypted and should be replaced.")
+			"This node requires https://. If the request included credentials, "+
+				"they were sent unencrypted and should be replaced.")
 	}
+
 	return nil
 }
 
@@ -129,6 +139,7 @@ func secretInURL(u *url.URL) (id string, found bool) {
 			return id, true
 		}
 	}
+
 	for pair := range strings.SplitSeq(u.RawQuery, "&") {
 		if name, _, _ := strings.Cut(pair, "="); name == "access_token" || name == "token" || name == "password" {
 			return "", true
@@ -149,26 +160,33 @@ func (s *Server) identify(w http.ResponseWriter, r *http.Request, c *auth.Caller
 	if age := guard.Age(); age >= auth.StaleAfter {
 		w.Header().Set(hAccessAge, strconv.Itoa(int(age.Seconds())))
 	}
+
 	creds, ok := credentials(r)
 	if !ok {
 		return s.deny(c, &kindUnauthenticated, "malformed Authorization header",
-			`Send exactly one Authorization header, with either "Bearer" and a token, or "Basic" and a user name and password (RFC 7617).`)
+			`Send exactly one Authorization header, with either "Bearer" and a token, or "Basic" and a user name `+
+				`and password (RFC 7617).`)
 	}
+
 	if s.isFromAllowedPage(r) {
 		if creds.User != "" || creds.Password != "" {
-			return s.deny(c, &kindOrigin, "cross-origin password", "A page of another origin cannot use a password. Send a token instead.")
+			return s.deny(c, &kindOrigin, "cross-origin password",
+				"A page of another origin cannot use a password. Send a token instead.")
 		}
 		creds = auth.Credentials{Token: creds.Token}
 	}
+
 	err := guard.Identify(r.Context(), c, creds)
 	s.recordAuthResult(w, r, c.Method, err == nil)
 	p := authProblem(err)
 	if errors.Is(err, auth.ErrNotReady) {
-		// No caller can fetch this node's findings yet. The reason is public, because /readyz shows it.
+		// No caller can fetch this node's findings yet. The reason is public, because /readyz shows
+		// it.
 		if reason := s.ready(); reason != nil {
 			p.detail += " Its status: " + errorTextWithin(reason, maxReasonBytes) + "."
 		}
 	}
+
 	return p
 }
 
@@ -178,6 +196,7 @@ func credentials(r *http.Request) (creds auth.Credentials, ok bool) {
 	if r.TLS == nil {
 		return creds, true
 	}
+
 	if header := r.Header["Authorization"]; header != nil {
 		if scheme, token, _ := strings.Cut(header[0], " "); strings.EqualFold(scheme, "Bearer") {
 			creds.Token = strings.TrimSpace(token)
@@ -186,6 +205,7 @@ func credentials(r *http.Request) (creds auth.Credentials, ok bool) {
 		}
 		return creds, len(header) == 1 && creds != auth.Credentials{}
 	}
+
 	if cookie, err := r.Cookie(sessionCookie); err == nil {
 		creds.Session = cookie.Value
 	}
@@ -226,18 +246,21 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRu
 	case guard.Certs() == nil:
 		return s.checkOrigin(r, c)
 	}
+
 	if p := s.identify(w, r, c); p != nil {
 		return p
 	}
 	if rule.needsCredentials && c.Method == "" {
 		return s.denyAnonymous(c)
 	}
+
 	// Read the body before checking permissions. Otherwise a client could pass the check, delay the
 	// body, and complete the request after its permissions were revoked.
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxFieldsBytes+1))
 	if err != nil {
 		return badBody("The request body was cut off or timed out.")
 	}
+
 	r.Body = io.NopCloser(io.MultiReader(bytes.NewReader(body), r.Body))
 	if rule.right == "" {
 		_, err := guard.Grants(c)
@@ -249,12 +272,17 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, rule accessRu
 // denyAnonymous rejects a caller without credentials for a request that requires them at every
 // security level.
 func (s *Server) denyAnonymous(c *auth.Caller) *problem {
-	return s.deny(c, &kindUnauthenticated, "no credentials", "This request requires credentials sent over HTTPS, even if the cluster allows other requests without credentials.")
+	return s.deny(c, &kindUnauthenticated, "no credentials",
+		"This request requires credentials sent over HTTPS, even if the cluster allows other "+
+			"requests without credentials.")
 }
 
 func securityOff() *problem {
-	return &problem{kind: &kindPrecondition, detail: "Security is disabled on this node, so it has no users, tokens or gossip keys. " +
-		"Create certificates with starling cert, and start the node with --certs-dir; see docs/how-to/security.md."}
+	return &problem{
+		kind: &kindPrecondition,
+		detail: "Security is disabled on this node, so it has no users, tokens or gossip keys. " +
+			"Create certificates with starling cert, and start the node with --certs-dir; see docs/how-to/security.md.",
+	}
 }
 
 // audit records the outcome of a mutating request in the audit log.
@@ -264,7 +292,8 @@ func (s *Server) audit(r *http.Request, p *problem) {
 	case p == nil:
 		s.opts.Guard.AuditAction(&v.Caller, v.auditSubject(r), "")
 	case !p.audited:
-		s.opts.Guard.AuditAction(&v.Caller, v.auditSubject(r), p.kind.slug) // Log only the slug, because the detail may quote the request.
+		// Log only the slug, because the detail may quote the request.
+		s.opts.Guard.AuditAction(&v.Caller, v.auditSubject(r), p.kind.slug)
 	}
 }
 

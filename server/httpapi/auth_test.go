@@ -42,23 +42,30 @@ func secure(t *testing.T, level certs.Level, change ...func(*Options)) *secured 
 	t.Helper()
 	s := &secured{ca: certstest.New(t)}
 	path := filepath.Join(t.TempDir(), "audit")
+
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	audit, err := auth.OpenAudit(path, "n1", slog.Default())
 	check(err)
 	s.audit, err = os.Open(path)
 	check(err)
 	t.Cleanup(func() { _, _ = audit.Close(), s.audit.Close() })
+
 	s.guard, err = auth.New(auth.Options{
-		Certs: s.ca.Node("n1", level), Audit: audit,
-		Save: func([]byte) error { return nil }, Members: func() []ring.NodeID { return nil }, Changed: func(*registry.Registry) {},
+		Certs:   s.ca.Node("n1", level),
+		Audit:   audit,
+		Save:    func([]byte) error { return nil },
+		Members: func() []ring.NodeID { return nil },
+		Changed: func(*registry.Registry) {},
 	})
 	check(err)
 	check(s.guard.Open(t.Context(), false))
+
 	s.fixture = serve(t, append(change, func(o *Options) { o.Guard = s.guard })...)
 	s.http = &http.Client{Transport: &http.Transport{TLSClientConfig: s.ca.Client(""), ForceAttemptHTTP2: true}}
 	t.Cleanup(s.http.CloseIdleConnections)
@@ -81,6 +88,7 @@ func (s *secured) user(name string, lifetime time.Duration, grants ...string) st
 			c.Grant(name, client.ParseGrant(g))
 		}
 	})
+
 	return "Authorization: Bearer " + secret
 }
 
@@ -97,16 +105,19 @@ func (s *secured) ask(method, target, body string, headers ...string) *answer {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	for _, line := range headers {
 		if name, value, ok := strings.Cut(line, ": "); ok {
 			req.Header.Add(name, value)
 		}
 	}
+
 	resp, err := s.http.Do(req)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	a := &answer{t: s.t, status: resp.StatusCode, header: resp.Header}
 	if a.body, err = io.ReadAll(resp.Body); err != nil || resp.ProtoMajor != 2 {
 		s.t.Fatalf("%s: %v", resp.Proto, err)
@@ -142,45 +153,62 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 	const all = "anyone user bucket read write delete list operate backup admin"
 	revoked := s.user("revoked", time.Hour, "admin")
 	s.revoke(revoked)
+
 	callers := []struct{ name, header, has string }{
 		{"nobody", "", "anyone"},
 		{"expired", s.user("expired", -time.Second, "admin"), "anyone"},
 		{"revoked", revoked, "anyone"},
 		{"reader", s.user("reader", time.Hour, "read b"), "anyone user bucket read"},
 		{"writer", s.user("writer", time.Hour, "write b"), "anyone user bucket write"},
-		{"lister", s.user("lister", time.Hour, "list b/k", "delete b/k", "read b/other"), "anyone user bucket list delete"},
-		{"writer of another bucket", s.user("other", time.Hour, "read bb", "write bb", "delete bb", "list bb"), "anyone user"},
+		{
+			"lister",
+			s.user("lister", time.Hour, "list b/k", "delete b/k", "read b/other"),
+			"anyone user bucket list delete",
+		},
+		{
+			"writer of another bucket",
+			s.user("other", time.Hour, "read bb", "write bb", "delete bb", "list bb"),
+			"anyone user",
+		},
 		{"operator", s.user("operator", time.Hour, "operate"), "anyone user operate"},
 		{"backup job", s.user("nightly", time.Hour, "backup"), "anyone user backup"},
 		{"admin", s.user("root", time.Hour, "admin"), all},
 	}
-	fill := strings.NewReplacer("{bucket}", "b", "{key}", "k", "{profile}", "heap", "safe-to-stop", "safe-to-stop?node=n1", "{", "", "}", "")
+
+	fill := strings.NewReplacer("{bucket}", "b", "{key}", "k", "{profile}",
+		"heap", "safe-to-stop", "safe-to-stop?node=n1", "{", "", "}", "")
 	paths := openapi(t).Paths.Map()
 	for _, path := range slices.Sorted(maps.Keys(paths)) {
 		s.ask("OPTIONS", fill.Replace(path), "").want(204)
 		for method, op := range paths[path].Operations() {
 			needs, _ := op.Extensions["x-access"].([]any)
 			meets := func(has string) bool {
-				return !slices.ContainsFunc(needs, func(need any) bool { return !slices.Contains(strings.Fields(has), fmt.Sprint(need)) })
+				return !slices.ContainsFunc(needs, func(need any) bool {
+					return !slices.Contains(strings.Fields(has), fmt.Sprint(need))
+				})
 			}
 			if len(needs) == 0 || !meets(all+" link") {
 				t.Fatalf("%s %s: x-access is %v; it must list some of: %s", method, path, needs, all)
 			}
+
 			administrative := method != "GET" && method != "HEAD" && !strings.HasPrefix(path, "/v1/buckets/{bucket}/")
 			target := fill.Replace(path)
 			if op.OperationID == "deleteKeys" {
 				target += "?prefix=k&confirm=b"
 				administrative = true
 			}
+
 			var body string
 			if method == "POST" && path == "/v1/backup-jobs" {
 				body = `{"kind":"create"}` // Other kinds need more than the right "backup".
 			}
+
 			var row []string
 			for _, c := range callers {
 				status := s.ask(method, target, body, c.header).status
 				lines := s.audited()
 				row = append(row, fmt.Sprint(c.name, " ", status))
+
 				want, got, wantLines := "allowed", "allowed", 1
 				switch {
 				case !meets(c.has) && (c.has == "anyone" || meets("link")):
@@ -190,13 +218,16 @@ func TestAccessRulesOfAllRoutes(t *testing.T) {
 				case !administrative:
 					wantLines = 0
 				}
+
 				switch {
 				case status == 429 && c.header == revoked: // The revoked token is rate limited by now.
 					got = "401"
 				case status == 401 || status == 403 || status == 429:
 					got = fmt.Sprint(status)
 				}
-				if got != want || len(lines) != wantLines || wantLines == 1 && (lines[0].Outcome == "refused") == meets(c.has) {
+
+				if got != want || len(lines) != wantLines ||
+					wantLines == 1 && (lines[0].Outcome == "refused") == meets(c.has) {
 					t.Errorf("%s %s by %s: %d, want %s; audited: %+v", method, path, c.name, status, want, lines)
 				}
 			}
@@ -216,6 +247,7 @@ func TestDenialDoesNotRevealKeyExistence(t *testing.T) {
 			t.Errorf("%v %s\n%v %s", here.header, here.body, gone.header, gone.body)
 		}
 	}
+
 	if lines := fmt.Sprint(s.audited()); strings.Contains(lines, "here") {
 		t.Errorf("the audit log has a key: %s", lines)
 	}
@@ -236,9 +268,13 @@ func (l *sortedKeys) List(_ context.Context, req coordinator.ListRequest) (page 
 			page.More = true
 			page.Next = page.Entries[1].Ref.Key
 		default:
-			page.Entries = append(page.Entries, object.Entry{Ref: object.Ref{Key: key}, Object: object.Object{Siblings: []object.Sibling{{Value: []byte("v")}}}})
+			page.Entries = append(page.Entries, object.Entry{
+				Ref:    object.Ref{Key: key},
+				Object: object.Object{Siblings: []object.Sibling{{Value: []byte("v")}}},
+			})
 		}
 	}
+
 	return page, nil
 }
 
@@ -253,10 +289,13 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 			(<-afterPage)()
 		}
 	}}
+
 	s := secure(t, certs.Require, func(o *Options) { o.Lists, o.Batches = store, store })
 	alice := s.user("alice", time.Hour, "list b/a", "list b/c", "list b/d", "read b/d1", "read b/e")
 	list := func(query string) (got string) {
-		for line := range bytes.Lines(s.ask("GET", "/v1/buckets/b/keys?"+query, "", alice, "Accept: "+ndjsonType).want(200).body) {
+		for line := range bytes.Lines(
+			s.ask("GET", "/v1/buckets/b/keys?"+query, "", alice, "Accept: "+ndjsonType).want(200).body,
+		) {
 			var doc struct {
 				Key   string
 				Error struct{ Type string }
@@ -264,27 +303,41 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 			_ = json.Unmarshal(line, &doc)
 			got += " " + doc.Key + doc.Error.Type
 		}
+
 		return got
 	}
-	for query, want := range map[string]string{"": " a1 a2 a3 d d1", "after=a2": " a3 d d1", "after=b": " d d1", "prefix=d": " d d1", "values=true": " d1", "after=d1": ""} {
+
+	for query, want := range map[string]string{
+		"":            " a1 a2 a3 d d1",
+		"after=a2":    " a3 d d1",
+		"after=b":     " d d1",
+		"prefix=d":    " d d1",
+		"values=true": " d1",
+		"after=d1":    "",
+	} {
 		if got := list(query); got != want {
 			t.Errorf("?%s lists%s, want%s", query, got, want)
 		}
 	}
+
 	s.ask("GET", "/v1/buckets/b/keys?prefix=b", "", alice).want(403)
 	s.ask("GET", "/v1/buckets/b/keys?prefix=a&values=true", "", alice).want(403)
 	s.ask("GET", "/v1/explain/b/b1", "", alice).want(403)
 	s.ask("GET", "/v1/buckets/b/keys/e1", "", alice, hTrace+": mine").want(403)
 
 	var batch client.ResultsDocument
-	s.ask("POST", "/v1/buckets/b/batch", `{"operations": [{"op": "get", "key": "e1"}, {"op": "get", "key_base64": "YjE="},
+	s.ask("POST", "/v1/buckets/b/batch",
+		`{"operations": [{"op": "get", "key": "e1"}, {"op": "get", "key_base64": "YjE="},
 		{"op": "put", "key": "e1", "value": "v"}, {"op": "delete", "key": "e1"}, {"op": "add", "key": "e1", "delta": 1}]}`, alice).want(200).decode(&batch)
+
 	for i, want := range []int{404, 403, 403, 403, 403} {
 		if got := batch.Results[i].Status; got != want {
 			t.Errorf("operation %d of the batch: %d, want %d", i, got, want)
 		}
 	}
-	s.ask("POST", "/v1/buckets/b/batch?write_back=all", `{"operations": [{"op": "get", "key": "e1"}]}`, alice).want(200).decode(&batch)
+
+	s.ask("POST", "/v1/buckets/b/batch?write_back=all", `{"operations": [{"op": "get", "key": "e1"}]}`, alice).
+		want(200).decode(&batch)
 	if got := batch.Results[0].Status; got != 403 {
 		t.Errorf("a write-back without the permission to write returned %d, want 403", got)
 	}
@@ -309,12 +362,15 @@ func TestDelayedBodyCannotBypassRevocation(t *testing.T) {
 		const body = `{"user": "admin"}`
 		who := s.user("leaver", time.Hour, "admin")
 		conn := tls.Client(s.dial(), s.ca.Client(""))
-		request := fmt.Sprintf("%s HTTP/1.1\r\nHost: n1\r\n%s\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n", line, who, len(body))
+		request := fmt.Sprintf("%s HTTP/1.1\r\nHost: n1\r\n%s\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n",
+			line, who, len(body))
 		fmt.Fprint(conn, request)
+
 		answers := bufio.NewReader(conn)
 		if resp, err := http.ReadResponse(answers, nil); err != nil || resp.StatusCode != 100 {
 			t.Fatalf("%v, %v", resp, err)
 		}
+
 		s.revoke(who)
 		fmt.Fprint(conn, body)
 		s.receive(answers, request+body).want(401)
@@ -327,17 +383,20 @@ func TestUsersAndSessions(t *testing.T) {
 	root := s.user("root", time.Hour, "admin")
 	const alice, password = "/v1/users/alice%40example.com", `{"password": "correct horse battery"}`
 	s.ask("PUT", alice, "", root).want(200)
-	s.ask("POST", alice+"/grant", `{"grants": [{"right": "write", "bucket": "b", "prefx": "k"}]}`, root).wantProblem(400, "bad-body")
+	s.ask("POST", alice+"/grant", `{"grants": [{"right": "write", "bucket": "b", "prefx": "k"}]}`, root).
+		wantProblem(400, "bad-body")
 	s.ask("POST", alice+"/grant", `{"grants": [{"right": "write", "bucket": "b"}]}`, root).want(200)
 	s.ask("PUT", alice+"/password", `{"password": "short"}`, root).wantProblem(400, "bad-body", "between 12 and 256")
 	s.ask("PUT", alice+"/password", password, root).want(200)
 	s.ask("POST", "/v1/tokens", `{"user": "alice@example.com"}`, root).want(200)
+
 	tokens := s.ask("GET", "/v1/tokens", "", root).want(200).body
 	if bytes.Contains(tokens, []byte(client.TokenPrefix)) {
 		t.Errorf("a token is shown twice: %s", tokens)
 	}
 
-	basic := "Authorization: " + client.Options{User: "alice@example.com", Password: "correct horse battery"}.Authorization()
+	basic := "Authorization: " +
+		client.Options{User: "alice@example.com", Password: "correct horse battery"}.Authorization()
 	signIn := func() string {
 		c, err := http.ParseSetCookie(s.ask("POST", "/v1/session", "", basic).want(200).header.Get("Set-Cookie"))
 		if err != nil || !c.HttpOnly || !c.Secure || c.SameSite != http.SameSiteStrictMode {
@@ -345,12 +404,14 @@ func TestUsersAndSessions(t *testing.T) {
 		}
 		return "Cookie: " + c.Name + "=" + c.Value
 	}
+
 	first, second := signIn(), signIn()
 	const key = "/v1/buckets/b/keys/k"
 	s.ask("PUT", key, "v", first, "Sec-Fetch-Site: same-origin").want(204)
 	s.ask("PUT", key, "v", first, "Origin: https://other.example").wantProblem(403, "cross-origin")
 	s.ask("GET", "/v1/session", "", first, "Sec-Fetch-Site: same-site").wantProblem(403, "cross-origin")
 	s.wantRefusal("cross-origin")
+
 	s.ask("DELETE", "/v1/session", "", first).want(200)
 	s.ask("PUT", key, "v", first).want(401)
 	s.wantRefusal("revoked session")
@@ -366,13 +427,17 @@ func TestMisplacedCredentialsAreRejected(t *testing.T) {
 	s := secure(t, certs.Require)
 	root := s.user("root", time.Hour, "admin")
 	token := strings.Fields(root)[2]
-	for _, target := range []string{"/v1/ring?access_token=x", "/v1/buckets/b/keys/k?t=" + token, "/healthz?" + token, "/v1/trace/" + token} {
+	for _, target := range []string{
+		"/v1/ring?access_token=x", "/v1/buckets/b/keys/k?t=" + token, "/healthz?" + token, "/v1/trace/" + token,
+	} {
 		a := s.ask("GET", target, "", root).want(401)
 		lines := s.audited()
-		if len(lines) != 1 || !strings.Contains(lines[0].Reason, "in the URL") || strings.Contains(fmt.Sprint(lines, string(a.body)), token[30:]) {
+		if len(lines) != 1 || !strings.Contains(lines[0].Reason, "in the URL") ||
+			strings.Contains(fmt.Sprint(lines, string(a.body)), token[30:]) {
 			t.Errorf("%s: %s, audited as %+v", target, a.body, lines)
 		}
 	}
+
 	s.do("GET", "/healthz", "").wantProblem(403, "tls-required")
 	s.do("GET", "/v1/buckets/b/keys/k", "", root).wantProblem(403, "tls-required")
 	s.wantRefusal("no TLS " + auth.FindToken(token))
@@ -381,6 +446,7 @@ func TestMisplacedCredentialsAreRejected(t *testing.T) {
 	old.MaxVersion = tls.VersionTLS12
 	conn := tls.Client(s.dial(), old)
 	defer conn.Close()
+
 	if conn.Handshake() == nil {
 		t.Error("TLS 1.2 is accepted")
 	}
@@ -396,6 +462,7 @@ func TestAccessWhileEnablingSecurity(t *testing.T) {
 	s.ask("GET", key, "", "Authorization: Bearer wrong").want(401)
 	s.ask("GET", key, "", "Authorization: Bearer").want(401)
 	s.do("GET", key, "", reader).wantProblem(403, "tls-required")
+
 	for path, item := range openapi(t).Paths.Map() {
 		for method, op := range item.Operations() {
 			if slices.Contains(op.Tags, "access") && fmt.Sprint(op.Extensions["x-access"]) == "[admin]" {
@@ -406,7 +473,8 @@ func TestAccessWhileEnablingSecurity(t *testing.T) {
 	serve(t).do("PUT", "/v1/users/alice", "").wantProblem(409, "precondition", "--certs-dir")
 }
 
-// A connection counts, and can be evicted, before its handshake. The server stops with all of these open.
+// A connection counts, and can be evicted, before its handshake. The server stops with all of these
+// open.
 func TestIdleTLSConnectionsAreEvicted(t *testing.T) {
 	var open []io.Closer
 	t.Cleanup(func() {
@@ -414,13 +482,16 @@ func TestIdleTLSConnectionsAreEvicted(t *testing.T) {
 			c.Close()
 		}
 	})
+
 	s := secure(t, certs.Require, func(o *Options) { o.MaxConnections = 3 })
-	s.http = &http.Client{Transport: s.http.Transport.(*http.Transport).Clone()} // The cleanup does not close this transport.
+	// The cleanup does not close this transport.
+	s.http = &http.Client{Transport: s.http.Transport.(*http.Transport).Clone()}
 	silent := s.dial()
 	greeted := tls.Client(s.dial(), s.ca.Client(""))
 	if err := greeted.Handshake(); err != nil {
 		t.Fatal(err)
 	}
+
 	open = append(open, silent, greeted, s.dial())
 	s.ask("PUT", "/v1/buckets/b/keys/k", "v", s.user("writer", time.Hour, "write b")).want(204)
 	if _, err := silent.Read(make([]byte, 1)); err != io.EOF {
@@ -432,6 +503,7 @@ func TestStalledAnonymousClientsAreLimited(t *testing.T) {
 	s := secure(t, certs.Require, func(o *Options) { o.MaxConnections = 1 })
 	stranger := s.http.Transport.(*http.Transport).Clone()
 	stranger.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 10} // less than the document
+
 	get := func() error {
 		resp, err := (&http.Client{Transport: stranger}).Get("https://" + s.addr + "/openapi.yaml")
 		if err == nil {
@@ -439,10 +511,12 @@ func TestStalledAnonymousClientsAreLimited(t *testing.T) {
 		}
 		return err
 	}
+
 	s.server.anonymousBytes.Add(maxAnonymousBytes - streamBytes*3/2)
 	if first, second := get(), get(); first != nil || second == nil {
 		t.Errorf("with room for one request: %v, then %v", first, second)
 	}
+
 	// The stranger's connection is evicted although it is busy.
 	s.ask("PUT", "/v1/buckets/b/keys/k", "v", s.user("writer", time.Hour, "write b")).want(204)
 }

@@ -25,7 +25,8 @@ func (s *Server) backupRoutes() {
 	s.get("/v1/backups/{id}", s.admin(forBackupUsers, s.backups(s.showBackup), "target"))
 	s.get("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.listJobs), "node"))
 	s.router.Post("/v1/backup-jobs", s.admin(forBackupUsers, s.backups(s.startJob)))
-	s.router.Delete("/v1/backup-jobs/{id}", s.admin(forBackupUsers, requireConfirm("id", s.backups(s.cancelJob)), "confirm"))
+	s.router.Delete("/v1/backup-jobs/{id}",
+		s.admin(forBackupUsers, requireConfirm("id", s.backups(s.cancelJob)), "confirm"))
 }
 
 // backups wraps h with the checks that all backup routes share.
@@ -60,6 +61,7 @@ func (s *Server) respondBackup(w http.ResponseWriter, doc any, err error) *probl
 	default:
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
+
 	return &problem{kind: k, detail: errorSentence(err, backup.ErrInvalid, backup.ErrNotFound)}
 }
 
@@ -76,7 +78,9 @@ func (s *Server) showBackup(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) listJobs(w http.ResponseWriter, r *http.Request) *problem {
 	list := s.opts.Backups.Jobs(r.Context(), r.URL.Query().Get("node"))
 	if !s.isAdmin(r) { // The status of a restore can name keys and users.
-		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.BackupJob) bool { return j.Request.Kind != client.JobCreate })
+		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.BackupJob) bool {
+			return j.Request.Kind != client.JobCreate
+		})
 	}
 	return respondNoStore(w, list)
 }
@@ -105,11 +109,16 @@ func (s *Server) authorizeJob(r *http.Request, q client.BackupRequest) *problem 
 
 func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 	var q client.BackupRequest
-	keep := boundedField{allowed: "a whole number from 0 to 2147483647", within: func(n int64) bool { return n >= 0 && n <= math.MaxInt32 }}
+	keep := boundedField{
+		allowed: "a whole number from 0 to 2147483647",
+		within:  func(n int64) bool { return n >= 0 && n <= math.MaxInt32 },
+	}
+
 	keepSeconds := keep
 	_, p := readFields(w, r, map[string]any{
 		"kind": &q.Kind, "target": &q.Target, "backup": &q.Backup, "at": &q.At, "buckets": &q.Buckets, "full": &q.Full,
-		"undelete": &q.Undelete, "overwrite": &q.Overwrite, "rewind": &q.Rewind, "keep": &keep, "keep_seconds": &keepSeconds, "dry_run": &q.DryRun,
+		"undelete": &q.Undelete, "overwrite": &q.Overwrite, "rewind": &q.Rewind,
+		"keep": &keep, "keep_seconds": &keepSeconds, "dry_run": &q.DryRun,
 		"users": &q.Users, "cluster": &q.Cluster,
 	})
 	if p == nil {
@@ -118,11 +127,13 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	// If the process was paused while the request sat in its socket, the client may have already
 	// retried the request on another node.
 	if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
 		return s.respondBackup(w, nil, err)
 	}
+
 	q.Keep = keep.value
 	q.KeepSeconds = keepSeconds.value
 	job, err := s.opts.Backups.Start(r.Context(), q)
@@ -134,18 +145,22 @@ func (s *Server) startJob(w http.ResponseWriter, r *http.Request) *problem {
 		request, _ := json.Marshal(job.Request)
 		adminRequestOf(r).subject = "started the job " + job.ID + " " + string(request)
 	}
+
 	return s.respondBackup(w, job, err)
 }
 
 func (s *Server) cancelJob(w http.ResponseWriter, r *http.Request) *problem {
 	id := pathParam(r, "id")
 	// The backup right covers canceling a manual backup, which the command does on Ctrl-C.
-	isManualBackup := func(j client.BackupJob) bool { return j.ID == id && j.Request.Kind == client.JobCreate && !j.Scheduled }
+	isManualBackup := func(j client.BackupJob) bool {
+		return j.ID == id && j.Request.Kind == client.JobCreate && !j.Scheduled
+	}
 	if !s.isAdmin(r) && !slices.ContainsFunc(s.opts.Backups.Jobs(r.Context(), "").Jobs, isManualBackup) {
 		if p := s.requireAdmin(r); p != nil {
 			return p
 		}
 	}
+
 	job, err := s.opts.Backups.Cancel(r.Context(), id)
 	if err == nil {
 		s.recordAction(r, "canceled the backup job %s", job.ID)

@@ -49,26 +49,40 @@ func (s *Server) admitBatch(q *keyRequest) (p *problem) {
 	if p = authProblem(s.opts.Guard.CheckBucket(&q.caller, q.bucket)); p != nil {
 		return p
 	}
+
 	switch {
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
 	case q.r.ContentLength > s.maxBatchBytes():
 		return s.batchTooLarge()
 	}
+
 	if p = s.enter(q); p != nil {
 		return p
 	}
+
 	s.resolveBucket(q)
 	if p = cmp.Or(rejectUnsupportedHeaders(q.r.Header, q.op), q.readCondition()); p != nil {
 		return p
 	}
+
 	for _, name := range [...]string{hContext, hIdempotencyKey} {
 		if _, ok := q.r.Header[name]; ok {
-			return badHeader(name, name+" applies to a single key and cannot be used with a batch. Set context or idempotency_key on each operation instead.")
+			return badHeader(name,
+				name+
+					" applies to a single key and cannot be used with a batch. "+
+					"Set context or idempotency_key on each operation instead.")
 		}
 	}
+
 	q.params.timeout = s.opts.DefaultTimeout
-	scope := paramScope{op: q.op, replicas: int(q.cluster.Settings.Replicas), maxTimeout: s.opts.MaxTimeout, mode: q.record.Properties.Mode}
+	scope := paramScope{
+		op:         q.op,
+		replicas:   int(q.cluster.Settings.Replicas),
+		maxTimeout: s.opts.MaxTimeout,
+		mode:       q.record.Properties.Mode,
+	}
+
 	return scope.parse(q.r.URL.RawQuery, &q.params)
 }
 
@@ -79,10 +93,12 @@ func (s *Server) batch(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
+
 	rows := min(s.opts.Admission.RowBytes(len(raws)), s.opts.BatchReadBytes)
 	if p := s.queue(q, batchCopies*rows); p != nil {
 		return p
 	}
+
 	b := batch{s: s, q: q, ops: make([]batchOp, len(raws))}
 	isDropped := func(o *batchOp) bool { return errors.Is(o.result.Err, replica.ErrGone) }
 	_, p = await(s, q, func(ctx context.Context) (none struct{}, err error) {
@@ -95,6 +111,7 @@ func (s *Server) batch(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
+
 	return b.respond()
 }
 
@@ -113,6 +130,7 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 			requests, from = append(requests, o.request), append(from, o)
 		}
 	}
+
 	for i, r := range b.s.opts.Batches.Batch(ctx, requests) {
 		from[i].result = r
 	}
@@ -131,8 +149,10 @@ func (s *Server) readBatch(q *keyRequest) ([]json.RawMessage, *problem) {
 		return nil, badBatch(fmt.Sprintf("%s: %v.", rule, strictjson.Explain(err)))
 	}
 	if count == 0 || count > client.MaxBatch {
-		return nil, badBatch(fmt.Sprintf("The batch has %d operations, but must have between 1 and %d.", count, client.MaxBatch))
+		return nil, badBatch(fmt.Sprintf("The batch has %d operations, but must have between 1 and %d.",
+			count, client.MaxBatch))
 	}
+
 	return raws, nil
 }
 
@@ -160,6 +180,7 @@ func splitBatch(body []byte) (raws []json.RawMessage, count int, _ error) {
 	if err := expectTokens(d, jsontext.EndArray, jsontext.EndObject); err != nil {
 		return nil, 0, err
 	}
+
 	end := d.InputOffset()
 	if _, err := d.ReadToken(); err != io.EOF {
 		return nil, 0, fmt.Errorf("extra data follows the object at offset %d", end)
@@ -180,6 +201,7 @@ func expectTokens(d *jsontext.Decoder, tokens ...jsontext.Token) error {
 			return fmt.Errorf("expected %q, but found %.64q after offset %d", want, got, offset)
 		}
 	}
+
 	return nil
 }
 
@@ -188,7 +210,11 @@ func badBatch(detail string) *problem {
 }
 
 func (s *Server) batchTooLarge() *problem {
-	return &problem{kind: &kindValueSize, detail: fmt.Sprintf("The batch body exceeds the limit of %d bytes. No operations were executed.", s.maxBatchBytes())}
+	return &problem{
+		kind: &kindValueSize,
+		detail: fmt.Sprintf("The batch body exceeds the limit of %d bytes. No operations were executed.",
+			s.maxBatchBytes()),
+	}
 }
 
 // readBatchBody reads the body and reserves twice its size, to account for the decoded values as
@@ -205,10 +231,12 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 		b.size = int(limit)
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
+
 	body, err := q.receive(&b)
 	if err == nil && !b.exact && !s.reserve(q, int64(len(body))) {
 		err = errInflightLimit
 	}
+
 	var sizeErr *http.MaxBytesError
 	switch {
 	case err == nil:
@@ -219,7 +247,8 @@ func (s *Server) readBatchBody(q *keyRequest) ([]byte, *problem) {
 	case errors.Is(err, errInflightLimit):
 		return nil, s.bytesOverloaded(q)
 	default:
-		return nil, badBatch(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
+		return nil, badBatch(fmt.Sprintf("The request body was cut off or timed out after %s.",
+			words.Count(len(body), "byte")))
 	}
 }
 
@@ -269,10 +298,12 @@ func (b *batch) respond() *problem {
 		}
 		b.s.metrics.countBatched(o.op, a.Status)
 	}
+
 	body := mustJSON(doc)
 	if !b.s.reserveResponse(b.q, int64(len(body))) {
 		return b.s.batchResponseOverloaded(b.q)
 	}
+
 	h := b.q.Header()
 	h.Set(hCoordinator, b.s.opts.Name)
 	h["Content-Type"] = jsonType
@@ -290,7 +321,8 @@ func (s *Server) batchResponseOverloaded(q *keyRequest) *problem {
 	p := s.bytesOverloaded(q)
 	maybeApplied := true
 	p.maybeApplied = &maybeApplied
-	p.detail = "This node does not have enough memory available to send the batch's response." + writeOutcomeText(true, true)
+	p.detail = "This node does not have enough memory available to send the batch's response." +
+		writeOutcomeText(true, true)
 	return p
 }
 
@@ -306,6 +338,7 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 	seen := view.Context
 	a.Context = b.seal(o, seen)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
+
 	switch len(live) {
 	case 0:
 		setFailure(a, keyNotFound(""))
@@ -329,15 +362,19 @@ func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordina
 	}
 }
 
-// setUpdatedValue fills in a with the result of an increment or a patch. It encodes the new value in
-// the same way as the result of a get.
+// setUpdatedValue fills in a with the result of an increment or a patch. It encodes the new value
+// in the same way as the result of a get.
 func (b *batch) setUpdatedValue(a *client.ResultDocument, o *batchOp, contentType string, value []byte) {
 	res := &o.result.Put
 	b.setPutResult(a, o, res)
 	a.Status = http.StatusOK
+
 	a.SiblingDocument = &siblingDocs([]object.Sibling{{
-		Dot: res.Dot, ModifiedMS: res.ModifiedMS, ExpiresMS: o.request.Put.Sibling().ExpiresMS,
-		ContentType: contentType, Value: value,
+		Dot:         res.Dot,
+		ModifiedMS:  res.ModifiedMS,
+		ExpiresMS:   o.request.Put.Sibling().ExpiresMS,
+		ContentType: contentType,
+		Value:       value,
 	}})[0]
 }
 
@@ -376,11 +413,14 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 
 	known, ok := batchOpNames[doc.Op]
 	if !ok {
-		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete, add or patch.", truncate(string(doc.Op)))))
+		return withField("op", badOperation(fmt.Sprintf("Unknown op %q: must be get, put, delete, add or patch.",
+			truncate(string(doc.Op)))))
 	}
+
 	o.op = known
 	if name := doc.disallowedField(o.op); name != "" {
-		return withField(name, badOperation(fmt.Sprintf("The field %s is not allowed in %s.", name, o.op.description())))
+		return withField(name,
+			badOperation(fmt.Sprintf("The field %s is not allowed in %s.", name, o.op.description())))
 	}
 	if o.key, p = doc.key(); p != nil {
 		return p
@@ -388,10 +428,12 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 	if p = b.s.checkRights(b.q, o.op, o.key); p != nil {
 		return p
 	}
+
 	c, given, p := b.openContext(&doc, o.key)
 	if p != nil {
 		return p
 	}
+
 	switch o.op {
 	case opGet:
 		return b.parseGet(o, c)
@@ -407,40 +449,53 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 	cons := b.q.consistency()
 	if cons.Level == coordinator.LevelAny && cons.R == 0 {
-		return badParameter("consistency", `Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
+		return badParameter("consistency",
+			`Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
+
 	get := &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c}
 	if b.q.params.writeBack != coordinator.LevelDefault {
 		// A write-back can store hints, and a reader must not be able to use up the space for them.
 		if p := b.s.checkRights(b.q, opPut, o.key); p != nil {
 			return p
 		}
-		// Set the level before the bucket's defaults are applied, or the bucket's w would override it.
+		// Set the level before the bucket's defaults are applied, or the bucket's w would override
+		// it.
 		write := b.q.params.consistency
 		write.Level = b.q.params.writeBack
 		get.WriteBack = new(write.WithBucketDefaults(b.q.record.Properties))
 	}
+
 	o.request.Get = get
 	return nil
 }
 
 func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given bool) *problem {
-	put := &coordinator.Write{Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), If: b.q.contextCondition(c, given)}
+	put := &coordinator.Write{
+		Bucket:      o.stored,
+		Key:         o.key,
+		Consistency: b.q.consistency(),
+		If:          b.q.contextCondition(c, given),
+	}
+
 	idempotency, p := doc.idempotency()
 	if p != nil {
 		return p
 	}
+
 	sib := &object.Sibling{}
 	var ttl time.Duration
 	put.Context, put.Scope = c, scopeOf(o.op, given)
 	if doc.Replace {
 		put.Scope = datatype.SupersedeRead
 	}
+
 	switch {
 	case doc.Replace && given:
 		return withField("replace", badOperation("The fields replace and context cannot be used together."))
 	case given && o.op == opDelete && (*doc.Context == "" || *doc.Context == emptyContext):
-		return withField("context", badOperation("A delete with an empty context would delete nothing. Omit the context to delete the current values."))
+		return withField("context", badOperation(
+			"A delete with an empty context would delete nothing. Omit the context to delete the current values."))
 	case o.op == opDelete:
 		sib.Tombstone = true
 	default:
@@ -448,6 +503,7 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 			return p
 		}
 	}
+
 	if put.Scope == datatype.SupersedeRead && put.Consistency.Level == coordinator.LevelAny && put.Consistency.R == 0 {
 		// Replacing the current values requires a read, and level "any" is valid only for writes.
 		put.Consistency.R = 1
@@ -457,7 +513,9 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 			return p
 		}
 	}
-	put.Op, put.ID = datatype.Store(*sib), conditionalOpID(put.If, b.q.writeID(idempotency, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl)))
+
+	put.Op, put.ID = datatype.Store(*sib), conditionalOpID(put.If,
+		b.q.writeID(idempotency, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl)))
 	o.request.Put = put
 	return nil
 }
@@ -468,22 +526,30 @@ func (b *batch) parseAdd(o *batchOp, doc *opDocument) *problem {
 	case doc.Delta == nil:
 		return withField("delta", badOperation("The field delta is required."))
 	case b.q.params.timeout > maxAddTimeout:
-		return badParameter("timeout", fmt.Sprintf("Invalid timeout=%q: must be at most %s for a batch with increments. Nothing was added.", b.q.params.timeout, maxAddTimeout))
+		return badParameter("timeout", fmt.Sprintf(
+			"Invalid timeout=%q: must be at most %s for a batch with increments. Nothing was added.",
+			b.q.params.timeout, maxAddTimeout))
 	}
+
 	if p := b.q.checkCounterMode(); p != nil {
 		return withField("op", p)
 	}
+
 	idempotency, ttl, expiresMS, p := b.parseEditOptions(doc)
 	if p != nil {
 		return p
 	}
+
 	o.request.Put = &coordinator.Write{
-		Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(),
+		Bucket:      o.stored,
+		Key:         o.key,
+		Consistency: b.q.consistency(),
 		Mutation: datatype.Mutation{
 			Op:      &datatype.Add{Delta: *doc.Delta, ExpiresMS: expiresMS},
 			Attempt: datatype.Attempt{ID: b.q.addID(idempotency, o.key, *doc.Delta, ttl)},
 		},
 	}
+
 	return nil
 }
 
@@ -492,23 +558,35 @@ func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given 
 	if p := b.q.checkMapMode(); p != nil {
 		return withField("op", p)
 	}
+
 	switch limit := b.s.valueLimit(b.q); {
 	case doc.Patch == nil:
 		return withField("patch", badOperation("The field patch is required."))
 	case len(doc.Patch) > limit:
 		return tooLarge(limit)
 	}
+
 	if p := checkPatch(doc.Patch); p != nil {
 		return withField("patch", p)
 	}
+
 	idempotency, ttl, expiresMS, p := b.parseEditOptions(doc)
 	if p != nil {
 		return p
 	}
-	o.request.Put = &coordinator.Write{Bucket: o.stored, Key: o.key, Consistency: b.q.consistency(), Mutation: datatype.Mutation{
-		Op: &datatype.Patch{Body: doc.Patch, ExpiresMS: expiresMS, Typed: b.q.params.typed}, Context: c, Scope: scopeOf(opPatch, given),
-		Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, ttl),
-	}}
+
+	o.request.Put = &coordinator.Write{
+		Bucket:      o.stored,
+		Key:         o.key,
+		Consistency: b.q.consistency(),
+		Mutation: datatype.Mutation{
+			Op:      &datatype.Patch{Body: doc.Patch, ExpiresMS: expiresMS, Typed: b.q.params.typed},
+			Context: c,
+			Scope:   scopeOf(opPatch, given),
+			Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, ttl),
+		},
+	}
+
 	return nil
 }
 
@@ -520,6 +598,7 @@ func (b *batch) parseEditOptions(doc *opDocument) (idempotency string, ttl time.
 	if ttl, p = doc.ttl(); p != nil {
 		return "", 0, 0, p
 	}
+
 	expiresMS, p = b.expiresMS(ttl)
 	return idempotency, ttl, expiresMS, p
 }
@@ -529,10 +608,12 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	if sib.Value, p = doc.value(); p != nil {
 		return 0, p
 	}
+
 	h := http.Header{}
 	if doc.ContentType != nil {
 		h.Set("Content-Type", strings.Trim(*doc.ContentType, " \t"))
 	}
+
 	sib.ContentType, p = contentType(h)
 	if p != nil || !isValidHeaderValue(sib.ContentType) {
 		if p == nil {
@@ -546,12 +627,14 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	if p = b.q.checkValue(sib.Value); p != nil {
 		return 0, withField("value", p)
 	}
+
 	if sib.Meta, p = doc.metaFields(); p != nil {
 		return 0, withField("meta", p)
 	}
 	if ttl, p = doc.ttl(); p != nil {
 		return 0, p
 	}
+
 	sib.ExpiresMS, p = b.expiresMS(ttl)
 	return ttl, p
 }
@@ -562,6 +645,7 @@ func (b *batch) expiresMS(ttl time.Duration) (int64, *problem) {
 	if b.clockProblem != nil && cmp.Or(ttl, b.q.record.Properties.TTL) != 0 {
 		return 0, b.clockProblem
 	}
+
 	ms, err := b.s.expiresMS(b.q.r.Context(), b.q, ttl)
 	if err != nil {
 		b.clockProblem = b.s.problemOf(err, true, b.q.cluster)
@@ -585,10 +669,16 @@ func (b *batch) openContext(doc *opDocument, key string) (c version.Vector, give
 	if doc.Context == nil || *doc.Context == "" || *doc.Context == emptyContext {
 		return nil, doc.Context != nil, nil
 	}
+
 	c, err := b.q.openToken(key, *doc.Context)
 	if err != nil {
-		return c, false, &problem{kind: &kindContext, parameter: "context", detail: "The context field is invalid: " + errorText(err) + "."}
+		return c, false, &problem{
+			kind:      &kindContext,
+			parameter: "context",
+			detail:    "The context field is invalid: " + errorText(err) + ".",
+		}
 	}
+
 	return c, true, nil
 }
 
@@ -615,6 +705,7 @@ func (d *opDocument) disallowedField(o op) string {
 			return f.name
 		}
 	}
+
 	return ""
 }
 
@@ -624,8 +715,12 @@ func (d *opDocument) key() (string, *problem) {
 	case p != nil:
 		return "", p
 	case len(key) == 0 || len(key) > client.MaxKeyBytes:
-		return "", withField("key", &problem{kind: &kindKey, detail: fmt.Sprintf("The key has %d bytes, but must have between 1 and %d.", len(key), client.MaxKeyBytes)})
+		return "", withField("key", &problem{
+			kind:   &kindKey,
+			detail: fmt.Sprintf("The key has %d bytes, but must have between 1 and %d.", len(key), client.MaxKeyBytes),
+		})
 	}
+
 	return string(key), nil
 }
 
@@ -638,13 +733,16 @@ func textOrBase64(name string, text, encoded *string) ([]byte, *problem) {
 	case text == nil && encoded == nil:
 		return nil, withField(name, badOperation(fmt.Sprintf("Either %s or %s_base64 is required.", name, name)))
 	case text != nil && encoded != nil:
-		return nil, withField(name, badOperation(fmt.Sprintf("The fields %s and %s_base64 cannot be used together.", name, name)))
+		return nil, withField(name,
+			badOperation(fmt.Sprintf("The fields %s and %s_base64 cannot be used together.", name, name)))
 	case text != nil:
 		return []byte(*text), nil
 	}
+
 	b, err := base64.StdEncoding.Strict().DecodeString(*encoded)
 	if err != nil {
-		return nil, withField(name+"_base64", badOperation(fmt.Sprintf("The field %s_base64 is not valid base64 (RFC 4648, with padding).", name)))
+		return nil, withField(name+"_base64",
+			badOperation(fmt.Sprintf("The field %s_base64 is not valid base64 (RFC 4648, with padding).", name)))
 	}
 	return b, nil
 }
@@ -653,6 +751,7 @@ func (d *opDocument) idempotency() (string, *problem) {
 	if d.IdempotencyKey == nil {
 		return "", nil
 	}
+
 	v, p := idempotencyKey(http.Header{hIdempotencyKey: {*d.IdempotencyKey}})
 	if p != nil {
 		return "", withField("idempotency_key", p)
@@ -666,13 +765,18 @@ func (d *opDocument) metaFields() ([]object.Field, *problem) {
 	if len(d.Meta) == 0 {
 		return nil, nil
 	}
+
 	h := make(http.Header, len(d.Meta))
 	for name, value := range d.Meta {
 		if !isToken(name) || !isValidHeaderValue(value) {
-			return nil, badOperation(fmt.Sprintf("Invalid meta entry %q: the name must be a valid HTTP header name, and the value must not contain control characters.", truncate(name)))
+			return nil, badOperation(fmt.Sprintf(
+				"Invalid meta entry %q: the name must be a valid HTTP header name, "+
+					"and the value must not contain control characters.",
+				truncate(name)))
 		}
 		h.Add(hMetaPrefix+name, strings.Trim(value, " \t"))
 	}
+
 	return metaFields(h)
 }
 

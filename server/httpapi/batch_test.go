@@ -31,6 +31,7 @@ func (kv *memoryKV) Batch(ctx context.Context, ops []coordinator.BatchOp) []coor
 			results[i].Put, results[i].Err = kv.Put(ctx, *op.Put)
 		}
 	}
+
 	return results
 }
 
@@ -75,14 +76,22 @@ func wantStatuses(t *testing.T, results []fields, want ...int) {
 func TestBatchDeletesWithTheContextOfAnAbsentKey(t *testing.T) {
 	f := serveBatches(t)
 	seen := f.batch("", fields{"op": "get", "key": "k"})[0]["context"]
-	wantStatuses(t, f.batch("", fields{"op": "delete", "key": "k", "context": seen}, fields{"op": "delete", "key": "k", "context": "none"}), 204, 400)
+	wantStatuses(t, f.batch("", fields{"op": "delete", "key": "k", "context": seen}, fields{
+		"op":      "delete",
+		"key":     "k",
+		"context": "none",
+	}), 204, 400)
 }
 
 func TestWriteBackErrors(t *testing.T) {
 	serveBatches(t).do("POST", "/v1/buckets/b/batch?write_back=true", batchOf(t, fields{"op": "get", "key": "k"})).
 		wantProblem(400, "bad-parameter", "write_back", "must be one, two")
-	got := quorumProblem(&coordinator.QuorumError{Op: "write-back", Required: 2, Received: 1}, false, state.Map{}).detail
-	want := "1 of 2 required replicas stored the value that was read (write_back). Try again when more replicas are available."
+	got := quorumProblem(
+		&coordinator.QuorumError{Op: "write-back", Required: 2, Received: 1}, false, state.Map{},
+	).detail
+
+	want := "1 of 2 required replicas stored the value that was read (write_back). " +
+		"Try again when more replicas are available."
 	if got != want {
 		t.Errorf("the detail is %q, want %q", got, want)
 	}
@@ -91,16 +100,28 @@ func TestWriteBackErrors(t *testing.T) {
 func TestBatchResultsMatchSingleRequests(t *testing.T) {
 	f := serveBatches(t)
 	results := f.batch("",
-		fields{"op": "put", "key": "a", "value": "apple", "content_type": "text/plain", "meta": fields{"Colour": "red"}, "ttl": "1h"},
+		fields{
+			"op":           "put",
+			"key":          "a",
+			"value":        "apple",
+			"content_type": "text/plain",
+			"meta":         fields{"Colour": "red"},
+			"ttl":          "1h",
+		},
 		fields{"op": "put", "key_base64": base64.StdEncoding.EncodeToString([]byte("\xff")), "value_base64": "/w=="},
 		fields{"op": "get", "key": "absent"},
 		fields{"op": "delete", "key": "absent"})
+
 	wantStatuses(t, results, 204, 204, 404, 204)
 	a := f.do("GET", "/v1/buckets/b/keys/a", "").want(200).wantBody("apple").wantHeader("Content-Type", "text/plain").
 		wantHeader("X-Starling-Meta-Colour", "red").wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
-	if results[0]["context"] != a.context() || results[0]["etag"] != a.header.Get("Etag") || results[0]["replicas"] != "acked=2 hinted=0 required=2" || results[0]["coordinator"] != "n2" {
+	if results[0]["context"] != a.context() ||
+		results[0]["etag"] != a.header.Get("Etag") ||
+		results[0]["replicas"] != "acked=2 hinted=0 required=2" ||
+		results[0]["coordinator"] != "n2" {
 		t.Errorf("the put: %v", results[0])
 	}
+
 	f.do("GET", "/v1/buckets/b/keys/%FF", "").want(200).wantBody("\xff")
 	if p := results[2]["problem"].(fields); p["type"] != "/problems/key-not-found" || results[2]["context"] == nil {
 		t.Errorf("the absent key: %v", results[2])
@@ -109,17 +130,24 @@ func TestBatchResultsMatchSingleRequests(t *testing.T) {
 	again := f.batch("",
 		fields{"op": "get", "key": "a"},
 		fields{"op": "put", "key": "a", "value": "pear", "context": results[0]["context"]},
-		fields{"op": "put", "key": "s", "value": "one"}, fields{"op": "put", "key": "s", "value": "two", "context": "none"},
+		fields{"op": "put", "key": "s", "value": "one"},
+		fields{"op": "put", "key": "s", "value": "two", "context": "none"},
 		fields{"op": "get", "key": "s"},
 		fields{"op": "delete", "key": "a"}, fields{"op": "get", "key": "a"},
 		fields{"op": "get", "key_base64": "/w=="})
 	wantStatuses(t, again, 200, 204, 204, 204, 300, 204, 404, 200)
-	want := fields{"status": 200.0, "context": a.context(), "etag": a.header.Get("Etag"), "replicas": "acked=2 hinted=0 required=2",
-		"dot": again[0]["dot"], "content_type": "text/plain", "modified": "2026-11-02T10:00:00.125Z", "expires_at": "2026-11-02T11:00:00.125Z",
-		"meta": fields{"colour": "red"}, "encoding": "utf-8", "value": "apple"}
+
+	want := fields{
+		"status": 200.0, "context": a.context(), "etag": a.header.Get("Etag"),
+		"replicas": "acked=2 hinted=0 required=2",
+		"dot":      again[0]["dot"], "content_type": "text/plain",
+		"modified": "2026-11-02T10:00:00.125Z", "expires_at": "2026-11-02T11:00:00.125Z",
+		"meta": fields{"colour": "red"}, "encoding": "utf-8", "value": "apple",
+	}
 	if !maps.EqualFunc(again[0], want, func(x, y any) bool { return fmt.Sprint(x) == fmt.Sprint(y) }) {
 		t.Errorf("the get: %v, want %v", again[0], want)
 	}
+
 	if s := again[4]["siblings"].([]any); len(s) != 2 || s[0].(fields)["value"] != "one" {
 		t.Errorf("the siblings: %v", again[4])
 	}
@@ -130,6 +158,7 @@ func TestBatchResultsMatchSingleRequests(t *testing.T) {
 	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeRead || put.Deletes() {
 		t.Errorf("the put that replaces: %+v", put)
 	}
+
 	f.batch("", fields{"op": "delete", "key": "a"})
 	if !f.kv.lastPut().Deletes() || f.kv.lastPut().Scope != datatype.SupersedeRead {
 		t.Errorf("the delete: %+v", f.kv.lastPut())
@@ -139,9 +168,21 @@ func TestBatchResultsMatchSingleRequests(t *testing.T) {
 // A put has the same operation ID in a batch as in a single request.
 func TestBatchIdempotency(t *testing.T) {
 	f := serveBatches(t)
-	put := fields{"op": "put", "key": "k", "value": "v", "content_type": "text/plain", "idempotency_key": "row 1", "ttl": "1h", "meta": fields{"a": "b"}}
+	put := fields{
+		"op":              "put",
+		"key":             "k",
+		"value":           "v",
+		"content_type":    "text/plain",
+		"idempotency_key": "row 1",
+		"ttl":             "1h",
+		"meta":            fields{"a": "b"},
+	}
 	wantStatuses(t, f.batch("", put, put), 204, 204)
-	f.do("PUT", "/v1/buckets/b/keys/k?ttl=1h", "v", "Content-Type: text/plain", "Idempotency-Key: row 1", "X-Starling-Meta-A: b").want(204)
+
+	f.do(
+		"PUT", "/v1/buckets/b/keys/k?ttl=1h", "v", "Content-Type: text/plain",
+		"Idempotency-Key: row 1", "X-Starling-Meta-A: b",
+	).want(204)
 	f.do("GET", "/v1/buckets/b/keys/k", "").want(200).wantBody("v")
 }
 
@@ -153,16 +194,19 @@ func TestBatchParameters(t *testing.T) {
 	if f.kv.lastPut().Consistency != want || f.kv.lastGet().Consistency != want {
 		t.Errorf("put %+v, get %+v", f.kv.lastPut(), f.kv.lastGet())
 	}
+
 	f.batch("?r=1&w=3&pw=2&pr=1", ops...)
 	want = (coordinator.Consistency{R: 1, W: 3, PW: 2, PR: 1})
 	if f.kv.lastPut().Consistency != want {
 		t.Errorf("put %+v", f.kv.lastPut())
 	}
+
 	results := f.batch("?consistency=any", append(ops, fields{"op": "delete", "key": "k"})...)
 	wantStatuses(t, results, 204, 400, 204)
 	if f.kv.lastPut().Consistency.R != 1 {
 		t.Errorf("a delete by a hint alone reads nothing: %+v", f.kv.lastPut())
 	}
+
 	f.do("POST", "/v1/buckets/b/batch?ttl=1h", batchOf(t, ops...)).wantProblem(400, "bad-parameter", "ttl")
 	f.do("POST", "/v1/buckets/b/batch?w=9", batchOf(t, ops...)).wantProblem(400, "bad-parameter", "w=")
 }
@@ -178,43 +222,81 @@ func TestBadOperations(t *testing.T) {
 		slug   string
 		field  any
 	}{
-		"no object":                  {[]int{1}, 400, "bad-body", nil},
-		"null":                       {nil, 400, "bad-body", "op"},
-		"no op":                      {fields{"key": "k"}, 400, "bad-body", "op"},
-		"unknown op":                 {fields{"op": "increment", "key": "k"}, 400, "bad-body", "op"},
-		"unknown field":              {fields{"op": "get", "key": "k", "keys": "k"}, 400, "bad-body", nil},
-		"field of a put":             {fields{"op": "get", "key": "k", "value": "v"}, 400, "bad-body", "value"},
-		"field of a write":           {fields{"op": "get", "key": "k", "idempotency_key": "v"}, 400, "bad-body", "idempotency_key"},
-		"delta of a put":             {fields{"op": "put", "key": "k", "value": "", "delta": 1}, 400, "bad-body", "delta"},
-		"add without a delta":        {fields{"op": "add", "key": "k"}, 400, "bad-body", "delta"},
-		"add of a fraction":          {fields{"op": "add", "key": "k", "delta": 0.5}, 400, "bad-body", nil},
-		"add with a value":           {fields{"op": "add", "key": "k", "delta": 1, "value": "1"}, 400, "bad-body", "value"},
-		"add with a context":         {fields{"op": "add", "key": "other", "delta": 1, "context": seen}, 400, "bad-body", "context"},
-		"add in this bucket":         {fields{"op": "add", "key": "k", "delta": 1}, 422, "value-does-not-fit", "op"},
-		"ttl of a delete":            {fields{"op": "delete", "key": "k", "ttl": "1h"}, 400, "bad-body", "ttl"},
-		"replace of a delete":        {fields{"op": "delete", "key": "k", "replace": true}, 400, "bad-body", "replace"},
-		"replace and context":        {fields{"op": "put", "key": "other", "value": "", "replace": true, "context": seen}, 400, "bad-body", "replace"},
-		"no key":                     {fields{"op": "get"}, 400, "bad-body", "key"},
-		"empty key":                  {fields{"op": "get", "key": ""}, 400, "bad-key", "key"},
-		"long key":                   {fields{"op": "get", "key": strings.Repeat("k", 1025)}, 400, "bad-key", "key"},
-		"two keys":                   {fields{"op": "get", "key": "k", "key_base64": "aw=="}, 400, "bad-body", "key"},
-		"bad base64":                 {fields{"op": "get", "key_base64": "a"}, 400, "bad-body", "key_base64"},
-		"unpaired surrogate":         {json.RawMessage(`{"op":"get","key":"\ud83d"}`), 400, "bad-body", nil},
-		"no value":                   {fields{"op": "put", "key": "k"}, 400, "bad-body", "value"},
-		"large value":                {fields{"op": "put", "key": "k", "value": strings.Repeat("v", 101)}, 413, "value-too-large", nil},
-		"content type":               {fields{"op": "put", "key": "k", "value": "", "content_type": "text"}, 400, "bad-header", "content_type"},
-		"line break in content type": {fields{"op": "put", "key": "k", "value": "", "content_type": "a/b;\nc"}, 400, "bad-body", "content_type"},
-		"meta name":                  {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a b": "c"}}, 400, "bad-body", "meta"},
-		"meta twice":                 {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c", "A": "d"}}, 400, "bad-header", "meta"},
-		"meta value":                 {fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c\r\nX: y"}}, 400, "bad-body", "meta"},
-		"ttl":                        {fields{"op": "put", "key": "k", "value": "", "ttl": "1 hour"}, 400, "bad-body", "ttl"},
-		"idempotency key":            {fields{"op": "put", "key": "k", "value": "", "idempotency_key": ""}, 400, "bad-header", "idempotency_key"},
-		"foreign context":            {fields{"op": "put", "key": "k", "value": "", "context": seen}, 400, "bad-context", "context"},
-		"forged context":             {fields{"op": "get", "key": "k", "context": "AQ"}, 400, "bad-context", "context"},
+		"no object":      {[]int{1}, 400, "bad-body", nil},
+		"null":           {nil, 400, "bad-body", "op"},
+		"no op":          {fields{"key": "k"}, 400, "bad-body", "op"},
+		"unknown op":     {fields{"op": "increment", "key": "k"}, 400, "bad-body", "op"},
+		"unknown field":  {fields{"op": "get", "key": "k", "keys": "k"}, 400, "bad-body", nil},
+		"field of a put": {fields{"op": "get", "key": "k", "value": "v"}, 400, "bad-body", "value"},
+		"field of a write": {
+			fields{"op": "get", "key": "k", "idempotency_key": "v"}, 400, "bad-body", "idempotency_key",
+		},
+		"delta of a put": {
+			fields{"op": "put", "key": "k", "value": "", "delta": 1}, 400, "bad-body", "delta",
+		},
+		"add without a delta": {fields{"op": "add", "key": "k"}, 400, "bad-body", "delta"},
+		"add of a fraction":   {fields{"op": "add", "key": "k", "delta": 0.5}, 400, "bad-body", nil},
+		"add with a value": {
+			fields{"op": "add", "key": "k", "delta": 1, "value": "1"}, 400, "bad-body", "value",
+		},
+		"add with a context": {
+			fields{"op": "add", "key": "other", "delta": 1, "context": seen}, 400, "bad-body", "context",
+		},
+		"add in this bucket":  {fields{"op": "add", "key": "k", "delta": 1}, 422, "value-does-not-fit", "op"},
+		"ttl of a delete":     {fields{"op": "delete", "key": "k", "ttl": "1h"}, 400, "bad-body", "ttl"},
+		"replace of a delete": {fields{"op": "delete", "key": "k", "replace": true}, 400, "bad-body", "replace"},
+		"replace and context": {
+			fields{"op": "put", "key": "other", "value": "", "replace": true, "context": seen},
+			400,
+			"bad-body",
+			"replace",
+		},
+		"no key":             {fields{"op": "get"}, 400, "bad-body", "key"},
+		"empty key":          {fields{"op": "get", "key": ""}, 400, "bad-key", "key"},
+		"long key":           {fields{"op": "get", "key": strings.Repeat("k", 1025)}, 400, "bad-key", "key"},
+		"two keys":           {fields{"op": "get", "key": "k", "key_base64": "aw=="}, 400, "bad-body", "key"},
+		"bad base64":         {fields{"op": "get", "key_base64": "a"}, 400, "bad-body", "key_base64"},
+		"unpaired surrogate": {json.RawMessage(`{"op":"get","key":"\ud83d"}`), 400, "bad-body", nil},
+		"no value":           {fields{"op": "put", "key": "k"}, 400, "bad-body", "value"},
+		"large value": {
+			fields{"op": "put", "key": "k", "value": strings.Repeat("v", 101)}, 413, "value-too-large", nil,
+		},
+		"content type": {
+			fields{"op": "put", "key": "k", "value": "", "content_type": "text"}, 400, "bad-header", "content_type",
+		},
+		"line break in content type": {
+			fields{"op": "put", "key": "k", "value": "", "content_type": "a/b;\nc"}, 400, "bad-body", "content_type",
+		},
+		"meta name": {
+			fields{"op": "put", "key": "k", "value": "", "meta": fields{"a b": "c"}}, 400, "bad-body", "meta",
+		},
+		"meta twice": {
+			fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c", "A": "d"}},
+			400,
+			"bad-header",
+			"meta",
+		},
+		"meta value": {
+			fields{"op": "put", "key": "k", "value": "", "meta": fields{"a": "c\r\nX: y"}}, 400, "bad-body", "meta",
+		},
+		"ttl": {
+			fields{"op": "put", "key": "k", "value": "", "ttl": "1 hour"}, 400, "bad-body", "ttl",
+		},
+		"idempotency key": {
+			fields{"op": "put", "key": "k", "value": "", "idempotency_key": ""},
+			400,
+			"bad-header",
+			"idempotency_key",
+		},
+		"foreign context": {
+			fields{"op": "put", "key": "k", "value": "", "context": seen}, 400, "bad-context", "context",
+		},
+		"forged context": {fields{"op": "get", "key": "k", "context": "AQ"}, 400, "bad-context", "context"},
 	} {
 		before := f.kv.calls()
 		results := f.batch("", good, bad.op, good)
 		wantStatuses(t, results, 204, bad.status, 204)
+
 		p, _ := results[1]["problem"].(fields)
 		if p["type"] != "/problems/"+bad.slug || p["parameter"] != bad.field {
 			t.Errorf("%s: %v", name, results[1])
@@ -226,8 +308,10 @@ func TestBadOperations(t *testing.T) {
 			t.Errorf("%s: %d operations were applied", name, f.kv.calls()-before)
 		}
 	}
+
 	// Text that only resembles an unpaired surrogate is accepted.
-	wantStatuses(t, f.batch("", json.RawMessage(`{"op":"put","key":"\ud83d\ude00 \uFFFD","value":"`+"\uFFFD"+`"}`)), 204)
+	wantStatuses(t,
+		f.batch("", json.RawMessage(`{"op":"put","key":"\ud83d\ude00 \uFFFD","value":"`+"\uFFFD"+`"}`)), 204)
 }
 
 func TestBadBatches(t *testing.T) {
@@ -252,6 +336,7 @@ func TestBadBatches(t *testing.T) {
 			t.Fatalf("%s: an operation was applied", name)
 		}
 	}
+
 	good := `{"operations":[` + get + `]}`
 	f.do("POST", "/v1/buckets/b!/batch", good).wantProblem(400, "bad-bucket")
 	f.do("POST", "/v1/buckets/b/batch", good, withContext("AQ")).wantProblem(400, "bad-header", "context")
@@ -268,14 +353,17 @@ func TestBatchBounds(t *testing.T) {
 		empty := len(batchOf(t, fields{"op": "put", "key": "k", "value": ""}))
 		return batchOf(t, fields{"op": "put", "key": "k", "value": strings.Repeat("v", n-empty)})
 	}
+
 	chunked := func(b string) string { return fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(b), b) }
 	f.do("POST", "/v1/buckets/b/batch", body(900)).want(200)
 	f.do("POST", "/v1/buckets/b/batch", chunked(body(900)), "Transfer-Encoding: chunked").want(200)
 	f.do("POST", "/v1/buckets/b/batch", body(4001)).wantProblem(413, "value-too-large", "4000 bytes")
-	f.do("POST", "/v1/buckets/b/batch", chunked(body(4001)), "Transfer-Encoding: chunked").wantProblem(413, "value-too-large", "4000 bytes")
+	f.do("POST", "/v1/buckets/b/batch", chunked(body(4001)), "Transfer-Encoding: chunked").
+		wantProblem(413, "value-too-large", "4000 bytes")
 	if !f.server.admission.reserve(5000) {
 		t.Fatal("there is no room")
 	}
+
 	f.do("POST", "/v1/buckets/b/batch", body(1600)).wantProblem(503, "overloaded")
 	f.server.admission.bytes.Add(-5000)
 	f.do("POST", "/v1/buckets/b/batch", body(1600)).want(200)
@@ -289,16 +377,25 @@ func TestBatchFailures(t *testing.T) {
 	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		switch req.Key {
 		case "quorum":
-			return coordinator.PutResult{}, &coordinator.QuorumError{Op: "put", Required: 2, Received: 1, MaybeApplied: true}
+			return coordinator.PutResult{}, &coordinator.QuorumError{
+				Op:           "put",
+				Required:     2,
+				Received:     1,
+				MaybeApplied: true,
+			}
 		case "boom":
 			return coordinator.PutResult{}, errors.New("secret")
 		}
+
 		return coordinator.PutResult{Context: version.Vector{{Actor: 1, Seq: 1}}, Coordinator: nodeID(2)}, nil
 	}
+
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) {
 		return coordinator.GetResult{}, coordinator.ErrBatchFull
 	}
-	results := f.batch("", fields{"op": "put", "key": "quorum", "value": ""}, fields{"op": "put", "key": "boom", "value": ""},
+
+	results := f.batch("", fields{"op": "put", "key": "quorum", "value": ""},
+		fields{"op": "put", "key": "boom", "value": ""},
 		fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "k", "value": ""})
 	wantStatuses(t, results, 503, 500, 413, 204)
 	if p := results[0]["problem"].(fields); p["maybe_applied"] != true || p["required"] != 2.0 {
@@ -307,6 +404,7 @@ func TestBatchFailures(t *testing.T) {
 	if p := results[1]["problem"].(fields); strings.Contains(fmt.Sprint(p), "secret") {
 		t.Errorf("an internal error is exposed: %v", p)
 	}
+
 	metrics := f.server.metrics
 	var counted []string
 	for _, want := range []struct {
@@ -317,6 +415,7 @@ func TestBatchFailures(t *testing.T) {
 			counted = append(counted, want.op+want.code)
 		}
 	}
+
 	if !slices.Equal(counted, []string{"put503", "put500", "get413", "put204"}) {
 		t.Errorf("counted: %v", counted)
 	}
@@ -330,8 +429,10 @@ func TestBatchDeadline(t *testing.T) {
 		<-release
 		return coordinator.PutResult{}, nil
 	}
+
 	start := time.Now()
-	doc := f.do("POST", "/v1/buckets/b/batch?timeout=20ms", batchOf(t, fields{"op": "put", "key": "k", "value": ""})).wantProblem(504, "deadline-exceeded")
+	doc := f.do("POST", "/v1/buckets/b/batch?timeout=20ms", batchOf(t, fields{"op": "put", "key": "k", "value": ""})).
+		wantProblem(504, "deadline-exceeded")
 	if took := time.Since(start); doc["maybe_applied"] != true || took > 2*time.Second {
 		t.Errorf("%v after %v", doc, took)
 	}

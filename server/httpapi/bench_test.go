@@ -43,20 +43,38 @@ func (s *sink) Write(b []byte) (int, error) { return len(b), nil }
 // BenchmarkHandler measures a GET and a PUT of 1 KB, excluding net/http.
 func BenchmarkHandler(b *testing.B) {
 	vector := version.Vector{{Actor: 1, Seq: 5}, {Actor: 2, Seq: 7}, {Actor: 3, Seq: 1}}
-	sib := object.Sibling{Dot: version.Dot{Actor: 2, Seq: 7}, ContentType: "application/octet-stream", Value: make([]byte, 1024), ModifiedMS: 1.8e12}
+	sib := object.Sibling{
+		Dot:         version.Dot{Actor: 2, Seq: 7},
+		ContentType: "application/octet-stream",
+		Value:       make([]byte, 1024),
+		ModifiedMS:  1.8e12,
+	}
+
 	kv := &instantKV{
-		get: coordinator.GetResult{Object: object.Object{Vector: vector, Siblings: []object.Sibling{sib}}, Required: 2, Received: 2},
+		get: coordinator.GetResult{
+			Object:   object.Object{Vector: vector, Siblings: []object.Sibling{sib}},
+			Required: 2,
+			Received: 2,
+		},
 		put: coordinator.PutResult{Context: vector, Dot: sib.Dot, Acked: 2, Required: 2, Coordinator: nodeID(2)},
 	}
+
 	m := testMap()
 	view, err := m.View()
 	if err != nil {
 		b.Fatal(err)
 	}
-	s, err := New(withDependencies(b, Options{KV: kv, Cluster: &staticCluster{m: m, view: view}, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)}))
+
+	s, err := New(withDependencies(b, Options{
+		KV:      kv,
+		Cluster: &staticCluster{m: m, view: view},
+		Metrics: prometheus.NewRegistry(),
+		Logger:  slog.New(slog.DiscardHandler),
+	}))
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	token := version.NewSealer(m.Settings.Secret[:]).Seal("carts", "user/42", vector)
 	value := make([]byte, 1024)
 	for _, bm := range []struct {
@@ -74,14 +92,25 @@ func BenchmarkHandler(b *testing.B) {
 			body := bytes.NewReader(nil)
 			w := &sink{header: http.Header{}}
 			b.ReportAllocs()
+
 			for b.Loop() {
 				clear(w.header)
-				r := &http.Request{Method: bm.method, URL: u, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: bm.header, Body: http.NoBody}
+				r := &http.Request{
+					Method:     bm.method,
+					URL:        u,
+					Proto:      "HTTP/1.1",
+					ProtoMajor: 1,
+					ProtoMinor: 1,
+					Header:     bm.header,
+					Body:       http.NoBody,
+				}
+
 				if bm.method == "PUT" {
 					body.Reset(value)
 					r.Body = io.NopCloser(body)
 					r.ContentLength = int64(len(value))
 				}
+
 				s.Handler().ServeHTTP(w, r)
 				if w.status != bm.status {
 					b.Fatal(w.status)

@@ -19,15 +19,17 @@ import (
 const maxFieldsBytes = 4 << 10
 
 // readFields decodes a JSON object from the request body into fields, and returns the set of fields
-// that were present. Each value in fields is a pointer, such as a *string, *bool, *[]client.Grant or
-// *[boundedField]. An empty body is treated as an empty object. Unknown, duplicate and null fields
-// are rejected, so that a mistake cannot cause an unintended change.
+// that were present. Each value in fields is a pointer, such as a *string, *bool, *[]client.Grant
+// or *[boundedField]. An empty body is treated as an empty object. Unknown, duplicate and null
+// fields are rejected, so that a mistake cannot cause an unintended change.
 func readFields(w http.ResponseWriter, r *http.Request, fields map[string]any) (given map[string]bool, p *problem) {
 	return readFieldsWithin(w, r, maxFieldsBytes, fields)
 }
 
 // readFieldsWithin is like readFields for a body of up to maxBytes.
-func readFieldsWithin(w http.ResponseWriter, r *http.Request, maxBytes int64, fields map[string]any) (given map[string]bool, p *problem) {
+func readFieldsWithin(
+	w http.ResponseWriter, r *http.Request, maxBytes int64, fields map[string]any,
+) (given map[string]bool, p *problem) {
 	values, p := readObject(w, r, maxBytes, "Valid fields: "+fieldNames(fields)+".")
 	if p != nil {
 		return nil, p
@@ -54,7 +56,8 @@ func readObject(
 	case errors.As(err, &sizeErr):
 		return nil, badBody(fmt.Sprintf("The request body exceeds the limit of %d bytes.", maxBytes))
 	case err != nil:
-		return nil, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.", words.Count(len(body), "byte")))
+		return nil, badBody(fmt.Sprintf("The request body was cut off or timed out after %s.",
+			words.Count(len(body), "byte")))
 	case len(body) == 0:
 		return nil, nil
 	}
@@ -67,6 +70,7 @@ func readObject(
 	if values == nil { // The body is null.
 		return nil, badBody(rule)
 	}
+
 	return values, nil
 }
 
@@ -105,6 +109,7 @@ func decodeField(fields map[string]any, name string, value json.RawMessage) *pro
 	case *boundedField:
 		expected = field.allowed
 	}
+
 	return badBody(fmt.Sprintf("The field %q is %s, but must be %s.", name, truncate(string(value)), expected))
 }
 

@@ -37,7 +37,9 @@ type Buckets interface {
 	//
 	// A change that starts a new incarnation can also fail with [bucket.ErrNoQuorum] or
 	// [bucket.ErrNotEmpty], in which case it never takes effect, or with [bucket.ErrUnconfirmed].
-	ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
+	ChangeBuckets(
+		ctx context.Context, change func(bucket.Registry) (bucket.Registry, error),
+	) (known bucket.Registry, pending []ring.NodeID, err error)
 	// AcceptLoss accepts that the latest writes to some keys may be lost, and makes those keys
 	// available again. It returns the number of affected partitions and the members that have not
 	// confirmed the change.
@@ -63,10 +65,23 @@ func areCompatible(a, b datatype.Mode) bool {
 
 func bucketDocument(r bucket.Record) client.Bucket {
 	p := r.Properties
-	b := client.Bucket{Name: r.Name, Declared: r.Declared, Incarnation: r.Incarnation, Properties: client.BucketProperties{
-		Conflicts: p.Mode.String(), Consistency: client.Level(p.Level), R: int(p.R), W: int(p.W), TTL: p.TTL,
-		MaxSiblings: int(p.MaxSiblings), MaxValueBytes: int64(p.MaxValueBytes), Sloppy: new(p.IsSloppy()), Changes: p.Changes,
-	}}
+	b := client.Bucket{
+		Name:        r.Name,
+		Declared:    r.Declared,
+		Incarnation: r.Incarnation,
+		Properties: client.BucketProperties{
+			Conflicts:     p.Mode.String(),
+			Consistency:   client.Level(p.Level),
+			R:             int(p.R),
+			W:             int(p.W),
+			TTL:           p.TTL,
+			MaxSiblings:   int(p.MaxSiblings),
+			MaxValueBytes: int64(p.MaxValueBytes),
+			Sloppy:        new(p.IsSloppy()),
+			Changes:       p.Changes,
+		},
+	}
+
 	if p.MultiBatch {
 		b.Properties.Multi = multiBatch
 	}
@@ -89,6 +104,7 @@ func (s *Server) getBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
+
 	return respondNoStore(w, bucketDocument(s.opts.Cluster.Map().Buckets.Find(name)))
 }
 
@@ -98,24 +114,32 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	properties, named, p := readProperties(w, r, int(s.opts.Cluster.Map().Settings.Replicas))
 	if p != nil {
 		return p
 	}
 	properties = s.opts.Cluster.Map().Buckets.Find(name).KeepingFeed(properties)
+
 	// Require confirmation, because an HTTP client that normalizes paths turns a PUT of the key
 	// ".." into a PUT of its bucket. If the value happened to be valid properties, it would
 	// reconfigure a bucket that is in use.
-	if p := checkConfirm(r, name, "This request replaces all properties of a bucket that may be in use and resets the properties that it omits"); p != nil {
+	if p := checkConfirm(
+		r,
+		name,
+		"This request replaces all properties of a bucket that may be in use and resets the properties that it omits",
+	); p != nil {
 		if !named || r.URL.Query().Has("confirm") || !s.isHarmlessDeclaration(r.Context(), name, properties) {
 			return p
 		}
 	}
+
 	if old := s.opts.Cluster.Map().Buckets.Find(name); properties.Mode == datatype.Linearizable && !old.Declared {
 		if p := s.checkCanBecomeLinearizable(r.Context(), old); p != nil {
 			return p
 		}
 	}
+
 	changed := false
 	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) {
 		old := g.Find(name)
@@ -126,17 +150,20 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 		case old.Declared && old.Properties == properties:
 			return old, nil
 		}
+
 		changed = true
 		return g.Declare(name, properties, s.opts.Self), nil
 	})
 	if p != nil {
 		return p
 	}
+
 	// Applications may declare their buckets on every start, so log only real changes.
 	if changed {
 		s.opts.Logger.Info("declared bucket", "bucket", name, "from", r.RemoteAddr)
 		s.recordBucketAction(r, "declared", name)
 	}
+
 	doc := bucketDocument(known)
 	doc.Pending = pending
 	return respondNoStore(w, doc)
@@ -153,8 +180,10 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, name string, propert
 	case properties.Mode == datatype.Linearizable:
 		return true // checkCanBecomeLinearizable checks that the bucket is empty.
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
 	// Another client may have declared the same properties and written a key during the listing.
 	current := s.opts.Cluster.Map().Buckets.Find(name)
@@ -171,17 +200,23 @@ func (s *Server) dropBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if r.ContentLength != 0 {
 		return badBody("A DELETE request must not have a body.")
 	}
-	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) { return g.Drop(name, s.opts.Self), nil })
+
+	known, pending, p := s.changeBucket(r, name, func(g bucket.Registry) (bucket.Record, error) {
+		return g.Drop(name, s.opts.Self), nil
+	})
 	if p != nil {
 		return p
 	}
-	s.opts.Logger.Info("dropped bucket", "bucket", name, "incarnation", known.Incarnation, "pending", pending, "from", r.RemoteAddr)
+
+	s.opts.Logger.Info("dropped bucket",
+		"bucket", name, "incarnation", known.Incarnation, "pending", pending, "from", r.RemoteAddr)
 	s.recordBucketAction(r, "dropped", name)
 	w.Header()["Cache-Control"] = noStore
 	if len(pending) == 0 {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
+
 	writeJSON(w, http.StatusOK, client.DroppedDocument{Pending: pending})
 	return nil
 }
@@ -200,17 +235,23 @@ func (s *Server) bucketToChange(r *http.Request) (string, *problem) {
 
 // changeBucket applies change to one bucket. It returns the new record and the names of the members
 // that did not confirm it in time. The change continues even if the client disconnects.
-func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket.Registry) (bucket.Record, error)) (known bucket.Record, pending []string, _ *problem) {
+func (s *Server) changeBucket(
+	r *http.Request, name string, change func(g bucket.Registry) (bucket.Record, error),
+) (known bucket.Record, pending []string, _ *problem) {
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return known, nil, p
 	}
 	defer done()
+
 	if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
 		return known, nil, s.problemOf(err, true, state.Map{})
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 2*changeTimeout) // one timeout each for the probe and prepare phases
+
+	// one timeout each for the probe and prepare phases
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 2*changeTimeout)
 	defer cancel()
+
 	all, missing, err := s.opts.Buckets.ChangeBuckets(ctx, func(g bucket.Registry) (bucket.Registry, error) {
 		is, err := change(g)
 		if err != nil || is == g.Find(name) {
@@ -218,16 +259,22 @@ func (s *Server) changeBucket(r *http.Request, name string, change func(g bucket
 		}
 		return g.With(is)
 	})
+
 	var mode *modeError
 	switch {
 	case errors.As(err, &mode):
-		return known, nil, &problem{kind: &kindMode, detail: fmt.Sprintf(
-			"The bucket %s has conflicts=%s, and its data cannot be read as %s. To change other properties, specify conflicts=%[2]s as well. "+
-				"Drop the bucket only if you need a different mode and can discard its keys. Nothing changed.",
-			name, mode.from, mode.to)}
+		return known, nil, &problem{
+			kind: &kindMode,
+			detail: fmt.Sprintf(
+				"The bucket %s has conflicts=%s, and its data cannot be read as %s. To change other properties, "+
+					"specify conflicts=%[2]s as well. "+
+					"Drop the bucket only if you need a different mode and can discard its keys. Nothing changed.",
+				name, mode.from, mode.to),
+		}
 	case err != nil:
 		return known, nil, s.changeProblem(err, "GET the bucket to check.")
 	}
+
 	return all.Find(name), nodeNames(s.opts.Cluster.Map(), missing), nil
 }
 
@@ -249,11 +296,26 @@ type propertySpec struct {
 var propertySpecs = []propertySpec{
 	{"conflicts", setMode},
 	{"consistency", setBucketLevel},
-	{"r", setCount(func(p *bucket.Properties) *uint32 { return &p.R }, func(c *propertyScope) uint64 { return uint64(c.replicas) })},
-	{"w", setCount(func(p *bucket.Properties) *uint32 { return &p.W }, func(c *propertyScope) uint64 { return uint64(c.replicas) })},
+	{
+		"r",
+		setCount(func(p *bucket.Properties) *uint32 { return &p.R }, func(c *propertyScope) uint64 {
+			return uint64(c.replicas)
+		}),
+	},
+	{
+		"w",
+		setCount(func(p *bucket.Properties) *uint32 { return &p.W }, func(c *propertyScope) uint64 {
+			return uint64(c.replicas)
+		}),
+	},
 	{"sloppy", setBucketSloppy},
 	{"ttl", setBucketTTL},
-	{"max_siblings", setCount(func(p *bucket.Properties) *uint32 { return &p.MaxSiblings }, func(*propertyScope) uint64 { return bucket.MaxSiblings })},
+	{
+		"max_siblings",
+		setCount(func(p *bucket.Properties) *uint32 { return &p.MaxSiblings }, func(*propertyScope) uint64 {
+			return bucket.MaxSiblings
+		}),
+	},
 	{"max_value_bytes", setMaxValueBytes},
 	{"changes", setBucketChanges},
 	{"multi", setBucketMulti},
@@ -262,7 +324,9 @@ var propertySpecs = []propertySpec{
 // readProperties parses the body of a bucket declaration. An empty body is treated as an empty
 // object. Unknown and duplicate properties are rejected. hasProperties reports whether the body
 // contains at least one property.
-func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p bucket.Properties, hasProperties bool, _ *problem) {
+func readProperties(
+	w http.ResponseWriter, r *http.Request, replicas int,
+) (p bucket.Properties, hasProperties bool, _ *problem) {
 	hint := "Valid properties: " + strings.Join(propertyNames(), ", ") + "."
 	values, problem := readObject(w, r, maxFieldsBytes, hint)
 	if problem != nil {
@@ -276,12 +340,17 @@ func readProperties(w http.ResponseWriter, r *http.Request, replicas int) (p buc
 		}
 	}
 
-	if p.Mode == datatype.Linearizable && (p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
-		return p, false, badBody("A linearizable bucket always uses a majority and stores one value per key. Omit consistency, r, w, sloppy and max_siblings.")
+	if p.Mode == datatype.Linearizable &&
+		(p.Level != "" && p.Level != defaultLevel || p.R != 0 || p.W != 0 || p.MaxSiblings != 0 || p.IsSloppy()) {
+		return p, false, badBody(
+			"A linearizable bucket always uses a majority and stores one value per key. " +
+				"Omit consistency, r, w, sloppy and max_siblings.")
 	}
 	if p.MultiBatch && p.Mode != datatype.Linearizable && p.Mode != datatype.Redis {
-		return p, false, badBody("The property multi applies only to Redis clients. Omit it, or set conflicts to linearizable or redis.")
+		return p, false, badBody(
+			"The property multi applies only to Redis clients. Omit it, or set conflicts to linearizable or redis.")
 	}
+
 	return p, len(values) > 0, nil
 }
 
@@ -297,6 +366,7 @@ func (c *propertyScope) decode(p *bucket.Properties, name string, value json.Raw
 	if err := propertySpecs[i].set(c, p, value); err != nil {
 		return badBody(fmt.Sprintf("The property %q cannot be %s: %s.", name, truncate(string(value)), err))
 	}
+
 	return nil
 }
 
@@ -326,10 +396,12 @@ func setMode(_ *propertyScope, p *bucket.Properties, value json.RawMessage) erro
 	if json.Unmarshal(value, &text) != nil {
 		return errNotString
 	}
+
 	mode, err := datatype.ParseMode(text)
 	if err != nil {
 		return errors.New("must be one of " + strings.Join(datatype.ModeNames(), ", "))
 	}
+
 	p.Mode = mode
 	return nil
 }
@@ -339,6 +411,7 @@ func setBucketLevel(c *propertyScope, p *bucket.Properties, value json.RawMessag
 	if json.Unmarshal(value, &text) != nil {
 		return errNotString
 	}
+
 	level, err := coordinator.ParseLevel(text)
 	switch {
 	case err != nil || level == coordinator.LevelAny:
@@ -346,6 +419,7 @@ func setBucketLevel(c *propertyScope, p *bucket.Properties, value json.RawMessag
 	case level == coordinator.LevelTwo && c.replicas < 2 || level == coordinator.LevelThree && c.replicas < 3:
 		return fmt.Errorf("this cluster stores only %s of each key", words.Count(c.replicas, "replica"))
 	}
+
 	p.Level = text
 	return nil
 }
@@ -355,6 +429,7 @@ func setBucketSloppy(_ *propertyScope, p *bucket.Properties, value json.RawMessa
 	if json.Unmarshal(value, &sloppy) != nil {
 		return errors.New("must be true, false, or null for the default")
 	}
+
 	p.Sloppy = bucket.SloppyFalse
 	if sloppy {
 		p.Sloppy = bucket.SloppyTrue
@@ -363,7 +438,9 @@ func setBucketSloppy(_ *propertyScope, p *bucket.Properties, value json.RawMessa
 }
 
 // setCount returns a setter for an integer property that ranges from 1 to limit.
-func setCount(field func(*bucket.Properties) *uint32, limit func(*propertyScope) uint64) func(*propertyScope, *bucket.Properties, json.RawMessage) error {
+func setCount(
+	field func(*bucket.Properties) *uint32, limit func(*propertyScope) uint64,
+) func(*propertyScope, *bucket.Properties, json.RawMessage) error {
 	return func(c *propertyScope, p *bucket.Properties, value json.RawMessage) error {
 		n, err := parsePositiveInt(value, min(limit(c), math.MaxUint32))
 		*field(p) = uint32(n)
@@ -388,10 +465,13 @@ func setBucketTTL(_ *propertyScope, p *bucket.Properties, value json.RawMessage)
 	if json.Unmarshal(value, &text) != nil {
 		return errNotString
 	}
+
 	d, err := words.ParseDuration(text)
 	if err != nil || d < bucket.MinTTL || d > maxTTL {
-		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d, or null for no expiry", words.DurationLimit(bucket.MinTTL), words.DurationLimit(maxTTL))
+		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d, or null for no expiry",
+			words.DurationLimit(bucket.MinTTL), words.DurationLimit(maxTTL))
 	}
+
 	p.TTL = d
 	return nil
 }
@@ -413,8 +493,12 @@ func setBucketChanges(_ *propertyScope, p *bucket.Properties, value json.RawMess
 	_ = json.Unmarshal(value, &text) // A value of another type, such as true, gets the error below.
 	d, err := words.ParseDuration(text)
 	if err != nil || d < bucket.MinChanges || d > bucket.MaxChanges {
-		return fmt.Errorf(`must be the time for which changes are kept, from %s to %s, such as "24h" or "7d", or null for no change feed`, words.DurationLimit(bucket.MinChanges), words.DurationLimit(bucket.MaxChanges))
+		return fmt.Errorf(
+			`must be the time for which changes are kept, from %s to %s, such as "24h" or "7d", `+
+				`or null for no change feed`,
+			words.DurationLimit(bucket.MinChanges), words.DurationLimit(bucket.MaxChanges))
 	}
+
 	p.Changes = d
 	return nil
 }
@@ -477,6 +561,7 @@ func (s *Server) view(b *bucketInfo, o object.Object) view {
 	if b.isLinearizable() { // The key's owners have already checked for expiry.
 		return view{datatype.View{Live: o.Siblings, Context: o.Vector}, dotsOf(o.Siblings)}
 	}
+
 	m := b.record.Properties.Mode
 	nowMS := s.opts.Now().UnixMilli()
 	v := view{View: datatype.Read(m, o, nowMS)}
@@ -495,9 +580,15 @@ func (b *bucketInfo) storesValuesVerbatim() bool {
 func (b *bucketInfo) checkValue(value []byte) *problem {
 	m := b.record.Properties.Mode
 	if err := m.Type().Check(value); err != nil {
-		reason := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ") // The prefix only repeats the title.
-		return &problem{kind: &kindInvalidValue, detail: fmt.Sprintf("The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.", m, reason)}
+		// The prefix only repeats the title.
+		reason := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ")
+		return &problem{
+			kind: &kindInvalidValue,
+			detail: fmt.Sprintf("The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.",
+				m, reason),
+		}
 	}
+
 	return nil
 }
 
@@ -517,6 +608,7 @@ func (s *Server) expiresMS(ctx context.Context, q *keyRequest, ttl time.Duration
 	if ttl == 0 {
 		return 0, nil
 	}
+
 	start, err := s.opts.TTLStart(ctx)
 	return start.Add(ttl).UnixMilli(), err
 }
@@ -538,7 +630,8 @@ func (s *Server) valueLimit(q *keyRequest) int {
 // to the typed form of a map.
 func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
 	mode := q.record.Properties.Mode
-	if (mode != datatype.Redis || !crdt.IsDocument(contentType)) && (mode != datatype.Map || !datatype.IsTypedMap(contentType)) {
+	if (mode != datatype.Redis || !crdt.IsDocument(contentType)) &&
+		(mode != datatype.Map || !datatype.IsTypedMap(contentType)) {
 		return s.valueLimit(q)
 	}
 	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.MaxInflightBytes))
@@ -551,6 +644,7 @@ func (s *Server) checkValueSize(q *keyRequest, sib *object.Sibling) *problem {
 	if len(sib.Value) <= limit {
 		return nil
 	}
+
 	if maxBody := s.bodyLimit(q, sib.ContentType); len(sib.Value) > maxBody {
 		return tooLarge(maxBody)
 	}

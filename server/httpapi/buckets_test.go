@@ -28,13 +28,16 @@ type fakeBuckets struct {
 
 func (*fakeBuckets) AcceptLoss(context.Context) (int, []ring.NodeID, error) { return 2, nil, nil }
 
-func (f *fakeBuckets) ChangeBuckets(ctx context.Context, change func(bucket.Registry) (bucket.Registry, error)) (bucket.Registry, []ring.NodeID, error) {
+func (f *fakeBuckets) ChangeBuckets(
+	ctx context.Context, change func(bucket.Registry) (bucket.Registry, error),
+) (bucket.Registry, []ring.NodeID, error) {
 	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > 2*changeTimeout {
 		f.t.Errorf("deadline %v", deadline)
 	}
 	if f.refuse != nil {
 		return nil, nil, f.refuse
 	}
+
 	m := f.cluster.Map()
 	next, err := change(m.Buckets)
 	if err != nil {
@@ -43,6 +46,7 @@ func (f *fakeBuckets) ChangeBuckets(ctx context.Context, change func(bucket.Regi
 	if err := bucket.CheckTransition(m.Buckets, next); err != nil {
 		return nil, nil, err
 	}
+
 	f.changes++
 	m.Buckets = next
 	f.cluster.set(f.t, m)
@@ -61,7 +65,9 @@ func serveBuckets(t *testing.T) (*fixture, *fakeBuckets) {
 // drop drops a bucket without going through the API.
 func (b *fakeBuckets) drop(name string) {
 	b.t.Helper()
-	_, _, err := b.ChangeBuckets(testDeadline(b.t), func(g bucket.Registry) (bucket.Registry, error) { return g.With(g.Find(name).Drop([16]byte{1})) })
+	_, _, err := b.ChangeBuckets(testDeadline(b.t), func(g bucket.Registry) (bucket.Registry, error) {
+		return g.With(g.Find(name).Drop([16]byte{1}))
+	})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -84,13 +90,16 @@ func testDeadline(t *testing.T) context.Context {
 	return ctx
 }
 
-const noProps = `{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"sloppy":true,"ttl":null,"max_siblings":null,"max_value_bytes":null}`
+const noProps = `{"conflicts":"siblings","consistency":"quorum","r":null,"w":null,"sloppy":true,"ttl":null,` +
+	`"max_siblings":null,"max_value_bytes":null}`
 
 func TestDeclareGetAndDropBucket(t *testing.T) {
 	f, b := serveBuckets(t)
 	f.do("GET", "/v1/buckets", "").want(200).wantBody(`{"buckets":[]}`)
-	f.do("GET", "/v1/buckets/new", "").want(200).wantBody(`{"name":"new","declared":false,"incarnation":0,"properties":` + noProps + `}`)
-	all := `{"conflicts":"lww","consistency":"one","r":1,"w":3,"sloppy":false,"ttl":"90m","max_siblings":7,"max_value_bytes":1000}`
+	f.do("GET", "/v1/buckets/new", "").want(200).
+		wantBody(`{"name":"new","declared":false,"incarnation":0,"properties":` + noProps + `}`)
+	all := `{"conflicts":"lww","consistency":"one","r":1,"w":3,"sloppy":false,"ttl":"90m","max_siblings":7,` +
+		`"max_value_bytes":1000}`
 	shown := strings.Replace(all, "90m", "1h30m", 1)
 	declared := `{"name":"b","declared":true,"incarnation":0,"properties":` + shown + `}`
 	f.do("PUT", "/v1/buckets/b", all).want(200).wantBody(declared)
@@ -99,17 +108,23 @@ func TestDeclareGetAndDropBucket(t *testing.T) {
 	if v := f.cluster.Map().Buckets.Find("b").Version; v != 1 {
 		t.Errorf("version %d after the same was declared twice", v)
 	}
-	f.do("PUT", "/v1/buckets/c?confirm=c", "").want(200).wantBody(`{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}`)
+
+	f.do("PUT", "/v1/buckets/c?confirm=c", "").want(200).
+		wantBody(`{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}`)
 	f.do("DELETE", "/v1/buckets/b?confirm=b", "").want(204).wantBody("")
 	gone := `{"name":"b","declared":false,"incarnation":3,"properties":` + noProps + `}`
-	f.do("GET", "/v1/buckets", "").want(200).wantBody(`{"buckets":[` + gone + `,{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}]}`)
+	f.do("GET", "/v1/buckets", "").want(200).
+		wantBody(`{"buckets":[` + gone + `,{"name":"c","declared":true,"incarnation":0,"properties":` + noProps + `}]}`)
 	f.do("HEAD", "/v1/buckets", "").want(200)
 	f.do("HEAD", "/v1/buckets/b", "").want(200)
 	b.pending = []ring.NodeID{nodeID(2), nodeID(4)}
 	f.do("DELETE", "/v1/buckets/b?confirm=b", "").want(200).wantBody(`{"pending":["n2","n4"]}`)
 	f.do("PUT", "/v1/buckets/b", `{"ttl":"1h"}`).want(200).wantBody(
-		`{"name":"b","declared":true,"incarnation":4,"properties":` + strings.Replace(noProps, `"ttl":null`, `"ttl":"1h"`, 1) + `,"pending":["n2","n4"]}`)
-	f.do("POST", "/v1/buckets/b", "").wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PUT").wantProblem(405, "method-not-allowed")
+		`{"name":"b","declared":true,"incarnation":4,"properties":` +
+			strings.Replace(noProps, `"ttl":null`, `"ttl":"1h"`, 1) + `,"pending":["n2","n4"]}`)
+
+	f.do("POST", "/v1/buckets/b", "").wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PUT").
+		wantProblem(405, "method-not-allowed")
 }
 
 func TestRequestOverridesBucketSloppySetting(t *testing.T) {
@@ -170,12 +185,14 @@ func TestPropertiesAreChecked(t *testing.T) {
 	} {
 		f.do("PUT", "/v1/buckets/b", body).wantProblem(400, "bad-body", append(words, "Nothing changed")...)
 	}
+
 	f.do("PUT", "/v1/buckets/b%2Fc", "{}").wantProblem(400, "bad-bucket")
 	f.do("PUT", "/v1/buckets/b~1", "{}").wantProblem(400, "bad-bucket")
 	f.do("DELETE", "/v1/buckets/b?confirm=b", "{}").wantProblem(400, "bad-body")
 	f.do("DELETE", "/v1/buckets/b?force=1", "").wantProblem(400, "bad-parameter")
 	f.do("GET", "/v1/buckets?limit=1", "").wantProblem(400, "bad-parameter")
-	f.do("DELETE", "/v1/buckets/b?confirm=b", "", "Origin: http://elsewhere.example", "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin")
+	f.do("DELETE", "/v1/buckets/b?confirm=b", "", "Origin: http://elsewhere.example", "Sec-Fetch-Site: cross-site").
+		wantProblem(403, "cross-origin")
 	if b.changes != 0 {
 		t.Errorf("%d changes", b.changes)
 	}
@@ -186,6 +203,7 @@ func TestMultiProperty(t *testing.T) {
 	f, b := serveBuckets(t)
 	f.do("PUT", "/v1/buckets/b", `{"conflicts":"redis","multi":"atomic"}`).wantProblem(400, "bad-body", "batch")
 	f.do("PUT", "/v1/buckets/b", `{"multi":"batch"}`).wantProblem(400, "bad-body", "linearizable or redis")
+
 	for value, want := range map[string]string{`"batch"`: "batch", "null": ""} {
 		f.do("PUT", "/v1/buckets/b?confirm=b", `{"conflicts":"redis","multi":`+value+`}`).want(200)
 		saved, err := bucket.Decode(b.cluster.Map().Buckets.Append(nil))
@@ -203,13 +221,15 @@ func TestChangeModeOfDeclaredBucket(t *testing.T) {
 	for i, from := range modes {
 		for j, to := range modes {
 			name := fmt.Sprintf("b%d-%d", i, j)
-			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+from+`"}`).want(200) // An undeclared bucket may take any mode.
+			// An undeclared bucket may take any mode.
+			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+from+`"}`).want(200)
 			again := f.do("PUT", "/v1/buckets/"+name+"?confirm="+name, `{"conflicts":"`+to+`","ttl":"1h"}`)
 			if from == to || plain[from] && plain[to] {
 				again.want(200)
 				continue
 			}
 			again.wantProblem(409, "conflicts-differ", from, to, "Drop the bucket", "Nothing changed")
+
 			f.do("DELETE", "/v1/buckets/"+name+"?confirm="+name, "").want(204)
 			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+to+`"}`).want(200)
 		}
@@ -224,10 +244,12 @@ func TestAbandonedDropIsNotAppliedAfterPause(t *testing.T) {
 		o.Buckets = b
 		o.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, rpc.ErrNotReady }
 	})
+
 	b.cluster = f.cluster
 	for _, method := range []string{"PUT", "DELETE"} {
 		f.do(method, "/v1/buckets/b?confirm=b", "").want(503)
 	}
+
 	if b.changes > 0 {
 		t.Errorf("%d changes were made", b.changes)
 	}
@@ -238,10 +260,12 @@ func TestBucketChangeFailure(t *testing.T) {
 	b.refuse = fmt.Errorf("%w: it is stopping", rpc.ErrNotReady)
 	f.do("DELETE", "/v1/buckets/b?confirm=b", "").wantProblem(503, "not-ready", "Nothing changed")
 	b.refuse = errors.New("the disk fell out")
+
 	doc := f.do("DELETE", "/v1/buckets/b?confirm=b", "").wantProblem(500, "internal", "may have been made")
 	if doc["maybe_applied"] != true {
 		t.Errorf("maybe_applied is %v", doc["maybe_applied"])
 	}
+
 	b.refuse = fmt.Errorf("%w: 4096 buckets are declared or were dropped", bucket.ErrInvalid)
 	f.do("PUT", "/v1/buckets/b?confirm=b", "").wantProblem(400, "invalid-request", "4096 buckets")
 }
@@ -256,6 +280,7 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 	if got := f.kv.lastGet().Bucket; got != "b~1" {
 		t.Fatalf("bucket %q was read, want b~1", got)
 	}
+
 	// A context from an earlier incarnation counts as empty.
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(before)).want(404)
 	f.do("DELETE", "/v1/buckets/b/keys/k", "", withContext(before)).want(204)
@@ -263,11 +288,13 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 	if put := f.kv.lastPut(); put.Bucket != "b~1" || len(put.Context) > 0 {
 		t.Fatalf("the put is %+v", put)
 	}
+
 	var receipt map[string]any
 	a.decode(&receipt)
 	if receipt["bucket"] != "b" {
 		t.Errorf("the receipt is of bucket %v", receipt["bucket"])
 	}
+
 	after := f.do("GET", "/v1/buckets/b/keys/k", "").want(200).wantBody("new").context()
 	secret := f.cluster.Map().Settings.Secret
 	if _, err := version.NewSealer(secret[:]).Open("b~1", "k", strings.TrimPrefix(after, "1~")); err != nil {
@@ -276,12 +303,14 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 	if _, err := version.NewSealer(secret[:]).Open("b", "k", strings.TrimPrefix(after, "1~")); err == nil {
 		t.Error("a context of the next incarnation is valid in the first")
 	}
+
 	other := f.do("GET", "/v1/buckets/b/keys/other", "").want(404).context()
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(other)).wantProblem(400, "bad-context")
 	const drops = 20
 	for range drops {
 		b.drop("b")
 	}
+
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(after)).want(404)
 	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(before)).want(404)
 
@@ -309,15 +338,18 @@ func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 		}
 		return coordinator.PutResult{Acked: 2, Required: 2}, nil
 	}
+
 	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(seen), "Idempotency-Key: one").want(204)
 	first, second := f.kv.puts[len(f.kv.puts)-2], f.kv.lastPut()
 	if second.Bucket != "b~1" || len(second.Context) > 0 || len(first.Context) == 0 {
 		t.Errorf("the put was %+v, then %+v", first, second)
 	}
+
 	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(seen), "Idempotency-Key: one").want(204)
 	if retry := f.kv.lastPut(); retry.ID != second.ID {
 		t.Errorf("the new incarnation received the put as %x, and the client's retry as %x", second.ID, retry.ID)
 	}
+
 	f.kv.onGet = func(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 		if req.Bucket == "b~1" || req.Bucket == "b~2" { // The bucket is dropped twice in a row.
 			b.drop("b")
@@ -325,14 +357,17 @@ func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 		}
 		return coordinator.GetResult{Required: 2, Received: 2}, nil
 	}
+
 	f.do("GET", "/v1/buckets/b/keys/k", "").want(404)
 	if got := f.kv.lastGet().Bucket; got != "b~3" {
 		t.Errorf("the last read was of bucket %q", got)
 	}
+
 	// There is only one attempt if this node does not learn the bucket's new stored name.
 	f.kv.onGet = func(context.Context, coordinator.GetRequest) (coordinator.GetResult, error) {
 		return coordinator.GetResult{}, gone
 	}
+
 	calls := f.kv.calls()
 	f.do("GET", "/v1/buckets/b/keys/k", "").wantProblem(503, "bucket-dropping")
 	if n := f.kv.calls() - calls; n != 1 {
@@ -340,8 +375,8 @@ func TestRequestIsRetriedAfterConcurrentDrop(t *testing.T) {
 	}
 }
 
-// The node repeats an interrupted patch in the new incarnation. If the client's retry had another operation ID,
-// the owners would reject it for reusing the idempotency key.
+// The node repeats an interrupted patch in the new incarnation. If the client's retry had another
+// operation ID, the owners would reject it for reusing the idempotency key.
 func TestPatchKeepsItsIDAfterConcurrentDrop(t *testing.T) {
 	f, b := serveBuckets(t)
 	b.declare("b", bucket.Properties{Mode: datatype.Map})
@@ -351,13 +386,21 @@ func TestPatchKeepsItsIDAfterConcurrentDrop(t *testing.T) {
 			b.declare("b", bucket.Properties{Mode: datatype.Map})
 			return coordinator.PutResult{}, replica.ErrGone
 		}
-		return coordinator.PutResult{Acked: 2, Required: 2, Context: version.Vector{{Actor: 1, Seq: 1}}, Document: []byte("{}")}, nil
+
+		return coordinator.PutResult{
+			Acked:    2,
+			Required: 2,
+			Context:  version.Vector{{Actor: 1, Seq: 1}},
+			Document: []byte("{}"),
+		}, nil
 	}
+
 	seen := f.do("PATCH", "/v1/buckets/b/keys/k", `{"a":1}`).want(200).context()
 	patch := func() coordinator.Write {
 		f.do("PATCH", "/v1/buckets/b/keys/k", `{"a":2}`, withContext(seen), "Idempotency-Key: one").want(200)
 		return f.kv.lastPut()
 	}
+
 	if first, retry := patch(), patch(); first.Bucket != "b~1" || first.ID != retry.ID {
 		t.Errorf("bucket %s received the patch as %x, and the client's retry as %x", first.Bucket, first.ID, retry.ID)
 	}
@@ -369,6 +412,7 @@ func TestContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 	f, b := serveBuckets(t)
 	seen := version.Vector{}.With(version.Dot{Actor: 7, Seq: version.SeqStep})
 	secret := f.cluster.Map().Settings.Secret
+
 	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		if req.Bucket == "b" {
 			b.drop("b")
@@ -376,6 +420,7 @@ func TestContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 		}
 		return coordinator.PutResult{Acked: 2, Required: 2}, nil
 	}
+
 	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(sealToken(secret[:], "b~1", "k", seen))).want(204)
 	if put := f.kv.lastPut(); put.Bucket != "b~1" || !put.Context.Equal(seen) {
 		t.Errorf("the put went to %q with the context %v, want b~1 and %v", put.Bucket, put.Context, seen)
@@ -390,6 +435,7 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 	b.cluster = f.cluster
 	seen := f.do("PUT", "/v1/buckets/b/keys/second", "old").want(204).context()
 	b.declare("b", bucket.Properties{TTL: time.Hour, Level: "one"})
+
 	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 		switch req.Key {
 		case "first":
@@ -403,22 +449,32 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 			if req.Bucket == "b" {
 				return coordinator.PutResult{}, fmt.Errorf("%w: b", replica.ErrGone)
 			}
-			if req.Sibling().ExpiresMS != 0 || req.Consistency.Level != coordinator.LevelDefault || len(req.Context) > 0 {
+			if req.Sibling().ExpiresMS != 0 ||
+				req.Consistency.Level != coordinator.LevelDefault || len(req.Context) > 0 {
 				t.Errorf("the put in the next incarnation: %+v", req)
 			}
 			return coordinator.PutResult{Acked: 2, Required: 2}, nil
 		}
 	}
-	results := f.batch("", fields{"op": "put", "key": "first", "value": "v"}, fields{"op": "put", "key": "second", "value": "v", "context": seen})
+
+	results := f.batch("", fields{"op": "put", "key": "first", "value": "v"}, fields{
+		"op":      "put",
+		"key":     "second",
+		"value":   "v",
+		"context": seen,
+	})
 	wantStatuses(t, results, 204, 204)
+
 	secret := f.cluster.Map().Settings.Secret
 	for i, stored := range []string{"b", "b~1"} {
 		key := []string{"first", "second"}[i]
-		_, err := version.NewSealer(secret[:]).Open(stored, key, strings.TrimPrefix(results[i]["context"].(string), "1~"))
+		_, err := version.NewSealer(secret[:]).Open(stored, key,
+			strings.TrimPrefix(results[i]["context"].(string), "1~"))
 		if err != nil {
 			t.Errorf("the context of %s is not of %s: %v", key, stored, err)
 		}
 	}
+
 	if got := f.kv.lastPut().Bucket; got != "b~1" {
 		t.Errorf("the last put was to %q", got)
 	}
@@ -433,6 +489,7 @@ func TestListDroppedBucket(t *testing.T) {
 	b.cluster = f.cluster
 	b.drop("b")
 	b.declare("b", bucket.Properties{R: 1})
+
 	dropped := false
 	l.onList = func(context.Context, int) error {
 		if dropped {
@@ -442,20 +499,24 @@ func TestListDroppedBucket(t *testing.T) {
 		b.drop("b")
 		return fmt.Errorf("%w: b~1", replica.ErrGone)
 	}
+
 	a := f.list("/v1/buckets/b/keys?values=true", "").want(200)
 	var page struct {
 		Bucket string
 		Keys   []struct{ Key, Context string }
 	}
+
 	a.decode(&page)
 	if page.Bucket != "b" || len(page.Keys) != 2 {
 		t.Fatalf("page %s", a.body)
 	}
+
 	secret := f.cluster.Map().Settings.Secret
 	_, err := version.NewSealer(secret[:]).Open("b~2", page.Keys[0].Key, strings.TrimPrefix(page.Keys[0].Context, "2~"))
 	if err != nil {
 		t.Errorf("context: %v in %s", err, a.body)
 	}
+
 	first, then := l.asked[0], l.asked[1]
 	if first.Bucket != "b~1" || first.Consistency.R != 1 || then.Bucket != "b~2" || then.Consistency.R != 0 {
 		t.Errorf("asked for %+v, then %+v", first, then)
@@ -478,21 +539,26 @@ func TestBucketDefaults(t *testing.T) {
 			t.Errorf("GET %s: %+v, want %+v", query, got, want)
 		}
 	}
+
 	f.do("PUT", at, "v").want(204)
 	if got := f.kv.lastPut().Sibling().ExpiresMS; got != f.now.Now().Add(time.Hour).UnixMilli() {
 		t.Errorf("it expires at %d", got)
 	}
+
 	f.do("PUT", at+"?ttl=1m", "v").want(204)
 	if got := f.kv.lastPut().Sibling().ExpiresMS; got != f.now.Now().Add(time.Minute).UnixMilli() {
 		t.Errorf("with its own TTL, the value expires at %d", got)
 	}
+
 	f.do("DELETE", at, "").want(204)
 	if got := f.kv.lastPut().Sibling(); got.ExpiresMS != 0 {
 		t.Errorf("a tombstone expires: %+v", got)
 	}
+
 	f.do("PUT", at, "0123456789").want(204)
 	f.do("PUT", at, "0123456789+").wantProblem(413, "value-too-large", "10 bytes")
-	f.do("PUT", at, "b\r\n0123456789+\r\n0\r\n\r\n", "Transfer-Encoding: chunked").wantProblem(413, "value-too-large", "10 bytes")
+	f.do("PUT", at, "b\r\n0123456789+\r\n0\r\n\r\n", "Transfer-Encoding: chunked").
+		wantProblem(413, "value-too-large", "10 bytes")
 	b.declare("b", bucket.Properties{MaxValueBytes: 1 << 30}) // The node's limit is lower.
 	f.do("PUT", at, "", "Content-Length: 1048577").wantProblem(413, "value-too-large", "1048576 bytes")
 	f.do("PUT", "/v1/buckets/other/keys/k", "v").want(204)

@@ -34,12 +34,16 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
+
 	query := r.URL.Query()
 	after := query.Get("after")
 	counted := query.Has("count")
 	if after != "" && !validBucket(after) {
-		return badParameter("after", fmt.Sprintf("Invalid after=%q: must be a bucket name, normally the next field of the previous page.", truncate(after)))
+		return badParameter("after", fmt.Sprintf(
+			"Invalid after=%q: must be a bucket name, normally the next field of the previous page.",
+			truncate(after)))
 	}
+
 	var page coordinator.CensusPage
 	if counted {
 		var p *problem
@@ -47,6 +51,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 			return p
 		}
 	}
+
 	known := s.opts.Cluster.Map().Buckets
 	doc := client.BucketsDocument{Buckets: []client.Bucket{}, Next: page.Next}
 	listed := map[string]bool{}
@@ -56,6 +61,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 		doc.Buckets = append(doc.Buckets, b)
 		listed[b.Name] = true
 	}
+
 	for _, record := range known.Buckets() {
 		b := bucketDocument(record)
 		if listed[b.Name] || b.Name <= after || page.Next != "" && b.Name > page.Next || !grants.AllowsAny(b.Name) {
@@ -66,6 +72,7 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 		}
 		doc.Buckets = append(doc.Buckets, b)
 	}
+
 	slices.SortFunc(doc.Buckets, func(a, b client.Bucket) int { return strings.Compare(a.Name, b.Name) })
 	return respondNoStore(w, doc)
 }
@@ -74,20 +81,29 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) count(r *http.Request, grants registry.Grants) (page coordinator.CensusPage, _ *problem) {
 	query := r.URL.Query()
 	countMode := query.Get("count")
-	req := coordinator.CensusRequest{Patterns: grants.WholeBuckets(client.RightList), After: query.Get("after"), Exact: countMode == "exact"}
+	req := coordinator.CensusRequest{
+		Patterns: grants.WholeBuckets(client.RightList),
+		After:    query.Get("after"),
+		Exact:    countMode == "exact",
+	}
 	switch {
 	case countMode != "estimate" && countMode != "exact":
-		return page, badParameter("count", fmt.Sprintf("Invalid count=%q: must be estimate or exact.", truncate(countMode)))
+		return page, badParameter("count",
+			fmt.Sprintf("Invalid count=%q: must be estimate or exact.", truncate(countMode)))
 	case len(req.Patterns) == 0:
 		return page, nil
 	}
 	defer s.counts.Add(-1)
+
 	if s.counts.Add(1) > maxCounts {
 		s.metrics.countRejection(limitRequests)
-		return page, rejection(&kindOverloaded, opAdmin, fmt.Sprintf("This node has reached its limit of %d concurrent key counts.", maxCounts))
+		return page, rejection(&kindOverloaded, opAdmin,
+			fmt.Sprintf("This node has reached its limit of %d concurrent key counts.", maxCounts))
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), s.opts.MaxTimeout)
 	defer cancel()
+
 	page, err := s.opts.Census.Count(ctx, req)
 	if err != nil {
 		return page, s.problemOf(err, false, s.opts.Cluster.Map())

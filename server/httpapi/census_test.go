@@ -20,13 +20,20 @@ type namedCensus []string
 func (c namedCensus) Count(_ context.Context, req coordinator.CensusRequest) (page coordinator.CensusPage, _ error) {
 	for _, name := range c {
 		switch {
-		case name <= req.After || !slices.ContainsFunc(req.Patterns, func(p string) bool { ok, _ := path.Match(p, name); return ok }):
+		case name <= req.After ||
+			!slices.ContainsFunc(req.Patterns, func(p string) bool { ok, _ := path.Match(p, name); return ok }):
 		case len(page.Buckets) == 2:
 			page.Next = page.Buckets[1].Name
 		default:
-			page.Buckets = append(page.Buckets, coordinator.BucketCount{Name: name, Keys: 1, Bytes: 9, Estimated: !req.Exact})
+			page.Buckets = append(page.Buckets, coordinator.BucketCount{
+				Name:      name,
+				Keys:      1,
+				Bytes:     9,
+				Estimated: !req.Exact,
+			})
 		}
 	}
+
 	return page, nil
 }
 
@@ -34,6 +41,7 @@ func TestCountsRespectGrants(t *testing.T) {
 	s := secure(t, certs.Require, func(o *Options) { o.Census = namedCensus{"a1", "a3", "b", "c"} })
 	s.declare("a2", bucket.Properties{})
 	s.declare("b", bucket.Properties{})
+
 	for i, tc := range []struct{ grant, query, want string }{
 		{"admin", "count=exact", "a1&{1 9 false} a2&{0 0 false} a3&{1 9 false} a3"},
 		{"admin", "count=estimate&after=a3", "b&{1 9 true} c&{1 9 true} "},
@@ -45,16 +53,20 @@ func TestCountsRespectGrants(t *testing.T) {
 		{"operate", "count=exact", ""},
 	} {
 		var doc client.BucketsDocument
-		s.ask("GET", "/v1/buckets?"+tc.query, "", s.user(fmt.Sprint("u", i), time.Hour, tc.grant)).want(200).decode(&doc)
+		s.ask("GET", "/v1/buckets?"+tc.query, "", s.user(fmt.Sprint("u", i), time.Hour, tc.grant)).want(200).
+			decode(&doc)
+
 		got := ""
 		for _, b := range doc.Buckets {
 			got += fmt.Sprint(b.Name, b.Usage, " ")
 		}
+
 		got += doc.Next
 		if got != tc.want {
 			t.Errorf("with %q, ?%s gives %q, want %q", tc.grant, tc.query, got, tc.want)
 		}
 	}
+
 	user := s.user("alice", time.Hour, "list *")
 	s.ask("GET", "/v1/buckets?count=yes", "", user).wantProblem(400, "bad-parameter", "estimate")
 	s.ask("GET", "/v1/buckets?after=a/b", "", user).wantProblem(400, "bad-parameter", "after")

@@ -33,8 +33,8 @@ var (
 	kindStreams         = problemKind{503, "too-many-streams", "Too many change feeds are open", true}
 )
 
-// feedErrors maps the errors of package feed to problems. Unlike the errors in errorTable, they explain
-// themselves and are safe to show, so their text becomes the detail.
+// feedErrors maps the errors of package feed to problems. Unlike the errors in errorTable, they
+// explain themselves and are safe to show, so their text becomes the detail.
 var feedErrors = []struct {
 	err    error
 	kind   *problemKind
@@ -54,8 +54,8 @@ type Feeds interface {
 
 // FeedStream is an open change feed. It is implemented by [feed.Stream].
 type FeedStream interface {
-	// Next returns the next batch. It must return at least every few seconds, because permissions are
-	// checked and proxies are kept alive only then.
+	// Next returns the next batch. It must return at least every few seconds, because permissions
+	// are checked and proxies are kept alive only then.
 	Next(ctx context.Context) (feed.Batch, error)
 	// Record returns the bucket's record at the time when the stream was opened.
 	Record() bucket.Record
@@ -93,6 +93,7 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/changes"); p != nil {
 		return p
 	}
+
 	scope := listScope{paramScope: paramScope{op: opChanges}, specs: changesSpecs, common: &q.params}
 	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
 		return p
@@ -100,24 +101,31 @@ func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 	if p = s.checkRights(q.keyRequest, opChanges, q.want.prefix); p != nil {
 		return p
 	}
+
 	switch {
 	case s.opts.Cluster.View() == nil:
 		return s.notReady(q.op)
 	case s.isDraining():
 		return feedStopping()
 	}
+
 	if p = s.enter(q.keyRequest); p != nil {
 		return p
 	}
+
 	s.resolveBucket(q.keyRequest)
 	if accept := q.r.Header["Accept"]; len(accept) > 0 {
 		lines, events := ndjsonMedia, eventStreamMedia
 		applyAccept(accept, &lines, &events)
 		if lines.q == 0 && events.q == 0 {
-			return &problem{kind: &kindNotAcceptable, detail: "The Accept header must allow application/x-ndjson or text/event-stream."}
+			return &problem{
+				kind:   &kindNotAcceptable,
+				detail: "The Accept header must allow application/x-ndjson or text/event-stream.",
+			}
 		}
 		q.sse = events.q > lines.q || events.q == lines.q && events.precision > lines.precision
 	}
+
 	return q.readCursor()
 }
 
@@ -135,15 +143,20 @@ func (q *feedRequest) readCursor() *problem {
 		}
 		q.want.since = cmp.Or(since, q.want.since)
 	} else if q.hasBody() {
-		return &problem{kind: &kindBody, detail: "A GET request must not have a body. Use POST to send the cursor in the body."}
+		return &problem{
+			kind:   &kindBody,
+			detail: "A GET request must not have a body. Use POST to send the cursor in the body.",
+		}
 	}
+
 	id, p := singleHeader(q.r.Header, hLastEventID)
 	q.want.since = cmp.Or(id, q.want.since)
 	return p
 }
 
 func feedStopping() *problem {
-	return rejection(&kindNotReady, opChanges, "This node is stopping. Resume from the last checkpoint on another node.")
+	return rejection(&kindNotReady, opChanges,
+		"This node is stopping. Resume from the last checkpoint on another node.")
 }
 
 // streamChanges sends a change feed until the client disconnects or an error occurs. An error after
@@ -152,11 +165,13 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	ctx, cancel := context.WithCancel(q.r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.streams, cancel)()
+
 	stream, err := s.opts.Feeds.Open(ctx, feed.Request{Bucket: q.bucket, Prefix: q.want.prefix, Since: q.want.since})
 	if err != nil {
 		return s.feedProblem(err)
 	}
 	defer stream.Close()
+
 	q.record = stream.Record()
 	q.stored = q.record.StoredName()
 
@@ -164,6 +179,7 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	w := newEventWriter(q.keyRequest, q.sse)
 	defer w.close()
 	defer context.AfterFunc(s.streams, w.shortenDeadline)()
+
 	// The request's trace and its latency end here, because the stream may last for days.
 	q.endSpan()
 	q.r, ctx = q.r.WithContext(trace.With(q.r.Context(), nil)), trace.With(ctx, nil)
@@ -172,6 +188,7 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	if q.want.since == "" {
 		w.send(&client.FeedEventDocument{Type: client.FeedSnapshotStart})
 	}
+
 	for {
 		p := s.sendBatch(ctx, q, stream, w)
 		if p != nil {
@@ -183,7 +200,8 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	}
 }
 
-// sendBatch waits for the next batch and writes its events, or returns the problem that ends the stream.
+// sendBatch waits for the next batch and writes its events, or returns the problem that ends the
+// stream.
 func (s *Server) sendBatch(ctx context.Context, q *feedRequest, stream FeedStream, w *eventWriter) *problem {
 	batch, err := stream.Next(ctx)
 	// This check follows the read, so it covers every value that the batch can contain.
@@ -193,12 +211,15 @@ func (s *Server) sendBatch(ctx context.Context, q *feedRequest, stream FeedStrea
 	if err != nil || s.isDraining() {
 		return s.feedProblem(err)
 	}
+
 	for i := range batch.Changes {
 		w.send(s.changeEvent(q, &batch.Changes[i]))
 	}
+
 	if batch.SnapshotEnd {
 		w.send(&client.FeedEventDocument{Type: client.FeedSnapshotEnd})
 	}
+
 	w.send(s.checkpointEvent(&batch.Checkpoint))
 	return nil
 }
@@ -208,6 +229,7 @@ func (s *Server) feedProblem(err error) *problem {
 	if s.isDraining() {
 		return feedStopping()
 	}
+
 	for _, row := range feedErrors {
 		if errors.Is(err, row.err) {
 			return &problem{kind: row.kind, detail: errorSentence(err) + row.advice}
@@ -221,9 +243,14 @@ func (s *Server) changeEvent(q *feedRequest, c *feed.Change) *client.FeedEventDo
 	if q.params.typed && q.record.Properties.Mode == datatype.Map && len(v.Live) > 0 {
 		v = s.typedView(&q.bucketInfo, c.Result.Object, true)
 	}
+
 	doc := &client.FeedEventDocument{
-		Type: client.FeedPut, KeyDocument: q.keyDocument(c.Key, &v), ETag: v.etag(c.Result.LastWrite), Fence: uint64(c.Result.Fence),
+		Type:        client.FeedPut,
+		KeyDocument: q.keyDocument(c.Key, &v),
+		ETag:        v.etag(c.Result.LastWrite),
+		Fence:       uint64(c.Result.Fence),
 	}
+
 	if len(v.Live) == 0 {
 		doc.Type = client.FeedDelete
 	}
@@ -232,23 +259,28 @@ func (s *Server) changeEvent(q *feedRequest, c *feed.Change) *client.FeedEventDo
 
 func (s *Server) checkpointEvent(c *feed.Checkpoint) *client.FeedEventDocument {
 	doc := &client.Checkpoint{
-		Cursor: c.Cursor, InSnapshot: c.InSnapshot, Through: client.Time{Time: c.Through},
-		LagSeconds: float64(c.Lag.Milliseconds()) / 1000, Unreachable: c.Unreachable,
+		Cursor:      c.Cursor,
+		InSnapshot:  c.InSnapshot,
+		Through:     client.Time{Time: c.Through},
+		LagSeconds:  float64(c.Lag.Milliseconds()) / 1000,
+		Unreachable: c.Unreachable,
 	}
+
 	if c.Blocked != nil {
 		doc.Blocked = blockedText(c.Blocked, s.opts.Cluster.Map())
 	}
 	return &client.FeedEventDocument{Type: client.FeedCheckpoint, Checkpoint: doc}
 }
 
-// blockedText describes why a feed cannot read a key or list the bucket, without the details that are
-// hidden from clients.
+// blockedText describes why a feed cannot read a key or list the bucket, without the details that
+// are hidden from clients.
 func blockedText(err error, m state.Map) string {
 	text := "cannot list the existing keys: "
 	if e, ok := errors.AsType[*feed.KeyError](err); ok {
 		text = fmt.Sprintf("cannot read key %q: ", e.Key)
 		err = e.Err
 	}
+
 	q, isQuorumError := errors.AsType[*coordinator.QuorumError](err)
 	switch {
 	case errors.Is(err, feed.ErrExpiryUnknown):
@@ -256,9 +288,11 @@ func blockedText(err error, m state.Map) string {
 	case !isQuorumError:
 		return text + replaceNodeIDs(m, causeText(err))
 	}
+
 	text += fmt.Sprintf("%d of %d required replicas responded", q.Received, q.Required)
 	for _, c := range q.Causes {
 		text += fmt.Sprintf("; %s: %s", nodeName(m, c.Node), replaceNodeIDs(m, causeText(c.Err)))
 	}
+
 	return text
 }

@@ -100,13 +100,16 @@ func feedBatch(cursor string, changes ...feed.Change) feed.Batch {
 func changeOf(key string, values ...string) feed.Change {
 	c := feed.Change{Key: key}
 	for i, v := range values {
-		c.View.Live = append(c.View.Live, object.Sibling{Dot: version.Dot{Actor: 1, Seq: uint64(i + 1)}, Value: []byte(v)})
+		c.View.Live = append(c.View.Live, object.Sibling{
+			Dot:   version.Dot{Actor: 1, Seq: uint64(i + 1)},
+			Value: []byte(v),
+		})
 	}
 	return c
 }
 
-// events validates the events of a finished stream against the OpenAPI document, and returns them with
-// a summary.
+// events validates the events of a finished stream against the OpenAPI document, and returns them
+// with a summary.
 func (a *answer) events() (docs []client.FeedEventDocument, summary string) {
 	a.t.Helper()
 	for line := range strings.Lines(string(a.want(200).body)) {
@@ -115,6 +118,7 @@ func (a *answer) events() (docs []client.FeedEventDocument, summary string) {
 		if err := json.Unmarshal([]byte(line), &doc); err != nil {
 			a.t.Fatal(err)
 		}
+
 		docs = append(docs, doc)
 		summary = summary + " " + string(doc.Type)
 		switch {
@@ -126,6 +130,7 @@ func (a *answer) events() (docs []client.FeedEventDocument, summary string) {
 			summary += ":" + doc.Key + doc.KeyBase64
 		}
 	}
+
 	return docs, strings.TrimSpace(summary)
 }
 
@@ -142,10 +147,14 @@ func (a *answer) wantEvents(want string) []client.FeedEventDocument {
 // because a node ends the stream of a client that has closed it.
 func (f *fixture) follow(method, query, body string, headers ...string) *answer {
 	f.t.Helper()
-	lines := append([]string{method + " " + testFeed + query + " HTTP/1.0", fmt.Sprint("Content-Length: ", len(body))}, headers...)
+	lines := append([]string{
+		method + " " + testFeed + query + " HTTP/1.0", fmt.Sprint("Content-Length: ", len(body)),
+	}, headers...)
+
 	request := strings.Join(lines, "\r\n") + "\r\n\r\n" + body
 	conn := f.dial()
 	defer conn.Close()
+
 	if _, err := io.WriteString(conn, request); err != nil {
 		f.t.Fatal(err)
 	}
@@ -158,25 +167,54 @@ func TestFeedEvents(t *testing.T) {
 	f.do("PUT", testKey, "one").want(204)
 	get := f.do("GET", testKey, "").want(200)
 	res, _ := f.kv.Get(t.Context(), coordinator.GetRequest{Bucket: "b", Key: "k"})
-	first := feedBatch("c1", feed.Change{Key: "k", Result: res, View: datatype.Read(datatype.Siblings, res.Object, 0)}, changeOf("\xff", "\xfe"))
+	first := feedBatch("c1", feed.Change{Key: "k", Result: res, View: datatype.Read(datatype.Siblings, res.Object, 0)},
+		changeOf("\xff", "\xfe"))
 	first.Checkpoint.InSnapshot = true
 	first.Changes[1].Result.Fence = 7
 	second := feedBatch("c2", changeOf("both", "a", ""), changeOf("gone"))
 	second.SnapshotEnd = true
-	second.Checkpoint = feed.Checkpoint{Cursor: "c2", Through: f.now.Now(), Lag: 1500 * time.Millisecond, Unreachable: []string{"n3"}, Blocked: &feed.KeyError{Key: "x", Err: &coordinator.QuorumError{
-		Required: 2, Received: 1, Causes: []coordinator.ReplicaError{{Node: nodeID(3), Err: fmt.Errorf("%w: /secret/path", store.ErrCorrupt)}},
-	}}}
+
+	second.Checkpoint = feed.Checkpoint{
+		Cursor:      "c2",
+		Through:     f.now.Now(),
+		Lag:         1500 * time.Millisecond,
+		Unreachable: []string{"n3"},
+		Blocked: &feed.KeyError{
+			Key: "x",
+			Err: &coordinator.QuorumError{
+				Required: 2,
+				Received: 1,
+				Causes: []coordinator.ReplicaError{{
+					Node: nodeID(3),
+					Err:  fmt.Errorf("%w: /secret/path", store.ErrCorrupt),
+				}},
+			},
+		},
+	}
+
 	fake.add(first, second, fmt.Errorf("%w: n3 was removed", feed.ErrExpired))
 
-	a := f.follow("GET", "", "").wantHeader("Content-Type", ndjsonType).wantHeader("X-Accel-Buffering", "no").wantHeader("Cache-Control", "no-store")
-	docs := a.wantEvents("snapshot_start put:k put:/w== checkpoint:c1 put:both delete:gone snapshot_end checkpoint:c2 error:410")
+	a := f.follow("GET", "", "").wantHeader("Content-Type", ndjsonType).wantHeader("X-Accel-Buffering", "no").
+		wantHeader("Cache-Control", "no-store")
+	docs := a.wantEvents(
+		"snapshot_start put:k put:/w== checkpoint:c1 put:both delete:gone snapshot_end checkpoint:c2 error:410",
+	)
+
 	if d := docs[1]; d.Value != "one" || d.ETag != get.header.Get("Etag") || d.Context != get.context() {
 		t.Errorf("the event %+v differs from a GET with %v", d, get.header)
 	}
-	if docs[2].Encoding != "base64" || docs[2].Fence != 7 || !docs[3].InSnapshot || len(docs[4].Siblings) != 2 || docs[5].ETag == "" || !strings.Contains(docs[8].Error.Detail, "n3 was removed") {
+
+	if docs[2].Encoding != "base64" ||
+		docs[2].Fence != 7 ||
+		!docs[3].InSnapshot ||
+		len(docs[4].Siblings) != 2 ||
+		docs[5].ETag == "" ||
+		!strings.Contains(docs[8].Error.Detail, "n3 was removed") {
 		t.Errorf("%s", a.body)
 	}
-	const checkpoint = `{"type":"checkpoint","cursor":"c2","through":"2026-11-02T10:00:00.125Z","lag_seconds":1.5,"unreachable":["n3"],"blocked":"cannot read key \"x\": 1 of 2 required replicas responded; n3: data is damaged on disk"}`
+
+	const checkpoint = `{"type":"checkpoint","cursor":"c2","through":"2026-11-02T10:00:00.125Z","lag_seconds":1.5,` +
+		`"unreachable":["n3"],"blocked":"cannot read key \"x\": 1 of 2 required replicas responded; n3: data is damaged on disk"}`
 	if !strings.Contains(string(a.body), checkpoint) {
 		t.Errorf("%s lacks %s", a.body, checkpoint)
 	}
@@ -185,9 +223,11 @@ func TestFeedEvents(t *testing.T) {
 	a = f.follow("GET", "?since=now", "", acceptSSE).wantHeader("Content-Type", "text/event-stream")
 	events := strings.Split(string(a.body), "\n\n")
 	if len(events) != 4 || !strings.HasPrefix(events[0], `data: {"type":"put"`) || strings.Contains(events[0], "\n") ||
-		events[1] != "id: c3\n"+`data: {"type":"checkpoint","cursor":"c3","lag_seconds":0}` || !strings.HasPrefix(events[2], `data: {"type":"error"`) {
+		events[1] != "id: c3\n"+`data: {"type":"checkpoint","cursor":"c3","lag_seconds":0}` ||
+		!strings.HasPrefix(events[2], `data: {"type":"error"`) {
 		t.Errorf("server-sent events: %q", events)
 	}
+
 	f.awaitWaiters(0)
 	if fake.open.Load() != 0 {
 		t.Error("a stream was not closed")
@@ -197,7 +237,9 @@ func TestFeedEvents(t *testing.T) {
 func TestBlockedNamesTheKeyAndTheCause(t *testing.T) {
 	key := strings.Repeat("\xff", store.MaxKeyBytes)
 	for cause, want := range map[error]string{
-		store.ErrCorrupt: "data is damaged on disk", coordinator.ErrInDoubt: "may have lost its latest write", feed.ErrExpiryUnknown: "clocks disagree",
+		store.ErrCorrupt:       "data is damaged on disk",
+		coordinator.ErrInDoubt: "may have lost its latest write",
+		feed.ErrExpiryUnknown:  "clocks disagree",
 	} {
 		text := blockedText(&feed.KeyError{Key: key, Err: cause}, state.Map{})
 		if !strings.Contains(text, fmt.Sprintf("%q", key)) || !strings.HasSuffix(text, want) {
@@ -223,12 +265,19 @@ func TestFeedRequests(t *testing.T) {
 			t.Errorf("%s %s with %s opened %+.80v", tc.method, tc.query, tc.header, got)
 		}
 	}
+
 	f.follow("GET", "?after=k", "").wantProblem(400, "bad-parameter", "a change feed accepts prefix, since, typed")
 	f.follow("GET", "", "{}").wantProblem(400, "bad-body", "POST")
 	f.follow("POST", "", `{"prefix":"p"}`).wantProblem(400, "bad-body", "Valid fields: since")
 	f.follow("POST", "?since=a", `{"since":"b"}`).wantProblem(400, "bad-parameter", "only once")
 	f.follow("GET", "", "", "Accept: text/html").wantProblem(406, "not-acceptable")
-	for err, kind := range map[error]problemKind{feed.ErrBadCursor: kindCursor, feed.ErrDisabled: kindNoFeed, feed.ErrUnavailable: kindFeedUnavailable, feed.ErrTooManyStreams: kindStreams} {
+
+	for err, kind := range map[error]problemKind{
+		feed.ErrBadCursor:      kindCursor,
+		feed.ErrDisabled:       kindNoFeed,
+		feed.ErrUnavailable:    kindFeedUnavailable,
+		feed.ErrTooManyStreams: kindStreams,
+	} {
 		serve(t, (&fakeFeed{openErr: err}).option).follow("GET", "", "").wantProblem(kind.status, kind.slug)
 	}
 }
@@ -237,17 +286,22 @@ func TestFeedGrants(t *testing.T) {
 	fake := newFakeFeed()
 	s := secure(t, certs.Require, fake.option)
 	s.http.Timeout = 10 * time.Second
+
 	ada := s.user("ada", time.Hour, "list b/a/", "read b/a", "list b/l", "read b/r")
 	for _, query := range []string{"", "?prefix=a", "?prefix=l", "?prefix=r", "?since=cursor"} {
 		s.ask("GET", testFeed+query, "", ada).want(403)
 	}
+
 	if fake.request.Load() != nil {
 		t.Error("a feed was opened without permission")
 	}
+
 	revokeGrant := func(user, grant string) {
 		s.change(func(c *registry.Change) { c.Revoke(user, client.ParseGrant(grant)) })
 	}
-	// The permission is lost while a batch is read. Neither its changes nor its checkpoint may be sent.
+
+	// The permission is lost while a batch is read. Neither its changes nor its checkpoint may be
+	// sent.
 	for _, tc := range []struct {
 		user   string
 		revoke func(header string)
@@ -255,7 +309,12 @@ func TestFeedGrants(t *testing.T) {
 		status string
 	}{
 		{"token", s.revoke, feedBatch("c2", changeOf("a/secret", "v")), "401"},
-		{"reader", func(string) { revokeGrant("reader", "read b/a/") }, feedBatch("c2", changeOf("a/secret", "v")), "403"},
+		{
+			"reader",
+			func(string) { revokeGrant("reader", "read b/a/") },
+			feedBatch("c2", changeOf("a/secret", "v")),
+			"403",
+		},
 		{"idle", func(string) { revokeGrant("idle", "list b/a/") }, feedBatch("c2"), "403"},
 	} {
 		header := s.user(tc.user, time.Hour, "list b/a/", "read b/a/")
@@ -293,28 +352,41 @@ func inEveryProtocol(t *testing.T, o Options, test func(*testing.T, *feedBubble)
 	for _, scheme := range []string{"http", "https"} {
 		t.Run(scheme, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := &feedBubble{fakeFeed: newFakeFeed(feedBatch("first")), t: t, url: scheme + "://127.0.0.1", metrics: prometheus.NewRegistry()}
+				b := &feedBubble{
+					fakeFeed: newFakeFeed(feedBatch("first")),
+					t:        t,
+					url:      scheme + "://127.0.0.1",
+					metrics:  prometheus.NewRegistry(),
+				}
+
 				o.KV = &memoryKV{now: time.Now}
 				o.Feeds = b.fakeFeed
 				o.Metrics = b.metrics
+
 				var config *tls.Config
 				if scheme == "https" {
 					ca := certstest.New(t)
 					var err error
-					o.Guard, err = auth.New(auth.Options{Certs: ca.Node("n1", certs.Accept), Logger: slog.New(slog.DiscardHandler)})
+					o.Guard, err = auth.New(auth.Options{
+						Certs:  ca.Node("n1", certs.Accept),
+						Logger: slog.New(slog.DiscardHandler),
+					})
 					if err != nil {
 						t.Fatal(err)
 					}
 					config = ca.Client("")
 				}
+
 				p, stop, served := bubble(t, o)
 				b.stop, b.http = stop, &http.Client{Transport: &http.Transport{
-					TLSClientConfig: config, ForceAttemptHTTP2: true,
+					TLSClientConfig:   config,
+					ForceAttemptHTTP2: true,
 					DialContext: func(context.Context, string, string) (net.Conn, error) {
 						conn, err := p.dial()
 						return stallingConn{conn, &b.stalled}, err
 					},
 				}}
+
 				test(t, b)
 				b.stalled.Store(false)
 				b.http.CloseIdleConnections()
@@ -348,37 +420,42 @@ func (b *feedBubble) metric(name string) (sum float64) {
 			}
 		}
 	}
+
 	return sum
 }
 
 // A quiet stream outlasts all of the server's timeouts, takes no ordinary slot, does not count as
 // latency, and ends as soon as the server starts to stop.
 func TestFeedAndServerLifetime(t *testing.T) {
-	inEveryProtocol(t, Options{MaxInflight: 1, MaxWaiters: 1, DrainDelay: 10 * time.Second}, func(t *testing.T, b *feedBubble) {
-		began := time.Now()
-		lines := b.get(testFeed+"?since=now", 200)
-		for i := range 60 {
-			line, err := lines.ReadString('\n')
-			at := time.Since(began).Truncate(time.Second)
-			if err != nil || !strings.Contains(line, `"checkpoint"`) || at != time.Duration(i)*5*time.Second {
-				t.Fatalf("event %d arrived after %v: %q, %v", i, at, line, err)
+	inEveryProtocol(t, Options{MaxInflight: 1, MaxWaiters: 1, DrainDelay: 10 * time.Second},
+		func(t *testing.T, b *feedBubble) {
+			began := time.Now()
+			lines := b.get(testFeed+"?since=now", 200)
+			for i := range 60 {
+				line, err := lines.ReadString('\n')
+				at := time.Since(began).Truncate(time.Second)
+				if err != nil || !strings.Contains(line, `"checkpoint"`) || at != time.Duration(i)*5*time.Second {
+					t.Fatalf("event %d arrived after %v: %q, %v", i, at, line, err)
+				}
 			}
-		}
-		b.get(testKey, 404)
-		b.get(testFeed, 503)
-		b.stop()
-		began = time.Now()
-		rest, err := io.ReadAll(lines)
-		if err != nil || time.Since(began) > 0 || !strings.Contains(string(rest), "This node is stopping") {
-			t.Errorf("%v after the stop, the stream ended with %q, %v", time.Since(began), rest, err)
-		}
-		if text, _ := io.ReadAll(b.get(testFeed, 503)); !strings.Contains(string(text), "This node is stopping") {
-			t.Errorf("a new stream got %s", text)
-		}
-		if sum := b.metric("starling_http_request_duration_seconds"); sum > 1 {
-			t.Errorf("the stream counts as %v s of latency", sum)
-		}
-	})
+
+			b.get(testKey, 404)
+			b.get(testFeed, 503)
+			b.stop()
+			began = time.Now()
+
+			rest, err := io.ReadAll(lines)
+			if err != nil || time.Since(began) > 0 || !strings.Contains(string(rest), "This node is stopping") {
+				t.Errorf("%v after the stop, the stream ended with %q, %v", time.Since(began), rest, err)
+			}
+
+			if text, _ := io.ReadAll(b.get(testFeed, 503)); !strings.Contains(string(text), "This node is stopping") {
+				t.Errorf("a new stream got %s", text)
+			}
+			if sum := b.metric("starling_http_request_duration_seconds"); sum > 1 {
+				t.Errorf("the stream counts as %v s of latency", sum)
+			}
+		})
 }
 
 func largeBatch() feed.Batch {
@@ -391,14 +468,17 @@ func TestFeedDropsOnlyStalledClients(t *testing.T) {
 		b.stalled.Store(true)
 		b.add(largeBatch())
 		time.Sleep(stallTimeout - time.Second)
+
 		held := b.metric("starling_http_inflight_bytes") + b.metric("starling_http_inflight_requests")
 		if b.open.Load() != 1 || held != 0 {
 			t.Fatalf("before the timeout, %d streams are open and hold %v", b.open.Load(), held)
 		}
+
 		time.Sleep(stallTimeout + 10*time.Second)
 		if b.open.Load() != 0 {
 			t.Fatal("the stream of a stalled client is still open")
 		}
+
 		b.stalled.Store(false)
 		if text, err := io.ReadAll(lines); err == nil || strings.Contains(string(text), `"after"`) {
 			t.Errorf("the stream ended in %v, or with a checkpoint that covers an unsent event", err)
@@ -447,7 +527,8 @@ func (w *failingWriter) Flush() {}
 func TestCheckpointNeverCoversAnUnsentEvent(t *testing.T) {
 	f := serve(t, newFakeFeed(largeBatch(), feed.ErrExpired).option)
 	w := httptest.NewRecorder()
-	f.server.Handler().ServeHTTP(&failingWriter{ResponseWriter: w, failAt: 2}, httptest.NewRequest("GET", testFeed, nil))
+	f.server.Handler().ServeHTTP(&failingWriter{ResponseWriter: w, failAt: 2},
+		httptest.NewRequest("GET", testFeed, nil))
 	if text := w.Body.String(); w.Code != 200 || strings.Contains(text, "checkpoint") {
 		t.Errorf("status %d; the stream ends with %s", w.Code, text[max(0, len(text)-400):])
 	}
@@ -458,6 +539,7 @@ func TestChangesProperty(t *testing.T) {
 	for _, value := range []string{`true`, `86400`, `"0s"`, `"999ms"`, `"366d"`} {
 		f.do("PUT", "/v1/buckets/b?confirm=b", `{"changes":`+value+`}`).wantProblem(400, "bad-body", "from 1s to 365d")
 	}
+
 	for value, want := range map[string]time.Duration{`"7d"`: 7 * 24 * time.Hour, "null": 0} {
 		var b client.Bucket
 		a := f.do("PUT", "/v1/buckets/b?confirm=b", `{"changes":`+value+`}`).want(200)

@@ -39,27 +39,38 @@ func (c *layoutCache) get(m state.Map) (*layout, error) {
 	hash := m.Hash()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.last != nil && c.last.hash == hash {
 		return c.last, nil
 	}
+
 	var prev *ring.View
 	if c.last != nil {
 		prev = c.last.view
 	}
+
 	view, err := m.ViewFrom(prev)
 	if err != nil {
 		return nil, err
 	}
+
 	c.last = newLayout(m, view, hash)
 	return c.last, nil
 }
 
 func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
-	l := &layout{hash: hash, view: view, ownedCount: make([]int, len(m.Members)), pendingCount: make([]int, len(m.Members))}
+	l := &layout{
+		hash:         hash,
+		view:         view,
+		ownedCount:   make([]int, len(m.Members)),
+		pendingCount: make([]int, len(m.Members)),
+	}
+
 	index := make(map[ring.NodeID]int, len(m.Members))
 	for i, r := range m.Members {
 		index[r.ID] = i
 	}
+
 	indices := func(ids []ring.NodeID, count []int) []uint16 {
 		list := make([]uint16, len(ids))
 		for i, id := range ids {
@@ -68,6 +79,7 @@ func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
 		}
 		return list
 	}
+
 	partitions := view.Ring().Config().Partitions
 	l.owners = make([][]uint16, partitions)
 	l.pending = make([][]uint16, partitions)
@@ -75,6 +87,7 @@ func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
 		pl := view.Placement(p)
 		l.owners[p], l.pending[p] = indices(pl.Owners, l.ownedCount), indices(pl.Pending, l.pendingCount)
 	}
+
 	return l
 }
 
@@ -85,21 +98,36 @@ func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
+
 	m := s.opts.Cluster.Map()
 	l, err := s.layouts.get(m)
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
+
 	doc := client.Ring{
-		Partitions: int(m.Settings.Partitions), Replicas: int(m.Settings.Replicas), Hash: hashName, MapHash: hexHash(l.hash),
-		Members: make([]client.RingMember, len(m.Members)), Owners: l.owners, Pending: l.pending,
+		Partitions: int(m.Settings.Partitions),
+		Replicas:   int(m.Settings.Replicas),
+		Hash:       hashName,
+		MapHash:    hexHash(l.hash),
+		Members:    make([]client.RingMember, len(m.Members)),
+		Owners:     l.owners,
+		Pending:    l.pending,
 	}
+
 	for i, mem := range m.Members {
 		doc.Members[i] = client.RingMember{
-			Name: mem.Name, ID: mem.ID.String(), HTTP: mem.HTTP, Zone: mem.Zone, Weight: int(mem.Weight),
-			State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID), Owns: l.ownedCount[i],
+			Name:   mem.Name,
+			ID:     mem.ID.String(),
+			HTTP:   mem.HTTP,
+			Zone:   mem.Zone,
+			Weight: int(mem.Weight),
+			State:  mem.State.String(),
+			Alive:  s.opts.Cluster.Alive(mem.ID),
+			Owns:   l.ownedCount[i],
 		}
 	}
+
 	// The ETag is weak because the members' liveness can change while the map stays the same.
 	etag := `W/"` + doc.MapHash + `"`
 	h := w.Header()
@@ -109,6 +137,7 @@ func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
+
 	writeJSON(w, http.StatusOK, doc)
 	return nil
 }
@@ -118,18 +147,27 @@ func (s *Server) getKeyRing(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	// Read the view before the map, so that the map contains every member of the view.
 	view := s.opts.Cluster.View()
 	if view == nil {
 		return s.notReady(opAdmin)
 	}
+
 	m := s.opts.Cluster.Map()
 	partition := ring.Partition(m.Buckets.Find(bucket).StoredName(), key, view.Ring().Config().Partitions)
 	pl := view.Placement(partition)
-	doc := client.Placement{Partition: partition, Owners: nodeNames(m, pl.Owners), Pending: nodeNames(m, pl.Pending), Fallbacks: []string{}}
+	doc := client.Placement{
+		Partition: partition,
+		Owners:    nodeNames(m, pl.Owners),
+		Pending:   nodeNames(m, pl.Pending),
+		Fallbacks: []string{},
+	}
+
 	for id := range view.Fallbacks(partition) {
 		doc.Fallbacks = append(doc.Fallbacks, nodeName(m, id))
 	}
+
 	w.Header()["Cache-Control"] = noCache
 	writeJSON(w, http.StatusOK, doc)
 	return nil
@@ -148,10 +186,12 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	m := s.opts.Cluster.Map()
 	doc := client.Cluster{Node: s.opts.Name, Members: make([]client.Member, len(m.Members))}
 	owned := make([]int, len(m.Members))
 	pending := make([]int, len(m.Members))
+
 	if m.Settings.IsZero() {
 		doc.MapHash = hexHash(m.Hash())
 		if err := s.opts.Ready(); err != nil {
@@ -162,28 +202,48 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 		if err != nil {
 			return s.problemOf(err, false, m)
 		}
+
 		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
 		doc.Partitions = int(m.Settings.Partitions)
 		doc.Replicas = int(m.Settings.Replicas)
 		owned, pending = l.ownedCount, l.pendingCount
+
 		for f := range state.Supported().All() {
 			doc.Features = append(doc.Features, client.Feature{
-				Name: f.String(), Permanent: f.IsPermanent(), Required: m.Required.Has(f), UnsupportedBy: m.MembersLacking(f),
+				Name:          f.String(),
+				Permanent:     f.IsPermanent(),
+				Required:      m.Required.Has(f),
+				UnsupportedBy: m.MembersLacking(f),
 			})
 		}
 	}
+
 	for i, mem := range m.Members {
 		status, responded := statuses[mem.ID]
 		doc.Members[i] = client.Member{
-			Name: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Alive: s.opts.Cluster.Alive(mem.ID),
-			HTTP: mem.HTTP, RPC: mem.RPC, Gossip: mem.Gossip, Zone: mem.Zone, Weight: int(mem.Weight),
-			Boot: mem.Boot, Version: fmt.Sprintf("%d.%d", mem.Version>>32, uint32(mem.Version)),
-			InSync: owned[i], Pending: pending[i], Responded: responded, Hints: status.Hints, Peer: peers[mem.ID],
+			Name:      mem.Name,
+			ID:        mem.ID.String(),
+			State:     mem.State.String(),
+			Alive:     s.opts.Cluster.Alive(mem.ID),
+			HTTP:      mem.HTTP,
+			RPC:       mem.RPC,
+			Gossip:    mem.Gossip,
+			Zone:      mem.Zone,
+			Weight:    int(mem.Weight),
+			Boot:      mem.Boot,
+			Version:   fmt.Sprintf("%d.%d", mem.Version>>32, uint32(mem.Version)),
+			InSync:    owned[i],
+			Pending:   pending[i],
+			Responded: responded,
+			Hints:     status.Hints,
+			Peer:      peers[mem.ID],
 		}
+
 		if responded {
 			addMemberStatus(&doc.Members[i], &status, m)
 		}
 	}
+
 	w.Header()["Cache-Control"] = noCache
 	writeJSON(w, http.StatusOK, doc)
 	return nil
@@ -193,28 +253,40 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 func addMemberStatus(d *client.Member, status *coordinator.NodeStatus, m state.Map) {
 	d.HintBytes, d.Draining, d.Leaving = &status.HintBytes, &status.Draining, replaceNodeIDs(m, status.Leaving)
 	if status.Pending > 0 {
-		d.Transfer = &client.Transfer{Pending: status.Pending, BytesDone: status.TransferDone, BytesTotal: status.TransferTotal}
+		d.Transfer = &client.Transfer{
+			Pending:    status.Pending,
+			BytesDone:  status.TransferDone,
+			BytesTotal: status.TransferTotal,
+		}
 	}
 }
 
 // pollMembers collects the status that each member reports, and this node's connection statistics
 // for each peer.
-func (s *Server) pollMembers(ctx context.Context) (map[ring.NodeID]coordinator.NodeStatus, map[ring.NodeID]*client.Peer, *problem) {
+func (s *Server) pollMembers(
+	ctx context.Context,
+) (map[ring.NodeID]coordinator.NodeStatus, map[ring.NodeID]*client.Peer, *problem) {
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return nil, nil, p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
+
 	statuses := s.opts.Diagnostics.Statuses(ctx)
 	peers := make(map[ring.NodeID]*client.Peer)
 	for _, p := range s.opts.Diagnostics.Peers() {
 		peers[p.Node] = &client.Peer{
-			Usable: p.Usable, Breaker: p.Breaker.String(), InFlight: p.InFlight,
-			ReadP95MS: milliseconds(p.ReadP95), WriteP95MS: milliseconds(p.WriteP95),
+			Usable:     p.Usable,
+			Breaker:    p.Breaker.String(),
+			InFlight:   p.InFlight,
+			ReadP95MS:  milliseconds(p.ReadP95),
+			WriteP95MS: milliseconds(p.WriteP95),
 		}
 	}
+
 	delete(peers, s.opts.Self)
 	return statuses, peers, nil
 }

@@ -22,6 +22,7 @@ func TestRing(t *testing.T) {
 	joining, _ := m.Member(nodeID(5))
 	joining.State, joining.InSync = state.Joining, state.Bits(nil).With(0)
 	f.cluster.set(t, m.With(joining))
+
 	a := f.do("GET", "/v1/ring", "").want(200)
 	var doc client.Ring
 	a.decode(&doc)
@@ -29,6 +30,7 @@ func TestRing(t *testing.T) {
 		len(doc.Owners) != testPartitions || len(doc.Pending) != testPartitions {
 		t.Fatalf("%s", a.body)
 	}
+
 	owns := make([]int, 5)
 	pending := 0
 	for p := range doc.Owners {
@@ -37,21 +39,26 @@ func TestRing(t *testing.T) {
 		}
 		pending += len(doc.Pending[p])
 	}
+
 	if pending == 0 {
 		t.Error("nothing is pending")
 	}
+
 	for i, mem := range doc.Members {
 		if mem.Owns != owns[i] || mem.Alive != (mem.Name != "n4") || mem.ID != nodeID(byte(i+1)).String() ||
-			(mem.State == "joining") != (mem.Name == "n5") || mem.HTTP != "127.0.0.1:47"+mem.Name[1:]+"0" || mem.Weight != 100 {
+			(mem.State == "joining") != (mem.Name == "n5") ||
+			mem.HTTP != "127.0.0.1:47"+mem.Name[1:]+"0" || mem.Weight != 100 {
 			t.Errorf("member %d: %+v; it owns %d", i, mem, owns[i])
 		}
 	}
+
 	for _, key := range []string{"a", "a/b", "c", "d", "\x00"} {
 		p := ring.Partition("b", key, doc.Partitions)
 		path := key
 		if key == "\x00" {
 			path = "%00"
 		}
+
 		var one client.Placement
 		f.do("GET", "/v1/ring/b/"+path, "").want(200).decode(&one)
 		names := func(indices []uint16) (names []string) {
@@ -60,11 +67,14 @@ func TestRing(t *testing.T) {
 			}
 			return names
 		}
+
 		all := slices.Concat(one.Owners, one.Pending, one.Fallbacks)
 		slices.Sort(all)
-		if one.Partition != p || !slices.Equal(one.Owners, names(doc.Owners[p])) || !slices.Equal(one.Pending, names(doc.Pending[p])) ||
+		if one.Partition != p || !slices.Equal(one.Owners, names(doc.Owners[p])) ||
+			!slices.Equal(one.Pending, names(doc.Pending[p])) ||
 			!slices.Equal(all, []string{"n1", "n2", "n3", "n4", "n5"}) {
-			t.Errorf("key %q: %+v, want partition %d, owners %v, pending %v", key, one, p, names(doc.Owners[p]), names(doc.Pending[p]))
+			t.Errorf("key %q: %+v, want partition %d, owners %v, pending %v",
+				key, one, p, names(doc.Owners[p]), names(doc.Pending[p]))
 		}
 	}
 }
@@ -79,14 +89,17 @@ func TestRingETag(t *testing.T) {
 	if tag != `W/"`+doc.MapHash+`"` {
 		t.Errorf("tag %s of the map %s", tag, doc.MapHash)
 	}
+
 	for _, have := range []string{tag, `"` + doc.MapHash + `"`, "*"} {
 		f.do("GET", "/v1/ring", "", "If-None-Match: "+have).want(304).wantHeader("Etag", tag).wantBody("")
 	}
+
 	f.do("HEAD", "/v1/ring", "").want(200).wantHeader("Etag", tag)
 	m := testMap()
 	leaving, _ := m.Member(nodeID(2))
 	leaving.State = state.Leaving
 	f.cluster.set(t, m.With(leaving))
+
 	b := f.do("GET", "/v1/ring", "", "If-None-Match: "+tag).want(200)
 	if b.header.Get("Etag") == tag {
 		t.Error("the tag of another map is the same")
@@ -104,25 +117,30 @@ func TestCluster(t *testing.T) {
 	f.cluster.dead[nodeID(2)] = true
 	var doc client.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
-	if doc.ID != "c1000000000000000000000000000000" || doc.MapHash != hexHash(m.Hash()) || doc.Partitions != testPartitions ||
+	if doc.ID != "c1000000000000000000000000000000" ||
+		doc.MapHash != hexHash(m.Hash()) || doc.Partitions != testPartitions ||
 		doc.Replicas != 3 || doc.Node != "n1" || len(doc.Members) != 5 {
 		t.Fatalf("%+v", doc)
 	}
+
 	settled := 0
 	for _, mem := range doc.Members {
 		id, err := ring.ParseNodeID(mem.ID)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := f.cluster.View().Ring().Load(id)
 		if mem.Name == "n5" && (mem.InSync != 0 || mem.Pending != want || want == 0) {
 			t.Errorf("%+v, a target of %d", mem, want)
 		}
-		if mem.Name != "n5" && (mem.Pending != 0 || mem.InSync == 0) || mem.Alive != (mem.Name != "n2") || mem.Version != "3.1" || mem.Boot != 3 || mem.RPC == "" {
+		if mem.Name != "n5" && (mem.Pending != 0 || mem.InSync == 0) ||
+			mem.Alive != (mem.Name != "n2") || mem.Version != "3.1" || mem.Boot != 3 || mem.RPC == "" {
 			t.Errorf("%+v", mem)
 		}
 		settled += mem.InSync
 	}
+
 	if settled != 3*testPartitions {
 		t.Errorf("%d partitions are settled, want %d", settled, 3*testPartitions)
 	}
@@ -139,11 +157,14 @@ func TestClusterTransfers(t *testing.T) {
 			nodeID(4): {Leaving: "3 hints for " + nodeID(5).String()},
 		}
 	}}
+
 	f := serve(t, func(o *Options) { o.Diagnostics = d })
 	var doc client.Cluster
 	f.do("GET", "/v1/cluster", "").want(200).decode(&doc)
+
 	for i, want := range []client.Member{
-		{}, {Transfer: &client.Transfer{Pending: 5, BytesDone: 300, BytesTotal: 900}}, {Transfer: &client.Transfer{Pending: 1}}, {Leaving: "3 hints for n5"}, {},
+		{}, {Transfer: &client.Transfer{Pending: 5, BytesDone: 300, BytesTotal: 900}},
+		{Transfer: &client.Transfer{Pending: 1}}, {Leaving: "3 hints for n5"}, {},
 	} {
 		if got := doc.Members[i]; !reflect.DeepEqual(got.Transfer, want.Transfer) || got.Leaving != want.Leaving {
 			t.Errorf("%s: %+v, leaving %q", got.Name, got.Transfer, got.Leaving)
@@ -156,6 +177,7 @@ func TestBeforeJoin(t *testing.T) {
 	f := serve(t, func(o *Options) {
 		o.Ready = func() error { return errors.New("node: not joined: 3 join addresses asked") }
 	})
+
 	f.cluster.m = state.Map{}
 	f.cluster.view = nil
 	for _, method := range []string{"GET", "PUT", "DELETE"} {
@@ -164,6 +186,7 @@ func TestBeforeJoin(t *testing.T) {
 			t.Errorf("%s: %v", method, doc)
 		}
 	}
+
 	f.do("HEAD", testKey, "").want(503).wantHeader("Retry-After", "1")
 	f.do("GET", "/v1/ring", "").wantProblem(503, "not-ready")
 	f.do("GET", "/v1/ring/b/k", "").wantProblem(503, "not-ready")

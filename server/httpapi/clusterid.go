@@ -2,8 +2,9 @@ package httpapi
 
 import "net/http"
 
-// hCluster holds the ID of the node's cluster in a response, and the ID that the client expects in a
-// request. A cluster recognizes only the retries of its own writes, so a client must not retry at another.
+// hCluster holds the ID of the node's cluster in a response, and the ID that the client expects in
+// a request. A cluster recognizes only the retries of its own writes, so a client must not retry at
+// another.
 const hCluster = "X-Starling-Cluster"
 
 var kindWrongCluster = problemKind{421, "wrong-cluster", "The node belongs to another cluster", false}
@@ -14,13 +15,17 @@ type clusterHeader struct {
 	value []string
 }
 
-// withClusterID returns a handler that sets hCluster, and calls next unless the request is meant for
-// another cluster. A node that has not joined a cluster neither checks nor sets the header.
+// withClusterID returns a handler that sets hCluster, and calls next unless the request is meant
+// for another cluster. A node that has not joined a cluster neither checks nor sets the header.
 func (s *Server) withClusterID(next http.Handler) http.Handler {
 	reject := s.wrapAdmin(forAnyone, func(w http.ResponseWriter, _ *http.Request) *problem {
-		return &problem{kind: &kindWrongCluster, detail: "This node belongs to cluster " + w.Header().Get(hCluster) +
-			", but the client has been using another cluster. Give each client the endpoints of only one cluster."}
+		return &problem{
+			kind: &kindWrongCluster,
+			detail: "This node belongs to cluster " + w.Header().Get(hCluster) +
+				", but the client has been using another cluster. Give each client the endpoints of only one cluster.",
+		}
 	}, func(string) *problem { return nil })
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if settings := s.opts.Cluster.Map().Settings; !settings.IsZero() {
 			own := s.clusterHeader.Load()
@@ -28,6 +33,7 @@ func (s *Server) withClusterID(next http.Handler) http.Handler {
 				own = &clusterHeader{settings.Cluster, []string{clusterID(settings)}}
 				s.clusterHeader.Store(own)
 			}
+
 			w.Header()[hCluster] = own.value
 			if expected := r.Header[hCluster]; len(expected) > 0 && expected[0] != own.value[0] {
 				reject(w, r)

@@ -51,32 +51,50 @@ func (q *keyRequest) readMatch(name string) (m register.Match, _ *problem) {
 	case !given:
 		return m, nil
 	case q.op == opBatch:
-		return m, badHeader(name, name+" applies to a single key and cannot be used with a batch. In a bucket with conflicts=linearizable, each operation's context acts as its condition.")
+		return m, badHeader(name,
+			name+
+				" applies to a single key and cannot be used with a batch. In a bucket with conflicts=linearizable, "+
+				"each operation's context acts as its condition.")
 	case !q.isLinearizable():
-		return m, badHeader(name, fmt.Sprintf("%s requires a bucket with conflicts=linearizable, but %s has conflicts=%s. Its replicas accept writes independently, so no node can check a condition. Create a bucket with \"starling bucket create NAME --conflicts linearizable\", or send the X-Starling-Context of your last read instead.", name, q.bucket, q.record.Properties.Mode))
+		return m, badHeader(name, fmt.Sprintf(
+			"%s requires a bucket with conflicts=linearizable, but %s has conflicts=%s. "+
+				"Its replicas accept writes independently, so no node can check a condition. "+
+				"Create a bucket with \"starling bucket create NAME --conflicts linearizable\", "+
+				"or send the X-Starling-Context of your last read instead.",
+			name, q.bucket, q.record.Properties.Mode))
 	case q.hasContext && q.op.isWrite():
-		return m, badHeader(name, hContext+" and "+name+" cannot be used together, because both are conditions in a linearizable bucket.")
+		return m, badHeader(name,
+			hContext+" and "+name+" cannot be used together, because both are conditions in a linearizable bucket.")
 	}
+
 	list := strings.Join(lines, ",")
 	if list == "*" {
 		return register.Match{Any: true}, nil
 	}
+
 	for item := range strings.SplitSeq(list, ",") {
 		// RFC 9110 requires strong comparison for If-Match, but a proxy that compresses a response
 		// marks its ETag as weak. The tag still names exactly one version of the key.
 		tag := strings.TrimPrefix(strings.TrimSpace(item), "W/")
 		if len(tag) < 2 || tag[0] != '"' || tag[len(tag)-1] != '"' || len(m.Versions) == register.MaxVersions {
-			return m, badHeader(name, fmt.Sprintf(`%s must be * or a list of up to %d quoted ETags, such as "4294967552".`, name, register.MaxVersions))
+			return m, badHeader(name, fmt.Sprintf(
+				`%s must be * or a list of up to %d quoted ETags, such as "4294967552".`,
+				name, register.MaxVersions))
 		}
 		if suffixed := suffixedTag.FindStringSubmatch(tag); suffixed != nil {
-			return m, badHeader(name, fmt.Sprintf(`A proxy that compresses responses has appended %q to the ETag in %s, so it can never match. Send "%s" instead, or configure the proxy not to change ETags.`, suffixed[2], name, suffixed[1]))
+			return m, badHeader(name, fmt.Sprintf(
+				`A proxy that compresses responses has appended %q to the ETag in %s, so it can never match. `+
+					`Send "%s" instead, or configure the proxy not to change ETags.`,
+				suffixed[2], name, suffixed[1]))
 		}
+
 		n, _ := strconv.ParseUint(tag[1:len(tag)-1], 10, 64)
 		if versionTag(register.Ballot(n)) != tag {
 			n = 0 // Version 0 never matches.
 		}
 		m.Versions = append(m.Versions, register.Ballot(n))
 	}
+
 	return m, nil
 }
 
@@ -96,6 +114,7 @@ func conditionalOpID(c register.Condition, op object.OpID) object.OpID {
 	if !c.IsSet() {
 		return op
 	}
+
 	b := append([]byte(nil), op[:]...)
 	for _, m := range [...]register.Match{c.Match, c.NoneMatch} {
 		b = append(strconv.AppendBool(b, m.Any), byte(len(m.Versions)))
@@ -103,6 +122,7 @@ func conditionalOpID(c register.Condition, op object.OpID) object.OpID {
 			b = binary.BigEndian.AppendUint64(b, uint64(v))
 		}
 	}
+
 	sum := sha256.Sum256(b)
 	return object.OpID(sum[:])
 }
@@ -118,10 +138,19 @@ func setFence(h http.Header, fence register.Ballot) {
 
 func conditionFailed(found *coordinator.ConditionError) *problem {
 	if found.Version == 0 {
-		return &problem{kind: &kindCondition, detail: "The condition was not met: the key has no value. Nothing was written."}
+		return &problem{
+			kind:   &kindCondition,
+			detail: "The condition was not met: the key has no value. Nothing was written.",
+		}
 	}
+
 	tag := versionTag(found.Version)
-	return &problem{kind: &kindCondition, etag: tag, fence: found.Fence, detail: "The condition was not met: the key's current ETag is " + tag + ". Nothing was written."}
+	return &problem{
+		kind:   &kindCondition,
+		etag:   tag,
+		fence:  found.Fence,
+		detail: "The condition was not met: the key's current ETag is " + tag + ". Nothing was written.",
+	}
 }
 
 // checkCanBecomeLinearizable rejects a bucket that has keys, because they would be left behind in
@@ -130,6 +159,7 @@ func conditionFailed(found *coordinator.ConditionError) *problem {
 func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Record) *problem {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
 	switch current := s.opts.Cluster.Map(); {
 	case current.Buckets.Find(old.Name).Declared: // A concurrent request has declared the bucket.
@@ -137,9 +167,15 @@ func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Reco
 	case err != nil:
 		return s.problemOf(err, false, current)
 	case !empty:
-		return &problem{kind: &kindMode, detail: fmt.Sprintf(
-			"The bucket %s has keys, and only an empty bucket can become linearizable. Drop it first, or export it and import the data into another bucket. Nothing changed.", old.Name)}
+		return &problem{
+			kind: &kindMode,
+			detail: fmt.Sprintf(
+				"The bucket %s has keys, and only an empty bucket can become linearizable. "+
+					"Drop it first, or export it and import the data into another bucket. Nothing changed.",
+				old.Name),
+		}
 	}
+
 	return nil
 }
 
@@ -147,13 +183,16 @@ func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), changeTimeout)
 	defer cancel()
+
 	partitions, pending, err := s.opts.Buckets.AcceptLoss(ctx)
 	if err != nil {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
@@ -162,5 +201,9 @@ func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
 		s.opts.Logger.Warn("data loss was accepted by an administrator", "partitions", partitions, "from", r.RemoteAddr)
 		s.recordAction(r, "accepted the loss in %s", words.Count(partitions, "partition"))
 	}
-	return respondNoStore(w, client.AcceptedLoss{Partitions: partitions, Pending: nodeNames(s.opts.Cluster.Map(), pending)})
+
+	return respondNoStore(w, client.AcceptedLoss{
+		Partitions: partitions,
+		Pending:    nodeNames(s.opts.Cluster.Map(), pending),
+	})
 }

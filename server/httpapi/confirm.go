@@ -28,5 +28,8 @@ func checkConfirm(r *http.Request, name, reason string) *problem {
 	if query := r.URL.Query(); query.Has("confirm") && query.Get("confirm") == name {
 		return nil
 	}
-	return badParameter("confirm", fmt.Sprintf("%s, so it requires ?confirm=%s. If you meant to address a key, your HTTP client has removed \".\" or \"..\" from the path: send the path unchanged, or use a batch. Nothing changed.", reason, url.QueryEscape(truncate(name))))
+	return badParameter("confirm", fmt.Sprintf(
+		"%s, so it requires ?confirm=%s. If you meant to address a key, your HTTP client has removed \".\" or \"..\" "+
+			"from the path: send the path unchanged, or use a batch. Nothing changed.",
+		reason, url.QueryEscape(truncate(name))))
 }

@@ -35,8 +35,10 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
 		stored, token = q.bucket+incarnationMark+incarnation, sealed
 	}
+
 	s := takeSealer(q.cluster.Settings.Secret[:])
 	defer sealers.Put(s)
+
 	c, err := s.Open(stored, key, token)
 	if err != nil || stored != q.stored {
 		return nil, err

@@ -31,27 +31,33 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 	if p != nil {
 		return p
 	}
+
 	stale, p := boolParameter(query, "stale", false)
 	if p != nil {
 		return p
 	}
+
 	// Read the view before the map, so that the map contains every member of the view.
 	view := s.opts.Cluster.View()
 	if view == nil {
 		return s.notReady(opAdmin)
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
+
 	reports, missing := s.opts.Convergence.Reports(ctx)
 	table := newConvergenceTable(view)
 	for node, report := range reports {
 		table.add(node, &report)
 	}
+
 	doc := newConvergenceDoc(table, s.opts.Cluster.Map(), missing, pairFilter{none: !pairs, staleOnly: stale})
 	doc.Node = s.opts.Name
 	return respondNoStore(w, doc)
@@ -59,11 +65,19 @@ func (s *Server) getConvergence(w http.ResponseWriter, r *http.Request) *problem
 
 // newConvergenceDoc builds the response from the merged reports in m, replacing node IDs with
 // names.
-func newConvergenceDoc(m *convergenceTable, members state.Map, missing []ring.NodeID, listed pairFilter) *client.Convergence {
+func newConvergenceDoc(
+	m *convergenceTable, members state.Map, missing []ring.NodeID, listed pairFilter,
+) *client.Convergence {
 	doc := &client.Convergence{
-		Partitions: len(m.first) - 1, PairsTotal: len(m.pairs), Unreachable: nodeNames(members, m.unresponsive(members, missing)),
-		Bootstrapping: m.bootstrapping, Hints: m.hints, Tombstones: m.tombstones, PurgeBlockers: []client.PurgeBlocker{},
+		Partitions:    len(m.first) - 1,
+		PairsTotal:    len(m.pairs),
+		Unreachable:   nodeNames(members, m.unresponsive(members, missing)),
+		Bootstrapping: m.bootstrapping,
+		Hints:         m.hints,
+		Tombstones:    m.tombstones,
+		PurgeBlockers: []client.PurgeBlocker{},
 	}
+
 	var oldest time.Duration
 	doc.Stale, doc.Unproven, oldest = m.count()
 	if doc.Unproven == 0 {
@@ -72,10 +86,15 @@ func newConvergenceDoc(m *convergenceTable, members state.Map, missing []ring.No
 	if len(m.responded) > 0 && !m.neverScrubbed {
 		doc.VerifiedSecondsAgo = seconds(m.scrubAge)
 	}
+
 	doc.Converged = doc.Stale == 0 && len(doc.Unreachable) == 0 && doc.Hints == 0 && doc.Bootstrapping == 0
 	for _, b := range m.purgeBlockers() {
-		doc.PurgeBlockers = append(doc.PurgeBlockers, client.PurgeBlocker{Node: nodeName(members, b.Node), Reason: replaceNodeIDs(members, errorText(errors.New(b.Reason)))})
+		doc.PurgeBlockers = append(doc.PurgeBlockers, client.PurgeBlocker{
+			Node:   nodeName(members, b.Node),
+			Reason: replaceNodeIDs(members, errorText(errors.New(b.Reason))),
+		})
 	}
+
 	slices.Sort(doc.Unreachable)
 	if !listed.none {
 		doc.Pairs = m.list(members, listed.staleOnly)
@@ -92,7 +111,13 @@ func (m *convergenceTable) list(members state.Map, staleOnly bool) []client.Conv
 			if staleOnly && pair.hasValidProof() {
 				continue
 			}
-			d := client.ConvergencePair{Partition: p, A: nodeName(members, pair.a), B: nodeName(members, pair.b), Valid: pair.hasValidProof()}
+
+			d := client.ConvergencePair{
+				Partition: p,
+				A:         nodeName(members, pair.a),
+				B:         nodeName(members, pair.b),
+				Valid:     pair.hasValidProof(),
+			}
 			if d.A > d.B {
 				d.A, d.B = d.B, d.A
 			}
@@ -101,8 +126,12 @@ func (m *convergenceTable) list(members state.Map, staleOnly bool) []client.Conv
 			}
 			list = append(list, d)
 		}
-		slices.SortFunc(list[from:], func(x, y client.ConvergencePair) int { return strings.Compare(x.A+"\x00"+x.B, y.A+"\x00"+y.B) })
+
+		slices.SortFunc(list[from:], func(x, y client.ConvergencePair) int {
+			return strings.Compare(x.A+"\x00"+x.B, y.A+"\x00"+y.B)
+		})
 	}
+
 	return list
 }
 
@@ -118,6 +147,7 @@ func boolParameter(query map[string][]string, name string, defaultValue bool) (b
 	if len(query[name]) == 0 {
 		return defaultValue, nil
 	}
+
 	switch value := query[name][0]; value {
 	case "true", "false":
 		return value == "true", nil
@@ -184,6 +214,7 @@ func newConvergenceTable(view *ring.View) *convergenceTable {
 		}
 		m.first[p+1] = len(m.pairs)
 	}
+
 	return m
 }
 
@@ -198,6 +229,7 @@ func (m *convergenceTable) add(node ring.NodeID, r *antientropy.Report) {
 			p.merge(side, reported)
 		}
 	}
+
 	m.blockers = append(m.blockers, r.Blockers...)
 	m.tombstones += r.Tombstones
 	m.hints += r.Hints
@@ -216,6 +248,7 @@ func (m *convergenceTable) find(partition int, node, peer ring.NodeID) (p *repli
 	if partition >= len(m.first)-1 {
 		return nil, 0
 	}
+
 	for i := m.first[partition]; i < m.first[partition+1]; i++ {
 		if m.pairs[i].a == a && m.pairs[i].b == b {
 			return &m.pairs[i], side
@@ -240,10 +273,12 @@ func (m *convergenceTable) unresponsive(members state.Map, missing []ring.NodeID
 	for _, mem := range members.Members {
 		unresponsive = append(unresponsive, mem.ID)
 	}
+
 	unresponsive = slices.DeleteFunc(unresponsive, func(id ring.NodeID) bool {
 		mem, _ := members.Member(id)
 		return m.responded[id] || mem.State == state.Removed
 	})
+
 	slices.SortFunc(unresponsive, ring.NodeID.Compare)
 	return slices.Compact(unresponsive)
 }
@@ -262,6 +297,7 @@ func (m *convergenceTable) count() (stale, unproven int, oldest time.Duration) {
 		}
 		oldest = max(oldest, p.age)
 	}
+
 	return stale, unproven, oldest
 }
 
@@ -280,8 +316,10 @@ func (s *Server) getRepair(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
+
 	statuses := s.opts.Convergence.RepairStatuses(ctx)
 	m := s.opts.Cluster.Map()
 	s.writeRepair(w, http.StatusOK, repairStatus(statuses, m, currentMembers(m)))
@@ -296,28 +334,34 @@ func (s *Server) startRepair(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	done, p := s.beginRepairRequest()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	m := s.opts.Cluster.Map()
 	req, p := repairRequest(m, query)
 	if p != nil {
 		return p
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
+
 	statuses, err := s.opts.Convergence.Repair(ctx, req, local)
 	m = s.opts.Cluster.Map()
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
+
 	s.recordAction(r, "started a repair")
 	wanted := currentMembers(m)
 	if local {
 		wanted = []ring.NodeID{s.opts.Self}
 	}
+
 	s.writeRepair(w, http.StatusAccepted, repairStatus(statuses, m, wanted))
 	return nil
 }
@@ -338,25 +382,34 @@ func repairRequest(m state.Map, query map[string][]string) (antientropy.RepairRe
 		n, err := strconv.ParseUint(values[0], 10, 32)
 		partition := uint32(n)
 		if err != nil || partition >= m.Settings.Partitions {
-			return req, badParameter("partition", fmt.Sprintf("Invalid partition=%q: must be an integer from 0 to %d.", truncate(values[0]), m.Settings.Partitions-1))
+			return req, badParameter("partition", fmt.Sprintf("Invalid partition=%q: must be an integer from 0 to %d.",
+				truncate(values[0]), m.Settings.Partitions-1))
 		}
 		req.Partition = &partition
 	}
+
 	if values := query["bucket"]; len(values) > 0 {
 		if !validBucket(values[0]) {
-			return req, badParameter("bucket", fmt.Sprintf("Invalid bucket=%q: must be 1 to %d characters from A-Z a-z 0-9 . _ -", truncate(values[0]), client.MaxBucketBytes))
+			return req, badParameter("bucket", fmt.Sprintf(
+				"Invalid bucket=%q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
+				truncate(values[0]), client.MaxBucketBytes))
 		}
 		req.Bucket = values[0]
 	}
+
 	if values := query["node"]; len(values) > 0 {
 		i := slices.IndexFunc(m.Members, func(mem state.Member) bool {
 			return mem.State != state.Removed && (mem.Name == values[0] || mem.ID.String() == values[0])
 		})
 		if i < 0 {
-			return req, &problem{kind: &kindNoNode, detail: fmt.Sprintf("The cluster has no member %q.", truncate(values[0]))}
+			return req, &problem{
+				kind:   &kindNoNode,
+				detail: fmt.Sprintf("The cluster has no member %q.", truncate(values[0])),
+			}
 		}
 		req.Node = m.Members[i].ID
 	}
+
 	return req, nil
 }
 
@@ -373,7 +426,9 @@ func currentMembers(m state.Map) []ring.NodeID {
 
 // repairStatus combines the statuses of the wanted members, sorted by name. Members without a
 // status are listed as unreachable.
-func repairStatus(statuses map[ring.NodeID]antientropy.RepairStatus, m state.Map, wanted []ring.NodeID) *client.RepairStatus {
+func repairStatus(
+	statuses map[ring.NodeID]antientropy.RepairStatus, m state.Map, wanted []ring.NodeID,
+) *client.RepairStatus {
 	doc := &client.RepairStatus{Members: []client.MemberRepair{}, Unreachable: []string{}}
 	for _, id := range wanted {
 		status, ok := statuses[id]
@@ -381,6 +436,7 @@ func repairStatus(statuses map[ring.NodeID]antientropy.RepairStatus, m state.Map
 			doc.Unreachable = append(doc.Unreachable, nodeName(m, id))
 			continue
 		}
+
 		d := newMemberRepair(&status, m)
 		d.Node = nodeName(m, id)
 		doc.Members = append(doc.Members, d)
@@ -390,6 +446,7 @@ func repairStatus(statuses map[ring.NodeID]antientropy.RepairStatus, m state.Map
 		doc.KeysShipped += d.KeysShipped
 		doc.BytesShipped += d.BytesShipped
 	}
+
 	slices.SortFunc(doc.Members, func(a, b client.MemberRepair) int { return strings.Compare(a.Node, b.Node) })
 	slices.Sort(doc.Unreachable)
 	return doc
@@ -397,15 +454,21 @@ func repairStatus(statuses map[ring.NodeID]antientropy.RepairStatus, m state.Map
 
 func newMemberRepair(status *antientropy.RepairStatus, m state.Map) client.MemberRepair {
 	d := client.MemberRepair{
-		ID: status.ID, Running: status.Running, Unreachable: nodeNames(m, status.Unreachable),
+		ID:          status.ID,
+		Running:     status.Running,
+		Unreachable: nodeNames(m, status.Unreachable),
 		RepairCount: client.RepairCount{
-			PairsDone: status.PairsDone, PairsTotal: status.PairsTotal,
-			KeysShipped: status.KeysShipped, BytesShipped: status.BytesShipped,
+			PairsDone:    status.PairsDone,
+			PairsTotal:   status.PairsTotal,
+			KeysShipped:  status.KeysShipped,
+			BytesShipped: status.BytesShipped,
 		},
 	}
+
 	if !status.Started.IsZero() {
 		d.Started = client.Time{Time: status.Started}
 	}
+
 	slices.Sort(d.Unreachable)
 	return d
 }

@@ -9,14 +9,16 @@ import (
 
 // This file decides what a web page of another origin may do. It maintains three invariants:
 //
-//  1. A page whose origin is not in Options.CORSOrigins can neither read a response nor change data.
+//  1. A page whose origin is not in Options.CORSOrigins can neither read a response nor change
+//     data.
 //  2. A page of an allowed origin is authenticated only by a token. A browser attaches cookies and
 //     client certificates by itself, so they identify the browser's owner and not the page.
 //  3. Every response to an allowed origin has the CORS headers. Without them, the page could not
 //     distinguish a rejected write from a lost response.
 
-// Constant CORS header values. Names cannot be listed, because metadata headers have arbitrary names.
-// Browsers honor the wildcard only for requests without cookies, and never apply it to Authorization.
+// Constant CORS header values. Names cannot be listed, because metadata headers have arbitrary
+// names. Browsers honor the wildcard only for requests without cookies, and never apply it to
+// Authorization.
 var (
 	corsExposed = []string{"*"}
 	corsHeaders = []string{"Authorization, *"}
@@ -30,6 +32,7 @@ func (s *Server) withCORS(next http.Handler) http.Handler {
 	if len(s.opts.CORSOrigins) == 0 {
 		return next
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h["Vary"] = varyOrigin // A cached response without the CORS headers must not be given to a page.
@@ -47,7 +50,8 @@ func (s *Server) withCORS(next http.Handler) http.Handler {
 	})
 }
 
-// addVaryAccept marks a response as depending on the Accept header, and keeps what withCORS has set.
+// addVaryAccept marks a response as depending on the Accept header, and keeps what withCORS has
+// set.
 func addVaryAccept(h http.Header) {
 	if h["Vary"] == nil {
 		h["Vary"] = varyAccept
@@ -80,7 +84,8 @@ func (s *Server) checkOrigin(r *http.Request, c *auth.Caller) *problem {
 	if !protected && originProtection.Check(r) == nil || s.allowsOrigin(r) {
 		return nil
 	}
-	return s.deny(c, &kindOrigin, "cross-origin request", "The page's origin is not listed in this node's cors_origins setting. Nothing changed.")
+	return s.deny(c, &kindOrigin, "cross-origin request",
+		"The page's origin is not listed in this node's cors_origins setting. Nothing changed.")
 }
 
 // isFromAllowedPage reports whether r comes from a page of another origin that is allowed. The

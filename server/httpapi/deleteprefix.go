@@ -43,6 +43,7 @@ func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 		d.keyRequest = q
 		return s.admitPrefixDelete(&d)
 	}
+
 	execute := func(*keyRequest) *problem {
 		p := s.deletePages(&d)
 		s.auditPrefixDelete(&d, p)
@@ -52,6 +53,7 @@ func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 		if !d.result.Complete {
 			d.result.Next, d.result.NextBase64 = splitTextOrBase64(d.cursor)
 		}
+
 		d.Header().Set(hCoordinator, s.opts.Name)
 		return respondNoStore(&d, d.result)
 	}
@@ -69,14 +71,24 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(d.op)
 	}
+
 	s.resolveBucket(d.keyRequest)
 	d.params.timeout = s.opts.DefaultTimeout
-	scope := listScope{specs: deletePrefixSpecs, common: &d.params, paramScope: paramScope{
-		op: d.op, replicas: int(d.cluster.Settings.Replicas), maxTimeout: s.opts.MaxTimeout, mode: d.record.Properties.Mode,
-	}}
+	scope := listScope{
+		specs:  deletePrefixSpecs,
+		common: &d.params,
+		paramScope: paramScope{
+			op:         d.op,
+			replicas:   int(d.cluster.Settings.Replicas),
+			maxTimeout: s.opts.MaxTimeout,
+			mode:       d.record.Properties.Mode,
+		},
+	}
+
 	if p = scope.parse(d.r.URL.RawQuery, &d.want); p != nil {
 		return p
 	}
+
 	d.params.allowReadBeforeWrite()
 	if !d.want.dryRun {
 		if p = checkConfirm(d.r, d.bucket, "Deleting keys by prefix cannot be undone"); p != nil {
@@ -84,19 +96,26 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 		}
 	}
 	if d.want.prefix == "" {
-		return badParameter("prefix", fmt.Sprintf("The parameter prefix is required and must not be empty. To delete all keys, drop the bucket with DELETE /v1/buckets/%[1]s?confirm=%[1]s. Nothing was deleted.", d.bucket))
+		return badParameter("prefix", fmt.Sprintf(
+			"The parameter prefix is required and must not be empty. To delete all keys, drop the bucket with DELETE "+
+				"/v1/buckets/%[1]s?confirm=%[1]s. Nothing was deleted.",
+			d.bucket))
 	}
+
 	// Unlike a listing, the request is not narrowed to the caller's grants. Otherwise it would
 	// report that it is complete while keys with the prefix remain.
 	d.key = d.want.prefix
 	if p = cmp.Or(s.checkRights(d.keyRequest, d.op, d.key), rejectUnsupportedHeaders(d.r.Header, d.op)); p != nil {
 		return p
 	}
+
 	for _, name := range [...]string{hContext, hIdempotencyKey, hIfMatch, hIfNoneMatch} {
 		if _, ok := d.r.Header[name]; ok {
-			return badHeader(name, name+" applies to a single key and cannot be used to delete keys by prefix. Nothing was deleted.")
+			return badHeader(name,
+				name+" applies to a single key and cannot be used to delete keys by prefix. Nothing was deleted.")
 		}
 	}
+
 	if d.hasBody() {
 		return &problem{kind: &kindBody, detail: "A DELETE request must not have a body."}
 	}
@@ -114,6 +133,7 @@ func (s *Server) deletePages(d *prefixDelete) *problem {
 		if p := s.deletePage(d); p != nil {
 			return p
 		}
+
 		// If the deadline interrupted a page, the outcome of its deletes would be unknown. Start
 		// the next page only if it is very likely to finish in time.
 		slowest = max(slowest, time.Since(start))
@@ -131,15 +151,18 @@ func (s *Server) deletePage(d *prefixDelete) *problem {
 	if p != nil {
 		return p
 	}
+
 	keys := make([]string, len(page.Entries))
 	for i := range page.Entries {
 		keys[i] = page.Entries[i].Ref.Key
 	}
+
 	release()
 	// A permission may have been revoked since the request began. The page may then be incomplete.
 	if p := s.checkRights(d.keyRequest, d.op, d.key); p != nil {
 		return p
 	}
+
 	if d.want.dryRun {
 		d.result.Count += len(keys)
 		for _, key := range keys[:min(len(keys), client.MaxDryRunKeys-len(d.result.Keys))] {
@@ -150,6 +173,7 @@ func (s *Server) deletePage(d *prefixDelete) *problem {
 	} else if p := s.deleteListed(d, keys, page.Unconfirmed); p != nil {
 		return p
 	}
+
 	d.cursor = page.Next
 	d.result.Complete = !page.More
 	return nil
@@ -162,6 +186,7 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 	if len(keys) == 0 {
 		return nil
 	}
+
 	b := batch{s: s, q: d.keyRequest}
 	requests := make([]coordinator.BatchOp, len(keys))
 	for i, key := range keys {
@@ -171,17 +196,20 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 		}
 		requests[i] = o.request
 	}
+
 	d.useRemainingTime()
 	if p := s.queue(d.keyRequest, min(s.opts.Admission.RowBytes(len(keys)), s.opts.BatchReadBytes)); p != nil {
 		return p
 	}
 	defer d.ticket.Release()
+
 	results, p := await(s, d.keyRequest, func(ctx context.Context) ([]coordinator.BatchResult, error) {
 		return s.opts.Batches.Batch(ctx, requests), nil
 	})
 	if p != nil {
 		return p
 	}
+
 	for i, r := range results {
 		if _, wasAlreadyDeleted := slices.BinarySearch(unconfirmed, keys[i]); r.Err == nil && !wasAlreadyDeleted {
 			d.result.Count++
@@ -193,6 +221,7 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 			failure = s.prefixDeleteFailure(d, keys[i], r.Err)
 		}
 	}
+
 	return failure
 }
 
@@ -200,8 +229,14 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 func (s *Server) prefixDeleteFailure(d *prefixDelete, key string, err error) *problem {
 	p := s.problemOf(err, true, d.cluster)
 	maybeApplied := true
-	p.detail = strings.TrimSuffix(strings.TrimSuffix(p.detail, writeOutcomeText(true, true)), writeOutcomeText(true, false))
-	p.detail = fmt.Sprintf("Failed to delete the key %q. %s Some keys may have been deleted. Repeat the request to delete the rest.", truncate(key), p.detail)
+	p.detail = strings.TrimSuffix(
+		strings.TrimSuffix(p.detail, writeOutcomeText(true, true)), writeOutcomeText(true, false),
+	)
+
+	p.detail = fmt.Sprintf(
+		"Failed to delete the key %q. %s Some keys may have been deleted. Repeat the request to delete the rest.",
+		truncate(key), p.detail)
+
 	p.maybeApplied = &maybeApplied
 	return p
 }
@@ -218,9 +253,12 @@ func (s *Server) auditPrefixDelete(d *prefixDelete, p *problem) {
 	if d.want.dryRun {
 		return
 	}
+
 	failure := ""
 	if p != nil {
 		failure = p.kind.slug
 	}
-	s.opts.Guard.AuditAction(&d.caller, fmt.Sprintf("%s in bucket %s", words.Count(d.result.Count, "key"), d.bucket), failure)
+
+	s.opts.Guard.AuditAction(&d.caller,
+		fmt.Sprintf("%s in bucket %s", words.Count(d.result.Count, "key"), d.bucket), failure)
 }

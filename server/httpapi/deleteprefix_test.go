@@ -39,6 +39,7 @@ func (l *deletableKeys) Batch(ctx context.Context, ops []coordinator.BatchOp) []
 			l.keys = slices.DeleteFunc(l.keys, func(key string) bool { return key == op.Put.Key })
 		}
 	}
+
 	return results
 }
 
@@ -69,14 +70,17 @@ func TestDeletePrefixRejectsUnsafeRequests(t *testing.T) {
 	} {
 		f.do("DELETE", "/v1/buckets/b/keys?"+query, "").wantProblem(400, "bad-parameter", want)
 	}
-	f.do("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", "", `If-Match: "1"`).wantProblem(400, "bad-header", "single key")
+
+	f.do("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", "", `If-Match: "1"`).
+		wantProblem(400, "bad-header", "single key")
 	store.want(t, "k1")
 }
 
 func TestDeletePrefixDryRun(t *testing.T) {
 	const keys = "j ka kb kc kd ke kf kg kh ki kj kk l"
 	store := newDeletableKeys(keys)
-	doc := wantDeleted(t, serve(t, store.install).doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true&confirm=b", ""), 11, "")
+	doc := wantDeleted(t,
+		serve(t, store.install).doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&dry_run=true&confirm=b", ""), 11, "")
 	if len(doc.Keys) != client.MaxDryRunKeys || doc.Keys[0].Key != "ka" || doc.Keys[9].Key != "kj" {
 		t.Errorf("the first keys are %+v", doc.Keys)
 	}
@@ -90,19 +94,24 @@ func TestDeletePrefixCursorStopsAtAFailedKey(t *testing.T) {
 	const target = "/v1/buckets/b/keys?prefix=k&confirm=b"
 	wantDeleted(t, f.doAndStay("DELETE", target, ""), 3, "k2")
 	store.want(t, "j k3 k5 k6 l")
+
 	p := f.doAndStay("DELETE", target+"&after=k2", "").wantProblem(503, "overloaded", `"k3"`)
 	if p["maybe_applied"] != true || strings.Contains(fmt.Sprint(p), "Nothing was") {
 		t.Errorf("the request deleted k5, but reports %v", p)
 	}
+
 	store.failing = ""
 	wantDeleted(t, f.doAndStay("DELETE", target+"&after=k2", ""), 2, "")
 	store.want(t, "j l")
 }
 
-// unconfirmedDelete lists the key k, which a failed delete has hidden, if the request asks for such keys.
+// unconfirmedDelete lists the key k, which a failed delete has hidden, if the request asks for such
+// keys.
 type unconfirmedDelete struct{ *deletableKeys }
 
-func (l unconfirmedDelete) List(ctx context.Context, req coordinator.ListRequest) (page coordinator.ListPage, err error) {
+func (l unconfirmedDelete) List(
+	ctx context.Context, req coordinator.ListRequest,
+) (page coordinator.ListPage, err error) {
 	if req.IncludeUnconfirmed {
 		page, err = l.deletableKeys.List(ctx, req)
 		page.Unconfirmed = []string{"k"}
@@ -123,11 +132,13 @@ func TestDeletePrefixStopsBeforeItsDeadline(t *testing.T) {
 	store.listed = func() { time.Sleep(300 * time.Millisecond) } // The time is virtual.
 	opts := serve(t, store.install).server.opts
 	opts.Metrics = nil
+
 	synctest.Test(t, func(t *testing.T) {
 		s, err := New(opts)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w := httptest.NewRecorder()
 		s.Handler().ServeHTTP(w, httptest.NewRequest("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b&timeout=1s", nil))
 		if want := `"count":4,"next":"kd","complete":false`; !strings.Contains(w.Body.String(), want) {
@@ -149,7 +160,11 @@ func TestDeletePrefixNeedsRightsOnTheWholePrefix(t *testing.T) {
 
 	wantDeleted(t, s.ask("DELETE", target+"u/1/", "", alice), 3, "")
 	lines := s.audited()
-	if len(lines) != 1 || lines[0].User != "alice" || lines[0].Outcome != "done" || lines[0].Action != "delete_prefix" || lines[0].Subject != "3 keys in bucket b" {
+	if len(lines) != 1 ||
+		lines[0].User != "alice" ||
+		lines[0].Outcome != "done" ||
+		lines[0].Action != "delete_prefix" ||
+		lines[0].Subject != "3 keys in bucket b" {
 		t.Errorf("the audit log has %+v", lines)
 	}
 

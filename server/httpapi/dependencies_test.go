@@ -47,6 +47,7 @@ func withDependencies(t testing.TB, o Options) Options {
 	if o.Watcher == nil {
 		_, o.Watcher = startWatcher(t, c)
 	}
+
 	o.Links = link.New(link.Options{
 		Replica:    node.Replica,
 		Cluster:    idle,
@@ -56,6 +57,7 @@ func withDependencies(t testing.TB, o Options) Options {
 		Now:        time.Now,
 		Logger:     slog.New(slog.DiscardHandler),
 	})
+
 	o.Backups = backup.New(backup.Options{
 		Replica:    node.Replica,
 		Peers:      node.Peers,
@@ -65,11 +67,12 @@ func withDependencies(t testing.TB, o Options) Options {
 		Now:        time.Now,
 		Logger:     slog.New(slog.DiscardHandler),
 	})
+
 	return o
 }
 
-// idleNode stands in for the components that a test does not use. Its methods return errIdle if they
-// can fail, and empty results otherwise.
+// idleNode stands in for the components that a test does not use. Its methods return errIdle if
+// they can fail, and empty results otherwise.
 type idleNode struct{ loneMember }
 
 var errIdle = fmt.Errorf("%w: the component is not enabled in this test", rpc.ErrNotReady)

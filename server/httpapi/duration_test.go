@@ -24,6 +24,7 @@ func TestDurationsAcceptDays(t *testing.T) {
 	wantExpiry(testKey, 30*day)
 	f.do("PUT", testKey+"?ttl=1d12h", "v").want(204)
 	wantExpiry(testKey, 36*time.Hour)
+
 	f.do("PUT", testKey+"?ttl=3651d", "v").wantProblem(400, "bad-parameter", "from 1ms to 3650d")
 	f.do("GET", testKey+"?timeout=3d", "").wantProblem(400, "bad-parameter", "from 1ms to 2d")
 

@@ -33,28 +33,32 @@ var (
 	kindFeatureOff    = problemKind{409, "feature-off", "Not all members support this feature", false}
 	// kindPrecondition is retryable because the obstacle to a change, such as a running transfer,
 	// may be temporary.
-	kindPrecondition    = problemKind{409, "precondition", "The cluster does not allow this change now", true}
-	kindBatchFull       = problemKind{413, "batch-answer-too-large", "The batch response is too large", false}
-	kindInvalidValue    = problemKind{422, "value-does-not-fit", "The value is not valid for the bucket's mode", false}
-	kindCounterRange    = problemKind{422, "counter-out-of-range", "The counter would overflow", false}
-	kindMapChanged      = problemKind{412, "map-changed", "The map has changed since it was read", false}
-	kindMapFull         = problemKind{413, "map-too-large", "The map would be too large", false}
-	kindKeyReused       = problemKind{422, "idempotency-key-reused", "The idempotency key belongs to a different request", false}
+	kindPrecondition = problemKind{409, "precondition", "The cluster does not allow this change now", true}
+	kindBatchFull    = problemKind{413, "batch-answer-too-large", "The batch response is too large", false}
+	kindInvalidValue = problemKind{422, "value-does-not-fit", "The value is not valid for the bucket's mode", false}
+	kindCounterRange = problemKind{422, "counter-out-of-range", "The counter would overflow", false}
+	kindMapChanged   = problemKind{412, "map-changed", "The map has changed since it was read", false}
+	kindMapFull      = problemKind{413, "map-too-large", "The map would be too large", false}
+	kindKeyReused    = problemKind{
+		422, "idempotency-key-reused", "The idempotency key belongs to a different request", false,
+	}
 	kindFutureTimestamp = problemKind{409, "stamp-in-future", "The key has a value with a future timestamp", false}
 	kindCounterBusy     = problemKind{503, "counter-busy", "The counter is tracking too many increments", true}
-	kindNotVisible      = problemKind{412, "context-not-visible", "No reachable replica has caught up with the context", true}
-	kindHintsFull       = problemKind{503, "hints-full", "Hint storage is full", true}
-	kindGone            = problemKind{503, "bucket-dropping", "The bucket is being dropped", true}
-	kindDiskFull        = problemKind{507, "disk-full", "A disk is full", true}
-	kindOverloaded      = problemKind{503, "overloaded", "The node is overloaded", true}
-	kindStaleRing       = problemKind{503, "ring-changing", "The placement of the key is changing", true}
-	kindNotReady        = problemKind{503, "not-ready", "The node is not ready to serve", true}
-	kindUnreachable     = problemKind{503, "unreachable", "The replicas cannot be reached", true}
-	kindUnknown         = problemKind{503, "outcome-unknown", "The outcome is unknown", true}
-	kindQuorum          = problemKind{503, "quorum-not-reached", "Too few replicas responded", true}
-	kindDeadline        = problemKind{504, "deadline-exceeded", "The request timed out", true}
-	kindCanceled        = problemKind{503, "canceled", "The request was cancelled", true}
-	kindCorrupt         = problemKind{500, "replica-corrupt", "A replica's data is corrupt", true}
+	kindNotVisible      = problemKind{
+		412, "context-not-visible", "No reachable replica has caught up with the context", true,
+	}
+	kindHintsFull   = problemKind{503, "hints-full", "Hint storage is full", true}
+	kindGone        = problemKind{503, "bucket-dropping", "The bucket is being dropped", true}
+	kindDiskFull    = problemKind{507, "disk-full", "A disk is full", true}
+	kindOverloaded  = problemKind{503, "overloaded", "The node is overloaded", true}
+	kindStaleRing   = problemKind{503, "ring-changing", "The placement of the key is changing", true}
+	kindNotReady    = problemKind{503, "not-ready", "The node is not ready to serve", true}
+	kindUnreachable = problemKind{503, "unreachable", "The replicas cannot be reached", true}
+	kindUnknown     = problemKind{503, "outcome-unknown", "The outcome is unknown", true}
+	kindQuorum      = problemKind{503, "quorum-not-reached", "Too few replicas responded", true}
+	kindDeadline    = problemKind{504, "deadline-exceeded", "The request timed out", true}
+	kindCanceled    = problemKind{503, "canceled", "The request was cancelled", true}
+	kindCorrupt     = problemKind{500, "replica-corrupt", "A replica's data is corrupt", true}
 )
 
 // errorMapping describes how an error is reported to the client.
@@ -71,10 +75,23 @@ type errorMapping struct {
 // errorTable maps errors to problems. If an error matches several entries, the first one is used.
 // Errors that match no entry are reported as kindInternal.
 var errorTable = []errorMapping{
-	{coordinator.ErrBatchFull, &kindBatchFull, "The batch exceeded its read limit. This operation was not executed. Send it in another batch, or as a separate request.", false, false},
+	{
+		coordinator.ErrBatchFull,
+		&kindBatchFull,
+		"The batch exceeded its read limit. This operation was not executed. Send it in another batch, " +
+			"or as a separate request.",
+		false,
+		false,
+	},
 	{rpc.ErrInvalid, &kindInvalid, "The request is not valid.", true, false},
 	{antientropy.ErrNoPartition, &kindInvalid, "The request is not valid.", true, false},
-	{antientropy.ErrRepairRunning, &kindRepairRunning, "This node is still running an earlier repair. Wait for it to finish; /v1/repair shows its progress.", false, false},
+	{
+		antientropy.ErrRepairRunning,
+		&kindRepairRunning,
+		"This node is still running an earlier repair. Wait for it to finish; /v1/repair shows its progress.",
+		false,
+		false,
+	},
 	{topology.ErrChange, &kindPrecondition, "This membership change is not possible.", true, false},
 	{state.ErrUnknownMember, &kindNoNode, "The member was not found.", true, false},
 	{state.ErrInvalid, &kindPrecondition, "This membership change is not possible.", true, false},
@@ -82,37 +99,190 @@ var errorTable = []errorMapping{
 	{state.ErrFeatureOff, &kindFeatureOff, "Some members run an older release. Nothing changed.", true, false},
 	{store.ErrInvalid, &kindInvalid, "A replica rejected the write as invalid.", true, false},
 	{object.ErrTooManySiblings, &kindSiblings,
-		"The key has reached its limit of siblings (concurrent values), so nothing was written. To replace them all, read the key and write one value with the context from that read.", false, false},
+		"The key has reached its limit of siblings (concurrent values), so nothing was written. " +
+			"To replace them all, read the key and write one value with the context from that read.",
+		false, false},
 	{object.ErrTooLarge, &kindObjectSize,
-		"This value and the key's other siblings together exceed the size limit for a key, so nothing was written. Read the key and write one value with the context from that read.", false, false},
-	{datatype.ErrModeMismatch, &kindInvalidValue, "The write does not fit the bucket's mode or the key's current value, so nothing was written.", true, false},
-	{datatype.ErrMapFull, &kindMapFull, "The map would exceed its size limit, so nothing was written. Remove some fields, or split the map over several keys.", true, false},
-	{datatype.ErrMapChanged, &kindMapChanged, "Another client has changed the map since you read it, and the map is too large for a PUT to be merged with that change. Nothing was written. Send your change as a PATCH, or read the map again.", false, false},
-	{datatype.ErrKeyReused, &kindKeyReused, "A different write of this key has been applied with the same Idempotency-Key, so nothing was written. Use a new Idempotency-Key for each write.", false, false},
-	{datatype.ErrRange, &kindCounterRange, "The counter would exceed the range of a 64-bit integer. Nothing was added.", true, false},
-	{datatype.ErrFuture, &kindFutureTimestamp, "The key has a value whose timestamp is far in the future, so nothing was written. Read the key, write with the context from that read, and check the nodes' clocks.", true, false},
-	{datatype.ErrBusy, &kindCounterBusy, "A node failed while it was applying increments to this counter. The counter must track them until that node returns, and has no room to track more. Try again once all nodes are up or have been removed.", false, false},
-	{register.ErrForgotten, &kindForgotten, "An earlier attempt of this write may have been applied, but the key has been written too often since then to find out. This attempt changed nothing.", false, true},
-	{coordinator.ErrInDoubt, &kindInDoubt, `Too many owners of the key have lost data, and the latest write may be gone. Unless the other owners can restore it, such keys are unavailable until an administrator runs "starling cluster accept-loss".`, false, false},
-	{coordinator.ErrContended, &kindContended, "The request timed out while competing with other requests for the same key. Try again.", false, false},
-	{store.ErrDiskFull, &kindDiskFull, "A replica's disk is full, so it accepts no new values. Free some disk space, for example by deleting values.", false, false},
-	{store.ErrHintsFull, &kindHintsFull, "A replica is down, and its fallbacks have no space left for hints. Try again when it is back, or with a lower consistency.", false, false},
-	{store.ErrCorrupt, &kindCorrupt, "A replica cannot read its data for this key; see that node's log for details. Try again, because other replicas may be intact.", false, false},
+		"This value and the key's other siblings together exceed the size limit for a key, so nothing was written. " +
+			"Read the key and write one value with the context from that read.",
+		false, false},
+	{
+		datatype.ErrModeMismatch,
+		&kindInvalidValue,
+		"The write does not fit the bucket's mode or the key's current value, so nothing was written.",
+		true,
+		false,
+	},
+	{
+		datatype.ErrMapFull,
+		&kindMapFull,
+		"The map would exceed its size limit, so nothing was written. " +
+			"Remove some fields, or split the map over several keys.",
+		true,
+		false,
+	},
+	{
+		datatype.ErrMapChanged,
+		&kindMapChanged,
+		"Another client has changed the map since you read it, and the map is too large for a PUT to be merged with " +
+			"that change. Nothing was written. Send your change as a PATCH, or read the map again.",
+		false,
+		false,
+	},
+	{
+		datatype.ErrKeyReused,
+		&kindKeyReused,
+		"A different write of this key has been applied with the same Idempotency-Key, so nothing was written. " +
+			"Use a new Idempotency-Key for each write.",
+		false,
+		false,
+	},
+	{
+		datatype.ErrRange,
+		&kindCounterRange,
+		"The counter would exceed the range of a 64-bit integer. Nothing was added.",
+		true,
+		false,
+	},
+	{
+		datatype.ErrFuture,
+		&kindFutureTimestamp,
+		"The key has a value whose timestamp is far in the future, so nothing was written. " +
+			"Read the key, write with the context from that read, and check the nodes' clocks.",
+		true,
+		false,
+	},
+	{
+		datatype.ErrBusy,
+		&kindCounterBusy,
+		"A node failed while it was applying increments to this counter. The counter must track them until that node " +
+			"returns, and has no room to track more. Try again once all nodes are up or have been removed.",
+		false,
+		false,
+	},
+	{
+		register.ErrForgotten,
+		&kindForgotten,
+		"An earlier attempt of this write may have been applied, but the key has been written too often since then " +
+			"to find out. This attempt changed nothing.",
+		false,
+		true,
+	},
+	{
+		coordinator.ErrInDoubt,
+		&kindInDoubt,
+		`Too many owners of the key have lost data, and the latest write may be gone. Unless the other owners can ` +
+			`restore it, such keys are unavailable until an administrator runs "starling cluster accept-loss".`,
+		false,
+		false,
+	},
+	{
+		coordinator.ErrContended,
+		&kindContended,
+		"The request timed out while competing with other requests for the same key. Try again.",
+		false,
+		false,
+	},
+	{
+		store.ErrDiskFull,
+		&kindDiskFull,
+		"A replica's disk is full, so it accepts no new values. Free some disk space, for example by deleting values.",
+		false,
+		false,
+	},
+	{
+		store.ErrHintsFull,
+		&kindHintsFull,
+		"A replica is down, and its fallbacks have no space left for hints. Try again when it is back, " +
+			"or with a lower consistency.",
+		false,
+		false,
+	},
+	{
+		store.ErrCorrupt,
+		&kindCorrupt,
+		"A replica cannot read its data for this key; see that node's log for details. " +
+			"Try again, because other replicas may be intact.",
+		false,
+		false,
+	},
 	{coordinator.ErrNotVisible, &kindNotVisible,
-		"No reachable replica has all the writes that the context covers. Try again later, or read without a context to get the values that are available.", false, false},
-	{replica.ErrGone, &kindGone, "The bucket is being dropped, and this node has not received its new incarnation yet. Try again.", false, false},
-	{bucket.ErrNoQuorum, &kindQuorum, "Too many members are down or unreachable. Try again when they are back, or remove them.", true, false},
-	{bucket.ErrUnconfirmed, &kindUnknown, "This node has made the change, but lost contact with other members before they confirmed it.", true, true},
-	{bucket.ErrNotEmpty, &kindMode, "Drop the bucket first, or export it and import the data into another bucket. Nothing changed.", true, false},
+		"No reachable replica has all the writes that the context covers. " +
+			"Try again later, or read without a context to get the values that are available.",
+		false, false},
+	{
+		replica.ErrGone,
+		&kindGone,
+		"The bucket is being dropped, and this node has not received its new incarnation yet. Try again.",
+		false,
+		false,
+	},
+	{
+		bucket.ErrNoQuorum,
+		&kindQuorum,
+		"Too many members are down or unreachable. Try again when they are back, or remove them.",
+		true,
+		false,
+	},
+	{
+		bucket.ErrUnconfirmed,
+		&kindUnknown,
+		"This node has made the change, but lost contact with other members before they confirmed it.",
+		true,
+		true,
+	},
+	{
+		bucket.ErrNotEmpty,
+		&kindMode,
+		"Drop the bucket first, or export it and import the data into another bucket. Nothing changed.",
+		true,
+		false,
+	},
 	{bucket.ErrInvalid, &kindInvalid, "The bucket cannot be changed in this way.", true, false},
-	{replica.ErrStaleRing, &kindStaleRing, "The cluster membership is changing, and the nodes do not yet agree on which of them own the key. Try again.", false, false},
-	{rpc.ErrNotReady, &kindNotReady, "A node is not ready to serve the request. Try another node, or try again later.", true, false},
-	{hint.ErrNotRunning, &kindNotReady, "The node has not joined the cluster yet, or is stopping. Try again later.", false, false},
-	{antientropy.ErrNotRunning, &kindNotReady, "The node has not joined the cluster yet, is stopping, or has anti-entropy disabled. Try another node.", false, false},
+	{
+		replica.ErrStaleRing,
+		&kindStaleRing,
+		"The cluster membership is changing, and the nodes do not yet agree on which of them own the key. Try again.",
+		false,
+		false,
+	},
+	{
+		rpc.ErrNotReady,
+		&kindNotReady,
+		"A node is not ready to serve the request. Try another node, or try again later.",
+		true,
+		false,
+	},
+	{
+		hint.ErrNotRunning,
+		&kindNotReady,
+		"The node has not joined the cluster yet, or is stopping. Try again later.",
+		false,
+		false,
+	},
+	{
+		antientropy.ErrNotRunning,
+		&kindNotReady,
+		"The node has not joined the cluster yet, is stopping, or has anti-entropy disabled. Try another node.",
+		false,
+		false,
+	},
 	{store.ErrClosed, &kindNotReady, "The node is stopping. Try another node.", false, false},
 	{rpc.ErrOverloaded, &kindOverloaded, "A node's request queue is full. Try again later.", false, false},
-	{rpc.ErrUnreachable, &kindUnreachable, "No replica could be reached. Try another node, or try again later.", true, false},
-	{coordinator.ErrTooFewOwners, &kindQuorum, "The key has fewer owners than the consistency level requires. Add nodes, or use a lower consistency level.", true, false},
+	{
+		rpc.ErrUnreachable,
+		&kindUnreachable,
+		"No replica could be reached. Try another node, or try again later.",
+		true,
+		false,
+	},
+	{
+		coordinator.ErrTooFewOwners,
+		&kindQuorum,
+		"The key has fewer owners than the consistency level requires. Add nodes, or use a lower consistency level.",
+		true,
+		false,
+	},
 	{context.DeadlineExceeded, &kindDeadline, "The request timed out before its outcome was known.", false, true},
 	{rpc.ErrUnknown, &kindUnknown, "The replica that coordinated the request did not report the outcome.", false, true},
 	{context.Canceled, &kindCanceled, "The client cancelled the request.", false, true},
@@ -134,24 +304,34 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 	if errors.As(err, &q) {
 		return quorumProblem(q, write, m)
 	}
+
 	var precondition *PreconditionError
 	if errors.As(err, &precondition) {
 		return preconditionProblem(precondition, m)
 	}
+
 	if found, ok := errors.AsType[*coordinator.ConditionError](err); ok {
 		return conditionFailed(found)
 	}
+
 	row := findErrorMapping(err)
 	if row == nil {
 		s.opts.Logger.Error("request failed with an unexpected error", "err", err)
-		row = &errorMapping{kind: &kindInternal, detail: "An internal error occurred. See the node's log for details.", ambiguous: true}
+		row = &errorMapping{
+			kind:      &kindInternal,
+			detail:    "An internal error occurred. See the node's log for details.",
+			ambiguous: true,
+		}
 	}
+
 	if row.kind.status == 500 && row.kind != &kindInternal {
 		s.opts.Logger.Error("request failed: "+row.kind.slug, "err", err)
 	}
+
 	p := &problem{kind: row.kind, detail: row.detail}
 	if row.showCause {
-		cause := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ") // The prefix only repeats the detail.
+		// The prefix only repeats the detail.
+		cause := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ")
 		p.detail += " Cause: " + replaceNodeIDs(m, cause) + "."
 	}
 	if row.kind.status < 500 {
@@ -160,6 +340,7 @@ func (s *Server) problemOf(err error, write bool, m state.Map) *problem {
 		}
 		return p
 	}
+
 	maybeApplied := write && (row.ambiguous || errors.Is(err, rpc.ErrUnknown))
 	p.maybeApplied = &maybeApplied
 	p.detail += writeOutcomeText(write, maybeApplied)
@@ -173,7 +354,8 @@ func writeOutcomeText(write, maybeApplied bool) string {
 	case !write:
 		return ""
 	case maybeApplied:
-		return " The write may have been applied on some replicas, in which case it will reach the others. Read the key to check, or retry with the same Idempotency-Key."
+		return " The write may have been applied on some replicas, in which case it will reach the others. " +
+			"Read the key to check, or retry with the same Idempotency-Key."
 	default:
 		return " Nothing was written."
 	}
@@ -194,9 +376,11 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	case errors.Is(q, coordinator.ErrContended):
 		k = &kindContended
 	}
+
 	maybeApplied := write && q.MaybeApplied
 	report := &client.QuorumFailure{Required: q.Required, Received: q.Received, Replicas: []client.ReplicaError{}}
 	var b strings.Builder
+
 	verb, when := "responded to the read", ""
 	switch {
 	case q.Op == "write-back":
@@ -204,15 +388,18 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	case write && q.Op != "get":
 		verb = "acknowledged the write"
 	}
+
 	if q.Timeout {
 		when = " before the deadline"
 	}
+
 	fmt.Fprintf(&b, "%d of %d required replicas %s%s.", q.Received, q.Required, verb, when)
 	for _, c := range q.Causes {
 		r := client.ReplicaError{Node: nodeName(m, c.Node), Error: replaceNodeIDs(m, causeText(c.Err))}
 		report.Replicas = append(report.Replicas, r)
 		fmt.Fprintf(&b, " %s: %s.", r.Node, r.Error)
 	}
+
 	b.WriteString(writeOutcomeText(write, maybeApplied))
 	switch {
 	case allFailedWith(q.Causes, store.ErrCorrupt):
@@ -222,6 +409,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	case !write:
 		b.WriteString(" Try again, or use a lower consistency level.")
 	}
+
 	return &problem{kind: k, detail: b.String(), maybeApplied: &maybeApplied, quorum: report}
 }
 
@@ -241,6 +429,7 @@ func causeText(err error) string {
 	if errors.Is(err, store.ErrCorrupt) {
 		return "data is damaged on disk" // The error's own text contains file paths.
 	}
+
 	row := findErrorMapping(err)
 	if row == nil || row.kind.status == 500 {
 		return "internal error"
@@ -267,6 +456,7 @@ func errorTextWithin(err error, maxBytes int) string {
 			lines = append(lines, line)
 		}
 	}
+
 	text := strings.Map(func(r rune) rune {
 		if r < ' ' || r == utf8.RuneError {
 			return ' '
@@ -276,10 +466,12 @@ func errorTextWithin(err error, maxBytes int) string {
 	if len(text) <= maxBytes {
 		return text
 	}
+
 	cut := maxBytes
 	for !utf8.RuneStart(text[cut]) {
 		cut--
 	}
+
 	return text[:cut] + "…"
 }
 
@@ -291,6 +483,7 @@ func errorSentence(err error, sentinels ...error) string {
 	for _, sentinel := range sentinels {
 		text = strings.TrimPrefix(text, errorText(sentinel)+": ")
 	}
+
 	// Capitalize ordinary words only, not names such as n1 or keep_seconds.
 	if word, _, _ := strings.Cut(text, " "); word != "" && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz") == "" {
 		text = strings.ToUpper(text[:1]) + text[1:]
@@ -304,11 +497,13 @@ func withoutPackages(text string) string {
 	kept := parts[:0]
 	for _, p := range parts {
 		switch p {
-		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state", "version", "hint", "topology", "gossip", "node", "api", "bucket", "datatype", "register", "backup":
+		case "antientropy", "coordinator", "store", "replica", "object", "ring", "rpc", "wire", "state",
+			"version", "hint", "topology", "gossip", "node", "api", "bucket", "datatype", "register", "backup":
 		default:
 			kept = append(kept, p)
 		}
 	}
+
 	return strings.Join(kept, ": ")
 }
 

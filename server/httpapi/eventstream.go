@@ -10,16 +10,17 @@ import (
 )
 
 const (
-	// stallTimeout is how long a client may take to accept eventChunkBytes of a change feed before it
-	// is disconnected.
+	// stallTimeout is how long a client may take to accept eventChunkBytes of a change feed before
+	// it is disconnected.
 	stallTimeout    = 30 * time.Second
 	eventChunkBytes = 16 << 10
-	// lastEventsTimeout is how long a client has to accept the rest of its feed once the node is stopping.
+	// lastEventsTimeout is how long a client has to accept the rest of its feed once the node is
+	// stopping.
 	lastEventsTimeout = time.Second
 )
 
-// eventWriter writes the events of a change feed as NDJSON or as server-sent events. After a write has
-// failed, it writes nothing more, so a checkpoint can never follow an event that was lost.
+// eventWriter writes the events of a change feed as NDJSON or as server-sent events. After a write
+// has failed, it writes nothing more, so a checkpoint can never follow an event that was lost.
 type eventWriter struct {
 	out  http.ResponseWriter
 	conn *http.ResponseController
@@ -32,7 +33,8 @@ type eventWriter struct {
 	deadlineFixed bool
 }
 
-// newEventWriter starts a response with status 200. The caller must call close before its handler returns.
+// newEventWriter starts a response with status 200. The caller must call close before its handler
+// returns.
 func newEventWriter(q *keyRequest, sse bool) *eventWriter {
 	contentType := ndjsonType
 	if sse {
@@ -43,7 +45,8 @@ func newEventWriter(q *keyRequest, sse bool) *eventWriter {
 	return w
 }
 
-// newStreamWriter is like newEventWriter for a stream in any format. conn controls the connection of out.
+// newStreamWriter is like newEventWriter for a stream in any format. conn controls the connection
+// of out.
 func newStreamWriter(out http.ResponseWriter, conn *http.ResponseController, contentType string) *eventWriter {
 	w := &eventWriter{out: out, conn: conn}
 	h := out.Header()
@@ -60,14 +63,16 @@ func (w *eventWriter) send(doc *client.FeedEventDocument) {
 	if w.err != nil {
 		return
 	}
-	// Server-sent events have no name here. An EventSource could not tell an event named "error" from a
-	// lost connection, and would skip every type for which it has no listener.
+
+	// Server-sent events have no name here. An EventSource could not tell an event named "error"
+	// from a lost connection, and would skip every type for which it has no listener.
 	if w.sse {
 		if doc.Checkpoint != nil {
 			w.buf.WriteString("id: " + doc.Cursor + "\n")
 		}
 		w.buf.WriteString("data: ")
 	}
+
 	w.buf.Write(mustJSON(doc))
 	w.buf.WriteByte('\n')
 	if w.sse {
@@ -78,8 +83,8 @@ func (w *eventWriter) send(doc *client.FeedEventDocument) {
 	}
 }
 
-// writeBuffer writes the buffer in chunks that each have their own deadline, so that a slow client is
-// not disconnected in the middle of a large value.
+// writeBuffer writes the buffer in chunks that each have their own deadline, so that a slow client
+// is not disconnected in the middle of a large value.
 func (w *eventWriter) writeBuffer() {
 	for w.err == nil && w.buf.Len() > 0 {
 		w.setDeadline(time.Now().Add(stallTimeout), false)
@@ -99,15 +104,16 @@ func (w *eventWriter) flush() error {
 	if w.buf.Cap() > 4*eventChunkBytes {
 		w.buf = bytes.Buffer{} // An idle stream must not retain the memory of a large value.
 	}
+
 	return w.err
 }
 
-// shortenDeadline limits the time for all remaining writes, including one that is blocked. It may be called
-// concurrently with the other methods.
+// shortenDeadline limits the time for all remaining writes, including one that is blocked. It may
+// be called concurrently with the other methods.
 func (w *eventWriter) shortenDeadline() { w.setDeadline(time.Now().Add(lastEventsTimeout), true) }
 
-// close limits the time in which net/http ends the response. Afterwards, shortenDeadline no longer touches the
-// ResponseWriter, which is invalid once the handler has returned.
+// close limits the time in which net/http ends the response. Afterwards, shortenDeadline no longer
+// touches the ResponseWriter, which is invalid once the handler has returned.
 func (w *eventWriter) close() {
 	timeout := stallTimeout
 	if w.err != nil {

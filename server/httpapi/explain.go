@@ -36,7 +36,12 @@ func (s *Server) acquireFanOut() (done func(), p *problem) {
 		return func() { <-s.fanOuts }, nil
 	default:
 		s.metrics.countRejection(limitRequests)
-		return nil, rejection(&kindOverloaded, opAdmin, fmt.Sprintf("This node has reached its limit of %d concurrent requests that query other members.", maxFanOuts))
+		return nil, rejection(
+			&kindOverloaded,
+			opAdmin,
+			fmt.Sprintf("This node has reached its limit of %d concurrent requests that query other members.",
+				maxFanOuts),
+		)
 	}
 }
 
@@ -67,42 +72,58 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), s.opts.DefaultTimeout)
 	defer cancel()
+
 	record := s.opts.Cluster.Map().Buckets.Find(bucket)
 	e, err := s.opts.Diagnostics.Explain(ctx, record.StoredName(), key)
 	m := s.opts.Cluster.Map()
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
+
 	doc := client.Explanation{
-		KeyName: keyName(bucket, key), Node: s.opts.Name, Partition: e.Partition, Agree: e.Agree,
-		Summary: summarize(&e, record.Properties.Mode, m), Replicas: make([]client.ExplainedReplica, len(e.Replicas)),
+		KeyName:   keyName(bucket, key),
+		Node:      s.opts.Name,
+		Partition: e.Partition,
+		Agree:     e.Agree,
+		Summary:   summarize(&e, record.Properties.Mode, m),
+		Replicas:  make([]client.ExplainedReplica, len(e.Replicas)),
 	}
+
 	for i := range e.Replicas {
 		doc.Replicas[i] = explainNode(&e.Replicas[i], m)
 	}
+
 	return respondNoStore(w, doc)
 }
 
 func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedReplica {
 	d := client.ExplainedReplica{
-		Node: nodeName(m, r.Node), Role: r.Role.String(),
-		Vector: map[string]uint64{}, Siblings: []client.ExplainedSibling{}, HeldFor: []client.HeldFor{},
+		Node:     nodeName(m, r.Node),
+		Role:     r.Role.String(),
+		Vector:   map[string]uint64{},
+		Siblings: []client.ExplainedSibling{},
+		HeldFor:  []client.HeldFor{},
 	}
+
 	if r.Err != nil {
 		d.Error = replaceNodeIDs(m, causeText(r.Err))
 		return d
 	}
+
 	shown := r.Reply.Object
 	if shown.Hash == 0 && len(r.Reply.Hints) > 0 {
 		shown, d.Hinted = r.Reply.Hints[0].Object, true
 	}
+
 	d.Hash = replicaHash(shown.Hash)
 	if b := register.BallotsOf(shown.Vector); b.Promised != 0 {
 		d.Promised, d.Accepted = b.Promised.String(), b.Accepted.String()
@@ -111,13 +132,16 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 			d.Vector[dot.Actor.String()] = dot.Seq
 		}
 	}
+
 	for _, sib := range shown.Siblings {
 		d.Siblings = append(d.Siblings, explainValue(sib))
 	}
+
 	d.Hints = len(r.Reply.Hints)
 	for _, h := range r.Reply.Hints {
 		d.HeldFor = append(d.HeldFor, client.HeldFor{Node: nodeName(m, h.Target), Hash: replicaHash(h.Object.Hash)})
 	}
+
 	if r.Role != coordinator.RoleFallback {
 		d.Leaf = &client.Leaf{Number: r.Reply.Leaf, Keys: r.Reply.LeafKeys, Sum: hexHash(r.Reply.LeafSum)}
 	}
@@ -125,7 +149,13 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 }
 
 func explainValue(s coordinator.SiblingInfo) client.ExplainedSibling {
-	v := client.ExplainedSibling{Dot: s.Dot.String(), Bytes: s.Bytes, Modified: timeOf(s.ModifiedMS), Deleted: s.Tombstone && s.ExpiresMS == 0}
+	v := client.ExplainedSibling{
+		Dot:      s.Dot.String(),
+		Bytes:    s.Bytes,
+		Modified: timeOf(s.ModifiedMS),
+		Deleted:  s.Tombstone && s.ExpiresMS == 0,
+	}
+
 	if s.ExpiresMS != 0 {
 		v.Expires = timeOf(s.ExpiresMS)
 	}
@@ -177,10 +207,12 @@ func (v *summaryBuilder) compareOwners() {
 		if r.Role != coordinator.RoleOwner {
 			continue
 		}
+
 		owners++
 		if r.Err != nil {
 			continue
 		}
+
 		responded++
 		switch c := &r.Reply.Object; {
 		case v.newest == nil || c.Hash != v.newest.Hash && c.Vector.Descends(v.newest.Vector):
@@ -189,15 +221,19 @@ func (v *summaryBuilder) compareOwners() {
 			same++
 		}
 	}
+
 	switch {
 	case responded == 0:
 		v.addClause("none of %d owners responded", owners)
 	case v.newest.Hash == 0:
 		v.addClause("%d of %d owners %s no version", same, owners, words.ChooseForm(same, "holds", "hold"))
 	case same == responded:
-		v.addClause("%d of %d owners %s the same version%s", same, owners, words.ChooseForm(same, "holds", "hold"), describeVersion(v.newest.Siblings, v.mode))
+		v.addClause("%d of %d owners %s the same version%s",
+			same, owners, words.ChooseForm(same, "holds", "hold"), describeVersion(v.newest.Siblings, v.mode))
 	default:
-		v.addClause("%d of %d owners %s version %s%s", same, owners, words.ChooseForm(same, "holds", "hold"), replicaHash(v.newest.Hash), describeVersion(v.newest.Siblings, v.mode))
+		v.addClause("%d of %d owners %s version %s%s",
+			same, owners, words.ChooseForm(same, "holds", "hold"),
+			replicaHash(v.newest.Hash), describeVersion(v.newest.Siblings, v.mode))
 	}
 }
 
@@ -209,8 +245,10 @@ func describeVersion(stored []coordinator.SiblingInfo, mode datatype.Mode) strin
 		winner := slices.MaxFunc(stored, func(s, t coordinator.SiblingInfo) int {
 			return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot))
 		})
-		return describeVersion([]coordinator.SiblingInfo{winner}, mode) + ", with " + words.Count(len(stored)-1, "earlier write") + " that lost to the last"
+		return describeVersion([]coordinator.SiblingInfo{winner}, mode) + ", with " +
+			words.Count(len(stored)-1, "earlier write") + " that lost to the last"
 	}
+
 	live, expired := 0, false
 	for _, s := range stored {
 		if !s.Tombstone {
@@ -218,6 +256,7 @@ func describeVersion(stored []coordinator.SiblingInfo, mode datatype.Mode) strin
 		}
 		expired = expired || s.Tombstone && s.ExpiresMS != 0
 	}
+
 	switch {
 	case len(stored) == 0 && mode == datatype.Linearizable:
 		return ", a promise without a value"
@@ -243,10 +282,12 @@ func (v *summaryBuilder) compareOthers() {
 		if r.Role == coordinator.RoleFallback {
 			continue
 		}
+
 		name := nodeName(v.m, r.Node)
 		if r.Role != coordinator.RoleOwner {
 			name = r.Role.String() + " " + name
 		}
+
 		switch c := &r.Reply.Object; {
 		case errors.Is(r.Err, store.ErrCorrupt):
 			v.addClause("%s cannot read its replica", name)
@@ -270,6 +311,7 @@ func (v *summaryBuilder) describeBallot() {
 	for _, r := range v.e.Replicas {
 		latest = max(latest, register.BallotsOf(r.Reply.Object.Vector).Accepted)
 	}
+
 	owners, others := 0, 0
 	for _, r := range v.e.Replicas {
 		if r.Role == coordinator.RoleOwner {
@@ -279,6 +321,7 @@ func (v *summaryBuilder) describeBallot() {
 			others++
 		}
 	}
+
 	switch {
 	case latest == 0:
 	case 2*others < owners:
@@ -298,6 +341,7 @@ func (v *summaryBuilder) describeHints() {
 		if r.Err != nil {
 			continue
 		}
+
 		for _, h := range r.Reply.Hints {
 			if holders[h.Target] == nil {
 				targets = append(targets, h.Target)
@@ -305,8 +349,10 @@ func (v *summaryBuilder) describeHints() {
 			holders[h.Target] = append(holders[h.Target], nodeName(v.m, r.Node))
 		}
 	}
+
 	for _, id := range targets {
 		names := holders[id]
-		v.addClause("%s %s a hint for %s", strings.Join(names, ", "), words.ChooseForm(len(names), "holds", "hold"), nodeName(v.m, id))
+		v.addClause("%s %s a hint for %s",
+			strings.Join(names, ", "), words.ChooseForm(len(names), "holds", "hold"), nodeName(v.m, id))
 	}
 }

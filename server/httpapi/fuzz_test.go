@@ -25,10 +25,12 @@ func FuzzKeyPath(f *testing.F) {
 	for _, key := range []string{"a", "a/b", "%2F", "..", "//", "\x00", "é", "\xff", "a?b#c;d", " +&=", "%252F/%"} {
 		f.Add(key, uint64(0x5555555555555555))
 	}
+
 	f.Fuzz(func(t *testing.T, key string, escape uint64) {
 		if key == "" || len(key) > client.MaxKeyBytes {
 			return
 		}
+
 		// A bit decides whether each byte that needs no escaping is left unescaped.
 		var path strings.Builder
 		for i := range len(key) {
@@ -40,11 +42,13 @@ func FuzzKeyPath(f *testing.F) {
 				fmt.Fprintf(&path, "%%%02X", c)
 			}
 		}
+
 		raw := "GET /v1/buckets/b/keys/" + path.String() + " HTTP/1.1\r\nHost: x\r\n\r\n"
 		req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
 		if err != nil {
 			t.Fatalf("%q: %v", raw, err)
 		}
+
 		bucket, got, p := parseKeyPath(req.URL, "/v1/buckets/", "/keys/")
 		if p != nil || bucket != "b" || got != key {
 			t.Fatalf("%q: bucket %q, key %q, want %q; %+v", raw, bucket, got, key, p)
@@ -67,8 +71,17 @@ func FuzzRequest(f *testing.F) {
 	f.Add("POST", "/v1/buckets/c/keys/k%2F/add/add?ttl=1h", "Idempotency-Key", "x", `{"delta":-9223372036854775808}`)
 	f.Add("PUT", "/v1/buckets/u/keys/k?conflicts=max", "A", "b", "1.5e9")
 	f.Add("PUT", "/v1/buckets/b", "A", "b", `{"conflicts":"lww","r":1,"ttl":"1h"}`)
-	f.Add("GET", "/v1/buckets/b/keys?prefix=key&after=key-00000&limit=2&values=true", "Accept", "application/x-ndjson", "")
-	f.Add("POST", "/v1/buckets/c/batch?timeout=1s", "A", "b", `{"operations":[{"op":"add","key":"k","delta":1},{"op":"put","key_base64":"/w==","value":"\u0000","replace":true}]}`)
+	f.Add("GET", "/v1/buckets/b/keys?prefix=key&after=key-00000&limit=2&values=true",
+		"Accept", "application/x-ndjson", "")
+
+	f.Add(
+		"POST",
+		"/v1/buckets/c/batch?timeout=1s",
+		"A",
+		"b",
+		`{"operations":[{"op":"add","key":"k","delta":1},{"op":"put","key_base64":"/w==","value":"\u0000","replace":true}]}`,
+	)
+
 	f.Add("PUT", "/v1/node/pace", "A", "b", `{"bytes_per_second":65536,"seconds":86400}`)
 	m := testMap()
 	for name, mode := range map[string]datatype.Mode{"c": datatype.Counter, "u": datatype.Max} {
@@ -78,10 +91,12 @@ func FuzzRequest(f *testing.F) {
 			f.Fatal(err)
 		}
 	}
+
 	view, err := m.View()
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	base := withDependencies(f, Options{Self: nodeID(1), Logger: slog.New(slog.DiscardHandler)})
 	f.Fuzz(func(t *testing.T, method, target, name, value, body string) {
 		modeOf := func(name string) datatype.Mode { return m.Buckets.Find(name).Properties.Mode }
@@ -96,20 +111,25 @@ func FuzzRequest(f *testing.F) {
 		o.TransferLimit = limit
 		o.Buckets = &fakeBuckets{t: t, cluster: cluster}
 		o.Lists = &memoryLists{objects: manyKeys(3), pageSize: 2}
+
 		s, err := New(o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		raw := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: x\r\n%s: %s\r\nContent-Length: %d\r\n\r\n%s", method, target, name, value, len(body), body)
+
+		raw := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: x\r\n%s: %s\r\nContent-Length: %d\r\n\r\n%s",
+			method, target, name, value, len(body), body)
 		req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
 		if err != nil {
 			return
 		}
+
 		if req.URL.Query().Has("wait") { // The key never changes, so do not wait for long.
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 			defer cancel()
 			req = req.WithContext(ctx)
 		}
+
 		w := httptest.NewRecorder()
 		s.Handler().ServeHTTP(w, req)
 		switch {

@@ -81,7 +81,9 @@ func singleHeader(h http.Header, name string) (string, *problem) {
 // intended.
 func rejectUnsupportedHeaders(h http.Header, o op) *problem {
 	if _, ok := h["If-Unmodified-Since"]; ok {
-		return badHeader("If-Unmodified-Since", "If-Unmodified-Since is not supported, because writes are not ordered by time. Use If-Match in a bucket with conflicts=linearizable.")
+		return badHeader("If-Unmodified-Since",
+			"If-Unmodified-Since is not supported, because writes are not ordered by time. "+
+				"Use If-Match in a bucket with conflicts=linearizable.")
 	}
 	if o != opPut && o != opPatch {
 		return nil
@@ -89,11 +91,15 @@ func rejectUnsupportedHeaders(h http.Header, o op) *problem {
 	if _, ok := h["Content-Range"]; ok {
 		return badHeader("Content-Range", "Content-Range is not supported. Write the whole value.")
 	}
+
 	for _, v := range h["Content-Encoding"] {
 		if !strings.EqualFold(v, "identity") {
-			return badHeader("Content-Encoding", "Content-Encoding is not supported, because it is not stored with the value. Omit the header and indicate the encoding in Content-Type.")
+			return badHeader("Content-Encoding",
+				"Content-Encoding is not supported, because it is not stored with the value. "+
+					"Omit the header and indicate the encoding in Content-Type.")
 		}
 	}
+
 	return nil
 }
 
@@ -106,10 +112,13 @@ func contentType(h http.Header) (string, *problem) {
 	case v == "":
 		return defaultContentType, nil
 	case len(v) > maxContentTypeBytes:
-		return "", badHeader("Content-Type", fmt.Sprintf("Content-Type has %d bytes, but the limit is %d.", len(v), maxContentTypeBytes))
+		return "", badHeader("Content-Type",
+			fmt.Sprintf("Content-Type has %d bytes, but the limit is %d.", len(v), maxContentTypeBytes))
 	case !isMediaType(v) || !utf8.ValidString(v):
-		return "", badHeader("Content-Type", fmt.Sprintf("Content-Type %q is not a valid media type, such as text/plain; charset=utf-8.", truncate(v)))
+		return "", badHeader("Content-Type",
+			fmt.Sprintf("Content-Type %q is not a valid media type, such as text/plain; charset=utf-8.", truncate(v)))
 	}
+
 	return v, nil
 }
 
@@ -143,22 +152,30 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 		if len(values) != 1 {
 			return nil, badHeader(truncate(name), truncate(name)+" appears more than once.")
 		}
+
 		f := object.Field{Name: strings.ToLower(name[len(hMetaPrefix):]), Value: values[0]}
 		if f.Name == "" || len(f.Name) > maxMetaNameBytes {
-			return nil, badHeader(truncate(name), fmt.Sprintf("The name after %s must have 1 to %d bytes.", hMetaPrefix, maxMetaNameBytes))
+			return nil, badHeader(truncate(name),
+				fmt.Sprintf("The name after %s must have 1 to %d bytes.", hMetaPrefix, maxMetaNameBytes))
 		}
 		if !utf8.ValidString(f.Value) {
 			return nil, badHeader(name, name+" is not valid UTF-8.")
 		}
+
 		fields = append(fields, f)
 		total += len(f.Name) + len(f.Value)
 	}
+
 	if len(fields) > maxMetaFields {
-		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The request has %d %s* headers, but the limit is %d.", len(fields), hMetaPrefix, maxMetaFields))
+		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The request has %d %s* headers, but the limit is %d.",
+			len(fields), hMetaPrefix, maxMetaFields))
 	}
 	if total > maxMetaBytes {
-		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf("The names and values of the %s* headers total %d bytes, but the limit is %d.", hMetaPrefix, total, maxMetaBytes))
+		return nil, badHeader(hMetaPrefix+"*", fmt.Sprintf(
+			"The names and values of the %s* headers total %d bytes, but the limit is %d.",
+			hMetaPrefix, total, maxMetaBytes))
 	}
+
 	slices.SortFunc(fields, func(a, b object.Field) int { return strings.Compare(a.Name, b.Name) })
 	return fields, nil
 }
@@ -167,20 +184,25 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 func idempotencyKey(h http.Header) (string, *problem) {
 	if _, ok := h[hIdempotencyKey]; !ok {
 		if _, ok := h[hIdempotencyAge]; ok {
-			return "", badHeader(hIdempotencyAge, fmt.Sprintf("%s requires an %s header. Send both, or neither.", hIdempotencyAge, hIdempotencyKey))
+			return "", badHeader(hIdempotencyAge,
+				fmt.Sprintf("%s requires an %s header. Send both, or neither.", hIdempotencyAge, hIdempotencyKey))
 		}
 		return "", nil
 	}
+
 	v, p := singleHeader(h, hIdempotencyKey)
 	if p != nil {
 		return "", p
 	}
+
 	invalid := v == "" || len(v) > maxIdempotencyKeyBytes
 	for i := range len(v) {
 		invalid = invalid || v[i] < ' ' || v[i] > '~'
 	}
+
 	if invalid {
-		return "", badHeader(hIdempotencyKey, fmt.Sprintf("%s must be 1 to %d printable ASCII characters.", hIdempotencyKey, maxIdempotencyKeyBytes))
+		return "", badHeader(hIdempotencyKey,
+			fmt.Sprintf("%s must be 1 to %d printable ASCII characters.", hIdempotencyKey, maxIdempotencyKeyBytes))
 	}
 	return v, nil
 }
@@ -195,29 +217,37 @@ func parseAttempt(q *keyRequest) (kind object.Attempt, age time.Duration, _ *pro
 	if p != nil {
 		return 0, 0, p
 	}
+
 	if _, given := h[hIdempotencyAge]; !given {
 		return object.AttemptRetry, 0, nil
 	}
+
 	ms, err := strconv.ParseUint(v, 10, 32)
 	age = time.Duration(ms) * time.Millisecond
 	switch {
 	case err != nil || age > maxIdempotencyAge:
-		return 0, 0, badHeader(hIdempotencyAge, fmt.Sprintf("%s must be the number of milliseconds since the first request with this %s was sent: 0 for the first request, and at most %d.",
+		return 0, 0, badHeader(hIdempotencyAge, fmt.Sprintf(
+			"%s must be the number of milliseconds since the first request with this %s was sent: "+
+				"0 for the first request, and at most %d.",
 			hIdempotencyAge, hIdempotencyKey, maxIdempotencyAge.Milliseconds()))
 	case age == 0:
 		return object.AttemptFirst, 0, nil
 	}
+
 	return object.AttemptRetry, age + time.Since(q.start), nil // Include the time spent receiving the body.
 }
 
 // operationID returns the ID of a write. With an idempotency key, the ID is a hash of the request,
 // so every retry has the same ID on any node and different writes have different IDs. Without an
 // idempotency key, the ID is random.
-func operationID(idempotencyKey, bucket, key string, seen version.Vector, sib *object.Sibling, ttl time.Duration) (id object.OpID) {
+func operationID(
+	idempotencyKey, bucket, key string, seen version.Vector, sib *object.Sibling, ttl time.Duration,
+) (id object.OpID) {
 	if idempotencyKey == "" {
 		_, _ = rand.Read(id[:]) // rand.Read never fails.
 		return id
 	}
+
 	h := sha256.New()
 	hashPart(h, idempotencyKey)
 	hashPart(h, bucket)
@@ -225,15 +255,18 @@ func operationID(idempotencyKey, bucket, key string, seen version.Vector, sib *o
 	hashPart(h, string(version.AppendVector(nil, seen)))
 	hashPart(h, sib.ContentType)
 	h.Write([]byte{byte(len(sib.Meta))}) // at most maxMetaFields
+
 	for _, f := range sib.Meta {
 		hashPart(h, f.Name)
 		hashPart(h, f.Value)
 	}
+
 	var tail [9]byte
 	binary.BigEndian.PutUint64(tail[:], uint64(ttl))
 	if sib.Tombstone {
 		tail[8] = 1
 	}
+
 	h.Write(tail[:])
 	h.Write(sib.Value) // The value is last, so it needs no length prefix.
 	copy(id[:], h.Sum(nil))
@@ -262,6 +295,7 @@ func prefersRepresentation(h http.Header) bool {
 			return strings.EqualFold(strings.Trim(strings.TrimSpace(value), `"`), "representation")
 		}
 	}
+
 	return false
 }
 
@@ -294,6 +328,7 @@ func negotiate(accept []string, other weightedType) responseFormat {
 	if len(accept) == 0 {
 		return formatJSON
 	}
+
 	json := weightedType{typ: "application", subtype: "json"}
 	applyAccept(accept, &json, &other)
 	named := other.precision == precisionFull || other.precision == precisionType && other.typ != json.typ
@@ -349,6 +384,7 @@ func (a *weightedType) applyRange(mediaRange string, q float64) {
 	case strings.EqualFold(typ, a.typ) && strings.EqualFold(subtype, a.subtype):
 		precision = precisionFull
 	}
+
 	if precision > a.precision || (precision != precisionNone && precision == a.precision && q > a.q) {
 		a.precision, a.q = precision, q
 	}
@@ -371,5 +407,6 @@ func parseRange(item string) (mediaRange string, q float64, ok bool) {
 			return "", 0, false
 		}
 	}
+
 	return mediaRange, q, strings.Contains(mediaRange, "/")
 }

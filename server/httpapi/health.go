@@ -27,10 +27,12 @@ func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	defer done()
+
 	doc, err := s.opts.Observer.Health(r.Context())
 	if err != nil {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
+
 	doc.Links = s.redactLinks(r, s.opts.Links.Snapshot())
 	return respondNoStore(w, doc)
 }

@@ -56,6 +56,7 @@ func (c *staticCluster) set(t testing.TB, m state.Map) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.m, c.view = m, view
@@ -68,15 +69,28 @@ const testPartitions = 16
 // testMap returns a cluster of five active members n1..n5 that keeps three replicas.
 func testMap() state.Map {
 	m := state.Map{Settings: state.Settings{
-		Cluster: [16]byte{0xc1}, Partitions: testPartitions, Replicas: 3, HashVersion: state.HashVersion, Secret: [32]byte{7: 9},
+		Cluster:     [16]byte{0xc1},
+		Partitions:  testPartitions,
+		Replicas:    3,
+		HashVersion: state.HashVersion,
+		Secret:      [32]byte{7: 9},
 	}}
+
 	for n := byte(1); n <= 5; n++ {
 		m = m.With(state.Member{
-			ID: nodeID(n), Name: fmt.Sprintf("n%d", n), Weight: 100, State: state.Active, Boot: 3, Version: state.FirstVersion(3),
-			HTTP: fmt.Sprintf("127.0.0.1:47%d0", n), RPC: fmt.Sprintf("127.0.0.1:47%d1", n), Gossip: fmt.Sprintf("127.0.0.1:47%d2", n),
-			InSync: state.FullBits(testPartitions),
+			ID:      nodeID(n),
+			Name:    fmt.Sprintf("n%d", n),
+			Weight:  100,
+			State:   state.Active,
+			Boot:    3,
+			Version: state.FirstVersion(3),
+			HTTP:    fmt.Sprintf("127.0.0.1:47%d0", n),
+			RPC:     fmt.Sprintf("127.0.0.1:47%d1", n),
+			Gossip:  fmt.Sprintf("127.0.0.1:47%d2", n),
+			InSync:  state.FullBits(testPartitions),
 		})
 	}
+
 	return m
 }
 
@@ -111,26 +125,43 @@ func (c *testClock) advance(d time.Duration) {
 func serve(t *testing.T, change ...func(*Options)) *fixture {
 	t.Helper()
 	clock := &testClock{t: time.Date(2026, 11, 2, 10, 0, 0, 125e6, time.UTC)}
-	f := &fixture{t: t, now: clock, cluster: &staticCluster{dead: map[ring.NodeID]bool{}},
-		kv: &memoryKV{objects: map[string]object.Object{}, now: clock.Now}}
+	f := &fixture{
+		t:       t,
+		now:     clock,
+		cluster: &staticCluster{dead: map[ring.NodeID]bool{}},
+		kv:      &memoryKV{objects: map[string]object.Object{}, now: clock.Now},
+	}
+
 	f.kv.modeOf = func(stored string) datatype.Mode {
 		name, _, _ := bucket.ParseStoredName(stored)
 		return f.cluster.Map().Buckets.Find(name).Properties.Mode
 	}
+
 	f.cluster.set(t, testMap())
-	o := Options{KV: f.kv, Cluster: f.cluster, Self: nodeID(1), Name: "n1", Version: "test", Now: clock.Now,
-		Logger: slog.New(slog.DiscardHandler)}
+	o := Options{
+		KV:      f.kv,
+		Cluster: f.cluster,
+		Self:    nodeID(1),
+		Name:    "n1",
+		Version: "test",
+		Now:     clock.Now,
+		Logger:  slog.New(slog.DiscardHandler),
+	}
+
 	for _, c := range change {
 		c(&o)
 	}
+
 	var err error
 	if f.server, err = New(withDependencies(t, o)); err != nil {
 		t.Fatal(err)
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.addr = ln.Addr().String()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -141,6 +172,7 @@ func serve(t *testing.T, change ...func(*Options)) *fixture {
 			t.Errorf("Serve: %v", err)
 		}
 	})
+
 	return f
 }
 
@@ -178,12 +210,14 @@ func (f *fixture) raw(request string) *answer {
 	f.t.Helper()
 	conn := f.dial()
 	defer conn.Close()
+
 	sent := make(chan struct{})
 	go func() { // a refused body may never be read
 		defer close(sent)
 		_, _ = io.WriteString(conn, request)
 		_ = conn.(*net.TCPConn).CloseWrite()
 	}()
+
 	a := f.receive(bufio.NewReader(conn), request)
 	conn.Close()
 	<-sent
@@ -208,10 +242,12 @@ func (f *fixture) receive(r *bufio.Reader, request string) *answer {
 	if err != nil {
 		f.t.Fatalf("reading the response to %.80q: %v", request, err)
 	}
+
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		f.t.Fatalf("reading the response to %.80q: %v", request, err)
 	}
+
 	a := &answer{t: f.t, status: resp.StatusCode, header: resp.Header, body: body, closes: resp.Close}
 	if req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(request))); err == nil {
 		checkExchange(f.t, req, a)
@@ -240,11 +276,13 @@ func (a *answer) wantProblem(status int, slug string, words ...string) map[strin
 	if a.header.Get("Content-Type") != "application/problem+json" {
 		a.t.Fatalf("Content-Type %q", a.header.Get("Content-Type"))
 	}
+
 	for _, w := range words {
 		if !strings.Contains(doc["detail"].(string), w) {
 			a.t.Errorf("detail %q does not mention %q", doc["detail"], w)
 		}
 	}
+
 	return doc
 }
 
@@ -312,6 +350,7 @@ func (f *fixture) declare(name string, p bucket.Properties) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+
 	m.Buckets = next
 	f.cluster.set(f.t, m)
 }

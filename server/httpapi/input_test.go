@@ -57,12 +57,14 @@ func TestKeysAreDecodedOnce(t *testing.T) {
 				t.Errorf("%s %q: answered %d after %d calls: %s", method, path, a.status, f.kv.calls()-before, a.body)
 				continue
 			}
+
 			got := ""
 			if method == "PUT" || method == "DELETE" {
 				got = f.kv.lastPut().Key
 			} else {
 				got = f.kv.lastGet().Key
 			}
+
 			if got != key {
 				t.Errorf("%s %q: key %q, want %q", method, path, got, key)
 			}
@@ -77,7 +79,11 @@ func TestBucketNames(t *testing.T) {
 	for _, bucket := range []string{"b", "A-Z.a_z-09", ".", "..", strings.Repeat("x", 64), "%62"} {
 		f.do("PUT", "/v1/buckets/"+bucket+"/keys/k", "v").want(204)
 	}
-	for _, bucket := range []string{"", strings.Repeat("x", 65), "a%2Fb", "a b", "%20", "é", "%C3%A9", "a%00", "a:b", "a+b", "%2e%2e%2f", "b%2Fkeys%2Fé"} {
+
+	for _, bucket := range []string{
+		"", strings.Repeat("x", 65), "a%2Fb", "a b", "%20", "é", "%C3%A9",
+		"a%00", "a:b", "a+b", "%2e%2e%2f", "b%2Fkeys%2Fé",
+	} {
 		before := f.kv.calls()
 		target := "/v1/buckets/" + strings.ReplaceAll(bucket, " ", "%20") + "/keys/k"
 		f.do("PUT", target, "v").wantProblem(400, "bad-bucket", "1 to 64")
@@ -98,12 +104,14 @@ func TestInvalidRequests(t *testing.T) {
 	good := version.NewSealer(secret[:]).Seal("b", "k", other)
 	forged := version.NewSealer(make([]byte, 32)).Seal("b", "k", other)
 	key := "/v1/buckets/b/keys/k"
+
 	meta := func(n int, value string) (lines []string) {
 		for i := range n {
 			lines = append(lines, fmt.Sprintf("X-Starling-Meta-F%d: %s", i, value))
 		}
 		return lines
 	}
+
 	tests := []struct {
 		name, method, target, body string
 		headers                    []string
@@ -112,8 +120,14 @@ func TestInvalidRequests(t *testing.T) {
 		words                      []string
 	}{
 		{"empty key", "GET", "/v1/buckets/b/keys/", "", nil, 400, "bad-key", []string{"0 bytes"}},
-		{"key of 1025 bytes", "GET", "/v1/buckets/b/keys/" + strings.Repeat("k", 1025), "", nil, 400, "bad-key", []string{"1025 bytes", "between 1 and 1024"}},
-		{"key of 1025 bytes, escaped", "PUT", "/v1/buckets/b/keys/" + strings.Repeat("%00", 1025), "v", nil, 400, "bad-key", []string{"1025"}},
+		{
+			"key of 1025 bytes", "GET", "/v1/buckets/b/keys/" + strings.Repeat("k", 1025),
+			"", nil, 400, "bad-key", []string{"1025 bytes", "between 1 and 1024"},
+		},
+		{
+			"key of 1025 bytes, escaped", "PUT", "/v1/buckets/b/keys/" + strings.Repeat("%00", 1025),
+			"v", nil, 400, "bad-key", []string{"1025"},
+		},
 		{"empty key of the ring", "GET", "/v1/ring/b/", "", nil, 400, "bad-key", nil},
 		{"empty bucket of the ring", "GET", "/v1/ring//k", "", nil, 400, "bad-bucket", nil},
 
@@ -129,12 +143,18 @@ func TestInvalidRequests(t *testing.T) {
 		{"unknown method, unknown path", "BREW", "/tea", "", nil, 404, "no-such-resource", nil},
 		{"put to the ring", "PUT", "/v1/ring", "v", nil, 405, "method-not-allowed", []string{"GET, HEAD, OPTIONS"}},
 
-		{"unknown parameter", "GET", key + "?foo=1", "", nil, 400, "bad-parameter", []string{`"foo"`, "a GET accepts consistency, r, pr, sloppy, timeout, previous, wait, conflicts"}},
+		{
+			"unknown parameter", "GET", key + "?foo=1", "", nil, 400, "bad-parameter",
+			[]string{`"foo"`, "a GET accepts consistency, r, pr, sloppy, timeout, previous, wait, conflicts"},
+		},
 		{"unknown parameter without value", "GET", key + "?foo", "", nil, 400, "bad-parameter", []string{`"foo"`}},
 		{"empty name", "GET", key + "?=1", "", nil, 400, "bad-parameter", nil},
 		{"case matters", "GET", key + "?R=1", "", nil, 400, "bad-parameter", []string{`"R"`}},
 		{"parameter twice", "GET", key + "?r=1&r=1", "", nil, 400, "bad-parameter", []string{`"r"`, "more than once"}},
-		{"parameter twice, escaped", "GET", key + "?r=1&%72=2", "", nil, 400, "bad-parameter", []string{`"r"`, "more than once"}},
+		{
+			"parameter twice, escaped", "GET", key + "?r=1&%72=2", "", nil, 400,
+			"bad-parameter", []string{`"r"`, "more than once"},
+		},
 		{"semicolon", "GET", key + "?r=1;pr=1", "", nil, 400, "bad-parameter", []string{"malformed"}},
 		{"bad escape in a value", "GET", key + "?r=%zz", "", nil, 400, "bad-parameter", []string{`"r"`}},
 		{"bad escape in a name", "GET", key + "?%zz=1", "", nil, 400, "bad-parameter", nil},
@@ -142,8 +162,14 @@ func TestInvalidRequests(t *testing.T) {
 		{"w on a read", "GET", key + "?w=1", "", nil, 400, "bad-parameter", []string{`"w"`, "a GET accepts"}},
 		{"pw on a read", "HEAD", key + "?pw=1", "", nil, 400, "", nil},
 		{"ttl on a read", "GET", key + "?ttl=1h", "", nil, 400, "bad-parameter", nil},
-		{"r on a put", "PUT", key + "?r=1", "v", nil, 400, "bad-parameter", []string{"a PUT accepts consistency, w, pw, sloppy, timeout, ttl, expires_at, conflicts"}},
-		{"r on a delete with a context", "DELETE", key + "?r=1", "", []string{withContext(good)}, 400, "bad-parameter", []string{"a DELETE accepts consistency, w, pw"}},
+		{
+			"r on a put", "PUT", key + "?r=1", "v", nil, 400, "bad-parameter",
+			[]string{"a PUT accepts consistency, w, pw, sloppy, timeout, ttl, expires_at, conflicts"},
+		},
+		{
+			"r on a delete with a context", "DELETE", key + "?r=1", "", []string{withContext(good)},
+			400, "bad-parameter", []string{"a DELETE accepts consistency, w, pw"},
+		},
 		{"ttl on a delete", "DELETE", key + "?ttl=1h", "", nil, 400, "bad-parameter", nil},
 		{"w=9", "PUT", key + "?w=9", "v", nil, 400, "bad-parameter", []string{`w="9"`, "1 to 3"}},
 		{"w=4 of 3", "PUT", key + "?w=4", "v", nil, 400, "bad-parameter", []string{"1 to 3"}},
@@ -155,10 +181,16 @@ func TestInvalidRequests(t *testing.T) {
 		{"pw=x", "PUT", key + "?pw=x", "v", nil, 400, "bad-parameter", []string{"pw"}},
 		{"r=4", "GET", key + "?r=4", "", nil, 400, "bad-parameter", []string{"1 to 3"}},
 		{"pr=1.5", "GET", key + "?pr=1.5", "", nil, 400, "bad-parameter", nil},
-		{"unknown level", "GET", key + "?consistency=most", "", nil, 400, "bad-parameter", []string{"one, two, three, quorum, all"}},
+		{
+			"unknown level", "GET", key + "?consistency=most", "", nil, 400,
+			"bad-parameter", []string{"one, two, three, quorum, all"},
+		},
 		{"level in capitals", "GET", key + "?consistency=ONE", "", nil, 400, "bad-parameter", nil},
 		{"empty level", "PUT", key + "?consistency=", "v", nil, 400, "bad-parameter", nil},
-		{"any is for writes", "GET", key + "?consistency=any", "", nil, 400, "bad-parameter", []string{"any applies only to writes"}},
+		{
+			"any is for writes", "GET", key + "?consistency=any", "", nil, 400,
+			"bad-parameter", []string{"any applies only to writes"},
+		},
 		{"sloppy=yes", "PUT", key + "?sloppy=yes", "v", nil, 400, "bad-parameter", []string{"true or false"}},
 		{"sloppy=1", "GET", key + "?sloppy=1", "", nil, 400, "bad-parameter", nil},
 		{"timeout without unit", "GET", key + "?timeout=5", "", nil, 400, "bad-parameter", []string{"750ms"}},
@@ -170,55 +202,152 @@ func TestInvalidRequests(t *testing.T) {
 		{"ttl zero", "PUT", key + "?ttl=0s", "v", nil, 400, "bad-parameter", nil},
 		{"ttl under a millisecond", "PUT", key + "?ttl=999us", "v", nil, 400, "bad-parameter", nil},
 		{"ttl over ten years", "PUT", key + "?ttl=87601h", "v", nil, 400, "bad-parameter", []string{"3650d"}},
-		{"conflicts that differ from the bucket's", "PUT", key + "?conflicts=lww", "v", nil, 400, "bad-parameter", []string{"the bucket has conflicts=siblings"}},
+		{
+			"conflicts that differ from the bucket's", "PUT", key + "?conflicts=lww", "v",
+			nil, 400, "bad-parameter", []string{"the bucket has conflicts=siblings"},
+		},
 		{"unknown conflicts", "GET", key + "?conflicts=none", "", nil, 400, "bad-parameter", []string{"siblings"}},
-		{"parameter on a route without parameters", "GET", "/v1/cluster?x=1", "", nil, 400, "bad-parameter", []string{`"x"`, "accepts no parameters"}},
+		{
+			"parameter on a route without parameters", "GET", "/v1/cluster?x=1", "",
+			nil, 400, "bad-parameter", []string{`"x"`, "accepts no parameters"},
+		},
 		{"parameter of a probe", "GET", "/healthz?verbose", "", nil, 400, "bad-parameter", nil},
 
-		{"malformed context", "PUT", key, "v", []string{withContext("not a token!")}, 400, "bad-context", []string{"base64url"}},
+		{
+			"malformed context", "PUT", key, "v", []string{withContext("not a token!")},
+			400, "bad-context", []string{"base64url"},
+		},
 		{"context truncated", "PUT", key, "v", []string{withContext(good[:len(good)-5])}, 400, "bad-context", nil},
 		{"context of one byte", "GET", key, "", []string{withContext("A")}, 400, "bad-context", nil},
-		{"context forged", "DELETE", key, "", []string{withContext(forged)}, 400, "bad-context", []string{"not issued for this key"}},
-		{"context of another key", "PUT", "/v1/buckets/b/keys/l", "v", []string{withContext(good)}, 400, "bad-context", []string{"not issued for this key"}},
-		{"context of another bucket", "GET", "/v1/buckets/c/keys/k", "", []string{withContext(good)}, 400, "bad-context", nil},
-		{"context of 120 KiB", "GET", key, "", []string{withContext(strings.Repeat("A", 120<<10))}, 400, "bad-context", []string{"too long"}},
-		{"context twice", "PUT", key, "v", []string{withContext(good), withContext(good)}, 400, "bad-header", []string{"more than once"}},
+		{
+			"context forged", "DELETE", key, "", []string{withContext(forged)},
+			400, "bad-context", []string{"not issued for this key"},
+		},
+		{
+			"context of another key", "PUT", "/v1/buckets/b/keys/l", "v",
+			[]string{withContext(good)}, 400, "bad-context", []string{"not issued for this key"},
+		},
+		{
+			"context of another bucket", "GET", "/v1/buckets/c/keys/k", "",
+			[]string{withContext(good)}, 400, "bad-context", nil,
+		},
+		{
+			"context of 120 KiB", "GET", key, "", []string{withContext(strings.Repeat("A", 120<<10))},
+			400, "bad-context", []string{"too long"},
+		},
+		{
+			"context twice", "PUT", key, "v", []string{withContext(good), withContext(good)},
+			400, "bad-header", []string{"more than once"},
+		},
 
-		{"if-match", "PUT", key, "v", []string{`If-Match: "x"`}, 400, "bad-header", []string{"If-Match", "X-Starling-Context"}},
+		{
+			"if-match", "PUT", key, "v", []string{`If-Match: "x"`}, 400,
+			"bad-header", []string{"If-Match", "X-Starling-Context"},
+		},
 		{"if-match on a read", "GET", key, "", []string{`If-Match: "x"`}, 400, "bad-header", nil},
-		{"if-none-match on a put", "PUT", key, "v", []string{"If-None-Match: *"}, 400, "bad-header", []string{"If-None-Match"}},
+		{
+			"if-none-match on a put", "PUT", key, "v", []string{"If-None-Match: *"},
+			400, "bad-header", []string{"If-None-Match"},
+		},
 		{"if-none-match on a delete", "DELETE", key, "", []string{`If-None-Match: "x"`}, 400, "bad-header", nil},
-		{"if-unmodified-since", "PUT", key, "v", []string{"If-Unmodified-Since: Mon, 02 Nov 2026 10:00:00 GMT"}, 400, "bad-header", nil},
-		{"content-range", "PUT", key, "v", []string{"Content-Range: bytes 0-0/5"}, 400, "bad-header", []string{"whole"}},
-		{"content-encoding", "PUT", key, "v", []string{"Content-Encoding: gzip"}, 400, "bad-header", []string{"Content-Encoding"}},
-		{"content type too long", "PUT", key, "v", []string{"Content-Type: text/" + strings.Repeat("x", 252)}, 400, "bad-header", []string{"257 bytes", "256"}},
-		{"malformed content type", "PUT", key, "v", []string{"Content-Type: text"}, 400, "bad-header", []string{"media type"}},
+		{
+			"if-unmodified-since", "PUT", key, "v",
+			[]string{"If-Unmodified-Since: Mon, 02 Nov 2026 10:00:00 GMT"}, 400, "bad-header", nil,
+		},
+		{
+			"content-range", "PUT", key, "v", []string{"Content-Range: bytes 0-0/5"},
+			400, "bad-header", []string{"whole"},
+		},
+		{
+			"content-encoding", "PUT", key, "v", []string{"Content-Encoding: gzip"},
+			400, "bad-header", []string{"Content-Encoding"},
+		},
+		{
+			"content type too long", "PUT", key, "v", []string{"Content-Type: text/" + strings.Repeat("x", 252)},
+			400, "bad-header", []string{"257 bytes", "256"},
+		},
+		{
+			"malformed content type", "PUT", key, "v", []string{"Content-Type: text"},
+			400, "bad-header", []string{"media type"},
+		},
 		{"content type without subtype", "PUT", key, "v", []string{"Content-Type: text/; a=b"}, 400, "bad-header", nil},
-		{"content type not UTF-8", "PUT", key, "v", []string{"Content-Type: text/plain; a=\xff"}, 400, "bad-header", nil},
-		{"content type twice", "PUT", key, "v", []string{"Content-Type: a/b", "Content-Type: a/b"}, 400, "bad-header", nil},
+		{
+			"content type not UTF-8", "PUT", key, "v",
+			[]string{"Content-Type: text/plain; a=\xff"}, 400, "bad-header", nil,
+		},
+		{
+			"content type twice", "PUT", key, "v",
+			[]string{"Content-Type: a/b", "Content-Type: a/b"}, 400, "bad-header", nil,
+		},
 		{"too much metadata", "PUT", key, "v", meta(33, "x"), 400, "bad-header", []string{"33", "the limit is 32"}},
-		{"metadata too large", "PUT", key, "v", meta(3, strings.Repeat("x", 3000)), 400, "bad-header", []string{"9006 bytes", "8192"}},
-		{"metadata name too long", "PUT", key, "v", []string{"X-Starling-Meta-" + strings.Repeat("n", 65) + ": x"}, 400, "bad-header", []string{"1 to 64"}},
-		{"metadata without name", "PUT", key, "v", []string{"X-Starling-Meta-: x"}, 400, "bad-header", []string{"1 to 64"}},
-		{"metadata twice", "PUT", key, "v", []string{"X-Starling-Meta-A: x", "x-starling-meta-a: y"}, 400, "bad-header", []string{"more than once"}},
-		{"metadata not UTF-8", "PUT", key, "v", []string{"X-Starling-Meta-A: \xff"}, 400, "bad-header", []string{"UTF-8"}},
-		{"idempotency key empty", "PUT", key, "v", []string{"Idempotency-Key:"}, 400, "bad-header", []string{"1 to 255"}},
-		{"idempotency key too long", "PUT", key, "v", []string{"Idempotency-Key: " + strings.Repeat("i", 256)}, 400, "bad-header", nil},
+		{
+			"metadata too large", "PUT", key, "v", meta(3, strings.Repeat("x", 3000)),
+			400, "bad-header", []string{"9006 bytes", "8192"},
+		},
+		{
+			"metadata name too long", "PUT", key, "v",
+			[]string{"X-Starling-Meta-" + strings.Repeat("n", 65) + ": x"}, 400, "bad-header", []string{"1 to 64"},
+		},
+		{
+			"metadata without name", "PUT", key, "v",
+			[]string{"X-Starling-Meta-: x"}, 400, "bad-header", []string{"1 to 64"},
+		},
+		{
+			"metadata twice", "PUT", key, "v", []string{"X-Starling-Meta-A: x", "x-starling-meta-a: y"},
+			400, "bad-header", []string{"more than once"},
+		},
+		{
+			"metadata not UTF-8", "PUT", key, "v",
+			[]string{"X-Starling-Meta-A: \xff"}, 400, "bad-header", []string{"UTF-8"},
+		},
+		{
+			"idempotency key empty", "PUT", key, "v",
+			[]string{"Idempotency-Key:"}, 400, "bad-header", []string{"1 to 255"},
+		},
+		{
+			"idempotency key too long", "PUT", key, "v",
+			[]string{"Idempotency-Key: " + strings.Repeat("i", 256)}, 400, "bad-header", nil,
+		},
 		{"idempotency key not ASCII", "DELETE", key, "", []string{"Idempotency-Key: é"}, 400, "bad-header", nil},
-		{"idempotency key twice", "PUT", key, "v", []string{"Idempotency-Key: a", "Idempotency-Key: a"}, 400, "bad-header", nil},
+		{
+			"idempotency key twice", "PUT", key, "v",
+			[]string{"Idempotency-Key: a", "Idempotency-Key: a"}, 400, "bad-header", nil,
+		},
 
 		{"one byte too many", "PUT", key, strings.Repeat("x", limit+1), nil, 413, "value-too-large", []string{"4096"}},
-		{"one byte too many, chunked", "PUT", key, chunked(strings.Repeat("x", limit+1)), []string{"Transfer-Encoding: chunked"}, 413, "value-too-large", nil},
-		{"body that ends early", "PUT", key, "1234", []string{"Content-Length: 10"}, 400, "bad-body", []string{"4 bytes"}},
-		{"large body that ends early", "PUT", key, strings.Repeat("x", 3000), []string{"Content-Length: 4096"}, 400, "bad-body", []string{"3000 bytes"}},
-		{"chunked body that ends early", "PUT", key, "5\r\nhel", []string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil},
-		{"chunked body without its last chunk", "PUT", key, "5\r\nhello\r\n", []string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil},
-		{"malformed chunk", "PUT", key, "zz\r\nhello\r\n0\r\n\r\n", []string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil},
+		{
+			"one byte too many, chunked", "PUT", key, chunked(strings.Repeat("x", limit+1)),
+			[]string{"Transfer-Encoding: chunked"}, 413, "value-too-large", nil,
+		},
+		{
+			"body that ends early", "PUT", key, "1234",
+			[]string{"Content-Length: 10"}, 400, "bad-body", []string{"4 bytes"},
+		},
+		{
+			"large body that ends early", "PUT", key, strings.Repeat("x", 3000),
+			[]string{"Content-Length: 4096"}, 400, "bad-body", []string{"3000 bytes"},
+		},
+		{
+			"chunked body that ends early", "PUT", key, "5\r\nhel",
+			[]string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil,
+		},
+		{
+			"chunked body without its last chunk", "PUT", key, "5\r\nhello\r\n",
+			[]string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil,
+		},
+		{
+			"malformed chunk", "PUT", key, "zz\r\nhello\r\n0\r\n\r\n",
+			[]string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil,
+		},
 		{"body on a get", "GET", key, "v", nil, 400, "bad-body", []string{"a GET"}},
 		{"body on a head", "HEAD", key, "v", nil, 400, "", nil},
 		{"body on a delete", "DELETE", key, "v", nil, 400, "bad-body", []string{"a DELETE"}},
-		{"chunked body on a delete", "DELETE", key, chunked("v"), []string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil},
+		{
+			"chunked body on a delete", "DELETE", key, chunked("v"),
+			[]string{"Transfer-Encoding: chunked"}, 400, "bad-body", nil,
+		},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			f := *f
@@ -226,13 +355,15 @@ func TestInvalidRequests(t *testing.T) {
 			a := f.do(tt.method, tt.target, tt.body, tt.headers...).want(tt.status)
 			if tt.method != "HEAD" {
 				doc := a.wantProblem(tt.status, tt.slug, tt.words...)
-				if tt.slug == "bad-parameter" && tt.name != "empty name" && (doc["parameter"] == nil || len(doc["parameter"].(string)) > 80) {
+				if tt.slug == "bad-parameter" && tt.name != "empty name" &&
+					(doc["parameter"] == nil || len(doc["parameter"].(string)) > 80) {
 					t.Errorf("parameter %v", doc["parameter"])
 				}
 				if strings.HasPrefix(tt.slug, "bad-header") && doc["header"] == nil {
 					t.Error("the header is not named")
 				}
 			}
+
 			if n := f.kv.calls(); n != 0 {
 				t.Fatalf("the KV was called %d times", n)
 			}
@@ -277,6 +408,7 @@ func TestRequestsRejectedByNetHTTP(t *testing.T) {
 		}
 		conn.Close()
 	}
+
 	if n := f.kv.calls(); n != 0 {
 		t.Errorf("the KV was called %d times", n)
 	}
@@ -304,6 +436,7 @@ func TestOptionsRequests(t *testing.T) {
 			t.Errorf("%s allows cross-origin requests", target)
 		}
 	}
+
 	f.do("OPTIONS", "/nowhere", "").wantProblem(404, "no-such-resource")
 	f.raw("OPTIONS / HTTP/1.0\r\n\r\n").want(204)
 	ready = errors.New("draining")
@@ -320,6 +453,7 @@ func TestEmptyChunks(t *testing.T) {
 	f, _ := serveLists(t, manyKeys(1))
 	const chunks = "Transfer-Encoding: chunked"
 	f.do("PUT", testKey, chunked(""), chunks).want(204)
+
 	for _, tt := range []struct {
 		method, target string
 		status         int
@@ -347,27 +481,42 @@ func TestParametersReachTheKV(t *testing.T) {
 		f.do("GET", key+query, "").want(404)
 		return fmt.Sprintf("%+v", f.kv.lastGet().Consistency)
 	}
+
 	put := func(query string) string {
 		f.do("PUT", key+query, "v").want(204)
 		return fmt.Sprintf("%+v", f.kv.lastPut().Consistency)
 	}
+
 	del := func(query string, headers ...string) string {
 		f.do("DELETE", key+query, "", headers...).want(204)
 		return fmt.Sprintf("%+v", f.kv.lastPut().Consistency)
 	}
+
 	for i, pair := range [][2]string{
 		{get(""), "{Level:quorum R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
 		{get("?"), "{Level:quorum R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
 		{get("?consistency=one"), "{Level:one R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
 		{get("?consistency=three&&"), "{Level:three R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
-		{get("?r=3&pr=2&sloppy=false&timeout=60s&conflicts=siblings"), "{Level:quorum R:3 W:0 PR:2 PW:0 Strict:true Sloppy:false linearizable:false}"},
+		{
+			get("?r=3&pr=2&sloppy=false&timeout=60s&conflicts=siblings"),
+			"{Level:quorum R:3 W:0 PR:2 PW:0 Strict:true Sloppy:false linearizable:false}",
+		},
 		{get("?%72=%31&sloppy=true"), "{Level:quorum R:1 W:0 PR:0 PW:0 Strict:false Sloppy:true linearizable:false}"},
 		{put("?consistency=any"), "{Level:any R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
-		{put("?consistency=all&w=1&pw=1"), "{Level:all R:0 W:1 PR:0 PW:1 Strict:false Sloppy:false linearizable:false}"},
-		{del("?consistency=two&r=1&pr=1&w=2&pw=2"), "{Level:two R:1 W:2 PR:1 PW:2 Strict:false Sloppy:false linearizable:false}"},
+		{
+			put("?consistency=all&w=1&pw=1"),
+			"{Level:all R:0 W:1 PR:0 PW:1 Strict:false Sloppy:false linearizable:false}",
+		},
+		{
+			del("?consistency=two&r=1&pr=1&w=2&pw=2"),
+			"{Level:two R:1 W:2 PR:1 PW:2 Strict:false Sloppy:false linearizable:false}",
+		},
 		{del("?consistency=any"), "{Level:any R:1 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
 		{del("?consistency=any&r=2"), "{Level:any R:2 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
-		{del("?consistency=any", withContext(f.do("GET", key, "").context())), "{Level:any R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}"},
+		{
+			del("?consistency=any", withContext(f.do("GET", key, "").context())),
+			"{Level:any R:0 W:0 PR:0 PW:0 Strict:false Sloppy:false linearizable:false}",
+		},
 	} {
 		if pair[0] != pair[1] {
 			t.Errorf("%d: %s, want %s", i, pair[0], pair[1])

@@ -42,8 +42,8 @@ type keyRequest struct {
 	age   time.Duration // time since the first attempt, if the write may be a retry
 
 	start time.Time
-	// receiving is the time spent reading the body. It depends on the client's network, so it is not
-	// part of the latency by which the node judges its health and throttles background work.
+	// receiving is the time spent reading the body. It depends on the client's network, so it is
+	// not part of the latency by which the node judges its health and throttles background work.
 	receiving time.Duration
 	label     int // consistency label for metrics
 	// admitted is true while the request counts towards MaxInflight. reserved is the number of
@@ -63,7 +63,15 @@ func (s *Server) keyHandler(o op) http.HandlerFunc { return s.valueHandler(o, s.
 // need the body, and execute serves the request.
 func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		q := &keyRequest{recorder: recorder{ResponseWriter: w}, r: r, op: o, start: time.Now(), label: labelNone, ticket: s.opts.Admission.Ticket()}
+		q := &keyRequest{
+			recorder: recorder{ResponseWriter: w},
+			r:        r,
+			op:       o,
+			start:    time.Now(),
+			label:    labelNone,
+			ticket:   s.opts.Admission.Ticket(),
+		}
+
 		parent := traceParent(r)
 		defer s.finish(&q.recorder, r)
 		defer func() {
@@ -77,11 +85,13 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 			s.metrics.observe(o, q.label, q.status, time.Since(q.start)-q.receiving, parent)
 			q.endSpan()
 		}()
+
 		defer func() {
 			if v := recover(); v != nil {
 				s.handlePanic(&q.recorder, r, v)
 			}
 		}()
+
 		s.maybeCloseConnection(w, r)
 		q.caller = auth.Caller{From: r.RemoteAddr, Action: o.String()}
 		p := s.identify(w, r, &q.caller)
@@ -94,6 +104,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		if p == nil {
 			p = s.awaitAdmission(q)
 		}
+
 		if p == nil {
 			q.label = q.params.label(q.consistency().Level)
 			p = execute(q)
@@ -122,6 +133,7 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(q.op)
 	}
+
 	// Which limit applies to a read is known only after its parameters have been parsed.
 	mayWait := getOps[q.op] && q.r.URL.RawQuery != ""
 	if !mayWait {
@@ -129,6 +141,7 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 			return p
 		}
 	}
+
 	s.resolveBucket(q)
 	if p = rejectUnsupportedHeaders(q.r.Header, q.op); p != nil {
 		return p
@@ -139,26 +152,40 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if p = q.readCondition(); p != nil {
 		return p
 	}
+
 	maxTimeout := s.opts.MaxTimeout
 	if q.op == opAdd {
 		maxTimeout = min(maxTimeout, maxAddTimeout)
 	}
+
 	q.params.timeout = min(s.opts.DefaultTimeout, maxTimeout)
 	if q.r.URL.RawQuery != "" {
 		scope := paramScope{
-			op: q.op, replicas: int(q.cluster.Settings.Replicas), maxTimeout: maxTimeout,
-			mode: q.record.Properties.Mode, readsFirst: q.op == opDelete && !q.hasContext,
+			op:         q.op,
+			replicas:   int(q.cluster.Settings.Replicas),
+			maxTimeout: maxTimeout,
+			mode:       q.record.Properties.Mode,
+			readsFirst: q.op == opDelete && !q.hasContext,
 		}
+
 		if p = scope.parse(q.r.URL.RawQuery, &q.params); p != nil {
 			return p
 		}
 	}
+
 	if q.op != opPut && q.op != opAdd && q.op != opPatch && q.hasBody() {
-		return &problem{kind: &kindBody, detail: fmt.Sprintf("The request must not have a body, because it is %s.", q.op.description())}
+		return &problem{
+			kind:   &kindBody,
+			detail: fmt.Sprintf("The request must not have a body, because it is %s.", q.op.description()),
+		}
 	}
 	if q.params.previous && q.record.Properties.Mode != datatype.LWW {
-		return badParameter("previous", fmt.Sprintf("Invalid previous=%q: only buckets with conflicts=lww keep overwritten concurrent values, and this bucket has conflicts=%s.", "true", q.record.Properties.Mode))
+		return badParameter("previous", fmt.Sprintf(
+			"Invalid previous=%q: only buckets with conflicts=lww keep overwritten concurrent values, "+
+				"and this bucket has conflicts=%s.",
+			"true", q.record.Properties.Mode))
 	}
+
 	if q.params.wait > 0 {
 		if p = s.checkWait(q); p != nil {
 			return p
@@ -167,6 +194,7 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if mayWait {
 		return s.enter(q)
 	}
+
 	return nil
 }
 
@@ -188,7 +216,12 @@ func rejection(k *problemKind, o op, detail string) *problem {
 // response for it.
 func (s *Server) bytesOverloaded(q *keyRequest) *problem {
 	s.metrics.countRejection(limitBytes)
-	return rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.", s.opts.MaxInflightBytes))
+	return rejection(
+		&kindOverloaded,
+		q.op,
+		fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.",
+			s.opts.MaxInflightBytes),
+	)
 }
 
 // execute serves a read or write of a single key.
@@ -210,19 +243,31 @@ func (q *keyRequest) openContext() *problem {
 	if p != nil {
 		return p
 	}
+
 	if token == "" || token == emptyContext {
 		_, q.hasContext = q.r.Header[hContext]
 		q.hasContext = q.hasContext && (token != "" || q.op != opDelete)
 		if q.hasContext && q.op == opDelete {
-			return &problem{kind: &kindContext, header: hContext, detail: "A DELETE with an empty context would delete nothing. Omit X-Starling-Context to delete the current values, or send the context of the read that returned the values to delete."}
+			return &problem{
+				kind:   &kindContext,
+				header: hContext,
+				detail: "A DELETE with an empty context would delete nothing. Omit X-Starling-Context to delete the " +
+					"current values, or send the context of the read that returned the values to delete.",
+			}
 		}
+
 		return nil
 	}
+
 	c, err := q.openToken(q.key, token)
 	if err != nil {
-		return &problem{kind: &kindContext, header: hContext,
-			detail: "X-Starling-Context is invalid: " + errorText(err) + "."}
+		return &problem{
+			kind:   &kindContext,
+			header: hContext,
+			detail: "X-Starling-Context is invalid: " + errorText(err) + ".",
+		}
 	}
+
 	q.context = c
 	q.token = token
 	q.hasContext = true
@@ -248,6 +293,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 			return zero, p
 		}
 	}
+
 	deadline := time.Now().Add(q.params.timeout - q.ticket.Waited)
 	ctx, cancel := context.WithDeadline(q.r.Context(), deadline)
 	done := make(chan workResult[T], 1)
@@ -260,6 +306,7 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 			}
 			done <- w
 		}()
+
 		w.res, w.err = work(ctx)
 		// Loop, because the bucket may be dropped or redeclared again during the retry.
 		for s.retryAfterDrop(q, w.err) {
@@ -267,28 +314,37 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 		}
 		w.panicked = false
 	}))
+
 	select {
 	case w := <-done:
 		return w.res, w.problem(s, q)
 	case <-ctx.Done():
 	}
+
 	grace := time.NewTimer(time.Until(deadline) + overdueGrace)
 	defer grace.Stop()
+
 	select {
 	case w := <-done:
 		return w.res, w.problem(s, q)
 	case <-grace.C:
 	}
+
 	q.admitted = false
 	go func(reserved int64, ticket admit.Ticket) {
 		<-done
 		ticket.Release()
 		s.admission.leave(reserved)
 	}(q.reserved, q.ticket)
+
 	q.ticket = admit.Ticket{}
 	s.metrics.overdue.Inc()
 	write := q.op.isWrite()
-	return zero, &problem{kind: &kindDeadline, maybeApplied: &write, detail: "The request timed out before this node finished processing it." + writeOutcomeText(write, write)}
+	return zero, &problem{
+		kind:         &kindDeadline,
+		maybeApplied: &write,
+		detail:       "The request timed out before this node finished processing it." + writeOutcomeText(write, write),
+	}
 }
 
 // workResult is the outcome of the function run by await.
@@ -315,17 +371,26 @@ func parseKeyPath(u *url.URL, prefix, middle string) (bucket, key string, _ *pro
 	rawBucket, rawKey, _ := strings.Cut(strings.TrimPrefix(rawPath(u), prefix), middle)
 	bucket, err := url.PathUnescape(rawBucket)
 	if err != nil || !validBucket(bucket) {
-		return "", "", &problem{kind: &kindBucket,
-			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -", truncate(rawBucket), client.MaxBucketBytes)}
+		return "", "", &problem{
+			kind: &kindBucket,
+			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
+				truncate(rawBucket), client.MaxBucketBytes),
+		}
 	}
+
 	key, err = url.PathUnescape(rawKey)
 	if err != nil {
 		return "", "", &problem{kind: &kindKey, detail: "The key is not percent-encoded correctly."}
 	}
+
 	if key == "" || len(key) > client.MaxKeyBytes {
-		return "", "", &problem{kind: &kindKey,
-			detail: fmt.Sprintf("The key has %d bytes after percent-decoding, but must have between 1 and %d.", len(key), client.MaxKeyBytes)}
+		return "", "", &problem{
+			kind: &kindKey,
+			detail: fmt.Sprintf("The key has %d bytes after percent-decoding, but must have between 1 and %d.",
+				len(key), client.MaxKeyBytes),
+		}
 	}
+
 	return bucket, key, nil
 }
 
@@ -338,5 +403,6 @@ func validBucket(b string) bool {
 			return false
 		}
 	}
+
 	return b != "" && len(b) <= client.MaxBucketBytes
 }

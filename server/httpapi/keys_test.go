@@ -27,19 +27,23 @@ func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 		if took < 150*time.Millisecond {
 			t.Errorf("%s: answered after %v, before the deadline", method, took)
 		}
+
 		<-kv.entered
 		if got := f.server.admission.requests.Load(); got != int64(i+1) {
 			t.Errorf("%d requests are in flight", got)
 		}
 	}
+
 	f.do("GET", testKey, "").wantProblem(503, "overloaded")
 	close(kv.leave)
 	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 })
+
 	f.do("GET", testKey, "").want(404)
 	<-kv.entered
 	if n := testutil.ToFloat64(f.server.metrics.overdue); n != 3 {
 		t.Errorf("%v requests are counted as overdue", n)
 	}
+
 	for _, op := range []op{opGet, opPut, opDelete} {
 		h := f.server.metrics.handles[op][labelQuorum][504-minStatus].Load()
 		if h == nil || testutil.ToFloat64(*h) != 1 {
@@ -60,7 +64,10 @@ func TestSingleResponseAtDeadline(t *testing.T) {
 			t.Fatalf("%d: %s", a.status, a.body)
 		}
 	}
-	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0 })
+
+	waittest.Eventually(t, "admission is released", func() bool {
+		return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0
+	})
 }
 
 // lateKV returns a millisecond after the deadline, when its grace period ends.
@@ -77,7 +84,9 @@ func TestPanicAfterTheDeadline(t *testing.T) {
 	f := serve(t, func(o *Options) { o.KV = panicKV{kv} })
 	f.do("GET", testKey+"?timeout=1ms", "").wantProblem(504, "deadline-exceeded")
 	close(kv.leave)
-	waittest.Eventually(t, "the panic is counted", func() bool { return testutil.ToFloat64(f.server.metrics.panics) == 1 })
+	waittest.Eventually(t, "the panic is counted", func() bool {
+		return testutil.ToFloat64(f.server.metrics.panics) == 1
+	})
 	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 })
 	if h := f.server.metrics.handles[opGet][labelQuorum][500-minStatus].Load(); h != nil {
 		t.Error("counted as 500 too")

@@ -40,12 +40,16 @@ const (
 
 func (s *Server) linkRoutes() {
 	s.get("/v1/links", s.admin(forOperators, s.getLinks))
-	s.router.Post(linkRoute+"/invite", s.admin(forAdmins, s.changeLink("/invite", "issued an invitation to link", s.inviteLink)))
+	s.router.Post(linkRoute+"/invite",
+		s.admin(forAdmins, s.changeLink("/invite", "issued an invitation to link", s.inviteLink)))
 	s.router.Post(linkRoute+"/accept", s.admin(forAdmins, s.changeLink("/accept", "linked", s.acceptLink)))
-	s.router.Post(linkRoute+"/pause", s.admin(forAdmins, s.changeLink("/pause", "paused the link of", s.pauseLink(true))))
-	s.router.Post(linkRoute+"/resume", s.admin(forAdmins, s.changeLink("/resume", "resumed the link of", s.pauseLink(false))))
+	s.router.Post(linkRoute+"/pause",
+		s.admin(forAdmins, s.changeLink("/pause", "paused the link of", s.pauseLink(true))))
+	s.router.Post(linkRoute+"/resume",
+		s.admin(forAdmins, s.changeLink("/resume", "resumed the link of", s.pauseLink(false))))
 	s.router.Post(linkRoute+"/verify", s.admin(forAdmins, s.verifyLink))
-	s.router.Delete(linkRoute, s.admin(forAdmins, requireConfirm("bucket", s.changeLink("", "removed the link of", s.removeLink)), "confirm"))
+	s.router.Delete(linkRoute,
+		s.admin(forAdmins, requireConfirm("bucket", s.changeLink("", "removed the link of", s.removeLink)), "confirm"))
 	s.router.Post(linkRoute+"/peer/{operation}", s.servePeer)
 }
 
@@ -61,6 +65,7 @@ func (s *Server) getLinks(w http.ResponseWriter, r *http.Request) *problem {
 	if p := s.checkCanManageLinks(); p != nil {
 		return p
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
@@ -91,26 +96,39 @@ func (s *Server) verifyLink(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), client.VerifyTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.streams, cancel)()
+
 	v, err := s.opts.Links.Verify(ctx, name, cursor)
 	if err != nil {
 		return s.peerProblem(r, err)
 	}
-	doc := client.LinkVerification{Cursor: v.Cursor, ComparedKeys: v.ComparedKeys, Differences: []client.LinkDifference{}}
-	for _, key := range v.Lacking {
-		doc.Differences = append(doc.Differences, client.LinkDifference{KeyName: keyName(name, key), AtPeer: v.IsAtPeer, Delayed: v.IsDelayed})
+
+	doc := client.LinkVerification{
+		Cursor:       v.Cursor,
+		ComparedKeys: v.ComparedKeys,
+		Differences:  []client.LinkDifference{},
 	}
+
+	for _, key := range v.Lacking {
+		doc.Differences = append(doc.Differences, client.LinkDifference{
+			KeyName: keyName(name, key),
+			AtPeer:  v.IsAtPeer,
+			Delayed: v.IsDelayed,
+		})
+	}
+
 	return respondNoStore(w, doc)
 }
 
-// A linkChange reads the body of a request, and changes the link of the named bucket. It returns the
-// document to respond with, or nil for status 204.
+// A linkChange reads the body of a request, and changes the link of the named bucket. It returns
+// the document to respond with, or nil for status 204.
 type linkChange func(ctx context.Context, w http.ResponseWriter, r *http.Request, name string) (any, *problem)
 
-// changeLink returns the handler for the route linkRoute+suffix. verb describes the change in the event log.
-// The change continues even if the client disconnects.
+// changeLink returns the handler for the route linkRoute+suffix. verb describes the change in the
+// event log. The change continues even if the client disconnects.
 func (s *Server) changeLink(suffix, verb string, change linkChange) adminHandler {
 	return func(w http.ResponseWriter, r *http.Request) *problem {
 		name, p := parseBucketPath(r.URL, "/v1/links/", suffix)
@@ -120,33 +138,39 @@ func (s *Server) changeLink(suffix, verb string, change linkChange) adminHandler
 		if p != nil {
 			return p
 		}
+
 		done, p := s.acquireFanOut()
 		if p != nil {
 			return p
 		}
 		defer done()
+
 		if _, err := s.opts.WaitAfterPause(r.Context()); err != nil {
 			return s.linkProblem(err)
 		}
+
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), client.LinkTimeout-2*changeTimeout)
 		defer cancel()
+
 		doc, p := change(ctx, w, r, name)
 		if p != nil {
 			return p
 		}
+
 		s.opts.Logger.Info(verb+" a bucket", "bucket", name, "from", r.RemoteAddr)
 		s.recordBucketAction(r, verb, name)
 		if doc != nil {
 			return respondNoStore(w, doc)
 		}
+
 		w.Header()["Cache-Control"] = noStore
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
 }
 
-// readLinkFields is like readFields for a body that may exceed the part that [Server.authorize] has read. It
-// therefore checks the caller's right again.
+// readLinkFields is like readFields for a body that may exceed the part that [Server.authorize] has
+// read. It therefore checks the caller's right again.
 func (s *Server) readLinkFields(w http.ResponseWriter, r *http.Request, fields map[string]any) *problem {
 	if _, p := readFieldsWithin(w, r, maxLinkFieldsBytes, fields); p != nil {
 		return p
@@ -190,7 +214,8 @@ func (s *Server) removeLink(ctx context.Context, _ http.ResponseWriter, r *http.
 	return nil, s.linkProblem(s.opts.Links.Remove(ctx, name))
 }
 
-// linkProblem converts the error of an administrator's change to a problem. It returns nil if err is nil.
+// linkProblem converts the error of an administrator's change to a problem. It returns nil if err
+// is nil.
 func (s *Server) linkProblem(err error) *problem {
 	if p := explainedLinkProblem(err); p != nil || err == nil {
 		return p
@@ -202,14 +227,19 @@ func (s *Server) linkProblem(err error) *problem {
 func explainedLinkProblem(err error) *problem {
 	for _, row := range linkErrors {
 		if errors.Is(err, row.err) {
-			return &problem{kind: row.kind, detail: errorSentence(err, link.ErrInvalid, link.ErrNotFound, link.ErrConflict)}
+			return &problem{
+				kind:   row.kind,
+				detail: errorSentence(err, link.ErrInvalid, link.ErrNotFound, link.ErrConflict),
+			}
 		}
 	}
+
 	return nil
 }
 
-// servePeer handles a request of the other site of a link. Only the link's own credential is accepted, at
-// every security level. The requests are too frequent for the audit log, unless they are rejected.
+// servePeer handles a request of the other site of a link. Only the link's own credential is
+// accepted, at every security level. The requests are too frequent for the audit log, unless they
+// are rejected.
 func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 	rec := &recorder{ResponseWriter: w}
 	defer s.finish(rec, r)
@@ -218,17 +248,24 @@ func (s *Server) servePeer(w http.ResponseWriter, r *http.Request) {
 			s.handlePanic(rec, r, v)
 		}
 	}()
+
 	s.maybeCloseConnection(w, r)
 	r = withAdminRequest(r)
 	req := link.Request{
-		Bucket: pathParam(r, "bucket"), Operation: pathParam(r, "operation"), Authorization: r.Header.Get("Authorization"), Body: r.Body, BodyBytes: r.ContentLength,
+		Bucket:        pathParam(r, "bucket"),
+		Operation:     pathParam(r, "operation"),
+		Authorization: r.Header.Get("Authorization"),
+		Body:          r.Body,
+		BodyBytes:     r.ContentLength,
 	}
+
 	p := s.authenticatePeer(rec, r, req)
 	if p != nil {
 		s.limitAnonymous(rec, r)
 	} else {
 		p = s.respondToPeer(rec, r, req)
 	}
+
 	if p != nil {
 		rejectAdmin(rec, r, p)
 	}
@@ -238,10 +275,12 @@ func (s *Server) authenticatePeer(w http.ResponseWriter, r *http.Request, req li
 	if p := s.checkTransport(r, &adminRequestOf(r).Caller); p != nil {
 		return p
 	}
+
 	err := link.ErrRejected
 	if bucket.ValidName(req.Bucket) && strings.HasPrefix(req.Authorization, "Link ") {
 		_, err = s.opts.Links.Authenticate(req)
 	}
+
 	s.recordAuthResult(w, r, "", err == nil)
 	return s.peerProblem(r, err)
 }
@@ -250,9 +289,11 @@ func (s *Server) respondToPeer(w *recorder, r *http.Request, req link.Request) *
 	if p := checkParams(r.URL.RawQuery, nil, false); p != nil {
 		return p
 	}
+
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.streams, cancel)()
+
 	var out *eventWriter
 	stop := func() bool { return false }
 	err := s.opts.Links.Serve(ctx, req, func(b []byte) error {
@@ -263,6 +304,7 @@ func (s *Server) respondToPeer(w *recorder, r *http.Request, req link.Request) *
 		out.buf.Write(b)
 		return out.flush()
 	})
+
 	stop()
 	if out != nil {
 		out.close()
@@ -271,15 +313,18 @@ func (s *Server) respondToPeer(w *recorder, r *http.Request, req link.Request) *
 	return s.peerProblem(r, err)
 }
 
-// peerProblem converts the error of a verification, or of another site's request, to a problem. It returns nil if err is nil.
+// peerProblem converts the error of a verification, or of another site's request, to a problem. It
+// returns nil if err is nil.
 func (s *Server) peerProblem(r *http.Request, err error) *problem {
 	switch p := explainedLinkProblem(err); {
 	case errors.Is(err, link.ErrRejected):
-		return s.deny(&adminRequestOf(r).Caller, &kindUnauthenticated, "no valid link credential", "Only the other site of a bucket's link may use this route.")
+		return s.deny(&adminRequestOf(r).Caller, &kindUnauthenticated, "no valid link credential",
+			"Only the other site of a bucket's link may use this route.")
 	case p != nil || err == nil:
 		return p
 	case errors.Is(err, rpc.ErrNotReady):
 		return &problem{kind: &kindNotReady, detail: "This node is starting or stopping."}
 	}
+
 	return &problem{kind: &kindLinkUnavailable, detail: replaceNodeIDs(s.opts.Cluster.Map(), errorSentence(err))}
 }

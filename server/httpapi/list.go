@@ -53,6 +53,7 @@ func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 		l.keyRequest = q
 		return s.admitListing(&l)
 	}
+
 	execute := func(*keyRequest) *problem {
 		if l.form == formatOther {
 			return s.streamKeys(&l)
@@ -76,21 +77,30 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 	if p = s.enter(q.keyRequest); p != nil {
 		return p
 	}
+
 	s.resolveBucket(q.keyRequest)
 	q.form = negotiate(q.r.Header["Accept"], ndjsonMedia)
 	if q.form == formatNone {
-		return &problem{kind: &kindNotAcceptable, detail: "The Accept header must allow application/json or application/x-ndjson."}
+		return &problem{
+			kind:   &kindNotAcceptable,
+			detail: "The Accept header must allow application/json or application/x-ndjson.",
+		}
 	}
+
 	q.params.timeout = s.opts.DefaultTimeout
 	q.want.limit = defaultListLimit
 	maxLimit := coordinator.MaxListLimit
 	if q.form == formatOther {
 		q.want.limit, maxLimit = 0, maxStreamLimit
 	}
+
 	scope := listScope{
 		paramScope: paramScope{op: opList, replicas: int(q.cluster.Settings.Replicas), maxTimeout: s.opts.MaxTimeout},
-		specs:      listSpecs, maxLimit: maxLimit, common: &q.params,
+		specs:      listSpecs,
+		maxLimit:   maxLimit,
+		common:     &q.params,
 	}
+
 	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
 		return p
 	}
@@ -106,9 +116,13 @@ func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
 	raw := strings.TrimSuffix(strings.TrimPrefix(rawPath(u), prefix), suffix)
 	bucket, err := url.PathUnescape(raw)
 	if err != nil || !validBucket(bucket) {
-		return "", &problem{kind: &kindBucket,
-			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -", truncate(raw), client.MaxBucketBytes)}
+		return "", &problem{
+			kind: &kindBucket,
+			detail: fmt.Sprintf("Invalid bucket name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
+				truncate(raw), client.MaxBucketBytes),
+		}
 	}
+
 	return bucket, nil
 }
 
@@ -120,6 +134,7 @@ func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.L
 	if err != nil {
 		return coordinator.ListPage{}, nil, authProblem(err)
 	}
+
 	held := int64(listBytes)
 	if q.want.values {
 		held = listValueBytes
@@ -127,8 +142,10 @@ func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.L
 	if p := s.queue(q.keyRequest, held+s.opts.Admission.RowBytes(coordinator.ScanRows)); p != nil {
 		return coordinator.ListPage{}, nil, p
 	}
+
 	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
 	defer cancel()
+
 	select {
 	case s.listings <- struct{}{}:
 		defer func() { <-s.listings }()
@@ -137,28 +154,38 @@ func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.L
 			return coordinator.ListPage{}, nil, s.problemOf(ctx.Err(), false, q.cluster) // The client has disconnected.
 		}
 		s.metrics.countRejection(limitRequests)
-		return coordinator.ListPage{}, nil, rejection(&kindOverloaded, q.op, fmt.Sprintf("This node has reached its limit of %d concurrent listings.", maxListings))
+		return coordinator.ListPage{}, nil, rejection(&kindOverloaded, q.op,
+			fmt.Sprintf("This node has reached its limit of %d concurrent listings.", maxListings))
 	}
+
 	if !s.admission.overdraw(held) {
 		return coordinator.ListPage{}, nil, s.bytesOverloaded(q.keyRequest)
 	}
+
 	q.reserved += held
 	release = func() {
 		s.admission.bytes.Add(-held)
 		q.reserved -= held
 		q.ticket.Release()
 	}
+
 	list := func() (coordinator.ListPage, error) {
 		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, coordinator.ListRequest{
-			Bucket: q.stored, After: after, Limit: limit,
-			Consistency: q.consistency(), Values: q.want.values,
-			IncludeHidden: q.op == opDeletePrefix, IncludeUnconfirmed: q.op == opDeletePrefix && !q.want.dryRun,
+			Bucket:             q.stored,
+			After:              after,
+			Limit:              limit,
+			Consistency:        q.consistency(),
+			Values:             q.want.values,
+			IncludeHidden:      q.op == opDeletePrefix,
+			IncludeUnconfirmed: q.op == opDeletePrefix && !q.want.dryRun,
 		})
 	}
+
 	page, err := list()
 	for s.retryAfterDrop(q.keyRequest, err) {
 		page, err = list()
 	}
+
 	if err != nil {
 		release()
 		return coordinator.ListPage{}, nil, s.problemOf(err, false, q.cluster)
@@ -173,12 +200,19 @@ func (s *Server) respondKeys(q *listing) *problem {
 		return p
 	}
 	defer release()
-	doc := client.KeysDocument{Bucket: q.bucket, Keys: make([]client.KeyDocument, 0, len(page.Entries)), Complete: !page.More}
+
+	doc := client.KeysDocument{
+		Bucket:   q.bucket,
+		Keys:     make([]client.KeyDocument, 0, len(page.Entries)),
+		Complete: !page.More,
+	}
+
 	for i := range page.Entries {
 		if key, ok := s.listedKey(q, &page.Entries[i]); ok {
 			doc.Keys = append(doc.Keys, key)
 		}
 	}
+
 	doc.Next, doc.NextBase64 = splitTextOrBase64(page.Next)
 	s.setListHeaders(q.keyRequest)
 	writeJSON(q, http.StatusOK, doc)
@@ -205,10 +239,12 @@ func (s *Server) streamKeys(q *listing) *problem {
 		if q.want.limit > 0 {
 			limit = min(limit, remaining)
 		}
+
 		// A stream may run for longer than a normal request, so extend the deadlines for each page.
 		// These calls fail only if the writer has no connection.
 		until := time.Now().Add(q.params.timeout + writeSlack)
 		_, _ = conn.SetReadDeadline(until), conn.SetWriteDeadline(until)
+
 		page, release, p := s.fetchPage(q, after, limit)
 		switch {
 		case p != nil && !started:
@@ -222,11 +258,13 @@ func (s *Server) streamKeys(q *listing) *problem {
 			q.WriteHeader(http.StatusOK)
 			started = true
 		}
+
 		err := s.sendLines(q, &page)
 		release()
 		if err = errors.Join(err, conn.Flush()); err != nil {
 			return nil // The client has disconnected.
 		}
+
 		after, remaining = page.Next, remaining-len(page.Entries)
 		switch {
 		case !page.More || q.want.limit > 0 && remaining <= 0:
@@ -239,7 +277,8 @@ func (s *Server) streamKeys(q *listing) *problem {
 }
 
 func (s *Server) stoppingProblem() *problem {
-	return rejection(&kindNotReady, opList, "This node is stopping. Resume the listing on another node, starting after the last key received.")
+	return rejection(&kindNotReady, opList,
+		"This node is stopping. Resume the listing on another node, starting after the last key received.")
 }
 
 // sendLines writes a line for each key of a page.
@@ -250,6 +289,7 @@ func (s *Server) sendLines(q *listing, page *coordinator.ListPage) error {
 		if !ok {
 			continue
 		}
+
 		b.Write(mustJSON(key))
 		b.WriteByte('\n')
 		if b.Len() >= lineBufferBytes {
@@ -259,6 +299,7 @@ func (s *Server) sendLines(q *listing, page *coordinator.ListPage) error {
 			b.Reset()
 		}
 	}
+
 	_, err := q.Write(b.Bytes())
 	return err
 }
@@ -281,7 +322,8 @@ const (
 	maxStreamLimit = 1_000_000_000
 )
 
-// listParams holds the query parameters that are specific to listings, deletes by prefix and change feeds.
+// listParams holds the query parameters that are specific to listings, deletes by prefix and change
+// feeds.
 type listParams struct {
 	prefix, after string
 	// limit is the maximum number of keys to return, or 0 for no limit.
@@ -342,22 +384,27 @@ func (c *listScope) parse(query string, p *listParams) *problem {
 		if pair == "" {
 			continue
 		}
+
 		name, value, problem := splitPair(pair)
 		if problem != nil {
 			return problem
 		}
+
 		i := slices.IndexFunc(c.specs, func(spec listSpec) bool { return spec.name == name })
 		if i < 0 {
-			return badParameter(name, fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, c.op.description(), c.specNames()))
+			return badParameter(name,
+				fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, c.op.description(), c.specNames()))
 		}
 		if seen&(1<<i) != 0 {
 			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
 		}
+
 		seen |= 1 << i
 		if err := c.specs[i].set(c, p, value); err != nil {
 			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
 		}
 	}
+
 	return nil
 }
 
@@ -410,10 +457,12 @@ func (s *Server) listedKey(q *listing, e *object.Entry) (doc client.KeyDocument,
 		doc.Key, doc.KeyBase64 = splitTextOrBase64(e.Ref.Key)
 		return doc, true
 	}
+
 	o := e.Object
 	if q.isLinearizable() {
 		o = register.VisibleValue(o)
 	}
+
 	view := s.typedView(&q.bucketInfo, o, q.params.typed)
 	return q.keyDocument(e.Ref.Key, &view), len(view.Live) > 0
 }

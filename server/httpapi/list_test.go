@@ -37,17 +37,20 @@ func (l *memoryLists) List(ctx context.Context, req coordinator.ListRequest) (co
 	l.asked = append(l.asked, req)
 	n := len(l.asked)
 	l.mu.Unlock()
+
 	if l.onList != nil {
 		if err := l.onList(ctx, n); err != nil {
 			return coordinator.ListPage{}, err
 		}
 	}
+
 	var keys []string
 	for key := range l.objects {
 		if strings.HasPrefix(key, req.Prefix) && key > req.After {
 			keys = append(keys, key)
 		}
 	}
+
 	slices.Sort(keys)
 	page := coordinator.ListPage{}
 	for _, key := range keys {
@@ -58,6 +61,7 @@ func (l *memoryLists) List(ctx context.Context, req coordinator.ListRequest) (co
 		page.Entries = append(page.Entries, object.Entry{Ref: object.Ref{Key: key}, Object: l.objects[key]})
 		page.Next = key
 	}
+
 	if !page.More {
 		page.Next = ""
 	}
@@ -74,8 +78,14 @@ func listedObject(n uint64, values ...string) (o object.Object) {
 	for i, v := range values {
 		d := version.Dot{Actor: testActor, Seq: n + uint64(i)}
 		o.Vector = o.Vector.With(d)
-		o.Siblings = append(o.Siblings, object.Sibling{Dot: d, Value: []byte(v), ContentType: "text/plain", ModifiedMS: 1_700_000_000_000})
+		o.Siblings = append(o.Siblings, object.Sibling{
+			Dot:         d,
+			Value:       []byte(v),
+			ContentType: "text/plain",
+			ModifiedMS:  1_700_000_000_000,
+		})
 	}
+
 	return o
 }
 
@@ -104,6 +114,7 @@ func (f *fixture) doAndStay(method, target, accept string) *answer {
 	f.t.Helper()
 	conn := f.dial()
 	defer conn.Close()
+
 	request := method + " " + target + " HTTP/1.1\r\nHost: starling\r\n"
 	if accept != "" {
 		request += "Accept: " + accept + "\r\n"
@@ -118,6 +129,7 @@ func TestListKeysByPages(t *testing.T) {
 	objects := manyKeys(250)
 	objects["\xff\x00"] = listedObject(1, "v")
 	objects["~tilde é"] = listedObject(1, "v")
+
 	f, l := serveLists(t, objects)
 	query := ""
 	got := []string(nil)
@@ -125,9 +137,11 @@ func TestListKeysByPages(t *testing.T) {
 		var doc client.KeysDocument
 		a := f.list("/v1/buckets/b/keys"+query, "").want(200).wantHeader("Content-Type", "application/json")
 		a.decode(&doc)
+
 		for _, k := range doc.Keys {
 			got = append(got, k.Key+k.KeyBase64)
 		}
+
 		if doc.Complete {
 			if pages != 3 || doc.Next != "" {
 				t.Errorf("complete after %d pages: %s", pages, a.body)
@@ -136,20 +150,24 @@ func TestListKeysByPages(t *testing.T) {
 		}
 		query = "?after=" + doc.Next
 	}
+
 	if len(got) != 252 || got[250] != "~tilde é" || got[251] != "/wA=" {
 		t.Errorf("%d keys, the last ones %q", len(got), got[len(got)-2:])
 	}
+
 	var doc client.KeysDocument
 	f.list("/v1/buckets/b/keys?prefix=%7Etilde+%C3%A9&after=%FF", "").want(200).decode(&doc)
 	if len(doc.Keys) != 0 || !doc.Complete || l.last().After != "\xff" || l.last().Prefix != "~tilde é" {
 		t.Errorf("%+v of %+v", doc, l.last())
 	}
+
 	l.pageSize = 252
 	f.list("/v1/buckets/b/keys?limit=252&consistency=all&r=2&timeout=750ms", "").want(200).decode(&doc)
 	c := l.last().Consistency
 	if len(doc.Keys) != 252 || c.R != 2 || c.Level != coordinator.LevelAll || l.last().Values {
 		t.Errorf("%d keys of %+v", len(doc.Keys), l.last())
 	}
+
 	l.pageSize = 252 - 1
 	f.list("/v1/buckets/b/keys?limit=252&prefix=%FF", "").want(200).decode(&doc)
 	l.pageSize = 0
@@ -165,7 +183,8 @@ func TestListWithNonUTF8Cursor(t *testing.T) {
 	l.pageSize = 1
 	var doc client.KeysDocument
 	f.list("/v1/buckets/b/keys", "").want(200).decode(&doc)
-	if doc.Next != "" || doc.NextBase64 != "Yf8=" || doc.Complete || doc.Keys[0].KeyBase64 != "Yf8=" || doc.Keys[0].Key != "" {
+	if doc.Next != "" || doc.NextBase64 != "Yf8=" || doc.Complete ||
+		doc.Keys[0].KeyBase64 != "Yf8=" || doc.Keys[0].Key != "" {
 		t.Errorf("%+v", doc)
 	}
 }
@@ -177,36 +196,49 @@ func TestListValues(t *testing.T) {
 	expired.Siblings[0].ExpiresMS = 1
 	annotated := listedObject(1, "")
 	annotated.Siblings[0].Meta = []object.Field{{Name: "owner", Value: "Al"}}
+
 	f, _ := serveLists(t, map[string]object.Object{
-		"annotated": annotated, "binary": listedObject(1, "\xff"), "expired": expired, "expiring": expiring, "siblings": listedObject(1, "one", "\xfe"),
+		"annotated": annotated,
+		"binary":    listedObject(1, "\xff"),
+		"expired":   expired,
+		"expiring":  expiring,
+		"siblings":  listedObject(1, "one", "\xfe"),
 	})
+
 	type key struct {
 		client.SiblingDocument
 		Key, Context string
 		Siblings     []client.SiblingDocument
 	}
+
 	var doc struct{ Keys []key }
 	a := f.list("/v1/buckets/b/keys?values=true", "").want(200)
 	a.decode(&doc)
 	if len(doc.Keys) != 4 {
 		t.Fatalf("%s", a.body)
 	}
+
 	for i, want := range []string{"", "/w==", "short-lived"} {
 		if got := doc.Keys[i].Value; got != want {
 			t.Errorf("key %d: %q, %s", i, got, a.body)
 		}
 	}
+
 	k := doc.Keys[0]
-	if k.Meta["owner"] != "Al" || k.ContentType != "text/plain" || k.Modified.String() != "2023-11-14T22:13:20.000Z" || !k.ExpiresAt.IsZero() {
+	if k.Meta["owner"] != "Al" || k.ContentType != "text/plain" ||
+		k.Modified.String() != "2023-11-14T22:13:20.000Z" || !k.ExpiresAt.IsZero() {
 		t.Errorf("%+v", k)
 	}
 	if doc.Keys[1].Encoding != "base64" || doc.Keys[2].ExpiresAt.String() != "2026-11-02T11:00:00.000Z" {
 		t.Errorf("%s", a.body)
 	}
+
 	siblings := doc.Keys[3]
-	if siblings.Dot != "" || len(siblings.Siblings) != 2 || siblings.Siblings[0].Value != "one" || siblings.Siblings[1].Encoding != "base64" {
+	if siblings.Dot != "" || len(siblings.Siblings) != 2 ||
+		siblings.Siblings[0].Value != "one" || siblings.Siblings[1].Encoding != "base64" {
 		t.Errorf("%+v", siblings)
 	}
+
 	// The context equals the context that a GET of the key returns.
 	m := f.cluster.Map()
 	c, err := version.NewSealer(m.Settings.Secret[:]).Open("b", "siblings", siblings.Context)
@@ -217,17 +249,22 @@ func TestListValues(t *testing.T) {
 
 func TestListStream(t *testing.T) {
 	f, l := serveLists(t, manyKeys(2500))
-	a := f.list("/v1/buckets/b/keys", "application/x-ndjson").want(200).wantHeader("Content-Type", "application/x-ndjson")
-	if got := strings.Split(string(a.body), "\n"); len(got) != 2501 || got[2499] != `{"key":"key-02499"}` || got[2500] != "" {
+	a := f.list("/v1/buckets/b/keys", "application/x-ndjson").want(200).
+		wantHeader("Content-Type", "application/x-ndjson")
+	if got := strings.Split(string(a.body), "\n"); len(got) != 2501 ||
+		got[2499] != `{"key":"key-02499"}` || got[2500] != "" {
 		t.Errorf("%d lines, ending with %q", len(got), got[len(got)-2:])
 	}
+
 	a = f.list("/v1/buckets/b/keys?limit=1200&after=key-00099", "application/x-ndjson").want(200)
-	if got := strings.Split(string(a.body), "\n"); len(got) != 1201 || got[0] != `{"key":"key-00100"}` || l.last().Limit != 200 {
+	if got := strings.Split(string(a.body), "\n"); len(got) != 1201 ||
+		got[0] != `{"key":"key-00100"}` || l.last().Limit != 200 {
 		t.Errorf("%d lines from %q, ending with %+v", len(got), got[0], l.last())
 	}
 	if a := f.list("/v1/buckets/b/keys?prefix=nothing", "application/x-ndjson").want(200); len(a.body) != 0 {
 		t.Errorf("of nothing: %q", a.body)
 	}
+
 	// An error after the first page becomes the last line. An earlier error is a problem response.
 	began := len(l.asked)
 	l.onList = func(_ context.Context, n int) error {
@@ -236,11 +273,14 @@ func TestListStream(t *testing.T) {
 		}
 		return nil
 	}
+
 	a = f.list("/v1/buckets/b/keys", "application/x-ndjson").want(200)
 	got := strings.Split(strings.TrimSpace(string(a.body)), "\n")
-	if len(got) != 1001 || !strings.HasPrefix(got[1000], `{"error":{"type":"/problems/quorum-not-reached"`) || !strings.Contains(got[1000], `"received":1`) {
+	if len(got) != 1001 || !strings.HasPrefix(got[1000], `{"error":{"type":"/problems/quorum-not-reached"`) ||
+		!strings.Contains(got[1000], `"received":1`) {
 		t.Errorf("%d lines, ending with %q", len(got), got[len(got)-1])
 	}
+
 	l.onList = func(context.Context, int) error { return rpc.ErrOverloaded }
 	f.list("/v1/buckets/b/keys", "application/x-ndjson").wantProblem(503, "overloaded")
 	if used := f.server.admission.bytes.Load(); used != 0 {
@@ -261,6 +301,7 @@ func TestListStreamIsSentPageByPage(t *testing.T) {
 		}
 		return nil
 	}
+
 	conn := f.dial()
 	fmt.Fprintf(conn, "GET /v1/buckets/b/keys?timeout=30s HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n\r\n")
 	r := bufio.NewReader(conn)
@@ -268,12 +309,14 @@ func TestListStreamIsSentPageByPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	lines := bufio.NewScanner(resp.Body)
 	for i := range 1000 {
 		if !lines.Scan() {
 			t.Fatalf("%d lines, %v", i, lines.Err())
 		}
 	}
+
 	<-second
 	conn.Close()
 	<-ended
@@ -294,22 +337,29 @@ func TestListErrors(t *testing.T) {
 		"timeout=1h":                          {"timeout", "1ms to 1m,"},
 		"prefix=" + strings.Repeat("p", 1025): {"prefix", "1025 bytes"},
 		"after=" + strings.Repeat("p", 1025):  {"after", "1025 bytes"},
-		"sloppy=true":                         {"sloppy", "prefix, after, limit, values, typed, consistency, r, timeout"},
-		"after=%zz":                           {"after", "percent-encoded"},
+		"sloppy=true": {
+			"sloppy", "prefix, after, limit, values, typed, consistency, r, timeout",
+		},
+		"after=%zz": {"after", "percent-encoded"},
 	} {
 		doc := f.list("/v1/buckets/b/keys?"+query, "").wantProblem(400, "bad-parameter", want[1])
 		if doc["parameter"] != want[0] {
 			t.Errorf("%s: parameter %v", query, doc["parameter"])
 		}
 	}
-	f.do("GET", "/v1/buckets/b/keys?limit=1000000001", "", "Accept: application/x-ndjson").wantProblem(400, "bad-parameter", "1 to 1000000000")
+
+	f.do("GET", "/v1/buckets/b/keys?limit=1000000001", "", "Accept: application/x-ndjson").
+		wantProblem(400, "bad-parameter", "1 to 1000000000")
 	f.list("/v1/buckets/b%2Fc/keys", "").wantProblem(400, "bad-bucket", "b%2Fc")
 	f.do("GET", "/v1/buckets/b/keys", "body").wantProblem(400, "bad-body")
-	f.do("GET", "/v1/buckets/b/keys", "", "Accept: text/html").wantProblem(406, "not-acceptable", "application/x-ndjson")
-	f.do("POST", "/v1/buckets/b/keys", "").wantHeader("Allow", "DELETE, GET, OPTIONS").wantProblem(405, "method-not-allowed")
+	f.do("GET", "/v1/buckets/b/keys", "", "Accept: text/html").
+		wantProblem(406, "not-acceptable", "application/x-ndjson")
+	f.do("POST", "/v1/buckets/b/keys", "").wantHeader("Allow", "DELETE, GET, OPTIONS").
+		wantProblem(405, "method-not-allowed")
 	if len(l.asked) != 0 {
 		t.Errorf("%d requests were passed on", len(l.asked))
 	}
+
 	l.onList = func(context.Context, int) error { return errors.Join(coordinator.ErrTooFewOwners) }
 	f.list("/v1/buckets/b/keys?consistency=three", "").wantProblem(503, "quorum-not-reached")
 	l.onList = func(context.Context, int) error {
@@ -324,9 +374,11 @@ func TestListingsWaitForEachOther(t *testing.T) {
 	for range maxListings {
 		f.server.listings <- struct{}{}
 	}
+
 	f.list("/v1/buckets/b/keys?timeout=20ms", "").wantProblem(503, "overloaded", "limit of 32 ")
 	<-f.server.listings
 	f.list("/v1/buckets/b/keys?timeout=20ms", "").want(200)
+
 	// A page with values reserves bytes regardless of its actual size.
 	f.server.admission.bytes.Store(2 * listValueBytes)
 	f.list("/v1/buckets/b/keys?values=true", "").wantProblem(503, "overloaded", "bytes")
@@ -337,9 +389,11 @@ func TestListingsWaitForEachOther(t *testing.T) {
 
 func TestNegotiateList(t *testing.T) {
 	for accept, want := range map[string]responseFormat{
-		"": formatJSON, "*/*": formatJSON, "application/json": formatJSON, "application/*": formatJSON, "text/html": formatNone,
-		"application/x-ndjson": formatOther, "application/x-ndjson, */*": formatOther, "application/x-ndjson;q=0.5, application/json": formatJSON,
-		"application/json;q=0, application/*": formatOther, "application/x-ndjson;q=0, */*": formatJSON,
+		"": formatJSON, "*/*": formatJSON, "application/json": formatJSON,
+		"application/*": formatJSON, "text/html": formatNone,
+		"application/x-ndjson": formatOther, "application/x-ndjson, */*": formatOther,
+		"application/x-ndjson;q=0.5, application/json": formatJSON,
+		"application/json;q=0, application/*":          formatOther, "application/x-ndjson;q=0, */*": formatJSON,
 	} {
 		var header []string
 		if accept != "" {
@@ -356,6 +410,7 @@ func TestListMetrics(t *testing.T) {
 	f, _ := serveLists(t, manyKeys(1))
 	f.list("/v1/buckets/b/keys?consistency=all", "").want(200)
 	f.list("/v1/buckets/b/keys?limit=x", "").want(400)
+
 	for _, c := range []struct {
 		label, status int
 	}{{int(coordinator.LevelAll), 200}, {labelNone, 400}} {
@@ -379,14 +434,18 @@ func TestListAfterBucketDrop(t *testing.T) {
 		f.cluster.set(t, m)
 		return fmt.Errorf("n2: %w", replica.ErrGone)
 	}
+
 	var doc struct{ Keys []struct{ Context string } }
 	f.list("/v1/buckets/b/keys?values=true", "").want(200).decode(&doc)
 	got := l.last()
-	if len(l.asked) != 2 || got.Bucket != record.StoredName() || l.asked[0].Bucket != "b" || got.Consistency.Level != coordinator.LevelAll {
+	if len(l.asked) != 2 || got.Bucket != record.StoredName() ||
+		l.asked[0].Bucket != "b" || got.Consistency.Level != coordinator.LevelAll {
 		t.Errorf("asked %+v", l.asked)
 	}
+
 	m := f.cluster.Map()
-	_, err := version.NewSealer(m.Settings.Secret[:]).Open(record.StoredName(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~"))
+	_, err := version.NewSealer(m.Settings.Secret[:]).
+		Open(record.StoredName(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~"))
 	if err != nil {
 		t.Errorf("the context is not of the present incarnation: %v", err)
 	}

@@ -29,27 +29,39 @@ func (s *Server) changeMembers(kind ChangeKind) adminHandler {
 		if p := s.checkTopologyAvailable(); p != nil {
 			return p
 		}
+
 		m := s.opts.Cluster.Map()
 		req, p := s.changeRequest(w, r, kind, m)
 		if p != nil {
 			return p
 		}
+
 		adminRequestOf(r).subject = req.describe(m) // Set this early, so that failed requests are audited with it too.
 		done, p := s.acquireFanOut()
 		if p != nil {
 			return p
 		}
 		defer done()
+
 		plan, p := s.change(r.Context(), req, m)
 		if p != nil {
 			return p
 		}
-		s.opts.Logger.Info("changed cluster membership", "kind", kind, "node", req.Node, "by", req.Successor, "force", req.Force, "from", r.RemoteAddr)
+
+		s.opts.Logger.Info("changed cluster membership",
+			"kind", kind, "node", req.Node, "by", req.Successor, "force", req.Force, "from", r.RemoteAddr)
 		s.recordAction(r, "%s", req.describe(m))
 		m = s.opts.Cluster.Map()
 		mem, _ := m.Member(req.Node) // Member records are never deleted.
 		w.Header()["Cache-Control"] = noStore
-		writeJSON(w, http.StatusAccepted, client.Change{Node: mem.Name, ID: mem.ID.String(), State: mem.State.String(), Plan: *plan})
+
+		writeJSON(w, http.StatusAccepted, client.Change{
+			Node:  mem.Name,
+			ID:    mem.ID.String(),
+			State: mem.State.String(),
+			Plan:  *plan,
+		})
+
 		return nil
 	}
 }
@@ -64,6 +76,7 @@ func (req ChangeRequest) describe(m state.Map) (text string) {
 	case ChangeReplace:
 		text = "replaced " + name + " with " + nodeName(m, req.Successor)
 	}
+
 	if req.Force {
 		text += " by force"
 	}
@@ -80,7 +93,9 @@ func (s *Server) checkTopologyAvailable() *problem {
 
 // changeRequest parses the body of a membership change. For a leave, the member defaults to this
 // node.
-func (s *Server) changeRequest(w http.ResponseWriter, r *http.Request, kind ChangeKind, m state.Map) (req ChangeRequest, p *problem) {
+func (s *Server) changeRequest(
+	w http.ResponseWriter, r *http.Request, kind ChangeKind, m state.Map,
+) (req ChangeRequest, p *problem) {
 	req = ChangeRequest{Kind: kind, Node: s.opts.Self}
 	var node, by string
 	fields := map[string]any{"node": &node}
@@ -90,6 +105,7 @@ func (s *Server) changeRequest(w http.ResponseWriter, r *http.Request, kind Chan
 	if kind == ChangeReplace {
 		fields["by"] = &by
 	}
+
 	given, p := readFields(w, r, fields)
 	if p != nil {
 		return req, p
@@ -99,14 +115,17 @@ func (s *Server) changeRequest(w http.ResponseWriter, r *http.Request, kind Chan
 			return req, p
 		}
 	}
+
 	if kind == ChangeReplace {
 		if req.Successor, p = memberField(m, "by", by); p != nil {
 			return req, p
 		}
 		if req.Successor == req.Node {
-			return req, badBody(fmt.Sprintf("\"node\" and \"by\" are both %s, but a member cannot replace itself.", nodeName(m, req.Successor)))
+			return req, badBody(fmt.Sprintf("\"node\" and \"by\" are both %s, but a member cannot replace itself.",
+				nodeName(m, req.Successor)))
 		}
 	}
+
 	return req, nil
 }
 
@@ -138,15 +157,19 @@ func (s *Server) change(ctx context.Context, req ChangeRequest, m state.Map) (*c
 	if alreadyApplied {
 		c = topology.Change{}
 	}
+
 	plan, p := s.plan(ctx, c)
 	if p != nil || alreadyApplied && !abandonsLostPartitions(req, m) {
 		return plan, p
 	}
+
 	if _, err := s.opts.WaitAfterPause(ctx); err != nil {
 		return nil, s.problemOf(err, true, state.Map{})
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
+
 	if err := s.opts.Topology.Change(ctx, req); err != nil {
 		return nil, s.changeProblem(err, "check /v1/cluster. It is safe to repeat the request.")
 	}
@@ -193,6 +216,7 @@ func (s *Server) changeProblem(err error, advice string) *problem {
 	if p.kind.status < 500 {
 		return p
 	}
+
 	row := findErrorMapping(err)
 	maybeApplied := row == nil || row.ambiguous
 	p.maybeApplied = &maybeApplied
@@ -201,6 +225,7 @@ func (s *Server) changeProblem(err error, advice string) *problem {
 	} else {
 		p.detail += " Nothing changed."
 	}
+
 	return p
 }
 
@@ -220,8 +245,13 @@ func preconditionProblem(precondition *PreconditionError, m state.Map) *problem 
 	if len(precondition.Lost)+len(precondition.AtRisk) > 0 {
 		detail += ` Set "force": true to proceed anyway; data that no other replica has will be lost permanently.`
 	}
-	return &problem{kind: &kindPrecondition, detail: detail + " Nothing changed.",
-		lost: precondition.Lost[:min(len(precondition.Lost), maxListed)], atRisk: precondition.AtRisk[:min(len(precondition.AtRisk), maxListed)]}
+
+	return &problem{
+		kind:   &kindPrecondition,
+		detail: detail + " Nothing changed.",
+		lost:   precondition.Lost[:min(len(precondition.Lost), maxListed)],
+		atRisk: precondition.AtRisk[:min(len(precondition.AtRisk), maxListed)],
+	}
 }
 
 // planParams lists the query parameters of a plan request. Each may be repeated.
@@ -231,15 +261,18 @@ func (s *Server) getPlan(w http.ResponseWriter, r *http.Request) *problem {
 	if p := s.checkTopologyAvailable(); p != nil {
 		return p
 	}
+
 	c, p := parseChange(s.opts.Cluster.Map(), r.URL.Query())
 	if p != nil {
 		return p
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	doc, p := s.plan(r.Context(), c)
 	if p != nil {
 		return p
@@ -251,6 +284,7 @@ func (s *Server) getPlan(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) plan(ctx context.Context, c topology.Change) (*client.Plan, *problem) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
+
 	plan, err := s.opts.Topology.Plan(ctx, c)
 	m := s.opts.Cluster.Map()
 	if err != nil {
@@ -263,23 +297,44 @@ func (s *Server) plan(ctx context.Context, c topology.Change) (*client.Plan, *pr
 
 func newPlanDoc(p *topology.Plan, m state.Map) *client.Plan {
 	doc := &client.Plan{
-		Nodes: make([]client.NodePlan, len(p.Nodes)), Partitions: p.Partitions, Replicas: p.Replicas, Bytes: p.Bytes, Seconds: p.Seconds, BusySeconds: p.BusySeconds,
-		SurvivesBefore: client.FaultTolerance(p.ToleranceBefore), SurvivesAfter: client.FaultTolerance(p.ToleranceAfter),
-		LostPartitions: nonNil(p.Lost), AtRiskPartitions: nonNil(p.AtRisk), UnreachablePartitions: nonNil(p.Unreachable), Warnings: make([]string, len(p.Warnings)),
+		Nodes:                 make([]client.NodePlan, len(p.Nodes)),
+		Partitions:            p.Partitions,
+		Replicas:              p.Replicas,
+		Bytes:                 p.Bytes,
+		Seconds:               p.Seconds,
+		BusySeconds:           p.BusySeconds,
+		SurvivesBefore:        client.FaultTolerance(p.ToleranceBefore),
+		SurvivesAfter:         client.FaultTolerance(p.ToleranceAfter),
+		LostPartitions:        nonNil(p.Lost),
+		AtRiskPartitions:      nonNil(p.AtRisk),
+		UnreachablePartitions: nonNil(p.Unreachable),
+		Warnings:              make([]string, len(p.Warnings)),
 	}
+
 	for i := range p.Nodes {
 		n := &p.Nodes[i]
 		doc.Nodes[i] = client.NodePlan{
-			Node: n.Name, State: n.State.String(), Down: n.Down, PartitionsBefore: n.PartitionsBefore, PartitionsAfter: n.PartitionsAfter,
-			In: n.ReplicasIn, Out: n.ReplicasOut, BytesIn: n.BytesIn, BytesOut: n.BytesOut, BytesSent: n.BytesSent,
+			Node:             n.Name,
+			State:            n.State.String(),
+			Down:             n.Down,
+			PartitionsBefore: n.PartitionsBefore,
+			PartitionsAfter:  n.PartitionsAfter,
+			In:               n.ReplicasIn,
+			Out:              n.ReplicasOut,
+			BytesIn:          n.BytesIn,
+			BytesOut:         n.BytesOut,
+			BytesSent:        n.BytesSent,
 		}
+
 		if _, ok := m.Member(n.ID); ok {
 			doc.Nodes[i].ID = n.ID.String()
 		}
 	}
+
 	for i, text := range p.Warnings {
 		doc.Warnings[i] = replaceNodeIDs(m, text)
 	}
+
 	return doc
 }
 
@@ -297,6 +352,7 @@ func parseChange(m state.Map, query map[string][]string) (c topology.Change, p *
 	pr := changeParser{m: m}
 	pr.c.Weights = make(map[ring.NodeID]uint32)
 	pr.c.Zones = make(map[ring.NodeID]string)
+
 	count := 0
 	for _, name := range planParams {
 		count += len(query[name])
@@ -309,6 +365,7 @@ func parseChange(m state.Map, query map[string][]string) (c topology.Change, p *
 			}
 		}
 	}
+
 	return pr.c, nil
 }
 
@@ -331,6 +388,7 @@ func (pr *changeParser) add(name, value string) *problem {
 		}
 		return p
 	}
+
 	// The part after the first colon may contain more colons.
 	member, rest, ok := strings.Cut(value, ":")
 	switch name {
@@ -363,14 +421,18 @@ func (pr *changeParser) join(value string) *problem {
 	if len(parts) > 1 {
 		n.Zone = parts[1]
 	}
+
 	if len(parts) > 2 {
 		var ok bool
 		n.Weight, ok = parseWeight(parts[2])
 		valid = valid && ok
 	}
+
 	if !valid {
-		return badFormat("join", value, fmt.Sprintf("NAME, NAME:ZONE or NAME:ZONE:WEIGHT with a weight from 1 to %d", ring.MaxWeight))
+		return badFormat("join", value,
+			fmt.Sprintf("NAME, NAME:ZONE or NAME:ZONE:WEIGHT with a weight from 1 to %d", ring.MaxWeight))
 	}
+
 	pr.c.Join = append(pr.c.Join, n)
 	return nil
 }
@@ -391,8 +453,10 @@ func setOnce[T any](m state.Map, dst map[ring.NodeID]T, param, value, name strin
 		return p
 	}
 	if _, twice := dst[id]; twice {
-		return badParameter(param, fmt.Sprintf("Invalid %s=%q: the parameter appears more than once for %s.", param, truncate(value), nodeName(m, id)))
+		return badParameter(param, fmt.Sprintf("Invalid %s=%q: the parameter appears more than once for %s.",
+			param, truncate(value), nodeName(m, id)))
 	}
+
 	dst[id] = to
 	return nil
 }
@@ -410,6 +474,7 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 	if p := s.checkTopologyAvailable(); p != nil {
 		return p
 	}
+
 	m := s.opts.Cluster.Map()
 	id := s.opts.Self
 	if values := r.URL.Query()["node"]; len(values) > 0 {
@@ -418,21 +483,36 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 			return p
 		}
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), safetyTimeout)
 	defer cancel()
+
 	safety, findings, err := s.opts.Topology.SafeToStop(ctx, id)
 	m = s.opts.Cluster.Map()
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
-	doc := client.Safety{Node: nodeName(m, id), Safe: safety.Safe, Reasons: []client.SafetyReason{}, Findings: append([]client.Finding{}, findings...)}
-	for _, r := range safety.Reasons {
-		doc.Reasons = append(doc.Reasons, client.SafetyReason{Kind: r.Kind, Partitions: r.Partitions, Detail: replaceNodeIDs(m, r.Detail)})
+
+	doc := client.Safety{
+		Node:     nodeName(m, id),
+		Safe:     safety.Safe,
+		Reasons:  []client.SafetyReason{},
+		Findings: append([]client.Finding{}, findings...),
 	}
+
+	for _, r := range safety.Reasons {
+		doc.Reasons = append(doc.Reasons, client.SafetyReason{
+			Kind:       r.Kind,
+			Partitions: r.Partitions,
+			Detail:     replaceNodeIDs(m, r.Detail),
+		})
+	}
+
 	return respondNoStore(w, doc)
 }

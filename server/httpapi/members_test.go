@@ -55,12 +55,14 @@ func (f *fakeTopology) Change(ctx context.Context, req ChangeRequest) error {
 	if f.refuse != nil {
 		return f.refuse
 	}
+
 	mem, _ := f.cluster.Map().Member(req.Node)
 	mem.State = state.Removed
 	mem.Successor = req.Successor
 	if req.Kind == ChangeLeave {
 		mem.State = state.Leaving
 	}
+
 	f.cluster.set(f.t, f.cluster.Map().With(mem))
 	return nil
 }
@@ -94,31 +96,84 @@ func TestChange(t *testing.T) {
 		plan             topology.Change
 		state            string
 	}{
-		{"leave by name", "leave", `{"node":"n3"}`, ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)}, leave, "leaving"},
-		{"leave by ID", "leave", fmt.Sprintf(" {\n\"node\" : %q } ", nodeID(3)), ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)}, leave, "leaving"},
-		{"leave oneself", "leave", ``, ChangeRequest{Kind: ChangeLeave, Node: nodeID(1)}, topology.Change{Leave: []ring.NodeID{nodeID(1)}}, "leaving"},
-		{"leave oneself, without fields", "leave", `{}`, ChangeRequest{Kind: ChangeLeave, Node: nodeID(1)}, topology.Change{Leave: []ring.NodeID{nodeID(1)}}, "leaving"},
-		{"remove", "remove", `{"node":"n3"}`, ChangeRequest{Kind: ChangeRemove, Node: nodeID(3)}, topology.Change{Remove: []ring.NodeID{nodeID(3)}}, "removed"},
-		{"remove by force", "remove", `{"force":true,"node":"n3"}`, ChangeRequest{Kind: ChangeRemove, Node: nodeID(3), Force: true}, topology.Change{Remove: []ring.NodeID{nodeID(3)}}, "removed"},
-		{"replace", "replace", `{"node":"n3","by":"n5","force":false}`, ChangeRequest{Kind: ChangeReplace, Node: nodeID(3), Successor: nodeID(5)},
-			topology.Change{Replace: []topology.Replacement{{Dead: nodeID(3), Successor: topology.NewMember{Name: "n5"}}}}, "removed"},
+		{
+			"leave by name", "leave", `{"node":"n3"}`,
+			ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)}, leave, "leaving",
+		},
+		{
+			"leave by ID",
+			"leave",
+			fmt.Sprintf(" {\n\"node\" : %q } ", nodeID(3)),
+			ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)},
+			leave,
+			"leaving",
+		},
+		{
+			"leave oneself",
+			"leave",
+			``,
+			ChangeRequest{Kind: ChangeLeave, Node: nodeID(1)},
+			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
+			"leaving",
+		},
+		{
+			"leave oneself, without fields",
+			"leave",
+			`{}`,
+			ChangeRequest{Kind: ChangeLeave, Node: nodeID(1)},
+			topology.Change{Leave: []ring.NodeID{nodeID(1)}},
+			"leaving",
+		},
+		{
+			"remove",
+			"remove",
+			`{"node":"n3"}`,
+			ChangeRequest{Kind: ChangeRemove, Node: nodeID(3)},
+			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
+			"removed",
+		},
+		{
+			"remove by force",
+			"remove",
+			`{"force":true,"node":"n3"}`,
+			ChangeRequest{Kind: ChangeRemove, Node: nodeID(3), Force: true},
+			topology.Change{Remove: []ring.NodeID{nodeID(3)}},
+			"removed",
+		},
+		{
+			"replace",
+			"replace",
+			`{"node":"n3","by":"n5","force":false}`,
+			ChangeRequest{Kind: ChangeReplace, Node: nodeID(3), Successor: nodeID(5)},
+			topology.Change{
+				Replace: []topology.Replacement{{Dead: nodeID(3), Successor: topology.NewMember{Name: "n5"}}},
+			},
+			"removed",
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var log logBuffer
 			f, top := serveTopology(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-			want := fmt.Sprintf(`{"node":"n%d","id":"%s","state":"%s",%s}`, tc.req.Node[0], tc.req.Node, tc.state, nothingMoves)
+			want := fmt.Sprintf(`{"node":"n%d","id":"%s","state":"%s",%s}`,
+				tc.req.Node[0], tc.req.Node, tc.state, nothingMoves)
 			post := func() {
 				t.Helper()
-				f.do("POST", "/v1/cluster/"+tc.path, tc.body, "Content-Type: application/json").want(202).wantHeader("Cache-Control", "no-store").wantBody(want)
+				f.do("POST", "/v1/cluster/"+tc.path, tc.body, "Content-Type: application/json").want(202).
+					wantHeader("Cache-Control", "no-store").wantBody(want)
 			}
+
 			post()
-			if !reflect.DeepEqual(top.changed, []ChangeRequest{tc.req}) || !reflect.DeepEqual(top.planned, []topology.Change{tc.plan}) {
+			if !reflect.DeepEqual(top.changed, []ChangeRequest{tc.req}) ||
+				!reflect.DeepEqual(top.planned, []topology.Change{tc.plan}) {
 				t.Errorf("changed %+v, planned %+v", top.changed, top.planned)
 			}
+
 			line := log.String()
-			if !strings.Contains(line, "kind="+tc.path) || !strings.Contains(line, "node="+tc.req.Node.String()) || !strings.Contains(line, "from=127.0.0.1:") {
+			if !strings.Contains(line, "kind="+tc.path) || !strings.Contains(line, "node="+tc.req.Node.String()) ||
+				!strings.Contains(line, "from=127.0.0.1:") {
 				t.Errorf("the log says %q", line)
 			}
+
 			top.refuse = errors.New("it is made already")
 			post()
 			if len(top.changed) != 1 || !reflect.DeepEqual(top.planned[1:], []topology.Change{{}}) {
@@ -135,14 +190,18 @@ func TestChangeOfRemovedMember(t *testing.T) {
 	gone, _ := f.cluster.Map().Member(nodeID(3))
 	gone.State, gone.Successor = state.Removed, nodeID(5)
 	f.cluster.set(t, f.cluster.Map().With(gone))
+
 	for _, path := range []string{"leave", "remove"} {
 		f.do("POST", "/v1/cluster/"+path, `{"node":"n3"}`).want(202)
 	}
+
 	if top.changed != nil {
 		t.Errorf("changed %+v", top.changed)
 	}
+
 	top.refuse = fmt.Errorf("gossip: %w: n3 was replaced by %s already", state.ErrInvalid, nodeID(5))
-	f.do("POST", "/v1/cluster/replace", `{"node":"n3","by":"n4"}`).wantProblem(409, "precondition", "n3 was replaced by n5 already")
+	f.do("POST", "/v1/cluster/replace", `{"node":"n3","by":"n4"}`).
+		wantProblem(409, "precondition", "n3 was replaced by n5 already")
 	if len(top.changed) != 1 {
 		t.Errorf("changed %+v", top.changed)
 	}
@@ -173,6 +232,7 @@ func TestRepeatRemovalWithForce(t *testing.T) {
 				}
 				m = m.With(mem)
 			}
+
 			f.cluster.set(t, m)
 			f.do("POST", "/v1/cluster/remove", tc.body, "Content-Type: application/json").want(202)
 			asked := len(top.changed) > 0
@@ -189,6 +249,7 @@ func TestInvalidMembershipChanges(t *testing.T) {
 	for _, path := range []string{"leave", "remove", "replace"} {
 		f.do("GET", "/v1/cluster/"+path, "").wantProblem(405, "method-not-allowed", "POST")
 	}
+
 	f, top := serveTopology(t)
 	for _, tc := range []struct {
 		path, body string
@@ -222,29 +283,46 @@ func TestInvalidMembershipChanges(t *testing.T) {
 		{"remove", `{"node":"n3"} n4`, []string{"a single JSON object"}},
 		{"leave", `{"node":"` + strings.Repeat("n", maxFieldsBytes) + `"}`, []string{"limit of 4096 bytes"}},
 	} {
-		f.do("POST", "/v1/cluster/"+tc.path, tc.body).wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
+		f.do("POST", "/v1/cluster/"+tc.path, tc.body).
+			wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
 	}
-	f.raw("POST /v1/cluster/remove HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 99\r\n\r\n{\"node\":\"n3\"}").wantProblem(400, "bad-body", "after 13 bytes")
+
+	f.raw(
+		"POST /v1/cluster/remove HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 99\r\n\r\n"+
+			"{\"node\":\"n3\"}",
+	).wantProblem(400, "bad-body", "after 13 bytes")
+
 	f.do("POST", "/v1/cluster/leave?node=n3", "").wantProblem(400, "bad-parameter", "accepts no parameters")
 	f.do("POST", "/v1/cluster/leave", `{"node":"n9"}`).wantProblem(404, "no-such-node", `"n9"`, "n1 (", "n5 (")
 	f.do("POST", "/v1/cluster/replace", `{"node":"n3","by":"n9"}`).wantProblem(404, "no-such-node", `"n9"`)
-	for _, header := range []string{"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site", "Origin: http://elsewhere.example", "Origin: null"} {
+
+	for _, header := range []string{
+		"Sec-Fetch-Site: cross-site",
+		"Sec-Fetch-Site: same-site",
+		"Origin: http://elsewhere.example",
+		"Origin: null",
+	} {
 		f.do("POST", "/v1/cluster/leave", "", header).wantProblem(403, "cross-origin", "Nothing changed")
 	}
+
 	for range maxFanOuts {
 		f.server.fanOuts <- struct{}{}
 	}
+
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).wantProblem(503, "overloaded", "limit of 64 ")
 	for range maxFanOuts {
 		<-f.server.fanOuts
 	}
+
 	if top.planned != nil || top.changed != nil {
 		t.Errorf("planned %+v, changed %+v", top.planned, top.changed)
 	}
+
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`, "Origin: http://starling").want(202)
 	for range maxFanOuts + 1 { // Each request releases its slot.
 		f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).want(202)
 	}
+
 	f.cluster.m = state.Map{}
 	f.cluster.view = nil
 	f.do("POST", "/v1/cluster/leave", `{}`).wantProblem(503, "not-ready", "not serving clients yet")
@@ -257,12 +335,18 @@ func TestPrecondition(t *testing.T) {
 	for i := range many {
 		many[i] = i
 	}
+
 	for _, tc := range []struct {
 		err          *PreconditionError
 		lost, atRisk int
 		detail       string
 	}{
-		{&PreconditionError{Reason: "n3 is alive: have it leave"}, 0, 0, "n3 is alive: have it leave. Nothing changed."},
+		{
+			&PreconditionError{Reason: "n3 is alive: have it leave"},
+			0,
+			0,
+			"n3 is alive: have it leave. Nothing changed.",
+		},
 		{&PreconditionError{Reason: nodeID(4).String() + " is down too", Lost: []int{3}}, 1, 0,
 			`n4 is down too. 1 partition would be left without an in-sync replica. Set "force": true to proceed anyway; data that no other replica has will be lost permanently. Nothing changed.`},
 		{&PreconditionError{Reason: "n4 is down too", Lost: many, AtRisk: []int{7, 9}}, 1000, 2,
@@ -275,12 +359,14 @@ func TestPrecondition(t *testing.T) {
 		if doc["detail"] != tc.detail || len(lost) != tc.lost || len(atRisk) != tc.atRisk || doc["retryable"] != true {
 			t.Errorf("%v", doc)
 		}
+
 		for name, list := range map[string][]any{"lost_partitions": lost, "at_risk_partitions": atRisk} {
 			if _, shown := doc[name]; shown != (len(list) > 0) {
 				t.Errorf("%s: %v", name, doc[name])
 			}
 		}
 	}
+
 	if mem, _ := f.cluster.Map().Member(nodeID(3)); mem.State != state.Active {
 		t.Errorf("n3 is %v", mem.State)
 	}
@@ -310,10 +396,12 @@ func TestChangeFails(t *testing.T) {
 			t.Errorf("%v: %v", tc.err, doc)
 		}
 	}
+
 	// A change that cannot be planned is not applied.
 	top.changed = nil
 	top.err = fmt.Errorf("%w: nobody would be left", topology.ErrChange)
-	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).wantProblem(409, "precondition", "nobody would be left", "Nothing changed")
+	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).
+		wantProblem(409, "precondition", "nobody would be left", "Nothing changed")
 	top.err = context.DeadlineExceeded
 	f.do("POST", "/v1/cluster/leave", `{"node":"n3"}`).wantProblem(504, "deadline-exceeded", "Nothing changed")
 	if top.changed != nil {
@@ -327,6 +415,7 @@ func TestChangeOutlivesItsCaller(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	req := ChangeRequest{Kind: ChangeLeave, Node: nodeID(3)}
+
 	_, p := f.server.change(ctx, req, f.cluster.Map())
 	if p != nil || !slices.Equal(top.changed, []ChangeRequest{req}) || top.alive != nil {
 		t.Errorf("%+v, changed %+v under %v", p, top.changed, top.alive)
@@ -338,16 +427,41 @@ func TestPlan(t *testing.T) {
 	f, top := serveTopology(t)
 	top.plan = topology.Plan{
 		Nodes: []topology.NodePlan{
-			{ID: nodeID(2), Name: "n2", State: state.Leaving, Down: true, PartitionsBefore: 10, ReplicasOut: 10, BytesOut: 1000, BytesSent: 40},
-			{ID: topology.PlaceholderID("n6"), Name: "n6", State: state.Joining, PartitionsAfter: 10, ReplicasIn: 10, BytesIn: 1000},
+			{
+				ID:               nodeID(2),
+				Name:             "n2",
+				State:            state.Leaving,
+				Down:             true,
+				PartitionsBefore: 10,
+				ReplicasOut:      10,
+				BytesOut:         1000,
+				BytesSent:        40,
+			},
+			{
+				ID:              topology.PlaceholderID("n6"),
+				Name:            "n6",
+				State:           state.Joining,
+				PartitionsAfter: 10,
+				ReplicasIn:      10,
+				BytesIn:         1000,
+			},
 		},
-		Partitions: 9, Replicas: 10, Bytes: 1000, Seconds: 2.5, BusySeconds: 40.5,
-		ToleranceBefore: topology.FaultTolerance{Nodes: 1, Zones: -1}, ToleranceAfter: topology.FaultTolerance{Nodes: 2, Zones: 1},
-		Lost: []int{1}, AtRisk: []int{2, 3}, Unreachable: []int{4},
-		Warnings: []string{"think of " + nodeID(2).String()},
+		Partitions:      9,
+		Replicas:        10,
+		Bytes:           1000,
+		Seconds:         2.5,
+		BusySeconds:     40.5,
+		ToleranceBefore: topology.FaultTolerance{Nodes: 1, Zones: -1},
+		ToleranceAfter:  topology.FaultTolerance{Nodes: 2, Zones: 1},
+		Lost:            []int{1},
+		AtRisk:          []int{2, 3},
+		Unreachable:     []int{4},
+		Warnings:        []string{"think of " + nodeID(2).String()},
 	}
+
 	f.do("GET", "/v1/cluster/plan?leave=n2&join=n6", "").want(200).wantHeader("Cache-Control", "no-store").wantBody(
-		`{"nodes":[{"node":"n2","id":"` + nodeID(2).String() + `","state":"leaving","down":true,"partitions_before":10,"partitions_after":0,"in":0,"out":10,"bytes_in":0,"bytes_out":1000,"bytes_sent":40},` +
+		`{"nodes":[{"node":"n2","id":"` + nodeID(2).String() +
+			`","state":"leaving","down":true,"partitions_before":10,"partitions_after":0,"in":0,"out":10,"bytes_in":0,"bytes_out":1000,"bytes_sent":40},` +
 			`{"node":"n6","state":"joining","down":false,"partitions_before":0,"partitions_after":10,"in":10,"out":0,"bytes_in":1000,"bytes_out":0,"bytes_sent":0}],` +
 			`"partitions":9,"replicas":10,"bytes":1000,"seconds":2.5,"busy_seconds":40.5,"survives_before":{"nodes":1,"zones":-1},"survives_after":{"nodes":2,"zones":1},` +
 			`"lost_partitions":[1],"at_risk_partitions":[2,3],"unreachable_partitions":[4],"warnings":["think of n2"]}`)
@@ -360,20 +474,38 @@ func TestPlanParameters(t *testing.T) {
 	colon, _ := f.cluster.Map().Member(nodeID(5))
 	colon.Name = "eu:5"
 	f.cluster.set(t, f.cluster.Map().With(colon))
+
 	for query, want := range map[string]topology.Change{
-		"":                                    {},
-		"leave=n3":                            {Leave: []ring.NodeID{nodeID(3)}},
-		"leave=n3&remove=n4&leave=n1":         {Leave: []ring.NodeID{nodeID(3), nodeID(1)}, Remove: []ring.NodeID{nodeID(4)}},
-		"leave=" + nodeID(2).String():         {Leave: []ring.NodeID{nodeID(2)}},
-		"leave=eu:5":                          {Leave: []ring.NodeID{nodeID(5)}},
-		"join=n6":                             {Join: []topology.NewMember{{Name: "n6"}}},
-		"join=n6:eu&join=n7%3Aus%3A250":       {Join: []topology.NewMember{{Name: "n6", Zone: "eu"}, {Name: "n7", Zone: "us", Weight: 250}}},
+		"":         {},
+		"leave=n3": {Leave: []ring.NodeID{nodeID(3)}},
+		"leave=n3&remove=n4&leave=n1": {
+			Leave:  []ring.NodeID{nodeID(3), nodeID(1)},
+			Remove: []ring.NodeID{nodeID(4)},
+		},
+		"leave=" + nodeID(2).String(): {Leave: []ring.NodeID{nodeID(2)}},
+		"leave=eu:5":                  {Leave: []ring.NodeID{nodeID(5)}},
+		"join=n6":                     {Join: []topology.NewMember{{Name: "n6"}}},
+		"join=n6:eu&join=n7%3Aus%3A250": {
+			Join: []topology.NewMember{{Name: "n6", Zone: "eu"}, {Name: "n7", Zone: "us", Weight: 250}},
+		},
 		"join=n6::10000":                      {Join: []topology.NewMember{{Name: "n6", Weight: 10000}}},
 		"weight=n1:200&weight=n2:1":           {Weights: map[ring.NodeID]uint32{nodeID(1): 200, nodeID(2): 1}},
 		"weight=" + nodeID(5).String() + ":7": {Weights: map[ring.NodeID]uint32{nodeID(5): 7}},
-		"zone=n1:eu&zone=n2:&zone=n3:a:b":     {Zones: map[ring.NodeID]string{nodeID(1): "eu", nodeID(2): "", nodeID(3): "a:b"}},
-		"replace=n4:n6&replace=n3:n7:x":       {Replace: []topology.Replacement{{Dead: nodeID(4), Successor: topology.NewMember{Name: "n6"}}, {Dead: nodeID(3), Successor: topology.NewMember{Name: "n7:x"}}}},
-		"join=n6&replace=n4:n6&remove=n3&weight=n1:5": {Join: []topology.NewMember{{Name: "n6"}}, Replace: []topology.Replacement{{Dead: nodeID(4), Successor: topology.NewMember{Name: "n6"}}}, Remove: []ring.NodeID{nodeID(3)}, Weights: map[ring.NodeID]uint32{nodeID(1): 5}},
+		"zone=n1:eu&zone=n2:&zone=n3:a:b": {
+			Zones: map[ring.NodeID]string{nodeID(1): "eu", nodeID(2): "", nodeID(3): "a:b"},
+		},
+		"replace=n4:n6&replace=n3:n7:x": {
+			Replace: []topology.Replacement{
+				{Dead: nodeID(4), Successor: topology.NewMember{Name: "n6"}},
+				{Dead: nodeID(3), Successor: topology.NewMember{Name: "n7:x"}},
+			},
+		},
+		"join=n6&replace=n4:n6&remove=n3&weight=n1:5": {
+			Join:    []topology.NewMember{{Name: "n6"}},
+			Replace: []topology.Replacement{{Dead: nodeID(4), Successor: topology.NewMember{Name: "n6"}}},
+			Remove:  []ring.NodeID{nodeID(3)},
+			Weights: map[ring.NodeID]uint32{nodeID(1): 5},
+		},
 	} {
 		top.planned = nil
 		f.do("GET", "/v1/cluster/plan?"+query, "").want(200)
@@ -388,6 +520,7 @@ func TestPlanParameters(t *testing.T) {
 			t.Errorf("%q: planned\n%+v\nwant\n%+v", query, got, want)
 		}
 	}
+
 	if top.changed != nil {
 		t.Errorf("a plan changed %+v", top.changed)
 	}
@@ -422,24 +555,30 @@ func TestPlanErrors(t *testing.T) {
 			t.Errorf("%s: the problem names %v", query, doc["parameter"])
 		}
 	}
+
 	for _, query := range []string{"leave=n9", "remove=n9", "replace=n9:n6", "weight=n9:1", "zone=n9:eu"} {
 		f.do("GET", "/v1/cluster/plan?"+query, "").wantProblem(404, "no-such-node", "n1 (")
 	}
+
 	f.do("POST", "/v1/cluster/plan", "").wantProblem(405, "method-not-allowed", "GET, HEAD")
 	for range maxFanOuts {
 		f.server.fanOuts <- struct{}{}
 	}
+
 	f.do("GET", "/v1/cluster/plan", "").wantProblem(503, "overloaded", "limit of 64 ")
 	f.do("GET", "/v1/cluster/safe-to-stop", "").wantProblem(503, "overloaded", "limit of 64 ")
 	for range maxFanOuts {
 		<-f.server.fanOuts
 	}
+
 	if top.planned != nil {
 		t.Errorf("planned %+v", top.planned)
 	}
+
 	for range maxFanOuts + 1 { // Each request releases its slot.
 		f.do("GET", "/v1/cluster/plan", "").want(200)
 	}
+
 	top.err = fmt.Errorf("node: %w: n3 is removed already", topology.ErrChange)
 	f.do("GET", "/v1/cluster/plan?leave=n3", "").wantProblem(409, "precondition", "n3 is removed already")
 	top.err = errors.New("secret")
@@ -454,19 +593,31 @@ func TestPlanErrors(t *testing.T) {
 func TestSafeToStop(t *testing.T) {
 	f, top := serveTopology(t)
 	top.safety = topology.Safety{Safe: true}
-	f.do("GET", "/v1/cluster/safe-to-stop", "").want(200).wantHeader("Cache-Control", "no-store").wantBody(`{"node":"n1","safe":true,"reasons":[],"findings":[]}`)
+	f.do("GET", "/v1/cluster/safe-to-stop", "").want(200).wantHeader("Cache-Control", "no-store").
+		wantBody(`{"node":"n1","safe":true,"reasons":[],"findings":[]}`)
 	f.do("HEAD", "/v1/cluster/safe-to-stop?node=n2", "").want(200)
-	top.safety = topology.Safety{Reasons: []topology.Reason{
-		{Kind: topology.KindQuorum, Partitions: 4, Detail: "4 partitions would have 1 owner: " + nodeID(4).String() + " is down."},
-		{Kind: topology.KindHints, Detail: "3 hints."}, {Kind: topology.KindTransfer, Partitions: 2, Detail: "t"},
-		{Kind: topology.KindUnknown, Detail: "u"}, {Kind: topology.KindDown, Detail: "d"},
-	}}
-	f.do("GET", "/v1/cluster/safe-to-stop?node="+nodeID(3).String(), "").want(200).wantBody(`{"node":"n3","safe":false,"reasons":[` +
+
+	top.safety = topology.Safety{
+		Reasons: []topology.Reason{
+			{
+				Kind:       topology.KindQuorum,
+				Partitions: 4,
+				Detail:     "4 partitions would have 1 owner: " + nodeID(4).String() + " is down.",
+			},
+			{Kind: topology.KindHints, Detail: "3 hints."}, {Kind: topology.KindTransfer, Partitions: 2, Detail: "t"},
+			{Kind: topology.KindUnknown, Detail: "u"}, {Kind: topology.KindDown, Detail: "d"},
+		},
+	}
+
+	f.do("GET", "/v1/cluster/safe-to-stop?node="+nodeID(3).String(), "").
+		want(200).wantBody(`{"node":"n3","safe":false,"reasons":[` +
 		`{"kind":"quorum","partitions":4,"detail":"4 partitions would have 1 owner: n4 is down."},{"kind":"hints","partitions":0,"detail":"3 hints."},` +
 		`{"kind":"transfer","partitions":2,"detail":"t"},{"kind":"unknown","partitions":0,"detail":"u"},{"kind":"down","partitions":0,"detail":"d"}],"findings":[]}`)
+
 	if want := []ring.NodeID{nodeID(1), nodeID(2), nodeID(3)}; !reflect.DeepEqual(top.asked, want) {
 		t.Errorf("asked of %v", top.asked)
 	}
+
 	f.do("GET", "/v1/cluster/safe-to-stop?node=n9", "").wantProblem(404, "no-such-node", `"n9"`, "n1 (")
 	f.do("GET", "/v1/cluster/safe-to-stop?node=", "").wantProblem(400, "bad-parameter", "name or ID")
 	f.do("GET", "/v1/cluster/safe-to-stop?node=n1&node=n2", "").wantProblem(400, "bad-parameter", "more than once")

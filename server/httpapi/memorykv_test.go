@@ -36,10 +36,12 @@ var testLimits = object.Limits{Siblings: 5, Bytes: 8 << 20}
 func (kv *memoryKV) Get(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
 	kv.mu.Lock()
 	defer kv.mu.Unlock()
+
 	kv.gets = append(kv.gets, req)
 	if kv.onGet != nil {
 		return kv.onGet(ctx, req)
 	}
+
 	o := kv.objects[req.Bucket+"/"+req.Key]
 	if !o.Vector.Descends(req.Session) {
 		return coordinator.GetResult{}, fmt.Errorf("%w: 3 owners were asked", coordinator.ErrNotVisible)
@@ -50,21 +52,27 @@ func (kv *memoryKV) Get(ctx context.Context, req coordinator.GetRequest) (coordi
 func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator.PutResult, error) {
 	kv.mu.Lock()
 	defer kv.mu.Unlock()
+
 	kv.puts = append(kv.puts, req)
 	if kv.onPut != nil {
 		return kv.onPut(ctx, req)
 	}
+
 	ref := req.Bucket + "/" + req.Key
 	o := kv.objects[ref]
 	res := coordinator.PutResult{
-		Acked: 2, Required: 2, Coordinator: nodeID(2),
+		Acked:       2,
+		Required:    2,
+		Coordinator: nodeID(2),
 		Replicas: []coordinator.Receipt{{Node: nodeID(2), Outcome: coordinator.OutcomeAcked},
 			{Node: nodeID(1), Outcome: coordinator.OutcomeAcked}, {Node: nodeID(3)}},
 	}
+
 	mode := datatype.Siblings
 	if kv.modeOf != nil {
 		mode = kv.modeOf(req.Bucket)
 	}
+
 	if req.Scope == datatype.SupersedeRead {
 		req.Context = o.Vector
 		if len(o.Live(kv.now().UnixMilli())) == 0 {
@@ -72,6 +80,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 			return res, nil
 		}
 	}
+
 	for _, s := range o.Siblings {
 		if s.Op == req.ID && !s.Op.IsZero() {
 			res.Dot, res.ModifiedMS, res.Context = s.Dot, s.ModifiedMS, o.ReplyContext(req.Context, s.Dot)
@@ -79,6 +88,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 			return res, nil
 		}
 	}
+
 	kv.seq += version.SeqStep
 	dot := version.Dot{Actor: testActor, Seq: kv.seq}
 	nowMS := kv.now().UnixMilli()
@@ -89,6 +99,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	if o, err = o.Update(u.Supersedes, u.Sibling, testLimits); err != nil {
 		return coordinator.PutResult{}, err
 	}
+
 	kv.objects[ref] = o
 	res.Dot = dot
 	res.ModifiedMS = u.Sibling.ModifiedMS

@@ -33,7 +33,9 @@ const (
 	numOps
 )
 
-var opNames = [numOps]string{"get", "head", "put", "delete", "add", "patch", "batch", "list", "delete_prefix", "changes", "admin"}
+var opNames = [numOps]string{
+	"get", "head", "put", "delete", "add", "patch", "batch", "list", "delete_prefix", "changes", "admin",
+}
 
 // String returns the op's metric label.
 func (o op) String() string { return opNames[o] }
@@ -106,62 +108,110 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 	m := &metrics{
 		congestion: s.opts.Congestion,
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "starling_http_requests_total", Help: "HTTP requests served, by operation, requested consistency and status code.",
+			Name: "starling_http_requests_total",
+			Help: "HTTP requests served, by operation, requested consistency and status code.",
 		}, []string{"op", "consistency", "code"}),
 		overdue: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "starling_http_overdue_total", Help: "Key requests that received a timeout response while the node was still processing them.",
+			Name: "starling_http_overdue_total",
+			Help: "Key requests that received a timeout response while the node was still processing them.",
 		}),
 		idleClosed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "starling_http_idle_connections_closed_total", Help: "Idle connections closed to make room for new ones.",
+			Name: "starling_http_idle_connections_closed_total",
+			Help: "Idle connections closed to make room for new ones.",
 		}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "starling_http_panics_total", Help: "Requests whose handler panicked.",
+			Name: "starling_http_panics_total",
+			Help: "Requests whose handler panicked.",
 		}),
 		siblings: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "starling_http_siblings_per_read", Help: "Number of live siblings found per read; 0 if the key has no value.",
-			Buckets:                     []float64{0, 1, 2, 3, 5, 10, 20, 50, 100},
-			NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
+			Name:                            "starling_http_siblings_per_read",
+			Help:                            "Number of live siblings found per read; 0 if the key has no value.",
+			Buckets:                         []float64{0, 1, 2, 3, 5, 10, 20, 50, 100},
+			NativeHistogramBucketFactor:     1.1,
+			NativeHistogramMaxBucketNumber:  100,
+			NativeHistogramMinResetDuration: time.Hour,
 		}),
 	}
+
 	m.batched = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_http_batch_operations_total", Help: "Operations in batch requests, by operation and status code.",
+		Name: "starling_http_batch_operations_total",
+		Help: "Operations in batch requests, by operation and status code.",
 	}, []string{"op", "code"})
+
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "starling_http_request_duration_seconds", Help: "Time from reading the request header to writing the response, excluding the time spent receiving a value or waiting for a change.",
-		Buckets:                     []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
-		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
+		Name: "starling_http_request_duration_seconds",
+		Help: "Time from reading the request header to writing the response, " +
+			"excluding the time spent receiving a value or waiting for a change.",
+		Buckets: []float64{
+			.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10,
+		},
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
 	}, []string{"op"})
+
 	for o := range numOps {
 		m.durations[o] = durations.WithLabelValues(o.String()).(histogram)
 	}
+
 	m.initFailureCounters()
 	rejected := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_http_refused_total", Help: "Key requests and connections rejected because a limit was reached.",
+		Name: "starling_http_refused_total",
+		Help: "Key requests and connections rejected because a limit was reached.",
 	}, []string{"bound"})
+
 	for i, name := range limitNames {
 		m.rejected[i] = rejected.WithLabelValues(name)
 	}
+
 	gauge := func(name, help string, v *atomic.Int64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(v.Load()) })
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+			return float64(v.Load())
+		})
 	}
+
 	if reg == nil {
 		return m, nil
 	}
+
 	for _, c := range []prometheus.Collector{
 		m.requests, durations, rejected, m.idleClosed, m.overdue, m.panics, m.siblings, m.batched,
 		gauge("starling_http_inflight_requests", "Key requests in progress.", &s.admission.requests),
 		gauge("starling_http_inflight_bytes", "Bytes of values held by requests in progress.", &s.admission.bytes),
-		gauge("starling_http_waiting_requests", "Requests that are waiting for a key to change or following a change feed.", &s.waiters),
-		limitGauge("starling_http_waiting_requests_limit", "Maximum number of requests that wait for a key to change or follow a change feed. Further requests are rejected.", int64(s.opts.MaxWaiters)),
+		gauge(
+			"starling_http_waiting_requests",
+			"Requests that are waiting for a key to change or following a change feed.",
+			&s.waiters,
+		),
+		limitGauge(
+			"starling_http_waiting_requests_limit",
+			"Maximum number of requests that wait for a key to change or follow a change feed. "+
+				"Further requests are rejected.",
+			int64(s.opts.MaxWaiters),
+		),
 		gauge("starling_http_connections", "Open connections.", &s.open.count),
-		limitGauge("starling_http_inflight_requests_limit", "Maximum number of key requests in progress. Further requests are rejected.", int64(s.opts.MaxInflight)),
-		limitGauge("starling_http_inflight_limit_bytes", "Maximum bytes of values held by requests in progress. Further requests are rejected.", s.opts.MaxInflightBytes),
-		limitGauge("starling_http_connections_limit", "Maximum number of open connections. At the limit, a new connection replaces the longest-idle one, or is rejected if none is idle.", int64(s.opts.MaxConnections)),
+		limitGauge(
+			"starling_http_inflight_requests_limit",
+			"Maximum number of key requests in progress. Further requests are rejected.",
+			int64(s.opts.MaxInflight),
+		),
+		limitGauge(
+			"starling_http_inflight_limit_bytes",
+			"Maximum bytes of values held by requests in progress. Further requests are rejected.",
+			s.opts.MaxInflightBytes,
+		),
+		limitGauge(
+			"starling_http_connections_limit",
+			"Maximum number of open connections. At the limit, a new connection replaces the longest-idle one, "+
+				"or is rejected if none is idle.",
+			int64(s.opts.MaxConnections),
+		),
 	} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
 	}
+
 	return m, nil
 }
 
@@ -182,6 +232,7 @@ func (m *metrics) initFailureCounters() {
 		if o.isWrite() {
 			codes = append(codes, "507")
 		}
+
 		for _, code := range codes {
 			for label := range numLabels {
 				m.requests.WithLabelValues(o.String(), labelName(label), code)
@@ -202,9 +253,11 @@ func (m *metrics) count(r traffic.Request) {
 	} else {
 		m.traffic[traffic.Reads].Add(1)
 	}
+
 	if r.Failed {
 		m.traffic[traffic.Failed].Add(1)
 	}
+
 	if r.Bulk {
 		kind = throttle.Bulk
 	} else {
@@ -236,6 +289,7 @@ func (m *metrics) observe(o op, label, status int, elapsed time.Duration, parent
 	if status < minStatus || status >= maxStatus {
 		status = 500
 	}
+
 	handle := &m.handles[o][label][status-minStatus]
 	c := handle.Load()
 	if c == nil {
@@ -243,10 +297,17 @@ func (m *metrics) observe(o op, label, status int, elapsed time.Duration, parent
 		c = &counter
 		handle.Store(c)
 	}
+
 	(*c).Inc()
 	if o != opAdmin {
-		m.count(traffic.Request{Write: o.isWrite(), Bulk: o == opBatch || o == opList || o == opDeletePrefix || o == opChanges, Failed: status >= http.StatusInternalServerError, Duration: elapsed})
+		m.count(traffic.Request{
+			Write:    o.isWrite(),
+			Bulk:     o == opBatch || o == opList || o == opDeletePrefix || o == opChanges,
+			Failed:   status >= http.StatusInternalServerError,
+			Duration: elapsed,
+		})
 	}
+
 	if parent.Span != 0 {
 		m.durations[o].ObserveWithExemplar(elapsed.Seconds(), prometheus.Labels{"trace_id": parent.Trace.String()})
 		return

@@ -17,6 +17,7 @@ func TestTracesAreExemplars(t *testing.T) {
 	if kind := open.header.Get("Content-Type"); !strings.HasPrefix(kind, "application/openmetrics-text") {
 		t.Errorf("Content-Type %q", kind)
 	}
+
 	text := string(open.body)
 	if !strings.Contains(text, `trace_id="`+trace+`"`) || !strings.HasSuffix(text, "# EOF\n") {
 		t.Errorf("no exemplar in %s", text)

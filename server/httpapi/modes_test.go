@@ -34,28 +34,44 @@ func delta(n int64) string { return fmt.Sprintf(`{"delta":%d}`, n) }
 func TestAdd(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	f.do("GET", testKey, "").want(404)
-	a := f.do("POST", addPath, delta(5)).want(200).wantHeader("Content-Type", "application/json").wantHeader("Cache-Control", "no-store").
-		wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2").wantHeader("X-Starling-Coordinator", "n2").wantHeader("Etag", "")
+	a := f.do("POST", addPath, delta(5)).want(200).wantHeader("Content-Type", "application/json").
+		wantHeader("Cache-Control", "no-store").
+		wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2").wantHeader("X-Starling-Coordinator", "n2").
+		wantHeader("Etag", "")
+
 	var doc client.CountDocument
 	a.decode(&doc)
-	want := (client.CountDocument{KeyName: client.KeyName{Bucket: "b", Key: "k"}, Value: 5, Dot: doc.Dot, Acked: 2, Required: 2, Coordinator: "n2"})
+	want := (client.CountDocument{
+		KeyName:     client.KeyName{Bucket: "b", Key: "k"},
+		Value:       5,
+		Dot:         doc.Dot,
+		Acked:       2,
+		Required:    2,
+		Coordinator: "n2",
+	})
 	if doc != want || doc.Dot == "" {
 		t.Errorf("%+v, want %+v", doc, want)
 	}
+
 	put := f.kv.lastPut()
-	if !addsDelta(put, 5) || put.Bucket != "b" || put.Key != "k" || !put.ID.IsZero() || put.Sibling().Value != nil || put.Scope == datatype.SupersedeRead {
+	if !addsDelta(put, 5) || put.Bucket != "b" || put.Key != "k" || !put.ID.IsZero() ||
+		put.Sibling().Value != nil || put.Scope == datatype.SupersedeRead {
 		t.Errorf("%+v", put)
 	}
+
 	for _, d := range []int64{-7, 0, math.MaxInt64, -1} {
 		f.do("POST", addPath, delta(d)).want(200)
 	}
+
 	const count = "9223372036854775804"
 	a = f.do("POST", addPath, delta(0)).want(200)
 	if !strings.Contains(string(a.body), `"value":`+count+",") {
 		t.Errorf("%s", a.body)
 	}
+
 	read := f.do("GET", testKey, "").want(200).wantBody(count).wantHeader("Content-Type", "application/json")
-	f.do("HEAD", testKey, "").want(200).wantHeader("Content-Length", fmt.Sprint(len(count))).wantHeader("Etag", read.header.Get("Etag"))
+	f.do("HEAD", testKey, "").want(200).wantHeader("Content-Length", fmt.Sprint(len(count))).
+		wantHeader("Etag", read.header.Get("Etag"))
 	f.do("GET", testKey, "", "If-None-Match: "+read.header.Get("Etag")).want(304)
 	f.do("POST", addPath, delta(1)).want(200)
 	f.do("GET", testKey, "", "If-None-Match: "+read.header.Get("Etag")).want(200)
@@ -72,7 +88,8 @@ func TestAdd(t *testing.T) {
 func TestAddDecodesKeyOnce(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	for path, key := range map[string]string{
-		"a/b/add": "a/b", "a%2Fb/add": "a/b", "add/add": "add", "x/add/add": "x/add", "//add": "/", "a%252Fb/add": "a%2Fb",
+		"a/b/add": "a/b", "a%2Fb/add": "a/b", "add/add": "add",
+		"x/add/add": "x/add", "//add": "/", "a%252Fb/add": "a%2Fb",
 		"café/add": "café", "%ff/add": "\xff", "../add": "..", "keys/add/keys/add": "keys/add/keys",
 	} {
 		f.do("POST", "/v1/buckets/b/keys/"+path, delta(1)).want(200)
@@ -80,12 +97,16 @@ func TestAddDecodesKeyOnce(t *testing.T) {
 			t.Errorf("%q: key %q, want %q", path, got, key)
 		}
 	}
+
 	calls := f.kv.calls()
 	for _, path := range []string{"k", "add", "k/Add", "k%2Fadd", "k/add/", "k/%61dd"} {
-		f.do("POST", "/v1/buckets/b/keys/"+path, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, PUT").wantProblem(405, "method-not-allowed")
+		f.do("POST", "/v1/buckets/b/keys/"+path, delta(1)).
+			wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, PUT").wantProblem(405, "method-not-allowed")
 	}
+
 	f.do("POST", "/v1/buckets/b/keys//add", delta(1)).wantProblem(400, "bad-key")
-	f.do("TRACE", addPath, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT").wantProblem(405, "method-not-allowed")
+	f.do("TRACE", addPath, delta(1)).wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT").
+		wantProblem(405, "method-not-allowed")
 	if f.kv.calls() != calls {
 		t.Error("an invalid request reached the KV")
 	}
@@ -100,15 +121,20 @@ func TestInvalidIncrements(t *testing.T) {
 	f.declare("map", bucket.Properties{Mode: datatype.Map})
 	seen := f.do("GET", testKey, "").context()
 	calls := f.kv.calls()
+
 	for _, body := range []string{
-		"", "{", "{}", "1", "null", `[1]`, `{"delta":null}`, `{"delta":"1"}`, `{"delta":1.5}`, `{"delta":1.0}`, `{"delta":1e3}`, `{"delta":true}`,
-		`{"delta":9223372036854775808}`, `{"delta":-9223372036854775809}`, `{"Delta":1}`, `{"delta":1,"delta":1}`, `{"delta":1,"x":1}`,
+		"", "{", "{}", "1", "null", `[1]`, `{"delta":null}`, `{"delta":"1"}`,
+		`{"delta":1.5}`, `{"delta":1.0}`, `{"delta":1e3}`, `{"delta":true}`,
+		`{"delta":9223372036854775808}`, `{"delta":-9223372036854775809}`,
+		`{"Delta":1}`, `{"delta":1,"delta":1}`, `{"delta":1,"x":1}`,
 		`{"delta":1}}`, `{"delta":1} 2`, `{"delta":01}`, `{"delta":1}` + strings.Repeat(" ", maxAddBytes),
 	} {
 		f.do("POST", addPath, body).wantProblem(400, "bad-body", `{"delta": N}`, "Nothing was added")
 	}
+
 	f.do("POST", addPath, delta(1), "Content-Length: 50").wantProblem(400, "bad-body", "11 bytes")
-	f.do("POST", addPath, delta(1), withContext(seen)).wantProblem(400, "bad-header", "must not include X-Starling-Context")
+	f.do("POST", addPath, delta(1), withContext(seen)).
+		wantProblem(400, "bad-header", "must not include X-Starling-Context")
 	f.do("POST", addPath, delta(1), withContext("")).wantProblem(400, "bad-header")
 	f.do("POST", addPath, delta(1), "If-Match: *").wantProblem(400, "bad-header")
 	f.do("POST", addPath, delta(1), "Idempotency-Key:").wantProblem(400, "bad-header")
@@ -116,26 +142,48 @@ func TestInvalidIncrements(t *testing.T) {
 	f.do("POST", addPath, delta(1), "Origin: http://elsewhere").wantProblem(403, "cross-origin")
 	f.do("POST", "/v1/buckets/a:b/keys/k/add", delta(1)).wantProblem(400, "bad-bucket")
 	f.do("POST", "/v1/buckets/b/keys/"+strings.Repeat("k", 1025)+"/add", delta(1)).wantProblem(400, "bad-key", "1025")
+
 	for query, words := range map[string]string{
-		"r=1": "an increment accepts consistency, w, pw, sloppy, timeout, ttl, conflicts", "previous=true": "previous", "w=4": "1 to 3", "timeout=10001ms": "10s",
-		"ttl=0s": "1h", "ttl=87601h": "3650d", "conflicts=lww": "conflicts=counter",
+		"r=1":             "an increment accepts consistency, w, pw, sloppy, timeout, ttl, conflicts",
+		"previous=true":   "previous",
+		"w=4":             "1 to 3",
+		"timeout=10001ms": "10s",
+		"ttl=0s":          "1h",
+		"ttl=87601h":      "3650d",
+		"conflicts=lww":   "conflicts=counter",
 	} {
 		f.do("POST", addPath+"?"+query, delta(1)).wantProblem(400, "bad-parameter", words)
 	}
-	for b, advice := range map[string]string{"plain": "drop this one", "max": "drop this one", "map": "starling patch", "never-declared": "starling bucket create never-declared --conflicts counter"} {
-		f.do("POST", "/v1/buckets/"+b+"/keys/k/add", delta(1)).wantProblem(422, "value-does-not-fit", "conflicts=counter", "Nothing was added", advice)
+
+	for b, advice := range map[string]string{
+		"plain":          "drop this one",
+		"max":            "drop this one",
+		"map":            "starling patch",
+		"never-declared": "starling bucket create never-declared --conflicts counter",
+	} {
+		f.do("POST", "/v1/buckets/"+b+"/keys/k/add", delta(1)).
+			wantProblem(422, "value-does-not-fit", "conflicts=counter", "Nothing was added", advice)
 	}
+
 	if f.kv.calls() != calls {
 		t.Error("an invalid request reached the KV")
 	}
-	f.do("POST", addPath+"?consistency=all&w=3&pw=1&sloppy=false&timeout=10s&ttl=1h&conflicts=counter", delta(math.MaxInt64)).want(200)
+
+	f.do(
+		"POST",
+		addPath+"?consistency=all&w=3&pw=1&sloppy=false&timeout=10s&ttl=1h&conflicts=counter",
+		delta(math.MaxInt64),
+	).want(200)
+
 	want := coordinator.Consistency{Level: coordinator.LevelAll, W: 3, PW: 1, Strict: true}
 	put := f.kv.lastPut()
 	if put.Consistency != want || put.Sibling().ExpiresMS != f.now.Now().Add(time.Hour).UnixMilli() {
 		t.Errorf("%+v", put)
 	}
+
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
-	f.do("POST", addPath, delta(1)).wantProblem(422, "counter-out-of-range", "share of 9223372036854775807", "Nothing was added")
+	f.do("POST", addPath, delta(1)).
+		wantProblem(422, "counter-out-of-range", "share of 9223372036854775807", "Nothing was added")
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, datatype.ErrBusy
 	}
@@ -149,7 +197,8 @@ func TestIncrementOperationIDs(t *testing.T) {
 	const idem = "Idempotency-Key: click 7"
 	var ops []object.OpID
 	for _, q := range []struct{ target, body, key string }{
-		{addPath, delta(1), idem}, {addPath, delta(2), idem}, {addPath + "?ttl=1h", delta(1), idem}, {addPath, delta(1), idem + "1"},
+		{addPath, delta(1), idem}, {addPath, delta(2), idem},
+		{addPath + "?ttl=1h", delta(1), idem}, {addPath, delta(1), idem + "1"},
 		{testKey + "2/add", delta(1), idem}, {"/v1/buckets/c/keys/k/add", delta(1), idem},
 	} {
 		f.do("POST", q.target, q.body, q.key).want(200)
@@ -158,10 +207,12 @@ func TestIncrementOperationIDs(t *testing.T) {
 		}
 		ops = append(ops, f.kv.lastPut().ID)
 	}
+
 	slices.SortFunc(ops, func(a, b object.OpID) int { return slices.Compare(a[:], b[:]) })
 	if n := len(slices.Compact(slices.Clone(ops))); n != len(ops) {
 		t.Errorf("%d of %d increments have distinct operation IDs", n, len(ops))
 	}
+
 	before := f.do("GET", testKey, "").want(200)
 	f.do("POST", addPath, delta(1), idem).want(200)
 	f.do("GET", testKey, "").wantBody(string(before.body))
@@ -185,7 +236,9 @@ func TestIncrementSeesClientDisconnect(t *testing.T) {
 			}
 			return coordinator.PutResult{}, nil
 		}
-		f.server.Handler().ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", addPath+query, strings.NewReader(delta(1))).WithContext(ctx))
+
+		f.server.Handler().ServeHTTP(httptest.NewRecorder(),
+			httptest.NewRequest("POST", addPath+query, strings.NewReader(delta(1))).WithContext(ctx))
 		if ctx.Err() == nil {
 			t.Errorf("%q: the KV was not called", query)
 		}
@@ -205,6 +258,7 @@ func TestAddAfterBucketDrop(t *testing.T) {
 			}
 			return coordinator.PutResult{Count: 1, Dot: version.Dot{Actor: 1, Seq: 1}}, nil
 		}
+
 		if a := f.do("POST", addPath, delta(1)); m == datatype.Counter {
 			a.want(200)
 		} else {
@@ -216,19 +270,27 @@ func TestAddAfterBucketDrop(t *testing.T) {
 // A mode rejects values that it cannot merge, and gives the reason.
 func TestModeRejectsInvalidValues(t *testing.T) {
 	for m, values := range map[datatype.Mode]map[string]string{
-		datatype.Max:     {"x": "not JSON", `"1"`: "a JSON number", "": "not JSON", "1 2": "not JSON", "1e9999999999": "exponent"},
+		datatype.Max: {
+			"x":            "not JSON",
+			`"1"`:          "a JSON number",
+			"":             "not JSON",
+			"1 2":          "not JSON",
+			"1e9999999999": "exponent",
+		},
 		datatype.Min:     {"[1]": "a JSON number", "\xff": "not JSON"},
 		datatype.Counter: {"1": "increments", "": "increments"},
 	} {
 		f := serveMode(t, m)
 		for value, why := range values {
-			f.do("PUT", testKey, value).wantProblem(422, "value-does-not-fit", "conflicts="+m.String(), why, "Nothing was written")
+			f.do("PUT", testKey, value).wantProblem(422, "value-does-not-fit",
+				"conflicts="+m.String(), why, "Nothing was written")
 			r := f.batch("", fields{"op": "put", "key": "k", "value": strings.ToValidUTF8(value, "\ufffd")})
 			wantStatuses(t, r, 422)
 			if p := r[0]["problem"].(fields); p["parameter"] != "value" {
 				t.Errorf("%v", p)
 			}
 		}
+
 		if f.kv.calls() != 0 {
 			t.Errorf("%s: an invalid request reached the KV", m)
 		}
@@ -245,18 +307,24 @@ func TestMergedValues(t *testing.T) {
 		{datatype.Min, "3", "7.5", "3", "9"},
 	} {
 		f := serveMode(t, tt.mode)
-		f.do("PUT", testKey+"?conflicts="+tt.mode.String(), tt.a, "Content-Type: application/json").want(204).wantHeader("Etag", "")
-		f.do("PUT", testKey, tt.b, "Content-Type: application/x-www-form-urlencoded", "Prefer: return=representation").want(200).wantHeader("Etag", "")
-		a := f.do("GET", testKey+"?conflicts="+tt.mode.String(), "").want(200).wantBody(tt.both).wantHeader("Content-Type", "application/json")
+		f.do("PUT", testKey+"?conflicts="+tt.mode.String(), tt.a, "Content-Type: application/json").want(204).
+			wantHeader("Etag", "")
+		f.do("PUT", testKey, tt.b, "Content-Type: application/x-www-form-urlencoded", "Prefer: return=representation").
+			want(200).wantHeader("Etag", "")
+		a := f.do("GET", testKey+"?conflicts="+tt.mode.String(), "").want(200).wantBody(tt.both).
+			wantHeader("Content-Type", "application/json")
 		f.do("GET", testKey, "", "If-None-Match: "+a.header.Get("Etag")).want(304)
 		f.do("GET", testKey+"?previous=true", "").wantProblem(400, "bad-parameter", "conflicts=lww", tt.mode.String())
 		f.do("GET", testKey+"?previous=false", "").want(200)
-		f.do("PUT", testKey+"?conflicts=siblings", tt.a).wantProblem(400, "bad-parameter", "conflicts="+tt.mode.String())
+		f.do("PUT", testKey+"?conflicts=siblings", tt.a).
+			wantProblem(400, "bad-parameter", "conflicts="+tt.mode.String())
+
 		r := f.batch("", fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "l", "value": tt.a})
 		wantStatuses(t, r, 200, 204)
 		if r[0]["value"] != tt.both || r[0]["etag"] != a.header.Get("Etag") || r[1]["etag"] != nil {
 			t.Errorf("%s: %v", tt.mode, r)
 		}
+
 		f.do("PUT", testKey, tt.instead, withContext(a.context())).want(204)
 		f.do("GET", testKey, "").want(200).wantBody(tt.instead)
 		f.do("DELETE", testKey, "").want(204)
@@ -279,20 +347,28 @@ func TestETagOfAMergedValue(t *testing.T) {
 // A read returns the newest value. With previous=true it also returns the values that lost.
 func TestLastWriteWins(t *testing.T) {
 	f := serveMode(t, datatype.LWW)
-	f.do("GET", testKey+"?previous=true", "").want(200).wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
+	f.do("GET", testKey+"?previous=true", "").want(200).
+		wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
+
 	for _, v := range []string{"one", "two", "three"} {
 		f.do("PUT", testKey+"?conflicts=lww", v, "Content-Type: text/plain").want(204)
 		f.now.advance(time.Second)
 	}
+
 	a := f.do("GET", testKey, "").want(200).wantBody("three")
-	lost := f.do("GET", testKey+"?previous=true", "").want(200).wantHeader("X-Starling-Context", a.context()).wantHeader("Cache-Control", "no-cache").
-		wantHeader("Content-Type", "application/json").wantHeader("Content-Security-Policy", "default-src 'none'; sandbox")
+	lost := f.do("GET", testKey+"?previous=true", "").want(200).wantHeader("X-Starling-Context", a.context()).
+		wantHeader("Cache-Control", "no-cache").
+		wantHeader("Content-Type", "application/json").
+		wantHeader("Content-Security-Policy", "default-src 'none'; sandbox")
+
 	var doc client.PreviousDocument
 	lost.decode(&doc)
-	if len(doc.Previous) != 2 || doc.Previous[0].Value != "two" || doc.Previous[1].Value != "one" || doc.Context != a.context() ||
+	if len(doc.Previous) != 2 || doc.Previous[0].Value != "two" ||
+		doc.Previous[1].Value != "one" || doc.Context != a.context() ||
 		doc.Previous[0].Modified.String() != "2026-11-02T10:00:01.125Z" || doc.Previous[0].ContentType != "text/plain" {
 		t.Errorf("%s", lost.body)
 	}
+
 	f.do("HEAD", testKey+"?previous=true", "").want(200).wantBody("")
 	f.do("GET", testKey+"?previous=yes", "").wantProblem(400, "bad-parameter", "true or false")
 	f.do("PUT", testKey+"?previous=true", "v").wantProblem(400, "bad-parameter", "previous")
@@ -301,14 +377,17 @@ func TestLastWriteWins(t *testing.T) {
 	if r[0]["value"] != "three" || r[0]["etag"] != a.header.Get("Etag") {
 		t.Errorf("%v", r)
 	}
-	f.do("POST", "/v1/buckets/b/batch?conflicts=siblings", batchOf(t, fields{"op": "get", "key": "k"})).wantProblem(400, "bad-parameter", "conflicts=lww")
+
+	f.do("POST", "/v1/buckets/b/batch?conflicts=siblings", batchOf(t, fields{"op": "get", "key": "k"})).
+		wantProblem(400, "bad-parameter", "conflicts=lww")
 
 	f.do("DELETE", testKey, "").want(204)
 	f.do("GET", testKey, "").want(404)
 	f.do("PUT", testKey, "four", withContext(a.context())).want(204) // the context from before the delete
 	f.do("GET", testKey, "").want(200).wantBody("four")
 	f.now.advance(10 * time.Minute)
-	f.do("GET", testKey+"?previous=true", "").want(200).wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
+	f.do("GET", testKey+"?previous=true", "").want(200).
+		wantBody(`{"context":"` + f.do("GET", testKey, "").context() + `","previous":[]}`)
 }
 
 // Only lww buckets have previous values.
@@ -325,29 +404,40 @@ func TestPreviousIsForLWW(t *testing.T) {
 func TestBatchOfCounters(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
 	add := fields{"op": "add", "key": "k", "delta": 4, "idempotency_key": "row 1"}
-	r := f.batch("", add, add, fields{"op": "put", "key": "k", "value": "7"}, fields{"op": "add", "key": "k", "delta": -1, "ttl": "1h"}, fields{"op": "get", "key": "k"})
+	r := f.batch("", add, add, fields{"op": "put", "key": "k", "value": "7"},
+		fields{"op": "add", "key": "k", "delta": -1, "ttl": "1h"}, fields{"op": "get", "key": "k"})
 	wantStatuses(t, r, 200, 200, 422, 200, 200)
-	if r[1]["value"] != "4" || r[1]["content_type"] != "application/json" || r[1]["replicas"] != "acked=2 hinted=0 required=2" || r[1]["coordinator"] != "n2" || r[1]["etag"] != nil {
+
+	if r[1]["value"] != "4" ||
+		r[1]["content_type"] != "application/json" ||
+		r[1]["replicas"] != "acked=2 hinted=0 required=2" ||
+		r[1]["coordinator"] != "n2" ||
+		r[1]["etag"] != nil {
 		t.Errorf("%v", r[1])
 	}
+
 	p := r[2]["problem"].(fields)
 	if p["type"] != "/problems/value-does-not-fit" || !strings.Contains(p["detail"].(string), "takes increments") {
 		t.Errorf("%v", p)
 	}
-	if r[3]["value"] != "3" || r[3]["expires_at"] != "2026-11-02T11:00:00.125Z" || r[4]["value"] != "3" || r[4]["expires_at"] != r[3]["expires_at"] {
+	if r[3]["value"] != "3" || r[3]["expires_at"] != "2026-11-02T11:00:00.125Z" ||
+		r[4]["value"] != "3" || r[4]["expires_at"] != r[3]["expires_at"] {
 		t.Errorf("%v and %v", r[3], r[4])
 	}
 	if put := f.kv.lastPut(); !addsDelta(put, -1) {
 		t.Errorf("%+v", put)
 	}
+
 	f.do("POST", addPath, delta(4), "Idempotency-Key: row 1").want(200) // a retry
 	f.do("GET", testKey, "").wantBody("3")
 	wantStatuses(t, f.batch("?timeout=10s", add), 200)
+
 	long := f.batch("?timeout=11s", add, fields{"op": "get", "key": "k"})
 	wantStatuses(t, long, 400, 200)
 	if long[0]["problem"].(fields)["parameter"] != "timeout" {
 		t.Errorf("%v", long)
 	}
+
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, datatype.ErrRange
 	}
@@ -356,7 +446,10 @@ func TestBatchOfCounters(t *testing.T) {
 
 func TestListMatchesGetInEveryMode(t *testing.T) {
 	for m, want := range map[datatype.Mode]string{
-		datatype.Counter: `"value":"12"`, datatype.Max: `"value":"9"`, datatype.LWW: `"value":"9"`, datatype.Siblings: `"siblings":[`,
+		datatype.Counter:  `"value":"12"`,
+		datatype.Max:      `"value":"9"`,
+		datatype.LWW:      `"value":"9"`,
+		datatype.Siblings: `"siblings":[`,
 	} {
 		l := &memoryLists{pageSize: 10, objects: map[string]object.Object{}}
 		f := serveMode(t, m, func(o *Options) { o.Lists = l })
@@ -367,6 +460,7 @@ func TestListMatchesGetInEveryMode(t *testing.T) {
 			f.now.advance(time.Second)
 			f.do("PUT", testKey, "9", unseen).want(204)
 		}
+
 		l.objects["k"] = f.kv.objects["b/k"]
 		a := f.list("/v1/buckets/b/keys?values=true", "").want(200)
 		if !strings.Contains(string(a.body), want) {

@@ -71,14 +71,23 @@ func (s *Server) getReach(w http.ResponseWriter, r *http.Request) *problem {
 		return p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), reachTimeout)
 	defer cancel()
+
 	results := s.opts.Host.ProbeMembers(ctx)
 	m := s.opts.Cluster.Map()
 	doc := client.Connectivity{Node: s.opts.Name, Peers: make([]client.PeerConnectivity, len(results))}
 	for i, result := range results {
-		doc.Peers[i] = client.PeerConnectivity{Name: nodeName(m, result.Node), ID: result.Node.String(), Alive: result.Alive, UDP: probeDocument(result.UDP, m), RPC: probeDocument(result.RPC, m)}
+		doc.Peers[i] = client.PeerConnectivity{
+			Name:  nodeName(m, result.Node),
+			ID:    result.Node.String(),
+			Alive: result.Alive,
+			UDP:   probeDocument(result.UDP, m),
+			RPC:   probeDocument(result.RPC, m),
+		}
 	}
+
 	return respondNoStore(w, doc)
 }
 
@@ -99,8 +108,8 @@ const (
 	maxOverrideSeconds     = int64(client.MaxTransferLimitDuration / time.Second)
 )
 
-// TransferLimit controls the rate limit of this node's transfers, in bytes per second. An operator can
-// override the limit temporarily. It is implemented by [antientropy.Limit].
+// TransferLimit controls the rate limit of this node's transfers, in bytes per second. An operator
+// can override the limit temporarily. It is implemented by [antientropy.Limit].
 type TransferLimit interface {
 	// Setting returns the configured limit, which applies when there is no override.
 	Setting() int64
@@ -123,10 +132,12 @@ func (s *Server) putTransferLimit(w http.ResponseWriter, r *http.Request) *probl
 	if p != nil {
 		return p
 	}
+
 	until := s.opts.Now().Add(time.Duration(seconds) * time.Second)
 	s.opts.TransferLimit.Change(rate, until)
 	s.opts.Logger.Info("changed transfer rate limit", "bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
-	s.recordAction(r, "limited the transfers of %s to %s/s for %s", s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
+	s.recordAction(r, "limited the transfers of %s to %s/s for %s",
+		s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
 	return s.writeTransferLimit(w)
 }
 
@@ -141,32 +152,43 @@ func (s *Server) deleteTransferLimit(w http.ResponseWriter, r *http.Request) *pr
 	return s.writeTransferLimit(w)
 }
 
-// readTransferLimit parses the rate, in bytes per second, and the duration of an override from the request
-// body.
+// readTransferLimit parses the rate, in bytes per second, and the duration of an override from the
+// request body.
 func readTransferLimit(w http.ResponseWriter, r *http.Request) (rate, seconds int64, _ *problem) {
 	rateField := boundedField{
-		allowed: fmt.Sprintf("0 to pause transfers, or an integer from %d to %d", client.MinTransferRate, client.MaxTransferRate),
-		within:  func(n int64) bool { return n == 0 || n >= client.MinTransferRate && n <= client.MaxTransferRate },
+		allowed: fmt.Sprintf("0 to pause transfers, or an integer from %d to %d",
+			client.MinTransferRate, client.MaxTransferRate),
+		within: func(n int64) bool { return n == 0 || n >= client.MinTransferRate && n <= client.MaxTransferRate },
 	}
+
 	secondsField := boundedField{
 		value:   defaultOverrideSeconds,
 		allowed: fmt.Sprintf("an integer from 1 to %d", maxOverrideSeconds),
 		within:  func(n int64) bool { return n >= 1 && n <= maxOverrideSeconds },
 	}
+
 	given, p := readFields(w, r, map[string]any{"bytes_per_second": &rateField, "seconds": &secondsField})
 	if p != nil {
 		return 0, 0, p
 	}
 	if !given["bytes_per_second"] {
-		return 0, 0, badBody(fmt.Sprintf("The field %q is required and must be %s.", "bytes_per_second", rateField.allowed))
+		return 0, 0, badBody(fmt.Sprintf("The field %q is required and must be %s.",
+			"bytes_per_second", rateField.allowed))
 	}
+
 	return rateField.value, secondsField.value, nil
 }
 
 // writeTransferLimit responds with the current transfer rate limit.
 func (s *Server) writeTransferLimit(w http.ResponseWriter) *problem {
 	rate, until := s.opts.TransferLimit.Current()
-	return respondNoStore(w, client.TransferLimit{Node: s.opts.Name, BytesPerSecond: rate, Setting: s.opts.TransferLimit.Setting(), Paused: rate == 0, Until: client.Time{Time: until}})
+	return respondNoStore(w, client.TransferLimit{
+		Node:           s.opts.Name,
+		BytesPerSecond: rate,
+		Setting:        s.opts.TransferLimit.Setting(),
+		Paused:         rate == 0,
+		Until:          client.Time{Time: until},
+	})
 }
 
 func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
@@ -176,10 +198,16 @@ func (s *Server) getHints(w http.ResponseWriter, _ *http.Request) *problem {
 		doc.Hints += t.Hints
 		doc.Bytes += t.Bytes
 		doc.Targets = append(doc.Targets, client.HintTarget{
-			Target: nodeName(m, t.Node), ID: t.Node.String(), Hints: t.Hints, Bytes: t.Bytes,
-			State: t.State.String(), Delivered: t.Delivered, LastError: replaceNodeIDs(m, errorText(errors.New(t.LastError))),
+			Target:    nodeName(m, t.Node),
+			ID:        t.Node.String(),
+			Hints:     t.Hints,
+			Bytes:     t.Bytes,
+			State:     t.State.String(),
+			Delivered: t.Delivered,
+			LastError: replaceNodeIDs(m, errorText(errors.New(t.LastError))),
 		})
 	}
+
 	return respondNoStore(w, doc)
 }
 
@@ -190,10 +218,12 @@ func (s *Server) replayHints(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	pending, err := s.opts.Hints.Replay(target)
 	if err != nil {
 		return s.problemOf(err, false, m)
 	}
+
 	w.Header()["Cache-Control"] = noStore
 	writeJSON(w, http.StatusAccepted, client.ReplayDocument{Pending: pending})
 	return nil
@@ -205,18 +235,25 @@ func (s *Server) hintTarget(m state.Map, query map[string][]string) (ring.NodeID
 	if len(query["target"]) == 0 {
 		return ring.NodeID{}, nil
 	}
+
 	name := query["target"][0]
 	for _, mem := range m.Members {
 		if mem.Name == name || mem.ID.String() == name {
 			return mem.ID, nil
 		}
 	}
+
 	for _, t := range s.opts.Hints.Targets() {
 		if nodeName(m, t.Node) == name {
 			return t.Node, nil
 		}
 	}
-	return ring.NodeID{}, &problem{kind: &kindNoNode, detail: fmt.Sprintf("The cluster has no member %q, and this node has no hints for a node with that name.", truncate(name))}
+
+	return ring.NodeID{}, &problem{
+		kind: &kindNoNode,
+		detail: fmt.Sprintf("The cluster has no member %q, and this node has no hints for a node with that name.",
+			truncate(name)),
+	}
 }
 
 // document is the OpenAPI 3.1 description of this API.
@@ -284,24 +321,33 @@ func (s *Server) getProfile(w http.ResponseWriter, r *http.Request) *problem {
 	if !s.opts.Profiles {
 		return notEnabled()
 	}
+
 	name := chi.URLParam(r, "profile")
 	query := r.URL.Query()
 	seconds, p := intParam(query.Get("seconds"), "seconds", defaultProfileSeconds, 1, maxProfileSeconds)
 	if p != nil {
 		return p
 	}
+
 	debug, p := intParam(query.Get("debug"), "debug", 0, 0, 2)
 	if p != nil {
 		return p
 	}
+
 	w.Header()["Cache-Control"] = noStore
 	if name == cpuProfile {
 		return s.sampleCPU(w, r, time.Duration(seconds)*time.Second)
 	}
+
 	profile := pprof.Lookup(name)
 	if profile == nil {
-		return &problem{kind: &kindNoRoute, detail: "Unknown profile. Available profiles: profile (CPU), heap, allocs, goroutine, mutex, block and threadcreate."}
+		return &problem{
+			kind: &kindNoRoute,
+			detail: "Unknown profile. Available profiles: profile (CPU), heap, allocs, goroutine, mutex, " +
+				"block and threadcreate.",
+		}
 	}
+
 	w.Header().Set("Content-Type", profileType(debug))
 	w.Header()["X-Content-Type-Options"] = noSniff
 	_ = profile.WriteTo(w, debug) // A write error means that the client has disconnected.
@@ -322,12 +368,15 @@ func (s *Server) sampleCPU(w http.ResponseWriter, r *http.Request, d time.Durati
 	if err := pprof.StartCPUProfile(&b); err != nil {
 		return rejection(&kindOverloaded, opAdmin, "A CPU profile is already being recorded on this node.")
 	}
+
 	t := time.NewTimer(d)
 	defer t.Stop()
+
 	select {
 	case <-t.C:
 	case <-r.Context().Done():
 	}
+
 	pprof.StopCPUProfile()
 	w.Header().Set("Content-Type", profileType(0))
 	w.Header()["X-Content-Type-Options"] = noSniff
@@ -341,9 +390,11 @@ func intParam(text, name string, def, lo, hi int) (int, *problem) {
 	if text == "" {
 		return def, nil
 	}
+
 	n, err := strconv.Atoi(text)
 	if err != nil || n < lo || n > hi {
-		return 0, badParameter(name, fmt.Sprintf("Invalid %s=%s: must be an integer from %d to %d.", name, text, lo, hi))
+		return 0, badParameter(name,
+			fmt.Sprintf("Invalid %s=%s: must be an integer from %d to %d.", name, text, lo, hi))
 	}
 	return n, nil
 }

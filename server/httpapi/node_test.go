@@ -21,8 +21,16 @@ import (
 type fakeHost struct{ ways []Reachability }
 
 func (h *fakeHost) Report() client.Node {
-	return client.Node{Version: "v1", Revision: "abc", Go: "go1", OS: "linux", Arch: "amd64", CPUs: 2, Started: timeOf(1000),
-		Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}}}
+	return client.Node{
+		Version:  "v1",
+		Revision: "abc",
+		Go:       "go1",
+		OS:       "linux",
+		Arch:     "amd64",
+		CPUs:     2,
+		Started:  timeOf(1000),
+		Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}},
+	}
 }
 
 func (h *fakeHost) ProbeMembers(ctx context.Context) []Reachability {
@@ -38,9 +46,24 @@ func TestHost(t *testing.T) {
 	var doc client.Node
 	a := f.do("GET", "/v1/node", "").want(200).wantHeader("Cache-Control", "no-store")
 	a.decode(&doc)
-	want := client.Node{Name: "n1", ID: nodeID(1).String(), ClusterID: doc.ClusterID, Version: "v1", Revision: "abc", Go: "go1", OS: "linux", Arch: "amd64", CPUs: 2,
-		Started: client.Time{Time: time.UnixMilli(1000).UTC()}, Now: client.Time{Time: now.UTC()}, Settings: []client.Setting{{Name: "zone", Value: "z", Source: "default"}}}
-	if !reflect.DeepEqual(doc, want) || len(doc.ClusterID) != 32 || !bytes.Contains(a.body, []byte(`"started":"1970-01-01T00:00:01.000Z","now":"1970-01-01T00:00:05.678Z"`)) {
+
+	want := client.Node{
+		Name:      "n1",
+		ID:        nodeID(1).String(),
+		ClusterID: doc.ClusterID,
+		Version:   "v1",
+		Revision:  "abc",
+		Go:        "go1",
+		OS:        "linux",
+		Arch:      "amd64",
+		CPUs:      2,
+		Started:   client.Time{Time: time.UnixMilli(1000).UTC()},
+		Now:       client.Time{Time: now.UTC()},
+		Settings:  []client.Setting{{Name: "zone", Value: "z", Source: "default"}},
+	}
+	if !reflect.DeepEqual(doc, want) ||
+		len(doc.ClusterID) != 32 ||
+		!bytes.Contains(a.body, []byte(`"started":"1970-01-01T00:00:01.000Z","now":"1970-01-01T00:00:05.678Z"`)) {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
 	f.do("GET", "/v1/node?x=1", "").wantProblem(400, "bad-parameter", "accepts no parameters")
@@ -50,10 +73,26 @@ func TestReach(t *testing.T) {
 	h := &fakeHost{}
 	f := serve(t, func(o *Options) { o.Host = h })
 	f.do("GET", "/v1/node/peers", "").want(200).wantBody(`{"node":"n1","peers":[]}`)
-	h.ways = []Reachability{{Node: nodeID(4), Alive: true, UDP: ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))}, RPC: ProbeResult{RTT: 420 * time.Microsecond}}}
+
+	h.ways = []Reachability{{
+		Node:  nodeID(4),
+		Alive: true,
+		UDP:   ProbeResult{Err: fmt.Errorf("gossip: %w", errors.New("no answer"))},
+		RPC:   ProbeResult{RTT: 420 * time.Microsecond},
+	}}
+
 	var doc client.Connectivity
 	f.do("GET", "/v1/node/peers", "").want(200).decode(&doc)
-	want := client.Connectivity{Node: "n1", Peers: []client.PeerConnectivity{{Name: "n4", ID: nodeID(4).String(), Alive: true, UDP: client.PingResult{Error: doc.Peers[0].UDP.Error}, RPC: client.PingResult{OK: true, RoundTripMS: 0.42}}}}
+	want := client.Connectivity{
+		Node: "n1",
+		Peers: []client.PeerConnectivity{{
+			Name:  "n4",
+			ID:    nodeID(4).String(),
+			Alive: true,
+			UDP:   client.PingResult{Error: doc.Peers[0].UDP.Error},
+			RPC:   client.PingResult{OK: true, RoundTripMS: 0.42},
+		}},
+	}
 	if !reflect.DeepEqual(doc, want) || !strings.Contains(doc.Peers[0].UDP.Error, "no answer") {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
@@ -66,6 +105,7 @@ func TestProfiles(t *testing.T) {
 			t.Errorf("%s is not a pprof profile: %.40q", name, a.body)
 		}
 	}
+
 	a := f.do("GET", "/debug/pprof/goroutine?debug=2", "").want(200)
 	if !strings.Contains(string(a.body), "goroutine 1 [") {
 		t.Errorf("goroutines as text: %.100s", a.body)
@@ -73,6 +113,7 @@ func TestProfiles(t *testing.T) {
 	if a := f.do("GET", "/debug/pprof/profile?seconds=1", "").want(200); string(a.body[:2]) != "\x1f\x8b" {
 		t.Errorf("the CPU's profile: %.40q", a.body)
 	}
+
 	f.do("GET", "/debug/pprof/profile?seconds=31", "").wantProblem(400, "bad-parameter", "1 to 30")
 	f.do("GET", "/debug/pprof/heap?debug=x", "").wantProblem(400, "bad-parameter", "0 to 2")
 	f.do("GET", "/debug/pprof/keys", "").wantProblem(404, "no-such-resource", "heap")
@@ -116,27 +157,40 @@ func TestTransferLimit(t *testing.T) {
 	f, limit := serveTransferLimit(t, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	f.do("GET", transferLimitRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
 	f.do("HEAD", transferLimitRoute, "").want(200).wantBody("")
+
 	for _, tc := range []struct{ body, want, until string }{
 		{`{"bytes_per_second":0}`, `"bytes_per_second":0,"held":true`, "11:00:00.125"},
 		{`{"seconds":1,"bytes_per_second":65536}`, `"bytes_per_second":65536,"held":false`, "10:00:01.125"},
-		{`{"bytes_per_second":68719476736,"seconds":7200}`, `"bytes_per_second":68719476736,"held":false`, "12:00:00.125"},
+		{
+			`{"bytes_per_second":68719476736,"seconds":7200}`,
+			`"bytes_per_second":68719476736,"held":false`,
+			"12:00:00.125",
+		},
 	} {
 		want := fmt.Sprintf(`{"node":"n1",%s,"setting":67108864,"until":"2026-11-02T%sZ"}`, tc.want, tc.until)
-		f.do("PUT", transferLimitRoute, tc.body, "Content-Type: application/json").want(200).wantHeader("Cache-Control", "no-store").wantBody(want)
+		f.do("PUT", transferLimitRoute, tc.body, "Content-Type: application/json").want(200).
+			wantHeader("Cache-Control", "no-store").wantBody(want)
 		f.do("GET", transferLimitRoute, "").want(200).wantBody(want)
 	}
-	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0,"seconds":86400}`, "Content-Type: application/json").want(200)
+
+	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0,"seconds":86400}`, "Content-Type: application/json").
+		want(200)
 	if day := f.now.Now().Add(24 * time.Hour); !limit.until.Equal(day) {
 		t.Errorf("until %v, want %v", limit.until, day)
 	}
+
 	for range 2 { // The request is idempotent.
 		f.do("DELETE", transferLimitRoute, "").want(200).wantHeader("Cache-Control", "no-store").wantBody(atSetting)
 	}
+
 	want := []string{"change 0", "change 65536", "change 68719476736", "change 0", "reset", "reset"}
 	if !slices.Equal(limit.calls, want) {
 		t.Errorf("called %v, want %v", limit.calls, want)
 	}
-	for _, says := range []string{"bytes_per_second=65536", "until=2026-11-02T10:00:01.125Z", "from=127.0.0.1:", "reset transfer rate limit"} {
+
+	for _, says := range []string{
+		"bytes_per_second=65536", "until=2026-11-02T10:00:01.125Z", "from=127.0.0.1:", "reset transfer rate limit",
+	} {
 		if !strings.Contains(log.String(), says) {
 			t.Errorf("the log does not say %q: %s", says, log.String())
 		}
@@ -164,17 +218,25 @@ func TestInvalidTransferLimitRequests(t *testing.T) {
 		{`{"bytes_per_second":0,"seconds":86401}`, []string{`"seconds" is 86401`, spans}},
 		{`{"bytes_per_second":0,"seconds":null}`, []string{`"seconds" is null`, spans}},
 		{`{"bytes_per_second":0,"seconds":"1h"}`, []string{`"seconds" is "1h"`, spans}},
-		{`{"bytes_per_second":0,"for":60}`, []string{`Unknown field "for"`, "Valid fields: bytes_per_second, seconds."}},
+		{
+			`{"bytes_per_second":0,"for":60}`,
+			[]string{`Unknown field "for"`, "Valid fields: bytes_per_second, seconds."},
+		},
 		{`{"bytes_per_second":0,"bytes_per_second":65536}`, []string{`"bytes_per_second" appears more than once`}},
 		{`[0]`, []string{"a single JSON object. Valid fields: bytes_per_second, seconds"}},
 	} {
-		f.do("PUT", transferLimitRoute, tc.body, "Content-Type: application/json").wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
+		f.do("PUT", transferLimitRoute, tc.body, "Content-Type: application/json").
+			wantProblem(400, "bad-body", append(tc.says, "Nothing changed")...)
 	}
+
 	f.do("DELETE", transferLimitRoute, `{}`).wantProblem(400, "bad-body", "must not have a body")
-	f.do("PUT", transferLimitRoute+"?seconds=60", `{"bytes_per_second":0}`).wantProblem(400, "bad-parameter", "accepts no parameters")
+	f.do("PUT", transferLimitRoute+"?seconds=60", `{"bytes_per_second":0}`).
+		wantProblem(400, "bad-parameter", "accepts no parameters")
 	f.do("POST", transferLimitRoute, `{}`).wantProblem(405, "method-not-allowed", "DELETE, GET, HEAD, OPTIONS, PUT")
-	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0}`, "Sec-Fetch-Site: cross-site").wantProblem(403, "cross-origin", "Nothing changed")
-	f.do("DELETE", transferLimitRoute, "", "Origin: http://elsewhere.example").wantProblem(403, "cross-origin", "Nothing changed")
+	f.do("PUT", transferLimitRoute, `{"bytes_per_second":0}`, "Sec-Fetch-Site: cross-site").
+		wantProblem(403, "cross-origin", "Nothing changed")
+	f.do("DELETE", transferLimitRoute, "", "Origin: http://elsewhere.example").
+		wantProblem(403, "cross-origin", "Nothing changed")
 	if limit.calls != nil {
 		t.Errorf("called %v", limit.calls)
 	}
@@ -204,19 +266,40 @@ func TestHints(t *testing.T) {
 	h := &fakeHints{}
 	f := serve(t, func(o *Options) { o.Hints = h })
 	f.do("GET", "/v1/hints", "").want(200).wantBody(`{"node":"n1","hints":0,"bytes":0,"targets":[]}`)
+
 	h.targets = []hint.Target{
-		{Node: nodeID(4), Hints: 3, Bytes: 300, State: hint.Waiting, LastError: fmt.Sprintf("coordinator: peer unreachable: %s", nodeID(4))},
+		{
+			Node:      nodeID(4),
+			Hints:     3,
+			Bytes:     300,
+			State:     hint.Waiting,
+			LastError: fmt.Sprintf("coordinator: peer unreachable: %s", nodeID(4)),
+		},
 		{Node: nodeID(9), Hints: 2, Bytes: 50, State: hint.Draining, Delivered: 40},
 	}
+
 	var doc client.Hints
 	f.do("GET", "/v1/hints", "").want(200).wantHeader("Cache-Control", "no-store").decode(&doc)
-	want := client.Hints{Node: "n1", Hints: 5, Bytes: 350, Targets: []client.HintTarget{
-		{Target: "n4", ID: nodeID(4).String(), Hints: 3, Bytes: 300, State: "waiting", LastError: "peer unreachable: n4"},
-		{Target: nodeID(9).String(), ID: nodeID(9).String(), Hints: 2, Bytes: 50, State: "draining", Delivered: 40},
-	}}
+	want := client.Hints{
+		Node:  "n1",
+		Hints: 5,
+		Bytes: 350,
+		Targets: []client.HintTarget{
+			{
+				Target:    "n4",
+				ID:        nodeID(4).String(),
+				Hints:     3,
+				Bytes:     300,
+				State:     "waiting",
+				LastError: "peer unreachable: n4",
+			},
+			{Target: nodeID(9).String(), ID: nodeID(9).String(), Hints: 2, Bytes: 50, State: "draining", Delivered: 40},
+		},
+	}
 	if !reflect.DeepEqual(doc, want) {
 		t.Errorf("got\n%+v\nwant\n%+v", doc, want)
 	}
+
 	f.do("HEAD", "/v1/hints", "").want(200)
 	f.do("GET", "/v1/hints?target=n4", "").wantProblem(400, "bad-parameter", "accepts no parameters")
 }
@@ -242,6 +325,7 @@ func TestReplay(t *testing.T) {
 			t.Errorf("%q replayed %v", query, h.replayed)
 		}
 	}
+
 	h.replayed = nil
 	f.do("POST", "/v1/hints/replay?target=n7", "").wantProblem(404, "no-such-node", `"n7"`)
 	f.do("POST", "/v1/hints/replay?target=", "").wantProblem(404, "no-such-node", `""`)
@@ -252,6 +336,7 @@ func TestReplay(t *testing.T) {
 	if h.replayed != nil {
 		t.Errorf("a refused request replayed %v", h.replayed)
 	}
+
 	h.err = hint.ErrNotRunning
 	f.do("POST", "/v1/hints/replay?target=n4", "").wantProblem(503, "not-ready")
 	h.err = errors.New("secret")

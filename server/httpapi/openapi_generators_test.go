@@ -22,14 +22,19 @@ func TestGeneratedTypeNamesAreUnique(t *testing.T) {
 		}
 		owners[key] = owner
 	}
+
 	c := doc.Components
 	for section, names := range map[string]iter.Seq[string]{
-		"schemas": maps.Keys(c.Schemas), "responses": maps.Keys(c.Responses), "parameters": maps.Keys(c.Parameters), "requestBodies": maps.Keys(c.RequestBodies),
+		"schemas":       maps.Keys(c.Schemas),
+		"responses":     maps.Keys(c.Responses),
+		"parameters":    maps.Keys(c.Parameters),
+		"requestBodies": maps.Keys(c.RequestBodies),
 	} {
 		for name := range names {
 			declare(name, section+"/"+name)
 		}
 	}
+
 	for _, item := range doc.Paths.Map() {
 		for _, op := range item.Operations() {
 			declare(op.OperationID+"Params", op.OperationID)
@@ -38,17 +43,20 @@ func TestGeneratedTypeNamesAreUnique(t *testing.T) {
 	}
 }
 
-// @hey-api/openapi-ts encodes a body as JSON unless it is declared as binary, and so turns a Blob into {}.
+// @hey-api/openapi-ts encodes a body as JSON unless it is declared as binary, and so turns a Blob
+// into {}.
 func TestRequestBodiesAreJSONOrBinary(t *testing.T) {
 	for _, item := range openapi(t).Paths.Map() {
 		for _, op := range item.Operations() {
 			if op.RequestBody == nil {
 				continue
 			}
+
 			content := op.RequestBody.Value.Content
 			if content["application/json"] == nil && content[defaultContentType] == nil {
 				t.Errorf("%s accepts neither application/json nor %s", op.OperationID, defaultContentType)
 			}
+
 			for mediaType, m := range content {
 				if m.Schema == nil || !strings.HasSuffix(mediaType, "json") && m.Schema.Value.Format != "binary" {
 					t.Errorf("%s: %s needs a schema, with format: binary unless it is JSON", op.OperationID, mediaType)
@@ -77,7 +85,8 @@ func TestHeadResponsesDeclareNoBody(t *testing.T) {
 func TestPreferredMediaTypesComeFirst(t *testing.T) {
 	text := bytes.Join(bytes.Fields(document), []byte(" "))
 	for _, mediaType := range []string{"application/json", defaultContentType, "text/event-stream"} {
-		if bytes.Count(text, []byte(mediaType+": schema:")) != bytes.Count(text, []byte("content: "+mediaType+": schema:")) {
+		if bytes.Count(text, []byte(mediaType+": schema:")) !=
+			bytes.Count(text, []byte("content: "+mediaType+": schema:")) {
 			t.Errorf("%s must be the first entry of each content that has it", mediaType)
 		}
 	}

@@ -43,19 +43,23 @@ var compileSchemas = sync.OnceValues(func() (map[string]*jsonschema.Schema, erro
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := json.Marshal(doc)
 	if err != nil {
 		return nil, err
 	}
+
 	tree, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
 	if err != nil {
 		return nil, err
 	}
+
 	c := jsonschema.NewCompiler()
 	c.AssertFormat()
 	if err := c.AddResource("openapi.yaml", tree); err != nil {
 		return nil, err
 	}
+
 	schemas := make(map[string]*jsonschema.Schema)
 	for name := range doc.Components.Schemas {
 		ref := "#/components/schemas/" + name
@@ -63,6 +67,7 @@ var compileSchemas = sync.OnceValues(func() (map[string]*jsonschema.Schema, erro
 			return nil, err
 		}
 	}
+
 	return schemas, nil
 })
 
@@ -73,6 +78,7 @@ func checkBody(t *testing.T, req *http.Request, a *answer, ref string) {
 	if err != nil {
 		t.Fatalf("openapi.yaml: %v", err)
 	}
+
 	body, err := jsonschema.UnmarshalJSON(bytes.NewReader(a.body))
 	if err == nil {
 		err = schemas[ref].Validate(body)
@@ -95,7 +101,9 @@ func TestDocumentServed(t *testing.T) {
 func TestRoutesAreDocumented(t *testing.T) {
 	f := serve(t)
 	var routed []string
-	err := chi.Walk(f.server.router, func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
+	err := chi.Walk(f.server.router, func(
+		method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler,
+	) error {
 		route = strings.Replace(route, "/*", "/{key}", 1)
 		if method == http.MethodPost && strings.HasSuffix(route, "/keys/{key}") {
 			route += addSuffix // The router cannot distinguish this suffix from the end of a key.
@@ -106,12 +114,14 @@ func TestRoutesAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var documented []string
 	for path, item := range openapi(t).Paths.Map() {
 		for method := range item.Operations() {
 			documented = append(documented, method+" "+path)
 		}
 	}
+
 	slices.Sort(routed)
 	slices.Sort(documented)
 	if !slices.Equal(routed, documented) {
@@ -121,28 +131,38 @@ func TestRoutesAreDocumented(t *testing.T) {
 
 // The document lists exactly the problem types.
 func TestProblemsAreDocumented(t *testing.T) {
-	kinds := []*problemKind{&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
-		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable, &kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
-		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited, &kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable}
+	kinds := []*problemKind{
+		&kindBucket, &kindKey, &kindParameter, &kindHeader, &kindContext, &kindBody, &kindLength, &kindValueSize,
+		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable,
+		&kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
+		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited,
+		&kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable,
+	}
+
 	for _, row := range errorTable {
 		kinds = append(kinds, row.kind)
 	}
+
 	for _, row := range feedErrors {
 		kinds = append(kinds, row.kind)
 	}
+
 	for _, row := range linkErrors {
 		kinds = append(kinds, row.kind)
 	}
+
 	var want []string
 	for _, k := range kinds {
 		want = append(want, "/problems/"+k.slug)
 	}
+
 	slices.Sort(want)
 	want = slices.Compact(want)
 	var documented []string
 	for _, v := range openapi(t).Components.Schemas["Problem"].Value.Properties["type"].Value.Enum {
 		documented = append(documented, v.(string))
 	}
+
 	slices.Sort(documented)
 	if !slices.Equal(want, documented) {
 		t.Errorf("problems\n%v\ndocumented\n%v", want, documented)
@@ -157,6 +177,7 @@ func findRoute(doc *openapi3.T, method string, u *url.URL) *routers.Route {
 		if _, ok := pathParams(path, u); !ok {
 			continue
 		}
+
 		r := &routers.Route{Spec: doc, Path: path, PathItem: item, Method: method, Operation: item.GetOperation(method)}
 		switch {
 		case best == nil, best.Operation == nil && r.Operation != nil:
@@ -165,6 +186,7 @@ func findRoute(doc *openapi3.T, method string, u *url.URL) *routers.Route {
 			best = r
 		}
 	}
+
 	return best
 }
 
@@ -173,16 +195,19 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 	if raw == "" {
 		raw = u.EscapedPath()
 	}
+
 	params := map[string]string{}
 	for rest := pattern; ; {
 		before, after, ok := strings.Cut(rest, "{")
 		if !strings.HasPrefix(raw, before) {
 			return nil, false
 		}
+
 		raw = raw[len(before):]
 		if !ok {
 			return params, raw == ""
 		}
+
 		name, tail, _ := strings.Cut(after, "}")
 		value := raw
 		switch {
@@ -193,10 +218,12 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 				return nil, false
 			}
 		}
+
 		decoded, err := url.PathUnescape(value)
 		if err != nil {
 			return nil, false
 		}
+
 		params[name] = decoded
 		raw = raw[len(value):]
 		rest = tail
@@ -206,7 +233,9 @@ func pathParams(pattern string, u *url.URL) (map[string]string, bool) {
 // isGenericHeader reports whether the document omits a header, because it is standard HTTP or has a
 // variable name.
 func isGenericHeader(name string) bool {
-	return slices.Contains([]string{"Connection", "Content-Length", "Content-Type", "Date", hAccessAge, hCluster}, name) ||
+	return slices.Contains([]string{
+		"Connection", "Content-Length", "Content-Type", "Date", hAccessAge, hCluster,
+	}, name) ||
 		strings.HasPrefix(name, hMetaPrefix) || strings.HasPrefix(name, "Access-Control-")
 }
 
@@ -218,14 +247,22 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 	if a.header.Get("Date") == "" {
 		t.Fatalf("%s %s: net/http answered %d %q by itself", req.Method, req.URL, a.status, a.body)
 	}
+
 	route := findRoute(doc, req.Method, req.URL)
 	if route == nil || route.Operation == nil {
 		checkUnrouted(t, req, a, route != nil)
 		return
 	}
+
 	req.Body = http.NoBody // The security validator would read the body, which may be truncated.
 	params, _ := pathParams(route.Path, req.URL)
-	options := &openapi3filter.Options{IncludeResponseStatus: true, SkipSettingDefaults: true, ExcludeRequestBody: true, AuthenticationFunc: openapi3filter.NoopAuthenticationFunc}
+	options := &openapi3filter.Options{
+		IncludeResponseStatus: true,
+		SkipSettingDefaults:   true,
+		ExcludeRequestBody:    true,
+		AuthenticationFunc:    openapi3filter.NoopAuthenticationFunc,
+	}
+
 	input := &openapi3filter.RequestValidationInput{Request: req, PathParams: params, Route: route, Options: options}
 	if a.status < 400 || a.status == 404 || a.status == 409 || a.status >= 500 {
 		if err := openapi3filter.ValidateRequest(context.Background(), input); err != nil {
@@ -235,16 +272,19 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 	if req.Method == http.MethodHead { // The document defines the responses to HEAD as those to GET.
 		route.Operation = route.PathItem.Get
 	}
+
 	response := route.Operation.Responses.Status(a.status)
 	if response == nil {
 		t.Errorf("%s %s: the document has no response %d", req.Method, req.URL, a.status)
 		return
 	}
+
 	for name, h := range response.Value.Headers {
 		if h.Value.Required && a.header[http.CanonicalHeaderKey(name)] == nil {
 			t.Errorf("%s %s: response %d has no %s", req.Method, req.URL, a.status, name)
 		}
 	}
+
 	for name := range a.header {
 		documented := isGenericHeader(name) || name == "Vary" && a.header.Get(name) == "Origin"
 		for known := range response.Value.Headers {
@@ -254,6 +294,7 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 			t.Errorf("%s %s: response %d has the undocumented header %s", req.Method, req.URL, a.status, name)
 		}
 	}
+
 	if req.Method == http.MethodHead { // The validator skips HEAD, whose headers are the same as for GET.
 		get := *req
 		get.Method = http.MethodGet
@@ -262,15 +303,20 @@ func checkExchange(t *testing.T, req *http.Request, a *answer) {
 		if len(a.body) != 0 {
 			t.Errorf("HEAD %s has a body: %q", req.URL, a.body)
 		}
-	} else if m := response.Value.Content[a.header.Get("Content-Type")]; m != nil && m.Schema != nil && m.Schema.Ref != "" {
+	} else if m := response.Value.Content[a.header.Get("Content-Type")]; m != nil &&
+		m.Schema != nil && m.Schema.Ref != "" {
 		for _, body := range jsonDocuments(a) {
 			checkBody(t, req, &answer{status: a.status, body: body}, m.Schema.Ref)
 		}
 		options.ExcludeResponseBody = true
 	}
+
 	err := openapi3filter.ValidateResponse(context.Background(), &openapi3filter.ResponseValidationInput{
-		RequestValidationInput: input, Status: a.status, Header: a.header,
-		Body: io.NopCloser(bytes.NewReader(a.body)), Options: options,
+		RequestValidationInput: input,
+		Status:                 a.status,
+		Header:                 a.header,
+		Body:                   io.NopCloser(bytes.NewReader(a.body)),
+		Options:                options,
 	})
 	if err != nil {
 		t.Errorf("%s %s: answer %d: %v", req.Method, req.URL, a.status, err)
@@ -282,6 +328,7 @@ func jsonDocuments(a *answer) (documents [][]byte) {
 	if a.header.Get("Content-Type") != "text/event-stream" {
 		return [][]byte{a.body}
 	}
+
 	for line := range bytes.Lines(a.body) {
 		if data, ok := bytes.CutPrefix(line, []byte("data:")); ok {
 			documents = append(documents, data)
@@ -306,6 +353,7 @@ func checkUnrouted(t *testing.T, req *http.Request, a *answer, pathKnown bool) {
 	case pathKnown:
 		want = http.StatusMethodNotAllowed
 	}
+
 	if a.status != want {
 		t.Errorf("%s %s is not in the document, but returned %d", req.Method, req.URL, a.status)
 	}

@@ -76,7 +76,9 @@ type Convergence interface {
 	// or, if local is true, only on this node. It returns the initial status of each member that
 	// responded before ctx was done. A member that is still running an earlier repair returns the
 	// status of that repair. Repair returns an error only if this node cannot start the repair.
-	Repair(ctx context.Context, req antientropy.RepairRequest, local bool) (map[ring.NodeID]antientropy.RepairStatus, error)
+	Repair(
+		ctx context.Context, req antientropy.RepairRequest, local bool,
+	) (map[ring.NodeID]antientropy.RepairStatus, error)
 	// RepairStatuses returns the status of the latest repair on every member, including this node.
 	// Members that do not respond before ctx is done are omitted.
 	RepairStatuses(ctx context.Context) map[ring.NodeID]antientropy.RepairStatus
@@ -180,8 +182,8 @@ type Options struct {
 	// Version is the release of this program, shown by /healthz.
 	Version string
 
-	// Ready implements /readyz. A non-nil error fails the probe and is shown to the client. If Ready
-	// is nil, the probe fails only while the node is draining.
+	// Ready implements /readyz. A non-nil error fails the probe and is shown to the client. If
+	// Ready is nil, the probe fails only while the node is draining.
 	Ready func() error
 	// Draining, if set, reports whether the node is about to stop. While it returns true, /readyz
 	// fails and every response closes its connection, so that clients move to other nodes. Requests
@@ -202,9 +204,9 @@ type Options struct {
 	// MaxInflight limits the number of concurrent key requests, including those whose bodies are
 	// still being read. Further requests are rejected with 503. The default is 1024.
 	MaxInflight int
-	// MaxWaiters limits the number of requests that wait for a key to change or follow a change feed.
-	// They do not count towards MaxInflight. Further such requests are rejected with 503. The default
-	// is 1024.
+	// MaxWaiters limits the number of requests that wait for a key to change or follow a change
+	// feed. They do not count towards MaxInflight. Further such requests are rejected with 503. The
+	// default is 1024.
 	MaxWaiters int
 	// MaxInflightBytes limits the total size of the values held by in-flight requests, counting
 	// request bodies and large responses. It must be at least MaxValueBytes. The default is 256 MiB
@@ -280,6 +282,7 @@ func (o *Options) checkRequired() error {
 			return fmt.Errorf("httpapi: Options.%s must be set", field.name)
 		}
 	}
+
 	return nil
 }
 
@@ -300,6 +303,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.WaitAfterPause == nil {
 		o.WaitAfterPause = func(context.Context) (time.Duration, error) { return 0, nil }
 	}
+
 	if o.Draining == nil {
 		o.Draining = func() bool { return false }
 	}
@@ -312,6 +316,7 @@ func (o Options) withDefaults() (Options, error) {
 	if now := o.Now; o.TTLStart == nil {
 		o.TTLStart = func(context.Context) (time.Time, error) { return now(), nil }
 	}
+
 	if o.Wall == nil {
 		o.Wall = o.Now
 	}
@@ -321,6 +326,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Gatherer == nil {
 		o.Gatherer = prometheus.NewRegistry()
 	}
+
 	o.Name = cmp.Or(o.Name, o.Self.String())
 	o.MaxValueBytes = cmp.Or(o.MaxValueBytes, 1<<20)
 	o.MaxObjectBytes = max(o.MaxObjectBytes, o.MaxValueBytes)
@@ -330,15 +336,19 @@ func (o Options) withDefaults() (Options, error) {
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
 	o.DefaultTimeout = cmp.Or(o.DefaultTimeout, 5*time.Second)
 	o.MaxTimeout = cmp.Or(o.MaxTimeout, time.Minute)
+
 	o.ShutdownGrace = cmp.Or(o.ShutdownGrace, 10*time.Second)
 	if o.MaxValueBytes < 0 || o.MaxInflight < 0 || o.MaxConnections < 0 || o.ShutdownGrace < 0 || o.DrainDelay < 0 {
-		return o, errors.New("httpapi: MaxValueBytes, MaxInflight, MaxConnections, ShutdownGrace and DrainDelay must not be negative")
+		return o, errors.New(
+			"httpapi: MaxValueBytes, MaxInflight, MaxConnections, ShutdownGrace and DrainDelay must not be negative")
 	}
 	if o.MaxInflightBytes < int64(o.MaxValueBytes) {
-		return o, errors.New("httpapi: MaxInflightBytes must be at least MaxValueBytes, or the largest values could never be written")
+		return o, errors.New(
+			"httpapi: MaxInflightBytes must be at least MaxValueBytes, or the largest values could never be written")
 	}
 	if o.DefaultTimeout < minTimeout || o.MaxTimeout < o.DefaultTimeout {
 		return o, errors.New("httpapi: DefaultTimeout must be between 1ms and MaxTimeout")
 	}
+
 	return o, nil
 }

@@ -33,8 +33,8 @@ type params struct {
 	previous bool
 	// typed is true if a listing or batch returns maps in their typed form.
 	typed bool
-	// writeBack is the level at which the gets of a batch write their results back. It is LevelDefault
-	// if they do not.
+	// writeBack is the level at which the gets of a batch write their results back. It is
+	// LevelDefault if they do not.
 	writeBack coordinator.Level
 	// hasCounts is true if r, w, pr or pw was specified.
 	hasCounts bool
@@ -75,7 +75,15 @@ type paramScope struct {
 }
 
 var (
-	everyOp  = [numOps]bool{opGet: true, opHead: true, opPut: true, opDelete: true, opAdd: true, opPatch: true, opBatch: true}
+	everyOp = [numOps]bool{
+		opGet:    true,
+		opHead:   true,
+		opPut:    true,
+		opDelete: true,
+		opAdd:    true,
+		opPatch:  true,
+		opBatch:  true,
+	}
 	readOps  = [numOps]bool{opGet: true, opHead: true, opDelete: true, opPatch: true, opBatch: true}
 	writeOps = [numOps]bool{opPut: true, opDelete: true, opAdd: true, opPatch: true, opBatch: true}
 	putOp    = [numOps]bool{opPut: true}
@@ -112,22 +120,27 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 		if pair == "" {
 			continue
 		}
+
 		name, value, problem := splitPair(pair)
 		if problem != nil {
 			return problem
 		}
+
 		i := scope.find(name)
 		if i < 0 {
-			return badParameter(name, fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, scope.op.description(), scope.allowed()))
+			return badParameter(name,
+				fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, scope.op.description(), scope.allowed()))
 		}
 		if seen&(1<<i) != 0 {
 			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
 		}
+
 		seen |= 1 << i
 		if err := paramSpecs[i].set(scope, p, value); err != nil {
 			return badParameter(name, fmt.Sprintf("Invalid %s=%q: %s.", name, truncate(value), err))
 		}
 	}
+
 	if scope.readsFirst {
 		p.allowReadBeforeWrite()
 	}
@@ -148,13 +161,18 @@ func splitPair(pair string) (name, value string, _ *problem) {
 	if !strings.ContainsAny(pair, "%+;") {
 		return truncate(name), value, nil
 	}
+
 	decodedName, err := url.QueryUnescape(name)
 	if err != nil || strings.Contains(pair, ";") {
-		return "", "", badParameter(truncate(name), fmt.Sprintf("The query part %q is malformed. Parameters must be percent-encoded name=value pairs separated by &.", truncate(pair)))
+		return "", "", badParameter(truncate(name), fmt.Sprintf(
+			"The query part %q is malformed. Parameters must be percent-encoded name=value pairs separated by &.",
+			truncate(pair)))
 	}
+
 	value, err = url.QueryUnescape(value)
 	if err != nil {
-		return "", "", badParameter(truncate(decodedName), fmt.Sprintf("The value of %q is not percent-encoded correctly.", truncate(decodedName)))
+		return "", "", badParameter(truncate(decodedName),
+			fmt.Sprintf("The value of %q is not percent-encoded correctly.", truncate(decodedName)))
 	}
 	return truncate(decodedName), value, nil
 }
@@ -205,6 +223,7 @@ func (o op) description() string {
 	case opChanges:
 		return "a change feed"
 	}
+
 	return "a " + strings.ToUpper(o.String())
 }
 
@@ -219,6 +238,7 @@ func setConsistency(c *paramScope, p *params, value string) error {
 	if (level == coordinator.LevelTwo && c.replicas < 2) || (level == coordinator.LevelThree && c.replicas < 3) {
 		return fmt.Errorf("this cluster stores only %s of each key", words.Count(c.replicas, "replica"))
 	}
+
 	p.consistency.Level = level
 	return nil
 }
@@ -263,7 +283,8 @@ func setWriteBack(c *paramScope, p *params, value string) error {
 func setTimeout(c *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)
 	if err != nil || d < minTimeout || d > c.maxTimeout {
-		return fmt.Errorf("must be a duration from %s to %s, such as 750ms", words.DurationLimit(minTimeout), words.DurationLimit(c.maxTimeout))
+		return fmt.Errorf("must be a duration from %s to %s, such as 750ms",
+			words.DurationLimit(minTimeout), words.DurationLimit(c.maxTimeout))
 	}
 	p.timeout = d
 	return nil
@@ -272,7 +293,8 @@ func setTimeout(c *paramScope, p *params, value string) error {
 func setTTL(_ *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)
 	if err != nil || d < minTTL || d > maxTTL {
-		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d", words.DurationLimit(minTTL), words.DurationLimit(maxTTL))
+		return fmt.Errorf("must be a duration from %s to %s, such as 1h or 30d",
+			words.DurationLimit(minTTL), words.DurationLimit(maxTTL))
 	}
 	p.ttl = d
 	return p.checkOneExpiry()
@@ -320,6 +342,7 @@ func checkParams(query string, known []string, allowRepeats bool) *problem {
 		if pair == "" {
 			continue
 		}
+
 		name, _, p := splitPair(pair)
 		switch {
 		case p != nil:
@@ -329,11 +352,14 @@ func checkParams(query string, known []string, allowRepeats bool) *problem {
 		case len(known) == 0:
 			return badParameter(name, fmt.Sprintf("Unknown parameter %q: this resource accepts no parameters.", name))
 		case !slices.Contains(known, name):
-			return badParameter(name, fmt.Sprintf("Unknown parameter %q: this resource accepts %s.", name, strings.Join(known, ", ")))
+			return badParameter(name,
+				fmt.Sprintf("Unknown parameter %q: this resource accepts %s.", name, strings.Join(known, ", ")))
 		}
+
 		if !allowRepeats {
 			seen = append(seen, name)
 		}
 	}
+
 	return nil
 }

@@ -43,29 +43,43 @@ func (s *Server) patch(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
+
 	body, p := s.readPatch(q)
 	if p != nil {
 		return p
 	}
+
 	typed := acceptsTypedMap(q.r.Header)
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		if q.checkMapMode() != nil { // The bucket may have been dropped before a retry.
 			return coordinator.PutResult{}, replica.ErrGone
 		}
+
 		expiresMS, err := s.expiresMS(ctx, q, q.params.ttl)
 		if err != nil {
 			return coordinator.PutResult{}, err
 		}
+
 		m := datatype.Mutation{
-			Op: &datatype.Patch{Body: body, ExpiresMS: expiresMS, Typed: typed}, Context: q.context, Scope: scopeOf(q.op, q.hasContext),
-			// The ID is computed for each attempt, because retryAfterDrop may change q.context. See [Server.write].
+			Op:      &datatype.Patch{Body: body, ExpiresMS: expiresMS, Typed: typed},
+			Context: q.context,
+			Scope:   scopeOf(q.op, q.hasContext),
+			// The ID is computed for each attempt, because retryAfterDrop may change q.context. See
+			// [Server.write].
 			Attempt: q.patchAttempt(idempotency, q.key, q.context, body, q.params.ttl),
 		}
-		return s.opts.KV.Put(ctx, coordinator.Write{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Mutation: m})
+
+		return s.opts.KV.Put(ctx, coordinator.Write{
+			Bucket:      q.stored,
+			Key:         q.key,
+			Consistency: q.consistency(),
+			Mutation:    m,
+		})
 	})
 	if p != nil {
 		return p
 	}
+
 	// Count the response against the limit on in-flight bytes. Send it even if it exceeds that
 	// limit, because the patch has already been applied.
 	_ = s.reserveResponse(q, int64(len(res.Document)))
@@ -79,22 +93,36 @@ func (s *Server) readPatch(q *keyRequest) ([]byte, *problem) {
 	mediaType = strings.TrimSpace(mediaType)
 	if mediaType == jsonPatchType {
 		q.Header().Set("Accept-Patch", mergePatchType+", "+jsonType[0])
-		return nil, &problem{kind: &kindPatchType, detail: "JSON Patch (RFC 6902) is not supported. Send a merge patch or a list of operations as application/json. Nothing was written."}
+		return nil, &problem{
+			kind: &kindPatchType,
+			detail: "JSON Patch (RFC 6902) is not supported. " +
+				"Send a merge patch or a list of operations as application/json. Nothing was written.",
+		}
 	}
+
 	body, p := s.readBody(q, s.valueLimit(q))
 	if p != nil {
 		return nil, p
 	}
+
 	if mediaType == mergePatchType && !bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
-		return nil, &problem{kind: &kindInvalidValue, detail: "A merge patch must be a JSON object. Send a list of operations as application/json. Nothing was written."}
+		return nil, &problem{
+			kind: &kindInvalidValue,
+			detail: "A merge patch must be a JSON object. Send a list of operations as application/json. " +
+				"Nothing was written.",
+		}
 	}
+
 	return body, checkPatch(body)
 }
 
 // checkPatch rejects a patch that is invalid for every document.
 func checkPatch(body []byte) *problem {
 	if err := datatype.CheckPatch(body); err != nil {
-		return &problem{kind: &kindInvalidValue, detail: errorSentence(err, datatype.ErrModeMismatch) + " Nothing was written."}
+		return &problem{
+			kind:   &kindInvalidValue,
+			detail: errorSentence(err, datatype.ErrModeMismatch) + " Nothing was written.",
+		}
 	}
 	return nil
 }
@@ -102,7 +130,9 @@ func checkPatch(body []byte) *problem {
 // patchAttempt returns the operation ID and retry status for a patch of key. The result is the same
 // for a single request and for an operation in a batch. A patch without an idempotency key has no
 // ID, and is attempted only once.
-func (q *keyRequest) patchAttempt(idempotencyKey, key string, seen version.Vector, body []byte, ttl time.Duration) datatype.Attempt {
+func (q *keyRequest) patchAttempt(
+	idempotencyKey, key string, seen version.Vector, body []byte, ttl time.Duration,
+) datatype.Attempt {
 	if idempotencyKey == "" {
 		return datatype.Attempt{}
 	}
@@ -122,6 +152,7 @@ func (q *keyRequest) respondPatch(res *coordinator.PutResult, typed bool) {
 	if typed {
 		set.add(h, "Content-Type", datatype.TypedMapType)
 	}
+
 	q.WriteHeader(http.StatusOK)
 	_, _ = q.Write(res.Document) // A write error means that the client has disconnected.
 }

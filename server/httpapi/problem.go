@@ -62,10 +62,19 @@ type problem struct {
 
 func (p *problem) doc() *client.Problem {
 	return &client.Problem{
-		Type: "/problems/" + p.kind.slug, Title: p.kind.title, Status: p.kind.status,
-		Detail: p.detail, Retryable: p.kind.retryable,
-		Parameter: p.parameter, Header: p.header, MaybeApplied: p.maybeApplied, QuorumFailure: p.quorum,
-		LostPartitions: p.lost, AtRiskPartitions: p.atRisk, ETag: p.etag, Fence: uint64(p.fence),
+		Type:             "/problems/" + p.kind.slug,
+		Title:            p.kind.title,
+		Status:           p.kind.status,
+		Detail:           p.detail,
+		Retryable:        p.kind.retryable,
+		Parameter:        p.parameter,
+		Header:           p.header,
+		MaybeApplied:     p.maybeApplied,
+		QuorumFailure:    p.quorum,
+		LostPartitions:   p.lost,
+		AtRiskPartitions: p.atRisk,
+		ETag:             p.etag,
+		Fence:            uint64(p.fence),
 	}
 }
 
@@ -77,6 +86,7 @@ func (p *problem) write(w http.ResponseWriter) {
 	if err != nil { // Encoding strings, numbers and booleans cannot fail.
 		panic(err)
 	}
+
 	h := w.Header()
 	h["Content-Type"] = problemType
 	h["Cache-Control"] = noStore
@@ -86,6 +96,7 @@ func (p *problem) write(w http.ResponseWriter) {
 		h.Set("Etag", p.etag)
 		setFence(h, p.fence)
 	}
+
 	switch p.kind.status {
 	case http.StatusServiceUnavailable:
 		h.Set("Retry-After", retryAfterSeconds)
@@ -96,6 +107,7 @@ func (p *problem) write(w http.ResponseWriter) {
 		// top of the console.
 		h.Set("Www-Authenticate", `Bearer realm="starling"`)
 	}
+
 	w.WriteHeader(p.kind.status)
 	_, _ = w.Write(body) // A write error means that the client has disconnected.
 }

@@ -27,11 +27,17 @@ import (
 // read handles GET and HEAD requests for a key.
 func (s *Server) read(q *keyRequest) *problem {
 	res, p := await(s, q, func(ctx context.Context) (coordinator.GetResult, error) {
-		return s.opts.KV.Get(ctx, coordinator.GetRequest{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Session: q.context})
+		return s.opts.KV.Get(ctx, coordinator.GetRequest{
+			Bucket:      q.stored,
+			Key:         q.key,
+			Consistency: q.consistency(),
+			Session:     q.context,
+		})
 	})
 	if p != nil {
 		return p
 	}
+
 	return s.respondRead(q, &res)
 }
 
@@ -43,6 +49,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	if !s.reserveResponse(q, responseBytes(live)+2*responseBytes(q.previous(view.Previous))) {
 		return s.bytesOverloaded(q)
 	}
+
 	seen := view.Context
 	token := q.seal(seen)
 	h := q.Header()
@@ -57,12 +64,14 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	if len(live) == 0 {
 		return keyNotFound(view.etag(res.LastWrite))
 	}
+
 	if q.isLinearizable() {
 		if found := register.BallotsOf(seen).Accepted; !q.condition.Holds(found) {
 			return conditionFailed(&coordinator.ConditionError{Version: found, Fence: res.Fence})
 		}
 		setFence(h, res.Fence)
 	}
+
 	h["Cache-Control"] = noCache
 	h["X-Content-Type-Options"] = noSniff
 	h["Content-Security-Policy"] = sandbox
@@ -82,7 +91,8 @@ func (s *Server) viewFor(q *keyRequest, o object.Object) view {
 	return s.typedView(&q.bucketInfo, o, isMap && acceptsTypedMap(q.r.Header))
 }
 
-// etag returns the ETag of a response with the values of v. lastWrite is from the result of the read.
+// etag returns the ETag of a response with the values of v. lastWrite is from the result of the
+// read.
 func (v *view) etag(lastWrite register.Ballot) string {
 	switch len(v.Live) {
 	case 0:
@@ -95,7 +105,11 @@ func (v *view) etag(lastWrite register.Ballot) string {
 }
 
 func keyNotFound(etag string) *problem {
-	return &problem{kind: &kindAbsent, etag: etag, detail: "The key has no value. To write it, you can use the X-Starling-Context of this response."}
+	return &problem{
+		kind:   &kindAbsent,
+		etag:   etag,
+		detail: "The key has no value. To write it, you can use the X-Starling-Context of this response.",
+	}
 }
 
 // responseBytes estimates the memory used by a response. Multiple values count twice, because they
@@ -124,6 +138,7 @@ func (q *keyRequest) respondValue(set *headerSetter, etag string, sib *object.Si
 		q.WriteHeader(http.StatusNotModified)
 		return
 	}
+
 	set.add(h, "Content-Type", sib.ContentType)
 	set.add(h, "Content-Length", strconv.Itoa(len(sib.Value)))
 	setMeta(h, sib)
@@ -142,19 +157,26 @@ func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live
 	addVaryAccept(h)
 	form := negotiate(q.r.Header["Accept"], multipartMedia)
 	if form == formatNone {
-		return &problem{kind: &kindNotAcceptable,
-			detail: fmt.Sprintf("The key has %d siblings, so the Accept header must allow multipart/mixed or application/json.", len(live))}
+		return &problem{
+			kind: &kindNotAcceptable,
+			detail: fmt.Sprintf(
+				"The key has %d siblings, so the Accept header must allow multipart/mixed or application/json.",
+				len(live)),
+		}
 	}
+
 	set.add(h, "Etag", etag)
 	newest := live[0].ModifiedMS
 	for _, sib := range live {
 		newest = max(newest, sib.ModifiedMS)
 	}
+
 	set.add(h, "Last-Modified", httpTime(newest))
 	if matchesETag(q.r.Header["If-None-Match"], etag) {
 		q.WriteHeader(http.StatusNotModified)
 		return nil
 	}
+
 	var body []byte
 	var contentType string
 	if form == formatOther {
@@ -163,6 +185,7 @@ func (q *keyRequest) respondSiblings(set *headerSetter, token, etag string, live
 		body = siblingsJSON(token, live)
 		contentType = jsonType[0]
 	}
+
 	set.add(h, "Content-Type", contentType)
 	set.add(h, "Content-Length", strconv.Itoa(len(body)))
 	q.WriteHeader(http.StatusMultipleChoices)
@@ -197,10 +220,12 @@ func etagOf(seen version.Vector, shown ...version.Dot) string {
 	if len(shown) == 1 && shown[0].Actor == object.AcceptedActor {
 		return versionTag(register.Ballot(shown[0].Seq))
 	}
+
 	b := version.AppendVector(make([]byte, 0, 128), seen)
 	for _, d := range shown {
 		b = version.AppendDot(b, d)
 	}
+
 	var sum [8]byte
 	binary.BigEndian.PutUint64(sum[:], xxhash.Sum64(b))
 	const digits = "0123456789abcdef"
@@ -209,12 +234,13 @@ func etagOf(seen version.Vector, shown ...version.Dot) string {
 	for i, c := range sum {
 		tag[1+2*i], tag[2+2*i] = digits[c>>4], digits[c&15]
 	}
+
 	return string(tag[:])
 }
 
 // matchesETag reports whether the If-None-Match header is "*" or contains etag. It uses weak
-// comparison (RFC 9110, section 13.1.2), and ignores a content coding that a proxy has appended to a
-// tag. Such a tag would otherwise never match, so a client's loop would spin instead of waiting.
+// comparison (RFC 9110, section 13.1.2), and ignores a content coding that a proxy has appended to
+// a tag. Such a tag would otherwise never match, so a client's loop would spin instead of waiting.
 func matchesETag(header []string, etag string) bool {
 	etag = strings.TrimPrefix(etag, "W/")
 	for _, line := range header {
@@ -223,21 +249,27 @@ func matchesETag(header []string, etag string) bool {
 			if strings.HasPrefix(line, "*") {
 				return true
 			}
+
 			line = strings.TrimPrefix(line, "W/")
 			if !strings.HasPrefix(line, `"`) {
 				break // This is not an entity tag, so the rest of the line cannot be parsed.
 			}
+
 			end := strings.IndexByte(line[1:], '"')
 			if end < 0 {
 				break
 			}
+
 			tag := line[:end+2]
-			if tag == etag || strings.HasPrefix(tag, strings.TrimSuffix(etag, `"`)) && suffixedTag.ReplaceAllString(tag, `"$1"`) == etag {
+			if tag == etag ||
+				strings.HasPrefix(tag, strings.TrimSuffix(etag, `"`)) &&
+					suffixedTag.ReplaceAllString(tag, `"$1"`) == etag {
 				return true
 			}
 			line = line[end+2:]
 		}
 	}
+
 	return false
 }
 
@@ -276,6 +308,7 @@ func newSiblingDoc(s *object.Sibling) client.SiblingDocument {
 			d.Meta[f.Name] = f.Value
 		}
 	}
+
 	return d
 }
 
@@ -301,6 +334,7 @@ func siblingsMultipart(live []object.Sibling) (body []byte, contentType string) 
 		h.Set("Last-Modified", httpTime(s.ModifiedMS))
 		h.Set(hDot, s.Dot.String())
 		setMeta(map[string][]string(h), s)
+
 		part, err := w.CreatePart(h)
 		if err == nil {
 			_, err = part.Write(s.Value)
@@ -309,6 +343,7 @@ func siblingsMultipart(live []object.Sibling) (body []byte, contentType string) 
 			panic(err)
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		panic(err)
 	}

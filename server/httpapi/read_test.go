@@ -23,7 +23,15 @@ import (
 // executing it.
 func TestValueRoundTrip(t *testing.T) {
 	f := serve(t)
-	f.do("PUT", testKey+"?ttl=90m", "<script>", "Content-Type: text/html; charset=utf-8", "X-Starling-Meta-AUTHOR:  Zoë ", "X-Starling-Meta-Empty:").want(204)
+	f.do(
+		"PUT",
+		testKey+"?ttl=90m",
+		"<script>",
+		"Content-Type: text/html; charset=utf-8",
+		"X-Starling-Meta-AUTHOR:  Zoë ",
+		"X-Starling-Meta-Empty:",
+	).want(204)
+
 	a := f.do("GET", testKey, "").want(200).wantBody("<script>")
 	for name, value := range map[string]string{
 		"Content-Type":            "text/html; charset=utf-8",
@@ -40,16 +48,22 @@ func TestValueRoundTrip(t *testing.T) {
 	} {
 		a.wantHeader(name, value)
 	}
+
 	if _, ok := a.header["X-Starling-Meta-Empty"]; !ok {
 		t.Error("empty metadata was lost")
 	}
+
 	head := f.do("HEAD", testKey, "").want(200).wantHeader("Content-Length", "8").wantBody("")
-	for _, name := range []string{"Etag", hContext, "Content-Type", hExpires, "X-Starling-Meta-Author", "Last-Modified"} {
+	for _, name := range []string{
+		"Etag", hContext, "Content-Type", hExpires, "X-Starling-Meta-Author", "Last-Modified",
+	} {
 		head.wantHeader(name, a.header.Get(name))
 	}
+
 	if got := f.kv.objects["b/k"].Siblings[0].Meta; len(got) != 2 || got[0].Name != "author" || got[1].Name != "empty" {
 		t.Errorf("stored metadata %v", got)
 	}
+
 	f.now.advance(90 * time.Minute)
 	gone := f.do("GET", testKey, "")
 	gone.wantProblem(404, "key-not-found")
@@ -72,7 +86,8 @@ func TestHintedReads(t *testing.T) {
 func TestValues(t *testing.T) {
 	f := serve(t)
 	for name, value := range map[string]string{
-		"empty": "", "zero": "\x00", "first read": strings.Repeat("f", firstReadBytes), "over it": strings.Repeat("o", firstReadBytes+1),
+		"empty": "", "zero": "\x00", "first read": strings.Repeat("f", firstReadBytes),
+		"over it":      strings.Repeat("o", firstReadBytes+1),
 		"one mebibyte": strings.Repeat("m", 1<<20), "http": "HTTP/1.1 200 OK\r\n\r\n",
 	} {
 		key := "/v1/buckets/b/keys/" + strings.ReplaceAll(name, " ", "%20")
@@ -81,16 +96,19 @@ func TestValues(t *testing.T) {
 		if string(a.body) != value {
 			t.Errorf("%s: got %d bytes back", name, len(a.body))
 		}
+
 		f.do("PUT", key, chunked(value), "Transfer-Encoding: chunked", withContext(a.context())).want(204)
 		a = f.do("GET", key, "").want(200)
 		if string(a.body) != value {
 			t.Errorf("%s, chunked: got %d bytes back", name, len(a.body))
 		}
+
 		stored := f.kv.lastPut().Sibling().Value
 		if cap(stored) > 2*len(value)+8<<10 {
 			t.Errorf("%s: %d bytes are kept for a value of %d", name, cap(stored), len(value))
 		}
 	}
+
 	// A PUT without any framing has an empty body.
 	f.raw("PUT /v1/buckets/b/keys/bare HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").want(204)
 	f.do("GET", "/v1/buckets/b/keys/bare", "").want(200).wantBody("")
@@ -110,22 +128,28 @@ func TestETags(t *testing.T) {
 	a := f.do("GET", testKey, "").want(200).wantHeader("Etag", put.header.Get("Etag"))
 	first := a.header.Get("Etag")
 	f.do("GET", testKey, "").wantHeader("Etag", first)
+
 	for value, status := range map[string]int{
-		first: 304, "W/" + first: 304, "*": 304, `"x", ` + first: 304, `W/"x",W/` + first: 304, `"x"` + "," + first + `,"y"`: 304,
-		`"x"`: 200, "": 200, `"x`: 200, strings.Trim(first, `"`): 200, `"x" junk ` + first: 200, `"*"`: 200, first[:5] + `"`: 200,
+		first: 304, "W/" + first: 304, "*": 304, `"x", ` + first: 304,
+		`W/"x",W/` + first: 304, `"x"` + "," + first + `,"y"`: 304,
+		`"x"`: 200, "": 200, `"x`: 200, strings.Trim(first, `"`): 200,
+		`"x" junk ` + first: 200, `"*"`: 200, first[:5] + `"`: 200,
 	} {
 		for _, method := range []string{"GET", "HEAD"} {
-			got := f.do(method, testKey, "", "If-None-Match: "+value).want(status).wantHeader("Etag", first).wantHeader(hContext, a.context())
+			got := f.do(method, testKey, "", "If-None-Match: "+value).want(status).wantHeader("Etag", first).
+				wantHeader(hContext, a.context())
 			if status == 304 {
 				got.wantBody("").wantHeader("Content-Type", "")
 			}
 		}
 	}
+
 	f.do("PUT", testKey, "a", withContext(a.context())).want(204)
 	second := f.do("GET", testKey, "", "If-None-Match: "+first).want(200).header.Get("Etag")
 	if second == first {
 		t.Error("rewriting the same bytes did not change the ETag")
 	}
+
 	// When one of two siblings expires, the ETag must change although the vector does not.
 	f.do("PUT", testKey+"?ttl=1m", "b", unseen).want(204)
 	two := f.do("GET", testKey, "", "If-None-Match: "+second).want(300)
@@ -133,13 +157,17 @@ func TestETags(t *testing.T) {
 	if !strings.HasPrefix(tag, `W/"`) {
 		t.Errorf("siblings have the strong tag %s", tag)
 	}
-	f.do("GET", testKey, "", "If-None-Match: "+tag, "Accept: multipart/mixed").want(304).wantHeader(hContext, two.context()).wantHeader("Vary", "Accept")
+
+	f.do("GET", testKey, "", "If-None-Match: "+tag, "Accept: multipart/mixed").want(304).
+		wantHeader(hContext, two.context()).wantHeader("Vary", "Accept")
 	f.do("GET", testKey, "", "If-None-Match: "+tag, "Accept: text/html").want(406)
 	f.now.advance(time.Minute)
+
 	one := f.do("GET", testKey, "", "If-None-Match: "+tag).want(200).wantBody("a").wantHeader(hContext, two.context())
 	if one.header.Get("Etag") == strings.TrimPrefix(tag, "W/") {
 		t.Error("the tag did not change when a sibling expired")
 	}
+
 	f.do("DELETE", testKey, "").want(204)
 	f.do("GET", testKey, "", "If-None-Match: *").want(404)
 }
@@ -152,6 +180,7 @@ func TestSession(t *testing.T) {
 	if got := f.kv.lastGet().Session; len(got) != 1 || got[0].Actor != testActor {
 		t.Errorf("session %v", got)
 	}
+
 	f.do("HEAD", testKey, "", withContext(token)).want(200)
 	delete(f.kv.objects, "b/k") // a replica that lags
 	doc := f.do("GET", testKey, "", withContext(token)).wantProblem(412, "context-not-visible", "Try again later")
@@ -173,14 +202,17 @@ func TestReadDeadline(t *testing.T) {
 		left <- time.Until(deadline)
 		return coordinator.GetResult{}, nil
 	}
+
 	f.do("GET", testKey+"?timeout=40s", "").want(404)
 	if d := <-left; d < 30*time.Second || d > 40*time.Second {
 		t.Errorf("%s are left of 40 s", d)
 	}
+
 	f.do("GET", testKey, "").want(404)
 	if d := <-left; d < time.Second || d > 3*time.Second {
 		t.Errorf("%s are left of the default", d)
 	}
+
 	started := make(chan struct{})
 	ended := make(chan error, 1)
 	f.kv.onGet = func(ctx context.Context, _ coordinator.GetRequest) (coordinator.GetResult, error) {
@@ -189,10 +221,12 @@ func TestReadDeadline(t *testing.T) {
 		ended <- ctx.Err()
 		return coordinator.GetResult{}, ctx.Err()
 	}
+
 	conn := f.dial()
 	if _, err := conn.Write([]byte("GET " + testKey + "?timeout=50s HTTP/1.1\r\nHost: x\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	<-started
 	conn.Close()
 	if err := <-ended; err != context.Canceled {
@@ -212,7 +246,10 @@ func TestSiblingLifecycle(t *testing.T) {
 		t.Errorf("the context of an absent key has seen %v", c)
 	}
 
-	first := f.do("PUT", testKey, "milk", withContext(absent.context()), "Content-Type: text/plain", "X-Starling-Meta-From: Anna").want(204)
+	first := f.do(
+		"PUT", testKey, "milk", withContext(absent.context()), "Content-Type: text/plain", "X-Starling-Meta-From: Anna",
+	).want(204)
+
 	one := f.do("GET", testKey, "").want(200).wantBody("milk")
 	f.now.advance(time.Second)
 	f.do("PUT", testKey, "milk, eggs", withContext(one.context()), "Content-Type: text/plain").want(204)
@@ -222,19 +259,28 @@ func TestSiblingLifecycle(t *testing.T) {
 	two := f.do("GET", testKey, "").want(300)
 	two.wantHeader("Content-Type", "application/json").wantHeader("Vary", "Accept").
 		wantHeader("Last-Modified", "Mon, 02 Nov 2026 10:00:02 GMT")
+
 	var doc client.SiblingsDocument
 	two.decode(&doc)
 	if doc.Context != two.context() || len(doc.Siblings) != 2 {
 		t.Fatalf("%s", two.body)
 	}
+
 	a, b := doc.Siblings[0], doc.Siblings[1]
-	if a.Value != "milk, eggs" || a.Encoding != "utf-8" || a.ContentType != "text/plain" || a.Modified.String() != "2026-11-02T10:00:01.125Z" || a.Dot == b.Dot {
+	if a.Value != "milk, eggs" ||
+		a.Encoding != "utf-8" ||
+		a.ContentType != "text/plain" ||
+		a.Modified.String() != "2026-11-02T10:00:01.125Z" ||
+		a.Dot == b.Dot {
 		t.Errorf("first sibling %+v", a)
 	}
+
 	raw, err := base64.StdEncoding.DecodeString(b.Value)
-	if err != nil || string(raw) != "\xff\x00" || b.Encoding != "base64" || b.ContentType != "application/octet-stream" {
+	if err != nil || string(raw) != "\xff\x00" || b.Encoding != "base64" ||
+		b.ContentType != "application/octet-stream" {
 		t.Errorf("second sibling %+v", b)
 	}
+
 	// The second writer's context does not cover the value that it has not read.
 	c := f.seen(second, "k")
 	if c.Covers(f.kv.objects["b/k"].Siblings[0].Dot) || !c.Covers(f.kv.objects["b/k"].Siblings[1].Dot) {
@@ -254,6 +300,7 @@ func TestSiblingLifecycle(t *testing.T) {
 	if c := f.seen(gone, "k"); len(c) == 0 {
 		t.Error("the context of a deleted key has seen nothing")
 	}
+
 	f.do("PUT", testKey, "again", withContext(gone.context())).want(204)
 	f.do("GET", testKey, "").want(200).wantBody("again")
 	if n := len(f.kv.objects["b/k"].Siblings); n != 1 {
@@ -284,18 +331,21 @@ func TestDeleteWithoutContextReadsFirst(t *testing.T) {
 	if f.kv.lastPut().Scope == datatype.SupersedeRead {
 		t.Error("a DELETE with a context read first")
 	}
+
 	f.do("GET", testKey, "").want(200).wantBody("v")
 	a := f.do("DELETE", testKey, "").want(204).wantHeader("X-Starling-Coordinator", "n2").
 		wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2")
 	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeRead || !put.Deletes() || put.Sibling().ContentType != "" {
 		t.Errorf("put %+v", put)
 	}
+
 	f.do("GET", testKey, "").want(404)
 	f.do("DELETE", testKey, "", "Prefer: return=representation").want(204) // Only a PUT returns a receipt.
 	f.do("DELETE", testKey, "", "X-Starling-Context:").want(204)
 	if f.kv.lastPut().Scope != datatype.SupersedeRead {
 		t.Error("an empty header was treated as a context")
 	}
+
 	f.do("PUT", testKey, "w", withContext(a.context())).want(204)
 	f.do("DELETE", testKey, "", unseen).wantProblem(400, "bad-context", "would delete nothing")
 	f.do("GET", testKey, "").want(200).wantBody("w")
@@ -311,6 +361,7 @@ func TestPutWithoutContextReplaces(t *testing.T) {
 	if put := f.kv.lastPut(); put.Scope != datatype.SupersedeStored {
 		t.Errorf("put %+v", put)
 	}
+
 	for _, header := range []string{unseen, hContext + ":"} {
 		f.do("PUT", testKey, "three").want(204)
 		f.do("PUT", testKey, "four", header).want(204)
@@ -334,15 +385,20 @@ func TestIdempotencyAge(t *testing.T) {
 			t.Errorf("%s: run %d of %v", header, put.Kind, put.Age)
 		}
 	}
+
 	f.do("PUT", testKey, "v").want(204)
 	if put := f.kv.lastPut(); put.Kind != object.AttemptOnly {
 		t.Errorf("without a key: run %d", put.Kind)
 	}
+
 	for _, method := range []string{"PUT", "DELETE"} {
-		f.do(method, testKey, "", "Idempotency-Age: 0").wantProblem(400, "bad-header", "Idempotency-Key", "requires an Idempotency-Key")
+		f.do(method, testKey, "", "Idempotency-Age: 0").
+			wantProblem(400, "bad-header", "Idempotency-Key", "requires an Idempotency-Key")
 	}
+
 	for _, bad := range []string{"", "-1", "1.5", "1s", "86400001"} {
-		f.do("PUT", testKey, "v", "Idempotency-Key: k", "Idempotency-Age: "+bad).wantProblem(400, "bad-header", "milliseconds")
+		f.do("PUT", testKey, "v", "Idempotency-Key: k", "Idempotency-Age: "+bad).
+			wantProblem(400, "bad-header", "milliseconds")
 	}
 }
 
@@ -352,10 +408,12 @@ func TestSiblingCap(t *testing.T) {
 	for range testLimits.Siblings {
 		f.do("PUT", testKey, "v", unseen).want(204)
 	}
+
 	doc := f.do("PUT", testKey, "v", unseen).wantProblem(409, "too-many-siblings", "nothing was written", "context")
 	if doc["retryable"] != false {
 		t.Errorf("%v", doc)
 	}
+
 	f.do("PUT", testKey, "one", withContext(f.do("GET", testKey, "").want(300).context())).want(204)
 	f.do("GET", testKey, "").want(200).wantBody("one")
 }
@@ -367,25 +425,31 @@ func TestMetadataOfSiblings(t *testing.T) {
 	f.do("PUT", testKey+"?ttl=1h", "b", unseen, "X-Starling-Meta-Author: Bob", "X-Starling-Meta-x_Y: z").want(204)
 	var doc client.SiblingsDocument
 	f.do("GET", testKey, "").want(300).decode(&doc)
+
 	a, b := doc.Siblings[0], doc.Siblings[1]
 	if !maps.Equal(a.Meta, map[string]string{"author": "Zoë"}) || !a.ExpiresAt.IsZero() {
 		t.Errorf("%+v", a)
 	}
-	if !maps.Equal(b.Meta, map[string]string{"author": "Bob", "x_y": "z"}) || b.ExpiresAt.String() != "2026-11-02T11:00:00.125Z" {
+	if !maps.Equal(b.Meta, map[string]string{"author": "Bob", "x_y": "z"}) ||
+		b.ExpiresAt.String() != "2026-11-02T11:00:00.125Z" {
 		t.Errorf("%+v", b)
 	}
+
 	answer := f.do("GET", testKey, "", "Accept: multipart/*").want(300)
 	_, params, err := mime.ParseMediaType(answer.header.Get("Content-Type"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := multipart.NewReader(bytes.NewReader(answer.body), params["boundary"])
 	first, err := r.NextPart()
 	if err != nil || first.Header.Get("X-Starling-Meta-Author") != "Zoë" || first.Header.Get(hDot) != a.Dot {
 		t.Errorf("%v %v", first, err)
 	}
+
 	second, err := r.NextPart()
-	if err != nil || second.Header.Get(hExpires) != b.ExpiresAt.String() || second.Header.Get("X-Starling-Meta-X_y") != "z" {
+	if err != nil || second.Header.Get(hExpires) != b.ExpiresAt.String() ||
+		second.Header.Get("X-Starling-Meta-X_y") != "z" {
 		t.Errorf("%v %v", second, err)
 	}
 }
@@ -397,6 +461,7 @@ func readMultipart(t *testing.T, a *answer) map[string]string {
 	if err != nil || typ != "multipart/mixed" {
 		t.Fatalf("Content-Type %q: %v", a.header.Get("Content-Type"), err)
 	}
+
 	parts := map[string]string{}
 	r := multipart.NewReader(bytes.NewReader(a.body), params["boundary"])
 	for {
@@ -407,6 +472,7 @@ func readMultipart(t *testing.T, a *answer) map[string]string {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		value, err := io.ReadAll(part)
 		if err != nil {
 			t.Fatal(err)
@@ -424,6 +490,7 @@ func TestNegotiation(t *testing.T) {
 	f := serve(t)
 	f.do("PUT", testKey, "a").want(204)
 	f.do("PUT", testKey, "b", unseen).want(204)
+
 	for accept, want := range map[string]responseFormat{
 		"*/*":                               formatJSON,
 		"":                                  formatNone,
@@ -457,6 +524,7 @@ func TestNegotiation(t *testing.T) {
 		if got := negotiate([]string{accept}, multipartMedia); got != want {
 			t.Errorf("negotiate(%q) = %d, want %d", accept, got, want)
 		}
+
 		for _, method := range []string{"GET", "HEAD"} {
 			a := f.do(method, testKey, "", "Accept: "+accept)
 			switch contentType := a.header.Get("Content-Type"); {
@@ -468,10 +536,15 @@ func TestNegotiation(t *testing.T) {
 			}
 		}
 	}
-	if negotiate(nil, multipartMedia) != formatJSON || negotiate([]string{"text/html", "multipart/mixed"}, multipartMedia) != formatOther {
+
+	if negotiate(nil, multipartMedia) != formatJSON ||
+		negotiate([]string{"text/html", "multipart/mixed"}, multipartMedia) != formatOther {
 		t.Error("without Accept, or with two lines of it")
 	}
-	f.do("GET", testKey, "", "Accept: text/html").wantProblem(406, "not-acceptable", "2 siblings", "multipart/mixed or application/json")
+
+	f.do("GET", testKey, "", "Accept: text/html").
+		wantProblem(406, "not-acceptable", "2 siblings", "multipart/mixed or application/json")
+
 	// A single value is returned as it is, regardless of Accept.
 	f.do("PUT", testKey, "one", withContext(f.do("GET", testKey, "").context())).want(204)
 	f.do("GET", testKey, "", "Accept: text/html").want(200).wantBody("one")

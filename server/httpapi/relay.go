@@ -56,8 +56,10 @@ const relayTimeout = (maxProfileSeconds + 10) * time.Second
 // relayedRoutes lists the requests that may be relayed, besides those for profiles. They concern a
 // single node, and none accesses keys, changes the membership or handles credentials.
 var relayedRoutes = []string{
-	"GET /v1/node", "GET /v1/node/peers", "GET /readyz", "GET /metrics", "GET /v1/health", "GET /v1/history", "GET /v1/events",
-	"GET /v1/cluster", "GET /v1/ring", "GET /v1/buckets", "GET /v1/repair", "GET /v1/scrub", "GET /v1/hints", "POST /v1/hints/replay",
+	"GET /v1/node", "GET /v1/node/peers", "GET /readyz", "GET /metrics",
+	"GET /v1/health", "GET /v1/history", "GET /v1/events",
+	"GET /v1/cluster", "GET /v1/ring", "GET /v1/buckets", "GET /v1/repair",
+	"GET /v1/scrub", "GET /v1/hints", "POST /v1/hints/replay",
 	"GET " + transferLimitRoute, "PUT " + transferLimitRoute, "DELETE " + transferLimitRoute,
 }
 
@@ -70,7 +72,9 @@ func checkRelayed(method, target string) *problem {
 			return nil
 		}
 	}
-	return badParameter("path", "Only these requests can be relayed: "+strings.Join(relayedRoutes, ", ")+" and GET /debug/pprof/{profile}.")
+
+	return badParameter("path",
+		"Only these requests can be relayed: "+strings.Join(relayedRoutes, ", ")+" and GET /debug/pprof/{profile}.")
 }
 
 // relay passes a request to another member, for callers that can reach only this node.
@@ -79,54 +83,78 @@ func (s *Server) relay(w http.ResponseWriter, r *http.Request) *problem {
 	query := r.URL.Query()
 	m := s.opts.Cluster.Map()
 	v.subject = "an invalid request" // The URL must not be audited yet, because its path may contain a key.
-	q := RelayRequest{Method: cmp.Or(query.Get("method"), http.MethodGet), Target: query.Get("path"), User: v.User, From: v.From}
+
+	q := RelayRequest{
+		Method: cmp.Or(query.Get("method"), http.MethodGet),
+		Target: query.Get("path"),
+		User:   v.User,
+		From:   v.From,
+	}
+
 	if p := checkRelayed(q.Method, q.Target); p != nil {
 		return p
 	}
+
 	to, err := m.Find(query.Get("node"))
 	if err != nil || to.State == state.Removed {
-		return badParameter("node", fmt.Sprintf("The cluster has no member with the name or ID %q.", truncate(query.Get("node"))))
+		return badParameter("node",
+			fmt.Sprintf("The cluster has no member with the name or ID %q.", truncate(query.Get("node"))))
 	}
+
 	v.subject = fmt.Sprintf("%s %s at %s", q.Method, q.Target, to.Name)
 	q.Body, err = io.ReadAll(io.LimitReader(r.Body, MaxRelayRequestBytes+1))
 	if err != nil || len(q.Body) > MaxRelayRequestBytes {
 		return badBody(fmt.Sprintf("The body was cut off, or is longer than %d bytes.", MaxRelayRequestBytes))
 	}
+
 	a, p := s.sendRelayed(r.Context(), m, to, q)
 	if p != nil {
 		return p
 	}
+
 	// A slow client may hold the response for a long time.
 	if !s.admission.overdraw(int64(len(a.Body))) {
 		return rejection(&kindOverloaded, opAdmin, "This node has no memory for the member's response.")
 	}
 	defer s.admission.bytes.Add(-int64(len(a.Body)))
+
 	h := w.Header()
 	h.Set("Content-Type", a.ContentType)
 	h["Cache-Control"], h["X-Content-Type-Options"] = noStore, noSniff
 	if a.Status == http.StatusServiceUnavailable {
 		h.Set("Retry-After", retryAfterSeconds)
 	}
+
 	w.WriteHeader(a.Status)
 	_, _ = w.Write(a.Body) // A write error means that the client has disconnected.
 	return nil
 }
 
-func (s *Server) sendRelayed(ctx context.Context, m state.Map, to state.Member, q RelayRequest) (RelayResponse, *problem) {
+func (s *Server) sendRelayed(
+	ctx context.Context, m state.Map, to state.Member, q RelayRequest,
+) (RelayResponse, *problem) {
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return RelayResponse{}, p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 	defer cancel()
+
 	if to.ID == s.opts.Self {
 		return s.ServeRelayed(ctx, q), nil
 	}
+
 	a, err := s.opts.Relay.Relay(ctx, to.ID, q)
 	if err != nil {
-		return a, &problem{kind: &kindUnreachable, detail: fmt.Sprintf("%s did not respond to %s: %s.", to.Name, s.opts.Name, replaceNodeIDs(m, errorText(err)))}
+		return a, &problem{
+			kind: &kindUnreachable,
+			detail: fmt.Sprintf("%s did not respond to %s: %s.",
+				to.Name, s.opts.Name, replaceNodeIDs(m, errorText(err))),
+		}
 	}
+
 	return a, nil
 }
 
@@ -141,7 +169,12 @@ func (s *Server) ServeRelayed(ctx context.Context, q RelayRequest) RelayResponse
 		w = &responseBuffer{header: http.Header{}}
 		p.write(w)
 	}
-	return RelayResponse{Status: cmp.Or(w.status, http.StatusOK), ContentType: w.header.Get("Content-Type"), Body: w.body.Bytes()}
+
+	return RelayResponse{
+		Status:      cmp.Or(w.status, http.StatusOK),
+		ContentType: w.header.Get("Content-Type"),
+		Body:        w.body.Bytes(),
+	}
 }
 
 func (s *Server) serveRelayed(ctx context.Context, w *responseBuffer, q RelayRequest) *problem {
@@ -151,20 +184,29 @@ func (s *Server) serveRelayed(ctx context.Context, w *responseBuffer, q RelayReq
 	if s.opts.LowMemory() {
 		return rejection(&kindOverloaded, opAdmin, s.opts.Name+" is close to its memory limit.")
 	}
+
 	// Hide the route of the relaying request, because the router would continue from it.
 	ctx = context.WithValue(context.WithValue(ctx, chi.RouteCtxKey, nil), relayedCallerKey{}, q.User)
 	r, err := http.NewRequestWithContext(ctx, q.Method, q.Target, bytes.NewReader(q.Body))
 	if err != nil {
 		return badParameter("path", "The path is not valid.")
 	}
+
 	r.RemoteAddr = q.From
 	if len(q.Body) > 0 {
 		r.Header.Set("Content-Type", "application/json")
 	}
+
 	s.router.ServeHTTP(w, r)
 	if w.overflowed {
-		return &problem{kind: &kindPrecondition, detail: fmt.Sprintf("The response is larger than %d MiB, and cannot be relayed. Request it from %s directly.", MaxRelayResponseBytes>>20, s.opts.Name)}
+		return &problem{
+			kind: &kindPrecondition,
+			detail: fmt.Sprintf(
+				"The response is larger than %d MiB, and cannot be relayed. Request it from %s directly.",
+				MaxRelayResponseBytes>>20, s.opts.Name),
+		}
 	}
+
 	return nil
 }
 

@@ -38,13 +38,16 @@ func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	ctx, cancel := context.WithTimeout(r.Context(), reportTimeout)
 	defer cancel()
+
 	start := r.Method == http.MethodPost
 	statuses := s.opts.Scrubs.Scrub(ctx, start)
 	m := s.opts.Cluster.Map()
@@ -55,20 +58,31 @@ func (s *Server) scrub(w http.ResponseWriter, r *http.Request) *problem {
 			doc.Unreachable = append(doc.Unreachable, nodeName(m, id))
 			continue
 		}
+
 		member := client.MemberScrub{
-			Node: nodeName(m, id), Pass: st.Pass, Running: st.Running, BytesDone: st.BytesDone, BytesTotal: st.BytesTotal,
-			DamagedFiles: st.DamagedFiles, Error: st.Error, Repairing: st.Repairing, KeysLost: st.KeysLost,
+			Node:         nodeName(m, id),
+			Pass:         st.Pass,
+			Running:      st.Running,
+			BytesDone:    st.BytesDone,
+			BytesTotal:   st.BytesTotal,
+			DamagedFiles: st.DamagedFiles,
+			Error:        st.Error,
+			Repairing:    st.Repairing,
+			KeysLost:     st.KeysLost,
 		}
+
 		if st.Age > 0 {
 			member.VerifiedSecondsAgo = seconds(st.Age)
 		}
 		doc.Members = append(doc.Members, member)
 	}
+
 	slices.SortFunc(doc.Members, func(a, b client.MemberScrub) int { return strings.Compare(a.Node, b.Node) })
 	slices.Sort(doc.Unreachable)
 	if !start {
 		return respondNoStore(w, doc)
 	}
+
 	s.recordAction(r, "started a scrub")
 	w.Header()["Cache-Control"] = noStore
 	writeJSON(w, http.StatusAccepted, doc)

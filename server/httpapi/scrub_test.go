@@ -30,6 +30,7 @@ func TestScrub(t *testing.T) {
 		`{"node":"n1","pass":1,"running":true,"bytes_done":2,"bytes_total":3,"damaged_files":0,"repairing":false,"keys_lost":false,"verified_seconds_ago":null},` +
 		`{"node":"n3","pass":4,"running":false,"bytes_done":0,"bytes_total":0,"damaged_files":1,"error":"denied","repairing":true,"keys_lost":true,"verified_seconds_ago":60}],` +
 		`"unreachable":["n2"]}`
+
 	f.do("GET", "/v1/scrub", "").want(200).wantBody(body)
 	f.do("HEAD", "/v1/scrub", "").want(200)
 	f.do("POST", "/v1/scrub", "").want(202).wantBody(body)
@@ -39,7 +40,14 @@ func TestScrub(t *testing.T) {
 }
 
 func TestConvergenceReportsTheOldestScrub(t *testing.T) {
-	c := &fakeConvergence{t: t, reports: map[ring.NodeID]antientropy.Report{nodeID(1): {ScrubAge: time.Hour}, nodeID(2): {ScrubAge: time.Minute}}}
+	c := &fakeConvergence{
+		t: t,
+		reports: map[ring.NodeID]antientropy.Report{
+			nodeID(1): {ScrubAge: time.Hour},
+			nodeID(2): {ScrubAge: time.Minute},
+		},
+	}
+
 	f := serve(t, func(o *Options) { o.Convergence = c })
 	f.cluster.m, f.cluster.view = trio(t)
 	var doc client.Convergence
@@ -47,6 +55,7 @@ func TestConvergenceReportsTheOldestScrub(t *testing.T) {
 	if doc.VerifiedSecondsAgo == nil || *doc.VerifiedSecondsAgo != 3600 {
 		t.Errorf("got %+v, want an hour", doc)
 	}
+
 	c.reports[nodeID(3)] = antientropy.Report{}
 	f.do("GET", "/v1/convergence", "").want(200).decode(&doc)
 	if doc.VerifiedSecondsAgo != nil {

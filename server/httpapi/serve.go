@@ -70,28 +70,38 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		// Let the router handle "OPTIONS *" like any other OPTIONS request.
 		DisableGeneralOptionsHandler: true,
 	}
+
 	s.workers.Open()
 	defer s.workers.Close()
+
 	serving, ended := context.WithCancel(context.WithoutCancel(ctx))
 	stopped := make(chan error, 1)
 	limited := newLimitedListener(ln, s)
 	go func() { stopped <- s.stopAfter(ctx, serving, srv, limited) }()
+
 	ln = limited
 	if s.opts.Guard.Certs() != nil {
 		// A stream's write deadline takes effect by sending a frame, so only WriteByteTimeout ends
 		// a response to a client that has stopped reading from its connection.
-		srv.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 16 << 10, WriteByteTimeout: stallTimeout}
+		srv.HTTP2 = &http.HTTP2Config{
+			MaxConcurrentStreams: maxStreams,
+			MaxReadFrameSize:     16 << 10,
+			WriteByteTimeout:     stallTimeout,
+		}
+
 		secure := newTLSListener(limited)
 		var accepting sync.WaitGroup
 		accepting.Go(secure.run)
 		defer accepting.Wait()
 		ln = secure
 	}
+
 	err := srv.Serve(ln)
 	if limited.closed.Load() {
 		defer ended()
 		return <-stopped
 	}
+
 	ended()
 	<-stopped
 	return fmt.Errorf("serve HTTP: %w", err)
@@ -107,9 +117,11 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 	case <-serving.Done():
 		return nil
 	}
+
 	s.keepAlive.Store(s.opts.DrainDelay == 0)
 	s.stopping.Store(true)
 	s.endStreams()
+
 	for _, pause := range []time.Duration{s.opts.DrainDelay, reconnectTime} {
 		select {
 		case <-time.After(pause):
@@ -118,8 +130,10 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 			return nil
 		}
 	}
+
 	err := limited.closeWithBacklog()
 	s.keepAlive.Store(false)
+
 	// Ending the waits any earlier would only make their clients wait at this node again.
 	close(s.endWaits)
 	if closeErr := s.awaitConns(srv); closeErr != nil {
@@ -128,6 +142,7 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 	if err != nil {
 		return fmt.Errorf("shut down HTTP server: %w", err)
 	}
+
 	return nil
 }
 
@@ -136,16 +151,20 @@ func (s *Server) stopAfter(ctx, serving context.Context, srv *http.Server, limit
 func (s *Server) awaitConns(srv *http.Server) error {
 	poll := time.NewTicker(quietPoll)
 	defer poll.Stop()
+
 	grace := time.NewTimer(s.opts.ShutdownGrace)
 	defer grace.Stop()
+
 	for s.open.closeQuiet(time.Now()) > 0 || s.admission.requests.Load() > 0 {
 		select {
 		case <-poll.C:
 		case <-grace.C:
-			s.opts.Logger.Warn("closing connections that are still busy after the shutdown grace period", "inflight", s.admission.requests.Load())
+			s.opts.Logger.Warn("closing connections that are still busy after the shutdown grace period",
+				"inflight", s.admission.requests.Load())
 			return srv.Close()
 		}
 	}
+
 	return nil
 }
 
@@ -197,6 +216,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		s, c := l.server, &servedConn{Conn: nc}
 		idle, ok := s.open.enter(c, s.opts.MaxConnections, time.Now())
 		if idle != nil {
@@ -220,10 +240,12 @@ func (l *limitedListener) next() (net.Conn, error) {
 	if err == nil || !l.closed.Load() {
 		return c, err
 	}
+
 	<-l.ready
 	if len(l.backlog) == 0 {
 		return nil, err
 	}
+
 	c, l.backlog = l.backlog[0], l.backlog[1:]
 	return c, nil
 }
@@ -338,6 +360,7 @@ type openConns struct {
 func (o *openConns) enter(c *servedConn, limit int, now time.Time) (idle *servedConn, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if int(o.count.Load())-o.overLimit < limit {
 		return nil, true
 	}
@@ -345,6 +368,7 @@ func (o *openConns) enter(c *servedConn, limit int, now time.Time) (idle *served
 		o.leaveIdle(idle)
 		return idle, true
 	}
+
 	c.overLimit = true
 	return nil, o.overLimit < maxOverLimit
 }
@@ -361,6 +385,7 @@ func (o *openConns) longestIdle(now time.Time) *servedConn {
 		}
 		scanned++
 	}
+
 	return nil
 }
 
@@ -376,6 +401,7 @@ func (o *openConns) trackState(nc net.Conn, state http.ConnState) {
 	c := unwrapConn(nc)
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	switch state {
 	case http.StateNew:
 		if c.counted {
@@ -412,6 +438,7 @@ func (o *openConns) trackState(nc net.Conn, state http.ConnState) {
 func (o *openConns) closeQuiet(now time.Time) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	for e := o.idle.Front(); e != nil; e = e.Next() {
 		if c := e.Value.(*servedConn); !c.active && c.isQuiet(now) {
 			_ = c.Close() // The goroutine that reads from c sees the error and cleans up.

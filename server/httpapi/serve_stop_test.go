@@ -65,35 +65,48 @@ func stopUnderLoad(t *testing.T, delay time.Duration) {
 	t.Helper()
 	cluster := &staticCluster{}
 	cluster.set(t, testMap())
-	s, err := New(withDependencies(t, Options{KV: unevenKV{&memoryKV{now: time.Now, objects: map[string]object.Object{}}}, Cluster: cluster, DrainDelay: delay, Logger: slog.New(slog.DiscardHandler)}))
+
+	s, err := New(withDependencies(t, Options{
+		KV:         unevenKV{&memoryKV{now: time.Now, objects: map[string]object.Object{}}},
+		Cluster:    cluster,
+		DrainDelay: delay,
+		Logger:     slog.New(slog.DiscardHandler),
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
+
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(ctx, ln) }()
 	const callers = 12
 	var warm, calling sync.WaitGroup
 	warm.Add(callers)
+
 	for i := range callers {
 		calling.Go(func() {
-			n, err := callUntilRefused(ln.Addr().String(), time.Duration(i%3)*time.Millisecond, sync.OnceFunc(warm.Done))
+			n, err := callUntilRefused(ln.Addr().String(),
+				time.Duration(i%3)*time.Millisecond, sync.OnceFunc(warm.Done))
 			if !errors.Is(err, syscall.ECONNREFUSED) {
 				t.Errorf("after %d answers: %v", n, err)
 			}
 		})
 	}
+
 	warm.Wait()
 	start := time.Now()
 	stop()
 	if err := <-served; err != nil {
 		t.Errorf("Serve: %v", err)
 	}
+
 	calling.Wait()
 	if took := time.Since(start); took > s.opts.ShutdownGrace {
 		t.Errorf("stopping took %v, so a connection was closed by force", took)
@@ -106,22 +119,27 @@ func callUntilRefused(addr string, pause time.Duration, warm func()) (answers in
 	defer warm()
 	transport := &http.Transport{}
 	defer transport.CloseIdleConnections()
+
 	for ; ; answers++ {
 		if answers == 10 {
 			warm()
 		}
+
 		method, body := http.MethodGet, ""
 		if answers%2 == 0 {
 			method, body = http.MethodPut, "value"
 		}
+
 		req, err := http.NewRequest(method, fmt.Sprint("http://", addr, testKey, answers), strings.NewReader(body))
 		if err != nil {
 			return answers, err
 		}
+
 		resp, err := transport.RoundTrip(req)
 		if err != nil {
 			return answers, err
 		}
+
 		_, err = io.Copy(io.Discard, resp.Body)
 		_ = resp.Body.Close()
 		if err != nil {
@@ -157,6 +175,7 @@ func (k kept) ask(rest string, last bool) {
 	if _, err := io.WriteString(k, rest); err != nil {
 		k.t.Fatal(err)
 	}
+
 	resp, err := http.ReadResponse(k.r, nil)
 	if err != nil {
 		k.t.Fatal(err)
@@ -185,9 +204,11 @@ func TestQuietConnections(t *testing.T) {
 		slow := keep(t, p)
 		again := keep(t, p)
 		unused := keep(t, p)
+
 		for _, k := range []kept{quiet, late, slow, again} {
 			k.ask(probe, false)
 		}
+
 		time.Sleep(time.Minute)
 		start := time.Now()
 		stop()
@@ -201,17 +222,20 @@ func TestQuietConnections(t *testing.T) {
 		if _, err := io.WriteString(slow, probe[:len(probe)/2]); err != nil {
 			t.Fatal(err)
 		}
+
 		again.ask(probe, true)
 		again.end()
 		time.Sleep(quietTime - 2*quietPoll)
 		late.ask(probe, true)
 		late.end()
+
 		for _, k := range []kept{quiet, unused} {
 			took := k.end().Sub(start)
 			if took < reconnectTime+quietTime || took > reconnectTime+quietTime+2*quietPoll {
 				t.Errorf("a quiet connection was closed after %v", took)
 			}
 		}
+
 		time.Sleep(2 * quietTime)
 		slow.ask(probe[len(probe)/2:], true)
 		slow.end()
@@ -244,21 +268,25 @@ func TestInputIsSeenBeforeItIsRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
+
 	mine, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer mine.Close()
+
 	theirs, err := ln.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer theirs.Close()
+
 	c := &servedConn{Conn: theirs}
 	now := time.Now()
 	if c.isQuiet(now) || c.isQuiet(now.Add(quietTime-1)) || !c.isQuiet(now.Add(quietTime)) {
 		t.Error("a connection is quiet after quietTime, and not before")
 	}
+
 	if _, err := io.WriteString(mine, "x"); err != nil {
 		t.Fatal(err)
 	}
@@ -280,14 +308,17 @@ func TestBacklogIsAccepted(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		skiptest.Missing(t, "a Unix system, where a node drains the listen backlog")
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := New(withDependencies(t, Options{KV: &memoryKV{}, Cluster: &staticCluster{}, MaxConnections: 100}))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	limited := newLimitedListener(ln, s)
 	const callers = 3
 	for range callers {
@@ -300,12 +331,14 @@ func TestBacklogIsAccepted(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := limited.closeWithBacklog(); err != nil {
 		t.Error(err)
 	}
 	if _, err := net.Dial("tcp", ln.Addr().String()); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a later connection: %v", err)
 	}
+
 	for range callers {
 		conn, err := limited.Accept()
 		if err != nil {
@@ -317,6 +350,7 @@ func TestBacklogIsAccepted(t *testing.T) {
 			t.Errorf("%q, %v", b, err)
 		}
 	}
+
 	if _, err := limited.Accept(); err == nil {
 		t.Error("an extra connection was accepted")
 	}

@@ -40,14 +40,17 @@ func TestMaxConnections(t *testing.T) {
 		}
 		f.receive(bufio.NewReader(c), probe).want(200).wantClose(false)
 	}
+
 	var kept []net.Conn
 	for i := range 3 {
 		c := f.dial()
 		defer c.Close()
 		ask(c)
 		kept = append(kept, c)
-		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == i+1 }) // in this order
+		// in this order
+		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == i+1 })
 	}
+
 	ask(kept[0])
 	waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == 3 })
 	for i, first := range []int{1, 2, 0} {
@@ -61,6 +64,7 @@ func TestMaxConnections(t *testing.T) {
 		ask(c)
 		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == 3 })
 	}
+
 	if n := testutil.ToFloat64(f.server.metrics.idleClosed); n != 3 {
 		t.Errorf("%v idle connections were counted as closed", n)
 	}
@@ -86,6 +90,7 @@ func TestTooManyBusyConnections(t *testing.T) {
 		go func() { ended <- f.do("GET", testKey+"?timeout=1m", "").status }()
 		<-kv.entered
 	}
+
 	for range 2 * maxOverLimit {
 		conn := f.dial()
 		if _, err := io.WriteString(conn, "GET "+testKey+" HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
@@ -96,11 +101,13 @@ func TestTooManyBusyConnections(t *testing.T) {
 		a.wantHeader("Retry-After", "1").wantClose(true)
 		conn.Close()
 	}
+
 	f.do("PUT", testKey, strings.Repeat("x", 300_000)).wantProblem(503, "overloaded", "Nothing was written")
 	f.raw(probe).want(200).wantClose(true)
 	if n := testutil.ToFloat64(f.server.metrics.rejected[limitConnections]); n != 2*maxOverLimit+2 {
 		t.Errorf("%v refusals are counted", n)
 	}
+
 	close(kv.leave)
 	for range 2 {
 		if status := <-ended; status != 404 {
@@ -124,14 +131,17 @@ func TestIncompleteHeadersAreEvicted(t *testing.T) {
 			}
 			slow = append(slow, k)
 		}
+
 		synctest.Wait()
 		keep(t, p).ask(probe, true) // This is a surplus connection, because the others may only be slow.
 		time.Sleep(slowHeader)
+
 		for _, k := range slow {
 			if _, err := io.WriteString(k, "x"); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		for _, k := range slow {
 			next := keep(t, p)
 			next.ask(probe, false)
@@ -140,10 +150,12 @@ func TestIncompleteHeadersAreEvicted(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		synctest.Wait()
 		for range maxOverLimit {
 			keep(t, p)
 		}
+
 		keep(t, p).end()
 		stop()
 		if err := <-served; err != nil {
@@ -158,6 +170,7 @@ func TestDraining(t *testing.T) {
 	f := serve(t, func(o *Options) { o.Draining = draining.Load })
 	conn := f.dial()
 	defer conn.Close()
+
 	r := bufio.NewReader(conn)
 	ask := func(method, target string) *answer {
 		t.Helper()
@@ -167,6 +180,7 @@ func TestDraining(t *testing.T) {
 		}
 		return f.receive(r, request)
 	}
+
 	ask("PUT", testKey).want(204).wantClose(false)
 	ask("GET", "/readyz").want(200).wantClose(false)
 	draining.Store(true)
@@ -174,10 +188,13 @@ func TestDraining(t *testing.T) {
 	if n, err := conn.Read(make([]byte, 1)); n != 0 || err != io.EOF {
 		t.Errorf("the connection is still there: %d %v", n, err)
 	}
+
 	for _, target := range []string{testKey, "/healthz", "/v1/ring"} {
 		f.raw("GET " + target + " HTTP/1.1\r\nHost: x\r\n\r\n").want(200).wantClose(true)
 	}
-	f.raw("PUT " + testKey + " HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n" + withContext(a.context()) + "\r\n\r\nv").want(204).wantClose(true)
+
+	f.raw("PUT " + testKey + " HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n" + withContext(a.context()) + "\r\n\r\nv").
+		want(204).wantClose(true)
 	ready := f.raw("GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
 	ready.wantProblem(503, "not-ready", "stopping")
 	ready.wantClose(true)
@@ -225,10 +242,12 @@ func bubble(t *testing.T, o Options) (p *pipes, stop func(), served <-chan error
 	cluster.set(t, testMap())
 	o.Cluster = cluster
 	o.Logger = slog.New(slog.DiscardHandler)
+
 	s, err := New(withDependencies(t, o))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p = newPipes()
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -244,6 +263,7 @@ func TestDrainDelay(t *testing.T) {
 		client := &http.Client{Transport: &http.Transport{
 			DialContext: func(context.Context, string, string) (net.Conn, error) { return p.dial() },
 		}}
+
 		ask := func(path string) (int, bool) {
 			t.Helper()
 			resp, err := client.Get("http://node" + path)
@@ -253,9 +273,11 @@ func TestDrainDelay(t *testing.T) {
 			_ = resp.Body.Close()
 			return resp.StatusCode, resp.Close
 		}
+
 		if status, last := ask("/readyz"); status != 200 || last {
 			t.Errorf("before: %d, %v", status, last)
 		}
+
 		start := time.Now()
 		stop()
 		synctest.Wait()
@@ -269,6 +291,7 @@ func TestDrainDelay(t *testing.T) {
 		if err := <-served; err != nil {
 			t.Error(err)
 		}
+
 		if took := time.Since(start); took < 3*time.Second || took > 4*time.Second {
 			t.Errorf("it took %v", took)
 		}
@@ -288,6 +311,7 @@ func TestSlowBody(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		start := time.Now()
 		sent := make(chan int)
 		go func() {
@@ -299,6 +323,7 @@ func TestSlowBody(t *testing.T) {
 			}
 			sent <- n
 		}()
+
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			t.Fatal(err)
@@ -306,10 +331,12 @@ func TestSlowBody(t *testing.T) {
 		if took := time.Since(start); resp.StatusCode != 400 || took != readTimeout || !resp.Close {
 			t.Errorf("answered %d after %v, the connection closed: %v", resp.StatusCode, took, resp.Close)
 		}
+
 		_ = conn.Close()
 		if n := <-sent; n > 61 || kv.calls() != 0 {
 			t.Errorf("%d bytes were taken, and the KV called %d times", n, kv.calls())
 		}
+
 		stop()
 		if err := <-served; err != nil {
 			t.Error(err)

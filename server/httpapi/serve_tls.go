@@ -37,7 +37,11 @@ type acceptResult struct {
 }
 
 func newTLSListener(inner *limitedListener) *tlsListener {
-	l := &tlsListener{limitedListener: inner, config: inner.server.opts.Guard.Certs().ClientPort("h2", "http/1.1"), accepted: make(chan acceptResult)}
+	l := &tlsListener{
+		limitedListener: inner,
+		config:          inner.server.opts.Guard.Certs().ClientPort("h2", "http/1.1"),
+		accepted:        make(chan acceptResult),
+	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
@@ -62,6 +66,7 @@ func (l *tlsListener) Close() error {
 func (l *tlsListener) run() {
 	var handshakes sync.WaitGroup
 	defer handshakes.Wait()
+
 	for l.ctx.Err() == nil {
 		nc, err := l.limitedListener.Accept()
 		if err != nil {
@@ -73,9 +78,11 @@ func (l *tlsListener) run() {
 			l.deliver(acceptResult{err: err})
 			continue
 		}
+
 		c := nc.(*servedConn)
 		c.unauthenticated.Store(true)
 		l.server.open.trackState(c, http.StateNew)
+
 		handshakes.Go(func() {
 			if conn, err := l.handshake(c); err != nil || !l.deliver(acceptResult{conn: conn}) {
 				_ = c.Close()
@@ -101,6 +108,7 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 	if err := c.SetDeadline(time.Now().Add(readHeaderTimeout)); err != nil {
 		return nil, err
 	}
+
 	sniffed, err := certs.Sniff(c)
 	if err != nil {
 		return nil, err
@@ -108,6 +116,7 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 	if !sniffed.TLS {
 		return sniffed, c.SetDeadline(time.Time{})
 	}
+
 	conn := tls.Server(sniffed, l.config)
 	guard := l.server.opts.Guard
 	if err := conn.Handshake(); err != nil {
@@ -117,6 +126,7 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 		}
 		return nil, err
 	}
+
 	state := conn.ConnectionState()
 	c.certificate = guard.Certs().Peer(state)
 	c.handshakeTime = time.Now()
@@ -125,6 +135,7 @@ func (l *tlsListener) handshake(c *servedConn) (net.Conn, error) {
 	if c.multiplexed {
 		return conn, c.SetDeadline(time.Time{})
 	}
+
 	return newHTTP1Conn(conn), c.SetDeadline(time.Time{})
 }
 
@@ -159,6 +170,7 @@ func (c *http1Conn) Read(b []byte) (int, error) {
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
+
 	return c.Conn.Read(b)
 }
 
@@ -168,6 +180,7 @@ func (c *http1Conn) SetReadDeadline(t time.Time) error {
 	case <-c.expired:
 	default:
 	}
+
 	if !t.IsZero() && time.Until(t) < 0 {
 		sleep.Wake(c.expired)
 	}
@@ -203,17 +216,21 @@ func (s *Server) limitAnonymous(w *recorder, r *http.Request) {
 	if s.opts.Guard.Certs() == nil {
 		return
 	}
-	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(anonymousTimeout)) // This fails only if the client has disconnected.
+
+	// This fails only if the client has disconnected.
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(anonymousTimeout))
 	if r.ProtoMajor < 2 {
 		// HTTP/1 has one request per connection, so MaxConnections is a sufficient limit.
 		return
 	}
+
 	size := int64(streamBytes + len(r.RequestURI))
 	for name, values := range r.Header {
 		for _, value := range values {
 			size += int64(len(name) + len(value) + 32) // RFC 9113, section 6.5.2
 		}
 	}
+
 	if s.anonymousBytes.Add(size) > maxAnonymousBytes {
 		s.anonymousBytes.Add(-size)
 		w.status = http.StatusServiceUnavailable
@@ -252,6 +269,7 @@ func (s *Server) recordAuthResult(w http.ResponseWriter, r *http.Request, by aut
 	if by == auth.ByCertificate && (!accepted || time.Since(c.handshakeTime) > certificateAge) {
 		w.Header()["Connection"] = closeConnection
 	}
+
 	if accepted && c.unauthenticated.Load() {
 		s.open.mu.Lock()
 		defer s.open.mu.Unlock()

@@ -33,6 +33,7 @@ func TestFastRequestSkipsDisconnectCheck(t *testing.T) {
 		ca := certstest.New(t)
 		near, far := net.Pipe()
 		defer near.Close()
+
 		socket := &countedConn{Conn: near}
 		conn := newHTTP1Conn(tls.Server(socket, ca.Node("n1", certs.Require).ClientPort()))
 		go func() {
@@ -40,6 +41,7 @@ func TestFastRequestSkipsDisconnectCheck(t *testing.T) {
 			go func() { _, _ = io.Copy(io.Discard, client) }()
 			_, _ = client.Write([]byte("x"))
 		}()
+
 		if err := conn.Handshake(); err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +63,9 @@ func TestFastRequestSkipsDisconnectCheck(t *testing.T) {
 
 func TestHTTP1OverTLS(t *testing.T) {
 	s := secure(t, certs.Require)
-	request := "GET /v1/buckets/b/keys/k?timeout=50s HTTP/1.1\r\nHost: x\r\n" + s.user("reader", time.Hour, "read b") + "\r\n\r\n"
+	request := "GET /v1/buckets/b/keys/k?timeout=50s HTTP/1.1\r\nHost: x\r\n" +
+		s.user("reader", time.Hour, "read b") + "\r\n\r\n"
+
 	started := make(chan struct{})
 	ended := make(chan error, 1)
 	s.kv.onGet = func(ctx context.Context, _ coordinator.GetRequest) (coordinator.GetResult, error) {
@@ -72,10 +76,12 @@ func TestHTTP1OverTLS(t *testing.T) {
 		}
 		return coordinator.GetResult{Required: 2, Received: 2}, ctx.Err()
 	}
+
 	conn := tls.Client(s.dial(), s.ca.Client(""))
 	if _, err := io.WriteString(conn, request+request+request); err != nil {
 		t.Fatal(err)
 	}
+
 	in := bufio.NewReader(conn)
 	s.receive(in, request).want(404)
 	s.receive(in, request).want(404)

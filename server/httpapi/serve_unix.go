@@ -15,10 +15,12 @@ func hasInput(c net.Conn) (has bool) {
 	if !ok {
 		return false
 	}
+
 	raw, err := s.SyscallConn()
 	if err != nil {
 		return false
 	}
+
 	err = raw.Control(func(fd uintptr) {
 		n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		has = err == nil && n > 0
@@ -34,21 +36,25 @@ func acceptBacklog(ln net.Listener) (waiting []net.Conn) {
 	if !ok {
 		return nil
 	}
+
 	raw, err := s.SyscallConn()
 	if err != nil {
 		return nil
 	}
+
 	var fds []int
 	_ = raw.Control(func(listener uintptr) { // An error means that ln is already closed.
 		fds = acceptAll(int(listener))
 		// Some systems do not support shutdown on a listener. The caller closes it soon anyway.
 		_ = syscall.Shutdown(int(listener), syscall.SHUT_RD)
 	})
+
 	for _, fd := range fds {
 		if c, err := connOf(fd); err == nil {
 			waiting = append(waiting, c)
 		}
 	}
+
 	return waiting
 }
 

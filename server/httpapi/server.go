@@ -52,7 +52,15 @@ func New(o Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{opts: o, router: chi.NewRouter(), fanOuts: make(chan struct{}, maxFanOuts), listings: make(chan struct{}, maxListings), endWaits: make(chan struct{})}
+
+	s := &Server{
+		opts:     o,
+		router:   chi.NewRouter(),
+		fanOuts:  make(chan struct{}, maxFanOuts),
+		listings: make(chan struct{}, maxListings),
+		endWaits: make(chan struct{}),
+	}
+
 	s.streams, s.endStreams = context.WithCancel(context.Background())
 	s.admission.maxRequests = int64(o.MaxInflight)
 	s.admission.maxBytes = o.MaxInflightBytes
@@ -60,6 +68,7 @@ func New(o Options) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("register HTTP metrics: %w", err)
 	}
+
 	s.routes()
 	return s, nil
 }
@@ -91,9 +100,11 @@ func (s *Server) routes() {
 	s.get("/v1/cluster", s.admin(forOperators, s.getCluster))
 	s.get("/v1/cluster/plan", s.adminRepeated(forOperators, s.getPlan, planParams...))
 	s.get("/v1/cluster/safe-to-stop", s.admin(forOperators, s.getSafety, "node"))
+
 	for _, kind := range []ChangeKind{ChangeLeave, ChangeRemove, ChangeReplace} {
 		s.router.Post("/v1/cluster/"+string(kind), s.admin(forAdmins, s.changeMembers(kind)))
 	}
+
 	s.router.Post("/v1/cluster/accept-loss", s.admin(forAdmins, s.acceptLoss))
 	s.router.Post("/v1/cluster/relay", s.admin(forOperators, s.relay, "node", "method", "path"))
 	s.get("/v1/node", s.admin(forOperators, s.getHost))
@@ -168,6 +179,7 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 				s.handlePanic(rec, r, v)
 			}
 		}()
+
 		s.maybeCloseConnection(w, r)
 		r = withAdminRequest(r)
 		p := s.authorize(w, r, rule)
@@ -180,6 +192,7 @@ func (s *Server) wrapAdmin(rule accessRule, h adminHandler, check func(query str
 		if p == nil {
 			p = h(rec, r)
 		}
+
 		if !rule.public {
 			s.audit(r, p)
 		}
@@ -226,6 +239,7 @@ func (s *Server) handlePanic(w *recorder, r *http.Request, v any) {
 	if v == http.ErrAbortHandler {
 		panic(v)
 	}
+
 	s.reportPanic(r, v)
 	if w.status != 0 {
 		panic(http.ErrAbortHandler)
@@ -236,7 +250,8 @@ func (s *Server) handlePanic(w *recorder, r *http.Request, v any) {
 func (s *Server) reportPanic(r *http.Request, v any) {
 	s.metrics.panics.Inc()
 	s.metrics.traffic[traffic.Panics].Add(1)
-	s.opts.Logger.Error("panic while serving request", "method", r.Method, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+	s.opts.Logger.Error("panic while serving request",
+		"method", r.Method, "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 }
 
 func internalProblem() *problem {
@@ -252,7 +267,10 @@ func getConsole(w http.ResponseWriter, r *http.Request) *problem {
 }
 
 func noSuchRoute(http.ResponseWriter, *http.Request) *problem {
-	return &problem{kind: &kindNoRoute, detail: "Unknown path. Keys are at /v1/buckets/{bucket}/keys/{key}, and /openapi.yaml lists all routes."}
+	return &problem{
+		kind:   &kindNoRoute,
+		detail: "Unknown path. Keys are at /v1/buckets/{bucket}/keys/{key}, and /openapi.yaml lists all routes.",
+	}
 }
 
 // unrouted handles requests that match no route: OPTIONS requests, unknown paths and unsupported
@@ -263,10 +281,12 @@ func (s *Server) unrouted(w http.ResponseWriter, r *http.Request) *problem {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
+
 	allowed := s.allowedMethods(r)
 	if len(allowed) == 0 {
 		return noSuchRoute(w, r)
 	}
+
 	list := strings.Join(allowed, ", ")
 	w.Header().Set("Allow", list)
 	if r.Method != http.MethodOptions {
@@ -277,6 +297,7 @@ func (s *Server) unrouted(w http.ResponseWriter, r *http.Request) *problem {
 			return &problem{kind: &kindNotReady, detail: errorText(err)}
 		}
 	}
+
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -292,13 +313,19 @@ func (s *Server) allowedMethods(r *http.Request) (methods []string) {
 	if r.URL.RawPath != "" {
 		path = r.URL.RawPath
 	}
+
 	serverWide := r.Method == http.MethodOptions && path == "*"
-	for _, m := range []string{http.MethodDelete, http.MethodGet, http.MethodHead, http.MethodPatch, http.MethodPost, http.MethodPut} {
+	for _, m := range []string{
+		http.MethodDelete, http.MethodGet, http.MethodHead, http.MethodPatch, http.MethodPost, http.MethodPut,
+	} {
 		route := chi.NewRouteContext()
-		if serverWide || s.router.Match(route, m, path) && (m != http.MethodPost || route.RoutePattern() != keyRoute || isAdd(path)) {
+		if serverWide ||
+			s.router.Match(route, m, path) &&
+				(m != http.MethodPost || route.RoutePattern() != keyRoute || isAdd(path)) {
 			methods = append(methods, m)
 		}
 	}
+
 	if len(methods) > 0 {
 		methods = append(methods, http.MethodOptions)
 		slices.Sort(methods)

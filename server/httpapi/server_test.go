@@ -26,6 +26,7 @@ func TestProbes(t *testing.T) {
 	f := serve(t, func(o *Options) {
 		o.Ready = func() error { return ready }
 	})
+
 	f.do("GET", "/healthz", "").want(200).wantBody(`{"status":"ok","node":"n1","version":"test"}`)
 	f.do("GET", "/readyz", "").want(200).wantBody(`{"status":"ready","node":"n1","version":"test"}`)
 	f.do("HEAD", "/readyz", "").want(200)
@@ -47,8 +48,10 @@ func TestOverload(t *testing.T) {
 		o.Gatherer = reg
 		o.KV = gate{o.KV.(*memoryKV), entered, leave}
 	})
+
 	open := sync.OnceFunc(func() { close(leave) })
 	t.Cleanup(open)
+
 	done := make(chan int, 2)
 	for range 2 {
 		go func() {
@@ -61,25 +64,32 @@ func TestOverload(t *testing.T) {
 			done <- resp.StatusCode
 		}()
 	}
+
 	<-entered
 	<-entered
 	conn := f.dial()
 	defer conn.Close()
+
 	request := "PUT " + testKey + " HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n"
 	if _, err := io.WriteString(conn, request); err != nil {
 		t.Fatal(err)
 	}
+
 	a := f.receive(bufio.NewReader(conn), request)
 	doc := a.wantProblem(503, "overloaded", "2 concurrent requests", "Nothing was written")
 	if doc["maybe_applied"] != false {
 		t.Errorf("%v", doc)
 	}
 	a.wantHeader("Retry-After", "1")
+
 	f.do("GET", "/healthz", "").want(200) // Probes and metrics are exempt from the limit.
-	if body := f.do("GET", "/metrics", "").want(200).body; !strings.Contains(string(body), "\nstarling_http_inflight_requests 2\n") ||
+	if body := f.do("GET", "/metrics", "").want(200).body; !strings.Contains(
+		string(body), "\nstarling_http_inflight_requests 2\n",
+	) ||
 		!strings.Contains(string(body), "\nstarling_http_refused_total{bound=\"requests\"} 1\n") {
 		t.Errorf("metrics:\n%s", body)
 	}
+
 	open()
 	for range 2 {
 		if status := <-done; status != 404 {
@@ -110,25 +120,30 @@ func TestPanics(t *testing.T) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		o.Ready = func() error { panic("no health") }
 	})
+
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) { panic("kv on fire") }
 	f.do("PUT", testKey, "v").wantProblem(500, "internal")
 	f.do("GET", "/readyz", "").wantProblem(500, "internal")
 	f.do("GET", testKey, "").want(404)
+
 	for _, words := range []string{"kv on fire", "no health", "write.go"} {
 		if !strings.Contains(log.String(), words) {
 			t.Errorf("the log does not have %q:\n%s", words, log.String())
 		}
 	}
+
 	if n := testutil.ToFloat64(f.server.metrics.panics); n != 2 {
 		t.Errorf("%v panics were counted", n)
 	}
 	if n := f.server.admission.requests.Load(); n != 0 {
 		t.Errorf("%d requests are in flight", n)
 	}
+
 	f.server.router.Get("/half", f.server.admin(forAnyone, func(w http.ResponseWriter, _ *http.Request) *problem {
 		_, _ = io.WriteString(w, "half")
 		panic("in the middle")
 	}))
+
 	resp, err := http.Get("http://" + f.addr + "/half")
 	if err == nil {
 		_, err = io.ReadAll(resp.Body)
@@ -151,6 +166,7 @@ func TestMetrics(t *testing.T) {
 	f.do("GET", testKey+"x", "").want(404)
 	f.do("DELETE", testKey+"?consistency=any", "").want(204)
 	f.do("GET", "/nowhere", "").want(404)
+
 	text := string(f.do("GET", "/metrics", "").want(200).body)
 	for _, line := range []string{
 		`starling_http_requests_total{code="204",consistency="all",op="put"} 1`,
@@ -170,10 +186,18 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("no line %s", line)
 		}
 	}
+
 	if problems, err := testutil.GatherAndLint(reg); err != nil || len(problems) > 0 {
 		t.Errorf("lint: %v %v", problems, err)
 	}
-	f.do("GET", "/metrics", "", "Accept: application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited").want(200)
+
+	f.do(
+		"GET",
+		"/metrics",
+		"",
+		"Accept: application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited",
+	).want(200)
+
 	if _, err := New(withDependencies(t, Options{KV: f.kv, Cluster: f.cluster, Metrics: reg})); err == nil {
 		t.Error("metrics were registered twice")
 	}
@@ -186,20 +210,29 @@ func TestShutdown(t *testing.T) {
 		entered, leave := make(chan struct{}), make(chan struct{})
 		cluster := &staticCluster{}
 		cluster.set(t, testMap())
-		s, err := New(withDependencies(t, Options{KV: gate{kv, entered, leave}, Cluster: cluster, ShutdownGrace: 50 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}))
+
+		s, err := New(withDependencies(t, Options{
+			KV:            gate{kv, entered, leave},
+			Cluster:       cluster,
+			ShutdownGrace: 50 * time.Millisecond,
+			Logger:        slog.New(slog.DiscardHandler),
+		}))
 		if err != nil {
 			t.Fatal(err)
 		}
 		if patient {
 			s.opts.ShutdownGrace = time.Minute
 		}
+
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, stop := context.WithCancel(context.Background())
 		served, got := make(chan error, 1), make(chan error, 1)
 		go func() { served <- s.Serve(ctx, ln) }()
+
 		go func() {
 			resp, err := http.Get("http://" + ln.Addr().String() + testKey)
 			if err == nil {
@@ -207,6 +240,7 @@ func TestShutdown(t *testing.T) {
 			}
 			got <- err
 		}()
+
 		<-entered
 		stop()
 		if patient {
@@ -235,6 +269,7 @@ func TestServeFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ln.Close()
 	if err := f.server.Serve(context.Background(), ln); err == nil {
 		t.Error("no error")
@@ -260,6 +295,7 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%s: no error", name)
 		}
 	}
+
 	s, err := New(withDependencies(t, Options{KV: kv, Cluster: cluster, Self: nodeID(1)}))
 	if err != nil || s.opts.Name != nodeID(1).String() || s.opts.MaxValueBytes != 1<<20 || s.opts.Now == nil {
 		t.Errorf("defaults: %+v %v", s, err)

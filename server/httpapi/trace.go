@@ -44,6 +44,7 @@ func (s *Server) beginSpan(q *keyRequest, parent trace.Parent) *problem {
 	if span := s.opts.Tracer.Begin(q.op.String(), parent, name); span != nil {
 		q.r = q.r.WithContext(trace.With(q.r.Context(), span))
 	}
+
 	return nil
 }
 
@@ -56,6 +57,7 @@ func (q *keyRequest) endSpan() {
 	if q.bucket != "" {
 		span.Set("bucket", strings.Clone(q.bucket)) // Clone the name so that the span does not retain the whole URL.
 	}
+
 	span.Set("consistency", labelName(q.label))
 	span.End(strconv.Itoa(q.status), q.status >= http.StatusInternalServerError)
 }
@@ -77,12 +79,15 @@ func (s *Server) traceNextRequest(w http.ResponseWriter, r *http.Request) *probl
 	if p != nil {
 		return p
 	}
+
 	query := r.URL.Query()
 	traced := opNames[:opAdmin]
 	op := query.Get("op")
 	if query.Has("op") && !slices.Contains(traced, op) {
-		return badParameter("op", fmt.Sprintf("Invalid op=%q: must be one of %s.", truncate(op), strings.Join(traced, ", ")))
+		return badParameter("op",
+			fmt.Sprintf("Invalid op=%q: must be one of %s.", truncate(op), strings.Join(traced, ", ")))
 	}
+
 	s.opts.Tracer.Capture(name, op)
 	w.WriteHeader(http.StatusNoContent)
 	return nil
@@ -93,47 +98,76 @@ func (s *Server) getTrace(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	done, p := s.acquireFanOut()
 	if p != nil {
 		return p
 	}
 	defer done()
+
 	t, ok := s.opts.Tracer.Gather(r.Context(), name)
 	if !ok {
-		return &problem{kind: &kindNoRoute, detail: fmt.Sprintf("This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to trace. PUT this path to trace the next request, or send a request with the %s header.", name, trace.MaxKept, trace.CaptureTimeout.Seconds(), hTrace)}
+		return &problem{
+			kind: &kindNoRoute,
+			detail: fmt.Sprintf(
+				"This node has no trace %q. It keeps the last %d traces, and waits up to %.0f s for a request to "+
+					"trace. PUT this path to trace the next request, or send a request with the %s header.",
+				name, trace.MaxKept, trace.CaptureTimeout.Seconds(), hTrace),
+		}
 	}
+
 	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
 	if err != nil {
 		return authProblem(err)
 	}
+
 	doc := traceDocument(t)
 	for _, span := range doc.Spans {
 		if !grants.AllowsAny(span.Attributes["bucket"]) {
 			delete(span.Attributes, "bucket")
 		}
 	}
+
 	return respondNoStore(w, doc)
 }
 
 func traceDocument(t trace.Trace) client.Trace {
-	doc := client.Trace{State: client.TraceWaiting, Spans: make([]client.Span, len(t.Spans)), Missing: t.Missing, Omitted: t.Omitted}
+	doc := client.Trace{
+		State:   client.TraceWaiting,
+		Spans:   make([]client.Span, len(t.Spans)),
+		Missing: t.Missing,
+		Omitted: t.Omitted,
+	}
+
 	if len(t.Spans) == 0 {
 		return doc
 	}
+
 	doc.State, doc.TraceID = client.TraceComplete, t.ID.String()
 	if t.Running {
 		doc.State = client.TraceRunning
 	}
+
 	const ms = float64(time.Millisecond)
 	for i, r := range t.Spans {
 		attrs := make(map[string]string, len(r.Attrs))
 		for _, a := range r.Attrs {
 			attrs[a.Key] = a.Value
 		}
+
 		doc.Spans[i] = client.Span{
-			ID: r.ID.String(), Parent: r.Parent.String(), Name: r.Name, Node: r.Node, Peer: r.Peer, Outcome: r.Outcome, Failed: r.Failed,
-			StartMS: float64(r.StartNS-t.Spans[0].StartNS) / ms, DurationMS: float64(r.Duration) / ms, Attributes: attrs,
+			ID:         r.ID.String(),
+			Parent:     r.Parent.String(),
+			Name:       r.Name,
+			Node:       r.Node,
+			Peer:       r.Peer,
+			Outcome:    r.Outcome,
+			Failed:     r.Failed,
+			StartMS:    float64(r.StartNS-t.Spans[0].StartNS) / ms,
+			DurationMS: float64(r.Duration) / ms,
+			Attributes: attrs,
 		}
 	}
+
 	return doc
 }

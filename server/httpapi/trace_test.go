@@ -12,6 +12,7 @@ func TestTraceNextRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f := serve(t, func(o *Options) { o.Tracer = tracer })
 	f.do("GET", "/v1/trace/next", "").wantProblem(404, "no-such-resource", hTrace)
 	f.do("GET", "/v1/trace/a,b", "").wantProblem(400, "bad-parameter")
@@ -25,10 +26,12 @@ func TestTraceNextRequest(t *testing.T) {
 	if doc.State != client.TraceWaiting {
 		t.Errorf("before the put: %+v", doc)
 	}
+
 	const id, parent = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 	f.do("PUT", testKey, "v", "Traceparent: 00-"+id+"-"+parent+"-00").want(204)
 	f.do("GET", "/v1/trace/next", "").want(200).decode(&doc)
-	if doc.State != client.TraceComplete || doc.TraceID != id || doc.Spans[0].Parent != parent || doc.Spans[0].Outcome != "204" {
+	if doc.State != client.TraceComplete || doc.TraceID != id ||
+		doc.Spans[0].Parent != parent || doc.Spans[0].Outcome != "204" {
 		t.Errorf("after the put: %+v", doc)
 	}
 }

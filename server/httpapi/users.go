@@ -33,16 +33,19 @@ func (s *Server) accessRoutes() {
 	s.router.Delete("/v1/session", s.admin(forAuthenticatedUsers, s.signOut))
 	s.get("/v1/users", s.admin(forAuthenticatedAdmins, s.getUsers))
 	s.router.Put("/v1/users/{user}", s.admin(forAuthenticatedAdmins, s.createUser))
-	s.router.Delete("/v1/users/{user}", s.admin(forAuthenticatedAdmins, requireConfirm("user", s.removeUser), "confirm"))
+	s.router.Delete("/v1/users/{user}",
+		s.admin(forAuthenticatedAdmins, requireConfirm("user", s.removeUser), "confirm"))
 	s.router.Put("/v1/users/{user}/password", s.admin(forAuthenticatedUsers, s.setPassword))
-	s.router.Delete("/v1/users/{user}/password", s.admin(forAuthenticatedAdmins, requireConfirm("user", s.removePassword), "confirm"))
+	s.router.Delete("/v1/users/{user}/password",
+		s.admin(forAuthenticatedAdmins, requireConfirm("user", s.removePassword), "confirm"))
 	s.router.Post("/v1/users/{user}/grant", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Grant)))
 	s.router.Post("/v1/users/{user}/revoke", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Revoke)))
 	s.get("/v1/tokens", s.admin(forAuthenticatedAdmins, s.getTokens))
 	s.router.Post("/v1/tokens", s.admin(forAuthenticatedAdmins, s.createToken))
 	s.router.Delete("/v1/tokens/{id}", s.admin(forAuthenticatedAdmins, requireConfirm("id", s.revokeToken), "confirm"))
 	s.get("/v1/revocations", s.admin(forAuthenticatedAdmins, s.getRevocations))
-	s.router.Put("/v1/revocations/{fingerprint}", s.admin(forAuthenticatedAdmins, requireConfirm("fingerprint", s.revokeCertificate), "confirm"))
+	s.router.Put("/v1/revocations/{fingerprint}",
+		s.admin(forAuthenticatedAdmins, requireConfirm("fingerprint", s.revokeCertificate), "confirm"))
 	s.get("/v1/cluster/keys", s.admin(forOperators, s.getKeyring))
 	s.router.Post("/v1/cluster/keys", s.admin(forAuthenticatedAdmins, s.rotateKeyring))
 }
@@ -74,7 +77,12 @@ func (s *Server) changeResult(pending []ring.NodeID, err error) (client.Propagat
 	default:
 		return client.Propagation{}, s.changeProblem(err, "it is safe to repeat the request on another node.")
 	}
-	return client.Propagation{}, &problem{kind: k, detail: errorSentence(err, registry.ErrInvalid, registry.ErrNotFound, registry.ErrConflict) + " Nothing changed."}
+
+	return client.Propagation{}, &problem{
+		kind: k,
+		detail: errorSentence(err, registry.ErrInvalid, registry.ErrNotFound, registry.ErrConflict) +
+			" Nothing changed.",
+	}
 }
 
 // revoke applies edit to the access registry and responds with the members that have not confirmed
@@ -93,22 +101,30 @@ func (s *Server) getSession(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return authProblem(err)
 	}
+
 	return respondNoStore(w, client.Session{
-		Security: guard.Certs().Level().String(), User: c.User, Method: string(c.Method), Grants: append([]client.Grant{}, grants...),
-		Expires: client.Time{Time: c.Expires()}, AgeSeconds: int64(guard.Age().Seconds()),
+		Security:   guard.Certs().Level().String(),
+		User:       c.User,
+		Method:     string(c.Method),
+		Grants:     append([]client.Grant{}, grants...),
+		Expires:    client.Time{Time: c.Expires()},
+		AgeSeconds: int64(guard.Age().Seconds()),
 	})
 }
 
 func (s *Server) signIn(w http.ResponseWriter, r *http.Request) *problem {
 	v := adminRequestOf(r)
 	if s.isFromAllowedPage(r) {
-		return s.deny(&v.Caller, &kindOrigin, "cross-origin sign-in", "A page of another origin cannot start a session. Send the token with every request instead.")
+		return s.deny(&v.Caller, &kindOrigin, "cross-origin sign-in",
+			"A page of another origin cannot start a session. Send the token with every request instead.")
 	}
+
 	v.subject = "signed in by " + string(v.Method)
 	secret, err := s.opts.Guard.SignIn(r.Context(), &v.Caller)
 	if _, p := s.changeResult(nil, err); p != nil {
 		return p
 	}
+
 	setSession(w, secret, time.Until(v.Expires())+time.Second)
 	return s.getSession(w, r)
 }
@@ -120,6 +136,7 @@ func (s *Server) signOut(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
 	setSession(w, "", -time.Second)
 	return respondNoStore(w, propagation)
 }
@@ -127,13 +144,22 @@ func (s *Server) signOut(w http.ResponseWriter, r *http.Request) *problem {
 // setSession sets the session cookie. A negative lifetime deletes the cookie.
 func setSession(w http.ResponseWriter, secret string, lifetime time.Duration) {
 	http.SetCookie(w, &http.Cookie{
-		Name: sessionCookie, Value: secret, Path: "/", MaxAge: int(lifetime.Seconds()),
-		Secure: true, HttpOnly: true, SameSite: http.SameSiteStrictMode,
+		Name:     sessionCookie,
+		Value:    secret,
+		Path:     "/",
+		MaxAge:   int(lifetime.Seconds()),
+		Secure:   true,
+		HttpOnly: true,
+		SameSite: http.SameSiteStrictMode,
 	})
 }
 
 func userDocument(known *registry.Registry, name string) client.User {
-	return client.User{Name: name, HasPassword: known.InForce(known.Password(name)), Grants: append([]client.Grant{}, known.Grants(name)...)}
+	return client.User{
+		Name:        name,
+		HasPassword: known.InForce(known.Password(name)),
+		Grants:      append([]client.Grant{}, known.Grants(name)...),
+	}
 }
 
 func (s *Server) getUsers(w http.ResponseWriter, _ *http.Request) *problem {
@@ -146,12 +172,15 @@ func (s *Server) getUsers(w http.ResponseWriter, _ *http.Request) *problem {
 }
 
 // changeUser applies edit to the user named in the path and responds with the updated user.
-func (s *Server) changeUser(w http.ResponseWriter, r *http.Request, edit func(c *registry.Change, user string)) *problem {
+func (s *Server) changeUser(
+	w http.ResponseWriter, r *http.Request, edit func(c *registry.Change, user string),
+) *problem {
 	name := pathParam(r, "user")
 	propagation, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { edit(c, name) }))
 	if p != nil {
 		return p
 	}
+
 	doc := userDocument(s.opts.Guard.Registry(), name)
 	doc.Propagation = propagation
 	return respondNoStore(w, doc)
@@ -159,7 +188,9 @@ func (s *Server) changeUser(w http.ResponseWriter, r *http.Request, edit func(c 
 
 func (s *Server) createUser(w http.ResponseWriter, r *http.Request) *problem {
 	if _, p := readFields(w, r, nil); p != nil {
-		return badBody("A request to create a user must not have a body. Set the password and grants afterwards, with /v1/users/{user}/password and /v1/users/{user}/grant.")
+		return badBody(
+			"A request to create a user must not have a body. Set the password and grants afterwards, " +
+				"with /v1/users/{user}/password and /v1/users/{user}/grant.")
 	}
 	return s.changeUser(w, r, (*registry.Change).CreateUser)
 }
@@ -177,13 +208,16 @@ func (s *Server) setPassword(w http.ResponseWriter, r *http.Request) *problem {
 			return authProblem(err)
 		}
 	}
+
 	var password string
 	if _, p := readFields(w, r, map[string]any{"password": &password}); p != nil {
 		return badBody(`The body must be {"password": "..."}.`) // Do not return p, which may quote the password.
 	}
 	if len(password) < auth.MinPassword || len(password) > auth.MaxPassword {
-		return badBody(fmt.Sprintf("The password must have between %d and %d bytes.", auth.MinPassword, auth.MaxPassword))
+		return badBody(fmt.Sprintf("The password must have between %d and %d bytes.",
+			auth.MinPassword, auth.MaxPassword))
 	}
+
 	hash, err := guard.HashPassword(r.Context(), password)
 	if err != nil {
 		return rejection(&kindOverloaded, opAdmin, err.Error())
@@ -207,8 +241,11 @@ func (s *Server) changeGrants(edit func(*registry.Change, string, client.Grant))
 			return p
 		}
 		if len(grants) == 0 {
-			return badBody(`The body must list at least one grant, as in {"grants": [{"right": "read", "bucket": "photos", "prefix": "2026/"}]}.`)
+			return badBody(
+				`The body must list at least one grant, as in {"grants": [{"right": "read", "bucket": ` +
+					`"photos", "prefix": "2026/"}]}.`)
 		}
+
 		adminRequestOf(r).subject = fmt.Sprintf("%s %q", truncate(pathParam(r, "user")), grants)
 		return s.changeUser(w, r, func(c *registry.Change, user string) {
 			for _, g := range grants {
@@ -219,7 +256,13 @@ func (s *Server) changeGrants(edit func(*registry.Change, string, client.Grant))
 }
 
 func tokenDocument(r registry.Record) client.Token {
-	return client.Token{ID: r.Name, User: r.Parent.Name, Note: r.Text, Created: timeOf(r.SetMS), Expires: timeOf(r.ExpiresMS)}
+	return client.Token{
+		ID:      r.Name,
+		User:    r.Parent.Name,
+		Note:    r.Text,
+		Created: timeOf(r.SetMS),
+		Expires: timeOf(r.ExpiresMS),
+	}
 }
 
 func (s *Server) getTokens(w http.ResponseWriter, _ *http.Request) *problem {
@@ -236,21 +279,27 @@ func (s *Server) createToken(w http.ResponseWriter, r *http.Request) *problem {
 	const maxSeconds = int64(maxTokenLifetime / time.Second)
 	var user, note string
 	seconds := boundedField{
-		value: int64(defaultTokenLifetime / time.Second), allowed: fmt.Sprintf("an integer from 1 to %d (3650 days)", maxSeconds),
-		within: func(n int64) bool { return n >= 1 && n <= maxSeconds },
+		value:   int64(defaultTokenLifetime / time.Second),
+		allowed: fmt.Sprintf("an integer from 1 to %d (3650 days)", maxSeconds),
+		within:  func(n int64) bool { return n >= 1 && n <= maxSeconds },
 	}
+
 	if _, p := readFields(w, r, map[string]any{"user": &user, "note": &note, "seconds": &seconds}); p != nil {
 		return p
 	}
 	if user == "" {
 		return badBody(`The field "user" is required. The token has the permissions of that user.`)
 	}
+
 	secret, token := auth.NewSecret(time.Duration(seconds.value) * time.Second)
 	adminRequestOf(r).subject = fmt.Sprintf("token %s for %s", token.ID, user)
-	propagation, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) { c.AddToken(user, token, note) }))
+	propagation, p := s.changeResult(s.opts.Guard.Change(r.Context(), func(c *registry.Change) {
+		c.AddToken(user, token, note)
+	}))
 	if p != nil {
 		return p
 	}
+
 	doc := tokenDocument(s.opts.Guard.Registry().Get(registry.Key{Kind: registry.Token, Name: token.ID}))
 	doc.Secret, doc.Propagation = secret, propagation
 	return respondNoStore(w, doc)
@@ -265,7 +314,10 @@ func (s *Server) revokeToken(w http.ResponseWriter, r *http.Request) *problem {
 func (s *Server) getRevocations(w http.ResponseWriter, _ *http.Request) *problem {
 	doc := client.RevocationsDocument{Revocations: []client.Revocation{}}
 	for _, r := range s.opts.Guard.Registry().All(registry.Certificate) {
-		doc.Revocations = append(doc.Revocations, client.Revocation{Fingerprint: r.Name, Revoked: client.Time{Time: r.RevokedAt()}})
+		doc.Revocations = append(doc.Revocations, client.Revocation{
+			Fingerprint: r.Name,
+			Revoked:     client.Time{Time: r.RevokedAt()},
+		})
 	}
 	return respondNoStore(w, doc)
 }
@@ -273,11 +325,21 @@ func (s *Server) getRevocations(w http.ResponseWriter, _ *http.Request) *problem
 func (s *Server) revokeCertificate(w http.ResponseWriter, r *http.Request) *problem {
 	fingerprint := pathParam(r, "fingerprint")
 	if fingerprint == certs.Fingerprint(s.opts.Guard.Certs().Certificate()) {
-		return &problem{kind: &kindPrecondition, detail: "This certificate belongs to the node that received the request. Give the node a new certificate first or, to cut the node off, send the request to another node. Nothing changed."}
+		return &problem{
+			kind: &kindPrecondition,
+			detail: "This certificate belongs to the node that received the request. Give the node a new certificate " +
+				"first or, to cut the node off, send the request to another node. Nothing changed.",
+		}
 	}
+
 	if fingerprint == adminRequestOf(r).Credential() {
-		return &problem{kind: &kindPrecondition, detail: "This is the certificate that you are using, so you would lock yourself out. Renew it, then revoke the old one. Nothing changed."}
+		return &problem{
+			kind: &kindPrecondition,
+			detail: "This is the certificate that you are using, so you would lock yourself out. " +
+				"Renew it, then revoke the old one. Nothing changed.",
+		}
 	}
+
 	return s.revoke(w, r, func(c *registry.Change) { c.RevokeCertificate(fingerprint) })
 }
 

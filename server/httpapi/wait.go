@@ -38,7 +38,8 @@ var entityTags = regexp.MustCompile(`^(\*|(W/)?"[^"]*"([ \t]*,[ \t]*(W/)?"[^"]*"
 func setWait(_ *paramScope, p *params, value string) error {
 	d, err := words.ParseDuration(value)
 	if err != nil || d < minTimeout || d > client.MaxWait {
-		return fmt.Errorf("must be a duration from %s to %s, such as 30s; to wait longer, repeat the request", words.DurationLimit(minTimeout), words.DurationLimit(client.MaxWait))
+		return fmt.Errorf("must be a duration from %s to %s, such as 30s; to wait longer, repeat the request",
+			words.DurationLimit(minTimeout), words.DurationLimit(client.MaxWait))
 	}
 	p.wait = d
 	return nil
@@ -48,16 +49,22 @@ func setWait(_ *paramScope, p *params, value string) error {
 func (s *Server) checkWait(q *keyRequest) *problem {
 	switch {
 	case q.params.previous:
-		return badParameter("wait", "wait and previous cannot be used together. Wait for the key to change, and then read its previous values.")
+		return badParameter("wait",
+			"wait and previous cannot be used together. Wait for the key to change, and then read its previous values.")
 	case q.condition.IsSet():
-		return badHeader(hIfMatch, "If-Match cannot be used with wait. To wait for a change, send the ETag in If-None-Match.")
+		return badHeader(hIfMatch,
+			"If-Match cannot be used with wait. To wait for a change, send the ETag in If-None-Match.")
 	}
+
 	for _, line := range q.r.Header[hIfNoneMatch] {
 		// A malformed tag never matches, so a client's loop would spin instead of waiting.
 		if !entityTags.MatchString(line) {
-			return badHeader(hIfNoneMatch, fmt.Sprintf("Invalid If-None-Match %q: must be * or the ETag of an earlier response, including its quotes.", truncate(line)))
+			return badHeader(hIfNoneMatch, fmt.Sprintf(
+				"Invalid If-None-Match %q: must be * or the ETag of an earlier response, including its quotes.",
+				truncate(line)))
 		}
 	}
+
 	return nil
 }
 
@@ -66,8 +73,16 @@ func (s *Server) enterWaiter(q *keyRequest) *problem {
 	if s.waiters.Add(1) > int64(s.opts.MaxWaiters) {
 		s.waiters.Add(-1)
 		s.metrics.countRejection(limitWaiters)
-		return rejection(&kindWaiters, q.op, fmt.Sprintf("This node has reached its limit of %d waiting requests, which is three quarters of max_connections. Try another node, or try again later.", s.opts.MaxWaiters))
+		return rejection(
+			&kindWaiters,
+			q.op,
+			fmt.Sprintf(
+				"This node has reached its limit of %d waiting requests, which is three quarters of max_connections. "+
+					"Try another node, or try again later.",
+				s.opts.MaxWaiters),
+		)
 	}
+
 	q.waiting = true
 	return nil
 }
@@ -88,18 +103,25 @@ func (s *Server) wait(q *keyRequest) *problem {
 	if s.waiters.Load() > manyWaiters {
 		s.collector.CollectAfter(waitersCollectInterval)
 	}
+
 	for {
-		watch, err := s.opts.Watcher.Watch(coordinator.GetRequest{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Session: q.context}, q.params.timeout)
+		watch, err := s.opts.Watcher.Watch(
+			coordinator.GetRequest{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Session: q.context},
+			q.params.timeout,
+		)
 		if err != nil {
 			return s.problemOf(err, false, q.cluster)
 		}
+
 		changed, last := s.awaitChange(q, watch, until)
 		watch.Close()
-		// The grant may have been revoked during the wait. This check follows the read, so it covers
-		// every value that the read can have seen.
+
+		// The grant may have been revoked during the wait. This check follows the read, so it
+		// covers every value that the read can have seen.
 		if p := s.checkRights(q, q.op, q.key); p != nil {
 			return p
 		}
+
 		s.maybeCloseConnection(q, q.r)
 		switch {
 		case changed == nil:
@@ -112,12 +134,15 @@ func (s *Server) wait(q *keyRequest) *problem {
 	}
 }
 
-// awaitChange returns the first reading that is a change or an error. If the time is up or the server
-// is stopping, it describes the last reading instead. It always waits for one reading, because only a
-// read can show that the key has not changed since the client's previous request.
-func (s *Server) awaitChange(q *keyRequest, watch *coordinator.Watch, until time.Time) (changed *coordinator.WatchResult, last unchangedResult) {
+// awaitChange returns the first reading that is a change or an error. If the time is up or the
+// server is stopping, it describes the last reading instead. It always waits for one reading,
+// because only a read can show that the key has not changed since the client's previous request.
+func (s *Server) awaitChange(
+	q *keyRequest, watch *coordinator.Watch, until time.Time,
+) (changed *coordinator.WatchResult, last unchangedResult) {
 	timer := time.NewTimer(q.params.timeout + overdueGrace)
 	defer timer.Stop()
+
 	var stopping <-chan struct{} // nil until the first reading
 	var idleSince time.Time
 	for {
@@ -134,17 +159,20 @@ func (s *Server) awaitChange(q *keyRequest, watch *coordinator.Watch, until time
 				r = &coordinator.WatchResult{Err: context.Canceled}
 			}
 		}
+
 		if stopping != nil {
 			q.start = q.start.Add(time.Since(idleSince)) // The latency metrics exclude the wait.
 		}
 		if r == nil {
 			return nil, last
 		}
+
 		var same bool
 		last, same = s.compare(q, r)
 		if !same {
 			return r, last
 		}
+
 		timer.Reset(time.Until(until))
 		stopping = s.endWaits
 		idleSince = time.Now()
@@ -159,6 +187,7 @@ func (s *Server) compare(q *keyRequest, r *coordinator.WatchResult) (_ unchanged
 	if m := s.opts.Cluster.Map().Buckets.Find(q.bucket); m.StoredName() == q.stored {
 		q.record = m // The bucket may have been declared during the wait, with another mode.
 	}
+
 	view := s.viewFor(q, r.Object)
 	u := unchangedResult{etag: view.etag(r.LastWrite), absent: len(view.Live) == 0}
 	switch known := q.r.Header[hIfNoneMatch]; {
@@ -168,14 +197,15 @@ func (s *Server) compare(q *keyRequest, r *coordinator.WatchResult) (_ unchanged
 	default:
 		same = matchesETag(known, u.etag)
 	}
+
 	if same {
 		u.token, u.replicas = q.seal(view.Context), replicaCounts(r.Received-r.Hinted, r.Hinted, r.Required)
 	}
 	return u, same
 }
 
-// respondUnchanged ends a wait that has seen no change. The status is 304, or 404 if the request has no
-// If-None-Match and so was waiting for the key to get a value.
+// respondUnchanged ends a wait that has seen no change. The status is 304, or 404 if the request
+// has no If-None-Match and so was waiting for the key to get a value.
 func (q *keyRequest) respondUnchanged(u unchangedResult, node string) *problem {
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 4))
@@ -185,6 +215,7 @@ func (q *keyRequest) respondUnchanged(u unchangedResult, node string) *problem {
 	if u.absent && len(q.r.Header[hIfNoneMatch]) == 0 {
 		return keyNotFound(u.etag)
 	}
+
 	set.add(h, "Etag", u.etag)
 	h["Cache-Control"] = noCache
 	h["X-Content-Type-Options"] = noSniff

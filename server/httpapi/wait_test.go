@@ -37,14 +37,21 @@ func withWatcher(t *testing.T) func(*Options) {
 }
 
 func startWatcher(t testing.TB, c *clustertest.Cluster) (*coordinator.Coordinator, *coordinator.Watcher) {
-	kv, err := coordinator.New(coordinator.Options{Replica: c.Nodes[0].Replica, Peers: c.Nodes[0].Peers, Membership: loneMember{}, Logger: slog.New(slog.DiscardHandler)})
+	kv, err := coordinator.New(coordinator.Options{
+		Replica:    c.Nodes[0].Replica,
+		Peers:      c.Nodes[0].Peers,
+		Membership: loneMember{},
+		Logger:     slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w, err := coordinator.NewWatcher(coordinator.WatcherOptions{Coordinator: kv, MaxKeys: 10})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.Run(w.Run) // Without kv.Run, a slow machine cannot be mistaken for a process pause.
 	return kv, w
 }
@@ -53,11 +60,18 @@ func startWatcher(t testing.TB, c *clustertest.Cluster) (*coordinator.Coordinato
 // leaves the connection open, because a node ends the wait of a client that has closed it.
 func (f *fixture) startWait(wait string, headers ...string) func() *answer {
 	f.t.Helper()
-	request := strings.Join(append([]string{"GET " + testKey + "?wait=" + wait + " HTTP/1.1", "Host: starling", "Connection: close"}, headers...), "\r\n") + "\r\n\r\n"
+	request := strings.Join(
+		append([]string{
+			"GET " + testKey + "?wait=" + wait + " HTTP/1.1", "Host: starling", "Connection: close",
+		}, headers...),
+		"\r\n",
+	) + "\r\n\r\n"
+
 	conn := f.dial()
 	if _, err := io.WriteString(conn, request); err != nil {
 		f.t.Fatal(err)
 	}
+
 	return func() *answer {
 		f.t.Helper()
 		defer conn.Close()
@@ -88,6 +102,7 @@ func TestWaitConditions(t *testing.T) {
 	changed().want(200).wantHeader("Etag", put.header.Get("Etag"))
 	f.startWait("30s")().want(200)
 	f.startWait("1ms", `If-None-Match: "other", W/`+put.header.Get("Etag"), withContext(put.context()))().want(304)
+
 	// A compressing proxy may have appended the content coding to the tag.
 	tag := strings.TrimSuffix(put.header.Get("Etag"), `"`)
 	f.startWait("1ms", "If-None-Match: "+tag+`-gzip"`)().want(304)
@@ -107,12 +122,16 @@ func TestInvalidWaits(t *testing.T) {
 	f := serve(t, withWatcher(t))
 	f.declare("lww", bucket.Properties{Mode: datatype.LWW})
 	f.declare("agreed", bucket.Properties{Mode: datatype.Linearizable})
+
 	for _, wait := range []string{"", "0s", "56s", "30"} {
 		f.do("GET", testKey+"?wait="+wait, "").wantProblem(400, "bad-parameter", "1ms to 55s")
 	}
+
 	f.do("PUT", testKey+"?wait=1s", "v").wantProblem(400, "bad-parameter", "Unknown parameter")
-	f.do("GET", testKey+"?wait=1s", "", "If-None-Match: 4294967552").wantProblem(400, "bad-header", "including its quotes")
-	f.do("GET", "/v1/buckets/lww/keys/k?wait=1s&previous=true", "").wantProblem(400, "bad-parameter", "cannot be used together")
+	f.do("GET", testKey+"?wait=1s", "", "If-None-Match: 4294967552").
+		wantProblem(400, "bad-header", "including its quotes")
+	f.do("GET", "/v1/buckets/lww/keys/k?wait=1s&previous=true", "").
+		wantProblem(400, "bad-parameter", "cannot be used together")
 	f.do("GET", "/v1/buckets/agreed/keys/k?wait=1s", "", "If-Match: *").wantProblem(400, "bad-header", "If-None-Match")
 }
 
@@ -126,9 +145,11 @@ func TestWaitersHaveTheirOwnLimit(t *testing.T) {
 	f.do("GET", testKey+"?r=1", "").wantProblem(503, "overloaded")
 	f.server.admission.leave(0)
 	f.do("PUT", testKey, strings.Repeat("v", 2*smallWaitResponseBytes)).want(204)
+
 	for _, wait := range waits {
 		wait().want(200)
 	}
+
 	f.awaitWaiters(0)
 	waittest.Eventually(t, "all slots and bytes to be released", idle)
 
@@ -148,6 +169,7 @@ func TestRevokedWaiterSeesNoValue(t *testing.T) {
 	for _, header := range []string{byToken, byGrant} {
 		go func() { statuses <- s.ask("GET", testKey+"?wait=30s", "", header).status }()
 	}
+
 	s.awaitWaiters(2)
 	s.revoke(byToken)
 	s.change(func(c *registry.Change) { c.Revoke("bob", client.ParseGrant("read b")) })
@@ -157,16 +179,22 @@ func TestRevokedWaiterSeesNoValue(t *testing.T) {
 	}
 }
 
-// The longest wait outlasts none of the server's timeouts, does not count as latency, and ends when the
-// server closes its listener.
+// The longest wait outlasts none of the server's timeouts, does not count as latency, and ends when
+// the server closes its listener.
 func TestWaitAndServerLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		metrics := prometheus.NewRegistry()
 		o := Options{DrainDelay: time.Second, MaxTimeout: time.Second, DefaultTimeout: time.Second, Metrics: metrics}
 		withWatcher(t)(&o)
+
 		p, stop, served := bubble(t, o)
-		c := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return p.dial() }}}
+		c := &http.Client{
+			Transport: &http.Transport{
+				DialContext: func(context.Context, string, string) (net.Conn, error) { return p.dial() },
+			},
+		}
 		defer c.CloseIdleConnections()
+
 		wait := func(want time.Duration, closes bool) {
 			t.Helper()
 			began := time.Now()
@@ -174,12 +202,15 @@ func TestWaitAndServerLifetime(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			_, _ = io.Copy(io.Discard, resp.Body)
 			_ = resp.Body.Close()
 			if took := time.Since(began); resp.StatusCode != 404 || took != want || resp.Close != closes {
-				t.Errorf("status %d after %v, want 404 after %v; the connection closes: %v", resp.StatusCode, took, want, resp.Close)
+				t.Errorf("status %d after %v, want 404 after %v; the connection closes: %v",
+					resp.StatusCode, took, want, resp.Close)
 			}
 		}
+
 		wait(client.MaxWait, false)
 		wait(client.MaxWait, false)
 		families, _ := metrics.Gather()
@@ -191,6 +222,7 @@ func TestWaitAndServerLifetime(t *testing.T) {
 				}
 			}
 		}
+
 		time.AfterFunc(time.Second, stop)
 		wait(time.Second+o.DrainDelay+reconnectTime, true)
 		began := time.Now()

@@ -28,6 +28,7 @@ func (s *Server) write(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
+
 	sib := object.Sibling{Tombstone: q.op == opDelete, ExpiresMS: q.params.expiresMS}
 	if q.op == opPut {
 		if p := s.readSibling(q, &sib); p != nil {
@@ -39,18 +40,20 @@ func (s *Server) write(q *keyRequest) *problem {
 			return p
 		}
 	}
+
 	// At most one of ttl and expiresMS is set. Combine them into one value for the operation ID: a
 	// TTL is positive and an absolute expiry time is negative.
 	expiry := q.params.ttl - time.Duration(q.params.expiresMS)
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
-		// The ID depends on q.context, which retryAfterDrop may empty. It is computed for each attempt, so
-		// that it equals the ID of a retry that the client sends after the drop.
+		// The ID depends on q.context, which retryAfterDrop may empty. It is computed for each
+		// attempt, so that it equals the ID of a retry that the client sends after the drop.
 		sib.Op = q.writeID(idempotency, operationID(idempotency, q.bucket, q.key, q.context, &sib, expiry))
 		return s.put(ctx, q, sib)
 	})
 	if p != nil {
 		return p
 	}
+
 	q.respondWrite(&res)
 	return nil
 }
@@ -62,20 +65,31 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 			return coordinator.PutResult{}, err
 		}
 	}
+
 	condition := q.condition
 	if !condition.IsSet() {
 		condition = q.contextCondition(q.context, q.hasContext)
 	}
+
 	m := datatype.Mutation{
 		Attempt: datatype.Attempt{ID: conditionalOpID(condition, sib.Op), Kind: sib.Attempt, Age: q.age},
-		Context: q.context, Scope: scopeOf(q.op, q.hasContext),
+		Context: q.context,
+		Scope:   scopeOf(q.op, q.hasContext),
 	}
+
 	if q.op == opAdd {
 		m.Op = &datatype.Add{Delta: q.delta, ExpiresMS: sib.ExpiresMS}
 	} else {
 		m.Op = datatype.Store(sib)
 	}
-	return s.opts.KV.Put(ctx, coordinator.Write{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Mutation: m, If: condition})
+
+	return s.opts.KV.Put(ctx, coordinator.Write{
+		Bucket:      q.stored,
+		Key:         q.key,
+		Consistency: q.consistency(),
+		Mutation:    m,
+		If:          condition,
+	})
 }
 
 // scopeOf returns which versions a write supersedes, depending on whether the client sent a
@@ -106,6 +120,7 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 	if p = s.checkValueSize(q, sib); p != nil {
 		return p
 	}
+
 	return q.checkValue(sib.Value)
 }
 
@@ -114,11 +129,17 @@ func (s *Server) readSibling(q *keyRequest, sib *object.Sibling) (p *problem) {
 func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 	r := q.r
 	if !r.ProtoAtLeast(1, 1) && r.ContentLength == 0 && r.Header.Get("Content-Length") == "" {
-		return nil, &problem{kind: &kindLength, detail: "An HTTP/1.0 PUT requires a Content-Length header, because an empty value cannot otherwise be distinguished from a missing one."}
+		return nil, &problem{
+			kind: &kindLength,
+			detail: "An HTTP/1.0 PUT requires a Content-Length header, because an empty value cannot otherwise be " +
+				"distinguished from a missing one.",
+		}
 	}
+
 	if r.ContentLength > int64(limit) {
 		return nil, tooLarge(limit)
 	}
+
 	b := bodyReader{from: r.Body, size: int(r.ContentLength), exact: r.ContentLength >= 0}
 	if b.exact {
 		if !s.reserve(q, r.ContentLength) {
@@ -129,6 +150,7 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 		b.size = limit
 		b.reserve = func(n int) bool { return s.reserve(q, int64(n)) }
 	}
+
 	value, err := q.receive(&b)
 	var sizeErr *http.MaxBytesError
 	switch {
@@ -140,12 +162,19 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 	case errors.Is(err, errInflightLimit):
 		return nil, s.bytesOverloaded(q)
 	default:
-		return nil, &problem{kind: &kindBody, detail: fmt.Sprintf("The request body was cut off or timed out after %s. Nothing was written.", words.Count(len(value), "byte"))}
+		return nil, &problem{
+			kind: &kindBody,
+			detail: fmt.Sprintf("The request body was cut off or timed out after %s. Nothing was written.",
+				words.Count(len(value), "byte")),
+		}
 	}
 }
 
 func tooLarge(limit int) *problem {
-	return &problem{kind: &kindValueSize, detail: fmt.Sprintf("The value exceeds the limit of %d bytes. Nothing was written.", limit)}
+	return &problem{
+		kind:   &kindValueSize,
+		detail: fmt.Sprintf("The value exceeds the limit of %d bytes. Nothing was written.", limit),
+	}
 }
 
 // Initial buffer sizes for a request body. The buffer grows only as data arrives, so a client
@@ -181,6 +210,7 @@ func (b *bodyReader) read() ([]byte, error) {
 	} else if b.admitted {
 		first = b.size
 	}
+
 	value, err := b.extend(nil, min(b.size, first))
 	for err == nil {
 		if len(value) == cap(value) {
@@ -191,6 +221,7 @@ func (b *bodyReader) read() ([]byte, error) {
 				break
 			}
 		}
+
 		var n int
 		n, err = b.from.Read(value[len(value):cap(value)])
 		value = value[:len(value)+n]
@@ -201,6 +232,7 @@ func (b *bodyReader) read() ([]byte, error) {
 			return value, nil
 		}
 	}
+
 	return value, err
 }
 
@@ -213,9 +245,10 @@ func (b *bodyReader) extend(value []byte, capacity int) ([]byte, error) {
 	return append(make([]byte, 0, capacity), value...), nil
 }
 
-// nextCapacity returns the size to which a full buffer grows. If the length is known, an eighth of the
-// body is enough to allocate all of it, which saves copying a large value several times. A buffer that has
-// reached b.size grows by one byte, so that the next read can detect the end of the body.
+// nextCapacity returns the size to which a full buffer grows. If the length is known, an eighth of
+// the body is enough to allocate all of it, which saves copying a large value several times. A
+// buffer that has reached b.size grows by one byte, so that the next read can detect the end of the
+// body.
 func (b *bodyReader) nextCapacity(capacity int) int {
 	switch {
 	case capacity >= b.size:
@@ -240,10 +273,12 @@ func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
 		set.add(h, "Etag", etagOf(res.Context, res.Dot))
 		setFence(h, res.Fence)
 	}
+
 	if q.op != opPut || !prefersRepresentation(q.r.Header) {
 		q.WriteHeader(http.StatusNoContent)
 		return
 	}
+
 	body := q.receipt(res, token, coordinatorName)
 	h["Content-Type"] = jsonType
 	h.Set("Preference-Applied", "return=representation")
@@ -254,16 +289,24 @@ func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
 
 func (q *keyRequest) receipt(res *coordinator.PutResult, token, coordinatorName string) []byte {
 	doc := client.Receipt{
-		KeyName: keyName(q.bucket, q.key), Dot: dotText(res.Dot), Context: token, Modified: timeOf(res.ModifiedMS),
-		Acked: res.Acked, Hinted: res.Hinted, Required: res.Required, Coordinator: coordinatorName,
-		Replicas: make([]client.ReplicaReceipt, len(res.Replicas)),
+		KeyName:     keyName(q.bucket, q.key),
+		Dot:         dotText(res.Dot),
+		Context:     token,
+		Modified:    timeOf(res.ModifiedMS),
+		Acked:       res.Acked,
+		Hinted:      res.Hinted,
+		Required:    res.Required,
+		Coordinator: coordinatorName,
+		Replicas:    make([]client.ReplicaReceipt, len(res.Replicas)),
 	}
+
 	for i, r := range res.Replicas {
 		doc.Replicas[i] = client.ReplicaReceipt{Node: nodeName(q.cluster, r.Node), Outcome: r.Outcome.String()}
 		if r.Holder != (ring.NodeID{}) {
 			doc.Replicas[i].Holder = nodeName(q.cluster, r.Holder)
 		}
 	}
+
 	return mustJSON(doc)
 }
 
@@ -322,6 +365,7 @@ func (s *Server) admitAdd(q *keyRequest) *problem {
 	if _, ok := q.r.Header[hContext]; ok {
 		return badHeader(hContext, "An increment does not replace any values, so it must not include "+hContext+".")
 	}
+
 	return q.checkCounterMode()
 }
 
@@ -337,14 +381,26 @@ func (b *bucketInfo) requireMode(want datatype.Mode, requests, done string) *pro
 	if m == want {
 		return nil
 	}
-	advice := fmt.Sprintf(`is not declared. Declare it with "starling bucket create %[1]s --conflicts %[2]s", or PUT {"conflicts":"%[2]s"} to /v1/buckets/%[1]s`, b.record.Name, want)
+
+	advice := fmt.Sprintf(
+		`is not declared. Declare it with "starling bucket create %[1]s --conflicts %[2]s", `+
+			`or PUT {"conflicts":"%[2]s"} to /v1/buckets/%[1]s`,
+		b.record.Name, want)
 	switch {
 	case m == datatype.Map && want == datatype.Counter:
-		advice = `has conflicts=map. To add to a field of a map, use "starling patch BUCKET KEY increment /FIELD 1", or PATCH the key with [{"op":"increment","path":"/FIELD","delta":1}]`
+		advice = `has conflicts=map. To add to a field of a map, use "starling patch BUCKET KEY increment /FIELD 1", ` +
+			`or PATCH the key with [{"op":"increment","path":"/FIELD","delta":1}]`
 	case b.record.Declared:
-		advice = fmt.Sprintf("has conflicts=%s. Use another bucket, or drop this one (which deletes all its keys) and declare it again", m)
+		advice = fmt.Sprintf(
+			"has conflicts=%s. Use another bucket, or drop this one (which deletes all its keys) and declare it again",
+			m)
 	}
-	return &problem{kind: &kindInvalidValue, detail: fmt.Sprintf("%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.", requests, want, advice, done)}
+
+	return &problem{
+		kind: &kindInvalidValue,
+		detail: fmt.Sprintf("%s require a bucket with conflicts=%s, but this bucket %s. Nothing was %s.",
+			requests, want, advice, done),
+	}
 }
 
 // add handles an increment.
@@ -356,6 +412,7 @@ func (s *Server) add(q *keyRequest) *problem {
 	if q.delta, p = q.readDelta(); p != nil {
 		return p
 	}
+
 	sib := object.Sibling{Op: q.addID(idempotency, q.key, q.delta, q.params.ttl)}
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		// Check the mode again, because on a retry the bucket may have been dropped and no longer
@@ -368,6 +425,7 @@ func (s *Server) add(q *keyRequest) *problem {
 	if p != nil {
 		return p
 	}
+
 	q.respondAdd(&res)
 	return nil
 }
@@ -379,7 +437,8 @@ func (q *keyRequest) addID(idempotencyKey, key string, delta int64, ttl time.Dur
 	if idempotencyKey == "" {
 		return object.OpID{}
 	}
-	return operationID(q.scopeToCluster(idempotencyKey), q.bucket, key, nil, &object.Sibling{Value: fmt.Append(nil, delta)}, ttl)
+	return operationID(q.scopeToCluster(idempotencyKey), q.bucket, key, nil,
+		&object.Sibling{Value: fmt.Append(nil, delta)}, ttl)
 }
 
 // scopeToCluster returns an idempotency key that no other cluster uses. A counter or map forgets an
@@ -399,11 +458,13 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 	case err != nil:
 		return 0, badAdd(fmt.Sprintf("This body was cut off or timed out after %s.", words.Count(len(body), "byte")))
 	}
+
 	q.bodyRead = true
 
 	var doc struct {
 		Delta *int64 `json:"delta"`
 	}
+
 	if err := strictjson.Unmarshal(body, &doc); err != nil {
 		return 0, badAdd(fmt.Sprintf("This body is not valid: %v.", err))
 	}
@@ -414,7 +475,11 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 }
 
 func badAdd(detail string) *problem {
-	return &problem{kind: &kindBody, detail: `The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` + detail + " Nothing was added."}
+	return &problem{
+		kind: &kindBody,
+		detail: `The body of an increment must be {"delta": N}, where N is a signed 64-bit integer. ` +
+			detail + " Nothing was added.",
+	}
 }
 
 func (q *keyRequest) respondAdd(res *coordinator.PutResult) {
@@ -425,8 +490,14 @@ func (q *keyRequest) respondAdd(res *coordinator.PutResult) {
 	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
 	set.add(h, hCoordinator, coordinatorName)
 	h["Cache-Control"] = noStore
+
 	writeJSON(q, http.StatusOK, client.CountDocument{
-		KeyName: keyName(q.bucket, q.key), Value: res.Count, Dot: dotText(res.Dot),
-		Acked: res.Acked, Hinted: res.Hinted, Required: res.Required, Coordinator: coordinatorName,
+		KeyName:     keyName(q.bucket, q.key),
+		Value:       res.Count,
+		Dot:         dotText(res.Dot),
+		Acked:       res.Acked,
+		Hinted:      res.Hinted,
+		Required:    res.Required,
+		Coordinator: coordinatorName,
 	})
 }

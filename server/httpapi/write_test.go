@@ -22,46 +22,73 @@ import (
 // TestReceipt checks the response to a PUT, with and without a request for a receipt.
 func TestReceipt(t *testing.T) {
 	f := serve(t)
-	for _, prefer := range []string{"return=representation", "respond-async, RETURN = \"representation\"; x=1", "return=representation, return=minimal"} {
+	for _, prefer := range []string{
+		"return=representation",
+		"respond-async, RETURN = \"representation\"; x=1",
+		"return=representation, return=minimal",
+	} {
 		a := f.do("PUT", "/v1/buckets/b/keys/a%2Fb?consistency=two", "v", "Prefer: "+prefer).want(200).
 			wantHeader("Content-Type", "application/json").wantHeader("Preference-Applied", "return=representation").
 			wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2").wantHeader("X-Starling-Coordinator", "n2")
+
 		var doc client.Receipt
 		a.decode(&doc)
-		if doc.Bucket != "b" || doc.Key != "a/b" || doc.KeyEncoding != "" || doc.Context != a.context() || doc.Coordinator != "n2" ||
-			doc.Acked != 2 || doc.Hinted != 0 || doc.Required != 2 || doc.Modified.String() != "2026-11-02T10:00:00.125Z" || !strings.HasPrefix(doc.Dot, testActor.String()) {
+		if doc.Bucket != "b" || doc.Key != "a/b" || doc.KeyEncoding != "" ||
+			doc.Context != a.context() || doc.Coordinator != "n2" ||
+			doc.Acked != 2 || doc.Hinted != 0 || doc.Required != 2 ||
+			doc.Modified.String() != "2026-11-02T10:00:00.125Z" || !strings.HasPrefix(doc.Dot, testActor.String()) {
 			t.Errorf("receipt %+v", doc)
 		}
+
 		got := doc.Replicas
-		if len(got) != 3 || got[0] != (client.ReplicaReceipt{Node: "n2", Outcome: "acked"}) || got[1] != (client.ReplicaReceipt{Node: "n1", Outcome: "acked"}) || got[2] != (client.ReplicaReceipt{Node: "n3", Outcome: "unknown"}) {
+		if len(got) != 3 ||
+			got[0] != (client.ReplicaReceipt{Node: "n2", Outcome: "acked"}) ||
+			got[1] != (client.ReplicaReceipt{Node: "n1", Outcome: "acked"}) ||
+			got[2] != (client.ReplicaReceipt{Node: "n3", Outcome: "unknown"}) {
 			t.Errorf("replicas %+v", got)
 		}
 	}
-	for _, prefer := range []string{"", "return=minimal", "return", "wait=5", "return=minimal, return=representation", "xreturn=representation"} {
+
+	for _, prefer := range []string{
+		"", "return=minimal", "return", "wait=5", "return=minimal, return=representation", "xreturn=representation",
+	} {
 		f.do("PUT", testKey, "v", "Prefer: "+prefer, withContext(f.do("GET", testKey, "").context())).want(204).
-			wantBody("").wantHeader("Preference-Applied", "").wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2")
+			wantBody("").wantHeader("Preference-Applied", "").
+			wantHeader("X-Starling-Replicas", "acked=2 hinted=0 required=2")
 	}
+
 	var doc client.Receipt
 	f.do("PUT", "/v1/buckets/b/keys/%ff", "v", "Prefer: return=representation").want(200).decode(&doc)
 	key, err := base64.StdEncoding.DecodeString(doc.Key)
 	if err != nil || string(key) != "\xff" || doc.KeyEncoding != "base64" {
 		t.Errorf("receipt %+v", doc)
 	}
+
 	// The receipt of a hinted write names the hint's holder.
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
-		return coordinator.PutResult{Dot: version.Dot{Actor: 1, Seq: 1}, Acked: 1, Hinted: 1, Required: 2, Replicas: []coordinator.Receipt{
-			{Node: nodeID(3), Outcome: coordinator.OutcomeHinted, Holder: nodeID(5)}, {Node: nodeID(1), Outcome: coordinator.OutcomeFailed}}}, nil
+		return coordinator.PutResult{
+			Dot:      version.Dot{Actor: 1, Seq: 1},
+			Acked:    1,
+			Hinted:   1,
+			Required: 2,
+			Replicas: []coordinator.Receipt{
+				{Node: nodeID(3), Outcome: coordinator.OutcomeHinted, Holder: nodeID(5)},
+				{Node: nodeID(1), Outcome: coordinator.OutcomeFailed}},
+		}, nil
 	}
+
 	var hinted client.Receipt
 	f.do("PUT", testKey, "v", "Prefer: return=representation").want(200).decode(&hinted)
 	want := []client.ReplicaReceipt{{Node: "n3", Outcome: "hinted", Holder: "n5"}, {Node: "n1", Outcome: "failed"}}
 	if !slices.Equal(hinted.Replicas, want) {
 		t.Errorf("replicas %+v, want %+v", hinted.Replicas, want)
 	}
+
 	// A coordinator that is not in the map yet is reported by its ID.
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{Acked: 1, Hinted: 2, Required: 3, Coordinator: nodeID(9)}, nil
 	}
+
 	f.do("PUT", testKey, "v").want(204).wantHeader("X-Starling-Coordinator", nodeID(9).String()).
 		wantHeader("X-Starling-Replicas", "acked=1 hinted=2 required=3")
 }
@@ -76,20 +103,24 @@ func TestIdempotency(t *testing.T) {
 		}
 		return f.kv.lastPut().ID
 	}
+
 	idem := "Idempotency-Key: order 7"
 	base := op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1")
 	f.now.advance(time.Minute)
 	if got := op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1"); got != base {
 		t.Error("a retry has a different operation ID")
 	}
+
 	f.do("GET", testKey, "").want(200)
 	seen := map[object.OpID]string{base: "base"}
 	for name, got := range map[string]object.OpID{
-		"other idempotency key":    op("PUT", testKey, "v", "Idempotency-Key: order 8", "X-Starling-Meta-A: 1"),
-		"other key":                op("PUT", testKey+"2", "v", idem, "X-Starling-Meta-A: 1"),
-		"other bucket":             op("PUT", "/v1/buckets/c/keys/k", "v", idem, "X-Starling-Meta-A: 1"),
-		"other value":              op("PUT", testKey+"3", "w", idem, "X-Starling-Meta-A: 1"),
-		"other context":            op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1", withContext(f.do("GET", testKey, "").context())),
+		"other idempotency key": op("PUT", testKey, "v", "Idempotency-Key: order 8", "X-Starling-Meta-A: 1"),
+		"other key":             op("PUT", testKey+"2", "v", idem, "X-Starling-Meta-A: 1"),
+		"other bucket":          op("PUT", "/v1/buckets/c/keys/k", "v", idem, "X-Starling-Meta-A: 1"),
+		"other value":           op("PUT", testKey+"3", "w", idem, "X-Starling-Meta-A: 1"),
+		"other context": op(
+			"PUT", testKey, "v", idem, "X-Starling-Meta-A: 1", withContext(f.do("GET", testKey, "").context()),
+		),
 		"other type":               op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 1", "Content-Type: a/b"),
 		"other metadata":           op("PUT", testKey, "v", idem, "X-Starling-Meta-A: 2"),
 		"other metadata name":      op("PUT", testKey, "v", idem, "X-Starling-Meta-B: 1"),
@@ -127,18 +158,29 @@ func TestReadBody(t *testing.T) {
 			t.Errorf("%d bytes of it: %q %v", size, got, err)
 		}
 	}
+
 	for _, r := range []io.Reader{strings.NewReader(body), iotest.DataErrReader(strings.NewReader(body))} {
 		got, err := (&bodyReader{from: r, size: 11, exact: true}).read()
 		if err != io.ErrUnexpectedEOF || string(got) != body {
 			t.Errorf("one byte is missing: %q %v", got, err)
 		}
 	}
-	for _, r := range []io.Reader{strings.NewReader(body), iotest.DataErrReader(strings.NewReader(body)), iotest.HalfReader(strings.NewReader(body))} {
+
+	for _, r := range []io.Reader{
+		strings.NewReader(body),
+		iotest.DataErrReader(strings.NewReader(body)),
+		iotest.HalfReader(strings.NewReader(body)),
+	} {
 		if got, err := (&bodyReader{from: r, size: 10, exact: false}).read(); err != nil || string(got) != body {
 			t.Errorf("to its end: %q %v", got, err)
 		}
 	}
-	_, err := (&bodyReader{from: iotest.TimeoutReader(iotest.OneByteReader(strings.NewReader(body))), size: 10, exact: true}).read()
+
+	_, err := (&bodyReader{
+		from:  iotest.TimeoutReader(iotest.OneByteReader(strings.NewReader(body))),
+		size:  10,
+		exact: true,
+	}).read()
 	if err != iotest.ErrTimeout {
 		t.Errorf("a stalled body: %v", err)
 	}
@@ -160,6 +202,7 @@ func TestWriteSeesClientDisconnect(t *testing.T) {
 			}
 			return coordinator.PutResult{}, nil
 		}
+
 		req := httptest.NewRequest(method, testKey+"?timeout=40s", nil).WithContext(ctx)
 		f.server.Handler().ServeHTTP(httptest.NewRecorder(), req)
 		if !called || ctx.Err() == nil {
@@ -182,11 +225,13 @@ func TestExpectContinue(t *testing.T) {
 		if _, err := io.WriteString(conn, request); err != nil {
 			t.Fatal(err)
 		}
+
 		r := bufio.NewReader(conn)
 		line, err := r.ReadString('\n')
 		if err != nil || !strings.HasPrefix(line, want) {
 			t.Fatalf("%q: %q %v, want %s", head, line, err, want)
 		}
+
 		if strings.HasSuffix(want, "100") {
 			body := "hello"
 			if strings.HasPrefix(head, "Transfer") {
@@ -198,6 +243,7 @@ func TestExpectContinue(t *testing.T) {
 			if line, err = r.ReadString('\n'); err != nil || line != "\r\n" {
 				t.Fatalf("after the 100: %q %v", line, err)
 			}
+
 			resp, err := http.ReadResponse(r, nil)
 			if err != nil || resp.StatusCode != 204 {
 				t.Fatalf("%v %v", resp, err)
@@ -205,6 +251,7 @@ func TestExpectContinue(t *testing.T) {
 		}
 		conn.Close()
 	}
+
 	if n := f.kv.calls(); n != 2 {
 		t.Errorf("the KV was called %d times", n)
 	}

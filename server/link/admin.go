@@ -28,7 +28,8 @@ import (
 const (
 	// MaxLinks limits the links of a cluster.
 	MaxLinks = 32
-	// defaultRetention is the property changes of a bucket that had no change feed before it was linked.
+	// defaultRetention is the property changes of a bucket that had no change feed before it was
+	// linked.
 	defaultRetention = 24 * time.Hour
 	// invitationPrefix begins every invitation.
 	invitationPrefix = "starling-link-"
@@ -36,20 +37,24 @@ const (
 
 func clusterName(id [16]byte) string { return hex.EncodeToString(id[:]) }
 
-// Invite adds a link to a bucket, and returns the invitation for [Service.Accept] at the other site. It
-// declares the bucket and turns on its change feed if necessary. urls are the base URLs at which the other
-// site reaches this one. The default is the members' advertised addresses.
+// Invite adds a link to a bucket, and returns the invitation for [Service.Accept] at the other
+// site. It declares the bucket and turns on its change feed if necessary. urls are the base URLs at
+// which the other site reaches this one. The default is the members' advertised addresses.
 //
-// Until the invitation is accepted, Invite may be repeated. After that it fails unless renew is set. A
-// renewal replaces this site's credential, which interrupts the link until the new invitation is accepted.
+// Until the invitation is accepted, Invite may be repeated. After that it fails unless renew is
+// set. A renewal replaces this site's credential, which interrupts the link until the new
+// invitation is accepted.
 func (s *Service) Invite(ctx context.Context, name string, urls []string, renew bool) (string, error) {
 	urls, err := s.ownURLs(urls)
 	if err != nil {
 		return "", err
 	}
+
 	fresh := newLink()
 	before := s.opts.Cluster.Map().Buckets.Find(name)
-	r, err := s.change(ctx, name, !before.Link.IsPaired(), func(g bucket.Registry, r bucket.Record) (bucket.Link, error) {
+	r, err := s.change(ctx, name, !before.Link.IsPaired(), func(
+		g bucket.Registry, r bucket.Record,
+	) (bucket.Link, error) {
 		switch l := r.Link; {
 		case renew && !l.Exists():
 			return l, noLink(name)
@@ -57,11 +62,14 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 			l.Nonce, l.IsInviting = fresh.Nonce, true
 			return l, nil
 		case l.IsPaired():
-			return l, fmt.Errorf("%w: bucket %s is already linked with cluster %s, and can have only one link; renew the link to replace its credentials or addresses",
+			return l, fmt.Errorf(
+				"%w: bucket %s is already linked with cluster %s, and can have only one link; "+
+					"renew the link to replace its credentials or addresses",
 				ErrConflict, name, clusterName(l.Peer.Cluster))
 		case l.Exists():
 			return l, nil
 		}
+
 		fresh.Number = r.Link.Number + 1
 		fresh.IsInviting = true
 		return fresh, checkLinkable(g, r)
@@ -69,6 +77,7 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 	if err != nil {
 		return "", err
 	}
+
 	x := invitation{Bucket: name, Secret: s.secret(purposeInvitation, &r.Link)}
 	if x.Offer, err = s.offerOf(r, urls); err != nil {
 		return "", err
@@ -76,8 +85,9 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 	return invitationPrefix + base64.RawURLEncoding.EncodeToString(invitationEncoding.Append(nil, x)), nil
 }
 
-// Accept links a bucket with the bucket for which another site has issued an invitation, or renews that
-// link. urls is as for [Service.Invite]. If Accept fails, it may be repeated with the same invitation.
+// Accept links a bucket with the bucket for which another site has issued an invitation, or renews
+// that link. urls is as for [Service.Invite]. If Accept fails, it may be repeated with the same
+// invitation.
 func (s *Service) Accept(ctx context.Context, name, invitationText string, urls []string) (client.Link, error) {
 	x, err := parseInvitation(invitationText, name)
 	if err != nil {
@@ -86,6 +96,7 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 	if urls, err = s.ownURLs(urls); err != nil {
 		return client.Link{}, err
 	}
+
 	g := s.opts.Cluster.Map().Buckets
 	before := g.Find(name)
 	r := before
@@ -96,6 +107,7 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 	case r.Link.Peer.Verifier != x.Offer.Peer.Verifier: // A repeated call must keep the credential.
 		r.Link.Nonce = fresh.Nonce
 	}
+
 	if err != nil {
 		return client.Link{}, err
 	}
@@ -105,23 +117,29 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 	if err := s.checkEmptyIfRequired(ctx, before, x.Offer); err != nil {
 		return client.Link{}, err
 	}
+
 	req := pairRequest{DryRun: true}
 	if req.Offer, err = s.offerOf(r, urls); err != nil {
 		return client.Link{}, err
 	}
-	// The dry run avoids a link that could never be paired, and that would still count as the bucket's first.
+
+	// The dry run avoids a link that could never be paired, and that would still count as the
+	// bucket's first.
 	reply, err := s.sendPair(ctx, r, x.Secret, req)
 	if err != nil {
 		return client.Link{}, err
 	}
-	// This site records the link first. In the opposite order, a failure would leave the other site paired
-	// with an ID that no longer exists.
+
+	// This site records the link first. In the opposite order, a failure would leave the other site
+	// paired with an ID that no longer exists.
 	r, err = s.change(ctx, name, !reply.WasPaired, func(_ bucket.Registry, current bucket.Record) (bucket.Link, error) {
-		if current.Link != before.Link || current.Incarnation != before.Incarnation || current.Properties.Mode != before.Properties.Mode {
+		if current.Link != before.Link || current.Incarnation != before.Incarnation ||
+			current.Properties.Mode != before.Properties.Mode {
 			return current.Link, changedConcurrently(name)
 		}
 		return r.Link, nil
 	})
+
 	req.DryRun = false
 	if err == nil {
 		_, err = s.sendPair(ctx, r, x.Secret, req)
@@ -135,19 +153,28 @@ func parseInvitation(text, name string) (invitation, error) {
 	x, err := invitationEncoding.Decode(b)
 	switch {
 	case !hasPrefix || textErr != nil || err != nil || x.Secret == "" || !bucket.ValidName(x.Bucket):
-		return x, fmt.Errorf("%w: the invitation is damaged or incomplete; pass the whole text that the other site issued, which begins with %s", ErrInvalid, invitationPrefix)
+		return x, fmt.Errorf(
+			"%w: the invitation is damaged or incomplete; pass the whole text that the other site issued, "+
+				"which begins with %s",
+			ErrInvalid, invitationPrefix)
 	case x.Bucket != name:
-		return x, fmt.Errorf("%w: the invitation is for bucket %s, and a link needs the same name at both sites", ErrInvalid, x.Bucket)
+		return x, fmt.Errorf("%w: the invitation is for bucket %s, and a link needs the same name at both sites",
+			ErrInvalid, x.Bucket)
 	}
+
 	return x, nil
 }
 
 // sendPair sends req to the URLs of the other site in turn, until one of them decides on it.
-func (s *Service) sendPair(ctx context.Context, r bucket.Record, secret string, req pairRequest) (reply pairReply, err error) {
-	// The other site needs HasKeys only if a bucket was restored, so a failed check must not prevent other links,
-	// or a renewal while a member is down. The bucket then counts as having keys.
+func (s *Service) sendPair(
+	ctx context.Context, r bucket.Record, secret string, req pairRequest,
+) (reply pairReply, err error) {
+	// The other site needs HasKeys only if a bucket was restored, so a failed check must not
+	// prevent other links, or a renewal while a member is down. The bucket then counts as having
+	// keys.
 	listCtx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
+
 	isEmpty, _ := s.isEmpty(listCtx, r)
 	req.HasKeys, req.WasRestored = !isEmpty, s.opts.Cluster.Map().WasRestored(r.Name)
 	err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
@@ -156,8 +183,12 @@ func (s *Service) sendPair(ctx context.Context, r bucket.Record, secret string, 
 		return err
 	})
 	if errors.Is(err, ErrRejected) {
-		err = fmt.Errorf("%w: the other site no longer accepts this invitation, because its link was removed or renewed; request a new invitation", ErrConflict)
+		err = fmt.Errorf(
+			"%w: the other site no longer accepts this invitation, because its link was removed or renewed; "+
+				"request a new invitation",
+			ErrConflict)
 	}
+
 	return reply, err
 }
 
@@ -167,19 +198,26 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 	if err != nil {
 		return nil, err
 	}
+
 	decide := func(_ bucket.Registry, current bucket.Record) (bucket.Link, error) {
 		switch l := current.Link; {
 		case l.ID != r.Link.ID || l.Nonce != r.Link.Nonce:
 			return l, ErrRejected
 		case !l.IsInviting && l.Peer != req.Offer.Peer:
-			return l, fmt.Errorf("%w: the invitation has already been used; to add another link, remove this one at the inviting site and request a new invitation", ErrConflict)
+			return l, fmt.Errorf(
+				"%w: the invitation has already been used; to add another link, remove this one at the inviting site "+
+					"and request a new invitation",
+				ErrConflict)
 		case !l.IsInviting:
 			return l, nil
 		}
+
 		return s.pair(current, req.Offer)
 	}
-	// Two clusters could accept the invitation at different members. If objects crossed to both, this site
-	// would join their histories. All members therefore first reserve the link for one of them.
+
+	// Two clusters could accept the invitation at different members. If objects crossed to both,
+	// this site would join their histories. All members therefore first reserve the link for one of
+	// them.
 	reserve := func(g bucket.Registry, current bucket.Record) (bucket.Link, error) {
 		l, err := decide(g, current)
 		if !current.Link.IsPaired() {
@@ -187,17 +225,20 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 		}
 		return l, err
 	}
+
 	paired := r
 	if paired.Link, err = decide(nil, r); err == nil {
 		err = s.checkEmptyIfRequired(ctx, r, req.Offer)
 	}
 	if err == nil && req.DryRun {
-		// With a wrong URL, changes would flow in only one direction, and the accepting site would not notice.
+		// With a wrong URL, changes would flow in only one direction, and the accepting site would
+		// not notice.
 		err = s.checkReachable(ctx, paired)
 	}
 	if err == nil && !req.DryRun && !r.Link.IsPaired() {
 		_, err = s.change(ctx, r.Name, true, reserve)
 	}
+
 	if err == nil && !r.Link.IsPaired() {
 		err = s.checkIndependent(ctx, r, req)
 	}
@@ -207,7 +248,8 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 	return pairReplyEncoding.Append(nil, pairReply{WasPaired: r.Link.IsPaired()}), err
 }
 
-// pair returns the link of r after pairing it with the other site's offer, or the reason why it must not be.
+// pair returns the link of r after pairing it with the other site's offer, or the reason why it
+// must not be.
 func (s *Service) pair(r bucket.Record, o offer) (bucket.Link, error) {
 	l := r.Link
 	m := s.opts.Cluster.Map()
@@ -218,23 +260,31 @@ func (s *Service) pair(r bucket.Record, o offer) (bucket.Link, error) {
 	case o.Peer.Cluster == m.Settings.Cluster:
 		return l, fmt.Errorf("%w: the invitation was issued by this cluster; accept it at the other site", ErrConflict)
 	case o.Mode != r.Properties.Mode:
-		return l, fmt.Errorf("%w: bucket %s has conflicts=%s here and conflicts=%s at the other site; create it with the same mode at both",
+		return l, fmt.Errorf(
+			"%w: bucket %s has conflicts=%s here and conflicts=%s at the other site; "+
+				"create it with the same mode at both",
 			ErrConflict, r.Name, r.Properties.Mode, o.Mode)
 	case l.Peer.ID != 0 && (l.Peer.ID != o.Peer.ID || l.Peer.Cluster != o.Peer.Cluster):
-		return l, fmt.Errorf("%w: bucket %s already has a different link, with cluster %s, and can have only one; remove that link first",
+		return l, fmt.Errorf(
+			"%w: bucket %s already has a different link, with cluster %s, and can have only one; "+
+				"remove that link first",
 			ErrConflict, r.Name, clusterName(l.Peer.Cluster))
 	case l.Number > 1 && !o.IsFirst:
-		return l, fmt.Errorf("%w: bucket %s has had a link at both sites, so joining them could bring back deleted keys; drop the bucket at one site, and link it again",
+		return l, fmt.Errorf(
+			"%w: bucket %s has had a link at both sites, so joining them could bring back deleted keys; "+
+				"drop the bucket at one site, and link it again",
 			ErrConflict, r.Name)
 	}
+
 	l.Peer, l.IsInviting = o.Peer, false
 	l.Shards = min(o.Members, countMembers(m))
 	return l, checkURLs(strings.Fields(o.Peer.URLs), s.opts.Certs.Level() == certs.Require)
 }
 
-// checkEmptyIfRequired returns an error if the bucket r has keys, and is about to be paired with a bucket that
-// has had another link. The keys may come from a backup that predates that link, and so has no record of it.
-// Such a backup holds keys that the other site has since deleted, and increments that it has already counted.
+// checkEmptyIfRequired returns an error if the bucket r has keys, and is about to be paired with a
+// bucket that has had another link. The keys may come from a backup that predates that link, and so
+// has no record of it. Such a backup holds keys that the other site has since deleted, and
+// increments that it has already counted.
 func (s *Service) checkEmptyIfRequired(ctx context.Context, r bucket.Record, o offer) error {
 	if o.IsFirst || r.Link.Peer.ID != 0 {
 		return nil
@@ -242,13 +292,17 @@ func (s *Service) checkEmptyIfRequired(ctx context.Context, r bucket.Record, o o
 	if isEmpty, err := s.isEmpty(ctx, r); isEmpty || err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: bucket %s has had a link in cluster %s, so it must be empty in cluster %s, or deleted keys could return; drop it there, and link it again",
+
+	return fmt.Errorf(
+		"%w: bucket %s has had a link in cluster %s, so it must be empty in cluster %s, "+
+			"or deleted keys could return; drop it there, and link it again",
 		ErrConflict, r.Name, clusterName(o.Peer.Cluster), clusterName(s.opts.Cluster.Map().Settings.Cluster))
 }
 
-// checkIndependent returns an error if both buckets have keys, and one of them was restored from a backup. A
-// restore gives the values new versions, so a link could not tell that they are copies of the other bucket's
-// values. The source of the backup is not compared, because the data may have passed through other buckets.
+// checkIndependent returns an error if both buckets have keys, and one of them was restored from a
+// backup. A restore gives the values new versions, so a link could not tell that they are copies of
+// the other bucket's values. The source of the backup is not compared, because the data may have
+// passed through other buckets.
 func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pairRequest) error {
 	if !req.HasKeys || !req.WasRestored && !s.opts.Cluster.Map().WasRestored(r.Name) {
 		return nil
@@ -256,11 +310,16 @@ func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pai
 	if isEmpty, err := s.isEmpty(ctx, r); isEmpty || err != nil {
 		return err
 	}
+
 	site := "inviting"
 	if req.WasRestored {
 		site = "accepting"
 	}
-	return fmt.Errorf("%w: bucket %s was not found to be empty at either site, and the %s site has restored a backup into it, so a link could count increments twice and bring back deleted keys; drop the bucket at the site whose keys you do not need, create it there with the same mode, and link it again",
+
+	return fmt.Errorf(
+		"%w: bucket %s was not found to be empty at either site, and the %s site has restored a backup into it, "+
+			"so a link could count increments twice and bring back deleted keys; drop the bucket at the site whose "+
+			"keys you do not need, create it there with the same mode, and link it again",
 		ErrConflict, r.Name, site)
 }
 
@@ -268,15 +327,17 @@ func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pai
 func (s *Service) isEmpty(ctx context.Context, r bucket.Record) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
+
 	isEmpty, err := s.opts.IsEmpty(ctx, r)
 	if err != nil {
-		return false, fmt.Errorf("%w: cannot check whether bucket %s is empty; try again when all members are up: %v", ErrConflict, r.Name, err)
+		return false, fmt.Errorf("%w: cannot check whether bucket %s is empty; try again when all members are up: %v",
+			ErrConflict, r.Name, err)
 	}
 	return isEmpty, nil
 }
 
-// SetPaused pauses or resumes a link. While either site has paused it, no changes cross the link in either
-// direction, and the bucket's tombstones are kept at both sites.
+// SetPaused pauses or resumes a link. While either site has paused it, no changes cross the link in
+// either direction, and the bucket's tombstones are kept at both sites.
 func (s *Service) SetPaused(ctx context.Context, name string, paused bool) (client.Link, error) {
 	r, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (bucket.Link, error) {
 		if !r.Link.Exists() {
@@ -288,8 +349,8 @@ func (s *Service) SetPaused(ctx context.Context, name string, paused bool) (clie
 	return s.status(r), err
 }
 
-// Remove removes this site's half of a link, without contacting the other site. The bucket keeps its keys
-// and its change feed. Remove succeeds if the link has already been removed.
+// Remove removes this site's half of a link, without contacting the other site. The bucket keeps
+// its keys and its change feed. Remove succeeds if the link has already been removed.
 func (s *Service) Remove(ctx context.Context, name string) error {
 	_, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (bucket.Link, error) {
 		if r.Link.Number == 0 {
@@ -300,16 +361,20 @@ func (s *Service) Remove(ctx context.Context, name string) error {
 	return err
 }
 
-// change replaces the link of a bucket with the result of next, and returns the new record. If needsAll is
-// set, it fails unless every member confirms the change. Two links that are added concurrently at different
-// members then cannot both be paired.
-func (s *Service) change(ctx context.Context, name string, needsAll bool, next func(bucket.Registry, bucket.Record) (bucket.Link, error)) (bucket.Record, error) {
+// change replaces the link of a bucket with the result of next, and returns the new record. If
+// needsAll is set, it fails unless every member confirms the change. Two links that are added
+// concurrently at different members then cannot both be paired.
+func (s *Service) change(
+	ctx context.Context, name string, needsAll bool, next func(bucket.Registry, bucket.Record) (bucket.Link, error),
+) (bucket.Record, error) {
 	if needsAll { // Fail before anything has changed, if possible.
-		_, pending, err := s.opts.Cluster.ChangeBuckets(ctx, func(g bucket.Registry) (bucket.Registry, error) { return g, nil })
+		_, pending, err := s.opts.Cluster.ChangeBuckets(ctx,
+			func(g bucket.Registry) (bucket.Registry, error) { return g, nil })
 		if err := cmp.Or(err, s.checkAllConfirmed(pending)); err != nil {
 			return bucket.Record{}, err
 		}
 	}
+
 	known, pending, err := s.opts.Cluster.ChangeBuckets(ctx, func(g bucket.Registry) (bucket.Registry, error) {
 		old := g.Find(name)
 		l, err := next(g, old)
@@ -319,12 +384,14 @@ func (s *Service) change(ctx context.Context, name string, needsAll bool, next f
 		if l.Exists() {
 			l.Revision = nextRevision(&old.Link, &l)
 		}
+
 		p := old.Properties
 		p.Changes = cmp.Or(p.Changes, defaultRetention)
 		r := g.Declare(name, p, s.opts.Replica.Self())
 		r.Link = l
 		return g.With(r)
 	})
+
 	r := known.Find(name)
 	switch {
 	case err != nil:
@@ -334,12 +401,14 @@ func (s *Service) change(ctx context.Context, name string, needsAll bool, next f
 	case needsAll:
 		return r, s.checkAllConfirmed(pending)
 	}
+
 	return r, nil
 }
 
-// nextRevision returns the revision of a link that changes from old to next. The size of the step decides which of two
-// concurrent changes wins. A pause must not make a revoked credential of either site valid again, and the
-// acceptance of an invitation must not undo the renewal that revoked the invitation.
+// nextRevision returns the revision of a link that changes from old to next. The size of the step
+// decides which of two concurrent changes wins. A pause must not make a revoked credential of
+// either site valid again, and the acceptance of an invitation must not undo the renewal that
+// revoked the invitation.
 func nextRevision(old, next *bucket.Link) uint64 {
 	switch {
 	case next.Nonce != old.Nonce:
@@ -356,9 +425,11 @@ func (s *Service) checkAllConfirmed(pending []ring.NodeID) error {
 		member, _ := s.opts.Cluster.Map().Member(id)
 		names = append(names, member.Name)
 	}
+
 	slices.Sort(names)
 	if len(names) > 0 {
-		return fmt.Errorf("%w: adding a link needs every member, and %s did not respond; try again when all are up", ErrConflict, words.List(names))
+		return fmt.Errorf("%w: adding a link needs every member, and %s did not respond; try again when all are up",
+			ErrConflict, words.List(names))
 	}
 	return nil
 }
@@ -372,14 +443,19 @@ func changedConcurrently(name string) error {
 // checkLinkable returns an error if no link may be added to the bucket r.
 func checkLinkable(g bucket.Registry, r bucket.Record) error {
 	if r.Properties.Mode == datatype.Linearizable {
-		return fmt.Errorf("%w: bucket %s is linearizable and cannot be linked, because each of its writes would have to wait for the other site, and would fail while the link is down; keep such keys at one site", ErrConflict, r.Name)
+		return fmt.Errorf(
+			"%w: bucket %s is linearizable and cannot be linked, because each of its writes would have to wait for "+
+				"the other site, and would fail while the link is down; keep such keys at one site",
+			ErrConflict, r.Name)
 	}
+
 	links := 0
 	for i := range g {
 		if g[i].Link.Exists() {
 			links++
 		}
 	}
+
 	if links >= MaxLinks {
 		return fmt.Errorf("%w: this cluster has reached its limit of %d links", ErrConflict, MaxLinks)
 	}
@@ -408,15 +484,25 @@ func (s *Service) ownURLs(urls []string) ([]string, error) {
 			}
 		}
 	}
+
 	return urls, checkURLs(urls, s.opts.Certs.Level() == certs.Require)
 }
 
 // offerOf describes this site's half of the link of r.
 func (s *Service) offerOf(r bucket.Record, urls []string) (offer, error) {
 	m := s.opts.Cluster.Map()
-	o := offer{Mode: r.Properties.Mode, IsFirst: r.Link.Number == 1, Members: countMembers(m), Peer: bucket.Peer{
-		Cluster: m.Settings.Cluster, ID: r.Link.ID, Verifier: verifierOf(s.secret(purposeCredential, &r.Link)), URLs: strings.Join(urls, " "),
-	}}
+	o := offer{
+		Mode:    r.Properties.Mode,
+		IsFirst: r.Link.Number == 1,
+		Members: countMembers(m),
+		Peer: bucket.Peer{
+			Cluster:  m.Settings.Cluster,
+			ID:       r.Link.ID,
+			Verifier: verifierOf(s.secret(purposeCredential, &r.Link)),
+			URLs:     strings.Join(urls, " "),
+		},
+	}
+
 	if c := s.opts.Certs; c != nil {
 		public := c.PublicChain()
 		for _, ca := range slices.Concat(c.CAs(), public[max(0, len(public)-1):]) {
@@ -424,8 +510,12 @@ func (s *Service) offerOf(r bucket.Record, urls []string) (offer, error) {
 		}
 	}
 	if len(o.Peer.CAs) > bucket.MaxPeerCABytes {
-		return o, fmt.Errorf("%w: the CA certificates of this node have %d bytes, but a link allows %d; remove unused certificates from ca.crt", ErrConflict, len(o.Peer.CAs), bucket.MaxPeerCABytes)
+		return o, fmt.Errorf(
+			"%w: the CA certificates of this node have %d bytes, but a link allows %d; "+
+				"remove unused certificates from ca.crt",
+			ErrConflict, len(o.Peer.CAs), bucket.MaxPeerCABytes)
 	}
+
 	return o, nil
 }
 

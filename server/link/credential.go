@@ -11,8 +11,8 @@ import (
 	"starling/store/bucket"
 )
 
-// The purposes for which a site derives secrets. The first authenticates its requests to the other site.
-// The second is part of an invitation, and authenticates the request that accepts it.
+// The purposes for which a site derives secrets. The first authenticates its requests to the other
+// site. The second is part of an invitation, and authenticates the request that accepts it.
 const (
 	purposeCredential = "link-credential"
 	purposeInvitation = "link-invitation"
@@ -33,18 +33,20 @@ func formatAuthorization(linkID uint64, secret string) string {
 	return fmt.Sprintf("Link %016x.%s", linkID, secret)
 }
 
-// Authenticate returns the record of the request's bucket, if the request has the credential that its
-// operation requires. Otherwise it returns [ErrRejected], whether or not the bucket has a link, or
-// [rpc.ErrNotReady] if this node cannot tell yet. It does not read the body.
+// Authenticate returns the record of the request's bucket, if the request has the credential that
+// its operation requires. Otherwise it returns [ErrRejected], whether or not the bucket has a link,
+// or [rpc.ErrNotReady] if this node cannot tell yet. It does not read the body.
 func (s *Service) Authenticate(req Request) (bucket.Record, error) {
 	if !s.opts.IsVerified() || s.opts.Replica.View() == nil {
 		return bucket.Record{}, rpc.ErrNotReady
 	}
+
 	r := s.opts.Replica.Buckets().Find(req.Bucket)
 	want := r.Link.Peer.Verifier
 	if req.Operation == opPair {
 		want = verifierOf(s.secret(purposeInvitation, &r.Link))
 	}
+
 	secret, isForLink := strings.CutPrefix(req.Authorization, formatAuthorization(r.Link.ID, ""))
 	got := verifierOf(secret)
 	if !isForLink || !hmac.Equal(got[:], want[:]) || !r.Link.Exists() || !r.Link.IsPaired() && req.Operation != opPair {

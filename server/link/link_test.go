@@ -24,25 +24,60 @@ import (
 func messages() []rpctest.Message {
 	dot := version.Dot{Actor: 1 << 63, Seq: 9}
 	o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}}
-	half := offer{Mode: datatype.Counter, IsFirst: true, Members: 8, Peer: bucket.Peer{Cluster: [16]byte{1}, ID: 2, Verifier: [32]byte{3}, URLs: "http://a", CAs: "ca"}}
+	half := offer{
+		Mode:    datatype.Counter,
+		IsFirst: true,
+		Members: 8,
+		Peer:    bucket.Peer{Cluster: [16]byte{1}, ID: 2, Verifier: [32]byte{3}, URLs: "http://a", CAs: "ca"},
+	}
+
 	return []rpctest.Message{
 		rpctest.Of("invitation", invitation{Bucket: "b", Offer: half, Secret: "s"}, invitationEncoding),
-		rpctest.Of("pair-request", pairRequest{Offer: half, DryRun: true, HasKeys: true, WasRestored: true}, pairRequestEncoding),
+		rpctest.Of("pair-request", pairRequest{Offer: half, DryRun: true, HasKeys: true, WasRestored: true},
+			pairRequestEncoding),
 		rpctest.Of("pair-reply", pairReply{WasPaired: true}, pairReplyEncoding),
 		rpctest.Of("changes-request", changesRequest{Shard: 7, Shards: 8, Cursor: "c"}, changesRequestEncoding),
 		rpctest.Of("changes-frame", changesFrame{
-			Changes: []keyVersion{{Key: "k", Object: o, Size: 5}}, Cursor: "c", InSnapshot: true, SnapshotKeys: 1, TotalKeys: 2, Backlog: 3, ThroughMS: 4, OldestMS: 5,
-			Blocked: "b", Pressure: 100, Failure: "f", IsExpired: true,
+			Changes:      []keyVersion{{Key: "k", Object: o, Size: 5}},
+			Cursor:       "c",
+			InSnapshot:   true,
+			SnapshotKeys: 1,
+			TotalKeys:    2,
+			Backlog:      3,
+			ThroughMS:    4,
+			OldestMS:     5,
+			Blocked:      "b",
+			Pressure:     100,
+			Failure:      "f",
+			IsExpired:    true,
 		}, changesFrameEncoding),
 		rpctest.Of("fetch-request", []wantedKey{{Key: "k", Have: o.Vector}}, fetchRequestEncoding),
-		rpctest.Of("fetch-reply", fetchReply{Objects: []fetchedObject{{Index: 1, Object: o}}, Pressure: 1}, fetchReplyEncoding),
-		rpctest.Of("proposal", gc.Proposal{Keys: []gc.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}}, Keep: []version.Actor{1}}, proposalEncoding),
-		rpctest.Of("consent", gc.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"}, consentEncoding),
+		rpctest.Of("fetch-reply",
+			fetchReply{Objects: []fetchedObject{{Index: 1, Object: o}}, Pressure: 1}, fetchReplyEncoding),
+		rpctest.Of(
+			"proposal",
+			gc.Proposal{Keys: []gc.ProposedKey{{Key: "k", Action: purge.Prune, Object: o}}, Keep: []version.Actor{1}},
+			proposalEncoding,
+		),
+		rpctest.Of("consent", gc.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"},
+			consentEncoding),
 		rpctest.Of("verify-request", "c", verifyRequestEncoding),
-		rpctest.Of("verification", verifyStep{Cursor: "c", ComparedKeys: 1, Lacking: []string{"k"}, IsDelayed: true}, verificationEncoding),
+		rpctest.Of("verification", verifyStep{Cursor: "c", ComparedKeys: 1, Lacking: []string{"k"}, IsDelayed: true},
+			verificationEncoding),
 		rpctest.Of("progress", []progress{{
-			shardID: shardID{1, 2}, Handovers: 3, AdvancedMS: 4, UpdatedMS: 5, Cursor: "c", Basis: 6, State: client.LinkBlocked, Error: "e",
-			LagMS: 7, Backlog: 8, ThroughMS: 9, ComparedKeys: 10, TotalKeys: 11,
+			shardID:      shardID{1, 2},
+			Handovers:    3,
+			AdvancedMS:   4,
+			UpdatedMS:    5,
+			Cursor:       "c",
+			Basis:        6,
+			State:        client.LinkBlocked,
+			Error:        "e",
+			LagMS:        7,
+			Backlog:      8,
+			ThroughMS:    9,
+			ComparedKeys: 10,
+			TotalKeys:    11,
 		}}, progressEncoding),
 	}
 }
@@ -81,20 +116,38 @@ func (c fixedCluster) Map() state.Map { return c.m }
 
 func TestEachSecretIsGoodForOneThing(t *testing.T) {
 	local := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4}).Nodes[0].Replica
-	s := &Service{opts: Options{Replica: local, Cluster: fixedCluster{m: state.Map{Settings: state.Settings{Secret: [32]byte{1}}}}, IsVerified: func() bool { return true }}}
+	s := &Service{
+		opts: Options{
+			Replica:    local,
+			Cluster:    fixedCluster{m: state.Map{Settings: state.Settings{Secret: [32]byte{1}}}},
+			IsVerified: func() bool { return true },
+		},
+	}
+
 	paired := bucket.Link{Number: 1, ID: 1, Shards: 1, Peer: bucket.Peer{ID: 9, Verifier: verifierOf("peer")}}
 	waiting := bucket.Link{Number: 1, ID: 2, IsInviting: true, Peer: paired.Peer} // It is only reserved for the peer.
-	local.SetBuckets(bucket.Registry{{Name: "paired", Link: paired}, {Name: "removed", Link: paired.Removed()}, {Name: "waiting", Link: waiting}})
+	local.SetBuckets(bucket.Registry{
+		{Name: "paired", Link: paired},
+		{Name: "removed", Link: paired.Removed()},
+		{Name: "waiting", Link: waiting},
+	})
+
 	secrets := map[string]string{
-		"peer": "peer", "empty": "", "own": s.secret(purposeCredential, &paired), "of no link": s.secret(purposeInvitation, &bucket.Link{}),
+		"peer": "peer", "empty": "", "own": s.secret(purposeCredential, &paired),
+		"of no link":   s.secret(purposeInvitation, &bucket.Link{}),
 		"invitation 1": s.secret(purposeInvitation, &paired), "invitation 2": s.secret(purposeInvitation, &waiting),
 	}
+
 	var accepted []string
 	for name, secret := range secrets {
 		for _, b := range []string{"paired", "removed", "waiting", "unknown"} {
 			for id := range uint64(3) {
 				for _, op := range []string{opPair, opFetch} {
-					_, err := s.Authenticate(Request{Bucket: b, Operation: op, Authorization: formatAuthorization(id, secret)})
+					_, err := s.Authenticate(Request{
+						Bucket:        b,
+						Operation:     op,
+						Authorization: formatAuthorization(id, secret),
+					})
 					if !errors.Is(err, ErrRejected) {
 						accepted = append(accepted, fmt.Sprint(name, ": ", op, " ", b, " ", id))
 					}
@@ -102,6 +155,7 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 			}
 		}
 	}
+
 	slices.Sort(accepted)
 	want := []string{"invitation 1: pair paired 1", "invitation 2: pair waiting 2", "peer: fetch paired 1"}
 	if !slices.Equal(accepted, want) {
@@ -112,9 +166,13 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 func TestSmallRequestsAreLimitedInSizeAndNumber(t *testing.T) {
 	s := &Service{streams: semaphore.NewWeighted(1), smallRequests: semaphore.NewWeighted(1)}
 	for _, op := range []string{opPair, opChanges, opVerify, "unknown"} {
-		if _, err := s.reserveMemory(t.Context(), Request{Operation: op, BodyBytes: StreamBytes}); !errors.Is(err, ErrInvalid) {
+		if _, err := s.reserveMemory(t.Context(), Request{
+			Operation: op,
+			BodyBytes: StreamBytes,
+		}); !errors.Is(err, ErrInvalid) {
 			t.Fatalf("%s: a large body gave the error %v", op, err)
 		}
+
 		release, err := s.reserveMemory(t.Context(), Request{Operation: op, BodyBytes: maxCursorBytes})
 		if err != nil {
 			t.Fatal(err)
@@ -132,8 +190,10 @@ func TestRenewalWinsOverAcceptingTheRevokedInvitation(t *testing.T) {
 	renewed.Nonce[0], accepted.Peer.Verifier[0] = 1, 1
 	renewal := nextRevision(&old, &renewed)
 	acceptance := nextRevision(&old, &accepted)
+
 	pause := nextRevision(&old, &old)
 	if renewal <= acceptance || acceptance <= pause {
-		t.Errorf("got the revisions %d for a renewal, %d for an acceptance and %d for a pause, want a descending order", renewal, acceptance, pause)
+		t.Errorf("got the revisions %d for a renewal, %d for an acceptance and %d for a pause, want a descending order",
+			renewal, acceptance, pause)
 	}
 }

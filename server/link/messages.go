@@ -29,11 +29,11 @@ const (
 const (
 	// maxFetchKeys limits the keys of a fetch, and those of a changesFrame.
 	maxFetchKeys = 1024
-	// maxFetchBytes limits the size of a fetch request, and the objects of its reply. A single object may
-	// exceed it.
+	// maxFetchBytes limits the size of a fetch request, and the objects of its reply. A single
+	// object may exceed it.
 	maxFetchBytes = 1 << 20
-	// maxRequestBytes limits the requests that list keys. maxSmallRequestBytes limits all others, which hold a
-	// cursor or an offer.
+	// maxRequestBytes limits the requests that list keys. maxSmallRequestBytes limits all others,
+	// which hold a cursor or an offer.
 	maxRequestBytes      = gc.MaxProposalBytes + 2<<20
 	maxSmallRequestBytes = maxCursorBytes + 1<<10
 	maxCursorBytes       = 64 << 10
@@ -84,8 +84,8 @@ var invitationEncoding = rpc.Message(func(c *rpc.Codec, x *invitation) {
 type pairRequest struct {
 	Offer  offer
 	DryRun bool
-	// HasKeys is true unless the sender's bucket is known to be empty. WasRestored is true if the bucket may
-	// hold data from the backup of another bucket.
+	// HasKeys is true unless the sender's bucket is known to be empty. WasRestored is true if the
+	// bucket may hold data from the backup of another bucket.
 	HasKeys, WasRestored bool
 }
 
@@ -101,7 +101,8 @@ type pairReply struct{ WasPaired bool }
 
 var pairReplyEncoding = rpc.Message(func(c *rpc.Codec, a *pairReply) { c.Flag(1, &a.WasPaired) })
 
-// changesRequest opens the change feed of one shard. Without a cursor, the feed begins with all keys.
+// changesRequest opens the change feed of one shard. Without a cursor, the feed begins with all
+// keys.
 type changesRequest struct {
 	Shard, Shards int
 	Cursor        string
@@ -128,15 +129,17 @@ type changesFrame struct {
 	Cursor     string
 	InSnapshot bool
 	// SnapshotKeys is the number of changes if they were read during the snapshot, and otherwise 0.
-	// TotalKeys estimates the number of keys in the bucket. At most the first frame of shard 0 has it.
+	// TotalKeys estimates the number of keys in the bucket. At most the first frame of shard 0 has
+	// it.
 	SnapshotKeys, TotalKeys int64
-	// Backlog, ThroughMS and Blocked come from the feed's checkpoint. OldestMS is the time of the oldest
-	// change that the feed has not delivered, or the time of sending if there is none.
+	// Backlog, ThroughMS and Blocked come from the feed's checkpoint. OldestMS is the time of the
+	// oldest change that the feed has not delivered, or the time of sending if there is none.
 	Backlog, ThroughMS, OldestMS int64
 	Blocked                      string
 	// Pressure is the sender's [throttle.Congestion.Pressure], in percent.
 	Pressure uint8
-	// Failure ends the stream. IsExpired is true if the puller must then start over without a cursor.
+	// Failure ends the stream. IsExpired is true if the puller must then start over without a
+	// cursor.
 	Failure   string
 	IsExpired bool
 }
@@ -147,6 +150,7 @@ var changesFrameEncoding = rpc.Message(func(c *rpc.Codec, f *changesFrame) {
 		c.Object(2, &k.Object)
 		rpc.Number(c, 3, &k.Size, math.MaxInt32)
 	})
+
 	c.Text(2, &f.Cursor, maxCursorBytes)
 	c.Flag(3, &f.InSnapshot)
 	c.Signed(4, &f.TotalKeys)
@@ -215,7 +219,9 @@ var verifyRequestEncoding = rpc.Message(func(c *rpc.Codec, cursor *string) { c.T
 var verificationEncoding = rpc.Message(func(c *rpc.Codec, v *verifyStep) {
 	c.Text(1, &v.Cursor, maxCursorBytes)
 	c.Signed(2, &v.ComparedKeys)
-	rpc.List(c, 3, &v.Lacking, maxStepKeys+maxFetchKeys, func(c *rpc.Codec, key *string) { c.Text(1, key, store.MaxKeyBytes) })
+	rpc.List(c, 3, &v.Lacking, maxStepKeys+maxFetchKeys, func(c *rpc.Codec, key *string) {
+		c.Text(1, key, store.MaxKeyBytes)
+	})
 	c.Flag(4, &v.IsDelayed)
 })
 
@@ -235,11 +241,13 @@ func codeProgress(c *rpc.Codec, p *progress) {
 	c.Signed(5, &p.UpdatedMS)
 	c.Text(6, &p.Cursor, maxCursorBytes)
 	c.Fixed(7, &p.Basis)
+
 	state := string(p.State)
 	c.Short(8, &state)
 	if c.Reading() {
 		p.State = client.LinkState(state)
 	}
+
 	c.Short(9, &p.Error)
 	c.Signed(10, &p.LagMS)
 	c.Signed(11, &p.Backlog)

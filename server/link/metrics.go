@@ -7,14 +7,18 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// The metrics name a link by its ID, because users who may read metrics may not be allowed to see buckets.
+// The metrics name a link by its ID, because users who may read metrics may not be allowed to see
+// buckets.
 var (
 	stateDesc = prometheus.NewDesc("starling_link_state",
-		"1 for the current state of each link to another cluster. All nodes of a cluster report the same links.", []string{"link", "state"}, nil)
+		"1 for the current state of each link to another cluster. All nodes of a cluster report the same links.",
+		[]string{"link", "state"}, nil)
 	lagSecondsDesc = prometheus.NewDesc("starling_link_lag_seconds",
-		"Age of the oldest change of the other site that this cluster may lack. It grows while the link is down.", []string{"link"}, nil)
+		"Age of the oldest change of the other site that this cluster may lack. It grows while the link is down.",
+		[]string{"link"}, nil)
 	lagKeysDesc = prometheus.NewDesc("starling_link_lag_keys",
-		"Estimated number of changes that the other site had yet to send when it last responded.", []string{"link"}, nil)
+		"Estimated number of changes that the other site had yet to send when it last responded.",
+		[]string{"link"}, nil)
 )
 
 type metrics struct {
@@ -24,10 +28,15 @@ type metrics struct {
 
 func newMetrics() metrics {
 	return metrics{
-		mergedKeys: prometheus.NewCounter(prometheus.CounterOpts{Name: "starling_link_merged_keys_total",
-			Help: "Objects that this node has fetched from other clusters and merged."}),
-		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "starling_link_bytes_total",
-			Help: "Bytes on the connections that this node has opened to other clusters, including HTTP and TLS. The sum over both sites is all traffic between them."},
+		mergedKeys: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "starling_link_merged_keys_total",
+			Help: "Objects that this node has fetched from other clusters and merged.",
+		}),
+		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "starling_link_bytes_total",
+			Help: "Bytes on the connections that this node has opened to other clusters, including HTTP and TLS. " +
+				"The sum over both sites is all traffic between them.",
+		},
 			[]string{"direction"}),
 	}
 }

@@ -31,11 +31,11 @@ import (
 const (
 	// dialTimeout limits connecting to the other site, and separately the TLS handshake.
 	dialTimeout = 5 * time.Second
-	// silenceTimeout is how long a request may go without sending or receiving a byte. It exceeds the time
-	// between two heartbeats of a feed, and keysTimeout.
+	// silenceTimeout is how long a request may go without sending or receiving a byte. It exceeds
+	// the time between two heartbeats of a feed, and keysTimeout.
 	silenceTimeout = 15 * time.Second
-	// purgeTimeout replaces silenceTimeout for the requests of the purge, which wait for a new epoch, and
-	// for those of a verification.
+	// purgeTimeout replaces silenceTimeout for the requests of the purge, which wait for a new
+	// epoch, and for those of a verification.
 	purgeTimeout = 45 * time.Second
 	// maxProblemBytes limits how much of an error response is read.
 	maxProblemBytes = 16 << 10
@@ -57,32 +57,42 @@ type clientCache struct {
 func (c *clientCache) get(cas string, dial func(context.Context, string) (net.Conn, error)) *http.Transport {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if t := c.byCAs[cas]; t != nil {
 		return t
 	}
+
 	t := &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
 			return dial(ctx, addr)
 		},
-		TLSHandshakeTimeout: dialTimeout, IdleConnTimeout: 30 * time.Second, MaxIdleConnsPerHost: bucket.MaxLinkShards, DisableCompression: true,
+		TLSHandshakeTimeout: dialTimeout,
+		IdleConnTimeout:     30 * time.Second,
+		MaxIdleConnsPerHost: bucket.MaxLinkShards,
+		DisableCompression:  true,
 	}
+
 	if cas != "" {
-		// The system's CAs are trusted too, because the site may be behind a proxy with a public certificate.
+		// The system's CAs are trusted too, because the site may be behind a proxy with a public
+		// certificate.
 		roots, err := x509.SystemCertPool()
 		if err != nil {
 			roots = x509.NewCertPool()
 		}
+
 		certificates, _ := x509.ParseCertificates([]byte(cas)) // They were checked when the link was paired.
 		for _, ca := range certificates {
 			roots.AddCert(ca)
 		}
 		t.TLSClientConfig = &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS13}
 	}
+
 	if c.byCAs == nil {
 		c.byCAs = map[string]*http.Transport{}
 	}
+
 	c.byCAs[cas] = t
 	return t
 }
@@ -91,8 +101,11 @@ func (c *clientCache) get(cas string, dial func(context.Context, string) (net.Co
 func (c *clientCache) retain(buckets bucket.Registry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	maps.DeleteFunc(c.byCAs, func(cas string, t *http.Transport) bool {
-		isUsed := slices.ContainsFunc(buckets, func(r bucket.Record) bool { return r.Link.IsPaired() && r.Link.Peer.CAs == cas })
+		isUsed := slices.ContainsFunc(buckets, func(r bucket.Record) bool {
+			return r.Link.IsPaired() && r.Link.Peer.CAs == cas
+		})
 		if !isUsed {
 			t.CloseIdleConnections()
 		}
@@ -110,18 +123,22 @@ type peer struct {
 	maxMessageBytes int
 }
 
-// peerOf returns the peer for a paired link. endpoint selects one of the URLs, and may be any number that
-// is not negative.
+// peerOf returns the peer for a paired link. endpoint selects one of the URLs, and may be any
+// number that is not negative.
 func (s *Service) peerOf(r bucket.Record, endpoint int) *peer {
 	urls := strings.Fields(r.Link.Peer.URLs)
 	return &peer{
-		record: r, url: urls[(int(r.Link.ID>>48)+endpoint)%len(urls)], secret: s.secret(purposeCredential, &r.Link),
-		transport: s.clients.get(r.Link.Peer.CAs, s.opts.Dial), maxMessageBytes: objectSizeFactor*s.opts.MaxObjectBytes + FetchBytes,
+		record:          r,
+		url:             urls[(int(r.Link.ID>>48)+endpoint)%len(urls)],
+		secret:          s.secret(purposeCredential, &r.Link),
+		transport:       s.clients.get(r.Link.Peer.CAs, s.opts.Dial),
+		maxMessageBytes: objectSizeFactor*s.opts.MaxObjectBytes + FetchBytes,
 	}
 }
 
-// tryEachURL calls send with a peer for each URL of the other site in turn, until a call succeeds or fails in a way
-// that would be the same at every URL. If all calls fail, it prefers an error that says more than [ErrUnreachable].
+// tryEachURL calls send with a peer for each URL of the other site in turn, until a call succeeds
+// or fails in a way that would be the same at every URL. If all calls fail, it prefers an error
+// that says more than [ErrUnreachable].
 func (s *Service) tryEachURL(ctx context.Context, r bucket.Record, send func(*peer) error) (failure error) {
 	first := rand.N(maxURLs)
 	for i := range len(strings.Fields(r.Link.Peer.URLs)) {
@@ -133,6 +150,7 @@ func (s *Service) tryEachURL(ctx context.Context, r bucket.Record, send func(*pe
 			failure = err
 		}
 	}
+
 	return failure
 }
 
@@ -159,27 +177,37 @@ func (p *peer) open(ctx context.Context, op string, body []byte) (*response, err
 	if op == opCheck || op == opFinish || op == opVerify {
 		r.timeout = purgeTimeout
 	}
+
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
 	r.watchdog = time.AfterFunc(r.timeout, func() { r.cancel(fmt.Errorf("no response for %v", r.timeout)) })
-	req, err := http.NewRequestWithContext(r.ctx, http.MethodPost, p.url+"/v1/links/"+p.record.Name+"/peer/"+op, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(r.ctx, http.MethodPost,
+		p.url+"/v1/links/"+p.record.Name+"/peer/"+op, bytes.NewReader(body))
 	if err != nil {
 		r.close()
 		return nil, err
 	}
-	// All operations can be repeated. The empty Idempotency-Key is not sent, but lets net/http retry a
-	// request whose idle connection the server has closed.
-	req.Header = http.Header{"Authorization": {formatAuthorization(p.record.Link.Peer.ID, p.secret)}, "User-Agent": {""}, "Idempotency-Key": nil}
+
+	// All operations can be repeated. The empty Idempotency-Key is not sent, but lets net/http
+	// retry a request whose idle connection the server has closed.
+	req.Header = http.Header{
+		"Authorization":   {formatAuthorization(p.record.Link.Peer.ID, p.secret)},
+		"User-Agent":      {""},
+		"Idempotency-Key": nil,
+	}
+
 	resp, err := p.transport.RoundTrip(req)
 	if err != nil {
 		defer r.close()
 		return nil, r.transportError(err)
 	}
+
 	r.body = resp.Body
 	r.in = bufio.NewReader(readerFunc(func(b []byte) (int, error) {
 		r.watchdog.Reset(r.timeout)
 		defer r.watchdog.Stop()
 		return resp.Body.Read(b)
 	}))
+
 	if resp.StatusCode != http.StatusOK {
 		defer r.close()
 		return nil, r.problem(resp.StatusCode)
@@ -213,12 +241,15 @@ func (r *response) problem(status int) error {
 	detail := strings.TrimSuffix(p.Detail, ".")
 	switch {
 	case status == http.StatusUnauthorized:
-		return fmt.Errorf("%w by %s: the other site has removed or renewed it, has dropped the bucket, or does not know of it yet", ErrRejected, r.peer.url)
+		return fmt.Errorf(
+			"%w by %s: the other site has removed or renewed it, has dropped the bucket, or does not know of it yet",
+			ErrRejected, r.peer.url)
 	case p.Type == problemPaused:
 		return fmt.Errorf("%w at the other site", ErrPaused)
 	case p.Type == problemConflict:
 		return fmt.Errorf("%w: the other site responded: %s", ErrConflict, detail)
 	}
+
 	return fmt.Errorf("%w: %s responded with status %d: %s", ErrUnreachable, r.peer.url, status, detail)
 }
 
@@ -229,15 +260,20 @@ func receive[T any](r *response, encoding rpc.Encoding[T]) (message T, err error
 		return message, r.transportError(err)
 	}
 	if size > uint64(r.peer.maxMessageBytes) {
-		return message, fmt.Errorf("the other site sent %d bytes, but this node accepts at most %d: raise max_value_bytes at this site", size, r.peer.maxMessageBytes)
+		return message, fmt.Errorf(
+			"the other site sent %d bytes, but this node accepts at most %d: raise max_value_bytes at this site",
+			size, r.peer.maxMessageBytes)
 	}
+
 	b := make([]byte, size)
 	if _, err := io.ReadFull(r.in, b); err != nil {
 		return message, r.transportError(err)
 	}
 	if message, err = encoding.Decode(b); err != nil {
-		return message, fmt.Errorf("cannot decode the response of the other site, which may run a newer release: %w", err)
+		return message, fmt.Errorf("cannot decode the response of the other site, which may run a newer release: %w",
+			err)
 	}
+
 	return message, nil
 }
 
@@ -248,17 +284,19 @@ func call[T any](ctx context.Context, p *peer, op string, body []byte, encoding 
 		return reply, err
 	}
 	defer r.close()
+
 	if reply, err = receive(r, encoding); err == nil {
 		_, _ = r.in.ReadByte() // The connection can be reused only once the end of the body has been read.
 	}
 	return reply, err
 }
 
-// checkReachable returns nil if at least one URL of a paired link leads to the other site. A proxy may
-// respond in place of the site, so any response counts unless it names a different cluster.
+// checkReachable returns nil if at least one URL of a paired link leads to the other site. A proxy
+// may respond in place of the site, so any response counts unless it names a different cluster.
 func (s *Service) checkReachable(ctx context.Context, r bucket.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
+
 	errs := make([]error, len(strings.Fields(r.Link.Peer.URLs)))
 	var probes sync.WaitGroup
 	for i := range errs {
@@ -269,11 +307,16 @@ func (s *Service) checkReachable(ctx context.Context, r bucket.Record) error {
 			}
 		})
 	}
+
 	probes.Wait()
 	if slices.Contains(errs, nil) {
 		return nil
 	}
-	return fmt.Errorf("%w: the inviting site cannot reach the accepting site (%v); accept the invitation with URLs that lead to the accepting site", ErrConflict, errs[0])
+
+	return fmt.Errorf(
+		"%w: the inviting site cannot reach the accepting site (%v); "+
+			"accept the invitation with URLs that lead to the accepting site",
+		ErrConflict, errs[0])
 }
 
 func (p *peer) probe(ctx context.Context) error {
@@ -281,11 +324,13 @@ func (p *peer) probe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	req.Close = true // The link may never be added.
 	resp, err := p.transport.RoundTrip(req)
 	if err != nil {
 		return fmt.Errorf("%s: %w", p.url, err)
 	}
+
 	_ = resp.Body.Close() // Only the header is needed.
 	if id := resp.Header.Get("X-Starling-Cluster"); id != "" && id != clusterName(p.record.Link.Peer.Cluster) {
 		return fmt.Errorf("%s leads to another cluster", p.url)
@@ -296,18 +341,26 @@ func (p *peer) probe(ctx context.Context) error {
 // maxURLs limits the URLs of a site.
 const maxURLs = 16
 
-// checkURLs returns an error wrapping [ErrInvalid] unless a site can be reached at the given base URLs.
+// checkURLs returns an error wrapping [ErrInvalid] unless a site can be reached at the given base
+// URLs.
 func checkURLs(urls []string, requireTLS bool) error {
 	if len(urls) == 0 || len(urls) > maxURLs || len(strings.Join(urls, " ")) > bucket.MaxPeerURLBytes {
-		return fmt.Errorf("%w: a site must have 1 to %d URLs with at most %d bytes in total", ErrInvalid, maxURLs, bucket.MaxPeerURLBytes)
+		return fmt.Errorf("%w: a site must have 1 to %d URLs with at most %d bytes in total",
+			ErrInvalid, maxURLs, bucket.MaxPeerURLBytes)
 	}
+
 	for _, text := range urls {
 		switch u, err := url.Parse(text); {
-		case err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" || text != u.Scheme+"://"+u.Host:
-			return fmt.Errorf("%w: each URL must consist of http:// or https://, a host, and optionally a port", ErrInvalid)
+		case err != nil || u.Hostname() == "" ||
+			u.Scheme != "http" && u.Scheme != "https" || text != u.Scheme+"://"+u.Host:
+			return fmt.Errorf("%w: each URL must consist of http:// or https://, a host, and optionally a port",
+				ErrInvalid)
 		case requireTLS && u.Scheme != "https":
-			return fmt.Errorf("%w: this cluster has security=require, so both sites must use https://, but one URL is %s", ErrInvalid, text)
+			return fmt.Errorf(
+				"%w: this cluster has security=require, so both sites must use https://, but one URL is %s",
+				ErrInvalid, text)
 		}
 	}
+
 	return nil
 }

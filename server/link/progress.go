@@ -19,11 +19,13 @@ import (
 const (
 	// shareInterval is the time between two polls of the pullers, and pollTimeout limits one poll.
 	shareInterval, pollTimeout = 5 * time.Second, time.Second
-	// pollsPerSave is the number of polls after which a node saves the cursors, if they have changed.
+	// pollsPerSave is the number of polls after which a node saves the cursors, if they have
+	// changed.
 	pollsPerSave = 6
 	// progressRecord is the name of the store's metadata record that holds the cursors.
 	progressRecord = "link-progress"
-	// freshFor is how long a shard's reported lag is taken as current. It covers a heartbeat and a poll.
+	// freshFor is how long a shard's reported lag is taken as current. It covers a heartbeat and a
+	// poll.
 	freshFor = 15 * time.Second
 )
 
@@ -38,10 +40,11 @@ type progress struct {
 	shardID
 	// Handovers counts how often a puller has passed the shard on to the next member.
 	Handovers uint64
-	// AdvancedMS is when a puller last completed a frame, and UpdatedMS is when it last changed any field.
-	// They are Unix milliseconds, and order the versions of this struct.
+	// AdvancedMS is when a puller last completed a frame, and UpdatedMS is when it last changed any
+	// field. They are Unix milliseconds, and order the versions of this struct.
 	AdvancedMS, UpdatedMS int64
-	// Cursor resumes the other site's feed. It is valid only while Basis equals the result of basisOf.
+	// Cursor resumes the other site's feed. It is valid only while Basis equals the result of
+	// basisOf.
 	Cursor string
 	Basis  uint64
 
@@ -74,14 +77,16 @@ func (t *progressTable) all() []progress {
 	return slices.Collect(maps.Values(t.shards))
 }
 
-// merge keeps the newer version of each shard's progress, and the greater number of handovers. A puller
-// that only reports errors does not displace the cursor of a puller that advances.
+// merge keeps the newer version of each shard's progress, and the greater number of handovers. A
+// puller that only reports errors does not displace the cursor of a puller that advances.
 func (t *progressTable) merge(updates ...progress) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.shards == nil {
 		t.shards = map[shardID]progress{}
 	}
+
 	for _, p := range updates {
 		old, isKnown := t.shards[p.shardID]
 		handovers := max(old.Handovers, p.Handovers)
@@ -99,7 +104,9 @@ func (t *progressTable) retain(records []bucket.Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.shards, func(id shardID, _ progress) bool {
-		return !slices.ContainsFunc(records, func(r bucket.Record) bool { return r.Link.ID == id.Link && id.Shard < int(r.Link.Shards) })
+		return !slices.ContainsFunc(records, func(r bucket.Record) bool {
+			return r.Link.ID == id.Link && id.Shard < int(r.Link.Shards)
+		})
 	})
 }
 
@@ -121,6 +128,7 @@ func (s *Service) loadProgress() {
 		s.opts.Logger.Warn("link: failed to load the saved cursors; using those of other members", "err", err)
 		return
 	}
+
 	s.progress.merge(saved...)
 	s.progress.takeDirty()
 }
@@ -162,18 +170,21 @@ func (s *Service) poll(ctx context.Context, members []ring.NodeID) {
 	if len(members) == 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
+
 	replies, _ := rpc.Gather(ctx, members, func(ctx context.Context, id ring.NodeID) ([]progress, error) {
 		return progressMethod.Call(ctx, s.opts.Peers, id, struct{}{})
 	})
+
 	for _, reply := range replies {
 		s.progress.merge(reply...)
 	}
 }
 
-// List returns the status of all links, sorted by bucket. It polls the pullers, which takes at most a
-// second.
+// List returns the status of all links, sorted by bucket. It polls the pullers, which takes at most
+// a second.
 func (s *Service) List(ctx context.Context) []client.Link {
 	s.pollPullers(ctx)
 	return s.Snapshot()
@@ -193,7 +204,8 @@ func (s *Service) Snapshot() []client.Link {
 
 // statesBySeverity orders the states of a shard. A link has the most severe state of its shards.
 var statesBySeverity = []client.LinkState{
-	client.LinkFollowing, client.LinkCopying, client.LinkBlocked, client.LinkDisconnected, client.LinkPeerPaused, client.LinkRejected,
+	client.LinkFollowing, client.LinkCopying, client.LinkBlocked,
+	client.LinkDisconnected, client.LinkPeerPaused, client.LinkRejected,
 }
 
 func (s *Service) status(r bucket.Record) client.Link {
@@ -202,13 +214,17 @@ func (s *Service) status(r bucket.Record) client.Link {
 	if !l.IsPaired() {
 		return doc
 	}
-	doc.State, doc.PeerCluster, doc.PeerURLs = client.LinkFollowing, clusterName(l.Peer.Cluster), strings.Fields(l.Peer.URLs)
+
+	doc.State, doc.PeerCluster, doc.PeerURLs = client.LinkFollowing,
+		clusterName(l.Peer.Cluster), strings.Fields(l.Peer.URLs)
 	m := s.opts.Cluster.Map()
 	nowMS := s.opts.Now().UnixMilli()
+
 	for _, id := range s.pullersOf(m, l) {
 		member, _ := m.Member(id)
 		doc.Pullers = append(doc.Pullers, member.Name)
 	}
+
 	var throughMS int64
 	for shard := range int(l.Shards) {
 		p := s.progress.get(shardID{l.ID, shard})
@@ -218,11 +234,13 @@ func (s *Service) status(r bucket.Record) client.Link {
 		if slices.Index(statesBySeverity, p.State) > slices.Index(statesBySeverity, doc.State) {
 			doc.State, doc.Error = p.State, p.Error
 		}
+
 		// Without news from the other site, any write since the last frame may be missing.
 		ageMS := nowMS - p.AdvancedMS
 		if p.AdvancedMS != 0 && (ageMS > freshFor.Milliseconds() || p.Error != "" || l.IsPaused) {
 			p.LagMS += max(0, ageMS)
 		}
+
 		doc.LagSeconds = max(doc.LagSeconds, float64(p.LagMS)/1000)
 		doc.LagKeys = doc.LagKeys + p.Backlog
 		doc.ComparedKeys = doc.ComparedKeys + p.ComparedKeys
@@ -231,6 +249,7 @@ func (s *Service) status(r bucket.Record) client.Link {
 			throughMS = p.ThroughMS
 		}
 	}
+
 	if throughMS > 0 {
 		doc.Through = client.Time{Time: time.UnixMilli(throughMS)}
 	}

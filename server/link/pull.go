@@ -20,35 +20,41 @@ const (
 	maxConcurrentKeys = 64
 	// keysTimeout limits the reads or merges of up to maxFetchKeys keys within one site.
 	keysTimeout = 10 * time.Second
-	// objectSizeFactor is the size limit for an object from another site, as a multiple of this node's limit
-	// for a key. Merges may push an object beyond the limit of either site.
+	// objectSizeFactor is the size limit for an object from another site, as a multiple of this
+	// node's limit for a key. Merges may push an object beyond the limit of either site.
 	objectSizeFactor = 4
 )
 
-// pull makes this site include the given versions of the other site. It reads up to concurrency keys at a
-// time. After an error, it returns the versions that this site may still lack.
-func (s *Service) pull(ctx context.Context, peer *peer, versions []keyVersion, concurrency int) (rest []keyVersion, _ error) {
+// pull makes this site include the given versions of the other site. It reads up to concurrency
+// keys at a time. After an error, it returns the versions that this site may still lack.
+func (s *Service) pull(
+	ctx context.Context, peer *peer, versions []keyVersion, concurrency int,
+) (rest []keyVersion, _ error) {
 	for len(versions) > 0 {
-		wanted, compared, err := s.compare(ctx, peer.record.StoredName(), versions[:min(len(versions), maxFetchKeys)], concurrency)
+		wanted, compared, err := s.compare(ctx, peer.record.StoredName(),
+			versions[:min(len(versions), maxFetchKeys)], concurrency)
 		for err == nil && len(wanted) > 0 {
 			var bytes int
 			if wanted, bytes, err = s.fetch(ctx, peer, wanted); err == nil {
 				err = s.limiter.Wait(ctx, bytes)
 			}
 		}
+
 		if err != nil {
 			return versions, err
 		}
 		versions = versions[compared:]
 	}
+
 	return nil, nil
 }
 
-// forEachKey calls do for the indexes from 0 to n-1 as one batch of the coordinator. It returns the error of
-// the lowest index that failed.
+// forEachKey calls do for the indexes from 0 to n-1 as one batch of the coordinator. It returns the
+// error of the lowest index that failed.
 func (s *Service) forEachKey(ctx context.Context, n, concurrency int, do func(ctx context.Context, i int) error) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
+
 	errs := make([]error, n)
 	s.opts.Coordinator.RunBatch(ctx, n, max(1, concurrency), func(ctx context.Context, i int, err error) {
 		errs[i] = err
@@ -72,12 +78,15 @@ func largestOf(versions []keyVersion) keyVersion {
 	return slices.MaxFunc(versions, func(a, b keyVersion) int { return cmp.Compare(a.Size, b.Size) })
 }
 
-// objectsPerFetch returns how many objects of the given size fit in the memory of one fetch. It is at least 1.
+// objectsPerFetch returns how many objects of the given size fit in the memory of one fetch. It is
+// at least 1.
 func objectsPerFetch(size int) int { return max(1, maxFetchBytes/max(1, size)) }
 
-// forEachVersion is like forEachKey for a function that reads the keys of versions. It lowers the concurrency
-// until their objects fit in the memory of one fetch.
-func (s *Service) forEachVersion(ctx context.Context, versions []keyVersion, concurrency int, do func(ctx context.Context, i int) error) error {
+// forEachVersion is like forEachKey for a function that reads the keys of versions. It lowers the
+// concurrency until their objects fit in the memory of one fetch.
+func (s *Service) forEachVersion(
+	ctx context.Context, versions []keyVersion, concurrency int, do func(ctx context.Context, i int) error,
+) error {
 	if err := s.versionReads.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -85,14 +94,20 @@ func (s *Service) forEachVersion(ctx context.Context, versions []keyVersion, con
 	return s.forEachKey(ctx, len(versions), min(concurrency, objectsPerFetch(largestOf(versions).Size)), do)
 }
 
-// compare reads at least one of the leading keys of versions. It returns those that merging would change, and
-// the number that it has read. A slow site may never be able to read all keys within keysTimeout.
-func (s *Service) compare(ctx context.Context, stored string, versions []keyVersion, concurrency int) (wanted []wantedKey, compared int, err error) {
+// compare reads at least one of the leading keys of versions. It returns those that merging would
+// change, and the number that it has read. A slow site may never be able to read all keys within
+// keysTimeout.
+func (s *Service) compare(
+	ctx context.Context, stored string, versions []keyVersion, concurrency int,
+) (wanted []wantedKey, compared int, err error) {
 	largest := largestOf(versions)
 	if limit := objectSizeFactor * s.opts.MaxObjectBytes; largest.Size > limit {
-		return nil, 0, fmt.Errorf("key %q has %d bytes at the other site, but this node accepts at most %d: raise max_value_bytes at this site, or make the key smaller",
+		return nil, 0, fmt.Errorf(
+			"key %q has %d bytes at the other site, but this node accepts at most %d: "+
+				"raise max_value_bytes at this site, or make the key smaller",
 			largest.Key, largest.Size, limit)
 	}
+
 	wanted = make([]wantedKey, len(versions))
 	isRead := make([]bool, len(versions))
 	err = s.forEachVersion(ctx, versions, concurrency, func(ctx context.Context, i int) error {
@@ -105,6 +120,7 @@ func (s *Service) compare(ctx context.Context, stored string, versions []keyVers
 		isRead[i] = err == nil
 		return err
 	})
+
 	compared = len(versions)
 	if err != nil {
 		compared = slices.Index(isRead, false)
@@ -117,13 +133,14 @@ func (s *Service) compare(ctx context.Context, stored string, versions []keyVers
 
 var errLinkChanged = errors.New("the link has been changed")
 
-// fetch requests and merges at least one of the wanted keys. It returns the others, and the number of bytes
-// that it has received.
+// fetch requests and merges at least one of the wanted keys. It returns the others, and the number
+// of bytes that it has received.
 func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (rest []wantedKey, bytes int, err error) {
 	if err := s.imports.Acquire(ctx, 1); err != nil {
 		return nil, 0, err
 	}
 	defer s.imports.Release(1)
+
 	// The view must be read first, then the link, and then the objects. See invariant 1.
 	view := s.opts.Replica.View()
 	r := peer.record
@@ -131,24 +148,31 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	if current.Link.ID != r.Link.ID || current.Link.Peer.ID != r.Link.Peer.ID {
 		return nil, 0, errLinkChanged
 	}
+
 	asked := wanted[:countThatFit(wanted)]
 	reply, err := call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, asked), fetchReplyEncoding)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	s.peerPressure.Observe(float64(reply.Pressure) / 100)
-	if len(reply.Objects) == 0 || slices.ContainsFunc(reply.Objects, func(o fetchedObject) bool { return o.Index >= len(asked) || o.Object.IsRegister() }) {
+	if len(reply.Objects) == 0 || slices.ContainsFunc(reply.Objects, func(o fetchedObject) bool {
+		return o.Index >= len(asked) || o.Object.IsRegister()
+	}) {
 		return nil, 0, errors.New("the other site responded with objects that were not requested")
 	}
+
 	err = s.forEachKey(ctx, len(reply.Objects), maxFetchKeys, func(ctx context.Context, i int) error {
 		return s.merge(ctx, view, r.StoredName(), asked[reply.Objects[i].Index], reply.Objects[i].Object)
 	})
 	if err != nil {
 		return nil, 0, err
 	}
+
 	for _, o := range reply.Objects {
 		asked[o.Index].Key, bytes = "", bytes+o.Object.Size()
 	}
+
 	return slices.DeleteFunc(wanted, func(k wantedKey) bool { return k.Key == "" }), bytes, nil
 }
 
@@ -169,6 +193,7 @@ func (s *Service) merge(ctx context.Context, view *ring.View, stored string, k w
 	if o.Absent() {
 		return nil // The other site has purged the key, so this site has had its tombstone.
 	}
+
 	if slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return k.Have.Covers(s.Dot) }) {
 		local, err := s.read(ctx, stored, k.Key)
 		if err != nil {
@@ -179,9 +204,11 @@ func (s *Service) merge(ctx context.Context, view *ring.View, stored string, k w
 			return fmt.Errorf("key %q was purged or pruned while it was being fetched", k.Key)
 		}
 	}
+
 	if err := s.opts.Coordinator.MergeStable(ctx, view, stored, k.Key, o); err != nil {
 		return fmt.Errorf("cannot write key %q: %w", k.Key, err)
 	}
+
 	s.metrics.mergedKeys.Inc()
 	return nil
 }

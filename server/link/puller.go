@@ -34,7 +34,8 @@ type puller struct {
 	progress progress
 	// endpoint selects one of the other site's URLs. It is incremented after every failure.
 	endpoint int
-	// failures counts the failures since the last progress, and failingSince is the time of the first.
+	// failures counts the failures since the last progress, and failingSince is the time of the
+	// first.
 	failures     int
 	failingSince time.Time
 }
@@ -47,6 +48,7 @@ func (p *puller) run(ctx context.Context) {
 	if p.progress.Basis != p.basis {
 		p.startOver()
 	}
+
 	for ctx.Err() == nil {
 		p.fail(ctx, p.follow(ctx))
 	}
@@ -66,21 +68,26 @@ var errExpired = errors.New("the cursor has expired")
 func (p *puller) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	req := changesRequest{Shard: p.shard, Shards: int(p.record.Link.Shards), Cursor: p.progress.Cursor}
 	stream, err := p.s.peerOf(p.record, p.endpoint).open(ctx, opChanges, changesRequestEncoding.Append(nil, req))
 	if err != nil {
 		return err
 	}
-	// The next frames arrive while the puller fetches, so that one round trip can serve several of them.
+
+	// The next frames arrive while the puller fetches, so that one round trip can serve several of
+	// them.
 	frames := make(chan changesFrame, maxQueuedFrames)
 	var receiver sync.WaitGroup
 	defer receiver.Wait()
 	defer cancel()
+
 	receiver.Go(func() {
 		defer close(frames)
 		defer stream.close()
 		err = receiveFrames(ctx, stream, frames)
 	})
+
 	for f := range frames {
 		for len(frames) > 0 && len(f.Changes) < maxFetchKeys {
 			f = joinFrames(f, <-frames)
@@ -89,10 +96,12 @@ func (p *puller) follow(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+
 	return err
 }
 
-// receiveFrames passes the frames of a stream to a channel, and returns the error that ends the stream.
+// receiveFrames passes the frames of a stream to a channel, and returns the error that ends the
+// stream.
 func receiveFrames(ctx context.Context, stream *response, frames chan<- changesFrame) error {
 	for {
 		f, err := receiveFrame(stream)
@@ -117,6 +126,7 @@ func receiveFrame(stream *response) (changesFrame, error) {
 	case f.Failure != "":
 		err = fmt.Errorf("%w: %s", ErrUnreachable, f.Failure)
 	}
+
 	return f, err
 }
 
@@ -131,8 +141,8 @@ func joinFrames(a, b changesFrame) changesFrame {
 	return b
 }
 
-// merge pulls the changes of a frame, and then adopts its cursor. It retries until it succeeds, and returns
-// false if ctx is done first.
+// merge pulls the changes of a frame, and then adopts its cursor. It retries until it succeeds, and
+// returns false if ctx is done first.
 func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 	p.s.peerPressure.Observe(float64(f.Pressure) / 100)
 	for wasUnreachable := false; ; {
@@ -140,21 +150,25 @@ func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 		pending := len(f.Changes)
 		err := p.s.limiter.Wait(ctx, keyCost*pending)
 		if err == nil && wasUnreachable {
-			// A fetch holds memory that all links share, even while it waits for a timeout. A fetch without keys
-			// needs no such memory, so the puller first uses one to check that the other site responds again.
+			// A fetch holds memory that all links share, even while it waits for a timeout. A fetch
+			// without keys needs no such memory, so the puller first uses one to check that the
+			// other site responds again.
 			_, err = call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
 		}
 		if err == nil {
 			f.Changes, err = p.s.pull(ctx, peer, f.Changes, maxConcurrentKeys>>min(p.failures, 8))
 		}
+
 		if err == nil {
 			p.advance(f)
 			return true
 		}
+
 		wasUnreachable = errors.Is(err, ErrUnreachable)
 		if len(f.Changes) < pending { // A handover would discard this progress.
 			p.failures = 0
 		}
+
 		p.fail(ctx, err)
 		if ctx.Err() != nil {
 			return false
@@ -169,6 +183,7 @@ func (p *puller) advance(f changesFrame) {
 	if f.Cursor != "" {
 		g.Cursor = f.Cursor
 	}
+
 	g.State, g.Error = client.LinkFollowing, ""
 	g.ComparedKeys = g.ComparedKeys + f.SnapshotKeys
 	g.TotalKeys = max(g.TotalKeys, f.TotalKeys)
@@ -179,10 +194,13 @@ func (p *puller) advance(f changesFrame) {
 		g.State = client.LinkBlocked
 		g.Error = "the other site " + f.Blocked
 	}
+
 	g.LagMS = max(0, nowMS-f.OldestMS)
 	g.Backlog = f.Backlog
 	g.ThroughMS = cmp.Or(f.ThroughMS, g.ThroughMS)
-	// The time must increase even if the clock does not, or other members would keep an older version.
+
+	// The time must increase even if the clock does not, or other members would keep an older
+	// version.
 	g.AdvancedMS = max(nowMS, p.s.progress.get(g.shardID).AdvancedMS+1)
 	p.failures = 0
 	p.publish()
@@ -193,11 +211,13 @@ func (p *puller) fail(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	log := p.s.opts.Logger.With("link", p.record.Link.Name(), "shard", p.shard, "err", err)
 	p.failures++
 	if p.failures == 1 {
 		p.failingSince = time.Now()
 	}
+
 	p.endpoint++
 	switch g := &p.progress; {
 	case errors.Is(err, errExpired):
@@ -210,10 +230,12 @@ func (p *puller) fail(ctx context.Context, err error) {
 		}
 		g.State, g.Error = stateOf(err), err.Error()
 	}
+
 	if time.Since(p.failingSince) >= handoverAfter {
 		p.progress.Handovers = p.s.progress.get(p.progress.shardID).Handovers + 1
 		p.failingSince = time.Now()
 	}
+
 	p.publish()
 	_ = sleep.For(ctx, retryBackoff.Delay(p.failures)) // The caller checks ctx.
 }
@@ -228,6 +250,7 @@ func stateOf(err error) client.LinkState {
 	case errors.Is(err, ErrUnreachable):
 		return client.LinkDisconnected
 	}
+
 	return client.LinkBlocked
 }
 

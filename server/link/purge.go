@@ -19,6 +19,7 @@ func (s *Service) CheckConnected(r bucket.Record) error {
 	if r.Link.IsPaused {
 		return ErrPaused
 	}
+
 	var state client.LinkState
 	for shard := range int(r.Link.Shards) {
 		state = s.progress.get(shardID{r.Link.ID, shard}).State
@@ -28,6 +29,7 @@ func (s *Service) CheckConnected(r bucket.Record) error {
 			return nil
 		}
 	}
+
 	return fmt.Errorf("the link's state is %s", state)
 }
 
@@ -48,24 +50,31 @@ func (s *Service) servePurge(ctx context.Context, r bucket.Record, op string, bo
 	if err != nil {
 		return nil, err
 	}
+
 	collector := s.opts.Collector()
 	if collector == nil {
 		return nil, errors.New("this node has antientropy_enabled=false, so it purges nothing")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
 	defer cancel()
+
 	if op == opFinish {
 		return nil, collector.HandleFinish(ctx, r, p)
 	}
-	// The feed does not deliver a tombstone again that this site has already purged, nor the vector entries
-	// that it has already pruned. Without them, the other site could never follow.
+
+	// The feed does not deliver a tombstone again that this site has already purged, nor the vector
+	// entries that it has already pruned. Without them, the other site could never follow.
 	versions := make([]keyVersion, len(p.Keys))
 	for i, k := range p.Keys {
 		versions[i] = keyVersion{Key: k.Key, Object: k.Object, Size: k.Object.Size()}
 	}
+
 	if _, err := s.pull(ctx, s.peerOf(r, rand.N(maxURLs)), versions, maxConcurrentKeys); err != nil {
-		s.opts.Logger.Debug("link: failed to pull the keys that the other site wants to purge", "link", r.Link.Name(), "err", err)
+		s.opts.Logger.Debug("link: failed to pull the keys that the other site wants to purge",
+			"link", r.Link.Name(), "err", err)
 	}
+
 	consent, err := collector.HandleCheck(ctx, r, p)
 	return consentEncoding.Append(nil, consent), err
 }

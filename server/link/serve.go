@@ -20,8 +20,8 @@ import (
 // This file serves the requests of the other site.
 
 const (
-	// frameInterval is the pause after a frame while the feed has no backlog. It adds to the lag, but
-	// without it the headers of frames and packets would be larger than the changes.
+	// frameInterval is the pause after a frame while the feed has no backlog. It adds to the lag,
+	// but without it the headers of frames and packets would be larger than the changes.
 	frameInterval = 100 * time.Millisecond
 	// cursorInterval is the time after which a frame with changes includes the cursor again.
 	cursorInterval = time.Second
@@ -39,11 +39,12 @@ type Request struct {
 	BodyBytes int64
 }
 
-// Serve handles a request of another site. It calls send with each part of the response, which must reach
-// the other site without delay. A change feed lasts until ctx is done or send fails.
+// Serve handles a request of another site. It calls send with each part of the response, which must
+// reach the other site without delay. A change feed lasts until ctx is done or send fails.
 //
-// If Serve returns an error before it has called send, the caller must report that error to the other site.
-// It is one of this package's errors, [rpc.ErrNotReady], or any other error that a retry may overcome.
+// If Serve returns an error before it has called send, the caller must report that error to the
+// other site. It is one of this package's errors, [rpc.ErrNotReady], or any other error that a
+// retry may overcome.
 func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) error) error {
 	r, err := s.Authenticate(req)
 	switch {
@@ -52,16 +53,19 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	case r.Link.IsPaused && req.Operation != opPair:
 		return ErrPaused
 	}
+
 	sendMessage := func(b []byte) error { return send(append(binary.AppendUvarint(nil, uint64(len(b))), b...)) }
 	release, err := s.reserveMemory(ctx, req)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	body := make([]byte, req.BodyBytes)
 	if _, err := io.ReadFull(req.Body, body); err != nil {
 		return fmt.Errorf("%w: the request body was cut off or timed out", ErrInvalid)
 	}
+
 	var reply []byte
 	switch req.Operation {
 	case opChanges:
@@ -77,6 +81,7 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	default:
 		err = fmt.Errorf("%w: unknown operation; this site may run an older release", ErrInvalid)
 	}
+
 	// A credential may have been revoked while the request waited for its body.
 	if _, revoked := s.Authenticate(req); revoked != nil {
 		return revoked
@@ -87,8 +92,8 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	return sendMessage(reply)
 }
 
-// reserveMemory checks the size of a request, and reserves the memory for reading and serving it. Unless it
-// returns an error, the caller must call release after the response.
+// reserveMemory checks the size of a request, and reserves the memory for reading and serving it.
+// Unless it returns an error, the caller must call release after the response.
 func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(), err error) {
 	pool := s.smallRequests
 	units := int64(1)
@@ -101,18 +106,24 @@ func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(
 	case opCheck, opFinish:
 		pool, units, maxBytes = s.requestBytes, req.BodyBytes, maxRequestBytes
 	}
+
 	switch {
 	case req.BodyBytes < 0 || req.BodyBytes > maxBytes:
 		err = fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxBytes)
 	case pool == s.smallRequests:
 		if !pool.TryAcquire(units) {
-			err = fmt.Errorf("this node is already serving %d requests to pair or verify links; try again later", maxSmallRequests)
+			err = fmt.Errorf("this node is already serving %d requests to pair or verify links; try again later",
+				maxSmallRequests)
 		}
 	case pool != s.streams:
 		err = pool.Acquire(ctx, units)
 	case !pool.TryAcquire(units): // Streams rarely end, so the other site should try another node instead of waiting.
-		err = fmt.Errorf("this node has reached its limit of %d change streams for links; raise its memory_limit, or renew the link with the URLs of more nodes of its site", s.opts.MaxStreams)
+		err = fmt.Errorf(
+			"this node has reached its limit of %d change streams for links; "+
+				"raise its memory_limit, or renew the link with the URLs of more nodes of its site",
+			s.opts.MaxStreams)
 	}
+
 	return func() { pool.Release(units) }, err
 }
 
@@ -132,9 +143,11 @@ func (s *Service) serveFetch(ctx context.Context, r bucket.Record, body []byte) 
 	if err != nil {
 		return nil, err
 	}
+
 	var mu sync.Mutex
 	reply := fetchReply{Pressure: s.pressurePercent()}
 	bytes := 0
+
 	// add appends objects to the reply unless it is full, and reports whether it still has room.
 	add := func(objects ...fetchedObject) (hasRoom bool) {
 		mu.Lock()
@@ -147,6 +160,7 @@ func (s *Service) serveFetch(ctx context.Context, r bucket.Record, body []byte) 
 		}
 		return bytes <= maxFetchBytes
 	}
+
 	err = s.forEachKey(ctx, len(keys), maxConcurrentKeys, func(ctx context.Context, i int) error {
 		if !add() {
 			return nil
@@ -160,6 +174,7 @@ func (s *Service) serveFetch(ctx context.Context, r bucket.Record, body []byte) 
 	if len(reply.Objects) == 0 && err != nil { // Otherwise the puller requests the missing keys again.
 		return nil, err
 	}
+
 	return fetchReplyEncoding.Append(nil, reply), nil
 }
 
@@ -172,15 +187,25 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 	if err != nil {
 		return err
 	}
+
 	sendFailure := func(err error) error {
 		isExpired := errors.Is(err, feed.ErrExpired) || errors.Is(err, feed.ErrBadCursor)
 		return send(changesFrameEncoding.Append(nil, changesFrame{Failure: err.Error(), IsExpired: isExpired}))
 	}
-	stream, err := s.opts.Feeds.Open(ctx, feed.Request{Bucket: req.Bucket, Since: q.Cursor, Shard: q.Shard, Shards: q.Shards, Tombstones: true, SharedReads: s.versionReads})
+
+	stream, err := s.opts.Feeds.Open(ctx, feed.Request{
+		Bucket:      req.Bucket,
+		Since:       q.Cursor,
+		Shard:       q.Shard,
+		Shards:      q.Shards,
+		Tombstones:  true,
+		SharedReads: s.versionReads,
+	})
 	if err != nil {
 		return sendFailure(err)
 	}
 	defer stream.Close()
+
 	var cursorSentAt time.Time
 	for {
 		batch, err := stream.Next(ctx)
@@ -190,6 +215,7 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 		if err != nil {
 			return sendFailure(err)
 		}
+
 		f := s.frameOf(batch)
 		if cursorSentAt.IsZero() && f.InSnapshot && q.Shard == 0 {
 			f.TotalKeys = s.estimateKeys(ctx, req.Bucket)
@@ -198,7 +224,9 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 			f.Cursor = batch.Checkpoint.Cursor
 			cursorSentAt = time.Now()
 		}
-		// The frame may share memory with the values, so it must not be used after a send that can block.
+
+		// The frame may share memory with the values, so it must not be used after a send that can
+		// block.
 		shouldPause := len(f.Changes) > 0 && f.Backlog == 0 && !f.InSnapshot
 		if err := send(changesFrameEncoding.Append(nil, f)); err != nil {
 			return err
@@ -212,28 +240,38 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 // frameOf returns the frame for a batch, without its cursor.
 func (s *Service) frameOf(batch feed.Batch) changesFrame {
 	c := &batch.Checkpoint
-	f := changesFrame{InSnapshot: c.InSnapshot, Backlog: c.Backlog, OldestMS: s.opts.Now().Add(-c.Lag).UnixMilli(), Pressure: s.pressurePercent()}
+	f := changesFrame{
+		InSnapshot: c.InSnapshot,
+		Backlog:    c.Backlog,
+		OldestMS:   s.opts.Now().Add(-c.Lag).UnixMilli(),
+		Pressure:   s.pressurePercent(),
+	}
+
 	if !c.Through.IsZero() {
 		f.ThroughMS = c.Through.UnixMilli()
 	}
 	if c.Blocked != nil {
 		f.Blocked = "cannot read its feed: " + c.Blocked.Error()
 	}
+
 	for _, change := range batch.Changes {
 		if o := change.Result.Object; !o.Absent() {
 			f.Changes = append(f.Changes, keyVersion{Key: change.Key, Object: o.WithoutValues(), Size: o.Size()})
 		}
 	}
+
 	if c.InSnapshot || batch.SnapshotEnd {
 		f.SnapshotKeys = int64(len(f.Changes))
 	}
 	return f
 }
 
-// estimateKeys returns the approximate number of keys in a bucket, or 0 if it cannot be determined quickly.
+// estimateKeys returns the approximate number of keys in a bucket, or 0 if it cannot be determined
+// quickly.
 func (s *Service) estimateKeys(ctx context.Context, name string) int64 {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
+
 	page, err := s.opts.Census.Count(ctx, coordinator.CensusRequest{Patterns: []string{name}})
 	i := slices.IndexFunc(page.Buckets, func(b coordinator.BucketCount) bool { return b.Name == name })
 	if err == nil && i >= 0 {

@@ -50,7 +50,9 @@ type Cluster interface {
 	Alive(ring.NodeID) bool
 	// ChangeBuckets applies a change to the bucket registry, and returns the members that have not
 	// confirmed it.
-	ChangeBuckets(context.Context, func(bucket.Registry) (bucket.Registry, error)) (known bucket.Registry, pending []ring.NodeID, err error)
+	ChangeBuckets(
+		context.Context, func(bucket.Registry) (bucket.Registry, error),
+	) (known bucket.Registry, pending []ring.NodeID, err error)
 }
 
 // Options configures a [Service]. All fields but Certs and Dial are required.
@@ -63,8 +65,8 @@ type Options struct {
 	Feeds       *feed.Service
 	// Collector returns the node's collector, or nil if the node must not purge.
 	Collector func() *gc.Collector
-	// IsEmpty reports whether a bucket has no keys. If it returns true for a bucket whose link has been recorded,
-	// no restore of another bucket's backup can write to that bucket afterwards.
+	// IsEmpty reports whether a bucket has no keys. If it returns true for a bucket whose link has
+	// been recorded, no restore of another bucket's backup can write to that bucket afterwards.
 	IsEmpty func(context.Context, bucket.Record) (bool, error)
 	// IsVerified reports whether the node's data directory is known not to be a stale copy.
 	IsVerified func() bool
@@ -72,15 +74,16 @@ type Options struct {
 	Certs *certs.Source
 	// Dial connects to a host:port of another site. The default uses TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// BytesPerSecond limits the rate at which this node pulls. Pressure returns how far the links must
-	// yield to this node's clients, from 0 to 1.
+	// BytesPerSecond limits the rate at which this node pulls. Pressure returns how far the links
+	// must yield to this node's clients, from 0 to 1.
 	BytesPerSecond int64
 	Pressure       func() float64
-	// MaxObjectBytes is the node's size limit for a key. MaxFetches limits the fetches that the node
-	// sends at a time, and separately those that it serves. Each holds [FetchBytes] plus one object.
+	// MaxObjectBytes is the node's size limit for a key. MaxFetches limits the fetches that the
+	// node sends at a time, and separately those that it serves. Each holds [FetchBytes] plus one
+	// object.
 	MaxObjectBytes, MaxFetches int
-	// MaxStreams limits the change streams that the node serves to other sites at a time. Each holds about
-	// [StreamBytes].
+	// MaxStreams limits the change streams that the node serves to other sites at a time. Each
+	// holds about [StreamBytes].
 	MaxStreams int
 	// Now returns the cluster's agreed time.
 	Now    func() time.Time
@@ -93,8 +96,8 @@ const FetchBytes = 2 * maxFetchBytes
 // StreamBytes is the approximate memory that a change stream needs between its reads of objects.
 const StreamBytes = 256 << 10
 
-// MinStreams is the lowest useful value of [Options.MaxStreams]. It allows one stream for each link, and leaves
-// room for the streams of verifications.
+// MinStreams is the lowest useful value of [Options.MaxStreams]. It allows one stream for each
+// link, and leaves room for the streams of verifications.
 const MinStreams = MaxLinks + maxVerifySteps
 
 // maxSmallRequests limits the requests to pair or verify a link that a node serves at a time.
@@ -103,9 +106,9 @@ const maxSmallRequests = 8
 // rateClass determines how far the links slow down while clients are delayed.
 var rateClass = throttle.Class{BusyShare: 0.2, Floor: 0.05}
 
-// Service manages the links of a cluster, pulls the shards that are assigned to this node, and serves the
-// requests of other sites. Create it with [New], and keep [Service.Run] running. It is safe for concurrent
-// use.
+// Service manages the links of a cluster, pulls the shards that are assigned to this node, and
+// serves the requests of other sites. Create it with [New], and keep [Service.Run] running. It is
+// safe for concurrent use.
 type Service struct {
 	opts     Options
 	progress progressTable
@@ -113,15 +116,16 @@ type Service struct {
 	limiter  *throttle.Limiter
 	// peerPressure holds the pressure that the nodes of other sites have reported.
 	peerPressure throttle.Peak
-	// imports and exports limit the fetches that this node sends and serves. They are separate, because
-	// two sites would otherwise wait for each other. requestBytes limits the size of the proposals that
-	// this node handles.
+	// imports and exports limit the fetches that this node sends and serves. They are separate,
+	// because two sites would otherwise wait for each other. requestBytes limits the size of the
+	// proposals that this node handles.
 	imports, exports, requestBytes *semaphore.Weighted
-	// versionReads limits the change streams and pullers that read whole objects to learn their versions. Its
-	// holders never wait for the other site. It allows at least two, so that a key whose reads time out does
-	// not hold up all links.
+	// versionReads limits the change streams and pullers that read whole objects to learn their
+	// versions. Its holders never wait for the other site. It allows at least two, so that a key
+	// whose reads time out does not hold up all links.
 	versionReads *semaphore.Weighted
-	// smallRequests is separate from streams, so that a node with no stream left can still renew a link.
+	// smallRequests is separate from streams, so that a node with no stream left can still renew a
+	// link.
 	streams, smallRequests, verifications *semaphore.Weighted
 	metrics                               metrics
 }
@@ -133,31 +137,44 @@ func New(o Options) *Service {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
 		}
 	}
+
 	s := &Service{
-		opts: o, imports: semaphore.NewWeighted(int64(o.MaxFetches)), exports: semaphore.NewWeighted(int64(o.MaxFetches)),
-		requestBytes: semaphore.NewWeighted(maxRequestBytes), verifications: semaphore.NewWeighted(maxVerifySteps), metrics: newMetrics(),
-		versionReads: semaphore.NewWeighted(int64(max(2, o.MaxFetches))), streams: semaphore.NewWeighted(int64(o.MaxStreams)),
+		opts:          o,
+		imports:       semaphore.NewWeighted(int64(o.MaxFetches)),
+		exports:       semaphore.NewWeighted(int64(o.MaxFetches)),
+		requestBytes:  semaphore.NewWeighted(maxRequestBytes),
+		verifications: semaphore.NewWeighted(maxVerifySteps),
+		metrics:       newMetrics(),
+		versionReads:  semaphore.NewWeighted(int64(max(2, o.MaxFetches))),
+		streams:       semaphore.NewWeighted(int64(o.MaxStreams)),
 		smallRequests: semaphore.NewWeighted(maxSmallRequests),
 	}
+
 	s.opts.Dial = s.metrics.countBytes(o.Dial)
-	s.limiter = throttle.NewLimiter(rateClass, throttle.Fixed(o.BytesPerSecond), func() float64 { return max(o.Pressure(), s.peerPressure.Value()) })
+	s.limiter = throttle.NewLimiter(rateClass, throttle.Fixed(o.BytesPerSecond), func() float64 {
+		return max(o.Pressure(), s.peerPressure.Value())
+	})
+
 	s.loadProgress()
 	return s
 }
 
-// Close closes the connections to other sites. It must be called after Run, the purge and all requests have
-// ended, because each of them may open another connection.
+// Close closes the connections to other sites. It must be called after Run, the purge and all
+// requests have ended, because each of them may open another connection.
 func (s *Service) Close() { s.clients.retain(nil) }
 
 // Handlers returns the handlers for the requests of other members.
 func (s *Service) Handlers() []rpc.Handler {
-	return []rpc.Handler{progressMethod.Handle(func(context.Context, struct{}) ([]progress, error) { return s.progress.all(), nil })}
+	return []rpc.Handler{
+		progressMethod.Handle(func(context.Context, struct{}) ([]progress, error) { return s.progress.all(), nil }),
+	}
 }
 
 // assignInterval is the time between two checks of which shards this node should pull.
 const assignInterval = time.Second
 
-// An assignment is a shard that this node should pull. Its puller is replaced when any field changes.
+// An assignment is a shard that this node should pull. Its puller is replaced when any field
+// changes.
 type assignment struct {
 	record bucket.Record
 	shard  int
@@ -165,12 +182,13 @@ type assignment struct {
 	basis uint64
 }
 
-// Run pulls the shards that are assigned to this node, until ctx is done. The node must have a view of the
-// ring.
+// Run pulls the shards that are assigned to this node, until ctx is done. The node must have a view
+// of the ring.
 func (s *Service) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
 	defer s.saveProgress()
 	defer tasks.Wait()
+
 	tasks.Go(func() { s.shareProgress(ctx) })
 	running := map[assignment]*puller{}
 	for ; ctx.Err() == nil; _ = sleep.For(ctx, assignInterval) {
@@ -182,6 +200,7 @@ func (s *Service) Run(ctx context.Context) error {
 				delete(running, a)
 			}
 		}
+
 		for _, a := range assigned {
 			if running[a] == nil {
 				ctx, stop := context.WithCancel(ctx)
@@ -192,6 +211,7 @@ func (s *Service) Run(ctx context.Context) error {
 		}
 		s.clients.retain(m.Buckets)
 	}
+
 	return nil
 }
 
@@ -200,6 +220,7 @@ func (s *Service) assignments(m state.Map) (own []assignment) {
 	if !s.opts.IsVerified() {
 		return nil
 	}
+
 	for _, r := range pairedRecords(m.Buckets) {
 		for shard, id := range s.pullersOf(m, &r.Link) {
 			if id == s.opts.Replica.Self() && !r.Link.IsPaused {
@@ -219,13 +240,14 @@ func pairedRecords(buckets bucket.Registry) (paired []bucket.Record) {
 	return paired
 }
 
-// pullersOf returns the member that should pull each shard of a link. Members may disagree on this for a
-// while, which only delays or repeats work.
+// pullersOf returns the member that should pull each shard of a link. Members may disagree on this
+// for a while, which only delays or repeats work.
 func (s *Service) pullersOf(m state.Map, l *bucket.Link) []ring.NodeID {
 	live := s.liveMembers(m)
 	if len(live) == 0 {
 		return nil
 	}
+
 	pullers := make([]ring.NodeID, l.Shards)
 	for shard := range pullers {
 		n := l.ID>>32 + uint64(shard) + s.progress.get(shardID{l.ID, shard}).Handovers
@@ -244,16 +266,19 @@ func (s *Service) liveMembers(m state.Map) (live []ring.NodeID) {
 	return live
 }
 
-// basisOf summarizes what a cursor of the bucket's link depends on: the number of shards, and the data that
-// this site has lost. A lost replica may have been the last to hold an object that the cursor has passed.
-// The bucket's feed restarts when an operator accepts the loss of damaged keys.
+// basisOf summarizes what a cursor of the bucket's link depends on: the number of shards, and the
+// data that this site has lost. A lost replica may have been the last to hold an object that the
+// cursor has passed. The bucket's feed restarts when an operator accepts the loss of damaged keys.
 func basisOf(m state.Map, r bucket.Record) uint64 {
 	b := binary.BigEndian.AppendUint64([]byte{r.Link.Shards}, r.Feed)
 	for i := range m.Members {
 		if member := &m.Members[i]; member.Losses.Lost != 0 || member.Losses.BehindAt != 0 || member.Forced {
 			b = append(b, member.ID[:]...)
-			b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, member.Losses.Lost), member.Losses.BehindAt)
+			b = binary.BigEndian.AppendUint64(
+				binary.BigEndian.AppendUint64(b, member.Losses.Lost), member.Losses.BehindAt,
+			)
 		}
 	}
+
 	return xxhash.Sum64(b)
 }

@@ -29,6 +29,7 @@ func (c *conn) handshake() bool {
 	if guard.Certs() == nil {
 		return true
 	}
+
 	c.caller = auth.Caller{From: raw.RemoteAddr().String(), Action: "connect to the Redis port"}
 	required := guard.Certs().Level() == certs.Require
 	c.setAuthenticated(!required)
@@ -36,6 +37,7 @@ func (c *conn) handshake() bool {
 	if err != nil {
 		return false
 	}
+
 	c.socket.Conn = sniffed
 	if !sniffed.TLS {
 		if required {
@@ -43,13 +45,16 @@ func (c *conn) handshake() bool {
 		}
 		return !required
 	}
+
 	secure := tls.Server(sniffed, c.tls)
 	if err := secure.Handshake(); err != nil {
-		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) { // EOF and network errors only mean that the client disconnected.
+		// EOF and network errors only mean that the client disconnected.
+		if !errors.Is(err, io.EOF) && !errors.As(err, new(net.Error)) {
 			guard.RejectPeer(c.caller, nil, err)
 		}
 		return false
 	}
+
 	c.socket.Conn, c.encrypted = secure, true
 	if c.certificate = guard.Certs().Peer(secure.ConnectionState()); c.certificate != nil {
 		// Authenticate now, because the first command may exceed the size limit for unauthenticated
@@ -64,7 +69,8 @@ func (c *conn) handshake() bool {
 func (c *conn) rejectPlaintext() error {
 	c.closing = true
 	return authErrorReply(c.opts.Guard.Reject(&c.caller, &auth.Rejection{
-		Kind: auth.ErrUnauthenticated, Reason: "no TLS",
+		Kind:   auth.ErrUnauthenticated,
+		Reason: "no TLS",
 		Detail: "TLS is required: use rediss:// or --tls. Replace any password or token that was sent without TLS.",
 	}))
 }
@@ -84,10 +90,12 @@ func (c *conn) signIn(user, secret []byte) error {
 	if c.opts.Guard.Certs() != nil && !c.encrypted {
 		return c.rejectPlaintext()
 	}
+
 	creds := auth.Credentials{User: string(user), Password: string(secret)}
 	if auth.FindToken(creds.Password) != "" {
 		creds = auth.Credentials{Token: creds.Password}
 	}
+
 	c.sentAuth = true
 	err := c.opts.Guard.Identify(c.ctx, &c.caller, creds)
 	c.setAuthenticated(err == nil)
@@ -106,6 +114,7 @@ func (c *conn) authenticate() (err error) {
 		// Close the connection, because the client must reconnect to present a renewed certificate.
 		c.closing = c.certificate != nil && errors.Is(err, auth.ErrUnauthenticated)
 	}
+
 	c.setAuthenticated(err == nil)
 	return authErrorReply(err)
 }
@@ -141,18 +150,21 @@ func (c *conn) authorize(args [][]byte) error {
 		from, to := c.databases()
 		for _, l := range c.layouts[from:to] {
 			for _, bucket := range l.buckets {
-				if err := c.require(needed, bucket, ""); err != nil { // Only a grant on the whole bucket covers the empty key.
+				// Only a grant on the whole bucket covers the empty key.
+				if err := c.require(needed, bucket, ""); err != nil {
 					return err
 				}
 			}
 		}
 	}
+
 	for arg := range c.cmd.keys(args) {
 		key := string(arg)
 		if err := c.require(needed, selected.bucketOf(key), key); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -166,7 +178,9 @@ func (cmd *command) rightsFor(args [][]byte) rights {
 }
 
 // rightByBit maps each bit position of [rights] to the corresponding right.
-var rightByBit = [...]client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightScript}
+var rightByBit = [...]client.Right{
+	client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightScript,
+}
 
 // first returns one of the rights in a non-empty set.
 func (r rights) first() client.Right { return rightByBit[bits.TrailingZeros8(uint8(r))] }
@@ -183,6 +197,7 @@ func (c *conn) require(needed rights, bucket, key string) error {
 			return authErrorReply(err)
 		}
 	}
+
 	return nil
 }
 
@@ -208,12 +223,14 @@ func (c *conn) listableBuckets(prefix string) (buckets []string, err error) {
 	if err != nil {
 		return nil, authErrorReply(err)
 	}
+
 	l := c.layouts[c.selected]
 	for _, bucket := range l.buckets {
 		if l.mayHold(bucket, prefix) && len(grants.Narrow(client.RightList, bucket, []string{prefix})) > 0 {
 			buckets = append(buckets, bucket)
 		}
 	}
+
 	if len(buckets) == 0 {
 		buckets = []string{l.bucketOf(prefix)}
 		_, err = c.listable(buckets[0], prefix) // listable builds and audits the rejection.
@@ -238,5 +255,6 @@ func authErrorReply(err error) error {
 	case errors.Is(err, auth.ErrUnauthenticated):
 		return reject("NOAUTH %v", err)
 	}
+
 	return reject("TRYAGAIN %v", err)
 }

@@ -35,14 +35,20 @@ func inSecured(t *testing.T, level certs.Level, test func(s *secured), more ...f
 		var err error
 		audit, err = auth.OpenAudit(s.audit, "n1", slog.Default())
 		must(t, err)
+
 		s.ca = certstest.New(t)
 		s.guard, err = auth.New(auth.Options{
-			Certs: s.ca.Node("n1", level), Self: ring.NodeID{1}, Audit: audit,
-			Save: func([]byte) error { return nil }, Members: func() []ring.NodeID { return nil },
-			Alive: func(ring.NodeID) bool { return true }, Changed: func(*registry.Registry) {},
+			Certs:   s.ca.Node("n1", level),
+			Self:    ring.NodeID{1},
+			Audit:   audit,
+			Save:    func([]byte) error { return nil },
+			Members: func() []ring.NodeID { return nil },
+			Alive:   func(ring.NodeID) bool { return true },
+			Changed: func(*registry.Registry) {},
 		})
 		must(t, err)
 		o.Guard, o.MaxConnections = s.guard, 8
+
 		for _, set := range more {
 			set(o)
 		}
@@ -78,6 +84,7 @@ func (s *secured) addUser(name string, grants ...string) string {
 			c.Grant(name, client.Grant{Right: client.Right(right), Bucket: bucket, Prefix: prefix})
 		}
 	})
+
 	return token
 }
 
@@ -103,9 +110,12 @@ func (s *secured) audited(text string) bool {
 
 // examples says, independently of the table, which rights each command needs.
 var examples = map[string]string{
-	"read": "GET k,STRLEN k,GETRANGE k 0 1,MGET k k,EXISTS k k,TOUCH k k,TYPE k,TTL k,PTTL k,EXPIRETIME k,PEXPIRETIME k,SMEMBERS k,SISMEMBER k m," +
-		"SMISMEMBER k m,SCARD k,SSCAN k 0,HGET k f,HMGET k f,HGETALL k,HKEYS k,HVALS k,HEXISTS k f,HLEN k,HSTRLEN k f,HSCAN k 0",
-	"write": "SET k get,SETEX k 1 v,SETNX k v,MSETNX k v,PSETEX k 1 v,MSET k v k v,HMSET k f v,EXPIRE k 1,PEXPIRE k 1,EXPIREAT k 1,PEXPIREAT k 1,PERSIST k",
+	"read": "GET k,STRLEN k,GETRANGE k 0 1,MGET k k,EXISTS k k,TOUCH k k,TYPE k,TTL k,PTTL k,EXPIRETIME " +
+		"k,PEXPIRETIME k,SMEMBERS k,SISMEMBER k m," +
+		"SMISMEMBER k m,SCARD k,SSCAN k 0,HGET k f,HMGET k f,HGETALL k,HKEYS k,HVALS k,HEXISTS k " +
+		"f,HLEN k,HSTRLEN k f,HSCAN k 0",
+	"write": "SET k get,SETEX k 1 v,SETNX k v,MSETNX k v,PSETEX k 1 v,MSET k v k v,HMSET k f v,EXPIRE k 1,PEXPIRE k " +
+		"1,EXPIREAT k 1,PEXPIREAT k 1,PERSIST k",
 	"read write": "SET k v EX 1 get,GETSET k v,GETEX k,INCR k,DECR k,INCRBY k 0,DECRBY k 0," +
 		"SADD k m,SREM k m,HSET k f v,HDEL k f,HINCRBY k f 0",
 	"delete":      "DEL k k,UNLINK k k",
@@ -125,18 +135,22 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 			}
 			return grants
 		}
+
 		expect := func(u *user, command string, allowed bool) {
 			before := s.calls
 			reply := u.do(command)
-			ran := s.calls > before || strings.HasSuffix(reply, "to a bucket with conflicts=linearizable") // in a bucket of this mode
+			// in a bucket of this mode
+			ran := s.calls > before || strings.HasSuffix(reply, "to a bucket with conflicts=linearizable")
 			if allowed == strings.HasPrefix(reply, "-NOPERM") || allowed != ran {
 				s.t.Errorf("%s: %q after %d calls; allowed: %v", command, reply, s.calls-before, allowed)
 			}
 		}
+
 		lacking := map[client.Right]*user{}
 		for _, r := range rightByBit {
 			lacking[r] = s.as("no-"+string(r), allBut(r, "*")...)
 		}
+
 		elsewhere := s.as("elsewhere", allBut("", "one")...)
 		narrow := s.as("narrow", allBut("", "zero/k")...)
 		tried := map[*command]bool{}
@@ -149,6 +163,7 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 				}
 				expect(elsewhere, example, false)
 				expect(narrow, example, !strings.HasPrefix(example, "FLUSH"))
+
 				for i := range words {
 					if words[i] == "k" {
 						expect(narrow, strings.Join(slices.Replace(slices.Clone(words), i, i+1, "private"), " "), false)
@@ -156,11 +171,13 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 				}
 			}
 		}
+
 		for name, cmd := range commands {
 			if cmd.scope != noKeys && !tried[cmd] {
 				s.t.Errorf("%s has no example", name)
 			}
 		}
+
 		elsewhere.talk("SELECT 1 => +OK\nFLUSHDB => +OK\nFLUSHALL => -NOPERM…")
 		if !s.audited(`"action":"redis get","reason":"lacks read zero"`) || s.audited("private") {
 			s.t.Error("the audit log must have the refusals, but no key")
@@ -187,11 +204,13 @@ func TestUnauthenticatedClientIsRejected(t *testing.T) {
 				u.talk(cmd.name + " => -NOAUTH…")
 			}
 		}
+
 		u = s.dialTLS(s.ca.Client(""))
 		u.talk("9s\nAUTH '' '' => -WRONGPASS…\n2s\nPING => closed")
 		u = s.dialTLS(s.ca.Client(""))
 		u.send(encode("AUTH", strings.Repeat("x", maxUnauthBytes)))
 		u.expect("a large command", "-NOAUTH…")
+
 		s.dial().expect("silence", "closed")
 		s.dial().talk("PING => -NOAUTH TLS is required…\nPING => closed")
 
@@ -227,6 +246,7 @@ func TestUnauthenticatedConnectionsAreEvicted(t *testing.T) {
 			s.dial()
 			synctest.Wait()
 		}
+
 		s.as("late").talk("PING => +PONG")
 		early.talk("PING => +PONG")
 
@@ -249,15 +269,18 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 		byCertificate := s.dialTLS(s.ca.Client("alice"))
 		byToken.talk("HELLO 2 AUTH default " + token + " => *14…")
 		byPassword.talk("AUTH alice " + password + " => +OK")
+
 		all := func(script string) {
 			for _, u := range []*user{byToken, byPassword, byCertificate} {
 				u.talk(script)
 			}
 		}
+
 		all("1m\nGET k => $-1")
 		for _, wrong := range []string{"'' ''", "alice wrong", token + "x"} {
 			s.dialTLS(s.ca.Client("alice")).talk("AUTH " + wrong + " => -WRONGPASS…\nGET k => -NOAUTH…")
 		}
+
 		s.change(func(c *registry.Change) { c.Revoke("alice", client.Grant{Right: client.RightRead, Bucket: "zero"}) })
 		all("GET k => -NOPERM…")
 		s.change(func(c *registry.Change) { c.RemoveUser("alice") })
@@ -273,7 +296,9 @@ func TestRevocationReachesOpenConnections(t *testing.T) {
 
 func TestAuthWhileSecurityIsBeingEnabled(t *testing.T) {
 	inSecured(t, certs.Accept, func(s *secured) {
-		s.dial().talk("1m\nSET k v => +OK\nAUTH " + s.addUser("alice") + " => -NOAUTH TLS is required…\nGET k => closed")
+		s.dial().talk(
+			"1m\nSET k v => +OK\nAUTH " + s.addUser("alice") + " => -NOAUTH TLS is required…\nGET k => closed",
+		)
 		s.as("bob").talk("GET k => -NOPERM…")
 	})
 }

@@ -99,20 +99,55 @@ var commandTable = []command{
 	{name: "expiretime", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: ttl(atSeconds)},
 	{name: "pexpiretime", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: ttl(atMillis)},
 
-	{name: "sadd", minArgs: 2, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: editFields(crdt.Add, crdt.Set)},
-	{name: "srem", minArgs: 2, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: editFields(crdt.Remove, crdt.Set)},
+	{
+		name:    "sadd",
+		minArgs: 2,
+		maxArgs: unlimited,
+		rights:  reads | writes,
+		scope:   firstKey,
+		run:     editFields(crdt.Add, crdt.Set),
+	},
+	{
+		name:    "srem",
+		minArgs: 2,
+		maxArgs: unlimited,
+		rights:  reads | writes,
+		scope:   firstKey,
+		run:     editFields(crdt.Remove, crdt.Set),
+	},
 	{name: "smembers", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Set, smembers)},
 	{name: "sismember", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Set, hasField)},
-	{name: "smismember", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: readHandler(crdt.Set, forEach(hasField))},
+	{
+		name:    "smismember",
+		minArgs: 2,
+		maxArgs: unlimited,
+		rights:  reads,
+		scope:   firstKey,
+		run:     readHandler(crdt.Set, forEach(hasField)),
+	},
 	{name: "scard", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Set, countFields)},
 	{name: "sscan", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: scanFields(crdt.Set)},
 
 	{name: "hset", minArgs: 3, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: hset},
 	{name: "hmset", minArgs: 3, maxArgs: unlimited, rights: writes, scope: firstKey, run: hset},
-	{name: "hdel", minArgs: 2, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: editFields(crdt.Remove, crdt.Hash)},
+	{
+		name:    "hdel",
+		minArgs: 2,
+		maxArgs: unlimited,
+		rights:  reads | writes,
+		scope:   firstKey,
+		run:     editFields(crdt.Remove, crdt.Hash),
+	},
 	{name: "hincrby", minArgs: 3, maxArgs: 3, rights: reads | writes, scope: firstKey, run: hincrby},
 	{name: "hget", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hget)},
-	{name: "hmget", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, forEach(hget))},
+	{
+		name:    "hmget",
+		minArgs: 2,
+		maxArgs: unlimited,
+		rights:  reads,
+		scope:   firstKey,
+		run:     readHandler(crdt.Hash, forEach(hget)),
+	},
 	{name: "hgetall", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hgetall)},
 	{name: "hkeys", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hkeys)},
 	{name: "hvals", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hvals)},
@@ -158,22 +193,28 @@ const (
 	noLocks          = "it guarantees a single winner, but two clients could both succeed during a network partition"
 )
 
-// unsupportedCommands maps a reason to the space-separated commands that are refused for that reason.
-// Listing a command here lets the operator see its name; see [refusal].
+// unsupportedCommands maps a reason to the space-separated commands that are refused for that
+// reason. Listing a command here lets the operator see its name; see [refusal].
 var unsupportedCommands = map[string]string{
 	"a transaction cannot depend on earlier reads; use a script": "watch",
 	noLocks: "hsetnx spop",
 	"functions are not implemented; use EVAL": "function fcall fcall_ro",
 	noTwoKeys: "rename renamenx copy move swapdb smove sinterstore sunionstore sdiffstore",
-	"concurrent changes of this kind cannot be merged; use SET or INCRBY": "append setrange setbit bitfield incrbyfloat hincrbyfloat",
-	"nodes do not pass messages between clients":                          "publish spublish subscribe psubscribe ssubscribe",
+	"concurrent changes of this kind cannot be merged; " +
+		"use SET or INCRBY": "append setrange setbit bitfield incrbyfloat hincrbyfloat",
+	"nodes do not pass messages between clients": "publish spublish " +
+		"subscribe psubscribe ssubscribe",
 	noAdministration: "config acl command debug monitor slowlog latency memory save bgsave shutdown replicaof",
-	"sorted sets are not implemented": "zadd zrem zcard zcount zscore zmscore zincrby zrank zrevrank zrange zrevrange zrangebyscore zrevrangebyscore " +
+	"sorted sets are not implemented": "zadd zrem zcard zcount zscore zmscore zincrby zrank zrevrank zrange " +
+		"zrevrange zrangebyscore zrevrangebyscore " +
 		"zrangebylex zremrangebyscore zremrangebyrank zremrangebylex zscan zunionstore zinterstore geoadd geosearch",
 	notImplemented: "getbit bitcount bitpos bitop pfadd pfcount pfmerge sinter sunion sdiff srandmember hrandfield " +
-		"hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx dump restore object sort randomkey wait reset",
-	"lists, streams and queues require a total order of changes, and replicas accept writes independently": "lpush rpush lpushx rpushx " +
-		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop blmpop blmove brpoplpush " +
+		"hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx dump restore object " +
+		"sort randomkey wait reset",
+	"lists, streams and queues require a total order of changes, " +
+		"and replicas accept writes independently": "lpush rpush lpushx rpushx " +
+		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop " +
+		"blmpop blmove brpoplpush " +
 		"xadd xread xreadgroup xgroup zpopmin zpopmax bzpopmin bzpopmax",
 }
 
@@ -189,8 +230,8 @@ func unsupported(name, reason string) *errorReply {
 	return reject("ERR Starling does not support %s: %s", name, reason).refusing(name, remedy)
 }
 
-// commands indexes every command by its lower-case and upper-case names. It is filled by init, because
-// the handler of EVAL refers to it.
+// commands indexes every command by its lower-case and upper-case names. It is filled by init,
+// because the handler of EVAL refers to it.
 var commands = map[string]*command{}
 
 func init() {
@@ -198,9 +239,11 @@ func init() {
 		cmd.action = "redis " + cmd.name
 		commands[cmd.name], commands[strings.ToUpper(cmd.name)] = &cmd, &cmd
 	}
+
 	for _, cmd := range commandTable {
 		add(cmd)
 	}
+
 	for reason, names := range unsupportedCommands {
 		for name := range strings.FieldsSeq(names) {
 			add(command{name: name, maxArgs: unlimited, isUnsupported: true, run: unsupportedHandler(reason)})
@@ -217,10 +260,17 @@ func lookupCommand(name []byte) *command {
 	if cmd, ok := commands[keyword(name)]; ok {
 		return cmd
 	}
-	return &command{action: "redis unknown command", maxArgs: unlimited, isUnsupported: true, run: func(*conn, [][]byte) error {
-		return reject("ERR unknown command '%.64s'", name).
-			refusing(unknownCommand, "Compare the commands that the application sends with those in docs/how-to/redis.md.")
-	}}
+
+	return &command{
+		action:        "redis unknown command",
+		maxArgs:       unlimited,
+		isUnsupported: true,
+		run: func(*conn, [][]byte) error {
+			return reject("ERR unknown command '%.64s'", name).
+				refusing(unknownCommand,
+					"Compare the commands that the application sends with those in docs/how-to/redis.md.")
+		},
+	}
 }
 
 // keyword returns arg in upper case, truncated to 32 bytes, which is longer than any keyword.
@@ -241,6 +291,7 @@ func (cmd *command) class() class {
 	case cmd.isWrite():
 		return classWrite
 	}
+
 	return classRead
 }
 
@@ -251,8 +302,10 @@ func (cmd *command) keys(args [][]byte) iter.Seq[[]byte] {
 		if cmd.scope == scriptKeys {
 			args, _, _ = splitScriptArgs(args) // The handler reports the error.
 		}
+
 		for i, arg := range args {
-			isKey := cmd.scope == everyKey || cmd.scope == scriptKeys || cmd.scope == firstKey && i == 0 || cmd.scope == pairedKeys && i%2 == 0
+			isKey := cmd.scope == everyKey || cmd.scope == scriptKeys ||
+				cmd.scope == firstKey && i == 0 || cmd.scope == pairedKeys && i%2 == 0
 			if isKey && !yield(arg) {
 				return
 			}
@@ -311,6 +364,7 @@ func (c *conn) edit(key []byte, e crdt.Edit) error {
 	default:
 		c.out.int(res.N)
 	}
+
 	return nil
 }
 

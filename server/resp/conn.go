@@ -60,14 +60,22 @@ type conn struct {
 	db         database
 	ttlStartMS int64        // the Unix time from which relative expiries are counted
 	used, held atomic.Int64 // Total bytes in use, and the part charged to the node's budget.
-	// origin is set in a conn that runs a part of another conn's command. The origin's charged field is
-	// the sum that the command, its parts and its transaction have charged to the node's budget.
+	// origin is set in a conn that runs a part of another conn's command. The origin's charged
+	// field is the sum that the command, its parts and its transaction have charged to the node's
+	// budget.
 	origin  *conn
 	charged atomic.Int64
 }
 
 func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
-	c := &conn{Server: s, ctx: ctx, id: s.lastID.Add(1), socket: &socket{Conn: nc}, maxWave: firstMaxWave}
+	c := &conn{
+		Server:  s,
+		ctx:     ctx,
+		id:      s.lastID.Add(1),
+		socket:  &socket{Conn: nc},
+		maxWave: firstMaxWave,
+	}
+
 	c.disconnect = func() { _ = nc.Close() }
 	c.socket.abort = c.disconnect
 	c.in = reader{bufio.NewReaderSize(c.socket, bufferBytes), c.reserve}
@@ -88,11 +96,13 @@ func (c *conn) serve(accepting context.Context) {
 		}
 	}()
 	defer c.out.Flush()
+
 	stopAbort := context.AfterFunc(accepting, c.disconnect)
 	if ok := c.handshake(); !stopAbort() || !ok {
 		return
 	}
 	defer context.AfterFunc(accepting, c.socket.stop)()
+
 	argBuf := make([][]byte, 8) // Large enough for the arguments of most commands.
 	for !c.closing && c.awaitCommand() {
 		if p := c.readPipeline(argBuf[:0]); p != nil {
@@ -108,15 +118,16 @@ func (c *conn) serve(accepting context.Context) {
 }
 
 func (c *conn) reportPanic(v any) {
-	c.opts.Logger.Error("panic while serving a Redis connection", "panic", fmt.Sprint(v), "stack", string(debug.Stack()))
+	c.opts.Logger.Error("panic while serving a Redis connection",
+		"panic", fmt.Sprint(v), "stack", string(debug.Stack()))
 }
 
 // flushDue reports whether buffered replies should be sent before the rest of the pipeline is
 // processed.
 //
-// The replies to a transaction are always sent together. A client that stops reading at a
-// rejected command then finds the remaining replies already in its buffer, and does not mistake them
-// for replies to later commands.
+// The replies to a transaction are always sent together. A client that stops reading at a rejected
+// command then finds the remaining replies already in its buffer, and does not mistake them for
+// replies to later commands.
 func (c *conn) flushDue() bool {
 	return c.in.Buffered() > 0 && c.tx == nil && time.Since(c.socket.lastWrite) > flushInterval
 }
@@ -127,6 +138,7 @@ func (c *conn) awaitCommand() bool {
 	if c.tx != nil && c.tx.heldBytes > 0 { // An idle client must not keep a part of the node's budget.
 		c.socket.readDeadline = time.Now().Add(transferTimeout)
 	}
+
 	c.socket.idle.Store(true)
 	_, err := c.in.Peek(1)
 	c.socket.idle.Store(false)
@@ -142,8 +154,8 @@ func (c *conn) serveCommand(argBuf [][]byte) {
 	c.execute(args, err)
 }
 
-// execute runs the command whose name and arguments are args, and replies to it. If err is not nil, the
-// command could not be read.
+// execute runs the command whose name and arguments are args, and replies to it. If err is not nil,
+// the command could not be read.
 func (c *conn) execute(args [][]byte, err error) {
 	c.db = database{} // The database is set only after the command is authorized.
 	start := time.Now()
@@ -159,6 +171,7 @@ func (c *conn) execute(args [][]byte, err error) {
 			class = c.cmd.class()
 		}
 	}
+
 	switch err := err.(type) {
 	case nil:
 	case *errorReply:
@@ -189,15 +202,18 @@ func (c *conn) dispatch(args [][]byte) error {
 	case "select":
 		c.selected = noDatabase
 	}
+
 	c.caller.Action = c.cmd.action
 	if !c.cmd.public {
 		if err := c.authenticate(); err != nil {
 			return err
 		}
 	}
+
 	switch {
 	case c.tx != nil && !c.tx.isAccepted && !c.cmd.inMulti:
-		return reject("EXECABORT command not executed because it follows a rejected MULTI; send EXEC or DISCARD to continue")
+		return reject(
+			"EXECABORT command not executed because it follows a rejected MULTI; send EXEC or DISCARD to continue")
 	case !c.cmd.acceptsArgCount(len(args)):
 		return wrongArity(c.cmd.name)
 	case c.tx != nil && !c.cmd.inMulti:
@@ -205,6 +221,7 @@ func (c *conn) dispatch(args [][]byte) error {
 	case c.cmd.scope == noKeys:
 		return c.cmd.run(c, args)
 	}
+
 	return c.runOnKeys(args)
 }
 
@@ -218,6 +235,7 @@ func (c *conn) runOnKeys(args [][]byte) error {
 	if err := c.checkKeys(args); err != nil {
 		return err
 	}
+
 	// Wait first, because the results of the next two checks could change during the wait.
 	if err := c.waitForRowMemory(args); err != nil {
 		return err
@@ -228,6 +246,7 @@ func (c *conn) runOnKeys(args [][]byte) error {
 	if err := c.authorize(args); err != nil {
 		return err
 	}
+
 	return c.runAdmitted(args)
 }
 
@@ -237,16 +256,19 @@ func (c *conn) waitForRowMemory(args [][]byte) error {
 	if c.opts.Queue == nil {
 		return nil
 	}
+
 	rows := 0
 	for range c.cmd.keys(args) {
 		rows++
 	}
+
 	if c.cmd.name != "mget" { // Only MGET holds all of its rows at once.
 		rows = min(rows, c.opts.Queue.Parallelism(fanOut))
 	}
 	if c.socket.ticket.Bytes() > 0 { // reserve has already accounted for one row.
 		rows--
 	}
+
 	c.socket.ticket.ReadOnly = rows == 1 && !c.cmd.isWrite()
 	return c.queue(c.opts.Queue.RowBytes(rows))
 }
@@ -272,7 +294,12 @@ func (c *conn) runAdmitted(args [][]byte) (err error) {
 
 // trafficRequest describes a command that has returned err for the node's traffic statistics.
 func (cmd *command) trafficRequest(err error, elapsed time.Duration) traffic.Request {
-	return traffic.Request{Write: cmd.isWrite(), Bulk: cmd.class() == classList, Failed: outcomeOf(err) >= unavailable, Duration: elapsed}
+	return traffic.Request{
+		Write:    cmd.isWrite(),
+		Bulk:     cmd.class() == classList,
+		Failed:   outcomeOf(err) >= unavailable,
+		Duration: elapsed,
+	}
 }
 
 // runInDatabase runs an authorized and admitted command in the selected database.
@@ -280,15 +307,18 @@ func (c *conn) runInDatabase(args [][]byte) (err error) {
 	if c.db, err = c.database(c.selected); err != nil {
 		return err
 	}
+
 	for key := range c.cmd.keys(args) {
 		if err := c.db.checkBucketModes(c.db.bucketOf(string(key))); err != nil {
 			return err
 		}
 	}
+
 	ttlStart, err := c.opts.TTLStart(c.ctx)
 	if err != nil {
 		return c.coordinatorError(err, false)
 	}
+
 	c.ttlStartMS = ttlStart.UnixMilli()
 	return c.cmd.run(c, args)
 }
@@ -300,6 +330,7 @@ func (c *conn) isAbandoned() bool {
 	if delay, err := c.opts.KV.WaitAfterPause(c.ctx); delay == 0 {
 		return err != nil
 	}
+
 	// Only a read timeout proves that the connection is still open, because an EOF may be queued
 	// behind a full buffer.
 	c.socket.readDeadline = time.Now().Add(probeTime)
@@ -314,7 +345,9 @@ func (c *conn) reserve(i, count, n int) error {
 		c.closing = true
 		return reject("NOAUTH Authenticate before sending a command of more than %d bytes.", maxUnauthBytes)
 	}
-	if used := c.used.Load(); used <= unchargedBytes && used+int64(n) > unchargedBytes { // Only callers with rights on the database may use the node's budget.
+
+	// Only callers with rights on the database may use the node's budget.
+	if used := c.used.Load(); used <= unchargedBytes && used+int64(n) > unchargedBytes {
 		if err := c.requireAny(c.layouts[max(c.selected, 0)].buckets); err != nil {
 			return err
 		}
@@ -324,6 +357,7 @@ func (c *conn) reserve(i, count, n int) error {
 			return err
 		}
 	}
+
 	if i >= maxArgs || c.used.Load()+int64(n) > maxCommandBytes {
 		return reject("ERR a command may have at most %d arguments and %d bytes", maxArgs, maxCommandBytes).
 			remediedBy("No setting allows a command of this size. Split it into smaller ones.")
@@ -345,6 +379,7 @@ func (c *conn) hold(n int) error {
 	if err := c.charge(int64(n)); err != nil {
 		return err
 	}
+
 	c.held.Add(int64(n))
 	return nil
 }
@@ -352,17 +387,21 @@ func (c *conn) hold(n int) error {
 // root returns the conn on whose behalf c runs, which may be c itself.
 func (c *conn) root() *conn { return cmp.Or(c.origin, c) }
 
-// charge takes n bytes from the node's budget. If the command has exhausted the budget by itself, a retry
-// would fail too, so the error is permanent. Its prefix is not ERR, because it may be the reply to a read.
+// charge takes n bytes from the node's budget. If the command has exhausted the budget by itself, a
+// retry would fail too, so the error is permanent. Its prefix is not ERR, because it may be the
+// reply to a read.
 func (c *conn) charge(n int64) error {
 	switch charged := &c.root().charged; {
 	case c.opts.Admission.Hold(n):
 		charged.Add(n)
 		return nil
 	case charged.Load() >= c.opts.MaxInflightBytes:
-		return reject("OOM the command needs more memory than max_inflight_bytes allows (%d bytes); nothing was written", c.opts.MaxInflightBytes).
+		return reject(
+			"OOM the command needs more memory than max_inflight_bytes allows (%d bytes); nothing was written",
+			c.opts.MaxInflightBytes).
 			aborting().remediedBy("Raise max_inflight_bytes, and memory_limit if it is set.")
 	}
+
 	return errNoBytes
 }
 
@@ -402,10 +441,12 @@ func (s *socket) Read(b []byte) (n int, err error) {
 	if err := errors.Join(s.flush(), s.SetReadDeadline(s.readDeadline)); err != nil {
 		return 0, err
 	}
+
 	// Check this last, because SetReadDeadline above may have overwritten the deadline set by stop.
 	if s.stopped.Load() && s.idle.Load() {
 		return 0, io.EOF
 	}
+
 	s.ticket.Transfer(func() { n, err = s.Conn.Read(b) }, s.abort)
 	return n, err
 }

@@ -25,8 +25,8 @@ type database struct {
 	registry   bucket.Registry
 	partitions int
 	deadline   time.Time
-	// evaluation is set for a command in a program. The database then consists only of the draft of one
-	// key, and has no layout or registry.
+	// evaluation is set for a command in a program. The database then consists only of the draft of
+	// one key, and has no layout or registry.
 	evaluation *evaluation
 }
 
@@ -35,9 +35,14 @@ func (c *conn) database(number int) (database, error) {
 	if view == nil {
 		return database{}, tryAgainError(`this node is not serving clients yet; "starling status" shows why`)
 	}
+
 	return database{
-		layout: c.layouts[number], c: c, ctx: c.ctx, registry: c.opts.Cluster.Map().Buckets,
-		partitions: view.Ring().Config().Partitions, deadline: c.commandDeadline(),
+		layout:     c.layouts[number],
+		c:          c,
+		ctx:        c.ctx,
+		registry:   c.opts.Cluster.Map().Buckets,
+		partitions: view.Ring().Config().Partitions,
+		deadline:   c.commandDeadline(),
 	}, nil
 }
 
@@ -54,10 +59,17 @@ func (c *conn) commandDeadline() time.Time {
 func (db *database) checkBucketModes(buckets ...string) error {
 	for _, name := range buckets {
 		if m := db.registry.Find(name).Properties.Mode; m != datatype.Redis && m != datatype.Linearizable {
-			return reject("NODB database %d uses bucket %s, which must have conflicts=redis; run starling bucket create %[2]s --conflicts redis, or use --conflicts linearizable if you need locks or scripts", db.number, name).
-				refusing(strings.ToUpper(db.c.cmd.name), "Create bucket "+name+" with --conflicts redis, or with --conflicts linearizable for locks, scripts and transactions.")
+			return reject(
+				"NODB database %d uses bucket %s, which must have conflicts=redis; run starling bucket create %[2]s "+
+					"--conflicts redis, or use --conflicts linearizable if you need locks or scripts",
+				db.number, name).
+				refusing(strings.ToUpper(db.c.cmd.name),
+					"Create bucket "+name+
+						" with --conflicts redis, or with --conflicts linearizable for locks, "+
+						"scripts and transactions.")
 		}
 	}
+
 	return nil
 }
 
@@ -67,8 +79,12 @@ func (db *database) requireLinearizable(command, reason string, key []byte) erro
 	if db.properties(key).Mode == datatype.Linearizable {
 		return nil
 	}
-	return unsupported(command, reason+", unless redis_prefixes routes the key to a bucket with conflicts=linearizable").
-		refusing(command, "The keys are in bucket "+db.bucketOf(string(key))+". Map them to a bucket with conflicts=linearizable, with redis_databases or redis_prefixes.")
+
+	return unsupported(command,
+		reason+", unless redis_prefixes routes the key to a bucket with conflicts=linearizable").
+		refusing(command,
+			"The keys are in bucket "+db.bucketOf(string(key))+
+				". Map them to a bucket with conflicts=linearizable, with redis_databases or redis_prefixes.")
 }
 
 // resolveBucket returns the stored name and the consistency to use in coordinator requests for the
@@ -95,7 +111,8 @@ func (c *conn) now() time.Time {
 
 func (c *conn) nowMS() int64 { return c.now().UnixMilli() }
 
-// withDefaultExpiry gives an edit that has no expiry the default TTL of the key's bucket, if there is one.
+// withDefaultExpiry gives an edit that has no expiry the default TTL of the key's bucket, if there
+// is one.
 func (db *database) withDefaultExpiry(key []byte, e crdt.Edit) crdt.Edit {
 	if ttl := db.properties(key).TTL; ttl != 0 && e.ExpiresMS == 0 {
 		e.ExpiresMS = db.c.ttlStartMS + ttl.Milliseconds()
@@ -111,8 +128,10 @@ func (db *database) checkValueSize(key, value []byte) error {
 		limit = min(limit, bucketLimit)
 	}
 	if len(value) > limit {
-		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit).aborting().remediedBy(largeValueRemedy)
+		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit).aborting().
+			remediedBy(largeValueRemedy)
 	}
+
 	return nil
 }
 
@@ -122,14 +141,17 @@ func (db *database) peek(key []byte) (crdt.Value, error) {
 	if db.evaluation != nil {
 		return db.evaluation.read()
 	}
+
 	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
 	defer cancel()
+
 	req := coordinator.GetRequest{Key: string(key)}
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Get(ctx, req)
 	if err != nil {
 		return crdt.Value{}, db.c.coordinatorError(err, false)
 	}
+
 	// The key is a linearizable register, and its owners have already agreed that it has not
 	// expired.
 	if res.Fence != 0 {
@@ -147,6 +169,7 @@ func (db *database) get(key []byte, kind crdt.Kind) (crdt.Value, error) {
 	if v.Kind != kind {
 		return crdt.Value{}, errWrongType
 	}
+
 	size := len(v.Bytes)
 	for _, f := range v.Fields {
 		size += len(f.Name) + len(f.Value) + argBytes
@@ -171,10 +194,10 @@ func (db *database) edit(key []byte, e crdt.Edit) (crdt.Result, error) {
 	return db.put(key, datatype.Mutation{Op: (*datatype.Edit)(&e)})
 }
 
-// writeContext is the context of a put. It has the values of its parent and a deadline, but is already
-// canceled. A put runs until its deadline regardless of cancellation, but with a canceled context it
-// fails instead of waiting for recovery from a process pause. This is intended, because nothing checks
-// during that wait whether the client is still connected. See [conn.isAbandoned].
+// writeContext is the context of a put. It has the values of its parent and a deadline, but is
+// already canceled. A put runs until its deadline regardless of cancellation, but with a canceled
+// context it fails instead of waiting for recovery from a process pause. This is intended, because
+// nothing checks during that wait whether the client is still connected. See [conn.isAbandoned].
 type writeContext struct {
 	context.Context
 	deadline time.Time
@@ -194,6 +217,7 @@ func (db *database) put(key []byte, m datatype.Mutation) (crdt.Result, error) {
 	if db.evaluation != nil {
 		return db.evaluation.write(m)
 	}
+
 	ctx := writeContext{db.ctx, db.deadline}
 	req := coordinator.Write{Key: string(key), Mutation: m}
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
@@ -224,15 +248,18 @@ func (db *database) each(n int, do func(db *database, i int) error) error {
 		}
 		return nil
 	}
+
 	c := db.c
 	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
 	defer cancel()
+
 	var failure atomic.Pointer[error]
 	var wrote atomic.Bool
 	c.opts.KV.RunBatch(ctx, n, fanOut, func(ctx context.Context, i int, startErr error) {
 		if i >= fanOut && failure.Load() != nil { // The first calls all start at once.
 			return
 		}
+
 		batched := *db
 		batched.ctx = ctx
 		err := c.runBatched(startErr, func() error { return do(&batched, i) })
@@ -243,6 +270,7 @@ func (db *database) each(n int, do func(db *database, i int) error) error {
 			failure.CompareAndSwap(nil, &err)
 		}
 	})
+
 	if err := failure.Load(); err != nil {
 		return partialWriteError(*err, wrote.Load())
 	}
@@ -250,11 +278,13 @@ func (db *database) each(n int, do func(db *database, i int) error) error {
 }
 
 // runBatched calls do as an operation of a batch, unless the batch could not start it because of
-// startErr. It converts a panic into an error reply, because do runs on a goroutine of the coordinator.
+// startErr. It converts a panic into an error reply, because do runs on a goroutine of the
+// coordinator.
 func (c *conn) runBatched(startErr error, do func() error) (err error) {
 	if startErr != nil {
 		return c.coordinatorError(startErr, false)
 	}
+
 	defer func() {
 		if v := recover(); v != nil {
 			c.reportPanic(v)
@@ -270,6 +300,7 @@ func partialWriteError(err error, wrote bool) error {
 	if err == nil || !wrote || outcomeOf(err) == uncertain {
 		return err
 	}
+
 	reply := maybeApplied("the command failed for some keys (" + err.Error() + ")")
 	if cause, ok := errors.AsType[*errorReply](err); ok {
 		reply.refusal = cause.refusal

@@ -80,7 +80,8 @@ func wrongArity(name string) *errorReply {
 // notApplied are the errors after which a write is known to have had no effect.
 var notApplied = []error{
 	store.ErrDiskFull, store.ErrHintsFull, store.ErrCorrupt, store.ErrClosed, replica.ErrGone, replica.ErrStaleRing,
-	rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, coordinator.ErrTooFewOwners, coordinator.ErrContended, coordinator.ErrInDoubt,
+	rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable,
+	coordinator.ErrTooFewOwners, coordinator.ErrContended, coordinator.ErrInDoubt,
 }
 
 // errorReplyFor returns the reply for a read or write that failed with err. It uses the text of the
@@ -91,6 +92,7 @@ func errorReplyFor(err error, write bool) *errorReply {
 		reason = notApplied[i].Error()
 		ambiguous = errors.Is(err, rpc.ErrUnknown)
 	}
+
 	switch q, isQuorum := errors.AsType[*coordinator.QuorumError](err); {
 	case isQuorum:
 		reason = fmt.Sprintf("%d of %d required replicas responded (%s)", q.Received, q.Required, reason)
@@ -102,18 +104,21 @@ func errorReplyFor(err error, write bool) *errorReply {
 	case errors.Is(err, crdt.ErrOverflow):
 		return errOverflow
 	case errors.Is(err, object.ErrTooLarge):
-		return reject("ERR the key would exceed its size limit: spread the fields over several keys").aborting().remediedBy(largeValueRemedy)
+		return reject("ERR the key would exceed its size limit: spread the fields over several keys").aborting().
+			remediedBy(largeValueRemedy)
 	}
+
 	if write && ambiguous {
 		return maybeApplied(reason)
 	}
+
 	reply := tryAgainError(reason)
 	reply.isOverload = errors.Is(err, rpc.ErrOverloaded)
 	return reply
 }
 
-// isOverload reports whether a command that has returned err had no effect, and may succeed if fewer
-// commands run at the same time.
+// isOverload reports whether a command that has returned err had no effect, and may succeed if
+// fewer commands run at the same time.
 func isOverload(err error) bool {
 	reply, ok := errors.AsType[*errorReply](err)
 	return ok && (reply.isOverload || reply == errNoBytes)

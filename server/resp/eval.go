@@ -17,7 +17,8 @@ var (
 	errNotInScript = reject("ERR This Redis command is not allowed from script")
 )
 
-const oneKeyRemedy = "No setting allows a script to use several keys or an undeclared key. Choose a library or an algorithm that uses one key."
+const oneKeyRemedy = "No setting allows a script to use several keys or an undeclared key. " +
+	"Choose a library or an algorithm that uses one key."
 
 // splitScriptArgs parses the arguments of EVAL, which are script numkeys [key ...] [arg ...].
 func splitScriptArgs(args [][]byte) (keys, rest [][]byte, _ error) {
@@ -33,20 +34,23 @@ func splitScriptArgs(args [][]byte) (keys, rest [][]byte, _ error) {
 	}
 }
 
-// eval implements EVAL, EVALSHA and their read-only forms. The node that receives the command submits it
-// as a program, whose evaluation calls eval again.
+// eval implements EVAL, EVALSHA and their read-only forms. The node that receives the command
+// submits it as a program, whose evaluation calls eval again.
 func eval(c *conn, args [][]byte) error {
 	if e := c.db.evaluation; e != nil {
 		return e.runScript(c, args)
 	}
+
 	key, resolved, err := c.resolveScript(c.cmd, args)
 	if err != nil {
 		return err
 	}
+
 	p, err := c.newProgram(key)
 	if err != nil {
 		return err
 	}
+
 	p.Commands = append(p.Commands, resolved)
 	replies, err := c.db.runProgram(p)
 	if err != nil {
@@ -55,6 +59,7 @@ func eval(c *conn, args [][]byte) error {
 	if text, isError := bytes.CutPrefix(replies[0], []byte("-")); isError {
 		return reject("%s", bytes.TrimSuffix(text, []byte("\r\n")))
 	}
+
 	_, _ = c.out.Write(replies[0]) // Flush returns the error.
 	return nil
 }
@@ -66,6 +71,7 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if name := strings.ToUpper(cmd.name); len(keys) > 0 {
 		key = keys[0]
 		if slices.ContainsFunc(keys, func(other []byte) bool { return !bytes.Equal(other, key) }) {
@@ -75,16 +81,19 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 			return nil, nil, err
 		}
 	}
+
 	name := strings.Replace(cmd.name, "sha", "", 1)
 	resolved = withName(name, args...)
 	if name == cmd.name {
 		_, err = c.compile(args[0], publish)
 		return key, resolved, err
 	}
+
 	source, ok := c.scripts.find(c.ctx, args[0])
 	if !ok {
 		return nil, nil, errNoScript
 	}
+
 	resolved[1] = []byte(source)
 	return key, resolved, c.hold(len(source))
 }
@@ -93,10 +102,12 @@ func (c *conn) resolveScript(cmd *command, args [][]byte) (key []byte, resolved 
 func (c *conn) compile(source []byte, v visibility) (*script.Script, error) {
 	account := conn{Server: c.Server, origin: c.root()}
 	defer account.releaseBytes()
+
 	compiled, err := c.scripts.compile(string(source), v, account.hold)
 	if err == nil || errors.As(err, new(*errorReply)) {
 		return compiled, err
 	}
+
 	reply := reject("ERR Error compiling script (new function): %.512s", strings.TrimSpace(err.Error()))
 	if errors.Is(err, script.ErrFlags) {
 		return nil, reply.refusing("EVAL", "No setting allows script flags. Remove the #! line from the script.")
@@ -113,10 +124,18 @@ func (e *evaluation) runScript(c *conn, args [][]byte) error {
 	if err != nil {
 		return err
 	}
-	env := script.Env{RESP3: c.out.resp3, Seed: e.Seed + uint64(len(e.result.Replies)), Deadline: e.deadline, Hold: c.hold}
+
+	env := script.Env{
+		RESP3:    c.out.resp3,
+		Seed:     e.Seed + uint64(len(e.result.Replies)),
+		Deadline: e.deadline,
+		Hold:     c.hold,
+	}
+
 	if env.Keys, env.Args, err = splitScriptArgs(args); err != nil {
 		return err
 	}
+
 	env.Call = func(args [][]byte, resp3 bool) ([]byte, error) {
 		switch cmd := lookupCommand(args[0]); {
 		case cmd.scope == scriptKeys:
@@ -127,6 +146,7 @@ func (e *evaluation) runScript(c *conn, args [][]byte) error {
 			return e.call(c, cmd, args[1:], resp3)
 		}
 	}
+
 	reply, err := compiled.Run(env)
 	switch err := err.(type) {
 	case nil:
@@ -139,7 +159,8 @@ func (e *evaluation) runScript(c *conn, args [][]byte) error {
 		failure.abortsProgram = len(e.result.Refusals) > 0
 		return failure
 	default:
-		return reject("ERR %v; nothing was written", err).aborting().refusing("EVAL", fmt.Sprintf("No setting allows this: %s.", abortReason(err)))
+		return reject("ERR %v; nothing was written", err).aborting().
+			refusing("EVAL", fmt.Sprintf("No setting allows this: %s.", abortReason(err)))
 	}
 }
 
@@ -164,12 +185,14 @@ func scriptCommand(c *conn, args [][]byte) error {
 			return reject("ERR SCRIPT EXISTS takes at most %d scripts", maxScriptsPerQuery).
 				remediedBy("No setting allows SCRIPT EXISTS with this many scripts.")
 		}
+
 		c.out.array(len(args) - 1)
 		for _, exists := range c.scripts.exist(c.ctx, args[1:]) {
 			c.out.bool(exists)
 		}
 		return nil
-	case sub == "FLUSH" && (len(args) == 1 || len(args) == 2 && slices.Contains([]string{"SYNC", "ASYNC"}, keyword(args[1]))):
+	case sub == "FLUSH" &&
+		(len(args) == 1 || len(args) == 2 && slices.Contains([]string{"SYNC", "ASYNC"}, keyword(args[1]))):
 		if err := c.opts.Guard.Check(&c.caller, client.RightAdmin, "", ""); err != nil {
 			return authErrorReply(err)
 		}
@@ -177,7 +200,9 @@ func scriptCommand(c *conn, args [][]byte) error {
 	case sub == "KILL" || sub == "DEBUG":
 		return unsupported("SCRIPT "+sub, notImplemented)
 	default:
-		return reject("ERR unknown subcommand or wrong number of arguments for '%s': SCRIPT supports LOAD, EXISTS and FLUSH", sub)
+		return reject(
+			"ERR unknown subcommand or wrong number of arguments for '%s': SCRIPT supports LOAD, EXISTS and FLUSH",
+			sub)
 	}
 }
 
@@ -185,6 +210,7 @@ func (c *conn) loadScript(source []byte) error {
 	if err := c.requireScriptRight(); err != nil {
 		return err
 	}
+
 	compiled, err := c.compile(source, publish)
 	if err != nil {
 		return err
@@ -192,6 +218,7 @@ func (c *conn) loadScript(source []byte) error {
 	if err := c.scripts.load(c.ctx, compiled.Source); err != nil {
 		return c.coordinatorError(err, false)
 	}
+
 	c.out.text(compiled.SHA)
 	return nil
 }
@@ -200,7 +227,9 @@ func (c *conn) loadScript(source []byte) error {
 func (c *conn) requireScriptRight() error {
 	buckets := c.layouts[max(c.selected, 0)].buckets
 	grants, err := c.opts.Guard.Grants(&c.caller)
-	if err != nil || slices.ContainsFunc(buckets, func(b string) bool { return len(grants.Narrow(client.RightScript, b, []string{""})) > 0 }) {
+	if err != nil || slices.ContainsFunc(buckets, func(b string) bool {
+		return len(grants.Narrow(client.RightScript, b, []string{""})) > 0
+	}) {
 		return authErrorReply(err)
 	}
 	return c.require(scripts, buckets[0], "") // require builds and audits the rejection.

@@ -22,6 +22,7 @@ func hset(c *conn, args [][]byte) error {
 	if len(args)%2 == 0 {
 		return wrongArity(c.cmd.name)
 	}
+
 	e := c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Add, Kind: crdt.Hash})
 	for pair := range slices.Chunk(args[1:], 2) {
 		if err := c.db.checkValueSize(args[0], pair[1]); err != nil {
@@ -29,9 +30,11 @@ func hset(c *conn, args [][]byte) error {
 		}
 		e.Fields = append(e.Fields, crdt.Field{Name: string(pair[0]), Value: pair[1]})
 	}
+
 	if c.cmd.name == "hset" {
 		return c.edit(args[0], e)
 	}
+
 	_, err := c.db.edit(args[0], e)
 	return c.replyOK(err)
 }
@@ -41,7 +44,13 @@ func hincrby(c *conn, args [][]byte) error {
 	if !ok {
 		return errNotInteger
 	}
-	return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.Hash, Name: string(args[1]), Delta: by}))
+
+	return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{
+		Verb:  crdt.Increment,
+		Kind:  crdt.Hash,
+		Name:  string(args[1]),
+		Delta: by,
+	}))
 }
 
 // forEach returns a view that applies show to each requested field and replies with an array.
@@ -108,6 +117,7 @@ func scanFields(kind crdt.Kind) handler {
 		if kind == crdt.Hash && len(args)%2 == 1 && keyword(args[len(args)-1]) == "NOVALUES" {
 			return unsupported("HSCAN NOVALUES", notImplemented)
 		}
+
 		_, f, err := parseScan(args[1:])
 		if err != nil {
 			return err
@@ -115,17 +125,20 @@ func scanFields(kind crdt.Kind) handler {
 		if f.kind != "" {
 			return errSyntax
 		}
+
 		v, err := c.db.get(args[0], kind)
 		if err != nil {
 			return err
 		}
+
 		var found []string
 		steps := 0
 		for _, field := range v.Fields {
 			steps += len(f.pattern) * len(field.Name)
 			switch {
 			case steps > maxMatchSteps:
-				return reject("ERR the pattern is too long for a key of this size; use a shorter pattern").remediedBy(longPatternRemedy)
+				return reject("ERR the pattern is too long for a key of this size; use a shorter pattern").
+					remediedBy(longPatternRemedy)
 			case !f.pattern.matches(field.Name):
 			case kind == crdt.Hash:
 				found = append(found, field.Name, string(field.Value))
@@ -133,6 +146,7 @@ func scanFields(kind crdt.Kind) handler {
 				found = append(found, field.Name)
 			}
 		}
+
 		c.replyPage(0, found)
 		return nil
 	}

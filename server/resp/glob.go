@@ -12,7 +12,8 @@ type glob string
 
 func parseGlob(arg []byte) (glob, error) {
 	if len(arg) > client.MaxKeyBytes {
-		return "", reject("ERR the pattern is %d bytes long; the limit is %d", len(arg), client.MaxKeyBytes).remediedBy(longPatternRemedy)
+		return "", reject("ERR the pattern is %d bytes long; the limit is %d", len(arg), client.MaxKeyBytes).
+			remediedBy(longPatternRemedy)
 	}
 	return glob(arg), nil
 }
@@ -40,6 +41,7 @@ func (g glob) matches(s string) bool {
 			afterStar, starInput = g, s
 			continue
 		}
+
 		if g != "" && s != "" {
 			if rest, ok := g.accept(s[0]); ok {
 				g, s = rest, s[1:]
@@ -49,9 +51,11 @@ func (g glob) matches(s string) bool {
 		if starInput == "" {
 			return false
 		}
+
 		starInput = starInput[1:]
 		g, s = afterStar, starInput
 	}
+
 	return true
 }
 
@@ -64,6 +68,7 @@ func (g glob) accept(b byte) (rest glob, ok bool) {
 		want, rest := g.literal()
 		return rest, b == want
 	}
+
 	class, negated := strings.CutPrefix(string(g[1:]), "^")
 	for g = glob(class); g != "" && g[0] != ']'; {
 		var low, high byte
@@ -74,6 +79,7 @@ func (g glob) accept(b byte) (rest glob, ok bool) {
 		}
 		ok = ok || min(low, high) <= b && b <= max(low, high)
 	}
+
 	return g[min(1, len(g)):], ok != negated
 }
 

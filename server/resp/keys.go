@@ -34,6 +34,7 @@ func (c *conn) count(keys [][]byte, do func(db *database, key []byte) (bool, err
 	if err == nil {
 		c.out.int(n.Load())
 	}
+
 	return err
 }
 
@@ -76,6 +77,7 @@ func (c *conn) expiry(f timeForm, arg []byte, minValue int64) (int64, error) {
 	if !ok {
 		return 0, errNotInteger
 	}
+
 	originMS := f.originMS(c.ttlStartMS)
 	if n < minValue || n > (math.MaxInt64-originMS)/f.unitMS {
 		return 0, reject("ERR invalid expire time in '%s' command", c.cmd.name)
@@ -88,7 +90,12 @@ func (c *conn) expiry(f timeForm, arg []byte, minValue int64) (int64, error) {
 
 func (c *conn) positiveExpiry(f timeForm, arg []byte) (int64, error) { return c.expiry(f, arg, 1) }
 
-var expireOptions = map[string]crdt.Condition{"NX": crdt.IfPersistent, "XX": crdt.IfExpiring, "GT": crdt.IfLater, "LT": crdt.IfEarlier}
+var expireOptions = map[string]crdt.Condition{
+	"NX": crdt.IfPersistent,
+	"XX": crdt.IfExpiring,
+	"GT": crdt.IfLater,
+	"LT": crdt.IfEarlier,
+}
 
 // expire returns the handler for EXPIRE key n [NX | XX | GT | LT] and its variants.
 func expire(f timeForm) handler {
@@ -101,12 +108,14 @@ func expire(f timeForm) handler {
 			}
 			e.If |= condition
 		}
+
 		switch {
 		case e.If&crdt.IfPersistent != 0 && e.If != crdt.IfPersistent:
 			return reject("ERR NX and XX, GT or LT options at the same time are not compatible")
 		case e.If&crdt.IfLater != 0 && e.If&crdt.IfEarlier != 0:
 			return reject("ERR GT and LT options at the same time are not compatible")
 		}
+
 		if e.ExpiresMS, err = c.expiry(f, args[1], math.MinInt64/f.unitMS); err != nil {
 			return err
 		}
@@ -142,6 +151,7 @@ func ttl(f timeForm) handler {
 			ms := max(0, v.ExpiresMS-f.originMS(c.nowMS()))
 			c.out.int(ms/f.unitMS + ms%f.unitMS*2/f.unitMS) // Round to the nearest unit without overflowing.
 		}
+
 		return nil
 	}
 }

@@ -33,6 +33,7 @@ func newLayout(number int, defaultBucket string, routes []Route) *layout {
 			l.buckets = append(l.buckets, r.Bucket)
 		}
 	}
+
 	slices.SortFunc(l.routes, func(a, b Route) int { return len(b.Prefix) - len(a.Prefix) })
 	slices.Sort(l.buckets[1:])
 	return l

@@ -50,6 +50,7 @@ func TestDatabaseListsOnlyRoutedKeys(t *testing.T) {
 		other.talk("SELECT 1 => +OK\nMSET k v s:big:b v => +OK")
 		u.talk("MSET k v s:a v s:big:a v => +OK")
 		w.objects[object.Ref{Bucket: "zero", Key: "s:old"}] = w.objects[object.Ref{Bucket: "zero", Key: "k"}]
+
 		u.talk(`
 			KEYS * => *3 k s:big:a s:a
 			KEYS s* => *2 s:big:a s:a
@@ -71,11 +72,13 @@ func TestScanCoversAllBuckets(t *testing.T) {
 				u.talk(fmt.Sprint("SET ", prefix, i, " v => +OK"))
 			}
 		}
+
 		for cursor, first := "0", true; first || cursor != "0"; first = false {
 			words := strings.Fields(u.do("SCAN " + cursor))
 			cursor = words[1]
 			got = append(got, words[3:]...)
 		}
+
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
 			w.t.Errorf("got %v", got)
@@ -106,12 +109,14 @@ func TestGrantsApplyToRoutedBucket(t *testing.T) {
 			SCAN 0 => *2 0 *1 k
 			FLUSHDB => -NOPERM…
 			GET k => v`)
+
 		u := s.as("of-one", "read one", "list one")
 		u.talk(`
 			GET k => -NOPERM…
 			GET s:a => v
 			SCAN 0 => *2 0 *1 s:a
 			DBSIZE => :1`)
+
 		u.send(encode("ECHO", strings.Repeat("x", 2*unchargedBytes)))
 		u.expect("a large command", "xxx…")
 		if s.audited("lacks list zero") {

@@ -9,7 +9,8 @@ import (
 
 // The RPC methods of the script store. Each is idempotent.
 var (
-	findScriptMethod   = rpc.NewMethod(95, "find_script", rpc.Interactive, rpc.Message(codeDigest), rpc.Message(codeFoundScript))
+	findScriptMethod = rpc.NewMethod(95, "find_script", rpc.Interactive,
+		rpc.Message(codeDigest), rpc.Message(codeFoundScript))
 	loadScriptMethod   = rpc.NewMethod(96, "load_script", rpc.Interactive, rpc.Message(codeSource), rpc.None)
 	flushScriptsMethod = rpc.NewMethod(97, "flush_scripts", rpc.Interactive, rpc.None, rpc.None)
 )
@@ -19,13 +20,16 @@ var (
 	programEncoding = rpc.Message(codeProgram)
 	resultEncoding  = rpc.Message(codeProgramResult)
 	// savedScriptsEncoding is the format of the loaded scripts on disk.
-	savedScriptsEncoding = rpc.Message(func(c *rpc.Codec, sources *[]string) { rpc.List(c, 1, sources, maxArgs, codeSource) })
+	savedScriptsEncoding = rpc.Message(func(c *rpc.Codec, sources *[]string) {
+		rpc.List(c, 1, sources, maxArgs, codeSource)
+	})
 )
 
 // Handlers returns the RPC handlers that serve the script stores of other nodes.
 func (s *Server) Handlers() []rpc.Handler {
 	return []rpc.Handler{
-		findScriptMethod.Handle(s.scripts.handleFind), loadScriptMethod.Handle(s.scripts.handleLoad), flushScriptsMethod.Handle(s.scripts.handleFlush),
+		findScriptMethod.Handle(s.scripts.handleFind), loadScriptMethod.Handle(s.scripts.handleLoad),
+		flushScriptsMethod.Handle(s.scripts.handleFlush),
 	}
 }
 
@@ -47,6 +51,7 @@ func codeProgram(c *rpc.Codec, p *program) {
 			c.FailMessage("command without a name")
 		}
 	})
+
 	rpc.Number(c, 3, &p.Rights, math.MaxUint8)
 	c.Flag(4, &p.RESP3)
 	c.Fixed(5, &p.Seed)

@@ -41,22 +41,36 @@ type metrics struct {
 
 func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error) {
 	commands := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_redis_commands_total", Help: "Redis commands completed, by operation and result.",
+		Name: "starling_redis_commands_total",
+		Help: "Redis commands completed, by operation and result.",
 	}, []string{"op", "result"})
+
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "starling_redis_command_duration_seconds", Help: "Time from reading a Redis command until its reply is ready.",
-		Buckets:                     []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5},
-		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
+		Name: "starling_redis_command_duration_seconds",
+		Help: "Time from reading a Redis command until its reply is ready.",
+		Buckets: []float64{
+			.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5,
+		},
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
 	}, []string{"op"})
+
 	connections := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "starling_redis_connections", Help: "Open connections of Redis clients.",
+		Name: "starling_redis_connections",
+		Help: "Open connections of Redis clients.",
 	}, func() float64 { return float64(open.Load()) })
+
 	m := &metrics{rejectedConns: prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "starling_redis_refused_connections_total", Help: "Redis connections rejected because the connection limit was reached.",
+		Name: "starling_redis_refused_connections_total",
+		Help: "Redis connections rejected because the connection limit was reached.",
 	})}
+
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_redis_refused_commands_total", Help: "Redis commands refused because Starling or its configuration does not allow them, by name.",
+		Name: "starling_redis_refused_commands_total",
+		Help: "Redis commands refused because Starling or its configuration does not allow them, by name.",
 	}, []string{"command"})
+
 	m.refusals.WithLabelValues(unknownCommand)
 	for i, op := range classNames {
 		m.durations[i] = durations.WithLabelValues(op)
@@ -64,10 +78,13 @@ func newMetrics(reg prometheus.Registerer, open *atomic.Int64) (*metrics, error)
 			m.commands[i][j] = commands.WithLabelValues(op, result)
 		}
 	}
+
 	if reg == nil {
 		return m, nil
 	}
-	return m, errors.Join(reg.Register(commands), reg.Register(durations), reg.Register(connections), reg.Register(m.rejectedConns), reg.Register(m.refusals))
+
+	return m, errors.Join(reg.Register(commands), reg.Register(durations),
+		reg.Register(connections), reg.Register(m.rejectedConns), reg.Register(m.refusals))
 }
 
 func (m *metrics) observe(c class, o outcome, elapsed time.Duration) {

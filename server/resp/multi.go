@@ -19,7 +19,8 @@ type transaction struct {
 	// failure is the first error since MULTI. It makes EXEC fail.
 	failure  error
 	commands []*queued
-	// bytes is the memory that the commands use, and heldBytes is the part charged to the node's budget.
+	// bytes is the memory that the commands use, and heldBytes is the part charged to the node's
+	// budget.
 	bytes, heldBytes int64
 }
 
@@ -31,8 +32,8 @@ type queued struct {
 	replies [][]byte
 }
 
-// queuedBytes is the memory overhead charged for each command and each key of a transaction. It includes
-// smallReplyBytes for the reply.
+// queuedBytes is the memory overhead charged for each command and each key of a transaction. It
+// includes smallReplyBytes for the reply.
 const queuedBytes = 384
 
 const largeTransactionRemedy = "No setting allows a transaction of this size. Split it into smaller ones."
@@ -85,23 +86,28 @@ func (c *conn) enqueue(args [][]byte) error {
 	case c.cmd.isUnsupported:
 		return c.cmd.run(c, args)
 	case c.cmd.scope == noKeys && !c.cmd.isStateless, c.cmd.rights&lists != 0:
-		return reject("ERR Starling does not support %s inside MULTI; send it separately", name).refusing(name, "Send the command outside MULTI.")
+		return reject("ERR Starling does not support %s inside MULTI; send it separately", name).
+			refusing(name, "Send the command outside MULTI.")
 	case c.selected == noDatabase:
 		return errNoDatabase
 	}
+
 	if err := c.checkKeys(args); err != nil {
 		return err
 	}
 	if err := c.authorize(args); err != nil {
 		return err
 	}
+
 	size := c.used.Load() + queuedBytes
 	for range c.cmd.keys(args) {
 		size += queuedBytes
 	}
+
 	if err := c.holdQueued(size); err != nil {
 		return err
 	}
+
 	c.tx.commands = append(c.tx.commands, &queued{cmd: c.cmd, args: slices.Clone(args)})
 	c.out.status("QUEUED")
 	return nil
@@ -112,22 +118,27 @@ func (c *conn) holdQueued(n int64) error {
 	c.tx.bytes += n
 	switch {
 	case c.tx.bytes > maxCommandBytes:
-		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones", maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
+		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones", maxCommandBytes).
+			refusing("MULTI", largeTransactionRemedy)
 	case c.tx.bytes <= unchargedBytes:
 		return nil
 	}
+
 	if err := c.requireAny(c.layouts[c.selected].buckets); err != nil {
 		return err
 	}
+
 	c.releaseBytes() // The command's bytes move to the transaction.
 	if err := c.charge(n); err != nil {
 		return err
 	}
+
 	c.tx.heldBytes += n
 	return nil
 }
 
-// exec implements EXEC. It runs the transaction like one command that has all of its keys as arguments.
+// exec implements EXEC. It runs the transaction like one command that has all of its keys as
+// arguments.
 func exec(c *conn, _ [][]byte) error {
 	switch {
 	case c.tx == nil:
@@ -139,12 +150,14 @@ func exec(c *conn, _ [][]byte) error {
 	case c.sentWatch:
 		return reject("EXECABORT Transaction discarded because it depends on WATCH, which Starling does not support.")
 	}
+
 	combined := &command{name: c.cmd.name, action: c.cmd.action, scope: everyKey, run: runTransaction}
 	var keys [][]byte
 	for _, q := range c.tx.commands {
 		keys = slices.AppendSeq(keys, q.cmd.keys(q.args))
 		combined.mayWrite = combined.mayWrite || q.cmd.isWrite()
 	}
+
 	slices.SortFunc(keys, bytes.Compare)
 	c.cmd = combined
 	return c.runOnKeys(slices.CompactFunc(keys, bytes.Equal))
@@ -162,6 +175,7 @@ func runTransaction(c *conn, keys [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	// Commands without a key write nothing, so they run first. Their failure then leaves no doubt.
 	if i := slices.IndexFunc(plans, func(p *keyPlan) bool { return p.Key == "" }); i >= 0 {
 		if err := plans[i].run(&c.db); err != nil {
@@ -172,10 +186,12 @@ func runTransaction(c *conn, keys [][]byte) error {
 	if err := c.db.each(len(plans), func(db *database, i int) error { return plans[i].run(db) }); err != nil {
 		return err
 	}
+
 	c.out.array(len(c.tx.commands))
 	for _, q := range c.tx.commands {
 		q.writeReply(c.out)
 	}
+
 	return nil
 }
 
@@ -188,10 +204,12 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 		if err := c.authorize(q.args); err != nil {
 			return nil, err
 		}
+
 		parts, err := c.splitByKey(q.args)
 		if time.Until(c.db.deadline) <= 0 { // Each script may have to be compiled, or requested from all members.
 			return nil, tryAgainError("the transaction timed out before it could start")
 		}
+
 		reply, ok := errors.AsType[*errorReply](err)
 		if ok && reply.outcome == rejected && reply.refusal == (refusal{}) {
 			q.replies = [][]byte{encodeError(err)} // As in Redis, an error such as NOSCRIPT stops no other command.
@@ -199,6 +217,7 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 		} else if err != nil {
 			return nil, err
 		}
+
 		q.replies = make([][]byte, len(parts))
 		for i, part := range parts {
 			plan := planByKey[string(part.key)]
@@ -210,18 +229,24 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 				planByKey[plan.Key] = plan
 				plans = append(plans, plan)
 			}
+
 			plan.Commands = append(plan.Commands, part.command)
 			plan.replies = append(plan.replies, &q.replies[i])
 		}
+
 		if c.used.Load() > maxCommandBytes {
-			return nil, reject("ERR the scripts of a transaction may have at most %d bytes in total; split it into smaller ones", maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
+			return nil, reject(
+				"ERR the scripts of a transaction may have at most %d bytes in total; split it into smaller ones",
+				maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
 		}
 	}
+
 	for _, plan := range plans {
 		if err := plan.check(&c.db, hasSeveralKeys); err != nil {
 			return nil, err
 		}
 	}
+
 	return plans, nil
 }
 
@@ -247,9 +272,11 @@ func (c *conn) splitByKey(args [][]byte) (parts []commandPart, _ error) {
 	case cmd.scope == pairedKeys:
 		argsPerPart = 2
 	}
+
 	for part := range slices.Chunk(args, argsPerPart) {
 		parts = append(parts, commandPart{part[0], withName(c.cmd.name, part...)})
 	}
+
 	return parts, nil
 }
 
@@ -284,9 +311,16 @@ func (p *keyPlan) check(db *database, hasSeveralKeys bool) error {
 	case properties.Mode != datatype.Linearizable && len(p.Commands) > 1:
 		return db.requireLinearizable("MULTI", noAtomicity, key)
 	case hasSeveralKeys && !properties.MultiBatch:
-		return reject("EXECABORT a transaction over several keys cannot be atomic; to run it as a batch that is atomic for each key, give bucket %s the property multi=batch", bucket).
-			refusing("MULTI", fmt.Sprintf("If transactions need to be atomic only for each key, run starling bucket create %s with its current properties and --multi batch.", bucket))
+		return reject(
+			"EXECABORT a transaction over several keys cannot be atomic; "+
+				"to run it as a batch that is atomic for each key, give bucket %s the property multi=batch",
+			bucket).
+			refusing("MULTI", fmt.Sprintf(
+				"If transactions need to be atomic only for each key, run starling bucket create %s with its current "+
+					"properties and --multi batch.",
+				bucket))
 	}
+
 	return nil
 }
 
@@ -299,10 +333,12 @@ func (p *keyPlan) run(db *database) (err error) {
 		}
 		return err
 	}
+
 	// check allows only one command.
 	cmd := lookupCommand(p.Commands[0][0])
 	args := p.Commands[0][1:]
 	var refused refusal
+
 	*p.replies[0], err = db.capture(db.c, cmd, p.RESP3, func(c *conn) error {
 		err := cmd.run(c, args)
 		refused = refusalOf(cmd, err)
@@ -311,6 +347,7 @@ func (p *keyPlan) run(db *database) (err error) {
 	if err != nil { // The refusal, if there is one, is counted with the reply to EXEC.
 		return err
 	}
+
 	db.c.refusals.count(refused)
 	return db.c.holdReplies(*p.replies[0])
 }

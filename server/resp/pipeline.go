@@ -11,29 +11,32 @@ import (
 	"starling/store/datatype"
 )
 
-// A pipeline is a sequence of commands that a client has sent without waiting for their replies, and
-// that each access one key. It runs in waves. A wave consists of the first unfinished command of each
-// key, and is one batch of the coordinator. Any other command is a barrier: it ends the pipeline, and
-// runs alone after it.
+// A pipeline is a sequence of commands that a client has sent without waiting for their replies,
+// and that each access one key. It runs in waves. A wave consists of the first unfinished command
+// of each key, and is one batch of the coordinator. Any other command is a barrier: it ends the
+// pipeline, and runs alone after it.
 //
 // Invariants:
 //
 //  1. A command starts only after all earlier commands on its key have finished.
 //  2. Replies are written in the order of the commands.
 //  3. A command is authorized immediately before its wave.
-//  4. The commands and the replies that wait for their turn are charged to the node's budget, and are
-//     limited to maxPipelineBytes each. Reaching a limit never fails a command. The pipeline ends early,
-//     or a read is repeated alone when its reply can be written directly to the connection.
-//  5. A command that a node rejects as overloaded is repeated alone, because its wave may be the cause.
+//  4. The commands and the replies that wait for their turn are charged to the node's budget, and
+//     are limited to maxPipelineBytes each. Reaching a limit never fails a command. The pipeline
+//     ends early, or a read is repeated alone when its reply can be written directly to the
+//     connection.
+//  5. A command that a node rejects as overloaded is repeated alone, because its wave may be the
+//     cause.
 
 const (
-	// maxPipeline and maxPipelineBytes limit the size of a pipeline. Further commands form the next one.
+	// maxPipeline and maxPipelineBytes limit the size of a pipeline. Further commands form the next
+	// one.
 	maxPipeline      = 128
 	maxPipelineBytes = 1 << 20
 	// firstMaxWave limits the first wave of a connection, while the size of its values is unknown.
 	firstMaxWave = 16
-	// pipelinedBytes is the memory overhead charged for each command. It includes smallReplyBytes for
-	// the reply.
+	// pipelinedBytes is the memory overhead charged for each command. It includes smallReplyBytes
+	// for the reply.
 	pipelinedBytes  = 1024
 	smallReplyBytes = 256
 	// gatherTime is how long a pipeline waits for commands of which only a part has arrived.
@@ -56,8 +59,8 @@ type pipelined struct {
 	args     [][]byte // including the command's name
 	key      string
 
-	// isDone is true once the command has its reply, which is err if that is not nil. mustRunAlone is
-	// true if the command had no effect, because its value or its reply did not fit in memory.
+	// isDone is true once the command has its reply, which is err if that is not nil. mustRunAlone
+	// is true if the command had no effect, because its value or its reply did not fit in memory.
 	isDone, mustRunAlone bool
 	err                  error
 	reply                []byte
@@ -66,20 +69,23 @@ type pipelined struct {
 	elapsed              time.Duration
 }
 
-// readPipeline reads the pipeline that starts with the next command. It reads nothing and returns nil if
-// that command must run alone, or no other follows it. It does not block for longer than gatherTime.
+// readPipeline reads the pipeline that starts with the next command. It reads nothing and returns
+// nil if that command must run alone, or no other follows it. It does not block for longer than
+// gatherTime.
 func (c *conn) readPipeline(argBuf [][]byte) *pipeline {
 	args, size, _ := c.peekCommand(argBuf)
 	if size == 0 || size == c.in.Buffered() || !c.mayPipeline() {
 		return nil
 	}
 	defer func(deadline time.Time) { c.socket.readDeadline = deadline }(c.socket.readDeadline)
+
 	c.socket.readDeadline = time.Now().Add(gatherTime)
 	p := &pipeline{c: c}
 	for size > 0 && p.add(args, size) {
 		_, _ = c.in.Discard(size) // The bytes are buffered.
 		args, size = c.awaitBufferedCommand(argBuf)
 	}
+
 	if len(p.commands) == 0 {
 		return nil
 	}
@@ -92,8 +98,9 @@ func (c *conn) peekCommand(argBuf [][]byte) (args [][]byte, size int, isPartial 
 	return peekCommand(argBuf, buffered)
 }
 
-// awaitBufferedCommand is like peekCommand, but reads the rest of a command that has begun to arrive. A
-// read error only ends the pipeline. Unless it is a timeout, the next read returns it again.
+// awaitBufferedCommand is like peekCommand, but reads the rest of a command that has begun to
+// arrive. A read error only ends the pipeline. Unless it is a timeout, the next read returns it
+// again.
 func (c *conn) awaitBufferedCommand(argBuf [][]byte) (args [][]byte, size int) {
 	for {
 		args, size, isPartial := c.peekCommand(argBuf)
@@ -106,8 +113,8 @@ func (c *conn) awaitBufferedCommand(argBuf [][]byte) (args [][]byte, size int) {
 	}
 }
 
-// mayPipeline reports whether the state of the connection allows a pipeline. Only callers with rights on
-// the database may use the node's budget.
+// mayPipeline reports whether the state of the connection allows a pipeline. Only callers with
+// rights on the database may use the node's budget.
 func (c *conn) mayPipeline() bool {
 	if c.tx != nil || c.selected == noDatabase || c.isUnauthenticated() {
 		return false
@@ -116,8 +123,8 @@ func (c *conn) mayPipeline() bool {
 	return err == nil && slices.ContainsFunc(c.layouts[c.selected].buckets, grants.AllowsAny)
 }
 
-// add appends a copy of a command of size bytes. It returns false if the command is a barrier or does
-// not fit.
+// add appends a copy of a command of size bytes. It returns false if the command is a barrier or
+// does not fit.
 func (p *pipeline) add(args [][]byte, size int) bool {
 	c := p.c
 	cmd := lookupCommand(args[0])
@@ -127,11 +134,13 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 		len(p.commands) == maxPipeline || p.commandBytes+cost > maxPipelineBytes || !c.opts.Admission.HoldSpare(cost) {
 		return false
 	}
+
 	p.commandBytes += cost
 	copied := make([][]byte, len(args))
 	for i, arg := range args {
 		copied[i] = bytes.Clone(arg)
 	}
+
 	p.commands = append(p.commands, &pipelined{pipeline: p, cmd: cmd, args: copied, key: key})
 	return true
 }
@@ -139,15 +148,16 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 // soleKey returns the key of a command that accesses exactly one. It returns false for any other
 // command, and for one that dispatch would reject because of its key or its number of arguments.
 func (cmd *command) soleKey(args [][]byte) (key string, ok bool) {
-	hasOneKey := cmd.scope == firstKey || cmd.scope == everyKey && len(args) == 1 || cmd.scope == pairedKeys && len(args) == 2
+	hasOneKey := cmd.scope == firstKey || cmd.scope == everyKey && len(args) == 1 ||
+		cmd.scope == pairedKeys && len(args) == 2
 	if !hasOneKey || !cmd.acceptsArgCount(len(args)) || checkKey(args[0]) != nil {
 		return "", false
 	}
 	return string(args[0]), true
 }
 
-// returnsOldValue reports whether the command is a write whose reply may be a whole value. Such a reply
-// could neither be discarded nor be kept within the limits of a pipeline.
+// returnsOldValue reports whether the command is a write whose reply may be a whole value. Such a
+// reply could neither be discarded nor be kept within the limits of a pipeline.
 func (cmd *command) returnsOldValue(args [][]byte) bool {
 	switch cmd.name {
 	case "getset", "getdel", "getex", "set":
@@ -156,16 +166,19 @@ func (cmd *command) returnsOldValue(args [][]byte) bool {
 	return false
 }
 
-// isLinearizable reports whether a key of the selected database is in a linearizable bucket. Such keys
-// serve as locks, so the commands around them must not be reordered.
+// isLinearizable reports whether a key of the selected database is in a linearizable bucket. Such
+// keys serve as locks, so the commands around them must not be reordered.
 func (c *conn) isLinearizable(key string) bool {
-	return c.opts.Cluster.Map().Buckets.Find(c.layouts[c.selected].bucketOf(key)).Properties.Mode == datatype.Linearizable
+	return c.opts.Cluster.Map().Buckets.Find(c.layouts[c.selected].bucketOf(
+		key,
+	)).Properties.Mode == datatype.Linearizable
 }
 
 // run runs the commands and writes their replies.
 func (p *pipeline) run() {
 	c := p.c
 	defer func() { c.opts.Admission.Hold(-p.commandBytes - p.replyBytes.Load()) }()
+
 	for len(p.commands) > 0 && !c.closing {
 		if wave := p.nextWave(); len(wave) == 1 {
 			p.runFirstAlone()
@@ -184,6 +197,7 @@ func (p *pipeline) nextWave() []*pipelined {
 	if p.commands[0].mustRunAlone {
 		return p.commands[:1]
 	}
+
 	limit := min(len(p.commands), p.c.opts.Queue.Parallelism(p.c.maxWave))
 	wave := make([]*pipelined, 0, limit)
 	busyKeys := make(map[string]bool, limit)
@@ -191,15 +205,18 @@ func (p *pipeline) nextWave() []*pipelined {
 		if q.isDone || busyKeys[q.key] {
 			continue
 		}
+
 		busyKeys[q.key] = true
 		if q.mustRunAlone {
 			continue
 		}
+
 		wave = append(wave, q)
 		if len(wave) == limit {
 			break
 		}
 	}
+
 	return wave
 }
 
@@ -213,17 +230,18 @@ func (p *pipeline) runFirstAlone() {
 	p.commands = p.commands[1:]
 }
 
-// adjustMaxWave sets the limit of the next wave, so that its replies fit in memory if its values are no
-// larger than valueBytes. The limit grows gradually, because the next values may be larger.
+// adjustMaxWave sets the limit of the next wave, so that its replies fit in memory if its values
+// are no larger than valueBytes. The limit grows gradually, because the next values may be larger.
 func (c *conn) adjustMaxWave(valueBytes int64) {
 	c.maxWave = max(1, min(int(maxPipelineBytes/(valueBytes+smallReplyBytes)), 2*c.maxWave, maxPipeline))
 }
 
-// runWave runs commands on distinct keys concurrently. It performs the checks of dispatch in the same
-// order, but the whole wave counts as one request.
+// runWave runs commands on distinct keys concurrently. It performs the checks of dispatch in the
+// same order, but the whole wave counts as one request.
 func (p *pipeline) runWave(wave []*pipelined) {
 	c := p.c
 	defer c.release()
+
 	c.socket.ticket = c.opts.Queue.Ticket()
 	if err := c.queue(c.opts.Queue.RowBytes(len(wave))); err != nil {
 		wave[0].finish(err)
@@ -233,6 +251,7 @@ func (p *pipeline) runWave(wave []*pipelined) {
 		c.closing = true
 		return
 	}
+
 	wave = slices.DeleteFunc(wave, func(q *pipelined) bool { return !p.authorize(q) })
 	if len(wave) == 0 {
 		return
@@ -241,11 +260,17 @@ func (p *pipeline) runWave(wave []*pipelined) {
 		wave[0].finish(errNoSlot)
 		return
 	}
+
 	requests := make([]traffic.Request, 0, len(wave))
 	defer func() { c.opts.Admission.Leave(requests...) }()
+
 	ctx, cancel := context.WithDeadline(c.ctx, c.commandDeadline())
 	defer cancel()
-	c.opts.KV.RunBatch(ctx, len(wave), len(wave), func(ctx context.Context, i int, startErr error) { wave[i].run(ctx, startErr) })
+
+	c.opts.KV.RunBatch(ctx, len(wave), len(wave), func(ctx context.Context, i int, startErr error) {
+		wave[i].run(ctx, startErr)
+	})
+
 	var largest int64
 	for _, q := range wave {
 		largest = max(largest, q.valueBytes)
@@ -267,6 +292,7 @@ func (p *pipeline) authorize(q *pipelined) bool {
 	if err != nil {
 		q.finish(err)
 	}
+
 	return err == nil
 }
 
@@ -274,12 +300,22 @@ func (p *pipeline) authorize(q *pipelined) bool {
 func (q *pipelined) run(ctx context.Context, startErr error) {
 	parent := q.pipeline.c
 	start := time.Now()
+
 	// The command gets its own copy of the state that commands on one key use.
-	c := &conn{Server: parent.Server, ctx: ctx, socket: parent.socket, out: writer{q, parent.out.resp3}, selected: parent.selected, cmd: q.cmd}
+	c := &conn{
+		Server:   parent.Server,
+		ctx:      ctx,
+		socket:   parent.socket,
+		out:      writer{q, parent.out.resp3},
+		selected: parent.selected,
+		cmd:      q.cmd,
+	}
 	defer c.releaseBytes()
+
 	err := c.runBatched(startErr, func() error { return c.runInDatabase(q.args[1:]) })
 	q.valueBytes = c.used.Load()
 	q.elapsed = time.Since(start)
+
 	q.mustRunAlone = q.mustRunAlone || isOverload(err)
 	if q.mustRunAlone {
 		q.discardReply()
@@ -315,13 +351,14 @@ func (q *pipelined) discardReply() {
 	q.reply, q.replyBytes = nil, 0
 }
 
-// grow makes room for n more bytes of the reply. It returns false if the command is a read whose reply
-// does not fit in memory. The reply to a write is always small.
+// grow makes room for n more bytes of the reply. It returns false if the command is a read whose
+// reply does not fit in memory. The reply to a write is always small.
 func (q *pipelined) grow(n int) bool {
 	need := len(q.reply) + n
 	if q.mustRunAlone || need <= cap(q.reply) {
 		return !q.mustRunAlone
 	}
+
 	size := max(need+len("\r\n"), 2*cap(q.reply), 32)
 	if more := int64(size-smallReplyBytes) - q.replyBytes; more > 0 && !q.cmd.isWrite() {
 		p := q.pipeline
@@ -332,6 +369,7 @@ func (q *pipelined) grow(n int) bool {
 		}
 		q.replyBytes += more
 	}
+
 	q.reply = append(make([]byte, 0, size), q.reply...)
 	return true
 }

@@ -17,12 +17,19 @@ import (
 )
 
 // pipelineTemplates are commands in which K stands for a key, and V for a value.
-var pipelineTemplates = strings.Split("SET K V,SET K V,SET K 7,GET K,GET K,GET K,INCR K,INCRBY K 5,DEL K,EXISTS K,TYPE K,STRLEN K,"+
-	"SET K V XX,SET K V EX 1000,PERSIST K,EXPIRE K 1000,EXPIRE K -1,SADD K m,SREM K m,SMEMBERS K,HSET K f V,HMGET K f f f,HGETALL K,"+
-	"HINCRBY K n 1,MGET K,MSET K V,SET K V BOGUS", ",")
+var pipelineTemplates = strings.Split(
+	"SET K V,SET K V,SET K 7,GET K,GET K,GET K,INCR K,INCRBY K 5,DEL K,EXISTS K,TYPE K,STRLEN K,"+
+		"SET K V XX,SET K V EX 1000,PERSIST K,EXPIRE K 1000,EXPIRE K -1,SADD K m,SREM K m,SMEMBERS K,HSET K f "+
+		"V,HMGET K f f f,HGETALL K,"+
+		"HINCRBY K n 1,MGET K,MSET K V,SET K V BOGUS",
+	",",
+)
 
-var barrierTemplates = strings.Split("MGET K K,MSET K V,DEL K K,GETSET K V,GETDEL K,SET K V GET,PING,DBSIZE,FLUSHDB,SELECT 0,SELECT 0,SELECT 0,"+
-	"SELECT 1,SELECT 9,MULTI,DISCARD,DISCARD,DISCARD,HELLO 3,HELLO 2,GET,GET ,NONSENSE K", ",")
+var barrierTemplates = strings.Split(
+	"MGET K K,MSET K V,DEL K K,GETSET K V,GETDEL K,SET K V GET,PING,DBSIZE,FLUSHDB,SELECT 0,SELECT 0,SELECT 0,"+
+		"SELECT 1,SELECT 9,MULTI,DISCARD,DISCARD,DISCARD,HELLO 3,HELLO 2,GET,GET ,NONSENSE K",
+	",",
+)
 
 // randomCommand returns a command in its encoded form.
 func randomCommand(rng *rand.Rand, keys int) string {
@@ -30,19 +37,23 @@ func randomCommand(rng *rand.Rand, keys int) string {
 	if rng.IntN(25) == 0 {
 		templates = barrierTemplates
 	}
+
 	args := strings.Split(templates[rng.IntN(len(templates))], " ")
 	for i, arg := range args {
 		switch arg {
 		case "K":
 			args[i] = strconv.Itoa(rng.IntN(keys))
 		case "V":
-			args[i] = strings.Repeat(strconv.Itoa(rng.IntN(10)), []int{1, 1, 3, 1000, 15_000, 60_000}[rng.IntN(4+2*rng.IntN(2))])
+			args[i] = strings.Repeat(strconv.Itoa(rng.IntN(10)),
+				[]int{1, 1, 3, 1000, 15_000, 60_000}[rng.IntN(4+2*rng.IntN(2))])
 		}
 	}
+
 	return encode(args...)
 }
 
-// replyWithoutID is like reply, but omits the details of a reply to HELLO, which names the connection.
+// replyWithoutID is like reply, but omits the details of a reply to HELLO, which names the
+// connection.
 func (u *user) replyWithoutID() string {
 	reply, _, _ := strings.Cut(u.reply(), " server ")
 	return reply
@@ -55,6 +66,7 @@ func TestPipelineMatchesSequentialCommands(t *testing.T) {
 		for i := range commands {
 			commands[i] = randomCommand(rng, []int{2, 10, 100}[seed%3])
 		}
+
 		var want []string
 		inWorld(t, nil, func(w *world) {
 			w.broken["1"] = store.ErrDiskFull
@@ -64,6 +76,7 @@ func TestPipelineMatchesSequentialCommands(t *testing.T) {
 				want = append(want, u.replyWithoutID())
 			}
 		})
+
 		inWorld(t, nil, func(w *world) {
 			w.broken["1"] = store.ErrDiskFull
 			u := w.dial()
@@ -76,11 +89,13 @@ func TestPipelineMatchesSequentialCommands(t *testing.T) {
 					time.Sleep(time.Duration(rng.IntN(2)) * 2 * gatherTime)
 				}
 			}()
+
 			for i, command := range commands {
 				if got := u.replyWithoutID(); got != want[i] {
 					w.t.Fatalf("seed %d, command %d, %.60q: got %.60q, want %.60q", seed, i, command, got, want[i])
 				}
 			}
+
 			time.Sleep(time.Second)
 			if seed%3 == 2 && w.largestBatch.Load() < 5 {
 				w.t.Errorf("seed %d: the largest batch had %d commands", seed, w.largestBatch.Load())
@@ -106,6 +121,7 @@ func TestPipelineSpansSeveralReads(t *testing.T) {
 				u.expect("SET", "+OK")
 			}
 		}
+
 		if n := w.largestBatch.Load(); n != 100 {
 			t.Errorf("the largest batch had %d commands, want 100", n)
 		}
@@ -132,16 +148,18 @@ func TestLinearizableKeyIsABarrier(t *testing.T) {
 		for range 15 {
 			u.reply()
 		}
+
 		for i, key := range w.written {
 			if key[0] != "aaaaaaalbbbbbbb"[i] || w.largestBatch.Load() != 7 {
-				t.Fatalf("the keys were written in the order %q, in batches of up to %d", w.written, w.largestBatch.Load())
+				t.Fatalf("the keys were written in the order %q, in batches of up to %d",
+					w.written, w.largestBatch.Load())
 			}
 		}
 	})
 }
 
-// A client that does not read its replies holds a bounded amount of memory, and no command fails because
-// it was pipelined, even if the node's budget is small.
+// A client that does not read its replies holds a bounded amount of memory, and no command fails
+// because it was pipelined, even if the node's budget is small.
 func TestPipelineMemoryIsBounded(t *testing.T) {
 	for _, budget := range []int64{0, 20 * pipelinedBytes} {
 		inWorld(t, nil, func(w *world) {
@@ -151,6 +169,7 @@ func TestPipelineMemoryIsBounded(t *testing.T) {
 				u.send(encode("HSET", strconv.Itoa(i), "f", value))
 				u.expect("HSET", ":1")
 			}
+
 			w.maxBytes = budget
 			u.send(repeatCommand(100, "HMGET %d"+strings.Repeat(" f", 20)))
 			for range 100 {
@@ -167,10 +186,15 @@ func TestPipelineMemoryIsBounded(t *testing.T) {
 func TestPipelinedCommandsAreAuthorized(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
 		u := s.as("alice", "read zero", "write zero/mine")
-		u.send(encode("SET", "mine", "v") + encode("SET", "theirs", "v") + encode("GET", "other") + encode("GET", "theirs") + encode("GET", "mine"))
+		u.send(
+			encode("SET", "mine", "v") + encode("SET", "theirs", "v") +
+				encode("GET", "other") + encode("GET", "theirs") + encode("GET", "mine"),
+		)
+
 		for _, want := range []string{"+OK", "-NOPERM…", "$-1", "$-1", "v"} {
 			u.expect("a pipeline", want)
 		}
+
 		if s.largestBatch.Load() != 2 {
 			t.Errorf("the largest batch had %d commands, want 2", s.largestBatch.Load())
 		}
@@ -198,9 +222,13 @@ func TestPanicInAPipelineFailsOneCommand(t *testing.T) {
 
 // Whatever peekCommand accepts, the reader parses in the same way.
 func FuzzPeekCommand(f *testing.F) {
-	for _, seed := range []string{encode("GET", "k") + "*", encode("SET", "k", "a\r\nb"), "*1\r\n$1\r\nab\r\n", "*1\n$1\na\n", "*0\r\n", "\r\n", "*-1\r\n"} {
+	for _, seed := range []string{
+		encode("GET", "k") + "*", encode("SET", "k", "a\r\nb"),
+		"*1\r\n$1\r\nab\r\n", "*1\n$1\na\n", "*0\r\n", "\r\n", "*-1\r\n",
+	} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		args, size, _ := peekCommand(nil, raw)
 		if size == 0 {

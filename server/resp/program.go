@@ -34,8 +34,8 @@ type program struct {
 
 // programResult is the result of one evaluation of a program.
 type programResult struct {
-	// Replies has the encoded reply to each command, unless Failure is set. Failure is an error reply, and
-	// means that nothing was written. IsTemporary is true if a retry may succeed.
+	// Replies has the encoded reply to each command, unless Failure is set. Failure is an error
+	// reply, and means that nothing was written. IsTemporary is true if a retry may succeed.
 	Replies     [][]byte
 	Failure     string
 	IsTemporary bool
@@ -61,37 +61,50 @@ func (c *conn) newProgram(key []byte) (*program, error) {
 	if err != nil {
 		return nil, authErrorReply(err)
 	}
+
 	properties := c.db.properties(key)
-	p := &program{Key: string(key), RESP3: c.out.resp3, Seed: rand.Uint64(), TTL: properties.TTL, MaxValueBytes: properties.MaxValueBytes}
+	p := &program{
+		Key:           string(key),
+		RESP3:         c.out.resp3,
+		Seed:          rand.Uint64(),
+		TTL:           properties.TTL,
+		MaxValueBytes: properties.MaxValueBytes,
+	}
+
 	for bit, right := range rightByBit {
 		if grants.Allows(right, c.db.bucketOf(p.Key), p.Key) {
 			p.Rights |= 1 << bit
 		}
 	}
+
 	return p, nil
 }
 
-// runProgram runs p atomically, and returns the reply to each of its commands. The key, if there is one,
-// must be in a linearizable bucket. Several programs of one command may run concurrently.
+// runProgram runs p atomically, and returns the reply to each of its commands. The key, if there is
+// one, must be in a linearizable bucket. Several programs of one command may run concurrently.
 func (db *database) runProgram(p *program) ([][]byte, error) {
 	c := db.c
 	result, err := db.submit(p)
 	if err != nil {
 		return nil, c.coordinatorError(err, c.cmd.isWrite())
 	}
+
 	for _, refused := range result.Refusals {
 		c.refusals.count(refused)
 	}
+
 	if result.Denied != 0 {
 		auditor := conn{Server: c.Server, identity: c.identity, cmd: c.cmd}
 		_ = auditor.require(result.Denied, db.bucketOf(p.Key), p.Key) // The script has already received the error.
 	}
+
 	switch {
 	case result.IsTemporary:
 		return nil, &errorReply{outcome: unavailable, text: result.Failure}
 	case result.Failure != "":
 		return nil, reject("%s", result.Failure)
 	}
+
 	return result.Replies, c.holdReplies(result.Replies...)
 }
 
@@ -101,7 +114,12 @@ func (db *database) submit(p *program) (programResult, error) {
 		defer c.releaseBytes()
 		return c.evaluate(p, &register.Draft{NowMS: db.c.nowMS()}), nil
 	}
-	req := coordinator.Write{Key: p.Key, Mutation: datatype.Mutation{Op: &datatype.Program{Code: programEncoding.Append(nil, *p)}}}
+
+	req := coordinator.Write{
+		Key:      p.Key,
+		Mutation: datatype.Mutation{Op: &datatype.Program{Code: programEncoding.Append(nil, *p)}},
+	}
+
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(p.Key))
 	res, err := db.c.opts.KV.Put(writeContext{context.WithValue(db.ctx, originKey{}, db.c.root()), db.deadline}, req)
 	if err != nil {
@@ -122,16 +140,17 @@ func (c *conn) holdReplies(replies ...[]byte) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
-// originKey is the context key of the conn that has submitted a program. The value is present only if the
-// same node evaluates the program.
+// originKey is the context key of the conn that has submitted a program. The value is present only
+// if the same node evaluates the program.
 type originKey struct{}
 
 // NewInterpreter returns an interpreter for the evaluations of one program, which any node may have
-// submitted. The proposer keeps each reply until it knows which proposal was chosen, so the replies stay
-// charged to the node's budget until release is called.
+// submitted. The proposer keeps each reply until it knows which proposal was chosen, so the replies
+// stay charged to the node's budget until release is called.
 func (s *Server) NewInterpreter(ctx context.Context) (_ register.Interpreter, release func()) {
 	c := &conn{Server: s, ctx: ctx}
 	c.origin, _ = ctx.Value(originKey{}).(*conn)
@@ -157,7 +176,8 @@ func (e *evaluation) properties() bucket.Properties {
 }
 
 // errSlowProgram is checked for on each access, because one command can name its key many times.
-var errSlowProgram = reject("ERR the commands for one key exceeded their limit of %v; nothing was written", script.MaxTime).
+var errSlowProgram = reject("ERR the commands for one key exceeded their limit of %v; nothing was written",
+	script.MaxTime).
 	aborting().remediedBy("No setting gives the commands for one key more time. Send fewer commands at once.")
 
 func (e *evaluation) read() (crdt.Value, error) {
@@ -171,6 +191,7 @@ func (e *evaluation) write(m datatype.Mutation) (result crdt.Result, _ error) {
 	if time.Until(e.deadline) < 0 {
 		return result, errSlowProgram
 	}
+
 	change, err := m.Change(register.Condition{})
 	if err == nil {
 		result, err = e.draft.Apply(change)
@@ -187,6 +208,7 @@ func (c *conn) evaluate(p *program, d *register.Draft) programResult {
 	c.cmd = &command{}
 	c.db = database{evaluation: e}
 	defer func() { c.db = database{} }() // Only the replies may outlive the evaluation.
+
 	if err := c.runBatched(nil, func() error { return e.runCommands(c) }); err != nil {
 		e.result.addRefusal(c.cmd, err)
 		e.result.Replies, e.result.Failure, e.result.IsTemporary = nil, err.Error(), outcomeOf(err) == unavailable
@@ -194,14 +216,18 @@ func (c *conn) evaluate(p *program, d *register.Draft) programResult {
 	return e.result
 }
 
-// runCommands runs the commands of the program. If it returns an error, the draft must be discarded.
+// runCommands runs the commands of the program. If it returns an error, the draft must be
+// discarded.
 func (e *evaluation) runCommands(c *conn) error {
 	ttlStart, err := c.opts.TTLStart(c.ctx)
 	if err != nil {
 		return errorReplyFor(err, false)
 	}
-	// Add only the uncertainty of the clock, so that PTTL normally returns exactly what PEXPIRE has set.
+
+	// Add only the uncertainty of the clock, so that PTTL normally returns exactly what PEXPIRE has
+	// set.
 	c.ttlStartMS = e.draft.NowMS + max(0, ttlStart.Sub(c.opts.Now()).Milliseconds())
+
 	replyBytes := 0
 	for _, args := range e.Commands {
 		c.cmd = lookupCommand(args[0])
@@ -209,15 +235,19 @@ func (e *evaluation) runCommands(c *conn) error {
 		if err != nil {
 			return err
 		}
+
 		replyBytes += len(reply)
 		if replyBytes > script.MaxReplyBytes {
-			return reject("ERR the replies for one key exceed %d bytes; nothing was written", script.MaxReplyBytes).remediedBy(largeReplyRemedy)
+			return reject("ERR the replies for one key exceed %d bytes; nothing was written", script.MaxReplyBytes).
+				remediedBy(largeReplyRemedy)
 		}
+
 		if err := c.hold(len(reply)); err != nil {
 			return err
 		}
 		e.result.Replies = append(e.result.Replies, reply)
 	}
+
 	return nil
 }
 
@@ -228,7 +258,8 @@ func (e *evaluation) call(c *conn, cmd *command, args [][]byte, resp3 bool) ([]b
 		if err == nil {
 			err = cmd.run(c, args)
 		}
-		if reply, ok := errors.AsType[*errorReply](err); ok && !reply.abortsProgram { // Otherwise evaluate records the refusal.
+		// Otherwise evaluate records the refusal.
+		if reply, ok := errors.AsType[*errorReply](err); ok && !reply.abortsProgram {
 			e.result.addRefusal(cmd, err)
 		}
 		return err
@@ -247,24 +278,36 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 	case cmd.rights&lists != 0:
 		return unsupported(strings.ToUpper(cmd.name), "a script can access only its one declared key")
 	}
+
 	for key := range cmd.keys(args) {
 		if e.Key == "" || string(key) != e.Key {
-			return reject("ERR a script can access only the one key that it declares in KEYS").refusing("EVAL", oneKeyRemedy)
+			return reject("ERR a script can access only the one key that it declares in KEYS").
+				refusing("EVAL", oneKeyRemedy)
 		}
 		if lacking := cmd.rightsFor(args) &^ e.Rights; lacking != 0 {
 			e.result.Denied |= lacking
-			return reject("NOPERM %s requires the %s right on the key", strings.ToUpper(cmd.name), lacking.first()).remediedBy(anyGrantRemedy)
+			return reject("NOPERM %s requires the %s right on the key", strings.ToUpper(cmd.name), lacking.first()).
+				remediedBy(anyGrantRemedy)
 		}
 	}
+
 	return nil
 }
 
-// capture calls run with a copy of the state of parent that commands on keys use, and returns the reply
-// instead of sending it. An ordinary error is returned as a reply. capture returns an error only if the
-// command was unavailable, is uncertain, or has exceeded a limit.
+// capture calls run with a copy of the state of parent that commands on keys use, and returns the
+// reply instead of sending it. An ordinary error is returned as a reply. capture returns an error
+// only if the command was unavailable, is uncertain, or has exceeded a limit.
 func (db *database) capture(parent *conn, cmd *command, resp3 bool, run func(*conn) error) ([]byte, error) {
-	c := &conn{Server: parent.Server, ctx: parent.ctx, cmd: cmd, db: *db, ttlStartMS: parent.ttlStartMS, origin: parent.root()}
+	c := &conn{
+		Server:     parent.Server,
+		ctx:        parent.ctx,
+		cmd:        cmd,
+		db:         *db,
+		ttlStartMS: parent.ttlStartMS,
+		origin:     parent.root(),
+	}
 	defer c.releaseBytes()
+
 	out := &limitedReply{hold: c.hold}
 	c.db.c, c.out = c, writer{out, resp3}
 	err := run(c)
@@ -274,13 +317,14 @@ func (db *database) capture(parent *conn, cmd *command, resp3 bool, run func(*co
 	if err == nil {
 		err = partialWriteError(out.Flush(), db.evaluation == nil && cmd.isWrite())
 	}
+
 	return out.bytes, err
 }
 
 const largeReplyRemedy = "No setting allows replies of this size in a script or transaction."
 
-// limitedReply collects a reply in memory. It has a limit because a command such as HMGET can repeat a
-// large value many times.
+// limitedReply collects a reply in memory. It has a limit because a command such as HMGET can
+// repeat a large value many times.
 type limitedReply struct {
 	hold  func(int) error
 	bytes []byte
@@ -290,7 +334,8 @@ type limitedReply struct {
 // Write implements replySink.
 func (r *limitedReply) Write(b []byte) (int, error) {
 	if r.err == nil && len(r.bytes)+len(b) > script.MaxReplyBytes {
-		r.err = reject("ERR the reply to a command in a script or transaction exceeds %d bytes", script.MaxReplyBytes).aborting().remediedBy(largeReplyRemedy)
+		r.err = reject("ERR the reply to a command in a script or transaction exceeds %d bytes",
+			script.MaxReplyBytes).aborting().remediedBy(largeReplyRemedy)
 	}
 	if r.err == nil {
 		r.err = r.hold(len(b))
@@ -298,6 +343,7 @@ func (r *limitedReply) Write(b []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
 	}
+
 	r.bytes = append(r.bytes, b...)
 	return len(b), nil
 }

@@ -19,8 +19,8 @@ import (
 	"starling/store/datatype/register"
 )
 
-// withPrograms makes database 0 linearizable with multi=batch. Keys that start with the name of another
-// bucket are stored there.
+// withPrograms makes database 0 linearizable with multi=batch. Keys that start with the name of
+// another bucket are stored there.
 func withPrograms(o *Options) {
 	o.Databases = []string{"batch"}
 	o.Routes = []Route{{0, "atomic", "atomic"}, {0, "cache", "cache"}, {0, "zero", "zero"}}
@@ -55,12 +55,19 @@ func TestAbortedProgramWritesNothing(t *testing.T) {
 		} {
 			command := `EVAL "redis.call('INCR', KEYS[1]) ` + rest + `" 1 atomic`
 			u.talk(command + " => " + want)
-			u.talk("MULTI => +OK\nINCR atomic => +QUEUED\n" + command + " => +QUEUED\nEXEC => " + want + "\nEXISTS atomic other => :0")
+			u.talk(
+				"MULTI => +OK\nINCR atomic => +QUEUED\n" + command +
+					" => +QUEUED\nEXEC => " + want + "\nEXISTS atomic other => :0",
+			)
 		}
+
 		u.talk(`EVAL "return redis.call('HSET', KEYS[1], 'f', string.rep('x', 2^15))" 1 h => :1`)
 		u.transact("HSET h g 1,HMGET h"+strings.Repeat(" f", 257), "-ERR the reply to a command…")
 		w.maxBytes = 1 << 20 // Other requests hold the rest of MaxInflightBytes.
-		u.talk(`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -TRYAGAIN…` + "\nHLEN h => :1")
+		u.talk(
+			`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -TRYAGAIN…` +
+				"\nHLEN h => :1",
+		)
 	})
 }
 
@@ -83,11 +90,14 @@ func TestTimeIsConstantInProgram(t *testing.T) {
 
 func TestDefaultTTLIsInvisibleToCommands(t *testing.T) {
 	for _, bucket := range []string{"atomic", "one"} { // Both have a TTL of a minute.
-		for _, create := range []string{"INCR k", "SET k 1", "MSET k 1", "SET k 1 KEEPTTL", "GETSET k 1", "SADD k m", "HSET k f v", "HINCRBY k f 1"} {
+		for _, create := range []string{
+			"INCR k", "SET k 1", "MSET k 1", "SET k 1 KEEPTTL", "GETSET k 1", "SADD k m", "HSET k f v", "HINCRBY k f 1",
+		} {
 			inWorld(t, func(o *Options) { o.Databases = []string{bucket} }, func(w *world) {
 				u := w.dial()
 				for _, conversation := range []string{
-					"PTTL k => :-1\nEXPIRETIME k => :-1\nEXPIRE k 5 XX => :0\nEXPIRE k 99 GT => :0\n59s\nEXISTS k => :1\n1s",
+					"PTTL k => :-1\nEXPIRETIME k => :-1\nEXPIRE k 5 XX => :0\nEXPIRE k 99 GT => :0\n59s\n" +
+						"EXISTS k => :1\n1s",
 					"EXPIRE k 5 NX => :1\n1s\nEXPIRE k 5 NX => :0\nTTL k => :4\n4s",
 					"EXPIRE k 90 LT => :1\n89s\nTTL k => :1\n1s",
 					"SET k 2 KEEPTTL => +OK\n30s\nINCR k => :3\nTTL k => :-1\n30s",
@@ -99,17 +109,22 @@ func TestDefaultTTLIsInvisibleToCommands(t *testing.T) {
 			})
 		}
 	}
+
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
 		u.transact("INCR atomic1,EXPIRE atomic1 5 NX,TTL atomic1", "*3 :1 :1 :5")
-		u.talk(`EVAL "redis.call('INCR', KEYS[1]) return redis.call('PTTL', KEYS[1])" 1 atomic2 => :-1` + "\n1m\nEXISTS atomic2 => :0")
+		u.talk(
+			`EVAL "redis.call('INCR', KEYS[1]) return redis.call('PTTL', KEYS[1])" 1 atomic2 => :-1` +
+				"\n1m\nEXISTS atomic2 => :0",
+		)
 	})
 }
 
 func TestTransactionNeedsSuitableBuckets(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
-		const needsBatch = "-EXECABORT a transaction over several keys cannot be atomic; to run it as a batch that is atomic for each key, give bucket %s the property multi=batch"
+		const needsBatch = "-EXECABORT a transaction over several keys cannot be atomic; " +
+			"to run it as a batch that is atomic for each key, give bucket %s the property multi=batch"
 		u.transact("SET k 1,SET atomic 1", fmt.Sprintf(needsBatch, "atomic"))
 		u.transact("MSET k 1 zero 1", fmt.Sprintf(needsBatch, "zero"))
 		u.transact("SET k 1,INCR cache,INCR cache", "-ERR Starling does not support MULTI…")
@@ -120,6 +135,7 @@ func TestTransactionNeedsSuitableBuckets(t *testing.T) {
 		if len(w.written) > 0 {
 			w.t.Errorf("refused transactions wrote %q", w.written)
 		}
+
 		u.transact("INCR k,INCR k,MSET cache1 a cache2 b", "*3 :1 :2 +OK")
 		if len(w.written) != 3 {
 			w.t.Errorf("wrote %q, want each key once", w.written)
@@ -131,7 +147,9 @@ func TestProgramErrorsIndicateOutcome(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		w.broken["full"], w.broken["busy"] = store.ErrDiskFull, register.ErrForgotten
 		u := w.dial()
-		u.talk("EVAL return 1 full => -TRYAGAIN…\nEVAL return 1 busy => -UNCERTAIN…\nEVAL_RO return 1 busy => -TRYAGAIN…")
+		u.talk(
+			"EVAL return 1 full => -TRYAGAIN…\nEVAL return 1 busy => -UNCERTAIN…\nEVAL_RO return 1 busy => -TRYAGAIN…",
+		)
 		u.transact("PING,INCR full", "-TRYAGAIN…")
 		u.transact("INCR k,INCR full", "-UNCERTAIN…")
 		u.transact("GET k,GET busy", "-TRYAGAIN…")
@@ -144,7 +162,10 @@ func TestSearchForScriptsCountsTowardsTimeoutOfExec(t *testing.T) {
 		o.OtherMembers = func() []ring.NodeID { time.Sleep(peerTimeout); return nil }
 	}, func(w *world) {
 		u := w.dial()
-		u.transact("SET k 1"+strings.Repeat(",EVALSHA "+script.Digest("unknown")+" 1 k", 6), "-TRYAGAIN nothing was written: the transaction timed out…")
+		u.transact(
+			"SET k 1"+strings.Repeat(",EVALSHA "+script.Digest("unknown")+" 1 k", 6),
+			"-TRYAGAIN nothing was written: the transaction timed out…",
+		)
 		u.talk("EXISTS k => :0")
 	})
 }
@@ -154,9 +175,11 @@ func TestQueuedCommandsAreCharged(t *testing.T) {
 		u := w.dial()
 		large := encode("ECHO", strings.Repeat("x", maxCommandBytes/2))
 		u.send("MULTI\r\n" + large + large)
+
 		for _, want := range []string{"+OK", "+QUEUED", "-ERR a transaction may use at most…"} {
 			u.expect("a large transaction", want)
 		}
+
 		synctest.Wait()
 		if w.bytes.Load() < maxCommandBytes/2 {
 			w.t.Errorf("%d bytes are charged, want the queued command", w.bytes.Load())
@@ -182,15 +205,18 @@ func TestCommandLargerThanBudgetFailsPermanently(t *testing.T) {
 		allocate := func(n int) string {
 			return fmt.Sprintf("redis.call('INCR', KEYS[1]) for i = 1, %d do pcall(string.rep, 'x', 2^15) end", n)
 		}
+
 		u.send(encode("EVAL", allocate(32), "1", "k"))
 		u.expect("a large script", tooLarge)
 		u.send(encode("EVAL", allocate(8), "1", "k", strings.Repeat("x", budget/4)))
 		u.expect("a script that fits only without its argument", tooLarge)
+
 		echo := encode("ECHO", strings.Repeat("x", budget))
 		u.send("MULTI\r\n" + echo + echo + "EXEC\r\n")
 		for _, want := range []string{"+OK", "+QUEUED", tooLarge, "-EXECABORT…"} {
 			u.expect("a large transaction", want)
 		}
+
 		u.send(encode("EVAL", allocate(8), "1", "k"))
 		u.expect("a small script", "$-1")
 		u.talk("GET k => 1")
@@ -202,7 +228,8 @@ func TestCommandLargerThanBudgetFailsPermanently(t *testing.T) {
 
 func TestGrantsApplyToEachCommandOfAProgram(t *testing.T) {
 	inSecured(t, certs.Require, func(s *secured) {
-		s.as("plain", "read batch", "write batch").talk("EVAL return 0 => -NOPERM…\nSCRIPT LOAD return => -NOPERM…\nSCRIPT EXISTS 0 => -NOPERM…")
+		s.as("plain", "read batch", "write batch").
+			talk("EVAL return 0 => -NOPERM…\nSCRIPT LOAD return => -NOPERM…\nSCRIPT EXISTS 0 => -NOPERM…")
 		u := s.as("app", "script batch/k", "write batch", "read batch/other")
 		u.talk(`
 			EVAL "return redis.call('SET', KEYS[1], 1)" 1 k => +OK
@@ -216,6 +243,7 @@ func TestGrantsApplyToEachCommandOfAProgram(t *testing.T) {
 			EXEC => -EXECABORT…
 			MULTI => +OK
 			SET k 4 => +QUEUED`)
+
 		s.change(func(c *registry.Change) { c.Revoke("app", client.Grant{Right: client.RightWrite, Bucket: "batch"}) })
 		u.talk("EXEC => -NOPERM…")
 		s.as("boss", "admin").talk("GET k => 1\nSCRIPT FLUSH => +OK")
@@ -236,6 +264,7 @@ func TestScriptStoreIsBounded(t *testing.T) {
 			}
 			return script.Digest(source(0))
 		}
+
 		w.broken[scriptsRecord] = store.ErrDiskFull
 		u.talk("SCRIPT LOAD return => -TRYAGAIN…")
 		clear(w.broken)
@@ -243,6 +272,7 @@ func TestScriptStoreIsBounded(t *testing.T) {
 		if !strings.Contains(string(w.record), "return") {
 			w.t.Error("repeating a failed SCRIPT LOAD did not save the script")
 		}
+
 		evaluated := fill(30, func(source string) string { return encode("EVAL", source, "0") })
 		u.talk("SCRIPT EXISTS " + evaluated + " " + loaded + " => *2 :0 :1")
 		fill(10, func(source string) string { return encode("SCRIPT", "LOAD", source) })
@@ -263,17 +293,29 @@ func TestRefusalsAreReported(t *testing.T) {
 			GET => -ERR…
 			EVAL return 1 zero => -ERR…
 			EVAL "redis.pcall('ZADD', KEYS[1], 1, 'm')" 1 k => $-1`)
+
 		u.transact("DEL atomic1 atomic2", "-EXECABORT…")
 		u.send(encode("SETNX", "zero1", "v") + encode("SETNX", "zero2", "v"))
 		u.reply()
 		u.reply()
 		got := w.server.Refusals()
-		want := [][2]string{{"SETNX 2", "linearizable"}, {"MULTI 1", "--multi batch"}, {"ZADD 1", "No setting"}, {"EVAL 1", "bucket zero"}, {"unknown 1", "redis.md"}, {"EVAL 1", "#!"}}
+
+		want := [][2]string{
+			{"SETNX 2", "linearizable"},
+			{"MULTI 1", "--multi batch"},
+			{"ZADD 1", "No setting"},
+			{"EVAL 1", "bucket zero"},
+			{"unknown 1", "redis.md"},
+			{"EVAL 1", "#!"},
+		}
+
 		for i, r := range want {
-			if len(got) != len(want) || fmt.Sprint(got[i].Command, " ", got[i].Count) != r[0] || !strings.Contains(got[i].Remedy, r[1]) {
+			if len(got) != len(want) || fmt.Sprint(got[i].Command, " ", got[i].Count) != r[0] ||
+				!strings.Contains(got[i].Remedy, r[1]) {
 				w.t.Fatalf("got %v, want %v", got, want)
 			}
 		}
+
 		time.Sleep(refusalRetention + time.Second)
 		if len(w.server.Refusals()) > 0 {
 			w.t.Error("old refusals are still reported")
@@ -309,6 +351,7 @@ func TestEachRefusalIsCountedOnce(t *testing.T) {
 			}
 		})
 	}
+
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
 		u.send(encode("SET", "k", strings.Repeat("x", maxCommandBytes)))
@@ -317,6 +360,7 @@ func TestEachRefusalIsCountedOnce(t *testing.T) {
 			w.t.Errorf("a command that is too large to read: counted %q", refusedCommands(w.server))
 		}
 	})
+
 	inSecured(t, certs.Require, func(s *secured) {
 		s.as("app", "script batch").talk(`GET k => -NOPERM…` + "\n" + `EVAL "redis.pcall('DEL', KEYS[1])" 1 k => $-1`)
 		if got := refusedCommands(s.server); got != "DEL GET" {
@@ -335,8 +379,16 @@ func refusedCommands(s *Server) (names string) {
 
 func TestMessages(t *testing.T) {
 	rpctest.Check(t, []rpctest.Message{
-		rpctest.Of("program", program{"k", [][][]byte{withName("get", []byte("k"))}, reads | scripts, true, 7, time.Minute, 16}, programEncoding),
-		rpctest.Of("program-result", programResult{[][]byte{[]byte(":1\r\n")}, "ERR", true, writes, []refusal{{"ZADD", "None."}}}, resultEncoding),
+		rpctest.Of(
+			"program",
+			program{"k", [][][]byte{withName("get", []byte("k"))}, reads | scripts, true, 7, time.Minute, 16},
+			programEncoding,
+		),
+		rpctest.Of(
+			"program-result",
+			programResult{[][]byte{[]byte(":1\r\n")}, "ERR", true, writes, []refusal{{"ZADD", "None."}}},
+			resultEncoding,
+		),
 		rpctest.Of("find-script-request", script.Digest("return"), findScriptMethod.Request),
 		rpctest.Of("find-script-reply", foundScript{"return", true, true}, findScriptMethod.Reply),
 		rpctest.Of("load-script-request", "return", loadScriptMethod.Request),

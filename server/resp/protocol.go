@@ -49,10 +49,12 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 	if len(line) == 0 || line[0] != '*' {
 		return splitInline(args, string(line))
 	}
+
 	count, ok := crdt.ParseInt(line[1:])
 	if !ok || count > maxLength {
 		return nil, protocolError("invalid multibulk length")
 	}
+
 	var reserveErr error
 	for i := range int(count) {
 		n, err := r.bulkLength()
@@ -62,15 +64,18 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 		if reserveErr == nil {
 			reserveErr = r.reserve(i, int(count), n+argBytes)
 		}
+
 		if reserveErr == nil {
 			args = append(args, make([]byte, n))
 			_, err = io.ReadFull(r.Reader, args[len(args)-1])
 		} else {
 			_, err = r.Discard(n)
 		}
+
 		if err == nil {
 			line, err = r.line()
 		}
+
 		switch {
 		case err != nil:
 			return nil, err
@@ -78,6 +83,7 @@ func (r reader) command(args [][]byte) ([][]byte, error) {
 			return nil, protocolError("an argument is longer than its declared length")
 		}
 	}
+
 	return args, reserveErr
 }
 
@@ -89,6 +95,7 @@ func (r reader) bulkLength() (int, error) {
 	if len(line) == 0 || line[0] != '$' {
 		return 0, protocolError(fmt.Sprintf("expected '$', got '%.1s'", line))
 	}
+
 	n, ok := crdt.ParseInt(line[1:])
 	if !ok || n < 0 || n > maxLength {
 		return 0, protocolError("invalid bulk length")
@@ -116,15 +123,18 @@ func splitInline(args [][]byte, line string) ([][]byte, error) {
 	if strings.HasSuffix(line, " HTTP/1.1") || strings.HasSuffix(line, " HTTP/1.0") {
 		return nil, protocolError("this port serves the Redis protocol, not HTTP")
 	}
+
 	for {
 		line = strings.TrimLeft(line, " ")
 		if line == "" {
 			return args, nil
 		}
+
 		word, rest, ok := cutWord(line)
 		if !ok || rest != "" && rest[0] != ' ' {
 			return nil, protocolError("unbalanced quotes in request")
 		}
+
 		args = append(args, []byte(word))
 		line = rest
 	}
@@ -139,18 +149,21 @@ func cutWord(line string) (word, rest string, ok bool) {
 		word, err := strconv.Unquote(quoted)
 		return word, line[len(quoted):], err == nil
 	}
+
 	word, _, _ = strings.Cut(line, " ")
 	return word, line[len(word):], true
 }
 
 // peekCommand parses the command at the start of buf without copying it, and appends its name and
-// arguments to args. size is the command's length in buf. If buf ends within the command, size is 0 and
-// isPartial is true. For anything but a well-formed array of strings, size is 0 and isPartial is false.
+// arguments to args. size is the command's length in buf. If buf ends within the command, size is 0
+// and isPartial is true. For anything but a well-formed array of strings, size is 0 and isPartial
+// is false.
 func peekCommand(args [][]byte, buf []byte) (_ [][]byte, size int, isPartial bool) {
 	count, rest, isPartial := cutLength(buf, '*')
 	if count <= 0 {
 		return nil, 0, isPartial
 	}
+
 	for range count {
 		var n int
 		n, rest, isPartial = cutLength(rest, '$')
@@ -162,18 +175,21 @@ func peekCommand(args [][]byte, buf []byte) (_ [][]byte, size int, isPartial boo
 		case string(rest[n:n+2]) != "\r\n":
 			return nil, 0, false
 		}
+
 		args = append(args, rest[:n])
 		rest = rest[n+2:]
 	}
+
 	return args, len(buf) - len(rest), false
 }
 
-// cutLength parses a line that consists of the byte kind and a length of up to bufferBytes. It returns
-// -1 if buf does not start with such a line.
+// cutLength parses a line that consists of the byte kind and a length of up to bufferBytes. It
+// returns -1 if buf does not start with such a line.
 func cutLength(buf []byte, kind byte) (n int, rest []byte, isPartial bool) {
 	if len(buf) > 0 && buf[0] != kind {
 		return -1, nil, false
 	}
+
 	line, rest, found := bytes.Cut(buf, []byte("\r\n"))
 	if !found {
 		return -1, nil, true
@@ -184,8 +200,8 @@ func cutLength(buf []byte, kind byte) (n int, rest []byte, isPartial bool) {
 	return -1, nil, false
 }
 
-// replySink is the part of [bufio.Writer] that replies are written to. It keeps the first error, and
-// Flush returns it.
+// replySink is the part of [bufio.Writer] that replies are written to. It keeps the first error,
+// and Flush returns it.
 type replySink interface {
 	io.Writer
 	io.StringWriter

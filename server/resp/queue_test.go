@@ -11,7 +11,13 @@ import (
 func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 	var queue *admit.Controller
 	inWorld(t, func(o *Options) {
-		queue = admit.New(admit.Options{Bytes: 100_000, MinWindowBytes: 1, MaxWaiters: 8, MaxWait: time.Second, TargetLatency: time.Second})
+		queue = admit.New(admit.Options{
+			Bytes:          100_000,
+			MinWindowBytes: 1,
+			MaxWaiters:     8,
+			MaxWait:        time.Second,
+			TargetLatency:  time.Second,
+		})
 		o.Queue = queue
 	}, func(w *world) {
 		set := encode("SET", "k", strings.Repeat("x", 60_000))
@@ -23,6 +29,7 @@ func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 			t.Errorf("%d bytes are held, want only the slow client's", w.bytes.Load())
 		}
 		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has reached its memory limit…")
+
 		time.Sleep(time.Second / 2)
 		u.send(set)
 		u.expect("the slow client's time is up", "+OK")

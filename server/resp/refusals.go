@@ -12,9 +12,9 @@ import (
 	"starling/server/health/diagnosis"
 )
 
-// A refusal describes a command that Redis would have run, or that lacks a grant. Many libraries hide the
-// error, so refusals are reported to the operator. Neither field contains text from a client, which
-// could be confidential.
+// A refusal describes a command that Redis would have run, or that lacks a grant. Many libraries
+// hide the error, so refusals are reported to the operator. Neither field contains text from a
+// client, which could be confidential.
 type refusal struct {
 	// Command is an upper-case name, and is empty if nothing was refused.
 	Command string
@@ -41,6 +41,7 @@ func refusalOf(cmd *command, err error) refusal {
 	case cmd == nil || cmd.name == "":
 		return refusal{unknownCommand, reply.refusal.Remedy}
 	}
+
 	return refusal{strings.ToUpper(cmd.name), reply.refusal.Remedy}
 }
 
@@ -63,12 +64,15 @@ func (l *refusalLog) count(r refusal) {
 	if r.Command == "" {
 		return
 	}
+
 	l.total.WithLabelValues(r.Command).Inc()
 	if r.Remedy == "" {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	entry := recentRefusal{r, 1, time.Now()}
 	if i := slices.IndexFunc(l.recent, func(old recentRefusal) bool { return old.refusal == r }); i >= 0 {
 		entry.count += l.recent[i].count
@@ -77,14 +81,22 @@ func (l *refusalLog) count(r refusal) {
 	l.recent = slices.Insert(l.recent[:min(len(l.recent), diagnosis.MaxRefusals-1)], 0, entry)
 }
 
-// Refusals returns up to [diagnosis.MaxRefusals] kinds of commands that were refused in the last hour.
+// Refusals returns up to [diagnosis.MaxRefusals] kinds of commands that were refused in the last
+// hour.
 func (s *Server) Refusals() (refusals []diagnosis.Refusal) {
 	l := &s.refusals
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.recent = slices.DeleteFunc(l.recent, func(r recentRefusal) bool { return time.Since(r.last) > refusalRetention })
 	for _, r := range l.recent {
-		refusals = append(refusals, diagnosis.Refusal{Command: r.Command, Remedy: r.Remedy, Count: r.count, Age: time.Since(r.last)})
+		refusals = append(refusals, diagnosis.Refusal{
+			Command: r.Command,
+			Remedy:  r.Remedy,
+			Count:   r.count,
+			Age:     time.Since(r.last),
+		})
 	}
+
 	return refusals
 }

@@ -31,6 +31,7 @@ func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
 	if len(args)%2 == 0 {
 		return 0, f, errSyntax
 	}
+
 	f.pattern = "*"
 	for pair := range slices.Chunk(args[1:], 2) {
 		switch keyword(pair[0]) {
@@ -45,10 +46,12 @@ func parseScan(args [][]byte) (cursor uint64, f filter, err error) {
 		default:
 			err = errSyntax
 		}
+
 		if err != nil {
 			return 0, f, err
 		}
 	}
+
 	return cursor, f, nil
 }
 
@@ -64,7 +67,11 @@ type cursor struct {
 const cursorBase = ring.MaxPartitions
 
 func decodeCursor(n uint64) cursor {
-	return cursor{from: int(n % cursorBase), width: int(n / cursorBase % cursorBase), bucket: int(min(n/cursorBase/cursorBase, cursorBase))}
+	return cursor{
+		from:   int(n % cursorBase),
+		width:  int(n / cursorBase % cursorBase),
+		bucket: int(min(n/cursorBase/cursorBase, cursorBase)),
+	}
 }
 
 func (at cursor) encode() uint64 {
@@ -87,14 +94,17 @@ func scan(c *conn, args [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	at := decodeCursor(n)
 	if at.bucket >= len(c.db.buckets) || at.from >= c.db.partitions || at.from > 0 && at.width == 0 {
 		return errCursor
 	}
+
 	wanted, err := c.listableBuckets(f.pattern.prefix())
 	if err != nil {
 		return err
 	}
+
 	var found []string
 	at, ok := at.skipTo(c.db.buckets, wanted)
 	if ok {
@@ -103,6 +113,7 @@ func scan(c *conn, args [][]byte) error {
 		}
 		at, _ = at.skipTo(c.db.buckets, wanted)
 	}
+
 	c.replyPage(at.encode(), found)
 	return nil
 }
@@ -114,11 +125,13 @@ func (db *database) scanPage(at cursor, f filter) (found []string, next cursor, 
 	if err != nil {
 		return nil, next, err
 	}
+
 	for width := cmp.Or(at.width, db.partitions); ; width = max(1, width/4) {
 		pages := len(parts) // Each prefix needs at least one page.
 		if width == 1 {
 			pages = unlimited
 		}
+
 		to := min(at.from+width, db.partitions)
 		switch found, err := db.collect([]string{bucket}, coordinator.ListRequest{From: at.from, To: to}, f, pages); {
 		case errors.Is(err, errMorePages):
@@ -141,10 +154,12 @@ func keys(c *conn, args [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	buckets, err := c.listableBuckets(pattern.prefix())
 	if err != nil {
 		return err
 	}
+
 	found, err := c.db.collect(buckets, coordinator.ListRequest{}, filter{pattern: pattern}, unlimited)
 	if err == nil {
 		c.out.texts(found)
@@ -157,6 +172,7 @@ func dbsize(c *conn, _ [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	n := 0
 	err = c.db.walk(buckets, coordinator.ListRequest{}, func(page coordinator.ListPage) error {
 		defer c.release()
@@ -167,6 +183,7 @@ func dbsize(c *conn, _ [][]byte) error {
 	if err == nil {
 		c.out.int(int64(n))
 	}
+
 	return err
 }
 
@@ -176,6 +193,7 @@ func flush(c *conn, args [][]byte) error {
 	if len(args) > 0 && keyword(args[0]) != "SYNC" && keyword(args[0]) != "ASYNC" {
 		return errSyntax
 	}
+
 	var all []database
 	for number, end := c.databases(); number < end; number++ { // Validate all databases before modifying any.
 		db, err := c.database(number)
@@ -187,21 +205,25 @@ func flush(c *conn, args [][]byte) error {
 		}
 		all = append(all, db)
 	}
+
 	wrote := false
 	for _, db := range all {
-		err := db.walk(db.buckets, coordinator.ListRequest{IncludeUnconfirmed: true}, func(page coordinator.ListPage) error {
-			if err := c.authorize(args); err != nil { // The caller's rights may have been revoked since the last page.
-				return err
-			}
-			wrote = wrote || len(page.Entries) > 0
-			return db.each(len(page.Entries), func(db *database, i int) error {
-				return db.replace([]byte(page.Entries[i].Ref.Key), &datatype.Delete{})
+		err := db.walk(db.buckets, coordinator.ListRequest{IncludeUnconfirmed: true},
+			func(page coordinator.ListPage) error {
+				// The caller's rights may have been revoked since the last page.
+				if err := c.authorize(args); err != nil {
+					return err
+				}
+				wrote = wrote || len(page.Entries) > 0
+				return db.each(len(page.Entries), func(db *database, i int) error {
+					return db.replace([]byte(page.Entries[i].Ref.Key), &datatype.Delete{})
+				})
 			})
-		})
 		if err != nil {
 			return partialWriteError(err, wrote)
 		}
 	}
+
 	c.out.ok()
 	return nil
 }
@@ -216,6 +238,7 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 	if err != nil {
 		return page, err
 	}
+
 	opts := &db.c.opts
 	db.c.socket.ticket.Release() // Release the memory of the previous page.
 	if err := db.c.queue(pageBytes + opts.Queue.RowBytes(coordinator.ScanRows)); err != nil {
@@ -225,17 +248,23 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 		return page, errNoBytes
 	}
 	defer opts.Admission.Hold(-pageBytes)
+
 	db.deadline = time.Now().Add(opts.Timeout - db.c.socket.ticket.Waited)
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
+
 	req.Bucket, req.Consistency = db.resolveBucket(bucket)
 	req.Limit = coordinator.MaxListLimit
 	if page, err = coordinator.ListWithin(ctx, opts.Lists.List, parts, req); err != nil {
 		return page, db.c.coordinatorError(err, false)
 	}
+
 	// Drop keys that do not belong here. They may belong to another database, or have been written
 	// before a route was added.
-	page.Entries = slices.DeleteFunc(page.Entries, func(e object.Entry) bool { return db.bucketOf(e.Ref.Key) != bucket })
+	page.Entries = slices.DeleteFunc(page.Entries, func(e object.Entry) bool {
+		return db.bucketOf(e.Ref.Key) != bucket
+	})
+
 	return page, nil
 }
 
@@ -244,6 +273,7 @@ func (db *database) walk(buckets []string, req coordinator.ListRequest, visit fu
 	if err := db.checkBucketModes(buckets...); err != nil {
 		return err
 	}
+
 	for len(buckets) > 0 {
 		page, err := db.list(buckets[0], req)
 		if err != nil {
@@ -252,11 +282,13 @@ func (db *database) walk(buckets []string, req coordinator.ListRequest, visit fu
 		if err := visit(page); err != nil {
 			return err
 		}
+
 		req.After = page.Next
 		if !page.More {
 			buckets, req.After = buckets[1:], ""
 		}
 	}
+
 	return nil
 }
 
@@ -267,7 +299,9 @@ var errMorePages = errors.New("resp: listing exceeds the page limit")
 
 // collect returns all keys of a listing that match f. It returns errMorePages if the listing needs
 // more than the given number of pages.
-func (db *database) collect(buckets []string, req coordinator.ListRequest, f filter, pages int) (found []string, err error) {
+func (db *database) collect(
+	buckets []string, req coordinator.ListRequest, f filter, pages int,
+) (found []string, err error) {
 	req.Prefix = f.pattern.prefix()
 	err = db.walk(buckets, req, func(page coordinator.ListPage) (err error) {
 		pages--
@@ -278,9 +312,11 @@ func (db *database) collect(buckets []string, req coordinator.ListRequest, f fil
 			return reject("ERR the matching keys exceed %d bytes; use SCAN or a narrower pattern", maxListedBytes).
 				remediedBy("No setting allows a reply of this size. Use SCAN instead.")
 		}
+
 		found, err = db.appendMatching(found, page.Entries, f)
 		return err
 	})
+
 	return found, err
 }
 
@@ -292,6 +328,7 @@ func (db *database) appendMatching(found []string, entries []object.Entry, f fil
 			keys = append(keys, key)
 		}
 	}
+
 	// Listings do not include values, so each key must be read to find its type.
 	hasOtherKind := make([]bool, len(keys))
 	if f.kind != "" {
@@ -304,6 +341,7 @@ func (db *database) appendMatching(found []string, entries []object.Entry, f fil
 			return found, err
 		}
 	}
+
 	for i, key := range keys {
 		if hasOtherKind[i] {
 			continue
@@ -313,5 +351,6 @@ func (db *database) appendMatching(found []string, entries []object.Entry, f fil
 		}
 		found = append(found, key)
 	}
+
 	return found, nil
 }

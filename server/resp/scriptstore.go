@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// maxLoadedBytes limits the sources from SCRIPT LOAD, of which the store of records has a second
-	// copy. maxCachedBytes limits all other scripts. Package config reserves memory for both.
+	// maxLoadedBytes limits the sources from SCRIPT LOAD, of which the store of records has a
+	// second copy. maxCachedBytes limits all other scripts. Package config reserves memory for
+	// both.
 	maxLoadedBytes = 512 << 10
 	maxCachedBytes = 3 << 20
 	// scriptEntryBytes is the overhead of a stored script.
@@ -26,8 +27,8 @@ const (
 	digestBytes = 40
 	// maxScriptsPerQuery limits SCRIPT EXISTS, which contacts all members for each unknown script.
 	maxScriptsPerQuery = 128
-	// peerTimeout limits a request to another node's script store. A member that appears to be down gets
-	// only downPeerTimeout, because clients wait for NOSCRIPT before they send a script.
+	// peerTimeout limits a request to another node's script store. A member that appears to be down
+	// gets only downPeerTimeout, because clients wait for NOSCRIPT before they send a script.
 	peerTimeout, downPeerTimeout = time.Second, 100 * time.Millisecond
 	// maxFlushTime limits a successful SCRIPT FLUSH; see [scriptStore.keepFetchedFrom].
 	maxFlushTime = 3 * peerTimeout
@@ -35,8 +36,8 @@ const (
 	scriptsRecord = "redis-scripts"
 )
 
-// scriptStore holds the scripts that clients can run with EVALSHA, and shares them with other nodes. It
-// is safe for concurrent use.
+// scriptStore holds the scripts that clients can run with EVALSHA, and shares them with other
+// nodes. It is safe for concurrent use.
 type scriptStore struct {
 	opts *Options
 
@@ -46,13 +47,14 @@ type scriptStore struct {
 
 	mu             sync.Mutex
 	loaded, cached scriptCache
-	// keepFetchedFrom is maxFlushTime after the last flush or the start of this node. A lookup that begins
-	// earlier may reach a member that the same flush has not reached yet, so its result is not stored.
+	// keepFetchedFrom is maxFlushTime after the last flush or the start of this node. A lookup that
+	// begins earlier may reach a member that the same flush has not reached yet, so its result is
+	// not stored.
 	keepFetchedFrom time.Time
 }
 
-// visibility determines whether EVALSHA can find a compiled script. Only a script that a client has sent is
-// published. Otherwise an EVALSHA that runs during a flush would bring its script back.
+// visibility determines whether EVALSHA can find a compiled script. Only a script that a client has
+// sent is published. Otherwise an EVALSHA that runs during a flush would bring its script back.
 type visibility bool
 
 const publish, keepPrivate visibility = true, false
@@ -69,6 +71,7 @@ func openScriptStore(o *Options) (*scriptStore, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	sources, err := savedScriptsEncoding.Decode(saved)
 	s := &scriptStore{opts: o, keepFetchedFrom: time.Now().Add(maxFlushTime)}
 	for _, source := range sources {
@@ -83,6 +86,7 @@ func (s *scriptStore) compile(source string, v visibility, hold func(int) error)
 	s.mu.Lock()
 	stored, _ := s.cached.get(sha)
 	s.mu.Unlock()
+
 	compiled := stored.compiled
 	if compiled == nil || stored.source != source { // SHA-1 has collisions.
 		var err error
@@ -92,8 +96,10 @@ func (s *scriptStore) compile(source string, v visibility, hold func(int) error)
 	} else if v == keepPrivate || !stored.isPrivate {
 		return compiled, nil
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	stored, exists := s.cached.get(sha) // A flush may have run in the meantime.
 	isPublished := v == publish || exists && !stored.isPrivate && stored.source == source
 	s.cached.add(storedScript{sha: sha, source: source, compiled: compiled, isPrivate: !isPublished}, maxCachedBytes)
@@ -105,13 +111,16 @@ func (s *scriptStore) find(ctx context.Context, name []byte) (source string, ok 
 	if len(name) != digestBytes {
 		return "", false
 	}
+
 	sha := strings.ToLower(string(name))
 	if local, _ := s.handleFind(ctx, sha); local.Exists {
 		return local.Source, true
 	}
+
 	began := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var remote atomic.Pointer[foundScript]
 	s.callPeers(ctx, func(ctx context.Context, id ring.NodeID) error {
 		found, err := findScriptMethod.Call(ctx, s.opts.Peers, id, sha)
@@ -121,10 +130,12 @@ func (s *scriptStore) find(ctx context.Context, name []byte) (source string, ok 
 		}
 		return err
 	})
+
 	found := remote.Load()
 	if found == nil {
 		return "", false
 	}
+
 	_ = s.changeAndSave(func() bool { // If the save fails, the peer still has its copy.
 		switch fetched := (storedScript{sha: sha, source: found.Source}); {
 		case began.Before(s.keepFetchedFrom):
@@ -136,6 +147,7 @@ func (s *scriptStore) find(ctx context.Context, name []byte) (source string, ok 
 		}
 		return false
 	})
+
 	return found.Source, true
 }
 
@@ -150,8 +162,8 @@ func (s *scriptStore) exist(ctx context.Context, names [][]byte) []bool {
 	return exists
 }
 
-// load saves a script at this node. If the script is new, load also sends it to the other members. Those
-// that miss it fetch it when they need it.
+// load saves a script at this node. If the script is new, load also sends it to the other members.
+// Those that miss it fetch it when they need it.
 func (s *scriptStore) load(ctx context.Context, source string) error {
 	before, _ := s.handleFind(ctx, script.Digest(source))
 	_, err := s.handleLoad(ctx, source)
@@ -161,21 +173,25 @@ func (s *scriptStore) load(ctx context.Context, source string) error {
 			return err
 		})
 	}
+
 	return err
 }
 
-// flush removes all scripts from all members. It returns an error reply unless all have confirmed that.
+// flush removes all scripts from all members. It returns an error reply unless all have confirmed
+// that.
 func (s *scriptStore) flush(ctx context.Context) error {
 	began := time.Now()
 	failed := s.callPeers(ctx, func(ctx context.Context, id ring.NodeID) error {
 		_, err := flushScriptsMethod.Call(ctx, s.opts.Peers, id, struct{}{})
 		return err
 	})
+
 	if _, err := s.handleFlush(ctx, struct{}{}); err != nil || time.Since(began) > maxFlushTime {
 		failed++
 	}
 	if failed > 0 {
-		return maybeApplied(fmt.Sprintf("%s did not confirm; repeat SCRIPT FLUSH when all members are up", words.Count(failed, "member")))
+		return maybeApplied(fmt.Sprintf("%s did not confirm; repeat SCRIPT FLUSH when all members are up",
+			words.Count(failed, "member")))
 	}
 	return nil
 }
@@ -191,6 +207,7 @@ func (s *scriptStore) callPeers(ctx context.Context, call func(context.Context, 
 		defer cancel()
 		return struct{}{}, call(ctx, id)
 	})
+
 	return len(failed)
 }
 
@@ -198,6 +215,7 @@ func (s *scriptStore) callPeers(ctx context.Context, call func(context.Context, 
 func (s *scriptStore) handleFind(_ context.Context, sha string) (foundScript, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if stored, ok := s.loaded.get(sha); ok {
 		return foundScript{Source: stored.source, Exists: true, IsLoaded: true}, nil
 	}
@@ -225,18 +243,21 @@ func (s *scriptStore) handleFlush(context.Context, struct{}) (struct{}, error) {
 	})
 }
 
-// changeAndSave calls change with mu held. It then saves the loaded scripts, if change has returned true
-// or the last save has failed.
+// changeAndSave calls change with mu held. It then saves the loaded scripts, if change has returned
+// true or the last save has failed.
 func (s *scriptStore) changeAndSave(change func() bool) error {
 	s.saveMu.Lock()
 	defer s.saveMu.Unlock()
+
 	s.mu.Lock()
 	s.isUnsaved = change() || s.isUnsaved
 	sources := s.loaded.sources()
 	s.mu.Unlock()
+
 	if !s.isUnsaved {
 		return nil
 	}
+
 	err := s.opts.Records.SaveMeta(scriptsRecord, savedScriptsEncoding.Append(nil, sources))
 	s.isUnsaved = err != nil
 	return err
@@ -279,6 +300,7 @@ func (c *scriptCache) add(s storedScript, maxBytes int) {
 	if old, ok := c.bySHA[s.sha]; ok {
 		c.remove(old)
 	}
+
 	c.bySHA[s.sha] = c.order.PushBack(s)
 	for c.bytes += s.size(); c.bytes > maxBytes; {
 		c.remove(c.order.Front())

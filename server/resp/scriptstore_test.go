@@ -29,6 +29,7 @@ func TestLookupDoesNotBringFlushedScriptBack(t *testing.T) {
 		peer := findScriptMethod.Handle(func(context.Context, string) (foundScript, error) {
 			return foundScript{Source: source, Exists: onFind(), IsLoaded: isLoaded}, nil
 		})
+
 		inWorld(t, func(o *Options) {
 			withPrograms(o)
 			network := rpctest.NewNetwork()
@@ -46,6 +47,7 @@ func TestLookupDoesNotBringFlushedScriptBack(t *testing.T) {
 				time.Sleep(maxFlushTime)
 				u.talk(run + " => " + wantLater)
 			}
+
 			fetchAndExpect(func() {}, "-NOSCRIPT…") // The node may have flushed just before it restarted.
 			fetchAndExpect(flushHere, "-NOSCRIPT…")
 			flushHere()

@@ -59,8 +59,8 @@ type Admission interface {
 	// Hold reserves n bytes and returns true, unless the budget is exhausted. A negative n releases
 	// bytes.
 	Hold(n int64) bool
-	// HoldSpare is like Hold for memory that only makes commands faster. It returns false long before the
-	// budget is exhausted. Hold releases the bytes.
+	// HoldSpare is like Hold for memory that only makes commands faster. It returns false long
+	// before the budget is exhausted. Hold releases the bytes.
 	HoldSpare(n int64) bool
 	// CountRejection counts a command that Options.Queue has rejected.
 	CountRejection()
@@ -73,7 +73,8 @@ type Options struct {
 	Cluster   Cluster
 	Admission Admission
 	Guard     *auth.Guard
-	// Records saves loaded scripts, and Peers shares them with the members that OtherMembers returns.
+	// Records saves loaded scripts, and Peers shares them with the members that OtherMembers
+	// returns.
 	Records      Records
 	Peers        rpc.Caller
 	OtherMembers func() []ring.NodeID
@@ -88,8 +89,8 @@ type Options struct {
 
 	// MaxValueBytes limits the size of a string or of one field's value. The default is 1 MiB.
 	MaxValueBytes int
-	// MaxInflightBytes is the size of the budget behind Admission. A command that exhausts it alone gets a
-	// permanent error. The default is 256 MiB.
+	// MaxInflightBytes is the size of the budget behind Admission. A command that exhausts it alone
+	// gets a permanent error. The default is 256 MiB.
 	MaxInflightBytes int64
 	// MaxConnections limits the number of open connections. The default is 8192.
 	MaxConnections int
@@ -117,8 +118,10 @@ const maxTimeout = 4 * time.Second
 func (o Options) withDefaults() (Options, error) {
 	if o.KV == nil || o.Lists == nil || o.Cluster == nil || o.Admission == nil || o.Guard == nil ||
 		o.Records == nil || o.Peers == nil || o.OtherMembers == nil || len(o.Databases) == 0 {
-		return o, errors.New("resp: KV, Lists, Cluster, Admission, Guard, Records, Peers, OtherMembers and Databases must be set")
+		return o, errors.New(
+			"resp: KV, Lists, Cluster, Admission, Guard, Records, Peers, OtherMembers and Databases must be set")
 	}
+
 	o.MaxValueBytes = cmp.Or(o.MaxValueBytes, 1<<20)
 	o.MaxInflightBytes = cmp.Or(o.MaxInflightBytes, 256<<20)
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
@@ -131,6 +134,7 @@ func (o Options) withDefaults() (Options, error) {
 	if now := o.Now; o.TTLStart == nil {
 		o.TTLStart = func(context.Context) (time.Time, error) { return now(), nil }
 	}
+
 	return o, nil
 }
 
@@ -153,16 +157,19 @@ func New(o Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Server{opts: o}
 	for number, defaultBucket := range o.Databases {
 		s.layouts = append(s.layouts, newLayout(number, defaultBucket, o.Routes))
 	}
+
 	if source := o.Guard.Certs(); source != nil {
 		s.tls = source.ClientPort()
 	}
 	if s.metrics, err = newMetrics(o.Metrics, &s.open); err != nil {
 		return nil, fmt.Errorf("resp: register metrics: %w", err)
 	}
+
 	s.refusals.total = s.metrics.refusals
 	if s.scripts, err = openScriptStore(&s.opts); err != nil {
 		return nil, fmt.Errorf("resp: read the saved scripts: %w", err)
@@ -180,6 +187,7 @@ const acceptPause = 100 * time.Millisecond
 func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 	running, abortConns := context.WithCancel(context.WithoutCancel(ctx))
 	defer abortConns()
+
 	accepting, stop := context.WithCancel(running)
 	var conns sync.WaitGroup
 	conns.Go(func() {
@@ -197,6 +205,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 			}
 		}
 	})
+
 	<-ctx.Done()
 	time.Sleep(s.opts.DrainDelay)
 	stop()
@@ -212,8 +221,10 @@ func (s *Server) admit(nc net.Conn) bool {
 		s.open.Add(1)
 		return true
 	}
+
 	s.metrics.rejectedConns.Inc()
-	_ = nc.SetWriteDeadline(time.Now().Add(acceptPause)) // Ignore errors, because the client may already have disconnected.
+	// Ignore errors, because the client may already have disconnected.
+	_ = nc.SetWriteDeadline(time.Now().Add(acceptPause))
 	_, _ = io.WriteString(nc, "-ERR max number of clients reached\r\n")
 	_ = nc.Close()
 	return false

@@ -107,16 +107,19 @@ func TestScanReturnsEachKeyOnceThroughAnyConnection(t *testing.T) {
 			want = append(want, fmt.Sprintf("k%02dx", i))
 			u.talk(fmt.Sprintf("MSET k%02dx v k%[1]dy v => +OK", i))
 		}
+
 		pages := 0
 		for cursor := "0"; pages == 0 || cursor != "0"; pages++ {
 			words := strings.Fields(w.dial().do("SCAN " + cursor + " MATCH k*x"))
 			cursor = words[1]
 			got = append(got, words[3:]...)
 		}
+
 		slices.Sort(got)
 		if !slices.Equal(got, want) || pages != testPartitions {
 			w.t.Errorf("%d pages with %v", pages, got)
 		}
+
 		u.talk(`
 			SCAN 18446744073709551615 => -ERR invalid cursor
 			SELECT 1 => +OK
@@ -133,10 +136,14 @@ func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 		u := w.dial()
 		large := strings.Repeat("x", 2*unchargedBytes)
 		w.dial().expect("a second connection", "-ERR max number of clients reached")
-		u.send(encode("SET", "k", strings.Repeat("x", maxCommandBytes)) + encode("SET", "k", large) + encode("GET", "k"))
+		u.send(
+			encode("SET", "k", strings.Repeat("x", maxCommandBytes)) + encode("SET", "k", large) + encode("GET", "k"),
+		)
+
 		for _, want := range []string{"-ERR a command may have at most…", "+OK", large} {
 			u.expect("a pipeline", want)
 		}
+
 		w.full.Store(true)
 		u.send(encode("ECHO", large))
 		u.expect("a large command", "-TRYAGAIN…")
@@ -155,6 +162,7 @@ func TestBrokenInputEndsTheConnection(t *testing.T) {
 			u.expect(raw, "-ERR Protocol error…")
 			u.expect(raw, "closed")
 		}
+
 		u := w.dial()
 		u.send("*1\r\n$100000\r\n")
 		u.expect("a command that stalls", "closed")
@@ -196,15 +204,18 @@ func FuzzReader(f *testing.F) {
 			return nil
 		}}.command(nil)
 	}
+
 	f.Fuzz(func(t *testing.T, raw string) {
 		args, err := read(raw)
 		if err != nil {
 			return
 		}
+
 		var words []string
 		for _, arg := range args {
 			words = append(words, string(arg))
 		}
+
 		if again, err := read(encode(words...)); err != nil || !reflect.DeepEqual(again, args) {
 			t.Errorf("%q comes back as %q, %v", args, again, err)
 		}
@@ -224,6 +235,7 @@ func TestGlob(t *testing.T) {
 		}
 		return all
 	}
+
 	keys := products("a", "c", "*")
 	for _, pattern := range products("a", "*", "*a", "?", `\*`, "[a-b]", "[^a]") {
 		for _, key := range keys {
@@ -234,6 +246,7 @@ func TestGlob(t *testing.T) {
 			}
 		}
 	}
+
 	for g, key := range map[glob]string{"*": "a/b", "[a": "a", `a\`: `a\`, "[c-a]": "b"} {
 		if !g.matches(key) {
 			t.Errorf("%q does not match %q", g, key)

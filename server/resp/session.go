@@ -20,6 +20,7 @@ func hello(c *conn, args [][]byte) (err error) {
 	if c.out.resp3 {
 		protocol = 3
 	}
+
 	if len(args) > 0 {
 		protocol, _ = crdt.ParseInt(args[0])
 		if protocol != 2 && protocol != 3 {
@@ -27,6 +28,7 @@ func hello(c *conn, args [][]byte) (err error) {
 		}
 		args = args[1:]
 	}
+
 	for len(args) > 0 && err == nil {
 		switch option := keyword(args[0]); {
 		case option == "AUTH" && len(args) >= 3:
@@ -39,23 +41,28 @@ func hello(c *conn, args [][]byte) (err error) {
 			err = errSyntax
 		}
 	}
+
 	if err == nil {
 		err = c.authenticate()
 	}
 	if err != nil {
 		return err
 	}
+
 	c.out.resp3 = protocol == 3
 	c.out.pairs(7)
 	for _, s := range []string{"server", "starling", "version", redisVersion, "proto"} {
 		c.out.text(s)
 	}
+
 	c.out.int(protocol)
 	c.out.text("id")
 	c.out.int(c.id)
+
 	for _, s := range []string{"mode", "standalone", "role", "master", "modules"} {
 		c.out.text(s)
 	}
+
 	c.out.array(0)
 	return nil
 }
@@ -66,6 +73,7 @@ func selectDatabase(c *conn, args [][]byte) error {
 		return reject("ERR DB index is out of range: the redis_databases setting defines databases 0 to %d", count-1).
 			remediedBy("Add the database to redis_databases, or configure the application to use another one.")
 	}
+
 	c.selected = int(n)
 	c.out.ok()
 	return nil
@@ -110,6 +118,7 @@ func info(c *conn, args [][]byte) error {
 			sections = append(sections, fmt.Sprintf("# %s\r\n%s\r\n", s.name, s.lines))
 		}
 	}
+
 	c.out.text(strings.Join(sections, "\r\n"))
 	return nil
 }
@@ -125,14 +134,19 @@ func clientCommand(c *conn, args [][]byte) error {
 	case sub == "SETINFO" && len(args) == 3:
 		c.out.ok()
 	case sub == "TRACKING":
-		return unsupported("CLIENT TRACKING", "a node does not see all writes, so it cannot invalidate a client's cache; turn client-side caching off")
+		return unsupported("CLIENT TRACKING",
+			"a node does not see all writes, so it cannot invalidate a client's cache; turn client-side caching off")
 	case slices.Contains([]string{"LIST", "INFO", "KILL", "PAUSE", "UNPAUSE", "UNBLOCK"}, sub):
 		return unsupported("CLIENT "+sub, noAdministration)
 	case slices.Contains([]string{"REPLY", "CACHING", "GETREDIR", "TRACKINGINFO", "NO-EVICT", "NO-TOUCH"}, sub):
 		return unsupported("CLIENT "+sub, notImplemented)
 	default:
-		return reject("ERR unknown subcommand or wrong number of arguments for '%s': CLIENT supports ID, GETNAME, SETNAME and SETINFO", sub)
+		return reject(
+			"ERR unknown subcommand or wrong number of arguments for '%s': CLIENT supports ID, GETNAME, "+
+				"SETNAME and SETINFO",
+			sub)
 	}
+
 	return nil
 }
 

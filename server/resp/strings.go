@@ -21,10 +21,12 @@ func getrange(c *conn, args [][]byte) error {
 	if !isFirstValid || !isLastValid {
 		return errNotInteger
 	}
+
 	v, err := c.db.get(args[0], crdt.String)
 	if err != nil {
 		return err
 	}
+
 	length := int64(len(v.Bytes))
 	fromStart := func(offset int64) int64 {
 		if offset < 0 {
@@ -32,11 +34,13 @@ func getrange(c *conn, args [][]byte) error {
 		}
 		return offset
 	}
+
 	if from, to := fromStart(first), min(fromStart(last), length-1); from > to || last < first && first < 0 {
 		c.out.bulk(nil)
 	} else {
 		c.out.bulk(v.Bytes[from : to+1])
 	}
+
 	return nil
 }
 
@@ -51,10 +55,12 @@ func mget(c *conn, keys [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	c.out.array(len(values))
 	for _, v := range values {
 		get(c.out, v, nil)
 	}
+
 	return nil
 }
 
@@ -87,21 +93,32 @@ func set(c *conn, args [][]byte) (err error) {
 			return errSyntax
 		}
 	}
+
 	return c.assign(args[0], e)
 }
 
-var errMSetNX = unsupported("MSETNX with several keys", noTwoKeys).refusing("MSETNX", "No setting allows MSETNX with several keys.")
+var errMSetNX = unsupported("MSETNX with several keys", noTwoKeys).
+	refusing("MSETNX", "No setting allows MSETNX with several keys.")
 
 // setnx implements SETNX, and MSETNX with one key.
 func setnx(c *conn, args [][]byte) error {
 	if len(args) > 2 {
 		return errMSetNX
 	}
-	err := cmp.Or(c.db.requireLinearizable(strings.ToUpper(c.cmd.name), noLocks, args[0]), c.db.checkValueSize(args[0], args[1]))
+
+	err := cmp.Or(
+		c.db.requireLinearizable(strings.ToUpper(c.cmd.name), noLocks, args[0]),
+		c.db.checkValueSize(args[0], args[1]),
+	)
 	if err != nil {
 		return err
 	}
-	return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Assign, If: crdt.IfAbsent, Value: args[1]}))
+
+	return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{
+		Verb:  crdt.Assign,
+		If:    crdt.IfAbsent,
+		Value: args[1],
+	}))
 }
 
 func setex(form timeForm) handler {
@@ -124,6 +141,7 @@ func (c *conn) assign(key []byte, e crdt.Edit) error {
 	if err := c.db.checkValueSize(key, e.Value); err != nil {
 		return err
 	}
+
 	e = c.db.withDefaultExpiry(key, e)
 	switch {
 	case e.Fetch:
@@ -131,6 +149,7 @@ func (c *conn) assign(key []byte, e crdt.Edit) error {
 	case e.If == 0 && !e.KeepExpiry:
 		return c.replyOK(c.db.overwrite(key, e))
 	}
+
 	res, err := c.db.edit(key, e)
 	if err == nil && res.N == 0 {
 		c.out.null()
@@ -147,6 +166,7 @@ func mset(c *conn, args [][]byte) error {
 		}
 		last[string(pair[0])] = pair
 	}
+
 	pairs := slices.Collect(maps.Values(last))
 	return c.replyOK(c.db.each(len(pairs), func(db *database, i int) error {
 		return db.overwrite(pairs[i][0], db.withDefaultExpiry(pairs[i][0], crdt.Edit{Value: pairs[i][1]}))
@@ -162,6 +182,7 @@ func getex(c *conn, args [][]byte) (err error) {
 	if len(args) == 1 {
 		return readHandler(crdt.String, get)(c, args)
 	}
+
 	e := crdt.Edit{Verb: crdt.Expire, Kind: crdt.String, Fetch: true}
 	option := keyword(args[1])
 	switch form, isTime := timeOptions[option]; {
@@ -174,6 +195,7 @@ func getex(c *conn, args [][]byte) (err error) {
 	default:
 		return errSyntax
 	}
+
 	return c.setExpiry(args[0], e)
 }
 
@@ -186,12 +208,18 @@ func incr(sign int64) handler {
 		if len(args) > 1 {
 			by, ok = crdt.ParseInt(args[1])
 		}
+
 		switch {
 		case !ok:
 			return errNotInteger
 		case sign < 0 && by == math.MinInt64:
 			return errOverflow
 		}
-		return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: sign * by}))
+
+		return c.edit(args[0], c.db.withDefaultExpiry(args[0], crdt.Edit{
+			Verb:  crdt.Increment,
+			Kind:  crdt.String,
+			Delta: sign * by,
+		}))
 	}
 }

@@ -31,6 +31,7 @@ func (l *unauthSet) add(disconnect func()) (remove func()) {
 	l.mu.Lock()
 	elem := l.conns.PushBack(disconnect)
 	l.mu.Unlock()
+
 	l.evictBeyond(maxUnauthConns)
 	timer := time.AfterFunc(authTimeout, disconnect)
 	return func() {

@@ -69,22 +69,33 @@ type world struct {
 // inWorld runs a test in virtual time, and checks that the whole budget is given back.
 func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		r, err := ring.New(ring.Config{Partitions: testPartitions, Replicas: 1}, []ring.Member{{ID: ring.NodeID{1}, Weight: 100}})
+		r, err := ring.New(
+			ring.Config{Partitions: testPartitions, Replicas: 1}, []ring.Member{{ID: ring.NodeID{1}, Weight: 100}},
+		)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, stop := context.WithCancel(t.Context())
 		w := &world{
-			t: t, view: ringtest.NewView(r, func(ring.NodeID, int) bool { return true }), dialled: make(chan net.Conn), stop: stop,
-			objects: map[object.Ref]object.Object{}, broken: map[string]error{},
+			t:       t,
+			view:    ringtest.NewView(r, func(ring.NodeID, int) bool { return true }),
+			dialled: make(chan net.Conn),
+			stop:    stop,
+			objects: map[object.Ref]object.Object{},
+			broken:  map[string]error{},
 			buckets: bucket.Registry{
-				{Name: "atomic", Properties: bucket.Properties{Mode: datatype.Linearizable, TTL: time.Minute, MaxValueBytes: 16}},
+				{
+					Name:       "atomic",
+					Properties: bucket.Properties{Mode: datatype.Linearizable, TTL: time.Minute, MaxValueBytes: 16},
+				},
 				{Name: "batch", Properties: bucket.Properties{Mode: datatype.Linearizable, MultiBatch: true}},
 				{Name: "cache", Properties: bucket.Properties{Mode: datatype.Redis, MultiBatch: true}},
 				{Name: "one", Properties: bucket.Properties{Mode: datatype.Redis, TTL: time.Minute, MaxValueBytes: 4}},
 				{Name: "zero", Properties: bucket.Properties{Mode: datatype.Redis}},
 			},
 		}
+
 		guard, err := auth.New(auth.Options{})
 		must(t, err)
 		o := Options{Guard: guard, KV: w, Lists: w, Cluster: w, Admission: w, Databases: []string{"zero", "one"}}
@@ -94,10 +105,12 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		if set != nil {
 			set(&o)
 		}
+
 		s, err := New(o)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		w.server = s
 		var serving sync.WaitGroup
 		serving.Go(func() { s.Serve(ctx, w) })
@@ -129,12 +142,13 @@ func (w *world) SaveMeta(name string, b []byte) error {
 	return w.broken[name]
 }
 
-// decide applies a change to a linearizable key. Like a proposer that is outvoted once, it evaluates
-// the change twice.
+// decide applies a change to a linearizable key. Like a proposer that is outvoted once, it
+// evaluates the change twice.
 func (w *world) decide(ctx context.Context, ref object.Ref, change register.Change) (register.Outcome, error) {
 	w.seq++
 	interpret, release := w.server.NewInterpreter(ctx)
 	defer release()
+
 	p := register.Proposer{Change: change, Interpret: interpret}
 	_, _ = p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
 	next, err := p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
@@ -205,22 +219,31 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 		w.beforePut()
 	}
 	defer w.call()()
+
 	w.mayPanic(req.Key)
 	if err := w.broken[req.Key]; err != nil {
 		return res, err
 	}
+
 	w.seq = w.seq + 1
 	w.written = append(w.written, req.Key)
 	ref := object.Ref{Bucket: req.Bucket, Key: req.Key}
 	nowMS := time.Now().UnixMilli()
+
 	if w.buckets.Find(req.Bucket).Properties.Mode == datatype.Linearizable {
 		binary.BigEndian.PutUint64(req.ID[:], w.seq)
 		change, _ := req.Change(req.If)
 		outcome, err := w.decide(ctx, ref, change)
 		return coordinator.PutResult{Edited: outcome.Edited, Reply: outcome.Reply}, err
 	}
+
 	o := w.objects[ref]
-	u, err := datatype.Redis.Type().Apply(req.Mutation, datatype.Target{Object: o, Dot: version.Dot{Actor: 1, Seq: w.seq}, NowMS: nowMS})
+	u, err := datatype.Redis.Type().Apply(req.Mutation, datatype.Target{
+		Object: o,
+		Dot:    version.Dot{Actor: 1, Seq: w.seq},
+		NowMS:  nowMS,
+	})
+
 	res.Edited = u.Edited
 	switch err {
 	case nil:
@@ -228,18 +251,22 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 	case crdt.ErrUnchanged:
 		err = nil
 	}
+
 	return res, err
 }
 
 // List returns pages of three keys.
 func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coordinator.ListPage, _ error) {
 	defer w.call()()
-	for _, ref := range slices.SortedFunc(maps.Keys(w.objects), func(a, b object.Ref) int { return strings.Compare(a.Key, b.Key) }) {
+	for _, ref := range slices.SortedFunc(maps.Keys(w.objects), func(a, b object.Ref) int {
+		return strings.Compare(a.Key, b.Key)
+	}) {
 		o := w.objects[ref]
 		p := ring.Partition(ref.Bucket, ref.Key, testPartitions)
 		switch {
 		case ref.Bucket != req.Bucket || ref.Key <= req.After || !strings.HasPrefix(ref.Key, req.Prefix):
-		case req.To != 0 && (p < req.From || p >= req.To) || len(o.Live(time.Now().UnixMilli())) == 0 && (!req.IncludeUnconfirmed || !w.hasUnconfirmedDeletes):
+		case req.To != 0 && (p < req.From || p >= req.To) ||
+			len(o.Live(time.Now().UnixMilli())) == 0 && (!req.IncludeUnconfirmed || !w.hasUnconfirmedDeletes):
 		case len(page.Entries) == 3:
 			page.More = true
 		default:
@@ -247,6 +274,7 @@ func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coord
 			page.Next = ref.Key
 		}
 	}
+
 	return page, nil
 }
 
@@ -289,6 +317,7 @@ func (u *user) reply() string {
 	if err != nil {
 		return "closed"
 	}
+
 	return reply
 }
 
@@ -318,6 +347,7 @@ func (u *user) talk(script string) {
 			time.Sleep(d)
 			continue
 		}
+
 		command, want, _ := strings.Cut(line, " => ")
 		u.send(command + "\r\n")
 		u.expect(command, want)

@@ -74,6 +74,7 @@ func (r Record) append(dst []byte) []byte {
 	if r.isClosed() {
 		dst = protofield.AppendBytes(dst, recordClosing, r.ClosedBy[:])
 	}
+
 	dst = protofield.AppendNumber(dst, recordSloppy, uint64(p.Sloppy))
 	dst = protofield.AppendNumber(dst, recordEra, r.Era)
 	dst = protofield.AppendNumber(dst, recordChanges, uint64(p.Changes))
@@ -103,6 +104,7 @@ func Decode(b []byte) (Registry, error) {
 	if err == nil {
 		err = g.Validate()
 	}
+
 	// Re-encode the registry to detect every non-canonical input: fields that are out of order,
 	// duplicated, zero, padded, of the wrong type or too large. This also rejects unknown top-level
 	// fields, which cannot be preserved because this build does not know how to merge them.
@@ -112,6 +114,7 @@ func Decode(b []byte) (Registry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
+
 	return g, nil
 }
 
@@ -162,7 +165,9 @@ func (r *Record) decode(b []byte) (err error) {
 		default:
 			return protofield.ErrUnknown
 		}
+
 		return nil
 	})
+
 	return err
 }

@@ -21,9 +21,22 @@ var update = flag.Bool("update", false, "rewrite the golden file")
 
 // full uses every field.
 var full = Record{
-	Name: "birds", Incarnation: 3, Declared: true, Version: 300, Writer: [16]byte{0xaa, 15: 0xbb},
-	Properties: Properties{Mode: datatype.Counter, Level: "quorum", R: 1, W: 2, TTL: time.Hour, MaxSiblings: 50, MaxValueBytes: 4096, Sloppy: SloppyFalse},
-	extra:      "\xf2\x01\x03new", // field 30
+	Name:        "birds",
+	Incarnation: 3,
+	Declared:    true,
+	Version:     300,
+	Writer:      [16]byte{0xaa, 15: 0xbb},
+	Properties: Properties{
+		Mode:          datatype.Counter,
+		Level:         "quorum",
+		R:             1,
+		W:             2,
+		TTL:           time.Hour,
+		MaxSiblings:   50,
+		MaxValueBytes: 4096,
+		Sloppy:        SloppyFalse,
+	},
+	extra: "\xf2\x01\x03new", // field 30
 }
 
 func goldenRegistry() Registry {
@@ -42,6 +55,7 @@ func TestGolden(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -49,6 +63,7 @@ func TestGolden(t *testing.T) {
 	if got != string(want) {
 		t.Fatalf("the encoding changed: old data directories and nodes cannot be read\n%s%s", got, want)
 	}
+
 	b, _ := hex.DecodeString(strings.TrimSpace(string(want)))
 	if g, err := Decode(b); err != nil || !reflect.DeepEqual(g, goldenRegistry()) {
 		t.Fatalf("decoded %+v, %v", g, err)
@@ -72,10 +87,12 @@ func TestUnknownFields(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	changed := g[0].Declare(Properties{Mode: datatype.LWW}, writer(1))
 	if changed.extra != full.extra {
 		t.Errorf("a declaration left the unknown fields %q", changed.extra)
 	}
+
 	if dropped := g[0].Drop(writer(1)); dropped.extra != "" {
 		t.Errorf("a drop left the unknown fields %q", dropped.extra)
 	}
@@ -88,9 +105,11 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 	number := func(n protowire.Number, value uint64) []byte {
 		return protowire.AppendVarint(protowire.AppendTag(nil, n, protowire.VarintType), value)
 	}
+
 	text := func(n protowire.Number, value string) []byte {
 		return protowire.AppendString(protowire.AppendTag(nil, n, protowire.BytesType), value)
 	}
+
 	rec := func(parts ...[]byte) []byte { return text(registryRecord, string(bytes.Join(parts, nil))) }
 	bad := func(change func(*Record)) []byte {
 		r := full
@@ -98,23 +117,30 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 		change(&r)
 		return Registry{r}.Append(nil)
 	}
+
 	least := Record{Name: "b"}.Declare(Properties{}, writer(1)).append(nil)
 	if _, err := Decode(rec(least)); err != nil {
 		t.Fatalf("the valid base record: %v", err)
 	}
+
 	many := make(Registry, 0, MaxMerged+1)
 	for n := range MaxMerged + 1 {
 		many = append(many, Record{Name: numbered(n)}.Declare(Properties{}, writer(1)))
 	}
+
 	if _, err := Decode(many[1:].Append(nil)); err != nil {
 		t.Fatalf("the maximum number of records: %v", err)
 	}
+
 	for what, b := range map[string][]byte{
-		"registry-wide field":          text(2, "x"),
-		"cut off":                      rec(least)[:10],
-		"record as a number":           number(registryRecord, 1),
-		"empty record":                 rec(),
-		"order":                        Registry{{Name: "b", Version: 1, Declared: true}, {Name: "a", Version: 1, Declared: true}}.Append(nil),
+		"registry-wide field": text(2, "x"),
+		"cut off":             rec(least)[:10],
+		"record as a number":  number(registryRecord, 1),
+		"empty record":        rec(),
+		"order": Registry{
+			{Name: "b", Version: 1, Declared: true},
+			{Name: "a", Version: 1, Declared: true},
+		}.Append(nil),
 		"a name twice":                 append(rec(least), rec(least)...),
 		"too many records":             many.Append(nil),
 		"no name":                      bad(func(r *Record) { r.Name = "" }),
@@ -135,20 +161,28 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 		"sloppy":                       bad(func(r *Record) { r.Properties.Sloppy = SloppyFalse + 1 }),
 		"siblings":                     bad(func(r *Record) { r.Properties.MaxSiblings = MaxSiblings + 1 }),
 		"value bytes":                  bad(func(r *Record) { r.Properties.MaxValueBytes = MaxValueBytes + 1 }),
-		"oversized unknown fields":     bad(func(r *Record) { r.extra = string(text(99, strings.Repeat("x", MaxExtraBytes))) }),
-		"mode beyond 8 bits":           rec(least, number(recordMode, 256)),
-		"R beyond 32 bits":             rec(least, number(recordR, 1<<32+1)),
-		"W beyond 32 bits":             rec(least, number(recordW, 1<<32+1)),
-		"siblings, 32 bits":            rec(least, number(recordMaxSiblings, 1<<32+1)),
-		"zero field":                   rec(least, number(recordR, 0)),
-		"field twice":                  rec(least, number(recordR, 1), number(recordR, 1)),
-		"fields out of order":          rec(least, number(recordW, 1), number(recordR, 1)),
-		"unknown field first":          rec(number(99, 1), least),
-		"declared 2":                   rec(bytes.Replace(least, number(recordDeclared, 1), number(recordDeclared, 2), 1)),
-		"padded number":                rec(bytes.Replace(least, number(recordVersion, 1), []byte{recordVersion << 3, 0x81, 0}, 1)),
-		"short writer":                 rec(text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1), text(recordWriter, "short")),
-		"no writer":                    rec(text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1)),
-		"level as a number":            rec(least, number(recordLevel, 1)),
+		"oversized unknown fields": bad(func(r *Record) {
+			r.extra = string(text(99, strings.Repeat("x", MaxExtraBytes)))
+		}),
+		"mode beyond 8 bits":  rec(least, number(recordMode, 256)),
+		"R beyond 32 bits":    rec(least, number(recordR, 1<<32+1)),
+		"W beyond 32 bits":    rec(least, number(recordW, 1<<32+1)),
+		"siblings, 32 bits":   rec(least, number(recordMaxSiblings, 1<<32+1)),
+		"zero field":          rec(least, number(recordR, 0)),
+		"field twice":         rec(least, number(recordR, 1), number(recordR, 1)),
+		"fields out of order": rec(least, number(recordW, 1), number(recordR, 1)),
+		"unknown field first": rec(number(99, 1), least),
+		"declared 2": rec(bytes.Replace(
+			least, number(recordDeclared, 1), number(recordDeclared, 2), 1,
+		)),
+		"padded number": rec(bytes.Replace(
+			least, number(recordVersion, 1), []byte{recordVersion << 3, 0x81, 0}, 1,
+		)),
+		"short writer": rec(
+			text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1), text(recordWriter, "short"),
+		),
+		"no writer":         rec(text(recordName, "b"), number(recordDeclared, 1), number(recordVersion, 1)),
+		"level as a number": rec(least, number(recordLevel, 1)),
 	} {
 		if g, err := Decode(b); !errors.Is(err, ErrMalformed) || g != nil {
 			t.Errorf("%s: got %d records, %v", what, len(g), err)
@@ -160,6 +194,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(goldenRegistry().Append(nil))
 	f.Add([]byte{})
 	f.Add([]byte("\x0a\x00"))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		g, err := Decode(b)
 		if err != nil {
@@ -174,6 +209,7 @@ func FuzzDecode(f *testing.F) {
 		if merged := Merge(g, g); !reflect.DeepEqual(merged, g) {
 			t.Fatalf("merged with itself to %+v", merged)
 		}
+
 		for _, r := range g {
 			if got := g.Find(r.Name); got != r || g.IsDropped(r.StoredName()) || len(r.StoredName()) > MaxStoredBytes {
 				t.Fatalf("found %+v, gone %v, want %+v", got, g.IsDropped(r.StoredName()), r)

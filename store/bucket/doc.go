@@ -7,8 +7,8 @@
 // down, is recognized as belonging to a dropped incarnation.
 //
 // If a drop and a declaration are concurrent, the drop wins, because records are ordered by
-// incarnation first. Next they are ordered by the stage and revision of their [Link], so every change
-// to a link also wins over a concurrent declaration.
+// incarnation first. Next they are ordered by the stage and revision of their [Link], so every
+// change to a link also wins over a concurrent declaration.
 //
 // # Requirements
 //

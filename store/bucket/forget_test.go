@@ -38,10 +38,12 @@ func (f *forgetting) change(i int) error {
 	if g.Find(name) != f.last[name] && (f.last[name] != Record{} || g.Find(name).Version != 0) {
 		return nil
 	}
+
 	r := g.Drop(name, writer(byte(i+1)))
 	if f.rand.IntN(4) == 0 {
 		r = g.Declare(name, Properties{}, writer(byte(i+1)))
 	}
+
 	next, err := g.With(r)
 	if errors.Is(err, ErrClosing) {
 		return nil
@@ -52,6 +54,7 @@ func (f *forgetting) change(i int) error {
 	if err != nil {
 		return err
 	}
+
 	f.last[name] = r
 	return f.set(i, next)
 }
@@ -62,10 +65,12 @@ func (f *forgetting) forget(i int) error {
 	for _, r := range f.members[i] {
 		due[r.Name] = f.rand.IntN(3) > 0
 	}
+
 	closed := f.members[i].Close(due, writer(byte(i+1)))
 	if err := errors.Join(CheckTransition(f.members[i], closed), f.set(i, closed)); err != nil {
 		return err
 	}
+
 	for _, j := range f.rand.Perm(len(f.members)) {
 		if err := f.others(i); err != nil {
 			return err
@@ -75,6 +80,7 @@ func (f *forgetting) forget(i int) error {
 			return err
 		}
 	}
+
 	before := f.members[i]
 	after := before.Purge(writer(byte(i+1)), closed.LastChange(), func(string) bool { return f.rand.IntN(4) == 0 })
 	for _, was := range before.Buckets() {
@@ -87,6 +93,7 @@ func (f *forgetting) forget(i int) error {
 			f.opened++
 		}
 	}
+
 	return errors.Join(CheckTransition(before, after), f.set(i, after))
 }
 
@@ -103,6 +110,7 @@ func (f *forgetting) others(but int) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -110,7 +118,13 @@ func (f *forgetting) others(but int) error {
 func TestPurge(t *testing.T) {
 	forgotten, opened := 0, 0
 	for seed := range uint64(300) {
-		f := &forgetting{rand: rand.New(rand.NewPCG(seed, 0)), members: make([]Registry, 3), late: []Registry{nil}, last: map[string]Record{}}
+		f := &forgetting{
+			rand:    rand.New(rand.NewPCG(seed, 0)),
+			members: make([]Registry, 3),
+			late:    []Registry{nil},
+			last:    map[string]Record{},
+		}
+
 		for range 20 {
 			err := f.others(-1)
 			if err == nil && f.rand.IntN(3) == 0 {
@@ -120,17 +134,21 @@ func TestPurge(t *testing.T) {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
 		}
+
 		var all Registry
 		for _, i := range f.rand.Perm(3) {
 			all = Merge(all, f.members[i])
 		}
+
 		var other Registry
 		for _, g := range slices.Backward(slices.Concat(f.late, f.members)) {
 			other = Merge(g, other)
 		}
+
 		if !reflect.DeepEqual(all, other) {
 			t.Fatalf("seed %d: in another order, and with all that was sent:\n%+v\n%+v", seed, all, other)
 		}
+
 		for name, want := range f.last {
 			got := all.Find(name)
 			got.ClosedBy = [16]byte{}
@@ -143,6 +161,7 @@ func TestPurge(t *testing.T) {
 		}
 		forgotten, opened = forgotten+f.forgotten, opened+f.opened
 	}
+
 	if forgotten < 300 || opened < 100 {
 		t.Errorf("%d buckets were purged and %d reopened", forgotten, opened)
 	}
@@ -153,25 +172,43 @@ func TestClosedBuckets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g, err = g.With(g.Drop("c", writer(1)))
 	if err != nil || g.Find("c").Incarnation != 2 {
 		t.Fatalf("%+v, %v", g, err)
 	}
+
 	g = g.Close(map[string]bool{"b": true}, writer(2))
 	if _, err := g.With(g.Drop("b", writer(1))); !errors.Is(err, ErrClosing) {
 		t.Errorf("dropped while closed: %v", err)
 	}
-	for stored, want := range map[string][2]bool{"b": {true, false}, "b~1": {true, false}, "c": {false, true}, "c~2": {}, "d": {}} {
+
+	for stored, want := range map[string][2]bool{
+		"b":   {true, false},
+		"b~1": {true, false},
+		"c":   {false, true},
+		"c~2": {},
+		"d":   {},
+	} {
 		if got := [2]bool{g.IsClosed(stored), g.IsDropped(stored)}; got != want {
 			t.Errorf("%s: closed, gone %v, want %v", stored, got, want)
 		}
 	}
+
 	g = g.Purge(writer(2), g.LastChange(), func(string) bool { return false })
-	for stored, want := range map[string]bool{"b": false, "b~1": true, "b~2": true, "b~3": false, "c": true, "c~2": false} {
+	for stored, want := range map[string]bool{
+		"b":   false,
+		"b~1": true,
+		"b~2": true,
+		"b~3": false,
+		"c":   true,
+		"c~2": false,
+	} {
 		if g.IsDropped(stored) != want || g.IsClosed(stored) {
 			t.Errorf("%s after that: gone %v, closed %v", stored, g.IsDropped(stored), g.IsClosed(stored))
 		}
 	}
+
 	if r := g.Drop("b", writer(1)); r.Incarnation != 3 || len(g.Buckets()) != 1 {
 		t.Errorf("dropped again as %+v in %+v", r, g)
 	}

@@ -20,13 +20,14 @@ const (
 	MaxPeerURLBytes, MaxPeerCABytes = 4 << 10, 16 << 10
 )
 
-// Link is one cluster's half of a link between two buckets in different clusters. The zero Link means
-// that the bucket's incarnation has never had one. It holds no secret. See docs/design/links.md.
+// Link is one cluster's half of a link between two buckets in different clusters. The zero Link
+// means that the bucket's incarnation has never had one. It holds no secret. See
+// docs/design/links.md.
 type Link struct {
 	// Number counts the links that the incarnation has had, including this one.
 	Number uint64
-	// ID is a random number that identifies this half. It is 0 once the link has been removed, and so
-	// are all of the following fields.
+	// ID is a random number that identifies this half. It is 0 once the link has been removed, and
+	// so are all of the following fields.
 	ID uint64
 	// Revision increases with each change to this half, such as a pause or a renewal.
 	Revision uint64
@@ -35,11 +36,11 @@ type Link struct {
 	// IsInviting is true while an invitation has been issued, but not accepted.
 	IsInviting bool
 	IsPaused   bool
-	// Shards is the number of parts into which the keys are divided for replication. It is 0 until the
-	// link is paired.
+	// Shards is the number of parts into which the keys are divided for replication. It is 0 until
+	// the link is paired.
 	Shards uint8
-	// Peer is zero until another cluster has accepted the first invitation. While Shards is 0, it only
-	// reserves the link for that cluster.
+	// Peer is zero until another cluster has accepted the first invitation. While Shards is 0, it
+	// only reserves the link for that cluster.
 	Peer Peer
 }
 
@@ -50,8 +51,8 @@ type Peer struct {
 	ID uint64
 	// Verifier is the SHA-256 hash of the credential that the other cluster presents.
 	Verifier [32]byte
-	// URLs holds the base URLs of the other cluster, separated by spaces. CAs holds the concatenated
-	// DER encodings of the certificates that its nodes are verified against.
+	// URLs holds the base URLs of the other cluster, separated by spaces. CAs holds the
+	// concatenated DER encodings of the certificates that its nodes are verified against.
 	URLs, CAs string
 }
 
@@ -94,14 +95,16 @@ func (r *Record) validateLink() error {
 		len(l.Peer.URLs) > MaxPeerURLBytes || len(l.Peer.CAs) > MaxPeerCABytes:
 		return fmt.Errorf("%w: bucket %s: the record of its link is inconsistent or too large", ErrInvalid, r.Name)
 	case l.Exists() && (r.Feed == 0 || r.Properties.Mode == datatype.Linearizable):
-		return fmt.Errorf("%w: bucket %s: a linked bucket must have a change feed, and must not be linearizable", ErrInvalid, r.Name)
+		return fmt.Errorf("%w: bucket %s: a linked bucket must have a change feed, and must not be linearizable",
+			ErrInvalid, r.Name)
 	}
+
 	return nil
 }
 
-// KeepingFeed returns p with the current retention of the change feed, if p would otherwise turn off a
-// feed that the bucket's link needs. An application can then keep declaring the bucket as it did before
-// the link was added.
+// KeepingFeed returns p with the current retention of the change feed, if p would otherwise turn
+// off a feed that the bucket's link needs. An application can then keep declaring the bucket as it
+// did before the link was added.
 func (r Record) KeepingFeed(p Properties) Properties {
 	if r.Link.Exists() && p.Changes == 0 {
 		p.Changes = r.Properties.Changes
@@ -121,6 +124,7 @@ func (g Registry) LinkDigest() uint64 {
 			}
 		}
 	}
+
 	if b == nil {
 		return 0
 	}
@@ -149,6 +153,7 @@ func (l *Link) append(dst []byte) []byte {
 	if l.Nonce != [16]byte{} {
 		dst = protofield.AppendText(dst, linkNonce, string(l.Nonce[:]))
 	}
+
 	dst = protofield.AppendNumber(dst, linkInviting, protowire.EncodeBool(l.IsInviting))
 	dst = protofield.AppendNumber(dst, linkPaused, protowire.EncodeBool(l.IsPaused))
 	dst = protofield.AppendNumber(dst, linkShards, uint64(l.Shards))
@@ -159,6 +164,7 @@ func (l *Link) append(dst []byte) []byte {
 		dst = protofield.AppendText(dst, linkPeerURLs, p.URLs)
 		dst = protofield.AppendText(dst, linkPeerCAs, p.CAs)
 	}
+
 	return protofield.AppendNumber(dst, linkRevision, l.Revision)
 }
 
@@ -191,7 +197,9 @@ func (l *Link) decode(b []byte) error {
 		case linkPeerCAs:
 			l.Peer.CAs = string(f.Bytes)
 		}
+
 		return nil
 	})
+
 	return err
 }

@@ -24,8 +24,22 @@ func withLink(t *testing.T, g Registry, l Link, writer byte) Registry {
 
 var (
 	waitingLink = Link{Number: 1, ID: 7, Nonce: [16]byte{1}, IsInviting: true}
-	pairedLink  = Link{Number: 1, ID: 7, Revision: 2, Nonce: [16]byte{1}, IsInviting: true, IsPaused: true, Shards: 3,
-		Peer: Peer{Cluster: [16]byte{2}, ID: 8, Verifier: [32]byte{3}, URLs: "http://a http://b", CAs: "\x30\x00"}}
+	pairedLink  = Link{
+		Number:     1,
+		ID:         7,
+		Revision:   2,
+		Nonce:      [16]byte{1},
+		IsInviting: true,
+		IsPaused:   true,
+		Shards:     3,
+		Peer: Peer{
+			Cluster:  [16]byte{2},
+			ID:       8,
+			Verifier: [32]byte{3},
+			URLs:     "http://a http://b",
+			CAs:      "\x30\x00",
+		},
+	}
 )
 
 func TestLinkChangesWinOverConcurrentDeclarations(t *testing.T) {
@@ -36,6 +50,7 @@ func TestLinkChangesWinOverConcurrentDeclarations(t *testing.T) {
 		for range 3 { // The declarations have both the greater version and the greater writer.
 			declared = withLink(t, declared, g.Find("b").Link, 9)
 		}
+
 		g = withLink(t, g, l, 1)
 		if Merge(g, declared).Find("b").Link != l || Merge(declared, g).Find("b").Link != l {
 			t.Errorf("a concurrent declaration has undone the link %+v", l)
@@ -56,6 +71,7 @@ func TestDeclarationsKeepALinkWorking(t *testing.T) {
 	if r.Link != pairedLink || r.Feed != g.Find("b").Feed || r.Validate() != nil {
 		t.Errorf("a declaration without a change feed gave %+v", r)
 	}
+
 	if _, err := g.With(g.Declare("b", Properties{Mode: datatype.LWW}, [16]byte{})); !errors.Is(err, ErrInvalid) {
 		t.Errorf("changing the mode: got the error %v", err)
 	}
@@ -70,6 +86,7 @@ func TestFeedRestartSurvivesConcurrentChanges(t *testing.T) {
 	resumed := pairedLink
 	resumed.IsPaused = false
 	resumed.Revision = pairedLink.Revision + 1
+
 	for name, changed := range map[string]Registry{
 		"resume":      withLink(t, base, resumed, 1),
 		"removal":     withLink(t, base, pairedLink.Removed(), 1),
@@ -89,6 +106,7 @@ func TestMergeLawsWithFeedRestarts(t *testing.T) {
 		var members [3]Registry
 		history := []Registry{nil}
 		pick := func() Registry { return history[r.IntN(len(history))] }
+
 		for range 40 {
 			i := r.IntN(len(members))
 			g := members[i]
@@ -112,15 +130,20 @@ func TestMergeLawsWithFeedRestarts(t *testing.T) {
 				g = g.Purge(self, max(last, g.LastChange()), func(string) bool { return false })
 				members = [3]Registry{g, g, g}
 			}
+
 			members[i] = g
 			history = append(history, g)
 			decoded, err := Decode(g.Append(nil))
 			if err != nil || !slices.Equal(decoded, g) || g.Find("b").Feed > g.LastChange() {
 				t.Fatalf("seed %d: %+v was decoded as %+v with the error %v", seed, g, decoded, err)
 			}
+
 			a, b := pick(), pick()
 			ab := Merge(a, b)
-			if !slices.Equal(ab, Merge(b, a)) || !slices.Equal(ab, Merge(ab, a)) || !slices.Equal(Merge(g, g), g) || !slices.Equal(Merge(ab, g), Merge(a, Merge(b, g))) {
+			if !slices.Equal(ab, Merge(b, a)) ||
+				!slices.Equal(ab, Merge(ab, a)) ||
+				!slices.Equal(Merge(g, g), g) ||
+				!slices.Equal(Merge(ab, g), Merge(a, Merge(b, g))) {
 				t.Fatalf("seed %d: the result depends on the order of merging\n%+v\n%+v\n%+v", seed, a, b, g)
 			}
 		}

@@ -14,7 +14,8 @@ func numbered(n int) string { return fmt.Sprintf("b%06d", n) }
 func TestValidName(t *testing.T) {
 	for name, want := range map[string]bool{
 		"": false, "b": true, "AZaz09._-": true, ".": true, strings.Repeat("n", MaxNameBytes): true,
-		strings.Repeat("n", MaxNameBytes+1): false, "a~b": false, "a/b": false, "a b": false, "a\x00": false, "ä": false, "[": false, "`": false, "{": false, "@": false, ":": false,
+		strings.Repeat("n", MaxNameBytes+1): false, "a~b": false, "a/b": false, "a b": false,
+		"a\x00": false, "ä": false, "[": false, "`": false, "{": false, "@": false, ":": false,
 	} {
 		if got := ValidName(name); got != want {
 			t.Errorf("ValidName(%q) = %v", name, got)
@@ -42,7 +43,8 @@ func TestStoredName(t *testing.T) {
 
 func TestParseStoredNameRejectsInvalidNames(t *testing.T) {
 	for _, stored := range []string{
-		"", "~", "~1", "b~", "b~0", "b~01", "b~+1", "b~-1", "b~1~1", "b~A", "b~ 1", "b~1_0", "b~3w5e11264sgsg", "a b", "a b~1",
+		"", "~", "~1", "b~", "b~0", "b~01", "b~+1", "b~-1", "b~1~1", "b~A",
+		"b~ 1", "b~1_0", "b~3w5e11264sgsg", "a b", "a b~1",
 		strings.Repeat("n", MaxNameBytes+1) + "~1",
 	} {
 		if name, n, ok := ParseStoredName(stored); ok {
@@ -57,6 +59,7 @@ func TestStoredNameRoundTrip(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
+
 	draw := func(letters string, most int) string {
 		b := make([]byte, r.IntN(most+1))
 		for i := range b {
@@ -64,22 +67,26 @@ func TestStoredNameRoundTrip(t *testing.T) {
 		}
 		return string(b)
 	}
+
 	taken := 0
 	for range 20000 {
 		name, incarnation := "b"+draw("aZ09._-", 5), r.Uint64()>>r.IntN(64)
 		if n, i, ok := ParseStoredName(StoredName(name, incarnation)); !ok || n != name || i != incarnation {
 			t.Fatalf("Split(Stored(%q, %d)) = %q, %d, %v", name, incarnation, n, i, ok)
 		}
+
 		stored := draw("bA01~ ", 6)
 		n, i, ok := ParseStoredName(stored)
 		if !ok {
 			continue
 		}
+
 		taken++
 		if back := StoredName(n, i); back != stored {
 			t.Fatalf("%q is split to %q, %d, which is stored as %q", stored, n, i, back)
 		}
 	}
+
 	if taken < 1000 {
 		t.Errorf("only %d of 20000 names were valid stored names", taken)
 	}

@@ -54,10 +54,11 @@ type Properties struct {
 	MaxValueBytes uint64
 	// Sloppy is the default for requests that do not specify whether to use a sloppy quorum.
 	Sloppy SloppySetting
-	// Changes is how long the bucket's change feed keeps its journal. Zero means that the bucket has
-	// no feed.
+	// Changes is how long the bucket's change feed keeps its journal. Zero means that the bucket
+	// has no feed.
 	Changes time.Duration
-	// MultiBatch allows a Redis transaction over several keys, which is then atomic only for each key.
+	// MultiBatch allows a Redis transaction over several keys, which is then atomic only for each
+	// key.
 	MultiBatch bool
 }
 
@@ -77,7 +78,8 @@ func (p Properties) Validate() error {
 	switch {
 	case p.Mode.Validate() != nil:
 		return fmt.Errorf("%w: conflicts %s: unknown mode", ErrInvalid, p.Mode)
-	case p.Level != "" && p.Level != "one" && p.Level != "two" && p.Level != "three" && p.Level != "quorum" && p.Level != "all":
+	case p.Level != "" && p.Level != "one" && p.Level != "two" &&
+		p.Level != "three" && p.Level != "quorum" && p.Level != "all":
 		return fmt.Errorf("%w: consistency %q: must be one, two, three, quorum or all", ErrInvalid, p.Level)
 	case p.R > MaxReplicas || p.W > MaxReplicas:
 		return fmt.Errorf("%w: r %d, w %d: each must be at most %d", ErrInvalid, p.R, p.W, MaxReplicas)
@@ -86,12 +88,14 @@ func (p Properties) Validate() error {
 	case p.TTL != 0 && (p.TTL < MinTTL || p.TTL > MaxTTL):
 		return fmt.Errorf("%w: ttl %v: must be from %v to %v, or 0 for no expiry", ErrInvalid, p.TTL, MinTTL, MaxTTL)
 	case p.Changes != 0 && (p.Changes < MinChanges || p.Changes > MaxChanges):
-		return fmt.Errorf("%w: changes %v: must be from %v to %v, or 0 for no change feed", ErrInvalid, p.Changes, MinChanges, MaxChanges)
+		return fmt.Errorf("%w: changes %v: must be from %v to %v, or 0 for no change feed",
+			ErrInvalid, p.Changes, MinChanges, MaxChanges)
 	case p.MaxSiblings > MaxSiblings:
 		return fmt.Errorf("%w: max_siblings %d: must be at most %d", ErrInvalid, p.MaxSiblings, MaxSiblings)
 	case p.MaxValueBytes > MaxValueBytes:
 		return fmt.Errorf("%w: max_value_bytes %d: must be at most %d", ErrInvalid, p.MaxValueBytes, MaxValueBytes)
 	}
+
 	return nil
 }
 
@@ -117,6 +121,7 @@ func ValidName(name string) bool {
 			return false
 		}
 	}
+
 	return name != "" && len(name) <= MaxNameBytes
 }
 

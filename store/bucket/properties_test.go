@@ -15,7 +15,13 @@ func TestPropertiesValidate(t *testing.T) {
 		says string // empty if the properties are valid
 	}{
 		{Properties{}, ""},
-		{Properties{datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL, MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true}, ""},
+		{
+			Properties{
+				datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL,
+				MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true,
+			},
+			"",
+		},
 		{Properties{Changes: MinChanges - 1}, "changes"},
 		{Properties{Changes: MaxChanges + 1}, "changes"},
 		{Properties{Level: "one", TTL: MinTTL}, ""},
@@ -33,7 +39,8 @@ func TestPropertiesValidate(t *testing.T) {
 		{Properties{MaxValueBytes: MaxValueBytes + 1}, "max_value_bytes 1073741825: must be at most 1073741824"},
 	} {
 		err := tc.p.Validate()
-		if tc.says == "" && err != nil || tc.says != "" && (!errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), tc.says)) {
+		if tc.says == "" && err != nil ||
+			tc.says != "" && (!errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), tc.says)) {
 			t.Errorf("%+v: %v, want %q", tc.p, err, tc.says)
 		}
 	}

@@ -33,8 +33,8 @@ type Record struct {
 	// Objects of earlier incarnations are treated as deleted.
 	Incarnation uint64
 	// Era is the registry's purge watermark at the time this incarnation was first declared. Once a
-	// drop has been purged, the name starts over at incarnation 0. Era then tells the new bucket from
-	// the dropped one, whose backups may still exist.
+	// drop has been purged, the name starts over at incarnation 0. Era then tells the new bucket
+	// from the dropped one, whose backups may still exist.
 	Era uint64
 	// Declared is true if the bucket's properties were set explicitly. Otherwise the bucket uses
 	// the defaults.
@@ -45,11 +45,12 @@ type Record struct {
 	Version    uint64
 	Writer     [16]byte
 	Properties Properties
-	// Feed identifies the bucket's change feed, and is 0 if it has none. It is the Version at which the
-	// feed last started. A cursor is valid only for the feed that issued it.
+	// Feed identifies the bucket's change feed, and is 0 if it has none. It is the Version at which
+	// the feed last started. A cursor is valid only for the feed that issued it.
 	Feed uint64
-	// FeedRestart is the Version at which [Registry.RestartFeeds] last restarted this incarnation's feed. It
-	// is merged separately from the other fields, so that a concurrent change cannot bring back the old feed.
+	// FeedRestart is the Version at which [Registry.RestartFeeds] last restarted this incarnation's
+	// feed. It is merged separately from the other fields, so that a concurrent change cannot bring
+	// back the old feed.
 	FeedRestart uint64
 	// ClosedBy is the ID of the member that is purging this dropped bucket's record, or zero if no
 	// purge is in progress. A closed bucket accepts no writes.
@@ -71,11 +72,14 @@ func (r Record) Validate() error {
 		return nil
 	}
 	if !ValidName(r.Name) {
-		return fmt.Errorf("%w: name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -", ErrInvalid, r.Name, MaxNameBytes)
+		return fmt.Errorf("%w: name %q: must be 1 to %d characters from A-Z a-z 0-9 . _ -",
+			ErrInvalid, r.Name, MaxNameBytes)
 	}
+
 	switch {
 	case r.Incarnation > MaxCount || r.Version > MaxCount:
-		return fmt.Errorf("%w: bucket %s: incarnation %d, version %d: each must be at most %d", ErrInvalid, r.Name, r.Incarnation, r.Version, uint64(MaxCount))
+		return fmt.Errorf("%w: bucket %s: incarnation %d, version %d: each must be at most %d",
+			ErrInvalid, r.Name, r.Incarnation, r.Version, uint64(MaxCount))
 	case r.Version == 0:
 		return fmt.Errorf("%w: bucket %s: version must not be 0", ErrInvalid, r.Name)
 	case !r.Declared && r.Incarnation == 0:
@@ -83,14 +87,18 @@ func (r Record) Validate() error {
 	case !r.Declared && r.Properties != Properties{}:
 		return fmt.Errorf("%w: bucket %s: record has properties but is not declared", ErrInvalid, r.Name)
 	case (r.Feed == 0) != (r.Properties.Changes == 0):
-		return fmt.Errorf("%w: bucket %s: record must have a feed ID if and only if it has the property changes", ErrInvalid, r.Name)
+		return fmt.Errorf("%w: bucket %s: record must have a feed ID if and only if it has the property changes",
+			ErrInvalid, r.Name)
 	case r.FeedRestart > MaxCount || r.Feed != 0 && r.Feed < r.FeedRestart:
-		return fmt.Errorf("%w: bucket %s: feed %d is inconsistent with a restart at version %d", ErrInvalid, r.Name, r.Feed, r.FeedRestart)
+		return fmt.Errorf("%w: bucket %s: feed %d is inconsistent with a restart at version %d",
+			ErrInvalid, r.Name, r.Feed, r.FeedRestart)
 	case r.isClosed() && r.Declared:
 		return fmt.Errorf("%w: bucket %s: record is both declared and closed for purging", ErrInvalid, r.Name)
 	case len(r.extra) > MaxExtraBytes:
-		return fmt.Errorf("%w: bucket %s: %d bytes of unknown fields exceed the limit of %d", ErrInvalid, r.Name, len(r.extra), MaxExtraBytes)
+		return fmt.Errorf("%w: bucket %s: %d bytes of unknown fields exceed the limit of %d",
+			ErrInvalid, r.Name, len(r.extra), MaxExtraBytes)
 	}
+
 	return cmp.Or(r.Properties.Validate(), r.validateLink())
 }
 
@@ -103,17 +111,21 @@ func (r Record) compare(o Record) int {
 	if order != 0 || r == o {
 		return order
 	}
-	// A merge may raise Feed and FeedRestart, so they must not decide which record supplies the other fields.
+
+	// A merge may raise Feed and FeedRestart, so they must not decide which record supplies the
+	// other fields.
 	feedOrder := cmp.Or(cmp.Compare(r.Feed, o.Feed), cmp.Compare(r.FeedRestart, o.FeedRestart))
 	r.Feed, r.FeedRestart, o.Feed, o.FeedRestart = 0, 0, 0, 0
 	return cmp.Or(bytes.Compare(r.append(nil), o.append(nil)), feedOrder)
 }
 
 // compareVersions is like compare, but considers only the incarnation, the link, the version and
-// ClosedBy. It suffices to order successive changes by one writer. The link precedes the version, so
-// that a concurrent declaration cannot undo a change to the link, such as the renewal of a credential.
+// ClosedBy. It suffices to order successive changes by one writer. The link precedes the version,
+// so that a concurrent declaration cannot undo a change to the link, such as the renewal of a
+// credential.
 func (r Record) compareVersions(o Record) int {
-	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compare(&o.Link), cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
+	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compare(&o.Link),
+		cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
 }
 
 // Registry holds a cluster's bucket records, sorted by name and without duplicates. It is immutable
@@ -138,6 +150,7 @@ func (g Registry) IsDropped(stored string) bool {
 	if len(g) == 0 {
 		return false
 	}
+
 	name, incarnation, ok := ParseStoredName(stored)
 	i, known := g.index(name)
 	switch {
@@ -160,9 +173,9 @@ func (g Registry) Linearizable() (stored []string) {
 	return stored
 }
 
-// With returns g with r merged in. It returns an error wrapping [ErrInvalid] if r is invalid,
-// or changes the mode of a linked bucket, [ErrFull] if the registry would grow beyond [MaxRecords], or [ErrClosing] if the bucket is being
-// purged.
+// With returns g with r merged in. It returns an error wrapping [ErrInvalid] if r is invalid, or
+// changes the mode of a linked bucket, [ErrFull] if the registry would grow beyond [MaxRecords], or
+// [ErrClosing] if the bucket is being purged.
 func (g Registry) With(r Record) (Registry, error) {
 	if err := r.Validate(); err != nil {
 		return g, err
@@ -171,8 +184,10 @@ func (g Registry) With(r Record) (Registry, error) {
 		return g, fmt.Errorf("%w: %s", ErrClosing, r.Name)
 	}
 	if old := g.Find(r.Name); old.Link.Exists() && r.Declared && r.Properties.Mode != old.Properties.Mode {
-		return g, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep conflicts=%s", ErrInvalid, r.Name, old.Properties.Mode)
+		return g, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep conflicts=%s",
+			ErrInvalid, r.Name, old.Properties.Mode)
 	}
+
 	merged := Merge(g, Registry{r})
 	if err := g.checkGrowth(merged); err != nil {
 		return g, err
@@ -184,7 +199,8 @@ func (g Registry) With(r Record) (Registry, error) {
 // exceeds the limit because of a merge can still be changed, but cannot grow.
 func (g Registry) checkGrowth(next Registry) error {
 	if len(next) > MaxRecords && len(next) > len(g) {
-		return fmt.Errorf("%w: limit of %d buckets reached, including dropped buckets", ErrFull, max(len(g), MaxRecords))
+		return fmt.Errorf("%w: limit of %d buckets reached, including dropped buckets",
+			ErrFull, max(len(g), MaxRecords))
 	}
 	return nil
 }
@@ -195,14 +211,17 @@ func (g Registry) Validate() error {
 	if len(g) > MaxMerged {
 		return fmt.Errorf("%w: %d records exceed the limit of %d", ErrInvalid, len(g), MaxMerged)
 	}
+
 	for i, r := range g {
 		if err := r.Validate(); err != nil {
 			return err
 		}
 		if i > 0 && g[i-1].Name >= r.Name {
-			return fmt.Errorf("%w: bucket %s follows %s: records must be sorted and unique", ErrInvalid, r.Name, g[i-1].Name)
+			return fmt.Errorf("%w: bucket %s follows %s: records must be sorted and unique",
+				ErrInvalid, r.Name, g[i-1].Name)
 		}
 	}
+
 	return nil
 }
 
@@ -216,6 +235,7 @@ func CheckTransition(from, to Registry) error {
 	if err := from.checkGrowth(to); err != nil {
 		return err
 	}
+
 	for _, before := range from {
 		after := to.Find(before.Name)
 		if after.Version == 0 && before.isClosed() && before.changeNumber() <= to.purgeWatermark() {
@@ -226,6 +246,7 @@ func CheckTransition(from, to Registry) error {
 				ErrInvalid, before.Name, before.Incarnation, before.Version, after.Incarnation, after.Version)
 		}
 	}
+
 	return nil
 }
 
@@ -236,6 +257,7 @@ func Merge(a, b Registry) Registry {
 	if len(a) == 0 && len(b) == 0 {
 		return nil
 	}
+
 	merged := make(Registry, 0, max(len(a), len(b)))
 	purgedByA, purgedByB := a.purgeWatermark(), b.purgeWatermark()
 	for len(a) > 0 || len(b) > 0 {
@@ -248,6 +270,7 @@ func Merge(a, b Registry) Registry {
 		default:
 			c = strings.Compare(a[0].Name, b[0].Name)
 		}
+
 		switch {
 		case c < 0:
 			if a[0].changeNumber() > purgedByB {
@@ -265,10 +288,12 @@ func Merge(a, b Registry) Registry {
 			b = b[1:]
 		}
 	}
+
 	return merged
 }
 
-// mergeRecords merges two records of the same bucket, given the purge watermarks of their registries.
+// mergeRecords merges two records of the same bucket, given the purge watermarks of their
+// registries.
 func mergeRecords(a, b Record, purgedByA, purgedByB uint64) Record {
 	if b.compare(a) > 0 {
 		a, b, purgedByA, purgedByB = b, a, purgedByB, purgedByA
@@ -276,20 +301,34 @@ func mergeRecords(a, b Record, purgedByA, purgedByB uint64) Record {
 	if a.Name != "" && a.changeNumber() <= purgedByB && !a.sameChange(b) {
 		return b // The registry of b purged the bucket and then recreated it.
 	}
-	// A restart at or below the watermark is either part of a already, or belongs to a purged bucket.
+
+	// A restart at or below the watermark is either part of a already, or belongs to a purged
+	// bucket.
 	if a.Incarnation == b.Incarnation && b.FeedRestart > max(a.FeedRestart, purgedByA) {
 		a.FeedRestart = b.FeedRestart
 		if a.Feed != 0 {
 			a.Feed = max(a.Feed, a.FeedRestart)
 		}
 	}
+
 	return a
 }
 
 // Declare returns the record that results when writer sets the bucket's properties to p.
 func (r Record) Declare(p Properties, writer [16]byte) Record {
 	p = r.KeepingFeed(p)
-	next := Record{Name: r.Name, Incarnation: r.Incarnation, Era: r.Era, Declared: true, Version: r.Version + 1, Writer: writer, Properties: p, FeedRestart: r.FeedRestart, Link: r.Link, extra: r.extra}
+	next := Record{
+		Name:        r.Name,
+		Incarnation: r.Incarnation,
+		Era:         r.Era,
+		Declared:    true,
+		Version:     r.Version + 1,
+		Writer:      writer,
+		Properties:  p,
+		FeedRestart: r.FeedRestart,
+		Link:        r.Link,
+		extra:       r.extra,
+	}
 	switch {
 	case p.Changes == 0:
 	case r.Feed == 0 || p.Mode != r.Properties.Mode: // Another mode can change the value of every key.
@@ -297,6 +336,7 @@ func (r Record) Declare(p Properties, writer [16]byte) Record {
 	default:
 		next.Feed = r.Feed
 	}
+
 	return next
 }
 
@@ -356,9 +396,9 @@ func (r Record) sameChange(o Record) bool {
 	return r == o
 }
 
-// LastChange returns the highest change number in the registry. A merge can lower the result, because a drop or
-// a change to a link wins against a concurrent declaration with a higher number. The cluster map remembers such
-// numbers; see state.Map.LastBucketChange.
+// LastChange returns the highest change number in the registry. A merge can lower the result,
+// because a drop or a change to a link wins against a concurrent declaration with a higher number.
+// The cluster map remembers such numbers; see state.Map.LastBucketChange.
 func (g Registry) LastChange() (last uint64) {
 	for i := range g {
 		last = max(last, g[i].changeNumber())
@@ -366,10 +406,11 @@ func (g Registry) LastChange() (last uint64) {
 	return last
 }
 
-// Renumber returns next, the result of a local change to g, with the versions of the changed records raised
-// above used, the highest number of any earlier change. A feed that the change starts or restarts gets the new
-// version as its ID. Drops and the purge watermark are not renumbered, because their numbers are incarnations,
-// which the other members have already received. Closing a bucket does not count as a change.
+// Renumber returns next, the result of a local change to g, with the versions of the changed
+// records raised above used, the highest number of any earlier change. A feed that the change
+// starts or restarts gets the new version as its ID. Drops and the purge watermark are not
+// renumbered, because their numbers are incarnations, which the other members have already
+// received. Closing a bucket does not count as a change.
 func (g Registry) Renumber(next Registry, used uint64) Registry {
 	next = slices.Clone(next)
 	for i := range next {
@@ -387,6 +428,7 @@ func (g Registry) Renumber(next Registry, used uint64) Registry {
 		}
 		r.Version = used + 1
 	}
+
 	return next
 }
 
@@ -401,6 +443,7 @@ func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
 	if !r.Declared {
 		r.Era = g.purgeWatermark()
 	}
+
 	r.Version = g.LastChange()
 	return r.Declare(p, writer)
 }
@@ -412,8 +455,8 @@ func (g Registry) Drop(name string, writer [16]byte) Record {
 	return r.Drop(writer)
 }
 
-// RestartFeeds returns a registry in which writer has restarted the change feeds of all buckets, so that
-// their readers must start over.
+// RestartFeeds returns a registry in which writer has restarted the change feeds of all buckets, so
+// that their readers must start over.
 func (g Registry) RestartFeeds(writer [16]byte) Registry {
 	g = slices.Clone(g)
 	next := g.LastChange() + 1
@@ -425,6 +468,7 @@ func (g Registry) RestartFeeds(writer [16]byte) Registry {
 			r.Writer = writer
 		}
 	}
+
 	return g
 }
 
@@ -466,6 +510,7 @@ func (g Registry) Purge(by [16]byte, last uint64, hasData func(name string) bool
 			next = append(next, r)
 		}
 	}
+
 	if len(next) == len(g.Buckets())+1 { // nothing was purged
 		next = slices.Clone(g)
 	}
@@ -484,5 +529,6 @@ func (g Registry) Reopen(by, writer [16]byte) Registry {
 			r.Writer = writer
 		}
 	}
+
 	return g
 }

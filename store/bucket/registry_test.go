@@ -16,19 +16,31 @@ func writer(n byte) [16]byte { return [16]byte{15: n} }
 
 // randomRecord draws from few values, so that different records often have the same version.
 func randomRecord(r *rand.Rand, name string) Record {
-	rec := Record{Name: name, Incarnation: uint64(r.IntN(3)), Version: 1 + uint64(r.IntN(3)), Writer: writer(byte(r.IntN(2)))}
+	rec := Record{
+		Name:        name,
+		Incarnation: uint64(r.IntN(3)),
+		Version:     1 + uint64(r.IntN(3)),
+		Writer:      writer(byte(r.IntN(2))),
+	}
+
 	rec.Declared = rec.Incarnation == 0 || r.IntN(2) == 0
 	if rec.Declared {
 		rec.Properties = randomProperties(r)
 	}
+
 	rec.extra = []string{"", "\xf2\x01\x03new"}[r.IntN(2)]
 	return rec
 }
 
 func randomProperties(r *rand.Rand) Properties {
 	return Properties{
-		Mode: randomMode(r), Level: []string{"", "one", "all"}[r.IntN(3)], R: uint32(r.IntN(2)), W: uint32(r.IntN(2)),
-		TTL: []time.Duration{0, MinTTL, MaxTTL}[r.IntN(3)], MaxSiblings: uint32(r.IntN(2) * MaxSiblings), MaxValueBytes: uint64(r.IntN(2) * MaxValueBytes),
+		Mode:          randomMode(r),
+		Level:         []string{"", "one", "all"}[r.IntN(3)],
+		R:             uint32(r.IntN(2)),
+		W:             uint32(r.IntN(2)),
+		TTL:           []time.Duration{0, MinTTL, MaxTTL}[r.IntN(3)],
+		MaxSiblings:   uint32(r.IntN(2) * MaxSiblings),
+		MaxValueBytes: uint64(r.IntN(2) * MaxValueBytes),
 	}
 }
 
@@ -45,12 +57,14 @@ func TestMergeLaws(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
+
 	same := func(what string, a, b Registry) {
 		t.Helper()
 		if !reflect.DeepEqual(a, b) {
 			t.Fatalf("%s:\n%+v\n%+v", what, a, b)
 		}
 	}
+
 	for range 2000 {
 		a, b, c := randomRegistry(r), randomRegistry(r), randomRegistry(r)
 		ab := Merge(a, b)
@@ -70,6 +84,7 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 	seed := rand.Uint64()
 	r := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
+
 	for range 100 {
 		var nodes [3]Registry
 		var heard [3][]Record
@@ -87,6 +102,7 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 				} else {
 					rec = rec.Declare(randomProperties(r), writer(byte(n)))
 				}
+
 				next, err := before.With(rec)
 				if err != nil {
 					t.Fatal(err)
@@ -96,9 +112,11 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 				}
 				nodes[n], heard[n] = next, append(heard[n], rec)
 			}
+
 			checkHeard(t, nodes[n], heard[n])
 			checkForward(t, before, nodes[n])
 		}
+
 		all := Merge(nodes[0], Merge(nodes[1], nodes[2]))
 		checkHeard(t, all, slices.Concat(heard[:]...))
 	}
@@ -120,9 +138,11 @@ func checkHeard(t *testing.T, g Registry, heard []Record) {
 				want = rec
 			}
 		}
+
 		if got := g.Find(name); got != want {
 			t.Fatalf("%+v, want %+v of %+v", got, want, heard)
 		}
+
 		for i := range want.Incarnation + 2 {
 			if gone := g.IsDropped(StoredName(name, i)); gone != (i < want.Incarnation) {
 				t.Fatalf("incarnation %d of %d is gone: %v", i, want.Incarnation, gone)
@@ -145,11 +165,13 @@ func checkForward(t *testing.T, before, after Registry) {
 // A drop wins over a concurrent declaration, and two drops of one incarnation count as one.
 func TestDropWinsOverConcurrentDeclare(t *testing.T) {
 	was := Record{Name: "b"}.Declare(Properties{Mode: datatype.LWW}, writer(1))
-	declared := was.Declare(Properties{Mode: datatype.Max}, writer(9)).Declare(Properties{Mode: datatype.Min}, writer(9))
+	declared := was.Declare(Properties{Mode: datatype.Max}, writer(9)).
+		Declare(Properties{Mode: datatype.Min}, writer(9))
 	dropped := was.Drop(writer(1))
 	if got := Merge(Registry{declared}, Registry{dropped}); got[0] != dropped {
 		t.Errorf("got %+v", got)
 	}
+
 	again := was.Drop(writer(2))
 	got := Merge(Registry{dropped}, Registry{again})[0]
 	if got != again || got.Incarnation != 1 || got.Declared || got.Properties != (Properties{}) {
@@ -165,11 +187,13 @@ func TestEraChangesOnlyAcrossAPurgedDrop(t *testing.T) {
 		g = g.Close(map[string]bool{name: true}, writer(1))
 		g = g.Purge(writer(1), g.LastChange(), func(string) bool { return false })
 	}
+
 	first := change(g.Declare("b", Properties{}, writer(1)))
 	dropAndPurge("other")
 	if changed := change(g.Declare("b", Properties{R: 1}, writer(1))); changed.Era != first.Era {
 		t.Errorf("new properties changed the era from %d to %d", first.Era, changed.Era)
 	}
+
 	dropAndPurge("b")
 	second := change(g.Declare("b", Properties{}, writer(1)))
 	if second.StoredName() != first.StoredName() || second.Era == first.Era {
@@ -183,13 +207,15 @@ func TestEraChangesOnlyAcrossAPurgedDrop(t *testing.T) {
 func TestIsDropped(t *testing.T) {
 	g := Registry{Record{Name: "b"}.Drop(writer(1)).Drop(writer(1)), Record{Name: "c"}.Declare(Properties{}, writer(1))}
 	for stored, want := range map[string]bool{
-		"b": true, "b~1": true, "b~2": false, "b~3": false, "c": false, "c~1": false, "unknown": false, "unknown~1": false,
+		"b": true, "b~1": true, "b~2": false, "b~3": false, "c": false,
+		"c~1": false, "unknown": false, "unknown~1": false,
 		"b~": false, "b~01": false, "": false,
 	} {
 		if got := g.IsDropped(stored); got != want {
 			t.Errorf("%q: %v", stored, got)
 		}
 	}
+
 	if Registry(nil).IsDropped("b") {
 		t.Error("a bucket is gone although nothing was dropped")
 	}
@@ -204,7 +230,11 @@ func TestWith(t *testing.T) {
 	if same, err := g.With(Record{Name: "b", Version: 1, Declared: true}); err != nil || !reflect.DeepEqual(same, g) {
 		t.Errorf("a record that is not newer: %+v, %v", same, err)
 	}
-	for _, bad := range []Record{{Name: "a~1", Version: 1, Declared: true}, b.Declare(Properties{R: MaxReplicas + 1}, writer(1))} {
+
+	for _, bad := range []Record{
+		{Name: "a~1", Version: 1, Declared: true},
+		b.Declare(Properties{R: MaxReplicas + 1}, writer(1)),
+	} {
 		if same, err := g.With(bad); !errors.Is(err, ErrInvalid) || !reflect.DeepEqual(same, g) {
 			t.Errorf("%+v: %+v, %v", bad, same, err)
 		}
@@ -220,17 +250,21 @@ func TestRegistryGrowthIsLimited(t *testing.T) {
 		}
 		return g
 	}
+
 	g, err := some(0, MaxRecords-1).With(some(MaxRecords, 1)[0])
 	if err != nil || len(g) != MaxRecords {
 		t.Fatalf("%d records, %v", len(g), err)
 	}
+
 	one := some(2*MaxRecords, 1)[0]
 	if full, err := g.With(one); !errors.Is(err, ErrInvalid) || len(full) != MaxRecords {
 		t.Errorf("%d records, %v", len(full), err)
 	}
-	if err := CheckTransition(g, Merge(g, Registry{one})); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "4096 buckets") {
+	if err := CheckTransition(g, Merge(g, Registry{one})); !errors.Is(err, ErrInvalid) ||
+		!strings.Contains(err.Error(), "4096 buckets") {
 		t.Errorf("a step beyond the bound: %v", err)
 	}
+
 	merged := Merge(g, some(5*MaxRecords, 10))
 	changed, err := merged.With(merged[3].Drop(writer(2)))
 	if err != nil || len(changed) != MaxRecords+10 || changed[3].Incarnation != 1 {
@@ -270,6 +304,7 @@ func TestCheckTransition(t *testing.T) {
 			t.Errorf("%s: %v", tc.what, err)
 		}
 	}
+
 	err := CheckTransition(Registry{a.Drop(writer(1))}, Registry{a.Declare(Properties{}, writer(1))})
 	if !errors.Is(err, ErrInvalid) {
 		t.Errorf("an older incarnation: %v", err)

@@ -44,18 +44,21 @@ func (s *share) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, s.first)
 	dst = binary.AppendUvarint(dst, uint64(len(s.recent)))
 	beforeMS := int64(0)
+
 	for _, inc := range s.recent {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(inc.op))
 		dst = binary.AppendVarint(dst, inc.delta)
 		dst = binary.AppendVarint(dst, inc.atMS-beforeMS) // Any overflow is reversed by the decoder.
 		beforeMS = inc.atMS
 	}
+
 	return dst
 }
 
 // size returns an upper bound on the length of the encoding.
 func (t tally) size() int {
-	return len(tallyFormat) + binary.MaxVarintLen64 + len(t)*(8+7*binary.MaxVarintLen64) + t.numTracked()*(8+2*binary.MaxVarintLen64)
+	return len(tallyFormat) + binary.MaxVarintLen64 +
+		len(t)*(8+7*binary.MaxVarintLen64) + t.numTracked()*(8+2*binary.MaxVarintLen64)
 }
 
 // decodeTally decodes the output of append and rejects any other input. It allocates at most a
@@ -64,6 +67,7 @@ func decodeTally(b []byte) (tally, error) {
 	if len(b) < len(tallyFormat) || string(b[:len(tallyFormat)]) != tallyFormat {
 		return nil, fmt.Errorf("%w: not a counter", errTally)
 	}
+
 	d := varint.NewReader(b[len(tallyFormat):])
 	t := make(tally, d.Length(minShareBytes))
 	for i := range t {
@@ -72,6 +76,7 @@ func decodeTally(b []byte) (tally, error) {
 			d.Fail("shares out of order")
 		}
 	}
+
 	if len(t) == 0 {
 		d.Fail("no shares")
 	}
@@ -87,11 +92,13 @@ func readShare(d *varint.Reader) share {
 	if s.since == 0 || s.seq < s.since {
 		d.Fail("bad sequence")
 	}
+
 	s.direct, s.folded, s.first = d.Varint(), d.Varint(), d.Uvarint()
 	n := d.Length(minIncrementBytes)
 	if n == 0 {
 		return s
 	}
+
 	s.recent = make([]increment, n)
 	beforeMS := int64(0)
 	for i := range s.recent {
@@ -101,5 +108,6 @@ func readShare(d *varint.Reader) share {
 		}
 		s.recent[i], beforeMS = inc, inc.atMS
 	}
+
 	return s
 }

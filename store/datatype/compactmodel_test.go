@@ -8,13 +8,15 @@ import (
 	"starling/store/object"
 )
 
-// A compactionModel runs a random schedule of increments, retries, deletes and compactions of one counter. Its
-// compactions read every replica. It uses the replicas and the invariants of [restoreModel].
+// A compactionModel runs a random schedule of increments, retries, deletes and compactions of one
+// counter. Its compactions read every replica. It uses the replicas and the invariants of
+// [restoreModel].
 type compactionModel struct {
 	restoreModel
 	// appliedOnce and finished hold the operations that a quorum has closed. See [ClaimOutcome].
 	appliedOnce, finished []Tag
-	// unacknowledged maps a replica to the increment that it has applied and that the client will retry.
+	// unacknowledged maps a replica to the increment that it has applied and that the client will
+	// retry.
 	unacknowledged map[int]int
 }
 
@@ -25,6 +27,7 @@ func (m *compactionModel) apply(i, n int, claim ClaimOutcome) {
 	claim.Finished = m.finished
 	superseded, sibling, err := claim.Add(c.object, m.replicas[i].mint(), opOf(n), delta, m.nowMS)
 	must(err)
+
 	c.object, err = c.object.Update(superseded, sibling, object.Limits{})
 	must(err)
 	c.known |= incrementSet(delta)
@@ -37,7 +40,8 @@ func (m *compactionModel) apply(i, n int, claim ClaimOutcome) {
 	}
 }
 
-// act performs a random action at replica i that may involve replica j, and returns a description of it.
+// act performs a random action at replica i that may involve replica j, and returns a description
+// of it.
 func (m *compactionModel) act(i, j int) string {
 	retried, isRetryDue := m.unacknowledged[j]
 	switch choice := m.rand.IntN(16); {
@@ -48,15 +52,18 @@ func (m *compactionModel) act(i, j int) string {
 				claim.Replicas = append(claim.Replicas, c.object)
 			}
 		}
+
 		n := m.increments
 		m.increments++
 		m.apply(i, n, claim)
+
 		if _, ok := m.unacknowledged[i]; ok {
 			m.appliedOnce = append(m.appliedOnce, TagOf(opOf(n)))
 		} else {
 			m.unacknowledged[i] = n
 			m.inDoubt = append(m.inDoubt, n)
 		}
+
 		return fmt.Sprintf("applies increment %d after reading %d replicas", n, len(claim.Replicas))
 	case choice < 11 && isRetryDue:
 		if m.copies[i].known&(1<<(2*retried)) == 0 {
@@ -74,12 +81,17 @@ func (m *compactionModel) act(i, j int) string {
 	}
 }
 
-// An increment that two replicas have applied must count at most once, even if a delete removes only one of the
-// attempts before the counter is compacted. The model has no delayed messages and no restores, because a compaction
-// cannot inspect a message or a backup. docs/guarantees.md lists the double counts that these can cause.
+// An increment that two replicas have applied must count at most once, even if a delete removes
+// only one of the attempts before the counter is compacted. The model has no delayed messages and
+// no restores, because a compaction cannot inspect a message or a backup. docs/guarantees.md lists
+// the double counts that these can cause.
 func TestCounterUnderDeletesAndCompactions(t *testing.T) {
 	forSeeds(t, 5**runsFlag, func(seed uint64) error {
-		m := compactionModel{restoreModel: restoreModel{cluster: newCluster(seed), mode: Counter}, unacknowledged: map[int]int{}}
+		m := compactionModel{
+			restoreModel:   restoreModel{cluster: newCluster(seed), mode: Counter},
+			unacknowledged: map[int]int{},
+		}
+
 		m.copies = make([]counterCopy, len(m.replicas))
 		for m.increments < maxModelIncrements {
 			m.nowMS += 1000
@@ -92,6 +104,7 @@ func TestCounterUnderDeletesAndCompactions(t *testing.T) {
 				}
 			}
 		}
+
 		return nil
 	})
 }

@@ -25,10 +25,17 @@ func (c counter) Plan(m Mutation) (Plan, error) {
 	switch m.Op.(type) {
 	case *Add:
 		// Fallback nodes cannot apply increments, and retries are safe only with an operation ID.
-		return Plan{Read: ReadAtMostW, MergeRead: true, Claim: !m.ID.IsZero(), Repeatable: !m.ID.IsZero(), UsesClock: true}, nil
+		return Plan{
+			Read:       ReadAtMostW,
+			MergeRead:  true,
+			Claim:      !m.ID.IsZero(),
+			Repeatable: !m.ID.IsZero(),
+			UsesClock:  true,
+		}, nil
 	case *Put:
 		return Plan{}, c.Check(nil)
 	}
+
 	return c.Base.Plan(m)
 }
 
@@ -41,6 +48,7 @@ func (c counter) Apply(m Mutation, at Target) (u Update, err error) {
 		u.Sibling.Meta = previousWriteMeta(at)
 		return u, err
 	}
+
 	u.Supersedes, u.Sibling, err = at.Claim.Add(at.Object, at.Dot, m.ID, add.Delta, at.NowMS)
 	u.Sibling.ExpiresMS = add.ExpiresMS
 	return u, err
@@ -73,7 +81,9 @@ func Count(o object.Object, nowMS int64) (n int64, ok bool) {
 //
 // Add returns [ErrBusy] if the counter cannot store another operation ID, and [ErrRange] on
 // overflow.
-func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, delta int64, nowMS int64) (version.Vector, object.Sibling, error) {
+func (r *ClaimOutcome) Add(
+	o object.Object, dot version.Dot, op object.OpID, delta int64, nowMS int64,
+) (version.Vector, object.Sibling, error) {
 	o = r.forget(o, nowMS)
 	t, _, others, ok := tallyOf(o, nowMS)
 	t = t.withOpenSharesAt(o, dot)
@@ -88,19 +98,29 @@ func (r *ClaimOutcome) Add(o object.Object, dot version.Dot, op object.OpID, del
 			return nil, object.Sibling{}, err
 		}
 	}
+
 	if r.IsLinked {
 		t = t.withResetMark(o, nowMS)
 	}
+
 	var kept []version.Dot
 	for i := range others {
 		kept = append(kept, others[i].Dot)
 	}
-	s := object.Sibling{Dot: dot, Op: op, ModifiedMS: nowMS, ContentType: jsonType, Value: t.append(make([]byte, 0, t.size()))}
+
+	s := object.Sibling{
+		Dot:         dot,
+		Op:          op,
+		ModifiedMS:  nowMS,
+		ContentType: jsonType,
+		Value:       t.append(make([]byte, 0, t.size())),
+	}
+
 	return supersedingVector(o, nil, kept), s, nil
 }
 
-// plus returns t with an increment added by the actor of dot. Shares whose seq is less than minSeq are
-// closed (see counterdelete.go), so the increment goes to another share.
+// plus returns t with an increment added by the actor of dot. Shares whose seq is less than minSeq
+// are closed (see counterdelete.go), so the increment goes to another share.
 func (t tally) plus(dot version.Dot, minSeq uint64, inc increment, inDoubt bool) (tally, error) {
 	own, others := t.splitOwnShare(dot, minSeq, inDoubt)
 	own.seq = dot.Seq
@@ -111,10 +131,12 @@ func (t tally) plus(dot version.Dot, minSeq uint64, inc increment, inDoubt bool)
 		}
 		own.recent = append(own.recent[:len(own.recent):len(own.recent)], inc)
 	case !ok:
-		return nil, fmt.Errorf("%w: adding %[3]d to one replica's share of %[2]d would overflow", ErrRange, own.direct, inc.delta)
+		return nil, fmt.Errorf("%w: adding %[3]d to one replica's share of %[2]d would overflow",
+			ErrRange, own.direct, inc.delta)
 	default:
 		own.direct = direct
 	}
+
 	next := mergeTallies(others, tally{own})
 	if _, ok := next.count().int64(); !ok {
 		return nil, fmt.Errorf("%w: it would be %s", ErrRange, next.count().append(nil))
@@ -148,9 +170,9 @@ type share struct {
 	// compaction of all later increments in its share, so the actor eventually starts a new lane.
 	// Even lanes hold the increments that another node may also have applied.
 	lane uint64
-	// since is the sequence number of the write that created the share. seq is the sequence number of the
-	// actor's last write that changed the share or kept it open; see counterdelete.go.
-	// After the counter is reset, the actor starts a new share with a greater since.
+	// since is the sequence number of the write that created the share. seq is the sequence number
+	// of the actor's last write that changed the share or kept it open; see counterdelete.go. After
+	// the counter is reset, the actor starts a new share with a greater since.
 	since, seq uint64
 	direct     int64 // sum of the increments without an operation ID
 	folded     int64 // sum of the compacted increments, excluding duplicates
@@ -199,6 +221,7 @@ func mergeTallies(a, b tally) tally {
 			b = b[1:]
 		}
 	}
+
 	return append(append(out, a...), b...)
 }
 
@@ -212,12 +235,14 @@ func mergeShares(a, b share) share {
 	if a.seq < b.seq {
 		a, b = b, a
 	}
+
 	if b.first > a.first {
 		compacted := min(b.first-a.first, uint64(len(a.recent)))
 		a.recent = a.recent[compacted:]
 		a.first = b.first
 		a.folded = b.folded
 	}
+
 	return a
 }
 
@@ -234,6 +259,7 @@ func tallyOf(o object.Object, nowMS int64) (t tally, newest object.Sibling, othe
 		t = mergeTallies(t, p.parsed)
 		newest = newerSibling(newest, p.Sibling)
 	}
+
 	if len(parts) > 1 && slices.ContainsFunc(parts, func(p part[tally]) bool { return p.parsed.hasDependentShare() }) {
 		for _, p := range parts {
 			t = t.withReplacedShares(p.parsed)
@@ -269,6 +295,7 @@ func (t tally) count() sum {
 	if len(t) > 1 {
 		seen = make(map[Tag]bool, t.numTracked())
 	}
+
 	for i := range t {
 		n = n.plus(t[i].direct).plus(t[i].folded)
 		for _, inc := range t[i].recent {
@@ -280,6 +307,7 @@ func (t tally) count() sum {
 			}
 		}
 	}
+
 	return n
 }
 
@@ -288,13 +316,14 @@ func (t tally) count() sum {
 const laneLength = 128
 
 // splitOwnShare returns the share to which dot's actor should append its next increment. It also
-// returns the remaining shares of t. It skips the shares whose seq is less than minSeq, and creates a
-// share if necessary.
+// returns the remaining shares of t. It skips the shares whose seq is less than minSeq, and creates
+// a share if necessary.
 func (t tally) splitOwnShare(dot version.Dot, minSeq uint64, inDoubt bool) (share, tally) {
 	s := share{actor: dot.Actor, since: dot.Seq}
 	if !inDoubt {
 		s.lane = 1
 	}
+
 	for ; ; s.lane += 2 {
 		i, ok := slices.BinarySearchFunc(t, s, byActor)
 		if !ok {
@@ -336,8 +365,8 @@ type ClaimOutcome struct {
 	// after Finished was determined. Owners must be read last, because the other members transfer
 	// their data to the owners.
 	Replicas []object.Object
-	// IsLinked is true if the bucket is or was linked with another cluster, whose members are not in
-	// Replicas. It is set for writes without an ID too.
+	// IsLinked is true if the bucket is or was linked with another cluster, whose members are not
+	// in Replicas. It is set for writes without an ID too.
 	IsLinked bool
 }
 
@@ -368,6 +397,7 @@ func TrackedOperations(o object.Object, limit int, nowMS int64) (ops []Tag) {
 		}
 		return ops
 	}
+
 	t, _, _, _ := tallyOf(o, nowMS)
 	for at, more := 0, true; more && len(ops) < limit; at++ {
 		more = false
@@ -381,6 +411,7 @@ func TrackedOperations(o object.Object, limit int, nowMS int64) (ops []Tag) {
 			}
 		}
 	}
+
 	return ops
 }
 
@@ -392,6 +423,7 @@ func (r *ClaimOutcome) forget(o object.Object, nowMS int64) object.Object {
 	if len(r.Replicas) > 0 {
 		o = r.compact(o, nowMS)
 	}
+
 	t, newest, _, _ := tallyOf(o, nowMS)
 	t, changed := t.forget(r.isAppliedOnce)
 	if !changed {
@@ -413,14 +445,17 @@ func (r *ClaimOutcome) compact(o object.Object, nowMS int64) object.Object {
 	for _, c := range r.Replicas {
 		merged = object.Merge(merged, c)
 	}
+
 	t, newest, _, _ := tallyOf(merged, nowMS)
 	if t.lacksShareOf(o) || slices.ContainsFunc(r.Replicas, t.lacksShareOf) {
 		return o
 	}
+
 	finished := r.Finished
 	if r.IsLinked {
 		finished = t.withResetMark(merged, nowMS).withAllRuns(finished)
 	}
+
 	t, changed := t.forget(func(op Tag, occurrences int) bool {
 		return r.isAppliedOnce(op, occurrences) || slices.Contains(finished, op)
 	})
@@ -439,9 +474,9 @@ func withTally(o object.Object, newest object.Sibling, t tally) object.Object {
 	return o
 }
 
-// lacksShareOf reports whether t lacks all or part of a share that a sibling of o stores. It checks each
-// sibling separately, because [tallyOf] omits replaced and expired shares, and a later merge can make those
-// shares count again.
+// lacksShareOf reports whether t lacks all or part of a share that a sibling of o stores. It checks
+// each sibling separately, because [tallyOf] omits replaced and expired shares, and a later merge
+// can make those shares count again.
 func (t tally) lacksShareOf(o object.Object) bool {
 	return slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool {
 		old, err := decodeTally(s.Value)
@@ -450,8 +485,8 @@ func (t tally) lacksShareOf(o object.Object) bool {
 }
 
 // reset reports whether the counter was reset between old and t, that is, whether a share of old is
-// missing from t, was recreated, or has a shorter log in t. A log is shorter if a delete has removed
-// the share and a concurrent increment has brought back an older version of it.
+// missing from t, was recreated, or has a shorter log in t. A log is shorter if a delete has
+// removed the share and a concurrent increment has brought back an older version of it.
 func (t tally) reset(old tally) bool {
 	return slices.ContainsFunc(old, func(s share) bool {
 		i, ok := slices.BinarySearchFunc(t, s, byActor)
@@ -476,12 +511,14 @@ func (t tally) forget(canForget func(op Tag, occurrences int) bool) (next tally,
 			positions[inc.op] = append(positions[inc.op], logPosition{i, j})
 		}
 	}
+
 	ends := make([]int, len(t)) // number of operations to remove from each list
 	for i := range t {
 		for ends[i] < len(t[i].recent) && canForget(t[i].recent[ends[i]].op, len(positions[t[i].recent[ends[i]].op])) {
 			ends[i]++
 		}
 	}
+
 	for t.shorten(ends, positions) {
 	}
 	next = slices.Clone(t)
@@ -497,10 +534,12 @@ func (t tally) forget(canForget func(op Tag, occurrences int) bool) (next tally,
 				return t, false
 			}
 		}
+
 		ok = ok || ends[i] > 0
 		s.first += uint64(ends[i])
 		s.recent = s.recent[ends[i]:]
 	}
+
 	return next, ok
 }
 
@@ -517,5 +556,6 @@ func (t tally) shorten(ends []int, positions map[Tag][]logPosition) bool {
 			}
 		}
 	}
+
 	return changed
 }

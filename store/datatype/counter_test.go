@@ -42,6 +42,7 @@ func TestCounterDeduplicatesRetries(t *testing.T) {
 	mustAdd(t, b, opOf(2), -2, 3)
 	both := object.Merge(a.object, b.object)
 	wantCount(t, both, 3)
+
 	a.object = both
 	mustAdd(t, a, opOf(2), -2, 4) // The retry is recognized, although b applied it.
 	mustAdd(t, a, object.OpID{}, 1, 5)
@@ -62,13 +63,17 @@ func TestCounterReset(t *testing.T) {
 		t.Errorf("a deleted counter is %d", n)
 	}
 	wantView(t, Read(Counter, a.object, 2), "", "")
+
 	mustAdd(t, a, opOf(2), 1, 3)
 	wantCount(t, a.object, 1)
+
 	// The stale replica does not bring back the deleted count.
 	wantCount(t, object.Merge(a.object, b.object), 1)
+
 	// An increment that is concurrent with the delete survives.
 	mustAdd(t, b, opOf(3), 10, 3)
 	wantCount(t, object.Merge(a.object, b.object), 11)
+
 	_, _, err := applyPut(Counter, a.object, nil, value("7"), 4)
 	wantErr(t, err, ErrModeMismatch)
 }
@@ -90,8 +95,9 @@ func deleteCounter(r *replica, context version.Vector) {
 	must(r.update(u.Supersedes, u.Sibling))
 }
 
-// Two replicas that have missed a delete bring back different versions of one share. The share's actor receives
-// the older version first. Its next increment must survive the merge with the newer, further compacted version.
+// Two replicas that have missed a delete bring back different versions of one share. The share's
+// actor receives the older version first. Its next increment must survive the merge with the newer,
+// further compacted version.
 func TestIncrementAfterARevivedShareIsNotLost(t *testing.T) {
 	a, b, c := &replica{actor: 1}, &replica{actor: 2}, &replica{actor: 3}
 	addAndCompact(a, 1, 1000)
@@ -119,6 +125,7 @@ func TestCounterDoesNotGrowWithRetriesAndLostDeletes(t *testing.T) {
 			a.object = b.object
 		}
 	}
+
 	wantCount(t, a.object, 30)
 	if shares, _, _, _ := tallyOf(a.object, 1); len(shares) != 2 {
 		t.Errorf("two actors have %d shares", len(shares))
@@ -133,6 +140,7 @@ func TestCounterExpires(t *testing.T) {
 	must(a.update(c, s))
 	wantView(t, Read(Counter, a.object, 9), "5", "")
 	wantView(t, Read(Counter, a.object, 10), "", "")
+
 	mustAdd(t, a, opOf(2), 1, 11)
 	wantCount(t, a.object, 1)
 }
@@ -148,11 +156,13 @@ func TestConcurrentIncrementsExpireTogether(t *testing.T) {
 		must(r.update(c, s))
 		return r
 	}
+
 	a, b := expiring(1, 5, 8), expiring(2, 3, 300)
 	a.object = object.Merge(a.object, b.object)
 	wantView(t, Read(Counter, a.object, 7), "8", "")
 	wantView(t, Read(Counter, a.object, 299), "8", "")
 	wantView(t, Read(Counter, a.object, 300), "", "")
+
 	mustAdd(t, a, opOf(3), 1, 299)
 	wantView(t, Read(Counter, a.object, 1000), "9", "")
 }
@@ -164,9 +174,11 @@ func TestCounterKeepsNonCounterSiblings(t *testing.T) {
 	mustAdd(t, a, opOf(1), 5, 2)
 	mustAdd(t, a, opOf(2), 5, 3)
 	wantView(t, Read(Counter, a.object, 4), "10 12", "")
+
 	b := &replica{actor: 2}
 	b.object = a.object
 	wantView(t, Read(Counter, object.Object{Vector: a.object.Vector, Siblings: a.object.Siblings[:1]}, 4), "12", "")
+
 	write(t, Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 4)
 	wantView(t, Read(Counter, object.Merge(a.object, b.object), 5), "", "")
 }
@@ -176,15 +188,18 @@ func TestCounterRange(t *testing.T) {
 	mustAdd(t, a, object.OpID{}, math.MaxInt64, 1)
 	wantErr(t, add(a, object.OpID{}, 1, 2), ErrRange)
 	wantErr(t, add(a, opOf(1), 1, 2), ErrRange)
+
 	mustAdd(t, b, object.OpID{}, math.MaxInt64, 1)
 	both := object.Merge(a.object, b.object)
 	wantView(t, Read(Counter, both, 3), "18446744073709551614", "")
 	if n, ok := Count(both, 3); ok {
 		t.Errorf("count %d", n)
 	}
+
 	b.object = both
 	mustAdd(t, b, opOf(2), -math.MaxInt64, 4)
 	wantCount(t, b.object, math.MaxInt64)
+
 	mustAdd(t, b, opOf(3), math.MinInt64, 4)
 	wantCount(t, b.object, -1)
 	wantErr(t, add(b, opOf(4), math.MinInt64, 5), ErrRange)
@@ -197,10 +212,13 @@ func TestCounterFull(t *testing.T) {
 	mustAdd(t, a, opOf(0), 1, 0)
 	grow(t, a, MaxRecent)
 	wantErr(t, add(a, opOf(MaxRecent), 1, 1), ErrBusy)
+
 	mustAdd(t, a, opOf(77), 1, 1)
 	mustAdd(t, a, object.OpID{}, 1, 1)
 	wantCount(t, a.object, MaxRecent+1)
-	c, s, err := (&ClaimOutcome{AppliedOnce: TrackedOperations(a.object, MaxRecent, 1)}).Add(a.object, a.mint(), opOf(MaxRecent), 1, 1)
+
+	c, s, err := (&ClaimOutcome{AppliedOnce: TrackedOperations(a.object, MaxRecent, 1)}).Add(a.object,
+		a.mint(), opOf(MaxRecent), 1, 1)
 	must(err)
 	must(a.update(c, s))
 	wantCount(t, a.object, MaxRecent+2)
@@ -228,6 +246,7 @@ func TestTallyForgetsIncrementsAppliedOnce(t *testing.T) {
 	for i := range 4 {
 		mustAdd(t, a, opOf(i), 1<<i, 0)
 	}
+
 	b.object = a.object
 	mustAdd(t, b, opOf(4), 16, 0)
 	a.object = object.Merge(a.object, b.object)
@@ -244,16 +263,19 @@ func TestTallyForgetsIncrementsAppliedOnce(t *testing.T) {
 		for _, op := range tc.sole {
 			run.AppliedOnce = append(run.AppliedOnce, TagOf(opOf(op)))
 		}
+
 		var want []Tag
 		for _, op := range tc.want {
 			want = append(want, TagOf(opOf(op)))
 		}
+
 		o := run.forget(a.object, 1)
 		wantCount(t, o, 31)
 		if got := TrackedOperations(o, 9, 1); !slices.Equal(got, want) {
 			t.Errorf("without %d it remembers %x, want %x", tc.sole, got, want)
 		}
 	}
+
 	c := &replica{actor: 3}
 	mustAdd(t, c, opOf(0), 1, 0)
 	twice := object.Merge(a.object, c.object)
@@ -273,14 +295,18 @@ func TestLanes(t *testing.T) {
 		must(err)
 		must(a.update(c, s))
 	}
+
 	doubtful(opOf(0))
 	for i := range 5 * laneLength {
 		run := ClaimOutcome{AppliedOnce: TrackedOperations(a.object, MaxRecent, 0)}
-		run.AppliedOnce = slices.DeleteFunc(run.AppliedOnce, func(op Tag) bool { return op == TagOf(opOf(0)) || op == TagOf(opOf(1)) })
+		run.AppliedOnce = slices.DeleteFunc(run.AppliedOnce, func(op Tag) bool {
+			return op == TagOf(opOf(0)) || op == TagOf(opOf(1))
+		})
 		c, s, err := run.Add(a.object, a.mint(), opOf(i+1), 1, 0)
 		must(err)
 		must(a.update(c, s))
 	}
+
 	doubtful(opOf(5000))
 	wantCount(t, a.object, 5*laneLength+2)
 	if n := len(TrackedOperations(a.object, MaxRecent, 0)); n > laneLength+3 {
@@ -296,12 +322,14 @@ func TestIncrementAppliedElsewhereIsNotRepeated(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 5, 1)
 	mustAdd(t, b, opOf(2), 7, 1)
+
 	for range 2 {
 		c, s, err := (&ClaimOutcome{Counted: &a.object}).Add(b.object, b.mint(), opOf(1), 5, 2)
 		must(err)
 		must(b.update(c, s))
 		wantCount(t, b.object, 12)
 	}
+
 	// The counter was deleted since.
 	none := &replica{actor: 3}
 	c, s, err := (&ClaimOutcome{Counted: &none.object}).Add(none.object, none.mint(), opOf(1), 5, 2)
@@ -320,6 +348,7 @@ func TestCompact(t *testing.T) {
 	mustAdd(t, b, opOf(3), 4, 0)
 	mustAdd(t, b, opOf(2), 2, 0)
 	mustAdd(t, b, opOf(4), 8, 0)
+
 	quiet := []Tag{TagOf(opOf(1)), TagOf(opOf(2))}
 	for _, tc := range []struct {
 		sole []int
@@ -334,10 +363,12 @@ func TestCompact(t *testing.T) {
 		for _, op := range tc.sole {
 			run.AppliedOnce = append(run.AppliedOnce, TagOf(opOf(op)))
 		}
+
 		var want []Tag
 		for _, op := range tc.want {
 			want = append(want, TagOf(opOf(op)))
 		}
+
 		o := run.compact(a.object, 1)
 		wantCount(t, o, 15)
 		if got := TrackedOperations(o, 9, 1); !slices.Equal(got, want) {
@@ -358,22 +389,32 @@ func TestCompactDuringReset(t *testing.T) {
 	unaware.object = object.Merge(unaware.object, great.object)
 	great.object = small.object
 	quiet := []Tag{TagOf(opOf(1))}
-	compacted := (&ClaimOutcome{Finished: quiet, Replicas: []object.Object{small.object, great.object, unaware.object}}).compact(great.object, 2)
+	compacted := (&ClaimOutcome{
+		Finished: quiet,
+		Replicas: []object.Object{small.object, great.object, unaware.object},
+	}).compact(great.object, 2)
+
 	c, s, err := new(ClaimOutcome).Add(compacted, great.mint(), opOf(2), 10, 2)
 	must(err)
 	must(great.update(c, s))
 	mustAdd(t, unaware, opOf(3), 100, 2)
 	wantCount(t, object.Merge(great.object, unaware.object), 111)
+
 	// Compaction proceeds once all siblings have seen the delete.
 	all := object.Merge(object.Merge(great.object, unaware.object), small.object)
-	compacted = (&ClaimOutcome{Finished: TrackedOperations(all, 9, 3), Replicas: []object.Object{all, all, all}}).compact(all, 3)
+	compacted = (&ClaimOutcome{
+		Finished: TrackedOperations(all, 9, 3),
+		Replicas: []object.Object{all, all, all},
+	}).compact(all, 3)
+
 	if n := len(TrackedOperations(compacted, 9, 3)); n != 0 {
 		t.Errorf("%d are remembered", n)
 	}
 }
 
-// Two nodes apply an increment of 100. After a delete, a new share replaces the share that holds the first run, but
-// a concurrent sibling still stores that share. If the second run were forgotten now, the first could count again.
+// Two nodes apply an increment of 100. After a delete, a new share replaces the share that holds
+// the first run, but a concurrent sibling still stores that share. If the second run were forgotten
+// now, the first could count again.
 func TestCompactWhileASiblingHoldsAReplacedShare(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 100, 1)
@@ -387,16 +428,19 @@ func TestCompactWhileASiblingHoldsAReplacedShare(t *testing.T) {
 
 	// The first increment supersedes the sibling, so the second can forget the operation.
 	for _, want := range []int64{103, 104} {
-		addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{b.object}}, object.OpID{}, 1)
+		addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{b.object}},
+			object.OpID{}, 1)
 		wantCount(t, b.object, want)
 	}
+
 	if ops := TrackedOperations(b.object, MaxRecent, 1); len(ops) != 0 {
 		t.Errorf("the counter still stores the operations %x", ops)
 	}
 }
 
-// Two nodes apply an increment of 100. A delete removes the first run, but an older version of its share survives
-// at b. The second run must not be forgotten, because replica a has missed the delete and can bring the first run back.
+// Two nodes apply an increment of 100. A delete removes the first run, but an older version of its
+// share survives at b. The second run must not be forgotten, because replica a has missed the
+// delete and can bring the first run back.
 func TestCompactWhileAMemberHoldsALongerShare(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, object.OpID{}, 1, 1)
@@ -404,13 +448,15 @@ func TestCompactWhileAMemberHoldsALongerShare(t *testing.T) {
 	mustAdd(t, a, opOf(1), 100, 1)
 	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
 	deleteCounter(b, a.object.Vector)
-	addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}}, object.OpID{}, 1)
+	addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}},
+		object.OpID{}, 1)
 	mustAdd(t, a, object.OpID{}, 1, 1)
 	wantCount(t, object.Merge(a.object, b.object), 103)
 }
 
-// The first run of an increment of 100 has expired at c, and replica a has superseded it. The run counts again once c
-// receives a sibling whose lifetime overlaps it, so the second run must not be forgotten.
+// The first run of an increment of 100 has expired at c, and replica a has superseded it. The run
+// counts again once c receives a sibling whose lifetime overlaps it, so the second run must not be
+// forgotten.
 func TestCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
 	a, b, c := &replica{actor: 1}, &replica{actor: 2}, &replica{actor: 3}
 	mustAdd(t, c, opOf(1), 100, 1)
@@ -418,6 +464,7 @@ func TestCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
 	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
 	a.object = c.object
 	mustAdd(t, a, object.OpID{}, 1, 20)
+
 	claim := ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{b.object, c.object}}
 	superseded, s, err := claim.Add(a.object, a.mint(), object.OpID{}, 1, 20)
 	must(err)
@@ -437,6 +484,7 @@ func TestResetAfterCompact(t *testing.T) {
 	old, _, _, _ := tallyOf(a.object, 1)
 	write(t, Counter, a, a.object.Vector, object.Sibling{Tombstone: true}, 1)
 	mustAdd(t, a, opOf(3), 1, 1)
+
 	anew, _, _, _ := tallyOf(a.object, 1)
 	for _, merged := range []tally{mergeTallies(old, anew), mergeTallies(anew, old)} {
 		if n, _ := merged.count().int64(); n != 1 || old[0].first != 1 {
@@ -449,8 +497,15 @@ func TestResetAfterCompact(t *testing.T) {
 func TestCompactRange(t *testing.T) {
 	state := tally{
 		{actor: 1, since: 1, seq: 3, recent: []increment{{TagOf(opOf(1)), math.MinInt64, 0}}},
-		{actor: 2, since: 1, seq: 3, folded: math.MaxInt64 - 1, recent: []increment{{TagOf(opOf(1)), math.MinInt64, 0}, {TagOf(opOf(2)), 5, 0}}},
+		{
+			actor:  2,
+			since:  1,
+			seq:    3,
+			folded: math.MaxInt64 - 1,
+			recent: []increment{{TagOf(opOf(1)), math.MinInt64, 0}, {TagOf(opOf(2)), 5, 0}},
+		},
 	}
+
 	if next, ok := state.forget(func(Tag, int) bool { return true }); ok {
 		t.Errorf("%+v", next)
 	}
@@ -458,9 +513,17 @@ func TestCompactRange(t *testing.T) {
 
 var goldenTally = tally{
 	{actor: 0x0102030405060708, lane: 2, since: 300, seq: 301, direct: -1, folded: 64, first: 2},
-	{actor: math.MaxUint64, since: 1, seq: math.MaxUint64, direct: math.MinInt64, folded: math.MaxInt64, recent: []increment{
-		{TagOf(opOf(1)), 3, 1_700_000_000_000}, {TagOf(opOf(2)), -3, 1_699_999_999_999}, {TagOf(opOf(3)), 0, math.MinInt64}, {TagOf(opOf(4)), 1, math.MaxInt64},
-	}},
+	{
+		actor:  math.MaxUint64,
+		since:  1,
+		seq:    math.MaxUint64,
+		direct: math.MinInt64,
+		folded: math.MaxInt64,
+		recent: []increment{
+			{TagOf(opOf(1)), 3, 1_700_000_000_000}, {TagOf(opOf(2)), -3, 1_699_999_999_999},
+			{TagOf(opOf(3)), 0, math.MinInt64}, {TagOf(opOf(4)), 1, math.MaxInt64},
+		},
+	},
 }
 
 func TestTallyEncoding(t *testing.T) {
@@ -468,22 +531,28 @@ func TestTallyEncoding(t *testing.T) {
 	if len(b) > goldenTally.size() {
 		t.Errorf("%d bytes where at most %d were announced", len(b), goldenTally.size())
 	}
+
 	got, err := decodeTally(b)
-	if err != nil || !bytes.Equal(got.append(nil), b) || len(got) != 2 || len(got[1].recent) != 4 || got[1].recent[3] != goldenTally[1].recent[3] {
+	if err != nil || !bytes.Equal(got.append(nil), b) || len(got) != 2 ||
+		len(got[1].recent) != 4 || got[1].recent[3] != goldenTally[1].recent[3] {
 		t.Errorf("%+v, %v", got, err)
 	}
+
 	for n := range b {
 		if _, err := decodeTally(b[:n]); !errors.Is(err, errTally) {
 			t.Fatalf("the first %d bytes: %v", n, err)
 		}
 	}
+
 	const want = "ff636f756e7402" + "02" +
 		"0102030405060708" + "02" + "ac02" + "01" + "01" + "8001" + "02" + "00" +
-		"ffffffffffffffff" + "00" + "01" + "feffffffffffffffff01" + "ffffffffffffffffff01" + "feffffffffffffffff01" + "00" + "04" +
+		"ffffffffffffffff" + "00" + "01" + "feffffffffffffffff01" +
+		"ffffffffffffffffff01" + "feffffffffffffffff01" + "00" + "04" +
 		"0101000000000000" + "06" + "80a0abfef962" +
 		"0102000000000000" + "05" + "01" +
 		"0103000000000000" + "00" + "82e0d481869dffffff01" +
 		"0104000000000000" + "02" + "01"
+
 	if got := hex.EncodeToString(b); got != want {
 		t.Errorf("bytes %s, want %s", got, want)
 	}
@@ -493,6 +562,7 @@ func FuzzTally(f *testing.F) {
 	f.Add(goldenTally.append(nil), goldenTally[:1].append(nil))
 	f.Add([]byte(tallyFormat+"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"), []byte(tallyFormat+"\x00"))
 	f.Add(append(goldenTally.append(nil), 0), goldenTally[1:].append(nil))
+
 	f.Fuzz(func(t *testing.T, x, y []byte) {
 		a, errA := decodeTally(x)
 		b, errB := decodeTally(y)
@@ -502,6 +572,7 @@ func FuzzTally(f *testing.F) {
 		if errA != nil || errB != nil {
 			return
 		}
+
 		// Decodable input must not cause a panic or produce an undecodable result.
 		merged := mergeTallies(a, b)
 		merged.count().append(nil)

@@ -9,7 +9,8 @@ import (
 	"starling/store/object"
 )
 
-// heard pairs an object with the operations in its causal history, each of which it must count once.
+// heard pairs an object with the operations in its causal history, each of which it must count
+// once.
 type heard struct {
 	object object.Object
 	ops    map[int]bool
@@ -24,8 +25,8 @@ func (h heard) plus(o heard) heard {
 	return heard{object.Merge(h.object, o.object), ops}
 }
 
-// A countNode is an owner of the counter. Its object and records survive a restart, but its attempts do
-// not.
+// A countNode is an owner of the counter. Its object and records survive a restart, but its
+// attempts do not.
 type countNode struct {
 	*replica
 	id      [16]byte
@@ -71,6 +72,7 @@ func newCountRun(seed uint64) *countRun {
 		r.start(n)
 		r.nodes = append(r.nodes, n)
 	}
+
 	r.need = len(r.nodes)/2 + 1
 	return r
 }
@@ -87,6 +89,7 @@ func (r *countRun) step() error {
 	if r.rand.IntN(400) == 0 {
 		r.nowMS += r.rand.Int64N(3 * DedupWindowMS) // Let the deduplication window pass.
 	}
+
 	n := r.nodes[r.rand.IntN(len(r.nodes))]
 	switch i := r.rand.IntN(40); {
 	case i == 0:
@@ -122,6 +125,7 @@ func (r *countRun) step() error {
 			}
 		}
 	}
+
 	return r.check(n.held)
 }
 
@@ -136,24 +140,32 @@ func (r *countRun) try(n *countNode) {
 	} else {
 		r.stats.retries++
 	}
+
 	if n.tries[op] == nil {
 		n.last++
-		n.tries[op] = &countTry{op: op, begunMS: r.nowMS, closed: map[int][2]int{}, claim: Claim{By: Claimant{n.id, n.life, n.last}}}
+		n.tries[op] = &countTry{
+			op:      op,
+			begunMS: r.nowMS,
+			closed:  map[int][2]int{},
+			claim:   Claim{By: Claimant{n.id, n.life, n.last}},
+		}
 	}
 }
 
-// goOn advances the attempt y by one step. Either another owner replies, or n acts on the replies so far.
+// goOn advances the attempt y by one step. Either another owner replies, or n acts on the replies
+// so far.
 func (r *countRun) goOn(n *countNode, y *countTry) error {
 	if r.nowMS-y.begunMS > ApplyWithinMS {
 		delete(n.tries, y.op) // The attempt has missed its deadline.
 		return nil
 	}
 	if len(y.answers) == 0 {
-		// Like the coordinator, n starts each round with its own reply. The other owners cannot tell whether
-		// an earlier attempt by n has applied the operation.
+		// Like the coordinator, n starts each round with its own reply. The other owners cannot
+		// tell whether an earlier attempt by n has applied the operation.
 		r.answer(n, n, y)
 		return nil
 	}
+
 	m := r.nodes[r.rand.IntN(len(r.nodes))]
 	if y.counted == nil && len(y.answers) < r.need && r.rand.IntN(20) > 0 || r.rand.IntN(4) == 0 {
 		cut := m != n && (m.away || n.away)
@@ -162,24 +174,29 @@ func (r *countRun) goOn(n *countNode, y *countTry) error {
 		}
 		return nil
 	}
+
 	if y.counted != nil {
 		delete(n.tries, y.op)
 		r.write(n, ClaimOutcome{Counted: &y.counted.object}, y.op, *y.counted)
 		return r.check(n.held)
 	}
+
 	away := func(id [16]byte) bool {
 		return r.nodes[id[0]-1].away
 	}
+
 	next, step := y.claim.Next(y.answers, r.need, away)
 	if step == Proceed && !y.yielded {
 		delete(n.tries, y.op)
 		return r.count(n, y)
 	}
+
 	if y.yielded {
 		r.stats.yielded++
 		n.last++
 		next.By.Attempt, y.yielded = n.last, false
 	}
+
 	y.claim = next
 	y.answers = nil
 	y.closed = map[int][2]int{}
@@ -196,6 +213,7 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 			idle = Claimant{Generation: m.life}
 		}
 	}
+
 	rec := m.records[y.op]
 	_, known := OperationLookup(m.held.object, r.nowMS)(TagOf(opOf(y.op)))
 	known = known || rec.ClosedMS != 0
@@ -203,6 +221,7 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 	if !known {
 		m.records[y.op], others = rec.Claim(y.claim, r.nowMS)
 	}
+
 	closed := maps.Clone(y.closed)
 	here := TrackedOperations(m.held.object, MaxRecent, r.nowMS)
 	for _, tag := range TrackedOperations(n.held.object, MaxRecent, r.nowMS) {
@@ -216,6 +235,7 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 			closed[op] = votes
 		}
 	}
+
 	if r.rand.IntN(8) == 0 {
 		return // The reply is lost.
 	}
@@ -223,11 +243,13 @@ func (r *countRun) answer(m, n *countNode, y *countTry) {
 		held := m.held
 		y.counted = &held
 	}
+
 	y.answers = append(y.answers, ClaimReply{m.id, others, idle})
 	y.closed = closed
 }
 
-// count applies the operation that n has claimed, and compacts the operations that a quorum has closed.
+// count applies the operation that n has claimed, and compacts the operations that a quorum has
+// closed.
 func (r *countRun) count(n *countNode, y *countTry) error {
 	run := ClaimOutcome{InDoubt: len(y.claim.InDoubt) > 0}
 	merged := heard{}
@@ -240,9 +262,11 @@ func (r *countRun) count(n *countNode, y *countTry) error {
 			run.Finished = append(run.Finished, tag)
 		}
 	}
+
 	if run.InDoubt {
 		r.stats.doubtful++
 	}
+
 	if len(run.Finished) > 0 && !slices.ContainsFunc(r.nodes, func(n *countNode) bool { return n.away }) {
 		for _, m := range r.nodes {
 			run.Replicas = append(run.Replicas, m.held.object)
@@ -254,12 +278,14 @@ func (r *countRun) count(n *countNode, y *countTry) error {
 			r.stats.compacted++
 		}
 	}
+
 	r.counted[y.op] = true
 	r.write(n, run, y.op, merged.plus(heard{ops: map[int]bool{y.op: true}}))
 	return r.check(n.held)
 }
 
-// write applies an operation at n, and adds merged.ops to the operations that n is expected to count.
+// write applies an operation at n, and adds merged.ops to the operations that n is expected to
+// count.
 func (r *countRun) write(n *countNode, run ClaimOutcome, op int, merged heard) {
 	n.replica.object = n.held.object
 	c, s, err := run.Add(n.held.object, n.mint(), opOf(op), r.deltas[op], r.nowMS)
@@ -284,10 +310,12 @@ func (r *countRun) check(h heard) error {
 	for i := range h.ops {
 		want += r.deltas[i]
 	}
+
 	got, ok := Count(h.object, r.nowMS)
 	if got != want || ok != (len(h.ops) > 0) {
 		return fmt.Errorf("count is %d, %v, want %d", got, ok, want)
 	}
+
 	t, _, _, _ := tallyOf(h.object, r.nowMS)
 	runs := map[Tag]int{}
 	for i := range t {
@@ -298,6 +326,7 @@ func (r *countRun) check(h heard) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -308,6 +337,7 @@ func (r *countRun) converge() error {
 		for _, i := range r.rand.Perm(len(r.nodes)) {
 			all = all.plus(r.nodes[i].held)
 		}
+
 		if len(all.ops) != len(r.counted) {
 			return fmt.Errorf("%d operations were heard of, %d were counted", len(all.ops), len(r.counted))
 		}
@@ -315,17 +345,21 @@ func (r *countRun) converge() error {
 			return fmt.Errorf("in the end: %w", err)
 		}
 	}
+
 	return nil
 }
 
-// Every replica, and every merge of replicas and messages, must count each operation in its history exactly
-// once. The schedules include concurrent retries at any node, lost replies, delayed and duplicated
-// messages, restarts, long outages of nodes that hold unreplicated increments, and compaction.
+// Every replica, and every merge of replicas and messages, must count each operation in its history
+// exactly once. The schedules include concurrent retries at any node, lost replies, delayed and
+// duplicated messages, restarts, long outages of nodes that hold unreplicated increments, and
+// compaction.
 func TestCounterCountsEachOperationOnce(t *testing.T) {
 	var all countStats
 	lopsided := func() bool {
-		return all.twice < 20 || all.sole < 100 || all.compacted < 20 || all.retries < 100 || all.doubtful < 20 || all.yielded < 20
+		return all.twice < 20 || all.sole < 100 || all.compacted < 20 ||
+			all.retries < 100 || all.doubtful < 20 || all.yielded < 20
 	}
+
 	check := func(seed uint64) error {
 		r := newCountRun(seed)
 		for range 1500 {
@@ -339,6 +373,7 @@ func TestCounterCountsEachOperationOnce(t *testing.T) {
 				}
 			}
 		}
+
 		all.twice += r.stats.twice
 		all.sole += r.stats.sole
 		all.compacted += r.stats.compacted
@@ -347,12 +382,14 @@ func TestCounterCountsEachOperationOnce(t *testing.T) {
 		all.yielded += r.stats.yielded
 		return r.converge()
 	}
+
 	forSeeds(t, *runsFlag, check)
 	for range 9 { // Some events occur in only a few schedules, so run more schedules if necessary.
 		if *runsFlag >= 60 && lopsided() {
 			forSeeds(t, *runsFlag, check)
 		}
 	}
+
 	t.Logf("%+v", all)
 	if *runsFlag >= 60 && lopsided() {
 		t.Errorf("the schedules are lopsided: %+v", all)

@@ -10,7 +10,11 @@ import (
 // Decimals compare like exact fractions, and their text parses to an equal number.
 func TestDecimals(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	texts := []string{"0", "-0", "0.0e5", "10", "1e1", "0.1", "1e-1", "100e-2", "-1", "-1.0", "1e21", "1e22", "1e-21", "1e-22", "123.456e-40"}
+	texts := []string{
+		"0", "-0", "0.0e5", "10", "1e1", "0.1", "1e-1", "100e-2", "-1",
+		"-1.0", "1e21", "1e22", "1e-21", "1e-22", "123.456e-40",
+	}
+
 	for range 60 {
 		text := strconv.Itoa(rng.IntN(2000) - 1000)
 		if rng.IntN(2) == 0 {
@@ -21,6 +25,7 @@ func TestDecimals(t *testing.T) {
 		}
 		texts = append(texts, text)
 	}
+
 	for _, x := range texts {
 		for _, y := range texts {
 			a, errA := parseDecimal(x)
@@ -42,10 +47,12 @@ func TestDecimals(t *testing.T) {
 // same number.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
-		"1", "-0.0", " 1e-7\n", "1e1000000000", "[1]", `"1"`, "\xff", "-", "1 1", strings.Repeat("9", 2000), "0." + strings.Repeat("0", 2000) + "1",
+		"1", "-0.0", " 1e-7\n", "1e1000000000", "[1]", `"1"`, "\xff", "-", "1 1",
+		strings.Repeat("9", 2000), "0." + strings.Repeat("0", 2000) + "1",
 	} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, value []byte) {
 		n, err := parse(Max, value)
 		if err != nil {

@@ -197,8 +197,8 @@
 //
 // A delete removes whole shares, including the runs of x that it has seen. By (0), the shares in
 // which x was forgotten include every run that any member stored, so no member can bring back a
-// deleted run. Condition (0) does not cover a deleted run that exists only in a delayed message or in
-// a backup. Such a run can count a second time; see the known anomalies in docs/guarantees.md.
+// deleted run. Condition (0) does not cover a deleted run that exists only in a delayed message or
+// in a backup. Such a run can count a second time; see the known anomalies in docs/guarantees.md.
 //
 // The argument does not depend on which node forgets an operation, so the operations of a retired
 // actor are forgotten like any others. The new f is replicated as part of the increment that

@@ -31,9 +31,9 @@ func (f fold) Check(value []byte) error {
 	return err
 }
 
-// Plan adds a read before each put, because [fold.Apply] copies the old value into the new one. If the
-// coordinator must first read the key to obtain a context, it calls Plan again afterwards, and that call
-// adds this read.
+// Plan adds a read before each put, because [fold.Apply] copies the old value into the new one. If
+// the coordinator must first read the key to obtain a context, it calls Plan again afterwards, and
+// that call adds this read.
 func (f fold) Plan(m Mutation) (Plan, error) {
 	plan, err := f.Base.Plan(m)
 	if err == nil && !m.Deletes() && plan.Read == NoRead {
@@ -69,6 +69,7 @@ func (f fold) parse(value []byte) (decimal, error) {
 	if !json.Valid(value) {
 		return decimal{}, fmt.Errorf("%w: not JSON", ErrModeMismatch)
 	}
+
 	text := strings.TrimSpace(string(value))
 	if c := text[0]; c != '-' && (c < '0' || c > '9') {
 		return decimal{}, fmt.Errorf("%w: mode %s takes a JSON number", ErrModeMismatch, f.mode)
@@ -100,6 +101,7 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 	if len(parts) == 0 {
 		return View{Live: mismatched}
 	}
+
 	for i, p := range parts {
 		if i == 0 {
 			value, visible = p.parsed, p.Sibling
@@ -108,6 +110,7 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 		value = f.join(value, p.parsed)
 		visible = newerSibling(visible, p.Sibling)
 	}
+
 	visible.Value = value.append(nil)
 	visible.ContentType = jsonType
 	return View{Live: append([]object.Sibling{visible}, mismatched...)}
@@ -122,29 +125,36 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	if m.Deletes() {
 		return u, nil
 	}
+
 	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
 	own, err := f.parse(s.Value)
 	if err != nil {
 		return Update{}, err
 	}
+
 	value := own
 	var parts []part[decimal]
 	var mismatched []object.Sibling
-	if slices.ContainsFunc(o.Siblings, func(t object.Sibling) bool { return !c.Covers(t.Dot) }) { // Skip parsing if the context covers every sibling.
+
+	// Skip parsing if the context covers every sibling.
+	if slices.ContainsFunc(o.Siblings, func(t object.Sibling) bool { return !c.Covers(t.Dot) }) {
 		parts, mismatched = partsOf(o, nowMS, f.parse)
 	}
+
 	for _, p := range parts {
 		if !c.Covers(p.Dot) {
 			value = f.join(value, p.parsed)
 			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, p.ExpiresMS)
 		}
 	}
+
 	var kept []version.Dot
 	for _, t := range mismatched {
 		if !c.Covers(t.Dot) {
 			kept = append(kept, t.Dot)
 		}
 	}
+
 	if value != own {
 		s.Value = value.append(nil)
 		if len(s.Value) > len(u.Sibling.Value) {
@@ -186,6 +196,7 @@ func parseDecimal(text string) (decimal, error) {
 	d.digits = strings.TrimLeft(all, "0")
 	d.point -= int64(len(all) - len(d.digits))
 	d.digits = strings.TrimRight(d.digits, "0")
+
 	if scaled {
 		power, err := strconv.ParseInt(exponent, 10, 64)
 		if err != nil || power < -MaxExponent || power > MaxExponent {
@@ -193,14 +204,17 @@ func parseDecimal(text string) (decimal, error) {
 		}
 		d.point += power
 	}
+
 	switch {
 	case d.digits == "":
 		return decimal{}, nil
 	case len(d.digits) > MaxDigits:
-		return decimal{}, fmt.Errorf("%w: number has %d digits, the limit is %d", ErrModeMismatch, len(d.digits), MaxDigits)
+		return decimal{}, fmt.Errorf("%w: number has %d digits, the limit is %d",
+			ErrModeMismatch, len(d.digits), MaxDigits)
 	case d.point < -MaxExponent || d.point > MaxExponent:
 		return decimal{}, fmt.Errorf("%w: number beyond ten to the power of %d", ErrModeMismatch, MaxExponent)
 	}
+
 	return d, nil
 }
 
@@ -230,6 +244,7 @@ func (d decimal) append(dst []byte) []byte {
 	if d.neg {
 		dst = append(dst, '-')
 	}
+
 	switch {
 	case digits == 0:
 		return append(dst, '0')
@@ -240,6 +255,7 @@ func (d decimal) append(dst []byte) []byte {
 	case -plainZeros <= d.point && d.point <= 0:
 		return append(append(append(dst, "0."...), strings.Repeat("0", int(-d.point))...), d.digits...)
 	}
+
 	dst = append(dst, d.digits[0])
 	if digits > 1 {
 		dst = append(append(dst, '.'), d.digits[1:]...)

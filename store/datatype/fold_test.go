@@ -15,11 +15,14 @@ import (
 const bitSet Mode = 200
 
 func init() {
-	Register(bitSet, "bit-set", fold{mode: bitSet, join: func(a, b decimal) decimal {
-		d, err := parseDecimal(fmt.Sprint(bitsOf(string(a.append(nil))) | bitsOf(string(b.append(nil)))))
-		must(err)
-		return d
-	}})
+	Register(bitSet, "bit-set", fold{
+		mode: bitSet,
+		join: func(a, b decimal) decimal {
+			d, err := parseDecimal(fmt.Sprint(bitsOf(string(a.append(nil))) | bitsOf(string(b.append(nil)))))
+			must(err)
+			return d
+		},
+	})
 }
 
 // bitsOf returns the union of values of the mode bitSet.
@@ -54,6 +57,7 @@ func TestPutMergesWithStoredValue(t *testing.T) {
 				t.Errorf("%d siblings", n)
 			}
 		}
+
 		a, b := &replica{actor: 1}, &replica{actor: 2}
 		write(t, tc.mode, a, nil, value(tc.first), 1)
 		write(t, tc.mode, b, nil, value(tc.then), 2)
@@ -68,12 +72,14 @@ func TestFoldingPutReplacesOnlyObservedValues(t *testing.T) {
 	b.object = a.object
 	write(t, bitSet, a, seen, value("2"), 2)
 	wantView(t, Read(bitSet, a.object, 3), "2", "")
+
 	// Another writer with the same context writes concurrently.
 	c, d := &replica{actor: 3}, &replica{actor: 4}
 	write(t, bitSet, c, nil, value("4"), 2)
 	write(t, bitSet, d, seen, value("8"), 2)
 	all := object.Merge(object.Merge(a.object, c.object), d.object)
 	wantView(t, Read(bitSet, all, 3), "14", "")
+
 	// A write with that reader's context leaves one sibling.
 	a.object = all
 	write(t, bitSet, a, all.Vector, value("0"), 4)
@@ -87,13 +93,16 @@ func TestReplyAfterFolding(t *testing.T) {
 	c := write(t, Max, r, nil, value("5"), 2)
 	write(t, Max, r, c, value("6"), 3)
 	wantView(t, Read(Max, r.object, 4), "7", "")
+
 	// If no folded value affected the result, the context does cover them.
 	c = write(t, Max, r, r.object.Vector, value("2"), 5)
 	write(t, Max, r, c, value("1"), 6)
 	wantView(t, Read(Max, r.object, 7), "1", "")
+
 	c = write(t, Max, r, nil, value("3"), 8)
 	write(t, Max, r, c, value("2"), 9)
 	wantView(t, Read(Max, r.object, 10), "2", "")
+
 	// The context returned by a delete covers the delete, as in other modes.
 	c = write(t, Max, r, r.object.Vector, object.Sibling{Tombstone: true}, 11)
 	write(t, Max, r, c, value("0"), 12)
@@ -112,9 +121,11 @@ func TestAllAttemptsOfAPutAreJoined(t *testing.T) {
 	reply := write(t, bitSet, b, nil, s, 2)
 	both := object.Merge(a.object, b.object)
 	wantView(t, Read(bitSet, both, 3), "19", "")
+
 	// Changing the bucket's mode does not hide an attempt either.
 	wantView(t, Read(Siblings, both, 3), "17 18", "")
 	wantView(t, Read(Max, both, 3), "18", "")
+
 	b.object = both
 	write(t, bitSet, b, reply, value("32"), 4)
 	wantView(t, Read(bitSet, b.object, 5), "51", "")
@@ -129,6 +140,7 @@ func TestValuesThatMismatchTheMode(t *testing.T) {
 	write(t, Max, r, nil, value("1"), 2)
 	write(t, Max, r, nil, value("2"), 3)
 	wantView(t, Read(Max, r.object, 4), "2 text other", "")
+
 	write(t, Max, r, r.object.Vector, value("1"), 5)
 	wantView(t, Read(Max, r.object, 6), "1", "")
 }
@@ -142,16 +154,19 @@ func TestDeadSiblings(t *testing.T) {
 	r.object = object.Merge(r.object, other.object)
 	wantView(t, Read(bitSet, r.object, 9), "1", "")
 	wantView(t, Read(bitSet, r.object, 10), "", "")
+
 	write(t, bitSet, r, nil, object.Sibling{Value: []byte("2"), ExpiresMS: 20}, 11)
 	wantView(t, Read(bitSet, r.object, 12), "2", "")
 	if n := len(r.object.Siblings); n != 1 {
 		t.Errorf("%d siblings", n)
 	}
+
 	// Folding must not make a value expire early.
 	write(t, bitSet, r, nil, object.Sibling{Value: []byte("4"), ExpiresMS: 15}, 12)
 	if e := r.object.Siblings[0].ExpiresMS; e != 20 {
 		t.Errorf("expires at %d, want 20", e)
 	}
+
 	write(t, bitSet, r, nil, value("8"), 13)
 	if e := r.object.Siblings[0].ExpiresMS; e != 0 {
 		t.Errorf("expires at %d, want never", e)
@@ -165,9 +180,11 @@ func TestConcurrentValuesExpireTogether(t *testing.T) {
 		write(t, bitSet, r, nil, object.Sibling{Value: []byte(item), ModifiedMS: atMS, ExpiresMS: expiresMS}, atMS)
 		return r.object
 	}
+
 	brief := part("1", 1, 1, 10)
 	bridge := part("2", 2, 8, 20)
 	long := part("4", 3, 15, 100)
+
 	both := object.Merge(brief, long)
 	all := object.Merge(object.Merge(brief, long), bridge)
 	for _, tc := range []struct {
@@ -198,7 +215,8 @@ func TestMergedValueHasNewestMetadataAndLatestExpiry(t *testing.T) {
 	write(t, Max, a, nil, object.Sibling{Value: []byte("9"), ModifiedMS: 5, ExpiresMS: 100, ContentType: "old"}, 5)
 	write(t, Max, b, nil, object.Sibling{Value: []byte("3"), ModifiedMS: 6, ExpiresMS: 50, ContentType: "new"}, 6)
 	s := Read(Max, object.Merge(a.object, b.object), 7).Live[0]
-	if s.Dot.Actor != 2 || s.ModifiedMS != 6 || s.ExpiresMS != 100 || s.ContentType != jsonType || string(s.Value) != "9" {
+	if s.Dot.Actor != 2 || s.ModifiedMS != 6 || s.ExpiresMS != 100 ||
+		s.ContentType != jsonType || string(s.Value) != "9" {
 		t.Errorf("shown is %+v", s)
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"starling/store/version"
 )
 
-// A hider is a [Type] in which a key can read as absent although one of its siblings is neither deleted nor
-// expired. That sibling holds a hidden value, such as a put that lost to a concurrent delete.
+// A hider is a [Type] in which a key can read as absent although one of its siblings is neither
+// deleted nor expired. That sibling holds a hidden value, such as a put that lost to a concurrent
+// delete.
 type hider interface {
-	// eraseHidden returns an update after which all siblings of o are deleted or expired at atMS. o reads as
-	// absent at that time. The update must not override any concurrent write. The result is false if there
-	// is no such update.
+	// eraseHidden returns an update after which all siblings of o are deleted or expired at atMS. o
+	// reads as absent at that time. The update must not override any concurrent write. The result
+	// is false if there is no such update.
 	eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool)
 }
 
@@ -23,8 +24,8 @@ func (m Mode) CanHideValues() bool {
 	return ok
 }
 
-// MayBeHidden reports whether [EraseHidden] could return an update for o, which may have been loaded without
-// its values.
+// MayBeHidden reports whether [EraseHidden] could return an update for o, which may have been
+// loaded without its values.
 func MayBeHidden(m Mode, o object.Object, beforeMS int64) bool {
 	isRecent := func(s object.Sibling) bool { return s.ModifiedMS >= beforeMS }
 	if !m.CanHideValues() || o.DeadAtMS() <= beforeMS || slices.ContainsFunc(o.Siblings, isRecent) {
@@ -34,10 +35,10 @@ func MayBeHidden(m Mode, o object.Object, beforeMS int64) bool {
 	return !visible || !certain
 }
 
-// EraseHidden returns an update with the given dot that removes the hidden values of o, so that its key can be
-// purged. It returns false unless o has such values, reads as absent at beforeMS (Unix milliseconds), and has
-// only siblings with earlier timestamps. Unlike a delete, the update does not override any concurrent write. It
-// shares no memory with the values of o.
+// EraseHidden returns an update with the given dot that removes the hidden values of o, so that its
+// key can be purged. It returns false unless o has such values, reads as absent at beforeMS (Unix
+// milliseconds), and has only siblings with earlier timestamps. Unlike a delete, the update does
+// not override any concurrent write. It shares no memory with the values of o.
 func EraseHidden(m Mode, o object.Object, dot version.Dot, beforeMS int64) (Update, bool) {
 	if !MayBeHidden(m, o, beforeMS) {
 		return Update{}, false
@@ -57,15 +58,16 @@ func (lastWriteWins) eraseHidden(o object.Object, dot version.Dot, _ int64) (Upd
 	}, true
 }
 
-// eraseHidden replaces the siblings with their merged state, which expires at atMS. The key may have been edited
-// after that time, because an edit keeps the timestamp of the last SET or DEL.
+// eraseHidden replaces the siblings with their merged state, which expires at atMS. The key may
+// have been edited after that time, because an edit keeps the timestamp of the last SET or DEL.
 func (redis) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
 	return Update{Sibling: crdt.Join(o, dot, atMS), Supersedes: o.Vector}, true
 }
 
-// eraseHidden replaces the siblings with their merged state. It treats no sibling as expired, because a
-// concurrent write may have renewed the fields of an expired sibling. Once erased, a hidden value no longer
-// extends the lifetime of a concurrent write, which then expires at its own time.
+// eraseHidden replaces the siblings with their merged state. It treats no sibling as expired,
+// because a concurrent write may have renewed the fields of an expired sibling. Once erased, a
+// hidden value no longer extends the lifetime of a concurrent write, which then expires at its own
+// time.
 func (mapType) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
 	s := readMap(o, 0)
 	return Update{Sibling: s.store(object.Sibling{Dot: dot, ModifiedMS: atMS}), Supersedes: o.Vector}, !s.exists()

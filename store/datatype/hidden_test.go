@@ -9,8 +9,9 @@ import (
 	"starling/store/version"
 )
 
-// Three replicas write and merge at random. Whenever a key reads as absent but cannot be purged, erasing its
-// hidden values must make it purgeable, and must not change what a merge with any other replica returns.
+// Three replicas write and merge at random. Whenever a key reads as absent but cannot be purged,
+// erasing its hidden values must make it purgeable, and must not change what a merge with any other
+// replica returns.
 func TestEraseHidden(t *testing.T) {
 	const laterMS = 1 << 30
 	for _, m := range []Mode{LWW, Redis, Map} {
@@ -24,13 +25,19 @@ func TestEraseHidden(t *testing.T) {
 					replicas[i] = object.Merge(replicas[i], replicas[random.IntN(len(replicas))])
 				} else {
 					dot := version.Dot{Actor: version.Actor(i + 1), Seq: uint64(step+1) * version.SeqStep}
-					replicas[i] = writeAtRandom(t, random, m, Target{Object: replicas[i], Dot: dot, NowMS: 10 + int64(step/3)})
+					replicas[i] = writeAtRandom(t, random, m, Target{
+						Object: replicas[i],
+						Dot:    dot,
+						NowMS:  10 + int64(step/3),
+					})
 				}
+
 				o := replicas[i]
 				dot := version.Dot{Actor: 9, Seq: version.SeqStep}
 				if _, ok := EraseHidden(m, o, dot, 10); ok {
 					t.Fatalf("%v: erased a value that is too recent in %+v", m, o)
 				}
+
 				u, ok := EraseHidden(m, o, dot, laterMS)
 				isHidden := len(Read(m, o, laterMS).Live) == 0 && o.DeadAtMS() > laterMS
 				if ok != isHidden || ok && !MayBeHidden(m, o.WithoutValues(), laterMS) {
@@ -39,11 +46,13 @@ func TestEraseHidden(t *testing.T) {
 				if !ok {
 					continue
 				}
+
 				numErased++
 				erased, err := o.Update(u.Supersedes, u.Sibling, object.Limits{})
 				if err != nil || erased.DeadAtMS() > laterMS {
 					t.Fatalf("%v: cannot purge %+v: %v", m, erased, err)
 				}
+
 				for _, other := range replicas {
 					got := Read(m, object.Merge(erased, other), laterMS)
 					want := Read(m, object.Merge(o, other), laterMS)
@@ -53,6 +62,7 @@ func TestEraseHidden(t *testing.T) {
 				}
 			}
 		}
+
 		if numErased == 0 {
 			t.Errorf("%v: no value was hidden", m)
 		}
@@ -69,6 +79,7 @@ func writeAtRandom(t *testing.T, random *rand.Rand, m Mode, at Target) object.Ob
 		}
 		mutation.Op = put
 	}
+
 	u, err := m.Type().Apply(mutation, at)
 	if err == nil {
 		at.Object, err = at.Object.Update(u.Supersedes, u.Sibling, object.Limits{})

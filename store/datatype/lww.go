@@ -45,6 +45,7 @@ func (t lastWriteWins) Restore(r Restoration) []object.Sibling {
 	for i := range r.Stored.Siblings {
 		earliestMS = max(earliestMS, r.Stored.Siblings[i].ModifiedMS+1)
 	}
+
 	restored := t.Base.Restore(r)
 	for i := range restored {
 		restored[i].ModifiedMS = max(restored[i].ModifiedMS, earliestMS)
@@ -57,10 +58,12 @@ func (lastWriteWins) Read(o object.Object, nowMS int64) View {
 	if len(o.Siblings) == 0 {
 		return View{}
 	}
+
 	order := o.Siblings
 	if len(order) > 1 {
 		order = newestFirst(slices.Clone(order))
 	}
+
 	view := View{Previous: previousValues(order, nowMS)}
 	if !isDead(&order[0], nowMS) {
 		view.Live = order[:1:1]
@@ -87,6 +90,7 @@ func previousValues(order []object.Sibling, nowMS int64) []object.Sibling {
 			out = append(out, *s)
 		}
 	}
+
 	return out
 }
 
@@ -99,6 +103,7 @@ func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	if err != nil {
 		return Update{}, err
 	}
+
 	s.ModifiedMS = timestampMS
 	order := []object.Sibling{s}
 	for i := range o.Siblings {
@@ -106,11 +111,13 @@ func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 			order = append(order, *other)
 		}
 	}
+
 	newestFirst(order[1:])
 	var kept []version.Dot
 	for _, loser := range previousValues(order, nowMS) {
 		kept = append(kept, loser.Dot)
 	}
+
 	u = Update{Sibling: s, Supersedes: supersedingVector(o, c, kept)}
 	// Discard previous values, oldest first, until the object fits the size limit. Otherwise a few
 	// large puts within PreviousRetention would cause the next put to be rejected.
@@ -118,6 +125,7 @@ func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 		kept = kept[:len(kept)-1]
 		u.Supersedes = supersedingVector(o, c, kept)
 	}
+
 	return u, nil
 }
 
@@ -144,12 +152,14 @@ func nextTimestamp(o object.Object, c version.Vector, nowMS int64) (int64, error
 			newestUnseen = max(newestUnseen, s.ModifiedMS)
 		}
 	}
+
 	switch {
 	case newest < nowMS+MaxAheadMS:
 		return newest + 1, nil
 	case newestUnseen < nowMS+MaxAheadMS:
 		return newestUnseen + 1, nil
 	}
+
 	return 0, fmt.Errorf("%w: the newest value is %v ahead of the clock, the limit is %v", ErrFuture,
 		time.UnixMilli(newestUnseen).Sub(time.UnixMilli(nowMS)), time.Duration(MaxAheadMS)*time.Millisecond)
 }

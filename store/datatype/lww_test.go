@@ -19,6 +19,7 @@ func write(t *testing.T, m Mode, r *replica, c version.Vector, s object.Sibling,
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.Dot = r.mint()
 	if err := r.update(c2, s); err != nil {
 		t.Fatal(err)
@@ -34,6 +35,7 @@ func wantView(t *testing.T, v View, live, previous string) {
 	for _, s := range v.Previous {
 		lost = append(lost, string(s.Value))
 	}
+
 	if l, p := strings.Join(shown(v), " "), strings.Join(lost, " "); l != live || p != previous {
 		t.Errorf("a reader sees %q, previous %q, want %q and %q", l, p, live, previous)
 	}
@@ -49,16 +51,19 @@ func TestPreviousValues(t *testing.T) {
 	if n := len(r.object.Siblings); n != 1+MaxPrevious {
 		t.Errorf("%d siblings are stored", n)
 	}
+
 	// d lost at minute 4, c at minute 3 and b at minute 2. Each is retained for ten minutes.
 	wantView(t, read(12*minuteMS-1), "e", "d c b")
 	wantView(t, read(12*minuteMS), "e", "d c")
 	wantView(t, read(14*minuteMS), "e", "")
+
 	// The next put drops values whose retention has ended, although it has room for them.
 	write(t, LWW, r, nil, value("f"), 13*minuteMS)
 	wantView(t, read(13*minuteMS), "f", "e d")
 	if n := len(r.object.Siblings); n != 3 {
 		t.Errorf("%d siblings are stored, want 3", n)
 	}
+
 	// A reader's context also covers the previous values, so its put supersedes them.
 	write(t, LWW, r, r.object.Vector, value("g"), 13*minuteMS)
 	wantView(t, read(13*minuteMS), "g", "")
@@ -73,9 +78,11 @@ func TestSkewedClocks(t *testing.T) {
 	write(t, LWW, slow, nil, value("slow"), now-hour)
 	merged := object.Merge(right.object, slow.object)
 	wantView(t, Read(LWW, merged, now), "right", "slow")
+
 	slow.object = merged
 	write(t, LWW, slow, nil, value("after"), now-hour)
 	wantView(t, Read(LWW, slow.object, now), "after", "right slow")
+
 	// A put whose context covers a value supersedes it, even with an older timestamp.
 	far := &replica{actor: 3}
 	write(t, LWW, far, merged.Vector, value("read"), now-hour)
@@ -87,17 +94,20 @@ func TestFutureTimestamps(t *testing.T) {
 	r := &replica{actor: 1}
 	write(t, LWW, r, nil, value("far"), now+MaxAheadMS)
 	before := string(r.object.Append(nil))
+
 	_, _, err := applyPut(LWW, r.object, nil, value("next"), now)
 	wantErr(t, err, ErrFuture)
 	if string(r.object.Append(nil)) != before {
 		t.Error("a refused put changed something")
 	}
+
 	// A put whose context covers the future timestamp can supersede it. One millisecond later, any
 	// put can.
 	_, s, err := applyPut(LWW, r.object, r.object.Vector, value("next"), now)
 	if err != nil || s.ModifiedMS != now {
 		t.Errorf("timestamp %d, error %v", s.ModifiedMS, err)
 	}
+
 	_, s, err = applyPut(LWW, r.object, nil, value("next"), now+1)
 	if err != nil || s.ModifiedMS != now+1+MaxAheadMS {
 		t.Errorf("timestamp %d, error %v", s.ModifiedMS, err)
@@ -111,11 +121,13 @@ func TestDeadWinnerHidesOlderValues(t *testing.T) {
 	write(t, LWW, r, nil, object.Sibling{Value: []byte("brief"), ExpiresMS: 100}, 2)
 	wantView(t, Read(LWW, r.object, 99), "brief", "old")
 	wantView(t, Read(LWW, r.object, 100), "", "old")
+
 	write(t, LWW, r, nil, object.Sibling{Tombstone: true}, 101)
 	wantView(t, Read(LWW, r.object, 101), "", "old")
 	if n := len(r.object.Siblings); n != 2 { // Expired values are not kept.
 		t.Errorf("%d siblings", n)
 	}
+
 	write(t, LWW, r, nil, value("new"), 102)
 	wantView(t, Read(LWW, r.object, 102), "new", "old")
 	if slices.ContainsFunc(r.object.Siblings, func(s object.Sibling) bool { return s.Tombstone }) {

@@ -16,8 +16,8 @@ import (
 const (
 	// MaxMapElements is the maximum number of fields and set members, including nested ones.
 	MaxMapElements = 10_000
-	// MaxMapBytes is the maximum length of the map's JSON text, which a bucket's max_value_bytes may
-	// lower. It also limits the total length of the paths of the map's sets and counters.
+	// MaxMapBytes is the maximum length of the map's JSON text, which a bucket's max_value_bytes
+	// may lower. It also limits the total length of the paths of the map's sets and counters.
 	MaxMapBytes = 1 << 20
 	// MaxPathBytes is the maximum length of the JSON Pointer of a field.
 	MaxPathBytes = 1024
@@ -75,6 +75,7 @@ func readMap(o object.Object, nowMS int64) (s storedMap) {
 	var foreign []object.Sibling
 	var dead []mapState
 	live := make([]mapState, 0, 2)
+
 	for _, sib := range o.Siblings {
 		isLive := slices.ContainsFunc(parts, func(p part[struct{}]) bool { return p.Dot == sib.Dot })
 		if isLive && s.newest.Dot.Seq == 0 {
@@ -82,12 +83,14 @@ func readMap(o object.Object, nowMS int64) (s storedMap) {
 		} else if isLive {
 			s.newest = newerSibling(s.newest, sib)
 		}
+
 		if sib.ContentType != mapStateType {
 			if isLive {
 				foreign = append(foreign, sib)
 			}
 			continue
 		}
+
 		switch state, err := decodeMap(sib.Value); {
 		case err != nil:
 		case isLive:
@@ -96,29 +99,34 @@ func readMap(o object.Object, nowMS int64) (s storedMap) {
 			dead = append(dead, state)
 		}
 	}
+
 	for _, state := range appendDeadMaps(live, dead) {
 		if len(s.seen) > 0 {
 			state = joinMaps(s.mapState, state)
 		}
 		s.mapState = state
 	}
+
 	if len(o.Siblings) > 1 {
 		s.dropRetracted()
 		s.root.walk((*mapField).adoptRestored)
 	}
+
 	slices.SortFunc(foreign, func(a, b object.Sibling) int { return byAge(&a, &b) })
 	for _, sib := range foreign {
 		s.include(sib)
 	}
+
 	return s
 }
 
 // appendDeadMaps appends the states of deleted and expired siblings to the live states.
 //
-// An expired state normally loses its entries, and so acts as a delete of everything that it has seen.
-// However, if a live state still has an entry that the expired state has seen, then a concurrent write has
-// renewed the map, and both states keep their entries. [partsOf] cannot always detect this, because a
-// sibling has only the time of its last write, which may be later than the other sibling's expiry.
+// An expired state normally loses its entries, and so acts as a delete of everything that it has
+// seen. However, if a live state still has an entry that the expired state has seen, then a
+// concurrent write has renewed the map, and both states keep their entries. [partsOf] cannot always
+// detect this, because a sibling has only the time of its last write, which may be later than the
+// other sibling's expiry.
 func appendDeadMaps(live, dead []mapState) []mapState {
 	for i := 0; i < len(live); i++ { // The loop also visits the states that it appends.
 		dead = slices.DeleteFunc(dead, func(state mapState) bool {
@@ -129,6 +137,7 @@ func appendDeadMaps(live, dead []mapState) []mapState {
 			return isRenewed
 		})
 	}
+
 	for _, state := range dead {
 		state.root = mapField{}
 		live = append(live, state)
@@ -150,6 +159,7 @@ func (s *storedMap) include(sib object.Sibling) {
 		s.mismatched = &sib
 		return
 	}
+
 	m := newMapEditor(&s.mapState, mapWrite{dot: sib.Dot, ms: sib.ModifiedMS}, nil)
 	m.put(doc)
 	m.finish()
@@ -177,6 +187,7 @@ func (s *mapState) context(o object.Object) version.Vector {
 			}
 		}
 	})
+
 	return context
 }
 
@@ -193,6 +204,7 @@ func (s *storedMap) view(o object.Object, typed bool) View {
 	case s.mismatched != nil:
 		v.Live = []object.Sibling{*s.mismatched}
 	}
+
 	return v
 }
 
@@ -219,6 +231,7 @@ func (mapType) Unseen(o object.Object, context version.Vector) (unseen version.V
 			seen = version.Merge(seen, state.seen)
 		}
 	}
+
 	for len(context) > 0 {
 		dots := context.ForActor(context[0].Actor)
 		if dots[0].Actor != version.DigestActor && !seen.Descends(dots) {
@@ -226,6 +239,7 @@ func (mapType) Unseen(o object.Object, context version.Vector) (unseen version.V
 		}
 		context = context[len(dots):]
 	}
+
 	return unseen
 }
 
@@ -243,6 +257,7 @@ func (mapType) Check(value []byte) error {
 	if err == nil {
 		return nil
 	}
+
 	if _, typedErr := parseTypedMap(value); typedErr == nil {
 		return nil
 	}
@@ -254,10 +269,18 @@ func (mapType) Plan(m Mutation) (Plan, error) {
 	switch m.Op.(type) {
 	case *Put, *Delete, *Patch:
 		return Plan{
-			FirstOwner: true, Read: ReadQuorum, MergeRead: true, ObservedRemove: true, Strict: true, UsesClock: true, ClockUnderLock: true,
-			Claim: m.mayBeRetried(), Repeatable: m.mayBeRetried(),
+			FirstOwner:     true,
+			Read:           ReadQuorum,
+			MergeRead:      true,
+			ObservedRemove: true,
+			Strict:         true,
+			UsesClock:      true,
+			ClockUnderLock: true,
+			Claim:          m.mayBeRetried(),
+			Repeatable:     m.mayBeRetried(),
 		}, nil
 	}
+
 	return Plan{}, unsupported(m.Op)
 }
 
@@ -267,12 +290,15 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 	if at.Claim.Counted != nil {
 		o = object.Merge(o, *at.Claim.Counted)
 	}
+
 	for _, c := range at.Claim.Replicas {
 		o = object.Merge(o, c)
 	}
+
 	s := readMap(o, at.NowMS)
 	// The object's vector also covers the values that have expired and were dropped.
 	s.seen = version.Merge(s.seen, o.Vector)
+
 	if at.Claim.IsLinked && len(at.Claim.Finished) > 0 {
 		s.forgetLinked(at.Claim, at.NowMS)
 	} else {
@@ -287,17 +313,20 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 	if m.Scope == SupersedeSeen {
 		context = m.Context
 	}
+
 	sib := object.Sibling{Dot: at.Dot, Op: m.ID, ModifiedMS: at.NowMS}
 	if s.exists() {
 		sib.Meta = slices.Clone(s.newest.Meta)
 		sib.ExpiresMS = s.newest.ExpiresMS
 	}
+
 	editor := newMapEditor(&s.mapState, write, context)
 	editor.inDoubt = at.Claim.InDoubt
 	editor.isLinked = at.Claim.IsLinked
 	if request := s.requestDigest(write.op); request != 0 && request != RequestOf(m.ID) {
 		return Update{}, ErrKeyReused
 	}
+
 	// If this is a retry of a write that has already been applied, store the state again without
 	// changing it. This ensures that a quorum has the write when the retry is acknowledged.
 	if at.Claim.Counted == nil && !editor.tracked[write.op] {
@@ -305,6 +334,7 @@ func (mapType) Apply(m Mutation, at Target) (Update, error) {
 			return Update{}, err
 		}
 	}
+
 	sib = s.store(sib)
 	if _, isPatch := m.Op.(*Patch); isPatch && sib.Tombstone && isNeverCreated(o) {
 		sib.Meta = []object.Field{neverCreated}
@@ -317,6 +347,7 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target, sib *object.S
 	if n := len(editor.tracked); editor.write.op != 0 && n >= MaxRecent {
 		return fmt.Errorf("%w: %d, the limit is %d", ErrBusy, n, MaxRecent)
 	}
+
 	switch op := m.Op.(type) {
 	case *Delete:
 		editor.remove(editor.root())
@@ -334,6 +365,7 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target, sib *object.S
 		if s.mismatched != nil && !s.exists() {
 			return modeMismatchf("the key holds a value that is not a JSON object; replace or delete it first")
 		}
+
 		patch, err := parsePatch(op.Body)
 		if err == nil {
 			err = editor.applyPatch(patch)
@@ -345,9 +377,11 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target, sib *object.S
 			sib.ExpiresMS = op.ExpiresMS
 		}
 	}
+
 	if editor.write.op != 0 {
 		editor.recordApplied(m.ID)
 	}
+
 	editor.finish()
 	return s.checkGrowth(at)
 }
@@ -360,15 +394,18 @@ func (s *mapState) checkGrowth(at Target) error {
 	if at.MaxValueBytes > 0 {
 		maxBytes = int(min(at.MaxValueBytes, MaxMapBytes))
 	}
+
 	limits := mapSize{MaxMapElements, maxBytes, jsontree.MaxValues, MaxMapBytes}
 	for measure, n := range s.root.size() {
 		if n <= limits[measure] {
 			continue
 		}
 		if before := readMap(at.Object, at.NowMS); n > before.root.size()[measure] {
-			return fmt.Errorf("%w: it would have %d %s, but the limit is %d", ErrMapFull, n, measureNames[measure], limits[measure])
+			return fmt.Errorf("%w: it would have %d %s, but the limit is %d",
+				ErrMapFull, n, measureNames[measure], limits[measure])
 		}
 	}
+
 	return nil
 }
 
@@ -398,16 +435,20 @@ func mapResult(m Mutation, o object.Object, dot version.Dot, nowMS int64) Result
 		}
 		return Result{Context: v.Context, Document: []byte("{}")}
 	}
+
 	// The response to a put or delete contains no document, so the client has not seen concurrent
 	// writes. The returned context must not cover their entries, or the client's next write would
 	// remove them.
-	isFirstAttempt := !m.mayBeRetried() || slices.ContainsFunc(s.log, func(e mapEntry) bool { return e.kind == entryApplied && e.dot == dot })
+	isFirstAttempt := !m.mayBeRetried() ||
+		slices.ContainsFunc(s.log, func(e mapEntry) bool { return e.kind == entryApplied && e.dot == dot })
+
 	var written fingerprint
 	if put, ok := m.Op.(*Put); ok {
 		doc, _ := parseMapDocument(put.ContentType, put.Value) // Apply has validated it.
 		editor := mapEditor{state: &s.mapState, base: m.Context.Digests()}
 		written = editor.fingerprintOf(doc)
 	}
+
 	var unseen []version.Dot
 	var visit func(p pathHash, f *mapField)
 	visit = func(p pathHash, f *mapField) {
@@ -422,13 +463,16 @@ func mapResult(m Mutation, o object.Object, dot version.Dot, nowMS int64) Result
 				unseen = append(unseen, e.dot)
 			}
 		}
+
 		for _, child := range f.children {
 			visit(p.child(child.name), child)
 		}
 	}
+
 	if m.Scope == SupersedeSeen || !isFirstAttempt {
 		visit(0, &s.root)
 	}
+
 	slices.SortFunc(unseen, version.Dot.Compare)
 	context := s.context(o).Without(slices.Compact(unseen)...)
 	return Result{Context: written.addTo(context)} // The client's next put is based on the written document.

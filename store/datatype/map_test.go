@@ -55,6 +55,7 @@ func mutationOf(text string) Mutation {
 		}
 		m.Op = &Patch{Body: []byte("[" + strings.Join(ops, ",") + "]")}
 	}
+
 	return m
 }
 
@@ -75,10 +76,16 @@ func withContext(context version.Vector, text string) Mutation {
 func (r *mapReplica) try(m Mutation, claim ClaimOutcome) error {
 	r.seq += version.SeqStep
 	*r.nowMS++
-	u, err := Map.Type().Apply(m, Target{Object: r.object, Dot: version.Dot{Actor: r.actor, Seq: r.seq}, NowMS: *r.nowMS, Claim: claim})
+	u, err := Map.Type().Apply(m, Target{
+		Object: r.object,
+		Dot:    version.Dot{Actor: r.actor, Seq: r.seq},
+		NowMS:  *r.nowMS,
+		Claim:  claim,
+	})
 	if err == nil {
 		r.object, err = r.object.Update(u.Supersedes, u.Sibling, object.Limits{})
 	}
+
 	return err
 }
 
@@ -119,7 +126,10 @@ func (r *mapReplica) typed() string { return string(ReadTypedMap(r.object, *r.no
 func TestMapSequentialWrites(t *testing.T) {
 	for _, tc := range []struct{ writes, want string }{
 		{`PUT {}`, `{}`},
-		{`PUT {"z":null, "e":{"f":{}}, "l":[2,1,1], "n":1.50e400, "s":"\u00e9\n\u0001"}`, `{"e":{"f":{}},"l":[2,1,1],"n":1.50e400,"s":"é\n\u0001","z":null}`},
+		{
+			`PUT {"z":null, "e":{"f":{}}, "l":[2,1,1], "n":1.50e400, "s":"\u00e9\n\u0001"}`,
+			`{"e":{"f":{}},"l":[2,1,1],"n":1.50e400,"s":"é\n\u0001","z":null}`,
+		},
 		{`PUT {"a":1,"o":{"x":1}}|PUT {"o":{"y":2}}`, `{"o":{"y":2}}`},
 		{`PUT {"a":1,"o":{"x":1}}|{"a":{"b":1,"c":null},"o":{"x":null}}`, `{"a":{"b":1},"o":{}}`},
 		{`PUT {"a":1}|{"a":null}`, `{}`},
@@ -176,7 +186,9 @@ func TestMapRejectsInvalidWrites(t *testing.T) {
 		}
 		r.want(doc)
 	}
-	newMapReplica(t).do(`set ` + strings.Repeat("/a", MaxMapDepth) + ` 1`).want(strings.Repeat(`{"a":`, MaxMapDepth) + "1" + strings.Repeat("}", MaxMapDepth))
+
+	newMapReplica(t).do(`set ` + strings.Repeat("/a", MaxMapDepth) + ` 1`).
+		want(strings.Repeat(`{"a":`, MaxMapDepth) + "1" + strings.Repeat("}", MaxMapDepth))
 }
 
 // Each case has one result, whether or not either side continues as the actor of the base, and
@@ -246,6 +258,7 @@ func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {
 	edit := func(replacements string) string {
 		return strings.NewReplacer(strings.Fields(replacements)...).Replace(read)
 	}
+
 	for _, tc := range []struct{ other, change, want string }{
 		{`remove-from-set /s 1`, `"s":[1,2] "s":[1]`, edit(`"s":[1,2] "s":[]`)},
 		{`remove-from-set /s 1`, `"s":[1,2] "s":[1,2,3]`, edit(`"s":[1,2] "s":[2,3]`)},
@@ -267,6 +280,7 @@ func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {
 				if ownerHasOther {
 					owner.merge(other)
 				}
+
 				owner.apply(put, ClaimOutcome{})
 				next := put.Result(owner.object, owner.object.Siblings[0].Dot, *r.nowMS).Context
 				owner.merge(other).want(tc.want)
@@ -279,7 +293,8 @@ func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {
 
 	r := newMapReplica(t).do(`set /list [1,2]`)
 	context := r.read().Context
-	r.do(`remove-from-set /list 1`).apply(withContext(context, `PUT {"list":[1,2,3]}`), ClaimOutcome{}).want(`{"list":[2,3]}`)
+	r.do(`remove-from-set /list 1`).apply(withContext(context, `PUT {"list":[1,2,3]}`), ClaimOutcome{}).
+		want(`{"list":[2,3]}`)
 
 	const retyped = `{"value":{"l":[1],"n":1,"s":[1]},"sets":["/l"],"counters":["/n"]}`
 	r = newMapReplica(t).do(`set /l [1]; set /n 1; add-to-set /s 1`)
@@ -294,6 +309,7 @@ func TestLargeMapRejectsAPutThatCannotBeMerged(t *testing.T) {
 	for i := range fields {
 		fields[i] = fmt.Sprintf(`"f%03d":0`, i)
 	}
+
 	doc := func(prefix string) string { return "{" + prefix + strings.Join(fields, ",") + "}" }
 	r := newMapReplica(t).do("PUT "+doc(""), `add-to-set /a 1; increment /b 1`)
 	context := r.read().Context
@@ -306,6 +322,7 @@ func TestLargeMapRejectsAPutThatCannotBeMerged(t *testing.T) {
 		put := withContext(context, "PUT "+doc(write))
 		context = put.Result(r.apply(put, ClaimOutcome{}).object, r.object.Siblings[0].Dot, *r.nowMS).Context
 	}
+
 	want := doc(`"a":[1,2,3],"b":1,`)
 	r.do(`remove /c`).apply(withContext(context, "PUT "+doc(`"a":[2,1],"b":1,"c":[2,1],`)), ClaimOutcome{}).want(want)
 	err := r.try(withContext(context, "PUT "+doc(`"a":[2],"b":1,"c":[2,1],`)), ClaimOutcome{})
@@ -326,7 +343,8 @@ func TestMapPutSurvivesTheRemovalOfAnEqualConcurrentValue(t *testing.T) {
 		r := newMapReplica(t)
 		absent := r.read().Context
 		seen := r.do(tc.other).read().Context
-		r.apply(withContext(absent, "PUT "+tc.doc), ClaimOutcome{}).apply(withContext(seen, "DELETE"), ClaimOutcome{}).want(tc.doc)
+		r.apply(withContext(absent, "PUT "+tc.doc), ClaimOutcome{}).apply(withContext(seen, "DELETE"), ClaimOutcome{}).
+			want(tc.doc)
 	}
 }
 
@@ -356,7 +374,11 @@ func TestMapPutAppliedAtTwoOwners(t *testing.T) {
 
 func TestExpiredMapRemembersRemovalsAndRequests(t *testing.T) {
 	r := newMapReplica(t)
-	r.apply(Mutation{Op: &Put{Value: []byte(`{"a":1,"b":"` + strings.Repeat("x", 200) + `"}`), ExpiresMS: 2000}}, ClaimOutcome{})
+	r.apply(
+		Mutation{Op: &Put{Value: []byte(`{"a":1,"b":"` + strings.Repeat("x", 200) + `"}`), ExpiresMS: 2000}},
+		ClaimOutcome{},
+	)
+
 	late := r.fork(1).apply(Mutation{Op: &Patch{Body: []byte(`{"b":2}`), ExpiresMS: 9000}}, ClaimOutcome{})
 	r.apply(keyed(1, `remove /a`), ClaimOutcome{})
 	*r.nowMS = 5000
@@ -367,13 +389,15 @@ func TestExpiredMapRemembersRemovalsAndRequests(t *testing.T) {
 	r.merge(late).want(`{"b":2}`)
 }
 
-// One version of a map expires during a partition, and the other is written both before and after that time.
+// One version of a map expires during a partition, and the other is written both before and after
+// that time.
 func TestRenewedMapKeepsTheFieldsOfAnExpiredVersion(t *testing.T) {
 	patch := func(r *mapReplica, text string, expiresMS int64) *mapReplica {
 		m := mutationOf(text)
 		m.Op.(*Patch).ExpiresMS = expiresMS
 		return r.apply(m, ClaimOutcome{})
 	}
+
 	base := patch(newMapReplica(t), `set /kept 1; set /removed 1; increment /n 10`, 2000)
 	expired := patch(base.fork(1), `remove /removed; increment /n 1`, 3000)
 	renewed := patch(base.fork(2), `set /early 1`, 6000)
@@ -401,12 +425,17 @@ func TestMapWriteAppliedAtTwoOwners(t *testing.T) {
 			remover.do(strings.Split(tc.between, "|")...).merge(late).want(tc.want)
 			remover.apply(keyed(1, write), ClaimOutcome{}).want(tc.want)
 
-			// Once an increment has merged the counter's two runs and all members have been read, the
-			// operation is forgotten without any other effect.
+			// Once an increment has merged the counter's two runs and all members have been read,
+			// the operation is forgotten without any other effect.
 			if strings.Contains(tc.want, `"n"`) {
 				remover.do(`increment /n 0`)
 			}
-			remover.apply(mutationOf(`[]`), ClaimOutcome{Finished: []Tag{TagOf(keyed(1, write).ID)}, Replicas: []object.Object{remover.object}})
+
+			remover.apply(mutationOf(`[]`), ClaimOutcome{
+				Finished: []Tag{TagOf(keyed(1, write).ID)},
+				Replicas: []object.Object{remover.object},
+			})
+
 			if ops := TrackedOperations(remover.merge(late).want(tc.want).object, 9, *base.nowMS); len(ops) > 0 {
 				t.Errorf("after %s, the map still remembers %v", tc.between, ops)
 			}
@@ -424,8 +453,9 @@ func TestRetractionRemovesAnAttemptThatHasAlreadyArrived(t *testing.T) {
 	second.merge(first).apply(withContext(context, `DELETE`), ClaimOutcome{}).want(``)
 }
 
-// The first attempt at an increment replaces the counter's entry, which may hold increments that only
-// the failed owner has. A removal that has seen the second attempt must not take those with it.
+// The first attempt at an increment replaces the counter's entry, which may hold increments that
+// only the failed owner has. A removal that has seen the second attempt must not take those with
+// it.
 func TestRetractionKeepsUnseenIncrements(t *testing.T) {
 	retried := keyed(1, `increment /n 1`)
 	other := keyed(2, `increment /n 100`)
@@ -436,9 +466,11 @@ func TestRetractionKeepsUnseenIncrements(t *testing.T) {
 	}{
 		"unseen":             {func(first, _ *mapReplica) { first.do(`increment /n 100`) }, `{"n":111}`},
 		"unseen, with a key": {func(first, _ *mapReplica) { first.apply(other, ClaimOutcome{}) }, `{"n":111}`},
-		"unseen, elsewhere":  {func(first, _ *mapReplica) { first.merge(first.fork(3).do(`increment /n 100`)) }, `{"n":111}`},
-		"seen":               {func(first, second *mapReplica) { second.merge(first.do(`increment /n 100`)) }, `{}`},
-		"removed earlier":    {func(_, second *mapReplica) { second.do(`remove /n`) }, `{}`},
+		"unseen, elsewhere": {
+			func(first, _ *mapReplica) { first.merge(first.fork(3).do(`increment /n 100`)) }, `{"n":111}`,
+		},
+		"seen":            {func(first, second *mapReplica) { second.merge(first.do(`increment /n 100`)) }, `{}`},
+		"removed earlier": {func(_, second *mapReplica) { second.do(`remove /n`) }, `{}`},
 		"seen as a retry": {func(first, second *mapReplica) {
 			first.apply(other, ClaimOutcome{})
 			second.apply(other, ClaimOutcome{InDoubt: true}).do(`increment /n 0`)
@@ -484,6 +516,7 @@ func TestMapDoesNotGrowWithRepeatedKeyedWrites(t *testing.T) {
 		r.apply(keyed(i, write), ClaimOutcome{AppliedOnce: []Tag{TagOf(keyed(i-1, write).ID)}})
 		sizes = append(sizes, r.object.Size())
 	}
+
 	if grown := sizes[99] - sizes[9]; grown > 16 { // The numbers take more bytes as they grow.
 		t.Errorf("90 writes added %d bytes", grown)
 	}
@@ -505,13 +538,23 @@ func TestMapIncludesValuesThatPredateTheMode(t *testing.T) {
 	r := newMapReplica(t)
 	store := func(value string) {
 		r.seq += version.SeqStep
-		r.object, _ = r.object.Update(nil, object.Sibling{Dot: version.Dot{Actor: r.actor, Seq: r.seq}, ModifiedMS: int64(r.seq), Value: []byte(value)}, object.Limits{})
+		r.object, _ = r.object.Update(
+			nil,
+			object.Sibling{
+				Dot:        version.Dot{Actor: r.actor, Seq: r.seq},
+				ModifiedMS: int64(r.seq),
+				Value:      []byte(value),
+			},
+			object.Limits{},
+		)
 	}
+
 	store(`one`)
 	store(`two`)
 	if err := r.want(`two`).try(mutationOf(`set /a 1`), ClaimOutcome{}); !errors.Is(err, ErrModeMismatch) {
 		t.Errorf("a patch of a value that is not a map returned %v", err)
 	}
+
 	store(`{"a":1,"b":1}`)
 	store(`{"b":2}`)
 	r.want(`{"a":1,"b":2}`).do(`remove /b`).want(`{"a":1}`)
@@ -532,11 +575,13 @@ func TestMapSizeDoesNotDependOnTheNumberOfEdits(t *testing.T) {
 	r := newMapReplica(t).do(`add-to-set /s "kept"`)
 	var previous []Tag
 	var first int
+
 	for i := range edits {
 		if i%(edits/restarts) == 2 {
 			r = r.fork(actorOf(fmt.Append(nil, i)))
 			r.seq = 1 << 30
 		}
+
 		m := keyed(i, fmt.Sprintf("%s /s %d", [...]string{opAddToSet, opRemoveFromSet}[i%2], i/2))
 		r.apply(m, ClaimOutcome{AppliedOnce: previous})
 		previous = []Tag{TagOf(m.ID)}
@@ -547,6 +592,7 @@ func TestMapSizeDoesNotDependOnTheNumberOfEdits(t *testing.T) {
 			r.object.Vector = r.object.Vector.ForActor(r.actor)
 		}
 	}
+
 	grown := r.want(`{"s":["kept"]}`).object.Size() - first
 	t.Logf("the object grew by %d bytes", grown)
 	if grown > restarts*bytesPerRestart {
@@ -562,6 +608,7 @@ func TestMergeOfTwoFullMapsCanBeReduced(t *testing.T) {
 		}
 		return r.do("{" + strings.Join(fields, ",") + "}")
 	}
+
 	empty := newMapReplica(t)
 	r := fill(empty.fork(1), "a").merge(fill(empty.fork(2), "b"))
 	if err := r.try(mutationOf(`set /c 1`), ClaimOutcome{}); !errors.Is(err, ErrMapFull) {
@@ -577,15 +624,18 @@ func TestMapRestore(t *testing.T) {
 	restorer := func(destination string) Restorer {
 		return Restorer{Origin: NewOrigin("source", destination, "id", *source.nowMS), NowMS: *source.nowMS}
 	}
+
 	first := restorer("other")
 	saved := source.object
 	r := source.fork(1)
 	r.object = object.Object{}
 	r.do(`set /city "Berlin"; add-to-set /s 2; add-to-set /list 2; increment /n 1; increment /plain 1`)
+
 	for range 2 {
 		r.object, _ = first.Merge(Map, r.object, saved)
 		r.want(`{"city":"Berlin","list":[1,2],"n":101,"plain":11,"s":[1,2]}`)
 	}
+
 	r.do(`remove-from-set /s 1; increment /n 1`)
 	r.object, _ = first.Merge(Map, r.object, saved)
 	r.want(`{"city":"Berlin","list":[1,2],"n":102,"plain":11,"s":[2]}`)
@@ -609,7 +659,8 @@ func TestMapRestore(t *testing.T) {
 	}
 }
 
-// mergeMapBackup applies writes to an empty bucket, and then merges a backup from another bucket into it.
+// mergeMapBackup applies writes to an empty bucket, and then merges a backup from another bucket
+// into it.
 func mergeMapBackup(t *testing.T, saved string, writes ...string) (*mapReplica, MergeResult) {
 	source := newMapReplica(t)
 	r := source.fork(1).do(writes...)
@@ -647,7 +698,12 @@ func TestMapRestoreAfterAPatchThatFoundNothingToRemove(t *testing.T) {
 }
 
 func FuzzDecodeMap(f *testing.F) {
-	f.Add(newMapReplica(f).apply(keyed(1, `add-to-set /o/s 1; increment /n 1; set /a [1]`), ClaimOutcome{}).object.Siblings[0].Value)
+	f.Add(
+		newMapReplica(f).apply(
+			keyed(1, `add-to-set /o/s 1; increment /n 1; set /a [1]`), ClaimOutcome{},
+		).object.Siblings[0].Value,
+	)
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := decodeMap(b)
 		if err != nil {
@@ -659,8 +715,9 @@ func FuzzDecodeMap(f *testing.F) {
 	})
 }
 
-// Replicas b and c both apply an increment of 100. The map expires at c, but c's attempt counts again once c learns
-// that b has renewed the map. Replica a must therefore keep the increment's ID, although c appears to be empty.
+// Replicas b and c both apply an increment of 100. The map expires at c, but c's attempt counts
+// again once c learns that b has renewed the map. Replica a must therefore keep the increment's ID,
+// although c appears to be empty.
 func TestMapCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
 	base := newMapReplica(t)
 	a, b, c := base.fork(1), base.fork(2), base.fork(3)
@@ -674,7 +731,11 @@ func TestMapCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
 
 	*base.nowMS = 70_000
 	a.do("increment /n 1").merge(b).do("increment /n 1")
-	a.apply(keyed(2, "increment /n 1"), ClaimOutcome{Finished: []Tag{TagOf(retried.ID)}, Replicas: []object.Object{a.object, b.object, c.object}})
+	a.apply(keyed(2, "increment /n 1"), ClaimOutcome{
+		Finished: []Tag{TagOf(retried.ID)},
+		Replicas: []object.Object{a.object, b.object, c.object},
+	})
+
 	c.merge(b).do("increment /n 1")
 	a.merge(c).want(`{"n":105}`)
 }

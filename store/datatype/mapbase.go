@@ -14,12 +14,12 @@ import (
 // history, so the owner cannot look up the document that the client read. Instead, the context
 // carries a fingerprint of that document. The owner uses it as the base of a three-way merge.
 
-// MaxFingerprint is the maximum number of hashes in the context of a map. It keeps the context token
-// below 2.5 KiB, which fits the default header buffers of common proxies.
+// MaxFingerprint is the maximum number of hashes in the context of a map. It keeps the context
+// token below 2.5 KiB, which fits the default header buffers of common proxies.
 const MaxFingerprint = 256
 
-// A fingerprint describes a document by a sorted list of distinct 48-bit hashes: one for each value,
-// one for each element of an array, and one for the type of each set and counter.
+// A fingerprint describes a document by a sorted list of distinct 48-bit hashes: one for each
+// value, one for each element of an array, and one for the type of each set and counter.
 type fingerprint []uint64
 
 const (
@@ -125,6 +125,7 @@ func (f fingerprint) appendField(p pathHash, field *mapField) fingerprint {
 		}
 		return append(f, p.element(kind, ""))
 	}
+
 	return f
 }
 
@@ -152,6 +153,7 @@ func (m *mapEditor) fingerprintOf(doc mapDocument) (f fingerprint) {
 			}
 			return
 		}
+
 		text := string(v.Append(nil))
 		f = f.appendMembers(p, text)
 		kind := m.wantedType(c)
@@ -162,6 +164,7 @@ func (m *mapEditor) fingerprintOf(doc mapDocument) (f fingerprint) {
 			f = append(f, p.element(entryPlain, text))
 		}
 	}
+
 	visit(m.root(), doc.value)
 	return f.sorted()
 }
@@ -177,6 +180,7 @@ func (m *mapEditor) findBase(doc mapDocument) error {
 		m.base = digests
 		return nil
 	}
+
 	for _, candidate := range [...]fingerprint{m.state.root.coveredBy(m.context).fingerprint(), m.fingerprintOf(doc)} {
 		if candidate.summary() == digests[0] {
 			m.base = candidate
@@ -194,6 +198,7 @@ func (f *mapField) coveredBy(context version.Vector) *mapField {
 			covered.entries = append(covered.entries, e)
 		}
 	}
+
 	for _, child := range f.children {
 		covered.children = append(covered.children, child.coveredBy(context))
 	}

@@ -28,6 +28,7 @@ func (s *mapState) encode() []byte {
 		e.uvarint(d.Seq)
 		e.actors[d.Actor] = uint64(i) + 1
 	}
+
 	e.entries(s.log)
 	e.field(&s.root)
 	return e.out
@@ -62,6 +63,7 @@ func (e *mapEncoder) entries(entries []mapEntry) {
 		e.uvarint(uint64(entry.kind))
 		e.write(entry.mapWrite)
 		e.text(entry.text)
+
 		if c := entry.counter; c != nil {
 			e.varint(c.base)
 			e.varint(c.baseMS)
@@ -79,6 +81,7 @@ func (e *mapEncoder) write(w mapWrite) {
 		e.uvarint(0)
 		return
 	}
+
 	e.uvarint(e.actors[w.dot.Actor])
 	e.uvarint(w.dot.Seq)
 	e.varint(w.ms - e.previous.ms)
@@ -104,6 +107,7 @@ func decodeMap(b []byte) (mapState, error) {
 			d.Fail("dots out of order")
 		}
 	}
+
 	s := mapState{seen: d.seen, log: d.entries(entryApplied, entryRetracted)}
 	d.field(&s.root, 0)
 	if err := d.Finish(); err != nil {
@@ -130,6 +134,7 @@ func (d *mapDecoder) field(f *mapField, depth int) {
 	if depth > MaxMapDepth {
 		d.Fail("nested too deeply")
 	}
+
 	f.name, f.entries = d.text(), d.entries(entryPlain, entryWriter)
 	children := make([]mapField, d.Length(minMapFieldBytes))
 	f.children = make([]*mapField, len(children))
@@ -155,6 +160,7 @@ func (d *mapDecoder) entries(first, last entryKind) []mapEntry {
 			d.Fail("invalid entry")
 		}
 	}
+
 	return entries
 }
 

@@ -70,8 +70,16 @@ func newMapEditor(s *mapState, w mapWrite, context version.Vector) *mapEditor {
 			}
 		}
 	})
+
 	s.seen = s.seen.With(w.dot)
-	return &mapEditor{state: s, write: w, context: context, hasUnseen: hasUnseen, tracked: s.trackedSet(), deltas: map[*mapField]counterDelta{}}
+	return &mapEditor{
+		state:     s,
+		write:     w,
+		context:   context,
+		hasUnseen: hasUnseen,
+		tracked:   s.trackedSet(),
+		deltas:    map[*mapField]counterDelta{},
+	}
 }
 
 func (m *mapEditor) root() *mapCursor { return &mapCursor{mapField: &m.state.root} }
@@ -95,6 +103,7 @@ func (m *mapEditor) mark(c *mapCursor, kind entryKind) {
 	if _, done := slices.BinarySearchFunc(c.entries, mapEntry{mapWrite: m.write, kind: kind}, compareEntries); done {
 		return
 	}
+
 	delete(m.deltas, c.mapField) // The same patch may have incremented the field.
 	m.removeIf(c, func(e mapEntry) bool { return kind != entrySet || e.kind != entryMember })
 	if kind != entryObject {
@@ -145,6 +154,7 @@ func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
 	have := c.kind()
 	read := m.base.typeAt(path)
 	want := m.wantedType(c)
+
 	// A stored value that is equal to v must still be rewritten if this write has not seen it.
 	// Otherwise a removal that has seen only the stored value would also undo this write.
 	isSeen := m.hasObserved(c.newest())
@@ -155,9 +165,11 @@ func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
 				m.remove(&mapCursor{child, c})
 			}
 		}
+
 		if !keepEqual || (have != entryObject || !isSeen) && !m.base.has(path, entryObject, "") {
 			m.mark(c, entryObject)
 		}
+
 		for _, field := range v.Items {
 			m.assign(c.at(field.Name), field, keepEqual)
 		}
@@ -165,7 +177,8 @@ func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
 		// The client has changed neither the value nor its type.
 	case want == entrySet && canHaveKind(v, want):
 		m.assignSet(c, membersOf(v), keepEqual && (read == want || have == want && (isSeen || len(v.Items) > 0)))
-	case want == entryCounter && have == want && keepEqual && isSeen && v.Kind == jsontree.Literal && v.Text == string(c.appendJSON(nil)):
+	case want == entryCounter && have == want && keepEqual && isSeen &&
+		v.Kind == jsontree.Literal && v.Text == string(c.appendJSON(nil)):
 		// This comparison also works for a count that merges have pushed beyond 64 bits.
 	case want == entryCounter && canHaveKind(v, want):
 		m.assignCounter(c, v)
@@ -187,6 +200,7 @@ func (m *mapEditor) assignSet(c *mapCursor, members []string, keepEqual bool) {
 			kept[member] = true
 		}
 	}
+
 	m.removeIf(c, func(e mapEntry) bool {
 		if e.kind != entryMember {
 			return false
@@ -197,9 +211,11 @@ func (m *mapEditor) assignSet(c *mapCursor, members []string, keepEqual bool) {
 		}
 		return true
 	})
+
 	if keepEqual && len(kept) == len(members) {
 		return
 	}
+
 	m.mark(c, entrySet)
 	for _, member := range members {
 		if !kept[member] {
@@ -228,6 +244,7 @@ func (m *mapEditor) mergePatch(c *mapCursor, patch jsontree.Value) {
 			m.mark(c, entryObject)
 		}
 	}
+
 	for _, v := range patch.Items {
 		switch field := c.at(v.Name); {
 		case v.IsNull():
@@ -245,11 +262,13 @@ func (m *mapEditor) applyPatch(p mapPatch) error {
 	if p.merge != nil {
 		m.mergePatch(m.root(), *p.merge)
 	}
+
 	for _, op := range p.ops {
 		if err := m.applyOp(op); err != nil {
 			return err
 		}
 	}
+
 	for f, d := range m.deltas {
 		if err := m.addToTally(f, d.delta); err != nil {
 			return fmt.Errorf("%w, at %.80q", err, d.pointer)
@@ -258,23 +277,35 @@ func (m *mapEditor) applyPatch(p mapPatch) error {
 	return nil
 }
 
-var kindNames = [...]string{entryPlain: "a plain value of another type", entryCounter: "a counter", entrySet: "a set", entryObject: "an object"}
+var kindNames = [...]string{
+	entryPlain:   "a plain value of another type",
+	entryCounter: "a counter",
+	entrySet:     "a set",
+	entryObject:  "an object",
+}
 
 func (m *mapEditor) applyOp(op mapOp) error {
 	c := m.root()
 	for _, name := range op.path {
 		if kind := c.kind(); kind != entryObject && kind != entryNone {
-			// The client probably means an element that exists, so a removal must not report success.
+			// The client probably means an element that exists, so a removal must not report
+			// success.
 			if kind == entrySet || c.newest().isArray() {
-				return modeMismatchf("a path cannot lead into the array at %.80q; use add-to-set or remove-from-set, or set the whole array", c.pointer())
+				return modeMismatchf(
+					"a path cannot lead into the array at %.80q; use add-to-set or remove-from-set, "+
+						"or set the whole array",
+					c.pointer())
 			}
 			if op.verb == opRemove || op.verb == opRemoveFromSet {
 				return nil
 			}
-			return modeMismatchf("%s needs an object at %.80q, but it holds %s; remove it first", op.verb, c.pointer(), kindNames[kind])
+
+			return modeMismatchf("%s needs an object at %.80q, but it holds %s; remove it first",
+				op.verb, c.pointer(), kindNames[kind])
 		}
 		c = c.at(name)
 	}
+
 	switch op.verb {
 	case opSet:
 		m.assign(c, op.operand, false)
@@ -285,6 +316,7 @@ func (m *mapEditor) applyOp(op mapOp) error {
 	default:
 		return m.changeSet(c, op)
 	}
+
 	return nil
 }
 
@@ -297,12 +329,15 @@ func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
 		m.retract(c, newest)
 		m.mark(c, entrySet)
 	case kind != entrySet && kind != entryNone:
-		return modeMismatchf("%s needs a set or an array at %.80q, but it holds %s", op.verb, c.pointer(), kindNames[kind])
+		return modeMismatchf("%s needs a set or an array at %.80q, but it holds %s",
+			op.verb, c.pointer(), kindNames[kind])
 	}
+
 	member := string(op.operand.Append(nil))
 	m.removeIf(c, func(e mapEntry) bool {
 		return e.kind == entryMember && e.text == member && (op.verb != opAddToSet || m.mayReplace(e))
 	})
+
 	if op.verb == opAddToSet {
 		m.mark(c, entrySet)
 		m.add(c, mapEntry{kind: entryMember, text: member})
@@ -318,18 +353,21 @@ func (m *mapEditor) increment(c *mapCursor, operand jsontree.Value) error {
 	if kind := c.kind(); kind != entryCounter && kind != entryNone {
 		base, isInt := jsontree.Value{Text: newest.text}.Int()
 		if kind != entryPlain || !isInt {
-			return modeMismatchf("increment needs a counter or a 64-bit integer at %.80q, but it holds %s", c.pointer(), kindNames[kind])
+			return modeMismatchf("increment needs a counter or a 64-bit integer at %.80q, but it holds %s",
+				c.pointer(), kindNames[kind])
 		}
 		// The number hides any concurrent counter, but must not discard its increments.
 		counter.base, counter.baseMS = base, newest.ms
 		c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool { return compareEntries(e, newest) == 0 })
 		m.retract(c, newest)
 	}
+
 	delta, _ := operand.Int()
 	total, ok := addInt64(m.deltas[c.mapField].delta, delta)
 	if !ok {
 		return fmt.Errorf("%w: the deltas for %.80q add up to more than 64 bits", ErrRange, c.pointer())
 	}
+
 	m.deltas[c.mapField] = counterDelta{c.pointer(), total}
 	c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool { return e.kind == entryCounter })
 	m.removeIf(c, func(e mapEntry) bool { return e.kind != entryWriter })
@@ -343,15 +381,22 @@ func (m *mapEditor) addToTally(f *mapField, delta int64) (err error) {
 	dot := version.Dot{Actor: m.shareActor(f), Seq: m.write.dot.Seq}
 	e := &f.entries[slices.IndexFunc(f.entries, func(e mapEntry) bool { return e.kind == entryCounter })]
 	counter := *e.counter
-	// minSeq is 0 because a map need not close shares. After a removal, shareActor returns a new ID, so the
-	// actor never extends a removed share.
-	counter.increments, err = counter.increments.plus(dot, 0, increment{op: m.write.op, delta: delta, atMS: m.write.ms}, m.inDoubt)
+
+	// minSeq is 0 because a map need not close shares. After a removal, shareActor returns a new
+	// ID, so the actor never extends a removed share.
+	counter.increments, err = counter.increments.plus(dot, 0, increment{
+		op:    m.write.op,
+		delta: delta,
+		atMS:  m.write.ms,
+	}, m.inDoubt)
 	if err != nil {
 		return err
 	}
+
 	if _, ok := counter.count().int64(); !ok {
 		return fmt.Errorf("%w: it would be %s", ErrRange, counter.count().append(nil))
 	}
+
 	e.counter = &counter
 	return nil
 }
@@ -371,6 +416,7 @@ func (m *mapEditor) shareActor(f *mapField) version.Actor {
 			name = e.text
 		}
 	}
+
 	f.entries = insertEntry(f.entries, mapEntry{mapWrite: m.write, kind: entryWriter, text: name})
 	return actorOf([]byte(name))
 }

@@ -23,22 +23,26 @@ type modelOp struct {
 
 var modelOps = []modelOp{
 	{verb: opSet, path: "/o/a"}, {verb: opRemove, path: "/o/a"},
-	{verb: opAddToSet, path: "/o/s", operand: "1"}, {verb: opAddToSet, path: "/o/s", operand: "2"}, {verb: opRemoveFromSet, path: "/o/s", operand: "1"},
+	{verb: opAddToSet, path: "/o/s", operand: "1"}, {verb: opAddToSet, path: "/o/s", operand: "2"},
+	{verb: opRemoveFromSet, path: "/o/s", operand: "1"},
 	{verb: opIncrement, path: "/n"}, {verb: opRemove, path: "/n"},
 	{verb: opRemove, path: "/o"}, {verb: "DELETE"},
 }
 
 type modelHistory []modelOp
 
-// isRemoved reports whether a write in view has seen write i and removed the given path or a parent.
+// isRemoved reports whether a write in view has seen write i and removed the given path or a
+// parent.
 func (h modelHistory) isRemoved(view uint, i int, path string) bool {
 	for j, op := range h {
 		removes := op.verb == opRemove || op.verb == "DELETE" || op.verb == opSet
 		if view>>j&1 == 1 && op.saw>>i&1 == 1 &&
-			(removes && strings.HasPrefix(path+"/", op.path+"/") || op.verb == opRemoveFromSet && path == op.path+"/"+op.operand) {
+			(removes && strings.HasPrefix(path+"/", op.path+"/") ||
+				op.verb == opRemoveFromSet && path == op.path+"/"+op.operand) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -65,9 +69,11 @@ func (h modelHistory) read() string {
 		if op.verb != opSet && op.verb != opAddToSet && op.verb != opIncrement {
 			continue
 		}
+
 		for _, path := range []string{"", "/o", op.path} {
 			exists[path] = exists[path] || strings.HasPrefix(op.path, path) && !h.isRemoved(all, i, path)
 		}
+
 		if op.verb == opSet && !h.isRemoved(all, i, op.path) {
 			o["a"] = 1 << i
 		}
@@ -75,6 +81,7 @@ func (h modelHistory) read() string {
 			members = append(members, json.Number(op.operand))
 		}
 	}
+
 	slices.Sort(members)
 	if exists["/o/s"] {
 		o["s"] = slices.Compact(members)
@@ -88,6 +95,7 @@ func (h modelHistory) read() string {
 	if !exists[""] {
 		return ""
 	}
+
 	text, _ := json.Marshal(root)
 	return string(text)
 }
@@ -117,6 +125,7 @@ func (h modelHistory) run(t *testing.T, reuse bool) (objects []object.Object) {
 				}
 			}
 		}
+
 		lastWrite[r.actor] = i
 		r.seq = uint64(i) * version.SeqStep
 		if op.verb == opSet || op.verb == opIncrement {
@@ -124,6 +133,7 @@ func (h modelHistory) run(t *testing.T, reuse bool) (objects []object.Object) {
 		}
 		objects = append(objects, r.do(strings.TrimSpace(op.verb+" "+op.path+" "+op.operand)).object)
 	}
+
 	return objects
 }
 
@@ -137,6 +147,7 @@ func (h modelHistory) check(t *testing.T) error {
 			return fmt.Errorf("history %+v (reusing actors: %t) reads %s, want %s", h, reuse, got, want)
 		}
 	}
+
 	return nil
 }
 
@@ -151,6 +162,7 @@ func TestMapMatchesModelInAllSmallHistories(t *testing.T) {
 			}
 			return
 		}
+
 		for _, op := range modelOps {
 			for extra := range uint(1) << (len(h) - len(base)) {
 				saw := extra<<len(base) | 7
@@ -170,6 +182,7 @@ func TestMapMatchesModelInRandomHistories(t *testing.T) {
 		if seed%2 == 0 { // Counters have the most intricate cases, so half of the histories have only those.
 			ops = []modelOp{modelOps[5], modelOps[5], modelOps[6]}
 		}
+
 		var h modelHistory
 		for range 10 {
 			saw := rng.Uint() & rng.Uint()
@@ -184,6 +197,7 @@ func TestMapJoinLaws(t *testing.T) {
 		`PUT {"f":[1,2],"o":{"f":3}}`, `set /f [2,3]`, `set /f 5`, `{"f":{"g":1}}`, `remove /f`, `remove /o`, `DELETE`,
 		`add-to-set /f 1`, `remove-from-set /f 2`, `increment /f 1`, `increment /o/f 1`,
 	}
+
 	forSeeds(t, *runsFlag*3, func(seed uint64) error {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		base := newMapReplica(t).do(writes[0])
@@ -198,17 +212,21 @@ func TestMapJoinLaws(t *testing.T) {
 			_ = r.try(keyed(i, writes[rng.IntN(len(writes))]), claim) // A write may not fit the field's type.
 			states = append(states, readMap(r.object, 0).mapState)
 		}
+
 		same := func(a, b mapState) bool { return bytes.Equal(a.encode(), b.encode()) }
 		for range 16 {
 			switch a, b, c := states[rng.IntN(16)], states[rng.IntN(16)], states[rng.IntN(16)]; {
 			case !same(joinMaps(a, a), a):
 				return fmt.Errorf("the join is not idempotent for %s", a.root.appendJSON(nil))
 			case !same(joinMaps(a, b), joinMaps(b, a)):
-				return fmt.Errorf("the join is not commutative for %s and %s", a.root.appendJSON(nil), b.root.appendJSON(nil))
+				return fmt.Errorf("the join is not commutative for %s and %s",
+					a.root.appendJSON(nil), b.root.appendJSON(nil))
 			case !same(joinMaps(joinMaps(a, b), c), joinMaps(a, joinMaps(b, c))):
-				return fmt.Errorf("the join is not associative for %s, %s and %s", a.root.appendJSON(nil), b.root.appendJSON(nil), c.root.appendJSON(nil))
+				return fmt.Errorf("the join is not associative for %s, %s and %s",
+					a.root.appendJSON(nil), b.root.appendJSON(nil), c.root.appendJSON(nil))
 			}
 		}
+
 		return nil
 	})
 }

@@ -40,6 +40,7 @@ func (m *mapEditor) retract(c *mapCursor, e mapEntry) {
 	if e.counter != nil {
 		ops = e.counter.increments.appendOps(ops)
 	}
+
 	for _, op := range ops {
 		if m.tracked[op] {
 			w := m.write
@@ -113,6 +114,7 @@ func (s *mapState) dropRetracted() {
 		}
 		retracted[e.op][e.text] = true
 	}
+
 	var drop func(c *mapCursor)
 	drop = func(c *mapCursor) {
 		isRetracted := func(e mapEntry) bool { return retracted[e.op] != nil && retracted[e.op][c.identity(e)] }
@@ -122,6 +124,7 @@ func (s *mapState) dropRetracted() {
 			}
 			return e.kind != entryCounter && isRetracted(e)
 		})
+
 		// The entry of a counter also includes all earlier increments. If the removal has not seen
 		// one of those increments, the two were concurrent, so keep the entry and with it the whole
 		// count.
@@ -130,10 +133,12 @@ func (s *mapState) dropRetracted() {
 				c.entries = slices.Delete(c.entries, i, i+1)
 			}
 		}
+
 		for _, child := range c.children {
 			drop(&mapCursor{child, c})
 		}
 	}
+
 	drop(&mapCursor{mapField: &s.root})
 	s.root.prune()
 }
@@ -154,10 +159,12 @@ func (s *mapState) trackedOperations() []Tag {
 	// A tally forgets its operations only in the order of their dots, so keep that order within a
 	// millisecond.
 	slices.SortStableFunc(log, func(a, b mapEntry) int { return cmp.Or(cmp.Compare(a.ms, b.ms), a.dot.Compare(b.dot)) })
+
 	var ops []Tag
 	for _, e := range log {
 		ops = append(ops, e.op)
 	}
+
 	s.root.walk(func(f *mapField) {
 		for _, e := range f.entries {
 			if e.counter != nil {
@@ -165,6 +172,7 @@ func (s *mapState) trackedOperations() []Tag {
 			}
 		}
 	})
+
 	listed := make(map[Tag]bool, len(ops))
 	return slices.DeleteFunc(ops, func(op Tag) bool {
 		duplicate := listed[op]
@@ -204,6 +212,7 @@ func (s *mapState) forget(claim *ClaimOutcome, nowMS int64) {
 		if len(o.Siblings) == 1 && !o.Siblings[0].Expired(nowMS) {
 			continue
 		}
+
 		// readMap omits expired and replaced shares, but a later merge can make them count again.
 		for _, sib := range o.Siblings {
 			if sib.ContentType != mapStateType {
@@ -214,6 +223,7 @@ func (s *mapState) forget(claim *ClaimOutcome, nowMS int64) {
 			}
 		}
 	}
+
 	s.log = slices.DeleteFunc(s.log, func(e mapEntry) bool {
 		return slices.Contains(claim.AppliedOnce, e.op) || len(replicas) > 0 && slices.Contains(claim.Finished, e.op)
 	})
@@ -227,17 +237,25 @@ func (f *mapField) forget(claim *ClaimOutcome, replicas []*mapField) {
 		if e.counter == nil {
 			continue
 		}
+
 		// An operation that several nodes have applied may be forgotten only if this tally includes
 		// all of its runs, and no removal of the counter is still propagating. See conditions (0)
 		// and (1) under "Forgetting operations" in the package documentation.
-		hasAllOccurrences := len(replicas) > 0 && !slices.ContainsFunc(replicas, func(c *mapField) bool { return e.counter.increments.reset(c.counter().increments) }) &&
-			!slices.ContainsFunc(f.entries, func(other mapEntry) bool { return other.counter != nil && other.dot != e.dot })
+		hasAllOccurrences := len(replicas) > 0 &&
+			!slices.ContainsFunc(replicas, func(c *mapField) bool {
+				return e.counter.increments.reset(c.counter().increments)
+			}) &&
+			!slices.ContainsFunc(f.entries, func(other mapEntry) bool {
+				return other.counter != nil && other.dot != e.dot
+			})
+
 		counter := *e.counter
 		counter.increments, _ = counter.increments.forget(func(op Tag, occurrences int) bool {
 			return claim.isAppliedOnce(op, occurrences) || hasAllOccurrences && slices.Contains(claim.Finished, op)
 		})
 		f.entries[i].counter = &counter
 	}
+
 	for _, child := range f.children {
 		var versions []*mapField
 		for _, c := range replicas {

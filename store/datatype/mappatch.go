@@ -24,6 +24,7 @@ func parseMapDocument(contentType string, body []byte) (mapDocument, error) {
 	if IsTypedMap(contentType) {
 		return parseTypedMap(body)
 	}
+
 	v, err := jsontree.Parse(body, MaxMapDepth)
 	if err != nil {
 		return mapDocument{}, modeMismatchf("%w", err)
@@ -34,15 +35,17 @@ func parseMapDocument(contentType string, body []byte) (mapDocument, error) {
 	return mapDocument{value: v}, checkPaths("", v)
 }
 
-// checkPaths rejects a value that would have a path longer than [MaxPathBytes] if it were written at
-// pointer.
+// checkPaths rejects a value that would have a path longer than [MaxPathBytes] if it were written
+// at pointer.
 func checkPaths(pointer string, v jsontree.Value) error {
 	if len(pointer) > MaxPathBytes {
-		return modeMismatchf("the path that starts with %.64q has %d bytes, but the limit is %d", pointer, len(pointer), MaxPathBytes)
+		return modeMismatchf("the path that starts with %.64q has %d bytes, but the limit is %d",
+			pointer, len(pointer), MaxPathBytes)
 	}
 	if v.Kind != jsontree.Object {
 		return nil
 	}
+
 	for _, field := range v.Items {
 		if err := checkPaths(jsontree.ChildPointer(pointer, field.Name), field); err != nil {
 			return err
@@ -56,27 +59,34 @@ func parseTypedMap(body []byte) (mapDocument, error) {
 	if err != nil {
 		return mapDocument{}, modeMismatchf("%w", err)
 	}
+
 	errForm := modeMismatchf(`a typed map must have the form {"value": {...}, "sets": [paths], "counters": [paths]}`)
 	doc := mapDocument{types: map[string]entryKind{}}
 	doc.value, _ = v.Field("value")
 	if doc.value.Kind != jsontree.Object {
 		return doc, errForm
 	}
+
 	for _, list := range v.Items {
 		if list.Name == "value" {
 			continue
 		}
+
 		kind := map[string]entryKind{"sets": entrySet, "counters": entryCounter}[list.Name]
 		if kind == entryNone || list.Kind != jsontree.Array {
 			return doc, errForm
 		}
+
 		for _, pointer := range list.Items {
 			if !canHaveKind(lookUp(doc.value, pointer.Text), kind) {
-				return doc, modeMismatchf("%.80q is listed in %s, but a set must be an array and a counter must be a 64-bit integer", pointer.Text, list.Name)
+				return doc, modeMismatchf(
+					"%.80q is listed in %s, but a set must be an array and a counter must be a 64-bit integer",
+					pointer.Text, list.Name)
 			}
 			doc.types[pointer.Text] = kind
 		}
 	}
+
 	return doc, checkPaths("", doc.value)
 }
 
@@ -106,7 +116,13 @@ const (
 )
 
 // operands maps each operation to the name of the field that it needs besides "op" and "path".
-var operands = map[string]string{opSet: "value", opRemove: "", opAddToSet: "value", opRemoveFromSet: "value", opIncrement: "delta"}
+var operands = map[string]string{
+	opSet:           "value",
+	opRemove:        "",
+	opAddToSet:      "value",
+	opRemoveFromSet: "value",
+	opIncrement:     "delta",
+}
 
 // A mapOp is one operation in a patch.
 type mapOp struct {
@@ -142,20 +158,24 @@ func parsePatch(body []byte) (p mapPatch, err error) {
 	case len(v.Items) > MaxPatchOps:
 		return p, modeMismatchf("the patch has %d operations, but the limit is %d", len(v.Items), MaxPatchOps)
 	}
+
 	p.ops = make([]mapOp, len(v.Items))
 	for i, item := range v.Items {
 		if p.ops[i], err = parseMapOp(item); err != nil {
 			return p, modeMismatchf("operation %d: %w", i+1, err)
 		}
+
 		var written jsontree.Value // The members of a set have no paths.
 		if p.ops[i].verb == opSet {
 			written = p.ops[i].operand
 		}
+
 		pointer, _ := item.Field("path")
 		if err := checkPaths(pointer.Text, written); err != nil {
 			return p, err
 		}
 	}
+
 	return p, nil
 }
 
@@ -164,28 +184,34 @@ func parseMapOp(v jsontree.Value) (op mapOp, err error) {
 	pointer, _ := v.Field("path")
 	operand, known := operands[verb.Text]
 	if !known {
-		return op, fmt.Errorf(`"op" for %.64q must be one of %s`, pointer.Text, strings.Join([]string{opSet, opRemove, opAddToSet, opRemoveFromSet, opIncrement}, ", "))
+		return op, fmt.Errorf(`"op" for %.64q must be one of %s`,
+			pointer.Text, strings.Join([]string{opSet, opRemove, opAddToSet, opRemoveFromSet, opIncrement}, ", "))
 	}
+
 	var ok bool
 	if op.path, ok = jsontree.ParsePointer(pointer.Text); !ok {
 		return op, fmt.Errorf(`the path %.64q must be a JSON Pointer to a field, such as "/address/city"`, pointer.Text)
 	}
+
 	op.verb = verb.Text
 	op.operand, ok = v.Field(operand)
 	depth := len(op.path) + op.operand.Depth()
 	if op.verb == opAddToSet {
 		depth++
 	}
+
 	_, isInt := op.operand.Int()
 	switch {
 	case operand == "" && len(v.Items) != 2:
 		return op, fmt.Errorf(`%s of %.64q must have only the fields "op" and "path"`, op.verb, pointer.Text)
 	case operand != "" && (!ok || len(v.Items) != 3):
-		return op, fmt.Errorf(`%s of %.64q must have exactly the fields "op", "path" and %q`, op.verb, pointer.Text, operand)
+		return op, fmt.Errorf(`%s of %.64q must have exactly the fields "op", "path" and %q`,
+			op.verb, pointer.Text, operand)
 	case op.verb == opIncrement && !isInt:
 		return op, fmt.Errorf(`"delta" for %.64q must be a 64-bit integer`, pointer.Text)
 	case depth > MaxMapDepth:
 		return op, fmt.Errorf("%.64q would be nested more than %d levels deep", pointer.Text, MaxMapDepth)
 	}
+
 	return op, nil
 }

@@ -15,6 +15,7 @@ func randomMapOps(rng *rand.Rand) []string {
 		"increment P 1", "increment P 2", "remove P", "add-to-set P 1", "remove-from-set P 1",
 		"set P 5", `set P "x"`, "set P []", "set P [2,1]", "set P {}", `set P {"b":5}`, `set P {"b":{}}`,
 	}
+
 	ops := make([]string, 1+rng.IntN(4))
 	for i := range ops {
 		ops[i] = strings.Replace(templates[rng.IntN(len(templates))], "P", paths[rng.IntN(len(paths))], 1)
@@ -38,10 +39,12 @@ func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
 			for _, op := range ops {
 				isValid = isValid && separate.try(mutationOf(op), ClaimOutcome{}) == nil
 			}
+
 			m := mutationOf(strings.Join(ops, "; "))
 			if seed%2 == 0 {
 				m = keyed(n, strings.Join(ops, "; "))
 			}
+
 			err := r.try(m, ClaimOutcome{})
 			if (err == nil) != isValid || isValid && typedDocument(r) != typedDocument(separate) {
 				t.Fatalf("%q on %s gives %s, %v; want %s", ops, before, typedDocument(r), err, typedDocument(separate))
@@ -50,8 +53,8 @@ func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
 	}
 }
 
-// Concurrent patches and old contexts leave entries of several types in one field. The map must remain
-// decodable, and writing back what was read must change nothing.
+// Concurrent patches and old contexts leave entries of several types in one field. The map must
+// remain decodable, and writing back what was read must change nothing.
 func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
 	for seed := range uint64(1000) {
 		rng := rand.New(rand.NewPCG(seed, 2))
@@ -66,13 +69,17 @@ func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				m.Scope, m.Context = SupersedeSeen, contexts[i][rng.IntN(len(contexts[i]))]
 			}
+
 			_ = r.try(m, ClaimOutcome{}) // Many of the patches are invalid.
 			if rng.IntN(2) == 0 {
 				r.merge(replicas[1-i])
 			}
+
 			want := r.typed()
 			put := "PUT " + shown(r.read())[0]
-			for _, m := range []Mutation{mutationOf(put), withContext(r.read().Context, put), mutationOf("TYPED " + want)} {
+			for _, m := range []Mutation{
+				mutationOf(put), withContext(r.read().Context, put), mutationOf("TYPED " + want),
+			} {
 				if got := r.fork(2).apply(m, ClaimOutcome{}).typed(); got != want {
 					t.Fatalf("seed %d: writing back %s gives %s", seed, want, got)
 				}

@@ -18,10 +18,12 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) > 0 && !saved.exists() {
 		return t.Base.Restore(r)
 	}
+
 	s.seen = version.Merge(s.seen, r.Stored.Vector)
 	editor := newMapEditor(&s.mapState, mapWrite{dot: r.Dot, ms: r.NowMS}, s.seen)
 	editor.remove(editor.root())
 	editor.finish()
+
 	if saved.exists() {
 		c := mapCopier{write: editor.write, origin: r.Origin}
 		if r.Origin.IsForeign() {
@@ -32,6 +34,7 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 		stored := readMap(r.Stored, r.NowMS)
 		s.root.keepIncrementsOf(&stored.root, &saved.root, r)
 	}
+
 	sib := saved.newest
 	sib.ModifiedMS = max(sib.ModifiedMS, r.EarliestMS)
 	if !saved.exists() {
@@ -40,31 +43,34 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 	return []object.Sibling{s.store(sib)}
 }
 
-// keepIncrementsOf prepares the restored counters in f for a merge with a concurrent increment. Such an
-// increment carries the stored counter's base and all of its increments, and none of those may change the
-// restored count. Each restored counter therefore gets the count as a newer base, and takes over the stored and
-// backed-up increments with a correction that cancels them out.
+// keepIncrementsOf prepares the restored counters in f for a merge with a concurrent increment.
+// Such an increment carries the stored counter's base and all of its increments, and none of those
+// may change the restored count. Each restored counter therefore gets the count as a newer base,
+// and takes over the stored and backed-up increments with a correction that cancels them out.
 func (f *mapField) keepIncrementsOf(stored, saved *mapField, r Restoration) {
 	old, backedUp := stored.counter(), saved.counter()
 	for _, e := range f.entries {
 		if e.counter == nil || r.Origin.IsForeign() && len(stored.entries) == 0 {
 			continue // There is nothing to cancel out.
 		}
+
 		// A concurrent increment of a plain integer uses the integer's timestamp for its base.
 		baseMS := max(r.NowMS, old.baseMS+1, backedUp.baseMS+1, stored.newest().ms+1)
 		increments := mergeTallies(e.counter.increments, old.increments.withoutEmptyShares())
-		increments, isCancelled := increments.correctedTo(sum{}, r.revivable(backedUp.increments.withoutEmptyShares()), baseMS)
+		increments, isCancelled := increments.correctedTo(sum{},
+			r.revivable(backedUp.increments.withoutEmptyShares()), baseMS)
 		if base, fits := e.counter.count().int64(); fits && isCancelled {
 			*e.counter = mapCounter{base: base, baseMS: baseMS, increments: increments}
 		}
 	}
+
 	for _, child := range f.children {
 		child.keepIncrementsOf(stored.child(child.name), saved.child(child.name), r)
 	}
 }
 
-// withoutEmptyShares returns t without the shares to which nothing has ever been added. Every restore creates such
-// a share in [mapCopier.copy], and they would otherwise accumulate.
+// withoutEmptyShares returns t without the shares to which nothing has ever been added. Every
+// restore creates such a share in [mapCopier.copy], and they would otherwise accumulate.
 func (t tally) withoutEmptyShares() tally {
 	return slices.DeleteFunc(slices.Clone(t), func(s share) bool {
 		return s.seq == s.since && s.direct == 0 && s.first == 0 && len(s.recent) == 0
@@ -79,7 +85,13 @@ func (mapType) Contribute(r Restoration) []object.Sibling {
 	if r.isDeleted() && !isNeverCreated(r.Stored) || !saved.exists() {
 		return nil
 	}
-	c := mapCopier{write: mapWrite{dot: r.Origin.Dot, ms: r.Origin.BeganMS - restoredOffsetMS}, origin: r.Origin, omitted: r.Origin.Destination}
+
+	c := mapCopier{
+		write:   mapWrite{dot: r.Origin.Dot, ms: r.Origin.BeganMS - restoredOffsetMS},
+		origin:  r.Origin,
+		omitted: r.Origin.Destination,
+	}
+
 	s := mapState{seen: version.Vector{r.Origin.Dot}, root: *c.copy(&saved.root)}
 	s.root.prune()
 	if s.root.isEmpty() {
@@ -88,14 +100,16 @@ func (mapType) Contribute(r Restoration) []object.Sibling {
 	return []object.Sibling{s.store(saved.newest)}
 }
 
-// neverCreated marks the tombstone of a patch that only removed fields from a map that did not exist.
-// The patch needs the tombstone to recognize its retries, but a restore must not take it for a delete
-// of the whole map.
+// neverCreated marks the tombstone of a patch that only removed fields from a map that did not
+// exist. The patch needs the tombstone to recognize its retries, but a restore must not take it for
+// a delete of the whole map.
 var neverCreated = object.Field{Name: "never-created", Value: "true"}
 
 // isNeverCreated reports whether o has no record of a value or of a delete.
 func isNeverCreated(o object.Object) bool {
-	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone || !slices.Contains(s.Meta, neverCreated) })
+	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool {
+		return !s.Tombstone || !slices.Contains(s.Meta, neverCreated)
+	})
 }
 
 func (mapType) overflows(merged object.Object, nowMS int64) (found bool) {
@@ -121,22 +135,37 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 	copied := &mapField{name: f.name}
 	add := func(e mapEntry) {
 		if e.dot.Actor != c.omitted || c.omitted == 0 {
-			copied.entries = insertEntry(copied.entries, mapEntry{mapWrite: c.write, kind: e.kind, text: e.text, counter: e.counter})
+			copied.entries = insertEntry(copied.entries, mapEntry{
+				mapWrite: c.write,
+				kind:     e.kind,
+				text:     e.text,
+				counter:  e.counter,
+			})
 		}
 	}
+
 	switch kind := f.kind(); kind {
 	case entryPlain:
 		add(f.newest())
 	case entryCounter:
-		// The next increment moves the restored count into its own entry. If two nodes apply that increment and a
-		// client deletes the other attempt, [mapState.dropRetracted] drops the entry, unless it includes an increment
-		// that no removal has seen. The restore therefore records itself as an increment by 0, which consists of
-		// an empty share and an entryWriter entry.
+		// The next increment moves the restored count into its own entry. If two nodes apply that
+		// increment and a client deletes the other attempt, [mapState.dropRetracted] drops the
+		// entry, unless it includes an increment that no removal has seen. The restore therefore
+		// records itself as an increment by 0, which consists of an empty share and an entryWriter
+		// entry.
 		counter := c.copyCounter(f.counter())
 		dot := c.write.dot
-		// The name omits the sequence number, so that a later backup of the same bucket replaces the share.
+
+		// The name omits the sequence number, so that a later backup of the same bucket replaces
+		// the share.
 		name := version.AppendDot(nil, version.Dot{Actor: dot.Actor})
-		counter.increments = mergeTallies(counter.increments, tally{{actor: actorOf(name), lane: 1, since: dot.Seq, seq: dot.Seq}})
+		counter.increments = mergeTallies(counter.increments, tally{{
+			actor: actorOf(name),
+			lane:  1,
+			since: dot.Seq,
+			seq:   dot.Seq,
+		}})
+
 		add(mapEntry{kind: kind, counter: counter})
 		add(mapEntry{kind: entryWriter, text: string(name)})
 	case entrySet:
@@ -152,6 +181,7 @@ func (c *mapCopier) copy(f *mapField) *mapField {
 			copied.children = append(copied.children, c.copy(child))
 		}
 	}
+
 	return copied
 }
 
@@ -170,6 +200,7 @@ func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
 		}
 		return isInherited
 	})
+
 	n, fits := own.count().int64()
 	switch {
 	case !fits:
@@ -177,7 +208,16 @@ func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
 	case !c.origin.IsForeign():
 		return &mapCounter{base: n, baseMS: c.write.ms}
 	}
-	return &mapCounter{increments: mergeTallies(inherited, tally{{actor: source.Actor, lane: restoredLane, since: 1, seq: source.Seq, direct: n}})}
+
+	return &mapCounter{
+		increments: mergeTallies(inherited, tally{{
+			actor:  source.Actor,
+			lane:   restoredLane,
+			since:  1,
+			seq:    source.Seq,
+			direct: n,
+		}}),
+	}
 }
 
 // adoptRestored converts a restored plain array or integer if a client has since used the field as
@@ -191,6 +231,7 @@ func (f *mapField) adoptRestored() {
 		if kind == entrySet && e.isArray() {
 			f.entries = convertArray(f.entries, e)
 		}
+
 		base, isInt := jsontree.Value{Text: e.text}.Int()
 		for i, other := range f.entries {
 			if isInt && other.counter != nil {

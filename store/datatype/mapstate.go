@@ -58,8 +58,8 @@ func (k entryKind) fieldKind() entryKind {
 // A mapWrite identifies the write that created an entry.
 type mapWrite struct {
 	dot version.Dot
-	// ms orders concurrent writes of one field, in Unix milliseconds. It is negative for the entries
-	// that come from another bucket's backup.
+	// ms orders concurrent writes of one field, in Unix milliseconds. It is negative for the
+	// entries that come from another bucket's backup.
 	ms int64
 	// op is zero unless the write may have been attempted at several nodes.
 	op Tag
@@ -74,7 +74,8 @@ type mapEntry struct {
 }
 
 func compareEntries(a, b mapEntry) int {
-	return cmp.Or(cmp.Compare(a.kind, b.kind), strings.Compare(a.text, b.text), a.dot.Compare(b.dot), cmp.Compare(a.op, b.op))
+	return cmp.Or(cmp.Compare(a.kind, b.kind), strings.Compare(a.text, b.text),
+		a.dot.Compare(b.dot), cmp.Compare(a.op, b.op))
 }
 
 // insertEntry adds e to a sorted list, unless the list already contains it.
@@ -95,8 +96,8 @@ type mapCounter struct {
 
 func (c mapCounter) count() sum { return c.increments.count().plus(c.base) }
 
-// restoreSeq returns the version of the correction that a restore wrote together with the base, or 0 if there
-// is none. It makes a merge take the base and the correction from the same restore.
+// restoreSeq returns the version of the correction that a restore wrote together with the base, or
+// 0 if there is none. It makes a merge take the base and the correction from the same restore.
 func (c mapCounter) restoreSeq() uint64 {
 	if correction := c.increments.correction(); correction != nil && correction.since == uint64(c.baseMS) {
 		return correction.seq
@@ -107,9 +108,16 @@ func (c mapCounter) restoreSeq() uint64 {
 func (c mapCounter) merge(d mapCounter) mapCounter {
 	increments := mergeTallies(c.increments, d.increments)
 	// A counter that was created by an increment has no base.
-	if c.baseMS == 0 || d.baseMS != 0 && cmp.Or(cmp.Compare(d.baseMS, c.baseMS), cmp.Compare(d.restoreSeq(), c.restoreSeq()), cmp.Compare(d.base, c.base)) > 0 {
+	if c.baseMS == 0 ||
+		d.baseMS != 0 &&
+			cmp.Or(
+				cmp.Compare(d.baseMS, c.baseMS),
+				cmp.Compare(d.restoreSeq(), c.restoreSeq()),
+				cmp.Compare(d.base, c.base),
+			) > 0 {
 		c = d
 	}
+
 	c.increments = increments
 	return c
 }
@@ -124,7 +132,8 @@ func joinMaps(a, b mapState) mapState {
 }
 
 func joinEntries(a, b []mapEntry, seenA, seenB version.Vector) []mapEntry {
-	return crdt.JoinObserved(crdt.Observed[mapEntry]{Entries: a, Seen: seenA}, crdt.Observed[mapEntry]{Entries: b, Seen: seenB},
+	return crdt.JoinObserved(crdt.Observed[mapEntry]{Entries: a, Seen: seenA},
+		crdt.Observed[mapEntry]{Entries: b, Seen: seenB},
 		compareEntries, func(e mapEntry) version.Dot { return e.dot },
 		func(x, y mapEntry) mapEntry {
 			if x.counter != nil { // One version may have forgotten more operation IDs than the other.
@@ -152,10 +161,12 @@ func joinFields(a, b *mapField, seenA, seenB version.Vector) *mapField {
 			as = as[1:]
 			bs = bs[1:]
 		}
+
 		if !child.isEmpty() {
 			f.children = append(f.children, child)
 		}
 	}
+
 	return f
 }
 
@@ -200,7 +211,9 @@ func membersOf(array jsontree.Value) []string {
 func (f *mapField) isEmpty() bool { return len(f.entries) == 0 && len(f.children) == 0 }
 
 func (f *mapField) search(name string) (int, bool) {
-	return slices.BinarySearchFunc(f.children, name, func(c *mapField, name string) int { return strings.Compare(c.name, name) })
+	return slices.BinarySearchFunc(f.children, name, func(c *mapField, name string) int {
+		return strings.Compare(c.name, name)
+	})
 }
 
 // child returns the child with the given name, which it creates if necessary. Empty fields are
@@ -233,7 +246,8 @@ func (f *mapField) walk(visit func(*mapField)) {
 // are not broken by dot, because the result must not depend on which node applied a write.
 func (f *mapField) newest() (newest mapEntry) {
 	for _, e := range f.entries {
-		order := cmp.Or(cmp.Compare(e.ms, newest.ms), cmp.Compare(e.kind.fieldKind(), newest.kind.fieldKind()), strings.Compare(e.text, newest.text))
+		order := cmp.Or(cmp.Compare(e.ms, newest.ms),
+			cmp.Compare(e.kind.fieldKind(), newest.kind.fieldKind()), strings.Compare(e.text, newest.text))
 		if e.kind != entryWriter && (newest.kind == entryNone || order > 0) {
 			newest = e
 		}
@@ -263,6 +277,7 @@ func (f *mapField) counter() mapCounter {
 			incremented = incremented.merge(*e.counter)
 		}
 	}
+
 	if len(incremented.increments) > 0 {
 		return incremented
 	}
@@ -287,12 +302,14 @@ func (f *mapField) appendJSON(dst []byte) []byte {
 		}
 		return append(bytes.TrimSuffix(dst, []byte(",")), ']')
 	}
+
 	dst = append(dst, '{')
 	for _, c := range f.children {
 		if c.kind() != entryNone {
 			dst = append(c.appendJSON(append(jsontree.AppendString(dst, c.name), ':')), ',')
 		}
 	}
+
 	return append(bytes.TrimSuffix(dst, []byte(",")), '}')
 }
 
@@ -314,6 +331,7 @@ func (f *mapField) appendPointers(dst []byte, pointer string, kind entryKind) []
 			dst = c.appendPointers(dst, jsontree.ChildPointer(pointer, c.name), kind)
 		}
 	}
+
 	return dst
 }
 
@@ -326,7 +344,9 @@ const (
 	measurePaths
 )
 
-var measureNames = [...]string{"fields and set members", "bytes of JSON", "JSON values", "bytes in the paths of its sets and counters"}
+var measureNames = [...]string{
+	"fields and set members", "bytes of JSON", "JSON values", "bytes in the paths of its sets and counters",
+}
 
 // A mapSize is the size of a map by each measure.
 type mapSize [len(measureNames)]int
@@ -345,11 +365,13 @@ func (size *mapSize) addField(f *mapField, pathBytes int) {
 		size[measureValues]++
 		size[measurePaths] += pathBytes
 	}
+
 	for _, e := range f.entries {
 		if e.kind == entryMember {
 			size[measureElements]++
 		}
 	}
+
 	for _, c := range f.children {
 		size[measureElements]++
 		size.addField(c, pathBytes+jsontree.SegmentBytes(c.name))

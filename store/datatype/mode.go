@@ -10,7 +10,8 @@ import (
 )
 
 // A Mode identifies the [Type] of the keys in a bucket. Users choose it by name, with the bucket
-// property "conflicts". The number is stored in the cluster map and in backups, and must never change.
+// property "conflicts". The number is stored in the cluster map and in backups, and must never
+// change.
 type Mode uint8
 
 // The built-in modes. The package documentation describes them.

@@ -16,16 +16,19 @@ func TestModeNames(t *testing.T) {
 	if got, want := ModeNames(), append(slices.Clone(names), bitSet.String()); !slices.Equal(got, want) {
 		t.Errorf("the modes are %v, want %v", got, want)
 	}
+
 	for m, name := range names {
 		if got, err := ParseMode(name); err != nil || got != Mode(m) || got.String() != name {
 			t.Errorf("ParseMode(%q) = %d, %v; want %d", name, got, err, m)
 		}
 	}
+
 	for _, bad := range []string{"", "LWW", "mode(99)"} {
 		if m, err := ParseMode(bad); !errors.Is(err, ErrUnknownMode) {
 			t.Errorf("ParseMode(%q) = %v, %v; want an error", bad, m, err)
 		}
 	}
+
 	if unknown := Mode(99); unknown.String() != "mode(99)" || unknown.Validate() == nil {
 		t.Errorf("the unknown mode is called %s, and Validate returns %v", unknown, unknown.Validate())
 	}
@@ -52,7 +55,9 @@ func TestEachModeAcceptsItsOperations(t *testing.T) {
 }
 
 // applyPut applies a put or delete of s in mode m to o, for a writer that has seen c.
-func applyPut(m Mode, o object.Object, c version.Vector, s object.Sibling, nowMS int64) (version.Vector, object.Sibling, error) {
+func applyPut(
+	m Mode, o object.Object, c version.Vector, s object.Sibling, nowMS int64,
+) (version.Vector, object.Sibling, error) {
 	mutation := Mutation{Op: Store(s), Attempt: Attempt{ID: s.Op, Kind: s.Attempt}, Context: c}
 	if _, err := m.Type().Plan(mutation); err != nil {
 		return nil, object.Sibling{}, err

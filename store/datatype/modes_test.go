@@ -47,12 +47,19 @@ func (r *modeRun) step() error {
 	default:
 		r.contexts = append(r.contexts, p.object.Vector)
 	}
+
 	return nil
 }
 
 func (r *modeRun) put(p *replica) error {
 	nowMS := r.nowMS + p.skewMS
-	s := object.Sibling{Dot: p.mint(), Value: []byte(randomValue(r.rand, r.mode)), ModifiedMS: nowMS, Op: opOf(r.rand.IntN(20))}
+	s := object.Sibling{
+		Dot:        p.mint(),
+		Value:      []byte(randomValue(r.rand, r.mode)),
+		ModifiedMS: nowMS,
+		Op:         opOf(r.rand.IntN(20)),
+	}
+
 	var c version.Vector
 	if !r.blind {
 		if len(r.contexts) > 0 && r.rand.IntN(2) == 0 {
@@ -65,6 +72,7 @@ func (r *modeRun) put(p *replica) error {
 			s.ExpiresMS = nowMS + r.rand.Int64N(5000)
 		}
 	}
+
 	wrote := s.Value
 	before := string(p.object.Append(nil))
 	var c2 version.Vector
@@ -76,6 +84,7 @@ func (r *modeRun) put(p *replica) error {
 	} else {
 		c2, s, err = applyPut(r.mode, p.object, c, s, nowMS)
 	}
+
 	if err != nil {
 		return err
 	}
@@ -85,6 +94,7 @@ func (r *modeRun) put(p *replica) error {
 	if err := p.update(c2, s); err != nil {
 		return err
 	}
+
 	r.values = append(r.values, string(wrote))
 	r.stamps = append(r.stamps, s)
 	r.contexts = append(r.contexts, Reply(p.object, c, s.Dot, wrote))
@@ -121,6 +131,7 @@ func TestReadsAgreeAfterAnyMerges(t *testing.T) {
 			if err != nil {
 				return fmt.Errorf("%s: %w", m, err)
 			}
+
 			want := Read(m, r.all(), r.nowMS)
 			for range 3 {
 				if got := Read(m, r.all(), r.nowMS); !reflect.DeepEqual(got, want) {
@@ -128,6 +139,7 @@ func TestReadsAgreeAfterAnyMerges(t *testing.T) {
 				}
 			}
 		}
+
 		return nil
 	})
 }
@@ -142,6 +154,7 @@ func TestMergedValuesExpireAsAWhole(t *testing.T) {
 			if err != nil {
 				return fmt.Errorf("%s: %w", m, err)
 			}
+
 			o := r.all()
 			last := shown(Read(m, o, r.nowMS))
 			for atMS := r.nowMS; atMS < r.nowMS+6000; atMS += 300 {
@@ -155,14 +168,18 @@ func TestMergedValuesExpireAsAWhole(t *testing.T) {
 				if len(got) > 0 && !slices.Equal(got, last) {
 					return fmt.Errorf("%s: %q became %q", m, last, got)
 				}
+
 				last = got
-				if len(got) > 0 && slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Expired(atMS) }) {
+				if len(got) > 0 &&
+					slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Expired(atMS) }) {
 					outlived++
 				}
 			}
 		}
+
 		return nil
 	})
+
 	if *runsFlag >= 60 && outlived < 50 {
 		t.Errorf("poor coverage: parts were outlived %d times", outlived)
 	}
@@ -178,6 +195,7 @@ func TestModesFollowTheirModels(t *testing.T) {
 		Min:    func(r *modeRun) string { return extreme(r.values, -1) },
 		bitSet: func(r *modeRun) string { return fmt.Sprint(bitsOf(r.values...)) },
 	}
+
 	forSeeds(t, *runsFlag, func(seed uint64) error {
 		for m, model := range models {
 			r, err := play(seed, m, true, 30)
@@ -187,11 +205,13 @@ func TestModesFollowTheirModels(t *testing.T) {
 			if len(r.values) == 0 {
 				continue
 			}
+
 			r.replicas[0].object = object.Merge(r.replicas[0].object, r.all())
 			if got, want := shown(Read(m, r.all(), r.nowMS)), model(r); len(got) != 1 || !sameJSON(got[0], want) {
 				return fmt.Errorf("%s of %q is %q, want %q", m, r.values, got, want)
 			}
 		}
+
 		return nil
 	})
 }
@@ -235,6 +255,7 @@ func TestFoldDiscardsOnlyObservedValues(t *testing.T) {
 				return err
 			}
 		}
+
 		final := bitsOf(shown(Read(bitSet, r.all(), r.nowMS))...)
 		for i := range r.puts {
 			switch element := uint64(1) << i; {
@@ -246,8 +267,10 @@ func TestFoldDiscardsOnlyObservedValues(t *testing.T) {
 				lost++
 			}
 		}
+
 		return nil
 	})
+
 	if *runsFlag >= 60 && (lost < 50 || kept < 50) {
 		t.Errorf("poor coverage: %d elements were removed, %d stayed", lost, kept)
 	}
@@ -279,6 +302,7 @@ func (r *foldRun) step() error {
 	default:
 		r.clients = append(r.clients, foldClient{p.object.Vector, bitsOf(shown(Read(bitSet, p.object, r.nowMS))...)})
 	}
+
 	return nil
 }
 
@@ -287,6 +311,7 @@ func (r *foldRun) put(p *replica) error {
 	if len(r.clients) > 0 && r.rand.IntN(3) > 0 {
 		by = r.clients[r.rand.IntN(len(r.clients))]
 	}
+
 	r.seen |= by.shown
 	wrote := fmt.Sprint(uint64(1) << r.puts)
 	r.puts++
@@ -294,11 +319,16 @@ func (r *foldRun) put(p *replica) error {
 	if err != nil {
 		return err
 	}
+
 	s.Dot = p.mint()
 	if err := p.update(c, s); err != nil {
 		return err
 	}
-	r.clients = append(r.clients, foldClient{Reply(p.object, by.context, s.Dot, []byte(wrote)), by.shown | bitsOf(wrote)})
+
+	r.clients = append(r.clients, foldClient{
+		Reply(p.object, by.context, s.Dot, []byte(wrote)), by.shown | bitsOf(wrote),
+	})
+
 	return nil
 }
 
@@ -316,27 +346,33 @@ func TestNewestWinsOverObservedValues(t *testing.T) {
 			if c.rand.IntN(2) == 0 {
 				context = seen.Vector
 			}
+
 			held := p.object
 			c2, s, err := applyPut(LWW, held, context, object.Sibling{Value: fmt.Append(nil, i)}, c.nowMS+p.skewMS)
 			if err != nil {
 				return err
 			}
+
 			s.Dot = p.mint()
 			if err := p.update(c2, s); err != nil {
 				return err
 			}
+
 			for _, old := range held.Siblings {
 				if old.ModifiedMS >= s.ModifiedMS {
 					return fmt.Errorf("timestamp %d after %d", s.ModifiedMS, old.ModifiedMS)
 				}
 			}
+
 			after := Read(LWW, c.all(), c.nowMS)
 			if len(after.Live) != 1 || len(context) > 0 && string(after.Live[0].Value) != fmt.Sprint(i) {
 				return fmt.Errorf("put %d after a read: %q", i, shown(after))
 			}
+
 			c.send(p)
 			c.deliver()
 		}
+
 		return nil
 	})
 }

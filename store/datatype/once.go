@@ -51,7 +51,8 @@ type Record struct {
 
 // Equal reports whether two records are identical.
 func (r Record) Equal(s Record) bool {
-	return r.ClosedMS == s.ClosedMS && r.ChangedMS == s.ChangedMS && r.Request == s.Request && slices.Equal(r.Claimants, s.Claimants)
+	return r.ClosedMS == s.ClosedMS && r.ChangedMS == s.ChangedMS &&
+		r.Request == s.Request && slices.Equal(r.Claimants, s.Claimants)
 }
 
 // A Claim requests the exclusive right to apply a counter increment. A node sends it to the key's
@@ -78,14 +79,17 @@ func (r Record) Claim(c Claim, nowMS int64) (next Record, others []Claimant) {
 		}
 		kept = append(kept, s)
 	}
+
 	if len(others) > 0 {
 		return r, others
 	}
+
 	for _, s := range c.InDoubt {
 		if !slices.ContainsFunc(kept, s.covers) {
 			kept = append(kept, s)
 		}
 	}
+
 	if len(kept) >= MaxClaimants {
 		return r, kept
 	}
@@ -112,6 +116,7 @@ func (r Record) Close(nowMS int64) (next Record, c DedupStatus) {
 	if r.ClosedMS == 0 {
 		r.ClosedMS, r.ChangedMS = nowMS, nowMS
 	}
+
 	switch {
 	case len(r.Claimants) <= 1:
 		return r, AppliedOnce
@@ -129,6 +134,7 @@ func (r Record) Merge(s Record) Record {
 			r.Claimants = append(r.Claimants, claimant)
 		}
 	}
+
 	slices.SortFunc(r.Claimants, compareClaimants)
 	r.Request = max(r.Request, s.Request)
 	r.ClosedMS = max(r.ClosedMS, s.ClosedMS)
@@ -137,7 +143,8 @@ func (r Record) Merge(s Record) Record {
 }
 
 func compareClaimants(r, s Claimant) int {
-	return cmp.Or(slices.Compare(r.Node[:], s.Node[:]), cmp.Compare(r.Generation, s.Generation), cmp.Compare(r.Attempt, s.Attempt))
+	return cmp.Or(slices.Compare(r.Node[:], s.Node[:]),
+		cmp.Compare(r.Generation, s.Generation), cmp.Compare(r.Attempt, s.Attempt))
 }
 
 // IsStale reports whether the record has outlived the deduplication window ([DedupWindowMS]) and
@@ -157,6 +164,7 @@ func (r Record) Append(dst []byte) []byte {
 		dst = binary.BigEndian.AppendUint64(append(dst, s.Node[:]...), s.Generation)
 		dst = binary.AppendUvarint(dst, s.Attempt)
 	}
+
 	if r.Request != 0 {
 		dst = binary.AppendUvarint(dst, r.Request)
 	}
@@ -170,16 +178,19 @@ func DecodeRecord(b []byte) (r Record, err error) {
 	if len(b) == 0 {
 		return r, nil
 	}
+
 	d := varint.NewReader(b)
 	r.ChangedMS, r.ClosedMS = d.Varint(), d.Varint()
 	if n := d.Length(16 + 8 + 1); n > 0 {
 		r.Claimants = make([]Claimant, n)
 	}
+
 	for i := range r.Claimants {
 		s := &r.Claimants[i]
 		copy(s.Node[:], d.Bytes(len(s.Node)))
 		s.Generation, s.Attempt = d.Fixed64(), d.Uvarint()
 	}
+
 	if len(d.Rest()) > 0 && d.Rest()[0] != 0 {
 		r.Request = d.Uvarint()
 	}
@@ -223,15 +234,18 @@ func (c Claim) Next(replies []ClaimReply, need int, isDown func(node [16]byte) b
 		}
 		others = append(others, a.Others...)
 	}
+
 	if granted >= need {
 		return c, Proceed
 	}
+
 	step := Wait
 	for _, o := range others {
 		if coveredBy(c.Idle)(o) || coveredBy(c.InDoubt)(o) {
 			// The claim already lists this claimant, but not every owner has received it.
 			continue
 		}
+
 		i := slices.IndexFunc(replies, func(a ClaimReply) bool { return a.From == o.Node })
 		switch {
 		case i >= 0 && replies[i].Idle.covers(o):
@@ -244,5 +258,6 @@ func (c Claim) Next(replies []ClaimReply, need int, isDown func(node [16]byte) b
 			return c, Wait
 		}
 	}
+
 	return c, step
 }

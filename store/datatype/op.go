@@ -72,9 +72,17 @@ type Patch struct {
 func (p *Patch) sibling() object.Sibling {
 	return object.Sibling{Value: p.Body, ExpiresMS: p.ExpiresMS}
 }
+
 func (p *Put) sibling() object.Sibling {
-	return object.Sibling{Value: p.Value, ContentType: p.ContentType, Meta: p.Meta, ExpiresMS: p.ExpiresMS, IsExpiryDefault: p.IsExpiryDefault}
+	return object.Sibling{
+		Value:           p.Value,
+		ContentType:     p.ContentType,
+		Meta:            p.Meta,
+		ExpiresMS:       p.ExpiresMS,
+		IsExpiryDefault: p.IsExpiryDefault,
+	}
 }
+
 func (*Delete) sibling() object.Sibling  { return object.Sibling{Tombstone: true} }
 func (a *Add) sibling() object.Sibling   { return object.Sibling{ExpiresMS: a.ExpiresMS} }
 func (*Program) sibling() object.Sibling { return object.Sibling{} }
@@ -93,7 +101,14 @@ func Store(s object.Sibling) Op {
 	if s.Tombstone {
 		return &Delete{}
 	}
-	return &Put{Value: s.Value, ContentType: s.ContentType, Meta: s.Meta, ExpiresMS: s.ExpiresMS, IsExpiryDefault: s.IsExpiryDefault}
+
+	return &Put{
+		Value:           s.Value,
+		ContentType:     s.ContentType,
+		Meta:            s.Meta,
+		ExpiresMS:       s.ExpiresMS,
+		IsExpiryDefault: s.IsExpiryDefault,
+	}
 }
 
 func unsupported(op Op) error {
@@ -167,6 +182,7 @@ func (m Mutation) Change(condition register.Condition) (register.Change, error) 
 	case *Program:
 		change.Program = op.Code
 	}
+
 	return change, nil
 }
 
@@ -186,6 +202,7 @@ func (m Mutation) Result(o object.Object, dot version.Dot, nowMS int64) Result {
 	if holdsMap(o) {
 		return mapResult(m, o, dot, nowMS)
 	}
+
 	r := Result{Context: Reply(o, m.Context, dot, m.Op.sibling().Value)}
 	if _, ok := m.Op.(*Add); ok {
 		r.Count, _ = Count(o, nowMS) // It was in range when it was written.

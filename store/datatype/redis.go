@@ -43,6 +43,7 @@ func (redis) Read(o object.Object, nowMS int64) View {
 	if v.Kind == crdt.None {
 		return View{}
 	}
+
 	// Redis clients can set arbitrarily distant expiry times. Cap the reported expiry so that an
 	// exported value can be imported again over HTTP.
 	const longestMS = 3649 * 24 * 60 * 60 * 1000
@@ -71,6 +72,7 @@ func (redis) Plan(m Mutation) (Plan, error) {
 	default:
 		return Plan{}, unsupported(op)
 	}
+
 	return plan, nil
 }
 
@@ -78,10 +80,12 @@ func (redis) Apply(m Mutation, at Target) (Update, error) {
 	if e, ok := m.Op.(*Edit); ok {
 		return applyEdit((*crdt.Edit)(e), at)
 	}
+
 	s := at.Sibling(m)
 	if err := crdt.Check(s.ContentType, s.Value); err != nil {
 		return Update{}, fmt.Errorf("%w: %w", ErrModeMismatch, err)
 	}
+
 	s = crdt.Replace(at.Object, s, at.NowMS)
 	return Update{Sibling: s, Supersedes: supersedingVector(at.Object, m.Context, nil)}, at.CheckSize(s.Value)
 }
@@ -97,6 +101,7 @@ func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 	if err == nil && e.CanGrow() {
 		err = at.CheckSize(s.Value)
 	}
+
 	return Update{Sibling: s, Supersedes: at.Object.Vector, Edited: result}, err
 }
 
@@ -104,8 +109,10 @@ func (t redis) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return []object.Sibling{crdt.Replace(r.Stored, object.Sibling{Dot: r.Dot, Tombstone: true}, r.NowMS)}
 	}
+
 	v := crdt.Read(r.Saved, r.NowMS)
 	atMS := max(v.ModifiedMS, r.EarliestMS)
+
 	// Record the bucket that each entry came from, unless the contribution is only a part of the
 	// value. Otherwise a later backup would attribute the entries to this bucket, and restoring
 	// both that backup and the original one would count them twice.
@@ -116,6 +123,7 @@ func (t redis) Restore(r Restoration) []object.Sibling {
 			return siblings
 		}
 	}
+
 	return []object.Sibling{v.Replace(r.Stored, r.Dot, atMS)}
 }
 

@@ -55,6 +55,7 @@ func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) ver
 	if i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == d }); i >= 0 {
 		op = o.Siblings[i].Op
 	}
+
 	var unseen []version.Dot
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
@@ -63,6 +64,7 @@ func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) ver
 			unseen = append(unseen, s.Dot)
 		}
 	}
+
 	return supersedingVector(o, c, unseen)
 }
 
@@ -70,8 +72,8 @@ func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) ver
 func isDead(s *object.Sibling, nowMS int64) bool { return s.Tombstone || s.Expired(nowMS) }
 
 // isDuplicate reports whether two siblings come from retries or rewrites of the same put and hold
-// the same value. The values must be compared because each retry may have been merged with different
-// concurrent values.
+// the same value. The values must be compared because each retry may have been merged with
+// different concurrent values.
 func isDuplicate(s, t *object.Sibling) bool {
 	return s.Op.IsSamePut(t.Op) && bytes.Equal(s.Value, t.Value)
 }
@@ -94,11 +96,14 @@ type part[T any] struct {
 // A merged value expires as a whole. An expired sibling therefore still contributes if its lifetime
 // overlaps the lifetime of a live sibling, directly or through a chain of other siblings. A sibling
 // that expired before all of those were written does not contribute.
-func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, error)) (parts []part[T], others []object.Sibling) {
+func partsOf[T any](
+	o object.Object, nowMS int64, parse func(value []byte) (T, error),
+) (parts []part[T], others []object.Sibling) {
 	for _, s := range o.Siblings {
 		if s.Tombstone {
 			continue
 		}
+
 		parsed, err := parse(s.Value)
 		switch {
 		case err == nil:
@@ -107,6 +112,7 @@ func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, e
 			others = append(others, s)
 		}
 	}
+
 	sinceMS := nowMS // start of the continuous period in which the key has had a value
 	for earlier := true; earlier; {
 		earlier = false
@@ -116,6 +122,7 @@ func partsOf[T any](o object.Object, nowMS int64, parse func(value []byte) (T, e
 			}
 		}
 	}
+
 	return slices.DeleteFunc(parts, func(p part[T]) bool { return p.Expired(sinceMS) }), others
 }
 
@@ -138,6 +145,7 @@ func filterSiblings(siblings []object.Sibling, wanted func(i int) bool) []object
 		if wanted(i) {
 			continue
 		}
+
 		out := slices.Clone(siblings[:i])
 		for j := i + 1; j < len(siblings); j++ {
 			if wanted(j) {
@@ -146,6 +154,7 @@ func filterSiblings(siblings []object.Sibling, wanted func(i int) bool) []object
 		}
 		return out
 	}
+
 	return siblings
 }
 
@@ -169,19 +178,21 @@ func supersedingVector(o object.Object, c version.Vector, kept []version.Dot) ve
 	return version.Merge(c, o.Vector.Without(kept...))
 }
 
-// AppendExpiryTimes appends the distinct times at which the result of [Read] for o can change because
-// a value expires, in Unix milliseconds and in no particular order.
+// AppendExpiryTimes appends the distinct times at which the result of [Read] for o can change
+// because a value expires, in Unix milliseconds and in no particular order.
 func AppendExpiryTimes(dst []int64, m Mode, o object.Object) []int64 {
 	add := func(atMS int64) {
 		if atMS > 0 && !slices.Contains(dst, atMS) {
 			dst = append(dst, atMS)
 		}
 	}
+
 	for i := range o.Siblings {
 		if s := &o.Siblings[i]; !s.Tombstone {
 			add(s.ExpiresMS)
 		}
 	}
+
 	if m == Redis {
 		for _, atMS := range crdt.ExpiryTimes(o) {
 			add(atMS)

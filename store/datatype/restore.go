@@ -16,21 +16,23 @@ func (v View) SameContent(w View) bool {
 	rest := slices.Clone(w.Live)
 	for _, s := range v.Live {
 		i := slices.IndexFunc(rest, func(t object.Sibling) bool {
-			return s.ExpiresMS == t.ExpiresMS && s.ContentType == t.ContentType && slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
+			return s.ExpiresMS == t.ExpiresMS && s.ContentType == t.ContentType &&
+				slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
 		})
 		if i < 0 {
 			return false
 		}
 		rest = slices.Delete(rest, i, i+1)
 	}
+
 	return len(rest) == 0
 }
 
 // An Origin identifies the source of a restore, which is a backup of one bucket, and its
 // destination bucket.
 type Origin struct {
-	// Dot is the version of the backup. Its actor stands for the backed-up bucket, and later backups
-	// of that bucket have greater sequence numbers.
+	// Dot is the version of the backup. Its actor stands for the backed-up bucket, and later
+	// backups of that bucket have greater sequence numbers.
 	Dot version.Dot
 	// Destination is the actor that represents the destination bucket of the restore.
 	Destination version.Actor
@@ -49,7 +51,10 @@ func NewOrigin(source, destination, backupID string, beganMS int64) Origin {
 	const idBits = 9
 	backup := uint64(beganMS)<<idBits | uint64(actorOf([]byte(backupID)))%(1<<idBits)
 	return Origin{
-		Dot:         version.Dot{Actor: actorOf([]byte(source)), Seq: version.MinBackupSeq + (backup+1)*maxContributed*version.SeqStep},
+		Dot: version.Dot{
+			Actor: actorOf([]byte(source)),
+			Seq:   version.MinBackupSeq + (backup+1)*maxContributed*version.SeqStep,
+		},
 		Destination: actorOf([]byte(destination)),
 		BeganMS:     beganMS,
 	}
@@ -97,14 +102,22 @@ func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, e
 	dot := version.Dot{Actor: actorOf(subject, r.Salt[:]), Seq: version.SeqStep}
 	t := m.Type()
 	seen := o.Vector
+
 	live := t.Read(saved, r.NowMS).Live
 	if len(live) > 0 && len(r.contribute(t, object.Object{}, saved)) > 0 {
 		seen = seen.With(r.Origin.Dot) // The result includes the contribution, so Merge must not add it.
 	}
+
 	restored := t.Restore(Restoration{
-		Stored: o, Saved: saved, Origin: r.Origin, NowMS: r.NowMS, EarliestMS: r.EarliestMS,
-		Live: live, Dot: dot,
+		Stored:     o,
+		Saved:      saved,
+		Origin:     r.Origin,
+		NowMS:      r.NowMS,
+		EarliestMS: r.EarliestMS,
+		Live:       live,
+		Dot:        dot,
 	})
+
 	next = o
 	for _, s := range restored {
 		if next, err = next.Update(seen, asNewWrite(s, dot, subject), object.Limits{}); err != nil {
@@ -112,6 +125,7 @@ func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, e
 		}
 		dot.Seq += version.SeqStep
 	}
+
 	return next, nil
 }
 
@@ -149,11 +163,13 @@ func (r Restorer) Merge(m Mode, o, saved object.Object) (object.Object, MergeRes
 	if o.Vector.Covers(r.Origin.Dot) {
 		return o, AlreadyMerged
 	}
+
 	t := m.Type()
 	siblings := r.contribute(t, o, saved)
 	if len(siblings) == 0 {
 		return o, NotMergeable
 	}
+
 	dot := r.Origin.Dot
 	contribution := object.Object{Vector: version.Vector{dot}, Siblings: siblings}
 	subject := version.AppendDot(nil, dot)
@@ -161,11 +177,13 @@ func (r Restorer) Merge(m Mode, o, saved object.Object) (object.Object, MergeRes
 		siblings[i] = asNewWrite(siblings[i], dot, subject)
 		dot.Seq -= version.SeqStep
 	}
+
 	// A contribution normally omits the data that the backed-up bucket once received from the
 	// destination. If the destination has since lost the key, contribute the whole value instead.
 	if o.Absent() && !t.Read(contribution, r.NowMS).SameContent(t.Read(saved, r.NowMS)) {
 		return o, NotMergeable
 	}
+
 	merged := object.Merge(o, contribution)
 	if a, ok := t.(adder); ok && !o.Absent() && a.overflows(merged, r.NowMS) {
 		return o, Overflows
@@ -193,6 +211,7 @@ func (r Restorer) reconcile(t Type, merged object.Object) object.Object {
 	if !ok {
 		return merged
 	}
+
 	dot := version.Dot{Actor: actorOf(version.AppendVector(nil, merged.Vector), r.Salt[:]), Seq: version.SeqStep}
 	if s, ok := rec.reconcile(merged, dot, r.NowMS); ok {
 		// Update fails only if the object is too large, and the unadjusted object is still correct.
@@ -208,10 +227,18 @@ func (r Restorer) contribute(t Type, o, saved object.Object) []object.Sibling {
 	if !r.Origin.IsForeign() {
 		return nil
 	}
-	siblings := t.Contribute(Restoration{Stored: o, Saved: saved, Origin: r.Origin, NowMS: r.NowMS, EarliestMS: r.EarliestMS})
+
+	siblings := t.Contribute(Restoration{
+		Stored:     o,
+		Saved:      saved,
+		Origin:     r.Origin,
+		NowMS:      r.NowMS,
+		EarliestMS: r.EarliestMS,
+	})
 	if len(siblings) > maxContributed {
 		return nil
 	}
+
 	return siblings
 }
 

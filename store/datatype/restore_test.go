@@ -12,11 +12,17 @@ import (
 // written returns o after an actor has superseded it, at time n, with a value derived from n.
 func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64) object.Object {
 	t.Helper()
-	s := object.Sibling{Dot: version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + version.SeqStep}, ModifiedMS: n, Value: fmt.Appendf(nil, "%d", n)}
+	s := object.Sibling{
+		Dot:        version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + version.SeqStep},
+		ModifiedMS: n,
+		Value:      fmt.Appendf(nil, "%d", n),
+	}
+
 	if m == Redis {
 		s.ContentType = "application/vnd.starling.hash+json"
 		s.Value = fmt.Appendf(nil, `{"%d":"x"}`, n)
 	}
+
 	s.ExpiresMS, s.Meta = 1000, []object.Field{{Name: "by", Value: actor.String()}}
 	seen, stored, err := applyPut(m, o, o.Vector, s, n)
 	if m == Counter {
@@ -28,18 +34,25 @@ func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return o
 }
 
 func restored(t *testing.T, salt byte, m Mode, o, saved object.Object) object.Object {
 	t.Helper()
-	next, err := Restorer{Origin: NewOrigin("b", "b", "id", 50), Salt: [16]byte{salt}, NowMS: 100, EarliestMS: 100}.Restore(m, o, saved)
+	next, err := Restorer{
+		Origin:     NewOrigin("b", "b", "id", 50),
+		Salt:       [16]byte{salt},
+		NowMS:      100,
+		EarliestMS: 100,
+	}.Restore(m, o, saved)
 	if err == nil {
 		next, err = object.Decode(next.Append(nil))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return next
 }
 
@@ -48,22 +61,31 @@ func TestRestore(t *testing.T) {
 	for _, m := range []Mode{Siblings, LWW, Max, Min, bitSet, Counter, Redis} {
 		saved := object.Merge(written(t, m, none, 1, 10), written(t, m, none, 2, 20))
 		later := written(t, m, saved, 1, 30)
-		deleted, _ := later.Update(later.Vector, object.Sibling{Dot: version.Dot{Actor: 3, Seq: 1}, Tombstone: true, ModifiedMS: 40}, object.Limits{})
+		deleted, _ := later.Update(later.Vector,
+			object.Sibling{Dot: version.Dot{Actor: 3, Seq: 1}, Tombstone: true, ModifiedMS: 40}, object.Limits{})
+
 		want := Read(m, saved, 100)
 		if want.SameContent(Read(m, later, 100)) || want.SameContent(View{}) || (View{}).SameContent(want) {
 			t.Errorf("%v: different views are the same", m)
 		}
+
 		for name, o := range map[string]object.Object{"nothing": none, "a later value": later, "a tombstone": deleted} {
 			next := restored(t, 1, m, o, saved)
-			for with, other := range map[string]object.Object{"what it replaced": o, "a tombstone from before": deleted, "its twin": restored(t, 2, m, o, saved)} {
+			for with, other := range map[string]object.Object{
+				"what it replaced":        o,
+				"a tombstone from before": deleted,
+				"its twin":                restored(t, 2, m, o, saved),
+			} {
 				if got := Read(m, object.Merge(next, other), 100); !got.SameContent(want) {
 					t.Errorf("%v, over %s, merged with %s: got %v, want %v", m, name, with, got, want)
 				}
 			}
+
 			if !next.Equal(restored(t, 1, m, o, saved)) {
 				t.Errorf("%v, over %s: a repeated restore has different dots", m, name)
 			}
 		}
+
 		if got := Read(m, object.Merge(later, restored(t, 1, m, later, none)), 100); len(got.Live) > 0 {
 			t.Errorf("%v: restoring nothing leaves %v", m, got)
 		}
@@ -82,15 +104,19 @@ func TestRestoreCounter(t *testing.T) {
 	}
 }
 
-// Two linked sites each restore their own backup of a counter, after different numbers of increments.
+// Two linked sites each restore their own backup of a counter, after different numbers of
+// increments.
 func TestConcurrentRestoresOfACounterCountOnce(t *testing.T) {
 	restoreAt := func(site string, nowMS int64, o, saved object.Object) object.Object {
-		next, err := Restorer{Origin: NewOrigin(site, site, "id", 50), Salt: [16]byte{site[0]}, NowMS: nowMS}.Restore(Counter, o, saved)
+		next, err := Restorer{Origin: NewOrigin(site, site, "id", 50), Salt: [16]byte{site[0]}, NowMS: nowMS}.Restore(
+			Counter, o, saved,
+		)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return next
 	}
+
 	saved := written(t, Counter, object.Object{}, 1, 10)
 	later := written(t, Counter, saved, 1, 500)
 	for _, tc := range []struct {
@@ -147,16 +173,18 @@ func TestRestoredMapCounterSurvivesAConcurrentFirstIncrement(t *testing.T) {
 	}
 }
 
-// A replica that has missed a delete brings the deleted increments back with its next increment. Those that
-// the backup holds must not be added to the restored count.
+// A replica that has missed a delete brings the deleted increments back with its next increment.
+// Those that the backup holds must not be added to the restored count.
 func TestUndeletedCounterCountsRevivedIncrementsOnce(t *testing.T) {
 	add := func(o object.Object, actor version.Actor, n int64) object.Object {
 		return written(t, Counter, o, actor, n)
 	}
+
 	remove := func(o object.Object) object.Object { return restored(t, 9, Counter, o, object.Object{}) }
 	early := add(add(object.Object{}, 1, 1000), 2, 200)
 	saved := add(early, 1, 4000)
 	undeleted := restored(t, 1, Counter, remove(saved), saved)
+
 	for _, tc := range []struct {
 		name string
 		a, b object.Object
@@ -168,8 +196,18 @@ func TestUndeletedCounterCountsRevivedIncrementsOnce(t *testing.T) {
 		{"at a replica that has the delete", undeleted, add(remove(saved), 1, 1), 5201},
 		{"on both sides", add(undeleted, 1, 30), add(saved, 2, 1), 5231},
 		{"after a second restore", restored(t, 2, Counter, undeleted, saved), add(saved, 2, 1), 5201},
-		{"after restoring a backup of the restored counter", restored(t, 2, Counter, remove(undeleted), undeleted), add(saved, 2, 1), 5201},
-		{"with a concurrent restore that has missed the delete", undeleted, add(restored(t, 2, Counter, saved, saved), 2, 1), 5201},
+		{
+			"after restoring a backup of the restored counter",
+			restored(t, 2, Counter, remove(undeleted), undeleted),
+			add(saved, 2, 1),
+			5201,
+		},
+		{
+			"with a concurrent restore that has missed the delete",
+			undeleted,
+			add(restored(t, 2, Counter, saved, saved), 2, 1),
+			5201,
+		},
 	} {
 		merged := object.Merge(tc.a, tc.b)
 		want := tc.want
@@ -180,6 +218,7 @@ func TestUndeletedCounterCountsRevivedIncrementsOnce(t *testing.T) {
 			merged = add(merged, actor+1, 1)
 			want = want + 1
 		}
+
 		if n, _ := Count(restored(t, 3, Counter, merged, early), 200); n != 1200 {
 			t.Errorf("increment %s, followed by a restore: got %d, want 1200", tc.name, n)
 		}
@@ -204,7 +243,8 @@ func TestUndeletedMapCounterCountsRevivedIncrementsOnce(t *testing.T) {
 	}
 }
 
-// A merge must take the base and the correction from the same restore, even if both began in one millisecond.
+// A merge must take the base and the correction from the same restore, even if both began in one
+// millisecond.
 func TestConcurrentRestoresOfAMapCounterAreNotMixed(t *testing.T) {
 	for n := range int64(16) {
 		a := newMapReplica(t).do(`increment /n 1`)
@@ -213,13 +253,16 @@ func TestConcurrentRestoresOfAMapCounterAreNotMixed(t *testing.T) {
 		b := a.fork(1).do(`DELETE`)
 		restorer := Restorer{Origin: NewOrigin("b", "b", "id", *a.nowMS), NowMS: *a.nowMS + n - 8}
 		a.do(fmt.Sprint(`increment /n `, 300+n))
+
 		var errA, errB error
 		a.object, errA = restorer.Restore(Map, a.object, late)
 		b.object, errB = restorer.Restore(Map, b.object, early)
 		if errA != nil || errB != nil {
 			t.Fatal(errA, errB)
 		}
-		// The restore at b does not cancel out the later increments, because b had deleted or missed them.
+
+		// The restore at b does not cancel out the later increments, because b had deleted or
+		// missed them.
 		got := string(Read(Map, a.merge(b).object, *a.nowMS).Live[0].Value)
 		if got != `{"n":21}` && got != fmt.Sprintf(`{"n":%d}`, 321+n) {
 			t.Errorf("got %s, want a count of 21 or %d", got, 321+n)
@@ -227,8 +270,8 @@ func TestConcurrentRestoresOfAMapCounterAreNotMixed(t *testing.T) {
 	}
 }
 
-// A stale replica has brought back an old version of a deleted share. The share's actor extends that version
-// while a backup with a later version is being restored.
+// A stale replica has brought back an old version of a deleted share. The share's actor extends
+// that version while a backup with a later version is being restored.
 func TestCounterRestoredOverARevivedShareKeepsItsCount(t *testing.T) {
 	early := written(t, Counter, object.Object{}, 1, 100)
 	saved := written(t, Counter, early, 1, 500)
@@ -264,10 +307,12 @@ func TestRestoredCounterSurvivesAConcurrentDelete(t *testing.T) {
 	add := func(o object.Object, actor version.Actor, n int64) object.Object {
 		return written(t, Counter, o, actor, n)
 	}
+
 	early := add(object.Object{}, 1, 100)
 	late := add(early, 1, 500)
 	deleted := restored(t, 9, Counter, late, object.Object{})
 	revived := object.Merge(deleted, add(early, 2, 1))
+
 	for _, tc := range []struct {
 		name                 string
 		restored, concurrent object.Object
@@ -282,14 +327,17 @@ func TestRestoredCounterSurvivesAConcurrentDelete(t *testing.T) {
 	}
 }
 
-// After a purge, a delete with an old context makes an old version of a share look like its actor's latest write.
+// After a purge, a delete with an old context makes an old version of a share look like its actor's
+// latest write.
 func TestBackedUpShareIsNotExtendedAfterAPurge(t *testing.T) {
 	a := &replica{actor: 1}
 	addAndCompact(a, 1, 100)
 	early := a.object
+
 	for op := range 5 {
 		addAndCompact(a, 2+op, 100)
 	}
+
 	late := a.object
 	second := version.Dot{Actor: a.actor, Seq: 2 * version.SeqStep}
 	withGap := early.Vector.With(second).Without(second) // This context ends at an odd sequence number.
@@ -308,6 +356,7 @@ func TestMapCounterDoesNotGrowWithRestores(t *testing.T) {
 	for salt := range byte(5) {
 		o = restored(t, salt, Map, o, o)
 	}
+
 	s := readMap(o, 100)
 	if n := len(s.root.child("n").counter().increments); n != 3 {
 		t.Errorf("got %d shares, want 3: the increment, the correction and the last restore's empty share", n)
@@ -318,16 +367,19 @@ func TestMapCounterDoesNotGrowWithMergedBackups(t *testing.T) {
 	source := newMapReplica(t)
 	r := source.fork(1)
 	for ms := range int64(5) {
-		r.object, _ = Restorer{Origin: NewOrigin("a", "b", "id", ms), NowMS: 100}.Merge(Map, r.object, source.do(`increment /n 1`).object)
+		r.object, _ = Restorer{Origin: NewOrigin("a", "b", "id", ms), NowMS: 100}.Merge(Map,
+			r.object, source.do(`increment /n 1`).object)
 		r.do(`increment /n 100`)
 	}
+
 	s := readMap(r.want(`{"n":505}`).object, 100)
 	if n := len(s.root.child("n").counter().increments); n != 3 {
 		t.Errorf("got %d shares, want 3: one for each bucket, and the last restore's empty share", n)
 	}
 }
 
-// A share whose increments add up to 0 must stay in a restored counter, because it overrides its older versions.
+// A share whose increments add up to 0 must stay in a restored counter, because it overrides its
+// older versions.
 func TestRestoredMapCounterKeepsAShareOfZero(t *testing.T) {
 	a := newMapReplica(t).do(`increment /n 100`)
 	stale := a.fork(1).do(`increment /n 1`)
@@ -336,8 +388,8 @@ func TestRestoredMapCounterKeepsAShareOfZero(t *testing.T) {
 	a.merge(stale).want(`{"n":1}`)
 }
 
-// An increment is applied at two nodes, and a client deletes the first attempt. The second attempt's entry is
-// the only copy of a restored count that the delete has not seen.
+// An increment is applied at two nodes, and a client deletes the first attempt. The second
+// attempt's entry is the only copy of a restored count that the delete has not seen.
 func TestRestoredMapCounterSurvivesARetractedIncrement(t *testing.T) {
 	saved := newMapReplica(t).fork(7).do(`increment /n 100`).object
 	merged, _ := Restorer{Origin: NewOrigin("a", "b", "id", 40), NowMS: 45}.Merge(Map, object.Object{}, saved)
@@ -350,15 +402,18 @@ func TestRestoredMapCounterSurvivesARetractedIncrement(t *testing.T) {
 	}
 }
 
-// Two nodes apply an increment of 100, and the backup holds only the run at b. Compaction then counts the increment
-// in the share of a, so that share must accompany every later version of b's share.
+// Two nodes apply an increment of 100, and the backup holds only the run at b. Compaction then
+// counts the increment in the share of a, so that share must accompany every later version of b's
+// share.
 func TestRestoredCounterKeepsACompactedDuplicate(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 100, 1)
 	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
 	saved := b.object
-	addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}}, object.OpID{}, 0)
+	addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}},
+		object.OpID{}, 0)
 	deleteCounter(a, b.object.Vector)
+
 	undeleted := restored(t, 1, Counter, a.object, saved)
 
 	mustAdd(t, a, object.OpID{}, 1, 1)

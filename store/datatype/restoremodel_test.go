@@ -11,29 +11,34 @@ import (
 	"starling/store/object"
 )
 
-// An incrementSet is a set of increments, and also their sum. The n-th increment adds 4^n, so the digits of a
-// count in base 4 show how often each increment was counted.
+// An incrementSet is a set of increments, and also their sum. The n-th increment adds 4^n, so the
+// digits of a count in base 4 show how often each increment was counted.
 type incrementSet int64
 
 const maxModelIncrements = 28
 
-// A counterCopy is a version of a counter, together with the history that the model expects it to reflect.
+// A counterCopy is a version of a counter, together with the history that the model expects it to
+// reflect.
 type counterCopy struct {
 	object object.Object
-	// known holds the increments in the causal history of the object, or of a backup that was restored into it.
+	// known holds the increments in the causal history of the object, or of a backup that was
+	// restored into it.
 	known incrementSet
 	// deleted and overwritten hold the increments that were known to a delete and to a restore.
 	deleted, overwritten incrementSet
-	// restore is the number of the latest restore in the history, and deletedRestore is the number of the latest
-	// restore that a delete has seen. Restores are numbered from 1.
+	// restore is the number of the latest restore in the history, and deletedRestore is the number
+	// of the latest restore that a delete has seen. Restores are numbered from 1.
 	restore, deletedRestore int
 }
 
 func (a counterCopy) merge(b counterCopy) counterCopy {
 	return counterCopy{
-		object: object.Merge(a.object, b.object), known: a.known | b.known,
-		deleted: a.deleted | b.deleted, overwritten: a.overwritten | b.overwritten,
-		restore: max(a.restore, b.restore), deletedRestore: max(a.deletedRestore, b.deletedRestore),
+		object:         object.Merge(a.object, b.object),
+		known:          a.known | b.known,
+		deleted:        a.deleted | b.deleted,
+		overwritten:    a.overwritten | b.overwritten,
+		restore:        max(a.restore, b.restore),
+		deletedRestore: max(a.deletedRestore, b.deletedRestore),
 	}
 }
 
@@ -45,7 +50,8 @@ type restoreModel struct {
 	*cluster
 	mode   Mode
 	copies []counterCopy // one for each replica
-	// history holds all earlier copies. Any of them may serve as a late message, a client's context or a backup.
+	// history holds all earlier copies. Any of them may serve as a late message, a client's context
+	// or a backup.
 	history    []counterCopy
 	restores   []modelRestore
 	increments int
@@ -67,9 +73,11 @@ func (m *restoreModel) write(i int, mutation Mutation) {
 	isInDoubt := func(op Tag) bool {
 		return slices.ContainsFunc(m.inDoubt, func(n int) bool { return TagOf(opOf(n)) == op })
 	}
+
 	if m.rand.IntN(2) == 0 {
 		at.Claim.AppliedOnce = slices.DeleteFunc(TrackedOperations(c.object, MaxRecent, m.nowMS), isInDoubt)
 	}
+
 	at.Claim.InDoubt = isInDoubt(TagOf(mutation.ID))
 	u, err := m.mode.Type().Apply(mutation, at)
 	must(err)
@@ -88,6 +96,7 @@ func (m *restoreModel) increment(i, n int) {
 		mutation.ID = opOf(n)
 		mutation.Kind = object.AttemptFirst
 	}
+
 	m.write(i, mutation)
 	m.copies[i].known |= incrementSet(delta)
 }
@@ -100,6 +109,7 @@ func (m *restoreModel) remove(i int, read counterCopy) {
 	if m.mode == Counter && m.rand.IntN(2) == 0 {
 		read.object = object.Object{} // Only a map requires the replica to have what the client has read.
 	}
+
 	m.copies[i] = m.copies[i].merge(read)
 	m.write(i, withContext(context, "DELETE"))
 }
@@ -113,7 +123,12 @@ func (m *restoreModel) purge() {
 func (m *restoreModel) restore(i int, backup counterCopy) {
 	c := &m.copies[i]
 	m.restores = append(m.restores, modelRestore{saved: m.count(backup), stored: m.count(*c)})
-	restorer := Restorer{Origin: NewOrigin("b", "b", "id", m.nowMS), Salt: [16]byte{byte(len(m.restores))}, NowMS: m.nowMS}
+	restorer := Restorer{
+		Origin: NewOrigin("b", "b", "id", m.nowMS),
+		Salt:   [16]byte{byte(len(m.restores))},
+		NowMS:  m.nowMS,
+	}
+
 	next, err := restorer.Restore(m.mode, c.object, backup.object)
 	must(err)
 	c.known |= backup.known
@@ -128,6 +143,7 @@ func (m *restoreModel) step(withRestores bool) error {
 	if m.rand.IntN(2) == 0 {
 		j = max(0, len(m.history)-1-m.rand.IntN(4))
 	}
+
 	action := fmt.Sprint("merges copy ", j)
 	want := incrementSet(-1) // the exact count at replica i after the action, or -1 if several counts are valid
 	switch n, other := m.rand.IntN(12), m.history[j]; {
@@ -158,16 +174,20 @@ func (m *restoreModel) step(withRestores bool) error {
 	default:
 		m.copies[i] = m.copies[i].merge(other)
 	}
-	m.trace = append(m.trace, fmt.Sprintf("copy %d: replica %d %s, and has %#x", len(m.history), i, action, m.count(m.copies[i])))
+
+	m.trace = append(m.trace,
+		fmt.Sprintf("copy %d: replica %d %s, and has %#x", len(m.history), i, action, m.count(m.copies[i])))
 	m.history = append(m.history, m.copies[i])
 	if want >= 0 && m.count(m.copies[i]) != want {
 		return fmt.Errorf("%s\nwant %#x", strings.Join(m.trace, "\n"), want)
 	}
+
 	for j, other := range slices.Concat(m.history[:1], m.copies) {
 		if err := m.check(m.copies[i].merge(other)); err != nil {
 			return fmt.Errorf("%s\nmerged with replica %d: %w", strings.Join(m.trace, "\n"), j-1, err)
 		}
 	}
+
 	return nil
 }
 
@@ -180,6 +200,7 @@ func (m *restoreModel) check(c counterCopy) error {
 	if got := m.count(c); required&^got != 0 || got&forbidden != 0 {
 		return fmt.Errorf("the count %#x lacks %#x, and must not include %#x", got, required&^got, got&forbidden)
 	}
+
 	return nil
 }
 
@@ -187,11 +208,11 @@ func (m *restoreModel) check(c counterCopy) error {
 //
 //  1. Each increment counts once or not at all. It is never doubled or subtracted.
 //  2. An increment counts unless a delete or a restore has seen it.
-//  3. Until the latest restore is deleted, every increment in its backup counts, and no other increment
-//     that it has overwritten does.
+//  3. Until the latest restore is deleted, every increment in its backup counts, and no other
+//     increment that it has overwritten does.
 //
-// It also checks each write at its own replica. An increment adds exactly its delta, a restore sets the backed-up
-// count, and a delete that has seen every write leaves nothing.
+// It also checks each write at its own replica. An increment adds exactly its delta, a restore sets
+// the backed-up count, and a delete that has seen every write leaves nothing.
 func TestCounterUnderDeletesAndRestores(t *testing.T) {
 	for _, mode := range []Mode{Counter, Map} {
 		for _, withRestores := range []bool{false, true} {

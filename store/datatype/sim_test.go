@@ -21,6 +21,7 @@ func forSeeds(t *testing.T, runs uint64, check func(seed uint64) error) {
 	if first == 0 {
 		first = rand.Uint64()>>1 + 1
 	}
+
 	for seed := first; seed < first+runs; seed++ {
 		if err := check(seed); err != nil {
 			t.Fatalf("replay with -run '^%s$' -seed=%d -runs=1\n%v", t.Name(), seed, err)
@@ -96,6 +97,7 @@ func (c *cluster) all() object.Object {
 	for _, r := range c.replicas {
 		parts = append(parts, r.object)
 	}
+
 	parts = append(parts, c.messages...)
 	parts = append(parts, parts[c.rand.IntN(len(parts))])
 	for len(parts) > 1 {
@@ -104,6 +106,7 @@ func (c *cluster) all() object.Object {
 		parts[i] = object.Merge(parts[i], parts[len(parts)-1])
 		parts = parts[:len(parts)-1]
 	}
+
 	return parts[0]
 }
 

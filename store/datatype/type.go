@@ -43,10 +43,10 @@ type Type interface {
 	// stored siblings. The caller assigns their dots and operation IDs.
 	Restore(r Restoration) []object.Sibling
 	// Contribute returns the siblings that add a backup of another bucket to a key, next to the
-	// stored siblings. It returns nil if the two values cannot be merged, or if the key was deleted.
-	// The stored object and the current time may decide whether the result is nil, but must not
-	// affect it otherwise, because every restore of the backup gives it the same dots. The caller
-	// may modify the result.
+	// stored siblings. It returns nil if the two values cannot be merged, or if the key was
+	// deleted. The stored object and the current time may decide whether the result is nil, but
+	// must not affect it otherwise, because every restore of the backup gives it the same dots. The
+	// caller may modify the result.
 	Contribute(r Restoration) []object.Sibling
 }
 
@@ -59,12 +59,12 @@ type HistoryTracker interface {
 
 // A Plan describes how the coordinator must execute a mutation.
 type Plan struct {
-	// Read selects the read to perform before the write. Unless MergeRead is set, the version vector
-	// of the result becomes the mutation's context.
+	// Read selects the read to perform before the write. Unless MergeRead is set, the version
+	// vector of the result becomes the mutation's context.
 	Read PriorRead
-	// MergeRead means that the owner that applies the write performs the read, and merges the result
-	// into [Target.Object]. Every write that copies the old value into the new one needs this, because
-	// an owner that has missed a delete would otherwise bring the deleted value back.
+	// MergeRead means that the owner that applies the write performs the read, and merges the
+	// result into [Target.Object]. Every write that copies the old value into the new one needs
+	// this, because an owner that has missed a delete would otherwise bring the deleted value back.
 	MergeRead bool
 	// SkipIfAbsent skips the write if the preceding read finds no value.
 	SkipIfAbsent bool
@@ -108,7 +108,8 @@ const (
 	// ReadQuorum means that the write fails without a read quorum.
 	ReadQuorum
 	// ReadAvailable is like ReadQuorum, but a sloppy write proceeds even if too few owners are up.
-	// It is for writes that are ordered by timestamp, or merged with the values that they have missed.
+	// It is for writes that are ordered by timestamp, or merged with the values that they have
+	// missed.
 	ReadAvailable
 	// ReadAtMostW is like ReadAvailable, but lowers the read quorum to the write quorum if that is
 	// smaller.
@@ -142,7 +143,8 @@ func (at *Target) Sibling(m Mutation) object.Sibling {
 // CheckSize returns an error that wraps [object.ErrTooLarge] if a value exceeds the bucket's limit.
 func (at *Target) CheckSize(value []byte) error {
 	if at.MaxValueBytes > 0 && uint64(len(value)) > at.MaxValueBytes {
-		return fmt.Errorf("%w: %d bytes together with what the key already holds, at most %d", object.ErrTooLarge, len(value), at.MaxValueBytes)
+		return fmt.Errorf("%w: %d bytes together with what the key already holds, at most %d",
+			object.ErrTooLarge, len(value), at.MaxValueBytes)
 	}
 	return nil
 }
@@ -189,6 +191,7 @@ func (Base) Plan(m Mutation) (Plan, error) {
 	if m.Op.defaultMode() != Siblings {
 		return Plan{}, unsupported(m.Op)
 	}
+
 	plan := Plan{Fallback: true, Repeatable: true, UsesClock: true}
 	if m.Scope == SupersedeRead && len(m.Context) == 0 {
 		plan.Read, plan.SkipIfAbsent = ReadQuorum, m.Deletes()
@@ -244,6 +247,7 @@ func (siblings) Apply(m Mutation, at Target) (Update, error) {
 			return Update{}, err
 		}
 	}
+
 	return u, nil
 }
 
@@ -258,5 +262,6 @@ func (linearizable) Read(o object.Object, nowMS int64) View {
 func (linearizable) MergesValues() bool { return false }
 
 func (linearizable) Plan(Mutation) (Plan, error) {
-	return Plan{}, fmt.Errorf("%w: a key of a linearizable bucket can only be written through consensus", ErrModeMismatch)
+	return Plan{}, fmt.Errorf("%w: a key of a linearizable bucket can only be written through consensus",
+		ErrModeMismatch)
 }

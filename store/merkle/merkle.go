@@ -51,6 +51,7 @@ func Build(leaves []Node) (*Tree, error) {
 	if len(leaves) != Leaves {
 		return nil, fmt.Errorf("%w: %d leaves, want %d", ErrShape, len(leaves), Leaves)
 	}
+
 	t := &Tree{leaves: leaves}
 	for i := range t.inner {
 		for _, leaf := range t.leavesOf(i) {
@@ -126,6 +127,7 @@ func (t *Tree) DiffLeaves(salt uint64, inner uint32, remote []Digest) ([]uint16,
 	if want := bits.OnesCount32(inner) * Fanout; len(remote) != want {
 		return nil, fmt.Errorf("%w: %d leaf digests, want %d", ErrShape, len(remote), want)
 	}
+
 	var differing []uint16
 	for ; inner != 0; inner &= inner - 1 {
 		i := bits.TrailingZeros32(inner)
@@ -136,5 +138,6 @@ func (t *Tree) DiffLeaves(salt uint64, inner uint32, remote []Digest) ([]uint16,
 		}
 		remote = remote[Fanout:]
 	}
+
 	return differing, nil
 }

@@ -27,6 +27,7 @@ func (w modelTree) tree(t testing.TB) *Tree {
 			leaves[leaf] = leaves[leaf].Plus(Node{Sum: h, Keys: 1})
 		}
 	}
+
 	tree, err := Build(leaves)
 	if err != nil {
 		t.Fatal(err)
@@ -52,6 +53,7 @@ func (w modelTree) differ(o modelTree) []uint16 {
 			leaves = append(leaves, leaf)
 		}
 	}
+
 	return leaves
 }
 
@@ -92,22 +94,27 @@ func TestTreeDiffMatchesModel(t *testing.T) {
 		if equal := ta.Root() == tb.Root(); equal != (len(want) == 0) {
 			t.Fatalf("seed %d, case %d: roots equal is %v with %d leaves that differ", seed, n, equal, len(want))
 		}
+
 		salt := rng.Uint64()
 		theirs := tb.InnerDigests(salt)
 		inner := ta.DiffInner(salt, &theirs)
+
 		var wantInner uint32
 		for _, leaf := range want {
 			wantInner |= 1 << (leaf / Fanout)
 		}
+
 		if inner != wantInner {
 			t.Fatalf("seed %d, case %d: inner nodes %032b differ, want %032b", seed, n, inner, wantInner)
 		}
+
 		got, err := tb.DiffLeaves(salt, inner, ta.LeafDigests(salt, inner))
 		if err != nil || !slices.Equal(got, want) {
 			t.Fatalf("seed %d, case %d: leaves %v differ (%v), want %v", seed, n, got, err, want)
 		}
 		found += len(got)
 	}
+
 	if found < 2_000 {
 		t.Fatalf("vacuous test: only %d leaves differed", found)
 	}
@@ -127,11 +134,13 @@ func TestNodesAreSumsOfTheirLeaves(t *testing.T) {
 			}
 			inner = inner.Plus(leaf)
 		}
+
 		if tree.inner[i] != inner {
 			t.Fatalf("inner node %d is %+v, want %+v", i, tree.inner[i], inner)
 		}
 		root = root.Plus(inner)
 	}
+
 	if tree.Root() != root || root.Keys != 5000 {
 		t.Fatalf("root %+v, want %+v", tree.Root(), root)
 	}
@@ -141,6 +150,7 @@ func TestWrongNodeCountIsRejected(t *testing.T) {
 	if _, err := Build(make([]Node, Leaves-1)); !errors.Is(err, ErrShape) {
 		t.Errorf("with one leaf missing: %v", err)
 	}
+
 	tree := modelTree{}.tree(t)
 	for name, digests := range map[string]int{"none": 0, "one short": 2*Fanout - 1, "one too many": 2*Fanout + 1} {
 		if _, err := tree.DiffLeaves(1, 1<<31|1, make([]Digest, digests)); !errors.Is(err, ErrShape) {
@@ -154,10 +164,17 @@ func TestWrongNodeCountIsRejected(t *testing.T) {
 func TestDigestsDistinguishSimilarNodes(t *testing.T) {
 	rng := rand.New(rand.NewPCG(13, 0))
 	for _, n := range []Node{{}, {Sum: 1}, {Keys: 1}, {Sum: math.MaxUint64, Keys: 5}, {Sum: rng.Uint64(), Keys: 1}} {
-		for _, o := range []Node{{n.Sum + 1, n.Keys}, {n.Sum, n.Keys + 1}, {n.Sum + 1, n.Keys - 1}, {n.Keys, n.Sum + 1}, {n.Sum ^ 1<<63, n.Keys}} {
+		for _, o := range []Node{
+			{n.Sum + 1, n.Keys},
+			{n.Sum, n.Keys + 1},
+			{n.Sum + 1, n.Keys - 1},
+			{n.Keys, n.Sum + 1},
+			{n.Sum ^ 1<<63, n.Keys},
+		} {
 			if n == o {
 				continue
 			}
+
 			same, flipped := 0, 0
 			const salts = 1000
 			for salt := range uint64(salts) {
@@ -167,8 +184,10 @@ func TestDigestsDistinguishSimilarNodes(t *testing.T) {
 				}
 				flipped += bits.OnesCount32(uint32(a ^ b))
 			}
+
 			if mean := float64(flipped) / salts; same > 0 || mean < 15 || mean > 17 {
-				t.Errorf("%+v and %+v: %d of %d digests are the same, on average %.1f of 32 bits differ", n, o, same, salts, mean)
+				t.Errorf("%+v and %+v: %d of %d digests are the same, on average %.1f of 32 bits differ",
+					n, o, same, salts, mean)
 			}
 		}
 	}
@@ -183,10 +202,12 @@ func TestDigestCollisionRate(t *testing.T) {
 			digest Digest
 			node   uint32
 		}
+
 		all := make([]numbered, nodes)
 		for i := range all {
 			all[i] = numbered{Node{Sum: uint64(i) * 3, Keys: uint64(i % 7)}.Digest(salt), uint32(i)}
 		}
+
 		slices.SortFunc(all, func(a, b numbered) int { return int(int64(a.digest) - int64(b.digest)) })
 		firsts = map[uint64]bool{}
 		for i := 1; i < nodes; i++ {
@@ -197,8 +218,10 @@ func TestDigestCollisionRate(t *testing.T) {
 				firsts[uint64(lo)<<32|uint64(hi)] = true
 			}
 		}
+
 		return pairs, firsts
 	}
+
 	n1, first := colliding(1)
 	n2, second := colliding(2)
 	for _, n := range []int{n1, n2} {
@@ -206,6 +229,7 @@ func TestDigestCollisionRate(t *testing.T) {
 			t.Errorf("%d pairs collide, want about 10", n)
 		}
 	}
+
 	for pair := range second {
 		if first[pair] {
 			t.Errorf("nodes %d and %d collide under both salts", pair>>32, pair&math.MaxUint32)
@@ -215,7 +239,9 @@ func TestDigestCollisionRate(t *testing.T) {
 
 func TestGoldenDigests(t *testing.T) {
 	var b strings.Builder
-	for _, n := range []Node{{}, {Sum: 1}, {Keys: 1}, {Sum: 0x0123456789abcdef, Keys: 42}, {Sum: math.MaxUint64, Keys: math.MaxUint64}} {
+	for _, n := range []Node{
+		{}, {Sum: 1}, {Keys: 1}, {Sum: 0x0123456789abcdef, Keys: 42}, {Sum: math.MaxUint64, Keys: math.MaxUint64},
+	} {
 		for _, salt := range []uint64{0, 1, 0xfedcba9876543210, math.MaxUint64} {
 			fmt.Fprintf(&b, "sum %016x keys %016x salt %016x digest %08x\n", n.Sum, n.Keys, salt, n.Digest(salt))
 		}
@@ -231,6 +257,7 @@ func golden(t *testing.T, name, got string) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -257,6 +284,7 @@ func BenchmarkDiffOneLeaf(b *testing.B) {
 	w[500] = append(w[500], 1)
 	theirs := w.tree(b)
 	b.ReportAllocs()
+
 	for b.Loop() {
 		digests := theirs.InnerDigests(7)
 		inner := mine.DiffInner(7, &digests)

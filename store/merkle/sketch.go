@@ -27,9 +27,11 @@ func (t *Tree) Sketch(salt uint64) (s Sketch) {
 			term = term * uint64(i+1) % prime
 		}
 	}
+
 	for k := range s {
 		s[k] = uint32(sums[k] % prime)
 	}
+
 	return s
 }
 
@@ -42,10 +44,12 @@ func (s *Sketch) Diff(o *Sketch) (leaves []uint16, ok bool) {
 	for k := range syndrome {
 		syndrome[k] = subMod(uint64(s[k])%prime, uint64(o[k])%prime)
 	}
+
 	locator, n := findLocator(&syndrome)
 	if n > SketchLeaves {
 		return nil, false
 	}
+
 	for i := range uint16(Leaves) {
 		if locator.eval(n, uint64(i+1)) == 0 {
 			leaves = append(leaves, i)
@@ -78,25 +82,30 @@ func findLocator(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
 	prev := c
 	gap := 1
 	prevDiscrepancy := uint64(1)
+
 	for k := range syndrome {
 		var discrepancy uint64
 		for j := range n + 1 {
 			discrepancy = (discrepancy + c[j]*syndrome[k-j]) % prime
 		}
+
 		if discrepancy == 0 {
 			gap++
 			continue
 		}
+
 		saved := c
 		factor := discrepancy * inverse(prevDiscrepancy) % prime
 		for j := gap; j < len(c); j++ {
 			c[j] = subMod(c[j], factor*prev[j-gap]%prime)
 		}
+
 		gap++
 		if 2*n <= k {
 			prev, n, gap, prevDiscrepancy = saved, k+1-n, 1, discrepancy
 		}
 	}
+
 	return c, n
 }
 

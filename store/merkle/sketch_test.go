@@ -26,15 +26,18 @@ func TestSketchDiffMatchesModel(t *testing.T) {
 		if few := len(want) <= SketchLeaves; ok != few || few && !slices.Equal(got, want) {
 			t.Fatalf("seed %d, case %d: leaves %v differ (%v), want %v", seed, n, got, ok, want)
 		}
+
 		again, ok2 := sb.Diff(&sa)
 		if ok2 != ok || !slices.Equal(again, got) {
 			t.Fatalf("seed %d, case %d: in the opposite direction: %v (%v), want %v", seed, n, again, ok2, got)
 		}
+
 		found += len(got)
 		if !ok {
 			many++
 		}
 	}
+
 	if found < 100 || many < 20 {
 		t.Fatalf("vacuous test: %d leaves were found, and the capacity was exceeded %d times", found, many)
 	}
@@ -50,6 +53,7 @@ func TestSketchesFindEveryLeaf(t *testing.T) {
 			w[leaf+n] = []uint64{1 << n}
 			want = append(want, leaf+n)
 		}
+
 		s := w.tree(t).Sketch(uint64(leaf))
 		if got, ok := s.Diff(&empty); !ok || !slices.Equal(got, want) {
 			t.Fatalf("leaves %v (%v), want %v", got, ok, want)
@@ -65,6 +69,7 @@ func TestDiffHandlesArbitrarySketches(t *testing.T) {
 	for k := range last {
 		last[k] = math.MaxUint32
 	}
+
 	for _, o := range []Sketch{{}, {1}, {2*SketchLeaves - 1: 1}, last} {
 		for _, s := range []Sketch{{}, mine} {
 			if leaves, ok := s.Diff(&o); ok && len(leaves) > SketchLeaves {
@@ -72,6 +77,7 @@ func TestDiffHandlesArbitrarySketches(t *testing.T) {
 			}
 		}
 	}
+
 	if _, ok := mine.Diff(&last); ok {
 		t.Error("a random sketch was decoded successfully")
 	}
@@ -104,9 +110,11 @@ func BenchmarkSketchDiff(b *testing.B) {
 	rng := rand.New(rand.NewPCG(14, 0))
 	w := random(rng, 200)
 	mine := w.tree(b).Sketch(7)
+
 	for n := range SketchLeaves {
 		w[uint16(100*n)] = append(w[uint16(100*n)], 1)
 	}
+
 	theirs := w.tree(b).Sketch(7)
 	for b.Loop() {
 		if leaves, ok := mine.Diff(&theirs); !ok || len(leaves) != SketchLeaves {

@@ -35,6 +35,7 @@ func BenchmarkDecode(b *testing.B) {
 	enc := ordinary().Append(nil)
 	b.ReportAllocs()
 	b.SetBytes(int64(len(enc)))
+
 	for b.Loop() {
 		if _, err := object.Decode(enc); err != nil {
 			b.Fatal(err)
@@ -48,6 +49,7 @@ func BenchmarkUpdate(b *testing.B) {
 	s.Dot.Seq++
 	limits := object.Limits{Siblings: 100, Bytes: 1 << 20}
 	b.ReportAllocs()
+
 	for b.Loop() {
 		if _, err := o.Update(o.Vector, s, limits); err != nil {
 			b.Fatal(err)
@@ -71,12 +73,14 @@ func BenchmarkMerge(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	b.Run("newer", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
 			object.Merge(o, p)
 		}
 	})
+
 	b.Run("same", func(b *testing.B) {
 		same, err := object.Decode(o.Append(nil))
 		if err != nil {

@@ -50,9 +50,11 @@ func (o Object) Size() int {
 	if len(o.Vector) > 0 {
 		n += sizeBytes(version.SizeVector(o.Vector))
 	}
+
 	for i := range o.Siblings {
 		n += sizeBytes(o.Siblings[i].size())
 	}
+
 	for _, r := range o.Replaced {
 		n += sizeBytes(r.size())
 	}
@@ -68,10 +70,12 @@ func (o Object) Append(dst []byte) []byte {
 		dst = appendHeader(dst, objectVector, version.SizeVector(o.Vector))
 		dst = version.AppendVector(dst, o.Vector)
 	}
+
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
 		dst = s.append(appendHeader(dst, objectSibling, s.size()))
 	}
+
 	for _, r := range o.Replaced {
 		dst = r.append(appendHeader(dst, objectReplaced, r.size()))
 	}
@@ -87,10 +91,12 @@ func (s *Sibling) size() int {
 	if s.Tombstone {
 		n += sizeInt(1)
 	}
+
 	n += sizeNonEmpty(len(s.ContentType))
 	for _, f := range s.Meta {
 		n += sizeBytes(f.size())
 	}
+
 	if s.ModifiedMS != 0 {
 		n += sizeInt(uint64(s.ModifiedMS))
 	}
@@ -103,6 +109,7 @@ func (s *Sibling) size() int {
 	if s.IsExpiryDefault {
 		n += sizeInt(1)
 	}
+
 	return n + sizeNonEmpty(len(s.Value))
 }
 
@@ -119,9 +126,11 @@ func (s *Sibling) append(dst []byte) []byte {
 	if s.ContentType != "" {
 		dst = append(appendHeader(dst, siblingContentType, len(s.ContentType)), s.ContentType...)
 	}
+
 	for _, f := range s.Meta {
 		dst = f.append(appendHeader(dst, siblingMeta, f.size()))
 	}
+
 	if s.ModifiedMS != 0 {
 		dst = appendInt(dst, siblingModified, uint64(s.ModifiedMS))
 	}
@@ -137,6 +146,7 @@ func (s *Sibling) append(dst []byte) []byte {
 	if s.IsExpiryDefault {
 		dst = appendInt(dst, siblingDefaultTTL, 1)
 	}
+
 	return dst
 }
 
@@ -213,16 +223,20 @@ func Decode(b []byte) (Object, error) {
 		return Object{}, malformed("input is empty")
 	}
 	if b[0] != formatVersion {
-		return Object{}, malformed("format %d, want %d: the object was written by a different version of Starling", b[0], formatVersion)
+		return Object{}, malformed("format %d, want %d: the object was written by a different version of Starling",
+			b[0], formatVersion)
 	}
+
 	b = b[1:]
 	var o Object
 	var f field
 	var err error
+
 	for len(b) > 0 {
 		if f, b, err = objectFields.next(f.num, b); err != nil {
 			return Object{}, err
 		}
+
 		switch f.num {
 		case objectVector:
 			o.Vector, err = decodeVector(f.bytes)
@@ -234,10 +248,12 @@ func Decode(b []byte) (Object, error) {
 		case objectReplaced:
 			err = o.decodeReplaced(f.bytes)
 		}
+
 		if err != nil {
 			return Object{}, err
 		}
 	}
+
 	return o, nil
 }
 
@@ -255,6 +271,7 @@ func decodeVector(b []byte) (version.Vector, error) {
 	case len(v) == 0:
 		return nil, malformed("empty version vector must be omitted")
 	}
+
 	return v, nil
 }
 
@@ -271,13 +288,16 @@ func countSiblings(b []byte) int {
 		if head < 0 || num != objectSibling || typ != protowire.BytesType {
 			break
 		}
+
 		body, size := protowire.ConsumeBytes(b[head:])
 		if size < 0 || len(body) < minSiblingBytes {
 			break
 		}
+
 		b = b[head+size:]
 		n++
 	}
+
 	return n
 }
 
@@ -287,6 +307,7 @@ func (o *Object) decodeSibling(b []byte) error {
 	if err != nil {
 		return err
 	}
+
 	n := len(o.Siblings)
 	switch {
 	case n == MaxSiblings:
@@ -296,6 +317,7 @@ func (o *Object) decodeSibling(b []byte) error {
 	case !o.Vector.Covers(s.Dot):
 		return malformed("sibling %s is not covered by the vector", s.Dot)
 	}
+
 	o.Siblings = append(o.Siblings, s)
 	return nil
 }
@@ -305,10 +327,12 @@ func decodeSibling(b []byte) (Sibling, error) {
 	var f field
 	var err error
 	hasActor := false
+
 	for len(b) > 0 {
 		if f, b, err = siblingFields.next(f.num, b); err != nil {
 			return Sibling{}, err
 		}
+
 		switch f.num {
 		case siblingActor:
 			s.Dot.Actor = version.Actor(f.int)
@@ -349,6 +373,7 @@ func decodeSibling(b []byte) (Sibling, error) {
 			s.IsExpiryDefault = true
 		}
 	}
+
 	if !hasActor || s.Dot.Seq == 0 {
 		return Sibling{}, malformed("sibling has no dot")
 	}
@@ -364,6 +389,7 @@ func (o *Object) decodeReplaced(b []byte) error {
 		if f, b, err = replacedFields.next(f.num, b); err != nil {
 			return err
 		}
+
 		switch f.num {
 		case replacedOp:
 			if len(f.bytes) != len(r.Op) {
@@ -379,6 +405,7 @@ func (o *Object) decodeReplaced(b []byte) error {
 			}
 		}
 	}
+
 	n := len(o.Replaced)
 	switch {
 	case r.Op.IsZero():
@@ -388,6 +415,7 @@ func (o *Object) decodeReplaced(b []byte) error {
 	case n > 0 && byNewest(o.Replaced[n-1], r) >= 0:
 		return malformed("replaced put out of order")
 	}
+
 	o.Replaced = append(o.Replaced, r)
 	return nil
 }
@@ -408,6 +436,7 @@ func (s *Sibling) decodeMeta(b []byte) error {
 			item.Value = string(f.bytes)
 		}
 	}
+
 	n := len(s.Meta)
 	switch {
 	case n == MaxFields:
@@ -415,6 +444,7 @@ func (s *Sibling) decodeMeta(b []byte) error {
 	case n > 0 && s.Meta[n-1].Name > item.Name:
 		return malformed("metadata %q out of order", item.Name)
 	}
+
 	s.Meta = append(s.Meta, item)
 	return nil
 }

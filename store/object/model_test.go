@@ -23,6 +23,7 @@ type events uint64
 func one(e int) events                 { return 1 << e }
 func (s events) has(e int) bool        { return s&one(e) != 0 }
 func (s events) minus(o events) events { return s &^ o }
+
 func (s events) each(yield func(int) bool) {
 	for s != 0 {
 		e := bits.TrailingZeros64(uint64(s))
@@ -141,7 +142,8 @@ func (r *run) play() error {
 			r.requests = append(r.requests, r.newRequest(&r.clients[who]))
 			err = r.put(i, who, &r.requests[len(r.requests)-1])
 			if r.rand.IntN(4) == 0 { // The client does not learn the outcome.
-				err = errors.Join(err, r.put(r.rand.IntN(len(r.replicas)), who, &r.requests[r.rand.IntN(len(r.requests))]))
+				err = errors.Join(err,
+					r.put(r.rand.IntN(len(r.replicas)), who, &r.requests[r.rand.IntN(len(r.requests))]))
 			}
 		case 3:
 			r.read(r.rand.IntN(len(r.clients)))
@@ -150,6 +152,7 @@ func (r *run) play() error {
 		default:
 			r.deliver(i)
 		}
+
 		if err == nil {
 			err = r.check(r.replicas[i])
 		}
@@ -157,6 +160,7 @@ func (r *run) play() error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -167,6 +171,7 @@ func (r *run) choose(c *client) seen {
 	if n == 0 || r.rand.IntN(5) == 0 {
 		return seen{}
 	}
+
 	s := c.contexts[n-1]
 	switch r.rand.IntN(6) {
 	case 0:
@@ -175,6 +180,7 @@ func (r *run) choose(c *client) seen {
 		o := c.contexts[r.rand.IntN(n)]
 		s = seen{version.Merge(s.context, o.context), s.model | o.model, s.strict | o.strict}
 	}
+
 	return s
 }
 
@@ -197,6 +203,7 @@ func (r *run) put(i, who int, q *request) error {
 		r.note(func() string { return fmt.Sprintf("put %v again at %d, which knows %v", q.value, i, d) })
 		return nil
 	}
+
 	s := q.context
 	r.counters[i] += 1 + r.rand.Uint64N(3)
 	e := len(r.dots)
@@ -204,16 +211,19 @@ func (r *run) put(i, who int, q *request) error {
 	r.dots = append(r.dots, d)
 	r.model = append(r.model, s.model)
 	r.strict = append(r.strict, s.strict)
+
 	q.events |= one(e)
 	r.puts = append(r.puts, 0)
 	for f := range q.events.each {
 		r.puts[f] = q.events
 	}
 
-	o, err := rep.object.Update(s.context, object.Sibling{Dot: d, Op: q.op, Attempt: object.AttemptRetry, Value: q.value}, object.Limits{})
+	o, err := rep.object.Update(s.context,
+		object.Sibling{Dot: d, Op: q.op, Attempt: object.AttemptRetry, Value: q.value}, object.Limits{})
 	if err != nil {
 		return err
 	}
+
 	rep.object, rep.heard = o, rep.heard|one(e)
 	others := r.model.alive(rep.heard, r.puts).minus(q.events)
 	answer := seen{
@@ -221,9 +231,12 @@ func (r *run) put(i, who int, q *request) error {
 		model:   s.model | r.model.known(rep.heard).minus(others),
 		strict:  s.strict | one(e),
 	}
+
 	r.note(func() string {
-		return fmt.Sprintf("put %v, event %d=%v, at %d by %d seen %v: %s, reply %v", q.value, e, d, i, who, s.context, dotsOf(o), answer.context)
+		return fmt.Sprintf("put %v, event %d=%v, at %d by %d seen %v: %s, reply %v",
+			q.value, e, d, i, who, s.context, dotsOf(o), answer.context)
 	})
+
 	c.learn(answer)
 	return r.checkReply(o, s, answer, d)
 }
@@ -239,12 +252,14 @@ func (r *run) checkReply(o object.Object, before, answer seen, d version.Dot) er
 			return fmt.Errorf("the reply to %v forgot %v", d, dot)
 		}
 	}
+
 	for _, s := range o.Siblings {
 		mine := slices.Contains(r.dots, s.Dot) && r.puts[slices.Index(r.dots, d)].has(slices.Index(r.dots, s.Dot))
 		if answer.context.Covers(s.Dot) != mine {
 			return fmt.Errorf("the reply to %v covers %v: %v", d, s.Dot, s.Dot != d)
 		}
 	}
+
 	return nil
 }
 
@@ -280,6 +295,7 @@ func (r *run) deliver(i int) {
 	if len(r.inFlight) == 0 {
 		return
 	}
+
 	msg := r.inFlight[r.rand.IntN(len(r.inFlight))]
 	r.replicas[i] = msg.merge(r.replicas[i])
 	r.note(func() string {
@@ -303,14 +319,17 @@ func (r *run) compare(s state, want events, mayStay func(e int) bool) error {
 		}
 		got |= one(e)
 	}
+
 	for e := range want.minus(got).each {
 		return fmt.Errorf("%v (event %d) is lost", r.dots[e], e)
 	}
+
 	for e := range got.minus(want).each {
 		if !mayStay(e) {
 			return fmt.Errorf("%v (event %d) should be superseded", r.dots[e], e)
 		}
 	}
+
 	return nil
 }
 
@@ -323,6 +342,7 @@ func dotsOf(o object.Object) string {
 		}
 		b.WriteString(short([]version.Dot{s.Dot}))
 	}
+
 	return b.String() + "]"
 }
 

@@ -19,7 +19,8 @@ type Ref struct {
 
 // Compare orders keys as the store does: by partition, then by bucket, then by key.
 func (r Ref) Compare(other Ref) int {
-	return cmp.Or(cmp.Compare(r.Partition, other.Partition), cmp.Compare(r.Bucket, other.Bucket), cmp.Compare(r.Key, other.Key))
+	return cmp.Or(cmp.Compare(r.Partition, other.Partition),
+		cmp.Compare(r.Bucket, other.Bucket), cmp.Compare(r.Key, other.Key))
 }
 
 // OpID identifies a put across all of its retries. The zero OpID means that the put has no ID, and
@@ -75,8 +76,8 @@ type Sibling struct {
 	Attempt Attempt
 	// Tombstone marks a delete or, if ExpiresMS is set, an expired value whose content was dropped.
 	Tombstone bool
-	// IsExpiryDefault is true if a Redis command took ExpiresMS from the bucket's default TTL. Redis
-	// commands treat such a key as having no expiry.
+	// IsExpiryDefault is true if a Redis command took ExpiresMS from the bucket's default TTL.
+	// Redis commands treat such a key as having no expiry.
 	IsExpiryDefault bool
 	// ContentType and Meta are stored on behalf of the client. Meta is sorted by name and has at
 	// most [MaxFields] items.
@@ -231,20 +232,22 @@ func (o Object) WithoutValues() Object {
 		s.ContentType = ""
 		s.Meta = nil
 	}
+
 	o.Siblings = siblings
 	return o
 }
 
 // MapStateType is the content type of a sibling that holds the state of a map (see package
-// datatype). It ends in the format version. Clients cannot store it, because their content types may
-// not contain control characters.
+// datatype). It ends in the format version. Clients cannot store it, because their content types
+// may not contain control characters.
 const MapStateType = "\x00map1"
 
 // keepsExpired reports whether the expired values of o must be kept until the key is purged. A
 // register may only change through consensus. An expired map still records which fields it removed
 // and which requests it applied, and a late write or a retry would otherwise bring those back.
 func (o Object) keepsExpired() bool {
-	return o.IsRegister() || slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return s.ContentType == MapStateType })
+	return o.IsRegister() ||
+		slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return s.ContentType == MapStateType })
 }
 
 // minDropBytes is the smallest content size at which dropping an expired value is worthwhile.
@@ -271,12 +274,21 @@ func (o Object) DropExpired(beforeMS int64) Object {
 	if o.DeadAtMS() >= beforeMS || o.keepsExpired() {
 		return o
 	}
+
 	o.Siblings = slices.Clone(o.Siblings)
 	for i := range o.Siblings {
 		if s := &o.Siblings[i]; s.ExpiresMS != 0 {
-			*s = Sibling{Dot: s.Dot, Op: s.Op, Attempt: s.Attempt, Tombstone: true, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS}
+			*s = Sibling{
+				Dot:        s.Dot,
+				Op:         s.Op,
+				Attempt:    s.Attempt,
+				Tombstone:  true,
+				ModifiedMS: s.ModifiedMS,
+				ExpiresMS:  s.ExpiresMS,
+			}
 		}
 	}
+
 	return o
 }
 
@@ -286,6 +298,7 @@ func (o Object) FindOp(op OpID) (d version.Dot, known bool) {
 	if op.IsZero() {
 		return version.Dot{}, false
 	}
+
 	for i := range o.Siblings {
 		if o.Siblings[i].Op == op {
 			return o.Siblings[i].Dot, true
@@ -302,10 +315,12 @@ func (o Object) Live(nowMS int64) []Sibling {
 		s := &o.Siblings[i]
 		return !s.Tombstone && !s.Expired(nowMS) && !isDuplicate(o.Siblings[:i], s, nowMS)
 	}
+
 	for i := range o.Siblings {
 		if isVisible(i) {
 			continue
 		}
+
 		out := slices.Clone(o.Siblings[:i])
 		for j := i + 1; j < len(o.Siblings); j++ {
 			if isVisible(j) {
@@ -314,6 +329,7 @@ func (o Object) Live(nowMS int64) []Sibling {
 		}
 		return out
 	}
+
 	return o.Siblings
 }
 
@@ -322,6 +338,7 @@ func isDuplicate(earlier []Sibling, s *Sibling, nowMS int64) bool {
 	if s.Op.IsZero() {
 		return false
 	}
+
 	for i := range earlier {
 		if e := &earlier[i]; e.Op.IsSamePut(s.Op) && !e.Tombstone && !e.Expired(nowMS) {
 			return true
@@ -350,7 +367,12 @@ const unusedField protowire.Type = -1
 
 var (
 	objectFields = message{
-		types:    []protowire.Type{unusedField, objectVector: protowire.BytesType, objectSibling: protowire.BytesType, objectReplaced: protowire.BytesType},
+		types: []protowire.Type{
+			unusedField,
+			objectVector:   protowire.BytesType,
+			objectSibling:  protowire.BytesType,
+			objectReplaced: protowire.BytesType,
+		},
 		repeated: []protowire.Number{objectSibling, objectReplaced},
 	}
 	siblingFields = message{
@@ -371,8 +393,17 @@ var (
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,
 	}
-	metaFields     = message{types: []protowire.Type{unusedField, metaName: protowire.BytesType, metaValue: protowire.BytesType}}
-	replacedFields = message{types: []protowire.Type{unusedField, replacedOp: protowire.BytesType, replacedModified: protowire.VarintType, replacedRetried: protowire.VarintType}}
+	metaFields = message{
+		types: []protowire.Type{unusedField, metaName: protowire.BytesType, metaValue: protowire.BytesType},
+	}
+	replacedFields = message{
+		types: []protowire.Type{
+			unusedField,
+			replacedOp:       protowire.BytesType,
+			replacedModified: protowire.VarintType,
+			replacedRetried:  protowire.VarintType,
+		},
+	}
 )
 
 // next decodes the field at the start of b and returns the remaining bytes. last is the number of
@@ -382,6 +413,7 @@ func (m *message) next(last protowire.Number, b []byte) (f field, rest []byte, e
 	if n < 0 || n != protowire.SizeTag(num) {
 		return f, nil, malformed("invalid field tag")
 	}
+
 	f.num, rest = num, b[n:]
 	known := int(num) < len(m.types)
 	switch {
@@ -392,6 +424,7 @@ func (m *message) next(last protowire.Number, b []byte) (f field, rest []byte, e
 	case known && num == last && !slices.Contains(m.repeated, num):
 		return f, nil, malformed("duplicate field %d", num)
 	}
+
 	rest, err = f.consume(typ, rest)
 	if err != nil {
 		return f, nil, err
@@ -421,6 +454,7 @@ func (f *field) consume(typ protowire.Type, b []byte) (rest []byte, err error) {
 			n = -1
 		}
 	}
+
 	if n < 0 {
 		return nil, malformed("field %d has an invalid value", f.num)
 	}
@@ -435,19 +469,23 @@ func (o Object) Hash(bucket, key string) uint64 {
 	if o.Absent() {
 		return 0
 	}
+
 	var d xxhash.Digest
 	d.Reset()
 	var stack [128]byte
 	buf := append(append(stack[:0], bucket...), 0)
 	_, _ = d.Write(buf) // writes to a Digest never fail
 	_, _ = d.WriteString(key)
+
 	buf = version.AppendVector(append(buf[:0], 0), o.Vector)
 	for i := range o.Siblings {
 		buf = version.AppendDot(buf, o.Siblings[i].Dot)
 	}
+
 	for i := range o.Replaced {
 		buf = append(buf, o.Replaced[i].Op[:]...)
 	}
+
 	_, _ = d.Write(buf)
 	if h := d.Sum64(); h != 0 {
 		return h

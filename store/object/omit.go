@@ -30,10 +30,12 @@ func MergeOmitted(local, o Object, have version.Vector) (_ Object, ok bool) {
 		if !local.Vector.Covers(s.Dot) {
 			return Object{}, false
 		}
+
 		// If local does not have the sibling, it has superseded it, and the merge drops it.
 		if at, found := local.find(s.Dot); found {
 			o.Siblings[i] = local.Siblings[at]
 		}
 	}
+
 	return Merge(local, o), true
 }

@@ -8,7 +8,8 @@ import (
 	"starling/store/version"
 )
 
-// Whatever happens to the local object between the comparison and the merge, no sibling loses its value.
+// Whatever happens to the local object between the comparison and the merge, no sibling loses its
+// value.
 func TestOmittedValuesAreRestored(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 200 {
@@ -26,11 +27,13 @@ func TestOmittedValuesAreRestored(t *testing.T) {
 			default:
 				sites[i], _ = sites[i].Update(nil, Sibling{Dot: dot, Value: []byte(dot.String())}, Limits{})
 			}
+
 			sent := sites[1].OmitValues(have)
 			got, ok := MergeOmitted(sites[0], sent, have)
 			if want := Merge(sites[0], sites[1]); !ok || !slices.Equal(got.Append(nil), want.Append(nil)) {
 				t.Fatalf("got %+v, want %+v", got, want)
 			}
+
 			isOmitted := func(s Sibling) bool { return s.Value == nil }
 			if _, ok := MergeOmitted(Object{}, sent, have); ok == slices.ContainsFunc(sent.Siblings, isOmitted) {
 				t.Fatalf("after a purge, restoring %+v reported %v", sent, ok)

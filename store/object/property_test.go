@@ -24,6 +24,7 @@ func forSeeds(t *testing.T, runs uint64, check func(seed uint64) error) {
 	if first == 0 {
 		first = rand.Uint64()>>1 + 1
 	}
+
 	t.Logf("first seed %d", first)
 	for seed := first; seed < first+runs; seed++ {
 		if err := check(seed); err != nil {
@@ -47,8 +48,10 @@ func TestSiblingsFollowCausalHistories(t *testing.T) {
 		if slices.ContainsFunc(r.puts, func(p events) bool { return p&(p-1) != 0 }) {
 			twice++
 		}
+
 		return r.converge()
 	})
+
 	t.Logf("%d runs ended with an exception in a vector, %d had a put that was applied twice", exceptions, twice)
 	if *runsFlag >= 400 && (exceptions < 20 || twice < 20) {
 		t.Errorf("poor coverage: %d runs with exceptions, %d with a put that was applied twice", exceptions, twice)
@@ -68,19 +71,23 @@ func (r *run) converge() error {
 		}
 		merged = append(merged, s)
 	}
+
 	for _, s := range merged {
 		if !s.object.Equal(merged[0].object) || s.object.Hash("b", "k") != merged[0].object.Hash("b", "k") {
 			return fmt.Errorf("replicas differ: %v and %v", dotsOf(s.object), dotsOf(merged[0].object))
 		}
 	}
+
 	s := merged[0]
 	if err := r.compare(s, r.strict.alive(s.heard, r.puts), func(int) bool { return false }); err != nil {
 		return fmt.Errorf("in the end: %w", err)
 	}
+
 	decoded, err := object.Decode(s.object.Append(nil))
 	if err != nil || !identical(decoded, s.object) {
 		return fmt.Errorf("%v comes back from its encoding as %v, error %v", dotsOf(s.object), dotsOf(decoded), err)
 	}
+
 	d := version.Dot{Actor: 1, Seq: r.counters[0] + 1}
 	o, err := s.object.Update(s.object.Vector, object.Sibling{Dot: d}, object.Limits{})
 	if err != nil || len(o.Siblings) != 1 || o.Siblings[0].Dot != d {
@@ -99,6 +106,7 @@ func randomObject(r *rand.Rand) object.Object {
 		if top > 0 {
 			o.Vector = append(o.Vector, version.Dot{Actor: a, Seq: top})
 		}
+
 		for seq := uint64(1); seq <= top; seq++ {
 			if r.IntN(2) == 0 {
 				d := version.Dot{Actor: a, Seq: seq}
@@ -111,6 +119,7 @@ func randomObject(r *rand.Rand) object.Object {
 				case 2:
 					s.ModifiedMS = 1
 				}
+
 				if seq%2 == 1 {
 					s.ExpiresMS = int64(10 * a)
 				}
@@ -118,6 +127,7 @@ func randomObject(r *rand.Rand) object.Object {
 			}
 		}
 	}
+
 	return o.DropExpired(r.Int64N(40))
 }
 
@@ -144,6 +154,7 @@ func TestMergeLaws(t *testing.T) {
 		case !bytes.Equal(a.Append(nil), before[0]) || !bytes.Equal(b.Append(nil), before[1]):
 			return fmt.Errorf("merge changed its arguments: %v and %v", dotsOf(a), dotsOf(b))
 		}
+
 		return checkStates(a, b, ab)
 	})
 }
@@ -156,21 +167,26 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 		a := randomObject(r)
 		b := randomObject(r)
 		ms := r.Int64N(40)
+
 		for _, o := range []object.Object{a, b} { // The remaining fields are the same in all replicas.
 			for i := range o.Siblings {
 				o.Siblings[i].ModifiedMS = 0
 			}
 		}
+
 		dropped := a.DropExpired(ms)
 		both := object.Merge(a, b)
 		switch {
-		case both.DeadAtMS() < ms && !identical(object.Merge(dropped, b.DropExpired(ms)).DropExpired(ms), both.DropExpired(ms)):
-			return fmt.Errorf("before %d, for %v and %v: the result depends on which replica drops first", ms, dotsOf(a), dotsOf(b))
+		case both.DeadAtMS() < ms &&
+			!identical(object.Merge(dropped, b.DropExpired(ms)).DropExpired(ms), both.DropExpired(ms)):
+			return fmt.Errorf("before %d, for %v and %v: the result depends on which replica drops first",
+				ms, dotsOf(a), dotsOf(b))
 		case !identical(object.Merge(dropped, a), dropped):
 			return fmt.Errorf("before %d: a value of %v is back", ms, dotsOf(a))
 		case !dropped.Equal(a) || dropped.Hash("b", "k") != a.Hash("b", "k"):
 			return fmt.Errorf("before %d: dropping the values changes the identity of %v", ms, dotsOf(a))
 		}
+
 		lives := func(s object.Sibling) bool { return s.DeadAtMS() >= ms }
 		ended := !slices.ContainsFunc(a.Siblings, lives)
 		for i, s := range dropped.Siblings {
@@ -179,6 +195,7 @@ func TestExpiredValuesStayDropped(t *testing.T) {
 				return fmt.Errorf("before %d: %+v became %+v", ms, a.Siblings[i], s)
 			}
 		}
+
 		return nil
 	})
 }
@@ -190,6 +207,7 @@ func TestMergeLawsWithRetriedPuts(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		states := append(r.replicas, r.inFlight...)
 		any := func() object.Object { return states[r.rand.IntN(len(states))].object }
 		for range 20 {
@@ -204,6 +222,7 @@ func TestMergeLawsWithRetriedPuts(t *testing.T) {
 				return fmt.Errorf("not associative: %v, %v and %v", dotsOf(a), dotsOf(b), dotsOf(c))
 			}
 		}
+
 		return nil
 	})
 }
@@ -218,6 +237,7 @@ func checkStates(a, b, ab object.Object) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -247,10 +267,12 @@ func TestUpdateSupersedesOnlyCoveredDots(t *testing.T) {
 		for _, s := range other.Siblings {
 			unseen = append(unseen, s.Dot)
 		}
+
 		c := other.Vector.Without(unseen...)
 		if r.IntN(3) == 0 {
 			c = version.Merge(c, randomObject(r).Vector)
 		}
+
 		d := version.Dot{Actor: version.Actor(3 + r.IntN(2)), Seq: 5}
 		before := o.Append(nil)
 		p, err := o.Update(c, object.Sibling{Dot: d}, object.Limits{})
@@ -263,6 +285,7 @@ func TestUpdateSupersedesOnlyCoveredDots(t *testing.T) {
 		if stateOf(p, d) != alive {
 			return fmt.Errorf("%v is not in %v", d, dotsOf(p))
 		}
+
 		for actor := version.Actor(1); actor < d.Actor; actor++ {
 			for seq := uint64(1); seq <= 3; seq++ {
 				e := version.Dot{Actor: actor, Seq: seq}
@@ -275,6 +298,7 @@ func TestUpdateSupersedesOnlyCoveredDots(t *testing.T) {
 				}
 			}
 		}
+
 		return nil
 	})
 }

@@ -26,6 +26,7 @@ func TestReplacedPutIsNotResurrectedByRetry(t *testing.T) {
 			t.Errorf("%s: a third attempt would not be recognized", name)
 		}
 	}
+
 	// The writer read one attempt at one replica, and writes to a replica that has neither.
 	elsewhere := put(t, object.Object{}, again.Vector, next)
 	expect(t, "seen elsewhere", object.Merge(object.Merge(elsewhere, again), first), "next")
@@ -38,18 +39,22 @@ func TestReplacedPutsAreBounded(t *testing.T) {
 	for n := range uint64(50) {
 		o = put(t, o, o.Vector, runOf(byte(n+1), object.AttemptFirst, dot(1, n+2), int64(n+2)))
 	}
+
 	if _, known := o.FindOp(object.OpID{255}); !known || len(o.Replaced) != 3 {
 		t.Errorf("%d replaced puts", len(o.Replaced))
 	}
+
 	for n := range uint64(200) {
 		o = put(t, o, o.Vector, runOf(byte(n+51), object.AttemptRetry, dot(1, n+52), int64(n+52)))
 	}
+
 	if len(o.Replaced) != 66 {
 		t.Errorf("%d replaced puts after many repetitions", len(o.Replaced))
 	}
 	if p, err := object.Decode(o.Append(nil)); err != nil || !identical(p, o) {
 		t.Errorf("comes back as %v, error %v", dotsOf(p), err)
 	}
+
 	plain := put(t, object.Object{}, nil, object.Sibling{Dot: dot(1, 1), Op: object.OpID{1}})
 	plain = put(t, plain, plain.Vector, valued(dot(1, 2), "v"))
 	if len(plain.Replaced) != 0 {

@@ -94,6 +94,7 @@ func interleave(t *testing.T, rounds uint64, check func(round uint64, o object.O
 	if *seedFlag != 0 {
 		seed = *seedFlag
 	}
+
 	t.Logf("replay with -seed=%d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	var replicas [3]object.Object
@@ -102,6 +103,7 @@ func interleave(t *testing.T, rounds uint64, check func(round uint64, o object.O
 		counters[i]++
 		replicas[i] = w.put(t, replicas[i], dot(version.Actor(i+1), counters[i]))
 	}
+
 	writers := [2]writer{{name: "left"}, {name: "right"}}
 	for round := range rounds {
 		for w := range writers {
@@ -113,6 +115,7 @@ func interleave(t *testing.T, rounds uint64, check func(round uint64, o object.O
 			check(round, replicas[to])
 		}
 	}
+
 	replicas[0] = object.Merge(object.Merge(replicas[0], replicas[1]), replicas[2])
 	check(rounds, replicas[0])
 	stamp(&writers[0], 0)
@@ -131,6 +134,7 @@ func TestLostWritesRequireNewActor(t *testing.T) {
 	for n := uint64(1); n <= 3; n++ {
 		full[n] = put(t, full[n-1], nil, valued(dot(forgetful, n), string(rune('a'+n-1))))
 	}
+
 	peer := put(t, full[3], nil, valued(dot(other, 1), "peer"))
 
 	cases := []struct {
@@ -144,12 +148,14 @@ func TestLostWritesRequireNewActor(t *testing.T) {
 		{"restored from an old copy", full[1], 2, 1},
 		{"unclean restart, counter in reserved blocks", full[2], 100, 1},
 	}
+
 	for _, tt := range cases {
 		t.Run(tt.name, func(t *testing.T) {
 			write := func(d version.Dot) []string {
 				back := put(t, tt.kept, nil, valued(d, "new"))
 				return values(object.Merge(back, peer))
 			}
+
 			acknowledged := []string{"a", "b", "c", "peer", "new"}
 			lost := func(have []string) int {
 				n := 0
@@ -160,6 +166,7 @@ func TestLostWritesRequireNewActor(t *testing.T) {
 				}
 				return n
 			}
+
 			if have := write(dot(fresh, 1)); lost(have) != 0 {
 				t.Errorf("with a fresh actor only %q are left of %q", have, acknowledged)
 			}
@@ -173,6 +180,7 @@ func TestLostWritesRequireNewActor(t *testing.T) {
 		_, err := peer.Update(nil, valued(dot(forgetful, 3), "new"), object.Limits{})
 		expectError(t, err, object.ErrDotReused)
 	})
+
 	t.Run("known to the client", func(t *testing.T) {
 		_, err := full[1].Update(peer.Vector, valued(dot(forgetful, 2), "new"), object.Limits{})
 		expectError(t, err, object.ErrDotReused)
@@ -184,6 +192,7 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 	stamp := func(d version.Dot, op object.OpID) object.Sibling {
 		return object.Sibling{Dot: d, Op: op, Value: []byte("value"), ModifiedMS: int64(d.Actor)}
 	}
+
 	x := put(t, object.Object{}, nil, stamp(dot(1, 1), op))
 	y := put(t, object.Object{}, nil, stamp(dot(2, 1), op))
 	both := object.Merge(x, y)
@@ -211,6 +220,7 @@ func TestRetryIsNotASecondSibling(t *testing.T) {
 		if reply.Covers(dot(1, 1)) || reply.Covers(dot(2, 1)) {
 			t.Errorf("the reply %v covers another put", reply)
 		}
+
 		var anonymous object.Object
 		for n := uint64(1); n <= 2; n++ {
 			anonymous = put(t, anonymous, nil, stamp(dot(1, n), object.OpID{}))

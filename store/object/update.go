@@ -52,15 +52,21 @@ func (o Object) Update(seen version.Vector, s Sibling, l Limits) (Object, error)
 		return Object{}, fmt.Errorf("%w: %s", ErrDotReused, s.Dot)
 	}
 	if len(s.Meta) > MaxFields {
-		return Object{}, fmt.Errorf("%w: %d metadata fields exceed the limit of %d", ErrTooLarge, len(s.Meta), MaxFields)
+		return Object{}, fmt.Errorf("%w: %d metadata fields exceed the limit of %d",
+			ErrTooLarge, len(s.Meta), MaxFields)
 	}
+
 	s.Meta = sortedMeta(s.Meta)
 	p := o.withSibling(v.With(s.Dot), s, func(t *Sibling) bool { return seen.Covers(t.Dot) })
 	err := o.checkLimits(p, l, s.ModifiedMS)
 	if err == nil {
 		return p, nil
 	}
-	p = o.withSibling(p.Vector, s, func(t *Sibling) bool { return seen.Covers(t.Dot) || t.Tombstone || t.Expired(s.ModifiedMS) })
+
+	p = o.withSibling(p.Vector, s, func(t *Sibling) bool {
+		return seen.Covers(t.Dot) || t.Tombstone || t.Expired(s.ModifiedMS)
+	})
+
 	return p, o.checkLimits(p, l, s.ModifiedMS)
 }
 
@@ -76,10 +82,12 @@ func (o Object) withSibling(v version.Vector, s Sibling, supersedes func(*Siblin
 			superseded = append(superseded, *t)
 		}
 	}
+
 	if len(superseded) > 0 {
 		p.Replaced = slices.Clone(p.Replaced)
 		p.recordSuperseded(superseded)
 	}
+
 	at, _ := p.find(s.Dot)
 	p.Siblings = slices.Insert(p.Siblings, at, s)
 	return p
@@ -88,7 +96,9 @@ func (o Object) withSibling(v version.Vector, s Sibling, supersedes func(*Siblin
 // checkLimits returns an error if a put that changes o to p violates the limits.
 func (o Object) checkLimits(p Object, l Limits, nowMS int64) error {
 	if n := len(p.Vector); n > version.MaxEntries && n > len(o.Vector) {
-		return fmt.Errorf("%w: the key's version vector would have %d entries (limit %d); read the key and write it with the returned context",
+		return fmt.Errorf(
+			"%w: the key's version vector would have %d entries (limit %d); "+
+				"read the key and write it with the returned context",
 			ErrTooLarge, n, version.MaxEntries)
 	}
 	if l.Siblings > 0 && len(p.Siblings) > l.Siblings {
@@ -102,6 +112,7 @@ func (o Object) checkLimits(p Object, l Limits, nowMS int64) error {
 	if n := p.Size(); n > l.Bytes && n > o.Size() {
 		return fmt.Errorf("%w: %d bytes including all siblings (limit %d)", ErrTooLarge, n, l.Bytes)
 	}
+
 	return nil
 }
 
@@ -124,6 +135,7 @@ func (o Object) ReplyContext(seen version.Vector, d version.Dot) version.Vector 
 	if i, ok := o.find(d); ok {
 		op = o.Siblings[i].Op
 	}
+
 	var unseen []version.Dot
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
@@ -149,6 +161,7 @@ func Merge(a, b Object) Object {
 			superseded = append(superseded, s)
 		}
 	}
+
 	as, bs := a.Siblings, b.Siblings
 	for len(as) > 0 || len(bs) > 0 {
 		switch compareHeads(as, bs) {
@@ -163,9 +176,11 @@ func Merge(a, b Object) Object {
 			as, bs = as[1:], bs[1:]
 		}
 	}
+
 	if len(a.Replaced)+len(b.Replaced) > 0 {
 		m.Replaced = slices.Concat(a.Replaced, b.Replaced)
 	}
+
 	m.recordSuperseded(superseded)
 	if len(m.Siblings) == 0 {
 		m.Siblings = nil
@@ -198,12 +213,14 @@ func chooseSibling(s, t Sibling) Sibling {
 	if sameSibling(&s, &t) || bytes.Compare(s.append(nil), t.append(nil)) > 0 {
 		return s
 	}
+
 	return t
 }
 
 func sameSibling(s, t *Sibling) bool {
 	return s.Dot == t.Dot && s.Op == t.Op && s.Attempt == t.Attempt && s.Tombstone == t.Tombstone &&
-		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS && s.IsExpiryDefault == t.IsExpiryDefault && s.ContentType == t.ContentType &&
+		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS &&
+		s.IsExpiryDefault == t.IsExpiryDefault && s.ContentType == t.ContentType &&
 		slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
 }
 
@@ -222,10 +239,12 @@ func (o Object) PruneVector(dead version.Vector) Object {
 		}
 		v = v[len(entry):]
 	}
+
 	uncovered := func(s Sibling) bool { return !kept.Covers(s.Dot) }
 	if len(kept) == 0 || slices.ContainsFunc(o.Siblings, uncovered) {
 		return o
 	}
+
 	o.Vector = kept
 	return o
 }
@@ -269,9 +288,11 @@ func (o *Object) recordSuperseded(superseded []Sibling) {
 			o.Replaced = append(o.Replaced, Replaced{s.Op, s.ModifiedMS, s.Attempt == AttemptRetry})
 		}
 	}
+
 	if len(o.Replaced) == 0 {
 		return
 	}
+
 	o.Siblings = slices.DeleteFunc(o.Siblings, func(s Sibling) bool { return !s.Op.IsZero() && o.isReplaced(s.Op) })
 	o.Replaced = trimReplaced(o.Replaced)
 }
@@ -289,6 +310,7 @@ func trimReplaced(list []Replaced) []Replaced {
 		list[n] = r
 		n++
 	}
+
 	list = list[:n]
 	slices.SortFunc(list, byNewest)
 	retries, first := 0, 0

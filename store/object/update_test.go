@@ -40,6 +40,7 @@ func TestUpdateRejectsReusedDot(t *testing.T) {
 		_, err := o.Update(nil, valued(d, "new"), object.Limits{})
 		expectError(t, err, object.ErrDotReused)
 	}
+
 	if _, err := o.Update(nil, valued(dot(1, 6), "new"), object.Limits{}); err != nil {
 		t.Error(err)
 	}
@@ -61,6 +62,7 @@ func TestSiblingLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	_, err := o.Update(nil, valued(dot(1, 4), "v"), limits)
 	expectError(t, err, object.ErrTooManySiblings)
 
@@ -74,9 +76,11 @@ func TestSiblingLimit(t *testing.T) {
 	for n := uint64(1); n <= 3; n++ {
 		o = object.Merge(o, put(t, object.Object{}, nil, valued(dot(1+version.Actor(n), 1), "w")))
 	}
+
 	if len(o.Siblings) != 6 {
 		t.Fatalf("%d siblings after the merges", len(o.Siblings))
 	}
+
 	_, err = o.Update(nil, valued(dot(1, 5), "v"), limits)
 	expectError(t, err, object.ErrTooManySiblings)
 	two := version.Vector{dot(1, 3)}
@@ -99,13 +103,16 @@ func TestSiblingLimitIgnoresTombstonesAndExpiredValues(t *testing.T) {
 			t.Fatalf("put %d: %v", n, err)
 		}
 	}
+
 	full := object.Object{}
 	for n := uint64(1); n <= 3; n++ {
 		full = put(t, full, nil, valued(dot(1, n), "v"))
 	}
+
 	_, err := full.Update(nil, valued(dot(1, 4), "v"), limits)
 	expectError(t, err, object.ErrTooManySiblings)
-	if o, err := full.Update(nil, object.Sibling{Dot: dot(1, 4), Tombstone: true}, limits); err != nil || len(o.Live(0)) != 3 {
+	if o, err := full.Update(nil, object.Sibling{Dot: dot(1, 4), Tombstone: true}, limits); err != nil ||
+		len(o.Live(0)) != 3 {
 		t.Errorf("a delete beside them: %d are live, error %v", len(o.Live(0)), err)
 	}
 }
@@ -118,12 +125,14 @@ func TestByteLimit(t *testing.T) {
 	if _, err := o.Update(nil, second, object.Limits{Bytes: size}); err != nil {
 		t.Errorf("at the limit: %v", err)
 	}
+
 	before := o.Append(nil)
 	_, err := o.Update(nil, second, object.Limits{Bytes: size - 1})
 	expectError(t, err, object.ErrTooLarge)
 	if !slices.Equal(o.Append(nil), before) {
 		t.Error("the refused put changed the object")
 	}
+
 	smaller := valued(dot(1, 3), string(make([]byte, 400)))
 	if _, err := added.Update(o.Vector, smaller, object.Limits{Bytes: 100}); err != nil {
 		t.Errorf("a put that shrinks an object over its limit: %v", err)
@@ -135,11 +144,13 @@ func TestActorLimit(t *testing.T) {
 	for a := version.Actor(1); a <= version.MaxEntries; a++ {
 		o = put(t, o, o.Vector, valued(dot(a, 1), "v"))
 	}
+
 	_, err := o.Update(o.Vector, valued(dot(version.MaxEntries+1, 1), "v"), object.Limits{})
 	expectError(t, err, object.ErrTooLarge)
 	foreign := version.Vector{dot(version.MaxEntries+1, 1)}
 	_, err = o.Update(foreign, valued(dot(1, 2), "v"), object.Limits{})
 	expectError(t, err, object.ErrTooLarge)
+
 	o = put(t, o, o.Vector, valued(dot(1, 2), "v"))
 
 	// Merging two vectors may exceed the size limit. The object stays readable, and its existing
@@ -163,7 +174,9 @@ func TestUpdateSortsMetadata(t *testing.T) {
 	if !slices.Equal(meta, given) {
 		t.Errorf("the caller's metadata became %v", meta)
 	}
-	_, err := o.Update(nil, object.Sibling{Dot: dot(1, 2), Meta: make([]object.Field, object.MaxFields+1)}, object.Limits{})
+
+	_, err := o.Update(nil,
+		object.Sibling{Dot: dot(1, 2), Meta: make([]object.Field, object.MaxFields+1)}, object.Limits{})
 	expectError(t, err, object.ErrTooLarge)
 }
 
@@ -187,6 +200,7 @@ func TestLive(t *testing.T) {
 		s.Dot = dot(1, uint64(i)+1)
 		o = put(t, o, nil, s)
 	}
+
 	for _, tt := range []struct {
 		nowMS int64
 		want  []string
@@ -203,6 +217,7 @@ func TestLive(t *testing.T) {
 			t.Errorf("at %d: %q, want %q", tt.nowMS, got, tt.want)
 		}
 	}
+
 	if len(o.Siblings) != 4 {
 		t.Error("reading changed the object")
 	}
@@ -213,6 +228,7 @@ func TestAbsent(t *testing.T) {
 	if !o.Absent() || len(o.Vector) != 0 || len(o.Live(0)) != 0 || o.Hash("b", "k") != 0 {
 		t.Error("the zero object is not absent")
 	}
+
 	deleted := put(t, o, nil, object.Sibling{Dot: dot(1, 1), Tombstone: true})
 	if deleted.Absent() || len(deleted.Vector) == 0 || len(deleted.Live(0)) != 0 || deleted.Hash("b", "k") == 0 {
 		t.Error("a tombstone is absent, or is read")

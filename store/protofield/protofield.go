@@ -1,6 +1,6 @@
-// Package protofield reads and writes single protobuf fields, for the encodings of the bucket registry and
-// the cluster map. Nodes compare those encodings byte by byte, so they cannot use a generated encoder, whose
-// output is not canonical.
+// Package protofield reads and writes single protobuf fields, for the encodings of the bucket
+// registry and the cluster map. Nodes compare those encodings byte by byte, so they cannot use a
+// generated encoder, whose output is not canonical.
 package protofield
 
 import (
@@ -32,8 +32,8 @@ func AppendNumber(dst []byte, field protowire.Number, n uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, field, protowire.VarintType), n)
 }
 
-// Field is one decoded field. Depending on its wire type, either Value or Bytes is set. Bytes aliases
-// the input.
+// Field is one decoded field. Depending on its wire type, either Value or Bytes is set. Bytes
+// aliases the input.
 type Field struct {
 	Number protowire.Number
 	kind   protowire.Type
@@ -85,10 +85,12 @@ func ForEach(b []byte, decode func(Field) error) (extra string, err error) {
 		if n < 0 {
 			return "", protowire.ParseError(n)
 		}
+
 		size := protowire.ConsumeFieldValue(number, kind, b[n:])
 		if size < 0 {
 			return "", protowire.ParseError(size)
 		}
+
 		raw := b[:n+size]
 		f := Field{Number: number, kind: kind}
 		switch kind {
@@ -97,6 +99,7 @@ func ForEach(b []byte, decode func(Field) error) (extra string, err error) {
 		case protowire.BytesType:
 			f.Bytes, _ = protowire.ConsumeBytes(b[n:])
 		}
+
 		b = b[len(raw):]
 		switch err := decode(f); {
 		case err == ErrUnknown:
@@ -105,5 +108,6 @@ func ForEach(b []byte, decode func(Field) error) (extra string, err error) {
 			return "", err
 		}
 	}
+
 	return unknown.String(), nil
 }

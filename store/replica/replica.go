@@ -81,12 +81,18 @@ func (r *Replica) Buckets() bucket.Registry {
 func (r *Replica) SetBuckets(g bucket.Registry) {
 	r.gate.Lock()
 	defer r.gate.Unlock()
+
 	journals := map[string]store.JournalConfig{}
 	for _, b := range g {
 		if b.Feed != 0 {
-			journals[b.StoredName()] = store.JournalConfig{ID: b.Feed, Mode: b.Properties.Mode, Retention: b.Properties.Changes}
+			journals[b.StoredName()] = store.JournalConfig{
+				ID:        b.Feed,
+				Mode:      b.Properties.Mode,
+				Retention: b.Properties.Changes,
+			}
 		}
 	}
+
 	r.SetJournals(journals, g.IsDropped)
 	r.buckets.Store(&g)
 	r.changes.Add(1)
@@ -142,6 +148,7 @@ func (r *Replica) Placement(partition uint32) (ring.Placement, error) {
 	if v == nil {
 		return ring.Placement{}, ErrNoView
 	}
+
 	pl, ok := v.LookupPlacement(partition)
 	if !ok {
 		return pl, fmt.Errorf("%w: partition %d does not exist", store.ErrInvalid, partition)
@@ -166,6 +173,7 @@ func (r *Replica) Check(ref object.Ref, placementHash uint64) (ring.Placement, e
 	case pl.Hash != placementHash:
 		return pl, StaleRingError(ref.Partition)
 	}
+
 	return pl, r.CheckBucket(ref.Bucket)
 }
 
@@ -206,7 +214,9 @@ func (r *Replica) Merge(ref object.Ref, placementHash uint64, o object.Object) (
 
 // MergeOver is like [Replica.Merge] for an object that replaced base on another replica.
 func (r *Replica) MergeOver(ref object.Ref, placementHash uint64, o, base object.Object) (object.WriteResult, error) {
-	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) { return r.Store.MergeOver(ref, o, base) })
+	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) {
+		return r.Store.MergeOver(ref, o, base)
+	})
 }
 
 // A Write is one write of [Replica.Apply], with the placement hash that its sender used.
@@ -215,8 +225,8 @@ type Write struct {
 	PlacementHash uint64
 }
 
-// Apply performs many writes to the local replica; see [store.Store.Apply]. Each write is checked as by
-// [Replica.Update] or [Replica.Merge], and is committed before the gate is released.
+// Apply performs many writes to the local replica; see [store.Store.Apply]. Each write is checked
+// as by [Replica.Update] or [Replica.Merge], and is committed before the gate is released.
 func (r *Replica) Apply(writes []Write) {
 	// Release the gate regularly. A new view waits for it, and all other writes wait for that view.
 	for group := range slices.Chunk(writes, store.MaxGroupWrites) {
@@ -228,6 +238,7 @@ func (r *Replica) applyGroup(writes []Write) {
 	accepted := make([]*store.Write, 0, len(writes))
 	r.gate.RLock()
 	defer r.gate.RUnlock()
+
 	for i := range writes {
 		w := &writes[i]
 		if w.Err = r.checkTarget(w.Ref, w.PlacementHash, r.self); w.Err == nil && w.Update != nil {
@@ -242,7 +253,9 @@ func (r *Replica) applyGroup(writes []Write) {
 
 // Update atomically replaces the local object with the result of calling update on it. It returns
 // the same errors as [Replica.Merge], and any error from the store or from update.
-func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, update store.UpdateFunc) (object.WriteResult, error) {
+func (r *Replica) Update(
+	ref object.Ref, placementHash uint64, op object.OpID, update store.UpdateFunc,
+) (object.WriteResult, error) {
 	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) {
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
 			return object.WriteResult{}, err
@@ -254,12 +267,18 @@ func (r *Replica) Update(ref object.Ref, placementHash uint64, op object.OpID, u
 // MergeHint merges o into the hint that this node stores for target, which must be a replica of the
 // partition. It returns the same errors as [Replica.Merge]. It also returns [ErrLeaving] if this
 // node is leaving and is not itself a replica of the partition.
-func (r *Replica) MergeHint(target ring.NodeID, ref object.Ref, placementHash uint64, o object.Object) (object.WriteResult, error) {
-	return r.write(ref, placementHash, target, func() (object.WriteResult, error) { return r.Store.MergeHint(target, ref, o) })
+func (r *Replica) MergeHint(
+	target ring.NodeID, ref object.Ref, placementHash uint64, o object.Object,
+) (object.WriteResult, error) {
+	return r.write(ref, placementHash, target, func() (object.WriteResult, error) {
+		return r.Store.MergeHint(target, ref, o)
+	})
 }
 
 // PutHint applies a put to the hint that this node stores for target.
-func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, placementHash uint64, c version.Vector, s object.Sibling) (object.WriteResult, error) {
+func (r *Replica) PutHint(
+	target ring.NodeID, ref object.Ref, placementHash uint64, c version.Vector, s object.Sibling,
+) (object.WriteResult, error) {
 	return r.write(ref, placementHash, target, func() (object.WriteResult, error) {
 		if err := r.CheckSuspended(ref.Bucket); err != nil {
 			return object.WriteResult{}, err
@@ -270,7 +289,9 @@ func (r *Replica) PutHint(target ring.NodeID, ref object.Ref, placementHash uint
 
 // write validates the placement and calls the write function under the gate. target is this node
 // for a local write, or the intended replica for a hint.
-func (r *Replica) write(ref object.Ref, placementHash uint64, target ring.NodeID, write func() (object.WriteResult, error)) (object.WriteResult, error) {
+func (r *Replica) write(
+	ref object.Ref, placementHash uint64, target ring.NodeID, write func() (object.WriteResult, error),
+) (object.WriteResult, error) {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
 	if err := r.checkTarget(ref, placementHash, target); err != nil {
@@ -291,6 +312,7 @@ func (r *Replica) checkTarget(ref object.Ref, placementHash uint64, target ring.
 	case target != r.self && !pl.IsWriter(r.self) && r.IsLeaving():
 		return ErrLeaving
 	}
+
 	return nil
 }
 
@@ -307,14 +329,16 @@ func (r *Replica) Read(ref object.Ref, placementHash uint64) (o object.Object, e
 	if stale != nil {
 		return object.Object{}, stale
 	}
+
 	return o, err
 }
 
-// HasCachedHash reports whether [Replica.Read] is known to return an object with the given hash. A result
-// of false is inconclusive.
+// HasCachedHash reports whether [Replica.Read] is known to return an object with the given hash. A
+// result of false is inconclusive.
 func (r *Replica) HasCachedHash(ref object.Ref, placementHash, hash uint64) bool {
 	drops := r.drops.Load() // see RetryIfDropped
-	return r.PlacementHash(ref.Partition) == placementHash && r.Store.HasCachedHash(ref, hash) && r.drops.Load() == drops
+	return r.PlacementHash(ref.Partition) == placementHash &&
+		r.Store.HasCachedHash(ref, hash) && r.drops.Load() == drops
 }
 
 // RetryIfDropped calls read repeatedly until it fails or completes without a concurrent partition
@@ -345,6 +369,7 @@ func (r *Replica) RetryIfDropped(read func() error) error {
 func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 	r.gate.RLock()
 	defer r.gate.RUnlock()
+
 	pl, err := r.Placement(partition)
 	if err != nil {
 		return err
@@ -352,6 +377,7 @@ func (r *Replica) DropPartition(partition uint32, placementHash uint64) error {
 	if pl.Hash != placementHash || pl.IsWriter(r.self) {
 		return StaleRingError(partition)
 	}
+
 	r.drops.Add(1) // must happen before the first row is deleted
 	return r.Store.DropPartition(partition)
 }
@@ -362,10 +388,12 @@ func (r *Replica) Get(ref object.Ref) (object.Object, error) {
 	if r.IsDropped(ref.Bucket) {
 		return object.Object{}, nil
 	}
+
 	o, err := r.Store.Get(ref)
 	if err != nil || !o.IsRegister() {
 		return o, err
 	}
+
 	w, err := r.Store.Merge(ref, object.Object{}) // a no-op merge, used to wait until the object is durable
 	if err != nil {
 		return object.Object{}, err
@@ -375,7 +403,9 @@ func (r *Replica) Get(ref object.Ref) (object.Object, error) {
 
 // KeyDigests is like [store.Store.KeyDigests], but omits keys in dropped buckets.
 func (r *Replica) KeyDigests(partition uint32, leaf uint16, after object.Ref) iter.Seq2[object.Digest, error] {
-	return skipDropped(r, r.Store.KeyDigests(partition, leaf, after), func(d object.Digest) string { return d.Ref.Bucket })
+	return skipDropped(r, r.Store.KeyDigests(partition, leaf, after), func(d object.Digest) string {
+		return d.Ref.Bucket
+	})
 }
 
 // Scan iterates over the objects of a partition, omitting dropped buckets. For registers, see
@@ -384,7 +414,9 @@ func (r *Replica) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entr
 	return func(yield func(object.Entry, error) bool) {
 		// one sync is enough, because the scan reads a snapshot taken when it started
 		synced := false
-		for e, err := range skipDropped(r, r.Store.Scan(partition, after), func(e object.Entry) string { return e.Ref.Bucket }) {
+		for e, err := range skipDropped(r, r.Store.Scan(partition, after), func(e object.Entry) string {
+			return e.Ref.Bucket
+		}) {
 			if err == nil && !synced && e.Object.IsRegister() {
 				synced, err = true, r.Sync()
 			}
@@ -398,7 +430,9 @@ func (r *Replica) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entr
 // Candidates is like [store.Store.Candidates], but omits keys in dropped buckets, which are deleted
 // without a purge.
 func (r *Replica) Candidates(partition uint32, after object.Ref, dueBeforeMS int64) iter.Seq2[store.Candidate, error] {
-	return skipDropped(r, r.Store.Candidates(partition, after, dueBeforeMS), func(c store.Candidate) string { return c.Ref.Bucket })
+	return skipDropped(r, r.Store.Candidates(partition, after, dueBeforeMS), func(c store.Candidate) string {
+		return c.Ref.Bucket
+	})
 }
 
 // skipDropped filters out the elements of all that belong to dropped buckets.

@@ -30,6 +30,7 @@ func ringOf(t *testing.T, n int, leavers ...int) *ring.Ring {
 	for i := range n {
 		members = append(members, ring.Member{ID: nodeID(i), Weight: 100, Draining: slices.Contains(leavers, i)})
 	}
+
 	r, err := ring.New(ring.Config{Partitions: partitions, Replicas: 3}, members)
 	if err != nil {
 		t.Fatal(err)
@@ -54,6 +55,7 @@ func TestDropPartitionRequiresNonOwner(t *testing.T) {
 	pl := v.Placement(0)
 	ran := false
 	failure := error(nil)
+
 	for i := range 5 {
 		r := New(nodeID(i), dropping(t, func() error { ran = true; return failure }))
 		r.SetView(v)
@@ -69,6 +71,7 @@ func TestDropPartitionRequiresNonOwner(t *testing.T) {
 		if err := r.DropPartition(partitions, pl.Hash); !errors.Is(err, store.ErrInvalid) || ran {
 			t.Fatalf("with an invalid partition: %v", err)
 		}
+
 		failure = errors.New("disk on fire")
 		if err := r.DropPartition(0, pl.Hash); !errors.Is(err, failure) || !ran {
 			t.Fatalf("got %v, ran %v", err, ran)
@@ -81,7 +84,9 @@ func TestDropPartitionRequiresNonOwner(t *testing.T) {
 func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 	ringOfFour := ringOf(t, 4)
 	for name, v := range map[string]*ring.View{
-		"pending":  ringtest.NewView(ringOfFour, func(id ring.NodeID, p int) bool { return id != ringOfFour.Targets(p)[0] }),
+		"pending": ringtest.NewView(ringOfFour, func(id ring.NodeID, p int) bool {
+			return id != ringOfFour.Targets(p)[0]
+		}),
 		"outgoing": ringtest.NewView(ringOfFour, func(ring.NodeID, int) bool { return true }),
 	} {
 		pl := v.Placement(0)
@@ -89,6 +94,7 @@ func TestDropPartitionRejectsPendingAndOutgoingReplicas(t *testing.T) {
 		if len(ids) == 0 {
 			t.Fatalf("no node is %s", name)
 		}
+
 		for _, id := range ids {
 			dropped := false
 			r := New(id, dropping(t, func() error { dropped = true; return nil }))
@@ -109,6 +115,7 @@ func TestSetViewWaitsForDrop(t *testing.T) {
 	if err := r.DropPartition(0, 1); !errors.Is(err, ErrNoView) {
 		t.Fatalf("without a view: %v", err)
 	}
+
 	v := resting(ringOf(t, 4, 3))
 	r.SetView(v)
 	var others sync.WaitGroup
@@ -117,6 +124,7 @@ func TestSetViewWaitsForDrop(t *testing.T) {
 			t.Error(err)
 		}
 	})
+
 	<-entered
 	others.Go(func() { r.SetView(resting(ringOf(t, 4))); close(set) })
 	select {
@@ -124,6 +132,7 @@ func TestSetViewWaitsForDrop(t *testing.T) {
 		t.Error("SetView returned during a drop")
 	case <-time.After(20 * time.Millisecond): // Only a timeout can show that the call is blocked.
 	}
+
 	close(leave)
 	others.Wait()
 }
@@ -137,6 +146,7 @@ func TestRejectsKeyInWrongPartition(t *testing.T) {
 	if _, err := r.Check(object.Ref{Partition: p, Bucket: "b", Key: "k"}, v.Placement(int(p)).Hash); err != nil {
 		t.Fatal(err)
 	}
+
 	other := (p + 1) % partitions
 	_, err := r.Check(object.Ref{Partition: other, Bucket: "b", Key: "k"}, v.Placement(int(other)).Hash)
 	if !errors.Is(err, store.ErrInvalid) {
@@ -149,11 +159,17 @@ var errDamaged = errors.New("a row is damaged")
 // Anti-entropy and transfers do not see the keys of a dropped bucket.
 func TestReadsOmitDroppedBuckets(t *testing.T) {
 	s := storetest.Open(t)
-	for _, ref := range []object.Ref{{Bucket: "a", Key: "k"}, {Bucket: "gone", Key: "k"}, {Bucket: "gone", Key: "l"}, {Bucket: "z", Key: "k"}} {
+	for _, ref := range []object.Ref{
+		{Bucket: "a", Key: "k"},
+		{Bucket: "gone", Key: "k"},
+		{Bucket: "gone", Key: "l"},
+		{Bucket: "z", Key: "k"},
+	} {
 		if _, err := s.Put(ref, nil, object.Sibling{Value: []byte("v")}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	r := New(nodeID(0), s.Store)
 	r.SetBuckets(bucket.Registry{bucket.Record{Name: "gone"}.Drop([16]byte{1})})
 	wantScan := func(want ...string) {
@@ -166,6 +182,7 @@ func TestReadsOmitDroppedBuckets(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+
 	wantScan("a <nil>", "z <nil>")
 	s.Fail(errDamaged, store.CallScan)
 	wantScan(" a row is damaged")
@@ -191,6 +208,7 @@ func TestRegisterIsDurableBeforeItIsReturned(t *testing.T) {
 			s := storetest.Open(t)
 			release := s.HoldSyncs()
 			s.MustMerge(ref, promise)
+
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
@@ -198,12 +216,14 @@ func TestRegisterIsDurableBeforeItIsReturned(t *testing.T) {
 					t.Errorf("%s: %v, %v", name, o, err)
 				}
 			}()
+
 			synctest.Wait()
 			select {
 			case <-done:
 				t.Errorf("%s returned before the register was synced", name)
 			default:
 			}
+
 			release()
 			<-done
 		})
@@ -218,12 +238,14 @@ func TestApplyChecksEachWriteUnderTheGate(t *testing.T) {
 	update := func(object.Object, version.Dot) (version.Vector, object.Sibling, error) {
 		return nil, object.Sibling{Value: []byte("v")}, nil
 	}
+
 	r.OnChange(func(object.Ref) {
 		if r.gate.TryLock() {
 			r.gate.Unlock()
 			t.Error("a write was committed outside the gate")
 		}
 	})
+
 	writes := make([]Write, 3*store.MaxGroupWrites)
 	for i := range writes {
 		key := strconv.Itoa(i)
@@ -231,6 +253,7 @@ func TestApplyChecksEachWriteUnderTheGate(t *testing.T) {
 		writes[i].Write = store.Write{Ref: object.Ref{Partition: uint32(p), Bucket: "b", Key: key}, Update: update}
 		writes[i].PlacementHash = v.Placement(p).Hash + uint64(i%2)
 	}
+
 	r.Apply(writes)
 	for i, w := range writes {
 		o, err := r.Get(w.Ref)

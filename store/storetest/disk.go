@@ -16,7 +16,9 @@ import (
 func (s *Store) SetDiskFull(full bool) {
 	s.t.Helper()
 	s.disk.full.Store(full)
-	waittest.Eventually(s.t, fmt.Sprint("the store reports Full: ", full), func() bool { return s.Stats().Full == full })
+	waittest.Eventually(s.t, fmt.Sprint("the store reports Full: ", full), func() bool {
+		return s.Stats().Full == full
+	})
 }
 
 // HoldSyncs blocks every sync of the write-ahead log until release is called or the test ends.

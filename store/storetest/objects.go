@@ -17,7 +17,8 @@ func Tombstone(actor version.Actor, seq uint64) object.Sibling {
 	return object.Sibling{Dot: version.Dot{Actor: actor, Seq: seq}, Tombstone: true, ModifiedMS: 1}
 }
 
-// Written returns the result of writing the siblings to a new key, each superseding the previous one.
+// Written returns the result of writing the siblings to a new key, each superseding the previous
+// one.
 func Written(t testing.TB, siblings ...object.Sibling) object.Object {
 	t.Helper()
 	return Overwrite(t, object.Object{}, siblings...)
@@ -33,5 +34,6 @@ func Overwrite(t testing.TB, o object.Object, siblings ...object.Sibling) object
 		}
 		o = next
 	}
+
 	return o
 }

@@ -38,8 +38,8 @@ type Store struct {
 type Options struct {
 	// Image is the initial content of the store.
 	Image Image
-	// Sync makes every write wait for a sync of the log, as in production. Without it only registers
-	// do, and tests with many writes run faster.
+	// Sync makes every write wait for a sync of the log, as in production. Without it only
+	// registers do, and tests with many writes run faster.
 	Sync bool
 	// Rand is [store.Options].Rand; it may be nil.
 	Rand io.Reader
@@ -69,22 +69,38 @@ func NewImage(t testing.TB, populate func(*Store)) Image {
 // Open opens a store, which is closed when the test ends.
 func (o Options) Open(t testing.TB) *Store {
 	t.Helper()
-	s := &Store{t: t, disk: &disk{FS: vfs.NewMem()}, metrics: prometheus.NewRegistry(),
-		hooks: map[store.Call]func(object.Ref) error{}, counts: map[store.Call]int{}}
+	s := &Store{
+		t:       t,
+		disk:    &disk{FS: vfs.NewMem()},
+		metrics: prometheus.NewRegistry(),
+		hooks:   map[store.Call]func(object.Ref) error{},
+		counts:  map[store.Call]int{},
+	}
+
 	if o.Image.files != nil {
 		if _, err := vfs.Clone(o.Image.files, s.disk.FS, dir, dir); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	durability := store.None
 	if o.Sync {
 		durability = store.Sync
 	}
+
 	var err error
 	s.Store, err = store.Open(store.Options{
-		Dir: dir, FS: s.disk, Durability: durability, Rand: o.Rand, Metrics: s.metrics, TestHook: s.intercept,
-		CacheBytes: 16 << 20, MemtableBytes: 1 << 20, HintsMaxBytes: 1 << 30, HintsMaxTargetBytes: 1 << 30,
-		Limits: object.Limits{Siblings: -1, Bytes: -1},
+		Dir:                 dir,
+		FS:                  s.disk,
+		Durability:          durability,
+		Rand:                o.Rand,
+		Metrics:             s.metrics,
+		TestHook:            s.intercept,
+		CacheBytes:          16 << 20,
+		MemtableBytes:       1 << 20,
+		HintsMaxBytes:       1 << 30,
+		HintsMaxTargetBytes: 1 << 30,
+		Limits:              object.Limits{Siblings: -1, Bytes: -1},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -98,6 +114,7 @@ func (s *Store) intercept(call store.Call, ref object.Ref) error {
 	s.counts[call]++
 	hook := s.hooks[call]
 	s.mu.Unlock()
+
 	if hook == nil {
 		return nil
 	}
@@ -136,6 +153,7 @@ func (s *Store) Counter(name string) float64 {
 			return f.GetMetric()[0].GetCounter().GetValue()
 		}
 	}
+
 	s.t.Errorf("storetest: there is no metric %s", name)
 	return 0
 }
@@ -156,7 +174,9 @@ func (s *Store) MustGet(ref object.Ref) object.Object {
 
 // Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.
 func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
-	return s.Update(ref, sib.Op, func(object.Object, version.Dot) (version.Vector, object.Sibling, error) { return c, sib, nil })
+	return s.Update(ref, sib.Op, func(object.Object, version.Dot) (version.Vector, object.Sibling, error) {
+		return c, sib, nil
+	})
 }
 
 // MustMerge merges an object into a key, without waiting for the disk.

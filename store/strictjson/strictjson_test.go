@@ -26,6 +26,7 @@ func TestErrorsGiveThePosition(t *testing.T) {
 			S string
 			N int
 		}
+
 		err := Unmarshal([]byte(tc.text), &doc)
 		if err == nil || !strings.Contains(err.Error(), tc.want) || len(err.Error()) > 256 {
 			t.Errorf("Unmarshal(%q) = %v, want a short error with %q", tc.text, err, tc.want)

@@ -87,6 +87,7 @@ func NewWriter(fd uintptr, slow func(elapsed time.Duration)) (*Writer, error) {
 	if errno != 0 {
 		return nil, os.NewSyscallError("io_uring_setup", errno)
 	}
+
 	err := unix.SetNonblock(int(ringFD), true) // makes package os register the descriptor with the poller
 	w.ringFD, w.ring = ringFD, os.NewFile(ringFD, "io_uring")
 	if err == nil {
@@ -95,6 +96,7 @@ func NewWriter(fd uintptr, slow func(elapsed time.Duration)) (*Writer, error) {
 	if err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
+
 	return w, nil
 }
 
@@ -103,11 +105,15 @@ func (w *Writer) mapQueues() (err error) {
 	if l.features&featNativeWorkers == 0 {
 		return fmt.Errorf("%w: io_uring requires Linux 5.12 or later", errors.ErrUnsupported)
 	}
+
 	mmap := func(offset int64, size uintptr) ([]byte, error) {
-		b, err := unix.Mmap(int(w.ringFD), offset, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
+		b, err := unix.Mmap(int(w.ringFD), offset, int(size),
+			unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_POPULATE)
 		return b, os.NewSyscallError("mmap", err)
 	}
-	size := max(uintptr(l.sq.array+4*l.sqEntries), uintptr(l.cq.entries)+uintptr(l.cqEntries)*unsafe.Sizeof(completion{}))
+
+	size := max(uintptr(l.sq.array+4*l.sqEntries),
+		uintptr(l.cq.entries)+uintptr(l.cqEntries)*unsafe.Sizeof(completion{}))
 	if w.queues, err = mmap(0, size); err != nil {
 		return err
 	}
@@ -117,6 +123,7 @@ func (w *Writer) mapQueues() (err error) {
 	if w.poller, err = w.ring.SyscallConn(); err != nil {
 		return err
 	}
+
 	return w.ring.SetReadDeadline(time.Time{}) // fails unless the ring is registered with the poller
 }
 
@@ -140,6 +147,7 @@ func (w *Writer) WriteAt(p []byte, offset int64) (int, error) {
 		_ = w.uncached.Close() // it has no buffered data
 		w.uncached = nil
 	}
+
 	return w.write(w.fd, p, offset)
 }
 
@@ -147,16 +155,25 @@ func (w *Writer) write(fd int32, p []byte, offset int64) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
+
 	var pinner runtime.Pinner
 	pinner.Pin(&p[0])
 	defer pinner.Unpin()
+
 	*(*submission)(unsafe.Pointer(&w.entries[0])) = submission{
-		op: opWrite, flags: sqeAsync, fd: fd, rwFlags: unix.RWF_DSYNC,
-		offset: uint64(offset), address: uint64(uintptr(unsafe.Pointer(&p[0]))), length: uint32(min(len(p), math.MaxInt32)),
+		op:      opWrite,
+		flags:   sqeAsync,
+		fd:      fd,
+		rwFlags: unix.RWF_DSYNC,
+		offset:  uint64(offset),
+		address: uint64(uintptr(unsafe.Pointer(&p[0]))),
+		length:  uint32(min(len(p), math.MaxInt32)),
 	}
+
 	if err := w.submit(); err != nil {
 		return 0, err
 	}
+
 	switch n := int(w.await()); {
 	case n < 0:
 		return 0, os.NewSyscallError("write", syscall.Errno(-n))
@@ -191,10 +208,12 @@ func (w *Writer) await() int32 {
 				w.slow(time.Since(began))
 			}
 		} else if err != nil {
-			_, _, _ = unix.Syscall6(unix.SYS_IO_URING_ENTER, w.ringFD, 0, 1, enterGetEvents, 0, 0) // the loop condition checks the result
+			// the loop condition checks the result
+			_, _, _ = unix.Syscall6(unix.SYS_IO_URING_ENTER, w.ringFD, 0, 1, enterGetEvents, 0, 0)
 		}
 	}
 	defer head.Add(1)
+
 	all := unsafe.Slice((*completion)(unsafe.Pointer(&w.queues[w.layout.cq.entries])), w.layout.cqEntries)
 	return all[head.Load()%w.layout.cqEntries].result
 }
@@ -209,11 +228,13 @@ func (w *Writer) Close() error {
 	if w.uncached != nil {
 		err = errors.Join(err, w.uncached.Close())
 	}
+
 	for _, shared := range [][]byte{w.queues, w.entries} {
 		if shared != nil {
 			err = errors.Join(err, unix.Munmap(shared))
 		}
 	}
+
 	w.queues, w.entries = nil, nil
 	return err
 }

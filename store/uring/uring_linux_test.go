@@ -22,16 +22,19 @@ func writerOf(t *testing.T, f *os.File, slow func(time.Duration)) *Writer {
 	t.Helper()
 	w, err := NewWriter(f.Fd(), slow)
 	if errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
-		skiptest.Missing(t, "io_uring (allow it in the container's seccomp profile and in kernel.io_uring_disabled): %v", err)
+		skiptest.Missing(t,
+			"io_uring (allow it in the container's seccomp profile and in kernel.io_uring_disabled): %v", err)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := errors.Join(w.Close(), f.Close()); err != nil {
 			t.Error(err)
 		}
 	})
+
 	return w
 }
 
@@ -62,6 +65,7 @@ func TestWriteAtUsesOffset(t *testing.T) {
 		}
 		want = append(want, p...)
 	}
+
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the file has %d bytes, %v; want %d others", len(got), err, len(want))
 	}
@@ -78,6 +82,7 @@ func TestWritesAreDurable(t *testing.T) {
 		}
 		return stat.Dirty + stat.Writeback
 	}
+
 	page := make([]byte, os.Getpagesize())
 	if _, err := f.Write(page); err != nil {
 		t.Fatal(err)
@@ -99,14 +104,17 @@ func TestBypassCache(t *testing.T) {
 	case err != nil:
 		t.Fatal(err)
 	}
+
 	want := bytes.Repeat([]byte("x"), 64<<10)
 	if _, err := w.WriteAt(want, 0); err != nil || w.uncached == nil {
 		t.Fatalf("whole pages went through the cache; %v", err)
 	}
+
 	// The file system may reject this unaligned write, which must then use the fallback path.
 	if _, err := w.WriteAt([]byte("odd"), 1); err != nil {
 		t.Fatal(err)
 	}
+
 	copy(want[1:], "odd")
 	if got, err := io.ReadAll(f); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the file has %d bytes, %v; want %d others", len(got), err, len(want))
@@ -118,6 +126,7 @@ func TestWriteErrorsAreReturned(t *testing.T) {
 	if err != nil {
 		skiptest.Missing(t, "the device /dev/full: %v", err)
 	}
+
 	w := writerOf(t, f, func(time.Duration) {})
 	for range 3 {
 		if _, err := w.WriteAt([]byte("x"), 0); !errors.Is(err, syscall.ENOSPC) {
@@ -133,6 +142,7 @@ func TestSlowWritesAreReportedAndAwaited(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
+
 	room, err := unix.FcntlInt(f.Fd(), unix.F_GETPIPE_SZ, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -140,6 +150,7 @@ func TestSlowWritesAreReportedAndAwaited(t *testing.T) {
 	if _, err := f.Write(make([]byte, room)); err != nil {
 		t.Fatal(err)
 	}
+
 	read := sync.OnceFunc(func() { _, err = io.ReadFull(r, make([]byte, room)) })
 	reports := 0
 	w := writerOf(t, f, func(time.Duration) {
@@ -148,6 +159,7 @@ func TestSlowWritesAreReportedAndAwaited(t *testing.T) {
 			read()
 		}
 	})
+
 	w.slowInterval = time.Millisecond
 	if n, failure := w.WriteAt([]byte("x"), 0); n != 1 || failure != nil || err != nil || reports < 3 {
 		t.Errorf("%d bytes after %d reports: %v, %v", n, reports, failure, err)

@@ -67,6 +67,7 @@ func DecodeVector(b []byte) (v Vector, rest []byte, err error) {
 	case n == 0:
 		return nil, b, nil
 	}
+
 	v = make(Vector, n)
 	for i := range v {
 		if v[i], b, err = DecodeDot(b); err != nil {
@@ -76,6 +77,7 @@ func DecodeVector(b []byte) (v Vector, rest []byte, err error) {
 			return nil, nil, fmt.Errorf("%w: dot %s out of order", ErrMalformed, v[i])
 		}
 	}
+
 	// No further validation is needed, because every sorted list of dots is a valid vector. Even an
 	// exception directly below its actor's last dot is meaningful: {A:6, A:7} covers A:7 but not
 	// A:6.
@@ -88,6 +90,7 @@ func DecodeDot(b []byte) (d Dot, rest []byte, err error) {
 	if len(b) < minDotBytes {
 		return Dot{}, nil, fmt.Errorf("%w: a dot does not fit into %d bytes", ErrMalformed, len(b))
 	}
+
 	seq, rest, err := uvarint(b[8:])
 	if err != nil {
 		return Dot{}, nil, err

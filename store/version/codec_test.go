@@ -26,6 +26,7 @@ func golden(t *testing.T, name string, lines []string) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -46,6 +47,7 @@ func bigVector(n int) Vector {
 		}
 		v = append(v, d)
 	}
+
 	return v
 }
 
@@ -79,6 +81,7 @@ func TestEncodingRoundTrip(t *testing.T) {
 			t.Errorf("%v came back as %v, rest %q, error %v", v, got, rest, err)
 		}
 	}
+
 	forSeeds(t, func(t *testing.T, r *rand.Rand) { check(t, randomVector(r)) })
 	check(t, bigVector(MaxDecoded))
 }
@@ -107,6 +110,7 @@ func TestDecodeRejectsMalformedInput(t *testing.T) {
 		"padded sequence":   append([]byte{1}, 0, 0, 0, 0, 0, 0, 0, 1, 0x81, 0),
 		"sequence too long": append([]byte{1}, 0, 0, 0, 0, 0, 0, 0, 1, 255, 255, 255, 255, 255, 255, 255, 255, 255, 2),
 	}
+
 	for name, b := range vectors {
 		if v, _, err := DecodeVector(b); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %v, error %v", name, v, err)

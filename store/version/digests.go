@@ -18,6 +18,7 @@ func (v Vector) WithDigests(digests []uint64) Vector {
 	if start == end && len(digests) == 0 {
 		return v
 	}
+
 	out := append(make(Vector, 0, len(v)+len(digests)), v[:start]...)
 	for _, d := range digests {
 		out = append(out, Dot{DigestActor, d})
@@ -57,5 +58,6 @@ func decodeDigests(b []byte) (digests []uint64, ok bool) {
 		b, previous = rest, previous+delta
 		digests = append(digests, previous)
 	}
+
 	return digests, true
 }

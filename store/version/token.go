@@ -64,6 +64,7 @@ func (s *Sealer) Open(bucket, key, token string) (Vector, error) {
 		return nil, fmt.Errorf("%w: too long: %d bytes (limit %d); send the token exactly as it was received",
 			ErrToken, len(token), MaxTokenBytes)
 	}
+
 	raw, err := tokenEncoding.DecodeString(token)
 	if err != nil || strings.ContainsAny(token, "\r\n") { // the base64 decoder would silently skip line breaks
 		return nil, malformed("not base64url")
@@ -75,11 +76,15 @@ func (s *Sealer) Open(bucket, key, token string) (Vector, error) {
 		return nil, fmt.Errorf("%w: unknown version %d; a newer node may have issued it: read the key again",
 			ErrToken, raw[0])
 	}
+
 	signed, mac := raw[:len(raw)-macBytes], raw[len(raw)-macBytes:]
 	if !hmac.Equal(mac, s.mac(bucket, key, signed)) {
-		return nil, fmt.Errorf("%w: token was not issued for this key; use the token from the latest response for this key in this cluster",
+		return nil, fmt.Errorf(
+			"%w: token was not issued for this key; "+
+				"use the token from the latest response for this key in this cluster",
 			ErrToken)
 	}
+
 	seen, rest, err := DecodeVector(signed[1:])
 	digests, ok := decodeDigests(rest)
 	if err != nil || !ok {

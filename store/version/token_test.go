@@ -40,6 +40,7 @@ func TestTokenCarriesDigests(t *testing.T) {
 		for i := range digests {
 			digests[i] = r.Uint64N(1<<48) + 1
 		}
+
 		slices.Sort(digests)
 		c := randomVector(r)
 		token := sealer.Seal("b", "k", c.WithDigests(digests))
@@ -58,6 +59,7 @@ func TestEmptyContextHasAToken(t *testing.T) {
 	if token == "" {
 		t.Fatal("the empty context was sealed as no token")
 	}
+
 	for _, in := range []string{token, ""} {
 		if c, err := sealer.Open("b", "k", in); err != nil || len(c) > 0 {
 			t.Errorf("%q opens as %v, error %v", in, c, err)
@@ -71,6 +73,7 @@ func TestLongestTokenOpens(t *testing.T) {
 	if len(token) != MaxTokenBytes {
 		t.Errorf("%d bytes, MaxTokenBytes is %d", len(token), MaxTokenBytes)
 	}
+
 	got, err := sealer.Open("b", "k", token)
 	if err != nil || !got.Equal(c) {
 		t.Errorf("came back different, error %v", err)
@@ -83,8 +86,13 @@ func TestSealTruncatesOversizedVector(t *testing.T) {
 	for i := range uint64(MaxEntries) {
 		exceptions = append(exceptions, Dot{2, 3 + 2*i})
 	}
+
 	first := append(Vector{{1, 1}, {1, 2}}, bigVector(MaxEntries)...)
-	for name, c := range map[string]Vector{"actors": bigVector(MaxEntries + 5), "exceptions": exceptions, "from the first": first} {
+	for name, c := range map[string]Vector{
+		"actors":         bigVector(MaxEntries + 5),
+		"exceptions":     exceptions,
+		"from the first": first,
+	} {
 		checkVector(t, c)
 		token := sealer.Seal("b", "k", c)
 		got, err := sealer.Open("b", "k", token)
@@ -109,16 +117,24 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sign := func(raw ...byte) string {
 		return tokenEncoding.EncodeToString(append(raw, NewSealer(testSecret).mac("bucket", "key", raw)...))
 	}
+
 	tests := []struct {
 		name, bucket, key, token, reason string
 	}{
 		{"other key", "bucket", "kez", token, "not issued for this key"},
 		{"other bucket", "bucker", "key", token, "not issued for this key"},
 		{"shifted", "bucketk", "ey", token, "not issued for this key"},
-		{"other secret", "bucket", "key", NewSealer([]byte("other")).Seal("bucket", "key", c), "not issued for this key"},
+		{
+			"other secret",
+			"bucket",
+			"key",
+			NewSealer([]byte("other")).Seal("bucket", "key", c),
+			"not issued for this key",
+		},
 		{"too long", "bucket", "key", strings.Repeat("A", MaxTokenBytes+1), "too long"},
 		{"not base64", "bucket", "key", "!" + token[1:], "malformed"},
 		{"padded", "bucket", "key", token + "==", "malformed"},
@@ -131,6 +147,7 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 		{"signed rubbish", "bucket", "key", sign(tokenVersion, 0xff, 0xff, 0xff), "malformed"},
 		{"signed excess", "bucket", "key", sign(tokenVersion, 0, 0), "malformed"},
 	}
+
 	for _, tt := range tests {
 		c, err := sealer.Open(tt.bucket, tt.key, tt.token)
 		if !errors.Is(err, ErrToken) || len(c) > 0 {
@@ -141,6 +158,7 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 			t.Errorf("%s: error %q does not say %q", tt.name, err, tt.reason)
 		}
 	}
+
 	if _, err := sealer.Open("bucket", "key", sign(tokenVersion, 0)); err != nil {
 		t.Errorf("the test signs wrongly: %v", err)
 	}
@@ -195,6 +213,7 @@ func FuzzOpen(f *testing.F) {
 		token := sealer.Seal("b", "k", g.v)
 		f.Add(token, AppendVector([]byte{tokenVersion}, g.v))
 	}
+
 	f.Add("", []byte{tokenVersion, 0, 0})
 	f.Fuzz(func(t *testing.T, token string, raw []byte) {
 		signed := tokenEncoding.EncodeToString(append(slices.Clip(raw), NewSealer(testSecret).mac("b", "k", raw)...))

@@ -99,18 +99,22 @@ func (v Vector) Descends(o Vector) bool {
 		if !o.isMax(j) {
 			continue
 		}
+
 		for i < len(v) && v[i].Actor < d.Actor {
 			i++
 		}
+
 		for ; i < len(v) && v[i].Actor == d.Actor && !v.isMax(i); i++ {
 			if o.Covers(v[i]) {
 				return false
 			}
 		}
+
 		if i == len(v) || v[i].Actor != d.Actor || v[i].Seq < d.Seq {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -124,6 +128,7 @@ func (v Vector) With(d Dot) Vector {
 	if d.Seq == 0 || v.Covers(d) {
 		return v
 	}
+
 	i, exception := slices.BinarySearchFunc(v, d, Dot.Compare)
 	out := make(Vector, 0, len(v)+1)
 	switch {
@@ -134,6 +139,7 @@ func (v Vector) With(d Dot) Vector {
 	default:
 		out = append(out, v[:i]...)
 	}
+
 	return append(append(out, d), v[i:]...)
 }
 
@@ -147,6 +153,7 @@ func Merge(a, b Vector) Vector {
 	case b.Descends(a):
 		return b
 	}
+
 	out := make(Vector, 0, len(a)+len(b))
 	for i, j := 0, 0; i < len(a) || j < len(b); {
 		var d Dot
@@ -162,6 +169,7 @@ func Merge(a, b Vector) Vector {
 			d, seen = a[i], a.isMax(i) || b.isMax(j)
 			i, j = i+1, j+1
 		}
+
 		// Exceptions are always listed. A covered dot is listed only if it is the last dot of its
 		// actor.
 		hasMore := i < len(a) && a[i].Actor == d.Actor || j < len(b) && b[j].Actor == d.Actor
@@ -169,6 +177,7 @@ func Merge(a, b Vector) Vector {
 			out = append(out, d)
 		}
 	}
+
 	return out
 }
 
@@ -192,9 +201,11 @@ func (v Vector) Without(unseen ...Dot) Vector {
 			except = append(except, d)
 		}
 	}
+
 	if len(except) == 0 {
 		return v
 	}
+
 	slices.SortFunc(except, Dot.Compare)
 	except = slices.Compact(except)
 	out := make(Vector, 0, len(v)+len(except))
@@ -203,10 +214,12 @@ func (v Vector) Without(unseen ...Dot) Vector {
 			out = append(out, except[0])
 			except = except[1:]
 		}
+
 		if !v.isMax(i) {
 			out = append(out, d)
 			continue
 		}
+
 		if len(except) > 0 && except[0] == d { // removing the actor's last dot lowers its maximum
 			except = except[1:]
 			d.Seq--
@@ -215,10 +228,12 @@ func (v Vector) Without(unseen ...Dot) Vector {
 				d.Seq--
 			}
 		}
+
 		if d.Seq > 0 {
 			out = append(out, d)
 		}
 	}
+
 	return out
 }
 
@@ -237,6 +252,7 @@ func (v Vector) Gaps() (gaps []Dot) {
 			gaps = append(gaps, Dot{d.Actor, d.Seq + 1})
 		}
 	}
+
 	return gaps
 }
 
@@ -264,6 +280,7 @@ func (v Vector) Satisfies(session Vector) bool {
 	if !v.Descends(session) {
 		return false
 	}
+
 	known := session.Gaps()
 	return !slices.ContainsFunc(v.Gaps(), func(d Dot) bool {
 		_, found := slices.BinarySearchFunc(known, d, Dot.Compare)
@@ -277,6 +294,7 @@ func (v Vector) truncated() Vector {
 	if len(v) <= MaxEntries {
 		return v
 	}
+
 	var out Vector // covers each actor's dots below its first exception
 	for i := 0; i < len(v) && len(out) < MaxEntries; i = v.endOf(v[i].Actor) {
 		d := v[i]
@@ -287,5 +305,6 @@ func (v Vector) truncated() Vector {
 			out = append(out, d)
 		}
 	}
+
 	return out
 }

@@ -58,12 +58,14 @@ func randomVector(r *rand.Rand) Vector {
 			v = append(v, Dot{a, seq})
 		}
 	}
+
 	var unseen []Dot
 	for d := range world {
 		if r.IntN(4) == 0 {
 			unseen = append(unseen, d)
 		}
 	}
+
 	r.Shuffle(len(unseen), func(i, j int) { unseen[i], unseen[j] = unseen[j], unseen[i] })
 	return v.Without(unseen[:r.IntN(3)*len(unseen)/2]...)
 }
@@ -107,10 +109,14 @@ func TestVectorMatchesSetModel(t *testing.T) {
 		if a.Equal(b) != ta.equal(tb) {
 			t.Errorf("%v equals %v: %v", a, b, a.Equal(b))
 		}
+
 		d := Dot{Actor(1 + r.IntN(worldActors)), r.Uint64N(worldSeqs + 1)}
 		w := a.With(d)
 		checkVector(t, w)
-		above := dotSetOf(func(e Dot) bool { return e == d || e.Actor == d.Actor && e.Seq < d.Seq && e.Seq > a.Max(d.Actor) })
+
+		above := dotSetOf(func(e Dot) bool {
+			return e == d || e.Actor == d.Actor && e.Seq < d.Seq && e.Seq > a.Max(d.Actor)
+		})
 		if !dotSetOf(w.Covers).equal(ta.union(above)) {
 			t.Errorf("%v with %v is %v", a, d, w)
 		}
@@ -128,14 +134,17 @@ func TestVectorIsCanonical(t *testing.T) {
 		for d := range world {
 			all = all.With(d)
 		}
+
 		for d := range world {
 			if a.Covers(d) {
 				parts = Merge(parts, Vector{d}.Without(before(d)...))
 			}
 		}
+
 		if again := all.Without(uncovered(a)...); !again.Equal(a) || !parts.Equal(a) {
 			t.Errorf("%v is %v when made of all dots, and %v when made of its own", a, again, parts)
 		}
+
 		for actor := Actor(0); actor <= worldActors+1; actor++ {
 			of := dotSetOf(a.ForActor(actor).Covers)
 			if !of.equal(dotSetOf(func(d Dot) bool { return d.Actor == actor && a.Covers(d) })) {
@@ -169,6 +178,7 @@ func TestWithoutRemovesOnlyGivenDots(t *testing.T) {
 		for d := range unseen {
 			list = append(list, d, d)
 		}
+
 		c := v.Without(list...)
 		checkVector(t, c)
 		want := dotSetOf(func(d Dot) bool { return v.Covers(d) && !unseen[d] })
@@ -184,6 +194,7 @@ func TestZeroValuesCoverNothing(t *testing.T) {
 			t.Errorf("empty covers %v", d)
 		}
 	}
+
 	if (Vector{{1, 5}}).Covers(Dot{1, 0}) {
 		t.Error("a dot without a sequence is covered")
 	}

@@ -33,6 +33,7 @@ func newNetwork(t *testing.T) *network {
 	if os.Getpid() != 1 {
 		t.Fatal("this test changes mounts and routes: run it with make check, which gives it namespaces of its own")
 	}
+
 	n := &network{t: t, hosts: filepath.Join(t.TempDir(), "hosts")}
 	n.resolve(nil)
 	run(t, "sh", "-ec", `
@@ -69,6 +70,7 @@ func (n *network) attach() (ip string) {
 		ip -n $0 address add $0/24 dev eth0
 		ip -n $0 link set eth0 up
 		ip -n $0 link set lo up`, ip, fmt.Sprint("veth", id)))
+
 	return ip
 }
 
@@ -91,15 +93,22 @@ func (c *container) enter() []string {
 	for inside, outside := range c.mounts {
 		mounts = append(mounts, outside+":"+inside)
 	}
+
 	if c.ip != "" {
 		argv = []string{must(exec.LookPath("nsenter")), "--net=/run/netns/" + c.ip}
 	}
-	return slices.Concat(argv, []string{must(filepath.Abs("testdata/enter.sh")), c.hostname, c.rootfs, c.user, cmp.Or(c.workdir, "/"), strings.Join(mounts, " ")}, c.argv)
+
+	return slices.Concat(argv, []string{
+		must(filepath.Abs("testdata/enter.sh")), c.hostname, c.rootfs, c.user,
+		cmp.Or(c.workdir, "/"), strings.Join(mounts, " "),
+	}, c.argv)
 }
 
 // foreground returns a command line that runs the container until it exits.
 func (c *container) foreground() []string {
-	return slices.Concat([]string{"unshare", "--pid", "--mount", "--uts", "--ipc", "--kill-child", "env", "-i"}, c.env, c.enter())
+	return slices.Concat(
+		[]string{"unshare", "--pid", "--mount", "--uts", "--ipc", "--kill-child", "env", "-i"}, c.env, c.enter(),
+	)
 }
 
 // start runs the container in the background.
@@ -107,7 +116,10 @@ func (c *container) start(n *network) {
 	argv := c.enter()
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = c.env
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC}
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC,
+	}
+
 	c.process = start(n.t, c.hostname, cmd)
 	// Until then, a command meant for the container would run on this machine.
 	for want := must(os.Stat(c.rootfs)); !c.exited(); time.Sleep(10 * time.Millisecond) {
@@ -121,7 +133,11 @@ func (c *container) start(n *network) {
 func (c *container) exec(argv ...string) []string {
 	uid, gid, _ := strings.Cut(c.user, ":")
 	return slices.Concat([]string{"env", "-i"}, c.env,
-		[]string{must(exec.LookPath("nsenter")), "--target", fmt.Sprint(c.Process.Pid), "--all", "--root", "--wd", "--setuid", uid, "--setgid", gid}, argv)
+		[]string{
+			must(exec.LookPath("nsenter")), "--target", fmt.Sprint(c.Process.Pid),
+			"--all", "--root", "--wd", "--setuid", uid, "--setgid", gid,
+		},
+		argv)
 }
 
 // image is the image that make release builds for this machine, as read by skopeo and umoci.
@@ -151,6 +167,14 @@ func unpackArchive(t *testing.T, archive string) *image {
 
 // container returns a container with the image's defaults.
 func (i *image) container(hostname, ip string) *container {
-	return &container{hostname: hostname, ip: ip, rootfs: i.rootfs, user: i.Config.User, workdir: i.Config.WorkingDir, mounts: map[string]string{},
-		env: slices.Clone(i.Config.Env), argv: slices.Concat(i.Config.Entrypoint, i.Config.Cmd)}
+	return &container{
+		hostname: hostname,
+		ip:       ip,
+		rootfs:   i.rootfs,
+		user:     i.Config.User,
+		workdir:  i.Config.WorkingDir,
+		mounts:   map[string]string{},
+		env:      slices.Clone(i.Config.Env),
+		argv:     slices.Concat(i.Config.Entrypoint, i.Config.Cmd),
+	}
 }

@@ -49,7 +49,14 @@ type dockerContainer struct {
 }
 
 func newEngine(t *testing.T) *engine {
-	e := &engine{t: t, net: newNetwork(t), volumes: t.TempDir(), images: map[string]*image{}, containers: map[string]*dockerContainer{}}
+	e := &engine{
+		t:          t,
+		net:        newNetwork(t),
+		volumes:    t.TempDir(),
+		images:     map[string]*image{},
+		containers: map[string]*dockerContainer{},
+	}
+
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
@@ -58,12 +65,14 @@ func newEngine(t *testing.T) *engine {
 				fmt.Fprintf(w, "echo %s >&2; exit 125", words.ShellQuote(fmt.Sprint("docker: ", err)))
 			}
 		}()
+
 		args := strings.Split(strings.TrimSuffix(string(must(io.ReadAll(r.Body))), "\x00"), "\x00")
 		for _, word := range e.docker(args[0], args[1], args[2:]) {
 			fmt.Fprint(w, words.ShellQuote(word), " ")
 		}
 	}))
 	t.Cleanup(server.Close)
+
 	e.url = server.URL
 	return e
 }
@@ -76,6 +85,7 @@ func (e *engine) shell(dir, script string) *exec.Cmd {
 		docker() { eval "$(printf '%s\0' "$PWD" "$@" | curl -sS --data-binary @- `+e.url+`)"; }
 		sudo() { "$@"; }
 		`+script)
+
 	cmd.Dir, cmd.WaitDelay = dir, time.Second
 	return cmd
 }
@@ -86,7 +96,9 @@ func (e *engine) docker(dir, verb string, args []string) (argv []string) {
 	case verb == "load" && args[0] == "--input":
 		archive := "docker-archive:" + filepath.Join(dir, args[1])
 		var manifest []struct{ RepoTags []string }
-		check(json.Unmarshal([]byte(must(tryRun("tar", "-xOf", filepath.Join(dir, args[1]), "manifest.json"))), &manifest))
+		check(json.Unmarshal(
+			[]byte(must(tryRun("tar", "-xOf", filepath.Join(dir, args[1]), "manifest.json"))), &manifest,
+		))
 		e.images[manifest[0].RepoTags[0]] = unpackArchive(e.t, archive)
 	case verb == "network" && args[0] == "create":
 		e.networks = append(e.networks, args[1])
@@ -105,6 +117,7 @@ func (e *engine) docker(dir, verb string, args []string) (argv []string) {
 	default:
 		panic(fmt.Sprint("unknown command ", verb, args))
 	}
+
 	return nil
 }
 
@@ -114,9 +127,11 @@ func (e *engine) run(args []string) (argv []string) {
 	for _, ignored := range []string{"rm", "interactive", "tty", "read-only"} {
 		f.Bool(ignored, false, "")
 	}
+
 	for _, ignored := range []string{"restart", "cap-drop", "memory"} {
 		f.String(ignored, "", "")
 	}
+
 	detach := f.Bool("detach", false, "")
 	grace := f.Int("stop-timeout", 10, "")
 	name := f.String("name", "", "")
@@ -128,15 +143,18 @@ func (e *engine) run(args []string) (argv []string) {
 	tmpfs := f.StringArray("tmpfs", nil, "")
 	ports := f.StringArray("publish", nil, "")
 	check(f.Parse(args))
+
 	img := e.images[f.Arg(0)]
 	if img == nil {
 		panic("no image " + f.Arg(0))
 	}
+
 	c := &dockerContainer{container: img.container(*hostname, ""), grace: time.Duration(*grace) * time.Second}
 	c.user, c.workdir, c.env = cmp.Or(*user, c.user), cmp.Or(*workdir, c.workdir), append(c.env, *env...)
 	if f.NArg() > 1 {
 		c.argv = slices.Concat(img.Config.Entrypoint, f.Args()[1:])
 	}
+
 	switch other, shares := strings.CutPrefix(*network, "container:"); {
 	case shares:
 		c.ip = e.containers[other].ip
@@ -146,21 +164,25 @@ func (e *engine) run(args []string) (argv []string) {
 	default:
 		panic("no network " + *network)
 	}
+
 	e.mount(c.container, img, *volumes, *tmpfs)
 	if !*detach {
 		return c.foreground()
 	}
+
 	e.containers[*name] = c
 	addresses := map[string]string{}
 	for name, c := range e.containers {
 		addresses[name] = c.ip
 	}
+
 	e.net.resolve(addresses)
 	c.start(e.net)
 	for _, mapping := range *ports {
 		i := strings.LastIndex(mapping, ":")
 		c.ports = append(c.ports, forward(mapping[:i], c.ip+mapping[i:]))
 	}
+
 	e.t.Cleanup(c.closePorts)
 	return nil
 }
@@ -170,6 +192,7 @@ func (e *engine) mount(c *container, img *image, volumes, tmpfs []string) {
 	for _, inside := range slices.Sorted(maps.Keys(img.Config.Volumes)) {
 		volumes = slices.Insert(volumes, 0, rand.Text()+":"+inside)
 	}
+
 	for _, v := range volumes {
 		outside, inside, _ := strings.Cut(strings.TrimSuffix(v, ":ro"), ":")
 		if !filepath.IsAbs(outside) {
@@ -180,6 +203,7 @@ func (e *engine) mount(c *container, img *image, volumes, tmpfs []string) {
 		}
 		c.mounts[inside] = outside
 	}
+
 	for _, inside := range tmpfs {
 		c.mounts[inside] = e.t.TempDir()
 		check(os.Chmod(c.mounts[inside], 0o777))
@@ -199,6 +223,7 @@ func forward(from, to string) net.Listener {
 		defer dst.Close()
 		_, _ = io.Copy(dst, src) // Either side may reset the connection.
 	}
+
 	go func() {
 		for near, err := l.Accept(); err == nil; near, err = l.Accept() {
 			if far, err := net.Dial("tcp", to); err != nil {
@@ -209,5 +234,6 @@ func forward(from, to string) net.Listener {
 			}
 		}
 	}()
+
 	return l
 }

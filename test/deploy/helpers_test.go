@@ -111,18 +111,21 @@ func start(t *testing.T, name string, cmd *exec.Cmd) *process {
 	p := &process{Cmd: cmd, log: filepath.Join(t.TempDir(), "log"), done: make(chan struct{})}
 	log := must(os.Create(p.log))
 	defer log.Close()
+
 	cmd.Stdout, cmd.Stderr = log, log
 	check(cmd.Start())
 	go func() {
 		defer close(p.done)
 		_ = cmd.Wait() // ProcessState has the outcome
 	}()
+
 	t.Cleanup(func() {
 		p.stop(0)
 		if t.Failed() {
 			t.Logf("the log of %s ends:\n%s", name, p.tail())
 		}
 	})
+
 	return p
 }
 

@@ -95,7 +95,13 @@ const restartDelay = 3 * time.Second
 // run works until stop is called.
 func (k *kubelet) run() (stop func()) {
 	k.workers = map[string]*worker{}
-	k.prober = &httpClient{Client: http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}}
+	k.prober = &httpClient{
+		Client: http.Client{
+			Timeout:   5 * time.Second,
+			Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}},
+		},
+	}
+
 	var stopped atomic.Bool
 	var loops sync.WaitGroup
 	for _, step := range []func(){k.syncPods, k.syncEndpoints} {
@@ -105,6 +111,7 @@ func (k *kubelet) run() (stop func()) {
 			}
 		})
 	}
+
 	return func() {
 		stopped.Store(true)
 		loops.Wait()
@@ -128,6 +135,7 @@ func (k *kubelet) syncEndpoints() {
 			}
 		}
 	}
+
 	k.get(apiServer+"/apis/discovery.k8s.io/v1/namespaces/"+namespace+"/endpointslices", &list)
 	names := map[string]string{}
 	ready := []string{}
@@ -144,6 +152,7 @@ func (k *kubelet) syncEndpoints() {
 			}
 		}
 	}
+
 	k.net.resolve(names)
 	k.endpoints.Store(&ready)
 }
@@ -160,6 +169,7 @@ func (k *kubelet) service() string {
 func (k *kubelet) syncPods() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	var list struct{ Items []*pod }
 	k.get(coreAPI+"/pods", &list)
 	down := 0
@@ -209,16 +219,29 @@ func (k *kubelet) sync(p *pod) (ready bool) {
 		w.restarts++
 		w.start(k.net)
 	}
-	ready = k.passesProbe(p, w, spec.StartupProbe) && k.passesProbe(p, w, spec.LivenessProbe) && k.passesProbe(p, w, spec.ReadinessProbe)
+
+	ready = k.passesProbe(p, w, spec.StartupProbe) &&
+		k.passesProbe(p, w, spec.LivenessProbe) && k.passesProbe(p, w, spec.ReadinessProbe)
 	if state := fmt.Sprint(ready, w.restarts); state != w.reported {
 		w.reported = state
 		status := must(json.Marshal(object{"status": object{
 			"phase": "Running", "podIP": w.ip, "podIPs": []object{{"ip": w.ip}},
-			"conditions":        []object{{"type": "Ready", "status": map[bool]string{true: "True", false: "False"}[ready], "lastTransitionTime": time.Now()}},
-			"containerStatuses": []object{{"name": spec.Name, "image": spec.Image, "ready": ready, "restartCount": w.restarts, "lastState": w.lastState}},
+			"conditions": []object{{
+				"type":               "Ready",
+				"status":             map[bool]string{true: "True", false: "False"}[ready],
+				"lastTransitionTime": time.Now(),
+			}},
+			"containerStatuses": []object{{
+				"name":         spec.Name,
+				"image":        spec.Image,
+				"ready":        ready,
+				"restartCount": w.restarts,
+				"lastState":    w.lastState,
+			}},
 		}}))
 		must(k.api.do("PATCH", coreAPI+"/pods/"+name+"/status", string(status)))
 	}
+
 	return ready
 }
 
@@ -230,7 +253,8 @@ func (k *kubelet) terminate(p *pod, w *worker) {
 		}
 		delete(k.workers, name)
 		// If this fails the pod is gone, or is listed again.
-		_, _ = k.api.do("DELETE", coreAPI+"/pods/"+name, fmt.Sprintf(`{"gracePeriodSeconds":0,"preconditions":{"uid":%q}}`, p.Metadata.UID))
+		_, _ = k.api.do("DELETE", coreAPI+"/pods/"+name,
+			fmt.Sprintf(`{"gracePeriodSeconds":0,"preconditions":{"uid":%q}}`, p.Metadata.UID))
 	case w.killAt.IsZero():
 		w.killAt = time.Now().Add(time.Duration(*p.Metadata.DeletionGracePeriodSeconds) * time.Second)
 		_ = w.Process.Signal(syscall.SIGTERM) // it may just have ended
@@ -243,7 +267,8 @@ func (k *kubelet) terminate(p *pod, w *worker) {
 func (k *kubelet) passesProbe(p *pod, w *worker, probe probe) bool {
 	for _, port := range p.Spec.Containers[0].Ports {
 		if get := probe.HTTPGet; port.Name == get.Port {
-			_, err := k.prober.do("GET", fmt.Sprintf("%s://%s:%d%s", get.Scheme, w.ip, port.ContainerPort, get.Path), "")
+			_, err := k.prober.do("GET",
+				fmt.Sprintf("%s://%s:%d%s", get.Scheme, w.ip, port.ContainerPort, get.Path), "")
 			return err == nil
 		}
 	}
@@ -259,16 +284,19 @@ func (k *kubelet) create(p *pod) *container {
 	for label, value := range p.Metadata.Labels {
 		fields["metadata.labels['"+label+"']"] = value
 	}
+
 	var references []string
 	for _, e := range spec.Env {
 		value := cmp.Or(strings.NewReplacer(references...).Replace(e.Value), fields[e.ValueFrom.FieldRef.FieldPath])
 		c.env = append(c.env, e.Name+"="+value)
 		references = append(references, "$("+e.Name+")", value)
 	}
+
 	for _, m := range spec.VolumeMounts {
 		i := slices.IndexFunc(p.Spec.Volumes, func(v volume) bool { return v.Name == m.Name })
 		c.mounts[m.MountPath] = k.prepareVolume(p.Spec.Volumes[i], security.FSGroup)
 	}
+
 	return c
 }
 
@@ -278,6 +306,7 @@ func (k *kubelet) prepareVolume(v volume, group int) string {
 		Spec struct{ VolumeName string }
 		Data map[string]string
 	}
+
 	dir := must(os.MkdirTemp(k.disks, v.Name))
 	switch {
 	case v.ConfigMap.Name != "":
@@ -292,10 +321,12 @@ func (k *kubelet) prepareVolume(v volume, group int) string {
 		dir = filepath.Join(k.disks, source.Spec.VolumeName)
 		check(os.MkdirAll(dir+"/lost+found", 0o700))
 	}
+
 	check(os.Chown(dir, 0, group))
 	check(os.Chmod(dir, 0o775|os.ModeSetgid))
 	for name, text := range source.Data {
 		check(os.WriteFile(filepath.Join(dir, name), []byte(text), v.ConfigMap.DefaultMode|v.Secret.DefaultMode))
 	}
+
 	return dir
 }

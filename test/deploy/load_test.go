@@ -27,7 +27,10 @@ type httpClient struct {
 func newHTTPClient(ca, host, token string) *httpClient {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(ca))
-	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: host}, MaxIdleConnsPerHost: writers}
+	transport := &http.Transport{
+		TLSClientConfig:     &tls.Config{RootCAs: roots, ServerName: host},
+		MaxIdleConnsPerHost: writers,
+	}
 	return &httpClient{http.Client{Transport: transport, Timeout: time.Minute}, token}
 }
 
@@ -40,11 +43,13 @@ func (w *httpClient) do(method, url, body string) (string, error) {
 	if method == http.MethodPatch {
 		req.Header.Set("Content-Type", "application/merge-patch+json")
 	}
+
 	resp, err := w.Do(req)
 	if err != nil {
 		return "", err
 	}
 	defer resp.Body.Close()
+
 	response, err := io.ReadAll(resp.Body)
 	if resp.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s %s: %s: %s", method, url, resp.Status, response)
@@ -65,6 +70,7 @@ func startLoad(t *testing.T, w *httpClient, endpoint func() string) (finish func
 			t.Errorf("%s: %s %s: got %q, want %q: %v", time.Now().Format(time.StampMilli), method, key, got, want, err)
 		}
 	}
+
 	var finishing atomic.Bool
 	var running sync.WaitGroup
 	for writer := range writers {
@@ -78,6 +84,7 @@ func startLoad(t *testing.T, w *httpClient, endpoint func() string) (finish func
 				send("GET", other, "", values[other])
 				time.Sleep(25 * time.Millisecond)
 			}
+
 			for key, value := range values {
 				if !t.Failed() {
 					send("GET", key+"?consistency=all&sloppy=false", "", value)
@@ -85,6 +92,7 @@ func startLoad(t *testing.T, w *httpClient, endpoint func() string) (finish func
 			}
 		})
 	}
+
 	return sync.OnceFunc(func() {
 		finishing.Store(true)
 		running.Wait()
@@ -100,6 +108,7 @@ func startHAProxy(t *testing.T, listen string, servers []string) string {
 	for i, server := range servers {
 		config += fmt.Sprintf("    server n%d %s\n", i+1, server)
 	}
+
 	start(t, "haproxy", exec.Command("haproxy", "-db", "-n", "200", "-f", write(t.TempDir()+"/haproxy.cfg", config)))
 	await(t, "ready", "curl", "-sSf", "http://"+listen+"/readyz")
 	return "http://" + listen

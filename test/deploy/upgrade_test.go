@@ -34,9 +34,13 @@ func address(node, port int) string {
 func name(node int) string { return fmt.Sprint("n", node+1) }
 
 func (f *localCluster) serve(program string, i int) []string {
-	return []string{program, "serve", "--name", name(i), "--data-dir", filepath.Join(f.dir, name(i)), "--partitions", "64", "--cache-bytes", "16MiB",
-		"--http", address(i, 0), "--rpc", address(i, 1), "--gossip", address(i, 2), "--join", address(0, 1) + "," + address(1, 1), "--drain-delay", "2500ms",
-		"--backup-targets", f.backups}
+	return []string{
+		program, "serve", "--name", name(i), "--data-dir", filepath.Join(f.dir, name(i)),
+		"--partitions", "64", "--cache-bytes", "16MiB",
+		"--http", address(i, 0), "--rpc", address(i, 1), "--gossip", address(i, 2),
+		"--join", address(0, 1) + "," + address(1, 1), "--drain-delay", "2500ms",
+		"--backup-targets", f.backups,
+	}
 }
 
 func (f *localCluster) start(program string, i int) {
@@ -71,10 +75,12 @@ func TestUpgrade(t *testing.T) {
 		f.start(previous, i)
 		servers = append(servers, address(i, 0))
 	}
+
 	await(t, `(?s)(active.*){5}`, cli("status")...)
 	balancer := startHAProxy(t, address(len(f.nodes), 0), servers)
 	finish := startLoad(t, newHTTPClient("", "", ""), func() string { return balancer })
 	defer finish()
+
 	backup := cli("backup", "create", f.backups)
 	declare := cli("bucket", "create", "cache", "--conflicts", "redis")
 

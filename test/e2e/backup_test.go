@@ -32,6 +32,7 @@ func newOperator(t *testing.T, c *sim.Cluster, nodes int, dir string) *operator 
 	for i := range nodes {
 		o.Endpoints = append(o.Endpoints, c.URL(i+1))
 	}
+
 	cl, err := client.New(o)
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +48,9 @@ func (o *operator) mustSucceed(_ any, err error) {
 	}
 }
 
-func (o *operator) try(kind client.JobKind, r client.BackupRequest, progress func(client.BackupJob)) (client.BackupJob, error) {
+func (o *operator) try(
+	kind client.JobKind, r client.BackupRequest, progress func(client.BackupJob),
+) (client.BackupJob, error) {
 	r.Kind, r.Target = kind, o.dir
 	job, err := o.StartBackupJob(o.t.Context(), r)
 	if err != nil {
@@ -96,15 +99,24 @@ func (o *operator) contents(bucket string, describe func(client.Sibling) string)
 		o.mustSucceed(k, err)
 		siblings := k.Value.Siblings
 		if v := k.Value; len(siblings) == 0 {
-			siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Modified: v.Modified, Expires: v.Expires}}
+			siblings = []client.Sibling{{
+				Data:        v.Data,
+				ContentType: v.ContentType,
+				Meta:        v.Meta,
+				Modified:    v.Modified,
+				Expires:     v.Expires,
+			}}
 		}
+
 		var texts []string
 		for _, s := range siblings {
 			texts = append(texts, describe(s))
 		}
+
 		slices.Sort(texts)
 		all[k.Name] = strings.Join(texts, "|")
 	}
+
 	return all
 }
 
@@ -139,58 +151,88 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 	if err := os.WriteFile(key, []byte(strings.Repeat("5a", 32)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	settings := backupSettings(dir, "STARLING_BACKUP_KEY_FILE="+key)
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		old := newOperator(t, c.sim.Cluster, 3, dir)
 		all := client.BackupRequest{}
+
 		for _, mode := range []string{"lww", "map", "counter", "redis"} {
 			old.mustSucceed(old.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode}))
 		}
-		old.mustSucceed(old.CreateBucket(ctx, "empty", client.BucketProperties{Sloppy: new(false), W: 3, Consistency: "three", TTL: time.Hour}))
+
+		old.mustSucceed(old.CreateBucket(ctx, "empty", client.BucketProperties{
+			Sloppy:      new(false),
+			W:           3,
+			Consistency: "three",
+			TTL:         time.Hour,
+		}))
+
 		old.put("b", "of an earlier incarnation", "x", "")
 		old.mustSucceed(old.DropBucket(ctx, "b"))
 		seen := old.put("b", "siblings", "first", "")
 		old.put("b", "siblings", "left", seen)
 		old.put("b", "siblings", "right", seen)
-		old.mustSucceed(old.Put(ctx, "b", "\xff described", []byte("{}"), &client.PutOptions{ContentType: "a/b", Meta: map[string]string{"by": "me"}, TTL: time.Hour}))
+
+		old.mustSucceed(old.Put(ctx, "b", "\xff described", []byte("{}"), &client.PutOptions{
+			ContentType: "a/b",
+			Meta:        map[string]string{"by": "me"},
+			TTL:         time.Hour,
+		}))
+
 		old.put("lww", "k", "v", "")
-		old.mustSucceed(old.Patch(ctx, "map", "k", client.AddToSet("/set", "a"), client.Increment("/count", 2), client.SetField("/array", []int{2, 1})))
-		old.mustSucceed(old.Put(ctx, "redis", "k", []byte(`["a","b"]`), &client.PutOptions{ContentType: "application/vnd.starling.set+json"}))
+		old.mustSucceed(old.Patch(ctx, "map", "k", client.AddToSet("/set", "a"),
+			client.Increment("/count", 2), client.SetField("/array", []int{2, 1})))
+		old.mustSucceed(old.Put(ctx, "redis", "k", []byte(`["a","b"]`),
+			&client.PutOptions{ContentType: "application/vnd.starling.set+json"}))
+
 		for range 3 {
 			old.mustSucceed(old.Add(ctx, "counter", "k", 7, nil))
 		}
+
 		old.fill(200)
 		first := old.job(client.JobCreate, all)
 		old.put("bulk", "7", "changed", "")
 		old.mustSucceed(old.Delete(ctx, "bulk", "8", nil))
+
 		second := old.job(client.JobCreate, all)
-		if first.Keys != 206 || first.SentBytes > first.ReadBytes/4 || second.Keys != 2 || second.ReadBytes > first.ReadBytes/100 {
+		if first.Keys != 206 || first.SentBytes > first.ReadBytes/4 ||
+			second.Keys != 2 || second.ReadBytes > first.ReadBytes/100 {
 			t.Errorf("want a compressed full backup and a backup of two keys:\n%+v\n%+v", first, second)
 		}
+
 		pruned := old.job(client.JobPrune, client.BackupRequest{Keep: 1}).Pruned
 		if !slices.Equal(pruned, []string{first.Backup}) {
 			t.Errorf("pruned %v", pruned)
 		}
 
-		other := sim.New(t, sim.Options{Nodes: 2, Settings: append(settings, "STARLING_PARTITIONS=4", "STARLING_REPLICAS=2")})
+		other := sim.New(t, sim.Options{
+			Nodes:    2,
+			Settings: append(settings, "STARLING_PARTITIONS=4", "STARLING_REPLICAS=2"),
+		})
 		defer other.StopAll()
+
 		fresh := newOperator(t, other, 2, dir)
 		fresh.job(client.JobCreate, all) // A schedule would also back up the empty cluster.
 		fresh.wantFailure(client.JobRestore, all, "several clusters")
+
 		job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup, DryRun: true})
 		if job.Keys != 205 {
 			t.Errorf("dry run: %+v", job)
 		}
+
 		if buckets, err := fresh.Buckets(ctx); err != nil || len(buckets) > 0 {
 			t.Errorf("buckets after a dry run: %v, %v", buckets, err)
 		}
+
 		for _, want := range []int64{205, 0} {
 			job := fresh.job(client.JobRestore, client.BackupRequest{Backup: second.Backup})
 			if job.Keys != want || job.Equal != 205-want {
 				t.Errorf("want %d keys restored: %+v", want, job)
 			}
 		}
+
 		whole := func(s client.Sibling) string { s.Dot = ""; return fmt.Sprint(s) }
 		for _, bucket := range []string{"b", "bulk", "lww", "map", "counter", "redis"} {
 			if got, want := fresh.contents(bucket, whole), old.contents(bucket, whole); !maps.Equal(got, want) {
@@ -198,12 +240,23 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 			}
 		}
 		fresh.wantContents("b", "siblings:left|right \xff described:{}")
+
 		fresh.mustSucceed(fresh.Add(ctx, "counter", "k", 1, nil))
 		fresh.wantContents("counter", "k:22")
-		wantTyped(t, fresh.Client, "map", "k", `{"value":{"array":[2,1],"count":2,"set":["a"]},"sets":["/set"],"counters":["/count"]}`)
-		if b, err := fresh.ShowBucket(ctx, "empty"); err != nil || !reflect.DeepEqual(b.Properties, client.BucketProperties{Conflicts: "siblings", W: 2, Consistency: "all", Sloppy: new(false), TTL: time.Hour}) {
+		wantTyped(t, fresh.Client, "map", "k",
+			`{"value":{"array":[2,1],"count":2,"set":["a"]},"sets":["/set"],"counters":["/count"]}`)
+
+		if b, err := fresh.ShowBucket(ctx, "empty"); err != nil ||
+			!reflect.DeepEqual(b.Properties, client.BucketProperties{
+				Conflicts:   "siblings",
+				W:           2,
+				Consistency: "all",
+				Sloppy:      new(false),
+				TTL:         time.Hour,
+			}) {
 			t.Errorf("properties: %+v, %v", b, err)
 		}
+
 		_, err := fresh.Put(ctx, "b", "siblings", nil, &client.PutOptions{Context: seen})
 		if p, ok := errors.AsType[*client.Problem](err); !ok || p.Status != 400 {
 			t.Errorf("a context of the old cluster: %v", err)
@@ -213,6 +266,7 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		old.mustSucceed(nil, os.Truncate(parts[0], 10))
 		old.wantFailure(client.JobVerify, all, filepath.Base(parts[0])+" is damaged")
 		old.wantFailure(client.JobRestore, client.BackupRequest{Backup: second.Backup}, filepath.Base(parts[0]))
+
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 		if job := old.job(client.JobCreate, client.BackupRequest{Full: true}); job.Keys != first.Keys {
 			t.Errorf("a full backup: %+v", job)
@@ -227,10 +281,12 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 			old.mustSucceed(nil, err)
 			old.mustSucceed(nil, os.WriteFile(parts[0], change(content), 0o600))
 		}
+
 		damage(func(b []byte) []byte { return b[:len(b)-1] })
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 		damage(func(b []byte) []byte { b[len(b)-1] ^= 1; return b })
 		old.wantFailure(client.JobVerify, all, "Take a new backup")
+
 		old.job(client.JobPrune, client.BackupRequest{Keep: 1})
 		old.job(client.JobVerify, client.BackupRequest{Backup: old.job(client.JobCreate, all).Backup})
 
@@ -239,7 +295,9 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 		if after, _ := filepath.Glob(filepath.Join(dir, "*", "*")); len(after) != len(before) {
 			t.Errorf("the rejected backup changed the number of files from %d to %d", len(before), len(after))
 		}
-		old.wantFailure(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}}, "bucket typo does not exist")
+		old.wantFailure(client.JobCreate, client.BackupRequest{Buckets: []string{"b", "typo"}},
+			"bucket typo does not exist")
+
 		old.dir = filepath.Dir(key)
 		old.wantFailure(client.JobCreate, all, "target is not allowed")
 	})
@@ -247,74 +305,84 @@ func TestRestoreIntoDifferentClusterLayout(t *testing.T) {
 
 func TestRestoreAlongsideExistingData(t *testing.T) {
 	dir := t.TempDir()
-	simulate(t, 3, backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s"), func(t *testing.T, c *cluster) {
-		ctx := t.Context()
-		o := newOperator(t, c.sim.Cluster, 3, dir)
-		for _, key := range []string{"same", "changed", "deleted", "purged"} {
-			o.put("b", key, "old", "")
-		}
-		o.put("dropped", "k", "old", "")
-		o.job(client.JobCreate, client.BackupRequest{})
-		then := client.Time{Time: time.Now()}
-		sawDelete, err := o.Delete(ctx, "b", "purged", nil)
-		o.mustSucceed(sawDelete, err)
-		c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 })
-		sawChange := o.put("b", "changed", "new", "")
-		o.put("b", "later", "new", "")
-		o.mustSucceed(o.Delete(ctx, "b", "deleted", nil))
-		o.mustSucceed(o.DropBucket(ctx, "dropped"))
-		o.put("dropped", "later", "new", "")
-		if job := o.job(client.JobCreate, client.BackupRequest{Buckets: []string{"b"}}); job.Keys != 4 {
-			t.Errorf("a backup of one bucket: %+v", job)
-		}
-		c.sim.Kill(3)
+	simulate(t, 3, backupSettings(dir, "STARLING_TOMBSTONES_MIN_AGE=20s", "STARLING_ANTIENTROPY_INTERVAL=2s"),
+		func(t *testing.T, c *cluster) {
+			ctx := t.Context()
+			o := newOperator(t, c.sim.Cluster, 3, dir)
+			for _, key := range []string{"same", "changed", "deleted", "purged"} {
+				o.put("b", key, "old", "")
+			}
 
-		if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 || job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 2 ||
-			!strings.Contains(fmt.Sprint(job.Notes), "newer backup contains only b") {
-			t.Errorf("restoring only the missing keys: %+v", job)
-		}
-		o.wantContents("b", "changed:new later:new purged:old same:old")
-		o.wantContents("dropped", "later:new")
-		o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b=copy", "dropped"}})
-		o.wantContents("copy", "changed:old deleted:old purged:old same:old")
-		o.wantContents("dropped", "k:old later:new")
-		o.job(client.JobRestore, client.BackupRequest{Overwrite: true})
-		o.wantContents("b", "changed:old later:new purged:old same:old")
+			o.put("dropped", "k", "old", "")
+			o.job(client.JobCreate, client.BackupRequest{})
+			then := client.Time{Time: time.Now()}
+			sawDelete, err := o.Delete(ctx, "b", "purged", nil)
+			o.mustSucceed(sawDelete, err)
+			c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 })
 
-		// These clients have not seen the restored values, so they must not replace them.
-		o.put("b", "changed", "mine", sawChange)
-		o.put("b", "purged", "mine", sawDelete.Context)
-		o.job(client.JobRestore, client.BackupRequest{Undelete: true})
-		o.wantContents("b", "changed:mine|old deleted:old later:new purged:mine|old same:old")
+			sawChange := o.put("b", "changed", "new", "")
+			o.put("b", "later", "new", "")
+			o.mustSucceed(o.Delete(ctx, "b", "deleted", nil))
+			o.mustSucceed(o.DropBucket(ctx, "dropped"))
+			o.put("dropped", "later", "new", "")
+			if job := o.job(client.JobCreate, client.BackupRequest{Buckets: []string{"b"}}); job.Keys != 4 {
+				t.Errorf("a backup of one bucket: %+v", job)
+			}
 
-		c.sim.Start(3)
-		o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b"}, Rewind: true})
-		o.wantContents("b", "changed:old deleted:old purged:old same:old")
-		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, Rewind: true})
-		o.wantContents("copy", "changed:new later:new same:old")
-		o.wantContents("dropped", "k:old later:new")
+			c.sim.Kill(3)
 
-		o.mustSucceed(o.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"}))
-		o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
-		o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
+			if job := o.job(client.JobRestore, client.BackupRequest{}); job.Keys != 1 ||
+				job.Equal != 1 || job.Kept != 1 || job.LeftDeleted != 2 ||
+				!strings.Contains(fmt.Sprint(job.Notes), "newer backup contains only b") {
+				t.Errorf("restoring only the missing keys: %+v", job)
+			}
+			o.wantContents("b", "changed:new later:new purged:old same:old")
+			o.wantContents("dropped", "later:new")
 
-		// A bucket with keys counts as declared.
-		o.mustSucceed(o.CreateBucket(ctx, "brief", client.BucketProperties{TTL: time.Hour}))
-		o.job(client.JobCreate, client.BackupRequest{})
-		o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
-		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"brief=copy"}})
-		if b, err := o.ShowBucket(ctx, "copy"); err != nil || b.Properties.TTL != 0 {
-			t.Errorf("a bucket in use has become %+v, %v", b, err)
-		}
+			o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b=copy", "dropped"}})
+			o.wantContents("copy", "changed:old deleted:old purged:old same:old")
+			o.wantContents("dropped", "k:old later:new")
 
-		other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
-		defer other.StopAll()
-		fresh := newOperator(t, other, 1, dir)
-		fresh.mustSucceed(fresh.DropBucket(ctx, "b"))
-		fresh.put("b", "own", "new", "")
-		fresh.job(client.JobRestore, client.BackupRequest{})
-		fresh.wantContents("b", "own:new")
-	})
+			o.job(client.JobRestore, client.BackupRequest{Overwrite: true})
+			o.wantContents("b", "changed:old later:new purged:old same:old")
+
+			// These clients have not seen the restored values, so they must not replace them.
+			o.put("b", "changed", "mine", sawChange)
+			o.put("b", "purged", "mine", sawDelete.Context)
+			o.job(client.JobRestore, client.BackupRequest{Undelete: true})
+			o.wantContents("b", "changed:mine|old deleted:old later:new purged:mine|old same:old")
+
+			c.sim.Start(3)
+			o.job(client.JobRestore, client.BackupRequest{At: then, Buckets: []string{"b"}, Rewind: true})
+			o.wantContents("b", "changed:old deleted:old purged:old same:old")
+
+			o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=copy"}, Rewind: true})
+			o.wantContents("copy", "changed:new later:new same:old")
+			o.wantContents("dropped", "k:old later:new")
+
+			o.mustSucceed(o.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"}))
+			o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=hits"}}, "conflicts=counter")
+			o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"typo"}}, "no bucket typo")
+
+			// A bucket with keys counts as declared.
+			o.mustSucceed(o.CreateBucket(ctx, "brief", client.BucketProperties{TTL: time.Hour}))
+			o.job(client.JobCreate, client.BackupRequest{})
+			o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"hits=copy"}}, "conflicts=siblings")
+
+			o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"brief=copy"}})
+			if b, err := o.ShowBucket(ctx, "copy"); err != nil || b.Properties.TTL != 0 {
+				t.Errorf("a bucket in use has become %+v, %v", b, err)
+			}
+
+			other := sim.New(t, sim.Options{Nodes: 1, Settings: backupSettings(dir)})
+			defer other.StopAll()
+
+			fresh := newOperator(t, other, 1, dir)
+			fresh.mustSucceed(fresh.DropBucket(ctx, "b"))
+			fresh.put("b", "own", "new", "")
+			fresh.job(client.JobRestore, client.BackupRequest{})
+			fresh.wantContents("b", "own:new")
+		})
 }
 
 // Clients increment keys during a backup. One node is down when the backup starts and returns
@@ -329,6 +397,7 @@ func TestBackupWhileNodesDie(t *testing.T) {
 		var load sync.WaitGroup
 		defer load.Wait()
 		defer stop.Store(true)
+
 		load.Go(func() {
 			for n := 1; !stop.Load(); n++ {
 				_, err := o.Put(t.Context(), "b", strconv.Itoa(n%len(acknowledged)), fmt.Appendf(nil, "%06d", n), nil)
@@ -339,6 +408,7 @@ func TestBackupWhileNodesDie(t *testing.T) {
 			}
 		})
 		waittest.Eventually(t, "every key is written", func() bool { return acknowledged[0].Load() > 0 })
+
 		c.sim.Kill(4)
 		waittest.Eventually(t, "and again", func() bool { return acknowledged[0].Load() > int64(len(acknowledged)) })
 
@@ -360,14 +430,19 @@ func TestBackupWhileNodesDie(t *testing.T) {
 			}
 			faults++
 		})
+
 		stop.Store(true)
 		b := o.completeBackups()
-		if err != nil || faults != 3 || len(b) != 1 || len(b[0].Unavailable) == 0 || b[0].Keys != 232 || job.Keys >= b[0].Keys {
-			t.Fatalf("want a backup that resumes an interrupted backup: after %d faults %+v, %v: %+v", faults, job, err, b)
+		if err != nil || faults != 3 || len(b) != 1 || len(b[0].Unavailable) == 0 ||
+			b[0].Keys != 232 || job.Keys >= b[0].Keys {
+			t.Fatalf("want a backup that resumes an interrupted backup: after %d faults %+v, %v: %+v",
+				faults, job, err, b)
 		}
+
 		o.job(client.JobPrune, client.BackupRequest{})
 		o.job(client.JobVerify, client.BackupRequest{})
 		o.job(client.JobRestore, client.BackupRequest{Buckets: []string{"b=restored"}})
+
 		restored := o.contents("restored", dataOf)
 		for i, n := range before {
 			if got := restored[strconv.Itoa(i)]; slices.Max(strings.Split(got, "|")) < fmt.Sprintf("%06d", n) {
@@ -375,7 +450,9 @@ func TestBackupWhileNodesDie(t *testing.T) {
 			}
 		}
 
-		job, _ = o.try(client.JobCreate, client.BackupRequest{Full: true}, func(j client.BackupJob) { o.mustSucceed(o.CancelBackupJob(t.Context(), j.ID)) })
+		job, _ = o.try(client.JobCreate, client.BackupRequest{Full: true}, func(j client.BackupJob) {
+			o.mustSucceed(o.CancelBackupJob(t.Context(), j.ID))
+		})
 		if job.State != client.JobCanceled || len(o.completeBackups()) != 1 {
 			t.Errorf("want it canceled: %+v", job)
 		}
@@ -384,39 +461,49 @@ func TestBackupWhileNodesDie(t *testing.T) {
 
 func TestBackupSchedule(t *testing.T) {
 	dir, apart := t.TempDir(), t.TempDir()
-	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_EVERY=20s", "STARLING_BACKUP_KEEP=2"), func(t *testing.T, c *cluster) {
-		o := newOperator(t, c.sim.Cluster, 3, dir)
-		o.put("b", "k", "v", "")
-		manual := o.job(client.JobCreate, client.BackupRequest{}).Backup
-		next := func() (b client.Backup) {
-			since := time.Now()
-			waittest.Eventually(t, "a scheduled backup", func() bool {
-				all := o.completeBackups()
-				b = all[len(all)-1]
-				return b.Scheduled && b.Began.After(since)
-			})
-			return b
-		}
-		runner := int(next().Node[1] - '0')
-		if o.hasFinding("BackupFailing") || o.hasFinding("BackupOverdue") {
-			t.Error("a healthy cluster reports a finding")
-		}
-		c.sim.Kill(runner)
-		next()
-		next()
-		waittest.Eventually(t, "two scheduled backups and the manual backup to remain", func() bool {
-			all := o.completeBackups()
-			return len(all) == 3 && all[0].ID == manual
-		})
+	simulate(t, 3, backupSettings(dir, "STARLING_BACKUP_EVERY=20s", "STARLING_BACKUP_KEEP=2"),
+		func(t *testing.T, c *cluster) {
+			o := newOperator(t, c.sim.Cluster, 3, dir)
+			o.put("b", "k", "v", "")
+			manual := o.job(client.JobCreate, client.BackupRequest{}).Backup
 
-		c.sim.Start(runner, "STARLING_BACKUP_TARGETS="+apart)
-		waittest.Eventually(t, "the directory is found not to be shared", func() bool { return o.hasFinding("BackupFailing") })
-		o.mustSucceed(nil, os.Rename(dir, dir+".away"))
-		waittest.Eventually(t, "the backup is overdue", func() bool { return o.hasFinding("BackupOverdue") })
-		o.mustSucceed(nil, os.Rename(dir+".away", dir))
-		waittest.Eventually(t, "another node to take over the schedule from the partitioned node", func() bool { return !o.hasFinding("BackupOverdue") })
-		if taken, _ := filepath.Glob(filepath.Join(apart, "backups", "*")); len(taken) > 0 {
-			t.Errorf("backups in a directory that is not shared: %v", taken)
-		}
-	})
+			next := func() (b client.Backup) {
+				since := time.Now()
+				waittest.Eventually(t, "a scheduled backup", func() bool {
+					all := o.completeBackups()
+					b = all[len(all)-1]
+					return b.Scheduled && b.Began.After(since)
+				})
+				return b
+			}
+
+			runner := int(next().Node[1] - '0')
+			if o.hasFinding("BackupFailing") || o.hasFinding("BackupOverdue") {
+				t.Error("a healthy cluster reports a finding")
+			}
+
+			c.sim.Kill(runner)
+			next()
+			next()
+			waittest.Eventually(t, "two scheduled backups and the manual backup to remain", func() bool {
+				all := o.completeBackups()
+				return len(all) == 3 && all[0].ID == manual
+			})
+
+			c.sim.Start(runner, "STARLING_BACKUP_TARGETS="+apart)
+			waittest.Eventually(t, "the directory is found not to be shared", func() bool {
+				return o.hasFinding("BackupFailing")
+			})
+
+			o.mustSucceed(nil, os.Rename(dir, dir+".away"))
+			waittest.Eventually(t, "the backup is overdue", func() bool { return o.hasFinding("BackupOverdue") })
+			o.mustSucceed(nil, os.Rename(dir+".away", dir))
+			waittest.Eventually(t, "another node to take over the schedule from the partitioned node", func() bool {
+				return !o.hasFinding("BackupOverdue")
+			})
+
+			if taken, _ := filepath.Glob(filepath.Join(apart, "backups", "*")); len(taken) > 0 {
+				t.Errorf("backups in a directory that is not shared: %v", taken)
+			}
+		})
 }

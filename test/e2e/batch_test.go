@@ -21,6 +21,7 @@ func (c *cluster) batch(i int, query string, ops ...map[string]any) (results []m
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	a := c.do(200, "POST", i, "/v1/buckets/b/batch"+query, string(body), "Content-Type", "application/json")
 	var doc struct{ Results []map[string]any }
 	if err := json.Unmarshal(a.body, &doc); err != nil || len(doc.Results) != len(ops) {
@@ -38,6 +39,7 @@ func (c *cluster) countWrongLines(i, lines int, query string) (wrong int, first 
 		for n := from; n < min(lines, from+1000); n++ {
 			ops = append(ops, map[string]any{"op": "get", "key": lineKey(n)})
 		}
+
 		for k, r := range c.batch(i, query, ops...) {
 			if r["status"] != 200.0 || r["value"] != lineValue(from+k) {
 				wrong++
@@ -47,6 +49,7 @@ func (c *cluster) countWrongLines(i, lines int, query string) (wrong int, first 
 			}
 		}
 	}
+
 	return wrong, first
 }
 
@@ -58,27 +61,35 @@ func lineValue(n int) string { return fmt.Sprintf("value of line %d", n) }
 func TestImportKilledAndResumed(t *testing.T) {
 	t.Parallel()
 	const lines = 3000
+
 	// The delay slows the import, so that it can be killed halfway.
 	c := startCluster(t, 5, "STARLING_TEST_REPLICA_DELAY=30ms")
 	file := filepath.Join(t.TempDir(), "lines.ndjson")
+
 	var text strings.Builder
 	for n := range lines {
 		fmt.Fprintf(&text, `{"key":%q,"value":%q,"content_type":"text/plain"}`+"\n", lineKey(n), lineValue(n))
 	}
+
 	if err := os.WriteFile(file, []byte(text.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	first := exec.Command(filepath.Join(root, "bin", "starling"), "import", "b", file, "--concurrency", "2", "--endpoint", c.url(1, ""))
+
+	first := exec.Command(filepath.Join(root, "bin", "starling"), "import", "b",
+		file, "--concurrency", "2", "--endpoint", c.url(1, ""))
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	waittest.Eventually(t, "line 1000 to be imported", func() bool {
 		a, err := c.try("GET", 2, keys+lineKey(1000), "")
 		return err == nil && a.StatusCode == 200
 	})
+
 	if err := first.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = first.Wait() // it was killed
 	if status := first.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() {
 		t.Fatalf("the import finished before it was killed: %v", first.ProcessState)
@@ -94,6 +105,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 		Lines    int
 		Complete bool
 	}
+
 	if err := json.Unmarshal([]byte(out), &done); err != nil || done.Lines != lines || !done.Complete {
 		t.Errorf("resumed: %s", out)
 	}
@@ -103,6 +115,7 @@ func TestImportKilledAndResumed(t *testing.T) {
 	if wrong, first := c.countWrongLines(4, lines, ""); wrong > 0 {
 		t.Errorf("with a node down %d lines are wrong, first %s", wrong, first)
 	}
+
 	c.run("start", fmt.Sprint(down))
 	var wrongAt string
 	waittest.Eventually(c.t, "every line at all replicas", func() bool {
@@ -128,17 +141,20 @@ func TestBatchMatchesSingleRequests(t *testing.T) {
 		map[string]any{"op": "put", "key": "b", "value": "bird"},
 		map[string]any{"op": "put", "key": "", "value": "bad"},
 		map[string]any{"op": "delete", "key": "never"})
+
 	for i, want := range []float64{204, 204, 400, 204} {
 		if put[i]["status"] != want {
 			t.Errorf("operation %d: %v, want %v", i, put[i], want)
 		}
 	}
+
 	for i := 1; i <= c.n; i++ {
 		a := c.doKey(200, "GET", i, "a", "", "")
 		if string(a.body) != "apple" || a.Header.Get("Content-Type") != "text/plain" {
 			t.Errorf("a at n%d: %s", i, a.text())
 		}
 	}
+
 	seen := c.doKey(200, "GET", 2, "b", "", "")
 	repeated := c.batch(3, "",
 		map[string]any{"op": "put", "key": "b", "value": "heron", "context": seen.context()},
@@ -146,7 +162,9 @@ func TestBatchMatchesSingleRequests(t *testing.T) {
 	if repeated[0]["status"] != 204.0 || repeated[1]["status"] != 204.0 {
 		t.Errorf("with a context: %v", repeated)
 	}
-	got := c.batch(4, "?consistency=all", map[string]any{"op": "get", "key": "b"}, map[string]any{"op": "get", "key": "a"})
+
+	got := c.batch(4, "?consistency=all", map[string]any{"op": "get", "key": "b"},
+		map[string]any{"op": "get", "key": "a"})
 	if got[0]["value"] != "heron" || got[1]["status"] != 404.0 {
 		t.Errorf("final results: %v", got)
 	}
@@ -163,16 +181,24 @@ func TestBatchDeleteSupersedesUnseenPut(t *testing.T) {
 		c.run("kill", "1")
 		time.Sleep(time.Second) // of virtual time, so that the delete has a later timestamp
 		c.onEach("start", 2, 3)
-		// A restarted node is ready before it serves the other members, and their breakers close later still.
+
+		// A restarted node is ready before it serves the other members, and their breakers close
+		// later still.
 		waittest.Eventually(t, "n2 to replicate to n3", func() bool {
 			return c.batch(2, "", map[string]any{"op": "delete", "key": "probe"})[0]["status"] == 204.0
 		}, waittest.Every(5*time.Second))
-		results := c.batch(2, "", map[string]any{"op": "delete", "key": "session"}, map[string]any{"op": "delete", "key": "absent"})
+
+		results := c.batch(2, "", map[string]any{"op": "delete", "key": "session"}, map[string]any{
+			"op":  "delete",
+			"key": "absent",
+		})
+
 		for _, r := range results {
 			if r["status"] != 204.0 {
 				t.Fatalf("a delete failed: %v", r)
 			}
 		}
+
 		c.run("start", "1")
 		c.awaitNoHints()
 		c.do(404, "GET", 1, "/v1/buckets/b/keys/session?consistency=all", "")
@@ -189,6 +215,7 @@ func TestWriteBackOverridesBucketQuorum(t *testing.T) {
 		c.onEach("kill", 2, 3)
 		c.awaitInSync(1, "n2", "n3")
 		c.doKey(204, "PUT", 1, "k", "", "v")
+
 		for level, want := range map[string]float64{"one": 200, "quorum": 503, "all": 503} {
 			got := c.batch(1, "?write_back="+level, map[string]any{"op": "get", "key": "k"})[0]
 			if got["status"] != want {

@@ -48,6 +48,7 @@ func chromium(t *testing.T) string {
 			return path
 		}
 	}
+
 	skiptest.Missing(t, "Chromium (Debian: apt-get install chromium)")
 	return ""
 }
@@ -59,9 +60,16 @@ var layoutCheckScript string
 func newBrowser(t *testing.T) *browser {
 	t.Helper()
 	b := &browser{t: t}
+
 	// The context is not t.Context, which would kill the browser before the cleanup can close it.
-	ctx, kill := chromedp.NewContext(context.Background(), chromedp.WithListener(b.recordConsoleError), chromedp.WithAllocatorOptions(
-		chromedp.ExecPath(chromium(t)), chromedp.DisableGPU, chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-lcd-text", true)))
+	ctx, kill := chromedp.NewContext(
+		context.Background(),
+		chromedp.WithListener(b.recordConsoleError),
+		chromedp.WithAllocatorOptions(
+			chromedp.ExecPath(chromium(t)), chromedp.DisableGPU,
+			chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-lcd-text", true)),
+	)
+
 	b.ctx = ctx
 	t.Cleanup(func() {
 		defer kill()
@@ -69,10 +77,13 @@ func newBrowser(t *testing.T) *browser {
 		defer cancel()
 		_ = chromedp.Cancel(ctx) // how the browser exits is not under test
 	})
+
 	if err := chromedp.Do(ctx); err != nil {
 		t.Fatalf("start Chromium: %v", err)
 	}
-	call(b, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: layoutCheckScript})
+
+	call(b, page.AddScriptToEvaluateOnNewDocument,
+		page.AddScriptToEvaluateOnNewDocumentParams{Source: layoutCheckScript})
 	return b
 }
 
@@ -80,9 +91,11 @@ func newBrowser(t *testing.T) *browser {
 func (b *browser) recordConsoleError(event any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	switch e := event.(type) {
 	case *runtime.EventExceptionThrown:
-		b.consoleErrors = append(b.consoleErrors, (&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error())
+		b.consoleErrors = append(b.consoleErrors,
+			(&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error())
 	case *runtime.EventConsoleAPICalled:
 		if e.Type == "error" || e.Type == "assert" {
 			text := "console." + string(e.Type)
@@ -93,7 +106,8 @@ func (b *browser) recordConsoleError(event any) {
 		}
 	case *cdplog.EventEntryAdded:
 		if e.Entry.Level == "error" || e.Entry.Source == "security" {
-			b.consoleErrors = append(b.consoleErrors, fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL))
+			b.consoleErrors = append(b.consoleErrors,
+				fmt.Sprintf("%s: %s %s", e.Entry.Source, e.Entry.Text, e.Entry.URL))
 		}
 	}
 }
@@ -127,6 +141,7 @@ func call[P, R any](b *browser, command cdp.Command[P, R], params P) R {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, browserTimeout)
 	defer cancel()
+
 	result, err := chromedp.Call(ctx, command, params)
 	if err != nil {
 		b.t.Fatalf("%s: %v", command.Method, err)
@@ -139,6 +154,7 @@ func (b *browser) eval(expression string, result any) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, browserTimeout)
 	defer cancel()
+
 	value, err := chromedp.Run(ctx, chromedp.Evaluate[[]byte](expression, chromedp.EvalAwaitPromise))
 	if err == nil && result != nil {
 		err = json.Unmarshal(value, result)
@@ -164,7 +180,8 @@ func (b *browser) waitFor(description, expression string) {
 // text returns a condition that is true if an element shows the given text. SVG elements have no
 // innerText.
 func text(selector, words string) string {
-	return fmt.Sprintf("(e => (e?.innerText ?? e?.textContent ?? '').includes(%q))(document.querySelector(%q))", words, selector)
+	return fmt.Sprintf("(e => (e?.innerText ?? e?.textContent ?? '').includes(%q))(document.querySelector(%q))",
+		words, selector)
 }
 
 // whenClickable returns an expression that calls f with the selected element and is true, provided
@@ -197,10 +214,17 @@ func (b *browser) fill(selector, text string) {
 // pick chooses an option of a list.
 func (b *browser) pick(selector, value string) {
 	b.t.Helper()
-	b.eval(fmt.Sprintf("(() => { const e = document.querySelector(%q); e.value = %q; e.dispatchEvent(new Event('change', {bubbles: true})); })()", selector, value), nil)
+	b.eval(
+		fmt.Sprintf(
+			"(() => { const e = document.querySelector(%q); e.value = %q; e.dispatchEvent(new Event('change', "+
+				"{bubbles: true})); })()",
+			selector, value),
+		nil,
+	)
 }
 
-// visit starts to load an address. It does not wait, so that tests can inspect a page that is loading.
+// visit starts to load an address. It does not wait, so that tests can inspect a page that is
+// loading.
 func (b *browser) visit(url string) {
 	b.t.Helper()
 	call(b, page.Navigate, page.NavigateParams{URL: url})
@@ -220,7 +244,13 @@ var shotsDir = os.Getenv("CONSOLE_SHOTS")
 // emulate shows the page on a screen, in the theme "light" or "dark".
 func (b *browser) emulate(s screen, theme string) {
 	b.t.Helper()
-	call(b, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{Width: s.width, Height: s.height, DeviceScaleFactor: 1, Mobile: s == phone})
+	call(b, emulation.SetDeviceMetricsOverride, emulation.SetDeviceMetricsOverrideParams{
+		Width:             s.width,
+		Height:            s.height,
+		DeviceScaleFactor: 1,
+		Mobile:            s == phone,
+	})
+
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{
 		{Name: "prefers-color-scheme", Value: theme},
 		{Name: "prefers-reduced-motion", Value: "reduce"},
@@ -236,13 +266,16 @@ func (b *browser) inspect(name string) {
 		b.emulate(s, theme)
 		var defects []string
 		b.eval(fmt.Sprintf("flaws(%d)", s.width), &defects)
+
 		for _, defect := range defects {
 			b.t.Errorf("%s, on a %s, %s: %s", name, s.name, theme, defect)
 		}
+
 		if shotsDir != "" {
 			b.saveScreenshot(name+"-"+s.name, b.screenshot())
 		}
 	}
+
 	on(desktop, "light")
 	on(phone, "dark")
 }

@@ -25,25 +25,31 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		for k := range 120 {
 			all = append(all, fmt.Sprint("key-", k))
 		}
+
 		c.fill(c.others(nil), all, func(string) string { return "old" }) // keys of bucket b
 		c.awaitConvergence(1, nil)
 		c.run("kill", fmt.Sprint(down))
+
 		// While the node is down, write some keys to create hints, and delete others to create
 		// tombstones that must not be purged before it returns.
 		for n, key := range all[:60] {
 			c.doWithRetries(204, "PUT", live[n%len(live)], key, "", "old and new")
 		}
+
 		c.deleteAll(live, all[len(all)-20:])
 		waittest.Eventually(t, "a node to hold hints", func() bool { return c.countHints(live) > 0 })
 		var pending struct{ Pending []string }
 		a := c.do(200, "DELETE", live[0], "/v1/buckets/b?confirm=b", "")
+
 		err := json.Unmarshal(a.body, &pending)
 		if err != nil || !slices.Equal(pending.Pending, []string{fmt.Sprint("n", down)}) {
 			t.Fatalf("pending %s: %v", a.body, err)
 		}
+
 		for n, key := range all { // on the nodes that know about the drop
 			c.wantAbsent(live[n%len(live)], key, "one", "quorum")
 		}
+
 		// Reuse the bucket's name before the node returns.
 		const used = 50
 		for n, key := range all[:used] {
@@ -55,6 +61,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 			_, err := c.script(nil, "start", fmt.Sprint(down))
 			started <- err
 		}()
+
 		for responses := 0; responses < 150; { // starting with the first response
 			key := all[used+responses%(len(all)-used)]
 			a, err := c.try("GET", down, keys+key+"?consistency=one", "")
@@ -67,20 +74,27 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 				responses++
 			}
 		}
+
 		if err := <-started; err != nil {
 			t.Fatal(err)
 		}
+
 		for n, key := range all[used:] {
 			c.wantAbsent(1+n%c.n, key, "one", "quorum", "all")
 			c.wantAbsent(down, key, "one", "quorum", "all")
 		}
+
 		c.awaitConvergence(1, func(v convergence) bool { return v.Hints == 0 })
 		for i := range c.n {
-			waittest.Eventually(t, "the old keys are deleted", func() bool { return c.metric(i+1, "starling_bucket_drop_partitions") == 0 })
+			waittest.Eventually(t, "the old keys are deleted", func() bool {
+				return c.metric(i+1, "starling_bucket_drop_partitions") == 0
+			})
 		}
+
 		if c.metric(down, "starling_bucket_rows_dropped_total") == 0 {
 			t.Errorf("n%d deleted nothing", down)
 		}
+
 		c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 && len(v.Blockers) == 0 })
 		for n, key := range all {
 			at := 1 + n%c.n
@@ -92,21 +106,28 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 			}
 			c.wantAbsent(at, key, "one", "quorum", "all")
 		}
+
 		if e := c.explain("b", all[used]); strings.Contains(e, `"dot"`) {
 			t.Errorf("%s left a trace: %s", all[used], e)
 		}
+
 		// Declare the bucket again on the node that was down, and query another node.
 		c.do(200, "PUT", down, "/v1/buckets/b?confirm=b", `{"consistency":"all","ttl":"1h"}`)
 		a = c.do(200, "GET", live[0], "/v1/buckets/b", "")
+
 		var b struct {
 			Declared    bool
 			Incarnation int
 			Properties  struct{ Consistency, TTL string }
 		}
-		if err := json.Unmarshal(a.body, &b); err != nil || !b.Declared || b.Incarnation != 1 || b.Properties.Consistency != "all" || b.Properties.TTL != "1h" {
+
+		if err := json.Unmarshal(a.body, &b); err != nil || !b.Declared || b.Incarnation != 1 ||
+			b.Properties.Consistency != "all" || b.Properties.TTL != "1h" {
 			t.Errorf("the bucket is %s: %v", a.body, err)
 		}
-		if a := c.doWithRetries(204, "PUT", live[1], "last", "", "v"); !strings.Contains(a.Header.Get("X-Starling-Replicas"), "required=3") {
+		if a := c.doWithRetries(204, "PUT", live[1], "last", "", "v"); !strings.Contains(
+			a.Header.Get("X-Starling-Replicas"), "required=3",
+		) {
 			t.Errorf("a write was acknowledged by %s", a.Header.Get("X-Starling-Replicas"))
 		}
 
@@ -116,6 +137,7 @@ func TestABucketDroppedWhileANodeIsDown(t *testing.T) {
 		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
+
 		if now := c.countRepairedKeys(); now != previous {
 			t.Errorf("%v objects were sent between equal replicas", now-previous)
 		}
@@ -131,8 +153,10 @@ func (c *cluster) doWithRetries(want int, method string, i int, key, query, body
 		a, err = c.try(method, i, keys+key+query, body)
 		return err != nil || a.StatusCode != 503 || strings.Contains(string(a.body), `"maybe_applied":true`)
 	})
+
 	if err != nil || a.StatusCode != want {
-		c.t.Fatalf("%s %s%s at n%d: %v, %s; want %d\n%s", method, key, query, i, err, a.text(), want, c.explain("b", key))
+		c.t.Fatalf("%s %s%s at n%d: %v, %s; want %d\n%s",
+			method, key, query, i, err, a.text(), want, c.explain("b", key))
 	}
 	return a
 }
@@ -155,5 +179,6 @@ func (c *cluster) countHints(nodes []int) (n int64) {
 		}
 		n += doc.Hints
 	}
+
 	return n
 }

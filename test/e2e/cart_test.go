@@ -33,6 +33,7 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 		Saved   map[string]int `json:"saved"`
 		Lines   map[string]int `json:"lines"`
 	}
+
 	initial := cart{Coupons: []int{}, Saved: map[string]int{"kept": 1}, Lines: map[string]int{}}
 	want := cart{Saved: map[string]int{"kept": 1}, Lines: map[string]int{}}
 	for i := 1; i <= edits; i++ {
@@ -41,6 +42,7 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 		want.Milk = want.Milk + i
 		want.Coupons = append(want.Coupons, i)
 	}
+
 	body, err := json.Marshal(initial)
 	noError(t, err)
 	c.do(204, "PUT", 1, path+"?consistency=all", string(body))
@@ -48,8 +50,11 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 	var sent, retried, done atomic.Int64
 	edit := func(i int) {
 		defer done.Add(1)
-		patch := fmt.Sprintf(`[{"op":"increment","path":"/milk","delta":%[1]d}, {"op":"add-to-set","path":"/coupons","value":%[1]d},
-			{"op":"remove","path":"/saved/%[1]d"}, {"op":"set","path":"/lines/%[1]d","value":%[1]d}]`, i)
+		patch := fmt.Sprintf(
+			`[{"op":"increment","path":"/milk","delta":%[1]d}, {"op":"add-to-set","path":"/coupons","value":%[1]d},
+			{"op":"remove","path":"/saved/%[1]d"}, {"op":"set","path":"/lines/%[1]d","value":%[1]d}]`,
+			i)
+
 		sent.Add(1)
 		for try, deadline := 0, time.Now().Add(time.Minute); ; try++ {
 			node := (i+try)%c.n + 1
@@ -61,17 +66,21 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 				t.Errorf("edit %d failed at n%d: %v, %s", i, node, err, a.text())
 				return
 			}
+
 			retried.Add(1)
 			time.Sleep(20 * time.Millisecond) // The client backs off before it retries.
 		}
 	}
+
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	start := func(first, last int) {
 		for i := first; i <= last; i++ {
 			running.Go(func() { edit(i) })
 		}
 	}
+
 	wantCart := func(node int, consistency string) {
 		t.Helper()
 		a := c.doWithRetries(200, "GET", node, "cart", "?consistency="+consistency, "")
@@ -87,26 +96,30 @@ func TestConcurrentEditsOfOneCartSurviveAKill(t *testing.T) {
 	// the kill hits edits in flight however fast the machine is.
 	start(1, 100)
 	waittest.Eventually(t, "the first edit to finish", func() bool { return done.Load() > 0 })
+
 	c.run("pause", victim)
 	beforePause := done.Load()
 	start(101, edits)
 	waittest.Eventually(t, "all edits to start", func() bool { return sent.Load() == edits })
+
 	c.run("kill", victim)
 	running.Wait()
 	t.Logf("%d edits finished before the pause, and the clients retried %d times", beforePause, retried.Load())
 	if retried.Load() == 0 {
 		t.Fatal("no edit was retried")
 	}
+
 	for _, node := range c.others(owners[:1]) {
 		wantCart(node, "quorum")
 	}
 
-	// Neither the attempts that only the killed node has stored, nor a repetition of every edit, may
-	// count again or bring back what has been removed since.
+	// Neither the attempts that only the killed node has stored, nor a repetition of every edit,
+	// may count again or bring back what has been removed since.
 	c.do(200, "PATCH", owners[1], path, `[{"op":"remove","path":"/coupons"}]`, "Idempotency-Key", "redeem")
 	want.Coupons = nil
 	c.run("start", victim)
 	wantCart(owners[0], "all")
+
 	start(1, edits)
 	running.Wait()
 	for _, node := range c.others(nil) {

@@ -45,7 +45,8 @@ func (f feedEvents) await(typ client.FeedEventType, key string) client.FeedEvent
 	}
 }
 
-// An event has the value, the context and the ETag that a GET returns, in a snapshot and afterwards.
+// An event has the value, the context and the ETag that a GET returns, in a snapshot and
+// afterwards.
 func TestFeedEventsMatchReadsInEveryMode(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
 		via := c.dial(2)
@@ -62,22 +63,27 @@ func TestFeedEventsMatchReadsInEveryMode(t *testing.T) {
 					c.do(204, "PUT", 1, keys+key, "7")
 				}
 			}
+
 			write("old")
 			events, stop := pullFeed(t, via, mode, &client.ChangesOptions{Typed: typed})
 			defer stop()
+
 			wantPut := func(key string) {
 				e := events.await(client.FeedPut, key)
 				v, err := via.Get(t.Context(), mode, key, &client.GetOptions{Typed: typed})
 				noError(t, err)
 				got := e.Value
-				if string(got.Data) != string(v.Data) || got.ContentType != v.ContentType || got.ETag != v.ETag || got.Context != v.Context {
+				if string(got.Data) != string(v.Data) || got.ContentType != v.ContentType ||
+					got.ETag != v.ETag || got.Context != v.Context {
 					t.Errorf("%s/%s: the event has %+v, and a GET returns %+v", mode, key, got, v)
 				}
 			}
 			wantPut("old")
+
 			events.await(client.FeedSnapshotEnd, "")
 			write("new")
 			wantPut("new")
+
 			c.do(204, "DELETE", 1, keys+"new", "")
 			e := events.await(client.FeedDelete, "new")
 			a := c.do(404, "GET", 2, keys+"new", "")
@@ -94,6 +100,7 @@ func TestFeedClientMovesToOtherNodes(t *testing.T) {
 		c.declare("b", `{"changes":"1h"}`)
 		events, stop := pullFeed(t, c.dial(1, 2), "b", &client.ChangesOptions{Since: client.SinceNow})
 		defer stop()
+
 		events.await(client.FeedCheckpoint, "")
 		for i, verb := range []string{"stop", "kill"} {
 			node := fmt.Sprint(i + 1)
@@ -101,25 +108,29 @@ func TestFeedClientMovesToOtherNodes(t *testing.T) {
 			c.do(204, "PUT", 3, "/v1/buckets/b/keys/"+verb, "v")
 			events.await(client.FeedPut, verb)
 			c.run("start", node)
-			// A node is ready once one peer has saved its start, which can be before n3 learns that it is back.
+
+			// A node is ready once one peer has saved its start, which can be before n3 learns that
+			// it is back.
 			waittest.Eventually(t, "n3 to reach every node", func() bool {
 				a, err := c.try("GET", 3, "/v1/buckets/b/keys/"+verb+"?consistency=all&sloppy=false", "")
 				return err == nil && a.StatusCode == 200
 			})
 		}
+
 		c.do(204, "DELETE", 3, "/v1/buckets/b?confirm=b", "")
 		var err error
 		for err == nil {
 			_, err, _ = events.next()
 		}
+
 		if !errors.Is(err, client.ErrCursorExpired) {
 			t.Errorf("the feed of a dropped bucket ended with %v", err)
 		}
 	})
 }
 
-// With its default settings, nginx uses HTTP/1.0 and buffers responses. It must pass on each event at
-// once anyway.
+// With its default settings, nginx uses HTTP/1.0 and buffers responses. It must pass on each event
+// at once anyway.
 func TestFeedThroughNginx(t *testing.T) {
 	t.Parallel()
 	nginx, err := exec.LookPath("nginx")
@@ -128,29 +139,43 @@ func TestFeedThroughNginx(t *testing.T) {
 			skiptest.Missing(t, "nginx (Debian: apt-get install nginx-light)")
 		}
 	}
+
 	c := sharedCluster(t)
 	dir := t.TempDir()
 	c.declare("nginx-feed", `{"changes":"1h"}`)
+
 	config := filepath.Join(dir, "conf")
 	socket := filepath.Join(dir, "sock")
-	noError(t, os.WriteFile(config, fmt.Appendf(nil, `daemon off; master_process off; pid pid; error_log stderr; events {}
+	noError(t, os.WriteFile(config,
+		fmt.Appendf(nil, `daemon off; master_process off; pid pid; error_log stderr; events {}
 http {
 	access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
 	server { listen unix:%s; location / { proxy_pass %s; } }
 }`, socket, c.url(2, "")), 0o600))
+
 	cmd := exec.CommandContext(t.Context(), nginx, "-p", dir, "-c", config)
 	cmd.Stderr = t.Output()
 	noError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // The end of the test's context kills the process.
+
 	waittest.Eventually(t, "nginx to listen", func() bool { _, err := os.Stat(socket); return err == nil })
 
-	via, err := client.New(client.Options{Endpoints: []string{"nginx:80"}, DisableRing: true, HTTPClient: &http.Client{Transport: &http.Transport{
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) },
-	}}})
+	via, err := client.New(client.Options{
+		Endpoints:   []string{"nginx:80"},
+		DisableRing: true,
+		HTTPClient: &http.Client{Transport: &http.Transport{
+			DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) },
+		}},
+	})
 	noError(t, err)
 	defer via.Close()
-	events, stop := pullFeed(t, via, "nginx-feed", &client.ChangesOptions{Since: client.SinceNow, OnRetry: func(err error) { t.Log(err) }})
+
+	events, stop := pullFeed(t, via, "nginx-feed", &client.ChangesOptions{
+		Since:   client.SinceNow,
+		OnRetry: func(err error) { t.Log(err) },
+	})
 	defer stop()
+
 	events.await(client.FeedCheckpoint, "")
 	c.do(204, "PUT", 1, "/v1/buckets/nginx-feed/keys/k", "v")
 	events.await(client.FeedPut, "k")

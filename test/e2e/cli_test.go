@@ -21,12 +21,15 @@ func (c *cluster) starling(code, node int, args ...string) string {
 	var out, problems bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &problems
 	err := cmd.Run()
+
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		c.t.Fatal(err)
 	}
+
 	if got := cmd.ProcessState.ExitCode(); got != code {
-		c.t.Fatalf("starling %s: exit code %d, want %d\n%s%s", strings.Join(args, " "), got, code, out.Bytes(), problems.Bytes())
+		c.t.Fatalf("starling %s: exit code %d, want %d\n%s%s",
+			strings.Join(args, " "), got, code, out.Bytes(), problems.Bytes())
 	}
 	return out.String()
 }
@@ -63,6 +66,7 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	if e := c.runExplain(0, live[0], key); !e.Agree || len(e.Replicas) != c.n {
 		t.Errorf("with all nodes up: %+v", e)
 	}
+
 	c.run("kill", fmt.Sprint(down))
 	seen := c.doKey(200, "GET", live[0], key, "", "")
 	c.doKey(204, "PUT", live[0], key, "", "hinted", "X-Starling-Context", seen.context())
@@ -79,6 +83,7 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 		}
 		return false
 	}, waittest.Reason(func() string { return fmt.Sprintf("%+v", e) }))
+
 	hashes := map[string]bool{}
 	for _, r := range e.Replicas {
 		switch {
@@ -93,9 +98,11 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 			}
 		}
 	}
+
 	if e.Agree || len(hashes) != 1 || slices.Contains(owners, holder) {
 		t.Errorf("n%d holds the hint; %+v", holder, e)
 	}
+
 	table := c.starling(0, live[0], "explain", "b", key)
 	if !strings.Contains(table, name) || !strings.Contains(table, fmt.Sprint("n", holder)) {
 		t.Errorf("explain leaves a node out:\n%s", table)
@@ -105,9 +112,11 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 		out := c.statusMembers(holder)
 		return !out[name].Alive && out[fmt.Sprint("n", holder)].Hints > 0
 	}, waittest.Reason(func() string { return c.starling(4, holder, "status") }))
+
 	if ls := c.starling(0, holder, "hints", "ls"); !strings.Contains(ls, name) {
 		t.Errorf("hints ls at n%d does not name %s:\n%s", holder, name, ls)
 	}
+
 	c.starling(0, holder, "hints", "replay")
 	if h := c.hintsAt(holder); h.Hints == 0 {
 		t.Error("a replay to a node that is down has dropped its hints")
@@ -116,10 +125,12 @@ func TestExplainHintsAndStatusOnTheCommandLine(t *testing.T) {
 	c.run("start", fmt.Sprint(down))
 	c.starling(0, holder, "hints", "replay", "--target", name)
 	c.wantAtOwners(key, "hinted", owners...)
+
 	c.awaitNoHints()
 	if e := c.runExplain(0, live[0], key); !e.Agree {
 		t.Errorf("after the recovery: %+v", e)
 	}
+
 	waittest.Eventually(c.t, "status to report a healthy cluster", func() bool {
 		for _, m := range c.statusMembers(live[0]) {
 			if !m.Alive || m.Hints > 0 {
@@ -140,11 +151,15 @@ type statusMember struct {
 // depends on their state.
 func (c *cluster) statusMembers(node int) map[string]statusMember {
 	c.t.Helper()
-	out, err := exec.Command(filepath.Join(root, "bin", "starling"), "status", "-o", "json", "--endpoint", c.url(node, "")).Output()
+	out, err := exec.Command(
+		filepath.Join(root, "bin", "starling"), "status", "-o", "json", "--endpoint", c.url(node, ""),
+	).Output()
+
 	var doc struct{ Members []statusMember }
 	if jerr := json.Unmarshal(out, &doc); jerr != nil {
 		c.t.Fatalf("status: %v, %v in %s", err, jerr, out)
 	}
+
 	members := make(map[string]statusMember)
 	for _, m := range doc.Members {
 		members[m.Name] = m

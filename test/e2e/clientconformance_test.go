@@ -45,16 +45,19 @@ func TestClientsConform(t *testing.T) {
 	drivers := startDrivers(t)
 	c := startCluster(t, 3)
 	other := startCluster(t, 1)
+
 	// The cases mostly wait for timeouts, so more of them run at once than t.Parallel would allow.
 	slots := make(chan struct{}, 64)
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	created := map[string]bool{}
 	for _, test := range cases {
 		for _, network := range []string{"pass", "lose", "delay", "repeat"} {
 			if test.Scripted && network != "pass" {
 				continue
 			}
+
 			for language, d := range drivers {
 				bucket := language + "-" + network + "-" + test.Mode
 				if !created[bucket] {
@@ -65,11 +68,18 @@ func TestClientsConform(t *testing.T) {
 					}
 					c.do(http.StatusOK, "PUT", 1, "/v1/buckets/"+bucket, "{"+properties+"}")
 				}
+
 				slots <- struct{}{}
 				running.Go(func() {
 					defer func() { <-slots }()
 					t.Run(language+"/"+network+"/"+test.Name, func(t *testing.T) {
-						proxy := &faultProxy{t: t, cluster: c, other: other, network: network, unanswered: map[string]int{}}
+						proxy := &faultProxy{
+							t:          t,
+							cluster:    c,
+							other:      other,
+							network:    network,
+							unanswered: map[string]int{},
+						}
 						(&conformanceRun{t: t, driver: d, bucket: bucket, proxy: proxy}).run(test.Steps)
 					})
 				})
@@ -91,6 +101,7 @@ func (r *conformanceRun) run(steps []conformanceStep) {
 	server := httptest.NewServer(r.proxy)
 	defer server.Close()
 	defer server.Config.Close() // Close would wait for the feeds.
+
 	r.url = server.URL
 	for i, step := range steps {
 		r.proxy.setScript(step.Faults, func() { r.check(*step.Meanwhile) })
@@ -98,6 +109,7 @@ func (r *conformanceRun) run(steps []conformanceStep) {
 		for range max(step.Times, 1) {
 			calls.Go(func() { r.check(step) })
 		}
+
 		calls.Wait()
 		if unused := r.proxy.setScript(nil, nil); len(unused) > 0 && !strings.HasSuffix(unused[0], "...") {
 			r.t.Errorf("no request met the faults %v", unused)
@@ -116,6 +128,7 @@ func (r *conformanceRun) check(step conformanceStep) {
 	maps.Copy(want, r.substitute(step.Until))
 	ctx, cancel := context.WithTimeout(r.t.Context(), 40*time.Second)
 	defer cancel()
+
 	got := r.driver.do(ctx, call)
 	for ; !matchesResult(got, want); got = r.driver.do(ctx, call) {
 		if step.Until == nil || got["error"] != nil || step.Never != nil && matchesResult(got, step.Never) {
@@ -123,6 +136,7 @@ func (r *conformanceRun) check(step conformanceStep) {
 			return
 		}
 	}
+
 	for name, value := range got {
 		r.saved.Store("$"+step.As+"."+name, value)
 	}
@@ -132,6 +146,7 @@ func (r *conformanceRun) clientOptions(step conformanceStep) fields {
 	if step.Endpoints == nil {
 		step.Endpoints = []string{"n1", "n2", "n3"}
 	}
+
 	var endpoints []string
 	for _, name := range step.Endpoints {
 		if name == "dead" {
@@ -140,6 +155,7 @@ func (r *conformanceRun) clientOptions(step conformanceStep) fields {
 			endpoints = append(endpoints, r.url+"/"+name)
 		}
 	}
+
 	options := fields{"endpoints": endpoints, "token": step.Token, "timeout_ms": cmp.Or(step.TimeoutMS, 30_000)}
 	if r.proxy.network == "delay" {
 		options["attempt_timeout_ms"] = 1000
@@ -181,5 +197,6 @@ func matchesResult(got, want any) bool {
 			return err == nil && n > floor
 		}
 	}
+
 	return fmt.Sprint(got) == fmt.Sprint(want)
 }

@@ -59,19 +59,21 @@ func startDrivers(t *testing.T, env ...string) map[string]driver {
 	}
 }
 
-// startDriver starts a program that reads one call per line, runs the calls concurrently, and prints
-// each result with the "id" of its call.
+// startDriver starts a program that reads one call per line, runs the calls concurrently, and
+// prints each result with the "id" of its call.
 func startDriver(t *testing.T, cmd *exec.Cmd, env []string) driver {
 	var stderr bytes.Buffer
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stderr = &stderr
 	stdin, err := cmd.StdinPipe()
 	noError(t, err)
+
 	stdout, err := cmd.StdoutPipe()
 	noError(t, err)
 	noError(t, cmd.Start())
 	var waiting sync.Map
 	var lastID atomic.Int64
+
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
@@ -86,17 +88,20 @@ func startDriver(t *testing.T, cmd *exec.Cmd, env []string) driver {
 			}
 		}
 	}()
+
 	t.Cleanup(func() {
 		<-exited
 		if err := cmd.Wait(); t.Failed() && stderr.Len() > 0 {
 			t.Logf("%s: %v\n%s", cmd.Path, err, tail(stderr.Bytes(), 2000))
 		}
 	})
+
 	return func(ctx context.Context, call fields) []byte {
 		result := make(chan []byte, 1)
 		call["id"] = lastID.Add(1)
 		waiting.Store(call["id"], result)
 		_ = json.NewEncoder(stdin).Encode(call) // It fails only if the program has exited.
+
 		select {
 		case line := <-result:
 			return line
@@ -112,6 +117,7 @@ func startDriver(t *testing.T, cmd *exec.Cmd, env []string) driver {
 func (d driver) do(ctx context.Context, call fields) fields {
 	ctx, cancel := context.WithTimeout(ctx, 40*time.Second)
 	defer cancel()
+
 	convert := func(f fields, codec func(string) string) fields {
 		return mapStrings("", f, func(name, s string) any {
 			if slices.Contains([]string{"key", "keys", "prefix", "after", "value", "values", "siblings"}, name) {
@@ -120,20 +126,25 @@ func (d driver) do(ctx context.Context, call fields) fields {
 			return s
 		}).(fields)
 	}
-	decoder := json.NewDecoder(bytes.NewReader(d(ctx, convert(call, func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s)) }))))
+
+	decoder := json.NewDecoder(bytes.NewReader(d(ctx, convert(call, func(s string) string {
+		return base64.StdEncoding.EncodeToString([]byte(s))
+	}))))
+
 	decoder.UseNumber()
 	var result fields
 	if err := decoder.Decode(&result); err != nil {
 		return fields{"error": err.Error()}
 	}
+
 	return convert(result, func(s string) string {
 		b, _ := base64.StdEncoding.DecodeString(s) // A malformed value fails its comparison.
 		return string(b)
 	})
 }
 
-// mapStrings copies a tree, and replaces each string by the result of f, which also receives the name
-// of the string's field.
+// mapStrings copies a tree, and replaces each string by the result of f, which also receives the
+// name of the string's field.
 func mapStrings(name string, tree any, f func(name, s string) any) any {
 	switch tree := tree.(type) {
 	case string:
@@ -151,5 +162,6 @@ func mapStrings(name string, tree any, f func(name, s string) any) any {
 		}
 		return out
 	}
+
 	return tree
 }

@@ -60,10 +60,12 @@ func newGoDriver(t *testing.T) driver {
 		if err := json.Unmarshal(text, &k); err != nil {
 			t.Error(err)
 		}
+
 		result := fields{"error": "invalid"}
 		if c, err := d.client(&k); err == nil {
 			result = d.perform(ctx, c, &k)
 		}
+
 		text, _ = json.Marshal(result)
 		return text
 	}
@@ -71,8 +73,14 @@ func newGoDriver(t *testing.T) driver {
 
 func (d *goDriver) client(k *goCall) (*client.Client, error) {
 	open, _ := d.clients.LoadOrStore(fmt.Sprint(k.Client, k.Resolve), sync.OnceValues(func() (*client.Client, error) {
-		o := client.Options{Endpoints: k.Client.Endpoints, Token: k.Client.Token, DisableRing: !k.Client.Ring,
-			Timeout: milliseconds(k.Client.TimeoutMS), AttemptTimeout: milliseconds(k.Client.AttemptTimeoutMS)}
+		o := client.Options{
+			Endpoints:      k.Client.Endpoints,
+			Token:          k.Client.Token,
+			DisableRing:    !k.Client.Ring,
+			Timeout:        milliseconds(k.Client.TimeoutMS),
+			AttemptTimeout: milliseconds(k.Client.AttemptTimeoutMS),
+		}
+
 		if k.Client.CA != "" {
 			o.CertsDir = filepath.Dir(k.Client.CA)
 		}
@@ -81,12 +89,14 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 				return client.Sibling{Data: bytes.Join(sortedData(s), []byte("+"))}, nil
 			}
 		}
+
 		c, err := client.New(o)
 		if err == nil {
 			d.t.Cleanup(c.Close)
 		}
 		return c, err
 	}))
+
 	return open.(func() (*client.Client, error))()
 }
 
@@ -96,34 +106,52 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	key := string(k.Key)
 	ttl := milliseconds(k.TTLMS)
 	defer context.AfterFunc(limit, c.Close)()
+
 	handle, _ := d.handles.Load(k.Handle)
 	switch k.Op {
 	case "get":
 		return describeResult(c.Get(ctx, k.Bucket, key, &client.GetOptions{Context: k.Context}))
 	case "put":
-		o := &client.PutOptions{Context: k.Context, IfMatch: k.IfMatch, ContentType: k.ContentType, Meta: k.Meta, TTL: ttl}
+		o := &client.PutOptions{
+			Context:     k.Context,
+			IfMatch:     k.IfMatch,
+			ContentType: k.ContentType,
+			Meta:        k.Meta,
+			TTL:         ttl,
+		}
+
 		if k.IfAbsent {
 			o.IfNoneMatch = "*"
 		}
 		return describeResult(c.Put(ctx, k.Bucket, key, k.Value, o))
 	case "delete":
-		return describeResult(c.Delete(ctx, k.Bucket, key, &client.DeleteOptions{Context: k.Context, IfMatch: k.IfMatch}))
+		return describeResult(c.Delete(ctx, k.Bucket, key, &client.DeleteOptions{
+			Context: k.Context,
+			IfMatch: k.IfMatch,
+		}))
 	case "add":
 		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, &client.AddOptions{IdempotencyKey: k.IdempotencyKey}))
 	case "patch":
 		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), nil))
 	case "update":
-		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl}, func(old *client.Value) ([]byte, error) {
-			if old == nil {
-				return k.Value, nil
-			}
-			return slices.Concat(old.Data, k.Value), nil
-		}))
+		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl},
+			func(old *client.Value) ([]byte, error) {
+				if old == nil {
+					return k.Value, nil
+				}
+				return slices.Concat(old.Data, k.Value), nil
+			}))
 	case "batch":
 		var ops []client.Op
 		for _, op := range k.Ops {
-			ops = append(ops, client.Op{Kind: client.OpKind(op.Op), Key: string(op.Key), Data: op.body(), Delta: op.Delta})
+			ops = append(ops, client.Op{
+				Kind:  client.OpKind(op.Op),
+				Key:   string(op.Key),
+				Data:  op.body(),
+				Delta: op.Delta,
+			})
 		}
+
 		results, err := c.Batch(ctx, k.Bucket, ops, nil)
 		if results == nil {
 			return describeError(err)
@@ -132,17 +160,25 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	case "delete_prefix":
 		return describeResult(c.DeletePrefix(ctx, k.Bucket, string(k.Prefix), nil))
 	case "keys", "values":
-		return describeListing(c.Keys(ctx, k.Bucket, &client.KeysOptions{Prefix: string(k.Prefix), After: string(k.After), Values: k.Op == "values"}))
+		return describeListing(c.Keys(ctx, k.Bucket, &client.KeysOptions{
+			Prefix: string(k.Prefix),
+			After:  string(k.After),
+			Values: k.Op == "values",
+		}))
 	case "watch":
 		return nextEvent(d, k.Handle, c.Watch(ctx, k.Bucket, key, &client.WatchOptions{Wait: milliseconds(k.WaitMS)}))
 	case "changes":
-		return nextEvent(d, k.Handle, c.Changes(ctx, k.Bucket, &client.ChangesOptions{Prefix: string(k.Prefix), Since: k.Since}))
+		return nextEvent(d, k.Handle, c.Changes(ctx, k.Bucket, &client.ChangesOptions{
+			Prefix: string(k.Prefix),
+			Since:  k.Since,
+		}))
 	case "lock":
 		if k.WaitMS > 0 {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, milliseconds(k.WaitMS))
 			defer cancel()
 		}
+
 		lease, err := c.Lock(ctx, k.Bucket, key, &client.LockOptions{TTL: ttl, NoWait: k.WaitMS == 0})
 		if err == nil {
 			d.handles.Store(k.Handle, lease)
@@ -154,6 +190,7 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	case "unlock":
 		return describeResult(nil, handle.(*client.Lease).Unlock(ctx))
 	}
+
 	return fields{"error": "unknown op"}
 }
 
@@ -162,6 +199,7 @@ func (k *goCall) body() []byte {
 	if k.Edits == nil {
 		return append(k.Value, k.Merge...)
 	}
+
 	var ops []client.MapOp
 	for _, edit := range k.Edits {
 		op := client.MapOp{Op: edit[0].(string), Value: edit[len(edit)-1]}
@@ -172,11 +210,13 @@ func (k *goCall) body() []byte {
 		op.Delta = int64(delta)
 		ops = append(ops, op)
 	}
+
 	text, _ := json.Marshal(ops)
 	return text
 }
 
-// nextEvent returns the next event of the handle's stream, and opens events if there is no such stream.
+// nextEvent returns the next event of the handle's stream, and opens events if there is no such
+// stream.
 func nextEvent[T any](d *goDriver, handle string, events iter.Seq2[T, error]) fields {
 	next, ok := d.handles.Load(handle)
 	if !ok {
@@ -185,6 +225,7 @@ func nextEvent[T any](d *goDriver, handle string, events iter.Seq2[T, error]) fi
 		d.t.Cleanup(stop)
 		d.handles.Store(handle, next)
 	}
+
 	event, err, _ := next.(func() (T, error, bool))()
 	return describeResult(event, err)
 }
@@ -201,6 +242,7 @@ func describeListing(listing iter.Seq2[client.Key, error]) fields {
 		}
 		values = append(values, key.Value.Data)
 	}
+
 	return fields{"keys": keys, "values": values}
 }
 
@@ -208,6 +250,7 @@ func describeResult(result any, err error) fields {
 	if err != nil {
 		return describeError(err)
 	}
+
 	switch r := result.(type) {
 	case *client.Value:
 		if r == nil {
@@ -244,6 +287,7 @@ func describeResult(result any, err error) fields {
 		}
 		return fields{"results": results}
 	}
+
 	return fields{}
 }
 
@@ -254,10 +298,12 @@ func describeError(err error) fields {
 	if v, ok := client.Siblings(err); ok {
 		return fields{"error": "siblings", "siblings": sortedData(v.Siblings)}
 	}
+
 	kind, status := "other", 0
 	if p, ok := errors.AsType[*client.Problem](err); ok {
 		status = p.Status
 	}
+
 	switch {
 	case errors.Is(err, client.ErrInvalid):
 		kind = "invalid"
@@ -274,6 +320,7 @@ func describeError(err error) fields {
 	case status > 501, errors.Is(err, client.ErrUnreachable), errors.Is(err, context.DeadlineExceeded):
 		kind = "unavailable"
 	}
+
 	return fields{"error": kind, "status": status, "maybe_applied": client.MaybeApplied(err), "message": err.Error()}
 }
 

@@ -67,6 +67,7 @@ func (p *faultProxy) setScript(script []string, meanwhile func()) (unused []stri
 func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, meanwhile func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if len(p.script) > 0 {
 		fault, lasts := strings.CutSuffix(p.script[0], "...")
 		if !lasts {
@@ -74,12 +75,14 @@ func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, mean
 		}
 		return fault, p.meanwhile
 	}
+
 	key := r.Header.Get("Idempotency-Key")
 	isWrite := key != "" || bytes.Contains(body, []byte("idempotency_key"))
 	id := r.Method + r.URL.Path[len("/n1"):]
 	if isWrite {
 		id += key + string(body)
 	}
+
 	switch {
 	case p.network == "pass", p.network == "repeat":
 		return p.network, nil
@@ -92,10 +95,12 @@ func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, mean
 		}
 		return p.network, nil
 	}
+
 	if !isWrite {
 		p.unanswered[id]--
 		return "pass", nil
 	}
+
 	// A client cannot know the age of a key that its caller has chosen.
 	if age := r.Header.Get("Idempotency-Age"); age == "0" || (age == "") != strings.HasPrefix(key, "order-") {
 		p.t.Errorf("the retry of %s has Idempotency-Age %q", id, age)
@@ -114,6 +119,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if p.forge(w, r, fault) {
 		return
 	}
+
 	node := int(r.URL.Path[len("/n")] - '0')
 	switch fault {
 	case "pass", "lose", "delay", "gateway":
@@ -133,8 +139,10 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		p.t.Errorf("unknown fault %q", fault)
 	}
+
 	resp := p.forward(r, node, body)
 	defer resp.Body.Close()
+
 	switch isFeed := strings.Contains(resp.Header.Get("Content-Type"), "ndjson"); {
 	case fault == "gateway":
 		http.Error(w, "no healthy upstream", http.StatusServiceUnavailable)
@@ -175,6 +183,7 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	default:
 		return false
 	}
+
 	return true
 }
 
@@ -184,9 +193,12 @@ func (p *faultProxy) forward(r *http.Request, node int, body []byte) *http.Respo
 	if node == 0 {
 		c, node = p.other, 1
 	}
-	req, err := http.NewRequestWithContext(r.Context(), r.Method, c.url(node, r.URL.RequestURI()[len("/n1"):]), bytes.NewReader(body))
+
+	req, err := http.NewRequestWithContext(r.Context(), r.Method,
+		c.url(node, r.URL.RequestURI()[len("/n1"):]), bytes.NewReader(body))
 	abortOn(err)
 	req.Header = r.Header
+
 	resp, err := p.cluster.http.Transport.RoundTrip(req)
 	abortOn(err)
 	return resp
@@ -198,12 +210,14 @@ func (p *faultProxy) failFirstOperation(w http.ResponseWriter, r *http.Request, 
 	body, _ = json.Marshal(fields{"operations": doc.Operations[1:]})
 	resp := p.forward(r, node, body)
 	defer resp.Body.Close()
+
 	abortOn(json.NewDecoder(resp.Body).Decode(&doc))
 	first := fields{"status": problem["status"], "problem": problem}
 	abortOn(json.NewEncoder(w).Encode(fields{"results": append([]any{first}, doc.Results...)}))
 }
 
-// relayLines copies a response as it arrives. With cut, it ends in the middle of the first line that has a key.
+// relayLines copies a response as it arrives. With cut, it ends in the middle of the first line
+// that has a key.
 func relayLines(w http.ResponseWriter, resp *http.Response, cut bool) {
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
@@ -220,7 +234,8 @@ func relayLines(w http.ResponseWriter, resp *http.Response, cut bool) {
 	}
 }
 
-// abortOn closes the client's connection after an error, which is normal if the client has stopped waiting.
+// abortOn closes the client's connection after an error, which is normal if the client has stopped
+// waiting.
 func abortOn(err error) {
 	if err != nil {
 		panic(http.ErrAbortHandler)

@@ -27,14 +27,16 @@ func mustSucceed(t *testing.T, cmd *exec.Cmd) {
 
 // codeBlocks returns the concatenated code blocks of a page that have the given language.
 func codeBlocks(t *testing.T, page, language string) (code string) {
-	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(readPages(t, page)[page], -1) {
+	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(
+		readPages(t, page)[page], -1,
+	) {
 		code += m[1]
 	}
 	return code
 }
 
-// copyRecipes copies the recipes that have an extension to dir, as NAME.EXTENSION, and returns their
-// paths. It adds the code of a how-to page as the recipe "guide".
+// copyRecipes copies the recipes that have an extension to dir, as NAME.EXTENSION, and returns
+// their paths. It adds the code of a how-to page as the recipe "guide".
 func copyRecipes(t *testing.T, dir, extension, guide string) (files []string) {
 	recipes := readPages(t, "client/recipes/*/main"+extension)
 	recipes["guide/"] = guide
@@ -46,8 +48,8 @@ func copyRecipes(t *testing.T, dir, extension, guide string) (files []string) {
 	return files
 }
 
-// recipeBuilders check and compile the recipes of each language in an empty directory. They return the
-// command that runs a recipe, in which NAME stands for the recipe's name.
+// recipeBuilders check and compile the recipes of each language in an empty directory. They return
+// the command that runs a recipe, in which NAME stands for the recipe's name.
 var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
 	"curl": func(_ *testing.T, source, _ string) string { return "bash '" + source + "/NAME/main.sh'" },
 	"go": func(t *testing.T, source, dir string) string {
@@ -67,7 +69,8 @@ var recipeBuilders = map[string]func(t *testing.T, source, dir string) string{
 		files := copyRecipes(t, dir, ".ts", codeBlocks(t, "docs/how-to/typescript.md", "ts"))
 		noError(t, os.CopyFS(dir, os.DirFS(installed(t, "app"))))
 		tools := installed(t, "typescript/node_modules")
-		mustSucceed(t, exec.Command(tools+"/.bin/tsc", append(files, "--strict", "--module", "nodenext", "--lib", "es2022",
+		mustSucceed(t, exec.Command(tools+"/.bin/tsc", append(files, "--strict",
+			"--module", "nodenext", "--lib", "es2022",
 			"--skipDefaultLibCheck", "--typeRoots", tools+"/@types", "--types", "node")...))
 		return "node '" + dir + "/NAME.js'"
 	},
@@ -77,6 +80,7 @@ func TestClientsRunTheRecipes(t *testing.T) {
 	t.Parallel()
 	source, err := filepath.Abs(filepath.Join(root, "client", "recipes"))
 	noError(t, err)
+
 	for language, build := range recipeBuilders {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
@@ -87,6 +91,7 @@ func TestClientsRunTheRecipes(t *testing.T) {
 				s.env = append(s.env, "STARLING_ENDPOINT="+strings.TrimPrefix(c.url(1, ""), "http://"))
 				return recipeRun{s, c.url(1, ""), name, strings.Replace(command, "/NAME", "/"+name, 1)}
 			}
+
 			newRun(t, "").want(0, "bash '"+source+"/buckets.sh'")
 			programs, _ := filepath.Glob(filepath.Join(source, "*", "main.go"))
 			for _, program := range programs {
@@ -94,6 +99,7 @@ func TestClientsRunTheRecipes(t *testing.T) {
 					t.Run(name, func(t *testing.T) { newRun(t, name).check() })
 				}
 			}
+
 			if language == "python" || language == "typescript" {
 				guide := newRun(t, "guide")
 				guide.want(0, guide.program, codeBlocks(t, "docs/how-to/"+language+".md", "text"))
@@ -123,7 +129,10 @@ func (r recipeRun) check() {
 		r.want(0, `starling patch config shop '{"page_size":50}'`)
 		r.waitForOutput(output)
 	case "erase-user":
-		r.want(0, `for key in 'carts 42' 'users 42/photo' 'users 42/profile' 'users 420/photo'; do starling patch $key '{"a":1}'; done`)
+		r.want(
+			0,
+			`for key in 'carts 42' 'users 42/photo' 'users 42/profile' 'users 420/photo'; do starling patch $key '{"a":1}'; done`,
+		)
 		r.want(0, r.program, output)
 		r.want(0, "starling get users 420/photo && ! starling get users 42/photo && ! starling get carts 42")
 	case "leader-election":
@@ -143,11 +152,13 @@ func (r recipeRun) waitForOutput(want string) {
 	})
 }
 
-// checkElection verifies that the leader excludes the Go client, and campaigns again after losing its lease.
+// checkElection verifies that the leader excludes the Go client, and campaigns again after losing
+// its lease.
 func (r recipeRun) checkElection() {
 	c, err := client.New(client.Options{Endpoints: []string{r.endpoint}})
 	noError(r.t, err)
 	defer c.Close()
+
 	r.start("out", r.program)
 	for range 2 {
 		var leader *client.Holder
@@ -155,6 +166,7 @@ func (r recipeRun) checkElection() {
 			leader, err = c.Holder(r.t.Context(), "locks", "scheduler")
 			return err
 		})
+
 		r.waitForOutput(fmt.Sprintln("leading with fence", leader.Fence))
 		_, err := c.Lock(r.t.Context(), "locks", "scheduler", &client.LockOptions{NoWait: true})
 		if !errors.Is(err, client.ErrLocked) {
@@ -164,17 +176,25 @@ func (r recipeRun) checkElection() {
 	}
 }
 
-// checkMirror verifies a snapshot, a restart and an expired cursor. Only a snapshot removes the file "marker".
+// checkMirror verifies a snapshot, a restart and an expired cursor. Only a snapshot removes the
+// file "marker".
 func (r recipeRun) checkMirror() {
 	r.want(0, "starling put prices fruit/apple 3; starling put prices tea 5")
 	_, stop := r.start("out", r.program)
 	r.until("grep -x 3 mirror/fruit%2Fapple.value && grep -x 5 mirror/tea.value && cp cursor saved && test -s saved")
 	stop()
 	r.want(0, "cp saved cursor; touch mirror/marker; starling delete prices tea; starling put prices milk 2")
+
 	_, stop = r.start("out", r.program)
 	r.until("grep -x 2 mirror/milk.value && test ! -e mirror/tea.value && test -e mirror/marker")
 	stop()
-	r.want(0, "cp saved cursor; starling bucket create prices --conflicts lww --yes; starling bucket create prices --conflicts lww --changes 7d")
+
+	r.want(
+		0,
+		"cp saved cursor; starling bucket create prices --conflicts lww --yes; "+
+			"starling bucket create prices --conflicts lww --changes 7d",
+	)
+
 	r.start("out", r.program)
 	r.until("test ! -e mirror/marker && grep -x 2 mirror/milk.value")
 }

@@ -33,6 +33,7 @@ func TestClientsUseTLSAndTokens(t *testing.T) {
 	ca := filepath.Join(t.TempDir(), "ca.crt")
 	token := strings.TrimSpace(s.read("token"))
 	noError(t, os.WriteFile(ca, []byte(s.read("certs/ca.crt")), 0o600))
+
 	get := func(drivers map[string]driver, key string, options, want fields) {
 		t.Helper()
 		options["endpoints"] = []string{addr}
@@ -43,6 +44,7 @@ func TestClientsUseTLSAndTokens(t *testing.T) {
 			}
 		}
 	}
+
 	trusting := startDrivers(t, "NODE_EXTRA_CA_CERTS="+ca)
 	get(trusting, "eu-1", fields{"ca": ca, "token": token}, fields{"value": "apples"})
 	get(trusting, "us-1", fields{"ca": ca, "token": token}, fields{"error": "access", "status": 403})
@@ -56,8 +58,14 @@ func TestClientsShareACartBetweenPages(t *testing.T) {
 	mux := http.NewServeMux()
 	site := httptest.NewServer(mux)
 	t.Cleanup(site.Close)
+
 	s, addr, _, _ := secureNode(t, "STARLING_CORS_ORIGINS="+site.URL)
-	s.want(0, "starling bucket drop carts --yes; starling bucket create carts --conflicts map; starling user grant shop read,write notes")
+	s.want(
+		0,
+		"starling bucket drop carts --yes; starling bucket create carts --conflicts map; "+
+			"starling user grant shop read,write notes",
+	)
+
 	session, _ := json.Marshal(fields{"endpoints": addr, "token": strings.TrimSpace(s.read("token")), "key": "eu-ada"})
 	mux.Handle("/", http.FileServer(http.Dir(filepath.Join(root, "client", "recipes", "cart"))))
 	mux.Handle("/node_modules/", http.FileServer(http.Dir(installed(t, "app"))))
@@ -69,6 +77,7 @@ func TestClientsShareACartBetweenPages(t *testing.T) {
 		b.visit(site.URL)
 		b.waitFor("the empty cart", text("output", "empty"))
 	}
+
 	first.click("[value=milk]")
 	second.waitFor("the first page's edit", text("output", `{"milk":1}`))
 	second.click("[value=tea]")
@@ -78,6 +87,7 @@ func TestClientsShareACartBetweenPages(t *testing.T) {
 	// A browser's fetch treats status 300, streams and the headers of another origin differently
 	// from the fetch of Node.js.
 	s.want(0, "starling bucket create carts --conflicts map --changes 1h")
+
 	var got string
 	first.eval(fmt.Sprintf(`(async ({ endpoints, token }) => {
 		const db = new (await import("starling-client")).Client(endpoints, { token });
@@ -90,6 +100,7 @@ func TestClientsShareACartBetweenPages(t *testing.T) {
 			if (event.key) return [...seen, event.key].join(" ");
 		}
 	})(%s)`, session), &got)
+
 	if want := "Zoë SiblingsError AccessError TypeError eu-ada"; got != want {
 		t.Errorf("the page saw %q, want %q", got, want)
 	}
@@ -104,8 +115,8 @@ type editor struct {
 	slowest           time.Duration
 }
 
-// Four workers of each client share a cart, in which each has its own item. Each also has its own counter,
-// so that an edit that one worker lost cannot hide an edit that another applied twice.
+// Four workers of each client share a cart, in which each has its own item. Each also has its own
+// counter, so that an edit that one worker lost cannot hide an edit that another applied twice.
 func (e *editor) cart() string { return fmt.Sprint("cart-", e.number%4) }
 func (e *editor) item() string { return fmt.Sprint(e.language, "-", e.number) }
 
@@ -120,8 +131,14 @@ func (e *editor) run(t *testing.T, until context.Context, options fields) {
 		*acknowledged++
 		e.slowest = max(e.slowest, time.Since(start))
 	}
+
 	for until.Err() == nil && !t.Failed() {
-		do(&e.edits, fields{"op": "patch", "bucket": "carts", "key": e.cart(), "edits": [][]any{{"increment", []string{e.item()}, 1}}})
+		do(&e.edits, fields{
+			"op":     "patch",
+			"bucket": "carts",
+			"key":    e.cart(),
+			"edits":  [][]any{{"increment", []string{e.item()}, 1}},
+		})
 		do(&e.increments, fields{"op": "add", "bucket": "views", "key": e.item(), "delta": 1})
 	}
 }
@@ -134,8 +151,10 @@ func TestEditsCountOnceWhileNodesAreKilled(t *testing.T) {
 	options := fields{"endpoints": strings.Fields(c.run("endpoints")), "timeout_ms": 30_000, "ring": true}
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
+
 	editors := map[string][]*editor{}
 	for language, d := range startDrivers(t) {
 		for i := range 16 {
@@ -144,6 +163,7 @@ func TestEditsCountOnceWhileNodesAreKilled(t *testing.T) {
 			running.Go(func() { e.run(t, ctx, options) })
 		}
 	}
+
 	kills := 0
 	for ; sleep.For(ctx, 3*time.Second) == nil && !t.Failed(); kills++ {
 		node := fmt.Sprint(kills%c.n + 1)
@@ -151,10 +171,14 @@ func TestEditsCountOnceWhileNodesAreKilled(t *testing.T) {
 		_ = sleep.For(ctx, time.Duration(kills%3)*4*time.Second) // Some nodes return before gossip notices.
 		c.run("start", node)
 	}
+
 	running.Wait()
 	read := func(path string, into any) {
-		noError(t, json.Unmarshal(c.do(http.StatusOK, "GET", 1, "/v1/buckets/"+path+"?consistency=all&sloppy=false", "").body, into))
+		noError(t, json.Unmarshal(
+			c.do(http.StatusOK, "GET", 1, "/v1/buckets/"+path+"?consistency=all&sloppy=false", "").body, into,
+		))
 	}
+
 	for language, group := range editors {
 		var calls int64
 		var slowest time.Duration
@@ -164,11 +188,15 @@ func TestEditsCountOnceWhileNodesAreKilled(t *testing.T) {
 			read("carts/keys/"+e.cart(), &cart)
 			read("views/keys/"+e.item(), &count)
 			if cart[e.item()] != e.edits || count != e.increments {
-				t.Errorf("%s: %d edits and %d increments were acknowledged, but %d and %d count", e.item(), e.edits, e.increments, cart[e.item()], count)
+				t.Errorf("%s: %d edits and %d increments were acknowledged, but %d and %d count",
+					e.item(), e.edits, e.increments, cart[e.item()], count)
 			}
+
 			calls = calls + e.edits + e.increments
 			slowest = max(slowest, e.slowest)
 		}
-		t.Logf("%s: %d calls during %d kills; the slowest took %v", language, calls, kills, slowest.Round(time.Millisecond))
+
+		t.Logf("%s: %d calls during %d kills; the slowest took %v",
+			language, calls, kills, slowest.Round(time.Millisecond))
 	}
 }

@@ -37,11 +37,13 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "building bin/starling:", err)
 		os.Exit(1)
 	}
+
 	// Tests wait for other processes most of the time.
 	flag.Parse()
 	if p := flag.Lookup("test.parallel"); p.Value.String() == p.DefValue {
 		_ = p.Value.Set(strconv.Itoa(2 * runtime.GOMAXPROCS(0))) // Set cannot fail for a number.
 	}
+
 	code := m.Run()
 	if shared.cluster != nil {
 		if out, err := shared.script(nil, "wipe"); err != nil {
@@ -76,6 +78,7 @@ func startCluster(t *testing.T, n int, env ...string) *cluster {
 		c.http.CloseIdleConnections()
 		c.run("down")
 	})
+
 	c.run("up", fmt.Sprint(n))
 	return c
 }
@@ -83,11 +86,21 @@ func startCluster(t *testing.T, n int, env ...string) *cluster {
 // newProcessCluster reserves ports for a cluster, but does not start it.
 func newProcessCluster(t *testing.T, n int, home string, env ...string) *cluster {
 	t.Helper()
-	c := &cluster{t: t, n: n, base: freeBase(t), home: filepath.Join(home, ".starling"), http: &http.Client{
-		Timeout:   30 * time.Second,
-		Transport: &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true},
-	}}
-	c.env = slices.Concat(os.Environ(), smallClusterEnv, env, []string{"STARLING_HOME=" + home, fmt.Sprintf("STARLING_PORT_BASE=%d", c.base)})
+	c := &cluster{
+		t:    t,
+		n:    n,
+		base: freeBase(t),
+		home: filepath.Join(home, ".starling"),
+		http: &http.Client{
+			Timeout:   30 * time.Second,
+			Transport: &http.Transport{MaxIdleConnsPerHost: 64, DisableCompression: true},
+		},
+	}
+
+	c.env = slices.Concat(os.Environ(), smallClusterEnv, env, []string{
+		"STARLING_HOME=" + home, fmt.Sprintf("STARLING_PORT_BASE=%d", c.base),
+	})
+
 	return c
 }
 
@@ -107,6 +120,7 @@ func sharedCluster(t *testing.T) *cluster {
 	t.Helper()
 	shared.Lock()
 	defer shared.Unlock()
+
 	if shared.cluster == nil {
 		needsProcesses(t)
 		home, err := os.MkdirTemp("", "starling-e2e-")
@@ -116,6 +130,7 @@ func sharedCluster(t *testing.T) *cluster {
 		shared.cluster = newProcessCluster(t, 5, home)
 		shared.run("up", "5")
 	}
+
 	c := *shared.cluster
 	c.t = t
 	t.Cleanup(c.showLogs)
@@ -127,6 +142,7 @@ func (c *cluster) showLogs() {
 	if !c.t.Failed() {
 		return
 	}
+
 	logs, _ := filepath.Glob(filepath.Join(c.home, "n*", "log"))
 	for _, f := range logs {
 		text, _ := os.ReadFile(f)
@@ -158,6 +174,7 @@ func freeBase(t *testing.T) int {
 			return base
 		}
 	}
+
 	t.Fatal("no range of free ports")
 	return 0
 }
@@ -194,8 +211,10 @@ func (c *cluster) script(settings []string, args ...string) (string, error) {
 	if c.sim != nil {
 		return "", c.sim.run(settings, args[0], args[1:]...)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, filepath.Join(root, "deploy", "local", "cluster.sh"), args...)
 	cmd.Env = append(slices.Clip(c.env), settings...)
 	out, err := cmd.CombinedOutput()
@@ -241,6 +260,7 @@ func (c *cluster) try(method string, i int, path, body string, header ...string)
 	if err != nil {
 		return response{}, err
 	}
+
 	for k := 0; k < len(header); k += 2 {
 		req.Header.Set(header[k], header[k+1])
 	}
@@ -267,6 +287,7 @@ func (c *cluster) do(want int, method string, i int, path, body string, header .
 	if a.StatusCode != want {
 		c.t.Fatalf("%s %s at n%d: status %d, want %d: %s", method, path, i, a.StatusCode, want, bytes.TrimSpace(a.body))
 	}
+
 	return a
 }
 
@@ -281,6 +302,7 @@ func (c *cluster) owners(at int, bucket, key string) []int {
 	if len(r.Pending) > 0 {
 		c.t.Fatalf("%s/%s has pending replicas %v", bucket, key, r.Pending)
 	}
+
 	var nodes []int
 	for _, name := range r.Owners {
 		var i int
@@ -289,6 +311,7 @@ func (c *cluster) owners(at int, bucket, key string) []int {
 		}
 		nodes = append(nodes, i)
 	}
+
 	return nodes
 }
 

@@ -23,6 +23,7 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 			c.do(200, "GET", i, "/readyz", "")
 		}
 	}
+
 	for _, line := range []string{
 		"pause 2", "pause 2", "stop 2", "stop 2", "start 2", "start 2",
 		"pause 1", "start 1", "pause 1", "resume 1", "resume 1",
@@ -30,6 +31,7 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 	} {
 		c.run(strings.Fields(line)...)
 	}
+
 	ready(1, 2, 3)
 	// Peers discover a node shortly after it becomes ready.
 	var out string
@@ -38,15 +40,18 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 		out, err = c.script(nil, "status")
 		return err == nil
 	}, waittest.Reason(func() string { return fmt.Sprintf("%v\n%s", err, out) }))
+
 	for i := 1; i <= 3; i++ {
 		c.run("pause", fmt.Sprint(i))
 	}
+
 	c.run("up", "3")
 	ready(1, 2, 3)
 	c.run("pause", "1")
 	c.run("pause", "2")
 	c.run("down")
 	c.run("down")
+
 	for i := 1; i <= 3; i++ {
 		if a, err := c.try("GET", i, "/healthz", ""); err == nil {
 			t.Errorf("n%d still responds after down: %s", i, a.text())
@@ -55,6 +60,7 @@ func TestClusterScriptIsIdempotentAndHandlesPausedNodes(t *testing.T) {
 			t.Errorf("n%d did not stop cleanly", i)
 		}
 	}
+
 	c.run("up", "3")
 	ready(1, 2, 3)
 	c.run("wipe")
@@ -76,6 +82,7 @@ func (c *cluster) membersAt(i int) map[string]member {
 	if err := json.Unmarshal(c.do(200, "GET", i, "/v1/cluster", "").body, &doc); err != nil {
 		c.t.Fatal(err)
 	}
+
 	members := make(map[string]member)
 	for _, m := range doc.Members {
 		if m.State != "removed" || members[m.Name].Name == "" {
@@ -119,6 +126,7 @@ func (c *cluster) partitionsOf(i int, name string) (owned, pending []int) {
 	if err := json.Unmarshal(c.do(200, "GET", i, "/v1/ring", "").body, &r); err != nil {
 		c.t.Fatal(err)
 	}
+
 	named := func(m uint16) bool { return r.Members[m].Name == name }
 	for p := range r.Partitions {
 		if slices.ContainsFunc(r.Owners[p], named) {
@@ -128,6 +136,7 @@ func (c *cluster) partitionsOf(i int, name string) (owned, pending []int) {
 			pending = append(pending, p)
 		}
 	}
+
 	return owned, pending
 }
 
@@ -143,6 +152,7 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(c.home, "n1", "data")); err != nil {
 		t.Fatal(err)
 	}
+
 	c.run("start", "1")
 	c.run("start", "1")
 	c.awaitInSync(2, "n1")
@@ -150,12 +160,14 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	if len(owned) == 0 || slices.ContainsFunc(pending, func(p int) bool { return slices.Contains(owned, p) }) {
 		t.Errorf("n1 owned %v and has %v pending; want only the partitions from the join to be pending", owned, pending)
 	}
+
 	if m := c.membersAt(2); m["n1"].Alive || !m["n1-2"].Alive || len(m) != 5 {
 		t.Errorf("members: %+v", m)
 	}
 	if n := strings.Count(c.logOf(1), "joins as a new member n1-2"); n != 1 {
 		t.Errorf("the log says %d times that the store is lost", n)
 	}
+
 	c.starling(5, 2, "cluster", "replace", "n1-2", "--by", "n2", "--yes") // The member is alive.
 	c.starling(0, 2, "cluster", "replace", "n1", "--by", "n1-2", "--yes")
 	c.run("stop", "1")
@@ -164,6 +176,7 @@ func TestFirstNodeRejoinsAfterDiskLoss(t *testing.T) {
 	if m := c.membersAt(1); m["n1"].State != "active" || m["n1-2"].Name != "" {
 		t.Errorf("after the replacement: %+v", m)
 	}
+
 	for i := 1; i <= 4; i++ {
 		if a := c.do(200, "GET", i, keys+"kept?consistency=all", ""); string(a.body) != "value" {
 			t.Errorf("at n%d: %s", i, a.text())
@@ -186,16 +199,25 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 	if m := c.membersAt(1); m["n4"].State != "removed" || !strings.Contains(c.logOf(4), "left the cluster") {
 		t.Errorf("after a leave: %+v\n%s", m, c.logOf(4))
 	}
+
 	c.run("start", "4")
 	c.awaitInSync(1)
 	if m := c.membersAt(1); m["n4"].State != "active" {
 		t.Errorf("after a new start: %+v", m)
 	}
+
 	// The leave is requested through another node, so the script finds that the node has already
 	// left.
 	c.starling(0, 1, "cluster", "throttle", "hold")
 	c.starling(0, 1, "cluster", "leave", "n4", "--yes")
-	waittest.Eventually(c.t, "n4 waits, and says why", func() bool { return strings.Contains(c.logOf(4), "while transfers are paused") }, waittest.Reason(func() string { return c.logOf(4) }))
+
+	waittest.Eventually(
+		c.t,
+		"n4 waits, and says why",
+		func() bool { return strings.Contains(c.logOf(4), "while transfers are paused") },
+		waittest.Reason(func() string { return c.logOf(4) }),
+	)
+
 	c.starling(0, 1, "cluster", "throttle", "default")
 	c.starling(0, 1, "cluster", "leave", "n4", "--yes", "--wait")
 	c.run("leave", "4")
@@ -209,6 +231,7 @@ func TestLeaveWipeAndReplace(t *testing.T) {
 		t.Fatal(err)
 	}
 	waittest.Eventually(c.t, "n2 is seen down", func() bool { return !c.membersAt(1)["n2"].Alive })
+
 	c.run("replace", "2")
 	c.awaitInSync(1)
 	if m := c.membersAt(1); len(m) != 4 || m["n2"].State != "active" {

@@ -21,24 +21,33 @@ func listedKeys(n int, first string) string {
 
 // testConsoleBrowsesBuckets goes from the list of buckets to the value of a key.
 func testConsoleBrowsesBuckets(b *browser, c *cluster) {
-	keys := []string{" a", "..", "<img src=x>", "a+b &c#/../%2F", "line\nbreak\u202e", strings.Repeat("long", 60), "\xff\x00"}
+	keys := []string{
+		" a", "..", "<img src=x>", "a+b &c#/../%2F", "line\nbreak\u202e", strings.Repeat("long", 60), "\xff\x00",
+	}
+
 	for i := range 55 {
 		keys = append(keys, fmt.Sprintf("user/%02d", i))
 	}
+
 	for _, key := range keys {
-		c.do(204, "PUT", 1, "/v1/buckets/console-shop/keys/"+client.EscapeKey(key)+"?consistency=all", fmt.Sprintf("%x", key))
+		c.do(204, "PUT", 1, "/v1/buckets/console-shop/keys/"+client.EscapeKey(key)+"?consistency=all",
+			fmt.Sprintf("%x", key))
 	}
+
 	c.declare("console-sessions", `{"conflicts":"lww","ttl":"30m"}`)
 	b.click("nav [data-view=buckets]")
 	b.fill("#bucket-filter", "console-")
-	b.waitFor("an undeclared bucket with its count", text(`#buckets tr:has([href$="console-shop"]) [data-label=Keys]`, "62"))
+	b.waitFor("an undeclared bucket with its count",
+		text(`#buckets tr:has([href$="console-shop"]) [data-label=Keys]`, "62"))
 	b.waitFor("an empty declared bucket", text(`#buckets tr:has([href$="console-sessions"])`, "30m"))
 	b.inspect("buckets")
 	b.click(`#buckets [href$="console-shop"]`)
 	b.waitFor("the first page", listedKeys(50, "U+0020a"))
+
 	for _, shown := range []string{"<img src=x>", "lineU+000AbreakU+202E"} {
 		b.waitFor(shown, text("#key-page", shown))
 	}
+
 	b.inspect("bucket-keys")
 	b.click("#next-page")
 	b.waitFor("the last page", listedKeys(12, "user/44")+" && document.querySelector('#next-page').disabled")
@@ -60,13 +69,15 @@ func testConsoleBrowsesBuckets(b *browser, c *cluster) {
 	b.waitFor("no editor for the other bucket's key", `!document.querySelector('#write').checkVisibility()`)
 }
 
-// A browser would resolve the keys "." and ".." to the listing of their bucket, and to the bucket itself.
+// A browser would resolve the keys "." and ".." to the listing of their bucket, and to the bucket
+// itself.
 func testConsoleEditsDotKeys(b *browser, c *cluster) {
 	wantStored := func(path, want string) {
 		if got := c.do(200, "GET", 1, path, "").body; string(got) != want {
 			c.t.Errorf("%s holds %s, want %s", path, got, want)
 		}
 	}
+
 	b.eval(`location.hash = '#/buckets/console-shop'`, nil)
 	b.click(`#key-page a[title=".."]`)
 	b.waitFor("the value of ..", `document.querySelector('#value').value === '2e2e'`)
@@ -74,6 +85,7 @@ func testConsoleEditsDotKeys(b *browser, c *cluster) {
 	b.click("#write")
 	b.waitFor("the write", text("#result", "Written"))
 	wantStored("/v1/buckets/console-shop/keys/%2E%2E", "edited")
+
 	b.click("#delete")
 	b.click("#delete")
 	b.waitFor("the delete", text("#found", "The key has no value"))
@@ -117,7 +129,11 @@ func testConsoleOpensRunbooks(b *browser) {
 	b.waitFor("the runbook's steps", text("#docs ol", "safe-to-stop"))
 	b.inspect("runbook")
 	b.click(`#docs [href$="#replacing-a-dead-node"]`)
-	b.waitFor("the linked section at the top", `(y => y > 0 && y < 200)(document.querySelector('[data-anchor=replacing-a-dead-node]')?.getBoundingClientRect().y)`)
+	b.waitFor(
+		"the linked section at the top",
+		`(y => y > 0 && y < 200)(document.querySelector('[data-anchor=replacing-a-dead-node]')?.getBoundingClientRect().y)`,
+	)
+
 	b.inspect("how-to")
 	b.eval(`location.hash = '#/docs/../../v1/buckets/b/keys/k.md'`, nil)
 	b.waitFor("that only documentation is shown", text("#docs", "no such page"))
@@ -150,6 +166,7 @@ func testConsoleRendersMarkdown(b *browser) {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		var leftover string
 		b.eval(fmt.Sprintf(`(async () => {
 			const root = document.createElement('div');
@@ -161,6 +178,7 @@ func testConsoleRendersMarkdown(b *browser) {
 			const at = root.textContent.search(markup);
 			return at < 0 ? '' : root.textContent.slice(Math.max(at - 40, 0), at + 40);
 		})()`, page), &leftover)
+
 		if leftover != "" {
 			b.t.Errorf("the console does not render this part of %s: %s", page, leftover)
 		}
@@ -198,6 +216,7 @@ func testPageOfAnotherOrigin(b *browser, origin, addr, token string) {
 			await send('/keys/eu-1', {credentials: 'include'}),
 		].join(' ');
 	})()`, addr, token)
+
 	for page, want := range map[string]string{
 		origin:            "204 page 403 checkpoint 401 blocked",
 		newBlankOrigin(b): "blocked blocked blocked blocked blocked blocked",
@@ -210,6 +229,7 @@ func testPageOfAnotherOrigin(b *browser, origin, addr, token string) {
 			b.t.Errorf("a page at %s got %q, want %q", page, got, want)
 		}
 	}
+
 	b.visit("about:blank")
 	b.wantNoConsoleErrors("401", "403", "CORS", "ERR_FAILED", "certificate")
 }

@@ -34,19 +34,53 @@ func fakeAgo(d time.Duration) client.Time { return client.Time{Time: fakeNow.Add
 // newUnhealthyNode returns a node of a large cluster that has findings of every severity, and names
 // that look like markup.
 func newUnhealthyNode() *fakeNode {
-	f := &fakeNode{members: 12, partitions: 4096, names: []string{"<img src=x onerror=alert(1)>", "a-node-with-a-name-that-is-far-too-long-", "n"}}
+	f := &fakeNode{
+		members:    12,
+		partitions: 4096,
+		names:      []string{"<img src=x onerror=alert(1)>", "a-node-with-a-name-that-is-far-too-long-", "n"},
+	}
+
 	f.down = []string{"n2"}
 	f.findings = []client.Finding{
-		{Name: "RequestErrors", Severity: client.Critical, Since: fakeAgo(5 * time.Minute), Summary: "4 % of all requests are failing.", Impact: "Clients of " + f.name(0) + " get errors."},
-		{Name: "NodeDown", Severity: client.Warning, Subject: "n2", Since: fakeAgo(30 * time.Minute), Summary: "n2 is down.", Runbook: "docs/runbooks/NodeDown.md", Steps: []client.Step{
-			{Text: "Watch it:", Command: "starling status --watch"},
-			{Text: "Replace it:", Command: "starling serve --replace n2 --join " + f.name(1) + ".example.internal:4701"},
-		}},
-		{Name: "PeerUnreachable", Severity: client.Warning, Subject: "n5,n8", Since: fakeAgo(2 * time.Hour), Summary: "n5 does not reach n8."},
+		{
+			Name:     "RequestErrors",
+			Severity: client.Critical,
+			Since:    fakeAgo(5 * time.Minute),
+			Summary:  "4 % of all requests are failing.",
+			Impact:   "Clients of " + f.name(0) + " get errors.",
+		},
+		{
+			Name:     "NodeDown",
+			Severity: client.Warning,
+			Subject:  "n2",
+			Since:    fakeAgo(30 * time.Minute),
+			Summary:  "n2 is down.",
+			Runbook:  "docs/runbooks/NodeDown.md",
+			Steps: []client.Step{
+				{Text: "Watch it:", Command: "starling status --watch"},
+				{
+					Text:    "Replace it:",
+					Command: "starling serve --replace n2 --join " + f.name(1) + ".example.internal:4701",
+				},
+			},
+		},
+		{
+			Name:     "PeerUnreachable",
+			Severity: client.Warning,
+			Subject:  "n5,n8",
+			Since:    fakeAgo(2 * time.Hour),
+			Summary:  "n5 does not reach n8.",
+		},
 		{Name: "DataMoving", Severity: client.Planned, Since: fakeAgo(time.Minute), Summary: "n11 is joining."},
-		{Name: "Insecure", Severity: client.Note, Since: fakeAgo(time.Minute), Summary: "Insecure: n2 requires neither TLS nor credentials."},
+		{
+			Name:     "Insecure",
+			Severity: client.Note,
+			Since:    fakeAgo(time.Minute),
+			Summary:  "Insecure: n2 requires neither TLS nor credentials.",
+		},
 		{Name: "VersionsDiffer", Severity: client.Note, Since: fakeAgo(time.Minute), Summary: "Versions differ."},
 	}
+
 	return f
 }
 
@@ -59,6 +93,7 @@ func (f *fakeNode) open(b *browser, view string) string {
 		s.CloseClientConnections()
 		s.Close()
 	})
+
 	b.visit(s.URL + "/#/" + view)
 	return s.Listener.Addr().String()
 }
@@ -67,10 +102,12 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if console.Serve(w, r) {
 		return
 	}
+
 	respond := func(doc any) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(doc)
 	}
+
 	if release := f.blocked[r.URL.Path]; release != nil {
 		select {
 		case <-release:
@@ -78,6 +115,7 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	switch r.URL.Path {
 	case "/v1/health":
 		if f.fails.Load() {
@@ -86,7 +124,12 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		respond(f.health())
 	case "/v1/history":
-		respond(client.History{Start: fakeAgo(time.Hour), StepSeconds: 10, Cluster: fakeTraffic(12_000), Nodes: map[string]client.Traffic{"n5": fakeTraffic(700)}})
+		respond(client.History{
+			Start:       fakeAgo(time.Hour),
+			StepSeconds: 10,
+			Cluster:     fakeTraffic(12_000),
+			Nodes:       map[string]client.Traffic{"n5": fakeTraffic(700)},
+		})
 	case "/v1/session":
 		respond(client.Session{Security: "off", Grants: []client.Grant{{Right: client.RightAdmin}}})
 	case "/v1/events":
@@ -103,7 +146,15 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/v1/convergence":
 		respond(f.convergence(r.URL.Query().Get("pairs") == "true"))
 	case "/v1/hints":
-		respond(jsonObject{"targets": []jsonObject{{"target": "<i>", "hints": 1204, "bytes": 99999, "state": "waiting", "last_error": "<i>"}}})
+		respond(jsonObject{
+			"targets": []jsonObject{{
+				"target":     "<i>",
+				"hints":      1204,
+				"bytes":      99999,
+				"state":      "waiting",
+				"last_error": "<i>",
+			}},
+		})
 	case "/v1/buckets":
 		if r.URL.Query().Has("count") {
 			http.Error(w, "too few owners", http.StatusServiceUnavailable)
@@ -130,16 +181,34 @@ func (f *fakeNode) owners(p int) []int {
 type jsonObject = map[string]any
 
 func (f *fakeNode) health() client.Health {
-	doc := client.Health{Node: f.name(0), At: fakeAgo(0), Findings: f.findings, Healthy: f.findings[0].Severity == client.Note}
+	doc := client.Health{
+		Node:     f.name(0),
+		At:       fakeAgo(0),
+		Findings: f.findings,
+		Healthy:  f.findings[0].Severity == client.Note,
+	}
+
 	doc.Links = f.links
 	for i := range f.members {
-		n := client.NodeHealth{Name: f.name(i), HTTP: fmt.Sprintf("10.0.0.%d:4700", i+1), Up: !slices.Contains(f.down, f.name(i))}
+		n := client.NodeHealth{
+			Name: f.name(i),
+			HTTP: fmt.Sprintf("10.0.0.%d:4700", i+1),
+			Up:   !slices.Contains(f.down, f.name(i)),
+		}
 		if n.Up {
-			n.Vitals = &client.Vitals{Version: "v1.2.3", UptimeSeconds: 7200, ClockOffsetSeconds: -300,
-				DiskUsedBytes: 20 << 30, DiskFreeBytes: 60 << 30, DiskTotalBytes: 100 << 30, DiskFloorBytes: 1 << 30}
+			n.Vitals = &client.Vitals{
+				Version:            "v1.2.3",
+				UptimeSeconds:      7200,
+				ClockOffsetSeconds: -300,
+				DiskUsedBytes:      20 << 30,
+				DiskFreeBytes:      60 << 30,
+				DiskTotalBytes:     100 << 30,
+				DiskFloorBytes:     1 << 30,
+			}
 		}
 		doc.Nodes = append(doc.Nodes, n)
 	}
+
 	return doc
 }
 
@@ -154,26 +223,50 @@ func fakeTraffic(reads float64) client.Traffic {
 		}
 		return values
 	}
-	return client.Traffic{Reads: wave(reads), Writes: wave(reads / 3), Errors: wave(reads / 20), P50MS: wave(1.5), P99MS: wave(12)}
+
+	return client.Traffic{
+		Reads:  wave(reads),
+		Writes: wave(reads / 3),
+		Errors: wave(reads / 20),
+		P50MS:  wave(1.5),
+		P99MS:  wave(12),
+	}
 }
 
 // cluster returns member states that contradict the health response. The page must ignore them.
 func (f *fakeNode) cluster() jsonObject {
 	members := []jsonObject{}
 	for i := range f.members {
-		members = append(members, jsonObject{"name": f.name(i), "id": fmt.Sprint(i), "state": "active", "alive": slices.Contains(f.down, f.name(i)),
-			"settled": 3 * f.partitions / f.members, "answered": true, "hints": 1204})
+		members = append(members, jsonObject{
+			"name":     f.name(i),
+			"id":       fmt.Sprint(i),
+			"state":    "active",
+			"alive":    slices.Contains(f.down, f.name(i)),
+			"settled":  3 * f.partitions / f.members,
+			"answered": true,
+			"hints":    1204,
+		})
 	}
-	return jsonObject{"cluster_id": "c1", "map_hash": "m1", "partitions": f.partitions, "replicas": 3, "node": f.name(0), "members": members}
+
+	return jsonObject{
+		"cluster_id": "c1",
+		"map_hash":   "m1",
+		"partitions": f.partitions,
+		"replicas":   3,
+		"node":       f.name(0),
+		"members":    members,
+	}
 }
 
 func (f *fakeNode) ring() jsonObject {
 	members := []jsonObject{}
 	owners := [][]int{}
 	pending := [][]int{}
+
 	for i := range f.members {
 		members = append(members, jsonObject{"id": fmt.Sprint(i)})
 	}
+
 	for p := range f.partitions {
 		owners = append(owners, f.owners(p))
 		pending = append(pending, []int{})
@@ -182,22 +275,39 @@ func (f *fakeNode) ring() jsonObject {
 }
 
 func (f *fakeNode) convergence(listed bool) jsonObject {
-	doc := jsonObject{"converged": false, "pairs_total": 3 * f.partitions, "stale": 7, "unproven": 3, "oldest_proof_seconds": nil, "tombstones": 12,
-		"purge_blockers": []jsonObject{{"node": f.name(1), "reason": "<b>it is down</b>"}}}
+	doc := jsonObject{
+		"converged":            false,
+		"pairs_total":          3 * f.partitions,
+		"stale":                7,
+		"unproven":             3,
+		"oldest_proof_seconds": nil,
+		"tombstones":           12,
+		"purge_blockers":       []jsonObject{{"node": f.name(1), "reason": "<b>it is down</b>"}},
+	}
+
 	if !listed {
 		return doc
 	}
+
 	pairs := []jsonObject{}
 	for p := range f.partitions {
 		o := f.owners(p)
 		for k, pair := range [][2]int{{o[0], o[1]}, {o[0], o[2]}, {o[1], o[2]}} {
-			d := jsonObject{"partition": p, "a": f.name(pair[0]), "b": f.name(pair[1]), "holds": p > 6, "proven_seconds_ago": float64((p*13 + k*700) % 3600)}
+			d := jsonObject{
+				"partition":          p,
+				"a":                  f.name(pair[0]),
+				"b":                  f.name(pair[1]),
+				"holds":              p > 6,
+				"proven_seconds_ago": float64((p*13 + k*700) % 3600),
+			}
+
 			if p < 3 {
 				d["proven_seconds_ago"] = nil
 			}
 			pairs = append(pairs, d)
 		}
 	}
+
 	doc["pairs"] = pairs
 	return doc
 }
@@ -212,20 +322,31 @@ func testConsoleLayoutIsStable(b *browser) {
 		{"/v1/events", text(".event-list", "is slow")},
 		{"/v1/convergence", text(".figures", "to compare")},
 	}
+
 	for _, s := range []screen{desktop, phone} {
 		// Only shifts on the screen count, so the findings must leave room on it.
-		f := &fakeNode{members: 3, partitions: 16, names: []string{"n"}, findings: newUnhealthyNode().findings[:1], blocked: map[string]chan struct{}{}}
+		f := &fakeNode{
+			members:    3,
+			partitions: 16,
+			names:      []string{"n"},
+			findings:   newUnhealthyNode().findings[:1],
+			blocked:    map[string]chan struct{}{},
+		}
+
 		for _, a := range arrivals {
 			f.blocked[a.path] = make(chan struct{})
 		}
+
 		b.emulate(s, "light")
 		f.open(b, "")
 		b.waitFor("the waiting message", text("#live", "loading"))
+
 		for _, a := range arrivals {
 			b.eval("painted()", nil)
 			close(f.blocked[a.path])
 			b.waitFor(a.path, a.shown)
 		}
+
 		var shifts []string
 		b.eval("painted().then(() => shifts)", &shifts)
 		if len(shifts) > 0 {
@@ -242,40 +363,56 @@ func testConsoleShowsFindings(b *browser) {
 	b.waitFor("the worst finding", text(".bad #headline", f.findings[0].Summary))
 	b.waitFor("the finding's explanation", text(".finding", f.findings[0].Impact))
 	b.waitFor("its age by the node's clock", text(".finding", "for 5 min"))
-	b.waitFor("the rest, without the note", `[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`)
+	b.waitFor(
+		"the rest, without the note",
+		`[...document.querySelectorAll('#findings .tag')].map(e => e.innerText).join() === 'critical,warning,warning,planned'`,
+	)
+
 	b.waitFor("the insecure warning", `document.querySelector("#insecure").checkVisibility()`)
 	b.waitFor("a runbook", text("#findings", "Open the NodeDown runbook"))
-	b.waitFor("an endpoint for clients only", fmt.Sprintf(`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
+	b.waitFor("an endpoint for clients only", fmt.Sprintf(
+		`[...document.querySelectorAll('.command code')].map(e => e.innerText).join() === %q`,
 		"starling status --watch --endpoint "+address+","+f.findings[1].Steps[1].Command))
+
 	b.waitFor("the live members", text(".ring .heart", "11 of 12"))
 	b.waitFor("the down members", text("[data-name=n2] .tag", "down")+` && document.querySelector('.piece.down')`)
 	b.waitFor("the far end of a link", text("[data-name=n8] .tag", "peer unreachable"))
 	b.waitFor("hints with separators", text(".figures", "14,448"))
-	b.waitFor("the onsets of the last hour", `document.querySelector('.plot[aria-label*="n2 down since"]:not([aria-label*=unreachable])')`)
+	b.waitFor("the onsets of the last hour",
+		`document.querySelector('.plot[aria-label*="n2 down since"]:not([aria-label*=unreachable])')`)
 	b.waitFor("events", `document.querySelectorAll('.event-list li').length === 4`)
 	b.waitFor("no markup", `document.querySelectorAll('main img').length === 0`)
 	b.waitFor("all nodes", `document.querySelectorAll('.node-list li').length === 12`)
 	b.inspect("bounds")
-	b.eval(`Object.assign(document.querySelector('.command code').style, {whiteSpace: 'nowrap', color: '#444'}), null`, nil)
+	b.eval(
+		`Object.assign(document.querySelector('.command code').style, {whiteSpace: 'nowrap', color: '#444'}), null`,
+		nil,
+	)
+
 	b.waitFor("the layout check to detect flaws", `/cut off.*contrast/.test(flaws(360))`)
 	b.pick("#traffic-scope", "n5")
 	b.waitFor("the reads of one node", text(".chart", "700"))
 	b.pick("#event-kind", "fault")
 	b.waitFor("only the faults", `document.querySelectorAll('.event-list li').length === 1`)
 	b.click(".switch [data-order=hash]")
-	b.waitFor("the reversed order", `document.querySelector('.switch [data-order=hash]').getAttribute('aria-pressed') === 'true'`)
+	b.waitFor("the reversed order",
+		`document.querySelector('.switch [data-order=hash]').getAttribute('aria-pressed') === 'true'`)
 	b.click(".node-list li:nth-child(3) button")
-	b.waitFor("one node's segments to be highlighted", `document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
+	b.waitFor("one node's segments to be highlighted",
+		`document.querySelectorAll('.ring.chosen .piece.out').length > 0`)
 	b.click("nav [data-view=nodes]")
 	b.waitFor("the notice that there are more entries", text("#more", "and 3 more findings"))
+
 	for _, vital := range []string{"60 GiB of 100 GiB free", "5 min behind", "2 h", "v1.2.3"} {
 		b.waitFor(vital, text("#nodes tbody tr", vital))
 	}
+
 	b.waitFor("a link to another console", `document.querySelector('#nodes a[href="http://10.0.0.6:4700/"]')`)
 	b.waitFor("the targets of the hints", text("#kept tbody th", "<i>"))
 	b.inspect("bounds-nodes")
 	b.click("nav [data-view=convergence]")
-	b.waitFor("the unhealthy pairs to come first", `/not verified/.test(document.querySelector('.pair .pair-note')?.innerText)`)
+	b.waitFor("the unhealthy pairs to come first",
+		`/not verified/.test(document.querySelector('.pair .pair-note')?.innerText)`)
 	b.waitFor("the purge blocker as plain text", text("#convergence", "<b>it is down</b>"))
 	b.inspect("bounds-convergence")
 	b.click("nav [data-view=keys]")
@@ -290,9 +427,19 @@ func testConsoleShowsFindings(b *browser) {
 // data, while requests hang or fail.
 func testConsoleWithoutResponses(b *browser) {
 	never := make(chan struct{})
-	f := &fakeNode{members: 1, partitions: 16, names: []string{"n"},
-		findings: []client.Finding{{Name: "FewCopies", Severity: client.Note, Since: fakeAgo(time.Hour), Summary: "There is one copy."}},
-		blocked:  map[string]chan struct{}{"/v1/convergence": never, "/v1/history": never}}
+	f := &fakeNode{
+		members:    1,
+		partitions: 16,
+		names:      []string{"n"},
+		findings: []client.Finding{{
+			Name:     "FewCopies",
+			Severity: client.Note,
+			Since:    fakeAgo(time.Hour),
+			Summary:  "There is one copy.",
+		}},
+		blocked: map[string]chan struct{}{"/v1/convergence": never, "/v1/history": never},
+	}
+
 	f.open(b, "convergence")
 	b.waitFor("the waiting message", text("#convergence", "Querying all members"))
 	b.click("nav [data-view=overview]")
@@ -314,12 +461,28 @@ func testConsoleWithoutResponses(b *browser) {
 func testConsoleShowsLinks(b *browser) {
 	f := newUnhealthyNode()
 	f.links = []client.Link{
-		{ID: "6c1f0e5b9a27d3e4", Bucket: "carts", State: client.LinkFollowing, LagSeconds: 12, LagKeys: 3400, PeerCluster: "101112131415"},
-		{ID: "7d2a1f6c0b38e4f5", Bucket: "tags", State: client.LinkDisconnected, LagSeconds: 300, Error: "no response from <i>"},
+		{
+			ID:          "6c1f0e5b9a27d3e4",
+			Bucket:      "carts",
+			State:       client.LinkFollowing,
+			LagSeconds:  12,
+			LagKeys:     3400,
+			PeerCluster: "101112131415",
+		},
+		{
+			ID:         "7d2a1f6c0b38e4f5",
+			Bucket:     "tags",
+			State:      client.LinkDisconnected,
+			LagSeconds: 300,
+			Error:      "no response from <i>",
+		},
 		{ID: "8e3b2a7d1c49f5a6", State: client.LinkCopying, ComparedKeys: 250, TotalKeys: 1000},
 	}
+
 	f.open(b, "convergence")
-	for _, want := range []string{"following", "12 s", "3,400", "disconnected", "tags: no response from <i>", "copying, 250 of about 1,000 keys"} {
+	for _, want := range []string{
+		"following", "12 s", "3,400", "disconnected", "tags: no response from <i>", "copying, 250 of about 1,000 keys",
+	} {
 		b.waitFor(want, text(".links", want))
 	}
 	b.inspect("links")

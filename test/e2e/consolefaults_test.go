@@ -32,7 +32,8 @@ func openConsoleUnderLoad(t *testing.T) (*browser, *cluster) {
 // waitForSteps waits until the history has n steps.
 func (b *browser) waitForSteps(n int) {
 	b.t.Helper()
-	b.waitFor(fmt.Sprint(n, " steps of history"), fmt.Sprintf(`(await (await fetch('v1/history')).json()).cluster.reads.filter(v => v !== null).length >= %d`, n))
+	b.waitFor(fmt.Sprint(n, " steps of history"),
+		fmt.Sprintf(`(await (await fetch('v1/history')).json()).cluster.reads.filter(v => v !== null).length >= %d`, n))
 }
 
 // wantFinding checks that the commands and the alerts report a finding about a node.
@@ -43,6 +44,7 @@ func (c *cluster) wantFinding(p *prometheus, finding string, node int) {
 			c.t.Errorf("%s does not name %s:\n%s", command, finding, out)
 		}
 	}
+
 	waittest.Eventually(c.t, "one alert "+finding, func() bool {
 		n, _ := p.sum(fmt.Sprintf(`ALERTS{alertstate="firing",alertname=%q,subject=~"n%d.*"}`, finding, node))
 		return n == 1
@@ -57,11 +59,13 @@ func TestConsoleFaults(t *testing.T) {
 		cases = append(cases, string(f.Kind))
 		faults[string(f.Kind)] = f
 	}
+
 	for _, name := range cases {
 		t.Run(name, func(t *testing.T) {
 			b, c := openConsoleUnderLoad(t)
 			p := c.watch(monitoring.Timing{Scrape: time.Second, Evaluate: time.Second, For: time.Second}, 2)
 			b.waitForSteps(1)
+
 			var shown []string
 			for i, fault := range strings.Split(name, "-") {
 				node := 3 + i
@@ -69,17 +73,22 @@ func TestConsoleFaults(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				defer func() {
 					if err := repair(t.Context()); err != nil {
 						t.Error(err)
 					}
 				}()
-				shown = append(shown, text(fmt.Sprintf("#findings [data-key^='%s n%d']", faults[fault].Finding, node), "What to do"))
+
+				shown = append(shown,
+					text(fmt.Sprintf("#findings [data-key^='%s n%d']", faults[fault].Finding, node), "What to do"))
 			}
+
 			b.waitFor("a finding for each fault", strings.Join(shown, " && "))
 			for i, fault := range strings.Split(name, "-") {
 				c.wantFinding(p, faults[fault].Finding, 3+i)
 			}
+
 			b.inspect(name)
 			b.click("nav [data-view=nodes]")
 			b.waitFor("n3 to be marked", `document.querySelector('#nodes tbody tr:nth-child(3) .tag:not(.ok)')`)
@@ -87,6 +96,7 @@ func TestConsoleFaults(t *testing.T) {
 			b.wantNoConsoleErrors()
 		})
 	}
+
 	t.Run("return-join", func(t *testing.T) {
 		b, c := openConsoleUnderLoad(t)
 		testConsoleShowsLoss(b, c, 3)
@@ -111,19 +121,24 @@ func testConsoleShowsLoss(b *browser, c *cluster, i int) {
 	b.click("nav [data-view=overview]")
 	c.run("kill", fmt.Sprint(i))
 	b.waitFor("the node to be shown as down", text("#headline", name+" is down"))
+
 	for k := range 60 {
 		c.do(204, "PUT", 1, fmt.Sprint(keys, "while-down-", k), strings.Repeat("x", 100))
 	}
+
 	b.waitFor("hints", text("#findings", "as hints"))
 	b.waitFor("the suggested action", text("#findings", "starling status --watch"))
 	b.waitFor("its pieces", `document.querySelectorAll('.ring .piece.down').length > 0`)
 	b.waitFor("its state", text(fmt.Sprintf(".node-list [data-name=%s] .tag", name), "down"))
 	b.click("nav [data-view=nodes]")
-	b.waitFor("the hints that n1 keeps for it", fmt.Sprintf(`[...document.querySelectorAll('#kept tbody th')].some(e => e.innerText === %q)`, name))
+	b.waitFor("the hints that n1 keeps for it",
+		fmt.Sprintf(`[...document.querySelectorAll('#kept tbody th')].some(e => e.innerText === %q)`, name))
+
 	k := 0
 	for !slices.Contains(c.owners(1, "b", fmt.Sprint("while-down-", k)), i) {
 		k++
 	}
+
 	b.eval(fmt.Sprintf("location.hash = '#/keys/b/while-down-%d'", k), nil)
 	b.waitFor("an owner to be shown as unresponsive", text("#explanation .lead", name+" did not respond"))
 	b.waitFor("the unresponsive owner not to count as a difference", text("#explanation .tag", "not all responded"))
@@ -141,11 +156,13 @@ func testConsoleShowsJoin(b *browser, c *cluster) {
 	for k := range 60 {
 		c.do(204, "PUT", k%5+1, fmt.Sprint(keys, "big-", k), value)
 	}
+
 	added := make(chan error, 1)
 	go func() {
 		_, err := c.script([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=384KiB"}, "add")
 		added <- err
 	}()
+
 	b.waitFor("the joining node", text("#headline", "n6 is joining"))
 	b.waitFor("the join's progress", text("#headline", "still to be copied to n6"))
 	b.waitFor("the pending partitions in the ring", `document.querySelector('.ring .piece.settling')`)
@@ -154,6 +171,7 @@ func testConsoleShowsJoin(b *browser, c *cluster) {
 	if err := <-added; err != nil {
 		b.t.Fatal(err)
 	}
+
 	b.waitFor("a ring of six nodes", text(".ring .heart", "6 of 6"))
 	b.waitFor("a healthy status", text("#headline", "All is well."))
 }

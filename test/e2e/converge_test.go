@@ -62,6 +62,7 @@ func (c *cluster) awaitConvergence(i int, condition func(convergence) bool) conv
 		v.Pairs = v.Pairs[:min(len(v.Pairs), 5)]
 		return fmt.Sprintf("%+v, %v", v, err)
 	}))
+
 	return v
 }
 
@@ -83,11 +84,13 @@ func (c *cluster) mustBatch(want float64, node int, query string, ops []map[stri
 	for some := range slices.Chunk(ops, 1000) {
 		for k, r := range c.batch(node, query, some...) {
 			if r["status"] != want {
-				c.t.Fatalf("%v at n%d: %v, want %v\n%s", some[k], node, r, want, c.explain("b", fmt.Sprint(some[k]["key"])))
+				c.t.Fatalf("%v at n%d: %v, want %v\n%s",
+					some[k], node, r, want, c.explain("b", fmt.Sprint(some[k]["key"])))
 			}
 			results = append(results, r)
 		}
 	}
+
 	return results
 }
 
@@ -98,6 +101,7 @@ func (c *cluster) wantValues(names []string, query string, value func(key string
 	for _, key := range names {
 		gets = append(gets, map[string]any{"op": "get", "key": key})
 	}
+
 	for _, i := range nodes {
 		for k, r := range c.mustBatch(200, i, query, gets) {
 			if r["value"] != value(names[k]) {
@@ -112,7 +116,8 @@ func (c *cluster) metric(i int, name string, parts ...string) (sum float64) {
 	c.t.Helper()
 	a := c.do(200, "GET", i, "/metrics", "")
 	for line := range strings.Lines(string(a.body)) {
-		if !strings.HasPrefix(line, name) || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(line, p) }) {
+		if !strings.HasPrefix(line, name) ||
+			slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(line, p) }) {
 			continue
 		}
 		var v float64
@@ -121,6 +126,7 @@ func (c *cluster) metric(i int, name string, parts ...string) (sum float64) {
 		}
 		sum += v
 	}
+
 	return sum
 }
 
@@ -133,6 +139,7 @@ func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 		for k := range 1000 {
 			all = append(all, fmt.Sprint("key-", k))
 		}
+
 		c.fill(c.others(nil), all, func(string) string { return "old" })
 		c.awaitConvergence(1, nil)
 		var missed []string
@@ -141,20 +148,28 @@ func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 				missed = append(missed, key)
 			}
 		}
+
 		c.run("kill", fmt.Sprint(down))
 		for _, key := range missed {
 			at := c.others([]int{down})[len(key)%4]
 			seen := c.doKey(200, "GET", at, key, "", "")
 			c.doKey(204, "PUT", at, key, "", "new", "X-Starling-Context", seen.context())
 		}
+
 		waittest.Eventually(c.t, "status to name the node that is down", func() bool {
 			v, err := c.convergence(1)
 			return err == nil && !v.Converged && slices.Contains(v.Unreachable, fmt.Sprint("n", down))
-		}, waittest.Reason(func() string { v, err := c.convergence(1); return fmt.Sprintf("%+v %v", v.Unreachable, err) }))
+		},
+			waittest.Reason(func() string {
+				v, err := c.convergence(1)
+				return fmt.Sprintf("%+v %v", v.Unreachable, err)
+			}))
+
 		var before float64
 		for _, i := range c.others([]int{down}) {
 			before += c.metric(i, "starling_antientropy_shipped_keys_total")
 		}
+
 		c.run("start", fmt.Sprint(down))
 		c.awaitConvergence(down, nil)
 		for _, key := range missed {
@@ -162,16 +177,19 @@ func TestAntiEntropySendsOnlyMissingKeys(t *testing.T) {
 				t.Errorf("%s at n%d: %s", key, down, a.text())
 			}
 		}
+
 		got := c.countRepairedKeys() - before
 		// Each transfer is counted by the node that started it.
 		if got != changed {
 			t.Errorf("%v objects were shipped, want %d", got, changed)
 		}
+
 		previous := c.countRepairedKeys()
 		since := time.Now()
 		c.awaitConvergence(1, func(v convergence) bool { // Wait for another full comparison.
 			return v.Oldest != nil && *v.Oldest < time.Since(since).Seconds()
 		})
+
 		if now := c.countRepairedKeys(); now != previous {
 			t.Errorf("%v objects were sent between equal replicas", now-previous)
 		}
@@ -184,42 +202,51 @@ func TestDeletesStayDeleted(t *testing.T) {
 	t.Parallel()
 	for name, hints := range map[string]string{"with hints": "true", "by exchange": "false"} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, 5, append(slices.Clone(exchangeOnly), "STARLING_HINTS_ENABLED="+hints), func(t *testing.T, c *cluster) {
-				some, owners := c.keysWithSameOwners(20)
-				down := owners[1]
-				live := c.others([]int{down})
-				c.fill(c.others(nil), some, func(string) string { return "doomed" })
-				c.awaitConvergence(live[0], nil)
-				c.run("kill", fmt.Sprint(down))
-				for n, key := range some {
-					at := live[n%len(live)]
-					seen := c.doKey(200, "GET", at, key, "", "")
-					c.doKey(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
-				}
-				var v convergence
-				var err error
-				waittest.Eventually(c.t, "the purge's blocker to be reported", func() bool {
-					v, err = c.convergence(live[0])
-					return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool {
-						return b.Node == fmt.Sprint("n", down) && b.Reason != ""
-					})
-				}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
-				c.run("start", fmt.Sprint(down))
-				c.awaitConvergence(live[0], func(v convergence) bool { return v.Tombstones == 0 })
-				for n, key := range some {
-					a := c.doKey(404, "GET", 1+n%c.n, key, "?consistency=all", "")
-					e := c.explain("b", key)
-					if strings.Contains(e, `"deleted": true`) || strings.Contains(e, "doomed") {
-						t.Errorf("%s left a trace: %s\n%s", key, a.text(), e)
+			simulate(t, 5, append(slices.Clone(exchangeOnly), "STARLING_HINTS_ENABLED="+hints),
+				func(t *testing.T, c *cluster) {
+					some, owners := c.keysWithSameOwners(20)
+					down := owners[1]
+					live := c.others([]int{down})
+					c.fill(c.others(nil), some, func(string) string { return "doomed" })
+					c.awaitConvergence(live[0], nil)
+					c.run("kill", fmt.Sprint(down))
+
+					for n, key := range some {
+						at := live[n%len(live)]
+						seen := c.doKey(200, "GET", at, key, "", "")
+						c.doKey(204, "DELETE", at, key, "", "", "X-Starling-Context", seen.context())
 					}
-				}
-				// Keys that are written again stay readable.
-				c.fill(c.others(nil), some, func(key string) string { return "again " + key })
-				c.awaitConvergence(live[0], nil)
-				for _, key := range some {
-					c.wantAtOwners(key, "again "+key, owners...)
-				}
-			})
+
+					var v convergence
+					var err error
+					waittest.Eventually(c.t, "the purge's blocker to be reported", func() bool {
+						v, err = c.convergence(live[0])
+						return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool {
+							return b.Node == fmt.Sprint("n", down) && b.Reason != ""
+						})
+					},
+						waittest.Reason(func() string {
+							return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err)
+						}))
+
+					c.run("start", fmt.Sprint(down))
+					c.awaitConvergence(live[0], func(v convergence) bool { return v.Tombstones == 0 })
+					for n, key := range some {
+						a := c.doKey(404, "GET", 1+n%c.n, key, "?consistency=all", "")
+						e := c.explain("b", key)
+						if strings.Contains(e, `"deleted": true`) || strings.Contains(e, "doomed") {
+							t.Errorf("%s left a trace: %s\n%s", key, a.text(), e)
+						}
+					}
+
+					// Keys that are written again stay readable.
+					c.fill(c.others(nil), some, func(key string) string { return "again " + key })
+					c.awaitConvergence(live[0], nil)
+
+					for _, key := range some {
+						c.wantAtOwners(key, "again "+key, owners...)
+					}
+				})
 		})
 	}
 }
@@ -231,11 +258,13 @@ func TestConvergesWithClockSkew(t *testing.T) {
 			c.run("stop", fmt.Sprint(i))
 			c.runWith([]string{"STARLING_TEST_CLOCK_OFFSET=" + offset}, "start", fmt.Sprint(i))
 		}
+
 		c.awaitConvergence(3, nil) // All nodes can reach each other.
 		var all []string
 		for k := range 60 {
 			all = append(all, fmt.Sprint("key-", k))
 		}
+
 		c.fill([]int{1, 2, 3}, all, func(key string) string { return "value of " + key })
 		for n, key := range all[:30] {
 			at := 1 + n%3
@@ -245,6 +274,7 @@ func TestConvergesWithClockSkew(t *testing.T) {
 				c.doKey(204, "PUT", 1+(n+1)%3, key, "", "value of "+key)
 			}
 		}
+
 		// The two nodes have adopted the agreed time, so no tombstone lies in the future.
 		c.awaitConvergence(3, func(v convergence) bool { return v.Tombstones == 0 })
 		for n, key := range all {
@@ -265,6 +295,7 @@ func TestDamagedFileHeals(t *testing.T) {
 	for k := range 2000 {
 		all = append(all, fmt.Sprint("key-", k))
 	}
+
 	c.fill([]int{1, 2, 3}, all, func(key string) string { return strings.Repeat(key, 20) })
 	c.awaitConvergence(1, nil)
 	c.run("stop", "2") // Stopping flushes the memtables.
@@ -275,6 +306,7 @@ func TestDamagedFileHeals(t *testing.T) {
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("no tables to damage: %v", err)
 	}
+
 	corruptLargestFile(t, tables)
 	c.run("start", "2")
 	waittest.Eventually(c.t, "the damage is repaired", func() bool {
@@ -283,6 +315,7 @@ func TestDamagedFileHeals(t *testing.T) {
 		}
 		return strings.Contains(c.logOf(2), "repaired damaged tables")
 	}, waittest.Reason(func() string { return tailOf(c.logOf(2)) }))
+
 	c.awaitConvergence(1, nil)
 	c.wantValues(all, "?consistency=one", func(key string) string { return strings.Repeat(key, 20) }, 1, 2, 3)
 }

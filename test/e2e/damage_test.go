@@ -19,11 +19,13 @@ func corruptLargestFile(t *testing.T, files []string) {
 			largest, size = f, info.Size()
 		}
 	}
+
 	f, err := os.OpenFile(largest, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
+
 	if _, err := f.WriteAt(make([]byte, 64), size/3); err != nil {
 		t.Fatal(err)
 	}

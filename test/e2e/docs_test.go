@@ -21,6 +21,7 @@ func TestDocumentedCommandsRun(t *testing.T) {
 	if out, err := exec.Command("curl", "--version").Output(); err != nil || !hasHeaderVariable(string(out)) {
 		skiptest.Missing(t, "curl 7.84 or later (Debian: apt-get install curl)")
 	}
+
 	c := sharedCluster(t)
 	pages := []string{filepath.Join(root, "README.md")}
 	for _, dir := range []string{".", "how-to", "reference", "design"} {
@@ -30,12 +31,14 @@ func TestDocumentedCommandsRun(t *testing.T) {
 		}
 		pages = append(pages, more...)
 	}
+
 	blocks := 0
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, m := range shellBlock.FindAllStringSubmatch(string(text), -1) {
 			blocks++
 			script := strings.ReplaceAll(m[1], "127.0.0.1:4700", fmt.Sprintf("127.0.0.1:%d", c.base+10))
@@ -46,6 +49,7 @@ func TestDocumentedCommandsRun(t *testing.T) {
 			}
 		}
 	}
+
 	if blocks < 5 {
 		t.Fatalf("found only %d blocks of commands: check that shellBlock still matches the pages", blocks)
 	}

@@ -32,9 +32,11 @@ func (c *cluster) onEach(verb string, nodes ...int) {
 			c.run(verb, fmt.Sprint(i))
 		}()
 	}
+
 	for range nodes {
 		<-done
 	}
+
 	if c.t.Failed() {
 		c.t.FailNow()
 	}
@@ -65,6 +67,7 @@ func (c *cluster) keysWithSameOwners(n int) (keys []string, owners []int) {
 			keys = append(keys, key)
 		}
 	}
+
 	return keys, owners
 }
 
@@ -142,12 +145,14 @@ func (a response) text() string {
 func (c *cluster) explain(bucket, key string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
+
 	var errs []error
 	for i := 1; i <= c.n; i++ {
 		req, err := http.NewRequestWithContext(ctx, "GET", c.url(i, "/v1/explain/"+bucket+"/"+key), nil)
 		if err != nil {
 			return err.Error()
 		}
+
 		a, err := c.send(req)
 		if err == nil && a.StatusCode == 200 {
 			var pretty bytes.Buffer
@@ -156,6 +161,7 @@ func (c *cluster) explain(bucket, key string) string {
 		}
 		errs = append(errs, cmp.Or(err, fmt.Errorf("n%d: %s", i, a.text())))
 	}
+
 	return "no node explains " + key + ": " + errors.Join(errs...).Error()
 }
 
@@ -165,7 +171,8 @@ func (c *cluster) doKey(want int, method string, i int, key, query, body string,
 	c.t.Helper()
 	a, err := c.try(method, i, keys+key+query, body, header...)
 	if err != nil || a.StatusCode != want {
-		c.t.Fatalf("%s %s%s at n%d: %v, %s; want %d\n%s", method, key, query, i, err, a.text(), want, c.explain("b", key))
+		c.t.Fatalf("%s %s%s at n%d: %v, %s; want %d\n%s",
+			method, key, query, i, err, a.text(), want, c.explain("b", key))
 	}
 	return a
 }
@@ -193,8 +200,11 @@ func (c *cluster) put(i int, key, query, value string, header ...string) (receip
 func (c *cluster) wantRejected(a response, kinds ...string) {
 	c.t.Helper()
 	p := a.problem(c.t)
-	if a.StatusCode != 503 || a.Header.Get("Retry-After") == "" || p.MaybeApplied == nil || !slices.Contains(kinds, p.Type) {
-		c.t.Errorf("%s with Retry-After %q; want a 503 of type %v that says when to try again and whether the write may have been applied",
+	if a.StatusCode != 503 || a.Header.Get("Retry-After") == "" ||
+		p.MaybeApplied == nil || !slices.Contains(kinds, p.Type) {
+		c.t.Errorf(
+			"%s with Retry-After %q; want a 503 of type %v that says when to try again and whether the "+
+				"write may have been applied",
 			a.text(), a.Header.Get("Retry-After"), kinds)
 	}
 }
@@ -205,16 +215,19 @@ func (c *cluster) clients(o load.ClientOptions) *load.Clients {
 	for i := 1; i <= c.n; i++ {
 		o.Endpoints = append(o.Endpoints, c.url(i, ""))
 	}
+
 	clients, err := load.NewClients(o)
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	c.t.Cleanup(clients.Close)
 	c.t.Cleanup(func() {
 		if c.t.Failed() {
 			c.t.Logf("failed requests, in order:\n%s", strings.Join(clients.Failures(), "\n"))
 		}
 	})
+
 	return clients
 }
 
@@ -226,6 +239,7 @@ func startClients(t *testing.T, clients *load.Clients) (stop func()) {
 		defer close(ended)
 		clients.Run(ctx)
 	}()
+
 	stop = func() {
 		cancel()
 		<-ended
@@ -252,12 +266,14 @@ func (c *cluster) wantAllAcknowledged(clients *load.Clients) {
 		return err == nil && len(check.Findings) == 0
 	}, waittest.Reason(func() string {
 		var b strings.Builder
-		fmt.Fprintf(&b, "%d findings in %d copies of %d keys, %v\n", len(check.Findings), check.Replicas, check.Keys, err)
+		fmt.Fprintf(&b, "%d findings in %d copies of %d keys, %v\n",
+			len(check.Findings), check.Replicas, check.Keys, err)
 		for _, f := range check.Findings[:min(len(check.Findings), 3)] {
 			fmt.Fprintf(&b, "%s\n%s\n", f, c.explain("faults", f.Key))
 		}
 		return b.String()
 	}))
+
 	if check.Keys == 0 {
 		c.t.Error("no write was acknowledged")
 	}
@@ -270,6 +286,7 @@ func (c *cluster) logOf(i int) string {
 	if c.sim != nil {
 		return c.sim.logs[i].String()
 	}
+
 	text, err := os.ReadFile(filepath.Join(c.home, fmt.Sprint("n", i), "log"))
 	if err != nil {
 		c.t.Fatal(err)

@@ -17,14 +17,17 @@ func TestClientExampleAsSeparateModule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	blocks := regexp.MustCompile("(?s)```(?:go)?\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if len(blocks) != 3 {
 		t.Fatalf("docs/how-to/go.md has %d blocks, want go.mod, main.go, and what that prints", len(blocks))
 	}
+
 	here, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"go.mod":  strings.Replace(blocks[0][1], "../starling", here, 1),
@@ -34,19 +37,25 @@ func TestClientExampleAsSeparateModule(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	c := startCluster(t, 1)
 	run := exec.Command("go", "run", ".", c.url(1, ""))
-	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
+	run.Dir, run.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off",
+		"GOFLAGS="+os.Getenv("GOFLAGS")+" -trimpath")
+
 	out, err := run.CombinedOutput()
 	if err != nil || string(out) != blocks[2][1] {
 		t.Errorf("error %v; it prints\n%s\nwant\n%s", err, out, blocks[2][1])
 	}
+
 	list := exec.Command("go", "list", "-m", "-f", "{{.Path}}", "all")
 	list.Dir, list.Env = dir, run.Env
 	if out, err := list.CombinedOutput(); err != nil || string(out) != "example.com/shop\nstarling/client\n" {
 		t.Errorf("the client must add exactly one module to the program's graph; error %v, modules:\n%s", err, out)
 	}
-	// In the repository, go doc would load the server's whole module graph, which a build does not download.
+
+	// In the repository, go doc would load the server's whole module graph, which a build does not
+	// download.
 	doc := exec.Command("go", "doc", "starling/client")
 	doc.Dir, doc.Env = dir, run.Env
 	if out, err := doc.CombinedOutput(); err != nil || !strings.Contains(string(out), "type Client") {

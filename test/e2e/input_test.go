@@ -17,16 +17,19 @@ func (c *cluster) raw(method, target string, body io.Reader, header ...string) r
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	path, query, _ := strings.Cut(target, "?")
 	req.URL = &url.URL{Scheme: "http", Host: req.URL.Host, Opaque: path, RawQuery: query}
 	for k := 0; k < len(header); k += 2 {
 		req.Header.Set(header[k], header[k+1])
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		c.t.Fatalf("%s %.80s: %v", method, target, err)
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		c.t.Fatalf("%s %.80s: %v", method, target, err)
@@ -50,15 +53,27 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 		want                 int
 		wantText             string
 	}{
-		{"forged context", "PUT", keys + "bad", nil, []string{"X-Starling-Context", strings.Repeat("A", 60)}, 400, "context"},
-		{"truncated context", "PUT", keys + "bad", nil, []string{"X-Starling-Context", foreign[:len(foreign)-5]}, 400, "context"},
+		{
+			"forged context", "PUT", keys + "bad", nil,
+			[]string{"X-Starling-Context", strings.Repeat("A", 60)}, 400, "context",
+		},
+		{
+			"truncated context", "PUT", keys + "bad", nil,
+			[]string{"X-Starling-Context", foreign[:len(foreign)-5]}, 400, "context",
+		},
 		{"context of another key", "PUT", keys + "bad", nil, []string{"X-Starling-Context", foreign}, 400, "context"},
-		{"context of 120 KiB", "PUT", keys + "bad", nil, []string{"X-Starling-Context", mebibyte[:120<<10]}, 400, "context"},
+		{
+			"context of 120 KiB", "PUT", keys + "bad", nil,
+			[]string{"X-Starling-Context", mebibyte[:120<<10]}, 400, "context",
+		},
 		{"key of 1025 bytes", "PUT", keys + strings.Repeat("k", 1025), nil, nil, 400, "1024"},
 		{"no key", "PUT", keys, nil, nil, 400, "key"},
 		{"bad bucket", "PUT", "/v1/buckets/b%20b/keys/bad", nil, nil, 400, "bucket"},
 		{"one byte too many", "PUT", keys + "bad", strings.NewReader(mebibyte + "v"), nil, 413, ""},
-		{"one byte too many, chunked", "PUT", keys + "bad", chunkedBody{strings.NewReader(mebibyte + "v")}, nil, 413, ""},
+		{
+			"one byte too many, chunked", "PUT", keys + "bad",
+			chunkedBody{strings.NewReader(mebibyte + "v")}, nil, 413, "",
+		},
 		{"unknown parameter", "PUT", keys + "bad?colour=red", nil, nil, 400, "colour"},
 		{"repeated parameter", "PUT", keys + "bad?w=1&w=2", nil, nil, 400, "w"},
 		{"w=9", "PUT", keys + "bad?w=9", nil, nil, 400, "w"},
@@ -78,10 +93,12 @@ func TestInvalidInputIsRejectedAndNotStored(t *testing.T) {
 			t.Errorf("%s: problem %+v, want the status and %q in the detail", tt.name, p, tt.wantText)
 		}
 	}
+
 	// A malformed request never reaches a handler, because net/http rejects it.
 	if a := c.raw("PUT", keys+"bad%zz", nil); a.StatusCode != 400 {
 		t.Errorf("bad escape: status %d, want 400: %s", a.StatusCode, a.body)
 	}
+
 	for i := 1; i <= 3; i++ {
 		if a := c.do(404, "GET", i, keys+"bad?consistency=one", ""); a.context() == "" {
 			t.Errorf("n%d: a 404 without a context", i)
@@ -109,15 +126,22 @@ func TestUnusualKeysAndValues(t *testing.T) {
 			t.Errorf("GET %.40s: %d %s, want %q", tt.read, a.StatusCode, a.body, value)
 		}
 	}
+
 	for name, value := range map[string][]byte{"empty": {}, "full": bytes.Repeat([]byte{0xff}, 1<<20)} {
-		for form, body := range map[string]io.Reader{"sized": bytes.NewReader(value), "chunked": chunkedBody{bytes.NewReader(value)}} {
+		for form, body := range map[string]io.Reader{
+			"sized":   bytes.NewReader(value),
+			"chunked": chunkedBody{bytes.NewReader(value)},
+		} {
 			key := keys + name + form
 			if a := c.raw("PUT", key, body, "Content-Type", "application/x-odd"); a.StatusCode != 204 {
 				t.Errorf("PUT %s %s: %d %s", name, form, a.StatusCode, a.body)
 			}
+
 			a := c.raw("GET", key, nil)
-			if a.StatusCode != 200 || !bytes.Equal(a.body, value) || a.Header.Get("Content-Type") != "application/x-odd" {
-				t.Errorf("GET %s %s: %d, %d bytes of %s", name, form, a.StatusCode, len(a.body), a.Header.Get("Content-Type"))
+			if a.StatusCode != 200 || !bytes.Equal(a.body, value) ||
+				a.Header.Get("Content-Type") != "application/x-odd" {
+				t.Errorf("GET %s %s: %d, %d bytes of %s",
+					name, form, a.StatusCode, len(a.body), a.Header.Get("Content-Type"))
 			}
 		}
 	}
@@ -136,15 +160,18 @@ func TestOnlyContextsMakeSiblings(t *testing.T) {
 	if a := c.raw("PUT", keys+"k", strings.NewReader("4"), "X-Starling-Context", "none"); a.StatusCode != 204 {
 		t.Fatalf("nothing seen: %d %s", a.StatusCode, a.body)
 	}
+
 	a := c.raw("GET", keys+"k", nil)
 	for _, v := range []string{`"2"`, `"3"`, `"4"`} {
 		if a.StatusCode != 300 || !strings.Contains(string(a.body), v) {
 			t.Errorf("GET: %d %s, want sibling %s", a.StatusCode, a.body, v)
 		}
 	}
+
 	if strings.Contains(string(a.body), `"1"`) {
 		t.Errorf("the superseded value is still there: %s", a.body)
 	}
+
 	for i := range 2 * c.n {
 		value := fmt.Sprint("plain ", i)
 		c.do(204, "PUT", 1+i%c.n, keys+"k", value)

@@ -20,13 +20,16 @@ func TestBucketKeyCounts(t *testing.T) {
 	simulate(t, 4, nil, func(t *testing.T, c *cluster) {
 		cl := c.goClient()
 		defer cl.Close()
+
 		write := func(method, bucket, key, query string, header ...string) {
 			value := map[string]string{"PUT": "value"}[method]
 			c.do(204, method, 1, "/v1/buckets/"+bucket+"/keys/"+key+"?consistency=all"+query, value, header...)
 		}
+
 		for i := range 40 {
 			write("PUT", "undeclared", fmt.Sprintf("%05d", i), "")
 		}
+
 		write("PUT", "siblings", "%00", "")
 		write("PUT", "siblings", "%00", "", "X-Starling-Context", "none", "Content-Type", "text/plain")
 		write("PUT", "deleted", "k", "")
@@ -46,12 +49,14 @@ func TestBucketKeyCounts(t *testing.T) {
 			for _, b := range list {
 				got += fmt.Sprint(b.Name, *b.Usage)
 			}
+
 			want := "dropped{1 6 false}empty{0 0 false}lww{0 0 false}siblings{1 11 false}undeclared{40 400 false}"
 			if got != want {
 				t.Errorf("before n%s dies: %s (%v), want %s", victim, got, err, want)
 			}
 			c.run("kill", victim)
 		}
+
 		c.do(503, "GET", 1, "/v1/buckets?count=exact", "") // It fails instead of undercounting.
 		c.do(200, "GET", 1, "/v1/buckets", "")
 	})
@@ -64,6 +69,7 @@ func TestCountsAvoidANodeThatIsCatchingUp(t *testing.T) {
 		for i := range 100 {
 			c.do(204, "PUT", 1, fmt.Sprint("/v1/buckets/b/keys/", i), strings.Repeat("v", 30_000))
 		}
+
 		c.run("start", "3")
 		got := c.do(200, "GET", 3, "/v1/buckets?count=exact", "").body
 		if !strings.Contains(string(got), `"keys":100,`) {

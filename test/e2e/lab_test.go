@@ -52,6 +52,7 @@ func startDemo(t *testing.T, o lab.Options) *demo.Demo {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := d.Close(); err != nil {
 			t.Error(err)
@@ -68,6 +69,7 @@ func (b *browser) visitDemo(t *testing.T, d *demo.Demo) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = console.Close() })
+
 	console.Attach(d)
 	b.emulate(desktop, "light")
 	b.visit(console.URL)
@@ -86,10 +88,12 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var output string
 		for lines := bufio.NewScanner(out); !strings.Contains(output, "> pause n2\n  ") && lines.Scan(); {
 			output += lines.Text() + "\n"
 		}
+
 		if !strings.Contains(output, "a counter") || !strings.Contains(output, "n2 is frozen") {
 			t.Fatalf("the demo says:\n%s", output)
 		}
@@ -99,6 +103,7 @@ func TestLabLeavesNothingBehind(t *testing.T) {
 		if err := cmd.Wait(); err != nil && signal == syscall.SIGINT {
 			t.Error(err)
 		}
+
 		waittest.Eventually(t, fmt.Sprint("no file and no listener after ", signal), func() bool {
 			for _, addr := range regexp.MustCompile(`127\.0\.0\.1:\d+`).FindAllString(output, -1) {
 				if conn, err := net.Dial("tcp", addr); err == nil {
@@ -118,17 +123,21 @@ func TestLabPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var input string
 	for _, m := range regexp.MustCompile(`(?m)^> (.*\n)`).FindAllStringSubmatch(string(page), -1) {
 		input += m[1]
 	}
-	wantOutput(t, labCommand(t, t.TempDir(), input+"quit\n", "demo", "--sample", "--load", "20"), `> copies carts/family.*milk, bread, eggs.*> heal`)
+	wantOutput(t, labCommand(t, t.TempDir(), input+"quit\n", "demo", "--sample", "--load", "20"),
+		`> copies carts/family.*milk, bread, eggs.*> heal`)
 	wantOutput(t, labCommand(t, t.TempDir(), "", "lab", "tour", "--list"), "(?i)siblings")
 }
 
 func TestLabChaos(t *testing.T) {
 	dir := t.TempDir()
-	wantOutput(t, labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3", "--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),
+	wantOutput(t,
+		labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3",
+			"--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),
 		`healed.* [1-9]\d* failed calls?\.\nCLEAN`) // Ineffective faults would also be CLEAN.
 	wantOutput(t, labCommand(t, dir, "", "lab", "check", "kept"), "\nCLEAN")
 }
@@ -144,14 +153,17 @@ func TestLabPartitionsLocalCluster(t *testing.T) {
 	}
 	c.wantCommandRejected("two nodes must be different", "cut", "1", "n1")
 	c.wantCommandRejected("ends all cuts", "heal", "1", "2")
+
 	out, err := c.script([]string{"STARLING_MAX_INFLIGHT=77"}, "cut", "1", "2")
 	if err == nil || !strings.Contains(out, "other settings") {
 		t.Errorf("a cut that would change a node's settings: %v, %q", err, out)
 	}
+
 	c.run("cut", "1", "2")
 	if out := c.run("cut", "1", "2"); out != "" {
 		t.Errorf("a second cut says %q", out)
 	}
+
 	c.run("stop", "2")
 	c.run("start", "2")
 	reads(3, 404)
@@ -166,11 +178,13 @@ func TestLabButtons(t *testing.T) {
 	d := startDemo(t, lab.Options{Nodes: 5})
 	b := newBrowser(t)
 	b.visitDemo(t, d)
+
 	press := func(command, selector, shows string) {
 		t.Helper()
 		b.click(fmt.Sprintf("#lab button[title=%q]", command))
 		b.waitFor("the result of "+command, text(selector, shows))
 	}
+
 	press("kill n1", "#headline", "n1 is down") // as reported by another node
 	press("pause n4", ".lab-map", "paused")
 	press("cut n5", ".lab-map", "cut off")

@@ -29,6 +29,7 @@ func (c *cluster) dial(nodes ...int) *client.Client {
 	for _, i := range nodes {
 		o.Endpoints = append(o.Endpoints, c.url(i, ""))
 	}
+
 	cl, err := client.New(o)
 	noError(c.t, err)
 	c.t.Cleanup(cl.Close)
@@ -44,15 +45,16 @@ func wantIn(t *testing.T, a response, text string) {
 
 func TestLinearizableBuckets(t *testing.T) {
 	dir := t.TempDir()
-	simulate(t, 4, []string{"STARLING_PARTITIONS=8", "STARLING_REDIS_DATABASES=b", "STARLING_BACKUP_TARGETS=" + dir}, func(t *testing.T, c *cluster) {
-		testLinearizableRequiresEmptyBucket(t, c)
-		testConditionsOverHTTP(t, c)
-		testRegistersInBatchesAndListings(t, c)
-		testUpdateIsCompareAndSwap(t, c)
-		wantIn(t, c.do(200, "GET", 1, "/v1/explain/b/tally", ""), "is chosen")
-		testRegistersOverRedis(t, c)
-		testRegistersAreRestored(t, c, newOperator(t, c.sim.Cluster, c.n, dir))
-	})
+	simulate(t, 4, []string{"STARLING_PARTITIONS=8", "STARLING_REDIS_DATABASES=b", "STARLING_BACKUP_TARGETS=" + dir},
+		func(t *testing.T, c *cluster) {
+			testLinearizableRequiresEmptyBucket(t, c)
+			testConditionsOverHTTP(t, c)
+			testRegistersInBatchesAndListings(t, c)
+			testUpdateIsCompareAndSwap(t, c)
+			wantIn(t, c.do(200, "GET", 1, "/v1/explain/b/tally", ""), "is chosen")
+			testRegistersOverRedis(t, c)
+			testRegistersAreRestored(t, c, newOperator(t, c.sim.Cluster, c.n, dir))
+		})
 }
 
 func testLinearizableRequiresEmptyBucket(t *testing.T, c *cluster) {
@@ -60,6 +62,7 @@ func testLinearizableRequiresEmptyBucket(t *testing.T, c *cluster) {
 	wantIn(t, c.do(400, "PUT", 1, key, "v", "If-None-Match", "*"), "conflicts=linearizable")
 	c.do(204, "PUT", 1, key, "v")
 	wantIn(t, c.do(409, "PUT", 2, "/v1/buckets/b", linearizable), "has keys")
+
 	c.do(204, "DELETE", 1, key, "")
 	c.do(400, "PUT", 2, "/v1/buckets/b", `{"conflicts":"linearizable","w":1}`)
 	c.do(200, "PUT", 2, "/v1/buckets/b", linearizable)
@@ -75,16 +78,20 @@ func testConditionsOverHTTP(t *testing.T, c *cluster) {
 	created := c.do(204, "PUT", 1, key, "ada", "If-None-Match", "*", "Idempotency-Key", "once")
 	tag := created.etag()
 	for i := 1; i <= c.n; i++ {
-		for _, a := range []response{c.do(412, "PUT", i, key, "bob", "If-None-Match", "*"), c.do(200, "GET", i, key, "", "If-Match", tag)} {
+		for _, a := range []response{
+			c.do(412, "PUT", i, key, "bob", "If-None-Match", "*"), c.do(200, "GET", i, key, "", "If-Match", tag),
+		} {
 			if a.etag() != tag || a.fence() != created.fence() || a.fence() == 0 {
 				t.Errorf("n%d shows %v, want the tag and fence of %v", i, a.Header, created.Header)
 			}
 		}
 	}
+
 	c.do(304, "GET", 2, key, "", "If-None-Match", tag)
 	c.do(400, "PUT", 2, key, "bob", "If-Match", strings.Trim(tag, `"`))
 	c.do(400, "PUT", 2, key, "bob", "If-Match", "")
 	c.do(400, "PUT", 2, key, "bob", "If-Match", tag, "X-Starling-Context", created.context())
+
 	// A proxy that compresses the response appends a suffix to the tag, or weakens it (nginx 1.22).
 	c.do(400, "PUT", 2, key, "bob", "If-Match", strings.TrimSuffix(tag, `"`)+`-gzip"`)
 	changed := c.do(204, "PUT", 2, key, "bob", "If-Match", `"other", W/`+tag)
@@ -96,6 +103,7 @@ func testConditionsOverHTTP(t *testing.T, c *cluster) {
 	if retry := c.do(204, "PUT", 4, key, "ada", "If-None-Match", "*", "Idempotency-Key", "once"); retry.etag() != tag {
 		t.Errorf("the retry gets %s, and the first try got %s", retry.etag(), tag)
 	}
+
 	c.do(412, "PUT", 4, key, "ada", "If-Match", "*", "Idempotency-Key", "once") // another write
 	c.do(404, "GET", 1, key, "")
 }
@@ -107,16 +115,19 @@ func testRegistersInBatchesAndListings(t *testing.T, c *cluster) {
 		{Kind: client.OpPut, Key: "fresh", Data: []byte("w"), Context: client.NoContext},
 		{Kind: client.OpGet, Key: "early"},
 	}, nil)
-	if err != nil || !errors.Is(results[0].Err, client.ErrConditionFailed) || results[1].Err != nil || string(results[2].Value.Data) != "v" {
+	if err != nil || !errors.Is(results[0].Err, client.ErrConditionFailed) ||
+		results[1].Err != nil || string(results[2].Value.Data) != "v" {
 		t.Fatalf("%+v, %v", results, err)
 	}
 	wantIn(t, c.do(200, "GET", 2, "/v1/buckets/b/keys", ""), `[{"key":"early"},{"key":"fresh"}]`)
+
 	var listed string
 	for key, err := range cl.Keys(t.Context(), "b", &client.KeysOptions{Values: true}) {
 		noError(t, err)
 		listed += string(key.Value.Data)
 		c.do(204, "DELETE", 3, "/v1/buckets/b/keys/"+key.Name, "", "X-Starling-Context", key.Value.Context)
 	}
+
 	if listed != "vw" {
 		t.Errorf("the values are listed as %q", listed)
 	}
@@ -136,6 +147,7 @@ func testUpdateIsCompareAndSwap(t *testing.T, c *cluster) {
 			}
 		})
 	}
+
 	all.Wait()
 	if n := len(c.do(200, "GET", 1, "/v1/buckets/b/keys/tally", "").body); n != clients {
 		t.Errorf("%d updates count as %d", clients, n)
@@ -144,9 +156,12 @@ func testUpdateIsCompareAndSwap(t *testing.T, c *cluster) {
 
 func testRegistersOverRedis(t *testing.T, c *cluster) {
 	for i, step := range [][2]string{
-		{"SET k a XX", "<nil>"}, {"SET k a NX EX 100", "OK"}, {"SET k b NX", "<nil>"}, {"SETNX k b", "0"}, {"SET k 1 XX GET KEEPTTL", "a"},
-		{"INCR k", "2"}, {"TTL k", "100"}, {"PERSIST k", "1"}, {"GET k", "2"}, {"EXPIRE k -1", "1"}, {"SETNX k c", "1"}, {"SET k d", "OK"},
-		{"HSET h f 1 g 2", "2"}, {"HINCRBY h f 2", "3"}, {"HDEL h g", "1"}, {"HGETALL h", "[f 3]"}, {"TYPE h", "hash"}, {"KEYS ?", "[h k]"},
+		{"SET k a XX", "<nil>"}, {"SET k a NX EX 100", "OK"}, {"SET k b NX", "<nil>"},
+		{"SETNX k b", "0"}, {"SET k 1 XX GET KEEPTTL", "a"},
+		{"INCR k", "2"}, {"TTL k", "100"}, {"PERSIST k", "1"}, {"GET k", "2"},
+		{"EXPIRE k -1", "1"}, {"SETNX k c", "1"}, {"SET k d", "OK"},
+		{"HSET h f 1 g 2", "2"}, {"HINCRBY h f 2", "3"}, {"HDEL h g", "1"},
+		{"HGETALL h", "[f 3]"}, {"TYPE h", "hash"}, {"KEYS ?", "[h k]"},
 		{"DEL k h none tally", "3"}, {"EXISTS k h", "0"},
 	} {
 		if got := fmt.Sprint(c.redis(1+i%c.n, strings.Fields(step[0])...)); got != step[1] {
@@ -164,11 +179,13 @@ func testRegistersAreRestored(t *testing.T, c *cluster, o *operator) {
 	c.do(204, "DELETE", 1, keys+"deleted", "")
 	o.job(client.JobRestore, client.BackupRequest{})
 	o.wantContents("b", "added:new changed:new")
+
 	o.job(client.JobRestore, client.BackupRequest{Rewind: true})
 	o.wantContents("b", "changed:old deleted:old")
 	if restored := c.do(200, "GET", 2, keys+"changed", ""); restored.fence() <= later.fence() {
 		t.Errorf("the fencing number went from %d to %d", later.fence(), restored.fence())
 	}
+
 	o.put("used", "k", "v", "")
 	o.wantFailure(client.JobRestore, client.BackupRequest{Buckets: []string{"b=used"}}, "conflicts=siblings")
 	for _, dry := range []bool{true, false} {
@@ -180,7 +197,8 @@ func testRegistersAreRestored(t *testing.T, c *cluster, o *operator) {
 	c.do(412, "PUT", 1, "/v1/buckets/copy/keys/changed", "v", "If-None-Match", "*")
 }
 
-// Clients outlive a cluster, and so do the ETags that they hold and the fencing numbers that others remember.
+// Clients outlive a cluster, and so do the ETags that they hold and the fencing numbers that others
+// remember.
 func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 	dir := t.TempDir()
 	simulate(t, 1, backupSettings(dir), func(t *testing.T, c *cluster) {
@@ -191,17 +209,20 @@ func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 		c.do(204, "PUT", 1, keys+"k", "second")
 		old.job(client.JobCreate, client.BackupRequest{})
 		c.do(200, "PUT", 1, "/v1/buckets/later", linearizable) // in a new epoch
+
 		last := c.do(204, "PUT", 1, keys+"lock", "after the backup").fence()
 
 		for range 2 { // the second restores a backup of the first
 			other := sim.New(t, sim.Options{Nodes: 2, Settings: backupSettings(dir, "STARLING_REPLICAS=2")})
 			defer other.StopAll()
+
 			fresh := newOperator(t, other, 2, dir)
 			backups := fresh.completeBackups()
 			fresh.job(client.JobRestore, client.BackupRequest{Backup: backups[len(backups)-1].ID})
 			if _, err := fresh.Put(ctx, "b", "k", []byte("third"), &client.PutOptions{IfMatch: stale}); err == nil {
 				t.Errorf("%s, the ETag of a value that was replaced, matches the restored one", stale)
 			}
+
 			fresh.job(client.JobCreate, client.BackupRequest{})
 			lease, err := fresh.Lock(ctx, "b", "lock", nil)
 			noError(t, err)
@@ -216,65 +237,89 @@ func TestVersionsGrowAcrossARestoreIntoAnotherCluster(t *testing.T) {
 
 func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 	dir := t.TempDir()
-	simulate(t, 3, backupSettings(dir, "STARLING_PARTITIONS=4", "STARLING_ANTIENTROPY_ENABLED=false"), func(t *testing.T, c *cluster) {
-		const key = "/v1/buckets/b/keys/k"
-		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
-		c.do(204, "PUT", 1, key, "old")
-		c.run("stop", "1")
-		lost := c.do(204, "PUT", 2, key, "new")
-		c.run("start", "1")
-		for _, node := range []string{"2", "3"} {
-			c.run("kill", node)
-			c.do(202, "POST", 1, "/v1/cluster/remove", `{"force":true,"node":"n`+node+`"}`)
-		}
-		wantIn(t, c.do(503, "GET", 1, key, ""), "in-doubt")
-		c.run("wipe", "2")
-		c.run("start", "2")
-		wantIn(t, c.do(503, "PUT", 2, key, "v"), "in-doubt")
-		wantIn(t, c.do(503, "GET", 2, "/v1/buckets/b/keys", ""), "in-doubt")
-		c.do(204, "PUT", 2, "/v1/buckets/other/keys/k", "v")
-		o := newOperator(t, c.sim.Cluster, 2, dir)
-		inDoubt := o.job(client.JobCreate, client.BackupRequest{}).Backup
+	simulate(t, 3, backupSettings(dir, "STARLING_PARTITIONS=4", "STARLING_ANTIENTROPY_ENABLED=false"),
+		func(t *testing.T, c *cluster) {
+			const key = "/v1/buckets/b/keys/k"
+			c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
+			c.do(204, "PUT", 1, key, "old")
+			c.run("stop", "1")
+			lost := c.do(204, "PUT", 2, key, "new")
+			c.run("start", "1")
 
-		if accepted, err := c.dial(1).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
-			t.Fatalf("%+v, %v", accepted, err)
-		}
-		wantIn(t, c.do(200, "GET", 2, key, ""), "old")
-		if next := c.do(204, "PUT", 2, key, "next"); next.fence() <= lost.fence() {
-			t.Errorf("the fencing number went from %d to %d", lost.fence(), next.fence())
-		}
+			for _, node := range []string{"2", "3"} {
+				c.run("kill", node)
+				c.do(202, "POST", 1, "/v1/cluster/remove", `{"force":true,"node":"n`+node+`"}`)
+			}
+			wantIn(t, c.do(503, "GET", 1, key, ""), "in-doubt")
 
-		o.job(client.JobCreate, client.BackupRequest{})
-		if all := o.completeBackups(); all[0].PartitionsInDoubt != 4 || all[1].PartitionsInDoubt != 0 {
-			t.Errorf("want only the first backup marked: %+v", all)
-		}
-		job := o.job(client.JobRestore, client.BackupRequest{Backup: inDoubt, Buckets: []string{"b=b2", "other=other2"}})
-		if job.Keys != 2 || job.InDoubt != 1 || !strings.Contains(strings.Join(job.Notes, " "), `"k" of bucket b was in doubt`) {
-			t.Errorf("want only the linearizable key in doubt: %+v", job)
-		}
-	})
+			c.run("wipe", "2")
+			c.run("start", "2")
+			wantIn(t, c.do(503, "PUT", 2, key, "v"), "in-doubt")
+			wantIn(t, c.do(503, "GET", 2, "/v1/buckets/b/keys", ""), "in-doubt")
+
+			c.do(204, "PUT", 2, "/v1/buckets/other/keys/k", "v")
+			o := newOperator(t, c.sim.Cluster, 2, dir)
+			inDoubt := o.job(client.JobCreate, client.BackupRequest{}).Backup
+
+			if accepted, err := c.dial(1).AcceptLoss(t.Context()); err != nil || accepted.Partitions != 4 {
+				t.Fatalf("%+v, %v", accepted, err)
+			}
+			wantIn(t, c.do(200, "GET", 2, key, ""), "old")
+			if next := c.do(204, "PUT", 2, key, "next"); next.fence() <= lost.fence() {
+				t.Errorf("the fencing number went from %d to %d", lost.fence(), next.fence())
+			}
+
+			o.job(client.JobCreate, client.BackupRequest{})
+			if all := o.completeBackups(); all[0].PartitionsInDoubt != 4 || all[1].PartitionsInDoubt != 0 {
+				t.Errorf("want only the first backup marked: %+v", all)
+			}
+
+			job := o.job(client.JobRestore, client.BackupRequest{
+				Backup:  inDoubt,
+				Buckets: []string{"b=b2", "other=other2"},
+			})
+			if job.Keys != 2 || job.InDoubt != 1 ||
+				!strings.Contains(strings.Join(job.Notes, " "), `"k" of bucket b was in doubt`) {
+				t.Errorf("want only the linearizable key in doubt: %+v", job)
+			}
+		})
 }
 
 func TestFencingNumbersSurviveKeyDeletion(t *testing.T) {
-	simulate(t, 3, []string{"STARLING_PARTITIONS=4", "STARLING_TOMBSTONES_MIN_AGE=1s", "STARLING_ANTIENTROPY_INTERVAL=1s", "STARLING_DURABILITY=interval"}, func(t *testing.T, c *cluster) {
-		const key = "/v1/buckets/b/keys/k"
-		var last uint64
-		create := func(when string) {
-			fence := c.do(204, "PUT", 1, key, "v", "If-None-Match", "*").fence()
-			if fence <= last {
-				t.Errorf("%s the fencing number went from %d to %d", when, last, fence)
+	simulate(
+		t,
+		3,
+		[]string{
+			"STARLING_PARTITIONS=4",
+			"STARLING_TOMBSTONES_MIN_AGE=1s",
+			"STARLING_ANTIENTROPY_INTERVAL=1s",
+			"STARLING_DURABILITY=interval",
+		},
+		func(t *testing.T, c *cluster) {
+			const key = "/v1/buckets/b/keys/k"
+			var last uint64
+			create := func(when string) {
+				fence := c.do(204, "PUT", 1, key, "v", "If-None-Match", "*").fence()
+				if fence <= last {
+					t.Errorf("%s the fencing number went from %d to %d", when, last, fence)
+				}
+				last = fence
 			}
-			last = fence
-		}
-		c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
-		create("at first")
-		c.do(204, "DELETE", 2, key, "")
-		waittest.Eventually(t, "the key is purged", func() bool {
-			return strings.Contains(string(c.do(200, "GET", 1, "/v1/explain/b/k", "").body), "3 of 3 owners hold no version")
-		})
-		create("after a purge")
-		c.do(204, "DELETE", 2, "/v1/buckets/b?confirm=b", "")
-		c.do(200, "PUT", 3, "/v1/buckets/b", linearizable)
-		create("after a drop")
-	})
+
+			c.do(200, "PUT", 1, "/v1/buckets/b", linearizable)
+			create("at first")
+			c.do(204, "DELETE", 2, key, "")
+
+			waittest.Eventually(t, "the key is purged", func() bool {
+				return strings.Contains(
+					string(c.do(200, "GET", 1, "/v1/explain/b/k", "").body), "3 of 3 owners hold no version",
+				)
+			})
+
+			create("after a purge")
+			c.do(204, "DELETE", 2, "/v1/buckets/b?confirm=b", "")
+			c.do(200, "PUT", 3, "/v1/buckets/b", linearizable)
+			create("after a drop")
+		},
+	)
 }

@@ -23,12 +23,15 @@ func (c *cluster) listAll(i int, query string) (keys []string, pages int) {
 			Next     string
 			Complete bool
 		}
+
 		if err := json.Unmarshal(a.body, &page); err != nil {
 			c.t.Fatalf("%v in %s", err, a.body)
 		}
+
 		for _, k := range page.Keys {
 			keys = append(keys, k.Key)
 		}
+
 		if page.Complete {
 			return keys, pages + 1
 		}
@@ -47,6 +50,7 @@ func lines(t *testing.T, body []byte) (keys []string, failed string) {
 			Key   string
 			Error json.RawMessage
 		}
+
 		if err := json.Unmarshal([]byte(line), &doc); err != nil {
 			t.Fatalf("%v in %q", err, line)
 		}
@@ -55,6 +59,7 @@ func lines(t *testing.T, body []byte) (keys []string, failed string) {
 		}
 		keys = append(keys, doc.Key)
 	}
+
 	return keys, ""
 }
 
@@ -67,16 +72,19 @@ func TestListingWithANodeDown(t *testing.T) {
 	name := func(k int) string { return fmt.Sprintf("user/%04d", k) }
 	var all []string
 	deletes := make([][]map[string]any, c.n)
+
 	for k := range n {
 		all = append(all, name(k))
 		if k%4 == 0 {
 			deletes[k%c.n] = append(deletes[k%c.n], map[string]any{"op": "delete", "key": name(k)})
 		}
 	}
+
 	c.fill(c.others(nil), all, func(key string) string { return key })
 	for i, ops := range deletes {
 		c.mustBatch(204, (i+1)%c.n+1, "", ops)
 	}
+
 	c.do(204, "PUT", 1, "/v1/buckets/other/keys/user", "of another bucket")
 	var want []string
 	for k := range n {
@@ -84,6 +92,7 @@ func TestListingWithANodeDown(t *testing.T) {
 			want = append(want, name(k))
 		}
 	}
+
 	check := func(when string, nodes ...int) {
 		t.Helper()
 		for _, i := range nodes {
@@ -96,6 +105,7 @@ func TestListingWithANodeDown(t *testing.T) {
 			}
 		}
 	}
+
 	check("with all nodes", 1, 2, 3, 4, 5)
 	c.run("kill", "3")
 	check("with n3 dead", 1, 2, 4, 5)
@@ -104,15 +114,19 @@ func TestListingWithANodeDown(t *testing.T) {
 		t.Errorf("with a prefix: %d keys", len(got))
 	}
 	c.wantRejected(c.do(503, "GET", 1, "/v1/buckets/b/keys?consistency=all", ""), "/problems/quorum-not-reached")
+
 	a := c.do(200, "GET", 2, "/v1/buckets/b/keys?values=true&after=user/1997&limit=5", "")
 	text := string(a.body)
-	if !strings.Contains(text, `"value":"user/1998"`) || !strings.Contains(text, `"complete":true`) || strings.Contains(text, "1997") {
+	if !strings.Contains(text, `"value":"user/1998"`) ||
+		!strings.Contains(text, `"complete":true`) || strings.Contains(text, "1997") {
 		t.Errorf("with values: %s", a.body)
 	}
+
 	out := c.starling(0, 4, "ls", "b", "--prefix", "user/000")
 	if out != "user/0001\nuser/0002\nuser/0003\nuser/0005\nuser/0006\nuser/0007\nuser/0009\n" {
 		t.Errorf("starling ls: %q", out)
 	}
+
 	out = c.starling(0, 4, "ls", "b", "-o", "json", "--limit", "1500")
 	var doc struct{ Keys []struct{ Key string } }
 	if err := json.Unmarshal([]byte(out), &doc); err != nil || len(doc.Keys) != len(want) {
@@ -135,6 +149,7 @@ func TestDeleteByPrefixInEveryMode(t *testing.T) {
 				}
 			}
 		}
+
 		c.run("kill", "3")
 		for _, mode := range datatype.ModeNames() {
 			done, err := o.DeletePrefix(ctx, mode, "user/42/", &client.DeletePrefixOptions{DryRun: true})
@@ -145,10 +160,13 @@ func TestDeleteByPrefixInEveryMode(t *testing.T) {
 				t.Errorf("%s: deleted %d keys, %v; want 2", mode, done.Count, err)
 			}
 		}
-		_, err := o.DeletePrefix(ctx, "lww", "user/", &client.DeletePrefixOptions{Consistency: client.Consistency{Level: client.All}})
+
+		_, err := o.DeletePrefix(ctx, "lww", "user/",
+			&client.DeletePrefixOptions{Consistency: client.Consistency{Level: client.All}})
 		if err == nil {
 			t.Error("a delete at the level all succeeded while an owner was down")
 		}
+
 		c.run("start", "3")
 		c.awaitConvergence(1, nil)
 		for _, mode := range datatype.ModeNames() {

@@ -59,6 +59,7 @@ func (c *cluster) partitionsLostWith(i int, node string) []int {
 	var doc struct {
 		Lost []int `json:"lost_partitions"`
 	}
+
 	a := c.do(409, "POST", i, "/v1/cluster/remove", `{"node":"`+node+`"}`, "Content-Type", "application/json")
 	if err := json.Unmarshal(a.body, &doc); err != nil || len(doc.Lost) == 0 {
 		c.t.Fatalf("removing %s reports no lost partitions: %v, %s", node, err, a.body)
@@ -75,6 +76,7 @@ func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 	all := names("key", 60)
 	c.putAll(1, all, "before ")
 	c.run("kill", "2")
+
 	lost := c.partitionsLostWith(1, "n2")
 	lostKeys, kept := all[:0:0], all[:0:0]
 	for _, key := range all {
@@ -84,12 +86,15 @@ func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 			kept = append(kept, key)
 		}
 	}
+
 	if len(lostKeys) == 0 || len(kept) == 0 {
 		t.Fatalf("vacuous test: %d keys are lost and %d are kept", len(lostKeys), len(kept))
 	}
+
 	c.do(503, "PUT", 1, keys+lostKeys[0]+"?sloppy=false", "refused")
 	c.starling(5, 1, "cluster", "remove", "n2", "--yes")
 	c.starling(0, 1, "cluster", "remove", "n2", "--force", "--yes")
+
 	for _, i := range []int{1, 3} {
 		c.awaitInSync(i)
 		for _, key := range lostKeys {
@@ -97,8 +102,10 @@ func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 		}
 	}
 	c.wantAll(kept, "before ", 1, 3)
+
 	c.putAll(3, all, "after ")
 	c.wantAll(all, "after ", 1, 3)
+
 	// This removal loses no further data.
 	c.starling(0, 3, "cluster", "remove", "n2", "--force", "--yes")
 	c.wantAll(all, "after ", 1, 3)
@@ -108,39 +115,50 @@ func TestPartitionsServeRequestsAfterForcedRemoval(t *testing.T) {
 // hold the writes that were acknowledged during the bootstrap. All of these writes become readable
 // again, but only once both nodes are up.
 func TestWritesOnPendingNodesSurviveLossOfOnlyOwner(t *testing.T) {
-	simulate(t, 1, []string{"STARLING_REPLICAS=2", "STARLING_PARTITIONS=16", "STARLING_TRANSFER_BYTES_PER_SECOND=64KiB"}, func(t *testing.T, c *cluster) {
-		big := names("big", 96)
-		c.putAll(1, big, strings.Repeat("x", 64<<10)) // These values take a minute to transfer.
-		for n := 2; n <= 3; n++ {
-			c.sim.Join()
-			waittest.Eventually(c.t, "the node to join", func() bool {
-				a, err := c.try("GET", n, "/v1/cluster", "")
-				return err == nil && a.StatusCode == 200 && len(c.membersAt(1)) == n && len(c.membersAt(2)) == n && len(c.membersAt(n)) == n
-			}, waittest.Reason(func() string { return fmt.Sprint(c.membersAt(1)) }))
-		}
-		small := names("small", 64)
-		c.putAll(1, small, "meanwhile ")
-		c.run("kill", "1")
-		c.run("kill", "3")
-		lost := c.partitionsLostWith(2, "n1")
-		i := slices.IndexFunc(small, func(key string) bool { return slices.Contains(lost, c.partitionOf(2, key)) })
-		if i < 0 {
-			t.Fatalf("vacuous test: no key is in the partitions %v", lost)
-		}
-		c.do(202, "POST", 2, "/v1/cluster/remove", `{"node":"n1","force":true}`, "Content-Type", "application/json")
-		c.do(503, "PUT", 2, keys+small[i]+"?sloppy=false", "n3 is not there, and may know more")
-		if n := c.membersAt(2)["n2"].Pending; n < len(lost) {
-			t.Errorf("n2 marked partitions in sync without n3: %d are pending, %d were lost", n, len(lost))
-		}
-		c.runWith([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=64MiB"}, "start", "3")
-		c.awaitInSync(2)
-		c.awaitInSync(3)
-		c.wantAll(small, "meanwhile ", 2, 3)
-		all := append(small, big...)
-		c.putAll(3, all, "after ")
-		c.wantAll(all, "after ", 2, 3)
-		if log := c.logOf(2) + c.logOf(3); !strings.Contains(log, "recreated partitions that lost all owners") {
-			t.Error("no log reports that the partitions restarted empty")
-		}
-	})
+	simulate(
+		t,
+		1,
+		[]string{"STARLING_REPLICAS=2", "STARLING_PARTITIONS=16", "STARLING_TRANSFER_BYTES_PER_SECOND=64KiB"},
+		func(t *testing.T, c *cluster) {
+			big := names("big", 96)
+			c.putAll(1, big, strings.Repeat("x", 64<<10)) // These values take a minute to transfer.
+			for n := 2; n <= 3; n++ {
+				c.sim.Join()
+				waittest.Eventually(c.t, "the node to join", func() bool {
+					a, err := c.try("GET", n, "/v1/cluster", "")
+					return err == nil && a.StatusCode == 200 && len(c.membersAt(1)) == n &&
+						len(c.membersAt(2)) == n && len(c.membersAt(n)) == n
+				}, waittest.Reason(func() string { return fmt.Sprint(c.membersAt(1)) }))
+			}
+
+			small := names("small", 64)
+			c.putAll(1, small, "meanwhile ")
+			c.run("kill", "1")
+			c.run("kill", "3")
+			lost := c.partitionsLostWith(2, "n1")
+
+			i := slices.IndexFunc(small, func(key string) bool { return slices.Contains(lost, c.partitionOf(2, key)) })
+			if i < 0 {
+				t.Fatalf("vacuous test: no key is in the partitions %v", lost)
+			}
+
+			c.do(202, "POST", 2, "/v1/cluster/remove", `{"node":"n1","force":true}`, "Content-Type", "application/json")
+			c.do(503, "PUT", 2, keys+small[i]+"?sloppy=false", "n3 is not there, and may know more")
+			if n := c.membersAt(2)["n2"].Pending; n < len(lost) {
+				t.Errorf("n2 marked partitions in sync without n3: %d are pending, %d were lost", n, len(lost))
+			}
+
+			c.runWith([]string{"STARLING_TRANSFER_BYTES_PER_SECOND=64MiB"}, "start", "3")
+			c.awaitInSync(2)
+			c.awaitInSync(3)
+			c.wantAll(small, "meanwhile ", 2, 3)
+
+			all := append(small, big...)
+			c.putAll(3, all, "after ")
+			c.wantAll(all, "after ", 2, 3)
+			if log := c.logOf(2) + c.logOf(3); !strings.Contains(log, "recreated partitions that lost all owners") {
+				t.Error("no log reports that the partitions restarted empty")
+			}
+		},
+	)
 }

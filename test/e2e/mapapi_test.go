@@ -18,6 +18,7 @@ func TestMapsOverHTTP(t *testing.T) {
 			node = node%5 + 1
 			return c.do(status, method, node, keys+"k", body, header...)
 		}
+
 		want := func(a response, text string) response {
 			t.Helper()
 			if !strings.Contains(string(a.body), text) {
@@ -26,6 +27,7 @@ func TestMapsOverHTTP(t *testing.T) {
 			return a
 		}
 		want(do(422, "PATCH", `{"a":1}`), "conflicts=map")
+
 		o := newOperator(t, c.sim.Cluster, 2, t.TempDir())
 		o.mustSucceed(o.CreateBucket(t.Context(), "b", client.BucketProperties{Conflicts: "map"}))
 
@@ -36,6 +38,7 @@ func TestMapsOverHTTP(t *testing.T) {
 		// A retry counts once, even after its member was removed and its ID was forgotten.
 		const edit = `[{"op":"add-to-set","path":"/tags","value":"c"},{"op":"increment","path":"/n","delta":1}]`
 		before := want(do(200, "PATCH", edit, idempotency, "first"), `"n":11,"tags":["a","b","c"]`)
+
 		for _, key := range []string{"second", "third", "fourth"} {
 			do(200, "PATCH", `[{"op":"remove-from-set","path":"/tags","value":"c"}]`, idempotency, key)
 		}
@@ -51,6 +54,7 @@ func TestMapsOverHTTP(t *testing.T) {
 		want(do(422, "PATCH", `[{"op":"remove","path":"/n"},{"op":"increment","path":"/city","delta":1}]`), "/city")
 		want(do(422, "PATCH", `[{"op":"increment","path":"/n","delta":9223372036854775807}]`), "/n")
 		want(do(422, "PUT", `[]`), "JSON object")
+
 		do(415, "PATCH", `[]`, "Content-Type", "application/json-patch+json")
 		do(403, "PATCH", `{}`, "Sec-Fetch-Site", "cross-site")
 
@@ -60,6 +64,7 @@ func TestMapsOverHTTP(t *testing.T) {
 		if err != nil || !strings.Contains(string(res.Data), `["a","b","d"]`) {
 			t.Fatalf("Patch returned %+v, %v", res, err)
 		}
+
 		do(204, "DELETE", "", context, read.context())
 		want(do(200, "GET", ""), `{"tags":["d"]}`)
 		do(204, "DELETE", "")
@@ -68,6 +73,7 @@ func TestMapsOverHTTP(t *testing.T) {
 		// The typed form recreates the types, and a patch keeps the expiry.
 		c.do(204, "PUT", 1, keys+"k?ttl=5s", typed, "Content-Type", client.TypedMapContentType)
 		want(do(200, "PATCH", `[]`, "Accept", client.TypedMapContentType), typed)
+
 		time.Sleep(6 * time.Second) // The time is virtual.
 		do(404, "GET", "")
 		want(do(200, "PATCH", `{"a":1}`), `{"a":1}`)

@@ -18,7 +18,13 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 		const edit = `[{"op":"increment","path":"/n","delta":2},{"op":"add-to-set","path":"/s","value":"x"}]`
 		const plain, typed = `{"n":2,"s":["x"]}`, `{"value":{"n":2,"s":["x"]},"sets":["/s"],"counters":["/n"]}`
 		patch := client.Op{Kind: client.OpPatch, Key: "k", Data: []byte(edit), IdempotencyKey: "once"}
-		invalid := client.Op{Kind: client.OpPatch, Key: "bad", Data: []byte(`[{"op":"set","path":"/a","value":"text"},{"op":"increment","path":"/a","delta":1}]`)}
+
+		invalid := client.Op{
+			Kind: client.OpPatch,
+			Key:  "bad",
+			Data: []byte(`[{"op":"set","path":"/a","value":"text"},{"op":"increment","path":"/a","delta":1}]`),
+		}
+
 		wantRejected := func(err error, detail string) {
 			t.Helper()
 			p, ok := errors.AsType[*client.Problem](err)
@@ -26,6 +32,7 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 				t.Errorf("got %v, want 422 and %q", err, detail)
 			}
 		}
+
 		for _, want := range []string{plain, typed} { // The second batch is a retry.
 			results, err := o.Batch(ctx, "m", []client.Op{patch, invalid}, &client.BatchOptions{Typed: want == typed})
 			noError(t, err)
@@ -34,10 +41,12 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 			}
 			wantRejected(results[1].Err, "/a")
 		}
+
 		a := c.do(200, "PATCH", 2, "/v1/buckets/m/keys/k", edit, "Idempotency-Key", "once")
 		if string(a.body) != plain {
 			t.Errorf("a retry outside the batch returned %s, want %s", a.body, plain)
 		}
+
 		results, err := o.Batch(ctx, "undeclared", []client.Op{patch}, nil)
 		noError(t, err)
 		wantRejected(results[0].Err, "conflicts=map")
@@ -52,19 +61,28 @@ func TestMapsInBatchesAndListings(t *testing.T) {
 				listed = key.Value
 			}
 		}
+
 		// Writing a listed document back with its context does not undo a later edit.
 		o.mustSucceed(o.Patch(ctx, "m", "k", client.RemoveFromSet("/s", "x"), client.SetField("/later", true)))
 		o.put("m", "k", plain, listed.Context)
 		o.wantContents("m", `k:{"later":true,"n":2,"s":[]}`)
+
 		// A patch with a context removes only what that context has seen.
-		results, err = o.Batch(ctx, "m", []client.Op{{Kind: client.OpPatch, Key: "k", Data: []byte(`{"later":null,"n":null}`), Context: listed.Context}}, nil)
+		results, err = o.Batch(ctx, "m", []client.Op{{
+			Kind:    client.OpPatch,
+			Key:     "k",
+			Data:    []byte(`{"later":null,"n":null}`),
+			Context: listed.Context,
+		}}, nil)
 		noError(t, errors.Join(err, results[0].Err))
 		if string(results[0].Document) != `{"later":true,"s":[]}` {
 			t.Errorf("the patch with a context returned %s", results[0].Document)
 		}
 
-		o.mustSucceed(o.Delete(ctx, "m", "k", &client.DeleteOptions{Consistency: client.Consistency{Level: client.All}}))
+		o.mustSucceed(o.Delete(ctx, "m", "k",
+			&client.DeleteOptions{Consistency: client.Consistency{Level: client.All}}))
 		o.wantContents("m", "")
+
 		e, err := o.Explain(ctx, "m", "k")
 		noError(t, err)
 		if !strings.HasSuffix(e.Summary, "the same version, a delete") || !e.Replicas[0].Siblings[0].Deleted {

@@ -47,9 +47,11 @@ func wantCopy(t *testing.T, from source.Source, o importer.Options, want string)
 		sums["written"] += b.Written
 		sums["equal"] += b.Equal
 	}
+
 	for _, n := range report.Notes {
 		sums[n.Outcome] += n.Count
 	}
+
 	got := fmt.Sprint(sums)
 	if err == nil && got != "map["+want+"]" || err != nil && !strings.Contains(err.Error(), want) {
 		t.Errorf("%s, %v; want %s", got, err, want)
@@ -60,10 +62,12 @@ func wantStored(t *testing.T, cl *client.Client, bucket, key string, want ...str
 	t.Helper()
 	v, err := cl.Get(t.Context(), bucket, key, &client.GetOptions{Resolve: client.LatestModified})
 	noError(t, err)
+
 	var got []string
 	for _, s := range v.Siblings {
 		got = append(got, string(s.Data))
 	}
+
 	slices.Sort(got)
 	if got == nil {
 		got = []string{string(v.Data)}
@@ -102,10 +106,14 @@ func TestImportFromOtherStores(t *testing.T) {
 
 func testImportIsIdempotent(t *testing.T, c *cluster, o importer.Options) {
 	from := records{
-		record("lww", "ends", "1"), record("lww", "ended", "1"), record("lww", "leased", "1"), record("lww", "meta", "1"),
-		record("siblings", "k", "1", "2", "3"), record("counter", "k", "-7"), record("counter", "zero", "0"), typedMap("k", `{"value":{"members":["b","a"]},"sets":["/members"],"counters":[]}`),
-		record("lww", "large", strings.Repeat("1", 20001)), record("lww", "huge", strings.Repeat("1", 8<<20)), record("lww", "", "1"), record("no name", "k", "1"),
+		record("lww", "ends", "1"), record("lww", "ended", "1"),
+		record("lww", "leased", "1"), record("lww", "meta", "1"),
+		record("siblings", "k", "1", "2", "3"), record("counter", "k", "-7"), record("counter", "zero", "0"),
+		typedMap("k", `{"value":{"members":["b","a"]},"sets":["/members"],"counters":[]}`),
+		record("lww", "large", strings.Repeat("1", 20001)), record("lww", "huge", strings.Repeat("1", 8<<20)),
+		record("lww", "", "1"), record("no name", "k", "1"),
 	}
+
 	from[0].Expires, from[1].Expires, from[2].TTL = time.Now().Add(time.Hour), time.Now(), time.Minute
 	from[3].Values[0].Meta = map[string]string{"owner": "Zoë"}
 	dry := o
@@ -115,13 +123,15 @@ func testImportIsIdempotent(t *testing.T, c *cluster, o importer.Options) {
 		t.Errorf("after a dry run: %v, %v", list, err)
 	}
 	wantCopy(t, from, o, "equal:0 left out:4 skipped:1 written:7")
+
 	from = from[:8]
 	wantCopy(t, from, o, "equal:7 skipped:1 written:0")
 	wantStored(t, o.Client, "siblings", "k", "1", "2", "3")
 	wantStored(t, o.Client, "counter", "k", "-7")
 
 	from[0].Expires, from[2].TTL, from[3].Values[0].Meta = time.Now().Add(time.Minute), 0, nil
-	from[4], from[5], from[7] = record("siblings", "k", "2", "3"), record("counter", "k", "5"), typedMap("k", `{"value":{"members":["b"]},"sets":["/members"],"counters":[]}`)
+	from[4], from[5], from[7] = record("siblings", "k", "2", "3"), record("counter", "k", "5"),
+		typedMap("k", `{"value":{"members":["b"]},"sets":["/members"],"counters":[]}`)
 	c.do(204, "DELETE", 1, "/v1/buckets/counter/keys/zero", "")
 	wantCopy(t, from, o, "equal:0 replaced:6 skipped:1 written:7")
 	wantCopy(t, from, dry, "equal:7 skipped:1 written:0")
@@ -135,9 +145,11 @@ func testImportRespectsBuckets(t *testing.T, c *cluster, o importer.Options) {
 	o.Rename = map[string]string{"counter": "siblings", "siblings": "brief", "lww": "brief"}
 	wantCopy(t, records{record("counter", "k", "1")}, o, "siblings is in use")
 	wantCopy(t, records{record("siblings", "a", "1"), record("lww", "b", "1")}, o, "both siblings and lww")
+
 	o.Rename = map[string]string{"siblings": "brief"}
 	wantCopy(t, records{record("siblings", "k", "old", "new")}, o, "changed:1 equal:0 left out:1 written:1")
 	wantStored(t, o.Client, "brief", "k", "new")
+
 	o.Rename = nil
 	for _, o.DryRun = range []bool{true, false} {
 		wantCopy(t, records{record("map", "unfit", "[]")}, o, "equal:0 left out:1 written:0")
@@ -149,7 +161,14 @@ func testImportedKeysOverRedis(t *testing.T, c *cluster, o importer.Options) {
 	dump := source.Redis{Bucket: "redis", Path: filepath.Join(root, "tools/importer/source/testdata/redis/mixed.rdb")}
 	wantCopy(t, dump, o, "changed:13 equal:0 left out:4 written:35")
 	wantCopy(t, dump, o, "changed:13 equal:35 left out:4 written:0")
-	for command, want := range map[string]string{"INCR number:8": "13", "SISMEMBER set:words \xff": "1", "HINCRBY hash:small age 1": "37", "PERSIST user:2": "1", "TTL user:1": "-1"} {
+
+	for command, want := range map[string]string{
+		"INCR number:8":            "13",
+		"SISMEMBER set:words \xff": "1",
+		"HINCRBY hash:small age 1": "37",
+		"PERSIST user:2":           "1",
+		"TTL user:1":               "-1",
+	} {
 		if got := c.redis(2, strings.Fields(command)...); got != want {
 			t.Errorf("%q: %v, want %s", command, got, want)
 		}
@@ -163,11 +182,13 @@ func testImportCanBeRerun(t *testing.T, c *cluster, o importer.Options) {
 	for i := range 600 {
 		from = append(from, record("counter", fmt.Sprint(i), "3"))
 	}
+
 	interrupted := o
 	interrupted.Concurrency = 1
 	interrupted.Done = func(source.Record) error { return errors.New("interrupted") }
 	wantCopy(t, from, interrupted, "interrupted")
 	wantCopy(t, from, o, "equal:500 written:100")
+
 	c.run("kill", "3") // it might be the only one to know of an increment
 	wantCopy(t, from[:1], o, "counters need all nodes")
 	wantCopy(t, records{record("lww", "late", "1")}, o, "equal:0 written:1")
@@ -181,10 +202,12 @@ func TestDocumentedRedisDump(t *testing.T) {
 			skiptest.Missing(t, "Redis or Valkey (Debian: apt-get install redis-server)")
 		}
 	}
+
 	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "moving-in.md"))
 	noError(t, err)
 	blocks := fencedBlock.FindAllStringSubmatch(string(page), -1)
 	commands := blocks[slices.IndexFunc(blocks, func(m []string) bool { return strings.Contains(m[3], "BGSAVE") })][3]
+
 	bin, err := filepath.Abs(filepath.Join(root, "bin"))
 	noError(t, err)
 	c := sharedCluster(t)
@@ -193,14 +216,18 @@ func TestDocumentedRedisDump(t *testing.T) {
 	server.Dir = dir
 	noError(t, server.Start())
 	t.Cleanup(func() { _ = server.Wait() }) // it was killed
+
 	run := func(script string) error {
-		cmd := exec.Command("bash", "-euo", "pipefail", "-c", `redis-cli() { command redis-cli -s socket "$@"; }; `+script)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "STARLING_ENDPOINT="+c.url(1, ""), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
+		cmd := exec.Command("bash", "-euo", "pipefail", "-c",
+			`redis-cli() { command redis-cli -s socket "$@"; }; `+script)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "STARLING_ENDPOINT="+c.url(1, ""),
+			"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
 	}
+
 	waittest.NoError(t, "the server to start", func() error { return run("redis-cli -e HSET ada cart apples") })
 	// Servers older than Redis 7.4 and Valkey 9 reject HEXPIRE, which redis-cli ignores without -e.
 	noError(t, run("redis-cli HEXPIRE ada 3600 FIELDS 1 cart\n"+strings.ReplaceAll(commands, "sessions", "dumped")))

@@ -80,6 +80,7 @@ func TestACounterIsExact(t *testing.T) {
 	owners := c.owners(1, "b", "counter")
 	down := owners[0]
 	live := c.others([]int{down})
+
 	path := keys + "counter/add?timeout=3s"
 	var added atomic.Int64
 	run := func(nodes []int, from, to int) *sync.WaitGroup {
@@ -99,15 +100,21 @@ func TestACounterIsExact(t *testing.T) {
 				}
 			})
 		}
+
 		return &running
 	}
+
 	all := c.others(nil)
 	running := run(all, 0, whileDown)
-	waittest.Eventually(t, "a quarter of the first increments", func() bool { return added.Load() >= clients*whileDown/4 || t.Failed() })
+	waittest.Eventually(t, "a quarter of the first increments", func() bool {
+		return added.Load() >= clients*whileDown/4 || t.Failed()
+	})
+
 	c.run("kill", fmt.Sprint(down))
 	if added.Load() >= clients*whileDown {
 		t.Fatal("all increments were done before an owner was killed")
 	}
+
 	running.Wait()
 	c.wantCount(live, "?consistency=quorum", clients*whileDown)
 
@@ -118,15 +125,18 @@ func TestACounterIsExact(t *testing.T) {
 		return
 	}
 	c.wantCount(all, "?consistency=quorum", clients*adds)
+
 	for _, i := range owners {
 		c.wantAtOwners("counter", fmt.Sprint(clients*adds), i)
 	}
+
 	// The state kept to detect retries is bounded.
 	for _, h := range c.replicaStates(1, "counter") {
 		if limit := int64(8192 * 20); h.Role == "owner" && h.bytes() > limit {
 			t.Errorf("%s holds %d bytes of a counter, want at most %d", h.Node, h.bytes(), limit)
 		}
 	}
+
 	c.do(200, "POST", down, keys+"counter/add", `{"delta":-9999}`)
 	c.wantCount(all, "?consistency=quorum", 1)
 }
@@ -148,6 +158,7 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 	c.run("stop", fmt.Sprint(behind))
 	c.runWith([]string{"STARLING_TEST_CLOCK_OFFSET=-1h"}, "start", fmt.Sprint(behind))
 	c.declare("b", `{"conflicts":"lww"}`)
+
 	for k := range 15 {
 		key := fmt.Sprint("key-", k)
 		for n := range 6 {
@@ -155,17 +166,21 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 			if n%2 == 1 {
 				writer = behind
 			}
+
 			value := fmt.Sprintf("%s, write %d", key, n)
 			seen, err := c.try("GET", reader, keys+key, "")
 			if want := map[bool]int{true: 404, false: 200}[n == 0]; err != nil || seen.StatusCode != want {
 				t.Fatalf("read %d of %s at n%d: %v, %s", n, key, reader, err, seen.text())
 			}
+
 			c.doKey(204, "PUT", writer, key, "", value, "X-Starling-Context", seen.context())
 			for i := 1; i <= c.n; i++ {
 				if a := c.doKey(200, "GET", i, key, "", ""); string(a.body) != value {
-					t.Fatalf("%s, written through n%d, reads %q at n%d\n%s", value, writer, a.body, i, c.explain("b", key))
+					t.Fatalf("%s, written through n%d, reads %q at n%d\n%s",
+						value, writer, a.body, i, c.explain("b", key))
 				}
 			}
+
 			if lost := c.previous(reader, key); len(lost) > 0 {
 				t.Fatalf("%s: %v is listed as a losing value, although the writer had seen it", value, lost)
 			}
@@ -175,7 +190,11 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 	raced := 0
 	for k := range 30 {
 		key := fmt.Sprint("raced-", k)
-		values := []timestampedValue{{Value: "through a node with the right time"}, {Value: "through the node that is behind"}}
+		values := []timestampedValue{
+			{Value: "through a node with the right time"},
+			{Value: "through the node that is behind"},
+		}
+
 		var writing sync.WaitGroup
 		for w, at := range []int{1 + (k*2)%c.n, behind} {
 			writing.Go(func() {
@@ -185,25 +204,31 @@ func TestLastWriteWinsWithAClockBehind(t *testing.T) {
 				}
 			})
 		}
+
 		writing.Wait()
 		if t.Failed() {
 			return
 		}
+
 		slices.SortFunc(values, func(a, b timestampedValue) int { return strings.Compare(b.Modified, a.Modified) })
 		if values[0].Modified == values[1].Modified || values[0].at(t).Before(time.Now().Add(-time.Minute)) {
 			continue // The timestamps picked no winner, or the loser's retention has expired.
 		}
+
 		raced++
 		for i := 1; i <= c.n; i++ {
 			a := c.doKey(200, "GET", i, key, "", "")
 			if lost := c.previous(i, key); string(a.body) != values[0].Value || len(lost) != 1 || lost[0] != values[1] {
-				t.Errorf("n%d reads %s with the losing values %v; the writes were %v\n%s", i, a.body, lost, values, c.explain("b", key))
+				t.Errorf("n%d reads %s with the losing values %v; the writes were %v\n%s",
+					i, a.body, lost, values, c.explain("b", key))
 			}
 		}
 	}
+
 	if raced < 10 {
 		t.Errorf("only %d keys had a conclusive race", raced)
 	}
+
 	// The doctor command reports the problem and its cause.
 	for _, wantText := range []string{"is 1 h 00 min behind the others", "test_clock_offset is -1h "} {
 		if out := c.starling(4, 1, "doctor"); !strings.Contains(out, wantText) {
@@ -249,9 +274,11 @@ func TestMergesUnderConcurrency(t *testing.T) {
 			{"max", number, fmt.Sprint(writers*writes - 21)},
 			{"min", number, "-20"},
 		}
+
 		for _, m := range modes {
 			c.declare(m.name, fmt.Sprintf(`{"conflicts":%q}`, m.name))
 		}
+
 		path := func(mode string, k int) string { return fmt.Sprintf("/v1/buckets/%s/keys/key-%d", mode, k) }
 		write := func(nodes []int, from, to int) *sync.WaitGroup {
 			var running sync.WaitGroup
@@ -262,7 +289,8 @@ func TestMergesUnderConcurrency(t *testing.T) {
 						n := from + i/keyCount/len(modes)
 						k := i / len(modes) % keyCount
 						m := modes[i%len(modes)]
-						err := c.doUntilApplied(rng, nodes, "PUT", path(m.name, k), m.value(w, n), fmt.Sprint(w, " ", n))
+						err := c.doUntilApplied(rng, nodes, "PUT",
+							path(m.name, k), m.value(w, n), fmt.Sprint(w, " ", n))
 						if err != nil {
 							t.Error(err)
 							return
@@ -270,8 +298,10 @@ func TestMergesUnderConcurrency(t *testing.T) {
 					}
 				})
 			}
+
 			return &running
 		}
+
 		all := c.others(nil)
 		write(all, 0, 2).Wait()
 		c.run("kill", fmt.Sprint(down))
@@ -281,11 +311,13 @@ func TestMergesUnderConcurrency(t *testing.T) {
 		running.Wait()
 		write(all, 5, 6).Wait()
 		c.awaitConvergence(1, func(v convergence) bool { return v.Hints == 0 })
+
 		for _, m := range modes {
 			for k := range keyCount {
 				for _, i := range all {
 					if a := c.do(200, "GET", i, path(m.name, k)+"?consistency=one", ""); string(a.body) != m.want {
-						t.Errorf("key %d of %s at n%d: %s, want %s\n%s", k, m.name, i, a.body, m.want, c.explain(m.name, fmt.Sprint("key-", k)))
+						t.Errorf("key %d of %s at n%d: %s, want %s\n%s",
+							k, m.name, i, a.body, m.want, c.explain(m.name, fmt.Sprint("key-", k)))
 					}
 				}
 			}

@@ -27,6 +27,7 @@ func TestPrometheusObservesFault(t *testing.T) {
 	p := c.watch(timing, c.n)
 	native := c.watch(timing, 1, "--enable-feature=native-histograms")
 	c.startBackgroundLoad(victim)
+
 	hints := p.panel("Overview", "Stored hints")
 	moving := p.panel("Overview", "Nodes down")
 	waittest.Eventually(t, "all nodes to be scraped", func() bool {
@@ -40,6 +41,7 @@ func TestPrometheusObservesFault(t *testing.T) {
 	if p.isFiring("NodeDown", "n1") {
 		t.Error("NodeDown fires for n1, which runs")
 	}
+
 	waittest.Eventually(t, "partitions with an owner down in the panel", func() bool {
 		n, _ := p.sum(`cluster:starling_ring_partitions:max{owners="some_down"}`)
 		return n > 0
@@ -47,7 +49,11 @@ func TestPrometheusObservesFault(t *testing.T) {
 
 	c.run("start", fmt.Sprint(victim))
 	waittest.Eventually(t, "NodeDown to clear", func() bool { return !p.isFiring("NodeDown", fmt.Sprint("n", victim)) })
-	waittest.Eventually(t, "the hints in the panel to be gone", func() bool { n, exists := p.sum(hints); return exists && n == 0 })
+	waittest.Eventually(t, "the hints in the panel to be gone", func() bool {
+		n, exists := p.sum(hints)
+		return exists && n == 0
+	})
+
 	waittest.Eventually(t, "all partitions with all their owners", func() bool {
 		n, exists := p.sum(`sum(cluster:starling_ring_partitions:max{owners!="all_alive"})`)
 		return exists && n == 0
@@ -70,9 +76,11 @@ func (p *prometheus) wantData(begun time.Time) {
 			p.t.Errorf("%s: no data: %s", source, query)
 		}
 	}
+
 	for _, r := range monitoring.Records() {
 		check(r.Name, r.Name, r.EmptyReason)
 	}
+
 	for _, d := range monitoring.Dashboards() {
 		for _, panel := range d.Panels() {
 			for _, q := range panel.Queries {
@@ -80,6 +88,7 @@ func (p *prometheus) wantData(begun time.Time) {
 			}
 		}
 	}
+
 	if queried < 80 {
 		p.t.Errorf("only %d queries were asked", queried)
 	}
@@ -93,21 +102,28 @@ func (c *cluster) startBackgroundLoad(except int) {
 		close(stop)
 		clients.Wait()
 	})
+
 	for i := range c.n {
 		if i+1 == except {
 			continue
 		}
+
 		clients.Go(func() {
 			pause := time.NewTicker(40 * time.Millisecond)
 			defer pause.Stop()
+
 			for n := 0; ; n++ {
 				select {
 				case <-stop:
 					return
 				case <-pause.C:
 				}
+
 				path := fmt.Sprintf("/v1/buckets/b/keys/k%d-%d", i, n%200)
-				method := [...]string{http.MethodPut, http.MethodGet, http.MethodHead, http.MethodPut, http.MethodDelete}[n%5]
+				method := [...]string{
+					http.MethodPut, http.MethodGet, http.MethodHead, http.MethodPut, http.MethodDelete,
+				}[n%5]
+
 				body := ""
 				if method == http.MethodPut {
 					body = strings.Repeat("v", 512)
@@ -129,14 +145,17 @@ func TestClusterWithMonitoring(t *testing.T) {
 			t.Fatalf("up does not say where Prometheus is: %s", out)
 		}
 	}
+
 	p := &prometheus{t: t, url: address, http: c.http}
 	waittest.Eventually(t, "the node to be scraped", func() bool {
 		n, _ := p.sum(`up{job="starling",instance="n1",cluster="local"}`)
 		return n == 1
 	})
+
 	if out := c.run("status"); !strings.Contains(out, "prometheus "+address) {
 		t.Errorf("status does not say where Prometheus is: %s", out)
 	}
+
 	c.run("down")
 	if _, err := c.http.Get(address + "/-/ready"); err == nil {
 		t.Error("Prometheus outlives the cluster")

@@ -41,29 +41,38 @@ func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prome
 	c.t.Helper()
 	path := needsPrometheus(c.t)
 	dir := c.t.TempDir()
+
 	nodes := make(map[string]string)
 	for i := 1; i <= n; i++ {
 		nodes[fmt.Sprint("n", i)] = fmt.Sprintf("127.0.0.1:%d", c.base+10*i)
 	}
+
 	rules := filepath.Join(dir, "rules.yml")
 	file := filepath.Join(dir, "prometheus.yml")
-	for name, text := range map[string][]byte{rules: monitoring.Rules(timing), file: monitoring.Config(timing, rules, "e2e", nodes)} {
+	for name, text := range map[string][]byte{
+		rules: monitoring.Rules(timing),
+		file:  monitoring.Config(timing, rules, "e2e", nodes),
+	} {
 		if err := os.WriteFile(name, text, 0o644); err != nil {
 			c.t.Fatal(err)
 		}
 	}
+
 	address := fmt.Sprintf("127.0.0.1:%d", c.base+97+len(flags)) // within the range that this test has found free
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	defer log.Close() // The child process has its own descriptor.
-	cmd := exec.Command(path, "--config.file="+file, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+address)
+
+	cmd := exec.Command(path, "--config.file="+file,
+		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+address)
 	cmd.Args = append(cmd.Args, flags...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		c.t.Fatal(err)
 	}
+
 	c.t.Cleanup(func() {
 		_ = cmd.Process.Kill() // Its data is removed with the test's directory.
 		_ = cmd.Wait()         // The error only reports the kill.
@@ -72,6 +81,7 @@ func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prome
 			c.t.Logf("Prometheus:\n%s", tail(text, 4000))
 		}
 	})
+
 	p := &prometheus{t: c.t, url: "http://" + address, http: c.http}
 	waittest.Eventually(c.t, "Prometheus to be ready", func() bool {
 		resp, err := p.http.Get(p.url + "/-/ready")
@@ -81,6 +91,7 @@ func (c *cluster) watch(timing monitoring.Timing, n int, flags ...string) *prome
 		_ = resp.Body.Close()
 		return resp.StatusCode == http.StatusOK
 	})
+
 	return p
 }
 
@@ -92,10 +103,12 @@ func (p *prometheus) get(path string, query url.Values, into any) {
 		p.t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	var body struct {
 		Status, Error string
 		Data          json.RawMessage
 	}
+
 	if err := json.NewDecoder(resp.Body).Decode(&body); err != nil {
 		p.t.Fatal(err)
 	}
@@ -124,7 +137,13 @@ func (p *prometheus) numbers(query string, from, to time.Time) (n int) {
 	p.t.Helper()
 	var data struct{ Result []struct{ Values []sample } }
 	timestamp := func(t time.Time) string { return fmt.Sprintf("%.3f", float64(t.UnixMilli())/1e3) }
-	p.get("/api/v1/query_range", url.Values{"query": {query}, "start": {timestamp(from)}, "end": {timestamp(to)}, "step": {"1"}}, &data)
+	p.get("/api/v1/query_range", url.Values{
+		"query": {query},
+		"start": {timestamp(from)},
+		"end":   {timestamp(to)},
+		"step":  {"1"},
+	}, &data)
+
 	for _, r := range data.Result {
 		for _, s := range r.Values {
 			if !math.IsNaN(s.value()) {
@@ -132,6 +151,7 @@ func (p *prometheus) numbers(query string, from, to time.Time) (n int) {
 			}
 		}
 	}
+
 	return n
 }
 
@@ -155,6 +175,7 @@ func (p *prometheus) isFiring(alert, subject string) bool {
 			Labels, Annotations map[string]string
 		}
 	}
+
 	p.get("/api/v1/alerts", nil, &data)
 	for _, a := range data.Alerts {
 		if a.State == "firing" && a.Labels["alertname"] == alert && a.Labels["subject"] == subject {
@@ -174,6 +195,7 @@ func (p *prometheus) panel(dashboard, title string) string {
 			}
 		}
 	}
+
 	p.t.Fatalf("there is no panel %q in %s", title, dashboard)
 	return ""
 }

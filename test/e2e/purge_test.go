@@ -17,7 +17,8 @@ import (
 // fastPurgeSettings make nodes purge deleted keys as soon as that is safe. An owner that missed a
 // write receives it only through hints and anti-entropy.
 var fastPurgeSettings = []string{
-	"STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_INTERVAL=" + purgeInterval.String(), "STARLING_TOMBSTONES_MIN_AGE=0s",
+	"STARLING_READ_REPAIR_ENABLED=false",
+	"STARLING_ANTIENTROPY_INTERVAL=" + purgeInterval.String(), "STARLING_TOMBSTONES_MIN_AGE=0s",
 }
 
 const purgeInterval = 500 * time.Millisecond
@@ -57,6 +58,7 @@ func (c *cluster) wantNoTrace(key string, lost ...int) {
 	for _, i := range live {
 		c.doKey(404, "GET", i, key, "", "")
 	}
+
 	queried := 0
 	for _, h := range c.replicaStates(live[0], key) {
 		if h.Error != "" {
@@ -67,6 +69,7 @@ func (c *cluster) wantNoTrace(key string, lost ...int) {
 			c.t.Errorf("%s left a trace at %s: %+v", key, h.Node, h)
 		}
 	}
+
 	if queried != len(live) {
 		c.t.Errorf("%s: %d nodes reported their state, want %d", key, queried, len(live))
 	}
@@ -93,6 +96,7 @@ func (c *cluster) hintHolder(at int, names []string) (holder int, hinted []strin
 			}
 		}
 	}
+
 	for name, keys := range of {
 		if len(keys) > len(hinted) {
 			hinted = keys
@@ -101,6 +105,7 @@ func (c *cluster) hintHolder(at int, names []string) (holder int, hinted []strin
 			}
 		}
 	}
+
 	return holder, hinted
 }
 
@@ -110,10 +115,12 @@ func (c *cluster) awaitRounds(at, lost int) {
 	c.t.Helper()
 	name := fmt.Sprint("n", lost)
 	waittest.Eventually(c.t, name+" to be marked as down", func() bool { return !c.membersAt(at)[name].Alive })
+
 	const rounds = 2 * purgeInterval
 	since := time.Now()
 	var v convergence
 	var err error
+
 	waittest.Eventually(c.t, "another full comparison", func() bool {
 		v, err = c.convergence(at)
 		until := time.Since(since) - rounds
@@ -152,18 +159,24 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 		c.awaitConvergence(live[0], nil)
 		c.run("kill", fmt.Sprint(down))
 		c.deleteAll(c.others(owners), some)
+
 		holder, hinted := c.hintHolder(owners[1], some)
 		if holder == 0 || slices.Contains(owners, holder) {
 			t.Fatalf("n%d keeps hints of %v", holder, hinted)
 		}
+
 		c.run("kill", fmt.Sprint(holder))
 		at := owners[1]
 		copies := int64(len(some) * len(owners))
 		var v convergence
 		var err error
+
 		names := func(node int) bool {
-			return slices.ContainsFunc(v.Blockers, func(b blocker) bool { return b.Node == fmt.Sprint("n", node) && b.Reason != "" })
+			return slices.ContainsFunc(v.Blockers, func(b blocker) bool {
+				return b.Node == fmt.Sprint("n", node) && b.Reason != ""
+			})
 		}
+
 		waittest.Eventually(c.t, "both nodes that are down are named", func() bool {
 			v, err = c.convergence(at)
 			return err == nil && names(down) && names(holder)
@@ -171,10 +184,16 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 
 		c.run("start", fmt.Sprint(down))
 		c.awaitRounds(at, holder)
-		waittest.Eventually(c.t, "every owner to have every tombstone, and the hint holder to block the purge", func() bool {
-			v, err = c.convergence(at)
-			return err == nil && v.Tombstones == copies && !slices.Contains(v.Unreachable, fmt.Sprint("n", down)) && names(holder)
-		}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
+		waittest.Eventually(c.t,
+			"every owner to have every tombstone, and the hint holder to block the purge", func() bool {
+				v, err = c.convergence(at)
+				return err == nil && v.Tombstones == copies &&
+					!slices.Contains(v.Unreachable, fmt.Sprint("n", down)) && names(holder)
+			},
+			waittest.Reason(func() string {
+				return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err)
+			}))
+
 		for _, key := range some {
 			c.doKey(404, "GET", at, key, "", "")
 		}
@@ -184,9 +203,11 @@ func TestPurgeWaitsForHintHolder(t *testing.T) {
 		if n := c.metric(holder, "starling_hint_deliveries_total", "delivered"); n < float64(len(hinted)) {
 			t.Errorf("n%d delivered %v hints, want at least %d", holder, n, len(hinted))
 		}
+
 		for _, key := range some {
 			c.wantNoTrace(key)
 		}
+
 		c.fill(c.others(nil), some, func(key string) string { return "again " + key })
 		for _, key := range some {
 			c.wantAtOwners(key, "again "+key, owners...)
@@ -206,12 +227,15 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 			late = append(late, fmt.Sprint("late-", k))
 			kept = append(kept, fmt.Sprint("kept-", k))
 		}
+
 		for _, names := range [][]string{purged, late, kept} {
 			c.fill(c.others(nil), names, func(key string) string { return "value of " + key })
 		}
+
 		c.awaitConvergence(1, nil)
 		c.deleteAll(c.others(nil), purged)
 		c.awaitConvergence(1, func(v convergence) bool { return v.Tombstones == 0 && v.Hints == 0 })
+
 		for _, key := range purged {
 			c.wantNoTrace(key)
 		}
@@ -227,11 +251,13 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 		for _, key := range purged {
 			c.wantNoTrace(key, lost)
 		}
+
 		owning := 0
 		for _, key := range late {
 			for _, i := range c.others([]int{lost}) {
 				c.doKey(404, "GET", i, key, "", "")
 			}
+
 			for _, h := range c.replicaStates(c.n, key) {
 				if h.Role != "owner" || h.Error != "" {
 					continue
@@ -244,15 +270,22 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 				}
 			}
 		}
+
 		if owning == 0 {
 			t.Errorf("n%d owns none of the deleted keys", c.n)
 		}
+
 		var v convergence
 		var err error
 		waittest.Eventually(c.t, "the lost member to be reported as the purge's blocker", func() bool {
 			v, err = c.convergence(c.n)
-			return err == nil && v.Tombstones > 0 && slices.ContainsFunc(v.Blockers, func(b blocker) bool { return b.Node == fmt.Sprint("n", lost) })
-		}, waittest.Reason(func() string { return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err) }))
+			return err == nil && v.Tombstones > 0 &&
+				slices.ContainsFunc(v.Blockers, func(b blocker) bool { return b.Node == fmt.Sprint("n", lost) })
+		},
+			waittest.Reason(func() string {
+				return fmt.Sprintf("%+v %d tombstones, %v", v.Blockers, v.Tombstones, err)
+			}))
+
 		wantKept := func(nodes []int) {
 			t.Helper()
 			for _, key := range kept {
@@ -268,10 +301,12 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 		c.run("replace", fmt.Sprint(lost))
 		c.awaitInSync(c.n)
 		c.awaitConvergence(c.n, func(v convergence) bool { return v.Tombstones == 0 && v.Hints == 0 })
+
 		for _, key := range slices.Concat(purged, late) {
 			c.wantNoTrace(key)
 		}
 		wantKept(c.others(nil))
+
 		recreated := late[:10]
 		c.fill(c.others(nil), recreated, func(key string) string { return "again " + key })
 		for _, key := range recreated {
@@ -284,59 +319,66 @@ func TestDeletedKeysStayDeletedAfterMemberLoss(t *testing.T) {
 // pruned from a key's version vector, and the value is unchanged.
 func TestRetiredActorsArePrunedFromVectors(t *testing.T) {
 	const key, down, restarts, pruneLimit = "old", 3, 10, 8
-	simulate(t, 3, append(slices.Clone(fastPurgeSettings), "STARLING_HINTS_ENABLED=false"), func(t *testing.T, c *cluster) {
-		c.doKey(204, "PUT", 1, key, "?consistency=all", "first")
-		// One member is down, so that nothing is purged until it is back.
-		c.run("kill", fmt.Sprint(down))
-		var old response
-		value := ""
-		for n := range restarts {
-			at := 1 + n%2
-			c.restart(at)
-			value = fmt.Sprint("put ", n)
-			waittest.Eventually(c.t, "a put through the node that was restarted", func() bool {
-				old, _ = c.try("GET", at, keys+key, "")
-				if old.Response == nil || old.StatusCode != 200 {
-					return false
-				}
-				a, err := c.try("PUT", at, keys+key, value, "X-Starling-Context", old.context(), "Idempotency-Key", value)
-				return err == nil && a.StatusCode == 204
-			}, waittest.Reason(func() string { return c.explain("b", key) }))
-		}
-		entries := func() (all []int) {
-			for _, h := range c.replicaStates(1, key) {
-				if h.Error == "" {
-					all = append(all, len(h.Vector))
-				}
-			}
-			return all
-		}
-		if grown := entries(); len(grown) != 2 || slices.Min(grown) <= max(pruneLimit, restarts-1) {
-			t.Fatalf("after %d restarts the vectors have %v entries", restarts, grown)
-		}
+	simulate(t, 3, append(slices.Clone(fastPurgeSettings), "STARLING_HINTS_ENABLED=false"),
+		func(t *testing.T, c *cluster) {
+			c.doKey(204, "PUT", 1, key, "?consistency=all", "first")
+			// One member is down, so that nothing is purged until it is back.
+			c.run("kill", fmt.Sprint(down))
 
-		c.run("start", fmt.Sprint(down))
-		var now []int
-		writes := 0
-		waittest.Eventually(c.t, "all three have a vector without retired actors, though the key is written all the time", func() bool {
-			if seen, err := c.try("GET", 1, keys+key, ""); err == nil && seen.StatusCode == 200 {
-				next := fmt.Sprint("write ", writes)
-				a, err := c.try("PUT", 1+writes%3, keys+key, next, "X-Starling-Context", seen.context())
-				if err == nil && a.StatusCode == 204 {
-					value, writes = next, writes+1
-				}
+			var old response
+			value := ""
+			for n := range restarts {
+				at := 1 + n%2
+				c.restart(at)
+				value = fmt.Sprint("put ", n)
+				waittest.Eventually(c.t, "a put through the node that was restarted", func() bool {
+					old, _ = c.try("GET", at, keys+key, "")
+					if old.Response == nil || old.StatusCode != 200 {
+						return false
+					}
+					a, err := c.try("PUT", at, keys+key, value, "X-Starling-Context",
+						old.context(), "Idempotency-Key", value)
+					return err == nil && a.StatusCode == 204
+				}, waittest.Reason(func() string { return c.explain("b", key) }))
 			}
-			now = entries()
-			return len(now) == 3 && slices.Min(now) > 0 && slices.Max(now) <= 3
-		}, waittest.Reason(func() string { return fmt.Sprint(now, "\n", c.explain("b", key)) }))
-		c.wantAtOwners(key, value, 1, 2, 3)
-		// Older contexts still work, although they name pruned actors.
-		c.doKey(204, "PUT", down, key, "?consistency=all", "last", "X-Starling-Context", old.context())
-		seen := c.doKey(300, "GET", 1, key, "?consistency=all", "", "Accept", "application/json")
-		if text := string(seen.body); !strings.Contains(text, value) || !strings.Contains(text, "last") {
-			t.Errorf("a put that had not seen %q: %s", value, text)
-		}
-	})
+
+			entries := func() (all []int) {
+				for _, h := range c.replicaStates(1, key) {
+					if h.Error == "" {
+						all = append(all, len(h.Vector))
+					}
+				}
+				return all
+			}
+
+			if grown := entries(); len(grown) != 2 || slices.Min(grown) <= max(pruneLimit, restarts-1) {
+				t.Fatalf("after %d restarts the vectors have %v entries", restarts, grown)
+			}
+
+			c.run("start", fmt.Sprint(down))
+			var now []int
+			writes := 0
+			waittest.Eventually(c.t,
+				"all three have a vector without retired actors, though the key is written all the time", func() bool {
+					if seen, err := c.try("GET", 1, keys+key, ""); err == nil && seen.StatusCode == 200 {
+						next := fmt.Sprint("write ", writes)
+						a, err := c.try("PUT", 1+writes%3, keys+key, next, "X-Starling-Context", seen.context())
+						if err == nil && a.StatusCode == 204 {
+							value, writes = next, writes+1
+						}
+					}
+					now = entries()
+					return len(now) == 3 && slices.Min(now) > 0 && slices.Max(now) <= 3
+				}, waittest.Reason(func() string { return fmt.Sprint(now, "\n", c.explain("b", key)) }))
+
+			c.wantAtOwners(key, value, 1, 2, 3)
+			// Older contexts still work, although they name pruned actors.
+			c.doKey(204, "PUT", down, key, "?consistency=all", "last", "X-Starling-Context", old.context())
+			seen := c.doKey(300, "GET", 1, key, "?consistency=all", "", "Accept", "application/json")
+			if text := string(seen.body); !strings.Contains(text, value) || !strings.Contains(text, "last") {
+				t.Errorf("a put that had not seen %q: %s", value, text)
+			}
+		})
 }
 
 // A data directory that is restored from an old copy lacks acknowledged writes. The node does not
@@ -351,6 +393,7 @@ func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	if err := os.CopyFS(backup, os.DirFS(data)); err != nil {
 		t.Fatal(err)
 	}
+
 	c.run("start", fmt.Sprint(node))
 	c.doKey(204, "PUT", node, "since", "?consistency=all", "acknowledged")
 	c.run("kill", fmt.Sprint(node))
@@ -360,18 +403,23 @@ func TestStaleDataDirectoryIsRejected(t *testing.T) {
 	if err := os.CopyFS(data, os.DirFS(backup)); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 3 { // as a service manager does
 		before := len(c.logOf(node))
 		if out, err := c.script(nil, "start", fmt.Sprint(node)); err == nil || !strings.Contains(out, "has exited") {
 			t.Errorf("the start of a restored directory: %v\n%s", err, out)
 		}
+
 		reported := c.logOf(node)[before:]
-		for _, part := range []string{"stale data directory", "another copy has been in use", "start the node with an empty data directory"} {
+		for _, part := range []string{
+			"stale data directory", "another copy has been in use", "start the node with an empty data directory",
+		} {
 			if !strings.Contains(reported, part) {
 				t.Errorf("the log lacks %q:\n%s", part, tailOf(reported))
 			}
 		}
 	}
+
 	if a, err := c.try("GET", node, keys+"since", ""); err == nil {
 		t.Errorf("it serves: %s", a.text())
 	}

@@ -30,12 +30,23 @@ func TestRecordTheTour(t *testing.T) {
 			d := startDemo(t, l.Cluster)
 			b.t = t
 			b.visitDemo(t, d)
+
 			section, err := l.Record(t.Context(), d, func(name string) {
-				b.waitFor("the latest request", `document.querySelector('.lab-way code')?.textContent === (await (await fetch('lab')).json()).journey.request`)
+				b.waitFor(
+					"the latest request",
+					`document.querySelector('.lab-way code')?.textContent === (await (await fetch('lab')).json()).journey.request`,
+				)
+
 				var clip page.Viewport
-				b.eval(`painted().then(() => ({...document.querySelector('.lab-scene').getBoundingClientRect().toJSON(), scale: 1.5}))`, &clip)
-				b.saveSmallScreenshot(name, call(b, page.CaptureScreenshot, page.CaptureScreenshotParams{Clip: &clip}).Data)
+				b.eval(
+					`painted().then(() => ({...document.querySelector('.lab-scene').getBoundingClientRect().toJSON(), scale: 1.5}))`,
+					&clip,
+				)
+
+				b.saveSmallScreenshot(name,
+					call(b, page.CaptureScreenshot, page.CaptureScreenshotParams{Clip: &clip}).Data)
 			})
+
 			markdown += section
 			if err != nil {
 				t.Fatalf("%v\n%s", err, section)
@@ -45,6 +56,7 @@ func TestRecordTheTour(t *testing.T) {
 			return
 		}
 	}
+
 	err := os.WriteFile(filepath.Join(root, "docs", "tour.md"), []byte(strings.TrimSpace(markdown)+"\n"), 0o644)
 	if err != nil {
 		t.Fatal(err)
@@ -69,10 +81,12 @@ func (b *browser) saveSmallScreenshot(name string, picture []byte) {
 	if shotsDir == "" {
 		b.t.Fatal("CONSOLE_SHOTS is not set: run this test with make record")
 	}
+
 	full, err := png.Decode(bytes.NewReader(picture))
 	if err != nil {
 		b.t.Fatal(err)
 	}
+
 	var small bytes.Buffer
 	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, paletted(full)); err != nil {
 		b.t.Fatal(err)
@@ -89,7 +103,11 @@ func paletted(full image.Image) image.Image {
 			counts[full.At(x, y)]++
 		}
 	}
-	colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
+
+	colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int {
+		return cmp.Compare(counts[b], counts[a])
+	})
+
 	reduced := image.NewPaletted(box, colours[:min(len(colours), 256)])
 	draw.Draw(reduced, box, full, box.Min, draw.Src)
 	return reduced

@@ -32,6 +32,7 @@ func (c *cluster) dialRedis(i int) *load.RedisConn {
 	if c.sim != nil {
 		dial = c.sim.DialRedis
 	}
+
 	conn, err := dial(i)
 	if err != nil {
 		c.t.Fatal(err)
@@ -44,6 +45,7 @@ func (c *cluster) redis(i int, args ...string) any {
 	c.t.Helper()
 	conn := c.dialRedis(i)
 	defer conn.Close()
+
 	reply, err := conn.Do(args...)
 	if err != nil {
 		c.t.Fatalf("%s at n%d: %v", args[0], i, err)
@@ -64,7 +66,9 @@ func TestRedisServesEveryKeyWithOneNodeDown(t *testing.T) {
 					node := 1 + k%(nodes-1)
 					c.redis(node, "SET", key, "1")
 					c.redis(node, "HSET", hash, "field", "value")
-					got := fmt.Sprintf("%v %v %v", c.redis(node, "INCR", key), c.redis(1, "HLEN", hash), c.redis(1, "DEL", key, hash))
+
+					got := fmt.Sprintf("%v %v %v",
+						c.redis(node, "INCR", key), c.redis(1, "HLEN", hash), c.redis(1, "DEL", key, hash))
 					if got != "2 1 2" {
 						t.Fatalf("INCR, HLEN and DEL of %s and %s returned %s, want 2 1 2", key, hash, got)
 					}
@@ -87,9 +91,14 @@ func TestRedis(t *testing.T) {
 func TestRedisWithTheCommandLine(t *testing.T) {
 	t.Parallel()
 	c := startClusterWithRedis(t, 1, "STARLING_REDIS_DATABASES=undeclared,redis", "STARLING_REDIS_PREFIXES=redis/j")
-	l, err := load.New(load.Options{Target: load.Target{Redis: true, Endpoints: []string{c.redisAddress(1) + "/1"}}, Records: 5, ValueBytes: 7})
+	l, err := load.New(load.Options{
+		Target:     load.Target{Redis: true, Endpoints: []string{c.redisAddress(1) + "/1"}},
+		Records:    5,
+		ValueBytes: 7,
+	})
 	noError(t, err)
 	defer l.Close()
+
 	noError(t, l.Fill(t.Context(), nil))
 	r, err := l.Run(t.Context(), load.Phase{Workload: load.Gets, Rate: 200, Duration: 100 * time.Millisecond})
 	if err != nil || r.Ops != 20 || r.Errors != 0 {
@@ -98,26 +107,39 @@ func TestRedisWithTheCommandLine(t *testing.T) {
 
 	conn := c.dialRedis(1)
 	defer conn.Close()
+
 	do := func(command string) string { return fmt.Sprint(conn.Do(strings.Fields(command)...)) }
 	for command := range strings.SplitSeq("SELECT 1,SADD s a b,HSET h \xff \xfe n 1,EXPIRE h 1000,SET j [1]", ",") {
 		do(command)
 	}
+
 	file := filepath.Join(t.TempDir(), "export")
 	starling := func(args ...string) []byte {
-		out, err := exec.Command(filepath.Join(root, "bin", "starling"), append(args, "--endpoint", c.url(1, ""))...).Output()
+		out, err := exec.Command(
+			filepath.Join(root, "bin", "starling"), append(args, "--endpoint", c.url(1, ""))...,
+		).Output()
 		noError(t, err)
 		return out
 	}
+
 	noError(t, os.WriteFile(file, starling("export", "redis"), 0o600))
 	if got := do("DEL s h j"); got != "3<nil>" {
 		t.Fatal(got)
 	}
+
 	starling("import", "redis", file)
-	for command, want := range map[string]string{"SADD s b c": "1", "HGET h \xff": "\xfe", "HINCRBY h n 1": "2", "PERSIST h": "1", "GET j": "[1]"} {
+	for command, want := range map[string]string{
+		"SADD s b c":    "1",
+		"HGET h \xff":   "\xfe",
+		"HINCRBY h n 1": "2",
+		"PERSIST h":     "1",
+		"GET j":         "[1]",
+	} {
 		if got := do(command); got != want+"<nil>" {
 			t.Errorf("%q after export and import: %q, want %q", command, got, want)
 		}
 	}
+
 	if got := c.redis(1, "GET", "j"); got != "[1]" {
 		t.Errorf("by its prefix in database 0: %v, want [1]", got)
 	}
@@ -130,12 +152,14 @@ func testProtocolsShareKeys(t *testing.T, c *cluster) {
 	c.redis(2, "INCR", "string")
 	c.redis(3, "SADD", "set", "b", "a")
 	c.redis(4, "HSET", "hash", "f", "v")
+
 	for key, want := range map[string]string{"string": "42", "set": `["a","b"]`, "hash": `{"f":"v"}`} {
 		if got := c.do(200, "GET", 5, keys+key, "").body; string(got) != want {
 			t.Errorf("HTTP shows the %s as %s, want %s", key, got, want)
 		}
 		c.do(204, "DELETE", 1, keys+key, "")
 	}
+
 	if n := c.redis(2, "DBSIZE"); n != "0" {
 		t.Errorf("%v keys are left", n)
 	}
@@ -154,12 +178,14 @@ func testLargeHashRoundTrip(t *testing.T, c *cluster) {
 	if c.redis(2, "HGET", "large", "b") != half {
 		t.Error("the hash came back changed")
 	}
+
 	c.do(204, "DELETE", 1, key, "")
 
 	const hash = "application/vnd.starling.hash+json"
 	c.do(200, "PUT", 1, "/v1/buckets/small", `{"conflicts":"redis","max_value_bytes":100}`)
 	c.do(413, "PUT", 1, "/v1/buckets/small/keys/k", fmt.Sprintf(`{"a":"%101s"}`, ""), "Content-Type", hash)
-	c.do(409, "PUT", 1, "/v1/buckets/small/keys/k", fmt.Sprintf(`{"a":"%90s","b":"%90s"%500s}`, "", "", ""), "Content-Type", hash)
+	c.do(409, "PUT", 1, "/v1/buckets/small/keys/k",
+		fmt.Sprintf(`{"a":"%90s","b":"%90s"%500s}`, "", "", ""), "Content-Type", hash)
 }
 
 func testScanMovesBetweenNodes(t *testing.T, c *cluster) {
@@ -168,6 +194,7 @@ func testScanMovesBetweenNodes(t *testing.T, c *cluster) {
 	for i := range keys {
 		mset = append(mset, strconv.Itoa(i), "v")
 	}
+
 	c.redis(1, mset...)
 	found := map[any]bool{}
 	listed := 0
@@ -180,6 +207,7 @@ func testScanMovesBetweenNodes(t *testing.T, c *cluster) {
 			listed++
 		}
 	}
+
 	if len(found) != keys || listed != keys || pages == 1 {
 		t.Errorf("%d pages have %d keys, %d of them different; want %d", pages, listed, len(found), keys)
 	}
@@ -195,13 +223,16 @@ func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 	phase := func(dead int, concurrent func()) {
 		var running sync.WaitGroup
 		defer running.Wait()
+
 		var over atomic.Bool
 		defer over.Store(true)
+
 		for i := range clients {
 			node := 1 + i%5
 			if node == dead {
 				node = 1 + node%5
 			}
+
 			conn := c.dialRedis(node)
 			running.Go(func() {
 				defer conn.Close()
@@ -223,25 +254,30 @@ func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 		}
 		concurrent()
 	}
+
 	progress := func() {
 		goal := responded.Load() + calls
 		waittest.Eventually(t, "increments are answered", func() bool { return responded.Load() >= goal })
 	}
+
 	count := func(node int) int64 {
 		a := c.do(200, "GET", node, "/v1/buckets/redis/keys/hits?consistency=all&sloppy=false", "")
 		n, _ := strconv.ParseInt(string(a.body), 10, 64)
 		return n
 	}
+
 	phase(0, func() {
 		progress()
 		c.run("kill", strconv.Itoa(victim))
 		progress()
 	})
+
 	phase(victim, progress)
 	c.run("start", strconv.Itoa(victim))
 	phase(0, progress)
 	n := count(victim)
-	t.Logf("the count is %d: %d calls answered, %d with an unknown outcome, %d refused", n, responded.Load(), unknown.Load(), rejected.Load())
+	t.Logf("the count is %d: %d calls answered, %d with an unknown outcome, %d refused",
+		n, responded.Load(), unknown.Load(), rejected.Load())
 	if n < responded.Load() || n > responded.Load()+unknown.Load() {
 		t.Error("the count must include every answered call, and beyond those only unknown ones")
 	}

@@ -36,8 +36,8 @@ func (r *rawRedis) do(command string) string {
 	return r.reply()
 }
 
-// reply returns the next reply on one line. It keeps only the first word of an error, because the rest
-// differs even between releases of Redis.
+// reply returns the next reply on one line. It keeps only the first word of an error, because the
+// rest differs even between releases of Redis.
 func (r *rawRedis) reply() string {
 	reply, err := resptest.ReadReply(r.in, func(e resptest.Element) string {
 		switch {
@@ -62,8 +62,8 @@ func (r *rawRedis) state() (lines []string) {
 	return lines
 }
 
-// The conversations of package resp give the same replies and final state on a real Redis, except for those
-// in differences.txt, which must differ and be documented.
+// The conversations of package resp give the same replies and final state on a real Redis, except
+// for those in differences.txt, which must differ and be documented.
 func TestRedisDifferential(t *testing.T) {
 	c, proxy := startLinearizableRedis(t)
 	reference := c.startRealRedis()
@@ -86,6 +86,7 @@ func TestRedisDifferential(t *testing.T) {
 						}
 					}
 				}
+
 				if want, got := redis.state(), starling.state(); !mustDiffer && !slices.Equal(got, want) {
 					t.Errorf("the final states differ\nRedis:    %q\nStarling: %q", want, got)
 				}

@@ -22,7 +22,8 @@ import (
 	"starling/tools/load"
 )
 
-// A library is checked by a program in testdata/libraries. The first of its packages is the library itself.
+// A library is checked by a program in testdata/libraries. The first of its packages is the library
+// itself.
 type library struct{ name, language, packages string }
 
 var libraries = []library{
@@ -37,14 +38,19 @@ var libraries = []library{
 	{"bsm/redislock", "go", "github.com/bsm/redislock@v0.10.0"},
 	{"ulule/limiter", "go", "github.com/ulule/limiter/v3@v3.11.2"},
 	{"redis_rate", "go", "github.com/go-redis/redis_rate/v10@v10.0.1"},
-	{"scs", "go", "github.com/alexedwards/scs/v2@v2.9.0 github.com/alexedwards/scs/redisstore@v0.0.0-20251002162104-209de6e426de github.com/gomodule/redigo@v1.9.3"},
+	{
+		"scs",
+		"go",
+		"github.com/alexedwards/scs/v2@v2.9.0 github.com/alexedwards/scs/redisstore@v0.0.0-20251002162104-209de6e426de github.com/gomodule/redigo@v1.9.3",
+	},
 	{"redis-py", "python", "redis-py@7.4.0"},
 	{"limits", "python", "limits@5.8.0 redis-py@7.4.0"},
 	{"django-redis", "python", "django-redis@6.0.0 django@6.0.3 redis-py@7.4.0"},
 }
 
-// install installs the library in its own directory below bin, unless it is already there. It returns the
-// directory and the command of the check program. If the installation fails, the test is skipped.
+// install installs the library in its own directory below bin, unless it is already there. It
+// returns the directory and the command of the check program. If the installation fails, the test
+// is skipped.
 func (l library) install(t *testing.T) (dir string, command []string) {
 	dir = filepath.Join(root, "bin", ".redis-libraries", l.name)
 	var setup string
@@ -63,6 +69,7 @@ func (l library) install(t *testing.T) (dir string, command []string) {
 		sources = []string{"checks.py"}
 		command = []string{"env/bin/python", "checks.py"}
 	}
+
 	marker := filepath.Join(dir, "installed")
 	if done, _ := os.ReadFile(marker); string(done) != setup {
 		noError(t, cmp.Or(os.RemoveAll(dir), os.MkdirAll(dir, 0o755)))
@@ -71,18 +78,24 @@ func (l library) install(t *testing.T) (dir string, command []string) {
 		}
 		noError(t, os.WriteFile(marker, []byte(setup), 0o644))
 	}
+
 	for _, name := range sources {
 		text, err := os.ReadFile(filepath.Join("testdata", "libraries", name))
 		noError(t, cmp.Or(err, os.WriteFile(filepath.Join(dir, name), text, 0o644)))
 	}
+
 	return dir, command
 }
 
 func runIn(t *testing.T, dir, redisAddress string, command ...string) error {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Dir, cmd.Env, cmd.WaitDelay = dir, append(os.Environ(), "GOWORK=off", "REDIS_ADDRESS="+redisAddress), time.Second
+	cmd.Dir, cmd.Env, cmd.WaitDelay = dir, append(
+		os.Environ(), "GOWORK=off", "REDIS_ADDRESS="+redisAddress,
+	), time.Second
+
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w\n%s", err, tail(out, 3000))
 	}
@@ -99,7 +112,8 @@ func startLinearizableRedis(t *testing.T, env ...string) (*cluster, string) {
 // startRealRedis starts redis-server, or the program in REDIS_SERVER, and returns its address.
 func (c *cluster) startRealRedis() string {
 	port := strconv.Itoa(c.base + 91)
-	daemon(c.t, c.t.TempDir(), nil, cmp.Or(os.Getenv("REDIS_SERVER"), "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
+	daemon(c.t, c.t.TempDir(), nil, cmp.Or(os.Getenv("REDIS_SERVER"), "redis-server"),
+		"--bind", "127.0.0.1", "--port", port, "--save", "")
 	return "127.0.0.1:" + port
 }
 
@@ -110,10 +124,12 @@ func dialEmptyRedis(t *testing.T, address string) (conn net.Conn) {
 		return conn != nil
 	})
 	t.Cleanup(func() { _ = conn.Close() })
+
 	for _, command := range [][]string{{"FLUSHALL"}, {"SCRIPT", "FLUSH"}} {
 		_, err := load.NewRedisConn(conn, time.Minute).Do(command...)
 		noError(t, err)
 	}
+
 	noError(t, conn.SetDeadline(time.Time{}))
 	return conn
 }
@@ -128,6 +144,7 @@ func TestRedisLibraries(t *testing.T) {
 			if !strings.Contains(redisPage(t), listed) {
 				t.Errorf("docs/how-to/redis.md does not list %s", listed)
 			}
+
 			dir, command := l.install(t)
 			for _, server := range servers {
 				dialEmptyRedis(t, server.address)
@@ -137,6 +154,7 @@ func TestRedisLibraries(t *testing.T) {
 			}
 		})
 	}
+
 	for i := 1; i <= c.n; i++ {
 		for line := range strings.Lines(string(c.do(200, "GET", i, "/metrics", "").body)) {
 			if strings.HasPrefix(line, "starling_redis_refused_commands_total") && !strings.HasSuffix(line, " 0\n") {
@@ -157,6 +175,7 @@ func intervalsIn(output *log) (all []interval) {
 			all = append(all, i)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b interval) int { return cmp.Compare(a.to, b.to) })
 	return all
 }
@@ -165,28 +184,40 @@ func intervalsIn(output *log) (all []interval) {
 // partitioned. Every library must make progress during and after each fault.
 func TestRedisLocksDuringFaults(t *testing.T) {
 	c, proxy := startLinearizableRedis(t, "LAB=1")
-	checks := map[string]func(*testing.T, []interval){"redsync": checkOneHolder, "redis-py": checkOneHolder, "rate-limiter-flexible": checkWindows}
+	checks := map[string]func(*testing.T, []interval){
+		"redsync":               checkOneHolder,
+		"redis-py":              checkOneHolder,
+		"rate-limiter-flexible": checkWindows,
+	}
+
 	outputs := map[string]*log{}
 	for _, l := range libraries {
 		if checks[l.name] != nil {
 			dir, command := l.install(t)
-			outputs[l.name] = daemon(t, dir, []string{"GOWORK=off", "REDIS_ADDRESS=" + proxy}, append(command, "contend")...)
+			outputs[l.name] = daemon(t, dir, []string{"GOWORK=off", "REDIS_ADDRESS=" + proxy},
+				append(command, "contend")...)
 		}
 	}
+
 	awaitProgress := func(phase string) {
 		for name, output := range outputs {
 			goal := len(intervalsIn(output)) + 10
-			waittest.Eventually(t, name+" makes progress after "+phase, func() bool { return len(intervalsIn(output)) >= goal })
+			waittest.Eventually(t, name+" makes progress after "+phase, func() bool {
+				return len(intervalsIn(output)) >= goal
+			})
 		}
 	}
+
 	awaitProgress("the start")
 	for node := 1; node <= 3; node++ {
-		phases := fmt.Sprintf("kill %d;start %[1]d;pause %[1]d;resume %[1]d;cut %[1]d %d;cut %[1]d %[3]d;heal", node, node%3+1, (node+1)%3+1)
+		phases := fmt.Sprintf("kill %d;start %[1]d;pause %[1]d;resume %[1]d;cut %[1]d %d;cut %[1]d %[3]d;heal",
+			node, node%3+1, (node+1)%3+1)
 		for phase := range strings.SplitSeq(phases, ";") {
 			c.run(strings.Fields(phase)...)
 			awaitProgress(phase)
 		}
 	}
+
 	for name, check := range checks {
 		t.Run(name, func(t *testing.T) { check(t, intervalsIn(outputs[name])) })
 	}
@@ -201,8 +232,9 @@ func checkOneHolder(t *testing.T, holds []interval) {
 	t.Logf("the lock was held %d times", len(holds))
 }
 
-// checkWindows checks the admitted requests, each given as the possible times at which its window ends.
-// The client's timeout is less than half a window, so the intervals of different windows cannot overlap.
+// checkWindows checks the admitted requests, each given as the possible times at which its window
+// ends. The client's timeout is less than half a window, so the intervals of different windows
+// cannot overlap.
 func checkWindows(t *testing.T, admitted []interval) {
 	const limit, windowMS = 100, 6000
 	var ends []interval
@@ -217,6 +249,7 @@ func checkWindows(t *testing.T, admitted []interval) {
 		}
 		ends, counts = append(ends, request), append(counts, 1)
 	}
+
 	t.Logf("admitted in each window: %v", counts)
 	if slices.Max(counts) != limit {
 		t.Errorf("the fullest window admitted %d requests, want %d", slices.Max(counts), limit)

@@ -47,35 +47,43 @@ proc ::redis::__dispatch__ {id name args} {
 }
 `
 
-// Each of Redis's own tests passes, stops at a command that is not offered, or is named in the docs.
+// Each of Redis's own tests passes, stops at a command that is not offered, or is named in the
+// docs.
 func TestRedisSuite(t *testing.T) {
 	if *redisSource == "" {
 		t.Fatal("set -redis-source to the unpacked source of Redis 7.0")
 	}
+
 	const pageName = "docs/design/redis.md"
 	dir := t.TempDir()
 	page := readPages(t, pageName)[pageName]
 	noError(t, os.CopyFS(filepath.Join(dir, "tests"), os.DirFS(filepath.Join(*redisSource, "tests"))))
 	client := filepath.Join(dir, "tests", "support", "redis.tcl")
+
 	text, err := os.ReadFile(client)
 	noError(t, err)
 	noError(t, os.WriteFile(client, append(text, suiteShim...), 0o644))
 
 	failure := regexp.MustCompile(`(?m)^\[err\]: (.*?)(?: in tests/\S+)?\n(.*)`)
 	notOffered := regexp.MustCompile(`n command '|does not support`) // the suite cuts off the start of "unknown"
-	for unit := range strings.FieldsSeq("protocol keyspace scan type/string type/incr type/set type/hash expire quit other info-command") {
+	for unit := range strings.FieldsSeq(
+		"protocol keyspace scan type/string type/incr type/set type/hash expire quit other info-command",
+	) {
 		t.Run(unit, func(t *testing.T) {
 			c := startClusterWithRedis(t, 3, "STARLING_MAX_VALUE_BYTES=4MiB", "STARLING_DURABILITY=none")
 			cmd := exec.Command("tclsh", "tests/test_helper.tcl", "--single", "unit/"+unit,
 				"--host", "127.0.0.1", "--port", strconv.Itoa(c.redisPort(1)), "--baseport", strconv.Itoa(c.base+90),
 				"--singledb", "--ignore-encoding", "--ignore-digest", "--durable",
 				"--skiptest", "SELECT an out of range DB", // it would leave later tests without a database
-				"--tags", "-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat -needs:reset")
+				"--tags",
+				"-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat -needs:reset")
+
 			cmd.Dir, cmd.Env = dir, append(os.Environ(), "TERM=dumb")
 			out, err := cmd.CombinedOutput() // it fails if any test has
 			if !strings.Contains(string(out), "The End") {
 				t.Fatalf("the suite did not finish: %v\n%s", err, tail(out, 2000))
 			}
+
 			skipped, documented := 0, 0
 			for _, m := range failure.FindAllStringSubmatch(string(out), -1) {
 				switch name, reason := m[1], m[2]; {
@@ -87,7 +95,9 @@ func TestRedisSuite(t *testing.T) {
 					t.Errorf("%s: %s", name, reason)
 				}
 			}
-			t.Logf("%d pass, %d need other commands, %d differ as documented", strings.Count(string(out), "\n[ok]"), skipped, documented)
+
+			t.Logf("%d pass, %d need other commands, %d differ as documented",
+				strings.Count(string(out), "\n[ok]"), skipped, documented)
 		})
 	}
 }
@@ -106,6 +116,7 @@ func TestRedisApps(t *testing.T) {
 	if err != nil {
 		t.Fatalf("npm install: %v\n%s", err, out)
 	}
+
 	c := startClusterWithRedis(t, 5)
 	proxy := c.startRedisProxy(dir)
 	var apps []*webApp
@@ -119,6 +130,7 @@ func TestRedisApps(t *testing.T) {
 		waittest.Eventually(t, name+" serves", func() bool { _, ok := a.visit(c.http, ""); return ok })
 		apps = append(apps, a)
 	}
+
 	start("Express", "node", "app.mjs")
 	// Express has one connection. Kill the node at its other end.
 	victim := c.maxRedisConnections(0)
@@ -129,16 +141,19 @@ func TestRedisApps(t *testing.T) {
 	var users sync.WaitGroup
 	defer users.Wait()
 	defer over.Store(true)
+
 	for _, a := range apps {
 		for range usersPerApp {
 			users.Go(func() { a.browse(t, &over) })
 		}
 	}
+
 	phase := func(name string) {
 		for _, a := range apps {
 			goal := a.served.Load() + 40*usersPerApp
 			waittest.Eventually(t, a.name+" to keep serving", func() bool { return a.served.Load() >= goal })
 		}
+
 		for _, a := range apps {
 			failed := a.failed.Swap(0)
 			t.Logf("%-10s %-8s %5d served, %d failed", name, a.name, a.served.Swap(0), failed)
@@ -147,6 +162,7 @@ func TestRedisApps(t *testing.T) {
 			}
 		}
 	}
+
 	phase("healthy")
 	fault := func(begin, end string, node int) {
 		for _, verb := range []string{begin, end} {
@@ -154,6 +170,7 @@ func TestRedisApps(t *testing.T) {
 			phase(verb)
 		}
 	}
+
 	fault("kill", "start", victim)
 	fault("pause", "resume", c.maxRedisConnections(victim))
 }
@@ -179,12 +196,14 @@ func (c *cluster) startRedisProxy(dir string) string {
 	for i := 1; i <= c.n; i++ {
 		config += fmt.Sprintf("    server n%d %s port %d\n", i, c.redisAddress(i), c.base+10*i)
 	}
+
 	noError(c.t, os.WriteFile(filepath.Join(dir, "haproxy.cfg"), []byte(config), 0o644))
 	daemon(c.t, dir, nil, "haproxy", "-n", "1000", "-f", "haproxy.cfg")
 	return address
 }
 
-// daemon runs a program, with all that it forks, until the test ends. It returns the program's output.
+// daemon runs a program, with all that it forks, until the test ends. It returns the program's
+// output.
 func daemon(t *testing.T, dir string, env []string, command ...string) *log {
 	var output log
 	cmd := exec.Command(command[0], command[1:]...)
@@ -198,6 +217,7 @@ func daemon(t *testing.T, dir string, env []string, command ...string) *log {
 			t.Logf("%s:\n%s", command[0], tailOf(output.String()))
 		}
 	})
+
 	return &output
 }
 
@@ -228,11 +248,13 @@ func (a *webApp) browse(t *testing.T, over *atomic.Bool) {
 		if i%4 == 1 {
 			query = fmt.Sprint("?save=", i)
 		}
+
 		body, ok := a.visit(browser, query)
 		if !ok {
 			a.failed.Add(1)
 			continue
 		}
+
 		a.served.Add(1)
 		if query != "" {
 			saved = i

@@ -15,6 +15,7 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 		exposes := func(text string) bool {
 			return strings.Contains(string(c.do(http.StatusOK, "GET", 1, "/metrics", "").body), text)
 		}
+
 		lose := func() {
 			c.run("kill", "3")
 			waittest.Eventually(t, "an open breaker and a hint", func() bool {
@@ -23,6 +24,7 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 			})
 			c.run("wipe", "3")
 		}
+
 		lose()
 		c.run("replace", "3")
 		c.awaitInSync(1)
@@ -30,12 +32,14 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 			return exposes(`starling_peer_breaker{peer="n3"} 0`) && exposes(`starling_hints_pending{peer="n3"} 0`) &&
 				exposes(`starling_hint_deliveries_total{peer="n3",result="delivered"} 0`)
 		})
+
 		lose()
 		waittest.Eventually(t, "n3 to be removed", func() bool {
 			r, err := c.try("POST", 1, "/v1/cluster/remove", `{"node":"n3"}`)
 			return err == nil && r.StatusCode < 300
 		})
 		waittest.Eventually(t, "the series of n3 to be gone", func() bool { return !exposes(`"n3"`) })
+
 		waittest.Eventually(t, "n3 to be gone from the list of hints", func() bool {
 			return !strings.Contains(string(c.do(http.StatusOK, "GET", 1, "/v1/hints", "").body), `"n3"`)
 		})

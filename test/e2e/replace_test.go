@@ -30,35 +30,53 @@ func fillBucket(t *testing.T, c *cluster, cl *client.Client, mode string) {
 		c.do(200, "POST", 1, path+"expiring/add?ttl=24h", `{"delta":-9223372036854775808}`)
 		return
 	case "redis":
-		for _, command := range [][]string{{"SADD", "set", "a", "\xff"}, {"HSET", "hash", "f", "v"}, {"EXPIRE", "hash", "86400"}, {"INCRBY", "count", "7"}} {
+		for _, command := range [][]string{
+			{"SADD", "set", "a", "\xff"},
+			{"HSET", "hash", "f", "v"},
+			{"EXPIRE", "hash", "86400"},
+			{"INCRBY", "count", "7"},
+		} {
 			c.redis(1, command...)
 		}
 	case "map":
-		c.do(200, "PATCH", 1, path+"typed", `[{"op":"add-to-set","path":"/a~1b/set","value":"x"}, {"op":"increment","path":"/count","delta":-7},
-			{"op":"set","path":"/array","value":["b","a"]}, {"op":"add-to-set","path":"/empty","value":1}, {"op":"remove-from-set","path":"/empty","value":1}]`)
+		c.do(
+			200,
+			"PATCH",
+			1,
+			path+"typed",
+			`[{"op":"add-to-set","path":"/a~1b/set","value":"x"}, {"op":"increment","path":"/count","delta":-7},
+			{"op":"set","path":"/array","value":["b","a"]}, {"op":"add-to-set","path":"/empty","value":1}, {"op":"remove-from-set","path":"/empty","value":1}]`,
+		)
 	case "siblings":
 		for _, value := range []string{"z", "a", "m"} {
 			c.do(204, "PUT", 1, path+"many", value, "X-Starling-Context", client.NoContext)
 			time.Sleep(time.Second)
 		}
 	}
+
 	value := map[string]string{"map": `{"b": 9007199254740993, "a": {}}`}[mode]
 	if value == "" {
 		value = "1.50"
 	}
+
 	c.do(204, "PUT", 1, path+"k", value, "Content-Type", "text/plain", "X-Starling-Meta-Owner", "ada")
 	c.do(204, "PUT", 1, path+"expiring?ttl=24h", value)
 }
 
 // exportBucket returns the puts for all values of a bucket, and the contexts of its keys.
 func exportBucket(t *testing.T, cl *client.Client, bucket string) (puts []client.Op, contexts []string) {
-	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings, Typed: true}) {
+	for key, err := range cl.Keys(t.Context(), bucket, &client.KeysOptions{
+		Values:  true,
+		Resolve: client.KeepSiblings,
+		Typed:   true,
+	}) {
 		noError(t, err)
 		v := key.Value
 		contexts = append(contexts, v.Context)
 		if v.Siblings == nil {
 			v.Siblings = []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Expires: v.Expires}}
 		}
+
 		slices.SortFunc(v.Siblings, func(a, b client.Sibling) int { return bytes.Compare(a.Data, b.Data) })
 		for _, s := range v.Siblings {
 			put := client.Op{Kind: client.OpPut, Key: key.Name, Data: s.Data, ContentType: s.ContentType, Meta: s.Meta}
@@ -68,6 +86,7 @@ func exportBucket(t *testing.T, cl *client.Client, bucket string) (puts []client
 			puts = append(puts, put)
 		}
 	}
+
 	return puts, contexts
 }
 
@@ -94,11 +113,14 @@ func replace(ctx context.Context, cl *client.Client, bucket string, puts []clien
 	return replaceWith(ctx, cl, journal{}, bucket, puts, firstTry)
 }
 
-func replaceWith(ctx context.Context, cl *client.Client, j journal, bucket string, puts []client.Op, firstTry bool) error {
+func replaceWith(
+	ctx context.Context, cl *client.Client, j journal, bucket string, puts []client.Op, firstTry bool,
+) error {
 	r, err := importer.NewReplacer(ctx, cl, bucket, client.BatchOptions{})
 	if err != nil {
 		return err
 	}
+
 	r.Journal = j
 	results, err := r.Replace(ctx, puts, firstTry)
 	for _, result := range results {
@@ -132,18 +154,28 @@ func TestEveryModeSurvivesExportAndImport(t *testing.T) {
 		for _, mode := range datatype.ModeNames() {
 			fillBucket(t, c, cl, mode)
 			puts, _ := exportBucket(t, cl, mode)
-			// The import is killed before each of its requests in turn, and resumed through another node.
-			// The request of the killed import arrives just before, or after, the resumed import.
+
+			// The import is killed before each of its requests in turn, and resumed through another
+			// node. The request of the killed import arrives just before, or after, the resumed
+			// import.
 			for run, isComplete := 0, false; !isComplete; run++ {
 				bucket := fmt.Sprint(mode, "-", run)
 				_, err := cl.CreateBucket(ctx, bucket, client.BucketProperties{Conflicts: mode})
 				noError(t, err)
+
 				transport := &interruptedTransport{next: c.http.Transport, batches: run / 2}
-				killed, err := client.New(client.Options{Endpoints: []string{c.url(1, "")}, HTTPClient: &http.Client{Transport: transport}, DisableRing: true, Attempts: 1})
+				killed, err := client.New(client.Options{
+					Endpoints:   []string{c.url(1, "")},
+					HTTPClient:  &http.Client{Transport: transport},
+					DisableRing: true,
+					Attempts:    1,
+				})
 				noError(t, err)
+
 				first := newImport(puts)
 				isComplete = replace(ctx, killed, bucket, first, true) == nil
 				killed.Close()
+
 				for step := range 2 {
 					if step != run%2 {
 						noError(t, replace(ctx, c.dial(2), bucket, first, false))
@@ -152,10 +184,12 @@ func TestEveryModeSurvivesExportAndImport(t *testing.T) {
 						noError(t, err)
 					}
 				}
+
 				got, contexts := exportBucket(t, cl, bucket)
 				if fmt.Sprint(got) != fmt.Sprint(puts) {
 					t.Fatalf("%s holds\n%v\nwant\n%v", bucket, got, puts)
 				}
+
 				noError(t, replace(ctx, c.dial(3), bucket, newImport(puts), true))
 				if _, after := exportBucket(t, cl, bucket); !slices.Equal(after, contexts) {
 					t.Fatalf("a second import wrote to %s", bucket)
@@ -169,23 +203,33 @@ func TestImportDoesNotRenewTTL(t *testing.T) {
 	simulate(t, 1, []string{"STARLING_PARTITIONS=4"}, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		cl := c.dial(1)
+
 		// importAll imports one key into a bucket of each mode, and returns the keys' contexts.
 		importAll := func(ttl time.Duration) (contexts []string) {
 			for _, mode := range []string{"siblings", "lww", "max", "counter", "redis", "linearizable"} {
 				_, err := cl.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode})
 				noError(t, err)
-				noError(t, replace(ctx, cl, mode, newImport([]client.Op{{Kind: client.OpPut, Key: "k", Data: []byte("1"), TTL: ttl}}), true))
+				noError(t, replace(ctx, cl, mode, newImport([]client.Op{{
+					Kind: client.OpPut,
+					Key:  "k",
+					Data: []byte("1"),
+					TTL:  ttl,
+				}}), true))
+
 				_, held := exportBucket(t, cl, mode)
 				contexts = append(contexts, held...)
 			}
+
 			return contexts
 		}
+
 		first := importAll(time.Minute)
 		time.Sleep(45 * time.Second) // of virtual time
 		second, longer := importAll(time.Minute), importAll(time.Hour)
 		for i := range first {
 			if second[i] != first[i] || longer[i] == first[i] {
-				t.Errorf("mode %d: want a write only for the longer TTL, got the contexts %s, %s and %s", i, first[i], second[i], longer[i])
+				t.Errorf("mode %d: want a write only for the longer TTL, got the contexts %s, %s and %s",
+					i, first[i], second[i], longer[i])
 			}
 		}
 	})
@@ -199,12 +243,19 @@ func TestResumedImportKeepsIncrements(t *testing.T) {
 		cl := c.dial(2)
 		_, err := cl.CreateBucket(ctx, "hits", client.BucketProperties{Conflicts: "counter"})
 		noError(t, err)
+
 		for batches, isComplete := 1, false; !isComplete; batches++ {
 			key := fmt.Sprint(batches)
 			j := journal{}
 			transport := &interruptedTransport{next: c.http.Transport, batches: batches}
-			killed, err := client.New(client.Options{Endpoints: []string{c.url(1, "")}, HTTPClient: &http.Client{Transport: transport}, DisableRing: true, Attempts: 1})
+			killed, err := client.New(client.Options{
+				Endpoints:   []string{c.url(1, "")},
+				HTTPClient:  &http.Client{Transport: transport},
+				DisableRing: true,
+				Attempts:    1,
+			})
 			noError(t, err)
+
 			line := newImport([]client.Op{{Kind: client.OpPut, Key: key, Data: []byte("1000")}})
 			isComplete = replaceWith(ctx, killed, j, "hits", line, true) == nil
 			killed.Close()
@@ -220,6 +271,7 @@ func TestResumedImportKeepsIncrements(t *testing.T) {
 		if err := replaceWith(ctx, cl, j, "hits", line, true); err == nil {
 			t.Fatal("the difference fits in 64 bits")
 		}
+
 		c.do(204, "DELETE", 2, "/v1/buckets/hits/keys/1", "")
 		noError(t, replaceWith(ctx, cl, j, "hits", line, false))
 		wantStored(t, cl, "hits", "1", "-9223372036854775808")
@@ -233,10 +285,12 @@ func TestImportOverOtherValues(t *testing.T) {
 		put := func(value string) []client.Op {
 			return newImport([]client.Op{{Kind: client.OpPut, Key: "k", Data: []byte(value)}})
 		}
+
 		for _, mode := range []string{"counter", "min"} {
 			_, err := cl.CreateBucket(ctx, mode, client.BucketProperties{Conflicts: mode})
 			noError(t, err)
 		}
+
 		for _, count := range []string{"5", "-2", "5"} {
 			noError(t, replace(ctx, cl, "counter", put(count), true))
 			wantStored(t, cl, "counter", "k", count)
@@ -252,6 +306,7 @@ func TestImportOverOtherValues(t *testing.T) {
 		// With an owner down, a blind write that may be a retry leaves recent values in place.
 		noError(t, replace(ctx, cl, "min", put("9007199254740992"), true))
 		c.run("kill", "3")
+
 		for _, bucket := range []string{"b", "min"} {
 			noError(t, replace(ctx, cl, bucket, put("9007199254740993"), false))
 			wantStored(t, cl, bucket, "k", "9007199254740993")
@@ -263,15 +318,23 @@ func TestImportOverOtherValues(t *testing.T) {
 // write the key again, but must still leave it on a quorum. Background repair is disabled, so that
 // only the import can copy the value before that replica is lost.
 func TestRepeatedImportSurvivesLossOfReplica(t *testing.T) {
-	settings := []string{"STARLING_PARTITIONS=4", "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false"}
+	settings := []string{
+		"STARLING_PARTITIONS=4",
+		"STARLING_HINTS_ENABLED=false",
+		"STARLING_READ_REPAIR_ENABLED=false",
+		"STARLING_ANTIENTROPY_ENABLED=false",
+	}
+
 	simulate(t, 3, settings, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		cl := c.dial(1)
 		modes := []string{"siblings", "lww", "max", "redis", "counter"}
 		keys := []string{"replaced", "copied"}
+
 		for _, mode := range modes {
 			c.declare(mode, `{"conflicts":"`+mode+`"}`)
 		}
+
 		c.onEach("kill", 2, 3)
 		c.awaitInSync(1, "n2", "n3")
 		for _, mode := range modes {
@@ -283,6 +346,7 @@ func TestRepeatedImportSurvivesLossOfReplica(t *testing.T) {
 				}
 			}
 		}
+
 		c.onEach("start", 2, 3)
 		c.awaitInSync(1)
 

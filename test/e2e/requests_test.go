@@ -14,6 +14,7 @@ func TestDeadlines(t *testing.T) {
 		timeout       = 200 * time.Millisecond
 		late, latest  = 100 * time.Millisecond, time.Second // after the deadline
 	)
+
 	simulate(t, 5, []string{"STARLING_TEST_REPLICA_DELAY=1s"}, func(t *testing.T, c *cluster) {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
@@ -25,14 +26,18 @@ func TestDeadlines(t *testing.T) {
 					if n%2 == 0 {
 						method, body = "PUT", "late"
 					}
+
 					start := time.Now()
-					a, err := c.try(method, (s+n)%5+1, fmt.Sprintf("%slate-%d-%d?timeout=%v", keys, s, n/2, timeout), body)
+					a, err := c.try(method, (s+n)%5+1,
+						fmt.Sprintf("%slate-%d-%d?timeout=%v", keys, s, n/2, timeout), body)
 					took := time.Since(start)
+
 					mu.Lock()
 					if took > timeout+late {
 						tooLate++
 					}
 					mu.Unlock()
+
 					if err != nil || a.StatusCode != 504 || took > timeout+latest {
 						t.Errorf("%s: %v, %s after %v; want 504 after %v", method, err, a.text(), took, timeout)
 						continue
@@ -43,6 +48,7 @@ func TestDeadlines(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if tooLate*20 > streams*each {
 			t.Errorf("%d of %d requests were answered more than %v after their deadline", tooLate, streams*each, late)
@@ -69,12 +75,14 @@ func TestIdempotentRetryThroughAnotherNode(t *testing.T) {
 				t.Errorf("%s at n%d: %s", key, i, a.text())
 			}
 		}
+
 		seen := c.doKey(200, "GET", 3, key, "?consistency=all", "")
 		c.doKey(204, "PUT", 3, key, "?consistency=all", "two", "X-Starling-Context", seen.context())
 		for i := 1; i <= c.n; i++ {
 			retry, _ := c.put(i, key, query, "one", idempotency...)
 			if a := c.doKey(200, "GET", i, key, "?consistency=all", ""); string(a.body) != "two" {
-				t.Errorf("a retry of a superseded put through n%d: %+v, then %s\n%s", i, retry, a.text(), c.explain("b", key))
+				t.Errorf("a retry of a superseded put through n%d: %+v, then %s\n%s",
+					i, retry, a.text(), c.explain("b", key))
 			}
 		}
 	}

@@ -17,14 +17,15 @@ import (
 //	exits CODE PROGRAM [ARG...]
 //
 // which runs a program as exec does, and requires that exit code. $SHARED_CLUSTER is the endpoint
-// of the cluster that tests share. A script that uses it must break nothing, and have its own bucket.
-// $DUMPS is the directory with the dumps of other databases.
+// of the cluster that tests share. A script that uses it must break nothing, and have its own
+// bucket. $DUMPS is the directory with the dumps of other databases.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	bin, err := filepath.Abs(filepath.Join(root, "bin"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	shared := sharedCluster(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 filepath.Join("testdata", "script"),
@@ -43,6 +44,7 @@ func execWithExitCode(ts *testscript.TestScript, negated bool, args []string) {
 	if negated || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE PROGRAM [ARG...]")
 	}
+
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	got := 0
@@ -52,6 +54,7 @@ func execWithExitCode(ts *testscript.TestScript, negated bool, args []string) {
 	} else {
 		ts.Check(err)
 	}
+
 	if got != want {
 		ts.Fatalf("exit code %d, want %d", got, want)
 	}

@@ -49,6 +49,7 @@ func (s *shell) want(code int, line string, words ...string) {
 	if cmd.ProcessState.ExitCode() != code {
 		s.t.Fatalf("%s: %v, want exit code %d\n%s", line, err, code, out)
 	}
+
 	for _, w := range words {
 		if !bytes.Contains(out, []byte(w)) {
 			s.t.Errorf("%s does not say %q:\n%s", line, w, out)
@@ -62,23 +63,27 @@ func (s *shell) until(line string) {
 	waittest.Eventually(s.t, line, func() bool { return s.command(line+" || { sleep 0.2; exit 1; }").Run() == nil })
 }
 
-// start runs one program in the background, with its output in a file, until stop or the end of the test.
+// start runs one program in the background, with its output in a file, until stop or the end of the
+// test.
 func (s *shell) start(log, line string) (_ *os.Process, stop func()) {
 	s.t.Helper()
 	cmd := s.command("exec " + line + " >" + log + " 2>&1")
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
+
 	stop = func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM) // it may have been stopped before
 		_ = cmd.Wait()
 	}
+
 	s.t.Cleanup(func() {
 		stop()
 		if s.t.Failed() {
 			s.t.Logf("%s:\n%s", log, tail([]byte(s.read(log)), 2000))
 		}
 	})
+
 	return cmd.Process, stop
 }
 
@@ -99,15 +104,21 @@ func secureNode(t *testing.T, env ...string) (s *shell, addr string, node *os.Pr
 	base := freeBase(t) + 10
 	s = newShell(t)
 	addr = fmt.Sprint("127.0.0.1:", base)
-	s.env = append(s.env, "STARLING_ENDPOINT="+addr, "STARLING_HTTP="+addr, "STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
-		"STARLING_PARTITIONS=16", "STARLING_REPLICAS=1", "STARLING_PASSWORD="+password, "STARLING_CERTS_DIR=certs/admin")
+	s.env = append(s.env, "STARLING_ENDPOINT="+addr, "STARLING_HTTP="+addr,
+		"STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
+		"STARLING_PARTITIONS=16", "STARLING_REPLICAS=1",
+		"STARLING_PASSWORD="+password, "STARLING_CERTS_DIR=certs/admin")
+
 	s.env = append(s.env, env...)
 	s.want(0, "starling cert ca; starling cert node n1; mkdir data; touch data/older", "in 365 days")
-	node, stop = s.start("log", "starling serve --certs-dir certs/n1 --data-dir data --audit-log audit --log-level debug")
+	node, stop = s.start("log",
+		"starling serve --certs-dir certs/n1 --data-dir data --audit-log audit --log-level debug")
 	s.until("starling bucket create carts --changes 1h")
-	s.want(0, `starling user create alice; starling user grant alice operate; echo "$STARLING_PASSWORD" | starling user password alice
+	s.want(0,
+		`starling user create alice; starling user grant alice operate; echo "$STARLING_PASSWORD" | starling user password alice
 		starling user create shop; starling user grant shop read,write,list carts/eu-; starling token create shop >token
 		starling put carts eu-1 apples; starling put carts us-1 pears`, "read,write,list carts/eu-", "shown only once")
+
 	return s, addr, node, stop
 }
 
@@ -117,7 +128,14 @@ func TestSecureNodeAdministration(t *testing.T) {
 	s.want(6, "STARLING_CERTS_DIR= starling status", "--certs-dir")
 	s.want(2, "starling --token-file token --endpoint http://$STARLING_HTTP whoami", "plain HTTP")
 	s.want(6, "starling --token-file token get carts us-1", "does not have permission")
-	s.want(0, "starling --token-file token export carts dump; starling --token-file token import carts dump; test $(wc -l <dump) = 1; cat dump", "eu-1", "covers only the keys")
+
+	s.want(
+		0,
+		"starling --token-file token export carts dump; starling --token-file token import carts dump; "+
+			"test $(wc -l <dump) = 1; cat dump",
+		"eu-1",
+		"covers only the keys",
+	)
 	s.want(0, "starling --user alice diag diag.tgz; STARLING_TOKEN=$(cat token) starling config show >settings")
 
 	testClientCertificateRenewal(s, addr)
@@ -126,12 +144,23 @@ func TestSecureNodeAdministration(t *testing.T) {
 	if err := node.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
+
 	s.until("grep reopen audit")
 	s.want(5, "starling token revoke $(cat token); starling cert revoke admin", "lock yourself out")
-	s.want(0, "cp -r certs/admin stolen; starling cert client --renew admin; starling cert client --renew admin; starling cert revoke --old admin; starling whoami")
+	s.want(
+		0,
+		"cp -r certs/admin stolen; starling cert client --renew admin; starling cert client --renew admin; "+
+			"starling cert revoke --old admin; starling whoami",
+	)
 	s.want(6, "starling --certs-dir stolen whoami", "was revoked.")
 	s.want(2, "starling cert revoke n1", "--yes")
-	s.want(0, "starling user recover bob --data-dir data --timeout 1m >recovered; starling --token-file recovered user ls", "bob")
+
+	s.want(
+		0,
+		"starling user recover bob --data-dir data --timeout 1m >recovered; starling --token-file recovered user ls",
+		"bob",
+	)
+
 	stop()
 	s.want(0, "cat audit", `"DELETE /v1/tokens/{id}"`, `"user recover"`, `"reason":"revoked"`)
 	s.want(1, "starling serve --data-dir data", "belongs to client admin", "set by STARLING_CERTS_DIR")
@@ -142,11 +171,20 @@ func TestSecureNodeAdministration(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	diag, err := io.ReadAll(unzipped)
-	if err != nil || !bytes.Contains(diag, []byte("starling_access_refusals_total")) || bytes.Contains(diag, []byte("carts")) {
+	if err != nil || !bytes.Contains(diag, []byte("starling_access_refusals_total")) ||
+		bytes.Contains(diag, []byte("carts")) {
 		t.Errorf("the operator's archive lacks the metrics, or names a bucket: %v", err)
 	}
-	written := map[string]string{"diag": string(diag), "log": s.read("log"), "audit": s.read("audit.1") + s.read("audit"), "settings": s.read("settings")}
+
+	written := map[string]string{
+		"diag":     string(diag),
+		"log":      s.read("log"),
+		"audit":    s.read("audit.1") + s.read("audit"),
+		"settings": s.read("settings"),
+	}
+
 	for _, private := range []string{"data", "audit", "dump", "diag.tgz"} {
 		err := filepath.Walk(filepath.Join(s.dir, private), func(path string, info fs.FileInfo, err error) error {
 			if err == nil && info.Mode()&0o077 != 0 {
@@ -158,8 +196,12 @@ func TestSecureNodeAdministration(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	for name, text := range written {
-		for _, secret := range []string{password, s.read("token")[30:90], s.read("recovered")[30:90], s.read("certs/n1/tls.key")[95:150], "apples", "us-1"} {
+		for _, secret := range []string{
+			password, s.read("token")[30:90], s.read("recovered")[30:90],
+			s.read("certs/n1/tls.key")[95:150], "apples", "us-1",
+		} {
 			if strings.Contains(text, secret) {
 				t.Errorf("%s has %q", name, secret)
 			}
@@ -177,6 +219,7 @@ func testClientCertificateRenewal(s *shell, addr string) {
 		s.t.Fatal(err)
 	}
 	defer c.Close()
+
 	for range 2 {
 		if _, err := c.Session(s.t.Context()); err != nil {
 			s.t.Error(err)
@@ -200,7 +243,11 @@ func testConsoleSignIn(b *browser) {
 	b.fill("#secret", password)
 	b.click("#sign-in button")
 	b.waitFor("the cluster", text(".ring .heart", "1 of 1"))
-	b.waitFor("the user's name, with no credential readable by scripts", text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length")
+	b.waitFor(
+		"the user's name, with no credential readable by scripts",
+		text("#account", "alice")+" && !document.cookie && !localStorage.length && !sessionStorage.length",
+	)
+
 	b.inspect("signed-in")
 	b.wantNoConsoleErrors("401", "certificate")
 	testPageOfAnotherOrigin(b, origin, addr, strings.TrimSpace(s.read("token")))
@@ -209,12 +256,14 @@ func testConsoleSignIn(b *browser) {
 	b.click("nav [data-view=buckets]")
 	b.waitFor("why there are no buckets", text("#buckets", "Your permissions cover no"))
 	b.wantNoConsoleErrors("403", "certificate")
+
 	b.click("#sign-out")
 
 	b.fill("#secret", strings.TrimSpace(s.read("token")))
 	b.click("#sign-in button")
 	b.click(`#buckets [href$="carts"]`)
-	b.waitFor("a listing that is marked as partial", listedKeys(1, "eu-1")+" && "+text("#buckets .note", "start with eu-"))
+	b.waitFor("a listing that is marked as partial",
+		listedKeys(1, "eu-1")+" && "+text("#buckets .note", "start with eu-"))
 	b.inspect("bucket-partial")
 	b.click("#key-page a")
 	b.waitFor("the value", `document.querySelector("#value")?.value === "apples"`)
@@ -222,26 +271,43 @@ func testConsoleSignIn(b *browser) {
 	b.waitFor("its replicas", text("#explanation", "replicas agree"))
 	b.inspect("keys-only")
 	s.want(0, "starling token revoke $(cat token)")
+
 	b.click("#read")
 	b.waitFor("the form, and no value", text(".refusal", "has ended")+" && !document.querySelector('#value')")
 	b.visit("about:blank") // Other rejected requests may still be in flight, and must not reach the next test.
 	b.wantNoConsoleErrors("401", "certificate")
 }
 
-// Health and the metrics report a CA and a token that expire soon, and a client that trusts only the
-// public CA can connect.
+// Health and the metrics report a CA and a token that expire soon, and a client that trusts only
+// the public CA can connect.
 func TestExpiryIsAnnounced(t *testing.T) {
 	t.Parallel()
 	s := newShell(t)
 	port := freeBase(t) + 10
 	s.env = append(s.env, fmt.Sprint("STARLING_ENDPOINT=127.0.0.1:", port), "STARLING_CERTS_DIR=certs/admin")
-	s.want(0, "starling cert ca --lifetime 20d; starling cert node n1 --lifetime 7d; starling cert ca --dir public; starling cert node --dir public db=db.example.com")
-	// The certificates of starling cert also cover loopback, so the node shows the public one there.
+
+	s.want(
+		0,
+		"starling cert ca --lifetime 20d; starling cert node n1 --lifetime 7d; starling cert ca --dir public; "+
+			"starling cert node --dir public db=db.example.com",
+	)
+
+	// The certificates of starling cert also cover loopback, so the node shows the public one
+	// there.
 	s.want(0, "cat public/ca.crt >>certs/admin/ca.crt")
-	s.start("log", fmt.Sprintf("starling serve --certs-dir certs/n1 --public-certs-dir public/db --data-dir data --partitions 16 --replicas 1 --http 127.0.0.1:%d --rpc 127.0.0.1:0 --gossip 127.0.0.1:0", port))
+
+	s.start("log", fmt.Sprintf(
+		"starling serve --certs-dir certs/n1 --public-certs-dir public/db --data-dir data --partitions 16 --replicas "+
+			"1 --http 127.0.0.1:%d --rpc 127.0.0.1:0 --gossip 127.0.0.1:0",
+		port))
+
 	s.until("starling token create admin --lifetime 2d >token")
-	s.want(0, fmt.Sprintf(`curl -sf --cacert public/ca.crt --resolve db.example.com:%d:127.0.0.1 -H "Authorization: Bearer $(cat token)" https://db.example.com:%[1]d/metrics | grep ^starling_credential`, port),
+	s.want(0,
+		fmt.Sprintf(
+			`curl -sf --cacert public/ca.crt --resolve db.example.com:%d:127.0.0.1 -H "Authorization: Bearer $(cat token)" https://db.example.com:%[1]d/metrics | grep ^starling_credential`,
+			port),
 		`{kind="token"} 172`, `{kind="public_certificate"} 3.15`)
+
 	s.until("starling doctor | grep CredentialExpiring")
 	s.want(4, "starling doctor", "which the certificate of n1 depends on", "Renewing certificates does not help")
 }

@@ -24,6 +24,7 @@ func TestAnyNodeServesAnyKeyWithOneNodeDown(t *testing.T) {
 			for i := 1; i <= 5; i++ {
 				path := fmt.Sprintf("%sk-%s-%d?consistency=%s", keys, level, i, level)
 				c.do(204, "PUT", i, path, level)
+
 				// A get at consistency one may read a replica that the put has not reached yet.
 				waittest.Eventually(t, "the value at "+level, func() bool {
 					a, err := c.try("GET", i%5+1, path, "")
@@ -34,10 +35,12 @@ func TestAnyNodeServesAnyKeyWithOneNodeDown(t *testing.T) {
 				})
 			}
 		}
+
 		owners := c.owners(1, "b", "k")
 		down := owners[0]
 		c.do(204, "PUT", down, keys+"k?consistency=all", "before")
 		c.run("kill", fmt.Sprint(down))
+
 		for i := 1; i <= 5; i++ {
 			if i == down {
 				continue
@@ -49,11 +52,13 @@ func TestAnyNodeServesAnyKeyWithOneNodeDown(t *testing.T) {
 				t.Fatalf("n%d read %q, want %q", i, a.body, value)
 			}
 		}
+
 		c.run("start", fmt.Sprint(down))
 		a := c.do(200, "GET", down, keys+"k?consistency=one", "")
 		if string(a.body) != "before" && !strings.HasPrefix(string(a.body), "from") {
 			t.Fatalf("after its restart n%d reads %q", down, a.body)
 		}
+
 		last := c.do(200, "GET", down, keys+"k?consistency=quorum", "")
 		c.do(204, "PUT", down, keys+"k?consistency=all", "after", "X-Starling-Context", last.context())
 		if a := c.do(200, "GET", down, keys+"k?consistency=one", ""); string(a.body) != "after" {
@@ -70,18 +75,22 @@ func TestQuorumErrorReportsRequiredAndReceived(t *testing.T) {
 			if i == down {
 				continue
 			}
+
 			for _, method := range []string{"PUT", "GET"} {
 				body := map[string]string{"PUT": "x"}[method]
 				p := c.do(503, method, i, keys+"k?consistency=all&sloppy=false", body).problem(t)
 				if p.Required == nil || p.Received == nil || p.MaybeApplied == nil || *p.Required != 3 {
-					t.Errorf("%s at n%d: %+v, want 3 required, how many answered, and whether it may have been applied", method, i, p)
+					t.Errorf("%s at n%d: %+v, want 3 required, how many answered, and whether it may have been applied",
+						method, i, p)
 					continue
 				}
+
 				// A coordinator that knows that an owner is down rejects the write without starting
 				// it.
 				begun := *p.Received == 2
 				if !begun && (method == "GET" || *p.Received != 0) || *p.MaybeApplied != (begun && method == "PUT") {
-					t.Errorf("%s at n%d: %d of 3, maybe applied: %v: %s", method, i, *p.Received, *p.MaybeApplied, p.Detail)
+					t.Errorf("%s at n%d: %d of 3, maybe applied: %v: %s",
+						method, i, *p.Received, *p.MaybeApplied, p.Detail)
 				}
 			}
 		}
@@ -102,9 +111,11 @@ func TestSiblingCreationAndResolution(t *testing.T) {
 		Context  string
 		Siblings []struct{ Dot, Encoding, Value string }
 	}
+
 	if err := json.Unmarshal(a.body, &js); err != nil {
 		t.Fatal(err)
 	}
+
 	var values []string
 	for _, s := range js.Siblings {
 		values = append(values, s.Value)
@@ -116,6 +127,7 @@ func TestSiblingCreationAndResolution(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	values = nil
 	for r := multipart.NewReader(strings.NewReader(string(a.body)), params["boundary"]); ; {
 		part, err := r.NextPart()
@@ -128,17 +140,20 @@ func TestSiblingCreationAndResolution(t *testing.T) {
 		b, _ := io.ReadAll(part)
 		values = append(values, string(b))
 	}
+
 	wantBoth(t, "multipart", values)
 
 	c.do(204, "PUT", 2, path, "purple", "X-Starling-Context", js.Context)
 	if a := c.do(200, "GET", 1, path, ""); string(a.body) != "purple" {
 		t.Fatalf("after resolution: %q", a.body)
 	}
+
 	c.do(204, "DELETE", 3, path, "")
 	deleted := c.do(404, "GET", 1, path, "")
 	if deleted.context() == "" {
 		t.Fatal("the 404 of a deleted key has no context")
 	}
+
 	c.do(204, "PUT", 2, path, "again", "X-Starling-Context", deleted.context())
 	if a := c.do(200, "GET", 3, path, ""); string(a.body) != "again" {
 		t.Fatalf("written again: %q", a.body)
@@ -160,6 +175,7 @@ func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 		sum := sha256.Sum256(fmt.Append(nil, k))
 		return strings.Repeat(fmt.Sprintf("%x", sum), 16) // 1 KiB
 	}
+
 	operations := func(op string, from int) (ops []map[string]any) {
 		for k := from; k < from+together; k++ {
 			ops = append(ops, map[string]any{"op": op, "key": fmt.Sprint(k)})
@@ -169,6 +185,7 @@ func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 		}
 		return ops
 	}
+
 	each := func(do func(from int) error) {
 		t.Helper()
 		var wg sync.WaitGroup
@@ -183,15 +200,18 @@ func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		close(errs)
 		for err := range errs {
 			t.Error(err)
 		}
+
 		if t.Failed() {
 			t.FailNow()
 		}
 	}
+
 	each(func(from int) error {
 		if from%(5*together) == 0 { // A fifth of the groups use single requests.
 			for k := from; k < from+together; k++ {
@@ -202,17 +222,21 @@ func TestKillOfAllNodesLosesNoAcknowledgedWrite(t *testing.T) {
 			}
 			return nil
 		}
+
 		for k, r := range c.batch(from/together%5+1, "", operations("put", from)...) {
 			if r["status"] != 204.0 {
 				return fmt.Errorf("a batch with a PUT of %d: %v", from+k, r)
 			}
 		}
+
 		return nil
 	})
+
 	var kills sync.WaitGroup
 	for i := 1; i <= 5; i++ {
 		kills.Go(func() { c.run("kill", fmt.Sprint(i)) })
 	}
+
 	kills.Wait()
 	c.run("up", "5")
 	each(func(from int) error {
@@ -233,6 +257,7 @@ func TestAddedNodesReceiveTheirPartitions(t *testing.T) {
 		for k := range count {
 			c.do(204, "PUT", k%3+1, fmt.Sprint(keys, k, "?consistency=all"), fmt.Sprint("value ", k))
 		}
+
 		c.run("add")
 		c.run("add")
 		settled := func() bool {
@@ -246,13 +271,16 @@ func TestAddedNodesReceiveTheirPartitions(t *testing.T) {
 			if err != nil || json.Unmarshal(a.body, &st) != nil || len(st.Members) != 5 {
 				return false
 			}
+
 			for _, m := range st.Members {
 				if m.State != "active" || m.Pending > 0 {
 					return false
 				}
 			}
+
 			return true
 		}
+
 		waittest.Eventually(t, "five active members and nothing pending", settled)
 		moved := 0
 		for k := range count {
@@ -266,6 +294,7 @@ func TestAddedNodesReceiveTheirPartitions(t *testing.T) {
 				}
 			}
 		}
+
 		if moved < count/2 {
 			t.Fatalf("the new nodes own only %d of %d replicas", moved, 3*count)
 		}
@@ -277,6 +306,7 @@ func TestNodeLogsItsMemoryBudget(t *testing.T) {
 	c := startCluster(t, 1, "STARLING_MEMORY_LIMIT=256MiB", "STARLING_MAX_VALUE_BYTES=1MiB")
 	log, err := os.ReadFile(filepath.Join(c.home, "n1", "log"))
 	noError(t, err)
+
 	for _, want := range []string{"memory budget", "memory_limit_mib", "go_runtime_mib", "cache_mib"} {
 		if !strings.Contains(string(log), want) {
 			t.Errorf("the log lacks %q", want)

@@ -35,10 +35,12 @@ func startSingleNode(t *testing.T) *process {
 	p.cmd = exec.Command(filepath.Join(root, "bin", "starling"), "serve", "--name", "alone", "--data-dir", t.TempDir(),
 		"--replicas", "1", "--partitions", "16", "--shutdown-grace", "1m",
 		"--http", address(0), "--rpc", address(1), "--gossip", address(2))
+
 	p.cmd.Stdout, p.cmd.Stderr = &p.log, &p.log
 	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	go func() { p.ended <- p.cmd.Wait() }()
 	t.Cleanup(func() {
 		_ = p.cmd.Process.Kill() // It has usually exited already.
@@ -46,6 +48,7 @@ func startSingleNode(t *testing.T) *process {
 			t.Logf("the node ended with %v:\n%s", err, p.log.Bytes())
 		}
 	})
+
 	waittest.Eventually(t, "the node is ready", func() bool { return p.ready() })
 	return p
 }
@@ -66,8 +69,10 @@ func (p *process) begin() net.Conn {
 	if err != nil {
 		p.t.Fatal(err)
 	}
+
 	p.t.Cleanup(func() { _ = conn.Close() })
-	_, err = fmt.Fprintf(conn, "PUT %sk HTTP/1.1\r\nHost: alone\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n", keys)
+	_, err = fmt.Fprintf(conn, "PUT %sk HTTP/1.1\r\nHost: alone\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n",
+		keys)
 	const proceed = "HTTP/1.1 100 Continue\r\n\r\n"
 	resp := make([]byte, len(proceed))
 	if err == nil {
@@ -79,6 +84,7 @@ func (p *process) begin() net.Conn {
 	if _, err := fmt.Fprint(conn, "val"); err != nil {
 		p.t.Fatal(err)
 	}
+
 	return conn
 }
 
@@ -110,19 +116,23 @@ func TestStopFinishesInFlightRequests(t *testing.T) {
 	conn := p.begin()
 	p.signal()
 	waittest.Eventually(t, "the node is not ready", func() bool { return !p.ready() })
+
 	select {
 	case err := <-p.ended:
 		t.Fatalf("the node has ended with %v while it had a request", err)
 	default:
 	}
+
 	if _, err := fmt.Fprint(conn, "ue"); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = conn.SetReadDeadline(time.Now().Add(20 * time.Second))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil || resp.StatusCode != 204 {
 		t.Fatalf("the in-flight request: %v, %+v", err, resp)
 	}
+
 	_ = resp.Body.Close()
 	if err := p.wait(); err != nil {
 		t.Errorf("the node ended with %v", err)
@@ -135,6 +145,7 @@ func TestSecondSignalExitsImmediately(t *testing.T) {
 	p.begin()
 	p.signal()
 	waittest.Eventually(t, "the node is not ready", func() bool { return !p.ready() })
+
 	p.signal()
 	var exit *exec.ExitError
 	if err := p.wait(); !errors.As(err, &exit) || exit.ExitCode() == 0 {

@@ -49,12 +49,17 @@ func simulate(t *testing.T, n int, env []string, test func(t *testing.T, c *clus
 				t.Logf("n%d:\n%s", i, tailOf(s.logs[i].String()))
 			}
 		}()
-		s.Cluster = sim.New(t, sim.Options{Nodes: n, Settings: env, Log: func(node int) *slog.Logger {
-			if s.logs[node] == nil {
-				s.logs[node] = new(log)
-			}
-			return slog.New(slog.NewTextHandler(s.logs[node], nil))
-		}})
+
+		s.Cluster = sim.New(t, sim.Options{
+			Nodes:    n,
+			Settings: env,
+			Log: func(node int) *slog.Logger {
+				if s.logs[node] == nil {
+					s.logs[node] = new(log)
+				}
+				return slog.New(slog.NewTextHandler(s.logs[node], nil))
+			},
+		})
 		defer s.StopAll()
 		test(t, &cluster{t: t, n: n, http: s.Client(), sim: s})
 	})
@@ -66,10 +71,12 @@ func (s *simulated) run(settings []string, verb string, node ...string) error {
 		s.Add(settings...)
 		return nil
 	}
+
 	i, err := strconv.Atoi(node[0])
 	if err != nil {
 		return err
 	}
+
 	switch verb {
 	case "kill":
 		s.Kill(i)
@@ -84,5 +91,6 @@ func (s *simulated) run(settings []string, verb string, node ...string) error {
 	default:
 		return fmt.Errorf("%s is for processes", verb)
 	}
+
 	return nil
 }

@@ -28,9 +28,12 @@ func TestSingleFaults(t *testing.T) {
 			for i := range c.n {
 				site.Endpoints = append(site.Endpoints, c.url(i+1, ""))
 			}
+
 			for i := next.Add(1); int(i) <= len(lab.Experiments); i = next.Add(1) {
 				r, err := lab.Measure(t.Context(), site, lab.Experiments[i-1], lab.FaultOptions{
-					Node: 3, Requests: 30, Load: load.ClientOptions{Clients: 8, KeysPerClient: 4, Rate: 100, Timeout: 10 * time.Second},
+					Node:     3,
+					Requests: 30,
+					Load:     load.ClientOptions{Clients: 8, KeysPerClient: 4, Rate: 100, Timeout: 10 * time.Second},
 				})
 				if errors.Is(err, exec.ErrNotFound) {
 					t.Logf("left out: %v", err)
@@ -39,9 +42,11 @@ func TestSingleFaults(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				for _, w := range r.Windows {
 					t.Logf("%s, %s: %+v", r.Kind, w.Name, w.Summary)
 				}
+
 				for _, missed := range r.MissedGoals {
 					t.Errorf("%s\n%s", missed, strings.Join(r.Failures, "\n"))
 				}
@@ -59,10 +64,12 @@ func TestSlowNode(t *testing.T) {
 	clients := c.clients(load.ClientOptions{Clients: 10, KeysPerClient: 40})
 	stop := startClients(t, clients)
 	awaitRequests(t, clients, 200)
+
 	from := time.Now()
 	awaitRequests(t, clients, 2000)
 	until := time.Now()
 	stop()
+
 	waited := 0
 	var endpoints [5]int
 	requests := clients.Trace().In(load.Window{From: from, Until: until})
@@ -73,14 +80,17 @@ func TestSlowNode(t *testing.T) {
 		}
 		if r.Took >= delay {
 			waited++
-			t.Logf("a request at n%d took %v (put: %v), %v after the warm-up", r.Endpoint+1, r.Took, r.Put, clients.Trace().Epoch.Add(r.Start).Sub(from))
+			t.Logf("a request at n%d took %v (put: %v), %v after the warm-up",
+				r.Endpoint+1, r.Took, r.Put, clients.Trace().Epoch.Add(r.Start).Sub(from))
 		}
 	}
+
 	for i, n := range endpoints {
 		if n == 0 {
 			t.Errorf("n%d received no requests", i+1)
 		}
 	}
+
 	if waited*100 > len(requests) {
 		t.Errorf("%d of %d requests took as long as the slow node, want at most 1 %%", waited, len(requests))
 	}
@@ -99,6 +109,7 @@ func TestGracefulStopAndLeave(t *testing.T) {
 	c := startCluster(t, 4, handoffOnly...)
 	clients := c.clients(load.ClientOptions{Clients: 16, KeysPerClient: 16, Timeout: 10 * time.Second})
 	stop := startClients(t, clients)
+
 	var stops []fault
 	for i := 1; i <= c.n; i++ {
 		clients.ResetEndpoints()
@@ -110,12 +121,14 @@ func TestGracefulStopAndLeave(t *testing.T) {
 		if after := strings.Count(c.logOf(i), "msg=stopped"); after != before+1 {
 			t.Errorf("n%d exited without logging its shutdown", i)
 		}
+
 		awaitRequests(t, clients, 300)
 		c.run("start", fmt.Sprint(i))
 		awaitRequests(t, clients, 100)
 		f.repaired = time.Now()
 		stops = append(stops, f)
 	}
+
 	stop()
 	c.awaitNoHints()
 	c.wantAllAcknowledged(clients)
@@ -126,6 +139,7 @@ func TestGracefulStopAndLeave(t *testing.T) {
 	c.run("leave", "4")
 	awaitRequests(t, clients, 100)
 	stop()
+
 	for _, f := range clients.Failures() {
 		for _, cut := range []string{"EOF", "reset", "broken pipe"} {
 			if strings.Contains(f, cut) {
@@ -133,6 +147,7 @@ func TestGracefulStopAndLeave(t *testing.T) {
 			}
 		}
 	}
+
 	c.awaitInSync(1)
 	c.n = 3
 	trace := clients.Trace()
@@ -145,17 +160,21 @@ func TestGracefulStopAndLeave(t *testing.T) {
 			}
 			return trace.Summarize(while)
 		}
+
 		elsewhere, here := at(false), at(true)
-		t.Logf("%s: at other nodes %+v, at this one %d requests, %d failed", f.description, elsewhere, here.Requests, here.Failed)
+		t.Logf("%s: at other nodes %+v, at this one %d requests, %d failed",
+			f.description, elsewhere, here.Requests, here.Failed)
 		if elsewhere.Failed > 0 || elsewhere.Requests < 300 {
 			t.Errorf("%s: %d of %d requests at other nodes failed", f.description, elsewhere.Failed, elsewhere.Requests)
 		}
+
 		// The node may close a connection while a request is in transit. That client sends its next
 		// request to another node.
 		if here.Failed > 4 {
 			t.Errorf("%s: %d requests of its own 4 clients failed", f.description, here.Failed)
 		}
 	}
+
 	// A former replica rejects writes sent under the old ring, and no hint is stored for it.
 	// Background anti-entropy would repair these writes, but it is disabled here.
 	c.starling(0, 1, "repair", "start", "--wait")

@@ -42,6 +42,7 @@ func TestTourResumes(t *testing.T) {
 		t.Helper()
 		wantOutput(t, labCommand(t, dir, input, append([]string{"lab", "tour"}, args...)...), want)
 	}
+
 	visit("\nring\n\nquit\n", `Lesson 1 .*> put .*32 partitions.*> get .*See you soon`)
 	visit("\n\n\n\n\n\nz\nc\n\n\n\n", `replay.*> put .*from a to c.*You guessed it.*On paper.*Lesson 2`)
 	visit("", `timeouts[^\n]*you are here`, "--list")

@@ -18,11 +18,13 @@ func TestTraces(t *testing.T) {
 		other := c.others(owners)[0]
 		slow := fmt.Sprint(owners[2])
 		c.do(204, "PUT", other, key, "secret", "X-Starling-Trace", "t")
-		c.wantSpans(other, `^put 204 .*bucket:b`, `put/forward n. ok`, `forward/coordinate ok .*w:2`, `coordinate/write ok`, `coordinate/sync ok`,
+		c.wantSpans(other, `^put 204 .*bucket:b`, `put/forward n. ok`,
+			`forward/coordinate ok .*w:2`, `coordinate/write ok`, `coordinate/sync ok`,
 			`(?s)(coordinate/replicate n. ok.*){2}`)
 
 		c.do(200, "PUT", 1, "/v1/buckets/c", `{"conflicts":"counter"}`, "Content-Type", "application/json")
-		c.do(200, "POST", 1, "/v1/buckets/c/keys/secret/add", `{"delta":1}`, "Idempotency-Key", "secret", "X-Starling-Trace", "t")
+		c.do(200, "POST", 1, "/v1/buckets/c/keys/secret/add", `{"delta":1}`,
+			"Idempotency-Key", "secret", "X-Starling-Trace", "t")
 		c.wantSpans(1, `^add 200`, `/claim n. ok`, `/replicate n. ok`)
 
 		c.run("stop", slow)
@@ -31,12 +33,15 @@ func TestTraces(t *testing.T) {
 			a, err := c.try("PUT", owners[0], key+"?pw=3", "secret")
 			return err == nil && a.StatusCode == 204
 		})
+
 		c.do(204, "DELETE", owners[0], key, "", "X-Starling-Trace", "t")
 		c.wantSpans(owners[0], `delete/read ok`, `delete/read n. ok`, `delete/replicate n`+slow+` ok .* late`)
 
 		c.run("kill", slow)
 		c.do(204, "PUT", owners[0], key, "secret", "X-Starling-Trace", "t")
-		c.wantSpans(owners[0], `put/replicate n`+slow+` .* failed`, fmt.Sprintf(`put/replicate n%d ok .*hint_for:n%s`, other, slow))
+		c.wantSpans(owners[0], `put/replicate n`+slow+` .* failed`,
+			fmt.Sprintf(`put/replicate n%d ok .*hint_for:n%s`, other, slow))
+
 		c.do(200, "GET", owners[0], key+"?r=3", "", "X-Starling-Trace", "t")
 		c.wantSpans(owners[0], fmt.Sprintf(`get/read n%d ok .*fallback:true`, other))
 	})
@@ -55,11 +60,13 @@ func (c *cluster) wantSpans(node int, patterns ...string) {
 		doc = client.Trace{}
 		return json.Unmarshal(body, &doc) == nil && doc.State == client.TraceComplete
 	})
+
 	text := ""
 	parents := map[string]string{}
 	for _, s := range doc.Spans {
 		parents[s.ID] = s.Name + "/"
-		text += fmt.Sprintf("%s%s %s %v", parents[s.Parent], strings.TrimSpace(s.Name+" "+s.Peer), s.Outcome, s.Attributes)
+		text += fmt.Sprintf("%s%s %s %v",
+			parents[s.Parent], strings.TrimSpace(s.Name+" "+s.Peer), s.Outcome, s.Attributes)
 		if s.Failed {
 			text += " failed"
 		}
@@ -68,6 +75,7 @@ func (c *cluster) wantSpans(node int, patterns ...string) {
 		}
 		text += "\n"
 	}
+
 	for _, p := range patterns {
 		if !regexp.MustCompile(p).MatchString(text) {
 			c.t.Errorf("no %s in\n%s", p, text)

@@ -18,9 +18,11 @@ import (
 
 var (
 	// cannotRunHere matches the phrases that mark commands as impossible to run in a test. A phrase
-	// covers its own paragraph, and a code block, list or table that directly follows the paragraph.
+	// covers its own paragraph, and a code block, list or table that directly follows the
+	// paragraph.
 	cannotRunHere = regexp.MustCompile(`needs?\s+other\s+(machines|programs)`)
-	// fencedBlock matches a code block and captures the paragraph before it, its language and its text.
+	// fencedBlock matches a code block and captures the paragraph before it, its language and its
+	// text.
 	fencedBlock = regexp.MustCompile("(?m)((?:^[^`\n].*\n|^`[^`].*\n)*)\n```(.*)\n((?s:.*?))^```")
 	// port matches the ports of local nodes in the pages: 4710 and up.
 	port = regexp.MustCompile(`\b47([1-8])([0-3])\b`)
@@ -39,8 +41,8 @@ type step struct {
 }
 
 // parseSteps returns the commands of a page in order. A "sh path" or "bash" block is one step. In a
-// "console" block, each "$ " line is a step and is followed by its output, in which "..." stands for
-// omitted lines. Plain "sh" blocks are left to TestDocumentedCommandsRun.
+// "console" block, each "$ " line is a step and is followed by its output, in which "..." stands
+// for omitted lines. Plain "sh" blocks are left to TestDocumentedCommandsRun.
 func parseSteps(page string) []step {
 	var steps []step
 	for _, m := range fencedBlock.FindAllStringSubmatch(page, -1) {
@@ -60,6 +62,7 @@ func parseSteps(page string) []step {
 			}
 		}
 	}
+
 	return steps
 }
 
@@ -98,6 +101,7 @@ func TestWalkthroughs(t *testing.T) {
 			if _, err := exec.LookPath("redis-cli"); err != nil && page == "docs/how-to/redis.md" {
 				skiptest.Missing(t, "redis-cli (Debian: apt-get install redis-tools)")
 			}
+
 			out := runPage(t, page)
 			for _, want := range prints {
 				if !strings.Contains(out, want) {
@@ -115,15 +119,18 @@ func runPage(t *testing.T, page string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	steps := parseSteps(string(text))
 	if len(steps) < 5 {
 		t.Fatalf("found only %d steps", len(steps))
 	}
+
 	base := freeBase(t)
 	repo, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// The working directory looks like a checkout in which the binary is already built.
 	dir := t.TempDir()
 	for _, name := range []string{"Makefile", "bin", "deploy"} {
@@ -131,10 +138,12 @@ func runPage(t *testing.T, page string) string {
 			t.Fatal(err)
 		}
 	}
+
 	const separator = "--- next step ---"
 	script := `trap 'code=$?; kill -9 $(jobs -p) 2>/dev/null || true; wait || true; "$STARLING_HOME/deploy/local/cluster.sh" down; exit $code' EXIT
 make() { command make -o build "$@"; }
 `
+
 	for _, s := range steps {
 		command := port.ReplaceAllStringFunc(s.script, func(p string) string {
 			n, _ := strconv.Atoi(p) // the pattern matches only digits
@@ -145,10 +154,13 @@ make() { command make -o build "$@"; }
 		}
 		script += "echo '" + separator + "'\n" + command
 	}
+
 	cmd := exec.CommandContext(t.Context(), "timeout", "300", "bash", "-euo", "pipefail", "-c", script)
 	cmd.Dir = dir
-	cmd.Env = append(append(os.Environ(), smallClusterEnv...), "STARLING_HOME="+dir, fmt.Sprintf("STARLING_PORT_BASE=%d", base),
+	cmd.Env = append(append(os.Environ(), smallClusterEnv...),
+		"STARLING_HOME="+dir, fmt.Sprintf("STARLING_PORT_BASE=%d", base),
 		"PATH="+filepath.Join(repo, "bin")+string(os.PathListSeparator)+os.Getenv("PATH"))
+
 	out, err := cmd.CombinedOutput()
 	outputs := strings.Split(string(out), separator+"\n")[1:]
 	if err != nil {
@@ -159,6 +171,7 @@ make() { command make -o build "$@"; }
 		}
 		t.Fatalf("%v in\n%s\n%s", err, steps[max(len(outputs)-1, 0)].script, tail(out, 3000))
 	}
+
 	for i, s := range steps {
 		if strings.Contains(outputs[i], `"type":"/problems/`) {
 			t.Errorf("%sreturned an error:\n%s", s.script, outputs[i])
@@ -169,6 +182,7 @@ make() { command make -o build "$@"; }
 			}
 		}
 	}
+
 	return string(out)
 }
 
@@ -203,8 +217,10 @@ func TestMentionedCommandsAreRun(t *testing.T) {
 			t.Errorf("%s has commands that can run here, but is not listed in walkthroughs", page)
 		}
 		if fences, blocks := strings.Count(text, "```"), len(fencedBlock.FindAllString(text, -1)); fences != 2*blocks {
-			t.Errorf("%s has a code block that no test can find: put a blank line before it, and do not indent it", page)
+			t.Errorf("%s has a code block that no test can find: put a blank line before it, and do not indent it",
+				page)
 		}
+
 		for _, command := range unmarkedCommands(text) {
 			want := essentialWords(command)
 			if !slices.ContainsFunc(executed, func(line string) bool { return containsWords(line, want) }) {
@@ -237,6 +253,7 @@ These need other programs:
 starling g
 ~~~
 `, "~", "`")
+
 	want := []string{"make a", "./b.sh up", "--c", "starling f", "starling g"}
 	if got := unmarkedCommands(page); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -265,6 +282,7 @@ func unmarkedCommands(page string) (commands []string) {
 		}
 		previous = block
 	}
+
 	return commands
 }
 
@@ -277,19 +295,26 @@ func executedLines(t *testing.T) (lines []string) {
 			lines = append(lines, strings.FieldsFunc(s.script, func(r rune) bool { return r == ';' || r == '\n' })...)
 		}
 	}
-	// Spell out the programs that two helpers run: step in .ci/run, and cluster.run in this package.
-	expandHelpers := strings.NewReplacer("\nstep ", "\nmake ", "\n  step ", "\nmake ", "c.run(", " deploy/local/cluster.sh ")
-	for _, text := range readPages(t, ".ci/run", "test/e2e/testdata/script/*.txtar", "test/e2e/go_test.go", "test/e2e/lab_test.go",
+
+	// Spell out the programs that two helpers run: step in .ci/run, and cluster.run in this
+	// package.
+	expandHelpers := strings.NewReplacer("\nstep ", "\nmake ", "\n  step ",
+		"\nmake ", "c.run(", " deploy/local/cluster.sh ")
+	for _, text := range readPages(t, ".ci/run", "test/e2e/testdata/script/*.txtar",
+		"test/e2e/go_test.go", "test/e2e/lab_test.go",
 		"test/e2e/lost_test.go", "test/e2e/restore_test.go", "test/e2e/tour_test.go", "test/deploy/*_test.go") {
 		lines = slices.AppendSeq(lines, strings.Lines(expandHelpers.Replace(text)))
 	}
+
 	for _, m := range checkPrerequisites.FindAllStringSubmatch(readPages(t, "Makefile")["Makefile"], -1) {
 		lines = append(lines, "make "+m[1])
 	}
+
 	return slices.DeleteFunc(lines, notExecuted.MatchString)
 }
 
-// readPages returns the contents of the files that match the patterns, by their paths in the repository.
+// readPages returns the contents of the files that match the patterns, by their paths in the
+// repository.
 func readPages(t *testing.T, patterns ...string) map[string]string {
 	t.Helper()
 	pages := map[string]string{}
@@ -304,12 +329,15 @@ func readPages(t *testing.T, patterns ...string) map[string]string {
 			pages[path] = string(text)
 		}
 	}
+
 	return pages
 }
 
 // containsWords reports whether a line of shell script or Go code contains all the given words.
 func containsWords(line string, words []string) bool {
-	fields := strings.FieldsFunc(line, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`"(),=`, r) })
+	fields := strings.FieldsFunc(line, func(r rune) bool {
+		return unicode.IsSpace(r) || strings.ContainsRune(`"(),=`, r)
+	})
 	return !slices.ContainsFunc(words, func(w string) bool { return !slices.Contains(fields, w) })
 }
 
@@ -317,7 +345,11 @@ func containsWords(line string, words []string) bool {
 // subcommands, its flags, its make variables and the source format of an import. It omits the
 // program starling, which tests run through helpers.
 func essentialWords(command string) (words []string) {
-	takesWord := []string{"backup", "bucket", "cert", "cluster", "config", "hints", "lab", "lease", "link", "repair", "scrub", "token", "user", "--from"}
+	takesWord := []string{
+		"backup", "bucket", "cert", "cluster", "config", "hints", "lab",
+		"lease", "link", "repair", "scrub", "token", "user", "--from",
+	}
+
 	fields := strings.Fields(command)
 	previous := ""
 	for i, field := range fields {
@@ -327,10 +359,12 @@ func essentialWords(command string) (words []string) {
 		case fields[0] == "make":
 			words = append(words, strings.Split(field, "=")...)
 		case i == 0, strings.HasPrefix(word, "--"), strings.HasPrefix(word, "-") && fields[0] != "starling",
-			lowercaseWord.MatchString(word) && (slices.Contains(takesWord, previous) || i == 1 && !strings.HasPrefix(previous, "-")):
+			lowercaseWord.MatchString(word) &&
+				(slices.Contains(takesWord, previous) || i == 1 && !strings.HasPrefix(previous, "-")):
 			words = append(words, word)
 		}
 		previous = word
 	}
+
 	return words
 }

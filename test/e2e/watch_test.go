@@ -39,6 +39,7 @@ func follow(t *testing.T, via *client.Client, bucket, key string, o *client.Watc
 			}
 		}
 	})
+
 	return f, func() { cancel(); running.Wait() }
 }
 
@@ -64,6 +65,7 @@ func TestWaitInEveryMode(t *testing.T) {
 			if mode == "map" {
 				value = `{"a":7}`
 			}
+
 			write := func(query string) {
 				if mode == "counter" {
 					c.do(200, "POST", 1, key+"/add"+query, `{"delta":7}`)
@@ -71,15 +73,18 @@ func TestWaitInEveryMode(t *testing.T) {
 					c.do(204, "PUT", 1, key+query, value)
 				}
 			}
+
 			f, stop := follow(t, c.dial(2), mode, "k", nil)
 			f.want(maxWakeDelay, "")
 			write("")
 			f.want(maxWakeDelay, value)
+
 			c.do(204, "DELETE", 3, key, "")
 			f.want(maxWakeDelay, "")
 			write("?ttl=500ms")
 			f.want(maxWakeDelay, value)
 			f.want(500*time.Millisecond+maxWakeDelay, "")
+
 			stop()
 
 			// The key comes and goes between two waits, which go to different nodes.
@@ -94,6 +99,7 @@ func TestWaitInEveryMode(t *testing.T) {
 		c.redis(1, "HSET", "h", "a", "1")
 		f, stop := follow(t, c.dial(2), "redis", "h", nil)
 		defer stop()
+
 		f.want(maxWakeDelay, `{"a":"1"}`)
 		c.redis(3, "PEXPIRE", "h", "500")
 		f.want(maxWakeDelay, `{"a":"1"}`)
@@ -108,13 +114,17 @@ func TestWaitAcrossDroppedBucket(t *testing.T) {
 		old := c.do(204, "PUT", 1, key, "old").Header.Get("ETag")
 		f, stop := follow(t, c.dial(2), "b", "k", nil)
 		defer stop()
+
 		f.want(maxWakeDelay, "old")
 		c.do(204, "DELETE", 1, bucket+"?confirm=b", "")
 		f.want(maxWakeDelay, "")
+
 		c.declare("b", linearizable)
 		c.do(204, "PUT", 1, key, "new")
 		f.want(maxWakeDelay, "new")
-		// The first write of the new bucket must not have the version of the first write of the old one.
+
+		// The first write of the new bucket must not have the version of the first write of the old
+		// one.
 		c.do(200, "GET", 3, key+"?wait=1s", "", "If-None-Match", old)
 	})
 }
@@ -126,13 +136,16 @@ func TestWatchThroughFailuresAndMoves(t *testing.T) {
 		other := 1 + 2 + 3 + 4 - owners[0] - owners[1] - owners[2]
 		pinned, stop := follow(t, c.dial(other), "b", "k", nil)
 		defer stop()
+
 		moving, stop := follow(t, c.dial(owners...), "b", "k", nil) // It starts at the first owner.
 		defer stop()
+
 		want := func(value string) {
 			t.Helper()
 			pinned.want(maxWakeDelay, value)
 			moving.want(maxWakeDelay, value)
 		}
+
 		put := func(value string) {
 			t.Helper()
 			c.do(204, "PUT", owners[2], key, value)
@@ -148,13 +161,18 @@ func TestWatchThroughFailuresAndMoves(t *testing.T) {
 		if took := time.Since(began); took > 3*time.Second {
 			t.Errorf("a node with a waiting request and subscriptions took %v to stop", took)
 		}
+
 		put("after a stop")
 		c.run("start", fmt.Sprint(owners[1]))
 
-		c.do(202, "POST", other, "/v1/cluster/leave", fmt.Sprintf(`{"node":"n%d"}`, owners[0]), "Content-Type", "application/json")
-		for n := 0; n == 0 || c.metric(other, "starling_watch_subscriptions") == 0; n++ { // until the new replica is subscribed
+		c.do(202, "POST", other, "/v1/cluster/leave",
+			fmt.Sprintf(`{"node":"n%d"}`, owners[0]), "Content-Type", "application/json")
+
+		// until the new replica is subscribed
+		for n := 0; n == 0 || c.metric(other, "starling_watch_subscriptions") == 0; n++ {
 			put(fmt.Sprint("during a leave ", n))
 		}
+
 		c.awaitInSync(other)
 		if !slices.Contains(c.owners(other, "b", "k"), other) {
 			t.Fatal("the key has not moved")
@@ -169,6 +187,7 @@ func TestHundredWaitersDoNotDisturbALease(t *testing.T) {
 		sum := func(name string, labels ...string) int {
 			return int(c.metric(1, name, labels...) + c.metric(2, name, labels...) + c.metric(3, name, labels...))
 		}
+
 		c.declare("locks", linearizable)
 		holder := c.lock(c.dial(1), "first", 0)
 		via := c.dial(1, 2, 3)
@@ -176,16 +195,20 @@ func TestHundredWaitersDoNotDisturbALease(t *testing.T) {
 		var all sync.WaitGroup
 		defer all.Wait()
 		defer cancel()
+
 		var leaders atomic.Int32
 		elected := make(chan context.Context, waiters)
 		resign := make(chan struct{})
 		for range waiters {
 			all.Go(func() {
-				_ = via.Elect(ctx, "locks", "k", &client.LockOptions{TTL: leaseTTL}, func(term context.Context, _ uint64) error {
+				_ = via.Elect(ctx, "locks", "k", &client.LockOptions{TTL: leaseTTL}, func(
+					term context.Context, _ uint64,
+				) error {
 					if leaders.Add(1) > 1 {
 						t.Error("two leaders")
 					}
 					defer leaders.Add(-1)
+
 					elected <- term
 					select {
 					case <-resign:
@@ -195,6 +218,7 @@ func TestHundredWaitersDoNotDisturbALease(t *testing.T) {
 				})
 			})
 		}
+
 		time.Sleep(maxWakeDelay)
 		if n := sum("starling_http_waiting_requests "); n != waiters {
 			t.Fatalf("%d requests are waiting, want %d", n, waiters)
@@ -203,6 +227,7 @@ func TestHundredWaitersDoNotDisturbALease(t *testing.T) {
 		const rounds = "starling_register_rounds_total"
 		prepares := sum(rounds, `"prepare"`)
 		confirms := sum(rounds, `"confirm"`)
+
 		for range renewals {
 			before, extended := holder.Deadline()
 			<-extended
@@ -210,6 +235,7 @@ func TestHundredWaitersDoNotDisturbALease(t *testing.T) {
 				t.Errorf("a renewal was sent %v after the previous one, so it needed a retry", after.Sub(before))
 			}
 		}
+
 		if n := sum(rounds, `"prepare"`) - prepares; n > 0 {
 			t.Errorf("%d prepare rounds: the waiters have preempted the holder", n)
 		}
@@ -240,8 +266,13 @@ func TestLockWithoutWaiterSlots(t *testing.T) {
 			defer stop()
 			time.Sleep(maxWakeDelay)
 		}
+
 		first := c.do(204, "PUT", 1, "/v1/buckets/locks/keys/k?ttl=1s", "another holder")
-		wantIn(t, c.do(503, "GET", 1, "/v1/buckets/locks/keys/k?wait=1s", "", "If-None-Match", first.Header.Get("ETag")), "too-many-waiters")
+		wantIn(
+			t,
+			c.do(503, "GET", 1, "/v1/buckets/locks/keys/k?wait=1s", "", "If-None-Match", first.Header.Get("ETag")),
+			"too-many-waiters",
+		)
 		noError(t, c.lock(c.dial(1), "ada", 0).Unlock(t.Context()))
 	})
 }

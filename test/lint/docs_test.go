@@ -49,6 +49,7 @@ func pages(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -72,6 +73,7 @@ func anchor(heading string) string {
 			b.WriteRune(r)
 		}
 	}
+
 	return b.String()
 }
 
@@ -82,6 +84,7 @@ func checkLinks(page, text string, load func(name string) (string, error)) []str
 		if strings.Contains(m[1], "://") {
 			continue // Tests do not use the network.
 		}
+
 		file, part, _ := strings.Cut(m[1], "#")
 		there := text
 		if file != "" {
@@ -91,14 +94,17 @@ func checkLinks(page, text string, load func(name string) (string, error)) []str
 				continue
 			}
 		}
+
 		var anchors []string
 		for _, h := range heading.FindAllStringSubmatch(fence.ReplaceAllString(there, ""), -1) {
 			anchors = append(anchors, anchor(h[1]))
 		}
+
 		if part != "" && !slices.Contains(anchors, part) {
 			bad = append(bad, fmt.Sprintf("%s: %s has no such heading", page, m[1]))
 		}
 	}
+
 	return bad
 }
 
@@ -116,6 +122,7 @@ func checkFunctions(page, text string, load func(name string) (string, error)) [
 			bad = append(bad, fmt.Sprintf("%s: %s has no %s", page, m[3], strings.TrimPrefix(m[1]+"."+m[2], ".")))
 		}
 	}
+
 	return bad
 }
 
@@ -126,6 +133,7 @@ func checkTargets(page, text, makefile string) []string {
 	for _, m := range target.FindAllStringSubmatch(makefile, -1) {
 		have = append(have, m[1])
 	}
+
 	var bad []string
 	for _, code := range codeSpan.FindAllString(text, -1) {
 		for _, m := range makeCall.FindAllStringSubmatch(code, -1) {
@@ -136,6 +144,7 @@ func checkTargets(page, text, makefile string) []string {
 			}
 		}
 	}
+
 	return bad
 }
 
@@ -155,11 +164,13 @@ func TestDocumentedMetrics(t *testing.T) {
 		m, ok := catalogue.Lookup(name)
 		return ok && m.Name == name
 	}
+
 	for _, page := range pages(t) {
 		for _, bad := range checkMetrics(page, read(t, page), has) {
 			t.Error(bad)
 		}
 	}
+
 	if bad := checkMetrics("README.md", "`starling_no_such_thing`", has); len(bad) != 1 {
 		t.Errorf("a metric that is not there: %q", bad)
 	}
@@ -175,6 +186,7 @@ func TestDocumentation(t *testing.T) {
 		b, err := os.ReadFile(path)
 		return string(b), err
 	}
+
 	makefile := read(t, "Makefile")
 	all := pages(t)
 	for _, want := range []string{"README.md", "CONTRIBUTING.md", "docs/architecture.md"} {
@@ -182,12 +194,16 @@ func TestDocumentation(t *testing.T) {
 			t.Errorf("%s was not seen", want)
 		}
 	}
+
 	for _, page := range all {
 		text := read(t, page)
-		for _, bad := range slices.Concat(checkLinks(page, text, load), checkFunctions(page, text, load), checkTargets(page, text, makefile)) {
+		for _, bad := range slices.Concat(
+			checkLinks(page, text, load), checkFunctions(page, text, load), checkTargets(page, text, makefile),
+		) {
 			t.Error(bad)
 		}
 	}
+
 	for _, want := range []string{"make cluster", "make test"} {
 		if !strings.Contains(read(t, "README.md"), want) {
 			t.Errorf("README.md does not say %q", want)
@@ -212,12 +228,14 @@ func TestMentionedPagesExist(t *testing.T) {
 		if !d.Type().IsRegular() || strings.HasSuffix(name, "_test.go") {
 			return nil
 		}
+
 		for _, page := range docPath.FindAllString(read(t, name), -1) {
 			mentions++
 			if _, err := os.Stat(filepath.Join(root, page)); err != nil {
 				t.Errorf("%s mentions %s, which does not exist", name, page)
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
@@ -255,6 +273,7 @@ func TestCheckLinks(t *testing.T) {
 		}
 		return "", os.ErrNotExist
 	}
+
 	for text, want := range map[string]string{
 		"[b](b.md)":                            "",
 		"[b](b.md#two-words-one-more-dash)":    "",
@@ -277,6 +296,7 @@ func TestCheckFunctions(t *testing.T) {
 	load := func(string) (string, error) {
 		return "func (s *Store) Get(k int) {}\nfunc (Key) Len() int {}\nfunc Open() {}\n", nil
 	}
+
 	for text, want := range map[string]string{
 		"[`Store.Get`](a.go) [`Key.Len`](a.go) [`Open`](a.go)": "",
 		"[`Store.Put`](a.go)": "a.go has no Store.Put",

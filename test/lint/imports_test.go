@@ -8,9 +8,12 @@ import (
 	"testing"
 )
 
-// layers lists the top-level folders from the top down. A package may import from its own folder and
-// from lower layers. docs/architecture.md has the same list.
-var layers = []string{"test", "cmd", "tools", "server", "antientropy coordinator", "gossip", "config", "internal", "store", "ring client deploy docs"}
+// layers lists the top-level folders from the top down. A package may import from its own folder
+// and from lower layers. docs/architecture.md has the same list.
+var layers = []string{
+	"test", "cmd", "tools", "server", "antientropy coordinator", "gossip",
+	"config", "internal", "store", "ring client deploy docs",
+}
 
 // belowAllLayers lists the test helpers that the tests of any layer may import. They must import
 // nothing from this module, so that no dependency on a higher layer can pass through them.
@@ -35,7 +38,9 @@ var pureLibraries = []string{
 }
 
 // impure are the parts of the standard library that pure packages must not import.
-var impure = []string{"context", "crypto/rand", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "testing", "unsafe"}
+var impure = []string{
+	"context", "crypto/rand", "log", "math/rand", "net", "os", "runtime", "sync", "syscall", "testing", "unsafe",
+}
 
 // clock are the names in package time that depend on when they are called.
 var clock = []string{"After", "AfterFunc", "NewTicker", "NewTimer", "Now", "Since", "Sleep", "Tick", "Until"}
@@ -63,7 +68,9 @@ const fileSystem = "github.com/cockroachdb/pebble/v2/vfs"
 
 // under reports whether path is one of the roots or lies below one.
 func under(path string, roots ...string) bool {
-	return slices.ContainsFunc(roots, func(root string) bool { return path == root || strings.HasPrefix(path, root+"/") })
+	return slices.ContainsFunc(roots, func(root string) bool {
+		return path == root || strings.HasPrefix(path, root+"/")
+	})
 }
 
 func folderOf(pkg string) string {
@@ -98,12 +105,14 @@ func checkImport(pkg string, inTest bool, path string) string {
 		!isOwn && !isStandard && isPure && !slices.Contains(pureLibraries, path):
 		return "it is not pure"
 	}
+
 	for library, owner := range owners {
 		isOwner := slices.Contains(strings.Split(owner, ", "), pkg)
 		if under(path, library) && !under(path, fileSystem) && !isOwner && !inTest {
 			return "only " + owner + " may use it"
 		}
 	}
+
 	return ""
 }
 
@@ -114,17 +123,20 @@ func TestImports(t *testing.T) {
 		if layerOf(s.pkg) < 0 {
 			t.Errorf("%s is in no layer", s.name)
 		}
+
 		for _, path := range s.imports() {
 			if why := checkImport(s.pkg, s.test, path); why != "" {
 				t.Errorf("%s imports %s: %s", s.name, path, why)
 			}
 		}
+
 		if !s.test && slices.Contains(pure, s.pkg) {
 			for _, problem := range checkPure(s) {
 				t.Error(problem)
 			}
 		}
 	}
+
 	for _, pkg := range pure {
 		if !slices.Contains(seen, pkg) {
 			t.Errorf("the pure package %s does not exist", pkg)
@@ -151,6 +163,7 @@ func TestForbiddenImportsAreReported(t *testing.T) {
 			t.Errorf("%s may import %s", c[0], c[1])
 		}
 	}
+
 	s, err := parse("ring/x.go", `package ring; import t "time"; func f() { go t.Now() }`)
 	if problems := checkPure(s); err != nil || len(problems) != 2 {
 		t.Errorf("a goroutine that reads the clock is reported as %q, %v", problems, err)
@@ -158,18 +171,23 @@ func TestForbiddenImportsAreReported(t *testing.T) {
 }
 
 func TestTopLevel(t *testing.T) {
-	want := strings.Fields(strings.Join(layers, " ") + " findings go.mod go.sum Makefile README.md LICENSE CHANGELOG.md CONTRIBUTING.md")
+	want := strings.Fields(
+		strings.Join(layers, " ") + " findings go.mod go.sum Makefile README.md LICENSE CHANGELOG.md CONTRIBUTING.md",
+	)
+
 	generated := []string{"bin", "dist", "coverage.out", "starling-data"}
 	entries, err := os.ReadDir(root)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got []string
 	for _, e := range entries {
 		if !strings.HasPrefix(e.Name(), ".") && !slices.Contains(generated, e.Name()) {
 			got = append(got, e.Name())
 		}
 	}
+
 	slices.SortFunc(want, cmp.Compare)
 	if !slices.Equal(got, want) {
 		t.Errorf("the top level has\n%v, want\n%v", got, want)

@@ -30,10 +30,15 @@ func TestHelpFitsOneScreen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
 	if len(lines) > 23 {
-		t.Errorf("make help prints %d lines, and a screen has room for 23 and a prompt: make the new target a NAME of check or bench", len(lines))
+		t.Errorf(
+			"make help prints %d lines, and a screen has room for 23 and a prompt: "+
+				"make the new target a NAME of check or bench",
+			len(lines))
 	}
+
 	for _, line := range lines {
 		if len(line) > 80 {
 			t.Errorf("this line of make help is longer than 80 columns: %s", line)
@@ -50,12 +55,14 @@ func TestNamesInSourcesExist(t *testing.T) {
 			files = append(files, s.name)
 		}
 	}
+
 	makefile := read(t, "Makefile")
 	for _, name := range files {
 		text := read(t, name)
 		if !strings.Contains(text, "NAME=") {
 			continue
 		}
+
 		for _, m := range makeCall.FindAllStringSubmatch(text, -1) {
 			if m[2] == "" {
 				continue
@@ -67,18 +74,20 @@ func TestNamesInSourcesExist(t *testing.T) {
 	}
 }
 
-// The end-to-end tests run nodes in their own process, so they must use the product's versions of all
-// dependencies. A different version also makes the go command compile every package that depends on it
-// a second time.
+// The end-to-end tests run nodes in their own process, so they must use the product's versions of
+// all dependencies. A different version also makes the go command compile every package that
+// depends on it a second time.
 func TestEndToEndTestsUseTheProductsDependencies(t *testing.T) {
 	requirement := regexp.MustCompile(`(?m)^(?:\t|require )(\S+) (v\S+)`)
 	versions := map[string]string{}
 	for _, m := range requirement.FindAllStringSubmatch(read(t, "go.mod"), -1) {
 		versions[m[1]] = m[2]
 	}
+
 	for _, m := range requirement.FindAllStringSubmatch(read(t, "test/e2e/go.mod"), -1) {
 		if want, ok := versions[m[1]]; ok && m[2] != want {
-			t.Errorf("test/e2e/go.mod requires %s %s, but go.mod requires %s: use the same version in both", m[1], m[2], want)
+			t.Errorf("test/e2e/go.mod requires %s %s, but go.mod requires %s: use the same version in both",
+				m[1], m[2], want)
 		}
 	}
 }
@@ -109,6 +118,7 @@ func TestMakeCoversEveryModule(t *testing.T) {
 			modules = append(modules, s.pkg)
 		}
 	}
+
 	slices.Sort(modules)
 	if want, got := strings.Join(slices.Compact(modules), " "), makeVariable(t, "SUBMODULES"); got != want {
 		t.Errorf("SUBMODULES in the Makefile is %q, want %q", got, want)
@@ -122,10 +132,12 @@ func TestMakeCoversEveryBuildTag(t *testing.T) {
 		if !s.test || len(s.file.Comments) == 0 {
 			continue
 		}
+
 		expr, err := constraint.Parse(s.file.Comments[0].List[0].Text)
 		if err != nil {
 			continue // the first comment is not a build constraint
 		}
+
 		expr.Eval(func(tag string) bool { // Eval visits every tag
 			if !slices.Contains(known, tag) {
 				t.Errorf("%s has the build tag %s: add it to TAGS in the Makefile", s.name, tag)
@@ -140,6 +152,7 @@ func TestOnlySkiptestSkips(t *testing.T) {
 		if s.pkg == "internal/skiptest" || localName(s.file, "testing") == "" {
 			continue
 		}
+
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok {
 				f, ok := call.Fun.(*ast.SelectorExpr)

@@ -23,6 +23,7 @@ func TestPagesShowTheRecipes(t *testing.T) {
 			}
 		}
 	}
+
 	files, _ := fs.Glob(os.DirFS(root), "client/recipes/*/*.*")
 	for _, name := range append(files, "client/recipes/buckets.sh") {
 		if !shown[name] {

@@ -70,18 +70,22 @@ var parseAll = sync.OnceValues(func() ([]source, error) {
 		if !strings.HasSuffix(p, ".go") {
 			return nil
 		}
+
 		text, err := os.ReadFile(p)
 		if err != nil {
 			return err
 		}
+
 		rel, err := filepath.Rel(root, p)
 		if err != nil {
 			return err
 		}
+
 		s, err := parse(filepath.ToSlash(rel), string(text))
 		out = append(out, s)
 		return err
 	})
+
 	return out, err
 })
 
@@ -91,6 +95,7 @@ func checkPure(s source) []string {
 	report := func(n ast.Node, description string) {
 		bad = append(bad, fmt.Sprintf("%s: pure code %s", s.set.Position(n.Pos()), description))
 	}
+
 	timeName := localName(s.file, "time")
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -106,8 +111,10 @@ func checkPure(s source) []string {
 				report(n, "calls time."+n.Sel.Name)
 			}
 		}
+
 		return true
 	})
+
 	return bad
 }
 
@@ -122,5 +129,6 @@ func localName(f *ast.File, importPath string) string {
 		}
 		return path.Base(importPath)
 	}
+
 	return ""
 }

@@ -72,6 +72,7 @@ func wideGoLines(s source, text string) (wide []int) {
 			wide = append(wide, i+1)
 		}
 	}
+
 	return wide
 }
 
@@ -88,6 +89,7 @@ func wideMarkdownLines(text string) (wide []int) {
 		for content != "" && indent < margins[len(margins)-1] {
 			margins = margins[:len(margins)-1]
 		}
+
 		isIndentedCode := !inParagraph && indent >= margins[len(margins)-1]+4
 
 		inParagraph = false
@@ -110,6 +112,7 @@ func wideMarkdownLines(text string) (wide []int) {
 			}
 		}
 	}
+
 	return wide
 }
 
@@ -162,6 +165,7 @@ func TestWidthRulesForGo(t *testing.T) {
 		}
 		return wideGoLines(s, text)
 	}
+
 	testLimits(t, check, map[string]int{
 		"package p\nvar @ int":                 120,
 		"package p\n\tvar @ int":               117,

@@ -11,8 +11,8 @@ import (
 
 // Every machine has a fixed loopback address, which identifies it in links and at which clients
 // reach it. With Options.Networks, it also has a name, and one address 10.NETWORK.x.y on each
-// network, which the nodes use among themselves. All of these addresses end in the same x.y, which is
-// the machine's lease.
+// network, which the nodes use among themselves. All of these addresses end in the same x.y, which
+// is the machine's lease.
 
 // leases records which machine has which addresses. It is guarded by network.mu.
 type leases struct {
@@ -92,8 +92,8 @@ func (n *network) detach(i int) (lease int) {
 	return lease
 }
 
-// move disconnects machine i for a while, and then gives it other addresses. Machines that move at the
-// same time get each other's addresses.
+// move disconnects machine i for a while, and then gives it other addresses. Machines that move at
+// the same time get each other's addresses.
 func (c *Cluster) move(i int, disconnected time.Duration) {
 	old := c.net.detach(i)
 	time.Sleep(disconnected)
@@ -107,9 +107,11 @@ func hostName(i int) string { return fmt.Sprint("host", i) }
 func (n *network) lookup(_ context.Context, name string) (ips []string, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for _, ip := range n.ips(n.names[name]) {
 		ips = append(ips, ip.String())
 	}
+
 	if ips == nil {
 		return nil, &net.DNSError{Err: "no such host", Name: name, IsNotFound: true}
 	}

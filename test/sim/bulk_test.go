@@ -9,12 +9,14 @@ import (
 	"starling/tools/check/clients"
 )
 
-// startBulkClients starts the scenario's clients that send batches and pipelines until the time end. The
-// returned function reads the keys of the pipelines, and must be called once the cluster has healed.
+// startBulkClients starts the scenario's clients that send batches and pipelines until the time
+// end. The returned function reads the keys of the pipelines, and must be called once the cluster
+// has healed.
 func (r *run) startBulkClients(all *sync.WaitGroup, end time.Duration) (finish func()) {
 	for _, users := range r.s.BatchUsers() {
 		all.Go(func() { r.ledger.RunBatches(r.t.Context(), users, end, r.anyNode) })
 	}
+
 	finishPlain := r.startPipelines(all, end, r.s.Pipelines, false)
 	finishScripts := r.startPipelines(all, end, r.s.Scripts, true)
 	return func() {
@@ -27,10 +29,15 @@ func (r *run) startPipelines(all *sync.WaitGroup, end time.Duration, count int, 
 	if count == 0 {
 		return func() {}
 	}
+
 	p := &clients.Pipelines{
-		Recorder: r.Recorder, RolledBack: r.rolledBack.Load, Keys: r.s.Keys, UseScripts: useScripts,
-		Dial: func() (net.Conn, error) { return r.DialRedis(r.anyNode()) },
+		Recorder:   r.Recorder,
+		RolledBack: r.rolledBack.Load,
+		Keys:       r.s.Keys,
+		UseScripts: useScripts,
+		Dial:       func() (net.Conn, error) { return r.DialRedis(r.anyNode()) },
 	}
+
 	for i := range count {
 		all.Go(func() { p.Run(r.t.Context(), rand.New(rand.NewPCG(r.s.Seed, uint64(2000+i))), end) })
 	}

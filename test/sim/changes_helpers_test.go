@@ -19,11 +19,14 @@ import (
 )
 
 // withoutRepair disables everything that could deliver a change by copying it to another replica.
-var withoutRepair = []string{"STARLING_HINTS_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false"}
+var withoutRepair = []string{
+	"STARLING_HINTS_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false",
+}
 
 const fewPartitions = "STARLING_PARTITIONS=16"
 
-var fullSize = flag.Bool("full-size", false, "run the tests of feeds and maps with realistic numbers of keys, edits and hours")
+var fullSize = flag.Bool("full-size", false,
+	"run the tests of feeds and maps with realistic numbers of keys, edits and hours")
 
 // sized returns full if the flag -full-size is set, and quick otherwise.
 func sized[T any](quick, full T) T {
@@ -33,8 +36,9 @@ func sized[T any](quick, full T) T {
 	return quick
 }
 
-// cacheForManyKeys returns the cache setting for a test that writes many keys under -full-size. The usual
-// cache of a simulated node has memtables of 128 KiB, and with those, a million keys take hours of compactions.
+// cacheForManyKeys returns the cache setting for a test that writes many keys under -full-size. The
+// usual cache of a simulated node has memtables of 128 KiB, and with those, a million keys take
+// hours of compactions.
 func cacheForManyKeys() string { return "STARLING_CACHE_BYTES=" + sized("1MiB", "256MiB") }
 
 // withFeed runs a test on a cluster whose bucket b has a change feed.
@@ -64,23 +68,28 @@ func (c *Cluster) putKeys(n int, value string) (want map[string]string) {
 		want[fmt.Sprint("key-", i)] = value
 		ops = append(ops, map[string]string{"op": "put", "key": fmt.Sprint("key-", i), "value": value})
 	}
+
 	for ops := range slices.Chunk(ops, max(1, min(100, 1<<20/len(value)))) {
 		body, _ := json.Marshal(map[string]any{"operations": ops})
-		a := c.request(1, "POST", "/v1/buckets/b/batch?consistency=all", string(body), "Content-Type", "application/json")
+		a := c.request(1, "POST", "/v1/buckets/b/batch?consistency=all",
+			string(body), "Content-Type", "application/json")
 		if a.Status != http.StatusOK {
 			c.t.Fatalf("batch: %d %s", a.Status, a.Body)
 		}
 	}
+
 	return want
 }
 
-// healAfterDeadlines ends a network partition once the requests that it holds up can no longer take effect.
+// healAfterDeadlines ends a network partition once the requests that it holds up can no longer take
+// effect.
 func (c *Cluster) healAfterDeadlines() {
 	time.Sleep(10 * time.Second)
 	c.net.heal()
 }
 
-// reconnect is like rejoin for a cluster of three nodes, but also waits until each can read from the others.
+// reconnect is like rejoin for a cluster of three nodes, but also waits until each can read from
+// the others.
 func (c *Cluster) reconnect() {
 	c.t.Helper()
 	c.rejoin()
@@ -107,7 +116,8 @@ func (c *Cluster) awaitTransfers(i int) {
 	c.await("the transfers to finish", func() error { return c.checkNoTransfersAt(i) })
 }
 
-// loseNode destroys a node, and waits until the others have restored its replicas. Node i makes the change.
+// loseNode destroys a node, and waits until the others have restored its replicas. Node i makes the
+// change.
 func (c *Cluster) loseNode(i, lost int) {
 	c.t.Helper()
 	c.Kill(lost)
@@ -123,12 +133,14 @@ func (c *Cluster) keyOwnedBy(isWanted func(owners []int) bool) string {
 		if err := c.getJSON(1, fmt.Sprint("/v1/explain/b/k", n), &doc); err != nil || n == 1000 {
 			c.t.Fatalf("no suitable key: %v", err)
 		}
+
 		var owners []int
 		for _, r := range doc.Replicas {
 			if r.Role == "owner" {
 				owners = append(owners, int(r.Node[1]-'0'))
 			}
 		}
+
 		if isWanted(owners) {
 			return fmt.Sprint("k", n)
 		}
@@ -143,7 +155,8 @@ type feedState struct {
 	// checkpoint is the last checkpoint, and batch is the largest number of events before one.
 	checkpoint client.Checkpoint
 	batch      int
-	// status is 0 while the stream is open. It is then the status of the error that ended the stream, or 200.
+	// status is 0 while the stream is open. It is then the status of the error that ended the
+	// stream, or 200.
 	status int
 	detail string
 }
@@ -168,7 +181,13 @@ func (c *Cluster) follow(i int, bucket, query string) *feedReader {
 }
 
 func (c *Cluster) newFeedReader(bucket, query string) *feedReader {
-	r := &feedReader{c: c, path: "/v1/buckets/" + bucket + "/changes?" + query, stop: func() {}, state: feedState{values: map[string]string{}}}
+	r := &feedReader{
+		c:     c,
+		path:  "/v1/buckets/" + bucket + "/changes?" + query,
+		stop:  func() {},
+		state: feedState{values: map[string]string{}},
+	}
+
 	c.t.Cleanup(func() { r.stop() })
 	return r
 }
@@ -189,11 +208,13 @@ func (r *feedReader) connect(i int) {
 	if cursor := r.state.checkpoint.Cursor; cursor != "" {
 		path = strings.Replace(path, "since=now", "", 1) + "&since=" + cursor
 	}
+
 	r.state.status = 0
 	r.state.checkpoint.Through = client.Time{}
 	ctx, cancel := context.WithCancel(context.Background())
 	started, done := make(chan struct{}), make(chan struct{})
 	r.stop = func() { cancel(); <-done }
+
 	go func() {
 		defer close(done)
 		markStarted := sync.OnceFunc(func() { close(started) })
@@ -214,10 +235,12 @@ func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func(
 		return http.StatusBadGateway, err.Error()
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if resp.StatusCode != http.StatusOK {
 		body, _ := io.ReadAll(resp.Body)
 		return resp.StatusCode, string(body)
 	}
+
 	for events, batch := json.NewDecoder(resp.Body), 0; ; {
 		var e client.FeedEventDocument
 		if err := events.Decode(&e); err != nil {
@@ -226,6 +249,7 @@ func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func(
 		if e.Type == client.FeedError {
 			return e.Error.Status, e.Error.Detail
 		}
+
 		r.mu.Lock()
 		switch s := &r.state; e.Type {
 		case client.FeedPut:
@@ -233,10 +257,12 @@ func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func(
 			for _, sibling := range e.Siblings {
 				values = append(values, sibling.Value)
 			}
+
 			slices.Sort(values)
 			if e.SiblingDocument != nil {
 				values = []string{e.Value}
 			}
+
 			s.values[e.Key] = strings.Join(values, "+")
 			s.events = append(s.events, e.Key+"="+s.values[e.Key])
 			batch = batch + 1
@@ -248,8 +274,10 @@ func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func(
 			s.checkpoint, s.batch, batch = *e.Checkpoint, max(s.batch, batch), 0
 			onCheckpoint()
 		}
+
 		isDone := r.stopAfter > 0 && len(r.state.events) >= r.stopAfter && e.Type == client.FeedCheckpoint
 		r.mu.Unlock()
+
 		if isDone {
 			return http.StatusOK, "stopped"
 		}
@@ -269,6 +297,7 @@ func (r *feedReader) await(description string, isMet func(feedState) bool) (s fe
 		}
 		return fmt.Errorf("the reader has %.300s and %+v", fmt.Sprint(s.events), s.checkpoint)
 	}, waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
+
 	return s
 }
 
@@ -289,7 +318,9 @@ func (r *feedReader) wantEvents(want ...string) {
 
 func (r *feedReader) awaitValues(want map[string]string) feedState {
 	r.c.t.Helper()
-	return r.await(fmt.Sprintf("the mirror to be %.200s", fmt.Sprint(want)), func(s feedState) bool { return maps.Equal(s.values, want) })
+	return r.await(fmt.Sprintf("the mirror to be %.200s", fmt.Sprint(want)), func(s feedState) bool {
+		return maps.Equal(s.values, want)
+	})
 }
 
 // wantEnd waits until the stream has ended, and checks the error.

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Both replicas of a delivered value are damaged, and repair restores the older value of the third owner.
+// Both replicas of a delivered value are damaged, and repair restores the older value of the third
+// owner.
 func TestFeedDoesNotDeliverAKeyThatDamageHasRolledBack(t *testing.T) {
 	withFeed(t, 3, func(c *Cluster) {
 		c.putKey(1, "k", "?consistency=all", "old")
@@ -19,6 +20,7 @@ func TestFeedDoesNotDeliverAKeyThatDamageHasRolledBack(t *testing.T) {
 		c.putKey(1, "k", strict, string(corruptibleValue(1)))
 		r.catchUp()
 		r.stop()
+
 		for i := 1; i <= 2; i++ { // A restart moves the key into a table.
 			c.Stop(i)
 			c.Start(i)
@@ -26,9 +28,11 @@ func TestFeedDoesNotDeliverAKeyThatDamageHasRolledBack(t *testing.T) {
 			c.Stop(i)
 			flipInPlace(t, c.member(i).disk, corruptibleValue(1)[512:544])
 		}
+
 		for i := 1; i <= 3; i++ {
 			c.Start(i)
 		}
+
 		c.await("the older value to be restored", func() error {
 			a := c.request(1, "GET", "/v1/buckets/b/keys/k?consistency=all", "")
 			if !bytes.Equal(a.Body, []byte("old")) {
@@ -36,11 +40,15 @@ func TestFeedDoesNotDeliverAKeyThatDamageHasRolledBack(t *testing.T) {
 			}
 			return nil
 		})
+
 		r.connect(1)
-		s := r.await("the key to be read", func(s feedState) bool { return s.checkpoint.Blocked != "" || s.values["k"] == "old" })
+		s := r.await("the key to be read", func(s feedState) bool {
+			return s.checkpoint.Blocked != "" || s.values["k"] == "old"
+		})
 		if s.values["k"] == "old" || !strings.Contains(s.checkpoint.Blocked, "damaged") {
 			t.Fatalf("the reader has %.20q and %+v", s.values["k"], s.checkpoint)
 		}
+
 		c.awaitStatus(200, 1, "POST", "/v1/cluster/accept-loss", "")
 		r.wantEnd(410, "data loss was accepted")
 		c.await("the feed to start again", func() error {
@@ -54,7 +62,8 @@ func TestFeedDoesNotDeliverAKeyThatDamageHasRolledBack(t *testing.T) {
 	}, withoutRepair...)
 }
 
-// The node runs once with a clock that is two days ahead, so a timer fires long before its value expires.
+// The node runs once with a clock that is two days ahead, so a timer fires long before its value
+// expires.
 func TestFeedPassesATimerThatAWrongClockHasFired(t *testing.T) {
 	withFeed(t, 1, func(c *Cluster) {
 		c.putKey(1, "k", "?ttl=24h", "v")
@@ -66,9 +75,11 @@ func TestFeedPassesATimerThatAWrongClockHasFired(t *testing.T) {
 			c.Start(1)
 			time.Sleep(5 * time.Second)
 		}
+
 		c.putKey(1, "next", "", "v")
 		r.connect(1)
 		r.wantEvents("k=v", "next=v")
+
 		c.Stop(1)
 		c.SetClock(1, 25*time.Hour)
 		c.Start(1)

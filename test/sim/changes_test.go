@@ -14,9 +14,9 @@ import (
 	"starling/client"
 )
 
-// These tests play the sequences of events that break simpler designs of a change feed. The tests in
-// store/journal_test.go cover entries that commit out of order or are lost in a crash, and those in
-// server/httpapi cover grants and proxies.
+// These tests play the sequences of events that break simpler designs of a change feed. The tests
+// in store/journal_test.go cover entries that commit out of order or are lost in a crash, and those
+// in server/httpapi cover grants and proxies.
 
 func TestFeedDeliversAWriteWhoseCoordinatorIsLost(t *testing.T) {
 	withFeed(t, 3, func(c *Cluster) {
@@ -32,40 +32,45 @@ func TestFeedDeliversAWriteWhoseCoordinatorIsLost(t *testing.T) {
 	}, withoutRepair...)
 }
 
-// A quorum of the other two owners does not show a write that only n3 has. Once it has been delivered, the
-// write must survive the loss of n3.
+// A quorum of the other two owners does not show a write that only n3 has. Once it has been
+// delivered, the write must survive the loss of n3.
 func TestFeedReadsTheReplicaThatHasTheEntryAndWritesItBack(t *testing.T) {
 	withFeed(t, 3, func(c *Cluster) {
 		var keys []string
 		for i := range 8 { // With several keys, some quorums leave out n3.
 			keys = append(keys, fmt.Sprint("key-", i))
 		}
+
 		c.putKeys(len(keys), "v1")
 		r := c.takeCursor()
 		c.split(3)
+
 		want := map[string]string{}
 		for _, key := range keys {
 			c.putKey(3, key, "?consistency=one", "v2")
 			want[key] = "v2"
 		}
+
 		c.healAfterDeadlines()
 		c.reconnect()
 		r.connect(1)
 		r.awaitValues(want)
 		c.loseNode(1, 3)
+
 		for _, key := range keys {
 			if a := c.request(2, "GET", "/v1/buckets/b/keys/"+key+strict, ""); string(a.Body) != "v2" {
 				c.t.Errorf("%s was delivered as v2, and now reads %d %s", key, a.Status, a.Body)
 			}
 		}
+
 		if s := r.catchUp(); !maps.Equal(s.values, want) {
 			c.t.Errorf("the reader has %v", s.events)
 		}
 	}, withoutRepair...)
 }
 
-// The reader passes the entry of n3 while only n3 has the write. Then n2 acknowledges the write and is lost
-// before its journal is read, so no further entry needs to name the key.
+// The reader passes the entry of n3 while only n3 has the write. Then n2 acknowledges the write and
+// is lost before its journal is read, so no further entry needs to name the key.
 func TestFeedDeliversAWriteThatIsAcknowledgedAfterItsEntryWasRead(t *testing.T) {
 	withFeed(t, 4, func(c *Cluster) {
 		key := c.keyOwnedBy(func(owners []int) bool { return !slices.Contains(owners, 4) })
@@ -80,10 +85,12 @@ func TestFeedDeliversAWriteThatIsAcknowledgedAfterItsEntryWasRead(t *testing.T) 
 		if len(status) > 0 {
 			c.t.Fatalf("the write returned %d before it could reach n2", <-status)
 		}
+
 		c.net.add(linkFaults{cut: -1}, link{ip(3), ip(2)})
 		if got := <-status; got != http.StatusNoContent {
 			c.t.Fatalf("the write returned %d", got)
 		}
+
 		c.Kill(2)
 		c.healAfterDeadlines()
 		c.changeMember(4, "remove", 2)
@@ -118,8 +125,8 @@ func TestFeedDoesNotGoBackAfterTheSourceOfAWriteIsWiped(t *testing.T) {
 	}, withoutRepair...)
 }
 
-// A node is away for longer than the journal is kept. It holds a write in its own replica and another in a
-// hint, and the clocks are an hour apart when it returns.
+// A node is away for longer than the journal is kept. It holds a write in its own replica and
+// another in a hint, and the clocks are an hour apart when it returns.
 func TestFeedDeliversLateWritesWhateverTheClocks(t *testing.T) {
 	withFeed(t, 5, func(c *Cluster) {
 		c.declare("b", `{"changes":"20s"}`)
@@ -133,13 +140,16 @@ func TestFeedDeliversLateWritesWhateverTheClocks(t *testing.T) {
 		c.putKey(5, hinted, "?consistency=any", "hinted")
 		c.Stop(5)
 		c.healAfterDeadlines()
+
 		for i := range 6 {
 			c.putKey(1, "busy", strict, fmt.Sprint(i))
 			time.Sleep(sized(time.Minute, 24*time.Hour) / 6)
 		}
+
 		if s := r.catchUp(); !slices.Equal(s.checkpoint.Unreachable, []string{"n5"}) {
 			c.t.Errorf("the checkpoint is %+v, want n5 to be unreachable", s.checkpoint)
 		}
+
 		c.Start(5)
 		r.awaitValues(map[string]string{owned: "owned", hinted: "hinted", "busy": "5"})
 	}, "STARLING_ANTIENTROPY_ENABLED=false")
@@ -149,13 +159,16 @@ func TestFeedDoesNotReplayKeysThatMove(t *testing.T) {
 	withFeed(t, 4, func(c *Cluster) {
 		c.putKeys(sized(1000, 1_000_000), "idle")
 		r := c.follow(1, "b", "since=now")
-		// The new node receives writes before its transfer starts, so it compares its keys instead of
-		// copying whole partitions.
+
+		// The new node receives writes before its transfer starts, so it compares its keys instead
+		// of copying whole partitions.
 		c.Join("STARLING_TRANSFER_BYTES_PER_SECOND=" + sized("64KiB", "64MiB"))
 		c.awaitStatus(200, 5, "PUT", "/v1/node/pace", `{"bytes_per_second":0,"seconds":5}`)
+
 		for i := range 100 {
 			c.awaitStatus(204, 1, "PUT", fmt.Sprint("/v1/buckets/other/keys/", i), "v")
 		}
+
 		c.await("n5 to be ready", c.member(5).node.Ready)
 		c.awaitTransfers(1)
 		r.wantEvents()
@@ -171,13 +184,14 @@ func TestFeedDoesNotReplayKeysThatMove(t *testing.T) {
 		<-c.member(2).done
 		<-c.member(3).done
 		r.wantEvents()
+
 		c.putKey(1, "new", strict, "v")
 		r.wantEvents("new=v")
 	}, cacheForManyKeys())
 }
 
-// A new node must journal the versions that it copies unless all owners have them. Here either only n3 has the
-// keys, or only n2 lacks them and is down during the transfer.
+// A new node must journal the versions that it copies unless all owners have them. Here either only
+// n3 has the keys, or only n2 lacks them and is down during the transfer.
 func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
 	for _, isOwnerDown := range []bool{false, true} {
 		withFeed(t, 3, func(c *Cluster) {
@@ -185,16 +199,19 @@ func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
 			if isOwnerDown {
 				isolated, query = 2, strict
 			}
+
 			c.split(isolated)
 			for i := range 40 {
 				c.putKey(3, fmt.Sprint("old-", i), query, "v")
 			}
+
 			c.healAfterDeadlines()
 			c.reconnect()
 			r := c.takeCursor()
 			if isOwnerDown {
 				c.Stop(2)
 			}
+
 			c.Add()
 			r.connect(1)
 			var copied []string
@@ -203,12 +220,16 @@ func TestFeedJournalsTransferredKeysThatAnOwnerLacks(t *testing.T) {
 				if err := c.getJSON(1, fmt.Sprint("/v1/explain/b/old-", i), &doc); err != nil {
 					c.t.Fatal(err)
 				}
-				if slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Node == "n4" && r.Hash != "" }) {
+				if slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool {
+					return r.Node == "n4" && r.Hash != ""
+				}) {
 					copied = append(copied, fmt.Sprint("old-", i))
 				}
 			}
+
 			r.await(fmt.Sprint("the copied keys ", copied), func(s feedState) bool {
-				return len(copied) > 0 && !slices.ContainsFunc(copied, func(key string) bool { return s.values[key] == "" })
+				return len(copied) > 0 &&
+					!slices.ContainsFunc(copied, func(key string) bool { return s.values[key] == "" })
 			})
 		}, withoutRepair...)
 	}
@@ -220,7 +241,8 @@ func (c *Cluster) awaitKeyPurged(key string) {
 	c.await("the tombstone to be purged", func() error {
 		var doc client.Explanation
 		err := c.getJSON(1, "/v1/explain/b/"+key, &doc)
-		if err != nil || !slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
+		if err != nil ||
+			!slices.ContainsFunc(doc.Replicas, func(r client.ExplainedReplica) bool { return r.Hash != "" }) {
 			return err
 		}
 		return fmt.Errorf("%+v", doc)
@@ -236,13 +258,16 @@ func TestFeedExpiresIfAllOwnersOfAPurgedKeyAreReplaced(t *testing.T) {
 			c.Start(i, fmt.Sprint("STARLING_REPLACE=n", i))
 			c.awaitTransfers(i)
 		}
+
 		c.putKey(1, "k", "?consistency=all", "v")
 		r := c.takeCursor()
 		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/k?consistency=all", "")
 		c.awaitKeyPurged("k")
+
 		for i := 3; i >= 1; i-- {
 			replace(i)
 		}
+
 		r.connect(2)
 		r.wantEnd(410, "was removed")
 	}, "STARLING_TOMBSTONES_MIN_AGE=0")
@@ -255,14 +280,17 @@ func TestFeedExpiresIfOwnersThatJoinedLaterAreLost(t *testing.T) {
 		for range 3 {
 			c.Add()
 		}
+
 		c.awaitTransfers(1)
 		key := c.keyOwnedBy(func(owners []int) bool { return slices.Min(owners) > 3 })
 		c.putKey(1, key, "?consistency=all", "v")
 		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/"+key+"?consistency=all", "")
 		c.awaitKeyPurged(key)
+
 		for lost := 4; lost <= 6; lost++ {
 			c.loseNode(1, lost)
 		}
+
 		r.connect(2)
 		r.wantEnd(410, "joined and been removed")
 	}, "STARLING_TOMBSTONES_MIN_AGE=0", "STARLING_PARTITIONS=128")
@@ -277,6 +305,7 @@ func TestFeedReportsPurgedKeysOrExpires(t *testing.T) {
 		c.loseNode(1, 5)
 		first.connect(2)
 		first.wantEvents("k")
+
 		first.stop()
 		c.loseNode(1, 4)
 		second.connect(2)
@@ -287,16 +316,19 @@ func TestFeedReportsPurgedKeysOrExpires(t *testing.T) {
 		first.catchUp()
 		first.catchUp()
 		first.stop()
+
 		for lost := 6; lost <= 7; lost++ {
 			c.Add()
 			c.loseNode(1, lost)
 		}
+
 		first.connect(3)
 		first.wantEnd(410, "joined and been removed")
 	}, "STARLING_TOMBSTONES_MIN_AGE=0")
 }
 
-// A reader has no backlog, but a write that it has received may have been only on the two lost nodes.
+// A reader has no backlog, but a write that it has received may have been only on the two lost
+// nodes.
 func TestFeedExpiresIfASecondNodeIsLostBeforeTheFirstIsReplaced(t *testing.T) {
 	withFeed(t, 5, func(c *Cluster) {
 		c.putKeys(100, "v")
@@ -304,6 +336,7 @@ func TestFeedExpiresIfASecondNodeIsLostBeforeTheFirstIsReplaced(t *testing.T) {
 		for i := 1; i <= 5; i++ {
 			c.awaitStatus(200, i, "PUT", "/v1/node/pace", `{"bytes_per_second":0}`)
 		}
+
 		c.Kill(5)
 		c.changeMember(1, "remove", 5)
 		r.catchUp()
@@ -322,16 +355,21 @@ func TestFeedCountsALostLogAsALostJournal(t *testing.T) {
 			c.putKey(1, "k", "?consistency=all", fmt.Sprint(i))
 			connected.catchUp()
 			c.Kill(i)
+
 			disk := c.member(i).disk
 			names, _ := disk.List(dataDir)
-			for _, name := range slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, ".log") }) {
+			for _, name := range slices.DeleteFunc(names, func(name string) bool {
+				return !strings.HasSuffix(name, ".log")
+			}) {
 				_ = disk.Remove(disk.PathJoin(dataDir, name))
 			}
+
 			c.Start(i)
 			c.reconnect()
 			c.awaitTransfers(1)
 			connected.catchUp()
 		}
+
 		connected.catchUp()
 		away.connect(1)
 		away.wantEnd(410, "lost its write-ahead log")
@@ -347,6 +385,7 @@ func TestFeedReportsExpiry(t *testing.T) {
 			want := c.putKeys(lasting, value)
 			c.putKey(1, "older", "?ttl=20s", value)
 			c.declare("b", fmt.Sprintf(`{"conflicts":%q,"changes":"1h"}`, mode))
+
 			r := c.follow(2, "b", "")
 			c.putKey(1, "lease", "?ttl=20s", value)
 			c.putKey(1, "renewed", "?ttl=20s", value)
@@ -354,11 +393,13 @@ func TestFeedReportsExpiry(t *testing.T) {
 			if s := r.catchUp(); s.values["older"] == "" || s.values["lease"] == "" {
 				c.t.Fatalf("%s: the reader has %d keys", mode, len(s.values))
 			}
+
 			c.putKey(1, "renewed", "?ttl=1h", value)
 			want["renewed"] = value
 			s := r.awaitValues(want)
 			if time.Since(expiry) > 5*time.Second || time.Since(expiry) < 0 || slices.Contains(s.events, "renewed") {
-				c.t.Errorf("%s: %v after the expiry, the last events are %q", mode, time.Since(expiry), s.events[lasting:])
+				c.t.Errorf("%s: %v after the expiry, the last events are %q",
+					mode, time.Since(expiry), s.events[lasting:])
 			}
 		}, fewPartitions, cacheForManyKeys(), "STARLING_TOMBSTONES_MIN_AGE=0")
 	}
@@ -372,9 +413,14 @@ func TestFeedCursorExpiresWithItsFeed(t *testing.T) {
 		c.declare("b", `{"changes":"1h"}`)
 		foreign = c.takeCursor().read().checkpoint.Cursor
 	})
+
 	withFeed(t, 3, func(c *Cluster) {
 		c.follow(1, "b", "since="+foreign).wantEnd(410, "another cluster")
-		for _, changes := range [][]string{{"", `{"changes":"1h"}`}, {`{}`, `{"changes":"1h"}`}, {`{"changes":"1h","conflicts":"lww"}`}} {
+		for _, changes := range [][]string{
+			{"", `{"changes":"1h"}`},
+			{`{}`, `{"changes":"1h"}`},
+			{`{"changes":"1h","conflicts":"lww"}`},
+		} {
 			connected := c.follow(2, "b", "since=now")
 			away := c.takeCursor()
 			for _, properties := range changes {
@@ -385,6 +431,7 @@ func TestFeedCursorExpiresWithItsFeed(t *testing.T) {
 				}
 			}
 			connected.wantEnd(410, "bucket b")
+
 			away.connect(3)
 			away.wantEnd(410, "has restarted")
 		}
@@ -394,6 +441,7 @@ func TestFeedCursorExpiresWithItsFeed(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		r.connect(2)
 		r.wantEvents() // Neither another retention time nor a quiet bucket expires a cursor.
+
 		r.stop()
 		c.putKey(1, "k", strict, "v")
 		time.Sleep(10 * time.Second)
@@ -410,6 +458,7 @@ func TestFeedReportsPrefixDeleteAndRestoreToANarrowerReader(t *testing.T) {
 			c.t.Fatal(err)
 		}
 		defer cl.Close()
+
 		runJob := func(req client.BackupRequest) {
 			c.t.Helper()
 			job, err := cl.StartBackupJob(c.t.Context(), req)
@@ -420,6 +469,7 @@ func TestFeedReportsPrefixDeleteAndRestoreToANarrowerReader(t *testing.T) {
 				c.t.Fatalf("%+v, %v", job, err)
 			}
 		}
+
 		c.putKeys(20, "v")
 		r := c.follow(2, "b", "prefix=key-19")
 		runJob(client.BackupRequest{Kind: client.JobCreate, Target: dir})
@@ -428,6 +478,7 @@ func TestFeedReportsPrefixDeleteAndRestoreToANarrowerReader(t *testing.T) {
 			c.t.Fatal(err)
 		}
 		r.wantEvents("key-19=v", "key-19")
+
 		runJob(client.BackupRequest{Kind: client.JobRestore, Target: dir, Undelete: true})
 		r.wantEvents("key-19=v", "key-19", "key-19=v")
 	}, "STARLING_BACKUP_TARGETS="+dir)
@@ -447,6 +498,7 @@ func TestFeedStartsOnlyOnceAllMembersKnowAboutIt(t *testing.T) {
 		r := c.follow(1, "b", "since=now")
 		c.putKey(3, "k", "?consistency=one", "v")
 		r.wantEvents()
+
 		c.healAfterDeadlines()
 		c.reconnect()
 		r.awaitValues(map[string]string{"k": "v"})
@@ -464,6 +516,7 @@ func TestFeedEndsAtANodeThatIsCutOff(t *testing.T) {
 		if s := r.read(); len(s.checkpoint.Unreachable) != 2 || s.checkpoint.Through.After(cutAt) {
 			c.t.Errorf("the last checkpoint is %+v", s.checkpoint)
 		}
+
 		r.connect(3)
 		r.wantEnd(503, "try another node")
 		r.connect(1)
@@ -502,6 +555,7 @@ func TestFeedWaitsForAKeyWithoutAQuorum(t *testing.T) {
 		r.await("the key to be reported", func(s feedState) bool {
 			return strings.Contains(s.checkpoint.Blocked, key) && s.checkpoint.LagSeconds > 10
 		})
+
 		lag := float64(r.read().checkpoint.LagSeconds)
 		c.wantGauge(1, "starling_changes_lag_seconds", lag-1, lag+1)
 		r.connect(2) // The cursor has not passed the key.
@@ -514,7 +568,8 @@ func TestFeedWaitsForAKeyWithoutAQuorum(t *testing.T) {
 func TestFeedSnapshotResumesInTheMiddle(t *testing.T) {
 	withFeed(t, 3, func(c *Cluster) {
 		want := c.putKeys(1200, "v")
-		// Only n1 has this delete. If the reader omits the key, the delete must survive the loss of n1.
+		// Only n1 has this delete. If the reader omits the key, the delete must survive the loss of
+		// n1.
 		c.split(1)
 		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/key-7?consistency=one", "")
 		delete(want, "key-7")
@@ -528,6 +583,7 @@ func TestFeedSnapshotResumesInTheMiddle(t *testing.T) {
 		if !s.checkpoint.InSnapshot || !s.checkpoint.Through.IsZero() {
 			c.t.Fatalf("the reader stopped at %+v with %d: %s", s.checkpoint, s.status, s.detail)
 		}
+
 		c.putKey(1, "key-0", strict, "changed")
 		c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/key-1"+strict, "")
 		want["key-0"] = "changed"
@@ -536,8 +592,10 @@ func TestFeedSnapshotResumesInTheMiddle(t *testing.T) {
 		r.stopAfter = 0
 		r.connect(1)
 		if s := r.catchUp(); !maps.Equal(s.values, want) || len(s.events) > len(want)+10 {
-			c.t.Errorf("the reader has %d keys from %d events, want %d with few duplicates", len(s.values), len(s.events), len(want))
+			c.t.Errorf("the reader has %d keys from %d events, want %d with few duplicates",
+				len(s.values), len(s.events), len(want))
 		}
+
 		c.loseNode(2, 1)
 		c.awaitStatus(404, 2, "GET", "/v1/buckets/b/keys/key-7"+strict, "")
 	}, withoutRepair...)
@@ -551,6 +609,7 @@ func TestFeedBoundsBatchesAndStreams(t *testing.T) {
 		if s := r.awaitValues(want); s.batch > 2 {
 			c.t.Errorf("a batch had %d values of 100 KiB", s.batch)
 		}
+
 		for range 63 {
 			c.follow(1, "b", "since=now")
 		}

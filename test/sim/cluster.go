@@ -36,16 +36,16 @@ type Options struct {
 	// Settings are additional STARLING_ environment variables for all nodes.
 	Settings []string
 	// Networks is the number of networks on which each machine has an address. If it is not zero,
-	// the nodes listen on all addresses, and share a join list of host names from which at least two
-	// initial nodes create the cluster. Firewalled blocks all traffic on the first network.
+	// the nodes listen on all addresses, and share a join list of host names from which at least
+	// two initial nodes create the cluster. Firewalled blocks all traffic on the first network.
 	Networks   int
 	Firewalled bool
 	// Seed seeds the random network delays.
 	Seed uint64
 	// Log returns the logger for a node. If Log is nil, the nodes do not log.
 	Log func(node int) *slog.Logger
-	// Beside, if not nil, is the latest cluster on a network that this one shares, so that they can be linked.
-	// Neither cluster may set Networks.
+	// Beside, if not nil, is the latest cluster on a network that this one shares, so that they can
+	// be linked. Neither cluster may set Networks.
 	Beside *Cluster
 }
 
@@ -125,15 +125,22 @@ func New(t *testing.T, o Options) *Cluster {
 	if o.Beside != nil {
 		c.net, c.site = o.Beside.net, o.Beside.site+1
 	}
+
 	c.clientHost = c.net.host(clientIP)
-	c.http = &http.Client{Transport: &http.Transport{
-		MaxIdleConnsPerHost: 64,
-		DisableCompression:  true,
-		DialContext:         func(ctx context.Context, _, addr string) (net.Conn, error) { return c.clientHost.dial(ctx, addr) },
-	}}
+	c.http = &http.Client{
+		Transport: &http.Transport{
+			MaxIdleConnsPerHost: 64,
+			DisableCompression:  true,
+			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				return c.clientHost.dial(ctx, addr)
+			},
+		},
+	}
+
 	for range o.Nodes {
 		c.Join()
 	}
+
 	c.await("all nodes to be members with in-sync replicas", c.checkInSync)
 	c.poll(time.Second, "all old replicas to be released", c.checkNoTransfers)
 	return c
@@ -183,12 +190,22 @@ func (c *Cluster) Join(settings ...string) {
 func (c *Cluster) addMachine() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	i := len(c.members)
-	m := &member{machine: &machine{}, host: c.net.host(c.ip(i)), disk: vfs.NewCrashableMem(), drive: &drive{}, stop: func() {}, done: make(chan struct{})}
+	m := &member{
+		machine: &machine{},
+		host:    c.net.host(c.ip(i)),
+		disk:    vfs.NewCrashableMem(),
+		drive:   &drive{},
+		stop:    func() {},
+		done:    make(chan struct{}),
+	}
+
 	close(m.done)
 	if c.o.Networks > 0 {
 		c.net.attach(i, 0)
 	}
+
 	c.members = append(c.members, m)
 	return i
 }
@@ -206,40 +223,57 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	last.host.crash() // frees its ports
 	m := &member{machine: last.machine, host: c.net.host(c.ip(i)), disk: disk, done: make(chan struct{})}
 	m.drive = &drive{MemFS: disk, machine: m.machine}
+
 	addr := func(port string) string { return net.JoinHostPort(c.ip(i), port) }
 	cfg, err := config.Load(nil, slices.Concat(commonSettings, []string{
-		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"), "STARLING_RPC=" + addr("4701"), "STARLING_GOSSIP=" + addr("4702"),
+		fmt.Sprintf("STARLING_NAME=n%d", i), "STARLING_HTTP=" + addr("4700"),
+		"STARLING_RPC=" + addr("4701"), "STARLING_GOSSIP=" + addr("4702"),
 		"STARLING_MEMORY_LIMIT=0", // results must not depend on the memory of the real machine
 		"STARLING_REDIS=" + addr("6379"), "STARLING_JOIN=" + strings.Join(c.joinList(i), ","),
 	}, c.o.Settings, settings))
 	if err != nil {
 		return err
 	}
+
 	if c.o.Networks > 0 {
-		// These are set after loading, which would derive the advertised addresses from the real machine.
+		// These are set after loading, which would derive the advertised addresses from the real
+		// machine.
 		cfg.HTTP = ":4700"
 		cfg.RPC = ":4701"
 		cfg.Gossip = ":4702"
 		cfg.Insecure = cfg.CertsDir == ""
 	}
+
 	gossip, err := m.host.gossip(cfg.Gossip)
 	if err != nil {
 		return err
 	}
-	o := server.Options{Config: cfg, Version: "sim", Machine: server.Machine{
-		Listen: m.host.listen, Dial: m.host.dial, Gossip: gossip, FS: m.drive,
-		Lookup: c.net.lookup, Addresses: m.host.addresses, Source: m.host.source,
-		Now:         func() time.Time { return time.Now().Add(time.Duration(m.clock.Load())) },
-		Descriptors: func() (open, limit int) { return m.descriptors(), 1 << 20 },
-	}}
+
+	o := server.Options{
+		Config:  cfg,
+		Version: "sim",
+		Machine: server.Machine{
+			Listen:      m.host.listen,
+			Dial:        m.host.dial,
+			Gossip:      gossip,
+			FS:          m.drive,
+			Lookup:      c.net.lookup,
+			Addresses:   m.host.addresses,
+			Source:      m.host.source,
+			Now:         func() time.Time { return time.Now().Add(time.Duration(m.clock.Load())) },
+			Descriptors: func() (open, limit int) { return m.descriptors(), 1 << 20 },
+		},
+	}
 	if c.o.Log != nil {
 		o.Logger = c.o.Log(i)
 	}
+
 	m.process.Do(func() { m.node, err = server.New(o) })
 	if err != nil {
 		m.host.crash()
 		return err
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	m.stop = stop
 	go m.process.Do(func() {
@@ -250,8 +284,10 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 			_ = gossip.Shutdown()
 		}
 	})
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.members[i] = m
 	return nil
 }
@@ -264,6 +300,7 @@ func (c *Cluster) joinList(i int) (list []string) {
 		}
 		return list
 	}
+
 	for k := range c.size() {
 		if k+1 != i {
 			list = append(list, c.ip(k+1)+":4701")
@@ -279,6 +316,7 @@ func (c *Cluster) crash(i int, left vfs.CrashCloneCfg) *vfs.MemFS {
 	m.host.crash()
 	m.process.Pause(false) // a paused node may hold a lock on the disk
 	disk := m.disk.CrashClone(left)
+
 	// The node is now cut off from the network, and its further writes do not reach the cloned
 	// disk.
 	m.drive.clearFaults()
@@ -304,6 +342,7 @@ func (c *Cluster) StopAll() {
 	for i := range c.members[1:] {
 		stopping.Go(func() { c.Stop(i + 1) })
 	}
+
 	stopping.Wait()
 	c.crashed.Wait()
 	time.Sleep(15 * time.Second) // let memberlist's remaining goroutines exit
@@ -331,24 +370,29 @@ func (c *Cluster) checkInSync() error {
 		if err := m.node.Ready(); err != nil {
 			return fmt.Errorf("n%d: %w", i+1, err)
 		}
+
 		ring, err := c.ring(i + 1)
 		if err != nil {
 			return err
 		}
+
 		for _, m := range ring.Members {
 			if m.State != "active" {
 				return fmt.Errorf("%s is %s according to n%d", m.Name, m.State, i+1)
 			}
 		}
+
 		for _, waiting := range ring.Pending {
 			if len(waiting) > 0 {
 				return fmt.Errorf("n%d reports a partition with pending nodes", i+1)
 			}
 		}
+
 		if have, want := len(ring.Members), len(c.members)-1; have != want {
 			return fmt.Errorf("n%d lists %d of %d members", i+1, have, want)
 		}
 	}
+
 	return nil
 }
 
@@ -363,19 +407,22 @@ func (c *Cluster) checkNoTransfers() error {
 }
 
 // checkNoTransfersAt returns nil once, in the view of node i, every partition has all of its owners
-// and no pending or outgoing replica. An outgoing replica cannot release its partition while an owner
-// is down, so a test that killed an owner too early would see an extra replica and a larger write quorum.
+// and no pending or outgoing replica. An outgoing replica cannot release its partition while an
+// owner is down, so a test that killed an owner too early would see an extra replica and a larger
+// write quorum.
 func (c *Cluster) checkNoTransfersAt(i int) error {
 	var doc client.Cluster
 	if err := c.getJSON(i, "/v1/cluster", &doc); err != nil {
 		return err
 	}
+
 	members, owned := 0, 0
 	for _, m := range doc.Members {
 		if m.State != "removed" {
 			members, owned = members+1, owned+m.InSync
 		}
 	}
+
 	if want := doc.Partitions * min(members, doc.Replicas); owned != want {
 		return fmt.Errorf("n%d reports %d replicas on owners, want %d", i, owned, want)
 	}
@@ -402,6 +449,7 @@ func (c *Cluster) checkReplicasEqual(key string) error {
 		Agree   bool
 		Verdict string
 	}
+
 	err := c.getJSON(1, "/v1/explain/b/"+key, &doc)
 	if err == nil && !doc.Agree {
 		err = fmt.Errorf("%s: %s", key, doc.Verdict)
@@ -414,7 +462,9 @@ func (c *Cluster) request(i int, method, path, body string, header ...string) cl
 	return c.requestWithin(waitTimeout, i, method, path, body, header...)
 }
 
-func (c *Cluster) requestWithin(limit time.Duration, i int, method, path, body string, header ...string) clients.Response {
+func (c *Cluster) requestWithin(
+	limit time.Duration, i int, method, path, body string, header ...string,
+) clients.Response {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	return clients.Send(ctx, c.http, clients.Request{Method: method, URL: c.URL(i) + path, Body: body, Header: header})

@@ -21,8 +21,22 @@ type conn struct {
 
 // connect creates a connection between the addresses in via, and returns its two ends.
 func connect(from *host, to *port, via link) (near, far *conn) {
-	there := &stream{net: from.net, from: from, to: to.host, via: via, changed: make(chan struct{})}
-	back := &stream{net: from.net, from: to.host, to: from, via: link{via.to, via.from}, changed: make(chan struct{})}
+	there := &stream{
+		net:     from.net,
+		from:    from,
+		to:      to.host,
+		via:     via,
+		changed: make(chan struct{}),
+	}
+
+	back := &stream{
+		net:     from.net,
+		from:    to.host,
+		to:      from,
+		via:     link{via.to, via.from},
+		changed: make(chan struct{}),
+	}
+
 	from.conns.Add(1)
 	to.host.conns.Add(1)
 	caller := address(net.JoinHostPort(via.from, "0"))
@@ -94,12 +108,14 @@ func await(changed, rerouted <-chan struct{}, times ...time.Time) {
 			first = t
 		}
 	}
+
 	var due <-chan time.Time
 	if !first.IsZero() {
 		timer := time.NewTimer(time.Until(first))
 		defer timer.Stop()
 		due = timer.C
 	}
+
 	select {
 	case <-changed:
 	case <-rerouted:
@@ -126,6 +142,7 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 	r := s.route()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := time.Now()
 	var next time.Time
 	switch {
@@ -149,6 +166,7 @@ func (s *stream) read(b []byte) (n int, wait func(), err error) {
 	case s.noWriter:
 		return 0, nil, io.EOF
 	}
+
 	changed, deadline := s.changed, s.readDeadline
 	return 0, func() { await(changed, r.changed, next, deadline) }, nil
 }
@@ -165,6 +183,7 @@ func (s *stream) take(b []byte, now time.Time) (n int) {
 			s.sent = s.sent[1:]
 		}
 	}
+
 	s.bytes -= n
 	if full {
 		s.wake() // the writer may be blocked on the window
@@ -190,6 +209,7 @@ func (s *stream) write(b []byte) (wait func(), err error) {
 	r := s.route()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := time.Now()
 	switch {
 	case s.noWriter:
@@ -206,10 +226,12 @@ func (s *stream) write(b []byte) (wait func(), err error) {
 		changed, deadline := s.changed, s.writeDeadline
 		return func() { await(changed, r.changed, deadline) }, nil
 	}
+
 	arrives := now.Add(r.delay)
 	if n := len(s.sent); n > 0 && s.sent[n-1].arrivesAt.After(arrives) {
 		arrives = s.sent[n-1].arrivesAt
 	}
+
 	s.sent = append(s.sent, segment{arrives, append([]byte(nil), b...)})
 	s.bytes += len(b)
 	s.net.count(b)

@@ -30,6 +30,7 @@ func (r *run) rewriteFiles(disk *vfs.MemFS, suffix string, change func(content [
 			err = errors.Join(err, changeFile(disk, disk.PathJoin(dataDir, name), change))
 		}
 	}
+
 	dir, dirErr := disk.OpenDir(dataDir)
 	if err = errors.Join(err, dirErr); err == nil {
 		err = errors.Join(dir.Sync(), dir.Close())
@@ -44,17 +45,21 @@ func changeFile(disk *vfs.MemFS, path string, change func([]byte) []byte) error 
 	if err != nil {
 		return err
 	}
+
 	content, err := io.ReadAll(f)
 	if err := errors.Join(err, f.Close(), disk.Remove(path)); err != nil {
 		return err
 	}
+
 	content = change(content)
 	if content == nil {
 		return nil
 	}
+
 	if f, err = disk.Create(path, vfs.WriteCategoryUnspecified); err != nil {
 		return err
 	}
+
 	_, err = f.Write(content)
 	return errors.Join(err, f.Sync(), f.Close())
 }
@@ -65,11 +70,13 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	// off, and acknowledges nothing to a quorum, until it has had time to record its positions.
 	isolated := scenario.Fault{Kind: fault.Split, Nodes: []int{i}}
 	r.applyLinkEffects(isolated, +1)
+
 	for stalled := true; stalled; {
 		since := r.now()
 		time.Sleep(3 * time.Second)
 		stalled = r.faultStates[i].stalledSince(since)
 	}
+
 	disk := r.powerOff(i)
 	r.applyLinkEffects(isolated, -1)
 	r.rewriteFiles(disk, ".log", func(content []byte) []byte {
@@ -78,6 +85,7 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 		}
 		return append([]byte{}, content[:rand.N(1+len(content)>>rand.N(6))]...)
 	})
+
 	time.Sleep(f.For)
 	r.restartWithPowerLoss(i, disk)
 }
@@ -104,7 +112,8 @@ func corruptibleValue(k int) []byte {
 // putCorruptibleKeys writes the keys of corruptibleKeys to all their owners.
 func (r *run) putCorruptibleKeys(nodes int) {
 	for k, path := range corruptibleKeys(nodes) {
-		r.eventually("a key that is to rot is written", r.adminRequest("PUT", path+"?consistency=all&sloppy=false", string(corruptibleValue(k))))
+		r.eventually("a key that is to rot is written",
+			r.adminRequest("PUT", path+"?consistency=all&sloppy=false", string(corruptibleValue(k))))
 	}
 }
 
@@ -127,10 +136,12 @@ func (r *run) checkCorruptKeysRepaired() (err error) {
 		// Reading through each node in turn makes every owner read its own copy.
 		for _, i := range r.remainingNodes() {
 			a := r.requestWithin(scenario.RetryWindow, i, "GET", path+"?consistency=all&sloppy=false", "")
-			if a.Status != http.StatusOK && a.Status != http.StatusMultipleChoices || a.Status == http.StatusOK && !bytes.Equal(a.Body, corruptibleValue(k)) {
+			if a.Status != http.StatusOK && a.Status != http.StatusMultipleChoices ||
+				a.Status == http.StatusOK && !bytes.Equal(a.Body, corruptibleValue(k)) {
 				err = fmt.Errorf("n%d answers GET %s with status %d", i, path, a.Status)
 			}
 		}
 	}
+
 	return err
 }

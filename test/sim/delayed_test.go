@@ -10,8 +10,8 @@ import (
 	"starling/server/resp/resptest"
 )
 
-// shortTimeout makes a slow link delay some forwarded writes beyond their deadline, but never for long
-// enough to close the connection.
+// shortTimeout makes a slow link delay some forwarded writes beyond their deadline, but never for
+// long enough to close the connection.
 const shortTimeout = "STARLING_DEFAULT_TIMEOUT=400ms"
 
 // withSlowLink runs requests while the link from one node to another is slow, and then waits until
@@ -45,6 +45,7 @@ func (c *Cluster) redis(i int, command string) string {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	return reply
 }
 
@@ -54,9 +55,11 @@ func (c *Cluster) ownersOf(bucket, key string) (owners []int, other int) {
 	if err := c.getJSON(1, "/v1/ring/"+bucket+"/"+key, &ring); err != nil {
 		c.t.Fatal(err)
 	}
+
 	for _, name := range ring.Owners {
 		owners = append(owners, int(name[1]-'0'))
 	}
+
 	for other = 1; slices.Contains(owners, other); other++ {
 	}
 	return owners, other
@@ -78,8 +81,14 @@ func TestDelayedForwardDoesNotUndoRedisWrite(t *testing.T) {
 			do := func(node int, command string) string { return c.redis(node, fmt.Sprintf(command, key)) }
 			do(owners[1], tc.setup)
 			var replies []string
-			c.withSlowLink(owners[1], owners[0], func() { replies = []string{do(owners[1], tc.late), do(owners[2], tc.next)} })
-			acknowledged := !slices.ContainsFunc(replies, func(r string) bool { return r != "OK" && r != "0" && r != "1" })
+			c.withSlowLink(owners[1], owners[0], func() {
+				replies = []string{do(owners[1], tc.late), do(owners[2], tc.next)}
+			})
+
+			acknowledged := !slices.ContainsFunc(replies, func(r string) bool {
+				return r != "OK" && r != "0" && r != "1"
+			})
+
 			if got := do(owners[1], tc.read); acknowledged && got != tc.want {
 				t.Errorf("%q and then %q replied %q, but %q replies %s", tc.late, tc.next, replies, tc.read, got)
 			}
@@ -93,13 +102,16 @@ func TestDelayedForwardDoesNotUndoLWWDelete(t *testing.T) {
 		for i := range 30 {
 			key := fmt.Sprint("/v1/buckets/b/keys/", i, "?sloppy=false")
 			owners, other := c.ownersOf("b", fmt.Sprint(i))
+
 			// The slow owner must not learn of the other attempt first.
 			c.net.cut(link{ip(owners[1]), ip(owners[0])}, link{ip(owners[2]), ip(owners[0])})
 			acknowledged := false
 			c.withSlowLink(other, owners[0], func() {
-				acknowledged = c.request(other, "PUT", key, "v").Status == 204 && c.request(owners[1], "DELETE", key, "").Status == 204
+				acknowledged = c.request(other, "PUT", key, "v").Status == 204 &&
+					c.request(owners[1], "DELETE", key, "").Status == 204
 				time.Sleep(slowDelay)
 			})
+
 			if a := c.request(other, "GET", key+"&consistency=all", ""); acknowledged && a.Status != 404 {
 				t.Errorf("key %d after a put and a delete: %d %s", i, a.Status, a.Body)
 			}

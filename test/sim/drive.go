@@ -121,6 +121,7 @@ func (f *file) Sync() error {
 	default:
 		time.Sleep(rand.N(syncTime))
 	}
+
 	return f.File.Sync()
 }
 
@@ -133,6 +134,7 @@ func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 	if n == 0 || !strings.HasSuffix(f.name, ".sst") || f.drive.readsUntilFlip.Add(-1) != 0 {
 		return n, err
 	}
+
 	// Flip a bit near the start of the block. Pebble locates a flipped bit by trying each one in
 	// turn, which would be slow for a bit near the end.
 	p[rand.N(min(n, 16))] ^= 1 << rand.N(8)
@@ -140,6 +142,7 @@ func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 	if err != nil {
 		return n, err
 	}
+
 	_, err = w.WriteAt(p[:n], offset)
 	return n, errors.Join(err, w.Sync(), w.Close())
 }

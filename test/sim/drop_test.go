@@ -43,6 +43,7 @@ func (c *Cluster) rejoin() {
 	c.t.Helper()
 	c.net.heal()
 	c.await("the cluster has settled", c.checkInSync)
+
 	for i := 1; i <= c.size(); i++ {
 		c.await("a node reaches all others", func() error {
 			a := c.request(i, "PUT", "/v1/buckets/probe?confirm=probe", `{"ttl":"1h"}`)
@@ -80,8 +81,8 @@ func (c *Cluster) wantRejected(a clients.Response) {
 	}
 }
 
-// With three replicas, each side of a 3|2 split lacks a majority for some partitions. With five, the
-// larger side has a majority for all of them.
+// With three replicas, each side of a 3|2 split lacks a majority for some partitions. With five,
+// the larger side has a majority for all of them.
 func TestDropBucketOnEachSideOfPartition(t *testing.T) {
 	for _, replicas := range []int{3, 5} {
 		withCluster(t, 5, func(c *Cluster) {
@@ -92,6 +93,7 @@ func TestDropBucketOnEachSideOfPartition(t *testing.T) {
 					c.awaitStatus(204, 1, "PUT", key+"?consistency=all&sloppy=false", "old")
 					c.split(4, 5)
 					time.Sleep(wait)
+
 					want := 200
 					if a := c.drop(at, bucket); replicas == 3 || at == 5 {
 						c.wantRejected(a)
@@ -100,6 +102,7 @@ func TestDropBucketOnEachSideOfPartition(t *testing.T) {
 					} else if a := c.request(5, "PUT", key+strict, "late"); a.Status/100 == 2 {
 						c.t.Fatal("the minority acknowledged a strict write to the dropped bucket")
 					}
+
 					c.rejoin()
 					for i := 1; i <= 5; i++ {
 						c.awaitStatus(want, i, "GET", key+strict, "")
@@ -110,8 +113,9 @@ func TestDropBucketOnEachSideOfPartition(t *testing.T) {
 	}
 }
 
-// The dropping node is cut off at every point of the drop in turn, and sometimes also crashes. Whatever
-// the outcome is, the strict writes that the majority acknowledges afterwards must survive.
+// The dropping node is cut off at every point of the drop in turn, and sometimes also crashes.
+// Whatever the outcome is, the strict writes that the majority acknowledges afterwards must
+// survive.
 func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		seen := map[string]int{}
@@ -121,6 +125,7 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 			if step%2 == 1 {
 				c.awaitStatus(200, 1, "PUT", "/v1/buckets/"+bucket, declareLinearizable)
 			}
+
 			c.awaitStatus(204, 2, "PUT", keys+"old"+strict, "v")
 			time.AfterFunc(time.Duration(step)*maxDelay/4, func() { c.split(1) })
 			a := c.drop(1, bucket)
@@ -130,6 +135,7 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 			} else if linear.MaybeApplied(a) {
 				outcome = "unknown"
 			}
+
 			seen[outcome]++
 			time.Sleep(time.Second)
 			if step%3 == 0 {
@@ -143,15 +149,18 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 					c.t.Fatalf("step %d: a write after a drop that is %s: %s", step, outcome, later.Body)
 				}
 			}
+
 			if later.Status != 204 && seen["suspended"]%2 == 0 { // a second drop lifts the suspension
 				c.awaitStatus(200, 2, "DELETE", "/v1/buckets/"+bucket+"?confirm="+bucket, "")
 				c.awaitStatus(204, 2, "PUT", keys+"later"+strict, "v")
 				outcome, later.Status = "done", 204
 			}
+
 			c.net.heal()
 			if step%3 == 0 {
 				c.Start(1)
 			}
+
 			c.rejoin()
 			c.awaitStatus(204, 3, "PUT", keys+"last"+strict, "v")
 			if later.Status == 204 {
@@ -161,6 +170,7 @@ func TestInterruptedDropKeepsLaterWrites(t *testing.T) {
 				c.awaitStatus(want, 1, "GET", keys+"old"+strict, "")
 			}
 		}
+
 		if seen["refused"] == 0 || seen["unknown"] == 0 || seen["suspended"] < 2 {
 			c.t.Errorf("the cuts did not reach every phase: %v", seen)
 		}
@@ -188,10 +198,12 @@ func TestLinearizableModeRejectedWhileHintsExist(t *testing.T) {
 		for slices.Contains(s.owners, holder) {
 			holder++
 		}
+
 		s.split(holder)
 		s.awaitStatus(204, holder, "PUT", fixtureKeyPath+"?consistency=any", "v")
 		s.net.heal()
 		s.awaitStatus(409, holder, "PUT", "/v1/buckets/b", declareLinearizable)
+
 		s.await("the hint is delivered", func() error {
 			if a := s.request(holder, "GET", fixtureKeyPath+strict, ""); a.Status != http.StatusOK {
 				return fmt.Errorf("%d %s", a.Status, a.Body)
@@ -201,7 +213,8 @@ func TestLinearizableModeRejectedWhileHintsExist(t *testing.T) {
 	})
 }
 
-// A write that races with the declaration lands in the linearizable bucket, or prevents the declaration.
+// A write that races with the declaration lands in the linearizable bucket, or prevents the
+// declaration.
 func TestWriteDuringModeChangeIsNotLost(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		seen := map[int]int{}
@@ -211,15 +224,18 @@ func TestWriteDuringModeChangeIsNotLost(t *testing.T) {
 			for i := range 1 + step%2 { // applications may declare the same bucket at once
 				go func() { declared <- c.request(1+i, "PUT", bucket, declareLinearizable).Status }()
 			}
+
 			time.Sleep(time.Duration(step) * maxDelay / 4)
 			if a := c.request(3, "PUT", bucket+"/keys/k?w=1", "v"); a.Status != 204 {
 				c.t.Fatalf("step %d: %d %s", step, a.Status, a.Body)
 			}
+
 			for range 1 + step%2 {
 				seen[<-declared]++
 			}
 			c.awaitStatus(200, 1, "GET", bucket+"/keys/k?consistency=all", "")
 		}
+
 		if len(seen) != 2 || seen[409] == 0 {
 			c.t.Errorf("the declarations got these statuses: %v, want some 200 and some 409", seen)
 		}

@@ -41,11 +41,14 @@ func (r *run) injectFault(f scenario.Fault) {
 	if r.nodeBase > 0 {
 		text = "site 2: " + text
 	}
+
 	r.Notef("%s", text)
 	defer r.Notef("over: %s", text)
+
 	change := func() { r.changed.Store(int64(r.now())) }
 	change()
 	defer change()
+
 	began := r.now()
 	if len(f.Links()) > 0 {
 		defer r.recordIncident(f.Kind, began)
@@ -54,13 +57,16 @@ func (r *run) injectFault(f scenario.Fault) {
 		r.applyLinkEffects(f, -1)
 		return
 	}
+
 	if f.Kind == fault.Join {
 		f.Nodes = []int{r.addMachine()}
 	}
+
 	var all sync.WaitGroup
 	for _, i := range f.Nodes {
 		all.Go(func() {
-			if i <= r.size() && !r.faultStates[i].removed.Load() && (r.injectOnlineFault(i, f) || r.injectExclusiveFault(i, f)) {
+			if i <= r.size() && !r.faultStates[i].removed.Load() &&
+				(r.injectOnlineFault(i, f) || r.injectExclusiveFault(i, f)) {
 				r.recordIncident(f.Kind, began)
 			} else {
 				r.Notef("skipped: n%d is not running, or another fault controls it", i)
@@ -106,10 +112,14 @@ type faultFunc func(r *run, i int, f scenario.Fault)
 
 // onlineFaults are the faults during which the node continues to run.
 var onlineFaults = map[fault.Kind]faultFunc{
-	fault.Pause:    (*run).pause,
-	fault.Starve:   (*run).starve,
-	fault.Ahead:    func(r *run, i int, f scenario.Fault) { addTemporarily(&r.member(i).clock, int64(r.s.Skew), f.For) },
-	fault.Behind:   func(r *run, i int, f scenario.Fault) { addTemporarily(&r.member(i).clock, -int64(r.s.Skew), f.For) },
+	fault.Pause:  (*run).pause,
+	fault.Starve: (*run).starve,
+	fault.Ahead: func(r *run, i int, f scenario.Fault) {
+		addTemporarily(&r.member(i).clock, int64(r.s.Skew), f.For)
+	},
+	fault.Behind: func(r *run, i int, f scenario.Fault) {
+		addTemporarily(&r.member(i).clock, -int64(r.s.Skew), f.For)
+	},
 	fault.SlowDisk: func(r *run, i int, f scenario.Fault) { addTemporarily(&r.member(i).slowDisk, 1, f.For) },
 	fault.Drop:     func(r *run, i int, _ scenario.Fault) { r.dropScratch(i) },
 }
@@ -159,10 +169,12 @@ func (r *run) injectExclusiveFault(i int, f scenario.Fault) bool {
 		return false
 	}
 	defer s.lifecycleMu.Unlock()
+
 	m := r.member(i)
 	if s.leaving.Load() && f.Kind != fault.Crash && f.Kind != fault.Restart || m.hasExited() && f.Kind != fault.Join {
 		return false
 	}
+
 	exclusiveFaults[f.Kind](r, i, f)
 	return true
 }
@@ -194,6 +206,7 @@ func (r *run) pause(i int, f scenario.Fault) {
 func (r *run) starve(i int, f scenario.Fault) {
 	m := r.member(i)
 	defer r.stall(i)()
+
 	oneIn := uint32(10) << rand.N(8) // often and briefly, or seldom and long
 	longest := time.Duration(oneIn) * 300 * time.Microsecond
 	m.process.Starve(oneIn, int64(longest))
@@ -238,7 +251,10 @@ func (r *run) flipBit(i int, f scenario.Fault) {
 
 // randomCrashConfig chooses how much unsynced data a disk keeps after a power loss.
 func randomCrashConfig() vfs.CrashCloneCfg {
-	return vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 0, 50, 100}[rand.N(4)], RNG: rand.New(rand.NewPCG(rand.Uint64(), 0))}
+	return vfs.CrashCloneCfg{
+		UnsyncedDataPercent: []int{0, 0, 50, 100}[rand.N(4)],
+		RNG:                 rand.New(rand.NewPCG(rand.Uint64(), 0)),
+	}
 }
 
 func (r *run) powerOff(i int) *vfs.MemFS { return r.crash(i, randomCrashConfig()) }
@@ -254,6 +270,7 @@ func (r *run) restartWithPowerLoss(i int, disk *vfs.MemFS) {
 				_ = s.Close() // The disk has already been copied.
 			}
 		}()
+
 		time.Sleep(rand.N(12 * syncTime))
 		disk = disk.CrashClone(randomCrashConfig())
 		r.Notef("n%d loses power while it starts", i)
@@ -266,6 +283,7 @@ func (r *run) stop(i int) {
 	m := r.member(i)
 	m.drive.clearFaults()
 	m.stop()
+
 	select {
 	case <-m.done:
 		if m.err != nil && !r.faultStates[i].leaving.Load() {
@@ -282,6 +300,7 @@ func (r *run) restart(i int, disk *vfs.MemFS, settings ...string) {
 	opened := r.stall(i) // it listens while it opens its store
 	err := r.boot(i, disk, settings...)
 	opened()
+
 	switch {
 	case errors.Is(err, store.ErrCorrupt) && r.faultStates[i].flipped.Load():
 		r.Notef("n%d does not start: %v", i, err)
@@ -312,12 +331,17 @@ func (r *run) loseDisk(i int, f scenario.Fault) {
 	case fault.Wipe:
 		r.restart(i, vfs.NewCrashableMem())
 		time.Sleep(f.For)
-		r.eventually("the wiped node has its old place", r.adminRequest("POST", "/v1/cluster/replace", fmt.Sprintf(`{"node":"%v","by":"%v"}`, lost, r.member(i).node.ID())))
+		r.eventually(
+			"the wiped node has its old place",
+			r.adminRequest("POST", "/v1/cluster/replace",
+				fmt.Sprintf(`{"node":"%v","by":"%v"}`, lost, r.member(i).node.ID())),
+		)
 	}
 }
 
 func (r *run) remove(id ring.NodeID) {
-	r.eventually("a dead node is removed", r.adminRequest("POST", "/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, id)))
+	r.eventually("a dead node is removed",
+		r.adminRequest("POST", "/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, id)))
 }
 
 // leave makes a node leave, and restarts it if it exits before the leave is complete.
@@ -330,6 +354,7 @@ func (r *run) leave(i int) {
 			err = report() // Repeat the request, because the node that received it may lose its disk.
 			time.Sleep(3 * time.Second)
 		})
+
 		switch m := r.member(i); {
 		case !m.hasExited():
 			return errors.Join(err, fmt.Errorf("n%d runs: %v", i, m.node.Ready()))
@@ -350,15 +375,19 @@ func (r *run) checkRestartPropagated(i int) error {
 	if m.hasExited() {
 		return fmt.Errorf("n%d has ended: %w", i, m.err)
 	}
+
 	for _, other := range r.remainingNodes() {
 		var doc client.Cluster
 		if err := r.getJSON(other, "/v1/cluster", &doc); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(doc.Members, func(x client.Member) bool { return x.ID == m.node.ID().String() && x.Boot == m.node.Boot() }) {
+		if !slices.ContainsFunc(doc.Members, func(x client.Member) bool {
+			return x.ID == m.node.ID().String() && x.Boot == m.node.Boot()
+		}) {
 			return fmt.Errorf("n%d does not know this start of n%d", other, i)
 		}
 	}
+
 	return nil
 }
 
@@ -374,8 +403,10 @@ func (r *run) restore(i int, age time.Duration) {
 		return // A peer might legitimately accept the copy as current.
 	}
 	defer r.restoring.Unlock()
+
 	r.faultStates[i].hidden.Store(true)
 	defer r.faultStates[i].hidden.Store(false)
+
 	r.stop(i)
 	for start := 1; start <= 4 && r.boot(i, outdated) == nil; start++ {
 		select {
@@ -397,6 +428,7 @@ func (r *run) rollBack(i int, age time.Duration) {
 	r.powerOff(i)
 	r.faultStates[i].hidden.Store(true)
 	r.restart(i, snapshot)
+
 	m := r.member(i)
 	r.eventually("a snapshot is accepted or refused", func() error {
 		if m.hasExited() {
@@ -404,6 +436,7 @@ func (r *run) rollBack(i int, age time.Duration) {
 		}
 		return r.checkRestartPropagated(i)
 	})
+
 	time.Sleep(time.Second)
 	if m.hasExited() && errors.Is(m.err, gossip.ErrStaleDataDir) {
 		r.replace(i)
@@ -415,9 +448,11 @@ func (r *run) dropScratch(i int) {
 	if r.faultStates[i].hidden.Load() {
 		return
 	}
+
 	c := r.ledger.Begin(oracle.Call{Client: "operator", Kind: oracle.Drop, Level: oracle.One, Bucket: scenario.Scratch})
 	a := r.request(i, "DELETE", "/v1/buckets/"+c.Bucket+"?confirm="+c.Bucket, "")
 	c.Tries = []oracle.Try{{Node: i, Response: a.String()}}
+
 	outcome := oracle.Unknown
 	switch {
 	case a.Status == http.StatusNoContent:

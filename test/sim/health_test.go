@@ -17,7 +17,8 @@ import (
 	api "starling/client"
 )
 
-var normalOperationTime = flag.Duration("ordinary", 3*time.Minute, "the duration of TestNormalOperationReportsNoFaults, in virtual time")
+var normalOperationTime = flag.Duration("ordinary", 3*time.Minute,
+	"the duration of TestNormalOperationReportsNoFaults, in virtual time")
 
 func getDocument[T any](c *Cluster, i int, path string) (doc T) {
 	c.t.Helper()
@@ -27,7 +28,9 @@ func getDocument[T any](c *Cluster, i int, path string) (doc T) {
 	return doc
 }
 
-var findingSeries = regexp.MustCompile(`(?m)^starling_finding\{finding="(\w+)",severity="(?:critical|warning|planned)",subject="(.*)"\}`)
+var findingSeries = regexp.MustCompile(
+	`(?m)^starling_finding\{finding="(\w+)",severity="(?:critical|warning|planned)",subject="(.*)"\}`,
+)
 
 // wantFindings compares a node's metrics and then its health response with the given findings,
 // worst first. Notes are ignored.
@@ -37,11 +40,13 @@ func (c *Cluster) wantFindings(i int, want ...string) {
 	for _, m := range findingSeries.FindAllStringSubmatch(string(c.request(i, "GET", "/metrics", "").Body), -1) {
 		exposed = append(exposed, strings.TrimSpace(m[1]+" "+m[2]))
 	}
+
 	for _, f := range getDocument[api.Health](c, i, "/v1/health").Findings {
 		if f.Severity != api.Note {
 			responded = append(responded, strings.TrimSpace(f.Name+" "+f.Subject))
 		}
 	}
+
 	if !slices.Equal(responded, want) || !slices.Equal(exposed, slices.Sorted(slices.Values(want))) {
 		c.t.Errorf("n%d answers %q and exposes %q, want %q", i, responded, exposed, want)
 	}
@@ -52,15 +57,18 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 4})
 		defer c.StopAll()
+
 		cut := func(others ...int) {
 			for _, i := range others {
 				c.net.cut(link{ip(3), ip(i)}, link{ip(i), ip(3)})
 			}
 		}
+
 		restart := func(settings ...string) { c.Stop(3); c.Start(3, settings...) }
 		start := func() { c.Start(3) }
 		var own *vfs.MemFS
 		older := c.members[3].disk.CrashClone(vfs.CrashCloneCfg{})
+
 		for _, f := range []struct {
 			want           []string
 			inject, repair func()
@@ -68,10 +76,25 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 		}{
 			{[]string{"NodeDown n3"}, func() { c.Kill(3) }, start, false},
 			{[]string{"NodeStopped n3"}, func() { c.Stop(3) }, start, false},
-			{[]string{"NodeSlow n3"}, func() { restart("STARLING_TEST_REPLICA_DELAY=300ms") }, func() { restart() }, false},
-			{[]string{"NodeSlow n3"}, func() { restart("STARLING_TEST_REPLICA_DELAY=5s") }, func() { restart() }, false},
+			{
+				[]string{"NodeSlow n3"},
+				func() { restart("STARLING_TEST_REPLICA_DELAY=300ms") },
+				func() { restart() },
+				false,
+			},
+			{
+				[]string{"NodeSlow n3"},
+				func() { restart("STARLING_TEST_REPLICA_DELAY=5s") },
+				func() { restart() },
+				false,
+			},
 			{[]string{"ClockSkew n3"}, func() { restart("STARLING_TEST_CLOCK_OFFSET=5m") }, func() {}, true},
-			{[]string{"PeerUnreachable n1,n3", "ClockSkew n3"}, func() { cut(1) }, func() { c.net.heal(); restart() }, false},
+			{
+				[]string{"PeerUnreachable n1,n3", "ClockSkew n3"},
+				func() { cut(1) },
+				func() { c.net.heal(); restart() },
+				false,
+			},
 			{[]string{"NodeDown n3"}, func() { cut(1, 2, 4) }, func() {
 				c.wantFindings(3, "NodeIsolated n3")
 				if s := getDocument[api.Safety](c, 3, "/v1/cluster/safe-to-stop?node=n2"); s.Safe {
@@ -79,19 +102,36 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 				}
 				c.net.heal()
 			}, false},
-			{[]string{"PartitionsWithoutQuorum", "NodeDown n4", "NodeStopped n3"}, func() { c.Stop(3); c.Kill(4) }, func() { start(); c.Start(4) }, false},
-			{[]string{"DataDirectoryOutdated n3"}, func() { c.Stop(3); own = c.members[3].disk; c.start(3, older) }, func() {}, false},
-			{[]string{"DataDirectoryLost n3"}, func() { c.start(3, vfs.NewCrashableMem(), "STARLING_JOIN=") }, func() { c.Stop(3); c.start(3, own) }, false},
+			{
+				[]string{"PartitionsWithoutQuorum", "NodeDown n4", "NodeStopped n3"},
+				func() { c.Stop(3); c.Kill(4) },
+				func() { start(); c.Start(4) },
+				false,
+			},
+			{
+				[]string{"DataDirectoryOutdated n3"},
+				func() { c.Stop(3); own = c.members[3].disk; c.start(3, older) },
+				func() {},
+				false,
+			},
+			{
+				[]string{"DataDirectoryLost n3"},
+				func() { c.start(3, vfs.NewCrashableMem(), "STARLING_JOIN=") },
+				func() { c.Stop(3); c.start(3, own) },
+				false,
+			},
 			{nil, func() {}, func() {}, true},
 		} {
 			f.inject()
 			time.Sleep(15 * time.Second)
 			c.wantFindings(1, f.want...)
 			c.wantFindings(2, f.want...)
+
 			s := getDocument[api.Safety](c, 1, "/v1/cluster/safe-to-stop?node=n2")
 			if s.Safe != f.safe || len(s.Findings) < len(f.want) {
 				t.Errorf("%q: %+v", f.want, s)
 			}
+
 			f.repair()
 			time.Sleep(5 * time.Second)
 		}
@@ -127,21 +167,31 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 		const nodes = 3
 		day := min(*normalOperationTime, 24*time.Hour)
 		log := &messages{times: map[string]int{}}
-		c := New(t, Options{Nodes: nodes, Settings: []string{fmt.Sprint("STARLING_TOMBSTONES_MIN_AGE=", day/24)},
-			Log: func(i int) *slog.Logger { return slog.New(slog.NewTextHandler(log, nil)).With("node", i) }})
+		c := New(t, Options{
+			Nodes:    nodes,
+			Settings: []string{fmt.Sprint("STARLING_TOMBSTONES_MIN_AGE=", day/24)},
+			Log:      func(i int) *slog.Logger { return slog.New(slog.NewTextHandler(log, nil)).With("node", i) },
+		})
 		defer c.StopAll()
+
 		key := 0
 		work := func(d time.Duration, check func()) {
 			for end := time.Now().Add(d); time.Now().Before(end); key++ {
-				for _, r := range [][3]string{{"PUT", "jobs/keys/%d", "x"}, {"DELETE", "jobs/keys/%d"}, {"PUT", "sessions/keys/%d?ttl=10s", "x"}} {
+				for _, r := range [][3]string{
+					{"PUT", "jobs/keys/%d", "x"},
+					{"DELETE", "jobs/keys/%d"},
+					{"PUT", "sessions/keys/%d?ttl=10s", "x"},
+				} {
 					if a := c.request(1+key%nodes, r[0], "/v1/buckets/"+fmt.Sprintf(r[1], key), r[2]); a.Status != 204 {
 						t.Fatalf("%s: %d %s", r, a.Status, a.Body)
 					}
 				}
+
 				time.Sleep(max(day/2880, time.Second))
 				check()
 			}
 		}
+
 		for range *normalOperationTime / day {
 			for i := 1; i <= nodes; i++ {
 				c.await("it is safe to stop the node", func() error {
@@ -154,25 +204,30 @@ func TestNormalOperationReportsNoFaults(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				c.Start(i)
 			}
+
 			c.Add()
 			work(day/4, func() {})
 			extra := len(c.members) - 1
 			if a := c.request(extra, "POST", "/v1/cluster/leave", ""); a.Status != 202 {
 				t.Fatalf("leave: %d %s", a.Status, a.Body)
 			}
+
 			work(day/4, func() {})
 			<-c.members[extra].done
 			log.take()
+
 			work(day/2, func() {
 				if doc := getDocument[api.Convergence](c, 1, "/v1/convergence?pairs=false"); !doc.Converged {
 					t.Fatalf("not converged while keys are purged: %+v", doc)
 				}
 			})
+
 			for message, times := range log.take() {
 				if times > 1 {
 					t.Errorf("logged %d times: %s", times, message)
 				}
 			}
+
 			for i := 1; i <= nodes; i++ {
 				c.wantNoFaultEvents(i, fmt.Sprint("n", extra))
 			}
@@ -189,12 +244,20 @@ func (c *Cluster) wantNoFaultEvents(i int, left string) {
 	if strings.Contains(notes, "SettingsDiffer") {
 		c.t.Errorf("the nodes differ only in their addresses, but n%d finds %s", i, notes)
 	}
+
 	events := fmt.Sprint(getDocument[api.Events](c, i, "/v1/events"))
-	for text, want := range map[string]bool{" fault ": false, "n1 was stopped": true, left + " has joined": true, "told " + left + " to leave": true, left + " is no longer": true} {
+	for text, want := range map[string]bool{
+		" fault ":                    false,
+		"n1 was stopped":             true,
+		left + " has joined":         true,
+		"told " + left + " to leave": true,
+		left + " is no longer":       true,
+	} {
 		if strings.Contains(events, text) != want {
 			c.t.Errorf("the events of n%d should have %q: %v, but are %s", i, text, want, events)
 		}
 	}
+
 	metrics := string(c.request(i, "GET", "/metrics", "").Body)
 	for text, want := range map[string]bool{
 		`peer="` + left + `"`: false, "\nstarling_store_purged_total 0\n": false,
@@ -206,6 +269,7 @@ func (c *Cluster) wantNoFaultEvents(i int, left string) {
 			c.t.Errorf("the metrics of n%d should have %q: %v", i, text, want)
 		}
 	}
+
 	writes := getDocument[api.History](c, i, "/v1/history").Cluster.Writes
 	if !slices.ContainsFunc(writes, func(w *float64) bool { return w != nil && *w > 0 }) {
 		c.t.Errorf("the history of n%d has no writes", i)
@@ -218,6 +282,7 @@ func TestHintSpaceWarnsBeforeHintsAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 3, Settings: []string{"STARLING_HINTS_MAX_BYTES=200KiB"}})
 		defer c.StopAll()
+
 		c.Kill(3)
 		for key := range 8 {
 			a := c.request(1, "PUT", fmt.Sprint("/v1/buckets/b/keys/", key), strings.Repeat("v", 10<<10))
@@ -225,6 +290,7 @@ func TestHintSpaceWarnsBeforeHintsAreDropped(t *testing.T) {
 				t.Fatalf("%d %s", a.Status, a.Body)
 			}
 		}
+
 		time.Sleep(5 * time.Second)
 		c.wantFindings(2, "NodeDown n3", "HintSpaceLow n1")
 	})
@@ -236,6 +302,7 @@ func TestPutsSucceedWhileHintsAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Options{Nodes: 3, Settings: []string{"STARLING_HINTS_MAX_BYTES=200KiB"}})
 		defer c.StopAll()
+
 		c.Kill(3)
 		const keys = 40
 		for key := range keys {
@@ -244,11 +311,13 @@ func TestPutsSucceedWhileHintsAreDropped(t *testing.T) {
 				t.Fatalf("put %d: %d %s", key, a.Status, a.Body)
 			}
 		}
+
 		time.Sleep(time.Minute) // The finding must outlast the writes.
 		c.wantFindings(2, "NodeDown n3", "HintsDropped n1")
 		c.Start(3)
 		time.Sleep(time.Minute)
 		c.wantFindings(2)
+
 		c.Kill(1)
 		c.Kill(2)
 		for key := range keys {

@@ -8,10 +8,11 @@ import (
 	"starling/ring"
 )
 
-// A put that loses to a concurrent delete at the other site must be purged at both sites without any request.
+// A put that loses to a concurrent delete at the other site must be purged at both sites without
+// any request.
 func TestHiddenValuesArePurged(t *testing.T) {
-	// The simulated clock starts at midnight, so the daily scan reaches partition 1 of 256 after 11.25 minutes.
-	// The losing values of an lww bucket are readable for the first ten of them.
+	// The simulated clock starts at midnight, so the daily scan reaches partition 1 of 256 after
+	// 11.25 minutes. The losing values of an lww bucket are readable for the first ten of them.
 	const partitions, scanned = 256, 1
 	slow := "STARLING_ANTIENTROPY_INTERVAL=10s"
 	first := Options{Nodes: 2, Settings: []string{slow, fmt.Sprint("STARLING_PARTITIONS=", partitions)}}
@@ -25,15 +26,18 @@ func TestHiddenValuesArePurged(t *testing.T) {
 			}
 			return keys
 		}
+
 		modes := []string{"map", "lww", "redis"}
 		for _, mode := range modes {
 			hideValue(a, b, mode, scannedKeys(mode, "hidden", 1)[0])
 		}
+
 		// These keys fill the scan's first page.
 		live := scannedKeys("lww", "a", 256)
 		for _, key := range live {
 			a.awaitStatus(204, 1, "PUT", "/v1/buckets/lww/keys/"+key, "live")
 		}
+
 		time.Sleep(time.Until(scanTime))
 		for _, mode := range modes {
 			awaitPurgeOfKey(mode, scannedKeys(mode, "hidden", 1)[0], a, b)
@@ -53,8 +57,9 @@ func TestDeleteByPrefixErasesHiddenValues(t *testing.T) {
 	})
 }
 
-// hideValue links a bucket that is named after its mode, and lets a put of key at b lose to a concurrent
-// delete at a. The key then reads as absent, but the put's sibling still holds the data and prevents the purge.
+// hideValue links a bucket that is named after its mode, and lets a put of key at b lose to a
+// concurrent delete at a. The key then reads as absent, but the put's sibling still holds the data
+// and prevents the purge.
 func hideValue(a, b *site, mode, key string) {
 	path := "/v1/buckets/" + mode + "/keys/" + key
 	a.declare(mode, fmt.Sprintf(`{"conflicts":%q}`, mode))

@@ -35,10 +35,12 @@ func withKeyFixture(t *testing.T, steps func(s *keyFixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &keyFixture{Cluster: New(t, Options{Nodes: 5, Seed: 1})}
 		defer s.StopAll()
+
 		var ring struct{ Owners []string }
 		if err := s.getJSON(1, "/v1/ring/b/k", &ring); err != nil {
 			t.Fatal(err)
 		}
+
 		for _, name := range ring.Owners {
 			s.owners = append(s.owners, int(name[1]-'0'))
 		}
@@ -72,6 +74,7 @@ func (s *keyFixture) wantFinalValue(want string) {
 	s.net.heal()
 	s.await("all nodes hold what they own", s.checkInSync)
 	s.await("the replicas are equal", func() error { return s.checkReplicasEqual("k") })
+
 	for i := range s.members[1:] {
 		var a clients.Response
 		s.await("every node reads", func() error {
@@ -81,6 +84,7 @@ func (s *keyFixture) wantFinalValue(want string) {
 			}
 			return nil
 		})
+
 		if a.Status == http.StatusNotFound {
 			a.Body = nil
 		}
@@ -137,6 +141,7 @@ func TestWritesInFlightDuringRingChange(t *testing.T) {
 		const far, witness, keys = 2, 3, 100
 		before := s.reroutedRequests(far)
 		s.isolateExcept(far) // Its messages arrive when the links are healed.
+
 		var writes sync.WaitGroup
 		for k := range keys {
 			writes.Go(func() {
@@ -149,6 +154,7 @@ func TestWritesInFlightDuringRingChange(t *testing.T) {
 				})
 			})
 		}
+
 		s.Join()
 		s.await("the other nodes know of the joining node", func() error {
 			ring, err := s.ring(witness)
@@ -157,11 +163,13 @@ func TestWritesInFlightDuringRingChange(t *testing.T) {
 			}
 			return err
 		})
+
 		s.net.heal()
 		writes.Wait()
 		if s.reroutedRequests(far) == before {
 			t.Error("no write was rerouted")
 		}
+
 		s.await("all nodes hold what they own", s.checkInSync)
 		for k := range keys {
 			s.await("the replicas of a key are equal", func() error { return s.checkReplicasEqual(fmt.Sprint(k)) })

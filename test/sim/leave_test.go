@@ -18,23 +18,27 @@ func TestLeaveWaitsIfTooFewMembersCanTakeItsHints(t *testing.T) {
 				return nil
 			})
 		}
+
 		c.Kill(1)
 		for i := range 60 {
 			c.awaitStatus(204, 3, "PUT", fmt.Sprint("/v1/buckets/b/keys/k", i), strings.Repeat("x", 16<<10))
 		}
-		// A leave hands over its partitions only while their owners are up. The rate limit keeps the
-		// hints on n3 until the partitions have been handed over.
+
+		// A leave hands over its partitions only while their owners are up. The rate limit keeps
+		// the hints on n3 until the partitions have been handed over.
 		c.Start(1)
 		c.changeMember(2, "leave", 3)
 		awaitBlocker("hints to be delivered")
 		c.Kill(1)
 		awaitBlocker("hints to be delivered or handed off (cannot reach n1)")
+
 		c.await("n3 to report that it cannot move its hints", func() error {
 			if a := c.request(3, "GET", "/v1/hints", ""); !strings.Contains(string(a.Body), "need 2 other members") {
 				return fmt.Errorf("%d %s", a.Status, a.Body)
 			}
 			return nil
 		})
+
 		awaitBlocker("cannot reach n1")
 		c.Start(1)
 		<-c.member(3).done

@@ -21,10 +21,12 @@ func TestLinkIsRefused(t *testing.T) {
 		ctx := t.Context()
 		a.declare("locks", `{"conflicts":"linearizable"}`)
 		wantError(t, tryLink(a, b, "locks"), "is linearizable")
+
 		a.declare("carts", `{"conflicts":"map"}`)
 		wantError(t, tryLink(a, b, "carts"), "conflicts=siblings here and conflicts=map at the other site")
 		wantError(t, tryLink(a, a, "b"), "issued by this cluster")
 		wantError(t, a.api.RemoveLink(ctx, "none"), "has no link")
+
 		_, err := a.api.InviteLink(ctx, "b", &client.InviteOptions{URLs: []string{"http://a.example/path"}})
 		wantError(t, err, "URL must consist")
 
@@ -35,10 +37,12 @@ func TestLinkIsRefused(t *testing.T) {
 		}
 		wantError(t, accept("b", invitation[:len(invitation)-4]), "damaged or incomplete")
 		wantError(t, accept("c", invitation), "is for bucket b")
+
 		_, err = b.api.AcceptLink(ctx, "b", invitation, a.urls)
 		wantError(t, err, "leads to another cluster")
 		_, err = b.api.AcceptLink(ctx, "b", invitation, []string{"http://127.0.0.1:1"})
 		wantError(t, err, "cannot reach the accepting site")
+
 		setReachable(false, a)
 		wantError(t, accept("b", invitation), "unavailable")
 		setReachable(true, a)
@@ -47,6 +51,7 @@ func TestLinkIsRefused(t *testing.T) {
 		if links := must(b.api.Links(ctx)); len(links) > 0 {
 			t.Fatalf("the failed requests have left %+v", links)
 		}
+
 		b.Start(3)
 		b.reconnect()
 		for range 2 {
@@ -54,6 +59,7 @@ func TestLinkIsRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		b.awaitLink("b", client.LinkFollowing)
 		wantError(t, tryLink(a, b, "b"), "can have only one link")
 
@@ -67,21 +73,26 @@ func TestLinkIsRefused(t *testing.T) {
 	})
 }
 
-// Two clusters accept one invitation at the same time, at different members of the inviting cluster.
+// Two clusters accept one invitation at the same time, at different members of the inviting
+// cluster.
 func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 3}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
 		c, stop := newSite(t, Options{Nodes: 1, Beside: b.Cluster, Settings: []string{fewPartitions}})
 		defer stop()
+
 		for n, isSplit := range []bool{false, true} {
 			bucket := fmt.Sprint("b", n)
 			a.awaitStatus(204, 1, "PUT", "/v1/buckets/"+bucket+"/keys/k?consistency=all", "v")
 			var invitations [2]string
 			for i := range invitations {
-				invitations[i] = must(a.api.InviteLink(t.Context(), bucket, &client.InviteOptions{URLs: a.urls[i : i+1]}))
+				invitations[i] = must(a.api.InviteLink(t.Context(), bucket,
+					&client.InviteOptions{URLs: a.urls[i : i+1]}))
 			}
+
 			if isSplit {
 				a.split(1)
 			}
+
 			var accepted atomic.Int64
 			var all sync.WaitGroup
 			for i, s := range []*site{b, c} {
@@ -91,6 +102,7 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 					}
 				})
 			}
+
 			all.Wait()
 			time.Sleep(10 * time.Second)
 			copies := 0
@@ -99,8 +111,10 @@ func TestInvitationPairsOnlyOneCluster(t *testing.T) {
 					copies++
 				}
 			}
+
 			if want := 1 - n; copies != want || accepted.Load() != int64(want) {
-				t.Errorf("split %v: %d clusters have accepted and %d have the key, want %d", isSplit, accepted.Load(), copies, want)
+				t.Errorf("split %v: %d clusters have accepted and %d have the key, want %d",
+					isSplit, accepted.Load(), copies, want)
 			}
 		}
 	})
@@ -118,10 +132,12 @@ func (s *site) runBackupJob(dir string, r client.BackupRequest) client.BackupJob
 		}
 		return errorUnless(job.State != client.JobRunning)
 	})
+
 	return job
 }
 
-// A backup from before a link has no record of the link, but holds keys that have been deleted since.
+// A backup from before a link has no record of the link, but holds keys that have been deleted
+// since.
 func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 	dir := t.TempDir()
 	single := Options{Nodes: 1, Settings: []string{"STARLING_BACKUP_TARGETS=" + dir}}
@@ -136,6 +152,7 @@ func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 		if err := a.api.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
+
 		job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}})
 		if job.State != client.JobDone {
 			t.Fatalf("restoring the dropped bucket: %+v", job)
@@ -145,6 +162,7 @@ func TestSiteRebuiltFromAnOlderBackupIsNotLinked(t *testing.T) {
 
 		drop()
 		linkSites(a, b, "b")
+
 		// The bucket is no longer empty, but its link can be renewed.
 		invitation := must(a.api.InviteLink(t.Context(), "b", &client.InviteOptions{URLs: a.urls, Renew: true}))
 		must(b.api.AcceptLink(t.Context(), "b", invitation, b.urls))
@@ -167,18 +185,29 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 		if !strings.Contains(job.Error, "accepts only its own backups") {
 			t.Fatalf("restoring the other site's backup: %+v", job)
 		}
-		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Rewind: true}); job.State != client.JobDone {
+
+		if job := a.runBackupJob(dir, client.BackupRequest{
+			Kind:   client.JobRestore,
+			Backup: id,
+			Rewind: true,
+		}); job.State != client.JobDone {
 			t.Fatalf("restoring the site's own backup: %+v", job)
 		}
+
 		awaitValues(map[string]string{"saved": "v", "later": ""}, a, b)
 
 		// A bucket that is rebuilt from a backup must not be joined with the surviving site.
 		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
-		if job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Backup: id, Buckets: []string{"b"}}); job.State != client.JobDone {
+		if job := a.runBackupJob(dir, client.BackupRequest{
+			Kind:    client.JobRestore,
+			Backup:  id,
+			Buckets: []string{"b"},
+		}); job.State != client.JobDone {
 			t.Fatalf("restoring the dropped bucket: %+v", job)
 		} else if !strings.Contains(fmt.Sprint(job.Notes), "The link is not restored") {
 			t.Errorf("the notes are %q", job.Notes)
 		}
+
 		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
@@ -186,43 +215,47 @@ func TestRestoreOfALinkedBucket(t *testing.T) {
 	}, "STARLING_BACKUP_TARGETS="+dir)
 }
 
-// A restore gives the values new versions, so a link with the source of the backup would count increments
-// twice, and bring back the keys that the source has deleted since.
+// A restore gives the values new versions, so a link with the source of the backup would count
+// increments twice, and bring back the keys that the source has deleted since.
 func TestSiteFilledFromABackupIsNotLinked(t *testing.T) {
 	dir := t.TempDir()
 	settings := []string{"STARLING_BACKUP_TARGETS=" + dir}
-	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings}, func(t *testing.T, a, b *site) {
-		a.declare("hits", `{"conflicts":"counter"}`)
-		a.increment("hits", 10)
-		want := a.putKeys(2, "v")
-		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
-		a.deleteKey("key-0")
-		want["key-0"] = ""
-		if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore}); job.State != client.JobDone {
-			t.Fatalf("filling the new site: %+v", job)
-		}
-		for i := 1; i <= 3; i++ {
-			b.Kill(i)
-			b.Start(i)
-		}
-		b.reconnect()
-		for _, bucket := range []string{"hits", "b"} {
-			wantError(t, tryLink(a, b, bucket), "the accepting site has restored a backup")
-			wantError(t, tryLink(b, a, bucket), "the inviting site has restored a backup")
-		}
+	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings},
+		func(t *testing.T, a, b *site) {
+			a.declare("hits", `{"conflicts":"counter"}`)
+			a.increment("hits", 10)
+			want := a.putKeys(2, "v")
+			a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+			a.deleteKey("key-0")
+			want["key-0"] = ""
+			if job := b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore}); job.State != client.JobDone {
+				t.Fatalf("filling the new site: %+v", job)
+			}
 
-		// Either bucket may be the empty one.
-		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
-		linkSites(a, b, "b")
-		wantValues(want, a, b)
-		a.awaitStatus(204, 1, "DELETE", "/v1/buckets/hits?confirm=hits", "")
-		a.declare("hits", `{"conflicts":"counter"}`)
-		linkSites(a, b, "hits")
+			for i := 1; i <= 3; i++ {
+				b.Kill(i)
+				b.Start(i)
+			}
 
-		// Both buckets have keys now, but their link can be renewed.
-		invitation := must(a.api.InviteLink(t.Context(), "b", &client.InviteOptions{URLs: a.urls, Renew: true}))
-		must(b.api.AcceptLink(t.Context(), "b", invitation, b.urls))
-	})
+			b.reconnect()
+			for _, bucket := range []string{"hits", "b"} {
+				wantError(t, tryLink(a, b, bucket), "the accepting site has restored a backup")
+				wantError(t, tryLink(b, a, bucket), "the inviting site has restored a backup")
+			}
+
+			// Either bucket may be the empty one.
+			b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
+			linkSites(a, b, "b")
+			wantValues(want, a, b)
+
+			a.awaitStatus(204, 1, "DELETE", "/v1/buckets/hits?confirm=hits", "")
+			a.declare("hits", `{"conflicts":"counter"}`)
+			linkSites(a, b, "hits")
+
+			// Both buckets have keys now, but their link can be renewed.
+			invitation := must(a.api.InviteLink(t.Context(), "b", &client.InviteOptions{URLs: a.urls, Renew: true}))
+			must(b.api.AcceptLink(t.Context(), "b", invitation, b.urls))
+		})
 }
 
 // increment adds delta to the key k of a counter bucket.
@@ -242,20 +275,28 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 		b.declare("b", `{"conflicts":"counter"}`)
 		a.increment("b", 100)
 		linkSites(a, b, "b")
+
 		rewinds := map[*site]client.BackupRequest{}
 		for _, s := range []*site{a, b} {
-			rewinds[s] = client.BackupRequest{Kind: client.JobRestore, Rewind: true, Backup: s.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup}
+			rewinds[s] = client.BackupRequest{
+				Kind:   client.JobRestore,
+				Rewind: true,
+				Backup: s.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate}).Backup,
+			}
 		}
 
-		// The increment undoes the delete, so a restore in between would start from the wrong count.
+		// The increment undoes the delete, so a restore in between would start from the wrong
+		// count.
 		setReachable(false, a)
 		a.deleteKey("k")
 		b.increment("b", 1)
+
 		for s, rewind := range rewinds {
 			if job := s.runBackupJob(dir, rewind); !strings.Contains(job.Error, "only while its link works") {
 				t.Fatalf("restoring while one direction is cut: %+v", job)
 			}
 		}
+
 		setReachable(true, a)
 		awaitValues(map[string]string{"k": "101"}, a, b)
 
@@ -265,6 +306,7 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 			s.awaitLink("b", client.LinkFollowing)
 			s.awaitStatus(200, 1, "POST", "/v1/links/b/verify", "{}")
 		}
+
 		for s, rewind := range rewinds {
 			s.setIntercept(func(op string, body []byte) []byte {
 				if op == "fetch" {
@@ -272,12 +314,14 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 				}
 				return body
 			})
+
 			restores.Go(func() {
 				if job := s.runBackupJob(dir, rewind); job.State != client.JobDone {
 					t.Errorf("restoring at both sites: %+v", job)
 				}
 			})
 		}
+
 		restores.Wait()
 		a.increment("b", 1000)
 		b.increment("b", 2000)
@@ -285,22 +329,26 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 	})
 }
 
-// An application declares the bucket at a member that is cut off, while an operator changes its link.
+// An application declares the bucket at a member that is cut off, while an operator changes its
+// link.
 func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 3}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
 		linkSites(a, b, "b")
 		a.split(3)
 		a.awaitStatus(200, 1, "POST", "/v1/links/b/pause", "{}")
 		a.awaitStatus(200, 1, "POST", "/v1/links/b/invite", `{"renew":true}`)
+
 		for hours := 1; hours <= 3; hours++ {
 			r := a.request(3, "PUT", "/v1/buckets/b?confirm=b", fmt.Sprintf(`{"changes":"%dh"}`, hours))
 			if r.Status/100 != 2 {
 				t.Fatalf("declare: %d %s", r.Status, r.Body)
 			}
 		}
+
 		for _, action := range []string{"pause", "resume", "pause"} { // These must not undo the renewal either.
 			a.awaitStatus(200, 3, "POST", "/v1/links/b/"+action, "{}")
 		}
+
 		a.rejoin()
 		a.await("the member that was cut off to adopt both changes", func() error {
 			var doc client.LinksDocument
@@ -316,13 +364,21 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 		var sites [2]*secureCluster
 		var beside *Cluster
 		for i := range sites {
-			c := &secureCluster{ca: certstest.New(t), Cluster: New(t, Options{Settings: []string{fewPartitions, "STARLING_AUDIT_LOG=" + filepath.Join(t.TempDir(), "audit")}, Beside: beside})}
+			c := &secureCluster{
+				ca: certstest.New(t),
+				Cluster: New(t, Options{
+					Settings: []string{fewPartitions, "STARLING_AUDIT_LOG=" + filepath.Join(t.TempDir(), "audit")},
+					Beside:   beside,
+				}),
+			}
 			defer c.StopAll()
+
 			c.ca.Make(certs.Client, client.FirstAdmin)
 			c.renew(1)
 			c.Add(c.settingsAt(1, certs.Require)...)
 			sites[i], beside = c, c.Cluster
 		}
+
 		a := sites[0].admin(1)
 		b := sites[1].admin(1)
 		ctx := t.Context()
@@ -331,9 +387,13 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 			for _, pair := range [][2]*client.Client{{a, b}, {b, a}} {
 				key := fmt.Sprint(time.Now().UnixNano())
 				must(pair[0].Put(ctx, "b", key, []byte(value), nil))
-				beside.await("the key to cross the link", func() error { _, err := pair[1].Get(ctx, "b", key, nil); return err })
+				beside.await("the key to cross the link", func() error {
+					_, err := pair[1].Get(ctx, "b", key, nil)
+					return err
+				})
 			}
 		}
+
 		_, err := a.InviteLink(ctx, "b", &client.InviteOptions{URLs: []string{"http://a.example"}})
 		wantError(t, err, "must use https://")
 		first := must(a.InviteLink(ctx, "b", nil))
@@ -341,7 +401,10 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 		replicate("first")
 
 		second := must(a.InviteLink(ctx, "b", &client.InviteOptions{Renew: true}))
-		beside.await("the old credential to be rejected", func() error { return errorUnless(must(a.Links(ctx))[0].State == client.LinkRejected) })
+		beside.await("the old credential to be rejected", func() error {
+			return errorUnless(must(a.Links(ctx))[0].State == client.LinkRejected)
+		})
+
 		_, err = b.AcceptLink(ctx, "b", first, nil)
 		wantError(t, err, "no longer accepts this invitation")
 		must(b.AcceptLink(ctx, "b", second, nil))
@@ -349,15 +412,16 @@ func TestLinkBetweenSecureClusters(t *testing.T) {
 
 		must(a.CreateUser(ctx, "ops"))
 		must(a.Grant(ctx, "ops", client.ParseGrant("operate")))
-		operator := sites[0].client(sites[0].dir(client.FirstAdmin), must(a.CreateToken(ctx, "ops", time.Hour, "")).Secret, 1)
+		operator := sites[0].client(sites[0].dir(client.FirstAdmin),
+			must(a.CreateToken(ctx, "ops", time.Hour, "")).Secret, 1)
 		if l := must(operator.Links(ctx))[0]; l.Bucket != "" || l.ID == "" {
 			t.Errorf("an operator sees %+v", l)
 		}
 	})
 }
 
-// Adding a link declares the bucket. If the cluster has ever purged the record of a drop, that gives the
-// bucket an era, which its earlier backups lack.
+// Adding a link declares the bucket. If the cluster has ever purged the record of a drop, that
+// gives the bucket an era, which its earlier backups lack.
 func TestLinkedBucketAcceptsItsBackupFromBeforeItWasDeclared(t *testing.T) {
 	dir := t.TempDir()
 	single := Options{Nodes: 1, Settings: []string{"STARLING_BACKUP_TARGETS=" + dir}}
@@ -368,6 +432,7 @@ func TestLinkedBucketAcceptsItsBackupFromBeforeItWasDeclared(t *testing.T) {
 		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
 		linkSites(a, b, "b")
 		a.deleteKey("key-0")
+
 		job := a.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Rewind: true})
 		if job.State != client.JobDone {
 			t.Fatal(job.Error)
@@ -376,29 +441,42 @@ func TestLinkedBucketAcceptsItsBackupFromBeforeItWasDeclared(t *testing.T) {
 	})
 }
 
-// The bucket is still empty when the link is accepted, but the first write of a restore is on its way to a
-// distant member. Each attempt accepts the link at a later moment of the restore.
+// The bucket is still empty when the link is accepted, but the first write of a restore is on its
+// way to a distant member. Each attempt accepts the link at a later moment of the restore.
 func TestRestoreInFlightDoesNotReachALinkedBucket(t *testing.T) {
 	dir := t.TempDir()
 	settings := []string{"STARLING_BACKUP_TARGETS=" + dir, "STARLING_REPLICAS=1", "STARLING_ANTIENTROPY_INTERVAL=1h"}
-	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings}, func(t *testing.T, a, b *site) {
-		a.putKey(1, "k", "", "v")
-		a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
-		b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
-		b.api = must(client.New(client.Options{Endpoints: []string{b.URL(1)}, HTTPClient: b.http, DisableRing: true}))
-		for attempt := range 12 {
-			name := fmt.Sprint("b", attempt)
-			a.request(1, "PUT", "/v1/buckets/"+name+"/keys/other", "v")
-			invitation := must(a.api.InviteLink(t.Context(), name, &client.InviteOptions{URLs: a.urls}))
-			jobs := make(chan client.BackupJob, 1)
-			go func() {
-				jobs <- b.runBackupJob(dir, client.BackupRequest{Kind: client.JobRestore, Buckets: []string{"b=" + name}})
-			}()
-			time.Sleep(14*distantDelay + time.Duration(attempt)*distantDelay/4) // The restore needs about seven round trips to start.
-			r := b.request(3, "POST", "/v1/links/"+name+"/accept", fmt.Sprintf(`{"invitation":%q}`, invitation))
-			if job := <-jobs; r.Status == 200 && job.Keys > 0 {
-				t.Errorf("attempt %d: both the link and the restore have succeeded", attempt)
+	withSitesOf(t, Options{Nodes: 1, Settings: settings}, Options{Nodes: 3, Settings: settings},
+		func(t *testing.T, a, b *site) {
+			a.putKey(1, "k", "", "v")
+			a.runBackupJob(dir, client.BackupRequest{Kind: client.JobCreate})
+			b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+
+			b.api = must(client.New(client.Options{
+				Endpoints:   []string{b.URL(1)},
+				HTTPClient:  b.http,
+				DisableRing: true,
+			}))
+
+			for attempt := range 12 {
+				name := fmt.Sprint("b", attempt)
+				a.request(1, "PUT", "/v1/buckets/"+name+"/keys/other", "v")
+				invitation := must(a.api.InviteLink(t.Context(), name, &client.InviteOptions{URLs: a.urls}))
+
+				jobs := make(chan client.BackupJob, 1)
+				go func() {
+					jobs <- b.runBackupJob(dir, client.BackupRequest{
+						Kind:    client.JobRestore,
+						Buckets: []string{"b=" + name},
+					})
+				}()
+
+				// The restore needs about seven round trips to start.
+				time.Sleep(14*distantDelay + time.Duration(attempt)*distantDelay/4)
+				r := b.request(3, "POST", "/v1/links/"+name+"/accept", fmt.Sprintf(`{"invitation":%q}`, invitation))
+				if job := <-jobs; r.Status == 200 && job.Keys > 0 {
+					t.Errorf("attempt %d: both the link and the restore have succeeded", attempt)
+				}
 			}
-		}
-	})
+		})
 }

@@ -33,17 +33,20 @@ type site struct {
 	api *client.Client
 	// urls holds the proxy's URL for each initial node.
 	urls []string
-	// isDown makes the proxy reject all requests. sentBytes counts the bytes of its response bodies.
+	// isDown makes the proxy reject all requests. sentBytes counts the bytes of its response
+	// bodies.
 	isDown    atomic.Bool
 	sentBytes atomic.Int64
-	// intercept, if set, is called with each complete response other than a feed, and returns the body to send.
+	// intercept, if set, is called with each complete response other than a feed, and returns the
+	// body to send.
 	intercept atomic.Pointer[func(op string, body []byte) []byte]
 
 	mu      sync.Mutex
 	cancels []context.CancelFunc // of the proxy's requests
 }
 
-// withSites runs a test on two sites of three nodes. Their numbers of partitions differ. settings apply to both.
+// withSites runs a test on two sites of three nodes. Their numbers of partitions differ. settings
+// apply to both.
 func withSites(t *testing.T, test func(t *testing.T, a, b *site), settings ...string) {
 	withSitesOf(t, Options{Nodes: 3, Settings: settings}, Options{Nodes: 3, Settings: settings}, test)
 }
@@ -76,6 +79,7 @@ func newSite(t *testing.T, o Options) (s *site, stop func()) {
 		s.urls = append(s.urls, "http://"+addr)
 		servers = append(servers, server)
 	}
+
 	s.api = must(client.New(client.Options{Endpoints: endpoints, HTTPClient: s.http, DisableRing: true}))
 	return s, func() {
 		for _, server := range servers {
@@ -87,12 +91,14 @@ func newSite(t *testing.T, o Options) (s *site, stop func()) {
 
 func (s *site) proxyTo(target *url.URL) http.Handler {
 	proxy := &httputil.ReverseProxy{
-		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }, Transport: s.http.Transport,
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(target) },
+		Transport:    s.http.Transport,
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 		ErrorLog:     log.New(io.Discard, "", 0),
 		ModifyResponse: func(resp *http.Response) error {
-			// The proxy holds a mutex while it writes a body of unknown length. If a large write blocks and the proxy's
-			// flush timer waits for that mutex, virtual time stops. Every response but a feed therefore gets a length.
+			// The proxy holds a mutex while it writes a body of unknown length. If a large write
+			// blocks and the proxy's flush timer waits for that mutex, virtual time stops. Every
+			// response but a feed therefore gets a length.
 			if op := path.Base(resp.Request.URL.Path); op != "changes" {
 				defer resp.Body.Close()
 				body, err := io.ReadAll(resp.Body)
@@ -102,13 +108,16 @@ func (s *site) proxyTo(target *url.URL) http.Handler {
 				if intercept := s.intercept.Load(); intercept != nil {
 					body = (*intercept)(op, body)
 				}
+
 				resp.Body = io.NopCloser(bytes.NewReader(body))
 				resp.ContentLength = int64(len(body))
 			}
+
 			resp.Body = countingBody{resp.Body, &s.sentBytes}
 			return nil
 		},
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
@@ -182,6 +191,7 @@ func (s *site) awaitLink(bucket string, state client.LinkState) (found client.Li
 		}
 		return fmt.Errorf("the links are %+v (error: %v)", links, err)
 	})
+
 	return found
 }
 
@@ -194,19 +204,23 @@ func (s *site) values(key string) (string, error) {
 	case http.StatusOK:
 		return strings.TrimSpace(string(a.Body)), nil
 	}
+
 	var doc struct{ Siblings []struct{ Value string } }
 	if a.Status != http.StatusMultipleChoices || json.Unmarshal(a.Body, &doc) != nil {
 		return "", fmt.Errorf("%d %s", a.Status, a.Body)
 	}
+
 	var values []string
 	for _, sibling := range doc.Siblings {
 		values = append(values, sibling.Value)
 	}
+
 	slices.Sort(values)
 	return strings.Join(values, " "), nil
 }
 
-// awaitValues waits until the sites have the given keys in bucket b. An empty value means that the key is absent.
+// awaitValues waits until the sites have the given keys in bucket b. An empty value means that the
+// key is absent.
 func awaitValues(want map[string]string, sites ...*site) {
 	for _, s := range sites {
 		s.t.Helper()
@@ -249,7 +263,8 @@ func awaitPurge(sites ...*site) {
 	sites[0].await("the tombstones to be purged", func() error {
 		for _, s := range sites {
 			if doc, err := s.convergence(); err != nil || doc.Tombstones > 0 {
-				return fmt.Errorf("%s has %d tombstones, and the blockers %v (error: %v)", s.ip(1), doc.Tombstones, doc.PurgeBlockers, err)
+				return fmt.Errorf("%s has %d tombstones, and the blockers %v (error: %v)",
+					s.ip(1), doc.Tombstones, doc.PurgeBlockers, err)
 			}
 		}
 		return nil
@@ -262,7 +277,8 @@ func (s *site) awaitBlocker(text string) {
 	s.await("the purge to be blocked", func() error {
 		doc, err := s.convergence()
 		if doc.Tombstones == 0 || !strings.Contains(fmt.Sprint(doc.PurgeBlockers), text) {
-			return fmt.Errorf("%d tombstones, and the blockers %v (error: %v), want %q", doc.Tombstones, doc.PurgeBlockers, err, text)
+			return fmt.Errorf("%d tombstones, and the blockers %v (error: %v), want %q",
+				doc.Tombstones, doc.PurgeBlockers, err, text)
 		}
 		return nil
 	})

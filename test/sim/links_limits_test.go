@@ -16,16 +16,19 @@ func TestUnresponsiveSiteDoesNotDelayOtherLinks(t *testing.T) {
 	withSitesOf(t, o, o, func(t *testing.T, a, b *site) {
 		silent, stop := newSite(t, Options{Nodes: 1, Beside: b.Cluster})
 		defer stop()
+
 		linkSites(a, b, "b")
 		linkSites(a, silent, "other")
 		var fetches atomic.Int64
 		resume := make(chan struct{})
 		defer close(resume)
+
 		silent.setIntercept(func(_ string, body []byte) []byte {
 			fetches.Add(1)
 			<-resume
 			return body
 		})
+
 		silent.request(1, "PUT", "/v1/buckets/other/keys/k", "v")
 		a.await("the first fetch to time out", func() error { return errorUnless(fetches.Load() > 1) })
 		for n := range 5 {
@@ -44,11 +47,13 @@ func TestAllLinksCanBeVerifiedAndRenewedWithLittleMemory(t *testing.T) {
 		for n := range links.MaxLinks {
 			linkSites(a, b, fmt.Sprint("b", n))
 		}
+
 		for _, body := range []string{`{}`, `{"cursor":"there."}`} {
 			if r := a.request(1, "POST", "/v1/links/b0/verify", body); r.Status != 200 {
 				t.Errorf("verify: %d %s", r.Status, r.Body)
 			}
 		}
+
 		invitation := must(a.api.InviteLink(t.Context(), "b0", &client.InviteOptions{URLs: a.urls, Renew: true}))
 		if _, err := b.api.AcceptLink(t.Context(), "b0", invitation, b.urls); err != nil {
 			t.Error(err)

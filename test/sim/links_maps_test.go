@@ -14,20 +14,24 @@ import (
 	"starling/client"
 )
 
-// These tests take a linked map bucket with a feed and a TTL through restores and deletes by prefix, in fixed
-// sequences. They compare both sites, and a mirror at each site, with an exact model.
+// These tests take a linked map bucket with a feed and a TTL through restores and deletes by
+// prefix, in fixed sequences. They compare both sites, and a mirror at each site, with an exact
+// model.
 
-// cartTTL is the TTL of the bucket, which outlasts the tests. briefTTL is for the carts that are meant to expire.
+// cartTTL is the TTL of the bucket, which outlasts the tests. briefTTL is for the carts that are
+// meant to expire.
 const cartTTL, briefTTL = 24 * time.Hour, 20 * time.Second
 
-// A cart is the model of one map. Each edit increments the counter Edits, and adds to the set Items.
+// A cart is the model of one map. Each edit increments the counter Edits, and adds to the set
+// Items.
 type cart struct {
 	Edits   int      `json:"edits"`
 	Items   []string `json:"items"`
 	expires time.Time
 }
 
-// cartModel writes to bucket b of two linked sites, and tracks the carts that both must have once they converge.
+// cartModel writes to bucket b of two linked sites, and tracks the carts that both must have once
+// they converge.
 type cartModel struct {
 	t       *testing.T
 	dir     string
@@ -39,11 +43,19 @@ type cartModel struct {
 func withCarts(t *testing.T, test func(m *cartModel, a, b *site)) {
 	dir := t.TempDir()
 	withSites(t, func(t *testing.T, a, b *site) {
-		m := &cartModel{t: t, dir: dir, sites: []*site{a, b}, mirrors: map[*site]*feedReader{}, carts: map[string]cart{}}
+		m := &cartModel{
+			t:       t,
+			dir:     dir,
+			sites:   []*site{a, b},
+			mirrors: map[*site]*feedReader{},
+			carts:   map[string]cart{},
+		}
+
 		for _, s := range m.sites {
 			s.declare("b", fmt.Sprintf(`{"conflicts":"map","changes":"1h","ttl":"%v"}`, cartTTL))
 			m.startMirror(s)
 		}
+
 		linkSites(a, b, "b")
 		test(m, a, b)
 		awaitPurge(a, b)
@@ -69,7 +81,9 @@ func (m *cartModel) add(s *site, ttl time.Duration, item string, keys ...string)
 	if ttl != cartTTL {
 		query = "?ttl=" + ttl.String()
 	}
-	patch := fmt.Sprintf(`[{"op":"add-to-set","path":"/items","value":%q},{"op":"increment","path":"/edits","delta":1}]`, item)
+
+	patch := fmt.Sprintf(
+		`[{"op":"add-to-set","path":"/items","value":%q},{"op":"increment","path":"/edits","delta":1}]`, item)
 	for _, key := range keys {
 		c := liveCarts(m.carts)[key]
 		id := fmt.Sprint(time.Now().UnixNano())
@@ -80,7 +94,10 @@ func (m *cartModel) add(s *site, ttl time.Duration, item string, keys ...string)
 			}
 			return nil
 		})
-		m.carts[key] = cart{c.Edits + 1, slices.Sorted(slices.Values(append([]string{item}, c.Items...))), time.Now().Add(ttl)}
+
+		m.carts[key] = cart{
+			c.Edits + 1, slices.Sorted(slices.Values(append([]string{item}, c.Items...))), time.Now().Add(ttl),
+		}
 	}
 }
 
@@ -100,8 +117,8 @@ func (m *cartModel) deletePrefix(s *site, prefix string) {
 	maps.DeleteFunc(m.carts, func(key string, _ cart) bool { return strings.HasPrefix(key, prefix) })
 }
 
-// backUp backs up a site that has all carts, and returns a function that restores the backup at that site. Unless
-// the restore undeletes or rewinds, all tombstones must have been purged.
+// backUp backs up a site that has all carts, and returns a function that restores the backup at
+// that site. Unless the restore undeletes or rewinds, all tombstones must have been purged.
 func (m *cartModel) backUp(s *site) (restore func(client.BackupRequest)) {
 	run := func(r client.BackupRequest) string {
 		job := s.runBackupJob(m.dir, r)
@@ -110,6 +127,7 @@ func (m *cartModel) backUp(s *site) (restore func(client.BackupRequest)) {
 		}
 		return job.Backup
 	}
+
 	id := run(client.BackupRequest{Kind: client.JobCreate})
 	saved := maps.Clone(m.carts)
 	return func(r client.BackupRequest) {
@@ -117,11 +135,13 @@ func (m *cartModel) backUp(s *site) (restore func(client.BackupRequest)) {
 		if r.Rewind {
 			clear(m.carts)
 		}
+
 		for key, c := range liveCarts(saved) {
 			if _, exists := m.carts[key]; !exists || r.Overwrite {
 				m.carts[key] = c
 			}
 		}
+
 		r.Kind, r.Backup = client.JobRestore, id
 		run(r)
 	}
@@ -130,20 +150,24 @@ func (m *cartModel) backUp(s *site) (restore func(client.BackupRequest)) {
 // bulkyItem returns an item that fills a block of a table, and cannot be compressed.
 func bulkyItem(k int) string { return base64.StdEncoding.EncodeToString(corruptibleValue(k)) }
 
-// damage flips a bit of an item on the disks of the given nodes, and waits until each has detected the damage.
+// damage flips a bit of an item on the disks of the given nodes, and waits until each has detected
+// the damage.
 func (s *site) damage(item string, nodes ...int) {
 	s.t.Helper()
 	for _, i := range nodes { // A restart moves the item into a table.
 		s.Stop(i)
 		s.Start(i)
 	}
+
 	for _, i := range nodes {
 		s.Stop(i)
 		flipInPlace(s.t, s.member(i).disk, []byte(item[512:544]))
 	}
+
 	for _, i := range nodes {
 		s.Start(i)
 	}
+
 	for _, i := range nodes {
 		s.poll(time.Second, "the damage to be detected", func() error {
 			s.request(i, "POST", "/v1/scrub", "")
@@ -152,8 +176,9 @@ func (s *site) damage(item string, nodes ...int) {
 	}
 }
 
-// check waits until both links have caught up, and then until the mirrors and the sites equal the model. The
-// mirrors come first, because a read could repair a key and so hide a change that a feed has missed.
+// check waits until both links have caught up, and then until the mirrors and the sites equal the
+// model. The mirrors come first, because a read could repair a key and so hide a change that a feed
+// has missed.
 func (m *cartModel) check(event string) {
 	m.t.Helper()
 	since := time.Now()
@@ -162,6 +187,7 @@ func (m *cartModel) check(event string) {
 			return errorUnless(s.awaitLink("b", client.LinkFollowing).Through.After(since))
 		})
 	}
+
 	for _, s := range m.sites {
 		s.await("the mirror to equal the model after "+event, func() error {
 			switch state := m.mirrors[s].read(); state.status {
@@ -174,6 +200,7 @@ func (m *cartModel) check(event string) {
 			return errorUnless(false)
 		})
 	}
+
 	for _, s := range m.sites {
 		s.await("the site to equal the model after "+event, func() error {
 			var page struct{ Keys []struct{ Key string } }
@@ -184,6 +211,7 @@ func (m *cartModel) check(event string) {
 					break
 				}
 			}
+
 			if err != nil {
 				return err
 			}
@@ -198,6 +226,7 @@ func (m *cartModel) compare(s *site, got map[string]string) error {
 	for key, c := range liveCarts(m.carts) {
 		want[key] = string(must(json.Marshal(c)))
 	}
+
 	if !maps.Equal(got, want) {
 		return fmt.Errorf("%s has\n%.70v, want\n%.70v", s.ip(1), got, want)
 	}
@@ -211,6 +240,7 @@ func TestLinkedMapsThroughRestoresAndRingChanges(t *testing.T) {
 		m.add(b, cartTTL, "eggs", keys...)
 		m.add(b, briefTTL, "ice", "ada-brief")
 		m.check("concurrent edits")
+
 		a.Join()
 		restoreA, restoreB := m.backUp(a), m.backUp(b)
 
@@ -218,6 +248,7 @@ func TestLinkedMapsThroughRestoresAndRingChanges(t *testing.T) {
 		m.deletePrefix(a, "ada-")
 		b.Join()
 		m.add(b, cartTTL, "tea", "ada-1", "ada-new", "bob-1")
+
 		// The delete has not seen the tea, and a concurrent increment keeps the whole count.
 		m.carts["ada-1"] = cart{3, []string{"tea"}, time.Now().Add(cartTTL)}
 		setReachable(true, a, b)
@@ -252,6 +283,7 @@ func TestLinkedMapsThroughDiskDamage(t *testing.T) {
 		m.add(a, cartTTL, bulkyItem(1), "ada-1")
 		m.add(b, cartTTL, bulkyItem(2), "bob-1")
 		m.check("the first edits")
+
 		restore := m.backUp(a)
 
 		setReachable(false, a, b)
@@ -261,9 +293,11 @@ func TestLinkedMapsThroughDiskDamage(t *testing.T) {
 		setReachable(true, a, b)
 		m.check("the repair of a key that the other site has deleted")
 
-		// The link must bring back the key that has lost all replicas, but none of the deleted keys.
+		// The link must bring back the key that has lost all replicas, but none of the deleted
+		// keys.
 		b.damage(bulkyItem(2), 1, 2, 3)
 		m.add(a, cartTTL, "tea", "bob-2")
+
 		b.await("the key to be lost", func() error {
 			members := getDocument[client.ScrubStatus](b.Cluster, 1, "/v1/scrub").Members
 			for _, member := range members {
@@ -273,6 +307,7 @@ func TestLinkedMapsThroughDiskDamage(t *testing.T) {
 			}
 			return nil
 		})
+
 		b.awaitStatus(200, 1, "POST", "/v1/cluster/accept-loss", "")
 		m.startMirror(b)
 		m.check("an accepted loss")

@@ -16,7 +16,8 @@ import (
 	links "starling/server/link"
 )
 
-// These tests play single sequences of events on two linked sites. docs/design/links.md explains them.
+// These tests play single sequences of events on two linked sites. docs/design/links.md explains
+// them.
 
 func TestLinkCopiesAndFollows(t *testing.T) {
 	first := Options{Nodes: 3}
@@ -28,6 +29,7 @@ func TestLinkCopiesAndFollows(t *testing.T) {
 		linkSites(a, b, "b")
 		want["from-b"] = "x"
 		wantValues(want, a, b)
+
 		l := b.awaitLink("b", client.LinkFollowing)
 		if l.ComparedKeys < 250 || l.TotalKeys < 300 || len(l.Pullers) != 2 || l.Pullers[0] == l.Pullers[1] {
 			t.Errorf("after the copy, the link is %+v", l)
@@ -46,7 +48,8 @@ func TestLinkCopiesAndFollows(t *testing.T) {
 		if idle := a.sentBytes.Load() + b.sentBytes.Load() - before; idle > 10<<10 {
 			t.Errorf("an idle link sent %d bytes in a minute", idle)
 		}
-		if l := a.awaitLink("b", client.LinkFollowing); l.LagSeconds > 1 || l.LagKeys > 0 || time.Since(l.Through.Time) > 15*time.Second {
+		if l := a.awaitLink("b", client.LinkFollowing); l.LagSeconds > 1 ||
+			l.LagKeys > 0 || time.Since(l.Through.Time) > 15*time.Second {
 			t.Errorf("an idle link is %+v", l)
 		}
 	})
@@ -64,11 +67,13 @@ func TestLinkSendsEachValueOnce(t *testing.T) {
 			t.Error("new keys took more than a tenth in addition to their values")
 		}
 
-		// A concurrent write adds a sibling. The value that both sites have must not be sent with it.
+		// A concurrent write adds a sibling. The value that both sites have must not be sent with
+		// it.
 		b.awaitStatus(204, 1, "PUT", "/v1/buckets/b/keys/probe", "")
 		if r := b.request(1, "PUT", "/v1/buckets/b/keys/key-0", "b", "X-Starling-Context", ""); r.Status != 204 {
 			t.Fatal(r)
 		}
+
 		awaitValues(map[string]string{"key-0": want["key-0"] + " b"}, a, b)
 		if n := sent(); n > 3500 {
 			t.Errorf("a small sibling took %d bytes", n)
@@ -93,6 +98,7 @@ func TestLinkCatchesUpAfterALongOutage(t *testing.T) {
 		if doc := must(a.convergence()); doc.Tombstones != 3 && doc.Tombstones != 1 {
 			t.Errorf("%d tombstones remain, want only the one in the linked bucket", doc.Tombstones)
 		}
+
 		if l := b.awaitLink("b", client.LinkDisconnected); l.LagSeconds < 115 {
 			t.Errorf("during the outage, the link is %+v", l)
 		}
@@ -105,13 +111,15 @@ func TestLinkCatchesUpAfterALongOutage(t *testing.T) {
 		if n := a.sentBytes.Load(); n < 100*30 || n > 100*400 {
 			t.Errorf("catching up took %d bytes, want the versions of all keys but not their values", n)
 		}
+
 		awaitPurge(a, b)
 		wantValues(want, a, b)
 	})
 }
 
-// A fetch reads a value, which is then deleted and purged at both sites before the response arrives. The
-// receiving site never had the value, so it must pull the tombstone before its consent counts.
+// A fetch reads a value, which is then deleted and purged at both sites before the response
+// arrives. The receiving site never had the value, so it must pull the tombstone before its consent
+// counts.
 func TestLinkRejectsACopyFromBeforeThePurge(t *testing.T) {
 	withSites(t, func(t *testing.T, a, b *site) {
 		linkSites(a, b, "b")
@@ -124,16 +132,21 @@ func TestLinkRejectsACopyFromBeforeThePurge(t *testing.T) {
 				}
 				return body
 			})
+
 			from.putKey(1, "k", "?consistency=all", "doomed")
 			from.await("the value to be fetched", func() error { return errorUnless(isHeld.Load()) })
 			heldAt := time.Now()
 			from.deleteKey("k")
-			from.await("the tombstone to be counted", func() error { return errorUnless(must(from.convergence()).Tombstones > 0) })
+			from.await("the tombstone to be counted", func() error {
+				return errorUnless(must(from.convergence()).Tombstones > 0)
+			})
+
 			awaitPurge(a, b)
 			close(release)
 			if time.Since(heldAt) > 12*time.Second {
 				t.Fatal("the purge took so long that the fetch may have timed out")
 			}
+
 			for range 50 {
 				time.Sleep(20 * time.Millisecond)
 				wantValues(map[string]string{"k": ""}, a, b)
@@ -142,25 +155,28 @@ func TestLinkRejectsACopyFromBeforeThePurge(t *testing.T) {
 	})
 }
 
-// The other site has never had the key, and cannot fetch its tombstone. A copy of the value could still be on
-// its way there, so the absence of the key must not count as consent to the purge.
+// The other site has never had the key, and cannot fetch its tombstone. A copy of the value could
+// still be on its way there, so the absence of the key must not count as consent to the purge.
 func TestLinkDoesNotPurgeAKeyThatTheOtherSiteLacks(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
 		linkSites(a, b, "b")
 		var checks atomic.Int64
 		a.setIntercept(func(string, []byte) []byte { return nil })
+
 		b.setIntercept(func(op string, body []byte) []byte {
 			if op == "check" {
 				checks.Add(1)
 			}
 			return body
 		})
+
 		a.putKey(1, "k", "", "v")
 		a.deleteKey("k")
 		a.await("the purge to be proposed repeatedly", func() error { return errorUnless(checks.Load() >= 3) })
 		if must(a.convergence()).Tombstones != 1 {
 			t.Fatal("the tombstone was purged")
 		}
+
 		a.intercept.Store(nil)
 		awaitPurge(a, b)
 		wantValues(map[string]string{"k": ""}, a, b)
@@ -185,6 +201,7 @@ func TestLinkRecoversFromAOneSidedPurge(t *testing.T) {
 			}
 			return body
 		}
+
 		b.setIntercept(lose)
 		a.putKey(1, "k", "", "v")
 		a.deleteKey("k")
@@ -218,15 +235,18 @@ func TestLinkPrunesOnlyWhatBothSitesHaveSuperseded(t *testing.T) {
 		a.putKey(1, "k", "", "first")
 		awaitValues(map[string]string{"k": "first"}, b)
 		setReachable(false, a, b)
+
 		for range 9 { // Each crash retires an actor.
 			a.Kill(1)
 			a.Start(1)
 			a.putKey(1, "k", "", "last")
 		}
+
 		time.Sleep(20 * time.Second)
 		if actors(a) != 10 {
 			t.Fatalf("the vector has %d entries while the other site holds the first value, want 10", actors(a))
 		}
+
 		setReachable(true, a, b)
 		a.await("both sites to prune", func() error { return errorUnless(actors(a) == 1 && actors(b) == 1) })
 		time.Sleep(10 * time.Second)
@@ -242,9 +262,11 @@ func TestRetryAtTheOtherSite(t *testing.T) {
 		for _, s := range []*site{a, b} {
 			s.declare("hits", `{"conflicts":"counter"}`)
 		}
+
 		linkSites(a, b, "b")
 		linkSites(a, b, "hits")
 		setReachable(false, a, b)
+
 		for _, s := range []*site{a, a, b, b} {
 			put := s.request(1, "PUT", "/v1/buckets/b/keys/k", "v", "Idempotency-Key", "1")
 			add := s.request(1, "POST", "/v1/buckets/hits/keys/k/add", `{"delta":1}`, "Idempotency-Key", "2")
@@ -252,10 +274,13 @@ func TestRetryAtTheOtherSite(t *testing.T) {
 				t.Fatal(put, add)
 			}
 		}
+
 		setReachable(true, a, b)
 		for _, s := range []*site{a, b} {
 			s.await("one increment from each site", func() error {
-				return errorUnless(strings.TrimSpace(string(s.request(1, "GET", "/v1/buckets/hits/keys/k", "").Body)) == "2")
+				return errorUnless(
+					strings.TrimSpace(string(s.request(1, "GET", "/v1/buckets/hits/keys/k", "").Body)) == "2",
+				)
 			})
 			s.await("both attempts of the put", func() error {
 				return errorUnless(len(must(s.api.Explain(t.Context(), "b", "k")).Replicas[0].Vector) == 2)
@@ -282,6 +307,7 @@ func TestDropEndsALink(t *testing.T) {
 		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
+
 		awaitPurge(b)
 		linkSites(a, b, "b")
 		wantValues(want, a, b)
@@ -295,15 +321,18 @@ func TestUnlinkedBucketsCannotBeLinkedAgain(t *testing.T) {
 		setReachable(false, a, b)
 		a.deleteKey("k")
 		a.awaitBlocker("disconnected")
+
 		for _, s := range []*site{a, b} {
 			if err := s.api.RemoveLink(t.Context(), "b"); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		awaitPurge(a)
 		setReachable(true, a, b)
 		wantError(t, tryLink(a, b, "b"), "has had a link at both sites")
 		wantValues(map[string]string{"k": "v"}, b)
+
 		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
 		linkSites(a, b, "b")
 		wantValues(map[string]string{"k": ""}, a, b)
@@ -312,17 +341,21 @@ func TestUnlinkedBucketsCannotBeLinkedAgain(t *testing.T) {
 
 // With one replica, a removed member takes keys with it that the cursors have already passed.
 func TestLinkRestoresWhatASiteHasLost(t *testing.T) {
-	withSitesOf(t, Options{Nodes: 3}, Options{Nodes: 3, Settings: []string{"STARLING_REPLICAS=1"}}, func(t *testing.T, a, b *site) {
-		linkSites(a, b, "b")
-		want := a.putKeys(50, "v")
-		awaitValues(want, b)
-		time.Sleep(15 * time.Second) // All members then have the latest cursors.
-		b.Kill(3)
-		b.await("the member to be removed", func() error {
-			return errorUnless(b.request(1, "POST", "/v1/cluster/remove", `{"node":"n3","force":true}`).Status == 202)
+	withSitesOf(t, Options{Nodes: 3}, Options{Nodes: 3, Settings: []string{"STARLING_REPLICAS=1"}},
+		func(t *testing.T, a, b *site) {
+			linkSites(a, b, "b")
+			want := a.putKeys(50, "v")
+			awaitValues(want, b)
+			time.Sleep(15 * time.Second) // All members then have the latest cursors.
+			b.Kill(3)
+
+			b.await("the member to be removed", func() error {
+				return errorUnless(
+					b.request(1, "POST", "/v1/cluster/remove", `{"node":"n3","force":true}`).Status == 202,
+				)
+			})
+			awaitValues(want, b)
 		})
-		awaitValues(want, b)
-	})
 }
 
 func TestLinkSurvivesTheLossOfAnyNode(t *testing.T) {
@@ -331,6 +364,7 @@ func TestLinkSurvivesTheLossOfAnyNode(t *testing.T) {
 		linkSites(a, b, "b")
 		time.Sleep(40 * time.Second) // All members have then saved the cursors.
 		a.sentBytes.Store(0)
+
 		want := map[string]string{}
 		for _, s := range []*site{a, b} {
 			for i := 2; i <= 3; i++ {
@@ -344,6 +378,7 @@ func TestLinkSurvivesTheLossOfAnyNode(t *testing.T) {
 				s.reconnect()
 			}
 		}
+
 		if l := b.awaitLink("b", client.LinkFollowing); a.sentBytes.Load() > 20_000 {
 			t.Errorf("the other site sent %d bytes, so a new puller did not use the cursor: %+v", a.sentBytes.Load(), l)
 		}
@@ -363,43 +398,49 @@ func TestLinkNeverSkipsAnObject(t *testing.T) {
 			}
 			return body
 		})
+
 		a.putKey(1, "k", "", "future")
 		if l := b.awaitLink("b", client.LinkBlocked); !strings.Contains(l.Error, "newer release") {
 			t.Errorf("the link is %+v", l)
 		}
+
 		a.intercept.Store(nil)
 		awaitValues(map[string]string{"k": "future"}, b)
 	})
 }
 
-// The large values make the puller read one key at a time, so the slow site cannot compare all keys within one timeout.
+// The large values make the puller read one key at a time, so the slow site cannot compare all keys
+// within one timeout.
 func TestLinkAdvancesAtASlowSite(t *testing.T) {
-	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=2"}}, func(t *testing.T, a, b *site) {
-		linkSites(a, b, "b")
-		setReachable(false, a)
-		want := map[string]string{}
-		for i := range 300 {
-			key := fmt.Sprint(i)
-			value := "v"
-			if i%100 == 99 {
-				value = strings.Repeat("v", 600<<10)
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=2"}},
+		func(t *testing.T, a, b *site) {
+			linkSites(a, b, "b")
+			setReachable(false, a)
+			want := map[string]string{}
+			for i := range 300 {
+				key := fmt.Sprint(i)
+				value := "v"
+				if i%100 == 99 {
+					value = strings.Repeat("v", 600<<10)
+				}
+				a.putKey(1, key, "", value)
+				want[key] = value
 			}
-			a.putKey(1, key, "", value)
-			want[key] = value
-		}
-		b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
-		setReachable(true, a)
-		written := time.Now()
-		b.poll(5*time.Second, "the link to catch up", func() error {
-			l := must(b.api.Links(t.Context()))[0]
-			if l.State == client.LinkBlocked {
-				t.Fatalf("the link is blocked: %s", l.Error)
-			}
-			return errorUnless(l.Through.After(written))
+
+			b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+			setReachable(true, a)
+			written := time.Now()
+			b.poll(5*time.Second, "the link to catch up", func() error {
+				l := must(b.api.Links(t.Context()))[0]
+				if l.State == client.LinkBlocked {
+					t.Fatalf("the link is blocked: %s", l.Error)
+				}
+				return errorUnless(l.Through.After(written))
+			})
+
+			b.net.heal()
+			wantValues(want, b)
 		})
-		b.net.heal()
-		wantValues(want, b)
-	})
 }
 
 func TestPausedLink(t *testing.T) {
@@ -415,24 +456,27 @@ func TestPausedLink(t *testing.T) {
 		b.awaitBlocker("paused")
 		wantValues(map[string]string{"from-a": ""}, b)
 		wantValues(map[string]string{"from-b": "", "old": "v"}, a)
+
 		must(a.api.ResumeLink(t.Context(), "b"))
 		awaitValues(map[string]string{"from-a": "v", "from-b": "v", "old": ""}, a, b)
 	})
 }
 
 func TestLinkIsRateLimited(t *testing.T) {
-	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1, Settings: []string{"STARLING_LINK_BYTES_PER_SECOND=128KiB"}}, func(t *testing.T, a, b *site) {
-		want := a.putKeys(48, strings.Repeat("v", 64<<10))
-		began := time.Now()
-		linkSites(a, b, "b")
-		wantValues(want, b)
-		if time.Since(began) < 12*time.Second {
-			t.Errorf("3 MiB were copied in %v", time.Since(began))
-		}
-	})
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 1, Settings: []string{"STARLING_LINK_BYTES_PER_SECOND=128KiB"}},
+		func(t *testing.T, a, b *site) {
+			want := a.putKeys(48, strings.Repeat("v", 64<<10))
+			began := time.Now()
+			linkSites(a, b, "b")
+			wantValues(want, b)
+			if time.Since(began) < 12*time.Second {
+				t.Errorf("3 MiB were copied in %v", time.Since(began))
+			}
+		})
 }
 
-// Unfinished uploads occupy seven of the eight request slots of one site, which puts it under constant pressure.
+// Unfinished uploads occupy seven of the eight request slots of one site, which puts it under
+// constant pressure.
 func TestLinkYieldsToTheClientsOfBothSites(t *testing.T) {
 	o := Options{Nodes: 1, Settings: []string{"STARLING_LINK_BYTES_PER_SECOND=4MiB", "STARLING_MAX_INFLIGHT=8"}}
 	for _, busySite := range []string{"neither", "sender", "receiver"} {
@@ -440,17 +484,20 @@ func TestLinkYieldsToTheClientsOfBothSites(t *testing.T) {
 			for k := range 20 {
 				a.putKey(1, fmt.Sprint(k), "", strings.Repeat("v", 250<<10))
 			}
+
 			busy := map[string]*site{"sender": a, "receiver": b}[busySite]
 			for i := 0; busy != nil && i < 7; i++ {
 				body, upload := io.Pipe()
 				defer upload.CloseWithError(io.ErrUnexpectedEOF)
 				go func() {
-					resp, err := busy.http.Do(must(http.NewRequest("PUT", busy.URL(1)+"/v1/buckets/other/keys/k", body)))
+					resp, err := busy.http.Do(must(http.NewRequest("PUT",
+						busy.URL(1)+"/v1/buckets/other/keys/k", body)))
 					if err == nil {
 						_ = resp.Body.Close()
 					}
 				}()
 			}
+
 			began := time.Now()
 			linkSites(a, b, "b")
 			if elapsed := time.Since(began); (elapsed > 5*time.Second) != (busy != nil) {
@@ -469,9 +516,11 @@ func TestLinksAndClientsDoNotCompeteForStreams(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for n := range links.MaxLinks - 1 {
 			b.awaitLink(fmt.Sprint("b", n), client.LinkFollowing)
 		}
+
 		for _, want := range []int{200, 200, 200, 200, 503} {
 			resp := must(a.http.Get(a.URL(1) + "/v1/buckets/b0/changes"))
 			defer resp.Body.Close()
@@ -479,6 +528,7 @@ func TestLinksAndClientsDoNotCompeteForStreams(t *testing.T) {
 				t.Fatalf("a client's stream has the status %d, want %d", resp.StatusCode, want)
 			}
 		}
+
 		linkSites(a, b, "b")
 		awaitValues(a.putKeys(5, "v"), b)
 	})

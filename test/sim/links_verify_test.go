@@ -9,8 +9,8 @@ import (
 	"starling/client"
 )
 
-// Forged replies to a fetch. The first has one absent object, so the puller passes the key without merging
-// it. The second has no object, which the puller rejects.
+// Forged replies to a fetch. The first has one absent object, so the puller passes the key without
+// merging it. The second has no object, which the puller rejects.
 var skippingReply, blockingReply = []byte{2, 0x0a, 0}, []byte{0}
 
 // forgeFetches replaces the site's replies to all fetches.
@@ -44,11 +44,13 @@ func TestLinkVerification(t *testing.T) {
 				t.Fatalf("got the differences %q, want %q", got, want)
 			}
 		}
+
 		_, err := a.api.VerifyLink(ctx, "b", "")
 		wantError(t, err, "has no link")
 		put(a, "deleted")
 		put(a, "kept")
 		linkSites(a, b, "b")
+
 		_, err = a.api.VerifyLink(ctx, "b", "x")
 		wantError(t, err, "does not come from a verification")
 
@@ -69,6 +71,7 @@ func TestLinkVerification(t *testing.T) {
 		a.intercept.Store(nil)
 		put(a, "skipped")
 		want(b)
+
 		must(b.api.PauseLink(ctx, "b"))
 		_, err = a.api.VerifyLink(ctx, "b", "")
 		wantError(t, err, "paused at the other site")
@@ -82,16 +85,20 @@ func TestLinkVerificationContinues(t *testing.T) {
 		for i := range 1000 {
 			ops = append(ops, client.Op{Kind: client.OpPut, Key: fmt.Sprint(i), Data: []byte("v")})
 		}
+
 		must(a.api.Batch(t.Context(), "b", ops, nil))
 		for i := range ops {
 			ops[i].Key += "x"
 		}
+
 		must(a.api.Batch(t.Context(), "b", ops, nil))
 		linkSites(a, b, "b")
 		a.forgeFetches(skippingReply)
+
 		for _, key := range []string{"!first", "~last"} {
 			must(a.api.Put(t.Context(), "b", key, []byte("v"), nil))
 		}
+
 		got, steps := a.verify()
 		want := "!first peer=true delayed=false,~last peer=true delayed=false"
 		if strings.Join(got, ",") != want || steps < 4 {
@@ -114,7 +121,8 @@ func TestLinkIsVerifiedWhileANodeOfEachSiteIsDown(t *testing.T) {
 	})
 }
 
-// A node that is cut off from its own site accepts the request for its feed, and fails only in the first frame.
+// A node that is cut off from its own site accepts the request for its feed, and fails only in the
+// first frame.
 func TestLinkIsVerifiedWhileANodeOfTheOtherSiteIsCutOff(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 3}, func(t *testing.T, a, b *site) {
 		linkSites(a, b, "b")
@@ -133,6 +141,7 @@ func TestVerificationReportsARemovalWhileANodeIsDown(t *testing.T) {
 		if err := b.api.RemoveLink(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
+
 		b.Kill(3)
 		for range 20 {
 			if r := a.request(1, "POST", "/v1/links/b/verify", "{}"); r.Status != 409 {
@@ -144,16 +153,18 @@ func TestVerificationReportsARemovalWhileANodeIsDown(t *testing.T) {
 
 // The slow site would need half a minute if the large value made it read all keys one at a time.
 func TestLinkIsVerifiedAtASlowSite(t *testing.T) {
-	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=2"}}, func(t *testing.T, a, b *site) {
-		linkSites(a, b, "b")
-		a.forgeFetches(blockingReply)
-		for i := range 400 {
-			a.putKey(1, fmt.Sprint(i), "", "v")
-		}
-		a.putKey(1, "large", "", strings.Repeat("v", 600<<10))
-		b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
-		if v, err := b.api.VerifyLink(t.Context(), "b", ""); err != nil || len(v.Differences) != 401 {
-			t.Fatalf("got %+v and the error %v, want 401 differences", v, err)
-		}
-	})
+	withSitesOf(t, Options{Nodes: 1}, Options{Nodes: 2, Settings: []string{"STARLING_REPLICAS=2"}},
+		func(t *testing.T, a, b *site) {
+			linkSites(a, b, "b")
+			a.forgeFetches(blockingReply)
+			for i := range 400 {
+				a.putKey(1, fmt.Sprint(i), "", "v")
+			}
+
+			a.putKey(1, "large", "", strings.Repeat("v", 600<<10))
+			b.net.add(linkFaults{distant: 1}, link{b.ip(1), b.ip(2)}, link{b.ip(2), b.ip(1)})
+			if v, err := b.api.VerifyLink(t.Context(), "b", ""); err != nil || len(v.Differences) != 401 {
+				t.Fatalf("got %+v and the error %v, want 401 differences", v, err)
+			}
+		})
 }

@@ -16,6 +16,7 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 		c.Kill(1)
 		c.Kill(2)
 		c.Wipe(1)
+
 		disk := c.members[2].disk
 		names, _ := disk.List(dataDir)
 		for _, name := range names {
@@ -23,9 +24,11 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 				_ = disk.Remove(disk.PathJoin(dataDir, name))
 			}
 		}
+
 		c.start(3, c.members[3].disk)
 		c.start(2, disk)
 		c.start(1, c.members[1].disk, "STARLING_REPLACE=n1")
+
 		c.await("health reports the loss", func() error {
 			if a := c.request(3, "GET", fixtureKeyPath+strict, ""); a.Status == http.StatusNotFound {
 				t.Fatal("an acknowledged key is not found, although its loss was not accepted")
@@ -35,16 +38,18 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 			}
 			return nil
 		})
+
 		if a := c.request(3, "POST", "/v1/cluster/accept-loss", ""); a.Status != http.StatusOK {
 			t.Fatalf("%d %s", a.Status, a.Body)
 		}
+
 		c.await("no partition moves", c.checkNoTransfers)
 		c.awaitStatus(404, 3, "GET", fixtureKeyPath+strict, "")
 	})
 }
 
-// While no majority of the clocks agrees, a listing must not omit keys as expired. An export would lack
-// them, and a bucket that seems empty can become linearizable, which discards its keys.
+// While no majority of the clocks agrees, a listing must not omit keys as expired. An export would
+// lack them, and a bucket that seems empty can become linearizable, which discards its keys.
 func TestListKeepsExpiredKeysWithoutClockMajority(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		c.awaitStatus(204, 1, "PUT", fixtureKeyPath+"?ttl=720h&consistency=all", "v")
@@ -52,12 +57,15 @@ func TestListKeepsExpiredKeysWithoutClockMajority(t *testing.T) {
 			c.Stop(i)
 			c.SetClock(i, time.Duration(i)*40*24*time.Hour)
 		}
+
 		for i := 1; i <= 3; i++ {
 			c.start(i, c.members[i].disk)
 		}
+
 		c.rejoin()
 		c.wantRejected(c.request(1, "GET", "/v1/buckets/b/keys", ""))
 		c.wantRejected(c.request(1, "PUT", "/v1/buckets/b", declareLinearizable))
+
 		for i := 1; i <= 3; i++ {
 			c.SetClock(i, 0)
 		}

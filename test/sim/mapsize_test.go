@@ -8,8 +8,8 @@ import (
 	"starling/client"
 )
 
-// Every unclean restart gives the coordinating owner a new actor, which the map's version vector must keep.
-// Nothing else may accumulate.
+// Every unclean restart gives the coordinating owner a new actor, which the map's version vector
+// must keep. Nothing else may accumulate.
 func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 	const path, bytesPerRestart = "/v1/buckets/b/keys/cart", 32
 	restarts, editsPerRestart := sized(10, 100), sized(20, 1000)
@@ -18,7 +18,8 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 		edits := 0
 		addAndRemove := func(n int) {
 			for range n {
-				patch := fmt.Sprintf(`[{"op":%q,"path":"/items","value":%d}]`, [...]string{"add-to-set", "remove-from-set"}[edits%2], edits/2)
+				patch := fmt.Sprintf(`[{"op":%q,"path":"/items","value":%d}]`,
+					[...]string{"add-to-set", "remove-from-set"}[edits%2], edits/2)
 				a := c.request(1, "PATCH", path+"?consistency=all", patch, "Idempotency-Key", fmt.Sprint(edits))
 				if a.Status != http.StatusOK {
 					c.t.Fatalf("edit %d: %d %s", edits, a.Status, a.Body)
@@ -26,6 +27,7 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 				edits++
 			}
 		}
+
 		firstOwner := func() client.ExplainedReplica {
 			var doc client.Explanation
 			if err := c.getJSON(1, "/v1/explain/b/cart", &doc); err != nil {
@@ -33,6 +35,7 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 			}
 			return doc.Replicas[0]
 		}
+
 		c.awaitStatus(200, 1, "PATCH", path, `[{"op":"add-to-set","path":"/items","value":"kept"}]`)
 		addAndRemove(2)
 		before := firstOwner()
@@ -43,21 +46,27 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 			c.reconnect()
 			addAndRemove(editsPerRestart)
 		}
+
 		c.await("a purge to prune the retired actors", func() error {
 			if v := firstOwner().Vector; len(v) > 8 { // Shorter vectors are not pruned.
 				return fmt.Errorf("the object's vector has %d actors", len(v))
 			}
 			return nil
 		})
+
 		if a := c.request(2, "GET", path, ""); string(a.Body) != `{"items":["kept"]}` {
 			c.t.Errorf("the map reads %d %s", a.Status, a.Body)
 		}
+
 		after := firstOwner()
 		const bytesPerActor = 18 // an upper bound for one entry of the object's vector
-		grown := after.Siblings[0].Bytes - before.Siblings[0].Bytes + (len(after.Vector)-len(before.Vector))*bytesPerActor
-		c.t.Logf("%d edits and %d restarts added %d bytes; the vector has %d actors", edits, restarts, grown, len(after.Vector))
+		grown := after.Siblings[0].Bytes - before.Siblings[0].Bytes +
+			(len(after.Vector)-len(before.Vector))*bytesPerActor
+		c.t.Logf("%d edits and %d restarts added %d bytes; the vector has %d actors",
+			edits, restarts, grown, len(after.Vector))
 		if len(after.Siblings) != 1 || grown > restarts*bytesPerRestart {
-			c.t.Errorf("the map has %d siblings, want one that has grown by at most %d bytes", len(after.Siblings), restarts*bytesPerRestart)
+			c.t.Errorf("the map has %d siblings, want one that has grown by at most %d bytes",
+				len(after.Siblings), restarts*bytesPerRestart)
 		}
 	}, fewPartitions, "STARLING_TOMBSTONES_MIN_AGE=0")
 }

@@ -50,10 +50,12 @@ func TestMonth(t *testing.T) {
 	if *month != "idle" && *month != "busy" || *days < 1 {
 		t.Fatal("a month is idle or busy, and has a day or more")
 	}
+
 	s, err := scenario.Parse(dailyScenario)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	simulate(t, s, io.Discard, func(r *run) {
 		samples := map[string][]int64{}
 		for day := 1; day <= *days && len(r.Result().Violations) == 0; day++ {
@@ -64,18 +66,22 @@ func TestMonth(t *testing.T) {
 			} else if day == 1 {
 				r.runScenario(scenario.Scenario{}) // only the ballast
 			}
+
 			time.Sleep(time.Duration(day)*24*time.Hour - r.now())
 			held := r.resources()
 			t.Logf("day %d: %v", day, held)
+
 			for name, n := range held {
 				samples[name] = append(samples[name], n)
 			}
 		}
+
 		for _, name := range slices.Sorted(maps.Keys(samples)) {
 			if len(samples[name]) >= 3 {
 				r.Report(oracle.CheckGrowth(name, samples[name], resourceTolerance[name])...)
 			}
 		}
+
 		r.end()
 		t.Log(r.Result().Counts)
 		for _, v := range r.Result().Violations {
@@ -87,15 +93,22 @@ func TestMonth(t *testing.T) {
 func dailyFaults(s scenario.Scenario) (faults []scenario.Fault) {
 	for _, kind := range []fault.Kind{fault.Split, fault.Deaf, fault.Lossy, fault.Slow, fault.Crash, fault.Restart,
 		fault.Pause, fault.Starve, fault.Ahead, fault.SlowDisk, fault.Full, fault.Drop} {
-		faults = append(faults, scenario.Fault{Kind: kind, At: rand.N(s.For), For: rand.N(3 * time.Minute), Nodes: []int{2 + rand.N(2)}})
+		faults = append(faults, scenario.Fault{
+			Kind:  kind,
+			At:    rand.N(s.For),
+			For:   rand.N(3 * time.Minute),
+			Nodes: []int{2 + rand.N(2)},
+		})
 	}
+
 	return faults
 }
 
 // deleteAll deletes the keys of the last scenario, and forgets its history.
 func (r *run) deleteAll() {
 	for _, key := range r.ledger.Keys() {
-		r.eventually("a key is deleted", r.adminRequest("DELETE", fmt.Sprintf("/v1/buckets/%s/keys/%s?consistency=all", key[0], key[1]), ""))
+		r.eventually("a key is deleted",
+			r.adminRequest("DELETE", fmt.Sprintf("/v1/buckets/%s/keys/%s?consistency=all", key[0], key[1]), ""))
 	}
 	r.ledger, r.receipts = nil, nil
 }
@@ -106,6 +119,7 @@ func (r *run) resources() map[string]int64 {
 	runtime.GC() // empties the pools
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
+
 	held := map[string]int64{"heap KiB": int64(stats.HeapAlloc >> 10), "goroutines": int64(runtime.NumGoroutine())}
 	for _, i := range r.remainingNodes() {
 		m := r.member(i)
@@ -114,11 +128,13 @@ func (r *run) resources() map[string]int64 {
 		if err != nil {
 			r.t.Error(err)
 		}
+
 		for _, name := range names {
 			if info, err := m.disk.Stat("/data/" + name); err == nil { // else it was deleted just now
 				held["disk KiB"] += (info.Size() + 1023) >> 10
 			}
 		}
 	}
+
 	return held
 }

@@ -61,8 +61,13 @@ type link struct{ from, to string }
 type linkFaults struct{ cut, lossy, slow, distant, stalling int }
 
 func newNetwork(seed uint64) *network {
-	return &network{rng: rand.New(rand.NewPCG(seed, 1)), ports: map[string]*port{}, links: map[link]linkFaults{}, changed: make(chan struct{}),
-		leases: leases{machineOf: map[int]string{}, leaseOf: map[string]int{}, names: map[string]string{}}}
+	return &network{
+		rng:     rand.New(rand.NewPCG(seed, 1)),
+		ports:   map[string]*port{},
+		links:   map[link]linkFaults{},
+		changed: make(chan struct{}),
+		leases:  leases{machineOf: map[int]string{}, leaseOf: map[string]int{}, names: map[string]string{}},
+	}
 }
 
 // host is the network endpoint of a machine from boot until it crashes.
@@ -89,7 +94,13 @@ func (n *network) add(more linkFaults, links ...link) {
 	n.change(func() {
 		for _, l := range links {
 			t := n.links[l]
-			n.links[l] = linkFaults{t.cut + more.cut, t.lossy + more.lossy, t.slow + more.slow, t.distant + more.distant, t.stalling + more.stalling}
+			n.links[l] = linkFaults{
+				t.cut + more.cut,
+				t.lossy + more.lossy,
+				t.slow + more.slow,
+				t.distant + more.distant,
+				t.stalling + more.stalling,
+			}
 		}
 	})
 }
@@ -123,6 +134,7 @@ func (n *network) delay(t linkFaults) time.Duration {
 	if t.stalling > 0 && n.rng.IntN(stallOneIn) == 0 {
 		d += scenario.RandomDuration(n.rng, stallDelay/2, stallDelay)
 	}
+
 	for wait := retransmit; n.isLossTriggered(t, lossOneIn); wait *= 2 {
 		d += wait
 	}
@@ -162,12 +174,22 @@ func (h *host) open(addr string) (*port, error) {
 	if strings.HasPrefix(addr, ":") {
 		addr = h.ip + addr
 	}
+
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
+
 	if h.net.ports[addr] != nil {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: address(addr), Err: syscall.EADDRINUSE}
 	}
-	p := &port{host: h, addr: addr, conns: make(chan net.Conn, acceptBacklog), packets: make(chan *gossip.Packet, packetBacklog), closed: make(chan struct{})}
+
+	p := &port{
+		host:    h,
+		addr:    addr,
+		conns:   make(chan net.Conn, acceptBacklog),
+		packets: make(chan *gossip.Packet, packetBacklog),
+		closed:  make(chan struct{}),
+	}
+
 	h.net.ports[addr] = p
 	return p, nil
 }
@@ -181,6 +203,7 @@ func (p *port) Accept() (net.Conn, error) {
 		return nil, net.ErrClosed
 	default:
 	}
+
 	select {
 	case c := <-p.conns:
 		return c, nil
@@ -195,11 +218,13 @@ func (p *port) Close() error {
 	p.once.Do(func() {
 		err = nil
 		close(p.closed)
+
 		p.host.net.mu.Lock()
 		if p.host.net.ports[p.addr] == p {
 			delete(p.host.net.ports, p.addr)
 		}
 		p.host.net.mu.Unlock()
+
 		for {
 			select {
 			case c := <-p.conns:
@@ -209,6 +234,7 @@ func (p *port) Close() error {
 			}
 		}
 	})
+
 	return err
 }
 
@@ -224,17 +250,19 @@ func (address) Network() string { return "tcp" }
 // String implements [net.Addr].
 func (a address) String() string { return string(a) }
 
-// dial connects to addr after one round trip. It blocks while the link is cut in either direction, or
-// no machine has the address. For a name, it tries only the first address.
+// dial connects to addr after one round trip. It blocks while the link is cut in either direction,
+// or no machine has the address. For a name, it tries only the first address.
 func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ip, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
+
 	n := h.net
 	if ips, err := n.lookup(ctx, ip); err == nil {
 		ip = ips[0]
 	}
+
 	for {
 		n.mu.Lock()
 		source := n.source(h.ip, ip)
@@ -245,10 +273,12 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 		changed := n.changed
 		roundTrip := n.delay(there) + n.delay(back)
 		n.mu.Unlock()
+
 		var arrived <-chan time.Time
 		if !cut {
 			arrived = time.After(roundTrip)
 		}
+
 		select {
 		case <-arrived:
 			return h.connect(net.JoinHostPort(machine, port), link{source, ip})
@@ -263,6 +293,7 @@ func (h *host) dial(ctx context.Context, addr string) (net.Conn, error) {
 func (h *host) connect(addr string, via link) (net.Conn, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
+
 	p := h.net.ports[addr]
 	if p != nil && !h.dead && len(p.conns) < acceptBacklog {
 		local, remote := connect(h, p, via)
@@ -292,17 +323,22 @@ func (g gossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	if err != nil {
 		return now, err
 	}
+
 	n := g.host.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	source := n.source(g.host.ip, ip)
 	machine := n.machineAt(ip)
 	t := n.links[link{g.host.ip, machine}]
 	if g.host.dead || source == "" || t.cut > 0 || n.isLossTriggered(t, lossOneIn) {
 		return now, nil
 	}
-	from := net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(source), netip.MustParseAddrPort(g.addr).Port()))
+
+	from := net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(source),
+		netip.MustParseAddrPort(g.addr).Port()))
 	n.count(b)
+
 	b = slices.Clone(b)
 	arrive := func() {
 		n.mu.Lock()
@@ -314,6 +350,7 @@ func (g gossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 			}
 		}
 	}
+
 	time.AfterFunc(n.delay(t), arrive)
 	if n.isLossTriggered(t, lossOneIn) {
 		time.AfterFunc(scenario.RandomDuration(n.rng, 0, slowDelay), arrive)

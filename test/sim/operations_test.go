@@ -18,8 +18,9 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// newBackupTarget returns an empty directory for the backups of a run. The path has a fixed length, because
-// requests contain it. t.TempDir is unsuitable, because the seeded runtime gives it the same name in every process.
+// newBackupTarget returns an empty directory for the backups of a run. The path has a fixed length,
+// because requests contain it. t.TempDir is unsuitable, because the seeded runtime gives it the
+// same name in every process.
 func newBackupTarget(t *testing.T) string {
 	dir := filepath.Join(os.TempDir(), fmt.Sprintf("starling-sim-%010d-%020d", os.Getpid(), time.Now().UnixNano()))
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -37,7 +38,8 @@ type operator struct {
 	saved  map[string]*oracle.Call
 }
 
-// runOperations runs the site's operations in order. It repeats each until the faults let it succeed.
+// runOperations runs the site's operations in order. It repeats each until the faults let it
+// succeed.
 func (r *run) runOperations() {
 	o := operator{run: r}
 	began := r.now()
@@ -56,8 +58,22 @@ func (o *operator) attempt(op scenario.Operation) (err error) {
 	if i == 0 || o.member(i).hasExited() {
 		return fmt.Errorf("n%d is not running", i)
 	}
-	c := o.ledger.Begin(oracle.Call{Client: "operator", Kind: op.Kind, Level: oracle.Strict, Site: o.site, Bucket: scenario.Maps, Key: op.Prefix})
-	request := client.BackupRequest{Kind: client.JobCreate, Target: fmt.Sprint(o.backupTarget, "/", o.site), Buckets: []string{c.Bucket}}
+
+	c := o.ledger.Begin(oracle.Call{
+		Client: "operator",
+		Kind:   op.Kind,
+		Level:  oracle.Strict,
+		Site:   o.site,
+		Bucket: scenario.Maps,
+		Key:    op.Prefix,
+	})
+
+	request := client.BackupRequest{
+		Kind:    client.JobCreate,
+		Target:  fmt.Sprint(o.backupTarget, "/", o.site),
+		Buckets: []string{c.Bucket},
+	}
+
 	if op.Kind.IsRestore() {
 		request.Kind = client.JobRestore
 		request.Backup = o.backup
@@ -65,22 +81,26 @@ func (o *operator) attempt(op scenario.Operation) (err error) {
 		request.Undelete = op.Kind == oracle.Undelete
 		request.Rewind = op.Kind == oracle.Rewind
 	}
+
 	var job client.BackupJob
 	if op.Kind == oracle.DeletePrefix {
 		c.Retried, err = true, o.deletePrefix(i, op.Prefix) // The node may retry the delete of any key.
 	} else {
 		job, err = o.runJob(i, request)
 	}
+
 	if o.ledger.RolledBack() {
 		c.Level = oracle.Sloppy
 	}
 	if err == nil && op.Kind == oracle.Backup {
 		err = o.readBackup(c, job)
 	}
+
 	outcome, response := oracle.Acknowledged, "done"
 	if err != nil {
 		outcome, response = oracle.Unknown, err.Error()
 	}
+
 	c.Tries = []oracle.Try{{Node: o.nodeBase + i, Response: response}}
 	o.End(c, outcome)
 	if op.Kind.IsRestore() {
@@ -90,8 +110,8 @@ func (o *operator) attempt(op scenario.Operation) (err error) {
 	return err
 }
 
-// send sends a request to node i and decodes the response. Its time limit outlasts the faults, so that a paused
-// node cannot execute the request after the call has ended.
+// send sends a request to node i and decodes the response. Its time limit outlasts the faults, so
+// that a paused node cannot execute the request after the call has ended.
 func (o *operator) send(i int, method, path, body string, into any) error {
 	a := o.requestWithin(healTime, i, method, path, body)
 	if a.Status/100 != 2 {
@@ -118,6 +138,7 @@ func (o *operator) runJob(i int, request client.BackupRequest) (job client.Backu
 	if err := o.send(i, "POST", "/v1/backup-jobs", string(must(json.Marshal(request))), &job); err != nil {
 		return job, err
 	}
+
 	m := o.member(i)
 	o.eventuallyWithin(3*healTime, "a backup job has ended", func() error {
 		var doc client.BackupJobs
@@ -125,28 +146,34 @@ func (o *operator) runJob(i int, request client.BackupRequest) (job client.Backu
 		if (err != nil || len(doc.Unreachable) > 0) && !m.hasExited() {
 			return fmt.Errorf("n%d does not list its jobs (error: %v)", i, err)
 		}
+
 		n := slices.IndexFunc(doc.Jobs, func(j client.BackupJob) bool { return j.ID == job.ID })
 		if n < 0 {
 			job.State = client.JobInterrupted
 			return nil
 		}
+
 		job = doc.Jobs[n]
 		return errorUnless(job.State != client.JobRunning)
 	})
+
 	if job.State != client.JobDone {
 		return job, fmt.Errorf("%s: %s", job.State, job.Error)
 	}
 	return job, nil
 }
 
-// readBackup reads the files that a job has written, and makes them the backup that later restores use.
+// readBackup reads the files that a job has written, and makes them the backup that later restores
+// use.
 func (o *operator) readBackup(c *oracle.Call, job client.BackupJob) error {
 	a := must(archive.Open(archive.Config{Targets: []string{o.backupTarget}}, job.Request.Target))
 	defer a.Close()
+
 	manifest := must(a.Manifest(o.t.Context(), job.Backup, client.BackupComplete))
 	if manifest.HasKeysInDoubt() {
 		return errors.New("the backup has keys in doubt")
 	}
+
 	documents := map[string][]byte{}
 	for _, part := range manifest.Parts() {
 		for _, e := range must(a.Objects(o.t.Context(), part)) {
@@ -155,6 +182,7 @@ func (o *operator) readBackup(c *oracle.Call, job client.BackupJob) error {
 			}
 		}
 	}
+
 	o.backup, o.saved = job.Backup, o.ledger.RecordBackup(c, documents)
 	return nil
 }

@@ -27,7 +27,8 @@ func (c *Cluster) connectRedis(i int) *redisConn {
 	return &redisConn{conn, c.t, bufio.NewReader(conn)}
 }
 
-// send sends n commands without waiting for their replies. In command, %d stands for the command's index.
+// send sends n commands without waiting for their replies. In command, %d stands for the command's
+// index.
 func (r *redisConn) send(n int, command string) {
 	var raw []byte
 	for i := range n {
@@ -54,8 +55,8 @@ func (r *redisConn) pipeline(n int, command, want string) {
 
 var smallRequestBudget = []string{fewPartitions, "STARLING_MEMORY_LIMIT=1GiB", "STARLING_MAX_INFLIGHT_BYTES=1MiB"}
 
-// After many small values, a node starts more commands together than it has memory for if their values are
-// large. Each of these commands would succeed without the pipeline.
+// After many small values, a node starts more commands together than it has memory for if their
+// values are large. Each of these commands would succeed without the pipeline.
 func TestPipelineOfUnexpectedlyLargeValues(t *testing.T) {
 	withCluster(t, 2, func(c *Cluster) {
 		c.declare("redis", `{"conflicts":"redis"}`)
@@ -75,6 +76,7 @@ func TestUnreadPipelinesLeaveMemoryForOtherRequests(t *testing.T) {
 		c.declare("redis", `{"conflicts":"redis"}`)
 		r := c.connectRedis(1)
 		defer r.Close()
+
 		r.pipeline(128, "SET %d "+strings.Repeat("v", 3000), "+OK")
 		r.pipeline(1, "SET large "+strings.Repeat("v", 20_000), "+OK")
 		for range 16 {
@@ -85,6 +87,7 @@ func TestUnreadPipelinesLeaveMemoryForOtherRequests(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 		}
+
 		if a := c.request(1, "PUT", "/v1/buckets/b/keys/k", "v"); a.Status != 204 {
 			c.t.Errorf("put: %d %s", a.Status, a.Body)
 		}

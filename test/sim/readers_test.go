@@ -16,8 +16,9 @@ import (
 	"starling/tools/fault"
 )
 
-// The stream of a leaving node must send the cursor that records the final end of the node's journal before
-// the node exits. With two replicas a cursor has no spare journal, so any older cursor expires.
+// The stream of a leaving node must send the cursor that records the final end of the node's
+// journal before the node exits. With two replicas a cursor has no spare journal, so any older
+// cursor expires.
 func TestReaderOfALeavingNodeKeepsItsCursor(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		const feed = "/v1/buckets/b/changes?since="
@@ -29,13 +30,16 @@ func TestReaderOfALeavingNodeKeepsItsCursor(t *testing.T) {
 			}
 			return resp
 		}
+
 		stream := open(1, "now")
 		defer stream.Body.Close()
+
 		time.Sleep(8500 * time.Millisecond) // No periodic checkpoint then falls into the last seconds of n1.
 		c.awaitStatus(202, 1, "POST", "/v1/cluster/leave", `{"node":"n1"}`)
 		var last struct{ Cursor string }
 		for events := json.NewDecoder(stream.Body); events.Decode(&last) == nil; {
 		}
+
 		<-c.member(1).done
 		resumed := open(2, last.Cursor)
 		_ = resumed.Body.Close()
@@ -47,7 +51,14 @@ func TestReaderOfALeavingNodeKeepsItsCursor(t *testing.T) {
 
 // declareBuckets sets the properties of the buckets that a scenario uses.
 func (r *run) declareBuckets(s scenario.Scenario) {
-	modes := map[string]string{scenario.Counters: "counter", scenario.Maps: "map", scenario.Registers: "linearizable", scenario.Redis: "redis", scenario.Scripts: "linearizable"}
+	modes := map[string]string{
+		scenario.Counters:  "counter",
+		scenario.Maps:      "map",
+		scenario.Registers: "linearizable",
+		scenario.Redis:     "redis",
+		scenario.Scripts:   "linearizable",
+	}
+
 	buckets := []string{scenario.Counters}
 	if s.HasMaps() {
 		buckets = append(buckets, scenario.Maps)
@@ -61,11 +72,13 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 	if s.Registers > 0 {
 		buckets = append(buckets, scenario.Registers)
 	}
+
 	for _, reader := range s.Readers {
 		if !slices.Contains(buckets, reader.Bucket) {
 			buckets = append(buckets, reader.Bucket)
 		}
 	}
+
 	for _, bucket := range buckets {
 		properties := map[string]string{}
 		if modes[bucket] != "" {
@@ -79,9 +92,10 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 	}
 }
 
-// startReaders starts the scenario's readers of change feeds. The returned function stops them. If the
-// cluster has healed, it first lets them catch up, and their mirrors must then equal the buckets. It must
-// be called before the final reads, which could repair a key and so cause another journal entry.
+// startReaders starts the scenario's readers of change feeds. The returned function stops them. If
+// the cluster has healed, it first lets them catch up, and their mirrors must then equal the
+// buckets. It must be called before the final reads, which could repair a key and so cause another
+// journal entry.
 func (r *run) startReaders() (finish func(isHealed bool)) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var followers []*clients.Follower
@@ -93,6 +107,7 @@ func (r *run) startReaders() (finish func(isHealed bool)) {
 			running.Go(func() { f.Run(ctx, site.anyNodeInHistory) })
 		}
 	}
+
 	return func(isHealed bool) {
 		isFinal := isHealed && r.awaitReaders(followers)
 		cancel()
@@ -112,6 +127,7 @@ func (r *run) awaitReaders(followers []*clients.Follower) bool {
 	for _, f := range followers {
 		f.StayConnected()
 	}
+
 	caughtUp := func() (err error) {
 		for _, f := range followers {
 			err = errors.Join(err, f.CheckCaughtUp(healedAt))
@@ -121,16 +137,18 @@ func (r *run) awaitReaders(followers []*clients.Follower) bool {
 	if !r.eventually("the readers have caught up", caughtUp) {
 		return false
 	}
+
 	// The oracle reports the values that remain. A clock that was ahead has postponed their expiry.
 	deadline := healedAt + r.ledger.History.Skew + maxExpiryDelay
 	for r.now() < deadline && slices.ContainsFunc(followers, (*clients.Follower).HasExpiringValues) {
 		time.Sleep(time.Second)
 	}
+
 	return true
 }
 
-// maxExpiryDelay is how long a value with a TTL may stay in a mirror after the cluster has healed. It
-// covers the longest TTL, and the delay of the timer that reports the expiry.
+// maxExpiryDelay is how long a value with a TTL may stay in a mirror after the cluster has healed.
+// It covers the longest TTL, and the delay of the timer that reports the expiry.
 const maxExpiryDelay = 10 * time.Second
 
 // incidentEffects holds the effect of each fault that can do more than delay a reader.
@@ -158,9 +176,16 @@ func (r *run) countMirrors() {
 		if !m.IsFinal {
 			continue
 		}
+
 		r.Count("mirrors compared", 1)
-		for effect, description := range map[oracle.Effect]string{oracle.Departure: "a leave", oracle.Loss: "a lost journal", oracle.Damage: "a damaged table"} {
-			if slices.ContainsFunc(h.Incidents, func(x oracle.Incident) bool { return x.Site == m.Site && x.Effect == effect && m.Started < x.Began }) {
+		for effect, description := range map[oracle.Effect]string{
+			oracle.Departure: "a leave",
+			oracle.Loss:      "a lost journal",
+			oracle.Damage:    "a damaged table",
+		} {
+			if slices.ContainsFunc(h.Incidents, func(x oracle.Incident) bool {
+				return x.Site == m.Site && x.Effect == effect && m.Started < x.Began
+			}) {
 				r.Count("mirrors kept through "+description, 1)
 			}
 		}

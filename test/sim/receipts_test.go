@@ -46,8 +46,10 @@ func (l *receipts) keep(c *oracle.Call, a clients.Response) {
 	if err != nil || x.dot.Seq == 0 || c.Bucket == scenario.Scratch {
 		return // nothing was written, or it is stored under another name
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for _, replica := range doc.Replicas {
 		x.node = replica.Node
 		if replica.Outcome == "acked" {
@@ -62,21 +64,25 @@ func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
 	if r.s.LosesDiskData() || r.s.Count(fault.Join, fault.Leave, fault.Behind) > 0 {
 		return // The node may have handed over or purged the write since.
 	}
+
 	r.receipts.mu.Lock()
 	receipts := slices.DeleteFunc(slices.Clone(r.receipts.all), func(x receipt) bool {
 		return x.node != fmt.Sprint("n", i) || time.Since(x.at) > time.Second
 	})
 	r.receipts.mu.Unlock()
+
 	s, err := store.Open(store.Options{Dir: "/data", FS: disk.CrashClone(vfs.CrashCloneCfg{}), CacheBytes: 1 << 20})
 	if err != nil {
 		return // The node will also fail to start, which is reported then.
 	}
 	defer s.Close()
+
 	r.Count("receipts checked", len(receipts))
 	for _, x := range receipts {
 		x.ref.Partition = uint32(ring.Partition(x.ref.Bucket, x.ref.Key, partitions))
 		if o, err := s.Get(x.ref); err != nil || !o.Vector.Covers(x.dot) {
-			r.Violatef(oracle.Unsynced, "n%d acknowledged #%d with the dot %v, and its disk has %v (error: %v)", i, x.call, x.dot, o.Vector, err)
+			r.Violatef(oracle.Unsynced, "n%d acknowledged #%d with the dot %v, and its disk has %v (error: %v)",
+				i, x.call, x.dot, o.Vector, err)
 			return
 		}
 	}

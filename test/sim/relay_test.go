@@ -21,6 +21,7 @@ func TestRelayedRequestsKeepTheCallersPermissions(t *testing.T) {
 		operator := c.client(c.dir(api.FirstAdmin), must(admin.CreateToken(ctx, "oncall", time.Hour, "")).Secret, 1)
 		must(admin.CreateBucket(ctx, "payroll", api.BucketProperties{}))
 		time.Sleep(10 * time.Second)
+
 		wantStatus := func(what string, status int, err error) {
 			t.Helper()
 			if p, ok := errors.AsType[*api.Problem](err); !ok || p.Status != status {
@@ -33,21 +34,29 @@ func TestRelayedRequestsKeepTheCallersPermissions(t *testing.T) {
 			if node := must(operator.Node(ctx, at)); node.Name != name {
 				t.Errorf("%s responds for %s", node.Name, name)
 			}
-			if !strings.Contains(string(must(admin.Fetch(ctx, at, "/v1/buckets"))), "payroll") || strings.Contains(string(must(operator.Fetch(ctx, at, "/v1/buckets"))), "payroll") {
+			if !strings.Contains(string(must(admin.Fetch(ctx, at, "/v1/buckets"))), "payroll") ||
+				strings.Contains(string(must(operator.Fetch(ctx, at, "/v1/buckets"))), "payroll") {
 				t.Errorf("%s does not list buckets by the caller's grants", name)
 			}
+
 			must(operator.Fetch(ctx, at, "/debug/pprof/heap?debug=1"))
 			_, err := app.Fetch(ctx, at, "/readyz")
 			wantStatus("a user who may not operate", 403, err)
-			for _, path := range []string{"/v1/users", "/v1/buckets/payroll/keys/ada", "/debug/pprof/../../v1/users", "/v1/cluster/relay"} {
+
+			for _, path := range []string{
+				"/v1/users", "/v1/buckets/payroll/keys/ada", "/debug/pprof/../../v1/users", "/v1/cluster/relay",
+			} {
 				_, err := admin.Fetch(ctx, at, path)
 				wantStatus(path, 400, err)
 			}
 		}
+
 		must(operator.SetTransferLimit(ctx, api.Relayed("n3"), 0, time.Hour))
-		if !must(admin.TransferLimit(ctx, ip(3)+":4700")).Paused || must(admin.TransferLimit(ctx, ip(1)+":4700")).Paused {
+		if !must(admin.TransferLimit(ctx, ip(3)+":4700")).Paused ||
+			must(admin.TransferLimit(ctx, ip(1)+":4700")).Paused {
 			t.Error("the transfers of n3, and only those, should be paused")
 		}
+
 		_, err := operator.Node(ctx, api.Relayed("n9"))
 		wantStatus("an unknown member", 400, err)
 		c.Kill(3)
@@ -56,7 +65,8 @@ func TestRelayedRequestsKeepTheCallersPermissions(t *testing.T) {
 
 		audit := string(must(os.ReadFile(c.audit)))
 		for _, want := range []string{
-			`"node":"n1","outcome":"done","user":"oncall","method":"token"`, `"subject":"GET /v1/node at n3"`, `"node":"n3","outcome":"done","user":"oncall","method":"relay"`,
+			`"node":"n1","outcome":"done","user":"oncall","method":"token"`, `"subject":"GET /v1/node at n3"`,
+			`"node":"n3","outcome":"done","user":"oncall","method":"relay"`,
 		} {
 			if !strings.Contains(audit, want) || strings.Contains(audit, "keys/ada") {
 				t.Errorf("the audit log lacks %s, or has a key:\n%s", want, audit)

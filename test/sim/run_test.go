@@ -47,6 +47,7 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	simulate(t, s, io.Discard, func(r *run) {
 		r.runScenario(s)
 		r.end()
@@ -72,12 +73,12 @@ type run struct {
 	s        scenario.Scenario
 	ledger   *clients.Ledger
 	receipts *receipts
-	// backupTarget is the directory that holds the backups of all sites, or empty if no site has an operator.
-	// Its name differs between runs, and so must not affect the timeline.
+	// backupTarget is the directory that holds the backups of all sites, or empty if no site has an
+	// operator. Its name differs between runs, and so must not affect the timeline.
 	backupTarget string
 
-	// second is the second site of a scenario with a link. It shares the Recorder and the ledger. nodeBase
-	// is added to the numbers of a site's nodes in the history and the timeline.
+	// second is the second site of a scenario with a link. It shares the Recorder and the ledger.
+	// nodeBase is added to the numbers of a site's nodes in the history and the timeline.
 	second   *run
 	nodeBase int
 }
@@ -88,6 +89,7 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 	if len(s.Operations) > 0 || s.Link != nil && len(s.Link.Site.Operations) > 0 {
 		backupTarget = newBackupTarget(t)
 	}
+
 	cryptotest.SetGlobalRandom(t, s.Seed)
 	synctest.Test(t, func(t *testing.T) {
 		seedRuntime(s.Seed)
@@ -96,33 +98,54 @@ func simulate(t *testing.T, s scenario.Scenario, timeline io.Writer, use func(*r
 		if s.Link != nil || s.Networks > 0 { // Nodes that are not on loopback wait before they create a cluster.
 			r.began = r.began.Add(2 * setUpTime)
 		}
+
 		r.Recorder = scenario.NewRecorder(timeline, r.now)
 		r.startSite(t, s, nil)
 		if s.Link != nil {
-			r.second = &run{began: r.began, Recorder: r.Recorder, nodeBase: clients.SiteStride, backupTarget: backupTarget}
+			r.second = &run{
+				began:        r.began,
+				Recorder:     r.Recorder,
+				nodeBase:     clients.SiteStride,
+				backupTarget: backupTarget,
+			}
 			r.second.startSite(t, s.SecondSite(), r.Cluster)
 			r.setUpSites(s)
 		}
+
 		time.Sleep(time.Until(r.began))
 		use(r)
 	})
 }
 
-// startSite starts the nodes of one site. beside is the first site if this is the second, and otherwise nil.
+// startSite starts the nodes of one site. beside is the first site if this is the second, and
+// otherwise nil.
 func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
-	o := Options{Nodes: s.Nodes, Networks: s.Networks, Seed: s.Seed, Beside: beside, Log: func(i int) *slog.Logger {
-		return slog.New(slog.NewTextHandler(nodeLog{r, r.nodeBase + i}, nil))
-	}}
-	for _, setting := range slices.Concat([]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)}, s.Settings, []string{fmt.Sprint("partitions=", partitions)}) {
+	o := Options{
+		Nodes:    s.Nodes,
+		Networks: s.Networks,
+		Seed:     s.Seed,
+		Beside:   beside,
+		Log: func(i int) *slog.Logger {
+			return slog.New(slog.NewTextHandler(nodeLog{r, r.nodeBase + i}, nil))
+		},
+	}
+
+	for _, setting := range slices.Concat(
+		[]string{fmt.Sprint("tombstones_min_age=", scenario.TombstoneAge)},
+		s.Settings,
+		[]string{fmt.Sprint("partitions=", partitions)},
+	) {
 		name, value, _ := strings.Cut(setting, "=")
 		o.Settings = append(o.Settings, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
+
 	if s.Scripts > 0 {
 		o.Settings = append(o.Settings, "STARLING_REDIS_PREFIXES="+scenario.Scripts+"/"+scenario.Scripts)
 	}
 	if len(s.Operations) > 0 {
 		o.Settings = append(o.Settings, "STARLING_BACKUP_TARGETS="+r.backupTarget)
 	}
+
 	r.Cluster = New(t, o)
 	r.declareBuckets(s)
 	if s.Count(fault.Rot) > 0 {
@@ -159,25 +182,37 @@ func (r *run) runScenario(s scenario.Scenario) {
 		r.runSites(s)
 		return
 	}
+
 	r.openLedger(s)
 	var all sync.WaitGroup
 	end := r.now() + s.For
 	if s.HasBallast() {
 		all.Go(func() { r.callBallastKeys(oracle.Put, oracle.Strict, r.anyNode) })
 	}
-	registers := linear.New(linear.Options{Recorder: r.Recorder, HTTP: r.http, Keys: s.Keys, AnyNode: func() string { return r.URL(r.anyNode()) }})
+
+	registers := linear.New(linear.Options{
+		Recorder: r.Recorder,
+		HTTP:     r.http,
+		Keys:     s.Keys,
+		AnyNode:  func() string { return r.URL(r.anyNode()) },
+	})
+
 	if s.HasFeed(linear.Bucket) {
 		registers.Ledger = r.ledger
 	}
+
 	finishReaders := r.startReaders()
 	working, stop := context.WithTimeout(r.t.Context(), s.For)
 	defer stop()
+
 	if s.Registers > 0 {
 		all.Go(func() { registers.RunClients(working, s.Registers, s.Seed) })
 	}
+
 	for _, u := range s.Users() {
 		all.Go(func() { r.ledger.RunUser(r.t.Context(), u, end, r.anyNode) })
 	}
+
 	finishBulkClients := r.startBulkClients(&all, end)
 	r.startFaults(&all)
 	all.Wait()
@@ -185,6 +220,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	if s.Count(fault.Rot) > 0 {
 		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
 	}
+
 	isHealed := r.eventually("the cluster has healed", r.checkHealed)
 	finishReaders(isHealed)
 	if isHealed {
@@ -195,17 +231,19 @@ func (r *run) runScenario(s scenario.Scenario) {
 				break
 			}
 		}
+
 		r.countMapWrites()
 		if s.HasMaps() && !r.ledger.History.HintsOnly { // Nothing is purged without anti-entropy.
 			r.Count("maps purged and reused", r.ledger.ReusePurgedMaps(r.t.Context(), r.anyNode))
 		}
 	}
+
 	r.Report(r.ledger.History.Check()...)
 	r.Report(registers.Check()...)
 }
 
-// awaitLastWrites waits until no request can take effect any more, and all maps with a TTL have expired. The
-// clients and the faults must have ended.
+// awaitLastWrites waits until no request can take effect any more, and all maps with a TTL have
+// expired. The clients and the faults must have ended.
 func (r *run) awaitLastWrites() {
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout)
@@ -218,7 +256,9 @@ func (r *run) awaitLastWrites() {
 func (r *run) openLedger(s scenario.Scenario) {
 	anySite := func(is func(*run) bool) bool { return slices.ContainsFunc(r.sites(), is) }
 	ledger := clients.New(clients.Options{
-		History: s.History(), Recorder: r.Recorder, HTTP: r.http,
+		History:  s.History(),
+		Recorder: r.Recorder,
+		HTTP:     r.http,
 		URL: func(node int) string {
 			site, i := r.locate(node)
 			return site.URL(i)
@@ -233,6 +273,7 @@ func (r *run) openLedger(s scenario.Scenario) {
 			return anySite(func(site *run) bool { return site.changed.Load() >= int64(since) })
 		},
 	})
+
 	r.s = s
 	for _, site := range r.sites() {
 		site.ledger, site.receipts = ledger, &receipts{}
@@ -244,6 +285,7 @@ func (r *run) startFaults(all *sync.WaitGroup) {
 	if len(r.s.Operations) > 0 {
 		all.Go(r.runOperations)
 	}
+
 	for _, f := range r.s.Faults {
 		all.Go(func() {
 			time.Sleep(f.At)
@@ -258,10 +300,12 @@ func (r *run) countMapWrites() {
 		if c.Map == nil || c.Kind == oracle.Get || c.Outcome != oracle.Acknowledged {
 			continue
 		}
+
 		exposed := map[string]bool{"map writes": true, "map writes retried": len(c.Tries) > 1}
 		for _, f := range r.s.Faults {
 			switch {
-			case slices.Contains([]fault.Kind{fault.Cut, fault.Mute, fault.Split, fault.Deaf}, f.Kind) && f.At <= c.Ended && c.Began <= f.At+f.For:
+			case slices.Contains([]fault.Kind{fault.Cut, fault.Mute, fault.Split, fault.Deaf}, f.Kind) &&
+				f.At <= c.Ended && c.Began <= f.At+f.For:
 				exposed["map writes during a partition"] = true
 			case slices.Contains([]fault.Kind{fault.Join, fault.Leave}, f.Kind) && c.Ended <= f.At:
 				exposed["map writes before a ring change"] = true
@@ -269,6 +313,7 @@ func (r *run) countMapWrites() {
 				exposed["map writes before a lost disk"] = true
 			}
 		}
+
 		for counter, occurred := range exposed {
 			if occurred {
 				r.Count(counter, 1)
@@ -289,7 +334,13 @@ func (r *run) anyNode() int {
 // callBallastKeys makes a call for every key of the ballast.
 func (r *run) callBallastKeys(kind oracle.Kind, level oracle.Level, node func() int) {
 	for k := range 16 {
-		c := r.ledger.Begin(oracle.Call{Client: clients.Ballast, Kind: kind, Level: level, Bucket: clients.Ballast, Key: fmt.Sprint(r.s.Seed, "-", k)})
+		c := r.ledger.Begin(oracle.Call{
+			Client: clients.Ballast,
+			Kind:   kind,
+			Level:  level,
+			Bucket: clients.Ballast,
+			Key:    fmt.Sprint(r.s.Seed, "-", k),
+		})
 		r.ledger.Call(r.t.Context(), c, func() int { return r.nodeBase + node() })
 	}
 }
@@ -346,16 +397,20 @@ func (r *run) checkHealed() error {
 		if m := r.member(i); m.hasExited() {
 			return fmt.Errorf("n%d has ended: %v", i, m.err)
 		}
+
 		var doc client.Cluster
 		if err := errors.Join(r.member(i).node.Ready(), r.getJSON(i, "/v1/cluster", &doc)); err != nil {
 			return fmt.Errorf("n%d: %w", i, err)
 		}
+
 		doc.Members = slices.DeleteFunc(doc.Members, func(m client.Member) bool { return m.State == "removed" })
 		for _, m := range doc.Members {
 			if m.State != "active" || !m.Alive || !m.Responded || m.Hints > 0 {
-				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints", i, m.Name, m.State, m.Alive, m.Responded, m.Hints)
+				return fmt.Errorf("for n%d, %s is %s, alive %v, answering %v, and has %d hints",
+					i, m.Name, m.State, m.Alive, m.Responded, m.Hints)
 			}
 		}
+
 		if len(doc.Members) != len(nodes) {
 			return fmt.Errorf("n%d knows %d of %d members", i, len(doc.Members), len(nodes))
 		}
@@ -363,16 +418,20 @@ func (r *run) checkHealed() error {
 			return err
 		}
 	}
+
 	if r.ledger.History.HintsOnly {
 		return nil
 	}
+
 	var doc client.Convergence
 	if err := r.getJSON(nodes[0], "/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}
 	if !doc.Converged || doc.Tombstones > 0 {
-		return fmt.Errorf("converged %v, %d tombstones, the purge waits for %v", doc.Converged, doc.Tombstones, doc.PurgeBlockers)
+		return fmt.Errorf("converged %v, %d tombstones, the purge waits for %v",
+			doc.Converged, doc.Tombstones, doc.PurgeBlockers)
 	}
+
 	return nil
 }
 
@@ -382,18 +441,23 @@ func (r *run) end() {
 	if r.second != nil {
 		r.second.end()
 	}
+
 	for _, i := range r.remainingNodes() {
 		r.member(i).stop()
 	}
+
 	for _, i := range r.remainingNodes() {
 		r.stop(i)
 	}
+
 	time.Sleep(15 * time.Second) // Let memberlist's goroutines exit.
 	for i := 1; i <= r.size(); i++ {
 		if m := r.member(i); m.descriptors()+m.process.Goroutines() > 0 {
-			r.Violatef(oracle.Leak, "n%d has ended, and left %d goroutines, %d files and %d connections", i, m.process.Goroutines(), m.drive.files.Load(), m.host.conns.Load())
+			r.Violatef(oracle.Leak, "n%d has ended, and left %d goroutines, %d files and %d connections",
+				i, m.process.Goroutines(), m.drive.files.Load(), m.host.conns.Load())
 		}
 	}
+
 	if r.backupTarget != "" { // The digest covers messages that name the target.
 		r.Notef("%d bytes were sent", r.net.sent.Load())
 		return

@@ -22,20 +22,24 @@ func TestLoadedScriptWorksAtEveryNode(t *testing.T) {
 		c.Stop(4)
 		run := "EVALSHA " + c.redis(1, `SCRIPT LOAD "return redis.call('INCR', KEYS[1])"`) + " 1 k"
 		c.Start(4)
+
 		for i := 1; i <= 3; i++ {
 			c.Kill(i)
 			c.Start(i)
 		}
+
 		c.Stop(1) // n4 has missed the script, and must get it from a node that did not receive SCRIPT LOAD.
 		time.Sleep(5 * time.Second)
 		c.wantRedis(4, run, "1")
 		c.wantRedis(2, "SCRIPT FLUSH", "UNCERTAIN")
+
 		c.Start(1)
 		time.Sleep(5 * time.Second)
 		for i := 1; i <= 4; i++ { // One of the nodes is not an owner.
 			c.wantRedis(i, run, fmt.Sprint(i+1))
 		}
 		c.wantRedis(2, "SCRIPT FLUSH", "OK")
+
 		c.Kill(3)
 		c.Start(3)
 		time.Sleep(5 * time.Second)

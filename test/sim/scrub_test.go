@@ -23,6 +23,7 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 		began := time.Now()
 		c := New(t, Options{Nodes: nodes, Settings: []string{fmt.Sprint("STARLING_SCRUB_INTERVAL=", interval)}})
 		defer c.StopAll()
+
 		paths := corruptibleKeys(nodes)
 		for k, path := range paths {
 			a := c.request(1, "PUT", path+"?consistency=all&sloppy=false", string(corruptibleValue(k)))
@@ -30,24 +31,29 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 				t.Fatalf("PUT %s: %d %s", path, a.Status, a.Body)
 			}
 		}
+
 		for i := 1; i <= nodes; i++ { // a restart moves the keys into tables
 			c.Stop(i)
 			c.Start(i)
 			c.await("the cluster has settled", c.checkInSync)
 		}
+
 		time.Sleep(15 * time.Second) // for compactions, which would read the damage
 		for i := 1; i <= nodes; i++ {
 			flipInPlace(t, c.member(i).disk, corruptibleValue(2*i - 1)[512:544])
 		}
+
 		time.Sleep(time.Until(began.Add(interval * 5 / 7)))
 		for i := 1; i <= nodes; i++ {
 			if n := c.counter(i, "starling_store_corruption_events_total"); n != "0" {
 				t.Fatalf("n%d has met the damage %s times before its scrub", i, n)
 			}
 		}
+
 		if doc := getDocument[api.Convergence](c, 1, "/v1/convergence"); doc.VerifiedSecondsAgo != nil {
 			t.Errorf("a new cluster was verified %v s ago", *doc.VerifiedSecondsAgo)
 		}
+
 		time.Sleep(time.Until(began.Add(interval)))
 
 		for i, m := range getDocument[api.ScrubStatus](c, 1, "/v1/scrub").Members {
@@ -56,10 +62,12 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 				t.Errorf("%s has repaired damage %s times: %+v", m.Node, healed, m)
 			}
 		}
+
 		age := getDocument[api.Convergence](c, 1, "/v1/convergence").VerifiedSecondsAgo
 		if age == nil || *age > interval.Seconds() {
 			t.Errorf("the data was not verified within the interval: %v", age)
 		}
+
 		c.request(2, "POST", "/v1/scrub", "")
 		time.Sleep(time.Second)
 		for _, m := range getDocument[api.ScrubStatus](c, 3, "/v1/scrub").Members {
@@ -67,6 +75,7 @@ func TestScrubRepairsColdDamage(t *testing.T) {
 				t.Errorf("after a requested scrub: %+v", m)
 			}
 		}
+
 		for k, path := range paths {
 			a := c.request(1+k%nodes, "GET", path+"?consistency=all&sloppy=false", "")
 			if !bytes.Equal(a.Body, corruptibleValue(k)) {
@@ -89,14 +98,17 @@ func flipInPlace(t *testing.T, disk *vfs.MemFS, piece []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range names {
 		if !strings.HasSuffix(name, ".sst") {
 			continue
 		}
+
 		f, err := disk.OpenReadWrite(disk.PathJoin(dataDir, name), vfs.WriteCategoryUnspecified)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		content, err := io.ReadAll(f)
 		if at := bytes.Index(content, piece); at >= 0 {
 			_, err = f.WriteAt([]byte{piece[0] ^ 1}, int64(at))

@@ -25,11 +25,14 @@ func TestPlay(t *testing.T) {
 	if err := json.NewDecoder(os.Stdin).Decode(&scenarios); err != nil {
 		t.Fatal(err)
 	}
+
 	out := io.Discard
 	if *timeline {
 		out = os.Stderr
 	}
-	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) } // The reader reports a missing result.
+
+	// The reader reports a missing result.
+	report := func(r scenario.Result) { _ = json.NewEncoder(os.Stdout).Encode(r) }
 	for _, s := range scenarios {
 		if *layer == "cores" {
 			report(cores.Run(s, out))

@@ -74,10 +74,18 @@ func (c *secureCluster) client(dir, token string, nodes ...int) *api.Client {
 		transport.ForceAttemptHTTP2 = true
 		scheme = "https"
 	}
-	o := api.Options{HTTPClient: &http.Client{Transport: transport}, Token: token, DisableRing: true, Attempts: len(nodes)}
+
+	o := api.Options{
+		HTTPClient:  &http.Client{Transport: transport},
+		Token:       token,
+		DisableRing: true,
+		Attempts:    len(nodes),
+	}
+
 	for _, i := range nodes {
 		o.Endpoints = append(o.Endpoints, scheme+"://"+net.JoinHostPort(c.ip(i), "4700"))
 	}
+
 	return must(api.New(o))
 }
 
@@ -99,7 +107,8 @@ func (c *secureCluster) load(consistency api.Consistency, clients ...*api.Client
 	for i, cl := range clients {
 		writers.Go(func() {
 			for !stopped.Load() {
-				_, err := cl.Put(c.t.Context(), "b", fmt.Sprint(i), []byte("v"), &api.PutOptions{Consistency: consistency})
+				_, err := cl.Put(c.t.Context(), "b", fmt.Sprint(i), []byte("v"),
+					&api.PutOptions{Consistency: consistency})
 				if err != nil {
 					c.t.Errorf("at %s: %v", time.Now().Format(time.TimeOnly), err)
 					return
@@ -108,6 +117,7 @@ func (c *secureCluster) load(consistency api.Consistency, clients ...*api.Client
 			}
 		})
 	}
+
 	return func() { stopped.Store(true); writers.Wait() }
 }
 
@@ -117,6 +127,7 @@ func (c *secureCluster) checkConnected(cl *api.Client, i int) error {
 	if err != nil {
 		return err
 	}
+
 	for _, p := range reach.Peers {
 		if !p.UDP.OK || !p.RPC.OK {
 			return fmt.Errorf("n%d: %+v", i, p)
@@ -146,12 +157,14 @@ func TestSecuringRunningCluster(t *testing.T) {
 		quorum := api.Consistency{Strict: true}
 		stop := c.load(quorum, c.client("", "", 1, 2, 3))
 		defer func() { stop() }()
+
 		for level := certs.Accept; level <= certs.Require; level++ {
 			for i := 1; i <= 3; i++ {
 				c.Stop(i)
 				c.Start(i, c.settingsAt(i, level)...)
 				admin := c.admin(i)
 				c.await("neighbouring levels work together", func() error { return c.checkConnected(admin, i) })
+
 				c.await("the next node may stop", func() error {
 					if safety := must(admin.SafeToStop(t.Context(), fmt.Sprint("n", i%3+1))); !safety.Safe {
 						return fmt.Errorf("%+v", safety)
@@ -159,11 +172,16 @@ func TestSecuringRunningCluster(t *testing.T) {
 					return nil
 				})
 			}
+
 			if level == certs.Accept {
 				stop()
 				stop = c.load(quorum, c.client(c.ca.Dir, c.token(1).Secret, 1, 2, 3))
 			}
-			open := slices.ContainsFunc(must(c.admin(1).Health(t.Context())).Findings, func(f api.Finding) bool { return f.Name == "Insecure" })
+
+			open := slices.ContainsFunc(must(c.admin(1).Health(t.Context())).Findings, func(f api.Finding) bool {
+				return f.Name == "Insecure"
+			})
+
 			plain := c.request(1, "GET", "/v1/cluster", "").Status
 			if (plain == 200) != (level < certs.Require) || open != (plain == 200) {
 				t.Errorf("at %v a plain request gets %d, and the finding Insecure is there: %v", level, plain, open)
@@ -177,9 +195,15 @@ func TestRotationsUnderLoad(t *testing.T) {
 	withCA(t, certs.Require, func(t *testing.T, c *secureCluster) {
 		ctx := t.Context()
 		token := c.token(1)
-		apps := []*api.Client{c.client(c.ca.Dir, token.Secret, 1), c.client(c.ca.Dir, token.Secret, 2), c.client(c.ca.Dir, token.Secret, 3)}
+		apps := []*api.Client{
+			c.client(c.ca.Dir, token.Secret, 1),
+			c.client(c.ca.Dir, token.Secret, 2),
+			c.client(c.ca.Dir, token.Secret, 3),
+		}
+
 		time.Sleep(time.Second)
 		defer c.load(api.Consistency{Level: "all", Strict: true}, apps...)()
+
 		step := func(do func()) {
 			t.Helper()
 			do()
@@ -188,6 +212,7 @@ func TestRotationsUnderLoad(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		step(func() { must(0, c.ca.Rotate(certstest.Lifetime)) })
 		step(func() { c.renew(1); c.renew(2); c.renew(3); c.ca.Make(certs.Client, api.FirstAdmin) })
 		step(func() { must(0, c.ca.DropOld()) })
@@ -204,12 +229,14 @@ func TestRotationsUnderLoad(t *testing.T) {
 		if keys := must(c.admin(3).GossipKeys(ctx)).Keys; len(keys) != 1 || keys[0].ID == before {
 			t.Errorf("after a rotation from %s the keys are %+v", before, keys)
 		}
+
 		step(func() {
 			next := c.token(3)
 			for _, app := range apps {
 				app.SetToken(next.Secret)
 			}
 		})
+
 		step(func() { must(c.admin(2).RevokeToken(ctx, token.Secret)) })
 		if got := status(c.client(c.ca.Dir, token.Secret, 1).Session(ctx)); got != 401 {
 			t.Errorf("the old token gets %d", got)
@@ -227,10 +254,12 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		if spread := must(admin.RevokeToken(ctx, token.ID)); !slices.Equal(spread.Pending, []string{"n3"}) {
 			t.Errorf("pending: %q", spread.Pending)
 		}
+
 		c.Start(3, c.settingsAt(3, certs.Require)...)
 		if got := status(c.client(c.ca.Dir, token.Secret, 3).Session(ctx)); got != 401 {
 			t.Errorf("a token that was revoked while n3 was down gets %d there", got)
 		}
+
 		c.await("n3 gossips again", func() error { return c.checkConnected(third, 3) })
 
 		c.net.cut(link{ip(3), ip(1)}, link{ip(1), ip(3)}, link{ip(3), ip(2)}, link{ip(2), ip(3)})
@@ -239,18 +268,23 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		later := c.token(3).Secret  // n3 has not received that change.
 		time.Sleep(2 * time.Minute) // Each side now considers the other dead.
 		apart := must(c.client(c.ca.Dir, later, 3).Session(ctx)).AgeSeconds
+
 		together := must(admin.Session(ctx)).AgeSeconds
 		if apart < 120 || together > 3 {
 			t.Errorf("the node that is cut off says that its knowledge is %d s old, and another %d s", apart, together)
 		}
+
 		transport := c.http.Transport.(*http.Transport).Clone()
 		transport.TLSClientConfig = c.ca.Client("")
 		for i, stale := range map[int]bool{1: false, 3: true} {
-			resp := must((&http.Client{Transport: transport}).Head("https://" + net.JoinHostPort(ip(i), "4700") + "/v1/ring"))
+			resp := must((&http.Client{Transport: transport}).Head(
+				"https://" + net.JoinHostPort(ip(i), "4700") + "/v1/ring",
+			))
 			if age := resp.Header.Get("X-Starling-Access-Age"); (age != "") != stale {
 				t.Errorf("n%d answers with the age %q", i, age)
 			}
 		}
+
 		c.net.heal()
 		time.Sleep(5 * time.Second)
 		for i := 1; i <= 3; i++ {
@@ -258,6 +292,7 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 				t.Errorf("a token made concurrently with its user's removal gets %d at n%d", got, i)
 			}
 		}
+
 		c.await("n3 gossips again", func() error { return c.checkConnected(third, 3) })
 
 		c.Kill(3)
@@ -267,6 +302,7 @@ func TestOfflineMembersCatchUp(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(c.members[3].err), "--replace n3") {
 			t.Errorf("n3 without its disk: %v", c.members[3].err)
 		}
+
 		c.Kill(3)
 		c.Start(3, append(c.settingsAt(3, certs.Require), "STARLING_REPLACE=n3")...)
 		c.await("the new n3 gossips", func() error { return c.checkConnected(third, 3) })
@@ -278,22 +314,26 @@ func TestRevokedNodeIsRejected(t *testing.T) {
 		ctx := t.Context()
 		admin := c.admin(1)
 		c.Stop(2)
-		must(admin.RevokeCertificate(ctx, certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n3"), certs.CertFile)))[0])))
+		must(admin.RevokeCertificate(ctx,
+			certs.Fingerprint(must(certs.Read(filepath.Join(c.dir("n3"), certs.CertFile)))[0])))
 		injected := c.token(3).Secret
 		c.Start(2, c.settingsAt(2, certs.Require)...) // n2 has missed the revocation.
 		time.Sleep(10 * time.Second)
 		if got := status(c.client(c.ca.Dir, injected, 1).Session(ctx)); got != 401 {
 			t.Errorf("a token that the revoked node has made gets %d at another", got)
 		}
+
 		for _, i := range []int{1, 3} {
 			f := must(c.admin(i).Health(ctx)).Findings[0]
 			if f.Subject != "n3" || !strings.Contains(f.Summary, "its certificate is rejected") {
 				t.Errorf("n%d finds: %s", i, f.Summary)
 			}
 		}
+
 		if c.members[3].node.Ready() == nil {
 			t.Error("the revoked node is ready")
 		}
+
 		c.renew(3)
 		c.await("it is back with a new certificate", c.members[3].node.Ready)
 	})
@@ -304,20 +344,28 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		ctx := t.Context()
 		untrusted := c.net.host("127.0.2.1")
 		port := net.JoinHostPort(ip(1), "4701")
+
 		as := func(source *certs.Source, id ring.NodeID) gossip.RPCExchanger {
 			transport := must(rpc.New(rpc.Options{
-				Node: id, Certs: source, Dial: untrusted.dial, Logger: slog.New(slog.DiscardHandler), Resolve: func(ring.NodeID) (string, bool) { return "", false },
-				Admit: func(*certs.Peer, [16]byte) error { return nil }, OnAuthFailure: func(net.Addr, *certs.Peer, error) {},
+				Node:          id,
+				Certs:         source,
+				Dial:          untrusted.dial,
+				Logger:        slog.New(slog.DiscardHandler),
+				Resolve:       func(ring.NodeID) (string, bool) { return "", false },
+				Admit:         func(*certs.Peer, [16]byte) error { return nil },
+				OnAuthFailure: func(net.Addr, *certs.Peer, error) {},
 			}))
 			t.Cleanup(transport.Close)
 			return gossip.RPCExchanger{Transport: transport}
 		}
+
 		rejected := func(w gossip.RPCExchanger, m state.Map, words string) {
 			t.Helper()
 			if _, err := w.Exchange(ctx, gossip.AnyNode, port, m); !strings.Contains(fmt.Sprint(err), words) {
 				t.Errorf("got %v, want %q", err, words)
 			}
 		}
+
 		rejected(as(nil, ring.NodeID{9}), state.Map{}, "requires TLS")
 		c.wantAudited("does not use TLS")
 		other := certstest.New(t)
@@ -328,7 +376,12 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		foreign := must(api.LoadTLS(other.Make(certs.Node, "n2")))
 		foreign.RootCAs = c.ca.Client("").RootCAs
 		foreign.ServerName = "localhost"
-		for words, config := range map[string]*tls.Config{"unknown authority": foreign, "is not a node certificate": c.ca.Client("alice"), "didn't provide a certificate": c.ca.Client("")} {
+
+		for words, config := range map[string]*tls.Config{
+			"unknown authority":            foreign,
+			"is not a node certificate":    c.ca.Client("alice"),
+			"didn't provide a certificate": c.ca.Client(""),
+		} {
 			conn := tls.Client(must(untrusted.dial(ctx, port)), config)
 			if _, err := io.ReadAll(conn); err == nil {
 				t.Errorf("%s: the handshake is not refused", words)
@@ -343,6 +396,7 @@ func TestUntrustedPeersOnRPCPort(t *testing.T) {
 		victim := must(m.Find("n2"))
 		rejected(as(n9, victim.ID), state.Map{}, "this node's certificate is revoked")
 		c.wantAudited("is not valid for member n2")
+
 		victim.Name = "n9"
 		victim.Version = victim.Version + 1
 		rejected(newcomer, m.With(victim), "names cannot change")

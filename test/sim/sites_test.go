@@ -40,6 +40,7 @@ func TestSitesOnStandardRuntime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	simulate(t, s, io.Discard, func(r *run) {
 		r.runScenario(s)
 		r.end()
@@ -60,7 +61,8 @@ func (r *run) sites() []*run {
 	return []*run{r, r.second}
 }
 
-// locate returns the site of a node that is numbered as in the history, and its number within that site.
+// locate returns the site of a node that is numbered as in the history, and its number within that
+// site.
 func (r *run) locate(node int) (*run, int) {
 	return r.sites()[node/clients.SiteStride], node % clients.SiteStride
 }
@@ -83,10 +85,15 @@ func (r *run) setUpSites(s scenario.Scenario) {
 	r.net.add(linkFaults{distant: 1}, append(crossLinks(r, r.second), crossLinks(r.second, r)...)...)
 	for _, site := range r.sites() {
 		for _, bucket := range linkedBuckets(s) {
-			mode := map[string]string{scenario.Counters: `"conflicts":"counter",`, scenario.Maps: `"conflicts":"map",`}[bucket]
-			site.eventually("a bucket is declared", site.adminRequest("PUT", "/v1/buckets/"+bucket+"?confirm="+bucket, fmt.Sprintf(`{%s"changes":"%v"}`, mode, s.Link.Journal)))
+			mode := map[string]string{
+				scenario.Counters: `"conflicts":"counter",`,
+				scenario.Maps:     `"conflicts":"map",`,
+			}[bucket]
+			site.eventually("a bucket is declared", site.adminRequest("PUT",
+				"/v1/buckets/"+bucket+"?confirm="+bucket, fmt.Sprintf(`{%s"changes":"%v"}`, mode, s.Link.Journal)))
 		}
 	}
+
 	if s.Link.From == 0 {
 		r.addLinks(s)
 	}
@@ -101,6 +108,7 @@ func (r *run) addLinks(s scenario.Scenario) {
 		}
 		return list
 	}
+
 	post := func(site *run, path string, fields map[string]any, into any) error {
 		a := site.requestWithin(client.LinkTimeout, site.anyNode(), "POST", path, string(must(json.Marshal(fields))))
 		if a.Status != http.StatusOK {
@@ -108,13 +116,15 @@ func (r *run) addLinks(s scenario.Scenario) {
 		}
 		return json.Unmarshal(a.Body, into)
 	}
+
 	for _, bucket := range linkedBuckets(s) {
 		var doc client.InvitationDocument
 		r.eventuallyWithin(3*healTime, "an invitation is issued", func() error {
 			return post(r, "/v1/links/"+bucket+"/invite", map[string]any{"urls": urls(r, s)}, &doc)
 		})
 		r.eventuallyWithin(3*healTime, "an invitation is accepted", func() error {
-			return post(r.second, "/v1/links/"+bucket+"/accept", map[string]any{"invitation": doc.Invitation, "urls": urls(r.second, s.SecondSite())}, new(client.Link))
+			return post(r.second, "/v1/links/"+bucket+"/accept",
+				map[string]any{"invitation": doc.Invitation, "urls": urls(r.second, s.SecondSite())}, new(client.Link))
 		})
 	}
 }
@@ -126,6 +136,7 @@ func (r *run) runSites(s scenario.Scenario) {
 	var all sync.WaitGroup
 	end := r.now() + s.For
 	finishReaders := r.startReaders()
+
 	for _, site := range r.sites() {
 		all.Go(func() { site.callBallastKeys(oracle.Put, oracle.Strict, site.anyNode) })
 		for _, u := range site.s.Users() {
@@ -133,6 +144,7 @@ func (r *run) runSites(s scenario.Scenario) {
 		}
 		site.startFaults(&all)
 	}
+
 	if s.Link.From > 0 {
 		all.Go(func() {
 			time.Sleep(s.Link.From)
@@ -141,12 +153,14 @@ func (r *run) runSites(s scenario.Scenario) {
 			r.Count("links added during the run", 1)
 		})
 	}
+
 	for _, f := range s.Link.Faults {
 		all.Go(func() {
 			time.Sleep(f.At)
 			r.injectLinkFault(f)
 		})
 	}
+
 	all.Wait()
 	r.awaitLastWrites()
 	isHealed := r.awaitSites()
@@ -161,14 +175,17 @@ func (r *run) runSites(s scenario.Scenario) {
 func (r *run) injectLinkFault(f scenario.LinkFault) {
 	r.Notef("%v", f)
 	defer r.Notef("over: %v", f)
+
 	r.Count("link "+string(f.Kind), 1)
 	if f.For > r.s.Link.Journal && f.Kind != scenario.LinkLossy && f.Kind != scenario.LinkStall {
 		r.Count("link outages longer than the journal", 1)
 	}
+
 	links := crossLinks(r, r.second)
 	if f.Kind != scenario.LinkMute {
 		links = append(links, crossLinks(r.second, r)...)
 	}
+
 	apply := func(by int) {
 		switch f.Kind {
 		case scenario.LinkCut, scenario.LinkMute:
@@ -181,6 +198,7 @@ func (r *run) injectLinkFault(f scenario.LinkFault) {
 			r.second.postToLinks(map[int]string{+1: "pause", -1: "resume"}[by], linkedBuckets(r.s))
 		}
 	}
+
 	apply(+1)
 	time.Sleep(f.For)
 	apply(-1)
@@ -189,39 +207,51 @@ func (r *run) injectLinkFault(f scenario.LinkFault) {
 // postToLinks makes one attempt to pause or resume the links of the given buckets.
 func (r *run) postToLinks(action string, buckets []string) {
 	for _, bucket := range buckets {
-		_ = r.adminRequest("POST", "/v1/links/"+bucket+"/"+action, "")() // awaitSites resumes any link that stays paused.
+		// awaitSites resumes any link that stays paused.
+		_ = r.adminRequest("POST", "/v1/links/"+bucket+"/"+action, "")()
 	}
 }
 
-// awaitSites waits until both sites have healed, have pulled everything from each other, and have purged all
-// tombstones. It reads no key, because a read could repair the key and so hide a change that a link has missed.
+// awaitSites waits until both sites have healed, have pulled everything from each other, and have
+// purged all tombstones. It reads no key, because a read could repair the key and so hide a change
+// that a link has missed.
 func (r *run) awaitSites() bool {
 	for _, site := range r.sites() {
 		if site.s.Count(fault.Rot) > 0 {
 			site.eventually("every damaged key is repaired", site.checkCorruptKeysRepaired)
 		}
 	}
-	// A site that pulls a key may create a new version of it by merging, so the links must catch up twice.
+
+	// A site that pulls a key may create a new version of it by merging, so the links must catch up
+	// twice.
 	for range 2 {
 		since := time.Now().Add(clockError)
 		if !r.eventually("the links have caught up", func() error {
-			return errors.Join(r.checkCaughtUp(since, linkedBuckets(r.s)), r.second.checkCaughtUp(since, linkedBuckets(r.s)))
-		}) || !r.eventually("both sites have healed", func() error { return errors.Join(r.checkHealed(), r.second.checkHealed()) }) {
+			return errors.Join(r.checkCaughtUp(since, linkedBuckets(r.s)),
+				r.second.checkCaughtUp(since, linkedBuckets(r.s)))
+		}) ||
+			!r.eventually("both sites have healed", func() error {
+				return errors.Join(r.checkHealed(), r.second.checkHealed())
+			}) {
 			return false
 		}
 	}
+
 	return true
 }
 
-// clockError is how far the agreed time of a site may be from the true time once its faults have ended.
+// clockError is how far the agreed time of a site may be from the true time once its faults have
+// ended.
 const clockError = 3 * time.Second
 
-// checkCaughtUp returns nil once the site has pulled all that the other site wrote before the given time.
+// checkCaughtUp returns nil once the site has pulled all that the other site wrote before the given
+// time.
 func (r *run) checkCaughtUp(since time.Time, buckets []string) error {
 	var doc client.LinksDocument
 	if err := r.getJSON(r.anyNode(), "/v1/links", &doc); err != nil || len(doc.Links) != len(buckets) {
 		return fmt.Errorf("the links are %+v (error: %v)", doc.Links, err)
 	}
+
 	for _, l := range doc.Links {
 		if l.State == client.LinkPaused {
 			r.postToLinks("resume", []string{l.Bucket})
@@ -230,6 +260,7 @@ func (r *run) checkCaughtUp(since time.Time, buckets []string) error {
 			return fmt.Errorf("a link of n%d is %+v", r.nodeBase+1, l)
 		}
 	}
+
 	return nil
 }
 
@@ -242,12 +273,14 @@ func (r *run) readAllSites() {
 		} else {
 			r.Count("keys compared between sites", 1)
 		}
+
 		for _, site := range sites {
 			if !site.readOwners(key) {
 				return
 			}
 		}
 	}
+
 	for _, site := range r.sites() {
 		for _, i := range site.remainingNodes() {
 			families, _ := site.member(i).node.Metrics().Gather() // A failure only lowers the count.

@@ -20,10 +20,12 @@ func pair(t *testing.T) (n *network, near, far net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	near, err = n.host(ip(1)).dial(t.Context(), "127.0.0.2:1")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	far, err = l.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -63,6 +65,7 @@ func TestBytesArriveInOrderAfterDelay(t *testing.T) {
 		if took := time.Since(began); took < maxDelay/4 || took > maxDelay {
 			t.Errorf("they took %v", took)
 		}
+
 		send(t, far, "back")
 		receive(t, near, "back")
 		send(t, near, "last")
@@ -82,12 +85,15 @@ func TestCutLinkBuffersData(t *testing.T) {
 		receive(t, near, "the other way is whole")
 		_ = far.SetReadDeadline(time.Now().Add(time.Hour))
 		wantReadError(t, far, os.ErrDeadlineExceeded)
+
 		_ = far.SetReadDeadline(time.Time{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		if _, err := n.host(ip(2)).dial(ctx, "127.0.0.1:1"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("dialling over half a link: %v", err)
 		}
+
 		n.heal()
 		receive(t, far, "held")
 	})
@@ -127,12 +133,14 @@ func TestFullWindowStopsTheWriter(t *testing.T) {
 		if _, err := near.Write([]byte("x")); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a write into a full window: %v", err)
 		}
+
 		_ = near.SetWriteDeadline(time.Time{})
 		read := make(chan struct{})
 		time.AfterFunc(time.Second, func() {
 			_, _ = io.CopyN(io.Discard, far, windowBytes)
 			close(read)
 		})
+
 		send(t, near, "x")
 		<-read
 		receive(t, far, "x")

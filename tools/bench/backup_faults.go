@@ -37,10 +37,12 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		s3 := &s3Server{program: *weed, dir: filepath.Join(b.home, "s3"), port: b.base + 100, secret: rand.Text()}
 		defer s3.kill()
+
 		settings, err := s3.setUp(ctx)
 		if err != nil {
 			return err
 		}
+
 		// With this rate limit a backup under load takes about 40s, long enough to write
 		// checkpoints to resume from.
 		settings = append(settings, fmt.Sprint("STARLING_BACKUP_BYTES_PER_SECOND=", *keys*200))
@@ -49,15 +51,21 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 			return err
 		}
 		defer r.client.Close()
+
 		for _, victim := range []int{1, 3, 0} {
 			if err := r.backupWithKill(ctx, victim); err != nil {
 				return err
 			}
 		}
-		if err := r.starling(ctx, new(client.BackupJob), "backup", "prune", r.target, "--keep", "1", "--yes"); err != nil {
+
+		if err := r.starling(
+			ctx, new(client.BackupJob), "backup", "prune", r.target, "--keep", "1", "--yes",
+		); err != nil {
 			return err
 		}
-		return errors.Join(r.restoreElsewhere(ctx), r.corruptAndVerify(ctx, "parts"), r.corruptAndVerify(ctx, "backups"))
+
+		return errors.Join(r.restoreElsewhere(ctx),
+			r.corruptAndVerify(ctx, "parts"), r.corruptAndVerify(ctx, "backups"))
 	}
 }
 
@@ -82,6 +90,7 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 	bucket := fmt.Sprint("load", victim)
 	var job client.BackupJob
 	var createErr error
+
 	acknowledged := map[string]time.Time{}
 	var working sync.WaitGroup
 	running, stop := context.WithCancel(ctx)
@@ -98,10 +107,13 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 			return load.Succeeded, nil
 		})
 	})
+
 	working.Go(func() {
 		defer stop()
-		createErr = errors.Join(sleep.For(ctx, 3*time.Second), r.starling(ctx, &job, "backup", "create", r.target, "--full"))
+		createErr = errors.Join(sleep.For(ctx, 3*time.Second),
+			r.starling(ctx, &job, "backup", "create", r.target, "--full"))
 	})
+
 	err := r.awaitHalfDone(running)
 	lab.Logf("kill -9 of %s", description)
 	if victim == 0 {
@@ -113,16 +125,22 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		working.Wait()
 		err = errors.Join(err, r.Node(ctx, "start", victim))
 	}
+
 	if err := errors.Join(err, createErr); err != nil {
 		return err
 	}
+
 	backup, err := r.client.ShowBackup(ctx, r.target, job.Backup)
 	if err := errors.Join(err,
 		r.starling(ctx, new(client.BackupJob), "backup", "verify", r.target, "--backup", job.Backup),
-		r.starling(ctx, new(client.BackupJob), "restore", r.target, "--backup", job.Backup, "--bucket", bucket+"="+bucket+"-restored", "--yes"),
+		r.starling(
+			ctx, new(client.BackupJob), "restore", r.target, "--backup", job.Backup,
+			"--bucket", bucket+"="+bucket+"-restored", "--yes",
+		),
 	); err != nil {
 		return err
 	}
+
 	maps.DeleteFunc(acknowledged, func(_ string, at time.Time) bool { return at.After(backup.Began.Time) })
 	due := len(acknowledged)
 	for key, err := range r.client.Keys(ctx, bucket+"-restored", nil) {
@@ -131,15 +149,20 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 		}
 		delete(acknowledged, key.Name)
 	}
-	r.checkGoal(due > 0 && len(acknowledged) == 0, "kill -9 of "+description, "none missing", "%s sent %d of %d keys, without %v; verified; missing %d of %d earlier puts",
+
+	r.checkGoal(due > 0 && len(acknowledged) == 0, "kill -9 of "+description, "none missing",
+		"%s sent %d of %d keys, without %v; verified; missing %d of %d earlier puts",
 		job.Node, job.Keys, backup.Keys, backup.Unavailable, len(acknowledged), due)
+
 	return nil
 }
 
 func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		list, err := r.client.BackupJobs(ctx, "n1")
-		if err == nil && !slices.ContainsFunc(list.Jobs, func(j client.BackupJob) bool { return j.State == client.JobRunning && 2*j.Done > j.Total }) {
+		if err == nil && !slices.ContainsFunc(list.Jobs, func(j client.BackupJob) bool {
+			return j.State == client.JobRunning && 2*j.Done > j.Total
+		}) {
 			err = errors.New("the backup is not half done")
 		}
 		return err
@@ -150,26 +173,36 @@ func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 // that file.
 func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 	name := ""
-	for o := range r.s3.ListObjectsIter(ctx, s3Bucket, minio.ListObjectsOptions{Prefix: s3Prefix + "/" + folder + "/"}) {
+	for o := range r.s3.ListObjectsIter(
+		ctx, s3Bucket, minio.ListObjectsOptions{Prefix: s3Prefix + "/" + folder + "/"},
+	) {
 		name = max(name, o.Key)
 	}
+
 	object, err := r.s3.GetObject(ctx, s3Bucket, name, minio.GetObjectOptions{})
 	if err != nil {
 		return err
 	}
 	defer object.Close()
+
 	content, err := io.ReadAll(object)
 	if err != nil {
 		return err
 	}
+
 	content[mathrand.IntN(len(content))] ^= 1
 	if err := r.s3.put(ctx, name, content); err != nil {
 		return err
 	}
+
 	var job client.BackupJob
 	failed := r.starling(ctx, &job, "backup", "verify", r.target) != nil
+
 	// Keep only the notes about the corrupt file. The job may also include general advice.
-	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool { return strings.HasPrefix(note, "Future backups") })
+	job.Notes = slices.DeleteFunc(job.Notes, func(note string) bool {
+		return strings.HasPrefix(note, "Future backups")
+	})
+
 	named := len(job.Notes) == 1 && strings.Contains(job.Notes[0], filepath.Base(name)+" is damaged")
 	r.checkGoal(failed && named, "a flipped bit in "+folder, "found and named", "%.70s", strings.Join(job.Notes, " "))
 	return nil
@@ -189,30 +222,49 @@ type s3Server struct {
 func (s *s3Server) setUp(ctx context.Context) (settings []string, err error) {
 	address := fmt.Sprint("127.0.0.1:", s.port)
 	file := filepath.Join(s.dir, "credentials")
-	s.Client, err = minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(s3User, s.secret, ""), MaxRetries: 1})
+	s.Client, err = minio.New(address, &minio.Options{
+		Creds:      credentials.NewStaticV4(s3User, s.secret, ""),
+		MaxRetries: 1,
+	})
+
 	if err := errors.Join(err, os.Mkdir(s.dir, 0o700),
-		os.WriteFile(file, fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3User, s.secret), 0o600),
+		os.WriteFile(
+			file,
+			fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3User, s.secret),
+			0o600,
+		),
 	); err != nil {
 		return nil, err
 	}
-	return []string{"STARLING_BACKUP_S3_ENDPOINT=http://" + address, "STARLING_BACKUP_S3_CREDENTIALS_FILE=" + file}, s.start(ctx)
+
+	return []string{
+		"STARLING_BACKUP_S3_ENDPOINT=http://" + address, "STARLING_BACKUP_S3_CREDENTIALS_FILE=" + file,
+	}, s.start(ctx)
 }
 
 func (s *s3Server) start(ctx context.Context) error {
-	cmd := exec.Command(s.program, "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", "-s3.port.iceberg=0",
-		"-master.telemetry=false", "-master.volumeSizeLimitMB=1024", "-volume.max=100", "-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock")
+	cmd := exec.Command(s.program, "server", "-dir=.", "-ip=127.0.0.1",
+		"-ip.bind=127.0.0.1", "-s3", "-s3.port.iceberg=0",
+		"-master.telemetry=false", "-master.volumeSizeLimitMB=1024",
+		"-volume.max=100", "-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock")
+
 	for i, part := range []string{"s3", "master", "volume", "filer"} {
-		cmd.Args = append(cmd.Args, fmt.Sprintf("-%s.port=%d", part, s.port+2*i), fmt.Sprintf("-%s.port.grpc=%d", part, s.port+2*i+1))
+		cmd.Args = append(cmd.Args, fmt.Sprintf("-%s.port=%d", part, s.port+2*i),
+			fmt.Sprintf("-%s.port.grpc=%d", part, s.port+2*i+1))
 	}
+
 	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "AWS_ACCESS_KEY_ID="+s3User, "AWS_SECRET_ACCESS_KEY="+s.secret)
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("%w: install SeaweedFS 4, or pass its path with -weed", err)
 	}
+
 	s.process = cmd
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+
 	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
-		_ = s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{}) // the bucket may already exist; any other problem makes the put fail
+		// The bucket may already exist; any other problem makes the put fail.
+		_ = s.MakeBucket(ctx, s3Bucket, minio.MakeBucketOptions{})
 		return s.put(ctx, "ready", []byte("yes"))
 	})
 }

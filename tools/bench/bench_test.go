@@ -17,18 +17,23 @@ func TestReport(t *testing.T) {
 	var r report
 	r.addMeasurement("keys", "%d", 3)
 	r.checkGoal(true, "reached", "< 3", "%d", 2)
+
 	var b strings.Builder
 	err := r.print(&b, true)
-	if err != nil || strings.Contains(b.String(), "MISS") || strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
+	if err != nil || strings.Contains(b.String(), "MISS") ||
+		strings.Count(b.String(), "PASS") != 1 || !strings.Contains(b.String(), "no goal") {
 		t.Errorf("all goals reached: %v\n%s", err, b.String())
 	}
+
 	b.Reset()
 	if err := r.print(&b, false); err != nil || strings.Contains(b.String(), "every goal") {
 		t.Errorf("a measurement that did not end: %v\n%s", err, b.String())
 	}
 	r.checkGoal(false, "not reached", "< 3", "%d", 4)
+
 	b.Reset()
-	if err := r.print(&b, true); !errors.Is(err, errGoals) || !strings.Contains(b.String(), "MISSED: not reached: 4, wanted < 3") {
+	if err := r.print(&b, true); !errors.Is(err, errGoals) ||
+		!strings.Contains(b.String(), "MISSED: not reached: 4, wanted < 3") {
 		t.Errorf("a goal was missed: %v\n%s", err, b.String())
 	}
 }
@@ -50,6 +55,7 @@ func TestRequestsAboveIdleBaseline(t *testing.T) {
 			`starling_rpc_requests_total{method="ping",result="ok",side="client"}`: ping,
 		}}
 	}
+
 	busy := span{requested(0, 0), requested(12, 20), 10 * time.Second}
 	idle := span{requested(12, 20), requested(12, 30), 5 * time.Second}
 	if got := formatExtraRequests(busy, idle); got != "keys 12" {
@@ -63,6 +69,7 @@ BenchmarkExchangeCost-2   	      20	2105000000 ns/op	         0.9912 throughput-
 PASS
 ok  	starling/server	60.1s
 `
+
 	got := benchmarkMetrics(text, "BenchmarkExchangeCost")
 	if len(got) != 3 || got["throughput-ratio"] != 0.9912 || got["req/s"] != 8123 {
 		t.Errorf("%v", got)
@@ -78,11 +85,13 @@ func TestMetricsThatAreReadExist(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, file := range files {
 			text, err := os.ReadFile(file)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, m := range quoted.FindAllStringSubmatch(string(text), -1) {
 				found++
 				if _, ok := catalogue.Lookup(m[1]); !ok {
@@ -91,6 +100,7 @@ func TestMetricsThatAreReadExist(t *testing.T) {
 			}
 		}
 	}
+
 	if found < 15 {
 		t.Errorf("only %d metrics were found", found)
 	}

@@ -27,36 +27,43 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := other.install(ctx, *with); err != nil {
 			return fmt.Errorf("building %s: %w", *with, err)
 		}
+
 		clusters := []*bench{b, other}
 		b.Env, other.Env = append(b.Env, "REDIS=1"), append(other.Env, "REDIS=1")
 		if err := r.prepare(ctx, standardTraffic(opUpdate), clusters...); err != nil {
 			return err
 		}
+
 		for _, c := range clusters {
 			if _, err := c.fillRedis(ctx, standardTraffic(opUpdate)); err != nil {
 				return err
 			}
 		}
+
 		b.row("\tPER SECOND\tBASELINE\tRATIO (QUARTILES)\tCPU µs\tBASELINE\tP99 ms\tBASELINE\t")
 		for _, w := range workloads(ctx, r.length) {
 			if *only != "" && !slices.Contains(strings.Split(*only, ","), w.name) {
 				continue
 			}
+
 			lab.Logf("measuring: %s", w.name)
 			trials, err := alternate(r, 2, func(i int) (trialResult, error) { return w.measure(clusters[i]) })
 			if err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)
 			}
+
 			_, text := speedup(trials[0], trials[1])
 			own, base := medianOf(trials[0]), medianOf(trials[1])
-			b.row("%s\t%.0f\t%.0f\t%s\t%.0f\t%.0f\t%.1f\t%.1f\t", w.name, own.perSecond, base.perSecond, text, own.cpuMicros, base.cpuMicros, own.p99, base.p99)
+			b.row("%s\t%.0f\t%.0f\t%s\t%.0f\t%.0f\t%.1f\t%.1f\t",
+				w.name, own.perSecond, base.perSecond, text, own.cpuMicros, base.cpuMicros, own.p99, base.p99)
 		}
+
 		return nil
 	}
 }
 
-// workloads returns the rows of the bulk scenario, whose trials last about d. Batches follow the updates,
-// because they invalidate the contexts that updates send.
+// workloads returns the rows of the bulk scenario, whose trials last about d. Batches follow the
+// updates, because they invalidate the contexts that updates send.
 func workloads(ctx context.Context, d time.Duration) []workload {
 	return []workload{
 		{"put", overHTTP(ctx, d, opUpdate, 32, 0)},
@@ -73,17 +80,23 @@ func workloads(ctx context.Context, d time.Duration) []workload {
 }
 
 // overHTTP returns a function that runs a trial of length d over HTTP. A rate of 0 means unlimited.
-func overHTTP(ctx context.Context, d time.Duration, op operation, connections int, rate float64) func(*bench) (trialResult, error) {
+func overHTTP(
+	ctx context.Context, d time.Duration, op operation, connections int, rate float64,
+) func(*bench) (trialResult, error) {
 	t := standardTraffic(op)
 	t.connections, t.rate = connections, rate
 	return func(c *bench) (trialResult, error) { return c.drive(ctx, t, d) }
 }
 
 // overRedis returns a function that runs redis-benchmark for about d.
-func overRedis(ctx context.Context, d time.Duration, command string, connections, pipeline int) func(*bench) (trialResult, error) {
+func overRedis(
+	ctx context.Context, d time.Duration, command string, connections, pipeline int,
+) func(*bench) (trialResult, error) {
 	t := standardTraffic(opUpdate)
 	t.connections, t.pipeline = connections, pipeline
-	// redis-benchmark needs a number of commands, which is derived from the cluster's previous trial.
+
+	// redis-benchmark needs a number of commands, which is derived from the cluster's previous
+	// trial.
 	perSecond := map[*bench]float64{}
 	return func(c *bench) (trialResult, error) {
 		perRound := connections * pipeline

@@ -14,15 +14,16 @@ import (
 )
 
 const (
-	// goalJournalRatio is the lowest acceptable rate of puts with a journal, relative to puts without one.
+	// goalJournalRatio is the lowest acceptable rate of puts with a journal, relative to puts
+	// without one.
 	goalJournalRatio = 0.85
 	// goalFeedDelay is the highest acceptable median delay from the acknowledgement of a put to its
 	// delivery, at delayRate puts a second.
 	goalFeedDelay, delayRate = 100 * time.Millisecond, 500
 )
 
-// feedCost compares puts to a bucket with a change feed, with and without a reader, to puts to an ordinary
-// bucket of the same cluster. It then measures how soon a reader receives a change.
+// feedCost compares puts to a bucket with a change feed, with and without a reader, to puts to an
+// ordinary bucket of the same cluster. It then measures how soon a reader receives a change.
 func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := defineRounds(f, 15)
 	return func(ctx context.Context) error {
@@ -32,17 +33,20 @@ func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.prepare(ctx, plain, b); err != nil {
 			return err
 		}
+
 		c, err := b.dial()
 		if err != nil {
 			return err
 		}
 		defer c.Close()
+
 		if _, err := c.CreateBucket(ctx, journaled.bucket(), client.BucketProperties{Changes: time.Hour}); err != nil {
 			return err
 		}
 		if err := b.fill(ctx, journaled); err != nil {
 			return err
 		}
+
 		var maxLag float64
 		trials, err := alternate(r, 3, func(i int) (trialResult, error) {
 			if i == 2 {
@@ -56,11 +60,13 @@ func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 				}
 				defer stop()
 			}
+
 			return b.drive(ctx, []traffic{plain, journaled, journaled}[i], r.length)
 		})
 		if err != nil {
 			return err
 		}
+
 		b.row("PUTS\t%sOVER NO FEED (QUARTILES)\t", trialHeadings)
 		b.row("no feed\t%v\t", medianOf(trials[0]))
 		ratio, text := speedup(trials[1], trials[0])
@@ -71,19 +77,25 @@ func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if ratio < goalJournalRatio {
 			b.recordMiss("a bucket with a journal has %.2f of the rate of puts, wanted %.2f", ratio, goalJournalRatio)
 		}
+
 		return b.measureFeedDelay(ctx, c, journaled)
 	}
 }
 
-// followFromNow passes the events of a feed to handle, on another goroutine, until stop is called. It returns
-// once the feed has started.
-func followFromNow(ctx context.Context, c *client.Client, bucket string, handle func(client.FeedEvent)) (stop func(), err error) {
+// followFromNow passes the events of a feed to handle, on another goroutine, until stop is called.
+// It returns once the feed has started.
+func followFromNow(
+	ctx context.Context, c *client.Client, bucket string, handle func(client.FeedEvent),
+) (stop func(), err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	started, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
 		markStarted := sync.OnceFunc(func() { close(started) })
-		for e, err := range c.Changes(ctx, bucket, &client.ChangesOptions{Since: client.SinceNow, Resolve: client.KeepSiblings}) {
+		for e, err := range c.Changes(ctx, bucket, &client.ChangesOptions{
+			Since:   client.SinceNow,
+			Resolve: client.KeepSiblings,
+		}) {
 			if err != nil {
 				cancel(err)
 				return
@@ -92,6 +104,7 @@ func followFromNow(ctx context.Context, c *client.Client, bucket string, handle 
 			markStarted()
 		}
 	}()
+
 	select {
 	case <-started:
 		return func() { cancel(nil); <-done }, nil
@@ -100,13 +113,15 @@ func followFromNow(ctx context.Context, c *client.Client, bucket string, handle 
 	}
 }
 
-// measureFeedDelay writes new keys at a fixed rate, and reports how long after its acknowledgement each reaches
-// a reader. A change that is delivered before its writer has the response counts as no delay.
+// measureFeedDelay writes new keys at a fixed rate, and reports how long after its acknowledgement
+// each reaches a reader. A change that is delivered before its writer has the response counts as no
+// delay.
 func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffic) error {
 	var mu sync.Mutex
 	acknowledged := map[string]time.Time{}
 	delivered := map[string]time.Time{}
 	throughs := make(chan time.Time, 1)
+
 	stop, err := followFromNow(ctx, c, t.bucket(), func(e client.FeedEvent) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -120,6 +135,7 @@ func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffi
 		return err
 	}
 	defer stop()
+
 	value := t.values()
 	engine := load.Engine{Workers: t.connections, Rate: delayRate, Duration: 20 * time.Second}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
@@ -130,6 +146,7 @@ func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffi
 		acknowledged[key] = time.Now()
 		return load.Succeeded, err
 	})
+
 	for ended, through := time.Now(), (time.Time{}); err == nil && through.Before(ended); {
 		select {
 		case through = <-throughs:
@@ -137,11 +154,14 @@ func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffi
 			err = fmt.Errorf("the feed has sent no checkpoint for a minute: %w", context.Cause(ctx))
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
+
 	var delays []time.Duration
 	for key, at := range acknowledged {
 		if delivered[key].IsZero() {
@@ -149,10 +169,14 @@ func (b *bench) measureFeedDelay(ctx context.Context, c *client.Client, t traffi
 		}
 		delays = append(delays, max(0, delivered[key].Sub(at)))
 	}
+
 	slices.Sort(delays)
 	p50 := delays[len(delays)/2]
-	b.note("At %d puts a second, %d changes were delivered %s ms after their acknowledgement in the median, and %s ms at the 99th percentile.",
+	b.note(
+		"At %d puts a second, %d changes were delivered %s ms after their acknowledgement in the median, "+
+			"and %s ms at the 99th percentile.",
 		delayRate, len(delays), ms(p50), ms(delays[len(delays)*99/100]))
+
 	if p50 >= goalFeedDelay {
 		b.recordMiss("the median delay of a change is %s ms, wanted less than %s", ms(p50), ms(goalFeedDelay))
 	}

@@ -33,7 +33,11 @@ type bench struct {
 func (b *bench) newSideCluster() *bench {
 	n := len(b.others) + 1
 	other := &bench{home: filepath.Join(b.home, fmt.Sprint("other", n)), base: b.base + 30*n}
-	other.Cluster = &lab.Cluster{Script: b.Script, Env: []string{"STARLING_HOME=" + other.home, fmt.Sprint("STARLING_PORT_BASE=", other.base)}}
+	other.Cluster = &lab.Cluster{
+		Script: b.Script,
+		Env:    []string{"STARLING_HOME=" + other.home, fmt.Sprint("STARLING_PORT_BASE=", other.base)},
+	}
+
 	b.others = append(b.others, other)
 	return other
 }
@@ -88,9 +92,11 @@ func inBatches(ctx context.Context, c *client.Client, bucket string, n int, op f
 				ops = append(ops, o)
 			}
 		}
+
 		if len(ops) == 0 {
 			return nil
 		}
+
 		results, err := c.Batch(ctx, bucket, ops, nil)
 		for _, r := range results {
 			err = errors.Join(err, r.Err)
@@ -114,6 +120,7 @@ func (b *bench) read(ctx context.Context, down int) (snapshot, error) {
 			return nil, err
 		}
 	}
+
 	return all, nil
 }
 

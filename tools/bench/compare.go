@@ -20,11 +20,13 @@ import (
 func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 	more := f.String("flags", "", "flags for starling bench compare, as one string: \"--rounds 3 --records 1000\"")
 	r := defineRounds(f, 5)
-	longTrial := durationVar(f, new(time.Duration), "long-turn", 15*time.Second, "length of a trial at half load; a shorter trial may not include a memtable flush")
+	longTrial := durationVar(f, new(time.Duration), "long-turn", 15*time.Second,
+		"length of a trial at half load; a shorter trial may not include a memtable flush")
 	return func(ctx context.Context) error {
 		if err := r.prepare(ctx, standardTraffic(opUpdate), b); err != nil {
 			return err
 		}
+
 		const binary, valueBytes = "bin/starling", "1024"
 		echo := exec.CommandContext(ctx, binary, "bench-echo", "--listen", "127.0.0.1:0", "--bytes", valueBytes)
 		echo.Stderr = os.Stderr
@@ -35,15 +37,22 @@ func compare(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := echo.Start(); err != nil {
 			return err
 		}
+
 		defer func() {
 			_ = echo.Process.Kill()
 			_ = echo.Wait() // it was killed
 		}()
+
 		address, err := bufio.NewReader(out).ReadString('\n')
 		if err != nil {
 			return fmt.Errorf("read the echo server's address: %w", err)
 		}
-		args := []string{"bench", "compare", "--endpoints", strings.Join(b.Endpoints, ","), "--echo", strings.TrimSpace(address), "--connections", "32", "--value-bytes", valueBytes}
+
+		args := []string{
+			"bench", "compare", "--endpoints", strings.Join(b.Endpoints, ","),
+			"--echo", strings.TrimSpace(address), "--connections", "32", "--value-bytes", valueBytes,
+		}
+
 		measure := exec.CommandContext(ctx, binary, append(args, strings.Fields(*more)...)...)
 		measure.Stdout = os.Stdout
 		measure.Stderr = os.Stderr
@@ -66,11 +75,13 @@ func (b *bench) costs(ctx context.Context, r *rounds, longTrial time.Duration) e
 			if percent == 50 {
 				r.length = longTrial
 			}
+
 			t.rate = full * percent / 100
 			trials, err := r.driveAlternately(ctx, contender{b, t})
 			if err != nil {
 				return err
 			}
+
 			m := medianOf(trials[0])
 			full = cmp.Or(full, m.perSecond)
 			b.row("%s\t%.0f %%\t%v", op, percent, m)
@@ -79,5 +90,6 @@ func (b *bench) costs(ctx context.Context, r *rounds, longTrial time.Duration) e
 			}
 		}
 	}
+
 	return nil
 }

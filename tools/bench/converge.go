@@ -76,7 +76,9 @@ func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
 	f.BoolVar(&c.million, "million", false, "measure the repair of one key among many instead")
 	f.IntVar(&c.millionKeys, "million-keys", 1_000_000, "with -million: number of keys")
 	durationVar(f, &c.interval, "interval", 10*time.Second, "with -million: length of each measurement window")
-	f.IntVar(&c.pairs, "pairs", 0, "instead, measure this many pairs of windows with and without exchanges (at least 20)")
+	f.IntVar(&c.pairs, "pairs", 0,
+		"instead, measure this many pairs of windows with and without exchanges (at least 20)")
+
 	return func(ctx context.Context) error {
 		switch {
 		case c.pairs > 0:
@@ -93,13 +95,15 @@ func converge(b *bench, f *flag.FlagSet) func(context.Context) error {
 // anti-entropy can repair differences. Writes are not synced individually by default, because that
 // would only slow down the initial load.
 func (c *convergeBench) begin(ctx context.Context, nodes, keys int, settings ...string) (err error) {
-	settings = append(settings, durability("interval"), "STARLING_REPLICAS=3", "STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false")
+	settings = append(settings, durability("interval"), "STARLING_REPLICAS=3",
+		"STARLING_HINTS_ENABLED=false", "STARLING_READ_REPAIR_ENABLED=false")
 	if err := c.startNodes(ctx, nodes, settings...); err != nil {
 		return err
 	}
 	if c.client, err = client.New(client.Options{Endpoints: c.Endpoints, Timeout: time.Minute}); err != nil {
 		return err
 	}
+
 	lab.Logf("putting %d keys of %d bytes", keys, c.valueBytes)
 	return inBatches(ctx, c.client, convergeBucket, keys, func(i int) client.Op {
 		return client.Op{Kind: client.OpPut, Key: keyName(i), Data: c.value(keyName(i), "old")}
@@ -116,7 +120,9 @@ func (c *convergeBench) value(key, text string) []byte {
 
 // overwrite replaces the value of key with its "new" value.
 func (c *convergeBench) overwrite(ctx context.Context, key string) error {
-	_, err := c.client.Update(ctx, convergeBucket, key, func(*client.Value) ([]byte, error) { return c.value(key, "new"), nil })
+	_, err := c.client.Update(ctx, convergeBucket, key, func(*client.Value) ([]byte, error) {
+		return c.value(key, "new"), nil
+	})
 	return err
 }
 
@@ -127,40 +133,51 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 		return err
 	}
 	defer c.client.Close()
+
 	if err := c.awaitProven(ctx); err != nil {
 		return err
 	}
+
 	changed, err := c.ownedBy(ctx, node)
 	if err != nil {
 		return err
 	}
+
 	lab.Logf("killing n%d, and changing %d of its keys", node, len(changed))
 	if err := c.Node(ctx, "kill", node); err != nil {
 		return err
 	}
-	err = load.ForEach(ctx, len(changed), 32, func(ctx context.Context, i int) error { return c.overwrite(ctx, changed[i]) })
+
+	err = load.ForEach(ctx, len(changed), 32, func(ctx context.Context, i int) error {
+		return c.overwrite(ctx, changed[i])
+	})
 	if err != nil {
 		return err
 	}
+
 	before, err := c.awaitDetectedDown(ctx, node)
 	if err != nil {
 		return err
 	}
+
 	lab.Logf("starting n%d; no request for %v", node, c.quiet)
 	back := time.Now()
 	if err := c.Node(ctx, "start", node); err != nil {
 		return err
 	}
+
 	var equal time.Time // when all replica pairs were first reported equal
 	var repair span
 	for equal.IsZero() || time.Since(back) < c.quiet {
 		if time.Since(back) > convergeTimeout {
 			return fmt.Errorf("replicas still differ %v after the node returned", convergeTimeout)
 		}
+
 		now, err := c.read(ctx, 0)
 		if err != nil {
 			return err
 		}
+
 		repair = span{before, now, time.Since(back)}
 		if now.sum(openPairs) == 0 && equal.IsZero() {
 			equal = time.Now()
@@ -169,24 +186,30 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 			return err
 		}
 	}
+
 	meter, err := c.client.Convergence(ctx, client.NoPairs)
 	if err != nil {
 		return err
 	}
+
 	lab.Logf("replicas are equal; measuring an idle period of %v", c.idle)
 	idle, err := c.measureSpan(ctx, c.idle)
 	if err != nil {
 		return err
 	}
+
 	wrong, err := c.countWrong(ctx, node, changed)
 	if err != nil {
 		return err
 	}
+
 	c.addMeasurement("keys, bytes of a value, changed", "%d, %d, %d", c.keys, c.valueBytes, len(changed))
 	c.checkGoal(meter.Converged, "all pairs proven", "all", "%d of %d", meter.PairsTotal-meter.Stale, meter.PairsTotal)
 	took := equal.Sub(back).Seconds()
-	c.checkGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds), "%.1f", took)
-	c.checkGoal(int(repair.increase(shippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d", len(changed)), "%.0f", repair.increase(shippedKeys))
+	c.checkGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds),
+		"%.1f", took)
+	c.checkGoal(int(repair.increase(shippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d", len(changed)),
+		"%.0f", repair.increase(shippedKeys))
 	c.checkGoal(wrong == 0, "changed keys missing on the node", "0", "%d", wrong)
 	c.reportCost(repair, idle)
 	return nil
@@ -202,13 +225,17 @@ func (c *convergeBench) reportCost(repair, idle span) {
 	c.addMeasurement("size of shipped objects, with keys and vectors", "%s", kib(objects))
 	c.addMeasurement("bytes sent by all nodes during the repair", "%s in %.1f s", kib(sent), repair.took.Seconds())
 	c.addMeasurement("bytes above the idle baseline", "%s", kib(extra))
-	c.checkGoal(ratio < goalRatio, "ratio of those bytes to the object size", fmt.Sprintf("< %.0f", goalRatio), "%.2f", ratio)
+	c.checkGoal(ratio < goalRatio, "ratio of those bytes to the object size",
+		fmt.Sprintf("< %.0f", goalRatio), "%.2f", ratio)
 	c.addMeasurement("RPCs above the idle baseline", "%s", formatExtraRequests(repair, idle))
 	c.addMeasurement("idle: bytes per second sent by all nodes", "%s", kib(idleRate))
-	c.checkGoal(idle.increase(shippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v", idle.increase(shippedKeys), c.idle)
+	c.checkGoal(idle.increase(shippedKeys) == 0, "idle: objects shipped", "0", "%.0f in %v",
+		idle.increase(shippedKeys), c.idle)
+
 	for i := range idle.after {
 		alone := span{idle.before[i : i+1], idle.after[i : i+1], idle.took}
-		c.addMeasurement(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core", 100*alone.increase(cpuSeconds)/idle.took.Seconds())
+		c.addMeasurement(fmt.Sprintf("idle: CPU of n%d", i+1), "%.2f %% of a core",
+			100*alone.increase(cpuSeconds)/idle.took.Seconds())
 	}
 }
 
@@ -223,6 +250,7 @@ func (c *convergeBench) ownedBy(ctx context.Context, node int) (keys []string, e
 			keys = append(keys, keyName(i))
 		}
 	}
+
 	if len(keys) < c.changed {
 		err = fmt.Errorf("n%d owns only %d of %d keys", node, len(keys), c.keys)
 	}
@@ -235,6 +263,7 @@ func (c *convergeBench) awaitProven(ctx context.Context) error {
 	lab.Logf("waiting until all owners are proven equal")
 	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
+
 	since := time.Now()
 	return lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		until := time.Since(since).Seconds()
@@ -242,6 +271,7 @@ func (c *convergeBench) awaitProven(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		for i, m := range all {
 			if open, oldest := m.Sum(openPairs), m.Sum(oldestProof); open > 0 || oldest >= until {
 				return fmt.Errorf("%v pairs of n%d are open, and the oldest proof is %.0f s old", open, i+1, oldest)
@@ -256,6 +286,7 @@ func (c *convergeBench) awaitProven(ctx context.Context) error {
 func (c *convergeBench) awaitDetectedDown(ctx context.Context, down int) (live snapshot, err error) {
 	ctx, cancel := context.WithTimeout(ctx, convergeTimeout)
 	defer cancel()
+
 	err = lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		if live, err = c.read(ctx, down); err != nil {
 			return err
@@ -267,6 +298,7 @@ func (c *convergeBench) awaitDetectedDown(ctx context.Context, down int) (live s
 		}
 		return nil
 	})
+
 	return live, err
 }
 
@@ -274,7 +306,8 @@ func (c *convergeBench) awaitDetectedDown(ctx context.Context, down int) (live s
 func (c *convergeBench) countWrong(ctx context.Context, node int, keys []string) (int64, error) {
 	var wrong atomic.Int64
 	err := load.ForEach(ctx, len(keys), 32, func(ctx context.Context, i int) error {
-		got, err := lab.Do(ctx, http.MethodGet, c.endpoint(node)+"/v1/buckets/"+convergeBucket+"/keys/"+keys[i]+"?consistency=one", "")
+		got, err := lab.Do(ctx, http.MethodGet,
+			c.endpoint(node)+"/v1/buckets/"+convergeBucket+"/keys/"+keys[i]+"?consistency=one", "")
 		if errors.Is(err, context.Canceled) {
 			return err
 		}
@@ -283,6 +316,7 @@ func (c *convergeBench) countWrong(ctx context.Context, node int, keys []string)
 		}
 		return nil
 	})
+
 	return wrong.Load(), err
 }
 
@@ -295,11 +329,13 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 		return err
 	}
 	defer c.client.Close()
+
 	for round := 1; ; round++ {
 		measured, err := c.window(ctx, true)
 		if err != nil {
 			return err
 		}
+
 		lab.Logf("initial round: %.0f objects shipped", measured.increase(shippedKeys))
 		if measured.increase(shippedKeys) == 0 {
 			break
@@ -308,6 +344,7 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 			return fmt.Errorf("the replicas are not equal after %d rounds", firstRounds)
 		}
 	}
+
 	lab.Logf("stopping n%d, and changing one key", node)
 	if err := c.Node(ctx, "stop", node); err != nil {
 		return err
@@ -318,6 +355,7 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 	if err := c.Node(ctx, "start", node); err != nil {
 		return err
 	}
+
 	err := lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		var meter client.Convergence
 		err := lab.GetJSON(ctx, c.endpoint(1)+"/v1/convergence?pairs=false", &meter)
@@ -329,6 +367,7 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return c.measureWindows(ctx)
 }
 
@@ -337,26 +376,33 @@ func (c *convergeBench) measureWindows(ctx context.Context) error {
 	if err := sleep.For(ctx, c.interval); err != nil { // let the restarted node settle
 		return err
 	}
+
 	quiet, err := c.baseline(ctx, false)
 	if err != nil {
 		return err
 	}
+
 	one, err := c.window(ctx, true)
 	if err != nil {
 		return err
 	}
+
 	idle, err := c.baseline(ctx, true)
 	if err != nil {
 		return err
 	}
+
 	repair := costOf(one)
 	c.addMeasurement("keys, bytes of a value", "%d, %d", c.millionKeys, c.valueBytes)
-	c.checkGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair", "1, 0", "%.0f, %.0f", repair.shipped, idle.shipped)
+	c.checkGoal(repair.shipped == 1 && idle.shipped == 0, "objects shipped during and after the repair",
+		"1, 0", "%.0f, %.0f", repair.shipped, idle.shipped)
+
 	within := func(description string, extra cost) {
 		sent, cpu := repair.sent-extra.sent, repair.cpu-extra.cpu
 		c.checkGoal(sent < goalBytes, "bytes of "+description, "< "+kib(goalBytes), "%s", kib(sent))
 		c.checkGoal(cpu < goalCPU, "CPU seconds of "+description, fmt.Sprintf("< %.0f", goalCPU), "%.2f", cpu)
 	}
+
 	within("the repair, relative to comparing equal replicas", idle)
 	within("comparison and repair, relative to no comparison", quiet)
 	c.addMeasurement("interval with all compared and equal", "%s, %.2f CPU seconds", kib(idle.sent), idle.cpu)
@@ -387,6 +433,7 @@ func (c *convergeBench) baseline(ctx context.Context, compare bool) (cost, error
 		sent = append(sent, measured.sent)
 		cpu = append(cpu, measured.cpu)
 	}
+
 	return cost{shipped, load.Median(sent), load.Median(cpu)}, nil
 }
 
@@ -396,6 +443,7 @@ func (c *convergeBench) window(ctx context.Context, compare bool) (span, error) 
 	if !compare {
 		return c.measureSpan(ctx, c.interval)
 	}
+
 	before, err := c.read(ctx, 0)
 	if err != nil {
 		return span{}, err
@@ -415,16 +463,22 @@ func (c *convergeBench) measurePairs(ctx context.Context) error {
 		"-benchtime", strconv.Itoa(max(c.pairs, 20))+"x", "./tools/bench")
 	cmd.Stderr = os.Stderr
 	lab.Logf("%s", strings.Join(cmd.Args, " "))
+
 	text, err := cmd.Output()
 	if err != nil {
 		return fmt.Errorf("go test: %w: %s", err, text)
 	}
+
 	found := benchmarkMetrics(string(text), name)
 	ratio, ok := found["throughput-ratio"]
 	if !ok {
 		return fmt.Errorf("benchmark output has no throughput-ratio: %s", text)
 	}
-	c.checkGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges", fmt.Sprintf(">= %.2f", goalThroughput), "%.4f", ratio)
+
+	c.checkGoal(ratio >= goalThroughput, "median throughput ratio with/without exchanges",
+		fmt.Sprintf(">= %.2f", goalThroughput),
+		"%.4f", ratio)
+
 	c.addMeasurement("interquartile range of the ratios", "%.4f to %.4f", found["ratio-p25"], found["ratio-p75"])
 	c.addMeasurement("requests per second without exchanges", "%.0f", found["req/s"])
 	c.addMeasurement("comparisons per second with exchanges", "%.0f", found["comparisons/s"])
@@ -446,6 +500,7 @@ func benchmarkMetrics(text, name string) map[string]float64 {
 			}
 		}
 	}
+
 	return found
 }
 
@@ -462,14 +517,17 @@ func formatExtraRequests(busy, idle span) string {
 			}
 		}
 	}
+
 	var list []string
 	for _, name := range slices.Sorted(maps.Keys(methods)) {
 		labels := []string{`method="` + name + `"`, `side="client"`, `result="ok"`}
-		n := busy.increase(rpcRequests, labels...) - idle.increase(rpcRequests, labels...)*busy.took.Seconds()/idle.took.Seconds()
+		n := busy.increase(rpcRequests, labels...) -
+			idle.increase(rpcRequests, labels...)*busy.took.Seconds()/idle.took.Seconds()
 		if n >= 1 {
 			list = append(list, fmt.Sprintf("%s %.0f", name, n))
 		}
 	}
+
 	return strings.Join(list, ", ")
 }
 

@@ -34,17 +34,23 @@ func disaster(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 2000, "keys in each of the five buckets")
 	weed := f.String("weed", "weed", "path of the SeaweedFS executable")
 	return func(ctx context.Context) error {
-		d := &drill{bench: b, s3: &s3Server{program: *weed, dir: filepath.Join(b.home, "s3"), port: b.base + 100, secret: rand.Text()}}
+		d := &drill{
+			bench: b,
+			s3:    &s3Server{program: *weed, dir: filepath.Join(b.home, "s3"), port: b.base + 100, secret: rand.Text()},
+		}
 		defer d.s3.kill()
 		defer d.killNodes()
+
 		if err := d.setUp(ctx); err != nil {
 			return err
 		}
+
 		app, err := d.startApplication(ctx, *keys)
 		if err != nil {
 			return err
 		}
 		defer app.client.Close()
+
 		newest, err := d.loseCluster(ctx, app)
 		if err != nil {
 			return err
@@ -58,6 +64,7 @@ func disaster(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := d.run(ctx, d.page.restore); err != nil {
 			return err
 		}
+
 		return d.checkRecovery(ctx, app, newest)
 	}
 }
@@ -78,12 +85,15 @@ func parseDrillPage(text string) (p drillPage, err error) {
 		section, _, _ = strings.Cut(section, "\n##")
 		found := codeBlock.FindAllStringSubmatch(section, -1)
 		if len(found) != len(blocks) {
-			return p, fmt.Errorf("%s: section %q has %d code blocks, but the drill runs %d", backupPage, heading, len(found), len(blocks))
+			return p, fmt.Errorf("%s: section %q has %d code blocks, but the drill runs %d",
+				backupPage, heading, len(found), len(blocks))
 		}
+
 		for i, block := range blocks {
 			*block = found[i][1]
 		}
 	}
+
 	return p, nil
 }
 
@@ -102,19 +112,24 @@ func (d *drill) setUp(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	// The page's servers become loopback addresses, and its ports those from d.base on.
 	local := strings.NewReplacer(pageTarget, drillTarget, "10.0.0.", "127.0.0.",
 		":4700", fmt.Sprint(":", d.base), ":4701", fmt.Sprint(":", d.base+1), ":4702", fmt.Sprint(":", d.base+2))
 	if d.page, err = parseDrillPage(local.Replace(string(text))); err != nil {
 		return err
 	}
+
 	s3Settings, err := d.s3.setUp(ctx)
 	if err != nil {
 		return err
 	}
+
 	bin, err := filepath.Abs("bin")
 	d.env = append(s3Settings, "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"), "STARLING_PARTITIONS=64")
-	if err := errors.Join(err, os.WriteFile(filepath.Join(d.home, "starling.yaml"), []byte(d.page.settings), 0o600)); err != nil {
+	if err := errors.Join(
+		err, os.WriteFile(filepath.Join(d.home, "starling.yaml"), []byte(d.page.settings), 0o600),
+	); err != nil {
 		return err
 	}
 	if err := d.run(ctx, "starling cert ca\n"+d.page.createKey); err != nil {
@@ -123,6 +138,7 @@ func (d *drill) setUp(ctx context.Context) error {
 	if err := d.startCluster(ctx, "STARLING_BACKUP_EVERY=15s"); err != nil {
 		return err
 	}
+
 	d.admin, err = d.dialAs("admin", "")
 	return err
 }
@@ -142,8 +158,10 @@ func (d *drill) run(ctx context.Context, script string) error {
 	if len(d.nodes) > 0 {
 		script = d.page.connect + script
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	if err := d.command(ctx, "PS4='$ '; set -x\n"+script).Run(); err != nil {
 		return fmt.Errorf("%w in:\n%s", err, script)
 	}
@@ -155,23 +173,33 @@ func (d *drill) startCluster(ctx context.Context, settings ...string) error {
 	if err := d.run(ctx, d.page.issueCerts); err != nil {
 		return err
 	}
+
 	for i := 1; i <= drillNodes; i++ {
 		if err := os.MkdirAll(d.Dir(i), 0o700); err != nil {
 			return err
 		}
+
 		log, err := os.Create(filepath.Join(d.Dir(i), "log"))
 		if err != nil {
 			return err
 		}
 		defer log.Close()
+
 		node := d.command(ctx, "exec "+d.page.serve,
-			append(settings, fmt.Sprint("name=n", i), fmt.Sprint("address=127.0.0.", i), "STARLING_DATA_DIR="+filepath.Join(d.Dir(i), "data"))...)
+			append(
+				settings,
+				fmt.Sprint("name=n", i),
+				fmt.Sprint("address=127.0.0.", i),
+				"STARLING_DATA_DIR="+filepath.Join(d.Dir(i), "data"),
+			)...)
+
 		node.Stdout, node.Stderr = log, log
 		if err := node.Start(); err != nil {
 			return err
 		}
 		d.nodes = append(d.nodes, node)
 	}
+
 	return d.run(ctx, "")
 }
 
@@ -191,6 +219,7 @@ func (d *drill) dialAs(dir, token string) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	o := client.Options{TLS: config, Token: token}
 	for i := 1; i <= drillNodes; i++ {
 		o.Endpoints = append(o.Endpoints, fmt.Sprintf("https://127.0.0.%d:%d", i, d.base))
@@ -203,20 +232,25 @@ func (d *drill) startApplication(ctx context.Context, keys int) (*recordingApp, 
 	script := `mkdir certs/shop; cp certs/ca.crt certs/shop
 starling user create shop; starling user grant shop read,write,delete,list '*'; starling token create shop >token
 `
+
 	for _, b := range applicationBuckets {
 		script += fmt.Sprintf("starling bucket create %s --conflicts %s\n", b.name, b.mode)
 	}
+
 	if err := d.run(ctx, script); err != nil {
 		return nil, err
 	}
+
 	token, err := os.ReadFile(filepath.Join(d.home, "token"))
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := d.dialAs("shop", strings.TrimSpace(string(token)))
 	if err != nil {
 		return nil, err
 	}
+
 	lab.Logf("writing %d keys", keys*len(applicationBuckets))
 	app := newRecordingApp(c, keys)
 	return app, app.writeAll(ctx)
@@ -233,24 +267,32 @@ func (d *drill) loseCluster(ctx context.Context, app *recordingApp) (newest clie
 	lab.Logf("waiting for three scheduled backups under load")
 	waiting, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	began := time.Now()
 	err = lab.Until(waiting, 250*time.Millisecond, func(ctx context.Context) error {
 		list, err := d.admin.Backups(ctx, drillTarget)
 		if err != nil {
 			return err
 		}
-		underLoad := slices.DeleteFunc(list.Backups, func(b client.Backup) bool { return b.State != client.BackupComplete || b.Began.Before(began) })
+
+		underLoad := slices.DeleteFunc(list.Backups, func(b client.Backup) bool {
+			return b.State != client.BackupComplete || b.Began.Before(began)
+		})
 		if len(underLoad) < 3 {
 			return fmt.Errorf("%d backups are complete", len(underLoad))
 		}
+
 		newest = underLoad[len(underLoad)-1]
 		return nil
 	})
+
 	lab.Logf("kill -9 of all nodes, and deletion of their files")
 	d.killNodes()
 	for i := 1; i <= drillNodes; i++ {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(d.Dir(i), "data")), os.RemoveAll(filepath.Join(d.home, "certs", fmt.Sprint("n", i))))
+		err = errors.Join(err, os.RemoveAll(filepath.Join(d.Dir(i), "data")),
+			os.RemoveAll(filepath.Join(d.home, "certs", fmt.Sprint("n", i))))
 	}
+
 	return newest, err
 }
 
@@ -271,32 +313,45 @@ func (d *drill) checkRecovery(ctx context.Context, app *recordingApp, damaged cl
 	if err != nil {
 		return err
 	}
-	jobs := slices.DeleteFunc(list.Jobs, func(j client.BackupJob) bool { return j.Request.Kind != client.JobRestore || j.Request.DryRun })
+
+	jobs := slices.DeleteFunc(list.Jobs, func(j client.BackupJob) bool {
+		return j.Request.Kind != client.JobRestore || j.Request.DryRun
+	})
 	if len(jobs) != 1 {
 		return fmt.Errorf("the page's commands ran %d restores, not one", len(jobs))
 	}
+
 	job := jobs[0]
 	chosen, err := d.admin.ShowBackup(ctx, drillTarget, job.Backup)
 	if err != nil {
 		return err
 	}
-	d.checkGoal(chosen.ID != damaged.ID && chosen.Scheduled && chosen.KeyID != "", "the chosen backup", "intact, scheduled, encrypted",
+
+	d.checkGoal(chosen.ID != damaged.ID && chosen.Scheduled && chosen.KeyID != "",
+		"the chosen backup", "intact, scheduled, encrypted",
 		"%s, begun %v before the damaged one", chosen.ID, damaged.Began.Sub(chosen.Began.Time).Round(time.Second))
-	d.checkGoal(job.TotalKeys == chosen.Keys && job.Keys+job.Expired == chosen.Keys, "the summary", "every key of the backup",
+
+	d.checkGoal(job.TotalKeys == chosen.Keys && job.Keys+job.Expired == chosen.Keys,
+		"the summary", "every key of the backup",
 		"%d restored, %d expired, %d failed of %d", job.Keys, job.Expired, job.Failed, chosen.Keys)
 
 	c, err := app.compare(ctx, chosen.Began.Time, chosen.Updated.Time)
 	if err != nil {
 		return fmt.Errorf("read with the old token: %w", err)
 	}
+
 	for _, problem := range c.problems[:min(len(c.problems), 10)] {
 		lab.Logf("%s", problem)
 	}
-	d.checkGoal(len(c.problems) == 0 && c.found == job.Keys && c.writes > c.found, "the application's record", "no key differs",
+
+	d.checkGoal(len(c.problems) == 0 && c.found == job.Keys && c.writes > c.found,
+		"the application's record", "no key differs",
 		"%d keys found, %d differ, after %d acknowledged writes", c.found, len(c.problems), c.writes)
+
 	if err := app.writeAll(ctx); err != nil {
 		return fmt.Errorf("write with the old token: %w", err)
 	}
+
 	d.checkGoal(true, "writes with the old token", "all succeed", "%d succeeded", len(app.keys))
 	return nil
 }

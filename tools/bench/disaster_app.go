@@ -106,7 +106,9 @@ func (a *recordingApp) write(ctx context.Context, h *keyHistory) error {
 
 // writeAll writes every key once.
 func (a *recordingApp) writeAll(ctx context.Context) error {
-	return load.ForEach(ctx, len(a.keys), applicationWorkers, func(ctx context.Context, i int) error { return a.write(ctx, a.keys[i]) })
+	return load.ForEach(ctx, len(a.keys), applicationWorkers, func(ctx context.Context, i int) error {
+		return a.write(ctx, a.keys[i])
+	})
 }
 
 // writeRandomly writes random keys until ctx ends. A key whose write has failed is not written
@@ -138,7 +140,10 @@ type comparison struct {
 func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c comparison, err error) {
 	values := map[string]string{}
 	for _, b := range applicationBuckets {
-		for k, err := range a.client.Keys(ctx, b.name, &client.KeysOptions{Values: true, Resolve: client.KeepSiblings}) {
+		for k, err := range a.client.Keys(ctx, b.name, &client.KeysOptions{
+			Values:  true,
+			Resolve: client.KeepSiblings,
+		}) {
 			if err != nil {
 				return c, err
 			}
@@ -149,6 +154,7 @@ func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c c
 			c.found++
 		}
 	}
+
 	for _, h := range a.keys {
 		name := h.bucket.name + "/" + h.key
 		// The times of a backup are truncated to milliseconds.
@@ -158,15 +164,19 @@ func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c c
 		for n := lower; n <= upper; n++ {
 			allowed = append(allowed, h.bucket.want(h.key, n))
 		}
+
 		if !slices.Contains(allowed, values[name]) {
 			c.problems = append(c.problems, fmt.Sprintf("%s is %q, want one of %q", name, values[name], allowed))
 		}
+
 		c.writes += int64(lower)
 		delete(values, name)
 	}
+
 	for name := range values {
 		c.problems = append(c.problems, name+" was never written")
 	}
+
 	return c, nil
 }
 

@@ -13,8 +13,12 @@ func TestBackupPageFitsTheDrill(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	page, err := parseDrillPage(string(text))
-	if err != nil || !strings.Contains(page.settings, pageTarget) || !strings.HasPrefix(page.serve, "starling serve") || !strings.Contains(page.restore, "--users") {
+	if err != nil ||
+		!strings.Contains(page.settings, pageTarget) ||
+		!strings.HasPrefix(page.serve, "starling serve") ||
+		!strings.Contains(page.restore, "--users") {
 		t.Errorf("got %+v, %v", page, err)
 	}
 }

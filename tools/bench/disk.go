@@ -44,6 +44,7 @@ func (d blockDevice) bytesWritten() (float64, error) {
 	if len(fields) <= sectorsField {
 		return 0, fmt.Errorf("parse %s: got %d fields, want at least %d", d, len(fields), sectorsField+1)
 	}
+
 	sectors, err := strconv.ParseUint(fields[sectorsField], 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("parse %s: %w", d, err)

@@ -88,17 +88,20 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 	if b.contexts == nil {
 		b.contexts = make(map[string][][]byte)
 	}
+
 	contexts := make([][]byte, max(t.keys, len(b.contexts[t.bucket()])))
 	from := copy(contexts, b.contexts[t.bucket()])
 	b.contexts[t.bucket()] = contexts
 	value := t.values()
 	size := min(500, 1+1<<20/t.valueBytes)
+
 	return load.ForEach(ctx, (t.keys-from+size-1)/size, 4, func(ctx context.Context, batch int) error {
 		first := from + batch*size
 		ops := make([]client.Op, min(size, t.keys-first))
 		for i := range ops {
 			ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(first + i), Data: value()}
 		}
+
 		// Retry failed batches. Loading millions of keys takes a long time, and a brief stall
 		// should not abort it.
 		for try := 1; ; try++ {
@@ -109,17 +112,19 @@ func (b *bench) fill(ctx context.Context, t traffic) error {
 					contexts[first+i] = []byte(r.Written.Context)
 				}
 			}
+
 			if err == nil || ctx.Err() != nil || try == 100 {
 				return err
 			}
+
 			lab.Logf("retrying a batch: %v", err)
 			_ = sleep.For(ctx, time.Second) // the next try fails if ctx has ended
 		}
 	})
 }
 
-// trialResult holds the throughput and latency of one trial, which is a short period of traffic, and
-// the cost per request summed over all nodes.
+// trialResult holds the throughput and latency of one trial, which is a short period of traffic,
+// and the cost per request summed over all nodes.
 type trialResult struct {
 	perSecond, cpuMicros, allocations, syncs float64
 	p50, p99                                 float64 // milliseconds
@@ -135,6 +140,7 @@ func medianOf(trials []trialResult) trialResult {
 		}
 		return load.Median(values)
 	}
+
 	return trialResult{
 		of(func(t trialResult) float64 { return t.perSecond }), of(func(t trialResult) float64 { return t.cpuMicros }),
 		of(func(t trialResult) float64 { return t.allocations }), of(func(t trialResult) float64 { return t.syncs }),
@@ -147,7 +153,8 @@ const trialHeadings = "PER SECOND\tCPU µs\tALLOCATIONS\tSYNCS\tP50 ms\tP99 ms\t
 
 // String formats t as table cells that match trialHeadings.
 func (t trialResult) String() string {
-	return fmt.Sprintf("%.0f\t%.0f\t%.0f\t%.2f\t%.2f\t%.2f\t", t.perSecond, t.cpuMicros, t.allocations, t.syncs, t.p50, t.p99)
+	return fmt.Sprintf("%.0f\t%.0f\t%.0f\t%.2f\t%.2f\t%.2f\t",
+		t.perSecond, t.cpuMicros, t.allocations, t.syncs, t.p50, t.p99)
 }
 
 // drive sends the traffic t for the duration d. It returns an error if any request fails.
@@ -160,13 +167,16 @@ func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Durat
 	if d <= 0 {
 		return trialResult{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
 	}
+
 	callers := make([]*rawClient, t.connections)
 	value := t.values()
 	dial := new(net.Dialer).DialContext
 	head := t.query + " HTTP/1.1\r\nHost: bench\r\n"
 	if b.access.TLS != nil {
-		dial, head = (&tls.Dialer{Config: b.access.TLS}).DialContext, head+"Authorization: "+b.access.Authorization()+"\r\n"
+		dial, head = (&tls.Dialer{Config: b.access.TLS}).DialContext,
+			head+"Authorization: "+b.access.Authorization()+"\r\n"
 	}
+
 	for i := range callers {
 		_, addr, _ := strings.Cut(b.Endpoints[i%len(b.Endpoints)], "://")
 		conn, err := dial(ctx, "tcp", addr)
@@ -174,22 +184,32 @@ func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Durat
 			return trialResult{}, err
 		}
 		defer conn.Close()
+
 		first, end := i*t.keys/t.connections, (i+1)*t.keys/t.connections
 		callers[i] = &rawClient{
-			traffic: t, conn: conn, in: bufio.NewReader(conn), value: value, path: "/v1/buckets/" + t.bucket() + "/keys/",
-			head: head, first: first, contexts: b.contexts[t.bucket()][first:end],
+			traffic:  t,
+			conn:     conn,
+			in:       bufio.NewReader(conn),
+			value:    value,
+			path:     "/v1/buckets/" + t.bucket() + "/keys/",
+			head:     head,
+			first:    first,
+			contexts: b.contexts[t.bucket()][first:end],
 		}
 	}
+
 	before, err := b.read(ctx, 0)
 	if err != nil {
 		return trialResult{}, err
 	}
+
 	began := time.Now()
 	for _, c := range callers {
 		if err := c.conn.SetDeadline(began.Add(d + time.Minute)); err != nil {
 			return trialResult{}, err
 		}
 	}
+
 	engine := load.Engine{Workers: len(callers), Rate: t.rate, Duration: d}
 	err = engine.Run(running, func(s load.Slot) (load.Outcome, error) {
 		c := callers[s.Worker]
@@ -197,27 +217,36 @@ func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Durat
 		c.latencies = append(c.latencies, time.Since(s.Start))
 		return load.Succeeded, cmp.Or(err, ctx.Err())
 	})
+
 	if err := cmp.Or(context.Cause(ctx), err); err != nil {
 		return trialResult{}, fmt.Errorf("%s: %w", t.op, err)
 	}
+
 	took := time.Since(began)
 	var all []time.Duration
 	for _, c := range callers {
 		all = append(all, c.latencies...)
 	}
+
 	if len(all) == 0 {
 		return trialResult{}, fmt.Errorf("%s: nothing was sent in %v", t.op, d)
 	}
+
 	s, err := b.finishSpan(ctx, before, 0)
 	slices.Sort(all)
 	n := float64(len(all))
 	if t.op == opBatch {
 		n *= batchPuts
 	}
+
 	return trialResult{
-		operations: n, perSecond: n / took.Seconds(), cpuMicros: s.increase("process_cpu_seconds_total") * 1e6 / n,
-		allocations: s.increase("go_memstats_mallocs_total") / n, syncs: s.increase("starling_store_wal_fsyncs_total") / n,
-		p50: all[len(all)/2].Seconds() * 1e3, p99: all[len(all)*99/100].Seconds() * 1e3,
+		operations:  n,
+		perSecond:   n / took.Seconds(),
+		cpuMicros:   s.increase("process_cpu_seconds_total") * 1e6 / n,
+		allocations: s.increase("go_memstats_mallocs_total") / n,
+		syncs:       s.increase("starling_store_wal_fsyncs_total") / n,
+		p50:         all[len(all)/2].Seconds() * 1e3,
+		p99:         all[len(all)*99/100].Seconds() * 1e3,
 	}, err
 }
 
@@ -243,10 +272,12 @@ func (c *rawClient) call() error {
 	if c.op == opBatch {
 		return c.callBatch()
 	}
+
 	op := c.op
 	if op == opMixed {
 		op = []operation{opGet, opUpdate}[rand.IntN(2)]
 	}
+
 	var seen *[]byte
 	switch i := rand.IntN(len(c.contexts)); op {
 	case opGet:
@@ -259,9 +290,11 @@ func (c *rawClient) call() error {
 	case opSetField, opIncrement:
 		c.out = fmt.Appendf(c.out[:0], "PATCH %s%d%s", c.path, c.first+i, c.head)
 	}
+
 	if c.keyed {
 		c.out = fmt.Appendf(c.out, "Idempotency-Key: %x\r\nIdempotency-Age: 0\r\n", rand.Uint64())
 	}
+
 	switch op {
 	case opSetField, opIncrement:
 		body := c.patch()
@@ -269,6 +302,7 @@ func (c *rawClient) call() error {
 	case opUpdate, opInsert:
 		c.out = append(fmt.Appendf(c.out, "Content-Length: %d\r\n\r\n", c.valueBytes), c.value()...)
 	}
+
 	if _, err := c.conn.Write(c.out); err != nil {
 		return err
 	}
@@ -282,8 +316,10 @@ func (c *rawClient) callBatch() error {
 		c.body = fmt.Appendf(c.body, `{"op":"put","key":"%d","value_base64":"`, c.first+(from+i)%len(c.contexts))
 		c.body = append(base64.StdEncoding.AppendEncode(c.body, c.value()), `"},`...)
 	}
+
 	c.body = append(c.body[:len(c.body)-1], "]}"...)
-	c.out = fmt.Appendf(c.out[:0], "POST /v1/buckets/%s/batch%sContent-Length: %d\r\n\r\n%s", c.bucket(), c.head, len(c.body), c.body)
+	c.out = fmt.Appendf(c.out[:0], "POST /v1/buckets/%s/batch%sContent-Length: %d\r\n\r\n%s",
+		c.bucket(), c.head, len(c.body), c.body)
 	if _, err := c.conn.Write(c.out); err != nil {
 		return err
 	}
@@ -293,6 +329,7 @@ func (c *rawClient) callBatch() error {
 	if n := bytes.Count(c.body, []byte(`"status":204`)); n != batchPuts {
 		return fmt.Errorf("only %d of %d puts succeeded: %.300s", n, batchPuts, c.body)
 	}
+
 	return nil
 }
 
@@ -304,6 +341,7 @@ func (c *rawClient) readResponse(seen *[]byte) error {
 	if err == nil && !bytes.HasPrefix(line, []byte("HTTP/1.1 2")) {
 		return fmt.Errorf("unexpected response %q", bytes.TrimSpace(line))
 	}
+
 	length := 0
 	for err == nil && len(line) > len("\r\n") {
 		line, err = c.in.ReadSlice('\n')
@@ -314,6 +352,7 @@ func (c *rawClient) readResponse(seen *[]byte) error {
 			length, err = strconv.Atoi(string(bytes.TrimSpace(number)))
 		}
 	}
+
 	switch {
 	case err != nil:
 	case c.op == opBatch:
@@ -322,5 +361,6 @@ func (c *rawClient) readResponse(seen *[]byte) error {
 	default:
 		_, err = c.in.Discard(length)
 	}
+
 	return err
 }

@@ -29,22 +29,28 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		members, stop, err := b.startEtcd(ctx, *program)
 		defer stop()
+
 		if err != nil {
 			return err
 		}
+
 		strict, agreed := standardTraffic(opUpdate), standardTraffic(opUpdate)
 		strict.query = "?sloppy=false"
 		agreed.mode = "linearizable"
 		if err := r.prepare(ctx, strict, b); err != nil {
 			return err
 		}
-		if err := errors.Join(lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode), b.fill(ctx, agreed)); err != nil {
+		if err := errors.Join(
+			lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode), b.fill(ctx, agreed),
+		); err != nil {
 			return err
 		}
+
 		// After this warm-up, most updates arrive at the node that last wrote the key.
 		if _, err := b.drive(ctx, agreed, r.warmUp); err != nil {
 			return err
 		}
+
 		b.row("\tBUCKET\t%sOVER STRICT (QUARTILES)\t", trialHeadings)
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
@@ -53,6 +59,7 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 			if err != nil {
 				return err
 			}
+
 			ratio, text := speedup(trials[0], trials[1])
 			b.row("%s\tstrict\t%v\t", op, medianOf(trials[1]))
 			b.row("%s\tlinearizable\t%v%s\t", op, medianOf(trials[0]), text)
@@ -60,7 +67,11 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 				b.recordMiss("%s: %.2f of the strict throughput, wanted 0.5", op, ratio)
 			}
 		}
-		return errors.Join(b.measureAgainstEtcd(ctx, r, members, agreed, opUpdate), b.measureAgainstEtcd(ctx, r, members, agreed, opInsert))
+
+		return errors.Join(
+			b.measureAgainstEtcd(ctx, r, members, agreed, opUpdate),
+			b.measureAgainstEtcd(ctx, r, members, agreed, opInsert),
+		)
 	}
 }
 
@@ -75,9 +86,11 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 	grpc := &http.Transport{Protocols: &h2c, MaxConnsPerHost: 1}
 	value := t.values()
 	share := t.keys / t.connections
+
 	transports := []func(ctx context.Context, client int, key string) error{
 		func(ctx context.Context, i int, key string) error {
-			_, err := roundTrip(ctx, http1, http.MethodPut, b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
+			_, err := roundTrip(ctx, http1, http.MethodPut,
+				b.Endpoints[i%len(b.Endpoints)]+"/v1/buckets/"+t.bucket()+"/keys/"+key, value())
 			return err
 		},
 		func(ctx context.Context, i int, key string) error {
@@ -87,6 +100,7 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 			return putEtcd(ctx, grpc, members[0], key, value())
 		},
 	}
+
 	trials, err := alternate(r, len(transports), func(transport int) (trialResult, error) {
 		engine := load.Engine{Workers: t.connections, Duration: r.length}
 		began := time.Now()
@@ -97,15 +111,20 @@ func (b *bench) measureAgainstEtcd(ctx context.Context, r *rounds, members []str
 			}
 			return load.Succeeded, transports[transport](ctx, s.Worker, key)
 		})
-		return trialResult{perSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds()}, cmp.Or(context.Cause(ctx), err)
+
+		return trialResult{
+			perSecond: float64(engine.Counts().Operations) / time.Since(began).Seconds(),
+		}, cmp.Or(context.Cause(ctx), err)
 	})
 	if err != nil {
 		return err
 	}
+
 	ratio, text := speedup(trials[0], trials[1])
 	leaderRatio, overLeader := speedup(trials[0], trials[2])
 	b.note("%s via net/http: %.0f per second; etcd %.0f, ratio %s; etcd leader only %.0f, ratio %s", op,
 		medianOf(trials[0]).perSecond, medianOf(trials[1]).perSecond, text, medianOf(trials[2]).perSecond, overLeader)
+
 	ratio = min(ratio, leaderRatio)
 	if ratio <= 1 {
 		b.recordMiss("%s: %.2f of etcd's throughput, wanted more than 1", op, ratio)
@@ -123,11 +142,13 @@ func roundTrip(ctx context.Context, via *http.Transport, method, url string, bod
 	if method == http.MethodPost {
 		req.Header = http.Header{"Content-Type": {"application/grpc"}, "Te": {"trailers"}}
 	}
+
 	resp, err := via.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	if _, err = io.Copy(io.Discard, resp.Body); err == nil && resp.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s: %s", url, resp.Status)
 	}
@@ -140,6 +161,7 @@ func putEtcd(ctx context.Context, via *http.Transport, endpoint, key string, val
 	message = protowire.AppendString(protowire.AppendTag(message, 1, protowire.BytesType), key)
 	message = protowire.AppendBytes(protowire.AppendTag(message, 2, protowire.BytesType), value)
 	binary.BigEndian.PutUint32(message[1:], uint32(len(message)-head))
+
 	trailer, err := roundTrip(ctx, via, http.MethodPost, endpoint+"/etcdserverpb.KV/Put", message)
 	if err == nil && trailer.Get("Grpc-Status") != "0" {
 		err = fmt.Errorf("etcd rejected a put: %v", trailer)
@@ -156,19 +178,23 @@ func (b *bench) startEtcd(ctx context.Context, program string) (urls []string, s
 			_, _ = m.Process.Kill(), m.Wait() // its data is thrown away
 		}
 	}
+
 	url := func(member, port int) string { return fmt.Sprint("http://127.0.0.1:", b.base+50+10*member+port) }
 	for i := range 3 {
 		name := fmt.Sprint("etcd", i)
 		m := exec.CommandContext(ctx, program, "--name", name, "--data-dir", filepath.Join(b.home, name),
-			"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0), "--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
+			"--listen-client-urls", url(i, 0), "--advertise-client-urls", url(i, 0),
+			"--listen-peer-urls", url(i, 1), "--initial-advertise-peer-urls", url(i, 1),
 			"--initial-cluster", fmt.Sprintf("etcd0=%s,etcd1=%s,etcd2=%s", url(0, 1), url(1, 1), url(2, 1)))
 		if err := m.Start(); err != nil {
 			return nil, stop, fmt.Errorf("%w: install etcd, or pass its path with -etcd", err)
 		}
 		members = append(members, m)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	err = lab.Until(ctx, time.Second/4, func(ctx context.Context) error {
 		for i := range members {
 			if m, _ := lab.Scrape(ctx, url(i, 0)); m.Sum("etcd_server_is_leader") == 1 {
@@ -178,5 +204,6 @@ func (b *bench) startEtcd(ctx context.Context, program string) (urls []string, s
 		}
 		return errors.New("etcd has no leader")
 	})
+
 	return urls, stop, err
 }

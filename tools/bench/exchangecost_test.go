@@ -30,7 +30,8 @@ const (
 	costMinPairs   = 20
 	// costInterval scales the default interval by the ratio of two windows to the measured part of
 	// one, because the exchanges of both windows run in that part.
-	costInterval = antientropy.DefaultInterval * (2 * (costWarmUp + costWindow) / time.Millisecond) / (costWindow / time.Millisecond)
+	costInterval = antientropy.DefaultInterval *
+		(2 * (costWarmUp + costWindow) / time.Millisecond) / (costWindow / time.Millisecond)
 )
 
 // BenchmarkExchangeCost compares the throughput of a converged cluster while its exchanges run and
@@ -47,6 +48,7 @@ func BenchmarkExchangeCost(b *testing.B) {
 	l := c.load()
 	c.awaitEqual()
 	first, _ := c.window(l, true)
+
 	without := []float64{first}
 	var with []float64
 	var compared float64
@@ -60,13 +62,16 @@ func BenchmarkExchangeCost(b *testing.B) {
 		without = append(without, off)
 		compared = compared + some
 	}
+
 	if len(with) < costMinPairs {
 		b.Logf("%d pairs of windows are too few: use -benchtime %dx or more", len(with), costMinPairs)
 	}
+
 	ratios := make([]float64, len(with))
 	for i := range with {
 		ratios[i] = with[i] / ((without[i] + without[i+1]) / 2) // Averaging both neighbors cancels a trend.
 	}
+
 	slices.Sort(ratios)
 	slices.Sort(without)
 	quantile := func(of []float64, q float64) float64 { return of[int(q*float64(len(of)-1)+0.5)] }
@@ -92,6 +97,7 @@ func startCostCluster(b *testing.B) *costCluster {
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	var mu sync.Mutex
+
 	var failed error
 	b.Cleanup(func() {
 		stop()
@@ -100,21 +106,31 @@ func startCostCluster(b *testing.B) *costCluster {
 			b.Error(failed)
 		}
 	})
+
 	for i := range 3 {
-		env := []string{"STARLING_NAME=n" + fmt.Sprint(i+1), "STARLING_DATA_DIR=" + filepath.Join(dir, fmt.Sprint(i)), "STARLING_HTTP=127.0.0.1:0",
-			"STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0", "STARLING_FREE_FLOOR_BYTES=1MiB", "STARLING_DURABILITY=interval",
-			fmt.Sprint("STARLING_PARTITIONS=", costPartitions), "STARLING_ANTIENTROPY_INTERVAL=" + costInterval.String()}
+		env := []string{
+			"STARLING_NAME=n" + fmt.Sprint(i+1),
+			"STARLING_DATA_DIR=" + filepath.Join(dir, fmt.Sprint(i)), "STARLING_HTTP=127.0.0.1:0",
+			"STARLING_RPC=127.0.0.1:0", "STARLING_GOSSIP=127.0.0.1:0",
+			"STARLING_FREE_FLOOR_BYTES=1MiB", "STARLING_DURABILITY=interval",
+			fmt.Sprint("STARLING_PARTITIONS=", costPartitions),
+			"STARLING_ANTIENTROPY_INTERVAL=" + costInterval.String(),
+		}
+
 		if i > 0 {
 			env = append(env, "STARLING_JOIN="+c.nodes[0].RPCAddr())
 		}
+
 		cfg, err := config.Load(nil, env)
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		n, err := server.New(server.Options{Config: cfg, Version: "test"})
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		c.nodes = append(c.nodes, n)
 		running.Go(func() {
 			err := n.Run(ctx)
@@ -122,11 +138,14 @@ func startCostCluster(b *testing.B) *costCluster {
 			defer mu.Unlock()
 			failed = errors.Join(failed, err)
 		})
-		waittest.Eventually(c.b, cfg.Name+" ready", func() bool { return n.Ready() == nil }, waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
+		waittest.Eventually(c.b, cfg.Name+" ready", func() bool { return n.Ready() == nil },
+			waittest.Within(2*time.Minute), waittest.Every(100*time.Millisecond))
 	}
+
 	for p := range uint32(costPartitions) {
 		c.all = append(c.all, p)
 	}
+
 	return c
 }
 
@@ -136,10 +155,12 @@ func (c *costCluster) load() *load.Load {
 	for _, n := range c.nodes {
 		o.Target.Endpoints = append(o.Target.Endpoints, n.HTTPAddr())
 	}
+
 	l, err := load.New(o)
 	if err != nil {
 		c.b.Fatal(err)
 	}
+
 	c.b.Cleanup(l.Close)
 	if err := l.Fill(c.b.Context(), nil); err != nil {
 		c.b.Fatal(err)
@@ -157,6 +178,7 @@ func (c *costCluster) awaitEqual() {
 			c.b.Fatal(err)
 		}
 	}
+
 	waittest.Eventually(c.b, "all owners are equal", func() bool {
 		return c.metric("starling_antientropy_open_pairs") == 0 &&
 			c.metric("starling_antientropy_oldest_proof_seconds") < time.Since(since).Seconds()
@@ -170,6 +192,7 @@ func (c *costCluster) window(l *load.Load, hold bool) (perSecond, compared float
 	if hold {
 		defer c.pauseExchanges()()
 	}
+
 	c.drive(l, costWarmUp)
 	before := c.comparisons()
 	perSecond = c.drive(l, costWindow)
@@ -182,6 +205,7 @@ func (c *costCluster) drive(l *load.Load, d time.Duration) (perSecond float64) {
 	if err != nil {
 		c.b.Fatal(err)
 	}
+
 	r, err := l.Run(c.b.Context(), load.Phase{Workload: w, Duration: d})
 	if err != nil || r.Errors > 0 {
 		c.b.Fatalf("%d requests failed: %s %v", r.Errors, r.FirstError, err)
@@ -197,6 +221,7 @@ func (c *costCluster) pauseExchanges() (release func()) {
 			n.Exchanger().Hold(c.all, d)
 		}
 	}
+
 	keep(costWarmUp + costWindow)
 	ctx, stop := context.WithCancel(c.b.Context())
 	ended := make(chan struct{})
@@ -204,6 +229,7 @@ func (c *costCluster) pauseExchanges() (release func()) {
 		defer close(ended)
 		repeat := time.NewTicker(costWarmUp / 8)
 		defer repeat.Stop()
+
 		for ctx.Err() == nil {
 			keep(costWarmUp) // in case the window overruns
 			select {
@@ -212,6 +238,7 @@ func (c *costCluster) pauseExchanges() (release func()) {
 			}
 		}
 	}()
+
 	return func() {
 		stop()
 		<-ended
@@ -232,17 +259,22 @@ func (c *costCluster) metric(name string, without ...string) (sum float64) {
 		if err != nil {
 			c.b.Fatal(err)
 		}
+
 		for _, f := range families {
 			if f.GetName() != name {
 				continue
 			}
+
 			for _, m := range f.GetMetric() {
-				if slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return slices.Contains(without, l.GetValue()) }) {
+				if slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool {
+					return slices.Contains(without, l.GetValue())
+				}) {
 					continue
 				}
 				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue() // The absent type reads as 0.
 			}
 		}
 	}
+
 	return sum
 }

@@ -23,8 +23,10 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 		names = append(names, string(e.Kind))
 		help += fmt.Sprintf("  %-12s %s\n", e.Kind, e.Kind.Spec().Description)
 	}
+
 	only := f.String("faults", strings.Join(names, ","), help)
-	capacity := durationVar(f, new(time.Duration), "capacity", 10*time.Second, "how long the cluster's capacity is measured")
+	capacity := durationVar(f, new(time.Duration), "capacity", 10*time.Second,
+		"how long the cluster's capacity is measured")
 	f.IntVar(&o.Node, "node", 3, "the node that fails")
 	f.Float64Var(&o.Load.Rate, "rate", 0, "requests per second; 0 uses a third of the measured capacity")
 	f.IntVar(&o.Load.Clients, "connections", 64, "maximum number of concurrent requests")
@@ -34,6 +36,7 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	durationVar(f, &o.Healthy, "healthy", 10*time.Second, "time measured before each fault")
 	durationVar(f, &o.During, "during", 15*time.Second, "time measured during each fault, after the onset")
 	durationVar(f, &o.After, "after", 5*time.Second, "time measured after each fault has ended")
+
 	return func(ctx context.Context) error {
 		var chosen []lab.Experiment
 		for name := range strings.SplitSeq(*only, ",") {
@@ -43,15 +46,19 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 			chosen = append(chosen, e)
 		}
+
 		const nodes = 5
 		if o.Node < 1 || o.Node > nodes {
 			return fmt.Errorf("node %d is out of range: the cluster has %d nodes", o.Node, nodes)
 		}
+
 		// Disable the other repair mechanisms, so that the final check tests only hinted handoff.
-		err := b.startNodes(ctx, nodes, durability("sync"), "STARLING_REPLICAS=3", "STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false")
+		err := b.startNodes(ctx, nodes, durability("sync"), "STARLING_REPLICAS=3",
+			"STARLING_READ_REPAIR_ENABLED=false", "STARLING_ANTIENTROPY_ENABLED=false")
 		if err != nil {
 			return err
 		}
+
 		if o.Load.Rate == 0 {
 			lab.Logf("measuring the cluster's capacity for %v", *capacity)
 			all, err := measureCapacity(ctx, b.Endpoints, *capacity, o.Load)
@@ -59,8 +66,11 @@ func faults(b *bench, f *flag.FlagSet) func(context.Context) error {
 				return err
 			}
 			o.Load.Rate = all / 3
-			b.note("capacity: %.0f requests per second, half of them puts; faults are measured at a third of that, %.0f", all, o.Load.Rate)
+			b.note(
+				"capacity: %.0f requests per second, half of them puts; faults are measured at a third of that, %.0f",
+				all, o.Load.Rate)
 		}
+
 		return b.runExperiments(ctx, chosen, o)
 	}
 }
@@ -75,50 +85,65 @@ func (b *bench) runExperiments(ctx context.Context, chosen []lab.Experiment, o l
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		if err != nil {
 			lab.Logf("%v", err)
 			failed = errors.Join(failed, err)
 			continue
 		}
+
 		for _, s := range r.Windows {
 			b.row("%s\t%s\t%.1f\t%.0f\t%.3f\t%d\t%d\t%s\t%s\t%s\t", e.Kind, s.Name, s.Until.Sub(s.From).Seconds(),
 				s.PerSecond, s.SuccessPercent(), s.Failed, s.Stale, ms(s.P50), ms(s.P99), ms(s.Max))
 		}
-		b.note("%s: %d keys with acknowledged puts, %d replicas read, %d with siblings, %d incorrect, %.1f s after the load",
+
+		b.note(
+			"%s: %d keys with acknowledged puts, %d replicas read, %d with siblings, %d incorrect, "+
+				"%.1f s after the load",
 			e.Kind, r.Check.Keys, r.Check.Replicas, r.Check.Siblings, len(r.Check.Findings), r.VerifyTime.Seconds())
+
 		b.note("%s: all other nodes reported %s after %.1f s", e.Kind, e.Finding, r.Detected.Seconds())
 		if r.Detected > 15*time.Second {
 			b.recordMiss("%s: detected after %v, wanted 15 s", e.Kind, r.Detected)
 		}
+
 		b.missed = append(b.missed, r.MissedGoals...)
 		if len(r.MissedGoals) > 0 {
 			b.noteFailures(r.Failures)
 		}
 	}
+
 	return failed
 }
 
 // measureCapacity returns the throughput of a closed-loop load, in requests per second.
-func measureCapacity(ctx context.Context, endpoints []string, duration time.Duration, o load.ClientOptions) (float64, error) {
+func measureCapacity(
+	ctx context.Context, endpoints []string, duration time.Duration, o load.ClientOptions,
+) (float64, error) {
 	o.Endpoints, o.Bucket = endpoints, "capacity"
 	clients, err := load.NewClients(o)
 	if err != nil {
 		return 0, err
 	}
 	defer clients.Close()
+
 	if err := clients.Fill(ctx); err != nil {
 		return 0, err
 	}
+
 	from := time.Now()
 	run, stop := context.WithDeadline(ctx, from.Add(duration))
 	defer stop()
+
 	clients.Run(run)
 	if ctx.Err() != nil {
 		return 0, context.Cause(ctx)
 	}
+
 	sum := clients.Trace().Summarize(load.Window{From: from, Until: from.Add(duration)})
 	if sum.Failed > 0 {
-		return 0, fmt.Errorf("%d of %d requests failed without a fault: %q", sum.Failed, sum.Requests, clients.Failures()[0])
+		return 0, fmt.Errorf("%d of %d requests failed without a fault: %q",
+			sum.Failed, sum.Requests, clients.Failures()[0])
 	}
 	return sum.PerSecond, nil
 }

@@ -48,7 +48,8 @@ type featureLoad struct {
 	features []*feature
 }
 
-// A featureStep is called repeatedly by each worker, and passes the result of each operation to record.
+// A featureStep is called repeatedly by each worker, and passes the result of each operation to
+// record.
 type featureStep func(ctx context.Context, worker int, record func(error))
 
 // A feature is one kind of activity in a featureLoad, together with its progress.
@@ -67,10 +68,12 @@ type feature struct {
 func (f *feature) record(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if err != nil {
 		f.failed, f.lastError = f.failed+1, err
 		return
 	}
+
 	f.succeeded++
 	f.endStall()
 }
@@ -96,21 +99,32 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 	if err := siteB.startNodes(ctx, 1, append(settings, "STARLING_REPLICAS=1")...); err != nil {
 		return err
 	}
+
 	for i, site := range []*bench{b, siteB} {
-		o := client.Options{Endpoints: site.Endpoints, Timeout: maxStall, AttemptTimeout: operationTimeout, Attempts: attempts}
+		o := client.Options{
+			Endpoints:      site.Endpoints,
+			Timeout:        maxStall,
+			AttemptTimeout: operationTimeout,
+			Attempts:       attempts,
+		}
 		if l.sites[i], err = client.New(o); err != nil {
 			return err
 		}
 	}
+
 	for bucket, mode := range map[string]string{profileBucket: "map", fileBucket: "lww"} {
 		// With a short retention, the journals stop growing early and do not look like a leak.
-		if err := l.createBucket(ctx, bucket, client.BucketProperties{Conflicts: mode, Changes: 5 * time.Minute}); err != nil {
+		if err := l.createBucket(ctx, bucket, client.BucketProperties{
+			Conflicts: mode,
+			Changes:   5 * time.Minute,
+		}); err != nil {
 			return err
 		}
 		if err := l.link(ctx, bucket); err != nil {
 			return err
 		}
 	}
+
 	l.features = []*feature{
 		{name: "changes from streams", workers: l.streams, step: l.followChanges},
 		{name: "changes from waiting requests", workers: l.waiters, step: l.watchKey},
@@ -123,7 +137,11 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 		{name: "keys pulled from site b", workers: len(b.Endpoints) + 1, step: countPulledKeys(b)},
 		{name: "keys pulled by site b", workers: 1, step: countPulledKeys(siteB)},
 	}
-	return errors.Join(lab.Declare(ctx, b.endpoint(1), redisBucket, "redis"), lab.Declare(ctx, b.endpoint(1), limitBucket, "linearizable"))
+
+	return errors.Join(
+		lab.Declare(ctx, b.endpoint(1), redisBucket, "redis"),
+		lab.Declare(ctx, b.endpoint(1), limitBucket, "linearizable"),
+	)
 }
 
 // run runs all features until ctx is done.
@@ -147,7 +165,8 @@ func (l *featureLoad) run(ctx context.Context) {
 	running.Wait()
 }
 
-// checkProgress reports the counts of all features, and records a miss for each feature that stalled.
+// checkProgress reports the counts of all features, and records a miss for each feature that
+// stalled.
 func (l *featureLoad) checkProgress() {
 	for _, f := range l.features {
 		stall := f.longestStall.Round(time.Second)
@@ -158,8 +177,8 @@ func (l *featureLoad) checkProgress() {
 	}
 }
 
-// compareSites waits for the links to catch up, and records a miss for each linked bucket that differs
-// between the sites.
+// compareSites waits for the links to catch up, and records a miss for each linked bucket that
+// differs between the sites.
 func (l *featureLoad) compareSites(ctx context.Context) {
 	ended := time.Now()
 	err := l.awaitLinks(ctx, "up to date", func(link client.Link) bool { return link.Through.After(ended) })
@@ -168,6 +187,7 @@ func (l *featureLoad) compareSites(ctx context.Context) {
 	} else {
 		l.note("the links caught up in %v", time.Since(ended).Round(time.Second))
 	}
+
 	for _, bucket := range linkedBuckets {
 		switch differences, err := l.countDifferences(ctx, bucket); {
 		case err != nil:
@@ -187,7 +207,11 @@ func (l *featureLoad) randomValue() []byte { return l.noise[:len(l.noise)>>rand.
 func (l *featureLoad) followChanges(ctx context.Context, worker int, record func(error)) {
 	ctx, cancel := context.WithTimeout(ctx, readerLifetime)
 	defer cancel()
-	for e, err := range l.sites[0].Changes(ctx, linkedBuckets[worker%2], &client.ChangesOptions{Since: client.SinceNow, OnRetry: record}) {
+
+	for e, err := range l.sites[0].Changes(ctx, linkedBuckets[worker%2], &client.ChangesOptions{
+		Since:   client.SinceNow,
+		OnRetry: record,
+	}) {
 		if ctx.Err() == nil && (err != nil || e.Type != client.FeedCheckpoint) {
 			record(err)
 		}
@@ -197,8 +221,11 @@ func (l *featureLoad) followChanges(ctx context.Context, worker int, record func
 func (l *featureLoad) watchKey(ctx context.Context, worker int, record func(error)) {
 	ctx, cancel := context.WithTimeout(ctx, readerLifetime)
 	defer cancel()
+
 	hasWaited := false // the first state comes from an ordinary read
-	for _, err := range l.sites[0].Watch(ctx, linkedBuckets[worker%2], randomFeatureKey(), &client.WatchOptions{OnRetry: record}) {
+	for _, err := range l.sites[0].Watch(
+		ctx, linkedBuckets[worker%2], randomFeatureKey(), &client.WatchOptions{OnRetry: record},
+	) {
 		if ctx.Err() == nil && (err != nil || hasWaited) {
 			record(err)
 		}
@@ -206,7 +233,8 @@ func (l *featureLoad) watchKey(ctx context.Context, worker int, record func(erro
 	}
 }
 
-// patchAt edits maps whose content has a bounded size, so that any growth comes from their metadata.
+// patchAt edits maps whose content has a bounded size, so that any growth comes from their
+// metadata.
 func (l *featureLoad) patchAt(site int) featureStep {
 	return func(ctx context.Context, _ int, record func(error)) {
 		tag := func() string { return fmt.Sprint("tag-", rand.N(20)) }
@@ -220,14 +248,20 @@ func (l *featureLoad) batchAt(site int) featureStep {
 	return func(ctx context.Context, _ int, record func(error)) {
 		var ops []client.Op
 		for i, key := range rand.Perm(featureKeys)[:bulkSize] {
-			op := []client.Op{{Kind: client.OpPut, Data: l.randomValue()}, {Kind: client.OpGet}, {Kind: client.OpDelete}}[i%3]
+			op := []client.Op{
+				{Kind: client.OpPut, Data: l.randomValue()},
+				{Kind: client.OpGet},
+				{Kind: client.OpDelete},
+			}[i%3]
 			op.Key = strconv.Itoa(key)
 			ops = append(ops, op)
 		}
+
 		results, err := l.sites[site].Batch(ctx, fileBucket, ops, nil)
 		if results == nil {
 			record(err)
 		}
+
 		for _, r := range results {
 			if errors.Is(r.Err, client.ErrNotFound) {
 				r.Err = nil
@@ -240,7 +274,8 @@ func (l *featureLoad) batchAt(site int) featureStep {
 func (l *featureLoad) sendPipeline(ctx context.Context, _ int, record func(error)) {
 	var commands [][]string
 	for range bulkSize / 2 {
-		commands = append(commands, []string{"SET", "page:" + randomFeatureKey(), string(l.randomValue())}, []string{"GET", "page:" + randomFeatureKey()})
+		commands = append(commands, []string{"SET", "page:" + randomFeatureKey(), string(l.randomValue())},
+			[]string{"GET", "page:" + randomFeatureKey()})
 	}
 	l.sendCommands(ctx, record, commands...)
 }
@@ -253,19 +288,22 @@ func (l *featureLoad) runScript(ctx context.Context, _ int, record func(error)) 
 func (l *featureLoad) sendCommands(ctx context.Context, record func(error), commands ...[]string) {
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
+
 	conn, err := l.dialRedis(ctx, 1+rand.N(len(l.Endpoints)))
 	if err != nil {
 		record(err)
 		return
 	}
+
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	for _, err := range conn.Pipeline(commands...) {
 		record(err)
 	}
 }
 
-// countPulledKeys records a success for each key that a site merges from the other site. Each worker
-// polls the metrics of one node. An additional worker may poll the next node to join, which can take over all shards.
+// countPulledKeys records a success for each key that a site merges from the other site. Each
+// worker polls the metrics of one node. An additional worker may poll the next node to join, which
+// can take over all shards.
 func countPulledKeys(site *bench) featureStep {
 	previous := make([]int, len(site.Endpoints)+1)
 	return func(ctx context.Context, node int, record func(error)) {

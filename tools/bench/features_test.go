@@ -28,9 +28,16 @@ func TestFeatureThatStallsMissesItsGoal(t *testing.T) {
 					record(nil)
 				}
 			}
-			l := featureLoad{pause: time.Second, sitePair: sitePair{bench: new(bench)}, features: []*feature{{workers: 2, step: step}}}
+
+			l := featureLoad{
+				pause:    time.Second,
+				sitePair: sitePair{bench: new(bench)},
+				features: []*feature{{workers: 2, step: step}},
+			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), tc.length)
 			defer cancel()
+
 			l.run(ctx)
 			l.checkProgress()
 			if len(l.missed) != tc.misses {

@@ -65,7 +65,8 @@ func grow(b *bench, f *flag.FlagSet) func(context.Context) error {
 	f.StringVar(&g.phases, "phases", "grow,turns,shrink,replace,three", "comma-separated phases to run, in order")
 	durationVar(f, &g.steadyTime, "steady", 10*time.Second, "time measured while nothing changes")
 	durationVar(f, &g.changeTimeout, "patience", 10*time.Minute, "timeout for each membership change")
-	f.IntVar(&g.trialCount, "turns", 5, "number of trials, or pairs of windows, with and without a transfer; 0 skips them")
+	f.IntVar(&g.trialCount, "turns", 5,
+		"number of trials, or pairs of windows, with and without a transfer; 0 skips them")
 	f.IntVar(&g.connections, "connections", 16, "number of concurrent requests")
 	f.IntVar(&g.keys, "keys", 100_000, "total number of keys")
 	f.IntVar(&g.valueBytes, "value-bytes", 1024, "size of a value in bytes")
@@ -76,35 +77,47 @@ func (g *growBench) run(ctx context.Context) error {
 	known := map[string]func(context.Context) error{
 		"grow": g.grow, "turns": g.runTrials, "shrink": g.shrink, "replace": g.replace, "three": g.joinThree,
 	}
+
 	names := strings.Split(g.phases, ",")
 	for _, name := range names {
 		if known[name] == nil {
 			return fmt.Errorf("unknown phase %q: must be grow, turns, shrink, replace or three", name)
 		}
 	}
+
 	g.nodes = 3
 	if err := g.startNodes(ctx, g.nodes, durability("sync"), "STARLING_REPLICAS=3"); err != nil {
 		return err
 	}
+
 	// clients skip nodes that do not exist yet, because those refuse connections
 	var all []string
 	for i := range maxNodes {
 		all = append(all, g.endpoint(i+1))
 	}
+
 	var err error
 	g.clients, err = load.NewClients(load.ClientOptions{
-		Endpoints: all, Bucket: "grow", Clients: g.connections, KeysPerClient: max(1, g.keys/g.connections), ValueBytes: g.valueBytes,
-		Strict: true, Seed: 1, Timeout: 5 * time.Second,
+		Endpoints:     all,
+		Bucket:        "grow",
+		Clients:       g.connections,
+		KeysPerClient: max(1, g.keys/g.connections),
+		ValueBytes:    g.valueBytes,
+		Strict:        true,
+		Seed:          1,
+		Timeout:       5 * time.Second,
 	})
 	if err != nil {
 		return err
 	}
 	defer g.clients.Close()
+
 	lab.Logf("writing %d keys of %d bytes", g.keys, g.valueBytes)
 	if err := g.clients.Fill(ctx); err != nil {
 		return err
 	}
 	defer g.evaluate()
+
 	for _, name := range names {
 		if err := g.clients.RunDuring(ctx, func() error { return known[name](ctx) }); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -113,6 +126,7 @@ func (g *growBench) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -122,11 +136,13 @@ func (g *growBench) steady(ctx context.Context, name string) error {
 	if err := sleep.For(ctx, 2*time.Second); err != nil {
 		return err
 	}
+
 	from := time.Now()
 	lab.Logf("%s: %v without a change", name, g.steadyTime)
 	if err := sleep.For(ctx, g.steadyTime); err != nil {
 		return err
 	}
+
 	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Until: time.Now()}, steady: true})
 	return nil
 }
@@ -137,11 +153,17 @@ func (g *growBench) change(ctx context.Context, name string, hasKills bool, f fu
 	from := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, g.changeTimeout)
 	defer cancel()
+
 	err := f(ctx)
-	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Until: time.Now()}, hasKills: hasKills})
+	g.windows = append(g.windows, window{
+		Window:   load.Window{Name: name, From: from, Until: time.Now()},
+		hasKills: hasKills,
+	})
+
 	if err != nil {
 		return err
 	}
+
 	g.note("%s: %.1f s", name, time.Since(from).Seconds())
 	return nil
 }
@@ -153,6 +175,7 @@ func (g *growBench) check(ctx context.Context, when string) error {
 	if err != nil {
 		return err
 	}
+
 	g.note("after %s: %d keys with acknowledged writes, %d replicas read, %d incorrect",
 		when, found.Keys, found.Replicas, len(found.Findings))
 	for _, f := range found.Findings[:min(len(found.Findings), maxShown)] {
@@ -166,11 +189,13 @@ func (g *growBench) grow(ctx context.Context) error {
 	if err := g.steady(ctx, "three nodes"); err != nil {
 		return err
 	}
+
 	const name = "n4 and n5 join"
 	var paired pairs
 	err := g.change(ctx, name, false, func(ctx context.Context) error {
 		joined, end := context.WithCancel(ctx)
 		defer end()
+
 		var measuring sync.WaitGroup
 		measuring.Go(func() {
 			var err error
@@ -179,9 +204,11 @@ func (g *growBench) grow(ctx context.Context) error {
 			}
 		})
 		defer measuring.Wait()
+
 		if _, err := g.Call(ctx, nil, "up", "5"); err != nil {
 			return err
 		}
+
 		err := g.awaitInSync(ctx, 1, 5)
 		end()
 		return err
@@ -189,6 +216,7 @@ func (g *growBench) grow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	g.windows[len(g.windows)-1].paired = &paired
 	g.nodes = 5
 	if err := g.change(ctx, "old replicas are deleted", false, g.awaitNoOldReplicas); err != nil {
@@ -197,6 +225,7 @@ func (g *growBench) grow(ctx context.Context) error {
 	if err := g.checkBalance(ctx); err != nil {
 		return err
 	}
+
 	return g.steady(ctx, "five nodes")
 }
 
@@ -206,6 +235,7 @@ func (g *growBench) checkBalance(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var shares []int
 	sum := 0
 	for _, m := range doc.Members {
@@ -214,9 +244,11 @@ func (g *growBench) checkBalance(ctx context.Context) error {
 			sum += m.InSync
 		}
 	}
+
 	if len(shares) == 0 {
 		return errors.New("no member is active")
 	}
+
 	slices.Sort(shares)
 	even := float64(sum) / float64(len(shares))
 	smallest := float64(shares[0]) / even
@@ -225,6 +257,7 @@ func (g *growBench) checkBalance(ctx context.Context) error {
 	if smallest < minShare || largest > maxShare {
 		g.recordMiss("shares of %.2f to %.2f, wanted %.2f to %.2f", smallest, largest, minShare, maxShare)
 	}
+
 	return nil
 }
 
@@ -240,16 +273,20 @@ func (g *growBench) shrink(ctx context.Context) error {
 				return err
 			}
 		}
+
 		if err := g.awaitMoved(ctx, "n4", 0.5); err != nil {
 			return err
 		}
+
 		lab.Logf("killing n4")
 		if err := g.Node(ctx, "kill", 4); err != nil {
 			return err
 		}
+
 		for _, i := range []int{4, 5} {
 			go func() { errs <- g.Node(ctx, "leave", i) }()
 		}
+
 		return errors.Join(<-errs, <-errs, g.awaitInSync(ctx, 1, 3))
 	})
 }
@@ -262,6 +299,7 @@ func (g *growBench) runTrials(ctx context.Context) error {
 		if err := g.steady(ctx, fmt.Sprintf("%d nodes", g.nodes)); err != nil {
 			return err
 		}
+
 		err := g.change(ctx, fmt.Sprintf("n%d bootstraps again", g.nodes), true, func(ctx context.Context) error {
 			if err := g.Node(ctx, "kill", g.nodes); err != nil {
 				return err
@@ -272,6 +310,7 @@ func (g *growBench) runTrials(ctx context.Context) error {
 			if err := g.Node(ctx, "replace", g.nodes); err != nil {
 				return err
 			}
+
 			return g.awaitInSync(ctx, 1, g.nodes)
 		})
 		if err != nil {
@@ -279,6 +318,7 @@ func (g *growBench) runTrials(ctx context.Context) error {
 		}
 		g.windows[len(g.windows)-1].isTrial = true
 	}
+
 	return nil
 }
 
@@ -297,16 +337,19 @@ func (g *growBench) replace(ctx context.Context) error {
 		if err := g.Node(ctx, "replace", 3); err != nil {
 			return err
 		}
+
 		return g.awaitInSync(ctx, 1, 3)
 	})
 	if err != nil {
 		return err
 	}
+
 	return g.change(ctx, "the old disk of n3 comes back", true, func(ctx context.Context) error {
 		fresh := data + ".fresh"
 		if err := errors.Join(g.Node(ctx, "stop", 3), os.Rename(data, fresh), os.Rename(old, data)); err != nil {
 			return err
 		}
+
 		err := g.Node(ctx, "start", 3)
 		if err == nil {
 			g.recordMiss("a node that was replaced started from its old disk")
@@ -314,8 +357,10 @@ func (g *growBench) replace(ctx context.Context) error {
 			lines := strings.Split(err.Error(), "\n")
 			g.note("starting n3 from its old disk failed as expected: %s", lines[len(lines)-1])
 		}
+
 		_ = g.Node(ctx, "kill", 3)
-		return errors.Join(os.Rename(data, old), os.Rename(fresh, data), g.Node(ctx, "start", 3), g.awaitInSync(ctx, 1, 3))
+		return errors.Join(os.Rename(data, old), os.Rename(fresh, data),
+			g.Node(ctx, "start", 3), g.awaitInSync(ctx, 1, 3))
 	})
 }
 
@@ -324,15 +369,18 @@ func (g *growBench) joinThree(ctx context.Context) error {
 	return g.change(ctx, "three join, one dies and is removed", true, func(ctx context.Context) error {
 		up, stop := context.WithCancel(ctx)
 		defer stop()
+
 		var starting sync.WaitGroup
 		starting.Go(func() { _, _ = g.Call(up, nil, "up", "6") }) // expected to fail, because n6 is killed
 		if err := g.awaitMoved(ctx, "n6", 0.3); err != nil {
 			return err
 		}
+
 		lab.Logf("killing n6")
 		if err := g.Node(ctx, "kill", 6); err != nil {
 			return err
 		}
+
 		stop()
 		starting.Wait()
 		if err := g.awaitDead(ctx, "n6"); err != nil {
@@ -341,6 +389,7 @@ func (g *growBench) joinThree(ctx context.Context) error {
 		if _, err := lab.Do(ctx, http.MethodPost, g.endpoint(2)+"/v1/cluster/remove", `{"node":"n6"}`); err != nil {
 			return err
 		}
+
 		g.nodes = 5
 		return g.awaitInSync(ctx, 1, 5)
 	})
@@ -359,6 +408,7 @@ func (g *growBench) awaitInSync(ctx context.Context, first, last int) error {
 			if hash != "" && doc.MapHash != hash {
 				return fmt.Errorf("n%d has a different cluster map", i)
 			}
+
 			hash = doc.MapHash
 			present := 0
 			for _, m := range doc.Members {
@@ -370,10 +420,12 @@ func (g *growBench) awaitInSync(ctx context.Context, first, last int) error {
 					return fmt.Errorf("%s is %s, %d partitions pending", m.Name, m.State, m.Pending)
 				}
 			}
+
 			if present != last-first+1 {
 				return fmt.Errorf("%d members", present)
 			}
 		}
+
 		return nil
 	})
 }
@@ -387,6 +439,7 @@ func (g *growBench) awaitMoved(ctx context.Context, name string, part float64) e
 		if err != nil {
 			return err
 		}
+
 		for _, m := range doc.Members {
 			maxInSync = max(maxInSync, m.InSync)
 			switch {
@@ -399,6 +452,7 @@ func (g *growBench) awaitMoved(ctx context.Context, name string, part float64) e
 				return nil // the change has already finished
 			}
 		}
+
 		return fmt.Errorf("%s has not transferred enough partitions", name)
 	})
 }
@@ -427,6 +481,7 @@ func (g *growBench) awaitNoOldReplicas(ctx context.Context) error {
 				return fmt.Errorf("n%d still has %.0f old replicas", i, n)
 			}
 		}
+
 		return nil
 	})
 }
@@ -460,19 +515,23 @@ func (g *growBench) measurePairs(ctx context.Context, name string, nodes int) (p
 	if g.trialCount == 0 {
 		return p, nil
 	}
+
 	defer func() {
 		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkTimeout)
 		defer cancel()
 		err = errors.Join(err, g.setPaused(release, nodes, false))
 	}()
+
 	if err := g.retryUntilOK(ctx, func() error { return g.checkTransferring(ctx, nodes) }); err != nil {
 		return p, err
 	}
+
 	for len(p.moving) < g.trialCount {
 		held, err := g.measureWindow(ctx, nodes, true)
 		if err != nil {
 			return p, err
 		}
+
 		p.paused = append(p.paused, held)
 		moving, err := g.measureWindow(ctx, nodes, false)
 		if err != nil || g.checkTransferring(ctx, nodes) != nil {
@@ -480,6 +539,7 @@ func (g *growBench) measurePairs(ctx context.Context, name string, nodes int) (p
 		}
 		p.moving = append(p.moving, moving)
 	}
+
 	held, err := g.measureWindow(ctx, nodes, true)
 	if err == nil {
 		p.paused = append(p.paused, held)
@@ -494,6 +554,7 @@ func (g *growBench) checkTransferring(ctx context.Context, nodes int) error {
 	if err != nil {
 		return err
 	}
+
 	pending, alive := 0, 0
 	for _, m := range doc.Members {
 		pending += m.Pending
@@ -501,6 +562,7 @@ func (g *growBench) checkTransferring(ctx context.Context, nodes int) error {
 			alive++
 		}
 	}
+
 	if alive != nodes || pending == 0 {
 		return fmt.Errorf("%d members of %d, %d partitions pending", alive, nodes, pending)
 	}
@@ -515,6 +577,7 @@ func (g *growBench) measureWindow(ctx context.Context, nodes int, held bool) (w 
 	if err := sleep.For(ctx, pairSettleTime); err != nil {
 		return w, err
 	}
+
 	w.From = time.Now()
 	err = sleep.For(ctx, pairWindow)
 	w.Until = time.Now()
@@ -527,11 +590,13 @@ func (g *growBench) setPaused(ctx context.Context, nodes int, held bool) error {
 	if held {
 		method, doc = http.MethodPut, fmt.Sprintf(`{"bytes_per_second":0,"seconds":%d}`, int(maxPauseTime.Seconds()))
 	}
+
 	errs := make([]error, nodes)
 	var calls sync.WaitGroup
 	for i := range nodes {
 		calls.Go(func() { _, errs[i] = lab.Do(ctx, method, g.endpoint(i+1)+"/v1/node/pace", doc) })
 	}
+
 	calls.Wait()
 	return errors.Join(errs...)
 }
@@ -547,20 +612,27 @@ func (g *growBench) evaluatePairs(trace load.Trace, p pairs, steady float64) {
 		g.note("%s: finished too quickly to measure windows with and without transfers", p.name)
 		return
 	}
+
 	held := make([]float64, len(p.paused))
 	for i, w := range p.paused {
 		held[i] = trace.Summarize(w).PerSecond
 	}
+
 	ratios := make([]float64, len(p.moving))
 	for i, w := range p.moving {
 		ratios[i] = trace.Summarize(w).PerSecond / max((held[i]+held[i+1])/2, 1)
 	}
+
 	slices.Sort(ratios)
 	middle := load.Median(ratios)
-	g.note("%s: throughput with transfers running: median %.2f of that with transfers paused (%.2f to %.2f, %d pairs); with transfers paused: %.2f of the steady baseline",
+	g.note(
+		"%s: throughput with transfers running: median %.2f of that with transfers paused (%.2f to %.2f, %d pairs); "+
+			"with transfers paused: %.2f of the steady baseline",
 		p.name, middle, ratios[0], ratios[len(ratios)-1], len(ratios), load.Median(held)/max(steady, 1))
+
 	if middle < goalTransferring {
-		g.recordMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f", p.name, middle, goalTransferring)
+		g.recordMiss("%s: %.2f of the throughput while partitions are transferred, wanted %.1f",
+			p.name, middle, goalTransferring)
 	}
 }
 
@@ -577,9 +649,12 @@ func (g *growBench) evaluate() {
 		if w.steady {
 			steady = all.PerSecond
 		}
+
 		ratio := all.PerSecond / max(steady, 1)
-		g.row("%s\t%.1f\t%.0f\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\t", w.Name, w.Until.Sub(w.From).Seconds(), all.PerSecond, ratio,
+		g.row("%s\t%.1f\t%.0f\t%.2f\t%d\t%d\t%d\t%s\t%s\t%s\t",
+			w.Name, w.Until.Sub(w.From).Seconds(), all.PerSecond, ratio,
 			rejected, all.Failed-rejected, all.Stale, ms(all.P50), ms(all.P99), ms(all.Max))
+
 		g.evaluateWindow(w, all, rejected)
 		if w.paired != nil {
 			g.evaluatePairs(trace, *w.paired, steady)
@@ -588,6 +663,7 @@ func (g *growBench) evaluate() {
 			ratios = append(ratios, ratio)
 		}
 	}
+
 	g.evaluateTrials(ratios)
 	g.noteFailures(g.clients.Failures())
 }
@@ -599,9 +675,11 @@ func (g *growBench) evaluateTrials(ratios []float64) {
 	if len(ratios) == 0 {
 		return
 	}
+
 	slices.Sort(ratios)
 	middle := load.Median(ratios)
-	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)", middle, ratios[0], ratios[len(ratios)-1], len(ratios))
+	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)",
+		middle, ratios[0], ratios[len(ratios)-1], len(ratios))
 	if middle < goalTransferring {
 		g.recordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f", middle, goalTransferring)
 	}

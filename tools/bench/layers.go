@@ -47,18 +47,21 @@ func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.prepare(ctx, standardTraffic(opUpdate), b); err != nil {
 			return err
 		}
+
 		b.row("\t\t%s\tALL\t", strings.ToUpper(strings.Join(layerNames, "\t")))
 		if *set {
 			if err := b.profileSet(ctx); err != nil {
 				return err
 			}
 		}
+
 		for _, op := range operations {
 			send := func(d time.Duration) (trialResult, error) { return b.drive(ctx, standardTraffic(op), d) }
 			if err := b.profile(ctx, string(op), send); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	}
 }
@@ -69,6 +72,7 @@ func (b *bench) profileSet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return b.profile(ctx, "SET", func(d time.Duration) (trialResult, error) {
 		return b.redisBenchmark(ctx, "set", t, int(fillResult.perSecond*d.Seconds()))
 	})
@@ -84,6 +88,7 @@ func (b *bench) profile(ctx context.Context, name string, send sender) error {
 	if err != nil {
 		return err
 	}
+
 	var cost trialResult
 	var cpu map[string]float64
 	var both errgroup.Group
@@ -92,16 +97,20 @@ func (b *bench) profile(ctx context.Context, name string, send sender) error {
 		cpu, err = b.sample(ctx, fmt.Sprint("profile?seconds=", seconds), "samples")
 		return err
 	})
+
 	if err := both.Wait(); err != nil {
 		return err
 	}
+
 	allocations, err := b.allocated(ctx, send)
 	if err != nil {
 		return err
 	}
+
 	for layer, n := range before {
 		allocations[layer] -= n
 	}
+
 	b.row("%s\tCPU µs\t%s", name, formatShares(cost.cpuMicros, cpu))
 	b.row("%s\tallocations\t%s", name, formatShares(cost.allocations, allocations))
 	return nil
@@ -120,6 +129,7 @@ func (b *bench) allocated(ctx context.Context, send sender) (map[string]float64,
 			now, err = b.read(ctx, 0)
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +150,11 @@ func (b *bench) sample(ctx context.Context, profile, kind string) (map[string]fl
 	if err != nil {
 		return nil, err
 	}
-	pprof := exec.CommandContext(ctx, "go", slices.Concat([]string{"tool", "pprof", "-traces", "-symbolize=none", "-sample_index=" + kind}, files)...)
+
+	pprof := exec.CommandContext(ctx, "go", slices.Concat([]string{
+		"tool", "pprof", "-traces", "-symbolize=none", "-sample_index=" + kind,
+	}, files)...)
+
 	pprof.Stderr = os.Stderr
 	traces, err := pprof.Output()
 	return byLayer(string(traces)), err
@@ -158,6 +172,7 @@ func byLayer(traces string) map[string]float64 {
 			}
 		}
 	}
+
 	return sums
 }
 
@@ -180,6 +195,7 @@ func formatShares(total float64, shares map[string]float64) (cells string) {
 	for _, share := range shares {
 		sum += share
 	}
+
 	for _, layer := range layerNames {
 		cells += fmt.Sprintf("%.0f\t", total*shares[layer]/sum)
 	}

@@ -57,13 +57,24 @@ func withTrial(ctx context.Context, seed uint64, use func(*trial) error) (err er
 	if err != nil {
 		return err
 	}
-	c, err := lab.Start(ctx, lab.Options{Binary: binary, Nodes: 4, Settings: []string{fmt.Sprint("tombstones_min_age=", simulated.TombstoneAge)}})
+
+	c, err := lab.Start(ctx, lab.Options{
+		Binary:   binary,
+		Nodes:    4,
+		Settings: []string{fmt.Sprint("tombstones_min_age=", simulated.TombstoneAge)},
+	})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	t := &trial{Cluster: c, seed: seed, http: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: racingClients}}}
+
+	t := &trial{
+		Cluster: c,
+		seed:    seed,
+		http:    &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: racingClients}},
+	}
 	defer t.http.CloseIdleConnections()
+
 	t.nodes.Store(&c.Endpoints)
 	if err := lab.Declare(ctx, c.Endpoints[0], linear.Bucket, "linearizable"); err != nil {
 		return err
@@ -85,21 +96,26 @@ func (t *trial) history(ctx context.Context, r *report) error {
 	working, stop := context.WithCancel(ctx)
 	var users sync.WaitGroup
 	users.Go(func() { h.RunClients(working, 10, t.seed) })
+
 	faults, err := t.injectFaults(ctx)
 	stop()
 	users.Wait()
 	if err != nil {
 		return err
 	}
+
 	h.Finish(ctx)
 	recorder.Report(h.Check()...)
 	result := recorder.Result()
 	n := result.Counts
 	r.row("%d\t%.0f\t%d\t%d\t%d\t%d\t%d\t%d\t%d\t", t.seed, time.Since(began).Seconds(), faults,
-		n["calls done"], n["calls refused"], n["calls settled by a retry"], n["calls unknown"], n["calls failed"], len(result.Violations))
+		n["calls done"], n["calls refused"], n["calls settled by a retry"],
+		n["calls unknown"], n["calls failed"], len(result.Violations))
+
 	for _, v := range result.Violations {
 		r.recordMiss("run %d: %v", t.seed, v)
 	}
+
 	return nil
 }
 
@@ -112,10 +128,12 @@ func (t *trial) injectFaults(ctx context.Context) (faults int, _ error) {
 		defer changed.Store(true)
 		return t.changeMembers(ctx)
 	})
+
 	rng := rand.New(rand.NewPCG(t.seed, 0))
 	randomPause := func() time.Duration {
 		return simulated.RandomDuration(rng, 300*time.Millisecond, 1500*time.Millisecond)
 	}
+
 	firstOrLast := func() []int { return []int{1 + 3*rng.IntN(2)} } // changeMembers controls n2 and n3
 	anyNode := func() []int { return []int{1 + rng.IntN(4)} }
 	kinds := []func() lab.Fault{
@@ -123,15 +141,23 @@ func (t *trial) injectFaults(ctx context.Context) (faults int, _ error) {
 		func() lab.Fault { return lab.Fault{Kind: fault.Pause, Nodes: firstOrLast()} },
 		func() lab.Fault { return lab.Fault{Kind: fault.Split, Nodes: anyNode()} },
 		func() lab.Fault {
-			return lab.Fault{Kind: fault.Ahead, Nodes: anyNode(), By: simulated.RandomDuration(rng, -time.Minute, time.Minute)}
+			return lab.Fault{
+				Kind:  fault.Ahead,
+				Nodes: anyNode(),
+				By:    simulated.RandomDuration(rng, -time.Minute, time.Minute),
+			}
 		},
 	}
+
 	both.Go(func() (err error) {
 		for order := rng.Perm(len(kinds)); err == nil && (faults < len(kinds) || !changed.Load()); faults++ {
-			err = errors.Join(t.Hold(ctx, kinds[order[faults%len(kinds)]](), randomPause()), sleep.For(ctx, randomPause()))
+			err = errors.Join(
+				t.Hold(ctx, kinds[order[faults%len(kinds)]](), randomPause()), sleep.For(ctx, randomPause()),
+			)
 		}
 		return err
 	})
+
 	err := both.Wait()
 	return faults, err
 }
@@ -145,12 +171,14 @@ func (t *trial) changeMembers(ctx context.Context) error {
 				return err
 			}
 		}
+
 		endpoints, err := t.Call(ctx, nil, "endpoints")
 		if err != nil {
 			return err
 		}
 		t.nodes.Store(new(strings.Fields(endpoints)))
 	}
+
 	return nil
 }
 
@@ -166,27 +194,37 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 		// Slow down the disks so that the puts are still in progress when the nodes are killed.
 		var slow []rig.Fault
 		for i := range t.Endpoints {
-			slow = append(slow, rig.Fault{Kind: fault.SlowDisk, Node: i + 1, By: time.Duration(1+name%5) * 20 * time.Millisecond})
+			slow = append(slow, rig.Fault{
+				Kind: fault.SlowDisk,
+				Node: i + 1,
+				By:   time.Duration(1+name%5) * 20 * time.Millisecond,
+			})
 		}
+
 		if err := t.Inject(slow...); err != nil {
 			return err
 		}
+
 		path := fmt.Sprint("/v1/buckets/", linear.Bucket, "/keys/name-", name)
 		winners := make(chan string, racingClients)
-		err := load.ForEach(ctx, len(victims)+racingClients, len(victims)+racingClients, func(ctx context.Context, i int) error {
-			if i < len(victims) {
-				return errors.Join(t.Node(ctx, "kill", victims[i]+1), t.Lift(slow[2*i:][:2]...), t.Node(ctx, "start", victims[i]+1))
-			}
-			me := fmt.Sprint("client ", i)
-			won, err := t.create(ctx, path, me, &unknown)
-			if won {
-				winners <- me
-			}
-			return err
-		})
+		err := load.ForEach(ctx, len(victims)+racingClients, len(victims)+racingClients,
+			func(ctx context.Context, i int) error {
+				if i < len(victims) {
+					return errors.Join(t.Node(ctx, "kill", victims[i]+1),
+						t.Lift(slow[2*i:][:2]...), t.Node(ctx, "start", victims[i]+1))
+				}
+
+				me := fmt.Sprint("client ", i)
+				won, err := t.create(ctx, path, me, &unknown)
+				if won {
+					winners <- me
+				}
+				return err
+			})
 		if err != nil {
 			return err
 		}
+
 		value, err := lab.Do(ctx, http.MethodGet, t.anyNode()+path, "")
 		if n := len(winners); n == 1 && <-winners == string(value) {
 			single++
@@ -194,7 +232,12 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 			r.recordMiss("%s has %d winners, and the value %q (%v)", path, n, value, err)
 		}
 	}
-	r.note("%d of %d keys had exactly one winner among %d clients and held its value; retries resolved %d unknown outcomes", single, names, racingClients, unknown.Load())
+
+	r.note(
+		"%d of %d keys had exactly one winner among %d clients and held its value; "+
+			"retries resolved %d unknown outcomes",
+		single, names, racingClients, unknown.Load())
+
 	return nil
 }
 
@@ -203,8 +246,15 @@ func (t *trial) races(ctx context.Context, names int, r *report) error {
 func (t *trial) create(ctx context.Context, path, me string, unknown *atomic.Int64) (won bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	err := lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
-		a := clients.Send(ctx, t.http, clients.Request{Method: http.MethodPut, URL: t.anyNode() + path, Body: me, Header: []string{"If-None-Match", "*", "Idempotency-Key", me}})
+		a := clients.Send(ctx, t.http, clients.Request{
+			Method: http.MethodPut,
+			URL:    t.anyNode() + path,
+			Body:   me,
+			Header: []string{"If-None-Match", "*", "Idempotency-Key", me},
+		})
+
 		won = a.Status == http.StatusNoContent
 		if won || a.Status == http.StatusPreconditionFailed {
 			return nil
@@ -214,5 +264,6 @@ func (t *trial) create(ctx context.Context, path, me string, unknown *atomic.Int
 		}
 		return errors.New(a.String())
 	})
+
 	return won, err
 }

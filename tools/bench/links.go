@@ -48,7 +48,8 @@ type sitePair struct {
 
 // links measures two linked sites of three nodes: under load, idle, and while the link is cut.
 func links(b *bench, f *flag.FlagSet) func(context.Context) error {
-	roundTrip := durationVar(f, new(time.Duration), "round-trip", 80*time.Millisecond, "round-trip time between the sites")
+	roundTrip := durationVar(f, new(time.Duration), "round-trip",
+		80*time.Millisecond, "round-trip time between the sites")
 	length := durationVar(f, new(time.Duration), "length", 30*time.Second, "length of the load, and of the cut")
 	return func(ctx context.Context) error {
 		lab.Logf("starting two sites that are %v apart", *roundTrip)
@@ -56,8 +57,10 @@ func links(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		p := &sitePair{bench: b}
 		defer p.close()
+
 		for i, line := range strings.Fields(out) {
 			endpoints := strings.Split(line, ",")
 			// A single attempt makes every failure visible.
@@ -66,18 +69,24 @@ func links(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 			b.Endpoints = append(b.Endpoints, endpoints...)
 		}
+
 		if err := p.awaitState(ctx, client.LinkFollowing); err != nil {
 			return err
 		}
 		if err := p.measureLoad(ctx, *length); err != nil {
 			return err
 		}
+
 		idle, err := b.measureSpan(ctx, 15*time.Second)
 		if err != nil {
 			return err
 		}
+
 		rate := idle.increase(linkBytesMetric) / idle.took.Seconds()
-		b.checkGoal(rate <= goalIdleLinkBytes, "traffic after the writes have stopped", fmt.Sprintf("at most %d B/s", goalIdleLinkBytes), "%.0f B/s", rate)
+		b.checkGoal(rate <= goalIdleLinkBytes, "traffic after the writes have stopped",
+			fmt.Sprintf("at most %d B/s", goalIdleLinkBytes),
+			"%.0f B/s", rate)
+
 		return p.measureCut(ctx, *length)
 	}
 }
@@ -131,6 +140,7 @@ func (p *sitePair) awaitState(ctx context.Context, state client.LinkState) error
 func (p *sitePair) awaitLinks(ctx context.Context, description string, condition func(client.Link) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	return lab.Until(ctx, 200*time.Millisecond, func(ctx context.Context) error {
 		for _, c := range p.sites {
 			links, err := c.Links(ctx)
@@ -155,10 +165,12 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 	writes := make([]timedWrite, int(linkRate*length.Seconds()))
 	remaining := len(writes)
 	allReadable := make(chan struct{})
+
 	for site, c := range p.sites {
 		stop, err := followFromNow(ctx, c, linkedBucket, func(e client.FeedEvent) {
 			mu.Lock()
 			defer mu.Unlock()
+
 			i, err := strconv.Atoi(strings.TrimPrefix(e.Key, "key-"))
 			if err == nil && i%2 != site && writes[i].readable.IsZero() {
 				writes[i].readable = time.Now()
@@ -173,10 +185,12 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 		}
 		defer stop()
 	}
+
 	before, err := p.read(ctx, 0)
 	if err != nil {
 		return err
 	}
+
 	engine := load.Engine{Workers: 64, Rate: linkRate, Limit: len(writes)}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 		c := p.sites[s.Index%2]
@@ -188,6 +202,7 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 		if err == nil {
 			_, err = c.Get(ctx, linkedBucket, key, nil)
 		}
+
 		w := &writes[s.Index]
 		w.acknowledged, w.put, w.get = acknowledged, acknowledged.Sub(s.Start), time.Since(acknowledged)
 		return load.Succeeded, err
@@ -195,26 +210,35 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 	if err != nil {
 		return err
 	}
+
 	select {
 	case <-allReadable:
 	case <-time.After(time.Minute):
 		return errors.New("some keys have not reached the other site after a minute")
 	}
+
 	// The traffic includes the notices that each site sends back for the keys that it has merged.
 	traffic, err := p.finishSpan(ctx, before, 2*time.Second)
 	if err != nil {
 		return err
 	}
+
 	p.checkMedian("put latency", goalLinkLatency, writes, func(w timedWrite) time.Duration { return w.put })
 	p.checkMedian("get latency", goalLinkLatency, writes, func(w timedWrite) time.Duration { return w.get })
-	p.checkMedian("lag until the other site's feed has a put", goalLinkLag, writes, func(w timedWrite) time.Duration { return w.readable.Sub(w.acknowledged) })
+	p.checkMedian("lag until the other site's feed has a put", goalLinkLag, writes, func(w timedWrite) time.Duration {
+		return w.readable.Sub(w.acknowledged)
+	})
+
 	ratio := traffic.increase(linkBytesMetric) / float64(len(writes)*linkValueBytes)
-	p.checkGoal(ratio <= goalLinkBytes, "bytes in both directions, per byte written", fmt.Sprint("at most ", goalLinkBytes), "%.2f", ratio)
+	p.checkGoal(ratio <= goalLinkBytes, "bytes in both directions, per byte written",
+		fmt.Sprint("at most ", goalLinkBytes), "%.2f", ratio)
 	return nil
 }
 
 // checkMedian reports the distribution of a duration, whose median must be below goal.
-func (p *sitePair) checkMedian(description string, goal time.Duration, writes []timedWrite, of func(timedWrite) time.Duration) {
+func (p *sitePair) checkMedian(
+	description string, goal time.Duration, writes []timedWrite, of func(timedWrite) time.Duration,
+) {
 	all := make([]time.Duration, len(writes))
 	for i, w := range writes {
 		all[i] = of(w)
@@ -230,8 +254,8 @@ type linkedCart struct {
 	Edits int      `json:"edits"`
 }
 
-// cartModel holds what the carts must contain. Its edits commute, because each item is added once, and is
-// removed only at a site that has seen it.
+// cartModel holds what the carts must contain. Its edits commute, because each item is added once,
+// and is removed only at a site that has seen it.
 type cartModel struct {
 	mu    sync.Mutex
 	items [linkedCarts]map[string]bool
@@ -250,11 +274,14 @@ func (m *cartModel) edit(ctx context.Context, c *client.Client, site, cart int, 
 		delete(m.items[cart], own[0])
 	}
 	m.mu.Unlock()
+
 	if _, err := c.Patch(ctx, linkedCartBucket, strconv.Itoa(cart), ops...); err != nil {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.items[cart][item], m.removable[cart][site] = true, append(m.removable[cart][site], item)
 	m.edits[cart]++
 	return nil
@@ -271,19 +298,23 @@ func (m *cartModel) countWrong(ctx context.Context, c *client.Client) (wrong int
 		if err != nil {
 			return 0, err
 		}
+
 		slices.Sort(got.Items)
 		if got.Edits != m.edits[cart] || !slices.Equal(got.Items, slices.Sorted(maps.Keys(m.items[cart]))) {
 			wrong++
 		}
 	}
+
 	return wrong, nil
 }
 
-// linkCarts fills carts at the first site and links their bucket. Either site may remove the initial items.
+// linkCarts fills carts at the first site and links their bucket. Either site may remove the
+// initial items.
 func (p *sitePair) linkCarts(ctx context.Context) (*cartModel, error) {
 	if err := p.createBucket(ctx, linkedCartBucket, client.BucketProperties{Conflicts: "map"}); err != nil {
 		return nil, err
 	}
+
 	m := new(cartModel)
 	for cart := range linkedCarts {
 		m.items[cart] = map[string]bool{}
@@ -295,19 +326,23 @@ func (p *sitePair) linkCarts(ctx context.Context) (*cartModel, error) {
 		m.removable[cart][1] = slices.Clone(m.removable[cart][0])
 		slices.Reverse(m.removable[cart][1])
 	}
+
 	return m, p.link(ctx, linkedCartBucket)
 }
 
-// measureCut edits and reads the same carts at both sites while the link is cut, and checks them afterwards.
+// measureCut edits and reads the same carts at both sites while the link is cut, and checks them
+// afterwards.
 func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 	m, err := p.linkCarts(ctx)
 	if err != nil {
 		return err
 	}
+
 	lab.Logf("cutting the link for %v", length)
 	if _, err := p.Call(ctx, nil, "cut", "sites"); err != nil {
 		return err
 	}
+
 	var requests, failures atomic.Int64
 	count := func(err error) {
 		requests.Add(1)
@@ -315,6 +350,7 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 			lab.Logf("%v", err)
 		}
 	}
+
 	engine := load.Engine{Workers: 64, Rate: linkRate, Duration: length}
 	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 		site, cart := s.Index%2, s.Index/2%linkedCarts
@@ -329,21 +365,27 @@ func (p *sitePair) measureCut(ctx context.Context, length time.Duration) error {
 	if err == nil {
 		_, err = p.Call(ctx, nil, "heal")
 	}
+
 	if err != nil {
 		return err
 	}
-	p.checkGoal(failures.Load() == 0, "requests that failed during the cut", "none", "%d of %d", failures.Load(), requests.Load())
+
+	p.checkGoal(failures.Load() == 0, "requests that failed during the cut", "none", "%d of %d",
+		failures.Load(), requests.Load())
 	return p.checkCarts(ctx, m)
 }
 
-// checkCarts verifies the link, which waits for it to catch up, and then compares both sites with the model.
+// checkCarts verifies the link, which waits for it to catch up, and then compares both sites with
+// the model.
 func (p *sitePair) checkCarts(ctx context.Context, m *cartModel) error {
 	healed := time.Now()
 	differences, err := p.countDifferences(ctx, linkedCartBucket)
 	if err != nil {
 		return err
 	}
-	p.checkGoal(differences == 0, "keys that differ after healing", "none", "%d, verified after %.1f s", differences, time.Since(healed).Seconds())
+
+	p.checkGoal(differences == 0, "keys that differ after healing", "none", "%d, verified after %.1f s",
+		differences, time.Since(healed).Seconds())
 	for site, c := range p.sites {
 		wrong, err := m.countWrong(ctx, c)
 		if err != nil {
@@ -351,5 +393,6 @@ func (p *sitePair) checkCarts(ctx context.Context, m *cartModel) error {
 		}
 		p.checkGoal(wrong == 0, fmt.Sprintf("wrong carts at site %c", 'a'+site), "none", "%d of %d", wrong, linkedCarts)
 	}
+
 	return nil
 }

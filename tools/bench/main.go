@@ -40,12 +40,24 @@ var scenarios = []scenario{
 	{"scale", "more keys, more connections, larger values", scale},
 	{"redis", "redis-benchmark against HTTP, and against three stores without a network", redis},
 	{"bulk", "batches, pipelines and single requests against another commit, in alternating trials", bulk},
-	{"join", "the duration and cost of a join, idle and under load, against another commit, in alternating trials", join},
+	{
+		"join",
+		"the duration and cost of a join, idle and under load, against another commit, in alternating trials",
+		join,
+	},
 	{"maps", "patches of maps against plain puts of the same size, in alternating trials", mapCost},
 	{"wait", "the CPU time and memory of 5,000 waiting requests, and how soon a change ends them", wait},
-	{"changes", "puts with a change feed against puts without one, and the delay until a change is delivered", feedCost},
+	{
+		"changes",
+		"puts with a change feed against puts without one, and the delay until a change is delivered",
+		feedCost,
+	},
 	{"mirror", "a mirror behind nginx stays exact while nodes are killed, join, leave and restart", mirrorScenario},
-	{"links", "two linked sites 80 ms apart: latency, lag, traffic, and carts that are edited while the link is cut", links},
+	{
+		"links",
+		"two linked sites 80 ms apart: latency, lag, traffic, and carts that are edited while the link is cut",
+		links,
+	},
 	{"tls", "a secure cluster against an insecure one, in alternating trials", tlsCost},
 	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
 	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},
@@ -56,7 +68,11 @@ var scenarios = []scenario{
 	{"scripts", "a rate-limit script against INCR in a linearizable bucket", scripts},
 	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
-	{"disaster", "a secure cluster and a file of its newest backup are lost, and the how-to page recovers it", disaster},
+	{
+		"disaster",
+		"a secure cluster and a file of its newest backup are lost, and the how-to page recovers it",
+		disaster,
+	},
 	{"memory", "overload over HTTP and Redis under a real memory limit, with a join and a backup; needs root", memory},
 	{"soak", "resource use under a long mixed load while nodes restart, join and leave", soak},
 	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
@@ -67,6 +83,7 @@ func main() {
 	if len(args) > 0 {
 		name, args = args[0], args[1:]
 	}
+
 	i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })
 	if i < 0 {
 		fmt.Fprintln(os.Stderr, "usage: bench SCENARIO [FLAG...]; bench SCENARIO -help lists its flags")
@@ -75,6 +92,7 @@ func main() {
 		}
 		os.Exit(2)
 	}
+
 	flags := flag.NewFlagSet(name, flag.ExitOnError)
 	var b bench
 	measure := scenarios[i].define(&b, flags)
@@ -83,8 +101,10 @@ func main() {
 		fmt.Fprintf(os.Stderr, "bench %s: unexpected argument %q\n", name, flags.Arg(0))
 		os.Exit(2)
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer stop()
+
 	if err := b.run(ctx, measure); err != nil {
 		fmt.Fprintf(os.Stderr, "bench %s: %v\n", name, err)
 		os.Exit(1)
@@ -107,15 +127,18 @@ func (b *bench) run(ctx context.Context, measure func(context.Context) error) (e
 	if b.base, err = strconv.Atoi(cmp.Or(os.Getenv("STARLING_PORT_BASE"), "14800")); err != nil {
 		return fmt.Errorf("STARLING_PORT_BASE: %w", err)
 	}
+
 	// Keep the data in the checkout, because temporary directories are often in memory, where syncs
 	// are free.
 	if b.home, err = os.MkdirTemp(root, ".bench."); err != nil {
 		return err
 	}
+
 	b.Cluster = &lab.Cluster{
 		Script: filepath.Join(root, "deploy", "local", "cluster.sh"),
 		Env:    []string{"STARLING_HOME=" + b.home, fmt.Sprint("STARLING_PORT_BASE=", b.base)},
 	}
+
 	defer func() {
 		_, downErr := b.Call(context.WithoutCancel(ctx), nil, "down")
 		for _, other := range b.others {
@@ -127,6 +150,7 @@ func (b *bench) run(ctx context.Context, measure func(context.Context) error) (e
 		}
 		err = errors.Join(err, downErr, os.RemoveAll(b.home))
 	}()
+
 	if err = measure(ctx); errors.Is(err, context.Canceled) {
 		err = cmp.Or(context.Cause(ctx), err) // the cause names the signal
 	}

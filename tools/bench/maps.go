@@ -27,6 +27,7 @@ func mapCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.prepare(ctx, puts, b); err != nil {
 			return err
 		}
+
 		_, err := lab.Do(ctx, http.MethodPut, b.endpoint(1)+"/v1/buckets/"+maps.bucket(), `{"conflicts":"map"}`)
 		if err != nil {
 			return err
@@ -34,6 +35,7 @@ func mapCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := b.fill(ctx, maps); err != nil {
 			return err
 		}
+
 		b.row("\tIDEMPOTENCY KEY\t%sOVER PUTS (QUARTILES)\t", trialHeadings)
 		for _, keyed := range []bool{false, true} {
 			puts.keyed, maps.keyed = keyed, keyed
@@ -43,15 +45,18 @@ func mapCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 			if err != nil {
 				return err
 			}
+
 			b.row("put\t%t\t%v\t", keyed, medianOf(trials[0]))
 			ratio, text := speedup(trials[1], trials[0])
 			b.row("%s\t%t\t%v%s\t", opSetField, keyed, medianOf(trials[1]), text)
 			_, text = speedup(trials[2], trials[0])
 			b.row("%s\t%t\t%v%s\t", opIncrement, keyed, medianOf(trials[2]), text)
 			if ratio < mapGoal {
-				b.recordMiss("%s (idempotency key: %t): %.2f of the rate of puts, wanted %.1f", opSetField, keyed, ratio, mapGoal)
+				b.recordMiss("%s (idempotency key: %t): %.2f of the rate of puts, wanted %.1f",
+					opSetField, keyed, ratio, mapGoal)
 			}
 		}
+
 		return nil
 	}
 }

@@ -31,6 +31,7 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 	r := &memoryRun{bench: b}
 	f.IntVar(&r.limitMiB, "limit", 256, "memory limit of each node, in MiB")
 	f.IntVar(&r.valueMiB, "value", 1, "largest value, in MiB")
+
 	clients := f.Int("clients", 600, "clients; half of them use HTTP and half Redis")
 	keys := f.Int("keys", 600, "keys, at least one for each client")
 	length := durationVar(f, new(time.Duration), "duration", 5*time.Minute, "length of the overload")
@@ -38,9 +39,11 @@ func memory(b *bench, f *flag.FlagSet) func(context.Context) error {
 		r.keys = make([]load.Ledger, max(*keys, *clients))
 		defer func() { err = errors.Join(err, r.removeGroups(context.WithoutCancel(ctx))) }()
 		defer r.features.close()
+
 		if err := r.start(ctx); err != nil {
 			return err
 		}
+
 		maintained := r.overload(ctx, *clients, *length)
 		r.checkGoal(maintained == nil, "join and backup", "complete", "%s", outcomeText(maintained))
 		r.features.checkProgress()
@@ -78,16 +81,20 @@ func newControlGroup(name string, limit int) (controlGroup, error) {
 	if err != nil {
 		return controlGroup{}, err
 	}
+
 	var g controlGroup
 	for line := range strings.Lines(string(own)) {
 		if _, path, ok := strings.Cut(strings.TrimSpace(line), ":memory:"); ok {
-			g = controlGroup{filepath.Join("/sys/fs/cgroup/memory", path, name), "memory.limit_in_bytes", "memory.oom_control"}
+			g = controlGroup{
+				filepath.Join("/sys/fs/cgroup/memory", path, name), "memory.limit_in_bytes", "memory.oom_control",
+			}
 		} else if strings.HasPrefix(line, "0::") && g.dir == "" {
 			// In cgroup v2, a group that contains processes cannot enable controllers for its
 			// children, so create the group under the root.
 			g = controlGroup{filepath.Join("/sys/fs/cgroup", name), "memory.max", "memory.events"}
 		}
 	}
+
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		return g, fmt.Errorf("create a control group, which needs root: %w", err)
 	}
@@ -100,12 +107,14 @@ func (r *memoryRun) startNode(ctx context.Context, verb string) error {
 	if err != nil {
 		return err
 	}
+
 	r.groups = append(r.groups, g)
 	wrapper := filepath.Join(r.home, fmt.Sprint("in-group-", len(r.groups)))
 	text := fmt.Sprintf("echo $$ >'%s/cgroup.procs' && exec bash '%s' \"$@\"\n", g.dir, r.Script)
 	if err := os.WriteFile(wrapper, []byte(text), 0o600); err != nil {
 		return err
 	}
+
 	_, err = (&lab.Cluster{Script: wrapper, Env: r.Env}).Call(ctx, nil, strings.Fields(verb)...)
 	return err
 }
@@ -114,9 +123,12 @@ func (r *memoryRun) removeGroups(ctx context.Context) error {
 	_, err := r.Call(ctx, nil, "down")
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	for _, g := range r.groups {
 		// Retry the removal, because it fails until the last thread in the cgroup has exited.
-		err = errors.Join(err, lab.Until(ctx, 100*time.Millisecond, func(context.Context) error { return os.Remove(g.dir) }))
+		err = errors.Join(err, lab.Until(ctx, 100*time.Millisecond, func(context.Context) error {
+			return os.Remove(g.dir)
+		}))
 	}
 	return err
 }
@@ -126,8 +138,12 @@ func (r *memoryRun) start(ctx context.Context) error {
 	if err := os.Mkdir(target, 0o700); err != nil {
 		return err
 	}
+
 	maxValue := fmt.Sprintf("STARLING_MAX_VALUE_BYTES=%dMiB", r.valueMiB)
-	r.Env = slices.Concat(r.Env, featureSettings, []string{durability("sync"), maxValue, "STARLING_BACKUP_TARGETS=" + target})
+	r.Env = slices.Concat(r.Env, featureSettings, []string{
+		durability("sync"), maxValue, "STARLING_BACKUP_TARGETS=" + target,
+	})
+
 	lab.Logf("starting 3 nodes with %d MiB each", r.limitMiB)
 	for i, verb := range []string{"up 1", "add", "add"} {
 		if err := r.startNode(ctx, verb); err != nil {
@@ -135,9 +151,18 @@ func (r *memoryRun) start(ctx context.Context) error {
 		}
 		r.Endpoints = append(r.Endpoints, r.endpoint(i+1))
 	}
+
 	r.noise = randomBytes(r.valueMiB << 20)
 	// The nodes admit only a few requests in a hundred, so each feature needs many clients.
-	r.features = featureLoad{writers: 50, bulkWriters: 12, pause: time.Second, streams: 12, waiters: 150, noise: r.noise}
+	r.features = featureLoad{
+		writers:     50,
+		bulkWriters: 12,
+		pause:       time.Second,
+		streams:     12,
+		waiters:     150,
+		noise:       r.noise,
+	}
+
 	r.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: len(r.keys)}}
 	return errors.Join(r.features.prepare(ctx, r.bench, maxValue), lab.Declare(ctx, r.endpoint(1), "http", "lww"))
 }
@@ -164,16 +189,19 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 	clients -= clients % 2
 	began := time.Now()
 	succeeded := make([][2]atomic.Int64, length/memoryWindow)
+
 	workers := make([]memoryClient, clients)
 	for i := range workers {
 		workers[i] = memoryClient{run: r, node: 1 + i/2%3, key: i}
 		defer workers[i].closeRedis()
 	}
+
 	// Without the backoff, the load generator would take all the CPU.
 	engine := load.Engine{Workers: clients, Backoff: func(int) time.Duration { return rand.N(2 * time.Second) }}
 	loading, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { r.features.run(loading) })
+
 	running.Go(func() {
 		_ = engine.Run(loading, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
 			c := &workers[s.Worker]
@@ -188,22 +216,28 @@ func (r *memoryRun) overload(ctx context.Context, clients int, length time.Durat
 			if window := int(time.Since(began) / memoryWindow); window < len(succeeded) {
 				succeeded[window][s.Worker%2].Add(1)
 			}
+
 			return load.Succeeded, nil
 		})
 	})
+
 	maintaining, cancel := context.WithTimeout(ctx, length)
 	defer cancel()
+
 	err := r.maintain(maintaining, length/10)
 	<-maintaining.Done()
 	stop()
 	running.Wait()
+
 	for p, protocol := range []string{"HTTP", "Redis"} {
 		var counts []float64
 		for w := range succeeded {
 			counts = append(counts, float64(succeeded[w][p].Load()))
 		}
-		r.checkGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s", "some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), load.Median(counts))
+		r.checkGoal(slices.Min(counts) > 0, protocol+" requests that succeed in 10 s",
+			"some in every interval", "fewest %.0f, median %.0f", slices.Min(counts), load.Median(counts))
 	}
+
 	rejected := engine.Counts().Errors
 	r.checkGoal(rejected > 0, "requests that failed", "some, which shows overload", "%d", rejected)
 	return err
@@ -214,22 +248,34 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 	if err := sleep.For(ctx, after); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	if err := r.startNode(ctx, "add"); err != nil {
 		return err
 	}
+
 	r.addMeasurement("join", "%v", time.Since(began).Round(time.Second))
-	c, err := client.New(client.Options{Endpoints: []string{r.endpoint(1)}, DisableRing: true, Attempts: 20, AttemptTimeout: time.Minute, Timeout: time.Hour})
+	c, err := client.New(client.Options{
+		Endpoints:      []string{r.endpoint(1)},
+		DisableRing:    true,
+		Attempts:       20,
+		AttemptTimeout: time.Minute,
+		Timeout:        time.Hour,
+	})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	began = time.Now()
-	job, err := (&backupRun{target: filepath.Join(r.home, "backups")}).runJob(ctx, c, client.BackupRequest{Kind: client.JobCreate})
+	job, err := (&backupRun{target: filepath.Join(r.home, "backups")}).runJob(ctx,
+		c, client.BackupRequest{Kind: client.JobCreate})
 	if err == nil && job.State != client.JobDone {
 		err = fmt.Errorf("the backup is %s", job.State)
 	}
-	r.addMeasurement("backup", "%v, %d MiB read for %d MiB saved", time.Since(began).Round(time.Second), job.ReadBytes>>20, job.SentBytes>>20)
+
+	r.addMeasurement("backup", "%v, %d MiB read for %d MiB saved",
+		time.Since(began).Round(time.Second), job.ReadBytes>>20, job.SentBytes>>20)
 	return err
 }
 
@@ -241,7 +287,8 @@ func (r *memoryRun) checkNotKilled() {
 		_, peak, running := strings.Cut(string(status), "VmHWM:")
 		kib, _ := strconv.Atoi(strings.Fields(peak + " 0")[0])
 		alive := running && strings.Contains(string(events), "oom_kill 0")
-		r.checkGoal(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB", alive, kib>>10)
+		r.checkGoal(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB",
+			alive, kib>>10)
 	}
 }
 
@@ -249,12 +296,14 @@ func (r *memoryRun) checkNotKilled() {
 func (r *memoryRun) verify(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	var lost, written atomic.Int64
 	err := load.ForEach(ctx, len(r.keys), 4, func(ctx context.Context, key int) error {
 		k := &r.keys[key]
 		if k.Acked() == 0 {
 			return nil
 		}
+
 		written.Add(1)
 		return lab.Until(ctx, time.Second, func(ctx context.Context) error {
 			value, err := lab.Do(ctx, http.MethodGet, r.url(1, key)+"?consistency=all&sloppy=false", "")
@@ -267,7 +316,9 @@ func (r *memoryRun) verify(ctx context.Context) error {
 			return nil
 		})
 	})
-	r.checkGoal(lost.Load() == 0 && err == nil, "keys that lost an acknowledged write", "0", "%d of %d", lost.Load(), written.Load())
+
+	r.checkGoal(lost.Load() == 0 && err == nil, "keys that lost an acknowledged write", "0", "%d of %d",
+		lost.Load(), written.Load())
 	return err
 }
 
@@ -294,6 +345,7 @@ func (c *memoryClient) request(ctx context.Context, key int) error {
 	if rand.N(2) == 0 {
 		return send(ctx, rand.N(len(c.run.keys)/2)*2+key%2, nil, nil)
 	}
+
 	k := &c.run.keys[key]
 	number := k.Begin()
 	header, rest := c.run.value(number)
@@ -311,17 +363,21 @@ func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byt
 	if header != nil {
 		method, body = http.MethodPut, io.MultiReader(bytes.NewReader(header), bytes.NewReader(rest))
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, c.run.url(c.node, key), body)
 	if err != nil {
 		return err
 	}
+
 	req.ContentLength = int64(len(header) + len(rest))
 	resp, err := c.run.http.Do(req)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode < 300 || resp.StatusCode == http.StatusNotFound {
+
+	if _, err := io.Copy(io.Discard, resp.Body); err != nil ||
+		resp.StatusCode < 300 || resp.StatusCode == http.StatusNotFound {
 		return err
 	}
 	return errors.New(resp.Status)
@@ -335,12 +391,14 @@ func (c *memoryClient) sendRedis(ctx context.Context, key int, header, rest []by
 		}
 		c.redis = conn
 	}
+
 	var err error
 	if header == nil {
 		_, err = c.redis.Do("GET", strconv.Itoa(key))
 	} else {
 		err = c.redis.Set(strconv.Itoa(key), header, rest)
 	}
+
 	if _, replied := errors.AsType[load.RedisError](err); err != nil && !replied {
 		c.closeRedis()
 	}

@@ -44,6 +44,7 @@ func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.loadAndWarmUp(ctx, standardTraffic(opUpdate), clusters...); err != nil {
 			return err
 		}
+
 		for i, c := range clusters {
 			if _, err := c.fillRedis(ctx, standardTraffic(opUpdate)); err != nil {
 				return err
@@ -52,6 +53,7 @@ func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 				return fmt.Errorf("this machine cannot run a node %s", overviewVariants[i])
 			}
 		}
+
 		var rows []overviewRow
 		for _, w := range []workload{
 			{name: "HTTP get", measure: overHTTP(ctx, r.length, opGet, 32, 0)},
@@ -67,6 +69,7 @@ func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 			rows = append(rows, row)
 		}
+
 		fmt.Print(overviewTable(rows))
 		if *page == "" {
 			return nil
@@ -90,6 +93,7 @@ func measureOverviewRow(ctx context.Context, r *rounds, w workload, clusters []*
 		syscall.Sync()
 		return disk.bytesWritten()
 	}
+
 	before, err := settle(clusters[0])
 	if err != nil {
 		return row, err
@@ -117,18 +121,22 @@ func measureOverviewRow(ctx context.Context, r *rounds, w workload, clusters []*
 		if err != nil {
 			return row, err
 		}
+
 		var rates []float64
 		var count float64
 		for _, t := range trials[i] {
 			rates = append(rates, t.perSecond)
 			count = count + t.operations
 		}
+
 		row.results[i] = overviewResult{
-			trialResult: medianOf(trials[i]), throughput: formatQuartiles(rates, 0),
-			memoryMiB: metrics.sum("process_resident_memory_bytes") / float64(len(metrics)) / (1 << 20),
-			diskKiB:   written[i] / count / (1 << 10),
+			trialResult: medianOf(trials[i]),
+			throughput:  formatQuartiles(rates, 0),
+			memoryMiB:   metrics.sum("process_resident_memory_bytes") / float64(len(metrics)) / (1 << 20),
+			diskKiB:     written[i] / count / (1 << 10),
 		}
 	}
+
 	return row, nil
 }
 
@@ -155,19 +163,21 @@ func formatFigure(value float64, decimals int) string {
 	return fmt.Sprintf("%.*f", decimals, value)
 }
 
-// writeOverview replaces the generated table of a Markdown page, and saves the chart under the page's
-// name with the extension .svg.
+// writeOverview replaces the generated table of a Markdown page, and saves the chart under the
+// page's name with the extension .svg.
 func writeOverview(page string, rows []overviewRow) error {
 	const begin, end = "<!-- begin generated table -->\n", "<!-- end generated table -->\n"
 	text, err := os.ReadFile(page)
 	if err != nil {
 		return err
 	}
+
 	head, rest, _ := strings.Cut(string(text), begin)
 	_, tail, found := strings.Cut(rest, end)
 	if !found {
 		return fmt.Errorf("%s must contain the lines %q and %q", page, begin, end)
 	}
+
 	return errors.Join(
 		os.WriteFile(page, []byte(head+begin+"\n"+overviewTable(rows)+"\n"+end+tail), 0o644),
 		os.WriteFile(strings.TrimSuffix(page, ".md")+".svg", []byte(overviewChart(rows)), 0o644))
@@ -175,7 +185,10 @@ func writeOverview(page string, rows []overviewRow) error {
 
 func overviewTable(rows []overviewRow) string {
 	var t strings.Builder
-	t.WriteString("| workload | log | operations/s (quartiles) | median ms | p99 ms | memory per node, MiB | disk writes per operation, KiB |\n|---|---|---|---|---|---|---|\n")
+	t.WriteString(
+		"| workload | log | operations/s (quartiles) | median ms | p99 ms | memory per node, " +
+			"MiB | disk writes per operation, KiB |\n|---|---|---|---|---|---|---|\n")
+
 	for _, row := range rows {
 		for i, r := range row.results {
 			fmt.Fprintf(&t, "| %s | %s | %s | %.1f | %.1f | %.0f | %s |\n",
@@ -198,28 +211,38 @@ func overviewChart(rows []overviewRow) string {
 		{"Memory per node, MiB", 0, func(r overviewResult) float64 { return r.memoryMiB }},
 		{"Disk KiB per operation", 1, func(r overviewResult) float64 { return r.diskKiB }},
 	}
+
 	var svg strings.Builder
 	text := func(x, y int, weight, s string) {
 		fmt.Fprintf(&svg, "<text x=\"%d\" y=\"%d\" font-weight=%q>%s</text>\n", x, y, weight, s)
 	}
+
 	bar := func(x, y, width, variant int, label string) {
-		fmt.Fprintf(&svg, "<rect x=\"%d\" y=\"%d\" width=\"%d\" height=\"%d\" fill=%q/>\n", x, y, width, barHeight-1, []string{"#1f4e8c", "#e8a33d"}[variant])
+		fmt.Fprintf(&svg, "<rect x=\"%d\" y=\"%d\" width=\"%d\" height=\"%d\" fill=%q/>\n",
+			x, y, width, barHeight-1, []string{"#1f4e8c", "#e8a33d"}[variant])
 		text(x+width+5, y+barHeight-4, "normal", label)
 	}
-	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`+"\n", left+len(panels)*panelWidth, top+len(rows)*rowHeight)
+
+	fmt.Fprintf(&svg,
+		`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">`+"\n",
+		left+len(panels)*panelWidth, top+len(rows)*rowHeight)
+
 	svg.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
 	for v, name := range overviewVariants {
 		bar(left+v*panelWidth, 10, barHeight, v, name)
 	}
+
 	for i, row := range rows {
 		text(8, top+i*rowHeight+barHeight+4, "normal", row.name)
 	}
+
 	for p, panel := range panels {
 		x, largest := left+p*panelWidth, 1.0
 		text(x, top-12, "bold", panel.title)
 		for _, row := range rows {
 			largest = max(largest, panel.value(row.results[0]), panel.value(row.results[1]))
 		}
+
 		for i, row := range rows {
 			for v, r := range row.results {
 				value := panel.value(r)
@@ -231,5 +254,6 @@ func overviewChart(rows []overviewRow) string {
 			}
 		}
 	}
+
 	return svg.String() + "</svg>\n"
 }

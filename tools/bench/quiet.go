@@ -47,13 +47,16 @@ func (q *quietDay) run(ctx context.Context) error {
 		return err
 	}
 	defer q.client.Close()
+
 	loaded, stop := context.WithTimeout(ctx, q.duration)
 	defer stop()
+
 	var running sync.WaitGroup
 	err := q.startApplications(ctx, loaded, &running)
 	for step := 0; err == nil && q.observeIdle(loaded); step++ {
 		err = q.operate(ctx, step)
 	}
+
 	stop()
 	running.Wait()
 	q.noteCounts()
@@ -81,6 +84,7 @@ func (q *quietDay) operate(ctx context.Context, step int) error {
 func (q *quietDay) restart(ctx context.Context, i int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	err := lab.Until(ctx, time.Second, func(ctx context.Context) error {
 		s, err := q.client.SafeToStop(ctx, fmt.Sprint("n", i+1))
 		if err == nil && !s.Safe {
@@ -91,6 +95,7 @@ func (q *quietDay) restart(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
+
 	return q.Hold(ctx, lab.Fault{Kind: fault.Restart, Nodes: []int{i + 1}}, downtime)
 }
 
@@ -103,13 +108,16 @@ func (q *quietDay) observeIdle(ctx context.Context) bool {
 		text, _ := os.ReadFile(filepath.Join(q.Dir(i+1), "log")) // every running node has a log
 		return text
 	}
+
 	idleCtx, cancel := context.WithTimeout(ctx, q.interval)
 	defer cancel()
+
 	_ = sleep.For(idleCtx, q.interval/4) // let the effects of the last operation subside
 	read := make([]int, len(q.Endpoints))
 	for i := range read {
 		read[i] = len(log(i))
 	}
+
 	for sleep.For(idleCtx, 7*time.Second) == nil {
 		if doc, err := q.client.Convergence(idleCtx, client.NoPairs); err == nil {
 			q.polls++
@@ -118,6 +126,7 @@ func (q *quietDay) observeIdle(ctx context.Context) bool {
 			}
 		}
 	}
+
 	for i := range read {
 		times := map[string]int{}
 		for _, message := range logMessage.FindAll(log(i)[read[i]:], -1) {
@@ -129,6 +138,7 @@ func (q *quietDay) observeIdle(ctx context.Context) bool {
 			}
 		}
 	}
+
 	return ctx.Err() == nil
 }
 
@@ -144,17 +154,24 @@ func (q *quietDay) checkAlarms(ctx context.Context) error {
 		{"faults among the findings", `starling_finding{severity=~"warning|critical"}`, false},
 	} {
 		var doc struct{ Data struct{ Result []any } }
-		query := fmt.Sprintf("sum by (alertname, finding, subject) (count_over_time(%s[%.0fs]))", c.series, time.Since(q.began).Seconds())
-		err := lab.GetJSON(ctx, fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc)
+		query := fmt.Sprintf("sum by (alertname, finding, subject) (count_over_time(%s[%.0fs]))",
+			c.series, time.Since(q.began).Seconds())
+		err := lab.GetJSON(ctx,
+			fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", q.base+99, url.QueryEscape(query)), &doc)
 		if err != nil {
 			return err
 		}
-		q.checkGoal(len(doc.Data.Result) > 0 == c.wanted, c.description, map[bool]string{true: "some", false: "none"}[c.wanted], "%v", doc.Data.Result)
+
+		q.checkGoal(len(doc.Data.Result) > 0 == c.wanted, c.description,
+			map[bool]string{true: "some", false: "none"}[c.wanted],
+			"%v", doc.Data.Result)
 	}
+
 	doc, err := q.client.Events(ctx)
 	if err != nil {
 		return err
 	}
+
 	faults := slices.DeleteFunc(doc.Events, func(e client.Event) bool { return e.Kind != client.EventFault })
 	q.checkGoal(len(faults) == 0, "faults among the events", "none", "%v", faults)
 	return nil

@@ -32,26 +32,33 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := other.install(ctx, *with); err != nil {
 			return fmt.Errorf("building %s: %w", *with, err)
 		}
+
 		b.Env = append(b.Env, "REDIS=1")
 		puts, gets := standardTraffic(opUpdate), standardTraffic(opGet)
 		if err := r.prepare(ctx, puts, b, other); err != nil {
 			return err
 		}
+
 		var stores []*store.Store
 		for i := range 3 {
-			s, err := store.Open(store.Options{Dir: filepath.Join(b.home, fmt.Sprint("store", i)), Logger: slog.New(slog.DiscardHandler)})
+			s, err := store.Open(store.Options{
+				Dir:    filepath.Join(b.home, fmt.Sprint("store", i)),
+				Logger: slog.New(slog.DiscardHandler),
+			})
 			if err != nil {
 				return err
 			}
 			defer s.Close()
 			stores = append(stores, s)
 		}
+
 		if _, err := b.fillRedis(ctx, puts); err != nil {
 			return err
 		}
 		if _, err := writeStores(ctx, stores, puts, 6*puts.keys); err != nil {
 			return err
 		}
+
 		b.row("\tPER SECOND\tCPU µs\tREDIS PROTOCOL OVER IT (QUARTILES)\t")
 		return errors.Join(b.compareVariants(r, []variant{
 			{"SET", func() (trialResult, error) { return b.redisBenchmark(ctx, "set", puts, puts.keys) }},
@@ -87,6 +94,7 @@ func (b *bench) compareVariants(r *rounds, variants []variant) error {
 	if err != nil {
 		return err
 	}
+
 	for i, v := range variants {
 		m := medianOf(trials[i])
 		cpu := ""
@@ -99,6 +107,7 @@ func (b *bench) compareVariants(r *rounds, variants []variant) error {
 		}
 		b.row("%s\t%.0f\t%s\t%s\t", v.name, m.perSecond, cpu, ratio)
 	}
+
 	return nil
 }
 
@@ -109,16 +118,21 @@ func (b *bench) redisBenchmark(ctx context.Context, command string, t traffic, n
 	if err != nil {
 		return result, err
 	}
-	args := fmt.Sprintf("--csv -p %d -t %s -n %d -c %d -d %d -r %d -P %d", b.base+13, command, n, t.connections, t.valueBytes, t.keys, max(t.pipeline, 1))
+
+	args := fmt.Sprintf("--csv -p %d -t %s -n %d -c %d -d %d -r %d -P %d",
+		b.base+13, command, n, t.connections, t.valueBytes, t.keys, max(t.pipeline, 1))
 	csv, err := exec.CommandContext(ctx, "redis-benchmark", strings.Fields(args)...).Output()
 	if err == nil {
 		_, figures, _ := strings.Cut(string(csv), strings.ToUpper(command)+`","`)
 		var unused float64 // The columns are the rate, and the mean, minimum, p50, p95 and p99 of the latency.
-		_, err = fmt.Sscanf(strings.ReplaceAll(figures, `","`, " "), "%f %f %f %f %f %f", &result.perSecond, &unused, &unused, &result.p50, &unused, &result.p99)
+		_, err = fmt.Sscanf(strings.ReplaceAll(figures, `","`, " "), "%f %f %f %f %f %f",
+			&result.perSecond, &unused, &unused, &result.p50, &unused, &result.p99)
 	}
+
 	if err != nil {
 		return result, fmt.Errorf("redis-benchmark %s: %w", args, err)
 	}
+
 	s, err := b.finishSpan(ctx, before, 0)
 	result.operations = float64(n)
 	result.cpuMicros = s.increase("process_cpu_seconds_total") * 1e6 / float64(n)
@@ -134,6 +148,7 @@ func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (
 	replace := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		return o.Vector, object.Sibling{Value: value}, nil
 	}
+
 	start := time.Now()
 	err := load.ForEach(ctx, n, t.connections, func(context.Context, int) (err error) {
 		ref := object.Ref{Bucket: "b", Key: strconv.Itoa(rand.IntN(t.keys))}
@@ -143,10 +158,12 @@ func writeStores(ctx context.Context, stores []*store.Store, t traffic, n int) (
 		for i := 1; i < len(stores) && err == nil; i++ {
 			written[i], err = stores[i].Merge(ref, written[0].Object)
 		}
+
 		for i := 0; i < len(stores) && err == nil; i++ {
 			err = written[i].Wait()
 		}
 		return err
 	})
+
 	return trialResult{perSecond: float64(n) / time.Since(start).Seconds()}, err
 }

@@ -55,6 +55,7 @@ func (r *report) checkGoal(reached bool, description, goal, format string, args 
 		r.alignLeft = true
 		r.row("WHAT\tMEASURED\tGOAL\t")
 	}
+
 	measured := fmt.Sprintf(format, args...)
 	result := ""
 	switch {
@@ -73,24 +74,30 @@ func (r *report) print(w io.Writer, ended bool) error {
 	if len(r.rows)+len(r.notes)+len(r.missed) == 0 {
 		return nil
 	}
+
 	var align uint = tabwriter.AlignRight
 	if r.alignLeft {
 		align = 0
 	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', align)
 	for _, row := range r.rows {
 		fmt.Fprintln(t, row)
 	}
+
 	_ = t.Flush() // there is nowhere to report a write error
 	if len(r.rows) > 0 {
 		fmt.Fprintln(w)
 	}
+
 	for _, f := range r.notes {
 		fmt.Fprintln(w, f)
 	}
+
 	for _, m := range r.missed {
 		fmt.Fprintln(w, "MISSED:", m)
 	}
+
 	if len(r.missed) > 0 {
 		return errGoals
 	}

@@ -24,20 +24,26 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if *valueBytes < 1 {
 			return errors.New("-value-bytes must be at least 1")
 		}
+
 		t := standardTraffic(opUpdate)
 		t.valueBytes = *valueBytes
 		b.row("\t\t%sOF 10,000 KEYS (QUARTILES)\t", trialHeadings)
 		if err := b.scaleKeys(ctx, r, t, *keys); err != nil {
 			return err
 		}
+
 		var byConnections, bySize []traffic
 		for _, n := range []int{1, 4, 32, 256, 1024} {
 			byConnections = append(byConnections, traffic{keys: t.keys, connections: n, valueBytes: t.valueBytes})
 		}
+
 		for _, n := range []int{16, 1 << 10, 32 << 10, 1 << 20} {
 			bySize = append(bySize, traffic{keys: min(t.keys, 128<<20/n), connections: t.connections, valueBytes: n})
 		}
-		err := b.measureEach(ctx, r, byConnections, func(t traffic) string { return fmt.Sprint("connections: ", t.connections) })
+
+		err := b.measureEach(ctx, r, byConnections, func(t traffic) string {
+			return fmt.Sprint("connections: ", t.connections)
+		})
 		if err != nil {
 			return err
 		}
@@ -53,6 +59,7 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, maxKeys i
 	if err := r.prepare(ctx, few, b, large); err != nil {
 		return err
 	}
+
 	for many.keys < maxKeys {
 		many.keys = min(10*many.keys, maxKeys)
 		lab.Logf("filling up to %d keys", many.keys)
@@ -62,16 +69,19 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, maxKeys i
 		if err := large.awaitCompactions(ctx); err != nil {
 			return err
 		}
+
 		lab.Logf("measuring %d keys", many.keys)
 		for _, op := range operations {
 			if op == opInsert && many.keys < maxKeys {
 				continue // inserts would grow the small cluster
 			}
+
 			few.op, many.op = op, op
 			trials, err := r.driveAlternately(ctx, contender{b, few}, contender{large, many})
 			if err != nil {
 				return err
 			}
+
 			ratio, text := speedup(trials[1], trials[0])
 			b.row("%s\tkeys: %d\t%v\t", op, few.keys, medianOf(trials[0]))
 			b.row("%s\tkeys: %d\t%v%s\t", op, many.keys, medianOf(trials[1]), text)
@@ -80,6 +90,7 @@ func (b *bench) scaleKeys(ctx context.Context, r *rounds, few traffic, maxKeys i
 			}
 		}
 	}
+
 	_, err := large.Call(ctx, nil, "wipe")
 	return err
 }
@@ -92,15 +103,18 @@ func (b *bench) awaitCompactions(ctx context.Context) error {
 		if err := sleep.For(ctx, time.Second); err != nil {
 			return err
 		}
+
 		r, err := b.read(ctx, 0)
 		if err != nil {
 			return err
 		}
+
 		quiet++
 		if r.sum("starling_store_compactions_running") > 0 {
 			quiet = 0
 		}
 	}
+
 	lab.Logf("compactions finished after %.0f s", time.Since(began).Seconds())
 	return nil
 }
@@ -113,6 +127,7 @@ func (b *bench) measureEach(ctx context.Context, r *rounds, kinds []traffic, nam
 		if err := b.fill(ctx, t); err != nil {
 			return err
 		}
+
 		for _, t.op = range []operation{opGet, opUpdate} {
 			trials, err := r.driveAlternately(ctx, contender{b, t})
 			if err != nil {
@@ -121,5 +136,6 @@ func (b *bench) measureEach(ctx context.Context, r *rounds, kinds []traffic, nam
 			b.row("%s\t%s\t%v\t", t.op, name(t), medianOf(trials[0]))
 		}
 	}
+
 	return nil
 }

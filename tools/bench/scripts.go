@@ -36,6 +36,7 @@ func scripts(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := lab.Declare(ctx, b.endpoint(1), "redis", "linearizable"); err != nil {
 			return err
 		}
+
 		var conns []*load.RedisConn
 		for i := range scriptConnections {
 			conn, err := b.dialRedis(ctx, 1+i%3)
@@ -45,18 +46,24 @@ func scripts(b *bench, f *flag.FlagSet) func(context.Context) error {
 			defer conn.Close()
 			conns = append(conns, conn)
 		}
+
 		sha, err := conns[0].Do("SCRIPT", "LOAD", rateLimitScript)
 		if err != nil {
 			return err
 		}
+
 		commands := [][]string{{"EVALSHA", fmt.Sprint(sha), "1", "KEY", "600000", "100"}, {"INCR", "KEY"}}
 		if _, err := b.repeatCommand(ctx, conns, commands[0], r.warmUp); err != nil {
 			return err
 		}
-		trials, err := alternate(r, len(commands), func(i int) (trialResult, error) { return b.repeatCommand(ctx, conns, commands[i], r.length) })
+
+		trials, err := alternate(r, len(commands), func(i int) (trialResult, error) {
+			return b.repeatCommand(ctx, conns, commands[i], r.length)
+		})
 		if err != nil {
 			return err
 		}
+
 		ratio, text := speedup(trials[0], trials[1])
 		script, incr := medianOf(trials[0]), medianOf(trials[1])
 		b.row("\tPER SECOND\tCPU µs\tOVER INCR (QUARTILES)\t")
@@ -65,16 +72,21 @@ func scripts(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if ratio < scriptGoal {
 			b.recordMiss("rate-limit script: %.2f of the rate of INCR, wanted %.1f", ratio, scriptGoal)
 		}
+
 		return nil
 	}
 }
 
-// repeatCommand sends a command on all connections for d. It replaces the argument KEY with random keys.
-func (b *bench) repeatCommand(ctx context.Context, conns []*load.RedisConn, command []string, d time.Duration) (result trialResult, _ error) {
+// repeatCommand sends a command on all connections for d. It replaces the argument KEY with random
+// keys.
+func (b *bench) repeatCommand(
+	ctx context.Context, conns []*load.RedisConn, command []string, d time.Duration,
+) (result trialResult, _ error) {
 	before, err := b.read(ctx, 0)
 	if err != nil {
 		return result, err
 	}
+
 	var count atomic.Int64
 	start := time.Now()
 	keyIndex := slices.Index(command, "KEY")
@@ -88,6 +100,7 @@ func (b *bench) repeatCommand(ctx context.Context, conns []*load.RedisConn, comm
 	if err != nil {
 		return result, err
 	}
+
 	result.operations = float64(count.Load())
 	result.perSecond = result.operations / time.Since(start).Seconds()
 	s, err := b.finishSpan(ctx, before, 0)

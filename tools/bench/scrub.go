@@ -36,20 +36,24 @@ func (s *scrubBench) run(ctx context.Context) error {
 	if err := s.startNodes(ctx, 3, durability("sync")); err != nil {
 		return err
 	}
+
 	// Write 25% extra, because the scrub skips data that is in memtables or is compacted while it
 	// runs.
 	cold := traffic{keys: s.megabytes * 1e6 / 4096 * 5 / 4, valueBytes: 4096}
 	lab.Logf("putting %d keys of %d bytes", cold.keys, cold.valueBytes)
+
 	for _, t := range []traffic{cold, standardTraffic(opGet)} {
 		if err := s.fill(ctx, t); err != nil {
 			return err
 		}
 	}
+
 	for _, op := range []operation{opGet, opUpdate} {
 		if err := s.measure(ctx, standardTraffic(op)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -59,60 +63,84 @@ func (s *scrubBench) measure(ctx context.Context, t traffic) error {
 	if _, err := s.drive(ctx, t, s.baselineTime); err != nil {
 		return err
 	}
+
 	before, err := s.drive(ctx, t, s.baselineTime)
 	if err != nil {
 		return err
 	}
+
 	start, err := s.read(ctx, 0)
 	if err != nil {
 		return err
 	}
+
 	during, took, err := s.driveDuringScrub(ctx, t)
 	if err != nil {
 		return err
 	}
+
 	end, err := s.read(ctx, 0)
 	if err != nil {
 		return err
 	}
+
 	after, err := s.drive(ctx, t, s.baselineTime)
 	if err != nil {
 		return err
 	}
+
 	for i := range end {
 		read := span{before: start[i : i+1], after: end[i : i+1]}.increase("starling_scrub_read_bytes_total") / 1e6
-		s.checkGoal(read >= float64(s.megabytes), fmt.Sprintf("%s: MB verified on n%d", t.op, i+1), fmt.Sprint(">= ", s.megabytes), "%.0f", read)
+		s.checkGoal(read >= float64(s.megabytes),
+			fmt.Sprintf("%s: MB verified on n%d", t.op, i+1), fmt.Sprint(">= ", s.megabytes),
+			"%.0f", read)
 	}
-	s.checkGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.op), fmt.Sprint("<= ", goalScrubTime.Seconds()), "%.0f", took.Seconds())
-	s.addMeasurement(fmt.Sprintf("%s: requests a second before, during, after", t.op), "%.0f, %.0f, %.0f", before.perSecond, during, after.perSecond)
+
+	s.checkGoal(took <= goalScrubTime, fmt.Sprintf("%s: seconds for starling scrub --wait", t.op),
+		fmt.Sprint("<= ", goalScrubTime.Seconds()),
+		"%.0f", took.Seconds())
+
+	s.addMeasurement(fmt.Sprintf("%s: requests a second before, during, after", t.op), "%.0f, %.0f, %.0f",
+		before.perSecond, during, after.perSecond)
 	ratio := during / ((before.perSecond + after.perSecond) / 2)
-	s.checkGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.op), fmt.Sprint(">= ", goalScrubThroughput), "%.2f", ratio)
+	s.checkGoal(ratio >= goalScrubThroughput, fmt.Sprintf("%s: throughput with the scrub to without", t.op),
+		fmt.Sprint(">= ", goalScrubThroughput),
+		"%.2f", ratio)
+
 	return nil
 }
 
 // driveDuringScrub sends traffic until "starling scrub --wait" exits, and returns the mean
 // throughput of the trials that ran entirely during the scrub.
-func (s *scrubBench) driveDuringScrub(ctx context.Context, t traffic) (perSecond float64, took time.Duration, err error) {
+func (s *scrubBench) driveDuringScrub(
+	ctx context.Context, t traffic,
+) (perSecond float64, took time.Duration, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type result struct {
 		took time.Duration
 		err  error
 	}
+
 	ended := make(chan result, 1)
 	go func() {
 		began := time.Now()
-		out, err := exec.CommandContext(ctx, "bin/starling", "scrub", "--wait", "--endpoint", s.endpoint(1)).CombinedOutput()
+		out, err := exec.CommandContext(
+			ctx, "bin/starling", "scrub", "--wait", "--endpoint", s.endpoint(1),
+		).CombinedOutput()
 		if err != nil {
 			err = fmt.Errorf("starling scrub --wait: %w: %s", err, out)
 		}
 		ended <- result{time.Since(began), err}
 	}()
+
 	for sum, trials := 0.0, 0.0; ; trials++ {
 		one, err := s.drive(ctx, t, scrubTrialTime)
 		if err != nil {
 			return 0, 0, err
 		}
+
 		select {
 		case r := <-ended:
 			if trials == 0 {

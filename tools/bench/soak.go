@@ -37,9 +37,9 @@ const (
 // soakBench runs a cluster for a long time under typical application workloads: expiring sessions,
 // shopping carts, counters, a queue, and short-lived buckets, together with a [featureLoad]. During
 // the run, nodes are restarted, killed, paused and replaced. At the end all data is deleted. The
-// benchmark samples the nodes' resource use throughout. A goal is missed if a resource grows without
-// bound or is not released, if a client reads an incorrect value, if a feature stalls, or if the
-// linked sites differ.
+// benchmark samples the nodes' resource use throughout. A goal is missed if a resource grows
+// without bound or is not released, if a client reads an incorrect value, if a feature stalls, or
+// if the linked sites differ.
 type soakBench struct {
 	*bench
 	duration, interval, idleTime time.Duration
@@ -60,9 +60,20 @@ func soak(b *bench, f *flag.FlagSet) func(context.Context) error {
 	s := soakBench{bench: b, counts: map[string]int{}}
 	durationVar(f, &s.duration, "for", time.Hour, "duration of the load")
 	durationVar(f, &s.interval, "every", 3*time.Minute, "pause between node faults")
-	durationVar(f, &s.idleTime, "rest", 15*time.Minute, "how long to wait for resources to be released after all data is deleted")
-	f.IntVar(&s.rate, "rate", 200, "approximate number of operations per second for sessions, carts, counters and the queue")
-	s.features = featureLoad{writers: 2, bulkWriters: 1, pause: 500 * time.Millisecond, streams: 2, waiters: 50, noise: randomBytes(4096)}
+	durationVar(f, &s.idleTime, "rest", 15*time.Minute,
+		"how long to wait for resources to be released after all data is deleted")
+	f.IntVar(&s.rate, "rate", 200,
+		"approximate number of operations per second for sessions, carts, counters and the queue")
+
+	s.features = featureLoad{
+		writers:     2,
+		bulkWriters: 1,
+		pause:       500 * time.Millisecond,
+		streams:     2,
+		waiters:     50,
+		noise:       randomBytes(4096),
+	}
+
 	return s.run
 }
 
@@ -74,9 +85,11 @@ func (s *soakBench) run(ctx context.Context) error {
 	}
 	defer s.client.Close()
 	defer s.features.close()
+
 	if err := s.features.prepare(ctx, s.bench, earlyPurge); err != nil {
 		return err
 	}
+
 	s.note("each value is the mean over the nodes that responded")
 	lab.Logf("measuring the empty cluster")
 	if err := sleep.For(ctx, settleTime); err != nil {
@@ -85,16 +98,19 @@ func (s *soakBench) run(ctx context.Context) error {
 	if err := s.sample(ctx, "empty"); err != nil {
 		return err
 	}
+
 	lab.Logf("load for %v", s.duration)
 	if err := s.underLoad(ctx); err != nil {
 		return err
 	}
+
 	s.features.checkProgress()
 	s.features.compareSites(ctx)
 	lab.Logf("deleting everything")
 	if err := s.deleteAll(ctx); err != nil {
 		return err
 	}
+
 	for end := time.Now().Add(s.idleTime); ; {
 		if err := sleep.For(ctx, sampleInterval); err != nil {
 			return err
@@ -116,8 +132,14 @@ func (s *soakBench) begin(ctx context.Context, settings ...string) error {
 	if err != nil {
 		return err
 	}
+
 	s.began = time.Now()
-	s.client, err = client.New(client.Options{Endpoints: s.Endpoints, Resolve: union, Timeout: operationTimeout, Attempts: attempts})
+	s.client, err = client.New(client.Options{
+		Endpoints: s.Endpoints,
+		Resolve:   union,
+		Timeout:   operationTimeout,
+		Attempts:  attempts,
+	})
 	return err
 }
 
@@ -148,19 +170,23 @@ func (s *soakBench) recordViolation(format string, args ...any) {
 func (s *soakBench) underLoad(ctx context.Context) error {
 	loaded, stop := context.WithTimeout(ctx, s.duration)
 	defer stop()
+
 	var running sync.WaitGroup
 	err := s.startApplications(ctx, loaded, &running)
 	if err != nil {
 		return err
 	}
+
 	running.Go(func() { s.features.run(loaded) })
 	running.Go(func() { s.churnBuckets(ctx, loaded) })
 	running.Go(func() { err = s.injectFaults(ctx, loaded) })
+
 	for sleep.For(loaded, sampleInterval) == nil {
 		if err := s.sample(ctx, "load"); err != nil {
 			s.recordViolation("%v", err)
 		}
 	}
+
 	running.Wait()
 	return errors.Join(err, context.Cause(ctx))
 }
@@ -171,13 +197,19 @@ func (s *soakBench) startApplications(ctx, loaded context.Context, running *sync
 	if err != nil {
 		return err
 	}
+
 	workers := max(len(apps), s.rate/opsPerWorker)
 	pause := time.Second * time.Duration(workers) / time.Duration(s.rate)
 	rngs := make([]*rand.Rand, workers)
 	for i := range rngs {
 		rngs[i] = rand.New(rand.NewPCG(1, uint64(i)))
 	}
-	engine := load.Engine{Workers: workers, ThinkTime: func(i int) time.Duration { return time.Duration(rngs[i].Int64N(int64(2 * pause))) }}
+
+	engine := load.Engine{
+		Workers:   workers,
+		ThinkTime: func(i int) time.Duration { return time.Duration(rngs[i].Int64N(int64(2 * pause))) },
+	}
+
 	running.Go(func() {
 		_ = engine.Run(loaded, func(slot load.Slot) (load.Outcome, error) { // the callback never returns an error
 			app := apps[slot.Worker%len(apps)]
@@ -193,6 +225,7 @@ func (s *soakBench) startApplications(ctx, loaded context.Context, running *sync
 			}
 		})
 	})
+
 	return nil
 }
 
@@ -208,6 +241,7 @@ func (s *soakBench) injectFaults(ctx, loaded context.Context) error {
 		{"paused for a while", fault.Pause, downtime},
 		{"left, and a new one joined", fault.Leave, 0},
 	}
+
 	for round := 0; sleep.For(loaded, s.interval) == nil; round++ {
 		step := steps[round%len(steps)]
 		node := 1 + round%len(s.Endpoints)
@@ -215,12 +249,16 @@ func (s *soakBench) injectFaults(ctx, loaded context.Context) error {
 		if err := s.Hold(ctx, lab.Fault{Kind: step.kind, Nodes: []int{node}}, step.down); err != nil {
 			return err
 		}
-		note := fmt.Sprintf("after %v: n%d %s, in %v", began.Sub(s.began).Round(time.Second), node, step.description, time.Since(began).Round(time.Second))
+
+		note := fmt.Sprintf("after %v: n%d %s, in %v",
+			began.Sub(s.began).Round(time.Second), node, step.description, time.Since(began).Round(time.Second))
 		lab.Logf("%s", note)
+
 		s.mu.Lock()
 		s.note("%s", note)
 		s.mu.Unlock()
 	}
+
 	return nil
 }
 
@@ -233,10 +271,12 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 		for i := range ops {
 			ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(i), Data: make([]byte, 1024)}
 		}
+
 		_, err := s.client.CreateBucket(ctx, name, client.BucketProperties{Conflicts: "lww"})
 		if err == nil {
 			_, err = s.client.Batch(ctx, name, ops, nil)
 		}
+
 		elapsed := sleep.For(loaded, every)
 		if _, derr := s.client.DropBucket(ctx, name); err != nil || derr != nil {
 			s.count("buckets, failed", 1)
@@ -244,6 +284,7 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 		} else {
 			s.count("buckets", 1)
 		}
+
 		if elapsed != nil {
 			return
 		}
@@ -252,7 +293,9 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 
 // deleteAll deletes every key individually, and drops the counter bucket.
 func (s *soakBench) deleteAll(ctx context.Context) error {
-	for _, bucket := range []string{sessionBucket, cartBucket, hitBucket, queueBucket, profileBucket, fileBucket, redisBucket, limitBucket} {
+	for _, bucket := range []string{
+		sessionBucket, cartBucket, hitBucket, queueBucket, profileBucket, fileBucket, redisBucket, limitBucket,
+	} {
 		names, err := s.names(ctx, bucket)
 		if err == nil {
 			err = inBatches(ctx, s.client, bucket, len(names), func(i int) client.Op {
@@ -262,14 +305,17 @@ func (s *soakBench) deleteAll(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		left, err := s.names(ctx, bucket)
 		if err != nil {
 			return err
 		}
+
 		for _, name := range left {
 			s.recordViolation("%s/%s still exists after it was deleted", bucket, name)
 		}
 	}
+
 	_, err := s.client.DropBucket(ctx, hitBucket)
 	return err
 }
@@ -299,10 +345,16 @@ const mib = 1 << 20
 
 // resources lists the resources that are sampled. Samples are averaged over the nodes.
 var resources = []resource{
-	{"MEMORY MIB", mib, 1.25, 64 * mib, func(m lab.Metrics, _ string) float64 { return m.Sum("process_resident_memory_bytes") }},
-	{"LIVE HEAP MIB", mib, 1.25, 16 * mib, func(m lab.Metrics, _ string) float64 { return m.Sum("go_gc_heap_live_bytes") }},
+	{"MEMORY MIB", mib, 1.25, 64 * mib, func(m lab.Metrics, _ string) float64 {
+		return m.Sum("process_resident_memory_bytes")
+	}},
+	{"LIVE HEAP MIB", mib, 1.25, 16 * mib, func(m lab.Metrics, _ string) float64 {
+		return m.Sum("go_gc_heap_live_bytes")
+	}},
 	{"DISK MIB", mib, 1.25, 8 * mib, func(_ lab.Metrics, dir string) float64 { size, _ := usage(dir); return size }},
-	{"DEAD KEYS", 1, 1.25, 0, func(m lab.Metrics, _ string) float64 { return m.Sum("starling_store_purge_candidates") }},
+	{"DEAD KEYS", 1, 1.25, 0, func(m lab.Metrics, _ string) float64 {
+		return m.Sum("starling_store_purge_candidates")
+	}},
 	{"FILES", 1, 1.25, 8, func(_ lab.Metrics, dir string) float64 { _, files := usage(dir); return files }},
 	{"DESCRIPTORS", 1, 1.25, 16, func(m lab.Metrics, _ string) float64 { return m.Sum("process_open_fds") }},
 	{"GOROUTINES", 1, 1.25, 32, func(m lab.Metrics, _ string) float64 { return m.Sum("go_goroutines") }},
@@ -337,27 +389,33 @@ func (s *soakBench) sample(ctx context.Context, phase string) error {
 		if err != nil {
 			continue
 		}
+
 		now.nodes++
 		for m := range resources {
 			now.values[m] += resources[m].of(metrics, filepath.Join(dir, "data"))
 		}
 	}
+
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if now.nodes == 0 {
 		return fmt.Errorf("no node responded")
 	}
+
 	for m := range now.values {
 		now.values[m] /= float64(now.nodes)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if len(s.samples) > 0 {
 		took := now.at - s.samples[len(s.samples)-1].at
 		now.log = (logs - s.logs) / float64(len(s.Endpoints)) / took.Minutes()
 		now.rate = float64(s.done-s.sampled) / took.Seconds()
 	}
+
 	s.logs, s.sampled = logs, s.done
 	s.samples = append(s.samples, now)
 	return nil
@@ -375,6 +433,7 @@ func usage(dir string) (size, files float64) {
 		}
 		return nil
 	})
+
 	return size, files
 }
 
@@ -387,6 +446,7 @@ func (s *soakBench) samplesBetween(m int, from, until float64) []float64 {
 			loaded = append(loaded, x.values[m])
 		}
 	}
+
 	n := float64(len(loaded))
 	return loaded[int(from*n):int(until*n)]
 }
@@ -397,9 +457,11 @@ func (s *soakBench) findGrowth() (missed []string) {
 		early := load.Median(s.samplesBetween(m, 0.25, 0.5))
 		late := load.Median(s.samplesBetween(m, 0.75, 1))
 		if late > early*resource.growth+resource.slack/2 {
-			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load", resource.name, early/resource.unit, late/resource.unit))
+			missed = append(missed, fmt.Sprintf("%s grew from %.0f to %.0f under the same load",
+				resource.name, early/resource.unit, late/resource.unit))
 		}
 	}
+
 	return missed
 }
 
@@ -408,9 +470,11 @@ func (s *soakBench) findLeaks() (missed []string) {
 	first, last := s.samples[0], s.samples[len(s.samples)-1]
 	for m, description := range resources {
 		if last.values[m] > first.values[m]+description.slack {
-			missed = append(missed, fmt.Sprintf("%s is %.0f at the end, and was %.0f at first", description.name, last.values[m]/description.unit, first.values[m]/description.unit))
+			missed = append(missed, fmt.Sprintf("%s is %.0f at the end, and was %.0f at first",
+				description.name, last.values[m]/description.unit, first.values[m]/description.unit))
 		}
 	}
+
 	if last.log > logIdle {
 		missed = append(missed, fmt.Sprintf("%s is %.0f although the cluster is idle", logName, last.log/1024))
 	}
@@ -424,6 +488,7 @@ func (s *soakBench) evaluate() {
 	for _, m := range resources {
 		heads = append(heads, m.name)
 	}
+
 	row(append(heads, logName))
 	step := max(1, len(s.samples)/maxRows)
 	for i, x := range s.samples {
@@ -436,6 +501,7 @@ func (s *soakBench) evaluate() {
 		}
 		row(append(cells, fmt.Sprintf("%.1f", x.log/1024)))
 	}
+
 	s.noteCounts()
 	s.missed = slices.Concat(s.missed, s.findGrowth(), s.findLeaks())
 }

@@ -41,6 +41,7 @@ func (s *soakBench) applications(ctx context.Context) ([]application, error) {
 	if _, err := s.client.CreateBucket(ctx, hitBucket, client.BucketProperties{Conflicts: "counter"}); err != nil {
 		return nil, err
 	}
+
 	return []application{
 		{"sessions", (&sessionApp{soakBench: s, known: map[string]session{}}).step},
 		{"sessions", (&sessionApp{soakBench: s, known: map[string]session{}}).step},
@@ -73,11 +74,13 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 		}
 		delete(a.known, id)
 	}
+
 	a.next++
 	if id == "" {
 		id = fmt.Sprintf("%p/%d", a, a.next)
 	}
 	a.mu.Unlock()
+
 	updated := previous
 	if previous.puts.Acked() > 0 && rng.IntN(2) == 0 {
 		v, err := a.client.Get(ctx, sessionBucket, id, &client.GetOptions{Consistency: strict})
@@ -91,7 +94,9 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 		case err != nil:
 			return err
 		}
-		number, _ := strconv.Atoi(strings.TrimRight(string(v.Data), ".")) // a damaged value gives 0, which Check rejects
+
+		// a damaged value gives 0, which Check rejects
+		number, _ := strconv.Atoi(strings.TrimRight(string(v.Data), "."))
 		if err := previous.puts.Check([]int{number}); err != nil {
 			a.recordViolation("session %s is %.20s: it %v", id, v.Data, err)
 		}
@@ -99,14 +104,19 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 		number := updated.puts.Begin()
 		updated.expires = time.Now().Add(sessionTTL)
 		value := strconv.Itoa(number) + strings.Repeat(".", 200)
-		_, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{Consistency: strict, TTL: sessionTTL})
+		_, err := a.client.Put(ctx, sessionBucket, id, []byte(value), &client.PutOptions{
+			Consistency: strict,
+			TTL:         sessionTTL,
+		})
 		if err != nil {
 			return err // the outcome is unknown, so stop tracking the session
 		}
 		updated.puts.Ack(number, "")
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.known[id] = updated
 	return nil
 }
@@ -124,28 +134,34 @@ type cartApp struct {
 func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
 	kind := rng.IntN(carts)
 	name := func(n int) string { return fmt.Sprintf("%d/%d", kind, n) }
+
 	a.mu.Lock()
 	a.next++
 	old := ""
 	item := strconv.Itoa(a.next)
+
 	if n := a.carts[kind]; len(a.items[name(n)]) >= cartItems {
 		a.carts[kind]++
 		old = name(n - 1) // no worker uses that cart any more
 		delete(a.items, old)
 	}
+
 	key := name(a.carts[kind])
 	certain := slices.Clone(a.items[key])
 	a.mu.Unlock()
+
 	if old != "" {
 		if _, err := a.client.Delete(ctx, cartBucket, old, nil); err != nil {
 			return err
 		}
 	}
+
 	_, err := a.client.Update(ctx, cartBucket, key, func(cart *client.Value) ([]byte, error) {
 		var has []string
 		if cart != nil {
 			has = strings.Fields(string(cart.Data))
 		}
+
 		for _, c := range certain {
 			if !slices.Contains(has, c) {
 				a.recordViolation("item %s is not in cart %s, which has %v", c, key, has)
@@ -156,8 +172,10 @@ func (a *cartApp) step(ctx context.Context, rng *rand.Rand) error {
 	if err != nil {
 		return err
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.items[key] = append(a.items[key], item)
 	return nil
 }
@@ -170,6 +188,7 @@ func union(siblings []client.Sibling) (client.Sibling, error) {
 			items[item] = true
 		}
 	}
+
 	one := siblings[0]
 	one.Data = []byte(strings.Join(slices.Sorted(maps.Keys(items)), " "))
 	return one, nil
@@ -191,6 +210,7 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 		a.mu.Lock()
 		lower := a.lowerBound[i]
 		a.mu.Unlock()
+
 		v, err := a.client.Get(ctx, hitBucket, key, &client.GetOptions{Consistency: strict})
 		if errors.Is(err, client.ErrNotFound) && lower == 0 {
 			return nil
@@ -198,27 +218,33 @@ func (a *counterApp) step(ctx context.Context, rng *rand.Rand) error {
 		if err != nil {
 			return err
 		}
+
 		n, err := strconv.ParseInt(string(v.Data), 10, 64)
 		a.mu.Lock()
 		upper := a.upperBound[i]
 		a.mu.Unlock()
+
 		if err != nil || n < lower || n > upper {
 			a.recordViolation("counter %s is %q, want %d to %d", key, v.Data, lower, upper)
 		}
 		return nil
 	}
+
 	a.mu.Lock()
 	a.upperBound[i]++
 	a.mu.Unlock()
+
 	_, err := a.client.Add(ctx, hitBucket, key, 1, &client.AddOptions{Consistency: strict})
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	switch {
 	case err == nil:
 		a.lowerBound[i]++
 	case !client.MaybeApplied(err):
 		a.upperBound[i]--
 	}
+
 	return err
 }
 
@@ -235,10 +261,12 @@ func (a *queueApp) step(ctx context.Context, rng *rand.Rand) error {
 	if rng.IntN(jobs/2) == 0 {
 		return a.take(ctx)
 	}
+
 	a.mu.Lock()
 	a.next++
 	job := fmt.Sprintf("%012d", a.next)
 	a.mu.Unlock()
+
 	_, err := a.client.Put(ctx, queueBucket, job, []byte("do "+job), &client.PutOptions{Consistency: strict})
 	if err == nil {
 		a.mu.Lock()
@@ -252,6 +280,7 @@ func (a *queueApp) take(ctx context.Context) error {
 	a.mu.Lock()
 	over := maps.Clone(a.dequeued)
 	a.mu.Unlock()
+
 	for key, err := range a.client.Keys(ctx, queueBucket, &client.KeysOptions{Limit: jobs}) {
 		if err != nil {
 			return err
@@ -259,16 +288,21 @@ func (a *queueApp) take(ctx context.Context) error {
 		if over[key.Name] {
 			a.recordViolation("job %s reappeared after it was deleted", key.Name)
 		}
-		if _, err := a.client.Delete(ctx, queueBucket, key.Name, &client.DeleteOptions{Consistency: strict}); err != nil {
+		if _, err := a.client.Delete(
+			ctx, queueBucket, key.Name, &client.DeleteOptions{Consistency: strict},
+		); err != nil {
 			return err
 		}
+
 		a.mu.Lock()
 		delete(a.pending, key.Name)
 		if len(a.dequeued) >= 100*jobs {
 			clear(a.dequeued)
 		}
+
 		a.dequeued[key.Name] = true
 		a.mu.Unlock()
 	}
+
 	return nil
 }

@@ -26,7 +26,8 @@ func defineRounds(f *flag.FlagSet, count int) *rounds {
 	var r rounds
 	f.IntVar(&r.count, "rounds", count, "number of trials of each kind; the medians are printed")
 	durationVar(f, &r.length, "turn", time.Second, "length of a trial")
-	durationVar(f, &r.warmUp, "warm-up", 30*time.Second, "how long to write to a new cluster before measuring, so that its memtables and logs reach full size")
+	durationVar(f, &r.warmUp, "warm-up", 30*time.Second,
+		"how long to write to a new cluster before measuring, so that its memtables and logs reach full size")
 	return &r
 }
 
@@ -40,8 +41,8 @@ func (r *rounds) prepare(ctx context.Context, t traffic, clusters ...*bench) err
 	return r.loadAndWarmUp(ctx, t, clusters...)
 }
 
-// loadAndWarmUp writes the keys of t. It then warms the clusters up alternately, because an idle node
-// releases its log files.
+// loadAndWarmUp writes the keys of t. It then warms the clusters up alternately, because an idle
+// node releases its log files.
 func (r *rounds) loadAndWarmUp(ctx context.Context, t traffic, clusters ...*bench) error {
 	t.op = opUpdate
 	var all []contender
@@ -51,6 +52,7 @@ func (r *rounds) loadAndWarmUp(ctx context.Context, t traffic, clusters ...*benc
 		}
 		all = append(all, contender{b, t})
 	}
+
 	warmUp := rounds{count: max(1, int(r.warmUp/time.Second)), length: time.Second}
 	_, err := warmUp.driveAlternately(ctx, all...)
 	return err
@@ -64,7 +66,9 @@ type contender struct {
 
 // driveAlternately drives the contenders alternately, and returns the trial results of each.
 func (r *rounds) driveAlternately(ctx context.Context, all ...contender) ([][]trialResult, error) {
-	return alternate(r, len(all), func(i int) (trialResult, error) { return all[i].drive(ctx, all[i].traffic, r.length) })
+	return alternate(r, len(all), func(i int) (trialResult, error) {
+		return all[i].drive(ctx, all[i].traffic, r.length)
+	})
 }
 
 // alternate runs n measurements in rotation for r.count rounds, so that other activity on the
@@ -73,6 +77,7 @@ func alternate[T any](r *rounds, n int, measure func(i int) (T, error)) ([][]T, 
 	if r.count < 1 {
 		return nil, errors.New("-rounds must be at least 1")
 	}
+
 	trials := make([][]T, n)
 	for round := range r.count {
 		for k := range n {
@@ -84,6 +89,7 @@ func alternate[T any](r *rounds, n int, measure func(i int) (T, error)) ([][]T, 
 			trials[i] = append(trials[i], t)
 		}
 	}
+
 	return trials, nil
 }
 
@@ -102,7 +108,8 @@ func speedup(of, over []trialResult) (ratio float64, text string) {
 func formatQuartiles(values []float64, decimals int) string {
 	values = slices.Sorted(slices.Values(values))
 	quarter := len(values) / 4
-	return fmt.Sprintf("%.*f (%.*f to %.*f)", decimals, load.Median(values), decimals, values[quarter], decimals, values[len(values)-1-quarter])
+	return fmt.Sprintf("%.*f (%.*f to %.*f)",
+		decimals, load.Median(values), decimals, values[quarter], decimals, values[len(values)-1-quarter])
 }
 
 // versus compares the performance of the current checkout with other builds, in alternating trials.
@@ -120,22 +127,27 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 			clusters = append(clusters, other)
 		}
+
 		if err := r.prepare(ctx, standardTraffic(opUpdate), clusters...); err != nil {
 			return err
 		}
+
 		b.row("\tBUILD\t%sTHIS TREE OVER IT (QUARTILES)\t", trialHeadings)
 		for _, op := range operations {
 			lab.Logf("measuring: %s", op)
 			t := standardTraffic(op)
 			t.rate = *rate
+
 			var all []contender
 			for _, c := range clusters {
 				all = append(all, contender{c, t})
 			}
+
 			trials, err := r.driveAlternately(ctx, all...)
 			if err != nil {
 				return err
 			}
+
 			for i, name := range names {
 				ratio := ""
 				if i > 0 {
@@ -144,6 +156,7 @@ func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
 				b.row("%s\t%s\t%v%s\t", op, name, medianOf(trials[i]), ratio)
 			}
 		}
+
 		return nil
 	}
 }
@@ -156,6 +169,7 @@ func (b *bench) install(ctx context.Context, build string) error {
 		b.Script = filepath.Join(build, script)
 		return nil
 	}
+
 	b.Script = filepath.Join(b.home, script)
 	const steps = `mkdir "$1"; git archive -o "$1/tree.tar" "$2"; cd "$1"; tar -xf tree.tar; make build`
 	cmd := exec.CommandContext(ctx, "sh", "-ec", steps, "sh", b.home, build)

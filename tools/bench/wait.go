@@ -45,20 +45,25 @@ func (w *waitBench) run(ctx context.Context) error {
 	if err := w.startNodes(ctx, 3, durability("sync")); err != nil {
 		return err
 	}
+
 	c, err := client.New(client.Options{Endpoints: []string{w.endpoint(2)}, DisableRing: true})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	if _, err := c.CreateBucket(ctx, "waits", client.BucketProperties{Conflicts: w.mode}); err != nil {
 		return err
 	}
+
 	put := func(i int) client.Op {
 		return client.Op{Kind: client.OpPut, Key: fmt.Sprint(i), Data: make([]byte, 100)}
 	}
+
 	if err := inBatches(ctx, c, "waits", w.requests, put); err != nil {
 		return err
 	}
+
 	for _, keys := range []int{1, w.requests} {
 		// Restart the node, so that memory that it has already allocated cannot hide the cost.
 		for _, verb := range []string{"stop", "start"} {
@@ -70,6 +75,7 @@ func (w *waitBench) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -79,14 +85,17 @@ func (w *waitBench) measure(ctx context.Context, c *client.Client, keys int) err
 	if _, err := w.measureSpan(ctx, 10*time.Second); err != nil { // A node compares its replicas after it starts.
 		return err
 	}
+
 	idle, err := w.measureSpan(ctx, 10*time.Second)
 	if err != nil {
 		return err
 	}
+
 	ctx, fail := context.WithCancelCause(ctx)
 	var followers sync.WaitGroup
 	defer followers.Wait()
 	defer fail(nil)
+
 	changes := make(chan time.Time, w.requests)
 	lab.Logf("%s: starting them over %v, and measuring for %v", name, w.wait, 2*w.wait)
 	began := time.Now()
@@ -96,20 +105,25 @@ func (w *waitBench) measure(ctx context.Context, c *client.Client, keys int) err
 		}
 		followers.Go(func() { fail(w.follow(ctx, fmt.Sprint(i%keys), changes)) })
 	}
+
 	busy, err := w.measureSpan(ctx, 2*w.wait)
 	if err != nil {
 		return fmt.Errorf("%w: %w", err, context.Cause(ctx))
 	}
+
 	percent := func(s span, node int) float64 {
 		return 100 * (s.after[node].Sum(cpuSeconds) - s.before[node].Sum(cpuSeconds)) / s.took.Seconds()
 	}
+
 	mib := func(s span) float64 { return s.after[0].Sum("process_resident_memory_bytes") / (1 << 20) }
 	held := busy.after[0].Sum("starling_http_waiting_requests")
 	cpu := percent(busy, 0) - percent(idle, 0)
 	memory := mib(busy) - mib(idle)
 	w.checkGoal(held >= 0.99*float64(w.requests) && len(changes) == 0, name+": waiting", "all", "%.0f", held)
-	w.checkGoal(cpu < goalWaitCPUPercent, name+": % of a core added on n1", fmt.Sprint("< ", goalWaitCPUPercent), "%.1f (%.1f in total)", cpu, percent(busy, 0))
-	w.checkGoal(memory < goalWaitMiB, name+": MiB added on n1", fmt.Sprint("< ", goalWaitMiB), "%.0f (%.0f in total)", memory, mib(busy))
+	w.checkGoal(cpu < goalWaitCPUPercent, name+": % of a core added on n1",
+		fmt.Sprint("< ", goalWaitCPUPercent), "%.1f (%.1f in total)", cpu, percent(busy, 0))
+	w.checkGoal(memory < goalWaitMiB, name+": MiB added on n1", fmt.Sprint("< ", goalWaitMiB), "%.0f (%.0f in total)",
+		memory, mib(busy))
 	w.addMeasurement(name+": % of a core added on n2", "%.1f", percent(busy, 1)-percent(idle, 1))
 
 	var delays []float64
@@ -118,6 +132,7 @@ func (w *waitBench) measure(ctx context.Context, c *client.Client, keys int) err
 		if _, err := c.Put(ctx, "waits", fmt.Sprint(i), []byte("changed"), nil); err != nil {
 			return err
 		}
+
 		for range w.requests / keys {
 			select {
 			case at := <-changes:
@@ -127,17 +142,20 @@ func (w *waitBench) measure(ctx context.Context, c *client.Client, keys int) err
 			}
 		}
 	}
+
 	w.addMeasurement(name+": median ms from sending a put to the response", "%.1f", load.Median(delays))
 	return nil
 }
 
-// follow waits for a key at n1, again and again on one connection, and sends the time of each change.
-// It returns only with an error. It uses no HTTP client, whose goroutines would compete with the nodes.
+// follow waits for a key at n1, again and again on one connection, and sends the time of each
+// change. It returns only with an error. It uses no HTTP client, whose goroutines would compete
+// with the nodes.
 func (w *waitBench) follow(ctx context.Context, key string, changes chan<- time.Time) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", strings.TrimPrefix(w.endpoint(1), "http://"))
 	if err != nil {
 		return err
 	}
+
 	context.AfterFunc(ctx, func() { _ = conn.Close() }) // This ends the read below.
 	for r, etag := bufio.NewReader(conn), ""; ; {
 		request := fmt.Sprintf("GET /v1/buckets/waits/keys/%s?wait=%v HTTP/1.1\r\nHost: n1\r\n", key, w.wait)
@@ -147,14 +165,17 @@ func (w *waitBench) follow(ctx context.Context, key string, changes chan<- time.
 		if _, err := fmt.Fprint(conn, request, "\r\n"); err != nil {
 			return err
 		}
+
 		resp, err := http.ReadResponse(r, nil)
 		if err != nil {
 			return err
 		}
+
 		body, err := io.ReadAll(resp.Body)
 		if err != nil {
 			return err
 		}
+
 		switch {
 		case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusNotModified:
 			return fmt.Errorf("wait for key %s: %s: %s", key, resp.Status, body)

@@ -25,12 +25,17 @@ var oneNode, twoNodes, anyNodes = Range{1, 1}, Range{2, 2}, Range{1, MaxNodes}
 // The simulator selects faults by their position in this list, so reordering the list or adding a
 // simulated fault changes the scenario of every seed.
 var (
-	Cut      = declare("cut", "nothing gets through between two nodes", Spec{Nodes: twoNodes, links: isAmong})
-	Deaf     = declare("deaf", "the nodes can send to the others, but receive nothing", Spec{Nodes: anyNodes, links: isInbound})
-	Mute     = declare("mute", "nothing gets from the first node to the second", Spec{Nodes: twoNodes, links: isFromFirst})
-	Split    = declare("split", "the nodes are partitioned from the others", Spec{Nodes: anyNodes, links: crossesPartition})
-	Lossy    = declare("lossy", "the links of the nodes lose packets", Spec{Nodes: anyNodes, links: touchesNodes, Amount: Percent})
-	Slow     = declare("slow", "messages to and from the nodes are delayed", Spec{Nodes: anyNodes, links: touchesNodes, Amount: Duration})
+	Cut  = declare("cut", "nothing gets through between two nodes", Spec{Nodes: twoNodes, links: isAmong})
+	Deaf = declare("deaf", "the nodes can send to the others, but receive nothing",
+		Spec{Nodes: anyNodes, links: isInbound})
+	Mute = declare("mute", "nothing gets from the first node to the second",
+		Spec{Nodes: twoNodes, links: isFromFirst})
+	Split = declare("split", "the nodes are partitioned from the others",
+		Spec{Nodes: anyNodes, links: crossesPartition})
+	Lossy = declare("lossy", "the links of the nodes lose packets",
+		Spec{Nodes: anyNodes, links: touchesNodes, Amount: Percent})
+	Slow = declare("slow", "messages to and from the nodes are delayed",
+		Spec{Nodes: anyNodes, links: touchesNodes, Amount: Duration})
 	Restart  = declare("restart", "the node is stopped gracefully, and started again", Spec{Nodes: oneNode})
 	Pause    = declare("pause", "the process is suspended, and its connections stay open", Spec{Nodes: oneNode})
 	Starve   = declare("starve", "the process is suspended briefly, again and again", Spec{Nodes: oneNode})
@@ -41,18 +46,25 @@ var (
 	Leave    = declare("leave", "the node leaves the cluster", Spec{Nodes: oneNode})
 	Drop     = declare("drop", "a bucket is dropped through the node", Spec{Nodes: oneNode})
 
-	Crash   = declare("crash", "the nodes end without warning, and are started again", Spec{Nodes: anyNodes, Loses: Memory})
+	Crash = declare("crash", "the nodes end without warning, and are started again",
+		Spec{Nodes: anyNodes, Loses: Memory})
 	Full    = declare("full", "the disk has no space left", Spec{Nodes: oneNode, Loses: Memory})
-	Restore = declare("restore", "the node is started on an outdated copy of its disk, then on the right disk", Spec{Nodes: oneNode, Loses: Memory})
+	Restore = declare("restore", "the node is started on an outdated copy of its disk, then on the right disk",
+		Spec{Nodes: oneNode, Loses: Memory})
 
-	Flip     = declare("flip", "a block of a table is corrupted", Spec{Nodes: oneNode, Loses: Disk})
-	Rot      = declare("rot", "the nodes restart, each with a different key of one partition corrupted", Spec{Nodes: anyNodes, Loses: Disk})
-	LoseLog  = declare("loselog", "the node loses power, and its write-ahead logs are removed", Spec{Nodes: oneNode, Loses: Disk})
-	CutLog   = declare("cutlog", "the node loses power, and its write-ahead logs are truncated", Spec{Nodes: oneNode, Loses: Disk})
-	Rollback = declare("rollback", "the node continues from a snapshot that was taken while it ran", Spec{Nodes: oneNode, Loses: Disk})
-	Wipe     = declare("wipe", "the node returns with an empty disk, and later takes its old place", Spec{Nodes: oneNode, Loses: Disk})
-	Replace  = declare("replace", "the node dies, and a new node replaces it", Spec{Nodes: oneNode, Loses: Disk})
-	Remove   = declare("remove", "the node dies, and is removed from the cluster", Spec{Nodes: oneNode, Loses: Disk})
+	Flip = declare("flip", "a block of a table is corrupted", Spec{Nodes: oneNode, Loses: Disk})
+	Rot  = declare("rot", "the nodes restart, each with a different key of one partition corrupted",
+		Spec{Nodes: anyNodes, Loses: Disk})
+	LoseLog = declare("loselog", "the node loses power, and its write-ahead logs are removed",
+		Spec{Nodes: oneNode, Loses: Disk})
+	CutLog = declare("cutlog", "the node loses power, and its write-ahead logs are truncated",
+		Spec{Nodes: oneNode, Loses: Disk})
+	Rollback = declare("rollback", "the node continues from a snapshot that was taken while it ran",
+		Spec{Nodes: oneNode, Loses: Disk})
+	Wipe = declare("wipe", "the node returns with an empty disk, and later takes its old place",
+		Spec{Nodes: oneNode, Loses: Disk})
+	Replace = declare("replace", "the node dies, and a new node replaces it", Spec{Nodes: oneNode, Loses: Disk})
+	Remove  = declare("remove", "the node dies, and is removed from the cluster", Spec{Nodes: oneNode, Loses: Disk})
 
 	Move = declare("move", "the running nodes lose their addresses, and get others at the end", Spec{Nodes: anyNodes})
 
@@ -131,6 +143,7 @@ func (k Kind) Links(nodes []int) (links [][2]int) {
 	if affects == nil {
 		return nil
 	}
+
 	for from := 1; from <= MaxNodes; from++ {
 		for to := 1; to <= MaxNodes; to++ {
 			if from != to && affects(nodes, from, to) {

@@ -28,7 +28,8 @@ type Increment struct {
 	Delta int64  `json:"delta,omitempty"`
 	// PlannedMS is a time just before the first attempt, in Unix milliseconds.
 	PlannedMS int64 `json:"planned_ms,omitempty"`
-	// Done is true if the counter is known to have received its count. The other fields are then zero.
+	// Done is true if the counter is known to have received its count. The other fields are then
+	// zero.
 	Done bool `json:"done,omitempty"`
 }
 
@@ -47,16 +48,19 @@ func (r *Replacer) setCounters(ctx context.Context, keys []*replacement) (err er
 	increments := make(map[string]Increment, len(keys))
 	for _, k := range keys {
 		if _, err := strconv.ParseInt(string(k.puts[0].Data), 10, 64); err != nil {
-			k.result.Err = fmt.Errorf("bucket %s holds counters, but the value %.40q is not a 64-bit integer", r.bucket.Name, k.puts[0].Data)
+			k.result.Err = fmt.Errorf("bucket %s holds counters, but the value %.40q is not a 64-bit integer",
+				r.bucket.Name, k.puts[0].Data)
 		}
 		if k.result.Err == nil {
 			increments[k.id()] = r.planIncrement(k)
 		}
 	}
+
 	// Record the counters that are done even if others fail.
 	defer func() { err = errors.Join(err, r.record(increments)) }()
-	// finish marks the keys as done for which isDone returns true, and removes them from keys together
-	// with those that have failed.
+
+	// finish marks the keys as done for which isDone returns true, and removes them from keys
+	// together with those that have failed.
 	finish := func(isDone func(*replacement) bool) {
 		keys = slices.DeleteFunc(keys, func(k *replacement) bool {
 			if k.result.Err == nil && isDone(k) {
@@ -65,22 +69,28 @@ func (r *Replacer) setCounters(ctx context.Context, keys []*replacement) (err er
 			return k.result.Err != nil || increments[k.id()].Done
 		})
 	}
+
 	finish(func(k *replacement) bool { return increments[k.id()].Done })
 	if err := r.add(ctx, keys, increments); err != nil {
 		return err
 	}
+
 	// A counter that has expired or was purged returns to a state that it had before. The nodes may
-	// then mistake the increment for the one that an earlier import sent, and leave the state as it is.
+	// then mistake the increment for the one that an earlier import sent, and leave the state as it
+	// is.
 	if err := r.read(ctx, keys); err != nil {
 		return err
 	}
+
 	finish(func(k *replacement) bool { return increments[k.id()].ID != k.stateID() })
 	for _, k := range keys {
 		increments[k.id()] = k.newIncrement(k.id())
 	}
+
 	if err := r.add(ctx, keys, increments); err != nil {
 		return err
 	}
+
 	finish(func(*replacement) bool { return true })
 	return nil
 }
@@ -91,6 +101,7 @@ func (r *Replacer) planIncrement(k *replacement) Increment {
 	if r.Journal != nil {
 		earlier = r.Journal.Increment(k.id())
 	}
+
 	switch {
 	case earlier.Done || r.isFinished(k):
 		return Increment{Done: true}
@@ -109,17 +120,26 @@ func (r *Replacer) add(ctx context.Context, keys []*replacement, increments map[
 	if err := r.record(increments); err != nil {
 		return err
 	}
+
 	err := r.write(ctx, keys, false, func(k *replacement) client.Op {
 		put, inc := k.puts[0], increments[k.id()]
-		return client.Op{Kind: client.OpAdd, Key: put.Key, TTL: put.TTL, Delta: inc.Delta, IdempotencyKey: inc.ID}
+		return client.Op{
+			Kind:           client.OpAdd,
+			Key:            put.Key,
+			TTL:            put.TTL,
+			Delta:          inc.Delta,
+			IdempotencyKey: inc.ID,
+		}
 	})
+
 	for _, k := range keys {
-		// An increment that is out of range was never applied. It must not be sent again, because the
-		// operator will change the counter before resuming.
+		// An increment that is out of range was never applied. It must not be sent again, because
+		// the operator will change the counter before resuming.
 		if p, ok := errors.AsType[*client.Problem](k.result.Err); ok && p.Status == http.StatusUnprocessableEntity {
 			increments[k.id()] = Increment{}
 		}
 	}
+
 	return err
 }
 
@@ -140,7 +160,8 @@ func (k *replacement) stateID() string {
 	return fmt.Sprintf("import-%.16x", sha256.Sum256([]byte(k.stored.Context)))
 }
 
-// newIncrement returns the increment that changes the count that was last read into the put's count.
+// newIncrement returns the increment that changes the count that was last read into the put's
+// count.
 func (k *replacement) newIncrement(id string) Increment {
 	return Increment{ID: id, Delta: counterOp(k.puts[0], k.stored.Siblings).Delta, PlannedMS: time.Now().UnixMilli()}
 }

@@ -10,7 +10,8 @@
 //  1. When [Copy] returns nil, each record is either in the cluster or has a note with the reason.
 //  2. Running an import again creates no duplicates. Siblings are written with the context of the
 //     read, so they replace the existing values but not each other. A counter is incremented by its
-//     difference from a read of all its owners, which includes the increments of an interrupted run.
+//     difference from a read of all its owners, which includes the increments of an interrupted
+//     run.
 //  3. A dry run only reads.
 //  4. The conflict mode of a bucket that is declared or contains keys is never changed, and no two
 //     parts of a source share a bucket.

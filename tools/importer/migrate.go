@@ -85,7 +85,13 @@ type copier struct {
 // Copy writes the records of a source to the cluster and declares their buckets. If it returns an
 // error, the report shows the progress so far, but additional keys may have been written.
 func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
-	c := &copier{Options: o, targets: map[string]*target{}, buffered: map[*target][]source.Record{}, report: Report{[]*BucketReport{}, []*NoteCount{}}}
+	c := &copier{
+		Options:  o,
+		targets:  map[string]*target{},
+		buffered: map[*target][]source.Record{},
+		report:   Report{[]*BucketReport{}, []*NoteCount{}},
+	}
+
 	c.unmatched = maps.Clone(o.Rename)
 	c.writers, ctx = errgroup.WithContext(ctx)
 	c.writers.SetLimit(max(1, o.Concurrency))
@@ -93,14 +99,18 @@ func Copy(ctx context.Context, from source.Source, o Options) (Report, error) {
 	if err == nil {
 		c.flush(ctx)
 	}
+
 	err = cmp.Or(c.writers.Wait(), err)
 	if err == nil && len(c.unmatched) > 0 {
-		err = fmt.Errorf("--rename had no effect for %s: the source has no keys for a bucket with that name", strings.Join(slices.Sorted(maps.Keys(c.unmatched)), ", "))
+		err = fmt.Errorf("--rename had no effect for %s: the source has no keys for a bucket with that name",
+			strings.Join(slices.Sorted(maps.Keys(c.unmatched)), ", "))
 	}
+
 	slices.SortFunc(c.report.Buckets, func(a, b *BucketReport) int { return strings.Compare(a.Name, b.Name) })
 	slices.SortFunc(c.report.Notes, func(a, b *NoteCount) int {
 		return cmp.Or(cmp.Compare(a.Outcome, b.Outcome), strings.Compare(a.Reason, b.Reason))
 	})
+
 	return c.report, err
 }
 
@@ -114,12 +124,14 @@ func (c *copier) addRecord(ctx context.Context, r source.Record) error {
 		return context.Cause(ctx)
 	case r.Values == nil:
 	case !validBucket.MatchString(r.Bucket.Name):
-		r.Drop(source.LeftOut, "a bucket name must be 1 to 64 characters from A-Z a-z 0-9 . _ -; use --rename", r.Bucket.Name)
+		r.Drop(source.LeftOut, "a bucket name must be 1 to 64 characters from A-Z a-z 0-9 . _ -; use --rename",
+			r.Bucket.Name)
 	case r.Key == "" || len(r.Key) > client.MaxKeyBytes:
 		r.Drop(source.LeftOut, source.BadKey, "")
 	default:
 		return c.buffer(ctx, r)
 	}
+
 	return c.addToReport(r, nil)
 }
 
@@ -128,10 +140,12 @@ func (c *copier) buffer(ctx context.Context, r source.Record) error {
 	if err != nil {
 		return err
 	}
+
 	c.buffered[t] = append(c.buffered[t], r)
 	for _, v := range r.Values {
 		c.size += len(v.Data)
 	}
+
 	c.records++
 	if c.records == batchRecords || c.size >= batchBytes {
 		c.flush(ctx)
@@ -153,21 +167,27 @@ func (c *copier) flush(ctx context.Context) {
 func (c *copier) addToReport(r source.Record, count *int64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if count != nil {
 		*count++
 	}
+
 	for _, note := range r.Notes {
-		i := slices.IndexFunc(c.report.Notes, func(n *NoteCount) bool { return n.Outcome == note.Outcome && n.Reason == note.Reason })
+		i := slices.IndexFunc(c.report.Notes, func(n *NoteCount) bool {
+			return n.Outcome == note.Outcome && n.Reason == note.Reason
+		})
 		if i < 0 {
 			i = len(c.report.Notes)
 			c.report.Notes = append(c.report.Notes, &NoteCount{Outcome: note.Outcome, Reason: note.Reason})
 		}
+
 		n := c.report.Notes[i]
 		n.Count++
 		if n.Count <= maxExamples {
 			n.Examples = append(n.Examples, example(r, note))
 		}
 	}
+
 	if c.Done == nil {
 		return nil
 	}
@@ -194,10 +214,12 @@ type target struct {
 func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error) {
 	if t := c.targets[want.Name]; t != nil {
 		if t.Origin != want.Origin {
-			return nil, fmt.Errorf("both %s and %s map to bucket %s: import one of them separately with --rename", t.Origin, want.Origin, want.Name)
+			return nil, fmt.Errorf("both %s and %s map to bucket %s: import one of them separately with --rename",
+				t.Origin, want.Origin, want.Name)
 		}
 		return t, nil
 	}
+
 	b, err := c.Client.ShowBucket(ctx, want.Name)
 	if err != nil {
 		return nil, err
@@ -207,10 +229,15 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 			return nil, fmt.Errorf("declare bucket %s with --conflicts %s: %w", b.Name, want.Mode, err)
 		}
 	}
+
 	mode := b.Properties.Conflicts
 	if mode != want.Mode && (!preservesValues(mode) || want.Mode == "counter" || want.Mode == "redis") {
-		return nil, fmt.Errorf("bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), or drop this one", b.Name, mode, want.Origin, want.Mode)
+		return nil, fmt.Errorf(
+			"bucket %s is in use with conflicts=%s, but %s needs %s: import into another bucket (see --rename), "+
+				"or drop this one",
+			b.Name, mode, want.Origin, want.Mode)
 	}
+
 	t := &target{BucketReport{Name: b.Name, Origin: want.Origin, Mode: mode}, b.Properties}
 	c.targets[b.Name], c.report.Buckets = t, append(c.report.Buckets, &t.BucketReport)
 	return t, nil
@@ -221,13 +248,16 @@ func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) err
 	for _, err := range c.Client.Keys(ctx, b.Name, &client.KeysOptions{Limit: 1}) {
 		return err
 	}
+
 	b.Properties.Conflicts = mode
 	if c.DryRun {
 		return nil
 	}
+
 	declared, err := c.Client.CreateBucket(ctx, b.Name, client.BucketProperties{Conflicts: mode})
 	if err == nil && len(declared.Pending) > 0 { // the pending members would store values in the wrong form
-		err = fmt.Errorf("%s did not confirm the declaration: check starling status, and run the import again", strings.Join(declared.Pending, ", "))
+		err = fmt.Errorf("%s did not confirm the declaration: check starling status, and run the import again",
+			strings.Join(declared.Pending, ", "))
 	}
 	return err
 }

@@ -28,21 +28,28 @@ type Replacer struct {
 	bucket target
 	// reads and writes are the options of the two kinds of batches.
 	reads, writes client.BatchOptions
-	// isWriteOnly is set once all reads of a batch were denied. Further attempts would only fill the
-	// audit log.
+	// isWriteOnly is set once all reads of a batch were denied. Further attempts would only fill
+	// the audit log.
 	isWriteOnly atomic.Bool
 }
 
-// NewReplacer returns a Replacer for a bucket. Unless o asks for something else, it reads and writes
-// with strict quorums whatever the bucket's properties, so that it sees all its earlier writes.
+// NewReplacer returns a Replacer for a bucket. Unless o asks for something else, it reads and
+// writes with strict quorums whatever the bucket's properties, so that it sees all its earlier
+// writes.
 func NewReplacer(ctx context.Context, c *client.Client, bucket string, o client.BatchOptions) (*Replacer, error) {
 	b, err := c.ShowBucket(ctx, bucket)
 	if err != nil {
 		return nil, err
 	}
+
 	o.Consistency.Level = cmp.Or(o.Consistency.Level, client.Quorum)
 	o.Consistency.Strict = o.Consistency.Strict || !o.Consistency.Sloppy && o.Consistency.Level != client.Any
-	r := &Replacer{client: c, bucket: target{BucketReport{Name: bucket, Mode: b.Properties.Conflicts}, b.Properties}, reads: o, writes: o}
+	r := &Replacer{
+		client: c,
+		bucket: target{BucketReport{Name: bucket, Mode: b.Properties.Conflicts}, b.Properties},
+		reads:  o,
+		writes: o,
+	}
 	switch {
 	case r.bucket.Mode == "counter":
 		// An increment that an interrupted import left on one owner would otherwise count twice.
@@ -51,6 +58,7 @@ func NewReplacer(ctx context.Context, c *client.Client, bucket string, o client.
 	case o.Consistency.Level == client.Any:
 		r.reads.Consistency.Level = client.One
 	}
+
 	enableWriteBack(&r.reads, o.Consistency)
 	return r, nil
 }
@@ -73,9 +81,9 @@ type Result struct {
 // that already does. Consecutive puts of one key are siblings, newest last. A bucket that does not
 // keep siblings gets the newest one.
 //
-// Each put must have an idempotency key, and firstTry is true if none of these has been used before.
-// If an earlier call has stored a put, and a client has overwritten it since, Replace keeps the
-// client's value. For a counter, this requires a [Journal].
+// Each put must have an idempotency key, and firstTry is true if none of these has been used
+// before. If an earlier call has stored a put, and a client has overwritten it since, Replace keeps
+// the client's value. For a counter, this requires a [Journal].
 //
 // The results correspond to puts. If the error is not nil, the results are nil and any of the keys
 // may have been written.
@@ -92,6 +100,7 @@ func (r *Replacer) Replace(ctx context.Context, puts []client.Op, firstTry bool)
 		}
 		k.puts, keyOfPut[i] = append(k.puts, put), k
 	}
+
 	err := r.read(ctx, keys)
 	switch {
 	case err != nil:
@@ -100,13 +109,16 @@ func (r *Replacer) Replace(ctx context.Context, puts []client.Op, firstTry bool)
 	default:
 		err = r.setValues(ctx, slices.DeleteFunc(keys, r.isFinished), firstTry)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	results := make([]Result, len(puts))
 	for i, k := range keyOfPut {
 		results[i] = k.result
 	}
+
 	return results, nil
 }
 
@@ -121,13 +133,16 @@ func (r *Replacer) missingPuts(k *replacement) (missing []client.Op) {
 	for _, put := range k.puts {
 		value := source.Value{Data: put.Data, ContentType: put.ContentType, Meta: put.Meta}
 		lifetime := source.Record{TTL: cmp.Or(put.TTL, r.bucket.properties.TTL)}
-		i := slices.IndexFunc(rest, func(s client.Sibling) bool { return r.bucket.sameValue(value, s) && sameExpiry(&lifetime, s) })
+		i := slices.IndexFunc(rest, func(s client.Sibling) bool {
+			return r.bucket.sameValue(value, s) && sameExpiry(&lifetime, s)
+		})
 		if i < 0 {
 			missing = append(missing, put)
 		} else {
 			rest = slices.Delete(rest, i, i+1)
 		}
 	}
+
 	return missing
 }
 
@@ -146,26 +161,32 @@ func (r *Replacer) setValues(ctx context.Context, keys []*replacement, firstTry 
 	if err != nil {
 		return err
 	}
+
 	keys = slices.DeleteFunc(keys, func(k *replacement) bool {
 		return k.result.Err != nil || k.stored == nil || len(k.stored.Siblings) == 0 && len(k.puts) == 1
 	})
+
 	unchanged, err := r.reread(ctx, keys)
 	if err != nil {
 		return err
 	}
+
 	pending := map[*replacement][]client.Op{}
 	for _, k := range keys {
 		k.result.Written = !unchanged[k]
-		// A blind write to a map replaces every acknowledged value, so any difference is a client's edit.
+		// A blind write to a map replaces every acknowledged value, so any difference is a client's
+		// edit.
 		if k.stored != nil && !r.isFinished(k) && r.bucket.Mode != "map" {
 			pending[k] = r.planCompletion(k, unchanged[k])
 		}
 	}
+
 	// Siblings are written one after the other, so that their timestamps keep their order.
 	for i := 0; len(keys) > 0 && err == nil; i++ {
 		keys = slices.DeleteFunc(keys, func(k *replacement) bool { return k.result.Err != nil || len(pending[k]) <= i })
 		err = r.write(ctx, keys, false, func(k *replacement) client.Op { return pending[k][i] })
 	}
+
 	return err
 }
 
@@ -182,11 +203,13 @@ func (r *Replacer) planCompletion(k *replacement, isUnchanged bool) []client.Op 
 	default:
 		puts = slices.Clone(k.puts)
 	}
+
 	// A put's context is part of its identity. With an empty one, a sibling is stored once even if
 	// both an interrupted call and its successor send it.
 	for i := range puts {
 		puts[i].Context = client.NoContext
 	}
+
 	if !hasOnlyOwnValues {
 		puts[0].Context = cmp.Or(k.stored.Context, client.NoContext)
 	}
@@ -198,12 +221,16 @@ func (r *Replacer) planCompletion(k *replacement, isUnchanged bool) []client.Op 
 func (r *Replacer) read(ctx context.Context, keys []*replacement) error {
 	needsRead := func(k *replacement) bool { return len(k.puts) > 1 || r.bucket.Mode == "counter" }
 	if r.isWriteOnly.Load() {
-		keys = slices.DeleteFunc(slices.Clone(keys), func(k *replacement) bool { return k.stored == nil && !needsRead(k) })
+		keys = slices.DeleteFunc(slices.Clone(keys), func(k *replacement) bool {
+			return k.stored == nil && !needsRead(k)
+		})
 	}
+
 	names := make([]string, len(keys))
 	for i, k := range keys {
 		names[i] = k.puts[0].Key
 	}
+
 	held, errs, err := r.bucket.read(ctx, r.client, names, r.reads)
 	denied := 0
 	for i := range held {
@@ -216,6 +243,7 @@ func (r *Replacer) read(ctx context.Context, keys []*replacement) error {
 			k.result.Err = cmp.Or(k.result.Err, errs[i])
 		}
 	}
+
 	if denied > 0 && denied == len(keys) {
 		r.isWriteOnly.Store(true)
 	}
@@ -228,6 +256,7 @@ func (r *Replacer) reread(ctx context.Context, keys []*replacement) (unchanged m
 	for i, k := range keys {
 		before[i] = k.stored.Context
 	}
+
 	err = r.read(ctx, keys)
 	unchanged = map[*replacement]bool{}
 	for i, k := range keys {
@@ -237,11 +266,14 @@ func (r *Replacer) reread(ctx context.Context, keys []*replacement) (unchanged m
 }
 
 // write sends one operation for each key, and records the outcomes in the keys' results.
-func (r *Replacer) write(ctx context.Context, keys []*replacement, firstTry bool, opFor func(*replacement) client.Op) error {
+func (r *Replacer) write(
+	ctx context.Context, keys []*replacement, firstTry bool, opFor func(*replacement) client.Op,
+) error {
 	ops := make([]client.Op, len(keys))
 	for i, k := range keys {
 		ops[i] = opFor(k)
 	}
+
 	o := r.writes
 	o.FirstTry = firstTry
 	for len(ops) > 0 {
@@ -255,5 +287,6 @@ func (r *Replacer) write(ctx context.Context, keys []*replacement, firstTry bool
 		}
 		ops, keys = ops[n:], keys[n:]
 	}
+
 	return nil
 }

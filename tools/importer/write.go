@@ -36,19 +36,23 @@ func (c *copier) write(ctx context.Context, t *target, records []source.Record) 
 	if err != nil {
 		return err
 	}
+
 	plans := make([][]client.Op, len(records))
 	for i := range records {
 		t.adapt(&records[i], time.Now())
 		plans[i] = t.plan(&records[i], existing[i], time.Now())
 	}
+
 	rejections, err := c.send(ctx, t, slices.Concat(plans...))
 	if err != nil {
 		return err
 	}
+
 	for i, r := range records {
 		sent := len(plans[i])
 		rejected := slices.DeleteFunc(rejections[:sent], func(n source.Note) bool { return n == source.Note{} })
 		rejections = rejections[sent:]
+
 		var count *int64
 		switch {
 		case r.Values == nil:
@@ -63,10 +67,12 @@ func (c *copier) write(ctx context.Context, t *target, records []source.Record) 
 				r.Note(source.Replaced, "the key had another value or expiry", "")
 			}
 		}
+
 		if err := c.addToReport(r, count); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -76,6 +82,7 @@ func (c *copier) read(ctx context.Context, t *target, records []source.Record) (
 	for i, r := range records {
 		keys[i] = r.Key
 	}
+
 	// The read must see the writes of an earlier run, regardless of the bucket's consistency level.
 	o := client.BatchOptions{Consistency: client.Consistency{Level: "quorum", Strict: true}, Timeout: c.Batch.Timeout}
 	if t.Mode == "counter" {
@@ -84,13 +91,14 @@ func (c *copier) read(ctx context.Context, t *target, records []source.Record) (
 	if !c.DryRun {
 		enableWriteBack(&o, c.Batch.Consistency)
 	}
+
 	held, errs, err := t.read(ctx, c.Client, keys, o)
 	return held, cmp.Or(err, cmp.Or(errs...))
 }
 
-// enableWriteBack makes reads store their results on as many replicas as the import's writes require.
-// An import skips keys that already have the right value, but a failed write may have left that value
-// on a single replica.
+// enableWriteBack makes reads store their results on as many replicas as the import's writes
+// require. An import skips keys that already have the right value, but a failed write may have left
+// that value on a single replica.
 func enableWriteBack(reads *client.BatchOptions, writes client.Consistency) {
 	reads.WriteBack = cmp.Or(writes.Level, client.Quorum)
 	reads.Consistency.W = writes.W
@@ -99,11 +107,14 @@ func enableWriteBack(reads *client.BatchOptions, writes client.Consistency) {
 
 // read returns the current context and siblings of each key, or the reason why the key could not be
 // read. A single value is returned as one sibling, and a missing key as no siblings.
-func (t *target) read(ctx context.Context, c *client.Client, keys []string, o client.BatchOptions) (held []client.Value, errs []error, _ error) {
+func (t *target) read(
+	ctx context.Context, c *client.Client, keys []string, o client.BatchOptions,
+) (held []client.Value, errs []error, _ error) {
 	gets := make([]client.Op, len(keys))
 	for i, key := range keys {
 		gets[i] = client.Op{Kind: client.OpGet, Key: key}
 	}
+
 	o.Resolve = client.LatestModified
 	o.Typed = t.Mode == "map"
 	results, err := c.Batch(ctx, t.Name, gets, &o)
@@ -119,11 +130,21 @@ func (t *target) read(ctx context.Context, c *client.Client, keys []string, o cl
 		case r.Err != nil:
 			errs[i] = r.Err
 		case v.Siblings == nil:
-			held[i] = client.Value{Context: v.Context, Siblings: []client.Sibling{{Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Modified: v.Modified, Expires: v.Expires}}}
+			held[i] = client.Value{
+				Context: v.Context,
+				Siblings: []client.Sibling{{
+					Data:        v.Data,
+					ContentType: v.ContentType,
+					Meta:        v.Meta,
+					Modified:    v.Modified,
+					Expires:     v.Expires,
+				}},
+			}
 		default:
 			held[i] = *v
 		}
 	}
+
 	return held, errs, err
 }
 
@@ -140,6 +161,7 @@ func (t *target) adapt(r *source.Record, now time.Time) {
 		r.TTL = t.properties.TTL
 		r.Note(source.Changed, "it expires according to the bucket's ttl", "")
 	}
+
 	if older := len(r.Values) - 1; older > 0 && t.Mode != "siblings" {
 		r.Values = r.Values[older:]
 		r.Note(source.LeftOut, "all siblings except the newest, because the bucket does not keep siblings", "")
@@ -149,22 +171,36 @@ func (t *target) adapt(r *source.Record, now time.Time) {
 // plan returns the writes that change a key's current value into the value of r.
 func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops []client.Op) {
 	missing := func(v source.Value) bool {
-		return !slices.ContainsFunc(held.Siblings, func(s client.Sibling) bool { return t.sameValue(v, s) && sameExpiry(r, s) })
+		return !slices.ContainsFunc(held.Siblings, func(s client.Sibling) bool {
+			return t.sameValue(v, s) && sameExpiry(r, s)
+		})
 	}
 	if len(held.Siblings) == len(r.Values) && !slices.ContainsFunc(r.Values, missing) {
 		return nil
 	}
+
 	ttl := r.TTL
 	if !r.Expires.IsZero() {
 		ttl = max(time.Millisecond, r.Expires.Sub(now).Round(time.Millisecond))
 	}
+
 	for _, v := range r.Values {
-		op := client.Op{Kind: client.OpPut, Key: r.Key, TTL: ttl, Data: v.Data, ContentType: v.ContentType, Meta: v.Meta, Context: cmp.Or(held.Context, client.NoContext)}
+		op := client.Op{
+			Kind:        client.OpPut,
+			Key:         r.Key,
+			TTL:         ttl,
+			Data:        v.Data,
+			ContentType: v.ContentType,
+			Meta:        v.Meta,
+			Context:     cmp.Or(held.Context, client.NoContext),
+		}
+
 		if t.Mode == "counter" {
 			op = counterOp(op, held.Siblings)
 		}
 		ops = append(ops, op)
 	}
+
 	return ops
 }
 
@@ -191,6 +227,7 @@ func (t *target) sameValue(v source.Value, s client.Sibling) bool {
 		n, err := strconv.ParseInt(string(v.Data), 10, 64)
 		return err == nil && string(s.Data) == strconv.FormatInt(n, 10)
 	}
+
 	if t.Mode == "map" && v.ContentType != client.TypedMapContentType {
 		// A plain document keeps the types of the existing fields, so only the values are compared.
 		var held client.TypedMap
@@ -200,6 +237,7 @@ func (t *target) sameValue(v source.Value, s client.Sibling) bool {
 		s.Data = held.Value
 		s.ContentType = "application/json"
 	}
+
 	v = t.normalize(v)
 	return bytes.Equal(v.Data, s.Data) && v.ContentType == s.ContentType && maps.Equal(v.Meta, s.Meta)
 }
@@ -211,6 +249,7 @@ func (t *target) normalize(v source.Value) source.Value {
 	for name, value := range v.Meta {
 		put.Meta = append(put.Meta, object.Field{Name: strings.ToLower(name), Value: value})
 	}
+
 	m := datatype.Mutation{Op: put}
 	s := m.Sibling()
 	if mode, err := datatype.ParseMode(t.Mode); err == nil && mode.Type().MergesValues() {
@@ -218,6 +257,7 @@ func (t *target) normalize(v source.Value) source.Value {
 		if err != nil {
 			return source.Value{} // no read returns a value without a content type
 		}
+
 		stored := object.Object{Siblings: []object.Sibling{u.Sibling}}
 		view := datatype.Read(mode, stored, 0)
 		if mode == datatype.Map && v.ContentType == client.TypedMapContentType {
@@ -227,10 +267,12 @@ func (t *target) normalize(v source.Value) source.Value {
 			s = view.Live[0]
 		}
 	}
+
 	v = source.Value{Data: s.Value, ContentType: s.ContentType, Meta: map[string]string{}}
 	for _, f := range s.Meta {
 		v.Meta[f.Name] = f.Value
 	}
+
 	return v
 }
 
@@ -253,11 +295,13 @@ func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (rejectio
 		}
 		return rejections, nil
 	}
+
 	o := c.Batch
 	// see read
 	o.Consistency.Level = cmp.Or(o.Consistency.Level, "quorum")
 	o.Consistency.Strict = true
 	o.Consistency.Sloppy = false
+
 	for len(ops) > 0 {
 		n := batchLen(ops)
 		results, err := c.Client.Batch(ctx, t.Name, ops[:n], &o)
@@ -266,6 +310,7 @@ func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (rejectio
 		} else if err != nil { // too large even for a batch
 			results = []client.Result{{Err: err}}
 		}
+
 		for i, r := range results {
 			note := rejectionNote(ops[i], r.Err)
 			if r.Err != nil && note == (source.Note{}) {
@@ -275,6 +320,7 @@ func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (rejectio
 		}
 		ops = ops[n:]
 	}
+
 	return rejections, nil
 }
 
@@ -290,6 +336,7 @@ func batchLen(ops []client.Op) int {
 			return i
 		}
 	}
+
 	return len(ops)
 }
 
@@ -304,6 +351,7 @@ func rejectionNote(op client.Op, err error) source.Note {
 	case p.Status == http.StatusConflict || p.Status == http.StatusUnprocessableEntity:
 		return source.Note{Outcome: source.LeftOut, Reason: "the cluster rejected the value", Detail: p.Detail}
 	}
+
 	return source.Note{}
 }
 
@@ -318,12 +366,22 @@ func (c *copier) predictRejection(t *target, op client.Op) source.Note {
 	if longest > c.MaxValueBytes || len(op.Data) > min(own, c.MaxObjectBytes) {
 		return tooLarge(op)
 	}
+
 	if t.Mode == "map" && t.normalize(source.Value{Data: op.Data, ContentType: op.ContentType}).ContentType == "" {
-		return source.Note{Outcome: source.LeftOut, Reason: "the cluster rejected the value", Detail: "it is not a JSON object, or exceeds the limits of a map"}
+		return source.Note{
+			Outcome: source.LeftOut,
+			Reason:  "the cluster rejected the value",
+			Detail:  "it is not a JSON object, or exceeds the limits of a map",
+		}
 	}
+
 	return source.Note{}
 }
 
 func tooLarge(op client.Op) source.Note {
-	return source.Note{Outcome: source.LeftOut, Reason: source.TooLarge, Detail: fmt.Sprintf("%d bytes; see max_value_bytes", len(op.Data))}
+	return source.Note{
+		Outcome: source.LeftOut,
+		Reason:  source.TooLarge,
+		Detail:  fmt.Sprintf("%d bytes; see max_value_bytes", len(op.Data)),
+	}
 }

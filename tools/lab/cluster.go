@@ -26,8 +26,8 @@ import (
 	"starling/internal/sleep"
 )
 
-// Cluster is a local cluster that is controlled through cluster.sh, or a scratch cluster from [Start],
-// which accepts the same commands. Its nodes are numbered from 1.
+// Cluster is a local cluster that is controlled through cluster.sh, or a scratch cluster from
+// [Start], which accepts the same commands. Its nodes are numbered from 1.
 type Cluster struct {
 	Script string
 	// Env holds environment variables for the script and the nodes that it starts, in addition to
@@ -55,13 +55,16 @@ func (c *Cluster) Call(ctx context.Context, settings []string, args ...string) (
 	if c.scratch != nil {
 		return c.scratch.call(ctx, settings, args...)
 	}
+
 	cmd := exec.CommandContext(ctx, "bash", append([]string{c.Script}, args...)...)
 	cmd.Env = slices.Concat(os.Environ(), c.Env, settings)
 	var out, problems strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &problems
 	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("cluster.sh %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(problems.String()))
+		return "", fmt.Errorf("cluster.sh %s: %w: %s",
+			strings.Join(args, " "), err, strings.TrimSpace(problems.String()))
 	}
+
 	return out.String(), nil
 }
 
@@ -77,6 +80,7 @@ func (c *Cluster) Dir(i int) string {
 	if c.scratch != nil {
 		return c.scratch.nodeDir(i)
 	}
+
 	home := cmp.Or(os.Getenv("STARLING_HOME"), filepath.Join(filepath.Dir(c.Script), "..", ".."))
 	for _, text := range c.Env {
 		if value, ok := strings.CutPrefix(text, "STARLING_HOME="); ok {
@@ -94,6 +98,7 @@ var httpClient = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64
 func Do(ctx context.Context, method, target, body string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, method, target, strings.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -101,10 +106,12 @@ func Do(ctx context.Context, method, target, body string) ([]byte, error) {
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
+
 	resp, err := httpClient.Do(req)
 	if err != nil {
 		return nil, err
 	}
+
 	response, err := io.ReadAll(io.LimitReader(resp.Body, 16<<20))
 	err = errors.Join(err, resp.Body.Close())
 	if err == nil && resp.StatusCode >= 300 {
@@ -133,13 +140,16 @@ func View(ctx context.Context, endpoint string) (doc client.Cluster, err error) 
 // Declare sets the conflict mode of a bucket. It returns an error if any member has not received
 // the change yet.
 func Declare(ctx context.Context, endpoint, bucket, mode string) error {
-	text, err := Do(ctx, http.MethodPut, endpoint+"/v1/buckets/"+url.PathEscape(bucket), fmt.Sprintf(`{"conflicts":%q}`, mode))
+	text, err := Do(ctx, http.MethodPut, endpoint+"/v1/buckets/"+url.PathEscape(bucket),
+		fmt.Sprintf(`{"conflicts":%q}`, mode))
 	if err != nil {
 		return err
 	}
+
 	var b client.Bucket
 	if err = json.Unmarshal(text, &b); err == nil && len(b.Pending) > 0 {
-		err = fmt.Errorf("bucket %s is declared, but the declaration has not reached %s yet", bucket, strings.Join(b.Pending, " and "))
+		err = fmt.Errorf("bucket %s is declared, but the declaration has not reached %s yet",
+			bucket, strings.Join(b.Pending, " and "))
 	}
 	return err
 }
@@ -164,6 +174,7 @@ func ParseMetrics(text string) (Metrics, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parse metrics: %w", err)
 	}
+
 	samples, err := expfmt.ExtractSamples(&expfmt.DecodeOptions{}, slices.Collect(maps.Values(families))...)
 	if err != nil {
 		return nil, fmt.Errorf("parse metrics: %w", err)
@@ -173,6 +184,7 @@ func ParseMetrics(text string) (Metrics, error) {
 	for _, s := range samples {
 		m[seriesName(s.Metric)] = float64(s.Value)
 	}
+
 	return m, nil
 }
 

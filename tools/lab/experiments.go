@@ -70,6 +70,7 @@ func (e Experiment) Inject(ctx context.Context, c *Cluster, node int) (repair fu
 		}
 		return s.cleanup(context.WithoutCancel(ctx))
 	}
+
 	if s.prepare != nil {
 		s.inject = sequentially(s.prepare, s.inject)
 	}
@@ -158,9 +159,14 @@ func starveProcess(v victim) steps {
 		}
 		return errors.Join(freezer.Process.Signal(syscall.SIGTERM), freezer.Wait())
 	}
+
 	// The restart clears the health finding, which would otherwise persist and mask the next
 	// fault's finding.
-	return steps{inject: func(context.Context) error { return freezer.Start() }, repair: sequentially(thaw, v.restart()), cleanup: thaw}
+	return steps{
+		inject:  func(context.Context) error { return freezer.Start() },
+		repair:  sequentially(thaw, v.restart()),
+		cleanup: thaw,
+	}
 }
 
 func fillDisk(v victim) steps {
@@ -179,7 +185,13 @@ func corruptData(v victim) steps {
 	const bucket, clients, keys = "damaged", 16, 128
 	return steps{
 		prepare: func(ctx context.Context) error {
-			rows, err := load.NewClients(load.ClientOptions{Endpoints: v.Endpoints, Bucket: bucket, Clients: clients, KeysPerClient: keys, ValueBytes: 1024})
+			rows, err := load.NewClients(load.ClientOptions{
+				Endpoints:     v.Endpoints,
+				Bucket:        bucket,
+				Clients:       clients,
+				KeysPerClient: keys,
+				ValueBytes:    1024,
+			})
 			if err != nil {
 				return err
 			}
@@ -196,7 +208,8 @@ func corruptData(v victim) steps {
 					next++
 					// The request only serves to make the node read its sstables, so ignore the
 					// response.
-					_, _ = Do(ctx, http.MethodGet, fmt.Sprintf("%s/v1/buckets/%s/keys/%s?consistency=one", v.Endpoints[v.node-1], bucket, key), "")
+					_, _ = Do(ctx, http.MethodGet,
+						fmt.Sprintf("%s/v1/buckets/%s/keys/%s?consistency=one", v.Endpoints[v.node-1], bucket, key), "")
 				}
 			})
 		}),
@@ -213,24 +226,29 @@ func corruptTables(dir string) error {
 		if err != nil || filepath.Ext(path) != ".sst" {
 			return err
 		}
+
 		info, err := entry.Info()
 		if err != nil || info.Size() < minSize {
 			return err
 		}
+
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
 		if err != nil {
 			return err
 		}
+
 		damaged++
 		for i := range int64(places) {
 			_, werr := f.WriteAt(make([]byte, 64), info.Size()*(i+1)/(2*places+1))
 			err = errors.Join(err, werr)
 		}
+
 		return errors.Join(err, f.Close())
 	})
 	if err == nil && damaged == 0 {
 		err = fmt.Errorf("%s has no sstable of at least %d bytes", dir, minSize)
 	}
+
 	return err
 }
 
@@ -244,7 +262,10 @@ func exhaustDescriptors(v victim) steps {
 			if err != nil {
 				return err
 			}
-			out, err := exec.CommandContext(ctx, "prlimit", "--nofile=3:", "--pid", strings.TrimSpace(string(pid))).CombinedOutput()
+
+			out, err := exec.CommandContext(
+				ctx, "prlimit", "--nofile=3:", "--pid", strings.TrimSpace(string(pid)),
+			).CombinedOutput()
 			if err != nil {
 				return fmt.Errorf("prlimit: %w %s", err, out)
 			}
@@ -270,7 +291,8 @@ func restoreOldCopy(v victim) steps {
 	data := filepath.Join(v.Dir(v.node), "data")
 	earlier, own := data+".earlier", data+".own"
 	return steps{
-		prepare: sequentially(v.verb("stop"), func(context.Context) error { return os.CopyFS(earlier, os.DirFS(data)) }, v.verb("start")),
+		prepare: sequentially(v.verb("stop"),
+			func(context.Context) error { return os.CopyFS(earlier, os.DirFS(data)) }, v.verb("start")),
 		inject: sequentially(v.verb("kill"), func(ctx context.Context) error {
 			if err := errors.Join(os.Rename(data, own), os.Rename(earlier, data)); err != nil {
 				return err

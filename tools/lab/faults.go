@@ -87,6 +87,7 @@ func (c *Cluster) apply(ctx context.Context, f Fault, verbs []string, onRig func
 	if !f.StopsProcess() {
 		return onRig(f.rigFaults()...)
 	}
+
 	var nodes errgroup.Group
 	for _, node := range f.Nodes {
 		nodes.Go(func() error {
@@ -98,6 +99,7 @@ func (c *Cluster) apply(ctx context.Context, f Fault, verbs []string, onRig func
 			return nil
 		})
 	}
+
 	return nodes.Wait()
 }
 
@@ -113,8 +115,16 @@ func (f Fault) rigFaults() (faults []rig.Fault) {
 	if f.Kind == fault.Behind {
 		f.By = -f.By
 	}
+
 	for _, p := range places {
-		faults = append(faults, rig.Fault{Kind: methods[f.Kind].rig, Node: p[0], Peer: p[1], By: f.By, Percent: f.Percent})
+		faults = append(faults, rig.Fault{
+			Kind:    methods[f.Kind].rig,
+			Node:    p[0],
+			Peer:    p[1],
+			By:      f.By,
+			Percent: f.Percent,
+		})
 	}
+
 	return faults
 }

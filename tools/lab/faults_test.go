@@ -30,22 +30,27 @@ func TestRigFaultsBeginAndEnd(t *testing.T) {
 	if err := rig.Write(c.faultFile(), nil); err != nil {
 		t.Fatal(err)
 	}
+
 	for kind := range methods {
 		f := Fault{Kind: kind, Nodes: []int{1, 2}[:kind.Spec().Nodes.Min]}
 		if f.StopsProcess() {
 			continue
 		}
+
 		switch kind.Spec().Amount {
 		case fault.Duration:
 			f.By = time.Second
 		case fault.Percent:
 			f.Percent = 20
 		}
+
 		if err := c.Begin(t.Context(), f); err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := c.Injected()
-		if err != nil || len(got) == 0 || got[0].By.Abs() != f.By || got[0].By < 0 != (kind == fault.Behind) || got[0].Percent != f.Percent {
+		if err != nil || len(got) == 0 || got[0].By.Abs() != f.By ||
+			got[0].By < 0 != (kind == fault.Behind) || got[0].Percent != f.Percent {
 			t.Fatalf("%+v is injected as %v, %v", f, got, err)
 		}
 		if err := c.End(t.Context(), f); err != nil {
@@ -55,6 +60,7 @@ func TestRigFaultsBeginAndEnd(t *testing.T) {
 			t.Fatalf("%+v leaves %v, %v", f, left, err)
 		}
 	}
+
 	if err := c.Begin(t.Context(), Fault{Kind: fault.Rot, Nodes: []int{1}}); err == nil {
 		t.Error("a fault without a method was accepted")
 	}

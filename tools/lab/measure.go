@@ -78,7 +78,8 @@ func Measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (Fau
 		if len(r.MissedGoals) == 0 || len(r.Check.Findings) > 0 || r.Pauses == 0 || run == maxRuns {
 			return r, nil
 		}
-		Logf("%s: repeating the run, because other nodes paused %d times during it: %q", e.Kind, r.Pauses, r.MissedGoals)
+		Logf("%s: repeating the run, because other nodes paused %d times during it: %q",
+			e.Kind, r.Pauses, r.MissedGoals)
 	}
 }
 
@@ -92,9 +93,12 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 			return r, err
 		}
 	}
-	if err := retryWithin(ctx, recoveryTimeout, func(ctx context.Context) error { return Healthy(ctx, c.Endpoints) }); err != nil {
+	if err := retryWithin(ctx, recoveryTimeout, func(ctx context.Context) error {
+		return Healthy(ctx, c.Endpoints)
+	}); err != nil {
 		return r, err
 	}
+
 	others := slices.Delete(slices.Clone(c.Endpoints), o.Node-1, o.Node)
 	o.Load.Endpoints = others
 	o.Load.Bucket = fmt.Sprintf("fault-%s-%d", e.Kind, time.Now().UnixNano()) // a new, empty bucket
@@ -103,19 +107,23 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 		return r, err
 	}
 	defer clients.Close()
+
 	if err := clients.Fill(ctx); err != nil {
 		return r, err
 	}
+
 	before, err := countPauses(ctx, others)
 	if err != nil {
 		return r, err
 	}
+
 	var windows []Window
 	var detected time.Duration
 	s.inject = sequentially(s.inject, func(ctx context.Context) error {
 		defer func(actions time.Time) { detected = time.Since(actions) }(time.Now())
 		return awaitFinding(ctx, others, e.Finding, fmt.Sprint("n", o.Node))
 	})
+
 	err = clients.RunDuring(ctx, func() error {
 		windows, err = injectAndRepair(ctx, clients, s, o)
 		return err
@@ -123,19 +131,23 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 	if err != nil {
 		return r, errors.Join(err, fmt.Errorf("failed requests: %q", clients.Failures()))
 	}
+
 	after, err := countPauses(ctx, others)
 	if err != nil {
 		return r, err
 	}
+
 	r = FaultResult{Kind: e.Kind, Detected: detected, Failures: clients.Failures(), Pauses: after - before}
 	trace := clients.Trace()
 	for _, w := range windows {
 		w.Summary = trace.Summarize(w.Window)
 		r.Windows = append(r.Windows, w)
 	}
+
 	ended := time.Now()
 	verifying, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
+
 	r.Check, err = AwaitWrites(verifying, clients, recoveryTimeout, 50*time.Millisecond)
 	r.VerifyTime = time.Since(ended)
 	r.MissedGoals = r.missedGoals()
@@ -150,6 +162,7 @@ func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.D
 	errMissing := errors.New("an owner lacks acknowledged puts")
 	retrying, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v", limit))
 	defer cancel()
+
 	err = Until(retrying, pause, func(context.Context) error {
 		check, err := clients.Verify(ctx)
 		if err != nil {
@@ -164,6 +177,7 @@ func AwaitWrites(ctx context.Context, clients *load.Clients, limit, pause time.D
 	if errors.Is(err, errMissing) {
 		return last, nil
 	}
+
 	return last, err
 }
 
@@ -179,19 +193,23 @@ func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o Faul
 		}
 		return err
 	}
+
 	begun := time.Now()
 	if err := wait(o.Healthy); err != nil {
 		return nil, err
 	}
+
 	injected := time.Now()
 	if err := s.inject(ctx); err != nil {
 		return nil, err
 	}
+
 	// If the injection takes longer than the onset, the full During period is still measured after
 	// it.
 	if err := errors.Join(sleep.For(ctx, time.Until(injected.Add(o.Onset))), wait(o.During)); err != nil {
 		return nil, err
 	}
+
 	// Switch to new keys, so that later puts do not hide the loss of writes made during the fault.
 	clients.RotateKeys()
 	repaired := time.Now()
@@ -201,6 +219,7 @@ func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o Faul
 	if err := wait(o.After); err != nil {
 		return nil, err
 	}
+
 	return []Window{
 		{Window: load.Window{Name: "healthy", From: begun, Until: injected}},
 		{Window: load.Window{Name: "onset", From: injected, Until: injected.Add(o.Onset)}, MayFail: true},
@@ -213,16 +232,20 @@ func injectAndRepair(ctx context.Context, clients *load.Clients, s steps, o Faul
 func awaitFinding(ctx context.Context, endpoints []string, name, node string) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
+
 	return Until(ctx, 500*time.Millisecond, func(ctx context.Context) error {
 		for _, endpoint := range endpoints {
 			var h client.Health
 			if err := GetJSON(ctx, endpoint+"/v1/health", &h); err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(h.Findings, func(f client.Finding) bool { return f.Name == name && f.Concerns(node) }) {
+			if !slices.ContainsFunc(h.Findings, func(f client.Finding) bool {
+				return f.Name == name && f.Concerns(node)
+			}) {
 				return fmt.Errorf("%s does not report %s for %s; its findings are %v", h.Node, name, node, h.Findings)
 			}
 		}
+
 		return nil
 	})
 }
@@ -251,11 +274,14 @@ func (r *FaultResult) missedGoals() (missed []string) {
 		// Always allow a single failure, because in a short window even one would exceed the 0.1%
 		// limit.
 		if !w.MayFail && w.Failed > 1 && w.SuccessPercent() < minSuccessPercent {
-			missed = append(missed, fmt.Sprintf("%s, %s: %.3f %% succeeded, wanted %.1f %%", r.Kind, w.Name, w.SuccessPercent(), minSuccessPercent))
+			missed = append(missed, fmt.Sprintf("%s, %s: %.3f %% succeeded, wanted %.1f %%",
+				r.Kind, w.Name, w.SuccessPercent(), minSuccessPercent))
 		}
 	}
+
 	if n := len(r.Check.Findings); n > 0 {
-		missed = append(missed, fmt.Sprintf("%s: %d replicas lack acknowledged puts; the first is %v", r.Kind, n, r.Check.Findings[0]))
+		missed = append(missed,
+			fmt.Sprintf("%s: %d replicas lack acknowledged puts; the first is %v", r.Kind, n, r.Check.Findings[0]))
 	}
 	return missed
 }
@@ -267,10 +293,12 @@ func Healthy(ctx context.Context, endpoints []string) error {
 		if _, err := Do(ctx, http.MethodGet, endpoint+"/readyz", ""); err != nil {
 			return err
 		}
+
 		doc, err := View(ctx, endpoint)
 		if err != nil {
 			return err
 		}
+
 		for _, m := range doc.Members {
 			if m.State == "removed" {
 				continue
@@ -279,9 +307,11 @@ func Healthy(ctx context.Context, endpoints []string) error {
 				return fmt.Errorf("%s has suspended requests to %s", doc.Node, m.Name)
 			}
 			if !m.Alive || m.Pending > 0 || m.Hints > 0 {
-				return fmt.Errorf("%s reports %s with alive=%v, %d pending partitions and %d hints", doc.Node, m.Name, m.Alive, m.Pending, m.Hints)
+				return fmt.Errorf("%s reports %s with alive=%v, %d pending partitions and %d hints",
+					doc.Node, m.Name, m.Alive, m.Pending, m.Hints)
 			}
 		}
 	}
+
 	return nil
 }

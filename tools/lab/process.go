@@ -19,7 +19,8 @@ import (
 
 const (
 	pollInterval = 100 * time.Millisecond
-	// commandTimeout bounds a command of a scratch cluster. A leave may have to wait for faults to end.
+	// commandTimeout bounds a command of a scratch cluster. A leave may have to wait for faults to
+	// end.
 	commandTimeout, leaveTimeout = 2 * time.Minute, 10 * time.Minute
 )
 
@@ -39,14 +40,17 @@ func (s *scratch) call(ctx context.Context, settings []string, args ...string) (
 	if verb == "leave" {
 		limit = leaveTimeout
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	if verb != "add" && verb != "endpoints" {
 		i, _ = strconv.Atoi(args[len(args)-1])
 		if i < 1 || i > MaxNodes {
 			return "", fmt.Errorf("%s needs a number from 1 to %d", verb, MaxNodes)
 		}
 	}
+
 	switch verb {
 	case "up":
 		err := s.up(ctx, i, settings)
@@ -79,6 +83,7 @@ func (s *scratch) call(ctx context.Context, settings []string, args ...string) (
 		}
 		return "", os.RemoveAll(s.dataDir(i))
 	}
+
 	return "", fmt.Errorf("a scratch cluster has no command %q", verb)
 }
 
@@ -122,6 +127,7 @@ func (p *process) isRunning() bool {
 	if p == nil {
 		return false
 	}
+
 	select {
 	case <-p.exited:
 		return false
@@ -145,30 +151,38 @@ func (s *scratch) up(ctx context.Context, n int, settings []string) error {
 	if err := s.start(ctx, 1, settings); err != nil { // n1 creates the cluster that the others join
 		return err
 	}
+
 	for i := 2; i <= n; i++ {
 		if _, err := s.launch(i, settings); err != nil {
 			return err
 		}
 	}
+
 	for i := 2; i <= n; i++ {
 		if err := s.awaitReady(ctx, i); err != nil {
 			return err
 		}
 	}
+
 	return Until(ctx, pollInterval, func(ctx context.Context) error {
 		for _, endpoint := range s.endpoints() {
 			doc, err := View(ctx, endpoint)
 			if err != nil {
 				return err
 			}
+
 			inSync := 0
 			for _, m := range doc.Members {
 				inSync += m.InSync
 			}
-			if len(doc.Members) < n || inSync != doc.Partitions*min(n, doc.Replicas) || slices.ContainsFunc(doc.Members, func(m client.Member) bool { return m.State != "active" }) {
+
+			if len(doc.Members) < n ||
+				inSync != doc.Partitions*min(n, doc.Replicas) ||
+				slices.ContainsFunc(doc.Members, func(m client.Member) bool { return m.State != "active" }) {
 				return fmt.Errorf("%s reports that nodes are still joining", doc.Node)
 			}
 		}
+
 		return Healthy(ctx, s.endpoints())
 	})
 }
@@ -181,10 +195,12 @@ func (s *scratch) start(ctx context.Context, i int, settings []string) error {
 	return s.awaitReady(ctx, i)
 }
 
-// launch starts node i, or resumes it if it is running. A node without data joins the other members.
+// launch starts node i, or resumes it if it is running. A node without data joins the other
+// members.
 func (s *scratch) launch(i int, settings []string) (*process, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.processes == nil {
 		return nil, errors.New("the cluster is closed")
 	}
@@ -192,21 +208,27 @@ func (s *scratch) launch(i int, settings []string) (*process, error) {
 		_ = p.Signal(resumeSignal) // The caller notices if it has just exited.
 		return p, nil
 	}
-	cmd := exec.Command(s.binary, "lab-node", filepath.Join(s.dir, faultFileName), "--name", fmt.Sprint("n", i), "--data-dir", s.dataDir(i),
+
+	cmd := exec.Command(s.binary, "lab-node", filepath.Join(s.dir, faultFileName),
+		"--name", fmt.Sprint("n", i), "--data-dir", s.dataDir(i),
 		"--http", s.address(i, 0), "--rpc", s.address(i, 1), "--gossip", s.address(i, 2))
+
 	for _, other := range s.members() {
 		if other != i {
 			cmd.Args = append(cmd.Args, "--join", s.address(other, 1))
 		}
 	}
+
 	if err := os.MkdirAll(s.dataDir(i), 0o700); err != nil {
 		return nil, err
 	}
+
 	log, err := os.OpenFile(filepath.Join(s.nodeDir(i), "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	defer log.Close()
+
 	cmd.Env = slices.Concat(s.env, settings)
 	cmd.Stdout = log
 	cmd.Stderr = log
@@ -214,8 +236,10 @@ func (s *scratch) launch(i int, settings []string) (*process, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+
 	p := &process{Process: cmd.Process, exited: make(chan struct{})}
 	s.processes[i] = p
+
 	// These writes fail only if the janitor was killed. Close kills the nodes without it.
 	_, _ = fmt.Fprintln(s.janitorStdin, p.Pid)
 	s.reapers.Go(func() {
@@ -223,6 +247,7 @@ func (s *scratch) launch(i int, settings []string) (*process, error) {
 		p.err = cmd.Wait()
 		_, _ = fmt.Fprintln(s.janitorStdin, -p.Pid)
 	})
+
 	return p, nil
 }
 
@@ -231,6 +256,7 @@ func (s *scratch) launch(i int, settings []string) (*process, error) {
 func (s *scratch) awaitReady(ctx context.Context, i int) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+
 	return Until(ctx, pollInterval, func(ctx context.Context) error {
 		if s.running(i) == nil {
 			fail(s.exitError(i))
@@ -278,6 +304,7 @@ func (s *scratch) leave(ctx context.Context, i int) error {
 			return err
 		}
 	}
+
 	p, err := s.launch(i, nil)
 	if err != nil {
 		return err
@@ -291,5 +318,6 @@ func (s *scratch) leave(ctx context.Context, i int) error {
 	if p.err != nil {
 		return s.exitError(i)
 	}
+
 	return os.RemoveAll(s.dataDir(i))
 }

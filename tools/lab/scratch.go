@@ -51,6 +51,7 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 			return nil, err
 		}
 	}
+
 	s := &scratch{binary: o.Binary, processes: map[int]*process{}}
 	c := &Cluster{scratch: s}
 	defer func() {
@@ -58,14 +59,17 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 			err = errors.Join(err, c.Close())
 		}
 	}()
+
 	s.env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "STARLING_") })
 	for _, setting := range slices.Concat(scratchSettings, o.Settings) {
 		name, value, _ := strings.Cut(setting, "=")
 		s.env = append(s.env, "STARLING_"+strings.ToUpper(name)+"="+value)
 	}
+
 	if s.base, err = s.reservePorts(); err != nil {
 		return nil, err
 	}
+
 	s.dir, err = safefile.InTempDir(func(dir string) (string, error) { return os.MkdirTemp(dir, scratchPrefix) })
 	if err != nil {
 		return nil, err
@@ -79,6 +83,7 @@ func Start(ctx context.Context, o Options) (_ *Cluster, err error) {
 	if err := c.Up(ctx, o.Nodes); err != nil {
 		return nil, err
 	}
+
 	return c, nil
 }
 
@@ -105,28 +110,32 @@ func (s *scratch) reservePorts() (base int, err error) {
 	if err != nil {
 		first = 20_000 + 100*rand.N(100)
 	}
+
 	listen := func(port int) (net.Listener, error) { return net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)) }
 	for base = first; base < first+2000; base += 100 {
 		var held, probe net.Listener
 		if held, err = listen(base); err != nil {
 			continue
 		}
+
 		for port := base + 10; port < base+100 && err == nil; port++ {
 			if probe, err = listen(port); err == nil {
 				err = probe.Close()
 			}
 		}
+
 		if err == nil {
 			s.ports = held
 			return base, nil
 		}
 		_ = held.Close()
 	}
+
 	return 0, fmt.Errorf("no free ports starting at %d (set STARLING_PORT_BASE to try others): %w", first, err)
 }
 
-// startJanitor starts a process that runs [RunJanitor]. The kernel closes its standard input even if
-// this process is killed.
+// startJanitor starts a process that runs [RunJanitor]. The kernel closes its standard input even
+// if this process is killed.
 func (s *scratch) startJanitor() error {
 	cmd := exec.Command(s.binary, "lab-janitor", s.dir)
 	cmd.SysProcAttr = detached
@@ -137,17 +146,19 @@ func (s *scratch) startJanitor() error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	s.janitor, s.janitorStdin = cmd, stdin
 	return nil
 }
 
 // RunJanitor removes a scratch cluster once in has ended. Each line of in is the ID of a node's
-// process that has started, or the negated ID of one that has exited. A node that is missing from the
-// list stops itself once the fault file is gone.
+// process that has started, or the negated ID of one that has exited. A node that is missing from
+// the list stops itself once the fault file is gone.
 func RunJanitor(in io.Reader, dir string) error {
 	if !strings.HasPrefix(filepath.Base(dir), scratchPrefix) {
 		return fmt.Errorf("%s is not the directory of a lab", dir)
 	}
+
 	running := map[int]*os.Process{}
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		if pid, _ := strconv.Atoi(lines.Text()); pid <= 0 {
@@ -156,9 +167,11 @@ func RunJanitor(in io.Reader, dir string) error {
 			running[pid] = p
 		}
 	}
+
 	for _, p := range running {
 		_ = p.Kill() // It may have just exited.
 	}
+
 	// A node may create one more file before the signal takes effect.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -172,12 +185,15 @@ func (c *Cluster) Close() (err error) {
 	if s == nil {
 		return nil
 	}
+
 	s.mu.Lock()
 	for _, p := range s.processes {
 		_ = p.Kill() // It may have exited.
 	}
+
 	s.processes = nil
 	s.mu.Unlock()
+
 	s.reapers.Wait()
 	if s.janitor != nil {
 		err = errors.Join(s.janitorStdin.Close(), s.janitor.Wait())

@@ -78,6 +78,7 @@ func (o ClientOptions) withDefaults() (ClientOptions, error) {
 	if o.Timeout == 0 {
 		o.Timeout = 2 * time.Second
 	}
+
 	if o.Consistency == "" {
 		o.Consistency = "quorum"
 	}
@@ -90,6 +91,7 @@ func (o ClientOptions) withDefaults() (ClientOptions, error) {
 	if n := len(o.Endpoints); n == 0 || n > maxEndpoints {
 		return o, fmt.Errorf("load: got %d endpoints, must be 1 to %d", n, maxEndpoints)
 	}
+
 	return o, nil
 }
 
@@ -115,14 +117,18 @@ func NewClients(o ClientOptions) (*Clients, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Clients{
-		opts: o, epoch: time.Now(),
+		opts:   o,
+		epoch:  time.Now(),
 		engine: Engine{Workers: o.Clients, Rate: o.Rate, Backoff: clientBackoff},
 	}
+
 	query := url.Values{"consistency": {o.Consistency}, "timeout": {o.Timeout.String()}}
 	if o.Strict {
 		query.Set("sloppy", "false")
 	}
+
 	c.query = query.Encode()
 	for _, s := range o.Endpoints {
 		u, err := starling.ParseEndpoint(s)
@@ -131,10 +137,14 @@ func NewClients(o ClientOptions) (*Clients, error) {
 		}
 		c.endpoints = append(c.endpoints, u.String())
 	}
+
 	for i := range o.Clients {
 		c.clients = append(c.clients, &client{
-			all: c, index: i, home: i % len(c.endpoints), current: i % len(c.endpoints),
-			rng: rand.New(rand.NewPCG(o.Seed, uint64(i))),
+			all:     c,
+			index:   i,
+			home:    i % len(c.endpoints),
+			current: i % len(c.endpoints),
+			rng:     rand.New(rand.NewPCG(o.Seed, uint64(i))),
 			transport: &http.Transport{
 				DialContext:         (&net.Dialer{Timeout: o.Timeout}).DialContext,
 				MaxIdleConnsPerHost: 1,
@@ -142,6 +152,7 @@ func NewClients(o ClientOptions) (*Clients, error) {
 			},
 		})
 	}
+
 	return c, nil
 }
 
@@ -149,7 +160,8 @@ func NewClients(o ClientOptions) (*Clients, error) {
 // were already due. It returns early once a client has recorded a million requests. Run may be
 // called again, but not concurrently. The clients keep their record of earlier writes.
 func (c *Clients) Run(ctx context.Context) {
-	_ = c.engine.Run(ctx, func(s Slot) (Outcome, error) { return c.clients[s.Worker].step(s.Due) }) // the only possible error is errTraceFull
+	// The only possible error is errTraceFull.
+	_ = c.engine.Run(ctx, func(s Slot) (Outcome, error) { return c.clients[s.Worker].step(s.Due) })
 }
 
 // clientBackoff returns the delay after the given number of consecutive failures. There is no delay
@@ -174,7 +186,9 @@ func (c *Clients) RunDuring(ctx context.Context, f func() error) error {
 // Fill writes every key that has no acknowledged put yet, without adding the requests to the trace.
 // It returns an error if a put fails [fillTries] times in a row.
 func (c *Clients) Fill(ctx context.Context) error {
-	return ForEach(ctx, len(c.clients), len(c.clients), func(ctx context.Context, i int) error { return c.clients[i].fill(ctx) })
+	return ForEach(ctx, len(c.clients), len(c.clients), func(ctx context.Context, i int) error {
+		return c.clients[i].fill(ctx)
+	})
 }
 
 // Close closes idle connections.
@@ -276,6 +290,7 @@ func (c *client) fill(ctx context.Context) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -301,6 +316,7 @@ func (c *client) sendAndRecord(k int, put bool, due time.Time) Outcome {
 	} else {
 		err = c.get(k, &r)
 	}
+
 	r.Took = time.Since(c.all.epoch) - r.Start
 	outcome := Succeeded
 	switch {
@@ -310,8 +326,10 @@ func (c *client) sendAndRecord(k int, put bool, due time.Time) Outcome {
 		c.current = (int(r.Endpoint) + 1) % len(c.all.endpoints)
 	case c.all.opts.Rate > 0 && r.Took > c.all.opts.Timeout+timeoutGrace:
 		outcome = Rejected
-		c.all.note("%v: response arrived %v after the request was due", c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond))
+		c.all.note("%v: response arrived %v after the request was due",
+			c.all.endpoints[r.Endpoint], r.Took.Round(time.Millisecond))
 	}
+
 	r.Failed = outcome != Succeeded
 	c.requests = append(c.requests, r)
 	return outcome
@@ -332,6 +350,7 @@ func (c *client) put(k int, r *Request) error {
 		}
 		return fmt.Errorf("PUT %s: %w", KeyName(c.index, k), a.asError())
 	}
+
 	h.Ack(number, a.context)
 	return nil
 }
@@ -346,14 +365,17 @@ func (c *client) get(k int, r *Request) error {
 	if !isSuccess(a.status) && a.status != http.StatusNotFound {
 		return fmt.Errorf("GET %s: %w", KeyName(c.index, k), a.asError())
 	}
+
 	values, err := a.values()
 	if err != nil {
 		return err
 	}
+
 	numbers, err := numbersOf(KeyName(c.index, k), values, c.all.opts.ValueBytes)
 	if err != nil {
 		return fmt.Errorf("GET %s: %w", KeyName(c.index, k), err)
 	}
+
 	r.Stale = h.recordRead(numbers, a.context)
 	return nil
 }
@@ -387,9 +409,11 @@ func (a *response) values() ([]string, error) {
 		var doc struct {
 			Siblings []struct{ Value string }
 		}
+
 		if err := json.Unmarshal(a.body, &doc); err != nil {
 			return nil, fmt.Errorf("siblings: %w", err)
 		}
+
 		values := make([]string, len(doc.Siblings))
 		for i, s := range doc.Siblings {
 			values[i] = s.Value
@@ -406,6 +430,7 @@ func (c *client) send(method, key string, value []byte, token string, r *Request
 	// Do not derive from the Run's context, or the end of the run would count as a server failure.
 	ctx, cancel := context.WithTimeout(context.Background(), c.all.opts.Timeout+timeoutGrace)
 	defer cancel()
+
 	for refused := 0; ; refused++ {
 		r.Endpoint = uint8(c.current)
 		a, err := c.sendTo(ctx, method, c.all.keyURL(c.all.endpoints[c.current], key), value, token)
@@ -414,6 +439,7 @@ func (c *client) send(method, key string, value []byte, token string, r *Request
 			r.FailedOver = true
 			continue
 		}
+
 		r.Status = uint16(a.status)
 		if err != nil {
 			err = fmt.Errorf("%s %s: %w", method, key, err)
@@ -434,6 +460,7 @@ func (c *client) sendTo(ctx context.Context, method, target string, value []byte
 			req.Header.Set(headerContext, token)
 		}
 	}
+
 	req.Header.Set("Accept", "*/*, application/json")
 	return roundTrip(c.transport, req)
 }
@@ -449,6 +476,7 @@ func roundTrip(transport http.RoundTripper, req *http.Request) (response, error)
 		return response{}, err
 	}
 	defer func() { _ = resp.Body.Close() }() // the body was only read, so the error does not matter
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return response{}, err
@@ -474,6 +502,7 @@ func numbersOf(key string, values []string, size int) ([]int, error) {
 			return nil, fmt.Errorf("read a value that was never written: %.80q", v)
 		}
 	}
+
 	slices.Sort(numbers)
 	return numbers, nil
 }

@@ -33,9 +33,11 @@ func (n *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			Name string `json:"name"`
 			HTTP string `json:"http"`
 		}
+
 		var doc struct {
 			Members []member `json:"members"`
 		}
+
 		for i, name := range n.names {
 			doc.Members = append(doc.Members, member{Name: name, HTTP: strings.TrimPrefix(n.urls[i], "http://")})
 		}
@@ -66,6 +68,7 @@ func newFakeCluster(t *testing.T, n int) (*recorder, []*fakeNode) {
 		nodes[i] = &fakeNode{all: all, self: i}
 		names, urls = append(names, fmt.Sprint("c", i)), append(urls, serve(t, nodes[i]))
 	}
+
 	for _, c := range nodes {
 		c.names, c.urls = names, urls
 	}
@@ -88,9 +91,11 @@ func (c *Clients) runFor(t *testing.T, enough func() bool) Trace {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Run(ctx) })
+
 	for !enough() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond) // The clients' progress can only be polled.
 	}
+
 	timedOut := ctx.Err() != nil
 	cancel()
 	wg.Wait()
@@ -115,6 +120,7 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 	if n := c.Done(); n != int64(len(trace.Requests)) || n < 1000 {
 		t.Errorf("%d requests done, %d recorded", n, len(trace.Requests))
 	}
+
 	var puts, gets, at [3]int
 	for _, r := range trace.Requests {
 		kind := &gets
@@ -127,18 +133,22 @@ func TestClientsWriteTheirOwnKeysWithContexts(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
+
 	for i := range at {
 		if puts[i] < at[i]/3 || gets[i] < at[i]/3 {
 			t.Errorf("endpoint %d: %d puts and %d gets", i, puts[i], gets[i])
 		}
 	}
+
 	if all.stale != 0 || len(all.values) > 6*5 || !all.queries["consistency=quorum&timeout=2s"] {
 		t.Errorf("%d stale puts, %d keys, queries %v", all.stale, len(all.values), all.queries)
 	}
+
 	check, err := c.Verify(t.Context())
 	if err != nil || len(check.Findings) > 0 || check.Keys != len(all.values) || check.Replicas != 3*30 {
 		t.Errorf("%+v, %v", check, err)
 	}
+
 	for path, value := range all.values {
 		if len(value) != 100 {
 			t.Errorf("%s has %d bytes", path, len(value))
@@ -153,11 +163,13 @@ func TestRotateKeysStopsWritingOldKeys(t *testing.T) {
 	before := maps.Clone(all.writes)
 	c.RotateKeys()
 	c.runFor(t, all.handled(200))
+
 	for path, n := range before {
 		if all.writes[path] != n {
 			t.Errorf("%s was written again after RotateKeys", path)
 		}
 	}
+
 	if check, err := c.Verify(t.Context()); err != nil || check.Keys != len(all.values) || check.Keys <= len(before) {
 		t.Errorf("%+v, %v; %d keys at first, %d at last", check, err, len(before), len(all.values))
 	}
@@ -171,6 +183,7 @@ func TestClientsFailOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	rejecting := "http://" + closed.Addr().String()
 	_ = closed.Close()
 	release := make(chan struct{})
@@ -180,10 +193,12 @@ func TestClientsFailOver(t *testing.T) {
 		<-release
 	}))
 	t.Cleanup(func() { close(release) })
+
 	endpoints := []string{rejecting, nodes[0].urls[0], hanging, nodes[1].urls[1]}
 	const timeout = 300 * time.Millisecond
 	c := newClients(t, ClientOptions{Endpoints: endpoints, Clients: 8, KeysPerClient: 4, Timeout: timeout})
 	enough := all.handled(500)
+
 	trace := c.runFor(t, func() bool { return enough() && hung.Load() >= 2 })
 	failed, moved := 0, 0
 	for _, r := range trace.Requests {
@@ -197,6 +212,7 @@ func TestClientsFailOver(t *testing.T) {
 			moved++
 		}
 	}
+
 	// Each endpoint is the first choice of two clients.
 	if failed != 2 || moved != 2 || hung.Load() != 2 {
 		t.Errorf("%d failed, %d moved, %d hung, want 2 each: %q", failed, moved, hung.Load(), c.Failures())
@@ -204,6 +220,7 @@ func TestClientsFailOver(t *testing.T) {
 	if notes := c.Failures(); len(notes) != 2 || !strings.Contains(notes[0], hanging) {
 		t.Errorf("failures %q", notes)
 	}
+
 	c.ResetEndpoints()
 	more := all.handled(1000)
 	c.runFor(t, func() bool { return more() && hung.Load() >= 4 })
@@ -216,6 +233,7 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 	all := newRecorder()
 	var once sync.Once
 	var mu sync.RWMutex // held while the endpoint hangs
+
 	endpoint := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		once.Do(func() {
 			mu.Lock()
@@ -225,11 +243,20 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 		defer mu.RUnlock()
 		all.ServeHTTP(w, r)
 	}))
-	c := newClients(t, ClientOptions{Endpoints: []string{endpoint}, Clients: 4, KeysPerClient: 4, Rate: rate, Timeout: time.Minute})
+
+	c := newClients(t, ClientOptions{
+		Endpoints:     []string{endpoint},
+		Clients:       4,
+		KeysPerClient: 4,
+		Rate:          rate,
+		Timeout:       time.Minute,
+	})
+
 	trace := c.runFor(t, all.handled(rate))
 	first := trace.Requests[0].Start
 	last := time.Duration(0)
 	late := 0
+
 	for _, r := range trace.Requests {
 		if r.Failed {
 			t.Errorf("failed: %+v", r)
@@ -240,9 +267,11 @@ func TestRateIsMaintainedDuringStall(t *testing.T) {
 		first = min(first, r.Start)
 		last = max(last, r.Start)
 	}
+
 	if want := 1 + int((last-first+time.Microsecond).Seconds()*rate); len(trace.Requests) != want {
 		t.Errorf("%d requests in %v, want %d", len(trace.Requests), last-first, want)
 	}
+
 	// Four clients in a closed loop would report only four late requests.
 	if lower := int(stall.Seconds() / 2 * rate); late < lower*9/10 {
 		t.Errorf("%d requests took more than half the stall, want about %d", late, lower)
@@ -256,9 +285,11 @@ func TestClientsBackOff(t *testing.T) {
 		requests.Add(1)
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
+
 	c := newClients(t, ClientOptions{Endpoints: []string{reject}, Clients: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
+
 	c.Run(ctx)
 	s := c.Trace().Summarize(Window{From: time.Now().Add(-time.Minute), Until: time.Now()})
 	if s.Requests == 0 || s.Failed != s.Requests || s.SuccessPercent() != 0 || requests.Load() > 12 {
@@ -270,6 +301,7 @@ func TestVerifyFindsIncorrectReplicas(t *testing.T) {
 	all, nodes := newFakeCluster(t, 3)
 	c := newClients(t, ClientOptions{Endpoints: nodes[0].urls, Clients: 1, KeysPerClient: 1})
 	c.runFor(t, all.handled(20))
+
 	for _, tt := range []struct {
 		name         string
 		replicaValue func(string, []byte) []byte
@@ -280,14 +312,19 @@ func TestVerifyFindsIncorrectReplicas(t *testing.T) {
 		{"of another key", func(string, []byte) []byte { return valueOf(KeyName(0, 1), 1, 256) }, "never written"},
 		{"cut short", func(_ string, v []byte) []byte { return v[:len(v)-1] }, "never written"},
 		{"garbled", func(_ string, v []byte) []byte { return append(v[:len(v)-1:len(v)-1], 'x') }, "never written"},
-		{"not yet written", func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1<<20, 256) }, "is missing acknowledged put"},
+		{
+			"not yet written",
+			func(string, []byte) []byte { return valueOf(KeyName(0, 0), 1<<20, 256) },
+			"is missing acknowledged put",
+		},
 	} {
 		nodes[1].replicaValue = tt.replicaValue
 		check, err := c.Verify(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(check.Findings) != 1 || check.Findings[0].Owner != "c1" || !strings.Contains(check.Findings[0].String(), tt.want) {
+		if len(check.Findings) != 1 || check.Findings[0].Owner != "c1" ||
+			!strings.Contains(check.Findings[0].String(), tt.want) {
 			t.Errorf("%s: %v, want %q at c1", tt.name, check.Findings, tt.want)
 		}
 	}
@@ -298,6 +335,7 @@ func TestClientOptions(t *testing.T) {
 	if _, err := NewClients(good); err != nil {
 		t.Error(err)
 	}
+
 	for want, o := range map[string]ClientOptions{
 		"endpoints":   {},
 		"use http":    {Endpoints: []string{"http://"}},
@@ -326,6 +364,7 @@ func parseLedger(outcomes string) *Ledger {
 			h.reject(n)
 		}
 	}
+
 	return h
 }
 
@@ -398,7 +437,11 @@ func TestValuesEncodePutNumber(t *testing.T) {
 	if err != nil || !slices.Equal(numbers, []int{7, 12}) {
 		t.Errorf("%v, %v", numbers, err)
 	}
-	for _, v := range []string{"", "k put", "k put x ", "j put 1 .", "k put 1", value(1) + ".", value(1)[:99], value(1)[:99] + "x", " " + value(1)} {
+
+	for _, v := range []string{
+		"", "k put", "k put x ", "j put 1 .", "k put 1", value(1) + ".",
+		value(1)[:99], value(1)[:99] + "x", " " + value(1),
+	} {
 		if numbers, err := numbersOf("k", []string{v}, 100); err == nil {
 			t.Errorf("%q is parsed as put %v", v, numbers)
 		}
@@ -411,10 +454,14 @@ func TestWindows(t *testing.T) {
 	trace := Trace{Epoch: epoch}
 	for i := range 100 { // A request starts every 10 ms and takes i+1 ms.
 		trace.Requests = append(trace.Requests, Request{
-			Start: time.Duration(10*i) * time.Millisecond, Took: time.Duration(i+1) * time.Millisecond,
-			Failed: i%50 == 0, Stale: i == 3, Put: i%2 == 0,
+			Start:  time.Duration(10*i) * time.Millisecond,
+			Took:   time.Duration(i+1) * time.Millisecond,
+			Failed: i%50 == 0,
+			Stale:  i == 3,
+			Put:    i%2 == 0,
 		})
 	}
+
 	for _, tt := range []struct {
 		w                       Window
 		requests, failed, stale int
@@ -432,6 +479,7 @@ func TestWindows(t *testing.T) {
 			t.Errorf("%+v: %+v, want %v", tt.w, s, tt)
 		}
 	}
+
 	if s := trace.Summarize(Window{From: epoch, Until: at(1000)}); s.PerSecond != 100 || s.SuccessPercent() != 98 {
 		t.Errorf("%+v", s)
 	}

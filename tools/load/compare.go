@@ -74,26 +74,41 @@ func Compare(ctx context.Context, o CompareOptions) (Comparison, error) {
 	if err != nil {
 		return Comparison{}, err
 	}
+
 	load := func(t Target) (*Load, error) {
-		return New(Options{Target: t, Connections: o.Connections, Records: o.Records, ValueBytes: o.ValueBytes, Seed: o.Seed})
+		return New(Options{
+			Target:      t,
+			Connections: o.Connections,
+			Records:     o.Records,
+			ValueBytes:  o.ValueBytes,
+			Seed:        o.Seed,
+		})
 	}
+
 	store, err := load(o.Store)
 	if err != nil {
 		return Comparison{}, err
 	}
 	defer store.Close()
+
 	echo, err := load(o.Echo)
 	if err != nil {
 		return Comparison{}, err
 	}
 	defer echo.Close()
+
 	if err := store.Fill(ctx, o.progressFunc("fill")); err != nil {
 		return Comparison{}, err
 	}
+
 	c := Comparison{
-		Connections: store.opts.Connections, Records: store.opts.Records, ValueBytes: store.opts.ValueBytes,
-		PutGoal: o.PutGoal, GetGoal: o.GetGoal,
+		Connections: store.opts.Connections,
+		Records:     store.opts.Records,
+		ValueBytes:  store.opts.ValueBytes,
+		PutGoal:     o.PutGoal,
+		GetGoal:     o.GetGoal,
 	}
+
 	for i := range o.Rounds {
 		r, err := c.round(ctx, &o, i, echo, store)
 		if err != nil {
@@ -101,6 +116,7 @@ func Compare(ctx context.Context, o CompareOptions) (Comparison, error) {
 		}
 		c.Rounds = append(c.Rounds, r)
 	}
+
 	c.conclude()
 	return c, nil
 }
@@ -118,6 +134,7 @@ func (o CompareOptions) withDefaults() (CompareOptions, error) {
 	if o.Rounds < 1 || o.RoundDuration < 0 || o.WarmUp < 0 {
 		return o, errors.New("load: rounds, their duration and the warm-up must be positive")
 	}
+
 	return o, nil
 }
 
@@ -142,12 +159,15 @@ func (c *Comparison) round(ctx context.Context, o *CompareOptions, i int, echo, 
 		{"store GET", store, Gets, &r.StoreGet},
 	} {
 		res, err := part.load.Run(ctx, Phase{
-			Workload: part.workload, WarmUp: o.WarmUp, Duration: o.RoundDuration,
+			Workload: part.workload,
+			WarmUp:   o.WarmUp,
+			Duration: o.RoundDuration,
 			Progress: o.progressFunc(fmt.Sprintf("round %d of %d: %s", i+1, o.Rounds, part.name)),
 		})
 		if err != nil {
 			return r, err
 		}
+
 		*part.to = res.OpsPerSecond
 		c.Errors += res.Errors
 		if c.FirstError == "" {
@@ -157,9 +177,11 @@ func (c *Comparison) round(ctx context.Context, o *CompareOptions, i int, echo, 
 			c.Store = append(c.Store, res)
 		}
 	}
+
 	if r.EchoPut == 0 || r.EchoGet == 0 {
 		return r, fmt.Errorf("load: no request to the echo server succeeded: %s", c.FirstError)
 	}
+
 	r.PutRatio = r.StorePut / r.EchoPut
 	r.GetRatio = r.StoreGet / r.EchoGet
 	return r, nil
@@ -174,6 +196,7 @@ func (c *Comparison) conclude() {
 		}
 		return Median(values)
 	}
+
 	c.Median = Round{
 		EchoPut:  column(func(r Round) float64 { return r.EchoPut }),
 		StorePut: column(func(r Round) float64 { return r.StorePut }),
@@ -182,6 +205,7 @@ func (c *Comparison) conclude() {
 		PutRatio: column(func(r Round) float64 { return r.PutRatio }),
 		GetRatio: column(func(r Round) float64 { return r.GetRatio }),
 	}
+
 	c.PutPass = c.Median.PutRatio >= c.PutGoal
 	c.GetPass = c.Median.GetRatio >= c.GetGoal
 	c.Pass = c.PutPass && c.GetPass && c.Errors == 0
@@ -204,6 +228,7 @@ func Echo(valueBytes int) http.Handler {
 	for i := range value {
 		value[i] = byte('a' + i%26)
 	}
+
 	contentType := []string{"application/octet-stream"}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method {

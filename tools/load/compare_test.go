@@ -16,32 +16,45 @@ func TestCompare(t *testing.T) {
 		time.Sleep(delay)
 		return false
 	}
+
 	var parts []string
 	o := CompareOptions{
-		Store: Target{Name: "store", Endpoints: []string{serve(t, s)}}, Echo: Target{Name: "echo", Endpoints: []string{serve(t, Echo(64))}},
-		Connections: 2, Records: 10, ValueBytes: 64, Rounds: 2, RoundDuration: 100 * time.Millisecond, WarmUp: time.Millisecond,
-		PutGoal: 1e-6, GetGoal: 1e6,
+		Store:         Target{Name: "store", Endpoints: []string{serve(t, s)}},
+		Echo:          Target{Name: "echo", Endpoints: []string{serve(t, Echo(64))}},
+		Connections:   2,
+		Records:       10,
+		ValueBytes:    64,
+		Rounds:        2,
+		RoundDuration: 100 * time.Millisecond,
+		WarmUp:        time.Millisecond,
+		PutGoal:       1e-6,
+		GetGoal:       1e6,
 		Progress: func(part string, _ Progress) {
 			if len(parts) == 0 || parts[len(parts)-1] != part {
 				parts = append(parts, part)
 			}
 		},
 	}
+
 	c, err := Compare(t.Context(), o)
 	for err != nil && o.RoundDuration < 10*time.Second { // A busy machine may complete no request in a short round.
 		parts, o.RoundDuration = nil, 4*o.RoundDuration
 		c, err = Compare(t.Context(), o)
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
-	const order = "fill|round 1 of 2: echo PUT|round 1 of 2: store PUT|round 1 of 2: echo GET|round 1 of 2: store GET|round 2 of 2: echo PUT"
+
+	const order = "fill|round 1 of 2: echo PUT|round 1 of 2: store PUT|round 1 of 2: echo GET|round 1 of 2: " +
+		"store GET|round 2 of 2: echo PUT"
 	if got := strings.Join(parts, "|"); !strings.HasPrefix(got, order) {
 		t.Errorf("parts %s", got)
 	}
 	if len(c.Rounds) != 2 || c.Errors != 0 || len(c.Store) != 4 || !c.PutPass || c.GetPass || c.Pass {
 		t.Errorf("%+v", c)
 	}
+
 	upper := 2 / delay.Seconds() // two connections, each answered after the delay
 	for _, r := range c.Rounds {
 		if r.StorePut > upper || r.StoreGet > upper || r.StorePut == 0 || r.StoreGet == 0 {
@@ -54,20 +67,28 @@ func TestCompare(t *testing.T) {
 }
 
 func TestConclude(t *testing.T) {
-	c := Comparison{PutGoal: 0.07, GetGoal: 0.16, Rounds: []Round{
-		{EchoPut: 100, PutRatio: 0.05, GetRatio: 0.30},
-		{EchoPut: 300, PutRatio: 0.07, GetRatio: 0.10},
-		{EchoPut: 200, PutRatio: 0.90, GetRatio: 0.16},
-	}}
+	c := Comparison{
+		PutGoal: 0.07,
+		GetGoal: 0.16,
+		Rounds: []Round{
+			{EchoPut: 100, PutRatio: 0.05, GetRatio: 0.30},
+			{EchoPut: 300, PutRatio: 0.07, GetRatio: 0.10},
+			{EchoPut: 200, PutRatio: 0.90, GetRatio: 0.16},
+		},
+	}
+
 	c.conclude()
-	if c.Median.EchoPut != 200 || c.Median.PutRatio != 0.07 || c.Median.GetRatio != 0.16 || !c.PutPass || !c.GetPass || !c.Pass {
+	if c.Median.EchoPut != 200 || c.Median.PutRatio != 0.07 ||
+		c.Median.GetRatio != 0.16 || !c.PutPass || !c.GetPass || !c.Pass {
 		t.Errorf("%+v", c)
 	}
+
 	c.Errors = 1
 	c.conclude()
 	if c.Pass {
 		t.Error("passed with errors")
 	}
+
 	c.Errors, c.PutGoal = 0, 0.071
 	c.conclude()
 	if c.Pass || c.PutPass {
@@ -89,9 +110,13 @@ func TestMedian(t *testing.T) {
 func TestCompareWithoutEcho(t *testing.T) {
 	gone := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 	_, err := Compare(context.Background(), CompareOptions{
-		Store:       Target{Endpoints: []string{serve(t, newRecorder())}},
-		Echo:        Target{Endpoints: []string{serve(t, http.HandlerFunc(gone))}},
-		Connections: 1, Records: 1, Rounds: 1, RoundDuration: 50 * time.Millisecond, WarmUp: time.Millisecond,
+		Store:         Target{Endpoints: []string{serve(t, newRecorder())}},
+		Echo:          Target{Endpoints: []string{serve(t, http.HandlerFunc(gone))}},
+		Connections:   1,
+		Records:       1,
+		Rounds:        1,
+		RoundDuration: 50 * time.Millisecond,
+		WarmUp:        time.Millisecond,
 	})
 	if err == nil || !strings.Contains(err.Error(), "no request to the echo server succeeded") {
 		t.Errorf("%v", err)

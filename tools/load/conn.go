@@ -78,6 +78,7 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 		parse = o.Target.redisEndpoint
 		redis = &redisLink{opts: o}
 	}
+
 	c := &conn{
 		transport: &http.Transport{
 			DialContext:           (&net.Dialer{Timeout: o.Timeout}).DialContext,
@@ -86,12 +87,17 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 			DisableCompression:    true,
 			ResponseHeaderTimeout: o.Timeout,
 		},
-		redis: redis, records: o.Records, prefix: prefix, insertPrefix: prefix + "-" + id + "-",
+		redis:        redis,
+		records:      o.Records,
+		prefix:       prefix,
+		insertPrefix: prefix + "-" + id + "-",
 	}
+
 	c.header = http.Header{}
 	if value := o.Target.Access.Authorization(); value != "" {
 		c.header.Set("Authorization", value)
 	}
+
 	for _, s := range o.Target.Endpoints {
 		u, err := parse(s)
 		if err != nil {
@@ -100,6 +106,7 @@ func newConn(o *Options, first int, id string) (*conn, error) {
 		u.RawQuery = o.Target.Query
 		c.endpoints = append(c.endpoints, *u)
 	}
+
 	c.current = first % len(c.endpoints)
 	return c, nil
 }
@@ -116,12 +123,18 @@ func (c *conn) renew() {
 	c.redis.close()
 	c.url, c.body = new(url.URL), new(bodyReader)
 	c.body.closed.Store(true)
+
 	request := func(method string) *http.Request {
 		return (&http.Request{
-			Method: method, URL: c.url, Header: c.header.Clone(),
-			Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
+			Method:     method,
+			URL:        c.url,
+			Header:     c.header.Clone(),
+			Proto:      "HTTP/1.1",
+			ProtoMajor: 1,
+			ProtoMinor: 1,
 		}).WithContext(c.ctx)
 	}
+
 	c.get, c.put = request(http.MethodGet), request(http.MethodPut)
 	c.put.Header.Set("Content-Type", "application/octet-stream")
 }
@@ -132,10 +145,12 @@ func (c *conn) setRecord(record int) {
 	if record >= c.records {
 		prefix = c.insertPrefix
 	}
+
 	c.name = append(c.name[:0], prefix...)
 	for div := 100_000_000_000; div > 0; div /= 10 {
 		c.name = append(c.name, byte('0'+record/div%10))
 	}
+
 	*c.url = c.endpoints[c.current]
 	c.url.Path += string(c.name) // the endpoint may have a path prefix
 }
@@ -152,15 +167,18 @@ func (c *conn) doPut(record int, value []byte, token string) (reply, error) {
 	if !c.body.closed.Load() {
 		c.renew() // the server responded before the previous body was fully sent
 	}
+
 	c.setRecord(record)
 	if c.redis != nil {
 		return c.doRedis("SET", string(c.name), string(value))
 	}
+
 	if token == "" {
 		delete(c.put.Header, headerContext)
 	} else {
 		c.put.Header[headerContext] = []string{token}
 	}
+
 	c.body.Reset(value)
 	c.body.closed.Store(false)
 	c.put.Body = c.body
@@ -175,6 +193,7 @@ func (c *conn) do(r *http.Request) (reply, error) {
 		c.failOver()
 		return reply{}, err
 	}
+
 	n, err := io.Copy(io.Discard, resp.Body)
 	if cerr := resp.Body.Close(); err == nil {
 		err = cerr
@@ -183,6 +202,7 @@ func (c *conn) do(r *http.Request) (reply, error) {
 		c.failOver()
 		return reply{}, err
 	}
+
 	return reply{status: resp.StatusCode, bytes: n, context: resp.Header.Get(headerContext)}, nil
 }
 

@@ -19,6 +19,7 @@ func TestFillStopsAtTheFirstDenial(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		go func() {
 			defer ln.Close() // a second try would end in another error
 			if c, err := ln.Accept(); err == nil {
@@ -27,10 +28,12 @@ func TestFillStopsAtTheFirstDenial(t *testing.T) {
 				_, _ = io.WriteString(c, denial)
 			}
 		}()
+
 		l, err := New(Options{Target: Target{Redis: redis, Endpoints: []string{ln.Addr().String()}}, Connections: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		err = l.Fill(t.Context(), nil)
 		p, ok := errors.AsType[*starling.Problem](err)
 		if !ok || p.Status != 403 || !strings.Contains(p.Detail, "bucket bench") {

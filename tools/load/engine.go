@@ -11,14 +11,16 @@ import (
 )
 
 // An Engine runs workers that each perform one operation after another. It decides when operations
-// begin, backs off after failures, stops the workers and counts the outcomes. The caller supplies the
-// operation.
+// begin, backs off after failures, stops the workers and counts the outcomes. The caller supplies
+// the operation.
 //
-// Without a Rate the loop is closed: a worker begins its next operation when the last one has ended.
-// With a Rate the loop is open: operations fall due on a fixed schedule, and the next free worker
-// performs them. A slow server then neither lowers the rate nor hides the operations that it delayed.
+// Without a Rate the loop is closed: a worker begins its next operation when the last one has
+// ended. With a Rate the loop is open: operations fall due on a fixed schedule, and the next free
+// worker performs them. A slow server then neither lowers the rate nor hides the operations that it
+// delayed.
 //
-// An Engine may run several times, but only once at a time. It must not be copied after its first run.
+// An Engine may run several times, but only once at a time. It must not be copied after its first
+// run.
 type Engine struct {
 	// Workers is the number of operations that may be in progress at once.
 	Workers int
@@ -98,6 +100,7 @@ const progressInterval = 200 * time.Millisecond
 func (e *Engine) Run(ctx context.Context, operate func(Slot) (Outcome, error)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	r := &engineRun{Engine: e, start: time.Now()}
 	var workers sync.WaitGroup
 	for worker := range e.Workers {
@@ -108,11 +111,13 @@ func (e *Engine) Run(ctx context.Context, operate func(Slot) (Outcome, error)) e
 			}
 		})
 	}
+
 	done := make(chan struct{})
 	go func() {
 		workers.Wait()
 		close(done)
 	}()
+
 	e.reportProgress(done)
 	<-done
 	if err := r.fatal.Load(); err != nil {
@@ -126,8 +131,10 @@ func (e *Engine) reportProgress(done <-chan struct{}) {
 	if e.Progress == nil {
 		return
 	}
+
 	ticker := time.NewTicker(progressInterval)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-ticker.C:
@@ -157,10 +164,12 @@ func (r *engineRun) work(ctx context.Context, worker int, operate func(Slot) (Ou
 		if r.ThinkTime != nil {
 			_ = sleep.For(ctx, r.ThinkTime(worker)) // r.next checks for cancellation
 		}
+
 		slot, ok := r.next(ctx, worker)
 		if !ok || r.fatal.Load() != nil {
 			return nil
 		}
+
 		outcome, err := operate(slot)
 		if err != nil {
 			return err
@@ -168,10 +177,12 @@ func (r *engineRun) work(ctx context.Context, worker int, operate func(Slot) (Ou
 		if outcome == Skipped {
 			continue
 		}
+
 		r.operations.Add(1)
 		if outcome != Succeeded {
 			r.errors.Add(1)
 		}
+
 		if outcome != Failed {
 			failures = 0
 		} else if failures++; r.Backoff != nil {
@@ -194,6 +205,7 @@ func (r *engineRun) next(ctx context.Context, worker int) (Slot, bool) {
 	if r.Limit > 0 && slot.Index >= r.Limit || r.Duration > 0 && slot.Due.Sub(r.start) >= r.Duration {
 		return slot, false
 	}
+
 	if slot.Due.After(now) {
 		_ = sleep.For(ctx, slot.Due.Sub(now)) // cancellation is handled below
 		slot.Start = time.Now()
@@ -201,6 +213,7 @@ func (r *engineRun) next(ctx context.Context, worker int) (Slot, bool) {
 	if ctx.Err() == nil {
 		return slot, true
 	}
+
 	r.stopped.CompareAndSwap(nil, new(time.Now()))
 	return slot, r.Rate > 0 && slot.Due.Before(*r.stopped.Load())
 }
@@ -212,8 +225,10 @@ func ForEach(ctx context.Context, n, workers int, do func(ctx context.Context, i
 	if n <= 0 {
 		return context.Cause(ctx)
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	engine := Engine{Workers: workers, Limit: n}
 	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { // the error is returned below as the cause of ctx
 		err := do(ctx, s.Index)
@@ -222,5 +237,6 @@ func ForEach(ctx context.Context, n, workers int, do func(ctx context.Context, i
 		}
 		return Succeeded, err
 	})
+
 	return context.Cause(ctx)
 }

@@ -24,6 +24,7 @@ func TestEngineCountsTheWaitBehindASlowOperation(t *testing.T) {
 			}
 			return Succeeded, nil
 		})
+
 		if sent := e.Counts().Operations; err != nil || sent != 100 || late != 50 {
 			t.Errorf("%d operations, %d of them late, error %v; want 100 and 50", sent, late, err)
 		}
@@ -35,11 +36,13 @@ func TestEnginePerformsWhatWasDueBeforeTheContextEnded(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 495*time.Millisecond)
 			defer cancel()
+
 			e := Engine{Workers: 1, Rate: rate}
 			err := e.Run(ctx, func(Slot) (Outcome, error) {
 				<-ctx.Done()
 				return Succeeded, nil
 			})
+
 			if got := e.Counts().Operations; err != nil || got != want {
 				t.Errorf("rate %v: %d operations and error %v, want %d", rate, got, err, want)
 			}
@@ -52,11 +55,13 @@ func TestEngineBacksOffAndCounts(t *testing.T) {
 		outcomes := []Outcome{Failed, Failed, Skipped, Failed, Rejected, Failed, Succeeded}
 		var last Counts
 		e := Engine{
-			Workers: 1, Limit: len(outcomes),
+			Workers:   1,
+			Limit:     len(outcomes),
 			ThinkTime: func(int) time.Duration { return time.Second },
 			Backoff:   func(failures int) time.Duration { return time.Duration(failures) * 10 * time.Second },
 			Progress:  func(c Counts) { last = c },
 		}
+
 		var waits []float64
 		previous := time.Now()
 		err := e.Run(t.Context(), func(s Slot) (Outcome, error) {
@@ -64,6 +69,7 @@ func TestEngineBacksOffAndCounts(t *testing.T) {
 			previous = s.Start
 			return outcomes[s.Index], nil
 		})
+
 		if want := []float64{1, 11, 21, 1, 31, 1, 11}; err != nil || !slices.Equal(waits, want) {
 			t.Errorf("waited %v seconds with error %v, want %v", waits, err, want)
 		}
@@ -85,6 +91,7 @@ func TestAFatalErrorDiscardsTheBacklog(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			return Succeeded, nil
 		})
+
 		if got := e.Counts(); err != broken || got != (Counts{Operations: 1}) {
 			t.Errorf("error %v after %+v", err, got)
 		}
@@ -108,12 +115,14 @@ func TestForEach(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+
 		for i := range calls {
 			if got := calls[i].Load(); got != 1 {
 				t.Errorf("%d calls for index %d of %d", got, i, n)
 			}
 		}
 	}
+
 	broken := errors.New("broken")
 	err := ForEach(t.Context(), 100, 4, func(ctx context.Context, i int) error {
 		if i == 3 {

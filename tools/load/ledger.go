@@ -11,13 +11,13 @@ import (
 	starling "starling/client"
 )
 
-// A Ledger records the puts of a key that has a single writer, and checks that no acknowledged put was
-// lost. Puts are numbered from 1, and each value must reveal the number of its put. Each put must
-// supersede the last acknowledged put, for example by sending its context.
+// A Ledger records the puts of a key that has a single writer, and checks that no acknowledged put
+// was lost. Puts are numbered from 1, and each value must reveal the number of its put. Each put
+// must supersede the last acknowledged put, for example by sending its context.
 //
-// The zero value describes a key that was never written. A Ledger is not safe for concurrent use. Its
-// size is bounded, so it suits loads of millions of requests. Keys with several writers need the full
-// history that package oracle checks.
+// The zero value describes a key that was never written. A Ledger is not safe for concurrent use.
+// Its size is bounded, so it suits loads of millions of requests. Keys with several writers need
+// the full history that package oracle checks.
 type Ledger struct {
 	begun int // number of puts started
 	acked int // number of the last acknowledged put, or 0
@@ -34,7 +34,8 @@ func (l *Ledger) Begin() int {
 	return l.begun
 }
 
-// Ack records that the latest put was acknowledged. token is the context of the response, if it has one.
+// Ack records that the latest put was acknowledged. token is the context of the response, if it has
+// one.
 func (l *Ledger) Ack(number int, token string) {
 	l.acked, l.token = number, token
 }
@@ -79,6 +80,7 @@ func (l *Ledger) Check(numbers []int) error {
 	case !slices.ContainsFunc(numbers, l.isCurrent):
 		return fmt.Errorf("has puts %v, but is missing acknowledged put %d", numbers, l.acked)
 	}
+
 	for _, n := range numbers {
 		switch {
 		case n < 1 || n > l.begun:
@@ -87,6 +89,7 @@ func (l *Ledger) Check(numbers []int) error {
 			return fmt.Errorf("has put %d, which was reported as not applied", n)
 		}
 	}
+
 	return nil
 }
 
@@ -116,10 +119,14 @@ func (f Finding) String() string { return fmt.Sprintf("%s: %s %s", f.Key, f.Owne
 func (c *Clients) Verify(ctx context.Context) (Check, error) {
 	v := verifier{all: c, ctx: ctx, transport: &http.Transport{MaxIdleConnsPerHost: len(c.clients)}}
 	defer v.transport.CloseIdleConnections()
+
 	if err := v.fetchAddresses(); err != nil {
 		return Check{}, err
 	}
-	err := ForEach(ctx, len(c.clients), len(c.clients), func(_ context.Context, i int) error { return v.verifyClient(c.clients[i]) })
+
+	err := ForEach(ctx, len(c.clients), len(c.clients), func(_ context.Context, i int) error {
+		return v.verifyClient(c.clients[i])
+	})
 	return v.check, err
 }
 
@@ -128,6 +135,7 @@ func getJSON(ctx context.Context, transport http.RoundTripper, target string, do
 	if err != nil {
 		return err
 	}
+
 	a, err := roundTrip(transport, req)
 	if err == nil && a.status != http.StatusOK {
 		err = a.asError()
@@ -138,6 +146,7 @@ func getJSON(ctx context.Context, transport http.RoundTripper, target string, do
 	if err != nil {
 		return fmt.Errorf("load: %s: %w", target, err)
 	}
+
 	return nil
 }
 
@@ -161,13 +170,16 @@ func (v *verifier) fetchAddresses() error {
 			break
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	v.addresses = make(map[string]string, len(doc.Members))
 	for _, m := range doc.Members {
 		v.addresses[m.Name] = "http://" + m.HTTP
 	}
+
 	return nil
 }
 
@@ -176,10 +188,12 @@ func (v *verifier) verifyClient(c *client) error {
 	for k := range c.keys {
 		key := KeyName(c.index, k)
 		var ring struct{ Owners []string }
-		err := getJSON(v.ctx, v.transport, fmt.Sprintf("%s/v1/ring/%s/%s", v.all.endpoints[v.live], v.all.opts.Bucket, key), &ring)
+		err := getJSON(v.ctx, v.transport,
+			fmt.Sprintf("%s/v1/ring/%s/%s", v.all.endpoints[v.live], v.all.opts.Bucket, key), &ring)
 		if err != nil {
 			return err
 		}
+
 		for _, owner := range ring.Owners {
 			values, err := v.readReplica(owner, key)
 			if err != nil {
@@ -187,21 +201,25 @@ func (v *verifier) verifyClient(c *client) error {
 			}
 			v.checkReplica(&c.keys[k], key, owner, values)
 		}
+
 		if c.keys[k].acked > 0 {
 			v.mu.Lock()
 			v.check.Keys++
 			v.mu.Unlock()
 		}
 	}
+
 	return nil
 }
 
 // readReplica returns the values of key in the local replica of owner.
 func (v *verifier) readReplica(owner, key string) ([]string, error) {
-	req, err := http.NewRequestWithContext(v.ctx, http.MethodGet, v.all.keyURL(v.addresses[owner], key)+"?consistency=one", nil)
+	req, err := http.NewRequestWithContext(v.ctx, http.MethodGet,
+		v.all.keyURL(v.addresses[owner], key)+"?consistency=one", nil)
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header.Set("Accept", "*/*, application/json")
 	a, err := roundTrip(v.transport, req)
 	if err == nil && !isSuccess(a.status) && a.status != http.StatusNotFound {
@@ -210,6 +228,7 @@ func (v *verifier) readReplica(owner, key string) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("load: read %s from owner %s: %w", key, owner, err)
 	}
+
 	return a.values()
 }
 
@@ -218,8 +237,10 @@ func (v *verifier) checkReplica(h *Ledger, key, owner string, values []string) {
 	if err == nil {
 		err = h.Check(numbers)
 	}
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	v.check.Replicas++
 	if len(values) > 1 {
 		v.check.Siblings++

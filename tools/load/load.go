@@ -55,6 +55,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Timeout < 0 {
 		return o, fmt.Errorf("load: timeout must not be negative, got %v", o.Timeout)
 	}
+
 	if len(o.Target.Endpoints) == 0 {
 		return o, errors.New("load: the target has no endpoints")
 	}
@@ -82,6 +83,7 @@ func applyDefaults(all ...intOption) error {
 			return fmt.Errorf("load: got %d %s, must be %d to %d", *n.value, n.name, n.low, n.high)
 		}
 	}
+
 	return nil
 }
 
@@ -104,17 +106,20 @@ func New(o Options) (*Load, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l := &Load{
 		opts:     o,
 		pool:     make([]byte, o.ValueBytes+64<<10),
 		contexts: make([]atomic.Pointer[string], o.Records),
 		inserted: newInsertCounter(o.Records),
 	}
+
 	var seed [32]byte
 	binary.LittleEndian.PutUint64(seed[:], o.Seed)
 	_, _ = rand.NewChaCha8(seed).Read(l.pool) // it never fails
 	var id [4]byte
 	_, _ = crand.Read(id[:]) // it never fails
+
 	for i := range o.Connections {
 		c, err := newConn(&o, i, hex.EncodeToString(id[:]))
 		if err != nil {
@@ -122,6 +127,7 @@ func New(o Options) (*Load, error) {
 		}
 		l.conns = append(l.conns, c)
 	}
+
 	return l, nil
 }
 
@@ -152,18 +158,25 @@ const fillAttempts = 10
 func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	rngs := make([]*rand.Rand, len(l.conns))
 	for i, c := range l.conns {
 		c.begin(ctx)
 		defer func(at int) { c.current = at }(c.current) // restore the even spread of connections for the next Run
 		rngs[i] = rand.New(rand.NewPCG(l.opts.Seed, ^uint64(i)))
 	}
+
 	engine := Engine{Workers: len(l.conns), Limit: l.opts.Records}
 	if start := time.Now(); progress != nil {
 		engine.Progress = func(n Counts) {
-			progress(Progress{Done: float64(n.Operations) / float64(l.opts.Records), Ops: n.Operations, Elapsed: time.Since(start)})
+			progress(Progress{
+				Done:    float64(n.Operations) / float64(l.opts.Records),
+				Ops:     n.Operations,
+				Elapsed: time.Since(start),
+			})
 		}
 	}
+
 	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { // the error is returned below as the cause of ctx
 		err := l.fill(ctx, l.conns[s.Worker], s.Index, rngs[s.Worker])
 		if err != nil {
@@ -171,6 +184,7 @@ func (l *Load) Fill(ctx context.Context, progress func(Progress)) error {
 		}
 		return Succeeded, err
 	})
+
 	return context.Cause(ctx)
 }
 
@@ -179,11 +193,15 @@ func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) er
 	for attempt := 1; ; attempt++ {
 		r, err := l.fillOnce(c, record, rng)
 		if r.status == http.StatusUnauthorized || r.status == http.StatusForbidden {
-			err = &starling.Problem{Status: r.status, Detail: "This needs credentials that may read and write the bucket " + l.opts.Target.Bucket + "."}
+			err = &starling.Problem{
+				Status: r.status,
+				Detail: "This needs credentials that may read and write the bucket " + l.opts.Target.Bucket + ".",
+			}
 		}
 		if errors.As(err, new(*starling.Problem)) {
 			return fmt.Errorf("load: filling %s: %w", l.opts.Target.Name, err)
 		}
+
 		if err == nil {
 			if isSuccess(r.status) {
 				l.saveContext(record, r)
@@ -192,11 +210,13 @@ func (l *Load) fill(ctx context.Context, c *conn, record int, rng *rand.Rand) er
 			err = fmt.Errorf("status %d %s", r.status, http.StatusText(r.status))
 			c.failOver()
 		}
+
 		if retryUntil.IsZero() && (r.status == http.StatusServiceUnavailable || r.status == http.StatusGatewayTimeout) {
 			retryUntil = time.Now().Add(l.opts.Timeout)
 		}
 		if ctx.Err() != nil || attempt >= fillAttempts && time.Now().After(retryUntil) {
-			return fmt.Errorf("load: filling %s: record %d, tried %d times: %w", l.opts.Target.Name, record, attempt, err)
+			return fmt.Errorf("load: filling %s: record %d, tried %d times: %w",
+				l.opts.Target.Name, record, attempt, err)
 		}
 		_ = sleep.For(ctx, retryBackoff.Delay(attempt)) // the next attempt fails if ctx has ended
 	}
@@ -212,6 +232,7 @@ func (l *Load) fillOnce(c *conn, record int, rng *rand.Rand) (reply, error) {
 	if r.status == http.StatusOK && r.bytes == int64(l.opts.ValueBytes) {
 		return r, nil
 	}
+
 	l.saveContext(record, r)
 	return c.doPut(record, l.value(rng), l.context(record))
 }
@@ -278,30 +299,43 @@ type worker struct {
 // results so far and the context's error.
 func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 	if p.Duration <= 0 || p.WarmUp < 0 || p.Rate < 0 {
-		return Result{}, errors.New("load: the duration must be positive, and the warm-up and the rate must not be negative")
+		return Result{}, errors.New(
+			"load: the duration must be positive, and the warm-up and the rate must not be negative")
 	}
+
 	l.runs++
 	r := &run{load: l, workload: &p.Workload, rate: p.Rate}
 	zipf := l.zipfian(p.Workload.Distribution)
 	workers := make([]*worker, len(l.conns))
+
 	for i, c := range l.conns {
 		c.begin(ctx)
 		rng := rand.New(rand.NewPCG(l.opts.Seed, l.runs<<32|uint64(i)))
 		workers[i] = &worker{
-			run: r, conn: c, rng: rng,
+			run:    r,
+			conn:   c,
+			rng:    rng,
 			choose: chooser{rng: rng, distribution: p.Workload.Distribution, zipf: zipf, inserted: l.inserted},
 		}
 	}
+
 	start := time.Now()
 	r.from, r.until = start.Add(p.WarmUp), start.Add(p.WarmUp+p.Duration)
 	engine := Engine{Workers: len(workers), Rate: p.Rate, Duration: p.WarmUp + p.Duration, Backoff: retryBackoff.Delay}
 	if p.Progress != nil {
 		engine.Progress = func(n Counts) {
 			elapsed := time.Since(start)
-			p.Progress(Progress{Done: min(1, float64(elapsed)/float64(engine.Duration)), Ops: n.Operations, Errors: n.Errors, Elapsed: elapsed})
+			p.Progress(Progress{
+				Done:    min(1, float64(elapsed)/float64(engine.Duration)),
+				Ops:     n.Operations,
+				Errors:  n.Errors,
+				Elapsed: elapsed,
+			})
 		}
 	}
-	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { return workers[s.Worker].step(ctx, s) }) // fails only if ctx is done
+
+	// fails only if ctx is done
+	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { return workers[s.Worker].step(ctx, s) })
 	return r.result(workers), context.Cause(ctx)
 }
 
@@ -326,11 +360,13 @@ func (w *worker) step(ctx context.Context, s Slot) (Outcome, error) {
 	if w.run.dropOverdue(s) {
 		return Skipped, nil
 	}
+
 	op := w.run.workload.choose(w.rng.Float64())
 	r, err := w.operate(op)
 	if err != nil && ctx.Err() != nil {
 		return Skipped, ctx.Err() // the run was canceled, which is not a server failure
 	}
+
 	w.count(op, r, err, s.Start, time.Now())
 	switch {
 	case err != nil:
@@ -364,6 +400,7 @@ func (w *worker) count(op Op, r reply, err error, begun, completed time.Time) {
 	if w.tallies[op] == nil {
 		w.tallies[op] = newTally()
 	}
+
 	w.tallies[op].add(r, err, completed.Sub(begun))
 	w.last = completed
 }
@@ -376,6 +413,7 @@ func (w *worker) operate(op Op) (reply, error) {
 		defer l.inserted.end(record)
 		return w.conn.doPut(record, l.value(w.rng), "")
 	}
+
 	record := w.choose.record()
 	if op == Read || op == ReadModifyWrite {
 		r, err := w.conn.doGet(record)
@@ -388,6 +426,7 @@ func (w *worker) operate(op Op) (reply, error) {
 		}
 		return w.put(record, r.context)
 	}
+
 	return w.put(record, l.context(record))
 }
 
@@ -404,17 +443,24 @@ func (w *worker) put(record int, token string) (reply, error) {
 func (r *run) result(workers []*worker) Result {
 	o := &r.load.opts
 	res := Result{
-		Target: o.Target.Name, Workload: r.workload.Name,
-		Connections: o.Connections, Records: o.Records, ValueBytes: o.ValueBytes,
-		Operations: make(map[string]OpResult), FirstError: r.errText,
-		Rate: r.rate, Unsent: r.unsent.Load(),
+		Target:      o.Target.Name,
+		Workload:    r.workload.Name,
+		Connections: o.Connections,
+		Records:     o.Records,
+		ValueBytes:  o.ValueBytes,
+		Operations:  make(map[string]OpResult),
+		FirstError:  r.errText,
+		Rate:        r.rate,
+		Unsent:      r.unsent.Load(),
 	}
+
 	var last time.Time
 	var sums [opCount]*tally
 	for _, w := range workers {
 		if w.last.After(last) {
 			last = w.last
 		}
+
 		for op, t := range w.tallies {
 			switch {
 			case t == nil:
@@ -425,6 +471,7 @@ func (r *run) result(workers []*worker) Result {
 			}
 		}
 	}
+
 	elapsed := max(0, last.Sub(r.from))
 	for op, t := range sums {
 		if t == nil {
@@ -435,6 +482,7 @@ func (r *run) result(workers []*worker) Result {
 		res.Ops += part.Ops
 		res.Errors += part.Errors
 	}
+
 	res.DurationSeconds = elapsed.Seconds()
 	res.OpsPerSecond = perSecond(res.Ops, elapsed)
 	return res

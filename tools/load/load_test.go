@@ -21,7 +21,13 @@ import (
 func TestFill(t *testing.T) {
 	s := newRecorder()
 	url := serve(t, s)
-	l := newLoad(t, Options{Target: Target{Name: "t", Endpoints: []string{url}, Bucket: "b", Query: "consistency=one"}, Connections: 4, Records: 50, ValueBytes: 10})
+	l := newLoad(t, Options{
+		Target:      Target{Name: "t", Endpoints: []string{url}, Bucket: "b", Query: "consistency=one"},
+		Connections: 4,
+		Records:     50,
+		ValueBytes:  10,
+	})
+
 	var last Progress
 	if err := l.Fill(context.Background(), func(p Progress) { last = p }); err != nil {
 		t.Fatal(err)
@@ -29,14 +35,17 @@ func TestFill(t *testing.T) {
 	if len(s.values) != 50 || s.methods["PUT"] != 50 || !s.queries["consistency=one"] || len(s.queries) != 1 {
 		t.Errorf("%d values, requests %v, queries %v", len(s.values), s.methods, s.queries)
 	}
+
 	for key, v := range s.values {
 		if len(v) != 10 || !strings.HasPrefix(key, "/v1/buckets/b/keys/user0000000000") {
 			t.Errorf("%s has %d bytes", key, len(v))
 		}
 	}
+
 	if last.Done != 1 || last.Ops != 50 {
 		t.Errorf("progress ended as %+v", last)
 	}
+
 	// A second load rewrites only the record with the wrong size.
 	s.values["/v1/buckets/b/keys/user000000000007"] = []byte("short")
 	l = newLoad(t, l.opts)
@@ -50,7 +59,13 @@ func TestFill(t *testing.T) {
 
 func TestFillFailsAfterRetries(t *testing.T) {
 	reject := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	l := newLoad(t, Options{Target: Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(reject))}}, Connections: 2, Records: 5, Timeout: time.Second})
+	l := newLoad(t, Options{
+		Target:      Target{Name: "store", Endpoints: []string{serve(t, http.HandlerFunc(reject))}},
+		Connections: 2,
+		Records:     5,
+		Timeout:     time.Second,
+	})
+
 	err := l.Fill(context.Background(), nil)
 	if err == nil || !strings.Contains(err.Error(), "filling store") || !strings.Contains(err.Error(), "503") {
 		t.Errorf("%v", err)
@@ -67,6 +82,7 @@ func TestFillRetriesTemporaryErrors(t *testing.T) {
 		}
 		return false
 	}
+
 	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, s)}}, Connections: 1, Records: 3})
 	if err := l.Fill(context.Background(), nil); err != nil || len(s.values) != 3 {
 		t.Errorf("%d values, %v", len(s.values), err)
@@ -76,7 +92,12 @@ func TestFillRetriesTemporaryErrors(t *testing.T) {
 func TestFillAvoidsFailingNode(t *testing.T) {
 	s := newRecorder()
 	reject := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(reject)), serve(t, s)}}, Connections: 1, Records: 3})
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, http.HandlerFunc(reject)), serve(t, s)}},
+		Connections: 1,
+		Records:     3,
+	})
+
 	if err := l.Fill(t.Context(), nil); err != nil || len(s.values) != 3 {
 		t.Errorf("%d values, %v", len(s.values), err)
 	}
@@ -97,10 +118,17 @@ func operations(w *Workload) (n int) {
 
 func TestRunCounts(t *testing.T) {
 	s := newRecorder()
-	l := newLoad(t, Options{Target: Target{Name: "t", Endpoints: []string{serve(t, s)}}, Connections: 4, Records: 20, ValueBytes: 100})
+	l := newLoad(t, Options{
+		Target:      Target{Name: "t", Endpoints: []string{serve(t, s)}},
+		Connections: 4,
+		Records:     20,
+		ValueBytes:  100,
+	})
+
 	if err := l.Fill(context.Background(), nil); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, w := range append(slices.Clone(workloads), Gets, Puts) {
 		r := runUntil(t, l, w, func(r Result) bool { return len(r.Operations) == operations(&w) })
 		var total int64
@@ -109,15 +137,19 @@ func TestRunCounts(t *testing.T) {
 			if ok != (share > 0) {
 				t.Errorf("workload %s: %s is there: %v", w.Name, Op(op), ok)
 			}
+
 			total += part.Ops
 			if !ok {
 				continue
 			}
+
 			latency := part.Latency
-			if part.Ops == 0 || latency.P50 <= 0 || latency.P50 > latency.P99 || latency.P99 > latency.Max || latency.Mean <= 0 {
+			if part.Ops == 0 || latency.P50 <= 0 || latency.P50 > latency.P99 ||
+				latency.P99 > latency.Max || latency.Mean <= 0 {
 				t.Errorf("workload %s: %s: %+v", w.Name, Op(op), part)
 			}
 		}
+
 		if r.Ops != total || r.Errors != 0 || r.Workload != w.Name || r.DurationSeconds <= 0 {
 			t.Errorf("workload %s: %+v", w.Name, r)
 		}
@@ -125,6 +157,7 @@ func TestRunCounts(t *testing.T) {
 			t.Errorf("workload %s: %v ops/s for %v s and %d ops", w.Name, r.OpsPerSecond, r.DurationSeconds, r.Ops)
 		}
 	}
+
 	if s.maxInFlight > 4 {
 		t.Errorf("%d requests at once on 4 connections", s.maxInFlight)
 	}
@@ -134,10 +167,17 @@ func TestRunCounts(t *testing.T) {
 func TestPutsCarryContexts(t *testing.T) {
 	for _, w := range []Workload{Puts, workloads[0], workloads[4]} {
 		s := newRecorder()
-		l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, s)}}, Connections: 1, Records: 3, ValueBytes: 10})
+		l := newLoad(t, Options{
+			Target:      Target{Endpoints: []string{serve(t, s)}},
+			Connections: 1,
+			Records:     3,
+			ValueBytes:  10,
+		})
+
 		if err := l.Fill(context.Background(), nil); err != nil {
 			t.Fatal(err)
 		}
+
 		runUntil(t, l, w, func(Result) bool { return s.methods["PUT"] > 10 })
 		if s.stale != 0 {
 			t.Errorf("workload %s: %d of %d puts with a stale context", w.Name, s.stale, s.methods["PUT"])
@@ -159,7 +199,13 @@ func TestReadModifyWriteUsesItsRead(t *testing.T) {
 			w.WriteHeader(http.StatusNoContent)
 		}
 	}
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 4, Records: 1})
+
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}},
+		Connections: 4,
+		Records:     1,
+	})
+
 	rmw := Workload{"rmw", [opCount]float64{ReadModifyWrite: 1}, Uniform}
 	if r := runUntil(t, l, rmw, func(r Result) bool { return r.Ops > 0 }); wrong.Load() != 0 {
 		t.Errorf("%d of %d with another context", wrong.Load(), r.Ops)
@@ -168,19 +214,28 @@ func TestReadModifyWriteUsesItsRead(t *testing.T) {
 
 func TestInsertsAreNewAndReadable(t *testing.T) {
 	s := newRecorder()
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, s)}}, Connections: 4, Records: 10, ValueBytes: 10})
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, s)}},
+		Connections: 4,
+		Records:     10,
+		ValueBytes:  10,
+	})
+
 	if err := l.Fill(context.Background(), nil); err != nil {
 		t.Fatal(err)
 	}
+
 	r := runUntil(t, l, workloads[3], func(Result) bool { return len(s.values) > 10 })
 	if r.Errors != 0 || s.stale != 0 {
 		t.Errorf("%d errors, %d values, %d stale: %+v", r.Errors, len(s.values), s.stale, r.Operations)
 	}
+
 	for key, n := range s.writes {
 		if n != 1 {
 			t.Errorf("%s was written %d times", key, n)
 		}
 	}
+
 	if second := newLoad(t, l.opts); second.conns[0].insertPrefix == l.conns[0].insertPrefix {
 		t.Error("two loads insert the same names")
 	}
@@ -198,13 +253,20 @@ func TestErrorsByStatus(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		}
 	}
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 1, Records: 1})
+
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}},
+		Connections: 1,
+		Records:     1,
+	})
+
 	r := runUntil(t, l, Puts, func(r Result) bool { return len(r.Operations["update"].Statuses) >= 4 })
 	part := r.Operations["update"]
 	if got := slices.Sorted(maps.Keys(part.Statuses)); !slices.Equal(got, []string{"200", "300", "503", "transport"}) {
 		t.Fatalf("statuses %v", part.Statuses)
 	}
-	if part.Ops != part.Statuses["200"]+part.Statuses["300"] || part.Errors != part.Statuses["503"]+part.Statuses["transport"] || r.Errors != part.Errors {
+	if part.Ops != part.Statuses["200"]+part.Statuses["300"] ||
+		part.Errors != part.Statuses["503"]+part.Statuses["transport"] || r.Errors != part.Errors {
 		t.Errorf("%+v", part)
 	}
 	if r.FirstError == "" {
@@ -222,6 +284,7 @@ func TestEndpoints(t *testing.T) {
 		*s = newRecorder()
 		urls = append(urls, serve(t, *s))
 	}
+
 	clients := map[*recorder]map[string]bool{}
 	var mu sync.Mutex
 	for _, s := range servers {
@@ -233,21 +296,30 @@ func TestEndpoints(t *testing.T) {
 			return false
 		}
 	}
+
 	l := newLoad(t, Options{Target: Target{Endpoints: urls}, Connections: 7, Records: 10})
 	runUntil(t, l, Puts, func(Result) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(clients[a])+len(clients[b])+len(clients[c]) >= 7
 	})
+
 	if na, nb, nc := len(clients[a]), len(clients[b]), len(clients[c]); na != 3 || nb != 2 || nc != 2 {
 		t.Errorf("connections: %d, %d and %d", na, nb, nc)
 	}
+
 	dead, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = dead.Close()
-	l = newLoad(t, Options{Target: Target{Endpoints: []string{dead.Addr().String(), urls[0]}}, Connections: 2, Records: 10})
+	l = newLoad(t, Options{
+		Target:      Target{Endpoints: []string{dead.Addr().String(), urls[0]}},
+		Connections: 2,
+		Records:     10,
+	})
+
 	if err := l.Fill(context.Background(), nil); err != nil {
 		t.Errorf("filling with one endpoint down: %v", err)
 	}
@@ -260,11 +332,17 @@ func TestEndpoints(t *testing.T) {
 func TestAStallAtTheEndCounts(t *testing.T) {
 	const stall = 200 * time.Millisecond
 	h := func(w http.ResponseWriter, r *http.Request) { time.Sleep(stall) }
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 1, Records: 1})
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}},
+		Connections: 1,
+		Records:     1,
+	})
+
 	r, err := l.Run(context.Background(), Phase{Workload: Gets, Duration: stall / 4})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := r.Operations["read"].Latency.Max
 	if r.Ops != 1 || got < stall.Microseconds() || r.DurationSeconds < stall.Seconds() {
 		t.Errorf("%d reads; the longest took %d µs, the run %v s", r.Ops, got, r.DurationSeconds)
@@ -274,9 +352,19 @@ func TestAStallAtTheEndCounts(t *testing.T) {
 func TestWarmUpIsNotCounted(t *testing.T) {
 	const each = 10 * time.Millisecond
 	h := func(w http.ResponseWriter, r *http.Request) { time.Sleep(each) }
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 1, Records: 1})
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}},
+		Connections: 1,
+		Records:     1,
+	})
+
 	var all Progress
-	r, err := l.Run(context.Background(), Phase{Workload: Gets, WarmUp: 10 * each, Duration: 2 * each, Progress: func(p Progress) { all = p }})
+	r, err := l.Run(context.Background(), Phase{
+		Workload: Gets,
+		WarmUp:   10 * each,
+		Duration: 2 * each,
+		Progress: func(p Progress) { all = p },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -290,6 +378,7 @@ func TestAPutWithoutContextAfterOneWith(t *testing.T) {
 	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, s)}}, Connections: 1, Records: 2})
 	c := l.conns[0]
 	c.begin(context.Background())
+
 	for _, put := range []struct {
 		record int
 		token  string
@@ -298,6 +387,7 @@ func TestAPutWithoutContextAfterOneWith(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if s.stale != 0 {
 		t.Errorf("%d puts with another context than was given", s.stale)
 	}
@@ -310,8 +400,10 @@ func TestTallyMerge(t *testing.T) {
 	b.add(reply{status: 503}, nil, time.Hour)
 	b.add(reply{}, errors.New("gone"), 0)
 	a.merge(b)
+
 	r := a.result(2 * time.Second)
-	if r.Ops != 2 || r.OpsPerSecond != 1 || r.Errors != 2 || !maps.Equal(r.Statuses, map[string]int64{"200": 2, "503": 1, "transport": 1}) {
+	if r.Ops != 2 || r.OpsPerSecond != 1 || r.Errors != 2 ||
+		!maps.Equal(r.Statuses, map[string]int64{"200": 2, "503": 1, "transport": 1}) {
 		t.Errorf("%+v", r)
 	}
 	if r.Latency.P50 != 3001 || r.Latency.Max < longestLatency.Microseconds() {
@@ -326,13 +418,20 @@ func TestCancel(t *testing.T) {
 		once.Do(func() { close(reached) })
 		<-r.Context().Done()
 	}
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 3, Records: 1})
+
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}},
+		Connections: 3,
+		Records:     1,
+	})
+
 	ctx, cancel := context.WithCancelCause(context.Background())
 	reason := errors.New("enough")
 	go func() {
 		<-reached
 		cancel(reason)
 	}()
+
 	if _, err := l.Run(ctx, Phase{Workload: Gets, Duration: time.Hour}); !errors.Is(err, reason) {
 		t.Errorf("Run: %v", err)
 	}
@@ -345,7 +444,13 @@ func TestCancel(t *testing.T) {
 // request must not reuse the buffer. The race detector checks this.
 func TestResponseBeforeBodyIsRead(t *testing.T) {
 	h := func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	l := newLoad(t, Options{Target: Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}}, Connections: 2, Records: 1, ValueBytes: 1 << 20})
+	l := newLoad(t, Options{
+		Target:      Target{Endpoints: []string{serve(t, http.HandlerFunc(h))}},
+		Connections: 2,
+		Records:     1,
+		ValueBytes:  1 << 20,
+	})
+
 	if r := mustRun(t, l, Puts); r.Errors == 0 || r.Ops != 0 {
 		t.Errorf("%+v", r)
 	}
@@ -367,6 +472,7 @@ func TestOptions(t *testing.T) {
 			t.Errorf("%s: %v", want, err)
 		}
 	}
+
 	l := newLoad(t, good)
 	if _, err := l.Run(context.Background(), Phase{Workload: Gets}); err == nil {
 		t.Error("a run with a zero duration was accepted")
@@ -379,7 +485,9 @@ func TestResultJSON(t *testing.T) {
 	tl.add(reply{status: 204}, nil, 3*time.Millisecond)
 	tl.add(reply{}, errors.New("gone"), 0)
 	b, err := json.Marshal(tl.result(time.Second))
-	const want = `{"ops":1,"ops_per_second":1,"errors":1,"statuses":{"204":1,"transport":1},"latency_us":{"mean":3001,"p50":3001,"p90":3001,"p99":3001,"p999":3001,"max":3001}}`
+
+	const want = `{"ops":1,"ops_per_second":1,"errors":1,"statuses":{"204":1,"transport":1},` +
+		`"latency_us":{"mean":3001,"p50":3001,"p90":3001,"p99":3001,"p999":3001,"max":3001}}`
 	if err != nil || string(b) != want {
 		t.Errorf("%s, want %s", b, want)
 	}
@@ -401,7 +509,12 @@ type recorder struct {
 }
 
 func newRecorder() *recorder {
-	return &recorder{values: map[string][]byte{}, writes: map[string]int{}, methods: map[string]int{}, queries: map[string]bool{}}
+	return &recorder{
+		values:  map[string][]byte{},
+		writes:  map[string]int{},
+		methods: map[string]int{},
+		queries: map[string]bool{},
+	}
 }
 
 func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -416,15 +529,19 @@ func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.busy--
 		s.mu.Unlock()
 	}()
+
 	if s.before != nil && s.before(w, r) {
 		return
 	}
+
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	key := r.URL.Path
 	if r.Method == http.MethodGet {
 		s.context(w, key)
@@ -435,9 +552,11 @@ func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	}
+
 	if r.Header.Get(headerContext) != s.token(key) {
 		s.stale++
 	}
+
 	s.values[key] = body
 	s.writes[key]++
 	s.context(w, key)
@@ -476,10 +595,15 @@ func newLoad(t *testing.T, o Options) *Load {
 
 func mustRun(t *testing.T, l *Load, w Workload) Result {
 	t.Helper()
-	r, err := l.Run(context.Background(), Phase{Workload: w, WarmUp: 20 * time.Millisecond, Duration: 100 * time.Millisecond})
+	r, err := l.Run(context.Background(), Phase{
+		Workload: w,
+		WarmUp:   20 * time.Millisecond,
+		Duration: 100 * time.Millisecond,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return r
 }
 
@@ -492,6 +616,7 @@ func runUntil(t *testing.T, l *Load, w Workload, enough func(Result) bool) Resul
 			return r
 		}
 	}
+
 	t.Fatalf("workload %s: fifty runs were not enough", w.Name)
 	return Result{}
 }

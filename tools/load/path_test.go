@@ -7,6 +7,7 @@ func TestEndpointWithPath(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.begin(t.Context())
 	c.setRecord(7)
 	if c.url.String() != "http://proxy:1/db/v1/buckets/b/keys/user000000000007" {

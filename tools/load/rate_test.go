@@ -16,6 +16,7 @@ func drive(t *testing.T, stall time.Duration) (sent, slow, unsent int64) {
 		if r.dropOverdue(s) {
 			return Skipped, nil
 		}
+
 		sent++
 		if sent == 100 {
 			time.Sleep(stall)
@@ -28,6 +29,7 @@ func drive(t *testing.T, stall time.Duration) (sent, slow, unsent int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return sent, slow, r.unsent.Load()
 }
 

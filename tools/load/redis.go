@@ -65,6 +65,7 @@ func toStrings(reply any) (_ any, err error) {
 			}
 		}
 	}
+
 	return reply, nil
 }
 
@@ -76,6 +77,7 @@ func (c *RedisConn) Pipeline(commands ...[]string) (errs []error) {
 			return []error{err}
 		}
 	}
+
 	if err := c.client.Flush(); err != nil {
 		return []error{err}
 	}
@@ -90,6 +92,7 @@ func (c *RedisConn) Pipeline(commands ...[]string) (errs []error) {
 			break
 		}
 	}
+
 	return errs
 }
 
@@ -100,6 +103,7 @@ func (c *RedisConn) Set(key string, parts ...[]byte) error {
 	for _, p := range parts {
 		size += len(p)
 	}
+
 	command := net.Buffers{fmt.Appendf(nil, "*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n", len(key), key, size)}
 	command = append(append(command, parts...), []byte("\r\n"))
 
@@ -109,6 +113,7 @@ func (c *RedisConn) Set(key string, parts ...[]byte) error {
 	if _, err := command.WriteTo(c.socket); err != nil {
 		return err
 	}
+
 	_, err := c.client.Receive()
 	return err
 }
@@ -122,9 +127,12 @@ func (t *Target) redisEndpoint(s string) (*url.URL, error) {
 	if !strings.Contains(s, "://") {
 		s = scheme + "://" + s
 	}
+
 	u, err := url.Parse(s)
 	if err != nil || u.Scheme != scheme && u.Scheme != "rediss" || u.Port() == "" || u.User != nil {
-		return nil, errors.New("load: a Redis endpoint is host:port, rediss://host:port/database or, if no certificates or credentials are set, redis://host:port/database")
+		return nil, errors.New(
+			"load: a Redis endpoint is host:port, rediss://host:port/database or, if no certificates or credentials " +
+				"are set, redis://host:port/database")
 	}
 	return u, nil
 }
@@ -142,10 +150,12 @@ func (l *redisLink) dial(ctx context.Context, to *url.URL) error {
 	if to.Scheme == "rediss" {
 		dial = (&tls.Dialer{NetDialer: plain, Config: access.TLS}).DialContext
 	}
+
 	nc, err := dial(ctx, "tcp", to.Host)
 	if err != nil {
 		return err
 	}
+
 	l.conn = NewRedisConn(nc, l.opts.Timeout)
 	if secret := cmp.Or(access.Token, access.Password); secret != "" {
 		_, err = l.send(ctx, "AUTH", cmp.Or(access.User, "default"), secret)
@@ -180,6 +190,7 @@ func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply,
 			return reply{}, err
 		}
 	}
+
 	response, err := l.send(ctx, args...)
 	value, found := response.(string)
 	switch word := firstWord(err); {
@@ -190,6 +201,7 @@ func (l *redisLink) do(ctx context.Context, to *url.URL, args ...string) (reply,
 	case !found:
 		return reply{status: http.StatusNotFound}, nil
 	}
+
 	return reply{status: http.StatusOK, bytes: int64(len(value))}, nil
 }
 

@@ -80,7 +80,8 @@ func (t *tally) add(r reply, err error, took time.Duration) {
 		return
 	}
 	t.statuses[min(max(r.status, 0), maxStatus-1)]++
-	_ = t.hist.RecordValue(min(max(took, time.Microsecond), longestLatency).Microseconds()) // cannot fail, because the value is clamped
+	// cannot fail, because the value is clamped
+	_ = t.hist.RecordValue(min(max(took, time.Microsecond), longestLatency).Microseconds())
 }
 
 func (t *tally) merge(o *tally) {
@@ -104,18 +105,23 @@ func (t *tally) result(elapsed time.Duration) OpResult {
 		}
 		r.Statuses[strconv.Itoa(status)] = n
 	}
+
 	if t.transport > 0 {
 		r.Statuses["transport"] = t.transport
 	}
+
 	r.OpsPerSecond = perSecond(r.Ops, elapsed)
 	if t.hist.TotalCount() > 0 {
 		r.Latency = Latency{
 			Mean: t.hist.Mean(),
-			P50:  t.hist.ValueAtQuantile(50), P90: t.hist.ValueAtQuantile(90),
-			P99: t.hist.ValueAtQuantile(99), P999: t.hist.ValueAtQuantile(99.9),
-			Max: t.hist.Max(),
+			P50:  t.hist.ValueAtQuantile(50),
+			P90:  t.hist.ValueAtQuantile(90),
+			P99:  t.hist.ValueAtQuantile(99),
+			P999: t.hist.ValueAtQuantile(99.9),
+			Max:  t.hist.Max(),
 		}
 	}
+
 	return r
 }
 
@@ -202,6 +208,7 @@ func (t Trace) Summarize(w Window) Summary {
 			s.Stale++
 		}
 	}
+
 	slices.Sort(took)
 	s.P50, s.P99, s.Max = quantile(took, 0.50), quantile(took, 0.99), quantile(took, 1)
 	return s
@@ -212,6 +219,7 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 	if len(sorted) == 0 {
 		return 0
 	}
+
 	rank := int(q * float64(len(sorted)))
 	if float64(rank) < q*float64(len(sorted)) {
 		rank++

@@ -70,7 +70,10 @@ func ParseWorkload(s string) (Workload, error) {
 			return w, nil
 		}
 	}
-	return Workload{}, fmt.Errorf("load: unknown workload %q: must be get, put, a, b, c, d or f (e needs range scans, which are not supported)", s)
+
+	return Workload{}, fmt.Errorf(
+		"load: unknown workload %q: must be get, put, a, b, c, d or f (e needs range scans, which are not supported)",
+		s)
 }
 
 // choose maps u, uniform in [0, 1), to an operation.
@@ -86,6 +89,7 @@ func (w *Workload) choose(u float64) Op {
 		u -= share
 		last = Op(op)
 	}
+
 	return last // rounding made the shares add up to less than 1
 }
 
@@ -109,7 +113,8 @@ func newZipfian(items int, zeta float64) zipfian {
 	n := float64(items)
 	zeta2 := zetaSum(2)
 	return zipfian{
-		items: n, zeta: zeta,
+		items: n,
+		zeta:  zeta,
 		alpha: 1 / (1 - zipfExponent),
 		eta:   (1 - math.Pow(2/n, 1-zipfExponent)) / (1 - zeta2/zeta),
 		half:  1 + math.Pow(0.5, zipfExponent),

@@ -29,6 +29,7 @@ func TestZipfianFrequencies(t *testing.T) {
 	for range draws {
 		counts[z.rank(rng.Float64())]++
 	}
+
 	share := func(from, to int) (got, want float64) {
 		for i := from; i < to; i++ {
 			got += float64(counts[i]) / draws
@@ -36,6 +37,7 @@ func TestZipfianFrequencies(t *testing.T) {
 		}
 		return got, want
 	}
+
 	for _, tc := range []struct {
 		from, to  int
 		tolerance float64
@@ -56,6 +58,7 @@ func TestZipfianStaysInRange(t *testing.T) {
 			}
 		}
 	}
+
 	z := newZipfian(scrambledItems, scrambledZeta)
 	if r := z.rank(math.Nextafter(1, 0)); r < scrambledItems/2 || r >= scrambledItems {
 		t.Errorf("the last rank is %d", r)
@@ -70,6 +73,7 @@ func TestChooserDistributions(t *testing.T) {
 		for range draws {
 			counts[c.record()]++
 		}
+
 		for i, k := range counts {
 			if k > count {
 				record, count = i, k
@@ -77,9 +81,11 @@ func TestChooserDistributions(t *testing.T) {
 		}
 		return record, count
 	}
+
 	if _, count := top(Uniform, zipfian{}); count > draws/n*14/10 {
 		t.Errorf("uniform: a record is drawn %d times of %d", count, draws)
 	}
+
 	record, count := top(Zipfian, newZipfian(scrambledItems, scrambledZeta))
 	if record != int(scatter(0)%n) || count < draws/30 {
 		t.Errorf("zipfian: the top record is %d, drawn %d times", record, count)
@@ -98,6 +104,7 @@ func TestInsertCounterWaitsForTheFirst(t *testing.T) {
 			t.Errorf("after the answer of %d: %d known, want %d", step.end, got, step.known)
 		}
 	}
+
 	if len(c.early) != 0 || a != 10 || b != 11 || d != 12 {
 		t.Errorf("left %v; numbers %d %d %d", c.early, a, b, d)
 	}
@@ -111,15 +118,18 @@ func TestWorkloads(t *testing.T) {
 		for range draws {
 			counts[w.choose(rng.Float64())]++
 		}
+
 		for op, want := range w.Share {
 			if math.Abs(counts[op]/draws-want) > 0.01 {
 				t.Errorf("workload %s: %s is %.3f of it, want %.2f", w.Name, Op(op), counts[op]/draws, want)
 			}
 		}
+
 		if got := w.choose(math.Nextafter(1, 0)); w.Share[got] == 0 {
 			t.Errorf("workload %s ends in %s", w.Name, got)
 		}
 	}
+
 	if w, err := ParseWorkload("F"); err != nil || w.Name != "f" {
 		t.Errorf("F: %+v, %v", w, err)
 	}

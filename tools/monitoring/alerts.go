@@ -65,18 +65,30 @@ func Alerts() []Alert {
 // how many nodes report it.
 func findingAlert(k *diagnosis.Kind) Alert {
 	finding := func(node, name string) string {
-		return nodeSeries("starling_finding", node, `finding="`+name+`"`, `subject="n3"`, `severity="`+string(k.Severity)+`"`)
+		return nodeSeries("starling_finding", node, `finding="`+name+`"`,
+			`subject="n3"`, `severity="`+string(k.Severity)+`"`)
 	}
+
 	at := k.For + time.Minute
 	duration := fmt.Sprintf("1x%d", at/time.Minute)
 	a := Alert{
-		Name: k.Name, Severity: Warning, For: k.For,
-		Expr:    `max by (cluster, subject) (starling_finding{finding="` + k.Name + `",severity!="note"})`,
-		Summary: strings.ReplaceAll(k.Alert, "SUBJECT", "{{ $labels.subject }}"),
-		Fires:   Case{At: at, Labels: inCluster("subject", "n3"), Series: []string{finding(n1, k.Name), duration, finding(n2, k.Name), duration}},
-		Silent: Case{At: at, Series: []string{finding(n1, k.Name), "1 stale", finding(n1, "Another"), duration,
-			nodeSeries("starling_finding", n2, `finding="`+k.Name+`"`, `severity="note"`), duration}},
+		Name:     k.Name,
+		Severity: Warning,
+		For:      k.For,
+		Expr:     `max by (cluster, subject) (starling_finding{finding="` + k.Name + `",severity!="note"})`,
+		Summary:  strings.ReplaceAll(k.Alert, "SUBJECT", "{{ $labels.subject }}"),
+		Fires: Case{
+			At:     at,
+			Labels: inCluster("subject", "n3"),
+			Series: []string{finding(n1, k.Name), duration, finding(n2, k.Name), duration},
+		},
+		Silent: Case{
+			At: at,
+			Series: []string{finding(n1, k.Name), "1 stale", finding(n1, "Another"), duration,
+				nodeSeries("starling_finding", n2, `finding="`+k.Name+`"`, `severity="note"`), duration},
+		},
 	}
+
 	if k.Severity == client.Critical {
 		a.Severity = Critical
 	}
@@ -87,29 +99,51 @@ func findingAlert(k *diagnosis.Kind) Alert {
 // them.
 var scrapeAlerts = []Alert{
 	{
-		Name: "NothingScraped", Severity: Critical, For: 5 * time.Minute,
-		Expr:    `absent(up{job="starling"})`,
-		Summary: "Prometheus has no Starling node to scrape",
-		Fires:   Case{At: 6 * time.Minute, Labels: map[string]string{"job": "starling"}, Series: []string{`up{job="other"}`, "1x6"}},
-		Silent:  Case{At: 6 * time.Minute, Series: []string{nodeSeries("up", n1), "1x6"}},
+		Name:     "NothingScraped",
+		Severity: Critical,
+		For:      5 * time.Minute,
+		Expr:     `absent(up{job="starling"})`,
+		Summary:  "Prometheus has no Starling node to scrape",
+		Fires: Case{
+			At:     6 * time.Minute,
+			Labels: map[string]string{"job": "starling"},
+			Series: []string{`up{job="other"}`, "1x6"},
+		},
+		Silent: Case{At: 6 * time.Minute, Series: []string{nodeSeries("up", n1), "1x6"}},
 	},
 	{
-		Name: "ClusterUnreachable", Severity: Critical, For: time.Minute,
-		Expr:    `max by (cluster) (up{job="starling"}) == 0`,
-		Summary: "Prometheus cannot scrape any node of {{ $labels.cluster }}",
-		Fires:   Case{At: 2 * time.Minute, Labels: inCluster(), Series: []string{nodeSeries("up", n1), "0x2", nodeSeries("up", n2), "0x2"}},
-		Silent:  Case{At: 2 * time.Minute, Series: []string{nodeSeries("up", n1), "0x2", nodeSeries("up", n2), "1x2"}},
+		Name:     "ClusterUnreachable",
+		Severity: Critical,
+		For:      time.Minute,
+		Expr:     `max by (cluster) (up{job="starling"}) == 0`,
+		Summary:  "Prometheus cannot scrape any node of {{ $labels.cluster }}",
+		Fires: Case{
+			At:     2 * time.Minute,
+			Labels: inCluster(),
+			Series: []string{nodeSeries("up", n1), "0x2", nodeSeries("up", n2), "0x2"},
+		},
+		Silent: Case{At: 2 * time.Minute, Series: []string{nodeSeries("up", n1), "0x2", nodeSeries("up", n2), "1x2"}},
 	},
 	{
-		Name: "NodeNotScraped", Severity: Warning, For: 5 * time.Minute,
+		Name:     "NodeNotScraped",
+		Severity: Warning,
+		For:      5 * time.Minute,
 		Expr: `up{job="starling"} == 0
 and on (cluster) up{job="starling"} == 1
 unless on (cluster) starling_finding{finding=~"NodeDown|NodeStopped|DataDirectory.*|FileDescriptorsLow|ProcessPauses"}`,
 		Summary: "Prometheus cannot scrape {{ $labels.instance }}, although the cluster reports no node as down",
-		Fires: Case{At: 6 * time.Minute, Labels: inCluster("instance", "n1", "job", "starling"), Series: []string{
-			nodeSeries("up", n1), "0x6", nodeSeries("up", n2), "1x6"}},
-		Silent: Case{At: 6 * time.Minute, Series: []string{
-			nodeSeries("up", n1), "0x6", nodeSeries("up", n2), "1x6", nodeSeries("starling_finding", n2, `finding="NodeDown"`, `subject="n1"`), "1x6"}},
+		Fires: Case{
+			At:     6 * time.Minute,
+			Labels: inCluster("instance", "n1", "job", "starling"),
+			Series: []string{
+				nodeSeries("up", n1), "0x6", nodeSeries("up", n2), "1x6"},
+		},
+		Silent: Case{
+			At: 6 * time.Minute,
+			Series: []string{
+				nodeSeries("up", n1), "0x6", nodeSeries("up", n2), "1x6",
+				nodeSeries("starling_finding", n2, `finding="NodeDown"`, `subject="n1"`), "1x6"},
+		},
 	},
 }
 

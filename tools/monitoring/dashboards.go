@@ -70,7 +70,8 @@ func (d Dashboard) Expand(expr string) string {
 // ExpandPlain expands expr to plain PromQL without Grafana variables. The result selects all nodes
 // and uses the given range window.
 func (d Dashboard) ExpandPlain(expr, window string) string {
-	return strings.NewReplacer("$cluster", ".*", "$node", ".*", "$__rate_interval", window, "$__range", window).Replace(d.Expand(expr))
+	return strings.NewReplacer("$cluster", ".*", "$node", ".*", "$__rate_interval", window, "$__range", window).
+		Replace(d.Expand(expr))
 }
 
 type object = map[string]any
@@ -85,6 +86,7 @@ func (d Dashboard) JSON() ([]byte, error) {
 			"gridPos": object{"x": 0, "y": y, "w": 24, "h": 1}})
 		y++
 		x, high := 0, 0
+
 		for _, p := range r.Panels {
 			height := 8
 			if p.Kind == "stat" {
@@ -93,6 +95,7 @@ func (d Dashboard) JSON() ([]byte, error) {
 			if x+p.Width > 24 {
 				x, y, high = 0, y+high, 0
 			}
+
 			id++
 			panels = append(panels, d.panel(p, id, object{"x": x, "y": y, "w": p.Width, "h": height}))
 			x = x + p.Width
@@ -100,30 +103,43 @@ func (d Dashboard) JSON() ([]byte, error) {
 		}
 		y += high
 	}
+
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
 	e.SetIndent("", "  ")
+
 	err := e.Encode(object{
-		"uid": d.UID, "title": "Starling: " + d.Name, "description": d.Description + " " + generatedNotice, "tags": []string{"starling"},
-		"schemaVersion": 38, "version": 1, "editable": false, "refresh": "10s", "timezone": "browser", "graphTooltip": 1,
+		"uid": d.UID, "title": "Starling: " + d.Name,
+		"description": d.Description + " " + generatedNotice, "tags": []string{"starling"},
+		"schemaVersion": 38, "version": 1, "editable": false, "refresh": "10s",
+		"timezone": "browser", "graphTooltip": 1,
 		"time": object{"from": "now-1h", "to": "now"}, "panels": panels, "templating": object{"list": d.variables()},
 		"annotations": object{"list": []any{}},
 		"links": []object{{"type": "dashboards", "title": "Starling", "tags": []string{"starling"}, "asDropdown": false,
 			"includeVars": true, "keepTime": true, "icon": "dashboard", "targetBlank": false, "tooltip": ""}},
 	})
+
 	return b.Bytes(), err
 }
 
 var source = object{"type": "prometheus", "uid": "${datasource}"}
 
 func (d Dashboard) variables() []object {
-	list := []object{{"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus", "hide": 0}}
+	list := []object{{
+		"name":  "datasource",
+		"label": "Data source",
+		"type":  "datasource",
+		"query": "prometheus",
+		"hide":  0,
+	}}
+
 	addVariable := func(name, label, query string) {
 		list = append(list, object{"name": name, "label": label, "type": "query", "datasource": source,
 			"query": object{"query": query, "refId": name}, "refresh": 2, "sort": 1,
 			"includeAll": true, "multi": true, "allValue": ".*", "current": object{"text": "All", "value": "$__all"}})
 	}
+
 	addVariable("cluster", "Cluster", "label_values(up{job=\"starling\"}, cluster)")
 	if d.ByNode {
 		addVariable("node", "Node", "label_values(up{job=\"starling\",cluster=~\"$cluster\"}, instance)")
@@ -136,9 +152,11 @@ func (d Dashboard) panel(p Panel, id int, at object) object {
 	if p.Kind != "stat" {
 		steps[0]["color"] = "blue"
 	}
+
 	for _, s := range p.Steps {
 		steps = append(steps, object{"color": s.Color, "value": s.From})
 	}
+
 	custom := object{}
 	if p.Kind == "timeseries" {
 		custom = object{"lineWidth": 1, "fillOpacity": 8, "showPoints": "never", "spanNulls": false}
@@ -146,9 +164,16 @@ func (d Dashboard) panel(p Panel, id int, at object) object {
 			custom["stacking"], custom["fillOpacity"] = object{"mode": "normal"}, 40
 		}
 	}
+
 	var targets []object
 	for i, q := range p.Queries {
-		t := object{"refId": string(rune('A' + i)), "expr": d.Expand(q.Expr), "legendFormat": q.Legend, "datasource": source}
+		t := object{
+			"refId":        string(rune('A' + i)),
+			"expr":         d.Expand(q.Expr),
+			"legendFormat": q.Legend,
+			"datasource":   source,
+		}
+
 		if p.Kind == "table" || p.Kind == "stat" {
 			t["instant"], t["range"] = true, false
 		}
@@ -157,14 +182,22 @@ func (d Dashboard) panel(p Panel, id int, at object) object {
 		}
 		targets = append(targets, t)
 	}
+
 	transformations := []object{}
 	if p.Kind == "table" {
-		transformations = append(transformations, object{"id": "organize", "options": object{"excludeByName": object{"Time": true, "Value": true}}})
+		transformations = append(transformations, object{
+			"id":      "organize",
+			"options": object{"excludeByName": object{"Time": true, "Value": true}},
+		})
 	}
-	return object{"id": id, "type": p.Kind, "transformations": transformations, "title": p.Title, "description": p.Description, "gridPos": at, "datasource": source,
+
+	return object{
+		"id": id, "type": p.Kind, "transformations": transformations, "title": p.Title,
+		"description": p.Description, "gridPos": at, "datasource": source,
 		"targets": targets, "options": panelOptions(p.Kind),
 		"fieldConfig": object{"overrides": []any{}, "defaults": object{"unit": p.Unit, "min": 0, "custom": custom,
-			"noValue": "none", "thresholds": object{"mode": "absolute", "steps": steps}}}}
+			"noValue": "none", "thresholds": object{"mode": "absolute", "steps": steps}}},
+	}
 }
 
 func panelOptions(kind string) object {
@@ -175,8 +208,10 @@ func panelOptions(kind string) object {
 	case "table":
 		return object{"showHeader": true, "sortBy": []object{{"displayName": "severity", "desc": false}}}
 	default:
-		return object{"legend": object{"displayMode": "list", "placement": "bottom", "showLegend": true, "calcs": []string{}},
-			"tooltip": object{"mode": "multi", "sort": "desc"}}
+		return object{
+			"legend":  object{"displayMode": "list", "placement": "bottom", "showLegend": true, "calcs": []string{}},
+			"tooltip": object{"mode": "multi", "sort": "desc"},
+		}
 	}
 }
 
@@ -186,11 +221,26 @@ func Dashboards() []Dashboard { return []Dashboard{overview(), node(), convergen
 
 // graph returns a time series panel that is one third of the dashboard wide.
 func graph(title, unit, description string, queries ...Query) Panel {
-	return Panel{Title: title, Unit: unit, Description: description, Kind: "timeseries", Width: 8, Queries: queries}
+	return Panel{
+		Title:       title,
+		Unit:        unit,
+		Description: description,
+		Kind:        "timeseries",
+		Width:       8,
+		Queries:     queries,
+	}
 }
 
 func stat(title, unit, description string, steps []Step, q Query) Panel {
-	return Panel{Title: title, Unit: unit, Description: description, Kind: "stat", Width: 4, Steps: steps, Queries: []Query{q}}
+	return Panel{
+		Title:       title,
+		Unit:        unit,
+		Description: description,
+		Kind:        "stat",
+		Width:       4,
+		Steps:       steps,
+		Queries:     []Query{q},
+	}
 }
 
 // quarterWidth returns p resized to a quarter of the dashboard's width.
@@ -209,130 +259,324 @@ func warnAt(v float64) []Step { return []Step{{v, "orange"}} }
 func alarmAt(v float64) []Step { return []Step{{v, "red"}} }
 
 func overview() Dashboard {
-	return Dashboard{UID: "starling-overview", Name: "Overview",
+	return Dashboard{
+		UID:         "starling-overview",
+		Name:        "Overview",
 		Description: "Cluster availability, client impact, and which node is at fault.",
 		Rows: []Row{
 			{"Summary", []Panel{
-				stat("Nodes down", "short", "Nodes that Prometheus could not scrape. The cluster tolerates one node being down; do not stop another.", warnAt(1),
-					Query{Expr: `count by (cluster) (up{job="starling",@}) - sum by (cluster) (up{job="starling",@})`, Legend: "{{cluster}}"}),
-				stat("Partitions without a quorum", "short", "Partitions without a live majority of owners, according to the most pessimistic node. Requests for their keys fail or use only fallback nodes.", alarmAt(1),
+				stat("Nodes down", "short",
+					"Nodes that Prometheus could not scrape. The cluster tolerates one node being down; "+
+						"do not stop another.",
+					warnAt(1),
+					Query{
+						Expr:   `count by (cluster) (up{job="starling",@}) - sum by (cluster) (up{job="starling",@})`,
+						Legend: "{{cluster}}",
+					}),
+				stat("Partitions without a quorum", "short",
+					"Partitions without a live majority of owners, according to the most pessimistic node. "+
+						"Requests for their keys fail or use only fallback nodes.",
+					alarmAt(1),
 					Query{Expr: `cluster:starling_ring_partitions:max{owners="no_quorum",@}`, Legend: "{{cluster}}"}),
-				stat("Error rate", "percentunit", "Share of key requests that returned a 5xx status in the last 5 minutes.", []Step{{0.001, "orange"}, {0.01, "red"}},
+				stat("Error rate", "percentunit",
+					"Share of key requests that returned a 5xx status in the last 5 minutes.",
+					[]Step{{0.001, "orange"}, {0.01, "red"}},
 					Query{Expr: `cluster:starling_http_errors:ratio_rate5m{@}`, Legend: "{{cluster}}"}),
-				stat("p99 latency", "s", "99th percentile latency of the slowest type of key request over the last 5 minutes.", []Step{{0.1, "orange"}, {0.5, "red"}},
-					Query{Expr: `max by (cluster) (cluster:starling_http_request_duration_seconds:p99_5m{op=~"get|head|put|delete|add",@})`, Legend: "{{cluster}}"}),
-				stat("Stored hints", "short", "Writes stored for nodes that were unavailable. The count drops to 0 within minutes after those nodes return.", warnAt(1),
+				stat("p99 latency", "s",
+					"99th percentile latency of the slowest type of key request over the last 5 minutes.",
+					[]Step{{0.1, "orange"}, {0.5, "red"}},
+					Query{
+						Expr: `max by (cluster) ` +
+							`(cluster:starling_http_request_duration_seconds:p99_5m{op=~"get|head|put|delete|add",@})`,
+						Legend: "{{cluster}}",
+					}),
+				stat("Stored hints", "short",
+					"Writes stored for nodes that were unavailable. "+
+						"The count drops to 0 within minutes after those nodes return.",
+					warnAt(1),
 					Query{Expr: `cluster:starling_hints:sum{@}`, Legend: "{{cluster}}"}),
-				stat("Time since last sync", "s", "Longest time since any pair of replicas was verified as in sync. Seconds are normal; an hour indicates a problem.", []Step{{300, "orange"}, {3600, "red"}},
+				stat("Time since last sync", "s",
+					"Longest time since any pair of replicas was verified as in sync. Seconds are normal; "+
+						"an hour indicates a problem.",
+					[]Step{{300, "orange"}, {3600, "red"}},
 					Query{Expr: `cluster:starling_antientropy_oldest_proof_seconds:max{@}`, Legend: "{{cluster}}"}),
-				{Title: "Firing alerts", Kind: "table", Unit: "none", Width: 24, Description: "Currently firing alerts, critical first. Each has a runbook in docs/runbooks.",
-					Queries: []Query{{Expr: `count by (alertname, severity, cluster, instance, subject) (ALERTS{alertstate="firing",@})`, EmptyReason: "nothing is wrong"}}},
-				{Title: "Findings", Kind: "timeseries", Unit: "short", Width: 24, Stack: true, Description: "Health findings over time. Run starling doctor for explanations and next steps.",
-					Queries: []Query{{Expr: `max by (finding, subject) (starling_finding{severity!="note",@})`, Legend: "{{finding}} {{subject}}", EmptyReason: "nothing is wrong"}}},
+				{
+					Title:       "Firing alerts",
+					Kind:        "table",
+					Unit:        "none",
+					Width:       24,
+					Description: "Currently firing alerts, critical first. Each has a runbook in docs/runbooks.",
+					Queries: []Query{{
+						Expr: `count by (alertname, severity, cluster, instance, ` +
+							`subject) (ALERTS{alertstate="firing",@})`,
+						EmptyReason: "nothing is wrong",
+					}},
+				},
+				{
+					Title:       "Findings",
+					Kind:        "timeseries",
+					Unit:        "short",
+					Width:       24,
+					Stack:       true,
+					Description: "Health findings over time. Run starling doctor for explanations and next steps.",
+					Queries: []Query{{
+						Expr:        `max by (finding, subject) (starling_finding{severity!="note",@})`,
+						Legend:      "{{finding}} {{subject}}",
+						EmptyReason: "nothing is wrong",
+					}},
+				},
 			}},
 			{"Client impact", []Panel{
 				graph("Requests", "reqps", "Key requests per second, by operation.",
-					Query{Expr: `sum by (op) (rate(starling_http_requests_total{op!="admin",@}[$r]))`, Legend: "{{op}}"}).stacked(),
-				graph("Errors by code", "reqps", "Requests that returned a 5xx status. 503: no quorum or overloaded; 504: timed out; 507: a disk is full.",
-					Query{Expr: `sum by (code) (rate(starling_http_requests_total{op!="admin",code=~"5..",@}[$r]))`, Legend: "{{code}}"}).stacked(),
+					Query{
+						Expr:   `sum by (op) (rate(starling_http_requests_total{op!="admin",@}[$r]))`,
+						Legend: "{{op}}",
+					}).stacked(),
+				graph("Errors by code", "reqps",
+					"Requests that returned a 5xx status. 503: no quorum or overloaded; 504: timed out; 507: "+
+						"a disk is full.",
+					Query{
+						Expr:   `sum by (code) (rate(starling_http_requests_total{op!="admin",code=~"5..",@}[$r]))`,
+						Legend: "{{code}}",
+					}).stacked(),
 				graph("Latency", "s", "Median and 99th percentile request latency.",
-					Query{Expr: `max by (op) (cluster:starling_http_request_duration_seconds:p99_5m{@})`, Legend: "p99 {{op}}"},
-					Query{Expr: `max by (op) (cluster:starling_http_request_duration_seconds:p50_5m{@})`, Legend: "p50 {{op}}"}),
-				graph("Failed quorums by reason", "reqps", "Requests that received too few replica responses, by reason. unreachable: owners are down; timeout: owners are slow.",
-					Query{Expr: `sum by (op, reason) (cluster:starling_quorum_failures:rate5m{@})`, Legend: "{{op}} {{reason}}"}),
-				graph("Rejected requests", "reqps", "Requests rejected by an overloaded node, by the limit that was reached. Rejected requests have no effect.",
-					Query{Expr: `sum by (instance, bound) (rate(starling_http_refused_total{@}[$r])) > 0`, Legend: "{{instance}} {{bound}}", EmptyReason: "nothing is refused"}),
-				graph("Siblings per read", "short", "99th percentile of siblings returned per read. Values above 20 suggest that clients write without a context.",
-					Query{Expr: quantile(0.99, "cluster", "starling_http_siblings_per_read", `{@}[$r]`), Legend: "{{cluster}}"}),
+					Query{
+						Expr:   `max by (op) (cluster:starling_http_request_duration_seconds:p99_5m{@})`,
+						Legend: "p99 {{op}}",
+					},
+					Query{
+						Expr:   `max by (op) (cluster:starling_http_request_duration_seconds:p50_5m{@})`,
+						Legend: "p50 {{op}}",
+					}),
+				graph("Failed quorums by reason", "reqps",
+					"Requests that received too few replica responses, by reason. unreachable: owners are down; "+
+						"timeout: owners are slow.",
+					Query{
+						Expr:   `sum by (op, reason) (cluster:starling_quorum_failures:rate5m{@})`,
+						Legend: "{{op}} {{reason}}",
+					}),
+				graph("Rejected requests", "reqps",
+					"Requests rejected by an overloaded node, by the limit that was reached. "+
+						"Rejected requests have no effect.",
+					Query{
+						Expr:        `sum by (instance, bound) (rate(starling_http_refused_total{@}[$r])) > 0`,
+						Legend:      "{{instance}} {{bound}}",
+						EmptyReason: "nothing is refused",
+					}),
+				graph("Siblings per read", "short",
+					"99th percentile of siblings returned per read. "+
+						"Values above 20 suggest that clients write without a context.",
+					Query{
+						Expr:   quantile(0.99, "cluster", "starling_http_siblings_per_read", `{@}[$r]`),
+						Legend: "{{cluster}}",
+					}),
 			}},
 			{"Nodes", []Panel{
 				graph("Nodes up", "short", "1 while Prometheus can scrape the node. A gap is a node that is down.",
 					Query{Expr: `up{job="starling",@}`, Legend: "{{instance}}"}),
-				graph("Members marked down", "short", "Number of members that each node considers down. If one line rises, that node is isolated. If all lines rise, a member is down.",
-					Query{Expr: `sum by (instance) (starling_members{alive="false",state!="removed",@})`, Legend: "as {{instance}} sees it"}),
-				graph("Latency by node", "s", "99th percentile request latency per node. If one line is higher than the others, that node or its network is slow.",
-					Query{Expr: `max by (instance) (instance:starling_http_request_duration_seconds:p99_5m{@})`, Legend: "{{instance}}"}),
-				graph("Hints by target", "short", "Hints stored for each node. The count rises while the node is down, and returns to 0 after it is back.",
+				graph("Members marked down", "short",
+					"Number of members that each node considers down. If one line rises, that node is isolated. "+
+						"If all lines rise, a member is down.",
+					Query{
+						Expr:   `sum by (instance) (starling_members{alive="false",state!="removed",@})`,
+						Legend: "as {{instance}} sees it",
+					}),
+				graph("Latency by node", "s",
+					"99th percentile request latency per node. If one line is higher than the others, "+
+						"that node or its network is slow.",
+					Query{
+						Expr:   `max by (instance) (instance:starling_http_request_duration_seconds:p99_5m{@})`,
+						Legend: "{{instance}}",
+					}),
+				graph("Hints by target", "short",
+					"Hints stored for each node. The count rises while the node is down, "+
+						"and returns to 0 after it is back.",
 					Query{Expr: `sum by (peer) (starling_hints_pending{@})`, Legend: "for {{peer}}"}).stacked(),
-				graph("Partitions by owner state", "short", "Partitions by the state of their owners, according to the most pessimistic node. all_alive: healthy; some_down: a majority is still alive; no_quorum: no majority is alive.",
+				graph("Partitions by owner state", "short",
+					"Partitions by the state of their owners, according to the most pessimistic node. all_alive: "+
+						"healthy; some_down: a majority is still alive; no_quorum: no majority is alive.",
 					Query{Expr: `max by (owners) (cluster:starling_ring_partitions:max{@})`, Legend: "{{owners}}"}),
-				graph("Moving partitions", "short", "Partitions that each node still has to receive. The count reaches 0 when a join or leave completes. A flat line above 0 means a stalled transfer.",
-					Query{Expr: `sum by (instance) (starling_pending_partitions{@})`, Legend: "to {{instance}}"}).stacked(),
+				graph("Moving partitions", "short",
+					"Partitions that each node still has to receive. The count reaches 0 when a join or leave "+
+						"completes. A flat line above 0 means a stalled transfer.",
+					Query{
+						Expr:   `sum by (instance) (starling_pending_partitions{@})`,
+						Legend: "to {{instance}}",
+					}).stacked(),
 			}},
-		}}
+		},
+	}
 }
 
 func node() Dashboard {
-	return Dashboard{UID: "starling-node", Name: "Node", ByNode: true,
+	return Dashboard{
+		UID:         "starling-node",
+		Name:        "Node",
+		ByNode:      true,
 		Description: "Load, connectivity and resource usage of individual nodes.",
 		Rows: []Row{
 			{"Membership", []Panel{
-				graph("Ready and alive", "short", "Whether the node can be scraped, and whether it is ready (joined and not stopping).",
-					Query{Expr: `up{job="starling",@}`, Legend: "{{instance}} answers"}, Query{Expr: `starling_node_ready{@}`, Legend: "{{instance}} ready"}),
-				graph("Partitions owned", "short", "Partitions that the node owns and has complete data for. The count changes with joins, leaves and weight changes.",
+				graph("Ready and alive", "short",
+					"Whether the node can be scraped, and whether it is ready (joined and not stopping).",
+					Query{Expr: `up{job="starling",@}`, Legend: "{{instance}} answers"},
+					Query{Expr: `starling_node_ready{@}`, Legend: "{{instance}} ready"}),
+				graph("Partitions owned", "short",
+					"Partitions that the node owns and has complete data for. The count changes with joins, "+
+						"leaves and weight changes.",
 					Query{Expr: `starling_owned_partitions{@}`, Legend: "{{instance}}"}),
-				graph("Peers up and down", "short", "How often per minute the node marked a peer as alive or down. Changes without restarts indicate an unstable network.",
-					Query{Expr: `60 * sum by (instance, to) (rate(starling_liveness_changes_total{@}[$r]))`, Legend: "{{instance}} {{to}}"}),
+				graph("Peers up and down", "short",
+					"How often per minute the node marked a peer as alive or down. "+
+						"Changes without restarts indicate an unstable network.",
+					Query{
+						Expr:   `60 * sum by (instance, to) (rate(starling_liveness_changes_total{@}[$r]))`,
+						Legend: "{{instance}} {{to}}",
+					}),
 			}},
 			{"Load", []Panel{
 				graph("Requests", "reqps", "Key requests per second served by the node.",
 					Query{Expr: `instance:starling_http_requests:rate5m{@}`, Legend: "{{instance}}"}).quarterWidth(),
-				graph("Error rate", "percentunit", "Share of the node's key requests that return a 5xx status. If only one node has errors, remove it from the load balancer.",
-					Query{Expr: `instance:starling_http_errors:ratio_rate5m{@}`, Legend: "{{instance}}"}).quarterWidth(),
-				graph("Requests in flight", "percentunit", "In-flight requests, their value bytes, and requests that wait for a change, as a share of the node's limits. At 100 % the node rejects new requests.",
-					Query{Expr: `starling_http_inflight_requests{@} / starling_http_inflight_requests_limit{@}`, Legend: "{{instance}} requests"},
-					Query{Expr: `starling_http_inflight_bytes{@} / starling_http_inflight_limit_bytes{@}`, Legend: "{{instance}} bytes"},
-					Query{Expr: `starling_http_waiting_requests{@} / starling_http_waiting_requests_limit{@}`, Legend: "{{instance}} waiting"}).quarterWidth(),
+				graph("Error rate", "percentunit",
+					"Share of the node's key requests that return a 5xx status. If only one node has errors, "+
+						"remove it from the load balancer.",
+					Query{
+						Expr:   `instance:starling_http_errors:ratio_rate5m{@}`,
+						Legend: "{{instance}}",
+					}).quarterWidth(),
+				graph("Requests in flight", "percentunit",
+					"In-flight requests, their value bytes, and requests that wait for a change, "+
+						"as a share of the node's limits. At 100 % the node rejects new requests.",
+					Query{
+						Expr:   `starling_http_inflight_requests{@} / starling_http_inflight_requests_limit{@}`,
+						Legend: "{{instance}} requests",
+					},
+					Query{
+						Expr:   `starling_http_inflight_bytes{@} / starling_http_inflight_limit_bytes{@}`,
+						Legend: "{{instance}} bytes",
+					},
+					Query{
+						Expr:   `starling_http_waiting_requests{@} / starling_http_waiting_requests_limit{@}`,
+						Legend: "{{instance}} waiting",
+					}).quarterWidth(),
 				graph("Connections", "short", "Open client and peer connections.",
-					Query{Expr: `starling_http_connections{@}`, Legend: "{{instance}} clients"}, Query{Expr: `sum by (instance) (starling_rpc_connections{@})`, Legend: "{{instance}} peers"}).quarterWidth(),
+					Query{Expr: `starling_http_connections{@}`, Legend: "{{instance}} clients"},
+					Query{
+						Expr:   `sum by (instance) (starling_rpc_connections{@})`,
+						Legend: "{{instance}} peers",
+					}).quarterWidth(),
 			}},
 			{"Peers", []Panel{
-				graph("Replica latency by peer", "s", "99th percentile latency of replica reads and writes sent to each peer, across all nodes.",
-					Query{Expr: `max by (peer, op) (cluster:starling_replica_request_duration_seconds:p99_5m{cluster=~"$cluster",op=~"read|replicate|forward"})`, Legend: "{{peer}} {{op}}"}),
-				graph("Replica error rate", "percentunit", "Share of the node's requests to each peer that failed because it was unreachable, timed out or rejected them.",
-					Query{Expr: `instance:starling_replica_errors:ratio_rate5m{@}`, Legend: "{{instance}} to {{peer}}"}),
-				graph("Breakers", "short", "Circuit breaker state per peer. 0: requests are sent; 1: a trial request is in progress; 2: requests are suspended and retried periodically.",
+				graph("Replica latency by peer", "s",
+					"99th percentile latency of replica reads and writes sent to each peer, across all nodes.",
+					Query{
+						Expr: `max by (peer, ` +
+							`op) (cluster:starling_replica_request_duration_seconds:p99_5m{cluster=~"$cluster",op=~"read|replicate|forward"})`,
+						Legend: "{{peer}} {{op}}",
+					}),
+				graph("Replica error rate", "percentunit",
+					"Share of the node's requests to each peer that failed because it was unreachable, "+
+						"timed out or rejected them.",
+					Query{
+						Expr:   `instance:starling_replica_errors:ratio_rate5m{@}`,
+						Legend: "{{instance}} to {{peer}}",
+					}),
+				graph("Breakers", "short",
+					"Circuit breaker state per peer. 0: requests are sent; 1: a trial request is in progress; 2: "+
+						"requests are suspended and retried periodically.",
 					Query{Expr: `starling_peer_breaker{@}`, Legend: "{{instance}} to {{peer}}"}),
 				graph("Traffic between nodes", "Bps", "Bytes that the node sends to and receives from its peers.",
-					Query{Expr: `sum by (instance, direction) (rate(starling_rpc_bytes_total{@}[$r]))`, Legend: "{{instance}} {{direction}}"}),
-				graph("Traffic by method", "Bps", "Bytes sent between nodes, by RPC method. push, fetch, pull and keys are repairs and transfers; the other methods serve client requests.",
-					Query{Expr: `sum by (method) (rate(starling_rpc_message_bytes_total{direction="out",@}[$r])) > 0`, Legend: "{{method}}"}).stacked(),
+					Query{
+						Expr:   `sum by (instance, direction) (rate(starling_rpc_bytes_total{@}[$r]))`,
+						Legend: "{{instance}} {{direction}}",
+					}),
+				graph("Traffic by method", "Bps",
+					"Bytes sent between nodes, by RPC method. push, fetch, pull and keys are repairs and transfers; "+
+						"the other methods serve client requests.",
+					Query{
+						Expr:   `sum by (method) (rate(starling_rpc_message_bytes_total{direction="out",@}[$r])) > 0`,
+						Legend: "{{method}}",
+					}).stacked(),
 				graph("Calls by method", "reqps", "RPCs that the node sends to its peers.",
-					Query{Expr: `sum by (method) (rate(starling_rpc_requests_total{side="client",@}[$r])) > 0`, Legend: "{{method}}"}).stacked(),
+					Query{
+						Expr:   `sum by (method) (rate(starling_rpc_requests_total{side="client",@}[$r])) > 0`,
+						Legend: "{{method}}",
+					}).stacked(),
 			}},
 			{"Machine", []Panel{
 				graph("CPU", "short", "CPU cores used by the node.",
 					Query{Expr: `instance:starling_process_cpu:rate5m{@}`, Legend: "{{instance}}"}),
-				graph("Scheduler latency", "s", "99th percentile of the time that runnable goroutines wait for a CPU. More than a few milliseconds means that the machine is short of CPU.",
-					Query{Expr: quantile(0.99, "instance", "go_sched_latencies_seconds", `{job="starling",@}[$r]`), Legend: "{{instance}}"}),
+				graph("Scheduler latency", "s",
+					"99th percentile of the time that runnable goroutines wait for a CPU. "+
+						"More than a few milliseconds means that the machine is short of CPU.",
+					Query{
+						Expr:   quantile(0.99, "instance", "go_sched_latencies_seconds", `{job="starling",@}[$r]`),
+						Legend: "{{instance}}",
+					}),
 				graph("Memory", "bytes", "Resident memory of the process, and heap in use.",
-					Query{Expr: `process_resident_memory_bytes{job="starling",@}`, Legend: "{{instance}}"}, Query{Expr: `go_memstats_heap_inuse_bytes{job="starling",@}`, Legend: "{{instance}} heap"}),
+					Query{Expr: `process_resident_memory_bytes{job="starling",@}`, Legend: "{{instance}}"},
+					Query{Expr: `go_memstats_heap_inuse_bytes{job="starling",@}`, Legend: "{{instance}} heap"}),
 				graph("Garbage collection", "s", "Garbage collection pause time per second.",
 					Query{Expr: `rate(go_gc_duration_seconds_sum{job="starling",@}[$r])`, Legend: "{{instance}}"}),
 				graph("File descriptors", "percentunit", "Open file descriptors as a share of the process limit.",
-					Query{Expr: `process_open_fds{job="starling",@} / process_max_fds{job="starling",@}`, Legend: "{{instance}}"}),
-				graph("Clock", "s", "Difference between the node's clock and the clock of Prometheus. TTLs and buckets with conflicts=lww depend on the time.",
-					Query{Expr: `abs(starling_clock_seconds{@} - timestamp(starling_clock_seconds{@}))`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `process_open_fds{job="starling",@} / process_max_fds{job="starling",@}`,
+						Legend: "{{instance}}",
+					}),
+				graph("Clock", "s",
+					"Difference between the node's clock and the clock of Prometheus. "+
+						"TTLs and buckets with conflicts=lww depend on the time.",
+					Query{
+						Expr:   `abs(starling_clock_seconds{@} - timestamp(starling_clock_seconds{@}))`,
+						Legend: "{{instance}}",
+					}),
 			}},
-		}}
+		},
+	}
 }
 
 func convergence() Dashboard {
-	return Dashboard{UID: "starling-convergence", Name: "Convergence", ByNode: true,
+	return Dashboard{
+		UID:         "starling-convergence",
+		Name:        "Convergence",
+		ByNode:      true,
 		Description: "Whether replicas are in sync, and the progress of repair.",
 		Rows: []Row{
 			{"Anti-entropy", []Panel{
-				graph("Unverified replica pairs", "percentunit", "Share of replica pairs that have changed since they were last verified as in sync. This is above 0 under write load, and stays high while a node is down.",
-					Query{Expr: `cluster:starling_antientropy_open_pairs:ratio{cluster=~"$cluster"}`, Legend: "{{cluster}}"}),
-				graph("Time since last sync", "s", "For each node, the longest time since one of its replicas was verified against another. It is normally low, and rises steadily while a peer is down.",
+				graph("Unverified replica pairs", "percentunit",
+					"Share of replica pairs that have changed since they were last verified as in sync. "+
+						"This is above 0 under write load, and stays high while a node is down.",
+					Query{
+						Expr:   `cluster:starling_antientropy_open_pairs:ratio{cluster=~"$cluster"}`,
+						Legend: "{{cluster}}",
+					}),
+				graph("Time since last sync", "s",
+					"For each node, the longest time since one of its replicas was verified against another. "+
+						"It is normally low, and rises steadily while a peer is down.",
 					Query{Expr: `starling_antientropy_oldest_proof_seconds{@}`, Legend: "{{instance}}"}),
-				graph("Comparisons by result", "ops", "Partition comparisons with other owners. equal: no differences (normal); repaired: differences were found and sent; failed: the comparison did not complete.",
-					Query{Expr: `sum by (result) (rate(starling_antientropy_exchanges_total{@}[$r]))`, Legend: "{{result}}"}).stacked(),
-				graph("Objects shipped by repair", "ops", "Objects sent because they differed between replicas. The rate drops to 0 once the replicas are in sync.",
-					Query{Expr: `sum by (direction) (rate(starling_antientropy_shipped_keys_total{@}[$r]))`, Legend: "{{direction}}"}),
-				graph("Bytes shipped by repair", "Bps", "Bytes sent by anti-entropy. The rate is limited by antientropy_bytes_per_second, and is reduced while client requests are delayed.",
-					Query{Expr: `sum by (direction) (rate(starling_antientropy_shipped_bytes_total{@}[$r]))`, Legend: "{{direction}}"}),
-				graph("Background work pressure", "percentunit", "How far repair, transfers, hints, backups and scrubs yield to clients. At 0 they run at full speed. At 50% they are fully throttled because requests are delayed. Higher values mean overload.",
+				graph("Comparisons by result", "ops",
+					"Partition comparisons with other owners. equal: no differences (normal); repaired: "+
+						"differences were found and sent; failed: the comparison did not complete.",
+					Query{
+						Expr:   `sum by (result) (rate(starling_antientropy_exchanges_total{@}[$r]))`,
+						Legend: "{{result}}",
+					}).stacked(),
+				graph("Objects shipped by repair", "ops",
+					"Objects sent because they differed between replicas. "+
+						"The rate drops to 0 once the replicas are in sync.",
+					Query{
+						Expr:   `sum by (direction) (rate(starling_antientropy_shipped_keys_total{@}[$r]))`,
+						Legend: "{{direction}}",
+					}),
+				graph("Bytes shipped by repair", "Bps",
+					"Bytes sent by anti-entropy. The rate is limited by antientropy_bytes_per_second, "+
+						"and is reduced while client requests are delayed.",
+					Query{
+						Expr:   `sum by (direction) (rate(starling_antientropy_shipped_bytes_total{@}[$r]))`,
+						Legend: "{{direction}}",
+					}),
+				graph("Background work pressure", "percentunit",
+					"How far repair, transfers, hints, backups and scrubs yield to clients. "+
+						"At 0 they run at full speed. At 50% they are fully throttled because requests are delayed. "+
+						"Higher values mean overload.",
 					Query{Expr: `starling_background_pressure_ratio{@}`, Legend: "{{instance}}"}),
 				graph("Read repairs", "ops", "Reads that found a stale replica, by the result of the read repair.",
 					Query{Expr: `sum by (result) (rate(starling_read_repairs_total{@}[$r]))`, Legend: "{{result}}"}),
@@ -342,56 +586,120 @@ func convergence() Dashboard {
 					Query{Expr: `starling_store_hints{@}`, Legend: "at {{instance}}"}).stacked(),
 				graph("Hints by target", "short", "Stored hints, by the node that they are destined for.",
 					Query{Expr: `sum by (peer) (starling_hints_pending{@})`, Legend: "for {{peer}}"}).stacked(),
-				graph("Hint space used", "percentunit", "Share of the hint space in use. At 100 %, writes that need a fallback are rejected.",
-					Query{Expr: `starling_store_hint_bytes{@} / (starling_store_hints_limit_bytes{@} > 0)`, Legend: "{{instance}}"}),
-				graph("Hints stored and delivered", "ops", "Rates at which hints are stored, and delivered or handed off. The backlog shrinks while delivered exceeds stored.",
-					Query{Expr: `sum(rate(starling_store_hints_stored_total{@}[$r]))`, Legend: "stored"}, Query{Expr: `sum(rate(starling_store_hints_deleted_total{@}[$r]))`, Legend: "delivered"}),
-				graph("Deliveries by result", "ops", "Hint delivery attempts. busy: the target requested a delay; failed: the target was unreachable or rejected the hints.",
-					Query{Expr: `sum by (peer, result) (rate(starling_hint_deliveries_total{@}[$r])) > 0`, Legend: "to {{peer}} {{result}}", EmptyReason: "no node was down"}),
-				graph("Delivery rate limit", "Bps", "Current rate limit for hint delivery. It is reduced while the node is busy with client requests.",
+				graph("Hint space used", "percentunit",
+					"Share of the hint space in use. At 100 %, writes that need a fallback are rejected.",
+					Query{
+						Expr:   `starling_store_hint_bytes{@} / (starling_store_hints_limit_bytes{@} > 0)`,
+						Legend: "{{instance}}",
+					}),
+				graph("Hints stored and delivered", "ops",
+					"Rates at which hints are stored, and delivered or handed off. "+
+						"The backlog shrinks while delivered exceeds stored.",
+					Query{Expr: `sum(rate(starling_store_hints_stored_total{@}[$r]))`, Legend: "stored"},
+					Query{Expr: `sum(rate(starling_store_hints_deleted_total{@}[$r]))`, Legend: "delivered"}),
+				graph("Deliveries by result", "ops",
+					"Hint delivery attempts. busy: the target requested a delay; failed: "+
+						"the target was unreachable or rejected the hints.",
+					Query{
+						Expr:        `sum by (peer, result) (rate(starling_hint_deliveries_total{@}[$r])) > 0`,
+						Legend:      "to {{peer}} {{result}}",
+						EmptyReason: "no node was down",
+					}),
+				graph("Delivery rate limit", "Bps",
+					"Current rate limit for hint delivery. It is reduced while the node is busy with client requests.",
 					Query{Expr: `starling_hint_rate_bytes_per_second{@}`, Legend: "{{instance}}"}),
 			}},
 			{"Transfers", []Panel{
-				graph("Pending partitions", "short", "Partitions assigned to the node that it has not received yet. A flat line above 0 means a stalled transfer.",
+				graph("Pending partitions", "short",
+					"Partitions assigned to the node that it has not received yet. "+
+						"A flat line above 0 means a stalled transfer.",
 					Query{Expr: `starling_pending_partitions{@}`, Legend: "{{instance}}"}).stacked(),
-				graph("Bootstrap progress", "percentunit", "Share of the bytes of the current bootstrap that the node has received.",
-					Query{Expr: `starling_transfer_done_bytes{@} / (starling_transfer_bytes{@} > 0)`, Legend: "{{instance}}", EmptyReason: "no transfer is running"}),
+				graph("Bootstrap progress", "percentunit",
+					"Share of the bytes of the current bootstrap that the node has received.",
+					Query{
+						Expr:        `starling_transfer_done_bytes{@} / (starling_transfer_bytes{@} > 0)`,
+						Legend:      "{{instance}}",
+						EmptyReason: "no transfer is running",
+					}),
 				graph("Received", "Bps", "Bytes that each node receives while bootstrapping partitions.",
-					Query{Expr: `sum by (instance) (rate(starling_transfer_received_total{unit="bytes",@}[$r]))`, Legend: "{{instance}}"}),
-				graph("Obsolete replicas", "short", "Replicas that the node no longer owns. Each is deleted once all owners are verified to have its data.",
+					Query{
+						Expr:   `sum by (instance) (rate(starling_transfer_received_total{unit="bytes",@}[$r]))`,
+						Legend: "{{instance}}",
+					}),
+				graph("Obsolete replicas", "short",
+					"Replicas that the node no longer owns. "+
+						"Each is deleted once all owners are verified to have its data.",
 					Query{Expr: `starling_old_copies{@}`, Legend: "{{instance}}"}).stacked(),
 			}},
 			{"Links to other clusters", []Panel{
-				graph("Link state", "short", "The state of each link. Anything but following means that this site may lack writes of the other. Run starling link ls to see the buckets.",
-					Query{Expr: `max by (link, state) (starling_link_state{@})`, Legend: "{{link}} {{state}}", EmptyReason: "no bucket is linked"}).stacked(),
-				graph("Link lag", "s", "Age of the oldest change of the other site that this site may lack. It grows while the link is down.",
-					Query{Expr: `max by (link) (starling_link_lag_seconds{@})`, Legend: "{{link}}", EmptyReason: "no bucket is linked"}),
-				graph("Link backlog", "short", "Changed keys that the other site had yet to send when it last responded.",
-					Query{Expr: `max by (link) (starling_link_lag_keys{@})`, Legend: "{{link}}", EmptyReason: "no bucket is linked"}),
-				graph("Link traffic", "Bps", "Bytes that each node receives from other sites. link_bytes_per_second limits this rate.",
-					Query{Expr: `sum by (instance) (rate(starling_link_bytes_total{direction="in",@}[$r]))`, Legend: "{{instance}}"}),
+				graph("Link state", "short",
+					"The state of each link. Anything but following means that this site may lack writes of the "+
+						"other. Run starling link ls to see the buckets.",
+					Query{
+						Expr:        `max by (link, state) (starling_link_state{@})`,
+						Legend:      "{{link}} {{state}}",
+						EmptyReason: "no bucket is linked",
+					}).stacked(),
+				graph("Link lag", "s",
+					"Age of the oldest change of the other site that this site may lack. "+
+						"It grows while the link is down.",
+					Query{
+						Expr:        `max by (link) (starling_link_lag_seconds{@})`,
+						Legend:      "{{link}}",
+						EmptyReason: "no bucket is linked",
+					}),
+				graph("Link backlog", "short",
+					"Changed keys that the other site had yet to send when it last responded.",
+					Query{
+						Expr:        `max by (link) (starling_link_lag_keys{@})`,
+						Legend:      "{{link}}",
+						EmptyReason: "no bucket is linked",
+					}),
+				graph("Link traffic", "Bps",
+					"Bytes that each node receives from other sites. link_bytes_per_second limits this rate.",
+					Query{
+						Expr:   `sum by (instance) (rate(starling_link_bytes_total{direction="in",@}[$r]))`,
+						Legend: "{{instance}}",
+					}),
 				graph("Keys from other sites", "ops", "Objects that each node fetches from other sites and merges.",
-					Query{Expr: `sum by (instance) (rate(starling_link_merged_keys_total{@}[$r]))`, Legend: "{{instance}}"}).stacked(),
+					Query{
+						Expr:   `sum by (instance) (rate(starling_link_merged_keys_total{@}[$r]))`,
+						Legend: "{{instance}}",
+					}).stacked(),
 			}},
 			{"Tombstones", []Panel{
-				graph("Deleted keys", "short", "Tombstones, counted once per replica. A tombstone is purged once no replica or hint can resurrect its key.",
-					Query{Expr: `sum by (instance) (starling_store_tombstones{@} >= 0)`, Legend: "{{instance}}"}).stacked(),
-				graph("Purge blockers", "short", "Number of members that block the tombstone purge, as seen by each node. Run starling convergence to list them.",
+				graph("Deleted keys", "short",
+					"Tombstones, counted once per replica. "+
+						"A tombstone is purged once no replica or hint can resurrect its key.",
+					Query{
+						Expr:   `sum by (instance) (starling_store_tombstones{@} >= 0)`,
+						Legend: "{{instance}}",
+					}).stacked(),
+				graph("Purge blockers", "short",
+					"Number of members that block the tombstone purge, as seen by each node. "+
+						"Run starling convergence to list them.",
 					Query{Expr: `starling_purge_blockers{@}`, Legend: "{{instance}}"}),
 				graph("Purged", "ops", "Tombstones purged per second.",
 					Query{Expr: `sum(rate(starling_store_purged_total{@}[$r]))`, Legend: "purged"}),
 			}},
-		}}
+		},
+	}
 }
 
 func storage() Dashboard {
-	return Dashboard{UID: "starling-storage", Name: "Storage", ByNode: true,
+	return Dashboard{
+		UID:         "starling-storage",
+		Name:        "Storage",
+		ByNode:      true,
 		Description: "Disk capacity, write latency, compaction and caching.",
 		Rows: []Row{
 			{"Capacity", []Panel{
-				graph("Free disk space", "percentunit", "Share of the disk that is free, excluding the reserve set by free_floor_bytes.",
+				graph("Free disk space", "percentunit",
+					"Share of the disk that is free, excluding the reserve set by free_floor_bytes.",
 					Query{Expr: `instance:starling_store_disk_free:ratio{@}`, Legend: "{{instance}}"}),
-				graph("Disk", "bytes", "Disk space used by the store. Compare it with total disk usage to see whether the store is filling the disk.",
+				graph("Disk", "bytes",
+					"Disk space used by the store. Compare it with total disk usage to see whether the "+
+						"store is filling the disk.",
 					Query{Expr: `starling_store_disk_used_bytes{@}`, Legend: "{{instance}}"}),
 				graph("Disk full", "short", "1 while the node rejects new values because its disk is full.",
 					Query{Expr: `starling_store_disk_full{@}`, Legend: "{{instance}}"}),
@@ -399,18 +707,34 @@ func storage() Dashboard {
 			{"Disk performance", []Panel{
 				graph("Sync wait time", "s", "99th percentile of the time that applied writes wait to become durable.",
 					Query{Expr: `instance:starling_store_sync_wait_seconds:p99_5m{@}`, Legend: "{{instance}}"}),
-				graph("Sync duration", "s", "Median and 99th percentile duration of write-ahead log syncs. One sync covers many writes.",
-					Query{Expr: quantile(0.99, "instance", "starling_store_wal_fsync_seconds", `{@}[$r]`), Legend: "p99 {{instance}}"},
-					Query{Expr: quantile(0.5, "instance", "starling_store_wal_fsync_seconds", `{@}[$r]`), Legend: "p50 {{instance}}"}),
+				graph("Sync duration", "s",
+					"Median and 99th percentile duration of write-ahead log syncs. One sync covers many writes.",
+					Query{
+						Expr:   quantile(0.99, "instance", "starling_store_wal_fsync_seconds", `{@}[$r]`),
+						Legend: "p99 {{instance}}",
+					},
+					Query{
+						Expr:   quantile(0.5, "instance", "starling_store_wal_fsync_seconds", `{@}[$r]`),
+						Legend: "p50 {{instance}}",
+					}),
 				graph("Syncs", "ops", "Write-ahead log syncs per second. Concurrent writes share a sync.",
 					Query{Expr: `rate(starling_store_wal_fsyncs_total{@}[$r])`, Legend: "{{instance}}"}),
-				graph("Write stalls", "percentunit", "Share of time during which writes were stalled by memtable flushes or level 0 compactions.",
+				graph("Write stalls", "percentunit",
+					"Share of time during which writes were stalled by memtable flushes or level 0 compactions.",
 					Query{Expr: `rate(starling_store_write_stall_seconds_total{@}[$r])`, Legend: "{{instance}}"}),
-				graph("Slow operations and errors", "short", "Hung disk operations, background errors and damaged blocks per hour. All are 0 on a healthy disk.",
+				graph("Slow operations and errors", "short",
+					"Hung disk operations, background errors and damaged blocks per hour. All are 0 on a healthy disk.",
 					Query{Expr: `3600 * rate(starling_store_slow_disk_total{@}[$r])`, Legend: "{{instance}} slow"},
-					Query{Expr: `3600 * rate(starling_store_background_errors_total{@}[$r])`, Legend: "{{instance}} failed"},
-					Query{Expr: `3600 * rate(starling_store_corruption_events_total{@}[$r])`, Legend: "{{instance}} damaged"}),
-				graph("Scrub age", "s", "Time since the last complete scrub began. It stays below scrub_interval, 7 days by default.",
+					Query{
+						Expr:   `3600 * rate(starling_store_background_errors_total{@}[$r])`,
+						Legend: "{{instance}} failed",
+					},
+					Query{
+						Expr:   `3600 * rate(starling_store_corruption_events_total{@}[$r])`,
+						Legend: "{{instance}} damaged",
+					}),
+				graph("Scrub age", "s",
+					"Time since the last complete scrub began. It stays below scrub_interval, 7 days by default.",
 					Query{Expr: `starling_scrub_age_seconds{@}`, Legend: "{{instance}}"}),
 				graph("Scrub reads", "Bps", "Bytes that the scrub reads from the disk.",
 					Query{Expr: `rate(starling_scrub_read_bytes_total{@}[$r])`, Legend: "{{instance}}"}),
@@ -418,26 +742,43 @@ func storage() Dashboard {
 					Query{Expr: `rate(starling_store_wal_bytes_total{@}[$r])`, Legend: "{{instance}}"}),
 			}},
 			{"Compactions", []Panel{
-				graph("Compaction debt", "bytes", "Bytes waiting to be compacted. The debt may rise under load and should fall afterwards. An idle node may keep a few hundred MB.",
+				graph("Compaction debt", "bytes",
+					"Bytes waiting to be compacted. The debt may rise under load and should fall afterwards. "+
+						"An idle node may keep a few hundred MB.",
 					Query{Expr: `starling_store_compaction_debt_bytes{@}`, Legend: "{{instance}}"}),
-				graph("Level 0", "short", "Number of level 0 sublevels that a read may have to search. Reads slow down above 20, and writes stall at 36.",
+				graph("Level 0", "short",
+					"Number of level 0 sublevels that a read may have to search. Reads slow down above 20, "+
+						"and writes stall at 36.",
 					Query{Expr: `starling_store_l0_sublevels{@}`, Legend: "{{instance}}"}),
 				graph("Compaction", "Bps", "Bytes that flushes and compactions write.",
 					Query{Expr: `rate(starling_store_flushed_bytes_total{@}[$r])`, Legend: "{{instance}} flushed"},
-					Query{Expr: `rate(starling_store_compaction_written_bytes_total{@}[$r])`, Legend: "{{instance}} compacted"}),
-				graph("Pacing", "percentunit", "Share of time that flushes and compactions pause to avoid delaying requests. They stop pausing when they fall behind.",
+					Query{
+						Expr:   `rate(starling_store_compaction_written_bytes_total{@}[$r])`,
+						Legend: "{{instance}} compacted",
+					}),
+				graph("Pacing", "percentunit",
+					"Share of time that flushes and compactions pause to avoid delaying requests. "+
+						"They stop pausing when they fall behind.",
 					Query{Expr: `rate(starling_store_paced_seconds_total{@}[$r])`, Legend: "{{instance}}"}),
 			}},
 			{"Reads", []Panel{
-				graph("Block cache hit rate", "percentunit", "Block cache hit rate. If it is low and the disk is busy, raise cache_bytes.",
-					Query{Expr: `instance:starling_store_block_cache_hits:ratio_rate5m{@}`, Legend: "{{instance}}", EmptyReason: "no block was read, as all is in memtables"}),
+				graph("Block cache hit rate", "percentunit",
+					"Block cache hit rate. If it is low and the disk is busy, raise cache_bytes.",
+					Query{
+						Expr:        `instance:starling_store_block_cache_hits:ratio_rate5m{@}`,
+						Legend:      "{{instance}}",
+						EmptyReason: "no block was read, as all is in memtables",
+					}),
 				graph("Store memory", "bytes", "Cached blocks, hashes and memtables, which share cache_bytes.",
-					Query{Expr: `starling_store_block_cache_bytes{@}`, Legend: "{{instance}} blocks"}, Query{Expr: `starling_store_memtable_bytes{@}`, Legend: "{{instance}} memtables"},
+					Query{Expr: `starling_store_block_cache_bytes{@}`, Legend: "{{instance}} blocks"},
+					Query{Expr: `starling_store_memtable_bytes{@}`, Legend: "{{instance}} memtables"},
 					Query{Expr: `starling_store_hash_cache_bytes{@}`, Legend: "{{instance}} hashes"}),
-				graph("Read amplification", "short", "Number of non-empty levels and level 0 sublevels that a read may have to search.",
+				graph("Read amplification", "short",
+					"Number of non-empty levels and level 0 sublevels that a read may have to search.",
 					Query{Expr: `starling_store_read_amplification{@}`, Legend: "{{instance}}"}),
 				graph("Levels", "bytes", "Bytes stored in each LSM level. Most data should be in the lowest level.",
 					Query{Expr: `sum by (level) (starling_store_level_bytes{@})`, Legend: "level {{level}}"}).stacked(),
 			}},
-		}}
+		},
+	}
 }

@@ -18,6 +18,7 @@ func Files() (map[string][]byte, error) {
 		"deploy/monitoring/rules.yml":      Rules(DefaultTiming()),
 		"deploy/monitoring/rules_test.yml": RuleTests("rules.yml", Alerts()),
 	}
+
 	for _, d := range Dashboards() {
 		text, err := d.JSON()
 		if err != nil {
@@ -40,6 +41,7 @@ func runbookIndex() []byte {
 			"first finding of `starling doctor`.\n\n" +
 			"| alert | severity | what it says |\n" +
 			"|---|---|---|\n")
+
 	for _, a := range Alerts() {
 		fmt.Fprintf(&b, "| [%s](%s.md) | %s | %s |\n", a.Name, a.Name, a.Severity, withoutLabels(a.Summary))
 	}
@@ -56,6 +58,7 @@ func reference() []byte {
 	used := usage()
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "<!-- %s -->\n# Metrics\n\n", generatedNotice)
+
 	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the Prometheus text format or as OpenMetrics,
 whichever the scraper asks for. Names of keys and buckets are never labels. Histograms have classic
 buckets, and native ones for scrapers that ask for them; ` + "`starling_store_wal_fsync_seconds`" + ` has only
@@ -78,17 +81,23 @@ them; the last column says which.
 | name | type | unit | labels | what it is | used by |
 |---|---|---|---|---|---|
 `)
+
 	for _, m := range catalogue.All() {
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", m.Name, m.Type, m.Unit(), code(m.Labels), strings.ReplaceAll(m.Help, "|", "\\|"), strings.Join(used[m.Name], ", "))
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n",
+			m.Name, m.Type, m.Unit(), code(m.Labels),
+			strings.ReplaceAll(m.Help, "|", "\\|"), strings.Join(used[m.Name], ", "))
 	}
+
 	b.WriteString("\n## The process\n\n" +
 		"Nodes also expose Go runtime metrics (`go_`) and, where the system supports them, process metrics\n" +
 		"(`process_`). The rules and dashboards use these:\n\n" +
 		"| name | type | what it is | used by |\n" +
 		"|---|---|---|---|\n")
+
 	for _, m := range catalogue.Runtime() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", m.Name, m.Type, m.Help, strings.Join(used[m.Name], ", "))
 	}
+
 	return b.Bytes()
 }
 
@@ -111,9 +120,11 @@ func usage() map[string][]string {
 			}
 		}
 	}
+
 	for _, a := range Alerts() {
 		add("["+a.Name+"](../runbooks/"+a.Name+".md)", a.Expr)
 	}
+
 	for _, d := range Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
@@ -121,6 +132,7 @@ func usage() map[string][]string {
 			}
 		}
 	}
+
 	return used
 }
 

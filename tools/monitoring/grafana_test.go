@@ -19,6 +19,7 @@ func TestGrafanaSchema(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, d := range Dashboards() {
 		text, err := d.JSON()
 		if err == nil {
@@ -27,6 +28,7 @@ func TestGrafanaSchema(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", d.Name, err)
 		}
+
 		for _, word := range []string{"gridPos", "absolute", "displayMode", "bottom", "lineWidth", "timeseries"} {
 			if validateDashboard(schema, bytes.Replace(text, []byte(`"`+word+`"`), []byte(`"typo"`), 1)) == nil {
 				t.Errorf("%s passes with %s misspelt", d.Name, word)
@@ -45,14 +47,19 @@ func validateDashboard(schema *jsonschema.Schema, text []byte) error {
 			FieldConfig struct{ Defaults struct{ Custom any } }
 		}
 	}
+
 	if err := errors.Join(json.Unmarshal(text, &whole), json.Unmarshal(text, &parts)); err != nil {
 		return err
 	}
+
 	err := schema.Validate(map[string]any{"dashboard": whole})
 	for _, p := range parts.Panels {
 		if p.Type != "row" {
-			err = errors.Join(err, schema.Validate(map[string]any{p.Type: map[string]any{"options": p.Options, "custom": p.FieldConfig.Defaults.Custom}}))
+			err = errors.Join(err, schema.Validate(map[string]any{
+				p.Type: map[string]any{"options": p.Options, "custom": p.FieldConfig.Defaults.Custom},
+			}))
 		}
 	}
+
 	return err
 }

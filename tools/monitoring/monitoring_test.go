@@ -27,6 +27,7 @@ func TestFilesAreRendered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, want := range files {
 		if *update {
 			write(t, filepath.Join(root, name), want)
@@ -36,6 +37,7 @@ func TestFilesAreRendered(t *testing.T) {
 			t.Errorf("%s is not what is rendered (%v): run make monitoring", name, err)
 		}
 	}
+
 	for _, dir := range []string{"deploy/monitoring", "docs"} {
 		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
@@ -61,12 +63,14 @@ func TestRunbooks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var titles []string
 	for _, d := range Dashboards() {
 		for _, p := range d.Panels() {
 			titles = append(titles, p.Title)
 		}
 	}
+
 	alerts := Alerts()
 	named := 0
 	for _, page := range pages {
@@ -76,18 +80,21 @@ func TestRunbooks(t *testing.T) {
 			t.Errorf("%s has no matching alert", page)
 		}
 	}
+
 	for _, a := range alerts {
 		text, err := os.ReadFile(filepath.Join(root, a.Runbook()))
 		if err != nil {
 			t.Errorf("%s has no runbook: %v", a.Name, err)
 			continue
 		}
+
 		wrong, panels := checkRunbook(a, string(text), titles)
 		for _, w := range wrong {
 			t.Errorf("%s %s", a.Runbook(), w)
 		}
 		named += panels
 	}
+
 	if named < 10 {
 		t.Errorf("only %d panels are named: has the mark changed?", named)
 	}
@@ -100,6 +107,7 @@ func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels
 	if a.For > 0 {
 		wait = "after " + seconds(a.For)
 	}
+
 	for _, part := range []string{
 		fmt.Sprintf("# %s\n\n%s. Severity: **%s**; it fires %s.\n", a.Name, withoutLabels(a.Summary), a.Severity, wait),
 		"\n## What it means\n\n", "\n## What to do\n\n1. ", "\n2. ",
@@ -110,6 +118,7 @@ func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels
 			wrong = append(wrong, "is stale. It must have:\n"+part)
 		}
 	}
+
 	_, steps, _ := strings.Cut(text, "\n## What to do\n")
 	steps, _, _ = strings.Cut(steps, "\n## The rule\n")
 	for i, part := range strings.Split(strings.Join(strings.Fields(steps), " "), "*") {
@@ -121,14 +130,24 @@ func checkRunbook(a Alert, text string, titles []string) (wrong []string, panels
 			wrong = append(wrong, fmt.Sprintf("names a panel %q, which no dashboard has", part))
 		}
 	}
+
 	return wrong, panels
 }
 
 // checkRunbook detects each kind of error.
 func TestCheckRunbook(t *testing.T) {
-	a := Alert{Name: "A", Severity: Warning, For: time.Minute, Expr: "up == 0", Summary: "{{ $labels.instance }} is down"}
-	const good = "# A\n\n*instance* is down. Severity: **warning**; it fires after 1m.\n\n## What it means\n\nIt is.\n\n" +
+	a := Alert{
+		Name:     "A",
+		Severity: Warning,
+		For:      time.Minute,
+		Expr:     "up == 0",
+		Summary:  "{{ $labels.instance }} is down",
+	}
+
+	const good = "# A\n\n*instance* is down. Severity: **warning**; it fires after 1m.\n\n## What it means\n\n" +
+		"It is.\n\n" +
 		"## What to do\n\n1. Look at *Hints\n   kept*.\n2. Start it.\n\n## The rule\n\n```promql\nup == 0\n```\n"
+
 	for _, tt := range []struct{ old, new, want string }{
 		{"", "", ""},
 		{"it fires", "it\nfires", ""},
@@ -151,31 +170,39 @@ func TestAlertsAndPanelsHaveDescriptions(t *testing.T) {
 	if len(alerts) < 14 {
 		t.Errorf("%d alerts", len(alerts))
 	}
+
 	names := make(map[string]bool)
 	for _, a := range alerts {
 		if names[a.Name] {
 			t.Errorf("two alerts are called %s", a.Name)
 		}
+
 		names[a.Name] = true
 		if a.Severity != Critical && a.Severity != Warning || a.Summary == "" {
 			t.Errorf("%s: severity %q, summary %q", a.Name, a.Severity, a.Summary)
 		}
+
 		rest := labelValue.ReplaceAllString(a.Summary, "")
 		if strings.Contains(rest, "{{") || strings.Contains(a.expandSummary(a.Fires.Labels), "{{") {
 			t.Errorf("%s: the summary uses something that the case's labels do not have: %s", a.Name, a.Summary)
 		}
+
 		for _, c := range []Case{a.Fires, a.Silent} {
 			if len(c.Series) == 0 || len(c.Series)%2 != 0 || c.At == 0 {
 				t.Errorf("%s: a case with %d texts at %v", a.Name, len(c.Series), c.At)
 			}
 		}
 	}
+
 	for _, d := range Dashboards() {
 		titles := make(map[string]bool)
 		for _, p := range d.Panels() {
-			if len(p.Description) < 15 || p.Unit == "" || len(p.Queries) == 0 || titles[p.Title] || p.Width < 4 || p.Width > 24 {
-				t.Errorf("%s, panel %q (twice: %v): description %q, unit %q, %d queries, %d wide", d.Name, p.Title, titles[p.Title], p.Description, p.Unit, len(p.Queries), p.Width)
+			if len(p.Description) < 15 || p.Unit == "" || len(p.Queries) == 0 ||
+				titles[p.Title] || p.Width < 4 || p.Width > 24 {
+				t.Errorf("%s, panel %q (twice: %v): description %q, unit %q, %d queries, %d wide",
+					d.Name, p.Title, titles[p.Title], p.Description, p.Unit, len(p.Queries), p.Width)
 			}
+
 			titles[p.Title] = true
 			for _, q := range p.Queries {
 				if q.Legend == "" && p.Kind != "table" {
@@ -192,6 +219,7 @@ func TestEveryRecordIsUsed(t *testing.T) {
 	for _, a := range Alerts() {
 		queries = append(queries, a.Expr)
 	}
+
 	for _, d := range Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
@@ -199,6 +227,7 @@ func TestEveryRecordIsUsed(t *testing.T) {
 			}
 		}
 	}
+
 	for _, r := range Records() {
 		if !strings.Contains(strings.Join(queries, "\n"), r.Name) {
 			t.Errorf("no alert or panel uses %s", r.Name)
@@ -213,6 +242,7 @@ func TestDashboardJSON(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var doc struct {
 			UID        string
 			Templating struct{ List []struct{ Name, Type string } }
@@ -225,12 +255,14 @@ func TestDashboardJSON(t *testing.T) {
 				FieldConfig              struct{ Defaults struct{ Unit string } }
 			}
 		}
+
 		if err := json.Unmarshal(text, &doc); err != nil {
 			t.Fatal(err)
 		}
 		if len(doc.Templating.List) < 2 || doc.Templating.List[0].Type != "datasource" {
 			t.Errorf("%s: variables %+v", d.UID, doc.Templating.List)
 		}
+
 		taken := make(map[[2]int]string)
 		for _, p := range doc.Panels {
 			for x := p.GridPos.X; x < p.GridPos.X+p.GridPos.W; x++ {
@@ -241,7 +273,9 @@ func TestDashboardJSON(t *testing.T) {
 					taken[[2]int{x, y}] = p.Title
 				}
 			}
-			if p.Type != "row" && (p.Datasource.UID != "${datasource}" || len(p.Targets) == 0 || p.FieldConfig.Defaults.Unit == "") {
+
+			if p.Type != "row" &&
+				(p.Datasource.UID != "${datasource}" || len(p.Targets) == 0 || p.FieldConfig.Defaults.Unit == "") {
 				t.Errorf("%s, panel %q: %+v", d.UID, p.Title, p)
 			}
 		}

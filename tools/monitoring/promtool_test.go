@@ -19,8 +19,10 @@ func promtool(t *testing.T, dir string, args ...string) (string, error) {
 	if err != nil {
 		skiptest.Missing(t, "promtool (Debian: apt-get install prometheus)")
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()
@@ -36,11 +38,13 @@ func workdir(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, text := range files {
 		if below, ok := strings.CutPrefix(name, "deploy/monitoring/"); ok && !strings.Contains(below, "/") {
 			write(t, filepath.Join(dir, below), text)
 		}
 	}
+
 	for from, to := range map[string]string{"prometheus.yml": "prometheus.yml", "nodes.example.yml": "nodes.yml"} {
 		text, err := os.ReadFile(filepath.Join(root, "deploy/monitoring", from))
 		if err != nil {
@@ -48,6 +52,7 @@ func workdir(t *testing.T) string {
 		}
 		write(t, filepath.Join(dir, to), text)
 	}
+
 	return dir
 }
 
@@ -61,8 +66,22 @@ func write(t *testing.T, name string, text []byte) {
 func TestPromtoolChecks(t *testing.T) {
 	t.Parallel()
 	dir := workdir(t)
-	write(t, filepath.Join(dir, "fixed.yml"), Config(Timing{Scrape: 500 * time.Millisecond, Evaluate: time.Second}, "rules.yml", "c", map[string]string{"n1": "127.0.0.1:4710"}))
-	for _, args := range [][]string{{"check", "config", "prometheus.yml"}, {"check", "config", "fixed.yml"}, {"check", "rules", "rules.yml"}} {
+	write(
+		t,
+		filepath.Join(dir, "fixed.yml"),
+		Config(
+			Timing{Scrape: 500 * time.Millisecond, Evaluate: time.Second},
+			"rules.yml",
+			"c",
+			map[string]string{"n1": "127.0.0.1:4710"},
+		),
+	)
+
+	for _, args := range [][]string{
+		{"check", "config", "prometheus.yml"},
+		{"check", "config", "fixed.yml"},
+		{"check", "rules", "rules.yml"},
+	} {
 		if out, err := promtool(t, dir, args...); err != nil {
 			t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 		}
@@ -89,6 +108,7 @@ func TestPromtoolRejectsInvertedCases(t *testing.T) {
 			swapped = append(swapped, a)
 		}
 	}
+
 	write(t, filepath.Join(dir, "swapped.yml"), RuleTests("rules.yml", swapped))
 	out, err := promtool(t, dir, "test", "rules", "swapped.yml")
 	if failures := strings.Count(out, "alertname:"); err == nil || failures != 2*len(swapped) {

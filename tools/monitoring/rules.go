@@ -21,47 +21,79 @@ type Record struct {
 // custom alerts can too.
 func Records() []Record {
 	return []Record{
-		{Name: "cluster:starling_http_errors:ratio_rate5m",
+		{
+			Name: "cluster:starling_http_errors:ratio_rate5m",
 			Expr: `(
   sum by (cluster) (rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m]))
   or 0 * sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))
-) / sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))`},
-		{Name: "cluster:starling_http_request_duration_seconds:p50_5m",
-			Expr: quantile(0.5, "cluster, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`)},
-		{Name: "cluster:starling_http_request_duration_seconds:p99_5m",
-			Expr: quantile(0.99, "cluster, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`)},
-		{Name: "instance:starling_http_requests:rate5m",
-			Expr: `sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`},
-		{Name: "instance:starling_http_errors:ratio_rate5m",
+) / sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))`,
+		},
+		{
+			Name: "cluster:starling_http_request_duration_seconds:p50_5m",
+			Expr: quantile(0.5, "cluster, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`),
+		},
+		{
+			Name: "cluster:starling_http_request_duration_seconds:p99_5m",
+			Expr: quantile(0.99, "cluster, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`),
+		},
+		{
+			Name: "instance:starling_http_requests:rate5m",
+			Expr: `sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`,
+		},
+		{
+			Name: "instance:starling_http_errors:ratio_rate5m",
 			Expr: `(
   sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m]))
   or 0 * sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))
-) / sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`},
-		{Name: "instance:starling_http_request_duration_seconds:p99_5m",
-			Expr: quantile(0.99, "cluster, instance, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`)},
-		{Name: "cluster:starling_quorum_failures:rate5m",
-			Expr: `sum by (cluster, op, reason) (rate(starling_quorum_failures_total{reason!="canceled"}[5m]))`},
-		{Name: "instance:starling_replica_errors:ratio_rate5m",
+) / sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`,
+		},
+		{
+			Name: "instance:starling_http_request_duration_seconds:p99_5m",
+			Expr: quantile(0.99, "cluster, instance, op",
+				"starling_http_request_duration_seconds", `{op!="admin"}[5m]`),
+		},
+		{
+			Name: "cluster:starling_quorum_failures:rate5m",
+			Expr: `sum by (cluster, op, reason) (rate(starling_quorum_failures_total{reason!="canceled"}[5m]))`,
+		},
+		{
+			Name: "instance:starling_replica_errors:ratio_rate5m",
 			Expr: `sum by (cluster, instance, peer) (rate(starling_replica_requests_total{result!~"ok|canceled|stale_ring"}[5m]))
-/ sum by (cluster, instance, peer) (rate(starling_replica_requests_total[5m]))`},
-		{Name: "cluster:starling_replica_request_duration_seconds:p99_5m",
-			Expr: quantile(0.99, "cluster, peer, op", "starling_replica_request_duration_seconds", `[5m]`)},
+/ sum by (cluster, instance, peer) (rate(starling_replica_requests_total[5m]))`,
+		},
+		{
+			Name: "cluster:starling_replica_request_duration_seconds:p99_5m",
+			Expr: quantile(0.99, "cluster, peer, op", "starling_replica_request_duration_seconds", `[5m]`),
+		},
 		{Name: "cluster:starling_ring_partitions:max", Expr: `max by (cluster, owners) (starling_ring_partitions)`},
 		{Name: "cluster:starling_hints:sum", Expr: `sum by (cluster) (starling_store_hints)`},
-		{Name: "cluster:starling_antientropy_oldest_proof_seconds:max",
-			Expr: `max by (cluster) (starling_antientropy_oldest_proof_seconds)`},
-		{Name: "cluster:starling_antientropy_open_pairs:ratio",
-			Expr: `sum by (cluster) (starling_antientropy_open_pairs) / sum by (cluster) (starling_antientropy_pairs)`},
-		{Name: "instance:starling_store_sync_wait_seconds:p99_5m",
-			Expr: quantile(0.99, "cluster, instance", "starling_store_sync_wait_seconds", `[5m]`)},
-		{Name: "instance:starling_store_block_cache_hits:ratio_rate5m",
+		{
+			Name: "cluster:starling_antientropy_oldest_proof_seconds:max",
+			Expr: `max by (cluster) (starling_antientropy_oldest_proof_seconds)`,
+		},
+		{
+			Name: "cluster:starling_antientropy_open_pairs:ratio",
+			Expr: `sum by (cluster) (starling_antientropy_open_pairs) / sum by (cluster) (starling_antientropy_pairs)`,
+		},
+		{
+			Name: "instance:starling_store_sync_wait_seconds:p99_5m",
+			Expr: quantile(0.99, "cluster, instance", "starling_store_sync_wait_seconds", `[5m]`),
+		},
+		{
+			Name: "instance:starling_store_block_cache_hits:ratio_rate5m",
 			Expr: `sum by (cluster, instance) (rate(starling_store_block_cache_hits_total[5m]))
 / (sum by (cluster, instance) (rate(starling_store_block_cache_hits_total[5m])) + sum by (cluster, instance) (rate(starling_store_block_cache_misses_total[5m])))`,
-			EmptyReason: "no block was read, as all is in memtables"},
-		{Name: "instance:starling_store_disk_free:ratio",
-			Expr: `(starling_store_disk_free_bytes - starling_store_disk_floor_bytes) / (starling_store_disk_total_bytes > 0)`},
-		{Name: "instance:starling_process_cpu:rate5m",
-			Expr: `sum by (cluster, instance) (rate(process_cpu_seconds_total{job="starling"}[5m]))`},
+			EmptyReason: "no block was read, as all is in memtables",
+		},
+		{
+			Name: "instance:starling_store_disk_free:ratio",
+			Expr: `(starling_store_disk_free_bytes - starling_store_disk_floor_bytes) / ` +
+				`(starling_store_disk_total_bytes > 0)`,
+		},
+		{
+			Name: "instance:starling_process_cpu:rate5m",
+			Expr: `sum by (cluster, instance) (rate(process_cpu_seconds_total{job="starling"}[5m]))`,
+		},
 	}
 }
 
@@ -69,7 +101,9 @@ func Records() []Record {
 // histograms. A Prometheus that scrapes native histograms drops the classic series, so a classic
 // query would silently return nothing. selector holds the label matchers and the range.
 func quantile(q float64, by, histogram, selector string) string {
-	return fmt.Sprintf("histogram_quantile(%[1]v, sum by (%[2]s, le) (rate(%[3]s_bucket%[4]s)))\nor histogram_quantile(%[1]v, sum by (%[2]s) (rate(%[3]s%[4]s)))",
+	return fmt.Sprintf(
+		"histogram_quantile(%[1]v, sum by (%[2]s, le) (rate(%[3]s_bucket%[4]s)))\n"+
+			"or histogram_quantile(%[1]v, sum by (%[2]s) (rate(%[3]s%[4]s)))",
 		q, by, histogram, selector)
 }
 
@@ -88,19 +122,23 @@ func Rules(t Timing) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "# %s\ngroups:\n", generatedNotice)
 	fmt.Fprintf(&b, "  - name: starling-records\n    interval: %s\n    rules:\n", seconds(t.Evaluate))
+
 	for _, r := range Records() {
 		fmt.Fprintf(&b, "      - record: %s\n        expr: %s\n", r.Name, block(r.Expr, 10))
 	}
+
 	fmt.Fprintf(&b, "  - name: starling-alerts\n    interval: %s\n    rules:\n", seconds(t.Evaluate))
 	for _, a := range Alerts() {
 		wait := a.For
 		if t.For > 0 {
 			wait = t.For
 		}
-		fmt.Fprintf(&b, "      - alert: %s\n        expr: %s\n        for: %s\n", a.Name, block(a.Expr, 10), seconds(wait))
+		fmt.Fprintf(&b, "      - alert: %s\n        expr: %s\n        for: %s\n",
+			a.Name, block(a.Expr, 10), seconds(wait))
 		fmt.Fprintf(&b, "        labels:\n          severity: %s\n        annotations:\n", a.Severity)
 		fmt.Fprintf(&b, "          summary: %s\n          runbook_url: %s\n", quote(a.Summary), a.Runbook())
 	}
+
 	return b.Bytes()
 }
 
@@ -111,23 +149,30 @@ func RuleTests(rules string, alerts []Alert) []byte {
 	fmt.Fprintf(&b, "# %s\nrule_files:\n  - %s\nevaluation_interval: 1m\ntests:\n", generatedNotice, rules)
 	for _, a := range alerts {
 		for subject, c := range [...]Case{a.Fires, a.Silent} {
-			fmt.Fprintf(&b, "  - name: %s %s\n    interval: 1m\n    input_series:\n", a.Name, [...]string{"fires", "is silent"}[subject])
+			fmt.Fprintf(&b, "  - name: %s %s\n    interval: 1m\n    input_series:\n",
+				a.Name, [...]string{"fires", "is silent"}[subject])
 			for i := 0; i < len(c.Series); i += 2 {
-				fmt.Fprintf(&b, "      - series: %s\n        values: %s\n", singleQuote(c.Series[i]), singleQuote(c.Series[i+1]))
+				fmt.Fprintf(&b, "      - series: %s\n        values: %s\n",
+					singleQuote(c.Series[i]), singleQuote(c.Series[i+1]))
 			}
-			fmt.Fprintf(&b, "    alert_rule_test:\n      - eval_time: %s\n        alertname: %s\n", seconds(c.At), a.Name)
+
+			fmt.Fprintf(&b, "    alert_rule_test:\n      - eval_time: %s\n        alertname: %s\n",
+				seconds(c.At), a.Name)
 			if subject == 1 {
 				fmt.Fprintf(&b, "        exp_alerts: []\n")
 				continue
 			}
+
 			fmt.Fprintf(&b, "        exp_alerts:\n          - exp_labels:\n              severity: %s\n", a.Severity)
 			for _, name := range slices.Sorted(maps.Keys(c.Labels)) {
 				fmt.Fprintf(&b, "              %s: %s\n", name, c.Labels[name])
 			}
+
 			fmt.Fprintf(&b, "            exp_annotations:\n              summary: %s\n              runbook_url: %s\n",
 				quote(a.expandSummary(c.Labels)), a.Runbook())
 		}
 	}
+
 	return b.Bytes()
 }
 
@@ -135,10 +180,14 @@ func RuleTests(rules string, alerts []Alert) []byte {
 // map from name to address.
 func Config(t Timing, rules, cluster string, nodes map[string]string) []byte {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "global:\n  scrape_interval: %s\n  evaluation_interval: %s\nrule_files:\n  - %s\nscrape_configs:\n  - job_name: starling\n    static_configs:\n",
+	fmt.Fprintf(&b,
+		"global:\n  scrape_interval: %s\n  evaluation_interval: %s\nrule_files:\n  - %s\nscrape_configs:\n"+
+			"  - job_name: starling\n    static_configs:\n",
 		seconds(t.Scrape), seconds(t.Evaluate), rules)
+
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
-		fmt.Fprintf(&b, "      - targets: [%s]\n        labels: {cluster: %s, instance: %s}\n", quote(nodes[name]), cluster, name)
+		fmt.Fprintf(&b, "      - targets: [%s]\n        labels: {cluster: %s, instance: %s}\n",
+			quote(nodes[name]), cluster, name)
 	}
 	return b.Bytes()
 }

@@ -27,6 +27,7 @@ func readTree(from, name string) (all []file, err error) {
 		data, err := os.ReadFile(from)
 		return []file{{name: name, mode: 0o644, data: data}}, err
 	}
+
 	entries, err := os.ReadDir(from)
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") {
@@ -38,13 +39,22 @@ func readTree(from, name string) (all []file, err error) {
 		}
 		all = append(all, below...)
 	}
+
 	return all, err
 }
 
 func (r *release) writeTar(w io.Writer, files []file) error {
 	t := tar.NewWriter(w)
 	for _, f := range files {
-		header := &tar.Header{Name: f.name, Mode: int64(f.mode), Size: int64(len(f.data)), Uid: f.owner, Gid: f.owner, ModTime: r.time}
+		header := &tar.Header{
+			Name:    f.name,
+			Mode:    int64(f.mode),
+			Size:    int64(len(f.data)),
+			Uid:     f.owner,
+			Gid:     f.owner,
+			ModTime: r.time,
+		}
+
 		if err := t.WriteHeader(header); err != nil {
 			return err
 		}
@@ -52,6 +62,7 @@ func (r *release) writeTar(w io.Writer, files []file) error {
 			return err
 		}
 	}
+
 	return t.Close()
 }
 
@@ -64,6 +75,7 @@ func (r *release) saveTar(name string, files []file) error {
 	if !strings.HasSuffix(name, "gz") {
 		return errors.Join(r.writeTar(f, files), f.Close())
 	}
+
 	z := gzip.NewWriter(f)
 	return errors.Join(r.writeTar(z, files), z.Close(), f.Close())
 }
@@ -82,6 +94,7 @@ func (r *release) chart() error {
 	if err != nil {
 		return err
 	}
+
 	for i, f := range files {
 		if f.name == "starling/Chart.yaml" {
 			files[i].data = bytes.ReplaceAll(f.data, []byte(": 0.0.0\n"), []byte(": "+r.version+"\n"))

@@ -25,12 +25,14 @@ func (r *release) image(binaries []*binary) error {
 	if len(binaries) == 0 {
 		return nil
 	}
+
 	var index v1.ImageIndex = empty.Index
 	for _, b := range binaries {
 		image, err := r.imageOf(b)
 		if err != nil {
 			return err
 		}
+
 		tag, err := name.NewTag("starling:" + r.version)
 		if err != nil {
 			return err
@@ -38,15 +40,25 @@ func (r *release) image(binaries []*binary) error {
 		if err := tarball.WriteToFile(r.path(b, "docker.tar"), tag, image); err != nil {
 			return err
 		}
-		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: b.os, Architecture: b.arch}}})
+
+		index = mutate.AppendManifests(index, mutate.IndexAddendum{
+			Add:        image,
+			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: b.os, Architecture: b.arch}},
+		})
 	}
+
 	names := map[string]string{
 		"org.opencontainers.image.ref.name": r.version,
 	}
+
 	dir := filepath.Join(r.scratch, "image")
-	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: index, Descriptor: v1.Descriptor{Annotations: names}})); err != nil {
+	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{
+		Add:        index,
+		Descriptor: v1.Descriptor{Annotations: names},
+	})); err != nil {
 		return err
 	}
+
 	files, err := readTree(dir, "")
 	if err != nil {
 		return err
@@ -59,25 +71,40 @@ func (r *release) imageOf(b *binary) (v1.Image, error) {
 	if err := r.saveTar(path, rootFS(b)); err != nil {
 		return nil, err
 	}
+
 	layer, err := tarball.LayerFromFile(path, tarball.WithMediaType(types.OCILayer))
 	if err != nil {
 		return nil, err
 	}
+
 	base := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	base, err = mutate.ConfigFile(base, &v1.ConfigFile{
-		OS: b.os, Architecture: b.arch, Created: v1.Time{Time: r.time}, RootFS: v1.RootFS{Type: "layers"},
+		OS:           b.os,
+		Architecture: b.arch,
+		Created:      v1.Time{Time: r.time},
+		RootFS:       v1.RootFS{Type: "layers"},
 		Config: v1.Config{
 			User:       fmt.Sprintf("%d:%[1]d", user),
 			Entrypoint: []string{"/usr/bin/starling"},
 			Cmd:        []string{"serve"},
 			// Use a subdirectory, because the volume's root may be owned by root and contain
 			// lost+found.
-			Env:          []string{"PATH=/usr/bin", "STARLING_DATA_DIR=/var/lib/starling/data", "STARLING_HTTP=:4700", "STARLING_RPC=:4701", "STARLING_GOSSIP=:4702"},
+			Env: []string{
+				"PATH=/usr/bin",
+				"STARLING_DATA_DIR=/var/lib/starling/data",
+				"STARLING_HTTP=:4700",
+				"STARLING_RPC=:4701",
+				"STARLING_GOSSIP=:4702",
+			},
 			WorkingDir:   "/var/lib/starling",
 			Volumes:      map[string]struct{}{"/var/lib/starling": {}},
 			ExposedPorts: map[string]struct{}{"4700/tcp": {}, "4701/tcp": {}, "4702/tcp": {}, "4702/udp": {}},
 			Healthcheck: &v1.HealthConfig{
-				Test: []string{"CMD", "/usr/bin/starling", "probe"}, Interval: 5 * time.Second, Timeout: 5 * time.Second, StartPeriod: time.Minute, Retries: 3,
+				Test:        []string{"CMD", "/usr/bin/starling", "probe"},
+				Interval:    5 * time.Second,
+				Timeout:     5 * time.Second,
+				StartPeriod: time.Minute,
+				Retries:     3,
 			},
 			Labels: map[string]string{
 				"org.opencontainers.image.title":       "Starling",
@@ -91,18 +118,29 @@ func (r *release) imageOf(b *binary) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mutate.Append(base, mutate.Addendum{Layer: layer, History: v1.History{Created: v1.Time{Time: r.time}, CreatedBy: "make release"}})
+
+	return mutate.Append(base, mutate.Addendum{
+		Layer:   layer,
+		History: v1.History{Created: v1.Time{Time: r.time}, CreatedBy: "make release"},
+	})
 }
 
 // rootFS returns all files of the image.
 func rootFS(b *binary) (files []file) {
-	for _, dir := range []string{"etc/", "etc/ssl/", "etc/ssl/certs/", "usr/", "usr/bin/", "var/", "var/backups/", "var/lib/"} {
+	for _, dir := range []string{
+		"etc/", "etc/ssl/", "etc/ssl/certs/", "usr/", "usr/bin/", "var/", "var/backups/", "var/lib/",
+	} {
 		files = append(files, file{name: dir, mode: 0o755})
 	}
+
 	return append(files,
 		file{name: "LICENSES", mode: 0o644, data: b.licenses},
 		file{name: "etc/group", mode: 0o644, data: fmt.Appendf(nil, "starling:x:%d:\n", user)},
-		file{name: "etc/passwd", mode: 0o644, data: fmt.Appendf(nil, "starling:x:%d:%[1]d::/var/lib/starling:/sbin/nologin\n", user)},
+		file{
+			name: "etc/passwd",
+			mode: 0o644,
+			data: fmt.Appendf(nil, "starling:x:%d:%[1]d::/var/lib/starling:/sbin/nologin\n", user),
+		},
 		file{name: "etc/ssl/certs/ca-certificates.crt", mode: 0o644, data: publicCAs()},
 		file{name: "tmp/", mode: 0o1777},
 		file{name: "usr/bin/starling", mode: 0o755, data: b.data},

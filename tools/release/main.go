@@ -33,7 +33,8 @@ type release struct {
 func main() {
 	log.SetFlags(0)
 	out := flag.String("out", "dist", "`directory` to create")
-	version := flag.String("version", "", "version such as v1.2.3 (default: the commit's tag, or a version derived from its time and hash)")
+	version := flag.String("version", "",
+		"version such as v1.2.3 (default: the commit's tag, or a version derived from its time and hash)")
 	platforms := flag.String("platforms", "", "comma-separated platforms such as linux/amd64 (default: all)")
 	flag.Parse()
 	if err := run(*out, *version, cmp.Or(*platforms, "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64")); err != nil {
@@ -71,6 +72,7 @@ func run(out, version, platforms string) (err error) {
 			}
 		}
 	}
+
 	if err := errors.Join(r.image(linux), r.chart()); err != nil {
 		return err
 	}
@@ -84,15 +86,18 @@ var validVersion = regexp.MustCompile(`^\d+\.\d+\.\d+(-[0-9A-Za-z.]+)?$`)
 func (r *release) identify(version string) error {
 	commit, err1 := output("git", "rev-parse", "HEAD")
 	timestamp, err2 := output("git", "show", "--no-patch", "--no-show-signature", "--format=%ct")
-	tags, err3 := output("git", "-c", "versionsort.suffix=-", "tag", "--points-at=HEAD", "--sort=-version:refname", "--list", "v*")
+	tags, err3 := output("git", "-c", "versionsort.suffix=-", "tag",
+		"--points-at=HEAD", "--sort=-version:refname", "--list", "v*")
 	changes, err4 := output("git", "status", "--porcelain")
 	if err := cmp.Or(err1, err2, err3, err4); err != nil {
 		return err
 	}
+
 	seconds, err := strconv.ParseInt(timestamp, 10, 64)
 	if err != nil {
 		return err
 	}
+
 	r.commit, r.time = commit, time.Unix(seconds, 0).UTC()
 
 	tag, _, _ := strings.Cut(tags, "\n")
@@ -100,6 +105,7 @@ func (r *release) identify(version string) error {
 	if changes != "" {
 		tag, untagged = "", untagged+".dirty"
 	}
+
 	r.version = strings.TrimPrefix(cmp.Or(version, tag, untagged), "v")
 	if !validVersion.MatchString(r.version) {
 		return fmt.Errorf("invalid version %q: use a form such as v1.2.3 or v1.2.3-rc.1", r.version)
@@ -118,10 +124,12 @@ func (r *release) checksums() error {
 	if err != nil {
 		return err
 	}
+
 	var sums []byte
 	for _, f := range results {
 		sums = fmt.Appendf(sums, "%x  %s\n", sha256.Sum256(f.data), f.name)
 	}
+
 	fmt.Printf("%s", sums)
 	return os.WriteFile(filepath.Join(r.out, "SHA256SUMS"), sums, 0o644)
 }

@@ -26,6 +26,7 @@ func main() {
 	if err := json.Unmarshal(order.Data, &items); err != nil {
 		log.Fatal(err)
 	}
+
 	var subtract []client.MapOp
 	for item, count := range items {
 		subtract = append(subtract, client.Increment(client.FieldPath(item), -count))

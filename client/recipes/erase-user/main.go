@@ -13,6 +13,7 @@ func main() {
 	ctx := context.Background()
 	db := must(client.FromEnv())
 	defer db.Close()
+
 	user := "42"
 
 	must(db.Delete(ctx, "carts", user, nil))

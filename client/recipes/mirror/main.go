@@ -43,6 +43,7 @@ func apply(event client.FeedEvent) error {
 	case client.FeedCheckpoint:
 		return os.WriteFile("cursor", []byte(event.Checkpoint.Cursor), 0o600)
 	}
+
 	return nil
 }
 

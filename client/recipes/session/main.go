@@ -33,6 +33,7 @@ func visit(ctx context.Context, db *client.Client, id string) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
+
 	// The condition fails if another request has renewed or ended the session.
 	_, err = db.Put(ctx, "sessions", id, session.Data, &client.PutOptions{TTL: idle, IfMatch: session.ETag})
 	if err != nil && !errors.Is(err, client.ErrConditionFailed) {

@@ -62,5 +62,6 @@ func (ca *CA) Client(user string) *tls.Config {
 		ca.check(err)
 		config.Certificates = []tls.Certificate{pair}
 	}
+
 	return config
 }

@@ -49,7 +49,9 @@ type Message struct {
 func Of[T any](name string, full T, e rpc.Encoding[T]) Message {
 	var empty T
 	return Message{
-		Name: name, Full: full, empty: empty,
+		Name:   name,
+		Full:   full,
+		empty:  empty,
 		Append: func(dst []byte, m any) []byte { return e.Append(dst, m.(T)) },
 		Decode: func(b []byte) (any, error) { return e.Decode(b) },
 	}
@@ -78,12 +80,14 @@ func Check(t *testing.T, all []Message) {
 			if m.IsPartial {
 				return
 			}
+
 			m.checkDecodesTo(t, withUnknownFields(b), m.Full)
 			m.checkTruncation(t, b)
 			checkAllFieldsSet(t, m.Name, reflect.ValueOf(m.Full))
 			if !m.NeverEmpty {
 				m.checkDecodesTo(t, m.Append(nil, m.empty), m.empty)
 			}
+
 			// encode concurrently, so that the race detector catches writes to the message
 			var wg sync.WaitGroup
 			for range 2 {
@@ -135,6 +139,7 @@ func checkAllFieldsSet(t *testing.T, path string, v reflect.Value) {
 		if strings.HasPrefix(v.Type().Name(), "EntryResult[") {
 			return // holds either a value or an error, never both
 		}
+
 		for i := range v.NumField() {
 			f := v.Type().Field(i)
 			if !f.IsExported() || f.Tag.Get("rpc") == "-" {
@@ -163,12 +168,14 @@ func Golden(t *testing.T, name string, got []byte) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if text != string(want) {
-		t.Errorf("encoding of %s changed, which breaks compatibility between versions\ngot:\n%s\nwant:\n%s", name, text, want)
+		t.Errorf("encoding of %s changed, which breaks compatibility between versions\ngot:\n%s\nwant:\n%s",
+			name, text, want)
 	}
 }
 
@@ -181,6 +188,7 @@ func Fuzz(f *testing.F, all []Message) {
 		f.Add(uint8(i), m.Append(nil, m.empty))
 		f.Add(uint8(i), []byte{})
 	}
+
 	f.Fuzz(func(t *testing.T, index uint8, b []byte) {
 		m := all[int(index)%len(all)]
 		before := slices.Clone(b)
@@ -194,10 +202,12 @@ func Fuzz(f *testing.F, all []Message) {
 			}
 			return
 		}
+
 		reencoded := m.Append(nil, got)
 		if len(reencoded) > len(b) || len(reencoded) == len(b) && !bytes.Equal(reencoded, b) {
 			t.Fatalf("%s: %x was re-encoded as %x", m.Name, b, reencoded)
 		}
+
 		redecoded, err := m.Decode(reencoded)
 		if err != nil || !reflect.DeepEqual(redecoded, got) {
 			t.Fatalf("%s: round trip changed %+v to %+v, error: %v", m.Name, got, redecoded, err)
@@ -215,6 +225,7 @@ func Bench(b *testing.B, all []Message) {
 				encoded = m.Append(encoded[:0], m.Full)
 			}
 		})
+
 		b.Run(m.Name+"/decode", func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
@@ -280,7 +291,8 @@ func CheckReplyIsRejected[Q, A any](t *testing.T, m *rpc.Method[Q, A], q Q, a A,
 	t.Helper()
 	caller, to, _ := Pair(t, m.Handle(func(context.Context, Q) (A, error) { return a, nil }))
 	got, err := m.Call(t.Context(), caller, to, q)
-	if !errors.Is(err, rpc.ErrUnknown) || !errors.Is(err, rpc.ErrMalformed) || !strings.Contains(err.Error(), want) || !reflect.ValueOf(&got).Elem().IsZero() {
+	if !errors.Is(err, rpc.ErrUnknown) || !errors.Is(err, rpc.ErrMalformed) ||
+		!strings.Contains(err.Error(), want) || !reflect.ValueOf(&got).Elem().IsZero() {
 		t.Errorf("got %+v, %v, want %q", got, err, want)
 	}
 }

@@ -39,12 +39,12 @@ type Call struct {
 // Deliver passes a call to the next stage of the network and fills in its reply.
 type Deliver func(context.Context, Call) error
 
-// An Interceptor sees a call before delays and faults apply to it. It may observe, delay or fail the
-// call, and forge the reply once next has returned.
+// An Interceptor sees a call before delays and faults apply to it. It may observe, delay or fail
+// the call, and forge the reply once next has returned.
 type Interceptor func(ctx context.Context, c Call, next Deliver) error
 
-// Network connects nodes in memory. Messages are not encoded, and a handler runs in the goroutine of
-// its caller. Its methods are safe for concurrent use.
+// Network connects nodes in memory. Messages are not encoded, and a handler runs in the goroutine
+// of its caller. Its methods are safe for concurrent use.
 type Network struct {
 	released chan struct{}
 
@@ -57,7 +57,11 @@ type Network struct {
 
 // NewNetwork returns a network without faults or delay.
 func NewNetwork() *Network {
-	n := &Network{released: make(chan struct{}), handlers: map[ring.NodeID][]rpc.Handler{}, faults: map[ring.NodeID]Fault{}}
+	n := &Network{
+		released: make(chan struct{}),
+		handlers: map[ring.NodeID][]rpc.Handler{},
+		faults:   map[ring.NodeID]Fault{},
+	}
 	n.entry = n.deliver
 	return n
 }
@@ -124,6 +128,7 @@ func (n *Network) deliver(ctx context.Context, c Call) error {
 	delay := n.delay
 	handlers := n.handlers[c.To]
 	n.mu.Unlock()
+
 	switch fault {
 	case Down:
 		return rpc.ErrUnreachable
@@ -137,9 +142,11 @@ func (n *Network) deliver(ctx context.Context, c Call) error {
 			return timedOut(ctx)
 		}
 	}
+
 	if delay > 0 && sleep.For(ctx, delay) != nil {
 		return timedOut(ctx)
 	}
+
 	err := rpc.Dispatch(ctx, handlers, c.Method, c.Request, c.Reply)
 	if fault == LostReply {
 		return rpc.ErrUnknown

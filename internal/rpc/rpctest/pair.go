@@ -19,10 +19,13 @@ func Pair(t testing.TB, handlers ...rpc.Handler) (caller *rpc.Transport, to ring
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	addr = ln.Addr().String()
 	transport := func(id ring.NodeID) *rpc.Transport {
 		tr, err := rpc.New(rpc.Options{
-			Node: id, Cluster: [16]byte{0xc1}, Logger: slog.New(slog.DiscardHandler),
+			Node:    id,
+			Cluster: [16]byte{0xc1},
+			Logger:  slog.New(slog.DiscardHandler),
 			Resolve: func(id ring.NodeID) (string, bool) { return addr, id == to },
 		})
 		if err != nil {
@@ -31,6 +34,7 @@ func Pair(t testing.TB, handlers ...rpc.Handler) (caller *rpc.Transport, to ring
 		t.Cleanup(tr.Close)
 		return tr
 	}
+
 	caller, node := transport(ring.NodeID{0: 0xa0, 15: 1}), transport(to)
 	node.SetHandlers(handlers...)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -42,5 +46,6 @@ func Pair(t testing.TB, handlers ...rpc.Handler) (caller *rpc.Transport, to ring
 			t.Errorf("Serve: %v", err)
 		}
 	})
+
 	return caller, to, addr
 }

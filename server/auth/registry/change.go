@@ -64,19 +64,28 @@ func (c *Change) Done() (*Registry, []Record, error) {
 	if c.err != nil {
 		return nil, nil, c.err
 	}
+
 	after := c.before.Merge(c.records, c.now)
 	if c.before.hasAdmin() && !after.hasAdmin() {
-		return nil, nil, newChangeError(ErrConflict, "this change would leave the cluster without an admin; grant admin to another user first")
+		return nil, nil, newChangeError(ErrConflict,
+			"this change would leave the cluster without an admin; grant admin to another user first")
 	}
+
 	for _, r := range c.records {
 		switch {
 		case r.Kind == Grant && r.IsSet() && len(after.Grants(r.Parent.Name)) > maxGrants:
-			return nil, nil, newChangeError(ErrConflict, "a user can have at most %d grants; combine some by using a shorter prefix or a bucket pattern", maxGrants)
+			return nil, nil, newChangeError(ErrConflict,
+				"a user can have at most %d grants; combine some by using a shorter prefix or a bucket pattern",
+				maxGrants)
 		case c.before.Has(r.Key):
 		case r.IsSet() && r.Kind != GossipKey && after.Len() > MaxRecords, !after.Has(r.Key):
-			return nil, nil, newChangeError(ErrConflict, "the limit of %d users, grants, tokens and sessions has been reached; remove unneeded users, which also frees their grants, tokens and sessions", MaxRecords)
+			return nil, nil, newChangeError(ErrConflict,
+				"the limit of %d users, grants, tokens and sessions has been reached; "+
+					"remove unneeded users, which also frees their grants, tokens and sessions",
+				MaxRecords)
 		}
 	}
+
 	return after, c.records, nil
 }
 
@@ -128,7 +137,9 @@ func (c *Change) attach(parent Record, key Key) Record {
 func (c *Change) user(name string) Record {
 	user := c.get(Key{User, name})
 	if !user.IsSet() {
-		c.reject(ErrNotFound, "user %.64q does not exist; list users with starling user ls, or add one with starling user create", name)
+		c.reject(ErrNotFound,
+			"user %.64q does not exist; list users with starling user ls, or add one with starling user create",
+			name)
 	}
 	return user
 }
@@ -144,7 +155,8 @@ var validUser = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,63}$`)
 // CreateUser adds a user with no rights. An existing user keeps its grants and credentials.
 func (c *Change) CreateUser(name string) {
 	if !validUser.MatchString(name) {
-		c.reject(ErrInvalid, "a user name must be 1 to 64 characters from A-Z a-z 0-9 . _ @ - and start with a letter or digit")
+		c.reject(ErrInvalid,
+			"a user name must be 1 to 64 characters from A-Z a-z 0-9 . _ @ - and start with a letter or digit")
 	}
 	c.set(c.get(Key{User, name}), "", "")
 }
@@ -170,7 +182,8 @@ func (c *Change) Revoke(user string, g client.Grant) {
 	c.err = cmp.Or(c.err, checkGrant(g))
 	r := c.child(user, Grant, g.String())
 	if !c.before.Has(r.Key) {
-		c.reject(ErrNotFound, "user %s has no grant %q; specify the grant exactly as starling user ls shows it", user, g)
+		c.reject(ErrNotFound, "user %s has no grant %q; specify the grant exactly as starling user ls shows it",
+			user, g)
 	}
 	c.revoke(r)
 }
@@ -206,8 +219,12 @@ func (c *Change) AddToken(user string, token Credential, note string) {
 func (c *Change) AddSession(parent Record, session Credential) {
 	others := slices.DeleteFunc(c.before.All(Session), func(r Record) bool { return r.Parent != parent.Key })
 	if len(others) >= maxSessions {
-		c.reject(ErrConflict, "user %s has reached the limit of %d sign-ins per week with this password or token; use a new password or token", parent.Parent.Name, maxSessions)
+		c.reject(ErrConflict,
+			"user %s has reached the limit of %d sign-ins per week with this password or token; "+
+				"use a new password or token",
+			parent.Parent.Name, maxSessions)
 	}
+
 	r := c.attach(parent, Key{Session, session.ID})
 	r.ExpiresMS = session.Expires.UnixMilli()
 	if parent.ExpiresMS != 0 {
@@ -219,7 +236,9 @@ func (c *Change) AddSession(parent Record, session Credential) {
 // RevokeCredential revokes a token or a session.
 func (c *Change) RevokeCredential(key Key) {
 	if !c.before.Has(key) {
-		c.reject(ErrNotFound, "this node has no token with that ID; list tokens with starling token ls. To revoke a token that was created on the other side of a network partition, remove its user")
+		c.reject(ErrNotFound,
+			"this node has no token with that ID; list tokens with starling token ls. "+
+				"To revoke a token that was created on the other side of a network partition, remove its user")
 	}
 	c.revoke(c.get(key))
 }
@@ -245,6 +264,7 @@ func (c *Change) AddGossipKey(secret, suffix string) Key {
 		n, _ := strconv.Atoi(digits)
 		serial = max(serial, n)
 	}
+
 	key := Key{GossipKey, fmt.Sprintf("%05d-%s", serial+1, suffix)}
 	c.set(Record{Key: key}, secret, "")
 	return key

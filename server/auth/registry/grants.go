@@ -9,7 +9,10 @@ import (
 	"starling/client"
 )
 
-var rights = []client.Right{client.RightRead, client.RightWrite, client.RightDelete, client.RightList, client.RightScript, client.RightOperate, client.RightBackup, client.RightAdmin}
+var rights = []client.Right{
+	client.RightRead, client.RightWrite, client.RightDelete, client.RightList,
+	client.RightScript, client.RightOperate, client.RightBackup, client.RightAdmin,
+}
 
 // Grants is the set of one user's grants. Any operation that no grant covers is denied.
 type Grants []client.Grant
@@ -20,7 +23,9 @@ func (r *Registry) Grants(user string) Grants { return r.grants[user] }
 // Allows reports whether a right is granted on a key. For operate, backup and admin, bucket and key
 // are empty.
 func (gs Grants) Allows(right client.Right, bucket, key string) bool {
-	return slices.ContainsFunc(gs, func(g client.Grant) bool { return covers(g, right, bucket) && strings.HasPrefix(key, g.Prefix) })
+	return slices.ContainsFunc(gs, func(g client.Grant) bool {
+		return covers(g, right, bucket) && strings.HasPrefix(key, g.Prefix)
+	})
 }
 
 // AllowsAny reports whether any right is granted on any key of a bucket.
@@ -39,6 +44,7 @@ func (gs Grants) WholeBuckets(right client.Right) (patterns []string) {
 			patterns = append(patterns, g.Bucket)
 		}
 	}
+
 	return patterns
 }
 
@@ -48,17 +54,20 @@ func (gs Grants) Narrow(right client.Right, bucket string, prefixes []string) (n
 	var parts []string
 	for _, g := range gs {
 		for _, prefix := range prefixes {
-			if covers(g, right, bucket) && (strings.HasPrefix(prefix, g.Prefix) || strings.HasPrefix(g.Prefix, prefix)) {
+			if covers(g, right, bucket) &&
+				(strings.HasPrefix(prefix, g.Prefix) || strings.HasPrefix(g.Prefix, prefix)) {
 				parts = append(parts, max(prefix, g.Prefix)) // One is a prefix of the other, so max selects the longer.
 			}
 		}
 	}
+
 	slices.Sort(parts)
 	for _, part := range parts {
 		if len(narrowed) == 0 || !strings.HasPrefix(part, narrowed[len(narrowed)-1]) {
 			narrowed = append(narrowed, part)
 		}
 	}
+
 	return narrowed
 }
 
@@ -80,17 +89,25 @@ func checkGrant(g client.Grant) error {
 	global := g.Right == client.RightOperate || g.Right == client.RightBackup || g.Right == client.RightAdmin
 	switch {
 	case !slices.Contains(rights, g.Right):
-		return newChangeError(ErrInvalid, "unknown right %.20q; must be read, write, delete, list, script, operate, backup or admin", g.Right)
+		return newChangeError(ErrInvalid,
+			"unknown right %.20q; must be read, write, delete, list, script, operate, backup or admin",
+			g.Right)
 	case global && g.Scope() != "":
 		return newChangeError(ErrInvalid, "%s applies to the whole cluster, so it takes no bucket or prefix", g.Right)
 	case !global && g.Bucket == "":
-		return newChangeError(ErrInvalid, "the %s right requires a bucket: a name, a name prefix followed by *, or * for all buckets", g.Right)
+		return newChangeError(ErrInvalid,
+			"the %s right requires a bucket: a name, a name prefix followed by *, or * for all buckets",
+			g.Right)
 	case !validBuckets.MatchString(g.Bucket):
-		return newChangeError(ErrInvalid, "invalid bucket %.80q; use up to %d characters from A-Z a-z 0-9 . _ - with an optional * at the end", g.Bucket, client.MaxBucketBytes)
+		return newChangeError(ErrInvalid,
+			"invalid bucket %.80q; use up to %d characters from A-Z a-z 0-9 . _ - with an optional * at the end",
+			g.Bucket, client.MaxBucketBytes)
 	case len(g.Prefix) > maxPrefixBytes:
 		return newChangeError(ErrInvalid, "the prefix is %d bytes long; the limit is %d", len(g.Prefix), maxPrefixBytes)
 	case strings.HasSuffix(g.Prefix, "*"):
-		return newChangeError(ErrInvalid, "the prefix must not end in *, because a prefix already covers every key that starts with it")
+		return newChangeError(ErrInvalid,
+			"the prefix must not end in *, because a prefix already covers every key that starts with it")
 	}
+
 	return nil
 }

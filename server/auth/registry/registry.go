@@ -97,6 +97,7 @@ func (r Record) merge(o Record) Record {
 	if o.Revocations.Descends(r.Revocations) && o.Value.compare(r.Value) > 0 {
 		r.Value = o.Value
 	}
+
 	r.Revocations = version.Merge(r.Revocations, o.Revocations)
 	return r
 }
@@ -157,6 +158,7 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 		}
 		next.records[record.Key] = entry{record, record.hash()}
 	}
+
 	// Collect all obsolete records before deleting any, so that the result does not depend on map
 	// iteration order.
 	var obsolete []Key
@@ -165,23 +167,29 @@ func (r *Registry) Merge(records []Record, now time.Time) *Registry {
 			obsolete = append(obsolete, key)
 		}
 	}
+
 	for _, key := range obsolete {
 		delete(next.records, key)
 	}
+
 	for _, e := range next.records {
 		next.digest += e.sum
 		if e.Kind == Grant && next.InForce(e.Record) {
 			next.grants[e.Parent.Name] = append(next.grants[e.Parent.Name], client.ParseGrant(e.Text))
 		}
 	}
+
 	if next.digest == r.digest {
 		return r
 	}
+
 	for _, grants := range next.grants {
 		slices.SortFunc(grants, func(a, b client.Grant) int {
-			return cmp.Or(cmp.Compare(a.Scope(), b.Scope()), slices.Index(rights, a.Right)-slices.Index(rights, b.Right))
+			return cmp.Or(cmp.Compare(a.Scope(), b.Scope()),
+				slices.Index(rights, a.Right)-slices.Index(rights, b.Right))
 		})
 	}
+
 	return next
 }
 

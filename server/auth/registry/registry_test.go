@@ -88,25 +88,35 @@ func TestRevocationWinsAndMergeIsAJoin(t *testing.T) {
 			if edit == nil {
 				nodes[i] = join(nodes[i], nodes[j])
 				maps.Copy(twins[i], twins[j])
-			} else if next, err := try(nodes[i], version.Actor(i), now.Add(-time.Duration(rng.Int64N(int64(time.Hour)))), edit); err == nil {
+			} else if next, err := try(
+				nodes[i], version.Actor(i), now.Add(-time.Duration(rng.Int64N(int64(time.Hour)))), edit,
+			); err == nil {
 				nodes[i], twins[i][step] = next, operation{name, maps.Clone(twins[i])}
 			}
+
 			// A revocation for a removed user does not affect a later user with the same name.
 			h := maps.Clone(twins[i])
-			maps.DeleteFunc(h, func(_ int, op operation) bool { return op.name == "revoke" && !twins[i].survives(op, "remove") })
+			maps.DeleteFunc(h, func(_ int, op operation) bool {
+				return op.name == "revoke" && !twins[i].survives(op, "remove")
+			})
+
 			r := nodes[i]
 			got := fmt.Sprint(r.Get(Key{User, "u"}).IsSet(), len(r.Grants("u")) > 0, len(r.Live(Token)))
-			want := fmt.Sprint(h.count("create", "remove") > 0, h.count("grant", "remove", "revoke") > 0, h.count("token", "remove"))
+			want := fmt.Sprint(h.count("create", "remove") > 0,
+				h.count("grant", "remove", "revoke") > 0, h.count("token", "remove"))
 			if got != want {
 				t.Fatalf("seed %d, step %d, %s: user, grant and tokens are %s, want %s", seed, step, name, got, want)
 			}
+
 			granted += len(r.Grants("u"))
 			a, b, c := nodes[0], nodes[1], nodes[2]
-			if r.Merge(r.Except(nil), now) != r || join(a, b).Digest() != join(b, a).Digest() || join(join(a, b), c).Digest() != join(a, join(b, c)).Digest() {
+			if r.Merge(r.Except(nil), now) != r || join(a, b).Digest() != join(b, a).Digest() ||
+				join(join(a, b), c).Digest() != join(a, join(b, c)).Digest() {
 				t.Fatalf("seed %d, step %d: merge is not idempotent, commutative and associative", seed, step)
 			}
 		}
 	}
+
 	if granted == 0 {
 		t.Error("nothing was ever granted")
 	}
@@ -118,10 +128,12 @@ func TestSessionsEndWithParentCredential(t *testing.T) {
 		c.SetPassword("u", "one")
 		c.AddToken("u", credential("t"), "")
 	})
+
 	signedIn := change(t, base, 1, func(c *Change) {
 		c.AddSession(base.Password("u"), credential("p"))
 		c.AddSession(base.Get(Key{Token, "t"}), credential("t"))
 	})
+
 	for want, concurrently := range map[string]func(*Change){
 		"pt": func(c *Change) { c.Grant("u", photos) },
 		"t":  func(c *Change) { c.SetPassword("u", "two") },
@@ -136,8 +148,10 @@ func TestSessionsEndWithParentCredential(t *testing.T) {
 			t.Errorf("the sessions %q are left, want %q", got, want)
 		}
 	}
+
 	if later := signedIn.Merge(nil, now.Add(keepExpired+time.Hour)); later.Len() != signedIn.Len()-3 {
-		t.Errorf("%d of %d records are left after a token and two sessions have long expired", later.Len(), signedIn.Len())
+		t.Errorf("%d of %d records are left after a token and two sessions have long expired",
+			later.Len(), signedIn.Len())
 	}
 }
 
@@ -151,6 +165,7 @@ func TestConcurrentRotationsLeaveAKey(t *testing.T) {
 		}
 		return change(t, added, by, func(c *Change) { c.UseGossipKey(key); c.RetireGossipKeys(key) })
 	}
+
 	both := join(rotate(base, 1, "b"), rotate(base, 2, "c"))
 	if keys := both.GossipKeys(); len(keys) != 2 || keys[0].Secret != "c" {
 		t.Errorf("keys %v", keys)
@@ -165,11 +180,13 @@ func TestFullRegistryAcceptsRevocations(t *testing.T) {
 	for i := range users {
 		users[i] = Record{Key: Key{User, fmt.Sprint(i)}, Value: Value{SetMS: 1}}
 	}
+
 	full := New().Merge(users, now)
 	_, err := try(full, 1, now, func(c *Change) { c.CreateUser("more") })
 	if full.Len() > MaxMerged || !errors.Is(err, ErrConflict) {
 		t.Errorf("one more than %d records: %v", full.Len(), err)
 	}
+
 	after := change(t, full, 1, func(c *Change) { c.RemoveUser("0"); c.RevokeCertificate(strings.Repeat("a", 64)) })
 	if sent := after.Except(full.Hashes()); len(sent) != 2 {
 		t.Errorf("%d records are sent for two changes", len(sent))
@@ -183,13 +200,18 @@ func TestRejectedChanges(t *testing.T) {
 			c.Grant(client.FirstAdmin, client.ParseGrant(text))
 		}
 	}
+
 	for want, edit := range map[string]func(*Change){
-		"unknown right": grant("rule b"), "requires a bucket": grant("read"), "whole cluster": grant("admin b"), "* at the end": grant("read a*b"), "not end in *": grant("read b/p*"),
-		"does not exist":   func(c *Change) { c.Grant("nobody", photos) },
-		"has no grant":     func(c *Change) { c.Revoke(client.FirstAdmin, photos) },
-		"without an admin": func(c *Change) { c.RemoveUser(client.FirstAdmin) },
-		"user name must":   func(c *Change) { c.CreateUser("a b") },
-		"no token":         func(c *Change) { c.RevokeCredential(Key{Token, "x"}) },
+		"unknown right":     grant("rule b"),
+		"requires a bucket": grant("read"),
+		"whole cluster":     grant("admin b"),
+		"* at the end":      grant("read a*b"),
+		"not end in *":      grant("read b/p*"),
+		"does not exist":    func(c *Change) { c.Grant("nobody", photos) },
+		"has no grant":      func(c *Change) { c.Revoke(client.FirstAdmin, photos) },
+		"without an admin":  func(c *Change) { c.RemoveUser(client.FirstAdmin) },
+		"user name must":    func(c *Change) { c.CreateUser("a b") },
+		"no token":          func(c *Change) { c.RevokeCredential(Key{Token, "x"}) },
 		"at most 256": func(c *Change) {
 			for i := range maxGrants {
 				c.Grant(client.FirstAdmin, client.ParseGrant(fmt.Sprint("read b", i)))
@@ -207,19 +229,23 @@ func TestGrants(t *testing.T) {
 	for _, text := range []string{"read b/p/", "write logs-*", "list b/c", "list b/a", "list */ab", "operate"} {
 		gs = append(gs, client.ParseGrant(text))
 	}
+
 	for ask, want := range map[string]bool{
-		"read b/p/1": true, "read b/p": false, "read bb/p/1": false, "write b/p/1": false, "write logs-1/k": true, "write logs/k": false,
+		"read b/p/1": true, "read b/p": false, "read bb/p/1": false,
+		"write b/p/1": false, "write logs-1/k": true, "write logs/k": false,
 		"read logs-1/k": false, "operate": true, "admin": false,
 	} {
 		if g := client.ParseGrant(ask); gs.Allows(g.Right, g.Bucket, g.Prefix) != want {
 			t.Errorf("%s: want %v", ask, want)
 		}
 	}
+
 	for prefix, want := range map[string][]string{"": {"a", "c"}, "abc": {"abc"}, "b": nil} {
 		if got := gs.Narrow(client.RightList, "b", []string{prefix}); !slices.Equal(got, want) {
 			t.Errorf("of %q it may list %q, want %q", prefix, got, want)
 		}
 	}
+
 	if !gs[:2].AllowsAny("logs-1") || gs[:2].AllowsAny("c") || gs[5:].AllowsAny("b") {
 		t.Error("the wrong buckets are revealed")
 	}

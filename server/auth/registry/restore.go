@@ -39,7 +39,8 @@ func (c *Change) Restore(users, credentials []Record) (result client.RestoredUse
 				result.RevokedCertificates = append(result.RevokedCertificates, r.Name)
 			}
 		case !r.IsSet() && c.before.Get(r.Key).IsSet():
-			// Removing the user could lock out the operator, who is usually signed in as the first admin.
+			// Removing the user could lock out the operator, who is usually signed in as the first
+			// admin.
 			result.NotRevoked = append(result.NotRevoked, r.Name)
 		case !r.IsSet():
 		case c.before.Get(r.Key).IsSet():
@@ -48,12 +49,14 @@ func (c *Change) Restore(users, credentials []Record) (result client.RestoredUse
 			result.Removed = append(result.Removed, r.Name)
 		}
 	}
+
 	parents := c.before.Merge(c.records, c.now)
 	for i, r := range slices.Concat(users, credentials) {
 		at, isAdded := added[r.Parent]
 		if !isAdded || c.before.Has(r.Key) || r.Expired(c.now) {
 			continue
 		}
+
 		user := &result.Added[at]
 		parent := parents.Get(r.Parent)
 		isCredential := i >= len(users)
@@ -70,10 +73,12 @@ func (c *Change) Restore(users, credentials []Record) (result client.RestoredUse
 		}
 		c.records = append(c.records, r)
 	}
+
 	after := c.before.Merge(c.records, c.now)
 	for i := range result.Added {
 		result.Added[i].Grants = after.Grants(result.Added[i].Name)
 	}
+
 	return result
 }
 

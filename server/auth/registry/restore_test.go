@@ -37,18 +37,28 @@ func TestRestoreAddsOnlyUnknownUsers(t *testing.T) {
 		c.AddToken("shop", Credential{ID: "expired", Hash: "hash", Expires: now.Add(-time.Second)}, "")
 		c.AddGossipKey("secret", "x")
 	})
+
 	fresh := change(t, New(), 2, func(c *Change) { c.CreateUser("taken"); c.CreateUser("fired") })
 	fresh = change(t, fresh, 2, func(c *Change) { c.RemoveUser("fired") })
 
 	users, credentials := old.Backup()
 	after, result := restore(t, fresh, users, credentials)
 	want := client.RestoredUsers{
-		Added:    []client.RestoredUser{{Name: "shop", Grants: []client.Grant{photos}, Password: true, Tokens: []string{"shop"}}},
-		Existing: []string{client.FirstAdmin, "taken"}, Removed: []string{"fired"}, RevokedUsers: []string{"former"}, RevokedCertificates: []string{fingerprint},
+		Added: []client.RestoredUser{{
+			Name:     "shop",
+			Grants:   []client.Grant{photos},
+			Password: true,
+			Tokens:   []string{"shop"},
+		}},
+		Existing:            []string{client.FirstAdmin, "taken"},
+		Removed:             []string{"fired"},
+		RevokedUsers:        []string{"former"},
+		RevokedCertificates: []string{fingerprint},
 	}
 	if !reflect.DeepEqual(result, want) {
 		t.Errorf("got %+v, want %+v", result, want)
 	}
+
 	if !hasToken(after, "shop") || !after.InForce(after.Password("shop")) || !after.Has(Key{Certificate, fingerprint}) {
 		t.Error("a credential or a revocation is missing")
 	}
@@ -67,7 +77,8 @@ func TestRestoreReportsRemovedUserThatExists(t *testing.T) {
 	old := change(t, backedUp(t, "ada"), 1, func(c *Change) { c.Grant("ada", client.Grant{Right: client.RightAdmin}) })
 	users, credentials := change(t, old, 1, func(c *Change) { c.RemoveUser(client.FirstAdmin) }).Backup()
 	after, result := restore(t, New(), users, credentials)
-	if !reflect.DeepEqual(result.NotRevoked, []string{client.FirstAdmin}) || !after.Get(Key{User, client.FirstAdmin}).IsSet() {
+	if !reflect.DeepEqual(result.NotRevoked, []string{client.FirstAdmin}) ||
+		!after.Get(Key{User, client.FirstAdmin}).IsSet() {
 		t.Errorf("want the first admin reported and kept: %+v", result)
 	}
 }
@@ -78,6 +89,7 @@ func TestRestoreLosesToConcurrentRevocation(t *testing.T) {
 	first, _ := restore(t, New(), users, credentials)
 	first = change(t, first, 2, func(c *Change) { c.RevokeCredential(Key{Token, "shop"}) })
 	second, _ := restore(t, New(), users, credentials)
+
 	both := join(second, first)
 	if hasToken(both, "shop") || !hasToken(both, "blog") || !both.InForce(both.Password("blog")) {
 		t.Errorf("want only the revoked token gone: %+v", both.Except(nil))
@@ -91,6 +103,7 @@ func TestRestoreRejectsForgedRecords(t *testing.T) {
 			t.Errorf("a secret outside the credentials: %+v", r)
 		}
 	}
+
 	shop := Key{User, "shop"}
 	set := Value{SetMS: 1, Text: "admin"}
 	for name, forged := range map[string]Record{

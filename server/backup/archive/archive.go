@@ -20,14 +20,15 @@ var (
 	// ErrDamaged indicates that a file differs from what was written, and ErrMissing that it does
 	// not exist. Both are formatted after the file name.
 	ErrDamaged, ErrMissing = errors.New("is damaged"), errors.New("is missing")
-	// ErrUndeliverable wraps ErrDamaged. It indicates that the download of a file stalled, or failed
-	// several times in quick succession, while other files could be read. The fault may be temporary.
+	// ErrUndeliverable wraps ErrDamaged. It indicates that the download of a file stalled, or
+	// failed several times in quick succession, while other files could be read. The fault may be
+	// temporary.
 	ErrUndeliverable = fmt.Errorf("%w: the storage fails to deliver it, although it delivers other files", ErrDamaged)
 	// ErrUnreadable indicates that a file is intact but requires another encryption key or another
 	// release. It is formatted after the file name.
 	ErrUnreadable = errors.New("cannot be read")
-	// ErrIncompleteListing indicates that the storage omits existing backups from its listings. Such a
-	// target can be restored from, but is not safe to back up to or to prune.
+	// ErrIncompleteListing indicates that the storage omits existing backups from its listings.
+	// Such a target can be restored from, but is not safe to back up to or to prune.
 	ErrIncompleteListing = errors.New("the storage's listing is incomplete")
 
 	// errArchived indicates that a file has moved to a storage class that cannot be read directly.
@@ -51,13 +52,13 @@ type Config struct {
 	// S3Endpoint is a URL. If S3Region is empty, the region is requested from the server. If
 	// S3CredentialsFile is empty, credentials come from the environment or the machine's IAM role.
 	S3Endpoint, S3Region, S3CredentialsFile string
-	// S3CAFile is the path of a PEM file with certificate authorities to trust besides the system's. If
-	// it is empty, the environment variable AWS_CA_BUNDLE is used.
+	// S3CAFile is the path of a PEM file with certificate authorities to trust besides the
+	// system's. If it is empty, the environment variable AWS_CA_BUNDLE is used.
 	S3CAFile string
 	// S3Encryption requests server-side encryption. It is empty, AES256, aws:kms or aws:kms:KEY.
 	S3Encryption string
-	// S3StorageClass is the storage class of parts, or empty for the bucket's default. The other files
-	// are small or short-lived, and always use the default.
+	// S3StorageClass is the storage class of parts, or empty for the bucket's default. The other
+	// files are small or short-lived, and always use the default.
 	S3StorageClass string
 	// S3Transport replaces the network in tests.
 	S3Transport http.RoundTripper
@@ -90,6 +91,7 @@ func Open(c Config, target string) (_ *Archive, err error) {
 	if a.keys, err = loadKeys(c.KeyFile); err != nil {
 		return nil, err
 	}
+
 	a.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderCRC(false),
 		zstd.WithEncoderConcurrency(2), zstd.WithWindowSize(1<<20), zstd.WithAllLitEntropyCompression(true))
 	if err != nil {
@@ -101,6 +103,7 @@ func Open(c Config, target string) (_ *Archive, err error) {
 	if a.storage, err = openStorage(c, target); err != nil {
 		return nil, err
 	}
+
 	return a, nil
 }
 
@@ -157,6 +160,7 @@ func (a *Archive) readHead(ctx context.Context, name string, expected int) ([]by
 	if err != nil {
 		return nil, err
 	}
+
 	section, _, ok := cutSection(b)
 	if !ok && expected != noLimit {
 		return a.readHead(ctx, name, noLimit)
@@ -170,10 +174,12 @@ func (a *Archive) read(ctx context.Context, name string) (first, second []byte, 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	first, second, _ = cutSection(b)
 	if first, err = a.unseal(first, name, head); err != nil {
 		return nil, nil, err
 	}
+
 	second, err = a.unseal(second, name, body)
 	return first, second, err
 }
@@ -185,10 +191,12 @@ func (a *Archive) Mark(ctx context.Context, member string) (map[string]bool, err
 	if err != nil {
 		return nil, err
 	}
+
 	marked := map[string]bool{}
 	for name := range files {
 		marked[strings.TrimSuffix(name, marks.suffix)] = true
 	}
+
 	if !marked[member] {
 		marked[member], err = true, a.put(ctx, marks.file(member), nil)
 	}

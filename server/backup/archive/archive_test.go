@@ -104,17 +104,30 @@ func inMemory(t *testing.T, files map[string][]byte, keys string) *Archive {
 func backUp(a *Archive, n int) error {
 	ctx := context.Background()
 	began := client.Time{Time: epoch.Add(time.Duration(n) * time.Second)}
-	m := Manifest{Backup: client.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
-		Registry: bucket.Registry{{Name: "b", Declared: true, Version: 1, Properties: bucket.Properties{Mode: datatype.LWW}}}}
+	m := Manifest{
+		Backup: client.Backup{ID: NewID(began.Time), Cluster: "c", Began: began, Updated: began},
+		Registry: bucket.Registry{{
+			Name:       "b",
+			Declared:   true,
+			Version:    1,
+			Properties: bucket.Properties{Mode: datatype.LWW},
+		}},
+	}
+
 	base, err := a.Begin(ctx, m.Backup, func(string) bool { return true })
 	if err != nil {
 		return err
 	}
+
 	var b Builder
 	dot := version.Dot{Actor: 1, Seq: 1}
 	for _, key := range []string{"struck", fmt.Sprint("secret-", n)} {
-		b.Add(object.Ref{Bucket: "b", Key: key}, object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}}})
+		b.Add(object.Ref{Bucket: "b", Key: key}, object.Object{
+			Vector:   version.Vector{dot},
+			Siblings: []object.Sibling{{Dot: dot, Value: []byte("v")}},
+		})
 	}
+
 	p, err := a.WritePart(ctx, m.ID, &b)
 	p.MarkDead(0)
 	m.Partitions = append(base, []Part{p})
@@ -135,6 +148,7 @@ func TestCredentialsAreStoredOnlyEncrypted(t *testing.T) {
 			t.Errorf("with the keys %q: got %q and %q", keys, got.Users, got.Credentials)
 		}
 	}
+
 	forged := inMemory(t, nil, "none").seal(nil, "file", credentialsSection, credentials)
 	if _, err := inMemory(t, nil, oldKey+" none").unsealCredentials("file", forged); !errors.Is(err, ErrDamaged) {
 		t.Errorf("unencrypted credentials: got %v", err)
@@ -149,10 +163,12 @@ func contents(a *Archive) (text string, err error) {
 		if b.State == client.BackupUnfinished {
 			continue
 		}
+
 		m, err := a.Manifest(ctx, b.ID, client.BackupComplete)
 		if err != nil {
 			return "", err
 		}
+
 		text += m.Registry.Find("b").Properties.Mode.String()
 		for _, p := range m.Parts() {
 			entries, err := a.Objects(ctx, p)
@@ -165,6 +181,7 @@ func contents(a *Archive) (text string, err error) {
 		}
 		text += ";"
 	}
+
 	return text, err
 }
 
@@ -174,6 +191,7 @@ func prune(a *Archive, doomed func(client.Backup) bool) {
 	all, _ := a.List(ctx)
 	all = slices.DeleteFunc(all, func(b client.Backup) bool { return !doomed(b) })
 	_ = a.Remove(ctx, all, func(client.Backup) {})
+
 	g, _ := a.FindGarbage(ctx, false, all)
 	for _, file := range g.Files {
 		_ = a.Discard(ctx, file)
@@ -216,16 +234,19 @@ func TestEveryCorruptByteIsDetected(t *testing.T) {
 		a := inMemory(t, files, keys)
 		must(t, backUp(a, 1))
 		delete(files, indexFile) // It has no checksum, because nothing depends on it.
+
 		for name, good := range maps.Clone(files) {
 			if strings.HasSuffix(name, parts.suffix) && bytes.Contains(good, []byte("secret")) != (keys == "none") {
 				t.Errorf("key %s: %s has %q", keys, name, good)
 			}
+
 			damage := [][]byte{{}, good[:len(good)-1], append(slices.Clip(good), 0)}
 			for i := range good {
 				bad := bytes.Clone(good)
 				bad[i] ^= 1 << (i % 8)
 				damage = append(damage, bad)
 			}
+
 			for i, bad := range damage {
 				files[name] = bad
 				if _, err := contents(a); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), name) {
@@ -242,15 +263,18 @@ func TestKeys(t *testing.T) {
 	for i, keys := range []string{"none", oldKey + "\nnone", newKey + "\n" + oldKey, newKey} {
 		must(t, backUp(inMemory(t, files, keys), i))
 	}
+
 	a := inMemory(t, files, newKey+"\n"+oldKey+"\nnone\n")
 	if got, err := contents(a); got != "lww secret-2=v secret-3=v;lww secret-2=v;lww secret-1=v;lww secret-0=v;" {
 		t.Errorf("want parts inherited only under the same key: %q, %v", got, err)
 	}
+
 	for _, keys := range []string{"none", newKey + " none", newKey + " " + oldKey} {
 		if _, err := inMemory(t, files, keys).FindGarbage(t.Context(), false, nil); !errors.Is(err, ErrUnreadable) {
 			t.Errorf("with %q: got %v", keys, err)
 		}
 	}
+
 	moved := a.seal(nil, "here", head, []byte("content"))
 	moved = moved[:len(moved)-32]
 	if _, err := a.unseal(append(moved, checksum("there"+head, moved)...), "there", head); !errors.Is(err, ErrDamaged) {
@@ -260,7 +284,11 @@ func TestKeys(t *testing.T) {
 
 func TestErrorsDoNotLeakSecrets(t *testing.T) {
 	bad := fileWith(t, "[default]\nhunter2\n")
-	for target, c := range map[string]Config{"s3://b/1": {KeyFile: bad}, "s3://b/2": {S3CredentialsFile: bad}, "s3://me:hunter2@b": {}} {
+	for target, c := range map[string]Config{
+		"s3://b/1":          {KeyFile: bad},
+		"s3://b/2":          {S3CredentialsFile: bad},
+		"s3://me:hunter2@b": {},
+	} {
 		c.Targets = []string{"s3://b"}
 		c.S3Endpoint = "http://127.0.0.1:1"
 		if _, err := Open(c, target); err == nil || strings.Contains(err.Error(), "hunter2") {
@@ -272,11 +300,14 @@ func TestErrorsDoNotLeakSecrets(t *testing.T) {
 func TestTargetsAreConfined(t *testing.T) {
 	dir, outside := t.TempDir(), t.TempDir()
 	c := Config{Targets: []string{dir, "s3://b/p"}}
-	for _, target := range []string{"", "/", dir + "x", dir + "/..", dir + "/a/../../x", dir + "//etc", "s3://b", "s3://b/px", "s3://b/p/../q"} {
+	for _, target := range []string{
+		"", "/", dir + "x", dir + "/..", dir + "/a/../../x", dir + "//etc", "s3://b", "s3://b/px", "s3://b/p/../q",
+	} {
 		if _, err := Open(c, target); !errors.Is(err, ErrNotAllowed) {
 			t.Errorf("%q: got %v", target, err)
 		}
 	}
+
 	must(t, os.Symlink(outside, filepath.Join(dir, "link")))
 	for below, works := range map[string]bool{"/a/b/": true, "/link": false} {
 		a, err := Open(c, dir+below)
@@ -299,16 +330,29 @@ func TestS3Errors(t *testing.T) {
 		w.WriteHeader(cmp.Or(map[string]int{"gone": 404, "denied": 403}[filepath.Base(r.URL.Path)], 503))
 	}))
 	defer server.Close()
-	a, err := Open(Config{Targets: []string{"s3://bucket"}, S3Endpoint: server.URL, S3Region: "r",
-		S3CredentialsFile: fileWith(t, "[default]\naws_access_key_id=a\naws_secret_access_key=b\n")}, "s3://bucket/p")
+
+	a, err := Open(Config{
+		Targets:           []string{"s3://bucket"},
+		S3Endpoint:        server.URL,
+		S3Region:          "r",
+		S3CredentialsFile: fileWith(t, "[default]\naws_access_key_id=a\naws_secret_access_key=b\n"),
+	}, "s3://bucket/p")
 	must(t, err)
 	defer a.Close()
-	for name, want := range map[string]error{"gone": ErrMissing, "denied": nil, "busy": ErrUnavailable, "cut": ErrUnavailable} {
+
+	for name, want := range map[string]error{
+		"gone":   ErrMissing,
+		"denied": nil,
+		"busy":   ErrUnavailable,
+		"cut":    ErrUnavailable,
+	} {
 		_, err := a.get(t.Context(), name, noLimit)
-		if err == nil || IsBadFile(err) != (want == ErrMissing) || errors.Is(err, ErrUnavailable) != (want == ErrUnavailable) {
+		if err == nil || IsBadFile(err) != (want == ErrMissing) ||
+			errors.Is(err, ErrUnavailable) != (want == ErrUnavailable) {
 			t.Errorf("%s: got %v, want %v", name, err, want)
 		}
 	}
+
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := a.storage.list(ended, "backups"); err == nil {
@@ -320,7 +364,14 @@ func TestRetention(t *testing.T) {
 	var all []client.Backup
 	for i, id := range "FraxbpcOd" { // an hour apart, the first in the future
 		at := client.Time{Time: epoch.Add(time.Duration(1-i) * time.Hour)}
-		b := client.Backup{ID: string(id), State: client.BackupComplete, Cluster: "c", Began: at, Updated: at, Scheduled: id == 'b' || id == 'd'}
+		b := client.Backup{
+			ID:        string(id),
+			State:     client.BackupComplete,
+			Cluster:   "c",
+			Began:     at,
+			Updated:   at,
+			Scheduled: id == 'b' || id == 'd',
+		}
 		switch id {
 		case 'r', 'x':
 			b.State = client.BackupUnfinished
@@ -331,8 +382,10 @@ func TestRetention(t *testing.T) {
 		}
 		all = append(all, b)
 	}
+
 	for r, want := range map[Retention]string{
-		{}: "x", {Keep: 1}: "xbcd", {Keep: 3}: "xd", {MaxAge: time.Minute}: "xbcd", {Keep: 1, MaxAge: 4 * time.Hour}: "xcd", {Keep: 1, Scheduled: true}: "xd",
+		{}: "x", {Keep: 1}: "xbcd", {Keep: 3}: "xd", {MaxAge: time.Minute}: "xbcd",
+		{Keep: 1, MaxAge: 4 * time.Hour}: "xcd", {Keep: 1, Scheduled: true}: "xd",
 	} {
 		got := ""
 		r.Cluster = "c"
@@ -360,6 +413,7 @@ func TestUnreadableRunIsAbandoned(t *testing.T) {
 	must(t, a.put(t.Context(), running.file(NewID(epoch)), []byte("damaged")))
 	all, err := a.List(t.Context())
 	must(t, err)
+
 	for age, want := range map[time.Duration]int{time.Hour: 0, 25 * time.Hour: 1} {
 		if expired := (Retention{}).Expired(all, epoch.Add(age)); len(expired) != want {
 			t.Errorf("after %v: %+v", age, expired)
@@ -373,10 +427,12 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 	start := map[string][]byte{}
 	a := inMemory(t, start, "none")
 	must(t, backUp(a, 0))
+
 	for seed := range uint64(300) {
 		files := maps.Clone(start)
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var steps []func() (struct{}, bool)
+
 		var current func(struct{}) bool
 		a.storage = memory{files, func() {
 			if yield := current; yield != nil {
@@ -384,6 +440,7 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 				current = yield
 			}
 		}}
+
 		for _, act := range []func(){
 			func() { _ = backUp(a, 1) },
 			func() { _ = backUp(a, 2) },
@@ -393,6 +450,7 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 			step, _ := iter.Pull(func(yield func(struct{}) bool) { current = yield; act() })
 			steps = append(steps, step)
 		}
+
 		for len(steps) > 0 {
 			i := rng.IntN(len(steps))
 			for range 1 + rng.IntN(12) {
@@ -402,10 +460,12 @@ func TestPruneConcurrentWithRuns(t *testing.T) {
 				}
 			}
 		}
+
 		current = nil
 		if _, err := contents(a); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
+
 		must(t, backUp(a, 3)) // A prune deletes no parts unless it sees a backup.
 		prune(a, func(client.Backup) bool { return true })
 		for name := range files {
@@ -425,14 +485,17 @@ func TestBaseRemovedDuringPrune(t *testing.T) {
 		pruner := inMemory(t, files, "none")
 		other := inMemory(t, files, "none")
 		must(t, backUp(other, 0))
+
 		pruner.storage = memory{files, func() {
 			left--
 			if left == 0 {
-				_, err := other.Begin(t.Context(), client.Backup{ID: NewID(epoch), Cluster: "c"}, func(string) bool { return true })
+				_, err := other.Begin(t.Context(), client.Backup{ID: NewID(epoch), Cluster: "c"},
+					func(string) bool { return true })
 				must(t, err)
 				prune(other, func(b client.Backup) bool { return b.State == client.BackupComplete })
 			}
 		}}
+
 		if g, err := pruner.FindGarbage(t.Context(), false, nil); err != nil || len(g.Files) > 0 {
 			t.Errorf("before step %d: %v would be deleted, %v", step, g.Files, err)
 		}
@@ -443,6 +506,7 @@ func FuzzIndex(f *testing.F) {
 	var b Builder
 	b.Add(object.Ref{Bucket: "b", Key: "k"}, object.Object{})
 	f.Add(b.index())
+
 	f.Fuzz(func(t *testing.T, index []byte) {
 		if items, _ := decodeIndex(index); len(items) > len(index)/8 {
 			t.Errorf("%d items in %d bytes", len(items), len(index))

@@ -18,16 +18,16 @@ import (
 )
 
 // indexFile holds the IDs of the backups and runs in the target, one per line and newest first. It
-// only provides names to look up if a listing omits them, so it may be missing, outdated or damaged.
-// It is not encrypted, because the same IDs appear in the file names.
+// only provides names to look up if a listing omits them, so it may be missing, outdated or
+// damaged. It is not encrypted, because the same IDs appear in the file names.
 const indexFile = "runs/index"
 
 // maxIndexBytes limits how much of indexFile is read. It is enough for 100,000 backups.
 const maxIndexBytes = 3 << 20
 
-// The limits on how many IDs from indexFile may turn out not to exist before [Archive.catalog] stops
-// looking them up. After an interrupted prune there can be thousands, which would make a request to
-// list the backups time out. Jobs that change the target have no such deadline.
+// The limits on how many IDs from indexFile may turn out not to exist before [Archive.catalog]
+// stops looking them up. After an interrupted prune there can be thousands, which would make a
+// request to list the backups time out. Jobs that change the target have no such deadline.
 const limitedLookups, unlimitedLookups = 16, math.MaxInt
 
 // idPrefix matches the run ID at the start of a file name. Files without it are never deleted.
@@ -57,6 +57,7 @@ func (a *Archive) catalog(ctx context.Context, lookups int, written ...string) (
 	if err != nil && !IsBadFile(err) && !errors.Is(err, fs.ErrPermission) { // See [Archive.exists].
 		return catalog{}, err
 	}
+
 	files := map[string]int64{}
 	for _, folder := range []string{running.folder, manifests.folder} {
 		sizes, err := a.list(ctx, folder)
@@ -67,10 +68,12 @@ func (a *Archive) catalog(ctx context.Context, lookups int, written ...string) (
 			files[folder+"/"+name] = size
 		}
 	}
+
 	c := newCatalog(files)
 	if err := a.findFinishedRuns(ctx, &c); err != nil {
 		return catalog{}, err
 	}
+
 	absent := 0
 	for _, id := range slices.Concat(written, strings.Fields(string(index))) {
 		if idPrefix.FindString(id) != id || c.states[id] != "" || absent == lookups {
@@ -83,6 +86,7 @@ func (a *Archive) catalog(ctx context.Context, lookups int, written ...string) (
 			absent++
 		}
 	}
+
 	// The index sorts after the other files of its folder, so a listing that ends early omits it.
 	_, isIndexListed := files[indexFile]
 	if (len(c.unlisted) > 0 || len(index) > 0 && !isIndexListed) && a.switchToVersionListing(ctx) {
@@ -115,22 +119,25 @@ func newCatalog(files map[string]int64) catalog {
 			c.states[id] = client.BackupUnfinished
 		}
 	}
+
 	return c
 }
 
 // findFinishedRuns requests the manifest of each unfinished run in c by name. A node that may not
-// delete leaves its checkpoint behind, so a backup whose manifest is not listed would otherwise look
-// like a run that has timed out.
+// delete leaves its checkpoint behind, so a backup whose manifest is not listed would otherwise
+// look like a run that has timed out.
 func (a *Archive) findFinishedRuns(ctx context.Context, c *catalog) error {
 	for _, id := range c.ids() {
 		if c.states[id] != client.BackupUnfinished {
 			continue
 		}
+
 		if found, err := a.exists(ctx, manifests.file(id)); err != nil {
 			return err
 		} else if !found {
 			continue
 		}
+
 		// List the folder again, because the run may have finished after the first listing.
 		sizes, err := a.list(ctx, manifests.folder)
 		if err != nil {
@@ -140,11 +147,13 @@ func (a *Archive) findFinishedRuns(ctx context.Context, c *catalog) error {
 			c.states[id] = client.BackupComplete
 			continue
 		}
+
 		delete(c.states, id)
 		if err := a.lookUp(ctx, c, id); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -160,12 +169,14 @@ func (a *Archive) lookUp(ctx context.Context, c *catalog, id string) error {
 			state = s
 		}
 	}
+
 	if state == "" {
 		return nil
 	}
 	if found, err := a.exists(ctx, abandoned.file(id)); found || err != nil {
 		return err
 	}
+
 	c.states[id] = state
 	c.unlisted = append(c.unlisted, id)
 	return nil
@@ -192,12 +203,15 @@ func (c catalog) checkListing() error {
 	if len(c.unlisted) == 0 {
 		return nil
 	}
+
 	folder := manifests.folder
 	if c.states[c.unlisted[0]] == client.BackupUnfinished {
 		folder = running.folder
 	}
+
 	return fmt.Errorf("%w: %s exists but is not listed; if the target has an object named %q, delete it, "+
-		"and otherwise remove the bucket's delete markers or use a new target", ErrIncompleteListing, fileOf(c.unlisted[0], c.states[c.unlisted[0]]), folder)
+		"and otherwise remove the bucket's delete markers or use a new target",
+		ErrIncompleteListing, fileOf(c.unlisted[0], c.states[c.unlisted[0]]), folder)
 }
 
 // ids returns the IDs of the backups in c, newest first.

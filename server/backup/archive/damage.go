@@ -3,8 +3,8 @@ package archive
 // This file detects and records damaged files.
 //
 // Damage is recorded for each file and not for each backup. The state of a backup is derived from
-// its manifest and the markers, so it is correct even for a backup that inherited a part just before
-// the part was marked.
+// its manifest and the markers, so it is correct even for a backup that inherited a part just
+// before the part was marked.
 
 import (
 	"context"
@@ -21,8 +21,9 @@ import (
 )
 
 const (
-	// A file is undeliverable after maxDeliveryFailures failed downloads in a row, or after one that
-	// stalled or took longer than slowFailure, provided that another file could be read after each.
+	// A file is undeliverable after maxDeliveryFailures failed downloads in a row, or after one
+	// that stalled or took longer than slowFailure, provided that another file could be read after
+	// each.
 	maxDeliveryFailures = 3
 	slowFailure         = 30 * time.Second
 	// maxControlManifests is how many manifests [Archive.canReadOtherFile] tries.
@@ -38,9 +39,11 @@ func (a *Archive) get(ctx context.Context, name string, limit int) (content []by
 		if ctx.Err() != nil {
 			return fmt.Errorf("reading %s: %w", name, context.Cause(ctx))
 		}
+
 		began := time.Now()
 		content, err = a.storage.get(ctx, name, limit)
 		a.fetched.Add(int64(len(content)))
+
 		switch {
 		case err == nil:
 			return nil
@@ -51,16 +54,19 @@ func (a *Archive) get(ctx context.Context, name string, limit int) (content []by
 		case errors.Is(err, errThrottled) || !a.canReadOtherFile(ctx, name):
 			// The whole storage is slow or down, so setting this file aside would gain nothing.
 			failures, ctx = 0, WithStallLimit(ctx, MaxStall)
-		case !errors.Is(err, ErrUnavailable) || errors.Is(err, errStalled) || failures+1 == maxDeliveryFailures || time.Since(began) > slowFailure:
+		case !errors.Is(err, ErrUnavailable) || errors.Is(err, errStalled) ||
+			failures+1 == maxDeliveryFailures || time.Since(began) > slowFailure:
 			return fmt.Errorf("%s %w (%w)", name, ErrUndeliverable, rootCause(err))
 		default:
 			failures++
 		}
+
 		return fmt.Errorf("reading %s: %w", name, err)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return content, nil
 }
 
@@ -77,6 +83,7 @@ func rootCause(err error) error {
 func (a *Archive) canReadOtherFile(ctx context.Context, name string) (ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, min(stallLimit(ctx), slowFailure))
 	defer cancel()
+
 	canRead := func(other string) bool {
 		if other == name || ctx.Err() != nil {
 			return false
@@ -87,9 +94,12 @@ func (a *Archive) canReadOtherFile(ctx context.Context, name string) (ok bool) {
 	if canRead(indexFile) {
 		return true
 	}
+
 	sizes, _ := a.storage.list(ctx, manifests.folder) // If the listing fails, there is nothing to try.
 	names := slices.Sorted(maps.Keys(sizes))
-	return slices.ContainsFunc(names[max(0, len(names)-maxControlManifests):], func(n string) bool { return canRead(manifests.folder + "/" + n) })
+	return slices.ContainsFunc(names[max(0, len(names)-maxControlManifests):], func(n string) bool {
+		return canRead(manifests.folder + "/" + n)
+	})
 }
 
 // MarkDamaged records that a part, or the manifest of a backup, is missing or damaged. name is the
@@ -99,8 +109,8 @@ func (a *Archive) MarkDamaged(ctx context.Context, name string, reason error) er
 	return a.put(ctx, damageMarkers.file(name), []byte(reason.Error()+"\n"))
 }
 
-// MarkIntact withdraws [Archive.MarkDamaged]. It empties the marker, because the credentials may not
-// allow deleting it.
+// MarkIntact withdraws [Archive.MarkDamaged]. It empties the marker, because the credentials may
+// not allow deleting it.
 func (a *Archive) MarkIntact(ctx context.Context, name string) error {
 	return a.put(ctx, damageMarkers.file(name), nil)
 }
@@ -112,8 +122,8 @@ func (a *Archive) Damaged(ctx context.Context) (map[string]bool, error) {
 	return c.damaged, err
 }
 
-// findMarkedFiles describes the files of a complete backup that are marked as damaged. It returns ""
-// if no file is marked, and reads the manifest only if the target has markers.
+// findMarkedFiles describes the files of a complete backup that are marked as damaged. It returns
+// "" if no file is marked, and reads the manifest only if the target has markers.
 func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (string, error) {
 	if c.damaged[id] {
 		return "its manifest is damaged", nil
@@ -121,10 +131,12 @@ func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (st
 	if !slices.Contains(slices.Collect(maps.Values(c.damaged)), true) {
 		return "", nil
 	}
+
 	m, err := a.Manifest(ctx, id, client.BackupComplete)
 	if err != nil {
 		return "", err
 	}
+
 	all := m.Parts()
 	marked := 0
 	for _, p := range all {
@@ -132,6 +144,7 @@ func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (st
 			marked++
 		}
 	}
+
 	if marked == 0 {
 		return "", nil
 	}
@@ -140,7 +153,8 @@ func (a *Archive) findMarkedFiles(ctx context.Context, c catalog, id string) (st
 
 // DescribeDamage returns the Error of a backup in which bad out of total parts cannot be restored.
 func DescribeDamage(bad, total int) string {
-	return fmt.Sprintf("%d of its %s %s missing or damaged", bad, words.Count(total, "part"), words.ChooseForm(bad, "is", "are"))
+	return fmt.Sprintf("%d of its %s %s missing or damaged",
+		bad, words.Count(total, "part"), words.ChooseForm(bad, "is", "are"))
 }
 
 // Inventory checks parts without downloading them. It is safe for concurrent use.
@@ -179,17 +193,21 @@ func (in *Inventory) Check(ctx context.Context, p Part) error {
 	case listed:
 		return nil
 	}
+
 	in.mu.Lock()
 	found := in.unlisted[p.Name]
 	in.mu.Unlock()
+
 	if found {
 		return nil
 	}
 	if _, err := in.archive.get(ctx, name, 1); err != nil {
 		return err
 	}
+
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	in.unlisted[p.Name] = true
 	return nil
 }

@@ -23,12 +23,13 @@ type Doubts struct {
 // InDoubtKey returns the entry of [Doubts.Keys] for a key of the bucket with this stored name.
 func InDoubtKey(stored, key string) []byte { return []byte(stored + "/" + key) }
 
-// IsInDoubt reports whether a key of the bucket with this stored name is marked in m.Doubts. The key
-// need not be in the backup.
+// IsInDoubt reports whether a key of the bucket with this stored name is marked in m.Doubts. The
+// key need not be in the backup.
 func (m *Manifest) IsInDoubt(stored, key string) bool {
 	if !m.HasKeysInDoubt() {
 		return false
 	}
+
 	partition := uint32(ring.Partition(stored, key, len(m.Partitions)))
 	name, _, _ := bucket.ParseStoredName(stored)
 	_, named := slices.BinarySearchFunc(m.Doubts.Keys, InDoubtKey(stored, key), slices.Compare)

@@ -65,8 +65,8 @@ func fileOf(id string, state client.BackupState) string {
 
 // Backups returns an iterator over the backups in the target, newest first. A finished backup is
 // reported as damaged if one of its files is marked, and otherwise as unreadable if its manifest
-// fails with an [IsBadFile] error. An unfinished backup with such an error is reported with only its
-// ID and state. Any other error stops the iteration.
+// fails with an [IsBadFile] error. An unfinished backup with such an error is reported with only
+// its ID and state. Any other error stops the iteration.
 func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 	return func(yield func(client.Backup, error) bool) {
 		c, err := a.catalog(ctx, limitedLookups)
@@ -74,6 +74,7 @@ func (a *Archive) Backups(ctx context.Context) iter.Seq2[client.Backup, error] {
 			yield(client.Backup{}, err)
 			return
 		}
+
 		for _, id := range c.ids() {
 			b, err := a.inspect(ctx, c, id)
 			if errors.Is(err, ErrMissing) { // The backup was just pruned.
@@ -98,6 +99,7 @@ func (a *Archive) inspect(ctx context.Context, c catalog, id string) (client.Bac
 			return b, err
 		}
 	}
+
 	b, err := a.describe(ctx, id, client.BackupComplete)
 	if err == nil {
 		b.Error, err = a.findMarkedFiles(ctx, c, id)
@@ -105,12 +107,14 @@ func (a *Archive) inspect(ctx context.Context, c catalog, id string) (client.Bac
 			b.State = client.BackupDamaged
 		}
 	}
+
 	switch {
 	case !IsBadFile(err) || errors.Is(err, ErrMissing):
 		return b, err
 	case c.damaged[id]:
 		return client.Backup{ID: id, State: client.BackupDamaged, Error: err.Error()}, nil
 	}
+
 	return client.Backup{ID: id, State: client.BackupUnreadable, Error: err.Error()}, nil
 }
 
@@ -135,6 +139,7 @@ func (a *Archive) describe(ctx context.Context, id string, state client.BackupSt
 	if json.Unmarshal(text, &b) != nil || b.ID != id || b.State != state {
 		return b, damagedError(name, "malformed head section")
 	}
+
 	return b, nil
 }
 
@@ -145,6 +150,7 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	if err != nil {
 		return nil, err
 	}
+
 	var m Manifest
 	var content manifestBody
 	if err = errors.Join(json.Unmarshal(first, &m.Backup), json.Unmarshal(second, &content)); err == nil {
@@ -154,6 +160,7 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 		m.Users = content.Users
 		m.Registry, err = bucket.Decode(content.Registry)
 	}
+
 	if err != nil {
 		return nil, damagedError(name, err)
 	}
@@ -163,6 +170,7 @@ func (a *Archive) Manifest(ctx context.Context, id string, state client.BackupSt
 	if slices.ContainsFunc(m.Parts(), func(p Part) bool { return strings.ContainsAny(p.Name, `/\`) }) {
 		return nil, damagedError(name, "it references a file outside the target")
 	}
+
 	return &m, nil
 }
 
@@ -172,14 +180,20 @@ func (a *Archive) writeManifest(ctx context.Context, m Manifest, state client.Ba
 	if err != nil {
 		return err
 	}
+
 	name := fileOf(m.ID, state)
 	second, err := json.Marshal(manifestBody{
-		Registry: m.Registry.Append(nil), Partitions: m.Partitions, Epoch: m.Epoch,
-		Doubts: m.Doubts, Users: m.Users, Credentials: a.sealCredentials(name, m.Credentials),
+		Registry:    m.Registry.Append(nil),
+		Partitions:  m.Partitions,
+		Epoch:       m.Epoch,
+		Doubts:      m.Doubts,
+		Users:       m.Users,
+		Credentials: a.sealCredentials(name, m.Credentials),
 	})
 	if err != nil {
 		return err
 	}
+
 	return a.put(ctx, name, a.seal(a.seal(nil, name, head, first), name, body, second))
 }
 
@@ -195,6 +209,7 @@ func (a *Archive) Begin(ctx context.Context, run client.Backup, canReuse func(id
 	if _, err := a.updateIndex(ctx, run.ID); err != nil {
 		return nil, err
 	}
+
 	for b, err := range a.Backups(ctx) {
 		if err != nil {
 			return nil, err
@@ -202,12 +217,14 @@ func (a *Archive) Begin(ctx context.Context, run client.Backup, canReuse func(id
 		if seriesKey(b) != seriesKey(run) || b.KeyID != a.keys[0].String() || b.StoredBytes == 0 || !canReuse(b.ID) {
 			continue
 		}
+
 		if m, err := a.Manifest(ctx, b.ID, b.State); err == nil {
 			return m.Partitions, nil
 		} else if !IsBadFile(err) {
 			return nil, err
 		}
 	}
+
 	return nil, nil
 }
 
@@ -220,12 +237,14 @@ func (a *Archive) Checkpoint(ctx context.Context, m Manifest) error {
 	return a.writeManifest(ctx, m, client.BackupUnfinished)
 }
 
-// Finish marks a run as a complete backup. It fails if a prune has abandoned the run, if the storage
-// does not list the manifest or return it intact, or if one of the parts has been marked as damaged.
+// Finish marks a run as a complete backup. It fails if a prune has abandoned the run, if the
+// storage does not list the manifest or return it intact, or if one of the parts has been marked as
+// damaged.
 func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 	if err := a.writeManifest(ctx, m, client.BackupComplete); err != nil {
 		return err
 	}
+
 	// Best effort: the credentials may not allow deleting. A leftover file is ignored next to the
 	// manifest, and the next prune removes it.
 	_ = attempt(ctx, func(ctx context.Context) error { return a.storage.remove(ctx, running.file(m.ID)) })
@@ -245,5 +264,6 @@ func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 	if slices.ContainsFunc(m.Parts(), func(p Part) bool { return c.damaged[p.Name] }) {
 		return errors.New("a part of this backup was found to be damaged while the backup ran; take another backup")
 	}
+
 	return nil
 }

@@ -64,8 +64,14 @@ type Builder struct {
 func (b *Builder) Add(ref object.Ref, o object.Object) Item {
 	start := len(b.objects)
 	b.objects = o.Append(b.objects)
-	it := Item{Bucket: ref.Bucket, Key: ref.Key, Hash: o.Hash(ref.Bucket, ref.Key), Bytes: len(b.objects) - start,
-		Deleted: !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone })}
+	it := Item{
+		Bucket:  ref.Bucket,
+		Key:     ref.Key,
+		Hash:    o.Hash(ref.Bucket, ref.Key),
+		Bytes:   len(b.objects) - start,
+		Deleted: !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return !s.Tombstone }),
+	}
+
 	b.hashes = binary.BigEndian.AppendUint64(b.hashes, it.Hash)
 	b.names = protowire.AppendString(protowire.AppendString(b.names, it.Bucket), it.Key)
 	b.names = protowire.AppendVarint(b.names, uint64(it.Bytes)<<1|protowire.EncodeBool(it.Deleted))
@@ -98,6 +104,7 @@ func decodeIndex(b []byte) ([]Item, error) {
 	if n < 0 || count > uint64(len(b)-n)/8 {
 		return nil, errIndex
 	}
+
 	items := make([]Item, count)
 	hashes := b[n:]
 	names := b[n+8*int(count):]
@@ -110,15 +117,18 @@ func decodeIndex(b []byte) ([]Item, error) {
 			}
 			names = names[n:]
 		}
+
 		size, n := protowire.ConsumeVarint(names)
 		if n < 0 || size>>1 > maxSectionBytes {
 			return nil, errIndex
 		}
+
 		it.Hash = binary.BigEndian.Uint64(hashes[8*i:])
 		it.Bytes = int(size >> 1)
 		it.Deleted = size&1 == 1
 		names = names[n:]
 	}
+
 	return items, nil
 }
 
@@ -129,6 +139,7 @@ func (a *Archive) Index(ctx context.Context, p Part) ([]Item, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	items, err := decodeIndex(index)
 	if err != nil {
 		return nil, damagedError(name, err)
@@ -144,23 +155,28 @@ func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	items, err := decodeIndex(index)
 	if err != nil {
 		return nil, damagedError(name, err)
 	}
+
 	entries := make([]object.Entry, 0, len(items))
 	for i, it := range items {
 		if it.Bytes > len(objects) {
 			return nil, damagedError(name, errIndex)
 		}
+
 		o, err := object.Decode(objects[:it.Bytes:it.Bytes])
 		if err != nil || o.Hash(it.Bucket, it.Key) != it.Hash {
 			return nil, damagedError(name, fmt.Sprintf("object %d does not match its index entry", i))
 		}
+
 		objects = objects[it.Bytes:]
 		if p.IsLive(i) {
 			entries = append(entries, object.Entry{Ref: object.Ref{Bucket: it.Bucket, Key: it.Key}, Object: o})
 		}
 	}
+
 	return entries, nil
 }

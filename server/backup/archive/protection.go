@@ -1,7 +1,8 @@
 package archive
 
-// This file supports S3 buckets with versioning, object lock or server-side encryption. Some servers
-// accept requests for these features and ignore them, so the state is read back from stored files.
+// This file supports S3 buckets with versioning, object lock or server-side encryption. Some
+// servers accept requests for these features and ignore them, so the state is read back from stored
+// files.
 
 import (
 	"context"
@@ -26,7 +27,8 @@ type Lock struct {
 type Protection struct {
 	// Lock is the lock that the bucket's default retention has put on the run's latest checkpoint.
 	Lock Lock
-	// IsLockHidden reports that the bucket has a default retention, but the checkpoint shows no lock.
+	// IsLockHidden reports that the bucket has a default retention, but the checkpoint shows no
+	// lock.
 	IsLockHidden bool
 	// IsEncryptionIgnored reports that the server did not confirm [Config.S3Encryption].
 	IsEncryptionIgnored bool
@@ -38,20 +40,28 @@ func (a *Archive) Protection(ctx context.Context, id string) (p Protection, err 
 	if !ok {
 		return p, nil
 	}
+
 	name := fileOf(id, client.BackupUnfinished)
 	err = a.call(ctx, "reading", name, func(ctx context.Context) error {
 		h, err := s.readHeader(ctx, name)
 		if err != nil {
 			return err
 		}
-		p = Protection{Lock: parseLock(h), IsEncryptionIgnored: s.encryption != nil && h.Get("X-Amz-Server-Side-Encryption") == ""}
+
+		p = Protection{
+			Lock:                parseLock(h),
+			IsEncryptionIgnored: s.encryption != nil && h.Get("X-Amz-Server-Side-Encryption") == "",
+		}
 		if p.Lock.Until.IsZero() && hasVersion(h) {
-			// An error means that the bucket has no object lock, or that its configuration may not be read.
+			// An error means that the bucket has no object lock, or that its configuration may not
+			// be read.
 			_, mode, _, _, err := s.client.GetObjectLockConfig(ctx, s.bucket)
 			p.IsLockHidden = err == nil && mode != nil
 		}
+
 		return nil
 	})
+
 	return p, err
 }
 
@@ -67,14 +77,21 @@ func (a *Archive) ExtendLock(ctx context.Context, p Part, want Lock, confirm boo
 		if err != nil || !have.Until.Before(want.Until) {
 			return err
 		}
+
 		mode := want.Mode
-		if have.Mode == minio.Compliance && have.Until.After(time.Now()) { // Servers reject a change to governance mode.
+		// Servers reject a change to governance mode.
+		if have.Mode == minio.Compliance && have.Until.After(time.Now()) {
 			mode = have.Mode
 		}
-		err = s.client.PutObjectRetention(ctx, s.bucket, path.Join(s.prefix, name), minio.PutObjectRetentionOptions{Mode: &mode, RetainUntilDate: &want.Until})
+
+		err = s.client.PutObjectRetention(ctx, s.bucket, path.Join(s.prefix, name), minio.PutObjectRetentionOptions{
+			Mode:            &mode,
+			RetainUntilDate: &want.Until,
+		})
 		if err == nil && !confirm {
 			return nil
 		}
+
 		// After an error, a concurrent run may have set a later time.
 		h, readErr := s.readHeader(ctx, name)
 		switch {
@@ -85,36 +102,42 @@ func (a *Archive) ExtendLock(ctx context.Context, p Part, want Lock, confirm boo
 		case readErr != nil:
 			return readErr
 		}
+
 		return fmt.Errorf("the server accepted a lock until %s but did not apply it", want.Until.Format(time.RFC3339))
 	})
 }
 
-// KeepsVersions reports whether the storage keeps deleted files as old versions. It returns false if
-// that cannot be determined.
+// KeepsVersions reports whether the storage keeps deleted files as old versions. It returns false
+// if that cannot be determined.
 func (a *Archive) KeepsVersions(ctx context.Context) bool {
 	s, ok := a.storage.(*s3)
 	if !ok {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	// A suspended bucket also keeps the versions that it already has.
 	if c, err := s.client.GetBucketVersioning(ctx, s.bucket); err == nil {
 		return c.Enabled() || c.Suspended()
 	}
+
 	h, _ := s.readHeader(ctx, indexFile) // The credentials may not allow reading the bucket's settings.
 	return hasVersion(h)
 }
 
-// switchToVersionListing makes all further listings use ListObjectVersions, and reports whether this
-// call has made that change. It is called when a listing has omitted a file. On SeaweedFS 4.18, the
-// ordinary listing of a bucket with versioning ends early once delete markers fill a page, but the
-// listing of versions is complete. It is not the default because it grows with every deleted file.
+// switchToVersionListing makes all further listings use ListObjectVersions, and reports whether
+// this call has made that change. It is called when a listing has omitted a file. On SeaweedFS
+// 4.18, the ordinary listing of a bucket with versioning ends early once delete markers fill a
+// page, but the listing of versions is complete. It is not the default because it grows with every
+// deleted file.
 func (a *Archive) switchToVersionListing(ctx context.Context) bool {
 	s, ok := a.storage.(*s3)
 	if !ok || s.listsVersions.Load() || !a.KeepsVersions(ctx) {
 		return false
 	}
+
 	// The credentials may not allow this kind of listing.
 	err := a.call(ctx, "listing", marks.folder, func(ctx context.Context) error {
 		_, err := s.listWith(ctx, marks.folder, true)
@@ -132,6 +155,7 @@ func (s *s3) readHeader(ctx context.Context, name string) (http.Header, error) {
 	if err != nil {
 		return nil, classify(err)
 	}
+
 	_, _ = body.Read(make([]byte, 2)) // Reading to the end lets the connection be reused.
 	return header, body.Close()
 }

@@ -64,16 +64,18 @@ func (r Retention) Expired(all []client.Backup, now time.Time) (expired []client
 			kept[seriesKey(b)]++
 		}
 	}
+
 	return expired
 }
 
 // Remove deletes the manifests of finished backups, and abandons unfinished backups. It calls
-// removed after each, and does not delete any parts. If it fails with [ErrIncompleteListing], it has
-// removed nothing.
+// removed after each, and does not delete any parts. If it fails with [ErrIncompleteListing], it
+// has removed nothing.
 func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed func(client.Backup)) error {
 	if len(backups) == 0 {
 		return nil
 	}
+
 	c, err := a.catalog(ctx, unlimitedLookups)
 	if err != nil {
 		return err
@@ -81,6 +83,7 @@ func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed f
 	if err := c.checkListing(); err != nil {
 		return err
 	}
+
 	for _, b := range backups {
 		if b.State == client.BackupUnfinished {
 			if c.states[b.ID] == client.BackupComplete { // The run has finished after all.
@@ -90,6 +93,7 @@ func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed f
 				return err
 			}
 		}
+
 		for _, file := range []string{running.file(b.ID), manifests.file(b.ID)} {
 			if err := a.remove(ctx, file); err != nil {
 				return err
@@ -97,6 +101,7 @@ func (a *Archive) Remove(ctx context.Context, backups []client.Backup, removed f
 		}
 		removed(b)
 	}
+
 	_, err = a.updateIndex(ctx)
 	return err
 }
@@ -110,18 +115,20 @@ type Garbage struct {
 }
 
 // FindGarbage returns the files that can be deleted. removed holds the backups that the caller has
-// just removed, or would remove in a dry run. It fails with [ErrIncompleteListing] if a backup exists
-// without being listed.
+// just removed, or would remove in a dry run. It fails with [ErrIncompleteListing] if a backup
+// exists without being listed.
 func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client.Backup) (Garbage, error) {
 	sizes, err := a.list(ctx, parts.folder)
 	if err != nil {
 		return Garbage{}, err
 	}
+
 	maps.DeleteFunc(sizes, func(name string, _ int64) bool { return !idPrefix.MatchString(name) })
 	before, err := a.catalog(ctx, unlimitedLookups)
 	if err = cmp.Or(err, before.checkListing()); err != nil {
 		return Garbage{}, err
 	}
+
 	// After the loop, unused and markers hold only the files that no backup needs.
 	unused := maps.Clone(sizes)
 	markers := maps.Clone(before.damaged)
@@ -133,18 +140,25 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 		if state == client.BackupUnfinished {
 			return Garbage{Postponed: fmt.Sprintf("backup %s may still be running", id)}, nil
 		}
+
 		m, err := a.Manifest(ctx, id, state)
 		switch {
 		case errors.Is(err, ErrMissing):
 			return Garbage{Postponed: "another job is pruning the target"}, nil
 		case errors.Is(err, ErrDamaged):
 			// The manifest may refer to any part, and may yet be repaired.
-			return Garbage{Postponed: fmt.Sprintf("backup %s may need any of the parts, and %v; if that backup is lost, prune it with --backup %[1]s", id, err)}, nil
+			return Garbage{
+				Postponed: fmt.Sprintf(
+					"backup %s may need any of the parts, and %v; if that backup is lost, prune it with --backup %[1]s",
+					id, err),
+			}, nil
 		case IsBadFile(err):
-			return Garbage{}, fmt.Errorf("no space was freed because %w; if that backup is lost, prune it with --backup %s", err, id)
+			return Garbage{}, fmt.Errorf(
+				"no space was freed because %w; if that backup is lost, prune it with --backup %s", err, id)
 		case err != nil:
 			return Garbage{}, err
 		}
+
 		delete(markers, id)
 		for _, p := range m.Parts() {
 			_, isListed := sizes[p.Name+parts.suffix]
@@ -153,12 +167,14 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 			delete(markers, p.Name)
 		}
 	}
+
 	if omitsParts && a.switchToVersionListing(ctx) {
 		return a.FindGarbage(ctx, dryRun, removed)
 	}
 	if err := a.checkNoActiveWriters(ctx, before, unused); err != nil {
 		return Garbage{}, err
 	}
+
 	// List the backups again. A new run may be reusing the parts of a manifest that another prune
 	// removed before the first listing.
 	if after, err := a.catalog(ctx, unlimitedLookups); err != nil || !maps.Equal(before.states, after.states) {
@@ -168,14 +184,17 @@ func (a *Archive) FindGarbage(ctx context.Context, dryRun bool, removed []client
 		return Garbage{}, fmt.Errorf("no space was freed because the target has %s but lists no backup; "+
 			"if the manifests are lost for good, take a new backup and prune again", words.Count(len(sizes), "part"))
 	}
+
 	g := Garbage{Files: before.leftovers}
 	for name, size := range unused {
 		g.Files = append(g.Files, parts.folder+"/"+name)
 		g.Bytes = g.Bytes + size
 	}
+
 	for name := range markers {
 		g.Files = append(g.Files, damageMarkers.file(name))
 	}
+
 	return g, nil
 }
 
@@ -191,6 +210,7 @@ func (a *Archive) checkNoActiveWriters(ctx context.Context, c catalog, partSizes
 			}
 		}
 	}
+
 	return c.checkListing()
 }
 

@@ -39,10 +39,12 @@ func openS3(c Config, location string) (storage, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	creds, err := chooseS3Credentials(c.S3CredentialsFile)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &s3{storageClass: c.S3StorageClass}
 	secure := endpoint.Scheme == "https"
 	s.bucket, s.prefix, _ = strings.Cut(location, "/")
@@ -57,10 +59,17 @@ func openS3(c Config, location string) (storage, error) {
 	if s.encryption, err = parseEncryption(c.S3Encryption); err != nil {
 		return nil, err
 	}
+
 	// Disable the S3 client's retries. Archive.Retry handles them, and also covers interrupted
 	// downloads.
-	s.client, err = minio.New(endpoint.Host, &minio.Options{Creds: creds, Secure: secure, Region: c.S3Region,
-		Transport: cmp.Or[http.RoundTripper](c.S3Transport, s.transport), MaxRetries: 1})
+	s.client, err = minio.New(endpoint.Host, &minio.Options{
+		Creds:      creds,
+		Secure:     secure,
+		Region:     c.S3Region,
+		Transport:  cmp.Or[http.RoundTripper](c.S3Transport, s.transport),
+		MaxRetries: 1,
+	})
+
 	return s, err
 }
 
@@ -72,7 +81,9 @@ func chooseS3Credentials(file string) (*credentials.Credentials, error) {
 		creds := credentials.NewFileAWSCredentials(file, "default")
 		// Do not return the parser's error, because it quotes the contents of the credentials file.
 		if v, err := creds.GetWithContext(nil); err != nil || v.SecretAccessKey == "" {
-			return nil, fmt.Errorf("%s must be readable and contain aws_access_key_id and aws_secret_access_key under [default]", file)
+			return nil, fmt.Errorf(
+				"%s must be readable and contain aws_access_key_id and aws_secret_access_key under [default]",
+				file)
 		}
 		return creds, nil
 	}
@@ -86,6 +97,7 @@ func chooseS3Credentials(file string) (*credentials.Credentials, error) {
 	case v.AccessKeyID == "" || v.SecretAccessKey == "":
 		return nil, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set together")
 	}
+
 	return creds, nil
 }
 
@@ -109,6 +121,7 @@ func loadAuthorities(file string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the S3 server's certificate authority: %w", err)
 	}
+
 	pool, err := x509.SystemCertPool()
 	if err != nil { // The file is enough on a machine without authorities of its own.
 		pool = x509.NewCertPool()
@@ -133,19 +146,31 @@ func parseEncryption(setting string) (encrypt.ServerSide, error) {
 func (s *s3) put(ctx context.Context, name string, content []byte) error {
 	// Every S3-compatible server verifies Content-MD5, and buckets with object lock require a
 	// checksum. Multipart is disabled because a canceled upload waits up to 60 s for its abort.
-	o := minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true, ServerSideEncryption: s.encryption}
+	o := minio.PutObjectOptions{
+		DisableMultipart:     true,
+		SendContentMd5:       true,
+		DisableContentSha256: true,
+		ServerSideEncryption: s.encryption,
+	}
+
 	if strings.HasSuffix(name, parts.suffix) {
 		o.StorageClass = s.storageClass
 	}
-	_, err := s.client.PutObject(ctx, s.bucket, path.Join(s.prefix, name), bytes.NewReader(content), int64(len(content)), o)
+
+	_, err := s.client.PutObject(ctx, s.bucket, path.Join(s.prefix, name),
+		bytes.NewReader(content), int64(len(content)), o)
 	switch r := minio.ToErrorResponse(err); {
 	case r.Code == minio.AccessDenied:
-		return fmt.Errorf("%w (the credentials must allow uploads, and backup_s3_sse must match any encryption that the bucket's policy requires)", classify(err))
+		return fmt.Errorf(
+			"%w (the credentials must allow uploads, and backup_s3_sse must match any encryption that the "+
+				"bucket's policy requires)",
+			classify(err))
 	case r.Code == "InvalidStorageClass":
 		return fmt.Errorf("%w (backup_s3_storage_class is %s)", err, s.storageClass)
 	case r.StatusCode == http.StatusNotImplemented && s.encryption != nil:
 		return fmt.Errorf("%w (the server may not support backup_s3_sse)", err)
 	}
+
 	return classify(err)
 }
 
@@ -154,6 +179,7 @@ func (s *s3) get(ctx context.Context, name string, limit int) ([]byte, error) {
 	if limit != noLimit {
 		o.Set("Range", fmt.Sprintf("bytes=0-%d", limit-1))
 	}
+
 	content, err := download(ctx, limit, func(ctx context.Context) (io.ReadCloser, error) {
 		// Core returns the plain response body. A minio.Object can truncate a download silently.
 		body, _, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, path.Join(s.prefix, name), o)
@@ -162,6 +188,7 @@ func (s *s3) get(ctx context.Context, name string, limit int) ([]byte, error) {
 	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
 		return nil, nil // The file is empty.
 	}
+
 	return content, classify(err)
 }
 
@@ -172,7 +199,10 @@ func (s *s3) list(ctx context.Context, folder string) (map[string]int64, error) 
 func (s *s3) listWith(ctx context.Context, folder string, versions bool) (map[string]int64, error) {
 	sizes := map[string]int64{}
 	prefix := path.Join(s.prefix, folder) + "/"
-	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix, WithVersions: versions}) {
+	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{
+		Prefix:       prefix,
+		WithVersions: versions,
+	}) {
 		if o.Err != nil {
 			return nil, classify(o.Err)
 		}
@@ -180,6 +210,7 @@ func (s *s3) listWith(ctx context.Context, folder string, versions bool) (map[st
 			sizes[strings.TrimPrefix(o.Key, prefix)] = o.Size
 		}
 	}
+
 	// The iterator stops silently if ctx ends. Return the error, so that a prune does not act on a
 	// partial listing.
 	return sizes, classify(ctx.Err())
@@ -202,7 +233,9 @@ func classify(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return fmt.Errorf("%w; set backup_s3_ca_file to the certificate of the authority that signed the S3 server's certificate", err)
+		return fmt.Errorf(
+			"%w; set backup_s3_ca_file to the certificate of the authority that signed the S3 server's certificate",
+			err)
 	case errors.As(err, new(*tls.CertificateVerificationError)), r.StatusCode == http.StatusNotImplemented:
 		return err
 	case r.Code == minio.NoSuchKey:
@@ -217,5 +250,6 @@ func classify(err error) error {
 	case r.StatusCode/100 == 4 && r.Code != "RequestTimeout" && r.Code != "BadDigest":
 		return err
 	}
+
 	return fmt.Errorf("%w: %w", ErrUnavailable, err)
 }

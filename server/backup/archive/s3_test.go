@@ -33,6 +33,7 @@ func serveRoleAndBucket(t *testing.T, accessKey string) Config {
 			t.Setenv(name, "")
 		}
 	}
+
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", server.URL+"/role")
 	return Config{S3Endpoint: server.URL, S3Region: "r"}
 }
@@ -41,6 +42,7 @@ func TestFailedRoleRenewalIsTransient(t *testing.T) {
 	s, err := openS3(serveRoleAndBucket(t, "role"), "bucket")
 	must(t, err)
 	defer s.close()
+
 	must(t, s.put(t.Context(), "file", nil))
 
 	err = s.put(t.Context(), "file", nil)

@@ -57,31 +57,40 @@ func loadKeys(file string) ([]key, error) {
 	if file == "" {
 		return []key{{}}, nil
 	}
+
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
-	malformed := fmt.Errorf("%s must contain one key of 64 hexadecimal digits per line; generate a key with openssl rand -hex 32", file)
+
+	malformed := fmt.Errorf(
+		"%s must contain one key of 64 hexadecimal digits per line; generate a key with openssl rand -hex 32",
+		file)
+
 	var keys []key
 	for word := range strings.FieldsSeq(string(text)) {
 		if word == "none" {
 			keys = append(keys, key{})
 			continue
 		}
+
 		secret, err := hex.DecodeString(word)
 		if err != nil || len(secret) != chacha20poly1305.KeySize {
 			return nil, malformed
 		}
+
 		derived, err := hkdf.Key(sha256.New, secret, nil, "starling backup 1", keyIDBytes+chacha20poly1305.KeySize)
 		if err != nil {
 			return nil, err
 		}
+
 		aead, err := chacha20poly1305.NewX(derived[keyIDBytes:])
 		if err != nil {
 			return nil, err
 		}
 		keys = append(keys, key{[keyIDBytes]byte(derived), aead})
 	}
+
 	if len(keys) == 0 {
 		return nil, malformed
 	}
@@ -92,7 +101,8 @@ func loadKeys(file string) ([]key, error) {
 func (a *Archive) seal(dst []byte, name, section string, content []byte) []byte {
 	k := a.keys[0]
 	start := len(dst)
-	dst = slices.Grow(dst, headerBytes+nonceBytes+a.encoder.MaxEncodedSize(len(content))+chacha20poly1305.Overhead+sha256.Size)
+	dst = slices.Grow(dst,
+		headerBytes+nonceBytes+a.encoder.MaxEncodedSize(len(content))+chacha20poly1305.Overhead+sha256.Size)
 	dst = append(append(dst, 0, 0, 0, 0, format), k.id[:]...)
 	if k.aead == nil {
 		dst = a.encoder.EncodeAll(content, dst)
@@ -102,6 +112,7 @@ func (a *Archive) seal(dst []byte, name, section string, content []byte) []byte 
 		dst = append(dst, nonce...)
 		dst = k.aead.Seal(dst, nonce, a.encoder.EncodeAll(content, dst)[len(dst):], []byte(name+section))
 	}
+
 	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start+sha256.Size))
 	return append(dst, checksum(name+section, dst[start:])...)
 }
@@ -132,11 +143,15 @@ func (a *Archive) unseal(b []byte, name, section string) (content []byte, err er
 		return nil, fmt.Errorf("%s %w: it has format %d, but this release requires format %d; "+
 			"use the release that wrote it", name, ErrUnreadable, b[lengthBytes], format)
 	}
+
 	id := [keyIDBytes]byte(b[lengthBytes+1:])
 	payload := b[headerBytes:end]
 	switch i := slices.IndexFunc(a.keys, func(k key) bool { return k.id == id }); {
 	case i < 0 && id == key{}.id:
-		return nil, fmt.Errorf("%s %w: it is not encrypted; to accept unencrypted backups, add a line with the word none to backup_key_file", name, ErrUnreadable)
+		return nil, fmt.Errorf(
+			"%s %w: it is not encrypted; to accept unencrypted backups, "+
+				"add a line with the word none to backup_key_file",
+			name, ErrUnreadable)
 	case i < 0:
 		return nil, fmt.Errorf("%s %w: its key %x is not in backup_key_file", name, ErrUnreadable, id)
 	case a.keys[i].aead != nil:
@@ -148,6 +163,7 @@ func (a *Archive) unseal(b []byte, name, section string) (content []byte, err er
 			return nil, damagedError(name, "authentication failed, so it may have been tampered with")
 		}
 	}
+
 	if content, err = a.decoder.DecodeAll(payload, nil); err != nil {
 		return nil, damagedError(name, err)
 	}

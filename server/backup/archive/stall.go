@@ -39,20 +39,27 @@ func stallLimit(ctx context.Context) time.Duration {
 
 // download reads up to maxBytes from the body that open returns. It fails with errStalled if the
 // stall limit of ctx passes without any data.
-func download(ctx context.Context, maxBytes int, open func(context.Context) (io.ReadCloser, error)) (content []byte, err error) {
+func download(
+	ctx context.Context, maxBytes int, open func(context.Context) (io.ReadCloser, error),
+) (content []byte, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	limit := stallLimit(ctx)
 	watchdog := time.AfterFunc(limit, func() { cancel(errStalled) })
 	defer watchdog.Stop()
+
 	body, err := open(ctx)
 	if err == nil {
-		content, err = io.ReadAll(progressReader{io.LimitReader(body, int64(maxBytes)), func() { watchdog.Reset(limit) }})
+		content, err = io.ReadAll(progressReader{
+			io.LimitReader(body, int64(maxBytes)), func() { watchdog.Reset(limit) },
+		})
 		_ = body.Close() // The read has reported any errors.
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errStalled) {
 		err = fmt.Errorf("%w for %v", errStalled, limit)
 	}
+
 	return content, err
 }
 

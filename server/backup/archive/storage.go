@@ -46,14 +46,19 @@ func openStorage(c Config, target string) (storage, error) {
 		if location, ok := strings.CutPrefix(allowed, s3Scheme); ok {
 			return openS3(c, path.Join(location, subdir))
 		}
+
 		root, err := os.OpenRoot(allowed)
 		return directory{root, subdir}, safefile.ExplainAccess(err, "")
 	}
+
 	// The errors do not quote the target, because a user may have put credentials in it.
 	if len(c.Targets) == 0 {
-		return nil, fmt.Errorf("%w; start the nodes with backup_targets set to a directory or to s3://BUCKET/PREFIX", ErrNotAllowed)
+		return nil, fmt.Errorf("%w; start the nodes with backup_targets set to a directory or to s3://BUCKET/PREFIX",
+			ErrNotAllowed)
 	}
-	return nil, fmt.Errorf("%w; use the full path of %s, or a location under it", ErrNotAllowed, strings.Join(c.Targets, " or "))
+
+	return nil, fmt.Errorf("%w; use the full path of %s, or a location under it",
+		ErrNotAllowed, strings.Join(c.Targets, " or "))
 }
 
 // directory implements storage on a local file system.
@@ -71,11 +76,13 @@ func (d directory) put(_ context.Context, name string, content []byte) (err erro
 	if err := d.mkdir(filepath.Dir(name)); err != nil {
 		return err
 	}
+
 	temporary := name + "." + rand.Text() + temporarySuffix
 	f, err := d.root.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(content)
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
 		err = d.root.Rename(temporary, name)
@@ -97,6 +104,7 @@ func (d directory) mkdir(dir string) error {
 	if err := d.root.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	return d.sync(filepath.Dir(dir))
 }
 
@@ -124,6 +132,7 @@ func (d directory) list(_ context.Context, folder string) (_ map[string]int64, e
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	sizes := make(map[string]int64, len(entries))
 	for _, e := range entries {
 		switch info, err := e.Info(); {
@@ -134,6 +143,7 @@ func (d directory) list(_ context.Context, folder string) (_ map[string]int64, e
 			sizes[e.Name()] = info.Size()
 		}
 	}
+
 	return sizes, nil
 }
 

@@ -44,6 +44,7 @@ func groupByValue(reporters []*node, value func(*Report) string) (texts []string
 		}
 		nodesByValue[v] = append(nodesByValue[v], n.Name)
 	}
+
 	slices.SortStableFunc(texts, func(a, b string) int { return len(nodesByValue[b]) - len(nodesByValue[a]) })
 	for i, v := range texts {
 		texts[i] = cmp.Or(v, "unset") + " at " + words.List(nodesByValue[v])
@@ -53,7 +54,8 @@ func groupByValue(reporters []*node, value func(*Report) string) (texts []string
 
 func (j *evaluation) checkConfiguration() {
 	if have, want := len(j.nodes), j.View.Ring().Config().Replicas; have < want {
-		j.addFinding(fewReplicas, "", "With %s, every value has %s instead of %d.", words.Count(have, "node"), words.Count(have, "copy"), want).
+		j.addFinding(fewReplicas, "", "With %s, every value has %s instead of %d.",
+			words.Count(have, "node"), words.Count(have, "copy"), want).
 			withImpact("The cluster tolerates fewer failures than it was configured for.").
 			withStep("Add nodes before you store important data.", "")
 	}
@@ -62,28 +64,37 @@ func (j *evaluation) checkConfiguration() {
 			withImpact("New features may not work until all nodes have them.").
 			withStep("Finish the upgrade one node at a time, and run starling safe-to-stop before each restart.", "")
 	}
+
 	j.checkSettingsMatch(j.checkUnsafeSettings())
 	for _, n := range j.reporters {
 		r := n.report
 		wanted, _ := strconv.Atoi(r.setting("max_connections"))
 		if r.ConnectionLimit < wanted && !j.has(n, fileDescriptorsLow) {
-			j.addFinding(connectionsLimited, n.Name, "%s has file descriptors for %d client connections, but max_connections is %d.", n.Name, r.ConnectionLimit, wanted).
+			j.addFinding(connectionsLimited, n.Name,
+				"%s has file descriptors for %d client connections, but max_connections is %d.",
+				n.Name, r.ConnectionLimit, wanted).
 				withImpact("Above that limit it closes idle connections or rejects new ones.").
 				withStep("Raise its limit (ulimit -n, LimitNOFILE), or lower max_connections.", "")
 		}
 	}
-	throttled := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return n.report.TransferLimitRemaining <= 0 })
+
+	throttled := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool {
+		return n.report.TransferLimitRemaining <= 0
+	})
 	if len(throttled) > 0 {
 		longest := slices.MaxFunc(throttled, func(a, b *node) int {
 			return cmp.Compare(a.report.TransferLimitRemaining, b.report.TransferLimitRemaining)
 		})
+
 		limits := groupByValue(throttled, func(r *Report) string {
 			if r.TransferLimit == 0 {
 				return "paused"
 			}
 			return "limited to " + words.Bytes(r.TransferLimit) + "/s"
 		})
-		j.addFinding(transfersThrottled, "", "Transfers are %s, for another %s.", strings.Join(limits, "; "), words.Duration(longest.report.TransferLimitRemaining)).
+
+		j.addFinding(transfersThrottled, "", "Transfers are %s, for another %s.",
+			strings.Join(limits, "; "), words.Duration(longest.report.TransferLimitRemaining)).
 			withImpact("This determines how long joins, leaves and replacements take.").
 			withStep("The limit expires automatically. To remove it now:", "starling cluster throttle default")
 	}
@@ -101,6 +112,7 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 			fixes = append(fixes, u.name+" to "+u.safe)
 		}
 	}
+
 	if len(named) > 0 {
 		j.addFinding(unsafeSettings, "", "Not for production: %s.", strings.Join(facts, "; ")).
 			withImpact(impacts...).
@@ -110,9 +122,12 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 }
 
 func (j *evaluation) checkSettingsMatch(except []string) {
-	if !slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.Settings != j.reporters[0].report.Settings }) {
+	if !slices.ContainsFunc(j.reporters, func(n *node) bool {
+		return n.report.Settings != j.reporters[0].report.Settings
+	}) {
 		return
 	}
+
 	var facts []string
 	for line := range strings.Lines(j.reporters[0].report.Settings) {
 		name, _, _ := strings.Cut(line, "=")
@@ -121,6 +136,7 @@ func (j *evaluation) checkSettingsMatch(except []string) {
 			facts = append(facts, name+" is "+strings.Join(values, ", "))
 		}
 	}
+
 	if len(facts) > 0 {
 		j.addFinding(settingsDiffer, "", "Settings differ: %s.", strings.Join(facts, "; ")).
 			withImpact("A request may behave differently depending on which node receives it.").

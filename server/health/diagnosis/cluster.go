@@ -17,7 +17,8 @@ import (
 func (j *evaluation) reportNotJoined(name string) {
 	j.addFinding(nodeNotReady, name, "%s is not serving clients yet: %s.", name, j.WaitReason).
 		withImpact("It responds to all key requests with 503.").
-		withStep("If this persists, check its join addresses, its log, and the logs of the nodes at those addresses.", "")
+		withStep("If this persists, check its join addresses, its log, and the logs of the nodes at those addresses.",
+			"")
 }
 
 // checkIsolation reports whether this node cannot reach any other member, and adds a finding if so.
@@ -26,60 +27,85 @@ func (j *evaluation) reportNotJoined(name string) {
 func (j *evaluation) checkIsolation() bool {
 	by := names(j.nodes, func(n *node) bool { return n.link == Rejecting })
 	if len(by) > 0 && len(names(j.nodes, (*node).isUp)) == 1 {
-		j.addFinding(nodeIsolated, j.selfName(), "%s reaches no other member: its certificate is rejected by %s.", j.selfName(), words.List(by)).
+		j.addFinding(nodeIsolated, j.selfName(), "%s reaches no other member: its certificate is rejected by %s.",
+			j.selfName(), words.List(by)).
 			withImpact("Quorum requests sent to it fail, and it does not receive revocations.").
-			withStep("Their audit logs give the reason. If the certificate is revoked or has expired, issue a new one:", "starling cert node --renew "+words.ShellQuote(j.selfName()))
+			withStep("Their audit logs give the reason. If the certificate is revoked or has expired, issue a new one:",
+				"starling cert node --renew "+words.ShellQuote(j.selfName()))
 		return true
 	}
+
 	unresponsive := names(j.nodes, func(n *node) bool { return n.link == Unresponsive })
 	self := j.byID[j.self]
 	if self == nil || len(unresponsive) < 2 || len(names(j.nodes, (*node).isUp)) > 1 {
 		return false
 	}
-	j.addFinding(nodeIsolated, self.Name, "%s reaches no other member: either it is cut off, or they are all down.", self.Name).
+
+	j.addFinding(nodeIsolated, self.Name, "%s reaches no other member: either it is cut off, or they are all down.",
+		self.Name).
 		withImpact("Quorum requests sent to it fail.", j.failureSummary()).
 		withStep("Check the cluster's health from another member. If that member is healthy, send clients there.", "").
 		withStep(fmt.Sprintf("Check the network and the firewall of %s.", self.Name), "")
+
 	return true
 }
 
 // checkQuorums reports partitions that lack a read or write quorum.
 func (j *evaluation) checkQuorums() {
 	writable := len(names(j.nodes, (*node).isWritable))
-	if writable == len(j.nodes) && len(j.Map.LostPartitions()) <= j.View.CountLogLosses(ring.MajorityLost) { // checkDataLoss reports lost logs
+	// checkDataLoss reports lost logs
+	if writable == len(j.nodes) && len(j.Map.LostPartitions()) <= j.View.CountLogLosses(ring.MajorityLost) {
 		return
 	}
+
 	all := j.View.Ring().Config().Partitions
 	down := names(j.nodes, func(n *node) bool { return !n.isUp() })
 	full := names(j.nodes, func(n *node) bool { return n.isUp() && !n.isWritable() })
 	receivers := len(names(j.nodes, func(n *node) bool { return n.pending > 0 }))
+
 	fallbacks := writable-min(receivers, 1) > min(len(j.nodes), j.View.Ring().Config().Replicas)/2 &&
 		!slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.setting("hints_enabled") == "false" })
 
 	minority, ownerless := j.countUnavailable((*node).isUp)
 	if minority > 0 {
-		impact := "Quorum writes of these keys fail, and quorum reads may fail. Reads with consistency=one succeed if an owner is up."
+		impact := "Quorum writes of these keys fail, and quorum reads may fail. " +
+			"Reads with consistency=one succeed if an owner is up."
 		if fallbacks {
-			impact = "Reads of these keys may fail or miss recent writes. Fallback nodes accept most writes, but increments and writes with sloppy=false fail."
+			impact = "Reads of these keys may fail or miss recent writes. Fallback nodes accept most writes, " +
+				"but increments and writes with sloppy=false fail."
 		}
 		if ownerless > 0 {
-			impact += fmt.Sprintf(" For %s of the keys, all owners are down, so those keys cannot be read at all.", percent(ownerless, all))
+			impact += fmt.Sprintf(" For %s of the keys, all owners are down, so those keys cannot be read at all.",
+				percent(ownerless, all))
 		}
-		f := j.addFinding(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.", percent(minority, all)).withImpact(impact, j.failureSummary())
+
+		f := j.addFinding(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.",
+			percent(minority, all)).withImpact(impact, j.failureSummary())
 		if len(down) > 0 {
-			f.withStep(fmt.Sprintf("Bring back %s. Do not remove a node whose disk still exists: it may hold the only copy of a write.", words.List(down)), "")
+			f.withStep(
+				fmt.Sprintf(
+					"Bring back %s. Do not remove a node whose disk still exists: "+
+						"it may hold the only copy of a write.",
+					words.List(down)),
+				"",
+			)
 		} else {
 			f.withStep("Their owners were removed. To see which replicas remain:", "starling cluster plan")
 		}
 	}
+
 	if unwritable, _ := j.countUnavailable((*node).isWritable); unwritable > minority {
 		impact := "Quorum writes of these keys fail."
 		if fallbacks {
-			impact = "Fallback nodes store most writes of these keys as hints, which reads may miss until space is freed. Writes with sloppy=false fail."
+			impact = "Fallback nodes store most writes of these keys as hints, which reads may miss until space is " +
+				"freed. Writes with sloppy=false fail."
 		}
-		f := j.addFinding(writesRejected, "", "For %s of the keys, most owners are down or have a full disk.", percent(unwritable, all)).
+
+		f := j.addFinding(writesRejected, "", "For %s of the keys, most owners are down or have a full disk.",
+			percent(unwritable, all)).
 			withImpact(impact, j.failureSummary()).
 			withStep(fmt.Sprintf("Free disk space on %s.", words.List(full)), "")
+
 		if len(down) > 0 {
 			f.withStep(fmt.Sprintf("Bring back %s.", words.List(down)), "")
 		}
@@ -89,14 +115,21 @@ func (j *evaluation) checkQuorums() {
 func (j *evaluation) checkDataLoss() {
 	if n := j.View.CountLogLosses(ring.MajorityLost); n > 0 {
 		behind := names(j.nodes, func(n *node) bool { return len(n.Losses.Behind) > 0 })
-		j.addFinding(writesLost, "", "The write-ahead log of %s was missing or damaged, and %s of the keys may have lost acknowledged writes.", words.List(behind), percent(n, j.View.Ring().Config().Partitions)).
+		j.addFinding(writesLost, "",
+			"The write-ahead log of %s was missing or damaged, and %s of the keys may have lost acknowledged writes.",
+			words.List(behind), percent(n, j.View.Ring().Config().Partitions)).
 			withImpact("Too few owners are intact to restore these writes, so reads of these keys fail.").
-			withStep("To continue with the remaining data, in which keys may be stale or missing:", "starling cluster accept-loss")
+			withStep("To continue with the remaining data, in which keys may be stale or missing:",
+				"starling cluster accept-loss")
 	}
+
 	if n := len(j.View.PartitionsInDoubt()); n > 0 && len(j.Map.Buckets.Linearizable()) > 0 {
-		j.addFinding(keysInDoubt, "", "%s of the keys in linearizable buckets may have lost their latest write when their owners were lost.", percent(n, j.View.Ring().Config().Partitions)).
+		j.addFinding(keysInDoubt, "",
+			"%s of the keys in linearizable buckets may have lost their latest write when their owners were lost.",
+			percent(n, j.View.Ring().Config().Partitions)).
 			withImpact("These keys cannot be read or written. Other buckets are not affected.").
-			withStep("Wait for transfers to finish and warn users that older values may reappear. Then run:", "starling cluster accept-loss")
+			withStep("Wait for transfers to finish and warn users that older values may reappear. Then run:",
+				"starling cluster accept-loss")
 	}
 }
 
@@ -113,6 +146,7 @@ func (j *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwne
 		}
 		return count
 	}
+
 	for p := range j.View.Ring().Config().Partitions {
 		pl := j.View.Placement(p)
 		owners := len(pl.Owners) - countUnusable(pl.Owners)
@@ -123,6 +157,7 @@ func (j *evaluation) countUnavailable(usable func(*node) bool) (noQuorum, noOwne
 			noOwner++
 		}
 	}
+
 	return noQuorum, noOwner
 }
 
@@ -135,7 +170,8 @@ func (j *evaluation) failureSummary() string {
 		return ""
 	}
 	failed, all := j.traffic[traffic.Failed], j.traffic.Requests()
-	return fmt.Sprintf("In the last %s, %d of %d requests failed (%s).", words.Duration(window), failed, all, percent(failed, all))
+	return fmt.Sprintf("In the last %s, %d of %d requests failed (%s).",
+		words.Duration(window), failed, all, percent(failed, all))
 }
 
 // sustainedDelay is the delay for findings that a single brief spike must not trigger. A spike
@@ -147,27 +183,48 @@ func (j *evaluation) checkRequests() {
 	for _, n := range j.reporters {
 		r := n.report
 		if rejected := r.Recent.Traffic[traffic.Rejected]; rejected > uint64(window/time.Second) {
-			j.addFinding(requestsRejected, n.Name, "%s is overloaded: it rejected %d requests in the last %s.", n.Name, rejected, words.Duration(r.Span)).
-				withImpact("Rejected requests return 503 and have no effect, so clients can retry them on another node.").
-				withStep("Spread clients over more nodes. If the machine has spare capacity, raise max_inflight, max_inflight_bytes or max_connections.", "")
+			j.addFinding(requestsRejected, n.Name, "%s is overloaded: it rejected %d requests in the last %s.",
+				n.Name, rejected, words.Duration(r.Span)).
+				withImpact(
+					"Rejected requests return 503 and have no effect, so clients can retry them on another node.").
+				withStep(
+					"Spread clients over more nodes. If the machine has spare capacity, raise max_inflight, "+
+						"max_inflight_bytes or max_connections.",
+					"")
 		}
 	}
+
 	if failures := j.failureSummary(); failures != "" && !j.hasCritical() {
 		at := names(j.reporters, func(n *node) bool { return n.report.Recent.Traffic[traffic.Failed] > 0 })
 		j.addFinding(requestErrors, "", "%s", failures).
-			withImpact(fmt.Sprintf("Clients of %s received 5xx errors. A write that failed may still have been applied.", words.List(at))).
-			withStep("Resolve the other findings first. If one was just resolved, this one will clear shortly. Otherwise read the body of an error response, which lists the replicas that failed and why.", "")
+			withImpact(fmt.Sprintf(
+				"Clients of %s received 5xx errors. A write that failed may still have been applied.",
+				words.List(at))).
+			withStep(
+				"Resolve the other findings first. If one was just resolved, this one will clear shortly. "+
+					"Otherwise read the body of an error response, which lists the replicas that failed and why.",
+				"")
 	}
+
 	if isSignificant(j.traffic.Slow(), j.traffic.Requests()) {
-		j.addFinding(requestsSlow, "", "%s of the requests take over half a second.", percent(j.traffic.Slow(), j.traffic.Requests())).withDelay(sustainedDelay).
+		j.addFinding(requestsSlow, "", "%s of the requests take over half a second.",
+			percent(j.traffic.Slow(), j.traffic.Requests())).withDelay(sustainedDelay).
 			withImpact("Clients see high latency, and those with short timeouts get errors.").
-			withStep("Resolve the other findings first. If there are none, the nodes lack the CPU or disk capacity for this load: add nodes.", "")
+			withStep(
+				"Resolve the other findings first. If there are none, the nodes lack the CPU or disk capacity "+
+					"for this load: add nodes.",
+				"")
 	}
+
 	manySiblingReads := j.traffic[traffic.ManySiblingReads]
 	if isSignificant(manySiblingReads, j.traffic[traffic.Reads]) {
-		j.addFinding(manySiblings, "", "%s of the reads find more than %d siblings.", percent(manySiblingReads, j.traffic[traffic.Reads]), traffic.ManySiblings).withDelay(sustainedDelay).
+		j.addFinding(manySiblings, "", "%s of the reads find more than %d siblings.",
+			percent(manySiblingReads, j.traffic[traffic.Reads]), traffic.ManySiblings).withDelay(sustainedDelay).
 			withImpact("These keys become slower, and writes to them are rejected once they reach max_siblings.").
-			withStep("Make the application write with the context from its last read, or give the bucket a mode that resolves conflicts.", "")
+			withStep(
+				"Make the application write with the context from its last read, or give the bucket a mode "+
+					"that resolves conflicts.",
+				"")
 	}
 }
 
@@ -176,9 +233,11 @@ func (j *evaluation) checkTransfers() {
 	var parts []string
 	for _, s := range []state.Lifecycle{state.Joining, state.Leaving} {
 		if members := names(j.nodes, func(n *node) bool { return n.State == s }); len(members) > 0 {
-			parts = append(parts, fmt.Sprintf("%s %s %v", words.List(members), words.ChooseForm(len(members), "is", "are"), s))
+			parts = append(parts,
+				fmt.Sprintf("%s %s %v", words.List(members), words.ChooseForm(len(members), "is", "are"), s))
 		}
 	}
+
 	var receivers []string
 	pending := 0
 	for _, n := range j.nodes {
@@ -187,13 +246,16 @@ func (j *evaluation) checkTransfers() {
 			pending = pending + n.pending
 		}
 	}
+
 	if pending > 0 {
-		parts = append(parts, fmt.Sprintf("%s %s still to be copied to %s", words.Count(pending, "partition"), words.ChooseForm(pending, "is", "are"), words.List(receivers)))
+		parts = append(parts, fmt.Sprintf("%s %s still to be copied to %s",
+			words.Count(pending, "partition"), words.ChooseForm(pending, "is", "are"), words.List(receivers)))
 	}
 	if len(parts) > 0 {
 		j.addFinding(dataMoving, "", "%s.", strings.Join(parts, "; ")).
 			withImpact(j.unlessCritical("Reads and writes continue."), "Client requests take priority over transfers.").
-			withStep("No action is needed as long as these nodes are up. To watch the progress:", "starling status --watch --until-settled")
+			withStep("No action is needed as long as these nodes are up. To watch the progress:",
+				"starling status --watch --until-settled")
 	}
 }
 
@@ -205,40 +267,51 @@ func (j *evaluation) checkBackgroundWork() {
 			withImpact("They stay deleted, but their tombstones take disk space and slow down listings.").
 			withStep("To see which node or link blocks the purge:", "starling convergence")
 	}
+
 	// Ignore nodes whose map changed recently, because the change may still be propagating.
-	steady := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return n.report.LayoutAge < time.Minute })
+	steady := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool {
+		return n.report.LayoutAge < time.Minute
+	})
+
 	layouts := groupByValue(steady, func(r *Report) string { return fmt.Sprintf("%016x", r.Layout) })
 	if len(layouts) > 1 {
-		j.addFinding(ringDisagreement, "", "The nodes disagree on partition ownership: map %s.", strings.Join(layouts, "; ")).
+		j.addFinding(ringDisagreement, "", "The nodes disagree on partition ownership: map %s.",
+			strings.Join(layouts, "; ")).
 			withImpact("Requests that involve nodes with different maps are slower, or fail.").
 			withStep("Check their logs for errors in exchanging or saving the cluster map.", "")
 	}
+
 	// The remaining work is expected to stall while a node is down, full or unreachable, and that
 	// cause is already reported.
 	if slices.ContainsFunc(j.nodes, func(n *node) bool { return !n.isWritable() }) ||
 		slices.ContainsFunc(j.findings, func(f *finding) bool { return f.kind == peerUnreachable }) {
 		return
 	}
+
 	paused := slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.TransferLimit == 0 })
 	oldest := time.Duration(0)
 	for _, n := range j.reporters {
 		r := n.report
 		oldest = max(oldest, r.ComparisonOverdue)
 		if r.Hints > 0 && r.Recent.HintsDelivered == 0 {
-			j.addFinding(hintsNotDelivered, n.Name, "%s holds %s but is not delivering any, although all nodes are up.", n.Name, words.Count(r.Hints, "hint")).withDelay(5*time.Minute).
+			j.addFinding(hintsNotDelivered, n.Name, "%s holds %s but is not delivering any, although all nodes are up.",
+				n.Name, words.Count(r.Hints, "hint")).withDelay(5*time.Minute).
 				withImpact("Reads with consistency=one may miss these writes until anti-entropy has copied them.").
 				withStep("To see why the last delivery failed:", "starling hints ls")
 		}
 		if n.pending > 0 && r.Recent.Transferred == 0 && !paused {
-			j.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.", n.Name, words.Count(n.pending, "partition")).withDelay(10*time.Minute).
+			j.addFinding(transferStalled, n.Name, "%s is waiting for %s but is not receiving any data.",
+				n.Name, words.Count(n.pending, "partition")).withDelay(10*time.Minute).
 				withImpact("Writes of these keys wait for one more node, and deleted keys are not purged.").
 				withStep("Check its log, and see which nodes the transfer depends on:", "starling cluster plan")
 		}
 	}
+
 	// The delay allows for replica pairs that a join has just created, which have never been
 	// compared.
 	if oldest > time.Hour {
-		j.addFinding(convergenceStale, "", "Some replicas have not been verified as in sync for %s.", words.Duration(oldest)).withDelay(10*time.Minute).
+		j.addFinding(convergenceStale, "", "Some replicas have not been verified as in sync for %s.",
+			words.Duration(oldest)).withDelay(10*time.Minute).
 			withImpact("Reads with consistency=one may return old values.").
 			withStep("To see which replicas, and why:", "starling convergence").
 			withStep("Compare them now:", "starling repair start --wait")

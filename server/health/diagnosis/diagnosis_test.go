@@ -46,15 +46,32 @@ func name(i int) string    { return fmt.Sprint("n", i) }
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, now: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC), probes: map[[2]int]Probe{}}
-	w.m.Settings = state.Settings{Cluster: [16]byte{1}, Partitions: 16, Replicas: 3, HashVersion: state.HashVersion, Secret: [32]byte{1}}
+	w.m.Settings = state.Settings{
+		Cluster:     [16]byte{1},
+		Partitions:  16,
+		Replicas:    3,
+		HashVersion: state.HashVersion,
+		Secret:      [32]byte{1},
+	}
+
 	for i := 1; i <= 5; i++ {
-		w.m = w.m.With(state.Member{ID: id(i), Name: name(i), RPC: name(i) + ":4701", HTTP: name(i) + ":4700", Gossip: name(i) + ":4702", Weight: 100, State: state.Active})
+		w.m = w.m.With(state.Member{
+			ID:     id(i),
+			Name:   name(i),
+			RPC:    name(i) + ":4701",
+			HTTP:   name(i) + ":4700",
+			Gossip: name(i) + ":4702",
+			Weight: 100,
+			State:  state.Active,
+		})
 		w.start(i, 1)
 	}
+
 	view := w.view()
 	for i := range w.m.Members {
 		w.m.Members[i].InSync = state.Bits{}.With(view.PendingFor(id(i + 1))...)
 	}
+
 	w.pass(3*time.Second, nil)
 	return w
 }
@@ -68,11 +85,24 @@ func (w *world) view() *ring.View {
 }
 
 func (w *world) start(i int, boot uint64) {
-	w.nodes[i] = &machine{tracker: NewTracker(id(i), w.now), Sample: Sample{
-		Boot: boot, Version: "v1", Settings: "durability=sync\nmax_connections=8192\n",
-		DiskUsed: 10 << 30, DiskFree: 50 << 30, DiskTotal: 64 << 30, DiskFloor: 256 << 20,
-		Descriptors: 8300, Connections: 8192, DescriptorLimit: 65536, ConnectionLimit: 8192, HintLimitBytes: 1 << 30, TransferLimit: 64 << 20,
-	}}
+	w.nodes[i] = &machine{
+		tracker: NewTracker(id(i), w.now),
+		Sample: Sample{
+			Boot:            boot,
+			Version:         "v1",
+			Settings:        "durability=sync\nmax_connections=8192\n",
+			DiskUsed:        10 << 30,
+			DiskFree:        50 << 30,
+			DiskTotal:       64 << 30,
+			DiskFloor:       256 << 20,
+			Descriptors:     8300,
+			Connections:     8192,
+			DescriptorLimit: 65536,
+			ConnectionLimit: 8192,
+			HintLimitBytes:  1 << 30,
+			TransferLimit:   64 << 20,
+		},
+	}
 }
 
 func (w *world) edit(i int, change func(*state.Member)) {
@@ -91,9 +121,11 @@ func (w *world) pass(d time.Duration, before func(*world, *machine)) {
 			n.Total.Traffic[traffic.Reads] += 300
 			n.Total.Traffic[traffic.Bucket(time.Millisecond)] += 300
 		}
+
 		if before != nil {
 			before(w, w.nodes[3])
 		}
+
 		view := w.view()
 		for i := 1; i <= 5; i++ {
 			if w.nodes[i].away == Reachable {
@@ -116,6 +148,7 @@ func (w *world) probe(i, to int) bool {
 		w.nodes[to].tracker.RecordRequest(w.now, id(i), w.nodes[i].Boot)
 		defer w.hear(i, to)
 	}
+
 	w.nodes[i].tracker.RecordProbe(id(to), p)
 	return p.State == Reachable
 }
@@ -123,10 +156,14 @@ func (w *world) probe(i, to int) bool {
 func (w *world) round(i int, view *ring.View) {
 	n := w.nodes[i]
 	n.tracker.Begin()
-	others := slices.DeleteFunc([]int{1, 2, 3, 4, 5}, func(k int) bool { return k == i || w.m.Members[k-1].State == state.Removed })
+	others := slices.DeleteFunc([]int{1, 2, 3, 4, 5}, func(k int) bool {
+		return k == i || w.m.Members[k-1].State == state.Removed
+	})
+
 	for _, to := range others {
 		w.probe(i, to)
 	}
+
 	for _, witness := range others {
 		for _, disputed := range n.tracker.Disputes()[id(witness)] {
 			if w.m.Members[disputed[0]-1].State != state.Removed && w.probe(witness, int(disputed[0])) {
@@ -135,11 +172,18 @@ func (w *world) round(i int, view *ring.View) {
 			w.hear(i, witness)
 		}
 	}
+
 	w.hear(i, i)
 	if elder, ok := n.tracker.OldestPeer(); ok {
 		n.tracker.Inherit(w.now, w.nodes[elder[0]].tracker.Past(w.now))
 	}
-	n.health = n.tracker.Evaluate(w.now, w.now.Add(n.ahead), name(i), Cluster{Map: w.m, View: view, SiteLinks: w.links, Alive: func(m ring.NodeID) bool { return m == id(w.gossiping) }})
+
+	n.health = n.tracker.Evaluate(w.now, w.now.Add(n.ahead), name(i), Cluster{
+		Map:       w.m,
+		View:      view,
+		SiteLinks: w.links,
+		Alive:     func(m ring.NodeID) bool { return m == id(w.gossiping) },
+	})
 }
 
 // link sets both directions between n3 and others.
@@ -178,7 +222,10 @@ var situations = []struct {
 	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
 	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
 	{"starting", soon, "NodeNotReady n3", func(_ *world, n *machine) { n.away = Starting }},
-	{"restored", soon, "DataDirectoryOutdated n3", func(w *world, n *machine) { n.away = Refused; w.nodes[2].tracker.RecordExit(id(3), 1, Outdated) }},
+	{"restored", soon, "DataDirectoryOutdated n3", func(w *world, n *machine) {
+		n.away = Refused
+		w.nodes[2].tracker.RecordExit(id(3), 1, Outdated)
+	}},
 	{"lost its disk", soon, "DataDirectoryLost n3", func(_ *world, n *machine) { n.away = WrongNode }},
 	{"lost its disk and joined anew", soon, "DataDirectoryLost n3", func(w *world, n *machine) {
 		n.away = WrongNode
@@ -188,15 +235,23 @@ var situations = []struct {
 		n.away = WrongNode
 		w.gossiping = 3
 	}},
-	{"another node took its address, and one member receives its requests", soon, "PeerUnreachable n3", func(w *world, n *machine) {
-		n.away = WrongNode
-		w.nodes[5].tracker.RecordRequest(w.now, id(3), n.Boot)
-	}},
+	{
+		"another node took its address, and one member receives its requests",
+		soon,
+		"PeerUnreachable n3",
+		func(w *world, n *machine) {
+			n.away = WrongNode
+			w.nodes[5].tracker.RecordRequest(w.now, id(3), n.Boot)
+		},
+	},
 	{"refuses connections, and gossips", soon, "NodeDown n3", func(w *world, n *machine) {
 		n.away = Refused
 		w.gossiping = 3
 	}},
-	{"crashing", soon, "NodeRestarting n3", func(w *world, n *machine) { w.start(3, n.Boot+1); w.nodes[3].Crashed = true }},
+	{"crashing", soon, "NodeRestarting n3", func(w *world, n *machine) {
+		w.start(3, n.Boot+1)
+		w.nodes[3].Crashed = true
+	}},
 	{"restarted often", soon, "", func(w *world, n *machine) { w.start(3, n.Boot+1) }},
 	{"two dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4", func(w *world, n *machine) {
 		n.away, w.nodes[4].away = Refused, Refused
@@ -211,7 +266,9 @@ var situations = []struct {
 			n.away = Unresponsive
 		}
 	}},
-	{"slow network", soon, "NodeSlow n3", func(w *world, _ *machine) { w.link(Probe{RTT: 300 * time.Millisecond}, 1, 2, 4, 5) }},
+	{"slow network", soon, "NodeSlow n3", func(w *world, _ *machine) {
+		w.link(Probe{RTT: 300 * time.Millisecond}, 1, 2, 4, 5)
+	}},
 	{"freezing, and so slow", soon, "ProcessPauses n3", func(w *world, n *machine) {
 		n.Total.Pauses = n.Total.Pauses + 3
 		n.Total.PauseTime = n.Total.PauseTime + 2600*time.Millisecond
@@ -242,23 +299,37 @@ var situations = []struct {
 		w.start(3, n.Boot+1)
 		w.nodes[3].Crashed = true
 	}},
-	{"a joiner and an owner dead", soon, "PartitionsWithoutQuorum; NodeDown n3; NodeDown n4; DataMoving", func(w *world, n *machine) {
-		joining(w, n)
-		for _, i := range []int{1, 2, 4, 5} {
-			w.edit(i, func(m *state.Member) { m.InSync = m.InSync.With(w.view().PendingFor(id(3))...) })
-		}
-		n.away, w.nodes[4].away = Refused, Refused
-	}},
-	{"two clocks", soon, "PartitionsWithoutQuorum; NodeDown n2; NodeDown n4; NodeDown n5; ClockSkew n1,n3", func(w *world, n *machine) {
-		n.ahead, w.nodes[2].away, w.nodes[4].away, w.nodes[5].away = time.Minute, Refused, Refused, Refused
-	}},
+	{
+		"a joiner and an owner dead",
+		soon,
+		"PartitionsWithoutQuorum; NodeDown n3; NodeDown n4; DataMoving",
+		func(w *world, n *machine) {
+			joining(w, n)
+			for _, i := range []int{1, 2, 4, 5} {
+				w.edit(i, func(m *state.Member) { m.InSync = m.InSync.With(w.view().PendingFor(id(3))...) })
+			}
+			n.away, w.nodes[4].away = Refused, Refused
+		},
+	},
+	{
+		"two clocks",
+		soon,
+		"PartitionsWithoutQuorum; NodeDown n2; NodeDown n4; NodeDown n5; ClockSkew n1,n3",
+		func(w *world, n *machine) {
+			n.ahead, w.nodes[2].away, w.nodes[4].away, w.nodes[5].away = time.Minute, Refused, Refused, Refused
+		},
+	},
 	{"paused once", soon, "", func(_ *world, n *machine) { n.Total.Pauses, n.Total.PauseTime = 1, 10*time.Second }},
 	{"cut from one, and full", soon, "DiskFull n3; PeerUnreachable n1,n3", func(w *world, n *machine) {
 		n.DiskFull, n.DiskFree = true, 200<<20
 		w.link(Probe{State: Unresponsive}, 1)
 	}},
-	{"cut one way", soon, "PeerUnreachable n1,n3", func(w *world, _ *machine) { w.probes[[2]int{3, 1}] = Probe{State: Refused} }},
-	{"cut from two", soon, "PeerUnreachable n3", func(w *world, _ *machine) { w.link(Probe{State: Unresponsive}, 1, 5) }},
+	{"cut one way", soon, "PeerUnreachable n1,n3", func(w *world, _ *machine) {
+		w.probes[[2]int{3, 1}] = Probe{State: Refused}
+	}},
+	{"cut from two", soon, "PeerUnreachable n3", func(w *world, _ *machine) {
+		w.link(Probe{State: Unresponsive}, 1, 5)
+	}},
 	{"cut one way, without UDP", time.Minute, "PeerUnreachable n3", func(w *world, _ *machine) {
 		w.noGossip = 3
 		for _, i := range []int{1, 2, 4} {
@@ -285,7 +356,10 @@ var situations = []struct {
 	}},
 	{"disk of unknown size", soon, "", func(_ *world, n *machine) { n.DiskFree, n.DiskTotal = -1, -1 }},
 	{"disk hangs", soon, "DiskSlow n3", func(_ *world, n *machine) { n.Total.DiskHangs++ }},
-	{"disk slow", time.Minute, "DiskSlow n3", func(_ *world, n *machine) { n.Total.Syncs += 100; n.Total.SlowSyncs += 40 }},
+	{"disk slow", time.Minute, "DiskSlow n3", func(_ *world, n *machine) {
+		n.Total.Syncs += 100
+		n.Total.SlowSyncs += 40
+	}},
 	{"stalls", time.Minute, "WriteStalls n3", func(_ *world, n *machine) { n.Total.Stalled += time.Second }},
 	{"damaged", soon, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions, n.Damaged = 1, 2 }},
 	{"healing", soon, "CorruptionDetected n3", func(w *world, n *machine) {
@@ -314,40 +388,114 @@ var situations = []struct {
 	}},
 	{"scrub catches up", 5 * time.Minute, "", func(_ *world, n *machine) { n.ScrubOverdue = 48 * time.Hour }},
 	{"descriptors", soon, "FileDescriptorsLow n3", func(_ *world, n *machine) { n.Descriptors = 60000 }},
-	{"certificate about to expire", soon, "CertificateExpiring n3", expiring(Expiry{Remaining: 20 * oneDay, Lifetime: 365 * oneDay})},
+	{
+		"certificate about to expire",
+		soon,
+		"CertificateExpiring n3",
+		expiring(Expiry{Remaining: 20 * oneDay, Lifetime: 365 * oneDay}),
+	},
 	{"short-lived certificate", soon, "", expiring(Expiry{Remaining: 8 * time.Hour, Lifetime: oneDay})},
-	{"CA expires first", soon, "CertificateExpiring n3", expiring(Expiry{Remaining: 7 * oneDay, Lifetime: 7 * oneDay}, Expiry{CA: "CN=root", Remaining: 2 * oneDay, Lifetime: 2 * oneDay})},
-	{"public certificate expired", soon, "CertificateExpiring n3", expiring(Expiry{Kind: PublicCertificate, Lifetime: 90 * oneDay})},
-	{"token of a weekly job", soon, "CredentialExpiring shop", expiring(Expiry{Kind: Token, User: "shop", ID: "3f9c", Remaining: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 6 * oneDay})},
-	{"token used for one task", soon, "CredentialExpiring alice", expiring(Expiry{Kind: Token, User: "alice", ID: "3f9c", Remaining: time.Hour, Lifetime: oneDay, Idle: 23 * time.Hour})},
+	{
+		"CA expires first",
+		soon,
+		"CertificateExpiring n3",
+		expiring(Expiry{Remaining: 7 * oneDay, Lifetime: 7 * oneDay}, Expiry{
+			CA:        "CN=root",
+			Remaining: 2 * oneDay,
+			Lifetime:  2 * oneDay,
+		}),
+	},
+	{
+		"public certificate expired",
+		soon,
+		"CertificateExpiring n3",
+		expiring(Expiry{Kind: PublicCertificate, Lifetime: 90 * oneDay}),
+	},
+	{
+		"token of a weekly job",
+		soon,
+		"CredentialExpiring shop",
+		expiring(Expiry{
+			Kind:      Token,
+			User:      "shop",
+			ID:        "3f9c",
+			Remaining: 5 * oneDay,
+			Lifetime:  30 * oneDay,
+			Idle:      6 * oneDay,
+		}),
+	},
+	{
+		"token used for one task",
+		soon,
+		"CredentialExpiring alice",
+		expiring(Expiry{
+			Kind:      Token,
+			User:      "alice",
+			ID:        "3f9c",
+			Remaining: time.Hour,
+			Lifetime:  oneDay,
+			Idle:      23 * time.Hour,
+		}),
+	},
 	{"client certificate renewed in time", soon, "CredentialExpiring shop", expiring(
-		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Remaining: 5 * oneDay, Lifetime: 30 * oneDay, Idle: 5 * oneDay},
+		Expiry{
+			Kind:      ClientCertificate,
+			User:      "shop",
+			ID:        "old",
+			Remaining: 5 * oneDay,
+			Lifetime:  30 * oneDay,
+			Idle:      5 * oneDay,
+		},
 		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Remaining: 25 * oneDay, Lifetime: 30 * oneDay})},
 	{"one of two clients not renewed", soon, "CredentialExpiring shop", expiring(
-		Expiry{Kind: ClientCertificate, User: "shop", ID: "old", Remaining: 5 * oneDay, Lifetime: 30 * oneDay, Idle: time.Minute},
+		Expiry{
+			Kind:      ClientCertificate,
+			User:      "shop",
+			ID:        "old",
+			Remaining: 5 * oneDay,
+			Lifetime:  30 * oneDay,
+			Idle:      time.Minute,
+		},
 		Expiry{Kind: ClientCertificate, User: "shop", ID: "new", Remaining: 25 * oneDay, Lifetime: 30 * oneDay})},
-	{"certificate of another machine", soon, "CertificateMismatch n3", func(_ *world, n *machine) { n.UncertifiedHost = "10.0.0.4" }},
-	{"bad certificate files", soon, "CertificateUnusable n3", func(_ *world, n *machine) { n.CertificateError = "tls.key is not the key of tls.crt" }},
+	{"certificate of another machine", soon, "CertificateMismatch n3", func(_ *world, n *machine) {
+		n.UncertifiedHost = "10.0.0.4"
+	}},
+	{"bad certificate files", soon, "CertificateUnusable n3", func(_ *world, n *machine) {
+		n.CertificateError = "tls.key is not the key of tls.crt"
+	}},
 	{"revoked", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Untrusted }},
 	{"lacks the new CA", soon, "CertificateRefused n3", func(_ *world, n *machine) { n.away = Rejecting }},
 	{"audit log", soon, "AuditFailing n3", func(_ *world, n *machine) { n.AuditError = "no space left on device" }},
-	{"backups not shared", soon, "BackupFailing n3", func(_ *world, n *machine) { n.BackupError = "/mnt/backups is not shared with n1" }},
+	{"backups not shared", soon, "BackupFailing n3", func(_ *world, n *machine) {
+		n.BackupError = "/mnt/backups is not shared with n1"
+	}},
 	{"old backup", soon, "BackupOverdue", func(_ *world, n *machine) {
 		n.BackupAge = 13 * time.Hour
 		n.BackupMaxAge = 12 * time.Hour
 	}},
 	{"stale revocations", soon, "AccessStale n3", func(_ *world, n *machine) { n.AccessAge = time.Minute }},
 	{"refused Redis commands", soon, "RedisCommandsRefused", func(_ *world, n *machine) {
-		n.Refusals = []Refusal{{"MULTI", "Use --multi batch.", 3, time.Minute}, {"MULTI", "Map the keys.", 4, time.Hour}, {"EVAL", "Map the keys.", 1, time.Hour}}
+		n.Refusals = []Refusal{
+			{"MULTI", "Use --multi batch.", 3, time.Minute},
+			{"MULTI", "Map the keys.", 4, time.Hour},
+			{"EVAL", "Map the keys.", 1, time.Hour},
+		}
 	}},
 	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},
 	{"panic", soon, "HandlerPanic n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Panics] = 1 }},
 	{"overload", soon, "RequestsRefused n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Rejected] += 10 }},
-	{"slow requests", time.Minute, "RequestsSlow", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] += 60 }},
+	{"slow requests", time.Minute, "RequestsSlow", func(_ *world, n *machine) {
+		n.Total.Traffic[traffic.Bucket(time.Second)] += 60
+	}},
 	{"one hiccup", soon, "", func(_ *world, n *machine) { n.Total.Traffic[traffic.Bucket(time.Second)] = 1000 }},
-	{"siblings", time.Minute, "SiblingsMany", func(_ *world, n *machine) { n.Total.Traffic[traffic.ManySiblingReads] += 60 }},
+	{"siblings", time.Minute, "SiblingsMany", func(_ *world, n *machine) {
+		n.Total.Traffic[traffic.ManySiblingReads] += 60
+	}},
 	{"many hints", soon, "HintSpaceLow n3", func(_ *world, n *machine) { n.HintBytes = 800 << 20 }},
-	{"too many hints", soon, "HintsDropped n3", func(_ *world, n *machine) { n.HintBytes = 1 << 30; n.DroppedHints = 12 }},
+	{"too many hints", soon, "HintsDropped n3", func(_ *world, n *machine) {
+		n.HintBytes = 1 << 30
+		n.DroppedHints = 12
+	}},
 	{"hints stay", 6 * time.Minute, "HintsNotDelivered n3", func(_ *world, n *machine) { n.Hints = 7 }},
 	{"hints go", 6 * time.Minute, "", func(_ *world, n *machine) { n.Hints = 7; n.Total.HintsDelivered++ }},
 	{"maps differ", 2 * time.Minute, "RingDisagreement", func(_ *world, n *machine) { n.Layout = 7 }},
@@ -360,10 +508,15 @@ var situations = []struct {
 		n.TransferLimit = 0
 		n.TransferLimitRemaining = time.Hour
 	}},
-	{"advice", soon, "UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited n3", func(_ *world, n *machine) {
-		n.Version = "v2"
-		n.Settings = "durability=none\nmax_connections=90000\n"
-	}},
+	{
+		"advice",
+		soon,
+		"UnsafeSettings; VersionsDiffer; SettingsDiffer; ConnectionsLimited n3",
+		func(_ *world, n *machine) {
+			n.Version = "v2"
+			n.Settings = "durability=none\nmax_connections=90000\n"
+		},
+	},
 	{"a link follows", soon, "", linkIn(client.LinkFollowing, 2, 40)},
 	{"a link lags", soon, "LinkLagging 5e1f", linkIn(client.LinkFollowing, 200, 90_000)},
 	{"a site is away", soon, "LinkDown 5e1f", linkIn(client.LinkDisconnected, 200, 0)},
@@ -383,7 +536,15 @@ var situations = []struct {
 
 func linkIn(state client.LinkState, lagSeconds float64, lagKeys int64) func(*world, *machine) {
 	return func(w *world, _ *machine) {
-		w.links = []client.Link{{ID: "5e1f", Bucket: "confidential", Error: "confidential", State: state, LagSeconds: lagSeconds, LagKeys: lagKeys, ComparedKeys: 500}}
+		w.links = []client.Link{{
+			ID:           "5e1f",
+			Bucket:       "confidential",
+			Error:        "confidential",
+			State:        state,
+			LagSeconds:   lagSeconds,
+			LagKeys:      lagKeys,
+			ComparedKeys: 500,
+		}}
 	}
 }
 
@@ -407,26 +568,32 @@ func TestGoldenFindings(t *testing.T) {
 				t.Errorf("%s: %s finds %q, want %q", s.what, n.health.Node, got, s.want)
 			}
 		}
+
 		h := w.nodes[1].health
 		fmt.Fprintf(&text, "== %s: healthy %v\n", s.what, h.Healthy)
 		for _, f := range h.Findings {
 			fmt.Fprintf(&text, "%s %s: %s\n  %s\n", f.Severity, f.Name, f.Summary, f.Impact)
 			for _, step := range f.Steps {
 				fmt.Fprintf(&text, "  - %s\n", strings.TrimSpace(step.Text+" "+step.Command))
-				if strings.Contains(step.Command, "replace") && (w.nodes[3].away == Reachable || w.gossiping == 3) && f.Subject == "n3" {
+				if strings.Contains(step.Command, "replace") &&
+					(w.nodes[3].away == Reachable || w.gossiping == 3) && f.Subject == "n3" {
 					t.Errorf("%s: n3 is running, but the advice is %q", s.what, step.Command)
 				}
 			}
-			if f.Impact == "" || len(f.Steps) == 0 || h.Findings[0].Severity == client.Critical && strings.Contains(f.Impact, "go on") {
+
+			if f.Impact == "" || len(f.Steps) == 0 ||
+				h.Findings[0].Severity == client.Critical && strings.Contains(f.Impact, "go on") {
 				t.Errorf("%s: %+v", s.what, f)
 			}
 		}
 	}
+
 	for _, k := range Kinds {
 		if !strings.Contains(text.String(), " "+k.Name+": ") {
 			t.Errorf("no situation leads to %s", k.Name)
 		}
 	}
+
 	const golden = "testdata/findings.txt"
 	if *update {
 		if err := os.WriteFile(golden, []byte(text.String()), 0o644); err != nil {
@@ -445,28 +612,41 @@ func TestHistorySurvivesRollingRestart(t *testing.T) {
 	w.pass(time.Minute, nil)
 	w.nodes[3].away = Refused
 	died := w.now.Add(3 * time.Second)
+
 	for _, i := range []int{5, 4, 2, 1} {
 		w.pass(time.Minute, nil)
 		w.start(i, 2)
 	}
+
 	n := w.nodes[1]
 	n.ahead = time.Hour
 	w.pass(time.Minute, nil)
 	if f := n.health.Findings[0]; f.Name != "NodeDown" || !f.Since.Equal(died.Add(n.ahead)) {
 		t.Errorf("%s since %v, want NodeDown since %v", f.Name, f.Since, died.Add(n.ahead))
 	}
+
 	events := fmt.Sprint(n.tracker.Events(w.now, w.now))
-	for text, want := range map[string]int{"n3 is down": 1, "Somebody did it": 1, "n3 started": 1, "n4 started": 2, "n1 started": 2, "clock of n1": 1} {
+	for text, want := range map[string]int{
+		"n3 is down":      1,
+		"Somebody did it": 1,
+		"n3 started":      1,
+		"n4 started":      2,
+		"n1 started":      2,
+		"clock of n1":     1,
+	} {
 		if got := strings.Count(events, text); got != want {
 			t.Errorf("%q is there %d times, want %d: %s", text, got, want, events)
 		}
 	}
+
 	h := n.tracker.History(w.now, w.now)
 	before := int(died.Add(-30*time.Second).Sub(h.Start.Time) / step)
 	all, dead := h.Cluster, h.Nodes["n3"]
-	if *all.Reads[before] != 500 || *dead.Reads[before] != 100 || *all.Reads[steps-1] != 400 || dead.Reads[steps-1] != nil {
+	if *all.Reads[before] != 500 || *dead.Reads[before] != 100 ||
+		*all.Reads[steps-1] != 400 || dead.Reads[steps-1] != nil {
 		t.Errorf("reads before %v, at n3 %v; now %v", *all.Reads[before], *dead.Reads[before], *all.Reads[steps-1])
 	}
+
 	if p50 := *h.Cluster.P50MS[before]; p50 < 0.7 || p50 > 1.4 || h.Cluster.Reads[0] != nil {
 		t.Errorf("the median is %v ms, want about 1; before the start %v", p50, h.Cluster.Reads[0])
 	}
@@ -491,14 +671,18 @@ func TestMemoryIsBounded(t *testing.T) {
 			tracker.RecordAction(w.now, "Somebody did it.")
 		}
 	})
+
 	events := fmt.Sprint(tracker.Events(w.now, w.now))
 	if strings.Count(events, "Somebody") != eventsPerKind || !strings.Contains(events, "n3 is down") {
 		t.Errorf("the events: %s", events)
 	}
+
 	w.edit(3, func(m *state.Member) { m.State, m.InSync = state.Removed, nil })
 	w.pass(61*time.Minute, nil)
-	if tracker.peers[id(3)] != nil || tracker.history.series["n3"] != nil || len(tracker.samples) > 2 || len(tracker.actions) > MaxActions {
-		t.Errorf("%d peers, %d series, %d samples, %d actions", len(tracker.peers), len(tracker.history.series), len(tracker.samples), len(tracker.actions))
+	if tracker.peers[id(3)] != nil || tracker.history.series["n3"] != nil ||
+		len(tracker.samples) > 2 || len(tracker.actions) > MaxActions {
+		t.Errorf("%d peers, %d series, %d samples, %d actions",
+			len(tracker.peers), len(tracker.history.series), len(tracker.samples), len(tracker.actions))
 	}
 }
 

@@ -63,8 +63,8 @@ type node struct {
 	// link is Reachable if any member reaches the node, and otherwise the most specific state that
 	// any member reports.
 	link LinkState
-	// showsLife is true if the node gossips, or if any member has recently received a request with its
-	// ID. It may be true although no member reaches the node.
+	// showsLife is true if the node gossips, or if any member has recently received a request with
+	// its ID. It may be true although no member reaches the node.
 	showsLife bool
 	// report is nil if there is no recent report.
 	report  *Report
@@ -82,13 +82,20 @@ func (n *node) health() client.NodeHealth {
 	h := client.NodeHealth{Name: n.Name, HTTP: n.HTTP, Up: n.isUp()}
 	if r := n.report; r != nil {
 		h.Vitals = &client.Vitals{
-			Version: r.Version, UptimeSeconds: r.Uptime.Round(time.Second).Seconds(), ClockOffsetSeconds: r.ClockOffset.Round(time.Millisecond).Seconds(),
-			DiskUsedBytes: r.DiskUsed, DiskFreeBytes: r.DiskFree, DiskTotalBytes: r.DiskTotal, DiskFloorBytes: r.DiskFloor,
+			Version:            r.Version,
+			UptimeSeconds:      r.Uptime.Round(time.Second).Seconds(),
+			ClockOffsetSeconds: r.ClockOffset.Round(time.Millisecond).Seconds(),
+			DiskUsedBytes:      r.DiskUsed,
+			DiskFreeBytes:      r.DiskFree,
+			DiskTotalBytes:     r.DiskTotal,
+			DiskFloorBytes:     r.DiskFloor,
 		}
+
 		if r.ScrubAge > 0 {
 			h.Vitals.VerifiedSecondsAgo = new(r.ScrubAge.Round(time.Second).Seconds())
 		}
 	}
+
 	return h
 }
 
@@ -113,24 +120,29 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 			j.nodes = append(j.nodes, &node{Member: m})
 		}
 	}
+
 	slices.SortFunc(j.nodes, func(a, b *node) int { return strings.Compare(a.Name, b.Name) })
 	for _, n := range j.nodes {
 		j.byID[n.ID] = n
 		p := t.peer(n.ID)
 		l := p.link(now, t.freshFor)
 		n.link, n.showsLife = l.State, l.Calling || c.Alive != nil && c.Alive(n.ID)
+
 		// A slow or pausing node misses some rounds. Keep its last report so that its findings do
 		// not flap.
-		missed := now.Sub(p.receivedAt) < t.freshFor && (n.link == Reachable || !n.link.Ended() && p.report.pausesRepeatedly())
+		missed := now.Sub(p.receivedAt) < t.freshFor &&
+			(n.link == Reachable || !n.link.Ended() && p.report.pausesRepeatedly())
 		if l.Calling {
 			n.lostAddresses = p.lostAddresses
 		}
+
 		if p.current || missed {
 			n.link, n.report, n.lostAddresses = Reachable, p.report, p.report.LostAddresses
 			j.reporters = append(j.reporters, n)
 			j.traffic.Add(&p.report.Recent.Traffic)
 		}
 	}
+
 	for _, witness := range j.reporters {
 		for _, l := range witness.report.Links {
 			switch n := j.byID[l.Peer]; {
@@ -143,6 +155,7 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 			}
 		}
 	}
+
 	return j
 }
 
@@ -155,10 +168,12 @@ func (j *evaluation) runChecks() {
 			}
 		}
 	}
+
 	isolated := j.checkIsolation()
 	if !isolated {
 		j.checkQuorums()
 	}
+
 	j.checkDataLoss()
 	j.checkRequests()
 	for _, n := range j.nodes {
@@ -173,6 +188,7 @@ func (j *evaluation) runChecks() {
 			j.reportUnreachable(n)
 		}
 	}
+
 	for _, n := range j.reporters {
 		j.checkDisk(n, n.report)
 		j.checkCorruption(n, n.report)
@@ -180,6 +196,7 @@ func (j *evaluation) runChecks() {
 		j.checkProcess(n, n.report)
 		j.checkClock(n, n.report)
 	}
+
 	j.checkLinks()
 	j.checkTransfers()
 	j.checkBackgroundWork()
@@ -190,20 +207,30 @@ func (j *evaluation) runChecks() {
 	j.checkRefusals()
 }
 
-// addFinding adds a finding whose summary is formatted from format and args. The summary is one line,
-// even if it quotes joined errors.
+// addFinding adds a finding whose summary is formatted from format and args. The summary is one
+// line, even if it quotes joined errors.
 func (j *evaluation) addFinding(k *Kind, subject, format string, args ...any) *finding {
 	summary := strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ")
-	f := &finding{kind: k, Finding: client.Finding{
-		Name: k.Name, Severity: k.Severity, Subject: subject, Summary: summary, Runbook: k.Runbook(),
-	}}
+	f := &finding{
+		kind: k,
+		Finding: client.Finding{
+			Name:     k.Name,
+			Severity: k.Severity,
+			Subject:  subject,
+			Summary:  summary,
+			Runbook:  k.Runbook(),
+		},
+	}
+
 	j.findings = append(j.findings, f)
 	return f
 }
 
 // has reports whether a node has a finding of one of these kinds.
 func (j *evaluation) has(n *node, kinds ...*Kind) bool {
-	return slices.ContainsFunc(j.findings, func(f *finding) bool { return f.Subject == n.Name && slices.Contains(kinds, f.kind) })
+	return slices.ContainsFunc(j.findings, func(f *finding) bool {
+		return f.Subject == n.Name && slices.Contains(kinds, f.kind)
+	})
 }
 
 // hasCritical reports whether there is a critical finding, which means that clients are affected.
@@ -249,13 +276,19 @@ func (j *evaluation) replaceCommand(n *node) string {
 	if j.isSecure() {
 		security += " --certs-dir CERTS_DIR --security " + j.localSetting("security")
 	}
-	return fmt.Sprintf("starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --http %s --rpc %s --gossip %s --join %s",
-		words.ShellQuote(n.Name), words.ShellQuote(n.HTTP), words.ShellQuote(n.RPC), words.ShellQuote(n.Gossip), words.ShellQuote(self.RPC)) + security
+
+	return fmt.Sprintf(
+		"starling serve --name %[1]s --replace %[1]s --data-dir EMPTY_DIR --http %s --rpc %s --gossip %s --join %s",
+		words.ShellQuote(n.Name), words.ShellQuote(n.HTTP), words.ShellQuote(n.RPC),
+		words.ShellQuote(n.Gossip), words.ShellQuote(self.RPC)) + security
 }
 
 // impairingKinds lists the kinds of findings that make a running node too unreliable for a quorum
 // to depend on.
-var impairingKinds = []*Kind{diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow, nodeRestarting, peerUnreachable, addressLost}
+var impairingKinds = []*Kind{
+	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow,
+	writeStalls, nodeSlow, nodeRestarting, peerUnreachable, addressLost,
+}
 
 // Impaired reports whether the node called name is too unreliable for a quorum to depend on while
 // the node called stopped is down. Faults that also involve the stopped node are ignored.

@@ -36,6 +36,7 @@ func (t *Tracker) addEvent(at time.Time, kind client.EventKind, format string, a
 	for i > 0 && t.events[i-1].at.After(at) {
 		i--
 	}
+
 	t.events = slices.Insert(t.events, i, event{at, kind, fmt.Sprintf(format, args...)})
 	count := 0
 	for i, e := range slices.Backward(t.events) {
@@ -73,29 +74,36 @@ func (t *Tracker) addReportEvents(now time.Time, name string, before, r *Report)
 		if r.Crashed {
 			verb = "started after an unclean stop"
 		}
-		t.addEventOnce(now.Add(-r.Uptime), client.EventMember, fmt.Sprintf("%s %s, with version %s.", name, verb, r.Version))
+
+		t.addEventOnce(now.Add(-r.Uptime), client.EventMember,
+			fmt.Sprintf("%s %s, with version %s.", name, verb, r.Version))
 		for _, a := range r.Actions {
 			t.addEventOnce(now.Add(-a.Age), client.EventOperator, a.Text)
 		}
 		return
 	}
+
 	for _, a := range r.Actions {
 		if n := len(before.Actions); n == 0 || a.Number > before.Actions[n-1].Number {
 			t.addEvent(now.Add(-a.Age), client.EventOperator, "%s", a.Text)
 		}
 	}
+
 	if before.Hints > 0 && r.Hints == 0 {
 		t.addEvent(now, client.EventRepair, "%s has delivered all its hints.", name)
 	}
 	if r.Repair > before.Repair {
-		t.addEvent(now, client.EventRepair, "%s has finished a repair, which copied %s.", name, words.Count(r.RepairedKeys, "key"))
+		t.addEvent(now, client.EventRepair, "%s has finished a repair, which copied %s.",
+			name, words.Count(r.RepairedKeys, "key"))
 	}
 }
 
 // addEventOnce adds an event unless the list already has the same text at nearly the same time. An
 // event can arrive from several sources.
 func (t *Tracker) addEventOnce(at time.Time, kind client.EventKind, text string) {
-	if !slices.ContainsFunc(t.events, func(e event) bool { return e.text == text && e.at.Sub(at).Abs() < 2*time.Second }) {
+	if !slices.ContainsFunc(t.events, func(e event) bool {
+		return e.text == text && e.at.Sub(at).Abs() < 2*time.Second
+	}) {
 		t.addEvent(at, kind, "%s", text)
 	}
 }
@@ -107,6 +115,7 @@ func (t *Tracker) addMemberEvents(now time.Time, members []state.Member) {
 	if len(before.Members) == 0 {
 		return
 	}
+
 	for _, m := range members {
 		old, known := before.Member(m.ID)
 		switch {
@@ -128,17 +137,20 @@ func (t *Tracker) addFindingEvents(now time.Time, shown []*finding) {
 	among := func(all []*finding, f *finding) bool {
 		return slices.ContainsFunc(all, func(o *finding) bool { return o.Matches(f.Finding) })
 	}
+
 	for _, f := range t.shown {
 		// Do not report a fault as resolved if another finding merely hides it. For example, a disk
 		// is still full after its node goes down.
 		superseded := slices.ContainsFunc(shown, func(o *finding) bool {
-			return o.kind == nodeIsolated || f.Severity == client.Critical && o.Severity == client.Critical && o.kind != requestErrors ||
+			return o.kind == nodeIsolated ||
+				f.Severity == client.Critical && o.Severity == client.Critical && o.kind != requestErrors ||
 				o.Subject == f.Subject && slices.Contains(downKinds, o.kind)
 		})
 		if f.IsFault() && !among(shown, f) && !superseded {
 			t.addEvent(now, client.EventRepair, "Resolved after %s: “%s”", words.Duration(now.Sub(f.onset)), f.Summary)
 		}
 	}
+
 	for _, f := range shown {
 		switch {
 		case among(t.shown, f):
@@ -162,8 +174,13 @@ var downKinds = []*Kind{nodeDown, nodeStopped, dataDirectoryOutdated, dataDirect
 func (t *Tracker) Events(now, wall time.Time) client.Events {
 	doc := client.Events{Events: make([]client.Event, 0, len(t.events))}
 	for _, e := range slices.Backward(t.events) {
-		doc.Events = append(doc.Events, client.Event{At: client.Time{Time: wall.Add(e.at.Sub(now))}, Kind: e.kind, Text: e.text})
+		doc.Events = append(doc.Events, client.Event{
+			At:   client.Time{Time: wall.Add(e.at.Sub(now))},
+			Kind: e.kind,
+			Text: e.text,
+		})
 	}
+
 	return doc
 }
 
@@ -178,7 +195,11 @@ type Past struct {
 
 // Past returns the history and events for another node to inherit.
 func (t *Tracker) Past(now time.Time) Past {
-	return Past{Now: now, History: t.history.document(now, now, len(t.peers) <= maxInherited), Events: t.Events(now, now)}
+	return Past{
+		Now:     now,
+		History: t.history.document(now, now, len(t.peers) <= maxInherited),
+		Events:  t.Events(now, now),
+	}
 }
 
 // OldestPeer returns the longest-running peer that responded in this round. ok is false if no peer
@@ -199,9 +220,11 @@ func (t *Tracker) Inherit(now time.Time, p Past) {
 	t.history.advance(now)
 	start := now.Add(p.History.Start.Sub(p.Now))
 	t.history.inherit(start, "", p.History.Cluster)
+
 	for name, doc := range p.History.Nodes {
 		t.history.inherit(start, name, doc)
 	}
+
 	for _, e := range slices.Backward(p.Events.Events) {
 		t.addEventOnce(now.Add(e.At.Sub(p.Now)), e.Kind, e.Text)
 	}

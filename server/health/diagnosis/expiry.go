@@ -67,6 +67,7 @@ func compareUrgency(a, b Expiry) int {
 		}
 		return 1
 	}
+
 	// On a tie the CA comes first, because renewing a certificate does not outlast its CA.
 	return cmp.Or(cmp.Compare(a.Remaining.Round(time.Second), b.Remaining.Round(time.Second)), cmp.Compare(b.CA, a.CA))
 }
@@ -93,10 +94,12 @@ func (j *evaluation) checkExpiries() {
 				own = append(own, e)
 			}
 		}
+
 		if len(own) > 0 {
 			j.reportNodeExpiry(n, slices.MinFunc(own, compareUrgency))
 		}
 	}
+
 	for _, all := range byUser {
 		j.reportUserExpiry(all)
 	}
@@ -114,22 +117,29 @@ func (e Expiry) describe(name string) string {
 	return fmt.Sprintf("The %s expires in %s.", name, words.Duration(e.Remaining))
 }
 
-const rotateCA = `Renewing certificates does not help. Replace the CA as described under "Rotating certificates and secrets" in docs/how-to/security.md.`
+const rotateCA = `Renewing certificates does not help. Replace the CA as described under "Rotating certificates and ` +
+	`secrets" in docs/how-to/security.md.`
 
 func (j *evaluation) reportNodeExpiry(n *node, e Expiry) {
 	if e.Kind == PublicCertificate {
 		j.addFinding(certificateExpiring, n.Name, "%s", e.describe("public certificate of "+n.Name)).
 			withImpact("Without a valid certificate, clients cannot connect to the node by its public names.").
-			withStep("Put a new certificate with a current chain into the node's public_certs_dir. No restart is needed.", "")
+			withStep(
+				"Put a new certificate with a current chain into the node's public_certs_dir. No restart is needed.",
+				"")
 		return
 	}
+
 	f := j.addFinding(certificateExpiring, n.Name, "%s", e.describe("certificate of "+n.Name)).
 		withImpact("Without a valid certificate, neither clients nor members can connect to the node.")
 	if e.CA != "" {
 		f.withStep(rotateCA, "")
 		return
 	}
-	f.withStep("Renew it on the machine that holds the CA, and copy the files to the node's certs_dir. No restart is needed.", "starling cert node --renew "+words.ShellQuote(n.Name))
+
+	f.withStep(
+		"Renew it on the machine that holds the CA, and copy the files to the node's certs_dir. No restart is needed.",
+		"starling cert node --renew "+words.ShellQuote(n.Name))
 }
 
 // reportUserExpiry reports the most urgent of a user's credentials, given the entries of all nodes.
@@ -140,6 +150,7 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 	slices.SortStableFunc(all, func(a, b Expiry) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.CA, b.CA), cmp.Compare(a.Idle, b.Idle))
 	})
+
 	all = slices.CompactFunc(all, func(a, b Expiry) bool { return a.ID == b.ID && a.CA == b.CA })
 	var warnings, notes []Expiry
 	for _, e := range all {
@@ -154,17 +165,22 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 			notes = append(notes, e)
 		}
 	}
+
 	severity, candidates := client.Warning, warnings
 	if len(warnings) == 0 {
 		severity, candidates = client.Note, notes
 	}
+
 	e := slices.MinFunc(candidates, compareUrgency)
 	name := "client certificate of user " + e.User
 	if e.Kind == Token {
 		name = fmt.Sprintf("token %s of user %s", e.ID, e.User)
 	}
+
 	f := j.addFinding(credentialExpiring, e.User, "%s", e.describe(name)).
-		withImpact(fmt.Sprintf("A client used it %s ago. Once it has expired, that client's requests are rejected.", words.Duration(max(e.Idle, time.Second))))
+		withImpact(fmt.Sprintf("A client used it %s ago. Once it has expired, that client's requests are rejected.",
+			words.Duration(max(e.Idle, time.Second))))
+
 	f.Severity = severity
 	switch {
 	case e.CA != "":
@@ -173,7 +189,11 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 		f.withStep("Create a new token and give it to the client.", "starling token create "+words.ShellQuote(e.User)).
 			withStep("Then revoke the old token, which clears this finding.", "starling token revoke "+e.ID)
 	default:
-		f.withStep("Renew the certificate on the machine that holds the CA, and give it to the client.", "starling cert client --renew "+words.ShellQuote(e.User)).
-			withStep("Then revoke the old certificate, which clears this finding. Skip this step if the new certificate has the same key, because it would be revoked too.", "starling cert revoke "+e.ID)
+		f.withStep("Renew the certificate on the machine that holds the CA, and give it to the client.",
+			"starling cert client --renew "+words.ShellQuote(e.User)).
+			withStep(
+				"Then revoke the old certificate, which clears this finding. "+
+					"Skip this step if the new certificate has the same key, because it would be revoked too.",
+				"starling cert revoke "+e.ID)
 	}
 }

@@ -64,13 +64,16 @@ func (h *history) add(now time.Time, name string, before, r *Report) {
 	if before == nil || before.Boot != r.Boot {
 		before = new(Report)
 	}
+
 	span := r.Uptime - before.Uptime
 	if span > time.Duration(2+h.gap)*step {
 		return // the reports are too far apart to assign the requests to a step
 	}
+
 	if c := h.counts[name]; c == nil || c.step != h.open {
 		h.counts[name] = &tally{step: h.open}
 	}
+
 	served := r.Total.Traffic.Since(&before.Total.Traffic)
 	h.counts[name].Add(&served)
 	h.counts[name].span += span
@@ -82,10 +85,12 @@ func (h *history) advance(now time.Time) {
 	if current <= h.open {
 		return
 	}
+
 	for ; h.open < current && len(h.counts) > 0; h.open++ {
 		h.record()
 		maps.DeleteFunc(h.counts, func(_ string, c *tally) bool { return c.step+h.gap <= h.open })
 	}
+
 	h.open = current
 	maps.DeleteFunc(h.series, func(_ string, s *series) bool { return s.newest < current-steps })
 }
@@ -136,14 +141,18 @@ func (h *history) document(now, wall time.Time, withNodes bool) client.History {
 	first := h.open - steps
 	start := h.origin.Add(time.Duration(first) * step)
 	doc := client.History{
-		Start: client.Time{Time: wall.Add(start.Sub(now))}, StepSeconds: step.Seconds(),
-		Cluster: h.series[""].from(first), Nodes: map[string]client.Traffic{},
+		Start:       client.Time{Time: wall.Add(start.Sub(now))},
+		StepSeconds: step.Seconds(),
+		Cluster:     h.series[""].from(first),
+		Nodes:       map[string]client.Traffic{},
 	}
+
 	for name, s := range h.series {
 		if withNodes && name != "" {
 			doc.Nodes[name] = s.from(first)
 		}
 	}
+
 	return doc
 }
 
@@ -157,6 +166,7 @@ func (s *series) from(first int) (doc client.Traffic) {
 			}
 		}
 	}
+
 	return doc
 }
 
@@ -168,6 +178,7 @@ func (h *history) inherit(start time.Time, name string, doc client.Traffic) {
 		if known == nil || p.step < h.open-steps || p.step >= h.open {
 			continue
 		}
+
 		for c, column := range columns(&doc) {
 			if i < len(*column) && (*column)[i] != nil {
 				p.values[c] = float32(*(*column)[i])

@@ -31,46 +31,102 @@ func (k *Kind) Runbook() string {
 // are sorted in this order.
 var Kinds = []*Kind{
 	nodeIsolated, partitionsWithoutQuorum, keysInDoubt, writesLost, keysLost, writesRejected, requestErrors,
-	addressLost, certificateRejected, dataDirectoryOutdated, dataDirectoryLost, nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
+	addressLost, certificateRejected, dataDirectoryOutdated, dataDirectoryLost,
+	nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
-	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue, linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
-	certificateExpiring, credentialExpiring, certificateMismatch, certificateUnusable, auditFailing, insecure, accessStale,
-	dataMoving, linkCopying, linkWaiting, redisCommandsRefused, fewReplicas, unsafeSettings, versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
+	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue,
+	linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
+	certificateExpiring, credentialExpiring, certificateMismatch,
+	certificateUnusable, auditFailing, insecure, accessStale,
+	dataMoving, linkCopying, linkWaiting, redisCommandsRefused, fewReplicas, unsafeSettings,
+	versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
 }
 
 // Findings that affect clients.
 var (
 	nodeIsolated            = &Kind{"NodeIsolated", client.Critical, "SUBJECT reaches no other member", time.Minute}
-	partitionsWithoutQuorum = &Kind{"PartitionsWithoutQuorum", client.Critical, "Partitions have no majority of their owners", time.Minute}
-	writesLost              = &Kind{"WritesLost", client.Critical, "Acknowledged writes may be lost because most owners lost their log", 0}
-	keysLost                = &Kind{"KeysLost", client.Critical, "SUBJECT has damaged keys that no replica could restore", 0}
-	keysInDoubt             = &Kind{"KeysInDoubt", client.Critical, "Linearizable keys are unavailable because their owners were lost", time.Minute}
-	writesRejected          = &Kind{"WritesRefused", client.Critical, "Full disks leave partitions without a majority that can write", time.Minute}
-	requestErrors           = &Kind{"RequestErrors", client.Critical, "More than 1 % of the requests fail", 2 * time.Minute}
-	requestsRejected        = &Kind{"RequestsRefused", client.Warning, "SUBJECT is overloaded and rejects requests", 5 * time.Minute}
-	requestsSlow            = &Kind{"RequestsSlow", client.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute}
-	manySiblings            = &Kind{"SiblingsMany", client.Warning, "More than 1 % of the reads find over 20 siblings", 15 * time.Minute}
+	partitionsWithoutQuorum = &Kind{
+		"PartitionsWithoutQuorum", client.Critical, "Partitions have no majority of their owners", time.Minute,
+	}
+	writesLost = &Kind{
+		"WritesLost", client.Critical, "Acknowledged writes may be lost because most owners lost their log", 0,
+	}
+	keysLost = &Kind{
+		"KeysLost", client.Critical, "SUBJECT has damaged keys that no replica could restore", 0,
+	}
+	keysInDoubt = &Kind{
+		"KeysInDoubt",
+		client.Critical,
+		"Linearizable keys are unavailable because their owners were lost",
+		time.Minute,
+	}
+	writesRejected = &Kind{
+		"WritesRefused",
+		client.Critical,
+		"Full disks leave partitions without a majority that can write",
+		time.Minute,
+	}
+	requestErrors = &Kind{
+		"RequestErrors", client.Critical, "More than 1 % of the requests fail", 2 * time.Minute,
+	}
+	requestsRejected = &Kind{
+		"RequestsRefused", client.Warning, "SUBJECT is overloaded and rejects requests", 5 * time.Minute,
+	}
+	requestsSlow = &Kind{
+		"RequestsSlow", client.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute,
+	}
+	manySiblings = &Kind{
+		"SiblingsMany", client.Warning, "More than 1 % of the reads find over 20 siblings", 15 * time.Minute,
+	}
 )
 
 // Findings about nodes and the links between them.
 var (
-	dataDirectoryOutdated = &Kind{"DataDirectoryOutdated", client.Warning, "SUBJECT was started on an older copy of its data directory", time.Minute}
-	dataDirectoryLost     = &Kind{"DataDirectoryLost", client.Warning, "A node without the data of SUBJECT is running at its address", time.Minute}
-	addressLost           = &Kind{"AddressLost", client.Warning, "The machine of SUBJECT no longer has a configured address", time.Minute}
-	nodeDown              = &Kind{"NodeDown", client.Warning, "SUBJECT is down", time.Minute}
-	nodeStopped           = &Kind{"NodeStopped", client.Planned, "SUBJECT was stopped and has not come back", 5 * time.Minute}
-	nodeRestarting        = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}
-	nodeNotReady          = &Kind{"NodeNotReady", client.Planned, "SUBJECT is running but is not ready to serve requests", 5 * time.Minute}
-	nodeSlow              = &Kind{"NodeSlow", client.Warning, "SUBJECT responds slowly", 2 * time.Minute}
-	processPauses         = &Kind{"ProcessPauses", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
-	fileDescriptorsLow    = &Kind{"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute}
-	handlerPanic          = &Kind{"HandlerPanic", client.Warning, "SUBJECT had an internal error while serving a request", 0}
-	peerUnreachable       = &Kind{"PeerUnreachable", client.Warning, "Requests between running nodes are failing: SUBJECT", time.Minute}
-	gossipBlocked         = &Kind{"GossipBlocked", client.Warning, "Gossip between nodes is blocked: SUBJECT", 5 * time.Minute}
-	clockSkew             = &Kind{"ClockSkew", client.Warning, "The clock of SUBJECT is off by more than two seconds", 5 * time.Minute}
-	ringDisagreement      = &Kind{"RingDisagreement", client.Warning, "The nodes disagree on partition ownership", 2 * time.Minute}
+	dataDirectoryOutdated = &Kind{
+		"DataDirectoryOutdated",
+		client.Warning,
+		"SUBJECT was started on an older copy of its data directory",
+		time.Minute,
+	}
+	dataDirectoryLost = &Kind{
+		"DataDirectoryLost",
+		client.Warning,
+		"A node without the data of SUBJECT is running at its address",
+		time.Minute,
+	}
+	addressLost = &Kind{
+		"AddressLost", client.Warning, "The machine of SUBJECT no longer has a configured address", time.Minute,
+	}
+	nodeDown    = &Kind{"NodeDown", client.Warning, "SUBJECT is down", time.Minute}
+	nodeStopped = &Kind{
+		"NodeStopped", client.Planned, "SUBJECT was stopped and has not come back", 5 * time.Minute,
+	}
+	nodeRestarting = &Kind{"NodeRestarting", client.Warning, "SUBJECT keeps crashing", 0}
+	nodeNotReady   = &Kind{
+		"NodeNotReady", client.Planned, "SUBJECT is running but is not ready to serve requests", 5 * time.Minute,
+	}
+	nodeSlow           = &Kind{"NodeSlow", client.Warning, "SUBJECT responds slowly", 2 * time.Minute}
+	processPauses      = &Kind{"ProcessPauses", client.Warning, "The process of SUBJECT keeps freezing", time.Minute}
+	fileDescriptorsLow = &Kind{
+		"FileDescriptorsLow", client.Warning, "SUBJECT is running out of file descriptors", time.Minute,
+	}
+	handlerPanic = &Kind{
+		"HandlerPanic", client.Warning, "SUBJECT had an internal error while serving a request", 0,
+	}
+	peerUnreachable = &Kind{
+		"PeerUnreachable", client.Warning, "Requests between running nodes are failing: SUBJECT", time.Minute,
+	}
+	gossipBlocked = &Kind{
+		"GossipBlocked", client.Warning, "Gossip between nodes is blocked: SUBJECT", 5 * time.Minute,
+	}
+	clockSkew = &Kind{
+		"ClockSkew", client.Warning, "The clock of SUBJECT is off by more than two seconds", 5 * time.Minute,
+	}
+	ringDisagreement = &Kind{
+		"RingDisagreement", client.Warning, "The nodes disagree on partition ownership", 2 * time.Minute,
+	}
 )
 
 // Findings about disks.
@@ -84,22 +140,46 @@ var (
 
 // Findings about background work.
 var (
-	hintsDropped      = &Kind{"HintsDropped", client.Warning, "SUBJECT dropped hints, and an owner lacks these writes", 2 * time.Minute}
-	hintSpaceLow      = &Kind{"HintSpaceLow", client.Warning, "More than 70 % of the hint space of SUBJECT is used", 5 * time.Minute}
-	hintsNotDelivered = &Kind{"HintsNotDelivered", client.Warning, "The hints on SUBJECT are not being delivered", 5 * time.Minute}
-	transferStalled   = &Kind{"TransferStalled", client.Warning, "SUBJECT is waiting for partitions but is not receiving any data", 5 * time.Minute}
-	convergenceStale  = &Kind{"ConvergenceStale", client.Warning, "Two replicas have not been verified as in sync for more than an hour", 10 * time.Minute}
-	scrubOverdue      = &Kind{"ScrubOverdue", client.Warning, "SUBJECT has not verified the data on its disk in time", time.Hour}
-	purgeBlocked      = &Kind{"PurgeBlocked", client.Warning, "Deleted keys have not been purged for two hours", 0}
-	backupFailing     = &Kind{"BackupFailing", client.Warning, "SUBJECT cannot run scheduled backups", 15 * time.Minute}
-	backupOverdue     = &Kind{"BackupOverdue", client.Warning, "The last complete backup is older than backup_max_age", 5 * time.Minute}
-	dataMoving        = &Kind{Name: "DataMoving", Severity: client.Planned}
+	hintsDropped = &Kind{
+		"HintsDropped", client.Warning, "SUBJECT dropped hints, and an owner lacks these writes", 2 * time.Minute,
+	}
+	hintSpaceLow = &Kind{
+		"HintSpaceLow", client.Warning, "More than 70 % of the hint space of SUBJECT is used", 5 * time.Minute,
+	}
+	hintsNotDelivered = &Kind{
+		"HintsNotDelivered", client.Warning, "The hints on SUBJECT are not being delivered", 5 * time.Minute,
+	}
+	transferStalled = &Kind{
+		"TransferStalled",
+		client.Warning,
+		"SUBJECT is waiting for partitions but is not receiving any data",
+		5 * time.Minute,
+	}
+	convergenceStale = &Kind{
+		"ConvergenceStale",
+		client.Warning,
+		"Two replicas have not been verified as in sync for more than an hour",
+		10 * time.Minute,
+	}
+	scrubOverdue = &Kind{
+		"ScrubOverdue", client.Warning, "SUBJECT has not verified the data on its disk in time", time.Hour,
+	}
+	purgeBlocked  = &Kind{"PurgeBlocked", client.Warning, "Deleted keys have not been purged for two hours", 0}
+	backupFailing = &Kind{"BackupFailing", client.Warning, "SUBJECT cannot run scheduled backups", 15 * time.Minute}
+	backupOverdue = &Kind{
+		"BackupOverdue", client.Warning, "The last complete backup is older than backup_max_age", 5 * time.Minute,
+	}
+	dataMoving = &Kind{Name: "DataMoving", Severity: client.Planned}
 )
 
 // Findings about links to other clusters. Their subject is the ID of the link.
 var (
-	linkDown    = &Kind{"LinkDown", client.Warning, "Link SUBJECT is not receiving the changes of the other site", 5 * time.Minute}
-	linkLagging = &Kind{"LinkLagging", client.Warning, "Link SUBJECT is more than a minute behind the other site", 5 * time.Minute}
+	linkDown = &Kind{
+		"LinkDown", client.Warning, "Link SUBJECT is not receiving the changes of the other site", 5 * time.Minute,
+	}
+	linkLagging = &Kind{
+		"LinkLagging", client.Warning, "Link SUBJECT is more than a minute behind the other site", 5 * time.Minute,
+	}
 	linkPaused  = &Kind{"LinkPaused", client.Planned, "Link SUBJECT was paused and has not been resumed", time.Hour}
 	linkCopying = &Kind{Name: "LinkCopying", Severity: client.Planned}
 	linkWaiting = &Kind{Name: "LinkWaiting", Severity: client.Note}
@@ -107,14 +187,33 @@ var (
 
 // Findings about security.
 var (
-	certificateExpiring = &Kind{"CertificateExpiring", client.Warning, "The certificate of SUBJECT is about to expire", time.Minute}
-	credentialExpiring  = &Kind{"CredentialExpiring", client.Warning, "A token or client certificate that SUBJECT uses is about to expire", time.Minute}
-	certificateMismatch = &Kind{"CertificateMismatch", client.Warning, "The certificate of SUBJECT is not valid for its address", 5 * time.Minute}
-	certificateRejected = &Kind{"CertificateRefused", client.Warning, "SUBJECT is excluded from the cluster because a certificate was rejected", time.Minute}
-	certificateUnusable = &Kind{"CertificateUnusable", client.Warning, "SUBJECT cannot use its new certificate files", 5 * time.Minute}
-	auditFailing        = &Kind{"AuditFailing", client.Warning, "SUBJECT cannot write its audit log", time.Minute}
-	insecure            = &Kind{Name: "Insecure", Severity: client.Note}
-	accessStale         = &Kind{Name: "AccessStale", Severity: client.Note}
+	certificateExpiring = &Kind{
+		"CertificateExpiring", client.Warning, "The certificate of SUBJECT is about to expire", time.Minute,
+	}
+	credentialExpiring = &Kind{
+		"CredentialExpiring",
+		client.Warning,
+		"A token or client certificate that SUBJECT uses is about to expire",
+		time.Minute,
+	}
+	certificateMismatch = &Kind{
+		"CertificateMismatch",
+		client.Warning,
+		"The certificate of SUBJECT is not valid for its address",
+		5 * time.Minute,
+	}
+	certificateRejected = &Kind{
+		"CertificateRefused",
+		client.Warning,
+		"SUBJECT is excluded from the cluster because a certificate was rejected",
+		time.Minute,
+	}
+	certificateUnusable = &Kind{
+		"CertificateUnusable", client.Warning, "SUBJECT cannot use its new certificate files", 5 * time.Minute,
+	}
+	auditFailing = &Kind{"AuditFailing", client.Warning, "SUBJECT cannot write its audit log", time.Minute}
+	insecure     = &Kind{Name: "Insecure", Severity: client.Note}
+	accessStale  = &Kind{Name: "AccessStale", Severity: client.Note}
 )
 
 // Configuration advice.

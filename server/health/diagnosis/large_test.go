@@ -21,12 +21,20 @@ func newCrowd(t testing.TB, members int) *crowd {
 	c := &crowd{start: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}
 	c.Map.Settings = state.Settings{Cluster: [16]byte{1}, Partitions: 16, Replicas: 3, HashVersion: state.HashVersion}
 	for i := range members {
-		c.Map.Members = append(c.Map.Members, state.Member{ID: ring.NodeID{1, byte(i >> 8), byte(i)}, Name: name(i), Weight: 100, State: state.Active, InSync: state.FullBits(16)})
+		c.Map.Members = append(c.Map.Members, state.Member{
+			ID:     ring.NodeID{1, byte(i >> 8), byte(i)},
+			Name:   name(i),
+			Weight: 100,
+			State:  state.Active,
+			InSync: state.FullBits(16),
+		})
 	}
+
 	var err error
 	if c.View, err = c.Map.View(); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Tracker = NewTracker(c.Map.Members[0].ID, c.start)
 	c.now = c.start
 	c.round(0)
@@ -45,6 +53,7 @@ func (c *crowd) round(after time.Duration, links ...Link) (found []string) {
 		c.RecordProbe(m.ID, Probe{})
 		c.RecordReport(c.now, m.Name, r)
 	}
+
 	for _, f := range c.Evaluate(c.now, c.now, name(0), c.Cluster).Findings {
 		found = append(found, f.Name)
 	}
@@ -58,12 +67,14 @@ func TestHistorySpansInfrequentRounds(t *testing.T) {
 	for range 4 {
 		c.round(interval)
 	}
+
 	past := c.Past(c.now).History
 	for i, reads := range past.Cluster.Reads[steps-3*interval/step:] {
 		if reads == nil || *reads != members {
 			t.Errorf("step %d does not have a read a second for each member", i)
 		}
 	}
+
 	if len(past.Nodes) > 0 {
 		t.Errorf("the histories of %d nodes are passed on", len(past.Nodes))
 	}
@@ -87,6 +98,7 @@ func TestStaleLinksInALargeCluster(t *testing.T) {
 	if found := c.round(Recheck, stale); len(found) > 0 || !c.NeedsRecheck(c.now, alive) {
 		t.Errorf("before all members have probed: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))
 	}
+
 	found := c.round(time.Minute, stale)
 	if len(found) != 1 || found[0] != peerUnreachable.Name || c.NeedsRecheck(c.now, alive) {
 		t.Errorf("a minute later: found %q, in doubt: %v", found, c.NeedsRecheck(c.now, alive))

@@ -22,8 +22,8 @@ const (
 	minVisible = 2 * time.Minute
 )
 
-// reportUnreachable adds a finding for a node that is not up, with the most specific known cause. It
-// advises replacing or removing the node only if there is no sign of life from the node's ID.
+// reportUnreachable adds a finding for a node that is not up, with the most specific known cause.
+// It advises replacing or removing the node only if there is no sign of life from the node's ID.
 func (j *evaluation) reportUnreachable(n *node) {
 	var f *finding
 	switch n.link {
@@ -37,56 +37,103 @@ func (j *evaluation) reportUnreachable(n *node) {
 		f = j.addFinding(nodeStopped, n.Name, "%s was stopped.", n.Name).
 			withStep("Restart it before you stop another node. To watch it rejoin:", "starling status --watch")
 	case Outdated:
-		f = j.addFinding(dataDirectoryOutdated, n.Name, "%s cannot start: its data directory is an older copy.", n.Name).
+		f = j.addFinding(dataDirectoryOutdated, n.Name, "%s cannot start: its data directory is an older copy.",
+			n.Name).
 			withStep("If you still have its current data directory, start it with that directory.", "")
 		if !n.showsLife {
-			f.withStep("Otherwise start it empty, and it will copy its data from the other owners. Add its other settings to this command:", j.replaceCommand(n))
+			f.withStep(
+				"Otherwise start it empty, and it will copy its data from the other owners. "+
+					"Add its other settings to this command:",
+				j.replaceCommand(n))
 		}
 	case WrongNode:
 		if n.showsLife {
-			f = j.addFinding(peerUnreachable, n.Name, "%s was still running a moment ago, but a different node responds at its address %s.", n.Name, n.RPC).
-				withStep("If its machine has a new address, the node announces that within a minute, unless the old one is configured. Check its rpc and advertise_rpc settings.", "")
+			f = j.addFinding(peerUnreachable, n.Name,
+				"%s was still running a moment ago, but a different node responds at its address %s.",
+				n.Name, n.RPC).
+				withStep(
+					"If its machine has a new address, the node announces that within a minute, "+
+						"unless the old one is configured. Check its rpc and advertise_rpc settings.",
+					"")
 			break
 		}
-		f = j.addFinding(dataDirectoryLost, n.Name, "%s shows no sign of life, and a node without its data is running at %s.", n.Name, n.RPC).
+
+		f = j.addFinding(dataDirectoryLost, n.Name,
+			"%s shows no sign of life, and a node without its data is running at %s.", n.Name, n.RPC).
 			withStep("If its machine now has another address, start or reconnect the node there.", "").
 			withStep("If its disk is just not mounted, stop that node, mount the disk and restart it.", "")
+
 		successors := names(j.nodes, func(o *node) bool { return o != n && o.RPC == n.RPC && o.isUp() })
 		if len(successors) > 0 {
-			f.withStep("If the disk is lost, let the new member take over:", fmt.Sprintf("starling cluster replace %s --by %s", words.ShellQuote(n.Name), words.ShellQuote(successors[0])))
+			f.withStep("If the disk is lost, let the new member take over:",
+				fmt.Sprintf("starling cluster replace %s --by %s",
+					words.ShellQuote(n.Name), words.ShellQuote(successors[0])))
 		} else {
-			f.withStep("If the disk is lost, restart that node as its replacement. Add its other settings to this command:", j.replaceCommand(n))
+			f.withStep(
+				"If the disk is lost, restart that node as its replacement. Add its other settings to this command:",
+				j.replaceCommand(n))
 		}
 	case Untrusted:
-		f = j.addFinding(certificateRejected, n.Name, "%s is running, but its certificate is rejected: it is revoked, has expired, or is from another CA.", n.Name).
-			withStep("If you still trust the machine, issue a new certificate. No restart is needed.", "starling cert node --renew "+words.ShellQuote(n.Name)).
-			withStep("If not, shut it down and remove it, and then rotate the gossip key:", "starling cluster remove "+words.ShellQuote(n.Name))
+		f = j.addFinding(certificateRejected, n.Name,
+			"%s is running, but its certificate is rejected: it is revoked, has expired, or is from another CA.",
+			n.Name).
+			withStep("If you still trust the machine, issue a new certificate. No restart is needed.",
+				"starling cert node --renew "+words.ShellQuote(n.Name)).
+			withStep("If not, shut it down and remove it, and then rotate the gossip key:",
+				"starling cluster remove "+words.ShellQuote(n.Name))
 	case Rejecting:
-		f = j.addFinding(certificateRejected, n.Name, "%s is running, but does not accept the certificate of %s.", n.Name, j.selfName()).
-			withStep(fmt.Sprintf("The audit log of %s gives the reason. Compare ca.crt, the clocks, and the security and node_names settings of the two nodes.", n.Name), "")
+		f = j.addFinding(certificateRejected, n.Name, "%s is running, but does not accept the certificate of %s.",
+			n.Name, j.selfName()).
+			withStep(
+				fmt.Sprintf(
+					"The audit log of %s gives the reason. Compare ca.crt, the clocks, "+
+						"and the security and node_names settings of the two nodes.",
+					n.Name),
+				"",
+			)
 	case Refused:
 		f = j.addFinding(nodeDown, n.Name, "%s is down: its process is not running.", n.Name).
-			withStep("Restart it. Its log shows why it exited, unless it was killed (for example, by the out-of-memory killer). To watch it rejoin:", "starling status --watch")
+			withStep(
+				"Restart it. Its log shows why it exited, unless it was killed (for example, "+
+					"by the out-of-memory killer). To watch it rejoin:",
+				"starling status --watch")
 	default:
 		f = j.addFinding(nodeDown, n.Name, "%s is down: it does not respond to any member.", n.Name).
-			withStep("Check its machine and network, and restart the process if it hangs. To watch it rejoin:", "starling status --watch")
+			withStep("Check its machine and network, and restart the process if it hangs. To watch it rejoin:",
+				"starling status --watch")
 	}
+
 	switch {
 	case f.kind != nodeDown, n.showsLife:
 	case n.State == state.Joining:
 		f.withStep("If it will not come back, remove it:", "starling cluster remove "+words.ShellQuote(n.Name))
 	default:
-		f.withStep("Only if its disk is permanently lost, start a replacement node. Add its other settings to this command:", j.replaceCommand(n))
+		f.withStep(
+			"Only if its disk is permanently lost, start a replacement node. Add its other settings to this command:",
+			j.replaceCommand(n))
 	}
-	f.withImpact(j.unlessCritical("Quorum reads and writes continue on the other nodes."), "Clients of "+n.Name+" must use another node.", j.hintSummary())
+
+	f.withImpact(j.unlessCritical("Quorum reads and writes continue on the other nodes."),
+		"Clients of "+n.Name+" must use another node.", j.hintSummary())
 }
 
 func (j *evaluation) reportLostAddresses(n *node) {
-	j.addFinding(addressLost, n.Name, "%s is running, but it is configured with an address that its machine does not have: %s.", n.Name, n.lostAddresses).
+	j.addFinding(addressLost, n.Name,
+		"%s is running, but it is configured with an address that its machine does not have: %s.",
+		n.Name, n.lostAddresses).
 		withImpact("Nothing reaches it at that address. Its data is not affected.").
-		withStep("Give the machine that address again, or correct the settings and restart the node with the same data directory.", "").
-		withStep("If the address belongs to a NAT gateway or a load balancer, check that it forwards the port to this machine.", "").
-		withStep("A node follows its machine's address by itself if it listens on all interfaces, as with --rpc :4701, and has no advertise settings.", "")
+		withStep(
+			"Give the machine that address again, or correct the settings and restart the node with "+
+				"the same data directory.",
+			"").
+		withStep(
+			"If the address belongs to a NAT gateway or a load balancer, "+
+				"check that it forwards the port to this machine.",
+			"").
+		withStep(
+			"A node follows its machine's address by itself if it listens on all interfaces, as with --rpc :4701, "+
+				"and has no advertise settings.",
+			"")
 }
 
 // hintSummary returns a sentence with the number of undelivered hints. It returns "" if there are
@@ -96,9 +143,11 @@ func (j *evaluation) hintSummary() string {
 	for _, n := range j.reporters {
 		count += n.report.Hints
 	}
+
 	if count == 0 || j.hintsMentioned {
 		return ""
 	}
+
 	j.hintsMentioned = true
 	return fmt.Sprintf("Other nodes store missed writes as hints, %d so far.", count)
 }
@@ -110,10 +159,12 @@ func (r *Report) pausesRepeatedly() bool {
 }
 
 func (j *evaluation) reportPauses(n *node, r *Report) {
-	j.addFinding(processPauses, n.Name, "%s keeps freezing: its process was paused for %s of the last %s.", n.Name, words.Duration(r.Recent.PauseTime), words.Duration(r.Span)).
+	j.addFinding(processPauses, n.Name, "%s keeps freezing: its process was paused for %s of the last %s.",
+		n.Name, words.Duration(r.Recent.PauseTime), words.Duration(r.Span)).
 		withImpact("Requests that are sent to it or depend on it are slow or time out.").
 		withStep("Check its machine for CPU throttling, swapping, or anything else that suspends the process.", "").
-		withStep("A stopped node does less harm than a freezing one. To check whether you can stop it:", "starling safe-to-stop "+words.ShellQuote(n.Name))
+		withStep("A stopped node does less harm than a freezing one. To check whether you can stop it:",
+			"starling safe-to-stop "+words.ShellQuote(n.Name))
 }
 
 // checkPeerReports reports faults of a running node that only its peers can observe: slow responses
@@ -125,6 +176,7 @@ func (j *evaluation) checkPeerReports(n *node) {
 	if n.report != nil {
 		witnesses--
 	}
+
 	for _, l := range n.degradedLinks {
 		if l.State != Reachable {
 			witnesses--
@@ -135,15 +187,23 @@ func (j *evaluation) checkPeerReports(n *node) {
 			delays = append(delays, l.Delay)
 		}
 	}
+
 	// Require a majority, because all peers look slow to a node whose own network is slow.
 	if len(delays) > witnesses/2 {
-		j.addFinding(nodeSlow, n.Name, "%s is slow: it takes %s or more to respond to other nodes.", n.Name, words.Duration(min(slices.Min(delays), time.Second))).withDelay(2*time.Second).
-			withImpact(j.unlessCritical("Most quorum requests do not wait for it."), "Requests with consistency=all wait for it.").
+		j.addFinding(nodeSlow, n.Name, "%s is slow: it takes %s or more to respond to other nodes.",
+			n.Name, words.Duration(min(slices.Min(delays), time.Second))).withDelay(2*time.Second).
+			withImpact(
+				j.unlessCritical("Most quorum requests do not wait for it."),
+				"Requests with consistency=all wait for it.",
+			).
 			withStep("Check the CPU load and the network of its machine.", "").
-			withStep("Before you restart it, check whether that is safe:", "starling safe-to-stop "+words.ShellQuote(n.Name))
+			withStep("Before you restart it, check whether that is safe:",
+				"starling safe-to-stop "+words.ShellQuote(n.Name))
 	}
+
 	if r := n.report; crashes > 0 && r != nil && r.Crashed && r.Uptime < minVisible {
-		j.addFinding(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.", n.Name, crashes).
+		j.addFinding(nodeRestarting, n.Name, "%s keeps crashing: at least %d times within half an hour.",
+			n.Name, crashes).
 			withImpact("Each crash fails the requests in flight on that node.").
 			withStep("Check its log, and check the kernel log for the out-of-memory killer.", "")
 	}
@@ -156,36 +216,57 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 	needed := max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
 	switch {
 	case r.DiskFull:
-		j.addFinding(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.", n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
-			withImpact("It rejects new values.", j.unlessCritical("Quorum writes continue on the other nodes."), j.hintSummary()).
+		j.addFinding(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.",
+			n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
+			withImpact(
+				"It rejects new values.",
+				j.unlessCritical("Quorum writes continue on the other nodes."),
+				j.hintSummary(),
+			).
 			withStep(freeSpaceAdvice+" Writes then resume automatically. The floor is set by free_floor_bytes.", "")
 		return
 	case r.DiskFree >= 0 && available < needed:
-		j.addFinding(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.", n.Name, words.Bytes(max(available, 0))).
+		j.addFinding(diskSpaceLow, n.Name, "The disk of %s is nearly full: it has room for %s more.",
+			n.Name, words.Bytes(max(available, 0))).
 			withImpact("Once the disk is full, the node rejects new values.").
 			withStep(freeSpaceAdvice+" Or add a node to take over part of the data.", "")
 	}
+
 	if r.DroppedHints > 0 {
-		j.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.", n.Name, words.Count(int(r.DroppedHints), "hint")).
-			withImpact("Some owners lack these writes until anti-entropy repairs their replicas. Until then, reads with consistency=one may miss the writes.",
+		j.addFinding(hintsDropped, n.Name, "%s dropped %s that no node could store.",
+			n.Name, words.Count(int(r.DroppedHints), "hint")).
+			withImpact(
+				"Some owners lack these writes until anti-entropy repairs their replicas. "+
+					"Until then, reads with consistency=one may miss the writes.",
 				"Writes that need a fallback for their quorum may fail.").
-			withStep("Bring back the nodes that the hints are for, or raise hints_max_bytes and hints_max_target_bytes:", "starling hints ls")
+			withStep(
+				"Bring back the nodes that the hints are for, or raise hints_max_bytes and hints_max_target_bytes:",
+				"starling hints ls")
 	} else if r.HintBytes > r.HintLimitBytes/10*7 {
-		j.addFinding(hintSpaceLow, n.Name, "%s has used %s of its space for hints.", n.Name, percent(r.HintBytes, r.HintLimitBytes)).
-			withImpact("Once all nodes run out of hint space, new hints are dropped, and writes that need a fallback for their quorum fail.").
+		j.addFinding(hintSpaceLow, n.Name, "%s has used %s of its space for hints.",
+			n.Name, percent(r.HintBytes, r.HintLimitBytes)).
+			withImpact(
+				"Once all nodes run out of hint space, new hints are dropped, "+
+					"and writes that need a fallback for their quorum fail.").
 			withStep("Bring back the nodes that the hints are for:", "starling hints ls")
 	}
+
 	const slowWrites = "Writes that it coordinates, or that need its replica, are slow."
-	const inspectDevice = "Check whether the device is failing, throttled or busy with other work, or the machine is short of CPU:"
+	const inspectDevice = "Check whether the device is failing, throttled or busy with other work, " +
+		"or the machine is short of CPU:"
 	switch c := &r.Recent; {
 	case c.PauseTime >= time.Second: // a process pause makes disk operations look slow too
 	case c.DiskHangs > 0:
-		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
+		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: operations hang for seconds.", n.Name).
+			withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.SlowSyncs >= 5 && c.SlowSyncs > c.Syncs/10:
-		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.", n.Name, percent(c.SlowSyncs, c.Syncs)).withDelay(sustainedDelay).
+		j.addFinding(diskSlow, n.Name, "The disk of %s is slow: %s of its writes wait over 100 ms for it.",
+			n.Name, percent(c.SlowSyncs, c.Syncs)).withDelay(sustainedDelay).
 			withImpact(slowWrites).withStep(inspectDevice, "iostat -x 1")
 	case c.Stalled > window/20:
-		j.addFinding(writeStalls, n.Name, "The store of %s stalls writes %s of the time: compactions are falling behind.", n.Name, percent(c.Stalled, r.Span)).withDelay(sustainedDelay).
+		j.addFinding(writeStalls, n.Name,
+			"The store of %s stalls writes %s of the time: compactions are falling behind.",
+			n.Name, percent(c.Stalled, r.Span)).withDelay(sustainedDelay).
 			withImpact(slowWrites).withStep("Reduce the write load, use a faster disk, or add nodes.", "")
 	}
 }
@@ -201,14 +282,19 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 	if lost {
 		j.reportLostKeys(n, r)
 	}
+
 	var f *finding
 	switch {
 	case r.Damaged > 0:
-		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.", n.Name, words.Count(r.Damaged, "partition")).
+		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, in %s.",
+			n.Name, words.Count(r.Damaged, "partition")).
 			withImpact("It cannot read some keys, and is restoring them from the other owners, which must be up.")
 	case n.isRecovering():
-		f = j.addFinding(corruptionDetected, n.Name, "%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.", n.Name, words.Count(n.pending, "partition")).
-			withImpact(j.unlessCritical("Reads and writes continue."), "Until it is done, it does not count towards read quorums.")
+		f = j.addFinding(corruptionDetected, n.Name,
+			"%s found its write-ahead log missing or damaged, and has to catch up with the other owners in %s.",
+			n.Name, words.Count(n.pending, "partition")).
+			withImpact(j.unlessCritical("Reads and writes continue."),
+				"Until it is done, it does not count towards read quorums.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
 		outcome := "has repaired the damaged files"
 		impact := "Clients are not affected now, but a disk that has damaged data once may do so again."
@@ -216,14 +302,20 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 			outcome = "could not repair all of it"
 			impact = "A disk that has damaged data once may do so again."
 		}
-		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).withImpact(impact)
+
+		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and %s.", n.Name, outcome).
+			withImpact(impact)
 		if r.DamageAge >= minVisible {
 			f.Severity = client.Note
 		}
 	default:
 		return
 	}
-	f.withStep("Check its disk with smartctl and in the kernel log. If the disk is failing, add a node and then retire this one:", "starling cluster leave "+words.ShellQuote(n.Name))
+
+	f.withStep(
+		"Check its disk with smartctl and in the kernel log. "+
+			"If the disk is failing, add a node and then retire this one:",
+		"starling cluster leave "+words.ShellQuote(n.Name))
 }
 
 // reportLostKeys reports the damage that a node could not repair from any replica.
@@ -235,13 +327,18 @@ func (j *evaluation) reportLostKeys(n *node, r *Report) {
 	if r.UnknownKeyPartitions > 0 {
 		losses = append(losses, "unknown keys of "+words.Count(r.UnknownKeyPartitions, "partition"))
 	}
+
 	names := fmt.Sprintf("The log of %s lists all known lost keys.", n.Name)
 	if r.LostKeyNames != "" {
 		names = "They include" + r.LostKeyNames + ". " + names
 	}
-	j.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.", n.Name, words.List(losses)).
-		withImpact("Reads of these keys fail, or return an older value if one is left. All other keys are served.", names).
-		withStep("Accept the loss, and then write the keys again or restore them from a backup:", "starling cluster accept-loss")
+
+	j.addFinding(keysLost, n.Name, "%s lost %s to disk damage, and no replica has a copy that is known to be current.",
+		n.Name, words.List(losses)).
+		withImpact("Reads of these keys fail, or return an older value if one is left. All other keys are served.",
+			names).
+		withStep("Accept the loss, and then write the keys again or restore them from a backup:",
+			"starling cluster accept-loss")
 }
 
 // checkScrub reports a node whose data has not been verified for too long. A node that was down for
@@ -250,17 +347,26 @@ func (j *evaluation) checkScrub(n *node, r *Report) {
 	if r.ScrubOverdue == 0 {
 		return
 	}
+
 	last := "It has never completed one."
 	if r.ScrubAge > 0 {
 		last = fmt.Sprintf("The last complete one began %s ago.", words.Duration(r.ScrubAge))
 	}
-	f := j.addFinding(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s", n.Name, words.Duration(r.ScrubOverdue), last).withDelay(10 * time.Minute).
+
+	f := j.addFinding(scrubOverdue, n.Name, "The scrub of %s is overdue by %s. %s",
+		n.Name, words.Duration(r.ScrubOverdue), last).withDelay(10 * time.Minute).
 		withImpact("Clients are not affected now, but damage to rarely read data goes undetected and unrepaired.")
+
 	if r.ScrubError != "" {
-		f.withStep(fmt.Sprintf("Remove the cause of this error: %s. Then scrub again:", r.ScrubError), "starling scrub --wait")
+		f.withStep(
+			fmt.Sprintf("Remove the cause of this error: %s. Then scrub again:", r.ScrubError),
+			"starling scrub --wait",
+		)
 		return
 	}
-	f.withStep("Check whether the scrub is making progress. If the disk is too slow, raise scrub_interval.", "starling scrub status")
+
+	f.withStep("Check whether the scrub is making progress. If the disk is too slow, raise scrub_interval.",
+		"starling scrub status")
 }
 
 func (j *evaluation) checkProcess(n *node, r *Report) {
@@ -273,14 +379,21 @@ func (j *evaluation) checkProcess(n *node, r *Report) {
 		if r.Descriptors >= r.DescriptorLimit {
 			state = "has run"
 		}
-		j.addFinding(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.", n.Name, state, r.Descriptors, r.DescriptorLimit).
+
+		j.addFinding(fileDescriptorsLow, n.Name, "%s %s out of file descriptors: %d are open, and its limit is %d.",
+			n.Name, state, r.Descriptors, r.DescriptorLimit).
 			withImpact("Without free descriptors, the node accepts no new connections and its store may stop.").
-			withStep("Raise the limit (ulimit -n, LimitNOFILE) to 65536 and restart the node. First check whether that is safe:", "starling safe-to-stop "+words.ShellQuote(n.Name))
+			withStep(
+				"Raise the limit (ulimit -n, LimitNOFILE) to 65536 and restart the node. "+
+					"First check whether that is safe:",
+				"starling safe-to-stop "+words.ShellQuote(n.Name))
 	}
+
 	if r.Total.Traffic[traffic.Panics] > 0 && r.PanicAge < minVisible {
 		j.addFinding(handlerPanic, n.Name, "%s had an internal error while serving a request.", n.Name).
 			withImpact("That request failed with status 500. The node is still serving.").
-			withStep("This is a bug. Please report it with the stack trace from the log and the archive created by:", "starling diag")
+			withStep("This is a bug. Please report it with the stack trace from the log and the archive created by:",
+				"starling diag")
 	}
 }
 
@@ -297,8 +410,11 @@ func (j *evaluation) checkClock(n *node, r *Report) {
 	default:
 		f = j.addFinding(clockSkew, n.Name, "The clock of %s is %s behind the others.", n.Name, offset)
 	}
-	f.withImpact("Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
-		withStep("Synchronize the machine's clock with NTP or chrony. To check, run this on the machine:", "timedatectl")
+
+	f.withImpact(
+		"Values expire early or late, and in last-write-wins buckets the wrong one of two concurrent writes may win.").
+		withStep("Synchronize the machine's clock with NTP or chrony. To check, run this on the machine:",
+			"timedatectl")
 }
 
 // linkHold returns how long a link may look broken only because a node has just returned and its
@@ -313,17 +429,29 @@ func linkHold(members int) time.Duration {
 
 // checkLinks reports broken links between nodes that are both up.
 func (j *evaluation) checkLinks() {
-	j.forEachBrokenLink(func(_ *node, l Link) bool { return l.State != Reachable }, func(at *node, subject, endpoints string) {
-		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.", endpoints).withDelay(linkHold(len(j.nodes))).
-			withImpact(j.unlessCritical("Quorum requests continue through the other nodes."), "Requests with consistency=all and sloppy=false can fail.").
-			withStep("Check the routes and firewalls between their RPC addresses, in both directions. To test the connections of one node:", j.curl(at, "/v1/node/peers"))
+	j.forEachBrokenLink(func(_ *node, l Link) bool { return l.State != Reachable }, func(
+		at *node, subject, endpoints string,
+	) {
+		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.",
+			endpoints).withDelay(linkHold(len(j.nodes))).
+			withImpact(j.unlessCritical("Quorum requests continue through the other nodes."),
+				"Requests with consistency=all and sloppy=false can fail.").
+			withStep(
+				"Check the routes and firewalls between their RPC addresses, in both directions. "+
+					"To test the connections of one node:",
+				j.curl(at, "/v1/node/peers"))
 	})
+
 	// A link on which requests fail in the other direction has been reported above.
 	onlyGossipFails := func(from *node, l Link) bool {
-		return l.NoGossip && !slices.ContainsFunc(j.linksOf(l.Peer), func(back Link) bool { return back.Peer == from.ID && back.State != Reachable })
+		return l.NoGossip && !slices.ContainsFunc(j.linksOf(l.Peer), func(back Link) bool {
+			return back.Peer == from.ID && back.State != Reachable
+		})
 	}
+
 	j.forEachBrokenLink(onlyGossipFails, func(_ *node, subject, endpoints string) {
-		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.", endpoints).withDelay(sustainedDelay).
+		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.",
+			endpoints).withDelay(sustainedDelay).
 			withImpact("Failures are detected late, and live nodes may be marked as dead.").
 			withStep("Open the gossip port for UDP and TCP, in both directions.", "")
 	})
@@ -339,10 +467,13 @@ func (j *evaluation) linksOf(id ring.NodeID) []Link {
 
 // forEachBrokenLink calls report for the links that satisfy broken. It reports both directions of a
 // link once, and groups all broken links of one node into a single call.
-func (j *evaluation) forEachBrokenLink(broken func(from *node, l Link) bool, report func(at *node, subject, endpoints string)) {
+func (j *evaluation) forEachBrokenLink(
+	broken func(from *node, l Link) bool, report func(at *node, subject, endpoints string),
+) {
 	healthy := func(n *node) bool {
 		return n != nil && n.isUp() && !j.has(n, processPauses, fileDescriptorsLow, addressLost)
 	}
+
 	brokenLinks := map[*node][]*node{}
 	for _, a := range j.reporters {
 		for _, l := range a.report.Links {
@@ -351,6 +482,7 @@ func (j *evaluation) forEachBrokenLink(broken func(from *node, l Link) bool, rep
 			}
 		}
 	}
+
 	for len(brokenLinks) > 0 {
 		worst := slices.MaxFunc(j.nodes, func(a, b *node) int { return len(brokenLinks[a]) - len(brokenLinks[b]) })
 		others := names(j.nodes, func(n *node) bool { return slices.Contains(brokenLinks[worst], n) })
@@ -362,6 +494,7 @@ func (j *evaluation) forEachBrokenLink(broken func(from *node, l Link) bool, rep
 		default:
 			report(worst, worst.Name, worst.Name+" and each of "+words.List(others))
 		}
+
 		for _, n := range brokenLinks[worst] {
 			brokenLinks[n] = slices.DeleteFunc(brokenLinks[n], func(o *node) bool { return o == worst })
 		}

@@ -34,15 +34,22 @@ func (j *evaluation) checkRefusals() {
 			ages = append(ages, r.Age)
 		}
 	}
+
 	if len(counts) == 0 {
 		return
 	}
+
 	var facts []string
 	for _, command := range slices.Sorted(maps.Keys(counts)) {
 		facts = append(facts, fmt.Sprintf("%s (%d)", command, counts[command]))
 	}
-	f := j.addFinding(redisCommandsRefused, "", "Redis commands were refused, most recently %s ago: %s.", words.Duration(slices.Min(ages)), strings.Join(facts, ", ")).
-		withImpact("Many libraries hide these errors, so an application may serve stale values, miscount or keep locks.", "This note clears an hour after the last refusal.")
+
+	f := j.addFinding(redisCommandsRefused, "", "Redis commands were refused, most recently %s ago: %s.",
+		words.Duration(slices.Min(ages)), strings.Join(facts, ", ")).
+		withImpact(
+			"Many libraries hide these errors, so an application may serve stale values, miscount or keep locks.",
+			"This note clears an hour after the last refusal.")
+
 	for _, remedy := range slices.Sorted(maps.Keys(commandsByRemedy)) {
 		commands := slices.Compact(slices.Sorted(slices.Values(commandsByRemedy[remedy])))
 		f.withStep(strings.Join(commands, ", ")+": "+remedy, "")

@@ -54,8 +54,8 @@ type Sample struct {
 	// ComparisonOverdue is how long the most delayed comparison with another replica is overdue.
 	ComparisonOverdue time.Duration
 	PurgeBlocked      bool
-	// TransferLimit is the transfer rate limit in bytes per second. If an operator has overridden it,
-	// TransferLimitRemaining is the time until the override expires.
+	// TransferLimit is the transfer rate limit in bytes per second. If an operator has overridden
+	// it, TransferLimitRemaining is the time until the override expires.
 	TransferLimit          int64
 	TransferLimitRemaining time.Duration
 	// Repair is the ID of the last requested repair that has finished, and RepairedKeys is the
@@ -106,10 +106,14 @@ type Counters struct {
 
 func (c *Counters) since(o *Counters) Counters {
 	return Counters{
-		Traffic: c.Traffic.Since(&o.Traffic),
-		Syncs:   c.Syncs - o.Syncs, SlowSyncs: c.SlowSyncs - o.SlowSyncs, DiskHangs: c.DiskHangs - o.DiskHangs,
-		Stalled: c.Stalled - o.Stalled, Corruptions: c.Corruptions - o.Corruptions,
-		Pauses: c.Pauses - o.Pauses, PauseTime: c.PauseTime - o.PauseTime,
+		Traffic:        c.Traffic.Since(&o.Traffic),
+		Syncs:          c.Syncs - o.Syncs,
+		SlowSyncs:      c.SlowSyncs - o.SlowSyncs,
+		DiskHangs:      c.DiskHangs - o.DiskHangs,
+		Stalled:        c.Stalled - o.Stalled,
+		Corruptions:    c.Corruptions - o.Corruptions,
+		Pauses:         c.Pauses - o.Pauses,
+		PauseTime:      c.PauseTime - o.PauseTime,
 		HintsDelivered: c.HintsDelivered - o.HintsDelivered,
 		Transferred:    c.Transferred - o.Transferred,
 	}

@@ -12,10 +12,14 @@ func (j *evaluation) checkSecurity() {
 		return n.report.setting("insecure") == "true" || level == "accept" || level == "prefer"
 	})
 	if len(open) > 0 {
-		j.addFinding(insecure, "", "Insecure: %s %s neither TLS nor credentials.", words.List(open), words.ChooseForm(len(open), "requires", "require")).
+		j.addFinding(insecure, "", "Insecure: %s %s neither TLS nor credentials.",
+			words.List(open), words.ChooseForm(len(open), "requires", "require")).
 			withImpact("Anyone who can reach these ports can read and change all data.").
-			withStep(`To fix this without downtime, see "Enabling TLS on a running cluster" in docs/how-to/security.md.`, "")
+			withStep(
+				`To fix this without downtime, see "Enabling TLS on a running cluster" in docs/how-to/security.md.`,
+				"")
 	}
+
 	j.checkExpiries()
 	for _, n := range j.reporters {
 		r := n.report
@@ -25,24 +29,35 @@ func (j *evaluation) checkSecurity() {
 				withImpact("Requests are served as usual, and audit records go to the node's log instead.").
 				withStep("Free space for the file or repair its disk. Then send SIGHUP to the node.", "")
 		}
+
 		if r.AccessAge > 0 {
-			j.addFinding(accessStale, n.Name, "%s last synchronized users and revocations with a majority of the members %s ago.", n.Name, words.Duration(r.AccessAge)).
+			j.addFinding(accessStale, n.Name,
+				"%s last synchronized users and revocations with a majority of the members %s ago.",
+				n.Name, words.Duration(r.AccessAge)).
 				withImpact("It still accepts credentials that were revoked elsewhere since then.").
-				withStep("This clears once it reaches the other members. If a revocation is urgent, repeat it on this node.", "")
+				withStep(
+					"This clears once it reaches the other members. If a revocation is urgent, repeat it on this node.",
+					"")
 		}
 	}
 }
 
 func (j *evaluation) checkCertificate(n *node, r *Report) {
 	if r.CertificateError != "" {
-		j.addFinding(certificateUnusable, n.Name, "%s cannot use its certificate files: %s.", n.Name, r.CertificateError).
+		j.addFinding(certificateUnusable, n.Name, "%s cannot use its certificate files: %s.",
+			n.Name, r.CertificateError).
 			withImpact("It keeps using its previous certificate, but would fail to restart.").
 			withStep("Put matching files into that directory.", "")
 	}
+
 	if r.UncertifiedHost != "" {
-		j.addFinding(certificateMismatch, n.Name, "The certificate of %s is not valid for its address %s.", n.Name, r.UncertifiedHost).
-			withImpact("Clients cannot connect to the node at that address, and send their requests through other nodes.").
-			withStep("Renew the certificate for this machine, and copy the files to the node's certs_dir. If clients reach the node at another address, set advertise_http instead.",
+		j.addFinding(certificateMismatch, n.Name, "The certificate of %s is not valid for its address %s.",
+			n.Name, r.UncertifiedHost).
+			withImpact(
+				"Clients cannot connect to the node at that address, and send their requests through other nodes.").
+			withStep(
+				"Renew the certificate for this machine, and copy the files to the node's certs_dir. "+
+					"If clients reach the node at another address, set advertise_http instead.",
 				"starling cert node --renew "+words.ShellQuote(n.Name+"="+r.UncertifiedHost))
 	}
 }
@@ -65,7 +80,8 @@ func (j *evaluation) isSecure() bool { return cmp.Or(j.localSetting("security"),
 // curl returns a curl command line that requests path from node n.
 func (j *evaluation) curl(n *node, path string) string {
 	if j.isSecure() {
-		return `curl --cacert "$STARLING_CERTS_DIR/ca.crt" -H "Authorization: Bearer $STARLING_TOKEN" ` + words.ShellQuote("https://"+n.HTTP+path)
+		return `curl --cacert "$STARLING_CERTS_DIR/ca.crt" -H "Authorization: Bearer $STARLING_TOKEN" ` +
+			words.ShellQuote("https://"+n.HTTP+path)
 	}
 	return "curl " + words.ShellQuote("http://"+n.HTTP+path)
 }

@@ -19,34 +19,48 @@ func (j *evaluation) checkSiteLinks() {
 		remove  = "If the other site is gone for good, remove the link. This cannot be undone:"
 		command = "starling link remove BUCKET"
 	)
+
 	for _, l := range j.SiteLinks {
 		lag := time.Duration(l.LagSeconds * float64(time.Second))
 		behind := fmt.Sprintf("%s and at least %s behind", words.Duration(lag), words.Count(l.LagKeys, "key"))
 		if l.LagKeys == 0 {
 			behind = words.Duration(lag) + " behind"
 		}
+
 		switch l.State {
 		case client.LinkDisconnected:
-			j.addFinding(linkDown, l.ID, "Link %s cannot reach the other site, and is %s.", l.ID, behind).withImpact(stale, held).
-				withStep("Check the other site and the network. The link catches up by itself. To see its bucket and its error:", "starling link ls").
+			j.addFinding(linkDown, l.ID, "Link %s cannot reach the other site, and is %s.", l.ID, behind).
+				withImpact(stale, held).
+				withStep(
+					"Check the other site and the network. The link catches up by itself. "+
+						"To see its bucket and its error:",
+					"starling link ls").
 				withStep(remove, command)
 		case client.LinkRejected:
-			j.addFinding(linkDown, l.ID, "Link %s is rejected by the other site, and is %s.", l.ID, behind).withImpact(stale, held).
-				withStep("If the other site is renewing the link, accept its invitation. To see the link's bucket:", "starling link ls").
-				withStep("If the other site has removed the link or dropped the bucket, remove the link here too:", command)
+			j.addFinding(linkDown, l.ID, "Link %s is rejected by the other site, and is %s.", l.ID, behind).
+				withImpact(stale, held).
+				withStep("If the other site is renewing the link, accept its invitation. To see the link's bucket:",
+					"starling link ls").
+				withStep("If the other site has removed the link or dropped the bucket, remove the link here too:",
+					command)
 		case client.LinkBlocked:
-			j.addFinding(linkDown, l.ID, "Link %s is blocked by a key that it cannot copy, and is %s.", l.ID, behind).withImpact(stale).
-				withStep("Resolve the other findings at both sites first. To see the key and the error:", "starling link ls")
+			j.addFinding(linkDown, l.ID, "Link %s is blocked by a key that it cannot copy, and is %s.", l.ID, behind).
+				withImpact(stale).
+				withStep("Resolve the other findings at both sites first. To see the key and the error:",
+					"starling link ls")
 		case client.LinkPaused, client.LinkPeerPaused:
 			site := "this site"
 			if l.State == client.LinkPeerPaused {
 				site = "the other site"
 			}
-			j.addFinding(linkPaused, l.ID, "Link %s is paused at %s, and is %s.", l.ID, site, behind).withImpact(stale, held).
+			j.addFinding(linkPaused, l.ID, "Link %s is paused at %s, and is %s.", l.ID, site, behind).
+				withImpact(stale, held).
 				withStep("To continue, run this at "+site+":", "starling link resume BUCKET")
 		case client.LinkCopying:
-			j.addFinding(linkCopying, l.ID, "Link %s is copying the keys of the other site, and has compared %s.", l.ID, words.Count(l.ComparedKeys, "key")).
-				withImpact("Reads here may miss keys that only the other site has.", "Client requests take priority over the copy.").
+			j.addFinding(linkCopying, l.ID, "Link %s is copying the keys of the other site, and has compared %s.",
+				l.ID, words.Count(l.ComparedKeys, "key")).
+				withImpact("Reads here may miss keys that only the other site has.",
+					"Client requests take priority over the copy.").
 				withStep("No action is needed. To see the progress:", "starling link ls")
 		case client.LinkWaiting:
 			j.addFinding(linkWaiting, l.ID, "The invitation for link %s has not been accepted.", l.ID).
@@ -55,7 +69,10 @@ func (j *evaluation) checkSiteLinks() {
 		case client.LinkFollowing:
 			if lag > maxLinkLag {
 				j.addFinding(linkLagging, l.ID, "Link %s is %s.", l.ID, behind).withImpact(stale).
-					withStep("If the lag does not fall, compare link_bytes_per_second and the network's capacity with the other site's writes, and check both sites' clocks.", "")
+					withStep(
+						"If the lag does not fall, compare link_bytes_per_second and the network's capacity with the "+
+							"other site's writes, and check both sites' clocks.",
+						"")
 			}
 		}
 	}

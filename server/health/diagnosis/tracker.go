@@ -114,19 +114,28 @@ func (t *Tracker) peer(id ring.NodeID) *peer {
 func (t *Tracker) Report(now time.Time, s Sample) Report {
 	s = t.addSample(s)
 	r := Report{
-		ID: t.self, Sample: s, Recent: s.Total.since(&t.samples[0].Total), Span: s.Uptime - t.samples[0].Uptime,
-		DamageAge: s.Uptime - t.damagedAt, PanicAge: s.Uptime - t.panickedAt, LayoutAge: s.Uptime - t.layoutChangedAt,
-		ClockOffset: t.clockOffset(), Actions: t.recentActions(now),
+		ID:          t.self,
+		Sample:      s,
+		Recent:      s.Total.since(&t.samples[0].Total),
+		Span:        s.Uptime - t.samples[0].Uptime,
+		DamageAge:   s.Uptime - t.damagedAt,
+		PanicAge:    s.Uptime - t.panickedAt,
+		LayoutAge:   s.Uptime - t.layoutChangedAt,
+		ClockOffset: t.clockOffset(),
+		Actions:     t.recentActions(now),
 	}
+
 	for id, p := range t.peers {
 		if l := p.link(now, t.freshFor); l != (Link{}) {
 			l.Peer = id
 			r.Links = append(r.Links, l)
 		}
 	}
+
 	for id, since := range t.onsets {
 		r.Onsets = append(r.Onsets, Onset{id.name, id.subject, now.Sub(since)})
 	}
+
 	return r
 }
 
@@ -145,13 +154,16 @@ func (t *Tracker) addSample(s Sample) Sample {
 	if s.Layout != t.last.Layout {
 		t.layoutChangedAt = s.Uptime
 	}
+
 	t.last = s
 	if s.Uptime-t.samples[len(t.samples)-1].Uptime >= time.Second {
 		t.samples = append(t.samples, s)
 	}
+
 	for len(t.samples) > 1 && s.Uptime-t.samples[1].Uptime >= window {
 		t.samples = slices.Delete(t.samples, 0, 1)
 	}
+
 	return s
 }
 
@@ -165,6 +177,7 @@ func (t *Tracker) clockOffset() time.Duration {
 			clocks = append(clocks, *p.clockOffset)
 		}
 	}
+
 	if len(clocks)%2 == 0 {
 		clocks = append(clocks, 0)
 	}
@@ -189,12 +202,14 @@ func (p *peer) link(now time.Time, freshFor time.Duration) (l Link) {
 		}
 		return l
 	}
+
 	if rtts := p.rtts; median(rtts[:]) >= slowAfter {
 		l.Delay = rtts[1]
 	}
 	if len(p.crashes) == manyCrashes && now.Sub(p.crashes[0]) < crashWindow {
 		l.Crashes = manyCrashes
 	}
+
 	l.NoGossip = p.noGossip
 	return l
 }
@@ -220,6 +235,7 @@ func (t *Tracker) RecordProbe(id ring.NodeID, probe Probe) {
 	p := t.peer(id)
 	p.state = probe.State
 	p.clockOffset = probe.ClockOffset
+
 	if probe.State == Reachable {
 		p.rtts = [3]time.Duration{p.rtts[1], p.rtts[2], probe.RTT}
 		p.firstCall, p.lastCall = time.Time{}, time.Time{}
@@ -241,6 +257,7 @@ func (t *Tracker) IsUnreachable(now time.Time) (is bool) {
 	failsToReachSelf := func(l Link) bool {
 		return l.Peer == t.self && (l.State == InboundOnly || l.State == WrongNode && l.Calling)
 	}
+
 	for id, p := range t.peers {
 		if id == t.self || p.report == nil || !p.current && now.Sub(p.receivedAt) >= t.freshFor {
 			continue
@@ -250,6 +267,7 @@ func (t *Tracker) IsUnreachable(now time.Time) (is bool) {
 			break
 		}
 	}
+
 	return is
 }
 
@@ -260,13 +278,15 @@ func (t *Tracker) RecordReport(now time.Time, name string, r *Report) {
 	before := p.report
 	switch {
 	case before == nil:
-	case now.Sub(p.receivedAt) < redialWithin && cmp.Or(cmp.Compare(r.Boot, before.Boot), cmp.Compare(r.Uptime, before.Uptime)) < 0:
+	case now.Sub(p.receivedAt) < redialWithin &&
+		cmp.Or(cmp.Compare(r.Boot, before.Boot), cmp.Compare(r.Uptime, before.Uptime)) < 0:
 		p.current = true // a newer report has already arrived
 		return
 	// an announced shutdown is not a crash, although it is unclean on a full disk
 	case r.Boot > before.Boot && r.Crashed && p.exitBoot != r.Boot-1:
 		p.crashes = append(p.crashes[max(0, len(p.crashes)+1-manyCrashes):], now)
 	}
+
 	p.report = r
 	p.receivedAt = now
 	p.current = true
@@ -293,16 +313,18 @@ func (t *Tracker) RecordRequest(now time.Time, id ring.NodeID, boot uint64) (fir
 	if p.state == Reachable {
 		return false
 	}
+
 	first = now.Sub(p.lastCall) >= t.freshFor
 	if first {
 		p.firstCall = now
 	}
+
 	p.lastCall = now
 	return first
 }
 
-// RecordLostAddresses records the value of [Sample].LostAddresses that a peer sent with a request. A
-// peer that has lost its RPC address can still send requests, but no member can fetch its report.
+// RecordLostAddresses records the value of [Sample].LostAddresses that a peer sent with a request.
+// A peer that has lost its RPC address can still send requests, but no member can fetch its report.
 func (t *Tracker) RecordLostAddresses(id ring.NodeID, lost string) { t.peer(id).lostAddresses = lost }
 
 // markRunning records that the given boot is running, which supersedes an exit announced by another
@@ -325,21 +347,25 @@ func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
 			unreachable = append(unreachable, id)
 		}
 	}
+
 	disputes := map[ring.NodeID][]ring.NodeID{}
 	witnesses := map[ring.NodeID]int{}
 	for witnessID, witness := range t.peers {
 		if witnessID == t.self || witness.state != Reachable || !witness.current {
 			continue
 		}
+
 		disputed := map[ring.NodeID]bool{}
 		for _, id := range unreachable {
 			disputed[id] = true
 		}
+
 		for _, l := range witness.report.Links {
 			if p := t.peers[l.Peer]; p != nil && l.State != Reachable {
 				disputed[l.Peer] = p.state == Reachable
 			}
 		}
+
 		for id, is := range disputed {
 			if is && witnesses[id] < maxWitnesses {
 				witnesses[id]++
@@ -347,6 +373,7 @@ func (t *Tracker) Disputes() map[ring.NodeID][]ring.NodeID {
 			}
 		}
 	}
+
 	return disputes
 }
 
@@ -359,6 +386,7 @@ func (t *Tracker) NeedsRecheck(now time.Time, alive func(ring.NodeID) bool) bool
 			return true
 		}
 	}
+
 	for id, since := range t.onsets {
 		if id.name == peerUnreachable.Name && now.Sub(since) < linkHold(len(t.peers))+2*Recheck {
 			return true
@@ -386,6 +414,7 @@ func (t *Tracker) Evaluate(now, wall time.Time, name string, c Cluster) client.H
 		m, ok := c.Map.Member(id)
 		return id != t.self && (!ok || m.State == state.Removed)
 	})
+
 	j := newEvaluation(t, now, c)
 	t.setInterval(Interval(len(j.nodes) - 1))
 	if c.View == nil {
@@ -393,19 +422,29 @@ func (t *Tracker) Evaluate(now, wall time.Time, name string, c Cluster) client.H
 	} else {
 		j.runChecks()
 	}
+
 	shown := t.assignOnsets(now, j.findings)
 	t.addMemberEvents(now, c.Map.Members)
 	t.addFindingEvents(now, shown)
 
-	h := client.Health{Node: name, At: client.Time{Time: wall}, Healthy: true, Findings: []client.Finding{}, Nodes: []client.NodeHealth{}}
+	h := client.Health{
+		Node:     name,
+		At:       client.Time{Time: wall},
+		Healthy:  true,
+		Findings: []client.Finding{},
+		Nodes:    []client.NodeHealth{},
+	}
+
 	for _, f := range shown {
 		f.Since.Time = wall.Add(f.onset.Sub(now))
 		h.Findings = append(h.Findings, f.Finding)
 		h.Healthy = h.Healthy && f.Severity == client.Note
 	}
+
 	for _, n := range j.nodes {
 		h.Nodes = append(h.Nodes, n.health())
 	}
+
 	return h
 }
 
@@ -420,10 +459,12 @@ func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*findin
 		}
 		onsets[f.identity()] = since
 	}
+
 	for id, p := range t.peers {
 		if id == t.self || !p.current {
 			continue
 		}
+
 		for _, o := range p.report.Onsets {
 			// The margin prevents clock drift between nodes from moving an onset ever earlier.
 			key := identity{o.Name, o.Subject}
@@ -433,6 +474,7 @@ func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*findin
 			}
 		}
 	}
+
 	t.onsets = onsets
 	for _, f := range found {
 		f.onset = onsets[f.identity()]
@@ -444,6 +486,7 @@ func (t *Tracker) assignOnsets(now time.Time, found []*finding) (shown []*findin
 			shown = append(shown, f)
 		}
 	}
+
 	slices.SortFunc(shown, compareSeverity)
 	// Two nodes that join at once may have the same name for a moment.
 	return slices.CompactFunc(shown, func(a, b *finding) bool { return a.Matches(b.Finding) })

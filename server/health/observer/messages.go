@@ -11,7 +11,8 @@ import (
 )
 
 var (
-	healthMethod     = rpc.NewMethod(27, "health", rpc.Interactive, rpc.Message(codeHealthRequest), rpc.Message(codeHealthResponse))
+	healthMethod = rpc.NewMethod(27, "health", rpc.Interactive,
+		rpc.Message(codeHealthRequest), rpc.Message(codeHealthResponse))
 	exitNoticeMethod = rpc.NewMethod(28, "farewell", rpc.Interactive, rpc.Message(codeExitNotice), rpc.None)
 	pastMethod       = rpc.NewMethod(29, "past", rpc.Bulk, rpc.None, rpc.Message(codePast))
 )
@@ -161,6 +162,7 @@ func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {
 	if c.NonEmpty(1, x.Traffic != traffic.Counts{}) {
 		rpc.ArrayOrNone(c, 1, x.Traffic[:])
 	}
+
 	rpc.Number(c, 2, &x.Syncs, maxNumber)
 	rpc.Number(c, 3, &x.SlowSyncs, maxNumber)
 	rpc.Number(c, 4, &x.DiskHangs, maxNumber)
@@ -200,6 +202,7 @@ func codePast(c *rpc.Codec, p *diagnosis.Past) {
 	if !c.Reading() {
 		b, _ = json.Marshal(p) // cannot fail: p holds only strings, times and finite numbers
 	}
+
 	c.Bytes(1, &b, maxPast)
 	if c.Reading() {
 		if err := json.Unmarshal(b, p); err != nil {

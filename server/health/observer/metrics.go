@@ -9,7 +9,8 @@ import (
 
 var (
 	findingDesc = prometheus.NewDesc("starling_finding",
-		"1 for each current health finding, as evaluated by this node. The alerts are based on this metric.", []string{"finding", "subject", "severity"}, nil)
+		"1 for each current health finding, as evaluated by this node. The alerts are based on this metric.",
+		[]string{"finding", "subject", "severity"}, nil)
 	findingsDesc = prometheus.NewDesc("starling_findings",
 		"Number of current health findings, as evaluated by this node, by severity.", []string{"severity"}, nil)
 )
@@ -26,8 +27,10 @@ func (o *Observer) Collect(ch chan<- prometheus.Metric) {
 	counts := map[client.Severity]float64{}
 	for _, f := range o.last().Findings {
 		counts[f.Severity]++
-		ch <- prometheus.MustNewConstMetric(findingDesc, prometheus.GaugeValue, 1, f.Name, f.Subject, string(f.Severity))
+		ch <- prometheus.MustNewConstMetric(findingDesc, prometheus.GaugeValue,
+			1, f.Name, f.Subject, string(f.Severity))
 	}
+
 	for _, s := range diagnosis.Severities {
 		ch <- prometheus.MustNewConstMetric(findingsDesc, prometheus.GaugeValue, counts[s], string(s))
 	}

@@ -71,8 +71,12 @@ type Observer struct {
 // New returns an observer, which does nothing before [Observer.Run].
 func New(o Options) *Observer {
 	return &Observer{
-		opts: o, settings: xxhash.Sum64String(o.Settings), tracker: diagnosis.NewTracker(o.Self, time.Now()),
-		kick: make(chan struct{}, 1), ended: make(chan struct{}), next: make(chan struct{}),
+		opts:     o,
+		settings: xxhash.Sum64String(o.Settings),
+		tracker:  diagnosis.NewTracker(o.Self, time.Now()),
+		kick:     make(chan struct{}, 1),
+		ended:    make(chan struct{}),
+		next:     make(chan struct{}),
 	}
 }
 
@@ -86,6 +90,7 @@ func (o *Observer) Run(ctx context.Context) error {
 		o.runRound(ctx, c, peers, roundNum)
 		o.awaitNextRound(ctx, began, diagnosis.Interval(len(peers)))
 	}
+
 	return nil
 }
 
@@ -93,6 +98,7 @@ func (o *Observer) Run(ctx context.Context) error {
 func (o *Observer) awaitNextRound(ctx context.Context, last time.Time, interval time.Duration) {
 	due := time.NewTimer(time.Until(last.Add(interval)))
 	defer due.Stop()
+
 	kick := o.kick
 	recheck := time.Tick(diagnosis.Recheck)
 	for needsRecheck := false; !needsRecheck; {
@@ -105,7 +111,9 @@ func (o *Observer) awaitNextRound(ctx context.Context, last time.Time, interval 
 			kick = nil
 			due.Reset(time.Until(last.Add(interval / maxRounds)))
 		case <-recheck:
-			o.withTracker(func(t *diagnosis.Tracker, now time.Time) { needsRecheck = t.NeedsRecheck(now, o.opts.Alive) })
+			o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
+				needsRecheck = t.NeedsRecheck(now, o.opts.Alive)
+			})
 		}
 	}
 }
@@ -115,7 +123,9 @@ func (o *Observer) Kick() { sleep.Wake(o.kick) }
 
 // peers returns the other members that are not removed.
 func (o *Observer) peers(m state.Map) []state.Member {
-	return slices.DeleteFunc(slices.Clone(m.Members), func(m state.Member) bool { return m.ID == o.opts.Self || m.State == state.Removed })
+	return slices.DeleteFunc(slices.Clone(m.Members), func(m state.Member) bool {
+		return m.ID == o.opts.Self || m.State == state.Removed
+	})
 }
 
 // withTracker calls f with the tracker and the current time while holding the lock.
@@ -143,28 +153,33 @@ func (o *Observer) runRound(ctx context.Context, c diagnosis.Cluster, peers []st
 		done = o.next
 		o.next = make(chan struct{})
 	})
+
 	forEachMember(peers, func(i int, m state.Member) {
 		if o.probe(ctx, m) != nil && (i == roundNum%len(peers) || o.Link(m.ID).NoGossip) {
 			responded := o.opts.Ping(ctx, m.ID)
 			o.withTracker(func(t *diagnosis.Tracker, _ time.Time) { t.RecordPing(m.ID, responded) })
 		}
 	})
+
 	o.resolveDisputes(ctx, c.Map, peers)
 	local := o.report()
 	o.inherit(ctx)
 	if ctx.Err() != nil {
 		return // the calls were canceled, so their failures mean nothing
 	}
+
 	name := o.opts.Name
 	if self, ok := c.Map.Member(o.opts.Self); ok {
 		name = self.Name // has a numeric suffix if the configured name was taken
 	}
+
 	var before, after client.Health
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
 		t.RecordReport(now, name, &local)
 		before, after = o.health, t.Evaluate(now, o.opts.Now(), name, c)
 		o.health = after
 	})
+
 	close(done)
 	o.logChanges(before.Findings, after.Findings)
 }
@@ -201,15 +216,18 @@ func (o *Observer) probe(ctx context.Context, m state.Member) *diagnosis.Report 
 			p, r = retry, report
 		}
 	}
+
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
 		t.RecordProbe(m.ID, p)
 		if r != nil {
 			t.RecordReport(now, m.Name, r)
 		}
 	})
+
 	return r
 }
 
@@ -217,11 +235,13 @@ func (o *Observer) requestReport(ctx context.Context, m state.Member) (diagnosis
 	start, wall := time.Now(), o.opts.Now()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	a, err := o.call(ctx, m, nil)
 	p := diagnosis.Probe{State: stateOf(err), RTT: time.Since(start)}
 	if err != nil {
 		return p, nil
 	}
+
 	// The peer read its clock at an unknown point during the round trip. Assume the point that
 	// minimizes the difference between the clocks.
 	offset := time.UnixMicro(a.ClockMicros).Sub(wall)
@@ -232,10 +252,17 @@ func (o *Observer) requestReport(ctx context.Context, m state.Member) (diagnosis
 // call sends a health request by address, which is allowed even before the data directory is
 // verified.
 func (o *Observer) call(ctx context.Context, m state.Member, check []ring.NodeID) (healthResponse, error) {
-	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, healthRequest{From: o.opts.Self, Boot: o.opts.Boot, Check: check, Settings: o.settings, LostAddresses: o.opts.LostAddresses()})
+	a, err := healthMethod.CallAt(ctx, o.opts.Transport, m.RPC, m.ID, healthRequest{
+		From:          o.opts.Self,
+		Boot:          o.opts.Boot,
+		Check:         check,
+		Settings:      o.settings,
+		LostAddresses: o.opts.LostAddresses(),
+	})
 	if a.Report.Settings == "" {
 		a.Report.Settings = o.opts.Settings
 	}
+
 	return a, err
 }
 
@@ -255,7 +282,8 @@ func stateOf(err error) diagnosis.LinkState {
 		return diagnosis.Unresponsive
 	case errors.Is(err, rpc.ErrNotReady):
 		return diagnosis.Starting
-	case err == nil, errors.As(err, &remote), errors.Is(err, rpc.ErrOverloaded), errors.Is(err, context.DeadlineExceeded):
+	case err == nil, errors.As(err, &remote), errors.Is(err, rpc.ErrOverloaded),
+		errors.Is(err, context.DeadlineExceeded):
 		return diagnosis.Reachable
 	default:
 		return diagnosis.Unresponsive
@@ -275,13 +303,16 @@ func (o *Observer) resolveDisputes(ctx context.Context, m state.Map, peers []sta
 			}
 		}
 	})
+
 	forEachMember(witnesses, func(i int, w state.Member) {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout+briefTimeout)
 		defer cancel()
+
 		a, err := o.call(ctx, w, disputed[i])
 		if err != nil {
 			return // keep the peer's first report
 		}
+
 		o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
 			for _, r := range append(a.Checked, a.Report) {
 				if member, ok := m.Member(r.ID); ok {
@@ -300,8 +331,10 @@ func (o *Observer) inherit(ctx context.Context) {
 	if !ok {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	past, err := pastMethod.Call(ctx, o.opts.Transport, oldest, struct{}{})
 	if err != nil {
 		o.opts.Logger.Debug("failed to fetch health history from a peer", "err", err)
@@ -317,6 +350,7 @@ func (o *Observer) logChanges(before, after []client.Finding) {
 			o.opts.Logger.Warn("finding", "name", f.Name, "subject", f.Subject, "summary", f.Summary)
 		}
 	}
+
 	for _, f := range before {
 		if f.IsFault() && !slices.ContainsFunc(after, f.Matches) {
 			o.opts.Logger.Info("finding ended", "name", f.Name, "subject", f.Subject)
@@ -332,6 +366,7 @@ func (o *Observer) Health(ctx context.Context) (client.Health, error) {
 	o.mu.Lock()
 	done := o.next
 	o.mu.Unlock()
+
 	o.Kick()
 	select {
 	case <-done:
@@ -382,7 +417,11 @@ func (o *Observer) AnnounceExit(ctx context.Context, m state.Map, reason diagnos
 
 // Handlers returns the RPC handlers for requests from other nodes' observers.
 func (o *Observer) Handlers() []rpc.Handler {
-	return []rpc.Handler{healthMethod.Handle(o.handleHealth), exitNoticeMethod.Handle(o.handleExitNotice), pastMethod.Handle(o.handlePast)}
+	return []rpc.Handler{
+		healthMethod.Handle(o.handleHealth),
+		exitNoticeMethod.Handle(o.handleExitNotice),
+		pastMethod.Handle(o.handlePast),
+	}
 }
 
 func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthResponse, _ error) {
@@ -394,8 +433,12 @@ func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthR
 			o.Kick()
 		}
 	})
+
 	if len(q.Check) > 0 {
-		members := slices.DeleteFunc(o.peers(o.opts.Cluster().Map), func(m state.Member) bool { return !slices.Contains(q.Check, m.ID) })
+		members := slices.DeleteFunc(o.peers(o.opts.Cluster().Map), func(m state.Member) bool {
+			return !slices.Contains(q.Check, m.ID)
+		})
+
 		reports := make([]*diagnosis.Report, len(members))
 		forEachMember(members, func(i int, m state.Member) { reports[i] = o.probe(ctx, m) })
 		for _, r := range reports {
@@ -404,6 +447,7 @@ func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthR
 			}
 		}
 	}
+
 	a.Report, a.ClockMicros = o.report(), o.opts.Now().UnixMicro()
 	if q.Settings == o.settings {
 		a.Report.Settings = ""
@@ -414,11 +458,13 @@ func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthR
 func (o *Observer) handleExitNotice(_ context.Context, f exitNotice) (struct{}, error) {
 	m, member := o.opts.Cluster().Map.Member(f.Last.ID)
 	o.withTracker(func(t *diagnosis.Tracker, now time.Time) {
-		if member && f.Reason == diagnosis.Stopped { // a report from a stale data directory does not describe the real member
+		// A report from a stale data directory does not describe the real member.
+		if member && f.Reason == diagnosis.Stopped {
 			t.RecordReport(now, m.Name, &f.Last)
 		}
 		t.RecordExit(f.Last.ID, f.Last.Boot, f.Reason)
 	})
+
 	return struct{}{}, nil
 }
 

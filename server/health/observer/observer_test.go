@@ -26,6 +26,7 @@ func TestRoundIntervalInLargeCluster(t *testing.T) {
 			if tc.kick {
 				o.Kick()
 			}
+
 			o.awaitNextRound(t.Context(), start, interval)
 			if time.Since(start) != tc.want {
 				t.Errorf("%s: the next round comes after %v, want %v", name, time.Since(start), tc.want)

@@ -70,6 +70,7 @@ func (c *Counts) Quantile(q float64) time.Duration {
 		}
 		rank -= float64(n)
 	}
+
 	return 0
 }
 

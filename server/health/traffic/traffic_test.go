@@ -18,6 +18,7 @@ func TestQuantileMatchesSortedSamples(t *testing.T) {
 			all[i] = time.Duration(1e5 * math.Exp(12*rng.Float64()))
 			c[Bucket(all[i])]++
 		}
+
 		slices.Sort(all)
 		for _, q := range []float64{0.5, 0.99, 1} {
 			got := c.Quantile(q)
@@ -30,7 +31,13 @@ func TestQuantileMatchesSortedSamples(t *testing.T) {
 }
 
 func TestSlow(t *testing.T) {
-	for took, want := range map[time.Duration]uint64{-1: 0, 0: 0, SlowAfter: 0, SlowAfter + time.Microsecond: 1, math.MaxInt64: 1} {
+	for took, want := range map[time.Duration]uint64{
+		-1:                           0,
+		0:                            0,
+		SlowAfter:                    0,
+		SlowAfter + time.Microsecond: 1,
+		math.MaxInt64:                1,
+	} {
 		var c Counts
 		c[Bucket(took)]++
 		if c.Slow() != want || c.Quantile(1) == 0 {

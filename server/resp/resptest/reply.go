@@ -42,5 +42,6 @@ func ReadReply(in *bufio.Reader, format func(Element) string) (string, error) {
 		}
 		parts = append(parts, format(e))
 	}
+
 	return strings.Join(parts, " "), nil
 }

@@ -10,7 +10,8 @@ import (
 
 var baseFunctions = map[string]function{
 	"assert": assert, "error": throw, "pcall": pcall, "xpcall": xpcall, "select": selectArgs, "unpack": unpack,
-	"tonumber": tonumber, "tostring": tostring, "next": next, "getmetatable": getmetatable, "setmetatable": setmetatable,
+	"tonumber": tonumber, "tostring": tostring, "next": next,
+	"getmetatable": getmetatable, "setmetatable": setmetatable,
 	"type":     func(c call) int { return c.results(lua.LString(typeName(c.CheckAny(1)))) },
 	"pairs":    func(c call) int { return c.results(pairsIterator, c.CheckTable(1), lua.LNil) },
 	"ipairs":   func(c call) int { return c.results(ipairsIterator, c.CheckTable(1), lua.LNumber(0)) },
@@ -58,6 +59,7 @@ func throw(c call) int {
 		}
 		value = lua.LString(text)
 	}
+
 	c.Error(value, 0)
 	return 0
 }
@@ -82,6 +84,7 @@ func xpcall(c call) int {
 	if results, thrown = c.protectedCall(handler, thrown); thrown != nil {
 		return c.results(lua.LFalse, lua.LString("error in error handling"))
 	}
+
 	return c.results(lua.LFalse, append(results, lua.LNil)[0])
 }
 
@@ -90,6 +93,7 @@ func selectArgs(c call) int {
 	if c.Get(1) == lua.LString("#") {
 		return c.results(lua.LNumber(count))
 	}
+
 	first := fromStart(c.integer(1), count)
 	if first < 1 {
 		return c.failf("bad argument #1 to 'select' (index out of range)")
@@ -121,14 +125,17 @@ func tonumber(c call) int {
 		if base < 2 || base > 36 {
 			return c.failf("bad argument #2 to 'tonumber' (base out of range)")
 		}
+
 		digits := strings.Trim(c.text(1), whitespace)
 		if base == 16 {
 			digits = strings.TrimPrefix(strings.TrimPrefix(digits, "0x"), "0X")
 		}
+
 		parsed, err := strconv.ParseUint(digits, base, 64)
 		n = float64(parsed)
 		ok = err == nil
 	}
+
 	if !ok {
 		return c.results(lua.LNil)
 	}
@@ -187,6 +194,7 @@ func tableConcat(c call) int {
 	if c.Get(2) != lua.LNil {
 		separator = c.text(2)
 	}
+
 	var joined strings.Builder
 	for i, last := c.integerOr(3, 1), c.integerOr(4, t.Len()); i <= last; i++ {
 		c.step(1)
@@ -199,6 +207,7 @@ func tableConcat(c call) int {
 			c.write(&joined, separator)
 		}
 	}
+
 	return c.results(lua.LString(joined.String()))
 }
 
@@ -210,10 +219,12 @@ func tableInsert(c call) int {
 	} else if c.GetTop() != 2 {
 		return c.failf("wrong number of arguments to 'insert'")
 	}
+
 	for i := t.Len(); i >= position; i-- {
 		c.step(1)
 		c.store(t, lua.LNumber(i+1), t.RawGet(lua.LNumber(i)))
 	}
+
 	c.store(t, lua.LNumber(position), c.Get(-1))
 	return 0
 }
@@ -230,10 +241,12 @@ func tableSort(c call) int {
 	t := c.CheckTable(1)
 	less := c.Get(2)
 	c.allocate(t.Len() * slotBytes)
+
 	items := make([]lua.LValue, t.Len())
 	for i := range items {
 		items[i] = t.RawGetInt(i + 1)
 	}
+
 	sort.SliceStable(items, func(i, j int) bool {
 		if less != lua.LNil {
 			return lua.LVAsBool(c.invoke(less, items[i], items[j]))
@@ -241,9 +254,11 @@ func tableSort(c call) int {
 		c.step(1)
 		return c.LessThan(items[i], items[j])
 	})
+
 	for i, item := range items {
 		t.RawSetInt(i+1, item)
 	}
+
 	return 0
 }
 

@@ -19,11 +19,11 @@ const (
 	MaxSourceBytes = 64 << 10
 	// maxNesting limits the depth of the syntax tree, because the compiler is recursive.
 	maxNesting = 400
-	// maxSearches limits the comparisons with which the compiler looks up variables and constants; see
-	// [rewriter.search].
+	// maxSearches limits the comparisons with which the compiler looks up variables and constants;
+	// see [rewriter.search].
 	maxSearches = 8 << 20
-	// maxFolds limits the sum of the nesting depths of all arithmetic operators, because the compiler
-	// folds the constants in an operand again for each operator that encloses it.
+	// maxFolds limits the sum of the nesting depths of all arithmetic operators, because the
+	// compiler folds the constants in an operand again for each operator that encloses it.
 	maxFolds = 16 << 10
 	// maxFunctions limits the functions of a script, because the compiler allocates
 	// compilerBytesPerFunction for even the smallest one.
@@ -53,12 +53,14 @@ func Digest(source string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Compile compiles a script. It first calls hold with the number of bytes that compilation needs, and
-// returns any error from hold unchanged. Any other error is a [LimitError], [ErrFlags] or a syntax error.
+// Compile compiles a script. It first calls hold with the number of bytes that compilation needs,
+// and returns any error from hold unchanged. Any other error is a [LimitError], [ErrFlags] or a
+// syntax error.
 //
-// The compiler cannot be interrupted, so its work is bounded in advance. Parsing and rewriting are linear
-// in the size of the source. Code generation is linear too, except that it searches lists of variables and
-// constants, and folds constants repeatedly. The rewriter counts both, and rejects an expensive script.
+// The compiler cannot be interrupted, so its work is bounded in advance. Parsing and rewriting are
+// linear in the size of the source. Code generation is linear too, except that it searches lists of
+// variables and constants, and folds constants repeatedly. The rewriter counts both, and rejects an
+// expensive script.
 func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 	switch {
 	case len(source) > MaxSourceBytes:
@@ -66,10 +68,12 @@ func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 	case strings.HasPrefix(source, "#!"):
 		return nil, ErrFlags
 	}
+
 	functions := 1 + min(strings.Count(source, "function"), maxFunctions)
 	if err := hold(len(source)*compilerBytesPerByte + functions*compilerBytesPerFunction); err != nil {
 		return nil, err
 	}
+
 	defer func() { // The rewriter reports errors by panicking, as parts of the compiler do.
 		switch v := recover().(type) {
 		case nil:
@@ -79,10 +83,12 @@ func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 			err = fmt.Errorf("%s: %v", chunkName, v)
 		}
 	}()
+
 	tree, err := parse.Parse(strings.NewReader(source), chunkName)
 	if err != nil {
 		return nil, err
 	}
+
 	proto, err := lua.Compile((&rewriter{names: map[string]bool{}}).block(tree), chunkName)
 	if err != nil {
 		return nil, err
@@ -90,12 +96,14 @@ func Compile(source string, hold func(bytes int) error) (_ *Script, err error) {
 	return &Script{Source: source, SHA: Digest(source), Bytes: 2*len(source) + shrink(proto), proto: proto}, nil
 }
 
-// shrink frees the spare capacity of a compiled function, and returns an estimate of its size in bytes.
+// shrink frees the spare capacity of a compiled function, and returns an estimate of its size in
+// bytes.
 func shrink(p *lua.FunctionProto) int {
 	p.Code = slices.Clone(p.Code)
 	p.DbgSourcePositions = slices.Clone(p.DbgSourcePositions)
 	p.DbgCalls = nil
 	p.DbgLocals = nil
+
 	size := 2048 + 12*len(p.Code) + 80*len(p.Constants) + 16*len(p.DbgUpvalues)
 	for _, inner := range p.FunctionPrototypes {
 		size += shrink(inner)
@@ -107,14 +115,15 @@ func shrink(p *lua.FunctionProto) int {
 type rewriter struct {
 	depth, functions, breaks int
 	arithmeticDepth, folds   int
-	// locals is the number of variables in scope in this function and its enclosing functions. constants is at
-	// least the number of constants of any one function. names holds the literals and identifiers among them.
+	// locals is the number of variables in scope in this function and its enclosing functions.
+	// constants is at least the number of constants of any one function. names holds the literals
+	// and identifiers among them.
 	locals, constants, searches int
 	names                       map[string]bool
 }
 
-// search counts the worst case of n lookups, each of which visits all enclosing blocks, all variables in
-// scope and all constants. Each node of the syntax tree causes only a few lookups.
+// search counts the worst case of n lookups, each of which visits all enclosing blocks, all
+// variables in scope and all constants. Each node of the syntax tree causes only a few lookups.
 func (w *rewriter) search(n int) {
 	w.searches += n * (w.depth + w.locals + w.constants)
 	if w.searches > maxSearches {
@@ -149,11 +158,13 @@ func (w *rewriter) descend() (ascend func()) {
 func (w *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 	defer w.descend()()
 	defer w.declare(0)()
+
 	for _, s := range stmts {
 		w.search(1)
 		if local, ok := s.(*ast.LocalAssignStmt); ok {
 			w.locals += len(local.Names)
 		}
+
 		// A "local function" can refer to itself. The parser sets the last line only for that form.
 		if local, ok := s.(*ast.LocalAssignStmt); ok && local.LastLine() != 0 {
 			rewritten = append(rewritten, at(s, &ast.LocalAssignStmt{Names: local.Names}))
@@ -161,6 +172,7 @@ func (w *rewriter) block(stmts []ast.Stmt) (rewritten []ast.Stmt) {
 		}
 		rewritten = append(rewritten, w.statement(s))
 	}
+
 	return rewritten
 }
 
@@ -204,40 +216,48 @@ func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
 		s.Stmts = w.loopBody(s, s.Stmts)
 	case *ast.GenericForStmt:
 		defer w.declare(len(s.Names))()
-		// The compiler leaves stale values in the loop's state if it gets fewer than three expressions.
+		// The compiler leaves stale values in the loop's state if it gets fewer than three
+		// expressions.
 		names := []string{"(iterator)", "(state)", "(control)"}
 		first := at(s, &ast.LocalAssignStmt{Names: names, Exprs: w.list(s.Exprs)})
-		s.Exprs, s.Stmts = []ast.Expr{variable(s, names[0]), variable(s, names[1]), variable(s, names[2])}, w.loopBody(s, s.Stmts)
+		s.Exprs, s.Stmts = []ast.Expr{
+			variable(s, names[0]), variable(s, names[1]), variable(s, names[2]),
+		}, w.loopBody(s, s.Stmts)
 		return at(s, &ast.DoBlockStmt{Stmts: []ast.Stmt{first, s}})
 	case *ast.BreakStmt:
 		w.breaks++
 	default:
 		panic(fmt.Sprintf("line %d: Lua 5.1 has no goto or labels", s.Line()))
 	}
+
 	return s
 }
 
 // loopVariables is the most variables that the rewriter and the compiler add to a loop.
 const loopVariables = 8
 
-// loopBody rewrites the body of a loop, and starts it with a new variable. The compiler would misdirect
-// the jump back to the start if the first instruction were also a jump. In addition, a break closes the
-// upvalues of inner blocks only if the body itself has a captured variable.
+// loopBody rewrites the body of a loop, and starts it with a new variable. The compiler would
+// misdirect the jump back to the start if the first instruction were also a jump. In addition, a
+// break closes the upvalues of inner blocks only if the body itself has a captured variable.
 func (w *rewriter) loopBody(loop ast.Stmt, body []ast.Stmt) []ast.Stmt {
 	defer w.declare(loopVariables)()
 	before := *w
 	names := []string{"(loop)"}
 	start := []ast.Stmt{&ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{&ast.TrueExpr{}}}}
 	body = w.block(body)
+
 	if w.functions > before.functions && w.breaks > before.breaks {
-		closure := &ast.FunctionExpr{ParList: &ast.ParList{}, Stmts: []ast.Stmt{&ast.ReturnStmt{Exprs: []ast.Expr{variable(loop, names[0])}}}}
+		closure := &ast.FunctionExpr{
+			ParList: &ast.ParList{},
+			Stmts:   []ast.Stmt{&ast.ReturnStmt{Exprs: []ast.Expr{variable(loop, names[0])}}},
+		}
 		start = append(start, &ast.LocalAssignStmt{Names: names, Exprs: []ast.Expr{w.expression(closure)}})
 	}
 	return append(start, body...)
 }
 
-// assignment evaluates all operands into new local variables before it assigns any of them. gopher-lua
-// would otherwise compile "a, b = b, a" and "v = f() and x" incorrectly.
+// assignment evaluates all operands into new local variables before it assigns any of them.
+// gopher-lua would otherwise compile "a, b = b, a" and "v = f() and x" incorrectly.
 func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 	operands := at(s, &ast.LocalAssignStmt{})
 	newLocal := func() ast.Expr {
@@ -245,6 +265,7 @@ func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 		operands.Names = append(operands.Names, name)
 		return variable(s, name)
 	}
+
 	for _, target := range targets {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
 			operands.Exprs = append(operands.Exprs, field.Object, field.Key)
@@ -253,15 +274,19 @@ func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 			w.expression(target)
 		}
 	}
+
 	operands.Exprs = w.list(append(operands.Exprs, values...))
 	stmts := []ast.Stmt{operands}
 	for _, target := range targets {
 		if field, ok := target.(*ast.AttrGetExpr); ok {
-			stmts = append(stmts, at(s, &ast.FuncCallStmt{Expr: callOperator(s, opSet, field.Object, field.Key, newLocal())}))
+			stmts = append(stmts, at(s, &ast.FuncCallStmt{
+				Expr: callOperator(s, opSet, field.Object, field.Key, newLocal()),
+			}))
 		} else {
 			stmts = append(stmts, at(s, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{newLocal()}}))
 		}
 	}
+
 	slices.Reverse(stmts[1:]) // Lua assigns from right to left.
 	return at(s, &ast.DoBlockStmt{Stmts: stmts})
 }
@@ -323,6 +348,7 @@ func (w *rewriter) expression(e ast.Expr) ast.Expr {
 	case *ast.UnaryLenOpExpr:
 		e.Expr = w.expression(e.Expr)
 	}
+
 	return e
 }
 
@@ -334,20 +360,23 @@ func (w *rewriter) arithmetic(operands ...*ast.Expr) {
 	if w.folds > maxFolds {
 		panic(LimitError("nested arithmetic operators; split long expressions with local variables"))
 	}
+
 	for _, operand := range operands {
 		*operand = w.expression(*operand)
 	}
 	w.arithmeticDepth--
 }
 
-// table rewrites a table constructor. The compiler stores list items in groups of lua.FieldsPerFlush, and
-// overwrites a full group if a named field or a call follows it. Later items therefore get explicit
-// keys, and opTable appends the last item, which may expand to any number of values.
+// table rewrites a table constructor. The compiler stores list items in groups of
+// lua.FieldsPerFlush, and overwrites a full group if a named field or a call follows it. Later
+// items therefore get explicit keys, and opTable appends the last item, which may expand to any
+// number of values.
 func (w *rewriter) table(e *ast.TableExpr) ast.Expr {
 	var last []ast.Expr
 	if n := len(e.Fields); n > 0 && e.Fields[n-1].Key == nil {
 		e.Fields, last = e.Fields[:n-1], []ast.Expr{w.expression(e.Fields[n-1].Value)}
 	}
+
 	items := 0
 	itemCount := func() ast.Expr { return w.expression(at(e, &ast.NumberExpr{Value: strconv.Itoa(items)})) }
 	for _, f := range e.Fields {
@@ -358,7 +387,12 @@ func (w *rewriter) table(e *ast.TableExpr) ast.Expr {
 			f.Key = itemCount()
 		}
 	}
-	return at(e, &ast.FuncCallExpr{Func: variable(e, opTable), Args: append([]ast.Expr{e, itemCount()}, last...), AdjustRet: true})
+
+	return at(e, &ast.FuncCallExpr{
+		Func:      variable(e, opTable),
+		Args:      append([]ast.Expr{e, itemCount()}, last...),
+		AdjustRet: true,
+	})
 }
 
 // callOperator returns a call that passes exactly one value for each argument, and has one result.

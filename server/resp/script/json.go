@@ -34,7 +34,9 @@ var jsonFunctions = map[string]function{
 var jsonNull = &lua.LUserData{Metatable: lua.LNil}
 
 var jsonEscaper = func() *strings.Replacer {
-	pairs := []string{`"`, `\"`, `\`, `\\`, "/", `\/`, "\b", `\b`, "\t", `\t`, "\n", `\n`, "\f", `\f`, "\r", `\r`, "\x7f", `\u007f`}
+	pairs := []string{
+		`"`, `\"`, `\`, `\\`, "/", `\/`, "\b", `\b`, "\t", `\t`, "\n", `\n`, "\f", `\f`, "\r", `\r`, "\x7f", `\u007f`,
+	}
 	for control := range ' ' {
 		pairs = append(pairs, string(control), fmt.Sprintf(`\u%04x`, control))
 	}
@@ -73,6 +75,7 @@ func (c call) encodeJSONTable(out *strings.Builder, t *lua.LTable, depth int) {
 		c.write(out, "]")
 		return
 	}
+
 	c.write(out, "{")
 	separator := ""
 	for key, value := t.Next(lua.LNil); key != lua.LNil; key, value = t.Next(key) {
@@ -101,6 +104,7 @@ func (c call) jsonArrayLength(t *lua.LTable) int {
 		highest = max(highest, n)
 		count = count + 1
 	}
+
 	if highest > max(10, 2*count) {
 		c.failf("Cannot serialise table: excessively sparse array")
 	}
@@ -128,8 +132,10 @@ func (c call) decodeJSON(d *json.Decoder, depth int) lua.LValue {
 			}
 			c.store(t, key, c.decodeJSON(d, depth+1))
 		}
+
 		_, _ = d.Token() // Skip the closing bracket.
 		return t
 	}
+
 	return jsonNull
 }

@@ -16,7 +16,10 @@ type call struct {
 type function func(c call) int
 
 func (f function) value() lua.LValue {
-	return &lua.LFunction{IsG: true, GFunction: func(state *lua.LState) int { return f(call{state, state.Context().(*run)}) }}
+	return &lua.LFunction{
+		IsG:       true,
+		GFunction: func(state *lua.LState) int { return f(call{state, state.Context().(*run)}) },
+	}
 }
 
 // All runs share these values. They are never modified after initialization.
@@ -34,6 +37,7 @@ func init() {
 	stringLibrary := newLibrary(stringFunctions)
 	mathLibrary.RawSetString("pi", lua.LNumber(math.Pi))
 	mathLibrary.RawSetString("huge", lua.LNumber(math.Inf(1)))
+
 	jsonLibrary := newLibrary(jsonFunctions)
 	jsonLibrary.RawSetString("null", jsonNull)
 	tableLibrary := newLibrary(tableFunctions)
@@ -42,16 +46,20 @@ func init() {
 	reportMissing(tableLibrary, "table", "foreach", "foreachi")
 	reportMissing(jsonLibrary, "cjson", "new", "encode_sparse_array", "encode_max_depth", "decode_max_depth",
 		"encode_number_precision", "encode_keep_buffer", "encode_invalid_numbers", "decode_invalid_numbers")
+
 	for name, value := range redisConstants {
 		redisLibrary.RawSetString(name, value)
 	}
+
 	for name, value := range map[string]lua.LValue{
-		"_G": globals, "_VERSION": lua.LString("Lua 5.1"), "redis": readOnly(redisLibrary), "server": readOnly(redisLibrary),
+		"_G": globals, "_VERSION": lua.LString("Lua 5.1"),
+		"redis": readOnly(redisLibrary), "server": readOnly(redisLibrary),
 		"math": readOnly(mathLibrary), "string": readOnly(stringLibrary), "cjson": readOnly(jsonLibrary),
 		"table": readOnly(tableLibrary), "bit": readOnly(newLibrary(bitFunctions)),
 	} {
 		all.RawSetString(name, value)
 	}
+
 	stringMetatable = newLibrary(stringArithmetic)
 	stringMetatable.RawSetString("__index", stringLibrary)
 }
@@ -66,7 +74,8 @@ func newLibrary(groups ...map[string]function) *lua.LTable {
 	return t
 }
 
-// reportMissing adds functions that Redis has to a library. Calling one aborts the run with a [MissingError].
+// reportMissing adds functions that Redis has to a library. Calling one aborts the run with a
+// [MissingError].
 func reportMissing(library *lua.LTable, libraryName string, names ...string) {
 	for _, name := range names {
 		library.RawSetString(name, function(func(c call) int {
@@ -78,7 +87,9 @@ func reportMissing(library *lua.LTable, libraryName string, names ...string) {
 
 // readOnly returns a proxy for t. The proxy is not a table, so functions such as rawset reject it.
 func readOnly(t *lua.LTable) *lua.LUserData {
-	meta := newLibrary(map[string]function{"__newindex": func(c call) int { return c.failf("Attempt to modify a readonly table") }})
+	meta := newLibrary(map[string]function{
+		"__newindex": func(c call) int { return c.failf("Attempt to modify a readonly table") },
+	})
 	meta.RawSetString("__index", t)
 	return &lua.LUserData{Metatable: meta}
 }
@@ -93,6 +104,7 @@ func runGlobal(c call) int {
 	case "cmsgpack", "struct", "coroutine", "loadstring", "load", "getfenv", "setfenv", "collectgarbage", "gcinfo":
 		c.abort(MissingError(name))
 	}
+
 	return c.failf("Script attempted to access nonexistent global variable '%.64s'", c.text(2))
 }
 
@@ -144,7 +156,8 @@ func (c call) number(i int) float64 {
 	return n
 }
 
-// integer is like number, but truncates the result to ±2^29, so that sums of positions cannot overflow.
+// integer is like number, but truncates the result to ±2^29, so that sums of positions cannot
+// overflow.
 func (c call) integer(i int) int { return int(max(-1<<29, min(toInteger(c.number(i)), 1<<29))) }
 
 func (c call) integerOr(i, fallback int) int {

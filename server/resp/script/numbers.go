@@ -23,10 +23,12 @@ func parseNumber(s string) (float64, bool) {
 	if len(s) > maxNumberBytes || strings.Contains(s, "_") {
 		return 0, false
 	}
+
 	s = strings.Trim(s, whitespace)
 	if strings.ContainsAny(s, "xX") && !strings.ContainsAny(s, "pP") {
 		s += "p0" // Go requires an exponent in a hexadecimal number.
 	}
+
 	n, err := strconv.ParseFloat(s, 64)
 	return n, err == nil || errors.Is(err, strconv.ErrRange)
 }
@@ -42,6 +44,7 @@ func formatNumber(n float64, digits int) string {
 	case math.IsNaN(n):
 		return "nan"
 	}
+
 	return strconv.FormatFloat(n, 'g', digits, 64)
 }
 
@@ -56,7 +59,8 @@ func formatExactly(n float64) string {
 	return strings.Replace(formatNumber(n, -1), "e-0", "e-", 1)
 }
 
-// toInteger truncates n. On every architecture, a number out of range gives the result of Redis on x86.
+// toInteger truncates n. On every architecture, a number out of range gives the result of Redis on
+// x86.
 func toInteger(n float64) int64 {
 	if math.Abs(n) < 1<<63 {
 		return int64(n)
@@ -141,6 +145,7 @@ func random(c call) int {
 	if c.GetTop() > 1 {
 		low = math.Trunc(c.number(1))
 	}
+
 	high := math.Trunc(c.number(min(2, c.GetTop())))
 	if high < low {
 		return c.failf("bad argument to 'random' (interval is empty)")

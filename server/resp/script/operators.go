@@ -48,6 +48,7 @@ func concat(c call) int {
 		for first > 1 && lua.LVCanConvToString(c.Get(first-1)) {
 			first--
 		}
+
 		if first >= top {
 			first = top - 1
 			c.Replace(first, c.metamethod("__concat", "concatenate", c.Get(first), c.Get(top)))
@@ -60,6 +61,7 @@ func concat(c call) int {
 		}
 		c.SetTop(first)
 	}
+
 	return c.GetTop()
 }
 
@@ -91,6 +93,7 @@ func setField(c call) int {
 		}
 		target = handler
 	}
+
 	return c.failf("loop in settable")
 }
 
@@ -111,7 +114,8 @@ func (r *run) allocateEntry(t *lua.LTable, key lua.LValue) {
 	}
 }
 
-// stringArithmetic replaces the interpreter's conversion of strings to numbers, which uses Go's syntax.
+// stringArithmetic replaces the interpreter's conversion of strings to numbers, which uses Go's
+// syntax.
 var stringArithmetic = func() map[string]function {
 	events := map[string]function{"__unm": unary(func(a float64) float64 { return -a })}
 	for event, apply := range map[string]func(a, b float64) float64{
@@ -131,5 +135,6 @@ var stringArithmetic = func() map[string]function {
 			return c.results(c.metamethod(event, "perform arithmetic on", c.Get(1), c.Get(2)))
 		}
 	}
+
 	return events
 }()

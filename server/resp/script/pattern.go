@@ -6,8 +6,8 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// matcher matches the patterns of section 5.4.1 of the Lua 5.1 manual by backtracking. It charges a step
-// for each comparison, because backtracking can take exponential time.
+// matcher matches the patterns of section 5.4.1 of the Lua 5.1 manual by backtracking. It charges a
+// step for each comparison, because backtracking can take exponential time.
 type matcher struct {
 	call
 	subject, pattern string
@@ -55,6 +55,7 @@ func (m *matcher) values() (values []lua.LValue) {
 			values = append(values, lua.LString(m.subject[c.start:c.end]))
 		}
 	}
+
 	if values == nil {
 		return []lua.LValue{lua.LString(m.subject[m.start:m.end])}
 	}
@@ -66,6 +67,7 @@ func (m *matcher) matches(i int, p string, depth int) bool {
 	if depth > maxCallDepth {
 		m.exceed("%d repetitions and captures in a pattern", maxCallDepth)
 	}
+
 	for ok := true; ok; {
 		m.step(1)
 		switch {
@@ -86,6 +88,7 @@ func (m *matcher) matches(i int, p string, depth int) bool {
 			i, p, ok = i+1, rest, m.hasClassAt(i, class)
 		}
 	}
+
 	return false
 }
 
@@ -98,10 +101,12 @@ func (m *matcher) matchesAfterOpening(i int, p string, depth int) bool {
 	if strings.HasPrefix(p, ")") {
 		p, c.end = p[1:], positionCapture
 	}
+
 	m.captures = append(m.captures, c)
 	if m.matches(i, p, depth) {
 		return true
 	}
+
 	m.captures = m.captures[:count]
 	return false
 }
@@ -111,13 +116,16 @@ func (m *matcher) matchesAfterClosing(i int, p string, depth int) bool {
 	for last >= 0 && m.captures[last].end != openCapture {
 		last--
 	}
+
 	if last < 0 {
 		m.failf("invalid pattern capture")
 	}
+
 	m.captures[last].end = i
 	if m.matches(i, p, depth) {
 		return true
 	}
+
 	m.captures[last].end = openCapture
 	return false
 }
@@ -131,20 +139,24 @@ func (m *matcher) matchesRepeated(i int, class string, quantifier byte, rest str
 		}
 		return true
 	}
+
 	count := 0
 	for (count == 0 || quantifier != '?') && m.hasClassAt(i+count, class) {
 		count++
 	}
+
 	for ; count > 0 || count == 0 && quantifier != '+'; count-- {
 		if m.matches(i+count, rest, depth) {
 			return true
 		}
 	}
+
 	return false
 }
 
-// skipSpecial matches a balanced pair (%b), a frontier (%f) or a back reference at offset i. p is the
-// pattern after the letter or digit kind. It returns the offset and the pattern after that item.
+// skipSpecial matches a balanced pair (%b), a frontier (%f) or a back reference at offset i. p is
+// the pattern after the letter or digit kind. It returns the offset and the pattern after that
+// item.
 func (m *matcher) skipSpecial(i int, kind byte, p string) (next int, rest string, ok bool) {
 	switch kind {
 	case 'b':
@@ -154,6 +166,7 @@ func (m *matcher) skipSpecial(i int, kind byte, p string) (next int, rest string
 		if !strings.HasPrefix(m.subject[i:], p[:1]) {
 			return 0, "", false
 		}
+
 		open := 1
 		for i++; i < len(m.subject) && open > 0; i++ {
 			m.step(1)
@@ -164,6 +177,7 @@ func (m *matcher) skipSpecial(i int, kind byte, p string) (next int, rest string
 				open++
 			}
 		}
+
 		return i, p[2:], open == 0
 	case 'f':
 		if !strings.HasPrefix(p, "[") {
@@ -172,6 +186,7 @@ func (m *matcher) skipSpecial(i int, kind byte, p string) (next int, rest string
 		set, rest := m.cutClass(p)
 		return i, rest, !inClass(m.byteAt(i-1), set) && inClass(m.byteAt(i), set)
 	}
+
 	n := int(kind - '1')
 	if n >= len(m.captures) || m.captures[n].end == openCapture {
 		m.failf("invalid capture index")
@@ -179,6 +194,7 @@ func (m *matcher) skipSpecial(i int, kind byte, p string) (next int, rest string
 	if m.captures[n].end == positionCapture {
 		return 0, "", false
 	}
+
 	text := m.subject[m.captures[n].start:m.captures[n].end]
 	return i + len(text), p, strings.HasPrefix(m.subject[i:], text)
 }
@@ -205,6 +221,7 @@ func (m *matcher) cutClass(p string) (class, rest string) {
 			}
 		}
 	}
+
 	if last >= len(p) {
 		m.failf("malformed pattern (ends with '%%' or lacks ']')")
 	}
@@ -244,7 +261,9 @@ func inClass(b byte, class string) bool {
 				found, set = b == set[0], set[1:]
 			}
 		}
+
 		return found != isNegated
 	}
+
 	return class == "." || b == class[0]
 }

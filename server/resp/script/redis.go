@@ -43,8 +43,12 @@ var redisFunctions = map[string]function{
 }
 
 var redisConstants = map[string]lua.LValue{
-	"LOG_DEBUG": lua.LNumber(0), "LOG_VERBOSE": lua.LNumber(1), "LOG_NOTICE": lua.LNumber(2), "LOG_WARNING": lua.LNumber(3),
-	"REDIS_VERSION": lua.LString("7.0.0"), "REDIS_VERSION_NUM": lua.LNumber(0x070000),
+	"LOG_DEBUG":         lua.LNumber(0),
+	"LOG_VERBOSE":       lua.LNumber(1),
+	"LOG_NOTICE":        lua.LNumber(2),
+	"LOG_WARNING":       lua.LNumber(3),
+	"REDIS_VERSION":     lua.LString("7.0.0"),
+	"REDIS_VERSION_NUM": lua.LNumber(0x070000),
 }
 
 // command executes the command in the arguments of c, and returns its reply.
@@ -54,6 +58,7 @@ func (c call) command() lua.LValue {
 	if len(args) == 0 {
 		return c.newRecord("err", lua.LString("ERR Please specify at least one argument for this redis lib call"))
 	}
+
 	for i := range args {
 		switch arg := c.Get(i + 1).(type) {
 		case lua.LString:
@@ -65,10 +70,12 @@ func (c call) command() lua.LValue {
 			return c.newRecord("err", lua.LString("ERR Lua redis lib command arguments must be strings or integers"))
 		}
 	}
+
 	reply, err := c.run.Call(args, c.callsInRESP3)
 	if err != nil {
 		c.abort(err)
 	}
+
 	value, _ := c.cutReply(reply)
 	return value
 }
@@ -86,6 +93,7 @@ func (r *run) cutReply(b []byte) (value lua.LValue, rest []byte) {
 	case '_':
 		return lua.LNil, rest
 	}
+
 	n, _ := strconv.ParseInt(string(line), 10, 64) // The reply is well-formed.
 	switch {
 	case b[0] == ':':
@@ -95,6 +103,7 @@ func (r *run) cutReply(b []byte) (value lua.LValue, rest []byte) {
 	case b[0] == '$':
 		return r.newString(rest[:n]), rest[int(n)+len(crlf):]
 	}
+
 	t := r.newTable(0)
 	for i := range n {
 		var key, item lua.LValue = lua.LNumber(i + 1), lua.LTrue
@@ -107,12 +116,14 @@ func (r *run) cutReply(b []byte) (value lua.LValue, rest []byte) {
 		r.allocateEntry(t, key)
 		t.RawSet(key, item)
 	}
+
 	switch b[0] {
 	case '%':
 		return r.newRecord("map", t), rest
 	case '~':
 		return r.newRecord("set", t), rest
 	}
+
 	return t, rest
 }
 
@@ -136,6 +147,7 @@ func (r *run) appendReply(b []byte, v lua.LValue, depth int) []byte {
 			return r.appendLine(b, ":", "0")
 		}
 	}
+
 	if r.RESP3 {
 		return r.appendLine(b, "_", "")
 	}
@@ -158,6 +170,7 @@ func (r *run) appendTable(b []byte, t *lua.LTable, depth int) []byte {
 	if text, ok := stringField(t, "big_number"); ok {
 		return r.appendNumeral(b, "(", oneLine.Replace(text))
 	}
+
 	verbatim := field(t, "verbatim_string")
 	if text, ok := stringField(verbatim, "string"); ok {
 		if kind, _ := stringField(verbatim, "format"); r.RESP3 {
@@ -165,22 +178,27 @@ func (r *run) appendTable(b []byte, t *lua.LTable, depth int) []byte {
 		}
 		return r.appendBulk(b, "$", text)
 	}
+
 	kind, items := aggregateOf(t)
 	count := len(items)
 	r.allocate(count * slotBytes)
+
 	if !r.RESP3 {
 		kind = "*"
 	} else if kind == "%" {
 		count /= 2
 	}
+
 	b = r.appendLine(b, kind, strconv.Itoa(count))
 	for _, item := range items {
 		b = r.appendReply(b, item, depth)
 	}
+
 	return b
 }
 
-// aggregateOf returns the RESP3 type and the elements of a table that represents a map, set or array.
+// aggregateOf returns the RESP3 type and the elements of a table that represents a map, set or
+// array.
 func aggregateOf(t *lua.LTable) (kind string, items []lua.LValue) {
 	if entries, ok := field(t, "map").(*lua.LTable); ok {
 		for key, value := entries.Next(lua.LNil); key != lua.LNil; key, value = entries.Next(key) {
@@ -194,9 +212,11 @@ func aggregateOf(t *lua.LTable) (kind string, items []lua.LValue) {
 		}
 		return "~", items
 	}
+
 	for i := 1; t.RawGetInt(i) != lua.LNil; i++ {
 		items = append(items, t.RawGetInt(i))
 	}
+
 	return "*", items
 }
 

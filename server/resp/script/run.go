@@ -39,8 +39,8 @@ const (
 )
 
 func init() {
-	// Assigning to an index below MaxArrayIndex allocates all lower slots. A script cannot fill this
-	// many slots within maxSteps.
+	// Assigning to an index below MaxArrayIndex allocates all lower slots. A script cannot fill
+	// this many slots within maxSteps.
 	lua.MaxArrayIndex = 1 << 18
 	// The implicit table "arg" of Lua 5.0 would be allocated without a charge.
 	lua.CompatVarArg = false
@@ -54,7 +54,8 @@ func (e LimitError) Error() string { return "the script exceeded its limit of " 
 
 func limitError(format string, value any) LimitError { return LimitError(fmt.Sprintf(format, value)) }
 
-// A MissingError names a library or function of Redis that a script has used, but this package lacks.
+// A MissingError names a library or function of Redis that a script has used, but this package
+// lacks.
 type MissingError string
 
 // Error implements error.
@@ -68,8 +69,8 @@ type Failure string
 // Error implements error.
 func (e Failure) Error() string { return string(e) }
 
-// Env holds everything that a run can observe or affect. All functions must be set. An error from one of
-// them aborts the run.
+// Env holds everything that a run can observe or affect. All functions must be set. An error from
+// one of them aborts the run.
 type Env struct {
 	Keys, Args [][]byte
 	// RESP3 selects the protocol of the script's reply.
@@ -84,12 +85,13 @@ type Env struct {
 	Hold func(bytes int) error
 }
 
-// run is the state of one execution. It is the context of its interpreters, because the only hook that
-// gopher-lua offers is a call of Done before each instruction.
+// run is the state of one execution. It is the context of its interpreters, because the only hook
+// that gopher-lua offers is a call of Done before each instruction.
 type run struct {
 	context.Context
 	Env
-	// states has one interpreter for each level of protected calls. The first depth of them are in use.
+	// states has one interpreter for each level of protected calls. The first depth of them are in
+	// use.
 	states       []*lua.LState
 	depth        int
 	keys, args   lua.LValue
@@ -101,9 +103,9 @@ type run struct {
 	aborted               error
 }
 
-// Run executes the script and returns its reply in the Redis protocol. If the error is a [Failure], the
-// script has ended as it would in Redis. After any other error, such as a [LimitError] or an error from
-// env, the caller must discard the effects of the script's commands.
+// Run executes the script and returns its reply in the Redis protocol. If the error is a [Failure],
+// the script has ended as it would in Redis. After any other error, such as a [LimitError] or an
+// error from env, the caller must discard the effects of the script's commands.
 func (s *Script) Run(env Env) (reply []byte, err error) {
 	r := &run{Context: context.Background(), Env: env}
 	r.random.Seed(env.Seed, 0)
@@ -116,6 +118,7 @@ func (s *Script) Run(env Env) (reply []byte, err error) {
 			err = fmt.Errorf("the Lua interpreter failed: %.256v", v)
 		}
 	}()
+
 	r.keys, r.args = r.newList(env.Keys), r.newList(env.Args)
 	results, thrown := r.protectedCall(&lua.LFunction{Proto: s.proto, Env: &lua.LTable{Metatable: globals.Metatable}})
 	if thrown != nil {
@@ -125,34 +128,46 @@ func (s *Script) Run(env Env) (reply []byte, err error) {
 		}
 		return nil, Failure(fmt.Sprintf("%.4096s script: %s", text, s.SHA))
 	}
+
 	return r.appendReply(nil, append(results, lua.LNil)[0], 0), nil
 }
 
 // protectedCall calls fn, and returns either its results or the value that it has thrown.
 //
-// The call runs in a separate interpreter, because an error makes gopher-lua close the upvalues of all
-// frames. Closures outside the protected call would then stop sharing their variables.
+// The call runs in a separate interpreter, because an error makes gopher-lua close the upvalues of
+// all frames. Closures outside the protected call would then stop sharing their variables.
 func (r *run) protectedCall(fn lua.LValue, args ...lua.LValue) (results []lua.LValue, thrown lua.LValue) {
 	if r.depth > maxPcallDepth {
 		r.exceed("%d nested protected calls", maxPcallDepth)
 	}
+
 	if r.depth == len(r.states) {
 		r.allocate(stateBytes)
-		state := lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: maxCallDepth, RegistrySize: 128, RegistryGrowStep: 1024, RegistryMaxSize: maxStackSlots})
+		state := lua.NewState(lua.Options{
+			SkipOpenLibs:     true,
+			CallStackSize:    maxCallDepth,
+			RegistrySize:     128,
+			RegistryGrowStep: 1024,
+			RegistryMaxSize:  maxStackSlots,
+		})
+
 		state.SetMetatable(lua.LString(""), stringMetatable)
 		state.SetContext(r)
 		r.states = append(r.states, state)
 	}
+
 	state := r.states[r.depth]
 	r.depth++
 	err := state.CallByParam(lua.P{Fn: fn, NRet: lua.MultRet, Protect: true}, args...)
 	r.depth--
 	r.step(1)
+
 	failure, failed := errors.AsType[*lua.ApiError](err)
 	if !failed {
 		defer state.SetTop(0)
 		return call{state, r}.argsFrom(1), nil
 	}
+
 	switch text := lua.LVAsString(failure.Object); {
 	case strings.HasSuffix(text, "stack overflow"):
 		r.exceed("%d nested calls", maxCallDepth)
@@ -163,10 +178,12 @@ func (r *run) protectedCall(fn lua.LValue, args ...lua.LValue) (results []lua.LV
 	default:
 		r.allocate(len(text))
 	}
+
 	return nil, failure.Object
 }
 
-// Done charges one instruction. It returns a channel that is never closed, or panics to abort the run.
+// Done charges one instruction. It returns a channel that is never closed, or panics to abort the
+// run.
 func (r *run) Done() <-chan struct{} {
 	r.step(1)
 	return nil
@@ -212,6 +229,7 @@ func (r *run) allocate(n int) {
 	if n > maxBytes-r.bytes {
 		r.exceed("%d bytes of allocated memory", maxBytes)
 	}
+
 	r.bytes += n
 	if r.bytes > r.heldBytes {
 		more := max(r.bytes-r.heldBytes, holdBytes)

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// The behavior that Redis defines is tested in ../testdata, which is also run against a real server.
+// The behavior that Redis defines is tested in ../testdata, which is also run against a real
+// server.
 
 func holdAnything(int) error { return nil }
 
@@ -19,10 +20,17 @@ func runSource(source string, change func(*Env)) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	env := Env{Deadline: time.Now().Add(time.Minute), Hold: holdAnything, Call: func([][]byte, bool) ([]byte, error) { return []byte("+OK\r\n"), nil }}
+
+	env := Env{
+		Deadline: time.Now().Add(time.Minute),
+		Hold:     holdAnything,
+		Call:     func([][]byte, bool) ([]byte, error) { return []byte("+OK\r\n"), nil },
+	}
+
 	if change != nil {
 		change(&env)
 	}
+
 	reply, err := s.Run(env)
 	return string(reply), err
 }
@@ -56,9 +64,11 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 		},
 		"nested calls":           {"local function f(n) return n == 0 and 0 or 1 + f(n - 1) end f(210)"},
 		"nested protected calls": {"local function f(n) if n > 0 then pcall(f, n - 1) end end f(20)"},
-		"values on the stack":    {"unpack({}, 1, 17000)", "local function f(...) return select('#', ...) end f(unpack({}, 1, 9000))"},
-		"in a pattern":           {"string.find('', string.rep('a?', 210))"},
-		"nested tables":          {"local t = {} for i = 1, 110 do t = {t} end cjson.encode(t)"},
+		"values on the stack": {
+			"unpack({}, 1, 17000)", "local function f(...) return select('#', ...) end f(unpack({}, 1, 9000))",
+		},
+		"in a pattern":  {"string.find('', string.rep('a?', 210))"},
+		"nested tables": {"local t = {} for i = 1, 110 do t = {t} end cjson.encode(t)"},
 	} {
 		for _, source := range sources {
 			_, err := runSource("pcall(function() "+source+" end) redis.call('PING')", func(env *Env) {
@@ -95,13 +105,15 @@ func TestCompilationIsBounded(t *testing.T) {
 		}
 		return text
 	}
+
 	locals := "local a" + strings.Repeat(",a", 99) + " "
 	for name, source := range map[string]func(n int) string{
 		"constants": func(n int) string { return repeat("f(%d)", 200*n) },
 		"globals":   func(n int) string { return repeat("g%d=1 ", 200*n) },
 		"methods":   func(n int) string { return repeat("s:m%d()", 200*n) },
 		"variables": func(n int) string {
-			return strings.Repeat(locals+"return function() ", n) + strings.Repeat("f(g)", 1000) + strings.Repeat(" end", n)
+			return strings.Repeat(locals+"return function() ", n) +
+				strings.Repeat("f(g)", 1000) + strings.Repeat(" end", n)
 		},
 	} {
 		if _, err := Compile(source(4), holdAnything); err != nil {
@@ -114,7 +126,9 @@ func TestCompilationIsBounded(t *testing.T) {
 }
 
 func TestMissingFunctionsAbortRun(t *testing.T) {
-	for name := range strings.FieldsSeq("cmsgpack load getfenv setfenv collectgarbage redis.set_repl string.gfind table.foreach cjson.new") {
+	for name := range strings.FieldsSeq(
+		"cmsgpack load getfenv setfenv collectgarbage redis.set_repl string.gfind table.foreach cjson.new",
+	) {
 		if _, err := runSource("pcall(function() "+name+"() end)", nil); err != MissingError(name) {
 			t.Errorf("%s: got %v, want a MissingError", name, err)
 		}
@@ -161,8 +175,10 @@ func TestPanicAbortsRun(t *testing.T) {
 func TestRunsShareNoState(t *testing.T) {
 	var runs sync.WaitGroup
 	for _, source := range []string{
-		"x = 1", "function x() end", "_G.x = 1", "tostring = nil", "string.x = 1", "function redis.call() end", "rawset(_G, 'x', 1)",
-		"rawset(math, 'x', 1)", "table.insert(table, 1)", "setmetatable(_G, nil)", "setmetatable('', {})", "setmetatable(cjson.null, {})",
+		"x = 1", "function x() end", "_G.x = 1", "tostring = nil",
+		"string.x = 1", "function redis.call() end", "rawset(_G, 'x', 1)",
+		"rawset(math, 'x', 1)", "table.insert(table, 1)", "setmetatable(_G, nil)",
+		"setmetatable('', {})", "setmetatable(cjson.null, {})",
 		"getmetatable('').x = 1", "getmetatable(redis).x = 1", "setmetatable({}, {__newindex = string}).x = 1",
 	} {
 		runs.Go(func() {
@@ -171,6 +187,7 @@ func TestRunsShareNoState(t *testing.T) {
 			}
 		})
 	}
+
 	runs.Wait()
 	for name := range strings.FieldsSeq("x io os debug package require module dofile loadfile print newproxy") {
 		if _, err := runSource("return "+name, nil); !strings.Contains(fmt.Sprint(err), "nonexistent global") {
@@ -199,9 +216,12 @@ func TestSeedDeterminesRandomNumbers(t *testing.T) {
 func FuzzStringFunctions(f *testing.F) {
 	f.Add("key=(value)", "^(%w+)=%b()%f[%z]", "%1")
 	f.Fuzz(func(t *testing.T, subject, pattern, other string) {
-		_, err := runSource("for _, f in ipairs{string.find, string.gsub, string.format, cjson.decode} do pcall(f, unpack(ARGV)) end", func(env *Env) {
-			env.Args = [][]byte{[]byte(subject), []byte(pattern), []byte(other)}
-		})
+		_, err := runSource(
+			"for _, f in ipairs{string.find, string.gsub, string.format, cjson.decode} do pcall(f, unpack(ARGV)) end",
+			func(env *Env) {
+				env.Args = [][]byte{[]byte(subject), []byte(pattern), []byte(other)}
+			},
+		)
 		if err != nil && !errors.As(err, new(LimitError)) {
 			t.Error(err)
 		}

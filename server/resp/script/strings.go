@@ -13,16 +13,25 @@ import (
 )
 
 var stringFunctions = map[string]function{
-	"byte": stringBytes, "char": stringChars, "format": format, "rep": repeat,
-	"find": find, "match": match, "gmatch": gmatch, "gsub": gsub,
-	"lower": transform(flipCase('A', 'Z')), "upper": transform(flipCase('a', 'z')), "reverse": transform(slices.Reverse),
-	"len": func(c call) int { return c.results(lua.LNumber(len(c.text(1)))) },
+	"byte":    stringBytes,
+	"char":    stringChars,
+	"format":  format,
+	"rep":     repeat,
+	"find":    find,
+	"match":   match,
+	"gmatch":  gmatch,
+	"gsub":    gsub,
+	"lower":   transform(flipCase('A', 'Z')),
+	"upper":   transform(flipCase('a', 'z')),
+	"reverse": transform(slices.Reverse),
+	"len":     func(c call) int { return c.results(lua.LNumber(len(c.text(1)))) },
 	"sub": func(c call) int {
 		return c.results(lua.LString(substring(c.text(1), c.integer(2), c.integerOr(3, -1))))
 	},
 }
 
-// fromStart converts a position that counts from the end, if it is negative, to one that counts from 1.
+// fromStart converts a position that counts from the end, if it is negative, to one that counts
+// from 1.
 func fromStart(position, length int) int {
 	if position < 0 {
 		return length + position + 1
@@ -76,6 +85,7 @@ func stringChars(c call) int {
 			return c.failf("bad argument #%d to 'char' (invalid value)", i+1)
 		}
 	}
+
 	return c.results(c.newString(b))
 }
 
@@ -98,15 +108,18 @@ func format(c call) int {
 		if !found {
 			return c.results(lua.LString(out.String()))
 		}
+
 		rest, found = strings.CutPrefix(after, "%")
 		if found {
 			c.write(&out, "%")
 			continue
 		}
+
 		parts := conversion.FindStringSubmatch(after[:min(len(after), 16)])
 		if parts == nil {
 			return c.failf("invalid option '%%%.1s' to 'format'", after)
 		}
+
 		c.write(&out, c.formatArg(arg, parts[1], parts[2], parts[3], parts[4]))
 		rest = after[len(parts[0]):]
 		arg = arg + 1
@@ -121,7 +134,9 @@ func (c call) formatArg(arg int, flags, width, precision, verb string) (text str
 	case "d", "i":
 		return fmt.Sprintf("%"+flags+width+precision+"d", toInteger(c.number(arg)))
 	case "o", "u", "x", "X":
-		return fmt.Sprintf("%"+flags+width+precision+strings.Replace(verb, "u", "d", 1), uint64(toInteger(c.number(arg))))
+		return fmt.Sprintf(
+			"%"+flags+width+precision+strings.Replace(verb, "u", "d", 1), uint64(toInteger(c.number(arg))),
+		)
 	case "q":
 		c.allocate(len(`\000`) * len(c.text(arg)))
 		return `"` + quoter.Replace(c.text(arg)) + `"`
@@ -140,6 +155,7 @@ func (c call) formatArg(arg int, flags, width, precision, verb string) (text str
 		}
 		text = formatNumber(n, -1)
 	}
+
 	// Package fmt would count characters instead of bytes.
 	length, _ := strconv.Atoi(width) // No digits mean 0.
 	padding := strings.Repeat(" ", max(0, length-len(text)))
@@ -164,6 +180,7 @@ func find(c call) int {
 	} else if m := newMatcher(c); m.search(from) {
 		return c.results(lua.LNumber(m.start+1), lua.LNumber(m.end)) + c.results(m.values()[:len(m.captures)]...)
 	}
+
 	return c.results(lua.LNil)
 }
 
@@ -183,6 +200,7 @@ func (r *run) index(s, wanted string) int {
 			return from
 		}
 	}
+
 	return -1
 }
 
@@ -215,6 +233,7 @@ func gsub(c call) int {
 	if m.isAnchored {
 		limit = min(limit, 1)
 	}
+
 	var out strings.Builder
 	copied, count := 0, 0
 	for from := 0; count < limit && m.search(from); count++ {
@@ -223,6 +242,7 @@ func gsub(c call) int {
 		copied = m.end
 		from = max(m.end, m.start+1)
 	}
+
 	c.write(&out, m.subject[copied:])
 	return c.results(lua.LString(out.String()), lua.LNumber(count))
 }
@@ -238,6 +258,7 @@ func (m *matcher) writeReplacement(out *strings.Builder, replacement lua.LValue)
 		m.writeTemplate(out, describe(replacement))
 		return
 	}
+
 	text, ok := toString(replacement)
 	if lua.LVIsFalse(replacement) {
 		text = m.subject[m.start:m.end]
@@ -256,6 +277,7 @@ func (m *matcher) writeTemplate(out *strings.Builder, template string) {
 		if rest == "" {
 			return
 		}
+
 		switch n := int(rest[0] - '0'); {
 		case n > 9:
 			m.write(out, rest[:1])

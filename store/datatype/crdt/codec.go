@@ -29,12 +29,14 @@ func (c state) encode() []byte {
 		if l.isExpiryDefault {
 			kind |= defaultExpiryBit
 		}
+
 		b = appendInt(appendTimestamp(b, l.created), kind)
 		b = appendTimestamp(appendInt(b, l.expiresMS), l.expirySet)
 		b = appendInt(b, len(l.seen))
 		for _, d := range l.seen {
 			b = appendDot(b, d)
 		}
+
 		b = appendInt(b, len(l.entries))
 		for _, e := range l.entries {
 			b = appendTimestamp(appendBytes(b, e.name), e.written)
@@ -45,6 +47,7 @@ func (c state) encode() []byte {
 			}
 		}
 	}
+
 	return b
 }
 
@@ -97,6 +100,7 @@ func (d *stateDecoder) generation() generation {
 	if l.kind < String || l.kind > Hash {
 		d.Fail("unknown kind")
 	}
+
 	l.seen = decodeList(d, minDotBytes, d.dot, version.Dot.Compare)
 	l.entries = decodeList(d, minEntryBytes, d.entry, byField)
 	return l

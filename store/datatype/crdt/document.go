@@ -29,10 +29,12 @@ func (v Value) Document() (contentType string, body []byte) {
 	if v.Kind == String {
 		return "application/octet-stream", v.Bytes
 	}
+
 	suffix, text := "", func(b []byte) string { return string(b) }
 	if slices.ContainsFunc(v.Fields, func(f Field) bool { return !utf8.ValidString(f.Name) || !utf8.Valid(f.Value) }) {
 		suffix, text = base64Suffix, base64.StdEncoding.EncodeToString
 	}
+
 	if v.Kind == Set {
 		members := make([]string, len(v.Fields))
 		for i, f := range v.Fields {
@@ -40,10 +42,12 @@ func (v Value) Document() (contentType string, body []byte) {
 		}
 		return setType + suffix, marshal(members)
 	}
+
 	fields := make(map[string]string, len(v.Fields))
 	for _, f := range v.Fields {
 		fields[text([]byte(f.Name))] = text(f.Value)
 	}
+
 	return hashType + suffix, marshal(fields)
 }
 
@@ -62,13 +66,17 @@ func Check(contentType string, body []byte) error {
 	if !IsDocument(contentType) {
 		return nil
 	}
+
 	if _, _, ok := parseDocument(contentType, body); !ok {
 		if err := strictjson.Check(body); err != nil {
 			return fmt.Errorf("a set or hash must be valid JSON: %w", err)
 		}
-		return fmt.Errorf("%s takes a JSON array of strings and %s a JSON object of strings, in UTF-8 and with 1 to %d members; only %q may follow the type",
+		return fmt.Errorf(
+			"%s takes a JSON array of strings and %s a JSON object of strings, in UTF-8 and with 1 to %d members; "+
+				"only %q may follow the type",
 			setType, hashType, MaxFields, base64Suffix)
 	}
+
 	return nil
 }
 
@@ -94,6 +102,7 @@ func parseDocument(contentType string, body []byte) (kind Kind, fields map[strin
 	} else if contentType != setType {
 		return None, nil, false
 	}
+
 	d := json.NewDecoder(bytes.NewReader(body))
 	first, _ := d.Token()
 	ok = first == opening && strictjson.Check(body) == nil
@@ -108,6 +117,7 @@ func parseDocument(contentType string, body []byte) (kind Kind, fields map[strin
 		ok = ok && err == nil
 		return b
 	}
+
 	fields = map[string][]byte{}
 	for ok && d.More() && len(fields) < MaxFields {
 		name := string(next())
@@ -116,5 +126,6 @@ func parseDocument(contentType string, body []byte) (kind Kind, fields map[strin
 			fields[name] = next()
 		}
 	}
+
 	return kind, fields, ok && len(fields) > 0 && !d.More()
 }

@@ -114,12 +114,21 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	if !e.applies(old) {
 		return s, res, ErrUnchanged
 	}
+
 	res.N = 1
 	at := c.newest().next(dot, nowMS)
 	c.keepOnly(old.Kind, nowMS)
+
 	switch e.Verb {
 	case Assign:
-		s = object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: e.ExpiresMS, IsExpiryDefault: e.IsExpiryDefault, Value: e.Value}
+		s = object.Sibling{
+			Dot:             dot,
+			ModifiedMS:      at.ms,
+			ExpiresMS:       e.ExpiresMS,
+			IsExpiryDefault: e.IsExpiryDefault,
+			Value:           e.Value,
+		}
+
 		if e.KeepExpiry && res.Existed {
 			s.ExpiresMS = old.ExpiresMS
 			s.IsExpiryDefault = old.IsExpiryDefault
@@ -147,6 +156,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 			return s, res, ErrUnchanged
 		}
 	}
+
 	if len(old.Fields)+len(e.Fields) >= MaxFields && len(c.read(nowMS).Fields) > max(MaxFields, len(old.Fields)) {
 		return s, res, fmt.Errorf("%w: a set or hash may have at most %d fields", object.ErrTooLarge, MaxFields)
 	}
@@ -159,20 +169,24 @@ func (e *Edit) applies(old Value) bool {
 	if old.Kind == None {
 		return e.If&^IfAbsent == 0 && (e.Verb == Assign || e.Verb == Increment || e.Verb == Add)
 	}
+
 	oldMS := old.RequestedExpiryMS()
 	if e.Verb == Expire && e.ExpiresMS == 0 { // PERSIST also removes a default expiry.
 		oldMS = old.ExpiresMS
 	}
+
 	satisfied := IfExists | IfExpiring
 	if oldMS == 0 {
 		satisfied = IfExists | IfPersistent
 	}
+
 	switch cmp.Compare(cmp.Or(e.ExpiresMS, math.MaxInt64), cmp.Or(oldMS, math.MaxInt64)) {
 	case +1:
 		satisfied |= IfLater
 	case -1:
 		satisfied |= IfEarlier
 	}
+
 	return e.If&^satisfied == 0
 }
 
@@ -184,6 +198,7 @@ func (e *Edit) count(old Value) (int64, error) {
 	} else if !ok {
 		return e.Delta, nil
 	}
+
 	n, ok := ParseInt(value)
 	switch {
 	case !ok:
@@ -220,6 +235,7 @@ func (c *state) openGeneration(e *Edit, at timestamp, nowMS int64) *generation {
 			return &c.generations[i]
 		}
 	}
+
 	if len(c.generations) > 0 {
 		last := &c.generations[len(c.generations)-1]
 		if last.kind == e.Kind && !last.expired(nowMS) {
@@ -228,12 +244,21 @@ func (c *state) openGeneration(e *Edit, at timestamp, nowMS int64) *generation {
 			last.expire(e, at)
 			return last
 		}
+
 		// Set the floor just above the old generations, so that it stays below any generation that
 		// another replica creates concurrently.
 		c.floor = last.created
 		c.floor.dot.Seq++
 	}
-	c.generations = []generation{{created: at, kind: e.Kind, expiresMS: e.ExpiresMS, isExpiryDefault: e.IsExpiryDefault, expirySet: at}}
+
+	c.generations = []generation{{
+		created:         at,
+		kind:            e.Kind,
+		expiresMS:       e.ExpiresMS,
+		isExpiryDefault: e.IsExpiryDefault,
+		expirySet:       at,
+	}}
+
 	return &c.generations[0]
 }
 
@@ -249,6 +274,7 @@ func (c *state) remove(fields map[string][]byte) int {
 			return named
 		})
 	}
+
 	return len(found)
 }
 

@@ -15,7 +15,9 @@ type Observed[E any] struct {
 // The entries of both sets must be sorted by compare, without duplicates, and so is the result. dot
 // returns the dot of the write that created an entry. merge combines the two versions of an entry
 // that is in both sets. The result does not share its array with the arguments.
-func JoinObserved[E any](a, b Observed[E], compare func(x, y E) int, dot func(E) version.Dot, merge func(x, y E) E) (joined []E) {
+func JoinObserved[E any](
+	a, b Observed[E], compare func(x, y E) int, dot func(E) version.Dot, merge func(x, y E) E,
+) (joined []E) {
 	as, bs := a.Entries, b.Entries
 	for len(as) > 0 || len(bs) > 0 {
 		switch {
@@ -34,5 +36,6 @@ func JoinObserved[E any](a, b Observed[E], compare func(x, y E) int, dot func(E)
 			as, bs = as[1:], bs[1:]
 		}
 	}
+
 	return joined
 }

@@ -41,11 +41,19 @@ func Contribute(saved object.Object, dot version.Dot, destination version.Actor,
 	if _, isNumber := ParseInt(v.Bytes); v.Kind == None || v.Kind == String && !isNumber {
 		return Contribution{}, false
 	}
+
 	c.keepOnly(v.Kind, atMS)
 	entries := c.sortedEntries()
 
 	at := timestamp{v.ModifiedMS - restoredOffsetMS, dot}
-	l := generation{created: restoredGeneration(v.Kind), kind: v.Kind, expiresMS: v.ExpiresMS, isExpiryDefault: v.IsExpiryDefault, expirySet: timestamp{-restoredOffsetMS, dot}}
+	l := generation{
+		created:         restoredGeneration(v.Kind),
+		kind:            v.Kind,
+		expiresMS:       v.ExpiresMS,
+		isExpiryDefault: v.IsExpiryDefault,
+		expirySet:       timestamp{-restoredOffsetMS, dot},
+	}
+
 	// Entries that the backed-up bucket itself received from a backup keep their dots, so that they
 	// are recognized if that backup is restored here too.
 	for _, e := range entries {
@@ -54,12 +62,14 @@ func Contribute(saved object.Object, dot version.Dot, destination version.Actor,
 			at = e.written.next(dot, at.ms)
 		}
 	}
+
 	for field := range groupByField(entries) {
 		own := slices.DeleteFunc(slices.Clone(field), func(e entry) bool { return e.written.isRestored() })
 		if len(own) > 0 {
 			l.entries = append(l.entries, combine(own, at))
 		}
 	}
+
 	l.recordWrite(at)
 	return Contribution{l}, true
 }
@@ -87,9 +97,12 @@ func (c Contribution) CanJoin(o object.Object, nowMS int64) bool {
 	if kind := stored.read(nowMS).Kind; kind != None {
 		return kind == c.generation.kind
 	}
+
 	// A set or hash from which all fields were removed has no value either, but the client removed
 	// only the fields that it saw.
-	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone && !isDroppedEmptyState(&s) }) &&
+	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool {
+		return s.Tombstone && !isDroppedEmptyState(&s)
+	}) &&
 		!slices.ContainsFunc(stored.generations, func(l generation) bool { return len(l.entries) > 0 })
 }
 
@@ -126,6 +139,7 @@ func fieldOverflows(entries []entry) bool {
 			}
 		}
 	}
+
 	return !restored.Add(&restored, big.NewInt(increments)).IsInt64()
 }
 
@@ -149,8 +163,15 @@ func (c Contribution) Replace(o object.Object, dot version.Dot, nowMS int64) obj
 	l := c.generation
 	at := newest(o).next(dot, nowMS)
 	l.created, l.expirySet = at, at
+
 	value := state{floor: at, generations: []generation{l}}.encode()
-	return object.Sibling{Dot: dot, ModifiedMS: at.ms, ExpiresMS: l.expiresMS, ContentType: encodedType, Value: value}
+	return object.Sibling{
+		Dot:         dot,
+		ModifiedMS:  at.ms,
+		ExpiresMS:   l.expiresMS,
+		ContentType: encodedType,
+		Value:       value,
+	}
 }
 
 // AdoptExpiry returns a sibling that replaces all siblings of o, and in which the restored
@@ -162,10 +183,13 @@ func (c Contribution) Replace(o object.Object, dot version.Dot, nowMS int64) obj
 func AdoptExpiry(o object.Object, dot version.Dot, nowMS int64) (_ object.Sibling, ok bool) {
 	c := stateOf(o)
 	kind := c.read(nowMS).Kind
-	restored := slices.IndexFunc(c.generations, func(l generation) bool { return l.created == restoredGeneration(kind) })
+	restored := slices.IndexFunc(c.generations, func(l generation) bool {
+		return l.created == restoredGeneration(kind)
+	})
 	if restored < 0 {
 		return object.Sibling{}, false
 	}
+
 	target := &c.generations[restored]
 	for _, l := range c.generations {
 		isSetByClient := !l.expirySet.isRestored() && (l.expiresMS != 0 || l.expirySet != l.created)
@@ -176,6 +200,7 @@ func AdoptExpiry(o object.Object, dot version.Dot, nowMS int64) (_ object.Siblin
 			ok = true
 		}
 	}
+
 	if !ok {
 		return object.Sibling{}, false
 	}

@@ -103,17 +103,33 @@ func siblingState(s *object.Sibling) state {
 			return c
 		}
 	}
-	return state{floor: at, generations: []generation{{
-		created: at, kind: String, expiresMS: s.ExpiresMS, isExpiryDefault: s.IsExpiryDefault, expirySet: at,
-		seen: version.Vector{s.Dot}, entries: []entry{{written: at, value: s.Value}},
-	}}}
+
+	return state{
+		floor: at,
+		generations: []generation{{
+			created:         at,
+			kind:            String,
+			expiresMS:       s.ExpiresMS,
+			isExpiryDefault: s.IsExpiryDefault,
+			expirySet:       at,
+			seen:            version.Vector{s.Dot},
+			entries:         []entry{{written: at, value: s.Value}},
+		}},
+	}
 }
 
 // sibling is the inverse of siblingState.
 func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
 	// Use the floor as the modification time, because only that time remains when the store drops
 	// the value. An empty state expires immediately, so that its key is purged.
-	s := object.Sibling{Dot: dot, ModifiedMS: c.floor.ms, ExpiresMS: nowMS, ContentType: encodedType, Value: c.encode()}
+	s := object.Sibling{
+		Dot:         dot,
+		ModifiedMS:  c.floor.ms,
+		ExpiresMS:   nowMS,
+		ContentType: encodedType,
+		Value:       c.encode(),
+	}
+
 	isEmpty := true
 	for _, l := range c.generations {
 		if len(l.entries) > 0 {
@@ -121,14 +137,15 @@ func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
 			isEmpty = false
 		}
 	}
+
 	if isEmpty && c.floor == (timestamp{}) {
 		s.ModifiedMS = emptiedMS
 	}
 	return s
 }
 
-// Join returns a sibling with the given dot that holds the merged state of all siblings of o. If o reads as
-// absent at nowMS, in Unix milliseconds, the sibling expires at that time.
+// Join returns a sibling with the given dot that holds the merged state of all siblings of o. If o
+// reads as absent at nowMS, in Unix milliseconds, the sibling expires at that time.
 func Join(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
 	return stateOf(o).sibling(dot, nowMS)
 }
@@ -139,6 +156,7 @@ func join(a, b state) state {
 	if b.floor.compare(a.floor) > 0 {
 		c.floor = b.floor
 	}
+
 	for _, l := range slices.Concat(a.generations, b.generations) {
 		if i, found := slices.BinarySearchFunc(c.generations, l, byCreation); found {
 			c.generations[i] = joinGenerations(c.generations[i], l)
@@ -156,6 +174,7 @@ func joinGenerations(a, b generation) generation {
 	if b.expirySet.compare(a.expirySet) > 0 {
 		l = b
 	}
+
 	l.seen = version.Merge(a.seen, b.seen)
 	l.entries = JoinObserved(Observed[entry]{a.entries, a.seen}, Observed[entry]{b.entries, b.seen},
 		byField, func(e entry) version.Dot { return e.written.dot }, func(e, _ entry) entry { return e })
@@ -194,7 +213,13 @@ func Replace(o object.Object, s object.Sibling, nowMS int64) object.Sibling {
 
 // Replace returns a sibling that overwrites o with the value v, which must not be absent.
 func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sibling {
-	s := Replace(o, object.Sibling{Dot: dot, ExpiresMS: v.ExpiresMS, IsExpiryDefault: v.IsExpiryDefault, Value: v.Bytes}, nowMS)
+	s := Replace(o, object.Sibling{
+		Dot:             dot,
+		ExpiresMS:       v.ExpiresMS,
+		IsExpiryDefault: v.IsExpiryDefault,
+		Value:           v.Bytes,
+	}, nowMS)
+
 	if v.Kind == String {
 		return s
 	}
@@ -204,7 +229,14 @@ func (v Value) Replace(o object.Object, dot version.Dot, nowMS int64) object.Sib
 // withFields turns a timestamped sibling into a new set or hash with the given fields.
 func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Sibling {
 	at := timestamp{s.ModifiedMS, s.Dot}
-	l := generation{created: at, kind: kind, expiresMS: s.ExpiresMS, isExpiryDefault: s.IsExpiryDefault, expirySet: at}
+	l := generation{
+		created:         at,
+		kind:            kind,
+		expiresMS:       s.ExpiresMS,
+		isExpiryDefault: s.IsExpiryDefault,
+		expirySet:       at,
+	}
+
 	l.add(fields, at)
 	s.ContentType, s.Value = encodedType, state{floor: at, generations: []generation{l}}.encode()
 	return s

@@ -40,6 +40,7 @@ func (r *replica) apply(e Edit) (Result, error) {
 	if errors.Is(err, ErrUnchanged) {
 		err = nil
 	}
+
 	return res, err
 }
 
@@ -60,9 +61,11 @@ func (r *replica) String() string {
 	if v.Kind == String {
 		words = append(words, string(v.Bytes))
 	}
+
 	for _, f := range v.Fields {
 		words = append(words, f.Name+string(f.Value))
 	}
+
 	if v.ExpiresMS != 0 {
 		words = append(words, fmt.Sprint("until ", v.ExpiresMS))
 	}
@@ -83,7 +86,8 @@ func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))]
 
 func randomEdit(rng *rand.Rand, nowMS int64) Edit {
 	f, v := pick(rng, "a", "b"), pick(rng, "1", "7", "x")
-	return pick(rng, set(v), del(), expire(0), expire(nowMS+rng.Int64N(6)), incr(2), sadd(f), sadd(f), srem(f), hset(f, v), hdel(f), hincr(f))
+	return pick(rng, set(v), del(), expire(0), expire(nowMS+rng.Int64N(6)),
+		incr(2), sadd(f), sadd(f), srem(f), hset(f, v), hdel(f), hincr(f))
 }
 
 func TestConcurrentEdits(t *testing.T) {
@@ -92,18 +96,28 @@ func TestConcurrentEdits(t *testing.T) {
 		before, a, b edits
 		want         string
 	}{
-		"a touch does not undo a save":             {edits{set("old")}, edits{set("new")}, edits{expire(900)}, "string new"},
-		"a touch does not undo a logout":           {edits{set("old")}, edits{del()}, edits{expire(900)}, "none"},
-		"an increment keeps a new expiry":          {edits{incr(1)}, edits{expire(900)}, edits{incr(1)}, "string 2 until 900"},
-		"increments add to a SET":                  {edits{set("10")}, edits{incr(1)}, edits{incr(2)}, "string 13"},
-		"a SET resets the count":                   {edits{incr(5)}, edits{set("0")}, edits{incr(1)}, "string 0"},
-		"both create a counter":                    {nil, edits{incr(1)}, edits{incr(2)}, "string 3"},
-		"both create it after a delete":            {edits{incr(9), del()}, edits{incr(1)}, edits{incr(2)}, "string 3"},
-		"both create it after its expiry":          {edits{incr(9), expire(1)}, edits{incr(1)}, edits{incr(2)}, "string 3"},
-		"an addition wins over a removal":          {edits{sadd("x")}, edits{srem("x")}, edits{sadd("x")}, "set x"},
-		"a removed member stays removed":           {edits{sadd("x")}, edits{srem("x")}, edits{sadd("y")}, "set y"},
-		"a set is emptied and filled":              {edits{sadd("x")}, edits{srem("x"), sadd("z")}, edits{sadd("y")}, "set y z"},
-		"the fields of a hash merge independently": {edits{hset("n", "1")}, edits{hset("a", "1"), hincr("n")}, edits{hincr("n")}, "hash a1 n3"},
+		"a touch does not undo a save": {
+			edits{set("old")}, edits{set("new")}, edits{expire(900)}, "string new",
+		},
+		"a touch does not undo a logout": {edits{set("old")}, edits{del()}, edits{expire(900)}, "none"},
+		"an increment keeps a new expiry": {
+			edits{incr(1)}, edits{expire(900)}, edits{incr(1)}, "string 2 until 900",
+		},
+		"increments add to a SET":       {edits{set("10")}, edits{incr(1)}, edits{incr(2)}, "string 13"},
+		"a SET resets the count":        {edits{incr(5)}, edits{set("0")}, edits{incr(1)}, "string 0"},
+		"both create a counter":         {nil, edits{incr(1)}, edits{incr(2)}, "string 3"},
+		"both create it after a delete": {edits{incr(9), del()}, edits{incr(1)}, edits{incr(2)}, "string 3"},
+		"both create it after its expiry": {
+			edits{incr(9), expire(1)}, edits{incr(1)}, edits{incr(2)}, "string 3",
+		},
+		"an addition wins over a removal": {edits{sadd("x")}, edits{srem("x")}, edits{sadd("x")}, "set x"},
+		"a removed member stays removed":  {edits{sadd("x")}, edits{srem("x")}, edits{sadd("y")}, "set y"},
+		"a set is emptied and filled": {
+			edits{sadd("x")}, edits{srem("x"), sadd("z")}, edits{sadd("y")}, "set y z",
+		},
+		"the fields of a hash merge independently": {
+			edits{hset("n", "1")}, edits{hset("a", "1"), hincr("n")}, edits{hincr("n")}, "hash a1 n3",
+		},
 	} {
 		for _, clocks := range [][]int64{{100, 100, 100}, {100, 200, 300}, {100, 300, 200}, {300, 100, 200}} {
 			rs := replicas(clocks...)
@@ -129,6 +143,7 @@ func TestJoinLaws(t *testing.T) {
 				t.Fatalf("seed %d: not %s:\n%+v\n%+v", seed, law, a, b)
 			}
 		}
+
 		rs := replicas(100, 103, 90)
 		cells := []state{{}}
 		for range 60 {
@@ -142,6 +157,7 @@ func TestJoinLaws(t *testing.T) {
 				_, _ = r.apply(randomEdit(rng, r.nowMS)) // Some edits are expected to be rejected.
 				same("moving up", stateOf(r.Object), join(before, stateOf(r.Object)))
 			}
+
 			a := stateOf(r.Object)
 			b := pick(rng, cells...)
 			c := pick(rng, cells...)
@@ -167,6 +183,7 @@ func (w *modelKey) apply(e Edit) (n int64, err error) {
 	if e.Kind != None && e.Kind != w.kind {
 		return 0, ErrWrongKind
 	}
+
 	had := len(w.fields)
 	switch e.Verb {
 	case Assign:
@@ -189,6 +206,7 @@ func (w *modelKey) apply(e Edit) (n int64, err error) {
 		delete(w.fields, e.Fields[0].Name)
 		return int64(had - len(w.fields)), nil
 	}
+
 	return int64(min(had, 1)), nil
 }
 
@@ -196,10 +214,12 @@ func (w *modelKey) at(nowMS int64) string {
 	if len(w.fields) == 0 || w.expiresMS != 0 && w.expiresMS <= nowMS {
 		*w = modelKey{}
 	}
+
 	text := w.kind.String()
 	for _, name := range slices.Sorted(maps.Keys(w.fields)) {
 		text += " " + name + w.fields[name]
 	}
+
 	if w.expiresMS != 0 {
 		text += fmt.Sprint(" until ", w.expiresMS)
 	}
@@ -211,6 +231,7 @@ func TestEditsInSequenceMatchASingleServer(t *testing.T) {
 	rs := replicas(100, 100, 100)
 	last := rs[0]
 	w := modelKey{}
+
 	for step := range 20_000 {
 		r := pick(rng, rs...)
 		r.hear(last)
@@ -222,6 +243,7 @@ func TestEditsInSequenceMatchASingleServer(t *testing.T) {
 		if w.kind == None && r.DeadAtMS() > r.nowMS+1000 {
 			t.Fatalf("step %d: an absent key would not be purged: %+v", step, r.Object)
 		}
+
 		e := randomEdit(rng, r.nowMS)
 		got, err := r.apply(e)
 		if want, wantErr := w.apply(e); got.N != want || err != wantErr {
@@ -241,6 +263,7 @@ func TestEveryIncrementCountsOnce(t *testing.T) {
 			r.do(t, incr(1), expire(900))
 			sent = append(sent, *r)
 		}
+
 		rs[0].hear(rs[1])
 		rs[0].hear(rs[2])
 		if rs[0].String() != "string 50 until 900" {
@@ -308,6 +331,7 @@ func FuzzDecode(f *testing.F) {
 	whole := sample(f)
 	f.Add(whole)
 	f.Add(whole[:len(whole)/2])
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, ok := decode(b)
 		if !ok {
@@ -325,12 +349,19 @@ func TestFieldsAreBounded(t *testing.T) {
 	for i := range members {
 		members[i] = strconv.Itoa(i)
 	}
+
 	for _, bad := range []string{string(marshal(members)), `[null]`, "[\"\xff\"]", `["a"] 1`} {
 		if Check(setType, []byte(bad)) == nil {
 			t.Errorf("%.20q is accepted", bad)
 		}
 	}
-	full := Replace(object.Object{}, object.Sibling{Dot: version.Dot{Actor: 1, Seq: 1}, ContentType: setType, Value: marshal(members[1:])}, 1)
+
+	full := Replace(object.Object{}, object.Sibling{
+		Dot:         version.Dot{Actor: 1, Seq: 1},
+		ContentType: setType,
+		Value:       marshal(members[1:]),
+	}, 1)
+
 	for name, want := range map[string]error{"0": object.ErrTooLarge, "1": nil} {
 		add := Edit{Verb: Add, Kind: Set, Fields: []Field{{Name: name}}}
 		_, _, err := add.Apply(object.Object{Siblings: []object.Sibling{full}}, version.Dot{Actor: 1, Seq: 2}, 2)

@@ -43,9 +43,9 @@ type Value struct {
 	IsExpiryDefault bool
 }
 
-// RequestedExpiryMS returns the expiry time that a client has set, or 0 if no client has. Clients see
-// only this time. A rate limiter that starts its window with EXPIRE NX, or after TTL has returned -1,
-// would otherwise have a window as long as the bucket's default TTL.
+// RequestedExpiryMS returns the expiry time that a client has set, or 0 if no client has. Clients
+// see only this time. A rate limiter that starts its window with EXPIRE NX, or after TTL has
+// returned -1, would otherwise have a window as long as the bucket's default TTL.
 func (v Value) RequestedExpiryMS() int64 {
 	if v.IsExpiryDefault {
 		return 0
@@ -55,7 +55,9 @@ func (v Value) RequestedExpiryMS() int64 {
 
 // Field looks up a field of a hash or a member of a set.
 func (v Value) Field(name string) (value []byte, ok bool) {
-	i, ok := slices.BinarySearchFunc(v.Fields, name, func(f Field, name string) int { return cmp.Compare(f.Name, name) })
+	i, ok := slices.BinarySearchFunc(v.Fields, name, func(f Field, name string) int {
+		return cmp.Compare(f.Name, name)
+	})
 	if !ok {
 		return nil, false
 	}
@@ -65,13 +67,21 @@ func (v Value) Field(name string) (value []byte, ok bool) {
 // Read returns the value of o at nowMS, in Unix milliseconds. The result shares memory with o.
 func Read(o object.Object, nowMS int64) Value {
 	if s := singleSetSibling(o); s != nil && !s.Expired(nowMS) {
-		return Value{Kind: String, Bytes: s.Value, ModifiedMS: s.ModifiedMS, ExpiresMS: s.ExpiresMS, IsExpiryDefault: s.IsExpiryDefault}
+		return Value{
+			Kind:            String,
+			Bytes:           s.Value,
+			ModifiedMS:      s.ModifiedMS,
+			ExpiresMS:       s.ExpiresMS,
+			IsExpiryDefault: s.IsExpiryDefault,
+		}
 	}
+
 	return stateOf(o).read(nowMS)
 }
 
-// ExpiryTimes returns the expiry times that are encoded in the values of o, in Unix milliseconds. They
-// can be earlier than the expiry times of the siblings. The result may contain 0 and duplicates.
+// ExpiryTimes returns the expiry times that are encoded in the values of o, in Unix milliseconds.
+// They can be earlier than the expiry times of the siblings. The result may contain 0 and
+// duplicates.
 func ExpiryTimes(o object.Object) (times []int64) {
 	if singleSetSibling(o) == nil {
 		for _, l := range stateOf(o).generations {
@@ -100,13 +110,16 @@ func (c state) read(nowMS int64) (v Value) {
 			slices.SortFunc(entries, byField)
 		}
 	}
+
 	v.Fields = slices.Grow(v.Fields, len(entries))
 	for _, e := range entries {
 		v.ModifiedMS = max(v.ModifiedMS, e.written.wallMS())
 	}
+
 	for field := range groupByField(entries) {
 		v.Fields = append(v.Fields, Field{field[0].name, valueOf(field)})
 	}
+
 	if v.Kind == String {
 		v.Bytes, v.Fields = v.Fields[0].Value, nil
 	}
@@ -149,12 +162,14 @@ func valueOf(entries []entry) []byte {
 		default:
 			sum += e.sum
 		}
+
 		if valueIsRestored {
 			if _, ok := ParseInt(value); !ok {
 				value = zero
 			}
 		}
 	}
+
 	sum += restoredSum
 	if sum != 0 {
 		if n, ok := ParseInt(value); ok {

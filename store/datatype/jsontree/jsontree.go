@@ -89,6 +89,7 @@ func Elements(text string) iter.Seq[string] {
 		if text[0] != '[' || text == "[]" {
 			return
 		}
+
 		start, depth := 1, 0
 		for i, c := range outsideStrings(text) {
 			switch {
@@ -124,6 +125,7 @@ func (p *parser) value(depth int) (Value, error) {
 	if p.values > MaxValues {
 		return Value{}, fmt.Errorf("the text has more than %d values", MaxValues)
 	}
+
 	switch p.peek() {
 	case '"':
 		text, err := p.string()
@@ -133,10 +135,12 @@ func (p *parser) value(depth int) (Value, error) {
 	case '{':
 		return p.container(Object, depth+1)
 	}
+
 	end := strings.IndexAny(p.rest, " \t\r\n,]}")
 	if end < 0 {
 		end = len(p.rest)
 	}
+
 	v := Value{Text: p.rest[:end]}
 	p.rest = p.rest[end:]
 	return v, nil
@@ -146,6 +150,7 @@ func (p *parser) container(kind Kind, depth int) (v Value, err error) {
 	if depth > p.maxDepth {
 		return v, fmt.Errorf("the text is nested more than %d levels deep", p.maxDepth)
 	}
+
 	v.Kind, p.rest = kind, p.rest[1:]
 	for p.peek() != ']' && p.peek() != '}' {
 		var name string
@@ -154,17 +159,21 @@ func (p *parser) container(kind Kind, depth int) (v Value, err error) {
 				return v, err
 			}
 		}
+
 		item, err := p.value(depth)
 		if err != nil {
 			return v, err
 		}
+
 		item.Name = name
 		v.Items = append(v.Items, item)
 	}
+
 	p.rest = p.rest[1:]
 	if kind == Array {
 		return v, nil
 	}
+
 	slices.SortFunc(v.Items, func(a, b Value) int { return strings.Compare(a.Name, b.Name) })
 	return v, nil
 }
@@ -177,18 +186,22 @@ func (p *parser) string() (text string, err error) {
 			escaped = true
 		}
 	}
+
 	quoted := p.rest[:end+1]
 	p.rest = p.rest[end+1:]
 	if !escaped {
 		return quoted[1:end], nil
 	}
+
 	err = strictjson.Unmarshal([]byte(quoted), &text)
 	return text, err
 }
 
 // Field returns the field of an object with the given name.
 func (v Value) Field(name string) (Value, bool) {
-	i, ok := slices.BinarySearchFunc(v.Items, name, func(f Value, name string) int { return strings.Compare(f.Name, name) })
+	i, ok := slices.BinarySearchFunc(v.Items, name, func(f Value, name string) int {
+		return strings.Compare(f.Name, name)
+	})
 	if !ok || v.Kind != Object {
 		return Value{}, false
 	}
@@ -215,7 +228,8 @@ func (v Value) Depth() (depth int) {
 	return depth + 1
 }
 
-// Append appends the canonical text of v, which has no whitespace, sorted names and minimal escapes.
+// Append appends the canonical text of v, which has no whitespace, sorted names and minimal
+// escapes.
 func (v Value) Append(dst []byte) []byte {
 	brackets := "[]"
 	switch v.Kind {
@@ -226,6 +240,7 @@ func (v Value) Append(dst []byte) []byte {
 	case Object:
 		brackets = "{}"
 	}
+
 	dst = append(dst, brackets[0])
 	for i, item := range v.Items {
 		if i > 0 {
@@ -236,6 +251,7 @@ func (v Value) Append(dst []byte) []byte {
 		}
 		dst = item.Append(dst)
 	}
+
 	return append(dst, brackets[1])
 }
 
@@ -252,6 +268,7 @@ func AppendString(dst []byte, s string) []byte {
 			dst = fmt.Appendf(dst, `\u%04x`, c)
 		}
 	}
+
 	return append(dst, '"')
 }
 
@@ -267,6 +284,7 @@ func ParsePointer(pointer string) (names []string, ok bool) {
 	if !ok || strings.Count(rest, "~") != strings.Count(rest, "~0")+strings.Count(rest, "~1") {
 		return nil, false
 	}
+
 	for name := range strings.SplitSeq(rest, "/") {
 		names = append(names, unescapeName.Replace(name))
 	}

@@ -8,15 +8,19 @@ import (
 )
 
 func TestElementsAgreesWithParse(t *testing.T) {
-	for _, text := range []string{`[]`, `[1]`, `[[],{},[[1,2]],{"a":[1],"b":2}]`, `["a,]","\\","\"[",null]`, `"[1]"`, `1`} {
+	for _, text := range []string{
+		`[]`, `[1]`, `[[],{},[[1,2]],{"a":[1],"b":2}]`, `["a,]","\\","\"[",null]`, `"[1]"`, `1`,
+	} {
 		v, err := Parse([]byte(text), 8)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var want []string
 		for _, item := range v.Items {
 			want = append(want, string(item.Append(nil)))
 		}
+
 		if got := slices.Collect(Elements(text)); !slices.Equal(got, want) {
 			t.Errorf("the elements of %s are %q, want %q", text, got, want)
 		}

@@ -63,8 +63,8 @@ type Change struct {
 	If    Condition
 	// Edit, if not nil, computes the new value from the old one. It must not be retried.
 	Edit *crdt.Edit
-	// Program, if not nil, is passed to the proposer's [Interpreter], which computes the new value. It
-	// must not be retried.
+	// Program, if not nil, is passed to the proposer's [Interpreter], which computes the new value.
+	// It must not be retried.
 	Program []byte
 }
 
@@ -86,8 +86,8 @@ type Outcome struct {
 	Edited crdt.Result
 	// Reply is the result of a program.
 	Reply []byte
-	// LastWrite is set by a read. It is the version of the key's last write, even if that write was a
-	// delete or has expired, and 0 if the key was never written or has been purged.
+	// LastWrite is set by a read. It is the version of the key's last write, even if that write was
+	// a delete or has expired, and 0 if the key was never written or has been purged.
 	LastWrite Ballot
 }
 
@@ -141,6 +141,7 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 	if err != nil {
 		return Proposal{}, err
 	}
+
 	next := Proposal{Ballot: b, state: s}
 	if s.value.Expired(nowMS) {
 		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
@@ -148,6 +149,7 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 		next.state.value = object.Sibling{Tombstone: true}
 		next.ChangesState = true
 	}
+
 	next.Outcome = next.state.current().outcome()
 	if p.Reads() {
 		next.Outcome.Value = next.state.visible()
@@ -157,6 +159,7 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 	} else if !p.findEarlierAttempt(&next) {
 		p.apply(&next, nowMS)
 	}
+
 	if next.ChangesState && next.state.value.Tombstone {
 		// Give the tombstone a new timestamp. This delays its purge, which would discard the write
 		// history.
@@ -180,6 +183,7 @@ func (p *Proposer) findEarlierAttempt(next *Proposal) bool {
 				return true
 			}
 		}
+
 		if p.Program != nil {
 			next.Err = ErrForgotten
 		}
@@ -190,6 +194,7 @@ func (p *Proposer) findEarlierAttempt(next *Proposal) bool {
 	default:
 		return false
 	}
+
 	return true
 }
 
@@ -224,6 +229,7 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 		}
 		return
 	}
+
 	value, err := p.evaluate(next, nowMS)
 	switch {
 	case errors.Is(err, crdt.ErrUnchanged), err == nil && value.Tombstone && s.value.Tombstone && !isRetry:
@@ -232,16 +238,19 @@ func (p *Proposer) apply(next *Proposal, nowMS int64) {
 		next.Err = err
 		return
 	}
+
 	w := write{op: tag(p.Value.Op), version: next.Ballot, fence: next.Ballot, ms: nowMS}
 	if !s.value.Tombstone && !value.Tombstone && bytes.Equal(s.value.Value, value.Value) {
 		w.fence = s.current().fence
 	}
+
 	value.Op = object.OpID{}
 	value.Attempt = object.AttemptOnly
 	value.ModifiedMS = nowMS
 	if value.Expired(nowMS) {
 		value = object.Sibling{Tombstone: true}
 	}
+
 	s.value, s.writes = value, appendHistory(s.writes, w)
 	next.Outcome.Version = w.version
 	next.Outcome.Fence = w.fence
@@ -255,10 +264,12 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 	if p.Edit == nil {
 		return p.Value, crdt.Result{}, nil
 	}
+
 	s, result, err := p.Edit.Apply(ToCRDT(old), b.Dot(), nowMS)
 	if err != nil {
 		return s, result, err
 	}
+
 	v := crdt.Read(object.Object{Siblings: []object.Sibling{s}}, nowMS)
 	switch {
 	case v.Kind == crdt.None:
@@ -269,10 +280,12 @@ func (p *Proposer) newValue(old object.Object, b Ballot, nowMS int64) (object.Si
 		s = object.Sibling{}
 		s.ContentType, s.Value = v.Document()
 	}
+
 	s.ExpiresMS = v.ExpiresMS
 	s.IsExpiryDefault = v.IsExpiryDefault
 	if p.MaxBytes > 0 && len(s.Value) > p.MaxBytes && p.Edit.CanGrow() {
-		err = fmt.Errorf("%w: %d bytes including the existing fields, the limit is %d", object.ErrTooLarge, len(s.Value), p.MaxBytes)
+		err = fmt.Errorf("%w: %d bytes including the existing fields, the limit is %d",
+			object.ErrTooLarge, len(s.Value), p.MaxBytes)
 	}
 	return s, result, err
 }

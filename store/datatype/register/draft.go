@@ -7,8 +7,8 @@ import (
 	"starling/store/object"
 )
 
-// An Interpreter evaluates a [Change].Program on d. If commit is false, its changes to d are discarded.
-// It is called for each attempt at consensus, so it must have no other effects.
+// An Interpreter evaluates a [Change].Program on d. If commit is false, its changes to d are
+// discarded. It is called for each attempt at consensus, so it must have no other effects.
 type Interpreter func(program []byte, d *Draft) (reply []byte, commit bool)
 
 // A Draft is a private copy of a register's value. All changes to it are proposed as one write.
@@ -28,8 +28,8 @@ func (d *Draft) Value() object.Object {
 	return s.visible()
 }
 
-// Apply applies the Value or Edit of c as if it were a write of its own. After an error, the draft is
-// unchanged.
+// Apply applies the Value or Edit of c as if it were a write of its own. After an error, the draft
+// is unchanged.
 func (d *Draft) Apply(c Change) (crdt.Result, error) {
 	p := Proposer{Change: c, MaxBytes: d.maxBytes}
 	value, result, err := p.newValue(d.Value(), d.ballot, d.NowMS)
@@ -41,18 +41,20 @@ func (d *Draft) Apply(c Change) (crdt.Result, error) {
 	case value.Expired(d.NowMS):
 		value = object.Sibling{Tombstone: true}
 	}
+
 	value.ModifiedMS = d.NowMS
 	d.value, d.isChanged = value, true
 	return result, nil
 }
 
-// evaluate returns the value that the change writes, and sets its results in next.Outcome. It returns
-// [crdt.ErrUnchanged] if there is nothing to write.
+// evaluate returns the value that the change writes, and sets its results in next.Outcome. It
+// returns [crdt.ErrUnchanged] if there is nothing to write.
 func (p *Proposer) evaluate(next *Proposal, nowMS int64) (value object.Sibling, err error) {
 	if p.Program == nil {
 		value, next.Outcome.Edited, err = p.newValue(next.state.visible(), next.Ballot, nowMS)
 		return value, err
 	}
+
 	// The first attempt on a new key has ballot 1, but the draft needs a non-zero version below it.
 	d := Draft{NowMS: nowMS, value: next.state.value, ballot: max(next.Ballot, 2), maxBytes: p.MaxBytes}
 	reply, commit := p.Interpret(p.Program, &d)

@@ -8,7 +8,8 @@ import (
 	"starling/store/datatype/crdt"
 )
 
-// incrementTwice returns a proposer whose program increments the key twice, and replies with the count.
+// incrementTwice returns a proposer whose program increments the key twice, and replies with the
+// count.
 func incrementTwice(op int, commit bool) *Proposer {
 	p := &Proposer{Change: put(op, "", Condition{})}
 	p.Program = []byte("program")
@@ -18,6 +19,7 @@ func incrementTwice(op int, commit bool) *Proposer {
 		}
 		return []byte(text(d.Value())), commit
 	}
+
 	return p
 }
 
@@ -31,6 +33,7 @@ func TestProgramTakesEffectAtMostOnce(t *testing.T) {
 			t.Errorf("got %s and %v, want %s and %v", got, next.Err, replyAndValue, wantErr)
 		}
 	}
+
 	p := incrementTwice(1, true)
 	(&key{t: t}).propose(p) // This proposal is sent, but loses to the next one.
 	want(incrementTwice(2, true), "2/2", nil)
@@ -39,6 +42,7 @@ func TestProgramTakesEffectAtMostOnce(t *testing.T) {
 	want(p, "4/6", nil)
 	want(incrementTwice(4, false), "8/6", nil)
 	want(incrementTwice(1, true), "/6", ErrForgotten) // Another proposer does not have the reply.
+
 	for i := range MaxHistory {
 		k.propose(&Proposer{Change: put(10+i, "0", Condition{})})
 	}

@@ -61,6 +61,7 @@ func (k *key) propose(p *Proposer) Proposal {
 		p.Sent(next)
 		k.o = Accept(next).Request.Merge
 	}
+
 	return next
 }
 
@@ -76,6 +77,7 @@ func (k *key) want(c Change, want string) {
 	if errors.Is(next.Err, ErrForgotten) {
 		got = "forgotten"
 	}
+
 	got = strings.TrimSpace(got)
 	if got != want {
 		k.t.Errorf("got %q, want %q", got, want)
@@ -106,10 +108,12 @@ func TestLease(t *testing.T) {
 	k := key{t: t}
 	k.want(expiring(put(1, "ada", absent), 10), "1/1")
 	k.want(expiring(put(2, "ada", Unchanged(1)), 20), "2/1")
+
 	k.nowMS = 19
 	k.want(put(3, "bob", absent), "2/1 refused")
 	k.nowMS = 20
 	k.want(read, "0/0")
+
 	k.nowMS = 5 // a slower clock
 	k.want(put(4, "ada", Unchanged(2)), "0/0 refused")
 	k.want(put(5, "ada", absent), "4/4")
@@ -139,9 +143,11 @@ func TestForgottenWriteIsNotReapplied(t *testing.T) {
 		}
 		k.propose(&Proposer{Change: put(100+i, "x", always)})
 	}
+
 	if next := k.propose(first); !errors.Is(next.Err, ErrForgotten) || next.ChangesState {
 		t.Errorf("its proposer gets %+v", next)
 	}
+
 	k.nowMS = 5000
 	k.want(again(first.Change, 5*time.Second), "forgotten")
 	k.want(again(put(2, "b", Unchanged(1)), 5*time.Second), "forgotten")
@@ -156,6 +162,7 @@ func TestReproposedEditIsAppliedOnce(t *testing.T) {
 		c.Edit = &crdt.Edit{Verb: crdt.Increment, Kind: crdt.String, Delta: 5}
 		return &Proposer{Change: c}
 	}
+
 	first := increment(1)
 	k.propose(first)
 	k.propose(increment(2))
@@ -170,11 +177,18 @@ func TestBallots(t *testing.T) {
 		after Ballot
 		epoch uint64
 		want  string
-	}{{0, 0, "0.1.0"}, {3<<32 | 2<<8 | 9, 3, "3.3.0"}, {3<<32 | 2<<8, 5, "5.1.0"}, {4<<32 - 256, 3, ""}, {0, 1 << 32, ""}} {
+	}{
+		{0, 0, "0.1.0"},
+		{3<<32 | 2<<8 | 9, 3, "3.3.0"},
+		{3<<32 | 2<<8, 5, "5.1.0"},
+		{4<<32 - 256, 3, ""},
+		{0, 1 << 32, ""},
+	} {
 		if got, ok := c.after.NextTerm(c.epoch); ok != (c.want != "") || ok && got.String() != c.want {
 			t.Errorf("after %v in epoch %d: %v, %v, want %q", c.after, c.epoch, got, ok, c.want)
 		}
 	}
+
 	if next, ok := Ballot(511).NextStep(); ok {
 		t.Errorf("a step leads into the term of %v", next)
 	}
@@ -197,6 +211,7 @@ func (n *network) ask(i int, q Request) Reply {
 		}
 		n.proposals[b] = value
 	}
+
 	n.acceptors[i] = object.Merge(before, merged)
 	w := object.WriteResult{Object: n.acceptors[i], Changed: !before.Equal(n.acceptors[i])}
 	return q.Reply(w)
@@ -240,6 +255,7 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 			latest = max(latest, got)
 			answers = answers + 1
 		}
+
 		var accept func(base object.Object, b Ballot, atStart string)
 		propose := func(base object.Object, b Ballot, atStart string) (next Proposal, won func()) {
 			ops++
@@ -252,10 +268,12 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 				}
 			}
 		}
+
 		accept = func(base object.Object, b Ballot, atStart string) {
 			next, won := propose(base, b, atStart)
 			n.round(Accept(next), won)
 		}
+
 		for range 300 {
 			self := n.rng.IntN(3)
 			own, atStart := n.acceptors[self], latest
@@ -275,6 +293,7 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 			}
 		}
 	}
+
 	if answers < 3000 {
 		t.Errorf("only %d rounds were won", answers)
 	}
@@ -283,7 +302,12 @@ func TestChosenProposalsAreTotallyOrdered(t *testing.T) {
 const frozen = "010201" + "0000000000000001" + "8004d00f00" + "0000000000000002" + "020102" + "0000000000000003" + "76"
 
 func TestFormat(t *testing.T) {
-	s := state{value: object.Sibling{Value: []byte("v")}, writes: []write{{1, 256, 256, 1000}, {2, 257, 256, 999}}, rejections: []uint64{3}}
+	s := state{
+		value:      object.Sibling{Value: []byte("v")},
+		writes:     []write{{1, 256, 256, 1000}, {2, 257, 256, 999}},
+		rejections: []uint64{3},
+	}
+
 	o, err := object.Decode(s.object(257).Append(nil))
 	if err != nil || !o.IsRegister() || hex.EncodeToString(o.Siblings[0].Value) != frozen {
 		t.Errorf("%+v, %v", o, err)
@@ -295,6 +319,7 @@ func FuzzState(f *testing.F) {
 	for n := range b {
 		f.Add(b[:n+1])
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		o := new(state).object(1)
 		o.Siblings[0].Value = b

@@ -94,7 +94,11 @@ type Round struct {
 // object, which must be absent or have ballots below b. A replica includes its accepted proposal in
 // the reply only if it is newer than own.
 func Prepare(b Ballot, own object.Object) *Round {
-	return &Round{ballot: b, Base: own, Request: Request{Merge: promiseOf(b), Fetch: true, Have: BallotsOf(own.Vector).Accepted}}
+	return &Round{
+		ballot:  b,
+		Base:    own,
+		Request: Request{Merge: promiseOf(b), Fetch: true, Have: BallotsOf(own.Vector).Accepted},
+	}
 }
 
 func promiseOf(b Ballot) object.Object {
@@ -128,6 +132,7 @@ func (r *Round) AddReply(reply Reply) bool {
 	if reply.Accepted > BallotsOf(r.Base.Vector).Accepted {
 		r.Base = reply.Object
 	}
+
 	r.latest = max(r.latest, reply.Accepted)
 	return true
 }

@@ -100,13 +100,18 @@ func (s *state) object(b Ballot) object.Object {
 		buf = binary.AppendVarint(buf, int64(w.version-w.fence))
 		last = w
 	}
+
 	for _, op := range s.rejections {
 		buf = binary.BigEndian.AppendUint64(buf, op)
 	}
+
 	sibling := s.value
 	sibling.Dot = b.Dot()
 	sibling.Value = append(buf, s.value.Value...)
-	return object.Object{Vector: version.Vector{b.Dot(), {Actor: object.PromisedActor, Seq: uint64(b)}}, Siblings: []object.Sibling{sibling}}
+	return object.Object{
+		Vector:   version.Vector{b.Dot(), {Actor: object.PromisedActor, Seq: uint64(b)}},
+		Siblings: []object.Sibling{sibling},
+	}
 }
 
 // stateOf is the inverse of [state.object]. The value shares its memory with o.
@@ -118,11 +123,13 @@ func stateOf(o object.Object) (state, error) {
 	if len(o.Siblings) != 1 || o.Siblings[0].Dot != accepted.Dot() {
 		return state{}, fmt.Errorf("%w: the key was written in another mode", ErrMalformed)
 	}
+
 	s := state{value: o.Siblings[0]}
 	b := s.value.Value
 	if len(b) < 3 || b[0] != format || max(b[1], b[2]) > MaxHistory || b[1] == 0 && !s.value.Tombstone {
 		return state{}, ErrMalformed
 	}
+
 	s.writes = make([]write, b[1], b[1]+1)
 	s.rejections = make([]uint64, b[2])
 	d := varint.NewReader(b[3:])
@@ -134,9 +141,11 @@ func stateOf(o object.Object) (state, error) {
 		w.fence = w.version - Ballot(d.Varint())
 		s.writes[i] = w
 	}
+
 	for i := range s.rejections {
 		s.rejections[i] = d.Fixed64()
 	}
+
 	s.value.Value = d.Rest()
 	if d.Err() != nil {
 		return s, ErrMalformed

@@ -19,12 +19,14 @@ func (n *node) tick() {
 		n.gossip(members[n.w.rng.IntN(len(members))], ignoreResult)
 		n.deliverHints()
 		n.announceBootstrap()
+
 		for p := range partitions {
 			if !n.moving[p] {
 				n.moving[p] = true
 				n.maintainPartition(n.view.Placement(p), func(bool) { n.moving[p] = false })
 			}
 		}
+
 		if !n.purging && n.w.oneIn(4) {
 			n.purge()
 		}
@@ -52,6 +54,7 @@ func (n *node) deliverHints() {
 		if h.row.Absent() || h.deliveringRun == n.boot {
 			continue
 		}
+
 		h.deliveringRun = n.boot
 		pl := n.view.Placement(int(h.key.ref.Partition))
 		sent := h.row
@@ -59,13 +62,15 @@ func (n *node) deliverHints() {
 		if !pl.IsWriter(h.target) {
 			to = pl.AppendWriters(nil)
 		}
-		fanOut(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) }, func(delivered int) {
-			h.deliveringRun = 0
-			if delivered == len(to) && h.row.Equal(sent) {
-				n.write(&h.row, object.Object{})
-				n.w.Count("hints delivered", 1)
-			}
-		})
+
+		fanOut(to, func(id ring.NodeID, done func(bool)) { n.push(id, id, pl, []entry{{h.key, sent}}, done) },
+			func(delivered int) {
+				h.deliveringRun = 0
+				if delivered == len(to) && h.row.Equal(sent) {
+					n.write(&h.row, object.Object{})
+					n.w.Count("hints delivered", 1)
+				}
+			})
 	}
 }
 
@@ -116,6 +121,7 @@ func (n *node) bootstrap(pl ring.Placement, done func(bool)) {
 	if n.view.IsUnderReplicated(pl.Partition) {
 		otherPending = pl.Pending
 	}
+
 	n.confirm(otherPending, pl, func(ok bool) {
 		fanOut(pl.Owners, func(id ring.NodeID, done func(bool)) { n.pull(id, pl, done) }, func(pulled int) {
 			if ok && pulled >= ring.Majority(len(pl.Owners)) && n.usesPlacement(pl) {
@@ -135,6 +141,7 @@ func (n *node) release(pl ring.Placement, done func(bool)) {
 		}
 		done(ok)
 	}
+
 	n.confirm(pl.Owners, pl, func(ok bool) {
 		if ok && n.view.IsUnderReplicated(pl.Partition) {
 			n.handOver(pl, finish)
@@ -158,8 +165,11 @@ func (n *node) handOver(pl ring.Placement, done func(bool)) {
 				done(false)
 				return
 			}
+
 			missing := slices.DeleteFunc(n.partitionEntries(pl.Partition), func(local entry) bool {
-				return slices.ContainsFunc(remote, func(e entry) bool { return e.key == local.key && e.Vector.Descends(local.Vector) })
+				return slices.ContainsFunc(remote, func(e entry) bool {
+					return e.key == local.key && e.Vector.Descends(local.Vector)
+				})
 			})
 			n.push(id, id, pl, missing, done)
 		})
@@ -172,11 +182,13 @@ func (n *node) finishLeaving() {
 	if !n.view.IsDraining(n.id) || n.hasHints() {
 		return
 	}
+
 	for p := range partitions {
 		if n.view.Placement(p).IsWriter(n.id) || len(n.partitionEntries(p)) > 0 {
 			return
 		}
 	}
+
 	n.w.Notef("%v has left", n)
 	n.up, n.removed = false, true
 	n.advance(n.id, state.Removed)
@@ -207,6 +219,7 @@ func (n *node) purge() {
 		if !n.owns(p) {
 			continue
 		}
+
 		for _, k := range n.w.keys[p] {
 			switch o := k.rows[n.number]; {
 			case !o.Absent() && n.isPurgeable(o):
@@ -230,6 +243,7 @@ func (n *node) runPurgeRound(r *purge.Round) {
 		}
 		return
 	}
+
 	for _, a := range r.Calls() {
 		report := func(ok bool, onSuccess func()) {
 			switch {
@@ -240,6 +254,7 @@ func (n *node) runPurgeRound(r *purge.Round) {
 			default:
 				r.Failed(a.Step, a.To, "no response")
 			}
+
 			if r.Step() != a.Step {
 				n.runPurgeRound(r)
 			}
@@ -248,11 +263,17 @@ func (n *node) runPurgeRound(r *purge.Round) {
 		case purge.Bumping:
 			n.change(n.id, func(self *state.Member) { self.Epoch = max(a.Epoch, n.cluster.Epoch()) + 1 })
 			members := n.memberIDs()
-			fanOut(members, n.gossip, func(notified int) { report(notified == len(members), func() { r.Bumped(n.purgeView()) }) })
+			fanOut(members, n.gossip, func(notified int) {
+				report(notified == len(members), func() { r.Bumped(n.purgeView()) })
+			})
 		case purge.Clearing, purge.Purging:
-			call(n, a.To, withSync((*node).applyPurge, a.Request), func(done int, ok bool) { report(ok, func() { r.Purged(a.Step, a.To, done) }) })
+			call(n, a.To, withSync((*node).applyPurge, a.Request), func(done int, ok bool) {
+				report(ok, func() { r.Purged(a.Step, a.To, done) })
+			})
 		default:
-			call(n, a.To, withSync((*node).verify, a.Request), func(v purge.Verification, ok bool) { report(ok, func() { r.Verified(a.Step, a.To, v) }) })
+			call(n, a.To, withSync((*node).verify, a.Request), func(v purge.Verification, ok bool) {
+				report(ok, func() { r.Verified(a.Step, a.To, v) })
+			})
 		}
 	}
 }
@@ -281,19 +302,25 @@ func (n *node) verify(q purge.Request) purge.Verification {
 		switch {
 		case !n.matchesLayout(q, part.Number):
 			has = purge.Unknown
-		case n.owns(p), slices.ContainsFunc(n.w.keys[p], func(k *key) bool { return !k.rows[n.number].Absent() || !n.mergedHints(k).Absent() }):
+		case n.owns(p),
+			slices.ContainsFunc(n.w.keys[p], func(k *key) bool {
+				return !k.rows[n.number].Absent() || !n.mergedHints(k).Absent()
+			}):
 			has = purge.HasData
 		}
+
 		v.Presence = append(v.Presence, has)
 		v.HintWrites = append(v.HintWrites, n.hintWrites[p])
 	}
+
 	for _, requested := range q.Keys {
 		k := n.w.key(requested.Ref.Bucket, requested.Ref.Key)
 		is := purge.Differs
 		switch o, owner := k.rows[n.number], n.owns(int(k.ref.Partition)); {
 		case !n.mergedHints(k).Absent():
 			is = purge.Hinted
-		case !owner && requested.Vector.Descends(o.Vector), owner && requested.Action == purge.Delete && hash(k, o) == requested.Hash && n.isPurgeable(o):
+		case !owner && requested.Vector.Descends(o.Vector),
+			owner && requested.Action == purge.Delete && hash(k, o) == requested.Hash && n.isPurgeable(o):
 			is = purge.Agreed
 		case owner && requested.Action == purge.Prune && o.Vector.Descends(requested.Vector):
 			is = purge.Agreed
@@ -303,6 +330,7 @@ func (n *node) verify(q purge.Request) purge.Verification {
 		}
 		v.States = append(v.States, is)
 	}
+
 	return v
 }
 
@@ -321,5 +349,6 @@ func (n *node) applyPurge(q purge.Request) (done int) {
 		}
 		done++
 	}
+
 	return done
 }

@@ -21,7 +21,10 @@ func TestSomeSeeds(t *testing.T) {
 			counts[name] += n
 		}
 	}
-	for _, name := range []string{"calls answered", "calls failed", "hints delivered", "partitions moved", "keys purged", "vectors pruned"} {
+
+	for _, name := range []string{
+		"calls answered", "calls failed", "hints delivered", "partitions moved", "keys purged", "vectors pruned",
+	} {
 		if counts[name] == 0 {
 			t.Errorf("no %s", name)
 		}

@@ -25,17 +25,20 @@ func (w *world) injectFault(f scenario.Fault) {
 			panic("cores: no implementation of the network fault " + f.Kind)
 		}
 	}
+
 	if f.Kind == fault.Join {
 		member := w.stableNode()
 		w.size++
 		n := w.install(w.size)
 		member.admit(n, member.cluster.With(n.newRecord()))
 	}
+
 	for _, number := range f.Nodes {
 		if n := w.nodes[number]; n != nil && n.up && !f.Kind.AffectsLinks() {
 			n.applyFault(f)
 		}
 	}
+
 	w.after(f.For, func() {
 		w.Notef("over: %v", f)
 		w.busy--
@@ -106,7 +109,9 @@ func (w *world) stableNode() *node {
 	ends := []fault.Kind{fault.Leave, fault.Remove, fault.Replace, fault.Wipe}
 	for {
 		number := 1 + w.rng.IntN(w.s.Nodes)
-		if !slices.ContainsFunc(w.s.Faults, func(f scenario.Fault) bool { return slices.Contains(ends, f.Kind) && f.Nodes[0] == number }) {
+		if !slices.ContainsFunc(w.s.Faults, func(f scenario.Fault) bool {
+			return slices.Contains(ends, f.Kind) && f.Nodes[0] == number
+		}) {
 			return w.nodes[number]
 		}
 	}

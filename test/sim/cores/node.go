@@ -72,7 +72,13 @@ func numberOf(id ring.NodeID) int { return int(id[15]) }
 func (n *node) String() string { return fmt.Sprint("n", n.number) }
 
 func (n *node) newRecord() state.Member {
-	return state.Member{ID: n.id, Name: n.String(), Weight: 100, State: state.Active, Version: n.w.next()}
+	return state.Member{
+		ID:      n.id,
+		Name:    n.String(),
+		Weight:  100,
+		State:   state.Active,
+		Version: n.w.next(),
+	}
 }
 
 func (n *node) nowMS() int64 { return (24*time.Hour + n.w.now + n.clock).Milliseconds() }
@@ -124,6 +130,7 @@ func (n *node) sync(done func()) {
 	if n.slow > 0 {
 		duration = 300 * ms
 	}
+
 	n.after(n.w.randomDuration(duration), func() {
 		if upTo > n.synced {
 			n.unsynced = n.unsynced[upTo-n.synced:]
@@ -152,6 +159,7 @@ func (n *node) rowFor(target ring.NodeID, k *key) *object.Object {
 	if target == n.id {
 		return &k.rows[n.number]
 	}
+
 	n.hintWrites[k.ref.Partition]++
 	i := slices.IndexFunc(n.hints, func(h *hint) bool { return h.key == k && h.target == target })
 	if i < 0 {
@@ -223,7 +231,9 @@ func ignoreResult(bool) {}
 
 // callWithPlacement is like call, but the receiver rejects the request unless it uses the placement
 // pl. After a rejection the receiver sometimes exchanges cluster maps with the caller.
-func callWithPlacement[T any](from *node, id ring.NodeID, pl ring.Placement, serve func(*node, func(T, bool)), done func(T, bool)) {
+func callWithPlacement[T any](
+	from *node, id ring.NodeID, pl ring.Placement, serve func(*node, func(T, bool)), done func(T, bool),
+) {
 	call(from, id, func(n *node, reply func(T, bool)) {
 		if n.usesPlacement(pl) {
 			serve(n, reply)
@@ -269,5 +279,7 @@ func (n *node) partitionEntries(p int) (entries []entry) {
 
 // fetch reads a partition from the replica of member id.
 func (n *node) fetch(id ring.NodeID, pl ring.Placement, done func([]entry, bool)) {
-	callWithPlacement(n, id, pl, func(peer *node, reply func([]entry, bool)) { reply(peer.partitionEntries(pl.Partition), true) }, done)
+	callWithPlacement(n, id, pl, func(peer *node, reply func([]entry, bool)) {
+		reply(peer.partitionEntries(pl.Partition), true)
+	}, done)
 }

@@ -51,30 +51,36 @@ func (w *world) runUser(u *scenario.User) {
 func (w *world) attemptCall(c *oracle.Call, prior oracle.Outcome, done func()) {
 	k := w.key(c.Bucket, c.Key)
 	n := w.nodes[1+w.rng.IntN(w.size)]
+
 	// Writes are usually forwarded to an owner. Otherwise the node behaves as if all owners were
 	// down.
 	if owners := n.view.Placement(int(k.ref.Partition)).Owners; c.Kind != oracle.Get && len(owners) > 0 && !w.oneIn(8) {
 		n = w.nodes[numberOf(owners[w.rng.IntN(len(owners))])]
 	}
+
 	responded := false
 	reply := func(a response) {
 		if responded {
 			return
 		}
+
 		responded = true
 		c.Tries = append(c.Tries, oracle.Try{Node: n.number, Response: a.text})
 		if a.outcome != oracle.Rejected {
 			prior = a.outcome
 		}
+
 		if prior != oracle.Acknowledged && len(c.Tries) < scenario.Tries && w.now < c.Began+scenario.RetryWindow {
 			c.Retried = prior == oracle.Unknown
 			w.attemptCall(c, prior, done)
 			return
 		}
+
 		c.Values, w.contexts[c.ID] = a.values, a.context
 		w.End(c, prior)
 		done()
 	}
+
 	w.after(w.randomDuration(2*ms), func() {
 		switch {
 		case !n.up || n.pausedUntil > w.now:
@@ -108,6 +114,7 @@ func (n *node) applyWrite(c *oracle.Call, k *key, target ring.NodeID) (object.Ob
 	if dot, known := row.FindOp(s.Op); known {
 		return *row, dot
 	}
+
 	actor := &n.actors[k.ref.Partition]
 	if target != n.id {
 		actor = new(version.Actor) // a hint is cleared after delivery, so each write needs a new actor
@@ -115,6 +122,7 @@ func (n *node) applyWrite(c *oracle.Call, k *key, target ring.NodeID) (object.Ob
 	if *actor == 0 {
 		*actor = version.Actor(1 + n.w.rng.Uint32())
 	}
+
 	s.Dot = version.Dot{Actor: *actor, Seq: n.w.next() * version.SeqStep}
 	if !s.Tombstone {
 		s.Value = valueOf(c)
@@ -125,6 +133,7 @@ func (n *node) applyWrite(c *oracle.Call, k *key, target ring.NodeID) (object.Ob
 	if c.TTL > 0 {
 		s.ExpiresMS = s.ModifiedMS + c.TTL.Milliseconds()
 	}
+
 	n.write(row, must(row.Update(n.w.contexts[c.Context], s, object.Limits{})))
 	return *row, s.Dot
 }
@@ -134,12 +143,20 @@ func valueOf(c *oracle.Call) []byte { return strconv.AppendInt(nil, int64(c.ID),
 func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 	pl := n.view.Placement(int(k.ref.Partition))
 	self := slices.Index(pl.Owners, n.id)
-	cfg := quorum.PutConfig{Owners: len(pl.Owners), Extra: pl.ExtraAcks(), W: requiredReplies(c.Level, pl),
-		Hints: true, Sloppy: c.Level != oracle.Strict, Self: max(self, 0), Fallback: self < 0}
+	cfg := quorum.PutConfig{
+		Owners:   len(pl.Owners),
+		Extra:    pl.ExtraAcks(),
+		W:        requiredReplies(c.Level, pl),
+		Hints:    true,
+		Sloppy:   c.Level != oracle.Strict,
+		Self:     max(self, 0),
+		Fallback: self < 0,
+	}
 	if n.full > 0 || cfg.Fallback && (!cfg.Sloppy || cfg.Owners == 0 || pl.IsWriter(n.id) || n.view.IsDraining(n.id)) {
 		reply(response{outcome: oracle.Rejected, text: "refused"})
 		return
 	}
+
 	core := quorum.NewPut(cfg)
 	o, dot := n.applyWrite(c, k, pl.Owners[cfg.Self])
 	report := func(event func(int), replica int) {
@@ -154,26 +171,31 @@ func (n *node) put(c *oracle.Call, k *key, reply func(response)) {
 			reply(response{text: fmt.Sprint("no quorum for dot ", dot)})
 		}
 	}
+
 	fallbacks := slices.DeleteFunc(n.fallbacks(pl), func(id ring.NodeID) bool { return id == n.id })
 	for i, id := range pl.AppendWriters(nil) {
 		if i == cfg.Self && cfg.Fallback {
 			n.sync(func() { report(core.Hint, i) })
 		}
+
 		n.push(id, id, pl, []entry{{k, o}}, func(ok bool) {
 			if ok {
 				report(core.Ack, i)
 				return
 			}
+
 			report(core.Fail, i)
 			if i == cfg.Self {
 				return
 			}
+
 			holder, kept := n.id, core.HintWithoutVote
 			if len(fallbacks) > 0 {
 				holder = fallbacks[0]
 				kept = core.Hint
 				fallbacks = fallbacks[1:]
 			}
+
 			n.push(holder, id, pl, []entry{{k, o}}, func(ok bool) {
 				if !ok {
 					kept = core.NoHint
@@ -190,7 +212,14 @@ func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 	if c.Level != oracle.Strict {
 		nodes = slices.Concat(nodes, n.fallbacks(pl))
 	}
-	core := quorum.NewGet(quorum.GetConfig{Owners: len(pl.Owners), Order: n.w.rng.Perm(len(nodes)), R: requiredReplies(c.Level, pl), Session: n.w.contexts[c.Context]})
+
+	core := quorum.NewGet(quorum.GetConfig{
+		Owners:  len(pl.Owners),
+		Order:   n.w.rng.Perm(len(nodes)),
+		R:       requiredReplies(c.Level, pl),
+		Session: n.w.contexts[c.Context],
+	})
+
 	read := func(peer *node, reply func(object.Object, bool)) {
 		if pl.IsWriter(peer.id) {
 			reply(k.rows[peer.number], true)
@@ -198,6 +227,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 			reply(peer.mergedHints(k), true)
 		}
 	}
+
 	var proceed func()
 	proceed = func() {
 		for i, ok := core.Next(); ok; i, ok = core.Next() {
@@ -210,6 +240,7 @@ func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 				proceed()
 			})
 		}
+
 		switch o := core.Merged(); core.Status() {
 		case quorum.Waiting:
 		case quorum.Done:

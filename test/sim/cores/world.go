@@ -60,19 +60,23 @@ func Run(s scenario.Scenario, timeline io.Writer) scenario.Result {
 	w.Recorder = scenario.NewRecorder(timeline, func() time.Duration { return w.now })
 	w.history.HintsOnly = false
 	w.createCluster()
+
 	for _, u := range s.Users() {
 		if u.Bucket != scenario.Maps {
 			w.busy++
 			w.runUser(u)
 		}
 	}
+
 	for _, f := range s.Faults {
 		w.busy++
 		w.after(f.At, func() { w.injectFault(f) })
 	}
+
 	for w.busy > 0 {
 		w.run(time.Second)
 	}
+
 	w.heal()
 	w.Notef("%d events", w.seq)
 	w.Report(w.history.Check()...)
@@ -81,16 +85,26 @@ func Run(s scenario.Scenario, timeline io.Writer) scenario.Result {
 
 // createCluster creates a cluster in which all replicas are in sync.
 func (w *world) createCluster() {
-	m := state.Map{Settings: state.Settings{Cluster: [16]byte{1}, Partitions: partitions, Replicas: replicas, HashVersion: state.HashVersion}}
+	m := state.Map{
+		Settings: state.Settings{
+			Cluster:     [16]byte{1},
+			Partitions:  partitions,
+			Replicas:    replicas,
+			HashVersion: state.HashVersion,
+		},
+	}
+
 	for w.size < w.s.Nodes {
 		w.size++
 		m = m.With(w.install(w.size).newRecord())
 	}
+
 	view := must(m.View())
 	for _, r := range m.Members {
 		r.InSync = r.InSync.With(view.PendingFor(r.ID)...)
 		m = m.With(r)
 	}
+
 	for _, n := range w.members() {
 		n.adopt(m)
 		n.start()
@@ -111,13 +125,22 @@ func (w *world) heal() {
 			break
 		}
 	}
+
 	for _, n := range w.members() {
 		for p, keys := range w.keys {
 			if !n.owns(p) {
 				continue
 			}
+
 			for _, k := range keys {
-				c := w.history.Begin(oracle.Call{Client: n.String(), Kind: oracle.Get, Level: oracle.Final, Bucket: k.ref.Bucket, Key: k.ref.Key}, w.now)
+				c := w.history.Begin(oracle.Call{
+					Client: n.String(),
+					Kind:   oracle.Get,
+					Level:  oracle.Final,
+					Bucket: k.ref.Bucket,
+					Key:    k.ref.Key,
+				}, w.now)
+
 				c.Values = n.values(k.rows[n.number])
 				c.Ended = w.now
 				c.Outcome = oracle.Acknowledged
@@ -138,11 +161,13 @@ func (w *world) pendingWork() string {
 		case n.hasHints():
 			return fmt.Sprintf("%v has hints", n)
 		}
+
 		for p, keys := range w.keys {
 			pl := n.view.Placement(p)
 			if pl.ExtraAcks() > 0 {
 				return fmt.Sprintf("partition %d is still being transferred", p)
 			}
+
 			for _, k := range keys {
 				switch row := k.rows[n.number]; {
 				case n.owns(p) && !row.Equal(k.rows[numberOf(pl.Owners[0])]):
@@ -153,6 +178,7 @@ func (w *world) pendingWork() string {
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -167,10 +193,13 @@ type events []*event
 
 func (e events) Len() int      { return len(e) }
 func (e events) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
+
 func (e events) Less(i, j int) bool {
 	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].seq < e[j].seq
 }
+
 func (e *events) Push(x any) { *e = append(*e, x.(*event)) }
+
 func (e *events) Pop() (x any) {
 	*e, x = (*e)[:len(*e)-1], (*e)[len(*e)-1]
 	return x
@@ -199,6 +228,7 @@ func (w *world) run(d time.Duration) {
 func (w *world) randomDuration(d time.Duration) time.Duration {
 	return scenario.RandomDuration(w.rng, d/10, d)
 }
+
 func (w *world) oneIn(n int) bool { return w.rng.IntN(n) == 0 }
 
 // maxMessageDelay is the longest delay of a message. It is long enough for a message to arrive
@@ -230,6 +260,7 @@ func call[T any](from *node, id ring.NodeID, serve func(n *node, reply func(T, b
 			done(value, ok)
 		}
 	}
+
 	from.after(callTimeout, func() { finish(*new(T), false) })
 	if to := w.nodes[numberOf(id)]; to.id == id {
 		w.send(from, to, func() {
@@ -246,6 +277,7 @@ func fanOut(ids []ring.NodeID, do func(id ring.NodeID, done func(bool)), done fu
 	if left == 0 {
 		done(0)
 	}
+
 	for _, id := range ids {
 		do(id, func(ok bool) {
 			if ok {

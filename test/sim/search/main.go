@@ -39,16 +39,21 @@ var (
 	nodeSeeds       = flag.Uint("nodes", 100, "number of `seeds` for the nodes layer")
 	siteSeeds       = flag.Uint("sites", 30, "number of `seeds` for the sites layer")
 	regressionSeeds = flag.Uint("kept", 2, "number of `seeds` for each scenario in "+regressionDir)
-	registerSeeds   = flag.Uint("registers", 0, "test only linearizable buckets and their mutants, with this number of `seeds`")
-	mutantPattern   = flag.String("mutants", ".", "check the mutants whose names match this `pattern`; empty checks none")
-	shouldShrink    = flag.Bool("shrink", true, "shrink the first failing scenario of a search")
+	registerSeeds   = flag.Uint("registers", 0,
+		"test only linearizable buckets and their mutants, with this number of `seeds`")
+	mutantPattern = flag.String("mutants", ".",
+		"check the mutants whose names match this `pattern`; empty checks none")
+	shouldShrink = flag.Bool("shrink", true, "shrink the first failing scenario of a search")
 
-	seed       = flag.String("seed", "", "instead of searching, run this seed `number` or scenario file and print its timeline")
+	seed = flag.String("seed", "",
+		"instead of searching, run this seed `number` or scenario file and print its timeline")
 	layer      = flag.String("layer", nodes, "with -seed: cores, nodes, registers or sites")
 	mutantName = flag.String("mutant", "", "with -seed: `name` of the mutant to enable")
-	seeds      = flag.Uint("seeds", 0, "with -seed: run the scenario with this number of `seeds` instead of printing a timeline")
+	seeds      = flag.Uint("seeds", 0,
+		"with -seed: run the scenario with this number of `seeds` instead of printing a timeline")
 
-	product = flag.String("product", "", "instead of searching, build starling with the mutants and write it to this `file`")
+	product = flag.String("product", "",
+		"instead of searching, build starling with the mutants and write it to this `file`")
 
 	month = flag.String("month", "", "instead of searching, simulate an `idle` or busy cluster for a month")
 	days  = flag.Uint("days", 30, "with -month: number of days to simulate")
@@ -64,11 +69,14 @@ func main() {
 		do = replay
 	case *seeds > 0 || *mutantName != "":
 		do = func(context.Context) error {
-			return errors.New("SEEDS and MUTANT require SEED; to configure a search, use SIMFLAGS='-cores N -nodes N -mutants PATTERN'")
+			return errors.New(
+				"SEEDS and MUTANT require SEED; " +
+					"to configure a search, use SIMFLAGS='-cores N -nodes N -mutants PATTERN'")
 		}
 	case *month != "":
 		do = runMonth
 	}
+
 	if err := do(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -81,10 +89,12 @@ func build(ctx context.Context, withMutants bool) (binary string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	o, err := seededRuntime(t)
 	if err != nil {
 		return "", err
 	}
+
 	binary = filepath.Join(outDir, "runner")
 	if withMutants {
 		binary = filepath.Join(outDir, "runner-with-mutants")
@@ -92,6 +102,7 @@ func build(ctx context.Context, withMutants bool) (binary string, err error) {
 			return "", err
 		}
 	}
+
 	fmt.Fprintf(os.Stderr, "building %s (the first build takes several minutes)\n", binary)
 	return binary, o.build(ctx, t, binary, "test", "-c", "-tags", "seeded,search", "-vet=off", "./"+simDir)
 }
@@ -102,6 +113,7 @@ func buildProduct(ctx context.Context) error {
 	if err := errors.Join(checkMutantName(), o.injectMutants(".")); err != nil {
 		return err
 	}
+
 	t, err := findToolchain(ctx)
 	if err != nil {
 		return err
@@ -125,10 +137,12 @@ func loadScenario(name string) (scenario.Scenario, error) {
 		}
 		return generate(*layer, n), nil
 	}
+
 	text, err := os.ReadFile(name)
 	if err != nil {
 		return scenario.Scenario{}, fmt.Errorf("seed must be a number or a scenario file: %w", err)
 	}
+
 	s, err := scenario.Parse(string(text))
 	if s.Link != nil {
 		err = cmp.Or(err, checkSettings(s.Link.Site.Settings))
@@ -150,6 +164,7 @@ func checkSettings(settings []string) error {
 			return fmt.Errorf("unknown or invalid setting %s; see docs/reference/configuration.md", name)
 		}
 	}
+
 	_, err := config.Load(flags, nil)
 	return err
 }
@@ -181,6 +196,7 @@ func regressionScenarios() (list []scenario.Scenario, err error) {
 		}
 		list = append(list, withConsecutiveSeeds(s, int(*regressionSeeds))...)
 	}
+
 	return list, nil
 }
 
@@ -190,35 +206,42 @@ func searchAll(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("-mutants: %w", err)
 	}
+
 	mutants := slices.DeleteFunc(allMutants(), func(m mutant) bool {
 		return !pattern.MatchString(m.name) || (m.layer == registers) != (*registerSeeds > 0)
 	})
 	if len(mutants) == 0 && *mutantPattern != "" {
 		return fmt.Errorf("no mutant in %s/search/testdata/mutants.edits matches %q", simDir, *mutantPattern)
 	}
+
 	old, err := regressionScenarios()
 	if err != nil {
 		return err
 	}
+
 	binary, err := build(ctx, false)
 	if err != nil {
 		return err
 	}
+
 	if *registerSeeds > 0 {
 		err = search(ctx, registers, runner{binary: binary, layer: registers}, generateAll(registers, *registerSeeds))
 	} else {
 		err = errors.Join(
-			search(ctx, "cores", runner{binary: binary, layer: cores}, slices.Concat(generateAll(cores, *coreSeeds), old)),
+			search(ctx, "cores", runner{binary: binary, layer: cores},
+				slices.Concat(generateAll(cores, *coreSeeds), old)),
 			search(ctx, "whole nodes", runner{binary: binary, layer: nodes}, generateAll(nodes, *nodeSeeds)),
 			search(ctx, "linked sites", runner{binary: binary, layer: sites}, generateAll(sites, *siteSeeds)),
 			search(ctx, "kept scenarios", runner{binary: binary, layer: nodes}, old),
 		)
 	}
+
 	if err == nil && len(mutants) > 0 {
 		if binary, err = build(ctx, true); err == nil {
 			err = detectAll(ctx, binary, mutants)
 		}
 	}
+
 	fmt.Printf("\ntotal time: %v\n", time.Since(began).Round(time.Second))
 	return err
 }
@@ -228,6 +251,7 @@ func search(ctx context.Context, title string, p runner, scenarios []scenario.Sc
 	if len(scenarios) == 0 {
 		return nil
 	}
+
 	began := time.Now()
 	counts := map[string]int{}
 	var results []scenario.Result
@@ -236,6 +260,7 @@ func search(ctx context.Context, title string, p runner, scenarios []scenario.Sc
 		if len(results) > 0 {
 			fmt.Fprintf(os.Stderr, "%s: %d of %d seeds\n", title, len(results), len(scenarios))
 		}
+
 		for i, r := range p.runAll(ctx, chunk...) {
 			for event, n := range r.Counts {
 				counts[event] += n
@@ -246,20 +271,30 @@ func search(ctx context.Context, title string, p runner, scenarios []scenario.Sc
 			}
 		}
 	}
+
 	failed := len(errs)
 	// The padding shifts memory addresses, as running on another machine would.
-	padded := runner{binary: p.binary, layer: p.layer, env: append(slices.Clip(p.env), "PADDING="+strings.Repeat("x", 99))}
+	padded := runner{
+		binary: p.binary,
+		layer:  p.layer,
+		env:    append(slices.Clip(p.env), "PADDING="+strings.Repeat("x", 99)),
+	}
+
 	replays := padded.runAll(ctx, scenarios[:1+(len(scenarios)-1)/replayEvery]...)
 	for i, r := range replays {
 		if r.Digest != results[i].Digest {
-			errs = append(errs, fmt.Errorf("%s: seed %d is not reproducible: the run depends on the real machine", title, scenarios[i].Seed))
+			errs = append(errs, fmt.Errorf("%s: seed %d is not reproducible: the run depends on the real machine",
+				title, scenarios[i].Seed))
 		}
 	}
+
 	var tally []string
 	for _, event := range slices.Sorted(maps.Keys(counts)) {
 		tally = append(tally, fmt.Sprint(event, " ", counts[event]))
 	}
-	fmt.Printf("\n%s: %d seeds, %d failed, %d played twice, %v\n  %s\n", title, len(results), failed, len(replays), time.Since(began).Round(time.Second), strings.Join(tally, ", "))
+
+	fmt.Printf("\n%s: %d seeds, %d failed, %d played twice, %v\n  %s\n",
+		title, len(results), failed, len(replays), time.Since(began).Round(time.Second), strings.Join(tally, ", "))
 	return errors.Join(errs...)
 }
 
@@ -272,10 +307,12 @@ func report(ctx context.Context, p runner, s scenario.Scenario, r scenario.Resul
 		s = p.shrink(ctx, s, v.Rule)
 		fmt.Printf("shrunk to:\n%v", s)
 	}
+
 	file := filepath.Join(outDir, fmt.Sprintf("%s-%d.scenario", p.layer, first))
 	if err := os.WriteFile(file, []byte(s.String()), 0o644); err != nil {
 		return err
 	}
+
 	command := fmt.Sprintf("make sim SEED=%s LAYER=%s %s", file, p.layer, strings.Join(p.env, " "))
 	return fmt.Errorf("seed %d, %s: %s", first, v.Rule, strings.TrimSpace(command))
 }
@@ -288,6 +325,7 @@ func replay(ctx context.Context) error {
 	case seedLimits[*layer] == 0:
 		return fmt.Errorf("layer must be %s, %s, %s or %s, not %q", cores, nodes, registers, sites, *layer)
 	}
+
 	p := runner{layer: *layer}
 	if p.binary, err = build(ctx, *mutantName != ""); err != nil {
 		return err
@@ -298,6 +336,7 @@ func replay(ctx context.Context) error {
 	if *seeds > 0 {
 		return search(ctx, *seed, p, withConsecutiveSeeds(s, int(*seeds)))
 	}
+
 	fmt.Println(s)
 	p.timeline = os.Stdout
 	r := p.runAll(ctx, s)[0]
@@ -306,6 +345,7 @@ func replay(ctx context.Context) error {
 	if len(r.Violations) > 0 {
 		return errors.New(r.Violations[0].String())
 	}
+
 	return nil
 }
 
@@ -314,7 +354,9 @@ func runMonth(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, binary, "-test.run=^TestMonth$", "-test.v", "-month="+*month, fmt.Sprint("-days=", *days))
+
+	cmd := exec.CommandContext(ctx, binary, "-test.run=^TestMonth$", "-test.v",
+		"-month="+*month, fmt.Sprint("-days=", *days))
 	cmd.Env = []string{"GOMAXPROCS=1", "GOGC=400"}
 	cmd.Stdout = os.Stdout
 	cmd.Stderr = os.Stderr

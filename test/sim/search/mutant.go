@@ -41,6 +41,7 @@ func allMutants() (list []mutant) {
 		m.edits = parseEdits(strings.ReplaceAll(lines[2], "PLANTED", fmt.Sprintf("(activeMutant == %q)", m.name)))
 		list = append(list, m)
 	}
+
 	return list
 }
 
@@ -53,16 +54,18 @@ func (o overlay) injectMutants(root string) error {
 		}
 		for _, e := range m.edits {
 			dir := filepath.Join(root, filepath.Dir(e.file))
-			o[filepath.Join(dir, "mutant.go")] = "package " + filepath.Base(dir) + `; import "os"; var activeMutant = os.Getenv("MUTANT")`
+			o[filepath.Join(dir, "mutant.go")] = "package " + filepath.Base(dir) +
+				`; import "os"; var activeMutant = os.Getenv("MUTANT")`
 		}
 	}
+
 	return nil
 }
 
-// adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of the change feed.
-// Readers repair the keys that they receive, and expiry excuses lost edits, so both would hide other bugs.
-// Batches and pipelines likewise remain only for mutants of the bulk path, scripts for mutants of scripts,
-// and operations for mutants of the operator's commands.
+// adapt removes the readers and the maps' TTL from a generated scenario, unless m is a mutant of
+// the change feed. Readers repair the keys that they receive, and expiry excuses lost edits, so
+// both would hide other bugs. Batches and pipelines likewise remain only for mutants of the bulk
+// path, scripts for mutants of scripts, and operations for mutants of the operator's commands.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	if s.Link != nil {
 		link := *s.Link
@@ -71,6 +74,7 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 			s.Operations, link.Site.Operations = nil, nil
 		}
 	}
+
 	if !strings.HasPrefix(m.name, "feed-") {
 		s.Readers, s.MapTTL = nil, 0
 		if s.Link != nil {
@@ -83,6 +87,7 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 	if !strings.HasPrefix(m.name, "script-") {
 		s.Scripts = 0
 	}
+
 	return s
 }
 
@@ -91,6 +96,7 @@ func (m mutant) scenarios(n int) (list []scenario.Scenario) {
 	if s, err := loadScenario(filepath.Join(regressionDir, m.name+".scenario")); err == nil {
 		return withConsecutiveSeeds(s, n)
 	}
+
 	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {
 		s := m.adapt(generate(m.layer, seed))
 		text := s.String()
@@ -108,11 +114,15 @@ func (m mutant) detect(ctx context.Context, binary string) (tried int, seed uint
 	for batch := range slices.Chunk(m.scenarios(seedLimits[m.layer]), max(1, mutated.batchSize()/5)) {
 		for i, r := range mutated.runAll(ctx, batch...) {
 			tried++
-			if len(r.Violations) > 0 && r.Violations[0].Rule != crashed && r.Violations[0].Rule != linear.Undecided && len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
+			if len(r.Violations) > 0 &&
+				r.Violations[0].Rule != crashed &&
+				r.Violations[0].Rule != linear.Undecided &&
+				len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
 				return tried, batch[i].Seed, r.Violations[0].Rule
 			}
 		}
 	}
+
 	return tried, 0, ""
 }
 
@@ -131,6 +141,7 @@ func detectAll(ctx context.Context, binary string, list []mutant) error {
 			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n", m.name, m.layer, tried, seed, by, m.description)
 		})
 	}
+
 	all.Wait()
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprint(table, "\nmutant\tlayer\ttried\tseed\tcaught as\tbug\n", strings.Join(rows, ""))

@@ -57,6 +57,7 @@ func parseEdits(text string) (edits []*edit) {
 		}
 		last = sign
 	}
+
 	return edits
 }
 
@@ -71,12 +72,14 @@ func (o overlay) apply(root string, edits []*edit) error {
 			}
 			o[path] = string(b)
 		}
+
 		old := strings.Join(e.old, "\n")
 		if n := strings.Count(o[path], old); n == 0 || n > 1 && !e.everywhere {
 			return fmt.Errorf("%s contains %q %d times, expected once", e.file, old, n)
 		}
 		o[path] = strings.ReplaceAll(o[path], old, strings.ReplaceAll(strings.Join(e.new, "\n"), "$0", old))
 	}
+
 	return nil
 }
 
@@ -85,7 +88,8 @@ func seededRuntime(t toolchain) (overlay, error) {
 	src := filepath.Join(t.root, "src")
 	o := overlay{filepath.Join(src, "runtime", "seeded.go"): readEmbedded("seeded.go.txt")}
 	if err := o.apply(src, parseEdits(readEmbedded("runtime.edits"))); err != nil {
-		return nil, fmt.Errorf("%w: set GOTOOLCHAIN=%s, or adapt testdata/runtime.edits to this release", err, seededRelease)
+		return nil, fmt.Errorf("%w: set GOTOOLCHAIN=%s, or adapt testdata/runtime.edits to this release",
+			err, seededRelease)
 	}
 	return o, nil
 }
@@ -97,6 +101,7 @@ func (o overlay) build(ctx context.Context, t toolchain, binary string, args ...
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	replace := map[string]string{}
 	for path, text := range o {
 		replace[path] = filepath.Join(dir, fmt.Sprint(len(replace), ".go"))
@@ -104,13 +109,16 @@ func (o overlay) build(ctx context.Context, t toolchain, binary string, args ...
 			return err
 		}
 	}
+
 	index := filepath.Join(dir, "overlay.json")
 	b, _ := json.Marshal(map[string]any{"Replace": replace}) // marshaling strings cannot fail
 	if err := os.WriteFile(index, b, 0o600); err != nil {
 		return err
 	}
+
 	cmd := t.command(ctx, slices.Insert(args, 1, "-o", binary, "-overlay", index, "-trimpath", "-ldflags=-w")...)
-	// A changed runtime makes the go command compile every package again, which is faster with a larger heap.
+	// A changed runtime makes the go command compile every package again, which is faster with a
+	// larger heap.
 	cmd.Env = append(cmd.Env, "CGO_ENABLED=0", "GOGC=400")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s: %w\n%s", binary, err, out)

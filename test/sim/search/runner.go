@@ -63,6 +63,7 @@ func (p runner) runAll(ctx context.Context, scenarios ...scenario.Scenario) []sc
 			}
 		})
 	}
+
 	all.Wait()
 	return slices.Concat(results...)
 }
@@ -79,12 +80,17 @@ func (p runner) batchSize() int {
 func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (results []scenario.Result) {
 	ctx, cancel := context.WithTimeout(ctx, watchdog)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, p.binary, "-test.run=^TestPlay$", "-layer="+p.layer, fmt.Sprint("-timeline=", p.timeline != nil))
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // SIGQUIT makes the process dump its goroutines
+
+	cmd := exec.CommandContext(ctx, p.binary, "-test.run=^TestPlay$",
+		"-layer="+p.layer, fmt.Sprint("-timeline=", p.timeline != nil))
+
+	// SIGQUIT makes the process dump its goroutines
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 	cmd.Env = append([]string{"GOMAXPROCS=1", "TZ=UTC", "GOGC=off", "GOMEMLIMIT=4GiB"}, p.env...)
 	if p.layer == cores {
 		cmd.Env = append(cmd.Env, "GOGC=800")
 	}
+
 	in, _ := json.Marshal(scenarios) // marshaling numbers and strings cannot fail
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin = bytes.NewReader(in)
@@ -93,6 +99,7 @@ func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (
 	if p.timeline != nil {
 		cmd.Stderr = p.timeline
 	}
+
 	err := cmd.Run()
 	for line := range bytes.Lines(stdout.Bytes()) {
 		var r scenario.Result
@@ -102,15 +109,21 @@ func (p runner) runProcess(ctx context.Context, scenarios []scenario.Scenario) (
 			stderr.Write(line)
 		}
 	}
+
 	if len(results) < len(scenarios) {
 		results = append(results, scenario.Result{})
 	} else if err == nil {
 		return results
 	}
+
 	if last := &results[len(results)-1]; len(last.Violations) == 0 {
 		lines := strings.Split(stderr.String(), "\n")
-		last.Violations = []oracle.Violation{{Rule: crashed, Text: fmt.Sprintf("%v\n%s", err, strings.Join(lines[:min(len(lines), 40)], "\n"))}}
+		last.Violations = []oracle.Violation{{
+			Rule: crashed,
+			Text: fmt.Sprintf("%v\n%s", err, strings.Join(lines[:min(len(lines), 40)], "\n")),
+		}}
 	}
+
 	return results
 }
 

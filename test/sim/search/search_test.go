@@ -13,6 +13,7 @@ func TestMutantEditsApply(t *testing.T) {
 	if err := o.injectMutants("../../.."); err != nil {
 		t.Fatal(err)
 	}
+
 	for path, text := range o {
 		if _, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution); err != nil {
 			t.Error(err)
@@ -21,6 +22,7 @@ func TestMutantEditsApply(t *testing.T) {
 			t.Errorf("a mutant edits %s, which is not production code", path)
 		}
 	}
+
 	for _, c := range allMutants() {
 		if seedLimits[c.layer] == 0 || len(c.edits) == 0 || len(c.scenarios(1)) == 0 {
 			t.Errorf("%s needs a layer, an edit, and patterns that some seed matches", c.name)

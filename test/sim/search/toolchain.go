@@ -67,6 +67,7 @@ func seededToolchain(ctx context.Context, dir string) (toolchain, error) {
 	if err := copyTreeOnce(root, t.root); err != nil {
 		return t, fmt.Errorf("copy %s out of the module cache: %w", t.version, err)
 	}
+
 	return toolchain{root: root, version: t.version}, nil
 }
 
@@ -79,6 +80,7 @@ func copyTreeOnce(dst, src string) error {
 
 	partial := fmt.Sprintf("%s.%d", dst, os.Getpid())
 	defer os.RemoveAll(partial)
+
 	if err := os.CopyFS(partial, os.DirFS(src)); err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ func TestSeededToolchain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	t.Setenv("FAKE_HOME", home)
 	t.Setenv("PATH", filepath.Join(home, "installed", "bin"))
 

@@ -15,8 +15,8 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// RunBatches is like RunUser for users of one bucket and level, whose calls are sent together. The first
-// attempt of each call is an operation of a batch, and any retries are single requests.
+// RunBatches is like RunUser for users of one bucket and level, whose calls are sent together. The
+// first attempt of each call is an operation of a batch, and any retries are single requests.
 func (l *Ledger) RunBatches(ctx context.Context, users []*scenario.User, until time.Duration, node func() int) {
 	for sleep.For(ctx, users[0].Pause()) == nil && l.Recorder.Now() < until {
 		b := &batch{l: l, size: len(users), done: make(chan struct{})}
@@ -26,6 +26,7 @@ func (l *Ledger) RunBatches(ctx context.Context, users []*scenario.User, until t
 			l.mu.Lock()
 			c := u.Next(l.History, l.Recorder.Now())
 			l.mu.Unlock()
+
 			calls.Go(func() {
 				l.callWith(ctx, c, func() (int, sender) {
 					if len(c.Tries) == 0 {
@@ -35,6 +36,7 @@ func (l *Ledger) RunBatches(ctx context.Context, users []*scenario.User, until t
 				})
 			})
 		}
+
 		calls.Wait()
 		l.Recorder.Count("batches", 1)
 	}
@@ -57,17 +59,23 @@ func (b *batch) send(ctx context.Context, r Request) Response {
 	bucketPath, key, _ := strings.Cut(target.Path, "/keys/")
 	query := target.Query()
 	op := batchOperation(r, key, query.Get("ttl"))
+
 	b.mu.Lock()
 	i := len(b.ops)
 	b.ops = append(b.ops, op)
 	b.mu.Unlock()
+
 	if i == b.size-1 {
 		query.Del("ttl")
 		target.Path, target.RawQuery = bucketPath+"/batch", query.Encode()
-		body, _ := json.Marshal(client.BatchDocument[client.OpDocument]{Operations: b.ops}) // It cannot fail for these types.
-		b.results = splitResponse(Send(ctx, b.l.HTTP, Request{"POST", target.String(), string(body), []string{"Idempotency-Age", "0"}}), b.size)
+		// It cannot fail for these types.
+		body, _ := json.Marshal(client.BatchDocument[client.OpDocument]{Operations: b.ops})
+		b.results = splitResponse(Send(ctx, b.l.HTTP, Request{
+			"POST", target.String(), string(body), []string{"Idempotency-Age", "0"},
+		}), b.size)
 		close(b.done)
 	}
+
 	<-b.done
 	return b.results[i]
 }
@@ -77,6 +85,7 @@ func batchOperation(r Request, key, ttl string) (op client.OpDocument) {
 	key, isAdd := strings.CutSuffix(key, "/add")
 	op.Op = client.OpKind(strings.ToLower(r.Method))
 	op.Key = &key
+
 	switch {
 	case isAdd:
 		op.Op = client.OpAdd
@@ -84,9 +93,11 @@ func batchOperation(r Request, key, ttl string) (op client.OpDocument) {
 	case op.Op == client.OpPut:
 		op.Value = &r.Body
 	}
+
 	if ttl != "" {
 		op.TTL = &ttl
 	}
+
 	for h := r.Header; len(h) > 0; h = h[2:] {
 		switch h[0] {
 		case "X-Starling-Context":
@@ -97,6 +108,7 @@ func batchOperation(r Request, key, ttl string) (op client.OpDocument) {
 			op.IdempotencyKey = &h[1]
 		}
 	}
+
 	return op
 }
 
@@ -106,12 +118,14 @@ func splitResponse(whole Response, n int) []Response {
 	if whole.Status == http.StatusOK && (json.Unmarshal(whole.Body, &doc) != nil || len(doc.Results) != n) {
 		whole.Status = http.StatusBadGateway // The caller reports an unexpected status as a violation.
 	}
+
 	responses := make([]Response, n)
 	for i := range responses {
 		responses[i] = whole
 		if whole.Status != http.StatusOK {
 			continue
 		}
+
 		r := doc.Results[i]
 		a := Response{Status: r.Status, Header: http.Header{"X-Starling-Context": {r.Context}}}
 		switch {
@@ -126,6 +140,7 @@ func splitResponse(whole Response, n int) []Response {
 		}
 		responses[i] = a
 	}
+
 	return responses
 }
 

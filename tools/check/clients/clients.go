@@ -77,7 +77,14 @@ type Ledger struct {
 
 // New returns a Ledger with no calls.
 func New(o Options) *Ledger {
-	return &Ledger{Options: o, contexts: map[int]string{}, adds: map[string][]int{}, edits: map[string][]int{}, documents: map[int]string{}, aliases: map[string]int{}}
+	return &Ledger{
+		Options:   o,
+		contexts:  map[int]string{},
+		adds:      map[string][]int{},
+		edits:     map[string][]int{},
+		documents: map[int]string{},
+		aliases:   map[string]int{},
+	}
 }
 
 // Keys returns the bucket and key of every key that was written.
@@ -95,8 +102,8 @@ func (l *Ledger) Begin(c oracle.Call) *oracle.Call {
 }
 
 // BeginExternal records a call on the bucket [scenario.Registers]. The caller must execute the call
-// and record its outcome. If the call is a put, its value must be unique, and [Ledger.WriterOf] will
-// map it to the call's ID.
+// and record its outcome. If the call is a put, its value must be unique, and [Ledger.WriterOf]
+// will map it to the call's ID.
 func (l *Ledger) BeginExternal(c oracle.Call, value string) *oracle.Call {
 	call := l.Begin(c)
 	l.mu.Lock()
@@ -136,9 +143,11 @@ func value(bucket string, id int) string {
 func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if c.Kind == oracle.Add && len(l.adds[c.Key]) == maxAdds {
 		c.Kind = oracle.Get
 	}
+
 	method = strings.ToUpper(string(c.Kind))
 	path = "/v1/buckets/" + c.Bucket + "/keys/" + c.Key
 	query := queries[c.Level]
@@ -156,6 +165,7 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 	case c.Kind == oracle.Put:
 		body = value(c.Bucket, c.ID)
 	}
+
 	path += "?" + query + "&timeout=" + scenario.Timeout.String()
 	if c.TTL > 0 {
 		path += "&ttl=" + c.TTL.String()
@@ -163,6 +173,7 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 	if c.Context > 0 || c.Kind == oracle.Put && !c.Blind {
 		header = append(header, "X-Starling-Context", l.contexts[c.Context])
 	}
+
 	if c.Kind != oracle.Get {
 		header = append(header, "Prefer", "return=representation")
 		if mayRetry(c) {
@@ -172,6 +183,7 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 			l.keys = append(l.keys, key)
 		}
 	}
+
 	return method, path, body, header
 }
 
@@ -179,6 +191,7 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 func (l *Ledger) decode(c *oracle.Call, a Response) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.contexts[c.ID] = a.Header.Get("X-Starling-Context")
 	show := func(text string) {
 		id, _ := strconv.Atoi(strings.TrimRight(text, "."))
@@ -225,7 +238,9 @@ func (l *Ledger) RunUser(ctx context.Context, u *scenario.User, until time.Durat
 func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (node int, send sender)) {
 	method, path, body, header := l.encode(c)
 	outcome := oracle.Rejected
-	for (outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)) && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.RetryWindow {
+	for (outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)) &&
+		len(c.Tries) < scenario.Tries &&
+		l.Recorder.Now() < c.Began+scenario.RetryWindow {
 		at, send := route()
 		c.Site = at / SiteStride
 		began := l.Recorder.Now()
@@ -238,15 +253,24 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (nod
 			}
 			header = append(header, "Idempotency-Age", fmt.Sprint(age))
 		}
+
 		try, cancel := context.WithTimeout(ctx, scenario.RetryWindow)
 		a := send(try, Request{method, l.URL(at) + path, body, header})
 		cancel()
-		c.Tries = append(c.Tries, oracle.Try{Node: at, Took: l.Recorder.Now() - began, Response: a.String(), Stalled: l.StalledSince(at, began)})
+
+		c.Tries = append(c.Tries, oracle.Try{
+			Node:     at,
+			Took:     l.Recorder.Now() - began,
+			Response: a.String(),
+			Stalled:  l.StalledSince(at, began),
+		})
 		switch {
-		case a.Status/100 == 2 && c.Map != nil && c.Kind != oracle.Get && mayRetry(c) && len(c.Tries) == 1 && c.ID%repeatOneIn == 0:
+		case a.Status/100 == 2 && c.Map != nil && c.Kind != oracle.Get &&
+			mayRetry(c) && len(c.Tries) == 1 && c.ID%repeatOneIn == 0:
 			outcome = oracle.Unknown
 			_ = sleep.For(ctx, repeatDelay) // If ctx has ended, the next attempt fails.
-		case a.Status/100 == 2, c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound):
+		case a.Status/100 == 2,
+			c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound):
 			outcome = oracle.Acknowledged
 			l.decode(c, a)
 			if l.Acknowledged != nil {
@@ -254,10 +278,12 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (nod
 			}
 		case a.Status == 0 && a.String() != "connection refused", a.parseBody().MaybeApplied:
 			outcome = oracle.Unknown
-		case !slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status) && (c.Bucket != scenario.Scratch || c.Context == 0):
+		case !slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status) &&
+			(c.Bucket != scenario.Scratch || c.Context == 0):
 			l.Recorder.Violatef(oracle.Failed, "n%d responded to #%d with status %d: %s", at, c.ID, a.Status, a.Body)
 		}
 	}
+
 	c.Retried = len(c.Tries) > 1 || l.Recorder.Now()-c.Began > maxSingleAttempt || l.FaultsChangedSince(c.Began)
 	if c.Level == oracle.Strict && l.hasRolledBack() {
 		c.Level = oracle.Sloppy
@@ -276,19 +302,29 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 	if !doc.Agree && !l.History.HintsOnly {
 		return fmt.Errorf("%s/%s: %s", key[0], key[1], doc.Summary)
 	}
+
 	owners := slices.DeleteFunc(doc.Replicas, func(x client.ExplainedReplica) bool { return x.Role != "owner" })
 	if len(owners) < want {
 		return fmt.Errorf("%s/%s has %d owners", key[0], key[1], len(owners))
 	}
+
 	for _, owner := range owners {
-		c := l.Begin(oracle.Call{Client: "inspector", Kind: oracle.Get, Level: oracle.Final, Bucket: key[0], Key: key[1]})
+		c := l.Begin(oracle.Call{
+			Client: "inspector",
+			Kind:   oracle.Get,
+			Level:  oracle.Final,
+			Bucket: key[0],
+			Key:    key[1],
+		})
 		if c.Bucket == scenario.Maps {
 			c.Map = &oracle.MapCall{}
 		}
+
 		l.Call(ctx, c, func() int { return via - via%SiteStride + int(owner.Node[1]-'0') })
 		if c.Outcome != oracle.Acknowledged {
 			return errors.New(c.String())
 		}
 	}
+
 	return nil
 }

@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// maxSilence is how long a reader waits for the next event. Starling's Go client waits equally long.
+	// maxSilence is how long a reader waits for the next event. Starling's Go client waits equally
+	// long.
 	maxSilence = 20 * time.Second
 	// reconnectDelay is the mean time after which a reader replaces a stream that has failed.
 	reconnectDelay = 200 * time.Millisecond
@@ -51,12 +52,19 @@ type Follower struct {
 	expiring map[string]bool
 }
 
-// NewFollower returns a Follower for the reader with the given index in s, which is the scenario of the given site.
+// NewFollower returns a Follower for the reader with the given index in s, which is the scenario of
+// the given site.
 func (l *Ledger) NewFollower(s scenario.Scenario, site, i int) *Follower {
 	f := &Follower{
-		Reader: s.Readers[i], l: l, site: site, name: fmt.Sprint("reader", site*SiteStride+i+1), rng: rand.New(rand.NewPCG(s.Seed, uint64(300+i))),
-		epoch: time.Now().Add(-l.Recorder.Now()), healed: make(chan struct{}),
+		Reader: s.Readers[i],
+		l:      l,
+		site:   site,
+		name:   fmt.Sprint("reader", site*SiteStride+i+1),
+		rng:    rand.New(rand.NewPCG(s.Seed, uint64(300+i))),
+		epoch:  time.Now().Add(-l.Recorder.Now()),
+		healed: make(chan struct{}),
 	}
+
 	f.startOver(f.SinceNow)
 	return f
 }
@@ -65,13 +73,20 @@ func (l *Ledger) NewFollower(s scenario.Scenario, site, i int) *Follower {
 func (f *Follower) startOver(sinceNow bool) {
 	f.cursor = ""
 	f.mirror = &oracle.Mirror{
-		Reader: f.name, Site: f.site, Bucket: f.Bucket, Prefix: f.Prefix, SinceNow: sinceNow,
-		StaysConnected: f.Habit == scenario.Connected, Linearizable: f.Bucket == scenario.Registers,
+		Reader:         f.name,
+		Site:           f.site,
+		Bucket:         f.Bucket,
+		Prefix:         f.Prefix,
+		SinceNow:       sinceNow,
+		StaysConnected: f.Habit == scenario.Connected,
+		Linearizable:   f.Bucket == scenario.Registers,
 	}
+
 	f.mu.Lock()
 	f.through = 0
 	f.expiring = map[string]bool{}
 	f.mu.Unlock()
+
 	f.l.mu.Lock()
 	defer f.l.mu.Unlock()
 	f.l.History.Mirrors = append(f.l.History.Mirrors, f.mirror)
@@ -116,6 +131,7 @@ func (f *Follower) Run(ctx context.Context, node func() int) {
 		at := node()
 		err := f.follow(ctx, at)
 		f.l.Recorder.Notef("%s disconnects from n%d: %v", f.name, at, err)
+
 		pause = scenario.RandomDuration(f.rng, 0, 2*reconnectDelay)
 		switch {
 		case !errors.Is(err, errAway):
@@ -157,6 +173,7 @@ type feedProblem struct {
 func (f *Follower) follow(ctx context.Context, at int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	rec := f.l.Recorder
 	opened := rec.Now()
 	silence := time.AfterFunc(maxSilence, func() {
@@ -166,23 +183,27 @@ func (f *Follower) follow(ctx context.Context, at int) error {
 		cancel()
 	})
 	defer silence.Stop()
+
 	body, err := f.open(ctx, at)
 	if err != nil {
 		return err
 	}
 	defer body.Close()
+
 	lines := bufio.NewReader(body)
 	for patience := 1 + f.rng.IntN(4<<f.rng.IntN(5)); ; patience-- {
 		line, err := lines.ReadBytes('\n')
 		if err != nil {
 			return errors.New(Response{Body: []byte(err.Error())}.String())
 		}
+
 		silence.Reset(maxSilence)
 		var e feedEvent
 		if err := json.Unmarshal(line, &e); err != nil {
 			rec.Violatef(oracle.Failed, "n%d sent %q to %s: %v", at, line, f.name, err)
 			return err
 		}
+
 		switch e.Type {
 		case "put", "delete":
 			f.recordChange(at, opened, &e, line)
@@ -191,7 +212,10 @@ func (f *Follower) follow(ctx context.Context, at int) error {
 		case "error":
 			return f.recordProblem(at, e.Error)
 		}
-		if !f.staysConnected() && (f.Habit == scenario.Intermittent && patience <= 0 || f.Habit == scenario.Absent && f.cursor != "" && !f.inSnapshot) {
+
+		if !f.staysConnected() &&
+			(f.Habit == scenario.Intermittent && patience <= 0 ||
+				f.Habit == scenario.Absent && f.cursor != "" && !f.inSnapshot) {
 			return errAway
 		}
 	}
@@ -206,23 +230,29 @@ func (f *Follower) open(ctx context.Context, at int) (io.ReadCloser, error) {
 	case f.mirror.SinceNow:
 		query.Set("since", "now")
 	}
+
 	if f.Prefix != "" {
 		query.Set("prefix", f.Prefix)
 	}
-	req, err := http.NewRequestWithContext(ctx, "GET", f.l.URL(at)+"/v1/buckets/"+f.Bucket+"/changes?"+query.Encode(), nil)
+
+	req, err := http.NewRequestWithContext(ctx, "GET",
+		f.l.URL(at)+"/v1/buckets/"+f.Bucket+"/changes?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
+
 	resp, err := f.l.HTTP.Do(req)
 	if err != nil {
 		return nil, errors.New(Response{Body: []byte(err.Error())}.String())
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
 		p := feedProblem{Status: resp.StatusCode}
 		_ = json.NewDecoder(resp.Body).Decode(&p) // The status is enough if the body was cut off.
 		return nil, f.recordProblem(at, p)
 	}
+
 	if f.cursor != "" {
 		f.l.Recorder.Count("feed resumes", 1)
 		if f.inSnapshot {
@@ -244,26 +274,43 @@ func (f *Follower) recordProblem(at int, p feedProblem) error {
 	default:
 		f.l.Recorder.Violatef(oracle.Failed, "n%d responded to %s with %v", at, f.name, err)
 	}
+
 	return err
 }
 
 // recordChange records an event about a key as a get with the equivalent response.
 func (f *Follower) recordChange(at int, opened time.Duration, e *feedEvent, line []byte) {
-	c := f.l.Begin(oracle.Call{Client: f.name, Kind: oracle.Get, Level: oracle.Strict, Site: f.site, Bucket: f.Bucket, Key: e.Key, Mirror: f.mirror})
-	c.Began, c.Ended, c.Outcome, c.Tries = opened, f.l.Recorder.Now(), oracle.Acknowledged, []oracle.Try{{Node: at, Response: e.Type}}
+	c := f.l.Begin(oracle.Call{
+		Client: f.name,
+		Kind:   oracle.Get,
+		Level:  oracle.Strict,
+		Site:   f.site,
+		Bucket: f.Bucket,
+		Key:    e.Key,
+		Mirror: f.mirror,
+	})
+
+	c.Began, c.Ended, c.Outcome, c.Tries = opened, f.l.Recorder.Now(),
+		oracle.Acknowledged, []oracle.Try{{Node: at, Response: e.Type}}
 	if f.Bucket == scenario.Maps {
 		c.Map = &oracle.MapCall{}
 	}
 	if f.l.hasRolledBack() {
 		c.Level = oracle.Sloppy
 	}
+
 	a := Response{Status: http.StatusOK, Body: []byte(e.Value)}
 	switch {
 	case e.Type == "delete":
 		a.Status = http.StatusNotFound
 	case len(e.Siblings) > 0:
-		a = Response{Status: http.StatusMultipleChoices, Header: http.Header{"Content-Type": {"application/json"}}, Body: line}
+		a = Response{
+			Status: http.StatusMultipleChoices,
+			Header: http.Header{"Content-Type": {"application/json"}},
+			Body:   line,
+		}
 	}
+
 	f.l.decode(c, a)
 	f.mirror.Deliveries = append(f.mirror.Deliveries, c)
 	f.l.Recorder.Notef("%v", c)
@@ -271,6 +318,7 @@ func (f *Follower) recordChange(at int, opened time.Duration, e *feedEvent, line
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	delete(f.expiring, e.Key)
 	if e.ExpiresAt != "" || slices.ContainsFunc(e.Siblings, func(s feedValue) bool { return s.ExpiresAt != "" }) {
 		f.expiring[e.Key] = true
@@ -285,15 +333,23 @@ func (f *Follower) recordCheckpoint(at int, opened time.Duration, e *feedEvent) 
 			f.l.Recorder.Count("feed starts without a member", 1)
 		}
 	}
+
 	f.cursor, f.inSnapshot = e.Cursor, e.InSnapshot
 	var through time.Duration
 	if !e.Through.IsZero() {
 		through = e.Through.Sub(f.epoch)
 	}
-	f.l.Recorder.Notef("%s: n%d: checkpoint through %.3f, unreachable %v %s", f.name, at, through.Seconds(), e.Unreachable, e.Blocked)
+
+	f.l.Recorder.Notef("%s: n%d: checkpoint through %.3f, unreachable %v %s",
+		f.name, at, through.Seconds(), e.Unreachable, e.Blocked)
 	if through > 0 && !f.l.hasRolledBack() {
-		m.Checkpoints = append(m.Checkpoints, oracle.Checkpoint{At: now, Through: through, Delivered: len(m.Deliveries)})
+		m.Checkpoints = append(m.Checkpoints, oracle.Checkpoint{
+			At:        now,
+			Through:   through,
+			Delivered: len(m.Deliveries),
+		})
 	}
+
 	if e.Blocked != "" {
 		f.l.Recorder.Count("feed checkpoints blocked", 1)
 	} else if len(e.Unreachable) == 0 {

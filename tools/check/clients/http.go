@@ -30,18 +30,22 @@ func Send(ctx context.Context, via *http.Client, r Request) Response {
 	if err != nil {
 		return Response{Body: []byte(err.Error())}
 	}
+
 	req.GetBody = nil // otherwise net/http would retry some writes automatically
 	if r.Body == "" && r.Method != "GET" {
 		req.Body = io.NopCloser(req.Body)
 	}
+
 	for h := r.Header; len(h) > 0; h = h[2:] {
 		req.Header.Set(h[0], h[1])
 	}
+
 	resp, err := via.Do(req)
 	if err != nil {
 		return Response{Body: []byte(err.Error())}
 	}
 	defer resp.Body.Close()
+
 	a := Response{Status: resp.StatusCode, Header: resp.Header}
 	if a.Body, err = io.ReadAll(resp.Body); err != nil {
 		return Response{Body: []byte(err.Error())}
@@ -69,11 +73,13 @@ func (a Response) String() string {
 		causes := strings.Split(string(a.Body), ": ")
 		return causes[len(causes)-1]
 	}
+
 	doc := a.parseBody()
 	text := fmt.Sprint(a.Status, " ", strings.TrimPrefix(doc.Type, "/problems/"), doc.Dot)
 	for _, s := range doc.Siblings {
 		text += s.Dot + " "
 	}
+
 	if doc.MaybeApplied {
 		text += ", maybe applied"
 	}

@@ -66,6 +66,7 @@ func (l *Ledger) encodeMapCall(c *oracle.Call) string {
 		c.Map.Sets = []string{field, "/last"}
 		c.Map.Increments = counter
 		c.Map.Adds = []string{fmt.Sprint("/items/", c.ID), "/items/" + sharedMember}
+
 		ops = []mapOp{
 			{Op: "add-to-set", Path: "/items", Value: c.ID},
 			{Op: "add-to-set", Path: "/items", Value: sharedMember},
@@ -74,6 +75,7 @@ func (l *Ledger) encodeMapCall(c *oracle.Call) string {
 			{Op: "increment", Path: counter, Delta: 1 << (2 * (n % maxAdds))},
 		}
 	}
+
 	for _, path := range c.Map.Removes {
 		op := mapOp{Op: "remove", Path: path}
 		if member, ok := strings.CutPrefix(path, "/items/"); ok {
@@ -84,6 +86,7 @@ func (l *Ledger) encodeMapCall(c *oracle.Call) string {
 		}
 		ops = append(ops, op)
 	}
+
 	body, _ := json.Marshal(ops) // Marshaling numbers and strings cannot fail.
 	return string(body)
 }
@@ -96,6 +99,7 @@ func modify(document string, c *oracle.Call) string {
 	isRemoved := func(parent string, name any) bool {
 		return slices.Contains(c.Map.Removes, parent) || slices.Contains(c.Map.Removes, fmt.Sprint(parent, "/", name))
 	}
+
 	maps.DeleteFunc(doc.Fields, func(name string, _ int) bool { return isRemoved("/fields", name) })
 	maps.DeleteFunc(doc.Hits, func(name string, _ int64) bool { return isRemoved("/hits", name) })
 	doc.Items = slices.DeleteFunc(doc.Items, func(member any) bool { return isRemoved("/items", member) })
@@ -105,6 +109,7 @@ func modify(document string, c *oracle.Call) string {
 	if doc.Fields == nil {
 		doc.Fields = map[string]int{}
 	}
+
 	doc.Fields[fmt.Sprint(c.ID)] = c.ID
 	c.Map.Sets = []string{fmt.Sprint("/fields/", c.ID)}
 	body, _ := json.Marshal(doc) // Marshaling numbers and strings cannot fail.
@@ -118,10 +123,12 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 	if c.Kind != oracle.Get && c.Kind != oracle.Patch || c.Map.IsAbsent {
 		return
 	}
+
 	l.documents[c.ID] = string(a.Body)
 	show := func(path string, write int) {
 		c.Map.Elements = append(c.Map.Elements, oracle.Element{Path: path, Write: write})
 	}
+
 	const invalid = -1
 	var doc mapDocument
 	d := json.NewDecoder(strings.NewReader(l.documents[c.ID]))
@@ -129,9 +136,11 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 	if d.Decode(&doc) != nil {
 		show("", invalid)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(doc.Fields)) {
 		show("/fields/"+name, doc.Fields[name])
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(doc.Hits)) {
 		number, _ := strconv.Atoi(name)
 		sum, edits := doc.Hits[name], l.edits[c.Key]
@@ -140,10 +149,12 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 				show("/hits/"+name, edits[n])
 			}
 		}
+
 		if sum != 0 || doc.Hits[name] <= 0 {
 			show("/hits/"+name, invalid)
 		}
 	}
+
 	for _, member := range doc.Items {
 		if id, ok := member.(float64); ok {
 			show(fmt.Sprint("/items/", int(id)), int(id))
@@ -151,6 +162,7 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 			show(fmt.Sprint("/items/", member), 0)
 		}
 	}
+
 	if doc.Last != 0 {
 		show("/last", doc.Last)
 	}
@@ -181,27 +193,42 @@ func (l *Ledger) ReusePurgedMaps(ctx context.Context, node func() int) (purged i
 				time.Sleep(time.Millisecond) // The oracle orders calls by their times.
 				l.Call(ctx, l.Begin(next), node)
 			}
+
 			delete(lastRead, c.Key)
 			purged++
 		}
 	}
+
 	return purged
 }
 
-// RecordBackup records the contents of a completed backup as one get for each map, so that the oracle checks
-// them like any other read. documents holds the live maps of the backup. The result is for [oracle.Call.Saved].
+// RecordBackup records the contents of a completed backup as one get for each map, so that the
+// oracle checks them like any other read. documents holds the live maps of the backup. The result
+// is for [oracle.Call.Saved].
 func (l *Ledger) RecordBackup(backup *oracle.Call, documents map[string][]byte) map[string]*oracle.Call {
 	saved := map[string]*oracle.Call{}
 	for _, key := range l.Keys() {
 		if key[0] != scenario.Maps {
 			continue
 		}
-		c := l.Begin(oracle.Call{Client: "backup", Kind: oracle.Get, Level: backup.Level, Site: backup.Site, Bucket: key[0], Key: key[1], Map: &oracle.MapCall{}})
+
+		c := l.Begin(oracle.Call{
+			Client: "backup",
+			Kind:   oracle.Get,
+			Level:  backup.Level,
+			Site:   backup.Site,
+			Bucket: key[0],
+			Key:    key[1],
+			Map:    &oracle.MapCall{},
+		})
+
 		if document, ok := documents[c.Key]; ok {
 			l.decode(c, Response{Status: http.StatusOK, Body: document})
 		}
+
 		c.Began, saved[c.Key] = backup.Began, c
 		l.Recorder.End(c, oracle.Acknowledged)
 	}
+
 	return saved
 }

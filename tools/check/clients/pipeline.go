@@ -18,30 +18,33 @@ import (
 	"starling/tools/check/scenario"
 )
 
-// Misordered is the rule that the reply to a Redis command violates if it lacks a write that precedes the
-// command, includes one that follows it or was rejected, or counts one twice.
+// Misordered is the rule that the reply to a Redis command violates if it lacks a write that
+// precedes the command, includes one that follows it or was rejected, or counts one twice.
 const Misordered oracle.Rule = "misordered"
 
 const (
-	// pipelineKeys is the number of counters that are in use at a time, and maxCommands limits the length
-	// of a pipeline.
+	// pipelineKeys is the number of counters that are in use at a time, and maxCommands limits the
+	// length of a pipeline.
 	pipelineKeys, maxCommands = 4, 12
 	// pipelinePause is the mean time between two pipelines of a client.
 	pipelinePause = 200 * time.Millisecond
-	// pipelineTimeout is how long a client waits for each reply. It exceeds the timeout of a command.
+	// pipelineTimeout is how long a client waits for each reply. It exceeds the timeout of a
+	// command.
 	pipelineTimeout = 5 * time.Second
 )
 
-// Pipelines is a group of clients that send pipelines to the Redis port, and check each reply at once.
+// Pipelines is a group of clients that send pipelines to the Redis port, and check each reply at
+// once.
 //
-// The i-th write of a key adds 4^i, so the base-4 digits of a value show how many times each write was
-// applied. A key is either a counter that all clients increment, or is set once to 1. Neither kind of key
-// is subject to the anomalies of concurrent SET commands. No command is retried.
+// The i-th write of a key adds 4^i, so the base-4 digits of a value show how many times each write
+// was applied. A key is either a counter that all clients increment, or is set once to 1. Neither
+// kind of key is subject to the anomalies of concurrent SET commands. No command is retried.
 type Pipelines struct {
 	Recorder *scenario.Recorder
 	// Dial connects to any node.
 	Dial func() (net.Conn, error)
-	// RolledBack reports whether a node has silently lost writes, in which case replies may miss them.
+	// RolledBack reports whether a node has silently lost writes, in which case replies may miss
+	// them.
 	RolledBack func() bool
 	// Keys is how long a counter is in use.
 	Keys time.Duration
@@ -59,7 +62,8 @@ type command struct {
 	args            []string
 	pipeline, index int
 	outcome         oracle.Outcome
-	// lastSent is the number of the last pipeline that had been sent when the command was acknowledged.
+	// lastSent is the number of the last pipeline that had been sent when the command was
+	// acknowledged.
 	lastSent int
 }
 
@@ -69,7 +73,8 @@ func (c *command) String() string {
 
 // Run sends pipelines until the given time or until ctx is done.
 func (p *Pipelines) Run(ctx context.Context, rng *rand.Rand, until time.Duration) {
-	for sleep.For(ctx, scenario.RandomDuration(rng, time.Microsecond, 2*pipelinePause)) == nil && p.Recorder.Now() < until {
+	for sleep.For(ctx, scenario.RandomDuration(rng, time.Microsecond, 2*pipelinePause)) == nil &&
+		p.Recorder.Now() < until {
 		if conn, err := p.Dial(); err == nil {
 			p.send(conn, p.randomPipeline(rng))
 		}
@@ -82,27 +87,32 @@ func (p *Pipelines) ReadAll() error {
 	if err != nil {
 		return err
 	}
+
 	p.sent++
 	var commands []*command
 	for i, key := range p.keys {
 		commands = append(commands, &command{args: []string{"GET", key}, pipeline: p.sent, index: i})
 	}
+
 	p.send(conn, commands)
 	for _, c := range commands {
 		if c.outcome != oracle.Acknowledged {
 			return fmt.Errorf("%v failed", c)
 		}
 	}
+
 	return nil
 }
 
 func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.sent++
 	if p.writes == nil {
 		p.writes = map[string][]*command{}
 	}
+
 	commands := make([]*command, 1+rng.IntN(maxCommands))
 	for i := range commands {
 		key := fmt.Sprintf("k%d-%d", p.Recorder.Now()/p.Keys, rng.IntN(pipelineKeys))
@@ -115,6 +125,7 @@ func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
 		case choice == 4 && len(p.keys) > 0:
 			c.args[1] = p.keys[max(0, len(p.keys)-1-int(3*rng.ExpFloat64()))]
 		}
+
 		key = c.args[1]
 		if c.args[0] != "GET" {
 			p.writes[key] = append(p.writes[key], c)
@@ -124,11 +135,12 @@ func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
 		}
 		commands[i] = c
 	}
+
 	return commands
 }
 
-// send sends a pipeline, checks its replies, and closes conn. Commands without a reply have an unknown
-// outcome.
+// send sends a pipeline, checks its replies, and closes conn. Commands without a reply have an
+// unknown outcome.
 func (p *Pipelines) send(conn net.Conn, commands []*command) {
 	client := redis.NewConn(conn, pipelineTimeout, pipelineTimeout)
 	defer client.Close()
@@ -139,6 +151,7 @@ func (p *Pipelines) send(conn net.Conn, commands []*command) {
 			_ = client.Send(args[0], redis.Args{}.AddFlat(args[1:])...)
 		}
 	}
+
 	_ = client.Flush()
 
 	for _, c := range commands {
@@ -152,21 +165,27 @@ func (p *Pipelines) send(conn net.Conn, commands []*command) {
 	}
 }
 
-// expand returns the commands that are sent for c. A script or transaction adds twice the amount and then
-// subtracts it, so that a partial effect appears as a write that counts more than once.
+// expand returns the commands that are sent for c. A script or transaction adds twice the amount
+// and then subtracts it, so that a partial effect appears as a write that counts more than once.
 func (p *Pipelines) expand(c *command) [][]string {
 	if !p.UseScripts {
 		return [][]string{c.args}
 	}
+
 	key := scenario.Scripts + c.args[1]
 	if c.args[0] != "INCRBY" {
 		return [][]string{append([]string{c.args[0], key}, c.args[2:]...)}
 	}
+
 	amount := c.args[2]
 	if c.index%2 == 0 {
-		return [][]string{{"MULTI"}, {"INCRBY", key, amount}, {"INCRBY", key, amount}, {"DECRBY", key, amount}, {"EXEC"}}
+		return [][]string{
+			{"MULTI"}, {"INCRBY", key, amount}, {"INCRBY", key, amount}, {"DECRBY", key, amount}, {"EXEC"},
+		}
 	}
-	const script = "redis.call('INCRBY', KEYS[1], 2 * ARGV[1]) redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])"
+
+	const script = "redis.call('INCRBY', KEYS[1], 2 * ARGV[1]) redis.call('DECRBY', KEYS[1], " +
+		"ARGV[1]) return redis.call('GET', KEYS[1])"
 	return [][]string{{"EVAL", script, "1", key, amount}}
 }
 
@@ -181,6 +200,7 @@ func readLastReply(client redis.Conn, n int) (_ string, err error) {
 			return "", err
 		}
 	}
+
 	return formatReply(reply), nil
 }
 
@@ -201,6 +221,7 @@ func formatReply(reply any) string {
 			return formatReply(r[len(r)-1])
 		}
 	}
+
 	return fmt.Sprint(reply)
 }
 
@@ -208,6 +229,7 @@ func formatReply(reply any) string {
 func (p *Pipelines) record(c *command, reply string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	value, err := strconv.ParseUint(reply, 10, 64)
 	switch {
 	case strings.HasPrefix(reply, "-UNCERTAIN"):
@@ -220,24 +242,28 @@ func (p *Pipelines) record(c *command, reply string) {
 		p.Recorder.Violatef(oracle.Failed, "%v returned %s", c, reply)
 		return
 	}
+
 	c.outcome = oracle.Acknowledged
 	c.lastSent = p.sent
 	p.Recorder.Count("pipelined commands", 1)
 	if err != nil {
 		return
 	}
+
 	for _, w := range p.writes[c.args[1]] {
 		if problem := p.checkWrite(c, w, value%4); problem != "" {
 			p.Recorder.Violatef(Misordered, "%v returned %s, which %s %v", c, reply, problem, w)
 		}
 		value /= 4
 	}
+
 	if value > 0 {
 		p.Recorder.Violatef(Misordered, "%v returned %s, which no client has written", c, reply)
 	}
 }
 
-// checkWrite describes why the reply to c must not include the write w that many times, or returns "".
+// checkWrite describes why the reply to c must not include the write w that many times, or returns
+// "".
 func (p *Pipelines) checkWrite(c, w *command, times uint64) string {
 	isSamePipeline := w.pipeline == c.pipeline
 	precedes := w.outcome == oracle.Acknowledged && (w.lastSent < c.pipeline || isSamePipeline && w.index <= c.index)
@@ -251,5 +277,6 @@ func (p *Pipelines) checkWrite(c, w *command, times uint64) string {
 	case times == 0 && precedes && !p.RolledBack():
 		return "lacks the acknowledged"
 	}
+
 	return ""
 }

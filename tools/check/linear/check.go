@@ -53,6 +53,7 @@ func (c *call) String() string {
 	if c.expires {
 		text += " with a TTL"
 	}
+
 	text += ": " + string(c.outcome)
 	if c.method == "GET" && c.outcome == done {
 		text += fmt.Sprint(", #", c.found)
@@ -80,6 +81,7 @@ func (r register) step(c *call) (bool, register) {
 	case r.expires:
 		return register{version: r.version}.step(c)
 	}
+
 	return c.outcome == unknown, r
 }
 
@@ -98,6 +100,7 @@ func (h *History) Check() (violations []oracle.Violation) {
 			violations = append(violations, oracle.Violation{Rule: rule, Text: text})
 		}
 	}
+
 	return violations
 }
 
@@ -110,6 +113,7 @@ func check(calls []*call, steps int) oracle.Rule {
 			ops[i].Return = math.MaxInt64
 		}
 	}
+
 	model := porcupine.Model{
 		Init: func() any { return register{} },
 		Step: func(state, c, _ any) (bool, any) {
@@ -124,5 +128,6 @@ func check(calls []*call, steps int) oracle.Rule {
 	case steps < 0:
 		return Undecided
 	}
+
 	return Unordered
 }

@@ -10,9 +10,11 @@ func TestCheck(t *testing.T) {
 	put := func(at, expects int64, o outcome, version uint64) *call {
 		return &call{began: at, ended: at + 5, method: "PUT", expectedVersion: expects, outcome: o, version: version}
 	}
+
 	get := func(at, found int64) *call {
 		return &call{began: at, ended: at + 5, method: "GET", expectedVersion: anyVersion, outcome: done, found: found}
 	}
+
 	first, lease := put(10, absent, done, 5), put(10, absent, done, 5)
 	lease.expires = true
 	for name, c := range map[string]struct {
@@ -33,6 +35,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
+
 	if got := check([]*call{first, get(20, 10)}, 1); got != Undecided {
 		t.Errorf("without enough steps: %q", got)
 	}

@@ -42,8 +42,8 @@ type Options struct {
 	AnyNode func() string
 	// Keys is how long the clients use one key before they move to the next.
 	Keys time.Duration
-	// Ledger, unless it is nil, also records the calls, so that package oracle can check the bucket's
-	// change feed against them.
+	// Ledger, unless it is nil, also records the calls, so that package oracle can check the
+	// bucket's change feed against them.
 	Ledger *clients.Ledger
 }
 
@@ -78,10 +78,16 @@ func (h *History) RunClients(ctx context.Context, n int, seed uint64) {
 func (h *History) runClient(ctx context.Context, rng *rand.Rand) {
 	seen := map[int]*call{} // the last call that returned a value, by key
 	for ; ctx.Err() == nil; time.Sleep(scenario.RandomDuration(rng, 0, 2*meanPause)) {
-		c := &call{key: int(h.Recorder.Now() / h.Keys), expectedVersion: anyVersion, method: []string{"GET", "GET", "GET", "PUT", "PUT", "PUT", "PUT", "DELETE"}[rng.IntN(8)]}
+		c := &call{
+			key:             int(h.Recorder.Now() / h.Keys),
+			expectedVersion: anyVersion,
+			method:          []string{"GET", "GET", "GET", "PUT", "PUT", "PUT", "PUT", "DELETE"}[rng.IntN(8)],
+		}
+
 		if rng.IntN(4) == 0 {
 			c.key = rng.IntN(c.key + 1)
 		}
+
 		var condition []string
 		switch last, roll := seen[c.key], rng.IntN(4); {
 		case c.method == "GET" || roll == 0:
@@ -92,6 +98,7 @@ func (h *History) runClient(ctx context.Context, rng *rand.Rand) {
 			c.expectedVersion = absent
 			condition = []string{"If-None-Match", "*"}
 		}
+
 		c.expires = c.method == "PUT" && rng.IntN(5) == 0
 		h.call(context.WithoutCancel(ctx), c, condition)
 		if c.found != absent {
@@ -108,8 +115,14 @@ func (h *History) runRacer(ctx context.Context, rng *rand.Rand) {
 		tick := h.Recorder.Now()/raceInterval + 1
 		time.Sleep(tick*raceInterval - h.Recorder.Now())
 		key := -int(tick)
-		h.call(context.WithoutCancel(ctx), &call{key: key, method: "PUT", expectedVersion: absent}, []string{"If-None-Match", "*"})
-		h.call(context.WithoutCancel(ctx), &call{key: min(key+rng.IntN(4), -1), method: "GET", expectedVersion: anyVersion}, nil)
+		h.call(context.WithoutCancel(ctx), &call{key: key, method: "PUT", expectedVersion: absent},
+			[]string{"If-None-Match", "*"})
+
+		h.call(context.WithoutCancel(ctx), &call{
+			key:             min(key+rng.IntN(4), -1),
+			method:          "GET",
+			expectedVersion: anyVersion,
+		}, nil)
 	}
 }
 
@@ -134,11 +147,18 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 	if h.Ledger != nil {
 		defer h.addToLedger(c)()
 	}
+
 	var responses []string
 	for began := time.Now(); time.Since(began) < scenario.RetryWindow; time.Sleep(meanPause / 2) {
-		r := clients.Request{Method: c.method, URL: fmt.Sprintf("%s/v1/buckets/%s/keys/k%d?conflicts=linearizable&timeout=%v", h.AnyNode(), Bucket, c.key, timeout)}
+		r := clients.Request{
+			Method: c.method,
+			URL: fmt.Sprintf("%s/v1/buckets/%s/keys/k%d?conflicts=linearizable&timeout=%v",
+				h.AnyNode(), Bucket, c.key, timeout),
+		}
+
 		if c.method != "GET" {
-			r.Header = append(slices.Clip(condition), "Idempotency-Key", fmt.Sprint(c.began), "Idempotency-Age", fmt.Sprint(time.Since(began).Milliseconds()))
+			r.Header = append(slices.Clip(condition), "Idempotency-Key", fmt.Sprint(c.began),
+				"Idempotency-Age", fmt.Sprint(time.Since(began).Milliseconds()))
 		}
 		if c.method == "PUT" {
 			r.Body = fmt.Sprint(c.began)
@@ -146,6 +166,7 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 		if c.expires {
 			r.URL += "&ttl=" + ttl.String()
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 		a := clients.Send(ctx, h.HTTP, r)
 		cancel()
@@ -154,9 +175,11 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 			break
 		}
 	}
+
 	c.ended = h.clock.Add(1)
 	h.Recorder.Notef("%v; %s", c, strings.Join(responses, "; "))
 	h.Recorder.Count("calls "+string(c.outcome), 1)
+
 	if c.outcome != failed {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -164,22 +187,34 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 	}
 }
 
-// addToLedger adds a call that is about to begin to the ledger. It returns a function that records the
-// call's outcome. To the oracle, every write is a blind write that is applied at most once.
+// addToLedger adds a call that is about to begin to the ledger. It returns a function that records
+// the call's outcome. To the oracle, every write is a blind write that is applied at most once.
 func (h *History) addToLedger(c *call) (end func()) {
 	x := h.Ledger.BeginExternal(oracle.Call{
-		Client: fmt.Sprint("register call ", c.began), Kind: oracle.Kind(strings.ToLower(c.method)), Level: oracle.Strict,
-		Bucket: Bucket, Key: fmt.Sprint("k", c.key), Blind: c.method != "GET",
+		Client: fmt.Sprint("register call ", c.began),
+		Kind:   oracle.Kind(strings.ToLower(c.method)),
+		Level:  oracle.Strict,
+		Bucket: Bucket,
+		Key:    fmt.Sprint("k", c.key),
+		Blind:  c.method != "GET",
 	}, fmt.Sprint(c.began))
+
 	if c.expires {
 		x.TTL = ttl
 	}
 	if c.isFinal {
 		x.Level = oracle.Final
 	}
+
 	return func() {
 		x.Ended = h.Recorder.Now()
-		x.Outcome = map[outcome]oracle.Outcome{done: oracle.Acknowledged, unknown: oracle.Unknown, rejected: oracle.Rejected, failed: oracle.Rejected}[c.outcome]
+		x.Outcome = map[outcome]oracle.Outcome{
+			done:     oracle.Acknowledged,
+			unknown:  oracle.Unknown,
+			rejected: oracle.Rejected,
+			failed:   oracle.Rejected,
+		}[c.outcome]
+
 		if c.method == "GET" && c.found != absent {
 			x.Values = []int{h.Ledger.WriterOf(fmt.Sprint(c.found))}
 		}
@@ -190,7 +225,8 @@ func (h *History) addToLedger(c *call) (end func()) {
 func (h *History) handleResponse(c *call, a clients.Response) bool {
 	switch a.Status {
 	case http.StatusOK, http.StatusNoContent, http.StatusNotFound, http.StatusPreconditionFailed:
-	case 0, http.StatusConflict, http.StatusServiceUnavailable, http.StatusGatewayTimeout, http.StatusInsufficientStorage:
+	case 0, http.StatusConflict, http.StatusServiceUnavailable,
+		http.StatusGatewayTimeout, http.StatusInsufficientStorage:
 		if c.method != "GET" && MaybeApplied(a) {
 			c.outcome = unknown
 		}
@@ -199,9 +235,11 @@ func (h *History) handleResponse(c *call, a clients.Response) bool {
 		h.Recorder.Violatef(oracle.Failed, "%v received the unexpected response %s", c, a.Body)
 		return true
 	}
+
 	if c.outcome == unknown {
 		h.Recorder.Count("calls settled by a retry", 1)
 	}
+
 	c.outcome = done
 	c.version = Version(a)
 	switch {
@@ -215,6 +253,7 @@ func (h *History) handleResponse(c *call, a clients.Response) bool {
 			h.Recorder.Violatef(oracle.Invented, "%v reads %q", c, a.Body)
 		}
 	}
+
 	return true
 }
 

@@ -23,6 +23,7 @@ func (h *History) Check() (found []Violation) {
 	byName := map[[2]string][]*Call{}
 	drops := map[string][]*Call{}
 	var operations []*Call
+
 	for _, c := range h.Calls {
 		if c.Kind.coversManyKeys() {
 			operations = append(operations, c)
@@ -34,12 +35,14 @@ func (h *History) Check() (found []Violation) {
 			}
 			continue
 		}
+
 		name := [2]string{c.Bucket, c.Key}
 		if byName[name] == nil {
 			names = append(names, name)
 		}
 		byName[name] = append(byName[name], c)
 	}
+
 	for _, name := range names {
 		var v *Violation
 		if calls := byName[name]; calls[0].Map != nil {
@@ -51,6 +54,7 @@ func (h *History) Check() (found []Violation) {
 			found = append(found, *v)
 		}
 	}
+
 	return append(found, h.checkCursors()...)
 }
 
@@ -99,6 +103,7 @@ func (h *History) checkKey(calls, drops []*Call) *Violation {
 			k.add(c)
 		}
 	}
+
 	// Process calls in dependency order. A write depends on a call that ended before the write
 	// began, and a read depends on writes that began before the read ended.
 	when := func(c *call) time.Duration {
@@ -107,6 +112,7 @@ func (h *History) checkKey(calls, drops []*Call) *Violation {
 		}
 		return c.Began
 	}
+
 	slices.SortStableFunc(k.calls, func(a, b *call) int { return cmp.Compare(when(a), when(b)) })
 	for _, c := range k.calls {
 		if v := k.checkDeadline(c.Call); v != nil {
@@ -119,13 +125,17 @@ func (h *History) checkKey(calls, drops []*Call) *Violation {
 		if c.Outcome != Acknowledged {
 			continue
 		}
-		for _, rule := range []func(*call) *Violation{k.checkValuesWritten, k.checkSiblings, k.checkExpiry, k.checkDrops, k.checkFreshness, k.checkConvergence} {
+
+		for _, rule := range []func(*call) *Violation{
+			k.checkValuesWritten, k.checkSiblings, k.checkExpiry, k.checkDrops, k.checkFreshness, k.checkConvergence,
+		} {
 			if v := rule(c); v != nil {
 				return v
 			}
 		}
 		k.recordRead(c)
 	}
+
 	return h.checkMirrors(k, calls)
 }
 
@@ -141,6 +151,7 @@ func (k *key) recordWrite(w *call) {
 	if w.Outcome == Rejected {
 		return
 	}
+
 	w.mayReplace = from.mayCover
 	for _, v := range k.writes {
 		if w.Blind && v.Began <= k.lastEffect(w.Call) {
@@ -164,6 +175,7 @@ func (k *key) accountedWrites(r *call, lenient bool) (all set) {
 			if slices.Contains(r.Values, w.ID) || k.mayLeaveNoValue(w, r) {
 				all = all.with(i)
 			}
+
 			if all.has(i) || lenient {
 				all = all.union(w.mayReplace)
 				followed[i] = true
@@ -171,6 +183,7 @@ func (k *key) accountedWrites(r *call, lenient bool) (all set) {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -179,7 +192,8 @@ func (k *key) accountedWrites(r *call, lenient bool) (all set) {
 // used a weaker consistency level or another site: r's replicas may lack the put, but learn from
 // another client's context that the first write was overwritten.
 func (k *key) mayMissSuccessor(r *call) bool {
-	return r.Level == Strict && slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict || w.Site != r.Site })
+	return r.Level == Strict &&
+		slices.ContainsFunc(k.writes, func(w *call) bool { return w.Level != Strict || w.Site != r.Site })
 }
 
 // mayLeaveNoValue reports whether r may return no value for w even though w was not superseded,
@@ -248,6 +262,7 @@ func (k *key) mayReappear(v, r *call) bool {
 	if !v.Retried || r.Level != Final || k.HintsOnly {
 		return v.Retried
 	}
+
 	others := 0
 	for _, w := range k.writes {
 		if w != v && w.Outcome != Rejected && w.Began <= r.Ended && k.lastEffect(w.Call)+k.Skew >= v.Began {
@@ -274,6 +289,7 @@ func (h *History) violation(rule Rule, text string, calls ...*Call) *Violation {
 			v.Calls = append(v.Calls, h.Calls[c.Context-1])
 		}
 	}
+
 	slices.SortFunc(v.Calls, func(a, b *Call) int { return a.ID - b.ID })
 	v.Calls = slices.Compact(v.Calls)
 	return v
@@ -290,7 +306,8 @@ func (k *key) violation(rule Rule, text string, calls ...*call) *Violation {
 func (h *History) checkDeadline(c *Call) *Violation {
 	for _, t := range c.Tries {
 		if t.Took > h.Timeout+grace && !t.Stalled {
-			return h.violation(Deadline, fmt.Sprintf("n%d took %v for #%d, but the timeout was %v", t.Node, t.Took, c.ID, h.Timeout), c)
+			return h.violation(Deadline,
+				fmt.Sprintf("n%d took %v for #%d, but the timeout was %v", t.Node, t.Took, c.ID, h.Timeout), c)
 		}
 	}
 	return nil
@@ -305,6 +322,7 @@ func (k *key) checkValuesWritten(r *call) *Violation {
 			return k.violation(Invented, fmt.Sprintf("#%d returned #%d, which was rejected", r.ID, v.ID), v, r)
 		}
 	}
+
 	return nil
 }
 
@@ -318,10 +336,12 @@ func (k *key) checkSiblings(r *call) *Violation {
 			case i != j && v == w:
 				return k.violation(Siblings, fmt.Sprintf("#%d returned #%d twice", r.ID, v.ID), v, r)
 			case w.replaces.has(v.index) && !k.mayReappear(v, r) && !k.mayBeDropped(v, r):
-				return k.violation(Siblings, fmt.Sprintf("#%d returned #%d together with #%d, which replaced it", r.ID, v.ID, w.ID), v, w, r)
+				return k.violation(Siblings,
+					fmt.Sprintf("#%d returned #%d together with #%d, which replaced it", r.ID, v.ID, w.ID), v, w, r)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -337,11 +357,14 @@ func (k *key) checkExpiry(r *call) *Violation {
 func (k *key) checkDrops(r *call) *Violation {
 	for _, v := range k.returnedWrites(r) {
 		for _, d := range k.drops {
-			if d.Outcome == Acknowledged && k.lastEffect(v.Call) < d.Began && k.lastEffect(d) < r.Began && !mayMissDrop(r.Call, d) {
-				return k.violation(Resurrected, fmt.Sprintf("#%d returned #%d, whose bucket was dropped", r.ID, v.ID), v, &call{Call: d}, r)
+			if d.Outcome == Acknowledged && k.lastEffect(v.Call) < d.Began &&
+				k.lastEffect(d) < r.Began && !mayMissDrop(r.Call, d) {
+				return k.violation(Resurrected,
+					fmt.Sprintf("#%d returned #%d, whose bucket was dropped", r.ID, v.ID), v, &call{Call: d}, r)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -355,6 +378,7 @@ func (k *key) checkFreshness(r *call) *Violation {
 	if k.mayMissSuccessor(r) {
 		excused = k.accountedWrites(r, true)
 	}
+
 	for _, w := range k.writes {
 		var missing, back Rule
 		switch {
@@ -369,16 +393,21 @@ func (k *key) checkFreshness(r *call) *Violation {
 		default:
 			continue
 		}
+
 		if !excused.has(w.index) || session.has(w.index) && !explained.has(w.index) {
-			return k.violation(missing, fmt.Sprintf("#%d is missing #%d, and returned nothing that could have replaced it", r.ID, w.ID), w, r)
+			return k.violation(missing,
+				fmt.Sprintf("#%d is missing #%d, and returned nothing that could have replaced it", r.ID, w.ID), w, r)
 		}
+
 		for _, v := range shown {
 			replaced := w.replaces.has(v.index) || back != Session && k.replacesUnseen(w, v)
 			if replaced && !k.mayReappear(v, r) && !k.mayBeDropped(v, r) {
-				return k.violation(back, fmt.Sprintf("#%d returned #%d, which #%d had replaced", r.ID, v.ID, w.ID), v, w, r)
+				return k.violation(back,
+					fmt.Sprintf("#%d returned #%d, which #%d had replaced", r.ID, v.ID, w.ID), v, w, r)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -386,6 +415,7 @@ func (k *key) checkConvergence(r *call) *Violation {
 	if r.Level != Final || k.HintsOnly {
 		return nil
 	}
+
 	lasting := func(r *call) (s set) { // values with a TTL may expire between two reads
 		for _, v := range k.returnedWrites(r) {
 			if v.TTL == 0 {
@@ -394,6 +424,7 @@ func (k *key) checkConvergence(r *call) *Violation {
 		}
 		return s
 	}
+
 	k.final = cmp.Or(k.final, r)
 	if !slices.Equal(lasting(k.final), lasting(r)) {
 		return k.violation(Diverged, fmt.Sprintf("#%d and #%d differ", k.final.ID, r.ID), k.final, r)
@@ -419,6 +450,7 @@ func (s set) union(o set) set {
 	if len(s) < len(o) {
 		s, o = o, s
 	}
+
 	s = slices.Clone(s)
 	for i, word := range o {
 		s[i] |= word

@@ -15,7 +15,11 @@ func history(t *testing.T, text string) *History {
 	h := &History{Timeout: time.Second}
 	for step := range strings.SplitSeq(text, ", ") {
 		words := strings.Fields(step)
-		c := h.Begin(Call{Kind: Kind(words[0]), Level: Strict, Outcome: Acknowledged}, time.Duration(len(h.Calls))*10*time.Second)
+		c := h.Begin(
+			Call{Kind: Kind(words[0]), Level: Strict, Outcome: Acknowledged},
+			time.Duration(len(h.Calls))*10*time.Second,
+		)
+
 		c.Ended = c.Began + time.Second
 		for _, word := range words[1:] {
 			n, err := strconv.Atoi(strings.TrimPrefix(word, "@"))
@@ -47,6 +51,7 @@ func history(t *testing.T, text string) *History {
 			}
 		}
 	}
+
 	return h
 }
 

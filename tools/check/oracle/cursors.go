@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// This file decides whether a cursor was allowed to expire. It follows the table "When a cursor expires"
-// in docs/design/changes.md.
+// This file decides whether a cursor was allowed to expire. It follows the table "When a cursor
+// expires" in docs/design/changes.md.
 
 // An Incident is a fault, classified by its effect on the journals of change feeds.
 type Incident struct {
@@ -38,16 +38,20 @@ const (
 func (h *History) checkCursors() (found []Violation) {
 	for _, m := range h.Mirrors {
 		if m.Expiry != "" && h.ExpiryCause(m) == "" {
-			found = append(found, Violation{Rule: Expired, Text: fmt.Sprintf("the cursor that %s has had since %.3f expired at %.3f without a cause: %s",
-				m.Reader, m.Started.Seconds(), m.Ended.Seconds(), m.Expiry)})
+			found = append(found, Violation{
+				Rule: Expired,
+				Text: fmt.Sprintf("the cursor that %s has had since %.3f expired at %.3f without a cause: %s",
+					m.Reader, m.Started.Seconds(), m.Ended.Seconds(), m.Expiry),
+			})
 		}
 	}
+
 	return found
 }
 
-// ExpiryCause returns a documented cause for the expiry of m's cursor, or "" if there is none. The history
-// does not show when the cluster was fully replicated again, so it assumes that no cursor has regained a
-// spare journal.
+// ExpiryCause returns a documented cause for the expiry of m's cursor, or "" if there is none. The
+// history does not show when the cluster was fully replicated again, so it assumes that no cursor
+// has regained a spare journal.
 func (h *History) ExpiryCause(m *Mirror) string {
 	// Nodes that join are not counted, because the history does not show when they became owners.
 	members, membersAtStart := h.Nodes[m.Site], h.Nodes[m.Site]
@@ -67,6 +71,7 @@ func (h *History) ExpiryCause(m *Mirror) string {
 			if isBeforeStart {
 				membersAtStart--
 			}
+
 			switch isUndisturbed := h.isUndisturbed(x); {
 			case isUndisturbed && x.Ended < m.Requested:
 			case isUndisturbed && m.StaysConnected && !isBeforeStart:
@@ -76,6 +81,7 @@ func (h *History) ExpiryCause(m *Mirror) string {
 			}
 		}
 	}
+
 	lost += unreadLeavers
 	switch {
 	case members < h.Nodes[m.Site] && members <= replicas/2:
@@ -85,13 +91,15 @@ func (h *History) ExpiryCause(m *Mirror) string {
 	case lost == 1 && (!hadSpare || membersAtStart < replicas || readLeavers > 0 && members < replicas):
 		return "a journal was lost without full replication"
 	}
+
 	return ""
 }
 
-// isUndisturbed reports whether no fault other than a departure was active within recoveryTime of the
-// end of a leave. All members could then reach each other when the leaving member exited.
+// isUndisturbed reports whether no fault other than a departure was active within recoveryTime of
+// the end of a leave. All members could then reach each other when the leaving member exited.
 func (h *History) isUndisturbed(leave Incident) bool {
 	return !slices.ContainsFunc(h.Incidents, func(x Incident) bool {
-		return x.Site == leave.Site && x.Effect != Departure && x.Began <= leave.Ended+recoveryTime && x.Ended+recoveryTime >= leave.Ended
+		return x.Site == leave.Site && x.Effect != Departure &&
+			x.Began <= leave.Ended+recoveryTime && x.Ended+recoveryTime >= leave.Ended
 	})
 }

@@ -17,11 +17,11 @@
 // check.go.
 //
 // Maps are checked in the same way, but for each [Element] instead of the whole value. A response
-// must have every element of the writes that it reflects, unless a removal may have seen the element.
-// It must not have an element that one of those writes has definitely seen and removed. See maps.go.
-// The rules for their backups, restores and deletes by prefix are in operations.go.
+// must have every element of the writes that it reflects, unless a removal may have seen the
+// element. It must not have an element that one of those writes has definitely seen and removed.
+// See maps.go. The rules for their backups, restores and deletes by prefix are in operations.go.
 //
-// An event of a change feed is checked as a strict read, and later reads must not undo it. The [Mirror]
-// that the events build is checked as a strict read at each checkpoint, and as a final read at the end. See
-// feeds.go, and cursors.go for when a cursor may expire.
+// An event of a change feed is checked as a strict read, and later reads must not undo it. The
+// [Mirror] that the events build is checked as a strict read at each checkpoint, and as a final
+// read at the end. See feeds.go, and cursors.go for when a cursor may expire.
 package oracle

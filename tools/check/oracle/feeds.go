@@ -7,27 +7,29 @@ import (
 	"time"
 )
 
-// A Mirror records what one reader of a change feed received, from its first request until its cursor
-// expired or the run ended. A reader that starts over begins another Mirror.
+// A Mirror records what one reader of a change feed received, from its first request until its
+// cursor expired or the run ended. A reader that starts over begins another Mirror.
 type Mirror struct {
 	Reader, Bucket, Prefix string
 	Site                   int // see [Call.Site]
 	// SinceNow is true if the reader skipped the existing keys, and StaysConnected if it always
 	// reconnects at once.
 	SinceNow, StaysConnected bool
-	// Linearizable is true if the bucket applies each write once, and never revives an expired value.
+	// Linearizable is true if the bucket applies each write once, and never revives an expired
+	// value.
 	Linearizable bool
 
-	// Requested is when the request that returned the first cursor was sent, and Started is when that
-	// cursor arrived.
+	// Requested is when the request that returned the first cursor was sent, and Started is when
+	// that cursor arrived.
 	Requested, Started time.Duration
-	// Deliveries holds a get for each event about a key, in order. It begins when its connection was
-	// opened, and ends when the event arrived.
+	// Deliveries holds a get for each event about a key, in order. It begins when its connection
+	// was opened, and ends when the event arrived.
 	Deliveries  []*Call
 	Checkpoints []Checkpoint
 
-	// Ended is when the reader stopped. Expiry is the text of the 410 that stopped it, if any. IsFinal is
-	// true if the cluster had healed, and no write was made afterwards before the final reads.
+	// Ended is when the reader stopped. Expiry is the text of the 410 that stopped it, if any.
+	// IsFinal is true if the cluster had healed, and no write was made afterwards before the final
+	// reads.
 	Ended   time.Duration
 	Expiry  string
 	IsFinal bool
@@ -41,10 +43,11 @@ type Checkpoint struct {
 	Delivered int
 }
 
-// readChecker applies the rules of one kind of key to reads that are not among its calls. It is used
-// only after those calls have passed their own checks.
+// readChecker applies the rules of one kind of key to reads that are not among its calls. It is
+// used only after those calls have passed their own checks.
 type readChecker interface {
-	// checkRead applies the rules for a get. If mayLag is true, the result may include expired values.
+	// checkRead applies the rules for a get. If mayLag is true, the result may include expired
+	// values.
 	checkRead(r *Call, mayLag bool) *Violation
 	// mayLack returns a function that reports whether r may lack an element that the key once had.
 	mayLack(r *Call) func(Element) bool
@@ -69,24 +72,37 @@ func (h *History) checkMirrors(k readChecker, calls []*Call) *Violation {
 		if m.Bucket != calls[0].Bucket {
 			continue
 		}
+
 		var indexes []int
 		for i, d := range m.Deliveries {
 			if d.Key == calls[0].Key {
 				indexes = append(indexes, i)
 			}
 		}
+
 		if !strings.HasPrefix(calls[0].Key, m.Prefix) {
 			if len(indexes) > 0 {
-				return h.violation(Invented, fmt.Sprintf("%s received a key without the prefix %q", m.Reader, m.Prefix), m.Deliveries[indexes[0]])
+				return h.violation(
+					Invented,
+					fmt.Sprintf("%s received a key without the prefix %q", m.Reader, m.Prefix),
+					m.Deliveries[indexes[0]],
+				)
 			}
 			continue
 		}
-		for _, rule := range []func(*mirroredKey) *Violation{(*mirroredKey).checkDeliveries, (*mirroredKey).checkNoRegression, (*mirroredKey).checkCheckpoints, (*mirroredKey).checkFinalState} {
+
+		for _, rule := range []func(*mirroredKey) *Violation{
+			(*mirroredKey).checkDeliveries,
+			(*mirroredKey).checkNoRegression,
+			(*mirroredKey).checkCheckpoints,
+			(*mirroredKey).checkFinalState,
+		} {
 			if v := rule(&mirroredKey{h, m, k, calls, indexes}); v != nil {
 				return v
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -111,10 +127,10 @@ func (k *mirroredKey) checkDeliveries() *Violation {
 	return nil
 }
 
-// checkNoRegression verifies that a delivered state is never undone. Every later delivery to the same
-// reader, and every strict or final read that begins afterwards, must account for the elements that
-// were delivered, and must not have the elements that the reader has seen disappear. At the other
-// site of a link, only the final reads must do so.
+// checkNoRegression verifies that a delivered state is never undone. Every later delivery to the
+// same reader, and every strict or final read that begins afterwards, must account for the elements
+// that were delivered, and must not have the elements that the reader has seen disappear. At the
+// other site of a link, only the final reads must do so.
 func (k *mirroredKey) checkNoRegression() *Violation {
 	// A transition is the first delivery that had an element, or the first that no longer had it.
 	type transition struct {
@@ -122,6 +138,7 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 		by     *Call
 		isGone bool
 	}
+
 	var transitions []transition
 	var previous []Element
 	for _, i := range k.indexes {
@@ -132,6 +149,7 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 				transitions = append(transitions, transition{e, d, false})
 			}
 		}
+
 		for _, e := range previous {
 			if !slices.Contains(current, e) {
 				transitions = append(transitions, transition{e, d, true})
@@ -139,6 +157,7 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 		}
 		previous = current
 	}
+
 	for _, r := range k.calls {
 		isOwn := r.Mirror == k.Mirror
 		// A final read queries one owner, which only anti-entropy is certain to bring up to date.
@@ -146,26 +165,31 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 		if r.Kind != Get || r.Outcome != Acknowledged || !isStrict || len(transitions) == 0 {
 			continue
 		}
+
 		has := r.elements()
 		mayLack := k.key.mayLack(r)
 		for _, t := range transitions {
 			if t.by.Ended >= r.Began && (!isOwn || t.by.ID >= r.ID) {
 				break
 			}
+
 			switch isShown := slices.Contains(has, t.Element); {
 			case !t.isGone && !isShown && !mayLack(t.Element):
-				return k.h.violation(Regressed, fmt.Sprintf("#%d is missing %v, which #%d had delivered", r.ID, t.Element, t.by.ID), t.by, r)
+				return k.h.violation(Regressed,
+					fmt.Sprintf("#%d is missing %v, which #%d had delivered", r.ID, t.Element, t.by.ID), t.by, r)
 			case t.isGone && isShown && (k.Linearizable || !k.key.mayReturn(r, t.Element)):
-				return k.h.violation(Regressed, fmt.Sprintf("#%d returned %v, which was already gone in #%d", r.ID, t.Element, t.by.ID), t.by, r)
+				return k.h.violation(Regressed,
+					fmt.Sprintf("#%d returned %v, which was already gone in #%d", r.ID, t.Element, t.by.ID), t.by, r)
 			}
 		}
 	}
+
 	return nil
 }
 
-// checkCheckpoints verifies that at each checkpoint, the mirror holds a valid result of a strict read
-// that began at the checkpoint's Through. Of the checkpoints between two deliveries of the key, only the
-// one with the latest Through needs to be checked.
+// checkCheckpoints verifies that at each checkpoint, the mirror holds a valid result of a strict
+// read that began at the checkpoint's Through. Of the checkpoints between two deliveries of the
+// key, only the one with the latest Through needs to be checked.
 func (k *mirroredKey) checkCheckpoints() *Violation {
 	latest := make([]Checkpoint, len(k.indexes)+1)
 	for _, c := range k.Checkpoints {
@@ -173,15 +197,18 @@ func (k *mirroredKey) checkCheckpoints() *Violation {
 			latest[n] = c
 		}
 	}
+
 	for n, c := range latest {
 		if c.At == 0 {
 			continue
 		}
 		if v := k.checkState(n, Strict, c.Through-k.h.Skew-time.Millisecond, c.At); v != nil {
-			v.Rule, v.Text = Premature, fmt.Sprintf("at %.3f, %s received a checkpoint through %.3f, but %s", c.At.Seconds(), k.Reader, c.Through.Seconds(), v.Text)
+			v.Rule, v.Text = Premature, fmt.Sprintf("at %.3f, %s received a checkpoint through %.3f, but %s",
+				c.At.Seconds(), k.Reader, c.Through.Seconds(), v.Text)
 			return v
 		}
 	}
+
 	return nil
 }
 
@@ -190,6 +217,7 @@ func (k *mirroredKey) checkFinalState() *Violation {
 	if !k.IsFinal {
 		return nil
 	}
+
 	v := k.checkState(len(k.indexes), Final, k.Ended, k.Ended)
 	if v != nil {
 		v.Rule = Missed
@@ -198,13 +226,25 @@ func (k *mirroredKey) checkFinalState() *Violation {
 	return v
 }
 
-// checkState checks the state of the key after n deliveries, as if a read had returned it. That read has
-// the ID of the last delivery, or 0 if there was none.
+// checkState checks the state of the key after n deliveries, as if a read had returned it. That
+// read has the ID of the last delivery, or 0 if there was none.
 func (k *mirroredKey) checkState(n int, level Level, began, ended time.Duration) *Violation {
-	r := &Call{Client: "the mirror of " + k.Reader, Kind: Get, Level: level, Site: k.Site, Bucket: k.Bucket, Key: k.calls[0].Key, Began: began, Ended: ended, Outcome: Acknowledged}
+	r := &Call{
+		Client:  "the mirror of " + k.Reader,
+		Kind:    Get,
+		Level:   level,
+		Site:    k.Site,
+		Bucket:  k.Bucket,
+		Key:     k.calls[0].Key,
+		Began:   began,
+		Ended:   ended,
+		Outcome: Acknowledged,
+	}
+
 	if k.calls[0].Map != nil {
 		r.Map = &MapCall{}
 	}
+
 	switch {
 	case n > 0:
 		last := k.Deliveries[k.indexes[n-1]]
@@ -214,16 +254,18 @@ func (k *mirroredKey) checkState(n int, level Level, began, ended time.Duration)
 	case k.SinceNow:
 		return k.checkUnchanged(r)
 	}
+
 	for _, id := range r.Values {
 		if level == Final && k.h.Calls[id-1].TTL > 0 { // The reader waits for all values to expire.
 			return k.h.violation(Expiry, fmt.Sprintf("the expiry of #%d was never delivered", id), k.h.Calls[id-1], r)
 		}
 	}
+
 	return k.key.checkRead(r, true)
 }
 
-// checkUnchanged verifies that r does not have to reflect any value written after the reader started. It
-// applies to a key that a reader without a snapshot has never received.
+// checkUnchanged verifies that r does not have to reflect any value written after the reader
+// started. It applies to a key that a reader without a snapshot has never received.
 func (k *mirroredKey) checkUnchanged(r *Call) *Violation {
 	for _, w := range k.calls {
 		addsValue := w.Map == nil && (w.Kind == Put || w.Kind == Add) || w.Map != nil && len(w.Map.Sets) > 0
@@ -231,11 +273,14 @@ func (k *mirroredKey) checkUnchanged(r *Call) *Violation {
 		if !addsValue || !isRequired || w.Began <= k.Started {
 			continue
 		}
-		// A key that the other site has deleted and purged before the link was added never reaches this site.
+
+		// A key that the other site has deleted and purged before the link was added never reaches
+		// this site.
 		if w.Site == k.Site || w.Began > k.h.LinkedAt || k.key.checkRead(r, true) != nil {
 			return k.h.violation(Lost, fmt.Sprintf("the key of #%d was never delivered", w.ID), w)
 		}
 	}
+
 	return nil
 }
 
@@ -252,6 +297,7 @@ func (k *key) checkRead(c *Call, mayLag bool) *Violation {
 	if !mayLag {
 		rules = append(rules, k.checkExpiry)
 	}
+
 	for _, rule := range rules {
 		if v := rule(&call{Call: c}); v != nil {
 			return v
@@ -269,7 +315,8 @@ func (k *key) mayLack(c *Call) func(Element) bool {
 	return func(e Element) bool { return excused.has(k.byID[e.Write].index) }
 }
 
-// mayReturn accepts a value that was stored twice, and one that has expired only by some nodes' clocks.
+// mayReturn accepts a value that was stored twice, and one that has expired only by some nodes'
+// clocks.
 func (k *key) mayReturn(c *Call, e Element) bool {
 	v := k.byID[e.Write]
 	return v.Kind == Put && (v.Blind || k.mayReappear(v, &call{Call: c}) || v.TTL > 0 && k.Skew > 0)
@@ -277,19 +324,22 @@ func (k *key) mayReturn(c *Call, e Element) bool {
 
 func (k *mapKey) checkRead(c *Call, mayLag bool) *Violation {
 	r := &mapCall{Call: c, returned: map[Element]bool{}, returnedPaths: map[string]bool{}}
-	for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkRestored, k.checkNoResurrection, k.checkConvergence} {
+	for _, rule := range []func(*mapCall) *Violation{
+		k.checkElementsWritten, k.checkNothingLost, k.checkRestored, k.checkNoResurrection, k.checkConvergence,
+	} {
 		if v := rule(r); v != nil {
 			return v
 		}
 	}
+
 	if mayLag {
 		return nil
 	}
 	return k.checkExpiry(r)
 }
 
-// isExclusive reports whether e is a field or a set member that only one call writes. Other elements can
-// hide each other, so that their presence does not order two documents.
+// isExclusive reports whether e is a field or a set member that only one call writes. Other
+// elements can hide each other, so that their presence does not order two documents.
 func (k *mapKey) isExclusive(e Element) bool {
 	writers := k.writers[e.Path]
 	return e.Write != 0 && len(writers) == 1 && writers[0].Map.Increments != e.Path
@@ -301,8 +351,9 @@ func (k *mapKey) mayLack(c *Call) func(Element) bool {
 	}
 }
 
-// mayReturn accepts an element that was stored twice or restored. It also accepts an element that may have expired,
-// because a concurrent write with a later expiry renews the whole map.
+// mayReturn accepts an element that was stored twice or restored. It also accepts an element that
+// may have expired, because a concurrent write with a later expiry renews the whole map.
 func (k *mapKey) mayReturn(c *Call, e Element) bool {
-	return !k.isExclusive(e) || k.byID[e.Write].Retried || k.mayHaveExpired(k.byID[e.Write], c) || k.mayBeRestored(e, nil, c)
+	return !k.isExclusive(e) || k.byID[e.Write].Retried ||
+		k.mayHaveExpired(k.byID[e.Write], c) || k.mayBeRestored(e, nil, c)
 }

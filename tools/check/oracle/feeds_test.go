@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// mirrorHistory is like history, with three more kinds of steps for one reader. "event 2" delivers the value
-// of call 2 on a connection that was opened at time 0. "checkpoint" is through its own start, and "end" makes
-// the mirror final. The latter two take up a call number, like every step.
+// mirrorHistory is like history, with three more kinds of steps for one reader. "event 2" delivers
+// the value of call 2 on a connection that was opened at time 0. "checkpoint" is through its own
+// start, and "end" makes the mirror final. The latter two take up a call number, like every step.
 func mirrorHistory(t *testing.T, text string, sinceNow bool) *History {
 	h := history(t, text)
 	m := &Mirror{SinceNow: sinceNow, Started: 5 * time.Second}
 	h.Mirrors = []*Mirror{m}
+
 	for _, c := range h.Calls {
 		switch c.Kind {
 		case "event":
@@ -28,6 +29,7 @@ func mirrorHistory(t *testing.T, text string, sinceNow bool) *History {
 			m.Ended = c.Began
 		}
 	}
+
 	return h
 }
 
@@ -80,25 +82,35 @@ func TestCheckCursors(t *testing.T) {
 	at := func(e Effect, seconds time.Duration) Incident {
 		return Incident{e, seconds * time.Second, (seconds + 5) * time.Second, 0}
 	}
+
 	for name, c := range map[string]struct {
 		nodes                     int
 		staysConnected, isAllowed bool
 		incidents                 []Incident
 	}{
-		"partitions and crashes":       {3, false, false, []Incident{at(Delay, 90), at(Delay, 200)}},
-		"one lost disk":                {3, false, false, []Incident{at(Loss, 200)}},
-		"a loss before the start":      {3, false, true, []Incident{at(Loss, 99)}},
-		"a damaged table":              {3, true, true, []Incident{at(Damage, 200)}},
-		"damage after the expiry":      {3, true, false, []Incident{at(Damage, 400)}},
-		"damage at the other site":     {3, true, false, []Incident{{Effect: Damage, Site: 1}}},
-		"one leave":                    {3, false, false, []Incident{at(Departure, 200)}},
-		"a loss after an old leave":    {4, false, false, []Incident{at(Departure, 10), at(Loss, 200)}},
-		"two leaves while away":        {5, false, true, []Incident{at(Departure, 200), at(Departure, 200)}},
-		"two leaves while connected":   {5, true, false, []Incident{at(Departure, 200), at(Departure, 200)}},
-		"two leaves during a fault":    {5, true, true, []Incident{at(Departure, 200), at(Departure, 200), at(Delay, 200)}},
+		"partitions and crashes":     {3, false, false, []Incident{at(Delay, 90), at(Delay, 200)}},
+		"one lost disk":              {3, false, false, []Incident{at(Loss, 200)}},
+		"a loss before the start":    {3, false, true, []Incident{at(Loss, 99)}},
+		"a damaged table":            {3, true, true, []Incident{at(Damage, 200)}},
+		"damage after the expiry":    {3, true, false, []Incident{at(Damage, 400)}},
+		"damage at the other site":   {3, true, false, []Incident{{Effect: Damage, Site: 1}}},
+		"one leave":                  {3, false, false, []Incident{at(Departure, 200)}},
+		"a loss after an old leave":  {4, false, false, []Incident{at(Departure, 10), at(Loss, 200)}},
+		"two leaves while away":      {5, false, true, []Incident{at(Departure, 200), at(Departure, 200)}},
+		"two leaves while connected": {5, true, false, []Incident{at(Departure, 200), at(Departure, 200)}},
+		"two leaves during a fault": {
+			5, true, true, []Incident{at(Departure, 200), at(Departure, 200), at(Delay, 200)},
+		},
 		"a leave that leaves one node": {2, true, true, []Incident{at(Departure, 200)}},
 	} {
-		m := &Mirror{StaysConnected: c.staysConnected, Requested: 100 * time.Second, Started: 100 * time.Second, Ended: 300 * time.Second, Expiry: "410"}
+		m := &Mirror{
+			StaysConnected: c.staysConnected,
+			Requested:      100 * time.Second,
+			Started:        100 * time.Second,
+			Ended:          300 * time.Second,
+			Expiry:         "410",
+		}
+
 		h := &History{Nodes: [2]int{c.nodes}, Incidents: c.incidents, Mirrors: []*Mirror{m}}
 		if found := h.Check(); (len(found) == 0) != c.isAllowed {
 			t.Errorf("%s: got the cause %q and the violations %v", name, h.ExpiryCause(m), found)

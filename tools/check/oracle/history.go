@@ -20,8 +20,8 @@ type History struct {
 	// acknowledged write, but may disagree about failed writes.
 	HintsOnly bool
 
-	// Mirrors holds what the readers of change feeds received. Nodes is the initial size of each site,
-	// and Incidents lists the faults. They determine whether a cursor may expire.
+	// Mirrors holds what the readers of change feeds received. Nodes is the initial size of each
+	// site, and Incidents lists the faults. They determine whether a cursor may expire.
 	Mirrors   []*Mirror  `json:"-"`
 	Nodes     [2]int     `json:"-"`
 	Incidents []Incident `json:"-"`
@@ -58,8 +58,8 @@ const (
 	DeletePrefix Kind = "delete-prefix"
 	// Backup saves a bucket of maps. Its contents are recorded as separate gets.
 	Backup Kind = "backup"
-	// Restore writes the saved maps of which the cluster has no record. Undelete also writes the deleted
-	// maps, and Rewind makes the whole bucket equal to the backup.
+	// Restore writes the saved maps of which the cluster has no record. Undelete also writes the
+	// deleted maps, and Rewind makes the whole bucket equal to the backup.
 	Restore  Kind = "restore"
 	Undelete Kind = "undelete"
 	Rewind   Kind = "rewind"
@@ -93,7 +93,8 @@ type Call struct {
 	Kind        Kind
 	Level       Level
 	Bucket, Key string
-	// Site is 0, or 1 for a call to the second of two linked clusters. Quorums overlap only within a site.
+	// Site is 0, or 1 for a call to the second of two linked clusters. Quorums overlap only within
+	// a site.
 	Site int `json:",omitempty"`
 	// Context is the ID of the earlier call that returned the causal context sent with this call.
 	// Zero means an empty context. If Blind is true, no context is sent at all.
@@ -130,25 +131,31 @@ type Try struct {
 // String formats the call as one line of a report.
 func (c *Call) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "#%d %.3f-%.3f %s: %s %s %s/%s", c.ID, c.Began.Seconds(), c.Ended.Seconds(), c.Client, c.Level, c.Kind, c.Bucket, c.Key)
+	fmt.Fprintf(&b, "#%d %.3f-%.3f %s: %s %s %s/%s",
+		c.ID, c.Began.Seconds(), c.Ended.Seconds(), c.Client, c.Level, c.Kind, c.Bucket, c.Key)
+
 	switch {
 	case c.Blind:
 		b.WriteString(" without a context")
 	case c.Context > 0:
 		fmt.Fprintf(&b, " with the context of #%d", c.Context)
 	}
+
 	if c.TTL > 0 {
 		fmt.Fprint(&b, " for ", c.TTL)
 	}
+
 	shows := fmt.Sprint(c.Values)
 	if c.Map != nil {
 		var changes string
 		changes, shows = c.Map.describe()
 		b.WriteString(changes)
 	}
+
 	for _, t := range c.Tries {
 		fmt.Fprintf(&b, "; n%d: %s", t.Node, t.Response)
 	}
+
 	if (c.Kind == Get || c.Kind == Patch) && c.Outcome == Acknowledged {
 		fmt.Fprint(&b, "; shows ", shows)
 	}

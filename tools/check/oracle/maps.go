@@ -65,15 +65,23 @@ type mapCall struct {
 
 // checkMap returns the first violation among the calls for one map.
 func (h *History) checkMap(calls []*Call) *Violation {
-	k := &mapKey{History: h, byID: map[int]*mapCall{}, writers: map[string][]*mapCall{}, removers: map[string][]*mapCall{}}
+	k := &mapKey{
+		History:  h,
+		byID:     map[int]*mapCall{},
+		writers:  map[string][]*mapCall{},
+		removers: map[string][]*mapCall{},
+	}
+
 	for _, c := range calls {
 		if c.Mirror == nil {
 			k.add(c)
 		}
 	}
+
 	// A call uses the context of a call that ended before it began, so this order derives the sets
 	// of each response before they are needed.
 	slices.SortStableFunc(k.calls, func(a, b *mapCall) int { return cmp.Compare(a.Ended, b.Ended) })
+
 	for _, c := range k.calls {
 		if v := h.checkDeadline(c.Call); v != nil {
 			return v
@@ -87,20 +95,34 @@ func (h *History) checkMap(calls []*Call) *Violation {
 		if c.Kind != Get {
 			c.covers = c.covers.with(c.index)
 		}
+
 		if c.Kind != Get && c.Kind != Patch {
 			continue
 		}
-		for _, rule := range []func(*mapCall) *Violation{k.checkElementsWritten, k.checkNothingLost, k.checkRestored, k.checkNoResurrection, k.checkExpiry, k.checkConvergence} {
+
+		for _, rule := range []func(*mapCall) *Violation{
+			k.checkElementsWritten, k.checkNothingLost, k.checkRestored,
+			k.checkNoResurrection, k.checkExpiry, k.checkConvergence,
+		} {
 			if v := rule(c); v != nil {
 				return v
 			}
 		}
 	}
+
 	return h.checkMirrors(k, calls)
 }
 
 func (k *mapKey) add(c *Call) {
-	x := &mapCall{Call: c, index: len(k.writes), from: k.byID[c.Context], paths: slices.Concat(c.Map.Sets, c.Map.Adds), returned: map[Element]bool{}, returnedPaths: map[string]bool{}}
+	x := &mapCall{
+		Call:          c,
+		index:         len(k.writes),
+		from:          k.byID[c.Context],
+		paths:         slices.Concat(c.Map.Sets, c.Map.Adds),
+		returned:      map[Element]bool{},
+		returnedPaths: map[string]bool{},
+	}
+
 	k.calls = append(k.calls, x)
 	k.byID[c.ID] = x
 	if c.Map.Increments != "" {
@@ -109,13 +131,16 @@ func (k *mapKey) add(c *Call) {
 	if c.Kind == Get || c.Outcome == Rejected {
 		return
 	}
+
 	k.writes = append(k.writes, x)
 	if c.Kind.IsRestore() {
 		k.restores = append(k.restores, x)
 	}
+
 	for _, path := range x.paths {
 		k.writers[path] = append(k.writers[path], x)
 	}
+
 	for _, path := range c.Map.Removes {
 		k.removers[path] = append(k.removers[path], x)
 	}
@@ -153,15 +178,17 @@ func (k *mapKey) mayHaveSeen(w, v *mapCall) bool {
 	return v.Began <= k.lastEffect(w.Call)
 }
 
-// mayBeRemoved reports whether a removal or an expiry can explain why the response r lacks the element
-// that v wrote at path. A removal must have begun before r ended, and must have been able to see v.
+// mayBeRemoved reports whether a removal or an expiry can explain why the response r lacks the
+// element that v wrote at path. A removal must have begun before r ended, and must have been able
+// to see v.
 func (k *mapKey) mayBeRemoved(path string, v, r *mapCall) bool {
-	return k.findRemoval(path, func(w *mapCall) bool { return w.Began <= r.Ended && k.mayHaveSeen(w, v) }) != nil || k.mayHaveExpired(v, r.Call)
+	return k.findRemoval(path, func(w *mapCall) bool { return w.Began <= r.Ended && k.mayHaveSeen(w, v) }) != nil ||
+		k.mayHaveExpired(v, r.Call)
 }
 
-// mayHaveExpired reports whether a state of the map that includes the write v may have expired before r ended.
-// Either all puts and patches of a map have a TTL, or none has. That state therefore has the expiry of v, or of
-// a write that was applied after v.
+// mayHaveExpired reports whether a state of the map that includes the write v may have expired
+// before r ended. Either all puts and patches of a map have a TTL, or none has. That state
+// therefore has the expiry of v, or of a write that was applied after v.
 func (k *mapKey) mayHaveExpired(v *mapCall, r *Call) bool {
 	return v.TTL > 0 && slices.ContainsFunc(k.writes, func(w *mapCall) bool {
 		return w.TTL > 0 && v.Began <= k.lastEffect(w.Call) && w.Began+w.TTL-k.Skew-time.Millisecond <= r.Ended
@@ -171,7 +198,8 @@ func (k *mapKey) mayHaveExpired(v *mapCall, r *Call) bool {
 // checkExpiry verifies that r is empty if the TTLs of all puts and patches have passed.
 func (k *mapKey) checkExpiry(r *mapCall) *Violation {
 	mayBeLive := func(w *mapCall) bool {
-		return (w.Kind == Put || w.Kind == Patch) && w.Began <= r.Ended && (w.TTL == 0 || r.Began <= k.lastEffect(w.Call)+w.TTL+k.Skew)
+		return (w.Kind == Put || w.Kind == Patch) && w.Began <= r.Ended &&
+			(w.TTL == 0 || r.Began <= k.lastEffect(w.Call)+w.TTL+k.Skew)
 	}
 	if len(r.Map.Elements) > 0 && !slices.ContainsFunc(k.writes, mayBeLive) {
 		return k.violation(Expiry, fmt.Sprintf("#%d returned a map that has expired", r.ID), r)
@@ -204,6 +232,7 @@ func required(w, r *mapCall) (missing, back Rule) {
 	case r.from != nil && r.from.covers.has(w.index):
 		return Session, Session
 	}
+
 	return "", ""
 }
 
@@ -220,7 +249,8 @@ func (k *mapKey) mayBeAppliedAgain(v, r *mapCall) bool {
 // removal w.
 func (k *mapKey) mayKeepCount(path string, w, r *mapCall) bool {
 	return slices.ContainsFunc(k.writers[path], func(u *mapCall) bool {
-		return u.Map.Increments == path && r.returned[Element{path, u.ID}] && !hasSeen(w, u) && !precedes(w.Call, u.Call)
+		return u.Map.Increments == path && r.returned[Element{path, u.ID}] &&
+			!hasSeen(w, u) && !precedes(w.Call, u.Call)
 	})
 }
 
@@ -238,15 +268,20 @@ func (k *mapKey) checkElementsWritten(r *mapCall) *Violation {
 		isWriter := func(v *mapCall) bool { return v.Began <= r.Ended && (e.Write == 0 || e.Write == v.ID) }
 		switch v := k.byID[e.Write]; {
 		case v != nil && v.Outcome == Rejected:
-			return k.violation(Invented, fmt.Sprintf("#%d returned %s of #%d, which was rejected", r.ID, e.Path, v.ID), v, r)
+			return k.violation(Invented,
+				fmt.Sprintf("#%d returned %s of #%d, which was rejected", r.ID, e.Path, v.ID), v, r)
 		case !slices.ContainsFunc(k.writers[e.Path], isWriter):
-			return k.violation(Invented, fmt.Sprintf("#%d returned a value at %q that was never written", r.ID, e.Path), r)
+			return k.violation(Invented,
+				fmt.Sprintf("#%d returned a value at %q that was never written", r.ID, e.Path), r)
 		case r.returned[e]:
-			return k.violation(Siblings, fmt.Sprintf("#%d returned %s of #%d twice", r.ID, e.Path, e.Write), cmp.Or(v, r), r)
+			return k.violation(Siblings,
+				fmt.Sprintf("#%d returned %s of #%d twice", r.ID, e.Path, e.Write), cmp.Or(v, r), r)
 		}
+
 		r.returned[e] = true
 		r.returnedPaths[e.Path] = true
 	}
+
 	return nil
 }
 
@@ -259,6 +294,7 @@ func (k *mapKey) checkNothingLost(r *mapCall) *Violation {
 		if v.Began > r.Ended {
 			break
 		}
+
 		isLost := func(path string) bool {
 			// Accept any value of a field, because a concurrent write may hide the value of v.
 			if r.returned[Element{path, v.ID}] || path != v.Map.Increments && r.returnedPaths[path] {
@@ -266,18 +302,22 @@ func (k *mapKey) checkNothingLost(r *mapCall) *Violation {
 			}
 			return !k.mayBeRemoved(path, v, r) && !k.mayBeReplacedAndRemoved(path, v, r)
 		}
+
 		isShown := slices.ContainsFunc(v.paths, func(path string) bool { return r.returned[Element{path, v.ID}] })
 		rule, _ := required(v, r)
 		if rule != "" || isShown && !k.mayBeAppliedAgain(v, r) {
 			r.covers = r.covers.with(v.index)
 		}
+
 		switch lost := slices.IndexFunc(v.paths, isLost); {
 		case lost < 0:
 			r.mayCover = r.mayCover.with(v.index)
 		case rule != "" || isShown:
-			return k.violation(cmp.Or(rule, Lost), fmt.Sprintf("#%d is missing %s of #%d, which no removal has seen", r.ID, v.paths[lost], v.ID), v, r)
+			return k.violation(cmp.Or(rule, Lost),
+				fmt.Sprintf("#%d is missing %s of #%d, which no removal has seen", r.ID, v.paths[lost], v.ID), v, r)
 		}
 	}
+
 	return nil
 }
 
@@ -291,12 +331,15 @@ func (k *mapKey) checkNoResurrection(r *mapCall) *Violation {
 			if !r.mayCover.has(v.index) || e.Write != 0 && e.Write != v.ID {
 				return false
 			}
+
 			isCounter := e.Path == v.Map.Increments
 			removes := func(w *mapCall) bool {
 				_, rule := required(w, r)
-				return rule != "" && hasSeen(w, v) && (!isCounter || !k.mayKeepCount(e.Path, w, r) && !k.mayRestoresKeepCount(e.Path, w, r)) &&
+				return rule != "" && hasSeen(w, v) &&
+					(!isCounter || !k.mayKeepCount(e.Path, w, r) && !k.mayRestoresKeepCount(e.Path, w, r)) &&
 					!k.maySkip(w, v, r) && !k.mayBeRestored(e, w, r.Call)
 			}
+
 			w := k.findRemoval(e.Path, removes)
 			if w == nil && slices.Contains(v.Map.Sets, e.Path) {
 				if i := slices.IndexFunc(k.writers[e.Path], removes); i >= 0 {
@@ -305,14 +348,18 @@ func (k *mapKey) checkNoResurrection(r *mapCall) *Violation {
 			}
 			if w != nil {
 				_, rule := required(w, r)
-				found = k.violation(rule, fmt.Sprintf("#%d returned %s of #%d, which #%d had removed", r.ID, e.Path, v.ID, w.ID), v, w, r)
+				found = k.violation(rule,
+					fmt.Sprintf("#%d returned %s of #%d, which #%d had removed", r.ID, e.Path, v.ID, w.ID), v, w, r)
 			}
+
 			return w == nil
 		}
 		if !slices.ContainsFunc(k.writers[e.Path], survives) {
-			return cmp.Or(found, k.violation(Lost, fmt.Sprintf("#%d returned %s without the rest of any write that set it", r.ID, e.Path), r))
+			return cmp.Or(found, k.violation(Lost,
+				fmt.Sprintf("#%d returned %s without the rest of any write that set it", r.ID, e.Path), r))
 		}
 	}
+
 	return nil
 }
 
@@ -320,6 +367,7 @@ func (k *mapKey) checkConvergence(r *mapCall) *Violation {
 	if r.Level != Final || k.HintsOnly {
 		return nil
 	}
+
 	k.final = cmp.Or(k.final, r)
 	if !slices.Equal(k.final.Map.Elements, r.Map.Elements) {
 		return k.violation(Diverged, fmt.Sprintf("#%d and #%d differ", k.final.ID, r.ID), k.final, r)
@@ -341,6 +389,7 @@ func (m *MapCall) describe() (changes, shows string) {
 	if len(m.Removes) > 0 {
 		changes += fmt.Sprintf(" removes %q", m.Removes)
 	}
+
 	// Group the elements by their first path segment, as in "/items 3 7 milk".
 	var b strings.Builder
 	group := ""
@@ -355,5 +404,6 @@ func (m *MapCall) describe() (changes, shows string) {
 		}
 		b.WriteString(" " + rest)
 	}
+
 	return changes, "[" + strings.TrimSpace(b.String()) + "]"
 }

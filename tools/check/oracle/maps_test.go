@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// mapHistory is like history, for the calls of a map. "+a" sets /a, "^n" increments /n, "-a" removes
-// /a, and "-" removes everything. "a=2" means that the response shows /a as written by call 2, and
-// "m=" that it shows /m, which is a shared set member. A patch must show its own elements, so most of these
-// histories write with puts. In a restore, "@2" names the get that holds the backup. Tombstones are
-// kept for one and a half steps.
+// mapHistory is like history, for the calls of a map. "+a" sets /a, "^n" increments /n, "-a"
+// removes /a, and "-" removes everything. "a=2" means that the response shows /a as written by call
+// 2, and "m=" that it shows /m, which is a shared set member. A patch must show its own elements,
+// so most of these histories write with puts. In a restore, "@2" names the get that holds the
+// backup. Tombstones are kept for one and a half steps.
 func mapHistory(t *testing.T, text string) *History {
 	var steps []string
 	var calls []*MapCall
@@ -37,9 +37,11 @@ func mapHistory(t *testing.T, text string) *History {
 				rest = append(rest, word)
 			}
 		}
+
 		steps = append(steps, strings.Join(rest, " "))
 		calls = append(calls, &m)
 	}
+
 	h := history(t, strings.Join(steps, ", "))
 	for i, c := range h.Calls {
 		c.Map = calls[i]
@@ -48,6 +50,7 @@ func mapHistory(t *testing.T, text string) *History {
 			c.Context = 0
 		}
 	}
+
 	h.TombstoneAge = 15 * time.Second
 	return h
 }
@@ -146,7 +149,8 @@ func TestCheckMap(t *testing.T) {
 		"put +a +b, put +a +c one, get a=1 b=1, put -a @3, get final b=1 c=2":                   Lost,
 		"put +m +b repeated overlaps, put +m +c one, get m= b=1, put -m @3, get final b=1 c=2":  Lost,
 
-		// Each increment counts once, and a removed counter returns only with a concurrent increment.
+		// Each increment counts once, and a removed counter returns only with a concurrent
+		// increment.
 		"put ^n, put ^n, get n=1 n=2":                               "",
 		"put ^n, put ^n, get n=2":                                   Stale,
 		"put ^n repeated, get n=1 n=1":                              Siblings,

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// This file holds the rules for deletes by prefix and for restores. Each of them is a write without a context
-// to every map that it covers. A delete by prefix and a rewind remove the whole map, and a restore of any kind
-// may then write the elements of its backup.
+// This file holds the rules for deletes by prefix and for restores. Each of them is a write without
+// a context to every map that it covers. A delete by prefix and a rewind remove the whole map, and
+// a restore of any kind may then write the elements of its backup.
 
 // IsRestore reports whether k is [Restore], [Undelete] or [Rewind].
 func (k Kind) IsRestore() bool { return k == Restore || k == Undelete || k == Rewind }
@@ -16,13 +16,15 @@ func (k Kind) IsRestore() bool { return k == Restore || k == Undelete || k == Re
 // coversManyKeys reports whether a call of this kind applies to all keys that start with its Key.
 func (k Kind) coversManyKeys() bool { return k == DeletePrefix || k == Backup || k.IsRestore() }
 
-// withOperations returns the calls for one map, together with the operations that may have written it.
+// withOperations returns the calls for one map, together with the operations that may have written
+// it.
 func withOperations(calls, operations []*Call) []*Call {
 	all := slices.Clone(calls)
 	for _, o := range operations {
 		if o.Kind == Backup || o.Bucket != calls[0].Bucket || !strings.HasPrefix(calls[0].Key, o.Key) {
 			continue
 		}
+
 		w := *o
 		w.Key = calls[0].Key
 		w.Map = new(MapCall)
@@ -31,6 +33,7 @@ func withOperations(calls, operations []*Call) []*Call {
 		}
 		all = append(all, &w)
 	}
+
 	slices.SortFunc(all, func(a, b *Call) int { return a.ID - b.ID })
 	return all
 }
@@ -45,24 +48,30 @@ func (x *mapCall) saved() []Element {
 
 // anyWriter reports whether a call that may have written e satisfies the predicate.
 func (k *mapKey) anyWriter(e Element, matches func(v *mapCall) bool) bool {
-	return slices.ContainsFunc(k.writers[e.Path], func(v *mapCall) bool { return (e.Write == 0 || e.Write == v.ID) && matches(v) })
+	return slices.ContainsFunc(k.writers[e.Path], func(v *mapCall) bool {
+		return (e.Write == 0 || e.Write == v.ID) && matches(v)
+	})
 }
 
-// mayWrite reports whether the restore x may have written the map. A rewind may write any map. An undelete
-// requires that the map was deleted or had expired, and a default restore requires that it was also purged.
+// mayWrite reports whether the restore x may have written the map. A rewind may write any map. An
+// undelete requires that the map was deleted or had expired, and a default restore requires that it
+// was also purged.
 func (k *mapKey) mayWrite(x *mapCall) bool {
-	// absent stands for a read at the latest time at which the map must have been absent for x to write it.
+	// absent stands for a read at the latest time at which the map must have been absent for x to
+	// write it.
 	absent := &mapCall{Call: &Call{Ended: k.lastEffect(x.Call)}}
 	if x.Kind == Restore {
 		absent.Ended -= k.TombstoneAge - k.Skew
 	}
+
 	return x.Kind == Rewind || !slices.ContainsFunc(k.writes, func(v *mapCall) bool {
-		return precedes(v.Call, x.Call) && slices.ContainsFunc(v.paths, func(path string) bool { return !k.mayBeRemoved(path, v, absent) })
+		return precedes(v.Call, x.Call) &&
+			slices.ContainsFunc(v.paths, func(path string) bool { return !k.mayBeRemoved(path, v, absent) })
 	})
 }
 
-// mustWrite reports whether the map must have had the saved elements right after the restore x was applied. That is
-// true of a rewind, and of an undelete if a delete had removed all other writes.
+// mustWrite reports whether the map must have had the saved elements right after the restore x was
+// applied. That is true of a rewind, and of an undelete if a delete had removed all other writes.
 func (k *mapKey) mustWrite(x *mapCall) bool {
 	return x.Kind == Rewind || x.Kind == Undelete && slices.ContainsFunc(k.removers[""], func(w *mapCall) bool {
 		return w.Kind != Rewind && precedes(w.Call, x.Call) && !slices.ContainsFunc(k.writes, func(v *mapCall) bool {
@@ -71,40 +80,46 @@ func (k *mapKey) mustWrite(x *mapCall) bool {
 	})
 }
 
-// mayBeRestored reports whether a restore may have written e before r ended. If removal is not nil, the
-// restores that it has seen do not count.
+// mayBeRestored reports whether a restore may have written e before r ended. If removal is not nil,
+// the restores that it has seen do not count.
 func (k *mapKey) mayBeRestored(e Element, removal *mapCall, r *Call) bool {
 	return slices.ContainsFunc(k.restores, func(x *mapCall) bool {
-		return x.Began <= r.Ended && slices.Contains(x.saved(), e) && (removal == nil || !hasSeen(removal, x)) && k.mayWrite(x)
+		return x.Began <= r.Ended && slices.Contains(x.saved(), e) &&
+			(removal == nil || !hasSeen(removal, x)) && k.mayWrite(x)
 	})
 }
 
-// mayRestoresKeepCount extends [mapKey.mayKeepCount] to two concurrent restores of the counter at path. Like an
-// increment, a restore that has missed the removal w carries the removed increments. Its correction cancels them
-// out, but a merge may keep only the correction of the other restore.
+// mayRestoresKeepCount extends [mapKey.mayKeepCount] to two concurrent restores of the counter at
+// path. Like an increment, a restore that has missed the removal w carries the removed increments.
+// Its correction cancels them out, but a merge may keep only the correction of the other restore.
 func (k *mapKey) mayRestoresKeepCount(path string, w, r *mapCall) bool {
 	areConcurrent := func(a, b *mapCall) bool { return a != b && !hasSeen(a, b) && !hasSeen(b, a) }
 	writesCounter := func(x *mapCall) bool {
-		return x.Began <= r.Ended && slices.ContainsFunc(x.saved(), func(e Element) bool { return e.Path == path }) && k.mayWrite(x)
+		return x.Began <= r.Ended &&
+			slices.ContainsFunc(x.saved(), func(e Element) bool { return e.Path == path }) && k.mayWrite(x)
 	}
+
 	return slices.ContainsFunc(k.restores, func(x *mapCall) bool {
 		return (x == w || areConcurrent(x, w)) && writesCounter(x) &&
 			slices.ContainsFunc(k.restores, func(y *mapCall) bool { return areConcurrent(x, y) && writesCounter(y) })
 	})
 }
 
-// maySkip reports whether r may still show the write v because the operation w found the map absent, and so left
-// it alone. A concurrent write can renew an expired map. A delete that has reached only some replicas can hide a
-// map from a delete by prefix, but must reach the other replicas before the final reads.
+// maySkip reports whether r may still show the write v because the operation w found the map
+// absent, and so left it alone. A concurrent write can renew an expired map. A delete that has
+// reached only some replicas can hide a map from a delete by prefix, but must reach the other
+// replicas before the final reads.
 func (k *mapKey) maySkip(w, v, r *mapCall) bool {
 	mayHide := func(u *mapCall) bool {
 		return u != w && u.Began <= w.Ended && !precedes(u.Call, w.Call) && k.mayHaveSeen(u, v)
 	}
-	return w.Kind.coversManyKeys() && k.mayHaveExpired(v, w.Call) || w.Kind == DeletePrefix && r.Level != Final && k.findRemoval("", mayHide) != nil
+	return w.Kind.coversManyKeys() && k.mayHaveExpired(v, w.Call) ||
+		w.Kind == DeletePrefix && r.Level != Final && k.findRemoval("", mayHide) != nil
 }
 
-// checkRestored verifies that r has the saved elements of each restore that it must reflect, unless they may
-// have expired, or a write that did not precede the restore may have removed or replaced them.
+// checkRestored verifies that r has the saved elements of each restore that it must reflect, unless
+// they may have expired, or a write that did not precede the restore may have removed or replaced
+// them.
 func (k *mapKey) checkRestored(r *mapCall) *Violation {
 	for _, x := range k.restores {
 		rule, _ := required(x, r)
@@ -112,17 +127,22 @@ func (k *mapKey) checkRestored(r *mapCall) *Violation {
 		if rule == "" || !k.mustWrite(x) && (x.Kind != Undelete || !r.Map.IsAbsent) {
 			continue
 		}
+
 		mayFollow := func(w *mapCall) bool { return w != x && w.Began <= r.Ended && !precedes(w.Call, x.Call) }
 		for _, e := range x.saved() {
 			mayReplace := func(w *mapCall) bool {
 				return mayFollow(w) && (slices.Contains(w.Map.Sets, e.Path) || w.Kind.IsRestore())
 			}
-			if r.returned[e] || k.findRemoval(e.Path, mayFollow) != nil || r.returnedPaths[e.Path] && slices.ContainsFunc(k.writes, mayReplace) ||
+			if r.returned[e] || k.findRemoval(e.Path, mayFollow) != nil ||
+				r.returnedPaths[e.Path] && slices.ContainsFunc(k.writes, mayReplace) ||
 				k.anyWriter(e, func(v *mapCall) bool { return k.mayHaveExpired(v, r.Call) }) {
 				continue
 			}
-			return k.History.violation(rule, fmt.Sprintf("#%d is missing %v, which #%d had restored", r.ID, e, x.ID), x.Saved[x.Key], x.Call, r.Call)
+
+			return k.History.violation(rule, fmt.Sprintf("#%d is missing %v, which #%d had restored", r.ID, e, x.ID),
+				x.Saved[x.Key], x.Call, r.Call)
 		}
 	}
+
 	return nil
 }

@@ -13,15 +13,17 @@ const (
 	Batched = "batched"
 	// Redis is the bucket of Redis database 0, which the clients of [Scenario.Pipelines] use.
 	Redis = "redis"
-	// Scripts is the linearizable bucket of the clients of [Scenario.Scripts], and the prefix of their keys.
+	// Scripts is the linearizable bucket of the clients of [Scenario.Scripts], and the prefix of
+	// their keys.
 	Scripts = "scripts"
 )
 
-// batchUsers is the number of operations in a batch, and batchKeys is the number of their keys. Some
-// operations of a batch therefore write the same key.
+// batchUsers is the number of operations in a batch, and batchKeys is the number of their keys.
+// Some operations of a batch therefore write the same key.
 const batchUsers, batchKeys = 6, 4
 
-// BatchUsers returns the users of each of the scenario's Batches. Each user adds one call to every batch.
+// BatchUsers returns the users of each of the scenario's Batches. Each user adds one call to every
+// batch.
 func (s Scenario) BatchUsers() (batches [][]*User) {
 	for i, c := range s.Batches {
 		var users []*User
@@ -32,6 +34,7 @@ func (s Scenario) BatchUsers() (batches [][]*User) {
 		}
 		batches = append(batches, users)
 	}
+
 	return batches
 }
 
@@ -40,11 +43,13 @@ func (s *Scenario) generateBulk(rng *rand.Rand) {
 	if rng.IntN(3) > 0 {
 		return
 	}
+
 	level := pick(rng, append(s.levels(), s.levels()[0])...)
 	every := pick(rng, 250*ms, time.Second/2)
 	for _, w := range []Workload{pick(rng, Own, Plain, Expire), pick(rng, Careful, Plain), Audit} {
 		s.Batches = append(s.Batches, Client{w, level, Batched, every})
 	}
+
 	if i := slices.IndexFunc(s.Clients, func(c Client) bool { return c.Workload == Count }); i >= 0 {
 		s.Batches = append(s.Batches, Client{Count, s.Clients[i].Level, Counters, every})
 	}

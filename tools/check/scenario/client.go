@@ -85,7 +85,15 @@ func (s Scenario) Users() (users []*User) {
 
 // newUser returns a User whose random choices come from the given stream of the scenario's seed.
 func (s Scenario) newUser(c Client, name string, stream uint64) *User {
-	return &User{Client: c, Rand: rand.New(rand.NewPCG(s.Seed, stream)), name: name, keys: s.Keys, mapTTL: s.MapTTL, last: &oracle.Call{}, seen: &oracle.Call{}}
+	return &User{
+		Client: c,
+		Rand:   rand.New(rand.NewPCG(s.Seed, stream)),
+		name:   name,
+		keys:   s.Keys,
+		mapTTL: s.MapTTL,
+		last:   &oracle.Call{},
+		seen:   &oracle.Call{},
+	}
 }
 
 // Pause returns how long to wait before the next call.
@@ -100,20 +108,31 @@ func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 		u.last = h.Begin(u.nextMapCall(now), now)
 		return u.last
 	}
+
 	key := int(now / u.keys)
 	hasRead := u.seen == u.last && u.last.Kind == oracle.Get
 	if u.Workload == Sweep || u.Workload == Audit {
 		key = max(0, key-int(3*u.Rand.ExpFloat64()))
 	}
-	c := oracle.Call{Client: u.name, Kind: oracle.Put, Level: u.Level, Bucket: u.Bucket, Key: fmt.Sprint("k", key, u.keySuffix)}
+
+	c := oracle.Call{
+		Client: u.name,
+		Kind:   oracle.Put,
+		Level:  u.Level,
+		Bucket: u.Bucket,
+		Key:    fmt.Sprint("k", key, u.keySuffix),
+	}
+
 	if hasRead && (u.Workload == Careful || u.Workload == Sweep) {
 		c.Key = u.seen.Key
 	}
 	if c.Key == u.seen.Key {
 		c.Context = u.seen.ID
 	}
+
 	switch {
-	case u.Workload == Audit, u.Workload == Careful && !hasRead, u.Workload == Sweep && (!hasRead || len(u.seen.Values) == 0):
+	case u.Workload == Audit, u.Workload == Careful && !hasRead,
+		u.Workload == Sweep && (!hasRead || len(u.seen.Values) == 0):
 		c.Kind, c.Context = oracle.Get, 0
 		c.Key = fmt.Sprint("k", key, u.keySuffix)
 	case u.Workload == Session && u.Rand.IntN(3) > 0:
@@ -125,9 +144,11 @@ func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 	case u.Workload == Expire:
 		c.TTL = RandomDuration(u.Rand, 100*time.Millisecond, 5*time.Second).Round(time.Millisecond)
 	}
+
 	if u.Workload == Plain {
 		c.Blind, c.Context = true, 0
 	}
+
 	u.last = h.Begin(c, now)
 	return u.last
 }

@@ -20,9 +20,9 @@
 //
 // The nodes, for and keys lines are required. "registers 10" adds ten clients of a linearizable
 // bucket, and three that race to create keys in it. Buckets may have any name, except that the
-// count workload requires [Counters], the edit and trim workloads require [Maps], and the drop fault always
-// drops [Scratch]. Every fault has a duration, even if it does not use it. A bucket that has a
-// [Reader] gets a change feed.
+// count workload requires [Counters], the edit and trim workloads require [Maps], and the drop
+// fault always drops [Scratch]. Every fault has a duration, even if it does not use it. A bucket
+// that has a [Reader] gets a change feed.
 //
 // A site with clients of [Maps] may have an operator, who applies each [Operation] to that bucket:
 //
@@ -30,7 +30,8 @@
 //	operator at 4s delete-prefix k1
 //	operator at 5s restore             # or undelete or rewind; each uses the site's latest backup
 //
-// These lines at the end of a scenario add a second site, which is linked with the first; see [Link]:
+// These lines at the end of a scenario add a second site, which is linked with the first; see
+// [Link]:
 //
 //	link from 0s journal 5s            # when the link is added, and how long changes are kept
 //	link at 2s for 90s cut             # or mute, lossy, stall or pause

@@ -11,7 +11,8 @@ import (
 
 const ms = time.Millisecond
 
-// swarmKinds lists the faults that any scenario may draw from. generateMoves adds the remaining one.
+// swarmKinds lists the faults that any scenario may draw from. generateMoves adds the remaining
+// one.
 var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool { return k == fault.Move })
 
 // Generate generates the scenario for a seed. It picks a few kinds of faults and uses only those,
@@ -20,29 +21,47 @@ var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool { return k =
 func Generate(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	s := Scenario{
-		Seed: seed, Nodes: pick(rng, 1, 2, 3, 3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6), For: 15 * time.Second,
-		Keys: pick(rng, 300*ms, 300*ms, 1000*ms, 5000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
+		Seed:  seed,
+		Nodes: pick(rng, 1, 2, 3, 3, 3, 3, 4, 4, 4, 4, 5, 5, 5, 6),
+		For:   15 * time.Second,
+		Keys:  pick(rng, 300*ms, 300*ms, 1000*ms, 5000*ms),
+		Skew:  pick(rng, 300*ms, 3*time.Second, time.Minute),
 	}
+
 	if rng.IntN(6) == 0 {
 		s.Settings = []string{hintsOnly, "read_repair_enabled=false"}
 	} else {
-		s.Settings = []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")}
-		for _, setting := range []string{"read_repair_enabled=false", "hints_enabled=false", "hints_max_bytes=16KiB", "transfer_bytes_per_second=64KiB"} {
+		s.Settings = []string{
+			pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s"),
+		}
+
+		for _, setting := range []string{
+			"read_repair_enabled=false",
+			"hints_enabled=false",
+			"hints_max_bytes=16KiB",
+			"transfer_bytes_per_second=64KiB",
+		} {
 			if rng.IntN(6) == 0 {
 				s.Settings = append(s.Settings, setting)
 			}
 		}
 	}
+
 	// Sometimes use a larger cache, which enables the row cache. The smaller default exercises
 	// frequent memtable flushes.
 	if rng.IntN(3) == 0 {
 		s.Settings = append(s.Settings, "cache_bytes=16MiB")
 	}
+
 	for want := 4 + rng.IntN(9); len(s.Faults) < want; {
 		var swarm []fault.Kind
 		for range 2 + rng.IntN(5) {
-			swarm = append(swarm, pick(rng, append(slices.Clip(swarmKinds), fault.Crash, fault.Crash, fault.Split, fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full)...))
+			swarm = append(swarm, pick(rng, append(
+				slices.Clip(swarmKinds), fault.Crash, fault.Crash, fault.Split,
+				fault.Join, fault.Leave, fault.Flip, fault.Flip, fault.Full,
+			)...))
 		}
+
 		for try := 0; try < 2*want && len(s.Faults) < want; try++ {
 			s.Faults = append(s.Faults, s.generateFault(rng, pick(rng, swarm...)))
 			if s.Validate() != nil || s.History().HintsOnly && s.LosesDiskData() {
@@ -50,6 +69,7 @@ func Generate(seed uint64) Scenario {
 			}
 		}
 	}
+
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	s.generateClients(rng)
 	s.generateLongSkew(rng)
@@ -67,11 +87,22 @@ func Generate(seed uint64) Scenario {
 func GenerateRegisters(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := Scenario{
-		Seed: seed, Nodes: pick(rng, 2, 3, 3, 3, 4, 4, 4, 5), For: 10 * time.Second, Registers: 10, Scripts: 3,
-		Keys: pick(rng, 200*ms, 500*ms, 1000*ms), Skew: pick(rng, 300*ms, 3*time.Second, time.Minute),
-		Settings: []string{pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s")},
+		Seed:      seed,
+		Nodes:     pick(rng, 2, 3, 3, 3, 4, 4, 4, 5),
+		For:       10 * time.Second,
+		Registers: 10,
+		Scripts:   3,
+		Keys:      pick(rng, 200*ms, 500*ms, 1000*ms),
+		Skew:      pick(rng, 300*ms, 3*time.Second, time.Minute),
+		Settings: []string{
+			pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s"),
+		},
 	}
-	choices := slices.Concat(swarmKinds, []fault.Kind{fault.Crash, fault.Crash, fault.Split, fault.Split, fault.Join, fault.Join, fault.Leave, fault.Replace})
+
+	choices := slices.Concat(swarmKinds, []fault.Kind{
+		fault.Crash, fault.Crash, fault.Split, fault.Split, fault.Join, fault.Join, fault.Leave, fault.Replace,
+	})
+
 	for want := 6 + rng.IntN(7); len(s.Faults) < want; {
 		f := s.generateFault(rng, pick(rng, choices...))
 		f.For = min(f.For, 4*time.Second)
@@ -80,9 +111,11 @@ func GenerateRegisters(seed uint64) Scenario {
 			s.Faults = s.Faults[:len(s.Faults)-1]
 		}
 	}
+
 	if rng.IntN(2) == 0 && !s.HasBallast() {
 		s.Settings = append(s.Settings, "durability=interval")
 	}
+
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	s.generateLongSkew(rng)
 	s.generateReaders(rng)
@@ -94,12 +127,14 @@ func (s *Scenario) generateMoves(rng *rand.Rand) {
 	if rng.IntN(8) > 0 {
 		return
 	}
+
 	moving := *s
 	moving.Networks = 1 + rng.IntN(2)
 	moving.Faults = slices.Clone(s.Faults)
 	for range 1 + rng.IntN(2) {
 		moving.Faults = append(moving.Faults, moving.generateFault(rng, fault.Move))
 	}
+
 	slices.SortStableFunc(moving.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	if moving.Validate() == nil {
 		*s = moving
@@ -118,12 +153,14 @@ func (s *Scenario) generateLongSkew(rng *rand.Rand) {
 func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(fault.Flip) > 0 }
 
 func (s *Scenario) generateFault(rng *rand.Rand, kind fault.Kind) Fault {
-	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second, 5*time.Second, 12*time.Second, 90*time.Second)
+	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second,
+		5*time.Second, 12*time.Second, 90*time.Second)
 	f := Fault{Kind: kind, At: RandomDuration(rng, 0, s.For-time.Second), For: RandomDuration(rng, longest/4, longest)}
 	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // Overlap this fault with the start or end of another one.
 		other := pick(rng, s.Faults...)
 		f.At = other.At + pick(rng, 0, min(other.For, s.For)) + RandomDuration(rng, 0, pick(rng, 10*ms, 500*ms))
 	}
+
 	f.At, f.For = f.At.Round(ms), f.For.Round(ms)
 	nodes := rng.Perm(s.Nodes + s.Count(fault.Join))
 	n := kind.Spec().Nodes.Min
@@ -134,9 +171,11 @@ func (s *Scenario) generateFault(rng *rand.Rand, kind fault.Kind) Fault {
 		nodes = rng.Perm(s.Nodes)
 		n = s.Nodes
 	}
+
 	for _, i := range nodes[:min(n, len(nodes))] {
 		f.Nodes = append(f.Nodes, i+1)
 	}
+
 	i := slices.IndexFunc(s.Faults, func(o Fault) bool { return o.Kind == fault.Split })
 	if kind == fault.Drop && i >= 0 {
 		// Dropping a bucket is most likely to expose bugs during a network partition.
@@ -146,6 +185,7 @@ func (s *Scenario) generateFault(rng *rand.Rand, kind fault.Kind) Fault {
 			f.Nodes = split.Nodes[:1:1]
 		}
 	}
+
 	return f
 }
 
@@ -157,9 +197,11 @@ func (s *Scenario) generateClients(rng *rand.Rand) {
 			s.Clients = append(s.Clients, Client{h, level, bucket, pick(rng, 60*ms, 120*ms, 250*ms)})
 		}
 	}
+
 	some := func() Workload { return pick(rng, Own, Careful, Careful, Session, Expire, Sweep, Plain) }
 	add("a", Own, Own, pick(rng, Session, Careful), Audit)
 	add("b", pick(rng, Own, Plain), some(), some(), Audit)
+
 	switch {
 	case s.Count(fault.Drop) > 0:
 		add(Scratch, Own, some(), Audit)
@@ -200,15 +242,20 @@ func (s Scenario) simplifications() (list []Scenario) {
 		c.Clients = slices.Clone(s.Clients)
 		c.Faults = slices.Clone(s.Faults)
 		change(&c)
-		c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), func(r Reader) bool { return !slices.Contains(c.followableBuckets(), r.Bucket) })
+		c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), func(r Reader) bool {
+			return !slices.Contains(c.followableBuckets(), r.Bucket)
+		})
+
 		if !c.HasMaps() {
 			c.Operations = nil
 		}
 		list = append(list, c)
 	}
+
 	for i := range s.Operations {
 		with(func(c *Scenario) { c.Operations = slices.Concat(c.Operations[:i], c.Operations[i+1:]) })
 	}
+
 	for i, first := range s.Clients {
 		if i == 0 || s.Clients[i-1].Bucket != first.Bucket {
 			with(func(c *Scenario) {
@@ -216,18 +263,23 @@ func (s Scenario) simplifications() (list []Scenario) {
 			})
 		}
 	}
+
 	for i := range s.Faults {
 		with(func(c *Scenario) { c.Faults = slices.Delete(c.Faults, i, i+1) })
 	}
+
 	for i := range s.Clients {
 		with(func(c *Scenario) { c.Clients = slices.Delete(c.Clients, i, i+1) })
 	}
+
 	for i := range s.Readers {
 		with(func(c *Scenario) { c.Readers = slices.Concat(c.Readers[:i], c.Readers[i+1:]) })
 	}
+
 	for i := range s.Batches {
 		with(func(c *Scenario) { c.Batches = slices.Concat(c.Batches[:i], c.Batches[i+1:]) })
 	}
+
 	if s.MapTTL > 0 {
 		with(func(c *Scenario) { c.MapTTL = 0 })
 	}
@@ -237,9 +289,11 @@ func (s Scenario) simplifications() (list []Scenario) {
 	if s.Pipelines > 0 {
 		with(func(c *Scenario) { c.Pipelines = 0 })
 	}
+
 	for i := range s.Settings {
 		with(func(c *Scenario) { c.Settings = slices.Delete(c.Settings, i, i+1) })
 	}
+
 	with(func(c *Scenario) { c.For = (c.For * 2 / 3).Truncate(time.Second) })
 	with(func(c *Scenario) { c.Nodes-- })
 	if s.Link != nil {

@@ -27,11 +27,13 @@ func (s *Scenario) generateMapClients(rng *rand.Rand) {
 	if rng.IntN(2) == 0 {
 		return
 	}
+
 	// Only a write at level one can succeed on both sides of a partition, which creates siblings.
 	levels := []oracle.Level{oracle.Strict}
 	if slices.Contains(s.levels(), oracle.One) && rng.IntN(3) > 0 {
 		levels = append(levels, oracle.One)
 	}
+
 	for _, h := range []Workload{Edit, pick(rng, Edit, Session), pick(rng, Trim, Careful), Sweep} {
 		s.Clients = append(s.Clients, Client{h, pick(rng, levels...), Maps, pick(rng, 120*ms, 250*ms)})
 	}
@@ -48,11 +50,21 @@ func (u *User) nextMapCall(now time.Duration) oracle.Call {
 	case u.Rand.IntN(16) == 0: // Return to a key that may have been deleted and purged.
 		key = u.Rand.IntN(key + 1)
 	}
-	c := oracle.Call{Client: u.name, Kind: oracle.Get, Level: u.Level, Bucket: Maps, Key: fmt.Sprint("k", key), Map: &oracle.MapCall{}}
+
+	c := oracle.Call{
+		Client: u.name,
+		Kind:   oracle.Get,
+		Level:  u.Level,
+		Bucket: Maps,
+		Key:    fmt.Sprint("k", key),
+		Map:    &oracle.MapCall{},
+	}
+
 	var read []oracle.Element
 	if u.seen == u.last && u.last.Kind == oracle.Get {
 		read = u.last.Map.Elements
 	}
+
 	switch {
 	case u.Workload == Edit || u.Workload == Session:
 		c.Kind = oracle.Patch
@@ -77,10 +89,12 @@ func (u *User) nextMapCall(now time.Duration) oracle.Call {
 		default:
 			c.Kind, c.Map.Removes = oracle.Patch, u.pickPaths(read)
 		}
+
 		if u.Workload != Careful && c.Kind != oracle.Put && u.Rand.IntN(3) == 0 {
 			c.Context = 0
 		}
 	}
+
 	c.Blind = c.Kind != oracle.Get && c.Context == 0
 	if isOdd := c.Key[len(c.Key)-1]%2 == 1; isOdd && (c.Kind == oracle.Put || c.Kind == oracle.Patch) {
 		c.TTL = u.mapTTL
@@ -96,6 +110,7 @@ func (u *User) pickPaths(document []oracle.Element) (paths []string) {
 			paths = append(paths, e.Path)
 		}
 	}
+
 	for range 3 {
 		path := pick(u.Rand, document...).Path
 		if parent := strings.LastIndexByte(path, '/'); parent > 0 && u.Rand.IntN(16) == 0 {
@@ -103,6 +118,7 @@ func (u *User) pickPaths(document []oracle.Element) (paths []string) {
 		}
 		paths = append(paths, path)
 	}
+
 	slices.Sort(paths)
 	return slices.Compact(paths)
 }

@@ -11,8 +11,9 @@ import (
 	"starling/tools/check/oracle"
 )
 
-// An Operation is a command that the operator of a site applies to the bucket [Maps]. The operator runs the
-// operations of a site in order, and repeats each until it succeeds. The simulator in test/sim/cores ignores them.
+// An Operation is a command that the operator of a site applies to the bucket [Maps]. The operator
+// runs the operations of a site in order, and repeats each until it succeeds. The simulator in
+// test/sim/cores ignores them.
 type Operation struct {
 	// At is the earliest time at which the operation starts.
 	At time.Duration
@@ -35,21 +36,24 @@ func (s Scenario) validateOperation(i int) error {
 		return fmt.Errorf("the operation must be one of %v", operationKinds)
 	case (o.Kind == oracle.DeletePrefix) != (o.Prefix != ""):
 		return fmt.Errorf("%s requires a prefix, and the other operations take none", oracle.DeletePrefix)
-	case o.Kind.IsRestore() && !slices.ContainsFunc(s.Operations[:i], func(o Operation) bool { return o.Kind == oracle.Backup }):
+	case o.Kind.IsRestore() &&
+		!slices.ContainsFunc(s.Operations[:i], func(o Operation) bool { return o.Kind == oracle.Backup }):
 		return errors.New("a restore requires an earlier backup at the same site")
 	case !s.HasMaps():
 		return fmt.Errorf("the site must have a client of the bucket %s", Maps)
 	}
+
 	return nil
 }
 
-// generateOperations gives half of the sites that have maps a backup, a delete by prefix and a restore. The
-// other sites get no operations, because a delete or a rewind can mask a lost edit. duration is the time for which
-// the clients run.
+// generateOperations gives half of the sites that have maps a backup, a delete by prefix and a
+// restore. The other sites get no operations, because a delete or a rewind can mask a lost edit.
+// duration is the time for which the clients run.
 func (s *Scenario) generateOperations(rng *rand.Rand, duration time.Duration) {
 	if !s.HasMaps() || rng.IntN(2) == 0 {
 		return
 	}
+
 	var at time.Duration
 	for _, o := range []Operation{
 		{Kind: oracle.Backup},

@@ -23,7 +23,8 @@ type Reader struct {
 	Prefix   string
 }
 
-// A Habit determines when a [Reader] is connected. Once the cluster has healed, all readers stay connected.
+// A Habit determines when a [Reader] is connected. Once the cluster has healed, all readers stay
+// connected.
 type Habit string
 
 // The habits.
@@ -60,6 +61,7 @@ func (r *Reader) parseOptions(words []string) error {
 			return fmt.Errorf(`%q is neither "since=now" nor "prefix=PREFIX"`, word)
 		}
 	}
+
 	return nil
 }
 
@@ -72,6 +74,7 @@ func (s Scenario) validateReader(r Reader) error {
 	case r.From < 0:
 		return errors.New("the start time must not be negative")
 	}
+
 	return nil
 }
 
@@ -80,6 +83,7 @@ func (s Scenario) followableBuckets() (buckets []string) {
 	if s.Registers > 0 {
 		buckets = append(buckets, Registers)
 	}
+
 	for _, c := range s.Clients {
 		if c.Bucket != Scratch && !slices.Contains(buckets, c.Bucket) {
 			buckets = append(buckets, c.Bucket)
@@ -100,16 +104,22 @@ func (s *Scenario) generateReaders(rng *rand.Rand) {
 	}
 }
 
-// addReaders adds readers to up to three of the buckets. A connected reader repairs every write that it
-// sees, which hides the bugs of other readers and of the other means of repair. Each bucket therefore gets
-// at most two readers, and some get none.
+// addReaders adds readers to up to three of the buckets. A connected reader repairs every write
+// that it sees, which hides the bugs of other readers and of the other means of repair. Each bucket
+// therefore gets at most two readers, and some get none.
 func (s *Scenario) addReaders(rng *rand.Rand) {
 	buckets := s.followableBuckets()
 	rng.Shuffle(len(buckets), func(i, j int) { buckets[i], buckets[j] = buckets[j], buckets[i] })
 	first := rng.IntN(len(habits))
 	for i, bucket := range buckets[:min(len(buckets), len(habits))] {
 		for n := range 1 + rng.IntN(2) {
-			r := Reader{Habit: habits[(first+i)%len(habits)], Bucket: bucket, SinceNow: rng.IntN(4) == 0, Prefix: pick(rng, "", "", "", "k1")}
+			r := Reader{
+				Habit:    habits[(first+i)%len(habits)],
+				Bucket:   bucket,
+				SinceNow: rng.IntN(4) == 0,
+				Prefix:   pick(rng, "", "", "", "k1"),
+			}
+
 			if n > 0 {
 				r.Habit = pick(rng, Intermittent, Absent)
 			}

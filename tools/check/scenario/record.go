@@ -35,7 +35,12 @@ type Recorder struct {
 // NewRecorder returns a Recorder that timestamps each line by calling now.
 func NewRecorder(timeline io.Writer, now func() time.Duration) *Recorder {
 	digest := xxhash.New()
-	return &Recorder{now: now, out: io.MultiWriter(digest, timeline), digest: digest, result: Result{Counts: map[string]int{}}}
+	return &Recorder{
+		now:    now,
+		out:    io.MultiWriter(digest, timeline),
+		digest: digest,
+		result: Result{Counts: map[string]int{}},
+	}
 }
 
 // Now returns the time since the run began.

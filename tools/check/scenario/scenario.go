@@ -33,14 +33,15 @@ type Scenario struct {
 	Registers int
 	// Readers follow change feeds. The simulator in test/sim/cores does not run them either.
 	Readers []Reader
-	// Batches are clients that send HTTP batches, and Pipelines is the number of clients that send Redis
-	// pipelines. The simulator in test/sim/cores runs neither.
+	// Batches are clients that send HTTP batches, and Pipelines is the number of clients that send
+	// Redis pipelines. The simulator in test/sim/cores runs neither.
 	Batches   []Client
 	Pipelines int
 	// Scripts is the number of clients that send Redis scripts and transactions.
 	Scripts int
-	// Networks is the number of addresses of each machine, all of which its name resolves to. If it is
-	// 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores it.
+	// Networks is the number of addresses of each machine, all of which its name resolves to. If it
+	// is 0, the nodes use fixed addresses instead of names. The simulator in test/sim/cores ignores
+	// it.
 	Networks int
 	Faults   []Fault
 	// Operations are the backups, restores and deletes by prefix.
@@ -134,15 +135,22 @@ func (s Scenario) History() *oracle.History {
 		nodes[1] = s.Link.Site.Nodes
 		skew += s.SecondSite().History().Skew
 	}
-	return &oracle.History{Timeout: Timeout, TombstoneAge: TombstoneAge, Skew: skew, HintsOnly: slices.Contains(s.Settings, hintsOnly), Nodes: nodes}
+
+	return &oracle.History{
+		Timeout:      Timeout,
+		TombstoneAge: TombstoneAge,
+		Skew:         skew,
+		HintsOnly:    slices.Contains(s.Settings, hintsOnly),
+		Nodes:        nodes,
+	}
 }
 
 // levels returns the consistency levels at which Starling guarantees that a write survives the
 // scenario's faults.
 func (s Scenario) levels() []oracle.Level {
 	switch {
-	// A hint is addressed to a node that was an owner when it was written. Without anti-entropy, a later
-	// owner may never receive the write.
+	// A hint is addressed to a node that was an owner when it was written. Without anti-entropy, a
+	// later owner may never receive the write.
 	case slices.Contains(s.Settings, hintsOnly) && s.Count(fault.Join, fault.Leave) > 0:
 		return []oracle.Level{oracle.Strict}
 	case s.LosesDiskData():
@@ -172,32 +180,40 @@ func (s Scenario) Validate() error {
 	case s.Count(fault.Ahead, fault.Behind) > 0 && s.Skew <= 0:
 		return errors.New(`a clock fault requires a line such as "skew 5s"`)
 	case s.Skew > longSkew && !s.outvotesWrongClock():
-		return errors.New("the skew must be a minute or less, unless only one node has a wrong clock and three nodes remain")
+		return errors.New(
+			"the skew must be a minute or less, unless only one node has a wrong clock and three nodes remain")
 	case slices.ContainsFunc(s.Settings, func(x string) bool { return strings.HasPrefix(x, "replicas=") }):
 		return errors.New("replicas cannot be set: the oracle assumes three")
-	case slices.Contains(s.Settings, hintsOnly) && s.Count(losslessKinds...) < len(s.Faults) && s.Count(fault.Flip) < len(s.Faults):
+	case slices.Contains(s.Settings, hintsOnly) &&
+		s.Count(losslessKinds...) < len(s.Faults) && s.Count(fault.Flip) < len(s.Faults):
 		return fmt.Errorf("without anti-entropy, the only faults allowed are %v, or only flips", losslessKinds)
 	}
+
 	for _, f := range s.Faults {
 		if err := s.validateFault(f); err != nil {
 			return fmt.Errorf("%v: %w", f, err)
 		}
 	}
+
 	for i, o := range s.Operations {
 		if err := s.validateOperation(i); err != nil {
 			return fmt.Errorf("%v: %w", o, err)
 		}
 	}
+
 	for _, r := range s.Readers {
 		if err := s.validateReader(r); err != nil {
 			return fmt.Errorf("%v: %w", r, err)
 		}
 	}
+
 	for _, c := range s.Batches {
 		if c.Workload == Session || c.Bucket == Maps || c.Bucket == Scratch {
-			return fmt.Errorf("%v: a batch cannot use the workload %s, or the buckets %s and %s", c, Session, Maps, Scratch)
+			return fmt.Errorf("%v: a batch cannot use the workload %s, or the buckets %s and %s",
+				c, Session, Maps, Scratch)
 		}
 	}
+
 	for _, c := range slices.Concat(s.Clients, s.Batches) {
 		switch {
 		case !slices.Contains(workloads, c.Workload):
@@ -216,6 +232,7 @@ func (s Scenario) Validate() error {
 			return fmt.Errorf("%v: the pause must be positive", c)
 		}
 	}
+
 	if s.Link != nil {
 		return s.validateLink()
 	}
@@ -228,6 +245,7 @@ func (s Scenario) validateFault(f Fault) error {
 		// Exclude joining nodes, which the other nodes may not have discovered yet.
 		last = s.Nodes
 	}
+
 	switch want := f.Kind.Spec().Nodes; {
 	case !slices.Contains(kinds, f.Kind):
 		return fmt.Errorf("the fault must be one of %v", kinds)
@@ -242,6 +260,7 @@ func (s Scenario) validateFault(f Fault) error {
 	case slices.ContainsFunc(f.Nodes, func(n int) bool { return n < 1 || n > last }):
 		return fmt.Errorf("nodes must be in the range n1 to n%d", last)
 	}
+
 	return nil
 }
 
@@ -264,6 +283,7 @@ func (s Scenario) String() string {
 	if s.Networks > 0 {
 		fmt.Fprintln(&b, "networks", s.Networks)
 	}
+
 	s.writeEvents(&b)
 	if s.Link != nil {
 		b.WriteString(s.Link.String())
@@ -276,15 +296,19 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 	if s.Count(fault.Ahead, fault.Behind) > 0 {
 		fmt.Fprintln(b, "skew", s.Skew)
 	}
+
 	for _, setting := range s.Settings {
 		fmt.Fprintln(b, "set", setting)
 	}
+
 	for _, c := range s.Clients {
 		fmt.Fprintln(b, c)
 	}
+
 	for _, c := range s.Batches {
 		fmt.Fprintln(b, "batch"+strings.TrimPrefix(c.String(), "client"))
 	}
+
 	if s.Pipelines > 0 {
 		fmt.Fprintln(b, "pipelines", s.Pipelines)
 	}
@@ -294,12 +318,15 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 	if s.Registers > 0 {
 		fmt.Fprintln(b, "registers", s.Registers)
 	}
+
 	for _, r := range s.Readers {
 		fmt.Fprintln(b, r)
 	}
+
 	for _, o := range s.Operations {
 		fmt.Fprintln(b, o)
 	}
+
 	for _, f := range s.Faults {
 		fmt.Fprintln(b, f)
 	}
@@ -318,6 +345,7 @@ func Parse(text string) (s Scenario, err error) {
 			}
 		}
 	}
+
 	return s, s.Validate()
 }
 
@@ -327,6 +355,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		err = errors.Join(err, bad)
 		return d
 	}
+
 	number := func(word string) int {
 		n, bad := strconv.ParseUint(word, 10, 31)
 		if bad != nil {
@@ -334,6 +363,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		}
 		return int(n)
 	}
+
 	switch n := len(w); {
 	case w[0] == "seed" && n == 2:
 		s.Seed, err = strconv.ParseUint(w[1], 10, 64)
@@ -378,10 +408,13 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		}
 		s.Faults = append(s.Faults, f)
 	default:
-		return errors.New(`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", "ttl TIME", "skew TIME", "set NAME=VALUE", ` +
-			`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
-			`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
-			`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
+		return errors.New(
+			`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", ` +
+				`"ttl TIME", "skew TIME", "set NAME=VALUE", ` +
+				`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
+				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
+				`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
 	}
+
 	return err
 }

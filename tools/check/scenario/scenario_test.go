@@ -20,8 +20,11 @@ func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 		}
 		all.WriteString(text)
 	}
+
 	words := strings.Fields(all.String())
-	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(kinds, workloads, habits))) {
+	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(
+		kinds, workloads, habits,
+	))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
 		}
@@ -37,11 +40,15 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 		}
 		words = append(words, strings.Fields(text)...)
 	}
-	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(swarmKinds, linkFaultKinds, operationKinds))) {
+
+	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(
+		swarmKinds, linkFaultKinds, operationKinds,
+	))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
 		}
 	}
+
 	s := Shrink(GenerateSites(1), func(s Scenario) (Scenario, bool) { return s, true })
 	if len(s.Link.Faults)+len(s.Link.Site.Faults) > 0 {
 		t.Errorf("a scenario that always fails was shrunk to\n%v", s)
@@ -86,6 +93,7 @@ func TestEveryFaultIsDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, kind := range Kinds() {
 		if !regexp.MustCompile("(?m)^\\|[^|]*`" + string(kind) + "[ `]").Match(page) {
 			t.Errorf("the table of faults in docs/design/simulation.md lacks %s", kind)
@@ -95,12 +103,15 @@ func TestEveryFaultIsDocumented(t *testing.T) {
 
 func TestShrinkRemovesIrrelevantParts(t *testing.T) {
 	fails := func(s Scenario) (Scenario, bool) {
-		return s, s.Count(fault.Split) > 0 && slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Workload == Own })
+		return s, s.Count(fault.Split) > 0 &&
+			slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Workload == Own })
 	}
+
 	var generated Scenario
 	for seed, failing := uint64(1), false; !failing; seed++ {
 		generated, failing = fails(Generate(seed))
 	}
+
 	s := Shrink(generated, fails)
 	_, ok := fails(s)
 	if !ok || len(s.Faults) != 1 || len(s.Clients) != 1 || len(s.Settings) > 0 || s.For >= generated.For {

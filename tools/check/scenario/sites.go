@@ -12,15 +12,17 @@ import (
 	"starling/tools/fault"
 )
 
-// A Link adds a second site to a [Scenario], and links all buckets other than [Scratch] with it. Only whole
-// nodes run it.
+// A Link adds a second site to a [Scenario], and links all buckets other than [Scratch] with it.
+// Only whole nodes run it.
 type Link struct {
 	// From is when the link is added. If it is 0, the link exists before the clients start.
 	From time.Duration
-	// Journal is the property changes of the linked buckets. An outage that lasts longer expires the cursors.
+	// Journal is the property changes of the linked buckets. An outage that lasts longer expires
+	// the cursors.
 	Journal time.Duration
 	Faults  []LinkFault
-	// Site holds the nodes, settings, clients and faults of the second site. See [Scenario.SecondSite].
+	// Site holds the nodes, settings, clients and faults of the second site. See
+	// [Scenario.SecondSite].
 	Site Scenario
 }
 
@@ -50,8 +52,8 @@ var linkFaultKinds = []LinkFaultKind{LinkCut, LinkMute, LinkLossy, LinkStall, Li
 // String formats the fault as a line of a scenario file.
 func (f LinkFault) String() string { return fmt.Sprintf("link at %v for %v %s", f.At, f.For, f.Kind) }
 
-// SecondSite returns the complete scenario of the second site. Its clients run for as long as those of the
-// first site, and use the same keys. s.Link must not be nil.
+// SecondSite returns the complete scenario of the second site. Its clients run for as long as those
+// of the first site, and use the same keys. s.Link must not be nil.
 func (s Scenario) SecondSite() Scenario {
 	second := s.Link.Site
 	second.Seed = ^s.Seed
@@ -61,7 +63,8 @@ func (s Scenario) SecondSite() Scenario {
 	return second
 }
 
-// LinkedBuckets returns the sorted names of the buckets that the clients of either site use, except [Scratch].
+// LinkedBuckets returns the sorted names of the buckets that the clients of either site use, except
+// [Scratch].
 func (s Scenario) LinkedBuckets() []string {
 	buckets := slices.Concat(s.followableBuckets(), s.Link.Site.followableBuckets())
 	slices.Sort(buckets)
@@ -71,24 +74,32 @@ func (s Scenario) LinkedBuckets() []string {
 func (s Scenario) validateLink() error {
 	l, second := s.Link, s.SecondSite()
 	for _, site := range []Scenario{s, second} {
-		if site.Networks+site.Registers+site.Pipelines+site.Scripts+len(site.Batches) > 0 || slices.Contains(site.Settings, hintsOnly) {
-			return errors.New("linked sites need anti-entropy and fixed addresses, and may have only plain clients and readers")
+		if site.Networks+site.Registers+site.Pipelines+site.Scripts+len(site.Batches) > 0 ||
+			slices.Contains(site.Settings, hintsOnly) {
+			return errors.New(
+				"linked sites need anti-entropy and fixed addresses, and may have only plain clients and readers")
 		}
 		if len(site.Readers) > 0 && l.Journal < longJournal {
-			return fmt.Errorf("readers require a journal of at least %v, because the oracle does not accept a trimmed journal as the cause of a 410", longJournal)
+			return fmt.Errorf(
+				"readers require a journal of at least %v, because the oracle does not accept a trimmed "+
+					"journal as the cause of a 410",
+				longJournal)
 		}
 	}
+
 	switch {
 	case l.Journal < time.Second || l.From < 0:
 		return errors.New(`linked sites require a line such as "link from 0s journal 1h"`)
 	case second.Link != nil || second.usesScratch():
 		return fmt.Errorf("the second site must not have a link of its own, or use the bucket %s", Scratch)
 	}
+
 	for _, f := range l.Faults {
 		if !slices.Contains(linkFaultKinds, f.Kind) || f.At < 0 || f.For < 0 {
 			return fmt.Errorf("%v: the fault must be one of %v, and its times must not be negative", f, linkFaultKinds)
 		}
 	}
+
 	if err := second.Validate(); err != nil {
 		return fmt.Errorf("site 2: %w", err)
 	}
@@ -106,13 +117,14 @@ func (l *Link) String() string {
 	for _, f := range l.Faults {
 		fmt.Fprintln(&b, f)
 	}
+
 	fmt.Fprintf(&b, "site 2\nnodes %d\n", l.Site.Nodes)
 	l.Site.writeEvents(&b)
 	return b.String()
 }
 
-// GenerateSites generates the scenario for a seed, with two linked sites. Each site has the clients and faults
-// of an ordinary scenario, and the link has up to three faults of its own.
+// GenerateSites generates the scenario for a seed, with two linked sites. Each site has the clients
+// and faults of an ordinary scenario, and the link has up to three faults of its own.
 func GenerateSites(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 2))
 	site := func(isSecond bool) Scenario {
@@ -130,6 +142,7 @@ func GenerateSites(seed uint64) Scenario {
 			}
 		}
 	}
+
 	for {
 		s, second := site(false), site(true)
 		s.Seed, second.Seed, second.For, second.Keys = seed, 0, 0, 0
@@ -137,12 +150,16 @@ func GenerateSites(seed uint64) Scenario {
 		if rng.IntN(4) == 0 {
 			s.Link.From = RandomDuration(rng, time.Second, s.For).Round(ms)
 		}
+
 		for range rng.IntN(4) {
 			longest := pick(rng, 2*time.Second, 12*time.Second, 90*time.Second, 5*time.Minute)
 			s.Link.Faults = append(s.Link.Faults, LinkFault{
-				At: RandomDuration(rng, 0, s.For).Round(ms), For: RandomDuration(rng, longest/4, longest).Round(ms), Kind: pick(rng, append(slices.Clip(linkFaultKinds), LinkCut)...),
+				At:   RandomDuration(rng, 0, s.For).Round(ms),
+				For:  RandomDuration(rng, longest/4, longest).Round(ms),
+				Kind: pick(rng, append(slices.Clip(linkFaultKinds), LinkCut)...),
 			})
 		}
+
 		slices.SortFunc(s.Link.Faults, func(a, b LinkFault) int { return cmp.Compare(a.At, b.At) })
 		if s.Validate() == nil {
 			s.generateLinkedFeatures(rng)
@@ -153,12 +170,13 @@ func GenerateSites(seed uint64) Scenario {
 	}
 }
 
-// generateLinkedFeatures gives the maps of half of the scenarios a TTL, and adds readers to both sites if the
-// journals are kept for long enough.
+// generateLinkedFeatures gives the maps of half of the scenarios a TTL, and adds readers to both
+// sites if the journals are kept for long enough.
 func (s *Scenario) generateLinkedFeatures(rng *rand.Rand) {
 	if (s.HasMaps() || s.Link.Site.HasMaps()) && rng.IntN(2) == 0 {
 		s.MapTTL = pick(rng, 500*ms, 2*time.Second, 5*time.Second)
 	}
+
 	if s.Link.Journal >= longJournal {
 		second := s.SecondSite()
 		s.addReaders(rng)
@@ -167,18 +185,21 @@ func (s *Scenario) generateLinkedFeatures(rng *rand.Rand) {
 	}
 }
 
-// linkSimplifications returns variants of s, each with one part of its link or its second site removed.
+// linkSimplifications returns variants of s, each with one part of its link or its second site
+// removed.
 func (s Scenario) linkSimplifications() (list []Scenario) {
 	with := func(l Link) {
 		c := s
 		c.Link = &l
 		list = append(list, c)
 	}
+
 	for i := range s.Link.Faults {
 		l := *s.Link
 		l.Faults = slices.Concat(l.Faults[:i], l.Faults[i+1:])
 		with(l)
 	}
+
 	for _, site := range s.Link.Site.simplifications() {
 		l := *s.Link
 		l.Site = site
@@ -186,5 +207,6 @@ func (s Scenario) linkSimplifications() (list []Scenario) {
 			with(l)
 		}
 	}
+
 	return list
 }

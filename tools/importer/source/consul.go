@@ -68,6 +68,7 @@ func (c Consul) export(d *jsontext.Decoder, emit func(Record) error) error {
 	case empty:
 		return errors.New("the export is empty: check that the Consul token has read permission")
 	}
+
 	return nil
 }
 
@@ -79,12 +80,14 @@ func (c Consul) snapshot(archive *tar.Reader, emit func(Record) error) error {
 		}
 		name = h.Name
 	}
+
 	// After a header, each entry consists of a type byte and a value. Entries other than keys
 	// include token secrets, so they must never appear in a message.
 	const kindKey = 2
 	r := bufio.NewReader(archive)
 	d := codec.NewDecoder(r, &codec.MsgpackHandle{})
 	err := d.Decode(new(codec.Raw))
+
 	for err == nil {
 		var kind byte
 		var e consulEntry
@@ -101,20 +104,28 @@ func (c Consul) snapshot(archive *tar.Reader, emit func(Record) error) error {
 			}
 		}
 	}
+
 	return err
 }
 
 func (c Consul) record(e consulEntry) Record {
-	r := Record{Bucket: Bucket{Origin: "Consul", Name: c.Bucket, Mode: "lww"}, Key: e.Key, Values: []Value{{Data: e.Value}}}
+	r := Record{
+		Bucket: Bucket{Origin: "Consul", Name: c.Bucket, Mode: "lww"},
+		Key:    e.Key,
+		Values: []Value{{Data: e.Value}},
+	}
+
 	for _, scope := range [][2]string{{"partition", e.Partition}, {"namespace", e.Namespace}} {
 		if kind, name := scope[0], scope[1]; name != "" && name != "default" {
 			r.Bucket.Origin += ", " + kind + " " + name
 			r.Bucket.Name += "." + name
 		}
 	}
+
 	if e.Flags != 0 {
 		r.Values[0].Meta = map[string]string{"consul-flags": strconv.FormatUint(e.Flags, 10)}
 	}
+
 	switch {
 	case e.Session == "":
 	case c.SkipLeased:
@@ -122,5 +133,6 @@ func (c Consul) record(e consulEntry) Record {
 	default:
 		r.Note(Changed, "it is no longer locked", "")
 	}
+
 	return r
 }

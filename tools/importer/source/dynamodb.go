@@ -41,6 +41,7 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 	if err != nil {
 		return err
 	}
+
 	return withKeySet(func(seen *keySet) error {
 		items, sawTTL := 0, false
 		visit := func(it item) error {
@@ -50,17 +51,24 @@ func (t DynamoDB) Read(ctx context.Context, emit func(Record) error) error {
 				return err
 			}
 			if fresh, err := seen.add([]byte(r.Key)); !fresh || err != nil {
-				return cmp.Or(err, fmt.Errorf("two items have the key %q: check that --key includes the table's sort key", r.Key))
+				return cmp.Or(err,
+					fmt.Errorf("two items have the key %q: check that --key includes the table's sort key", r.Key))
 			}
+
 			return emit(r)
 		}
+
 		for _, file := range files {
 			if err := withFile(file, func(f *io.SectionReader) error { return eachItem(ctx, f, visit) }); err != nil {
 				return err
 			}
 		}
+
 		if t.TTLAttribute != "" && items > 0 && !sawTTL {
-			return fmt.Errorf("no item has a numeric attribute %q, so no item will expire: correct or omit --ttl-attribute, and import again", t.TTLAttribute)
+			return fmt.Errorf(
+				"no item has a numeric attribute %q, so no item will expire: correct or omit --ttl-attribute, "+
+					"and import again",
+				t.TTLAttribute)
 		}
 		return t.checkCount(items)
 	})
@@ -73,13 +81,16 @@ func (t DynamoDB) checkCount(items int) error {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil
 	}
+
 	var summary struct{ ItemCount int }
 	if err := cmp.Or(err, strictjson.Explain(json.Unmarshal(text, &summary, anyCase))); err != nil {
 		return fmt.Errorf("manifest-summary.json: %w", err)
 	}
 	if items != summary.ItemCount {
-		return fmt.Errorf("the export has %d items, but its summary lists %d: download it again", items, summary.ItemCount)
+		return fmt.Errorf("the export has %d items, but its summary lists %d: download it again",
+			items, summary.ItemCount)
 	}
+
 	return nil
 }
 
@@ -88,24 +99,29 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 	if info, err := os.Stat(t.Path); err != nil || !info.IsDir() {
 		return []string{t.Path}, err
 	}
+
 	manifest, err := os.ReadFile(filepath.Join(t.Path, "manifest-files.json"))
 	if err != nil {
 		return nil, fmt.Errorf("%w: specify the directory AWSDynamoDB/EXPORT-ID", err)
 	}
+
 	for d := jsontext.NewDecoder(bytes.NewReader(manifest)); ; {
 		var entry struct {
 			DataFileS3Key string
 			MD5Checksum   []byte
 		}
+
 		switch err := decodeNext(d, &entry); {
 		case err == io.EOF && files != nil:
 			return files, nil
 		case err != nil:
 			return nil, fmt.Errorf("manifest-files.json: %w", err)
 		}
+
 		if !strings.HasSuffix(entry.DataFileS3Key, ".json.gz") {
 			return nil, errors.New("the export is not in DynamoDB JSON: export with --export-format DYNAMODB_JSON")
 		}
+
 		file := filepath.Join(t.Path, "data", path.Base(entry.DataFileS3Key))
 		err := withFile(file, func(f *io.SectionReader) error {
 			h := md5.New()
@@ -126,10 +142,12 @@ func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) 
 	if f.Size() == 0 {
 		return errors.New("the file is empty: the scan may have failed")
 	}
+
 	r, _, err := unzip(ctx, f)
 	if err != nil {
 		return err
 	}
+
 	d := jsontext.NewDecoder(r)
 	continued := false
 	for d.PeekKind() != jsontext.KindInvalid {
@@ -137,12 +155,14 @@ func eachItem(ctx context.Context, f *io.SectionReader, visit func(item) error) 
 			return err
 		}
 	}
+
 	switch _, err := d.ReadToken(); { // PeekKind leaves its error to the next read.
 	case errors.As(err, new(*jsontext.SyntacticError)):
 		return fmt.Errorf("the file is damaged or in another format: %w", strictjson.Explain(err))
 	case err != io.EOF:
 		return err
 	}
+
 	if continued {
 		return errors.New("the scan is incomplete: its last page has a continuation token")
 	}
@@ -179,13 +199,15 @@ func readPage(d *jsontext.Decoder, visit func(item) error) (continued bool, err 
 		default:
 			err = strictjson.Explain(d.SkipValue())
 		}
+
 		if err != nil {
 			return false, err
 		}
 	}
 
 	if !found {
-		return false, errors.New(`an object has neither "Item" nor "Items": use a full (not incremental) export, or the output of a scan`)
+		return false, errors.New(
+			`an object has neither "Item" nor "Items": use a full (not incremental) export, or the output of a scan`)
 	}
 	return continued, expect(d, '}')
 }
@@ -219,13 +241,16 @@ func (t DynamoDB) record(it item) (Record, error) {
 			part = *a.S
 		}
 		if part == "" {
-			return r, fmt.Errorf("an item has no string, number or binary named %q: --key must name the attributes of the table's key", name)
+			return r, fmt.Errorf(
+				"an item has no string, number or binary named %q: --key must name the attributes of the table's key",
+				name)
 		}
 		if i < len(t.Key)-1 {
 			part = escapePartition.Replace(part) + "/"
 		}
 		r.Key += part
 	}
+
 	r.Values = jsonValue(attribute{M: it}.toJSON(&r))
 	if seconds, err := strconv.ParseFloat(string(it[t.TTLAttribute].N), 64); err == nil && seconds > 0 {
 		// DynamoDB never expires an item whose time is more than five years ago.
@@ -242,6 +267,7 @@ func (a attribute) toJSON(r *Record) any {
 	if a.SS != nil || a.NS != nil || a.BS != nil {
 		r.Note(Changed, "a set became a JSON array", "")
 	}
+
 	list := []any{}
 	switch {
 	case a.S != nil:
@@ -276,5 +302,6 @@ func (a attribute) toJSON(r *Record) any {
 		r.Note(LeftOut, "an attribute of an unknown type became null", "")
 		return nil
 	}
+
 	return list
 }

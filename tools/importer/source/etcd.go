@@ -35,8 +35,11 @@ func (e Etcd) Read(ctx context.Context, emit func(Record) error) error {
 			return err
 		}
 		if !bytes.Equal(sum, h.Sum(nil)) {
-			return errors.New("the checksum is wrong or missing: take a snapshot with etcdctl snapshot save; a copy of member/snap/db may lack the latest writes")
+			return errors.New(
+				"the checksum is wrong or missing: take a snapshot with etcdctl snapshot save; " +
+					"a copy of member/snap/db may lack the latest writes")
 		}
+
 		db, err := bbolt.Open(e.Path, 0, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
 		if err != nil {
 			return err
@@ -54,6 +57,7 @@ func (e Etcd) emitLatest(ctx context.Context, tx *bbolt.Tx, emit func(Record) er
 	if revisions == nil || leases == nil {
 		return errors.New("not an etcd 3 snapshot")
 	}
+
 	return withKeySet(func(seen *keySet) error {
 		c := revisions.Cursor()
 		for revision, b := c.Last(); revision != nil; revision, b = c.Prev() {
@@ -61,6 +65,7 @@ func (e Etcd) emitLatest(ctx context.Context, tx *bbolt.Tx, emit func(Record) er
 			if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 				return err
 			}
+
 			current, err := seen.add(kv.bytes(etcdKey))
 			if err != nil {
 				return err
@@ -68,6 +73,7 @@ func (e Etcd) emitLatest(ctx context.Context, tx *bbolt.Tx, emit func(Record) er
 			if deleted := len(revision) == 18 && revision[17] == 't'; deleted || !current {
 				continue
 			}
+
 			lease, err := parseMessage(leases.Get(binary.BigEndian.AppendUint64(nil, kv.uint(etcdLease))))
 			if err != nil {
 				return err
@@ -76,13 +82,15 @@ func (e Etcd) emitLatest(ctx context.Context, tx *bbolt.Tx, emit func(Record) er
 				return err
 			}
 		}
+
 		return nil
 	})
 }
 
 func (e Etcd) record(kv, lease message) Record {
 	r := Record{
-		Bucket: Bucket{Origin: "etcd", Name: e.Bucket, Mode: "lww"}, Key: kv.text(etcdKey),
+		Bucket: Bucket{Origin: "etcd", Name: e.Bucket, Mode: "lww"},
+		Key:    kv.text(etcdKey),
 		Values: []Value{{Data: bytes.Clone(kv.bytes(etcdValue))}},
 		TTL:    time.Duration(lease.uint(etcdLeaseSeconds)) * time.Second,
 	}
@@ -93,5 +101,6 @@ func (e Etcd) record(kv, lease message) Record {
 	default:
 		r.Note(Changed, "its lease became a ttl that restarts at the import", r.TTL.String())
 	}
+
 	return r
 }

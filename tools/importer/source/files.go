@@ -26,11 +26,13 @@ func withFile(path string, read func(*io.SectionReader) error) error {
 	if !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file", path)
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }() // opened read-only
+
 	if err := read(io.NewSectionReader(f, 0, info.Size())); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -55,6 +57,7 @@ func unzip(ctx context.Context, f *io.SectionReader) (_ io.Reader, zipped bool, 
 	if magic, _ := whole().Peek(2); string(magic) != "\x1f\x8b" { // the next read returns the same error
 		return whole(), false, nil
 	}
+
 	z, err := gzip.NewReader(whole())
 	if err != nil {
 		return nil, true, err
@@ -83,15 +86,20 @@ func withKeySet(use func(*keySet) error) (err error) {
 	if err != nil {
 		return err
 	}
+
 	// Unlink the file now, so that it is removed even if the process is killed. Some systems cannot
 	// unlink an open file.
 	if os.Remove(f.Name()) != nil {
 		defer func() { err = errors.Join(err, os.Remove(f.Name())) }()
 	}
+
 	var s keySet
 	s.db, err = bbolt.Open(f.Name(), 0o600, &bbolt.Options{
-		NoSync: true, NoGrowSync: true, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType,
-		OpenFile: func(string, int, os.FileMode) (*os.File, error) { return f, nil },
+		NoSync:         true,
+		NoGrowSync:     true,
+		NoFreelistSync: true,
+		FreelistType:   bbolt.FreelistMapType,
+		OpenFile:       func(string, int, os.FileMode) (*os.File, error) { return f, nil },
 	})
 	if err != nil {
 		return err
@@ -102,6 +110,7 @@ func withKeySet(use func(*keySet) error) (err error) {
 	if s.tx != nil {
 		_ = s.tx.Rollback() // a failed commit has already closed the transaction
 	}
+
 	return errors.Join(err, s.db.Close())
 }
 
@@ -121,6 +130,7 @@ func (s *keySet) add(key []byte) (bool, error) {
 	if s.set.Get(name) != nil {
 		return false, nil
 	}
+
 	s.len++
 	if err := s.set.Put(name, []byte{1}); err != nil || s.len%keySetBatch != 0 {
 		return true, err

@@ -36,6 +36,7 @@ func eachElement[T any](d *jsontext.Decoder, visit func(T) error) error {
 			return err
 		}
 	}
+
 	return expect(d, ']')
 }
 
@@ -70,6 +71,7 @@ func (n *number) UnmarshalJSON(text []byte) (err error) {
 	if err != nil || value.Kind() != '0' || !value.IsValid() || bytes.ContainsAny(value, " \t\r\n") {
 		return fmt.Errorf("expected a number, but found %.64s", text)
 	}
+
 	*n = number(value)
 	return nil
 }

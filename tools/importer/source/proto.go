@@ -24,6 +24,7 @@ func parseMessage(b []byte) (message, error) {
 		if n < 0 {
 			return nil, protowire.ParseError(n)
 		}
+
 		b = b[n:]
 		n = protowire.ConsumeFieldValue(num, typ, b)
 		switch {
@@ -32,13 +33,16 @@ func parseMessage(b []byte) (message, error) {
 		case n < 0:
 			return nil, protowire.ParseError(n)
 		}
+
 		value := b[:n]
 		if typ == protowire.BytesType {
 			value, _ = protowire.ConsumeBytes(value)
 		}
+
 		m[num] = append(m[num], value)
 		b = b[n:]
 	}
+
 	return m, nil
 }
 

@@ -113,6 +113,7 @@ func (d *rdbReader) lengthFrom(first byte) uint64 {
 	case first == 0x81:
 		return d.bigEndian(8)
 	}
+
 	d.fail(errMalformed)
 	return 0
 }
@@ -144,6 +145,7 @@ func (d *rdbReader) string() []byte {
 			d.skip(packed)
 			return nil
 		}
+
 		b, ok := unLZF(d.fill(make([]byte, packed)), int(size))
 		if !ok {
 			d.fail(errMalformed)
@@ -169,6 +171,7 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 			in = in[low+1:]
 			continue
 		}
+
 		if n == 7 {
 			n = n + int(in[0])
 			in = in[1:]
@@ -176,6 +179,7 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 		if len(in) == 0 || low<<8|int(in[0]) >= len(out) {
 			return nil, false
 		}
+
 		back := low<<8 | int(in[0]) + 1
 		// copy byte by byte, because the source may overlap the bytes being appended
 		for range n + 2 {
@@ -183,6 +187,7 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 		}
 		in = in[1:]
 	}
+
 	return out, len(in) == 0 && len(out) == size
 }
 
@@ -201,6 +206,7 @@ func (d *rdbReader) packed(unpack func(*rdbReader) [][]byte) [][]byte {
 	if d.tooLarge() {
 		return nil
 	}
+
 	list := unpack(&inner)
 	d.keyBytes, d.items = inner.keyBytes, inner.items
 	d.fail(inner.err)
@@ -221,6 +227,7 @@ func intset(d *rdbReader) (list [][]byte) {
 	if size != 2 && size != 4 && size != 8 {
 		d.fail(errMalformed)
 	}
+
 	for range d.times(uint64(d.int(4))) {
 		list = d.appendWithinLimit(list, d.decimal(d.int(size)))
 	}
@@ -237,6 +244,7 @@ func ziplist(d *rdbReader) (list [][]byte) {
 		if previous == 0xfe { // the size of the previous entry did not fit in a byte
 			d.skip(4)
 		}
+
 		switch first := d.byte(); {
 		case first <= 0x80:
 			list = d.appendWithinLimit(list, d.bytes(d.lengthFrom(first)))
@@ -248,6 +256,7 @@ func ziplist(d *rdbReader) (list [][]byte) {
 			d.fail(errMalformed)
 		}
 	}
+
 	return list
 }
 
@@ -266,16 +275,19 @@ func listpack(d *rdbReader) (list [][]byte) {
 		if d.tooLarge() {
 			break
 		}
+
 		// Skip the entry's size, which is encoded with seven bits per byte. Some Redis versions
 		// write a zero byte before the sizes 16383 and 2097151, and the file's version does not
 		// identify them.
 		if d.byte() == 0 {
 			d.byte()
 		}
+
 		for ; size >= 1<<7; size >>= 7 {
 			d.byte()
 		}
 	}
+
 	return list
 }
 
@@ -299,5 +311,6 @@ func listpackEntry(d *rdbReader, first byte) (entry []byte, size int) {
 	default:
 		d.fail(errMalformed)
 	}
+
 	return entry, size + len(entry)
 }

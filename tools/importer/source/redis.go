@@ -25,23 +25,27 @@ type Redis struct{ Path, Bucket string }
 // an expiry time.
 const dumpAdvice = "take a dump with BGSAVE, and import the server's dump.rdb when the save has finished"
 
-var errAppendOnly = errors.New("append-only files cannot be imported, and their base file lacks the latest writes: " + dumpAdvice)
+var errAppendOnly = errors.New(
+	"append-only files cannot be imported, and their base file lacks the latest writes: " + dumpAdvice)
 
 // Read implements [Source].
 func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
 	if info, err := os.Stat(s.Path); err == nil && info.IsDir() {
 		return fmt.Errorf("%s is a directory; %w", s.Path, errAppendOnly)
 	}
+
 	return withFile(s.Path, func(f *io.SectionReader) error {
 		d, err := openRDB(interruptible{ctx, f})
 		if err != nil {
 			return err
 		}
+
 		var sum rdbChecksum
 		trailer, err := hashBody(ctx, &sum, f, 8)
 		if err != nil {
 			return err
 		}
+
 		// The checksum is 0 with "rdbchecksum no", but also if a crash left the end of the file
 		// zeroed. Check the end marker to distinguish the two.
 		var last [1]byte
@@ -49,8 +53,10 @@ func (s Redis) Read(ctx context.Context, emit func(Record) error) error {
 			return err
 		}
 		if want := binary.LittleEndian.Uint64(trailer); want != uint64(sum) && want != 0 || last[0] != rdbEnd {
-			return errors.New("the checksum is wrong: the file is corrupt, truncated or an append-only file; " + dumpAdvice)
+			return errors.New(
+				"the checksum is wrong: the file is corrupt, truncated or an append-only file; " + dumpAdvice)
 		}
+
 		return d.records(s.Bucket, emit)
 	})
 }
@@ -123,6 +129,7 @@ func (d *rdbFile) records(bucket string, emit func(Record) error) error {
 			}
 			d.skipIfIncoming(&r)
 		}
+
 		if d.err != nil {
 			return d.err
 		}
@@ -180,7 +187,8 @@ func (d *rdbFile) readOpcode(mark byte, r *Record) {
 }
 
 func (d *rdbFile) unknown(typ byte) {
-	d.fail(fmt.Errorf("type %d of format %q is unknown to this build, so the rest of the file cannot be read", typ, d.header))
+	d.fail(fmt.Errorf("type %d of format %q is unknown to this build, so the rest of the file cannot be read",
+		typ, d.header))
 }
 
 // skipModule skips the data of a module, and returns the name of its type.
@@ -192,6 +200,7 @@ func (d *rdbFile) skipModule() string {
 	for i := range name {
 		name[i] = alphabet[id>>(58-6*i)&63]
 	}
+
 	for kind := d.length(); kind != end; kind = d.length() {
 		switch kind {
 		case signed, unsigned:
@@ -206,5 +215,6 @@ func (d *rdbFile) skipModule() string {
 			d.fail(errMalformed)
 		}
 	}
+
 	return string(name)
 }

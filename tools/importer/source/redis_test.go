@@ -40,15 +40,19 @@ func matchesRedis(want expectation, r Record) bool {
 			case string:
 				v.Fields = append(v.Fields, crdt.Field{Name: f})
 			case map[string]any:
-				v.Fields = append(v.Fields, crdt.Field{Name: string(must(base64.StdEncoding.DecodeString(f["base64"].(string))))})
+				v.Fields = append(v.Fields, crdt.Field{
+					Name: string(must(base64.StdEncoding.DecodeString(f["base64"].(string)))),
+				})
 			case []any:
 				v.Kind = crdt.Hash
 				v.Fields = append(v.Fields, crdt.Field{Name: f[0].(string), Value: []byte(f[1].(string))})
 			}
 		}
+
 		contentType, body := v.Document()
 		return hasValue(r, string(body)) && r.Values[0].ContentType == contentType && r.Notes == nil
 	}
+
 	got := decode[[]any](r.Values[0].Data)
 	if want.Type == "zset" { // a score has several spellings
 		for _, pair := range slices.Concat(got, want.Value.([]any)) {
@@ -91,7 +95,8 @@ func TestRedisRejectsInvalidFiles(t *testing.T) {
 	wantError(t, Redis{Path: "testdata/redis/commands.txt"}, "BGSAVE")
 }
 
-// importTask returns the start of a dump whose field cluster-asm-task has a value of under 64 bytes.
+// importTask returns the start of a dump whose field cluster-asm-task has a value of under 64
+// bytes.
 func importTask(task string) string {
 	return "REDIS0014\xfa\x10cluster-asm-task" + string(rune(len(task))) + task
 }
@@ -116,6 +121,7 @@ func TestRedisSkipsIncomingSlots(t *testing.T) {
 				skipped = append(skipped, r.Key)
 			}
 		}
+
 		slices.Sort(imported)
 		slices.Sort(skipped)
 		if strings.Join(imported, " ") != tc.imported || strings.Join(skipped, " ") != tc.skipped {
@@ -126,7 +132,15 @@ func TestRedisSkipsIncomingSlots(t *testing.T) {
 
 // The slots are the replies of Redis 8.8 to CLUSTER KEYSLOT.
 func TestKeySlot(t *testing.T) {
-	for key, want := range map[string]uint16{"123456789": 12739, "{a}b": 15495, "{}{a}": 13650, "x{{a}}": 10276, "x{a": 6541, "a}{b}{c}": 3300, "é": 10180} {
+	for key, want := range map[string]uint16{
+		"123456789": 12739,
+		"{a}b":      15495,
+		"{}{a}":     13650,
+		"x{{a}}":    10276,
+		"x{a":       6541,
+		"a}{b}{c}":  3300,
+		"é":         10180,
+	} {
 		if got := keySlot(key); got != want {
 			t.Errorf("%q is in slot %d, want %d", key, got, want)
 		}
@@ -149,8 +163,10 @@ func TestRedisNumbersKeepTheirText(t *testing.T) {
 
 // These are written by hand: a slot of a cluster, and encodings from before Redis 4.
 func TestRedisRareEncodings(t *testing.T) {
-	got := readAll(t, dumpWithoutChecksum(t, "REDIS0006\xf4\x01\x02\x00\xfd\x01\x00\x00\x70\x01\x01l\x02\x01a\xc0\xff\x03\x01z\x02\x01a\xfe\x01b\x031.5"))
-	if !hasValue(got["b/l"], `["a","-1"]`) || got["b/l"].Expires.Unix() != 0x70000001 || !hasValue(got["b/z"], `[["b","1.5"],["a","inf"]]`) {
+	got := readAll(t, dumpWithoutChecksum(t,
+		"REDIS0006\xf4\x01\x02\x00\xfd\x01\x00\x00\x70\x01\x01l\x02\x01a\xc0\xff\x03\x01z\x02\x01a\xfe\x01b\x031.5"))
+	if !hasValue(got["b/l"], `["a","-1"]`) || got["b/l"].Expires.Unix() != 0x70000001 ||
+		!hasValue(got["b/z"], `[["b","1.5"],["a","inf"]]`) {
 		t.Error(describe(got))
 	}
 }
@@ -162,6 +178,7 @@ func TestRedisSkipsHugeKeys(t *testing.T) {
 	for range megabytes {
 		parts = append(parts, bytes.NewReader(element))
 	}
+
 	d := must(openRDB(io.MultiReader(append(parts, strings.NewReader("\x00\x04next\x01v\xff"))...)))
 	var got []Record
 	var before, after runtime.MemStats
@@ -180,11 +197,13 @@ func FuzzRDB(f *testing.F) {
 	for _, name := range append(redisVersions, "mixed") {
 		f.Add(sample("redis/" + name + ".rdb"))
 	}
+
 	f.Fuzz(func(t *testing.T, dump []byte) {
 		d, err := openRDB(bytes.NewReader(dump))
 		if err != nil {
 			return
 		}
+
 		_ = d.records("b", func(r Record) error {
 			for _, v := range r.Values {
 				if err := crdt.Check(v.ContentType, v.Data); err != nil {

@@ -21,6 +21,7 @@ func doubleText(f float64) string {
 	case f < 0:
 		return "-" + doubleText(-f)
 	}
+
 	n, scale := grisu2(f)
 	digits := strconv.FormatUint(n, 10)
 	switch exponent := len(digits) + scale - 1; {
@@ -47,12 +48,14 @@ func grisu2(f float64) (n uint64, scale int) {
 	if exponent > 0 {
 		mantissa |= 1 << 52
 	}
+
 	shift := bits.LeadingZeros64(mantissa)
 	value, halfStep := mantissa<<shift, uint64(1)<<(shift-1)
 	low, high := value-halfStep, value+halfStep
 	if mantissa == 1<<52 { // the step below a power of two is half as large
 		low += halfStep / 2
 	}
+
 	exponent = max(exponent, 1) - 1075 - shift
 
 	// Scale the three to fixed-point numbers, and narrow the interval by the rounding error.
@@ -63,10 +66,12 @@ func grisu2(f float64) (n uint64, scale int) {
 	// Take digits from high until the remainder is within the interval. After the binary point, the
 	// interval excludes its lower end.
 	width, distance := high-low, high-value
+
 	unit, rest := uint64(1)<<point, high
 	for scale = -power.decimal; unit <= rest/10; scale++ {
 		unit *= 10
 	}
+
 	isWithin := func() bool { return rest < width || rest == width && scale >= -power.decimal }
 	for n, rest = rest/unit, rest%unit; !isWithin(); n, rest = 10*n+rest/unit, rest%unit {
 		scale--
@@ -76,10 +81,12 @@ func grisu2(f float64) (n uint64, scale int) {
 			rest, width, distance = 10*rest, 10*width, 10*distance
 		}
 	}
+
 	// Lower the last digit while that moves the result closer to f.
 	for rest < distance && width-rest >= unit && (rest+unit < distance || distance-rest > rest+unit-distance) {
 		n, rest = n-1, rest+unit
 	}
+
 	return n, scale
 }
 
@@ -89,7 +96,8 @@ type powerOfTen struct {
 	binary, decimal int
 }
 
-// times returns the upper half of the product of x and the mantissa, rounded to the nearest integer.
+// times returns the upper half of the product of x and the mantissa, rounded to the nearest
+// integer.
 func (p powerOfTen) times(x uint64) uint64 {
 	upper, lower := bits.Mul64(x, p.mantissa)
 	return upper + lower>>63

@@ -47,6 +47,7 @@ func (d *rdbFile) markIncoming(first, last uint64) {
 	if d.incoming == nil {
 		d.incoming = make([]bool, redisSlots)
 	}
+
 	for slot := first; slot <= last; slot++ {
 		d.incoming[slot] = true
 	}
@@ -58,7 +59,8 @@ func (d *rdbFile) skipIfIncoming(r *Record) {
 		return
 	}
 	if slot := keySlot(r.Key); d.incoming[slot] {
-		r.Drop(Skipped, "the node was still receiving its slot; import the dump of the slot's owner", fmt.Sprint("slot ", slot))
+		r.Drop(Skipped, "the node was still receiving its slot; import the dump of the slot's owner",
+			fmt.Sprint("slot ", slot))
 	}
 }
 
@@ -69,6 +71,7 @@ func keySlot(key string) uint16 {
 	if tag, _, ok := strings.Cut(rest, "}"); ok && tag != "" {
 		key = tag
 	}
+
 	var crc uint16
 	for i := range len(key) {
 		crc ^= uint16(key[i]) << 8

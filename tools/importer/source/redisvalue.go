@@ -49,6 +49,7 @@ func (d *rdbFile) value(typ byte, r *Record) {
 		d.unknown(typ)
 		return
 	}
+
 	document := func(kind string, v any) {
 		r.Values = []Value{{Data: jsonValue(v)[0].Data}}
 		r.Note(Changed, kind+" became a string of JSON", "")
@@ -76,6 +77,7 @@ func (d *rdbFile) value(typ byte, r *Record) {
 	default:
 		d.unknown(typ)
 	}
+
 	if d.tooLarge() {
 		r.Drop(LeftOut, TooLarge, "regardless of max_value_bytes")
 	}
@@ -88,6 +90,7 @@ func (d *rdbFile) strings(typ byte) (list [][]byte) {
 	if typ == rdbHashExpiring || typ == rdbHashListpackExpiry {
 		earliest = d.int(8)
 	}
+
 	switch typ {
 	case rdbSetInts:
 		return d.packed(intset)
@@ -96,9 +99,11 @@ func (d *rdbFile) strings(typ byte) (list [][]byte) {
 	case rdbSetListpack, rdbZSetListpack, rdbHashListpack, rdbHashListpackExpiry:
 		return d.packed(listpack)
 	}
+
 	for range d.times(d.length()) {
 		list = d.appendWithinLimit(list, d.element(typ, earliest)...)
 	}
+
 	return list
 }
 
@@ -131,6 +136,7 @@ func (d *rdbFile) element(typ byte, earliest int64) [][]byte {
 			return d.packed(listpack)
 		}
 	}
+
 	return [][]byte{d.string()}
 }
 
@@ -156,6 +162,7 @@ func (d *rdbFile) fields(r *Record, kind crdt.Kind, list [][]byte) {
 			v.Fields = append(v.Fields, crdt.Field{Name: string(f[0]), Value: f[1]})
 		}
 	}
+
 	switch n := len(v.Fields); {
 	case n == 0:
 		r.Drop(Skipped, "all its fields have expired", "")
@@ -186,6 +193,7 @@ func (d *rdbFile) unexpired(r *Record, list [][]byte) (live [][]byte) {
 		}
 		live = append(live, f[:2]...)
 	}
+
 	if !forever && (r.Expires.IsZero() || last.Before(r.Expires)) {
 		r.Expires = last
 	}
@@ -198,17 +206,23 @@ func (d *rdbFile) byScore(list [][]byte) [][2]any {
 		name  []byte
 		score float64
 	}
+
 	var members []member
 	for m := range d.groups(list, 2) {
 		score, err := strconv.ParseFloat(string(m[1]), 64)
 		d.fail(err)
 		members = append(members, member{m[0], score})
 	}
-	slices.SortFunc(members, func(a, b member) int { return cmp.Or(cmp.Compare(a.score, b.score), bytes.Compare(a.name, b.name)) })
+
+	slices.SortFunc(members, func(a, b member) int {
+		return cmp.Or(cmp.Compare(a.score, b.score), bytes.Compare(a.name, b.name))
+	})
+
 	pairs := make([][2]any, len(members))
 	for i, m := range members {
 		pairs[i] = [2]any{jsonText(m.name), doubleText(m.score)}
 	}
+
 	return pairs
 }
 
@@ -220,6 +234,7 @@ func (d *rdbFile) array() [][2]any {
 	if hasCursor := d.length() != 0; hasCursor {
 		d.length()
 	}
+
 	for range d.times(n) {
 		var element []byte
 		index := d.length()
@@ -238,10 +253,12 @@ func (d *rdbFile) array() [][2]any {
 		default:
 			d.fail(errMalformed)
 		}
+
 		if d.reserve(0) {
 			pairs = append(pairs, [2]any{index, jsonText(element)})
 		}
 	}
+
 	return pairs
 }
 
@@ -255,15 +272,18 @@ func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
 			entries = append(entries, d.streamNode(base, node)...)
 		}
 	}
+
 	d.skipLengths(3) // the stream's length and last ID
 	if typ >= rdbStream2 {
 		// the first ID, the last deleted ID, and the total number of entries added
 		d.skipLengths(5)
 	}
+
 	for range d.times(d.length()) {
 		r.Note(LeftOut, "the consumer groups of a stream", "")
 		d.skipConsumerGroup(typ)
 	}
+
 	// deduplication state: two settings, the IDs of each producer, and two counts
 	if typ >= rdbStream4 {
 		d.skipLengths(2)
@@ -276,6 +296,7 @@ func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
 		}
 		d.skipLengths(2)
 	}
+
 	return entries
 }
 
@@ -291,17 +312,20 @@ func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 		b, node = node[0], node[1:]
 		return b
 	}
+
 	number := func() uint64 { return uint64(d.number(next())) }
 	count := number() + number() // live and deleted
 	var names [][]byte
 	for range d.times(number()) {
 		names = append(names, next())
 	}
+
 	next() // each entry ends with its length
 	for range d.times(count) {
 		var fields [][]byte
 		flags := number()
 		id := fmt.Sprintf("%d-%d", binary.BigEndian.Uint64(base)+number(), binary.BigEndian.Uint64(base[8:])+number())
+
 		if flags&sharedNames != 0 {
 			for _, name := range names {
 				d.reserve(uint64(len(name)))
@@ -312,11 +336,13 @@ func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 				fields = append(fields, next())
 			}
 		}
+
 		next()
 		if flags&deleted == 0 && !d.tooLarge() {
 			entries = append(entries, [2]any{id, jsonTexts(fields)})
 		}
 	}
+
 	return entries
 }
 
@@ -326,10 +352,12 @@ func (d *rdbFile) skipConsumerGroup(typ byte) {
 	if typ >= rdbStream2 {
 		d.length() // entries read
 	}
+
 	for range d.times(d.length()) { // pending entries: ID, time and count of deliveries
 		d.skip(streamIDBytes + 8)
 		d.length()
 	}
+
 	for range d.times(d.length()) { // consumers: name, when seen, when active, pending IDs
 		d.string()
 		d.skip(8)
@@ -338,6 +366,7 @@ func (d *rdbFile) skipConsumerGroup(typ byte) {
 		}
 		d.skip(streamIDBytes * d.length())
 	}
+
 	if typ >= rdbStream5 {
 		d.skip(streamIDBytes * d.length()) // entries that consumers released
 	}

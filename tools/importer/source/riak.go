@@ -60,6 +60,7 @@ func (s Riak) Read(ctx context.Context, emit func(Record) error) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -74,6 +75,7 @@ func (s Riak) readType(ctx context.Context, typ string, emit func(Record) error)
 		if err != nil {
 			return err
 		}
+
 		return names.each(func(name string) error { return s.readBucket(ctx, &riakBucket{typ: typ, name: name}, emit) })
 	})
 }
@@ -82,9 +84,11 @@ func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) e
 	if err := s.properties(ctx, b); err != nil {
 		return fmt.Errorf("read properties of %s/%s: %w", b.typ, b.name, err)
 	}
+
 	return withKeySet(func(keys *keySet) error {
 		const bucket, timeout, bucketType = 1, 2, 3
-		req := request{}.text(bucket, b.name).uint(timeout, uint64(riakListTimeout.Milliseconds())).text(bucketType, b.typ)
+		req := request{}.text(bucket, b.name).uint(timeout, uint64(riakListTimeout.Milliseconds())).
+			text(bucketType, b.typ)
 		notes, err := s.list(ctx, riakListKeys, req, keys)
 		bucketRecord := Record{Bucket: b.destination(b.Props.Datatype), Notes: notes}
 		if len(b.Props.Precommit)+len(b.Props.Postcommit) > 0 {
@@ -99,6 +103,7 @@ func (s Riak) readBucket(ctx context.Context, b *riakBucket, emit func(Record) e
 		if err != nil {
 			return err
 		}
+
 		return s.readKeys(ctx, b, keys, emit)
 	})
 }
@@ -110,8 +115,13 @@ func (s Riak) list(ctx context.Context, code byte, req request, names *keySet) (
 	const stableListings, maxExtraListings = 2, 8
 	for i, quiet := 0, 0; i < len(s.Nodes) || quiet < stableListings; i++ {
 		if i == len(s.Nodes)+maxExtraListings {
-			return []Note{{Outcome: LeftOut, Reason: "keys may be missing because listings kept growing: stop writes, and wait for handoffs to finish"}}, nil
+			return []Note{{
+				Outcome: LeftOut,
+				Reason: "keys may be missing because listings kept growing: " +
+					"stop writes, and wait for handoffs to finish",
+			}}, nil
 		}
+
 		before := names.len
 		c := riakConn{address: s.Nodes[i%len(s.Nodes)]}
 		err := c.list(ctx, code, req, names)
@@ -119,11 +129,13 @@ func (s Riak) list(ctx context.Context, code byte, req request, names *keySet) (
 		if err != nil {
 			return nil, err
 		}
+
 		quiet++
 		if names.len > before {
 			quiet = 0
 		}
 	}
+
 	if names.len == 0 {
 		return []Note{{Outcome: Skipped, Reason: "Riak lists nothing under this name"}}, nil
 	}
@@ -138,6 +150,7 @@ func (s Riak) readKeys(ctx context.Context, b *riakBucket, keys *keySet, emit fu
 		readers.Go(func() error {
 			c := riakConn{address: s.Nodes[i%len(s.Nodes)]}
 			defer c.close()
+
 			for key := range queue {
 				records, err := b.read(ctx, &c, key)
 				emitting.Lock()
@@ -149,9 +162,11 @@ func (s Riak) readKeys(ctx context.Context, b *riakBucket, keys *keySet, emit fu
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
+
 	err := keys.each(func(key string) error {
 		select {
 		case queue <- key:
@@ -160,6 +175,7 @@ func (s Riak) readKeys(ctx context.Context, b *riakBucket, keys *keySet, emit fu
 			return context.Cause(ctx)
 		}
 	})
+
 	close(queue)
 	return cmp.Or(readers.Wait(), err)
 }
@@ -167,22 +183,26 @@ func (s Riak) readKeys(ctx context.Context, b *riakBucket, keys *keySet, emit fu
 func (s Riak) properties(ctx context.Context, b *riakBucket) error {
 	ctx, cancel := context.WithTimeout(ctx, riakReadTimeout)
 	defer cancel()
+
 	escape := func(name string) string { return strings.ReplaceAll(url.QueryEscape(name), "+", "%20") }
 	where := strings.TrimSuffix(s.HTTP, "/") + "/types/" + escape(b.typ) + "/buckets/" + escape(b.name) + "/props"
 	if !utf8.ValidString(b.name) { // Riak cannot encode this name as JSON
 		where = strings.TrimSuffix(s.HTTP, "/") + "/types/" + escape(b.typ) + "/props"
 		defer func() { b.Props.AllowMult, b.Props.LastWriteWins = true, false }() // keeping siblings loses no data
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, where, nil)
 	if err != nil {
 		return err
 	}
+
 	req.Close = true
 	response, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return fmt.Errorf("%w (set --riak-http to Riak's HTTP address)", err)
 	}
 	defer func() { _ = response.Body.Close() }() // the body is only read
+
 	body, err := io.ReadAll(io.LimitReader(response.Body, 1<<20))
 	if err == nil && (json.Unmarshal(body, b) != nil || b.Props.Replicas == 0) {
 		err = fmt.Errorf("%s returned %s: %.100q", where, response.Status, body)
@@ -198,11 +218,13 @@ func (b *riakBucket) destination(datatype string) Bucket {
 	if b.typ != "default" {
 		home.Name = b.typ + "." + b.name
 	}
+
 	if datatype != b.Props.Datatype {
 		kind := cmp.Or(datatype, "value") + "s"
 		home.Origin += " (" + kind + ")"
 		home.Name += "." + kind
 	}
+
 	if datatype == "" {
 		home.Mode = "lww"
 		if b.Props.AllowMult && !b.Props.LastWriteWins {

@@ -24,7 +24,11 @@ func replayRiak(t *testing.T, instead func(code byte, req message) []byte, bucke
 		req, response, _ := strings.Cut(strings.TrimSpace(line), " ")
 		recording[req] = response
 	}
-	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, recording[r.RequestURI]) }))
+
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, recording[r.RequestURI])
+	}))
+
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	var serving sync.WaitGroup
 	var mu sync.Mutex
@@ -35,9 +39,11 @@ func replayRiak(t *testing.T, instead func(code byte, req message) []byte, bucke
 			if _, err := io.ReadFull(conn, req); err != nil {
 				return
 			}
+
 			mu.Lock()
 			response := instead(req[0], must(parseMessage(req[1:])))
 			mu.Unlock()
+
 			if response == nil {
 				response = must(hex.DecodeString(recording[fmt.Sprintf("%08x%x", size, req)]))
 			}
@@ -46,6 +52,7 @@ func replayRiak(t *testing.T, instead func(code byte, req message) []byte, bucke
 			}
 		}
 	}
+
 	serving.Go(func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			accepted := conn
@@ -61,7 +68,8 @@ func asRecorded(byte, message) []byte { return nil }
 func riakErrorFrame(text string) []byte { return frame(riakError, request{}.text(1, text)) }
 
 func TestRiak(t *testing.T) {
-	s := replayRiak(t, asRecorded, "default", "plain", "counters", "sets", "gsets", "maps", "hlls", "counters", "counters/visits")
+	s := replayRiak(t, asRecorded, "default", "plain", "counters", "sets",
+		"gsets", "maps", "hlls", "counters", "counters/visits")
 	golden(t, "riak/records.golden", describe(readAll(t, s)))
 	s.Buckets = []string{"nosuch"}
 	wantError(t, s, "No bucket-type named 'nosuch'")
@@ -83,10 +91,12 @@ func TestRiakListingsDiffer(t *testing.T) {
 			return nil
 		}, "counters/visits"))
 	}
+
 	got := listings(func(n int) string { return []string{"up", "up", "down", "up", "up"}[n] })
 	if len(got) != 2 || !hasValue(got["counters.visits/down"], "-3") {
 		t.Errorf("a key that one listing has: %s", describe(got))
 	}
+
 	got = listings(func(n int) string { return fmt.Sprint("new", n) })
 	if !hasNote(got["counters.visits"], LeftOut) {
 		t.Errorf("listings that never settle: %s", describe(got))
@@ -104,22 +114,31 @@ func TestRiakFails(t *testing.T) {
 			return response
 		}, "hlls/uniques")
 	}
+
 	t.Run("connection", func(t *testing.T) {
 		if got := readAll(t, failing(t, riakGet, 1, []byte{})); !hasValue(got["hlls.uniques/k"], "3") {
 			t.Error(describe(got))
 		}
 	})
+
 	t.Run("key", func(t *testing.T) {
 		got := readAll(t, failing(t, riakGet, riakAttempts, riakErrorFrame("bad_crc")))
 		if !hasNote(got["hlls.uniques/k"], LeftOut) {
 			t.Error(describe(got))
 		}
 	})
+
 	t.Run("node", func(t *testing.T) {
 		wantError(t, failing(t, riakGet, riakAttempts, riakErrorFrame("{pr_val_unsatisfied,3,2}")), "must be up")
 	})
+
 	t.Run("listing", func(t *testing.T) {
-		wantError(t, failing(t, riakListKeys, 1, append(frame(riakListKeys+1, request{}.text(1, "k")), riakErrorFrame("timeout")...)), "timeout")
+		wantError(
+			t,
+			failing(t, riakListKeys, 1,
+				append(frame(riakListKeys+1, request{}.text(1, "k")), riakErrorFrame("timeout")...)),
+			"timeout",
+		)
 	})
 	t.Run("port", func(t *testing.T) { wantError(t, failing(t, riakPing, 1, []byte("HTTP/1.1 400")), "8087") })
 }
@@ -129,6 +148,7 @@ func TestMetadataBeyondTheLimits(t *testing.T) {
 	for i := range 40 {
 		meta[fmt.Sprint("c", i)] = nil
 	}
+
 	var r Record
 	fit := fitMeta(meta, &r)
 	if len(fit) != 31 || len(r.Notes) != 11 || r.Notes[0].Detail != "a" || r.Notes[1].Detail[0] != 'b' {

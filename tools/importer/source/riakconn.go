@@ -67,6 +67,7 @@ func (c *riakConn) read(ctx context.Context, code byte, req request) (response m
 		if err == nil || attempt == riakAttempts || errors.Is(err, errOverflow) || errors.Is(err, errFrameSize) {
 			return response, err
 		}
+
 		// The first retry is immediate, because an idle connection may just have been closed.
 		if sleep.For(ctx, time.Duration(attempt-1)*time.Second) != nil {
 			return nil, err
@@ -82,6 +83,7 @@ func (c *riakConn) list(ctx context.Context, code byte, req request, set *keySet
 	if err != nil {
 		return fmt.Errorf("%w (use Riak's protocol buffers port, 8087 by default)", err)
 	}
+
 	const names, done = 1, 2
 	return c.exchange(ctx, frame(code, req), riakListTimeout, func(m message) (bool, error) {
 		for _, name := range m[names] {
@@ -99,7 +101,9 @@ func frame(code byte, body []byte) []byte {
 }
 
 // exchange sends a frame and passes each response to handle, until handle reports that it is done.
-func (c *riakConn) exchange(ctx context.Context, frame []byte, timeout time.Duration, handle func(message) (done bool, _ error)) (err error) {
+func (c *riakConn) exchange(
+	ctx context.Context, frame []byte, timeout time.Duration, handle func(message) (done bool, _ error),
+) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer func() {
@@ -108,13 +112,16 @@ func (c *riakConn) exchange(ctx context.Context, frame []byte, timeout time.Dura
 			err = fmt.Errorf("request to Riak at %s: %w", c.address, cmp.Or(context.Cause(ctx), err))
 		}
 	}()
+
 	if c.conn == nil {
 		if c.conn, err = (&net.Dialer{Timeout: riakDialTimeout}).DialContext(ctx, "tcp", c.address); err != nil {
 			return err
 		}
 	}
+
 	conn := c.conn
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+
 	_, err = conn.Write(frame)
 	for done := false; err == nil && !done; {
 		var m message
@@ -122,6 +129,7 @@ func (c *riakConn) exchange(ctx context.Context, frame []byte, timeout time.Dura
 			done, err = handle(m)
 		}
 	}
+
 	return err
 }
 
@@ -130,6 +138,7 @@ func readResponse(r io.Reader, want byte) (message, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
+
 	size := binary.BigEndian.Uint32(head[:])
 	code := head[4]
 	switch {
@@ -138,10 +147,12 @@ func readResponse(r io.Reader, want byte) (message, error) {
 	case size > maxRiakFrame:
 		return nil, errFrameSize
 	}
+
 	body := make([]byte, size-1)
 	if _, err := io.ReadFull(r, body); err != nil {
 		return nil, err
 	}
+
 	m, err := parseMessage(body)
 	if err == nil && code == riakError {
 		err = serverError(m.text(1))

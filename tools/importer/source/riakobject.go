@@ -48,6 +48,7 @@ func (b *riakBucket) read(ctx context.Context, c *riakConn, key string) ([]Recor
 		r.Drop(LeftOut, BadKey, "")
 		return []Record{r}, nil
 	}
+
 	records, err := b.fetch(ctx, c, key)
 	var serverErr serverError
 	switch {
@@ -64,6 +65,7 @@ func (b *riakBucket) read(ctx context.Context, c *riakConn, key string) ([]Recor
 	default:
 		return nil, fmt.Errorf("key %q of %s: %w; all Riak nodes must be up", key, r.Bucket.Origin, err)
 	}
+
 	return []Record{r}, nil
 }
 
@@ -78,23 +80,29 @@ func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (record
 	if err != nil {
 		return nil, err
 	}
+
 	siblings, err := response.messages(1)
 	if err != nil {
 		return nil, err
 	}
+
 	siblings = slices.DeleteFunc(siblings, func(s message) bool { return s.uint(contentDeleted) != 0 })
 	datatype := b.Props.Datatype
 	live := len(siblings)
 	if b.typ == "default" {
 		datatype = "counter" // legacy counters predate bucket types
 	}
-	siblings = slices.DeleteFunc(siblings, func(s message) bool { return datatype != "" && s.text(contentType) == "application/riak_"+datatype })
+
+	siblings = slices.DeleteFunc(siblings, func(s message) bool {
+		return datatype != "" && s.text(contentType) == "application/riak_"+datatype
+	})
 	if len(siblings) > 0 {
 		records = []Record{{Bucket: b.destination(""), Key: key}}
 		if err := riakSiblings(siblings, &records[0]); err != nil {
 			return nil, err
 		}
 	}
+
 	if len(siblings) < live {
 		merged := Record{Bucket: b.destination(datatype), Key: key}
 		err = b.fetchDatatype(ctx, c, &merged)
@@ -102,6 +110,7 @@ func (b *riakBucket) fetch(ctx context.Context, c *riakConn, key string) (record
 			records = append(records, merged)
 		}
 	}
+
 	return records, err
 }
 
@@ -118,11 +127,14 @@ func (b *riakBucket) fetchDatatype(ctx context.Context, c *riakConn, record *Rec
 		}
 		return err
 	}
+
 	const bucketType, r, pr, value = 3, 4, 5, 3
-	response, err := c.read(ctx, riakGetDatatype, b.keyRequest(record.Key).text(bucketType, b.typ).uint(r, riakAll).uint(pr, riakAll))
+	response, err := c.read(ctx, riakGetDatatype,
+		b.keyRequest(record.Key).text(bucketType, b.typ).uint(r, riakAll).uint(pr, riakAll))
 	if err != nil || response[value] == nil {
 		return err
 	}
+
 	const counter, set, entries, estimate, growOnlySet = 1, 2, 3, 4, 5
 	var doc any
 	types := client.TypedMap{Sets: []string{}, Counters: []string{}}
@@ -143,6 +155,7 @@ func (b *riakBucket) fetchDatatype(ctx context.Context, c *riakConn, record *Rec
 	default:
 		err = serverError("an unknown datatype")
 	}
+
 	record.Values = jsonValue(doc)
 	if record.Bucket.Mode == "map" {
 		slices.Sort(types.Sets)
@@ -151,6 +164,7 @@ func (b *riakBucket) fetchDatatype(ctx context.Context, c *riakConn, record *Rec
 		record.Values = jsonValue(types)
 		record.Values[0].ContentType = client.TypedMapContentType
 	}
+
 	return err
 }
 
@@ -169,6 +183,7 @@ func riakMap(entries [][]byte, path string, types *client.TypedMap) (map[string]
 		if err != nil {
 			return nil, err
 		}
+
 		field, err := parseMessage(entry.bytes(1))
 		name := field.text(1)
 		suffix := ""
@@ -176,6 +191,7 @@ func riakMap(entries [][]byte, path string, types *client.TypedMap) (map[string]
 			name = base64.StdEncoding.EncodeToString([]byte(name))
 			suffix = "_base64"
 		}
+
 		switch field.uint(2) {
 		case counter:
 			name += "_counter" + suffix
@@ -193,10 +209,12 @@ func riakMap(entries [][]byte, path string, types *client.TypedMap) (map[string]
 		default:
 			err = cmp.Or(err, error(serverError("an unknown kind of field")))
 		}
+
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	return object, nil
 }
 
@@ -209,6 +227,7 @@ func riakSiblings(siblings []message, r *Record) error {
 	modified := func(s message) time.Time {
 		return time.Unix(int64(s.uint(contentSeconds)), 1000*int64(s.uint(contentMicros))).UTC()
 	}
+
 	slices.SortStableFunc(siblings, func(x, y message) int { return modified(y).Compare(modified(x)) })
 	var times []time.Time
 	for _, s := range siblings {
@@ -222,11 +241,13 @@ func riakSiblings(siblings []message, r *Record) error {
 			r.Values, times = append(r.Values, v), append(times, modified(s))
 		}
 	}
+
 	if len(times) > 1 {
 		for i, t := range times {
 			r.Values[i].Meta[riakModified] = t.Format("2006-01-02T15:04:05.000000Z")
 		}
 	}
+
 	slices.Reverse(r.Values)
 	return nil
 }
@@ -240,29 +261,35 @@ func riakValue(s message, r *Record) (Value, error) {
 	if charset := s.text(contentCharset); charset != "" {
 		v.ContentType = cmp.Or(v.ContentType, "application/octet-stream") + "; charset=" + charset
 	}
+
 	if v.ContentType != "" && !fitsContentType(v.ContentType) {
 		r.Note(Changed, "a content type that is not valid became metadata", "")
 		add("riak-content-type", v.ContentType)
 		v.ContentType = ""
 	}
+
 	if encoding := s.text(contentEncoding); encoding != "" {
 		r.Note(Changed, "the content encoding became metadata, and the value is still encoded", "")
 		add("content-encoding", encoding)
 	}
+
 	pairs, errMeta := s.messages(contentMeta)
 	for _, p := range pairs {
 		add(strings.TrimPrefix(strings.ToLower(p.text(1)), "x-riak-meta-"), p.text(2))
 	}
+
 	indexes, errIndexes := s.messages(contentIndexes)
 	for _, p := range indexes {
 		r.Note(Changed, "secondary indexes became metadata, and cannot be queried", "")
 		add("riak-index-"+strings.ToLower(p.text(1)), url.PathEscape(p.text(2)))
 	}
+
 	links, errLinks := s.messages(contentLinks)
 	for _, l := range links {
 		r.Note(Changed, "links became metadata", "")
 		add("riak-links", url.PathEscape(l.text(1))+"/"+url.PathEscape(l.text(2))+"/"+url.PathEscape(l.text(3)))
 	}
+
 	v.Meta = fitMeta(meta, r)
 	return v, errors.Join(errMeta, errIndexes, errLinks)
 }
@@ -278,19 +305,23 @@ func fitMeta(meta map[string][]string, r *Record) map[string]string {
 			name, value = name+"-base64", base64.StdEncoding.EncodeToString([]byte(value))
 			r.Note(Changed, "metadata that is not plain text is in base64", name)
 		}
+
 		_, taken := fit[name]
 		size := len(name) + len(value)
-		if taken || !httpguts.ValidHeaderFieldName(name) || len(name) > client.MaxMetaNameBytes || len(fit) == client.MaxMetaFields-1 || size > room {
+		if taken || !httpguts.ValidHeaderFieldName(name) || len(name) > client.MaxMetaNameBytes ||
+			len(fit) == client.MaxMetaFields-1 || size > room {
 			r.Note(LeftOut, "metadata that exceeds the limits, or whose name is not a valid header name", name)
 			continue
 		}
 		fit[name], room = value, room-size
 	}
+
 	return fit
 }
 
 func fitsHeader(value string) bool {
-	return utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl) && value == strings.Trim(value, " ")
+	return utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl) &&
+		value == strings.Trim(value, " ")
 }
 
 func fitsContentType(text string) bool {

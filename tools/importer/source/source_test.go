@@ -61,6 +61,7 @@ func readAll(t *testing.T, s Source) map[string]Record {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return all
 }
 
@@ -81,13 +82,16 @@ func describe(records map[string]Record) (text string) {
 		if !r.Expires.IsZero() {
 			text += fmt.Sprintln("\texpires", r.Expires.UnixMilli())
 		}
+
 		for _, v := range r.Values {
 			text += fmt.Sprintf("\t%d bytes %#.160q %q %v\n", len(v.Data), v.Data, v.ContentType, v.Meta)
 		}
+
 		for _, n := range r.Notes {
 			text += fmt.Sprintf("\t%q\n", n)
 		}
 	}
+
 	return text
 }
 
@@ -140,12 +144,14 @@ func compare(t *testing.T, s Source, file string, matches func(expectation, Reco
 		}
 		delete(records, name)
 	}
+
 	for _, name := range others {
 		if !hasNote(records[name], LeftOut) {
 			t.Errorf("%v: %q is not said to be left out", s, name)
 		}
 		delete(records, name)
 	}
+
 	if len(records) > 0 {
 		t.Errorf("%v also has %s", s, describe(records))
 	}
@@ -160,12 +166,17 @@ func hasNote(r Record, o Outcome) bool {
 }
 
 func TestEtcd(t *testing.T) {
-	for _, s := range []Etcd{{"testdata/etcd/v3.4.snap", "b", false}, {"testdata/etcd/v3.7.snap", "b", false}, {"testdata/etcd/v3.7.snap", "b", true}} {
+	for _, s := range []Etcd{
+		{"testdata/etcd/v3.4.snap", "b", false},
+		{"testdata/etcd/v3.7.snap", "b", false},
+		{"testdata/etcd/v3.7.snap", "b", true},
+	} {
 		compare(t, s, "etcd/expected.ndjson", func(want expectation, r Record) bool {
 			if s.SkipLeased && want.Lease > 0 {
 				return r.Values == nil && hasNote(r, Skipped)
 			}
-			return hasValue(r, want.value()) && r.TTL == time.Duration(want.Lease)*time.Second && hasNote(r, Changed) == (want.Lease > 0)
+			return hasValue(r, want.value()) && r.TTL == time.Duration(want.Lease)*time.Second &&
+				hasNote(r, Changed) == (want.Lease > 0)
 		})
 	}
 }
@@ -174,22 +185,36 @@ func TestConsul(t *testing.T) {
 	same := func(want expectation, r Record) bool {
 		return hasValue(r, want.value()) && r.Values[0].Meta["consul-flags"] == string(want.Flags)
 	}
+
 	for _, skip := range []bool{false, true} {
-		compare(t, Consul{"testdata/consul/state.snap", "b", skip}, "consul/expected.ndjson", func(want expectation, r Record) bool {
-			if skip && want.Locked {
-				return r.Values == nil && hasNote(r, Skipped)
-			}
-			return same(want, r) && hasNote(r, Changed) == want.Locked
-		})
+		compare(t, Consul{"testdata/consul/state.snap", "b", skip}, "consul/expected.ndjson",
+			func(want expectation, r Record) bool {
+				if skip && want.Locked {
+					return r.Values == nil && hasNote(r, Skipped)
+				}
+				return same(want, r) && hasNote(r, Changed) == want.Locked
+			})
 	}
-	compare(t, Consul{"testdata/consul/export.json", "b", false}, "consul/expected.ndjson", func(want expectation, r Record) bool {
-		return want.KeyBase64 != nil || same(want, r)
-	}, "b/bad\uFFFD")
+
+	compare(t, Consul{"testdata/consul/export.json", "b", false},
+		"consul/expected.ndjson", func(want expectation, r Record) bool {
+			return want.KeyBase64 != nil || same(want, r)
+		}, "b/bad\uFFFD")
 	wantError(t, Consul{"testdata/consul/export.json", "b", true}, "snapshot")
-	for export, text := range map[string]string{`[]`: "token", `[{"key":"a"}`: "truncated", `[{"key":"a"}][]`: "unexpected data after", `{}`: "another format"} {
+
+	for export, text := range map[string]string{
+		`[]`:              "token",
+		`[{"key":"a"}`:    "truncated",
+		`[{"key":"a"}][]`: "unexpected data after",
+		`{}`:              "another format",
+	} {
 		wantError(t, Consul{Path: temp(t, []byte(export))}, text)
 	}
-	spaces := readAll(t, Consul{Bucket: "b", Path: temp(t, []byte(`[{"key":"a","namespace":"default"},{"key":"a","namespace":"team"}]`))})
+
+	spaces := readAll(t, Consul{
+		Bucket: "b",
+		Path:   temp(t, []byte(`[{"key":"a","namespace":"default"},{"key":"a","namespace":"team"}]`)),
+	})
 	if !hasValue(spaces["b/a"], "") || !hasValue(spaces["b.team/a"], "") {
 		t.Errorf("two namespaces: %s", describe(spaces))
 	}
@@ -205,12 +230,15 @@ func exportOfScan(t *testing.T) (dir string) {
 		for _, it := range decode[struct{ Items []json.RawMessage }](page).Items {
 			must(fmt.Fprintf(z, "{\"Item\":%s}\n", it))
 		}
+
 		must(0, z.Close())
 		name := fmt.Sprintf("data/%d.json.gz", i)
 		sum := md5.Sum(file.Bytes())
 		write(t, filepath.Join(dir, name), file.Bytes())
-		manifest = fmt.Appendf(manifest, `{"md5Checksum":%q,"dataFileS3Key":"AWSDynamoDB/01/%s"}`+"\n", base64.StdEncoding.EncodeToString(sum[:]), name)
+		manifest = fmt.Appendf(manifest, `{"md5Checksum":%q,"dataFileS3Key":"AWSDynamoDB/01/%s"}`+"\n",
+			base64.StdEncoding.EncodeToString(sum[:]), name)
 	}
+
 	write(t, filepath.Join(dir, "manifest-files.json"), manifest)
 	return dir
 }
@@ -219,28 +247,38 @@ func TestDynamoDB(t *testing.T) {
 	export := exportOfScan(t)
 	key := []string{"id", "n"}
 	for _, path := range []string{"testdata/dynamodb/scan.json", export} {
-		compare(t, DynamoDB{path, "b", key, "expires"}, "dynamodb/expected.ndjson", func(want expectation, r Record) bool {
-			got := decode[map[string]any](r.Values[0].Data)
-			delete(got, "id")
-			delete(got, "n")
-			if r.Key == "sets/1" {
-				slices.Reverse(got["bytes"].([]any)) // the file sorts by base64
-			}
-			return reflect.DeepEqual(got, want.Value) && hasNote(r, Changed) == (r.Key == "sets/1") && (r.Expires.Unix() == 4102444800) == (r.Key == "ends/1")
-		})
+		compare(t, DynamoDB{path, "b", key, "expires"}, "dynamodb/expected.ndjson",
+			func(want expectation, r Record) bool {
+				got := decode[map[string]any](r.Values[0].Data)
+				delete(got, "id")
+				delete(got, "n")
+				if r.Key == "sets/1" {
+					slices.Reverse(got["bytes"].([]any)) // the file sorts by base64
+				}
+				return reflect.DeepEqual(got, want.Value) && hasNote(r, Changed) == (r.Key == "sets/1") &&
+					(r.Expires.Unix() == 4102444800) == (r.Key == "ends/1")
+			})
 	}
+
 	if r := readAll(t, DynamoDB{export, "b", key, "hundred"})["b/numbers/1"]; !r.Expires.IsZero() {
 		t.Error("a time in 1970, which DynamoDB ignores, expires an item")
 	}
 	wantError(t, DynamoDB{Path: export, Key: key[:1]}, "sort key")
 	wantError(t, DynamoDB{Path: export, Key: []string{"ID"}}, `"ID"`)
+
 	for dump, text := range map[string]string{
-		`{"Items":[],"LastEvaluatedKey":{}}`: "incomplete", `{"Keys":{},"NewImage":{}}`: "incremental", `{"Items":[]`: "truncated",
-		`$ion_1_0 {Item:{}}`: "another format", `{"Items":[]}]`: "at offset 12", `{"Item":{"id":{"N":"x"}}}`: "number", ``: "empty",
+		`{"Items":[],"LastEvaluatedKey":{}}`: "incomplete",
+		`{"Keys":{},"NewImage":{}}`:          "incremental",
+		`{"Items":[]`:                        "truncated",
+		`$ion_1_0 {Item:{}}`:                 "another format",
+		`{"Items":[]}]`:                      "at offset 12",
+		`{"Item":{"id":{"N":"x"}}}`:          "number",
+		``:                                   "empty",
 	} {
 		wantError(t, DynamoDB{Path: temp(t, []byte(dump)), Key: key}, text)
 	}
 	wantError(t, DynamoDB{export, "b", key, "Expires"}, "no item will expire")
+
 	write(t, filepath.Join(export, "manifest-summary.json"), []byte(`{"itemCount":9999}`))
 	wantError(t, DynamoDB{Path: export, Key: key}, "summary lists 9999")
 	write(t, filepath.Join(export, "data/2.json.gz"), nil)
@@ -257,7 +295,9 @@ func TestCorruptionIsDetectedBeforeFirstRecord(t *testing.T) {
 	} {
 		whole, flipped := sample(name), sample(name)
 		flipped[len(whole)*3/4] ^= 1
-		for _, damaged := range [][]byte{flipped, whole[:len(whole)-32], slices.Concat(whole[:len(whole)-32], make([]byte, 32)), nil} {
+		for _, damaged := range [][]byte{
+			flipped, whole[:len(whole)-32], slices.Concat(whole[:len(whole)-32], make([]byte, 32)), nil,
+		} {
 			if path := temp(t, damaged); wantError(t, open(path), path) > 0 {
 				t.Errorf("%s has records, although it is damaged", name)
 			}
@@ -272,6 +312,7 @@ func TestKeySet(t *testing.T) {
 	for i := range keySetBatch {
 		keys = append(keys, fmt.Sprintf("%05d", i))
 	}
+
 	long := strings.Repeat("k", 40_000)
 	var got []string
 	must(0, withKeySet(func(s *keySet) error {
@@ -284,6 +325,7 @@ func TestKeySet(t *testing.T) {
 		}
 		return s.each(func(key string) error { got = append(got, key); return nil })
 	}))
+
 	if left := must(os.ReadDir(dir)); !slices.Equal(got[:len(got)-2], keys) || len(left) > 0 {
 		t.Errorf("%d keys, want %d in order; files left: %v", len(got), len(keys)+2, left)
 	}

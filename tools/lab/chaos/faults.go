@@ -84,6 +84,7 @@ func (r *run) inject(ctx context.Context, f scenario.Fault) error {
 	if err != nil {
 		return err
 	}
+
 	var names []string
 	for _, i := range f.Nodes { // in ascending order
 		names = append(names, fmt.Sprint("n", i))
@@ -93,6 +94,7 @@ func (r *run) inject(ctx context.Context, f scenario.Fault) error {
 			defer r.begin(&r.nodes[i].stalled)()
 		}
 	}
+
 	change := func(apply func(context.Context, lab.Fault) error) error {
 		defer r.begin(&r.changing)()
 		err := apply(ctx, e.Fault)
@@ -104,6 +106,7 @@ func (r *run) inject(ctx context.Context, f scenario.Fault) error {
 		}
 		return nil
 	}
+
 	r.logf(e.text+" for %v", words.List(names), f.For)
 	if err := change(r.cluster.Begin); err != nil {
 		return err

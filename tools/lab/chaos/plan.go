@@ -44,6 +44,7 @@ func (o Options) check() error {
 			return fmt.Errorf("unknown fault %q: choose from %s", name, strings.Join(Faults(), ", "))
 		}
 	}
+
 	switch {
 	case o.Nodes < 3 || o.Nodes > scenario.MaxNodes:
 		return fmt.Errorf("a run needs 3 to %d nodes, not %d", scenario.MaxNodes, o.Nodes)
@@ -54,6 +55,7 @@ func (o Options) check() error {
 	case o.Duration.Seconds()*float64(o.Rate) > maxCalls:
 		return fmt.Errorf("a history holds at most %d calls: lower the duration or the rate", maxCalls)
 	}
+
 	return nil
 }
 
@@ -63,16 +65,26 @@ func Plan(o Options) (scenario.Scenario, error) {
 	if err := o.check(); err != nil {
 		return scenario.Scenario{}, err
 	}
-	s := scenario.Scenario{Seed: o.Seed, Nodes: o.Nodes, For: o.Duration, Keys: 2 * time.Second, Skew: skew}
+
+	s := scenario.Scenario{
+		Seed:  o.Seed,
+		Nodes: o.Nodes,
+		For:   o.Duration,
+		Keys:  2 * time.Second,
+		Skew:  skew,
+	}
+
 	add := func(bucket string, level oracle.Level, workloads ...scenario.Workload) {
 		for _, h := range workloads {
 			s.Clients = append(s.Clients, scenario.Client{Workload: h, Level: level, Bucket: bucket})
 		}
 	}
+
 	add("a", oracle.Strict, scenario.Own, scenario.Own, scenario.Careful, scenario.Audit)
 	add("b", oracle.Sloppy, scenario.Own, scenario.Session, scenario.Expire, scenario.Sweep)
 	add("c", oracle.Strict, scenario.Plain, scenario.Audit)
 	add(scenario.Counters, oracle.Strict, scenario.Count, scenario.Audit)
+
 	for i := range s.Clients {
 		s.Clients[i].Every = time.Duration(len(s.Clients)) * time.Second / time.Duration(o.Rate)
 	}
@@ -81,6 +93,7 @@ func Plan(o Options) (scenario.Scenario, error) {
 	upTo := func(limit time.Duration) time.Duration {
 		return scenario.RandomDuration(rng, time.Second, limit).Round(100 * time.Millisecond)
 	}
+
 	requested := slices.Sorted(slices.Values(o.Faults)) // the order of the names must not change the plan for a seed
 	var remaining []int
 	busyUntil := make([]time.Duration, o.Nodes)
@@ -92,18 +105,22 @@ func Plan(o Options) (scenario.Scenario, error) {
 		if len(remaining) == 0 {
 			remaining = rng.Perm(len(requested))
 		}
+
 		kinds := families[requested[remaining[0]]]
 		f := scenario.Fault{At: at, For: min(upTo(12*time.Second), s.For-at), Kind: kinds[rng.IntN(len(kinds))]}
 		victims := 1
 		if f.Kind == fault.Cut || (f.Kind == fault.Split || f.Kind == fault.Crash) && rng.IntN(2) == 0 {
 			victims = 2
 		}
+
 		for _, i := range slices.Sorted(slices.Values(free[:victims])) {
 			f.Nodes = append(f.Nodes, i+1)
 			busyUntil[i] = at + f.For + time.Second
 		}
+
 		s.Faults = append(s.Faults, f)
 		remaining = remaining[1:]
 	}
+
 	return s, s.Validate()
 }

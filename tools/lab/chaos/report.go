@@ -39,6 +39,7 @@ func (r *Report) Save(dir string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
+
 	err = os.WriteFile(filepath.Join(dir, historyFile), text, 0o644)
 	for i, log := range r.logs {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, fmt.Sprintf("n%d.log", i+1)), log, 0o644))
@@ -53,6 +54,7 @@ func Load(dir string) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var r Report
 	if err := json.Unmarshal(text, &r); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
@@ -60,6 +62,7 @@ func Load(dir string) (*Report, error) {
 	if r.History == nil {
 		return nil, fmt.Errorf("%s contains no history", file)
 	}
+
 	for i, c := range r.History.Calls {
 		if c == nil || c.ID != i+1 || c.Context < 0 || c.Context > i {
 			return nil, fmt.Errorf("%s: call #%d is missing or damaged", file, i+1)
@@ -70,6 +73,7 @@ func Load(dir string) (*Report, error) {
 			}
 		}
 	}
+
 	return &r, nil
 }
 
@@ -106,28 +110,38 @@ func (r *Report) Check() Result {
 			unread[key] = true
 		}
 	}
+
 	v.Unread = len(unread)
 	found := slices.Concat(r.History.Check(), r.Observed)
 	if v.Writes == 0 { // a store that rejects every write would otherwise pass
 		found = append(found, oracle.Violation{Rule: oracle.Failed, Text: "no write was acknowledged"})
 	}
+
 	for _, violation := range found {
 		v.Violations = append(v.Violations, violation.String())
 	}
+
 	return v
 }
 
 // String formats the result for display, including the first few violations.
 func (v Result) String() string {
-	text := fmt.Sprintf("Checked %s, %s and %s.\n", words.Count(v.Writes, "acknowledged write"), words.Count(v.Reads, "read"), words.Count(v.Failed, "failed call"))
+	text := fmt.Sprintf("Checked %s, %s and %s.\n",
+		words.Count(v.Writes, "acknowledged write"), words.Count(v.Reads, "read"), words.Count(v.Failed, "failed call"))
 	if len(v.Violations) == 0 && v.Unread > 0 {
-		return text + fmt.Sprintf("INCOMPLETE: no violation so far, but the final reads of %s are missing.", words.Count(v.Unread, "key"))
+		return text +
+			fmt.Sprintf("INCOMPLETE: no violation so far, but the final reads of %s are missing.",
+				words.Count(v.Unread, "key"))
 	}
 	if len(v.Violations) == 0 {
-		return text + "CLEAN: no acknowledged write was lost, no deleted value reappeared, no read was\nstaler than its guarantee, and all replicas agree."
+		return text +
+			"CLEAN: no acknowledged write was lost, no deleted value reappeared, no read was\n" +
+			"staler than its guarantee, and all replicas agree."
 	}
+
 	shown := v.Violations[:min(len(v.Violations), 5)]
-	text += fmt.Sprintf("NOT CLEAN: %s. Each put writes the number of its call as its value.\n\n%s", words.Count(len(v.Violations), "violation"), strings.Join(shown, "\n\n"))
+	text += fmt.Sprintf("NOT CLEAN: %s. Each put writes the number of its call as its value.\n\n%s",
+		words.Count(len(v.Violations), "violation"), strings.Join(shown, "\n\n"))
 	if more := len(v.Violations) - len(shown); more > 0 {
 		text += fmt.Sprintf("\n\nand %d more; use -o json to list them all.", more)
 	}

@@ -38,6 +38,7 @@ func OpenConsole() (*Console, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Console{URL: "http://" + l.Addr().String() + "/", served: make(chan error, 1)}
 	c.server = http.Server{Handler: c.handler(), ReadTimeout: 10 * time.Second}
 	go func() { c.served <- c.server.Serve(l) }()
@@ -90,7 +91,12 @@ func reply(w http.ResponseWriter, status int, doc any) {
 }
 
 func replyError(w http.ResponseWriter, status int, reason string) {
-	reply(w, status, client.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: reason})
+	reply(w, status, client.Problem{
+		Type:   "about:blank",
+		Title:  http.StatusText(status),
+		Status: status,
+		Detail: reason,
+	})
 }
 
 func (d *Demo) forward(w http.ResponseWriter, r *http.Request) {
@@ -99,6 +105,7 @@ func (d *Demo) forward(w http.ResponseWriter, r *http.Request) {
 		replyError(w, http.StatusBadGateway, "no node is running")
 		return
 	}
+
 	proxy := httputil.ReverseProxy{
 		Transport: d.http.Transport,
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -117,9 +124,11 @@ func (d *Demo) serveState(w http.ResponseWriter) {
 		replyError(w, http.StatusServiceUnavailable, err.Error())
 		return
 	}
+
 	d.mu.Lock()
 	last := d.last
 	d.mu.Unlock()
+
 	reply(w, http.StatusOK, struct {
 		Nodes   []node      `json:"nodes"`
 		Faults  []rig.Fault `json:"faults,omitempty"`
@@ -134,6 +143,7 @@ func (d *Demo) serveCommand(w http.ResponseWriter, r *http.Request) {
 		replyError(w, http.StatusBadRequest, err.Error())
 		return
 	}
+
 	// Ignore cancellation, so that reloading the page does not leave a node half started.
 	output, err := d.Run(context.WithoutCancel(r.Context()), doc.Command)
 	if err != nil {

@@ -66,9 +66,13 @@ func Start(ctx context.Context, o lab.Options) (*Demo, error) {
 
 func newDemo(c *lab.Cluster) *Demo {
 	d := &Demo{
-		cluster: c, http: &http.Client{Transport: &http.Transport{}, Timeout: 15 * time.Second},
-		changing: map[int]bool{}, contexts: map[[2]string]string{}, actors: map[string]map[string]string{},
+		cluster:  c,
+		http:     &http.Client{Transport: &http.Transport{}, Timeout: 15 * time.Second},
+		changing: map[int]bool{},
+		contexts: map[[2]string]string{},
+		actors:   map[string]map[string]string{},
 	}
+
 	d.loadCtx, d.cancelLoad = context.WithCancel(context.Background())
 	for i, endpoint := range c.Endpoints {
 		d.nodes = append(d.nodes, node{i + 1, endpoint, running})
@@ -129,7 +133,12 @@ var commands = [][]command{{
 	{"load", "RATE", "send RATE requests per second; 0 stops", (*call).setLoad},
 	{"flood", "COUNT", "send COUNT writes at once", (*call).flood},
 }, {
-	{"kill", "NODE", "end its process without warning", clusterCommand(killed, "is dead. Its data is still on its disk")},
+	{
+		"kill",
+		"NODE",
+		"end its process without warning",
+		clusterCommand(killed, "is dead. Its data is still on its disk"),
+	},
 	{"start", "NODE", "start it again", (*call).start},
 	{"pause", "NODE", "freeze its process", clusterCommand(paused, "is frozen. Its connections stay open")},
 	{"resume", "NODE", "resume a paused node", clusterCommand(running, "is running")},
@@ -183,12 +192,14 @@ func (c *call) printf(format string, args ...any) { fmt.Fprintf(c.out, format+"\
 func (d *Demo) Run(ctx context.Context, line string) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errors.New("timed out after one minute"))
 	defer cancel()
+
 	var out strings.Builder
 	c := &call{Demo: d, line: line, options: url.Values{}, out: tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)}
 	cmd, err := c.parse()
 	if err != nil {
 		return "", err
 	}
+
 	err = errors.Join(cmd.run(c, ctx), c.out.Flush())
 	lines := strings.Split(strings.TrimSuffix(out.String(), "\n"), "\n")
 	for i := range lines {
@@ -205,6 +216,7 @@ func (c *call) parse() (cmd command, err error) {
 	if cmd, err = findCommand(words[0]); err != nil {
 		return cmd, err
 	}
+
 	c.name = cmd.name
 	for _, word := range words[1:] {
 		switch name, value, isOption := strings.Cut(word, "="); {
@@ -216,8 +228,10 @@ func (c *call) parse() (cmd command, err error) {
 			return cmd, fmt.Errorf("there is no option %q: choose from %s", name, strings.Join(options, ", "))
 		}
 	}
+
 	maxArgs := len(strings.Fields(cmd.args))
-	if (strings.HasSuffix(cmd.args, "VALUE") || strings.HasSuffix(cmd.args, "EDIT")) && len(c.args) > maxArgs { // the last argument may contain spaces
+	// The last argument may contain spaces.
+	if (strings.HasSuffix(cmd.args, "VALUE") || strings.HasSuffix(cmd.args, "EDIT")) && len(c.args) > maxArgs {
 		c.args = append(c.args[:maxArgs-1], strings.Join(c.args[maxArgs-1:], " "))
 	}
 	if n := len(c.args); n > maxArgs || n < maxArgs-strings.Count(cmd.args, "[") {
@@ -226,11 +240,13 @@ func (c *call) parse() (cmd command, err error) {
 	if strings.HasPrefix(cmd.args, "BUCKET/KEY") && !strings.Contains(strings.Trim(c.args[0], "/"), "/") {
 		return cmd, fmt.Errorf("%q is not a bucket and a key, such as carts/alice", c.args[0])
 	}
+
 	if c.options.Has("via") {
 		c.via, err = c.member(c.takeOption("via"))
 	} else {
 		c.via = append(c.nodesIn(running), c.members()...)[0]
 	}
+
 	return cmd, err
 }
 
@@ -242,6 +258,7 @@ func findCommand(name string) (command, error) {
 		}
 		names = append(names, cmd.name)
 	}
+
 	if suggestion := words.Nearest(name, names); words.IsMisspelling(name, suggestion) {
 		return command{}, fmt.Errorf("there is no command %q; did you mean %s?", name, suggestion)
 	}
@@ -281,6 +298,7 @@ func (c *call) help(context.Context) error {
 		}
 		c.printf("\t")
 	}
+
 	c.printf(optionsHelp)
 	return nil
 }

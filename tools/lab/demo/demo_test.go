@@ -46,6 +46,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for line := range strings.SplitSeq(out, "\n") {
 		if n := len([]rune(line)); n > 78 {
 			t.Errorf("%d columns: %s", n, line)
@@ -69,8 +70,10 @@ func TestConsoleRejectsCrossSiteCommands(t *testing.T) {
 		d := newIdleDemo()
 		w := httptest.NewRecorder()
 		t.Cleanup(d.stopLoad)
+
 		c.Attach(d)
-		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1:8000/lab", strings.NewReader(`{"command":"load 7"}`))
+		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1:8000/lab",
+			strings.NewReader(`{"command":"load 7"}`))
 		r.Header.Set("Content-Type", "application/json")
 		forge(r)
 		c.handler().ServeHTTP(w, r)

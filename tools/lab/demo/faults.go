@@ -25,12 +25,14 @@ func clusterCommand(state, result string) func(*call, context.Context) error {
 			return err
 		}
 		defer release()
+
 		if n.State == killed && state != killed {
 			return fmt.Errorf("%v is dead: use start %[1]v", n)
 		}
 		if err := c.cluster.Node(ctx, c.name, n.Number); err != nil {
 			return err
 		}
+
 		c.setState(n, state)
 		c.printf("%v %s.", n, result)
 		return nil
@@ -42,9 +44,11 @@ func clusterCommand(state, result string) func(*call, context.Context) error {
 func (d *Demo) reserve(number int) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.changing[number] {
 		return nil, errors.New("an earlier command for that node is still running")
 	}
+
 	d.changing[number] = true
 	return func() {
 		d.mu.Lock()
@@ -75,8 +79,10 @@ func (c *call) start(ctx context.Context) error {
 		return err
 	}
 	defer release()
+
 	shortCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	if err := c.cluster.Node(shortCtx, "start", n.Number); err == nil {
 		c.printf("%v is running.", n)
 	} else if _, healthErr := lab.Do(ctx, http.MethodGet, n.URL+"/healthz", ""); healthErr == nil {
@@ -84,6 +90,7 @@ func (c *call) start(ctx context.Context) error {
 	} else {
 		return err
 	}
+
 	c.setState(n, running)
 	return nil
 }
@@ -92,34 +99,42 @@ func (c *call) join(ctx context.Context) error {
 	if err := c.requireAllReachable(); err != nil {
 		return err
 	}
+
 	release, err := c.reserve(0)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	// The node exists even if it does not become ready in time, so compare the cluster's list of
 	// endpoints before and after.
 	before, err := c.cluster.Call(ctx, nil, "endpoints")
 	if err != nil {
 		return err
 	}
+
 	_, addErr := c.cluster.Call(ctx, nil, "add")
 	after, err := c.cluster.Call(context.WithoutCancel(ctx), nil, "endpoints")
 	endpoint := strings.TrimSpace(strings.TrimPrefix(after, before))
 	if endpoint == "" {
 		return errors.Join(addErr, err)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i := slices.IndexFunc(c.nodes, func(n node) bool { return n.URL == endpoint }) // the endpoint of a node that has left may be reused
+
+	// The endpoint of a node that has left may be reused.
+	i := slices.IndexFunc(c.nodes, func(n node) bool { return n.URL == endpoint })
 	if i < 0 {
 		i = len(c.nodes)
 		c.nodes = append(c.nodes, node{})
 	}
+
 	c.nodes[i] = node{i + 1, endpoint, running}
 	if addErr != nil {
 		return fmt.Errorf("%v was started, but is not ready: %w", c.nodes[i], addErr)
 	}
+
 	c.printf("%v has joined, and holds its share of the data.", c.nodes[i])
 	return nil
 }
@@ -132,9 +147,12 @@ func (c *call) remove(ctx context.Context) error {
 	if n.State != killed {
 		return fmt.Errorf("%v is not dead: kill it first, or use leave", n)
 	}
-	if _, err := lab.Do(ctx, http.MethodPost, c.via.URL+"/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, n)); err != nil {
+	if _, err := lab.Do(
+		ctx, http.MethodPost, c.via.URL+"/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, n),
+	); err != nil {
 		return err
 	}
+
 	c.setState(n, stateGone)
 	c.printf("%v is no longer a member.", n)
 	return nil
@@ -151,6 +169,7 @@ func (c *call) numbers(names []string) (numbers []int, err error) {
 		}
 		numbers = append(numbers, n.Number)
 	}
+
 	return numbers, nil
 }
 
@@ -159,7 +178,9 @@ func (c *call) numbers(names []string) (numbers []int, err error) {
 func (c *call) inject(faults ...rig.Fault) error {
 	return c.cluster.ChangeFaults(func(all []rig.Fault) []rig.Fault {
 		for _, f := range faults {
-			all = append(slices.DeleteFunc(all, func(old rig.Fault) bool { return old.Kind == f.Kind && old.Node == f.Node && old.Peer == f.Peer }), f)
+			all = append(slices.DeleteFunc(all, func(old rig.Fault) bool {
+				return old.Kind == f.Kind && old.Node == f.Node && old.Peer == f.Peer
+			}), f)
 		}
 		return all
 	})
@@ -171,6 +192,7 @@ func (c *call) onLinks(names []string, f rig.Fault, result string) error {
 	if err != nil {
 		return err
 	}
+
 	others := fmt.Sprint("n", ends[len(ends)-1])
 	if len(ends) == 1 {
 		others = "the other nodes"
@@ -178,6 +200,7 @@ func (c *call) onLinks(names []string, f rig.Fault, result string) error {
 			ends = append(ends, n.Number)
 		}
 	}
+
 	c.printf("Between n%d and %s, %s.", ends[0], others, result)
 	return c.inject(f.Between(ends[0], ends[1:]...)...)
 }
@@ -201,7 +224,8 @@ func (c *call) delay(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: fault.Slow, By: by}, fmt.Sprintf("every message takes %v", by))
+	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: fault.Slow, By: by},
+		fmt.Sprintf("every message takes %v", by))
 }
 
 func (c *call) lose(context.Context) error {
@@ -209,13 +233,15 @@ func (c *call) lose(context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: fault.Lossy, Percent: percent}, fmt.Sprintf("%d%% of the packets are lost", percent))
+	return c.onLinks(c.args[:len(c.args)-1], rig.Fault{Kind: fault.Lossy, Percent: percent},
+		fmt.Sprintf("%d%% of the packets are lost", percent))
 }
 
 func (c *call) disk(context.Context) error {
 	if c.args[1] == "full" {
 		return c.onNode(rig.Fault{Kind: fault.Full}, "disk is full")
 	}
+
 	by, err := c.duration(time.Millisecond, 10*time.Second)
 	if err != nil {
 		return err
@@ -236,10 +262,12 @@ func (c *call) heal(context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	c.printf("Healed.")
 	if down := c.nodesIn(killed, paused); len(down) > 0 {
 		c.printf("%s will stay down until you use start or resume.", words.List(down))
 	}
+
 	return c.cluster.ChangeFaults(func(all []rig.Fault) []rig.Fault {
 		return slices.DeleteFunc(all, func(f rig.Fault) bool {
 			return !slices.ContainsFunc(named, func(n int) bool { return n != f.Node && n != f.Peer })
@@ -256,6 +284,7 @@ func (c *call) requireAllReachable() error {
 	if len(c.nodesIn(killed, paused)) > 0 {
 		return fmt.Errorf("%s needs all nodes: use start or resume first", c.name)
 	}
+
 	faults, err := c.cluster.Injected()
 	if slices.ContainsFunc(faults, func(f rig.Fault) bool { return f.Kind == fault.Cut }) {
 		return fmt.Errorf("%s needs all links: use heal first", c.name)
@@ -267,10 +296,12 @@ func (c *call) wait(ctx context.Context) error {
 	if err := c.requireAllReachable(); err != nil {
 		return err
 	}
+
 	err := lab.Until(ctx, pollInterval, func(ctx context.Context) error { return lab.Healthy(ctx, c.Endpoints()) })
 	if err != nil {
 		return err
 	}
+
 	c.printf("All nodes are in touch, and nothing is waiting to be delivered.")
 	return nil
 }
@@ -279,6 +310,7 @@ func (c *call) repair(ctx context.Context) error {
 	if _, err := lab.Do(ctx, http.MethodPost, c.via.URL+"/v1/repair", ""); err != nil {
 		return err
 	}
+
 	return lab.Until(ctx, pollInterval, func(ctx context.Context) error {
 		var doc client.RepairStatus
 		if err := c.getJSON(ctx, "/v1/repair", &doc); err != nil {
@@ -287,7 +319,9 @@ func (c *call) repair(ctx context.Context) error {
 		if doc.Running {
 			return errors.New("the repair is still running")
 		}
-		c.printf("Compared %d of %d pairs of replicas, and sent %s (%s).", doc.PairsDone, doc.PairsTotal, words.Count(doc.KeysShipped, "key"), words.Bytes(int64(doc.BytesShipped)))
+
+		c.printf("Compared %d of %d pairs of replicas, and sent %s (%s).",
+			doc.PairsDone, doc.PairsTotal, words.Count(doc.KeysShipped, "key"), words.Bytes(int64(doc.BytesShipped)))
 		return nil
 	})
 }

@@ -28,17 +28,20 @@ func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedR
 	members := c.members()
 	rows := make([]string, len(members))
 	var all sync.WaitGroup
+
 	for i, n := range members {
 		rows[i] = n.State
 		if n.State != running {
 			continue
 		}
+
 		all.Go(func() {
 			var doc client.Explanation
 			rows[i] = "fallback\tnothing"
 			if lab.GetJSON(ctx, n.URL+"/v1/explain/"+bucket+"/"+key, &doc) != nil {
 				rows[i] = "no response"
 			}
+
 			for _, r := range doc.Replicas {
 				if r.Node == n.String() {
 					rows[i] = r.Role + "\t" + row(n, r)
@@ -46,6 +49,7 @@ func (c *call) eachReplica(ctx context.Context, row func(node, client.ExplainedR
 			}
 		})
 	}
+
 	all.Wait()
 	for i, n := range members {
 		c.printf("%v\t%s\t\t\t", n, rows[i])
@@ -62,6 +66,7 @@ func (c *call) showReplicas(ctx context.Context) error {
 		slices.Sort(vector)
 		return c.describeReplica(ctx, n, r) + "\t" + strings.Join(vector, " ")
 	})
+
 	return nil
 }
 
@@ -86,6 +91,7 @@ func (c *call) describeReplica(ctx context.Context, n node, r client.ExplainedRe
 			return formatValues(a)
 		}
 	}
+
 	return words.Count(len(r.Siblings), "value")
 }
 
@@ -93,6 +99,7 @@ func (c *call) leaf(ctx context.Context) error {
 	var mu sync.Mutex
 	sums := map[string]bool{}
 	c.printf("NODE\tROLE\tLEAF\tHASH")
+
 	c.eachReplica(ctx, func(_ node, r client.ExplainedReplica) string {
 		if r.Leaf == nil {
 			return ""
@@ -102,6 +109,7 @@ func (c *call) leaf(ctx context.Context) error {
 		sums[r.Leaf.Sum] = true
 		return fmt.Sprintf("%d\t%s", r.Leaf.Number, r.Leaf.Sum)
 	})
+
 	if len(sums) > 0 {
 		c.printf("The hashes %s.", words.ChooseForm(len(sums), "agree", "differ"))
 	}
@@ -114,6 +122,7 @@ func (c *call) list(ctx context.Context) error {
 		return err
 	}
 	defer store.Close()
+
 	var keys []string
 	for key, err := range store.Keys(ctx, c.args[0], nil) {
 		if err != nil {
@@ -121,6 +130,7 @@ func (c *call) list(ctx context.Context) error {
 		}
 		keys = append(keys, fmt.Sprintf("%.40q", key.Name))
 	}
+
 	c.printf("%s", words.Count(len(keys), "key"))
 	if len(keys) > 0 {
 		c.printf("%s", words.List(keys))
@@ -136,6 +146,7 @@ func (c *call) showNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	slices.SortFunc(doc.Members, func(a, b client.Member) int { return strings.Compare(a.Name, b.Name) })
 	c.printf("As %v sees it:\nNODE\tMEMBERSHIP\tLIVENESS\tREQUESTS", c.via)
 	for _, m := range doc.Members {
@@ -148,6 +159,7 @@ func (c *call) showNodes(ctx context.Context) error {
 		}
 		c.printf("%s\t%s\t%s\t%s", m.Name, m.State, liveness, requests)
 	}
+
 	return nil
 }
 
@@ -157,16 +169,19 @@ func (c *call) ring(ctx context.Context) error {
 	if err := c.getJSON(ctx, "/v1/ring", &doc); err != nil {
 		return err
 	}
+
 	now := map[string][]bool{}
 	for i, m := range doc.Members {
 		for _, owners := range doc.Owners {
 			now[m.Name] = append(now[m.Name], slices.Contains(owners, uint16(i)))
 		}
 	}
+
 	c.mu.Lock()
 	before := c.owned
 	c.owned = now
 	c.mu.Unlock()
+
 	var copies, moved int
 	for _, name := range slices.Sorted(maps.Keys(now)) {
 		var row string
@@ -182,10 +197,12 @@ func (c *call) ring(ctx context.Context) error {
 				row += "."
 			}
 		}
+
 		kept, gained := strings.Count(row, "#"), strings.Count(row, "+")
 		copies, moved = copies+kept+gained, moved+gained
 		c.printf("%s\t%s\t%s", name, row, words.Count(kept+gained, "partition"))
 	}
+
 	if before != nil {
 		c.printf("Since you last looked, %d of %d copies have moved (+ gained, - released).", moved, copies)
 	}
@@ -197,21 +214,26 @@ func (c *call) status(ctx context.Context) error {
 	if err := c.getJSON(ctx, "/v1/health", &health); err != nil {
 		return err
 	}
+
 	findings := slices.DeleteFunc(health.Findings, func(f client.Finding) bool { return f.Severity == client.Note })
 	if len(findings) == 0 {
 		c.printf("All is well.")
 	}
+
 	for _, f := range findings {
 		c.printf("%s: %s", f.Name, f.Summary)
 	}
+
 	var doc client.Convergence
 	if err := c.getJSON(ctx, "/v1/convergence?pairs=false", &doc); err != nil {
 		return err
 	}
+
 	for _, b := range doc.PurgeBlockers {
 		reason, _, _ := strings.Cut(b.Reason, ":")
 		c.printf("Purging tombstones has to wait for %s (%s).", b.Node, reason)
 	}
+
 	return nil
 }
 
@@ -220,20 +242,26 @@ func (c *call) metrics(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	maps.DeleteFunc(all, func(series string, value float64) bool {
-		return value == 0 || slices.ContainsFunc(c.args, func(text string) bool { return !strings.Contains(series, text) })
+		return value == 0 ||
+			slices.ContainsFunc(c.args, func(text string) bool { return !strings.Contains(series, text) })
 	})
+
 	if len(all) == 0 {
 		c.printf("No such series is above zero at %v.", c.via)
 	}
+
 	var previous string
 	for _, series := range slices.SortedFunc(maps.Keys(all), compareSeries) {
 		name, _ := bucketOf(series)
-		if before, _ := bucketOf(previous); name != before || all[series] != all[previous] { // skip a histogram bucket with the same count as the previous one
+		// skip a histogram bucket with the same count as the previous one
+		if before, _ := bucketOf(previous); name != before || all[series] != all[previous] {
 			c.printf("%s %.10g", series, all[series])
 		}
 		previous = series
 	}
+
 	return nil
 }
 

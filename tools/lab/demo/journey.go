@@ -41,6 +41,7 @@ type hop struct {
 func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
 	ctx, cancel := context.WithTimeout(ctx, 6*time.Second)
 	defer cancel()
+
 	for {
 		var now client.Trace
 		if c.getJSON(ctx, "/v1/trace/"+name, &now) != nil { // a request that the HTTP front end rejects has no trace
@@ -53,19 +54,40 @@ func (c *call) awaitTrace(ctx context.Context, name string) (t client.Trace) {
 	}
 }
 
-var notes = map[string]string{"": "still waiting", "down": "down, not tried", "unknown": "no response", "canceled": "no longer needed"}
+var notes = map[string]string{
+	"":         "still waiting",
+	"down":     "down, not tried",
+	"unknown":  "no response",
+	"canceled": "no longer needed",
+}
 
 func traceHops(t client.Trace, caller string) []hop {
 	if len(t.Spans) == 0 {
 		return nil
 	}
+
 	request := t.Spans[0]
-	hops := []hop{{From: caller, To: request.Node, Description: request.Name, TookMS: request.DurationMS, Failed: request.Failed}}
+	hops := []hop{{
+		From:        caller,
+		To:          request.Node,
+		Description: request.Name,
+		TookMS:      request.DurationMS,
+		Failed:      request.Failed,
+	}}
+
 	for _, s := range t.Spans[1:] {
-		h := hop{From: s.Node, To: s.Peer, Description: s.Name, StartMS: s.StartMS, TookMS: s.DurationMS, Failed: s.Failed}
+		h := hop{
+			From:        s.Node,
+			To:          s.Peer,
+			Description: s.Name,
+			StartMS:     s.StartMS,
+			TookMS:      s.DurationMS,
+			Failed:      s.Failed,
+		}
 		if h.To == h.From { // a call to the coordinator's own replica
 			h.To = ""
 		}
+
 		switch absent := s.Attributes["hint_for"]; {
 		case absent != "":
 			h.Description = "hint for " + absent
@@ -74,6 +96,7 @@ func traceHops(t client.Trace, caller string) []hop {
 		case s.Name == "coordinate", s.Name == "write" && !s.Failed:
 			continue
 		}
+
 		if s.Outcome != "ok" {
 			h.Note = cmp.Or(notes[s.Outcome], strings.ReplaceAll(s.Outcome, "_", " "))
 		} else if h.StartMS+h.TookMS > request.DurationMS {
@@ -81,6 +104,7 @@ func traceHops(t client.Trace, caller string) []hop {
 		}
 		hops = append(hops, h)
 	}
+
 	slices.SortStableFunc(hops[1:], func(a, b hop) int { return cmp.Compare(a.StartMS, b.StartMS) })
 	return hops
 }
@@ -90,18 +114,21 @@ func (c *call) show(j *journey) {
 	c.mu.Lock()
 	c.last = j
 	c.mu.Unlock()
+
 	c.printf("%s", j.Response)
 	total := 0.001
 	for _, h := range j.Hops {
 		total = max(total, h.StartMS+h.TookMS)
 	}
+
 	const width = 16
 	for _, h := range j.Hops {
 		way := h.From
 		if h.To != "" {
 			way += " → " + h.To
 		}
-		bar := strings.Repeat(" ", max(0, int(width*h.StartMS/total))) + strings.Repeat("━", max(1, int(width*h.TookMS/total)))
+		bar := strings.Repeat(" ", max(0, int(width*h.StartMS/total))) +
+			strings.Repeat("━", max(1, int(width*h.TookMS/total)))
 		c.printf("  %s\t%s\t%s\t%6.1f ms\t%s", way, h.Description, bar, h.TookMS, h.Note)
 	}
 }
@@ -111,14 +138,19 @@ func (c *call) follow(ctx context.Context) error {
 	if _, err := lab.Do(ctx, http.MethodPut, c.via.URL+"/v1/trace/"+name, ""); err != nil {
 		return err
 	}
+
 	t := c.awaitTrace(ctx, name)
 	if len(t.Spans) == 0 {
 		return errors.New(`no request arrived: generate some with "load 20"`)
 	}
+
 	request := t.Spans[0]
 	c.show(&journey{
-		Request:  fmt.Sprintf("a client's %s in %s", request.Name, request.Attributes["bucket"]),
-		Response: fmt.Sprintf("Caught a %s, with the answer %s.", request.Name, cmp.Or(request.Outcome, "still to come")), Hops: traceHops(t, "client"),
+		Request: fmt.Sprintf("a client's %s in %s", request.Name, request.Attributes["bucket"]),
+		Response: fmt.Sprintf("Caught a %s, with the answer %s.",
+			request.Name, cmp.Or(request.Outcome, "still to come")),
+		Hops: traceHops(t, "client"),
 	})
+
 	return nil
 }

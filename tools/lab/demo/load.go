@@ -43,6 +43,7 @@ type backgroundLoad struct {
 func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	previous, l.engine = l.engine, nil
 	if previous != nil {
 		l.end()
@@ -50,6 +51,7 @@ func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
 	if rate == 0 || d.loadCtx.Err() != nil {
 		return previous
 	}
+
 	ctx, end := context.WithCancel(d.loadCtx)
 	engine := &load.Engine{Workers: loadWorkers, Rate: float64(rate)}
 	l.engine, l.end = engine, end
@@ -61,6 +63,7 @@ func (l *backgroundLoad) setRate(d *Demo, rate int) (previous *load.Engine) {
 			return d.sendRandomRequest(d.loadCtx), nil
 		})
 	})
+
 	return previous
 }
 
@@ -86,7 +89,12 @@ func (d *Demo) sendRandomRequest(ctx context.Context) load.Outcome {
 	if len(nodes) == 0 {
 		return load.Failed
 	}
-	r := clients.Request{Method: http.MethodGet, URL: nodes[rand.N(len(nodes))].keyURL(fmt.Sprint("load/", rand.N(100)))}
+
+	r := clients.Request{
+		Method: http.MethodGet,
+		URL:    nodes[rand.N(len(nodes))].keyURL(fmt.Sprint("load/", rand.N(100))),
+	}
+
 	if rand.N(2) == 0 {
 		r.Method, r.Body = http.MethodPut, time.Now().Format(time.TimeOnly)
 	}
@@ -105,6 +113,7 @@ func (c *call) setLoad(context.Context) error {
 		n := previous.Counts()
 		c.printf("%s succeeded and %d failed.", words.Count(n.Operations-n.Errors, "request"), n.Errors)
 	}
+
 	c.printf("The load is now %s a second.", words.Count(rate, "request"))
 	return nil
 }
@@ -114,13 +123,19 @@ func (c *call) flood(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	took := map[string][]time.Duration{}
 	for i := range count {
 		all.Go(func() {
 			began := time.Now()
-			a := clients.Send(ctx, c.http, clients.Request{Method: http.MethodPut, URL: c.via.keyURL(fmt.Sprint("flood/", i)) + "?" + c.options.Encode(), Body: "x"})
+			a := clients.Send(ctx, c.http, clients.Request{
+				Method: http.MethodPut,
+				URL:    c.via.keyURL(fmt.Sprint("flood/", i)) + "?" + c.options.Encode(),
+				Body:   "x",
+			})
+
 			outcome := a.String()
 			if a.Status/100 == 2 {
 				outcome += " OK"
@@ -128,21 +143,28 @@ func (c *call) flood(ctx context.Context) error {
 			if after := a.Header.Get("Retry-After"); after != "" {
 				outcome += ", with Retry-After"
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			took[outcome] = append(took[outcome], time.Since(began))
 		})
 	}
+
 	all.Wait()
 	for _, outcome := range slices.Sorted(maps.Keys(took)) {
 		times := slices.Sorted(slices.Values(took[outcome]))
 		c.printf("%3d × %s\ttypically after %d ms", len(times), outcome, times[len(times)/2].Milliseconds())
 	}
+
 	return nil
 }
 
 func (c *call) client() (*client.Client, error) {
-	return client.New(client.Options{Endpoints: []string{c.via.URL}, DisableRing: true, Attempts: client.DefaultAttempts})
+	return client.New(client.Options{
+		Endpoints:   []string{c.via.URL},
+		DisableRing: true,
+		Attempts:    client.DefaultAttempts,
+	})
 }
 
 // write executes ops and waits for all replicas to acknowledge them.
@@ -152,17 +174,21 @@ func (c *call) write(ctx context.Context, bucket string, ops ...client.Op) error
 		return err
 	}
 	defer store.Close()
+
 	for some := range slices.Chunk(ops, 100) {
-		results, err := store.Batch(ctx, bucket, some, &client.BatchOptions{Consistency: client.Consistency{Level: client.All}})
+		results, err := store.Batch(ctx, bucket, some,
+			&client.BatchOptions{Consistency: client.Consistency{Level: client.All}})
 		if err != nil {
 			return err
 		}
+
 		for _, r := range results {
 			if r.Err != nil {
 				return r.Err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -171,30 +197,55 @@ func (c *call) fill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	ops := make([]client.Op, count)
 	for i := range ops {
-		ops[i] = client.Op{Kind: client.OpPut, Key: strconv.Itoa(i + 1), Data: []byte("original"), ContentType: "text/plain"}
+		ops[i] = client.Op{
+			Kind:        client.OpPut,
+			Key:         strconv.Itoa(i + 1),
+			Data:        []byte("original"),
+			ContentType: "text/plain",
+		}
 	}
+
 	if err := c.write(ctx, c.args[0], ops...); err != nil {
 		return err
 	}
+
 	c.printf("Wrote %s/1 to %[1]s/%d.", c.args[0], count)
 	return nil
 }
 
 func (c *call) sample(ctx context.Context) error {
 	put := func(key, value, seen string) client.Op {
-		return client.Op{Kind: client.OpPut, Key: key, Data: []byte(value), ContentType: "text/plain", Context: seen}
+		return client.Op{
+			Kind:        client.OpPut,
+			Key:         key,
+			Data:        []byte(value),
+			ContentType: "text/plain",
+			Context:     seen,
+		}
 	}
+
 	for _, b := range []struct {
 		name, mode, description string
 		ops                     []client.Op
 	}{
 		{"carts", "siblings", "carts/alice, carts/bob\tplain values\ncarts/family\ttwo siblings", []client.Op{
-			put("alice", "tea, lemons", ""), put("bob", "coffee", ""), put("family", "milk, eggs", ""), put("family", "milk, bread", client.NoContext)}},
-		{"tags", "map", "tags/starling\ta map with a set", []client.Op{{Kind: client.OpPut, Key: "starling",
-			ContentType: client.TypedMapContentType, Data: []byte(`{"value":{"tags":["bird","glossy","noisy"]},"sets":["/tags"],"counters":[]}`)}}},
-		{"likes", "counter", "likes/starling\ta counter", []client.Op{{Kind: client.OpAdd, Key: "starling", Delta: 42}}},
+			put("alice", "tea, lemons", ""), put("bob", "coffee", ""),
+			put("family", "milk, eggs", ""), put("family", "milk, bread", client.NoContext)}},
+		{"tags", "map", "tags/starling\ta map with a set", []client.Op{{
+			Kind:        client.OpPut,
+			Key:         "starling",
+			ContentType: client.TypedMapContentType,
+			Data:        []byte(`{"value":{"tags":["bird","glossy","noisy"]},"sets":["/tags"],"counters":[]}`),
+		}}},
+		{
+			"likes",
+			"counter",
+			"likes/starling\ta counter",
+			[]client.Op{{Kind: client.OpAdd, Key: "starling", Delta: 42}},
+		},
 	} {
 		if err := lab.Declare(ctx, c.via.URL, b.name, b.mode); err != nil {
 			return err
@@ -206,5 +257,6 @@ func (c *call) sample(ctx context.Context) error {
 		}
 		c.printf("%s", b.description)
 	}
+
 	return nil
 }

@@ -33,6 +33,7 @@ func NewPrompt(in io.Reader, out io.Writer) *Prompt {
 	} else if ok && term.IsTerminal(int(f.Fd())) { // a background job is suspended if it reads from the terminal
 		p.lines = bufio.NewScanner(strings.NewReader(""))
 	}
+
 	return p
 }
 
@@ -43,6 +44,7 @@ func (p *Prompt) Read(ctx context.Context, prompt string) (string, error) {
 	if ctx.Err() != nil {
 		return "", context.Cause(ctx)
 	}
+
 	read := p.scan
 	if p.editor != nil {
 		cooked, err := term.MakeRaw(p.fd)
@@ -52,6 +54,7 @@ func (p *Prompt) Read(ctx context.Context, prompt string) (string, error) {
 		defer term.Restore(p.fd, cooked)
 		read = p.edit
 	}
+
 	var line string
 	done := make(chan error, 1)
 	go func() {
@@ -59,6 +62,7 @@ func (p *Prompt) Read(ctx context.Context, prompt string) (string, error) {
 		line, err = read(prompt)
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		line = strings.TrimSpace(line)
@@ -85,6 +89,7 @@ func (p *Prompt) edit(prompt string) (string, error) {
 	if width, height, err := term.GetSize(p.fd); err == nil && width > 0 {
 		_ = p.editor.SetSize(width, height) // a write error also makes ReadLine fail
 	}
+
 	p.editor.SetPrompt(prompt)
 	line, err := p.editor.ReadLine()
 	if err == io.EOF {
@@ -94,6 +99,7 @@ func (p *Prompt) edit(prompt string) (string, error) {
 	if line == "" {
 		fmt.Fprint(p.Out, "\x1b[A\x1b[2K") // erase the prompt after an empty line
 	}
+
 	return line, err
 }
 

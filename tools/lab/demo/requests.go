@@ -74,6 +74,7 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 	if id := c.takeOption("id"); id != "" {
 		header = append(header, "Idempotency-Key", id)
 	}
+
 	switch condition := c.takeOption("if"); condition {
 	case "":
 	case "absent":
@@ -81,16 +82,26 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 	default:
 		return fmt.Errorf("there is no condition %q: use if=absent", condition)
 	}
+
 	if method == http.MethodPut {
 		header = append(header, "Prefer", "return=representation", "Content-Type", "text/plain")
 	}
+
 	c.mu.Lock()
 	seen := c.contexts[memory]
 	c.mu.Unlock()
+
 	if caller != "" && (method == http.MethodPut || method == http.MethodPatch || method == http.MethodDelete) {
 		header = append(header, "X-Starling-Context", cmp.Or(seen, client.NoContext))
 	}
-	a := clients.Send(ctx, c.http, clients.Request{Method: method, URL: c.via.keyURL(c.args[0]) + suffix + "?" + c.options.Encode(), Body: body, Header: header})
+
+	a := clients.Send(ctx, c.http, clients.Request{
+		Method: method,
+		URL:    c.via.keyURL(c.args[0]) + suffix + "?" + c.options.Encode(),
+		Body:   body,
+		Header: header,
+	})
+
 	if seen := a.Header.Get("X-Starling-Context"); caller != "" && seen != "" {
 		c.mu.Lock()
 		if len(c.contexts) >= maxContexts {
@@ -99,10 +110,12 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 		c.contexts[memory] = seen
 		c.mu.Unlock()
 	}
+
 	j := &journey{Request: c.line, Response: c.describe(method, a)}
 	if a.Status != 0 {
 		j.Hops = traceHops(c.awaitTrace(ctx, trace), cmp.Or(caller, "client"))
 	}
+
 	c.show(j)
 	return nil
 }
@@ -142,6 +155,7 @@ func describeProblem(method string, p client.Problem) string {
 	case p.Status != http.StatusNotFound && p.Status < 500:
 		return text + "\n" + p.Detail
 	}
+
 	switch {
 	case p.MaybeApplied == nil, method == http.MethodGet:
 		return text
@@ -161,14 +175,17 @@ func formatValues(a clients.Response) string {
 		}
 		return fmt.Sprintf("%.200q", value)
 	}
+
 	var doc client.SiblingsDocument
 	if a.Status != http.StatusMultipleChoices || json.Unmarshal(a.Body, &doc) != nil {
 		return show(string(a.Body))
 	}
+
 	var all []string
 	for _, s := range doc.Siblings {
 		all = append(all, show(s.Value))
 	}
+
 	slices.Sort(all)
 	return strings.Join(all, " and ")
 }
@@ -179,6 +196,7 @@ func formatValues(a clients.Response) string {
 func (c *call) actorName(id, node string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	names := c.actors[c.args[0]]
 	if node != "" && names[id] == "" && len(c.actors) < maxContexts {
 		if names == nil {
@@ -190,6 +208,7 @@ func (c *call) actorName(id, node string) string {
 		}
 		names[id] = node
 	}
+
 	return cmp.Or(names[id], fmt.Sprintf("%.4s", id))
 }
 

@@ -16,7 +16,8 @@
 //
 // # Guarantees
 //
-//  1. When [Write] returns, every node uses the new list, even a node that is paused or starts later.
+//  1. When [Write] returns, every node uses the new list, even a node that is paused or starts
+//     later.
 //  2. A stream delivers its bytes in order and without gaps, as TCP does. A cut causes no error: it
 //     delays the bytes, and the end of the stream, until the cut heals.
 //  3. Clients can always reach every running node.

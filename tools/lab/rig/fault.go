@@ -40,6 +40,7 @@ func (f Fault) String() string {
 	if f.Kind.AffectsLinks() {
 		line += fmt.Sprint(" n", f.Peer)
 	}
+
 	switch f.Kind.Spec().Amount {
 	case fault.Duration:
 		line += fmt.Sprint(" ", f.By)
@@ -54,10 +55,12 @@ func parse(line string) (f Fault, err error) {
 	if kind == "clock" { // the name that the demo and "lab chaos --faults" use
 		kind = string(fault.Ahead)
 	}
+
 	f.Kind = fault.Kind(kind)
 	if !slices.Contains(supported, f.Kind) {
 		return f, fmt.Errorf("want one of %v", supported)
 	}
+
 	format := "n%d"
 	fields := []any{&f.Node}
 	by := "0"
@@ -65,6 +68,7 @@ func parse(line string) (f Fault, err error) {
 		format = format + " n%d"
 		fields = append(fields, &f.Peer)
 	}
+
 	switch f.Kind.Spec().Amount {
 	case fault.Duration:
 		format = format + " %s"
@@ -73,6 +77,7 @@ func parse(line string) (f Fault, err error) {
 		format = format + " %d"
 		fields = append(fields, &f.Percent)
 	}
+
 	if _, err = fmt.Sscanf(rest, format, fields...); err == nil {
 		f.By, err = time.ParseDuration(by)
 	}
@@ -89,6 +94,7 @@ func Read(file string) (faults []Fault, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSpace(line)
 		if line == "" {
@@ -100,6 +106,7 @@ func Read(file string) (faults []Fault, err error) {
 		}
 		faults = append(faults, f)
 	}
+
 	return faults, nil
 }
 
@@ -110,6 +117,7 @@ func Write(file string, faults []Fault) error {
 	for _, f := range faults {
 		text = fmt.Appendln(text, f)
 	}
+
 	if err := os.WriteFile(file+".new", text, 0o600); err != nil {
 		return err
 	}

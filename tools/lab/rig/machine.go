@@ -33,6 +33,7 @@ type Machine struct {
 func (m *Machine) find(kind fault.Kind, node, peer int) (sum Fault, found bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if now := time.Now(); now.Sub(m.readAt) >= cacheTTL {
 		var err error
 		if m.faults, err = Read(m.File); err != nil {
@@ -40,6 +41,7 @@ func (m *Machine) find(kind fault.Kind, node, peer int) (sum Fault, found bool) 
 		}
 		m.readAt = now
 	}
+
 	for _, f := range m.faults {
 		if f.Kind == kind && f.Node == node && f.Peer == peer {
 			sum.By = sum.By + f.By
@@ -47,6 +49,7 @@ func (m *Machine) find(kind fault.Kind, node, peer int) (sum Fault, found bool) 
 			found = true
 		}
 	}
+
 	return sum, found
 }
 

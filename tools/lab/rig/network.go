@@ -65,6 +65,7 @@ func (l link) relay(ctx context.Context, dst, src net.Conn) {
 		data []byte
 		sent time.Time
 	}
+
 	inFlight := make(chan segment, window)
 	go func() {
 		defer close(inFlight)
@@ -76,6 +77,7 @@ func (l link) relay(ctx context.Context, dst, src net.Conn) {
 			}
 		}
 	}()
+
 	var err error
 	// drain the channel even after an error, so that the reading goroutine does not block
 	for s := range inFlight {
@@ -99,14 +101,17 @@ func (m *Machine) Dial(ctx context.Context, addr string) (net.Conn, error) {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 		}
 	}
+
 	far, err := m.Connect(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
+
 	own, near := net.Pipe()
 	relayCtx, cancel := context.WithCancel(context.Background())
 	go outbound.relay(relayCtx, far, near)
 	go back.relay(relayCtx, near, far)
+
 	return proxied{own, far, sync.OnceFunc(func() {
 		time.AfterFunc(linger, func() {
 			cancel()
@@ -157,6 +162,7 @@ func (t transport) WriteTo(packet []byte, addr string) (time.Time, error) {
 	default:
 		return t.Transport.WriteTo(packet, addr)
 	}
+
 	return time.Now(), nil
 }
 

@@ -24,7 +24,8 @@ import (
 func onRig(t *testing.T, test func(t *testing.T, m *Machine, set func(...Fault))) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &Machine{
-			File: filepath.Join(t.TempDir(), "faults"), Node: 1,
+			File:      filepath.Join(t.TempDir(), "faults"),
+			Node:      1,
 			NodeAt:    func(addr string) int { return int(addr[1] - '0') },
 			Abandoned: func(err error) { t.Error(err) },
 			Connect: func(context.Context, string) (net.Conn, error) {
@@ -33,6 +34,7 @@ func onRig(t *testing.T, test func(t *testing.T, m *Machine, set func(...Fault))
 				return near, nil
 			},
 		}
+
 		set := func(faults ...Fault) { must(t, Write(m.File, faults)) }
 		set()
 		test(t, m, set)
@@ -63,14 +65,17 @@ func TestStreams(t *testing.T) {
 			c, err := m.Dial(t.Context(), "n2")
 			must(t, err)
 			defer c.Close()
+
 			set(tt.faults...)
 			defer time.AfterFunc(heals, func() { set() }).Stop()
+
 			began := time.Now()
 			echo := make([]byte, len(text))
 			for _, b := range []byte(text) {
 				_, err := c.Write([]byte{b})
 				must(t, err)
 			}
+
 			_, err = io.ReadFull(c, echo)
 			if took := time.Since(began); string(echo) != text || took < tt.lower || took > tt.limit {
 				t.Errorf("%s: %q, %v after %v, want %v to %v", name, echo, err, took, tt.lower, tt.limit)
@@ -84,6 +89,7 @@ func TestACutThatNeverHeals(t *testing.T) {
 		c, err := m.Dial(t.Context(), "n2")
 		must(t, err)
 		defer c.Close()
+
 		set(Fault{Kind: fault.Cut}.Between(1, 2)...)
 		must(t, c.SetDeadline(time.Now().Add(time.Second)))
 		if _, err := c.Write(make([]byte, 2*window*segmentBytes)); !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -123,6 +129,7 @@ func TestPackets(t *testing.T) {
 				_, err := transport{&wire, m}.WriteTo(nil, "n2")
 				must(t, err)
 			}
+
 			time.Sleep(time.Second)
 			if n := wire.packets.Load(); n < tt.lower || n > tt.limit {
 				t.Errorf("%v: %d packets arrived, want %d to %d", tt.fault, n, tt.lower, tt.limit)
@@ -133,7 +140,13 @@ func TestPackets(t *testing.T) {
 
 func TestClockAndDisk(t *testing.T) {
 	onRig(t, func(t *testing.T, m *Machine, set func(...Fault)) {
-		faults := []Fault{{Kind: fault.Ahead, Node: 1, By: -time.Hour}, {Kind: fault.Ahead, Node: 2, By: time.Minute}, {Kind: fault.SlowDisk, Node: 1, By: time.Second}, {Kind: fault.Full, Node: 1}}
+		faults := []Fault{
+			{Kind: fault.Ahead, Node: 1, By: -time.Hour},
+			{Kind: fault.Ahead, Node: 2, By: time.Minute},
+			{Kind: fault.SlowDisk, Node: 1, By: time.Second},
+			{Kind: fault.Full, Node: 1},
+		}
+
 		set(faults...)
 		if read, err := Read(m.File); !slices.Equal(read, faults) {
 			t.Errorf("the file has %v, %v", read, err)
@@ -144,6 +157,7 @@ func TestClockAndDisk(t *testing.T) {
 		if usage, err := m.Disk().GetDiskUsage(m.File); err != nil || usage.AvailBytes > 0 {
 			t.Errorf("the full disk has %+v, %v", usage, err)
 		}
+
 		f, err := m.Disk().Create(m.File+".log", vfs.WriteCategoryUnspecified)
 		must(t, err)
 		began := time.Now()

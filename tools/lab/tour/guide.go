@@ -46,6 +46,7 @@ func ReadBookmark(file string) Position {
 			return Position{l, step}
 		}
 	}
+
 	return Position{Lesson: Lessons()[0]}
 }
 
@@ -53,13 +54,16 @@ func (g *Guide) saveBookmark(p Position) {
 	if g.Bookmark == "" {
 		return
 	}
+
 	err := os.MkdirAll(filepath.Dir(g.Bookmark), 0o700)
 	if err == nil {
 		err = safefile.WriteFile(g.Bookmark, fmt.Appendln(nil, p.Lesson.Name, p.step), 0o600)
 	}
 	if err != nil {
 		g.Bookmark = ""
-		g.printParagraph(fmt.Sprintf("Your place cannot be saved (%v). To come back to a lesson, give its number: `starling lab tour 3`.", err))
+		g.printParagraph(fmt.Sprintf(
+			"Your place cannot be saved (%v). To come back to a lesson, give its number: `starling lab tour 3`.",
+			err))
 	}
 }
 
@@ -70,12 +74,16 @@ var (
 	errSkipLesson    = errors.New("next")
 )
 
-const navigationHelp = "`again` starts the lesson over, `next` skips to the next one, and `quit` or Ctrl-C saves your place and leaves."
+const navigationHelp = "`again` starts the lesson over, `next` skips to the next one, " +
+	"and `quit` or Ctrl-C saves your place and leaves."
 
 // Run presents the lessons starting at from, until the tour ends or the reader quits.
 func (g *Guide) Run(ctx context.Context, from Position) error {
 	g.printParagraph("Welcome! Each lesson starts a real cluster on this machine, and cleans it up afterwards. " +
-		"All you have to do is press Enter. Whenever you are curious, type a command of your own instead; `help` lists them. " + navigationHelp)
+		"All you have to do is press Enter. Whenever you are curious, type a command of your own instead; " +
+		"`help` lists them. " +
+		navigationHelp)
+
 	g.printParagraph("To watch the requests travel, open " + g.Console.URL + " beside this terminal.")
 	for all := Lessons(); ; {
 		g.saveBookmark(from)
@@ -91,8 +99,9 @@ func (g *Guide) Run(ctx context.Context, from Position) error {
 			from = Position{Lesson: all[from.Lesson.Number]}
 		default:
 			g.saveBookmark(Position{Lesson: all[0]})
-			g.printParagraph("That is the end of the tour. Thank you for coming along! `starling demo` gives you a cluster " +
-				"to play with, and `starling lab chaos` does the breaking for you.")
+			g.printParagraph(
+				"That is the end of the tour. Thank you for coming along! `starling demo` gives you a cluster " +
+					"to play with, and `starling lab chaos` does the breaking for you.")
 			return nil
 		}
 	}
@@ -106,6 +115,7 @@ func (g *Guide) runLesson(ctx context.Context, from Position) (err error) {
 	if g.demo, err = demo.Start(ctx, l.Cluster); err != nil {
 		return err
 	}
+
 	g.Console.Attach(g.demo)
 	err = g.runSteps(ctx, from)
 	g.Console.Attach(nil)
@@ -125,6 +135,7 @@ func (g *Guide) runSteps(ctx context.Context, from Position) error {
 	if from.step > 0 {
 		g.printParagraph("First, a replay up to where you left off.")
 	}
+
 	var feedback string
 	for i, s := range steps {
 		switch replay := i < from.step; {
@@ -143,10 +154,12 @@ func (g *Guide) runSteps(ctx context.Context, from Position) error {
 				g.saveBookmark(Position{from.Lesson, i + 1})
 			}
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	_, err = g.readChoice(ctx, "[Your turn. Enter ends the lesson] ", 0)
 	return err
 }
@@ -157,6 +170,7 @@ func (g *Guide) askQuestion(ctx context.Context, s step) (feedback string, err e
 	for i, choice := range s.choices {
 		fmt.Fprintf(g.Prompt.Out, "  %s) %s\n", letter(i), choice)
 	}
+
 	fmt.Fprintln(g.Prompt.Out)
 	guess, err := g.readChoice(ctx, "[Type a letter, then Enter] ", len(s.choices))
 	if guess == s.correct {
@@ -174,21 +188,26 @@ func (g *Guide) readChoice(ctx context.Context, prompt string, letters int) (int
 		if err != nil || line == "" {
 			return -1, err
 		}
+
 		for i := range letters {
 			if strings.EqualFold(strings.Trim(line, "()."), letter(i)) {
 				fmt.Fprintln(g.Prompt.Out)
 				return i, nil
 			}
 		}
+
 		if letters > 0 && len(line) == 1 {
-			g.printParagraph(fmt.Sprintf("Choose a letter from a to %s, or just press Enter to see the answer.", letter(letters-1)))
+			g.printParagraph(fmt.Sprintf("Choose a letter from a to %s, or just press Enter to see the answer.",
+				letter(letters-1)))
 			continue
 		}
+
 		for _, leave := range []error{errQuit, errRestartLesson, errSkipLesson} {
 			if line == leave.Error() {
 				return -1, leave
 			}
 		}
+
 		g.Prompt.Show(g.demo.Run(ctx, line))
 		if line == "help" {
 			g.printParagraph(navigationHelp)
@@ -207,6 +226,7 @@ func (g *Guide) perform(ctx context.Context, s step) error {
 		output, err = s.run(ctx, g.demo)
 		done <- err
 	}()
+
 	var err error
 	select {
 	case err = <-done:
@@ -214,6 +234,7 @@ func (g *Guide) perform(ctx context.Context, s step) error {
 		fmt.Fprintln(g.Prompt.Out, "  (waiting for the cluster …)")
 		err = <-done
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -222,9 +243,11 @@ func (g *Guide) perform(ctx context.Context, s step) error {
 	default:
 		g.Prompt.Show(output, err)
 	}
+
 	if err != nil {
-		g.printParagraph("**That is not what the lesson expected,** so the text may not fit from here on. An experiment of yours " +
-			"can cause that, and so can a very busy machine. `again` starts over with a fresh cluster.")
+		g.printParagraph(
+			"**That is not what the lesson expected,** so the text may not fit from here on. An experiment of yours " +
+				"can cause that, and so can a very busy machine. `again` starts over with a fresh cluster.")
 	}
 	return nil
 }

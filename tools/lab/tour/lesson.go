@@ -63,6 +63,7 @@ func Lessons() (all []Lesson) {
 		_, l.Name, _ = strings.Cut(strings.TrimSuffix(entry.Name(), ".txt"), "-")
 		all = append(all, l)
 	}
+
 	return all
 }
 
@@ -87,16 +88,19 @@ func parse(text string) (l Lesson, err error) {
 			l.steps = append(l.steps, step{prose: paragraph})
 			continue
 		}
+
 		for line := range strings.SplitSeq(paragraph, "\n") {
 			prefix, rest, _ := strings.Cut(line, " ")
 			if err := parseLine(prefix, rest); err != nil {
 				return l, fmt.Errorf("%q: %w", line, err)
 			}
 		}
+
 		if i > 0 {
 			l.steps = append(l.steps, s)
 		}
 	}
+
 	return l, nil
 }
 
@@ -115,6 +119,7 @@ func (l *Lesson) parseLine(prefix, text string) (err error) {
 	default:
 		return errUnknownPrefix
 	}
+
 	return err
 }
 
@@ -139,6 +144,7 @@ func (s *step) parseLine(prefix, text string) error {
 	default:
 		return errUnknownPrefix
 	}
+
 	return nil
 }
 
@@ -163,12 +169,14 @@ func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
 	if l.keyPrefix == "" {
 		return l.steps, nil
 	}
+
 	for n := 1; n < 1000; n++ {
 		key := fmt.Sprint(l.keyPrefix, n)
 		var p client.Placement
 		if err := lab.GetJSON(ctx, d.Endpoints()[0]+"/v1/ring/"+key, &p); err != nil {
 			return nil, err
 		}
+
 		slices.Sort(p.Owners)
 		if slices.Equal(p.Owners, []string{"n1", "n2", "n3"}) {
 			steps := slices.Clone(l.steps)
@@ -179,6 +187,7 @@ func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
 			return steps, nil
 		}
 	}
+
 	return nil, fmt.Errorf("no key in %s is owned by n1, n2 and n3", l.keyPrefix)
 }
 

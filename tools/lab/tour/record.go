@@ -18,6 +18,7 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, screenshot func(name s
 	if err != nil {
 		return "", err
 	}
+
 	var page strings.Builder
 	fmt.Fprintf(&page, "## %d. %s\n\n", l.Number, l.Title)
 	var response string
@@ -37,6 +38,7 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, screenshot func(name s
 			if err != nil {
 				return page.String(), fmt.Errorf("%s: %w", s.command, err)
 			}
+
 			if s.picture != "" {
 				pictures++
 				name := fmt.Sprint(l.Name, "-", pictures)
@@ -48,6 +50,7 @@ func (l Lesson) Record(ctx context.Context, d *demo.Demo, screenshot func(name s
 			response = ""
 		}
 	}
+
 	return strings.ReplaceAll(page.String(), "```\n\n```text\n", "\n"), nil
 }
 
@@ -83,6 +86,7 @@ func wrapMarkdown(text, prefix, indent string) string {
 			lines[last] += " " + w
 		}
 	}
+
 	return strings.Join(lines, "\n") + "\n"
 }
 
@@ -104,9 +108,11 @@ The outputs and pictures below come from a real run, recorded by ` + "`make reco
 [the lessons' source](../tools/lab/tour/lessons).
 
 `
+
 	anchor := strings.NewReplacer(" ", "-", ",", "", "?", "", ":", "")
 	for _, l := range Lessons() {
 		text += fmt.Sprintf("%d. [%s](#%[1]d-%[3]s)\n", l.Number, l.Title, anchor.Replace(strings.ToLower(l.Title)))
 	}
+
 	return text + "\n"
 }

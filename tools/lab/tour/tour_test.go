@@ -25,6 +25,7 @@ func TestEveryLessonIsComplete(t *testing.T) {
 				t.Errorf("%s has no %s", l.Name, description)
 			}
 		}
+
 		for i, s := range l.steps {
 			if s.question != "" && (s.correct < 0 || len(l.steps[i+1].assertions) == 0) {
 				t.Errorf("%s: nothing checks the answer to %q", l.Name, s.question)
@@ -43,16 +44,19 @@ func TestThePageIsUpToDate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	texts := []string{Preface()}
 	for _, l := range Lessons() {
 		for _, s := range l.steps {
-			texts = slices.Concat(texts, strings.Split(s.prose+s.question+s.command, "{key}"), s.choices, []string{s.picture})
+			texts = slices.Concat(texts, strings.Split(s.prose+s.question+s.command, "{key}"),
+				s.choices, []string{s.picture})
 		}
 	}
 
 	unwrap := func(text string) string {
 		return strings.Join(strings.Fields(strings.ReplaceAll(text, "\n>", "\n")), " ")
 	}
+
 	rest := unwrap(string(page))
 	for _, text := range texts {
 		var found bool
@@ -82,7 +86,12 @@ func TestAssertions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for output, check := range map[string]bool{"NODE\nn1   milk\nn2": true, "n1 milk, tea": false, "n1 milk\nn2 eggs": false} {
+
+	for output, check := range map[string]bool{
+		"NODE\nn1   milk\nn2": true,
+		"n1 milk, tea":        false,
+		"n1 milk\nn2 eggs":    false,
+	} {
 		if err := l.steps[0].check(output); (err == nil) != check {
 			t.Errorf("%q: %v", output, err)
 		}
@@ -91,7 +100,12 @@ func TestAssertions(t *testing.T) {
 
 func TestBookmarks(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "tour")
-	for text, want := range map[string][2]int{"quorums 4\n": {3, 4}, "": {1, 0}, "no-such 4": {1, 0}, "quorums 999": {1, 0}} {
+	for text, want := range map[string][2]int{
+		"quorums 4\n": {3, 4},
+		"":            {1, 0},
+		"no-such 4":   {1, 0},
+		"quorums 999": {1, 0},
+	} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -28,12 +28,15 @@ func TestQueriesMatchCatalogue(t *testing.T) {
 			t.Errorf("%s: %s", owner, bad)
 		}
 	}
+
 	for _, r := range monitoring.Records() {
 		check(r.Name, r.Expr)
 	}
+
 	for _, a := range monitoring.Alerts() {
 		check(a.Name, a.Expr)
 	}
+
 	for _, d := range monitoring.Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
@@ -44,6 +47,7 @@ func TestQueriesMatchCatalogue(t *testing.T) {
 			}
 		}
 	}
+
 	if n < 100 {
 		t.Errorf("only %d queries", n)
 	}
@@ -78,6 +82,7 @@ func checkQuery(expr string) (bad []string) {
 	if err != nil {
 		return []string{err.Error()}
 	}
+
 	parser.Inspect(e, func(n parser.Node, path []parser.Node) error {
 		switch n := n.(type) {
 		case *parser.VectorSelector:
@@ -89,8 +94,10 @@ func checkQuery(expr string) (bad []string) {
 				}
 			}
 		}
+
 		return nil
 	})
+
 	return bad
 }
 
@@ -99,17 +106,20 @@ func checkSelector(s *parser.VectorSelector, path []parser.Node) (bad []string) 
 	if kind == "" {
 		return []string{"there is no metric " + s.Name}
 	}
+
 	for _, m := range s.LabelMatchers {
 		if m.Name != promlabels.MetricName && !slices.Contains(have, m.Name) {
 			bad = append(bad, fmt.Sprintf("%s has no label %s", s.Name, m.Name))
 		}
 	}
+
 	caller := ""
 	for _, n := range path {
 		if c, ok := n.(*parser.Call); ok {
 			caller = c.Func.Name // the innermost comes last
 		}
 	}
+
 	rated := slices.Contains(ranges, caller)
 	switch counts := kind == "counter" || kind == "histogram" || kind == "summary"; {
 	case counts && !rated:
@@ -117,6 +127,7 @@ func checkSelector(s *parser.VectorSelector, path []parser.Node) (bad []string) 
 	case !counts && rated && caller != "changes":
 		bad = append(bad, fmt.Sprintf("the %s of a gauge: %s", caller, s.Name))
 	}
+
 	return bad
 }
 
@@ -129,10 +140,12 @@ func labelsOf(name string) (have []string, kind string) {
 		}
 		return resultLabels(e), "gauge"
 	}
+
 	m, ok := catalogue.Lookup(name)
 	if !ok {
 		return nil, ""
 	}
+
 	have = append(slices.Clone(m.Labels), target...)
 	if strings.HasSuffix(name, "_bucket") {
 		have = append(have, "le")
@@ -149,6 +162,7 @@ func resultLabels(e parser.Expr) (have []string) {
 				return nil
 			}
 		}
+
 		switch n := n.(type) {
 		case *parser.AggregateExpr:
 			have = append(have, n.Grouping...)
@@ -158,6 +172,7 @@ func resultLabels(e parser.Expr) (have []string) {
 		}
 		return nil
 	})
+
 	return have
 }
 
@@ -172,6 +187,7 @@ func labelsIn(e parser.Expr) []string {
 		}
 		return nil
 	})
+
 	return have
 }
 
@@ -181,6 +197,7 @@ func checkLegend(legend, expr string) (bad []string) {
 	if err != nil {
 		return nil // checkQuery has reported the error.
 	}
+
 	for _, part := range strings.Split(legend, "{{")[1:] {
 		name, _, _ := strings.Cut(part, "}}")
 		if !slices.Contains(resultLabels(e), name) {

@@ -27,6 +27,7 @@ func load(t *testing.T, series []string) func(query string, at time.Duration) pr
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s := promql.Series{Metric: metric}
 		for minute, v := range values {
 			if at := int64(minute) * time.Minute.Milliseconds(); v.Histogram != nil {
@@ -37,12 +38,14 @@ func load(t *testing.T, series []string) func(query string, at time.Duration) pr
 		}
 		all = append(all, promql.NewStorageSeries(s))
 	}
+
 	// Prometheus' own test storage would bring its whole database and the clients of three clouds.
 	db := &storage.MockQueryable{MockQuerier: &storage.MockQuerier{
 		SelectMockFunction: func(_ bool, _ *storage.SelectHints, matchers ...*labels.Matcher) storage.SeriesSet {
 			return &selection{SeriesSet: storage.EmptySeriesSet(), left: all, matchers: matchers}
 		},
 	}}
+
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 1e6, Timeout: time.Minute})
 	return func(query string, at time.Duration) promql.Vector {
 		q, err := engine.NewInstantQuery(t.Context(), db, nil, query, time.Unix(0, 0).Add(at))
@@ -78,7 +81,8 @@ func (s *selection) Next() bool {
 }
 
 func TestTheShippedFileLoads(t *testing.T) {
-	_, errs := rulefmt.ParseFile("../../../deploy/monitoring/rules.yml", false, model.UTF8Validation, parser.NewParser(parser.Options{}), slog.Default())
+	_, errs := rulefmt.ParseFile("../../../deploy/monitoring/rules.yml", false,
+		model.UTF8Validation, parser.NewParser(parser.Options{}), slog.Default())
 	for _, err := range errs {
 		t.Error(err)
 	}
@@ -107,6 +111,7 @@ func TestHistogramsOfEitherKind(t *testing.T) {
 	for _, r := range monitoring.Records() {
 		queries = append(queries, r.Expr)
 	}
+
 	for _, d := range monitoring.Dashboards() {
 		for _, p := range d.Panels() {
 			for _, q := range p.Queries {
@@ -114,6 +119,7 @@ func TestHistogramsOfEitherKind(t *testing.T) {
 			}
 		}
 	}
+
 	const target = `cluster="c",instance="n1",job="starling",op="get",peer="n2"`
 	histograms := []string{"go_sched_latencies_seconds"}
 	for _, m := range catalogue.All() {
@@ -121,13 +127,20 @@ func TestHistogramsOfEitherKind(t *testing.T) {
 			histograms = append(histograms, m.Name)
 		}
 	}
+
 	for _, name := range histograms {
-		native = append(native, name+"{"+target+"}", "{{count:60 sum:90 offset:1 buckets:[60]}}+{{count:60 sum:90 offset:1 buckets:[60]}}x10")
+		native = append(native, name+"{"+target+"}",
+			"{{count:60 sum:90 offset:1 buckets:[60]}}+{{count:60 sum:90 offset:1 buckets:[60]}}x10")
 		for le, values := range map[string]string{"1.0": "0x10", "2.0": "0+60x10", "+Inf": "0+60x10"} {
 			classic = append(classic, fmt.Sprintf(`%s_bucket{%s,le=%q}`, name, target, le), values)
 		}
 	}
-	for kind, series := range map[string][]string{"classic": classic, "native": native, "both": append(native, classic...)} {
+
+	for kind, series := range map[string][]string{
+		"classic": classic,
+		"native":  native,
+		"both":    append(native, classic...),
+	} {
 		ask := load(t, series)
 		checked := 0
 		for _, query := range queries {
@@ -142,6 +155,7 @@ func TestHistogramsOfEitherKind(t *testing.T) {
 				}
 			}
 		}
+
 		if checked < 9 {
 			t.Errorf("%s: only %d queries of histograms were found", kind, checked)
 		}

@@ -30,10 +30,13 @@ func benchmarkStarling(b *testing.B, callers int) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	opts := Options{
 		Cluster: func() [16]byte { return [16]byte{1} },
-		Metrics: metrics, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Metrics: metrics,
+		Logger:  slog.New(slog.NewTextHandler(io.Discard, nil)),
 	}
+
 	srv, err := NewServer(ServerOptions{
 		Options: opts,
 		Handle: func(_ context.Context, _ uint8, payload []byte, reply *Buffer) error {
@@ -45,10 +48,12 @@ func benchmarkStarling(b *testing.B, callers int) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(ctx, ln) }()
@@ -56,15 +61,18 @@ func benchmarkStarling(b *testing.B, callers int) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	body := make([]byte, echoBytes)
 	addr := ln.Addr().String()
 	measure(b, callers, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
+
 		conn, err := pool.Get(ctx, addr, anyone, Interactive)
 		if err != nil {
 			return err
 		}
+
 		req := NewBuffer(echoBytes)
 		req.B = append(req.B, body...)
 		reply, err := conn.Call(ctx, 1, req)
@@ -73,6 +81,7 @@ func benchmarkStarling(b *testing.B, callers int) {
 		}
 		return err
 	})
+
 	pool.Close()
 	cancel()
 	if err := <-served; err != nil {
@@ -93,21 +102,25 @@ func benchmarkNetRPC(b *testing.B, callers int) {
 	if err := srv.RegisterName("Echo", netRPCEcho{}); err != nil {
 		b.Fatal(err)
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer ln.Close()
+
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		if nc, err := ln.Accept(); err == nil {
 			srv.ServeConn(nc)
 		}
 	})
+
 	client, err := rpc.Dial("tcp", ln.Addr().String())
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	body := make([]byte, echoBytes)
 	measure(b, callers, func() error {
 		var reply []byte
@@ -119,6 +132,7 @@ func benchmarkNetRPC(b *testing.B, callers int) {
 		}
 		return nil
 	})
+
 	client.Close()
 	serving.Wait()
 }
@@ -128,15 +142,18 @@ func measure(b *testing.B, callers int, call func() error) {
 	if err := call(); err != nil {
 		b.Fatal(err)
 	}
+
 	b.ReportAllocs()
 	start := cpuNanos(b)
 	b.ResetTimer()
+
 	var wg sync.WaitGroup
 	for i := range callers {
 		n := b.N / callers
 		if i < b.N%callers {
 			n++
 		}
+
 		wg.Go(func() {
 			for range n {
 				if err := call(); err != nil {
@@ -146,6 +163,7 @@ func measure(b *testing.B, callers int, call func() error) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b.StopTimer()
 	b.ReportMetric(float64(cpuNanos(b)-start)/float64(b.N), "cpu-ns/op")

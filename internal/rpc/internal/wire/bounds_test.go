@@ -16,14 +16,17 @@ func TestRejectsCallsWhenSendQueueIsFull(t *testing.T) {
 		r := newRig(t, nil)
 		r.opts.QueueBytes = 1000
 		fakePeer(r, func(net.Conn) { time.Sleep(5 * time.Second) })
+
 		conn := r.get(t.Context())
 		var wg sync.WaitGroup
 		for range 2 {
 			wg.Go(func() { callConn(t.Context(), conn, strings.Repeat("x", 400)) })
 		}
+
 		synctest.Wait()
 		_, err := callConn(t.Context(), conn, strings.Repeat("x", 400))
 		wantErr(t, err, ErrOverloaded)
+
 		certain(t, err)
 		wg.Wait()
 	})
@@ -36,6 +39,7 @@ func TestRejectsCallsBeyondMaxPending(t *testing.T) {
 			<-gate
 			return nil
 		})
+
 		r.opts.MaxPending = 3
 		r.start()
 		conn := r.get(t.Context())
@@ -47,9 +51,11 @@ func TestRejectsCallsBeyondMaxPending(t *testing.T) {
 				}
 			})
 		}
+
 		synctest.Wait()
 		_, err := callConn(t.Context(), conn, "")
 		wantErr(t, err, ErrOverloaded)
+
 		certain(t, err)
 		close(gate)
 		wg.Wait()
@@ -74,6 +80,7 @@ func TestRejectsRequestsBeyondInFlightLimits(t *testing.T) {
 					<-gate
 					return nil
 				})
+
 				c.bound(&r.srv)
 				r.start()
 				var wg sync.WaitGroup
@@ -84,11 +91,13 @@ func TestRejectsRequestsBeyondInFlightLimits(t *testing.T) {
 						}
 					})
 				}
+
 				synctest.Wait()
 				_, err := r.call(t.Context(), strings.Repeat("x", 1000))
 				if got := remoteText(t, err); !strings.HasPrefix(got, ErrOverloaded.Error()) {
 					t.Fatalf("refused with %q", got)
 				}
+
 				close(gate)
 				wg.Wait()
 				if _, err := r.call(t.Context(), strings.Repeat("x", 10_000)); err != nil {
@@ -107,20 +116,24 @@ func TestReplyQueueBound(t *testing.T) {
 			reply.B = append(reply.B, make([]byte, 1000)...)
 			return nil
 		})
+
 		r.srv.QueueBytes = 2500
 		r.start()
 		nc, err := r.net.dial(t.Context(), "srv")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nc.Write(AppendPreface(nil, Preface{Versions: Versions{MinVersion, MaxVersion}, Cluster: testCluster}))
 		if _, err := ReadPreface(nc); err != nil {
 			t.Fatal(err)
 		}
+
 		for i := range uint64(5) {
 			nc.Write(frame(header{id: i + 1, kind: kindRequest, method: 1}, ""))
 			synctest.Wait()
 		}
+
 		kinds := map[kind]int{}
 		in := newFrameReader(nc, MaxPayload)
 		for range 5 {
@@ -130,6 +143,7 @@ func TestReplyQueueBound(t *testing.T) {
 			}
 			kinds[h.kind]++
 		}
+
 		if kinds[kindResponse] != 2 || kinds[kindError] != 3 {
 			t.Fatalf("got %v", kinds)
 		}
@@ -153,6 +167,7 @@ func newCrowd(t *testing.T, bound func(o *Options)) *crowd {
 		<-gate
 		return nil
 	})
+
 	bound(&c.r.srv)
 	c.r.start()
 	t.Cleanup(c.open)
@@ -166,6 +181,7 @@ func (c *crowd) conn() *Conn {
 	if err != nil {
 		c.r.t.Fatal(err)
 	}
+
 	c.r.t.Cleanup(pool.Close)
 	conn, err := pool.Get(c.r.t.Context(), "srv", anyone, Interactive)
 	if err != nil {
@@ -186,6 +202,7 @@ func (c *crowd) add(conn *Conn, calls, size int) {
 		})
 		synctest.Wait()
 	}
+
 	if ran := c.ran.Load() - before; ran != int64(calls) {
 		c.r.t.Fatalf("%d of %d run", ran, calls)
 	}
@@ -197,6 +214,7 @@ func (c *crowd) refused(conn *Conn, size int) {
 	before := c.ran.Load()
 	ctx, cancel := within(time.Second)
 	defer cancel()
+
 	_, err := callConn(ctx, conn, strings.Repeat("x", size))
 	got := remoteText(c.r.t, err)
 	if !strings.HasPrefix(got, ErrOverloaded.Error()) || !strings.Contains(got, "all peers") {
@@ -228,6 +246,7 @@ func TestServerRequestLimit(t *testing.T) {
 		greedy := c.conn()
 		c.add(greedy, each*shares, 1)
 		c.refused(greedy, 1)
+
 		for range 3 {
 			modest := c.conn()
 			c.add(modest, each, 1)
@@ -245,6 +264,7 @@ func TestServerByteLimit(t *testing.T) {
 		c.add(a, 8, part*shares/16)
 		c.add(b, 8, part*shares/16)
 		c.refused(a, 1)
+
 		modest := c.conn()
 		c.add(modest, 10, part/10)
 		c.refused(modest, 1)

@@ -21,6 +21,7 @@ func TestCallRoundTrip(t *testing.T) {
 			}
 			return echo(ctx, method, payload, reply)
 		})
+
 		r.start()
 		for _, body := range []string{"", "small", strings.Repeat("x", 3<<20)} {
 			got, err := r.call(t.Context(), body)
@@ -28,6 +29,7 @@ func TestCallRoundTrip(t *testing.T) {
 				t.Fatalf("%d bytes: got %d, %v", len(body), len(got), err)
 			}
 		}
+
 		_, err := r.get(t.Context()).Call(t.Context(), 2, message("me"))
 		if got := remoteText(t, err); got != "said no to me" {
 			t.Fatalf("got %q", got)
@@ -45,6 +47,7 @@ func TestRepliesOutOfOrder(t *testing.T) {
 			<-gates[payload[0]]
 			return echo(ctx, m, payload, reply)
 		})
+
 		r.start()
 		ended := make(chan byte, 3)
 		var wg sync.WaitGroup
@@ -57,6 +60,7 @@ func TestRepliesOutOfOrder(t *testing.T) {
 				ended <- i
 			})
 		}
+
 		for _, i := range []byte{2, 0, 1} {
 			synctest.Wait()
 			close(gates[i])
@@ -83,9 +87,11 @@ func TestDeadlineReachesHandler(t *testing.T) {
 			time.Sleep(time.Second) // let the caller be the first to notice
 			return ctx.Err()
 		})
+
 		r.start()
 		ctx, cancel := within(3 * time.Second)
 		defer cancel()
+
 		start := time.Now()
 		_, err := r.call(ctx, "")
 		wantErr(t, err, context.DeadlineExceeded)
@@ -110,6 +116,7 @@ func TestNoDeadline(t *testing.T) {
 			}
 			return nil
 		})
+
 		r.start()
 		if _, err := r.call(context.Background(), ""); err != nil {
 			t.Fatal(err)
@@ -124,18 +131,22 @@ func TestExpiredRequestDoesNotRun(t *testing.T) {
 		ran = true
 		return nil
 	})
+
 	srv, err := NewServer(ServerOptions{
-		Options: r.srv, Handle: r.handle,
+		Options:     r.srv,
+		Handle:      r.handle,
 		EncodeError: func(dst []byte, err error) []byte { return append(dst, err.Error()...) },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	socket := newGatedSocket()
 	close(socket.gate)
 	c := &serverConn{srv: srv, running: map[uint64]*task{}}
 	near, far := net.Pipe()
 	defer near.Close()
+
 	c.init(srv.opts, far, c.onFailure)
 	c.out.out = socket
 	late := &task{conn: c, id: 7, method: 1}
@@ -143,6 +154,7 @@ func TestExpiredRequestDoesNotRun(t *testing.T) {
 	if err := c.acquire(late); err != nil {
 		t.Fatal(err)
 	}
+
 	late.Run()
 	c.wg.Wait()
 	if ran {
@@ -181,16 +193,19 @@ func TestCancelReachesHandler(t *testing.T) {
 			ended <- derived.Err()
 			return derived.Err()
 		})
+
 		r.start()
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
 			<-running
 			cancel()
 		}()
+
 		_, err := r.call(ctx, "")
 		wantErr(t, err, context.Canceled)
 		wantErr(t, err, ErrLost)
 		wantErr(t, <-ended, context.Canceled)
+
 		synctest.Wait()
 		if n := len(r.get(t.Context()).pending); n != 0 {
 			t.Fatalf("%d calls left in the table", n)
@@ -206,12 +221,14 @@ func TestConnectionLossCancelsHandler(t *testing.T) {
 			ended <- ctx.Err()
 			return ctx.Err()
 		})
+
 		r.start()
 		conn := r.get(t.Context())
 		go func() {
 			time.Sleep(time.Second)
 			conn.fail(io.ErrClosedPipe)
 		}()
+
 		_, err := callConn(t.Context(), conn, "")
 		wantErr(t, err, ErrLost)
 		wantErr(t, <-ended, context.Canceled)
@@ -283,12 +300,14 @@ func TestQueuedCallIsNotReportedAsLost(t *testing.T) {
 				fakePeer(r, func(net.Conn) { // reads nothing
 					time.Sleep(5 * time.Second)
 				})
+
 				conn := r.get(t.Context())
 				var wg sync.WaitGroup
 				wg.Go(func() {
 					_, err := callConn(t.Context(), conn, "stuck in the socket")
 					wantErr(t, err, ErrLost)
 				})
+
 				synctest.Wait()
 				ctx := t.Context()
 				cancel := context.CancelFunc(func() {})
@@ -298,6 +317,7 @@ func TestQueuedCallIsNotReportedAsLost(t *testing.T) {
 					want = context.DeadlineExceeded
 				}
 				defer cancel()
+
 				_, err := callConn(ctx, conn, "behind it")
 				wantErr(t, err, want)
 				certain(t, err)
@@ -315,6 +335,7 @@ func TestPanicFailsOnlyOneCall(t *testing.T) {
 			}
 			return echo(ctx, m, payload, reply)
 		})
+
 		r.start()
 		_, err := r.call(t.Context(), "bad")
 		if got := remoteText(t, err); !strings.Contains(got, "boom") {
@@ -336,12 +357,14 @@ func TestMessagesTooLarge(t *testing.T) {
 			reply.B = append(reply.B, make([]byte, bound+1)...)
 			return nil
 		})
+
 		r.opts.maxPayload, r.srv.maxPayload = bound, bound
 		r.start()
 		_, err := r.call(t.Context(), "")
 		if got := remoteText(t, err); !strings.HasPrefix(got, ErrReplyDropped.Error()) {
 			t.Fatalf("reply: %q", got)
 		}
+
 		_, err = r.call(t.Context(), strings.Repeat("x", bound+1))
 		wantErr(t, err, ErrTooLarge)
 		certain(t, err)
@@ -354,25 +377,30 @@ func TestDuplicateRequestIDEndsConnection(t *testing.T) {
 			<-ctx.Done()
 			return nil
 		})
+
 		r.start()
 		nc, err := r.net.dial(t.Context(), "srv")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nc.Write(AppendPreface(nil, Preface{Versions: Versions{MinVersion, MaxVersion}, Cluster: testCluster}))
 		if _, err := ReadPreface(nc); err != nil {
 			t.Fatal(err)
 		}
+
 		for range 2 {
 			nc.Write(frame(header{id: 1, kind: kindRequest, method: 1}, ""))
 		}
+
 		if _, err := nc.Read(make([]byte, 1)); err != io.EOF {
 			t.Fatalf("got %v", err)
 		}
 	})
 }
 
-// The caller's clock is a lower bound of the server's, whatever the delays and within the allowed drift.
+// The caller's clock is a lower bound of the server's, whatever the delays and within the allowed
+// drift.
 func TestRequestAgeIsNeverUnderestimated(t *testing.T) {
 	at := func(ms int) time.Time { return time.Unix(0, 0).Add(time.Duration(ms) * time.Millisecond) }
 	// the preface took 300 ms
@@ -381,6 +409,7 @@ func TestRequestAgeIsNeverUnderestimated(t *testing.T) {
 	age := func(sent, arrived int) time.Duration {
 		return at(arrived).Sub(server.sentAt(caller.read(at(sent)), at(arrived)))
 	}
+
 	check := func(what string, got time.Duration, wantMS int) {
 		t.Helper()
 		if want := time.Duration(wantMS) * time.Millisecond; got < want || got > want+2*time.Millisecond {
@@ -388,6 +417,7 @@ func TestRequestAgeIsNeverUnderestimated(t *testing.T) {
 		}
 	}
 	check("before any response", age(400, 450), 350)
+
 	caller.observe(server.read(at(460)), at(461))
 	check("after a quick response", age(500, 2500), 2001)
 	caller.observe(server.read(at(600)), at(1200))

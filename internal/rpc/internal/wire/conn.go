@@ -66,11 +66,13 @@ func (c *Conn) Call(ctx context.Context, method uint8, req *Buffer) ([]byte, err
 		req.Release()
 		return nil, fmt.Errorf("wire: request not sent: %w", err)
 	}
+
 	w, ok := c.waiters.Get().(waiter)
 	if !ok {
 		w = make(waiter, 1)
 	}
 	defer c.waiters.Put(w)
+
 	req.deadline, _ = ctx.Deadline()
 	id := c.start(method, req, w, 0)
 	select {
@@ -96,6 +98,7 @@ func (c *Conn) Start(deadline time.Time, method uint8, req *Buffer, to Receiver)
 			return 0
 		}
 	}
+
 	req.deadline = deadline
 	return c.start(method, req, to, timeout)
 }
@@ -110,6 +113,7 @@ func (c *Conn) start(method uint8, req *Buffer, to Receiver, timeout time.Durati
 		return 0
 	}
 	defer c.mu.Unlock()
+
 	w.to, w.hasTimer = to, timeout > 0
 	switch {
 	case !w.hasTimer:
@@ -118,6 +122,7 @@ func (c *Conn) start(method uint8, req *Buffer, to Receiver, timeout time.Durati
 	default:
 		w.timer.Reset(timeout)
 	}
+
 	return w.id
 }
 
@@ -127,6 +132,7 @@ func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
 		req.Release()
 		return nil, err
 	}
+
 	c.lastID++
 	req.h = header{id: c.lastID, kind: kindRequest, method: method, congestion: uint16(c.opts.Congestion.Level())}
 	seq, err := c.out.send(req)
@@ -137,10 +143,12 @@ func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
 		c.watched = true
 		c.wakeKeepalive()
 	}
+
 	w, ok := c.calls.Get().(*call)
 	if !ok {
 		w = new(call)
 	}
+
 	w.id, w.seq = c.lastID, seq
 	c.pending[w.id] = w
 	c.opts.Metrics.pendingClient.Add(1)
@@ -158,6 +166,7 @@ func (c *Conn) admit(req *Buffer) error {
 		c.opts.Metrics.rejectedClient.Inc()
 		return fmt.Errorf("%w: %d calls to this peer are pending", ErrOverloaded, len(c.pending))
 	}
+
 	return nil
 }
 
@@ -170,9 +179,11 @@ func (c *Conn) take(id uint64) *call {
 		c.mu.Unlock()
 		return nil
 	}
+
 	delete(c.pending, id)
 	last := c.retired != nil && len(c.pending) == 0
 	c.mu.Unlock()
+
 	c.opts.Metrics.pendingClient.Add(-1)
 	if last {
 		c.fail(ErrClosed)
@@ -228,8 +239,10 @@ func (c *Conn) retire(reason error) {
 	if c.retired == nil {
 		c.retired = reason
 	}
+
 	idle := len(c.pending) == 0
 	c.mu.Unlock()
+
 	c.onRetire(reason)
 	if idle {
 		c.fail(ErrClosed)
@@ -243,9 +256,11 @@ func (c *Conn) onFailure(err error) {
 	if c.retired == nil {
 		c.retired = err
 	}
+
 	waiting := c.pending
 	c.pending = nil
 	c.mu.Unlock()
+
 	c.opts.Metrics.pendingClient.Add(-int64(len(waiting)))
 	c.onRetire(err)
 	for _, w := range waiting {
@@ -280,6 +295,7 @@ func (c *Conn) read() error {
 		if err != nil {
 			return err
 		}
+
 		c.opts.Metrics.framesIn.Inc()
 		c.out.clock.observe(h.clock, time.Now())
 		switch h.kind {

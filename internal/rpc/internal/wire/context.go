@@ -49,6 +49,7 @@ func SentAt(ctx context.Context) time.Time {
 func (c *requestContext) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch {
 	case c.delegate != nil:
 		return c.delegate.Err()
@@ -68,6 +69,7 @@ func (c *requestContext) expired() bool {
 func (c *requestContext) materialize() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.delegate == nil {
 		if c.deadline.IsZero() {
 			c.delegate, c.stop = context.WithCancel(context.Background())
@@ -78,6 +80,7 @@ func (c *requestContext) materialize() context.Context {
 			c.stop()
 		}
 	}
+
 	return c.delegate
 }
 

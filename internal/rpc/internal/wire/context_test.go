@@ -21,6 +21,7 @@ func TestRequestContext(t *testing.T) {
 					ctx, cancel = context.WithCancel(context.WithValue(c, key{}, "value"))
 					defer cancel()
 				}
+
 				if early {
 					select {
 					case <-ctx.Done():
@@ -28,9 +29,11 @@ func TestRequestContext(t *testing.T) {
 					default:
 					}
 				}
+
 				if err := ctx.Err(); err != nil {
 					t.Fatalf("at once: %v", err)
 				}
+
 				want := context.Canceled
 				if how == "late" || how == "derived late" {
 					want = context.DeadlineExceeded
@@ -38,10 +41,12 @@ func TestRequestContext(t *testing.T) {
 				} else {
 					c.cancel()
 				}
+
 				synctest.Wait()
 				if err := ctx.Err(); !errors.Is(err, want) {
 					t.Errorf("%s, asked early %v: %v", how, early, err)
 				}
+
 				<-ctx.Done()
 				if err := ctx.Err(); !errors.Is(err, want) {
 					t.Errorf("%s, asked early %v, after Done: %v", how, early, err)
@@ -57,6 +62,7 @@ func TestRequestContextWithoutDeadline(t *testing.T) {
 	if _, ok := c.Deadline(); ok || c.Err() != nil || c.Value("x") != nil {
 		t.Fatal("not empty")
 	}
+
 	ran := make(chan struct{})
 	context.AfterFunc(c, func() { close(ran) })
 	c.cancel()

@@ -17,6 +17,7 @@ func TestFailedDialBacksOff(t *testing.T) {
 		r.newPool()
 		r.t.Cleanup(r.pool.Close)
 		start := time.Now()
+
 		deadline := start.Add(10 * time.Second)
 		for time.Now().Before(deadline) {
 			_, err := r.call(t.Context(), "")
@@ -25,6 +26,7 @@ func TestFailedDialBacksOff(t *testing.T) {
 			certain(t, err)
 			time.Sleep(time.Millisecond)
 		}
+
 		// The backoff is 20, 40, 80 and 160 ms, and then stays at 250 ms.
 		if got := r.net.dialled(); got < 40 || got > 44 {
 			t.Fatalf("%d dials in 10 s", got)
@@ -43,15 +45,18 @@ func TestNewNodeAtSameAddressResetsBackoff(t *testing.T) {
 			_, err := r.pool.Get(t.Context(), "srv", node, Interactive)
 			return err
 		}
+
 		for range 5 { // until the backoff reaches its maximum
 			wantErr(t, get(dead), ErrDown)
 			time.Sleep(maxBackoff)
 		}
 		wantErr(t, get(dead), ErrDown)
+
 		dials := r.net.dialled()
 		for _, node := range [][16]byte{dead, anyone} {
 			wantErr(t, get(node), ErrDown)
 		}
+
 		if got := r.net.dialled(); got != dials {
 			t.Fatalf("%d dials during the backoff, want %d", got, dials)
 		}
@@ -60,6 +65,7 @@ func TestNewNodeAtSameAddressResetsBackoff(t *testing.T) {
 		if got := r.net.dialled(); got != dials+1 {
 			t.Fatalf("%d dials, want one for the new node", got-dials)
 		}
+
 		time.Sleep(minBackoff)
 		r.start()
 		if err := get(successor); err != nil {
@@ -75,24 +81,29 @@ func TestCallerWaitsForDialWithinItsContext(t *testing.T) {
 			<-ctx.Done() // a black hole
 			return nil, ctx.Err()
 		}
+
 		r.newPool()
 		r.t.Cleanup(r.pool.Close)
 		const patience = 300 * time.Millisecond
 		ctx, cancel := within(patience)
 		defer cancel()
+
 		start := time.Now()
 		_, err := r.call(ctx, "")
 		wantErr(t, err, ErrDown)
 		wantErr(t, err, context.DeadlineExceeded)
+
 		certain(t, err)
 		if took := time.Since(start); took != patience {
 			t.Fatalf("waited %v", took)
 		}
+
 		_, err = r.call(t.Context(), "")
 		wantErr(t, err, ErrDown)
 		if took := time.Since(start); took != DefaultDialTimeout {
 			t.Fatalf("the dial to a black hole took %v", took)
 		}
+
 		// The peer is now known to be slow, so calls no longer wait for the dial.
 		for range 100 {
 			start = time.Now()
@@ -113,9 +124,11 @@ func TestReconnectAfterRestart(t *testing.T) {
 		r.get(t.Context())
 		r.stop()
 		synctest.Wait()
+
 		_, err := r.call(t.Context(), "")
 		wantErr(t, err, ErrDown)
 		r.serve()
+
 		start := time.Now()
 		for {
 			if got, err := r.call(t.Context(), "back"); err == nil && got == "back" {
@@ -126,6 +139,7 @@ func TestReconnectAfterRestart(t *testing.T) {
 			}
 			time.Sleep(time.Millisecond)
 		}
+
 		if took := time.Since(start); took > minBackoff {
 			t.Fatalf("took %v after one failure, want %v", took, minBackoff)
 		}
@@ -172,6 +186,7 @@ func TestWrongPort(t *testing.T) {
 			nc.Write([]byte("HTTP/1.1 400 Bad Request\r\n\r\n"))
 			nc.Close()
 		}()
+
 		r.newPool()
 		r.t.Cleanup(r.pool.Close)
 		r.t.Cleanup(func() { ln.Close() })
@@ -188,6 +203,7 @@ func TestPrefaceTimeout(t *testing.T) {
 		r := newRig(t, echo)
 		r.opts.DialTimeout = time.Minute
 		r.start()
+
 		silent := r.net.listen("silent")
 		go func() {
 			nc, err := silent.Accept()
@@ -195,18 +211,21 @@ func TestPrefaceTimeout(t *testing.T) {
 				_, err = nc.Read(make([]byte, 100))
 			}
 		}()
+
 		start := time.Now()
 		_, err := r.pool.Get(t.Context(), "silent", anyone, Interactive)
 		wantErr(t, err, ErrDown)
 		if took := time.Since(start); took != DefaultPrefaceTimeout {
 			t.Errorf("waited %v for a silent server", took)
 		}
+
 		silent.Close()
 
 		nc, err := r.net.dial(t.Context(), "srv")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		start = time.Now()
 		nc.Read(make([]byte, 1))
 		if took := time.Since(start); took != DefaultPrefaceTimeout {
@@ -221,18 +240,21 @@ func TestCloseCancelsDial(t *testing.T) {
 		r := newRig(t, echo)
 		ln := r.net.listen("srv")
 		t.Cleanup(func() { ln.Close() })
+
 		accepted := make(chan net.Conn, 1)
 		go func() {
 			if nc, err := ln.Accept(); err == nil {
 				accepted <- nc
 			}
 		}()
+
 		r.newPool()
 		got := make(chan error)
 		go func() {
 			_, err := r.pool.Get(t.Context(), "srv", anyone, Interactive)
 			got <- err
 		}()
+
 		(<-accepted).Read(make([]byte, 1)) // The dialer is sending its preface.
 		start := time.Now()
 		r.pool.Close()

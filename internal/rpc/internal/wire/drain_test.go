@@ -21,6 +21,7 @@ func TestGoAwayDrains(t *testing.T) {
 			}
 			return echo(ctx, m, payload, reply)
 		})
+
 		r.start()
 		old := r.get(t.Context())
 		var wg sync.WaitGroup
@@ -29,21 +30,25 @@ func TestGoAwayDrains(t *testing.T) {
 				t.Errorf("a request that ran: %q, %v", got, err)
 			}
 		})
+
 		synctest.Wait()
 		stopped := make(chan struct{})
 		go func() {
 			r.stop()
 			close(stopped)
 		}()
+
 		synctest.Wait()
 		select {
 		case <-stopped:
 			t.Fatal("stopped while a request ran")
 		default:
 		}
+
 		_, err := callConn(t.Context(), old, "new")
 		wantErr(t, err, ErrDown)
 		wantErr(t, err, ErrGoingAway)
+
 		_, err = r.call(t.Context(), "new")
 		wantErr(t, err, ErrDown)
 		start := time.Now()
@@ -63,6 +68,7 @@ func TestIdleConnectionsDoNotDelayDrain(t *testing.T) {
 		if _, err := r.call(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
+
 		start := time.Now()
 		r.stop()
 		if took := time.Since(start); took != 0 {
@@ -81,21 +87,25 @@ func TestRequestAfterGoAwayIsRejected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nc.Write(AppendPreface(nil, Preface{Versions: Versions{MinVersion, MaxVersion}, Cluster: testCluster}))
 		if _, err := ReadPreface(nc); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		go r.stop()
 		in := newFrameReader(nc, MaxPayload)
 		if h, _, err := in.next(); err != nil || h.kind != kindGoAway {
 			t.Fatalf("%+v, %v", h, err)
 		}
+
 		nc.Write(frame(header{id: 1, kind: kindRequest, method: 1}, "x"))
 		h, payload, err := in.next()
 		if err != nil || h.kind != kindError || h.id != 1 || string(payload) != ErrGoingAway.Error() {
 			t.Fatalf("%+v, %q, %v", h, payload, err)
 		}
+
 		start := time.Now()
 		if _, _, err := in.next(); err != io.EOF {
 			t.Fatalf("got %v", err)
@@ -113,6 +123,7 @@ func TestDrainTimeoutCancelsHandlers(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		})
+
 		r.srv.DrainTimeout = time.Second
 		r.start()
 		var wg sync.WaitGroup
@@ -120,6 +131,7 @@ func TestDrainTimeoutCancelsHandlers(t *testing.T) {
 			_, err := r.call(t.Context(), "")
 			wantErr(t, err, ErrLost)
 		})
+
 		synctest.Wait()
 		start := time.Now()
 		r.stop()
@@ -138,6 +150,7 @@ func TestStopDuringPreface(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Wait()
 		start := time.Now()
 		r.stop()
@@ -164,14 +177,17 @@ func stopUnderLoad(t *testing.T) {
 		time.Sleep(time.Duration(ran.Add(1)%4) * time.Millisecond)
 		return echo(ctx, m, payload, reply)
 	})
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.opts.Dial = nil
 	r.serveOn(ln)
 	r.newPool()
 	defer r.pool.Close()
+
 	stopping := make(chan struct{})
 	var wg sync.WaitGroup
 	for i := range 64 {
@@ -181,6 +197,7 @@ func stopUnderLoad(t *testing.T) {
 				if err == nil {
 					_, err = callConn(context.Background(), conn, numbered(i))
 				}
+
 				var remote *RemoteError
 				switch {
 				case err == nil:
@@ -192,11 +209,13 @@ func stopUnderLoad(t *testing.T) {
 				case !errors.Is(err, ErrDown) || errors.Is(err, ErrLost):
 					t.Errorf("got %v", err)
 				}
+
 				refused.Add(1)
 				left--
 			}
 		})
 	}
+
 	<-stopping
 	r.stop()
 	wg.Wait()

@@ -124,6 +124,7 @@ func (r *frameReader) next() (header, []byte, error) {
 		}
 		return header{}, nil, err
 	}
+
 	h := parseHeader(raw)
 	want := binary.LittleEndian.Uint32(raw)
 	sum := crc32.Checksum(raw[4:], castagnoli)
@@ -131,8 +132,10 @@ func (r *frameReader) next() (header, []byte, error) {
 		return header{}, nil, err
 	}
 	if int64(h.length) > int64(r.maxPayload) {
-		return header{}, nil, fmt.Errorf("%w: declared length is %d bytes, limit is %d", ErrCorrupt, h.length, r.maxPayload)
+		return header{}, nil, fmt.Errorf("%w: declared length is %d bytes, limit is %d",
+			ErrCorrupt, h.length, r.maxPayload)
 	}
+
 	payload, err := r.readPayload(int(h.length))
 	if err != nil {
 		return header{}, nil, err
@@ -150,11 +153,13 @@ func (r *frameReader) readPayload(n int) ([]byte, error) {
 	if n == 0 {
 		return nil, nil
 	}
+
 	// Choose the first size so that the last step is a full one, which wastes the least memory.
 	first := n
 	for first > firstChunkBytes {
 		first = (first + 7) / 8
 	}
+
 	p := make([]byte, first)
 	have := 0
 	for {
@@ -169,6 +174,7 @@ func (r *frameReader) readPayload(n int) ([]byte, error) {
 		if have == n {
 			return p, nil
 		}
+
 		grown := make([]byte, min(n, 8*have))
 		copy(grown, p)
 		p = grown

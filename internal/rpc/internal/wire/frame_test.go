@@ -17,10 +17,24 @@ import (
 var update = flag.Bool("update", false, "write the golden files")
 
 func TestFrameRoundTrip(t *testing.T) {
-	for _, size := range []int{0, 1, 1 << 10, readBufferBytes + 1, firstChunkBytes, firstChunkBytes + 1, 5*firstChunkBytes + 3} {
+	for _, size := range []int{
+		0, 1, 1 << 10, readBufferBytes + 1, firstChunkBytes, firstChunkBytes + 1, 5*firstChunkBytes + 3,
+	} {
 		body := strings.Repeat("x", size)
-		want := header{length: uint32(size), id: 1<<40 | 7, kind: kindRequest, method: 3, congestion: 1, budget: 12, clock: 1 << 50}
-		in := newFrameReader(bytes.NewReader(append(frame(want, body), frame(header{kind: kindPing}, "")...)), MaxPayload)
+		want := header{
+			length:     uint32(size),
+			id:         1<<40 | 7,
+			kind:       kindRequest,
+			method:     3,
+			congestion: 1,
+			budget:     12,
+			clock:      1 << 50,
+		}
+
+		in := newFrameReader(
+			bytes.NewReader(append(frame(want, body), frame(header{kind: kindPing}, "")...)), MaxPayload,
+		)
+
 		h, payload, err := in.next()
 		if err != nil || h != want || string(payload) != body {
 			t.Fatalf("size %d: got %+v, %d bytes, %v", size, h, len(payload), err)
@@ -109,26 +123,39 @@ func golden(t *testing.T, name string, got []byte) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if text != string(want) {
-		t.Errorf("%s changed: nodes of different versions would not understand each other\ngot:\n%s\nwant:\n%s", name, text, want)
+		t.Errorf("%s changed: nodes of different versions would not understand each other\ngot:\n%s\nwant:\n%s",
+			name, text, want)
 	}
 }
 
 func TestGolden(t *testing.T) {
-	golden(t, "request", frame(header{id: 0x0102030405060708, kind: kindRequest, method: 3, budget: 1_500_000, clock: 7}, "hello"))
+	golden(t, "request", frame(header{
+		id:     0x0102030405060708,
+		kind:   kindRequest,
+		method: 3,
+		budget: 1_500_000,
+		clock:  7,
+	}, "hello"))
+
 	golden(t, "response", frame(header{id: 0x0102030405060708, kind: kindResponse}, "hello"))
 	golden(t, "error", frame(header{id: 9, kind: kindError}, "oh"))
 	golden(t, "cancel", frame(header{id: 9, kind: kindCancel}, ""))
 	golden(t, "ping", frame(header{kind: kindPing}, ""))
 	golden(t, "pong", frame(header{kind: kindPong}, ""))
 	golden(t, "goaway", frame(header{kind: kindGoAway}, ""))
+
 	golden(t, "preface", AppendPreface(nil, Preface{
-		Versions: Versions{1, 2}, Features: 3, Cluster: [16]byte{0: 0xc1, 15: 0xc2}, Node: [16]byte{0: 0xa1, 15: 0xa2},
-		Callee: [16]byte{0: 0xb1, 15: 0xb2},
+		Versions: Versions{1, 2},
+		Features: 3,
+		Cluster:  [16]byte{0: 0xc1, 15: 0xc2},
+		Node:     [16]byte{0: 0xa1, 15: 0xa2},
+		Callee:   [16]byte{0: 0xb1, 15: 0xb2},
 	}))
 }
 
@@ -138,6 +165,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(append(frame(header{kind: kindPing}, ""), frame(header{id: 2, kind: kindError}, "x")...))
 	f.Add(frame(header{kind: 200, congestion: 7}, "unknown"))
 	f.Add([]byte("GET / HTTP/1.1\r\nHost: example\r\n\r\n"))
+
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		in := newFrameReader(bytes.NewReader(stream), 1<<20)
 		rest := stream
@@ -149,6 +177,7 @@ func FuzzFrames(f *testing.F) {
 				}
 				return
 			}
+
 			again := frame(h, string(payload))
 			if !bytes.HasPrefix(rest, again) {
 				t.Fatalf("frame %+v is not what was sent", h)

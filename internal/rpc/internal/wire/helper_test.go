@@ -56,10 +56,12 @@ func (l *pipeListener) Addr() net.Addr { return pipeAddr(l.addr) }
 func (f *fabric) listen(addr string) net.Listener {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	l := &pipeListener{addr: addr, conns: make(chan net.Conn), closed: make(chan struct{})}
 	if f.listeners == nil {
 		f.listeners = map[string]*pipeListener{}
 	}
+
 	f.listeners[addr] = l
 	return l
 }
@@ -69,9 +71,11 @@ func (f *fabric) dial(ctx context.Context, addr string) (net.Conn, error) {
 	f.dials++
 	l := f.listeners[addr]
 	f.mu.Unlock()
+
 	if l == nil {
 		return nil, syscall.ECONNREFUSED
 	}
+
 	near, far := net.Pipe()
 	select {
 	case l.conns <- far:
@@ -96,9 +100,13 @@ func testOptions(t testing.TB, f *fabric) Options {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return Options{
-		Node: [16]byte{0xa0}, Cluster: func() [16]byte { return testCluster },
-		Metrics: metrics, Logger: slog.New(slog.DiscardHandler), Dial: f.dial,
+		Node:    [16]byte{0xa0},
+		Cluster: func() [16]byte { return testCluster },
+		Metrics: metrics,
+		Logger:  slog.New(slog.DiscardHandler),
+		Dial:    f.dial,
 	}
 }
 
@@ -153,12 +161,14 @@ func (r *rig) serve() {
 func (r *rig) serveOn(ln net.Listener) {
 	r.t.Helper()
 	srv, err := NewServer(ServerOptions{
-		Options: r.srv, Handle: r.handle,
+		Options:     r.srv,
+		Handle:      r.handle,
 		EncodeError: func(dst []byte, err error) []byte { return append(dst, err.Error()...) },
 	})
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.server = srv
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -168,6 +178,7 @@ func (r *rig) serveOn(ln net.Listener) {
 			r.t.Errorf("Serve: %v", err)
 		}
 	}()
+
 	r.stop = func() {
 		cancel()
 		<-done
@@ -309,19 +320,24 @@ func fakePeer(r *rig, script func(nc net.Conn)) {
 			if err != nil {
 				return
 			}
+
 			if _, err := ReadPreface(nc); err == nil {
 				nc.Write(AppendPreface(nil, Preface{
-					Versions: Versions{MinVersion, MaxVersion}, Cluster: testCluster, Node: r.srv.Node,
+					Versions: Versions{MinVersion, MaxVersion},
+					Cluster:  testCluster,
+					Node:     r.srv.Node,
 				}))
 				script(nc)
 			}
 			nc.Close()
 		}
 	}()
+
 	r.stop = func() {
 		ln.Close()
 		<-done
 	}
+
 	r.newPool()
 	r.t.Cleanup(func() {
 		r.pool.Close()

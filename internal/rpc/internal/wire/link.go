@@ -42,7 +42,14 @@ func (l *link) init(opts *Options, nc net.Conn, afterFail func(error)) {
 	l.done = make(chan struct{})
 	l.count = &countingReader{r: nc, bytes: opts.Metrics.recordRead}
 	l.in = newFrameReader(l.count, opts.maxPayload)
-	l.out = writer{out: nc, bound: opts.QueueBytes, fail: l.fail, metrics: opts.Metrics, wg: &l.wg}
+
+	l.out = writer{
+		out:     nc,
+		bound:   opts.QueueBytes,
+		fail:    l.fail,
+		metrics: opts.Metrics,
+		wg:      &l.wg,
+	}
 	l.out.workers.Open()
 }
 
@@ -60,6 +67,7 @@ func (l *link) fail(err error) {
 			// been told that they were lost.
 			_ = tcp.SetLinger(0)
 		}
+
 		l.nc.Close()
 		l.afterFail(err)
 	})
@@ -73,6 +81,7 @@ func (l *link) keepalive(awaitingPeer func(received bool) bool) {
 	w := newLivenessMonitor(l.opts, time.Now())
 	timer := time.NewTimer(w.interval())
 	defer timer.Stop()
+
 	for {
 		woken := false
 		select {
@@ -82,6 +91,7 @@ func (l *link) keepalive(awaitingPeer func(received bool) bool) {
 			woken = true
 		case <-timer.C:
 		}
+
 		switch w.check(time.Now(), l.sampleActivity()) {
 		case actionClose:
 			l.fail(ErrDead)
@@ -90,6 +100,7 @@ func (l *link) keepalive(awaitingPeer func(received bool) bool) {
 			// Ignore a full queue. If the peer is dead, the stalled write is detected instead.
 			_ = l.out.sendControl(header{kind: kindPing})
 		}
+
 		// Stay in busy mode for at least one interval after a wakeup, even if the call has already
 		// finished. Otherwise a stream of short calls would wake this goroutine for every call.
 		w.busy = woken || w.busy && awaitingPeer(w.busySilence == 0)
@@ -133,6 +144,7 @@ func (l *link) establish(ctx context.Context, dialled bool, secure func() error)
 		l.nc.Close()
 		close(closed)
 	})
+
 	err := l.exchangePrefaces(dialled, secure)
 	if !stop() {
 		<-closed
@@ -153,6 +165,7 @@ func (l *link) exchangePrefaces(dialled bool, secure func() error) error {
 			return err
 		}
 	}
+
 	var err error
 	if l.peer, err = ReadPreface(l.stream); err != nil {
 		// In TLS 1.3, the client's handshake completes before the server has verified the client
@@ -162,15 +175,19 @@ func (l *link) exchangePrefaces(dialled bool, secure func() error) error {
 		}
 		return err
 	}
+
 	if err := l.verifyPeer(); err != nil {
 		if !dialled {
 			_, _ = io.WriteString(l.stream, magicDenied) // best effort: the peer may have disconnected
 		}
 		return err
 	}
-	// The server starts its clock before it sends its preface, and the caller after it has received it.
+
+	// The server starts its clock before it sends its preface, and the caller after it has received
+	// it.
 	l.out.clock.origin = time.Now()
 	l.out.clock.isCaller = dialled
+
 	if !dialled {
 		// Send our preface even if we are about to reject the peer, so that the peer can report the
 		// mismatch to its operator.
@@ -182,6 +199,7 @@ func (l *link) exchangePrefaces(dialled bool, secure func() error) error {
 			return fmt.Errorf("%w: node %x of cluster %x", ErrMisdirected, l.peer.Callee, l.peer.Cluster)
 		}
 	}
+
 	if l.version, err = negotiate(l.local, l.peer); err != nil {
 		return err
 	}

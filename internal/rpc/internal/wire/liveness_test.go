@@ -33,16 +33,19 @@ func TestDetectsHungPeer(t *testing.T) {
 						}
 					})
 				})
+
 				r.get(t.Context())
 				time.Sleep(700 * time.Millisecond) // between two idle checks
 				start := time.Now()
 				_, err := r.call(t.Context(), "")
 				wantErr(t, err, ErrLost)
 				wantErr(t, err, ErrDead)
+
 				took := time.Since(start)
 				if took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 					t.Fatalf("noticed after %v", took)
 				}
+
 				if got := pings.Load(); c.reads && got != 3 {
 					t.Fatalf("%d pings", got)
 				}
@@ -63,18 +66,22 @@ func TestLaterCallGetsFullLivenessTimeout(t *testing.T) {
 				}
 			})
 		})
+
 		conn := r.get(t.Context())
 		var wg sync.WaitGroup
 		defer wg.Wait()
+
 		wg.Go(func() {
 			if _, err := callConn(t.Context(), conn, ""); err != nil {
 				t.Error(err)
 			}
 		})
+
 		time.Sleep(230 * time.Millisecond) // The reply has arrived, but the next check has not run.
 		start := time.Now()
 		_, err := callConn(t.Context(), conn, "")
 		wantErr(t, err, ErrDead)
+
 		took := time.Since(start)
 		if took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
 			t.Fatalf("noticed after %v", took)
@@ -90,6 +97,7 @@ func TestDetectsHungPeerDespiteShortTimeouts(t *testing.T) {
 			fakePeer(r, func(nc net.Conn) { frames(nc, nil) })
 			conn := r.get(t.Context())
 			start := time.Now()
+
 			for range calls {
 				ctx, cancel := within(40 * time.Millisecond)
 				_, err := callConn(ctx, conn, "")
@@ -99,6 +107,7 @@ func TestDetectsHungPeerDespiteShortTimeouts(t *testing.T) {
 				}
 				wantErr(t, err, context.DeadlineExceeded)
 			}
+
 			<-conn.done
 			took := time.Since(start)
 			if took < DefaultBusyLivenessTimeout || took > DefaultBusyLivenessTimeout+DefaultBusyPingInterval/2 {
@@ -115,6 +124,7 @@ func TestSlowHandlerIsNotDead(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			return echo(ctx, m, payload, reply)
 		})
+
 		r.start()
 		conn := r.get(t.Context())
 		got, err := callConn(t.Context(), conn, "slow")
@@ -134,6 +144,7 @@ func TestIdleConnectionLeavesBusyMode(t *testing.T) {
 			time.Sleep(time.Second)
 			return echo(ctx, m, payload, reply)
 		})
+
 		r.start()
 		conn := r.get(t.Context())
 		watched := func() bool {
@@ -142,10 +153,12 @@ func TestIdleConnectionLeavesBusyMode(t *testing.T) {
 			defer conn.mu.Unlock()
 			return conn.watched
 		}
+
 		for range 2 {
 			if watched() {
 				t.Fatal("watched before the call")
 			}
+
 			var wg sync.WaitGroup
 			wg.Go(func() { callConn(t.Context(), conn, "") })
 			for range 9 {
@@ -154,6 +167,7 @@ func TestIdleConnectionLeavesBusyMode(t *testing.T) {
 					t.Fatal("not watched during the call")
 				}
 			}
+
 			wg.Wait()
 			time.Sleep(DefaultBusyPingInterval)
 		}
@@ -192,11 +206,13 @@ func testComeback(t *testing.T, every, hung time.Duration) {
 	if _, err := r.call(t.Context(), ""); err != nil {
 		t.Fatal(err)
 	}
+
 	r.hang.stop()
 	time.AfterFunc(hung, r.hang.goOn)
 	start := time.Now()
 	_, err := r.call(t.Context(), "")
 	wantErr(t, err, ErrDead)
+
 	for back := false; !back; {
 		asked := time.Now()
 		if asked.Before(start.Add(hung)) {
@@ -206,6 +222,7 @@ func testComeback(t *testing.T, every, hung time.Duration) {
 		if took := time.Since(asked); took != 0 {
 			t.Fatalf("a call to a peer known to be hung took %v", took)
 		}
+
 		ctx, cancel := within(every)
 		_, err := r.pool.Probe(ctx, "srv", anyone, Interactive)
 		cancel()
@@ -214,6 +231,7 @@ func testComeback(t *testing.T, every, hung time.Duration) {
 			time.Sleep(time.Until(asked.Add(every)))
 		}
 	}
+
 	if late := time.Since(start) - hung; late < 0 || late > every {
 		t.Fatalf("with a call every %v, a peer that hung for %v is reachable after another %v", every, hung, late)
 	}
@@ -231,11 +249,14 @@ func TestDetectsStalledWrite(t *testing.T) {
 				time.Sleep(DefaultBusyLivenessTimeout / 2)
 			}
 		})
+
 		ctx, cancel := within(time.Minute)
 		defer cancel()
+
 		start := time.Now()
 		_, err := r.call(ctx, "")
 		wantErr(t, err, ErrDead)
+
 		took := time.Since(start)
 		if took < DefaultLivenessTimeout || took > DefaultLivenessTimeout+DefaultPingInterval/4 {
 			t.Fatalf("noticed after %v", took)
@@ -251,15 +272,18 @@ func TestDetectsDeadClient(t *testing.T) {
 			ended <- ctx.Err()
 			return ctx.Err()
 		})
+
 		r.start()
 		nc, err := r.net.dial(t.Context(), "srv")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nc.Write(AppendPreface(nil, Preface{Versions: Versions{MinVersion, MaxVersion}, Cluster: testCluster}))
 		if _, err := ReadPreface(nc); err != nil {
 			t.Fatal(err)
 		}
+
 		nc.Write(frame(header{id: 1, kind: kindRequest, method: 1}, ""))
 		start := time.Now()
 		<-ended
@@ -298,6 +322,7 @@ func TestSlowFrameIsNotDead(t *testing.T) {
 				nc.Write([]byte{b})
 			}
 		})
+
 		got, err := r.call(t.Context(), "")
 		if got != "slow answer" || err != nil {
 			t.Fatalf("%q, %v", got, err)

@@ -33,8 +33,10 @@ func (l *load) acquire(size, connRequests, connBytes int) error {
 		int64(connRequests) < l.maxRequests/shares && int64(connBytes+size) <= l.maxBytes/shares:
 		return nil
 	}
+
 	l.release(size)
-	return fmt.Errorf("%w: %d requests (%d bytes) are running for all peers", ErrOverloaded, requests-1, bytes-int64(size))
+	return fmt.Errorf("%w: %d requests (%d bytes) are running for all peers",
+		ErrOverloaded, requests-1, bytes-int64(size))
 }
 
 // release returns the capacity reserved by acquire.

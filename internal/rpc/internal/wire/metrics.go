@@ -32,42 +32,62 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	m.bytesIn = bytes.WithLabelValues("in")
 	m.bytesOut = bytes.WithLabelValues("out")
 	m.rejectedClient, m.rejectedServer = rejected.WithLabelValues("client"), rejected.WithLabelValues("server")
+
 	m.perWrite = prometheus.NewHistogram(prometheus.HistogramOpts{
-		Namespace: "starling", Subsystem: "rpc", Name: "frames_per_write",
-		Help:                        "Number of frames per socket write, averaged over each flush.",
-		Buckets:                     []float64{1, 2, 4, 8, 16, 32, 64, 128},
-		NativeHistogramBucketFactor: 1.1, NativeHistogramMaxBucketNumber: 100, NativeHistogramMinResetDuration: time.Hour,
+		Namespace:                       "starling",
+		Subsystem:                       "rpc",
+		Name:                            "frames_per_write",
+		Help:                            "Number of frames per socket write, averaged over each flush.",
+		Buckets:                         []float64{1, 2, 4, 8, 16, 32, 64, 128},
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
 	})
+
 	m.dialFailures = prometheus.NewCounter(prometheus.CounterOpts{
-		Namespace: "starling", Subsystem: "rpc", Name: "dial_failures_total",
-		Help: "Failed attempts to connect to another node.",
+		Namespace: "starling",
+		Subsystem: "rpc",
+		Name:      "dial_failures_total",
+		Help:      "Failed attempts to connect to another node.",
 	})
+
 	if reg == nil {
 		return m, nil
 	}
+
 	collectors := []prometheus.Collector{
 		frames, bytes, rejected, m.perWrite, m.dialFailures,
 		gauge("connections", "Open connections to other nodes.", "client", &m.connsClient),
 		gauge("connections", "Open connections to other nodes.", "server", &m.connsServer),
-		gauge("in_flight_requests", "Requests waiting for a reply (client) or running (server).", "client", &m.pendingClient),
-		gauge("in_flight_requests", "Requests waiting for a reply (client) or running (server).", "server", &m.runningServer),
+		gauge("in_flight_requests", "Requests waiting for a reply (client) or running (server).",
+			"client", &m.pendingClient),
+		gauge("in_flight_requests", "Requests waiting for a reply (client) or running (server).",
+			"server", &m.runningServer),
 	}
+
 	var err error
 	for _, c := range collectors {
 		err = errors.Join(err, reg.Register(c))
 	}
+
 	return m, err
 }
 
 func counterVec(name, help, label string) *prometheus.CounterVec {
 	return prometheus.NewCounterVec(prometheus.CounterOpts{
-		Namespace: "starling", Subsystem: "rpc", Name: name, Help: help,
+		Namespace: "starling",
+		Subsystem: "rpc",
+		Name:      name,
+		Help:      help,
 	}, []string{label})
 }
 
 func gauge(name, help, side string, v *atomic.Int64) prometheus.GaugeFunc {
 	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Namespace: "starling", Subsystem: "rpc", Name: name, Help: help,
+		Namespace:   "starling",
+		Subsystem:   "rpc",
+		Name:        name,
+		Help:        help,
 		ConstLabels: prometheus.Labels{"side": side},
 	}, func() float64 { return float64(v.Load()) })
 }

@@ -43,8 +43,11 @@ const (
 
 func newLivenessMonitor(o *Options, now time.Time) livenessMonitor {
 	return livenessMonitor{
-		pingInterval: o.PingInterval, livenessTimeout: o.LivenessTimeout,
-		busyPingInterval: o.BusyPingInterval, busyLivenessTimeout: o.BusyLivenessTimeout, lastCheck: now,
+		pingInterval:        o.PingInterval,
+		livenessTimeout:     o.LivenessTimeout,
+		busyPingInterval:    o.BusyPingInterval,
+		busyLivenessTimeout: o.BusyLivenessTimeout,
+		lastCheck:           now,
 	}
 }
 
@@ -74,12 +77,14 @@ func (w *livenessMonitor) check(now time.Time, s activity) action {
 	elapsed := now.Sub(w.lastCheck)
 	last := w.lastSample
 	w.lastCheck, w.lastSample = now, s
+
 	if elapsed > w.interval()+w.busyLivenessTimeout/2 {
 		w.silence = 0
 		w.busySilence = 0
 		w.stalled = 0
 		return actionNone
 	}
+
 	step := min(elapsed, w.step())
 	w.advance(step, last)
 	switch {
@@ -103,6 +108,7 @@ func (w *livenessMonitor) advance(step time.Duration, last activity) {
 	if s.reads != last.reads {
 		w.silence, w.busySilence = 0, 0
 	}
+
 	w.stalled += step
 	if !s.flushing || s.writes != last.writes {
 		w.stalled = 0

@@ -38,6 +38,7 @@ func testWatch(t *testing.T, busy bool) livenessMonitor {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := newLivenessMonitor(o, time.Time{})
 	w.busy = busy
 	return w
@@ -65,7 +66,8 @@ func join(parts ...[]monitorStep) (story []monitorStep) {
 	return story
 }
 
-// silentSecond is one second of checks without any traffic from the peer, except for the final check.
+// silentSecond is one second of checks without any traffic from the peer, except for the final
+// check.
 var silentSecond = []monitorStep{
 	{after: often}, {after: often, want: actionPing},
 	{after: often}, {after: often, want: actionPing},
@@ -97,8 +99,10 @@ func TestMonitorResetsAfterProcessPause(t *testing.T) {
 	asleep := []monitorStep{{after: 20 * time.Second}}
 	last := []monitorStep{{after: often, want: actionClose}}
 	tell(t, testWatch(t, true), activity{}, join(silentSecond, asleep, silentSecond, asleep, silentSecond, last))
-	idle := join(repeat(3, monitorStep{after: seldom}), []monitorStep{{after: seldom, want: actionPing}}, repeat(3, monitorStep{after: seldom}))
-	tell(t, testWatch(t, false), activity{}, join(idle, asleep, idle, []monitorStep{{after: seldom, want: actionClose}}))
+	idle := join(repeat(3, monitorStep{after: seldom}),
+		[]monitorStep{{after: seldom, want: actionPing}}, repeat(3, monitorStep{after: seldom}))
+	tell(t, testWatch(t, false), activity{},
+		join(idle, asleep, idle, []monitorStep{{after: seldom, want: actionClose}}))
 }
 
 // However late the checks run, the peer gets the same number of checks to respond in.
@@ -116,6 +120,7 @@ func TestMonitorToleratesLongWrite(t *testing.T) {
 	s := activity{flushing: true, flushers: 1}
 	w := testWatch(t, true)
 	w.check(w.lastCheck, s)
+
 	tell(t, w, s, repeat(39, monitorStep{after: often, writes: true}))
 
 	stuck := join(silentSecond, []monitorStep{{after: often, want: actionClose}})
@@ -142,7 +147,8 @@ func TestMonitorDetectsStalledWrite(t *testing.T) {
 		looks    int
 	}{{false, seldom, 8}, {true, often, 80}} {
 		heard := repeat(c.looks-1, monitorStep{after: c.interval, reads: true})
-		tell(t, testWatch(t, c.busy), s, join(heard, []monitorStep{{after: c.interval, reads: true, want: actionClose}}))
+		tell(t, testWatch(t, c.busy), s,
+			join(heard, []monitorStep{{after: c.interval, reads: true, want: actionClose}}))
 	}
 }
 
@@ -152,6 +158,10 @@ func TestMonitorIntervalGrowsWithConnections(t *testing.T) {
 	if idle.interval() != 10*seldom || busy.interval() != often {
 		t.Fatalf("checks are %v apart when idle, and %v when busy", idle.interval(), busy.interval())
 	}
+
 	look := monitorStep{after: 10 * seldom}
-	tell(t, idle, activity{}, []monitorStep{look, look, look, {after: look.after, want: actionPing}, look, look, look, {after: look.after, want: actionClose}})
+	tell(t, idle, activity{}, []monitorStep{
+		look, look, look, {after: look.after, want: actionPing}, look, look,
+		look, {after: look.after, want: actionClose},
+	})
 }

@@ -45,8 +45,8 @@ type Options struct {
 	OnMisdirected func(caller Preface, from net.Addr)
 	Metrics       *Metrics
 	Logger        *slog.Logger
-	// Congestion supplies the level that is sent with each request, and records the levels that peers
-	// send. It may be nil.
+	// Congestion supplies the level that is sent with each request, and records the levels that
+	// peers send. It may be nil.
 	Congestion *throttle.Congestion
 
 	// Certs secures connections according to its security level. If it is nil, connections are
@@ -111,9 +111,11 @@ func (o Options) withDefaults() (*Options, error) {
 	if o.OnMisdirected == nil {
 		o.OnMisdirected = func(Preface, net.Addr) {}
 	}
+
 	if o.Versions == (Versions{}) {
 		o.Versions = Versions{Min: MinVersion, Max: MaxVersion}
 	}
+
 	o.QueueBytes = cmp.Or(o.QueueBytes, DefaultQueueBytes)
 	o.MaxPending = cmp.Or(o.MaxPending, DefaultMaxPending)
 	o.MaxInFlight = cmp.Or(o.MaxInFlight, DefaultMaxInFlight)
@@ -135,28 +137,40 @@ func (o Options) withDefaults() (*Options, error) {
 			return d.DialContext(ctx, "tcp", addr)
 		}
 	}
+
 	return &o, o.check()
 }
 
 // check validates the options. Defaults must already have been applied.
 func (o *Options) check() error {
 	for name, v := range map[string]int64{
-		"QueueBytes": int64(o.QueueBytes), "MaxPending": int64(o.MaxPending),
-		"MaxInFlight": int64(o.MaxInFlight), "MaxInFlightBytes": int64(o.MaxInFlightBytes),
-		"MaxServerInFlight": int64(o.MaxServerInFlight), "MaxServerInFlightBytes": int64(o.MaxServerInFlightBytes),
-		"MaxConns": int64(o.MaxConns), "PingInterval": int64(o.PingInterval), "BusyPingInterval": int64(o.BusyPingInterval),
-		"PrefaceTimeout": int64(o.PrefaceTimeout), "DialTimeout": int64(o.DialTimeout), "DrainTimeout": int64(o.DrainTimeout),
+		"QueueBytes":             int64(o.QueueBytes),
+		"MaxPending":             int64(o.MaxPending),
+		"MaxInFlight":            int64(o.MaxInFlight),
+		"MaxInFlightBytes":       int64(o.MaxInFlightBytes),
+		"MaxServerInFlight":      int64(o.MaxServerInFlight),
+		"MaxServerInFlightBytes": int64(o.MaxServerInFlightBytes),
+		"MaxConns":               int64(o.MaxConns),
+		"PingInterval":           int64(o.PingInterval),
+		"BusyPingInterval":       int64(o.BusyPingInterval),
+		"PrefaceTimeout":         int64(o.PrefaceTimeout),
+		"DialTimeout":            int64(o.DialTimeout),
+		"DrainTimeout":           int64(o.DrainTimeout),
 	} {
 		if v < 0 {
 			return fmt.Errorf("wire: %s is negative", name)
 		}
 	}
+
 	if o.LivenessTimeout < 2*o.PingInterval {
-		return fmt.Errorf("wire: LivenessTimeout (%v) must be at least twice PingInterval (%v)", o.LivenessTimeout, o.PingInterval)
+		return fmt.Errorf("wire: LivenessTimeout (%v) must be at least twice PingInterval (%v)",
+			o.LivenessTimeout, o.PingInterval)
 	}
 	if o.BusyLivenessTimeout < 2*o.BusyPingInterval {
-		return fmt.Errorf("wire: BusyLivenessTimeout (%v) must be at least twice BusyPingInterval (%v)", o.BusyLivenessTimeout, o.BusyPingInterval)
+		return fmt.Errorf("wire: BusyLivenessTimeout (%v) must be at least twice BusyPingInterval (%v)",
+			o.BusyLivenessTimeout, o.BusyPingInterval)
 	}
+
 	return nil
 }
 

@@ -116,6 +116,7 @@ func (p *Pool) get(ctx context.Context, key peerKey, node [16]byte, alwaysWait b
 	if d == nil {
 		return conn, err
 	}
+
 	select {
 	case <-d.done:
 		return d.conn, d.err
@@ -128,9 +129,11 @@ func (p *Pool) get(ctx context.Context, key peerKey, node [16]byte, alwaysWait b
 func (p *Pool) connOrDial(key peerKey, node [16]byte, alwaysWait bool) (*Conn, *dial, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.closed {
 		return nil, nil, fmt.Errorf("%w: %w", ErrDown, ErrClosed)
 	}
+
 	pr := p.peers[key]
 	if pr == nil {
 		if !p.makeRoomForPeer() {
@@ -139,22 +142,27 @@ func (p *Pool) connOrDial(key peerKey, node [16]byte, alwaysWait bool) (*Conn, *
 		pr = &peer{}
 		p.peers[key] = pr
 	}
+
 	if pr.conn != nil {
 		return pr.conn, nil, nil
 	}
+
 	if pr.dial == nil {
 		if pr.isDifferentNode(node) {
 			pr.failures = 0
 			pr.retryAt = time.Time{}
 			pr.failFast = false
 		}
+
 		if time.Now().Before(pr.retryAt) {
 			return nil, nil, pr.lastErr
 		}
+
 		pr.dial = &dial{node: node, done: make(chan struct{})}
 		p.wg.Add(1)
 		go p.dialAndRun(key, pr, pr.dial)
 	}
+
 	if pr.failFast && !alwaysWait {
 		return nil, nil, pr.lastErr
 	}
@@ -167,6 +175,7 @@ func (p *Pool) makeRoomForPeer() bool {
 	if len(p.peers) < p.opts.MaxConns {
 		return true
 	}
+
 	now := time.Now()
 	for key, pr := range p.peers {
 		if pr.conn == nil && pr.dial == nil && now.After(pr.retryAt) {
@@ -181,6 +190,7 @@ func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 	defer p.wg.Done()
 	start := time.Now()
 	conn, err := p.connect(key, d.node)
+
 	p.mu.Lock()
 	switch {
 	case err != nil:
@@ -190,6 +200,7 @@ func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 		// this node joined during the dial, so the preface that it sent is out of date
 		err = ErrNotJoined
 	}
+
 	pr.dial = nil
 	if err == nil {
 		p.adopt(key.addr, pr, conn)
@@ -200,6 +211,7 @@ func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 		pr.recordFailure(d.err, time.Since(start))
 	}
 	p.mu.Unlock()
+
 	close(d.done)
 	if err != nil {
 		p.opts.Metrics.dialFailures.Inc()
@@ -208,6 +220,7 @@ func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 		}
 		return
 	}
+
 	conn.run()
 	p.mu.Lock()
 	delete(p.conns, conn)
@@ -243,10 +256,12 @@ func (pr *peer) recordFailure(err error, elapsed time.Duration) {
 func (p *Pool) connect(key peerKey, node [16]byte) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, p.opts.DialTimeout)
 	defer cancel()
+
 	nc, err := p.opts.Dial(ctx, key.addr)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Conn{pending: map[uint64]*call{}}
 	c.init(p.opts, nc, c.onFailure)
 	if err := c.dial(ctx, node, key.class); err != nil {
@@ -261,9 +276,11 @@ func (p *Pool) connect(key peerKey, node [16]byte) (*Conn, error) {
 func (p *Pool) drop(addr string, pr *peer, conn *Conn, reason error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if pr.conn != conn {
 		return
 	}
+
 	pr.conn = nil
 	if errors.Is(reason, ErrDead) {
 		pr.failedNode = conn.Peer().Node
@@ -288,6 +305,7 @@ func (p *Pool) Close() {
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
+
 	p.cancel()
 	for _, c := range p.openConns() {
 		c.fail(ErrClosed)

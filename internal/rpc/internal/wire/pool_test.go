@@ -19,6 +19,7 @@ func TestOneDialForAllCalls(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			return r.net.dial(ctx, addr)
 		}
+
 		r.start()
 		var wg sync.WaitGroup
 		for range 20 {
@@ -28,6 +29,7 @@ func TestOneDialForAllCalls(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if got := r.net.dialled(); got != 1 {
 			t.Fatalf("%d dials", got)
@@ -44,6 +46,7 @@ func TestClassesHaveTheirOwnConnections(t *testing.T) {
 		if err != nil || a == b {
 			t.Fatalf("same connection %v, %v", a == b, err)
 		}
+
 		if again := r.get(t.Context()); again != a {
 			t.Fatal("another interactive connection")
 		}
@@ -69,6 +72,7 @@ func TestAdjacentProtocolVersions(t *testing.T) {
 			if got, err := r.call(t.Context(), "x"); got != "x" || err != nil {
 				t.Fatalf("%v: %q, %v", c, got, err)
 			}
+
 			conn := r.get(t.Context())
 			if conn.version != c.want || conn.Peer().Features != 6 || conn.Peer().Node != r.srv.Node {
 				t.Fatalf("%v: version %d, peer %+v", c, conn.version, conn.Peer())
@@ -90,7 +94,13 @@ func TestUnjoined(t *testing.T) {
 		{"new client", none, testCluster, "", ErrNotJoined.Error()},
 		{"new server", testCluster, none, "", ErrNotJoined.Error()},
 		{"both new", none, none, "", ErrNotJoined.Error()},
-		{"server has since joined another cluster", testCluster, other, ErrWrongCluster.Error(), ErrWrongCluster.Error()},
+		{
+			"server has since joined another cluster",
+			testCluster,
+			other,
+			ErrWrongCluster.Error(),
+			ErrWrongCluster.Error(),
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -103,10 +113,12 @@ func TestUnjoined(t *testing.T) {
 					}
 					return c.server
 				}
+
 				r.srv.AllowUnjoined = func(m uint8) bool { return m == open }
 				r.start()
 				conn := r.get(t.Context())
 				joined.Store(true)
+
 				for m, want := range map[uint8]string{open: c.open, closed: c.closed} {
 					_, err := conn.Call(t.Context(), m, message(""))
 					if want == "" && err != nil {
@@ -133,9 +145,11 @@ func TestRejoin(t *testing.T) {
 			}
 			return nil
 		})
+
 		r.opts.Cluster = func() [16]byte { return *cluster.Load() }
 		r.srv.AllowUnjoined = func(m uint8) bool { return m == 9 }
 		r.start()
+
 		old := r.get(t.Context())
 		var wg sync.WaitGroup
 		wg.Go(func() {
@@ -143,17 +157,20 @@ func TestRejoin(t *testing.T) {
 				t.Errorf("a call that ran: %v", err)
 			}
 		})
+
 		synctest.Wait()
 		cluster.Store(&testCluster)
 		r.pool.Rejoin()
 		if _, err := r.call(t.Context(), ""); err != nil {
 			t.Fatalf("after joining: %v", err)
 		}
+
 		_, err := callConn(t.Context(), old, "")
 		wantErr(t, err, ErrDown)
 		close(gate)
 		wg.Wait()
 		synctest.Wait()
+
 		select {
 		case <-old.done:
 		default:
@@ -174,9 +191,11 @@ func TestJoiningDuringADial(t *testing.T) {
 			nc, err := r.net.dial(ctx, addr)
 			return joinsOnWrite{nc, func() { cluster.Store(&testCluster) }}, err
 		}
+
 		r.start()
 		_, err := r.call(t.Context(), "")
 		wantErr(t, err, ErrDown)
+
 		certain(t, err)
 		time.Sleep(minBackoff)
 		if _, err := r.call(t.Context(), ""); err != nil {
@@ -202,9 +221,11 @@ func TestPoolDropsConnectionBeforeCallsFail(t *testing.T) {
 		r.start()
 		conn := r.get(t.Context())
 		w := make(waiter, 1)
+
 		conn.mu.Lock()
 		conn.pending[1] = &call{to: w}
 		conn.mu.Unlock()
+
 		drop, dropped := conn.onRetire, false
 		conn.onRetire = func(reason error) {
 			if len(w) > 0 {
@@ -213,6 +234,7 @@ func TestPoolDropsConnectionBeforeCallsFail(t *testing.T) {
 			dropped = true
 			drop(reason)
 		}
+
 		conn.fail(ErrDead)
 		<-w
 		if !dropped {
@@ -227,14 +249,17 @@ func TestPoolEvictsDeadPeers(t *testing.T) {
 		r.opts.MaxConns = 10
 		r.start()
 		r.get(t.Context())
+
 		for i := range 9 {
 			r.pool.Get(t.Context(), numbered(i), anyone, Interactive)
 		}
+
 		_, err := r.pool.Get(t.Context(), "one more", anyone, Interactive)
 		wantErr(t, err, ErrDown)
 		if !strings.Contains(err.Error(), "10 peers") {
 			t.Fatalf("got %v", err)
 		}
+
 		time.Sleep(time.Second)
 		_, err = r.pool.Get(t.Context(), "one more", anyone, Interactive)
 		wantErr(t, err, syscall.ECONNREFUSED)
@@ -253,12 +278,14 @@ func TestClosedPool(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		})
+
 		r.start()
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			_, err := r.call(t.Context(), "")
 			wantErr(t, err, ErrLost)
 		})
+
 		synctest.Wait()
 		r.pool.Close()
 		wg.Wait()

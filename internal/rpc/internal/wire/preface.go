@@ -78,14 +78,17 @@ func ReadPreface(r io.Reader) (Preface, error) {
 	if _, err := io.ReadFull(r, head[len(magic):]); err != nil {
 		return Preface{}, fmt.Errorf("wire: truncated preface: %w", err)
 	}
+
 	n := int(binary.LittleEndian.Uint16(head[len(magic):]))
 	if n < prefaceBodyBytes || n > maxPrefaceBodyBytes {
 		return Preface{}, fmt.Errorf("%w: invalid preface body length of %d bytes", ErrCorrupt, n)
 	}
+
 	rest := make([]byte, n+4)
 	if _, err := io.ReadFull(r, rest); err != nil {
 		return Preface{}, fmt.Errorf("wire: truncated preface: %w", err)
 	}
+
 	body := rest[:n]
 	sum := binary.LittleEndian.Uint32(rest[n:])
 	if crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body) != sum {
@@ -99,9 +102,13 @@ func checkMagic(b []byte) error {
 	case string(b) == magic:
 		return nil
 	case string(b) == magicNeedsTLS:
-		return fmt.Errorf("%w because it requires TLS: set certs_dir on this node, and set security to prefer or require", ErrRejectedByPeer)
+		return fmt.Errorf(
+			"%w because it requires TLS: set certs_dir on this node, and set security to prefer or require",
+			ErrRejectedByPeer)
 	case string(b) == magicDenied:
-		return fmt.Errorf("%w because this node's certificate is revoked or belongs to another member: see the peer's audit log", ErrRejectedByPeer)
+		return fmt.Errorf(
+			"%w because this node's certificate is revoked or belongs to another member: see the peer's audit log",
+			ErrRejectedByPeer)
 	case bytes.HasPrefix(b, []byte("\x16\x03")):
 		return errNoTLS
 	case bytes.HasPrefix(b, []byte("HTTP/")):
@@ -122,6 +129,7 @@ func parsePrefaceBody(b []byte) (Preface, error) {
 	if p.Versions.Min > p.Versions.Max {
 		return Preface{}, fmt.Errorf("%w: invalid version range %d to %d", ErrCorrupt, p.Versions.Min, p.Versions.Max)
 	}
+
 	return p, nil
 }
 
@@ -134,6 +142,7 @@ func negotiate(local, remote Preface) (version uint16, err error) {
 		return 0, fmt.Errorf("%w: this node supports %d to %d, the peer supports %d to %d", ErrVersion,
 			local.Versions.Min, local.Versions.Max, remote.Versions.Min, remote.Versions.Max)
 	}
+
 	if err := checkSameCluster(local.Cluster, remote.Cluster); err != nil {
 		return 0, err
 	}
@@ -155,5 +164,6 @@ func checkSameCluster(local, remote [16]byte) error {
 // a duplicate of itself, which does not count.
 func (p Preface) isMisdirected(callee Preface) bool {
 	var zero [16]byte
-	return p.Cluster != zero && p.Cluster != callee.Cluster && p.Callee != zero && p.Callee != callee.Node && p.Callee != p.Node
+	return p.Cluster != zero && p.Cluster != callee.Cluster &&
+		p.Callee != zero && p.Callee != callee.Node && p.Callee != p.Node
 }

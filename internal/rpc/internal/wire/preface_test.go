@@ -11,12 +11,20 @@ import (
 )
 
 func TestPrefaceRoundTrip(t *testing.T) {
-	want := Preface{Versions: Versions{3, 7}, Features: 1 << 63, Cluster: [16]byte{1}, Node: [16]byte{2}, Callee: [16]byte{3}}
+	want := Preface{
+		Versions: Versions{3, 7},
+		Features: 1 << 63,
+		Cluster:  [16]byte{1},
+		Node:     [16]byte{2},
+		Callee:   [16]byte{3},
+	}
+
 	r := strings.NewReader(string(AppendPreface(nil, want)) + "next")
 	got, err := ReadPreface(r)
 	if err != nil || got != want {
 		t.Fatalf("got %+v, %v", got, err)
 	}
+
 	if rest, _ := io.ReadAll(r); string(rest) != "next" {
 		t.Fatalf("left %q", rest)
 	}
@@ -40,6 +48,7 @@ func TestRejectsInvalidPreface(t *testing.T) {
 	corrupt[20] ^= 1
 	long := bytes.Clone(good)
 	long[len(magic)+1] = 0xff
+
 	for _, c := range []struct {
 		name string
 		in   []byte
@@ -74,20 +83,40 @@ func TestNegotiate(t *testing.T) {
 		{"ours is newer", Preface{Versions: Versions{2, 3}}, Preface{Versions: Versions{1, 2}}, 2, nil},
 		{"too new", Preface{Versions: Versions{1, 1}}, Preface{Versions: Versions{2, 3}}, 0, ErrVersion},
 		{"too old", Preface{Versions: Versions{3, 4}}, Preface{Versions: Versions{1, 2}}, 0, ErrVersion},
-		{"we have not joined", Preface{Versions: Versions{1, 1}}, Preface{Versions: Versions{1, 1}, Cluster: a}, 1, nil},
-		{"they have not joined", Preface{Versions: Versions{1, 1}, Cluster: a}, Preface{Versions: Versions{1, 1}}, 1, nil},
-		{"two clusters", Preface{Versions: Versions{1, 1}, Cluster: a}, Preface{Versions: Versions{1, 1}, Cluster: b}, 0, ErrWrongCluster},
+		{
+			"we have not joined",
+			Preface{Versions: Versions{1, 1}},
+			Preface{Versions: Versions{1, 1}, Cluster: a},
+			1,
+			nil,
+		},
+		{
+			"they have not joined",
+			Preface{Versions: Versions{1, 1}, Cluster: a},
+			Preface{Versions: Versions{1, 1}},
+			1,
+			nil,
+		},
+		{
+			"two clusters",
+			Preface{Versions: Versions{1, 1}, Cluster: a},
+			Preface{Versions: Versions{1, 1}, Cluster: b},
+			0,
+			ErrWrongCluster,
+		},
 	} {
 		v, err := negotiate(c.ours, c.theirs)
 		if v != c.version || !errors.Is(err, c.err) {
 			t.Errorf("%s: got %d, %v", c.name, v, err)
 		}
 	}
+
 	_, err := negotiate(Preface{Cluster: a}, Preface{Cluster: b})
 	var wrong *WrongClusterError
 	if !errors.As(err, &wrong) || wrong.Local != a || wrong.Remote != b {
 		t.Fatalf("got %v", err)
 	}
+
 	for _, id := range []string{"01000000000000000000000000000000", "02000000000000000000000000000000"} {
 		if !strings.Contains(err.Error(), id) {
 			t.Errorf("%q does not name %s", err, id)

@@ -38,6 +38,7 @@ func (l *link) acceptTLS() error {
 	if l.opts.Certs == nil {
 		return nil
 	}
+
 	conn, err := certs.Sniff(l.nc)
 	switch {
 	case err != nil:
@@ -52,6 +53,7 @@ func (l *link) acceptTLS() error {
 		}
 		return fmt.Errorf("%w: connection does not use TLS", ErrUntrustedPeer)
 	}
+
 	l.setStream(conn)
 	return nil
 }
@@ -60,6 +62,7 @@ func (l *link) handshake(conn net.Conn, dialled bool) error {
 	l.presented = l.opts.Certs.Certificate()
 	stream, peer, err := l.opts.Certs.MutualHandshake(conn, dialled)
 	l.cert = peer
+
 	var network *net.OpError
 	switch {
 	case err == nil:
@@ -79,6 +82,7 @@ func (l *link) verifyPeer() error {
 	if l.cert == nil {
 		return nil
 	}
+
 	err := l.cert.Verify()
 	if err == nil {
 		err = l.opts.Admit(l.cert, l.peer.Node)
@@ -95,6 +99,7 @@ func (s *Server) Reverify() {
 		c.mu.Lock()
 		established := c.established
 		c.mu.Unlock()
+
 		if !established {
 			continue
 		}

@@ -21,31 +21,44 @@ func TestLevels(t *testing.T) {
 	at := func(level certs.Level) Options {
 		metrics, _ := NewMetrics(nil)
 		o := Options{
-			Cluster: func() [16]byte { return [16]byte{1} }, Metrics: metrics, Logger: slog.New(slog.DiscardHandler),
-			PrefaceTimeout: time.Minute, DialTimeout: time.Minute,
-			Admit: func(*certs.Peer, [16]byte) error { return nil }, OnAuthFailure: func(net.Addr, *certs.Peer, error) {}, RequiresTLS: func(m uint8) bool { return m == secret },
+			Cluster:        func() [16]byte { return [16]byte{1} },
+			Metrics:        metrics,
+			Logger:         slog.New(slog.DiscardHandler),
+			PrefaceTimeout: time.Minute,
+			DialTimeout:    time.Minute,
+			Admit:          func(*certs.Peer, [16]byte) error { return nil },
+			OnAuthFailure:  func(net.Addr, *certs.Peer, error) {},
+			RequiresTLS:    func(m uint8) bool { return m == secret },
 		}
+
 		if level != certs.Off {
 			o.Certs = ca.Node("n", level)
 		}
 		return o
 	}
+
 	var servers sync.WaitGroup
 	t.Cleanup(servers.Wait)
+
 	for serving := range certs.Require + 1 {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		server, serverErr := NewServer(ServerOptions{
-			Options: at(serving), Handle: func(context.Context, uint8, []byte, *Buffer) error { return nil }, EncodeError: func(b []byte, _ error) []byte { return b },
+			Options:     at(serving),
+			Handle:      func(context.Context, uint8, []byte, *Buffer) error { return nil },
+			EncodeError: func(b []byte, _ error) []byte { return b },
 		})
+
 		if err := errors.Join(err, serverErr); err != nil {
 			t.Fatal(err)
 		}
+
 		servers.Go(func() { _ = server.Serve(t.Context(), ln) })
 		for calling := range certs.Require + 1 {
 			pool, err := NewPool(at(calling))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			try := func(class Class, method uint8, want bool) {
 				conn, err := pool.Get(t.Context(), ln.Addr().String(), [16]byte{}, class)
 				if err == nil {
@@ -55,6 +68,7 @@ func TestLevels(t *testing.T) {
 					t.Errorf("%v calls %v, method %d on class %d: %v", calling, serving, method, class, err)
 				}
 			}
+
 			encrypts := calling >= certs.Prefer
 			try(Interactive, ordinary, encrypts && serving != certs.Off || !encrypts && serving != certs.Require)
 			try(Secret, secret, calling != certs.Off && serving != certs.Off)

@@ -51,10 +51,12 @@ func NewServer(o ServerOptions) (*Server, error) {
 	if o.Done == nil {
 		o.Done = func(uint8, error) {}
 	}
+
 	return &Server{
-		opts: opts, callbacks: o,
-		load:  load{maxRequests: int64(opts.MaxServerInFlight), maxBytes: int64(opts.MaxServerInFlightBytes)},
-		conns: map[*serverConn]struct{}{},
+		opts:      opts,
+		callbacks: o,
+		load:      load{maxRequests: int64(opts.MaxServerInFlight), maxBytes: int64(opts.MaxServerInFlightBytes)},
+		conns:     map[*serverConn]struct{}{},
 	}, nil
 }
 
@@ -69,6 +71,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		<-listening.Done()
 		ln.Close()
 	}()
+
 	s.workers.Open()
 	err := s.accept(listening, ln)
 	cancel()
@@ -79,6 +82,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	return fmt.Errorf("wire: accept: %w", err)
 }
 
@@ -95,6 +99,7 @@ func (s *Server) accept(ctx context.Context, ln net.Listener) error {
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			return err
 		}
+
 		s.opts.Logger.Warn("rpc: failed to accept connection", "err", err)
 		select {
 		case <-ctx.Done():
@@ -108,13 +113,16 @@ func (s *Server) accept(ctx context.Context, ln net.Listener) error {
 func (s *Server) startConn(ctx context.Context, nc net.Conn) {
 	c := &serverConn{srv: s, running: map[uint64]*task{}}
 	c.init(s.opts, nc, c.onFailure)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if len(s.conns) >= s.opts.MaxConns {
 		s.opts.Metrics.rejectedServer.Inc()
 		nc.Close()
 		return
 	}
+
 	s.conns[c] = struct{}{}
 	s.connWG.Add(1)
 	go func() {
@@ -133,13 +141,16 @@ func (s *Server) drain() {
 	for _, c := range conns {
 		c.goAway()
 	}
+
 	done := make(chan struct{})
 	go func() {
 		s.connWG.Wait()
 		close(done)
 	}()
+
 	timeout := time.NewTimer(s.opts.DrainTimeout)
 	defer timeout.Stop()
+
 	select {
 	case <-done:
 	case <-timeout.C:
@@ -168,6 +179,7 @@ func (s *Server) admit(peer [16]byte, method uint8) error {
 	if err := checkSameCluster(local, peer); err != nil {
 		return err
 	}
+
 	var zero [16]byte
 	if (local == zero || peer == zero) && !s.opts.AllowUnjoined(method) {
 		return ErrNotJoined

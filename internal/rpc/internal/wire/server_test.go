@@ -27,6 +27,7 @@ func TestServerBoundsItsConnections(t *testing.T) {
 		if _, err := r.call(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = r.pool.Get(t.Context(), "srv", anyone, Bulk)
 		wantErr(t, err, ErrDown)
 		a.Close()
@@ -46,6 +47,7 @@ func TestServerRejectsGarbage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		go nc.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
 		if n, err := nc.Read(make([]byte, 1)); n != 0 || err != io.EOF {
 			t.Fatalf("answered %d bytes, %v", n, err)
@@ -87,12 +89,18 @@ func TestNoGoroutineLeak(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	opts := testOptions(t, nil)
 	opts.Dial = nil
-	srv, err := NewServer(ServerOptions{Options: opts, Handle: echo, EncodeError: func(dst []byte, err error) []byte { return dst }})
+	srv, err := NewServer(ServerOptions{
+		Options:     opts,
+		Handle:      echo,
+		EncodeError: func(dst []byte, err error) []byte { return dst },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(ctx, ln) }()
@@ -100,6 +108,7 @@ func TestNoGoroutineLeak(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var wg sync.WaitGroup
 	for i := range 50 {
 		wg.Go(func() {
@@ -108,6 +117,7 @@ func TestNoGoroutineLeak(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			for n := range 20 {
 				if got, err := callConn(context.Background(), conn, numbered(n)); err != nil || got != numbered(n) {
 					t.Errorf("%q, %v", got, err)
@@ -115,14 +125,23 @@ func TestNoGoroutineLeak(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	pool.Close()
 	cancel()
 	if err := <-served; err != nil {
 		t.Fatal(err)
 	}
-	waittest.Eventually(t, "the goroutines end", func() bool { return runtime.NumGoroutine() <= before }, waittest.Within(5*time.Second), waittest.Reason(func() string {
-		buf := make([]byte, 1<<20)
-		return fmt.Sprintf("%d goroutines, %d before:\n%s", runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
-	}))
+
+	waittest.Eventually(
+		t,
+		"the goroutines end",
+		func() bool { return runtime.NumGoroutine() <= before },
+		waittest.Within(5*time.Second),
+		waittest.Reason(func() string {
+			buf := make([]byte, 1<<20)
+			return fmt.Sprintf("%d goroutines, %d before:\n%s",
+				runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
+		}),
+	)
 }

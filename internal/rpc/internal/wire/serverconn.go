@@ -41,17 +41,22 @@ func (c *serverConn) serve(ctx context.Context) {
 			c.opts.OnAuthFailure(c.nc.RemoteAddr(), c.cert, err)
 			return
 		}
+
 		level := log.Warn
 		unauthenticated := c.cert == nil && c.opts.Certs.Level() == certs.Require
-		if unauthenticated || errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) || errors.Is(err, ErrMisdirected) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
+		if unauthenticated || errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) ||
+			errors.Is(err, ErrMisdirected) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
 			// expected for port probes, during shutdown, or already reported to OnMisdirected
 			level = log.Debug
 		}
+
 		level("rpc: rejected connection", "err", err)
 		return
 	}
+
 	c.opts.Metrics.connsServer.Add(1)
 	defer c.opts.Metrics.connsServer.Add(-1)
+
 	c.markEstablished()
 	c.wg.Add(1)
 	go c.keepalive(nil)
@@ -67,6 +72,7 @@ func (c *serverConn) read() error {
 		if err != nil {
 			return err
 		}
+
 		c.opts.Metrics.framesIn.Inc()
 		switch h.kind {
 		case kindRequest:
@@ -77,6 +83,7 @@ func (c *serverConn) read() error {
 		case kindPing:
 			err = c.out.sendControl(header{kind: kindPong})
 		}
+
 		if err != nil {
 			return err
 		}
@@ -90,11 +97,13 @@ func (c *serverConn) handleRequest(h header, payload []byte) error {
 		c.opts.OnAuthFailure(c.nc.RemoteAddr(), nil, err)
 		return err
 	}
+
 	t := &task{conn: c, id: h.id, method: h.method, payload: payload}
 	t.ctx.sentAt = c.out.clock.sentAt(h.clock, time.Now())
 	if h.budget > 0 {
 		t.ctx.deadline = t.ctx.sentAt.Add(time.Duration(h.budget) * time.Microsecond)
 	}
+
 	err := c.srv.admit(c.peer.Cluster, h.method)
 	if err == nil {
 		err = c.acquire(t)
@@ -109,6 +118,7 @@ func (c *serverConn) handleRequest(h header, payload []byte) error {
 	if errors.Is(err, ErrOverloaded) {
 		c.opts.Metrics.rejectedServer.Inc()
 	}
+
 	c.srv.callbacks.Done(h.method, err)
 	return c.sendError(h.id, err)
 }
@@ -118,6 +128,7 @@ func (c *serverConn) handleRequest(h header, payload []byte) error {
 func (c *serverConn) acquire(t *task) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch {
 	case c.draining || c.running == nil:
 		return ErrGoingAway
@@ -128,9 +139,11 @@ func (c *serverConn) acquire(t *task) error {
 	case c.bytes > 0 && c.bytes+len(t.payload) > c.opts.MaxInFlightBytes:
 		return fmt.Errorf("%w: running requests from this peer hold %d bytes", ErrOverloaded, c.bytes)
 	}
+
 	if err := c.srv.load.acquire(len(t.payload), len(c.running), c.bytes); err != nil {
 		return err
 	}
+
 	c.running[t.id] = t
 	c.bytes += len(t.payload)
 	c.opts.Metrics.runningServer.Add(1)
@@ -220,8 +233,10 @@ func (t *task) finish(reply *Buffer, err error) {
 	canceled := errors.Is(t.ctx.Err(), context.Canceled)
 	t.ctx.cancel()
 	if err == nil && reply.payloadBytes() > c.opts.maxPayload {
-		err = fmt.Errorf("%w: reply has %d bytes, limit is %d", ErrReplyDropped, reply.payloadBytes(), c.opts.maxPayload)
+		err = fmt.Errorf("%w: reply has %d bytes, limit is %d",
+			ErrReplyDropped, reply.payloadBytes(), c.opts.maxPayload)
 	}
+
 	c.srv.callbacks.Done(t.method, err)
 	if canceled {
 		reply.Release()
@@ -243,6 +258,7 @@ func (c *serverConn) reply(id uint64, b *Buffer, err error) {
 	} else {
 		b.Release()
 	}
+
 	if err := c.sendError(id, err); err != nil {
 		c.fail(err)
 	}

@@ -24,14 +24,18 @@ func TestStartCallsReceiverOnce(t *testing.T) {
 		id      uint64
 		release func(error)
 	}
+
 	lostTo := func(why error) func(outcome) bool {
 		return func(o outcome) bool { return errors.Is(o.err, ErrLost) && errors.Is(o.err, why) }
 	}
+
 	for name, c := range map[string]struct {
 		end  func(call)
 		want func(outcome) bool
 	}{
-		"reply": {func(c call) { c.release(nil) }, func(o outcome) bool { return o.err == nil && string(o.payload) == "x" }},
+		"reply": {func(c call) { c.release(nil) }, func(o outcome) bool {
+			return o.err == nil && string(o.payload) == "x"
+		}},
 		"error": {func(c call) { c.release(errors.New("no sync")) }, func(o outcome) bool {
 			_, remote := errors.AsType[*RemoteError](o.err)
 			return remote
@@ -52,10 +56,12 @@ func TestStartCallsReceiverOnce(t *testing.T) {
 				if len(heard) > 0 {
 					t.Fatal("a held reply has arrived")
 				}
+
 				c.end(call{conn, id, <-releases})
 				if o := <-heard; !c.want(o) {
 					t.Errorf("the call ended with %q, %v", o.payload, o.err)
 				}
+
 				conn.Stop(id, context.Canceled)
 				time.Sleep(time.Second)
 				if len(heard) > 0 {
@@ -74,6 +80,7 @@ func TestStartAfterTheDeadlineSendsNothing(t *testing.T) {
 		heard := make(waiter, 1)
 		r.get(t.Context()).Start(time.Now(), 1, message("x"), heard)
 		synctest.Wait()
+
 		err := (<-heard).err
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrLost) || len(releases) > 0 {
 			t.Errorf("%v, and %d requests ran", err, len(releases))
@@ -87,6 +94,7 @@ func TestReusedTimerDoesNotStopLaterCall(t *testing.T) {
 		releases := make(chan func(error), 1)
 		r := newRig(t, holding(releases))
 		r.start()
+
 		conn := r.get(t.Context())
 		heard := make(waiter, 1)
 		for i := range 10 {
@@ -94,6 +102,7 @@ func TestReusedTimerDoesNotStopLaterCall(t *testing.T) {
 			if i%2 == 0 {
 				deadline = time.Now().Add(time.Second)
 			}
+
 			conn.Start(deadline, 1, message("x"), heard)
 			time.Sleep(time.Duration(i%2) * 2 * time.Second)
 			(<-releases)(nil)

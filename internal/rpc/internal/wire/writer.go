@@ -109,6 +109,7 @@ func (w *writer) push(b *Buffer, bound int) (seq uint64, startFlusher bool, err 
 		}
 	}
 	w.mu.Unlock()
+
 	if err != nil {
 		b.Release()
 	}
@@ -120,9 +121,11 @@ func (w *writer) push(b *Buffer, bound int) (seq uint64, startFlusher bool, err 
 func (w *writer) withdraw(seq uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if seq <= w.dequeued {
 		return false
 	}
+
 	i := int(seq - w.dequeued - 1)
 	w.bytes -= len(w.queue[i].B)
 	w.queue[i].Release()
@@ -166,6 +169,7 @@ func (w *writer) Run() {
 	for range flushYields {
 		runtime.Gosched()
 	}
+
 	var done []*Buffer
 	doneBytes := 0
 	for {
@@ -187,6 +191,7 @@ func (w *writer) nextBatch(done []*Buffer, doneBytes int) []*Buffer {
 	clear(done)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.bytes -= doneBytes
 	if cap(done) > 0 && cap(done) <= maxSpareFrames {
 		w.spare = done[:0]
@@ -195,6 +200,7 @@ func (w *writer) nextBatch(done []*Buffer, doneBytes int) []*Buffer {
 		w.flushing = false
 		return nil
 	}
+
 	batch := w.queue
 	w.queue, w.spare = w.spare, nil
 	w.dequeued += uint64(len(batch))
@@ -206,6 +212,7 @@ func (w *writer) nextBatch(done []*Buffer, doneBytes int) []*Buffer {
 func (w *writer) write(batch []*Buffer) (n int, err error) {
 	scratch := scratchPool.Get().(*[]byte)
 	defer scratchPool.Put(scratch)
+
 	pending := (*scratch)[:0]
 	frames := 0
 	writes := 0
@@ -215,12 +222,14 @@ func (w *writer) write(batch []*Buffer) (n int, err error) {
 			writes++
 		}
 	}
+
 	now := time.Now()
 	clock := w.clock.read(now)
 	for _, b := range batch {
 		if b == nil {
 			continue
 		}
+
 		b.seal(now, clock)
 		frames++
 		n += len(b.B)
@@ -228,6 +237,7 @@ func (w *writer) write(batch []*Buffer) (n int, err error) {
 			out(pending)
 			pending = pending[:0]
 		}
+
 		if len(b.B) > maxCoalescedBytes {
 			out(b.B)
 		} else {
@@ -235,6 +245,7 @@ func (w *writer) write(batch []*Buffer) (n int, err error) {
 		}
 		b.Release()
 	}
+
 	out(pending)
 	w.metrics.recordFlush(frames, n, writes)
 	return n, err
@@ -250,5 +261,6 @@ func (w *writer) writeOut(p []byte) error {
 		}
 		p = p[n:]
 	}
+
 	return nil
 }

@@ -24,8 +24,10 @@ func newGatedSocket() *gatedSocket {
 func (s *gatedSocket) Write(p []byte) (int, error) {
 	s.entered <- struct{}{}
 	<-s.gate
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.err != nil {
 		return 0, s.err
 	}
@@ -37,6 +39,7 @@ func newTestWriter(t *testing.T, s *gatedSocket, bound int) (*writer, *sync.Wait
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wg := &sync.WaitGroup{}
 	w := &writer{out: s, bound: bound, metrics: m, wg: wg}
 	w.fail = w.close
@@ -61,6 +64,7 @@ func TestWriterCoalesces(t *testing.T) {
 	if _, err := w.send(message("first")); err != nil {
 		t.Fatal(err)
 	}
+
 	<-s.entered // the flusher is in its first write
 	for i := range 40 {
 		want = append(want, numbered(i))
@@ -68,6 +72,7 @@ func TestWriterCoalesces(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	close(s.gate)
 	wg.Wait()
 	if got := s.bodies(t); strings.Join(got, ",") != strings.Join(want, ",") {
@@ -86,20 +91,25 @@ func TestWriterMixesSizes(t *testing.T) {
 	s := newGatedSocket()
 	w, wg := newTestWriter(t, s, 64<<20)
 	var want []string
-	for i, size := range []int{10, maxCoalescedBytes, 2*maxWriteBytes + 1, 10, 10, scratchBytes - 30, 5, maxCoalescedBytes + 1} {
+	for i, size := range []int{
+		10, maxCoalescedBytes, 2*maxWriteBytes + 1, 10, 10, scratchBytes - 30, 5, maxCoalescedBytes + 1,
+	} {
 		want = append(want, strings.Repeat(string(rune('a'+i)), size))
 	}
+
 	for _, body := range want {
 		if _, err := w.send(message(body)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	close(s.gate)
 	wg.Wait()
 	got := s.bodies(t)
 	if len(got) != len(want) {
 		t.Fatalf("%d frames, want %d", len(got), len(want))
 	}
+
 	for i := range want {
 		if got[i] != want[i] {
 			t.Fatalf("frame %d has %d bytes, want %d", i, len(got[i]), len(want[i]))
@@ -111,12 +121,14 @@ func TestWriterBound(t *testing.T) {
 	const bound = 10_000
 	body := strings.Repeat("x", 1000-HeaderBytes)
 	s := newGatedSocket()
+
 	w, wg := newTestWriter(t, s, bound)
 	for i := range bound / 1000 {
 		if _, err := w.send(message(body)); err != nil {
 			t.Fatalf("frame %d: %v", i, err)
 		}
 	}
+
 	<-s.entered
 	if _, err := w.send(message("")); !errors.Is(err, ErrOverloaded) {
 		t.Fatalf("beyond the bound, one write being stuck: %v", err)
@@ -124,12 +136,14 @@ func TestWriterBound(t *testing.T) {
 	if err := w.sendControl(header{kind: kindPing}); err != nil {
 		t.Fatalf("a control frame has slack: %v", err)
 	}
+
 	n := 0
 	for ; w.sendControl(header{kind: kindPing}) == nil; n++ {
 		if n > controlSlackBytes {
 			t.Fatal("control frames have no bound")
 		}
 	}
+
 	close(s.gate)
 	wg.Wait()
 	if _, err := w.send(message(strings.Repeat("x", 2*bound))); err != nil {
@@ -151,9 +165,11 @@ func TestWriterWithdraw(t *testing.T) {
 	if w.wasDequeued(second) || !w.withdraw(second) {
 		t.Fatal("could not withdraw a queued frame")
 	}
+
 	if w.wasDequeued(third) {
 		t.Fatal("a queued frame is reported as written")
 	}
+
 	close(s.gate)
 	wg.Wait()
 	if got := strings.Join(s.bodies(t), ","); got != "first,third" {
@@ -174,6 +190,7 @@ func TestWriterFails(t *testing.T) {
 	w, wg := newTestWriter(t, s, 1<<20)
 	first, _ := w.send(message("first"))
 	<-s.entered
+
 	second, _ := w.send(message("second"))
 	close(s.gate)
 	wg.Wait()

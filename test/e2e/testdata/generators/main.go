@@ -15,17 +15,31 @@ func main() {
 	c, err := api.NewClientWithResponses(os.Getenv("NODE_URL"))
 	equal(err, nil)
 	const key, value = "a/b +%2F?ü", "\x00\xff\r"
-	ok(c.PutKeyWithBodyWithResponse(ctx, "go", key, &api.PutKeyParams{Ttl: new("1h"), Sloppy: new(false)}, "image/png", strings.NewReader(value)))
+	ok(c.PutKeyWithBodyWithResponse(ctx, "go", key,
+		&api.PutKeyParams{Ttl: new("1h"), Sloppy: new(false)}, "image/png", strings.NewReader(value)))
 	equal(string(ok(c.GetKeyWithResponse(ctx, "go", key, nil)).Body), value)
-	ok(c.PutKeyWithBodyWithResponse(ctx, "go", key, &api.PutKeyParams{XStarlingContext: new("none")}, "text/plain", strings.NewReader("v")))
+	ok(c.PutKeyWithBodyWithResponse(ctx, "go", key,
+		&api.PutKeyParams{XStarlingContext: new("none")}, "text/plain", strings.NewReader("v")))
 	equal(len(ok(c.GetKeyWithResponse(ctx, "go", key, nil)).JSON300.Siblings), 2)
-	equal(*ok(c.ListKeysWithResponse(ctx, "go", &api.ListKeysParams{Prefix: new("a/b +"), Values: new(true)})).JSON200.Keys[0].Key, key)
-	batch := api.Batch{Operations: []api.BatchOperation{{Op: "put", Key: new(".."), Value: new("v")}, {Op: "get", Key: new("absent")}}}
+
+	equal(
+		*ok(c.ListKeysWithResponse(ctx, "go", &api.ListKeysParams{
+			Prefix: new("a/b +"),
+			Values: new(true),
+		})).JSON200.Keys[0].Key,
+		key,
+	)
+
+	batch := api.Batch{
+		Operations: []api.BatchOperation{{Op: "put", Key: new(".."), Value: new("v")}, {Op: "get", Key: new("absent")}},
+	}
+
 	equal(ok(c.BatchWithResponse(ctx, "go", nil, batch)).JSON200.Results[1].Status, 404)
 	ok(c.DeleteKeyWithResponse(ctx, "go", key, nil))
 	absent, err := c.GetKeyWithResponse(ctx, "go", key, nil)
 	equal(err, nil)
 	equal(absent.ApplicationproblemJSON404.Type, "/problems/key-not-found")
+
 	head, err := c.HeadKeyWithResponse(ctx, "go", key, nil)
 	equal(err, nil)
 	equal(head.StatusCode(), 404)
@@ -34,14 +48,25 @@ func main() {
 	for _, mode := range []api.BucketPropertiesConflicts{"map", "counter", "linearizable"} {
 		ok(c.PutBucketWithResponse(ctx, string(mode), nil, api.BucketProperties{Conflicts: &mode}))
 	}
+
 	var patch api.Patch
-	equal(patch.FromMapOperations(api.MapOperations{{Op: "increment", Path: "/n", Delta: new(int64(2))}, {Op: "set", Path: "/a", Value: false}}), nil)
+	equal(patch.FromMapOperations(api.MapOperations{
+		{Op: "increment", Path: "/n", Delta: new(int64(2))},
+		{Op: "set", Path: "/a", Value: false},
+	}), nil)
+
 	ok(c.PatchKeyWithResponse(ctx, "map", key, nil, patch))
-	merged := ok(c.PatchKeyWithApplicationMergePatchPlusJSONBodyWithResponse(ctx, "map", key, nil, api.MergePatch{"b": 1}))
+	merged := ok(c.PatchKeyWithApplicationMergePatchPlusJSONBodyWithResponse(ctx,
+		"map", key, nil, api.MergePatch{"b": 1}))
 	equal(len(*merged.JSON200), 3)
-	equal(ok(c.AddKeyWithResponse(ctx, "counter", key, nil, api.AddKeyJSONRequestBody{Delta: 1<<53 + 1})).JSON200.Value, 1<<53+1)
+	equal(
+		ok(c.AddKeyWithResponse(ctx, "counter", key, nil, api.AddKeyJSONRequestBody{Delta: 1<<53 + 1})).JSON200.Value,
+		1<<53+1,
+	)
+
 	for _, status := range []int{204, 412} {
-		put, err := c.PutKeyWithBodyWithResponse(ctx, "linearizable", key, &api.PutKeyParams{IfNoneMatch: new("*")}, "text/plain", strings.NewReader("v"))
+		put, err := c.PutKeyWithBodyWithResponse(ctx, "linearizable", key,
+			&api.PutKeyParams{IfNoneMatch: new("*")}, "text/plain", strings.NewReader("v"))
 		equal(err, nil)
 		equal(put.StatusCode(), status)
 	}

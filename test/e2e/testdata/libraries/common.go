@@ -1,5 +1,5 @@
-// Each other Go file in this directory is built together with this one, and checks one library against
-// the server at REDIS_ADDRESS.
+// Each other Go file in this directory is built together with this one, and checks one library
+// against the server at REDIS_ADDRESS.
 package main
 
 import (

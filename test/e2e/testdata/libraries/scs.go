@@ -13,6 +13,7 @@ func main() {
 	sessions.Store = redisstore.New(&redis.Pool{Dial: func() (redis.Conn, error) { return redis.Dial("tcp", address) }})
 	session := must(sessions.Load(ctx, ""))
 	sessions.Put(session, "user", "ada")
+
 	token, _, err := sessions.Commit(session)
 	require(err == nil, err)
 	user := func() string { return sessions.GetString(must(sessions.Load(ctx, token)), "user") }
