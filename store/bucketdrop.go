@@ -288,12 +288,15 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 	}
 	defer s.gate.leave()
 
-	names := map[string]bool{}
-	for kind, at := range map[byte]int{
+	// The offset of the bucket name in a key depends on the kind of row.
+	nameOffsets := map[byte]int{
 		kindData:      partitionBytes,
 		kindOperation: partitionBytes,
 		kindHint:      partitionBytes + targetBytes,
-	} {
+	}
+
+	names := map[string]bool{}
+	for kind, at := range nameOffsets {
 		if err := s.bucketNames(names, kind, at); err != nil {
 			return nil, wrap("listing buckets", err)
 		}

@@ -40,12 +40,16 @@ type Write struct {
 func (s *Store) Apply(writes []*Write) {
 	pending := make([]groupWrite, 0, len(writes))
 	for _, w := range writes {
-		w.Result, w.Err = (object.WriteResult{}), s.intercept(CallWrite, w.Ref)
+		w.Result = object.WriteResult{}
+		w.Err = s.intercept(CallWrite, w.Ref)
 		if w.Err != nil {
 			continue
 		}
+
 		r := rowPool.Get().(*row)
-		r.ref, r.key, r.skipEntry = w.Ref, appendDataKey(r.key[:0], w.Ref), w.Transferred
+		r.ref = w.Ref
+		r.key = appendDataKey(r.key[:0], w.Ref)
+		r.skipEntry = w.Transferred
 		r.hash = nameHash(r.key)
 		r.stripe = &s.stripes[r.hash%stripeCount]
 		pending = append(pending, groupWrite{w, r})
@@ -92,14 +96,26 @@ func nextGroup(pending []groupWrite) []*groupWrite {
 func (s *Store) prefetchGroup(group []*groupWrite) {
 	refs := make([]object.Ref, 0, len(group))
 	for _, w := range group {
-		base := usableBase(w.Base, w.Object)
-		if base.Absent() ||
-			s.checkRef(w.Ref, w.row.hash) == nil &&
-				!w.row.stripe.cache.has(s.tagOf(w.row.key, base.Hash(w.Ref.Bucket, w.Ref.Key))) {
+		if s.needsPrefetch(w) {
 			refs = append(refs, w.Ref)
 		}
 	}
 	s.Prefetch(refs)
+}
+
+// needsPrefetch reports whether w is expected to read its row. A write skips the read if the hash
+// cache shows that the row equals the write's base.
+func (s *Store) needsPrefetch(w *groupWrite) bool {
+	base := usableBase(w.Base, w.Object)
+	if base.Absent() {
+		return true
+	}
+	if s.checkRef(w.Ref, w.row.hash) != nil {
+		return false
+	}
+
+	baseTag := s.tagOf(w.row.key, base.Hash(w.Ref.Bucket, w.Ref.Key))
+	return !w.row.stripe.cache.has(baseTag)
 }
 
 // applyGroup commits the first writes of a group, up to maxGroupBytes, in one batch. It sets their

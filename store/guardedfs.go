@@ -179,6 +179,7 @@ func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, e
 		}
 		return err
 	})
+
 	switch {
 	case err != nil:
 		if isLog && g.serving.Load() {

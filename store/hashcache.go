@@ -38,9 +38,13 @@ func (s *Store) tagOf(key []byte, hash uint64) tag {
 // becomes a tombstone or a replaced put is marked as retried. It is also not cacheable if the
 // existence of its expiry row depends on the size of its values.
 func isHashCacheable(o object.Object) bool {
-	return len(o.Siblings) > 0 && !o.IsRegister() && o.DropAtMS() == o.DeadAtMS() &&
-		!slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&
-		!slices.ContainsFunc(o.Replaced, func(r object.Replaced) bool { return r.Retried })
+	if len(o.Siblings) == 0 || o.IsRegister() || o.DropAtMS() != o.DeadAtMS() {
+		return false
+	}
+
+	isTombstone := func(s object.Sibling) bool { return s.Tombstone }
+	isRetried := func(r object.Replaced) bool { return r.Retried }
+	return !slices.ContainsFunc(o.Siblings, isTombstone) && !slices.ContainsFunc(o.Replaced, isRetried)
 }
 
 // hashCache holds the tags of hash-cacheable objects in one stripe. At eight bytes per key, it

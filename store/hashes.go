@@ -85,7 +85,8 @@ func (s *Store) withIterator(read func(*pebble.Iterator) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(read(it), it.Close())
+	err = read(it)
+	return errors.Join(err, it.Close())
 }
 
 // hashReader reads a partition's leaves and index rows from one snapshot.

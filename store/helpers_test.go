@@ -348,8 +348,9 @@ func (s *Store) Checkpoint(dir string) error {
 		return errors.Join(err, f.close())
 	}
 
-	return wrap("writing a checkpoint",
-		errors.Join(save(positionsName, positionSet{}.encode()), save(recordsName, s.encodeRecords())))
+	positionsErr := save(positionsName, positionSet{}.encode())
+	recordsErr := save(recordsName, s.encodeRecords())
+	return wrap("writing a checkpoint", errors.Join(positionsErr, recordsErr))
 }
 
 // Put assigns a new dot to sib and stores it, superseding the siblings that the context c covers.

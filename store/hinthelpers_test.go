@@ -22,7 +22,7 @@ func hinting(fs vfs.FS) Options {
 // testTarget returns a node ID whose prefix looks like a partition number.
 func testTarget(n int) [16]byte { return [16]byte{3: byte(n), 15: 0xff} }
 
-// hintName names one hint row.
+// hintName identifies one hint row.
 type hintName struct {
 	target [16]byte
 	ref    object.Ref

@@ -388,7 +388,8 @@ func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan stru
 	}
 
 	j.mu.Lock()
-	page.Tail, grown = Position{s.journals.boot, j.readableEnd()}, j.whenGrown()
+	page.Tail = Position{s.journals.boot, j.readableEnd()}
+	grown = j.whenGrown()
 	j.mu.Unlock()
 
 	page.Next = q.After

@@ -311,7 +311,8 @@ func (s *Store) replaceJournal(b *pebble.Batch, old *journal, config JournalConf
 	defer old.mu.Unlock()
 
 	j.end = old.end + 1
-	j.state.Trimmed, j.state.TrimmedMS = Position{s.journals.boot, j.end}, s.latestTimeOf(s.uptime())
+	j.state.Trimmed = Position{s.journals.boot, j.end}
+	j.state.TrimmedMS = s.latestTimeOf(s.uptime())
 	for _, rows := range []gap{old.rows(kindJournal), old.rows(kindTimer)} {
 		_ = b.DeleteRange(rows.start, rows.end, nil) // can fail only for an indexed batch
 	}
@@ -374,7 +375,11 @@ func (s *Store) maintainJournals(ctx context.Context) {
 			continue
 		}
 
-		err := errors.Join(s.fireTimers(ctx), s.trimJournals(ctx), s.scanForTimers(ctx))
+		fireErr := s.fireTimers(ctx)
+		trimErr := s.trimJournals(ctx)
+		scanErr := s.scanForTimers(ctx)
+
+		err := errors.Join(fireErr, trimErr, scanErr)
 		switch {
 		case err == nil:
 			lastErr = ""

@@ -106,11 +106,13 @@ func (s *Store) maintainFilter(ctx context.Context) {
 func (s *Store) buildFilter(ctx context.Context) error {
 	k := &keySet{words: make([]atomic.Uint64, s.filter.words)}
 	s.filter.current.Store(k)
+
 	keys, maxKeys := 0, len(k.words)*keysPerWord
 	err := s.visitRange([]byte{kindIndex}, []byte{kindIndex + 1}, func(key, _ []byte) error {
 		if len(key) < leafBytes {
 			return fmt.Errorf("%w: malformed index key %x", ErrCorrupt, key)
 		}
+
 		keys++
 		if keys > maxKeys {
 			return fmt.Errorf("store has more than the %d keys that the filter can hold", maxKeys)

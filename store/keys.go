@@ -102,9 +102,9 @@ func appendHintKey(dst []byte, target [targetBytes]byte, ref object.Ref) []byte 
 }
 
 func appendOperationKey(dst []byte, ref object.Ref, tag uint64) []byte {
-	return binary.BigEndian.AppendUint64(
-		appendName(appendPrefix(dst, kindOperation, ref.Partition), ref.Bucket, ref.Key), tag,
-	)
+	dst = appendPrefix(dst, kindOperation, ref.Partition)
+	dst = appendName(dst, ref.Bucket, ref.Key)
+	return binary.BigEndian.AppendUint64(dst, tag)
 }
 
 func totalsKey(target [targetBytes]byte) []byte { return append([]byte{kindTotals}, target[:]...) }

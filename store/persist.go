@@ -75,7 +75,11 @@ func (s *Store) areFlushed(refs []object.Ref) (flushed bool) {
 		_ = all.Close() // the caller flushes instead
 		return false
 	}
-	defer func() { flushed = errors.Join(all.Close(), tables.Close()) == nil && flushed }()
+	defer func() {
+		if err := errors.Join(all.Close(), tables.Close()); err != nil {
+			flushed = false
+		}
+	}()
 
 	var key []byte
 	for _, ref := range refs {

@@ -338,8 +338,11 @@ func (g *guardedFS) untrack(name string) {
 
 	if number, ok := g.logNumber(name); ok {
 		g.positions.forget(number)
-	} else if number, ok := numberAfter(name, manifestPrefix); ok &&
-		strings.HasPrefix(g.PathBase(name), manifestPrefix) {
+		return
+	}
+
+	number, ok := numberAfter(name, manifestPrefix)
+	if ok && strings.HasPrefix(g.PathBase(name), manifestPrefix) {
 		g.positions.forget(number)
 		// If this fails, the next Open removes the file.
 		_ = g.FS.Remove(g.PathJoin(g.dir, numberedName(mirrorPrefix, number)))

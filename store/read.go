@@ -409,7 +409,7 @@ func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entr
 	l.lower = append(appendPrefix(l.lower[:0], kindData, partition), l.base...)
 	l.upper = append(appendPrefix(l.upper[:0], kindData, partition), l.end...)
 	if prefix := l.base[len(bucket)+1:]; after >= string(prefix) && after != "" {
-		// the immediate successor of after
+		// Appending a zero byte gives the smallest key that is greater than after.
 		l.lower = append(append(l.lower[:partitionBytes+len(bucket)+1], after...), 0)
 	}
 	if limit <= 0 || bytes.Compare(l.lower, l.upper) >= 0 {

@@ -244,7 +244,8 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	if marked != number {
 		marker, _, err := atomicfs.LocateMarker(fsys, s.opts.Dir, "manifest")
 		if err == nil {
-			err = errors.Join(marker.Move(name), marker.Close())
+			err = marker.Move(name)
+			err = errors.Join(err, marker.Close())
 		}
 		if err != nil {
 			return 0, s.classifyOpenError(err)
@@ -285,7 +286,9 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 	fsys := s.opts.FS
 	dir := s.path(fmt.Sprint(setAsidePrefix, positions.generation))
 	loss := fmt.Sprintf("%v, so the database was moved to %s and the node starts empty", errNoManifest, dir)
-	if err := errors.Join(writeFile(fsys, s.path(lossName), []byte(loss)), makeDir(fsys, dir)); err != nil {
+	writeErr := writeFile(fsys, s.path(lossName), []byte(loss))
+	mkdirErr := makeDir(fsys, dir)
+	if err := errors.Join(writeErr, mkdirErr); err != nil {
 		return err
 	}
 
@@ -294,23 +297,26 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 		return err
 	}
 
-	for _, patterns := range [][]string{
-		{
-			"*.sst", "*.log", salvagePrefix + "*", manifestPrefix + "*",
-			mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*",
-		},
-		{"marker.*"},
-	} {
+	moveFirst := []string{
+		"*.sst", "*.log", salvagePrefix + "*", manifestPrefix + "*",
+		mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*",
+	}
+	moveLast := []string{"marker.*"}
+
+	for _, patterns := range [][]string{moveFirst, moveLast} {
 		for i, name := range names {
-			if slices.ContainsFunc(patterns, func(pattern string) bool {
+			matchesName := func(pattern string) bool {
 				ok, _ := path.Match(pattern, name)
 				return ok
-			}) {
-				if err := fsys.Rename(s.path(name), fsys.PathJoin(dir, name)); err != nil {
-					return err
-				}
-				names[i] = ""
 			}
+			if !slices.ContainsFunc(patterns, matchesName) {
+				continue
+			}
+
+			if err := fsys.Rename(s.path(name), fsys.PathJoin(dir, name)); err != nil {
+				return err
+			}
+			names[i] = ""
 		}
 
 		if err := errors.Join(syncDir(fsys, dir), syncDir(fsys, s.opts.Dir)); err != nil {
@@ -554,9 +560,12 @@ func (s *Store) salvageLogs() error {
 			return wrap("salvaging "+name, err)
 		}
 		s.syncLog()
+
 		// Sync the removal, because a log that reappeared after a crash could resurrect purged
 		// keys.
-		if err := errors.Join(s.opts.FS.Remove(s.path(name)), syncDir(s.opts.FS, s.opts.Dir)); err != nil {
+		removeErr := s.opts.FS.Remove(s.path(name))
+		syncErr := syncDir(s.opts.FS, s.opts.Dir)
+		if err := errors.Join(removeErr, syncErr); err != nil {
 			return wrap("removing "+name, err)
 		}
 	}

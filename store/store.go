@@ -116,12 +116,13 @@ func Open(o Options) (*Store, error) {
 		losses:    newLosses(),
 		syncWaits: newSyncWaits(),
 	}
-
-	s.loads, s.delay = newLoadThrottle(o), s.newWriteDelay()
+	s.loads = newLoadThrottle(o)
+	s.delay = s.newWriteDelay()
 	s.salt = maphash.MakeSeed()
 	s.pacer = newPacer(o.MemtableBytes)
 	s.syncer = newSyncer(s.syncLog, s.observeSyncWait)
 	s.promises.slots = map[object.Ref]byte{}
+
 	s.afterSync = s.syncer.after
 	if o.TestHook != nil {
 		s.afterSync = s.interceptedAfterSync
@@ -141,7 +142,6 @@ func Open(o Options) (*Store, error) {
 		maxSets: int(o.CacheBytes / hashCacheShare / stripeCount / setBytes),
 		reserve: s.reserveForHashes,
 	}
-
 	for i := range s.stripes {
 		s.stripes[i].cache.limit = int(o.CacheBytes / rowCacheShare / stripeCount)
 		s.stripes[i].cache.hashes = hashes
@@ -176,7 +176,6 @@ func (s *Store) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-
 	if !known {
 		if err := s.reopenEngine(); err != nil {
 			return err
@@ -194,8 +193,8 @@ func (s *Store) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-
 	s.lostKeys.Store(lost)
+
 	if err := s.loadPromises(); err != nil {
 		return err
 	}
@@ -210,6 +209,7 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.positions.save(); err != nil {
 		return s.classifyOpenError(err)
 	}
+
 	if err := s.registerMetrics(); err != nil {
 		return fmt.Errorf("store: registering metrics: %w", err)
 	}
@@ -238,24 +238,23 @@ func (s *Store) lockDir() error {
 	}
 
 	lock, err := pebble.LockDirectory(s.opts.Dir, s.opts.FS)
-	switch {
-	case err == nil:
-		s.dir = lock
-		if _, isOSFS := s.opts.FS.(privateFS); isOSFS {
-			if err := makePrivate(s.opts.Dir); err != nil {
-				s.opts.Logger.Warn(
-					"failed to restrict permissions on the data directory, so other users may be able to read it; "+
-						"use a directory owned by the node's user",
-					"err", err)
-			}
-		}
-
-		return nil
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, fs.ErrNotExist), isDiskFull(err):
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || isDiskFull(err) {
 		return wrap("locking the directory", err)
 	}
+	if err != nil {
+		return fmt.Errorf("%w: %s is open in another process or in this one: %w", ErrLocked, s.opts.Dir, err)
+	}
+	s.dir = lock
 
-	return fmt.Errorf("%w: %s is open in another process or in this one: %w", ErrLocked, s.opts.Dir, err)
+	if _, isOSFS := s.opts.FS.(privateFS); isOSFS {
+		if err := makePrivate(s.opts.Dir); err != nil {
+			s.opts.Logger.Warn(
+				"failed to restrict permissions on the data directory, so other users may be able to read it; "+
+					"use a directory owned by the node's user",
+				"err", err)
+		}
+	}
+	return nil
 }
 
 // makeDir durably creates a directory and any missing parents.
@@ -323,10 +322,11 @@ func (s *Store) openEngine() error {
 	if err != nil {
 		return err
 	}
-	if old.Exists && old.FormatMajorVersion < engineFormat || !old.Exists && s.LogLoss() != "" {
+
+	isOldFormat := old.Exists && old.FormatMajorVersion < engineFormat
+	if isOldFormat || !old.Exists && s.LogLoss() != "" {
 		return s.reopenEngine()
 	}
-
 	return nil
 }
 
@@ -372,6 +372,7 @@ func (s *Store) openOnce() error {
 
 	o.EnsureDefaults()
 	s.tables = o.MakeReaderOptions()
+
 	db, err := pebble.Open(s.opts.Dir, o)
 	if err != nil {
 		return s.classifyOpenError(err)
@@ -542,10 +543,9 @@ const blockBytes = 4 << 10
 // Pebble is open.
 func (s *Store) engineOptions() *pebble.Options {
 	compactions := newScheduler()
+	blockCacheBytes := s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare - s.opts.CacheBytes/filterShare
 	o := &pebble.Options{
-		Cache: pebble.NewCache(
-			s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare - s.opts.CacheBytes/filterShare,
-		),
+		Cache:                       pebble.NewCache(blockCacheBytes),
 		FS:                          s.opts.FS,
 		Lock:                        s.dir,
 		FormatMajorVersion:          engineFormat,

@@ -101,8 +101,10 @@ func (s *Store) lockExpecting(ref object.Ref, base object.Object) (*row, error) 
 	if err := s.intercept(CallWrite, ref); err != nil {
 		return nil, err
 	}
+
 	r := rowPool.Get().(*row)
-	r.ref, r.key = ref, appendDataKey(r.key[:0], ref)
+	r.ref = ref
+	r.key = appendDataKey(r.key[:0], ref)
 	return s.lockRow(r, nameHash(r.key), base)
 }
 
@@ -111,8 +113,11 @@ func (s *Store) lockHint(target [targetBytes]byte, ref object.Ref) (*row, error)
 	if target == ([targetBytes]byte{}) {
 		return nil, fmt.Errorf("%w: hint target must not be zero", ErrInvalid)
 	}
+
 	r := rowPool.Get().(*row)
-	r.ref, r.target, r.key = ref, target, appendHintKey(r.key[:0], target, ref)
+	r.ref = ref
+	r.target = target
+	r.key = appendHintKey(r.key[:0], target, ref)
 	return s.lockRow(r, nameHash(r.key[targetBytes:]), object.Object{})
 }
 
@@ -124,7 +129,8 @@ func (s *Store) lockRow(r *row, hash uint64, base object.Object) (*row, error) {
 		return nil, ErrClosed
 	}
 
-	r.hash, r.stripe = hash, &s.stripes[hash%stripeCount]
+	r.hash = hash
+	r.stripe = &s.stripes[hash%stripeCount]
 	r.stripe.mu.Lock()
 	if err := s.readRow(r, base); err != nil {
 		s.release(r)
@@ -504,7 +510,9 @@ func (s *Store) finishWrite(r *row, seq uint64, wait func() error) {
 	}
 
 	s.reportChange(r, next)
-	w.Object, w.Wait, w.OnDurable = r.detach(next), wait, s.onDurableFunc(r, next)
+	w.Object = r.detach(next)
+	w.Wait = wait
+	w.OnDurable = s.onDurableFunc(r, next)
 	r.result = s.delay.apply(w)
 }
 
@@ -586,6 +594,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	hash := next.Hash(r.ref.Bucket, r.ref.Key)
 	oldHash := r.old.Hash(r.ref.Bucket, r.ref.Key)
 	change = merkle.Node{Sum: hash - oldHash}
+
 	if oldHash != 0 {
 		r.oldTag = s.tagOf(r.key, oldHash)
 	}
@@ -607,10 +616,10 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	op := b.MergeDeferred(leafBytes, leafValueBytes)
 	appendLeafKey(op.Key[:0], partition, leaf)
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
+
 	if !s.recordPromise(b, r, next) {
 		updatePurgeRows(b, r, purgeStatusOf(next))
 	}
-
 	updateExpiry(b, r, next)
 	return change
 }

@@ -115,7 +115,8 @@ func (r Record) compare(o Record) int {
 	// A merge may raise Feed and FeedRestart, so they must not decide which record supplies the
 	// other fields.
 	feedOrder := cmp.Or(cmp.Compare(r.Feed, o.Feed), cmp.Compare(r.FeedRestart, o.FeedRestart))
-	r.Feed, r.FeedRestart, o.Feed, o.FeedRestart = 0, 0, 0, 0
+	r.Feed, r.FeedRestart = 0, 0
+	o.Feed, o.FeedRestart = 0, 0
 	return cmp.Or(bytes.Compare(r.append(nil), o.append(nil)), feedOrder)
 }
 
@@ -296,7 +297,8 @@ func Merge(a, b Registry) Registry {
 // registries.
 func mergeRecords(a, b Record, purgedByA, purgedByB uint64) Record {
 	if b.compare(a) > 0 {
-		a, b, purgedByA, purgedByB = b, a, purgedByB, purgedByA
+		a, b = b, a
+		purgedByA, purgedByB = purgedByB, purgedByA
 	}
 	if a.Name != "" && a.changeNumber() <= purgedByB && !a.sameChange(b) {
 		return b // The registry of b purged the bucket and then recreated it.

@@ -93,7 +93,9 @@ func readShare(d *varint.Reader) share {
 		d.Fail("bad sequence")
 	}
 
-	s.direct, s.folded, s.first = d.Varint(), d.Varint(), d.Uvarint()
+	s.direct = d.Varint()
+	s.folded = d.Varint()
+	s.first = d.Uvarint()
 	n := d.Length(minIncrementBytes)
 	if n == 0 {
 		return s

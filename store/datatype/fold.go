@@ -126,7 +126,10 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 		return u, nil
 	}
 
-	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
+	o := at.Object
+	c := m.Context
+	s := u.Sibling
+	nowMS := at.NowMS
 	own, err := f.parse(s.Value)
 	if err != nil {
 		return Update{}, err

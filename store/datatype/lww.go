@@ -98,7 +98,10 @@ func previousValues(order []object.Sibling, nowMS int64) []object.Sibling {
 // a few that are retained for [View.Previous].
 func (t lastWriteWins) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := t.Base.Apply(m, at)
-	o, c, s, nowMS := at.Object, m.Context, u.Sibling, at.NowMS
+	o := at.Object
+	c := m.Context
+	s := u.Sibling
+	nowMS := at.NowMS
 	timestampMS, err := nextTimestamp(o, c, nowMS)
 	if err != nil {
 		return Update{}, err

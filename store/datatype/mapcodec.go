@@ -135,7 +135,8 @@ func (d *mapDecoder) field(f *mapField, depth int) {
 		d.Fail("nested too deeply")
 	}
 
-	f.name, f.entries = d.text(), d.entries(entryPlain, entryWriter)
+	f.name = d.text()
+	f.entries = d.entries(entryPlain, entryWriter)
 	children := make([]mapField, d.Length(minMapFieldBytes))
 	f.children = make([]*mapField, len(children))
 	for i := range children {
@@ -152,7 +153,9 @@ func (d *mapDecoder) entries(first, last entryKind) []mapEntry {
 	entries := make([]mapEntry, d.Length(minMapEntryBytes))
 	for i := range entries {
 		e := &entries[i]
-		e.kind, e.mapWrite, e.text = entryKind(d.Uvarint()), d.write(), d.text()
+		e.kind = entryKind(d.Uvarint())
+		e.mapWrite = d.write()
+		e.text = d.text()
 		if e.kind == entryCounter {
 			e.counter = d.counter()
 		}

@@ -105,16 +105,19 @@ func (c mapCounter) restoreSeq() uint64 {
 	return 0
 }
 
+// compareBase orders two counters by their bases. A merge keeps the greater base.
+func (c mapCounter) compareBase(d mapCounter) int {
+	return cmp.Or(
+		cmp.Compare(c.baseMS, d.baseMS),
+		cmp.Compare(c.restoreSeq(), d.restoreSeq()),
+		cmp.Compare(c.base, d.base),
+	)
+}
+
 func (c mapCounter) merge(d mapCounter) mapCounter {
 	increments := mergeTallies(c.increments, d.increments)
 	// A counter that was created by an increment has no base.
-	if c.baseMS == 0 ||
-		d.baseMS != 0 &&
-			cmp.Or(
-				cmp.Compare(d.baseMS, c.baseMS),
-				cmp.Compare(d.restoreSeq(), c.restoreSeq()),
-				cmp.Compare(d.base, c.base),
-			) > 0 {
+	if c.baseMS == 0 || d.baseMS != 0 && d.compareBase(c) > 0 {
 		c = d
 	}
 
@@ -355,7 +358,8 @@ type mapSize [len(measureNames)]int
 func (f *mapField) size() (size mapSize) {
 	const wrapperValues = 3 // The typed form has an outer object and two lists.
 	text := f.appendJSON(make([]byte, 0, 1024))
-	size[measureBytes], size[measureValues] = len(text), jsontree.CountValues(text)+wrapperValues
+	size[measureBytes] = len(text)
+	size[measureValues] = jsontree.CountValues(text) + wrapperValues
 	size.addField(f, 0)
 	return size
 }

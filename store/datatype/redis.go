@@ -65,9 +65,11 @@ func (redis) Plan(m Mutation) (Plan, error) {
 		if e.AlwaysDeletes() && !e.Fetch {
 			plan.Read = ReadAvailable
 		}
+
 		// A removal affects only the fields that the node has observed. Use strict quorums, so that
 		// it observes every acknowledged addition.
-		plan.Strict, plan.Repeatable = e.ChangesFields(), e.Repeatable()
+		plan.Strict = e.ChangesFields()
+		plan.Repeatable = e.Repeatable()
 		plan.ClockUnderLock = true
 	default:
 		return Plan{}, unsupported(op)

@@ -136,7 +136,9 @@ func asNewWrite(s object.Sibling, dot version.Dot, subject []byte) object.Siblin
 	if s.Op.IsZero() {
 		put = version.AppendDot(nil, s.Dot)
 	}
-	s.Dot, s.Op, s.Attempt = dot, object.OpID(digest(subject, put)), object.AttemptOnly
+	s.Dot = dot
+	s.Op = object.OpID(digest(subject, put))
+	s.Attempt = object.AttemptOnly
 	return s
 }
 

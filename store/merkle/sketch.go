@@ -102,7 +102,9 @@ func findLocator(syndrome *[2 * SketchLeaves]uint64) (c polynomial, n int) {
 
 		gap++
 		if 2*n <= k {
-			prev, n, gap, prevDiscrepancy = saved, k+1-n, 1, discrepancy
+			prev, prevDiscrepancy = saved, discrepancy
+			n = k + 1 - n
+			gap = 1
 		}
 	}
 

@@ -359,7 +359,7 @@ type field struct {
 type message struct {
 	types    []protowire.Type   // wire types, indexed by field number
 	repeated []protowire.Number // fields that may occur more than once
-	// the field that is encoded even when its value is zero, or 0 if all zero values are omitted
+	// zero is the field that is encoded even when its value is zero, or 0 if there is none.
 	zero protowire.Number
 }
 

@@ -412,13 +412,14 @@ func (r *Replica) KeyDigests(partition uint32, leaf uint16, after object.Ref) it
 // guarantee 5 in the package comment.
 func (r *Replica) Scan(partition uint32, after object.Ref) iter.Seq2[object.Entry, error] {
 	return func(yield func(object.Entry, error) bool) {
-		// one sync is enough, because the scan reads a snapshot taken when it started
+		bucketOf := func(e object.Entry) string { return e.Ref.Bucket }
+
+		// One sync is enough, because the scan reads a snapshot taken when it started.
 		synced := false
-		for e, err := range skipDropped(r, r.Store.Scan(partition, after), func(e object.Entry) string {
-			return e.Ref.Bucket
-		}) {
+		for e, err := range skipDropped(r, r.Store.Scan(partition, after), bucketOf) {
 			if err == nil && !synced && e.Object.IsRegister() {
-				synced, err = true, r.Sync()
+				err = r.Sync()
+				synced = true
 			}
 			if !yield(e, err) || err != nil {
 				return

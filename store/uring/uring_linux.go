@@ -19,7 +19,8 @@ import (
 const (
 	opWrite  = 23
 	sqeAsync = 1 << 4 // run the operation on a kernel thread, so that submitting never blocks
-	// worker threads belong to the process and exit before its files are closed
+	// featNativeWorkers means that worker threads belong to the process, and exit before its files
+	// are closed.
 	featNativeWorkers = 1 << 9
 	enterGetEvents    = 1
 	offsetOfEntries   = 0x10000000
@@ -208,7 +209,7 @@ func (w *Writer) await() int32 {
 				w.slow(time.Since(began))
 			}
 		} else if err != nil {
-			// the loop condition checks the result
+			// The loop condition checks the result.
 			_, _, _ = unix.Syscall6(unix.SYS_IO_URING_ENTER, w.ringFD, 0, 1, enterGetEvents, 0, 0)
 		}
 	}

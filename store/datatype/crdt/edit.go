@@ -279,7 +279,9 @@ func (c *state) remove(fields map[string][]byte) int {
 }
 
 func (l *generation) expire(e *Edit, at timestamp) {
-	l.expiresMS, l.isExpiryDefault, l.expirySet = e.ExpiresMS, e.IsExpiryDefault, l.expirySet.next(at.dot, at.ms)
+	l.expiresMS = e.ExpiresMS
+	l.isExpiryDefault = e.IsExpiryDefault
+	l.expirySet = l.expirySet.next(at.dot, at.ms)
 }
 
 func (l *generation) add(fields map[string][]byte, at timestamp) {

@@ -58,7 +58,8 @@ func Contribute(saved object.Object, dot version.Dot, destination version.Actor,
 	// are recognized if that backup is restored here too.
 	for _, e := range entries {
 		if e.written.isRestored() && e.written.dot.Actor != destination {
-			l.entries, l.seen = append(l.entries, e), l.seen.With(e.written.dot)
+			l.entries = append(l.entries, e)
+			l.seen = l.seen.With(e.written.dot)
 			at = e.written.next(dot, at.ms)
 		}
 	}

@@ -238,6 +238,7 @@ func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Si
 	}
 
 	l.add(fields, at)
-	s.ContentType, s.Value = encodedType, state{floor: at, generations: []generation{l}}.encode()
+	s.ContentType = encodedType
+	s.Value = state{floor: at, generations: []generation{l}}.encode()
 	return s
 }

@@ -155,7 +155,9 @@ func valueOf(entries []entry) []byte {
 	for _, e := range entries {
 		switch {
 		case !e.isCounter:
-			value, valueIsRestored, restoredSum = e.value, e.written.isRestored(), 0
+			value = e.value
+			valueIsRestored = e.written.isRestored()
+			restoredSum = 0
 			continue
 		case e.written.isRestored():
 			restoredSum += e.sum
