@@ -92,10 +92,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		}
 	}
 
-	p.nowMS = c.nowMS()
-	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, func(
-		o object.Object, dot version.Dot,
-	) (version.Vector, object.Sibling, error) {
+	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 		// Count the row against the memory limit. Even a small put copies the whole row if the old
 		// values remain as siblings.
 		if !plan.MergeRead && !o.Absent() && !p.rows.TryAdd(o.Size()) {
@@ -105,7 +102,10 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 			p.nowMS = c.nowMS()
 		}
 		return p.update(t, o, dot)
-	})
+	}
+
+	p.nowMS = c.nowMS()
+	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, update)
 	if isIncrement && plan.Claim && err == nil {
 		c.closeOperation(p.ref, p.pl, p.req.ID)
 	}

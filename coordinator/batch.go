@@ -323,7 +323,8 @@ func (c *Coordinator) HandleReplicateBatch(
 		}
 		replies[i].Err = w.Err
 		if w.Err == nil {
-			replies[i].Value, replies[i].Err = c.replyTo(reqs[i], w.Value), waitDurable(w.Value)
+			replies[i].Value = c.replyTo(reqs[i], w.Value)
+			replies[i].Err = waitDurable(w.Value)
 		}
 	}
 

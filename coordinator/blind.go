@@ -135,14 +135,14 @@ var errSuperseded = errors.New("coordinator: put was superseded by a later write
 func (p *put) rewrite(first version.Dot, seen version.Vector) (object.WriteResult, error) {
 	p.req.ID = p.req.ID.ForRewrite(newOperationID())
 	p.req.Context = seen
-	return p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID, func(
-		o object.Object, _ version.Dot,
-	) (version.Vector, object.Sibling, error) {
+
+	update := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first }) {
 			return nil, object.Sibling{}, errSuperseded
 		}
 		return seen, p.sibling(), nil
-	})
+	}
+	return p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID, update)
 }
 
 func newOperationID() (id object.OpID) {
@@ -295,10 +295,10 @@ func isLocalFault(err error) bool {
 		return false
 	}
 
-	for _, e := range append(
-		ownerIndependentErrors, replica.ErrStaleRing, rpc.ErrNotReady, rpc.ErrOverloaded,
-		rpc.ErrUnreachable, rpc.ErrUnknown, context.DeadlineExceeded, context.Canceled,
-	) {
+	notLocal := append(ownerIndependentErrors,
+		replica.ErrStaleRing, rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable, rpc.ErrUnknown,
+		context.DeadlineExceeded, context.Canceled)
+	for _, e := range notLocal {
 		if errors.Is(err, e) {
 			return false
 		}

@@ -104,6 +104,7 @@ func (o Options) withDefaults() (Options, error) {
 	o.RepairQueue = cmp.Or(o.RepairQueue, 1024)
 	o.RepairWorkers = cmp.Or(o.RepairWorkers, 2)
 	o.BatchReadBytes = cmp.Or(o.BatchReadBytes, MaxBatchReadBytes)
+
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -112,7 +113,6 @@ func (o Options) withDefaults() (Options, error) {
 			return errors.New("coordinator: cannot raise the epoch: Options.NextEpoch is not set")
 		}
 	}
-
 	if o.IsVerified == nil {
 		o.IsVerified = func(uint32) bool { return true }
 	}
@@ -194,9 +194,9 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	for range c.opts.RepairWorkers {
 		loops.Go(func() { c.repairLoop(ctx) })
 	}
-
 	loops.Go(func() { c.tickLoop(ctx) })
 	loops.Go(func() { c.pruneLoop(ctx) })
+
 	<-ctx.Done()
 	loops.Wait()
 	c.tasks.closeAndWait()

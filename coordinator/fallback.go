@@ -81,7 +81,8 @@ func (s *fallbackNodes) count() int {
 
 func (s *fallbackNodes) load() {
 	if !s.loaded {
-		s.loaded, s.nodes = true, s.c.selectFallbacks(s.c.replica.View(), s.pl, true)
+		s.nodes = s.c.selectFallbacks(s.c.replica.View(), s.pl, true)
+		s.loaded = true
 	}
 }
 

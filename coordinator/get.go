@@ -136,7 +136,6 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		PR:      req.Consistency.PR,
 		Session: g.session,
 	}
-
 	if numUsable < len(order) && g.sloppy {
 		cfg.Order = slices.Insert(order, numUsable, g.addFallbacks()...)
 	}
@@ -144,6 +143,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	g.span = trace.From(ctx)
 	g.span.SetInt("partition", pl.Partition)
 	g.span.SetInt("r", cfg.R)
+
 	g.core = quorum.NewGet(cfg)
 	g.events = make(chan *getEvent, len(pl.Owners)+maxFallbacks+1)
 	g.rows = c.opts.Admission.Hold()
@@ -243,6 +243,7 @@ func (g *get) addFallbacks() []int {
 // run queries nodes until the quorum is decided, the get is aborted, or ctx ends.
 func (g *get) run(ctx context.Context) (timeout bool) {
 	defer g.cancelReads()
+
 	g.c.hedges.earn()
 	if g.core.Status() == quorum.Impossible {
 		g.causes = []ReplicaError{{Node: g.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.pl.Owners))}}
@@ -342,12 +343,11 @@ func (g *get) sendReads(ctx context.Context) {
 			if err == nil && g.durable {
 				err = g.c.waitStable(g.ref)
 			}
-
 			endSpan(span, err)
+
 			if err == nil && !o.Absent() {
 				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
-
 			g.report(&getEvent{node: i, object: o, unsynced: !g.c.replica.IsDurable(g.ref), err: err})
 			continue
 		}
@@ -425,8 +425,8 @@ func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trac
 		placementHash: req.PlacementHash,
 		onDone:        callback,
 	}
-
-	d.req, d.waiter = req, &g.waiter
+	d.req = req
+	d.waiter = &g.waiter
 	d.deadline, _ = ctx.Deadline()
 	g.reads = append(g.reads, d.start(g.c, to, opRead))
 }
@@ -452,13 +452,11 @@ func (g *get) report(e *getEvent) {
 		g.abortErr = g.c.outOfMemory("get", g.needed)
 		return
 	}
-
 	if e.err == nil {
 		g.unsynced = g.unsynced || e.unsynced
 		g.core.Reply(e.node, e.object)
 		return
 	}
-
 	if errors.Is(e.err, replica.ErrGone) {
 		g.abortErr = e.err
 		return

@@ -143,7 +143,9 @@ func (s *scan) refill(ctx context.Context, h *head, after string, limit int) err
 
 	s.budget -= len(rows)
 	s.read += len(rows)
-	h.rows, h.ended, h.chunk = rows, len(rows) < n, max(h.chunk, min(2*h.chunk, grownChunk))
+	h.rows = rows
+	h.ended = len(rows) < n
+	h.chunk = max(h.chunk, min(2*h.chunk, grownChunk))
 	return nil
 }
 

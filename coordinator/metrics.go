@@ -144,10 +144,9 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		repairsDropped: repairs.WithLabelValues("dropped"),
 	}
 
+	reasons := slices.Concat(resultNames[resultOK+1:], []string{"not_visible", "hints_full", "too_few_owners", "gone"})
 	for _, op := range []string{"get", "put", "list"} {
-		for _, reason := range slices.Concat(
-			resultNames[resultOK+1:], []string{"not_visible", "hints_full", "too_few_owners", "gone"},
-		) {
+		for _, reason := range reasons {
 			// Create the series now, because rate() misses a counter's first nonzero sample.
 			m.failures.WithLabelValues(op, reason)
 		}
@@ -161,16 +160,20 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 
 	for kind, name := range roundNames {
 		r := &m.rounds[kind]
-		r.won, r.outvoted, r.failed = rounds.WithLabelValues(name, "won"),
-			rounds.WithLabelValues(name, "outvoted"), rounds.WithLabelValues(name, "failed")
+		r.won = rounds.WithLabelValues(name, "won")
+		r.outvoted = rounds.WithLabelValues(name, "outvoted")
+		r.failed = rounds.WithLabelValues(name, "failed")
 	}
 
 	if reg == nil {
 		return m, nil
 	}
 
-	for _, c := range []prometheus.Collector{peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied,
-		m.hintsPlaced, m.hintsLost, m.fallbackPuts, m.extended, m.pauses, m.listRows, repairs, rounds} {
+	collectors := []prometheus.Collector{
+		peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied, m.hintsPlaced, m.hintsLost,
+		m.fallbackPuts, m.extended, m.pauses, m.listRows, repairs, rounds,
+	}
+	for _, c := range collectors {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}

@@ -29,7 +29,7 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 		pl := c.placement("k")
 		want := []ring.PartitionVersion{pl.PartitionVersion()}
 
-		// seen under another stamp
+		// The placement hash of this partition does not match the ring.
 		other := ring.PartitionVersion{Partition: (uint32(pl.Partition) + 1) % testPartitions, PlacementHash: 1}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

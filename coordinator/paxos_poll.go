@@ -222,6 +222,7 @@ func (q *poll) awaitQuorum(ctx context.Context, r *register.Round) error {
 			fail.Timeout = true
 			return fail
 		}
+
 		q.requestVotes(ctx, len(q.spare))
 	}
 

@@ -186,7 +186,8 @@ func (p *proposer) attempt(ctx context.Context) (next register.Proposal, err err
 // loadState looks up the key's placement and reads this node's replica.
 func (p *proposer) loadState() (err error) {
 	v := p.c.replica.View()
-	p.epoch, p.pl = v.Epoch(), v.Placement(int(p.ref.Partition))
+	p.epoch = v.Epoch()
+	p.pl = v.Placement(int(p.ref.Partition))
 	if v.InDoubt(p.pl.Partition) {
 		return ErrInDoubt
 	}

@@ -100,7 +100,9 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	}
 
 	if !req.Deletes() && d.Version != 0 {
-		res.Dot, res.Context, res.Fence = d.Version.Dot(), version.Vector{d.Version.Dot()}, d.Fence
+		res.Dot = d.Version.Dot()
+		res.Context = version.Vector{d.Version.Dot()}
+		res.Fence = d.Fence
 	}
 
 	for _, id := range d.Voters {

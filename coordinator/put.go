@@ -79,6 +79,18 @@ type put struct {
 }
 
 func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self int, asFallback bool) *put {
+	cons := req.Consistency
+	cfg := quorum.PutConfig{
+		Owners:   len(pl.Owners),
+		Extra:    pl.ExtraAcks(),
+		W:        max(requiredReplicas(cons.W, cons.Level, len(pl.Owners)), cons.PW),
+		PW:       cons.PW,
+		Self:     self,
+		Fallback: asFallback,
+		Hints:    c.opts.Hints,
+		Sloppy:   c.isSloppy(cons),
+	}
+
 	n := len(pl.Owners) + pl.ExtraAcks()
 	nodes := make([]ring.NodeID, n, 2*n)
 	p := &put{
@@ -89,25 +101,13 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self 
 		self:       self,
 		asFallback: asFallback,
 		nowMS:      c.nowMS(),
-		core: quorum.NewPut(quorum.PutConfig{
-			Owners: len(pl.Owners),
-			Extra:  pl.ExtraAcks(),
-			W: max(
-				requiredReplicas(req.Consistency.W, req.Consistency.Level, len(pl.Owners)), req.Consistency.PW,
-			),
-			PW:       req.Consistency.PW,
-			Self:     self,
-			Fallback: asFallback,
-			Hints:    c.opts.Hints,
-			Sloppy:   c.isSloppy(req.Consistency),
-		}),
-		replicas: pl.AppendWriters(nodes[:0]),
-		up:       make([]bool, n),
-		holders:  nodes[n : 2*n],
-		events:   make(chan putEvent, 3*n),
-		rows:     c.opts.Admission.Hold(),
+		core:       quorum.NewPut(cfg),
+		replicas:   pl.AppendWriters(nodes[:0]),
+		up:         make([]bool, n),
+		holders:    nodes[n : 2*n],
+		events:     make(chan putEvent, 3*n),
+		rows:       c.opts.Admission.Hold(),
 	}
-
 	p.fallbacks = &fallbackNodes{c: c, pl: pl}
 	return p
 }
@@ -122,9 +122,11 @@ func (p *put) sibling() object.Sibling {
 // run calls write to update this node's replica, sends the result to the other replicas, and waits
 // until the quorum is decided. ctx must have a deadline.
 func (p *put) run(ctx context.Context, write func() (object.WriteResult, error)) (PutResult, error) {
-	p.span, p.waiter.batch = trace.From(ctx), batchOf(ctx)
+	p.span = trace.From(ctx)
+	p.waiter.batch = batchOf(ctx)
 	p.span.SetInt("partition", p.pl.Partition)
 	p.span.SetInt("w", p.core.Required())
+
 	if err := p.precheck(); err != nil {
 		return PutResult{}, err
 	}
@@ -143,11 +145,11 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 	p.rows.Add(written.Object.Size())
 	p.running.Store(int32(len(p.replicas)))
 	p.send(ctx, written)
+
 	timeout := p.collect(ctx)
 	if p.droppedErr != nil {
 		return PutResult{}, p.droppedErr
 	}
-
 	if p.core.Status() != quorum.Done {
 		need, received := p.core.Shortfall()
 		return PutResult{}, &QuorumError{
@@ -313,14 +315,15 @@ func (p *put) dispatch(ctx context.Context, i int, req ReplicateRequest) {
 		ref:           p.ref,
 		placementHash: p.pl.Hash,
 	}
-
-	d.req, d.waiter = req, &p.waiter
+	d.req = req
+	d.waiter = &p.waiter
 	d.deadline, _ = ctx.Deadline()
 	d.onDone = func(reply ReplicateReply, err error) {
 		defer p.taskDone()
 		endSpan(span, err)
 		p.handleReply(ctx, i, d.req.Object, reply, err)
 	}
+
 	d.start(p.c, p.replicas[i], opReplicate)
 }
 
@@ -357,7 +360,8 @@ func (p *put) replicateRequest(w object.WriteResult) ReplicateRequest {
 // handleReply reports the response of replica i. If the replica did not store the write,
 // handleReply resends it or stores a hint.
 func (p *put) handleReply(ctx context.Context, i int, o object.Object, reply ReplicateReply, err error) {
-	switch cause := (ReplicaError{p.replicas[i], err}); {
+	cause := ReplicaError{p.replicas[i], err}
+	switch {
 	case err == nil:
 		p.events <- putEvent{replica: i, kind: putAcked, concurrent: reply.Concurrent}
 	case errors.Is(err, replica.ErrStaleRing):
@@ -407,8 +411,7 @@ func (p *put) reportLocalSync(span *trace.Span, err error) {
 	onSuccess, onFailure := putAcked, putFailed
 	if p.asFallback {
 		e.holder = p.c.self
-		onSuccess = putHinted
-		onFailure = putHintFailed
+		onSuccess, onFailure = putHinted, putHintFailed
 	}
 
 	e.kind = onSuccess
@@ -429,8 +432,9 @@ const stragglersWait = 50 * time.Millisecond
 func (p *put) collect(ctx context.Context) (timeout bool) {
 	report := func(e putEvent) {
 		p.report(e)
-		timeout = timeout ||
-			e.cause.Err != nil && (ctx.Err() != nil || errors.Is(e.cause.Err, context.DeadlineExceeded))
+		if !timeout && e.cause.Err != nil {
+			timeout = ctx.Err() != nil || errors.Is(e.cause.Err, context.DeadlineExceeded)
+		}
 	}
 
 	for p.core.Status() == quorum.Waiting && p.droppedErr == nil {

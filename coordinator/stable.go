@@ -309,12 +309,11 @@ func (g *get) selectWriteBackTargets(upToDate []ring.NodeID) (targets, down []ri
 // that are known to have o on disk.
 func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
 	q := writeBackQuorum{required: writeQuorum(cons, g.pl), owners: cons.PW}
+
 	// Some modes ignore a write's request for a sloppy quorum. Plan fails only in modes that have
 	// no puts.
-	if _, plan, err := g.c.plan(Write{
-		Bucket:   g.ref.Bucket,
-		Mutation: datatype.Mutation{Op: &datatype.Put{}},
-	}); err == nil && plan.Strict {
+	write := Write{Bucket: g.ref.Bucket, Mutation: datatype.Mutation{Op: &datatype.Put{}}}
+	if _, plan, err := g.c.plan(write); err == nil && plan.Strict {
 		cons.Strict = true
 	}
 

@@ -206,7 +206,10 @@ func (r *sharedRead) read() {
 		res.sources, r.wakeAll = nil, true
 	}
 
-	r.seen, r.expiresMS, r.sources, r.covered = seen, expiresMS, res.sources, covers(subscribed, res.sources)
+	r.seen = seen
+	r.expiresMS = expiresMS
+	r.sources = res.sources
+	r.covered = covers(subscribed, res.sources)
 	r.readAfter(r.untilNextRead(nowMS))
 	r.readIfCoverable()
 }

@@ -231,6 +231,7 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.BusyHalfLife, time.Second)
 	setDefault(&c.SampleHalfLife, 10*time.Second)
 	setDefault(&c.MinSamples, 5)
+
 	c.Weight = min(c.Weight, 1)
 	c.MaxBackoff = max(c.MaxBackoff, c.FirstProbe)
 	return c

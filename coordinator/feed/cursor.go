@@ -133,9 +133,8 @@ func (c *cursor) update(m state.Map, isDraining func(*position) bool) error {
 			numUnseen--
 		}
 
-		c.members, c.removed = slices.DeleteFunc(
-			c.members, func(x *position) bool { return x == p },
-		), c.removed.with(r.ID)
+		c.members = slices.DeleteFunc(c.members, func(x *position) bool { return x == p })
+		c.removed = c.removed.with(r.ID)
 
 		if !isUnseen && p.isFinished {
 			continue
@@ -211,10 +210,18 @@ func (c *cursor) checkClusterSize(m state.Map) error {
 //
 // The fields from feed to members are encrypted after they have been signed.
 const (
-	cursorVersion                     = 1
-	headerBytes, signatureBytes       = 1 + 4 + 4, 9
-	flagSpare, flagSnapshot           = 1, 2
-	flagFinished, flagNotBefore, bits = 1, 2, 2
+	cursorVersion  = 1
+	headerBytes    = 1 + 4 + 4
+	signatureBytes = 9
+
+	// These flags apply to the whole cursor.
+	flagSpare    = 1
+	flagSnapshot = 2
+
+	// These flags apply to one position, and are stored in the bits below its boot number.
+	flagFinished  = 1
+	flagNotBefore = 2
+	bits          = 2
 )
 
 // appendHeader appends the fields of a cursor up to its scope.
@@ -313,7 +320,9 @@ func decodeCursor(settings state.Settings, req Request) (*cursor, error) {
 	for len(d.Rest()) > 0 {
 		p := &position{member: memberKey(d.Bytes(len(memberKey{})))}
 		boot := d.Uvarint()
-		p.Boot, p.Offset, p.isFinished = boot>>bits, d.Uvarint(), boot&flagFinished != 0
+		p.Boot = boot >> bits
+		p.Offset = d.Uvarint()
+		p.isFinished = boot&flagFinished != 0
 		if boot&flagNotBefore != 0 {
 			p.notBeforeMS = int64(d.Uvarint())
 		}

@@ -190,9 +190,13 @@ func (s *Service) confirmFeeds(ctx context.Context) bool {
 // it.
 func isConfirmed(m state.Map, results []pollResult) bool {
 	members := currentMembers(m)
-	return slices.ContainsFunc(results, func(r pollResult) bool { return r.err == nil && r.Confirmed }) ||
-		len(results) > 0 &&
-			!slices.ContainsFunc(results, func(r pollResult) bool { return r.err != nil || r.Members != members })
+	confirms := func(r pollResult) bool { return r.err == nil && r.Confirmed }
+	if slices.ContainsFunc(results, confirms) {
+		return true
+	}
+
+	isInconclusive := func(r pollResult) bool { return r.err != nil || r.Members != members }
+	return len(results) > 0 && !slices.ContainsFunc(results, isInconclusive)
 }
 
 // memberIDs returns the IDs of the members that have not been removed, in the order of the map.

@@ -30,7 +30,8 @@ type queue struct {
 // retryLater discards the queue's entries after a failure.
 func (q *queue) retryLater() {
 	q.failures++
-	q.entries, q.retryAt = nil, time.Now().Add(retryBackoff.Delay(q.failures))
+	q.entries = nil
+	q.retryAt = time.Now().Add(retryBackoff.Delay(q.failures))
 }
 
 // A source is a stream's state for the journal of one member.

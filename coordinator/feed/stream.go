@@ -183,10 +183,9 @@ func (st *Stream) step(ctx context.Context) (b Batch, err error) {
 	b.Changes = st.readKeys(ctx, reads)
 
 	// The map must be checked after the reads. See invariant 3.
-	if err := cmp.Or(
-		ctx.Err(), st.checkCluster(st.s.opts.Cluster.Map()), st.checkConnected(isolationTimeout),
-	); err != nil {
-		return b, err
+	checkErr := cmp.Or(ctx.Err(), st.checkCluster(st.s.opts.Cluster.Map()), st.checkConnected(isolationTimeout))
+	if checkErr != nil {
+		return b, checkErr
 	}
 
 	for _, src := range st.sources {

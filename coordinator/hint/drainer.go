@@ -283,7 +283,8 @@ func (d *Drainer) deliver(ctx context.Context, h object.Hint) result {
 	defer cancel()
 
 	start := time.Now()
-	send, move := d.opts.Deliverer.Deliver, !d.opts.Deliverer.Usable(h.Target) && d.isLeaving()
+	send := d.opts.Deliverer.Deliver
+	move := !d.opts.Deliverer.Usable(h.Target) && d.isLeaving()
 	if move {
 		send = d.opts.Mover.Move
 	}

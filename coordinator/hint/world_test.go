@@ -36,7 +36,7 @@ func valued(t testing.TB, seq uint64, bytes int) object.Object {
 	return o
 }
 
-// name names a hint.
+// name identifies a hint.
 type name struct {
 	target ring.NodeID
 	ref    object.Ref
@@ -46,7 +46,7 @@ func compareNames(a, b name) int {
 	return cmp.Or(a.target.Compare(b.target), a.ref.Compare(b.ref))
 }
 
-// sent is one call of Deliver.
+// sent records one call of Deliver.
 type sent struct {
 	name
 	at, end time.Duration // since the start of the test
