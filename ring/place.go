@@ -132,7 +132,7 @@ const shareBits = 28
 
 // quota describes how many partitions a member should hold.
 type quota struct {
-	// fair share, in fixed point with shareBits fractional bits, rounded down
+	// share is the fair share, rounded down, in fixed point with shareBits fractional bits.
 	share   uint64
 	ceiling int // maximum load
 	floor   int // minimum load
@@ -431,18 +431,18 @@ func (p *placer) overload(partition int) {
 		}
 	}
 
-	// unreachable: a set of too few targets can always be extended; see zoneRules
+	// This is unreachable, because a set of too few targets can always be extended. See zoneRules.
 	panic("ring: no eligible member for a partition that needs another target")
 }
 
 // raiseToFloors moves partitions to members whose load is below their floor. It takes them from
 // members above their fair share if possible, and otherwise from any member above its floor.
 func (p *placer) raiseToFloors() {
+	aboveShare := func(q quota) int { return int(q.share>>shareBits) + 1 }
+	aboveFloor := func(q quota) int { return q.floor + 1 }
+
 	for member := range p.quotas {
-		for _, minDonorLoad := range []func(quota) int{
-			func(q quota) int { return int(q.share>>shareBits) + 1 },
-			func(q quota) int { return q.floor + 1 },
-		} {
+		for _, minDonorLoad := range []func(quota) int{aboveShare, aboveFloor} {
 			for p.load[member] < p.quotas[member].floor && p.takeOverPartition(uint16(member), minDonorLoad) {
 			}
 		}
@@ -616,8 +616,8 @@ func (z *zoneRules) quotas(partitions, width int, members []Member) ([]quota, []
 func (z *zoneRules) zoneRecipients(members []Member) []recipient {
 	recipients := make([]recipient, len(z.sizes))
 	for zone, size := range z.sizes {
-		recipients[zone].minShare, recipients[zone].maxShare = uint64(min(size, z.maxPerZone-1)),
-			uint64(min(size, z.maxPerZone))
+		recipients[zone].minShare = uint64(min(size, z.maxPerZone-1))
+		recipients[zone].maxShare = uint64(min(size, z.maxPerZone))
 	}
 
 	for i, zone := range z.zone {

@@ -56,7 +56,7 @@ func TestPlacementLists(t *testing.T) {
 				t.Errorf("placement %+v, want owners %v, pending %v, outgoing %v", pl, owners, pending, outgoing)
 			}
 
-			// must not write into v
+			// Appending to the placement's slices must not modify v.
 			_, _, _ = append(pl.Owners, NodeID{}), append(pl.Pending, NodeID{}), append(pl.Outgoing, NodeID{})
 			again := v.Placement(p)
 			if !slices.Equal(again.Pending, pending) || !slices.Equal(again.Outgoing, outgoing) {
