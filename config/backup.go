@@ -21,11 +21,18 @@ var backupKey = regexp.MustCompile(`^\s*[[:xdigit:]]{64}(\s|$)`)
 func keyFile() kind[string] {
 	k := path()
 	parse := k.parse
-	k.allowed, k.parse = "the path of a file, not the key itself", func(s string) (string, bool) {
+	k.allowed = "the path of a file, not the key itself"
+	k.parse = func(s string) (string, bool) {
 		v, ok := parse(s)
 		return v, ok && !backupKey.MatchString(s)
 	}
 	return k
+}
+
+// isS3Target reports whether target is a valid URL of an S3 bucket, with an optional prefix.
+func isS3Target(target string) bool {
+	location, ok := strings.CutPrefix(target, "s3://")
+	return ok && s3Location.MatchString(location) && fs.ValidPath(location)
 }
 
 func backupTargets() kind[[]string] {
@@ -38,8 +45,7 @@ func backupTargets() kind[[]string] {
 				target := strings.TrimSuffix(strings.TrimSpace(part), "/")
 				if filepath.IsAbs(target) {
 					target = filepath.Clean(target)
-				} else if location, ok := strings.CutPrefix(target, "s3://"); !ok ||
-					!s3Location.MatchString(location) || !fs.ValidPath(location) {
+				} else if !isS3Target(target) {
 					return nil, false
 				}
 				targets = append(targets, target)

@@ -88,7 +88,7 @@ func TestDocumentedVariablesExist(t *testing.T) {
 
 			for _, name := range docVariables.FindAllString(string(text), -1) {
 				seen++
-				// an example of a variable that Kubernetes sets
+				// STARLING_PORT appears as an example of a variable that Kubernetes sets.
 				if !slices.Contains(known, name) && name != "STARLING_PORT" {
 					t.Errorf("%s names %s, which does not exist", path, name)
 				}

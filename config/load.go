@@ -66,8 +66,8 @@ func (c *Config) applyLayers(layers []layer, m machine) Problems {
 
 		if !f.set(c, v.text) {
 			invalid[f.name] = true
-			if strings.ContainsAny(v.text, "@?") && (f.label == "url" || f.name == "backup_targets") ||
-				backupKey.MatchString(v.text) {
+			takesURL := f.label == "url" || f.name == "backup_targets"
+			if takesURL && strings.ContainsAny(v.text, "@?") || backupKey.MatchString(v.text) {
 				v.text = "(redacted: may contain a secret)"
 			}
 
@@ -116,14 +116,14 @@ func (c *Config) checkConsistency(invalid map[string]bool) Problems {
 		if isLoopback(c.AdvertiseRPC) {
 			loopback, external = external, loopback
 		}
-		problems = append(problems, c.problem(loopback,
-			"an address that other machines can reach, like "+external+": set "+
-				strings.TrimPrefix(loopback, "advertise_")+" too"))
+		listenSetting := strings.TrimPrefix(loopback, "advertise_")
+		want := "an address that other machines can reach, like " + external + ": set " + listenSetting + " too"
+		problems = append(problems, c.problem(loopback, want))
 	}
 
 	n := len(c.RedisDatabases)
-	if !invalid["redis_databases"] &&
-		slices.ContainsFunc(c.RedisPrefixes, func(p RedisPrefix) bool { return p.Database >= n }) {
+	isOutOfRange := func(p RedisPrefix) bool { return p.Database >= n }
+	if !invalid["redis_databases"] && slices.ContainsFunc(c.RedisPrefixes, isOutOfRange) {
 		problems = append(problems, c.problem("redis_prefixes",
 			fmt.Sprintf("database numbers from 0 to %d, as defined by redis_databases", n-1)))
 	}
