@@ -205,17 +205,18 @@ func (g *Gossip) Run(ctx context.Context) error {
 		return errors.Join(err, g.transport.close())
 	}
 
-	loops, stop := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	g.sync.start(loops)
+	loopCtx, stop := context.WithCancel(ctx)
+	g.sync.start(loopCtx)
 
-	for _, loop := range []func(context.Context){
-		g.watchPeers, g.spread, g.exchangeAtRandom, g.renewLoop, g.requestAdmission,
-	} {
-		wg.Go(func() { loop(loops) })
-	}
+	var wg sync.WaitGroup
+	wg.Go(func() { g.watchPeers(loopCtx) })
+	wg.Go(func() { g.spread(loopCtx) })
+	wg.Go(func() { g.exchangeAtRandom(loopCtx) })
+	wg.Go(func() { g.renewLoop(loopCtx) })
+	wg.Go(func() { g.requestAdmission(loopCtx) })
 
 	err = g.runSessions(ctx, s)
+
 	stop()
 	wg.Wait()
 	g.sync.stop()

@@ -128,9 +128,8 @@ func Join(ctx context.Context, o JoinOptions) (state.Map, error) {
 				"waited", time.Since(started).Round(time.Second), "err", err)
 		}
 
-		if sleep.For(
-			ctx, jitter(backoff.Exponential{First: firstJoinPause, Max: maxJoinPause}.Delay(failures)),
-		) != nil {
+		delay := backoff.Exponential{First: firstJoinPause, Max: maxJoinPause}.Delay(failures)
+		if sleep.For(ctx, jitter(delay)) != nil {
 			return state.Map{}, fmt.Errorf("gossip: join: %w", errors.Join(context.Cause(ctx), err))
 		}
 	}

@@ -27,7 +27,9 @@ func (k *Keyring) Set(keys [][]byte) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	err := errors.Join(k.ring.AddKey(keys[0]), k.ring.UseKey(keys[0]))
+	err := k.ring.AddKey(keys[0])
+	err = errors.Join(err, k.ring.UseKey(keys[0]))
+
 	unwanted := func(key []byte) bool {
 		return !slices.ContainsFunc(keys, func(wanted []byte) bool { return bytes.Equal(key, wanted) })
 	}

@@ -46,6 +46,7 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 
 	self, _ := m.Member(o.Self.ID)
 	warnIfRenamed(o.Logger, o.Map, self, o.Self.Name)
+
 	g := &Gossip{
 		opt:          o,
 		self:         self,
@@ -60,7 +61,6 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 		failed:       make(chan struct{}),
 		transport:    t,
 	}
-
 	g.addresses.Store(&Addresses{RPC: self.RPC, Gossip: self.Gossip, HTTP: self.HTTP})
 	g.metrics = newMetrics(g)
 	g.table = newPeerTable(self.ID, g.metrics.dropped, g.logger)
@@ -75,12 +75,14 @@ func newGossip(o Options, t *transport) (*Gossip, error) {
 	g.current.Store(newSnapshot(o.Map))
 	previous, known := o.Map.Member(self.ID)
 	g.startedElsewhere = known && previous.Gossip != self.Gossip
+
 	if m, err = g.recordStart(o.Map, !known); err != nil {
 		return nil, err
 	}
 	if err := g.commitChange(m); err != nil {
 		return nil, err
 	}
+
 	if err := g.metrics.register(o.Metrics); err != nil {
 		return nil, err
 	}

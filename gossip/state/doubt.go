@@ -53,7 +53,8 @@ func (r *Member) RecordDataLoss() {
 // MarkInSync records that the member has finished bootstrapping the given partitions under view v.
 // A member may call it only while changing its own record.
 func (r *Member) MarkInSync(v *ring.View, partitions ...int) {
-	r.InSync, r.Losses.Behind = r.InSync.With(partitions...), r.Losses.Behind.Without(partitions...)
+	r.InSync = r.InSync.With(partitions...)
+	r.Losses.Behind = r.Losses.Behind.Without(partitions...)
 	r.Bootstrapping = r.Bootstrapping.Without(partitions...)
 	for _, p := range partitions {
 		if _, inDoubt := slices.BinarySearch(v.PartitionsInDoubt(), p); inDoubt {

@@ -19,7 +19,9 @@ func (m Map) WithLogLoss(id ring.NodeID) Map {
 	if !ok || len(r.InSync) == 0 {
 		return m
 	}
-	r.InSync, r.Losses.Behind, r.Losses.BehindAt = nil, r.Losses.Behind.With(r.InSync.List()...), r.Version
+	r.Losses.Behind = r.Losses.Behind.With(r.InSync.List()...)
+	r.Losses.BehindAt = r.Version
+	r.InSync = nil
 
 	// Raise the epoch. Otherwise the old placement hashes would recur once the member is in sync
 	// again, and a Paxos round could complete using a promise that the member has lost.

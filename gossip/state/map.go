@@ -502,7 +502,9 @@ func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 		return Map{}, fmt.Errorf("%w: %s (%v) has already replaced %v", ErrInvalid, next.Name, successor, before)
 	}
 
-	old.State, old.Successor, old.Epoch = Removed, successor, m.Epoch()+1
+	old.Epoch = m.Epoch() + 1
+	old.State = Removed
+	old.Successor = successor
 	old.RecordDataLoss()
 	return m.With(old), nil
 }

@@ -223,12 +223,14 @@ func (e *edit) relabel(c Change) error {
 		if err != nil {
 			return err
 		}
+
 		if weight, ok := c.Weights[id]; ok {
 			r.Weight = weight
 		}
 		if zone, ok := c.Zones[id]; ok {
 			r.Zone = zone
 		}
+
 		if err := r.Validate(); err != nil {
 			return err
 		}

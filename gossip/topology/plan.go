@@ -469,8 +469,8 @@ func (p *planner) otherDownMembers() []string {
 // warnMembers returns warnings about zones, weights and cluster sizes that are probably unintended.
 func (p *planner) warnMembers() (w []string) {
 	unzoned := displayNames(p.newMembers(), func(r state.Member) bool { return r.Zone == "" })
-	if len(unzoned) > 0 &&
-		slices.ContainsFunc(currentMembers(p.before), func(r state.Member) bool { return r.Zone != "" }) {
+	hasZone := func(r state.Member) bool { return r.Zone != "" }
+	if len(unzoned) > 0 && slices.ContainsFunc(currentMembers(p.before), hasZone) {
 		w = append(w, fmt.Sprintf(
 			"%s no zone, but other members do: members without a zone are assumed to fail together.",
 			listWithHas(unzoned)))

@@ -91,7 +91,7 @@ func (s *stopCheck) quorumReasons() []Reason {
 		return []Reason{{KindQuorum, q, s.name() + " is the only member: without it nothing can be read or written."}}
 	}
 
-	total, affected, alreadyDegraded, noOtherOwner := 0, 0, 0, 0
+	var total, affected, alreadyDegraded, noOtherOwner int
 	missing := map[ring.NodeID]bool{}
 	s.eachPartition(func(pl ring.Placement) {
 		total++
@@ -180,7 +180,7 @@ func (s *stopCheck) hintsUnknown() []Reason {
 
 // transferReasons returns a reason for each way in which the member is involved in moving data.
 func (s *stopCheck) transferReasons() (reasons []Reason) {
-	receiving, sending, outgoing := 0, 0, 0
+	var receiving, sending, outgoing int
 	receivers := map[ring.NodeID]bool{}
 	s.eachPartition(func(pl ring.Placement) {
 		switch {
