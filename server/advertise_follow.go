@@ -76,7 +76,8 @@ func (a *advertiser) checkConfigured(ctx context.Context) {
 		host, _, _ := net.SplitHostPort(c.addr)
 		if ips := a.machine.resolve(ctx, host); len(ips) > 0 { // A failed lookup is no evidence either way.
 			isOwn := slices.ContainsFunc(ips, a.machine.owns)
-			c.wasOwn, c.isLost = c.wasOwn || isOwn, !isOwn && (c.wasOwn || host == unreachableHost)
+			c.isLost = !isOwn && (c.wasOwn || host == unreachableHost)
+			c.wasOwn = c.wasOwn || isOwn
 		}
 		if c.isLost {
 			lost = append(lost, c.setting+"="+c.addr)

@@ -48,12 +48,17 @@ func (b bucketChanges) ChangeBuckets(
 	}
 
 	g := b.n.gossip.Load()
+	shouldRetry := func(err error) bool {
+		if errors.Is(err, errSuperseded) || errors.Is(err, bucket.ErrClosing) {
+			return true
+		}
+		return errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.IsUnused)
+	}
+
 	// Refresh the map first. A change based on a stale map would be overridden by newer changes.
 	unresponsive := b.exchange(ctx, nil)
 	next, started, err := b.tryChange(ctx, change, unresponsive)
-	for errors.Is(err, errSuperseded) ||
-		errors.Is(err, bucket.ErrClosing) ||
-		errors.Is(err, bucket.ErrFull) && slices.ContainsFunc(g.Map().Buckets, bucket.Record.IsUnused) {
+	for shouldRetry(err) {
 		select {
 		case <-time.After(changeRetryDelay):
 		case <-ctx.Done():
@@ -132,7 +137,8 @@ func (b bucketChanges) AcceptLoss(ctx context.Context) (partitions int, pending 
 	if missing := lostKeys(false); len(affected) == 0 {
 		return 0, missing, nil
 	}
-	if err := errors.Join(b.n.gossip.Load().AcceptLosses(), b.n.apply()); err != nil {
+	acceptErr := b.n.gossip.Load().AcceptLosses()
+	if err := errors.Join(acceptErr, b.n.apply()); err != nil {
 		return 0, nil, err
 	}
 

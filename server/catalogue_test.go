@@ -70,7 +70,7 @@ func TestCatalogueIsWhatANodeExposes(t *testing.T) {
 	}
 
 	slices.SortFunc(got, func(a, b catalogue.Metric) int { return strings.Compare(a.Name, b.Name) })
-	// one for each constant label
+	// A metric appears once for each value of a constant label.
 	got = slices.CompactFunc(got, func(a, b catalogue.Metric) bool { return a.Name == b.Name })
 	if *update {
 		path := filepath.Join("catalogue", "catalogue.tsv")

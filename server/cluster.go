@@ -144,11 +144,20 @@ func (n *Node) handlers() []rpc.Handler {
 			hintedBucketsMethod.Handle(n.hintedBuckets),
 		},
 		rpc.WithDelay(slices.Concat(n.coord.Handlers(), n.observer.Handlers()), n.cfg.TestReplicaDelay),
-		n.coord.DiagnosticHandlers(), n.lister.Handlers(), n.census.Handlers(),
-		n.watcher.Handlers(), n.feeds.Handlers(),
-		n.transferServer.Handlers(), n.exchanger.Handlers(), n.replicaServer.Handlers(),
-		n.purges.Handlers(), n.tracer.Handlers(), n.backups.Handlers(), n.links.Handlers(),
-		n.healer.Handlers(), n.redis.Handlers(),
+		n.coord.DiagnosticHandlers(),
+		n.lister.Handlers(),
+		n.census.Handlers(),
+		n.watcher.Handlers(),
+		n.feeds.Handlers(),
+		n.transferServer.Handlers(),
+		n.exchanger.Handlers(),
+		n.replicaServer.Handlers(),
+		n.purges.Handlers(),
+		n.tracer.Handlers(),
+		n.backups.Handlers(),
+		n.links.Handlers(),
+		n.healer.Handlers(),
+		n.redis.Handlers(),
 		[]rpc.Handler{scrubMethod.Handle(n.handleScrub), relayMethod.Handle(n.handleRelay)},
 	)
 }
@@ -227,7 +236,6 @@ func (n *Node) join(ctx context.Context, self state.Member) (state.Map, error) {
 		OnWait:   n.setWaitReason,
 		Logger:   n.log,
 	}
-
 	if n.isNew() {
 		o.CreateCluster = n.createForJoinList(self)
 	}
@@ -288,13 +296,14 @@ func (n *Node) prepareReplacement(ctx context.Context, m state.Map, self state.M
 // checkSettings returns an error if the configuration conflicts with the immutable settings that
 // the cluster was created with.
 func (n *Node) checkSettings(s state.Settings) error {
-	for _, c := range []struct {
+	immutable := []struct {
 		name       string
 		have, want int
 	}{
 		{"replicas", int(s.Replicas), n.cfg.Replicas},
 		{"partitions", int(s.Partitions), n.cfg.Partitions},
-	} {
+	}
+	for _, c := range immutable {
 		if n.cfg.IsSet(c.name) && c.have != c.want {
 			return fmt.Errorf(
 				"the cluster in %s was created with %s=%d, but the configuration specifies %d: "+

@@ -115,7 +115,9 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 
 	n.sampleLostKeys(&s)
 	scrub := n.scrubber.Status()
-	s.ScrubAge, s.ScrubOverdue, s.ScrubError = scrub.Age, n.scrubber.Overdue(), scrub.Error
+	s.ScrubAge = scrub.Age
+	s.ScrubOverdue = n.scrubber.Overdue()
+	s.ScrubError = scrub.Error
 	n.sampleSecurity(&s)
 	n.sampleBackups(&s)
 	s.Refusals = n.redis.Refusals()

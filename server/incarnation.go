@@ -82,11 +82,13 @@ func (b bucketChanges) startIncarnations(
 		if old := before.Buckets.Find(r.Name); isLinearizable(r) && !old.Declared {
 			// Abort if a concurrent drop has prepared the same incarnation number. It would allow
 			// non-linearizable writes to the new incarnation.
-			if slices.ContainsFunc(before.Prepared(), func(o bucket.Record) bool {
+			isConcurrentDrop := func(o bucket.Record) bool {
 				return o.StoredName() == r.StoredName() && !isLinearizable(o)
-			}) {
+			}
+			if slices.ContainsFunc(before.Prepared(), isConcurrentDrop) {
 				return nil, errSuperseded
 			}
+
 			if err := b.checkEmpty(ctx, old); err != nil {
 				return nil, err
 			}

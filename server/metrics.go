@@ -24,14 +24,12 @@ func newRegistry(version string) (*prometheus.Registry, error) {
 			"goversion": runtime.Version(),
 		},
 	})
-
 	build.Set(1)
-	for _, c := range []prometheus.Collector{
-		collectors.NewGoCollector(collectors.WithGoCollectorRuntimeMetrics(
-			collectors.MetricsScheduler, collectors.MetricsGC,
-		)),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), build,
-	} {
+
+	runtimeMetrics := collectors.WithGoCollectorRuntimeMetrics(collectors.MetricsScheduler, collectors.MetricsGC)
+	goRuntime := collectors.NewGoCollector(runtimeMetrics)
+	process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
+	for _, c := range []prometheus.Collector{goRuntime, process, build} {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}
@@ -93,9 +91,10 @@ type collector struct{ n *Node }
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{
+	descs := []*prometheus.Desc{
 		infoDesc, readyDesc, stateDesc, clockDesc, pressureDesc, partitionsDesc, movingDesc, ownedDesc,
-	} {
+	}
+	for _, d := range descs {
 		ch <- d
 	}
 }

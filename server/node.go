@@ -19,6 +19,7 @@ import (
 	"starling/antientropy/heal"
 	"starling/config"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/coordinator/feed"
 	"starling/coordinator/hint"
 	"starling/gossip"
@@ -157,11 +158,11 @@ func New(o Options) (*Node, error) {
 		listeners: map[string]net.Listener{},
 		quietTime: quietTime,
 		placed:    make(chan struct{}),
+		damage:    make(chan struct{}, 1),
+		abandoned: make(chan struct{}, 1),
+		preparing: make(chan struct{}, 1),
 	}
 
-	n.damage = make(chan struct{}, 1)
-	n.abandoned = make(chan struct{}, 1)
-	n.preparing = make(chan struct{}, 1)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.close())
 	}
@@ -178,17 +179,10 @@ func (n *Node) open() error {
 	if err != nil {
 		return err
 	}
-
 	n.registry = registry
-	for protocol, addr := range map[string]string{"http": n.cfg.HTTP, "rpc": n.cfg.RPC, "redis": n.cfg.Redis} {
-		if addr == "" {
-			continue
-		}
-		l, err := n.machine.Listen(addr)
-		if err != nil {
-			return fmt.Errorf("%w; set --%s to a free address on this machine", err, protocol)
-		}
-		n.listeners[protocol] = l
+
+	if err := n.listen(); err != nil {
+		return err
 	}
 
 	if n.store, err = n.openStore(); err != nil {
@@ -217,6 +211,21 @@ func (n *Node) open() error {
 	}
 
 	return n.assemble()
+}
+
+// listen binds the configured HTTP, RPC and Redis addresses.
+func (n *Node) listen() error {
+	for protocol, addr := range map[string]string{"http": n.cfg.HTTP, "rpc": n.cfg.RPC, "redis": n.cfg.Redis} {
+		if addr == "" {
+			continue
+		}
+		l, err := n.machine.Listen(addr)
+		if err != nil {
+			return fmt.Errorf("%w; set --%s to a free address on this machine", err, protocol)
+		}
+		n.listeners[protocol] = l
+	}
+	return nil
 }
 
 // assemble creates the components that serve requests.
@@ -251,30 +260,7 @@ func (n *Node) assemble() (err error) {
 	}
 
 	admission := n.newAdmission()
-	co := coordinator.Options{
-		Replica:        n.local,
-		Hints:          n.cfg.HintsEnabled,
-		Peers:          n.transport,
-		Membership:     members{n},
-		Transfer:       n.transferProgress,
-		LeaveBlocker:   n.leaveReason,
-		ReadRepair:     n.cfg.ReadRepairEnabled,
-		Now:            n.clock.Now,
-		Clock:          n.clock,
-		NextEpoch:      n.nextEpoch,
-		NewInterpreter: n.newInterpreter,
-		MaxObjectBytes: n.cfg.MaxObjectBytes(),
-		Admission:      admission,
-		BatchReadBytes: n.batchReadBytes(),
-		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
-		HintDropped:    func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
-		Tracer:         n.tracer,
-		Logger:         n.log,
-		Metrics:        n.registry,
-		PeerName:       n.peerName,
-	}
-
-	if n.coord, err = coordinator.New(co); err != nil {
+	if n.coord, err = coordinator.New(n.coordinatorOptions(admission)); err != nil {
 		return err
 	}
 
@@ -306,8 +292,8 @@ func (n *Node) assemble() (err error) {
 	if n.feeds, err = n.newFeeds(); err != nil {
 		return err
 	}
-
 	n.links = n.newLinks()
+
 	n.scrubber, err = heal.NewScrubber(heal.ScrubberOptions{
 		Store:      n.store,
 		Interval:   n.cfg.ScrubInterval,
@@ -321,16 +307,52 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 
-	err = errors.Join(n.assembleTransfer(), n.assembleExchange(),
-		n.assembleCollector(), n.assembleMaintenance(), n.assembleObserver())
+	err = errors.Join(
+		n.assembleTransfer(),
+		n.assembleExchange(),
+		n.assembleCollector(),
+		n.assembleMaintenance(),
+		n.assembleObserver(),
+	)
 	if err != nil {
 		return err
 	}
 
 	n.connectAdvertiser()
 	n.backups = n.newBackups()
-	connections := n.clientConnections()
+	return n.assembleFrontends(admission)
+}
 
+// coordinatorOptions connects the coordinator to the other components of the node.
+func (n *Node) coordinatorOptions(admission *admit.Controller) coordinator.Options {
+	return coordinator.Options{
+		Replica:        n.local,
+		Hints:          n.cfg.HintsEnabled,
+		Peers:          n.transport,
+		Membership:     members{n},
+		Transfer:       n.transferProgress,
+		LeaveBlocker:   n.leaveReason,
+		ReadRepair:     n.cfg.ReadRepairEnabled,
+		Now:            n.clock.Now,
+		Clock:          n.clock,
+		NextEpoch:      n.nextEpoch,
+		NewInterpreter: n.newInterpreter,
+		MaxObjectBytes: n.cfg.MaxObjectBytes(),
+		Admission:      admission,
+		BatchReadBytes: n.batchReadBytes(),
+		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
+		HintDropped:    func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
+		Tracer:         n.tracer,
+		Logger:         n.log,
+		Metrics:        n.registry,
+		PeerName:       n.peerName,
+	}
+}
+
+// assembleFrontends creates the HTTP and Redis servers, and registers the remaining metrics. The
+// components that the servers call must already exist.
+func (n *Node) assembleFrontends(admission *admit.Controller) (err error) {
+	connections := n.clientConnections()
 	waiters := waiterLimit(connections)
 	n.watcher, err = coordinator.NewWatcher(coordinator.WatcherOptions{
 		Coordinator: n.coord,
@@ -392,9 +414,9 @@ func (n *Node) assemble() (err error) {
 		Metrics:          n.registry,
 		Gatherer:         n.registry,
 	})
+	err = errors.Join(err, n.assembleRedis(connections, admission))
 
-	return errors.Join(err, n.assembleRedis(connections, admission),
-		n.registry.Register(collector{n}), n.registry.Register(n.links))
+	return errors.Join(err, n.registry.Register(collector{n}), n.registry.Register(n.links))
 }
 
 // pressure returns how far background work must yield to clients, from 0 (not at all) to 1. It must
@@ -525,8 +547,8 @@ func (n *Node) Run(ctx context.Context) error {
 
 	observing, stopObserving := context.WithCancel(backendCtx)
 	defer stopObserving()
-
 	start(observing, n.observer.Run)
+
 	// These channels are closed when gossip and the hint drainer have stopped.
 	gossipDone, drained := make(chan struct{}), make(chan struct{})
 	var departed error
@@ -569,16 +591,19 @@ func (n *Node) Run(ctx context.Context) error {
 		start(backendCtx, n.followMap)
 		start(backendCtx, n.advertiser.followAddress)
 		start(backendCtx, n.guard.Run)
+
 		start(backendCtx, n.afterFirstView(n.watchRecovery))
 		start(backendCtx, n.afterFirstView(n.bootstrapper.Run))
 		start(backendCtx, n.afterFirstView(n.healer.Run))
 		start(frontendCtx, n.scrubber.Run)
+
 		start(backendCtx, n.afterFirstView(n.reclaimer.Run))
 		start(backendCtx, n.afterFirstView(n.sweeper.Run))
 		start(backendCtx, n.expirer.Run)
 		start(backendCtx, n.afterFirstView(n.forgetter.Run))
 		start(backendCtx, bucketChanges{n}.withdrawAbandoned)
 		start(backendCtx, n.afterFirstView(n.confirmActors))
+
 		start(frontendCtx, n.afterFirstView(n.exchanger.Run))
 		start(frontendCtx, n.afterFirstView(n.backups.Run))
 		start(frontendCtx, n.afterFirstView(n.links.Run))

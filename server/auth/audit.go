@@ -172,9 +172,14 @@ func (a *Audit) flush() {
 func (a *Audit) write(c *Caller, l Line) {
 	l.Time = client.Time{Time: time.Now()}
 	l.Node = a.node
-	l.User, l.Method, l.Credential, l.From = sanitize(c.User, maxTextBytes), c.Method, c.Credential(), c.From
-	l.Action, l.Subject, l.Reason = sanitize(c.Action, maxTextBytes),
-		sanitize(l.Subject, maxSubjectBytes), sanitize(l.Reason, maxTextBytes)
+	l.User = sanitize(c.User, maxTextBytes)
+	l.Method = c.Method
+	l.Credential = c.Credential()
+	l.From = c.From
+	l.Action = sanitize(c.Action, maxTextBytes)
+	l.Subject = sanitize(l.Subject, maxSubjectBytes)
+	l.Reason = sanitize(l.Reason, maxTextBytes)
+
 	var line strings.Builder
 	encoder := json.NewEncoder(&line)
 	encoder.SetEscapeHTML(false)

@@ -245,10 +245,9 @@ func (g *Guard) Identify(ctx context.Context, c *Caller, creds Credentials) erro
 // know, or that has been removed.
 func (g *Guard) IdentifyRelayed(c *Caller, user string) {
 	if g.opts.Certs != nil && user != "" {
-		c.User, c.Method, c.credential = user, ByRelay, new(g.Registry().Get(registry.Key{
-			Kind: registry.User,
-			Name: user,
-		}))
+		c.User = user
+		c.Method = ByRelay
+		c.credential = new(g.Registry().Get(registry.Key{Kind: registry.User, Name: user}))
 	}
 }
 

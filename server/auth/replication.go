@@ -435,7 +435,7 @@ func (g *Guard) Change(ctx context.Context, edit func(*registry.Change)) (pendin
 // return. It is safe to retry after an error.
 func (g *Guard) RotateGossipKey(ctx context.Context) (pending []ring.NodeID, err error) {
 	var key registry.Key
-	for _, step := range []func(*registry.Change){
+	steps := []func(*registry.Change){
 		func(c *registry.Change) { key = addGossipKey(c) },
 		func(c *registry.Change) { c.UseGossipKey(key) },
 		func(c *registry.Change) {
@@ -444,12 +444,13 @@ func (g *Guard) RotateGossipKey(ctx context.Context) (pending []ring.NodeID, err
 			c.UseGossipKey(key)
 			c.RetireGossipKeys(key)
 		},
-	} {
+	}
+
+	for _, step := range steps {
 		if pending, err = g.Change(ctx, step); err != nil {
 			break
 		}
 	}
-
 	return pending, err
 }
 
@@ -467,9 +468,8 @@ func (g *Guard) SignIn(ctx context.Context, c *Caller) (secret string, err error
 	}
 
 	secret, session := NewSecret(SessionLifetime)
-	if _, err := g.Change(ctx, func(change *registry.Change) {
-		change.AddSession(*c.credential, session)
-	}); err != nil {
+	addSession := func(change *registry.Change) { change.AddSession(*c.credential, session) }
+	if _, err := g.Change(ctx, addSession); err != nil {
 		return "", err
 	}
 	return secret, g.Identify(ctx, c, Credentials{Session: secret})

@@ -168,6 +168,7 @@ func (c *backupRun) run(ctx context.Context) error {
 	}
 
 	c.update(func(s *client.BackupJob) { s.Backup, s.Total = c.runID, len(base) })
+
 	g, ctx := errgroup.WithContext(ctx)
 	saved := make(chan struct{})
 	g.Go(func() error {
@@ -178,6 +179,7 @@ func (c *backupRun) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if err := c.markInDoubt(ctx); err != nil {
 			return err
 		}

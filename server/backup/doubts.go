@@ -54,7 +54,9 @@ func (d lossTracker) add(v *inventory) {
 func (s *Service) lostKeys() (named []object.Ref, partitions []uint32) {
 	named, partitions = s.opts.Replica.LostKeys()
 	for len(named) > batchKeys {
-		named, partitions = named[:len(named)-1], append(partitions, named[len(named)-1].Partition)
+		last := len(named) - 1
+		partitions = append(partitions, named[last].Partition)
+		named = named[:last]
 	}
 	slices.Sort(partitions)
 	return named, slices.Compact(partitions)

@@ -116,7 +116,8 @@ func (s *Service) withPlacementCheck(
 	if err := check(); err != nil {
 		return err
 	}
-	return errors.Join(read(), check())
+	err := read()
+	return errors.Join(err, check())
 }
 
 func (s *Service) handleRoot(_ context.Context, layout ring.PartitionVersion) (sum uint64, err error) {

@@ -139,9 +139,8 @@ func (j *job) remove(ctx context.Context, expired []client.Backup) error {
 	}
 
 	j.update(func(s *client.BackupJob) { s.Total += len(garbage.Files) })
-	if err := j.runSteps(ctx, len(garbage.Files), func(ctx context.Context, i int) error {
-		return j.archive.Discard(ctx, garbage.Files[i])
-	}); err != nil {
+	discard := func(ctx context.Context, i int) error { return j.archive.Discard(ctx, garbage.Files[i]) }
+	if err := j.runSteps(ctx, len(garbage.Files), discard); err != nil {
 		return err
 	}
 

@@ -12,7 +12,9 @@ const (
 	// While clients are delayed, a job runs at a fraction of its configured rate, because it
 	// competes with them mainly for CPU time. The fraction is sharePerCore for each core of the
 	// node, at most busyShare and at least minShare.
-	sharePerCore, busyShare, minShare = 0.03, 0.2, 0.05
+	sharePerCore = 0.03
+	busyShare    = 0.2
+	minShare     = 0.05
 	// keyCost is the overhead charged for each key, in bytes.
 	keyCost = 256
 	// indexCost is the multiplier for bytes of Merkle leaves and part indexes, which cost more CPU

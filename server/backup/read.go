@@ -208,7 +208,8 @@ func (c *cluster) read(
 				if r.objects[i].Size() > bulkThreshold {
 					q.Known = append(q.Known, knownVersions{Index: len(q.Refs), Vector: r.objects[i].Vector})
 				}
-				q.Refs, q.Partitions = append(q.Refs, refs[i]), v.appendVersion(q.Partitions, refs[i])
+				q.Refs = append(q.Refs, refs[i])
+				q.Partitions = v.appendVersion(q.Partitions, refs[i])
 			}
 			return q
 		})

@@ -173,10 +173,12 @@ func (k *scheduler) poll(ctx context.Context) (s targetState, err error) {
 // backUp takes a backup and, if it succeeds, prunes expired backups.
 func (k *scheduler) backUp(ctx context.Context) error {
 	target, s := k.opts.Archive.Targets[0], k.opts.Schedule
-	for _, r := range []client.BackupRequest{
+	requests := []client.BackupRequest{
 		{Kind: client.JobCreate, Target: target},
 		{Kind: client.JobPrune, Target: target, Keep: int64(s.Keep), KeepSeconds: int64(s.KeepFor.Seconds())},
-	} {
+	}
+
+	for _, r := range requests {
 		if r.Keep == 1 && sleep.For(ctx, min(syncDelay, s.Every/4)) != nil {
 			return nil
 		}

@@ -110,10 +110,11 @@ func Lookup(series string) (Metric, bool) {
 			if m.Name == series {
 				return m, true
 			}
+
 			suffix, hasPrefix := strings.CutPrefix(series, m.Name)
-			if hasPrefix &&
-				(m.Type == "histogram" && suffix == "_bucket" ||
-					(m.Type == "histogram" || m.Type == "summary") && (suffix == "_sum" || suffix == "_count")) {
+			isBucket := m.Type == "histogram" && suffix == "_bucket"
+			isTotal := (m.Type == "histogram" || m.Type == "summary") && (suffix == "_sum" || suffix == "_count")
+			if hasPrefix && (isBucket || isTotal) {
 				return m, true
 			}
 		}

@@ -346,7 +346,8 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 		a.Status, a.ETag = http.StatusOK, etagOf(seen, view.dots...)
 		a.SiblingDocument = &siblingDocs(live)[0]
 	default:
-		a.Status, a.ETag = http.StatusMultipleChoices, "W/"+etagOf(seen, view.dots...)
+		a.Status = http.StatusMultipleChoices
+		a.ETag = "W/" + etagOf(seen, view.dots...)
 		a.Siblings = siblingDocs(live)
 	}
 }
@@ -514,8 +515,9 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 		}
 	}
 
-	put.Op, put.ID = datatype.Store(*sib), conditionalOpID(put.If,
-		b.q.writeID(idempotency, operationID(idempotency, b.q.bucket, o.key, c, sib, ttl)))
+	put.Op = datatype.Store(*sib)
+	opID := operationID(idempotency, b.q.bucket, o.key, c, sib, ttl)
+	put.ID = conditionalOpID(put.If, b.q.writeID(idempotency, opID))
 	o.request.Put = put
 	return nil
 }

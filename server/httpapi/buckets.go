@@ -124,11 +124,9 @@ func (s *Server) putBucket(w http.ResponseWriter, r *http.Request) *problem {
 	// Require confirmation, because an HTTP client that normalizes paths turns a PUT of the key
 	// ".." into a PUT of its bucket. If the value happened to be valid properties, it would
 	// reconfigure a bucket that is in use.
-	if p := checkConfirm(
-		r,
-		name,
-		"This request replaces all properties of a bucket that may be in use and resets the properties that it omits",
-	); p != nil {
+	const reason = "This request replaces all properties of a bucket that may be in use " +
+		"and resets the properties that it omits"
+	if p := checkConfirm(r, name, reason); p != nil {
 		if !named || r.URL.Query().Has("confirm") || !s.isHarmlessDeclaration(r.Context(), name, properties) {
 			return p
 		}
@@ -248,7 +246,7 @@ func (s *Server) changeBucket(
 		return known, nil, s.problemOf(err, true, state.Map{})
 	}
 
-	// one timeout each for the probe and prepare phases
+	// The probe phase and the prepare phase each get one timeout.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 2*changeTimeout)
 	defer cancel()
 

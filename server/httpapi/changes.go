@@ -182,7 +182,8 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 
 	// The request's trace and its latency end here, because the stream may last for days.
 	q.endSpan()
-	q.r, ctx = q.r.WithContext(trace.With(q.r.Context(), nil)), trace.With(ctx, nil)
+	q.r = q.r.WithContext(trace.With(q.r.Context(), nil))
+	ctx = trace.With(ctx, nil)
 	defer func(began time.Time) { q.start = q.start.Add(time.Since(began)) }(time.Now())
 
 	if q.want.since == "" {

@@ -85,7 +85,8 @@ func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
 	l.pending = make([][]uint16, partitions)
 	for p := range partitions {
 		pl := view.Placement(p)
-		l.owners[p], l.pending[p] = indices(pl.Owners, l.ownedCount), indices(pl.Pending, l.pendingCount)
+		l.owners[p] = indices(pl.Owners, l.ownedCount)
+		l.pending[p] = indices(pl.Pending, l.pendingCount)
 	}
 
 	return l
@@ -203,7 +204,8 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 			return s.problemOf(err, false, m)
 		}
 
-		doc.ID, doc.MapHash = hex.EncodeToString(m.Settings.Cluster[:]), hexHash(l.hash)
+		doc.ID = hex.EncodeToString(m.Settings.Cluster[:])
+		doc.MapHash = hexHash(l.hash)
 		doc.Partitions = int(m.Settings.Partitions)
 		doc.Replicas = int(m.Settings.Replicas)
 		owned, pending = l.ownedCount, l.pendingCount
@@ -251,7 +253,9 @@ func (s *Server) getCluster(w http.ResponseWriter, r *http.Request) *problem {
 
 // addMemberStatus copies a member's self-reported status into d.
 func addMemberStatus(d *client.Member, status *coordinator.NodeStatus, m state.Map) {
-	d.HintBytes, d.Draining, d.Leaving = &status.HintBytes, &status.Draining, replaceNodeIDs(m, status.Leaving)
+	d.HintBytes = &status.HintBytes
+	d.Draining = &status.Draining
+	d.Leaving = replaceNodeIDs(m, status.Leaving)
 	if status.Pending > 0 {
 		d.Transfer = &client.Transfer{
 			Pending:    status.Pending,

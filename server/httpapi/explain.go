@@ -201,7 +201,7 @@ func (v *summaryBuilder) addClause(format string, args ...any) {
 // compareOwners finds the newest version of the key among its owners, and adds a phrase to the
 // summary that states how many owners have that version.
 func (v *summaryBuilder) compareOwners() {
-	owners, responded, same := 0, 0, 0
+	var owners, responded, same int
 	for i := range v.e.Replicas {
 		r := &v.e.Replicas[i]
 		if r.Role != coordinator.RoleOwner {

@@ -71,8 +71,8 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 			label:    labelNone,
 			ticket:   s.opts.Admission.Ticket(),
 		}
-
 		parent := traceParent(r)
+
 		defer s.finish(&q.recorder, r)
 		defer func() {
 			q.ticket.Release()
@@ -85,7 +85,6 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 			s.metrics.observe(o, q.label, q.status, time.Since(q.start)-q.receiving, parent)
 			q.endSpan()
 		}()
-
 		defer func() {
 			if v := recover(); v != nil {
 				s.handlePanic(&q.recorder, r, v)
@@ -93,6 +92,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		}()
 
 		s.maybeCloseConnection(w, r)
+
 		q.caller = auth.Caller{From: r.RemoteAddr, Action: o.String()}
 		p := s.identify(w, r, &q.caller)
 		if p == nil {
@@ -104,11 +104,11 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		if p == nil {
 			p = s.awaitAdmission(q)
 		}
-
 		if p == nil {
 			q.label = q.params.label(q.consistency().Level)
 			p = execute(q)
 		}
+
 		if p != nil {
 			if p.audited {
 				s.limitAnonymous(&q.recorder, r)
@@ -157,7 +157,6 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if q.op == opAdd {
 		maxTimeout = min(maxTimeout, maxAddTimeout)
 	}
-
 	q.params.timeout = min(s.opts.DefaultTimeout, maxTimeout)
 	if q.r.URL.RawQuery != "" {
 		scope := paramScope{
@@ -167,7 +166,6 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 			mode:       q.record.Properties.Mode,
 			readsFirst: q.op == opDelete && !q.hasContext,
 		}
-
 		if p = scope.parse(q.r.URL.RawQuery, &q.params); p != nil {
 			return p
 		}
@@ -216,12 +214,9 @@ func rejection(k *problemKind, o op, detail string) *problem {
 // response for it.
 func (s *Server) bytesOverloaded(q *keyRequest) *problem {
 	s.metrics.countRejection(limitBytes)
-	return rejection(
-		&kindOverloaded,
-		q.op,
-		fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.",
-			s.opts.MaxInflightBytes),
-	)
+	detail := fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.",
+		s.opts.MaxInflightBytes)
+	return rejection(&kindOverloaded, q.op, detail)
 }
 
 // execute serves a read or write of a single key.
@@ -255,7 +250,6 @@ func (q *keyRequest) openContext() *problem {
 					"current values, or send the context of the read that returned the values to delete.",
 			}
 		}
-
 		return nil
 	}
 

@@ -164,17 +164,16 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		m.rejected[i] = rejected.WithLabelValues(name)
 	}
 
+	if reg == nil {
+		return m, nil
+	}
+
 	gauge := func(name, help string, v *atomic.Int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
 			return float64(v.Load())
 		})
 	}
-
-	if reg == nil {
-		return m, nil
-	}
-
-	for _, c := range []prometheus.Collector{
+	collectors := []prometheus.Collector{
 		m.requests, durations, rejected, m.idleClosed, m.overdue, m.panics, m.siblings, m.batched,
 		gauge("starling_http_inflight_requests", "Key requests in progress.", &s.admission.requests),
 		gauge("starling_http_inflight_bytes", "Bytes of values held by requests in progress.", &s.admission.bytes),
@@ -206,7 +205,8 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 				"or is rejected if none is idle.",
 			int64(s.opts.MaxConnections),
 		),
-	} {
+	}
+	for _, c := range collectors {
 		if err := reg.Register(c); err != nil {
 			return nil, err
 		}

@@ -57,7 +57,9 @@ func clusterID(settings state.Settings) string {
 
 func (s *Server) getHost(w http.ResponseWriter, _ *http.Request) *problem {
 	doc := s.opts.Host.Report()
-	doc.Name, doc.ID, doc.ClusterID = s.opts.Name, s.opts.Self.String(), clusterID(s.opts.Cluster.Map().Settings)
+	doc.Name = s.opts.Name
+	doc.ID = s.opts.Self.String()
+	doc.ClusterID = clusterID(s.opts.Cluster.Map().Settings)
 	doc.Now = client.Time{Time: s.opts.Wall()}
 	return respondNoStore(w, doc)
 }

@@ -57,6 +57,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	set.add(h, hContext, token)
 	set.add(h, hReplicas, replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required))
 	set.add(h, hCoordinator, s.opts.Name)
+
 	if q.params.previous {
 		q.respondPrevious(token, view.Previous)
 		return nil
@@ -75,6 +76,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	h["Cache-Control"] = noCache
 	h["X-Content-Type-Options"] = noSniff
 	h["Content-Security-Policy"] = sandbox
+
 	if len(live) == 1 {
 		q.respondValue(&set, view.etag(res.LastWrite), &live[0])
 		return nil
@@ -261,9 +263,11 @@ func matchesETag(header []string, etag string) bool {
 			}
 
 			tag := line[:end+2]
-			if tag == etag ||
-				strings.HasPrefix(tag, strings.TrimSuffix(etag, `"`)) &&
-					suffixedTag.ReplaceAllString(tag, `"$1"`) == etag {
+			if tag == etag {
+				return true
+			}
+			unclosed := strings.TrimSuffix(etag, `"`)
+			if strings.HasPrefix(tag, unclosed) && suffixedTag.ReplaceAllString(tag, `"$1"`) == etag {
 				return true
 			}
 			line = line[end+2:]

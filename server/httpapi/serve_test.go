@@ -47,7 +47,7 @@ func TestMaxConnections(t *testing.T) {
 		defer c.Close()
 		ask(c)
 		kept = append(kept, c)
-		// in this order
+		// Wait for each connection, so that they become idle in this order.
 		waittest.Eventually(t, "the connections are idle", func() bool { return f.server.open.idleNow() == i+1 })
 	}
 

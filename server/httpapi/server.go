@@ -60,10 +60,10 @@ func New(o Options) (*Server, error) {
 		listings: make(chan struct{}, maxListings),
 		endWaits: make(chan struct{}),
 	}
-
 	s.streams, s.endStreams = context.WithCancel(context.Background())
 	s.admission.maxRequests = int64(o.MaxInflight)
 	s.admission.maxBytes = o.MaxInflightBytes
+
 	s.metrics, err = newMetrics(o.Metrics, s)
 	if err != nil {
 		return nil, fmt.Errorf("register HTTP metrics: %w", err)
@@ -84,15 +84,18 @@ func (s *Server) routes() {
 	s.router.Method(http.MethodDelete, keyRoute, s.keyHandler(opDelete))
 	s.router.Method(http.MethodPatch, keyRoute, s.valueHandler(opPatch, s.admitPatch, s.patch))
 	s.router.Method(http.MethodPost, keyRoute, s.addHandler())
+
 	s.router.Method(http.MethodGet, listRoute, http.HandlerFunc(s.listKeys))
 	s.router.Method(http.MethodDelete, listRoute, http.HandlerFunc(s.deleteKeys))
 	s.router.Method(http.MethodPost, "/v1/buckets/{bucket}/batch", s.valueHandler(opBatch, s.admitBatch, s.batch))
 	s.router.Get(changesRoute, s.followChanges)
 	s.router.Post(changesRoute, s.followChanges)
+
 	s.get("/v1/buckets", s.admin(forUsers, s.getBuckets, "count", "after"))
 	s.get(bucketRoute, s.admin(forUsers, s.getBucket))
 	s.router.Put(bucketRoute, s.admin(forAdmins, s.putBucket, "confirm"))
 	s.router.Delete(bucketRoute, s.admin(forAdmins, requireConfirm("bucket", s.dropBucket), "confirm"))
+
 	s.get("/v1/ring", s.admin(forUsers, s.getRing))
 	s.get("/v1/ring/{bucket}/*", s.admin(forUsers, s.getKeyRing))
 	s.get("/v1/explain/{bucket}/*", s.admin(forUsers, s.getExplanation))
@@ -100,18 +103,18 @@ func (s *Server) routes() {
 	s.get("/v1/cluster", s.admin(forOperators, s.getCluster))
 	s.get("/v1/cluster/plan", s.adminRepeated(forOperators, s.getPlan, planParams...))
 	s.get("/v1/cluster/safe-to-stop", s.admin(forOperators, s.getSafety, "node"))
-
 	for _, kind := range []ChangeKind{ChangeLeave, ChangeRemove, ChangeReplace} {
 		s.router.Post("/v1/cluster/"+string(kind), s.admin(forAdmins, s.changeMembers(kind)))
 	}
-
 	s.router.Post("/v1/cluster/accept-loss", s.admin(forAdmins, s.acceptLoss))
 	s.router.Post("/v1/cluster/relay", s.admin(forOperators, s.relay, "node", "method", "path"))
+
 	s.get("/v1/node", s.admin(forOperators, s.getHost))
 	s.get("/v1/node/peers", s.admin(forOperators, s.getReach))
 	s.get(transferLimitRoute, s.admin(forOperators, s.getTransferLimit))
 	s.router.Put(transferLimitRoute, s.admin(forOperators, s.putTransferLimit))
 	s.router.Delete(transferLimitRoute, s.admin(forOperators, s.deleteTransferLimit))
+
 	s.get("/v1/hints", s.admin(forOperators, s.getHints))
 	s.router.Post("/v1/hints/replay", s.admin(forOperators, s.replayHints, "target"))
 	s.get("/v1/convergence", s.admin(forOperators, s.getConvergence, "pairs", "stale"))
@@ -119,6 +122,7 @@ func (s *Server) routes() {
 	s.router.Post("/v1/repair", s.admin(forOperators, s.startRepair, "partition", "bucket", "node", "local"))
 	s.get("/v1/scrub", s.admin(forOperators, s.scrub))
 	s.router.Post("/v1/scrub", s.admin(forAdmins, s.scrub))
+
 	s.get("/v1/health", s.admin(forOperators, s.getHealth))
 	s.get("/v1/history", s.admin(forOperators, observerHandler(s.opts.Observer, Observer.History)))
 	s.get("/v1/events", s.admin(forOperators, observerHandler(s.opts.Observer, Observer.Events)))
@@ -136,6 +140,7 @@ func (s *Server) routes() {
 	s.get("/openapi.yaml", s.admin(forAnyone, getDocument))
 	s.get("/", s.admin(forAnyone, getConsole))
 	s.get(console.Prefix+"*", s.admin(forAnyone, getConsole))
+
 	unrouted := s.wrapAdmin(forAnyone, s.unrouted, func(string) *problem { return nil })
 	s.router.NotFound(unrouted)
 	s.router.MethodNotAllowed(unrouted)
@@ -314,14 +319,20 @@ func (s *Server) allowedMethods(r *http.Request) (methods []string) {
 		path = r.URL.RawPath
 	}
 
-	serverWide := r.Method == http.MethodOptions && path == "*"
-	for _, m := range []string{
-		http.MethodDelete, http.MethodGet, http.MethodHead, http.MethodPatch, http.MethodPost, http.MethodPut,
-	} {
+	isRouted := func(method string) bool {
 		route := chi.NewRouteContext()
-		if serverWide ||
-			s.router.Match(route, m, path) &&
-				(m != http.MethodPost || route.RoutePattern() != keyRoute || isAdd(path)) {
+		if !s.router.Match(route, method, path) {
+			return false
+		}
+		return method != http.MethodPost || route.RoutePattern() != keyRoute || isAdd(path)
+	}
+
+	serverWide := r.Method == http.MethodOptions && path == "*"
+	candidates := []string{
+		http.MethodDelete, http.MethodGet, http.MethodHead, http.MethodPatch, http.MethodPost, http.MethodPut,
+	}
+	for _, m := range candidates {
+		if serverWide || isRouted(m) {
 			methods = append(methods, m)
 		}
 	}

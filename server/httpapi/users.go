@@ -31,6 +31,7 @@ func (s *Server) accessRoutes() {
 	s.get("/v1/session", s.admin(forUsers, s.getSession))
 	s.router.Post("/v1/session", s.admin(forAuthenticatedUsers, s.signIn))
 	s.router.Delete("/v1/session", s.admin(forAuthenticatedUsers, s.signOut))
+
 	s.get("/v1/users", s.admin(forAuthenticatedAdmins, s.getUsers))
 	s.router.Put("/v1/users/{user}", s.admin(forAuthenticatedAdmins, s.createUser))
 	s.router.Delete("/v1/users/{user}",
@@ -40,12 +41,15 @@ func (s *Server) accessRoutes() {
 		s.admin(forAuthenticatedAdmins, requireConfirm("user", s.removePassword), "confirm"))
 	s.router.Post("/v1/users/{user}/grant", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Grant)))
 	s.router.Post("/v1/users/{user}/revoke", s.admin(forAuthenticatedAdmins, s.changeGrants((*registry.Change).Revoke)))
+
 	s.get("/v1/tokens", s.admin(forAuthenticatedAdmins, s.getTokens))
 	s.router.Post("/v1/tokens", s.admin(forAuthenticatedAdmins, s.createToken))
 	s.router.Delete("/v1/tokens/{id}", s.admin(forAuthenticatedAdmins, requireConfirm("id", s.revokeToken), "confirm"))
+
 	s.get("/v1/revocations", s.admin(forAuthenticatedAdmins, s.getRevocations))
 	s.router.Put("/v1/revocations/{fingerprint}",
 		s.admin(forAuthenticatedAdmins, requireConfirm("fingerprint", s.revokeCertificate), "confirm"))
+
 	s.get("/v1/cluster/keys", s.admin(forOperators, s.getKeyring))
 	s.router.Post("/v1/cluster/keys", s.admin(forAuthenticatedAdmins, s.rotateKeyring))
 }

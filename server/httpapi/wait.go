@@ -199,7 +199,8 @@ func (s *Server) compare(q *keyRequest, r *coordinator.WatchResult) (_ unchanged
 	}
 
 	if same {
-		u.token, u.replicas = q.seal(view.Context), replicaCounts(r.Received-r.Hinted, r.Hinted, r.Required)
+		u.token = q.seal(view.Context)
+		u.replicas = replicaCounts(r.Received-r.Hinted, r.Hinted, r.Required)
 	}
 	return u, same
 }

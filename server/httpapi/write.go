@@ -76,7 +76,6 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 		Context: q.context,
 		Scope:   scopeOf(q.op, q.hasContext),
 	}
-
 	if q.op == opAdd {
 		m.Op = &datatype.Add{Delta: q.delta, ExpiresMS: sib.ExpiresMS}
 	} else {
@@ -135,7 +134,6 @@ func (s *Server) readBody(q *keyRequest, limit int) ([]byte, *problem) {
 				"distinguished from a missing one.",
 		}
 	}
-
 	if r.ContentLength > int64(limit) {
 		return nil, tooLarge(limit)
 	}

@@ -51,10 +51,7 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 	}
 
 	fresh := newLink()
-	before := s.opts.Cluster.Map().Buckets.Find(name)
-	r, err := s.change(ctx, name, !before.Link.IsPaired(), func(
-		g bucket.Registry, r bucket.Record,
-	) (bucket.Link, error) {
+	invite := func(g bucket.Registry, r bucket.Record) (bucket.Link, error) {
 		switch l := r.Link; {
 		case renew && !l.Exists():
 			return l, noLink(name)
@@ -73,7 +70,10 @@ func (s *Service) Invite(ctx context.Context, name string, urls []string, renew 
 		fresh.Number = r.Link.Number + 1
 		fresh.IsInviting = true
 		return fresh, checkLinkable(g, r)
-	})
+	}
+
+	before := s.opts.Cluster.Map().Buckets.Find(name)
+	r, err := s.change(ctx, name, !before.Link.IsPaired(), invite)
 	if err != nil {
 		return "", err
 	}
@@ -176,7 +176,8 @@ func (s *Service) sendPair(
 	defer cancel()
 
 	isEmpty, _ := s.isEmpty(listCtx, r)
-	req.HasKeys, req.WasRestored = !isEmpty, s.opts.Cluster.Map().WasRestored(r.Name)
+	req.HasKeys = !isEmpty
+	req.WasRestored = s.opts.Cluster.Map().WasRestored(r.Name)
 	err = s.tryEachURL(ctx, r, func(p *peer) (err error) {
 		p.secret = secret
 		reply, err = call(ctx, p, opPair, pairRequestEncoding.Append(nil, req), pairReplyEncoding)

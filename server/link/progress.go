@@ -215,8 +215,10 @@ func (s *Service) status(r bucket.Record) client.Link {
 		return doc
 	}
 
-	doc.State, doc.PeerCluster, doc.PeerURLs = client.LinkFollowing,
-		clusterName(l.Peer.Cluster), strings.Fields(l.Peer.URLs)
+	doc.State = client.LinkFollowing
+	doc.PeerCluster = clusterName(l.Peer.Cluster)
+	doc.PeerURLs = strings.Fields(l.Peer.URLs)
+
 	m := s.opts.Cluster.Map()
 	nowMS := s.opts.Now().UnixMilli()
 

@@ -156,9 +156,9 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	}
 
 	s.peerPressure.Observe(float64(reply.Pressure) / 100)
-	if len(reply.Objects) == 0 || slices.ContainsFunc(reply.Objects, func(o fetchedObject) bool {
-		return o.Index >= len(asked) || o.Object.IsRegister()
-	}) {
+
+	isUnexpected := func(o fetchedObject) bool { return o.Index >= len(asked) || o.Object.IsRegister() }
+	if len(reply.Objects) == 0 || slices.ContainsFunc(reply.Objects, isUnexpected) {
 		return nil, 0, errors.New("the other site responded with objects that were not requested")
 	}
 

@@ -104,7 +104,9 @@ func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(
 	case opFetch:
 		pool, maxBytes = s.exports, maxRequestBytes
 	case opCheck, opFinish:
-		pool, units, maxBytes = s.requestBytes, req.BodyBytes, maxRequestBytes
+		pool = s.requestBytes
+		units = req.BodyBytes
+		maxBytes = maxRequestBytes
 	}
 
 	switch {

@@ -139,7 +139,7 @@ func TestEveryCommandNeedsExactlyItsRights(t *testing.T) {
 		expect := func(u *user, command string, allowed bool) {
 			before := s.calls
 			reply := u.do(command)
-			// in a bucket of this mode
+			// A command that is rejected because of the bucket's mode has passed authorization.
 			ran := s.calls > before || strings.HasSuffix(reply, "to a bucket with conflicts=linearizable")
 			if allowed == strings.HasPrefix(reply, "-NOPERM") || allowed != ran {
 				s.t.Errorf("%s: %q after %d calls; allowed: %v", command, reply, s.calls-before, allowed)

@@ -438,7 +438,8 @@ type socket struct {
 }
 
 func (s *socket) Read(b []byte) (n int, err error) {
-	if err := errors.Join(s.flush(), s.SetReadDeadline(s.readDeadline)); err != nil {
+	flushErr := s.flush()
+	if err := errors.Join(flushErr, s.SetReadDeadline(s.readDeadline)); err != nil {
 		return 0, err
 	}
 

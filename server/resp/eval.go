@@ -227,9 +227,8 @@ func (c *conn) loadScript(source []byte) error {
 func (c *conn) requireScriptRight() error {
 	buckets := c.layouts[max(c.selected, 0)].buckets
 	grants, err := c.opts.Guard.Grants(&c.caller)
-	if err != nil || slices.ContainsFunc(buckets, func(b string) bool {
-		return len(grants.Narrow(client.RightScript, b, []string{""})) > 0
-	}) {
+	mayRunScripts := func(b string) bool { return len(grants.Narrow(client.RightScript, b, []string{""})) > 0 }
+	if err != nil || slices.ContainsFunc(buckets, mayRunScripts) {
 		return authErrorReply(err)
 	}
 	return c.require(scripts, buckets[0], "") // require builds and audits the rejection.

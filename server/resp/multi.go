@@ -334,11 +334,11 @@ func (p *keyPlan) run(db *database) (err error) {
 		return err
 	}
 
-	// check allows only one command.
+	// The check method has ensured that there is only one command.
 	cmd := lookupCommand(p.Commands[0][0])
 	args := p.Commands[0][1:]
-	var refused refusal
 
+	var refused refusal
 	*p.replies[0], err = db.capture(db.c, cmd, p.RESP3, func(c *conn) error {
 		err := cmd.run(c, args)
 		refused = refusalOf(cmd, err)

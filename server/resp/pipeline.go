@@ -169,9 +169,9 @@ func (cmd *command) returnsOldValue(args [][]byte) bool {
 // isLinearizable reports whether a key of the selected database is in a linearizable bucket. Such
 // keys serve as locks, so the commands around them must not be reordered.
 func (c *conn) isLinearizable(key string) bool {
-	return c.opts.Cluster.Map().Buckets.Find(c.layouts[c.selected].bucketOf(
-		key,
-	)).Properties.Mode == datatype.Linearizable
+	buckets := c.opts.Cluster.Map().Buckets
+	name := c.layouts[c.selected].bucketOf(key)
+	return buckets.Find(name).Properties.Mode == datatype.Linearizable
 }
 
 // run runs the commands and writes their replies.

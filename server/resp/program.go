@@ -211,7 +211,9 @@ func (c *conn) evaluate(p *program, d *register.Draft) programResult {
 
 	if err := c.runBatched(nil, func() error { return e.runCommands(c) }); err != nil {
 		e.result.addRefusal(c.cmd, err)
-		e.result.Replies, e.result.Failure, e.result.IsTemporary = nil, err.Error(), outcomeOf(err) == unavailable
+		e.result.Replies = nil
+		e.result.Failure = err.Error()
+		e.result.IsTemporary = outcomeOf(err) == unavailable
 	}
 	return e.result
 }

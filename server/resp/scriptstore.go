@@ -238,7 +238,9 @@ func (s *scriptStore) handleLoad(_ context.Context, source string) (struct{}, er
 
 func (s *scriptStore) handleFlush(context.Context, struct{}) (struct{}, error) {
 	return struct{}{}, s.changeAndSave(func() bool {
-		s.loaded, s.cached, s.keepFetchedFrom = scriptCache{}, scriptCache{}, time.Now().Add(maxFlushTime)
+		s.loaded = scriptCache{}
+		s.cached = scriptCache{}
+		s.keepFetchedFrom = time.Now().Add(maxFlushTime)
 		return true
 	})
 }

@@ -104,13 +104,15 @@ func serverTime(c *conn, _ [][]byte) error {
 // info implements INFO. It returns only the fields that clients check before using a server.
 // Operators have other interfaces for inspecting the node's state.
 func info(c *conn, args [][]byte) error {
-	var sections []string
-	for _, s := range []struct{ name, lines string }{
+	available := []struct{ name, lines string }{
 		{"Server", "redis_version:" + redisVersion + "\r\nredis_mode:standalone\r\nstarling_version:" + c.opts.Version},
 		{"Persistence", "loading:0"},
 		{"Replication", "role:master\r\nconnected_slaves:0"},
 		{"Cluster", "cluster_enabled:0"},
-	} {
+	}
+
+	var sections []string
+	for _, s := range available {
 		wanted := func(arg []byte) bool {
 			return slices.Contains([]string{strings.ToUpper(s.name), "DEFAULT", "ALL", "EVERYTHING"}, keyword(arg))
 		}

@@ -258,9 +258,9 @@ func (w *world) Put(ctx context.Context, req coordinator.Write) (res coordinator
 // List returns pages of three keys.
 func (w *world) List(_ context.Context, req coordinator.ListRequest) (page coordinator.ListPage, _ error) {
 	defer w.call()()
-	for _, ref := range slices.SortedFunc(maps.Keys(w.objects), func(a, b object.Ref) int {
-		return strings.Compare(a.Key, b.Key)
-	}) {
+
+	byKey := func(a, b object.Ref) int { return strings.Compare(a.Key, b.Key) }
+	for _, ref := range slices.SortedFunc(maps.Keys(w.objects), byKey) {
 		o := w.objects[ref]
 		p := ring.Partition(ref.Bucket, ref.Key, testPartitions)
 		switch {

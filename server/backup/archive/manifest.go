@@ -248,6 +248,7 @@ func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 	// Best effort: the credentials may not allow deleting. A leftover file is ignored next to the
 	// manifest, and the next prune removes it.
 	_ = attempt(ctx, func(ctx context.Context) error { return a.storage.remove(ctx, running.file(m.ID)) })
+
 	c, err := a.updateIndex(ctx, m.ID)
 	if err != nil {
 		return err
@@ -255,6 +256,7 @@ func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 	if c.states[m.ID] != client.BackupComplete {
 		return errors.New("this backup was pruned before it finished; take another backup")
 	}
+
 	if _, err := a.Manifest(ctx, m.ID, client.BackupComplete); err != nil {
 		if errors.Is(err, ErrDamaged) {
 			err = errors.Join(err, a.MarkDamaged(ctx, m.ID, err))

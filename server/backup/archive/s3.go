@@ -199,10 +199,8 @@ func (s *s3) list(ctx context.Context, folder string) (map[string]int64, error) 
 func (s *s3) listWith(ctx context.Context, folder string, versions bool) (map[string]int64, error) {
 	sizes := map[string]int64{}
 	prefix := path.Join(s.prefix, folder) + "/"
-	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{
-		Prefix:       prefix,
-		WithVersions: versions,
-	}) {
+	options := minio.ListObjectsOptions{Prefix: prefix, WithVersions: versions}
+	for o := range s.client.ListObjectsIter(ctx, s.bucket, options) {
 		if o.Err != nil {
 			return nil, classify(o.Err)
 		}

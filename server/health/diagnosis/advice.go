@@ -122,9 +122,8 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 }
 
 func (j *evaluation) checkSettingsMatch(except []string) {
-	if !slices.ContainsFunc(j.reporters, func(n *node) bool {
-		return n.report.Settings != j.reporters[0].report.Settings
-	}) {
+	differs := func(n *node) bool { return n.report.Settings != j.reporters[0].report.Settings }
+	if !slices.ContainsFunc(j.reporters, differs) {
 		return
 	}
 

@@ -53,7 +53,7 @@ func (j *evaluation) checkIsolation() bool {
 // checkQuorums reports partitions that lack a read or write quorum.
 func (j *evaluation) checkQuorums() {
 	writable := len(names(j.nodes, (*node).isWritable))
-	// checkDataLoss reports lost logs
+	// Partitions that lack a quorum only because of lost logs are reported by checkDataLoss.
 	if writable == len(j.nodes) && len(j.Map.LostPartitions()) <= j.View.CountLogLosses(ring.MajorityLost) {
 		return
 	}
@@ -82,13 +82,11 @@ func (j *evaluation) checkQuorums() {
 		f := j.addFinding(partitionsWithoutQuorum, "", "For %s of the keys, too few owners are up for a quorum.",
 			percent(minority, all)).withImpact(impact, j.failureSummary())
 		if len(down) > 0 {
-			f.withStep(
-				fmt.Sprintf(
-					"Bring back %s. Do not remove a node whose disk still exists: "+
-						"it may hold the only copy of a write.",
-					words.List(down)),
-				"",
-			)
+			bringBack := fmt.Sprintf(
+				"Bring back %s. Do not remove a node whose disk still exists: "+
+					"it may hold the only copy of a write.",
+				words.List(down))
+			f.withStep(bringBack, "")
 		} else {
 			f.withStep("Their owners were removed. To see which replicas remain:", "starling cluster plan")
 		}
@@ -283,8 +281,9 @@ func (j *evaluation) checkBackgroundWork() {
 
 	// The remaining work is expected to stall while a node is down, full or unreachable, and that
 	// cause is already reported.
-	if slices.ContainsFunc(j.nodes, func(n *node) bool { return !n.isWritable() }) ||
-		slices.ContainsFunc(j.findings, func(f *finding) bool { return f.kind == peerUnreachable }) {
+	isUnwritable := func(n *node) bool { return !n.isWritable() }
+	isBrokenLink := func(f *finding) bool { return f.kind == peerUnreachable }
+	if slices.ContainsFunc(j.nodes, isUnwritable) || slices.ContainsFunc(j.findings, isBrokenLink) {
 		return
 	}
 

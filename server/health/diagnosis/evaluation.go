@@ -137,7 +137,9 @@ func newEvaluation(t *Tracker, now time.Time, c Cluster) *evaluation {
 		}
 
 		if p.current || missed {
-			n.link, n.report, n.lostAddresses = Reachable, p.report, p.report.LostAddresses
+			n.link = Reachable
+			n.report = p.report
+			n.lostAddresses = p.report.LostAddresses
 			j.reporters = append(j.reporters, n)
 			j.traffic.Add(&p.report.Recent.Traffic)
 		}

@@ -101,9 +101,8 @@ func (t *Tracker) addReportEvents(now time.Time, name string, before, r *Report)
 // addEventOnce adds an event unless the list already has the same text at nearly the same time. An
 // event can arrive from several sources.
 func (t *Tracker) addEventOnce(at time.Time, kind client.EventKind, text string) {
-	if !slices.ContainsFunc(t.events, func(e event) bool {
-		return e.text == text && e.at.Sub(at).Abs() < 2*time.Second
-	}) {
+	isDuplicate := func(e event) bool { return e.text == text && e.at.Sub(at).Abs() < 2*time.Second }
+	if !slices.ContainsFunc(t.events, isDuplicate) {
 		t.addEvent(at, kind, "%s", text)
 	}
 }

@@ -429,9 +429,8 @@ func linkHold(members int) time.Duration {
 
 // checkLinks reports broken links between nodes that are both up.
 func (j *evaluation) checkLinks() {
-	j.forEachBrokenLink(func(_ *node, l Link) bool { return l.State != Reachable }, func(
-		at *node, subject, endpoints string,
-	) {
+	requestsFail := func(_ *node, l Link) bool { return l.State != Reachable }
+	j.forEachBrokenLink(requestsFail, func(at *node, subject, endpoints string) {
 		j.addFinding(peerUnreachable, subject, "Requests between %s do not get through, although the nodes are up.",
 			endpoints).withDelay(linkHold(len(j.nodes))).
 			withImpact(j.unlessCritical("Quorum requests continue through the other nodes."),
@@ -448,7 +447,6 @@ func (j *evaluation) checkLinks() {
 			return back.Peer == from.ID && back.State != Reachable
 		})
 	}
-
 	j.forEachBrokenLink(onlyGossipFails, func(_ *node, subject, endpoints string) {
 		j.addFinding(gossipBlocked, subject, "Gossip between %s does not get through, although requests do.",
 			endpoints).withDelay(sustainedDelay).

@@ -206,7 +206,9 @@ func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
 		}
 		s.Condition, s.Stmts = w.expression(s.Condition), w.loopBody(s, s.Stmts)
 	case *ast.IfStmt:
-		s.Condition, s.Then, s.Else = w.expression(s.Condition), w.block(s.Then), w.block(s.Else)
+		s.Condition = w.expression(s.Condition)
+		s.Then = w.block(s.Then)
+		s.Else = w.block(s.Else)
 	case *ast.NumberForStmt:
 		for _, bound := range []*ast.Expr{&s.Init, &s.Limit, &s.Step} {
 			if *bound != nil {
@@ -332,7 +334,9 @@ func (w *rewriter) expression(e ast.Expr) ast.Expr {
 		return callOperator(e, opClosure, e)
 	case *ast.FuncCallExpr:
 		w.addConstant(e.Method)
-		e.Func, e.Receiver, e.Args = w.expression(e.Func), w.expression(e.Receiver), w.list(e.Args)
+		e.Func = w.expression(e.Func)
+		e.Receiver = w.expression(e.Receiver)
+		e.Args = w.list(e.Args)
 	case *ast.AttrGetExpr:
 		e.Object, e.Key = w.expression(e.Object), w.expression(e.Key)
 	case *ast.LogicalOpExpr:
@@ -374,7 +378,8 @@ func (w *rewriter) arithmetic(operands ...*ast.Expr) {
 func (w *rewriter) table(e *ast.TableExpr) ast.Expr {
 	var last []ast.Expr
 	if n := len(e.Fields); n > 0 && e.Fields[n-1].Key == nil {
-		e.Fields, last = e.Fields[:n-1], []ast.Expr{w.expression(e.Fields[n-1].Value)}
+		last = []ast.Expr{w.expression(e.Fields[n-1].Value)}
+		e.Fields = e.Fields[:n-1]
 	}
 
 	items := 0

@@ -51,12 +51,18 @@ func init() {
 		redisLibrary.RawSetString(name, value)
 	}
 
-	for name, value := range map[string]lua.LValue{
-		"_G": globals, "_VERSION": lua.LString("Lua 5.1"),
-		"redis": readOnly(redisLibrary), "server": readOnly(redisLibrary),
-		"math": readOnly(mathLibrary), "string": readOnly(stringLibrary), "cjson": readOnly(jsonLibrary),
-		"table": readOnly(tableLibrary), "bit": readOnly(newLibrary(bitFunctions)),
-	} {
+	predefined := map[string]lua.LValue{
+		"_G":       globals,
+		"_VERSION": lua.LString("Lua 5.1"),
+		"redis":    readOnly(redisLibrary),
+		"server":   readOnly(redisLibrary),
+		"math":     readOnly(mathLibrary),
+		"string":   readOnly(stringLibrary),
+		"cjson":    readOnly(jsonLibrary),
+		"table":    readOnly(tableLibrary),
+		"bit":      readOnly(newLibrary(bitFunctions)),
+	}
+	for name, value := range predefined {
 		all.RawSetString(name, value)
 	}
 

@@ -117,15 +117,17 @@ func (r *run) allocateEntry(t *lua.LTable, key lua.LValue) {
 // stringArithmetic replaces the interpreter's conversion of strings to numbers, which uses Go's
 // syntax.
 var stringArithmetic = func() map[string]function {
-	events := map[string]function{"__unm": unary(func(a float64) float64 { return -a })}
-	for event, apply := range map[string]func(a, b float64) float64{
+	operators := map[string]func(a, b float64) float64{
 		"__add": func(a, b float64) float64 { return a + b },
 		"__sub": func(a, b float64) float64 { return a - b },
 		"__mul": func(a, b float64) float64 { return a * b },
 		"__div": func(a, b float64) float64 { return a / b },
 		"__mod": func(a, b float64) float64 { return a - math.Floor(a/b)*b },
 		"__pow": math.Pow,
-	} {
+	}
+
+	events := map[string]function{"__unm": unary(func(a float64) float64 { return -a })}
+	for event, apply := range operators {
 		events[event] = func(c call) int {
 			a, isNumberA := toNumber(c.Get(1))
 			b, isNumberB := toNumber(c.Get(2))

@@ -85,7 +85,8 @@ func (m *matcher) matches(i int, p string, depth int) bool {
 			if rest != "" && strings.Contains("?*+-", rest[:1]) {
 				return m.matchesRepeated(i, class, rest[0], rest[1:], depth+1)
 			}
-			i, p, ok = i+1, rest, m.hasClassAt(i, class)
+			ok = m.hasClassAt(i, class)
+			i, p = i+1, rest
 		}
 	}
 

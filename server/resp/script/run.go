@@ -32,8 +32,11 @@ const (
 	stepsPerClockCheck = 64
 	slowStepBytes      = 1 << 20
 	// These are estimates of what gopher-lua allocates. A table reserves room for 32 entries.
-	slotBytes, entryBytes, tableBytes, upvalueBytes = 32, 256, 3 << 10, 64
-	stateBytes                                      = 32<<10 + 16*maxStackSlots
+	slotBytes    = 32
+	entryBytes   = 256
+	tableBytes   = 3 << 10
+	upvalueBytes = 64
+	stateBytes   = 32<<10 + 16*maxStackSlots
 	// holdBytes is the granularity of the calls of Env.Hold.
 	holdBytes = 16 << 10
 )

@@ -40,7 +40,8 @@ func fromStart(position, length int) int {
 }
 
 func substring(s string, first, last int) string {
-	first, last = max(1, fromStart(first, len(s))), min(len(s), fromStart(last, len(s)))
+	first = max(1, fromStart(first, len(s)))
+	last = min(len(s), fromStart(last, len(s)))
 	if first > last {
 		return ""
 	}
