@@ -163,38 +163,40 @@ func newBootstrapMetrics(f *Bootstrapper) (*bootstrapMetrics, error) {
 		}),
 	}
 
+	if f.opts.Metrics == nil {
+		return m, nil
+	}
+
 	gauge := func(name, help string, value func(Progress) float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
 			return value(f.Progress())
 		})
 	}
-
-	if f.opts.Metrics == nil {
-		return m, nil
-	}
-
-	var errs []error
-	for _, c := range []prometheus.Collector{
-		received, m.interrupted,
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "starling_pending_partitions",
-			Help: "Partitions that this node has yet to bootstrap.",
-		}, func() float64 { return float64(len(f.pending())) }),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "starling_transfer_pace_bytes_per_second",
-			Help: "Rate limit for receiving partitions, before throttling for delayed clients; " +
-				"0 while transfers are paused.",
-		},
-			func() float64 { return float64(f.opts.RateLimit.Rate()) }),
+	pending := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_pending_partitions",
+		Help: "Partitions that this node has yet to bootstrap.",
+	}, func() float64 { return float64(len(f.pending())) })
+	rateLimit := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "starling_transfer_pace_bytes_per_second",
+		Help: "Rate limit for receiving partitions, before throttling for delayed clients; " +
+			"0 while transfers are paused.",
+	}, func() float64 { return float64(f.opts.RateLimit.Rate()) })
+	collectors := []prometheus.Collector{
+		received,
+		m.interrupted,
+		pending,
+		rateLimit,
 		gauge("starling_transfer_bytes", "Estimated bytes of the transfer in progress; 0 if there is none.",
 			func(p Progress) float64 { return float64(p.BytesTotal) }),
 		gauge("starling_transfer_done_bytes", "Estimated bytes received so far in the transfer in progress.",
 			func(p Progress) float64 { return float64(p.BytesDone) }),
 		gauge("starling_transfer_settled_partitions", "Partitions marked in sync since the transfer in progress began.",
 			func(p Progress) float64 { return float64(p.InSync) }),
-	} {
-		errs = append(errs, f.opts.Metrics.Register(c))
 	}
 
+	var errs []error
+	for _, c := range collectors {
+		errs = append(errs, f.opts.Metrics.Register(c))
+	}
 	return m, errors.Join(errs...)
 }

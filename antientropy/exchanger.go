@@ -50,8 +50,8 @@ func NewExchanger(o ExchangerOptions) (*Exchanger, error) {
 		kick:    make(chan struct{}, 1),
 		start:   time.Now(),
 	}
-
 	x.ledger = ledger{self: o.Replica.Self(), interval: o.Interval, periodic: o.Enabled}
+
 	if x.metrics, err = newExchangeMetrics(x); err != nil {
 		return nil, fmt.Errorf("register anti-entropy metrics: %w", err)
 	}
@@ -88,6 +88,7 @@ func (x *Exchanger) Run(ctx context.Context) error {
 		for _, peer := range x.begin() {
 			passes.Go(func() { x.pass(ctx, peer) })
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-ticker.C:

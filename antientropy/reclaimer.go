@@ -243,10 +243,10 @@ func reasonFor(err error) waitReason {
 // nodes. On a leaving node, it returns false once the new owners have received those rows.
 func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	v := p.opts.Replica.View()
-	if v == nil ||
-		partition >= v.Ring().Config().Partitions ||
-		v.Placement(partition).IsWriter(p.opts.Replica.Self()) ||
-		p.handedOver.presence(uint32(partition)) {
+	if v == nil || partition >= v.Ring().Config().Partitions {
+		return false, nil
+	}
+	if v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
 		return false, nil
 	}
 	return p.opts.Replica.HasPartition(uint32(partition))

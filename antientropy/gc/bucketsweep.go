@@ -63,11 +63,11 @@ func NewSweeper(o SweeperOptions) (*Sweeper, error) {
 		Name: "starling_bucket_rows_dropped_total",
 		Help: "Keys of dropped buckets that were deleted from the store.",
 	})
-
 	s.remaining = prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "starling_bucket_drop_partitions",
 		Help: "Partitions that still have keys of dropped buckets.",
 	})
+
 	return s, errors.Join(o.Metrics.Register(s.dropped), o.Metrics.Register(s.remaining))
 }
 
@@ -150,7 +150,6 @@ func (s *Sweeper) drop(ctx context.Context, partition uint32) (keys int, err err
 	names, err := s.droppedIn(partition)
 	s.deleting = names
 	s.mu.Unlock()
-
 	if err != nil {
 		return 0, err
 	}

@@ -116,6 +116,7 @@ func NewCollector(o CollectorOptions) (*Collector, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &Collector{opts: o, limit: o.Keys, sweep: map[ring.NodeID]string{}}
 	r.metrics, err = newCollectorMetrics(r)
 	return r, err

@@ -173,9 +173,8 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 
 	for i, part := range req.Partitions {
 		if pl, ok := p.of(part.Number); ok {
-			reply.Presence[i], reply.HintWrites[i] = s.checkPresence(
-				slices.Contains(pl.Owners, s.opts.Replica.Self()), part.Number,
-			)
+			isOwner := slices.Contains(pl.Owners, s.opts.Replica.Self())
+			reply.Presence[i], reply.HintWrites[i] = s.checkPresence(isOwner, part.Number)
 		}
 
 		// Read the actors after the rows, so that the list includes every actor that wrote to those

@@ -114,17 +114,18 @@ func (h *Healer) Run(ctx context.Context) error {
 		for _, group := range h.opts.Replica.Damaged() {
 			failure = errors.Join(failure, h.Heal(ctx, group))
 		}
-
 		if failure == nil {
 			retry, failures, lastFailure = nil, 0, ""
 			continue
 		}
+
 		if ctx.Err() == nil && failure.Error() != lastFailure {
 			h.opts.Logger.Error("failed to repair damaged partitions; will retry", "err", failure)
 		}
 
 		failures++
-		retry, lastFailure = time.After(healBackoff.Delay(failures)), failure.Error()
+		retry = time.After(healBackoff.Delay(failures))
+		lastFailure = failure.Error()
 	}
 }
 
@@ -296,7 +297,8 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 			if err == nil && slices.Contains(part.Owners, id) {
 				responded++
 			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
-				failed[id], peerErr = err, fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
+				failed[id] = err
+				peerErr = fmt.Errorf("waiting for %s: %w", h.opts.PeerName(id), err)
 			}
 		}
 

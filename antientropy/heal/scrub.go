@@ -79,7 +79,8 @@ type scrubState struct {
 // shift returns st with its timestamps converted from one clock to another. from and to are the
 // current time on the source and destination clock.
 func (st scrubState) shift(from, to time.Time) scrubState {
-	st.Since, st.Began = to.Add(st.Since.Sub(from)), to.Add(st.Began.Sub(from))
+	st.Since = to.Add(st.Since.Sub(from))
+	st.Began = to.Add(st.Began.Sub(from))
 	return st
 }
 
@@ -132,21 +133,19 @@ func NewScrubber(o ScrubberOptions) (*Scrubber, error) {
 	s.restore()
 	s.kick = make(chan struct{}, 1)
 	s.limiter = throttle.NewLimiter(throttle.Constant, s.rate, s.opts.Pressure)
+
 	s.bytes = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "starling_scrub_read_bytes_total",
 		Help: "Bytes of table files that the scrub has read.",
 	})
-
 	s.passes = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "starling_scrub_passes_total",
 		Help: "Passes of the scrub that verified all table files.",
 	})
-
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_scrub_age_seconds",
 		Help: "Time since the last complete scrub began, or since the node first started if none has completed.",
-	},
-		func() float64 { return s.unverifiedFor().Seconds() })
+	}, func() float64 { return s.unverifiedFor().Seconds() })
 
 	return s, errors.Join(err, o.Metrics.Register(s.bytes), o.Metrics.Register(s.passes), o.Metrics.Register(age))
 }
@@ -204,11 +203,11 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		_, err := s.opts.Store.VerifyTable(number, func(n int) error { return s.throttle(ctx, n) })
 		if ctx.Err() != nil {
 			return nil
-		} else if err != nil {
+		}
+		if err != nil {
 			s.opts.Logger.Error("failed to verify a table that was damaged before the restart", "err", err)
 		}
 	}
-
 	if len(s.state.Unrepaired) > 0 {
 		s.save()
 	}
@@ -334,7 +333,6 @@ func (s *Scrubber) verifyFile(ctx context.Context, f store.TableFile) bool {
 			st.Unrepaired = append(st.Unrepaired, f.Number)
 		}
 	})
-
 	if err != nil {
 		s.opts.Logger.Error("scrub failed to verify a table", "err", err)
 	}
