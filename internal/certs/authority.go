@@ -198,8 +198,8 @@ func (r Request) Check() error {
 	switch {
 	case !validName.MatchString(r.Name) || r.Role == Node && strings.Contains(r.Name, "@"):
 		return fmt.Errorf(
-			"invalid name %q: use 1 to 64 characters from A-Z a-z 0-9 . "+
-				"_ - (and @ for a user), starting with a letter or digit",
+			"invalid name %q: use 1 to 64 characters from A-Z a-z 0-9 . _ - (and @ for a user), "+
+				"starting with a letter or digit",
 			r.Name)
 	case r.Name == CAFile || r.Name == CAKeyFile:
 		return fmt.Errorf("name %q is reserved for a CA file: choose another name", r.Name)

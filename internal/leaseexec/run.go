@@ -58,9 +58,8 @@ func Run(lease Lease, o Options) (Exit, error) {
 	case last.Expired:
 		return Exit{}, ErrExpired
 	case !last.Done:
-		return Exit{}, errors.Join(
-			errors.New("the command was killed because the process that guards it has died"), waitErr,
-		)
+		killedErr := errors.New("the command was killed because the process that guards it has died")
+		return Exit{}, errors.Join(killedErr, waitErr)
 	case !last.Status.Signaled():
 		return Exit{Code: last.Status.ExitStatus()}, nil
 	}

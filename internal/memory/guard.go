@@ -80,7 +80,8 @@ func (g *Guard) sample() {
 
 	if low && time.Since(g.collectedAt) >= collectInterval && g.collecting.CompareAndSwap(false, true) {
 		g.collectedAt = time.Now()
-		// no need to wait for this goroutine: it holds no resources and exits after the collection
+		// Nothing waits for this goroutine, because it holds no resources and exits after the
+		// collection.
 		go func() {
 			defer g.collecting.Store(false)
 			runtime.GC()

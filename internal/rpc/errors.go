@@ -98,7 +98,7 @@ func init() {
 	SendAs(ErrUnknown, wire.ErrReplyDropped)
 	SendAs(ErrInvalid, ErrMalformed)
 
-	// retryable because the request never ran
+	// An expired request is retryable because it never ran.
 	errorTable = append(errorTable, errorRow{wire.ErrExpired, codeDeadline, Retryable})
 }
 

@@ -93,7 +93,8 @@ func newByteCounters(reg prometheus.Registerer) (*byteCounters, error) {
 		if e == nil {
 			continue
 		}
-		c[m].in, c[m].out = vec.WithLabelValues(e.Name, "in"), vec.WithLabelValues(e.Name, "out")
+		c[m].in = vec.WithLabelValues(e.Name, "in")
+		c[m].out = vec.WithLabelValues(e.Name, "out")
 	}
 
 	return c, nil

@@ -92,6 +92,7 @@ func New(o Options) (*Transport, error) {
 	t := &Transport{opts: o}
 	t.cluster.Store(&o.Cluster)
 	t.SetHandlers()
+
 	metrics, err := wire.NewMetrics(o.Metrics)
 	if err != nil {
 		return nil, fmt.Errorf("rpc: register metrics: %w", err)
@@ -116,7 +117,6 @@ func New(o Options) (*Transport, error) {
 			t.serverRequests.count(declaredOrZero(number), serverResult(err))
 		},
 	})
-
 	return t, err
 }
 

@@ -83,7 +83,8 @@ func copyOwner(f *os.File, old fs.FileInfo) bool {
 
 // renameAndClose renames f durably. It closes f last, because that releases the lock.
 func renameAndClose(f *os.File, path string) error {
-	if err := errors.Join(os.Rename(f.Name(), path), f.Close()); err != nil {
+	renameErr := os.Rename(f.Name(), path)
+	if err := errors.Join(renameErr, f.Close()); err != nil {
 		return err
 	}
 

@@ -46,7 +46,7 @@ func (t *Tracer) Gather(ctx context.Context, name string) (Trace, bool) {
 	parts := make([]Part, len(calls))
 	var wg sync.WaitGroup
 	for i, call := range calls {
-		// failures are reported in Trace.Missing
+		// Failures are reported in Trace.Missing.
 		wg.Go(func() { parts[i], _ = spansMethod.Call(ctx, t.opts.Peers, call.peer, call.rec.ID) })
 	}
 

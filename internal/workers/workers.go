@@ -30,7 +30,8 @@ type Pool struct {
 	mu   sync.Mutex
 	open bool
 	idle []chan Task // stack of idle goroutines; the most recently used is on top
-	// stops the idle goroutines; nil if none has become idle since it last fired
+	// trim stops the idle goroutines. It is nil if no goroutine has become idle since it last
+	// fired.
 	trim *time.Timer
 }
 

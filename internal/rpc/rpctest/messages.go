@@ -88,7 +88,7 @@ func Check(t *testing.T, all []Message) {
 				m.checkDecodesTo(t, m.Append(nil, m.empty), m.empty)
 			}
 
-			// encode concurrently, so that the race detector catches writes to the message
+			// Encode concurrently, so that the race detector catches writes to the message.
 			var wg sync.WaitGroup
 			for range 2 {
 				wg.Go(func() { m.Append(nil, m.Full) })

@@ -11,7 +11,7 @@ import (
 // Conn is the client end of a connection.
 type Conn struct {
 	link
-	// called when the connection stops accepting new calls; may run more than once
+	// onRetire is called when the connection stops accepting new calls. It may run more than once.
 	onRetire func(reason error)
 	// These pools are per connection, because channels and timers created in one synctest bubble
 	// must not be reused in another.
@@ -21,7 +21,8 @@ type Conn struct {
 	pending map[uint64]*call
 	lastID  uint64
 	retired error // if non-nil, the reason why new calls are rejected
-	// whether keepalive is in busy mode because a call is pending or got no reply
+	// watched is set while the keepalive is in busy mode, because a call is pending or got no
+	// reply.
 	watched bool
 }
 

@@ -17,7 +17,7 @@ import (
 // writer, the keepalive, and the error that closed the connection.
 type link struct {
 	opts *Options
-	// the raw socket; closing it never blocks, unlike closing a TLS connection
+	// nc is the raw socket. Closing it never blocks, unlike closing a TLS connection.
 	nc          net.Conn
 	stream      net.Conn          // used for reads and writes; either nc or a TLS connection over nc
 	cert        *certs.Peer       // the peer's certificate; nil without TLS
@@ -37,7 +37,10 @@ type link struct {
 
 // init initializes a link for the socket nc. afterFail is called once, when the link is closed.
 func (l *link) init(opts *Options, nc net.Conn, afterFail func(error)) {
-	l.opts, l.nc, l.stream, l.afterFail = opts, nc, nc, afterFail
+	l.opts = opts
+	l.nc = nc
+	l.stream = nc
+	l.afterFail = afterFail
 	l.wake = make(chan struct{}, 1)
 	l.done = make(chan struct{})
 	l.count = &countingReader{r: nc, bytes: opts.Metrics.recordRead}

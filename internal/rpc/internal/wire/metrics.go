@@ -28,10 +28,12 @@ func NewMetrics(reg prometheus.Registerer) (*Metrics, error) {
 	frames := counterVec("frames_total", "Frames sent to and received from other nodes.", "direction")
 	bytes := counterVec("bytes_total", "Bytes sent to and received from other nodes.", "direction")
 	rejected := counterVec("refused_total", "Requests rejected because a bounded queue or table was full.", "side")
-	m.framesIn, m.framesOut = frames.WithLabelValues("in"), frames.WithLabelValues("out")
+	m.framesIn = frames.WithLabelValues("in")
+	m.framesOut = frames.WithLabelValues("out")
 	m.bytesIn = bytes.WithLabelValues("in")
 	m.bytesOut = bytes.WithLabelValues("out")
-	m.rejectedClient, m.rejectedServer = rejected.WithLabelValues("client"), rejected.WithLabelValues("server")
+	m.rejectedClient = rejected.WithLabelValues("client")
+	m.rejectedServer = rejected.WithLabelValues("server")
 
 	m.perWrite = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Namespace:                       "starling",

@@ -123,6 +123,8 @@ func (o Options) withDefaults() (*Options, error) {
 	o.MaxServerInFlight = cmp.Or(o.MaxServerInFlight, DefaultMaxServerInFlight)
 	o.MaxServerInFlightBytes = cmp.Or(o.MaxServerInFlightBytes, DefaultMaxServerInFlightBytes)
 	o.MaxConns = cmp.Or(o.MaxConns, DefaultMaxConns)
+	o.maxPayload = cmp.Or(o.maxPayload, MaxPayload)
+
 	o.PingInterval = cmp.Or(o.PingInterval, DefaultPingInterval)
 	o.LivenessTimeout = cmp.Or(o.LivenessTimeout, max(DefaultLivenessTimeout, 2*o.PingInterval))
 	o.BusyPingInterval = cmp.Or(o.BusyPingInterval, DefaultBusyPingInterval)
@@ -130,7 +132,7 @@ func (o Options) withDefaults() (*Options, error) {
 	o.PrefaceTimeout = cmp.Or(o.PrefaceTimeout, DefaultPrefaceTimeout)
 	o.DialTimeout = cmp.Or(o.DialTimeout, DefaultDialTimeout)
 	o.DrainTimeout = cmp.Or(o.DrainTimeout, DefaultDrainTimeout)
-	o.maxPayload = cmp.Or(o.maxPayload, MaxPayload)
+
 	if o.Dial == nil {
 		d := &net.Dialer{KeepAlive: -1} // the protocol has its own pings
 		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
@@ -143,7 +145,7 @@ func (o Options) withDefaults() (*Options, error) {
 
 // check validates the options. Defaults must already have been applied.
 func (o *Options) check() error {
-	for name, v := range map[string]int64{
+	limits := map[string]int64{
 		"QueueBytes":             int64(o.QueueBytes),
 		"MaxPending":             int64(o.MaxPending),
 		"MaxInFlight":            int64(o.MaxInFlight),
@@ -156,7 +158,8 @@ func (o *Options) check() error {
 		"PrefaceTimeout":         int64(o.PrefaceTimeout),
 		"DialTimeout":            int64(o.DialTimeout),
 		"DrainTimeout":           int64(o.DrainTimeout),
-	} {
+	}
+	for name, v := range limits {
 		if v < 0 {
 			return fmt.Errorf("wire: %s is negative", name)
 		}

@@ -56,11 +56,11 @@ type peer struct {
 	dial     *dial // dial in progress, or nil
 	failures int   // consecutive failed dials
 	retryAt  time.Time
-	// the node that was last unreachable at this address; zero if unspecified
+	// failedNode is the node that was last unreachable at this address, or zero if unspecified.
 	failedNode [16]byte
 	lastErr    error
-	// whether calls skip waiting for a dial, because the last dial failed slowly or the peer
-	// stopped responding
+	// failFast is set if calls do not wait for a dial, because the last dial failed slowly or the
+	// peer stopped responding.
 	failFast bool
 }
 
@@ -197,7 +197,7 @@ func (p *Pool) dialAndRun(key peerKey, pr *peer, d *dial) {
 	case p.closed:
 		err = ErrClosed
 	case conn.local.Cluster != p.opts.Cluster():
-		// this node joined during the dial, so the preface that it sent is out of date
+		// This node joined during the dial, so the preface that it sent is out of date.
 		err = ErrNotJoined
 	}
 

@@ -69,7 +69,7 @@ func (l *link) handshake(conn net.Conn, dialled bool) error {
 		l.setStream(stream)
 		return nil
 	case errors.Is(err, io.EOF), errors.As(err, &network) && (network.Op == "read" || network.Op == "write"):
-		// not an authentication failure: the peer is down, slow, or has security off
+		// This is not an authentication failure: the peer is down, is slow, or has security off.
 		return fmt.Errorf("TLS handshake did not complete: %w", err)
 	default:
 		return fmt.Errorf("%w: %w", ErrUntrustedPeer, err)

@@ -46,7 +46,8 @@ func (c *serverConn) serve(ctx context.Context) {
 		unauthenticated := c.cert == nil && c.opts.Certs.Level() == certs.Require
 		if unauthenticated || errors.Is(err, io.EOF) || errors.Is(err, ErrClosed) ||
 			errors.Is(err, ErrMisdirected) || errors.Is(err, errNoTLS) || ctx.Err() != nil {
-			// expected for port probes, during shutdown, or already reported to OnMisdirected
+			// These errors are expected from port probes and during shutdown, or have already been
+			// reported to OnMisdirected.
 			level = log.Debug
 		}
 

@@ -109,7 +109,6 @@ func (w *writer) push(b *Buffer, bound int) (seq uint64, startFlusher bool, err 
 		}
 	}
 	w.mu.Unlock()
-
 	if err != nil {
 		b.Release()
 	}
