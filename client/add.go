@@ -58,17 +58,7 @@ func (c *Client) Add(ctx context.Context, bucket, key string, delta int64, o *Ad
 	}
 
 	timeout, until := c.addTimeouts(o.Timeout)
-	if err := k.setParams(
-		Consistency{
-			Level:  o.Consistency.Level,
-			W:      o.Consistency.W,
-			PW:     o.Consistency.PW,
-			Strict: o.Consistency.Strict,
-			Sloppy: o.Consistency.Sloppy,
-		},
-		timeout,
-		o.TTL,
-	); err != nil {
+	if err := k.setParams(o.Consistency.forWrite(), timeout, o.TTL); err != nil {
 		return nil, err
 	}
 

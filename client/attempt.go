@@ -66,13 +66,14 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	}
 
 	if _, ok := ctx.Deadline(); !ok {
+		timeout := max(c.opts.Timeout, k.timeout+deadlineSlack) + time.Duration(c.maxAttempts(k))*k.wait
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx,
-			max(c.opts.Timeout, k.timeout+deadlineSlack)+time.Duration(c.maxAttempts(k))*k.wait)
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 
 	c.maybeRefreshRing()
+
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
 	hash := keyHash(k.bucket, k.key)
 	rotation := c.rotation.Add(1) - 1
@@ -83,10 +84,10 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	var tried []*endpoint
 	// An error response is more informative than a later connection failure, so it is kept.
 	gotResponse := false
-
 	// If a member's own address times out, a firewall may have closed all such addresses. Trying
 	// them one by one would use up the call's time, so the configured endpoints come next.
 	membersMayBeUnreachable := false
+
 	for {
 		e := c.pickEndpoint(k, hash, rotation, tried, membersMayBeUnreachable)
 		start := c.now()
@@ -105,22 +106,22 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		if errors.Is(out.err, ErrNotFound) {
 			return nil, out.err
 		}
+
 		if k.rotation != nil {
 			*k.rotation++ // A hung node would block for a whole wait, so start the next call elsewhere.
 		}
-
 		if !out.noResponse || !gotResponse {
 			fail.Err = out.err
 		}
-
 		gotResponse = gotResponse || !out.noResponse
 		membersMayBeUnreachable = e.advertised && isTimeout(out.err)
 		tried = append(tried, e)
-		if !out.retryable ||
-			k.atMostOnce && fail.MaybeApplied ||
-			fail.Attempts >= c.maxAttempts(k) ||
-			!c.waitToRetry(ctx, k, rotation, tried, out) ||
-			c.pastRetryDeadline(k) {
+
+		safeToRetry := out.retryable && (!k.atMostOnce || !fail.MaybeApplied)
+		if !safeToRetry || fail.Attempts >= c.maxAttempts(k) {
+			break
+		}
+		if !c.waitToRetry(ctx, k, rotation, tried, out) || c.pastRetryDeadline(k) {
 			break
 		}
 	}
@@ -229,7 +230,6 @@ func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 	if k.timeout > 0 {
 		limit = k.timeout + deadlineSlack
 	}
-
 	attemptCtx, cancel := context.WithTimeout(ctx, limit+k.wait)
 	defer cancel()
 

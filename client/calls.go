@@ -42,6 +42,18 @@ type Consistency struct {
 	Strict, Sloppy bool
 }
 
+// forRead returns c without the fields that apply only to writes.
+func (c Consistency) forRead() Consistency {
+	c.W, c.PW = 0, 0
+	return c
+}
+
+// forWrite returns c without the fields that apply only to reads.
+func (c Consistency) forWrite() Consistency {
+	c.R, c.PR = 0, 0
+	return c
+}
+
 // GetOptions configures [Client.Get]. Nil or the zero value selects a quorum read.
 type GetOptions struct {
 	// Consistency is the consistency of the read. W and PW are ignored.
@@ -315,7 +327,6 @@ func (c *Client) Get(ctx context.Context, bucket, key string, o *GetOptions) (*V
 	if o != nil && o.Resolve != nil {
 		resolve = o.Resolve
 	}
-
 	v, err := a.value(resolve)
 	if err != nil {
 		return nil, fmt.Errorf("client: get %s/%q: %w", bucket, key, err)
@@ -357,13 +368,7 @@ func newGetCall(op, bucket, key string, o *GetOptions) (*call, error) {
 		o = &GetOptions{}
 	}
 
-	if err := k.setParams(Consistency{
-		Level:  o.Consistency.Level,
-		R:      o.Consistency.R,
-		PR:     o.Consistency.PR,
-		Strict: o.Consistency.Strict,
-		Sloppy: o.Consistency.Sloppy,
-	}, o.Timeout, 0); err != nil {
+	if err := k.setParams(o.Consistency.forRead(), o.Timeout, 0); err != nil {
 		return nil, err
 	}
 
@@ -388,20 +393,9 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 		return nil, err
 	}
 
-	if err := k.setParams(
-		Consistency{
-			Level:  o.Consistency.Level,
-			W:      o.Consistency.W,
-			PW:     o.Consistency.PW,
-			Strict: o.Consistency.Strict,
-			Sloppy: o.Consistency.Sloppy,
-		},
-		o.Timeout,
-		o.TTL,
-	); err != nil {
+	if err := k.setParams(o.Consistency.forWrite(), o.Timeout, o.TTL); err != nil {
 		return nil, err
 	}
-
 	if !o.Expires.IsZero() {
 		k.addParam("expires_at=" + url.QueryEscape(o.Expires.UTC().Format(time.RFC3339Nano)))
 	}
@@ -413,11 +407,9 @@ func (c *Client) Put(ctx context.Context, bucket, key string, data []byte, o *Pu
 	k.setHeader("If-None-Match", o.IfNoneMatch)
 	k.setHeader(headerContext, o.Context)
 	k.setIdempotencyKey(o.IdempotencyKey)
-
 	for name, value := range o.Meta {
 		k.header.Set(headerMeta+name, value)
 	}
-
 	if o.Receipt {
 		k.header.Set("Prefer", "return=representation")
 	}
@@ -447,7 +439,7 @@ func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOption
 
 	consistency := o.Consistency
 	if o.Context != "" {
-		consistency.R, consistency.PR = 0, 0
+		consistency = consistency.forWrite()
 	}
 	if err := k.setParams(consistency, o.Timeout, 0); err != nil {
 		return nil, err
@@ -456,6 +448,7 @@ func (c *Client) Delete(ctx context.Context, bucket, key string, o *DeleteOption
 	k.setHeader(headerContext, o.Context)
 	k.setHeader("If-Match", o.IfMatch)
 	k.setIdempotencyKey(o.IdempotencyKey)
+
 	a, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err

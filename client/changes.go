@@ -317,7 +317,9 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 		if doc.Checkpoint == nil || doc.Cursor == "" {
 			return outcome{err: fmt.Errorf("%w: a checkpoint has no cursor", errMalformedResponse)}, false
 		}
-		event.Checkpoint, f.opts.Since, f.checkpointAt = doc.Checkpoint, doc.Cursor, f.c.now()
+		event.Checkpoint = doc.Checkpoint
+		f.opts.Since = doc.Cursor
+		f.checkpointAt = f.c.now()
 		f.c.maybeRefreshRing() // The stream may outlive every member that the client knows.
 	case FeedError:
 		p := cmp.Or(doc.Error, &Problem{Status: http.StatusInternalServerError})

@@ -39,7 +39,12 @@ func New(o Options) (*Client, error) {
 		return nil, err
 	}
 
-	c := &Client{opts: o, start: time.Now(), wallNow: func() time.Time { return time.Now().Round(0) }}
+	c := &Client{
+		opts:    o,
+		start:   time.Now(),
+		wallNow: func() time.Time { return time.Now().Round(0) },
+	}
+
 	var all []*endpoint
 	for _, s := range slices.Concat(o.Endpoints, o.Fallbacks) {
 		u, err := o.Endpoint(s)
@@ -48,8 +53,8 @@ func New(o Options) (*Client, error) {
 		}
 		all = append(all, &endpoint{url: *u})
 	}
-
 	c.configured = all[:len(o.Endpoints)]
+
 	if header := o.Authorization(); header != "" {
 		c.authorization.Store(&header)
 	}
@@ -58,10 +63,10 @@ func New(o Options) (*Client, error) {
 	if h == nil {
 		h = newHTTPClient(o.TLS)
 	}
-
 	c.http.Store(h)
 	_, c.traced = h.Transport.(*http.Transport)
 	c.traced = c.traced || h.Transport == nil
+
 	if err := c.loadCredentials(); err != nil {
 		return nil, err
 	}

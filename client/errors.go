@@ -194,7 +194,8 @@ func (a *response) problem(now time.Time) *Problem {
 		p = &Problem{}
 	}
 
-	p.Status, p.RetryAfter = a.status, parseRetryAfter(a.header.Get("Retry-After"), now)
+	p.Status = a.status
+	p.RetryAfter = parseRetryAfter(a.header.Get("Retry-After"), now)
 	p.inferMaybeApplied(fromNode)
 	return p
 }

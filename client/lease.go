@@ -222,7 +222,9 @@ func (l *Lease) acquireFrom(ctx context.Context, v *Value) (held string, _ error
 }
 
 func (l *Lease) write(ctx context.Context, o PutOptions) (*WriteResult, error) {
-	o.TTL, o.Timeout, o.ContentType = l.ttl, l.timeout(), "application/json"
+	o.TTL = l.ttl
+	o.Timeout = l.timeout()
+	o.ContentType = "application/json"
 	began := time.Now()
 	wallBegan := l.c.wallNow()
 	w, err := l.c.Put(ctx, l.bucket, l.key, l.value, &o)

@@ -151,17 +151,9 @@ func (c *Client) PatchJSON(
 	}
 
 	timeout, until := c.addTimeouts(o.Timeout)
-	if err := k.setParams(
-		Consistency{
-			Level: o.Consistency.Level,
-			R:     o.Consistency.R,
-			PR:    o.Consistency.PR,
-			W:     o.Consistency.W,
-			PW:    o.Consistency.PW,
-		},
-		timeout,
-		o.TTL,
-	); err != nil {
+	consistency := o.Consistency
+	consistency.Strict, consistency.Sloppy = false, false
+	if err := k.setParams(consistency, timeout, o.TTL); err != nil {
 		return nil, err
 	}
 

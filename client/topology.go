@@ -198,10 +198,17 @@ func (c *Client) change(ctx context.Context, op, node string, body any) (*Change
 
 // Plan computes the effects of a proposed membership change without applying it.
 func (c *Client) Plan(ctx context.Context, p Proposal) (*Plan, error) {
+	params := map[string][]string{
+		"leave":   p.Leave,
+		"remove":  p.Remove,
+		"join":    p.Join,
+		"replace": p.Replace,
+		"weight":  p.Weight,
+		"zone":    p.Zone,
+	}
+
 	query := url.Values{}
-	for name, values := range map[string][]string{
-		"leave": p.Leave, "remove": p.Remove, "join": p.Join, "replace": p.Replace, "weight": p.Weight, "zone": p.Zone,
-	} {
+	for name, values := range params {
 		if len(values) > 0 {
 			query[name] = values
 		}

@@ -204,7 +204,8 @@ func (w *keyWatch) next(ctx context.Context, etag string) (KeyChange, error) {
 	case a.status == http.StatusNotModified:
 		return KeyChange{}, nil
 	default:
-		change.ETag, change.Context = a.header.Get("Etag"), a.header.Get(headerContext)
+		change.ETag = a.header.Get("Etag")
+		change.Context = a.header.Get(headerContext)
 		if change.Value, err = a.value(o.Resolve); err != nil {
 			change.Value = nil
 		}
