@@ -42,11 +42,12 @@ func (b *benchFlags) validate() error {
 		return err
 	}
 
-	for name, n := range map[string]int{
+	counts := map[string]int{
 		"connections": b.connections,
 		"records":     b.records,
 		"value-bytes": b.valueBytes,
-	} {
+	}
+	for name, n := range counts {
 		if n < 1 {
 			return usagef("invalid --%s %d: must be at least 1", name, n)
 		}

@@ -148,10 +148,15 @@ do. Such a transaction is atomic for each key, but not as a whole.`,
 			}
 		}
 
-		for name, bad := range map[string]bool{
-			"r": p.R < 1, "w": p.W < 1, "ttl": p.TTL <= 0, "max-siblings": p.MaxSiblings < 1,
-			"max-value-bytes": p.MaxValueBytes < 1, "changes": p.Changes <= 0,
-		} {
+		notPositive := map[string]bool{
+			"r":               p.R < 1,
+			"w":               p.W < 1,
+			"ttl":             p.TTL <= 0,
+			"max-siblings":    p.MaxSiblings < 1,
+			"max-value-bytes": p.MaxValueBytes < 1,
+			"changes":         p.Changes <= 0,
+		}
+		for name, bad := range notPositive {
 			if bad && cmd.Flags().Changed(name) {
 				return usagef("invalid --%s %s: must be positive; omit it to use the default",
 					name, cmd.Flag(name).Value)

@@ -104,7 +104,9 @@ func checkLevel(level string, writes bool) error {
 // dial creates a client for a single command. The client does not fetch the ring. It uses the
 // endpoints from the command line, and those in o only while these fail.
 func (a *app) dial(o client.Options) (*client.Client, error) {
-	o.Endpoints, o.Fallbacks, o.DisableRing = a.endpoints(), o.Endpoints, true
+	o.Fallbacks = o.Endpoints
+	o.Endpoints = a.endpoints()
+	o.DisableRing = true
 	if o.Attempts == 0 {
 		o.Attempts = max(callAttempts, len(o.Endpoints)+len(o.Fallbacks))
 	}

@@ -123,7 +123,7 @@ func TestClusterRequests(t *testing.T) {
 				"replace": {"n5:n6"},
 			},
 			""},
-		// defaults to the endpoint's node
+		// The node defaults to the endpoint's node.
 		"leave --yes":                     {"POST /v1/cluster/leave", url.Values{}, `{"node":"n1"}`},
 		"leave n3 --yes":                  {"POST /v1/cluster/leave", url.Values{}, `{"node":"n3"}`},
 		"leave n3 --dry-run":              {"GET /v1/cluster/plan", url.Values{"leave": {"n3"}}, ""},

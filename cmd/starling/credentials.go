@@ -71,7 +71,8 @@ func (a *app) readCredentials() (o client.Options, err error) {
 		return o, nil
 	}
 
-	o.User, o.Password = cmp.Or(a.auth.user, a.env(userEnv)), a.env(passwordEnv)
+	o.User = cmp.Or(a.auth.user, a.env(userEnv))
+	o.Password = a.env(passwordEnv)
 	switch {
 	case o.User == "" || o.Password != "":
 	case isTerminal(a.in):

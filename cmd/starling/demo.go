@@ -57,7 +57,8 @@ input, until it receives "quit" or a signal.`,
 				}
 
 				fmt.Fprintf(a.out, demoWelcome, console.URL, d.Endpoints()[0])
-				return errors.Join(a.runDemoPrompt(ctx, d, initial), d.Close())
+				promptErr := a.runDemoPrompt(ctx, d, initial)
+				return errors.Join(promptErr, d.Close())
 			})
 		},
 	}

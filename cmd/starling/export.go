@@ -285,9 +285,11 @@ func (a *app) warnIfPartialAccess(
 	s, err := c.Session(ctx)
 	if err != nil {
 		a.note("could not check whether your grants cover all these keys: %s", errorText(err))
-	} else if slices.ContainsFunc(rights, func(r client.Right) bool {
-		return !registry.Grants(s.Grants).Allows(r, bucket, prefix)
-	}) {
+		return
+	}
+
+	isDenied := func(r client.Right) bool { return !registry.Grants(s.Grants).Allows(r, bucket, prefix) }
+	if slices.ContainsFunc(rights, isDenied) {
 		a.note("this covers only the keys in %s that %s may %s", bucket, s.User, words.List(rights))
 	}
 }

@@ -57,12 +57,10 @@ the number of hints that the member held when it received the request.`,
 
 // completeMemberFlag registers shell completion of member names for a flag.
 func (a *app) completeMemberFlag(cmd *cobra.Command, flag string) {
-	err := cmd.RegisterFlagCompletionFunc(flag, func(
-		cmd *cobra.Command, _ []string, _ string,
-	) ([]string, cobra.ShellCompDirective) {
+	complete := func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		return a.memberNames(cmd.Context()), cobra.ShellCompDirectiveNoFileComp
-	})
-	if err != nil {
+	}
+	if err := cmd.RegisterFlagCompletionFunc(flag, complete); err != nil {
 		panic(err) // programming error: the flag is not defined
 	}
 }
@@ -198,12 +196,11 @@ func (a *app) replayHints(ctx context.Context, target string) error {
 		return err
 	}
 
-	responses, err := callMembers(ctx, a, members, func(
-		c *client.Client, ctx context.Context, address string,
-	) (*int64, error) {
+	replay := func(c *client.Client, ctx context.Context, address string) (*int64, error) {
 		pending, err := c.ReplayHints(ctx, address, target)
 		return &pending, err
-	})
+	}
+	responses, err := callMembers(ctx, a, members, replay)
 	if err != nil {
 		return err
 	}

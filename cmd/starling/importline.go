@@ -48,8 +48,9 @@ func parseRecord(line []byte) (op client.Op, siblings int, err error) {
 	}
 	if bytes.IndexByte(line, 0) >= 0 { // never valid in JSON
 		return op, 0, errors.New(
-			"input contains zero bytes and may be UTF-16 or UTF-32: convert it to UTF-8, for example with iconv -f " +
-				"UTF-16 -t UTF-8; to import a dump of another store, use --from")
+			"input contains zero bytes and may be UTF-16 or UTF-32: " +
+				"convert it to UTF-8, for example with iconv -f UTF-16 -t UTF-8; " +
+				"to import a dump of another store, use --from")
 	}
 
 	var doc recordDoc

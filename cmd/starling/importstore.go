@@ -75,9 +75,8 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 
 	switch {
 	case s.from == "riak" && len(s.riak.Buckets) == 0:
-		return usagef(
-			"--riak-bucket is required: Riak does not let clients list bucket types, so pass each type shown by riak " +
-				"admin bucket-type list, including default")
+		return usagef("--riak-bucket is required: Riak does not let clients list bucket types, " +
+			"so pass each type shown by riak admin bucket-type list, including default")
 	case s.from == "riak":
 		return exactArgs("NODE[,NODE...]")(cmd, args)
 	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
@@ -132,9 +131,8 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 			return usagef("--report: %w", openErr)
 		}
 		if f.ReplacesData() { // a typo must not overwrite the dump
-			return errors.Join(
-				usagef("--report: %s already exists: remove it, or choose another file", s.report), f.Discard(),
-			)
+			existsErr := usagef("--report: %s already exists: remove it, or choose another file", s.report)
+			return errors.Join(existsErr, f.Discard())
 		}
 
 		notes.Reset(f)
@@ -151,7 +149,8 @@ func (a *app) importStore(ctx context.Context, o importOptions, s *storeFlags, f
 
 	if o.dryRun {
 		limits := config.Config{MaxValueBytes: a.maxValueBytes(ctx)}
-		opts.MaxValueBytes, opts.MaxObjectBytes = int(limits.MaxValueBytes), limits.MaxObjectBytes()
+		opts.MaxValueBytes = int(limits.MaxValueBytes)
+		opts.MaxObjectBytes = limits.MaxObjectBytes()
 	}
 
 	bar := a.newProgressBar()

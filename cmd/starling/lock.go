@@ -106,7 +106,7 @@ func (a *app) withLeaseClient(
 			bucket, b.Properties.Conflicts)
 	}
 
-	// uses the ring, so it survives a failure of the endpoint
+	// This client uses the ring, so it survives a failure of the endpoint.
 	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
 	if err != nil {
 		return err

@@ -256,8 +256,10 @@ func newListedDoc(k *client.Key) (d listedDoc) {
 	d.Context, d.Siblings = v.Context, siblingDocs(v.Siblings)
 	if len(v.Siblings) == 0 {
 		encoding, text := encodeText(v.Data)
-		d.ContentType, d.Modified, d.Expires, d.Meta = v.ContentType,
-			formatTime(v.Modified), formatTime(v.Expires), v.Meta
+		d.ContentType = v.ContentType
+		d.Modified = formatTime(v.Modified)
+		d.Expires = formatTime(v.Expires)
+		d.Meta = v.Meta
 		d.Encoding, d.Value = encoding, &text
 	}
 

@@ -51,9 +51,8 @@ func (a *app) printRing(doc *client.Ring) error {
 	}
 
 	t := newTable("NAME", "STATE", "ALIVE", "WEIGHT", "OWNS", "OWNS%", "ZONE", "HTTP")
-	for _, m := range slices.SortedFunc(slices.Values(doc.Members), func(a, b client.RingMember) int {
-		return strings.Compare(a.Name, b.Name)
-	}) {
+	byName := func(a, b client.RingMember) int { return strings.Compare(a.Name, b.Name) }
+	for _, m := range slices.SortedFunc(slices.Values(doc.Members), byName) {
 		share := 0.0
 		if total > 0 {
 			share = 100 * float64(m.Owns) / float64(total)

@@ -137,7 +137,6 @@ Dynamo. This program is its server, its client and its administration tool.`,
 	root.SetOut(a.out)
 	root.SetErr(a.err)
 	root.SetFlagErrorFunc(addFlagErrorHint)
-
 	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		if name == "endpoints" {
 			name = "endpoint"
@@ -149,7 +148,6 @@ Dynamo. This program is its server, its client and its administration tool.`,
 	flags.StringSliceVar(&a.endpointFlag, "endpoint", nil,
 		"address of a node, or URL of a proxy; repeatable or comma-separated (default $"+
 			endpointEnv+" or "+defaultEndpoint+")")
-
 	flags.StringVarP(&a.output, "output", "o", outputTable, "output `format`: table or json")
 	durationVar(flags, &a.timeout, "timeout", 0, "how long to wait for the cluster (default 10s for the whole call)")
 	a.auth.add(flags)

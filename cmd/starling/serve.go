@@ -77,10 +77,14 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 	if cfg.MemoryLimit > 0 {
 		guard := memory.Limit(cfg.MemoryLimit)
 		machine.LowMemory = guard.Low
-		log.Info("memory budget", "memory_limit_mib", cfg.MemoryLimit>>20, "go_runtime_mib", guard.RuntimeLimit>>20,
-			"cache_mib", cfg.CacheBytes>>20, "client_requests_mib", cfg.MaxInflightBytes>>20,
+		log.Info("memory budget",
+			"memory_limit_mib", cfg.MemoryLimit>>20,
+			"go_runtime_mib", guard.RuntimeLimit>>20,
+			"cache_mib", cfg.CacheBytes>>20,
+			"client_requests_mib", cfg.MaxInflightBytes>>20,
 			"peer_requests_mib", cfg.PeerBytes>>20,
-			"max_inflight", cfg.MaxInflight, "max_connections", cfg.MaxConnections)
+			"max_inflight", cfg.MaxInflight,
+			"max_connections", cfg.MaxConnections)
 	} else if cfg.HugePages {
 		// The garbage collector lets the heap grow to twice the live size.
 		if err := useHugePages(2*cfg.CacheBytes + 128<<20); err != nil {
@@ -96,11 +100,12 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 		return err
 	}
 
-	defer handleSignals(hangups, func() {
+	stopHandling := handleSignals(hangups, func() {
 		if err := n.ReopenAudit(); err != nil {
 			log.Error("failed to reopen the audit log; still writing to the old file", "err", err)
 		}
-	})()
+	})
+	defer stopHandling()
 
 	ctx = cancelOnSignal(ctx, func() {
 		log.Info("shutting down gracefully; a second signal exits immediately",
@@ -108,8 +113,7 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 	})
 
 	log.Info("listening", "http", n.HTTPAddr(), "rpc", n.RPCAddr(), "version", version())
-	err = n.Run(ctx)
-	if err != nil {
+	if err := n.Run(ctx); err != nil {
 		return fmt.Errorf("the node stopped: %w", err)
 	}
 

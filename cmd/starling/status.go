@@ -179,10 +179,14 @@ func (a *app) showStatus(ctx context.Context, removed bool) error {
 
 	convergence, convergenceErr := a.fetchConvergence(ctx, s.cluster)
 	s.Convergence = convergence
-	if err := errors.Join(
-		a.printStatus(&s), a.printLeaving(&s), a.printConvergenceSummary(convergence, convergenceErr),
-	); err != nil {
-		return err
+
+	printErr := errors.Join(
+		a.printStatus(&s),
+		a.printLeaving(&s),
+		a.printConvergenceSummary(convergence, convergenceErr),
+	)
+	if printErr != nil {
+		return printErr
 	}
 	if !s.Healthy {
 		return errUnhealthy
@@ -235,7 +239,10 @@ func (a *app) printConvergenceSummary(doc *client.Convergence, fetchErr error) e
 	if !doc.Converged {
 		color = amber
 	}
-	return errors.Join(a.printLine(plain, "%s", formatLastScrub(doc)), a.printLine(color, "%s", formatConvergence(doc)))
+	return errors.Join(
+		a.printLine(plain, "%s", formatLastScrub(doc)),
+		a.printLine(color, "%s", formatConvergence(doc)),
+	)
 }
 
 // fetchStatus fetches the health report and the member list from a node.

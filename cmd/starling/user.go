@@ -189,7 +189,7 @@ with it.`,
 			})
 		}
 
-		// prompt for the current password before the new one
+		// Prompt for the current password before the new one.
 		if _, err := a.withCredentials(client.Options{}); err != nil {
 			return err
 		}

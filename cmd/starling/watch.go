@@ -120,7 +120,7 @@ func (a *app) retryNoter(what string) func(error) {
 
 // watchKey prints the states of a key. It stops after count states, unless count is 0.
 func (a *app) watchKey(ctx context.Context, bucket, key string, o client.WatchOptions, count int) error {
-	// uses the ring, so it survives a failure of the endpoint
+	// This client uses the ring, so it survives a failure of the endpoint.
 	c, err := a.newClient(client.Options{Endpoints: a.endpoints()})
 	if err != nil {
 		return err

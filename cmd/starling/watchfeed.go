@@ -33,9 +33,10 @@ func (a *app) watchFeed(ctx context.Context, bucket string, o feedOptions) error
 	if err := file.load(); err != nil {
 		return err
 	}
-	o.Since, o.OnRetry = cmp.Or(file.saved, o.Since), a.retryNoter("the change feed")
+	o.Since = cmp.Or(file.saved, o.Since)
+	o.OnRetry = a.retryNoter("the change feed")
 
-	// uses the ring, so it survives a failure of the endpoint
+	// This client uses the ring, so it survives a failure of the endpoint.
 	c, err := a.newClient(client.Options{Endpoints: a.endpoints(), Resolve: client.KeepSiblings})
 	if err != nil {
 		return err
