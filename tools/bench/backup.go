@@ -86,7 +86,7 @@ func (r *backupRun) prepare(ctx context.Context, keys int) (err error) {
 		return err
 	}
 
-	// a slow batch must not end the run
+	// A slow batch must not end the run.
 	r.access.AttemptTimeout = time.Minute
 	r.access.Attempts = 20
 	if r.client, err = r.dial(); err != nil {
@@ -184,7 +184,8 @@ func (r *backupRun) interleave(ctx context.Context) error {
 		}
 
 		for op := range busy {
-			with[op], without[op] = append(with[op], busy[op]...), append(without[op], baseline[op]...)
+			with[op] = append(with[op], busy[op]...)
+			without[op] = append(without[op], baseline[op]...)
 		}
 	}
 
@@ -253,7 +254,7 @@ func (r *backupRun) measure(ctx context.Context) error {
 		return err
 	}
 
-	// this also rewrites the hot 1% of the keys
+	// This also rewrites the hot 1% of the keys.
 	after, err := r.rounds(ctx, func(round int) bool { return round < counted })
 	if err != nil {
 		return err
@@ -284,13 +285,9 @@ func (r *backupRun) measure(ctx context.Context) error {
 func (r *backupRun) restoreElsewhere(ctx context.Context) error {
 	r.newSideCluster() // skip the first port range, which nodes 4 to 6 use
 	other := r.newSideCluster()
-	if err := other.startNodes(
-		ctx,
-		3,
-		append(
-			r.settings, "STARLING_PARTITIONS=256", "STARLING_REPLICAS=2", "STARLING_BACKUP_BYTES_PER_SECOND=1GiB",
-		)...,
-	); err != nil {
+	settings := append(r.settings,
+		"STARLING_PARTITIONS=256", "STARLING_REPLICAS=2", "STARLING_BACKUP_BYTES_PER_SECOND=1GiB")
+	if err := other.startNodes(ctx, 3, settings...); err != nil {
 		return err
 	}
 

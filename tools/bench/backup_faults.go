@@ -58,9 +58,8 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 		}
 
-		if err := r.starling(
-			ctx, new(client.BackupJob), "backup", "prune", r.target, "--keep", "1", "--yes",
-		); err != nil {
+		prune := []string{"backup", "prune", r.target, "--keep", "1", "--yes"}
+		if err := r.starling(ctx, new(client.BackupJob), prune...); err != nil {
 			return err
 		}
 
@@ -131,13 +130,10 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 	}
 
 	backup, err := r.client.ShowBackup(ctx, r.target, job.Backup)
-	if err := errors.Join(err,
-		r.starling(ctx, new(client.BackupJob), "backup", "verify", r.target, "--backup", job.Backup),
-		r.starling(
-			ctx, new(client.BackupJob), "restore", r.target, "--backup", job.Backup,
-			"--bucket", bucket+"="+bucket+"-restored", "--yes",
-		),
-	); err != nil {
+	verifyErr := r.starling(ctx, new(client.BackupJob), "backup", "verify", r.target, "--backup", job.Backup)
+	restoreErr := r.starling(ctx, new(client.BackupJob), "restore", r.target, "--backup", job.Backup,
+		"--bucket", bucket+"="+bucket+"-restored", "--yes")
+	if err := errors.Join(err, verifyErr, restoreErr); err != nil {
 		return err
 	}
 
@@ -160,9 +156,8 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		list, err := r.client.BackupJobs(ctx, "n1")
-		if err == nil && !slices.ContainsFunc(list.Jobs, func(j client.BackupJob) bool {
-			return j.State == client.JobRunning && 2*j.Done > j.Total
-		}) {
+		isHalfDone := func(j client.BackupJob) bool { return j.State == client.JobRunning && 2*j.Done > j.Total }
+		if err == nil && !slices.ContainsFunc(list.Jobs, isHalfDone) {
 			err = errors.New("the backup is not half done")
 		}
 		return err
@@ -173,9 +168,8 @@ func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 // that file.
 func (r *faultyRun) corruptAndVerify(ctx context.Context, folder string) error {
 	name := ""
-	for o := range r.s3.ListObjectsIter(
-		ctx, s3Bucket, minio.ListObjectsOptions{Prefix: s3Prefix + "/" + folder + "/"},
-	) {
+	opts := minio.ListObjectsOptions{Prefix: s3Prefix + "/" + folder + "/"}
+	for o := range r.s3.ListObjectsIter(ctx, s3Bucket, opts) {
 		name = max(name, o.Key)
 	}
 
@@ -227,13 +221,10 @@ func (s *s3Server) setUp(ctx context.Context) (settings []string, err error) {
 		MaxRetries: 1,
 	})
 
-	if err := errors.Join(err, os.Mkdir(s.dir, 0o700),
-		os.WriteFile(
-			file,
-			fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3User, s.secret),
-			0o600,
-		),
-	); err != nil {
+	profile := fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3User, s.secret)
+	mkdirErr := os.Mkdir(s.dir, 0o700)
+	writeErr := os.WriteFile(file, profile, 0o600)
+	if err := errors.Join(err, mkdirErr, writeErr); err != nil {
 		return nil, err
 	}
 
@@ -253,7 +244,8 @@ func (s *s3Server) start(ctx context.Context) error {
 			fmt.Sprintf("-%s.port.grpc=%d", part, s.port+2*i+1))
 	}
 
-	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "AWS_ACCESS_KEY_ID="+s3User, "AWS_SECRET_ACCESS_KEY="+s.secret)
+	cmd.Dir = s.dir
+	cmd.Env = append(os.Environ(), "AWS_ACCESS_KEY_ID="+s3User, "AWS_SECRET_ACCESS_KEY="+s.secret)
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("%w: install SeaweedFS 4, or pass its path with -weed", err)
 	}

@@ -92,10 +92,8 @@ func followFromNow(
 	go func() {
 		defer close(done)
 		markStarted := sync.OnceFunc(func() { close(started) })
-		for e, err := range c.Changes(ctx, bucket, &client.ChangesOptions{
-			Since:   client.SinceNow,
-			Resolve: client.KeepSiblings,
-		}) {
+		opts := &client.ChangesOptions{Since: client.SinceNow, Resolve: client.KeepSiblings}
+		for e, err := range c.Changes(ctx, bucket, opts) {
 			if err != nil {
 				cancel(err)
 				return

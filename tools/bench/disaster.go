@@ -77,10 +77,11 @@ var codeBlock = regexp.MustCompile("(?ms)^```[a-z]+\n(.*?)^```")
 // parseDrillPage returns the blocks of two sections of the page. It fails if a section has more or
 // fewer blocks than the drill uses, so that no step of the page goes untested.
 func parseDrillPage(text string) (p drillPage, err error) {
-	for heading, blocks := range map[string][]*string{
+	blocksByHeading := map[string][]*string{
 		"Encrypting backups":                    {&p.createKey},
 		"Recovering from the loss of a cluster": {&p.settings, &p.issueCerts, &p.serve, &p.connect, &p.restore},
-	} {
+	}
+	for heading, blocks := range blocksByHeading {
 		_, section, _ := strings.Cut(text, "## "+heading+"\n")
 		section, _, _ = strings.Cut(section, "\n##")
 		found := codeBlock.FindAllStringSubmatch(section, -1)
@@ -127,11 +128,11 @@ func (d *drill) setUp(ctx context.Context) error {
 
 	bin, err := filepath.Abs("bin")
 	d.env = append(s3Settings, "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"), "STARLING_PARTITIONS=64")
-	if err := errors.Join(
-		err, os.WriteFile(filepath.Join(d.home, "starling.yaml"), []byte(d.page.settings), 0o600),
-	); err != nil {
+	writeErr := os.WriteFile(filepath.Join(d.home, "starling.yaml"), []byte(d.page.settings), 0o600)
+	if err := errors.Join(err, writeErr); err != nil {
 		return err
 	}
+
 	if err := d.run(ctx, "starling cert ca\n"+d.page.createKey); err != nil {
 		return err
 	}

@@ -140,10 +140,8 @@ type comparison struct {
 func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c comparison, err error) {
 	values := map[string]string{}
 	for _, b := range applicationBuckets {
-		for k, err := range a.client.Keys(ctx, b.name, &client.KeysOptions{
-			Values:  true,
-			Resolve: client.KeepSiblings,
-		}) {
+		opts := &client.KeysOptions{Values: true, Resolve: client.KeepSiblings}
+		for k, err := range a.client.Keys(ctx, b.name, opts) {
 			if err != nil {
 				return c, err
 			}

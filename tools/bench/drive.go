@@ -173,8 +173,8 @@ func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Durat
 	dial := new(net.Dialer).DialContext
 	head := t.query + " HTTP/1.1\r\nHost: bench\r\n"
 	if b.access.TLS != nil {
-		dial, head = (&tls.Dialer{Config: b.access.TLS}).DialContext,
-			head+"Authorization: "+b.access.Authorization()+"\r\n"
+		dial = (&tls.Dialer{Config: b.access.TLS}).DialContext
+		head += "Authorization: " + b.access.Authorization() + "\r\n"
 	}
 
 	for i := range callers {

@@ -29,7 +29,6 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		members, stop, err := b.startEtcd(ctx, *program)
 		defer stop()
-
 		if err != nil {
 			return err
 		}
@@ -40,9 +39,9 @@ func compareEtcd(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := r.prepare(ctx, strict, b); err != nil {
 			return err
 		}
-		if err := errors.Join(
-			lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode), b.fill(ctx, agreed),
-		); err != nil {
+
+		declareErr := lab.Declare(ctx, b.Endpoints[0], agreed.bucket(), agreed.mode)
+		if err := errors.Join(declareErr, b.fill(ctx, agreed)); err != nil {
 			return err
 		}
 

@@ -114,10 +114,8 @@ func (l *featureLoad) prepare(ctx context.Context, b *bench, settings ...string)
 
 	for bucket, mode := range map[string]string{profileBucket: "map", fileBucket: "lww"} {
 		// With a short retention, the journals stop growing early and do not look like a leak.
-		if err := l.createBucket(ctx, bucket, client.BucketProperties{
-			Conflicts: mode,
-			Changes:   5 * time.Minute,
-		}); err != nil {
+		properties := client.BucketProperties{Conflicts: mode, Changes: 5 * time.Minute}
+		if err := l.createBucket(ctx, bucket, properties); err != nil {
 			return err
 		}
 		if err := l.link(ctx, bucket); err != nil {
@@ -208,10 +206,8 @@ func (l *featureLoad) followChanges(ctx context.Context, worker int, record func
 	ctx, cancel := context.WithTimeout(ctx, readerLifetime)
 	defer cancel()
 
-	for e, err := range l.sites[0].Changes(ctx, linkedBuckets[worker%2], &client.ChangesOptions{
-		Since:   client.SinceNow,
-		OnRetry: record,
-	}) {
+	opts := &client.ChangesOptions{Since: client.SinceNow, OnRetry: record}
+	for e, err := range l.sites[0].Changes(ctx, linkedBuckets[worker%2], opts) {
 		if ctx.Err() == nil && (err != nil || e.Type != client.FeedCheckpoint) {
 			record(err)
 		}
@@ -223,9 +219,8 @@ func (l *featureLoad) watchKey(ctx context.Context, worker int, record func(erro
 	defer cancel()
 
 	hasWaited := false // the first state comes from an ordinary read
-	for _, err := range l.sites[0].Watch(
-		ctx, linkedBuckets[worker%2], randomFeatureKey(), &client.WatchOptions{OnRetry: record},
-	) {
+	opts := &client.WatchOptions{OnRetry: record}
+	for _, err := range l.sites[0].Watch(ctx, linkedBuckets[worker%2], randomFeatureKey(), opts) {
 		if ctx.Err() == nil && (err != nil || hasWaited) {
 			record(err)
 		}

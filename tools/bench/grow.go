@@ -90,7 +90,7 @@ func (g *growBench) run(ctx context.Context) error {
 		return err
 	}
 
-	// clients skip nodes that do not exist yet, because those refuse connections
+	// Clients skip nodes that do not exist yet, because those refuse connections.
 	var all []string
 	for i := range maxNodes {
 		all = append(all, g.endpoint(i+1))
@@ -159,7 +159,6 @@ func (g *growBench) change(ctx context.Context, name string, hasKills bool, f fu
 		Window:   load.Window{Name: name, From: from, Until: time.Now()},
 		hasKills: hasKills,
 	})
-
 	if err != nil {
 		return err
 	}
@@ -588,7 +587,8 @@ func (g *growBench) measureWindow(ctx context.Context, nodes int, held bool) (w 
 func (g *growBench) setPaused(ctx context.Context, nodes int, held bool) error {
 	method, doc := http.MethodDelete, ""
 	if held {
-		method, doc = http.MethodPut, fmt.Sprintf(`{"bytes_per_second":0,"seconds":%d}`, int(maxPauseTime.Seconds()))
+		method = http.MethodPut
+		doc = fmt.Sprintf(`{"bytes_per_second":0,"seconds":%d}`, int(maxPauseTime.Seconds()))
 	}
 
 	errs := make([]error, nodes)

@@ -204,7 +204,9 @@ func (p *sitePair) measureLoad(ctx context.Context, length time.Duration) error 
 		}
 
 		w := &writes[s.Index]
-		w.acknowledged, w.put, w.get = acknowledged, acknowledged.Sub(s.Start), time.Since(acknowledged)
+		w.acknowledged = acknowledged
+		w.put = acknowledged.Sub(s.Start)
+		w.get = time.Since(acknowledged)
 		return load.Succeeded, err
 	})
 	if err != nil {
@@ -282,7 +284,8 @@ func (m *cartModel) edit(ctx context.Context, c *client.Client, site, cart int, 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	m.items[cart][item], m.removable[cart][site] = true, append(m.removable[cart][site], item)
+	m.items[cart][item] = true
+	m.removable[cart][site] = append(m.removable[cart][site], item)
 	m.edits[cart]++
 	return nil
 }

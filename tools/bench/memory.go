@@ -361,7 +361,8 @@ func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byt
 	method := http.MethodGet
 	body := io.Reader(nil)
 	if header != nil {
-		method, body = http.MethodPut, io.MultiReader(bytes.NewReader(header), bytes.NewReader(rest))
+		method = http.MethodPut
+		body = io.MultiReader(bytes.NewReader(header), bytes.NewReader(rest))
 	}
 
 	req, err := http.NewRequestWithContext(ctx, method, c.run.url(c.node, key), body)
@@ -376,9 +377,11 @@ func (c *memoryClient) sendHTTP(ctx context.Context, key int, header, rest []byt
 	}
 	defer resp.Body.Close()
 
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil ||
-		resp.StatusCode < 300 || resp.StatusCode == http.StatusNotFound {
+	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		return err
+	}
+	if resp.StatusCode < 300 || resp.StatusCode == http.StatusNotFound {
+		return nil
 	}
 	return errors.New(resp.Status)
 }

@@ -89,10 +89,8 @@ func (m *mirrorBench) run(ctx context.Context) error {
 	}
 	defer direct.Close()
 
-	if _, err := direct.CreateBucket(ctx, mirrorBucket, client.BucketProperties{
-		Conflicts: "lww",
-		Changes:   time.Hour,
-	}); err != nil {
+	properties := client.BucketProperties{Conflicts: "lww", Changes: time.Hour}
+	if _, err := direct.CreateBucket(ctx, mirrorBucket, properties); err != nil {
 		return err
 	}
 
@@ -192,10 +190,8 @@ func (m *mirrorBench) follow(ctx context.Context) error {
 		m.reconnects++
 	}
 
-	for e, err := range c.Changes(ctx, mirrorBucket, &client.ChangesOptions{
-		OnRetry: onRetry,
-		Resolve: client.KeepSiblings,
-	}) {
+	opts := &client.ChangesOptions{OnRetry: onRetry, Resolve: client.KeepSiblings}
+	for e, err := range c.Changes(ctx, mirrorBucket, opts) {
 		if err == nil {
 			err = m.apply(e)
 		}

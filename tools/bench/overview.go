@@ -55,14 +55,15 @@ func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 
 		var rows []overviewRow
-		for _, w := range []workload{
+		workloads := []workload{
 			{name: "HTTP get", measure: overHTTP(ctx, r.length, opGet, 32, 0)},
 			{name: "Redis GET, pipelines of 16", measure: overRedis(ctx, r.length, "get", 32, 16)},
 			{name: "HTTP update", measure: overHTTP(ctx, r.length, opUpdate, 32, 0)},
 			{name: "HTTP batches of 64 puts", measure: overHTTP(ctx, r.length, opBatch, 8, 0)},
 			{name: "Redis SET, pipelines of 16", measure: overRedis(ctx, r.length, "set", 32, 16)},
 			{name: "HTTP put of a new key", measure: overHTTP(ctx, r.length, opInsert, 32, 0)},
-		} {
+		}
+		for _, w := range workloads {
 			row, err := measureOverviewRow(ctx, r, w, clusters)
 			if err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)

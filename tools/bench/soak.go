@@ -293,9 +293,10 @@ func (s *soakBench) churnBuckets(ctx, loaded context.Context) {
 
 // deleteAll deletes every key individually, and drops the counter bucket.
 func (s *soakBench) deleteAll(ctx context.Context) error {
-	for _, bucket := range []string{
+	buckets := []string{
 		sessionBucket, cartBucket, hitBucket, queueBucket, profileBucket, fileBucket, redisBucket, limitBucket,
-	} {
+	}
+	for _, bucket := range buckets {
 		names, err := s.names(ctx, bucket)
 		if err == nil {
 			err = inBatches(ctx, s.client, bucket, len(names), func(i int) client.Op {

@@ -95,7 +95,7 @@ func (a *sessionApp) step(ctx context.Context, rng *rand.Rand) error {
 			return err
 		}
 
-		// a damaged value gives 0, which Check rejects
+		// A damaged value gives 0, which Check rejects.
 		number, _ := strconv.Atoi(strings.TrimRight(string(v.Data), "."))
 		if err := previous.puts.Check([]int{number}); err != nil {
 			a.recordViolation("session %s is %.20s: it %v", id, v.Data, err)
@@ -288,9 +288,8 @@ func (a *queueApp) take(ctx context.Context) error {
 		if over[key.Name] {
 			a.recordViolation("job %s reappeared after it was deleted", key.Name)
 		}
-		if _, err := a.client.Delete(
-			ctx, queueBucket, key.Name, &client.DeleteOptions{Consistency: strict},
-		); err != nil {
+		opts := &client.DeleteOptions{Consistency: strict}
+		if _, err := a.client.Delete(ctx, queueBucket, key.Name, opts); err != nil {
 			return err
 		}
 

@@ -24,13 +24,12 @@ func tlsCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		warm := standardTraffic(opUpdate)
 		stop, err := secure.startSecureNodes(ctx)
 		defer stop()
-
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(
-			b.startNodes(ctx, 3, "STARLING_DURABILITY=sync"), b.fill(ctx, warm), secure.fill(ctx, warm),
-		); err != nil {
+
+		startErr := b.startNodes(ctx, 3, "STARLING_DURABILITY=sync")
+		if err := errors.Join(startErr, b.fill(ctx, warm), secure.fill(ctx, warm)); err != nil {
 			return err
 		}
 

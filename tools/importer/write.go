@@ -208,7 +208,7 @@ func (t *target) plan(r *source.Record, held client.Value, now time.Time) (ops [
 func counterOp(put client.Op, held []client.Sibling) client.Op {
 	add := client.Op{Kind: client.OpAdd, Key: put.Key, TTL: put.TTL, Delta: parseCounter(put.Data)}
 	if len(held) > 0 {
-		// if this overflows, the sum overflows too and the node rejects the write
+		// If this overflows, the sum overflows too and the node rejects the write.
 		add.Delta -= parseCounter(held[0].Data)
 	}
 	return add
@@ -297,7 +297,7 @@ func (c *copier) send(ctx context.Context, t *target, ops []client.Op) (rejectio
 	}
 
 	o := c.Batch
-	// see read
+	// The reads of a later run must see these writes. See copier.read.
 	o.Consistency.Level = cmp.Or(o.Consistency.Level, "quorum")
 	o.Consistency.Strict = true
 	o.Consistency.Sloppy = false

@@ -93,9 +93,8 @@ func measure(ctx context.Context, c *Cluster, e Experiment, o FaultOptions) (r F
 			return r, err
 		}
 	}
-	if err := retryWithin(ctx, recoveryTimeout, func(ctx context.Context) error {
-		return Healthy(ctx, c.Endpoints)
-	}); err != nil {
+	checkHealth := func(ctx context.Context) error { return Healthy(ctx, c.Endpoints) }
+	if err := retryWithin(ctx, recoveryTimeout, checkHealth); err != nil {
 		return r, err
 	}
 
@@ -239,9 +238,8 @@ func awaitFinding(ctx context.Context, endpoints []string, name, node string) er
 			if err := GetJSON(ctx, endpoint+"/v1/health", &h); err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(h.Findings, func(f client.Finding) bool {
-				return f.Name == name && f.Concerns(node)
-			}) {
+			matches := func(f client.Finding) bool { return f.Name == name && f.Concerns(node) }
+			if !slices.ContainsFunc(h.Findings, matches) {
 				return fmt.Errorf("%s does not report %s for %s; its findings are %v", h.Node, name, node, h.Findings)
 			}
 		}

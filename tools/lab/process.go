@@ -176,9 +176,9 @@ func (s *scratch) up(ctx context.Context, n int, settings []string) error {
 				inSync += m.InSync
 			}
 
-			if len(doc.Members) < n ||
-				inSync != doc.Partitions*min(n, doc.Replicas) ||
-				slices.ContainsFunc(doc.Members, func(m client.Member) bool { return m.State != "active" }) {
+			allInSync := inSync == doc.Partitions*min(n, doc.Replicas)
+			isInactive := func(m client.Member) bool { return m.State != "active" }
+			if len(doc.Members) < n || !allInSync || slices.ContainsFunc(doc.Members, isInactive) {
 				return fmt.Errorf("%s reports that nodes are still joining", doc.Node)
 			}
 		}

@@ -334,7 +334,7 @@ func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 		}
 	}
 
-	// fails only if ctx is done
+	// Run fails only if ctx is done.
 	_ = engine.Run(ctx, func(s Slot) (Outcome, error) { return workers[s.Worker].step(ctx, s) })
 	return r.result(workers), context.Cause(ctx)
 }

@@ -80,7 +80,7 @@ func (t *tally) add(r reply, err error, took time.Duration) {
 		return
 	}
 	t.statuses[min(max(r.status, 0), maxStatus-1)]++
-	// cannot fail, because the value is clamped
+	// RecordValue cannot fail, because the value is clamped.
 	_ = t.hist.RecordValue(min(max(took, time.Microsecond), longestLatency).Microseconds())
 }
 

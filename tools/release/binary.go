@@ -80,7 +80,7 @@ func components(path string) (all []component, err error) {
 	for i, dir := range strings.Split(dirs, "\n") {
 		m := info.Deps[i]
 		all = append(all, component{"golang", m.Path, m.Version, dir})
-		// use this module's copy of the Go license, because some Go installations omit it
+		// Use this module's copy of the Go license, because some Go installations omit it.
 		if m.Path == "golang.org/x/sys" {
 			all = append(all, component{"golang", "stdlib", strings.TrimPrefix(info.GoVersion, "go"), dir})
 		}

@@ -52,10 +52,8 @@ func (r *release) image(binaries []*binary) error {
 	}
 
 	dir := filepath.Join(r.scratch, "image")
-	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{
-		Add:        index,
-		Descriptor: v1.Descriptor{Annotations: names},
-	})); err != nil {
+	addendum := mutate.IndexAddendum{Add: index, Descriptor: v1.Descriptor{Annotations: names}}
+	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, addendum)); err != nil {
 		return err
 	}
 
@@ -127,9 +125,10 @@ func (r *release) imageOf(b *binary) (v1.Image, error) {
 
 // rootFS returns all files of the image.
 func rootFS(b *binary) (files []file) {
-	for _, dir := range []string{
+	dirs := []string{
 		"etc/", "etc/ssl/", "etc/ssl/certs/", "usr/", "usr/bin/", "var/", "var/backups/", "var/lib/",
-	} {
+	}
+	for _, dir := range dirs {
 		files = append(files, file{name: dir, mode: 0o755})
 	}
 

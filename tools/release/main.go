@@ -37,6 +37,7 @@ func main() {
 		"version such as v1.2.3 (default: the commit's tag, or a version derived from its time and hash)")
 	platforms := flag.String("platforms", "", "comma-separated platforms such as linux/amd64 (default: all)")
 	flag.Parse()
+
 	if err := run(*out, *version, cmp.Or(*platforms, "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64")); err != nil {
 		log.Fatal("release: ", err)
 	}

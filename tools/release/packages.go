@@ -66,13 +66,14 @@ func (r *release) contents(b *binary) (contents files.Contents, err error) {
 		{name: doc + "/copyright", mode: 0o644, data: b.licenses},
 	}
 
-	for _, f := range []struct{ from, to string }{
+	sources := []struct{ from, to string }{
 		{"deploy/packages/starling.service", "/usr/lib/systemd/system/starling.service"},
 		{"deploy/packages/starling.yaml", "/etc/starling/starling.yaml"},
 		{"deploy/packages/logrotate", "/etc/logrotate.d/starling"},
 		{"CHANGELOG.md", doc + "/CHANGELOG.md"},
 		{"docs", doc + "/docs"},
-	} {
+	}
+	for _, f := range sources {
 		tree, err := readTree(f.from, f.to)
 		if err != nil {
 			return nil, err

@@ -238,9 +238,12 @@ func (l *Ledger) RunUser(ctx context.Context, u *scenario.User, until time.Durat
 func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (node int, send sender)) {
 	method, path, body, header := l.encode(c)
 	outcome := oracle.Rejected
-	for (outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)) &&
-		len(c.Tries) < scenario.Tries &&
-		l.Recorder.Now() < c.Began+scenario.RetryWindow {
+	shouldTry := func() bool {
+		retryable := outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)
+		return retryable && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.RetryWindow
+	}
+
+	for shouldTry() {
 		at, send := route()
 		c.Site = at / SiteStride
 		began := l.Recorder.Now()

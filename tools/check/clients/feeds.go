@@ -213,9 +213,9 @@ func (f *Follower) follow(ctx context.Context, at int) error {
 			return f.recordProblem(at, e.Error)
 		}
 
-		if !f.staysConnected() &&
-			(f.Habit == scenario.Intermittent && patience <= 0 ||
-				f.Habit == scenario.Absent && f.cursor != "" && !f.inSnapshot) {
+		isDueToLeave := f.Habit == scenario.Intermittent && patience <= 0 ||
+			f.Habit == scenario.Absent && f.cursor != "" && !f.inSnapshot
+		if !f.staysConnected() && isDueToLeave {
 			return errAway
 		}
 	}
@@ -290,8 +290,10 @@ func (f *Follower) recordChange(at int, opened time.Duration, e *feedEvent, line
 		Mirror: f.mirror,
 	})
 
-	c.Began, c.Ended, c.Outcome, c.Tries = opened, f.l.Recorder.Now(),
-		oracle.Acknowledged, []oracle.Try{{Node: at, Response: e.Type}}
+	c.Began = opened
+	c.Ended = f.l.Recorder.Now()
+	c.Outcome = oracle.Acknowledged
+	c.Tries = []oracle.Try{{Node: at, Response: e.Type}}
 	if f.Bucket == scenario.Maps {
 		c.Map = &oracle.MapCall{}
 	}

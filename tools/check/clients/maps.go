@@ -181,11 +181,12 @@ func (l *Ledger) ReusePurgedMaps(ctx context.Context, node func() int) (purged i
 		case c.Level != oracle.Final && len(c.Map.Elements) > 0:
 			lastRead[c.Key] = c.ID
 		case c.Level == oracle.Final && l.documents[c.ID] == "" && lastRead[c.Key] > 0:
-			for _, next := range []oracle.Call{
+			steps := []oracle.Call{
 				{Kind: oracle.Patch, Blind: true, Map: &oracle.MapCall{}},
 				{Kind: oracle.Delete, Context: lastRead[c.Key], Map: &oracle.MapCall{Removes: []string{""}}},
 				{Kind: oracle.Get, Map: &oracle.MapCall{}},
-			} {
+			}
+			for _, next := range steps {
 				next.Client = "inspector"
 				next.Level = oracle.Strict
 				next.Bucket = scenario.Maps

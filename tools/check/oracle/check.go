@@ -126,9 +126,10 @@ func (h *History) checkKey(calls, drops []*Call) *Violation {
 			continue
 		}
 
-		for _, rule := range []func(*call) *Violation{
+		rules := []func(*call) *Violation{
 			k.checkValuesWritten, k.checkSiblings, k.checkExpiry, k.checkDrops, k.checkFreshness, k.checkConvergence,
-		} {
+		}
+		for _, rule := range rules {
 			if v := rule(c); v != nil {
 				return v
 			}
@@ -147,7 +148,9 @@ func (k *key) context(c *call) *call { return cmp.Or(k.byID[c.Context], &call{})
 func (k *key) recordWrite(w *call) {
 	from := k.context(w)
 	w.replaces = from.covers
-	w.covers, w.mayCover, w.session = from.covers.with(w.index), from.mayCover.with(w.index), from.session.with(w.index)
+	w.covers = from.covers.with(w.index)
+	w.mayCover = from.mayCover.with(w.index)
+	w.session = from.session.with(w.index)
 	if w.Outcome == Rejected {
 		return
 	}

@@ -55,7 +55,8 @@ func (h *History) checkCursors() (found []Violation) {
 func (h *History) ExpiryCause(m *Mirror) string {
 	// Nodes that join are not counted, because the history does not show when they became owners.
 	members, membersAtStart := h.Nodes[m.Site], h.Nodes[m.Site]
-	lost, unreadLeavers, readLeavers, hadSpare := 0, 0, 0, true
+	var lost, unreadLeavers, readLeavers int
+	hadSpare := true
 	for _, x := range h.Incidents {
 		isBeforeStart := x.Began < m.Started
 		switch {

@@ -91,12 +91,13 @@ func (h *History) checkMirrors(k readChecker, calls []*Call) *Violation {
 			continue
 		}
 
-		for _, rule := range []func(*mirroredKey) *Violation{
+		rules := []func(*mirroredKey) *Violation{
 			(*mirroredKey).checkDeliveries,
 			(*mirroredKey).checkNoRegression,
 			(*mirroredKey).checkCheckpoints,
 			(*mirroredKey).checkFinalState,
-		} {
+		}
+		for _, rule := range rules {
 			if v := rule(&mirroredKey{h, m, k, calls, indexes}); v != nil {
 				return v
 			}
@@ -203,7 +204,8 @@ func (k *mirroredKey) checkCheckpoints() *Violation {
 			continue
 		}
 		if v := k.checkState(n, Strict, c.Through-k.h.Skew-time.Millisecond, c.At); v != nil {
-			v.Rule, v.Text = Premature, fmt.Sprintf("at %.3f, %s received a checkpoint through %.3f, but %s",
+			v.Rule = Premature
+			v.Text = fmt.Sprintf("at %.3f, %s received a checkpoint through %.3f, but %s",
 				c.At.Seconds(), k.Reader, c.Through.Seconds(), v.Text)
 			return v
 		}
@@ -324,9 +326,10 @@ func (k *key) mayReturn(c *Call, e Element) bool {
 
 func (k *mapKey) checkRead(c *Call, mayLag bool) *Violation {
 	r := &mapCall{Call: c, returned: map[Element]bool{}, returnedPaths: map[string]bool{}}
-	for _, rule := range []func(*mapCall) *Violation{
+	rules := []func(*mapCall) *Violation{
 		k.checkElementsWritten, k.checkNothingLost, k.checkRestored, k.checkNoResurrection, k.checkConvergence,
-	} {
+	}
+	for _, rule := range rules {
 		if v := rule(r); v != nil {
 			return v
 		}

@@ -100,10 +100,11 @@ func (h *History) checkMap(calls []*Call) *Violation {
 			continue
 		}
 
-		for _, rule := range []func(*mapCall) *Violation{
+		rules := []func(*mapCall) *Violation{
 			k.checkElementsWritten, k.checkNothingLost, k.checkRestored,
 			k.checkNoResurrection, k.checkExpiry, k.checkConvergence,
-		} {
+		}
+		for _, rule := range rules {
 			if v := rule(c); v != nil {
 				return v
 			}

@@ -133,9 +133,12 @@ func (k *mapKey) checkRestored(r *mapCall) *Violation {
 			mayReplace := func(w *mapCall) bool {
 				return mayFollow(w) && (slices.Contains(w.Map.Sets, e.Path) || w.Kind.IsRestore())
 			}
-			if r.returned[e] || k.findRemoval(e.Path, mayFollow) != nil ||
-				r.returnedPaths[e.Path] && slices.ContainsFunc(k.writes, mayReplace) ||
-				k.anyWriter(e, func(v *mapCall) bool { return k.mayHaveExpired(v, r.Call) }) {
+			mayHaveExpired := func(v *mapCall) bool { return k.mayHaveExpired(v, r.Call) }
+
+			if r.returned[e] || k.findRemoval(e.Path, mayFollow) != nil {
+				continue
+			}
+			if r.returnedPaths[e.Path] && slices.ContainsFunc(k.writes, mayReplace) || k.anyWriter(e, mayHaveExpired) {
 				continue
 			}
 

@@ -35,12 +35,13 @@ func Generate(seed uint64) Scenario {
 			pick(rng, "antientropy_interval=1s", "antientropy_interval=2s", "antientropy_interval=10s"),
 		}
 
-		for _, setting := range []string{
+		optionalSettings := []string{
 			"read_repair_enabled=false",
 			"hints_enabled=false",
 			"hints_max_bytes=16KiB",
 			"transfer_bytes_per_second=64KiB",
-		} {
+		}
+		for _, setting := range optionalSettings {
 			if rng.IntN(6) == 0 {
 				s.Settings = append(s.Settings, setting)
 			}

@@ -55,11 +55,12 @@ func (s *Scenario) generateOperations(rng *rand.Rand, duration time.Duration) {
 	}
 
 	var at time.Duration
-	for _, o := range []Operation{
+	sequence := []Operation{
 		{Kind: oracle.Backup},
 		{Kind: oracle.DeletePrefix, Prefix: pick(rng, "k", "k0", "k1")},
 		{Kind: pick(rng, oracle.Restore, oracle.Undelete, oracle.Rewind)},
-	} {
+	}
+	for _, o := range sequence {
 		at += RandomDuration(rng, 0, duration/2).Round(ms)
 		o.At = at
 		s.Operations = append(s.Operations, o)

@@ -145,7 +145,8 @@ func GenerateSites(seed uint64) Scenario {
 
 	for {
 		s, second := site(false), site(true)
-		s.Seed, second.Seed, second.For, second.Keys = seed, 0, 0, 0
+		s.Seed = seed
+		second.Seed, second.For, second.Keys = 0, 0, 0
 		s.Link = &Link{Site: second, Journal: pick(rng, 5*time.Second, longJournal)}
 		if rng.IntN(4) == 0 {
 			s.Link.From = RandomDuration(rng, time.Second, s.For).Round(ms)

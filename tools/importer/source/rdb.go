@@ -181,7 +181,7 @@ func unLZF(in []byte, size int) (out []byte, ok bool) {
 		}
 
 		back := low<<8 | int(in[0]) + 1
-		// copy byte by byte, because the source may overlap the bytes being appended
+		// Copy byte by byte, because the source may overlap the bytes being appended.
 		for range n + 2 {
 			out = append(out, out[len(out)-back])
 		}
@@ -238,7 +238,7 @@ const packedEnd = 0xff
 
 // ziplist decodes the packed list format of Redis 6 and earlier.
 func ziplist(d *rdbReader) (list [][]byte) {
-	// total size, offset of the last entry, and a count that may have overflowed
+	// Skip the total size, the offset of the last entry, and a count that may have overflowed.
 	d.skip(10)
 	for previous := d.byte(); previous != packedEnd && d.err == nil; previous = d.byte() {
 		if previous == 0xfe { // the size of the previous entry did not fit in a byte

@@ -275,7 +275,7 @@ func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
 
 	d.skipLengths(3) // the stream's length and last ID
 	if typ >= rdbStream2 {
-		// the first ID, the last deleted ID, and the total number of entries added
+		// Skip the first ID, the last deleted ID, and the total number of entries added.
 		d.skipLengths(5)
 	}
 
@@ -284,7 +284,7 @@ func (d *rdbFile) stream(typ byte, r *Record) [][2]any {
 		d.skipConsumerGroup(typ)
 	}
 
-	// deduplication state: two settings, the IDs of each producer, and two counts
+	// Skip the deduplication state: two settings, the IDs of each producer, and two counts.
 	if typ >= rdbStream4 {
 		d.skipLengths(2)
 		for range d.times(d.length()) {

@@ -195,10 +195,12 @@ func riakMap(entries [][]byte, path string, types *client.TypedMap) (map[string]
 		switch field.uint(2) {
 		case counter:
 			name += "_counter" + suffix
-			object[name], types.Counters = entry.sint(counter+1), append(types.Counters, path+client.FieldPath(name))
+			object[name] = entry.sint(counter + 1)
+			types.Counters = append(types.Counters, path+client.FieldPath(name))
 		case set:
 			name += "_set" + suffix
-			object[name], types.Sets = jsonTexts(entry[set+1]), append(types.Sets, path+client.FieldPath(name))
+			object[name] = jsonTexts(entry[set+1])
+			types.Sets = append(types.Sets, path+client.FieldPath(name))
 		case register:
 			object[name+"_register"+suffix] = jsonText(entry.bytes(register + 1))
 		case flag:
@@ -235,10 +237,12 @@ func riakSiblings(siblings []message, r *Record) error {
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(r.Values, func(w Value) bool {
+		isDuplicate := func(w Value) bool {
 			return bytes.Equal(v.Data, w.Data) && v.ContentType == w.ContentType && maps.Equal(v.Meta, w.Meta)
-		}) {
-			r.Values, times = append(r.Values, v), append(times, modified(s))
+		}
+		if !slices.ContainsFunc(r.Values, isDuplicate) {
+			r.Values = append(r.Values, v)
+			times = append(times, modified(s))
 		}
 	}
 

@@ -60,7 +60,7 @@ func Run(ctx context.Context, s scenario.Scenario, timeline io.Writer) (_ *Repor
 		s.Nodes, len(s.Clients), len(s.Faults), s.For, s.Seed, c.Endpoints[0], "SECONDS", "ANSWERED", "FAILED")
 
 	report := &Report{Scenario: s.String(), Began: time.Now(), History: s.History()}
-	// clock faults on one node never overlap, so their offsets do not add up
+	// Clock faults on one node never overlap, so their offsets do not add up.
 	report.History.Skew = min(report.History.Skew, 2*skew)
 
 	r := &run{

@@ -147,9 +147,8 @@ func (c *call) remove(ctx context.Context) error {
 	if n.State != killed {
 		return fmt.Errorf("%v is not dead: kill it first, or use leave", n)
 	}
-	if _, err := lab.Do(
-		ctx, http.MethodPost, c.via.URL+"/v1/cluster/remove", fmt.Sprintf(`{"node":"%v"}`, n),
-	); err != nil {
+	body := fmt.Sprintf(`{"node":"%v"}`, n)
+	if _, err := lab.Do(ctx, http.MethodPost, c.via.URL+"/v1/cluster/remove", body); err != nil {
 		return err
 	}
 

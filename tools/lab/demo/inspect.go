@@ -255,7 +255,7 @@ func (c *call) metrics(ctx context.Context) error {
 	var previous string
 	for _, series := range slices.SortedFunc(maps.Keys(all), compareSeries) {
 		name, _ := bucketOf(series)
-		// skip a histogram bucket with the same count as the previous one
+		// Skip a histogram bucket with the same count as the previous one.
 		if before, _ := bucketOf(previous); name != before || all[series] != all[previous] {
 			c.printf("%s %.10g", series, all[series])
 		}

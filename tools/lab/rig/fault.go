@@ -27,7 +27,8 @@ func (f Fault) Between(node int, others ...int) (faults []Fault) {
 	for _, other := range others {
 		if other != node {
 			outbound, back := f, f
-			outbound.Node, outbound.Peer, back.Node, back.Peer = node, other, other, node
+			outbound.Node, outbound.Peer = node, other
+			back.Node, back.Peer = other, node
 			faults = append(faults, outbound, back)
 		}
 	}

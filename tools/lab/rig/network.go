@@ -79,7 +79,7 @@ func (l link) relay(ctx context.Context, dst, src net.Conn) {
 	}()
 
 	var err error
-	// drain the channel even after an error, so that the reading goroutine does not block
+	// Drain the channel even after an error, so that the reading goroutine does not block.
 	for s := range inFlight {
 		if err == nil {
 			err = l.awaitDelivery(ctx, s.sent)
