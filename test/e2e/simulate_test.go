@@ -61,6 +61,7 @@ func simulate(t *testing.T, n int, env []string, test func(t *testing.T, c *clus
 			},
 		})
 		defer s.StopAll()
+
 		test(t, &cluster{t: t, n: n, http: s.Client(), sim: s})
 	})
 }

@@ -109,9 +109,8 @@ func (w *world) stableNode() *node {
 	ends := []fault.Kind{fault.Leave, fault.Remove, fault.Replace, fault.Wipe}
 	for {
 		number := 1 + w.rng.IntN(w.s.Nodes)
-		if !slices.ContainsFunc(w.s.Faults, func(f scenario.Fault) bool {
-			return slices.Contains(ends, f.Kind) && f.Nodes[0] == number
-		}) {
+		endsNode := func(f scenario.Fault) bool { return slices.Contains(ends, f.Kind) && f.Nodes[0] == number }
+		if !slices.ContainsFunc(w.s.Faults, endsNode) {
 			return w.nodes[number]
 		}
 	}

@@ -61,6 +61,7 @@ var (
 
 func main() {
 	flag.Parse()
+
 	do := searchAll
 	switch {
 	case *product != "":
@@ -69,9 +70,8 @@ func main() {
 		do = replay
 	case *seeds > 0 || *mutantName != "":
 		do = func(context.Context) error {
-			return errors.New(
-				"SEEDS and MUTANT require SEED; " +
-					"to configure a search, use SIMFLAGS='-cores N -nodes N -mutants PATTERN'")
+			return errors.New("SEEDS and MUTANT require SEED; " +
+				"to configure a search, use SIMFLAGS='-cores N -nodes N -mutants PATTERN'")
 		}
 	case *month != "":
 		do = runMonth

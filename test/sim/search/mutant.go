@@ -114,11 +114,16 @@ func (m mutant) detect(ctx context.Context, binary string) (tried int, seed uint
 	for batch := range slices.Chunk(m.scenarios(seedLimits[m.layer]), max(1, mutated.batchSize()/5)) {
 		for i, r := range mutated.runAll(ctx, batch...) {
 			tried++
-			if len(r.Violations) > 0 &&
-				r.Violations[0].Rule != crashed &&
-				r.Violations[0].Rule != linear.Undecided &&
-				len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
-				return tried, batch[i].Seed, r.Violations[0].Rule
+			if len(r.Violations) == 0 {
+				continue
+			}
+
+			rule := r.Violations[0].Rule
+			if rule == crashed || rule == linear.Undecided {
+				continue
+			}
+			if len(clean.runAll(ctx, batch[i])[0].Violations) == 0 {
+				return tried, batch[i].Seed, rule
 			}
 		}
 	}
