@@ -99,7 +99,7 @@ type Call struct {
 	// Context is the ID of the earlier call that returned the causal context sent with this call.
 	// Zero means an empty context. If Blind is true, no context is sent at all.
 	Context int
-	Blind   bool `json:"Plain"` // saved chaos reports use this name
+	Blind   bool
 	TTL     time.Duration
 
 	Began, Ended time.Duration
@@ -107,7 +107,7 @@ type Call struct {
 	Outcome      Outcome
 	// Retried is true if the write may have been applied more than once, because the client or a
 	// node retried it.
-	Retried bool `json:"Repeated"` // saved chaos reports use this name
+	Retried bool
 	// Values holds the IDs of the writes that a get returned. An unrecognized value is recorded as
 	// 0.
 	Values []int
