@@ -44,7 +44,7 @@ func TestCountPartitions(t *testing.T) {
 
 func TestRingAndNodeMetrics(t *testing.T) {
 	t.Parallel()
-	nodes := form(t, 1, "STARLING_PARTITIONS=64")
+	nodes := form(t, 3, "STARLING_PARTITIONS=64")
 
 	_, text := nodes[0].request("GET", "/metrics", "")
 	for _, line := range []string{
