@@ -245,21 +245,34 @@ func (c *Coordinator) asRetry(ctx context.Context, req Write, began time.Time) W
 }
 
 // asRetryAfterRingChange is like asRetry for an attempt that was rejected because of its placement
-// hash. That attempt has ended, so the retry of a blind write may resume it.
+// hash. The retry resumes a blind write, unless that write has been delayed, for example by an
+// owner that did not respond. Its client may then have retried and written newer values.
 func (c *Coordinator) asRetryAfterRingChange(ctx context.Context, req Write, began time.Time) Write {
-	if req.Scope == datatype.SupersedeStored {
-		req.resumesBlind = true
-	}
+	isBlind := req.Scope == datatype.SupersedeStored || req.resumesBlind
+	req.resumesBlind = isBlind && time.Since(began) < forwardWindow
 	return c.asRetry(ctx, req, began)
 }
 
-// findFirstAttempt prepares p to resume an interrupted blind write. It reads a quorum, because
+// findFirstAttempt prepares p to resume an interrupted blind write. It reads the key, because
 // another owner may have stored the first attempt. If the read does not find that attempt's value,
 // p remains an ordinary retry.
 func (p *put) findFirstAttempt(ctx context.Context) error {
 	get := GetRequest{Bucket: p.req.Bucket, Key: p.req.Key, Consistency: p.req.Consistency}
 	seen, err := p.c.readAvailable(ctx, get)
 	if err != nil {
+		return err
+	}
+
+	// The first attempt was not acknowledged, so a quorum may lack it.
+	if _, found := seen.Object.FindOp(p.req.ID); !found {
+		if all, ok := p.c.readAllOwners(ctx, get); ok {
+			seen = all
+		}
+	}
+
+	// If the sender has moved on to another owner, the read may include values that were written
+	// after the put was acknowledged.
+	if err := p.req.checkFresh(); err != nil {
 		return err
 	}
 

@@ -172,6 +172,76 @@ func TestBlindWriteIsResumedAtAnotherOwner(t *testing.T) {
 	})
 }
 
+// Only one owner has the first attempt, and the quorum of the resuming owner lacks it.
+func TestBlindWriteIsResumedIfOnlyOneOwnerHasIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(o *Options) { o.ReadRepair = false })
+		c.mustPut(c.IDs[1], putReq("k", "before", all))
+		time.Sleep(10 * time.Millisecond)
+
+		write := putReq("k", "after", Consistency{Strict: true})
+		c.Net.SetFault(lostCopies, c.IDs[1:]...)
+		if _, err := c.put(c.IDs[0], write); err == nil {
+			t.Fatal("a put that reached one owner was acknowledged")
+		}
+		c.Net.SetFault(healthy, c.IDs[1:]...)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+
+		write.Scope = datatype.SupersedeStored
+		retry := c.nodes[c.IDs[1]].asRetryAfterRingChange(ctx, write, time.Now())
+
+		// The first owner responds only after the other two have formed a quorum.
+		var hasQuorum atomic.Bool
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			if call.To == c.IDs[0] && !hasQuorum.Load() {
+				return rpc.ErrOverloaded
+			}
+			hasQuorum.Store(true)
+			return next(ctx, call)
+		})
+
+		if _, err := c.nodes[c.IDs[1]].HandleForward(ctx, newForwardRequest(retry, 0)); err != nil {
+			t.Fatal(err)
+		}
+		c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "after")
+	})
+}
+
+// Another attempt at a blind write may be acknowledged while its retry is delayed. The retry must
+// not supersede a value that was written after that.
+func TestDelayedBlindWriteIsNotResumed(t *testing.T) {
+	for _, delayedAt := range []string{"sender", "owner"} {
+		t.Run(delayedAt, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 3, nil)
+				node := c.nodes[c.IDs[0]]
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+
+				began := time.Now()
+				write := plainReq("k", "first")
+				c.mustPut(c.IDs[0], write)
+				retry := node.asRetryAfterRingChange(ctx, write, began)
+				retry.staleAt = began.Add(forwardWindow)
+
+				time.Sleep(forwardWindow)
+				c.mustPut(c.IDs[0], putReq("k", "later", all))
+				if delayedAt == "sender" {
+					retry = node.asRetryAfterRingChange(ctx, write, began)
+				}
+
+				ref, pl, _ := node.place("b", "k")
+				if _, err := node.coordinate(ctx, ref, pl, retry); err != nil && err != errStaleForward {
+					t.Fatal(err)
+				}
+				c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "first", "later")
+			})
+		})
+	}
+}
+
 // A blind write that finds a newer timestamp is written a second time. A key remembers only two
 // replaced first attempts, so it can forget the original and then accept a retry as a new write. A
 // read must still return the value only once.
