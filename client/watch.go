@@ -73,6 +73,7 @@ func (c *Client) Watch(ctx context.Context, bucket, key string, o *WatchOptions)
 	return func(yield func(KeyChange, error) bool) {
 		w := c.newKeyWatch(bucket, key, *o)
 		etag := cmp.Or(o.ETag, unknownETag)
+
 		for failures := 0; ; {
 			change, err := w.next(ctx, etag)
 			switch {
@@ -94,6 +95,7 @@ func (c *Client) Watch(ctx context.Context, bucket, key string, o *WatchOptions)
 				if o.OnRetry != nil {
 					o.OnRetry(err)
 				}
+
 				longest := min(c.opts.Backoff<<min(failures, 10), maxBackoff)
 				failures++
 				sleep(ctx, longest/2+rand.N(longest/2+1)) // If ctx ends, so does the next call.

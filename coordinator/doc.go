@@ -72,10 +72,9 @@
 //  9. A leaving node accepts no new hints for partitions that it does not replicate. Other
 //     coordinators skip it, and it rejects such hints itself.
 //  10. The coordinator does not depend on a bucket's data type. The type plans a write, and
-//     computes
-//     the update under the key's lock on the replica that assigns the dot. All other replicas merge
-//     whole objects; see apply.go. A fallback never applies an increment, and a counter is
-//     compacted only after it has been read from all members; see counter.go.
+//     computes the update under the key's lock on the replica that assigns the dot. All other
+//     replicas merge whole objects; see apply.go. A fallback never applies an increment, and a
+//     counter is compacted only after it has been read from all members; see counter.go.
 //  11. A key in a linearizable bucket is read and written only through consensus rounds among its
 //     replicas, each under a single placement hash. Fallbacks, hints and read repair are not used;
 //     see paxos_register.go.

@@ -141,11 +141,10 @@
 //  15. The key filter never excludes a key that has a data row. It is consulted only after all
 //     index rows have been read without error, and never during a commit to the key's stripe.
 //  16. In a bucket with a journal, the batch that changes an object also holds its journal entry
-//     and
-//     its timers. The exceptions are changes that no reader can see, and transferred objects, which
-//     add only timers. An entry is readable only once all earlier entries have been committed. A
-//     journal's trim position is advanced before its entries are deleted, and both are in one
-//     synced batch.
+//     and its timers. The exceptions are changes that no reader can see, and transferred objects,
+//     which add only timers. An entry is readable only once all earlier entries have been
+//     committed. A journal's trim position is advanced before its entries are deleted, and both are
+//     in one synced batch.
 //  17. Code that holds several stripe locks takes them in ascending order. A batch of [Store.Apply]
 //     changes at most one row of each stripe, so the invariants above hold for each row as if the
 //     row had a batch of its own.

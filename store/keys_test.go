@@ -143,11 +143,11 @@ func TestKeyOrder(t *testing.T) {
 	}
 }
 
-// randomName returns a short name from a small alphabet, whose smallest byte is least.
-func randomName(rng *rand.Rand, least byte) string {
+// randomName returns a short name from a small alphabet that starts at minByte.
+func randomName(rng *rand.Rand, minByte byte) string {
 	b := make([]byte, 1+rng.IntN(4))
 	for i := range b {
-		b[i] = [...]byte{least, 1, 'a', 'b', 0xff}[rng.IntN(5)]
+		b[i] = [...]byte{minByte, 1, 'a', 'b', 0xff}[rng.IntN(5)]
 	}
 	return string(b)
 }

@@ -103,8 +103,8 @@ func (w *world) crash(x *member) {
 	w.oracle.checkAll()
 }
 
-// trouble schedules a member's crash at a critical moment.
-func (w *world) trouble(percent int) {
+// scheduleCrash schedules a member's crash at a critical moment.
+func (w *world) scheduleCrash(percent int) {
 	if w.chance(percent) {
 		w.crashAt = w.stats.steps + 1 + w.rng.IntN(30)
 	}

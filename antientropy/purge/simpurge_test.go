@@ -174,7 +174,7 @@ func (r *simRound) bump(above uint64) {
 		return
 	}
 
-	x.w.trouble(25)
+	x.w.scheduleCrash(25)
 	epoch := x.saved.epoch() + 1
 	x.write(func(r *record) { r.epoch = epoch })
 
@@ -323,5 +323,5 @@ func (x *member) deleteRow(ref object.Ref, old, next object.Object) {
 	}
 	x.setRow(ref, next)
 	x.w.oracle.purged(ref, old, next)
-	x.w.trouble(10)
+	x.w.scheduleCrash(10)
 }

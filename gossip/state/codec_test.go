@@ -89,8 +89,7 @@ func TestGoldenWithoutSuccessors(t *testing.T) {
 	}
 }
 
-// TestGoldenForced pins the encoding of a forced removal. Older builds keep it as a field that they
-// do not know.
+// TestGoldenForced pins the encoding of a forced removal.
 func TestGoldenForced(t *testing.T) {
 	r := member(2)
 	r.State, r.Forced = Removed, true

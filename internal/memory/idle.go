@@ -30,7 +30,8 @@ func (c *IdleCollector) CollectAfter(d time.Duration) {
 	if !c.checked.IsZero() && countCollections() == c.cycles {
 		runtime.GC()
 	}
-	c.checked, c.cycles = time.Now(), countCollections()
+	c.checked = time.Now()
+	c.cycles = countCollections()
 }
 
 func countCollections() uint64 {

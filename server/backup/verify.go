@@ -245,7 +245,7 @@ func (j *job) verify(ctx context.Context, backups []client.Backup) error {
 	err = j.markIntact(ctx, slices.Collect(maps.Keys(marked)))
 	if damage := j.reportBadFiles(ctx, bad); damage != nil {
 		j.addNote(
-			"Take a new backup to replace the damaged files. See which backups are intact with: starling backup ls")
+			"Take a new backup to replace the unusable files. See which backups are intact with: starling backup ls")
 		return damage
 	}
 	return err

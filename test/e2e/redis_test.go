@@ -28,6 +28,12 @@ func (c *cluster) redisAddress(i int) string { return fmt.Sprint("127.0.0.1:", c
 
 func (c *cluster) dialRedis(i int) *load.RedisConn {
 	c.t.Helper()
+	return c.dialRedisWithTimeout(i, time.Minute)
+}
+
+// dialRedisWithTimeout returns a connection on which each command fails after timeout.
+func (c *cluster) dialRedisWithTimeout(i int, timeout time.Duration) *load.RedisConn {
+	c.t.Helper()
 	dial := func(i int) (net.Conn, error) { return net.Dial("tcp", c.redisAddress(i)) }
 	if c.sim != nil {
 		dial = c.sim.DialRedis
@@ -37,7 +43,7 @@ func (c *cluster) dialRedis(i int) *load.RedisConn {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return load.NewRedisConn(conn, time.Minute)
+	return load.NewRedisConn(conn, timeout)
 }
 
 // redis sends one command to node i, and fails the test on an error.
@@ -233,7 +239,7 @@ func testIncrWhileANodeDies(t *testing.T, c *cluster, calls int64) {
 				node = 1 + node%5
 			}
 
-			conn := c.dialRedis(node)
+			conn := c.dialRedisWithTimeout(node, 10*time.Second)
 			running.Go(func() {
 				defer conn.Close()
 				for !over.Load() {

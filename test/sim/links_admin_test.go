@@ -67,7 +67,7 @@ func TestLinkIsRefused(t *testing.T) {
 		a.awaitStatus(200, 1, "PUT", "/v1/buckets/b", `{"conflicts":"siblings"}`)
 		a.awaitStatus(400, 1, "PUT", "/v1/buckets/b?confirm=b", `{"conflicts":"lww"}`)
 
-		// The invitation is of no use to another link.
+		// The invitation cannot be used for a second link.
 		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
 		wantError(t, accept("b", invitation), "already been used")
 	})

@@ -448,7 +448,8 @@ func (o *Observer) handleHealth(ctx context.Context, q healthRequest) (a healthR
 		}
 	}
 
-	a.Report, a.ClockMicros = o.report(), o.opts.Now().UnixMicro()
+	a.Report = o.report()
+	a.ClockMicros = o.opts.Now().UnixMicro()
 	if q.Settings == o.settings {
 		a.Report.Settings = ""
 	}
