@@ -180,10 +180,10 @@ func TestBlindWriteIsResumedIfOnlyOneOwnerHasIt(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 
 		write := putReq("k", "after", Consistency{Strict: true})
+		c.reportAllAlive.Store(true)
 		c.Net.SetFault(lostCopies, c.IDs[1:]...)
-		if _, err := c.put(c.IDs[0], write); err == nil {
-			t.Fatal("a put that reached one owner was acknowledged")
-		}
+		_, err := c.put(c.IDs[0], write)
+		wantQuorumError(t, err, 2, 1, true)
 		c.Net.SetFault(healthy, c.IDs[1:]...)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
