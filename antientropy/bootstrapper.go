@@ -461,7 +461,10 @@ func (p *plan) addCompetitors(pl ring.Placement, self ring.NodeID) {
 	for _, id := range pl.Pending {
 		if id != self {
 			p.competitors[part] = append(p.competitors[part], id)
-			p.versions[id] = append(p.versions[id], ring.PartitionVersion{Partition: part, PlacementHash: pl.Hash})
+			p.versions[id] = append(p.versions[id], ring.PartitionVersion{
+				Partition:     part,
+				PlacementHash: pl.Hash,
+			})
 		}
 	}
 }
@@ -538,7 +541,10 @@ func (p *plan) ready() []uint32 {
 func (p *plan) unanimous() (versions []ring.PartitionVersion) {
 	for part, n := range p.owners {
 		if n > 0 && len(p.confirmed[part]) == n {
-			versions = append(versions, ring.PartitionVersion{Partition: part, PlacementHash: p.hashes[part]})
+			versions = append(versions, ring.PartitionVersion{
+				Partition:     part,
+				PlacementHash: p.hashes[part],
+			})
 		}
 	}
 	slices.SortFunc(versions, func(a, b ring.PartitionVersion) int { return cmp.Compare(a.Partition, b.Partition) })

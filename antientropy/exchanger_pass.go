@@ -122,7 +122,12 @@ func (p *pass) compareAll(ctx context.Context, due []uint32, generation uint64) 
 
 	var unequal []exchangeResult
 	for i, root := range req.Roots {
-		e := exchangeResult{partition: root.Partition, generation: generation, began: began, outcome: outcomeFailed}
+		e := exchangeResult{
+			partition:  root.Partition,
+			generation: generation,
+			began:      began,
+			outcome:    outcomeFailed,
+		}
 		if err == nil {
 			e.outcome = outcomeOf(replies[i].Result)
 		}
@@ -171,7 +176,8 @@ func (p *pass) root(partition uint32) (PartitionRoot, outcome) {
 	root, err := p.x.opts.Replica.Root(partition)
 	if err != nil {
 		if !errors.Is(err, store.ErrCorrupt) { // The store has logged the damage already.
-			p.x.opts.Logger.Warn("failed to read partition for anti-entropy", "partition", partition, "err", err)
+			p.x.opts.Logger.Warn("failed to read partition for anti-entropy",
+				"partition", partition, "err", err)
 		}
 		return PartitionRoot{}, outcomeFailed
 	}
@@ -236,7 +242,8 @@ func (p *pass) refresh(ctx context.Context) {
 	callCtx, cancel := context.WithTimeout(ctx, p.x.opts.CallTimeout)
 	defer cancel()
 	if err := p.x.opts.Liveness.Refresh(callCtx, p.peer); err != nil {
-		p.x.opts.Logger.Debug("failed to refresh the cluster map", "peer", p.x.opts.PeerName(p.peer), "err", err)
+		p.x.opts.Logger.Debug("failed to refresh the cluster map",
+			"peer", p.x.opts.PeerName(p.peer), "err", err)
 	}
 }
 

@@ -79,7 +79,9 @@ func (l *ledger) begin(now time.Duration) []ring.NodeID {
 	// Prioritize only one lagging peer at a time, so that long repairs do not starve the other
 	// peers.
 	isBehind := func(p *peerLedger) bool {
-		return p != nil && slices.ContainsFunc(p.pairs, func(pr pair) bool { return pr.behind && l.isDue(now, &pr) })
+		return p != nil && slices.ContainsFunc(p.pairs, func(pr pair) bool {
+			return pr.behind && l.isDue(now, &pr)
+		})
 	}
 
 	isCatchingUp := slices.ContainsFunc(l.busy, func(id ring.NodeID) bool { return isBehind(l.peer(id)) })

@@ -142,7 +142,12 @@ func (s *ReplicaServer) describeDifference(
 	if len(req.Sketches) > 0 {
 		local := tree.Sketch(req.Salt)
 		if leaves, decoded := local.Diff(&req.Sketches[i]); decoded {
-			r := keyReader{store: s.opts.Replica, partition: partition, maxKeys: MaxKeysPage, maxBytes: *listable}
+			r := keyReader{
+				store:     s.opts.Replica,
+				partition: partition,
+				maxKeys:   MaxKeysPage,
+				maxBytes:  *listable,
+			}
 			if c.Leaves, err = r.readLeaves(ctx, leaves, KeyPosition{}); err != nil {
 				return c, err
 			}

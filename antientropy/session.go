@@ -386,7 +386,8 @@ func (req *FetchRequest) check(page *FetchPage) error {
 			requested = requested[1:]
 		}
 		if len(requested) == 0 {
-			return fmt.Errorf("%w: %w: reply contains an object that was not requested", errPeer, errBadReply)
+			return fmt.Errorf("%w: %w: reply contains an object that was not requested",
+				errPeer, errBadReply)
 		}
 		requested = requested[1:]
 	}

@@ -251,7 +251,8 @@ func (c *round) handleFailure(ctx context.Context, owner ring.NodeID, parts []*p
 	defer c.mu.Unlock()
 
 	if !c.unreachable[owner] {
-		c.f.opts.Logger.Info("partition transfer was interrupted and will resume later", "owner", owner, "err", err)
+		c.f.opts.Logger.Info("partition transfer was interrupted and will resume later",
+			"owner", owner, "err", err)
 	}
 
 	c.unreachable[owner] = true

@@ -273,7 +273,8 @@ func (c *Client) classifyTransportError(ctx context.Context, k *call, e *endpoin
 	}
 
 	suspension := e.recordFailure(c.now())
-	c.opts.Logger.Debug("node unreachable; avoiding it temporarily", "node", e.url.Host, "for", suspension, "err", err)
+	c.opts.Logger.Debug("node unreachable; avoiding it temporarily",
+		"node", e.url.Host, "for", suspension, "err", err)
 	c.refreshRingSoon()
 	if errors.As(err, new(*tls.CertificateVerificationError)) {
 		c.reloadCredentials() // The node may have a certificate from a CA that was just added.

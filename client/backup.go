@@ -302,7 +302,8 @@ func (c *Client) AwaitBackupJob(ctx context.Context, job BackupJob, progress fun
 
 		next, err := c.StartBackupJob(ctx, resume)
 		if err != nil {
-			return job, fmt.Errorf("client: job was interrupted on %s and could not be restarted: %w", job.Node, err)
+			return job, fmt.Errorf("client: job was interrupted on %s and could not be restarted: %w",
+				job.Node, err)
 		}
 		job = *next
 	}

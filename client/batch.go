@@ -384,7 +384,12 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 			res.Err = fmt.Errorf("client: get %s/%q: %w", b.bucket, op.Key, res.Err)
 		}
 	default:
-		res.Written = &WriteResult{Context: r.Context, ETag: r.ETag, Replicas: r.Replicas, Coordinator: r.Coordinator}
+		res.Written = &WriteResult{
+			Context:     r.Context,
+			ETag:        r.ETag,
+			Replicas:    r.Replicas,
+			Coordinator: r.Coordinator,
+		}
 		if op.Kind == OpAdd {
 			// The increment was applied even if the count in the response cannot be parsed.
 			count, _ := r.sibling()
@@ -431,7 +436,12 @@ const problemBatchFull = "/problems/batch-answer-too-large"
 
 // value decodes the result of a get.
 func (r *ResultDocument) value(a *response, resolve Resolver) (*Value, error) {
-	v := &Value{Context: r.Context, ETag: r.ETag, Replicas: r.Replicas, Coordinator: a.header.Get(headerCoordinator)}
+	v := &Value{
+		Context:     r.Context,
+		ETag:        r.ETag,
+		Replicas:    r.Replicas,
+		Coordinator: a.header.Get(headerCoordinator),
+	}
 	if r.Status == http.StatusMultipleChoices {
 		if err := v.setSiblings(r.Siblings); err != nil {
 			return nil, err

@@ -200,12 +200,14 @@ func checkNames(bucket, key string) error {
 
 func checkBucket(bucket string) error {
 	if len(bucket) == 0 || len(bucket) > MaxBucketBytes {
-		return fmt.Errorf("%w: bucket name is %d bytes long; must be 1 to %d", ErrInvalid, len(bucket), MaxBucketBytes)
+		return fmt.Errorf("%w: bucket name is %d bytes long; must be 1 to %d",
+			ErrInvalid, len(bucket), MaxBucketBytes)
 	}
 
 	for i := range len(bucket) {
 		if c := bucket[i]; !isAlphanumeric(c) && c != '.' && c != '_' && c != '-' {
-			return fmt.Errorf("%w: bucket name contains %q; allowed characters are A-Z a-z 0-9 . _ -", ErrInvalid, c)
+			return fmt.Errorf("%w: bucket name contains %q; allowed characters are A-Z a-z 0-9 . _ -",
+				ErrInvalid, c)
 		}
 	}
 	return nil
@@ -227,7 +229,8 @@ func (k *call) setParams(c Consistency, timeout, ttl time.Duration) error {
 		value int
 	}{{"r", c.R}, {"w", c.W}, {"pr", c.PR}, {"pw", c.PW}} {
 		if n.value < 0 {
-			return fmt.Errorf("%w: %s is %d; a replica count must be at least 1", ErrInvalid, n.name, n.value)
+			return fmt.Errorf("%w: %s is %d; a replica count must be at least 1",
+				ErrInvalid, n.name, n.value)
 		}
 		if n.value > 0 {
 			q.Set(n.name, strconv.Itoa(n.value))

@@ -210,7 +210,8 @@ func (f *feedReader) newCall() (*call, error) {
 
 	o := &f.opts
 	if len(o.Prefix) > MaxKeyBytes {
-		return nil, fmt.Errorf("%w: Prefix is %d bytes long; the limit is %d", ErrInvalid, len(o.Prefix), MaxKeyBytes)
+		return nil, fmt.Errorf("%w: Prefix is %d bytes long; the limit is %d",
+			ErrInvalid, len(o.Prefix), MaxKeyBytes)
 	}
 
 	k := &call{
@@ -308,7 +309,8 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 		event.KeyChange, err = doc.keyChange(f.opts.Resolve)
 		if _, ok := Siblings(err); ok {
 			event.Value = nil
-			return outcome{}, f.yield(event, fmt.Errorf("client: changes %s/%q: %w", f.bucket, event.Key, err))
+			return outcome{}, f.yield(event, fmt.Errorf("client: changes %s/%q: %w",
+				f.bucket, event.Key, err))
 		}
 		if err != nil {
 			return outcome{err: fmt.Errorf("key %q: %w", event.Key, err)}, false

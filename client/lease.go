@@ -367,7 +367,8 @@ func (c *Client) Holder(ctx context.Context, bucket, key string) (*Holder, error
 
 func holderOf(v *Value) (*Holder, error) {
 	if v.Fence == 0 || v.Expires.IsZero() {
-		return nil, fmt.Errorf("%w: a lease must have a TTL and be in a bucket with conflicts=linearizable", ErrNoLease)
+		return nil, fmt.Errorf("%w: a lease must have a TTL and be in a bucket with conflicts=linearizable",
+			ErrNoLease)
 	}
 
 	var doc leaseDocument

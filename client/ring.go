@@ -91,7 +91,8 @@ func (d *Ring) check() error {
 		}
 		for _, i := range owners {
 			if int(i) >= len(d.Members) {
-				return fmt.Errorf("client: partition %d has owner index %d, but the ring has only %d members",
+				return fmt.Errorf(
+					"client: partition %d has owner index %d, but the ring has only %d members",
 					p, i, len(d.Members))
 			}
 		}
@@ -213,7 +214,8 @@ func (c *Client) confirmMembers() {
 				err = errors.New("the node belongs to another cluster")
 			}
 			if err != nil {
-				c.opts.Logger.Debug("not using a member's advertised address", "node", e.url.Host, "err", err)
+				c.opts.Logger.Debug("not using a member's advertised address",
+					"node", e.url.Host, "err", err)
 				return
 			}
 			e.confirmed.Store(true)

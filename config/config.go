@@ -188,7 +188,11 @@ type Setting struct {
 // environ, and from the configuration file named by a flag or variable. fs may be nil. environ has
 // the format returned by [os.Environ]. A non-nil error is of type [Problems].
 func Load(fs *pflag.FlagSet, environ []string) (Config, error) {
-	return load(fs, environ, machine{hostname: os.Hostname, addrs: net.InterfaceAddrs, memoryLimit: cgroupMemoryLimit})
+	return load(fs, environ, machine{
+		hostname:    os.Hostname,
+		addrs:       net.InterfaceAddrs,
+		memoryLimit: cgroupMemoryLimit,
+	})
 }
 
 // Settings returns every setting with its value and source, in the order used by
@@ -196,7 +200,12 @@ func Load(fs *pflag.FlagSet, environ []string) (Config, error) {
 func (c Config) Settings() []Setting {
 	out := make([]Setting, 0, len(fields))
 	for _, f := range fields {
-		out = append(out, Setting{Name: f.name, Value: f.get(&c), Source: c.source(f.name), Description: f.description})
+		out = append(out, Setting{
+			Name:        f.name,
+			Value:       f.get(&c),
+			Source:      c.source(f.name),
+			Description: f.description,
+		})
 	}
 	return out
 }

@@ -222,7 +222,9 @@ var fields = []field{
 		"Maximum total size of the hints stored on this node. Further hints are dropped. "+
 			"A write is rejected with status 503 only if it needs the hint to reach its quorum."),
 	withDerivedDefault(
-		bind("hints_max_target_bytes", "", size(0, 64*tib), func(c *Config) *int64 { return &c.HintsMaxTargetBytes },
+		bind("hints_max_target_bytes", "", size(0, 64*tib), func(c *Config) *int64 {
+			return &c.HintsMaxTargetBytes
+		},
 			"Maximum size of the hints that this node stores for a single target node."),
 		"half of hints_max_bytes",
 	),

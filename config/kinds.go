@@ -308,9 +308,10 @@ var units = []struct {
 
 func size(lo, hi int64) kind[int64] {
 	return kind[int64]{
-		label:   "size",
-		allowed: fmt.Sprintf("%s to %s, as bytes or with a unit such as KiB or MB", formatSize(lo), formatSize(hi)),
-		format:  formatSize,
+		label: "size",
+		allowed: fmt.Sprintf("%s to %s, as bytes or with a unit such as KiB or MB",
+			formatSize(lo), formatSize(hi)),
+		format: formatSize,
 		parse: func(s string) (int64, bool) {
 			n, ok := ParseSize(s)
 			return n, ok && inRange(n, lo, hi)

@@ -56,7 +56,9 @@ func redisPrefixes() kind[[]RedisPrefix] {
 
 			for part := range strings.SplitSeq(s, ",") {
 				p, ok := parseRedisPrefix(strings.TrimSpace(part))
-				isDuplicate := func(q RedisPrefix) bool { return q.Database == p.Database && q.Prefix == p.Prefix }
+				isDuplicate := func(q RedisPrefix) bool {
+					return q.Database == p.Database && q.Prefix == p.Prefix
+				}
 				if !ok || slices.ContainsFunc(all, isDuplicate) {
 					return nil, false
 				}

@@ -206,7 +206,8 @@ func (c *Coordinator) runBatch(
 	work := func() {
 		for i := int(next.Add(1)) - 1; i < n; i = int(next.Add(1)) - 1 {
 			if !acquireSlot(b, slots, ctx.Done()) {
-				do(ctx, i, fmt.Errorf("%w: %d batch operations are already in progress", rpc.ErrOverloaded, cap(slots)))
+				do(ctx, i, fmt.Errorf("%w: %d batch operations are already in progress",
+					rpc.ErrOverloaded, cap(slots)))
 				continue
 			}
 			do(ctx, i, nil)

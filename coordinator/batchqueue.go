@@ -518,7 +518,8 @@ func (q *queue[Q, A]) roundTrip(m []*entry[Q, A]) ([]EntryResult[A], error) {
 
 	results, err := q.kind.send(ctx, q.batch.c, q.to, reqs)
 	if err == nil && (len(results) == 0 || len(results) > len(m)) {
-		err = fmt.Errorf("%w: batch response has %d results for %d entries", rpc.ErrUnknown, len(results), len(m))
+		err = fmt.Errorf("%w: batch response has %d results for %d entries",
+			rpc.ErrUnknown, len(results), len(m))
 	}
 	return results, err
 }

@@ -49,7 +49,8 @@ func (c *Coordinator) syncDroppedBucket(ctx context.Context, peer ring.NodeID, s
 		return
 	}
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer reported a dropped bucket",
+		c.opts.Logger.Debug(
+			"coordinator: failed to exchange cluster maps after a peer reported a dropped bucket",
 			"peer", c.opts.PeerName(peer), "err", err)
 	}
 }

@@ -129,7 +129,12 @@ func (s *Census) gather(ctx context.Context, req CensusRequest, lagging []ring.N
 	for len(pending) > 0 {
 		shares, ok := s.assignPartitions(pending, failed, lagging)
 		if !ok || ctx.Err() != nil {
-			return CensusPage{}, &QuorumError{Op: "list", Required: 1, Timeout: ctx.Err() != nil, Causes: failed}
+			return CensusPage{}, &QuorumError{
+				Op:       "list",
+				Required: 1,
+				Timeout:  ctx.Err() != nil,
+				Causes:   failed,
+			}
 		}
 
 		pending = nil

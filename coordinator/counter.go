@@ -95,7 +95,8 @@ func (c *Coordinator) addPrunable(
 
 	var err error
 	if run.Replicas, err = c.readCounter(ctx, ref, pl); err != nil {
-		c.opts.Logger.Debug("coordinator: failed to read a counter for compaction", "bucket", ref.Bucket, "err", err)
+		c.opts.Logger.Debug("coordinator: failed to read a counter for compaction",
+			"bucket", ref.Bucket, "err", err)
 	}
 }
 

@@ -82,8 +82,8 @@
 //     subscription before the read began. A notification, or a failed call of the subscription's
 //     session, starts another read; see docs/design/watch.md.
 //  13. An operation of a batch runs the same code as a single one. A batch only combines its
-//     requests to
-//     the store and to other nodes, and each request keeps its own result; see batchqueue.go.
+//     requests to the store and to other nodes, and each request keeps its own result; see
+//     batchqueue.go.
 //
 // Sections 4.4 to 4.6 of the Dynamo paper (DeCandia et al., 2007) describe the scheme, including
 // hinted handoff. Dotted version vectors are from Preguiça et al., "Dotted Version Vectors: Logical

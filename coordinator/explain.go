@@ -105,7 +105,10 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 			return InspectReply{}, err
 		}
 		for _, h := range hints {
-			reply.Hints = append(reply.Hints, HintInfo{Target: h.Target, Object: describeObject(ref, h.Object)})
+			reply.Hints = append(reply.Hints, HintInfo{
+				Target: h.Target,
+				Object: describeObject(ref, h.Object),
+			})
 		}
 	}
 
@@ -117,7 +120,11 @@ func (c *Coordinator) HandleInspect(_ context.Context, ref object.Ref) (InspectR
 }
 
 func describeObject(ref object.Ref, o object.Object) ObjectInfo {
-	d := ObjectInfo{Vector: o.Vector, Hash: o.Hash(ref.Bucket, ref.Key), Siblings: make([]SiblingInfo, len(o.Siblings))}
+	d := ObjectInfo{
+		Vector:   o.Vector,
+		Hash:     o.Hash(ref.Bucket, ref.Key),
+		Siblings: make([]SiblingInfo, len(o.Siblings)),
+	}
 	for i, s := range o.Siblings {
 		d.Siblings[i] = SiblingInfo{
 			Dot:        s.Dot,

@@ -246,7 +246,10 @@ func (g *get) run(ctx context.Context) (timeout bool) {
 
 	g.c.hedges.earn()
 	if g.core.Status() == quorum.Impossible {
-		g.causes = []ReplicaError{{Node: g.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.pl.Owners))}}
+		g.causes = []ReplicaError{{
+			Node: g.c.self,
+			Err:  fmt.Errorf("%w: %d", ErrTooFewOwners, len(g.pl.Owners)),
+		}}
 		return false
 	}
 

@@ -390,7 +390,8 @@ func (l *Lister) HandleList(ctx context.Context, req ScanRequest) (ScanReply, er
 	select {
 	case l.scans <- struct{}{}:
 	default:
-		return ScanReply{}, fmt.Errorf("%w: %d listing scans are already in progress", rpc.ErrOverloaded, maxScans)
+		return ScanReply{}, fmt.Errorf("%w: %d listing scans are already in progress",
+			rpc.ErrOverloaded, maxScans)
 	}
 	defer func() { <-l.scans }()
 

@@ -438,7 +438,8 @@ func checkReply(after string, call *listCall) error {
 			return cmp.Compare(c.Partition, p)
 		})
 		if !requested {
-			return fmt.Errorf("%w: scan reply rejects partition %d, which was not requested", rpc.ErrInvalid, p)
+			return fmt.Errorf("%w: scan reply rejects partition %d, which was not requested",
+				rpc.ErrInvalid, p)
 		}
 		versions = versions[i+1:]
 	}

@@ -109,7 +109,8 @@ func (c *Coordinator) tickLoop(ctx context.Context) {
 	for ticks := 0; ; ticks++ {
 		if gap := c.pauses.tick(time.Now()); gap > 0 {
 			c.metrics.pauses.Inc()
-			c.opts.Logger.Warn("coordinator: process was paused; puts received during the pause may be stale",
+			c.opts.Logger.Warn(
+				"coordinator: process was paused; puts received during the pause may be stale",
 				"duration", gap)
 		}
 		if v := c.replica.View(); v != view {

@@ -110,7 +110,11 @@ func (p *proposer) newPoll(kind roundKind, r *register.Round) (q *poll, hasQuoru
 
 // castLocalVote applies req to this node's replica and stores the vote in q.
 func (q *poll) castLocalVote(req register.Request) (err error) {
-	q.reply, q.merged, err = q.c.castVote(voteRequest{Ref: q.req.Ref, PlacementHash: q.req.PlacementHash, Request: req})
+	q.reply, q.merged, err = q.c.castVote(voteRequest{
+		Ref:           q.req.Ref,
+		PlacementHash: q.req.PlacementHash,
+		Request:       req,
+	})
 	return err
 }
 

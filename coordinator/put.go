@@ -225,7 +225,10 @@ func (p *put) writeLocal(write func() (object.WriteResult, error)) (object.Write
 func (p *put) precheck() error {
 	fail := &QuorumError{Op: "put", Required: p.core.Required()}
 	if p.core.Status() == quorum.Impossible {
-		fail.Causes = []ReplicaError{{Node: p.c.self, Err: fmt.Errorf("%w: %d", ErrTooFewOwners, len(p.pl.Owners))}}
+		fail.Causes = []ReplicaError{{
+			Node: p.c.self,
+			Err:  fmt.Errorf("%w: %d", ErrTooFewOwners, len(p.pl.Owners)),
+		}}
 		return fail
 	}
 
@@ -398,7 +401,8 @@ func (c *Coordinator) replicate(
 // the hash is still current on this node, in which case a retry may succeed.
 func (c *Coordinator) refreshPeer(ctx context.Context, peer ring.NodeID, partition uint32, placementHash uint64) bool {
 	if err := c.opts.Membership.Refresh(ctx, peer); err != nil {
-		c.opts.Logger.Debug("coordinator: failed to exchange cluster maps after a peer rejected a placement hash",
+		c.opts.Logger.Debug(
+			"coordinator: failed to exchange cluster maps after a peer rejected a placement hash",
 			"peer", c.opts.PeerName(peer), "err", err)
 		return false
 	}

@@ -120,7 +120,9 @@ func (g *Gossip) serveOffer(ctx context.Context, o Offer, merge MergeFunc) (Repl
 
 // HandleOffer returns the RPC handler for delta exchanges. See [HandleExchange] for full exchanges.
 func (g *Gossip) HandleOffer(merge MergeFunc) rpc.Handler {
-	return offerMethod.Handle(func(ctx context.Context, o Offer) (Reply, error) { return g.serveOffer(ctx, o, merge) })
+	return offerMethod.Handle(func(ctx context.Context, o Offer) (Reply, error) {
+		return g.serveOffer(ctx, o, merge)
+	})
 }
 
 // Offer implements [OfferFunc] over RPC.

@@ -201,7 +201,8 @@ func (g *Gossip) announceRemoval(ctx context.Context) {
 		}
 		wg.Go(func() {
 			if _, err := g.opt.Exchanger.Exchange(ctx, p.ID, p.RPC, g.Map()); err != nil {
-				g.logger.Warn("failed to notify peer of this node's removal", "peer", g.name(p.ID), "err", err)
+				g.logger.Warn("failed to notify peer of this node's removal",
+					"peer", g.name(p.ID), "err", err)
 			}
 		})
 	}

@@ -87,7 +87,8 @@ func (g *Gossip) dialMissing(ctx context.Context, ml *memberlist.Memberlist, mis
 		wg.Go(func() {
 			if err := g.dial(ctx, ml, r.Gossip); err != nil {
 				g.metrics.rejoinFailed.Inc()
-				g.logger.Debug("failed to reach member", "peer", r.Name, "id", r.ID, "gossip", r.Gossip, "err", err)
+				g.logger.Debug("failed to reach member",
+					"peer", r.Name, "id", r.ID, "gossip", r.Gossip, "err", err)
 				return
 			}
 			g.metrics.rejoinDone.Inc()

@@ -125,7 +125,9 @@ func (g *Gossip) isCurrentStart(self state.Member) bool { return g.seq > 0 && se
 
 // isOnlyMember reports whether m has no non-removed member other than id.
 func isOnlyMember(m state.Map, id ring.NodeID) bool {
-	return !slices.ContainsFunc(m.Members, func(r state.Member) bool { return r.ID != id && r.State != state.Removed })
+	return !slices.ContainsFunc(m.Members, func(r state.Member) bool {
+		return r.ID != id && r.State != state.Removed
+	})
 }
 
 // withStartRecord returns m with this node's record updated for the current start.

@@ -162,7 +162,8 @@ func checkMembers(members []Member) error {
 		case m.ID.IsZero():
 			return fmt.Errorf("%w: node ID is zero", ErrMember)
 		case m.Weight < 1 || m.Weight > MaxWeight:
-			return fmt.Errorf("%w: %v has weight %d, must be from 1 to %d", ErrMember, m.ID, m.Weight, MaxWeight)
+			return fmt.Errorf("%w: %v has weight %d, must be from 1 to %d",
+				ErrMember, m.ID, m.Weight, MaxWeight)
 		case ids[m.ID]:
 			return fmt.Errorf("%w: duplicate node ID %v", ErrMember, m.ID)
 		case taken:
@@ -258,7 +259,8 @@ func (id *NodeID) UnmarshalText(text []byte) error {
 func ParseNodeID(s string) (NodeID, error) {
 	var id NodeID
 	if len(s) != hex.EncodedLen(len(id)) {
-		return NodeID{}, fmt.Errorf("%w: %d characters, want %d hex digits", ErrNodeID, len(s), hex.EncodedLen(len(id)))
+		return NodeID{}, fmt.Errorf("%w: %d characters, want %d hex digits",
+			ErrNodeID, len(s), hex.EncodedLen(len(id)))
 	}
 	if _, err := hex.Decode(id[:], []byte(s)); err != nil {
 		return NodeID{}, fmt.Errorf("%w: %w", ErrNodeID, err)

@@ -330,7 +330,9 @@ func (m Machine) resolvesToListener(ctx context.Context, host, listen string) bo
 
 	listenHost, _, _ := net.SplitHostPort(listen)
 	bound := m.resolve(ctx, listenHost)
-	return slices.ContainsFunc(ips, func(ip netip.Addr) bool { return ip.IsLoopback() || slices.Contains(bound, ip) })
+	return slices.ContainsFunc(ips, func(ip netip.Addr) bool {
+		return ip.IsLoopback() || slices.Contains(bound, ip)
+	})
 }
 
 // isWildcard reports whether a listen address binds all interfaces.

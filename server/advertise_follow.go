@@ -53,7 +53,10 @@ func (a *advertiser) configuredAddrs() []configuredAddr {
 	return slices.DeleteFunc([]configuredAddr{
 		{setting: "rpc", addr: cfg.RPC}, {setting: "gossip", addr: cfg.Gossip},
 		{setting: "http", addr: cfg.HTTP}, {setting: "redis", addr: cfg.Redis},
-		{setting: "advertise_rpc", addr: cfg.AdvertiseRPC}, {setting: "advertise_gossip", addr: cfg.AdvertiseGossip},
+		{setting: "advertise_rpc", addr: cfg.AdvertiseRPC}, {
+			setting: "advertise_gossip",
+			addr:    cfg.AdvertiseGossip,
+		},
 		{setting: "advertise_http", addr: cfg.AdvertiseHTTP},
 	}, func(c configuredAddr) bool { return !cfg.IsSet(c.setting) || isWildcard(c.addr) || isLoopback(c.addr) })
 }

@@ -29,7 +29,11 @@ func (n *Node) newBackups() *backup.Service {
 			S3Encryption:      cfg.BackupS3SSE,
 			S3StorageClass:    cfg.BackupS3StorageClass,
 		},
-		Schedule:       backup.Schedule{Every: cfg.BackupEvery, Keep: cfg.BackupKeep, KeepFor: cfg.BackupKeepFor},
+		Schedule: backup.Schedule{
+			Every:   cfg.BackupEvery,
+			Keep:    cfg.BackupKeep,
+			KeepFor: cfg.BackupKeepFor,
+		},
 		BytesPerSecond: cfg.BackupBytesPerSecond,
 		Pressure:       n.pressure,
 		Replica:        n.local,

@@ -204,7 +204,8 @@ func (n *Node) exchangeAsNewcomer(_ context.Context, remote state.Map) (state.Ma
 	case !remote.Settings.IsZero():
 		return state.Map{}, fmt.Errorf("%w: the node has not joined a cluster yet", rpc.ErrNotReady)
 	case misdirected:
-		return state.Map{}, fmt.Errorf("%w: the node's address belongs to a member of another cluster", rpc.ErrNotReady)
+		return state.Map{}, fmt.Errorf("%w: the node's address belongs to a member of another cluster",
+			rpc.ErrNotReady)
 	case n.committed.Load():
 		return state.Map{}, fmt.Errorf("%w: the node is about to join or create a cluster", rpc.ErrNotReady)
 	}

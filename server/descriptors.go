@@ -38,7 +38,8 @@ func (n *Node) clientConnections() int {
 
 	limit := max(1, connectionLimit(protocols*wanted, uint64(descriptors))/protocols)
 	if limit < wanted {
-		n.log.Warn("the file descriptor limit is too low for max_connections; raise it (ulimit -n, LimitNOFILE)",
+		n.log.Warn(
+			"the file descriptor limit is too low for max_connections; raise it (ulimit -n, LimitNOFILE)",
 			"connections", limit, "max_connections", wanted, "descriptors", descriptors,
 			"wanted_descriptors", protocols*wanted+reservedDescriptors)
 	} else {

@@ -243,7 +243,8 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 
 	for id, stored := range hinted {
 		if slices.Contains(stored, r.StoredName()) {
-			return fmt.Errorf("%w: %s holds hints with writes to %s", bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
+			return fmt.Errorf("%w: %s holds hints with writes to %s",
+				bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
 		}
 	}
 

@@ -341,11 +341,13 @@ func (n *Node) coordinatorOptions(admission *admit.Controller) coordinator.Optio
 		Admission:      admission,
 		BatchReadBytes: n.batchReadBytes(),
 		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
-		HintDropped:    func(target ring.NodeID, partition uint32) { n.exchanger.HintDropped(target, partition) },
-		Tracer:         n.tracer,
-		Logger:         n.log,
-		Metrics:        n.registry,
-		PeerName:       n.peerName,
+		HintDropped: func(target ring.NodeID, partition uint32) {
+			n.exchanger.HintDropped(target, partition)
+		},
+		Tracer:   n.tracer,
+		Logger:   n.log,
+		Metrics:  n.registry,
+		PeerName: n.peerName,
 	}
 }
 

@@ -61,7 +61,8 @@ func (n *Node) serveClients(ctx context.Context) error {
 	defer stop()
 
 	if ln := n.listeners["redis"]; ln != nil {
-		n.log.Info("serving the Redis protocol", "address", ln.Addr().String(), "databases", n.cfg.RedisDatabases)
+		n.log.Info("serving the Redis protocol",
+			"address", ln.Addr().String(), "databases", n.cfg.RedisDatabases)
 		redis.Go(func() { n.redis.Serve(ctx, ln) })
 	}
 	return n.api.Serve(ctx, n.listeners["http"])

@@ -49,7 +49,12 @@ func (n *Node) loadCerts() (err error) {
 		return err
 	}
 
-	o := certs.Options{Dir: cfg.CertsDir, Level: cfg.Security, NodeNames: cfg.NodeNames, PublicDir: cfg.PublicCertsDir}
+	o := certs.Options{
+		Dir:       cfg.CertsDir,
+		Level:     cfg.Security,
+		NodeNames: cfg.NodeNames,
+		PublicDir: cfg.PublicCertsDir,
+	}
 	if cfg.IsSet("name") {
 		o.Name = cfg.Name
 	}
@@ -242,7 +247,8 @@ func (n *Node) watchCerts(ctx context.Context) error {
 			lastGood = time.Now()
 			n.certsErr.Store(nil)
 		} else if time.Since(lastGood) >= reloadGracePeriod && n.certsErr.Swap(&err) == nil {
-			n.log.Error("failed to reload the certificate files; keeping the previous certificate", "err", err)
+			n.log.Error("failed to reload the certificate files; keeping the previous certificate",
+				"err", err)
 		}
 
 		if changed {

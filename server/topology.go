@@ -241,7 +241,8 @@ func (t membership) sizes(ctx context.Context) []int64 {
 		requests.Go(func() {
 			reply, err := t.sizesAt(ctx, owner, antientropy.SizesRequest{Partitions: partitions})
 			if err != nil || len(reply.Bytes) != len(partitions) {
-				t.n.log.Debug("failed to fetch partition sizes", "peer", t.n.peerName(owner), "err", err)
+				t.n.log.Debug("failed to fetch partition sizes",
+					"peer", t.n.peerName(owner), "err", err)
 				return
 			}
 

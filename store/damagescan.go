@@ -78,7 +78,8 @@ func (v *damageScans) set(partition uint32, scan *damageScan) {
 func (v *damageScans) check(ref object.Ref, writes bool) (err error) {
 	v.with(ref.Partition, func(scan *damageScan) {
 		if scan.keys[ref] {
-			err = fmt.Errorf("%w: the key is in a damaged block, which has not been repaired yet", ErrCorrupt)
+			err = fmt.Errorf("%w: the key is in a damaged block, which has not been repaired yet",
+				ErrCorrupt)
 		} else if writes {
 			scan.keys[ref] = false
 		}

@@ -328,7 +328,8 @@ func decodeHint(key, value []byte) readHint {
 		h.Object, h.err = decode(cloneValue(value))
 	}
 	if h.err != nil {
-		h.err = fmt.Errorf("hint for partition %d, bucket %q, key %q: %w", ref.Partition, ref.Bucket, ref.Key, h.err)
+		h.err = fmt.Errorf("hint for partition %d, bucket %q, key %q: %w",
+			ref.Partition, ref.Bucket, ref.Key, h.err)
 	}
 
 	return h

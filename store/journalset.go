@@ -221,7 +221,11 @@ func (s *Store) saveJournals(b *pebble.Batch) {
 func (s *Store) saveJournalsLocked(b *pebble.Batch) {
 	set := &s.journals
 	set.savedUptime = s.uptime()
-	saved := savedJournals{Uptime: set.savedUptime, LogLossBoot: set.logLossBoot, Journals: map[string]journalState{}}
+	saved := savedJournals{
+		Uptime:      set.savedUptime,
+		LogLossBoot: set.logLossBoot,
+		Journals:    map[string]journalState{},
+	}
 	for bucket, j := range set.all {
 		saved.Journals[bucket] = j.state
 	}

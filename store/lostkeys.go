@@ -193,7 +193,8 @@ func (s *Store) preserveTables(gaps []gap) error {
 		err = s.db.Checkpoint(dir, pebble.WithRestrictToSpans(spans))
 	}
 	if err == nil {
-		s.log.Warn("a repair could not recover all keys; the damaged tables are kept until the loss is accepted",
+		s.log.Warn(
+			"a repair could not recover all keys; the damaged tables are kept until the loss is accepted",
 			"dir", dir)
 	}
 

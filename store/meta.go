@@ -231,7 +231,8 @@ func (s *Store) isInitialized() (bool, error) {
 		return false, wrap("checking whether the database is empty", err)
 	}
 	if foreign {
-		return false, fmt.Errorf("%w: %s contains a database that was not created by Starling", ErrFormat, s.opts.Dir)
+		return false, fmt.Errorf("%w: %s contains a database that was not created by Starling",
+			ErrFormat, s.opts.Dir)
 	}
 	return false, nil
 }

@@ -184,7 +184,9 @@ var metricList = []metric{
 	counter("file_cache_misses_total", "Accesses to an sstable that had to be opened.", func(s sample) float64 {
 		return float64(s.FileCache.Misses)
 	}),
-	gauge("open_files", "Number of open sstables.", func(s sample) float64 { return float64(s.FileCache.TableCount) }),
+	gauge("open_files", "Number of open sstables.", func(s sample) float64 {
+		return float64(s.FileCache.TableCount)
+	}),
 	gauge("open_iterators", "Number of open sstable iterators.", func(s sample) float64 {
 		return float64(s.TableIters)
 	}),
@@ -194,7 +196,9 @@ var metricList = []metric{
 		return float64(s.Levels[0].TableBytesFlushed)
 	}),
 	counter("flushes_total", "Memtables flushed.", func(s sample) float64 { return float64(s.Flush.Count) }),
-	counter("compactions_total", "Compactions completed.", func(s sample) float64 { return float64(s.Compact.Count) }),
+	counter("compactions_total", "Compactions completed.", func(s sample) float64 {
+		return float64(s.Compact.Count)
+	}),
 	counter("compaction_seconds_total", "Total time spent in compactions.", func(s sample) float64 {
 		return s.Compact.Duration.Seconds()
 	}),
@@ -237,11 +241,15 @@ var metricList = []metric{
 	counter("hints_deleted_total", "Hints deleted after delivery.", func(s sample) float64 {
 		return load(&s.store.counts.hintsDeleted)
 	}),
-	gauge("hints", "Hints currently stored for other nodes.", func(s sample) float64 { return float64(s.hints.hints) }),
+	gauge("hints", "Hints currently stored for other nodes.", func(s sample) float64 {
+		return float64(s.hints.hints)
+	}),
 	gauge("hint_bytes", "Bytes of the hints' keys and values.", func(s sample) float64 {
 		return float64(s.hints.bytes)
 	}),
-	counter("purged_total", "Keys that were purged.", func(s sample) float64 { return load(&s.store.counts.purged) }),
+	counter("purged_total", "Keys that were purged.", func(s sample) float64 {
+		return load(&s.store.counts.purged)
+	}),
 	counter("expired_dropped_total", "Keys and hints whose expired values were dropped before the key was purged.",
 		func(s sample) float64 { return load(&s.store.counts.expired) }),
 	counter("pruned_total", "Objects whose version vectors were pruned of retired actors.", func(s sample) float64 {

@@ -79,7 +79,8 @@ func appendLeaf(dst []byte, l merkle.Node) []byte {
 
 func decodeLeaf(b []byte) (merkle.Node, error) {
 	if len(b) != leafValueBytes {
-		return merkle.Node{}, fmt.Errorf("%w: Merkle leaf has an invalid length of %d bytes", ErrCorrupt, len(b))
+		return merkle.Node{}, fmt.Errorf("%w: Merkle leaf has an invalid length of %d bytes",
+			ErrCorrupt, len(b))
 	}
 	return merkle.Node{Sum: binary.BigEndian.Uint64(b), Keys: binary.BigEndian.Uint64(b[8:])}, nil
 }

@@ -223,7 +223,8 @@ func (s *Store) recordPositions(ctx context.Context) {
 		}
 
 		if err != nil && !failing {
-			s.log.Error("failed to record the synced log position; a truncated log may go undetected", "err", err)
+			s.log.Error("failed to record the synced log position; a truncated log may go undetected",
+				"err", err)
 		}
 		failing = err != nil
 	}

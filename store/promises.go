@@ -74,7 +74,9 @@ func (u *promiseTracker) remove(ref object.Ref) {
 func (u *promiseTracker) readKeys() []object.Ref {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return slices.SortedFunc(maps.Keys(u.slots), func(a, b object.Ref) int { return int(u.slots[a]) - int(u.slots[b]) })
+	return slices.SortedFunc(maps.Keys(u.slots), func(a, b object.Ref) int {
+		return int(u.slots[a]) - int(u.slots[b])
+	})
 }
 
 // recordPromise records next in a promise slot if it is a bare promise for a new key and a slot is

@@ -458,7 +458,11 @@ func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 	}
 
 	return object.Entry{
-		Ref:    object.Ref{Partition: partition, Bucket: bucket, Key: string(key[partitionBytes+len(bucket)+1:])},
+		Ref: object.Ref{
+			Partition: partition,
+			Bucket:    bucket,
+			Key:       string(key[partitionBytes+len(bucket)+1:]),
+		},
 		Object: o,
 	}, nil
 }

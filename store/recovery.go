@@ -146,7 +146,8 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 		return c, err
 	}
 	if !c.known && engine.Exists {
-		loss = fmt.Sprintf("the log cannot be verified, because the files %s-* are missing or damaged", positionsName)
+		loss = fmt.Sprintf("the log cannot be verified, because the files %s-* are missing or damaged",
+			positionsName)
 	}
 
 	if earlier, err := readFile(fsys, s.path(lossName)); err != nil {

@@ -150,7 +150,10 @@ func (s *Store) fireTimerBatch(j *journal, start, end []byte) (next []byte, err 
 			next = bytes.Clone(key)
 			return errStop
 		}
-		b.add(j, JournalEntry{Key: string(key[prefix+8:]), ExpiredMS: int64(binary.BigEndian.Uint64(key[prefix:]))})
+		b.add(j, JournalEntry{
+			Key:       string(key[prefix+8:]),
+			ExpiredMS: int64(binary.BigEndian.Uint64(key[prefix:])),
+		})
 		return b.batch.Delete(key, nil)
 	})
 

@@ -125,8 +125,17 @@ func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round,
 		if k.Object.Absent() || k.Action != purge.Delete && k.Action != purge.Prune {
 			return nil, errors.New("a proposed key has no object or no valid action")
 		}
-		ref := object.Ref{Partition: uint32(ring.Partition(stored, k.Key, partitions)), Bucket: stored, Key: k.Key}
-		keys[i] = purge.Key{Ref: ref, Hash: k.Object.Hash(stored, k.Key), Action: k.Action, Vector: k.Object.Vector}
+		ref := object.Ref{
+			Partition: uint32(ring.Partition(stored, k.Key, partitions)),
+			Bucket:    stored,
+			Key:       k.Key,
+		}
+		keys[i] = purge.Key{
+			Ref:    ref,
+			Hash:   k.Object.Hash(stored, k.Key),
+			Action: k.Action,
+			Vector: k.Object.Vector,
+		}
 	}
 
 	slices.SortFunc(keys, func(a, b purge.Key) int { return a.Ref.Compare(b.Ref) })

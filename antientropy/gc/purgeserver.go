@@ -129,7 +129,11 @@ func (s *PurgeServer) candidatesIn(
 			for c, err := range s.opts.Replica.Candidates(partition, after, dueMS) {
 				mustSeek = err == nil && weight(c.Ref.Bucket) == 0
 				if mustSeek {
-					after = object.Ref{Partition: partition, Bucket: c.Ref.Bucket, Key: afterAllKeys}
+					after = object.Ref{
+						Partition: partition,
+						Bucket:    c.Ref.Bucket,
+						Key:       afterAllKeys,
+					}
 					break
 				}
 				if !yield(c, err) {

@@ -257,7 +257,9 @@ func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition
 	}
 
 	slices.SortFunc(peers, ring.NodeID.Compare)
-	peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool { return !h.opts.Liveness.Alive(id) })
+	peers = slices.DeleteFunc(slices.Compact(peers), func(id ring.NodeID) bool {
+		return !h.opts.Liveness.Alive(id)
+	})
 	if len(peers) == 0 {
 		return nil, nil
 	}
@@ -386,7 +388,9 @@ var (
 	// is the accept flag of [Healer.LostPartitions].
 	lostKeysMethod = rpc.NewMethod(82, "lost_keys", rpc.Bulk,
 		rpc.Message(func(c *rpc.Codec, accept *bool) { c.Flag(1, accept) }),
-		rpc.Message(func(c *rpc.Codec, partitions *[]uint32) { rpc.Packed(c, 1, partitions, ring.MaxPartitions) }))
+		rpc.Message(func(c *rpc.Codec, partitions *[]uint32) {
+			rpc.Packed(c, 1, partitions, ring.MaxPartitions)
+		}))
 	// lostNamesMethod is like namesMethod, but lists only the keys that the member has lost.
 	lostNamesMethod = rpc.NewMethod(84, "lost_names", rpc.Bulk,
 		rpc.Message((*rpc.Codec).Ref), rpc.Message(codeNamesPage))
@@ -487,7 +491,9 @@ func (h *Healer) handleNames(ctx context.Context, after object.Ref) (page namesP
 func (h *Healer) handleLostNames(_ context.Context, after object.Ref) (namesPage, error) {
 	lost := h.LostKeys()
 	return namesPage{
-		Refs:     slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return ref.Partition != after.Partition }),
+		Refs: slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool {
+			return ref.Partition != after.Partition
+		}),
 		Complete: !slices.Contains(lost.UnknownKeyPartitions, after.Partition),
 	}.after(after), nil
 }
@@ -517,6 +523,8 @@ func (h *Healer) handleLostKeys(_ context.Context, accept bool) ([]uint32, error
 // LostKeys returns the keys that this node could not recover, excluding keys in dropped buckets.
 func (h *Healer) LostKeys() (lost LostData) {
 	lost.Keys, lost.UnknownKeyPartitions = h.opts.Replica.LostKeys()
-	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool { return h.opts.Replica.IsDropped(ref.Bucket) })
+	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool {
+		return h.opts.Replica.IsDropped(ref.Bucket)
+	})
 	return lost
 }

@@ -278,7 +278,8 @@ func (s *Scrubber) runPass(ctx context.Context) {
 		}
 	})
 
-	s.opts.Logger.Info("scrub running", "pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", remaining)
+	s.opts.Logger.Info("scrub running",
+		"pass", s.state.Pass, "requested", s.state.Requested, "bytes_left", remaining)
 	var savedAt time.Time
 	for _, f := range files {
 		if time.Since(savedAt) >= scrubCheckpoint {

@@ -78,7 +78,9 @@ first target in it.`,
 		Example: `  starling backup create /mnt/backups
   starling backup create s3://acme/starling --bucket carts --bucket orders`,
 		Args: optionalTargetArgs,
-		RunE: func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), targetOf(args), r) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.runJob(cmd.Context(), targetOf(args), r)
+		},
 	}
 
 	cmd.Flags().StringSliceVar(&r.Buckets, "bucket", nil, "back up only this `bucket`; repeatable")
@@ -225,7 +227,9 @@ listed as damaged, a restore prefers an intact backup, a prune does not count it
 and the next backup replaces the file. If you repair a file, verify again.`,
 		Example: `  starling backup verify /mnt/backups`,
 		Args:    optionalTargetArgs,
-		RunE:    func(cmd *cobra.Command, args []string) error { return a.runJob(cmd.Context(), targetOf(args), r) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.runJob(cmd.Context(), targetOf(args), r)
+		},
 	}
 
 	cmd.Flags().StringVar(&r.Backup, "backup", "", "verify only the backup with this `ID`")

@@ -253,7 +253,8 @@ func (a *app) confirmFeedChange(b *client.Bucket, p *client.BucketProperties) er
 		return nil
 	}
 
-	question := fmt.Sprintf("the change feed of bucket %s will be %s, and its readers must start over", b.Name, effect)
+	question := fmt.Sprintf("the change feed of bucket %s will be %s, and its readers must start over",
+		b.Name, effect)
 	if !isTerminal(a.in) || !isTerminal(a.err) {
 		return usagef("--yes is required: %s (to keep the feed, pass --conflicts %s --changes %s)",
 			question, cmp.Or(old.Conflicts, siblings), client.FormatDuration(old.Changes))

@@ -81,7 +81,8 @@ You can also use certificates from another CA; see docs/how-to/security.md.`,
 func openCA(dir string) (*certs.Authority, error) {
 	ca, err := certs.OpenAuthority(dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("no CA found in %s: create one with starling cert ca, or set --dir to its directory (%w)",
+		err = fmt.Errorf(
+			"no CA found in %s: create one with starling cert ca, or set --dir to its directory (%w)",
 			dir, err)
 	}
 	return ca, err
@@ -181,7 +182,9 @@ func newIssueCommand(a *app, dir *string, role certs.Role, cmd *cobra.Command) *
 	validity := lifetimeFlag(cmd, year)
 	renew := cmd.Flags().Bool("renew", false,
 		"replace existing certificates and their keys; the old ones stay valid unless revoked")
-	cmd.Args = func(cmd *cobra.Command, args []string) error { return exactArgs("NAME")(cmd, args[:min(len(args), 1)]) }
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		return exactArgs("NAME")(cmd, args[:min(len(args), 1)])
+	}
 
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		ca, err := openCA(*dir)
@@ -388,7 +391,8 @@ func findCerts(dir, arg string, onlyOld bool) ([]*x509.Certificate, error) {
 	case onlyOld:
 		return nil, fmt.Errorf("--old requires the name of a directory under %s, but got %q", dir, arg)
 	case err != nil:
-		return nil, fmt.Errorf("%q is not a directory under %s, a certificate file, or a fingerprint of 64 hex digits",
+		return nil, fmt.Errorf(
+			"%q is not a directory under %s, a certificate file, or a fingerprint of 64 hex digits",
 			arg, dir)
 	case chain[0].IsCA:
 		return nil, fmt.Errorf(

@@ -67,7 +67,8 @@ written while it runs may survive. To empty a whole bucket, use
 			return err
 		}
 		if o.Context != "" && (quorum.r > 0 || quorum.pr > 0) {
-			return usagef("--r and --pr apply only to a delete without --context, which reads the key first")
+			return usagef(
+				"--r and --pr apply only to a delete without --context, which reads the key first")
 		}
 
 		o.Timeout = a.timeout

@@ -146,7 +146,12 @@ func (p *valuePrinter) print(v *client.Value, err error) error {
 	switch {
 	case errors.As(err, &notFound):
 		if p.json {
-			jerr := p.printJSON(valueDoc{Bucket: p.bucket, Key: p.key, Context: notFound.Context, ETag: notFound.ETag})
+			jerr := p.printJSON(valueDoc{
+				Bucket:  p.bucket,
+				Key:     p.key,
+				Context: notFound.Context,
+				ETag:    notFound.ETag,
+			})
 			if jerr != nil {
 				return jerr
 			}

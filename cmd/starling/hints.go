@@ -92,7 +92,11 @@ func checkResponses[T any](a *app, responses []memberResponse[T]) ([]memberFailu
 		}
 
 		last = fmt.Errorf("%s: %w", r.member.Name, r.err)
-		failures = append(failures, memberFailure{Node: r.member.Name, Alive: r.member.Alive, Error: errorText(r.err)})
+		failures = append(failures, memberFailure{
+			Node:  r.member.Name,
+			Alive: r.member.Alive,
+			Error: errorText(r.err),
+		})
 		if r.member.Alive { // not wrapped, so one member's error does not set the exit code
 			incomplete = fmt.Errorf("%s did not respond: %s", r.member.Name, errorText(r.err))
 			continue

@@ -74,7 +74,8 @@ kind of data is converted.`,
 			return err
 		}
 		if o.concurrency < 1 || o.concurrency > maxImportConcurrency {
-			return usagef("invalid --concurrency %d: must be between 1 and %d", o.concurrency, maxImportConcurrency)
+			return usagef("invalid --concurrency %d: must be between 1 and %d",
+				o.concurrency, maxImportConcurrency)
 		}
 		if store.from != "ndjson" {
 			return a.importStore(cmd.Context(), o, &store, store.source(args, o.concurrency))
@@ -83,7 +84,8 @@ kind of data is converted.`,
 		o.bucket = args[0]
 		if len(args) == 1 || args[1] == "-" {
 			if o.statePath != "" {
-				return usagef("--state requires a FILE: an import from standard input cannot be resumed")
+				return usagef(
+					"--state requires a FILE: an import from standard input cannot be resumed")
 			}
 			return a.importFrom(cmd.Context(), o, a.in, nil)
 		}

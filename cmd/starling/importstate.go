@@ -84,7 +84,8 @@ func loadImportState(path, bucket string, input io.ReaderAt) (importState, error
 	case s.Bucket != bucket && s.Offset == 0: // the earlier import failed before its first line
 		return newImportState(bucket), nil
 	case s.Bucket != bucket:
-		return s, usagef("state file %s belongs to an import into bucket %s; remove it to start over", path, s.Bucket)
+		return s, usagef("state file %s belongs to an import into bucket %s; remove it to start over",
+			path, s.Bucket)
 	}
 
 	before, err := digestBefore(input, s.Offset)

@@ -80,7 +80,8 @@ func (s *storeFlags) validate(cmd *cobra.Command, args []string) error {
 	case s.from == "riak":
 		return exactArgs("NODE[,NODE...]")(cmd, args)
 	case s.from == "dynamodb" && len(s.dynamoDB.Key) != 1 && len(s.dynamoDB.Key) != 2:
-		return usagef("--key must name the table's partition key, and its sort key if it has one: --key id,created")
+		return usagef(
+			"--key must name the table's partition key, and its sort key if it has one: --key id,created")
 	case s.from == "ndjson" && len(args) != 2:
 		return exactArgs("BUCKET")(cmd, args)
 	}

@@ -373,7 +373,8 @@ func (a *app) changeLink(
 			return err
 		}
 		if l.State == client.LinkPeerPaused {
-			defer a.note("The other site has paused this link, and it stays paused until it is resumed there.")
+			defer a.note(
+				"The other site has paused this link, and it stays paused until it is resumed there.")
 		}
 		if a.output == outputJSON {
 			return a.printJSON(l)

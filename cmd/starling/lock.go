@@ -115,7 +115,8 @@ func (a *app) withLeaseClient(
 
 	if a.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, a.timeout, fmt.Errorf("timed out after %v (--timeout)", a.timeout))
+		ctx, cancel = context.WithTimeoutCause(ctx, a.timeout, fmt.Errorf("timed out after %v (--timeout)",
+			a.timeout))
 		defer cancel()
 	}
 

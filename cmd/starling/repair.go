@@ -282,7 +282,8 @@ func (w *repairWatch) result() error {
 		case len(r.last.Unreachable) > 0:
 			failed = append(failed, r.last.Node+" could not reach "+strings.Join(r.last.Unreachable, ", "))
 		case r.last.PairsDone < r.last.PairsTotal:
-			failed = append(failed, fmt.Sprintf("%s skipped %d pairs", r.last.Node, r.last.PairsTotal-r.last.PairsDone))
+			failed = append(failed, fmt.Sprintf("%s skipped %d pairs",
+				r.last.Node, r.last.PairsTotal-r.last.PairsDone))
 		}
 	}
 
@@ -313,7 +314,8 @@ func (a *app) printRepair(r *client.RepairStatus) error {
 			color = amber
 		}
 
-		t.add(color, m.Node, state, orDash(formatTime(m.Started.Time)), fmt.Sprintf("%d/%d", m.PairsDone, m.PairsTotal),
+		t.add(color, m.Node, state, orDash(formatTime(m.Started.Time)), fmt.Sprintf("%d/%d",
+			m.PairsDone, m.PairsTotal),
 			strconv.FormatUint(m.KeysShipped, 10), words.Bytes(int64(m.BytesShipped)),
 			orDash(strings.Join(m.Unreachable, ",")))
 	}

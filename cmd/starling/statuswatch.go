@@ -158,7 +158,9 @@ func (w *watch) recordChanges(s *statusDoc, timestamp string) (text lines) {
 	}
 
 	for _, m := range sortedByName(s.cluster.Members) {
-		isUnchanged := func(previous client.Member) bool { return previous.ID == m.ID && previous.State == m.State }
+		isUnchanged := func(previous client.Member) bool {
+			return previous.ID == m.ID && previous.State == m.State
+		}
 		if !slices.ContainsFunc(last.cluster.Members, isUnchanged) {
 			text.add(plain, "%s %s is now %s", timestamp, m.Name, m.State)
 		}

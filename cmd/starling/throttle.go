@@ -220,7 +220,11 @@ func checkThrottleUpdates(responses []memberResponse[client.TransferLimit]) ([]m
 		if r.err == nil {
 			continue
 		}
-		failures = append(failures, memberFailure{Node: r.member.Name, Alive: r.member.Alive, Error: errorText(r.err)})
+		failures = append(failures, memberFailure{
+			Node:  r.member.Name,
+			Alive: r.member.Alive,
+			Error: errorText(r.err),
+		})
 		all = append(all, fmt.Errorf("%s: %w", r.member.Name, r.err))
 		texts = append(texts, r.member.Name+": "+errorText(r.err))
 	}

@@ -225,7 +225,11 @@ func newGrantCommand(
 		var grants []client.Grant
 		bucket, prefix, _ := strings.Cut(strings.Join(args[2:], ""), "/")
 		for right := range strings.SplitSeq(args[1], ",") {
-			grants = append(grants, client.Grant{Right: client.Right(right), Bucket: bucket, Prefix: prefix})
+			grants = append(grants, client.Grant{
+				Right:  client.Right(right),
+				Bucket: bucket,
+				Prefix: prefix,
+			})
 		}
 		return a.changeUser(cmd.Context(), func(c *client.Client, ctx context.Context) (*client.User, error) {
 			return call(c, ctx, args[0], grants...)

@@ -148,7 +148,8 @@ func (c *cursor) update(m state.Map, isDraining func(*position) bool) error {
 	}
 
 	if numUnseen > 0 {
-		return fmt.Errorf("%w: several members have joined and been removed since the cursor was issued", ErrExpired)
+		return fmt.Errorf("%w: several members have joined and been removed since the cursor was issued",
+			ErrExpired)
 	}
 	return nil
 }
@@ -157,7 +158,8 @@ func (c *cursor) update(m state.Map, isDraining func(*position) bool) error {
 // event describes the loss, for the error message.
 func (c *cursor) loseJournal(m state.Map, event string) error {
 	if !c.hasSpare {
-		return fmt.Errorf("%w: %s before its journal had been read, and the other members may lack some of its changes",
+		return fmt.Errorf(
+			"%w: %s before its journal had been read, and the other members may lack some of its changes",
 			ErrExpired, event)
 	}
 	c.hasSpare = false
@@ -300,7 +302,8 @@ func decodeCursor(settings state.Settings, req Request) (*cursor, error) {
 	case !bytes.Equal(b[:5], header[:5]):
 		return nil, fmt.Errorf("%w: it was issued by another cluster", ErrExpired)
 	case !bytes.HasPrefix(b, header):
-		return nil, fmt.Errorf("%w: it was issued for another bucket or prefix; resume with the same bucket and prefix",
+		return nil, fmt.Errorf(
+			"%w: it was issued for another bucket or prefix; resume with the same bucket and prefix",
 			ErrBadCursor)
 	case !hmac.Equal(b[len(body):], sign(settings, req, body)):
 		return nil, errMalformed

@@ -288,7 +288,11 @@ func (st *Stream) resolve(r *keyRead, res coordinator.GetResult, expiredMS int64
 	}
 
 	r.change = &Change{Key: r.key, Result: res, View: view}
-	r.id = stateID{hash: o.Hash(st.record.StoredName(), r.key), lastWrite: res.LastWrite, pendingExpiries: len(pending)}
+	r.id = stateID{
+		hash:            o.Hash(st.record.StoredName(), r.key),
+		lastWrite:       res.LastWrite,
+		pendingExpiries: len(pending),
+	}
 	return nil
 }
 

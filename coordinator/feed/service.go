@@ -169,7 +169,10 @@ func (s *Service) confirmFeeds(ctx context.Context) bool {
 			continue
 		}
 
-		page, _, err := s.opts.Replica.ReadJournal(store.JournalQuery{Bucket: record.StoredName(), ID: record.Feed})
+		page, _, err := s.opts.Replica.ReadJournal(store.JournalQuery{
+			Bucket: record.StoredName(),
+			ID:     record.Feed,
+		})
 		if err == nil && page.Confirmed {
 			continue
 		}
@@ -300,7 +303,8 @@ func checkFeed(record bucket.Record, lastChange, feed uint64) error {
 	case feed > lastChange:
 		return errBehind
 	case record.Feed == 0:
-		return fmt.Errorf("%w: bucket %s was dropped, or its change feed was turned off", ErrExpired, record.Name)
+		return fmt.Errorf("%w: bucket %s was dropped, or its change feed was turned off",
+			ErrExpired, record.Name)
 	}
 
 	return fmt.Errorf(

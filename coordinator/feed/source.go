@@ -105,7 +105,9 @@ func (st *Stream) updateMembers(m state.Map) error {
 			st.sources[i] = old[at]
 			continue
 		}
-		r := m.Members[slices.IndexFunc(m.Members, func(r state.Member) bool { return keyOf(r.ID) == p.member })]
+		r := m.Members[slices.IndexFunc(m.Members, func(r state.Member) bool {
+			return keyOf(r.ID) == p.member
+		})]
 		st.sources[i] = &source{queue: queue{id: r.ID}, position: p, name: r.Name}
 	}
 
@@ -211,7 +213,8 @@ func (st *Stream) selectShard(entries []store.JournalEntry) []store.JournalEntry
 func (st *Stream) checkPage(src *source, r *pollReply) error {
 	switch {
 	case r.Tail.Compare(src.Position) < 0:
-		return fmt.Errorf("%w: the data directory of %s has been rolled back to an earlier state", ErrExpired, src.name)
+		return fmt.Errorf("%w: the data directory of %s has been rolled back to an earlier state",
+			ErrExpired, src.name)
 	case r.HasGap:
 		return fmt.Errorf(
 			"%w: the journal of %s no longer reaches back to it; bucket %s keeps changes for %v, "+

@@ -389,7 +389,8 @@ func (m Map) Find(nameOrID string) (Member, error) {
 	case 1:
 		return present[0], nil
 	case 0:
-		return Member{}, fmt.Errorf("%w: %q: the members are %s", ErrUnknownMember, nameOrID, m.formatCurrentMembers())
+		return Member{}, fmt.Errorf("%w: %q: the members are %s",
+			ErrUnknownMember, nameOrID, m.formatCurrentMembers())
 	default:
 		return Member{}, fmt.Errorf("%w: %q matches %s: specify the member by ID",
 			ErrUnknownMember, nameOrID, formatMembers(present))
@@ -491,7 +492,8 @@ func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 		return m, nil
 	}
 	if !old.Successor.IsZero() {
-		return Map{}, fmt.Errorf("%w: %s (%v) was already replaced by %v", ErrInvalid, old.Name, dead, old.Successor)
+		return Map{}, fmt.Errorf("%w: %s (%v) was already replaced by %v",
+			ErrInvalid, old.Name, dead, old.Successor)
 	}
 
 	if next.State >= Leaving {
@@ -499,7 +501,8 @@ func (m Map) Replace(dead, successor ring.NodeID) (Map, error) {
 			ErrInvalid, next.Name, successor, next.State)
 	}
 	if before, ok := m.predecessors()[successor]; ok {
-		return Map{}, fmt.Errorf("%w: %s (%v) has already replaced %v", ErrInvalid, next.Name, successor, before)
+		return Map{}, fmt.Errorf("%w: %s (%v) has already replaced %v",
+			ErrInvalid, next.Name, successor, before)
 	}
 
 	old.Epoch = m.Epoch() + 1

@@ -431,7 +431,10 @@ func decodeStarts(b []byte) ([]Start, error) {
 
 	var starts []Start
 	for ; len(b) > 0; b = b[startBytes:] {
-		starts = append(starts, Start{Version: binary.BigEndian.Uint64(b), Token: binary.BigEndian.Uint32(b[8:])})
+		starts = append(starts, Start{
+			Version: binary.BigEndian.Uint64(b),
+			Token:   binary.BigEndian.Uint32(b[8:]),
+		})
 	}
 	return starts, nil
 }

@@ -192,7 +192,9 @@ func (e *edit) successor(n NewMember, dead state.Member) (ring.NodeID, error) {
 
 // byName returns the non-removed member with the given name.
 func byName(m state.Map, name string) (state.Member, bool) {
-	i := slices.IndexFunc(m.Members, func(r state.Member) bool { return r.Name == name && r.State != state.Removed })
+	i := slices.IndexFunc(m.Members, func(r state.Member) bool {
+		return r.Name == name && r.State != state.Removed
+	})
 	if i < 0 {
 		return state.Member{}, false
 	}

@@ -379,7 +379,8 @@ func (p *planner) warnDataLoss() (w []string) {
 func (p *planner) warnDepartures() (w []string) {
 	up := displayNames(removedMembers(p.before, p.after), func(r state.Member) bool { return p.isAlive(r.ID) })
 	if len(up) > 0 {
-		w = append(w, fmt.Sprintf("%s up: let %s leave instead, so that %s can hand off data that no other member has.",
+		w = append(w, fmt.Sprintf(
+			"%s up: let %s leave instead, so that %s can hand off data that no other member has.",
 			listWithIs(up), words.ChooseForm(len(up), "it", "them"), words.ChooseForm(len(up), "it", "they")))
 	}
 
@@ -429,7 +430,8 @@ func (p *planner) warnFailures() (w []string) {
 	}
 	if otherDown := p.otherDownMembers(); len(otherDown) > 0 {
 		w = append(w,
-			fmt.Sprintf("%s down and counted as failed when computing fault tolerance.", listWithIs(otherDown)))
+			fmt.Sprintf("%s down and counted as failed when computing fault tolerance.",
+				listWithIs(otherDown)))
 	}
 
 	switch {
@@ -447,12 +449,14 @@ func (p *planner) warnFailures() (w []string) {
 			"Afterwards some partitions still cannot be read and written at quorum: "+
 				"members that are down must come back, or be removed or replaced.")
 	case after.Nodes < before.Nodes:
-		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.",
+		w = append(w, fmt.Sprintf(
+			"Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.",
 			formatCount(after.Nodes, "member"), before.Nodes))
 	}
 
 	if after.Nodes >= 0 && after.Zones < before.Zones {
-		w = append(w, fmt.Sprintf("Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.",
+		w = append(w, fmt.Sprintf(
+			"Afterwards the cluster tolerates the failure of %s; it currently tolerates %d.",
 			formatCount(after.Zones, "zone"), before.Zones))
 	}
 	return w

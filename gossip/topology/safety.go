@@ -174,7 +174,8 @@ func (s *stopCheck) hintsUnknown() []Reason {
 	return []Reason{{
 		KindUnknown,
 		0,
-		fmt.Sprintf("It is not known whether %s holds hints for other members: it did not report a count.", s.name()),
+		fmt.Sprintf("It is not known whether %s holds hints for other members: it did not report a count.",
+			s.name()),
 	}}
 }
 

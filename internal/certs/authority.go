@@ -208,7 +208,8 @@ func (r Request) Check() error {
 	for _, host := range r.Hosts {
 		switch ip, err := netip.ParseAddr(host); {
 		case err == nil && (ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != ""):
-			return fmt.Errorf("clients cannot connect to %s: specify the address of the machine that runs %s",
+			return fmt.Errorf(
+				"clients cannot connect to %s: specify the address of the machine that runs %s",
 				host, r.Name)
 		case err != nil && (len(host) > 253 || !validHost.MatchString(host)):
 			return fmt.Errorf(

@@ -156,7 +156,8 @@ func loadBundle(dir string, ca []byte, previous *bundle) (*bundle, error) {
 		return nil, err
 	}
 	if bytes.Contains(key, []byte("ENCRYPTED")) {
-		return nil, fmt.Errorf("%s is protected by a passphrase: remove the passphrase, for example with openssl pkey",
+		return nil, fmt.Errorf(
+			"%s is protected by a passphrase: remove the passphrase, for example with openssl pkey",
 			in(KeyFile))
 	}
 	if b.pair, err = tls.X509KeyPair(cert, key); err != nil {
@@ -205,7 +206,8 @@ func (b *bundle) verifyNode() error {
 		b.chain = chain
 		return nil
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return fmt.Errorf("certificate %q is valid only from %s to %s: renew it, or correct this machine's clock",
+		return fmt.Errorf(
+			"certificate %q is valid only from %s to %s: renew it, or correct this machine's clock",
 			invalid.Cert.Subject.CommonName, invalid.Cert.NotBefore.Format(time.RFC3339),
 			invalid.Cert.NotAfter.Format(time.RFC3339))
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:

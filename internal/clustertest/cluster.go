@@ -72,7 +72,12 @@ func New(t testing.TB, o Options) *Cluster {
 		id := NodeID(i)
 		s := storetest.Options{Image: o.Image, Sync: o.Sync, Rand: newActorSource(i)}.Open(t)
 		c.IDs = append(c.IDs, id)
-		c.Nodes = append(c.Nodes, &Node{ID: id, Store: s, Replica: replica.New(id, s.Store), Peers: c.Net.Caller(id)})
+		c.Nodes = append(c.Nodes, &Node{
+			ID:      id,
+			Store:   s,
+			Replica: replica.New(id, s.Store),
+			Peers:   c.Net.Caller(id),
+		})
 	}
 
 	c.SetView(StableView(c.Ring, 0))

@@ -41,7 +41,10 @@ func (m *Method[Q, A]) Start(c Caller, to ring.NodeID, deadline time.Time, q Q, 
 	if t, ok := c.(*Transport); ok {
 		if conn, at := t.existingConn(to, m.Endpoint); conn != nil {
 			b := t.encode(m.Endpoint, func(dst []byte) []byte { return m.Request.Append(dst, q) })
-			return Pending{conn: conn, id: conn.Start(deadline, m.Number, b, &asyncCall[Q, A]{t, m, at, q, r})}
+			return Pending{
+				conn: conn,
+				id:   conn.Start(deadline, m.Number, b, &asyncCall[Q, A]{t, m, at, q, r}),
+			}
 		}
 	}
 	return m.startGoroutine(c, to, deadline, q, r)

@@ -124,7 +124,12 @@ func (t *Transport) wireOptions(metrics *wire.Metrics) wire.Options {
 	o := &t.opts
 	onMisdirected := func(p wire.Preface, from net.Addr) {
 		if o.OnMisdirected != nil {
-			o.OnMisdirected(MisdirectedCall{Cluster: p.Cluster, Member: p.Callee, Caller: p.Node, From: from})
+			o.OnMisdirected(MisdirectedCall{
+				Cluster: p.Cluster,
+				Member:  p.Callee,
+				Caller:  p.Node,
+				From:    from,
+			})
 		}
 	}
 
@@ -249,7 +254,8 @@ func (t *Transport) resolve(to target, e *Endpoint) (target, error) {
 	case !ok:
 		return to, fmt.Errorf("%w: no address is known for node %s", ErrUnreachable, to.node)
 	case e != pingMethod.Endpoint && e.Class != Secret && t.opts.Ready != nil && !t.opts.Ready():
-		return to, fmt.Errorf("%w: this node has not exchanged cluster maps with another member yet", ErrUnreachable)
+		return to, fmt.Errorf("%w: this node has not exchanged cluster maps with another member yet",
+			ErrUnreachable)
 	}
 
 	return to, nil

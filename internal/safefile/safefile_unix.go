@@ -58,7 +58,8 @@ func openStaging(path string) (*os.File, error) {
 	case isLocked || !os.SameFile(opened, named):
 		err = fmt.Errorf("another process is writing %s: wait for it to finish, or choose another file", path)
 	case existed && !isOwnFile(opened):
-		err = fmt.Errorf("%s is in the way, and is not a regular file of this user: remove it, or choose another file",
+		err = fmt.Errorf(
+			"%s is in the way, and is not a regular file of this user: remove it, or choose another file",
 			path)
 	}
 

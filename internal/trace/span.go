@@ -144,7 +144,12 @@ func (s *Span) update(f func()) {
 func (s *Span) Propagate() (p Parent) {
 	s.update(func() {
 		s.continued = true
-		p = Parent{Trace: s.req.trace, Span: spanIDOf(s.sdk.SpanContext()), Sampled: s.req.sampled, Keep: s.req.kept}
+		p = Parent{
+			Trace:   s.req.trace,
+			Span:    spanIDOf(s.sdk.SpanContext()),
+			Sampled: s.req.sampled,
+			Keep:    s.req.kept,
+		}
 	})
 	return p
 }

@@ -176,7 +176,8 @@ func (g *Guard) pull(ctx context.Context, from ring.NodeID) error {
 	}
 	if len(remote.Records) > 0 {
 		if err := g.merge(remote.Records); err != nil {
-			g.opts.Logger.Error("failed to save changes to users and tokens; they are still in effect", "err", err)
+			g.opts.Logger.Error("failed to save changes to users and tokens; they are still in effect",
+				"err", err)
 		}
 	}
 

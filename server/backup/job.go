@@ -100,7 +100,8 @@ func (j *job) perform(ctx context.Context, work func(context.Context) error) {
 	switch cause := context.Cause(ctx); {
 	case err == nil:
 		s.State, s.Error = client.JobDone, ""
-		log.Info("backup job done", "backup", s.Backup, "keys", s.Keys, "sent_bytes", s.SentBytes, "notes", s.Notes)
+		log.Info("backup job done",
+			"backup", s.Backup, "keys", s.Keys, "sent_bytes", s.SentBytes, "notes", s.Notes)
 	case cause == nil:
 		s.State, s.Error = client.JobFailed, err.Error()
 		log.Warn("backup job failed", "err", err, "notes", s.Notes)

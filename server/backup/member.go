@@ -54,7 +54,8 @@ func (s *Service) handleInventory(ctx context.Context, epoch uint64) (h holdings
 	// Check the epoch last, because a member that started leaving during the scan may already have
 	// handed off its hints.
 	if localEpoch := s.opts.Replica.View().Epoch(); localEpoch != epoch {
-		return holdings{}, fmt.Errorf("%w: local epoch is %d, request has %d", replica.ErrStaleRing, localEpoch, epoch)
+		return holdings{}, fmt.Errorf("%w: local epoch is %d, request has %d",
+			replica.ErrStaleRing, localEpoch, epoch)
 	}
 	return h, nil
 }

@@ -206,7 +206,10 @@ func (c *cluster) read(
 			q := readRequest{Hints: round.location < replicaRows}
 			for _, i := range requested[id] {
 				if r.objects[i].Size() > bulkThreshold {
-					q.Known = append(q.Known, knownVersions{Index: len(q.Refs), Vector: r.objects[i].Vector})
+					q.Known = append(q.Known, knownVersions{
+						Index:  len(q.Refs),
+						Vector: r.objects[i].Vector,
+					})
 				}
 				q.Refs = append(q.Refs, refs[i])
 				q.Partitions = v.appendVersion(q.Partitions, refs[i])

@@ -38,7 +38,11 @@ func (j *job) restore(ctx context.Context, id string) (err error) {
 		return err
 	}
 
-	r := &restoreRun{cluster: newCluster(j), manifest: m, restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()}}
+	r := &restoreRun{
+		cluster:  newCluster(j),
+		manifest: m,
+		restorer: datatype.Restorer{NowMS: j.opts.Now().UnixMilli()},
+	}
 	_, _ = rand.Read(r.restorer.Salt[:]) // crypto/rand.Read never fails.
 	if m.Cluster == j.opts.Cluster() {
 		r.restorer.EarliestMS = r.restorer.NowMS

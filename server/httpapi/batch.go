@@ -718,8 +718,9 @@ func (d *opDocument) key() (string, *problem) {
 		return "", p
 	case len(key) == 0 || len(key) > client.MaxKeyBytes:
 		return "", withField("key", &problem{
-			kind:   &kindKey,
-			detail: fmt.Sprintf("The key has %d bytes, but must have between 1 and %d.", len(key), client.MaxKeyBytes),
+			kind: &kindKey,
+			detail: fmt.Sprintf("The key has %d bytes, but must have between 1 and %d.",
+				len(key), client.MaxKeyBytes),
 		})
 	}
 
@@ -733,7 +734,8 @@ func (d *opDocument) value() ([]byte, *problem) { return textOrBase64("value", d
 func textOrBase64(name string, text, encoded *string) ([]byte, *problem) {
 	switch {
 	case text == nil && encoded == nil:
-		return nil, withField(name, badOperation(fmt.Sprintf("Either %s or %s_base64 is required.", name, name)))
+		return nil, withField(name, badOperation(fmt.Sprintf("Either %s or %s_base64 is required.",
+			name, name)))
 	case text != nil && encoded != nil:
 		return nil, withField(name,
 			badOperation(fmt.Sprintf("The fields %s and %s_base64 cannot be used together.", name, name)))

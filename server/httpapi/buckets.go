@@ -582,7 +582,8 @@ func (b *bucketInfo) checkValue(value []byte) *problem {
 		reason := strings.TrimPrefix(errorText(err), errorText(datatype.ErrModeMismatch)+": ")
 		return &problem{
 			kind: &kindInvalidValue,
-			detail: fmt.Sprintf("The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.",
+			detail: fmt.Sprintf(
+				"The value is not valid for a bucket with conflicts=%s: %s. Nothing was written.",
 				m, reason),
 		}
 	}

@@ -166,7 +166,11 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	defer cancel()
 	defer context.AfterFunc(s.streams, cancel)()
 
-	stream, err := s.opts.Feeds.Open(ctx, feed.Request{Bucket: q.bucket, Prefix: q.want.prefix, Since: q.want.since})
+	stream, err := s.opts.Feeds.Open(ctx, feed.Request{
+		Bucket: q.bucket,
+		Prefix: q.want.prefix,
+		Since:  q.want.since,
+	})
 	if err != nil {
 		return s.feedProblem(err)
 	}

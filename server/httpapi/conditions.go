@@ -198,7 +198,8 @@ func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
 	if partitions > 0 {
-		s.opts.Logger.Warn("data loss was accepted by an administrator", "partitions", partitions, "from", r.RemoteAddr)
+		s.opts.Logger.Warn("data loss was accepted by an administrator",
+			"partitions", partitions, "from", r.RemoteAddr)
 		s.recordAction(r, "accepted the loss in %s", words.Count(partitions, "partition"))
 	}
 

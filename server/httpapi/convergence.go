@@ -152,7 +152,8 @@ func boolParameter(query map[string][]string, name string, defaultValue bool) (b
 	case "true", "false":
 		return value == "true", nil
 	default:
-		return false, badParameter(name, fmt.Sprintf("Invalid %s=%q: must be true or false.", name, truncate(value)))
+		return false, badParameter(name, fmt.Sprintf("Invalid %s=%q: must be true or false.",
+			name, truncate(value)))
 	}
 }
 

@@ -39,7 +39,8 @@ func (s *Server) acquireFanOut() (done func(), p *problem) {
 		return nil, rejection(
 			&kindOverloaded,
 			opAdmin,
-			fmt.Sprintf("This node has reached its limit of %d concurrent requests that query other members.",
+			fmt.Sprintf(
+				"This node has reached its limit of %d concurrent requests that query other members.",
 				maxFanOuts),
 		)
 	}
@@ -139,7 +140,10 @@ func explainNode(r *coordinator.ExplainedReplica, m state.Map) client.ExplainedR
 
 	d.Hints = len(r.Reply.Hints)
 	for _, h := range r.Reply.Hints {
-		d.HeldFor = append(d.HeldFor, client.HeldFor{Node: nodeName(m, h.Target), Hash: replicaHash(h.Object.Hash)})
+		d.HeldFor = append(d.HeldFor, client.HeldFor{
+			Node: nodeName(m, h.Target),
+			Hash: replicaHash(h.Object.Hash),
+		})
 	}
 
 	if r.Role != coordinator.RoleFallback {

@@ -116,7 +116,8 @@ func contentType(h http.Header) (string, *problem) {
 			fmt.Sprintf("Content-Type has %d bytes, but the limit is %d.", len(v), maxContentTypeBytes))
 	case !isMediaType(v) || !utf8.ValidString(v):
 		return "", badHeader("Content-Type",
-			fmt.Sprintf("Content-Type %q is not a valid media type, such as text/plain; charset=utf-8.", truncate(v)))
+			fmt.Sprintf("Content-Type %q is not a valid media type, such as text/plain; charset=utf-8.",
+				truncate(v)))
 	}
 
 	return v, nil
@@ -156,7 +157,8 @@ func metaFields(h http.Header) ([]object.Field, *problem) {
 		f := object.Field{Name: strings.ToLower(name[len(hMetaPrefix):]), Value: values[0]}
 		if f.Name == "" || len(f.Name) > maxMetaNameBytes {
 			return nil, badHeader(truncate(name),
-				fmt.Sprintf("The name after %s must have 1 to %d bytes.", hMetaPrefix, maxMetaNameBytes))
+				fmt.Sprintf("The name after %s must have 1 to %d bytes.",
+					hMetaPrefix, maxMetaNameBytes))
 		}
 		if !utf8.ValidString(f.Value) {
 			return nil, badHeader(name, name+" is not valid UTF-8.")
@@ -185,7 +187,8 @@ func idempotencyKey(h http.Header) (string, *problem) {
 	if _, ok := h[hIdempotencyKey]; !ok {
 		if _, ok := h[hIdempotencyAge]; ok {
 			return "", badHeader(hIdempotencyAge,
-				fmt.Sprintf("%s requires an %s header. Send both, or neither.", hIdempotencyAge, hIdempotencyKey))
+				fmt.Sprintf("%s requires an %s header. Send both, or neither.",
+					hIdempotencyAge, hIdempotencyKey))
 		}
 		return "", nil
 	}
@@ -202,7 +205,8 @@ func idempotencyKey(h http.Header) (string, *problem) {
 
 	if invalid {
 		return "", badHeader(hIdempotencyKey,
-			fmt.Sprintf("%s must be 1 to %d printable ASCII characters.", hIdempotencyKey, maxIdempotencyKeyBytes))
+			fmt.Sprintf("%s must be 1 to %d printable ASCII characters.",
+				hIdempotencyKey, maxIdempotencyKeyBytes))
 	}
 	return v, nil
 }

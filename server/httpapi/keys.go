@@ -207,7 +207,11 @@ func (s *Server) notReady(o op) *problem {
 // rejection returns the problem for a request that was rejected before it had any effect.
 func rejection(k *problemKind, o op, detail string) *problem {
 	maybeApplied := false
-	return &problem{kind: k, detail: detail + writeOutcomeText(o.isWrite(), maybeApplied), maybeApplied: &maybeApplied}
+	return &problem{
+		kind:         k,
+		detail:       detail + writeOutcomeText(o.isWrite(), maybeApplied),
+		maybeApplied: &maybeApplied,
+	}
 }
 
 // bytesOverloaded records a rejection due to MaxInflightBytes in the metrics, and returns the error
@@ -380,7 +384,8 @@ func parseKeyPath(u *url.URL, prefix, middle string) (bucket, key string, _ *pro
 	if key == "" || len(key) > client.MaxKeyBytes {
 		return "", "", &problem{
 			kind: &kindKey,
-			detail: fmt.Sprintf("The key has %d bytes after percent-decoding, but must have between 1 and %d.",
+			detail: fmt.Sprintf(
+				"The key has %d bytes after percent-decoding, but must have between 1 and %d.",
 				len(key), client.MaxKeyBytes),
 		}
 	}

@@ -95,10 +95,14 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 	}
 
 	scope := listScope{
-		paramScope: paramScope{op: opList, replicas: int(q.cluster.Settings.Replicas), maxTimeout: s.opts.MaxTimeout},
-		specs:      listSpecs,
-		maxLimit:   maxLimit,
-		common:     &q.params,
+		paramScope: paramScope{
+			op:         opList,
+			replicas:   int(q.cluster.Settings.Replicas),
+			maxTimeout: s.opts.MaxTimeout,
+		},
+		specs:    listSpecs,
+		maxLimit: maxLimit,
+		common:   &q.params,
 	}
 
 	if p = scope.parse(q.r.URL.RawQuery, &q.want); p != nil {
@@ -393,7 +397,8 @@ func (c *listScope) parse(query string, p *listParams) *problem {
 		i := slices.IndexFunc(c.specs, func(spec listSpec) bool { return spec.name == name })
 		if i < 0 {
 			return badParameter(name,
-				fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, c.op.description(), c.specNames()))
+				fmt.Sprintf("Unknown parameter %q: %s accepts %s.",
+					name, c.op.description(), c.specNames()))
 		}
 		if seen&(1<<i) != 0 {
 			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
@@ -424,7 +429,8 @@ func setAfter(_ *listScope, p *listParams, value string) error { return setListK
 // maximum key length.
 func setListKey(field *string, value string) error {
 	if len(value) > client.MaxKeyBytes {
-		return fmt.Errorf("it has %d bytes after percent-decoding, but the limit is %d", len(value), client.MaxKeyBytes)
+		return fmt.Errorf("it has %d bytes after percent-decoding, but the limit is %d",
+			len(value), client.MaxKeyBytes)
 	}
 	*field = value
 	return nil

@@ -240,7 +240,8 @@ func preconditionProblem(precondition *PreconditionError, m state.Map) *problem 
 		detail += fmt.Sprintf(" %s would be left without an in-sync replica.", words.Count(n, "partition"))
 	}
 	if n := len(precondition.AtRisk); n > 0 {
-		detail += fmt.Sprintf(" %s would have fewer in-sync replicas than a quorum.", words.Count(n, "partition"))
+		detail += fmt.Sprintf(" %s would have fewer in-sync replicas than a quorum.",
+			words.Count(n, "partition"))
 	}
 	if len(precondition.Lost)+len(precondition.AtRisk) > 0 {
 		detail += ` Set "force": true to proceed anyway; data that no other replica has will be lost permanently.`
@@ -357,7 +358,8 @@ func parseChange(m state.Map, query map[string][]string) (c topology.Change, p *
 	for _, name := range planParams {
 		count += len(query[name])
 		if count > ring.MaxMembers {
-			return c, badParameter(name, fmt.Sprintf("A plan can include at most %d changes.", ring.MaxMembers))
+			return c, badParameter(name, fmt.Sprintf("A plan can include at most %d changes.",
+				ring.MaxMembers))
 		}
 		for _, value := range query[name] {
 			if p := pr.add(name, value); p != nil {
@@ -397,7 +399,10 @@ func (pr *changeParser) add(name, value string) *problem {
 			return badFormat(name, value, "DEAD:NEW, where DEAD is a member and NEW is the name of its replacement")
 		}
 		id, p := memberParameter(pr.m, name, value, member)
-		pr.c.Replace = append(pr.c.Replace, topology.Replacement{Dead: id, Successor: topology.NewMember{Name: rest}})
+		pr.c.Replace = append(pr.c.Replace, topology.Replacement{
+			Dead:      id,
+			Successor: topology.NewMember{Name: rest},
+		})
 		return p
 	case "zone":
 		if !ok {
@@ -407,7 +412,8 @@ func (pr *changeParser) add(name, value string) *problem {
 	default:
 		weight, valid := parseWeight(rest)
 		if !ok || !valid {
-			return badFormat(name, value, fmt.Sprintf("MEMBER:WEIGHT with a weight from 1 to %d", ring.MaxWeight))
+			return badFormat(name, value, fmt.Sprintf("MEMBER:WEIGHT with a weight from 1 to %d",
+				ring.MaxWeight))
 		}
 		return setOnce(pr.m, pr.c.Weights, name, value, member, weight)
 	}

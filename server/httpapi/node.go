@@ -137,7 +137,8 @@ func (s *Server) putTransferLimit(w http.ResponseWriter, r *http.Request) *probl
 
 	until := s.opts.Now().Add(time.Duration(seconds) * time.Second)
 	s.opts.TransferLimit.Change(rate, until)
-	s.opts.Logger.Info("changed transfer rate limit", "bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
+	s.opts.Logger.Info("changed transfer rate limit",
+		"bytes_per_second", rate, "until", until, "from", r.RemoteAddr)
 	s.recordAction(r, "limited the transfers of %s to %s/s for %s",
 		s.opts.Name, words.Bytes(rate), words.Duration(time.Duration(seconds)*time.Second))
 	return s.writeTransferLimit(w)
@@ -160,7 +161,9 @@ func readTransferLimit(w http.ResponseWriter, r *http.Request) (rate, seconds in
 	rateField := boundedField{
 		allowed: fmt.Sprintf("0 to pause transfers, or an integer from %d to %d",
 			client.MinTransferRate, client.MaxTransferRate),
-		within: func(n int64) bool { return n == 0 || n >= client.MinTransferRate && n <= client.MaxTransferRate },
+		within: func(n int64) bool {
+			return n == 0 || n >= client.MinTransferRate && n <= client.MaxTransferRate
+		},
 	}
 
 	secondsField := boundedField{
@@ -253,7 +256,8 @@ func (s *Server) hintTarget(m state.Map, query map[string][]string) (ring.NodeID
 
 	return ring.NodeID{}, &problem{
 		kind: &kindNoNode,
-		detail: fmt.Sprintf("The cluster has no member %q, and this node has no hints for a node with that name.",
+		detail: fmt.Sprintf(
+			"The cluster has no member %q, and this node has no hints for a node with that name.",
 			truncate(name)),
 	}
 }

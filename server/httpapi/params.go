@@ -129,7 +129,8 @@ func (scope *paramScope) parse(query string, p *params) *problem {
 		i := scope.find(name)
 		if i < 0 {
 			return badParameter(name,
-				fmt.Sprintf("Unknown parameter %q: %s accepts %s.", name, scope.op.description(), scope.allowed()))
+				fmt.Sprintf("Unknown parameter %q: %s accepts %s.",
+					name, scope.op.description(), scope.allowed()))
 		}
 		if seen&(1<<i) != 0 {
 			return badParameter(name, fmt.Sprintf("The parameter %q appears more than once.", name))
@@ -353,7 +354,8 @@ func checkParams(query string, known []string, allowRepeats bool) *problem {
 			return badParameter(name, fmt.Sprintf("Unknown parameter %q: this resource accepts no parameters.", name))
 		case !slices.Contains(known, name):
 			return badParameter(name,
-				fmt.Sprintf("Unknown parameter %q: this resource accepts %s.", name, strings.Join(known, ", ")))
+				fmt.Sprintf("Unknown parameter %q: this resource accepts %s.",
+					name, strings.Join(known, ", ")))
 		}
 
 		if !allowRepeats {

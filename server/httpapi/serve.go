@@ -194,7 +194,12 @@ type limitedListener struct {
 }
 
 func newLimitedListener(ln net.Listener, s *Server) *limitedListener {
-	return &limitedListener{Listener: ln, server: s, closeOnce: sync.OnceValue(ln.Close), ready: make(chan struct{})}
+	return &limitedListener{
+		Listener:  ln,
+		server:    s,
+		closeOnce: sync.OnceValue(ln.Close),
+		ready:     make(chan struct{}),
+	}
 }
 
 // Close implements [net.Listener]. It is safe to call more than once.

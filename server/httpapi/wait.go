@@ -106,7 +106,12 @@ func (s *Server) wait(q *keyRequest) *problem {
 
 	for {
 		watch, err := s.opts.Watcher.Watch(
-			coordinator.GetRequest{Bucket: q.stored, Key: q.key, Consistency: q.consistency(), Session: q.context},
+			coordinator.GetRequest{
+				Bucket:      q.stored,
+				Key:         q.key,
+				Consistency: q.consistency(),
+				Session:     q.context,
+			},
 			q.params.timeout,
 		)
 		if err != nil {

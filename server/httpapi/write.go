@@ -454,7 +454,8 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 	case errors.As(err, &sizeErr):
 		return 0, badAdd(fmt.Sprintf("This body exceeds the limit of %d bytes.", maxAddBytes))
 	case err != nil:
-		return 0, badAdd(fmt.Sprintf("This body was cut off or timed out after %s.", words.Count(len(body), "byte")))
+		return 0, badAdd(fmt.Sprintf("This body was cut off or timed out after %s.",
+			words.Count(len(body), "byte")))
 	}
 
 	q.bodyRead = true

@@ -158,7 +158,8 @@ func parseInvitation(text, name string) (invitation, error) {
 				"which begins with %s",
 			ErrInvalid, invitationPrefix)
 	case x.Bucket != name:
-		return x, fmt.Errorf("%w: the invitation is for bucket %s, and a link needs the same name at both sites",
+		return x, fmt.Errorf(
+			"%w: the invitation is for bucket %s, and a link needs the same name at both sites",
 			ErrInvalid, x.Bucket)
 	}
 
@@ -259,7 +260,8 @@ func (s *Service) pair(r bucket.Record, o offer) (bucket.Link, error) {
 	case caErr != nil || o.Peer.ID == 0 || o.Members == 0:
 		return l, fmt.Errorf("%w: the description of the other site is malformed", ErrInvalid)
 	case o.Peer.Cluster == m.Settings.Cluster:
-		return l, fmt.Errorf("%w: the invitation was issued by this cluster; accept it at the other site", ErrConflict)
+		return l, fmt.Errorf("%w: the invitation was issued by this cluster; accept it at the other site",
+			ErrConflict)
 	case o.Mode != r.Properties.Mode:
 		return l, fmt.Errorf(
 			"%w: bucket %s has conflicts=%s here and conflicts=%s at the other site; "+
@@ -331,7 +333,8 @@ func (s *Service) isEmpty(ctx context.Context, r bucket.Record) (bool, error) {
 
 	isEmpty, err := s.opts.IsEmpty(ctx, r)
 	if err != nil {
-		return false, fmt.Errorf("%w: cannot check whether bucket %s is empty; try again when all members are up: %v",
+		return false, fmt.Errorf(
+			"%w: cannot check whether bucket %s is empty; try again when all members are up: %v",
 			ErrConflict, r.Name, err)
 	}
 	return isEmpty, nil
@@ -429,7 +432,8 @@ func (s *Service) checkAllConfirmed(pending []ring.NodeID) error {
 
 	slices.Sort(names)
 	if len(names) > 0 {
-		return fmt.Errorf("%w: adding a link needs every member, and %s did not respond; try again when all are up",
+		return fmt.Errorf(
+			"%w: adding a link needs every member, and %s did not respond; try again when all are up",
 			ErrConflict, words.List(names))
 	}
 	return nil

@@ -270,7 +270,8 @@ func receive[T any](r *response, encoding rpc.Encoding[T]) (message T, err error
 		return message, r.transportError(err)
 	}
 	if message, err = encoding.Decode(b); err != nil {
-		return message, fmt.Errorf("cannot decode the response of the other site, which may run a newer release: %w",
+		return message, fmt.Errorf(
+			"cannot decode the response of the other site, which may run a newer release: %w",
 			err)
 	}
 
@@ -353,7 +354,8 @@ func checkURLs(urls []string, requireTLS bool) error {
 		switch u, err := url.Parse(text); {
 		case err != nil || u.Hostname() == "" ||
 			u.Scheme != "http" && u.Scheme != "https" || text != u.Scheme+"://"+u.Host:
-			return fmt.Errorf("%w: each URL must consist of http:// or https://, a host, and optionally a port",
+			return fmt.Errorf(
+				"%w: each URL must consist of http:// or https://, a host, and optionally a port",
 				ErrInvalid)
 		case requireTLS && u.Scheme != "https":
 			return fmt.Errorf(

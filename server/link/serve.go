@@ -114,7 +114,8 @@ func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(
 		err = fmt.Errorf("%w: the request must have a Content-Length of at most %d", ErrInvalid, maxBytes)
 	case pool == s.smallRequests:
 		if !pool.TryAcquire(units) {
-			err = fmt.Errorf("this node is already serving %d requests to pair or verify links; try again later",
+			err = fmt.Errorf(
+				"this node is already serving %d requests to pair or verify links; try again later",
 				maxSmallRequests)
 		}
 	case pool != s.streams:
@@ -258,7 +259,11 @@ func (s *Service) frameOf(batch feed.Batch) changesFrame {
 
 	for _, change := range batch.Changes {
 		if o := change.Result.Object; !o.Absent() {
-			f.Changes = append(f.Changes, keyVersion{Key: change.Key, Object: o.WithoutValues(), Size: o.Size()})
+			f.Changes = append(f.Changes, keyVersion{
+				Key:    change.Key,
+				Object: o.WithoutValues(),
+				Size:   o.Size(),
+			})
 		}
 	}
 

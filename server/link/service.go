@@ -166,7 +166,9 @@ func (s *Service) Close() { s.clients.retain(nil) }
 // Handlers returns the handlers for the requests of other members.
 func (s *Service) Handlers() []rpc.Handler {
 	return []rpc.Handler{
-		progressMethod.Handle(func(context.Context, struct{}) ([]progress, error) { return s.progress.all(), nil }),
+		progressMethod.Handle(func(context.Context, struct{}) ([]progress, error) {
+			return s.progress.all(), nil
+		}),
 	}
 }
 

@@ -157,7 +157,8 @@ func (s *Service) findLacking(ctx context.Context, r bucket.Record, cursor strin
 	}
 
 	if err == nil && len(lacking) > 0 && s.status(r).State == client.LinkCopying {
-		err = fmt.Errorf("%w: bucket %s is still being copied; verify it when both sites report the state following",
+		err = fmt.Errorf(
+			"%w: bucket %s is still being copied; verify it when both sites report the state following",
 			ErrConflict, r.Name)
 	}
 

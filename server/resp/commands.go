@@ -115,8 +115,22 @@ var commandTable = []command{
 		scope:   firstKey,
 		run:     editFields(crdt.Remove, crdt.Set),
 	},
-	{name: "smembers", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Set, smembers)},
-	{name: "sismember", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Set, hasField)},
+	{
+		name:    "smembers",
+		minArgs: 1,
+		maxArgs: 1,
+		rights:  reads,
+		scope:   firstKey,
+		run:     readHandler(crdt.Set, smembers),
+	},
+	{
+		name:    "sismember",
+		minArgs: 2,
+		maxArgs: 2,
+		rights:  reads,
+		scope:   firstKey,
+		run:     readHandler(crdt.Set, hasField),
+	},
 	{
 		name:    "smismember",
 		minArgs: 2,
@@ -125,7 +139,14 @@ var commandTable = []command{
 		scope:   firstKey,
 		run:     readHandler(crdt.Set, forEach(hasField)),
 	},
-	{name: "scard", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Set, countFields)},
+	{
+		name:    "scard",
+		minArgs: 1,
+		maxArgs: 1,
+		rights:  reads,
+		scope:   firstKey,
+		run:     readHandler(crdt.Set, countFields),
+	},
 	{name: "sscan", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: scanFields(crdt.Set)},
 
 	{name: "hset", minArgs: 3, maxArgs: unlimited, rights: reads | writes, scope: firstKey, run: hset},
@@ -151,8 +172,22 @@ var commandTable = []command{
 	{name: "hgetall", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hgetall)},
 	{name: "hkeys", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hkeys)},
 	{name: "hvals", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hvals)},
-	{name: "hexists", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hasField)},
-	{name: "hlen", minArgs: 1, maxArgs: 1, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, countFields)},
+	{
+		name:    "hexists",
+		minArgs: 2,
+		maxArgs: 2,
+		rights:  reads,
+		scope:   firstKey,
+		run:     readHandler(crdt.Hash, hasField),
+	},
+	{
+		name:    "hlen",
+		minArgs: 1,
+		maxArgs: 1,
+		rights:  reads,
+		scope:   firstKey,
+		run:     readHandler(crdt.Hash, countFields),
+	},
 	{name: "hstrlen", minArgs: 2, maxArgs: 2, rights: reads, scope: firstKey, run: readHandler(crdt.Hash, hstrlen)},
 	{name: "hscan", minArgs: 2, maxArgs: unlimited, rights: reads, scope: firstKey, run: scanFields(crdt.Hash)},
 
@@ -163,7 +198,15 @@ var commandTable = []command{
 	{name: "flushall", maxArgs: 1, rights: lists | deletes, scope: allDatabases, run: flush},
 
 	{name: "eval", minArgs: 2, maxArgs: unlimited, rights: scripts, mayWrite: true, scope: scriptKeys, run: eval},
-	{name: "evalsha", minArgs: 2, maxArgs: unlimited, rights: scripts, mayWrite: true, scope: scriptKeys, run: eval},
+	{
+		name:     "evalsha",
+		minArgs:  2,
+		maxArgs:  unlimited,
+		rights:   scripts,
+		mayWrite: true,
+		scope:    scriptKeys,
+		run:      eval,
+	},
 	{name: "eval_ro", minArgs: 2, maxArgs: unlimited, rights: scripts, scope: scriptKeys, run: eval},
 	{name: "evalsha_ro", minArgs: 2, maxArgs: unlimited, rights: scripts, scope: scriptKeys, run: eval},
 	{name: "script", minArgs: 1, maxArgs: unlimited, run: scriptCommand},
@@ -246,7 +289,12 @@ func init() {
 
 	for reason, names := range unsupportedCommands {
 		for name := range strings.FieldsSeq(names) {
-			add(command{name: name, maxArgs: unlimited, isUnsupported: true, run: unsupportedHandler(reason)})
+			add(command{
+				name:          name,
+				maxArgs:       unlimited,
+				isUnsupported: true,
+				run:           unsupportedHandler(reason),
+			})
 		}
 	}
 }

@@ -179,7 +179,11 @@ func (db *database) get(key []byte, kind crdt.Kind) (crdt.Value, error) {
 
 // overwrite applies an unconditional edit with the verb Assign as a blind write.
 func (db *database) overwrite(key []byte, e crdt.Edit) error {
-	return db.replace(key, &datatype.Put{Value: e.Value, ExpiresMS: e.ExpiresMS, IsExpiryDefault: e.IsExpiryDefault})
+	return db.replace(key, &datatype.Put{
+		Value:           e.Value,
+		ExpiresMS:       e.ExpiresMS,
+		IsExpiryDefault: e.IsExpiryDefault,
+	})
 }
 
 // replace applies a put or delete, regardless of the key's current value.

@@ -137,7 +137,8 @@ func scanFields(kind crdt.Kind) handler {
 			steps += len(f.pattern) * len(field.Name)
 			switch {
 			case steps > maxMatchSteps:
-				return reject("ERR the pattern is too long for a key of this size; use a shorter pattern").
+				return reject(
+					"ERR the pattern is too long for a key of this size; use a shorter pattern").
 					remediedBy(longPatternRemedy)
 			case !f.pattern.matches(field.Name):
 			case kind == crdt.Hash:

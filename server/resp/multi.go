@@ -118,7 +118,8 @@ func (c *conn) holdQueued(n int64) error {
 	c.tx.bytes += n
 	switch {
 	case c.tx.bytes > maxCommandBytes:
-		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones", maxCommandBytes).
+		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones",
+			maxCommandBytes).
 			refusing("MULTI", largeTransactionRemedy)
 	case c.tx.bytes <= unchargedBytes:
 		return nil

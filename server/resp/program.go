@@ -240,7 +240,8 @@ func (e *evaluation) runCommands(c *conn) error {
 
 		replyBytes += len(reply)
 		if replyBytes > script.MaxReplyBytes {
-			return reject("ERR the replies for one key exceed %d bytes; nothing was written", script.MaxReplyBytes).
+			return reject("ERR the replies for one key exceed %d bytes; nothing was written",
+				script.MaxReplyBytes).
 				remediedBy(largeReplyRemedy)
 		}
 
@@ -288,7 +289,8 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 		}
 		if lacking := cmd.rightsFor(args) &^ e.Rights; lacking != 0 {
 			e.result.Denied |= lacking
-			return reject("NOPERM %s requires the %s right on the key", strings.ToUpper(cmd.name), lacking.first()).
+			return reject("NOPERM %s requires the %s right on the key",
+				strings.ToUpper(cmd.name), lacking.first()).
 				remediedBy(anyGrantRemedy)
 		}
 	}

@@ -88,7 +88,9 @@ func (s *Server) Refusals() (refusals []diagnosis.Refusal) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	l.recent = slices.DeleteFunc(l.recent, func(r recentRefusal) bool { return time.Since(r.last) > refusalRetention })
+	l.recent = slices.DeleteFunc(l.recent, func(r recentRefusal) bool {
+		return time.Since(r.last) > refusalRetention
+	})
 	for _, r := range l.recent {
 		refusals = append(refusals, diagnosis.Refusal{
 			Command: r.Command,

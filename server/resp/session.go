@@ -156,7 +156,8 @@ const maxNameBytes = 256
 
 func (c *conn) setName(name []byte) error {
 	if len(name) > maxNameBytes || bytes.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return reject("ERR a client name must be at most %d printable ASCII characters, without spaces", maxNameBytes)
+		return reject("ERR a client name must be at most %d printable ASCII characters, without spaces",
+			maxNameBytes)
 	}
 	c.name = string(name)
 	return nil

@@ -93,9 +93,11 @@ func (r *Record) validateLink() error {
 	case l.Number == 0 || l.Number > MaxCount || !r.Declared || !l.Exists() && *l != l.Removed(),
 		l.IsPaired() && l.Peer.ID == 0 || l.Shards > MaxLinkShards || (l.Peer.ID == 0) != (l.Peer.URLs == ""),
 		len(l.Peer.URLs) > MaxPeerURLBytes || len(l.Peer.CAs) > MaxPeerCABytes:
-		return fmt.Errorf("%w: bucket %s: the record of its link is inconsistent or too large", ErrInvalid, r.Name)
+		return fmt.Errorf("%w: bucket %s: the record of its link is inconsistent or too large",
+			ErrInvalid, r.Name)
 	case l.Exists() && (r.Feed == 0 || r.Properties.Mode == datatype.Linearizable):
-		return fmt.Errorf("%w: bucket %s: a linked bucket must have a change feed, and must not be linearizable",
+		return fmt.Errorf(
+			"%w: bucket %s: a linked bucket must have a change feed, and must not be linearizable",
 			ErrInvalid, r.Name)
 	}
 

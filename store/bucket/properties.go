@@ -86,14 +86,16 @@ func (p Properties) Validate() error {
 	case p.Sloppy > SloppyFalse:
 		return fmt.Errorf("%w: sloppy %d: must be true, false or unset", ErrInvalid, p.Sloppy)
 	case p.TTL != 0 && (p.TTL < MinTTL || p.TTL > MaxTTL):
-		return fmt.Errorf("%w: ttl %v: must be from %v to %v, or 0 for no expiry", ErrInvalid, p.TTL, MinTTL, MaxTTL)
+		return fmt.Errorf("%w: ttl %v: must be from %v to %v, or 0 for no expiry",
+			ErrInvalid, p.TTL, MinTTL, MaxTTL)
 	case p.Changes != 0 && (p.Changes < MinChanges || p.Changes > MaxChanges):
 		return fmt.Errorf("%w: changes %v: must be from %v to %v, or 0 for no change feed",
 			ErrInvalid, p.Changes, MinChanges, MaxChanges)
 	case p.MaxSiblings > MaxSiblings:
 		return fmt.Errorf("%w: max_siblings %d: must be at most %d", ErrInvalid, p.MaxSiblings, MaxSiblings)
 	case p.MaxValueBytes > MaxValueBytes:
-		return fmt.Errorf("%w: max_value_bytes %d: must be at most %d", ErrInvalid, p.MaxValueBytes, MaxValueBytes)
+		return fmt.Errorf("%w: max_value_bytes %d: must be at most %d",
+			ErrInvalid, p.MaxValueBytes, MaxValueBytes)
 	}
 
 	return nil

@@ -87,7 +87,8 @@ func (r Record) Validate() error {
 	case !r.Declared && r.Properties != Properties{}:
 		return fmt.Errorf("%w: bucket %s: record has properties but is not declared", ErrInvalid, r.Name)
 	case (r.Feed == 0) != (r.Properties.Changes == 0):
-		return fmt.Errorf("%w: bucket %s: record must have a feed ID if and only if it has the property changes",
+		return fmt.Errorf(
+			"%w: bucket %s: record must have a feed ID if and only if it has the property changes",
 			ErrInvalid, r.Name)
 	case r.FeedRestart > MaxCount || r.Feed != 0 && r.Feed < r.FeedRestart:
 		return fmt.Errorf("%w: bucket %s: feed %d is inconsistent with a restart at version %d",
@@ -143,7 +144,9 @@ func (g Registry) Find(name string) Record {
 }
 
 func (g Registry) index(name string) (int, bool) {
-	return slices.BinarySearchFunc(g, name, func(r Record, name string) int { return strings.Compare(r.Name, name) })
+	return slices.BinarySearchFunc(g, name, func(r Record, name string) int {
+		return strings.Compare(r.Name, name)
+	})
 }
 
 // IsDropped reports whether a stored name belongs to an incarnation that has been dropped.

@@ -203,7 +203,8 @@ func parseDecimal(text string) (decimal, error) {
 	if scaled {
 		power, err := strconv.ParseInt(exponent, 10, 64)
 		if err != nil || power < -MaxExponent || power > MaxExponent {
-			return decimal{}, fmt.Errorf("%w: number has an exponent beyond %d", ErrModeMismatch, MaxExponent)
+			return decimal{}, fmt.Errorf("%w: number has an exponent beyond %d",
+				ErrModeMismatch, MaxExponent)
 		}
 		d.point += power
 	}

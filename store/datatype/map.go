@@ -363,7 +363,8 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target, sib *object.S
 		sib.Meta, sib.ExpiresMS = op.Meta, op.ExpiresMS
 	case *Patch:
 		if s.mismatched != nil && !s.exists() {
-			return modeMismatchf("the key holds a value that is not a JSON object; replace or delete it first")
+			return modeMismatchf(
+				"the key holds a value that is not a JSON object; replace or delete it first")
 		}
 
 		patch, err := parsePatch(op.Body)

@@ -358,7 +358,9 @@ func (m *mapEditor) increment(c *mapCursor, operand jsontree.Value) error {
 		}
 		// The number hides any concurrent counter, but must not discard its increments.
 		counter.base, counter.baseMS = base, newest.ms
-		c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool { return compareEntries(e, newest) == 0 })
+		c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
+			return compareEntries(e, newest) == 0
+		})
 		m.retract(c, newest)
 	}
 

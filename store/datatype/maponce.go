@@ -45,7 +45,11 @@ func (m *mapEditor) retract(c *mapCursor, e mapEntry) {
 		if m.tracked[op] {
 			w := m.write
 			w.op = op
-			m.state.log = append(m.state.log, mapEntry{mapWrite: w, kind: entryRetracted, text: c.identity(e)})
+			m.state.log = append(m.state.log, mapEntry{
+				mapWrite: w,
+				kind:     entryRetracted,
+				text:     c.identity(e),
+			})
 		}
 	}
 }
@@ -158,7 +162,9 @@ func (s *mapState) trackedOperations() []Tag {
 	log := slices.Clone(s.log)
 	// A tally forgets its operations only in the order of their dots, so keep that order within a
 	// millisecond.
-	slices.SortStableFunc(log, func(a, b mapEntry) int { return cmp.Or(cmp.Compare(a.ms, b.ms), a.dot.Compare(b.dot)) })
+	slices.SortStableFunc(log, func(a, b mapEntry) int {
+		return cmp.Or(cmp.Compare(a.ms, b.ms), a.dot.Compare(b.dot))
+	})
 
 	var ops []Tag
 	for _, e := range log {

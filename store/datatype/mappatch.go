@@ -60,7 +60,8 @@ func parseTypedMap(body []byte) (mapDocument, error) {
 		return mapDocument{}, modeMismatchf("%w", err)
 	}
 
-	errForm := modeMismatchf(`a typed map must have the form {"value": {...}, "sets": [paths], "counters": [paths]}`)
+	errForm := modeMismatchf(
+		`a typed map must have the form {"value": {...}, "sets": [paths], "counters": [paths]}`)
 	doc := mapDocument{types: map[string]entryKind{}}
 	doc.value, _ = v.Field("value")
 	if doc.value.Kind != jsontree.Object {
@@ -190,7 +191,8 @@ func parseMapOp(v jsontree.Value) (op mapOp, err error) {
 
 	var ok bool
 	if op.path, ok = jsontree.ParsePointer(pointer.Text); !ok {
-		return op, fmt.Errorf(`the path %.64q must be a JSON Pointer to a field, such as "/address/city"`, pointer.Text)
+		return op, fmt.Errorf(`the path %.64q must be a JSON Pointer to a field, such as "/address/city"`,
+			pointer.Text)
 	}
 
 	op.verb = verb.Text

@@ -192,7 +192,9 @@ func (e mapEntry) isArray() bool { return e.kind == entryPlain && strings.HasPre
 
 // convertArray returns a copy of entries in which the plain array is replaced by its members.
 func convertArray(entries []mapEntry, array mapEntry) []mapEntry {
-	entries = slices.DeleteFunc(slices.Clone(entries), func(e mapEntry) bool { return compareEntries(e, array) == 0 })
+	entries = slices.DeleteFunc(slices.Clone(entries), func(e mapEntry) bool {
+		return compareEntries(e, array) == 0
+	})
 	v, _ := jsontree.Parse([]byte(array.text), MaxMapDepth) // It was validated when it was written.
 	for _, member := range membersOf(v) {
 		entries = append(entries, mapEntry{mapWrite: array.mapWrite, kind: entryMember, text: member})

@@ -47,7 +47,11 @@ func (redis) Read(o object.Object, nowMS int64) View {
 	// Redis clients can set arbitrarily distant expiry times. Cap the reported expiry so that an
 	// exported value can be imported again over HTTP.
 	const longestMS = 3649 * 24 * 60 * 60 * 1000
-	s := object.Sibling{Dot: o.Siblings[0].Dot, ModifiedMS: v.ModifiedMS, ExpiresMS: min(v.ExpiresMS, nowMS+longestMS)}
+	s := object.Sibling{
+		Dot:        o.Siblings[0].Dot,
+		ModifiedMS: v.ModifiedMS,
+		ExpiresMS:  min(v.ExpiresMS, nowMS+longestMS),
+	}
 	s.ContentType, s.Value = v.Document()
 	return View{Live: []object.Sibling{s}}
 }

@@ -223,7 +223,8 @@ func Decode(b []byte) (Object, error) {
 		return Object{}, malformed("input is empty")
 	}
 	if b[0] != formatVersion {
-		return Object{}, malformed("format %d, want %d: the object was written by a different version of Starling",
+		return Object{}, malformed(
+			"format %d, want %d: the object was written by a different version of Starling",
 			b[0], formatVersion)
 	}
 

@@ -300,7 +300,9 @@ func (o *Object) recordSuperseded(superseded []Sibling) {
 // trimReplaced sorts list in place, merges entries with the same OpID, and drops the oldest entries
 // that exceed the limits.
 func trimReplaced(list []Replaced) []Replaced {
-	slices.SortFunc(list, func(r, s Replaced) int { return cmp.Or(bytes.Compare(r.Op[:], s.Op[:]), byNewest(r, s)) })
+	slices.SortFunc(list, func(r, s Replaced) int {
+		return cmp.Or(bytes.Compare(r.Op[:], s.Op[:]), byNewest(r, s))
+	})
 	n := 0
 	for _, r := range list {
 		if n > 0 && list[n-1].Op == r.Op {

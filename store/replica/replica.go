@@ -114,7 +114,8 @@ func (r *Replica) SetPrepared(p bucket.Prepared) {
 // yet committed, and otherwise nil.
 func (r *Replica) CheckSuspended(stored string) error {
 	if p := r.prepared.Load(); p != nil && p.Suspends(stored) && !r.IsDropped(stored) {
-		return fmt.Errorf("%w: bucket %q is suspended while a new incarnation is being committed", ErrStaleRing, stored)
+		return fmt.Errorf("%w: bucket %q is suspended while a new incarnation is being committed",
+			ErrStaleRing, stored)
 	}
 	return nil
 }
@@ -169,7 +170,8 @@ func (r *Replica) Check(ref object.Ref, placementHash uint64) (ring.Placement, e
 	case err != nil:
 		return pl, err
 	case ring.Partition(ref.Bucket, ref.Key, r.View().Ring().Config().Partitions) != int(ref.Partition):
-		return ring.Placement{}, fmt.Errorf("%w: key does not belong to partition %d", store.ErrInvalid, ref.Partition)
+		return ring.Placement{}, fmt.Errorf("%w: key does not belong to partition %d",
+			store.ErrInvalid, ref.Partition)
 	case pl.Hash != placementHash:
 		return pl, StaleRingError(ref.Partition)
 	}
@@ -183,7 +185,8 @@ func (r *Replica) Check(ref object.Ref, placementHash uint64) (ring.Placement, e
 func (r *Replica) checkWrite(ref object.Ref, placementHash uint64) (ring.Placement, error) {
 	pl, err := r.Check(ref, placementHash)
 	if err == nil && r.Buckets().IsClosed(ref.Bucket) {
-		err = fmt.Errorf("%w: dropped bucket %q is being removed from the cluster map", ErrStaleRing, ref.Bucket)
+		err = fmt.Errorf("%w: dropped bucket %q is being removed from the cluster map",
+			ErrStaleRing, ref.Bucket)
 	}
 	return pl, err
 }

@@ -166,7 +166,10 @@ func (c *Cluster) Start(i int, settings ...string) {
 // Kill simulates a SIGKILL of node i. Everything that the node wrote stays on its disk, even if it
 // was not synced.
 func (c *Cluster) Kill(i int) {
-	c.members[i].disk = c.crash(i, vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(c.o.Seed, 1))})
+	c.members[i].disk = c.crash(i, vfs.CrashCloneCfg{
+		UnsyncedDataPercent: 100,
+		RNG:                 rand.New(rand.NewPCG(c.o.Seed, 1)),
+	})
 }
 
 // SetClock sets the wall clock of node i to the true time plus offset.
@@ -467,7 +470,12 @@ func (c *Cluster) requestWithin(
 ) clients.Response {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	return clients.Send(ctx, c.http, clients.Request{Method: method, URL: c.URL(i) + path, Body: body, Header: header})
+	return clients.Send(ctx, c.http, clients.Request{
+		Method: method,
+		URL:    c.URL(i) + path,
+		Body:   body,
+		Header: header,
+	})
 }
 
 func (c *Cluster) getJSON(i int, path string, into any) error {

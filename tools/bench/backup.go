@@ -180,7 +180,8 @@ func (r *backupRun) interleave(ctx context.Context) error {
 			return err
 		}
 		if job.Keys == 0 || job.Done == job.Total {
-			return fmt.Errorf("the backup did not run for the whole trial (%d keys): increase -keys", job.Keys)
+			return fmt.Errorf("the backup did not run for the whole trial (%d keys): increase -keys",
+				job.Keys)
 		}
 
 		for op := range busy {

@@ -35,7 +35,12 @@ func backupFaults(b *bench, f *flag.FlagSet) func(context.Context) error {
 	keys := f.Int("keys", 100_000, "keys of 1 KB")
 	weed := f.String("weed", "weed", "path of the SeaweedFS executable")
 	return func(ctx context.Context) error {
-		s3 := &s3Server{program: *weed, dir: filepath.Join(b.home, "s3"), port: b.base + 100, secret: rand.Text()}
+		s3 := &s3Server{
+			program: *weed,
+			dir:     filepath.Join(b.home, "s3"),
+			port:    b.base + 100,
+			secret:  rand.Text(),
+		}
 		defer s3.kill()
 
 		settings, err := s3.setUp(ctx)
@@ -156,7 +161,9 @@ func (r *faultyRun) backupWithKill(ctx context.Context, victim int) error {
 func (r *faultyRun) awaitHalfDone(ctx context.Context) error {
 	return lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		list, err := r.client.BackupJobs(ctx, "n1")
-		isHalfDone := func(j client.BackupJob) bool { return j.State == client.JobRunning && 2*j.Done > j.Total }
+		isHalfDone := func(j client.BackupJob) bool {
+			return j.State == client.JobRunning && 2*j.Done > j.Total
+		}
 		if err == nil && !slices.ContainsFunc(list.Jobs, isHalfDone) {
 			err = errors.New("the backup is not half done")
 		}

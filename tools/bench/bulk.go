@@ -47,7 +47,9 @@ func bulk(b *bench, f *flag.FlagSet) func(context.Context) error {
 			}
 
 			lab.Logf("measuring: %s", w.name)
-			trials, err := alternate(r, 2, func(i int) (trialResult, error) { return w.measure(clusters[i]) })
+			trials, err := alternate(r, 2, func(i int) (trialResult, error) {
+				return w.measure(clusters[i])
+			})
 			if err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)
 			}

@@ -75,7 +75,8 @@ func feedCost(b *bench, f *flag.FlagSet) func(context.Context) error {
 		b.row("a feed with one reader\t%v%s\t", medianOf(trials[2]), text)
 		b.note("During the trials, the reader was at most %.2f s behind.", maxLag)
 		if ratio < goalJournalRatio {
-			b.recordMiss("a bucket with a journal has %.2f of the rate of puts, wanted %.2f", ratio, goalJournalRatio)
+			b.recordMiss("a bucket with a journal has %.2f of the rate of puts, wanted %.2f",
+				ratio, goalJournalRatio)
 		}
 
 		return b.measureFeedDelay(ctx, c, journaled)

@@ -86,7 +86,8 @@ func (b *bench) costs(ctx context.Context, r *rounds, longTrial time.Duration) e
 			full = cmp.Or(full, m.perSecond)
 			b.row("%s\t%.0f %%\t%v", op, percent, m)
 			if percent == 50 && m.p99 >= tailGoal*m.p50 {
-				b.recordMiss("%s at half load: p99 is %.1f times p50, wanted less than %d", op, m.p99/m.p50, tailGoal)
+				b.recordMiss("%s at half load: p99 is %.1f times p50, wanted less than %d",
+					op, m.p99/m.p50, tailGoal)
 			}
 		}
 	}

@@ -208,7 +208,8 @@ func (c *convergeBench) measureOutage(ctx context.Context) error {
 	took := equal.Sub(back).Seconds()
 	c.checkGoal(took <= goalSeconds, "seconds from node start to convergence", fmt.Sprintf("<= %.0f", goalSeconds),
 		"%.1f", took)
-	c.checkGoal(int(repair.increase(shippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d", len(changed)),
+	c.checkGoal(int(repair.increase(shippedKeys)) == len(changed), "objects shipped", fmt.Sprintf("= %d",
+		len(changed)),
 		"%.0f", repair.increase(shippedKeys))
 	c.checkGoal(wrong == 0, "changed keys missing on the node", "0", "%d", wrong)
 	c.reportCost(repair, idle)
@@ -274,7 +275,8 @@ func (c *convergeBench) awaitProven(ctx context.Context) error {
 
 		for i, m := range all {
 			if open, oldest := m.Sum(openPairs), m.Sum(oldestProof); open > 0 || oldest >= until {
-				return fmt.Errorf("%v pairs of n%d are open, and the oldest proof is %.0f s old", open, i+1, oldest)
+				return fmt.Errorf("%v pairs of n%d are open, and the oldest proof is %.0f s old",
+					open, i+1, oldest)
 			}
 		}
 		return nil
@@ -372,7 +374,8 @@ func (c *convergeBench) measureMillion(ctx context.Context) error {
 }
 
 func (c *convergeBench) measureWindows(ctx context.Context) error {
-	lab.Logf("measuring windows of %v: without comparisons, with one difference, and with no difference", c.interval)
+	lab.Logf("measuring windows of %v: without comparisons, with one difference, and with no difference",
+		c.interval)
 	if err := sleep.For(ctx, c.interval); err != nil { // let the restarted node settle
 		return err
 	}

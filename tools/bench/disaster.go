@@ -36,7 +36,12 @@ func disaster(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		d := &drill{
 			bench: b,
-			s3:    &s3Server{program: *weed, dir: filepath.Join(b.home, "s3"), port: b.base + 100, secret: rand.Text()},
+			s3: &s3Server{
+				program: *weed,
+				dir:     filepath.Join(b.home, "s3"),
+				port:    b.base + 100,
+				secret:  rand.Text(),
+			},
 		}
 		defer d.s3.kill()
 		defer d.killNodes()

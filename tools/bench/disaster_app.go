@@ -164,7 +164,8 @@ func (a *recordingApp) compare(ctx context.Context, began, ended time.Time) (c c
 		}
 
 		if !slices.Contains(allowed, values[name]) {
-			c.problems = append(c.problems, fmt.Sprintf("%s is %q, want one of %q", name, values[name], allowed))
+			c.problems = append(c.problems, fmt.Sprintf("%s is %q, want one of %q",
+				name, values[name], allowed))
 		}
 
 		c.writes += int64(lower)

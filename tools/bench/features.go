@@ -147,7 +147,10 @@ func (l *featureLoad) run(ctx context.Context) {
 	var running sync.WaitGroup
 	for _, f := range l.features {
 		f.lastSuccess = time.Now()
-		engine := load.Engine{Workers: f.workers, ThinkTime: func(int) time.Duration { return rand.N(2 * l.pause) }}
+		engine := load.Engine{
+			Workers:   f.workers,
+			ThinkTime: func(int) time.Duration { return rand.N(2 * l.pause) },
+		}
 		running.Go(func() {
 			_ = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) { // the callback never returns an error
 				f.step(ctx, s.Worker, func(err error) {

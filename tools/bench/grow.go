@@ -143,7 +143,10 @@ func (g *growBench) steady(ctx context.Context, name string) error {
 		return err
 	}
 
-	g.windows = append(g.windows, window{Window: load.Window{Name: name, From: from, Until: time.Now()}, steady: true})
+	g.windows = append(g.windows, window{
+		Window: load.Window{Name: name, From: from, Until: time.Now()},
+		steady: true,
+	})
 	return nil
 }
 
@@ -681,7 +684,8 @@ func (g *growBench) evaluateTrials(ratios []float64) {
 	g.note("throughput during a bootstrap: median %.2f of the baseline (%.2f to %.2f, %d trials)",
 		middle, ratios[0], ratios[len(ratios)-1], len(ratios))
 	if middle < goalTransferring {
-		g.recordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f", middle, goalTransferring)
+		g.recordMiss("throughput during a bootstrap is %.2f of the baseline, wanted %.1f",
+			middle, goalTransferring)
 	}
 }
 

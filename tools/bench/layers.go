@@ -56,7 +56,9 @@ func layers(b *bench, f *flag.FlagSet) func(context.Context) error {
 		}
 
 		for _, op := range operations {
-			send := func(d time.Duration) (trialResult, error) { return b.drive(ctx, standardTraffic(op), d) }
+			send := func(d time.Duration) (trialResult, error) {
+				return b.drive(ctx, standardTraffic(op), d)
+			}
 			if err := b.profile(ctx, string(op), send); err != nil {
 				return err
 			}

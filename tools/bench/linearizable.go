@@ -92,7 +92,12 @@ func (t *trial) anyNode() string {
 func (t *trial) history(ctx context.Context, r *report) error {
 	began := time.Now()
 	recorder := simulated.NewRecorder(io.Discard, func() time.Duration { return time.Since(began) })
-	h := linear.New(linear.Options{Recorder: recorder, HTTP: t.http, AnyNode: t.anyNode, Keys: 500 * time.Millisecond})
+	h := linear.New(linear.Options{
+		Recorder: recorder,
+		HTTP:     t.http,
+		AnyNode:  t.anyNode,
+		Keys:     500 * time.Millisecond,
+	})
 	working, stop := context.WithCancel(ctx)
 	var users sync.WaitGroup
 	users.Go(func() { h.RunClients(working, 10, t.seed) })

@@ -216,7 +216,8 @@ func (m *mirrorBench) apply(e client.FeedEvent) error {
 	case client.FeedPut:
 		version, err := strconv.ParseInt(string(e.Value.Data), 10, 64)
 		if err != nil || version < m.newest[e.Key] {
-			return fmt.Errorf("key %s was delivered as %q after version %d", e.Key, e.Value.Data, m.newest[e.Key])
+			return fmt.Errorf("key %s was delivered as %q after version %d",
+				e.Key, e.Value.Data, m.newest[e.Key])
 		}
 		m.values[e.Key] = version
 		m.newest[e.Key] = version

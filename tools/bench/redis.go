@@ -62,11 +62,17 @@ func redis(b *bench, f *flag.FlagSet) func(context.Context) error {
 		b.row("\tPER SECOND\tCPU µs\tREDIS PROTOCOL OVER IT (QUARTILES)\t")
 		return errors.Join(b.compareVariants(r, []variant{
 			{"SET", func() (trialResult, error) { return b.redisBenchmark(ctx, "set", puts, puts.keys) }},
-			{"HTTP put of " + *with, func() (trialResult, error) { return other.drive(ctx, puts, r.length) }},
-			{"three stores alone", func() (trialResult, error) { return writeStores(ctx, stores, puts, puts.keys) }},
+			{"HTTP put of " + *with, func() (trialResult, error) {
+				return other.drive(ctx, puts, r.length)
+			}},
+			{"three stores alone", func() (trialResult, error) {
+				return writeStores(ctx, stores, puts, puts.keys)
+			}},
 		}), b.compareVariants(r, []variant{
 			{"GET", func() (trialResult, error) { return b.redisBenchmark(ctx, "get", gets, 3*gets.keys) }},
-			{"HTTP get of " + *with, func() (trialResult, error) { return other.drive(ctx, gets, r.length) }},
+			{"HTTP get of " + *with, func() (trialResult, error) {
+				return other.drive(ctx, gets, r.length)
+			}},
 		}))
 	}
 }

@@ -34,11 +34,19 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 
 		var byConnections, bySize []traffic
 		for _, n := range []int{1, 4, 32, 256, 1024} {
-			byConnections = append(byConnections, traffic{keys: t.keys, connections: n, valueBytes: t.valueBytes})
+			byConnections = append(byConnections, traffic{
+				keys:        t.keys,
+				connections: n,
+				valueBytes:  t.valueBytes,
+			})
 		}
 
 		for _, n := range []int{16, 1 << 10, 32 << 10, 1 << 20} {
-			bySize = append(bySize, traffic{keys: min(t.keys, 128<<20/n), connections: t.connections, valueBytes: n})
+			bySize = append(bySize, traffic{
+				keys:        min(t.keys, 128<<20/n),
+				connections: t.connections,
+				valueBytes:  n,
+			})
 		}
 
 		err := b.measureEach(ctx, r, byConnections, func(t traffic) string {
@@ -47,7 +55,9 @@ func scale(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err != nil {
 			return err
 		}
-		return b.measureEach(ctx, r, bySize, func(t traffic) string { return fmt.Sprint("bytes: ", t.valueBytes) })
+		return b.measureEach(ctx, r, bySize, func(t traffic) string {
+			return fmt.Sprint("bytes: ", t.valueBytes)
+		})
 	}
 }
 

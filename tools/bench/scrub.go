@@ -59,7 +59,8 @@ func (s *scrubBench) run(ctx context.Context) error {
 
 // measure runs one scrub under one kind of traffic.
 func (s *scrubBench) measure(ctx context.Context, t traffic) error {
-	lab.Logf("%s: warming up, then %v without a scrub, a scrub, and %v without", t.op, s.baselineTime, s.baselineTime)
+	lab.Logf("%s: warming up, then %v without a scrub, a scrub, and %v without",
+		t.op, s.baselineTime, s.baselineTime)
 	if _, err := s.drive(ctx, t, s.baselineTime); err != nil {
 		return err
 	}

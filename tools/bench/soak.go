@@ -352,7 +352,10 @@ var resources = []resource{
 	{"LIVE HEAP MIB", mib, 1.25, 16 * mib, func(m lab.Metrics, _ string) float64 {
 		return m.Sum("go_gc_heap_live_bytes")
 	}},
-	{"DISK MIB", mib, 1.25, 8 * mib, func(_ lab.Metrics, dir string) float64 { size, _ := usage(dir); return size }},
+	{"DISK MIB", mib, 1.25, 8 * mib, func(_ lab.Metrics, dir string) float64 {
+		size, _ := usage(dir)
+		return size
+	}},
 	{"DEAD KEYS", 1, 1.25, 0, func(m lab.Metrics, _ string) float64 {
 		return m.Sum("starling_store_purge_candidates")
 	}},

@@ -48,7 +48,8 @@ func (r *Replacer) setCounters(ctx context.Context, keys []*replacement) (err er
 	increments := make(map[string]Increment, len(keys))
 	for _, k := range keys {
 		if _, err := strconv.ParseInt(string(k.puts[0].Data), 10, 64); err != nil {
-			k.result.Err = fmt.Errorf("bucket %s holds counters, but the value %.40q is not a 64-bit integer",
+			k.result.Err = fmt.Errorf(
+				"bucket %s holds counters, but the value %.40q is not a 64-bit integer",
 				r.bucket.Name, k.puts[0].Data)
 		}
 		if k.result.Err == nil {
@@ -163,5 +164,9 @@ func (k *replacement) stateID() string {
 // newIncrement returns the increment that changes the count that was last read into the put's
 // count.
 func (k *replacement) newIncrement(id string) Increment {
-	return Increment{ID: id, Delta: counterOp(k.puts[0], k.stored.Siblings).Delta, PlannedMS: time.Now().UnixMilli()}
+	return Increment{
+		ID:        id,
+		Delta:     counterOp(k.puts[0], k.stored.Siblings).Delta,
+		PlannedMS: time.Now().UnixMilli(),
+	}
 }

@@ -214,7 +214,8 @@ type target struct {
 func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error) {
 	if t := c.targets[want.Name]; t != nil {
 		if t.Origin != want.Origin {
-			return nil, fmt.Errorf("both %s and %s map to bucket %s: import one of them separately with --rename",
+			return nil, fmt.Errorf(
+				"both %s and %s map to bucket %s: import one of them separately with --rename",
 				t.Origin, want.Origin, want.Name)
 		}
 		return t, nil

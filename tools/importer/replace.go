@@ -183,7 +183,9 @@ func (r *Replacer) setValues(ctx context.Context, keys []*replacement, firstTry 
 
 	// Siblings are written one after the other, so that their timestamps keep their order.
 	for i := 0; len(keys) > 0 && err == nil; i++ {
-		keys = slices.DeleteFunc(keys, func(k *replacement) bool { return k.result.Err != nil || len(pending[k]) <= i })
+		keys = slices.DeleteFunc(keys, func(k *replacement) bool {
+			return k.result.Err != nil || len(pending[k]) <= i
+		})
 		err = r.write(ctx, keys, false, func(k *replacement) client.Op { return pending[k][i] })
 	}
 

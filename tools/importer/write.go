@@ -84,7 +84,10 @@ func (c *copier) read(ctx context.Context, t *target, records []source.Record) (
 	}
 
 	// The read must see the writes of an earlier run, regardless of the bucket's consistency level.
-	o := client.BatchOptions{Consistency: client.Consistency{Level: "quorum", Strict: true}, Timeout: c.Batch.Timeout}
+	o := client.BatchOptions{
+		Consistency: client.Consistency{Level: "quorum", Strict: true},
+		Timeout:     c.Batch.Timeout,
+	}
 	if t.Mode == "counter" {
 		o.Consistency.Level = "all"
 	}

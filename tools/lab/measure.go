@@ -240,7 +240,8 @@ func awaitFinding(ctx context.Context, endpoints []string, name, node string) er
 			}
 			matches := func(f client.Finding) bool { return f.Name == name && f.Concerns(node) }
 			if !slices.ContainsFunc(h.Findings, matches) {
-				return fmt.Errorf("%s does not report %s for %s; its findings are %v", h.Node, name, node, h.Findings)
+				return fmt.Errorf("%s does not report %s for %s; its findings are %v",
+					h.Node, name, node, h.Findings)
 			}
 		}
 
@@ -279,7 +280,8 @@ func (r *FaultResult) missedGoals() (missed []string) {
 
 	if n := len(r.Check.Findings); n > 0 {
 		missed = append(missed,
-			fmt.Sprintf("%s: %d replicas lack acknowledged puts; the first is %v", r.Kind, n, r.Check.Findings[0]))
+			fmt.Sprintf("%s: %d replicas lack acknowledged puts; the first is %v",
+				r.Kind, n, r.Check.Findings[0]))
 	}
 	return missed
 }

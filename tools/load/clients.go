@@ -86,7 +86,8 @@ func (o ClientOptions) withDefaults() (ClientOptions, error) {
 		return o, fmt.Errorf("load: timeout must not be negative, got %v", o.Timeout)
 	}
 	if o.Rate < 0 || o.Rate > maxRate {
-		return o, fmt.Errorf("load: rate of %v requests per second is out of range; the maximum is %d", o.Rate, maxRate)
+		return o, fmt.Errorf("load: rate of %v requests per second is out of range; the maximum is %d",
+			o.Rate, maxRate)
 	}
 	if n := len(o.Endpoints); n == 0 || n > maxEndpoints {
 		return o, fmt.Errorf("load: got %d endpoints, must be 1 to %d", n, maxEndpoints)

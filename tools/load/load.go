@@ -312,16 +312,26 @@ func (l *Load) Run(ctx context.Context, p Phase) (Result, error) {
 		c.begin(ctx)
 		rng := rand.New(rand.NewPCG(l.opts.Seed, l.runs<<32|uint64(i)))
 		workers[i] = &worker{
-			run:    r,
-			conn:   c,
-			rng:    rng,
-			choose: chooser{rng: rng, distribution: p.Workload.Distribution, zipf: zipf, inserted: l.inserted},
+			run:  r,
+			conn: c,
+			rng:  rng,
+			choose: chooser{
+				rng:          rng,
+				distribution: p.Workload.Distribution,
+				zipf:         zipf,
+				inserted:     l.inserted,
+			},
 		}
 	}
 
 	start := time.Now()
 	r.from, r.until = start.Add(p.WarmUp), start.Add(p.WarmUp+p.Duration)
-	engine := Engine{Workers: len(workers), Rate: p.Rate, Duration: p.WarmUp + p.Duration, Backoff: retryBackoff.Delay}
+	engine := Engine{
+		Workers:  len(workers),
+		Rate:     p.Rate,
+		Duration: p.WarmUp + p.Duration,
+		Backoff:  retryBackoff.Delay,
+	}
 	if p.Progress != nil {
 		engine.Progress = func(n Counts) {
 			elapsed := time.Since(start)

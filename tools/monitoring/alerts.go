@@ -122,7 +122,10 @@ var scrapeAlerts = []Alert{
 			Labels: inCluster(),
 			Series: []string{nodeSeries("up", n1), "0x2", nodeSeries("up", n2), "0x2"},
 		},
-		Silent: Case{At: 2 * time.Minute, Series: []string{nodeSeries("up", n1), "0x2", nodeSeries("up", n2), "1x2"}},
+		Silent: Case{
+			At:     2 * time.Minute,
+			Series: []string{nodeSeries("up", n1), "0x2", nodeSeries("up", n2), "1x2"},
+		},
 	},
 	{
 		Name:     "NodeNotScraped",

@@ -277,11 +277,17 @@ func overview() Dashboard {
 					"Partitions without a live majority of owners, according to the most pessimistic node. "+
 						"Requests for their keys fail or use only fallback nodes.",
 					alarmAt(1),
-					Query{Expr: `cluster:starling_ring_partitions:max{owners="no_quorum",@}`, Legend: "{{cluster}}"}),
+					Query{
+						Expr:   `cluster:starling_ring_partitions:max{owners="no_quorum",@}`,
+						Legend: "{{cluster}}",
+					}),
 				stat("Error rate", "percentunit",
 					"Share of key requests that returned a 5xx status in the last 5 minutes.",
 					[]Step{{0.001, "orange"}, {0.01, "red"}},
-					Query{Expr: `cluster:starling_http_errors:ratio_rate5m{@}`, Legend: "{{cluster}}"}),
+					Query{
+						Expr:   `cluster:starling_http_errors:ratio_rate5m{@}`,
+						Legend: "{{cluster}}",
+					}),
 				stat("p99 latency", "s",
 					"99th percentile latency of the slowest type of key request over the last 5 minutes.",
 					[]Step{{0.1, "orange"}, {0.5, "red"}},
@@ -299,7 +305,10 @@ func overview() Dashboard {
 					"Longest time since any pair of replicas was verified as in sync. Seconds are normal; "+
 						"an hour indicates a problem.",
 					[]Step{{300, "orange"}, {3600, "red"}},
-					Query{Expr: `cluster:starling_antientropy_oldest_proof_seconds:max{@}`, Legend: "{{cluster}}"}),
+					Query{
+						Expr:   `cluster:starling_antientropy_oldest_proof_seconds:max{@}`,
+						Legend: "{{cluster}}",
+					}),
 				{
 					Title:       "Firing alerts",
 					Kind:        "table",
@@ -395,7 +404,10 @@ func overview() Dashboard {
 				graph("Partitions by owner state", "short",
 					"Partitions by the state of their owners, according to the most pessimistic node. all_alive: "+
 						"healthy; some_down: a majority is still alive; no_quorum: no majority is alive.",
-					Query{Expr: `max by (owners) (cluster:starling_ring_partitions:max{@})`, Legend: "{{owners}}"}),
+					Query{
+						Expr:   `max by (owners) (cluster:starling_ring_partitions:max{@})`,
+						Legend: "{{owners}}",
+					}),
 				graph("Moving partitions", "short",
 					"Partitions that each node still has to receive. The count reaches 0 when a join or leave "+
 						"completes. A flat line above 0 means a stalled transfer.",
@@ -512,10 +524,19 @@ func node() Dashboard {
 						Legend: "{{instance}}",
 					}),
 				graph("Memory", "bytes", "Resident memory of the process, and heap in use.",
-					Query{Expr: `process_resident_memory_bytes{job="starling",@}`, Legend: "{{instance}}"},
-					Query{Expr: `go_memstats_heap_inuse_bytes{job="starling",@}`, Legend: "{{instance}} heap"}),
+					Query{
+						Expr:   `process_resident_memory_bytes{job="starling",@}`,
+						Legend: "{{instance}}",
+					},
+					Query{
+						Expr:   `go_memstats_heap_inuse_bytes{job="starling",@}`,
+						Legend: "{{instance}} heap",
+					}),
 				graph("Garbage collection", "s", "Garbage collection pause time per second.",
-					Query{Expr: `rate(go_gc_duration_seconds_sum{job="starling",@}[$r])`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `rate(go_gc_duration_seconds_sum{job="starling",@}[$r])`,
+						Legend: "{{instance}}",
+					}),
 				graph("File descriptors", "percentunit", "Open file descriptors as a share of the process limit.",
 					Query{
 						Expr:   `process_open_fds{job="starling",@} / process_max_fds{job="starling",@}`,
@@ -551,7 +572,10 @@ func convergence() Dashboard {
 				graph("Time since last sync", "s",
 					"For each node, the longest time since one of its replicas was verified against another. "+
 						"It is normally low, and rises steadily while a peer is down.",
-					Query{Expr: `starling_antientropy_oldest_proof_seconds{@}`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `starling_antientropy_oldest_proof_seconds{@}`,
+						Legend: "{{instance}}",
+					}),
 				graph("Comparisons by result", "ops",
 					"Partition comparisons with other owners. equal: no differences (normal); repaired: "+
 						"differences were found and sent; failed: the comparison did not complete.",
@@ -579,7 +603,10 @@ func convergence() Dashboard {
 						"Higher values mean overload.",
 					Query{Expr: `starling_background_pressure_ratio{@}`, Legend: "{{instance}}"}),
 				graph("Read repairs", "ops", "Reads that found a stale replica, by the result of the read repair.",
-					Query{Expr: `sum by (result) (rate(starling_read_repairs_total{@}[$r]))`, Legend: "{{result}}"}),
+					Query{
+						Expr:   `sum by (result) (rate(starling_read_repairs_total{@}[$r]))`,
+						Legend: "{{result}}",
+					}),
 			}},
 			{"Hinted handoff", []Panel{
 				graph("Stored hints", "short", "Hints that each node stores for other nodes.",
@@ -595,8 +622,14 @@ func convergence() Dashboard {
 				graph("Hints stored and delivered", "ops",
 					"Rates at which hints are stored, and delivered or handed off. "+
 						"The backlog shrinks while delivered exceeds stored.",
-					Query{Expr: `sum(rate(starling_store_hints_stored_total{@}[$r]))`, Legend: "stored"},
-					Query{Expr: `sum(rate(starling_store_hints_deleted_total{@}[$r]))`, Legend: "delivered"}),
+					Query{
+						Expr:   `sum(rate(starling_store_hints_stored_total{@}[$r]))`,
+						Legend: "stored",
+					},
+					Query{
+						Expr:   `sum(rate(starling_store_hints_deleted_total{@}[$r]))`,
+						Legend: "delivered",
+					}),
 				graph("Deliveries by result", "ops",
 					"Hint delivery attempts. busy: the target requested a delay; failed: "+
 						"the target was unreachable or rejected the hints.",
@@ -696,7 +729,10 @@ func storage() Dashboard {
 			{"Capacity", []Panel{
 				graph("Free disk space", "percentunit",
 					"Share of the disk that is free, excluding the reserve set by free_floor_bytes.",
-					Query{Expr: `instance:starling_store_disk_free:ratio{@}`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `instance:starling_store_disk_free:ratio{@}`,
+						Legend: "{{instance}}",
+					}),
 				graph("Disk", "bytes",
 					"Disk space used by the store. Compare it with total disk usage to see whether the "+
 						"store is filling the disk.",
@@ -706,7 +742,10 @@ func storage() Dashboard {
 			}},
 			{"Disk performance", []Panel{
 				graph("Sync wait time", "s", "99th percentile of the time that applied writes wait to become durable.",
-					Query{Expr: `instance:starling_store_sync_wait_seconds:p99_5m{@}`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `instance:starling_store_sync_wait_seconds:p99_5m{@}`,
+						Legend: "{{instance}}",
+					}),
 				graph("Sync duration", "s",
 					"Median and 99th percentile duration of write-ahead log syncs. One sync covers many writes.",
 					Query{
@@ -718,13 +757,22 @@ func storage() Dashboard {
 						Legend: "p50 {{instance}}",
 					}),
 				graph("Syncs", "ops", "Write-ahead log syncs per second. Concurrent writes share a sync.",
-					Query{Expr: `rate(starling_store_wal_fsyncs_total{@}[$r])`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `rate(starling_store_wal_fsyncs_total{@}[$r])`,
+						Legend: "{{instance}}",
+					}),
 				graph("Write stalls", "percentunit",
 					"Share of time during which writes were stalled by memtable flushes or level 0 compactions.",
-					Query{Expr: `rate(starling_store_write_stall_seconds_total{@}[$r])`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `rate(starling_store_write_stall_seconds_total{@}[$r])`,
+						Legend: "{{instance}}",
+					}),
 				graph("Slow operations and errors", "short",
 					"Hung disk operations, background errors and damaged blocks per hour. All are 0 on a healthy disk.",
-					Query{Expr: `3600 * rate(starling_store_slow_disk_total{@}[$r])`, Legend: "{{instance}} slow"},
+					Query{
+						Expr:   `3600 * rate(starling_store_slow_disk_total{@}[$r])`,
+						Legend: "{{instance}} slow",
+					},
 					Query{
 						Expr:   `3600 * rate(starling_store_background_errors_total{@}[$r])`,
 						Legend: "{{instance}} failed",
@@ -737,9 +785,15 @@ func storage() Dashboard {
 					"Time since the last complete scrub began. It stays below scrub_interval, 7 days by default.",
 					Query{Expr: `starling_scrub_age_seconds{@}`, Legend: "{{instance}}"}),
 				graph("Scrub reads", "Bps", "Bytes that the scrub reads from the disk.",
-					Query{Expr: `rate(starling_scrub_read_bytes_total{@}[$r])`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `rate(starling_scrub_read_bytes_total{@}[$r])`,
+						Legend: "{{instance}}",
+					}),
 				graph("WAL bytes", "Bps", "Bytes written to the write-ahead log.",
-					Query{Expr: `rate(starling_store_wal_bytes_total{@}[$r])`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `rate(starling_store_wal_bytes_total{@}[$r])`,
+						Legend: "{{instance}}",
+					}),
 			}},
 			{"Compactions", []Panel{
 				graph("Compaction debt", "bytes",
@@ -751,7 +805,10 @@ func storage() Dashboard {
 						"and writes stall at 36.",
 					Query{Expr: `starling_store_l0_sublevels{@}`, Legend: "{{instance}}"}),
 				graph("Compaction", "Bps", "Bytes that flushes and compactions write.",
-					Query{Expr: `rate(starling_store_flushed_bytes_total{@}[$r])`, Legend: "{{instance}} flushed"},
+					Query{
+						Expr:   `rate(starling_store_flushed_bytes_total{@}[$r])`,
+						Legend: "{{instance}} flushed",
+					},
 					Query{
 						Expr:   `rate(starling_store_compaction_written_bytes_total{@}[$r])`,
 						Legend: "{{instance}} compacted",
@@ -759,7 +816,10 @@ func storage() Dashboard {
 				graph("Pacing", "percentunit",
 					"Share of time that flushes and compactions pause to avoid delaying requests. "+
 						"They stop pausing when they fall behind.",
-					Query{Expr: `rate(starling_store_paced_seconds_total{@}[$r])`, Legend: "{{instance}}"}),
+					Query{
+						Expr:   `rate(starling_store_paced_seconds_total{@}[$r])`,
+						Legend: "{{instance}}",
+					}),
 			}},
 			{"Reads", []Panel{
 				graph("Block cache hit rate", "percentunit",
@@ -770,9 +830,18 @@ func storage() Dashboard {
 						EmptyReason: "no block was read, as all is in memtables",
 					}),
 				graph("Store memory", "bytes", "Cached blocks, hashes and memtables, which share cache_bytes.",
-					Query{Expr: `starling_store_block_cache_bytes{@}`, Legend: "{{instance}} blocks"},
-					Query{Expr: `starling_store_memtable_bytes{@}`, Legend: "{{instance}} memtables"},
-					Query{Expr: `starling_store_hash_cache_bytes{@}`, Legend: "{{instance}} hashes"}),
+					Query{
+						Expr:   `starling_store_block_cache_bytes{@}`,
+						Legend: "{{instance}} blocks",
+					},
+					Query{
+						Expr:   `starling_store_memtable_bytes{@}`,
+						Legend: "{{instance}} memtables",
+					},
+					Query{
+						Expr:   `starling_store_hash_cache_bytes{@}`,
+						Legend: "{{instance}} hashes",
+					}),
 				graph("Read amplification", "short",
 					"Number of non-empty levels and level 0 sublevels that a read may have to search.",
 					Query{Expr: `starling_store_read_amplification{@}`, Legend: "{{instance}}"}),

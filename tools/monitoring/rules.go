@@ -65,7 +65,10 @@ func Records() []Record {
 			Name: "cluster:starling_replica_request_duration_seconds:p99_5m",
 			Expr: quantile(0.99, "cluster, peer, op", "starling_replica_request_duration_seconds", `[5m]`),
 		},
-		{Name: "cluster:starling_ring_partitions:max", Expr: `max by (cluster, owners) (starling_ring_partitions)`},
+		{
+			Name: "cluster:starling_ring_partitions:max",
+			Expr: `max by (cluster, owners) (starling_ring_partitions)`,
+		},
 		{Name: "cluster:starling_hints:sum", Expr: `sum by (cluster) (starling_store_hints)`},
 		{
 			Name: "cluster:starling_antientropy_oldest_proof_seconds:max",

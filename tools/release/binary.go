@@ -66,7 +66,9 @@ func components(path string) (all []component, err error) {
 	}
 
 	// The client is a separate module, but it is part of Starling and has the same license.
-	info.Deps = slices.DeleteFunc(info.Deps, func(m *debug.Module) bool { return m.Path == info.Main.Path+"/client" })
+	info.Deps = slices.DeleteFunc(info.Deps, func(m *debug.Module) bool {
+		return m.Path == info.Main.Path+"/client"
+	})
 	args := []string{"list", "-m", "-f", "{{.Dir}}"}
 	for _, m := range info.Deps {
 		args = append(args, m.Path)
@@ -154,7 +156,10 @@ func (r *release) billOfMaterials(b *binary) error {
 			Version:     r.version,
 			Description: summary,
 			Licenses:    &cdx.Licenses{{License: &cdx.License{ID: license}}},
-			Hashes:      &[]cdx.Hash{{Algorithm: cdx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sha256.Sum256(b.data))}},
+			Hashes: &[]cdx.Hash{{
+				Algorithm: cdx.HashAlgoSHA256,
+				Value:     fmt.Sprintf("%x", sha256.Sum256(b.data)),
+			}},
 		},
 	}
 

@@ -23,7 +23,8 @@ var (
 	// ErrUndeliverable wraps ErrDamaged. It indicates that the download of a file stalled, or
 	// failed several times in quick succession, while other files could be read. The fault may be
 	// temporary.
-	ErrUndeliverable = fmt.Errorf("%w: the storage fails to deliver it, although it delivers other files", ErrDamaged)
+	ErrUndeliverable = fmt.Errorf("%w: the storage fails to deliver it, although it delivers other files",
+		ErrDamaged)
 	// ErrUnreadable indicates that a file is intact but requires another encryption key or another
 	// release. It is formatted after the file name.
 	ErrUnreadable = errors.New("cannot be read")
@@ -138,7 +139,9 @@ func attempt(ctx context.Context, call func(context.Context) error) error {
 
 func (a *Archive) put(ctx context.Context, name string, content []byte) error {
 	a.sent.Add(int64(len(content)))
-	return a.call(ctx, "writing", name, func(ctx context.Context) error { return a.storage.put(ctx, name, content) })
+	return a.call(ctx, "writing", name, func(ctx context.Context) error {
+		return a.storage.put(ctx, name, content)
+	})
 }
 
 func (a *Archive) list(ctx context.Context, folder string) (sizes map[string]int64, err error) {

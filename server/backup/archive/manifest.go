@@ -264,7 +264,8 @@ func (a *Archive) Finish(ctx context.Context, m Manifest) error {
 		return err
 	}
 	if slices.ContainsFunc(m.Parts(), func(p Part) bool { return c.damaged[p.Name] }) {
-		return errors.New("a part of this backup was found to be damaged while the backup ran; take another backup")
+		return errors.New(
+			"a part of this backup was found to be damaged while the backup ran; take another backup")
 	}
 
 	return nil

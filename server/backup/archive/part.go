@@ -174,7 +174,10 @@ func (a *Archive) Objects(ctx context.Context, p Part) ([]object.Entry, error) {
 
 		objects = objects[it.Bytes:]
 		if p.IsLive(i) {
-			entries = append(entries, object.Entry{Ref: object.Ref{Bucket: it.Bucket, Key: it.Key}, Object: o})
+			entries = append(entries, object.Entry{
+				Ref:    object.Ref{Bucket: it.Bucket, Key: it.Key},
+				Object: o,
+			})
 		}
 	}
 

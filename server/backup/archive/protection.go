@@ -103,7 +103,8 @@ func (a *Archive) ExtendLock(ctx context.Context, p Part, want Lock, confirm boo
 			return readErr
 		}
 
-		return fmt.Errorf("the server accepted a lock until %s but did not apply it", want.Until.Format(time.RFC3339))
+		return fmt.Errorf("the server accepted a lock until %s but did not apply it",
+			want.Until.Format(time.RFC3339))
 	})
 }
 

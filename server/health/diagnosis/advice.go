@@ -105,7 +105,9 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 	var facts, impacts, fixes []string
 	for _, u := range safetySettings {
 		value := func(r *Report) string { return cmp.Or(r.setting(u.name), u.safe) }
-		at := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool { return value(n.report) == u.safe })
+		at := slices.DeleteFunc(slices.Clone(j.reporters), func(n *node) bool {
+			return value(n.report) == u.safe
+		})
 		if len(at) > 0 {
 			named, impacts = append(named, u.name), append(impacts, u.impact)
 			facts = append(facts, u.name+" is "+strings.Join(groupByValue(at, value), ", "))

@@ -64,7 +64,9 @@ func (j *evaluation) checkQuorums() {
 	receivers := len(names(j.nodes, func(n *node) bool { return n.pending > 0 }))
 
 	fallbacks := writable-min(receivers, 1) > min(len(j.nodes), j.View.Ring().Config().Replicas)/2 &&
-		!slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.setting("hints_enabled") == "false" })
+		!slices.ContainsFunc(j.reporters, func(n *node) bool {
+			return n.report.setting("hints_enabled") == "false"
+		})
 
 	minority, ownerless := j.countUnavailable((*node).isUp)
 	if minority > 0 {
@@ -75,7 +77,8 @@ func (j *evaluation) checkQuorums() {
 				"but increments and writes with sloppy=false fail."
 		}
 		if ownerless > 0 {
-			impact += fmt.Sprintf(" For %s of the keys, all owners are down, so those keys cannot be read at all.",
+			impact += fmt.Sprintf(
+				" For %s of the keys, all owners are down, so those keys cannot be read at all.",
 				percent(ownerless, all))
 		}
 
@@ -232,7 +235,8 @@ func (j *evaluation) checkTransfers() {
 	for _, s := range []state.Lifecycle{state.Joining, state.Leaving} {
 		if members := names(j.nodes, func(n *node) bool { return n.State == s }); len(members) > 0 {
 			parts = append(parts,
-				fmt.Sprintf("%s %s %v", words.List(members), words.ChooseForm(len(members), "is", "are"), s))
+				fmt.Sprintf("%s %s %v",
+					words.List(members), words.ChooseForm(len(members), "is", "are"), s))
 		}
 	}
 

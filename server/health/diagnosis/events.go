@@ -61,7 +61,11 @@ func (t *Tracker) RecordAction(now time.Time, text string) {
 func (t *Tracker) recentActions(now time.Time) (list []Action) {
 	for i, a := range t.actions {
 		if age := now.Sub(a.at); age < actionRetention {
-			list = append(list, Action{Number: t.actionCount - uint64(len(t.actions)-1-i), Age: age, Text: a.text})
+			list = append(list, Action{
+				Number: t.actionCount - uint64(len(t.actions)-1-i),
+				Age:    age,
+				Text:   a.text,
+			})
 		}
 	}
 	return list

@@ -178,7 +178,8 @@ func (j *evaluation) reportUserExpiry(all []Expiry) {
 	}
 
 	f := j.addFinding(credentialExpiring, e.User, "%s", e.describe(name)).
-		withImpact(fmt.Sprintf("A client used it %s ago. Once it has expired, that client's requests are rejected.",
+		withImpact(fmt.Sprintf(
+			"A client used it %s ago. Once it has expired, that client's requests are rejected.",
 			words.Duration(max(e.Idle, time.Second))))
 
 	f.Severity = severity

@@ -482,7 +482,9 @@ func (j *evaluation) forEachBrokenLink(
 	}
 
 	for len(brokenLinks) > 0 {
-		worst := slices.MaxFunc(j.nodes, func(a, b *node) int { return len(brokenLinks[a]) - len(brokenLinks[b]) })
+		worst := slices.MaxFunc(j.nodes, func(a, b *node) int {
+			return len(brokenLinks[a]) - len(brokenLinks[b])
+		})
 		others := names(j.nodes, func(n *node) bool { return slices.Contains(brokenLinks[worst], n) })
 		switch len(others) {
 		case 0:

@@ -183,7 +183,10 @@ func (w *rewriter) statement(s ast.Stmt) ast.Stmt {
 	case *ast.FuncDefStmt:
 		target := s.Name.Func
 		if target == nil {
-			target = at(s, &ast.AttrGetExpr{Object: s.Name.Receiver, Key: at(s, &ast.StringExpr{Value: s.Name.Method})})
+			target = at(s, &ast.AttrGetExpr{
+				Object: s.Name.Receiver,
+				Key:    at(s, &ast.StringExpr{Value: s.Name.Method}),
+			})
 			s.Func.ParList.Names = slices.Insert(s.Func.ParList.Names, 0, "self")
 		}
 		return w.assignment(s, []ast.Expr{target}, []ast.Expr{s.Func})
@@ -285,7 +288,10 @@ func (w *rewriter) assignment(s ast.Stmt, targets, values []ast.Expr) ast.Stmt {
 				Expr: callOperator(s, opSet, field.Object, field.Key, newLocal()),
 			}))
 		} else {
-			stmts = append(stmts, at(s, &ast.AssignStmt{Lhs: []ast.Expr{target}, Rhs: []ast.Expr{newLocal()}}))
+			stmts = append(stmts, at(s, &ast.AssignStmt{
+				Lhs: []ast.Expr{target},
+				Rhs: []ast.Expr{newLocal()},
+			}))
 		}
 	}
 

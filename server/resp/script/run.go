@@ -123,7 +123,10 @@ func (s *Script) Run(env Env) (reply []byte, err error) {
 	}()
 
 	r.keys, r.args = r.newList(env.Keys), r.newList(env.Args)
-	results, thrown := r.protectedCall(&lua.LFunction{Proto: s.proto, Env: &lua.LTable{Metatable: globals.Metatable}})
+	results, thrown := r.protectedCall(&lua.LFunction{
+		Proto: s.proto,
+		Env:   &lua.LTable{Metatable: globals.Metatable},
+	})
 	if thrown != nil {
 		text, ok := stringField(thrown, "err")
 		if !ok {

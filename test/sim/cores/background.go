@@ -223,7 +223,12 @@ func (n *node) purge() {
 		for _, k := range n.w.keys[p] {
 			switch o := k.rows[n.number]; {
 			case !o.Absent() && n.isPurgeable(o):
-				keys = append(keys, purge.Key{Ref: k.ref, Hash: hash(k, o), Action: purge.Delete, Vector: o.Vector})
+				keys = append(keys, purge.Key{
+					Ref:    k.ref,
+					Hash:   hash(k, o),
+					Action: purge.Delete,
+					Vector: o.Vector,
+				})
 			case len(o.Vector) >= pruneVectorLength:
 				keys = append(keys, purge.Key{Ref: k.ref, Action: purge.Prune, Vector: o.Vector})
 			}

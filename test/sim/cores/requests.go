@@ -244,7 +244,12 @@ func (n *node) get(c *oracle.Call, k *key, reply func(response)) {
 		switch o := core.Merged(); core.Status() {
 		case quorum.Waiting:
 		case quorum.Done:
-			reply(response{outcome: oracle.Acknowledged, text: "read", context: o.Vector, values: n.values(o)})
+			reply(response{
+				outcome: oracle.Acknowledged,
+				text:    "read",
+				context: o.Vector,
+				values:  n.values(o),
+			})
 			for _, i := range core.Stale() {
 				n.push(nodes[i], nodes[i], pl, []entry{{k, o}}, ignoreResult)
 			}

@@ -56,7 +56,12 @@ type key struct {
 
 // Run runs the scenario s, which must be valid, and writes its events to timeline.
 func Run(s scenario.Scenario, timeline io.Writer) scenario.Result {
-	w := &world{s: s, rng: rand.New(rand.NewPCG(s.Seed, 1)), history: s.History(), contexts: map[int]version.Vector{}}
+	w := &world{
+		s:        s,
+		rng:      rand.New(rand.NewPCG(s.Seed, 1)),
+		history:  s.History(),
+		contexts: map[int]version.Vector{},
+	}
 	w.Recorder = scenario.NewRecorder(timeline, func() time.Duration { return w.now })
 	w.history.HintsOnly = false
 	w.createCluster()

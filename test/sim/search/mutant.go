@@ -50,7 +50,8 @@ func allMutants() (list []mutant) {
 func (o overlay) injectMutants(root string) error {
 	for _, m := range allMutants() {
 		if err := o.apply(root, m.edits); err != nil {
-			return fmt.Errorf("mutant %s: %w: update it in %s/search/testdata/mutants.edits", m.name, err, simDir)
+			return fmt.Errorf("mutant %s: %w: update it in %s/search/testdata/mutants.edits",
+				m.name, err, simDir)
 		}
 		for _, e := range m.edits {
 			dir := filepath.Join(root, filepath.Dir(e.file))
@@ -143,7 +144,8 @@ func detectAll(ctx context.Context, binary string, list []mutant) error {
 				by = "ESCAPED"
 				escaped[i] = fmt.Errorf("mutant %s was not detected within %d seeds", m.name, tried)
 			}
-			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n", m.name, m.layer, tried, seed, by, m.description)
+			rows[i] = fmt.Sprintf("%s\t%s\t%d\t%d\t%s\t%s\n",
+				m.name, m.layer, tried, seed, by, m.description)
 		})
 	}
 

@@ -109,7 +109,8 @@ func (f *Follower) CheckCaughtUp(t time.Duration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.through < t {
-		return fmt.Errorf("the last checkpoint of %s without problems is through %.3f", f.name, f.through.Seconds())
+		return fmt.Errorf("the last checkpoint of %s without problems is through %.3f",
+			f.name, f.through.Seconds())
 	}
 	return nil
 }

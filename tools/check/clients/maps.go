@@ -183,7 +183,11 @@ func (l *Ledger) ReusePurgedMaps(ctx context.Context, node func() int) (purged i
 		case c.Level == oracle.Final && l.documents[c.ID] == "" && lastRead[c.Key] > 0:
 			steps := []oracle.Call{
 				{Kind: oracle.Patch, Blind: true, Map: &oracle.MapCall{}},
-				{Kind: oracle.Delete, Context: lastRead[c.Key], Map: &oracle.MapCall{Removes: []string{""}}},
+				{
+					Kind:    oracle.Delete,
+					Context: lastRead[c.Key],
+					Map:     &oracle.MapCall{Removes: []string{""}},
+				},
 				{Kind: oracle.Get, Map: &oracle.MapCall{}},
 			}
 			for _, next := range steps {

@@ -40,7 +40,8 @@ func (h *History) checkCursors() (found []Violation) {
 		if m.Expiry != "" && h.ExpiryCause(m) == "" {
 			found = append(found, Violation{
 				Rule: Expired,
-				Text: fmt.Sprintf("the cursor that %s has had since %.3f expired at %.3f without a cause: %s",
+				Text: fmt.Sprintf(
+					"the cursor that %s has had since %.3f expired at %.3f without a cause: %s",
 					m.Reader, m.Started.Seconds(), m.Ended.Seconds(), m.Expiry),
 			})
 		}

@@ -16,5 +16,8 @@ func CheckGrowth(resource string, samples []int64, tolerance int64) []Violation 
 	if after <= before+before/20+tolerance {
 		return nil
 	}
-	return []Violation{{Rule: Leak, Text: fmt.Sprintf("%s grew from %d to %d: %v", resource, before, after, samples)}}
+	return []Violation{{
+		Rule: Leak,
+		Text: fmt.Sprintf("%s grew from %d to %d: %v", resource, before, after, samples),
+	}}
 }

@@ -304,7 +304,9 @@ func (k *mapKey) checkNothingLost(r *mapCall) *Violation {
 			return !k.mayBeRemoved(path, v, r) && !k.mayBeReplacedAndRemoved(path, v, r)
 		}
 
-		isShown := slices.ContainsFunc(v.paths, func(path string) bool { return r.returned[Element{path, v.ID}] })
+		isShown := slices.ContainsFunc(v.paths, func(path string) bool {
+			return r.returned[Element{path, v.ID}]
+		})
 		rule, _ := required(v, r)
 		if rule != "" || isShown && !k.mayBeAppliedAgain(v, r) {
 			r.covers = r.covers.with(v.index)

@@ -101,7 +101,9 @@ func (k *mapKey) mayRestoresKeepCount(path string, w, r *mapCall) bool {
 
 	return slices.ContainsFunc(k.restores, func(x *mapCall) bool {
 		return (x == w || areConcurrent(x, w)) && writesCounter(x) &&
-			slices.ContainsFunc(k.restores, func(y *mapCall) bool { return areConcurrent(x, y) && writesCounter(y) })
+			slices.ContainsFunc(k.restores, func(y *mapCall) bool {
+				return areConcurrent(x, y) && writesCounter(y)
+			})
 	})
 }
 
@@ -142,7 +144,8 @@ func (k *mapKey) checkRestored(r *mapCall) *Violation {
 				continue
 			}
 
-			return k.History.violation(rule, fmt.Sprintf("#%d is missing %v, which #%d had restored", r.ID, e, x.ID),
+			return k.History.violation(rule, fmt.Sprintf("#%d is missing %v, which #%d had restored",
+				r.ID, e, x.ID),
 				x.Saved[x.Key], x.Call, r.Call)
 		}
 	}

@@ -156,7 +156,11 @@ func (s Scenario) HasBallast() bool { return s.Registers == 0 || s.Count(fault.F
 func (s *Scenario) generateFault(rng *rand.Rand, kind fault.Kind) Fault {
 	longest := pick(rng, 300*ms, 2*time.Second, 2*time.Second, 5*time.Second,
 		5*time.Second, 12*time.Second, 90*time.Second)
-	f := Fault{Kind: kind, At: RandomDuration(rng, 0, s.For-time.Second), For: RandomDuration(rng, longest/4, longest)}
+	f := Fault{
+		Kind: kind,
+		At:   RandomDuration(rng, 0, s.For-time.Second),
+		For:  RandomDuration(rng, longest/4, longest),
+	}
 	if len(s.Faults) > 0 && rng.IntN(3) == 0 { // Overlap this fault with the start or end of another one.
 		other := pick(rng, s.Faults...)
 		f.At = other.At + pick(rng, 0, min(other.For, s.For)) + RandomDuration(rng, 0, pick(rng, 10*ms, 500*ms))
@@ -260,7 +264,9 @@ func (s Scenario) simplifications() (list []Scenario) {
 	for i, first := range s.Clients {
 		if i == 0 || s.Clients[i-1].Bucket != first.Bucket {
 			with(func(c *Scenario) {
-				c.Clients = slices.DeleteFunc(c.Clients, func(x Client) bool { return x.Bucket == first.Bucket })
+				c.Clients = slices.DeleteFunc(c.Clients, func(x Client) bool {
+					return x.Bucket == first.Bucket
+				})
 			})
 		}
 	}

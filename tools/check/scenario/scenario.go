@@ -221,7 +221,8 @@ func (s Scenario) Validate() error {
 		case !slices.Contains(s.levels(), c.Level):
 			return fmt.Errorf("%v: with these faults the level must be one of %v", c, s.levels())
 		case c.Workload != Audit && (c.Workload == Count) != (c.Bucket == Counters):
-			return fmt.Errorf("%v: the workload %s and the bucket %s must be used together", c, Count, Counters)
+			return fmt.Errorf("%v: the workload %s and the bucket %s must be used together",
+				c, Count, Counters)
 		case c.Bucket == Maps && !slices.Contains(mapWorkloads, c.Workload):
 			return fmt.Errorf("%v: in the bucket %s the workload must be one of %v", c, Maps, mapWorkloads)
 		case c.Bucket != Maps && (c.Workload == Edit || c.Workload == Trim):

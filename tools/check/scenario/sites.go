@@ -96,7 +96,8 @@ func (s Scenario) validateLink() error {
 
 	for _, f := range l.Faults {
 		if !slices.Contains(linkFaultKinds, f.Kind) || f.At < 0 || f.For < 0 {
-			return fmt.Errorf("%v: the fault must be one of %v, and its times must not be negative", f, linkFaultKinds)
+			return fmt.Errorf("%v: the fault must be one of %v, and its times must not be negative",
+				f, linkFaultKinds)
 		}
 	}
 
@@ -136,7 +137,9 @@ func GenerateSites(seed uint64) Scenario {
 				s.Pipelines = 0
 				s.Scripts = 0
 				if rng.IntN(3) == 0 { // A purge needs all members of both sites, so many faults would prevent it.
-					s.Faults = slices.DeleteFunc(s.Faults, func(f Fault) bool { return f.For > 2*time.Second })
+					s.Faults = slices.DeleteFunc(s.Faults, func(f Fault) bool {
+						return f.For > 2*time.Second
+					})
 				}
 				return s
 			}

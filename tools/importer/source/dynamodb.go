@@ -119,7 +119,8 @@ func (t DynamoDB) files(ctx context.Context) (files []string, _ error) {
 		}
 
 		if !strings.HasSuffix(entry.DataFileS3Key, ".json.gz") {
-			return nil, errors.New("the export is not in DynamoDB JSON: export with --export-format DYNAMODB_JSON")
+			return nil, errors.New(
+				"the export is not in DynamoDB JSON: export with --export-format DYNAMODB_JSON")
 		}
 
 		file := filepath.Join(t.Path, "data", path.Base(entry.DataFileS3Key))

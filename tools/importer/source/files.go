@@ -53,7 +53,9 @@ func hashBody(ctx context.Context, h io.Writer, f *io.SectionReader, n int64) (t
 // unzip returns a reader for the contents of f, which may be compressed with gzip. For a compressed
 // file, it verifies the checksum first.
 func unzip(ctx context.Context, f *io.SectionReader) (_ io.Reader, zipped bool, _ error) {
-	whole := func() *bufio.Reader { return bufio.NewReader(interruptible{ctx, io.NewSectionReader(f, 0, f.Size())}) }
+	whole := func() *bufio.Reader {
+		return bufio.NewReader(interruptible{ctx, io.NewSectionReader(f, 0, f.Size())})
+	}
 	if magic, _ := whole().Peek(2); string(magic) != "\x1f\x8b" { // the next read returns the same error
 		return whole(), false, nil
 	}
@@ -82,7 +84,9 @@ const keySetBatch = 4096
 
 // withKeySet calls use with an empty keySet, and deletes the set afterwards.
 func withKeySet(use func(*keySet) error) (err error) {
-	f, err := safefile.InTempDir(func(dir string) (*os.File, error) { return os.CreateTemp(dir, "starling-import-") })
+	f, err := safefile.InTempDir(func(dir string) (*os.File, error) {
+		return os.CreateTemp(dir, "starling-import-")
+	})
 	if err != nil {
 		return err
 	}

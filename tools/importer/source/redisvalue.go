@@ -324,7 +324,8 @@ func (d *rdbFile) streamNode(base []byte, node [][]byte) (entries [][2]any) {
 	for range d.times(count) {
 		var fields [][]byte
 		flags := number()
-		id := fmt.Sprintf("%d-%d", binary.BigEndian.Uint64(base)+number(), binary.BigEndian.Uint64(base[8:])+number())
+		id := fmt.Sprintf("%d-%d",
+			binary.BigEndian.Uint64(base)+number(), binary.BigEndian.Uint64(base[8:])+number())
 
 		if flags&sharedNames != 0 {
 			for _, name := range names {

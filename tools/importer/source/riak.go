@@ -76,7 +76,9 @@ func (s Riak) readType(ctx context.Context, typ string, emit func(Record) error)
 			return err
 		}
 
-		return names.each(func(name string) error { return s.readBucket(ctx, &riakBucket{typ: typ, name: name}, emit) })
+		return names.each(func(name string) error {
+			return s.readBucket(ctx, &riakBucket{typ: typ, name: name}, emit)
+		})
 	})
 }
 

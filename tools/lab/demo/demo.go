@@ -225,7 +225,8 @@ func (c *call) parse() (cmd command, err error) {
 		case slices.Contains(options, name):
 			c.options.Set(name, value)
 		default:
-			return cmd, fmt.Errorf("there is no option %q: choose from %s", name, strings.Join(options, ", "))
+			return cmd, fmt.Errorf("there is no option %q: choose from %s",
+				name, strings.Join(options, ", "))
 		}
 	}
 

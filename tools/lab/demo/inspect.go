@@ -86,7 +86,10 @@ func (c *call) describeReplica(ctx context.Context, n node, r client.ExplainedRe
 		return "a tombstone"
 	// An owner serves a read with r=1 from its local replica, unless the key is linearizable.
 	case r.Role == "owner" && len(r.Vector) > 0:
-		a := clients.Send(ctx, c.http, clients.Request{Method: http.MethodGet, URL: n.keyURL(c.args[0]) + "?r=1"})
+		a := clients.Send(ctx, c.http, clients.Request{
+			Method: http.MethodGet,
+			URL:    n.keyURL(c.args[0]) + "?r=1",
+		})
 		if a.Status == http.StatusOK || a.Status == http.StatusMultipleChoices {
 			return formatValues(a)
 		}

@@ -111,7 +111,8 @@ The outputs and pictures below come from a real run, recorded by ` + "`make reco
 
 	anchor := strings.NewReplacer(" ", "-", ",", "", "?", "", ":", "")
 	for _, l := range Lessons() {
-		text += fmt.Sprintf("%d. [%s](#%[1]d-%[3]s)\n", l.Number, l.Title, anchor.Replace(strings.ToLower(l.Title)))
+		text += fmt.Sprintf("%d. [%s](#%[1]d-%[3]s)\n",
+			l.Number, l.Title, anchor.Replace(strings.ToLower(l.Title)))
 	}
 
 	return text + "\n"

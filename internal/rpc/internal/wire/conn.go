@@ -160,7 +160,8 @@ func (c *Conn) send(method uint8, req *Buffer) (*call, error) {
 func (c *Conn) admit(req *Buffer) error {
 	switch {
 	case req.payloadBytes() > c.opts.maxPayload:
-		return fmt.Errorf("%w: request has %d bytes, limit is %d", ErrTooLarge, req.payloadBytes(), c.opts.maxPayload)
+		return fmt.Errorf("%w: request has %d bytes, limit is %d",
+			ErrTooLarge, req.payloadBytes(), c.opts.maxPayload)
 	case c.retired != nil:
 		return fmt.Errorf("%w: %w", ErrDown, c.retired)
 	case len(c.pending) >= c.opts.MaxPending:

@@ -127,7 +127,8 @@ func parsePrefaceBody(b []byte) (Preface, error) {
 	copy(p.Node[:], b[28:])
 	copy(p.Callee[:], b[44:])
 	if p.Versions.Min > p.Versions.Max {
-		return Preface{}, fmt.Errorf("%w: invalid version range %d to %d", ErrCorrupt, p.Versions.Min, p.Versions.Max)
+		return Preface{}, fmt.Errorf("%w: invalid version range %d to %d",
+			ErrCorrupt, p.Versions.Min, p.Versions.Max)
 	}
 
 	return p, nil

@@ -55,8 +55,11 @@ func NewServer(o ServerOptions) (*Server, error) {
 	return &Server{
 		opts:      opts,
 		callbacks: o,
-		load:      load{maxRequests: int64(opts.MaxServerInFlight), maxBytes: int64(opts.MaxServerInFlightBytes)},
-		conns:     map[*serverConn]struct{}{},
+		load: load{
+			maxRequests: int64(opts.MaxServerInFlight),
+			maxBytes:    int64(opts.MaxServerInFlightBytes),
+		},
+		conns: map[*serverConn]struct{}{},
 	}, nil
 }
 
@@ -191,7 +194,8 @@ func (s *Server) admit(peer [16]byte, method uint8) error {
 func (s *Server) handle(ctx context.Context, t *task, reply *Buffer) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			s.opts.Logger.Error("rpc: handler panicked", "method", t.method, "panic", v, "stack", string(debug.Stack()))
+			s.opts.Logger.Error("rpc: handler panicked",
+				"method", t.method, "panic", v, "stack", string(debug.Stack()))
 			err = &PanicError{Value: v}
 		}
 	}()
