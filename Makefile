@@ -291,7 +291,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := fe933e582bdf883718d3d11f3d81d8197a40ec0d
+PREVIOUS := dbded87fb6515f147aad6904a8ba643243d594d3
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
