@@ -112,11 +112,11 @@ test-unit: build
 	@$(GOTEST) -p 4 -parallel 4 $(TESTFLAGS) ./server ./test/sim ./store $(PACKAGES)
 
 # The first command runs the clusters in virtual time. The second drives one real cluster through the
-# command line.
+# command line, and checks the commands that the documentation mentions.
 test-e2e: build
 	@status=0; \
 	($(E2ETEST) -short $(TESTFLAGS)) || status=1; \
-	($(E2ETEST) $(TESTFLAGS) -run '^TestScripts$$') && exit $$status
+	($(E2ETEST) $(TESTFLAGS) -run '^Test(Scripts|MentionedCommandsAreRun)$$') && exit $$status
 
 # The end-to-end tests run without the race detector. Most of them drive bin/starling, which it
 # cannot see, and it makes the virtual-time tests many times slower. `make check NAME=race` runs

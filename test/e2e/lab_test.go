@@ -135,10 +135,9 @@ func TestLabPage(t *testing.T) {
 
 func TestLabChaos(t *testing.T) {
 	dir := t.TempDir()
-	wantOutput(t,
-		labCommand(t, dir, "", "lab", "chaos", "--duration=15s", "--nodes=3",
-			"--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept"),
-		`healed.* [1-9]\d* failed calls?\.\nCLEAN`) // Ineffective faults would also be CLEAN.
+	out := labCommand(t, dir, "",
+		"lab", "chaos", "--duration=15s", "--nodes=3", "--faults=cut,kill", "--rate=40", "--seed=1", "--keep=kept")
+	wantOutput(t, out, `healed.* [1-9]\d* failed calls?\.\nCLEAN`) // Ineffective faults would also be CLEAN.
 	wantOutput(t, labCommand(t, dir, "", "lab", "check", "kept"), "\nCLEAN")
 }
 

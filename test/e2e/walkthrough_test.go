@@ -298,8 +298,11 @@ func executedLines(t *testing.T) (lines []string) {
 
 	// Spell out the programs that two helpers run: step in .ci/run, and cluster.run in this
 	// package.
-	expandHelpers := strings.NewReplacer("\nstep ", "\nmake ", "\n  step ",
-		"\nmake ", "c.run(", " deploy/local/cluster.sh ")
+	expandHelpers := strings.NewReplacer(
+		"\nstep ", "\nmake ",
+		"\n  step ", "\nmake ",
+		"c.run(", " deploy/local/cluster.sh ",
+	)
 	for _, text := range readPages(t, ".ci/run", "test/e2e/testdata/script/*.txtar",
 		"test/e2e/go_test.go", "test/e2e/lab_test.go",
 		"test/e2e/lost_test.go", "test/e2e/restore_test.go", "test/e2e/tour_test.go", "test/deploy/*_test.go") {
