@@ -231,37 +231,19 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Pla
 // readAvailable reads a key before a write that can also be applied without the latest value.
 // For a strict request it is equivalent to [Coordinator.Get].
 //
-// A sloppy write must succeed even if only fallback nodes are reachable, but a fallback without a
-// hint for the key does not count towards a read quorum. If a sloppy request cannot reach a read
-// quorum, readAvailable therefore returns this node's local data, and the write is concurrent
-// with those that this node has missed.
+// A sloppy write must succeed even if only fallback nodes are reachable. If a sloppy request cannot
+// reach a read quorum, readAvailable therefore merges the responses that it has received with this
+// node's data, and the write is concurrent with the writes that are missing. The result may be
+// empty. Its Received minus its Hinted is the number of owners that were read. If the result does
+// not cover req.Session, the error is [ErrNotVisible].
 func (c *Coordinator) readAvailable(ctx context.Context, req GetRequest) (GetResult, error) {
 	if !c.isSloppy(req.Consistency) || req.Consistency.PR > 0 {
 		return c.Get(ctx, req)
 	}
 
-	ref, pl, err := c.place(req.Bucket, req.Key)
-	if err != nil {
-		return GetResult{}, err
-	}
+	ctx, cancel := shareOfDeadline(ctx, 2)
+	defer cancel()
 
-	numUsable := 0
-	for _, id := range pl.Owners {
-		if c.isUsable(id) {
-			numUsable++
-		}
-	}
-
-	if numUsable > 0 {
-		req.Consistency.R = min(numUsable, requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)))
-		ctx, cancel := shareOfDeadline(ctx, 2)
-		defer cancel()
-		res, err := c.Get(ctx, req)
-		if _, noQuorum := errors.AsType[*QuorumError](err); !noQuorum || errors.Is(err, errNoMemory) {
-			return res, err
-		}
-	}
-
-	o, err := c.read(ref, pl, true)
-	return GetResult{Object: o}, err
+	req.bestEffort = true
+	return c.Get(ctx, req)
 }

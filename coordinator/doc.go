@@ -9,7 +9,7 @@
 //   - Options, requests and messages: coordinator.go, types.go, messages.go.
 //   - Routing: route.go, dispatch.go, peers.go, fallback.go.
 //   - Writes: apply.go, put.go, blind.go, buckets.go, pause.go, time.go.
-//   - Reads: get.go, session.go, repair.go.
+//   - Reads: get.go, partial.go, session.go, repair.go.
 //   - The replica's side of reads and writes: replica.go.
 //   - Counters and idempotent edits: counter.go, reserve.go, operations.go.
 //   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go, paxos_catchup.go.
@@ -32,7 +32,8 @@
 //     recorded that the bucket was dropped. This node then records the drop too, unless it could
 //     not exchange cluster maps with that replica.
 //   - If a get returns nil, it has merged R responses from owners, or from fallbacks that hold data
-//     for the key. The result is not older than the given session context.
+//     for the key, unless it set [GetRequest.AllowPartial]. The result is not older than the given
+//     session context.
 //   - Up to its reported end, a page from [Lister.List] contains every key that is visible after
 //     merging R owners of its partition. A page takes a bounded amount of work; see list.go.
 //   - [Coordinator.Deliver] returns nil only if the object is durable on every node that the hint

@@ -21,7 +21,7 @@ import (
 
 // Get reads a key from R owners, or from fallbacks that hold hints for it, and merges their
 // responses. It returns a [*QuorumError], [ErrNotVisible] or [rpc.ErrNotReady], or the local
-// store's error if too few other replicas responded.
+// store's error if too few other replicas responded. See also [GetRequest.AllowPartial].
 func (c *Coordinator) Get(ctx context.Context, req GetRequest) (GetResult, error) {
 	if req.Consistency.linearizable {
 		return c.getRegister(ctx, req)
@@ -40,16 +40,21 @@ func (c *Coordinator) getWithRetry(ctx context.Context, req GetRequest) (GetResu
 	for attempt := 1; ; attempt++ {
 		before := c.replica.ChangeCount()
 		res, err := c.getOnce(ctx, req)
+		if err != nil && c.waitToRetry(ctx, err, attempt, before) {
+			continue
+		}
+		if req.bestEffort && (err != nil || res.IsPartial()) {
+			res, err = c.finishBestEffort(&req, res, err)
+		}
+
 		if err == nil {
 			// The caller filters out expired values, which requires a trusted clock.
 			err = c.awaitTimeIf(ctx, c.properties(req.Bucket).Mode.Type().MayExpire(res.Object))
 		}
-		if err == nil {
-			return res, nil
-		}
-		if !c.waitToRetry(ctx, err, attempt, before) {
+		if err != nil {
 			return GetResult{}, c.metrics.recordFailure("get", err)
 		}
+		return res, nil
 	}
 }
 
@@ -93,6 +98,8 @@ type get struct {
 	span    *trace.Span // trace span of the request
 }
 
+// getOnce makes one attempt at a read. If too few replicas respond, it returns the merge of their
+// responses along with the error.
 func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, error) {
 	ref, pl, err := c.place(req.Bucket, req.Key)
 	if err == nil {
@@ -103,11 +110,20 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 	}
 
 	needed := max(requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR)
+	if req.bestEffort {
+		needed = min(needed, max(1, len(pl.Owners)))
+	}
+
+	partial := c.mayBePartial(&req) && needed <= len(pl.Owners)
 	switch c.replica.View().LogLoss(pl.Partition) {
 	case ring.MajorityLost:
-		return GetResult{}, ErrInDoubt
+		// A read that precedes a write and reaches no owner does not depend on the owners' logs.
+		if !req.bestEffort || slices.ContainsFunc(pl.Owners, c.isUsable) {
+			return GetResult{}, ErrInDoubt
+		}
 	case ring.MinorityLost:
 		needed = max(needed, len(pl.Owners)) // An acknowledged write may survive on only one owner.
+		partial = req.bestEffort
 	}
 
 	g := &get{
@@ -119,9 +135,23 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		session: c.sessionVector(req.Bucket, req.Session),
 		nodes:   pl.Owners,
 		durable: req.stable,
+		needed:  needed,
+		events:  make(chan *getEvent, len(pl.Owners)+maxFallbacks+1),
+		rows:    c.opts.Admission.Hold(),
+		span:    trace.From(ctx),
 	}
+	defer g.rows.Release()
+
+	g.span.SetInt("partition", pl.Partition)
+	g.span.SetInt("r", needed)
 
 	order, numUsable := c.rankNodes(pl.Owners, breaker.Read)
+	if partial && numUsable < needed {
+		if live := g.liveOwners(order); len(live) < needed {
+			return g.readReachable(ctx, &req, live)
+		}
+	}
+
 	if b := g.waiter.batch; b != nil {
 		b.preferReadPeers(pl.Owners, order[:numUsable], needed)
 	}
@@ -140,16 +170,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		cfg.Order = slices.Insert(order, numUsable, g.addFallbacks()...)
 	}
 
-	g.span = trace.From(ctx)
-	g.span.SetInt("partition", pl.Partition)
-	g.span.SetInt("r", cfg.R)
-
 	g.core = quorum.NewGet(cfg)
-	g.events = make(chan *getEvent, len(pl.Owners)+maxFallbacks+1)
-	g.rows = c.opts.Admission.Hold()
-	g.needed = needed
-	defer g.rows.Release()
-
 	timeout := g.run(ctx)
 	if g.abortErr != nil {
 		return GetResult{}, g.abortErr
@@ -157,13 +178,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 
 	switch g.core.Status() {
 	case quorum.Done:
-		res := GetResult{
-			Object:   g.core.Merged(),
-			Required: cfg.R,
-			Received: g.core.Received(),
-			Hinted:   g.core.FromHints(),
-		}
-
+		res := g.result()
 		if req.forWatch || req.stable {
 			err := g.stabilize(ctx, &res, req.via)
 			return res, err
@@ -190,13 +205,23 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		return GetResult{Object: o, Required: cfg.R, Received: g.core.Received(), Hinted: g.core.FromHints()}, err
 	default:
 		need, received := g.core.Shortfall()
-		return GetResult{}, &QuorumError{
+		return g.result(), &QuorumError{
 			Op:       "get",
 			Required: need,
 			Received: received,
 			Timeout:  timeout,
 			Causes:   g.causes,
 		}
+	}
+}
+
+// result returns the merge of the responses so far.
+func (g *get) result() GetResult {
+	return GetResult{
+		Object:   g.core.Merged(),
+		Required: g.needed,
+		Received: g.core.Received(),
+		Hinted:   g.core.FromHints(),
 	}
 }
 
@@ -223,11 +248,11 @@ func (g *get) durableOwners() (owners []ring.NodeID) {
 }
 
 // addFallbacks appends the nodes that may hold hints for the key to g.nodes, and returns their
-// indexes. This node comes first, unless it is an owner.
+// indexes. This node comes first, unless it is an owner or its replica is still catching up.
 func (g *get) addFallbacks() []int {
 	g.sloppy = false // Add the fallbacks only once.
 	fallbacks := g.c.selectFallbacks(g.c.replica.View(), g.pl, false)
-	if ownerIndex(g.pl, g.c.self) < 0 {
+	if ownerIndex(g.pl, g.c.self) < 0 && !slices.Contains(g.pl.Pending, g.c.self) {
 		fallbacks = append([]ring.NodeID{g.c.self}, fallbacks...)
 	}
 

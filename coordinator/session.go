@@ -32,7 +32,7 @@ func (c *Coordinator) getWithHistory(
 	ctx context.Context, req GetRequest, h datatype.HistoryTracker,
 ) (GetResult, error) {
 	session := req.Session
-	req.Session = nil
+	req.Session, req.AllowPartial = nil, false
 	first, err := c.getWithRetry(ctx, req)
 	if err != nil {
 		return GetResult{}, err

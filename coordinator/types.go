@@ -109,7 +109,13 @@ type GetRequest struct {
 	// write may have left that value on only one replica. In a linearizable bucket, every read is
 	// that durable.
 	WriteBack *Consistency
+	// AllowPartial lets a sloppy read return fewer than R responses if all other owners are known
+	// to be down; see [GetResult.IsPartial]. The read still needs an owner, or a hint with a value.
+	// The field has no effect with LevelAll, PR, Session or WriteBack, in a watch, in a
+	// linearizable bucket, or while an owner of the key recovers from a lost log.
+	AllowPartial bool
 
+	bestEffort       bool // set by [Coordinator.readAvailable]
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
 	forWatch         bool // asks Get to write its result back, and to set GetResult.sources
 	// stable and via are set by [Coordinator.GetStable].
@@ -134,6 +140,10 @@ type GetResult struct {
 	// sources lists the nodes whose responses make up Object. It is empty if they are not known.
 	sources []ring.NodeID
 }
+
+// IsPartial reports whether fewer than R replicas responded. Such a result may lack acknowledged
+// writes.
+func (r *GetResult) IsPartial() bool { return r.Received < r.Required }
 
 // Write is one operation on one key. The bucket's data type determines how the operation is
 // applied, and Consistency how many replicas must acknowledge it.

@@ -1,0 +1,165 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"starling/coordinator/quorum"
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// fallbackReadWait is how long a read waits for further hints if it can already return a result.
+const fallbackReadWait = 250 * time.Millisecond
+
+// mayBePartial reports whether req accepts fewer than R responses while owners are down.
+func (c *Coordinator) mayBePartial(req *GetRequest) bool {
+	if req.bestEffort {
+		return true
+	}
+
+	cons := req.Consistency
+	if !req.AllowPartial || !c.isSloppy(cons) || cons.Level == LevelAll || cons.PR > 0 {
+		return false
+	}
+	return len(req.Session) == 0 && req.WriteBack == nil && !req.forWatch
+}
+
+// isDown reports whether a node is known to be down. A node that responds slowly or reports
+// overload is not down, and neither is a node that has just responded to a ping.
+func (c *Coordinator) isDown(id ring.NodeID) bool { return !c.isUsable(id) && !c.isHalfOpen(id) }
+
+// liveOwners returns the elements of order whose owners are not known to be down.
+func (g *get) liveOwners(order []int) []int {
+	return slices.DeleteFunc(slices.Clone(order), func(i int) bool { return g.c.isDown(g.nodes[i]) })
+}
+
+// readReachable performs a read for which fewer than R owners are up. live holds the indexes of
+// those owners. No quorum guarantees an overlap with earlier writes now, so the read queries the
+// live owners and all fallbacks at once, and merges every response.
+//
+// A [*QuorumError] comes with the merge of the responses that did arrive.
+func (g *get) readReachable(ctx context.Context, req *GetRequest, live []int) (GetResult, error) {
+	order := slices.Concat(live, g.addFallbacks())
+	g.core = quorum.NewGet(quorum.GetConfig{Owners: len(g.pl.Owners), Order: order, R: len(order)})
+
+	g.awaitReachable(ctx, len(live), req.bestEffort && len(live) == 0)
+	if g.abortErr != nil {
+		return GetResult{}, g.abortErr
+	}
+
+	res := g.result()
+	if !g.isSufficient(len(live)) {
+		return res, g.reachableError(ctx, live)
+	}
+
+	if !res.IsPartial() {
+		// The session of a partial result is checked by finishBestEffort, which may add to it.
+		if err := checkSession(res, g.session); err != nil {
+			return GetResult{}, err
+		}
+	}
+
+	g.repairStale()
+	res.onWriteQuorum = req.checkWriteQuorum && g.isOnWriteQuorum(req.Consistency)
+	return res, nil
+}
+
+// awaitReachable sends all requests and waits for their responses. After fallbackReadWait, it waits
+// only until the responses are sufficient, or not at all if acceptsEmpty is true.
+func (g *get) awaitReachable(ctx context.Context, numLive int, acceptsEmpty bool) {
+	defer g.cancelReads()
+	g.sendReads(ctx)
+
+	timer := time.NewTimer(fallbackReadWait)
+	defer timer.Stop()
+
+	for overdue := false; g.core.Outstanding() > 0 && g.abortErr == nil; {
+		if overdue && (acceptsEmpty || g.isSufficient(numLive)) {
+			return
+		}
+
+		switch e, ok := nextEvent(&g.waiter, g.events, ctx.Done(), timer.C); {
+		case ok:
+			g.report(e)
+		case ctx.Err() != nil:
+			return
+		default:
+			overdue = true
+		}
+	}
+}
+
+// isSufficient reports whether the responses so far may be returned, given the number of owners
+// that are up.
+func (g *get) isSufficient(numLive int) bool {
+	res := g.result()
+	switch {
+	case !res.IsPartial():
+		return true
+	case numLive > 0:
+		return res.Received-res.Hinted == numLive
+	}
+
+	// A tombstone or an expired value in a hint does not show that the key is absent, because the
+	// owners may hold values that the hint does not supersede.
+	view := datatype.Read(g.c.properties(g.ref.Bucket).Mode, res.Object, g.c.nowMS())
+	return len(view.Live) > 0
+}
+
+// reachableError returns the error of a read whose responses were not sufficient.
+func (g *get) reachableError(ctx context.Context, live []int) error {
+	fail := &QuorumError{
+		Op:       "get",
+		Required: g.needed,
+		Received: g.core.Received(),
+		Timeout:  isExpired(ctx) || g.timedOut,
+		Causes:   g.causes,
+	}
+
+	for i, id := range g.pl.Owners {
+		if !slices.Contains(live, i) {
+			fail.Causes = append(fail.Causes, ReplicaError{Node: id, Err: rpc.ErrUnreachable})
+		}
+	}
+	return fail
+}
+
+// finishBestEffort completes a read for [Coordinator.readAvailable], given the outcome of its last
+// attempt. If too few replicas responded, it adds this node's data to their responses.
+func (c *Coordinator) finishBestEffort(req *GetRequest, res GetResult, err error) (GetResult, error) {
+	_, noQuorum := errors.AsType[*QuorumError](err)
+	if err != nil && (!noQuorum || errors.Is(err, errNoMemory)) {
+		return GetResult{}, err
+	}
+
+	ref, pl, err := c.place(req.Bucket, req.Key)
+	if err != nil {
+		return GetResult{}, err
+	}
+
+	// The counts stay as they are. If this node is an owner, the attempt has already read it.
+	local, err := c.read(ref, pl, true)
+	if err != nil && res.Received == 0 {
+		return GetResult{}, err
+	}
+	if merged := object.Merge(res.Object, local); !merged.Equal(res.Object) {
+		res.Object, res.onWriteQuorum = merged, false
+	}
+
+	return res, checkSession(res, c.sessionVector(req.Bucket, req.Session))
+}
+
+// checkSession returns [ErrNotVisible] unless res covers the session.
+func checkSession(res GetResult, session version.Vector) error {
+	if !res.Object.Vector.Satisfies(session) {
+		return fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, res.Received)
+	}
+	return nil
+}
