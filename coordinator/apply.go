@@ -33,9 +33,13 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	}
 
 	p := c.newPut(ref, pl, w, ownerIndex(pl, c.self), false)
+	if plan.Logged {
+		return p.runLogged(ctx, t, plan)
+	}
+
 	p.blind = plan.Blind
-	if plan.MergeRead && !plan.Claim { // A reservation often makes the read unnecessary; see put.reserve.
-		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners)); err != nil {
+	if plan.MergeRead {
+		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners), nil); err != nil {
 			return PutResult{}, err
 		}
 		rows := c.opts.Admission.Hold()
@@ -57,7 +61,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 		return PutResult{}, err
 	}
 
-	res.Edited = p.edited
+	res.Edited = p.updated.Edited
 	return res, nil
 }
 
@@ -70,26 +74,6 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		w, err := c.replica.Merge(p.ref, p.pl.Hash, prior)
 		w.Dot = dot
 		return w, err
-	}
-
-	_, isIncrement := p.req.Op.(*datatype.Add)
-	if plan.Claim {
-		release, err := p.reserve(ctx, t, plan)
-		if err != nil {
-			return object.WriteResult{}, err
-		}
-		defer release()
-
-		// Another node may have reserved the operation during a process pause.
-		if err := c.checkNotPaused(); err != nil {
-			return object.WriteResult{}, err
-		}
-		if applied := p.reservation.Counted; applied != nil && !isIncrement && !p.prior.Object.Absent() {
-			// Store.Update would ignore the read if this replica already has the write, and the
-			// client would then receive a stale map. A retried increment must not return here: it
-			// still has to renew the counter's TTL and mark its reservation as applied.
-			return c.replica.Merge(p.ref, p.pl.Hash, object.Merge(p.prior.Object, *applied))
-		}
 	}
 
 	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
@@ -106,10 +90,6 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 
 	p.nowMS = c.nowMS()
 	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, update)
-	if isIncrement && plan.Claim && err == nil {
-		c.closeOperation(p.ref, p.pl, p.req.ID)
-	}
-
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
 		// The data may appear to be gone only because an earlier, failed removal reached a single
 		// replica. Replicate the state that was read, so that the data cannot reappear after this
@@ -117,49 +97,6 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		return c.replica.Merge(p.ref, p.pl.Hash, prior)
 	}
 	return w, err
-}
-
-// reserve reserves the write's operation ID, and then performs the read that the plan requires. On
-// success, the caller must call release after applying the write.
-func (p *put) reserve(ctx context.Context, t datatype.Type, plan datatype.Plan) (release func(), err error) {
-	ctx, cancel := context.WithTimeout(ctx, maxReserveTime)
-	defer cancel()
-
-	r, release, err := p.c.reserveOperation(ctx, p.ref, p.pl, p.req.ID)
-	if err != nil {
-		return nil, err
-	}
-
-	p.reservation = r.ClaimOutcome
-	if !plan.MergeRead {
-		return release, nil
-	}
-
-	if p.isQuorumRead(t, r) {
-		p.prior = GetResult{Object: r.local}
-	} else if p.prior, err = p.c.readBefore(ctx, p.req, plan, len(p.pl.Owners)); err != nil {
-		release()
-		return nil, err
-	}
-
-	p.rows.Add(p.prior.Object.Size())
-	return release, nil
-}
-
-// isQuorumRead reports whether the replies to a reservation show that a read before the write could
-// return this node's replica.
-func (p *put) isQuorumRead(t datatype.Type, r reservation) bool {
-	cons := p.req.Consistency
-	if r.sameOwners < max(requiredReplicas(cons.R, cons.Level, len(p.pl.Owners)), cons.PR) {
-		return false
-	}
-
-	if loss := p.c.replica.View().LogLoss(p.pl.Partition); loss == ring.MinorityLost || loss == ring.MajorityLost {
-		return false
-	}
-
-	h, ok := t.(datatype.HistoryTracker)
-	return len(p.req.Context) == 0 || ok && len(h.Unseen(r.local, p.req.Context)) == 0
 }
 
 var errUpdatePanicked = errors.New("coordinator: internal error while computing the write; see the node's log")
@@ -188,27 +125,28 @@ func (p *put) update(
 	}
 
 	limits := p.c.properties(p.ref.Bucket)
-	p.reservation.IsLinked = (limits.Mode == datatype.Counter || limits.Mode == datatype.Map) &&
-		p.c.hasHadLink(p.ref.Bucket)
+	at := p.target
+	at.Object, at.Dot, at.NowMS = o, dot, p.nowMS
+	at.MaxValueBytes = limits.MaxValueBytes
+	at.MaxSiblings = int(limits.MaxSiblings)
+	at.MaxObjectBytes = p.c.opts.MaxObjectBytes
 
-	u, err := t.Apply(p.req.Mutation, datatype.Target{
-		Object:         o,
-		Dot:            dot,
-		NowMS:          p.nowMS,
-		Claim:          p.reservation,
-		MaxValueBytes:  limits.MaxValueBytes,
-		MaxSiblings:    int(limits.MaxSiblings),
-		MaxObjectBytes: p.c.opts.MaxObjectBytes,
-	})
-
-	p.edited = u.Edited
-	return u.Supersedes, u.Sibling, err
+	p.updated, err = t.Apply(p.req.Mutation, at)
+	return p.updated.Supersedes, p.updated.Sibling, err
 }
 
 // readBefore reads the key's current value for a write that depends on it. owners is the number of
-// owners of the key's partition.
-func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Plan, owners int) (GetResult, error) {
-	get := GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: w.Consistency, checkWriteQuorum: true}
+// owners of the key's partition. lookup may be nil.
+func (c *Coordinator) readBefore(
+	ctx context.Context, w Write, plan datatype.Plan, owners int, lookup *recordLookup,
+) (GetResult, error) {
+	get := GetRequest{
+		Bucket:           w.Bucket,
+		Key:              w.Key,
+		Consistency:      w.Consistency,
+		checkWriteQuorum: true,
+		lookup:           lookup,
+	}
 	if plan.ObservedRemove {
 		get.Session = w.Context
 	}
@@ -223,6 +161,12 @@ func (c *Coordinator) readBefore(ctx context.Context, w Write, plan datatype.Pla
 		// its read.
 		cons.R = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners))
 		get.checkWriteQuorum = false
+	}
+
+	// Only a majority is certain to have the record of a settled ID. A sloppy write can try to
+	// reach one at any consistency level, because it proceeds without it.
+	if cons := &get.Consistency; lookup != nil && c.isSloppy(*cons) && cons.PR == 0 {
+		cons.R = max(requiredReplicas(cons.R, cons.Level, owners), ring.Majority(owners))
 	}
 
 	return c.readAvailable(ctx, get)

@@ -69,14 +69,3 @@ func (c *Coordinator) properties(stored string) bucket.Properties {
 	}
 	return bucket.Properties{}
 }
-
-// hasHadLink reports whether the bucket with the given stored name is or was linked with another
-// cluster. Objects from that cluster may still be in flight after the link has been removed.
-func (c *Coordinator) hasHadLink(stored string) bool {
-	g := c.replica.Buckets()
-	if len(g) == 0 {
-		return false
-	}
-	name, _, _ := bucket.ParseStoredName(stored)
-	return g.Find(name).Link.Number != 0
-}

@@ -17,6 +17,7 @@ import (
 	"starling/internal/trace"
 	"starling/internal/workers"
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
 	"starling/store/replica"
@@ -59,6 +60,9 @@ type Options struct {
 	// RepairQueue limits the queued read repairs (default 1024). Further repairs are dropped and
 	// counted. RepairWorkers is the number that run concurrently (default 2).
 	RepairQueue, RepairWorkers int
+	// SettleAt is the number of unsettled writes of a map or counter at which the older half is
+	// settled. The default is [datatype.SettleAt]. Tests lower it.
+	SettleAt int
 	// NextEpoch raises the epoch of the cluster map above the given value. It is called when a
 	// register has run out of ballots. The default returns an error.
 	NextEpoch func(above uint64) error
@@ -101,6 +105,7 @@ func (o Options) withDefaults() (Options, error) {
 
 	o.SlowAfter = cmp.Or(o.SlowAfter, 100*time.Millisecond)
 	o.HedgePerMille = cmp.Or(o.HedgePerMille, 50)
+	o.SettleAt = cmp.Or(o.SettleAt, datatype.SettleAt)
 	o.RepairQueue = cmp.Or(o.RepairQueue, 1024)
 	o.RepairWorkers = cmp.Or(o.RepairWorkers, 2)
 	o.BatchReadBytes = cmp.Or(o.BatchReadBytes, MaxBatchReadBytes)
@@ -146,8 +151,8 @@ type Coordinator struct {
 	pauses        pauseDetector
 	repairs       chan repair
 	batches       batches
-	compactions   compactions
-	increments    attemptTracker
+	settler       *settler
+	siteID        atomic.Uint64 // see site
 	proposalLocks *proposalLocks
 	tasks         tasks
 }
@@ -166,7 +171,6 @@ func New(o Options) (*Coordinator, error) {
 		repairs:       make(chan repair, o.RepairQueue),
 		hedges:        newHedges(o.HedgePerMille),
 		pauses:        newPauseDetector(),
-		increments:    newAttemptTracker(o.Replica.Self()),
 		proposalLocks: newProposalLocks(),
 	}
 
@@ -180,12 +184,13 @@ func New(o Options) (*Coordinator, error) {
 		return nil, fmt.Errorf("coordinator: register metrics: %w", err)
 	}
 
+	c.settler = newSettler(c)
 	c.batches = newBatches(c, batched)
 	return c, nil
 }
 
-// Run performs read repairs and pings unavailable peers until ctx ends. It then waits for all
-// requests in progress, and rejects new ones.
+// Run performs read repairs, settles maps and counters, and pings unavailable peers until ctx ends.
+// It then waits for all requests in progress, and rejects new ones.
 func (c *Coordinator) Run(ctx context.Context) error {
 	c.tasks.pool.Open()
 	defer c.tasks.pool.Close()
@@ -195,7 +200,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 		loops.Go(func() { c.repairLoop(ctx) })
 	}
 	loops.Go(func() { c.tickLoop(ctx) })
-	loops.Go(func() { c.pruneLoop(ctx) })
+	loops.Go(func() { c.settler.run(ctx) })
 
 	<-ctx.Done()
 	loops.Wait()

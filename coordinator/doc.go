@@ -11,7 +11,7 @@
 //   - Writes: apply.go, put.go, blind.go, buckets.go, pause.go, time.go.
 //   - Reads: get.go, partial.go, session.go, repair.go.
 //   - The replica's side of reads and writes: replica.go.
-//   - Counters and idempotent edits: counter.go, reserve.go, operations.go.
+//   - Maps and counters: logged.go, settle.go, settler.go, operations.go.
 //   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go, paxos_catchup.go.
 //   - Batches: batch.go, batchqueue.go.
 //   - Listing and counting keys: list.go, listgather.go, listmerge.go, census.go.
@@ -74,8 +74,8 @@
 //     coordinators skip it, and it rejects such hints itself.
 //  10. The coordinator does not depend on a bucket's data type. The type plans a write, and
 //     computes the update under the key's lock on the replica that assigns the dot. All other
-//     replicas merge whole objects; see apply.go. A fallback never applies an increment, and a
-//     counter is compacted only after it has been read from all members; see counter.go.
+//     replicas merge whole objects; see apply.go. A map or counter forgets an operation ID only
+//     after a majority of its owners has recorded which run counts; see settle.go.
 //  11. A key in a linearizable bucket is read and written only through consensus rounds among its
 //     replicas, each under a single placement hash. Fallbacks, hints and read repair are not used;
 //     see paxos_register.go.

@@ -64,7 +64,8 @@ type getEvent struct {
 	object object.Object
 	// shared is true if object aliases this node's own object, and so takes no further memory.
 	shared   bool
-	unsynced bool // see ReadReply.Unsynced
+	unsynced bool   // see ReadReply.Unsynced
+	record   []byte // see ReadReply.Record
 	err      error
 }
 
@@ -75,6 +76,7 @@ type get struct {
 	pl        ring.Placement
 	sloppy    bool
 	durable   bool // counts only objects that are on disk
+	lookup    *recordLookup
 	waiter    waiter
 	session   version.Vector
 	nodes     []ring.NodeID
@@ -135,6 +137,7 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		session: c.sessionVector(req.Bucket, req.Session),
 		nodes:   pl.Owners,
 		durable: req.stable,
+		lookup:  req.lookup,
 		needed:  needed,
 		events:  make(chan *getEvent, len(pl.Owners)+maxFallbacks+1),
 		rows:    c.opts.Admission.Hold(),
@@ -329,7 +332,7 @@ func (g *get) hedge() {
 	g.hedgeAt = time.Time{}
 	switch {
 	case !g.core.CanHedge():
-	case g.c.hedges.spend():
+	case g.lookup != nil || g.c.hedges.spend(): // A write contacts all replicas in any case.
 		g.c.metrics.hedges.Inc()
 		g.core.Hedge()
 		g.hedging = true
@@ -371,12 +374,23 @@ func (g *get) sendReads(ctx context.Context) {
 			if err == nil && g.durable {
 				err = g.c.waitStable(g.ref)
 			}
+
+			var record []byte
+			if err == nil {
+				record, err = g.c.readRecord(g.ref, g.lookup.tagOrZero())
+			}
 			endSpan(span, err)
 
 			if err == nil && !o.Absent() {
 				g.local, g.localHash = o, o.Hash(g.ref.Bucket, g.ref.Key)
 			}
-			g.report(&getEvent{node: i, object: o, unsynced: !g.c.replica.IsDurable(g.ref), err: err})
+			g.report(&getEvent{
+				node:     i,
+				object:   o,
+				record:   record,
+				unsynced: !g.c.replica.IsDurable(g.ref),
+				err:      err,
+			})
 			continue
 		}
 
@@ -386,6 +400,7 @@ func (g *get) sendReads(ctx context.Context) {
 			KnownHash:     g.localHash,
 			Hints:         hints,
 			Durable:       g.durable,
+			Tag:           g.lookup.tagOrZero(),
 		}
 
 		if !g.c.tasks.start(1) {
@@ -442,6 +457,7 @@ func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trac
 			object:   reply.Object,
 			shared:   reply.Unchanged,
 			unsynced: reply.Unsynced,
+			record:   reply.Record,
 			err:      err,
 		}
 	}
@@ -482,6 +498,7 @@ func (g *get) report(e *getEvent) {
 	}
 	if e.err == nil {
 		g.unsynced = g.unsynced || e.unsynced
+		g.lookup.add(e.record)
 		g.core.Reply(e.node, e.object)
 		return
 	}

@@ -28,10 +28,10 @@ var (
 		rpc.Message(codeForwardRequest), rpc.Message(codePutResult))
 	inspectMethod = rpc.NewMethod(8, "inspect", rpc.Interactive,
 		rpc.Message((*rpc.Codec).Ref), rpc.Message(codeInspectReply))
-	statusMethod  = rpc.NewMethod(9, "status", rpc.Interactive, rpc.None, rpc.Message(codeNodeStatus))
-	listMethod    = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
-	reserveMethod = rpc.NewMethod(24, "claim", rpc.Interactive,
-		rpc.Message(codeReserveRequest), rpc.Message(codeReserveReply))
+	statusMethod = rpc.NewMethod(9, "status", rpc.Interactive, rpc.None, rpc.Message(codeNodeStatus))
+	listMethod   = rpc.NewMethod(23, "list", rpc.Bulk, rpc.Message(codeScanRequest), rpc.Message(codeScanReply))
+	settleMethod = rpc.NewMethod(24, "settle", rpc.Interactive,
+		rpc.Message(codeSettleRequest), rpc.Message(codeSettleReply))
 	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk,
 		rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
 	countMethod   = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
@@ -61,7 +61,7 @@ func (c *Coordinator) Handlers() []rpc.Handler {
 	return []rpc.Handler{
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync),
 		forwardMethod.Handle(c.HandleForward),
-		reserveMethod.Handle(c.HandleReserve), operationsMethod.Handle(c.HandleOperations),
+		settleMethod.Handle(c.HandleSettle), operationsMethod.Handle(c.HandleOperations),
 		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch),
 		forwardBatchMethod.Handle(c.HandleForwardBatch),
@@ -105,6 +105,7 @@ func init() {
 		39: datatype.ErrMapFull,
 		40: datatype.ErrKeyReused,
 		41: datatype.ErrMapChanged,
+		42: datatype.ErrFolded,
 	})
 
 	rpc.SendAs(rpc.ErrNotReady, replica.ErrNoView, replica.ErrLeaving)
@@ -114,10 +115,9 @@ func init() {
 
 // Limits for decoding messages. They are looser than the limits on client requests.
 const (
-	maxTextBytes      = 64 << 10
-	maxReplyClaimants = datatype.MaxClaimants * rpc.MaxReplicas
+	maxTextBytes = 64 << 10
 	// maxRecordBytes limits the size of an operation record.
-	maxRecordBytes = 4 << 10
+	maxRecordBytes = store.MaxOperationBytes
 	// maxBatch limits the entries of a received message. It is several times maxMessageEntries.
 	maxBatch = 1024
 	// maxCauses limits the causes encoded for a QuorumError. Further causes are omitted.
@@ -137,12 +137,14 @@ func codeReadRequest(c *rpc.Codec, q *ReadRequest) {
 	c.Fixed(5, &q.KnownHash)
 	c.Flag(6, &q.Hints)
 	c.Flag(7, &q.Durable)
+	c.Fixed(8, (*uint64)(&q.Tag))
 }
 
 func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Object(1, &a.Object)
 	c.Flag(2, &a.Unchanged)
 	c.Flag(3, &a.Unsynced)
+	c.Bytes(4, &a.Record, maxRecordBytes)
 }
 
 func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
@@ -428,31 +430,28 @@ func checkResultCount[Q, A any](reqs []Q, replies []EntryResult[A]) error {
 	return nil
 }
 
-func codeReserveRequest(c *rpc.Codec, q *ReserveRequest) {
+func codeSettleRequest(c *rpc.Codec, q *SettleRequest) {
 	codePlacedRef(c, &q.Ref, &q.PlacementHash)
-	c.Fixed(5, (*uint64)(&q.Op))
-	rpc.One(c, 6, &q.Claim.By, codeClaimant)
-	rpc.List(c, 7, &q.Claim.Idle, maxReplyClaimants, codeClaimant)
-	rpc.List(c, 8, &q.Claim.InDoubt, maxReplyClaimants, codeClaimant)
-	rpc.Packed(c, 9, &q.Close, MaxClosing)
+	rpc.One(c, 5, &q.Ballot, codeSettleBallot)
+	rpc.List(c, 6, &q.Records, MaxSettleBatch, codeTaggedRecord)
+	c.Object(7, &q.Object)
+	c.Fixed(8, &q.KnownHash)
 }
 
-func codeClaimant(c *rpc.Codec, x *datatype.Claimant) {
-	c.ID(1, (*ring.NodeID)(&x.Node))
-	c.Fixed(2, &x.Generation)
-	rpc.Number(c, 3, &x.Attempt, math.MaxUint64)
+func codeSettleReply(c *rpc.Codec, a *SettleReply) {
+	rpc.One(c, 1, &a.Promised, codeSettleBallot)
+	rpc.List(c, 2, &a.Records, MaxSettleBatch, codeTaggedRecord)
+	c.Object(3, &a.Object)
 }
 
-func codeReserveReply(c *rpc.Codec, a *ReserveReply) {
-	c.Flag(1, &a.Applied)
-	c.Object(2, &a.Object)
-	rpc.List(c, 3, &a.Conflicts, maxReplyClaimants, codeClaimant)
-	rpc.One(c, 4, &a.Idle, codeClaimant)
-	rpc.Packed(c, 5, &a.AppliedOnce, MaxClosing)
-	rpc.Packed(c, 6, &a.Finished, MaxClosing)
-	c.Fixed(7, &a.Request)
-	c.Fixed(8, &a.Hash)
-	rpc.Packed(c, 9, &a.Unclaimed, MaxClosing)
+func codeSettleBallot(c *rpc.Codec, x *datatype.Ballot) {
+	rpc.Number(c, 1, &x.Round, math.MaxInt64)
+	c.Fixed(2, &x.Nonce)
+}
+
+func codeTaggedRecord(c *rpc.Codec, x *TaggedRecord) {
+	c.Fixed(1, (*uint64)(&x.Tag))
+	c.Bytes(2, &x.Record, maxRecordBytes)
 }
 
 func codeOperationsRequest(c *rpc.Codec, q *OperationsRequest) {

@@ -22,12 +22,12 @@ const (
 	opReadBatch
 	opReplicateBatch
 	opForwardBatch
-	opReserve
+	opSettle
 	numOps
 )
 
 var opNames = [numOps]string{
-	"read", "replicate", "forward", "list", "read_batch", "replicate_batch", "forward_batch", "claim",
+	"read", "replicate", "forward", "list", "read_batch", "replicate_batch", "forward_batch", "settle",
 }
 
 // Values of the result label of replica requests and the reason label of quorum failures.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"starling/internal/rpc"
 	"starling/ring"
@@ -16,7 +15,10 @@ import (
 // MaxOperations is the maximum number of records in an [OperationsPage].
 const MaxOperations = 4096
 
-// OperationsRequest asks an owner for the idempotency records of increments in the given
+// operationsPageBytes is the total size of the records at which a page ends early.
+const operationsPageBytes = 1 << 20
+
+// OperationsRequest asks an owner for the idempotency records in the given
 // partitions. If After is not zero, the first partition resumes after that record.
 type OperationsRequest struct {
 	Partitions []ring.PartitionVersion
@@ -34,7 +36,7 @@ type OperationsPage struct {
 // HandleOperations returns a page of this node's idempotency records. It returns
 // [replica.ErrStaleRing] if this node has a different placement hash for the first partition.
 func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsRequest) (page OperationsPage, err error) {
-	after := req.After
+	after, size := req.After, 0
 	for i, p := range req.Partitions {
 		pl, err := c.replica.Placement(p.Partition)
 		if err == nil && pl.Hash != p.PlacementHash {
@@ -51,10 +53,11 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 			if err != nil {
 				return OperationsPage{}, err
 			}
-			if len(page.Operations) == MaxOperations {
+			if len(page.Operations) == MaxOperations || size >= operationsPageBytes {
 				return page, ctx.Err()
 			}
 			page.Operations = append(page.Operations, op)
+			size += len(op.Record)
 		}
 
 		page.Done++
@@ -66,7 +69,7 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 
 // ImportOperations copies an owner's idempotency records for partitions that this node is
 // bootstrapping, and returns once they are durable. The owner's objects must have been copied
-// first, because a closed record implies that the object includes the increment. It returns the
+// first, because a record counts only if the object includes its winning run. It returns the
 // partitions that were imported, which excludes those whose placement hash differs between the two
 // nodes.
 func (c *Coordinator) ImportOperations(
@@ -152,61 +155,11 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 			})
 			return err
 		})
+		c.settler.requestScan(op.Ref.Partition)
 		if err != nil && !errors.Is(err, replica.ErrGone) {
 			return err
 		}
 	}
 
 	return wait() // Syncing the last record also syncs all earlier ones.
-}
-
-// pruneInterval is the time between scans for expired idempotency records.
-const pruneInterval = datatype.DedupWindowMS / 6 * time.Millisecond
-
-// pruneLoop periodically deletes expired idempotency records until ctx ends.
-func (c *Coordinator) pruneLoop(ctx context.Context) {
-	tick := time.NewTicker(pruneInterval)
-	defer tick.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if err := c.prune(ctx); err != nil && ctx.Err() == nil {
-			c.opts.Logger.Warn("coordinator: failed to delete expired idempotency records", "err", err)
-		}
-	}
-}
-
-func (c *Coordinator) prune(ctx context.Context) error {
-	v := c.replica.View()
-	if v == nil {
-		return nil
-	}
-
-	for p := range uint32(v.Ring().Config().Partitions) {
-		if err := errors.Join(ctx.Err(), c.replica.PruneOperations(p, c.isRecordExpired)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// isRecordExpired reports whether an idempotency record may be deleted.
-func (c *Coordinator) isRecordExpired(ref object.Ref, op uint64, record []byte) bool {
-	r, err := datatype.DecodeRecord(record)
-	if err == nil && c.opts.Clock != nil {
-		err = c.opts.Clock.Check()
-	}
-
-	nowMS := c.nowMS()
-	if err != nil || c.replica.IsDropped(ref.Bucket) || !r.IsStale(nowMS, false) {
-		return c.replica.IsDropped(ref.Bucket)
-	}
-
-	o, err := c.replica.Get(ref)
-	_, remembered := datatype.OperationLookup(o, nowMS)(datatype.Tag(op))
-	return err == nil && r.IsStale(nowMS, remembered)
 }

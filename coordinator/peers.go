@@ -95,7 +95,7 @@ var classOf = [numOps]breaker.Class{
 	opReadBatch:      breaker.Write,
 	opReplicateBatch: breaker.Write,
 	opForwardBatch:   breaker.Write,
-	opReserve:        breaker.Write,
+	opSettle:         breaker.Write,
 }
 
 // trackCall runs call, a request to a peer, and records it in the peer's metrics and health.

@@ -14,7 +14,6 @@ import (
 	"starling/ring"
 	"starling/store"
 	"starling/store/datatype"
-	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -61,8 +60,10 @@ type put struct {
 	// whether W replicas hold the object to which the write was applied.
 	prior          GetResult
 	priorIsDurable bool
-	reservation    datatype.ClaimOutcome
-	edited         crdt.Result
+	// target holds the inputs of the data type that are determined before the key is locked, and
+	// updated is its output.
+	target  datatype.Target
+	updated datatype.Update
 
 	replicas   []ring.NodeID
 	up         []bool        // per replica, whether it was usable when the put began
@@ -547,10 +548,12 @@ func (p *put) result(w object.WriteResult) PutResult {
 		res.Replicas[i] = r
 	}
 
-	r := p.req.Result(w.Object, w.Dot, p.nowMS)
-	res.Context = r.Context
-	res.Count = r.Count
-	res.Document = r.Document
+	if p.updated.Result != nil {
+		r := p.updated.Result()
+		res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
+	} else {
+		res.Context = datatype.Reply(w.Object, p.req.Context, w.Dot, p.req.Sibling().Value)
+	}
 
 	for _, s := range w.Object.Siblings {
 		if s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.

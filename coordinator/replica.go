@@ -17,6 +17,9 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 	if err == nil && req.Durable {
 		err = c.waitStable(req.Ref)
 	}
+	if err == nil {
+		reply.Record, err = c.readRecord(req.Ref, req.Tag)
+	}
 	reply.Unsynced = err == nil && !c.replica.IsDurable(req.Ref)
 	return reply, err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"starling/internal/trace"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -116,4 +117,17 @@ func (g *get) readAll(ctx context.Context, nodes []ring.NodeID) (merged object.O
 func (g *get) readWithHints(ctx context.Context, node int, id ring.NodeID) getEvent {
 	o, err := g.c.readFrom(ctx, id, g.ref, g.pl)
 	return getEvent{node: node, object: o, err: err}
+}
+
+// readFrom returns one member's replica of the key, merged with its hints for the key.
+func (c *Coordinator) readFrom(
+	ctx context.Context, id ring.NodeID, ref object.Ref, pl ring.Placement,
+) (object.Object, error) {
+	if id == c.self {
+		return c.read(ref, pl, true)
+	}
+	span := trace.From(ctx).Call("read", id)
+	reply, err := c.readAt(ctx, id, ReadRequest{Ref: ref, PlacementHash: pl.Hash, Hints: true})
+	endSpan(span, err)
+	return reply.Object, err
 }

@@ -118,6 +118,8 @@ type GetRequest struct {
 	bestEffort       bool // set by [Coordinator.readAvailable]
 	checkWriteQuorum bool // asks Get to set GetResult.onWriteQuorum
 	forWatch         bool // asks Get to write its result back, and to set GetResult.sources
+	// lookup, unless nil, collects the replicas' records of an operation ID.
+	lookup *recordLookup
 	// stable and via are set by [Coordinator.GetStable].
 	stable bool
 	via    ring.NodeID
@@ -236,6 +238,8 @@ type ReadRequest struct {
 	// Durable asks the replica to respond only once its object is on disk, and to fail if disk
 	// damage may have replaced the object with an older one.
 	Durable bool
+	// Tag, if not zero, asks the node for its idempotency record of this tag.
+	Tag datatype.Tag
 }
 
 // ReadReply is the response to a [ReadRequest].
@@ -244,6 +248,8 @@ type ReadReply struct {
 	Unchanged bool
 	// Unsynced is true if the replica's object may not be on disk yet.
 	Unsynced bool
+	// Record is the encoded [datatype.Record] of the request's Tag, if the node has one.
+	Record []byte
 }
 
 // ReplicateRequest asks a replica to merge an object into its own.

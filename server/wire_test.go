@@ -37,7 +37,7 @@ func TestMethods(t *testing.T) {
 		{Number: 19, Name: "sizes"}, {Number: 20, Name: "read_batch"},
 		{Number: 21, Name: "replicate_batch"}, {Number: 22, Name: "forward_batch"},
 		{Number: 23, Name: "list", Class: bulk},
-		{Number: 24, Name: "claim"}, {Number: 25, Name: "operations", Class: bulk},
+		{Number: 24, Name: "settle"}, {Number: 25, Name: "operations", Class: bulk},
 		{Number: 26, Name: "buckets", Class: bulk},
 		{Number: 27, Name: "health"}, {Number: 28, Name: "farewell"}, {Number: 29, Name: "past", Class: bulk},
 		{Number: 32, Name: "spans"}, {Number: 33, Name: "registry", Class: rpc.Secret},

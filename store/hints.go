@@ -28,6 +28,14 @@ import (
 func (s *Store) PutHint(
 	target [16]byte, ref object.Ref, c version.Vector, sib object.Sibling,
 ) (object.WriteResult, error) {
+	return s.UpdateHint(target, ref, sib.Op, constantUpdate(c, sib))
+}
+
+// UpdateHint is like [Store.PutHint], but computes the write from the hint, as [Store.Update] does
+// from a replica.
+func (s *Store) UpdateHint(
+	target [16]byte, ref object.Ref, op object.OpID, fn UpdateFunc,
+) (object.WriteResult, error) {
 	if err := s.intercept(CallWriteHint, ref); err != nil {
 		return object.WriteResult{}, err
 	}
@@ -37,7 +45,7 @@ func (s *Store) PutHint(
 		return object.WriteResult{}, err
 	}
 	defer s.release(r)
-	return s.put(r, c, sib)
+	return s.update(r, op, fn)
 }
 
 // MergeHint is like [Store.Merge], but writes to the hint for target, the ID of the node that

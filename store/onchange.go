@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // OnChange sets the function that is called after an update or a merge has changed a key. The
@@ -14,10 +15,24 @@ import (
 // pruning, and dropping expired values, partitions or buckets.
 func (s *Store) OnChange(fn func(object.Ref)) { s.onChange.Store(&fn) }
 
-// reportChange calls the function of [Store.OnChange] for a row that has been set to next.
+// OnStateChange is like [Store.OnChange], but only for maps and counters. fn also receives the
+// key's version vector from before the change, which it may retain.
+func (s *Store) OnStateChange(fn func(ref object.Ref, before version.Vector)) {
+	s.onStateChange.Store(&fn)
+}
+
+// reportChange calls the functions of [Store.OnChange] and [Store.OnStateChange] for a row that has
+// been set to next.
 func (s *Store) reportChange(r *row, next object.Object) {
-	if fn := s.onChange.Load(); fn != nil && !r.isHint() && !isPromiseOnly(r.old.Object, next) {
+	if r.isHint() {
+		return
+	}
+
+	if fn := s.onChange.Load(); fn != nil && !isPromiseOnly(r.old.Object, next) {
 		(*fn)(r.ref)
+	}
+	if fn := s.onStateChange.Load(); fn != nil && slices.ContainsFunc(next.Siblings, object.Sibling.HoldsState) {
+		(*fn)(r.ref, r.old.Vector)
 	}
 }
 

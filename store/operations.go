@@ -9,11 +9,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
 // MaxOperationBytes is the maximum size of an operation record.
-const MaxOperationBytes = 4 << 10
+const MaxOperationBytes = datatype.MaxRecordBytes
 
 // UpdateOperations atomically updates the records of the operations ops on a key. It calls change
 // with each index into ops and the current record (nil for an unknown operation). change returns
@@ -77,6 +78,18 @@ func (s *Store) UpdateOperations(
 		stripe.last = seq
 	}
 	return wait, nil
+}
+
+// Operation returns the record of the operation op on a key, or nil if there is none. The record
+// may not be durable yet. Operation can fail with [ErrCorrupt] or [ErrClosed].
+func (s *Store) Operation(ref object.Ref, op uint64) ([]byte, error) {
+	if !s.gate.enter() {
+		return nil, ErrClosed
+	}
+	defer s.gate.leave()
+
+	record, err := s.operation(appendOperationKey(nil, ref, op))
+	return record, s.reportIfCorrupt(ref.Partition, err)
 }
 
 // operation returns a copy of the operation record at key, or nil if there is none.

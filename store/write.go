@@ -242,11 +242,6 @@ func (s *Store) Update(ref object.Ref, op object.OpID, fn UpdateFunc) (object.Wr
 	return s.update(r, op, fn)
 }
 
-// put stores sib in a locked row, superseding the siblings that the context c covers.
-func (s *Store) put(r *row, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
-	return s.update(r, sib.Op, constantUpdate(c, sib))
-}
-
 // update implements Update for a locked row.
 func (s *Store) update(r *row, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
 	r.result, r.err = s.planUpdate(r, op, fn)

@@ -43,7 +43,8 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	if err != nil || stored != q.stored {
 		return nil, err
 	}
-	if q.record.Properties.Mode != datatype.Map { // The bucket may have had that mode when the token was issued.
+	// The bucket may have had another mode when the token was issued.
+	if mode := q.record.Properties.Mode; mode != datatype.Map && mode != datatype.Counter {
 		c = c.WithDigests(nil)
 	}
 	return c, nil

@@ -43,7 +43,7 @@ var (
 		422, "idempotency-key-reused", "The idempotency key belongs to a different request", false,
 	}
 	kindFutureTimestamp = problemKind{409, "stamp-in-future", "The key has a value with a future timestamp", false}
-	kindCounterBusy     = problemKind{503, "counter-busy", "The counter is tracking too many increments", true}
+	kindCounterBusy     = problemKind{503, "counter-busy", "The key has too many unsettled writes", true}
 	kindNotVisible      = problemKind{
 		412, "context-not-visible", "No reachable replica has caught up with the context", true,
 	}
@@ -130,6 +130,22 @@ var errorTable = []errorMapping{
 		false,
 	},
 	{
+		datatype.ErrFolded,
+		&kindMapChanged,
+		"A counter has been incremented too often since you read it, so the increments that you saw can no longer be " +
+			"told from later ones. This attempt changed nothing. Subtract the amount that you read instead.",
+		true,
+		false,
+	},
+	{
+		datatype.ErrNoCopy,
+		&kindUnreachable,
+		"No owner of the key is reachable, so this write cannot find the data that it must remove. Nothing was " +
+			"written. Try again once an owner has returned. A PATCH that only adds or sets fields still succeeds.",
+		false,
+		false,
+	},
+	{
 		datatype.ErrKeyReused,
 		&kindKeyReused,
 		"A different write of this key has been applied with the same Idempotency-Key, so nothing was written. " +
@@ -155,8 +171,8 @@ var errorTable = []errorMapping{
 	{
 		datatype.ErrBusy,
 		&kindCounterBusy,
-		"A node failed while it was applying increments to this counter. The counter must track them until that node " +
-			"returns, and has no room to track more. Try again once all nodes are up or have been removed.",
+		"This key has received too many writes with an Idempotency-Key while a majority of its owners was " +
+			"unreachable, and has no room to remember more. Nothing was written. Try again once an owner has returned.",
 		false,
 		false,
 	},

@@ -321,7 +321,7 @@ const (
 	// maxAddBytes is the size limit of an increment's body.
 	maxAddBytes = 1 << 10
 	// maxAddTimeout is the maximum timeout that an increment request may specify. It is short
-	// because a node must apply an increment within datatype.ApplyWithinMS.
+	// because all attempts must end within datatype.DedupWindowMS.
 	maxAddTimeout = 10 * time.Second
 )
 

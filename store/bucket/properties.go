@@ -65,10 +65,10 @@ type Properties struct {
 // IsSloppy reports whether requests use sloppy quorums unless they choose
 // otherwise. The default is false in mode Redis, because Redis clients expect to
 // read every acknowledged write and have no way to ask for a strict quorum.
-// Map and linearizable buckets never write to fallbacks.
+// Linearizable buckets never write to fallbacks.
 func (p Properties) IsSloppy() bool {
 	if p.Sloppy == SloppyDefault {
-		return p.Mode != datatype.Redis && p.Mode != datatype.Map && p.Mode != datatype.Linearizable
+		return p.Mode != datatype.Redis && p.Mode != datatype.Linearizable
 	}
 	return p.Sloppy == SloppyTrue
 }

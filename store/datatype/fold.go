@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"math/big"
-	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
@@ -190,6 +188,16 @@ type decimal struct {
 
 // parseDecimal parses a valid JSON number in linear time.
 func parseDecimal(text string) (decimal, error) {
+	d, err := parseLongDecimal(text)
+	if len(d.digits) > MaxDigits {
+		return decimal{}, fmt.Errorf("%w: number has %d digits, the limit is %d",
+			ErrModeMismatch, len(d.digits), MaxDigits)
+	}
+	return d, err
+}
+
+// parseLongDecimal is like parseDecimal, but accepts any number of digits.
+func parseLongDecimal(text string) (decimal, error) {
 	mantissa, exponent, scaled := strings.Cut(strings.ReplaceAll(text, "E", "e"), "e")
 	var d decimal
 	mantissa, d.neg = strings.CutPrefix(mantissa, "-")
@@ -212,9 +220,6 @@ func parseDecimal(text string) (decimal, error) {
 	switch {
 	case d.digits == "":
 		return decimal{}, nil
-	case len(d.digits) > MaxDigits:
-		return decimal{}, fmt.Errorf("%w: number has %d digits, the limit is %d",
-			ErrModeMismatch, len(d.digits), MaxDigits)
 	case d.point < -MaxExponent || d.point > MaxExponent:
 		return decimal{}, fmt.Errorf("%w: number beyond ten to the power of %d", ErrModeMismatch, MaxExponent)
 	}
@@ -265,30 +270,4 @@ func (d decimal) append(dst []byte) []byte {
 		dst = append(append(dst, '.'), d.digits[1:]...)
 	}
 	return strconv.AppendInt(append(dst, 'e'), d.point-1, 10)
-}
-
-// sum is a 128-bit accumulator for 64-bit integers.
-type sum struct {
-	high int64
-	low  uint64
-}
-
-func (s sum) plus(n int64) sum {
-	low, carry := bits.Add64(s.low, uint64(n), 0)
-	return sum{s.high + n>>63 + int64(carry), low}
-}
-
-// int64 returns the sum, and false if it overflows int64.
-func (s sum) int64() (n int64, ok bool) {
-	n = int64(s.low)
-	return n, s.high == n>>63
-}
-
-// append appends the sum in decimal digits.
-func (s sum) append(dst []byte) []byte {
-	if n, ok := s.int64(); ok {
-		return strconv.AppendInt(dst, n, 10)
-	}
-	n := new(big.Int).Lsh(big.NewInt(s.high), 64)
-	return n.Add(n, new(big.Int).SetUint64(s.low)).Append(dst, 10)
 }

@@ -64,11 +64,9 @@ func (redis) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, 
 	return Update{Sibling: crdt.Join(o, dot, atMS), Supersedes: o.Vector}, true
 }
 
-// eraseHidden replaces the siblings with their merged state. It treats no sibling as expired,
-// because a concurrent write may have renewed the fields of an expired sibling. Once erased, a
-// hidden value no longer extends the lifetime of a concurrent write, which then expires at its own
-// time.
-func (mapType) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
-	s := readMap(o, 0)
-	return Update{Sibling: s.store(object.Sibling{Dot: dot, ModifiedMS: atMS}), Supersedes: o.Vector}, !s.exists()
+// eraseHidden replaces the siblings with their merged state, which is a tombstone or has expired.
+func (t mapType) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
+	s := readState(o, t.contentType, 0)
+	s.newest.ModifiedMS, s.others = atMS, nil
+	return s.rewrite(o, dot), true
 }

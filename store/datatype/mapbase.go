@@ -70,15 +70,9 @@ func (f fingerprint) typeAt(p pathHash) entryKind {
 	return entryNone
 }
 
-// describes reports whether the document includes the entry e of the field at p.
-func (f fingerprint) describes(p pathHash, field *mapField, e mapEntry) bool {
-	switch e.kind {
-	case entryCounter:
-		return f.has(p, entryPlain, string(field.counter().count().append(nil)))
-	case entryWriter:
-		return f.has(p, entryCounter, "")
-	}
-	return f.has(p, e.kind, e.text)
+// describesCounter reports whether the field at p is a counter whose value the document includes.
+func (f fingerprint) describesCounter(p pathHash, field *mapField) bool {
+	return len(f) > 0 && field.kind() == entryCounter && f.has(p, entryPlain, string(field.appendJSON(nil)))
 }
 
 // summary returns the single hash that replaces a fingerprint of more than [MaxFingerprint] hashes.
@@ -94,11 +88,16 @@ func (f fingerprint) sorted() fingerprint {
 	return slices.Compact(f)
 }
 
-// addTo returns a copy of context that carries f.
-func (f fingerprint) addTo(context version.Vector) version.Vector {
+// addTo returns a copy of context that carries f, and since unless it is zero. It is the inverse of
+// [splitDigests].
+func (f fingerprint) addTo(context version.Vector, since timestamp) version.Vector {
 	if len(f) > MaxFingerprint {
-		return context.WithDigests([]uint64{f.summary()})
+		f = fingerprint{f.summary()}
 	}
+	if since > 0 {
+		f = append(slices.Clip(f), lifeFlag+uint64(since))
+	}
+
 	return context.WithDigests(f)
 }
 
@@ -113,10 +112,8 @@ func (f fingerprint) appendField(p pathHash, field *mapField) fingerprint {
 	case entryCounter:
 		return append(f, p.element(kind, ""), p.element(entryPlain, string(field.appendJSON(nil))))
 	case entrySet:
-		for _, e := range field.entries {
-			if e.kind == entryMember {
-				f = append(f, p.element(e.kind, e.text))
-			}
+		for e := range field.members {
+			f = append(f, p.element(e.kind, e.text))
 		}
 		return append(f, p.element(kind, ""))
 	case entryObject:
@@ -154,7 +151,7 @@ func (m *mapEditor) fingerprintOf(doc mapDocument) (f fingerprint) {
 			return
 		}
 
-		text := string(v.Append(nil))
+		text := textOf(v).text
 		f = f.appendMembers(p, text)
 		kind := m.wantedType(c)
 		if canHaveKind(v, kind) {
@@ -175,13 +172,13 @@ func (m *mapEditor) fingerprintOf(doc mapDocument) (f fingerprint) {
 // the client has changed nothing, or if no other write has changed or removed any value that the
 // client read. Otherwise findBase returns [ErrMapChanged].
 func (m *mapEditor) findBase(doc mapDocument) error {
-	digests := m.context.Digests()
+	digests, _ := splitDigests(m.context)
 	if len(digests) != 1 || digests[0] < summaryFlag {
 		m.base = digests
 		return nil
 	}
 
-	for _, candidate := range [...]fingerprint{m.state.root.coveredBy(m.context).fingerprint(), m.fingerprintOf(doc)} {
+	for _, candidate := range [...]fingerprint{m.observedPart(&m.state.root).fingerprint(), m.fingerprintOf(doc)} {
 		if candidate.summary() == digests[0] {
 			m.base = candidate
 			return nil
@@ -190,17 +187,24 @@ func (m *mapEditor) findBase(doc mapDocument) error {
 	return ErrMapChanged
 }
 
-// coveredBy returns a copy of f with only the entries that context covers.
-func (f *mapField) coveredBy(context version.Vector) *mapField {
-	covered := &mapField{name: f.name}
+// observedPart returns a copy of f with only the data that the write has seen.
+func (m *mapEditor) observedPart(f *mapField) *mapField {
+	part := &mapField{name: f.name}
 	for _, e := range f.entries {
-		if context.Covers(e.dot) {
-			covered.entries = append(covered.entries, e)
+		if m.hasObserved(&e) {
+			part.entries = append(part.entries, e)
+		}
+	}
+
+	for _, s := range f.shares {
+		if seen, ok := s.seenBy(m.context); ok && s.created >= m.since {
+			s.added = seen
+			part.shares = append(part.shares, s)
 		}
 	}
 
 	for _, child := range f.children {
-		covered.children = append(covered.children, child.coveredBy(context))
+		part.children = append(part.children, m.observedPart(child))
 	}
-	return covered
+	return part
 }

@@ -3,124 +3,367 @@ package datatype
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"starling/store/object"
 	"starling/store/varint"
 	"starling/store/version"
 )
 
-// mapStateType is the content type of a sibling that holds an encoded [mapState].
-const mapStateType = object.MapStateType
+// statePartial is a flag of an encoded state, next to [object.GarbageFlag].
+const statePartial = 2
 
-// encode returns the encoding of s. Numbers are varints, and lists and strings are prefixed with
-// their length:
+// The flags of an encoded note.
+const (
+	noteKeyed = 1 << iota
+	noteReference
+	noteSkipped
+	noteNewSite // the site differs from the previous note's site
+)
+
+// The flags of an encoded entry. The lower bits hold its kind.
+const (
+	entrySameWrite = 8 << iota // the write is the same as in the previous entry
+	entryKeyed
+	entryReplaces
+	entrySpelled // the text is not normalized
+	entryBackdated
+	entrySameText // the text is the same as in the previous entry
+
+	entryKindMask = entrySameWrite - 1
+)
+
+// The flags of an encoded increment.
+const (
+	incrementKeyed = 1 << iota
+	incrementLost
+)
+
+func flagIf(condition bool, flag uint64) uint64 {
+	if condition {
+		return flag
+	}
+	return 0
+}
+
+// encode returns the encoding of s. Hashes and actors take 8 bytes, and other numbers are varints.
+// Lists and strings are prefixed with their length, and flags determine which of the parts in
+// brackets are present:
 //
-//	state    seen:dots, log:entries, root:field
-//	dot      actor (8 bytes, big-endian), sequence
-//	field    name, entries, children:fields
-//	entry    kind, write, text, and for a counter its base, baseMS and encoded tally
-//	write    the actor's index in seen plus 1, sequence, ms, op; or 0 to repeat the previous write
+//	state      flags, seen, notes, clock, metaTime, periods, root:field
+//	note       flags, dot, time, [tag, request], [site], [retracted]
+//	period     dot, from, untilMS, inheritsAt
+//	field      name, entries, shares, children:fields
+//	entry      kind and flags, [dot, time, [op]], [replaced], [backdatedBy], [text]
+//	share      dot, created, changed, added:tally, removed:tally
+//	tally      foldedSeq, [foldedSum, foldedCount], increments
+//	increment  flags, seq, delta, [op]
+//	dot        the actor's index in seen plus 1, or 0 and the actor; sequence
+//
+// Most timestamps and sequence numbers are stored as the difference from the previous one.
 func (s *mapState) encode() []byte {
-	e := mapEncoder{out: make([]byte, 0, 1024), actors: make(map[version.Actor]uint64, len(s.seen))}
-	e.uvarint(uint64(len(s.seen)))
-	for i, d := range s.seen {
-		e.out = binary.BigEndian.AppendUint64(e.out, uint64(d.Actor))
-		e.uvarint(d.Seq)
-		e.actors[d.Actor] = uint64(i) + 1
+	e := mapEncoder{out: make([]byte, 0, 512+s.encodedBytes), seen: s.seen}
+	e.uvarint(flagIf(s.hasGarbage(), object.GarbageFlag) | flagIf(s.isPartial, statePartial))
+
+	e.length(len(s.seen))
+	for _, d := range s.seen {
+		e.out = appendDot(e.out, d)
 	}
 
-	e.entries(s.log)
+	e.notes(s.log)
+	e.time(s.clock)
+	e.varint(int64(s.metaTime))
+
+	e.length(len(s.periods))
+	for _, p := range s.periods {
+		e.dot(p.dot)
+		e.time(p.from)
+		e.varint(p.untilMS)
+		e.varint(int64(p.inheritsAt))
+	}
+
 	e.field(&s.root)
 	return e.out
 }
 
+func appendDot(dst []byte, d version.Dot) []byte {
+	return binary.AppendUvarint(binary.BigEndian.AppendUint64(dst, uint64(d.Actor)), d.Seq)
+}
+
+// deltaBase holds the values that the next values of an encoding are relative to.
+type deltaBase struct {
+	seq   uint64
+	time  timestamp
+	site  Site
+	write mapWrite
+}
+
 type mapEncoder struct {
 	out      []byte
-	actors   map[version.Actor]uint64
-	previous mapWrite
+	seen     version.Vector
+	previous deltaBase
 }
 
 func (e *mapEncoder) uvarint(n uint64) { e.out = binary.AppendUvarint(e.out, n) }
 func (e *mapEncoder) varint(n int64)   { e.out = binary.AppendVarint(e.out, n) }
+func (e *mapEncoder) fixed(n uint64)   { e.out = binary.BigEndian.AppendUint64(e.out, n) }
+func (e *mapEncoder) length(n int)     { e.uvarint(uint64(n)) }
 
 func (e *mapEncoder) text(s string) {
-	e.uvarint(uint64(len(s)))
+	e.length(len(s))
 	e.out = append(e.out, s...)
+}
+
+func (e *mapEncoder) time(t timestamp) {
+	e.varint(int64(t - e.previous.time))
+	e.previous.time = t
+}
+
+func (e *mapEncoder) dot(d version.Dot) {
+	i := slices.IndexFunc(e.seen, func(s version.Dot) bool { return s.Actor == d.Actor })
+	e.length(i + 1)
+	if i < 0 { // A restore can add removed shares whose actors the state has not seen.
+		e.fixed(uint64(d.Actor))
+	}
+
+	e.varint(int64(d.Seq - e.previous.seq))
+	e.previous.seq = d.Seq
+}
+
+func (e *mapEncoder) notes(log []note) {
+	e.length(len(log))
+
+	for i := range log {
+		n := &log[i]
+		e.uvarint(flagIf(n.op != 0, noteKeyed) | flagIf(n.isReference, noteReference) |
+			flagIf(n.hasSkipped, noteSkipped) | flagIf(n.site != e.previous.site, noteNewSite))
+		e.dot(n.dot)
+		e.time(n.time)
+
+		if n.op != 0 {
+			e.fixed(uint64(n.tag))
+			e.fixed(n.request)
+		}
+		if n.site != e.previous.site {
+			e.fixed(uint64(n.site))
+			e.previous.site = n.site
+		}
+		if n.isReference {
+			e.length(len(n.retracted))
+			for _, id := range n.retracted {
+				e.fixed(id)
+			}
+		}
+	}
 }
 
 func (e *mapEncoder) field(f *mapField) {
 	e.text(f.name)
-	e.entries(f.entries)
-	e.uvarint(uint64(len(f.children)))
+
+	e.length(len(f.entries))
+	for i := range f.entries {
+		e.entry(&f.entries[i], i > 0 && f.entries[i].text != "" && f.entries[i].json() == f.entries[i-1].json())
+	}
+
+	e.length(len(f.shares))
+	for i := range f.shares {
+		s := &f.shares[i]
+		e.dot(s.dot)
+		e.time(s.created)
+		e.varint(int64(s.changed - s.created))
+		e.tally(&s.added, s.dot.Seq-1)
+		e.tally(&s.removed, s.dot.Seq-1)
+	}
+
+	e.length(len(f.children))
 	for _, c := range f.children {
 		e.field(c)
 	}
 }
 
-func (e *mapEncoder) entries(entries []mapEntry) {
-	e.uvarint(uint64(len(entries)))
-	for _, entry := range entries {
-		e.uvarint(uint64(entry.kind))
-		e.write(entry.mapWrite)
-		e.text(entry.text)
+func (e *mapEncoder) entry(x *mapEntry, hasSameText bool) {
+	hasSameWrite := x.mapWrite == e.previous.write
+	e.uvarint(uint64(x.kind) | flagIf(hasSameWrite, entrySameWrite) | flagIf(x.op != 0, entryKeyed) |
+		flagIf(x.replaced != 0, entryReplaces) | flagIf(x.spelling != "", entrySpelled) |
+		flagIf(x.backdatedBy != 0, entryBackdated) | flagIf(hasSameText, entrySameText))
 
-		if c := entry.counter; c != nil {
-			e.varint(c.base)
-			e.varint(c.baseMS)
-			var increments []byte
-			if len(c.increments) > 0 {
-				increments = c.increments.append(nil)
-			}
-			e.text(string(increments))
+	if !hasSameWrite {
+		e.previous.write = x.mapWrite
+		e.dot(x.dot)
+		e.time(x.time)
+		if x.op != 0 {
+			e.fixed(uint64(x.op))
 		}
+	}
+
+	if x.replaced != 0 {
+		e.varint(int64(x.time - x.replaced))
+	}
+	if x.backdatedBy != 0 {
+		e.varint(int64(x.backdatedBy))
+	}
+	if !hasSameText {
+		e.text(x.json())
 	}
 }
 
-func (e *mapEncoder) write(w mapWrite) {
-	if w == e.previous {
-		e.uvarint(0)
-		return
+// tally encodes t, all of whose sequence numbers are greater than seq.
+func (e *mapEncoder) tally(t *tally, seq uint64) {
+	e.uvarint(max(seq, t.foldedSeq) - seq)
+	if t.foldedSeq != 0 {
+		seq = t.foldedSeq
+		e.varint(t.foldedSum.high)
+		e.varint(int64(t.foldedSum.low))
+		e.uvarint(t.foldedCount)
 	}
 
-	e.uvarint(e.actors[w.dot.Actor])
-	e.uvarint(w.dot.Seq)
-	e.varint(w.ms - e.previous.ms)
-	e.uvarint(uint64(w.op))
-	e.previous = w
+	e.length(len(t.recent))
+	for _, inc := range t.recent {
+		e.uvarint(flagIf(inc.op != 0, incrementKeyed) | flagIf(inc.isLost, incrementLost))
+		e.uvarint(inc.seq - seq)
+		e.varint(inc.delta)
+		if inc.op != 0 {
+			e.fixed(uint64(inc.op))
+		}
+		seq = inc.seq
+	}
 }
 
 // The minimum encoded sizes. They limit how much memory a length prefix can make the decoder
 // allocate.
 const (
-	minMapDotBytes   = 8 + 1
-	minMapEntryBytes = 3
-	minMapFieldBytes = 3
+	minDotBytes       = 8 + 1
+	minNoteBytes      = 4
+	minPeriodBytes    = 5
+	minFieldBytes     = 4
+	minEntryBytes     = 2
+	minShareBytes     = 8
+	minIncrementBytes = 3
 )
 
 // decodeMap is the inverse of [mapState.encode]. The result does not share memory with b.
 func decodeMap(b []byte) (mapState, error) {
 	d := mapDecoder{Reader: varint.NewReader(b), input: string(b)}
-	d.seen = make(version.Vector, d.Length(minMapDotBytes))
-	for i := range d.seen {
-		d.seen[i] = version.Dot{Actor: version.Actor(d.Fixed64()), Seq: d.Uvarint()}
-		if d.seen[i].Seq == 0 || i > 0 && d.seen[i-1].Compare(d.seen[i]) >= 0 {
-			d.Fail("dots out of order")
+	s := d.header()
+	s.encodedBytes = len(b)
+	s.clock = d.time()
+	s.metaTime = timestamp(d.Varint())
+
+	s.periods = make([]period, d.Length(minPeriodBytes))
+	for i := range s.periods {
+		s.periods[i] = period{dot: d.dot(), from: d.time(), untilMS: d.Varint(), inheritsAt: timestamp(d.Varint())}
+		d.require(i == 0 || comparePeriods(s.periods[i-1], s.periods[i]) < 0, "periods out of order")
+	}
+
+	d.field(&s.root, 0)
+	if err := d.Finish(); err != nil {
+		return mapState{}, fmt.Errorf("datatype: malformed counter or map: %w", err)
+	}
+	return s, nil
+}
+
+// readHeaders returns the join of the states in o, with only their vectors and logs.
+func readHeaders(o object.Object) (joined mapState) {
+	for i := range o.Siblings {
+		if !o.Siblings[i].HoldsState() {
+			continue
+		}
+
+		d := mapDecoder{Reader: varint.NewReader(o.Siblings[i].Value)}
+		switch s := d.header(); {
+		case d.Err() != nil: // Reads skip a malformed state too.
+		case len(joined.seen) == 0:
+			joined = s
+		default:
+			joined = joinMaps(joined, s)
 		}
 	}
 
-	s := mapState{seen: d.seen, log: d.entries(entryApplied, entryRetracted)}
-	d.field(&s.root, 0)
-	if err := d.Finish(); err != nil {
-		return s, fmt.Errorf("%w: %w", errTally, err)
+	return joined
+}
+
+// seenIn returns a vector that covers all writes that o, or a state in o, has seen. The object's
+// vector is not enough, because retired actors may have been pruned from it.
+func seenIn(o object.Object) version.Vector {
+	seen := o.Vector
+	for i := range o.Siblings {
+		if !o.Siblings[i].HoldsState() {
+			continue
+		}
+
+		d := mapDecoder{Reader: varint.NewReader(o.Siblings[i].Value)}
+		if s := d.vector(); d.Err() == nil {
+			seen = version.Merge(seen, s.seen)
+		}
 	}
-	return s, nil
+
+	return seen
+}
+
+func readDot(d *varint.Reader) version.Dot {
+	return version.Dot{Actor: version.Actor(d.Fixed64()), Seq: d.Uvarint()}
 }
 
 type mapDecoder struct {
 	varint.Reader
 	input    string // a copy of the whole input, of which all texts are substrings
 	seen     version.Vector
-	previous mapWrite
+	previous deltaBase
+}
+
+func (d *mapDecoder) require(ok bool, reason string) {
+	if !ok {
+		d.Fail(reason)
+	}
+}
+
+// vector reads a state up to the end of its version vector.
+func (d *mapDecoder) vector() mapState {
+	flags := d.Uvarint()
+
+	d.seen = make(version.Vector, d.Length(minDotBytes))
+	for i := range d.seen {
+		d.seen[i] = readDot(&d.Reader)
+		d.require(d.seen[i].Seq != 0 && (i == 0 || d.seen[i-1].Compare(d.seen[i]) < 0), "dots out of order")
+	}
+
+	return mapState{seen: d.seen, isPartial: flags&statePartial != 0}
+}
+
+// header reads a state up to the end of its log.
+func (d *mapDecoder) header() mapState {
+	s := d.vector()
+
+	n := d.Length(minNoteBytes)
+	s.log = make([]note, n, n+1) // A write adds a note.
+	for i := range s.log {
+		d.note(&s.log[i])
+		d.require(i == 0 || compareNotes(s.log[i-1], s.log[i]) < 0, "notes out of order")
+	}
+
+	return s
+}
+
+func (d *mapDecoder) note(n *note) {
+	flags := d.Uvarint()
+	n.dot, n.time = d.dot(), d.time()
+	n.isReference, n.hasSkipped = flags&noteReference != 0, flags&noteSkipped != 0
+
+	if flags&noteKeyed != 0 {
+		n.tag, n.request = Tag(d.Fixed64()), d.Fixed64()
+		n.op = opKeyOf(n.tag, n.request)
+	}
+
+	if flags&noteNewSite != 0 {
+		d.previous.site = Site(d.Fixed64())
+	}
+	n.site = d.previous.site
+
+	if n.isReference {
+		for range d.Length(8) {
+			n.retracted = append(n.retracted, d.Fixed64())
+		}
+	}
 }
 
 func (d *mapDecoder) text() string {
@@ -130,61 +373,105 @@ func (d *mapDecoder) text() string {
 	return d.input[start : start+n]
 }
 
-func (d *mapDecoder) field(f *mapField, depth int) {
-	if depth > MaxMapDepth {
-		d.Fail("nested too deeply")
+func (d *mapDecoder) time() timestamp {
+	d.previous.time += timestamp(d.Varint())
+	return d.previous.time
+}
+
+func (d *mapDecoder) dot() (dot version.Dot) {
+	switch i := d.Uvarint(); {
+	case i == 0:
+		dot.Actor = version.Actor(d.Fixed64())
+	case i <= uint64(len(d.seen)):
+		dot.Actor = d.seen[i-1].Actor
+	default:
+		d.Fail("unknown actor")
 	}
 
+	d.previous.seq += uint64(d.Varint())
+	dot.Seq = d.previous.seq
+	d.require(dot.Seq != 0, "invalid dot")
+	return dot
+}
+
+func (d *mapDecoder) field(f *mapField, depth int) {
+	d.require(depth <= MaxMapDepth, "nested too deeply")
 	f.name = d.text()
-	f.entries = d.entries(entryPlain, entryWriter)
-	children := make([]mapField, d.Length(minMapFieldBytes))
+
+	f.entries = make([]mapEntry, d.Length(minEntryBytes))
+	for i := range f.entries {
+		d.entry(&f.entries[i], &f.entries[max(0, i-1)])
+		d.require(i == 0 || compareEntries(f.entries[i-1], f.entries[i]) < 0, "entries out of order")
+	}
+
+	f.shares = make([]share, d.Length(minShareBytes))
+	for i := range f.shares {
+		s := &f.shares[i]
+		s.dot, s.created = d.dot(), d.time()
+		s.changed = s.created + timestamp(d.Varint())
+		d.tally(&s.added, s.dot.Seq-1)
+		d.tally(&s.removed, s.dot.Seq-1)
+		d.require(i == 0 || f.shares[i-1].dot.Compare(s.dot) < 0, "shares out of order")
+	}
+
+	children := make([]mapField, d.Length(minFieldBytes))
 	f.children = make([]*mapField, len(children))
 	for i := range children {
 		f.children[i] = &children[i]
 		d.field(f.children[i], depth+1)
-		if i > 0 && children[i-1].name >= children[i].name {
-			d.Fail("fields out of order")
-		}
+		d.require(i == 0 || children[i-1].name < children[i].name, "fields out of order")
 	}
 }
 
-// entries reads a list of entries whose kinds must be in the range from first to last.
-func (d *mapDecoder) entries(first, last entryKind) []mapEntry {
-	entries := make([]mapEntry, d.Length(minMapEntryBytes))
-	for i := range entries {
-		e := &entries[i]
-		e.kind = entryKind(d.Uvarint())
-		e.mapWrite = d.write()
+func (d *mapDecoder) entry(e, previous *mapEntry) {
+	flags := d.Uvarint()
+	if flags&entrySameWrite == 0 {
+		d.previous.write = mapWrite{dot: d.dot(), time: d.time()}
+		if flags&entryKeyed != 0 {
+			d.previous.write.op = opKey(d.Fixed64())
+		}
+	}
+	e.kind, e.mapWrite = entryKind(flags&entryKindMask), d.previous.write
+
+	if flags&entryReplaces != 0 {
+		e.replaced = e.time - timestamp(d.Varint())
+	}
+	if flags&entryBackdated != 0 {
+		e.backdatedBy = timestamp(d.Varint())
+	}
+
+	switch {
+	case flags&entrySameText != 0:
+		e.jsonText = previous.jsonText
+	case flags&entrySpelled != 0:
+		e.jsonText = newJSONText(d.text())
+	default:
 		e.text = d.text()
-		if e.kind == entryCounter {
-			e.counter = d.counter()
-		}
-		if e.kind < first || e.kind > last || !d.seen.Covers(e.dot) || i > 0 && compareEntries(entries[i-1], *e) >= 0 {
-			d.Fail("invalid entry")
-		}
 	}
 
-	return entries
+	hasNoText := e.kind == entrySet || e.kind == entryObject || e.kind == entryOverwritten
+	d.require(e.kind != entryNone && e.dot.Seq != 0 && hasNoText == (e.text == ""), "invalid entry")
+	d.require(e.kind != entryRestored || len(e.text) > sourceBytes, "invalid restored count")
 }
 
-func (d *mapDecoder) write() mapWrite {
-	switch actor := d.Uvarint(); {
-	case actor > uint64(len(d.seen)):
-		d.Fail("unknown actor")
-	case actor > 0:
-		dot := version.Dot{Actor: d.seen[actor-1].Actor, Seq: d.Uvarint()}
-		d.previous = mapWrite{dot: dot, ms: d.previous.ms + d.Varint(), op: Tag(d.Uvarint())}
+func (d *mapDecoder) tally(t *tally, seq uint64) {
+	if step := d.Uvarint(); step != 0 {
+		d.require(seq+step > seq, "invalid tally")
+		seq += step
+		t.foldedSeq = seq
+		t.foldedSum = sum{high: d.Varint(), low: uint64(d.Varint())}
+		t.foldedCount = d.Uvarint()
 	}
-	return d.previous
-}
 
-func (d *mapDecoder) counter() *mapCounter {
-	c := &mapCounter{base: d.Varint(), baseMS: d.Varint()}
-	if encoded := d.Bytes(d.Length(1)); len(encoded) > 0 {
-		var err error
-		if c.increments, err = decodeTally(encoded); err != nil {
-			d.Fail("invalid tally")
+	t.recent = make([]increment, d.Length(minIncrementBytes))
+	for i := range t.recent {
+		flags := d.Uvarint()
+		inc := increment{seq: seq + d.Uvarint(), delta: d.Varint(), isLost: flags&incrementLost != 0}
+		if flags&incrementKeyed != 0 {
+			inc.op = opKey(d.Fixed64())
 		}
+
+		d.require(inc.seq > seq, "increments out of order")
+		t.recent[i], seq = inc, inc.seq
 	}
-	return c
 }

@@ -2,11 +2,11 @@ package datatype
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"slices"
 
 	"starling/store/datatype/jsontree"
+	"starling/store/object"
 	"starling/store/version"
 )
 
@@ -15,30 +15,37 @@ import (
 type mapEditor struct {
 	state *mapState
 	write mapWrite
-	// context covers the entries that the write has seen. The write may remove only these entries.
+
+	// The write has seen, and so may remove, only the data that context covers and that was not
+	// created before since.
 	context version.Vector
-	// hasUnseen is true if the state has entries that context does not cover.
-	hasUnseen bool
-	// inDoubt is true if another node may also have applied this write.
-	inDoubt bool
-	// isLinked is the value of [ClaimOutcome.IsLinked].
-	isLinked bool
+	since   timestamp
+	// read is the object that context was taken from, unless the client supplied the context.
+	// readState caches its decoded form.
+	read      object.Object
+	readState *mapState
+	// isBlind is true if the write has no context, and no copy of the key was reachable.
+	isBlind bool
+
 	// types lists the sets and counters of a put in the typed form. See [mapDocument.types].
 	types map[string]entryKind
 	// base describes the document that the client of a put had read. The put skips the values that
 	// are unchanged from that document. base is empty for other writes.
 	base fingerprint
-	// tracked holds the operations that the state still tracks, because another node may have
-	// applied them too, or may yet do so.
-	tracked map[Tag]bool
-	// deltas holds the sum of this write's increments of each counter. A tally stores only one
-	// delta per operation ID, so several increments of one counter in a patch must be combined.
-	deltas map[*mapField]counterDelta
-}
 
-type counterDelta struct {
-	pointer string
-	delta   int64
+	// noted and skipping index the log. See [mapEditor.indexLog].
+	noted    map[opKey]*note
+	skipping []*note
+	// references holds the notes that the write adds for the operations whose data it has removed.
+	references map[opKey]*note
+	// replaced holds the value of [mapEntry.replaced] for each field.
+	replaced map[*mapField]timestamp
+	// incremented lists the counters that the write has incremented.
+	incremented []*mapCursor
+	// hasSkipped is the value of [note.hasSkipped].
+	hasSkipped bool
+	// err is the first error of a removal.
+	err error
 }
 
 // A mapCursor is a field together with its position in the tree.
@@ -57,83 +64,84 @@ func (c *mapCursor) pointer() string {
 	return jsontree.ChildPointer(c.parent.pointer(), c.name)
 }
 
-// newMapEditor starts a write with the given context, and records its dot in s.
+// newMapEditor starts a write with the given context, and records its dot and time in s.
 func newMapEditor(s *mapState, w mapWrite, context version.Vector) *mapEditor {
-	hasUnseen := false
-	// Order the write after the entries that it cannot remove, so that it takes effect even if this
-	// node's clock is behind.
-	s.root.walk(func(f *mapField) {
-		for _, e := range f.entries {
-			if !context.Covers(e.dot) {
-				w.ms = max(w.ms, e.ms+1)
-				hasUnseen = true
-			}
-		}
-	})
-
 	s.seen = s.seen.With(w.dot)
+	s.clock = max(s.clock, w.time)
+
 	return &mapEditor{
-		state:     s,
-		write:     w,
-		context:   context,
-		hasUnseen: hasUnseen,
-		tracked:   s.trackedSet(),
-		deltas:    map[*mapField]counterDelta{},
+		state:      s,
+		write:      w,
+		context:    context,
+		references: map[opKey]*note{},
+		replaced:   map[*mapField]timestamp{},
 	}
+}
+
+// nextWrite returns a write that is ordered after everything in s, even if this node's clock is
+// behind.
+func (s *mapState) nextWrite(dot version.Dot, nowMS int64) mapWrite {
+	return mapWrite{dot: dot, time: max(timestampAt(nowMS), s.clock+1)}
 }
 
 func (m *mapEditor) root() *mapCursor { return &mapCursor{mapField: &m.state.root} }
 
-func (m *mapEditor) hasObserved(e mapEntry) bool {
-	return e.dot == m.write.dot || m.context.Covers(e.dot)
+func (m *mapEditor) hasObserved(e *mapEntry) bool {
+	return e.dot == m.write.dot || e.time >= m.since && m.context.Covers(e.dot)
 }
 
-// add adds an entry, and marks the field's ancestors as objects. The marks have the dot of this
-// write, so that they survive a concurrent removal together with the entry.
-func (m *mapEditor) add(c *mapCursor, e mapEntry) {
-	e.mapWrite = m.write
-	c.entries = insertEntry(c.entries, e)
-	if c.parent != nil {
-		m.mark(c.parent, entryObject)
+// hasObservedValue reports whether the write has seen the newest entry and all increments of f.
+func (m *mapEditor) hasObservedValue(f *mapField) bool {
+	for i := range f.shares {
+		s := &f.shares[i]
+		if !s.isExpired && !s.isRemoved() && (s.created < m.since || !m.context.Covers(s.dotOf(s.added.lastSeq()))) {
+			return false
+		}
 	}
+
+	if newest := f.newest(); newest != &noEntry {
+		return m.hasObserved(newest)
+	}
+	return len(f.shares) > 0
 }
 
-// mark makes the field a set or an object, and removes any contents of a different type.
+// newEntry returns an entry of this write for the field c.
+func (m *mapEditor) newEntry(c *mapCursor, kind entryKind, text jsonText) mapEntry {
+	return mapEntry{mapWrite: m.write, kind: kind, jsonText: text, replaced: m.replaced[c.mapField]}
+}
+
+// add adds an entry, and marks the field's ancestors as objects. The markers have the dot of this
+// write, so that they survive a concurrent removal together with the entry.
+func (m *mapEditor) add(c *mapCursor, kind entryKind, text jsonText) {
+	c.entries = insertSorted(c.entries, m.newEntry(c, kind, text), compareEntries)
+	m.mark(c.parent, entryObject)
+}
+
+// repeat adds a marker or member that the field may already have.
+//
+// A write with an ID leaves the equal entries in place, because its own entry is dropped if another
+// run of the write is removed or wins. The entries of unsettled operations stay too, so that a
+// removal retracts those operations. [Fold] removes the surplus.
+func (m *mapEditor) repeat(c *mapCursor, kind entryKind, text jsonText) {
+	if m.write.op == 0 {
+		c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
+			isEqual := e.kind == kind && e.text == text.text
+			return isEqual && m.hasObserved(&e) && (e.op == 0 || !m.state.hasNote(e.dot, e.op))
+		})
+	}
+
+	m.add(c, kind, text)
+}
+
+// mark makes the field a set or an object. It does nothing if c is nil.
 func (m *mapEditor) mark(c *mapCursor, kind entryKind) {
-	if _, done := slices.BinarySearchFunc(c.entries, mapEntry{mapWrite: m.write, kind: kind}, compareEntries); done {
+	if c == nil {
 		return
 	}
 
-	delete(m.deltas, c.mapField) // The same patch may have incremented the field.
-	m.removeIf(c, func(e mapEntry) bool { return kind != entrySet || e.kind != entryMember })
-	if kind != entryObject {
-		m.removeChildren(c)
+	if _, done := slices.BinarySearchFunc(c.entries, mapEntry{mapWrite: m.write, kind: kind}, compareEntries); !done {
+		m.repeat(c, kind, jsonText{})
 	}
-	m.add(c, mapEntry{kind: kind})
-}
-
-// removeIf removes the entries of the field that match and that the write has seen.
-func (m *mapEditor) removeIf(c *mapCursor, matches func(mapEntry) bool) {
-	c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
-		if !matches(e) || !m.hasObserved(e) {
-			return false
-		}
-		m.retract(c, e)
-		return true
-	})
-}
-
-func (m *mapEditor) removeChildren(c *mapCursor) {
-	for _, child := range c.children {
-		m.remove(&mapCursor{child, c})
-	}
-}
-
-// remove removes everything at or below the field that the write has seen.
-func (m *mapEditor) remove(c *mapCursor) {
-	delete(m.deltas, c.mapField)
-	m.removeIf(c, func(mapEntry) bool { return true })
-	m.removeChildren(c)
 }
 
 // wantedType returns the type that a write should give to the field, if the new value is valid for
@@ -150,95 +158,114 @@ func (m *mapEditor) wantedType(c *mapCursor) entryKind {
 // has not changed or that are already stored. Rewriting those parts would make them win over
 // concurrent writes.
 func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
+	if v.Kind == jsontree.Object {
+		m.assignObject(c, v, keepEqual)
+		return
+	}
+
 	path := c.pathHash()
 	have := c.kind()
 	read := m.base.typeAt(path)
 	want := m.wantedType(c)
+	value := textOf(v)
 
 	// A stored value that is equal to v must still be rewritten if this write has not seen it.
 	// Otherwise a removal that has seen only the stored value would also undo this write.
-	isSeen := m.hasObserved(c.newest())
+	maySkip := keepEqual && m.hasObservedValue(c.mapField)
+
 	switch {
-	case v.Kind == jsontree.Object:
+	case (m.types == nil || want == read) && m.base.has(path, entryPlain, value.text):
+		// The client has changed neither the value nor its type.
+	case want == entrySet && canHaveKind(v, want):
+		m.assignSet(c, membersOf(v), keepEqual && (read == want || have == want && (maySkip || len(v.Items) > 0)))
+	case want == entryCounter && have == want && maySkip && value.text == string(c.appendJSON(nil)):
+		// This comparison also works for a count that merges have pushed beyond 64 bits.
+		m.hasSkipped = true
+	case want == entryCounter && canHaveKind(v, want):
+		m.overwrite(c, entryNone)
+		m.add(c, entryCounter, jsonText{text: value.text})
+	case have == entryPlain && maySkip && c.newest().text == value.text:
+		m.hasSkipped = true
+	default:
+		m.overwrite(c, entryNone)
+		m.add(c, entryPlain, value)
+	}
+}
+
+func (m *mapEditor) assignObject(c *mapCursor, v jsontree.Value, keepEqual bool) {
+	isStored := c.kind() == entryObject && m.hasObserved(c.newest())
+
+	m.sparingExpired(func() {
 		for _, child := range c.children {
 			if _, kept := v.Field(child.name); !kept {
 				m.remove(&mapCursor{child, c})
 			}
 		}
+	})
 
-		if !keepEqual || (have != entryObject || !isSeen) && !m.base.has(path, entryObject, "") {
-			m.mark(c, entryObject)
-		}
-
-		for _, field := range v.Items {
-			m.assign(c.at(field.Name), field, keepEqual)
-		}
-	case len(m.base) > 0 && (m.types == nil || want == read) && m.base.has(path, entryPlain, string(v.Append(nil))):
-		// The client has changed neither the value nor its type.
-	case want == entrySet && canHaveKind(v, want):
-		m.assignSet(c, membersOf(v), keepEqual && (read == want || have == want && (isSeen || len(v.Items) > 0)))
-	case want == entryCounter && have == want && keepEqual && isSeen &&
-		v.Kind == jsontree.Literal && v.Text == string(c.appendJSON(nil)):
-		// This comparison also works for a count that merges have pushed beyond 64 bits.
-	case want == entryCounter && canHaveKind(v, want):
-		m.assignCounter(c, v)
+	switch {
+	case keepEqual && m.base.has(c.pathHash(), entryObject, ""):
+	case keepEqual && isStored:
+		m.hasSkipped = m.hasSkipped || len(v.Items) == 0
 	default:
-		text := string(v.Append(nil))
-		if keepEqual && isSeen && have == entryPlain && c.newest().text == text {
-			return
-		}
-		m.remove(c)
-		m.add(c, mapEntry{kind: entryPlain, text: text})
+		m.overwrite(c, entryObject)
+		m.mark(c, entryObject)
+	}
+
+	for _, field := range v.Items {
+		m.assign(c.at(field.Name), field, keepEqual)
 	}
 }
 
-func (m *mapEditor) assignSet(c *mapCursor, members []string, keepEqual bool) {
-	kept := map[string]bool{}
-	path := c.pathHash()
-	for _, member := range members {
-		if keepEqual && m.base.has(path, entryMember, member) {
-			kept[member] = true
-		}
-	}
-
-	m.removeIf(c, func(e mapEntry) bool {
-		if e.kind != entryMember {
-			return false
-		}
-		if _, wanted := slices.BinarySearch(members, e.text); wanted && keepEqual && m.hasObserved(e) {
-			kept[e.text] = true
-			return false
-		}
-		return true
+func (m *mapEditor) assignSet(c *mapCursor, members []jsonText, keepEqual bool) {
+	m.removeEntries(c, func(e *mapEntry) bool {
+		_, isWanted := slices.BinarySearchFunc(members, e.jsonText, compareTexts)
+		return e.kind == entryMember && !isWanted
 	})
 
-	if keepEqual && len(kept) == len(members) {
-		return
+	keptType := entryNone
+	if keepEqual {
+		keptType = entrySet
+		if members = m.withoutEqualMembers(c, members); len(members) == 0 {
+			return
+		}
 	}
 
+	m.overwrite(c, keptType)
 	m.mark(c, entrySet)
 	for _, member := range members {
-		if !kept[member] {
-			c.entries = append(c.entries, mapEntry{mapWrite: m.write, kind: entryMember, text: member})
-		}
+		c.entries = append(c.entries, m.newEntry(c, entryMember, member))
 	}
 	slices.SortFunc(c.entries, compareEntries)
 }
 
-// assignCounter restarts a counter at the integer v, unless it has an increment that the write has
-// not seen.
-func (m *mapEditor) assignCounter(c *mapCursor, v jsontree.Value) {
-	m.remove(c)
-	if c.kind() != entryCounter || len(c.counter().increments) == 0 {
-		base, _ := v.Int()
-		m.add(c, mapEntry{kind: entryCounter, counter: &mapCounter{base: base, baseMS: m.write.ms}})
+// withoutEqualMembers filters out the members that the client has read, or that are already stored.
+func (m *mapEditor) withoutEqualMembers(c *mapCursor, members []jsonText) []jsonText {
+	path := c.pathHash()
+	isStored := map[string]bool{}
+	for _, e := range c.entries {
+		if e.isMember() && m.hasObserved(&e) {
+			isStored[e.text] = true
+		}
 	}
+
+	return slices.DeleteFunc(members, func(member jsonText) bool {
+		if m.base.has(path, entryMember, member.text) {
+			return true
+		}
+
+		m.hasSkipped = m.hasSkipped || isStored[member.text]
+		return isStored[member.text]
+	})
 }
 
 // mergePatch applies an object as a JSON Merge Patch (RFC 7396).
 func (m *mapEditor) mergePatch(c *mapCursor, patch jsontree.Value) {
-	if c.kind() != entryObject {
-		m.remove(c)
+	if kind := c.kind(); kind != entryObject {
+		if kind != entryNone {
+			m.overwrite(c, entryNone)
+		}
+
 		// A patch that only removes fields does not create the key.
 		if c.parent != nil || len(patch.Items) == 0 {
 			m.mark(c, entryObject)
@@ -248,6 +275,7 @@ func (m *mapEditor) mergePatch(c *mapCursor, patch jsontree.Value) {
 	for _, v := range patch.Items {
 		switch field := c.at(v.Name); {
 		case v.IsNull():
+			m.requireFound(field.kind() != entryNone)
 			m.remove(field)
 		case v.Kind == jsontree.Object:
 			m.mergePatch(field, v)
@@ -266,12 +294,6 @@ func (m *mapEditor) applyPatch(p mapPatch) error {
 	for _, op := range p.ops {
 		if err := m.applyOp(op); err != nil {
 			return err
-		}
-	}
-
-	for f, d := range m.deltas {
-		if err := m.addToTally(f, d.delta); err != nil {
-			return fmt.Errorf("%w, at %.80q", err, d.pointer)
 		}
 	}
 	return nil
@@ -310,9 +332,11 @@ func (m *mapEditor) applyOp(op mapOp) error {
 	case opSet:
 		m.assign(c, op.operand, false)
 	case opRemove:
+		m.requireFound(c.kind() != entryNone)
 		m.remove(c)
 	case opIncrement:
-		return m.increment(c, op.operand)
+		delta, _ := intOf(op.operand)
+		return m.increment(c, delta)
 	default:
 		return m.changeSet(c, op)
 	}
@@ -322,113 +346,135 @@ func (m *mapEditor) applyOp(op mapOp) error {
 
 // changeSet adds or removes one member. It first converts a plain array to a set.
 func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
-	switch kind, newest := c.kind(), c.newest(); {
-	case newest.isArray():
-		m.removeIf(c, func(e mapEntry) bool { return compareEntries(e, newest) != 0 })
+	switch kind, newest := c.kind(), *c.newest(); {
+	case kind == entryPlain && newest.isArray():
+		m.overwriteEntries(c, func(e *mapEntry) bool { return e.dot != newest.dot && (e.op == 0 || e.op != newest.op) })
 		c.entries = convertArray(c.entries, newest)
-		m.retract(c, newest)
 		m.mark(c, entrySet)
 	case kind != entrySet && kind != entryNone:
 		return modeMismatchf("%s needs a set or an array at %.80q, but it holds %s",
 			op.verb, c.pointer(), kindNames[kind])
 	}
 
-	member := string(op.operand.Append(nil))
-	m.removeIf(c, func(e mapEntry) bool {
-		return e.kind == entryMember && e.text == member && (op.verb != opAddToSet || m.mayReplace(e))
-	})
-
+	member := textOf(op.operand)
 	if op.verb == opAddToSet {
 		m.mark(c, entrySet)
-		m.add(c, mapEntry{kind: entryMember, text: member})
+		m.repeat(c, entryMember, member)
+		c.adoptArrays()
+		return nil
 	}
+
+	c.adoptArrays()
+	m.requireFound(m.removeEntries(c, func(e *mapEntry) bool { return e.kind == entryMember && e.text == member.text }))
 	return nil
 }
 
-// increment replaces the field's counter entries with one that includes them all, and records the
-// delta for [mapEditor.addToTally]. It first converts a plain integer to a counter.
-func (m *mapEditor) increment(c *mapCursor, operand jsontree.Value) error {
-	counter := c.counter()
-	newest := c.newest()
-	if kind := c.kind(); kind != entryCounter && kind != entryNone {
-		base, isInt := jsontree.Value{Text: newest.text}.Int()
-		if kind != entryPlain || !isInt {
-			return modeMismatchf("increment needs a counter or a 64-bit integer at %.80q, but it holds %s",
-				c.pointer(), kindNames[kind])
-		}
-		// The number hides any concurrent counter, but must not discard its increments.
-		counter.base, counter.baseMS = base, newest.ms
-		c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
-			return compareEntries(e, newest) == 0
-		})
-		m.retract(c, newest)
+// increment adds delta to a share of this write's actor. A plain integer in the field becomes the
+// counter's base.
+func (m *mapEditor) increment(c *mapCursor, delta int64) error {
+	if kind := c.kind(); kind != entryCounter && kind != entryNone && !c.newest().isBase() {
+		return modeMismatchf("increment needs a counter or a 64-bit integer at %.80q, but it holds %s",
+			c.pointer(), kindNames[kind])
 	}
 
-	delta, _ := operand.Int()
-	total, ok := addInt64(m.deltas[c.mapField].delta, delta)
+	// A tally has one increment for each write, so the deltas of a patch are combined.
+	delta, ok := sum{}.plus(m.takeOwnIncrement(c.mapField)).plus(delta).int64()
 	if !ok {
 		return fmt.Errorf("%w: the deltas for %.80q add up to more than 64 bits", ErrRange, c.pointer())
 	}
 
-	m.deltas[c.mapField] = counterDelta{c.pointer(), total}
-	c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool { return e.kind == entryCounter })
-	m.removeIf(c, func(e mapEntry) bool { return e.kind != entryWriter })
-	m.removeChildren(c)
-	m.add(c, mapEntry{kind: entryCounter, counter: &counter})
+	s := m.openShare(c.mapField)
+	s.changed = m.write.time
+	s.added.recent = append(slices.Clip(s.added.recent), increment{seq: m.write.dot.Seq, delta: delta, op: m.write.op})
+
+	m.incremented = append(m.incremented, c)
+	m.mark(c.parent, entryObject)
 	return nil
 }
 
-// addToTally adds delta to the counter entry that [mapEditor.increment] has written.
-func (m *mapEditor) addToTally(f *mapField, delta int64) (err error) {
-	dot := version.Dot{Actor: m.shareActor(f), Seq: m.write.dot.Seq}
-	e := &f.entries[slices.IndexFunc(f.entries, func(e mapEntry) bool { return e.kind == entryCounter })]
-	counter := *e.counter
+// openShare returns the share of f to which this write appends, and creates it if necessary.
+// Increments with and without an ID use different shares, so that an increment that cannot be
+// settled does not keep those without an ID from being folded.
+func (m *mapEditor) openShare(f *mapField) *share {
+	for i := range f.shares {
+		s := &f.shares[i]
+		if s.dot.Actor != m.write.dot.Actor || s.isExpired || s.isRemoved() || s.isSpent() {
+			continue
+		}
 
-	// minSeq is 0 because a map need not close shares. After a removal, shareActor returns a new
-	// ID, so the actor never extends a removed share.
-	counter.increments, err = counter.increments.plus(dot, 0, increment{
-		op:    m.write.op,
-		delta: delta,
-		atMS:  m.write.ms,
-	}, m.inDoubt)
-	if err != nil {
-		return err
-	}
-
-	if _, ok := counter.count().int64(); !ok {
-		return fmt.Errorf("%w: it would be %s", ErrRange, counter.count().append(nil))
-	}
-
-	e.counter = &counter
-	return nil
-}
-
-// shareActor returns the ID of the share to which this write's actor adds its increments. It also
-// adds an entryWriter entry that records the name of the share. [mapEditor.pruneWriters] removes
-// the actor's older entries of that kind.
-//
-// An actor must start a new share after the counter was removed, because a concurrent increment may
-// bring back the old share, and the increments in both shares must then count. An actor's last
-// entryWriter entry is deleted only by a removal, so the actor starts a new share if it finds no
-// such entry.
-func (m *mapEditor) shareActor(f *mapField) version.Actor {
-	name := string(version.AppendDot(nil, m.write.dot))
-	for _, e := range f.entries {
-		if e.kind == entryWriter && e.dot.Actor == m.write.dot.Actor {
-			name = e.text
+		if recent := s.added.recent; len(recent) == 0 || (recent[0].op == 0) == (m.write.op == 0) {
+			return s
 		}
 	}
 
-	f.entries = insertEntry(f.entries, mapEntry{mapWrite: m.write, kind: entryWriter, text: name})
-	return actorOf([]byte(name))
+	f.shares = insertSorted(f.shares, share{dot: m.write.dot, created: m.write.time}, compareShares)
+	return f.findShare(m.write.dot)
 }
 
-// identity returns a digest of an entry's path and content that is the same in all attempts at a
-// write. It is a digest so that removed data does not remain in the log.
-func (c *mapCursor) identity(e mapEntry) string {
-	path := binary.AppendUvarint(nil, uint64(len(c.pointer())))
-	if e.kind == entryWriter {
-		e.text = ""
+// takeOwnIncrement undoes this write's earlier increment of f, and returns its delta or 0.
+func (m *mapEditor) takeOwnIncrement(f *mapField) (delta int64) {
+	for i := range f.shares {
+		s := &f.shares[i]
+		if s.dotOf(s.added.lastSeq()) != m.write.dot {
+			continue
+		}
+
+		last := len(s.added.recent) - 1
+		delta, s.added.recent = s.added.recent[last].delta, s.added.recent[:last]
+		if s.dot == m.write.dot {
+			f.shares = slices.Delete(f.shares, i, i+1)
+		}
+		break
 	}
-	return string(digest(path, []byte(c.pointer()), []byte{byte(e.kind)}, []byte(e.text))[:8])
+
+	return delta
+}
+
+// checkCounts returns [ErrRange] if a counter that the write has incremented exceeds 64 bits.
+func (m *mapEditor) checkCounts() error {
+	for _, c := range m.incremented {
+		n := c.count()
+		if _, ok := n.int64(); ok {
+			continue
+		}
+
+		if c.parent == nil {
+			return fmt.Errorf("%w: it would be %s", ErrRange, n.append(nil))
+		}
+		return fmt.Errorf("%w: it would be %s, at %.80q", ErrRange, n.append(nil), c.pointer())
+	}
+
+	return nil
+}
+
+// finish adds the write's notes to the log, and restores the invariants of the state. id is ignored
+// unless the write may have other runs.
+func (m *mapEditor) finish(id object.OpID, site Site) {
+	s := m.state
+	if len(m.references) > 0 {
+		for _, n := range m.references {
+			slices.Sort(n.retracted)
+			n.retracted = slices.Compact(n.retracted)
+			s.log = append(s.log, *n)
+		}
+
+		slices.SortFunc(s.log, compareNotes)
+	}
+
+	// Another run of a retracted operation may be in the state already.
+	if len(m.skipping) > 0 || len(m.references) > 0 && !m.context.With(m.write.dot).Descends(s.seen) {
+		s.resolveDuplicates()
+	}
+
+	run := note{mapWrite: m.write, site: site}
+	switch {
+	case m.write.op != 0:
+		run.tag, run.request, run.hasSkipped = TagOf(id), RequestOf(id), m.hasSkipped
+		s.log = insertSorted(s.log, run, compareNotes)
+	case len(m.incremented) > 0:
+		s.log = insertSorted(s.log, run, compareNotes)
+		s.forgetUnkeyed()
+	}
+
+	s.compact(m.write.dot.Actor)
 }

@@ -103,7 +103,7 @@ func lookUp(v jsontree.Value, pointer string) jsontree.Value {
 // canHaveKind reports whether v can be stored in a field of the given kind. A set requires an
 // array, and a counter requires a 64-bit integer.
 func canHaveKind(v jsontree.Value, kind entryKind) bool {
-	_, isInt := v.Int()
+	_, isInt := intOf(v)
 	return kind == entrySet && v.Kind == jsontree.Array || kind == entryCounter && isInt
 }
 
@@ -202,7 +202,7 @@ func parseMapOp(v jsontree.Value) (op mapOp, err error) {
 		depth++
 	}
 
-	_, isInt := op.operand.Int()
+	_, isInt := intOf(op.operand)
 	switch {
 	case operand == "" && len(v.Items) != 2:
 		return op, fmt.Errorf(`%s of %.64q must have only the fields "op" and "path"`, op.verb, pointer.Text)

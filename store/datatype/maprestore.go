@@ -1,108 +1,118 @@
 package datatype
 
 import (
+	"encoding/binary"
 	"slices"
 
-	"starling/store/datatype/jsontree"
 	"starling/store/object"
 	"starling/store/version"
 )
 
-// restoredOffsetMS is subtracted from the timestamps of entries that come from another bucket's
-// backup. They become negative, and so lose to every write that a client made in this bucket.
-const restoredOffsetMS = 1 << 48
+// restoredOffset backdates the entries that come from another bucket's backup, so that they lose to
+// every write that a client made in this bucket.
+const restoredOffset timestamp = 1 << 58
 
-// Restore removes every stored entry, and writes the backed-up fields with their types.
+// Restore is an assignment: it removes all stored data, and writes the backed-up fields with their
+// types. A concurrent increment therefore adds only its own delta to a restored counter.
 func (t mapType) Restore(r Restoration) []object.Sibling {
-	saved, s := readMap(r.Saved, r.NowMS), readMap(r.Stored, r.NowMS)
+	saved := readState(r.Saved, t.contentType, r.NowMS)
 	if len(r.Live) > 0 && !saved.exists() {
 		return t.Base.Restore(r)
 	}
 
-	s.seen = version.Merge(s.seen, r.Stored.Vector)
-	editor := newMapEditor(&s.mapState, mapWrite{dot: r.Dot, ms: r.NowMS}, s.seen)
+	s := readState(r.Stored, t.contentType, r.NowMS)
+	editor := newMapEditor(&s.mapState, s.nextWrite(r.Dot, r.NowMS), s.seen)
 	editor.remove(editor.root())
-	editor.finish()
+	s.newest.ModifiedMS = r.NowMS
 
 	if saved.exists() {
-		c := mapCopier{write: editor.write, origin: r.Origin}
-		if r.Origin.IsForeign() {
-			c.write.ms = r.Origin.BeganMS - restoredOffsetMS
-		}
-		s.root = *c.copy(&saved.root)
-		s.root.prune()
-		stored := readMap(r.Stored, r.NowMS)
-		s.root.keepIncrementsOf(&stored.root, &saved.root, r)
+		c := mapCopier{write: editor.write, origin: r.Origin, overwrites: true}
+		c.copy(&s.root, &saved.root)
+
+		s.renew(period{dot: r.Dot, from: editor.write.time, untilMS: saved.life.untilMS})
+		s.newest.Meta, s.metaTime = saved.newest.Meta, editor.write.time
+		s.newest.ModifiedMS = max(saved.newest.ModifiedMS, r.EarliestMS)
 	}
 
-	sib := saved.newest
-	sib.ModifiedMS = max(sib.ModifiedMS, r.EarliestMS)
-	if !saved.exists() {
-		sib.ModifiedMS = r.NowMS
+	if saved.exists() && !r.Origin.IsForeign() {
+		editor.addNoted(saved.log)
+		editor.removeSaved(&s.root, &saved.root)
 	}
-	return []object.Sibling{s.store(sib)}
+
+	editor.finish(object.OpID{}, 0)
+	return append([]object.Sibling{s.store(r.Dot)}, saved.visibleOthers()...)
 }
 
-// keepIncrementsOf prepares the restored counters in f for a merge with a concurrent increment.
-// Such an increment carries the stored counter's base and all of its increments, and none of those
-// may change the restored count. Each restored counter therefore gets the count as a newer base,
-// and takes over the stored and backed-up increments with a correction that cancels them out.
-func (f *mapField) keepIncrementsOf(stored, saved *mapField, r Restoration) {
-	old, backedUp := stored.counter(), saved.counter()
-	for _, e := range f.entries {
-		if e.counter == nil || r.Origin.IsForeign() && len(stored.entries) == 0 {
-			continue // There is nothing to cancel out.
-		}
-
-		// A concurrent increment of a plain integer uses the integer's timestamp for its base.
-		baseMS := max(r.NowMS, old.baseMS+1, backedUp.baseMS+1, stored.newest().ms+1)
-		increments := mergeTallies(e.counter.increments, old.increments.withoutEmptyShares())
-		increments, isCancelled := increments.correctedTo(sum{},
-			r.revivable(backedUp.increments.withoutEmptyShares()), baseMS)
-		if base, fits := e.counter.count().int64(); fits && isCancelled {
-			*e.counter = mapCounter{base: base, baseMS: baseMS, increments: increments}
-		}
+// visibleOthers returns the values that a read shows next to an existing map or counter.
+func (s *storedMap) visibleOthers() []object.Sibling {
+	if s.isCounter() {
+		return s.others
 	}
-
-	for _, child := range f.children {
-		child.keepIncrementsOf(stored.child(child.name), saved.child(child.name), r)
-	}
+	return nil
 }
 
-// withoutEmptyShares returns t without the shares to which nothing has ever been added. Every
-// restore creates such a share in [mapCopier.copy], and they would otherwise accumulate.
-func (t tally) withoutEmptyShares() tally {
-	return slices.DeleteFunc(slices.Clone(t), func(s share) bool {
-		return s.seq == s.since && s.direct == 0 && s.first == 0 && len(s.recent) == 0
-	})
+// removeSaved removes the backed-up increments at and below f that the state has not received. The
+// restored count includes them, so they must not count again when they arrive.
+func (m *mapEditor) removeSaved(f, saved *mapField) {
+	for _, old := range saved.shares {
+		if m.context.Covers(old.dotOf(old.added.lastSeq())) {
+			continue
+		}
+
+		if !m.context.Covers(old.dot) {
+			f.shares = insertSorted(f.shares, share{dot: old.dot, created: old.created}, compareShares)
+		}
+		if s := f.findShare(old.dot); s != nil {
+			s.added = joinTallies(s.added, old.added)
+			m.removeTally(s, old.added)
+		}
+	}
+
+	for _, child := range saved.children {
+		m.removeSaved(f.child(child.name), child)
+	}
 }
 
 // Contribute returns the backed-up fields as a single write with the backup's dot. That write has
 // seen only the earlier backups of the same bucket, so it does not remove any field that a client
 // wrote.
-func (mapType) Contribute(r Restoration) []object.Sibling {
-	saved := readMap(r.Saved, r.Origin.BeganMS)
+func (t mapType) Contribute(r Restoration) []object.Sibling {
+	saved := readState(r.Saved, t.contentType, r.Origin.BeganMS)
 	if r.isDeleted() && !isNeverCreated(r.Stored) || !saved.exists() {
 		return nil
 	}
 
-	c := mapCopier{
-		write:   mapWrite{dot: r.Origin.Dot, ms: r.Origin.BeganMS - restoredOffsetMS},
-		origin:  r.Origin,
-		omitted: r.Origin.Destination,
-	}
+	s := storedMap{contentType: t.contentType, newest: saved.newest}
+	write := s.nextWrite(r.Origin.Dot, r.Origin.BeganMS)
+	s.seen, s.clock, s.metaTime = version.Vector{write.dot}, write.time, write.time
+	s.renew(period{dot: write.dot, from: write.time, untilMS: saved.life.untilMS})
 
-	s := mapState{seen: version.Vector{r.Origin.Dot}, root: *c.copy(&saved.root)}
+	c := mapCopier{write: write, origin: r.Origin}
+	c.copy(&s.root, &saved.root)
 	s.root.prune()
 	if s.root.isEmpty() {
 		return nil
 	}
-	return []object.Sibling{s.store(saved.newest)}
+
+	return append(saved.visibleOthers(), s.store(write.dot))
 }
 
-// neverCreated marks the tombstone of a patch that only removed fields from a map that did not
-// exist. The patch needs the tombstone to recognize its retries, but a restore must not take it for
-// a delete of the whole map.
+// Contribute returns nil if a client has reset the counter since an earlier backup of the same
+// bucket was restored. A later backup includes the earlier count, and would undo the reset.
+func (c counter) Contribute(r Restoration) []object.Sibling {
+	source := r.Origin.Dot.Actor
+	stored := readState(r.Stored, c.contentType, r.NowMS)
+	isFromSource := func(n restoredCount) bool { return n.source.Actor == source }
+
+	if r.Stored.Vector.Max(source) > 0 && !slices.ContainsFunc(stored.root.restoredCounts(), isFromSource) {
+		return nil
+	}
+	return c.mapType.Contribute(r)
+}
+
+// neverCreated marks the tombstone of a patch, or of a counter's reset, that found no key. The
+// write needs the tombstone to recognize its retries, but a restore must not take the key for
+// deleted.
 var neverCreated = object.Field{Name: "never-created", Value: "true"}
 
 // isNeverCreated reports whether o has no record of a value or of a delete.
@@ -112,132 +122,127 @@ func isNeverCreated(o object.Object) bool {
 	})
 }
 
-func (mapType) overflows(merged object.Object, nowMS int64) (found bool) {
-	s := readMap(merged, nowMS)
+func (t mapType) overflows(merged object.Object, nowMS int64) (found bool) {
+	s := readState(merged, t.contentType, nowMS)
 	s.root.walk(func(f *mapField) {
-		if _, fits := f.counter().count().int64(); !fits && f.kind() == entryCounter {
+		if _, fits := f.count().int64(); !fits && f.kind() == entryCounter {
 			found = true
 		}
 	})
 	return found
 }
 
+// A restoredCount is everything that one other bucket had counted in a counter when it was backed
+// up. Keeping the buckets apart lets each count once, however many backups include it.
+type restoredCount struct {
+	source version.Dot // the [Origin.Dot] of the backup
+	count  sum
+}
+
+// sourceBytes is the length of the source at the start of the text of an entryRestored. The count
+// follows in decimal digits.
+const sourceBytes = 16
+
+func (r restoredCount) text() jsonText {
+	b := binary.BigEndian.AppendUint64(nil, uint64(r.source.Actor))
+	b = binary.BigEndian.AppendUint64(b, r.source.Seq)
+	return jsonText{text: string(r.count.append(b))}
+}
+
+// restoredCounts returns the counts that are part of the field's value, which are those from the
+// latest backup of each bucket.
+func (f *mapField) restoredCounts() (counts []restoredCount) {
+	base := f.newestOf((*mapEntry).isBase)
+
+	for _, e := range f.entries { // The entries are sorted by source.
+		if e.kind != entryRestored || e.isExpired {
+			continue
+		}
+
+		// The counts of an overwriting restore are valid only together with its base. A merged
+		// count loses to a plain value that a client wrote, like any other merged field.
+		if e.order() > 0 && e.dot != base.dot || base.kind == entryPlain && base.order() > 0 {
+			continue
+		}
+
+		source := []byte(e.text[:sourceBytes])
+		r := restoredCount{count: parseSum(e.text[sourceBytes:])}
+		r.source.Actor = version.Actor(binary.BigEndian.Uint64(source))
+		r.source.Seq = binary.BigEndian.Uint64(source[8:])
+
+		if n := len(counts); n > 0 && counts[n-1].source.Actor == r.source.Actor {
+			counts = counts[:n-1]
+		}
+		counts = append(counts, r)
+	}
+
+	return counts
+}
+
 // A mapCopier turns the visible fields of a backed-up map into the entries of one write.
 type mapCopier struct {
 	write  mapWrite
 	origin Origin
-	// omitted, if not zero, is the actor that represents a bucket. Entries and shares that were
-	// once restored from that bucket are not copied.
-	omitted version.Actor
+	// overwrites is false if the copy is merged with the stored fields. It then omits the data that
+	// the backed-up bucket once received from the destination.
+	overwrites bool
 }
 
-func (c *mapCopier) copy(f *mapField) *mapField {
-	copied := &mapField{name: f.name}
-	add := func(e mapEntry) {
-		if e.dot.Actor != c.omitted || c.omitted == 0 {
-			copied.entries = insertEntry(copied.entries, mapEntry{
-				mapWrite: c.write,
-				kind:     e.kind,
-				text:     e.text,
-				counter:  e.counter,
-			})
+func (c *mapCopier) copy(to, from *mapField) {
+	copyEntry := func(e *mapEntry) {
+		if c.overwrites || e.dot.Actor != c.origin.Destination {
+			c.add(to, e.kind, e.jsonText)
 		}
 	}
 
-	switch kind := f.kind(); kind {
+	switch kind := from.kind(); kind {
 	case entryPlain:
-		add(f.newest())
+		copyEntry(from.newest())
 	case entryCounter:
-		// The next increment moves the restored count into its own entry. If two nodes apply that
-		// increment and a client deletes the other attempt, [mapState.dropRetracted] drops the
-		// entry, unless it includes an increment that no removal has seen. The restore therefore
-		// records itself as an increment by 0, which consists of an empty share and an entryWriter
-		// entry.
-		counter := c.copyCounter(f.counter())
-		dot := c.write.dot
-
-		// The name omits the sequence number, so that a later backup of the same bucket replaces
-		// the share.
-		name := version.AppendDot(nil, version.Dot{Actor: dot.Actor})
-		counter.increments = mergeTallies(counter.increments, tally{{
-			actor: actorOf(name),
-			lane:  1,
-			since: dot.Seq,
-			seq:   dot.Seq,
-		}})
-
-		add(mapEntry{kind: kind, counter: counter})
-		add(mapEntry{kind: entryWriter, text: string(name)})
+		c.copyCounter(to, from)
 	case entrySet:
-		add(mapEntry{kind: kind})
-		for _, e := range f.entries {
-			if e.kind == entryMember {
-				add(e)
+		c.add(to, kind, jsonText{})
+		for i := range from.entries {
+			if from.entries[i].isMember() {
+				copyEntry(&from.entries[i])
 			}
 		}
 	case entryObject:
-		add(mapEntry{kind: kind})
-		for _, child := range f.children {
-			copied.children = append(copied.children, c.copy(child))
+		c.add(to, kind, jsonText{})
+		for _, child := range from.children {
+			c.copy(to.child(child.name), child)
 		}
-	}
-
-	return copied
-}
-
-// copyCounter returns the restored form of a counter. If the backup is restored into its original
-// bucket, the counter restarts at the saved count. Otherwise the counter gets one share for each
-// bucket in which it was incremented, so that the increments of each bucket count only once. See
-// [restoredShares].
-func (c *mapCopier) copyCounter(saved mapCounter) *mapCounter {
-	source := c.origin.Dot
-	own := saved
-	inherited := tally(nil)
-	own.increments = slices.DeleteFunc(slices.Clone(saved.increments), func(s share) bool {
-		isInherited := c.origin.IsForeign() && s.lane == restoredLane && s.actor != source.Actor
-		if isInherited && s.actor != c.omitted {
-			inherited = append(inherited, s)
-		}
-		return isInherited
-	})
-
-	n, fits := own.count().int64()
-	switch {
-	case !fits:
-		return &saved
-	case !c.origin.IsForeign():
-		return &mapCounter{base: n, baseMS: c.write.ms}
-	}
-
-	return &mapCounter{
-		increments: mergeTallies(inherited, tally{{
-			actor:  source.Actor,
-			lane:   restoredLane,
-			since:  1,
-			seq:    source.Seq,
-			direct: n,
-		}}),
 	}
 }
 
-// adoptRestored converts a restored plain array or integer if a client has since used the field as
-// a set or counter. The client would have converted the value if the restore had come first.
-func (f *mapField) adoptRestored() {
-	kind := f.kind()
-	for _, e := range f.entries {
-		if e.kind != entryPlain || e.ms >= 0 {
-			continue
-		}
-		if kind == entrySet && e.isArray() {
-			f.entries = convertArray(f.entries, e)
-		}
+func (c *mapCopier) add(to *mapField, kind entryKind, text jsonText) {
+	e := mapEntry{mapWrite: c.write, kind: kind, jsonText: text}
+	if isAssignedCount := c.overwrites && kind.fieldKind() == entryCounter; c.origin.IsForeign() && !isAssignedCount {
+		e.backdate(timestampAt(c.origin.BeganMS) - restoredOffset)
+	}
 
-		base, isInt := jsontree.Value{Text: e.text}.Int()
-		for i, other := range f.entries {
-			if isInt && other.counter != nil {
-				counter := other.counter.merge(mapCounter{base: base, baseMS: e.ms})
-				f.entries[i].counter = &counter
-			}
+	to.entries = insertSorted(to.entries, e, compareEntries)
+}
+
+// copyCounter writes one count for each other bucket in which the counter was incremented. An
+// overwrite assigns the rest, which was counted in the destination, as the base.
+func (c *mapCopier) copyCounter(to, from *mapField) {
+	own := restoredCount{source: c.origin.Dot, count: from.count()}
+	inherited := from.restoredCounts()
+	for _, r := range inherited {
+		own.count = own.count.subtract(r.count)
+	}
+
+	var base sum
+	for _, r := range append(inherited, own) {
+		if r.source.Actor == c.origin.Destination {
+			base = base.add(r.count)
+		} else {
+			c.add(to, entryRestored, r.text())
 		}
+	}
+
+	if c.overwrites {
+		c.add(to, entryCounter, jsonText{text: string(base.append(nil))})
 	}
 }

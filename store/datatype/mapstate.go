@@ -11,21 +11,35 @@ import (
 	"starling/store/version"
 )
 
-// A mapState is the CRDT state of a map: an observed-remove set of entries, arranged in a tree by
-// their paths. docs/design/maps.md explains the design.
+// A mapState is the CRDT state of a map or counter: observed-remove sets of entries and shares,
+// arranged in a tree by their paths. docs/design/maps.md explains the design.
 type mapState struct {
-	// seen covers the dots of all entries, including removed ones.
-	seen version.Vector
-	root mapField
-	// log holds the entries of kind entryApplied and entryRetracted, sorted by compareEntries.
-	log []mapEntry
+	// seen covers the dots of all entries, shares, notes and periods, including removed ones.
+	seen    version.Vector
+	root    mapField
+	log     []note   // sorted by compareNotes
+	periods []period // sorted by comparePeriods
+	// clock is the greatest timestamp of any write that the state has seen.
+	clock timestamp
+	// metaTime is the timestamp of the write that set the metadata of the state's sibling.
+	metaTime timestamp
+	// isPartial is true if fallback nodes built the state without any owner's replica. It then
+	// holds only the edits that were made during a fault.
+	isPartial bool
+
+	// The remaining fields are not stored. [mapState.markExpired] sets life and hasExpired, and
+	// encodedBytes is an estimate for sizing buffers.
+	life         period
+	hasExpired   bool
+	encodedBytes int
 }
 
 // A mapField holds everything that has been written at one path and not removed. Concurrent writes
-// may leave entries of several types. [mapField.kind] selects the type that readers see.
+// may leave data of several types. [mapField.kind] selects the type that readers see.
 type mapField struct {
 	name     string
 	entries  []mapEntry  // sorted by compareEntries
+	shares   []share     // sorted by compareShares
 	children []*mapField // sorted by name
 }
 
@@ -33,15 +47,17 @@ type mapField struct {
 type entryKind uint8
 
 const (
-	entryNone      entryKind = iota
-	entryPlain               // text is a JSON value other than an object
-	entryCounter             // counter is the whole counter, as its writer knew it
-	entrySet                 // the field is a set, even if it has no members
-	entryObject              // the field is an object, even if it has no children
-	entryMember              // text is a member of the set
-	entryWriter              // the entry's actor may extend its share of the counter; see mapEditor.shareActor
-	entryApplied             // the operation op has been applied; text is the digest of its request
-	entryRetracted           // an entry of the operation op has been removed; text is that entry's identity
+	entryNone     entryKind = iota
+	entryPlain              // text is a JSON value other than an object
+	entryCounter            // text is the integer that was assigned to a counter
+	entrySet                // a marker: the field is a set, even if it has no members
+	entryObject             // a marker: the field is an object, even if it has no children
+	entryMember             // text is a member of the set
+	entryRestored           // text is a backup's part of a counter; see restoredCount
+
+	// entryOverwritten takes the place of an overwritten value whose operation is unsettled. It has
+	// the dot of the overwriting write, and the op and time of the value.
+	entryOverwritten
 )
 
 // fieldKind returns the type that an entry gives to its field.
@@ -49,106 +65,107 @@ func (k entryKind) fieldKind() entryKind {
 	switch k {
 	case entryMember:
 		return entrySet
-	case entryWriter:
+	case entryRestored:
+		return entryCounter
+	case entryOverwritten:
 		return entryNone
 	}
 	return k
 }
 
-// A mapWrite identifies the write that created an entry.
+// isRepeatable reports whether a write may add an entry of this kind without replacing the equal
+// entries. See [mapEditor.repeat].
+func (k entryKind) isRepeatable() bool { return k == entrySet || k == entryObject || k == entryMember }
+
+// A mapWrite identifies the write that created an entry or a note.
 type mapWrite struct {
-	dot version.Dot
-	// ms orders concurrent writes of one field, in Unix milliseconds. It is negative for the
-	// entries that come from another bucket's backup.
-	ms int64
-	// op is zero unless the write may have been attempted at several nodes.
-	op Tag
+	dot  version.Dot
+	time timestamp
+	// op is zero unless the write may have been applied at several nodes.
+	op opKey
 }
 
 // A mapEntry is one element of the observed-remove set.
 type mapEntry struct {
 	mapWrite
-	kind    entryKind
-	text    string
-	counter *mapCounter // immutable; set only for entryCounter
+	jsonText
+	// replaced is the latest timestamp of the data that the write removed from this field. It is
+	// set only if the write has an ID.
+	replaced timestamp
+	// backdatedBy is subtracted from time to order the entry among concurrent entries. It is
+	// positive for a duplicate, and for an entry from another bucket's backup.
+	backdatedBy timestamp
+	kind        entryKind
+	// isExpired is set by [mapState.markExpired], and is not stored.
+	isExpired bool
+}
+
+func (e *mapEntry) order() timestamp { return e.time - e.backdatedBy }
+
+// backdate orders e as if it had been written no later than t.
+func (e *mapEntry) backdate(t timestamp) { e.backdatedBy = max(e.backdatedBy, e.time-t) }
+
+// isMember reports whether e is a visible member of a set.
+func (e *mapEntry) isMember() bool { return e.kind == entryMember && !e.isExpired }
+
+// isBase reports whether e is an integer to which the field's increments are added.
+func (e *mapEntry) isBase() bool {
+	if e.kind != entryPlain {
+		return e.kind == entryCounter
+	}
+
+	_, isInt := parseInt(e.text)
+	return isInt
 }
 
 func compareEntries(a, b mapEntry) int {
-	return cmp.Or(cmp.Compare(a.kind, b.kind), strings.Compare(a.text, b.text),
-		a.dot.Compare(b.dot), cmp.Compare(a.op, b.op))
+	if a.kind != b.kind || a.text != b.text {
+		return cmp.Or(cmp.Compare(a.kind, b.kind), strings.Compare(a.text, b.text))
+	}
+	return cmp.Or(a.dot.Compare(b.dot), cmp.Compare(a.op, b.op))
 }
 
-// insertEntry adds e to a sorted list, unless the list already contains it.
-func insertEntry(entries []mapEntry, e mapEntry) []mapEntry {
-	i, found := slices.BinarySearchFunc(entries, e, compareEntries)
+// insertSorted adds x to a sorted list, unless the list already contains it.
+func insertSorted[T any](list []T, x T, compare func(a, b T) int) []T {
+	i, found := slices.BinarySearchFunc(list, x, compare)
 	if found {
-		return entries
+		return list
 	}
-	return slices.Insert(entries, i, e)
-}
-
-// A mapCounter is the number that a counter started from, and its increments since then.
-type mapCounter struct {
-	// baseMS is when base was written. Of two concurrent bases, the later one applies.
-	base, baseMS int64
-	increments   tally
-}
-
-func (c mapCounter) count() sum { return c.increments.count().plus(c.base) }
-
-// restoreSeq returns the version of the correction that a restore wrote together with the base, or
-// 0 if there is none. It makes a merge take the base and the correction from the same restore.
-func (c mapCounter) restoreSeq() uint64 {
-	if correction := c.increments.correction(); correction != nil && correction.since == uint64(c.baseMS) {
-		return correction.seq
-	}
-	return 0
-}
-
-// compareBase orders two counters by their bases. A merge keeps the greater base.
-func (c mapCounter) compareBase(d mapCounter) int {
-	return cmp.Or(
-		cmp.Compare(c.baseMS, d.baseMS),
-		cmp.Compare(c.restoreSeq(), d.restoreSeq()),
-		cmp.Compare(c.base, d.base),
-	)
-}
-
-func (c mapCounter) merge(d mapCounter) mapCounter {
-	increments := mergeTallies(c.increments, d.increments)
-	// A counter that was created by an increment has no base.
-	if c.baseMS == 0 || d.baseMS != 0 && d.compareBase(c) > 0 {
-		c = d
-	}
-
-	c.increments = increments
-	return c
+	return slices.Insert(list, i, x)
 }
 
 // joinMaps returns the least upper bound of a and b. The result shares nothing mutable with them.
 func joinMaps(a, b mapState) mapState {
 	return mapState{
-		seen: version.Merge(a.seen, b.seen),
-		root: *joinFields(&a.root, &b.root, a.seen, b.seen),
-		log:  joinEntries(a.log, b.log, a.seen, b.seen),
+		seen:         version.Merge(a.seen, b.seen),
+		root:         *joinFields(&a.root, &b.root, a.seen, b.seen),
+		log:          joinNotes(a.log, b.log, a.seen, b.seen),
+		periods:      joinPeriods(a.periods, b.periods, a.seen, b.seen),
+		clock:        max(a.clock, b.clock),
+		isPartial:    a.isPartial && b.isPartial,
+		encodedBytes: max(a.encodedBytes, b.encodedBytes),
 	}
 }
 
 func joinEntries(a, b []mapEntry, seenA, seenB version.Vector) []mapEntry {
-	return crdt.JoinObserved(crdt.Observed[mapEntry]{Entries: a, Seen: seenA},
+	return crdt.JoinObserved(
+		crdt.Observed[mapEntry]{Entries: a, Seen: seenA},
 		crdt.Observed[mapEntry]{Entries: b, Seen: seenB},
-		compareEntries, func(e mapEntry) version.Dot { return e.dot },
+		compareEntries,
+		func(e mapEntry) version.Dot { return e.dot },
 		func(x, y mapEntry) mapEntry {
-			if x.counter != nil { // One version may have forgotten more operation IDs than the other.
-				merged := x.counter.merge(*y.counter)
-				x.counter = &merged
-			}
+			x.backdatedBy = max(x.backdatedBy, y.backdatedBy)
 			return x
 		})
 }
 
 func joinFields(a, b *mapField, seenA, seenB version.Vector) *mapField {
-	f := &mapField{name: a.name, entries: joinEntries(a.withConversionsOf(b), b.withConversionsOf(a), seenA, seenB)}
+	f := &mapField{
+		name:    a.name,
+		entries: joinEntries(a.withConversionsOf(b), b.withConversionsOf(a), seenA, seenB),
+		shares:  joinShares(a.shares, b.shares, seenA, seenB),
+	}
+
 	as, bs := a.children, b.children
 	for len(as) > 0 || len(bs) > 0 {
 		var child *mapField
@@ -188,6 +205,20 @@ func (f *mapField) withConversionsOf(other *mapField) []mapEntry {
 	return entries
 }
 
+// adoptArrays converts the plain arrays of a field that a concurrent write has used as a set. That
+// write would have converted the array if it had seen it.
+func (f *mapField) adoptArrays() {
+	if len(f.entries) < 2 || f.entries[0].kind != entryPlain || f.kind() != entrySet {
+		return
+	}
+
+	for _, e := range f.entries {
+		if e.isArray() {
+			f.entries = convertArray(f.entries, e)
+		}
+	}
+}
+
 func (e mapEntry) isArray() bool { return e.kind == entryPlain && strings.HasPrefix(e.text, "[") }
 
 // convertArray returns a copy of entries in which the plain array is replaced by its members.
@@ -195,25 +226,38 @@ func convertArray(entries []mapEntry, array mapEntry) []mapEntry {
 	entries = slices.DeleteFunc(slices.Clone(entries), func(e mapEntry) bool {
 		return compareEntries(e, array) == 0
 	})
-	v, _ := jsontree.Parse([]byte(array.text), MaxMapDepth) // It was validated when it was written.
+	v, _ := jsontree.Parse([]byte(array.json()), MaxMapDepth) // It was validated when it was written.
 	for _, member := range membersOf(v) {
-		entries = append(entries, mapEntry{mapWrite: array.mapWrite, kind: entryMember, text: member})
+		e := array
+		e.kind, e.jsonText = entryMember, member
+		entries = append(entries, e)
 	}
 	slices.SortFunc(entries, compareEntries)
 	return slices.CompactFunc(entries, func(a, b mapEntry) bool { return compareEntries(a, b) == 0 })
 }
 
-// membersOf returns the canonical texts of an array's elements, sorted and without duplicates.
-func membersOf(array jsontree.Value) []string {
-	members := make([]string, len(array.Items))
+// membersOf returns the elements of an array, sorted by compareTexts and without duplicates.
+func membersOf(array jsontree.Value) []jsonText {
+	members := make([]jsonText, len(array.Items))
 	for i, item := range array.Items {
-		members[i] = string(item.Append(nil))
+		members[i] = textOf(item)
 	}
-	slices.Sort(members)
-	return slices.Compact(members)
+
+	slices.SortStableFunc(members, compareTexts)
+	return slices.CompactFunc(members, func(a, b jsonText) bool { return a.text == b.text })
 }
 
-func (f *mapField) isEmpty() bool { return len(f.entries) == 0 && len(f.children) == 0 }
+func compareTexts(a, b jsonText) int { return strings.Compare(a.text, b.text) }
+
+func (f *mapField) isEmpty() bool { return len(f.entries)+len(f.shares)+len(f.children) == 0 }
+
+// findShare returns the share that starts with the given dot, or nil.
+func (f *mapField) findShare(dot version.Dot) *share {
+	if i, found := slices.BinarySearchFunc(f.shares, share{dot: dot}, compareShares); found {
+		return &f.shares[i]
+	}
+	return nil
+}
 
 func (f *mapField) search(name string) (int, bool) {
 	return slices.BinarySearchFunc(f.children, name, func(c *mapField, name string) int {
@@ -247,63 +291,98 @@ func (f *mapField) walk(visit func(*mapField)) {
 	}
 }
 
-// newest returns the entry that determines the field's type and, for a plain field, its value. Ties
-// are not broken by dot, because the result must not depend on which node applied a write.
-func (f *mapField) newest() (newest mapEntry) {
-	for _, e := range f.entries {
-		order := cmp.Or(cmp.Compare(e.ms, newest.ms),
-			cmp.Compare(e.kind.fieldKind(), newest.kind.fieldKind()), strings.Compare(e.text, newest.text))
-		if e.kind != entryWriter && (newest.kind == entryNone || order > 0) {
+// walkPaths is like walk, and also passes the hash of each field's path. p is the hash for f.
+func (f *mapField) walkPaths(p pathHash, visit func(pathHash, *mapField)) {
+	visit(p, f)
+	for _, c := range f.children {
+		c.walkPaths(p.child(c.name), visit)
+	}
+}
+
+// noEntry is the result of [mapField.newest] for a field without entries. It must not be modified.
+var noEntry mapEntry
+
+// newest returns the entry that determines the field's type and, for a plain field, its value.
+func (f *mapField) newest() *mapEntry {
+	return f.newestOf(func(e *mapEntry) bool { return e.kind != entryOverwritten })
+}
+
+// newestOf returns the newest visible entry that matches. Ties are not broken by dot, because the
+// result must not depend on which node applied a write.
+func (f *mapField) newestOf(matches func(*mapEntry) bool) *mapEntry {
+	newest := &noEntry
+
+	for i := range f.entries {
+		e := &f.entries[i]
+		if e.isExpired || !matches(e) {
+			continue
+		}
+
+		order := cmp.Compare(e.order(), newest.order())
+		if order == 0 {
+			order = cmp.Or(
+				cmp.Compare(e.kind.fieldKind(), newest.kind.fieldKind()), strings.Compare(e.text, newest.text),
+			)
+		}
+		if newest == &noEntry || order > 0 {
 			newest = e
 		}
 	}
+
 	return newest
 }
 
 // kind returns the type of the field, or entryNone if the field is absent.
 func (f *mapField) kind() entryKind {
-	kind := f.newest().kind.fieldKind()
-	if kind == entryNone && slices.ContainsFunc(f.children, func(c *mapField) bool { return c.kind() != entryNone }) {
+	newest := f.newest()
+	if changed, ok := lastChange(f.shares); ok && (newest == &noEntry || changed > newest.order() || newest.isBase()) {
+		return entryCounter
+	}
+
+	if newest == &noEntry && slices.ContainsFunc(f.children, func(c *mapField) bool { return c.kind() != entryNone }) {
 		return entryObject
 	}
-	return kind
+	return newest.kind.fieldKind()
 }
 
-// counter merges the field's counter entries. If one write assigned a number to the counter while
-// another incremented it, the increment wins and the assigned number is ignored.
-func (f *mapField) counter() mapCounter {
-	var assigned, incremented mapCounter
-	for _, e := range f.entries {
-		switch {
-		case e.kind != entryCounter:
-		case len(e.counter.increments) == 0:
-			assigned = assigned.merge(*e.counter)
-		default:
-			incremented = incremented.merge(*e.counter)
-		}
+// count returns the value of a counter: the integer that was assigned last, plus the counts that
+// were restored from other buckets, plus the increments that no removal has seen.
+func (f *mapField) count() sum {
+	n := sumShares(f.shares)
+	if len(f.entries) == 0 {
+		return n
 	}
 
-	if len(incremented.increments) > 0 {
-		return incremented
+	for _, r := range f.restoredCounts() {
+		n = n.add(r.count)
 	}
-	return assigned
+	return n.add(parseSum(f.newestOf((*mapEntry).isBase).text))
+}
+
+// members iterates over the visible members of a set, in order and without duplicates.
+func (f *mapField) members(yield func(*mapEntry) bool) {
+	last := ""
+	for i := range f.entries {
+		if e := &f.entries[i]; e.isMember() && e.text != last {
+			if !yield(e) {
+				return
+			}
+			last = e.text
+		}
+	}
 }
 
 // appendJSON appends the canonical JSON text of a field that is not absent.
 func (f *mapField) appendJSON(dst []byte) []byte {
 	switch f.kind() {
 	case entryPlain:
-		return append(dst, f.newest().text...)
+		return append(dst, f.newest().json()...)
 	case entryCounter:
-		return f.counter().count().append(dst)
+		return f.count().append(dst)
 	case entrySet:
 		dst = append(dst, '[')
-		last := ""
-		for _, e := range f.entries {
-			if e.kind == entryMember && e.text != last {
-				dst = append(append(dst, e.text...), ',')
-				last = e.text
-			}
+		for e := range f.members {
+			dst = append(append(dst, e.json()...), ',')
 		}
 		return append(bytes.TrimSuffix(dst, []byte(",")), ']')
 	}
@@ -367,19 +446,19 @@ func (f *mapField) size() (size mapSize) {
 }
 
 func (size *mapSize) addField(f *mapField, pathBytes int) {
-	if kind := f.kind(); kind == entrySet || kind == entryCounter {
+	kind := f.kind()
+	if kind != entryNone && pathBytes > 0 {
+		size[measureElements]++
+	}
+	if kind == entrySet || kind == entryCounter {
 		size[measureValues]++
 		size[measurePaths] += pathBytes
 	}
 
-	for _, e := range f.entries {
-		if e.kind == entryMember {
-			size[measureElements]++
-		}
-	}
-
-	for _, c := range f.children {
+	for range f.members {
 		size[measureElements]++
+	}
+	for _, c := range f.children {
 		size.addField(c, pathBytes+jsontree.SegmentBytes(c.name))
 	}
 }

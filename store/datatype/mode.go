@@ -31,10 +31,10 @@ func init() {
 	Register(LWW, "lww", lastWriteWins{})
 	Register(Max, "max", fold{mode: Max, join: greater})
 	Register(Min, "min", fold{mode: Min, join: lesser})
-	Register(Counter, "counter", counter{})
+	Register(Counter, "counter", counter{mapType{contentType: object.CounterStateType}})
 	Register(Redis, "redis", redis{})
 	Register(Linearizable, "linearizable", linearizable{})
-	Register(Map, "map", mapType{})
+	Register(Map, "map", mapType{contentType: object.MapStateType})
 }
 
 // ErrUnknownMode is returned for a name or number that no type is registered under.

@@ -35,9 +35,9 @@ type Delete struct{}
 
 // Add increments a counter. Only mode [Counter] supports it.
 //
-// An Add with an [Attempt.ID] is applied exactly once, provided that all retries finish within
-// [DedupWindowMS] of the start of the first attempt. It requires a majority of the key's owners. An
-// Add without an ID is not idempotent, so it is never retried.
+// An Add with an [Attempt.ID] counts once, provided that all retries finish within [DedupWindowMS]
+// of the start of the first attempt. An Add without an ID is not idempotent, so it is never
+// retried.
 type Add struct {
 	Delta int64
 	// ExpiresMS is when the counter expires, in Unix milliseconds. Zero means never.
@@ -56,9 +56,8 @@ type Program struct {
 
 // Patch edits some fields of a map. Only mode [Map] supports it.
 //
-// Like a put or delete of a map, a Patch is applied exactly once if it has an [Attempt.ID] and its
-// [Attempt.Kind] is not [object.AttemptOnly]. It then requires a majority of the key's owners.
-// Otherwise it is never retried.
+// Like a put or delete of a map, a Patch takes effect once if it has an [Attempt.ID] and its
+// [Attempt.Kind] is not [object.AttemptOnly]. Otherwise it is never retried.
 type Patch struct {
 	// Body is a JSON Merge Patch (RFC 7396), or a JSON array of operations that are applied
 	// atomically. The OpenAPI document defines the operations.
@@ -141,9 +140,6 @@ type Attempt struct {
 	Age time.Duration
 }
 
-// mayBeRetried reports whether the write may have other attempts.
-func (a Attempt) mayBeRetried() bool { return !a.ID.IsZero() && a.Kind != object.AttemptOnly }
-
 // A Mutation is a write operation together with the client's causal context and retry information.
 type Mutation struct {
 	Op Op
@@ -165,6 +161,12 @@ func (m Mutation) Sibling() object.Sibling {
 func (m Mutation) Deletes() bool {
 	_, ok := m.Op.(*Delete)
 	return ok
+}
+
+// mayBeRetried reports whether the write may have other attempts.
+func (m Mutation) mayBeRetried() bool {
+	_, isIncrement := m.Op.(*Add)
+	return !m.ID.IsZero() && (isIncrement || m.Kind != object.AttemptOnly)
 }
 
 // NeedsID reports whether the mutation is invalid without an [Attempt.ID].
@@ -194,18 +196,4 @@ type Result struct {
 	Count int64
 	// Document is the map after a [*Patch], as JSON.
 	Document []byte
-}
-
-// Result returns the result of the mutation at nowMS, in Unix milliseconds, after it has been
-// stored in o with the given dot.
-func (m Mutation) Result(o object.Object, dot version.Dot, nowMS int64) Result {
-	if holdsMap(o) {
-		return mapResult(m, o, dot, nowMS)
-	}
-
-	r := Result{Context: Reply(o, m.Context, dot, m.Op.sibling().Value)}
-	if _, ok := m.Op.(*Add); ok {
-		r.Count, _ = Count(o, nowMS) // It was in range when it was written.
-	}
-	return r
 }

@@ -20,12 +20,11 @@ var (
 	// ErrFuture means that the key holds a value whose timestamp is more than [MaxAheadMS] ahead of
 	// the clock. A put whose context covers that value still succeeds.
 	ErrFuture = errors.New("datatype: timestamp too far in the future")
-	// ErrRange means that the counter's total, or one replica's contribution to it, would overflow
-	// int64.
+	// ErrRange means that a counter would overflow int64.
 	ErrRange = errors.New("datatype: counter out of range")
-	// ErrBusy means that the counter already stores [MaxRecent] operation IDs for deduplication,
-	// and none can be discarded yet. The caller may retry later.
-	ErrBusy = errors.New("datatype: counter remembers too many operations")
+	// ErrBusy means that a map or counter has [MaxNotes] unsettled writes. The caller may retry
+	// once a majority of the owners has settled them.
+	ErrBusy = errors.New("datatype: key has too many unsettled writes")
 )
 
 // View is the result of reading a key, after the bucket's mode has resolved conflicts.
@@ -191,6 +190,11 @@ func AppendExpiryTimes(dst []int64, m Mode, o object.Object) []int64 {
 		if s := &o.Siblings[i]; !s.Tombstone {
 			add(s.ExpiresMS)
 		}
+	}
+
+	if (m == Map || m == Counter) && len(o.Siblings) > 1 {
+		s, _ := readAnyState(o)
+		add(s.life.untilMS)
 	}
 
 	if m == Redis {

@@ -37,7 +37,7 @@ type Type interface {
 	Plan(m Mutation) (Plan, error)
 	// Apply computes the update for a mutation that Plan has accepted. It runs under the key's
 	// lock, on the replica that assigns the write's dot. If it returns an error, nothing is stored.
-	// If the error is [ErrUnchanged], [Update.Edited] is still valid.
+	// If the error is [ErrUnchanged], [Update.Edited] and [Update.Result] are still valid.
 	Apply(m Mutation, at Target) (Update, error)
 	// Restore returns the siblings that reset a key to its state in a backup. They replace all
 	// stored siblings. The caller assigns their dots and operation IDs.
@@ -79,13 +79,14 @@ type Plan struct {
 	// Blind marks a write without a causal context. It also replaces the older values that other
 	// replicas report when they acknowledge it.
 	Blind bool
-	// Claim means that a majority of the owners must record the attempt before it is applied. See
-	// [Target.Claim].
-	Claim bool
+	// Logged means that the value has a log by which [Type.Apply] recognizes retries. If the write
+	// is Repeatable, the coordinator must set [Target.Record] and [Target.Read], and settle the
+	// log.
+	Logged bool
 	// Strict disables sloppy quorums, even if the request allows them.
 	Strict bool
-	// Fallback allows a node that does not own the key to store [Mutation.Sibling] as a hint,
-	// without calling Apply.
+	// Fallback allows a node that does not own the key to store the write as a hint. Unless Logged
+	// is set, that node stores [Mutation.Sibling] without calling Apply.
 	Fallback bool
 	// Repeatable is true if the write is safe to retry after an attempt with an unknown outcome.
 	Repeatable bool
@@ -129,8 +130,19 @@ type Target struct {
 	MaxSiblings   int
 	// MaxObjectBytes is the size above which the store rejects an object. Zero means no limit.
 	MaxObjectBytes int
-	// Claim is the result of claiming the increment. It is set only if [Plan.Claim] was true.
-	Claim ClaimOutcome
+
+	// The remaining fields are used only if [Plan.Logged] is set.
+
+	// Site identifies this cluster.
+	Site Site
+	// NoOwner is true if Object was read only from hints.
+	NoOwner bool
+	// Record is the merge of the records of the mutation's ID at the owners that were read.
+	Record Record
+	// Read, unless nil, is the part of Object that was read before the ID was looked up. A write
+	// without a context replaces only that part, because the rest may have been written after
+	// another attempt at the same write was acknowledged.
+	Read *object.Object
 }
 
 // Sibling returns [Mutation.Sibling] with the target's dot and time.
@@ -156,6 +168,11 @@ type Update struct {
 	Supersedes version.Vector
 	// Edited is the reply to an [*Edit].
 	Edited crdt.Result
+	// Result, unless nil, computes the response to the client. It need not be called under the
+	// key's lock. If it is nil, the response has only the context that [Reply] returns.
+	Result func() Result
+	// Backlog is the [Log.Backlog] after the write.
+	Backlog int
 }
 
 // ErrUnchanged is returned by [Type.Apply] if the mutation succeeds without changing the key.

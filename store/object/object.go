@@ -237,17 +237,34 @@ func (o Object) WithoutValues() Object {
 	return o
 }
 
-// MapStateType is the content type of a sibling that holds the state of a map (see package
-// datatype). It ends in the format version. Clients cannot store it, because their content types
-// may not contain control characters.
-const MapStateType = "\x00map1"
+// The content types of siblings that hold the state of a map or a counter (see package datatype).
+// They end in the format version. Clients cannot store them, because their content types may not
+// contain control characters.
+const (
+	MapStateType     = "\x00map2"
+	CounterStateType = "\x00count2"
+)
+
+// GarbageFlag is set in the first byte of a state that holds expired or removed data, which only
+// the purge may drop.
+const GarbageFlag = 1
+
+// HoldsState reports whether s holds the state of a map or a counter.
+func (s Sibling) HoldsState() bool {
+	return s.ContentType == MapStateType || s.ContentType == CounterStateType
+}
+
+// HasGarbage reports whether s holds a state that has [GarbageFlag] set.
+func (s Sibling) HasGarbage() bool {
+	return s.HoldsState() && len(s.Value) > 0 && s.Value[0]&GarbageFlag != 0
+}
 
 // keepsExpired reports whether the expired values of o must be kept until the key is purged. A
 // register may only change through consensus. An expired map still records which fields it removed
 // and which requests it applied, and a late write or a retry would otherwise bring those back.
 func (o Object) keepsExpired() bool {
 	return o.IsRegister() ||
-		slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return s.ContentType == MapStateType })
+		slices.ContainsFunc(o.Siblings, Sibling.HoldsState)
 }
 
 // minDropBytes is the smallest content size at which dropping an expired value is worthwhile.

@@ -290,6 +290,18 @@ func (r *Replica) PutHint(
 	})
 }
 
+// UpdateHint is like [Replica.Update] for the hint that this node stores for target.
+func (r *Replica) UpdateHint(
+	target ring.NodeID, ref object.Ref, placementHash uint64, update store.UpdateFunc,
+) (object.WriteResult, error) {
+	return r.write(ref, placementHash, target, func() (object.WriteResult, error) {
+		if err := r.CheckSuspended(ref.Bucket); err != nil {
+			return object.WriteResult{}, err
+		}
+		return r.Store.UpdateHint(target, ref, object.OpID{}, update)
+	})
+}
+
 // write validates the placement and calls the write function under the gate. target is this node
 // for a local write, or the intended replica for a hint.
 func (r *Replica) write(

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strconv"
 	"strings"
 
 	"starling/store/strictjson"
@@ -105,6 +104,30 @@ func Elements(text string) iter.Seq[string] {
 			}
 		}
 	}
+}
+
+// ReplaceNumbers returns text with each number replaced by the result of replace. text must be
+// valid JSON. ReplaceNumbers does not allocate if no number changes.
+func ReplaceNumbers(text string, replace func(number string) string) string {
+	var out []byte
+	copied, end := 0, 0
+
+	for i, c := range outsideStrings(text) {
+		if i < end || c != '-' && (c < '0' || c > '9') {
+			continue
+		}
+
+		end = len(text) - len(strings.TrimLeft(text[i:], "0123456789+-.eE"))
+		if number := replace(text[i:end]); number != text[i:end] {
+			out = append(append(out, text[copied:i]...), number...)
+			copied = end
+		}
+	}
+
+	if copied == 0 {
+		return text
+	}
+	return string(out) + text[copied:]
 }
 
 // A parser consumes text that has passed [strictjson.Check].
@@ -210,12 +233,6 @@ func (v Value) Field(name string) (Value, bool) {
 
 // IsNull reports whether v is null.
 func (v Value) IsNull() bool { return v.Kind == Literal && v.Text == "null" }
-
-// Int returns the value of a 64-bit integer that is written without a fraction or an exponent.
-func (v Value) Int() (n int64, ok bool) {
-	n, err := strconv.ParseInt(v.Text, 10, 64)
-	return n, err == nil && v.Kind == Literal
-}
 
 // Depth returns how many levels of arrays and objects v has.
 func (v Value) Depth() (depth int) {

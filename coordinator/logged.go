@@ -1,0 +1,179 @@
+package coordinator
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// This file applies writes to maps and counters, whose plans have Logged set. Any node may apply
+// such a write unless it finds the write's ID in the key's log or in an owner's record. If a node
+// misses another run of the write, the runs still count once; see docs/design/maps.md.
+
+// A recordLookup merges the idempotency records of one tag that the replicas return during a read.
+// A nil lookup requests no records.
+type recordLookup struct {
+	tag    datatype.Tag
+	record datatype.Record
+}
+
+func (l *recordLookup) tagOrZero() datatype.Tag {
+	if l == nil {
+		return 0
+	}
+	return l.tag
+}
+
+// add merges a replica's record. It ignores a malformed record, which can only cause a duplicate
+// run.
+func (l *recordLookup) add(encoded []byte) {
+	if l == nil || len(encoded) == 0 {
+		return
+	}
+
+	if r, err := datatype.DecodeRecord(encoded); err == nil {
+		l.record = l.record.Merge(r)
+	}
+}
+
+// readRecord returns this node's encoded record of tag, or nil if tag is zero. It must be called
+// after the key was read, because an ID moves from the key's log to the record.
+func (c *Coordinator) readRecord(ref object.Ref, tag datatype.Tag) ([]byte, error) {
+	if tag == 0 {
+		return nil, nil
+	}
+	return c.replica.Operation(ref, uint64(tag))
+}
+
+// site returns the ID under which this cluster notes its operations. It caches the ID, because
+// reading the store's identity can wait for a sync.
+func (c *Coordinator) site() datatype.Site {
+	if c.siteID.Load() == 0 {
+		cluster := c.replica.Identity().Cluster
+		c.siteID.Store(binary.BigEndian.Uint64(cluster[:]))
+	}
+	return datatype.Site(c.siteID.Load())
+}
+
+// runLogged executes a write to a map or counter, at an owner or at a fallback.
+func (p *put) runLogged(ctx context.Context, t datatype.Type, plan datatype.Plan) (PutResult, error) {
+	if err := p.readLogged(ctx, plan); err != nil {
+		return PutResult{}, err
+	}
+
+	rows := p.c.opts.Admission.Hold()
+	defer rows.Release()
+	rows.Add(p.prior.Object.Size())
+
+	return p.run(ctx, func() (object.WriteResult, error) {
+		w, err := p.applyLogged(ctx, t)
+
+		// If the log is full although a majority is up, the write waits for room. It must then look
+		// up its ID again, because settling may have removed the note of another run.
+		for errors.Is(err, datatype.ErrBusy) && p.awaitSettled(ctx) {
+			if err = p.readLogged(ctx, plan); err == nil {
+				w, err = p.applyLogged(ctx, t)
+			}
+		}
+
+		if err == nil {
+			p.c.settler.observeBacklog(p.ref, p.updated.Backlog)
+		}
+		return w, err
+	})
+}
+
+// readLogged reads the key and looks up the write's ID. It sets p.prior and p.target.
+//
+// A late attempt must not remove what was written after another attempt was acknowledged. It
+// therefore removes only data that it read before a lookup that found no other run. Usually this
+// node's replica is up to date, and one round of requests both confirms that and performs the
+// lookup.
+func (p *put) readLogged(ctx context.Context, plan datatype.Plan) error {
+	c := p.c
+	p.target = datatype.Target{Site: c.site(), NoOwner: p.asFallback}
+
+	var lookup *recordLookup
+	read := func() error {
+		res, err := c.readBefore(ctx, p.req, plan, len(p.pl.Owners), lookup)
+		p.prior.Object = object.Merge(p.prior.Object, res.Object)
+		p.target.NoOwner = p.target.NoOwner && res.Received == res.Hinted
+		return err
+	}
+	if !plan.Repeatable {
+		return read()
+	}
+
+	lookup = &recordLookup{tag: datatype.TagOf(p.req.ID)}
+	seen, err := c.read(p.ref, p.pl, p.asFallback)
+	if err == nil {
+		err = read()
+	}
+
+	if err == nil && c.hasRemoteWrites(p.ref, p.prior.Object, seen) {
+		seen = p.prior.Object
+		err = read()
+	}
+
+	p.target.Read, p.target.Record = &seen, lookup.record
+	return err
+}
+
+// hasRemoteWrites reports whether o has writes of other nodes that local, an earlier read of this
+// node's replica, lacks. The writes that this node has applied since that read are concurrent with
+// the reader, which need not see them.
+func (c *Coordinator) hasRemoteWrites(ref object.Ref, o, local object.Object) bool {
+	if local.Vector.Descends(o.Vector) {
+		return false
+	}
+
+	own := c.replica.Actor(ref.Partition)
+	remote := slices.DeleteFunc(slices.Clone(o.Vector), func(d version.Dot) bool { return d.Actor == own })
+	return !local.Vector.Descends(remote)
+}
+
+// applyLogged updates this node's replica of the key, or its hint if it is a fallback.
+func (p *put) applyLogged(ctx context.Context, t datatype.Type) (w object.WriteResult, err error) {
+	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
+		p.nowMS = p.c.nowMS()
+		return p.update(t, o, dot)
+	}
+
+	if p.asFallback {
+		w, err = p.c.replica.UpdateHint(p.replicas[p.self], p.ref, p.pl.Hash, update)
+	} else {
+		w, err = p.c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, object.OpID{}, update)
+	}
+
+	if errors.Is(err, datatype.ErrUnchanged) {
+		// The write is a retry. Replicate the earlier run, which may be on a single node.
+		return p.storePrior()
+	}
+	return w, err
+}
+
+// storePrior merges the result of the preceding read into this node's replica or hint.
+func (p *put) storePrior() (object.WriteResult, error) {
+	if p.asFallback {
+		return p.c.replica.MergeHint(p.replicas[p.self], p.ref, p.pl.Hash, p.prior.Object)
+	}
+	return p.c.replica.Merge(p.ref, p.pl.Hash, p.prior.Object)
+}
+
+// awaitSettled settles the key, and reports whether that has succeeded before ctx ended.
+func (p *put) awaitSettled(ctx context.Context) bool {
+	if !p.c.canSettle(p.pl) {
+		return false
+	}
+
+	// The notes may be in the replicas that were read, and not yet in this node's replica.
+	if _, err := p.storePrior(); err != nil {
+		return false
+	}
+	return p.c.settler.settle(ctx, p.ref, nil) == nil && ctx.Err() == nil
+}

@@ -1,0 +1,232 @@
+package datatype
+
+import (
+	"cmp"
+	"slices"
+
+	"starling/store/datatype/crdt"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// Expiry removes nothing from a map or counter, because a replica that this one cannot reach may
+// have renewed the key in time. The state instead records the periods that its TTLs cover. Periods
+// that overlap form a lifetime, and only the data of the latest lifetime is visible. A renewal that
+// arrives late closes the gap between two lifetimes, and so makes the older data visible again.
+
+// A timestamp is a reading of a key's hybrid logical clock, in 1/1024 of a Unix millisecond. Each
+// write has a greater timestamp than all writes in the state that it was applied to. See Kulkarni
+// et al., "Logical Physical Clocks" (OPODIS 2014).
+type timestamp int64
+
+const ticksPerMS = 1024
+
+func timestampAt(ms int64) timestamp { return timestamp(ms * ticksPerMS) }
+
+func (t timestamp) ms() int64 { return int64(t / ticksPerMS) }
+
+// A period is an interval in which the key does not expire. Periods form an observed-remove set, so
+// a write can shorten the TTLs that it has seen, and concurrent writes keep the later expiry.
+type period struct {
+	dot  version.Dot
+	from timestamp
+	// untilMS is the expiry in Unix milliseconds, or 0 for never.
+	untilMS int64
+	// inheritsAt, unless zero, is the time of a patch that was to keep the key's expiry, but could
+	// not read it. See [mapState.inheritExpiry].
+	inheritsAt timestamp
+}
+
+func comparePeriods(a, b period) int { return a.dot.Compare(b.dot) }
+
+// reaches reports whether p has not ended at t.
+func (p period) reaches(t timestamp) bool { return p.untilMS == 0 || p.untilMS > t.ms() }
+
+func joinPeriods(a, b []period, seenA, seenB version.Vector) []period {
+	return crdt.JoinObserved(
+		crdt.Observed[period]{Entries: a, Seen: seenA},
+		crdt.Observed[period]{Entries: b, Seen: seenB},
+		comparePeriods,
+		func(p period) version.Dot { return p.dot },
+		func(x, y period) period {
+			switch {
+			case x.inheritsAt != 0:
+				return y
+			case y.inheritsAt == 0:
+				x.untilMS = object.LaterExpiry(x.untilMS, y.untilMS)
+			}
+			return x
+		})
+}
+
+// lifetimes returns the unions of overlapping periods, oldest first. It does not depend on the
+// current time, so a node whose clock is behind cannot join two lifetimes.
+func lifetimes(periods []period) []period {
+	if len(periods) <= 1 {
+		return periods
+	}
+
+	sorted := slices.SortedFunc(slices.Values(periods), func(a, b period) int { return cmp.Compare(a.from, b.from) })
+	merged := sorted[:1]
+	for _, p := range sorted[1:] {
+		if last := &merged[len(merged)-1]; last.reaches(p.from) || last.from == p.from {
+			last.untilMS = object.LaterExpiry(last.untilMS, p.untilMS)
+		} else {
+			merged = append(merged, p)
+		}
+	}
+
+	return merged
+}
+
+// inheritExpiry gives each period that has no expiry of its own the expiry that the key had at the
+// time. Without it, a patch at a fallback node would make a key with a TTL permanent.
+func (s *mapState) inheritExpiry() {
+	inherits := func(p period) bool { return p.inheritsAt != 0 }
+	if !slices.ContainsFunc(s.periods, inherits) {
+		return
+	}
+
+	for _, life := range lifetimes(slices.DeleteFunc(slices.Clone(s.periods), inherits)) {
+		for i, p := range s.periods {
+			if inherits(p) && life.from <= p.inheritsAt && life.reaches(p.inheritsAt) {
+				s.periods[i].untilMS, s.periods[i].inheritsAt = life.untilMS, 0
+			}
+		}
+	}
+}
+
+// markExpired sets s.life to the latest lifetime, and marks the data that is older. If that
+// lifetime has ended at nowMS, or isDead is true, it marks all data.
+func (s *mapState) markExpired(nowMS int64, isDead bool) {
+	s.life = period{from: s.clock + 1}
+	if all := lifetimes(s.periods); len(all) > 0 && !isDead && all[len(all)-1].reaches(timestampAt(nowMS)) {
+		s.life = all[len(all)-1]
+	}
+
+	s.root.walk(func(f *mapField) {
+		for i := range f.entries {
+			f.entries[i].isExpired = f.entries[i].time < s.life.from
+			s.hasExpired = s.hasExpired || f.entries[i].isExpired
+		}
+
+		for i := range f.shares {
+			f.shares[i].isExpired = f.shares[i].created < s.life.from
+			s.hasExpired = s.hasExpired || f.shares[i].isExpired
+		}
+	})
+}
+
+// endLife removes the periods of the current lifetime, and reports whether there were any.
+func (s *mapState) endLife() bool {
+	n := len(s.periods)
+	s.periods = slices.DeleteFunc(s.periods, func(p period) bool { return p.from >= s.life.from })
+	return len(s.periods) < n
+}
+
+// renew makes the current lifetime last until p.untilMS. If the key has expired or is absent, a new
+// lifetime starts at p.from.
+func (s *mapState) renew(p period) {
+	if s.endLife() {
+		p.from = s.life.from
+	}
+
+	s.life = p
+	s.periods = insertSorted(s.periods, p, comparePeriods)
+}
+
+// lifeFlag marks the digest in which a context records the start of the lifetime that its client
+// saw. The context covers the dots of older data too, but the client must not remove that data if a
+// renewal brings it back.
+const lifeFlag = 1 << 62
+
+// splitDigests returns the fingerprint and the start of the lifetime that a context carries. Both
+// may be zero.
+func splitDigests(context version.Vector) (base fingerprint, since timestamp) {
+	base = context.Digests()
+	if n := len(base); n > 0 && base[n-1] >= lifeFlag {
+		return base[:n-1], timestamp(base[n-1] - lifeFlag)
+	}
+	return base, 0
+}
+
+// hasGarbage reports whether s holds data that only [DropGarbage] may remove.
+func (s *mapState) hasGarbage() bool {
+	found := s.hasExpired || len(lifetimes(s.periods)) > 1
+	s.root.walk(func(f *mapField) {
+		for i := range f.shares {
+			found = found || f.shares[i].isSpent()
+		}
+	})
+
+	return found
+}
+
+// HasGarbage reports whether o is a map or counter that holds data from before its latest lifetime,
+// or shares that have been removed and folded.
+func HasGarbage(o object.Object) bool {
+	s, ok := readAnyState(o)
+	return ok && s.exists() && s.hasGarbage()
+}
+
+// DropGarbage returns an update with the given dot that removes what is garbage in both o and
+// proven, an earlier version of o. It returns false if there is no such data. The update changes no
+// value and renews nothing.
+//
+// Every replica and hint of the key, at both sites of a link, must have seen proven. o must include
+// every write that a node applied before it saw proven, or before beforeMS, in Unix milliseconds.
+// No write can then extend a removed share, or close a gap that ended before beforeMS.
+func DropGarbage(o, proven object.Object, dot version.Dot, beforeMS int64) (Update, bool) {
+	s, ok := readAnyState(o)
+	if !ok {
+		return Update{}, false
+	}
+	old := readState(proven, s.contentType, 0)
+
+	isStart := map[timestamp]bool{}
+	for _, life := range lifetimes(s.periods) {
+		isStart[life.from] = true
+	}
+
+	var horizon timestamp
+	for _, life := range lifetimes(old.periods) {
+		if life.from.ms() < beforeMS && isStart[life.from] {
+			horizon = life.from
+		}
+	}
+
+	n := len(s.periods)
+	s.periods = slices.DeleteFunc(s.periods, func(p period) bool { return p.from < horizon })
+	if !s.root.dropGarbage(&old.root, horizon, s.duplicated()) && n == len(s.periods) {
+		return Update{}, false
+	}
+
+	s.hasExpired = false
+	s.markExpired(0, !s.exists())
+	return s.rewrite(o, dot), true
+}
+
+// dropGarbage removes the data at and below f that was created before horizon, and the shares that
+// were already spent in old. It reports whether it removed anything.
+func (f *mapField) dropGarbage(old *mapField, horizon timestamp, duplicated map[opKey]timestamp) bool {
+	n := len(f.entries) + len(f.shares)
+	f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool { return e.time < horizon })
+
+	// An expired increment also cancels the other runs of its operation.
+	cancelsDuplicate := func(inc increment) bool { return duplicated[inc.op] != 0 }
+	f.shares = slices.DeleteFunc(f.shares, func(s share) bool {
+		if s.created < horizon {
+			return !slices.ContainsFunc(s.added.recent, cancelsDuplicate)
+		}
+
+		before := old.findShare(s.dot)
+		return before != nil && before.isSpent() && s.isSpent()
+	})
+
+	dropped := len(f.entries)+len(f.shares) < n
+	for _, c := range f.children {
+		dropped = c.dropGarbage(old.child(c.name), horizon, duplicated) || dropped
+	}
+
+	return dropped
+}

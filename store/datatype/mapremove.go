@@ -1,0 +1,239 @@
+package datatype
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// remove removes everything at or below the field that the write has seen.
+func (m *mapEditor) remove(c *mapCursor) {
+	m.removeEntries(c, func(*mapEntry) bool { return true })
+	m.removeIncrements(c)
+	m.removeChildren(c)
+}
+
+func (m *mapEditor) removeChildren(c *mapCursor) {
+	for _, child := range c.children {
+		m.remove(&mapCursor{child, c})
+	}
+}
+
+// overwrite is like remove, but for a field to which the write is about to give a new value. It
+// leaves the data of the type kept, which is entrySet, entryObject or entryNone.
+func (m *mapEditor) overwrite(c *mapCursor, kept entryKind) {
+	m.removeIncrements(c)
+	m.overwriteEntries(c, func(e *mapEntry) bool { return e.kind.fieldKind() != kept })
+	if kept != entryObject {
+		m.removeChildren(c)
+	}
+}
+
+// sparingExpired calls remove, and keeps it from removing expired data unless the client has read
+// that data. A write without a context removes expired data only from the fields that it names. A
+// client that finds a cart expired and puts a new cart has not asked to remove the old items.
+func (m *mapEditor) sparingExpired(remove func()) {
+	since := m.since
+	if len(m.base) == 0 {
+		m.since = max(since, m.state.life.from)
+	}
+
+	remove()
+	m.since = since
+}
+
+// requireFound fails the write if it has not found the data that it must remove, and that data may
+// be on the owners, which it could not reach.
+func (m *mapEditor) requireFound(found bool) {
+	if m.isBlind && !found {
+		m.err = cmp.Or(m.err, ErrNoCopy)
+	}
+}
+
+// takeEntries removes the entries of the field that match and that the write has seen. It returns
+// those of other writes, and reports whether it removed anything.
+func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (taken []mapEntry, found bool) {
+	// A write that has seen one run of an operation also removes the other runs.
+	isSeen := map[opKey]bool{}
+	for i := range c.entries {
+		if e := &c.entries[i]; e.op != 0 && matches(e) && m.hasObserved(e) {
+			isSeen[e.op] = true
+		}
+	}
+
+	kept := 0
+	for i := range c.entries {
+		switch e := &c.entries[i]; {
+		case !matches(e) || !isSeen[e.op] && !m.hasObserved(e):
+			c.entries[kept] = *e
+			kept++
+		case e.mapWrite != m.write:
+			taken = append(taken, *e)
+		}
+	}
+
+	found = kept < len(c.entries)
+	c.entries = c.entries[:kept]
+	return taken, found
+}
+
+// removeEntries removes the entries that match and that the write has seen, and reports whether
+// there were any. It retracts their unsettled operations, because another run of such an operation
+// would otherwise bring the data back. See [mapState.resolveDuplicates].
+func (m *mapEditor) removeEntries(c *mapCursor, matches func(*mapEntry) bool) bool {
+	taken, found := m.takeEntries(c, matches)
+	if len(taken) == 0 {
+		return found
+	}
+
+	path := c.pathHash()
+	retract := func(op opKey, e *mapEntry) {
+		if n := m.refer(op); n != nil {
+			n.retracted = append(n.retracted, identity(path, e))
+		}
+	}
+
+	for i := range taken {
+		e := &taken[i]
+		retract(e.op, e)
+		if e.kind != entryMember {
+			m.recordReplaced(c, e.time)
+		}
+
+		// A put that found this entry did not write the value, but another run of that put may
+		// have.
+		for _, put := range m.skipping {
+			if put.time > e.time {
+				retract(put.op, e)
+			}
+		}
+	}
+
+	return true
+}
+
+// overwriteEntries is like removeEntries, but leaves an entry of kind entryOverwritten instead of a
+// retraction. See [mapField.dropOverwritten] for the difference.
+func (m *mapEditor) overwriteEntries(c *mapCursor, matches func(*mapEntry) bool) {
+	taken, _ := m.takeEntries(c, func(e *mapEntry) bool { return e.kind != entryOverwritten && matches(e) })
+	slices.SortStableFunc(taken, func(a, b mapEntry) int { return cmp.Compare(a.time, b.time) })
+
+	for _, e := range taken {
+		if m.refer(e.op) != nil {
+			c.entries = insertSorted(c.entries, mapEntry{
+				mapWrite:  mapWrite{dot: m.write.dot, time: e.time, op: e.op},
+				kind:      entryOverwritten,
+				replaced:  max(e.replaced, m.replaced[c.mapField]),
+				isExpired: e.isExpired,
+			}, compareEntries)
+		}
+
+		m.recordReplaced(c, e.time)
+	}
+}
+
+func (m *mapEditor) recordReplaced(c *mapCursor, t timestamp) {
+	if m.write.op != 0 {
+		m.replaced[c.mapField] = max(m.replaced[c.mapField], t)
+	}
+}
+
+// removeIncrements removes the increments of the field that the write has seen.
+func (m *mapEditor) removeIncrements(c *mapCursor) {
+	m.takeOwnIncrement(c.mapField)
+
+	for i := range c.shares {
+		s := &c.shares[i]
+		if s.created < m.since {
+			continue
+		}
+
+		seen, ok := s.seenBy(m.context)
+		if !ok {
+			seen, ok = m.readTally(c, s)
+		}
+
+		switch {
+		case !ok && c.parent == nil:
+			m.err = cmp.Or(m.err, ErrFolded)
+		case !ok:
+			m.err = cmp.Or(m.err, fmt.Errorf("%w, at %.80q", ErrFolded, c.pointer()))
+		case seen.lastSeq() > s.removed.lastSeq():
+			m.recordReplaced(c, s.changed)
+			m.removeTally(s, seen)
+		}
+	}
+}
+
+// removeTally marks seen, a prefix of the increments of s, as removed.
+func (m *mapEditor) removeTally(s *share, seen tally) {
+	for _, inc := range seen.after(s.removed.lastSeq()) {
+		m.refer(inc.op)
+	}
+	s.removed = joinTallies(s.removed, seen)
+}
+
+// readTally returns the increments that s had when this node read the key for a write without a
+// context. A busy counter may have been folded since. It returns false for a write with a context.
+func (m *mapEditor) readTally(c *mapCursor, s *share) (tally, bool) {
+	if m.readState == nil {
+		read, _ := readAnyState(m.read)
+		m.readState = &read.mapState
+		m.addNoted(read.log)
+	}
+
+	if old := c.in(&m.readState.root).findShare(s.dot); old != nil {
+		return old.added, true
+	}
+	return tally{}, false
+}
+
+// in returns the field that has the path of c in another tree.
+func (c *mapCursor) in(root *mapField) *mapField {
+	if c.parent == nil {
+		return root
+	}
+	return c.parent.in(root).child(c.name)
+}
+
+// refer returns this write's reference to op, which it creates if necessary. It returns nil if op
+// has been settled. See [note.isReference].
+func (m *mapEditor) refer(op opKey) *note {
+	m.indexLog()
+
+	if n := m.noted[op]; n != nil && op != 0 && op != m.write.op && m.references[op] == nil {
+		m.references[op] = &note{
+			mapWrite:    mapWrite{dot: m.write.dot, time: n.time, op: op},
+			tag:         n.tag,
+			request:     n.request,
+			site:        n.site,
+			isReference: true,
+		}
+	}
+
+	return m.references[op]
+}
+
+// indexLog sets m.noted and m.skipping when it is first called. Most writes need neither.
+func (m *mapEditor) indexLog() {
+	if m.noted != nil {
+		return
+	}
+
+	m.noted = make(map[opKey]*note, len(m.state.log))
+	for i := range m.state.log {
+		n := &m.state.log[i]
+		m.noted[n.op] = n
+		if n.hasSkipped && m.context.Covers(n.dot) {
+			m.skipping = append(m.skipping, n)
+		}
+	}
+}
+
+// addNoted lets the write refer to the operations in the log of an older version of the state.
+func (m *mapEditor) addNoted(log []note) {
+	m.indexLog()
+	for i := range log {
+		m.noted[log[i].op] = &log[i]
+	}
+}

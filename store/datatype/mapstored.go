@@ -1,0 +1,284 @@
+package datatype
+
+import (
+	"slices"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// A storedMap is the merged state of an object's siblings, as of the time passed to [readState].
+type storedMap struct {
+	mapState
+	contentType string
+	// newest has the dot and timestamp of the newest sibling, and the key's metadata.
+	newest object.Sibling
+	// others holds the live values that do not fit the bucket's mode, because they predate it.
+	others []object.Sibling
+}
+
+func (s *storedMap) exists() bool    { return s.root.kind() != entryNone }
+func (s *storedMap) isCounter() bool { return s.contentType == object.CounterStateType }
+
+// readState joins the siblings of o that have the given content type. If nowMS is zero, the key's
+// latest lifetime is visible even if it has ended. Only the values in others share memory with o.
+func readState(o object.Object, contentType string, nowMS int64) storedMap {
+	s := storedMap{contentType: contentType, newest: object.Sibling{Tombstone: true}}
+
+	for i := range o.Siblings {
+		if sib := &o.Siblings[i]; sib.ContentType == contentType {
+			if state, err := decodeMap(sib.Value); err == nil {
+				s.join(state, sib)
+			}
+		}
+	}
+
+	for i := range o.Siblings {
+		if sib := &o.Siblings[i]; sib.ContentType != contentType && !s.include(sib) && !isDead(sib, nowMS) {
+			s.others = append(s.others, *sib)
+		}
+	}
+	s.seen = version.Merge(s.seen, o.Vector)
+
+	if len(o.Siblings) > 1 {
+		s.inheritExpiry()
+		s.resolveDuplicates()
+	}
+
+	// The purge removes a key whose siblings are all dead, so such a key must read as absent.
+	isLive, _ := Base{}.Visible(o, nowMS)
+	s.markExpired(nowMS, !isLive)
+
+	if len(s.newest.Meta) > 0 && (s.metaTime < s.life.from || !s.exists()) {
+		s.newest.Meta, s.metaTime = nil, 0
+	}
+	return s
+}
+
+// join merges the state of a sibling into s. A tombstone supplies the key's metadata and
+// modification time only if all siblings are tombstones.
+func (s *storedMap) join(state mapState, sib *object.Sibling) {
+	metaTime := s.metaTime
+	isFirstValue := s.newest.Tombstone && !sib.Tombstone
+	isComparable := s.newest.Tombstone == sib.Tombstone
+
+	if isFirstValue || isComparable && state.metaTime > metaTime {
+		s.newest.Meta, metaTime = slices.Clone(sib.Meta), state.metaTime
+	}
+	if isFirstValue || isComparable && byAge(sib, &s.newest) > 0 {
+		s.newest.Dot, s.newest.ModifiedMS, s.newest.Tombstone = sib.Dot, sib.ModifiedMS, sib.Tombstone
+	}
+
+	if len(s.seen) > 0 || s.clock > 0 {
+		state = joinMaps(s.mapState, state)
+	}
+	s.mapState = state
+	s.metaTime = metaTime
+}
+
+// include merges a JSON object that was stored before the bucket became a map bucket, as if it were
+// a put with an empty context. It returns false for any other sibling.
+func (s *storedMap) include(sib *object.Sibling) bool {
+	if sib.Tombstone || s.isCounter() {
+		return false
+	}
+
+	doc, err := parseMapDocument(sib.ContentType, sib.Value)
+	if err != nil {
+		return false
+	}
+
+	var state mapState
+	m := newMapEditor(&state, state.nextWrite(sib.Dot, sib.ModifiedMS), nil)
+	m.types = doc.types
+	m.assign(m.root(), doc.value, false)
+	state.metaTime = m.write.time
+	state.periods = []period{{dot: sib.Dot, from: m.write.time, untilMS: sib.ExpiresMS}}
+
+	// The put has seen nothing, not even the earlier writes of its actor.
+	state.seen = nil
+	s.join(state, sib)
+	return true
+}
+
+// readAnyState is like readState for whichever type of state o holds, and does not depend on the
+// time. It returns false if o holds no state.
+func readAnyState(o object.Object) (storedMap, bool) {
+	i := slices.IndexFunc(o.Siblings, object.Sibling.HoldsState)
+	if i < 0 {
+		return storedMap{}, false
+	}
+	return readState(o, o.Siblings[i].ContentType, 0), true
+}
+
+// store returns a sibling with the given dot that holds the state. If the key is absent, the
+// sibling is a tombstone, which keeps the state until the key is purged. A tombstone without the
+// state would let a concurrent write bring back everything that was removed.
+func (s *storedMap) store(dot version.Dot) object.Sibling {
+	sib := object.Sibling{Dot: dot, ModifiedMS: s.newest.ModifiedMS, ContentType: s.contentType}
+
+	if s.exists() {
+		sib.Meta, sib.ExpiresMS = s.newest.Meta, s.life.untilMS
+	} else {
+		sib.Tombstone = true
+		if s.endLife() {
+			s.metaTime = s.clock
+		}
+	}
+
+	sib.Value = s.encode()
+	return sib
+}
+
+// supersedes returns a vector that covers all siblings of o except s.others.
+func (s *storedMap) supersedes(o object.Object) version.Vector {
+	var kept []version.Dot
+	for i := range s.others {
+		kept = append(kept, s.others[i].Dot)
+	}
+	return o.Vector.Without(kept...)
+}
+
+// rewrite returns an update that replaces the siblings of o with s on behalf of no client. It keeps
+// the key's modification time and expiry.
+func (s *storedMap) rewrite(o object.Object, dot version.Dot) Update {
+	s.seen = s.seen.With(dot)
+	s.compact(dot.Actor)
+	return Update{Sibling: s.store(dot), Supersedes: s.supersedes(o)}
+}
+
+// context returns a vector that covers the object's vector and all data in s. The object's vector
+// is not enough, because retired actors may have been pruned from it while their data is still in
+// the state.
+func (s *mapState) context(vector version.Vector) version.Vector {
+	if vector.Descends(s.seen) {
+		return vector
+	}
+
+	cover := func(dot version.Dot) {
+		if !vector.Covers(dot) {
+			vector = version.Merge(vector, s.seen.ForActor(dot.Actor))
+		}
+	}
+
+	s.root.walk(func(f *mapField) {
+		for i := range f.entries {
+			cover(f.entries[i].dot)
+		}
+		for i := range f.shares {
+			if sh := &f.shares[i]; !sh.isRemoved() {
+				cover(sh.dotOf(sh.added.lastSeq()))
+			}
+		}
+	})
+
+	return vector
+}
+
+// visibleSince returns the time before which a reader sees none of the data in s, or 0 if the
+// reader sees all of it.
+func (s *mapState) visibleSince() timestamp {
+	if s.hasExpired {
+		return s.life.from
+	}
+	return 0
+}
+
+// view returns the result of reading s, given the vector of its object. A counter is followed by
+// the values that do not fit. A map hides them, and never has more than one value.
+func (s *storedMap) view(vector version.Vector, typed bool) (v View) {
+	var base fingerprint
+
+	if s.exists() {
+		visible := s.newest
+		visible.ExpiresMS = s.life.untilMS
+		if typed {
+			visible.ContentType, visible.Value = TypedMapType, s.root.appendTypedJSON(nil)
+		} else {
+			visible.ContentType, visible.Value = jsonType, s.root.appendJSON(nil)
+		}
+		v.Live = []object.Sibling{visible}
+	}
+
+	switch {
+	case s.isCounter():
+		v.Live = append(v.Live, distinct(s.others)...)
+	case len(v.Live) > 0:
+		base = s.root.fingerprint()
+	case len(s.others) > 0:
+		v.Live = newestFirst(slices.Clone(s.others))[:1]
+	}
+
+	v.Context = base.addTo(s.context(vector), s.visibleSince())
+	return v
+}
+
+// result returns the response to m, which s includes. vector is the vector of the object, and seen
+// covers what the write has seen. dot is the dot of the write, or zero if it was a retry.
+func (s *storedMap) result(m Mutation, vector, seen version.Vector, dot version.Dot) Result {
+	for i := range s.others { // No response to a write shows these values.
+		vector = vector.Without(s.others[i].Dot)
+	}
+	s.others = nil
+
+	switch op := m.Op.(type) {
+	case *Add:
+		n, _ := s.root.count().int64() // It was in range when it was written.
+		return Result{Context: fingerprint(nil).addTo(s.context(vector), s.visibleSince()), Count: n}
+
+	case *Patch:
+		switch v := s.view(vector, op.Typed); {
+		case len(v.Live) > 0:
+			return Result{Context: v.Context, Document: v.Live[0].Value}
+		case op.Typed:
+			return Result{Context: v.Context, Document: new(mapField).appendTypedJSON(nil)}
+		default:
+			return Result{Context: v.Context, Document: []byte("{}")}
+		}
+	}
+
+	return Result{Context: s.writerContext(m, vector, seen, dot)}
+}
+
+// writerContext returns the context for the response to a put or delete. That response contains no
+// document, so the client has not seen concurrent writes. The context must not cover their data, or
+// the client's next write would remove it.
+func (s *storedMap) writerContext(m Mutation, vector, seen version.Vector, dot version.Dot) version.Vector {
+	base, since := splitDigests(m.Context)
+
+	// The client's next put is based on the written document.
+	var written fingerprint
+	if put, ok := m.Op.(*Put); ok {
+		doc, _ := parseMapDocument(put.ContentType, put.Value) // Apply has validated it.
+		editor := mapEditor{state: &s.mapState, base: base}
+		written = editor.fingerprintOf(doc)
+	}
+
+	// A put without a context does not rewrite values that are already equal. They keep the dots of
+	// earlier writes, but are part of the client's document, so its next put must be able to remove
+	// them.
+	var kept fingerprint
+	if m.Scope != SupersedeSeen {
+		kept, since = written, s.visibleSince()
+	}
+
+	var unseen []version.Dot
+	op := opKeyOf(TagOf(m.ID), RequestOf(m.ID))
+	s.root.walkPaths(0, func(p pathHash, f *mapField) {
+		if kept.describesCounter(p, f) {
+			return
+		}
+
+		for _, e := range f.entries {
+			isOwn := e.dot == dot || e.op != 0 && e.op == op
+			if !isOwn && e.kind != entryOverwritten && !seen.Covers(e.dot) && !kept.has(p, e.kind, e.text) {
+				unseen = append(unseen, e.dot)
+			}
+		}
+		for i := range f.shares {
+			unseen = f.shares[i].appendUnseen(unseen, seen)
+		}
+	})
+
+	return written.addTo(s.context(vector).Without(unseen...), since)
+}

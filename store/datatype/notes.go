@@ -1,0 +1,275 @@
+package datatype
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"starling/store/datatype/crdt"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// Several nodes may apply the same operation to a map or counter if its client retries it. Each
+// application is called a run, and leaves a note in the key's log. This file makes the runs of an
+// operation count once for as long as the log notes it. settle.go removes notes from the log.
+
+const (
+	// SettleAt is the number of runs in a key's log at which the older half is settled. The newer
+	// half stays, so that duplicates and removals that are only slightly late are handled exactly.
+	SettleAt = 32
+	// MaxNotes is the number of unsettled runs at which a key rejects writes that have an ID. See
+	// [ErrBusy].
+	MaxNotes = 8192
+	// DedupWindowMS is the minimum time for which a retry is recognized, in milliseconds.
+	DedupWindowMS = 30 * 60_000
+)
+
+// A Tag is an operation ID shortened to 64 bits, under which the owners store its [Record]. It is
+// the XOR of the two halves of the ID, which is random or a digest.
+type Tag uint64
+
+// TagOf returns the tag of id. The tag is zero only if id is zero.
+func TagOf(id object.OpID) Tag {
+	if id.IsZero() {
+		return 0
+	}
+	return Tag(max(1, binary.BigEndian.Uint64(id[:8])^RequestOf(id)))
+}
+
+// RequestOf returns the part of an operation ID that identifies the content of the request.
+func RequestOf(id object.OpID) uint64 { return binary.BigEndian.Uint64(id[8:]) }
+
+// KeyedID returns the operation ID for a request that has an idempotency key. request is a digest
+// of the request. The [Tag] of the ID depends only on the idempotency key, and the second half of
+// the ID depends only on the request. A node can therefore detect that a key was reused for a
+// different request. See [ErrKeyReused].
+func KeyedID(idempotencyKey string, request object.OpID) object.OpID {
+	id := request
+	binary.BigEndian.PutUint64(id[:8], uint64(actorOf([]byte(idempotencyKey)))^RequestOf(request))
+	return id
+}
+
+// An opKey identifies an operation within a state. It depends on the request too, so if the two
+// sides of a partition accept different requests under one idempotency key, both requests count.
+type opKey uint64
+
+func opKeyOf(tag Tag, request uint64) opKey {
+	if tag == 0 {
+		return 0
+	}
+
+	const oddMultiplier = 0x9e3779b97f4a7c15
+	return opKey(max(1, uint64(tag)+request*oddMultiplier))
+}
+
+// A Site identifies a cluster among the clusters that share a key through a link. Only the site
+// that received an operation has its records, and so only that site settles it.
+type Site uint64
+
+// A note is an element of a key's log, which is an observed-remove set.
+//
+// An increment without an ID leaves a note too, whose op is zero. That note only keeps the
+// increment from being folded while it is recent.
+type note struct {
+	mapWrite
+	tag     Tag
+	request uint64
+	site    Site
+
+	// isReference is true if the write is not a run of the operation, but has removed or
+	// overwritten the data of a run. The reference keeps the operation noted if it is settled
+	// concurrently, so that the write's copy of the ID is settled too.
+	isReference bool
+	// retracted holds the [identity] of each field and member that the write of a reference
+	// removed.
+	retracted []uint64
+	// hasSkipped is true if the run left a value unwritten because the state had an equal value.
+	// Another run may have written it.
+	hasSkipped bool
+}
+
+func compareNotes(a, b note) int { return cmp.Or(a.dot.Compare(b.dot), cmp.Compare(a.op, b.op)) }
+
+// compareRuns orders notes from oldest to newest.
+func compareRuns(a, b note) int { return cmp.Or(cmp.Compare(a.time, b.time), a.dot.Compare(b.dot)) }
+
+func (n *note) isRun() bool { return n.op != 0 && !n.isReference }
+
+func joinNotes(a, b []note, seenA, seenB version.Vector) []note {
+	return crdt.JoinObserved(
+		crdt.Observed[note]{Entries: a, Seen: seenA},
+		crdt.Observed[note]{Entries: b, Seen: seenB},
+		compareNotes,
+		func(n note) version.Dot { return n.dot },
+		func(n, _ note) note { return n })
+}
+
+// hasNote reports whether the log has a note of op from the write with the given dot.
+func (s *mapState) hasNote(dot version.Dot, op opKey) bool {
+	_, found := slices.BinarySearchFunc(s.log, note{mapWrite: mapWrite{dot: dot, op: op}}, compareNotes)
+	return found
+}
+
+// backlog returns the number of runs that the site has yet to settle.
+func (s *mapState) backlog(site Site) (runs int) {
+	for i := range s.log {
+		if s.log[i].isRun() && s.log[i].site == site {
+			runs++
+		}
+	}
+	return runs
+}
+
+// hasApplied reports whether s includes a run of the operation id, according to its log and the
+// owners' record of the ID. It returns [ErrKeyReused] if only a different request has that tag.
+func (s *mapState) hasApplied(id object.OpID, record Record) (applied bool, err error) {
+	tag, request := TagOf(id), RequestOf(id)
+
+	for i := range s.log {
+		if n := &s.log[i]; n.tag == tag {
+			applied = applied || n.request == request
+			err = ErrKeyReused
+		}
+	}
+
+	for _, v := range record.verdicts {
+		if s.seen.Covers(v.winner) {
+			applied = applied || v.request == request
+			err = ErrKeyReused
+		}
+	}
+
+	if applied {
+		return true, nil
+	}
+	return false, err
+}
+
+// duplicated returns the timestamp of the earliest run of each operation that has several runs.
+func (s *mapState) duplicated() map[opKey]timestamp {
+	earliest := make(map[opKey]timestamp, len(s.log))
+	duplicated := map[opKey]timestamp{}
+
+	for i := range s.log {
+		n := &s.log[i]
+		if !n.isRun() {
+			continue
+		}
+
+		t, ok := earliest[n.op]
+		earliest[n.op] = min(cmp.Or(t, n.time), n.time)
+		if ok {
+			duplicated[n.op] = earliest[n.op]
+		}
+	}
+
+	return duplicated
+}
+
+// identity returns a hash of the field or set member that e belongs to. It is the same in all runs
+// of an operation. It is a hash so that removed data does not remain in the log.
+func identity(p pathHash, e *mapEntry) uint64 {
+	if e.kind == entryMember {
+		return p.extend(entryMember, e.text)
+	}
+	return uint64(p)
+}
+
+// A retraction records that a client has removed a field or member that an operation wrote.
+type retraction struct {
+	op       opKey
+	identity uint64
+}
+
+// resolveDuplicates makes the entries of all runs of an operation behave like the entries of one
+// write. It must be called after a join. Counters need no such step; see [sumShares].
+func (s *mapState) resolveDuplicates() {
+	duplicated := s.duplicated()
+	retracted := map[retraction]bool{}
+	for i := range s.log {
+		for _, id := range s.log[i].retracted {
+			retracted[retraction{s.log[i].op, id}] = true
+		}
+	}
+
+	s.root.walkPaths(0, func(p pathHash, f *mapField) {
+		// A late run must not win against the writes that followed the first run.
+		for i := range f.entries {
+			if e := &f.entries[i]; duplicated[e.op] != 0 {
+				e.backdate(duplicated[e.op])
+			}
+		}
+
+		if len(duplicated) > 0 {
+			f.dropOverwritten()
+		}
+		f.adoptArrays()
+
+		if len(retracted) > 0 {
+			f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool {
+				return retracted[retraction{e.op, uint64(p)}] || retracted[retraction{e.op, identity(p, &e)}]
+			})
+		}
+	})
+}
+
+// dropOverwritten removes the entries of a run if a write has overwritten another run of the same
+// operation in this field.
+//
+// It keeps an entry that has itself replaced something as new as that other run. Two sides may have
+// applied two overwrites in opposite orders, and dropping both survivors would leave no value.
+func (f *mapField) dropOverwritten() {
+	var overwritten map[opKey]timestamp
+	for _, e := range f.entries {
+		if e.kind != entryOverwritten {
+			continue
+		}
+		if overwritten == nil {
+			overwritten = map[opKey]timestamp{}
+		}
+		overwritten[e.op] = max(overwritten[e.op], e.time)
+	}
+
+	f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool {
+		t := overwritten[e.op]
+		return e.kind != entryOverwritten && e.time != t && e.replaced < t
+	})
+}
+
+// forgetUnkeyed removes the older notes of increments without an ID, once there are enough of them.
+// Such an increment has only one run, so any node may fold it without a ballot.
+func (s *mapState) forgetUnkeyed() {
+	var unkeyed []note
+	for i := range s.log {
+		if s.log[i].op == 0 {
+			unkeyed = append(unkeyed, s.log[i])
+		}
+	}
+	if len(unkeyed) < SettleAt {
+		return
+	}
+
+	slices.SortFunc(unkeyed, compareRuns)
+	oldestKept := unkeyed[len(unkeyed)-SettleAt/2]
+	s.log = slices.DeleteFunc(s.log, func(n note) bool { return n.op == 0 && compareRuns(n, oldestKept) < 0 })
+}
+
+// compact folds the increments that the log no longer notes, and removes empty fields. It also
+// drops the spent shares of the writing actor. Another actor may be extending its share
+// concurrently, so only [DropGarbage] drops those.
+func (s *mapState) compact(writer version.Actor) {
+	s.root.walk(func(f *mapField) {
+		for i := range f.shares {
+			sh := &f.shares[i]
+			removedSeq := sh.removed.lastSeq()
+			isRecent := func(seq uint64) bool { return seq > removedSeq && s.hasNote(sh.dotOf(seq), 0) }
+
+			sh.added, sh.removed = sh.added.fold(isRecent), sh.removed.fold(isRecent)
+		}
+
+		f.shares = slices.DeleteFunc(f.shares, func(sh share) bool { return sh.dot.Actor == writer && sh.isSpent() })
+	})
+
+	s.root.prune()
+}

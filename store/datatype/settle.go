@@ -1,0 +1,293 @@
+package datatype
+
+import (
+	"slices"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// A key cannot note every ID forever. Before it forgets an ID, a majority of the owners agrees on
+// which run of the operation counts, and stores that verdict in a [Record]. This file has the pure
+// steps of that protocol, and package coordinator sends its messages. "Settling" in
+// docs/design/maps.md has the safety argument.
+
+// A Log is the part of a map's or counter's log that one site must settle.
+type Log struct {
+	notes []note
+	// Backlog is the number of runs in the log.
+	Backlog int
+}
+
+// ReadLog returns the notes in o of the operations that the site received. It does not decode the
+// fields of a map.
+func ReadLog(o object.Object, site Site) Log {
+	s := readHeaders(o)
+	l := Log{Backlog: s.backlog(site)}
+	l.notes = slices.DeleteFunc(s.log, func(n note) bool { return n.op == 0 || n.site != site })
+	return l
+}
+
+// NotedTags returns the distinct tags, from any site, that a map or counter in o has yet to forget.
+// The records of these tags must not be deleted.
+func NotedTags(o object.Object) []Tag { return Log{notes: readHeaders(o).log}.TagsSince(nil) }
+
+// TagsSince returns the distinct tags of the notes that checked does not cover, in ascending order.
+func (l Log) TagsSince(checked version.Vector) (tags []Tag) {
+	for i := range l.notes {
+		if n := &l.notes[i]; n.op != 0 && !checked.Covers(n.dot) {
+			tags = append(tags, n.tag)
+		}
+	}
+
+	slices.Sort(tags)
+	return slices.Compact(tags)
+}
+
+// Oldest returns up to limit distinct tags, oldest first. Settling all such tags leaves at most
+// keep runs in the log.
+func (l Log) Oldest(keep, limit int) (tags []Tag) {
+	isListed := map[Tag]bool{}
+	left := l.Backlog
+
+	for _, n := range slices.SortedFunc(slices.Values(l.notes), compareRuns) {
+		if left <= keep || len(tags) == limit {
+			break
+		}
+
+		if n.isRun() {
+			left--
+		}
+		if !isListed[n.tag] {
+			isListed[n.tag] = true
+			tags = append(tags, n.tag)
+		}
+	}
+
+	return tags
+}
+
+// Contradicts reports whether the key's value may be wrong until tag is settled again, given an
+// owner's record of tag. That is the case if the log has a run that lost, or a reference, which may
+// be to such a run.
+func (l Log) Contradicts(tag Tag, r Record) bool {
+	for i := range l.notes {
+		if n := &l.notes[i]; n.tag == tag {
+			if v := r.find(n.request); v != nil && n.dot != v.winner {
+				return true
+			}
+		}
+	}
+
+	return false
+}
+
+// Propose returns the records that the ballot must ask the owners to accept. o and found must be
+// the merged objects and records of a majority of owners that have promised the ballot, and found
+// must have a key for each tag to settle. The result omits the tags that o no longer notes.
+//
+// This is phase 2a of Paxos, with one instance for each operation. See Lamport, "Paxos Made Simple"
+// (2001), section 2.2.
+func Propose(o object.Object, found map[Tag]Record, ballot Ballot) map[Tag]Record {
+	s, _ := readAnyState(o)
+	slices.SortFunc(s.log, compareRuns)
+
+	runs := map[opKey][]note{}
+	for _, n := range s.log {
+		if n.isRun() {
+			runs[n.op] = append(runs[n.op], n)
+		}
+	}
+	removed := s.removedRuns()
+
+	proposal := map[Tag]Record{}
+	for _, n := range s.log {
+		record, ok := found[n.tag]
+		if !ok || n.op == 0 || proposal[n.tag].find(n.request) != nil {
+			continue
+		}
+
+		// An owner stores a run before its record. If no owner of a majority has the run, the
+		// verdict was never chosen, or the key has been purged since.
+		v := chooseWinner(runs[n.op], removed[n.op])
+		if accepted := record.find(n.request); accepted != nil && s.seen.Covers(accepted.winner) {
+			v = *accepted
+		}
+
+		v.request, v.ballot = n.request, ballot
+		proposal[n.tag] = proposal[n.tag].Merge(Record{Ballot: ballot, verdicts: []verdict{v}})
+	}
+
+	return proposal
+}
+
+// removedRuns returns, for each operation, a removed run in each counter that has such a run.
+func (s *mapState) removedRuns() map[opKey][]exception {
+	removed := map[opKey][]exception{}
+
+	s.root.walkPaths(0, func(p pathHash, f *mapField) {
+		for i := range f.shares {
+			for _, inc := range f.shares[i].removed.recent {
+				if list := removed[inc.op]; len(list) == 0 || list[len(list)-1].path != p {
+					removed[inc.op] = append(list, exception{p, f.shares[i].dotOf(inc.seq)})
+				}
+			}
+		}
+	})
+
+	return removed
+}
+
+// chooseWinner returns a verdict for the earliest of an operation's runs, which are sorted by age.
+// In a counter from which a run was removed, that run wins instead, so that the increment stays
+// removed.
+func chooseWinner(runs []note, removed []exception) (v verdict) {
+	if len(runs) == 0 {
+		return v
+	}
+
+	v = verdict{winner: runs[0].dot, time: runs[0].time, hasSkipped: runs[0].hasSkipped}
+	for _, e := range removed {
+		if e.winner != v.winner {
+			v.exceptions = append(v.exceptions, e)
+		}
+	}
+
+	return v
+}
+
+// Fold returns an update with the given dot that cancels the losing runs of the decided operations,
+// and forgets their IDs. It renews nothing, and does not win over a concurrent removal. A majority
+// of the owners must have accepted the records, and o must include the object that they were
+// proposed for. Fold returns false if o notes none of the operations.
+func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, bool) {
+	s, _ := readAnyState(o)
+	f := folder{verdicts: map[opKey]*verdict{}, late: map[lateRun]bool{}, isNoted: map[opKey]bool{}}
+
+	for _, n := range s.log {
+		v := decided[n.tag].find(n.request)
+		if v == nil {
+			f.isNoted[n.op] = n.op != 0
+			continue
+		}
+
+		f.verdicts[n.op] = v
+		if n.isRun() && s.seen.Covers(v.winner) && !s.hasNote(v.winner, n.op) {
+			f.late[lateRun{n.op, n.time}] = true
+		}
+	}
+	if len(f.verdicts) == 0 {
+		return Update{}, false
+	}
+
+	s.log = slices.DeleteFunc(s.log, func(n note) bool { return f.verdicts[n.op] != nil })
+	f.dropLate(&s.root, nil)
+	s.root.walkPaths(0, f.forget)
+
+	return s.rewrite(o, dot), true
+}
+
+// A folder applies verdicts to the fields of a map.
+type folder struct {
+	verdicts map[opKey]*verdict
+	// late holds the losing runs that arrived after their winner had been forgotten. The entries of
+	// the other losers stay, because [mapState.resolveDuplicates] has dealt with them.
+	late map[lateRun]bool
+	// isNoted holds the operations that remain in the log.
+	isNoted map[opKey]bool
+}
+
+type lateRun struct {
+	op   opKey
+	time timestamp
+}
+
+func (f *folder) isLate(e *mapEntry) bool {
+	return f.late[lateRun{e.op, e.time}] && e.dot != f.verdicts[e.op].winner
+}
+
+// dropLate removes the entries of late runs at and below field. If a run has overwritten something
+// that the winner does not replace, its entries stay, because the field would otherwise be left
+// without a value. kept lists the runs that stay in an ancestor of the field.
+func (f *folder) dropLate(field *mapField, kept []version.Dot) {
+	if len(f.late) == 0 {
+		return
+	}
+
+	// Overwriting another late run destroys only what that run had overwritten.
+	through := map[timestamp]timestamp{}
+	for _, e := range field.entries {
+		if e.kind == entryOverwritten && f.isLate(&e) && e.time != f.verdicts[e.op].time && e.replaced < e.time {
+			through[e.time] = max(through[e.time], e.replaced)
+		}
+	}
+
+	for i := range field.entries {
+		e := &field.entries[i]
+		if e.kind == entryOverwritten || !f.isLate(e) {
+			continue
+		}
+
+		replaced := e.replaced
+		for older, ok := through[replaced]; ok; older, ok = through[replaced] {
+			replaced = older
+		}
+
+		v := f.verdicts[e.op]
+		e.backdate(v.time)
+		if (replaced >= v.time || replaced != 0 && v.hasSkipped) && !slices.Contains(kept, e.dot) {
+			kept = append(slices.Clip(kept), e.dot)
+		}
+	}
+
+	field.entries = slices.DeleteFunc(field.entries, func(e mapEntry) bool {
+		return f.isLate(&e) && !slices.Contains(kept, e.dot)
+	})
+	for _, child := range field.children {
+		f.dropLate(child, kept)
+	}
+}
+
+// forget settles the increments of a field, and removes the entries that were kept only because
+// their operations were unsettled.
+func (f *folder) forget(p pathHash, field *mapField) {
+	for i := range field.shares {
+		s := &field.shares[i]
+		s.added.recent = f.settle(s.added.recent, s, p)
+		s.removed.recent = f.settle(s.removed.recent, s, p)
+	}
+
+	// Of one actor's settled copies of a marker or member, only the newest is needed, because a
+	// removal that has seen it has seen the others.
+	var newer mapEntry
+	for i, e := range slices.Backward(field.entries) {
+		switch {
+		case f.isNoted[e.op]:
+		case e.kind == entryOverwritten,
+			e.kind.isRepeatable() && e.kind == newer.kind && e.text == newer.text && e.dot.Actor == newer.dot.Actor:
+			field.entries[i].kind = entryNone
+		default:
+			newer = e
+		}
+	}
+
+	field.entries = slices.DeleteFunc(field.entries, func(e mapEntry) bool { return e.kind == entryNone })
+}
+
+// settle returns a copy of increments, which belong to the share s of the counter at p, with the
+// verdicts applied.
+func (f *folder) settle(increments []increment, s *share, p pathHash) []increment {
+	increments = slices.Clone(increments)
+
+	for i, inc := range increments {
+		switch v := f.verdicts[inc.op]; {
+		case v == nil:
+		case v.wins(s.dotOf(inc.seq), p):
+			increments[i].op = 0
+		default:
+			increments[i] = increment{seq: inc.seq, isLost: true}
+		}
+	}
+
+	return increments
+}
