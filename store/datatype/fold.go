@@ -46,19 +46,47 @@ func (f fold) Restore(r Restoration) []object.Sibling {
 	if len(r.Live) == 0 {
 		return f.Base.Restore(r)
 	}
-	return withoutTombstones(r.Saved.Siblings)
+	return f.visibleSiblings(r.Saved, r.NowMS)
 }
 
 // Contribute returns the backed-up siblings, which reads then join with the stored ones.
-func (fold) Contribute(r Restoration) []object.Sibling {
+func (f fold) Contribute(r Restoration) []object.Sibling {
 	if r.isDeleted() {
 		return nil
 	}
-	return withoutTombstones(r.Saved.Siblings)
+	return f.visibleSiblings(r.Saved, r.Origin.BeganMS)
 }
 
-func withoutTombstones(siblings []object.Sibling) []object.Sibling {
-	return slices.DeleteFunc(slices.Clone(siblings), func(s object.Sibling) bool { return s.Tombstone })
+// visibleSiblings returns the siblings of o without its tombstones and lapsed values.
+func (f fold) visibleSiblings(o object.Object, nowMS int64) []object.Sibling {
+	parts, _ := partsOf(o, nowMS, f.parse)
+	lapsed := f.lapsedDots(o, parts, nowMS)
+	return slices.DeleteFunc(slices.Clone(o.Siblings), func(s object.Sibling) bool {
+		return s.Tombstone || slices.Contains(lapsed, s.Dot)
+	})
+}
+
+// maxLapsed is the number of lapsed values that a put keeps.
+const maxLapsed = 8
+
+// lapsedDots returns the dots of the lapsed values of o, latest expiry first. A value has lapsed if
+// it fits the mode but has expired and is not among parts, the result of [partsOf]. It becomes a
+// part again if a write arrives that renewed the key in time.
+func (f fold) lapsedDots(o object.Object, parts []part[decimal], nowMS int64) (dots []version.Dot) {
+	var lapsed []*object.Sibling
+	for i := range o.Siblings {
+		if s := &o.Siblings[i]; len(parts) > 0 && parts[0].Dot == s.Dot {
+			parts = parts[1:]
+		} else if s.Expired(nowMS) && f.Check(s.Value) == nil {
+			lapsed = append(lapsed, s)
+		}
+	}
+
+	slices.SortStableFunc(lapsed, func(s, t *object.Sibling) int { return cmp.Compare(t.ExpiresMS, s.ExpiresMS) })
+	for _, s := range lapsed {
+		dots = append(dots, s.Dot)
+	}
+	return dots
 }
 
 // parse parses a value. It returns an error that wraps [ErrModeMismatch] if the value does not fit
@@ -96,8 +124,11 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 	var visible object.Sibling
 	parts, mismatched := partsOf(o, nowMS, f.parse)
 	mismatched = distinct(mismatched)
+
+	// The reader does not see the lapsed values, so its next write must not replace them.
+	context := o.Vector.Without(f.lapsedDots(o, parts, nowMS)...)
 	if len(parts) == 0 {
-		return View{Live: mismatched}
+		return View{Live: mismatched, Context: context}
 	}
 
 	for i, p := range parts {
@@ -111,13 +142,13 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 
 	visible.Value = value.append(nil)
 	visible.ContentType = jsonType
-	return View{Live: append([]object.Sibling{visible}, mismatched...)}
+	return View{Live: append([]object.Sibling{visible}, mismatched...), Context: context}
 }
 
 // Apply merges a put with the concurrent values, that is, those that its context does not cover.
-// The result replaces these values and all deleted or expired siblings. Concurrent values that are
-// invalid for the mode remain as siblings. If merging does not change the client's value, its
-// original bytes are stored.
+// The result replaces these values and all tombstones. Concurrent values that are invalid for the
+// mode remain as siblings, and so do the latest [maxLapsed] lapsed values. If merging does not
+// change the client's value, its original bytes are stored.
 func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := f.Base.Apply(m, at)
 	if m.Deletes() {
@@ -134,22 +165,20 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	}
 
 	value := own
-	var parts []part[decimal]
-	var mismatched []object.Sibling
-
-	// Skip parsing if the context covers every sibling.
-	if slices.ContainsFunc(o.Siblings, func(t object.Sibling) bool { return !c.Covers(t.Dot) }) {
-		parts, mismatched = partsOf(o, nowMS, f.parse)
-	}
-
+	parts, mismatched := partsOf(o, nowMS, f.parse)
 	for _, p := range parts {
+		// A put continues the key's lifetime even if it replaces the value.
+		if p.startMS() < cmp.Or(s.SinceMS, nowMS) {
+			s.SinceMS = p.startMS()
+		}
 		if !c.Covers(p.Dot) {
 			value = f.join(value, p.parsed)
 			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, p.ExpiresMS)
 		}
 	}
 
-	var kept []version.Dot
+	kept := slices.DeleteFunc(f.lapsedDots(o, parts, nowMS), c.Covers)
+	kept = kept[:min(len(kept), maxLapsed)]
 	for _, t := range mismatched {
 		if !c.Covers(t.Dot) {
 			kept = append(kept, t.Dot)

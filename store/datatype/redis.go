@@ -104,8 +104,8 @@ func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 		s = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS)
 		err = nil
 	}
-	if err == nil && e.CanGrow() {
-		err = at.CheckSize(s.Value)
+	if err == nil && e.CanGrow() && at.CheckSize(s.Value) != nil {
+		err = at.CheckSize(crdt.WithoutExpired(s, at.NowMS))
 	}
 
 	return Update{Sibling: s, Supersedes: at.Object.Vector, Edited: result}, err

@@ -89,6 +89,9 @@ type part[T any] struct {
 	parsed T
 }
 
+// startMS returns the start of the part's lifetime, which includes the values that it renewed.
+func (p *part[T]) startMS() int64 { return cmp.Or(p.SinceMS, p.ModifiedMS) }
+
 // partsOf returns the siblings of o that contribute to its merged value at nowMS. It also returns
 // the live siblings that parse rejects.
 //
@@ -116,8 +119,8 @@ func partsOf[T any](
 	for earlier := true; earlier; {
 		earlier = false
 		for i := range parts {
-			if s := &parts[i]; !s.Expired(sinceMS) && s.ModifiedMS < sinceMS {
-				sinceMS, earlier = s.ModifiedMS, true
+			if s := &parts[i]; !s.Expired(sinceMS) && s.startMS() < sinceMS {
+				sinceMS, earlier = s.startMS(), true
 			}
 		}
 	}

@@ -31,6 +31,7 @@ const (
 	siblingValue       protowire.Number = 9
 	siblingAttempt     protowire.Number = 10
 	siblingDefaultTTL  protowire.Number = 11
+	siblingSince       protowire.Number = 12
 
 	metaName  protowire.Number = 1
 	metaValue protowire.Number = 2
@@ -109,6 +110,9 @@ func (s *Sibling) size() int {
 	if s.IsExpiryDefault {
 		n += sizeInt(1)
 	}
+	if s.SinceMS != 0 {
+		n += sizeInt(uint64(s.SinceMS))
+	}
 
 	return n + sizeNonEmpty(len(s.Value))
 }
@@ -145,6 +149,9 @@ func (s *Sibling) append(dst []byte) []byte {
 	}
 	if s.IsExpiryDefault {
 		dst = appendInt(dst, siblingDefaultTTL, 1)
+	}
+	if s.SinceMS != 0 {
+		dst = appendInt(dst, siblingSince, uint64(s.SinceMS))
 	}
 
 	return dst
@@ -360,6 +367,8 @@ func decodeSibling(b []byte) (Sibling, error) {
 			s.ModifiedMS = int64(f.int)
 		case siblingExpires:
 			s.ExpiresMS = int64(f.int)
+		case siblingSince:
+			s.SinceMS = int64(f.int)
 		case siblingValue:
 			s.Value = slices.Clip(f.bytes)
 		case siblingAttempt:

@@ -1,7 +1,9 @@
 package object
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"math"
 	"slices"
 
@@ -90,6 +92,10 @@ type Sibling struct {
 	// ExpiresMS is the time at which the value expires, in Unix milliseconds, or 0 if it never
 	// expires.
 	ExpiresMS int64
+	// SinceMS is set if the write renewed a maximum or minimum. It is the start of the unbroken
+	// period in which the key had a value before ModifiedMS, in Unix milliseconds.
+	// The replica that applies the write computes it, so it is sent only as part of an [Object].
+	SinceMS int64 `rpc:"-"`
 }
 
 // Expired reports whether the sibling has expired at nowMS, in Unix milliseconds.
@@ -263,8 +269,23 @@ func (s Sibling) HasGarbage() bool {
 // register may only change through consensus. An expired map still records which fields it removed
 // and which requests it applied, and a late write or a retry would otherwise bring those back.
 func (o Object) keepsExpired() bool {
-	return o.IsRegister() ||
-		slices.ContainsFunc(o.Siblings, Sibling.HoldsState)
+	return o.IsRegister() || slices.ContainsFunc(o.Siblings, mayBeRenewed)
+}
+
+// RedisStateType is the content type of a sibling that holds the state of a Redis set, hash or
+// counter (see package crdt). Like [MapStateType], it ends in the format version.
+const RedisStateType = "\x00cells1"
+
+// mayBeRenewed reports whether a concurrent write can extend the lifetime of s without holding a
+// copy of it. That is true of maps, counters, Redis sets and hashes, maxima and minima. Any JSON
+// number may be a maximum, because neither a store nor a fallback applies the bucket's mode.
+func mayBeRenewed(s Sibling) bool {
+	if s.HoldsState() || s.ContentType == RedisStateType {
+		return true
+	}
+
+	v := bytes.TrimSpace(s.Value)
+	return s.ExpiresMS != 0 && len(v) > 0 && (v[0] == '-' || '0' <= v[0] && v[0] <= '9') && json.Valid(v)
 }
 
 // minDropBytes is the smallest content size at which dropping an expired value is worthwhile.
@@ -273,7 +294,7 @@ const minDropBytes = 128
 
 // DropAtMS returns the time at which the expired values of o should be dropped, in Unix
 // milliseconds. It returns [math.MaxInt64] if no value is large enough to be worth dropping, if a
-// value never expires, or if o is a register or a map.
+// value never expires, or if o must keep its expired values until it is purged.
 func (o Object) DropAtMS() int64 {
 	for i := range o.Siblings {
 		if s := &o.Siblings[i]; !s.Tombstone && s.contentSize() >= minDropBytes && !o.keepsExpired() {
@@ -406,6 +427,7 @@ var (
 			siblingValue:       protowire.BytesType,
 			siblingAttempt:     protowire.VarintType,
 			siblingDefaultTTL:  protowire.VarintType,
+			siblingSince:       protowire.VarintType,
 		},
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,

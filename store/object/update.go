@@ -219,7 +219,7 @@ func chooseSibling(s, t Sibling) Sibling {
 
 func sameSibling(s, t *Sibling) bool {
 	return s.Dot == t.Dot && s.Op == t.Op && s.Attempt == t.Attempt && s.Tombstone == t.Tombstone &&
-		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS &&
+		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS && s.SinceMS == t.SinceMS &&
 		s.IsExpiryDefault == t.IsExpiryDefault && s.ContentType == t.ContentType &&
 		slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
 }

@@ -3,13 +3,34 @@ package crdt
 import (
 	"encoding/binary"
 
+	"starling/store/object"
 	"starling/store/varint"
 	"starling/store/version"
 )
 
-// encodedType is the content type of a sibling that holds an encoded state. It ends in the format
-// version. Clients cannot store it, because their content types may not contain control characters.
-const encodedType = "\x00cell1"
+// stringStateType is the content type of an encoded state that holds only a plain string. Other
+// states have [object.RedisStateType]. Both end in the format version. Clients cannot store them,
+// because their content types may not contain control characters.
+const stringStateType = "\x00cell1"
+
+func isEncoded(s *object.Sibling) bool {
+	return s.ContentType == stringStateType || s.ContentType == object.RedisStateType
+}
+
+// contentType returns the content type for c, which tells the store whether it may drop the value
+// once it has expired. A plain string may be dropped, because a renewal holds all of it.
+func (c state) contentType() string {
+	for _, l := range c.generations {
+		if !l.isPlainString() {
+			return object.RedisStateType
+		}
+	}
+	return stringStateType
+}
+
+// followsBit is set in the encoded kind of a generation whose encoding includes follows and
+// lapsedMS.
+const followsBit Kind = 1 << 5
 
 // defaultExpiryBit is set in the encoded kind of a generation whose expiry is the bucket's default.
 const defaultExpiryBit Kind = 1 << 4
@@ -18,7 +39,8 @@ const defaultExpiryBit Kind = 1 << 4
 // prefixed with their length:
 //
 //	state       floor:timestamp, generations
-//	generation  created:timestamp, kind, expiresMS, expirySet:timestamp, seen:dots, entries
+//	generation  created:timestamp, kind, expiresMS, expirySet:timestamp,
+//	            [follows:dots, lapsedMS], seen:dots, entries
 //	entry       name, written:timestamp, then 0 and the value, or 1 and the sum
 //	timestamp   ms, dot
 //	dot         actor (8 bytes, big-endian), sequence
@@ -29,14 +51,17 @@ func (c state) encode() []byte {
 		if l.isExpiryDefault {
 			kind |= defaultExpiryBit
 		}
+		if len(l.follows) > 0 || l.lapsedMS != 0 {
+			kind |= followsBit
+		}
 
 		b = appendInt(appendTimestamp(b, l.created), kind)
 		b = appendTimestamp(appendInt(b, l.expiresMS), l.expirySet)
-		b = appendInt(b, len(l.seen))
-		for _, d := range l.seen {
-			b = appendDot(b, d)
+		if kind&followsBit != 0 {
+			b = appendInt(appendDots(b, l.follows), l.lapsedMS)
 		}
 
+		b = appendDots(b, l.seen)
 		b = appendInt(b, len(l.entries))
 		for _, e := range l.entries {
 			b = appendTimestamp(appendBytes(b, e.name), e.written)
@@ -58,6 +83,14 @@ func appendInt[T int | int64 | uint64 | Kind](b []byte, n T) []byte {
 func appendBytes[T string | []byte](b []byte, s T) []byte { return append(appendInt(b, len(s)), s...) }
 
 func appendTimestamp(b []byte, s timestamp) []byte { return appendDot(appendInt(b, s.ms), s.dot) }
+
+func appendDots(b []byte, v version.Vector) []byte {
+	b = appendInt(b, len(v))
+	for _, d := range v {
+		b = appendDot(b, d)
+	}
+	return b
+}
 
 func appendDot(b []byte, d version.Dot) []byte {
 	return appendInt(binary.BigEndian.AppendUint64(b, uint64(d.Actor)), d.Seq)
@@ -96,6 +129,12 @@ func decodeList[T any](d *stateDecoder, minBytes int, item func() T, compare fun
 
 func (d *stateDecoder) generation() generation {
 	l := generation{created: d.timestamp(), kind: Kind(d.Varint()), expiresMS: d.Varint(), expirySet: d.timestamp()}
+	if l.kind&followsBit != 0 {
+		l.kind &^= followsBit
+		l.follows = decodeList(d, minDotBytes, d.dot, version.Dot.Compare)
+		l.lapsedMS = d.Varint()
+	}
+
 	l.kind, l.isExpiryDefault = l.kind&^defaultExpiryBit, l.kind&defaultExpiryBit != 0
 	if l.kind < String || l.kind > Hash {
 		d.Fail("unknown kind")

@@ -25,6 +25,20 @@
 // A restore from another bucket's backup adds a [Contribution]: a generation that is older than any
 // write, so that it combines with what clients have added and loses to any SET or DEL.
 //
+// # Expiry
+//
+// An expiry hides a generation but removes nothing, because another replica may have renewed the
+// generation in time. An edit of an expired key starts a new generation next to the expired ones,
+// and records which writes it follows. An earlier generation is visible again only if its expiry
+// was set by a write that no later generation follows. A replica that has merely missed an EXPIRE
+// therefore cannot bring a generation back, even after the other replicas have discarded it.
+//
+// An EXPIRE also extends the concurrent generations that its replica had not received, if their
+// expiry was set earlier and had not passed when the renewed generation was created.
+//
+// A key keeps a limited amount of expired data (expiry.go). If a discarded generation was renewed,
+// it returns as the renewing replica has it, without the edits that this replica has missed.
+//
 // # Requirements
 //
 //   - [Replace] and [Edit.Apply] must run atomically with the read and write of the object, using a
@@ -38,13 +52,15 @@
 // # Invariants
 //
 //  1. The join is idempotent, commutative and associative, and every write
-//     moves the state up in the lattice.
+//     moves the state up in the lattice, except that it may discard expired data.
 //  2. On a single replica, edits behave like the Redis commands.
 //  3. An increment counts exactly once for as long as its generation lasts.
 //  4. A removal removes only the entries that it has seen.
 //  5. A sibling expires no earlier than its contents, and depends on no other
-//     sibling. So a replica that missed an EXPIRE destroys nothing when it drops
-//     its expired sibling.
+//     sibling. The store drops an expired sibling only if it is a plain string,
+//     which a renewal holds in full.
+//  6. Within the limits on expired data, an entry is visible until it is removed
+//     or the last expiry that any replica set for its generation has passed.
 //
 // # Format
 //

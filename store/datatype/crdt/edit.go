@@ -118,6 +118,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	res.N = 1
 	at := c.newest().next(dot, nowMS)
 	c.keepOnly(old.Kind, nowMS)
+	c.trimExpired(maxExpiredBytes, nowMS)
 
 	switch e.Verb {
 	case Assign:
@@ -137,21 +138,19 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	case Delete:
 		return object.Sibling{Dot: dot, ModifiedMS: at.ms, Tombstone: true}, res, nil
 	case Expire:
-		for i := range c.generations {
-			c.generations[i].expire(e, at)
-		}
+		c.setExpiry(e, at, nowMS)
 	case Increment:
 		if res.N, err = e.count(old); err != nil {
 			return s, res, err
 		}
-		c.openGeneration(e, at, nowMS).increment(e.Name, e.Delta, at)
+		c.openGeneration(e, o.Vector, at, nowMS).increment(e.Name, e.Delta, at)
 	case Add:
-		l := c.openGeneration(e, at, nowMS)
+		l := c.openGeneration(e, o.Vector, at, nowMS)
 		fields := e.byName()
-		res.N = int64(len(fields) - c.remove(fields))
+		res.N = int64(len(fields) - c.remove(e.Kind, fields, nowMS))
 		l.add(fields, at)
 	case Remove:
-		res.N = int64(c.remove(e.byName()))
+		res.N = int64(c.remove(e.Kind, e.byName(), nowMS))
 		if res.N == 0 {
 			return s, res, ErrUnchanged
 		}
@@ -217,58 +216,78 @@ func (e *Edit) byName() map[string][]byte {
 	return fields
 }
 
-// keepOnly clears the generations that have expired or are not of the given kind. Reads already
+// keepOnly clears the unexpired generations that are not of the given kind. Reads already
 // ignore them, and a later edit must not make them visible.
 func (c *state) keepOnly(kind Kind, nowMS int64) {
 	for i := range c.generations {
-		if l := &c.generations[i]; l.kind != kind || l.expired(nowMS) {
+		if l := &c.generations[i]; l.kind != kind && !l.expired(nowMS) {
 			l.entries = nil
 		}
 	}
 }
 
-// openGeneration returns the generation to which e should add its entries. It starts a new
-// generation if the key is absent.
-func (c *state) openGeneration(e *Edit, at timestamp, nowMS int64) *generation {
+// longestLived returns the visible generation that expires last, or nil if the key is absent. It
+// returns a restored generation only if there is no other, because any SET or DEL ends it.
+func (c *state) longestLived(nowMS int64) (best *generation) {
 	for i, l := range slices.Backward(c.generations) {
-		if len(l.entries) > 0 {
-			return &c.generations[i]
+		if len(l.entries) == 0 || l.expired(nowMS) {
+			continue
+		}
+
+		if best == nil || !l.isRestored() && object.LaterExpiry(best.expiresMS, l.expiresMS) != best.expiresMS {
+			best = &c.generations[i]
 		}
 	}
+	return best
+}
 
+// openGeneration returns the generation to which e should add its entries. It starts a new
+// generation if the key is absent. seen is the vector of the object that holds c.
+func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS int64) *generation {
+	if l := c.longestLived(nowMS); l != nil {
+		return l
+	}
+
+	var follows version.Vector
 	if len(c.generations) > 0 {
 		last := &c.generations[len(c.generations)-1]
 		if last.kind == e.Kind && !last.expired(nowMS) {
 			// The key is empty only because all its fields were removed. Reuse the generation,
 			// because replacing it would discard concurrent additions.
 			last.expire(e, at)
+			last.lapsedMS = max(last.lapsedMS, at.ms)
 			return last
 		}
 
-		// Set the floor just above the old generations, so that it stays below any generation that
-		// another replica creates concurrently.
-		c.floor = last.created
-		c.floor.dot.Seq++
+		// Raising the floor would also end a generation that another replica has renewed.
+		follows = seen
 	}
 
-	c.generations = []generation{{
+	kept := c.generations[max(0, len(c.generations)-maxExpired):]
+	c.generations = append(kept, generation{
 		created:         at,
 		kind:            e.Kind,
 		expiresMS:       e.ExpiresMS,
 		isExpiryDefault: e.IsExpiryDefault,
 		expirySet:       at,
-	}}
+		follows:         follows,
+	})
 
-	return &c.generations[0]
+	return &c.generations[len(kept)]
 }
 
-// remove removes the fields with these names, and returns how many there were.
-func (c *state) remove(fields map[string][]byte) int {
+// remove removes the fields with these names, and returns how many were visible. It includes the
+// expired generations, so that a renewal does not bring back a removed or overwritten field.
+func (c *state) remove(kind Kind, fields map[string][]byte, nowMS int64) int {
 	found := map[string]bool{}
-	for i := range c.generations {
-		c.generations[i].entries = slices.DeleteFunc(c.generations[i].entries, func(e entry) bool {
+	for i, l := range c.generations {
+		if l.kind != kind {
+			continue
+		}
+
+		c.generations[i].entries = slices.DeleteFunc(l.entries, func(e entry) bool {
 			_, named := fields[e.name]
-			if named {
+			if named && !l.expired(nowMS) {
 				found[e.name] = true
 			}
 			return named

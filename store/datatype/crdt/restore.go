@@ -42,8 +42,7 @@ func Contribute(saved object.Object, dot version.Dot, destination version.Actor,
 		return Contribution{}, false
 	}
 
-	c.keepOnly(v.Kind, atMS)
-	entries := c.sortedEntries()
+	entries := c.liveEntries(v.Kind, atMS)
 
 	at := timestamp{v.ModifiedMS - restoredOffsetMS, dot}
 	l := generation{
@@ -92,7 +91,8 @@ func combine(entries []entry, at timestamp) entry {
 // kind of value.
 func (c Contribution) CanJoin(o object.Object, nowMS int64) bool {
 	stored := stateOf(o)
-	if stored.floor.compare(c.generation.created) > 0 {
+	wasRecreated := slices.ContainsFunc(stored.generations, func(l generation) bool { return len(l.follows) > 0 })
+	if wasRecreated || stored.floor.compare(c.generation.created) > 0 {
 		return false
 	}
 	if kind := stored.read(nowMS).Kind; kind != None {
@@ -101,9 +101,7 @@ func (c Contribution) CanJoin(o object.Object, nowMS int64) bool {
 
 	// A set or hash from which all fields were removed has no value either, but the client removed
 	// only the fields that it saw.
-	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool {
-		return s.Tombstone && !isDroppedEmptyState(&s)
-	}) &&
+	return !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Tombstone }) &&
 		!slices.ContainsFunc(stored.generations, func(l generation) bool { return len(l.entries) > 0 })
 }
 
@@ -111,8 +109,7 @@ func (c Contribution) CanJoin(o object.Object, nowMS int64) bool {
 // more than 64 bits at nowMS, in Unix milliseconds. A read would return the wrapped sum.
 func Overflows(o object.Object, nowMS int64) bool {
 	c := stateOf(o)
-	c.keepOnly(c.read(nowMS).Kind, nowMS)
-	for field := range groupByField(c.sortedEntries()) {
+	for field := range groupByField(c.liveEntries(c.read(nowMS).Kind, nowMS)) {
 		if fieldOverflows(field) {
 			return true
 		}
@@ -144,10 +141,12 @@ func fieldOverflows(entries []entry) bool {
 	return !restored.Add(&restored, big.NewInt(increments)).IsInt64()
 }
 
-// sortedEntries returns the entries of all generations, sorted by byField.
-func (c state) sortedEntries() (entries []entry) {
+// liveEntries returns the entries of the unexpired generations of one kind, sorted by byField.
+func (c state) liveEntries(kind Kind, nowMS int64) (entries []entry) {
 	for _, l := range c.generations {
-		entries = append(entries, l.entries...)
+		if l.kind == kind && !l.expired(nowMS) {
+			entries = append(entries, l.entries...)
+		}
 	}
 	slices.SortFunc(entries, byField)
 	return entries
@@ -165,13 +164,13 @@ func (c Contribution) Replace(o object.Object, dot version.Dot, nowMS int64) obj
 	at := newest(o).next(dot, nowMS)
 	l.created, l.expirySet = at, at
 
-	value := state{floor: at, generations: []generation{l}}.encode()
+	next := state{floor: at, generations: []generation{l}}
 	return object.Sibling{
 		Dot:         dot,
 		ModifiedMS:  at.ms,
 		ExpiresMS:   l.expiresMS,
-		ContentType: encodedType,
-		Value:       value,
+		ContentType: next.contentType(),
+		Value:       next.encode(),
 	}
 }
 

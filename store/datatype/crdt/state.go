@@ -43,6 +43,15 @@ type generation struct {
 	entries   []entry        // sorted by byField
 	// isExpiryDefault changes only together with expiresMS and expirySet.
 	isExpiryDefault bool
+	// follows covers the writes that the creating replica had seen, if it had earlier generations.
+	// The key was absent in spite of those writes, so none of them is a renewal. It never changes.
+	follows version.Vector
+	// lapsedMS, unless zero, is a time after created. The generation does not renew others that had
+	// expired by then, because the replica that set its expiry knew that it was too late for them.
+	lapsedMS int64
+	// isEnded is true if a later generation follows the write that set the expiry. The generation
+	// then counts as expired on every clock. isEnded is derived by markEnded, and is not stored.
+	isEnded bool
 }
 
 // An entry is either a value of a field, or the sum of one actor's increments of that field.
@@ -54,13 +63,18 @@ type entry struct {
 	sum       int64
 }
 
+// isPlainString reports whether l holds the value of a SET without any increments.
+func (l *generation) isPlainString() bool {
+	return l.kind == String && len(l.entries) == 1 && !l.entries[0].isCounter
+}
+
+func (l *generation) isRestored() bool { return l.created == restoredGeneration(l.kind) }
+
 func byField(a, b entry) int {
 	return cmp.Or(cmp.Compare(a.name, b.name), a.written.compare(b.written))
 }
 
 func byCreation(a, b generation) int { return a.created.compare(b.created) }
-
-func (l *generation) expired(nowMS int64) bool { return l.expiresMS != 0 && l.expiresMS <= nowMS }
 
 // newest returns the timestamp that a write must exceed to replace all of c.
 func (c state) newest() timestamp {
@@ -70,35 +84,32 @@ func (c state) newest() timestamp {
 	return c.generations[len(c.generations)-1].created
 }
 
-// stateOf returns the join of an object's siblings. Only the bytes of values share memory with o.
-func stateOf(o object.Object) (c state) {
+// stateOf returns the state of an object, with all renewals applied. Only the bytes of values share
+// memory with o.
+func stateOf(o object.Object) state {
+	c := joinSiblings(o)
+	c.spreadRenewals()
+	c.markEnded()
+	return c
+}
+
+func joinSiblings(o object.Object) (c state) {
 	for i := range o.Siblings {
 		c = join(c, siblingState(&o.Siblings[i]))
 	}
 	return c
 }
 
-// emptiedMS is the modification time of a sibling whose key was never replaced or deleted, and has
-// had all its fields removed. The store replaces such a sibling with a tombstone, just like an
-// expired value. A restore must tell the two apart, because it keeps only an expired key deleted.
-const emptiedMS = 1
-
-func isDroppedEmptyState(s *object.Sibling) bool {
-	return s.Tombstone && s.ExpiresMS != 0 && s.ModifiedMS == emptiedMS
-}
-
 func siblingState(s *object.Sibling) state {
 	at := timestamp{s.ModifiedMS, s.Dot}
 	switch {
-	case isDroppedEmptyState(s):
-		return state{}
 	case s.Tombstone && s.ExpiresMS != 0:
 		// This tombstone replaces an expired value. It still supersedes older generations, but not
 		// the value's own generation, whose expiry another replica may have extended.
 		return state{floor: timestamp{ms: s.ModifiedMS}}
 	case s.Tombstone:
 		return state{floor: at}
-	case s.ContentType == encodedType:
+	case isEncoded(s):
 		if c, ok := decode(s.Value); ok {
 			return c
 		}
@@ -126,21 +137,16 @@ func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
 		Dot:         dot,
 		ModifiedMS:  c.floor.ms,
 		ExpiresMS:   nowMS,
-		ContentType: encodedType,
+		ContentType: c.contentType(),
 		Value:       c.encode(),
 	}
 
-	isEmpty := true
 	for _, l := range c.generations {
-		if len(l.entries) > 0 {
+		if len(l.entries) > 0 && !l.isEnded {
 			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, l.expiresMS)
-			isEmpty = false
 		}
 	}
 
-	if isEmpty && c.floor == (timestamp{}) {
-		s.ModifiedMS = emptiedMS
-	}
 	return s
 }
 
@@ -175,6 +181,7 @@ func joinGenerations(a, b generation) generation {
 		l = b
 	}
 
+	l.lapsedMS = max(a.lapsedMS, b.lapsedMS)
 	l.seen = version.Merge(a.seen, b.seen)
 	l.entries = JoinObserved(Observed[entry]{a.entries, a.seen}, Observed[entry]{b.entries, b.seen},
 		byField, func(e entry) version.Dot { return e.written.dot }, func(e, _ entry) entry { return e })
@@ -185,7 +192,7 @@ func joinGenerations(a, b generation) generation {
 // common case. Otherwise it returns nil.
 func singleSetSibling(o object.Object) *object.Sibling {
 	if len(o.Siblings) == 1 {
-		if s := &o.Siblings[0]; !s.Tombstone && s.ContentType != encodedType {
+		if s := &o.Siblings[0]; !s.Tombstone && !isEncoded(s) {
 			return s
 		}
 	}
@@ -238,7 +245,7 @@ func withFields(s object.Sibling, kind Kind, fields map[string][]byte) object.Si
 	}
 
 	l.add(fields, at)
-	s.ContentType = encodedType
+	s.ContentType = object.RedisStateType
 	s.Value = state{floor: at, generations: []generation{l}}.encode()
 	return s
 }

@@ -149,16 +149,16 @@ func TestJoinLaws(t *testing.T) {
 		for range 60 {
 			r, other := pick(rng, rs...), pick(rng, rs...)
 			r.nowMS += rng.Int64N(2)
-			before := stateOf(r.Object)
+			before := joinSiblings(r.Object)
 			if rng.IntN(3) == 0 {
 				r.hear(other)
-				same("what objects merge to", stateOf(r.Object), join(before, stateOf(other.Object)))
+				same("what objects merge to", joinSiblings(r.Object), join(before, joinSiblings(other.Object)))
 			} else {
 				_, _ = r.apply(randomEdit(rng, r.nowMS)) // Some edits are expected to be rejected.
-				same("moving up", stateOf(r.Object), join(before, stateOf(r.Object)))
+				same("moving up", joinSiblings(r.Object), join(before, joinSiblings(r.Object)))
 			}
 
-			a := stateOf(r.Object)
+			a := joinSiblings(r.Object)
 			b := pick(rng, cells...)
 			c := pick(rng, cells...)
 			same("idempotent", join(a, a), a)

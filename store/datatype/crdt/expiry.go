@@ -1,0 +1,118 @@
+package crdt
+
+import (
+	"slices"
+
+	"starling/store/object"
+)
+
+// Limits on the expired generations that a key keeps in case another replica has renewed them.
+// Every edit copies these generations, so the limits are low.
+const (
+	// maxExpired is the number of generations that are kept when a new generation starts.
+	maxExpired = 4
+	// maxExpiredBytes limits the approximate total size of their entries.
+	maxExpiredBytes = 64 << 10
+)
+
+func (l *generation) expired(nowMS int64) bool {
+	return l.isEnded || l.expiresMS != 0 && l.expiresMS <= nowMS
+}
+
+// setExpiry applies an [Expire] edit to the generations that have not expired.
+func (c state) setExpiry(e *Edit, at timestamp, nowMS int64) {
+	var lapsedMS int64
+	for _, l := range c.generations {
+		if l.expiresMS <= nowMS {
+			lapsedMS = max(lapsedMS, l.expiresMS)
+		}
+	}
+
+	for i := range c.generations {
+		if l := &c.generations[i]; !l.expired(nowMS) {
+			l.expire(e, at)
+			if lapsedMS > max(l.created.ms, l.lapsedMS) {
+				l.lapsedMS = lapsedMS
+			}
+		}
+	}
+}
+
+// renews reports whether the expiry of l extends to other, because l existed before other expired,
+// and has since got a longer lifetime from a later command.
+func (l *generation) renews(other *generation) bool {
+	switch {
+	case l.kind != other.kind || len(l.entries) == 0 || l.expirySet == l.created:
+		return false
+	case l.isRestored() || other.isRestored(): // See AdoptExpiry.
+		return false
+	case other.isPlainString() || l.follows.Covers(other.expirySet.dot):
+		return false
+	}
+
+	return max(l.created.ms, l.lapsedMS) < other.expiresMS &&
+		l.expirySet.compare(other.expirySet) > 0 &&
+		object.LaterExpiry(l.expiresMS, other.expiresMS) != other.expiresMS
+}
+
+// spreadRenewals applies each renewal to the generations that its replica had not received, because
+// EXPIRE applies to the whole key. A renewed generation can in turn renew an older generation.
+func (c state) spreadRenewals() {
+	for changed := true; changed; {
+		changed = false
+		for _, l := range slices.Backward(c.generations) {
+			for i := range c.generations {
+				if other := &c.generations[i]; l.renews(other) {
+					other.expiresMS, other.isExpiryDefault = l.expiresMS, l.isExpiryDefault
+					other.expirySet = l.expirySet
+					changed = true
+				}
+			}
+		}
+	}
+}
+
+// markEnded sets isEnded in every generation.
+func (c state) markEnded() {
+	for i := range c.generations {
+		l := &c.generations[i]
+		l.isEnded = slices.ContainsFunc(c.generations[i+1:], func(later generation) bool {
+			return later.follows.Covers(l.expirySet.dot)
+		})
+	}
+}
+
+// trimExpired discards the entries of the expired generations that do not fit in limit bytes,
+// preferring to keep the newest. It also forgets having seen these entries, because a join would
+// otherwise remove them from a renewed copy.
+func (c state) trimExpired(limit int, nowMS int64) {
+	for i, l := range slices.Backward(c.generations) {
+		if !l.expired(nowMS) {
+			continue
+		}
+
+		size := 0
+		for _, e := range l.entries {
+			size += minEntryBytes + len(e.name) + len(e.value)
+		}
+
+		if size <= limit {
+			limit -= size
+		} else {
+			c.generations[i].entries, c.generations[i].seen = nil, nil
+		}
+	}
+}
+
+// WithoutExpired returns the encoded value of s, a result of [Edit.Apply], as it would be if the
+// key had no history of expiries at nowMS. Size limits apply to this value, so that expired data
+// never causes an edit to be rejected.
+func WithoutExpired(s object.Sibling, nowMS int64) []byte {
+	c := siblingState(&s)
+	c.markEnded()
+	c.generations = slices.DeleteFunc(c.generations, func(l generation) bool { return l.expired(nowMS) })
+	for i := range c.generations {
+		c.generations[i].follows = nil
+	}
+	return c.encode()
+}

@@ -1,0 +1,156 @@
+package crdt
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"testing"
+)
+
+// history is an oracle that forgets nothing.
+type history map[event]bool
+
+// An event adds a bit to the key, or keeps the key alive until expiresMS.
+type event struct{ atMS, bit, expiresMS int64 }
+
+// read returns the bits since whose addition the key has been alive without a break.
+func (h history) read(nowMS int64) (bits int64) {
+	for atMS, isOlder := nowMS, true; isOlder; atMS-- {
+		isOlder = false
+		for e := range h {
+			isOlder = isOlder || e.atMS < atMS && atMS < e.expiresMS
+			if e.atMS == atMS {
+				bits |= e.bit
+			}
+		}
+	}
+	return bits
+}
+
+func (r *replica) bits() int64 {
+	v := Read(r.Object, r.nowMS)
+	bits, _ := ParseInt(v.Bytes)
+	for _, f := range v.Fields {
+		bit, _ := ParseInt([]byte(f.Name))
+		bits |= bit
+	}
+	return bits
+}
+
+func TestRenewalsMatchOracle(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		rs, histories := replicas(0, 0, 0), []history{{}, {}, {}}
+		isExact := true
+
+		for step := range int64(60) {
+			i, j := rng.IntN(3), rng.IntN(3)
+			r, h := rs[i], histories[i]
+			r.nowMS = 100 + step
+			r.Object = r.DropExpired(r.nowMS)
+			existed := r.bits() != 0
+			renew := func() {
+				r.do(t, expire(r.nowMS+8))
+				h[event{atMS: r.nowMS, expiresMS: r.nowMS + 8}] = true
+			}
+
+			switch rng.IntN(3) {
+			case 0:
+				r.hear(rs[j])
+				maps.Copy(h, histories[j])
+			case 1:
+				if existed {
+					renew()
+				}
+			default:
+				isExact = isExact && (existed || len(stateOf(r.Object).generations) <= maxExpired)
+				bit := int64(1) << step
+				r.do(t, []Edit{incr(bit), sadd(fmt.Sprint(bit)), hincr(fmt.Sprint(bit))}[seed%3])
+				h[event{atMS: r.nowMS, bit: bit}] = true
+				if !existed {
+					renew()
+				}
+			}
+
+			if want := h.read(r.nowMS); r.bits()&^want != 0 || isExact && r.bits() != want {
+				t.Fatalf("seed %d, step %d: read %b, want %b", seed, step, r.bits(), want)
+			}
+		}
+	}
+}
+
+// A rate limiter discards its old windows. Another replica's copy of such a window returns only if
+// that replica has renewed it, and not if it has merely missed the EXPIRE.
+func TestDiscardedGenerationReturnsOnlyIfRenewed(t *testing.T) {
+	for want, concurrent := range map[int64]Edit{1: incr(5), 101: expire(9000)} {
+		rs := replicas(100, 101)
+		a, b := rs[0], rs[1]
+		a.do(t, incr(100))
+		b.hear(a)
+		b.do(t, concurrent)
+
+		for range 100 {
+			a.do(t, expire(a.nowMS+5))
+			a.nowMS += 10
+			a.do(t, incr(1))
+		}
+		if a.Size() > 512 {
+			t.Errorf("the key has %d bytes", a.Size())
+		}
+
+		if a.hear(b); a.bits() != want {
+			t.Errorf("after %+v: %v, want %d", concurrent, a, want)
+		}
+	}
+}
+
+func TestLargeExpiredValuesFreeTheirSpace(t *testing.T) {
+	large := strings.Repeat("x", maxExpiredBytes)
+	rs := replicas(100, 101, 100)
+	a, b, text := rs[0], rs[1], rs[2]
+	text.do(t, set(large), expire(200))
+	if n := text.DropExpired(300).Size(); n > 128 {
+		t.Errorf("an expired string has %d bytes", n)
+	}
+
+	a.do(t, hset("1", large), expire(200))
+	b.hear(a)
+	b.do(t, expire(900))
+	a.nowMS = 300
+	a.do(t, hset("2", ""))
+	if a.Size() > 512 {
+		t.Errorf("the new hash has %d bytes", a.Size())
+	}
+
+	if a.hear(b); a.bits() != 3 {
+		t.Errorf("the renewed hash has the fields %b, want 11", a.bits())
+	}
+}
+
+func TestSlowClockDoesNotSeeThePreviousGeneration(t *testing.T) {
+	rs := replicas(100, 150)
+	a, slow := rs[0], rs[1]
+	a.do(t, incr(100), expire(200))
+	a.nowMS = 200
+	a.do(t, incr(1))
+	slow.hear(a)
+	slow.do(t, expire(900))
+	if slow.bits() != 1 {
+		t.Error(slow)
+	}
+}
+
+func TestLateExpireDoesNotRenewAnotherGeneration(t *testing.T) {
+	rs := replicas(100, 110)
+	a, b := rs[0], rs[1]
+	a.do(t, incr(1), expire(500))
+	b.do(t, incr(2), expire(200))
+	a.hear(b)
+	a.do(t, incr(4)) // This increment lives as long as the key.
+	a.nowMS = 300
+	a.do(t, expire(900))
+	if a.String() != "string 5 until 900" {
+		t.Error(a)
+	}
+}
