@@ -1,19 +1,14 @@
 package coordinator
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"starling/internal/clustertest"
-	"starling/internal/rpc/rpctest"
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
@@ -23,6 +18,9 @@ import (
 )
 
 var counting = bucket.Properties{Mode: datatype.Counter}
+
+// maxSettledBytes bounds the size of a counter that notes at most datatype.SettleAt operations.
+const maxSettledBytes = 1500
 
 // addReq returns an increment with an operation ID.
 func addReq(key string, delta int64) Write {
@@ -34,12 +32,16 @@ func addTo(t *testing.T, o object.Object, actor version.Actor, ops []object.OpID
 	t.Helper()
 	from := o.Vector.Max(actor)
 	for i, delta := range deltas {
-		seen, s, err := new(datatype.ClaimOutcome).Add(o,
-			version.Dot{Actor: actor, Seq: from + uint64(i) + 1}, ops[i], delta, time.Now().UnixMilli())
+		m := datatype.Mutation{Op: &datatype.Add{Delta: delta}, Attempt: datatype.Attempt{ID: ops[i]}}
+		u, err := datatype.Counter.Type().Apply(m, datatype.Target{
+			Object: o,
+			Dot:    version.Dot{Actor: actor, Seq: from + uint64(i+1)*version.SeqStep},
+			NowMS:  time.Now().UnixMilli(),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o, err = o.Update(seen, s, object.Limits{}); err != nil {
+		if o, err = o.Update(u.Supersedes, u.Sibling, object.Limits{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -93,84 +95,6 @@ func (c *cluster) remembers(id ring.NodeID, key string) (bytes int) {
 	return bytes
 }
 
-// If the coordinator lost power now, a quorum without the other owners would have no record of the
-// increment, and would let a retry apply it again.
-func TestIncrementIsNotReplicatedBeforeItsReservationIsDurable(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).
-			inMode(counting)
-		at := c.owners("k")[0]
-		release := c.stores[at].HoldSyncs()
-		done := make(chan error, 1)
-		go func() {
-			_, err := c.put(at, addReq("k", 1))
-			done <- err
-		}()
-
-		synctest.Wait()
-		for _, id := range c.IDs {
-			if c.remembers(id, "k") > 0 {
-				t.Errorf("%s has the increment", id)
-			}
-		}
-
-		release()
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
-	})
-}
-
-func TestIncrementTimesOutWhileItsReservationCannotBeSynced(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).
-			inMode(counting)
-		at := c.owners("k")[0]
-		defer c.stores[at].HoldSyncs()()
-
-		done := make(chan error, 1)
-		go func() {
-			_, err := c.put(at, addReq("k", 1))
-			done <- err
-		}()
-
-		select {
-		case err := <-done:
-			if q, ok := errors.AsType[*QuorumError](err); !ok || !q.Timeout {
-				t.Errorf("got the error %v, want a timeout", err)
-			}
-		case <-time.After(maxReserveTime):
-			t.Error("the increment has outlasted its deadline")
-		}
-	})
-}
-
-// The store also recognizes such a retry, but only until it restarts or has seen many other writes.
-func TestReservationRecognizesAnIncrementAfterADelete(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil).inMode(counting)
-		owners := c.owners("k")
-		add := addReq("k", 5)
-		del := putReq("k", "", atAll)
-		del.Op = &datatype.Delete{}
-		del.Scope = datatype.SupersedeRead
-		c.mustPut(owners[0], add)
-		c.mustPut(owners[0], del)
-
-		for _, at := range owners {
-			ref, pl, _ := c.nodes[at].place("b", "k")
-			r, end, err := c.nodes[at].reserveOperation(t.Context(), ref, pl, add.ID)
-			if err != nil {
-				t.Fatal(err)
-			}
-			end()
-			if r.Counted == nil {
-				t.Errorf("%s may apply the increment again", at)
-			}
-		}
-	})
-}
-
 func TestIncrementsByAnyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
@@ -202,7 +126,7 @@ func TestIncrementsByAnyNode(t *testing.T) {
 }
 
 // An increment that is retried through any node counts once, while nodes are down, hang or lose
-// replies. The test spans minutes, so the counter is also compacted.
+// replies. The test spans minutes, so the counter is also settled.
 func TestRetriesCountOnce(t *testing.T) {
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -263,6 +187,8 @@ func countRetries(t *testing.T, seed uint64) {
 		c.untilUsable(id)
 	}
 
+	c.deliverAll()
+	c.untilCount("k", clients*adds)
 	for _, at := range c.IDs {
 		if n := c.count(at, "k", Consistency{}); n != clients*adds {
 			t.Fatalf("%d at %s, want %d", n, at, clients*adds)
@@ -281,9 +207,9 @@ func countRetries(t *testing.T, seed uint64) {
 }
 
 // An owner with a full disk does not delay increments through any node, even increments that this
-// owner was about to apply.
+// owner has applied.
 func TestIncrementsWhileADiskIsFull(t *testing.T) {
-	for _, before := range []string{"nothing", "claimed", "counted"} {
+	for _, before := range []string{"nothing", "counted"} {
 		t.Run(before, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 5, nil).withHints().inMode(counting)
@@ -293,14 +219,7 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 				want := int64(0)
 				for _, at := range c.IDs {
 					req := addReq("k", 1)
-					switch before {
-					case "claimed":
-						_, end, err := c.nodes[full].reserveOperation(t.Context(), refOf("k"), c.placement("k"), req.ID)
-						if err != nil {
-							t.Fatal(err)
-						}
-						end()
-					case "counted":
+					if before == "counted" {
 						c.mustPut(full, req)
 					}
 
@@ -331,30 +250,6 @@ func TestIncrementsWhileADiskIsFull(t *testing.T) {
 	}
 }
 
-// If too few owners can write, an increment is rejected immediately.
-func TestIncrementFailsIfTooFewOwnersCanWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil).withHints().inMode(counting)
-		owners := c.owners("k")
-		for _, id := range owners[:2] {
-			c.stores[id].SetDiskFull(true)
-		}
-
-		began := time.Now()
-		for _, at := range c.IDs {
-			_, err := c.put(at, addReq("k", 1))
-			wantQuorumError(t, err, 2, 1, false)
-			if !errors.Is(err, store.ErrDiskFull) {
-				t.Errorf("%v does not say why", err)
-			}
-		}
-
-		if took := time.Since(began); took > 0 {
-			t.Errorf("the increments waited for %v", took)
-		}
-	})
-}
-
 // An increment without an operation ID is not retried once it may have been applied, and the error
 // reports that uncertainty.
 func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
@@ -370,6 +265,7 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 
 			req := addReq("k", 1)
 			req.ID = object.OpID{}
+			req.Consistency.Strict = f == refused // Otherwise this node would apply it as a fallback.
 			_, err := c.put(at, req)
 			wantQuorumError(t, err, 2, 0, f != refused)
 
@@ -406,24 +302,7 @@ func TestIncrementWithoutAnIDIsTriedOnce(t *testing.T) {
 	})
 }
 
-func TestCountersDoNotUseFallbacks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil).withHints().inMode(counting)
-		for _, id := range c.owners("k") {
-			c.setFault(id, refused)
-		}
-
-		req := addReq("k", 1)
-		req.Consistency = Consistency{Level: LevelAny}
-		_, err := c.put(c.others("k")[0], req)
-		wantQuorumError(t, err, 1, 0, false)
-		if n := c.rowsOf("k"); n != 0 {
-			t.Errorf("%d rows", n)
-		}
-	})
-}
-
-// However long a member is down, each increment prunes the earlier operation IDs from the counter.
+// However long a member is down, the counter forgets its older operation IDs.
 // Retries of those operations are still recognized.
 func TestCounterPrunesOperationIDs(t *testing.T) {
 	for _, away := range []string{"owner", "other", "holder of a hint"} {
@@ -454,7 +333,7 @@ func TestCounterPrunesOperationIDs(t *testing.T) {
 					reqs = append(reqs, addReq("k", 1))
 					c.mustPut(owners[i%2], reqs[i])
 					synctest.Wait()
-					if b := c.remembers(owners[i%2], "k"); b > 500 {
+					if b := c.remembers(owners[i%2], "k"); b > maxSettledBytes {
 						t.Fatalf("%d bytes after %d with %s away", b, i+1, gone)
 					}
 				}
@@ -508,6 +387,7 @@ func comeBackWith(t *testing.T, lost int) {
 		c.setFault(id, lostCopies)
 	}
 
+	c.nodes[owners[0]].opts.SettleAt = lost + 1 // A ballot would replicate the increments.
 	var reqs []Write
 	for i := range lost {
 		reqs = append(reqs, addReq("k", 1))
@@ -519,7 +399,7 @@ func comeBackWith(t *testing.T, lost int) {
 
 	for i, want := range []int{lost, 0, 0} {
 		o, _ := c.stores[owners[i]].Get(refOf("k"))
-		if len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)) != want {
+		if len(datatype.NotedTags(o)) != want {
 			t.Fatalf("owner %d has not counted %d alone", i, want)
 		}
 	}
@@ -548,19 +428,15 @@ func comeBackWith(t *testing.T, lost int) {
 	}
 
 	later.Add(int64(24 * time.Hour))
-	for _, id := range c.IDs {
-		if err := c.nodes[id].prune(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
 
 	for range 100 {
 		c.mustPut(owners[2], addReq("k", 1))
 		n++
 	}
 
-	if b := c.remembers(owners[2], "k"); b > 2000 {
-		t.Errorf("%d bytes for %d in doubt", b, lost)
+	synctest.Wait()
+	if b := c.remembers(owners[2], "k"); b > maxSettledBytes {
+		t.Errorf("%d bytes for %d duplicates", b, lost)
 	}
 
 	c.setFault(owners[0], healthy)
@@ -568,160 +444,17 @@ func comeBackWith(t *testing.T, lost int) {
 		c.untilUsable(id)
 	}
 
-	for range 100 { // Give compaction time to prune the IDs one by one.
-		c.mustPut(owners[0], addReq("k", 1))
-		time.Sleep(compactCooldown)
-		n++
-	}
-
 	c.deliverAll()
+	c.untilCount("k", n)
 	for _, at := range c.IDs {
 		if got := c.count(at, "k", atAll); got != n {
 			t.Errorf("%d at %s, want %d", got, at, n)
 		}
 	}
 
-	if b := c.remembers(owners[0], "k"); b > 500 {
+	if b := c.remembers(owners[0], "k"); b > maxSettledBytes {
 		t.Errorf("%d bytes are still remembered", b)
 	}
-}
-
-// The other site of a link has applied an operation twice, and only one attempt has arrived so far.
-func TestOperationsOfAnotherSiteAreNotForgotten(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(counting)
-		for _, node := range c.Nodes {
-			g := slices.Clone(node.Replica.Buckets())
-			g[0].Link.Number = 1 // The bucket has had a link.
-			node.Replica.SetBuckets(g)
-		}
-
-		owners := c.owners("k")
-		op := []object.OpID{newOp()}
-		c.everywhere("k", addTo(t, object.Object{}, 1, op, []int64{100}))
-
-		for range 10 {
-			c.mustPut(owners[0], addReq("k", 1))
-			synctest.Wait()
-		}
-
-		c.everywhere("k", addTo(t, object.Object{}, 2, op, []int64{100}))
-		if got := c.count(owners[1], "k", atAll); got != 110 {
-			t.Errorf("the count is %d, want 110", got)
-		}
-		if o, _ := c.stores[owners[0]].Get(refOf("k")); len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)) > 3 {
-			t.Error("the counter has not forgotten the operations of its own site")
-		}
-	})
-}
-
-// contest has some owners of a counter know that two nodes may have counted each of
-// the operations that it remembers, and nobody else may since closedMS.
-func (c *cluster) contest(key string, o object.Object, closedMS int64, owners []ring.NodeID) {
-	record := datatype.Record{
-		Claimants: []datatype.Claimant{
-			{Node: [16]byte{1}, Generation: 1, Attempt: 1},
-			{Node: [16]byte{2}, Generation: 1, Attempt: 1},
-		},
-		ChangedMS: 1,
-		ClosedMS:  closedMS,
-	}
-
-	for _, op := range datatype.TrackedOperations(o, datatype.MaxRecent, 0) {
-		for _, id := range owners {
-			_, err := c.stores[id].UpdateOperations(refOf(key), []uint64{uint64(op)}, func(int, []byte) []byte {
-				return record.Append(nil)
-			})
-			if err != nil {
-				c.t.Fatal(err)
-			}
-		}
-	}
-}
-
-// What two have counted is forgotten once a quorum of the owners have closed it for
-// long, and not when one of them has, though it hears of each twice.
-func TestClosingAnOperationRequiresQuorum(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil).withHints().inMode(counting)
-		owners := c.owners("k")
-		const n = 2 * datatype.CompactAt
-		ops := make([]object.OpID, n)
-		deltas := make([]int64, n)
-		for i := range n {
-			ops[i] = newOp()
-			deltas[i] = 1
-		}
-
-		twice := object.Merge(addTo(t, object.Object{}, 1, ops, deltas), addTo(t, object.Object{}, 2, ops, deltas))
-		c.everywhere("k", twice)
-		c.contest("k", twice, time.Now().UnixMilli(), owners[:1])
-		c.contest("k", twice, 0, owners[1:])
-
-		for _, want := range []int{n, 0} {
-			time.Sleep(datatype.ApplyWithinMS * time.Millisecond)
-			c.mustPut(owners[0], addReq("k", 1))
-			synctest.Wait()
-			o, _ := c.stores[owners[0]].Get(refOf("k"))
-			if got := len(datatype.TrackedOperations(o, datatype.MaxRecent, 0)); got < want || got > want+2 {
-				t.Fatalf("%d are remembered, want %d and the latest", got, want)
-			}
-		}
-
-		if got := c.count(owners[1], "k", atAll); got != n+2 {
-			t.Errorf("%d, want %d", got, n+2)
-		}
-	})
-}
-
-// An increment that exists only in a hint is delivered while compaction reads the replicas.
-// Compaction still sees it, so its retry counts once.
-func TestCompactionSeesHintDeliveredDuringRead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil).withHints().inMode(counting)
-		owners := c.owners("k")
-		holder := c.others("k")[0]
-
-		const n = datatype.CompactAt + 10
-		ops := make([]object.OpID, n)
-		deltas := make([]int64, n)
-		for i := range n {
-			ops[i] = newOp()
-			deltas[i] = 1
-		}
-
-		counted := addTo(t, object.Object{}, 1, ops, deltas)
-		c.everywhere("k", counted)
-		c.contest("k", counted, time.Now().UnixMilli(), owners)
-
-		// Another owner applied the last operation first. That owner is lost, and only a hint holds
-		// its write.
-		lost := addTo(t, object.Object{}, 2, ops[n-1:], deltas[n-1:])
-		if _, err := c.stores[holder].MergeHint(owners[2], refOf("k"), lost); err != nil {
-			t.Fatal(err)
-		}
-
-		time.Sleep(datatype.ApplyWithinMS * time.Millisecond)
-		// The hint is delivered just before its holder is read.
-		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
-			if call.Method == readMethod.Endpoint && call.From == owners[0] && call.To == holder {
-				c.deliverAll()
-			}
-			return next(ctx, call)
-		})
-
-		c.mustPut(owners[0], addReq("k", 1))
-		synctest.Wait()
-		if c.held(owners[2]) != 0 {
-			t.Fatal("the hint was not delivered")
-		}
-
-		for _, id := range c.IDs {
-			if got := c.count(id, "k", atAll); got != n+1 {
-				t.Errorf("%d at %s, want %d", got, id, n+1)
-			}
-		}
-	})
 }
 
 // An increment that two nodes receive concurrently counts once, and leaves no lasting state.
@@ -740,6 +473,7 @@ func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 				const n = 200
 				for range n {
 					req := addReq("k", 1)
+					req.Age = time.Millisecond // Each owner applies a retry itself.
 					var both sync.WaitGroup
 					for _, at := range []ring.NodeID{owners[0], owners[2], c.others("k")[0]} {
 						both.Go(func() {
@@ -749,78 +483,16 @@ func TestConcurrentDuplicateIncrementCountsOnce(t *testing.T) {
 						})
 					}
 					both.Wait()
+					synctest.Wait()
 				}
 
 				if got := c.count(owners[0], "k", Consistency{}); got != n {
 					t.Errorf("%d, want %d", got, n)
 				}
-				if b := c.remembers(owners[0], "k"); b > 500 {
+				if b := c.remembers(owners[0], "k"); b > maxSettledBytes {
 					t.Errorf("%d bytes are remembered", b)
 				}
 			})
 		})
 	}
-}
-
-// Only one counter is compacted at a time, and each counter only at intervals.
-func TestCompactionsAreRateLimited(t *testing.T) {
-	var c compactions
-	now := time.Now()
-	a, b := refOf("a"), refOf("b")
-	if !c.begin(a, now) || c.begin(b, now) || c.begin(a, now) {
-		t.Fatal("compactions are not limited to one at a time")
-	}
-
-	c.end(a, now)
-	if c.begin(a, now.Add(compactCooldown-1)) || !c.begin(b, now) {
-		t.Fatal("want only the compacted counter to be rate limited")
-	}
-
-	c.end(b, now)
-	if !c.begin(a, now.Add(compactCooldown)) {
-		t.Fatal("the counter is rate limited forever")
-	}
-
-	c.end(a, now)
-	for i := range 3 * maxCooldowns {
-		c.end(refOf(fmt.Sprint(i)), now)
-		if len(c.notBefore) > maxCooldowns {
-			t.Fatalf("%d counters are rate limited", len(c.notBefore))
-		}
-	}
-}
-
-// A counter grows while its owners are overloaded. If a claim decoded it for each operation
-// that it is to close, they would never catch up.
-func TestReservationDecodesCounterOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, nil).inMode(counting)
-		owner := c.nodes[c.IDs[0]]
-		ref := refOf("k")
-		if w, err := c.stores[c.IDs[0]].Merge(ref, remembering(t, 1024)); err != nil || w.Wait() != nil {
-			t.Fatal(err)
-		}
-
-		allocations := func(closings int) float64 {
-			req := ReserveRequest{
-				Ref:           ref,
-				PlacementHash: owner.replica.PlacementHash(ref.Partition),
-				Op:            datatype.TagOf(newOp()),
-			}
-
-			for range closings {
-				req.Close = append(req.Close, datatype.TagOf(newOp()))
-			}
-
-			return testing.AllocsPerRun(10, func() {
-				if _, err := owner.HandleReserve(t.Context(), req); err != nil {
-					t.Fatal(err)
-				}
-			})
-		}
-
-		if none, many := allocations(0), allocations(closeBatchSize); many > 2*none {
-			t.Errorf("%.0f allocations with %d operations to close, %.0f without", many, closeBatchSize, none)
-		}
-	})
 }

@@ -118,15 +118,8 @@ func TestConcurrentPatchesOfOneMapAllSucceed(t *testing.T) {
 		writers.Wait()
 		c.wantMap(c.IDs[0], atAll, `{"n":150}`)
 
-		// Later writes forget the operation IDs.
-		for range 5 {
-			synctest.Wait()
-			c.mustPut(c.IDs[0], patchReq(`[]`))
-		}
-
-		if ops := datatype.TrackedOperations(c.wantMap(c.IDs[0], atAll, `{"n":150}`).Object, 999, 0); len(ops) != 1 {
-			t.Errorf("the map remembers %d operations, want only the last", len(ops))
-		}
+		c.untilSettled("k")
+		c.wantMap(c.IDs[0], atAll, `{"n":150}`)
 	})
 }
 
@@ -155,7 +148,8 @@ func TestPatchRetriedAfterTheFirstOwnerFailedCountsOnce(t *testing.T) {
 
 		const want = `{"i":99,"n":1,"s":[]}`
 		c.refuseOnly()
-		c.wantMap(other, atAll, want)
+		c.exchangeAll("k")
+		c.untilValue("k", datatype.Map, want)
 		if res := c.mustPut(other, add); string(res.Document) != want {
 			t.Errorf("another retry returned %s, want %s", res.Document, want)
 		}
@@ -185,7 +179,6 @@ func TestRemovalWithAContextAtAnOwnerThatLags(t *testing.T) {
 	})
 }
 
-// The reservation replaces the read before a write only if the owners' replicas are equal.
 func TestRemovalWithoutAContextAtAnOwnerThatLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).inMode(mapping)

@@ -48,7 +48,8 @@ var (
 
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 
-	testRunner    = datatype.Claimant{Node: nodeA, Generation: 1 << 63, Attempt: 300}
+	testBallot    = datatype.Ballot{Round: 300, Nonce: 1 << 63}
+	testRecords   = []TaggedRecord{{Tag: 7}, {Tag: math.MaxUint64, Record: []byte("known")}}
 	testOperation = object.Operation{Ref: testRef, Tag: 0x0102030405060708, Record: []byte("known")}
 )
 
@@ -187,35 +188,6 @@ func testInspectReply() InspectReply {
 	}
 }
 
-func testOperationClaim() ReserveRequest {
-	other := datatype.Claimant{Node: nodeB, Generation: 2, Attempt: math.MaxUint64}
-	return ReserveRequest{
-		Ref:           testRef,
-		PlacementHash: 1,
-		Op:            7,
-		Close:         []datatype.Tag{8, math.MaxUint64},
-		Claim: datatype.Claim{
-			By:      testRunner,
-			Idle:    []datatype.Claimant{other, testRunner},
-			InDoubt: []datatype.Claimant{other},
-		},
-	}
-}
-
-func testOperationClaimed() ReserveReply {
-	return ReserveReply{
-		Applied:     true,
-		Object:      testObject,
-		Conflicts:   []datatype.Claimant{testRunner, testRunner},
-		Idle:        testRunner,
-		AppliedOnce: []datatype.Tag{1},
-		Finished:    []datatype.Tag{2, 3},
-		Request:     4,
-		Hash:        5,
-		Unclaimed:   []datatype.Tag{1},
-	}
-}
-
 func testQuorumError() error {
 	return &QuorumError{
 		Op:           "put",
@@ -314,11 +286,11 @@ func messages() []rpctest.Message {
 	return []rpctest.Message{
 		rpctest.Of(
 			"read-request-durable",
-			ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true},
+			ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true, Tag: 7},
 			readMethod.Request,
 		),
 		rpctest.Of("read-reply-unsynced",
-			ReadReply{Object: testObject, Unchanged: true, Unsynced: true}, readMethod.Reply),
+			ReadReply{Object: testObject, Unchanged: true, Unsynced: true, Record: []byte("r")}, readMethod.Reply),
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
@@ -344,8 +316,21 @@ func messages() []rpctest.Message {
 			},
 			voteMethod.Reply,
 		),
-		rpctest.Of("claim-request", testOperationClaim(), reserveMethod.Request),
-		rpctest.Of("claim-reply", testOperationClaimed(), reserveMethod.Reply),
+		rpctest.Of("settle-request",
+			SettleRequest{
+				Ref:           testRef,
+				PlacementHash: 1,
+				Ballot:        testBallot,
+				Records:       testRecords,
+				Object:        testObject,
+				KnownHash:     2,
+			},
+			settleMethod.Request,
+		),
+		rpctest.Of("settle-reply",
+			SettleReply{Promised: testBallot, Records: testRecords, Object: testObject},
+			settleMethod.Reply,
+		),
 		rpctest.Of("operations-request",
 			OperationsRequest{
 				Partitions: []ring.PartitionVersion{
@@ -371,13 +356,13 @@ func messages() []rpctest.Message {
 			CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
 		rpctest.Of(
 			"read-batch-durable",
-			[]ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true}},
+			[]ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true, Tag: 7}},
 			readBatchMethod.Request,
 		),
 		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers-unsynced", []EntryResult[ReadReply]{
-			{Value: ReadReply{Object: testObject, Unchanged: true, Unsynced: true}}, {}, {Err: refused},
+			{Value: ReadReply{Object: testObject, Unchanged: true, Unsynced: true, Record: []byte("r")}}, {}, {Err: refused},
 		}, readBatchMethod.Reply),
 		rpctest.Of(
 			"replicate-answers",

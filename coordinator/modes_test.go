@@ -201,13 +201,6 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 			addReq("k", 1),
 			datatype.ErrRange,
 		},
-		{
-			"busy",
-			datatype.Counter,
-			func() object.Object { return remembering(t, datatype.MaxRecent) },
-			addReq("k", 1),
-			datatype.ErrBusy,
-		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -218,7 +211,6 @@ func TestModeRejectionReachesCaller(t *testing.T) {
 				}
 
 				c.everywhere("k", before)
-				c.contest("k", before, 0, c.owners("k"))
 				c.reportAllAlive.Store(true)
 				c.setFault(c.owners("k")[2], refused)
 

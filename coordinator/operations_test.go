@@ -8,16 +8,16 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store/datatype"
 	"starling/store/object"
 )
 
-// A new owner learns what all others know of operations, so that a retry is known
-// when none of them is there any more.
+// A new owner imports the records of the other owners, so it recognizes a retry without them.
 func TestNewOwnerLearnsOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(counting)
 		owners := c.owners("k")
-		reqs := make([]Write, 20)
+		reqs := make([]Write, 2*datatype.SettleAt)
 		for i := range reqs {
 			reqs[i] = addReq("k", 1)
 			c.mustPut(owners[0], reqs[i])
@@ -40,7 +40,7 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 			t.Fatalf("learned %v, %v, want %v", learned, err, want)
 		}
 
-		// One owner alone may not know what a quorum without it has closed.
+		// A single owner may have missed a ballot.
 		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[1], want); err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +87,7 @@ func TestOperationsArePaginated(t *testing.T) {
 	}
 
 	if _, err := c.stores[from].UpdateOperations(refOf("k"), tags, func(int, []byte) []byte {
-		return []byte{2, 0, 0}
+		return datatype.Record{}.Append(nil)
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func TestOperationsArePaginated(t *testing.T) {
 
 	for _, bad := range []OperationsPage{
 		{}, {Done: 2},
-		{Done: 1, Operations: []object.Operation{{Ref: refOf("another"), Record: []byte{2, 0, 0}}}},
+		{Done: 1, Operations: []object.Operation{{Ref: refOf("another"), Record: datatype.Record{}.Append(nil)}}},
 		{Done: 1, Operations: []object.Operation{{Ref: refOf("k"), Record: []byte{2}}}},
 	} {
 		node.opts.Peers = &pages{bad}

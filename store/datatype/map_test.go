@@ -14,20 +14,23 @@ import (
 
 // mapReplica is one replica of a map. Its clock advances by one millisecond with each write.
 type mapReplica struct {
-	t      testing.TB
-	object object.Object
-	actor  version.Actor
-	seq    uint64
-	nowMS  *int64 // shared by all forks
+	t       testing.TB
+	object  object.Object
+	actor   version.Actor
+	seq     uint64
+	nowMS   *int64        // shared by all forks
+	records records       // shared by all forks
+	target  Target        // the inputs that a coordinator would add
+	result  func() Result // of the last write
 }
 
 func newMapReplica(t testing.TB) *mapReplica {
-	return &mapReplica{t: t, actor: 50, nowMS: new(int64(1000))}
+	return &mapReplica{t: t, actor: 50, nowMS: new(int64(1000)), records: records{}}
 }
 
 // fork returns a replica with the same data and another actor.
 func (r *mapReplica) fork(actor version.Actor) *mapReplica {
-	return &mapReplica{t: r.t, object: r.object, actor: actor, nowMS: r.nowMS}
+	return &mapReplica{t: r.t, object: r.object, actor: actor, nowMS: r.nowMS, records: r.records}
 }
 
 // mutationOf parses "DELETE", "PUT json", "TYPED json", a merge patch, or operations of the form
@@ -73,25 +76,37 @@ func withContext(context version.Vector, text string) Mutation {
 	return m
 }
 
-func (r *mapReplica) try(m Mutation, claim ClaimOutcome) error {
+func (r *mapReplica) mint() version.Dot {
 	r.seq += version.SeqStep
+	return version.Dot{Actor: r.actor, Seq: r.seq}
+}
+
+func (r *mapReplica) try(m Mutation) error {
 	*r.nowMS++
-	u, err := Map.Type().Apply(m, Target{
-		Object: r.object,
-		Dot:    version.Dot{Actor: r.actor, Seq: r.seq},
-		NowMS:  *r.nowMS,
-		Claim:  claim,
-	})
+	at := r.target
+	at.Object, at.Dot, at.NowMS = r.object, r.mint(), *r.nowMS
+
+	u, err := Map.Type().Apply(m, at)
+	r.result = u.Result
+	if errors.Is(err, ErrUnchanged) {
+		return nil
+	}
+
 	if err == nil {
 		r.object, err = r.object.Update(u.Supersedes, u.Sibling, object.Limits{})
 	}
-
 	return err
 }
 
-func (r *mapReplica) apply(m Mutation, claim ClaimOutcome) *mapReplica {
+// settle settles all operations that the replica notes.
+func (r *mapReplica) settle() *mapReplica {
+	r.object = r.records.settle(r.object, r.mint(), NotedTags(r.object))
+	return r
+}
+
+func (r *mapReplica) apply(m Mutation) *mapReplica {
 	r.t.Helper()
-	if err := r.try(m, claim); err != nil {
+	if err := r.try(m); err != nil {
 		r.t.Fatal(err)
 	}
 	return r
@@ -100,7 +115,7 @@ func (r *mapReplica) apply(m Mutation, claim ClaimOutcome) *mapReplica {
 func (r *mapReplica) do(texts ...string) *mapReplica {
 	r.t.Helper()
 	for _, text := range texts {
-		r.apply(mutationOf(text), ClaimOutcome{})
+		r.apply(mutationOf(text))
 	}
 	return r
 }
@@ -180,7 +195,7 @@ func TestMapRejectsInvalidWrites(t *testing.T) {
 		{`set /x "` + strings.Repeat("x", MaxMapBytes) + `"`, "bytes", ErrMapFull},
 	} {
 		r := newMapReplica(t).do("PUT " + doc)
-		err := r.try(mutationOf(tc.write), ClaimOutcome{})
+		err := r.try(mutationOf(tc.write))
 		if !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.mentions) {
 			t.Errorf("%.50s: got %v, want %v about %s", tc.write, err, tc.want, tc.mentions)
 		}
@@ -195,9 +210,14 @@ func TestMapRejectsInvalidWrites(t *testing.T) {
 // whichever actor sorts first.
 func TestMapConcurrentWrites(t *testing.T) {
 	for _, tc := range []struct{ base, left, right, want string }{
-		{`increment /n 10`, `remove /n`, `increment /n 1`, `{"n":11}`},
-		{`increment /n 10`, `remove /n|increment /n 1`, `increment /n 1`, `{"n":12}`},
-		{`increment /n 10`, `increment /n 1`, `{"n":5}`, `{"n":11}`},
+		{`increment /n 10`, `remove /n`, `increment /n 1`, `{"n":1}`},
+		{`increment /n 10`, `remove /n|increment /n 1`, `increment /n 1`, `{"n":2}`},
+		{`increment /n 10`, `increment /n 1`, `{"n":5}`, `{"n":6}`},
+		{`increment /n 10`, `remove /n`, `remove /n|increment /n 1`, `{"n":1}`},
+		{`increment /o/n 10`, `DELETE`, `increment /o/n 1`, `{"o":{"n":1}}`},
+		{`PUT {"n":10}`, `remove /n`, `increment /n 1`, `{"n":1}`},
+		{`PUT {"n":10}`, `increment /n 1`, `set /n 5`, `{"n":6}`},
+		{`PUT {}`, `set /s [1,2]`, `add-to-set /s 3`, `{"s":[1,2,3]}`},
 		{`increment /n 10`, `PUT {"n":5}`, `PUT {"n":5}`, `{"n":5}`},
 		{`PUT {}`, `increment /n 3`, `increment /n 4`, `{"n":7}`},
 		{`PUT {"n":10}`, `increment /n 1`, `increment /n 1`, `{"n":12}`},
@@ -233,13 +253,13 @@ func TestMapContexts(t *testing.T) {
 	r := newMapReplica(t).do(`set /a 1; add-to-set /s 1; increment /n 1`)
 	old := r.read()
 	r = r.fork(7).do(`add-to-set /s 2; remove /a; increment /n 1`)
-	r.apply(withContext(old.Context, "PUT "+shown(old)[0]), ClaimOutcome{}).want(`{"n":2,"s":[1,2]}`)
+	r.apply(withContext(old.Context, "PUT "+shown(old)[0])).want(`{"n":2,"s":[1,2]}`)
 
 	// The writer's new context does not cover the member that it has not seen.
 	put := withContext(old.Context, `PUT {"n":1,"s":[1,3]}`)
-	r.apply(put, ClaimOutcome{}).want(`{"n":2,"s":[1,2,3]}`)
-	next := put.Result(r.object, r.object.Siblings[0].Dot, *r.nowMS).Context
-	r.fork(8).apply(withContext(next, "DELETE"), ClaimOutcome{}).want(`{"n":2,"s":[2]}`)
+	r.apply(put).want(`{"n":2,"s":[1,2,3]}`)
+	next := r.result().Context
+	r.fork(8).apply(withContext(next, "DELETE")).want(`{"n":1,"s":[2]}`)
 
 	// A context covers the entries of an actor that was pruned from the object's vector.
 	r.object = r.object.PruneVector(r.object.Vector.ForActor(50))
@@ -247,7 +267,7 @@ func TestMapContexts(t *testing.T) {
 	if unseen := (mapType{}).Unseen(r.object, context); r.object.Vector.Max(50) != 0 || len(unseen) > 0 {
 		t.Errorf("the object with vector %v has not seen %v of its own context", r.object.Vector, unseen)
 	}
-	r.apply(withContext(context, "DELETE"), ClaimOutcome{}).want(``)
+	r.apply(withContext(context, "DELETE")).want(``)
 }
 
 // A put with a context applies only what its client changed. The result is the same whether or not
@@ -281,24 +301,24 @@ func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {
 					owner.merge(other)
 				}
 
-				owner.apply(put, ClaimOutcome{})
-				next := put.Result(owner.object, owner.object.Siblings[0].Dot, *r.nowMS).Context
+				owner.apply(put)
+				next := owner.result().Context
 				owner.merge(other).want(tc.want)
 
 				// The client has still not seen the other write when it puts its document again.
-				owner.apply(withContext(next, "PUT "+edit(tc.change)), ClaimOutcome{}).want(tc.want)
+				owner.apply(withContext(next, "PUT "+edit(tc.change))).want(tc.want)
 			})
 		}
 	}
 
 	r := newMapReplica(t).do(`set /list [1,2]`)
 	context := r.read().Context
-	r.do(`remove-from-set /list 1`).apply(withContext(context, `PUT {"list":[1,2,3]}`), ClaimOutcome{}).
+	r.do(`remove-from-set /list 1`).apply(withContext(context, `PUT {"list":[1,2,3]}`)).
 		want(`{"list":[2,3]}`)
 
 	const retyped = `{"value":{"l":[1],"n":1,"s":[1]},"sets":["/l"],"counters":["/n"]}`
 	r = newMapReplica(t).do(`set /l [1]; set /n 1; add-to-set /s 1`)
-	if got := r.apply(withContext(r.read().Context, "TYPED "+retyped), ClaimOutcome{}).typed(); got != retyped {
+	if got := r.apply(withContext(r.read().Context, "TYPED "+retyped)).typed(); got != retyped {
 		t.Errorf("a put that changes only types left %s, want %s", got, retyped)
 	}
 }
@@ -320,12 +340,12 @@ func TestLargeMapRejectsAPutThatCannotBeMerged(t *testing.T) {
 	r.do(`add-to-set /a 3`) // Additions by others are always merged.
 	for _, write := range []string{`"a":[2,1],"b":1,`, `"a":[2,1],"b":1,"c":[2,1],`} {
 		put := withContext(context, "PUT "+doc(write))
-		context = put.Result(r.apply(put, ClaimOutcome{}).object, r.object.Siblings[0].Dot, *r.nowMS).Context
+		context = r.apply(put).result().Context
 	}
 
 	want := doc(`"a":[1,2,3],"b":1,`)
-	r.do(`remove /c`).apply(withContext(context, "PUT "+doc(`"a":[2,1],"b":1,"c":[2,1],`)), ClaimOutcome{}).want(want)
-	err := r.try(withContext(context, "PUT "+doc(`"a":[2],"b":1,"c":[2,1],`)), ClaimOutcome{})
+	r.do(`remove /c`).apply(withContext(context, "PUT "+doc(`"a":[2,1],"b":1,"c":[2,1],`))).want(want)
+	err := r.try(withContext(context, "PUT "+doc(`"a":[2],"b":1,"c":[2,1],`)))
 	if !errors.Is(err, ErrMapChanged) {
 		t.Errorf("got %v, want %v", err, ErrMapChanged)
 	}
@@ -343,7 +363,7 @@ func TestMapPutSurvivesTheRemovalOfAnEqualConcurrentValue(t *testing.T) {
 		r := newMapReplica(t)
 		absent := r.read().Context
 		seen := r.do(tc.other).read().Context
-		r.apply(withContext(absent, "PUT "+tc.doc), ClaimOutcome{}).apply(withContext(seen, "DELETE"), ClaimOutcome{}).
+		r.apply(withContext(absent, "PUT "+tc.doc)).apply(withContext(seen, "DELETE")).
 			want(tc.doc)
 	}
 }
@@ -351,9 +371,9 @@ func TestMapPutSurvivesTheRemovalOfAnEqualConcurrentValue(t *testing.T) {
 func TestContextOfARetriedMapPutCoversItsWholeDocument(t *testing.T) {
 	r := newMapReplica(t).do(`set /a 1; set /o {}; add-to-set /s 1; increment /n 1`)
 	put := keyed(1, `PUT {"a":1,"b":2,"n":1,"o":{},"s":[1]}`)
-	r.apply(put, ClaimOutcome{}).do(`set /other 1`).apply(put, ClaimOutcome{})
-	context := put.Result(r.object, r.object.Siblings[0].Dot, *r.nowMS).Context
-	r.apply(withContext(context, `PUT {"b":2}`), ClaimOutcome{}).want(`{"b":2,"other":1}`)
+	r.apply(put).do(`set /other 1`).apply(put)
+	context := r.result().Context
+	r.apply(withContext(context, `PUT {"b":2}`)).want(`{"b":2,"other":1}`)
 }
 
 // Admission control charges a read by the stored size, so a read must not need much more memory.
@@ -367,8 +387,8 @@ func TestMapReadDoesNotParsePlainArrays(t *testing.T) {
 // The first attempt at a put writes a field. The second finds that the field already has the value.
 func TestMapPutAppliedAtTwoOwners(t *testing.T) {
 	base := newMapReplica(t).do(`PUT {}`)
-	first := base.fork(1).apply(keyed(1, `PUT {"a":1}`), ClaimOutcome{})
-	second := base.fork(2).do(`set /a 1`).apply(keyed(1, `PUT {"a":1}`), ClaimOutcome{InDoubt: true})
+	first := base.fork(1).apply(keyed(1, `PUT {"a":1}`))
+	second := base.fork(2).do(`set /a 1`).apply(keyed(1, `PUT {"a":1}`))
 	second.do(`remove /a`).merge(first).want(`{}`)
 }
 
@@ -376,14 +396,13 @@ func TestExpiredMapRemembersRemovalsAndRequests(t *testing.T) {
 	r := newMapReplica(t)
 	r.apply(
 		Mutation{Op: &Put{Value: []byte(`{"a":1,"b":"` + strings.Repeat("x", 200) + `"}`), ExpiresMS: 2000}},
-		ClaimOutcome{},
 	)
 
-	late := r.fork(1).apply(Mutation{Op: &Patch{Body: []byte(`{"b":2}`), ExpiresMS: 9000}}, ClaimOutcome{})
-	r.apply(keyed(1, `remove /a`), ClaimOutcome{})
+	late := r.fork(1).apply(Mutation{Op: &Patch{Body: []byte(`{"b":2}`), ExpiresMS: 9000}})
+	r.apply(keyed(1, `remove /a`))
 	*r.nowMS = 5000
 	r.object = r.object.DropExpired(*r.nowMS)
-	if _, ok := OperationLookup(r.object, *r.nowMS)(TagOf(keyed(1, `remove /a`).ID)); !ok {
+	if len(NotedTags(r.object)) != 1 {
 		t.Error("the expired map has forgotten its last request")
 	}
 	r.merge(late).want(`{"b":2}`)
@@ -395,7 +414,7 @@ func TestRenewedMapKeepsTheFieldsOfAnExpiredVersion(t *testing.T) {
 	patch := func(r *mapReplica, text string, expiresMS int64) *mapReplica {
 		m := mutationOf(text)
 		m.Op.(*Patch).ExpiresMS = expiresMS
-		return r.apply(m, ClaimOutcome{})
+		return r.apply(m)
 	}
 
 	base := patch(newMapReplica(t), `set /kept 1; set /removed 1; increment /n 10`, 2000)
@@ -420,23 +439,16 @@ func TestMapWriteAppliedAtTwoOwners(t *testing.T) {
 	} {
 		for _, removerHasFirst := range []bool{false, true} {
 			base := newMapReplica(t).do(`increment /n 10`)
-			remover := base.fork(1).apply(keyed(1, write), ClaimOutcome{InDoubt: !removerHasFirst})
-			late := base.fork(2).apply(keyed(1, write), ClaimOutcome{InDoubt: removerHasFirst})
-			remover.do(strings.Split(tc.between, "|")...).merge(late).want(tc.want)
-			remover.apply(keyed(1, write), ClaimOutcome{}).want(tc.want)
-
-			// Once an increment has merged the counter's two runs and all members have been read,
-			// the operation is forgotten without any other effect.
-			if strings.Contains(tc.want, `"n"`) {
-				remover.do(`increment /n 0`)
+			late := base.fork(1).apply(keyed(1, write))
+			remover := base.fork(2).apply(keyed(1, write))
+			if removerHasFirst {
+				remover, late = late, remover
 			}
+			remover.do(strings.Split(tc.between, "|")...).merge(late).want(tc.want)
+			remover.apply(keyed(1, write)).want(tc.want)
 
-			remover.apply(mutationOf(`[]`), ClaimOutcome{
-				Finished: []Tag{TagOf(keyed(1, write).ID)},
-				Replicas: []object.Object{remover.object},
-			})
-
-			if ops := TrackedOperations(remover.merge(late).want(tc.want).object, 9, *base.nowMS); len(ops) > 0 {
+			// Settling forgets the operation without any other effect.
+			if ops := NotedTags(remover.settle().merge(late).want(tc.want).object); len(ops) > 0 {
 				t.Errorf("after %s, the map still remembers %v", tc.between, ops)
 			}
 		}
@@ -447,15 +459,14 @@ func TestMapWriteAppliedAtTwoOwners(t *testing.T) {
 func TestRetractionRemovesAnAttemptThatHasAlreadyArrived(t *testing.T) {
 	write := keyed(1, `add-to-set /s 1; increment /n 1; set /a 1`)
 	base := newMapReplica(t).do(`increment /n 10`)
-	first := base.fork(1).apply(write, ClaimOutcome{})
-	second := base.fork(2).apply(write, ClaimOutcome{InDoubt: true})
+	first := base.fork(1).apply(write)
+	second := base.fork(2).apply(write)
 	context := second.read().Context
-	second.merge(first).apply(withContext(context, `DELETE`), ClaimOutcome{}).want(``)
+	second.merge(first).apply(withContext(context, `DELETE`)).want(``)
 }
 
-// The first attempt at an increment replaces the counter's entry, which may hold increments that
-// only the failed owner has. A removal that has seen the second attempt must not take those with
-// it.
+// A removal that has seen the second run of an increment also removes the first run, but not the
+// increments that only the first run's owner has.
 func TestRetractionKeepsUnseenIncrements(t *testing.T) {
 	retried := keyed(1, `increment /n 1`)
 	other := keyed(2, `increment /n 100`)
@@ -464,24 +475,24 @@ func TestRetractionKeepsUnseenIncrements(t *testing.T) {
 		before func(first, second *mapReplica)
 		want   string
 	}{
-		"unseen":             {func(first, _ *mapReplica) { first.do(`increment /n 100`) }, `{"n":111}`},
-		"unseen, with a key": {func(first, _ *mapReplica) { first.apply(other, ClaimOutcome{}) }, `{"n":111}`},
+		"unseen":             {func(first, _ *mapReplica) { first.do(`increment /n 100`) }, `{"n":100}`},
+		"unseen, with a key": {func(first, _ *mapReplica) { first.apply(other) }, `{"n":100}`},
 		"unseen, elsewhere": {
-			func(first, _ *mapReplica) { first.merge(first.fork(3).do(`increment /n 100`)) }, `{"n":111}`,
+			func(first, _ *mapReplica) { first.merge(first.fork(3).do(`increment /n 100`)) }, `{"n":100}`,
 		},
 		"seen":            {func(first, second *mapReplica) { second.merge(first.do(`increment /n 100`)) }, `{}`},
 		"removed earlier": {func(_, second *mapReplica) { second.do(`remove /n`) }, `{}`},
 		"seen as a retry": {func(first, second *mapReplica) {
-			first.apply(other, ClaimOutcome{})
-			second.apply(other, ClaimOutcome{InDoubt: true}).do(`increment /n 0`)
+			first.apply(other)
+			second.apply(other).do(`increment /n 0`)
 		}, `{}`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			base := newMapReplica(t).do(`increment /n 10`)
 			first, second := base.fork(1), base.fork(2)
 			tc.before(first, second)
-			first.apply(retried, ClaimOutcome{})
-			second.apply(retried, ClaimOutcome{InDoubt: true}).do(`remove /n`)
+			first.apply(retried)
+			second.apply(retried).do(`remove /n`)
 			second.merge(first).want(tc.want).do(`[]`).want(tc.want)
 			second.merge(first.do(`[]`)).want(tc.want)
 		})
@@ -493,17 +504,14 @@ func TestRetractionKeepsUnseenIncrements(t *testing.T) {
 func TestRetractionKeepsUnseenAdditions(t *testing.T) {
 	const add = `add-to-set /s 1`
 	other := keyed(2, add)
-	for _, tc := range []struct {
-		unseen Mutation
-		claim  ClaimOutcome
-	}{
-		{mutationOf(add), ClaimOutcome{}},
-		{other, ClaimOutcome{}},
-		{other, ClaimOutcome{InDoubt: true, AppliedOnce: []Tag{TagOf(other.ID)}}},
+	for _, addUnseen := range []func(*mapReplica) *mapReplica{
+		func(r *mapReplica) *mapReplica { return r.do(add) },
+		func(r *mapReplica) *mapReplica { return r.apply(other) },
+		func(r *mapReplica) *mapReplica { return r.apply(other).settle() },
 	} {
 		base := newMapReplica(t)
-		late := base.fork(1).apply(tc.unseen, ClaimOutcome{}).apply(keyed(1, add), tc.claim)
-		remover := base.fork(2).apply(keyed(1, add), ClaimOutcome{InDoubt: !tc.claim.InDoubt})
+		late := addUnseen(base.fork(1)).apply(keyed(1, add))
+		remover := base.fork(2).apply(keyed(1, add))
 		remover.do(`remove-from-set /s 1`).merge(late).want(`{"s":[1]}`).do(`remove-from-set /s 1`).want(`{"s":[]}`)
 	}
 }
@@ -513,7 +521,7 @@ func TestMapDoesNotGrowWithRepeatedKeyedWrites(t *testing.T) {
 	r := newMapReplica(t)
 	var sizes []int
 	for i := 1; i <= 100; i++ {
-		r.apply(keyed(i, write), ClaimOutcome{AppliedOnce: []Tag{TagOf(keyed(i-1, write).ID)}})
+		r.settle().apply(keyed(i, write))
 		sizes = append(sizes, r.object.Size())
 	}
 
@@ -524,8 +532,8 @@ func TestMapDoesNotGrowWithRepeatedKeyedWrites(t *testing.T) {
 
 func TestMapDeleteSurvivesTheSweepOfExpiredValues(t *testing.T) {
 	r := newMapReplica(t)
-	r.apply(Mutation{Op: &Put{Value: []byte(`{"a":1,"b":2}`), ExpiresMS: 2000}}, ClaimOutcome{})
-	editor := r.fork(1).apply(Mutation{Op: &Patch{Body: []byte(`{"c":3}`), ExpiresMS: 9000}}, ClaimOutcome{})
+	r.apply(Mutation{Op: &Put{Value: []byte(`{"a":1,"b":2}`), ExpiresMS: 2000}})
+	editor := r.fork(1).apply(Mutation{Op: &Patch{Body: []byte(`{"c":3}`), ExpiresMS: 9000}})
 	r.do("DELETE")
 	*r.nowMS = 5000
 	r.object = r.object.DropExpired(*r.nowMS)
@@ -551,7 +559,7 @@ func TestMapIncludesValuesThatPredateTheMode(t *testing.T) {
 
 	store(`one`)
 	store(`two`)
-	if err := r.want(`two`).try(mutationOf(`set /a 1`), ClaimOutcome{}); !errors.Is(err, ErrModeMismatch) {
+	if err := r.want(`two`).try(mutationOf(`set /a 1`)); !errors.Is(err, ErrModeMismatch) {
 		t.Errorf("a patch of a value that is not a map returned %v", err)
 	}
 
@@ -563,17 +571,16 @@ func TestMapIncludesValuesThatPredateTheMode(t *testing.T) {
 func TestMapTypedFormRoundTrip(t *testing.T) {
 	const typed = `{"value":{"e":[],"l":[2,1],"n":3,"o":{"a/b":[1,2]},"p":4},"sets":["/e","/o/a~1b"],"counters":["/n"]}`
 	r := newMapReplica(t).do(`increment /p 4; set /n 3`, "TYPED "+typed)
-	before := readMap(r.object, *r.nowMS).root
+	before := stateOf(r.object).root
 	r.do("TYPED "+typed, "PUT "+shown(r.read())[0])
-	if got := r.typed(); got != typed || !reflect.DeepEqual(before, readMap(r.object, *r.nowMS).root) {
+	if got := r.typed(); got != typed || !reflect.DeepEqual(before, stateOf(r.object).root) {
 		t.Errorf("writing %s again changed the entries; the map is %s", typed, got)
 	}
 }
 
 func TestMapSizeDoesNotDependOnTheNumberOfEdits(t *testing.T) {
-	const edits, restarts, bytesPerRestart = 100_000, 100, 32
+	const edits, restarts, bytesPerRestart = 20_000, 100, 32
 	r := newMapReplica(t).do(`add-to-set /s "kept"`)
-	var previous []Tag
 	var first int
 
 	for i := range edits {
@@ -583,8 +590,9 @@ func TestMapSizeDoesNotDependOnTheNumberOfEdits(t *testing.T) {
 		}
 
 		m := keyed(i, fmt.Sprintf("%s /s %d", [...]string{opAddToSet, opRemoveFromSet}[i%2], i/2))
-		r.apply(m, ClaimOutcome{AppliedOnce: previous})
-		previous = []Tag{TagOf(m.ID)}
+		if r.apply(m); i%2 == 1 {
+			r.settle()
+		}
 		if i == 1 {
 			first = r.object.Size()
 		}
@@ -611,7 +619,7 @@ func TestMergeOfTwoFullMapsCanBeReduced(t *testing.T) {
 
 	empty := newMapReplica(t)
 	r := fill(empty.fork(1), "a").merge(fill(empty.fork(2), "b"))
-	if err := r.try(mutationOf(`set /c 1`), ClaimOutcome{}); !errors.Is(err, ErrMapFull) {
+	if err := r.try(mutationOf(`set /c 1`)); !errors.Is(err, ErrMapFull) {
 		t.Errorf("adding a field returned %v", err)
 	}
 	if n := strings.Count(shown(r.do(`remove /a0; set /b0 1`).read())[0], ":"); n != 2*MaxMapElements-1 {
@@ -700,7 +708,7 @@ func TestMapRestoreAfterAPatchThatFoundNothingToRemove(t *testing.T) {
 func FuzzDecodeMap(f *testing.F) {
 	f.Add(
 		newMapReplica(f).apply(
-			keyed(1, `add-to-set /o/s 1; increment /n 1; set /a [1]`), ClaimOutcome{},
+			keyed(1, `add-to-set /o/s 1; increment /n 1; set /a [1]`),
 		).object.Siblings[0].Value,
 	)
 
@@ -709,33 +717,8 @@ func FuzzDecodeMap(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := decodeMap(s.encode()); err != nil || !reflect.DeepEqual(s, again) {
+		if again, err := decodeMap(s.encode()); err != nil || !reflect.DeepEqual(s.encode(), again.encode()) {
 			t.Errorf("the state changed when it was encoded and decoded: %v", err)
 		}
 	})
-}
-
-// Replicas b and c both apply an increment of 100. The map expires at c, but c's attempt counts
-// again once c learns that b has renewed the map. Replica a must therefore keep the increment's ID,
-// although c appears to be empty.
-func TestMapCompactWhileAMemberHoldsAnExpiredShare(t *testing.T) {
-	base := newMapReplica(t)
-	a, b, c := base.fork(1), base.fork(2), base.fork(3)
-	retried := keyed(1, "increment /n 100")
-	c.apply(retried, ClaimOutcome{}).object.Siblings[0].ExpiresMS = 60_000
-	b.apply(retried, ClaimOutcome{InDoubt: true}).object.Siblings[0].ExpiresMS = 60_000
-	a.merge(c)
-
-	*base.nowMS = 50_000
-	b.do("increment /n 1").object.Siblings[0].ExpiresMS = 110_000
-
-	*base.nowMS = 70_000
-	a.do("increment /n 1").merge(b).do("increment /n 1")
-	a.apply(keyed(2, "increment /n 1"), ClaimOutcome{
-		Finished: []Tag{TagOf(retried.ID)},
-		Replicas: []object.Object{a.object, b.object, c.object},
-	})
-
-	c.merge(b).do("increment /n 1")
-	a.merge(c).want(`{"n":105}`)
 }

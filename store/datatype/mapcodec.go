@@ -58,7 +58,7 @@ func flagIf(condition bool, flag uint64) uint64 {
 //	share      dot, created, changed, added:tally, removed:tally
 //	tally      foldedSeq, [foldedSum, foldedCount], increments
 //	increment  flags, seq, delta, [op]
-//	dot        the actor's index in seen plus 1, or 0 and the actor; sequence
+//	dot        the actor's index in seen, sequence
 //
 // Most timestamps and sequence numbers are stored as the difference from the previous one.
 func (s *mapState) encode() []byte {
@@ -120,12 +120,8 @@ func (e *mapEncoder) time(t timestamp) {
 }
 
 func (e *mapEncoder) dot(d version.Dot) {
-	i := slices.IndexFunc(e.seen, func(s version.Dot) bool { return s.Actor == d.Actor })
-	e.length(i + 1)
-	if i < 0 { // A restore can add removed shares whose actors the state has not seen.
-		e.fixed(uint64(d.Actor))
-	}
-
+	i, _ := slices.BinarySearchFunc(e.seen, version.Dot{Actor: d.Actor}, version.Dot.Compare)
+	e.length(i)
 	e.varint(int64(d.Seq - e.previous.seq))
 	e.previous.seq = d.Seq
 }
@@ -379,12 +375,9 @@ func (d *mapDecoder) time() timestamp {
 }
 
 func (d *mapDecoder) dot() (dot version.Dot) {
-	switch i := d.Uvarint(); {
-	case i == 0:
-		dot.Actor = version.Actor(d.Fixed64())
-	case i <= uint64(len(d.seen)):
-		dot.Actor = d.seen[i-1].Actor
-	default:
+	if i := d.Uvarint(); i < uint64(len(d.seen)) {
+		dot.Actor = d.seen[i].Actor
+	} else {
 		d.Fail("unknown actor")
 	}
 

@@ -356,15 +356,14 @@ func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
 			op.verb, c.pointer(), kindNames[kind])
 	}
 
+	c.adoptArrays()
 	member := textOf(op.operand)
 	if op.verb == opAddToSet {
 		m.mark(c, entrySet)
 		m.repeat(c, entryMember, member)
-		c.adoptArrays()
 		return nil
 	}
 
-	c.adoptArrays()
 	m.requireFound(m.removeEntries(c, func(e *mapEntry) bool { return e.kind == entryMember && e.text == member.text }))
 	return nil
 }

@@ -46,12 +46,11 @@ func (h modelHistory) isRemoved(view uint, i int, path string) bool {
 	return false
 }
 
-// counted returns the increments that count in view: those that were not removed, and all that
-// counted when they were applied.
+// counted returns the increments in view that were not removed.
 func (h modelHistory) counted(view uint) (increments uint) {
 	for i, op := range h {
 		if view>>i&1 == 1 && op.verb == opIncrement && !h.isRemoved(view, i, op.path) {
-			increments |= 1<<i | h.counted(op.saw)
+			increments |= 1 << i
 		}
 	}
 	return increments
@@ -208,9 +207,12 @@ func TestMapJoinLaws(t *testing.T) {
 			if rng.IntN(3) == 0 {
 				r.merge(replicas[rng.IntN(3)])
 			}
-			claim := ClaimOutcome{AppliedOnce: []Tag{TagOf(keyed(rng.IntN(16), `[]`).ID)}}
-			_ = r.try(keyed(i, writes[rng.IntN(len(writes))]), claim) // A write may not fit the field's type.
-			states = append(states, readMap(r.object, 0).mapState)
+			r.object = r.records.settle(r.object, r.mint(), []Tag{TagOf(keyed(rng.IntN(16), `[]`).ID)})
+			_ = r.try(keyed(i, writes[rng.IntN(len(writes))])) // A write may not fit the field's type.
+
+			s := stateOf(r.object).mapState
+			s.metaTime, s.hasExpired = 0, false // A read sets these fields after the join.
+			states = append(states, s)
 		}
 
 		same := func(a, b mapState) bool { return bytes.Equal(a.encode(), b.encode()) }

@@ -37,7 +37,7 @@ func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
 			separate := r.fork(1)
 			isValid := true
 			for _, op := range ops {
-				isValid = isValid && separate.try(mutationOf(op), ClaimOutcome{}) == nil
+				isValid = isValid && separate.try(mutationOf(op)) == nil
 			}
 
 			m := mutationOf(strings.Join(ops, "; "))
@@ -45,7 +45,7 @@ func TestMapPatchMatchesItsSeparateOperations(t *testing.T) {
 				m = keyed(n, strings.Join(ops, "; "))
 			}
 
-			err := r.try(m, ClaimOutcome{})
+			err := r.try(m)
 			if (err == nil) != isValid || isValid && typedDocument(r) != typedDocument(separate) {
 				t.Fatalf("%q on %s gives %s, %v; want %s", ops, before, typedDocument(r), err, typedDocument(separate))
 			}
@@ -70,7 +70,7 @@ func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
 				m.Scope, m.Context = SupersedeSeen, contexts[i][rng.IntN(len(contexts[i]))]
 			}
 
-			_ = r.try(m, ClaimOutcome{}) // Many of the patches are invalid.
+			_ = r.try(m) // Many of the patches are invalid.
 			if rng.IntN(2) == 0 {
 				r.merge(replicas[1-i])
 			}
@@ -80,7 +80,7 @@ func TestMapCanBeWrittenBackAfterConflictingPatches(t *testing.T) {
 			for _, m := range []Mutation{
 				mutationOf(put), withContext(r.read().Context, put), mutationOf("TYPED " + want),
 			} {
-				if got := r.fork(2).apply(m, ClaimOutcome{}).typed(); got != want {
+				if got := r.fork(2).apply(m).typed(); got != want {
 					t.Fatalf("seed %d: writing back %s gives %s", seed, want, got)
 				}
 			}

@@ -113,7 +113,9 @@ func (m *mapEditor) removeEntries(c *mapCursor, matches func(*mapEntry) bool) bo
 }
 
 // overwriteEntries is like removeEntries, but leaves an entry of kind entryOverwritten instead of a
-// retraction. See [mapField.dropOverwritten] for the difference.
+// retraction. Two sides may apply two overwrites in opposite orders, and if each retracted the
+// other, the field would be left without a value. Another run of an overwritten operation is hidden
+// anyway, because it is ordered like the earliest run.
 func (m *mapEditor) overwriteEntries(c *mapCursor, matches func(*mapEntry) bool) {
 	taken, _ := m.takeEntries(c, func(e *mapEntry) bool { return e.kind != entryOverwritten && matches(e) })
 	slices.SortStableFunc(taken, func(a, b mapEntry) int { return cmp.Compare(a.time, b.time) })
@@ -179,7 +181,12 @@ func (m *mapEditor) readTally(c *mapCursor, s *share) (tally, bool) {
 	if m.readState == nil {
 		read, _ := readAnyState(m.read)
 		m.readState = &read.mapState
-		m.addNoted(read.log)
+
+		// The write must refer to the operations that were still unsettled when it read them.
+		m.indexLog()
+		for i := range read.log {
+			m.noted[read.log[i].op] = &read.log[i]
+		}
 	}
 
 	if old := c.in(&m.readState.root).findShare(s.dot); old != nil {
@@ -227,13 +234,5 @@ func (m *mapEditor) indexLog() {
 		if n.hasSkipped && m.context.Covers(n.dot) {
 			m.skipping = append(m.skipping, n)
 		}
-	}
-}
-
-// addNoted lets the write refer to the operations in the log of an older version of the state.
-func (m *mapEditor) addNoted(log []note) {
-	m.indexLog()
-	for i := range log {
-		m.noted[log[i].op] = &log[i]
 	}
 }

@@ -21,6 +21,13 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 	}
 
 	s := readState(r.Stored, t.contentType, r.NowMS)
+	if saved.exists() && !r.Origin.IsForeign() {
+		// The backup may include writes that the stored state has yet to receive. Remove them too, or an
+		// increment would count a second time when it arrives.
+		s.mapState = joinMaps(s.mapState, saved.mapState)
+		s.markExpired(r.NowMS, false)
+	}
+
 	editor := newMapEditor(&s.mapState, s.nextWrite(r.Dot, r.NowMS), s.seen)
 	editor.remove(editor.root())
 	s.newest.ModifiedMS = r.NowMS
@@ -34,11 +41,6 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 		s.newest.ModifiedMS = max(saved.newest.ModifiedMS, r.EarliestMS)
 	}
 
-	if saved.exists() && !r.Origin.IsForeign() {
-		editor.addNoted(saved.log)
-		editor.removeSaved(&s.root, &saved.root)
-	}
-
 	editor.finish(object.OpID{}, 0)
 	return append([]object.Sibling{s.store(r.Dot)}, saved.visibleOthers()...)
 }
@@ -49,28 +51,6 @@ func (s *storedMap) visibleOthers() []object.Sibling {
 		return s.others
 	}
 	return nil
-}
-
-// removeSaved removes the backed-up increments at and below f that the state has not received. The
-// restored count includes them, so they must not count again when they arrive.
-func (m *mapEditor) removeSaved(f, saved *mapField) {
-	for _, old := range saved.shares {
-		if m.context.Covers(old.dotOf(old.added.lastSeq())) {
-			continue
-		}
-
-		if !m.context.Covers(old.dot) {
-			f.shares = insertSorted(f.shares, share{dot: old.dot, created: old.created}, compareShares)
-		}
-		if s := f.findShare(old.dot); s != nil {
-			s.added = joinTallies(s.added, old.added)
-			m.removeTally(s, old.added)
-		}
-	}
-
-	for _, child := range saved.children {
-		m.removeSaved(f.child(child.name), child)
-	}
 }
 
 // Contribute returns the backed-up fields as a single write with the backup's dot. That write has

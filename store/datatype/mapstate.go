@@ -73,10 +73,6 @@ func (k entryKind) fieldKind() entryKind {
 	return k
 }
 
-// isRepeatable reports whether a write may add an entry of this kind without replacing the equal
-// entries. See [mapEditor.repeat].
-func (k entryKind) isRepeatable() bool { return k == entrySet || k == entryObject || k == entryMember }
-
 // A mapWrite identifies the write that created an entry or a note.
 type mapWrite struct {
 	dot  version.Dot
@@ -107,6 +103,15 @@ func (e *mapEntry) backdate(t timestamp) { e.backdatedBy = max(e.backdatedBy, e.
 
 // isMember reports whether e is a visible member of a set.
 func (e *mapEntry) isMember() bool { return e.kind == entryMember && !e.isExpired }
+
+// repeats reports whether only the newer of two settled entries is needed. See [mapEditor.repeat].
+// A set keeps each actor's copy of a member, because a removal may have seen only one of them.
+func (e *mapEntry) repeats(other *mapEntry) bool {
+	if e.kind != other.kind || e.text != other.text {
+		return false
+	}
+	return e.kind == entrySet || e.kind == entryObject || e.kind == entryMember && e.dot.Actor == other.dot.Actor
+}
 
 // isBase reports whether e is an integer to which the field's increments are added.
 func (e *mapEntry) isBase() bool {
@@ -205,18 +210,30 @@ func (f *mapField) withConversionsOf(other *mapField) []mapEntry {
 	return entries
 }
 
-// adoptArrays converts the plain arrays of a field that a concurrent write has used as a set. That
-// write would have converted the array if it had seen it.
+// adoptArrays converts the plain arrays of a field that a write has used as a set without seeing
+// them. It drops an array instead if another run of the array's operation has been overwritten.
 func (f *mapField) adoptArrays() {
-	if len(f.entries) < 2 || f.entries[0].kind != entryPlain || f.kind() != entrySet {
-		return
-	}
-
 	for _, e := range f.entries {
-		if e.isArray() {
+		switch {
+		case e.kind != entryPlain: // Plain entries sort first.
+			return
+		case !e.isArray():
+		case f.isOverwritten(e.op):
+			f.entries = slices.DeleteFunc(slices.Clone(f.entries), func(x mapEntry) bool { return x == e })
+		default:
 			f.entries = convertArray(f.entries, e)
 		}
 	}
+}
+
+// isOverwritten reports whether a write has overwritten a run of the unsettled operation op in f.
+func (f *mapField) isOverwritten(op opKey) bool {
+	for i := len(f.entries) - 1; i >= 0 && f.entries[i].kind == entryOverwritten; i-- {
+		if f.entries[i].op == op {
+			return true
+		}
+	}
+	return false
 }
 
 func (e mapEntry) isArray() bool { return e.kind == entryPlain && strings.HasPrefix(e.text, "[") }

@@ -63,13 +63,13 @@ func (k *bucketKey) apply(words []string, nowMS int64) {
 	default:
 		k.t.Fatalf("unknown command %q", words[0])
 	}
-	k.write(m, ClaimOutcome{}, nowMS)
+	k.write(m, nowMS)
 }
 
-func (k *bucketKey) write(m Mutation, claim ClaimOutcome, nowMS int64) {
+func (k *bucketKey) write(m Mutation, nowMS int64) {
 	k.t.Helper()
 	k.dot.Seq += version.SeqStep
-	u, err := k.mode.Type().Apply(m, Target{Object: k.object, Dot: k.dot, NowMS: nowMS, Claim: claim})
+	u, err := k.mode.Type().Apply(m, Target{Object: k.object, Dot: k.dot, NowMS: nowMS})
 	if err == nil {
 		k.object, err = k.object.Update(u.Supersedes, u.Sibling, object.Limits{})
 	}
@@ -380,12 +380,9 @@ func TestMergeCountsOnceInAnyOrder(t *testing.T) {
 				}
 
 				id := object.OpID{byte(hits)}
-				claim := ClaimOutcome{
-					Finished: slices.Clone(counted),
-					Replicas: []object.Object{replicas[0].object, replicas[1].object, replicas[2].object},
-				}
-
-				k.write(Mutation{Op: &Add{Delta: 1}, Attempt: Attempt{ID: id}}, claim, nowMS)
+				k.dot.Seq += version.SeqStep
+				k.object = records{}.settle(k.object, k.dot, counted)
+				k.write(Mutation{Op: &Add{Delta: 1}, Attempt: Attempt{ID: id}}, nowMS)
 				counted = append(counted, TagOf(id))
 			case 2:
 				inFlight = append(inFlight, k.object)

@@ -78,9 +78,10 @@ func (r *modeRun) put(p *replica) error {
 	var c2 version.Vector
 	var err error
 	if r.mode == Counter && !s.Tombstone {
-		expiresMS := s.ExpiresMS
-		c2, s, err = new(ClaimOutcome).Add(p.object, s.Dot, s.Op, 1<<r.rand.IntN(20), nowMS)
-		s.ExpiresMS = expiresMS
+		c2, s, err = applyAdd(p.object, s.Dot, s.Op, Add{Delta: 1 << r.rand.IntN(20), ExpiresMS: s.ExpiresMS}, nowMS)
+		if errors.Is(err, ErrUnchanged) {
+			return nil
+		}
 	} else {
 		c2, s, err = applyPut(r.mode, p.object, c, s, nowMS)
 	}

@@ -201,39 +201,15 @@ func (s *mapState) resolveDuplicates() {
 			}
 		}
 
-		if len(duplicated) > 0 {
-			f.dropOverwritten()
+		if len(f.entries) > 1 && f.entries[0].kind == entryPlain && f.kind() == entrySet {
+			f.adoptArrays()
 		}
-		f.adoptArrays()
 
 		if len(retracted) > 0 {
 			f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool {
 				return retracted[retraction{e.op, uint64(p)}] || retracted[retraction{e.op, identity(p, &e)}]
 			})
 		}
-	})
-}
-
-// dropOverwritten removes the entries of a run if a write has overwritten another run of the same
-// operation in this field.
-//
-// It keeps an entry that has itself replaced something as new as that other run. Two sides may have
-// applied two overwrites in opposite orders, and dropping both survivors would leave no value.
-func (f *mapField) dropOverwritten() {
-	var overwritten map[opKey]timestamp
-	for _, e := range f.entries {
-		if e.kind != entryOverwritten {
-			continue
-		}
-		if overwritten == nil {
-			overwritten = map[opKey]timestamp{}
-		}
-		overwritten[e.op] = max(overwritten[e.op], e.time)
-	}
-
-	f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool {
-		t := overwritten[e.op]
-		return e.kind != entryOverwritten && e.time != t && e.replaced < t
 	})
 }
 

@@ -26,7 +26,7 @@ func written(t *testing.T, m Mode, o object.Object, actor version.Actor, n int64
 	s.ExpiresMS, s.Meta = 1000, []object.Field{{Name: "by", Value: actor.String()}}
 	seen, stored, err := applyPut(m, o, o.Vector, s, n)
 	if m == Counter {
-		seen, stored, err = new(ClaimOutcome).Add(o, s.Dot, object.OpID{}, n, 1)
+		seen, stored, err = applyAdd(o, s.Dot, object.OpID{}, Add{Delta: n}, 1)
 	}
 	if err == nil {
 		o, err = o.Update(seen, stored, object.Limits{})
@@ -127,7 +127,7 @@ func TestConcurrentRestoresOfACounterCountOnce(t *testing.T) {
 		{"purged", object.Object{}, object.Object{}, 10},
 		{"incremented", later, later, 10},
 		{"the later restore has seen more", later, written(t, Counter, later, 2, 3), 10},
-		{"the later restore has missed an increment", written(t, Counter, later, 2, 3), later, 13},
+		{"the earlier restore has seen more", written(t, Counter, later, 2, 3), later, 10},
 	} {
 		merged := object.Merge(restoreAt("a", 100, tc.atA, saved), restoreAt("b", 101, tc.atB, saved))
 		if n, _ := Count(merged, 200); n != tc.want {
@@ -357,9 +357,9 @@ func TestMapCounterDoesNotGrowWithRestores(t *testing.T) {
 		o = restored(t, salt, Map, o, o)
 	}
 
-	s := readMap(o, 100)
-	if n := len(s.root.child("n").counter().increments); n != 3 {
-		t.Errorf("got %d shares, want 3: the increment, the correction and the last restore's empty share", n)
+	s := stateOf(o)
+	if n := s.root.child("n"); len(n.shares) != 1 || len(n.entries) != 1 {
+		t.Errorf("got %d shares and %d entries, want one of each", len(n.shares), len(n.entries))
 	}
 }
 
@@ -372,9 +372,9 @@ func TestMapCounterDoesNotGrowWithMergedBackups(t *testing.T) {
 		r.do(`increment /n 100`)
 	}
 
-	s := readMap(r.want(`{"n":505}`).object, 100)
-	if n := len(s.root.child("n").counter().increments); n != 3 {
-		t.Errorf("got %d shares, want 3: one for each bucket, and the last restore's empty share", n)
+	s := stateOf(r.want(`{"n":505}`).object)
+	if n := s.root.child("n"); len(n.shares) != 1 || len(n.entries) != 1 {
+		t.Errorf("got %d shares and %d entries, want one of each", len(n.shares), len(n.entries))
 	}
 }
 
@@ -389,7 +389,7 @@ func TestRestoredMapCounterKeepsAShareOfZero(t *testing.T) {
 }
 
 // An increment is applied at two nodes, and a client deletes the first attempt. The second
-// attempt's entry is the only copy of a restored count that the delete has not seen.
+// attempt's node has a restored count that the delete has not seen.
 func TestRestoredMapCounterSurvivesARetractedIncrement(t *testing.T) {
 	saved := newMapReplica(t).fork(7).do(`increment /n 100`).object
 	merged, _ := Restorer{Origin: NewOrigin("a", "b", "id", 40), NowMS: 45}.Merge(Map, object.Object{}, saved)
@@ -397,21 +397,19 @@ func TestRestoredMapCounterSurvivesARetractedIncrement(t *testing.T) {
 		a := newMapReplica(t)
 		b := a.fork(1)
 		b.object = o
-		a.apply(keyed(1, `increment /n 1`), ClaimOutcome{}).do(`DELETE`)
-		b.apply(keyed(1, `increment /n 1`), ClaimOutcome{InDoubt: true}).merge(a).want(`{"n":101}`)
+		a.apply(keyed(1, `increment /n 1`)).do(`DELETE`)
+		b.apply(keyed(1, `increment /n 1`)).merge(a).want(`{"n":100}`)
 	}
 }
 
-// Two nodes apply an increment of 100, and the backup holds only the run at b. Compaction then
-// counts the increment in the share of a, so that share must accompany every later version of b's
-// share.
+// Two nodes apply an increment of 100, and the backup holds only the run that later loses.
 func TestRestoredCounterKeepsACompactedDuplicate(t *testing.T) {
 	a, b := &replica{actor: 1}, &replica{actor: 2}
 	mustAdd(t, a, opOf(1), 100, 1)
-	addWithClaim(b, ClaimOutcome{InDoubt: true}, opOf(1), 100)
+	mustAdd(t, b, opOf(1), 100, 1)
 	saved := b.object
-	addWithClaim(b, ClaimOutcome{Finished: []Tag{TagOf(opOf(1))}, Replicas: []object.Object{a.object}},
-		object.OpID{}, 0)
+	b.object = records{}.settle(object.Merge(a.object, b.object), b.mint(), NotedTags(b.object))
+	a.object = b.object
 	deleteCounter(a, b.object.Vector)
 
 	undeleted := restored(t, 1, Counter, a.object, saved)

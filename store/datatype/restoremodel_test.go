@@ -2,6 +2,7 @@ package datatype
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -42,9 +43,6 @@ func (a counterCopy) merge(b counterCopy) counterCopy {
 	}
 }
 
-// A modelRestore holds the counts in the backup and at the restoring replica.
-type modelRestore struct{ saved, stored incrementSet }
-
 // A restoreModel runs a random schedule of increments, deletes and restores of one counter.
 type restoreModel struct {
 	*cluster
@@ -52,12 +50,13 @@ type restoreModel struct {
 	copies []counterCopy // one for each replica
 	// history holds all earlier copies. Any of them may serve as a late message, a client's context
 	// or a backup.
-	history    []counterCopy
-	restores   []modelRestore
-	increments int
-	inDoubt    []int // the increments that may be applied at several replicas
-	purged     int   // the length of history at the last purge
-	trace      []string
+	history      []counterCopy
+	restores     []incrementSet // the count in the backup of each restore
+	increments   int
+	duplicated   []int // the increments that may be applied at several replicas
+	purged       int   // the length of history at the last purge
+	firstRetried int   // the length of duplicated at the last purge, after which a retry is a new write
+	trace        []string
 }
 
 func (m *restoreModel) count(c counterCopy) incrementSet {
@@ -67,22 +66,25 @@ func (m *restoreModel) count(c counterCopy) incrementSet {
 	return incrementSet(n)
 }
 
-func (m *restoreModel) write(i int, mutation Mutation) {
+// write reports whether replica i has accepted the mutation.
+func (m *restoreModel) write(i int, mutation Mutation) bool {
 	c := &m.copies[i]
-	at := Target{Object: c.object, Dot: m.replicas[i].mint(), NowMS: m.nowMS}
-	isInDoubt := func(op Tag) bool {
-		return slices.ContainsFunc(m.inDoubt, func(n int) bool { return TagOf(opOf(n)) == op })
+	isDuplicated := func(tag Tag) bool {
+		return slices.ContainsFunc(m.duplicated, func(n int) bool { return TagOf(opOf(n)) == tag })
 	}
 
-	if m.rand.IntN(2) == 0 {
-		at.Claim.AppliedOnce = slices.DeleteFunc(TrackedOperations(c.object, MaxRecent, m.nowMS), isInDoubt)
+	u, err := m.mode.Type().Apply(mutation, Target{Object: c.object, Dot: m.replicas[i].mint(), NowMS: m.nowMS})
+	if err != nil {
+		return errors.Is(err, ErrUnchanged)
 	}
 
-	at.Claim.InDoubt = isInDoubt(TagOf(mutation.ID))
-	u, err := m.mode.Type().Apply(mutation, at)
-	must(err)
 	c.object, err = c.object.Update(u.Supersedes, u.Sibling, object.Limits{})
 	must(err)
+
+	if m.rand.IntN(2) == 0 {
+		c.object = records{}.settle(c.object, m.replicas[i].mint(), slices.DeleteFunc(NotedTags(c.object), isDuplicated))
+	}
+	return true
 }
 
 // increment applies the n-th increment at replica i.
@@ -92,7 +94,7 @@ func (m *restoreModel) increment(i, n int) {
 	if m.mode == Map {
 		mutation = mutationOf(fmt.Sprint("increment /n ", delta))
 	}
-	if m.rand.IntN(3) > 0 || slices.Contains(m.inDoubt, n) {
+	if m.rand.IntN(3) > 0 || slices.Contains(m.duplicated, n) {
 		mutation.ID = opOf(n)
 		mutation.Kind = object.AttemptFirst
 	}
@@ -103,26 +105,22 @@ func (m *restoreModel) increment(i, n int) {
 
 // remove deletes the counter at replica i with the context of the copy that a client has read.
 func (m *restoreModel) remove(i int, read counterCopy) {
-	read.deleted = read.known
-	read.deletedRestore = read.restore
-	context := read.object.Vector
-	if m.mode == Counter && m.rand.IntN(2) == 0 {
-		read.object = object.Object{} // Only a map requires the replica to have what the client has read.
-	}
-
 	m.copies[i] = m.copies[i].merge(read)
-	m.write(i, withContext(context, "DELETE"))
+
+	if m.write(i, withContext(read.object.Vector, "DELETE")) {
+		m.copies[i] = m.copies[i].merge(counterCopy{deleted: read.known, deletedRestore: read.restore})
+	}
 }
 
 // purge removes the key from all replicas. The earlier copies remain only as backups.
 func (m *restoreModel) purge() {
 	clear(m.copies)
-	m.purged = len(m.history)
+	m.purged, m.firstRetried = len(m.history), len(m.duplicated)
 }
 
 func (m *restoreModel) restore(i int, backup counterCopy) {
 	c := &m.copies[i]
-	m.restores = append(m.restores, modelRestore{saved: m.count(backup), stored: m.count(*c)})
+	m.restores = append(m.restores, m.count(backup))
 	restorer := Restorer{
 		Origin: NewOrigin("b", "b", "id", m.nowMS),
 		Salt:   [16]byte{byte(len(m.restores))},
@@ -153,7 +151,7 @@ func (m *restoreModel) step(withRestores bool) error {
 	case n < 4:
 		action, want = "increments", m.count(m.copies[i])+1<<(2*m.increments)
 		if m.rand.IntN(5) == 0 {
-			m.inDoubt = append(m.inDoubt, m.increments)
+			m.duplicated = append(m.duplicated, m.increments)
 		}
 		m.increment(i, m.increments)
 		m.increments++
@@ -166,9 +164,9 @@ func (m *restoreModel) step(withRestores bool) error {
 	case n == 6 && m.count(other) != 0 && withRestores:
 		action, want = fmt.Sprint("restores copy ", j), m.count(other)
 		m.restore(i, other)
-	case n == 7 && len(m.inDoubt) > 0:
-		action = "retries the last increment in doubt"
-		m.increment(i, m.inDoubt[len(m.inDoubt)-1])
+	case n == 7 && len(m.duplicated) > m.firstRetried:
+		action = "retries the last duplicated increment"
+		m.increment(i, m.duplicated[len(m.duplicated)-1])
 	case j < m.purged:
 		return nil
 	default:
@@ -193,9 +191,12 @@ func (m *restoreModel) step(withRestores bool) error {
 
 func (m *restoreModel) check(c counterCopy) error {
 	required, forbidden := c.known&^c.deleted&^c.overwritten, ^c.known
+	if c.restore == 0 {
+		forbidden |= c.deleted
+	}
 	if c.restore > c.deletedRestore {
-		r := m.restores[c.restore-1]
-		required, forbidden = required|r.saved, forbidden|r.stored&^r.saved
+		required |= m.restores[c.restore-1]
+		forbidden = ^required
 	}
 	if got := m.count(c); required&^got != 0 || got&forbidden != 0 {
 		return fmt.Errorf("the count %#x lacks %#x, and must not include %#x", got, required&^got, got&forbidden)
@@ -209,7 +210,7 @@ func (m *restoreModel) check(c counterCopy) error {
 //  1. Each increment counts once or not at all. It is never doubled or subtracted.
 //  2. An increment counts unless a delete or a restore has seen it.
 //  3. Until the latest restore is deleted, every increment in its backup counts, and no other
-//     increment that it has overwritten does.
+//     increment that a delete or a restore has seen does.
 //
 // It also checks each write at its own replica. An increment adds exactly its delta, a restore sets
 // the backed-up count, and a delete that has seen every write leaves nothing.

@@ -162,7 +162,7 @@ func chooseWinner(runs []note, removed []exception) (v verdict) {
 // proposed for. Fold returns false if o notes none of the operations.
 func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, bool) {
 	s, _ := readAnyState(o)
-	f := folder{verdicts: map[opKey]*verdict{}, late: map[lateRun]bool{}, isNoted: map[opKey]bool{}}
+	f := folder{verdicts: map[opKey]*verdict{}, losers: map[losingRun]bool{}, isNoted: map[opKey]bool{}}
 
 	for _, n := range s.log {
 		v := decided[n.tag].find(n.request)
@@ -172,8 +172,8 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, boo
 		}
 
 		f.verdicts[n.op] = v
-		if n.isRun() && s.seen.Covers(v.winner) && !s.hasNote(v.winner, n.op) {
-			f.late[lateRun{n.op, n.time}] = true
+		if n.isRun() && n.dot != v.winner && s.seen.Covers(v.winner) {
+			f.losers[losingRun{n.op, n.time}] = !s.hasNote(v.winner, n.op)
 		}
 	}
 	if len(f.verdicts) == 0 {
@@ -181,7 +181,7 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, boo
 	}
 
 	s.log = slices.DeleteFunc(s.log, func(n note) bool { return f.verdicts[n.op] != nil })
-	f.dropLate(&s.root, nil)
+	f.dropLosers(&s.root, nil)
 	s.root.walkPaths(0, f.forget)
 
 	return s.rewrite(o, dot), true
@@ -190,41 +190,44 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, boo
 // A folder applies verdicts to the fields of a map.
 type folder struct {
 	verdicts map[opKey]*verdict
-	// late holds the losing runs that arrived after their winner had been forgotten. The entries of
-	// the other losers stay, because [mapState.resolveDuplicates] has dealt with them.
-	late map[lateRun]bool
+	// losers holds the losing runs. The value is true if the run is late, which means that its winner
+	// has already been forgotten. The entries of the other losers may stay, because
+	// [mapState.resolveDuplicates] has made them behave like the winner's.
+	losers map[losingRun]bool
 	// isNoted holds the operations that remain in the log.
 	isNoted map[opKey]bool
 }
 
-type lateRun struct {
+type losingRun struct {
 	op   opKey
 	time timestamp
 }
 
-func (f *folder) isLate(e *mapEntry) bool {
-	return f.late[lateRun{e.op, e.time}] && e.dot != f.verdicts[e.op].winner
+// isSurplus reports whether e, an entry of field, belongs to a loser that is late or overwritten.
+func (f *folder) isSurplus(field *mapField, e *mapEntry) bool {
+	isLate, hasLost := f.losers[losingRun{e.op, e.time}]
+	return hasLost && e.dot != f.verdicts[e.op].winner && (isLate || field.isOverwritten(e.op))
 }
 
-// dropLate removes the entries of late runs at and below field. If a run has overwritten something
+// dropLosers removes the surplus entries at and below field. If a run has overwritten something
 // that the winner does not replace, its entries stay, because the field would otherwise be left
 // without a value. kept lists the runs that stay in an ancestor of the field.
-func (f *folder) dropLate(field *mapField, kept []version.Dot) {
-	if len(f.late) == 0 {
+func (f *folder) dropLosers(field *mapField, kept []version.Dot) {
+	if len(f.losers) == 0 {
 		return
 	}
 
-	// Overwriting another late run destroys only what that run had overwritten.
+	// Overwriting another loser destroys only what that run had overwritten.
 	through := map[timestamp]timestamp{}
 	for _, e := range field.entries {
-		if e.kind == entryOverwritten && f.isLate(&e) && e.time != f.verdicts[e.op].time && e.replaced < e.time {
+		if e.kind == entryOverwritten && f.isSurplus(field, &e) && e.time != f.verdicts[e.op].time && e.replaced < e.time {
 			through[e.time] = max(through[e.time], e.replaced)
 		}
 	}
 
 	for i := range field.entries {
 		e := &field.entries[i]
-		if e.kind == entryOverwritten || !f.isLate(e) {
+		if e.kind == entryOverwritten || !f.isSurplus(field, e) {
 			continue
 		}
 
@@ -240,11 +243,11 @@ func (f *folder) dropLate(field *mapField, kept []version.Dot) {
 		}
 	}
 
-	field.entries = slices.DeleteFunc(field.entries, func(e mapEntry) bool {
-		return f.isLate(&e) && !slices.Contains(kept, e.dot)
+	field.entries = slices.DeleteFunc(slices.Clone(field.entries), func(e mapEntry) bool {
+		return f.isSurplus(field, &e) && !slices.Contains(kept, e.dot)
 	})
 	for _, child := range field.children {
-		f.dropLate(child, kept)
+		f.dropLosers(child, kept)
 	}
 }
 
@@ -257,17 +260,18 @@ func (f *folder) forget(p pathHash, field *mapField) {
 		s.removed.recent = f.settle(s.removed.recent, s, p)
 	}
 
-	// Of one actor's settled copies of a marker or member, only the newest is needed, because a
-	// removal that has seen it has seen the others.
-	var newer mapEntry
-	for i, e := range slices.Backward(field.entries) {
-		switch {
+	previous := &noEntry
+	for i := range field.entries {
+		switch e := &field.entries[i]; {
 		case f.isNoted[e.op]:
-		case e.kind == entryOverwritten,
-			e.kind.isRepeatable() && e.kind == newer.kind && e.text == newer.text && e.dot.Actor == newer.dot.Actor:
-			field.entries[i].kind = entryNone
+		case e.kind == entryOverwritten:
+			e.kind = entryNone
+		case !e.repeats(previous):
+			previous = e
+		case e.time < previous.time:
+			e.kind = entryNone
 		default:
-			newer = e
+			previous.kind, previous = entryNone, e
 		}
 	}
 

@@ -1,0 +1,122 @@
+package datatype
+
+import (
+	"slices"
+	"testing"
+
+	"starling/store/object"
+)
+
+// until applies a put or patch that sets the key's expiry.
+func (r *mapReplica) until(expiresMS int64, text string) *mapReplica {
+	r.t.Helper()
+
+	m := mutationOf(text)
+	switch op := m.Op.(type) {
+	case *Put:
+		op.ExpiresMS = expiresMS
+	case *Patch:
+		op.ExpiresMS = expiresMS
+	}
+
+	return r.apply(m)
+}
+
+func (r *mapReplica) at(nowMS int64) *mapReplica {
+	*r.nowMS = nowMS
+	return r
+}
+
+// One side renews a cart in time, with or without a copy of it. The other side finds it expired.
+func TestRenewalInTimeLosesNothing(t *testing.T) {
+	for _, tc := range []struct{ write, alone, want string }{
+		{`increment /milk 1`, `{"milk":1}`, `{"milk":11,"tags":[0,1],"tea":1}`},
+		{`add-to-set /tags 2`, `{"tags":[2]}`, `{"milk":10,"tags":[0,1,2],"tea":1}`},
+		{`{"bread":1}`, `{"bread":1}`, `{"bread":1,"milk":10,"tags":[0,1],"tea":1}`},
+		{`PUT {"bread":1}`, `{"bread":1}`, `{"bread":1,"milk":10,"tags":[0,1],"tea":1}`},
+
+		// These writes name what they remove.
+		{`set /milk 3`, `{"milk":3}`, `{"milk":3,"tags":[0,1],"tea":1}`},
+		{`remove-from-set /tags 1`, ``, `{"milk":10,"tags":[0],"tea":1}`},
+		{`DELETE`, ``, `{"tea":1}`},
+	} {
+		t.Run(tc.write, func(t *testing.T) {
+			for _, hasCopy := range []bool{false, true} {
+				expired := newMapReplica(t)
+				renewed := expired.fork(1)
+				expired.until(2000, `increment /milk 10; set /tags [0,1]`)
+				if hasCopy {
+					renewed.merge(expired)
+				}
+
+				renewed.until(4000, `increment /tea 1`).at(3000).until(9000, `[]`)
+				expired.at(5000).until(9000, tc.write).want(tc.alone)
+				expired.merge(renewed).want(tc.want).do(`[]`).want(tc.want).at(9000).want(``)
+			}
+		})
+	}
+}
+
+func TestContextCoversOnlyTheLifetimeThatWasRead(t *testing.T) {
+	r := newMapReplica(t).until(2000, `increment /milk 10; set /a 1`)
+	renewed := r.fork(1).until(9000, `increment /tea 1`)
+	before := r.read().Context
+	after := r.at(5000).until(9000, `increment /milk 1`).read().Context
+
+	r.fork(2).apply(withContext(before, `DELETE`)).merge(renewed).want(`{"milk":1,"tea":1}`)
+	r.merge(renewed).apply(withContext(after, `PUT {"b":1}`)).want(`{"a":1,"b":1,"milk":10,"tea":1}`)
+	r.apply(withContext(r.result().Context, `DELETE`)).want(`{"a":1,"milk":10,"tea":1}`)
+}
+
+func TestExpiredDataStaysHidden(t *testing.T) {
+	r := newMapReplica(t).until(9000, `increment /n 10`)
+	stale := r.fork(1)
+	r.until(2000, `[]`).at(2000).until(9000, `increment /n 1`).merge(stale).want(`{"n":1}`)
+
+	// A node whose clock is behind must not join the two lifetimes.
+	r.at(1500).want(`{"n":1}`).do(`increment /n 1`).at(3000).want(`{"n":2}`)
+}
+
+func TestPatchWithoutACopyKeepsExpiryAndMetadata(t *testing.T) {
+	meta := []object.Field{{Name: "user", Value: "ada"}}
+	owner := newMapReplica(t)
+	fallback := owner.fork(1)
+	fallback.target.NoOwner = true
+
+	owner.apply(Mutation{Op: &Put{Value: []byte(`{"a":1}`), Meta: meta, ExpiresMS: 2000}})
+	for range 2 {
+		owner.merge(fallback.do(`increment /n 1`))
+		if got := owner.read().Live[0]; got.ExpiresMS != 2000 || !slices.Equal(got.Meta, meta) {
+			t.Errorf("the map expires at %d and has the metadata %v", got.ExpiresMS, got.Meta)
+		}
+		owner.do(`[]`)
+	}
+
+	owner.want(`{"a":1,"n":2}`).at(2000).want(``)
+}
+
+func TestDropGarbage(t *testing.T) {
+	drop := func(r *mapReplica, proven object.Object, beforeMS int64) bool {
+		u, ok := DropGarbage(r.object, proven, r.mint(), beforeMS)
+		if ok {
+			r.object, _ = r.object.Update(u.Supersedes, u.Sibling, object.Limits{})
+		}
+		return ok
+	}
+
+	r := newMapReplica(t).until(2000, `increment /expired 1; set /a 1`)
+	r.at(3000).until(9000, `increment /removed 1; increment /n 1`)
+	old := r.fork(1)
+	r = r.fork(2).do(`remove /removed`)
+	if !HasGarbage(r.object) || !r.object.Siblings[0].HasGarbage() {
+		t.Fatal("the map reports no garbage")
+	}
+
+	if drop(r, old.object, 2500) {
+		t.Error("garbage was dropped although a renewal or an increment may still arrive")
+	}
+	if !drop(r, r.object, 4000) || len(stateOf(r.object).root.children) != 1 || r.object.Siblings[0].HasGarbage() {
+		t.Error("the map still has garbage")
+	}
+	r.merge(old).want(`{"n":1}`).at(9000).want(``)
+}

@@ -1,0 +1,242 @@
+package datatype
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"reflect"
+	"strings"
+	"testing"
+
+	"starling/store/object"
+	"starling/store/version"
+)
+
+// records stands for the idempotency records at a majority of a key's owners.
+type records map[Tag]Record
+
+// settle runs a ballot without competitors for the given tags, and returns the folded object.
+func (r records) settle(o object.Object, dot version.Dot, tags []Tag) object.Object {
+	found := map[Tag]Record{}
+	for _, tag := range tags {
+		var err error
+		found[tag], err = DecodeRecord(r[tag].Append(nil))
+		must(err)
+	}
+
+	decided := Propose(o, found, Ballot{Round: 1})
+	maps.Copy(r, decided)
+
+	u, ok := Fold(o, decided, dot)
+	if !ok {
+		return o
+	}
+
+	o, err := o.Update(u.Supersedes, u.Sibling, object.Limits{})
+	must(err)
+	return o
+}
+
+func stateOf(o object.Object) *storedMap {
+	s, _ := readAnyState(o)
+	return &s
+}
+
+// call applies writes that are separated by "|". Equal texts have the same ID, and so are runs of
+// the same operation.
+func (r *mapReplica) call(texts string) *mapReplica {
+	r.t.Helper()
+	for text := range strings.SplitSeq(texts, "|") {
+		r.apply(keyed(int(actorOf([]byte(text))>>33), text))
+	}
+	return r
+}
+
+// Some calls are repeated on the other side of a partition. The result must be exact at once if
+// they are still noted, and after one more ballot if the first side has forgotten them.
+func TestCallsRepeatedOnTheOtherSide(t *testing.T) {
+	for _, tc := range []struct{ first, second, want string }{
+		{`increment /n 1`, `increment /n 1|increment /n 2`, `{"n":13,"x":0}`},
+		{`increment /n 1|remove /n`, `increment /n 1`, `{"x":0}`},
+		{`increment /n 1|remove /n`, `increment /n 1|remove /n`, `{"x":0}`},
+		{`increment /n 1|remove /n`, `increment /n 2|increment /n 1`, `{"n":2,"x":0}`},
+		{`set /n 5|increment /n 1`, `set /n 5|increment /n 1`, `{"n":6,"x":0}`},
+		{`set /n 5|set /n 7`, `set /n 5`, `{"n":7,"x":0}`},
+		{`set /x 1|set /x 2`, `set /x 1`, `{"n":10,"x":2}`},
+		{`set /x 1|set /x 2|set /x 3`, `set /x 1|set /x 2`, `{"n":10,"x":3}`},
+		{`set /x 1|set /x 2|set /x 3|remove /x`, `set /x 1|set /x 2`, `{"n":10}`},
+		{`set /x {"a":1}|set /x {"b":1}`, `set /x {"a":1}`, `{"n":10,"x":{"b":1}}`},
+		{`add-to-set /s 1|remove-from-set /s 1`, `add-to-set /s 1`, `{"n":10,"s":[],"x":0}`},
+		{`set /s [1,2]|remove-from-set /s 1`, `set /s [1,2]`, `{"n":10,"s":[2],"x":0}`},
+		{`set /s [1]|set /s [2]|add-to-set /s 3`, `set /s [1]`, `{"n":10,"s":[2,3],"x":0}`},
+		{`increment /o/a 1|set /o/b 1|DELETE`, `increment /o/a 1|set /o/b 1`, ``},
+		{`PUT {"a":1}|DELETE`, `PUT {"a":1}`, ``},
+
+		// The first run writes nothing, so the second run has the only value.
+		{`PUT {"n":10,"x":0}`, `set /x 1|PUT {"n":10,"x":0}`, `{"n":10,"x":0}`},
+	} {
+		for _, isForgotten := range []bool{false, true} {
+			t.Run(fmt.Sprint(tc.first, " and ", tc.second, " ", isForgotten), func(t *testing.T) {
+				base := newMapReplica(t).do(`increment /n 10; set /x 0`)
+				first := base.fork(1).call(tc.first)
+				second := base.fork(2).call(tc.second)
+
+				if isForgotten {
+					first.settle().merge(second)
+				} else {
+					first.merge(second).want(tc.want)
+				}
+
+				first.settle().want(tc.want).merge(second.do(`[]`)).want(tc.want)
+				if tags := NotedTags(first.object); len(tags) > 0 {
+					t.Errorf("the map still notes %x", tags)
+				}
+			})
+		}
+	}
+}
+
+// Two sides apply two overwrites in opposite orders, so that each surviving run is a duplicate of
+// a run that the other side has overwritten.
+func TestOppositeOverwritesLeaveAValue(t *testing.T) {
+	base := newMapReplica(t)
+	a, b := base.fork(1).call(`set /x 1`), base.fork(2).call(`set /x 2`)
+	winners := a.fork(3).merge(b).settle()
+	a.call(`set /x 2`)
+	b.call(`set /x 1`)
+
+	winners.merge(a).merge(b).settle().want(`{"x":1}`)
+	a.merge(b).want(`{"x":2}`).settle().want(`{"x":1}`)
+}
+
+// A node that has the folded state but not the record applies a write again, and overwrites the
+// winner's own value.
+func TestLateRunThatOverwroteTheWinnerStays(t *testing.T) {
+	newMapReplica(t).call(`set /x 1`).settle().call(`set /x 1`).settle().want(`{"x":1}`)
+}
+
+// Each side removes another counter of one patch, so no single run was removed from both.
+func TestRemovalsOfDifferentRunsBothLast(t *testing.T) {
+	const patch = `increment /milk 1; increment /tea 1`
+	base := newMapReplica(t)
+	a := base.fork(1).call(patch).do(`remove /milk`)
+	b := base.fork(2).call(patch).do(`remove /tea`)
+
+	a.merge(b).want(`{}`).settle().want(`{}`)
+}
+
+func TestReusedIdempotencyKey(t *testing.T) {
+	one, other := keyed(1, `increment /n 1`), keyed(1, `increment /n 10`)
+	base := newMapReplica(t)
+	a, b := base.fork(1).apply(one), base.fork(2).apply(other)
+	wantErr(t, a.try(other), ErrKeyReused)
+
+	// Both sides have acknowledged their requests, so both must count.
+	a.merge(b).want(`{"n":11}`).settle()
+	a.target.Record = a.records[TagOf(one.ID)]
+	a.apply(one).apply(other).want(`{"n":11}`)
+	wantErr(t, a.try(keyed(1, `increment /n 100`)), ErrKeyReused)
+}
+
+// A record whose run is on no reachable replica must neither suppress a retry nor beat it.
+func TestRecordWithoutItsRunIsIgnored(t *testing.T) {
+	write := keyed(1, `increment /n 1`)
+	r := newMapReplica(t)
+	r.fork(1).apply(write).settle()
+
+	r.target.Record = r.records[TagOf(write.ID)]
+	r.apply(write).want(`{"n":1}`).settle().want(`{"n":1}`)
+}
+
+func TestRemovalAfterAFold(t *testing.T) {
+	r := newMapReplica(t).call(`increment /n 10; increment /quiet 1`)
+	read, context := r.object, r.read().Context
+	r.call(`increment /n 1; increment /new 1`).settle()
+
+	for _, write := range []string{`DELETE`, `remove /n`, `set /n 0`, `PUT {"n":3,"quiet":1}`} {
+		wantErr(t, r.try(withContext(context, write)), ErrFolded)
+	}
+
+	// The context covers all or none of the folded increments of the other counters.
+	r.apply(withContext(context, `PUT {"n":10}`)).want(`{"n":11,"new":1}`)
+
+	// A write without a context has the state that its coordinator read.
+	r.target.Read = &read
+	r.call(`DELETE`).want(`{"n":1,"new":1}`).settle().want(`{"n":1,"new":1}`)
+}
+
+func TestRemovalNeedsACopy(t *testing.T) {
+	owner := newMapReplica(t)
+	fallback := owner.fork(1)
+	fallback.target.NoOwner = true
+	owner.do(`increment /milk 1; add-to-set /s 1`)
+
+	removals := []string{`remove /milk`, `{"milk":null}`, `remove-from-set /s 1`, `PUT {}`, `DELETE`}
+	for range 2 { // The second pass has a hint, but only with the fallback's own edits.
+		for _, write := range removals {
+			wantErr(t, fallback.try(mutationOf(write)), ErrNoCopy)
+		}
+		fallback.do(`increment /tea 1; set /a 1`, `remove /tea`).want(`{"a":1}`)
+	}
+
+	fallback.apply(withContext(fallback.read().Context, `DELETE`)).want(``)
+	fallback.merge(owner).want(`{"milk":1,"s":[1]}`).do(removals...).want(``)
+}
+
+func TestEachSiteSettlesItsOwnOperations(t *testing.T) {
+	here := newMapReplica(t)
+	there := here.fork(1)
+	there.target.Site = 7
+	here.call(`increment /n 1`).merge(there.call(`increment /n 2|increment /n 3`))
+
+	for site, want := range map[Site]int{0: 1, 7: 2} {
+		if log := ReadLog(here.object, site); log.Backlog != want || len(log.Oldest(0, 9)) != want {
+			t.Errorf("site %d has the log %+v, want %d runs", site, log, want)
+		}
+	}
+
+	// A removal here refers to the operations, so the other site settles them once more.
+	there.settle().merge(here.do(`remove /n`))
+	if tags := ReadLog(there.object, 7).TagsSince(nil); len(tags) != 2 {
+		t.Errorf("the other site notes %x, want its two operations", tags)
+	}
+}
+
+func testRecord(round uint64, request uint64) Record {
+	ballot := Ballot{Round: round, Nonce: round << 60}
+	return Record{ChangedMS: int64(round), Ballot: ballot, verdicts: []verdict{{
+		request:    request,
+		ballot:     ballot,
+		winner:     version.Dot{Actor: 1, Seq: round},
+		time:       5,
+		hasSkipped: true,
+		exceptions: []exception{{6, version.Dot{Actor: 7, Seq: 8}}},
+	}}}
+}
+
+func TestMergeRecords(t *testing.T) {
+	low, high, other := testRecord(1, 1), testRecord(3, 1), testRecord(2, 2)
+	want := high
+	want.verdicts = []verdict{high.verdicts[0], other.verdicts[0]}
+
+	for _, merged := range []Record{low.Merge(high).Merge(other), other.Merge(high).Merge(low)} {
+		if got, err := DecodeRecord(merged.Append(nil)); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, %v, want %+v", got, err, want)
+		}
+	}
+}
+
+func FuzzRecord(f *testing.F) {
+	f.Add(testRecord(1, 1).Merge(testRecord(2, 2)).Append(nil))
+
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, err := DecodeRecord(b)
+		if err != nil {
+			return
+		}
+
+		if again, err := DecodeRecord(r.Append(nil)); err != nil || !bytes.Equal(again.Append(nil), r.Append(nil)) {
+			t.Errorf("%+v changed when it was encoded and decoded: %v", r, err)
+		}
+	})
+}
