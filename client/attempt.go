@@ -298,10 +298,12 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 	if token, ok := a.header[headerContext]; a.status == http.StatusNotFound && (ok || p.Type == problemKeyNotFound) {
 		return outcome{
 			err: &NotFoundError{
-				Bucket:  k.bucket,
-				Key:     k.key,
-				Context: strings.Join(token, ""),
-				ETag:    a.header.Get("Etag"),
+				Bucket:      k.bucket,
+				Key:         k.key,
+				Context:     strings.Join(token, ""),
+				ETag:        a.header.Get("Etag"),
+				Partial:     a.header.Get(headerPartialRead) != "",
+				partialMode: a.header.Get(headerPartialRead),
 			},
 		}
 	}

@@ -363,7 +363,7 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 	*res = Result{}
 	switch {
 	case r.Status == http.StatusNotFound && op.Kind == OpGet:
-		res.Err = &NotFoundError{Bucket: b.bucket, Key: op.Key, Context: r.Context}
+		res.Err = &NotFoundError{Bucket: b.bucket, Key: op.Key, Context: r.Context, Partial: r.PartialRead != ""}
 	case r.Status >= 400:
 		p := r.problem()
 		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && (*p.MaybeApplied || a.repeated)
@@ -440,6 +440,7 @@ func (r *ResultDocument) value(a *response, resolve Resolver) (*Value, error) {
 		Context:     r.Context,
 		ETag:        r.ETag,
 		Replicas:    r.Replicas,
+		Partial:     r.PartialRead != "",
 		Coordinator: a.header.Get(headerCoordinator),
 	}
 	if r.Status == http.StatusMultipleChoices {

@@ -141,6 +141,8 @@ type ResultDocument struct {
 	Context  string `json:"context,omitempty"`
 	ETag     string `json:"etag,omitempty"`
 	Replicas string `json:"replicas,omitempty"`
+	// PartialRead is the bucket's conflict mode if fewer than R replicas responded to a get.
+	PartialRead string `json:"partial_read,omitempty"`
 	// Coordinator is the node that coordinated a write.
 	Coordinator string `json:"coordinator,omitempty"`
 	// SiblingDocument holds the value for status 200, and Siblings holds the values for status 300.

@@ -41,6 +41,11 @@ type NotFoundError struct {
 	// ETag identifies this absence of a value, for use in [WatchOptions.ETag]. It is empty for an
 	// operation of a batch.
 	ETag string
+	// Partial is true if fewer than R replicas responded. An owner that is down may then hold a
+	// value.
+	Partial bool
+
+	partialMode string // See [Value].
 }
 
 // Error implements error.

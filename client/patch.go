@@ -83,8 +83,7 @@ func (op MapOp) MarshalJSON() ([]byte, error) {
 // PatchOptions configures [Client.PatchWith] and [Client.PatchJSON]. Nil or the zero value selects
 // a quorum write.
 type PatchOptions struct {
-	// Consistency is the consistency of the write and of the read that precedes it. Strict and
-	// Sloppy are ignored.
+	// Consistency is the consistency of the write and of the read that precedes it.
 	Consistency Consistency
 	// Timeout is the server-side timeout. Zero selects Options.AttemptTimeout, capped at 10 s.
 	Timeout time.Duration
@@ -151,9 +150,7 @@ func (c *Client) PatchJSON(
 	}
 
 	timeout, until := c.addTimeouts(o.Timeout)
-	consistency := o.Consistency
-	consistency.Strict, consistency.Sloppy = false, false
-	if err := k.setParams(consistency, timeout, o.TTL); err != nil {
+	if err := k.setParams(o.Consistency, timeout, o.TTL); err != nil {
 		return nil, err
 	}
 

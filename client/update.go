@@ -54,6 +54,9 @@ type UpdateOptions struct {
 // many siblings (409), or the read because the requested version is not yet visible (412). Neither
 // rejection has any effect, and Update starts over: with backoff until ctx ends in the first case,
 // and up to a few times in the second.
+//
+// In an "lww" or "redis" bucket, Update never uses a partial read (see [Value.Partial]), because
+// its write would overwrite newer data. If no node can reach R owners, it fails and writes nothing.
 func (c *Client) Update(
 	ctx context.Context, bucket, key string, fn func(current *Value) ([]byte, error),
 ) (*WriteResult, error) {
@@ -98,7 +101,7 @@ func (c *Client) updateOnce(
 	ctx context.Context, bucket, key string, o *UpdateOptions, fn func(*Value) ([]byte, error),
 ) (*WriteResult, error) {
 	put := &PutOptions{Consistency: o.Consistency, ContentType: o.ContentType, TTL: o.TTL}
-	current, err := c.Get(ctx, bucket, key, &GetOptions{Consistency: o.Consistency, Resolve: o.Resolve})
+	current, err := c.readForUpdate(ctx, bucket, key, o)
 	var absent *NotFoundError
 	switch {
 	case errors.As(err, &absent):
@@ -119,6 +122,26 @@ func (c *Client) updateOnce(
 		return nil, fmt.Errorf("client: update %s/%q: %w", bucket, key, err)
 	}
 	return c.Put(ctx, bucket, key, data, put)
+}
+
+// readForUpdate reads a key. If the result is partial and a write would overwrite the data that it
+// lacks, readForUpdate reads again strictly, which fails unless some node can reach a quorum.
+func (c *Client) readForUpdate(ctx context.Context, bucket, key string, o *UpdateOptions) (*Value, error) {
+	get := &GetOptions{Consistency: o.Consistency, Resolve: o.Resolve}
+	v, err := c.Get(ctx, bucket, key, get)
+
+	var mode string
+	if absent, ok := errors.AsType[*NotFoundError](err); ok {
+		mode = absent.partialMode
+	} else if err == nil {
+		mode = v.partialMode
+	}
+	if mode != "lww" && mode != "redis" {
+		return v, err
+	}
+
+	get.Consistency.Strict, get.Consistency.Sloppy = true, false
+	return c.Get(ctx, bucket, key, get)
 }
 
 // expiryOf returns the expiry time that an update of v keeps, or zero if the key does not expire.

@@ -20,6 +20,7 @@ const (
 	headerCoordinator = "X-Starling-Coordinator"
 	headerExpires     = "Starling-Expires-At"
 	headerFence       = "Starling-Fence"
+	headerPartialRead = "Starling-Partial-Read"
 )
 
 // Limits on the content type and metadata that are stored with a value.
@@ -61,8 +62,13 @@ type Value struct {
 	// Replicas summarizes the replica responses, for example "acked=2 hinted=0 required=2". Hinted
 	// responses came from hints on fallback nodes.
 	Replicas string
+	// Partial is true if fewer than R replicas responded, because the other owners are down. The
+	// value may then lack acknowledged writes. A strict read is never partial.
+	Partial bool
 	// Coordinator is the name of the node that coordinated the read.
 	Coordinator string
+
+	partialMode string // The bucket's conflict mode, if a single read was partial.
 }
 
 // Sibling is one of several concurrent values of a key.
@@ -84,8 +90,9 @@ type Previous struct {
 	Values []Sibling
 	// Context is the causal context of the read, which also covers the current value.
 	Context string
-	// Replicas and Coordinator are as in [Value].
+	// Replicas, Partial and Coordinator are as in [Value].
 	Replicas    string
+	Partial     bool
 	Coordinator string
 }
 
@@ -162,7 +169,9 @@ func (a *response) value(resolve Resolver) (*Value, error) {
 		Context:     a.header.Get(headerContext),
 		ETag:        a.header.Get("Etag"),
 		Replicas:    a.header.Get(headerReplicas),
+		Partial:     a.header.Get(headerPartialRead) != "",
 		Coordinator: a.header.Get(headerCoordinator),
+		partialMode: a.header.Get(headerPartialRead),
 	}
 
 	if a.status == http.StatusMultipleChoices {
@@ -248,6 +257,7 @@ func (a *response) previous() (p *Previous, err error) {
 	p = &Previous{
 		Context:     doc.Context,
 		Replicas:    a.header.Get(headerReplicas),
+		Partial:     a.header.Get(headerPartialRead) != "",
 		Coordinator: a.header.Get(headerCoordinator),
 	}
 

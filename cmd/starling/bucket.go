@@ -124,7 +124,7 @@ do. Such a transaction is atomic for each key, but not as a whole.`,
 	f.IntVar(&p.R, "r", 0, "default number of replicas that must respond to a read; overrides --consistency")
 	f.IntVar(&p.W, "w", 0, "default number of replicas that must acknowledge a write; overrides --consistency")
 	f.BoolVar(&sloppy, "sloppy", false,
-		"use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for map, "+
+		"use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for "+
 			"redis and linearizable)")
 
 	durationVar(f, &p.TTL, "ttl", 0,

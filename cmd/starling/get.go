@@ -25,6 +25,10 @@ concurrent values (siblings). The siblings are then printed as a table, or as JS
 with -o json, and standard error shows the context that a put needs to replace
 them. The exit code is also 5 if the reachable replicas are older than --context.
 
+While owners of the key are down, a sloppy read returns what it can reach. If fewer
+than R replicas responded, standard error shows a warning, and the JSON output has
+"partial": true. With --sloppy=false, such a read fails instead.
+
 In an lww bucket, --previous shows the values that lost to the current one, newest
 first. Up to three such values are kept, each for ten minutes.`,
 		Example: `  starling get carts alice
@@ -83,10 +87,14 @@ type previousDoc struct {
 	Received    int          `json:"received"`
 	Hinted      int          `json:"hinted"` // included in Received
 	Required    int          `json:"required"`
+	Partial     bool         `json:"partial,omitempty"`
 	Coordinator string       `json:"coordinator"`
 }
 
 func (p *valuePrinter) printPrevious(prev *client.Previous) error {
+	if prev.Partial {
+		p.warnPartial()
+	}
 	if !p.json {
 		return p.printTable(siblingsTable(prev.Values))
 	}
@@ -100,6 +108,7 @@ func (p *valuePrinter) printPrevious(prev *client.Previous) error {
 		Received:    n["acked"] + n["hinted"],
 		Hinted:      n["hinted"],
 		Required:    n["required"],
+		Partial:     prev.Partial,
 		Coordinator: prev.Coordinator,
 	})
 }
@@ -121,6 +130,7 @@ type valueDoc struct {
 	Received    int               `json:"received,omitempty"`
 	Hinted      int               `json:"hinted,omitempty"` // included in Received
 	Required    int               `json:"required,omitempty"`
+	Partial     bool              `json:"partial,omitempty"`
 	Coordinator string            `json:"coordinator,omitempty"`
 }
 
@@ -141,16 +151,25 @@ type valuePrinter struct {
 	json        bool
 }
 
+func (p *valuePrinter) warnPartial() {
+	p.note("warning: fewer than R replicas of %s/%s responded, so the result may be out of date", p.bucket, p.key)
+}
+
 func (p *valuePrinter) print(v *client.Value, err error) error {
-	var notFound *client.NotFoundError
+	notFound, isAbsent := errors.AsType[*client.NotFoundError](err)
+	if isAbsent && notFound.Partial || err == nil && v.Partial {
+		p.warnPartial()
+	}
+
 	switch {
-	case errors.As(err, &notFound):
+	case isAbsent:
 		if p.json {
 			jerr := p.printJSON(valueDoc{
 				Bucket:  p.bucket,
 				Key:     p.key,
 				Context: notFound.Context,
 				ETag:    notFound.ETag,
+				Partial: notFound.Partial,
 			})
 			if jerr != nil {
 				return jerr
@@ -180,6 +199,7 @@ func (p *valuePrinter) doc(v *client.Value) valueDoc {
 		Received:    n["acked"] + n["hinted"],
 		Hinted:      n["hinted"],
 		Required:    n["required"],
+		Partial:     v.Partial,
 		Coordinator: v.Coordinator,
 	}
 

@@ -338,6 +338,9 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 	seen := view.Context
 	a.Context = b.seal(o, seen)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
+	if res.IsPartial() {
+		a.PartialRead = b.q.record.Properties.Mode.String()
+	}
 
 	switch len(live) {
 	case 0:
@@ -454,7 +457,13 @@ func (b *batch) parseGet(o *batchOp, c version.Vector) *problem {
 			`Invalid consistency="any": any applies only to writes; a read must use one, two, three, quorum or all.`)
 	}
 
-	get := &coordinator.GetRequest{Bucket: o.stored, Key: o.key, Consistency: cons, Session: c}
+	get := &coordinator.GetRequest{
+		Bucket:       o.stored,
+		Key:          o.key,
+		Consistency:  cons,
+		Session:      c,
+		AllowPartial: true,
+	}
 	if b.q.params.writeBack != coordinator.LevelDefault {
 		// A write-back can store hints, and a reader must not be able to use up the space for them.
 		if p := b.s.checkRights(b.q, opPut, o.key); p != nil {

@@ -12,6 +12,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/internal/words"
+	"starling/store/datatype"
 )
 
 // A delete by prefix alternates between listing a page of keys and deleting those keys in a batch.
@@ -187,12 +188,20 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 		return nil
 	}
 
+	// A delete of a map or counter removes only what it reads, and a sloppy write may read less
+	// than a quorum.
+	mode := d.record.Properties.Mode
+	isStrict := mode == datatype.Map || mode == datatype.Counter
+
 	b := batch{s: s, q: d.keyRequest}
 	requests := make([]coordinator.BatchOp, len(keys))
 	for i, key := range keys {
 		o := batchOp{op: opDelete, key: key, stored: d.stored}
 		if p := b.parseWrite(&o, &opDocument{}, nil, false); p != nil {
 			return p
+		}
+		if isStrict {
+			o.request.Put.Consistency.Strict = true
 		}
 		requests[i] = o.request
 	}

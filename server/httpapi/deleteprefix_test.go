@@ -14,12 +14,15 @@ import (
 	"starling/coordinator"
 	"starling/internal/certs"
 	"starling/internal/rpc"
+	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 // deletableKeys lists two keys per page, and removes the keys that a batch deletes.
 type deletableKeys struct {
 	sortedKeys
-	failing string // the key whose delete fails
+	failing   string // the key whose delete fails
+	wasStrict bool   // whether the last delete was strict
 }
 
 func newDeletableKeys(keys string) *deletableKeys {
@@ -31,6 +34,7 @@ func (l *deletableKeys) install(o *Options) { o.Lists, o.Batches = l, l }
 func (l *deletableKeys) Batch(ctx context.Context, ops []coordinator.BatchOp) []coordinator.BatchResult {
 	results := make([]coordinator.BatchResult, len(ops))
 	for i, op := range ops {
+		l.wasStrict = op.Put.Consistency.Strict
 		results[i].Err = ctx.Err()
 		if op.Put.Key == l.failing {
 			results[i].Err = rpc.ErrOverloaded
@@ -171,4 +175,17 @@ func TestDeletePrefixNeedsRightsOnTheWholePrefix(t *testing.T) {
 	store.listed = func() { s.revoke(bob) }
 	s.ask("DELETE", target+"u/2/", "", bob).want(401)
 	store.want(t, "u/2/a u/2/b u/2/c")
+}
+
+func TestDeletePrefixIsStrictForMapsAndCounters(t *testing.T) {
+	for _, mode := range []datatype.Mode{datatype.Map, datatype.Counter} {
+		store := newDeletableKeys("k1")
+		f := serve(t, store.install)
+		f.declare("b", bucket.Properties{Mode: mode, Sloppy: bucket.SloppyTrue})
+
+		wantDeleted(t, f.do("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 1, "")
+		if !store.wasStrict {
+			t.Errorf("the delete in a %s bucket was sloppy", mode)
+		}
+	}
 }

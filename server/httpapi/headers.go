@@ -27,6 +27,7 @@ const (
 	hMetaPrefix     = "X-Starling-Meta-"
 	hExpires        = "Starling-Expires-At"
 	hFence          = "Starling-Fence"
+	hPartialRead    = "Starling-Partial-Read"
 	hIfMatch        = "If-Match"
 	hIfNoneMatch    = "If-None-Match"
 	hIdempotencyKey = "Idempotency-Key"

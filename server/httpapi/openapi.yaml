@@ -2708,7 +2708,8 @@ components:
       in: query
       description: |
         Whether fallback nodes may be used in place of owners that are down. The default is the
-        bucket's `sloppy` property, or true with `consistency=any`.
+        bucket's `sloppy` property, or true with `consistency=any`. While owners are down, a sloppy
+        read may return the data of fewer than R replicas; see the header `Starling-Partial-Read`.
       schema: {type: boolean}
     timeout:
       name: timeout
@@ -2893,6 +2894,13 @@ components:
       description: Identifies the versions of the key that the client has now seen.
       required: true
       schema: {$ref: '#/components/schemas/Context'}
+    PartialRead:
+      description: |
+        Present only if fewer than R replicas responded to a sloppy read, because the other owners
+        are down. The result may lack acknowledged writes. The value is the conflict mode of the
+        bucket. With `lww` or `redis`, do not write a value that is derived from the result, because
+        it would overwrite newer data.
+      schema: {type: string}
     Replicas:
       description: |
         The number of replicas that acknowledged the write or responded to the read, the number
@@ -3014,6 +3022,7 @@ components:
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
+        Starling-Partial-Read: {$ref: '#/components/headers/PartialRead'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         ETag: {$ref: '#/components/headers/ValueETag'}
         Starling-Fence: {$ref: '#/components/headers/Fence'}
@@ -3041,6 +3050,7 @@ components:
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
+        Starling-Partial-Read: {$ref: '#/components/headers/PartialRead'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         ETag: {$ref: '#/components/headers/ETag'}
         Last-Modified: {$ref: '#/components/headers/LastModified'}
@@ -3062,6 +3072,7 @@ components:
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
+        Starling-Partial-Read: {$ref: '#/components/headers/PartialRead'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         ETag: {$ref: '#/components/headers/StateETag'}
         Last-Modified:
@@ -3538,6 +3549,7 @@ components:
         ETag: {$ref: '#/components/headers/StateETag'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
+        Starling-Partial-Read: {$ref: '#/components/headers/PartialRead'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3911,6 +3923,7 @@ components:
       headers:
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
+        Starling-Partial-Read: {$ref: '#/components/headers/PartialRead'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         Vary: {$ref: '#/components/headers/Vary'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -5407,6 +5420,7 @@ components:
         context: {$ref: '#/components/schemas/Context'}
         etag: {type: string, pattern: '^(W/)?"([0-9a-f]{16}|[0-9]+)"$'}
         replicas: {type: string, pattern: '^acked=[0-9]+ hinted=[0-9]+ required=[0-9]+$'}
+        partial_read: {type: string, description: 'Like the header `Starling-Partial-Read`: present only if fewer than R replicas responded to a get, and then the conflict mode of the bucket.'}
         coordinator: {type: string, description: The node that coordinated the write.}
         dot: {$ref: '#/components/schemas/Dot'}
         content_type: {type: string}

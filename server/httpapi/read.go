@@ -28,10 +28,11 @@ import (
 func (s *Server) read(q *keyRequest) *problem {
 	res, p := await(s, q, func(ctx context.Context) (coordinator.GetResult, error) {
 		return s.opts.KV.Get(ctx, coordinator.GetRequest{
-			Bucket:      q.stored,
-			Key:         q.key,
-			Consistency: q.consistency(),
-			Session:     q.context,
+			Bucket:       q.stored,
+			Key:          q.key,
+			Consistency:  q.consistency(),
+			Session:      q.context,
+			AllowPartial: true,
 		})
 	})
 	if p != nil {
@@ -58,6 +59,13 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	set.add(h, hReplicas, replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required))
 	set.add(h, hCoordinator, s.opts.Name)
 
+	h["Cache-Control"] = noCache
+	if res.IsPartial() {
+		set.add(h, hPartialRead, q.record.Properties.Mode.String())
+		// A cache would keep this header even after a full read has revalidated the response.
+		h["Cache-Control"] = noStore
+	}
+
 	if q.params.previous {
 		q.respondPrevious(token, view.Previous)
 		return nil
@@ -73,7 +81,6 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 		setFence(h, res.Fence)
 	}
 
-	h["Cache-Control"] = noCache
 	h["X-Content-Type-Options"] = noSniff
 	h["Content-Security-Policy"] = sandbox
 
@@ -376,7 +383,6 @@ func (q *keyRequest) previous(discarded []object.Sibling) []object.Sibling {
 // newest first. The list may be empty.
 func (q *keyRequest) respondPrevious(token string, discarded []object.Sibling) {
 	h := q.Header()
-	h["Cache-Control"] = noCache
 	h["Content-Security-Policy"] = sandbox
 	writeJSON(q, http.StatusOK, client.PreviousDocument{Context: token, Previous: siblingDocs(discarded)})
 }

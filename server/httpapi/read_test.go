@@ -15,6 +15,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/object"
 )
@@ -548,4 +549,45 @@ func TestNegotiation(t *testing.T) {
 	// A single value is returned as it is, regardless of Accept.
 	f.do("PUT", testKey, "one", withContext(f.do("GET", testKey, "").context())).want(204)
 	f.do("GET", testKey, "", "Accept: text/html").want(200).wantBody("one")
+}
+
+func TestPartialReadIsReported(t *testing.T) {
+	f := serveBatches(t)
+	f.declare("b", bucket.Properties{Mode: datatype.LWW})
+	f.do("PUT", testKey, "v").want(204)
+	etag := f.do("GET", testKey, "").want(200).wantHeader(hPartialRead, "").header.Get("Etag")
+
+	f.kv.onGet = func(_ context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
+		if !req.AllowPartial {
+			t.Errorf("the get of %q does not allow a partial result", req.Key)
+		}
+		return coordinator.GetResult{Object: f.kv.objects[req.Bucket+"/"+req.Key], Required: 2, Received: 1}, nil
+	}
+
+	for _, a := range []*answer{
+		f.do("GET", testKey, "").want(200),
+		f.do("HEAD", testKey, "").want(200),
+		f.do("GET", testKey+"?previous=true", "").want(200),
+		f.do("GET", testKey, "", "If-None-Match: "+etag).want(304),
+		f.do("GET", testKey+"-absent", "").want(404),
+	} {
+		a.wantHeader(hPartialRead, "lww").wantHeader("Cache-Control", "no-store")
+	}
+
+	for _, result := range f.batch("", fields{"op": "get", "key": "k"}, fields{"op": "get", "key": "absent"}) {
+		if result["partial_read"] != "lww" {
+			t.Errorf("the result %v is not marked as partial", result)
+		}
+	}
+}
+
+func TestWaitForMapIsStrictByDefault(t *testing.T) {
+	var q keyRequest
+	q.record.Properties.Mode = datatype.Map
+	for _, sloppy := range []bool{false, true} {
+		q.params.consistency.Sloppy = sloppy
+		if got := q.waitConsistency(); got.Strict == sloppy {
+			t.Errorf("with Sloppy=%v, the consistency is %+v", sloppy, got)
+		}
+	}
 }

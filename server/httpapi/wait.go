@@ -13,6 +13,8 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/internal/words"
+	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/version"
 )
@@ -109,7 +111,7 @@ func (s *Server) wait(q *keyRequest) *problem {
 			coordinator.GetRequest{
 				Bucket:      q.stored,
 				Key:         q.key,
-				Consistency: q.consistency(),
+				Consistency: q.waitConsistency(),
 				Session:     q.context,
 			},
 			q.params.timeout,
@@ -137,6 +139,16 @@ func (s *Server) wait(q *keyRequest) *problem {
 			return s.problemOf(changed.Err, false, q.cluster)
 		}
 	}
+}
+
+// waitConsistency returns the consistency of a wait. A wait for a map is strict unless the request
+// or the bucket sets sloppy=true, because a quorum that counts hints can go back to an older state.
+func (q *keyRequest) waitConsistency() coordinator.Consistency {
+	cons, p := q.consistency(), q.record.Properties
+	if p.Mode == datatype.Map && p.Sloppy != bucket.SloppyTrue && !cons.Sloppy {
+		cons.Strict = true
+	}
+	return cons
 }
 
 // awaitChange returns the first reading that is a change or an error. If the time is up or the

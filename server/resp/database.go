@@ -25,6 +25,7 @@ type database struct {
 	registry   bucket.Registry
 	partitions int
 	deadline   time.Time
+	isListing  bool // the command lists keys
 	// evaluation is set for a command in a program. The database then consists only of the draft of
 	// one key, and has no layout or registry.
 	evaluation *evaluation
@@ -145,7 +146,8 @@ func (db *database) peek(key []byte) (crdt.Value, error) {
 	ctx, cancel := context.WithDeadline(db.ctx, db.deadline)
 	defer cancel()
 
-	req := coordinator.GetRequest{Key: string(key)}
+	// A listing reads keys to find their types, and must not omit a key that a quorum holds.
+	req := coordinator.GetRequest{Key: string(key), AllowPartial: !db.isListing}
 	req.Bucket, req.Consistency = db.resolveBucket(db.bucketOf(req.Key))
 	res, err := db.c.opts.KV.Get(ctx, req)
 	if err != nil {

@@ -333,7 +333,10 @@ func (db *database) appendMatching(found []string, entries []object.Entry, f fil
 	// Listings do not include values, so each key must be read to find its type.
 	hasOtherKind := make([]bool, len(keys))
 	if f.kind != "" {
-		err := db.each(len(keys), func(db *database, i int) error {
+		listing := *db
+		listing.isListing = true
+
+		err := listing.each(len(keys), func(db *database, i int) error {
 			v, err := db.peek([]byte(keys[i]))
 			hasOtherKind[i] = v.Kind == crdt.None || f.kind != v.Kind.String()
 			return err

@@ -77,6 +77,7 @@ func TestClientsConform(t *testing.T) {
 							t:          t,
 							cluster:    c,
 							other:      other,
+							mode:       test.Mode,
 							network:    network,
 							unanswered: map[string]int{},
 						}

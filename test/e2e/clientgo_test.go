@@ -30,18 +30,18 @@ type goCall struct {
 	Op, Bucket, Handle, Context, Since string
 	Key, Value, Prefix, After          []byte
 
-	Resolve        bool
-	Delta          int64
-	Meta           map[string]string
-	Edits          [][]any
-	Merge          json.RawMessage
-	Ops            []goCall
-	ContentType    string `json:"content_type"`
-	IdempotencyKey string `json:"idempotency_key"`
-	IfMatch        string `json:"if_match"`
-	IfAbsent       bool   `json:"if_absent"`
-	TTLMS          int    `json:"ttl_ms"`
-	WaitMS         int    `json:"wait_ms"`
+	Resolve, Strict bool
+	Delta           int64
+	Meta            map[string]string
+	Edits           [][]any
+	Merge           json.RawMessage
+	Ops             []goCall
+	ContentType     string `json:"content_type"`
+	IdempotencyKey  string `json:"idempotency_key"`
+	IfMatch         string `json:"if_match"`
+	IfAbsent        bool   `json:"if_absent"`
+	TTLMS           int    `json:"ttl_ms"`
+	WaitMS          int    `json:"wait_ms"`
 }
 
 func milliseconds(n int) time.Duration { return time.Duration(n) * time.Millisecond }
@@ -104,13 +104,14 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) fields {
 	ctx := d.t.Context()
 	key := string(k.Key)
+	cons := client.Consistency{Strict: k.Strict}
 	ttl := milliseconds(k.TTLMS)
 	defer context.AfterFunc(limit, c.Close)()
 
 	handle, _ := d.handles.Load(k.Handle)
 	switch k.Op {
 	case "get":
-		return describeResult(c.Get(ctx, k.Bucket, key, &client.GetOptions{Context: k.Context}))
+		return describeResult(c.Get(ctx, k.Bucket, key, &client.GetOptions{Consistency: cons, Context: k.Context}))
 	case "put":
 		o := &client.PutOptions{
 			Context:     k.Context,
@@ -126,13 +127,14 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 		return describeResult(c.Put(ctx, k.Bucket, key, k.Value, o))
 	case "delete":
 		return describeResult(c.Delete(ctx, k.Bucket, key, &client.DeleteOptions{
-			Context: k.Context,
-			IfMatch: k.IfMatch,
+			Consistency: cons,
+			Context:     k.Context,
+			IfMatch:     k.IfMatch,
 		}))
 	case "add":
 		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, &client.AddOptions{IdempotencyKey: k.IdempotencyKey}))
 	case "patch":
-		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), nil))
+		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), &client.PatchOptions{Consistency: cons}))
 	case "update":
 		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl},
 			func(old *client.Value) ([]byte, error) {
@@ -256,8 +258,16 @@ func describeResult(result any, err error) fields {
 		if r == nil {
 			return fields{"absent": true}
 		}
-		return fields{"value": append([]byte{}, r.Data...), "content_type": r.ContentType, "meta": r.Meta,
-			"expires": max(r.Expires.UnixMilli(), 0), "context": r.Context, "etag": r.ETag, "fence": r.Fence}
+		return fields{
+			"value":        append([]byte{}, r.Data...),
+			"content_type": r.ContentType,
+			"meta":         r.Meta,
+			"expires":      max(r.Expires.UnixMilli(), 0),
+			"context":      r.Context,
+			"etag":         r.ETag,
+			"fence":        r.Fence,
+			"partial":      r.Partial,
+		}
 	case *client.WriteResult:
 		return fields{"context": r.Context, "etag": r.ETag, "fence": r.Fence}
 	case *client.AddResult:
@@ -292,8 +302,8 @@ func describeResult(result any, err error) fields {
 }
 
 func describeError(err error) fields {
-	if errors.Is(err, client.ErrNotFound) {
-		return fields{"absent": true}
+	if absent, ok := errors.AsType[*client.NotFoundError](err); ok {
+		return fields{"absent": true, "partial": absent.Partial}
 	}
 	if v, ok := client.Siblings(err); ok {
 		return fields{"error": "siblings", "siblings": sortedData(v.Siblings)}

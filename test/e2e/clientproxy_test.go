@@ -26,6 +26,8 @@ import (
 //	gateway       replaces the response by a proxy's 503
 //	other-cluster sends the request to a node of another cluster
 //	interleave    first runs another step
+//	strict        fails the test unless the request has sloppy=false
+//	partial       marks a sloppy read as partial, and rejects a strict read
 //	short-page    limits a page to one key
 //	reject-first, forbid-first, omit-first
 //	              fail the first operation of a batch, and forward the others
@@ -35,6 +37,7 @@ type faultProxy struct {
 	t       *testing.T
 	cluster *cluster
 	other   *cluster
+	mode    string // The conflict mode of the bucket.
 	network string // The fault for requests without a scripted fault.
 
 	mu        sync.Mutex
@@ -49,6 +52,7 @@ var forgedProblems = map[string]fields{
 	"reject":   {"status": 503, "type": "/problems/overloaded", "retryable": true},
 	"forbid":   {"status": 403, "type": "/problems/forbidden"},
 	"internal": {"status": 500, "type": "/problems/internal", "retryable": true},
+	"changed":  {"status": 412, "type": "/problems/map-changed"},
 	"omit":     {"status": 413, "type": "/problems/batch-answer-too-large"},
 	"expired":  {"status": 410, "type": "/problems/cursor-expired"},
 	"stopping": {"status": 503, "type": "/problems/feed-unavailable", "retryable": true},
@@ -121,8 +125,18 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	node := int(r.URL.Path[len("/n")] - '0')
+	isStrict := r.URL.Query().Get("sloppy") == "false"
 	switch fault {
 	case "pass", "lose", "delay", "gateway":
+	case "strict":
+		if !isStrict {
+			p.t.Errorf("%s %s is not strict", r.Method, r.URL)
+		}
+	case "partial":
+		if isStrict {
+			p.forge(w, r, "reject")
+			return
+		}
 	case "interleave":
 		meanwhile()
 	case "other-cluster":
@@ -144,6 +158,8 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer resp.Body.Close()
 
 	switch isFeed := strings.Contains(resp.Header.Get("Content-Type"), "ndjson"); {
+	case fault == "partial":
+		p.relayAsPartial(w, resp)
 	case fault == "gateway":
 		http.Error(w, "no healthy upstream", http.StatusServiceUnavailable)
 	case fault == "delay":
@@ -176,7 +192,7 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	case "reject-for-long":
 		w.Header().Set("Retry-After", "600")
 		return p.forge(w, r, "reject")
-	case "reject", "forbid", "internal":
+	case "reject", "forbid", "internal", "changed":
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(forgedProblems[fault]["status"].(int))
 		abortOn(out.Encode(forgedProblems[fault]))
@@ -214,6 +230,22 @@ func (p *faultProxy) failFirstOperation(w http.ResponseWriter, r *http.Request, 
 	abortOn(json.NewDecoder(resp.Body).Decode(&doc))
 	first := fields{"status": problem["status"], "problem": problem}
 	abortOn(json.NewEncoder(w).Encode(fields{"results": append([]any{first}, doc.Results...)}))
+}
+
+// relayAsPartial copies the response to a get or to a batch of gets, and marks it as partial.
+func (p *faultProxy) relayAsPartial(w http.ResponseWriter, resp *http.Response) {
+	if resp.Request.Method != http.MethodPost {
+		resp.Header.Set("Starling-Partial-Read", p.mode)
+		relayLines(w, resp, false)
+		return
+	}
+
+	var doc map[string][]fields
+	abortOn(json.NewDecoder(resp.Body).Decode(&doc))
+	for _, result := range doc["results"] {
+		result["partial_read"] = p.mode
+	}
+	abortOn(json.NewEncoder(w).Encode(doc))
 }
 
 // relayLines copies a response as it arrives. With cut, it ends in the middle of the first line

@@ -13,13 +13,17 @@ from ._operations import Add, Delete, Get, Operation, Put, operation_document
 from ._values import Written, encode, value_from_document
 
 
-async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> list[Any]:
-    """Return the result or the StarlingError of each operation. Siblings are not resolved."""
+async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> tuple[list[Any], list[str]]:
+    """Return the result or the StarlingError of each operation, and the keys of the partial reads.
+
+    Siblings are not resolved.
+    """
     docs = [operation_document(op) for op in ops]
     request.write = not all(isinstance(op, Get) for op in ops)
     request.fresh_keys = request.write and all(isinstance(op, Get) or not op.idempotency_key for op in ops)
     results: list[Any] = [None] * len(ops)
     unknown: set[int] = set()  # The writes that may have been applied.
+    partial: list[str] = []
     pending = list(range(len(ops)))
     while pending:
         request.body = encode({"operations": [docs[i] for i in pending]})[0]
@@ -28,6 +32,8 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> l
             with decoding(write=request.write):
                 for i, doc in zip(pending, json.loads(response.body)["results"], strict=True):
                     results[i] = _decode_result(ops[i], doc)
+                    if "partial_read" in doc:
+                        partial.append(ops[i].key)
             retry = [
                 i for i in pending if isinstance(results[i], UnavailableError) or _was_omitted(results[i])
             ]
@@ -48,7 +54,7 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> l
         elif retry == pending:
             break  # Not even one result fits in a response.
         pending = retry
-    return results
+    return results, partial
 
 
 def _was_omitted(result: Any) -> bool:

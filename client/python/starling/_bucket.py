@@ -52,12 +52,14 @@ class AsyncBucket:
         resolve: Resolver | None,
         consistency: Consistency | None,
         sloppy: bool | None,
+        on_partial: Callable[[str], object] | None,
     ) -> None:
         if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", name) or name in (".", ".."):
             raise ValueError(
                 f"bucket name {name!r} must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or .."
             )
         self._cluster, self._resolve = cluster, resolve
+        self._on_partial = on_partial or (lambda key: None)
         params = {"consistency": consistency, "sloppy": None if sloppy is None else json.dumps(sloppy)}
         self._routes = Routes("/v1/buckets/" + name, params)
 
@@ -68,6 +70,8 @@ class AsyncBucket:
         Raises SiblingsError if the key has siblings and there is no resolver.
         """
         state = await self._routes.read(Call(self._cluster), key, context=context)
+        if state.partial_mode:
+            self._on_partial(key)
         return self._single(state.value)
 
     async def put(
@@ -139,10 +143,16 @@ class AsyncBucket:
         The value keeps its content type, metadata and, without `ttl`, its expiry time. In a linearizable
         bucket, this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In
         the default mode, concurrent updates become siblings, which the next read passes to the resolver.
+        In an lww or redis bucket, it raises UnavailableError rather than use a partial read.
         """
         call = Call(self._cluster)
         while True:
             state = await self._routes.read(call, key)
+            if state.partial_mode in ("lww", "redis"):
+                # The write would overwrite the data that this read lacks. Another node may reach a quorum.
+                state = await self._routes.strict().read(call, key)
+            if state.partial_mode:
+                self._on_partial(key)
             old = self._single(state.value)
             kept: dict[str, Any] = (
                 {"content_type": old.content_type, "meta": old.meta, "expires": old.expires} if old else {}
@@ -214,7 +224,9 @@ class AsyncBucket:
             dict(self._routes.params),
             {"content-type": "application/json"},
         )
-        results = await run_batch(Call(self._cluster), request, ops)
+        results, partial = await run_batch(Call(self._cluster), request, ops)
+        for key in partial:
+            self._on_partial(key)
         for i, result in enumerate(results):
             if isinstance(result, Value) and result.siblings:
                 try:

@@ -81,9 +81,10 @@ class AsyncClient(_BaseClient):
         resolve: Resolver | None = None,
         consistency: Consistency | None = None,
         sloppy: bool | None = None,
+        on_partial: Callable[[str], object] | None = None,
     ) -> AsyncBucket:
         """Return a handle for a bucket. See `Client.bucket`."""
-        return AsyncBucket(self._cluster, name, resolve, consistency, sloppy)
+        return AsyncBucket(self._cluster, name, resolve, consistency, sloppy, on_partial)
 
     async def aclose(self) -> None:
         """Close the connections. Later calls raise RuntimeError."""
@@ -108,6 +109,7 @@ class Client(_BaseClient):
         resolve: Resolver | None = None,
         consistency: Consistency | None = None,
         sloppy: bool | None = None,
+        on_partial: Callable[[str], object] | None = None,
     ) -> Bucket:
         """Return a handle for a bucket, without sending a request.
 
@@ -115,8 +117,10 @@ class Client(_BaseClient):
             resolve: Merges the siblings of every key that is read through the handle.
             consistency: How many replicas must respond. The default is the bucket's property.
             sloppy: Whether other nodes may stand in for owners that are down. The default is the bucket's.
+            on_partial: Receives the key of each read to which fewer than R replicas responded, even if
+                the read found no value. It must not raise.
         """
-        return Bucket(AsyncBucket(self._cluster, name, resolve, consistency, sloppy))
+        return Bucket(AsyncBucket(self._cluster, name, resolve, consistency, sloppy, on_partial))
 
     def close(self) -> None:
         """Close the connections. Later calls raise RuntimeError."""

@@ -14,6 +14,7 @@ from ._errors import decoding
 from ._values import (
     META_HEADER,
     NO_CONTEXT,
+    PARTIAL_HEADER,
     Data,
     Duration,
     Value,
@@ -32,12 +33,16 @@ class State(NamedTuple):
     value: Value | None
     context: str
     etag: str
+    partial_mode: str = ""  # The bucket's conflict mode, if fewer than R replicas responded.
 
 
 @dataclass(frozen=True)
 class Routes:
     path: str
     params: Mapping[str, str | None]
+
+    def strict(self) -> Routes:
+        return Routes(self.path, {**self.params, "sloppy": "false"})
 
     def key_path(self, key: str) -> str:
         # httpx and proxies would resolve "." and ".." as directory names.
@@ -61,7 +66,8 @@ class Routes:
         with decoding():
             version = written_from_headers(response.headers)
             value = None if response.status == 404 else value_from_response(key, *response)
-            return State(value, version.context or NO_CONTEXT, version.etag)
+            partial_mode = response.headers.get(PARTIAL_HEADER, "")
+            return State(value, version.context or NO_CONTEXT, version.etag, partial_mode)
 
     async def write(
         self,

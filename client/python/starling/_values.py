@@ -22,6 +22,7 @@ Data: TypeAlias = bytes | str | int | float | Mapping[str, Any] | Sequence[Any]
 
 Duration: TypeAlias = float | timedelta
 META_HEADER = "x-starling-meta-"
+PARTIAL_HEADER = "starling-partial-read"
 
 
 @dataclass(frozen=True)
@@ -36,6 +37,7 @@ class Value:
         etag: The version, for use as `if_match`. It is empty in a listing, and after a delete or a patch.
         fence: The fencing token in a linearizable bucket. It is 0 elsewhere, and in listings and batches.
         siblings: The concurrent values, oldest first, if there are several.
+        partial: Whether fewer than R replicas responded, so that acknowledged writes may be missing.
     """
 
     key: str
@@ -48,6 +50,7 @@ class Value:
     etag: str = ""
     fence: int = 0
     siblings: Sequence[Value] = ()
+    partial: bool = False
 
     @property
     def data(self) -> bytes:
@@ -99,7 +102,7 @@ def resolved(value: Value, resolve: Resolver | None) -> Value:
     # The merge must not expire before any of its parts would have.
     times = [s.expires for s in value.siblings if s.expires]
     expires = merged.expires or (max(times) if len(times) == len(value.siblings) else None)
-    return replace(merged, expires=expires, etag=value.etag, siblings=value.siblings)
+    return replace(merged, expires=expires, etag=value.etag, siblings=value.siblings, partial=value.partial)
 
 
 def encode(data: Data) -> tuple[bytes, str]:
@@ -140,10 +143,12 @@ def parse_time(text: str | None) -> datetime | None:
 def value_from_document(key: str, doc: Mapping[str, Any]) -> Value:
     """Decode the JSON form that siblings, listings, batches and feeds share."""
     context, etag = doc["context"], doc.get("etag", "")
+    mode = doc.get("partial_read")
     if "siblings" in doc:
         ordered = sorted(doc["siblings"], key=lambda s: (s["modified"], s["dot"]))
-        siblings = tuple(value_from_document(key, {**s, "context": context}) for s in ordered)
-        return Value(key, None, context, etag=etag, siblings=siblings)
+        shared = {"context": context, "partial_read": mode}
+        siblings = tuple(value_from_document(key, {**s, **shared}) for s in ordered)
+        return Value(key, None, context, etag=etag, siblings=siblings, partial=bool(mode))
     return Value(
         key,
         b64decode(doc["value"]) if doc["encoding"] == "base64" else doc["value"].encode(),
@@ -154,6 +159,7 @@ def value_from_document(key: str, doc: Mapping[str, Any]) -> Value:
         expires=parse_time(doc.get("expires_at")),
         etag=etag,
         fence=int(doc.get("fence", 0)),
+        partial=bool(mode),
     )
 
 
@@ -164,8 +170,9 @@ def written_from_headers(headers: httpx.Headers) -> Written:
 
 def value_from_response(key: str, status: int, headers: httpx.Headers, body: bytes) -> Value:
     version = written_from_headers(headers)
+    mode = headers.get(PARTIAL_HEADER)
     if status == 300:
-        return value_from_document(key, {**json.loads(body), "etag": version.etag})
+        return value_from_document(key, {**json.loads(body), "etag": version.etag, "partial_read": mode})
     return Value(
         key,
         body,
@@ -176,4 +183,5 @@ def value_from_response(key: str, status: int, headers: httpx.Headers, body: byt
         expires=parse_time(headers.get("starling-expires-at")),
         etag=version.etag,
         fence=version.fence,
+        partial=bool(mode),
     )

@@ -79,8 +79,9 @@ function encodeOperation(op: Command): string {
 
 function decodeResult({ op, key }: Command, doc: ResultDocument): Outcome | StarlingError {
   const version = { context: doc.context ?? "", etag: doc.etag ?? "", fence: 0n };
-  if (doc.status === 404 && op === "get") return { ...version, result: undefined };
+  const partialMode = doc.partial_read;
+  if (doc.status === 404 && op === "get") return { ...version, partialMode, result: undefined };
   if (doc.status >= 400) return errorFor(doc.status, doc.problem, op !== "get");
   if (op === "put" || op === "delete") return { ...version, result: version };
-  return { ...version, result: op === "add" ? Number(doc.value) : valueFromDocument(key, doc) };
+  return { ...version, partialMode, result: op === "add" ? Number(doc.value) : valueFromDocument(key, doc) };
 }

@@ -24,6 +24,11 @@ export interface BucketOptions {
   consistency?: "one" | "two" | "three" | "quorum" | "all";
   /** Whether other nodes may stand in for owners that are down. The default is the bucket's property. */
   sloppy?: boolean;
+  /**
+   * Receives the key of each read to which fewer than R replicas responded, even if the read found no value.
+   * It must not throw.
+   */
+  onPartial?: (key: string) => void;
 }
 
 export interface CallOptions {
@@ -62,9 +67,10 @@ export class Bucket {
   readonly #cluster: Cluster;
   readonly #routes: Routes;
   readonly #resolve?: Resolver;
+  readonly #onPartial?: (key: string) => void;
 
   /** @internal */
-  constructor(cluster: Cluster, name: string, { resolve, consistency, sloppy }: BucketOptions) {
+  constructor(cluster: Cluster, name: string, { resolve, consistency, sloppy, onPartial }: BucketOptions) {
     if (!/^(?!\.\.?$)[\w.-]{1,64}$/.test(name ?? "")) {
       throw new RangeError(`bucket name "${name}" must have 1 to 64 of A-Z a-z 0-9 . _ - and not be . or ..`);
     }
@@ -72,6 +78,7 @@ export class Bucket {
     this.#cluster = cluster;
     this.#routes = new Routes(`/v1/buckets/${name}`, { consistency, sloppy: sloppy?.toString() });
     this.#resolve = resolve;
+    this.#onPartial = onPartial;
   }
 
   /**
@@ -113,7 +120,8 @@ export class Bucket {
    *
    * The value keeps its content type, metadata and, without `ttlMs`, its expiry time. In a linearizable bucket,
    * this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In the default
-   * mode, concurrent updates become siblings, which the next read passes to the resolver.
+   * mode, concurrent updates become siblings, which the next read passes to the resolver. In an lww or redis
+   * bucket, it fails with an UnavailableError rather than use a partial read.
    */
   async update(
     key: string,
@@ -122,7 +130,12 @@ export class Bucket {
   ): Promise<Written> {
     const call = new Call(this.#cluster, signal);
     for (;;) {
-      const read = await this.#routes.run(call, { op: "get", key });
+      let read = await this.#routes.run(call, { op: "get", key });
+      if (read.partialMode === "lww" || read.partialMode === "redis") {
+        // The write would overwrite the data that this read lacks. Another node may reach a quorum.
+        read = await this.#routes.strict().run(call, { op: "get", key });
+      }
+      if (read.partialMode) this.#onPartial?.(key);
       const old = this.#single(read.result);
       const kept = { contentType: old?.contentType, meta: old?.meta, ttlMs, expires: ttlMs ? undefined : old?.expires };
       const put = { ...kept, op: "put", key, value: await change(old), context: read.context || NO_CONTEXT } as const;
@@ -150,8 +163,10 @@ export class Bucket {
     const ops = [...operations];
     if (ops.length > 1000) throw new RangeError(`the batch has ${ops.length} operations; the limit is 1000`);
     const outcomes = await runBatch(new Call(this.#cluster, signal), this.#routes, ops);
-    const results = outcomes.map((outcome) => {
-      const result = outcome instanceof StarlingError ? outcome : outcome.result;
+    const results = outcomes.map((outcome, i) => {
+      if (outcome instanceof StarlingError) return outcome;
+      const { result, partialMode } = outcome;
+      if (partialMode) this.#onPartial?.(ops[i].key);
       if (!(result instanceof Value && result.siblings.length)) return result;
       try {
         return this.#resolve ? resolved(result, this.#resolve) : new SiblingsError(result);
@@ -244,7 +259,9 @@ export class Bucket {
   }
 
   async #run<C extends Command & CallOptions>(op: C): Promise<Results[C["op"]]> {
-    return (await this.#routes.run(new Call(this.#cluster, op.signal), op)).result;
+    const { result, partialMode } = await this.#routes.run(new Call(this.#cluster, op.signal), op);
+    if (partialMode) this.#onPartial?.(op.key);
+    return result;
   }
 
   #single(value?: Value): Value | undefined {

@@ -89,4 +89,6 @@ export type Command = Operation & PutOptions & Conditions & { expires?: Date };
 /** The result of an operation. Even an absent key has a context and an ETag. */
 export interface Outcome<T = Results[keyof Results]> extends Written {
   result: T;
+  /** The bucket's conflict mode, if fewer than R replicas responded to a read. */
+  partialMode?: string;
 }

@@ -3,7 +3,7 @@ import type { Call, Request } from "./call.js";
 import { formatDuration, fromUtf8, percentEncode, randomId } from "./encoding.js";
 import { decoding, StarlingError } from "./errors.js";
 import { checkDelta, type Command, type Outcome, patchDocument, type Results } from "./operations.js";
-import { encode, META_HEADER, valueFromResponse, writtenFromHeaders } from "./values.js";
+import { encode, META_HEADER, PARTIAL_HEADER, valueFromResponse, writtenFromHeaders } from "./values.js";
 
 /** No state of any key has this ETag, so a wait for another state returns at once. */
 export const UNKNOWN_ETAG = '"0"';
@@ -17,6 +17,10 @@ export class Routes {
     readonly path: string,
     readonly params: Request["params"],
   ) {}
+
+  strict(): Routes {
+    return new Routes(this.path, { ...this.params, sloppy: "false" });
+  }
 
   async run<C extends Command>(call: Call, op: C): Promise<Outcome<Results[C["op"]]>> {
     try {
@@ -72,6 +76,7 @@ function decode({ op, key }: Command, { status, headers, body }: Awaited<ReturnT
     const version = writtenFromHeaders(headers);
     if (op === "put" || op === "delete") return { ...version, result: version };
     if (op === "add") return { ...version, result: JSON.parse(fromUtf8(body)).value };
-    return { ...version, result: status === 404 ? undefined : valueFromResponse(key, status, headers, body) };
+    const result = status === 404 ? undefined : valueFromResponse(key, status, headers, body);
+    return { ...version, result, partialMode: headers.get(PARTIAL_HEADER) ?? undefined };
   }, op !== "get");
 }

@@ -4,6 +4,7 @@ import { SiblingsError } from "./errors.js";
 /** The context that covers no writes. A put with it becomes a sibling of any existing value. */
 export const NO_CONTEXT = "none";
 export const META_HEADER = "x-starling-meta-";
+export const PARTIAL_HEADER = "starling-partial-read";
 
 /** What can be stored. Bytes are stored as they are, a string as UTF-8 text, and the rest as JSON. */
 export type Data = Uint8Array | string | number | boolean | object;
@@ -33,6 +34,8 @@ export class Value implements Written {
   readonly expires?: Date;
   /** The concurrent values, oldest first, if there are several. */
   readonly siblings: readonly Value[] = [];
+  /** Whether fewer than R replicas responded, so that acknowledged writes may be missing. */
+  readonly partial: boolean = false;
   readonly #data?: Uint8Array;
 
   constructor(data: Uint8Array | undefined, fields: Partial<Omit<Value, "bytes" | "text" | "json">>) {
@@ -65,14 +68,14 @@ export const latest = (siblings: readonly Value[]): Value => siblings[siblings.l
 
 /** Merges the siblings of a value, if it has any and there is a resolver. */
 export function resolved(value: Value, resolve?: Resolver): Value {
-  const { siblings, etag } = value;
+  const { siblings, etag, partial } = value;
   if (!siblings.length || !resolve) return value;
   const merged = resolve(siblings);
   const chosen = merged instanceof Value ? merged : undefined;
   // The merge must not expire before any of its parts would have.
   const last = Math.max(...siblings.map((sibling) => sibling.expires?.getTime() ?? Infinity));
   const expires = chosen?.expires ?? (last < Infinity ? new Date(last) : undefined);
-  return new Value(encode(merged).body, { ...(chosen ?? latest(siblings)), expires, etag, siblings });
+  return new Value(encode(merged).body, { ...(chosen ?? latest(siblings)), expires, etag, siblings, partial });
 }
 
 /** Returns the bytes and the default content type of data. */
@@ -93,6 +96,7 @@ export interface ValueDocument {
   context: string;
   etag?: string;
   fence?: string;
+  partial_read?: string;
   siblings?: ValueDocument[];
   dot: string;
   value: string;
@@ -106,10 +110,11 @@ export interface ValueDocument {
 export const parseTime = (text?: string | null): Date | undefined => (text ? new Date(text) : undefined);
 
 export function valueFromDocument(key: string, doc: ValueDocument): Value {
-  const version = { key, context: doc.context, etag: doc.etag ?? "", fence: BigInt(doc.fence ?? 0) };
+  const { context, partial_read } = doc;
+  const version = { key, context, etag: doc.etag ?? "", fence: BigInt(doc.fence ?? 0), partial: !!partial_read };
   if (doc.siblings) {
     doc.siblings.sort((a, b) => (a.modified + a.dot < b.modified + b.dot ? -1 : 1));
-    const siblings = doc.siblings.map((sibling) => valueFromDocument(key, { ...sibling, context: doc.context }));
+    const siblings = doc.siblings.map((sibling) => valueFromDocument(key, { ...sibling, context, partial_read }));
     return new Value(undefined, { ...version, siblings });
   }
   if (doc.value === undefined) throw new TypeError("the value is missing");
@@ -130,13 +135,15 @@ export function writtenFromHeaders(headers: Headers): Written {
 
 export function valueFromResponse(key: string, status: number, headers: Headers, body: Uint8Array): Value {
   const version = writtenFromHeaders(headers);
-  if (status === 300) return valueFromDocument(key, { ...JSON.parse(fromUtf8(body)), etag: version.etag });
+  const partial_read = headers.get(PARTIAL_HEADER);
+  if (status === 300) return valueFromDocument(key, { ...JSON.parse(fromUtf8(body)), etag: version.etag, partial_read });
   const meta = [...headers]
     .filter(([name]) => name.startsWith(META_HEADER))
     .map(([name, value]) => [name.slice(META_HEADER.length), fromUtf8(fromByteString(value))]);
   return new Value(body, {
     ...version,
     key,
+    partial: !!partial_read,
     contentType: headers.get("content-type") ?? "",
     meta: Object.fromEntries(meta),
     modified: parseTime(headers.get("last-modified")),

@@ -317,7 +317,8 @@ function renderReadReplicas(response) {
   const coordinator = response.headers.get('X-Starling-Coordinator');
   if (!c) return '';
   const fallbacks = c.hinted > 0 ? ` and ${formatCount(c.hinted, 'fallback', 'fallbacks')}` : '';
-  return h('p', { class: 'quiet asked' }, `${formatCount(c.acked, 'owner', 'owners')}${fallbacks} responded, ${c.required} ${c.required === 1 ? 'was' : 'were'} required${coordinator ? `; coordinated by ${coordinator}` : ''}.`);
+  const partial = c.acked + c.hinted < c.required ? [h('span', { class: 'tag warn' }, 'Partial read'), ' This result may be out of date. '] : [];
+  return h('p', { class: 'quiet asked' }, ...partial, `${formatCount(c.acked, 'owner', 'owners')}${fallbacks} responded, ${c.required} ${c.required === 1 ? 'was' : 'were'} required${coordinator ? `; coordinated by ${coordinator}` : ''}.`);
 }
 
 // renderWriteResult describes the outcome of a write.

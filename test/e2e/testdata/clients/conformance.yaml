@@ -17,6 +17,7 @@
 #   meanwhile  The step that the fault "interleave" runs before it forwards its request.
 #
 # `update` appends `value` to the current value. With `resolve`, siblings are sorted and joined by "+".
+# With `strict`, a get, patch or delete uses sloppy=false.
 
 # Values
 
@@ -347,3 +348,60 @@
     - {op: lock, key: k, ttl_ms: 10, wait_ms: 0, want: {error: invalid}}
     - {op: put, key: k, value: a, if_absent: true, want: {error: other, status: 400, maybe_applied: false}}
     - {op: changes, want: {error: other, status: 409}}
+
+# Partial and strict reads
+
+- name: a partial read is reported
+  mode: siblings
+  scripted: true
+  steps:
+    - {op: get, key: partial, want: {absent: true, partial: false}}
+    - {op: get, key: partial, faults: [partial], want: {absent: true, partial: true}}
+    - {op: update, key: partial, value: a, faults: [partial...]}
+    - {op: get, key: partial, want: {value: a, partial: false}}
+    - {op: get, key: partial, faults: [partial], want: {value: a, partial: true}}
+    - op: batch
+      ops: [{op: get, key: partial}, {op: get, key: partial-absent}]
+      faults: [partial]
+      want: {results: [{value: a, partial: true}, {absent: true, partial: true}]}
+    - {op: put, key: partial, value: b, context: none}
+    - {op: get, key: partial, resolve: true, faults: [partial], want: {value: a+b, partial: true}}
+
+- name: an update in an lww bucket does not use a partial read
+  mode: lww
+  scripted: true
+  steps: &partial-update
+    - &refused-update
+      op: update
+      key: partial
+      value: x
+      faults: [partial...]
+      timeout_ms: 2000
+      want: {error: unavailable, maybe_applied: false}
+    - {op: update, key: partial, value: a, faults: [partial, strict]}
+    - *refused-update
+    - {op: get, key: partial, want: {value: a}}
+
+- name: an update in a redis bucket does not use a partial read
+  mode: redis
+  scripted: true
+  steps: *partial-update
+
+- name: a strict checkout can tell whether a 412 is final
+  mode: map
+  scripted: true
+  steps:
+    - {op: patch, key: checkout, edits: [[increment, [milk], 2]], strict: true, faults: [strict]}
+    - {op: get, key: checkout, strict: true, faults: [strict], as: order}
+    - op: delete
+      key: checkout
+      context: $order.context
+      faults: [changed]
+      want: {error: other, status: 412, maybe_applied: false}
+    - op: delete
+      key: checkout
+      context: $order.context
+      faults: [lose, changed]
+      want: {error: other, status: 412, maybe_applied: true}
+    - {op: delete, key: checkout, context: $order.context, strict: true, faults: [strict]}
+    - {op: get, key: checkout, want: {absent: true}}

@@ -68,26 +68,32 @@ function describe(result) {
     value: base64(result.bytes()),
     content_type: result.contentType,
     meta: result.meta,
+    partial: result.partial,
     expires: +(result.expires ?? 0),
   };
 }
 
-async function perform({ client, bucket: name, resolve, op, handle, ...step }) {
+async function perform({ client, bucket: name, resolve, strict, op, handle, ...step }) {
   const db = (clients[JSON.stringify(client)] ??= new starling.Client(client.endpoints, toArguments(client)));
-  const bucket = db.bucket(name, { resolve: resolve && join });
+  const partial = new Set();
+  const onPartial = (key) => partial.add(key);
+  const describeRead = (result, key) => ({ partial: partial.has(key), ...describe(result) });
+  const bucket = db.bucket(name, { resolve: resolve && join, sloppy: strict && false, onPartial });
   const { key, value, delta, edits, ...options } = toArguments(step);
   switch (op) {
     case "get":
     case "delete":
-      return describe(await bucket[op](key, options));
+      return describeRead(await bucket[op](key, options), key);
     case "put":
     case "add":
     case "patch":
       return describe(await bucket[op](key, value ?? delta ?? edits, options));
     case "update":
       return describe(await bucket.update(key, (old) => (old ? Buffer.concat([old.bytes(), value]) : value), options));
-    case "batch":
-      return describe(await bucket.batch(step.ops.map(toArguments)));
+    case "batch": {
+      const ops = step.ops.map(toArguments);
+      return { results: (await bucket.batch(ops)).map((result, i) => describeRead(result, ops[i].key)) };
+    }
     case "delete_prefix":
       return describe(await bucket.deletePrefix(options.prefix));
     case "keys":

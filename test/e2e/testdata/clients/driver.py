@@ -34,7 +34,7 @@ async def call(function, /, *args, **kwargs):
     return await (asyncio.to_thread(function, *args, **kwargs) if BLOCKING else function(*args, **kwargs))
 
 
-def open_bucket(step):
+def open_bucket(step, on_partial):
     options = step["client"]
     name = json.dumps(options)
     if name not in clients:
@@ -44,7 +44,12 @@ def open_bucket(step):
             tls=ssl.create_default_context(cafile=options["ca"]) if options.get("ca") else None,
             **{k: options[k + "_ms"] / 1000 for k in ("timeout", "attempt_timeout") if k + "_ms" in options},
         )
-    return clients[name].bucket(step["bucket"], resolve=join if step.get("resolve") else None)
+    return clients[name].bucket(
+        step["bucket"],
+        resolve=join if step.get("resolve") else None,
+        sloppy=False if step.get("strict") else None,
+        on_partial=on_partial,
+    )
 
 
 def join(siblings):
@@ -64,7 +69,7 @@ def arguments(step):
             args[name] = [EDITS[op](*rest) for op, *rest in value]
         elif name == "merge":
             args["edits"] = value
-        elif name not in ("id", "client", "bucket", "op", "handle", "resolve"):
+        elif name not in ("id", "client", "bucket", "op", "handle", "resolve", "strict"):
             args[name] = value
     return args
 
@@ -82,6 +87,7 @@ def describe(result):
                 fields.update(
                     value=result.data, content_type=result.content_type, meta=result.meta, expires=expires
                 )
+                fields["partial"] = result.partial
             return fields
         case list(results) | starling.BatchError(results=results):
             return {"results": [describe(r) for r in results]}
@@ -105,7 +111,8 @@ def describe(result):
 
 
 async def perform(step):
-    bucket, args, handle = open_bucket(step), arguments(step), step.get("handle")
+    partial = set()
+    bucket, args, handle = open_bucket(step, partial.add), arguments(step), step.get("handle")
     match op := step["op"]:
         case "update":
             result = await call(
@@ -115,9 +122,9 @@ async def perform(step):
                 ttl=args.get("ttl"),
             )
         case "batch":
-            result = await call(
-                bucket.batch, [getattr(starling, o["op"].title())(**arguments(o)) for o in step["ops"]]
-            )
+            ops = [getattr(starling, o["op"].title())(**arguments(o)) for o in step["ops"]]
+            results = await call(bucket.batch, ops)
+            return {"results": [{"partial": o.key in partial, **describe(r)} for o, r in zip(ops, results)]}
         case "keys" | "values":
             items = getattr(bucket, op)(**args)
             items = await call(list, items) if BLOCKING else [item async for item in items]
@@ -139,7 +146,7 @@ async def perform(step):
             return {}
         case _:
             result = await call(getattr(bucket, op), **args)
-    return describe(result)
+    return {"partial": args.get("key") in partial, **describe(result)}
 
 
 async def respond(step):

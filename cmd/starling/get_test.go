@@ -1,0 +1,38 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"starling/client"
+)
+
+func TestGetReportsPartialRead(t *testing.T) {
+	for _, partial := range []bool{false, true} {
+		var stdout, stderr strings.Builder
+		p := valuePrinter{app: &app{}, bucket: "b", key: "k", json: true}
+		p.out, p.err = &stdout, &stderr
+
+		// The exit codes do not depend on whether a read was partial.
+		if err := p.print(&client.Value{Partial: partial}, nil); err != nil {
+			t.Error(err)
+		}
+		if err := p.print(nil, &client.NotFoundError{Partial: partial}); err == nil {
+			t.Error("an absent key is not an error")
+		}
+		if err := p.printPrevious(&client.Previous{Partial: partial}); err != nil {
+			t.Error(err)
+		}
+
+		want := 0
+		if partial {
+			want = 3
+		}
+
+		marks := strings.Count(stdout.String(), `"partial": true`)
+		warnings := strings.Count(stderr.String(), "fewer than R replicas")
+		if marks != want || warnings != want {
+			t.Errorf("got %d marks and %d warnings, want %d of each", marks, warnings, want)
+		}
+	}
+}
