@@ -4,11 +4,15 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
+	"net/http"
 
 	"starling/client"
 )
+
+var strict = client.Consistency{Strict: true}
 
 func main() {
 	ctx := context.Background()
@@ -16,22 +20,41 @@ func main() {
 	defer db.Close()
 
 	must(db.Patch(ctx, "carts", "ada", client.Increment("/milk", 2), client.Increment("/tea", 1)))
-	order := must(db.Patch(ctx, "carts", "ada", client.RemoveField("/tea")))
-	fmt.Println("ordered", order)
+	must(db.Patch(ctx, "carts", "ada", client.RemoveField("/tea")))
+
+	order := must(db.Get(ctx, "carts", "ada", &client.GetOptions{Consistency: strict}))
+	fmt.Printf("ordered %s\n", order.Data)
 
 	// Another device adds milk while the order is being placed.
 	must(db.Patch(ctx, "carts", "ada", client.Increment("/milk", 1)))
 
+	if err := removeOrdered(ctx, db, "ada", order); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("left %s\n", must(db.Get(ctx, "carts", "ada", nil)).Data)
+}
+
+// removeOrdered removes the items of order from a cart, and keeps the items that were added since.
+func removeOrdered(ctx context.Context, db *client.Client, key string, order *client.Value) error {
+	_, err := db.Delete(ctx, "carts", key, &client.DeleteOptions{Consistency: strict, Context: order.Context})
+
+	problem, ok := errors.AsType[*client.Problem](err)
+	if !ok || problem.Status != http.StatusPreconditionFailed || client.MaybeApplied(err) {
+		return err
+	}
+
 	var items map[string]int64
 	if err := json.Unmarshal(order.Data, &items); err != nil {
-		log.Fatal(err)
+		return err
 	}
 
 	var subtract []client.MapOp
 	for item, count := range items {
 		subtract = append(subtract, client.Increment(client.FieldPath(item), -count))
 	}
-	fmt.Println("left", must(db.Patch(ctx, "carts", "ada", subtract...)))
+
+	_, err = db.PatchWith(ctx, "carts", key, &client.PatchOptions{Consistency: strict}, subtract...)
+	return err
 }
 
 func must[T any](result T, err error) T {

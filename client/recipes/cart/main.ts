@@ -1,16 +1,27 @@
-import { Client, increment, removeField } from "starling-client";
+import { Client, increment, removeField, StarlingError } from "starling-client";
 
 const db = new Client(process.env.STARLING_ENDPOINT!);
 const carts = db.bucket("carts");
+const checkout = db.bucket("carts", { sloppy: false });
 
 await carts.patch("ada", [increment("milk", 2), increment("tea")]);
-const order = await carts.patch("ada", removeField("tea"));
+await carts.patch("ada", removeField("tea"));
+
+const order = await checkout.get("ada");
+if (!order) throw new Error("the cart is empty");
 console.log("ordered", order.text());
 
 // Another device adds milk while the order is being placed.
 await carts.patch("ada", increment("milk"));
 
-const items = Object.entries(order.json<Record<string, number>>());
-const subtract = items.map(([item, count]) => increment(item, -count));
-const left = await carts.patch("ada", subtract);
-console.log("left", left.text());
+try {
+  await checkout.delete("ada", { context: order.context });
+} catch (error) {
+  if (!(error instanceof StarlingError) || error.status !== 412 || error.maybeApplied) throw error;
+  const items = Object.entries(order.json<Record<string, number>>());
+  const subtract = items.map(([item, count]) => increment(item, -count));
+  await checkout.patch("ada", subtract);
+}
+
+const left = await carts.get("ada");
+console.log("left", left?.text() ?? "{}");
