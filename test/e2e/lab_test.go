@@ -146,7 +146,7 @@ func TestLabPartitionsLocalCluster(t *testing.T) {
 	reads := func(i, status int) {
 		t.Helper()
 		waittest.Eventually(t, fmt.Sprintf("n%d answers a read of all replicas with %d", i, status), func() bool {
-			a, err := c.try("GET", i, keys+"k?r=3", "")
+			a, err := c.try("GET", i, keys+"k?pr=3", "")
 			return err == nil && a.StatusCode == status
 		})
 	}
