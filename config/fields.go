@@ -242,7 +242,7 @@ var fields = []field{
 	bind("antientropy_enabled", "true", boolean(), func(c *Config) *bool { return &c.AntientropyEnabled },
 		"Whether this node compares its partitions with their other owners in the background and repairs "+
 			"differences. If false, the node also stops coordinating purges, "+
-			"so the tombstones that it would purge remain."),
+			"so the tombstones that it would purge remain, as do the expired parts of maps and counters."),
 	bind("antientropy_interval", "10s", duration(10*time.Millisecond, day),
 		func(c *Config) *time.Duration { return &c.AntientropyInterval },
 		"Time within which every partition is compared with each of its other owners. "+

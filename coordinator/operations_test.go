@@ -64,7 +64,8 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 // forgetOperations deletes a node's records of the operations in a key's partition.
 func (c *cluster) forgetOperations(id ring.NodeID, key string) {
 	c.t.Helper()
-	err := c.stores[id].PruneOperations(refOf(key).Partition, func(object.Ref, uint64, []byte) bool { return true })
+	all := func(object.Ref, uint64, []byte) bool { return true }
+	err := c.stores[id].PruneOperations(refOf(key).Partition, all, func() error { return nil })
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -23,7 +23,8 @@ const (
 	sweepsPerMinAge = 60
 )
 
-// assembleCollector creates the tombstone collector and the server that handles its requests.
+// assembleCollector creates the tombstone collector, the server that handles its requests, and the
+// trimmer.
 func (n *Node) assembleCollector() (err error) {
 	n.purges, err = gc.NewPurgeServer(gc.PurgeServerOptions{
 		Replica:      n.local,
@@ -49,8 +50,17 @@ func (n *Node) assembleCollector() (err error) {
 		Logger:     n.log,
 		Metrics:    n.registry,
 	})
+	if err != nil {
+		return err
+	}
 
-	return err
+	n.trimmer = gc.NewTrimmer(gc.TrimmerOptions{
+		Collector:    n.collector,
+		DropsGarbage: n.cfg.AntientropyEnabled,
+		DiskBytes:    func() int64 { return n.store.Stats().TotalBytes },
+		Pressure:     n.pressure,
+	})
+	return nil
 }
 
 // purgeBlockers returns the members that currently block the tombstone purge. The exchanger needs

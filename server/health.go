@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/internal/certs"
+	"starling/internal/sleep"
 	"starling/ring"
 	"starling/server/health/diagnosis"
 	"starling/server/health/observer"
@@ -114,6 +115,7 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	}
 
 	n.sampleLostKeys(&s)
+	n.sampleRetryState(&s)
 	scrub := n.scrubber.Status()
 	s.ScrubAge = scrub.Age
 	s.ScrubOverdue = n.scrubber.Overdue()
@@ -145,6 +147,38 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 		s.RepairedKeys = repair.KeysShipped
 	}
 	return s
+}
+
+// A backlog describes the node's map or counter with the most unsettled notes.
+type backlog struct {
+	storedBucket string
+	notes        int
+}
+
+// measureBacklog keeps n.backlog current until ctx is done. Measuring may read from the disk, which
+// a sample must not wait for.
+func (n *Node) measureBacklog(ctx context.Context) error {
+	for sleep.For(ctx, time.Second) == nil {
+		stored, notes := n.coord.Backlog()
+		n.backlog.Store(&backlog{storedBucket: stored, notes: notes})
+	}
+	return nil
+}
+
+// sampleRetryState reports the size of the notes and records that detect retries. If security is
+// on, it omits the name of the bucket, which a reader of health reports may not be allowed to see.
+func (n *Node) sampleRetryState(s *diagnosis.Sample) {
+	s.RecordBytes, s.RecordLimitBytes = n.trimmer.OverdueRecords()
+
+	b := n.backlog.Load()
+	if b == nil {
+		return
+	}
+
+	s.UnsettledNotes = b.notes
+	if n.cfg.Security == certs.Off {
+		s.UnsettledBucket, _, _ = bucket.ParseStoredName(b.storedBucket)
+	}
 }
 
 // sampleLostKeys reports the keys that no replica could restore. If security is on, it omits their

@@ -87,6 +87,8 @@ type Node struct {
 	collector      *gc.Collector
 	purges         *gc.PurgeServer
 	sweeper        *gc.Sweeper
+	trimmer        *gc.Trimmer
+	backlog        atomic.Pointer[backlog]
 	expirer        *gc.Expirer
 	scrubber       *heal.Scrubber
 	forgetter      *gc.Forgetter
@@ -609,6 +611,8 @@ func (n *Node) Run(ctx context.Context) error {
 		start(frontendCtx, n.afterFirstView(n.exchanger.Run))
 		start(frontendCtx, n.afterFirstView(n.backups.Run))
 		start(frontendCtx, n.afterFirstView(n.links.Run))
+		start(frontendCtx, n.afterFirstView(n.trimmer.Run))
+		start(frontendCtx, n.afterFirstView(n.measureBacklog))
 		if n.cfg.AntientropyEnabled {
 			start(frontendCtx, n.afterFirstView(n.collector.Run))
 			start(frontendCtx, n.afterFirstView(func(ctx context.Context) error {

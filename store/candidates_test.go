@@ -335,3 +335,29 @@ func TestLostCandidates(t *testing.T) {
 		})
 	}
 }
+
+// A key with garbage is listed until a write replaces that sibling, even if the writer offers a
+// base without values.
+func TestGarbageCandidates(t *testing.T) {
+	s := openFor(t, small(vfs.NewMem()))
+	ref := testRef(1, "k")
+	o := siblings(object.Sibling{ContentType: object.MapStateType, Value: []byte{object.GarbageFlag}})
+	mustMerge(t, s, ref, o)
+
+	var listed []object.Ref
+	for c, err := range s.GarbageCandidates(1, object.Ref{}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		listed = append(listed, c.Ref)
+	}
+	if purgeable := candidates(t, s, 1, maxTimeMS); len(listed) != 1 || len(purgeable) > 0 {
+		t.Errorf("%v have garbage and %v can be purged, want only one key with garbage", listed, purgeable)
+	}
+
+	next := foreign(1, 2, "next")
+	if _, err := s.MergeOver(ref, next, o.WithoutValues()); err != nil {
+		t.Fatal(err)
+	}
+	checkPurge(t, s, 1, map[object.Ref]object.Object{ref: next})
+}

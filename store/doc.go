@@ -117,14 +117,14 @@
 //  10. When Close returns, all goroutines and operations of the store have finished. Pebble is
 //     never used after it is closed.
 //  11. The batch that changes an object also updates its purge candidate row and its partition's
-//     counts. After any crash, exactly the objects that can be purged now or at a future time have
-//     a candidate row, the row holds that time, and the counts are exact. The one exception is the
-//     first promise of a register, which may be neither listed nor counted until the next listing,
-//     as long as a slot on disk names it (see promises.go). An object that never expires and has a
-//     short vector needs no candidate row and no extra read. For data rows and hints that expire,
-//     the same batch maintains an expiry row, ordered by time. An expiry row may outlive a dropped
-//     partition. It may also be lost with a damaged sstable, in which case the value remains until
-//     it is purged.
+//     counts. After any crash, exactly the objects that can be purged or trimmed now or at a future
+//     time have a candidate row, the row holds that time, and the counts are exact. The one
+//     exception is the first promise of a register, which may be neither listed nor counted until
+//     the next listing, as long as a slot on disk names it (see promises.go). An object that never
+//     expires, has no garbage and has a short vector needs no candidate row and no extra read. For
+//     data rows and hints that expire, the same batch maintains an expiry row, ordered by time. An
+//     expiry row may outlive a dropped partition. It may also be lost with a damaged sstable, in
+//     which case the value remains until it is purged.
 //  12. A batch is registered with its partition before it is committed. It is marked complete, with
 //     its leaf delta, after it becomes visible and before the key's lock is released. A root is
 //     computed from the leaves at a moment when no batch is in flight, and later deltas are added

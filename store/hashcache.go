@@ -36,15 +36,16 @@ func (s *Store) tagOf(key []byte, hash uint64) tag {
 //
 // An object is not cacheable if it can change without a change of hash, as when an expired value
 // becomes a tombstone or a replaced put is marked as retried. It is also not cacheable if the
-// existence of its expiry row depends on the size of its values.
+// existence of its expiry row depends on the size of its values, or if it has garbage, because its
+// candidate row then depends on its values.
 func isHashCacheable(o object.Object) bool {
 	if len(o.Siblings) == 0 || o.IsRegister() || o.DropAtMS() != o.DeadAtMS() {
 		return false
 	}
 
-	isTombstone := func(s object.Sibling) bool { return s.Tombstone }
+	needsRead := func(s object.Sibling) bool { return s.Tombstone || s.HasGarbage() }
 	isRetried := func(r object.Replaced) bool { return r.Retried }
-	return !slices.ContainsFunc(o.Siblings, isTombstone) && !slices.ContainsFunc(o.Replaced, isRetried)
+	return !slices.ContainsFunc(o.Siblings, needsRead) && !slices.ContainsFunc(o.Replaced, isRetried)
 }
 
 // hashCache holds the tags of hash-cacheable objects in one stripe. At eight bytes per key, it

@@ -260,7 +260,7 @@ var metricList = []metric{
 		func(s sample) float64 { return float64(s.purge.tombstones) }),
 	gauge("purge_candidates",
 		"Keys that may be purged or pruned, because all their values are deleted or have a TTL, "+
-			"or because their version vector is long; -1 if unknown.",
+			"their version vector is long, or they hold removed or expired state; -1 if unknown.",
 		func(s sample) float64 { return float64(s.purge.candidates) }),
 	gauge("hints_limit_bytes", "Maximum total size of hints. Above it, writes that need another hint are rejected.",
 		func(s sample) float64 { return float64(s.store.opts.HintsMaxBytes) }),

@@ -128,21 +128,31 @@ func (s *Store) ScanOperations(partition uint32, after object.Operation) iter.Se
 	}
 }
 
-// pruneRows is the number of records that PruneOperations deletes per pass.
-const pruneRows = 512
+const (
+	// pruneRows is the number of records that PruneOperations examines between two pauses.
+	pruneRows = 2048
+	// pruneBatchRows limits the records that are deleted under one acquisition of a key's lock.
+	pruneBatchRows = 32
+)
 
-// PruneOperations deletes the operation records of a partition for which stale returns true. stale
-// may read from the store, and may be called twice for the same record. Some records may reappear
-// after a crash.
-func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op uint64, record []byte) bool) error {
+// PruneOperations deletes the operation records of a partition for which stale returns true, unless
+// they have changed since. It calls stale once for each record, in storage order. stale may read
+// from the store. Some records may reappear after a crash.
+//
+// PruneOperations regularly calls pause with no locks or iterators held, and stops if it returns an
+// error.
+func (s *Store) PruneOperations(
+	partition uint32, stale func(ref object.Ref, op uint64, record []byte) bool, pause func() error,
+) error {
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
 	}
 
 	start, end := partitionRange(kindOperation, partition)
 	for start != nil {
-		var keys, records [][]byte
+		var rows []keyValue
 		var failure error
+		examined := 0
 		from := start
 		start = nil
 
@@ -152,10 +162,9 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 				return err
 			}
 			if stale(ref, op, record) {
-				keys = append(keys, bytes.Clone(key))
-				records = append(records, bytes.Clone(record))
+				rows = append(rows, keyValue{bytes.Clone(key), bytes.Clone(record)})
 			}
-			if len(keys) == pruneRows {
+			if examined++; examined == pruneRows {
 				start = append(bytes.Clone(key), 0)
 				return errStop
 			}
@@ -163,10 +172,13 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 			return nil
 		}, func(err error) { failure = err })
 
-		if failure != nil {
+		for failure == nil && len(rows) > 0 {
+			rows, failure = s.deleteOperations(rows)
+		}
+		if failure != nil || examined == 0 {
 			return failure
 		}
-		if err := s.deleteOperations(keys, records); err != nil {
+		if err := pause(); err != nil {
 			return err
 		}
 	}
@@ -174,33 +186,38 @@ func (s *Store) PruneOperations(partition uint32, stale func(ref object.Ref, op 
 	return nil
 }
 
-// deleteOperations deletes each of the keys whose value still equals the corresponding entry in
-// records.
-func (s *Store) deleteOperations(keys, records [][]byte) error {
+// deleteOperations deletes a batch of leading rows that share a lock, and returns the other rows.
+// It keeps a row whose value has changed.
+func (s *Store) deleteOperations(rows []keyValue) (rest []keyValue, err error) {
 	if !s.gate.enter() {
-		return ErrClosed
+		return nil, ErrClosed
 	}
 	defer s.gate.leave()
 
 	if err := s.checkStalled(); err != nil {
-		return err
+		return nil, err
 	}
 
-	for i, key := range keys {
-		stripe := &s.stripes[nameHash(key[:len(key)-tagBytes])%stripeCount]
-		stripe.mu.Lock()
-		current, err := s.operation(key)
-		if err == nil && bytes.Equal(current, records[i]) {
-			b := s.db.NewBatch()
-			_ = b.Delete(key, nil) // can fail only for an indexed batch
-			s.applyNoSync(b)
-		}
-		stripe.mu.Unlock()
+	stripeOf := func(r keyValue) uint64 { return nameHash(r.key[:len(r.key)-tagBytes]) % stripeCount }
+	stripe := stripeOf(rows[0])
+	s.stripes[stripe].mu.Lock()
+	defer s.stripes[stripe].mu.Unlock()
 
+	b := s.db.NewBatch()
+	for ; len(rows) > 0 && b.Count() < pruneBatchRows && stripeOf(rows[0]) == stripe; rows = rows[1:] {
+		current, err := s.operation(rows[0].key)
 		if err != nil {
-			return err
+			_ = b.Close() // only releases memory
+			return nil, err
+		}
+		if bytes.Equal(current, rows[0].value) {
+			_ = b.Delete(rows[0].key, nil) // can fail only for an indexed batch
 		}
 	}
 
-	return nil
+	if b.Empty() {
+		return rows, b.Close()
+	}
+	s.applyNoSync(b)
+	return rows, nil
 }

@@ -99,7 +99,7 @@ func TestPruneOperations(t *testing.T) {
 			keep(t, s, ref, "again", op)
 		}
 		return string(record) == "old"
-	})
+	}, func() error { return nil })
 	if err != nil {
 		t.Fatal(err)
 	}

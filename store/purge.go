@@ -130,10 +130,19 @@ type purgeStatus struct {
 	// constant never otherwise. It does not depend on the time of the last write, because a
 	// frequently written key would then never be pruned.
 	pruneMS int64
+	// hasGarbage is true if a sibling other than a tombstone has garbage. The garbage of a deleted
+	// key goes when the key is purged.
+	hasGarbage bool
 }
 
-// dueMS returns the earliest time at which the object can be purged or pruned.
-func (s purgeStatus) dueMS() int64 { return min(s.deleteMS, s.pruneMS) }
+// dueMS returns the earliest time at which the object can be purged or pruned, or its garbage can
+// be dropped.
+func (s purgeStatus) dueMS() int64 {
+	if s.hasGarbage {
+		return minTimeMS
+	}
+	return min(s.deleteMS, s.pruneMS)
+}
 
 func (s purgeStatus) isCandidate() bool { return s.dueMS() != maxTimeMS }
 
@@ -147,6 +156,7 @@ func purgeStatusOf(o object.Object) purgeStatus {
 	st := purgeStatus{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: maxTimeMS}
 	for i := range o.Siblings {
 		st.tombstones = st.tombstones && o.Siblings[i].Tombstone
+		st.hasGarbage = st.hasGarbage || !o.Siblings[i].Tombstone && o.Siblings[i].HasGarbage()
 	}
 
 	if countActors(o.Vector) > pruneEntries {
@@ -250,6 +260,22 @@ func decodeDue(b []byte) (dueMS int64, err error) {
 // than 8 entries. Each object is read when the iteration reaches it, and concurrent writes may or
 // may not be included. Iteration stops at the first error.
 func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64) iter.Seq2[Candidate, error] {
+	return s.scanCandidates(partition, after, dueBeforeMS, func(st purgeStatus) bool {
+		return min(st.deleteMS, st.pruneMS) < dueBeforeMS
+	})
+}
+
+// GarbageCandidates is like [Store.Candidates], but yields the keys that have garbage in a sibling
+// other than a tombstone; see [object.Sibling.HasGarbage].
+func (s *Store) GarbageCandidates(partition uint32, after object.Ref) iter.Seq2[Candidate, error] {
+	return s.scanCandidates(partition, after, minTimeMS+1, func(st purgeStatus) bool { return st.hasGarbage })
+}
+
+// scanCandidates iterates over the keys whose candidate row is due before dueBeforeMS, and whose
+// current status satisfies isWanted.
+func (s *Store) scanCandidates(
+	partition uint32, after object.Ref, dueBeforeMS int64, isWanted func(purgeStatus) bool,
+) iter.Seq2[Candidate, error] {
 	start, end := rangeAfter(kindCandidate, partition, after)
 	return func(yield func(Candidate, error) bool) {
 		// Most partitions have no candidates. Scanning anyway could hit a damaged block of another
@@ -272,21 +298,14 @@ func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64
 
 			dataKey = append(dataKey[:0], key...)
 			dataKey[0] = kindData
-			c, due, err := s.candidate(dataKey, dueBeforeMS)
-			if err == nil && due && !yield(c, nil) {
+			d, st, err := s.digest(dataKey)
+			c := Candidate{Ref: d.Ref, Hash: d.Hash, Vector: d.Vector, Delete: st.deleteMS < dueBeforeMS}
+			if err == nil && isWanted(st) && !yield(c, nil) {
 				return errStop
 			}
 			return err
 		}, func(err error) { yield(Candidate{}, err) })
 	}
-}
-
-// candidate reads the object at dataKey and reports whether it is a candidate that is due before
-// dueBeforeMS.
-func (s *Store) candidate(dataKey []byte, dueBeforeMS int64) (c Candidate, due bool, err error) {
-	d, st, err := s.digest(dataKey)
-	c = Candidate{Ref: d.Ref, Hash: d.Hash, Vector: d.Vector, Delete: st.deleteMS < dueBeforeMS}
-	return c, st.dueMS() < dueBeforeMS, err
 }
 
 // digest returns the digest and purge status of the object at dataKey. A missing row has hash 0 and

@@ -345,7 +345,7 @@ func (r *rebuild) wasDead(ref object.Ref) bool {
 	defer closer.Close()
 
 	dueMS, err := decodeDue(value)
-	// A key with a long vector is due at minTimeMS, whether or not it is live.
+	// A key with a long vector or with garbage is due at minTimeMS, whether or not it is live.
 	return err == nil && dueMS != minTimeMS && dueMS < r.s.nowMS()
 }
 

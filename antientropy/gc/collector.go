@@ -178,6 +178,7 @@ func (r *Collector) round(ctx context.Context) (pause time.Duration) {
 	// The round must begin after the other sites have responded, so that its epoch is new to them
 	// too.
 	numCandidates := len(keys)
+	linked.proposeAll(keys)
 	keys, keep := linked.check(ctx, keys)
 	v, _ := r.view()
 	v.Links = linked.buckets.LinkDigest()

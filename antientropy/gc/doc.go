@@ -2,6 +2,7 @@
 //
 //   - A [Collector] purges tombstones and erases the values that they hide. [PurgeServer] handles
 //     its requests at the other members, and package purge makes its decisions.
+//   - A [Trimmer] deletes old idempotency records, and drops the garbage of maps and counters.
 //   - An [Expirer] drops expired values.
 //   - A [Sweeper] deletes the keys of dropped buckets.
 //   - A [Forgetter] removes the records of those buckets from the cluster map.
@@ -26,7 +27,9 @@
 //  3. Values expire by the cluster's agreed time, because dropping a value cannot be undone.
 //  4. The record of a dropped bucket is purged only if every member has reported, before and after
 //     a new epoch, that it holds no data of that bucket.
-//  5. When Run returns, all goroutines of its component have stopped.
+//  5. An idempotency record is deleted only if no note of its ID exists or can still arrive, unless
+//     its bucket was dropped or the overdue records exceed their limit.
+//  6. When Run returns, all goroutines of its component have stopped.
 //
 // The Dynamo paper does not describe how tombstones are removed. docs/design/deletes.md explains
 // why this protocol is safe.

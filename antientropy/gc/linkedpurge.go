@@ -29,7 +29,7 @@ type Sites interface {
 	// CheckPurge calls [Collector.HandleCheck] at the other site.
 	CheckPurge(ctx context.Context, b bucket.Record, p Proposal) (Consent, error)
 	// FinishPurge calls [Collector.HandleFinish] at the other site.
-	FinishPurge(ctx context.Context, b bucket.Record, p Proposal) error
+	FinishPurge(ctx context.Context, b bucket.Record, p Proposal) ([]Observation, error)
 }
 
 // Limits on a [Proposal].
@@ -67,6 +67,15 @@ type Consent struct {
 	Obstacle string
 }
 
+// An Observation is the result of a complete round for a proposed key whose action is
+// [purge.Observe].
+type Observation struct {
+	// Index is the position of the key in the proposal.
+	Index int
+	// Vector is the union of the owners' version vectors in the new epoch.
+	Vector version.Vector
+}
+
 var errLinkChanged = errors.New("the link was changed during the request")
 
 // HandleCheck reports which keys of a proposal all owners at this site hold on disk. It changes
@@ -92,19 +101,33 @@ func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal
 // HandleFinish runs a complete round for the keys of a proposal. All owners at the proposing site
 // must have confirmed them. It returns an error if the round was aborted, but not if single keys
 // were blocked.
-func (r *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposal) error {
+func (r *Collector) HandleFinish(ctx context.Context, b bucket.Record, p Proposal) ([]Observation, error) {
 	core, err := r.newProposedRound(b, p)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	r.runUntil(ctx, core, purge.Done)
 	res := core.Result()
 	r.metrics.count(len(p.Keys), res)
 	if res.Stopped {
-		return errors.New(cmp.Or(r.describe(res.Blockers), "the round was aborted"))
+		return nil, errors.New(cmp.Or(r.describe(res.Blockers), "the round was aborted"))
 	}
-	return ctx.Err()
+
+	var observations []Observation
+	stored := b.StoredName()
+	for i, k := range p.Keys {
+		if v, ok := core.Observed()[r.refOf(stored, k.Key)]; ok {
+			observations = append(observations, Observation{Index: i, Vector: v})
+		}
+	}
+	return observations, ctx.Err()
+}
+
+// refOf returns the Ref of a key at this site. The node must have a ring.
+func (r *Collector) refOf(stored, key string) object.Ref {
+	partitions := r.opts.Local.opts.Replica.View().Ring().Config().Partitions
+	return object.Ref{Partition: uint32(ring.Partition(stored, key, partitions)), Bucket: stored, Key: key}
 }
 
 // newProposedRound starts a round for the keys that the other site of bucket b has proposed.
@@ -119,19 +142,13 @@ func (r *Collector) newProposedRound(b bucket.Record, p Proposal) (*purge.Round,
 
 	v.Links = buckets.LinkDigest()
 	v.Keep = p.Keep
-	partitions := local.View().Ring().Config().Partitions
 	keys := make([]purge.Key, len(p.Keys))
 	for i, k := range p.Keys {
-		if k.Object.Absent() || k.Action != purge.Delete && k.Action != purge.Prune {
+		if k.Object.Absent() && k.Action != purge.Observe || k.Action < purge.Delete || k.Action > purge.Observe {
 			return nil, errors.New("a proposed key has no object or no valid action")
 		}
-		ref := object.Ref{
-			Partition: uint32(ring.Partition(stored, k.Key, partitions)),
-			Bucket:    stored,
-			Key:       k.Key,
-		}
 		keys[i] = purge.Key{
-			Ref:    ref,
+			Ref:    r.refOf(stored, k.Key),
 			Hash:   k.Object.Hash(stored, k.Key),
 			Action: k.Action,
 			Vector: k.Object.Vector,
@@ -216,15 +233,18 @@ func (l *linkedRound) weight(stored string) int {
 	return linkedKeyWeight
 }
 
-// check proposes the candidates in linked buckets to their other sites. It returns the keys that
-// the round may include, in their original order, and the actors that it must not prune.
-func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys []purge.Key, keep []version.Actor) {
+// proposeAll adds the candidates in linked buckets to the proposals of those buckets.
+func (l *linkedRound) proposeAll(candidates []purge.Key) {
 	for i := range candidates {
 		if b := l.find(candidates[i].Ref.Bucket); b != nil {
 			l.propose(b, &candidates[i])
 		}
 	}
+}
 
+// check sends the proposals to the other sites. It returns the candidates that the round may
+// include, in their original order, and the actors that it must not prune.
+func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys []purge.Key, keep []version.Actor) {
 	var mu sync.Mutex
 	agreed := map[[2]string]bool{}
 	l.forEachProposal(func(b *linkedBucket) {
@@ -257,7 +277,8 @@ func (l *linkedRound) check(ctx context.Context, candidates []purge.Key) (keys [
 // tombstone.
 func (l *linkedRound) propose(b *linkedBucket, k *purge.Key) {
 	o, err := l.r.opts.Local.opts.Replica.Get(k.Ref)
-	if err != nil || o.Absent() || k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) != k.Hash {
+	if err != nil || o.Absent() && k.Action != purge.Observe ||
+		k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) != k.Hash {
 		return
 	}
 
@@ -280,13 +301,51 @@ func (l *linkedRound) finish(ctx context.Context, core *purge.Round) {
 
 	var mu sync.Mutex
 	l.forEachProposal(func(b *linkedBucket) {
-		if err := l.r.opts.Sites.FinishPurge(ctx, b.record, b.proposal); err != nil {
+		if _, err := l.r.opts.Sites.FinishPurge(ctx, b.record, b.proposal); err != nil {
 			mu.Lock()
 			defer mu.Unlock()
 			b.err = err
 			core.Withdraw(b.stored)
 		}
 	})
+}
+
+// observe asks the other sites to run a round for the keys that this site has observed. It returns
+// the keys that have passed at all of their sites, with the union of the sites' vectors.
+func (l *linkedRound) observe(ctx context.Context, local vectors) vectors {
+	for _, b := range l.links {
+		b.proposal.Keys = slices.DeleteFunc(b.proposal.Keys, func(k ProposedKey) bool {
+			_, ok := local[l.r.refOf(b.stored, k.Key)]
+			return !ok
+		})
+	}
+
+	all := vectors{}
+	for ref, v := range local {
+		if l.find(ref.Bucket) == nil {
+			all[ref] = v
+		}
+	}
+
+	var mu sync.Mutex
+	l.forEachProposal(func(b *linkedBucket) {
+		var observations []Observation
+		if observations, b.err = l.r.opts.Sites.FinishPurge(ctx, b.record, b.proposal); b.err != nil {
+			return
+		}
+
+		mu.Lock()
+		defer mu.Unlock()
+
+		for _, o := range observations {
+			if o.Index < len(b.proposal.Keys) {
+				ref := l.r.refOf(b.stored, b.proposal.Keys[o.Index].Key)
+				all[ref] = version.Merge(local[ref], o.Vector)
+			}
+		}
+	})
+
+	return all
 }
 
 // forEachProposal calls send concurrently for the buckets that have proposed keys, and waits for

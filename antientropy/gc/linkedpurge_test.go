@@ -34,9 +34,9 @@ func (f *fakeSites) CheckPurge(_ context.Context, _ bucket.Record, p Proposal) (
 	return c, err
 }
 
-func (f *fakeSites) FinishPurge(context.Context, bucket.Record, Proposal) (err error) {
+func (f *fakeSites) FinishPurge(context.Context, bucket.Record, Proposal) (_ []Observation, err error) {
 	f.w.locked(func() { f.onFinish(); err = f.finishErr })
-	return err
+	return nil, err
 }
 
 // linkedRegistry returns a registry in which the bucket of purgeRef is linked.

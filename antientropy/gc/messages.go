@@ -7,6 +7,7 @@ import (
 	"starling/antientropy"
 	"starling/antientropy/purge"
 	"starling/internal/rpc"
+	"starling/store/version"
 )
 
 // The RPC methods of the tombstone purge protocol.
@@ -70,13 +71,13 @@ func codePurgePartition(c *rpc.Codec, x *purge.Partition) {
 }
 
 // codePurgeKey encodes or decodes a key to purge. It rejects a key without an action or a version
-// vector, because every valid object has a non-empty vector.
+// vector, because every valid object has a non-empty vector. Only an observed key may be absent.
 func codePurgeKey(c *rpc.Codec, x *purge.Key) {
 	c.Ref(&x.Ref)
 	c.Fixed(4, &x.Hash)
-	rpc.Number(c, 5, &x.Action, uint64(purge.Prune))
+	rpc.Number(c, 5, &x.Action, uint64(purge.Observe))
 	c.Vector(6, &x.Vector)
-	if x.Action == 0 || len(x.Vector) == 0 {
+	if x.Action == 0 || len(x.Vector) == 0 && x.Action != purge.Observe {
 		c.FailMessage("purge key lacks a vector or an action")
 	}
 }
@@ -89,6 +90,7 @@ func codeVerification(c *rpc.Codec, a *purge.Verification) {
 	rpc.Codes(c, 5, &a.States, maxPurgeKeys, purge.Agreed)
 	rpc.Packed(c, 6, &a.Actors, maxActors)
 	c.Fixed(7, &a.Links)
+	rpc.List(c, 8, &a.Vectors, maxPurgeKeys, func(c *rpc.Codec, v *version.Vector) { c.Vector(1, v) })
 }
 
 // codeBump encodes or decodes a request to increment the epoch. The request's only field, above, is

@@ -51,6 +51,7 @@ func fullVerification() purge.Verification {
 		States:     []purge.State{purge.Rejected, purge.Agreed},
 		Actors:     []version.Actor{math.MaxUint64, 0, 7},
 		Links:      1 << 63,
+		Vectors:    []version.Vector{fullVector, fullVector[:1]},
 	}
 }
 
@@ -149,7 +150,7 @@ func TestMalformedMessages(t *testing.T) {
 
 	refuses("key to purge without a vector", purges, text(3, rpctest.Uint(nil, 5, 1)), "lacks a vector or an action")
 	refuses("key to purge without a action", purges, text(3, text(6, vector)), "lacks a vector or an action")
-	refuses("unknown action", purges, text(3, rpctest.Uint(nil, 5, 3)), "is 3, limit is 2")
+	refuses("unknown action", purges, text(3, rpctest.Uint(nil, 5, 4)), "is 4, limit is 3")
 	refuses("too many keys to purge", purges, bytes.Repeat(action, maxPurgeKeys+1), "more than 4096 times")
 	refuses("too many partitions to purge", purges, bytes.Repeat(text(2, nil), maxPurgeKeys+1), "more than 4096 times")
 	refuses("partition to purge too high", purges, text(2, rpctest.Uint(nil, 1, 65536)), "limit is 65535")

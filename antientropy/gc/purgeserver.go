@@ -170,8 +170,12 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 			return purge.Verification{}, err
 		}
 		k := &req.Keys[i]
+		var vector version.Vector
 		if pl, ok := p.of(k.Ref.Partition); ok {
-			reply.States[i] = s.verifyKey(slices.Contains(pl.Owners, s.opts.Replica.Self()), k, due, actors)
+			reply.States[i], vector = s.verifyKey(slices.Contains(pl.Owners, s.opts.Replica.Self()), k, due, actors)
+		}
+		if k.Action == purge.Observe {
+			reply.Vectors = append(reply.Vectors, slices.Clone(vector)) // The clone does not pin the values.
 		}
 	}
 
@@ -200,7 +204,7 @@ func (s *PurgeServer) HandleVerify(ctx context.Context, req purge.Request) (purg
 	reply.Epoch = s.opts.Replica.View().Epoch()
 	var agreed []object.Ref
 	for i, state := range reply.States {
-		if state == purge.Agreed {
+		if state == purge.Agreed && len(req.Keys[i].Vector) > 0 {
 			agreed = append(agreed, req.Keys[i].Ref)
 		}
 	}
@@ -274,35 +278,39 @@ func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purg
 	}
 }
 
-// verifyKey returns the state of one key, or Rejected if the key cannot be read. For a key to
-// prune, it adds the actors of the siblings to actors.
-func (s *PurgeServer) verifyKey(owner bool, k *purge.Key, due int64, actors map[version.Actor]struct{}) purge.State {
+// verifyKey returns the state and vector of one key, or Rejected if the key cannot be read. For a
+// key to prune, it adds the actors of the siblings to actors.
+func (s *PurgeServer) verifyKey(
+	owner bool, k *purge.Key, due int64, actors map[version.Actor]struct{},
+) (purge.State, version.Vector) {
 	hints, err := s.opts.Replica.HintsForKey(k.Ref)
 	if err != nil {
-		return purge.Rejected
+		return purge.Rejected, nil
 	}
 	if len(hints) > 0 {
-		return purge.Hinted
+		return purge.Hinted, nil
 	}
 
 	o, err := s.opts.Replica.Get(k.Ref)
 	switch {
 	case err != nil:
-		return purge.Rejected
+		return purge.Rejected, nil
 	case !owner && k.Vector.Descends(o.Vector):
-		return purge.Agreed
+		return purge.Agreed, o.Vector
+	case owner && k.Action == purge.Observe && o.Vector.Descends(k.Vector):
+		return purge.Agreed, o.Vector
 	case owner && k.Action == purge.Prune && o.Vector.Descends(k.Vector):
 		for i := range o.Siblings {
 			actors[o.Siblings[i].Dot.Actor] = struct{}{}
 		}
-		return purge.Agreed
+		return purge.Agreed, o.Vector
 	case owner && k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) == k.Hash:
 		if !isDead(o, due) {
-			return purge.TooRecent
+			return purge.TooRecent, nil
 		}
-		return purge.Agreed
+		return purge.Agreed, o.Vector
 	default:
-		return purge.Differs
+		return purge.Differs, nil
 	}
 }
 

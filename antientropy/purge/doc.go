@@ -54,6 +54,9 @@
 // removed from any later object that has exactly those entries. That object keeps its record of
 // replaced puts, because the second dot may be live at another owner.
 //
+// A key whose action is [Observe] gets the same proof as a key to prune, but nothing is deleted.
+// Package gc uses that proof to delete idempotency records and the garbage in maps and counters.
+//
 // # Requirements
 //
 //   - A member's reply must describe a time at which it used the request's placement and epoch, and

@@ -30,6 +30,7 @@ type item struct {
 	Key
 	part     *part
 	dead     version.Vector // the vector entries to remove, if Action is Prune
+	seen     version.Vector // the union of the reported vectors, if Action is Observe
 	excluded bool           // the key is excluded from the round
 }
 
@@ -48,6 +49,7 @@ type Round struct {
 	actors   actorSet
 	blockers tally
 	result   Result
+	observed map[object.Ref]version.Vector
 }
 
 // New starts a round that purges the given keys. The keys must be sorted by [object.Ref.Compare].
@@ -143,6 +145,24 @@ func (r *Round) Refs() iter.Seq[object.Ref] {
 	}
 }
 
+// Observed returns the union of the owners' version vectors for each key whose action is [Observe].
+// In step [Bumping], it has the keys that passed [Verifying]. In later steps, it has only the keys
+// that passed [Proving].
+func (r *Round) Observed() map[object.Ref]version.Vector { return r.observed }
+
+// collectObserved sets the result of Observed from the keys that are still part of the round.
+func (r *Round) collectObserved() {
+	r.observed = map[object.Ref]version.Vector{}
+	for _, p := range r.parts {
+		for _, i := range p.items {
+			if i.Action == Observe && !r.failed && !p.excluded && !i.excluded {
+				r.observed[i.Ref] = i.seen
+				i.excluded = r.step == Proving
+			}
+		}
+	}
+}
+
 // KeptActors returns the sorted actors that must stay in the vectors of the keys to prune,
 // according to the replies so far.
 func (r *Round) KeptActors() []version.Actor {
@@ -199,7 +219,8 @@ func (r *Round) Verified(s Step, from ring.NodeID, v Verification) {
 	m, _ := r.member(from)
 	parts, items := r.scope(s, m)
 	switch {
-	case len(v.Presence) != len(parts) || len(v.HintWrites) != len(parts) || len(v.States) != len(items):
+	case len(v.Presence) != len(parts) || len(v.HintWrites) != len(parts) || len(v.States) != len(items),
+		len(v.Vectors) != countObserved(items):
 		r.fail(from, "sent a malformed reply")
 	case s != Polling && v.Boot != r.boots[m]:
 		r.fail(from, "restarted during the round")
@@ -289,14 +310,17 @@ func (r *Round) proceed() {
 		r.continueUnlessBlocked(func() { r.startStep(Verifying) })
 	case Verifying:
 		r.findDead()
+		r.collectObserved()
 		r.continueUnlessBlocked(func() {
 			r.step = Bumping
 			r.addCall(Call{Step: Bumping, Request: Request{Epoch: r.epoch}})
 		})
 	case Bumping:
+		r.observed = nil
 		r.continueUnlessBlocked(func() { r.startStep(Proving) })
 	case Proving:
 		r.findDead()
+		r.collectObserved()
 		r.continueUnlessBlocked(func() { r.startStep(Clearing) })
 	case Clearing:
 		r.continueUnlessBlocked(func() { r.startStep(Purging) })
@@ -388,6 +412,15 @@ func (r *Round) startStep(s Step) {
 		r.addCall(Call{Step: s, To: id, Request: q})
 	}
 	r.proceed()
+}
+
+func countObserved(items []*item) (n int) {
+	for _, i := range items {
+		if i.Action == Observe {
+			n++
+		}
+	}
+	return n
 }
 
 func exclude(items []*item) {
@@ -508,6 +541,10 @@ func (r *Round) applyReply(s Step, m int, parts []*part, items []*item, v Verifi
 	}
 
 	for n, i := range items {
+		if i.Action == Observe {
+			i.seen = version.Merge(i.seen, v.Vectors[0])
+			v.Vectors = v.Vectors[1:]
+		}
 		if state := v.States[n]; state != Agreed {
 			i.excluded = true
 			r.blockers.count(id, blockReasonOf(state, slices.Contains(i.part.owners, id)), 1)
@@ -653,6 +690,7 @@ func Join(parts []Request, replies []Verification) (all Verification, ok bool) {
 		all.Links = v.Links
 		all.Epoch = max(all.Epoch, v.Epoch)
 		all.States = append(all.States, v.States...)
+		all.Vectors = append(all.Vectors, v.Vectors...)
 		all.Actors = append(all.Actors, v.Actors...)
 
 		for n, p := range parts[i].Partitions {

@@ -16,17 +16,20 @@ const (
 	Delete Action = 1 + iota
 	// Prune removes the entries of retired actors from a long version vector.
 	Prune
+	// Observe changes nothing. The round checks the key as for Prune, and collects the version
+	// vectors of its owners; see [Round.Observed]. The key leaves the round after [Proving].
+	Observe
 )
 
 // Key is a key that is to be purged.
 type Key struct {
 	Ref object.Ref
-	// Hash is the hash of the object to delete. It is ignored if Action is Prune, because the
+	// Hash is the hash of the object to delete. It is ignored for the other actions, because the
 	// object may keep changing.
 	Hash   uint64
 	Action Action
 	// Vector is the object's version vector. In a request that tells owners to prune, it holds only
-	// the entries to remove.
+	// the entries to remove. It may be empty only if Action is Observe.
 	Vector version.Vector
 }
 
@@ -80,8 +83,8 @@ const (
 	// this owner's clock.
 	TooRecent
 	// Agreed means that this member allows the purge. It has no hint for the key. If it is an
-	// owner, it stores exactly the purged object or, for Prune, a descendant of it. Otherwise it
-	// stores only versions that the purged object supersedes.
+	// owner, it stores exactly the purged object or, for Prune and Observe, a descendant of it.
+	// Otherwise it stores only versions that the purged object supersedes.
 	Agreed
 )
 
@@ -96,6 +99,8 @@ type Verification struct {
 	HintWrites []uint64
 	// States has one entry per key.
 	States []State
+	// Vectors has the member's version vector of each key whose action is Observe, in order.
+	Vectors []version.Vector
 	// Actors lists the actors that must not be pruned from version vectors. There are two kinds:
 	//
 	//   - Actors that may still write. The member reports them for each partition whose

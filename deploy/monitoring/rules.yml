@@ -351,6 +351,24 @@ groups:
         annotations:
           summary: "More than 70 % of the hint space of {{ $labels.subject }} is used"
           runbook_url: docs/runbooks/HintSpaceLow.md
+      - alert: EditsUnsettled
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="EditsUnsettled",severity!="note"})
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A map or counter on {{ $labels.subject }} has too many unsettled edits"
+          runbook_url: docs/runbooks/EditsUnsettled.md
+      - alert: RecordSpaceLow
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="RecordSpaceLow",severity!="note"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subject }} is running out of space for idempotency records"
+          runbook_url: docs/runbooks/RecordSpaceLow.md
       - alert: RequestsRefused
         expr: |-
           max by (cluster, subject) (starling_finding{finding="RequestsRefused",severity!="note"})

@@ -955,6 +955,68 @@ tests:
       - eval_time: 6m
         alertname: HintSpaceLow
         exp_alerts: []
+  - name: EditsUnsettled fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="EditsUnsettled",subject="n3",severity="warning"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="EditsUnsettled",subject="n3",severity="warning"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EditsUnsettled
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "A map or counter on n3 has too many unsettled edits"
+              runbook_url: docs/runbooks/EditsUnsettled.md
+  - name: EditsUnsettled is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="EditsUnsettled",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="EditsUnsettled",severity="note"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EditsUnsettled
+        exp_alerts: []
+  - name: RecordSpaceLow fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="RecordSpaceLow",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="RecordSpaceLow",subject="n3",severity="warning"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RecordSpaceLow
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "n3 is running out of space for idempotency records"
+              runbook_url: docs/runbooks/RecordSpaceLow.md
+  - name: RecordSpaceLow is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="RecordSpaceLow",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x2'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="RecordSpaceLow",severity="note"}'
+        values: '1x2'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: RecordSpaceLow
+        exp_alerts: []
   - name: RequestsRefused fires
     interval: 1m
     input_series:

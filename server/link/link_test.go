@@ -61,6 +61,8 @@ func messages() []rpctest.Message {
 		),
 		rpctest.Of("consent", gc.Consent{Agreed: []uint32{0, 2}, Keep: []version.Actor{1}, Obstacle: "o"},
 			consentEncoding),
+		rpctest.Of("observations", []gc.Observation{{Index: 1, Vector: version.Vector{{Actor: 2, Seq: 3}}}},
+			observationsEncoding),
 		rpctest.Of("verify-request", "c", verifyRequestEncoding),
 		rpctest.Of("verification", verifyStep{Cursor: "c", ComparedKeys: 1, Lacking: []string{"k"}, IsDelayed: true},
 			verificationEncoding),

@@ -21,7 +21,7 @@ const (
 	opChanges = "changes" // changesRequest, any number of changesFrame
 	opFetch   = "fetch"   // a list of wantedKey, fetchReply
 	opCheck   = "check"   // gc.Proposal, gc.Consent
-	opFinish  = "finish"  // gc.Proposal, an empty message
+	opFinish  = "finish"  // gc.Proposal, a list of gc.Observation
 	opVerify  = "verify"  // a cursor, verifyStep
 )
 
@@ -202,7 +202,7 @@ var fetchReplyEncoding = rpc.Message(func(c *rpc.Codec, a *fetchReply) {
 var proposalEncoding = rpc.Message(func(c *rpc.Codec, p *gc.Proposal) {
 	rpc.List(c, 1, &p.Keys, gc.MaxProposalKeys, func(c *rpc.Codec, k *gc.ProposedKey) {
 		c.Text(1, &k.Key, store.MaxKeyBytes)
-		rpc.Number(c, 2, &k.Action, uint64(purge.Prune))
+		rpc.Number(c, 2, &k.Action, uint64(purge.Observe))
 		c.Object(3, &k.Object)
 	})
 	rpc.Packed(c, 2, &p.Keep, maxKeptActors)
@@ -212,6 +212,13 @@ var consentEncoding = rpc.Message(func(c *rpc.Codec, a *gc.Consent) {
 	rpc.Packed(c, 1, &a.Agreed, gc.MaxProposalKeys)
 	rpc.Packed(c, 2, &a.Keep, maxKeptActors)
 	c.Short(3, &a.Obstacle)
+})
+
+var observationsEncoding = rpc.Message(func(c *rpc.Codec, list *[]gc.Observation) {
+	rpc.List(c, 1, list, gc.MaxProposalKeys, func(c *rpc.Codec, o *gc.Observation) {
+		rpc.Number(c, 1, &o.Index, gc.MaxProposalKeys-1)
+		c.Vector(2, &o.Vector)
+	})
 })
 
 var verifyRequestEncoding = rpc.Message(func(c *rpc.Codec, cursor *string) { c.Text(1, cursor, maxCursorBytes) })

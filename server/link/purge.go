@@ -8,7 +8,6 @@ import (
 
 	"starling/antientropy/gc"
 	"starling/client"
-	"starling/internal/rpc"
 	"starling/store/bucket"
 )
 
@@ -39,9 +38,10 @@ func (s *Service) CheckPurge(ctx context.Context, r bucket.Record, p gc.Proposal
 }
 
 // FinishPurge implements [gc.Sites].
-func (s *Service) FinishPurge(ctx context.Context, r bucket.Record, p gc.Proposal) error {
-	_, err := call(ctx, s.peerOf(r, rand.N(maxURLs)), opFinish, proposalEncoding.Append(nil, p), rpc.None)
-	return err
+func (s *Service) FinishPurge(ctx context.Context, r bucket.Record, p gc.Proposal) ([]gc.Observation, error) {
+	peer := s.peerOf(r, rand.N(maxURLs))
+	peer.maxMessageBytes = maxRequestBytes // The response has a vector for each key of the request.
+	return call(ctx, peer, opFinish, proposalEncoding.Append(nil, p), observationsEncoding)
 }
 
 // servePurge handles opCheck or opFinish.
@@ -60,7 +60,8 @@ func (s *Service) servePurge(ctx context.Context, r bucket.Record, op string, bo
 	defer cancel()
 
 	if op == opFinish {
-		return nil, collector.HandleFinish(ctx, r, p)
+		observations, err := collector.HandleFinish(ctx, r, p)
+		return observationsEncoding.Append(nil, observations), err
 	}
 
 	// The feed does not deliver a tombstone again that this site has already purged, nor the vector

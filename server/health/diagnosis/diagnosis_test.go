@@ -219,6 +219,18 @@ var situations = []struct {
 		w.nodes[1].ComparisonOverdue = n.Uptime
 		w.nodes[2].PurgeBlocked = true
 	}},
+	{"a key cannot be settled", soon, "EditsUnsettled n3", func(_ *world, n *machine) {
+		n.UnsettledNotes, n.UnsettledBucket = 1024, "carts"
+	}},
+	{"a few records are overdue", soon, "", func(_ *world, n *machine) {
+		n.RecordBytes, n.RecordLimitBytes = 1<<30, 4<<30
+	}},
+	{"many records are overdue", soon, "RecordSpaceLow n3", func(_ *world, n *machine) {
+		n.RecordBytes, n.RecordLimitBytes = 3<<30, 4<<30
+	}},
+	{"records are dropped", soon, "RecordSpaceLow n3", func(_ *world, n *machine) {
+		n.RecordBytes, n.RecordLimitBytes = 5<<30, 4<<30
+	}},
 	{"stopped, which one node heard", soon, "NodeStopped n3", stopped},
 	{"stopped and forgotten", 6 * time.Minute, "NodeStopped n3", stopped},
 	{"starting", soon, "NodeNotReady n3", func(_ *world, n *machine) { n.away = Starting }},

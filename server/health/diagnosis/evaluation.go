@@ -193,6 +193,7 @@ func (j *evaluation) runChecks() {
 
 	for _, n := range j.reporters {
 		j.checkDisk(n, n.report)
+		j.checkRetryState(n, n.report)
 		j.checkCorruption(n, n.report)
 		j.checkScrub(n, n.report)
 		j.checkProcess(n, n.report)

@@ -35,6 +35,7 @@ var Kinds = []*Kind{
 	nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
+	editsUnsettled, recordSpaceLow,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue,
 	linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
@@ -145,6 +146,12 @@ var (
 	}
 	hintSpaceLow = &Kind{
 		"HintSpaceLow", client.Warning, "More than 70 % of the hint space of SUBJECT is used", 5 * time.Minute,
+	}
+	editsUnsettled = &Kind{
+		"EditsUnsettled", client.Warning, "A map or counter on SUBJECT has too many unsettled edits", 0,
+	}
+	recordSpaceLow = &Kind{
+		"RecordSpaceLow", client.Warning, "SUBJECT is running out of space for idempotency records", time.Minute,
 	}
 	hintsNotDelivered = &Kind{
 		"HintsNotDelivered", client.Warning, "The hints on SUBJECT are not being delivered", 5 * time.Minute,

@@ -51,6 +51,13 @@ type Sample struct {
 	// DroppedHints counts the writes coordinated by this node that an owner missed and no node
 	// stored as a hint. They are counted until anti-entropy has repaired that owner.
 	DroppedHints int64
+	// UnsettledNotes is the number of notes in the map or counter that has the most, or 0 if no key
+	// has unusually many. UnsettledBucket is that key's bucket, or empty if it is confidential.
+	UnsettledNotes  int
+	UnsettledBucket string
+	// RecordBytes is the size of the idempotency records that are overdue for deletion. Records
+	// beyond RecordLimitBytes are dropped.
+	RecordBytes, RecordLimitBytes int64
 	// ComparisonOverdue is how long the most delayed comparison with another replica is overdue.
 	ComparisonOverdue time.Duration
 	PurgeBlocked      bool

@@ -139,6 +139,10 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(61, &s.UncertifiedHost)
 	c.Short(62, &s.LostAddresses)
 	rpc.List(c, 65, &s.Refusals, diagnosis.MaxRefusals, codeRefusal)
+	rpc.Count(c, 66, &s.UnsettledNotes, math.MaxInt32)
+	c.Short(67, &s.UnsettledBucket)
+	rpc.Count(c, 68, &s.RecordBytes, maxCount)
+	rpc.Count(c, 69, &s.RecordLimitBytes, maxCount)
 }
 
 func codeRefusal(c *rpc.Codec, r *diagnosis.Refusal) {
