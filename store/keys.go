@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -101,10 +102,17 @@ func appendHintKey(dst []byte, target [targetBytes]byte, ref object.Ref) []byte 
 	return appendName(appendHintPrefix(dst, target, ref.Partition), ref.Bucket, ref.Key)
 }
 
+// The key's name in an operation row is escaped and terminated, so that the records of one key are
+// adjacent even if its name is a prefix of another. Both markers preserve the order of names.
+const (
+	escapedNUL = "\x00\xff"
+	nameEnd    = "\x00\x01"
+)
+
 func appendOperationKey(dst []byte, ref object.Ref, tag uint64) []byte {
 	dst = appendPrefix(dst, kindOperation, ref.Partition)
-	dst = appendName(dst, ref.Bucket, ref.Key)
-	return binary.BigEndian.AppendUint64(dst, tag)
+	dst = appendName(dst, ref.Bucket, strings.ReplaceAll(ref.Key, "\x00", escapedNUL))
+	return binary.BigEndian.AppendUint64(append(dst, nameEnd...), tag)
 }
 
 func totalsKey(target [targetBytes]byte) []byte { return append([]byte{kindTotals}, target[:]...) }
@@ -171,12 +179,13 @@ func parseIndexKey(k []byte) (object.Ref, error) {
 
 // parseOperationKey is the inverse of appendOperationKey.
 func parseOperationKey(k []byte) (ref object.Ref, tag uint64, err error) {
-	if len(k) < partitionBytes+tagBytes || k[0] != kindOperation {
+	if len(k) < partitionBytes+len(nameEnd)+tagBytes || k[0] != kindOperation {
 		return ref, 0, fmt.Errorf("%w: malformed operation key %x", ErrCorrupt, k)
 	}
-	name := k[:len(k)-tagBytes]
-	ref, err = parseName(name, partitionBytes)
-	return ref, binary.BigEndian.Uint64(k[len(name):]), err
+
+	ref, err = parseName(k[:len(k)-len(nameEnd)-tagBytes], partitionBytes)
+	ref.Key = strings.ReplaceAll(ref.Key, escapedNUL, "\x00")
+	return ref, binary.BigEndian.Uint64(k[len(k)-tagBytes:]), err
 }
 
 // parseName parses the bucket and key that start at offset in the row key k.

@@ -213,3 +213,22 @@ func TestLeafMerger(t *testing.T) {
 	m, _ := leafMerger.Merge(nil, appendLeaf(nil, merkle.Node{}))
 	wantError(t, m.MergeNewer([]byte(hex.EncodeToString(make([]byte, 16)))), ErrCorrupt)
 }
+
+// A scan that skips to the end of one key's records must not skip the records of a longer key.
+func TestOperationKeysSortByKeyAndThenByTag(t *testing.T) {
+	var previous []byte
+	for _, key := range []string{"k", "k\x00", "k\x00\x01", "k\x00\xff", "k\x01", "k1", "k10"} {
+		for _, tag := range []uint64{0, 1<<64 - 1} {
+			ref := object.Ref{Partition: 1, Bucket: "b", Key: key}
+			row := appendOperationKey(nil, ref, tag)
+			if string(row) <= string(previous) {
+				t.Errorf("%q does not sort after %q", row, previous)
+			}
+			previous = row
+
+			if gotRef, gotTag, err := parseOperationKey(row); gotRef != ref || gotTag != tag || err != nil {
+				t.Errorf("%q is parsed as %v, %d, %v", row, gotRef, gotTag, err)
+			}
+		}
+	}
+}

@@ -198,7 +198,11 @@ func (s *Store) deleteOperations(rows []keyValue) (rest []keyValue, err error) {
 		return nil, err
 	}
 
-	stripeOf := func(r keyValue) uint64 { return nameHash(r.key[:len(r.key)-tagBytes]) % stripeCount }
+	stripeOf := func(r keyValue) uint64 {
+		ref, _, _ := parseOperationKey(r.key) // The scan has parsed it before.
+		return nameHash(appendDataKey(nil, ref)) % stripeCount
+	}
+
 	stripe := stripeOf(rows[0])
 	s.stripes[stripe].mu.Lock()
 	defer s.stripes[stripe].mu.Unlock()

@@ -203,10 +203,14 @@ type losingRun struct {
 	time timestamp
 }
 
-// isSurplus reports whether e, an entry of field, belongs to a loser that is late or overwritten.
+// isSurplus reports whether e, an entry of field, belongs to a loser that is late, or that is
+// hidden because its operation has been overwritten.
 func (f *folder) isSurplus(field *mapField, e *mapEntry) bool {
 	isLate, hasLost := f.losers[losingRun{e.op, e.time}]
-	return hasLost && e.dot != f.verdicts[e.op].winner && (isLate || field.isOverwritten(e.op))
+	if !hasLost || e.dot == f.verdicts[e.op].winner {
+		return false
+	}
+	return isLate || e.kind != entryMember && field.isOverwritten(e.op) && e.dot != field.newest().dot
 }
 
 // dropLosers removes the surplus entries at and below field. If a run has overwritten something

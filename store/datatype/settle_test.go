@@ -106,7 +106,7 @@ func TestOppositeOverwritesLeaveAValue(t *testing.T) {
 	b.call(`set /x 1`)
 
 	winners.merge(a).merge(b).settle().want(`{"x":1}`)
-	a.merge(b).want(`{"x":2}`).settle().want(`{"x":1}`)
+	a.merge(b).want(`{"x":2}`).settle().want(`{"x":2}`)
 }
 
 // A node that has the folded state but not the record applies a write again, and overwrites the
