@@ -39,7 +39,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 
 	p.blind = plan.Blind
 	if plan.MergeRead {
-		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners), nil); err != nil {
+		if p.prior, err = c.readBefore(ctx, w, plan, pl, nil); err != nil {
 			return PutResult{}, err
 		}
 		rows := c.opts.Admission.Hold()
@@ -135,10 +135,9 @@ func (p *put) update(
 	return p.updated.Supersedes, p.updated.Sibling, err
 }
 
-// readBefore reads the key's current value for a write that depends on it. owners is the number of
-// owners of the key's partition. lookup may be nil.
+// readBefore reads the key's current value for a write that depends on it. lookup may be nil.
 func (c *Coordinator) readBefore(
-	ctx context.Context, w Write, plan datatype.Plan, owners int, lookup *recordLookup,
+	ctx context.Context, w Write, plan datatype.Plan, pl ring.Placement, lookup *recordLookup,
 ) (GetResult, error) {
 	get := GetRequest{
 		Bucket:           w.Bucket,

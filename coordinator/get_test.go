@@ -199,9 +199,8 @@ func TestWriteBackUsesFallbacksLikeWrite(t *testing.T) {
 	}
 }
 
-// Writes to a map are strict even if the request is sloppy. A hint must therefore not count towards
-// the write-back of a map, or an import would skip a key that strict reads of the other owners
-// cannot find.
+// A hint must not count towards the write-back of a map, or an import would skip a key that strict
+// reads of the other owners cannot find.
 func TestWriteBackOfMapIsStrict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSloppyCluster(t, 5).inMode(bucket.Properties{Mode: datatype.Map})
@@ -210,7 +209,7 @@ func TestWriteBackOfMapIsStrict(t *testing.T) {
 		c.setFault(owners[2], lostCopies)
 		c.reportAllAlive.Store(true)
 
-		_, err := c.put(owners[0], putReq("k", `{"a":1}`, Consistency{}))
+		_, err := c.put(owners[0], putReq("k", `{"a":1}`, Consistency{Strict: true}))
 		wantQuorumError(t, err, 2, 1, true)
 		synctest.Wait()
 

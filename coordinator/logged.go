@@ -100,7 +100,7 @@ func (p *put) readLogged(ctx context.Context, plan datatype.Plan) error {
 
 	var lookup *recordLookup
 	read := func() error {
-		res, err := c.readBefore(ctx, p.req, plan, len(p.pl.Owners), lookup)
+		res, err := c.readBefore(ctx, p.req, plan, p.pl, lookup)
 		p.prior.Object = object.Merge(p.prior.Object, res.Object)
 		p.target.NoOwner = p.target.NoOwner && res.Received == res.Hinted
 		return err

@@ -49,7 +49,7 @@ var (
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 
 	testBallot    = datatype.Ballot{Round: 300, Nonce: 1 << 63}
-	testRecords   = []TaggedRecord{{Tag: 7}, {Tag: math.MaxUint64, Record: []byte("known")}}
+	testRecords   = []TaggedRecord{{Tag: 7, Record: []byte{1}}, {Tag: math.MaxUint64, Record: []byte("known")}}
 	testOperation = object.Operation{Ref: testRef, Tag: 0x0102030405060708, Record: []byte("known")}
 )
 

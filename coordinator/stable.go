@@ -310,10 +310,8 @@ func (g *get) selectWriteBackTargets(upToDate []ring.NodeID) (targets, down []ri
 func (g *get) storeOnWriteQuorum(ctx context.Context, cons Consistency, o object.Object, upToDate []ring.NodeID) error {
 	q := writeBackQuorum{required: writeQuorum(cons, g.pl), owners: cons.PW}
 
-	// Some modes ignore a write's request for a sloppy quorum. Plan fails only in modes that have
-	// no puts.
-	write := Write{Bucket: g.ref.Bucket, Mutation: datatype.Mutation{Op: &datatype.Put{}}}
-	if _, plan, err := g.c.plan(write); err == nil && plan.Strict {
+	// An import must leave a map where strict reads find it.
+	if g.c.properties(g.ref.Bucket).Mode == datatype.Map {
 		cons.Strict = true
 	}
 

@@ -23,7 +23,7 @@ import (
 //	'j' bucket 00 boot offset            a journal entry; see journal.go
 //	'k' bucket 00 time key               empty; a value of the key expires then, see timers.go
 //	'm' partition leaf                   sum of object hashes, number of keys
-//	'o' partition bucket 00 key tag      the record of an operation on the key
+//	'o' partition bucket 00 key 0001 tag the record of an operation on the key, which is escaped
 //	'p' slot                             the key of a 'd' row that may lack its 'g' row
 //	't' target                           size and number of the target's 'h' rows
 //	'x' 's' name                         the store's own records, see meta.go

@@ -62,9 +62,9 @@ func TestOperations(t *testing.T) {
 		t.Fatalf("%q, %v", seen, err)
 	}
 
-	all := []string{"a\x00/2=y", "a/1=x", "a/1152921504606846976=changed"}
+	all := []string{"a/1=x", "a/1152921504606846976=changed", "a\x00/2=y"}
 	wantKept(t, kept(t, s, 1, object.Operation{}), all...)
-	wantKept(t, kept(t, s, 1, object.Operation{Ref: a, Tag: 1}), all[2:]...)
+	wantKept(t, kept(t, s, 1, object.Operation{Ref: a, Tag: 1}), all[1:]...)
 	wantKept(t, kept(t, openFor(t, small(crash(fs, 0, 1))), 1, object.Operation{}), all...)
 
 	for _, bad := range []struct {
