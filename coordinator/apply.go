@@ -139,6 +139,7 @@ func (p *put) update(
 func (c *Coordinator) readBefore(
 	ctx context.Context, w Write, plan datatype.Plan, pl ring.Placement, lookup *recordLookup,
 ) (GetResult, error) {
+	owners := len(pl.Owners)
 	get := GetRequest{
 		Bucket:           w.Bucket,
 		Key:              w.Key,
@@ -162,10 +163,13 @@ func (c *Coordinator) readBefore(
 		get.checkWriteQuorum = false
 	}
 
-	// Only a majority is certain to have the record of a settled ID. A sloppy write can try to
-	// reach one at any consistency level, because it proceeds without it.
-	if cons := &get.Consistency; lookup != nil && c.isSloppy(*cons) && cons.PR == 0 {
-		cons.R = max(requiredReplicas(cons.R, cons.Level, owners), ring.Majority(owners))
+	// Only a majority is certain to have the record of a settled ID, so read a majority at every
+	// consistency level if it is up.
+	cons, majority := &get.Consistency, ring.Majority(owners)
+	if lookup != nil && requiredReplicas(cons.R, cons.Level, owners) < majority {
+		if _, numUsable := c.inRingOrder(pl.Owners); numUsable >= majority {
+			cons.R = majority
+		}
 	}
 
 	return c.readAvailable(ctx, get)

@@ -175,8 +175,7 @@ func (b *ballot) run(ctx context.Context, o object.Object, tags []datatype.Tag) 
 	ctx, cancel := context.WithTimeout(ctx, ballotTimeout)
 	defer cancel()
 
-	// The clock only makes it likely that the first attempt is high enough.
-	b.number = datatype.Ballot{Round: max(b.number.Round+1, uint64(b.c.opts.Now().UnixMicro())), Nonce: rand.Uint64()}
+	b.number = datatype.Ballot{Round: b.c.settler.nextRound(b.number.Round), Nonce: rand.Uint64()}
 
 	o, found, err := b.prepare(ctx, o, tags)
 	if err != nil {

@@ -66,6 +66,8 @@ type settler struct {
 	unscanned  map[uint32]bool
 	running    map[object.Ref]*settlement
 	backlogged map[object.Ref]bool
+	// lastRound is the round of this node's latest ballot, for any key.
+	lastRound uint64
 }
 
 // A settlement is a series of ballots for one key. err is valid once done is closed.
@@ -324,6 +326,17 @@ func (s *settler) startLocked(ref object.Ref, tags []datatype.Tag) *settlement {
 	})
 
 	return run
+}
+
+// nextRound returns the round for a ballot that must outrank the given round. Rounds follow the
+// clock, so that an owner's first ballot usually outranks the earlier ballots of other owners.
+func (s *settler) nextRound(above uint64) uint64 {
+	now := uint64(max(0, s.c.opts.Now().UnixMicro()))
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastRound = max(s.lastRound+1, above+1, now)
+	return s.lastRound
 }
 
 // runBallots settles one batch of tags, and retries if another owner preempts the ballot. Accepting

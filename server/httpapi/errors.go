@@ -133,15 +133,15 @@ var errorTable = []errorMapping{
 		datatype.ErrFolded,
 		&kindMapChanged,
 		"A counter has been incremented too often since you read it, so the increments that you saw can no longer be " +
-			"told from later ones. This attempt changed nothing. Subtract the amount that you read instead.",
+			"told from later ones. Subtract the amount that you read instead.",
 		true,
 		false,
 	},
 	{
 		datatype.ErrNoCopy,
 		&kindUnreachable,
-		"No owner of the key is reachable, so this write cannot find the data that it must remove. Nothing was " +
-			"written. Try again once an owner has returned. A PATCH that only adds or sets fields still succeeds.",
+		"No owner of the key is reachable, so this write cannot find the data that it must remove. " +
+			"Try again once an owner has returned. A PATCH that only adds or sets fields still succeeds.",
 		false,
 		false,
 	},
@@ -172,7 +172,7 @@ var errorTable = []errorMapping{
 		datatype.ErrBusy,
 		&kindCounterBusy,
 		"This key has received too many writes with an Idempotency-Key while a majority of its owners was " +
-			"unreachable, and has no room to remember more. Nothing was written. Try again once an owner has returned.",
+			"unreachable, and has no room to remember more. Try again once an owner has returned.",
 		false,
 		false,
 	},

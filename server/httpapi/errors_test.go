@@ -119,7 +119,7 @@ func TestErrors(t *testing.T) {
 		},
 		{
 			"a busy counter", fmt.Errorf("%w: 8192, at most 8192", datatype.ErrBusy), 0, 503,
-			"counter-busy", none, false, true, []string{"all nodes are up", "Nothing was written"},
+			"counter-busy", none, false, true, []string{"an owner has returned", "Nothing was written"},
 		},
 		{
 			"not visible", fmt.Errorf("%w: 3 owners", coordinator.ErrNotVisible),

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -84,7 +85,6 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	for _, s := range o.Siblings {
 		if s.Op == req.ID && !s.Op.IsZero() {
 			res.Dot, res.ModifiedMS, res.Context = s.Dot, s.ModifiedMS, o.ReplyContext(req.Context, s.Dot)
-			res.Count, _ = datatype.Count(o, kv.now().UnixMilli())
 			return res, nil
 		}
 	}
@@ -93,7 +93,15 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	dot := version.Dot{Actor: testActor, Seq: kv.seq}
 	nowMS := kv.now().UnixMilli()
 	u, err := mode.TypeFor(req.Op).Apply(req.Mutation, datatype.Target{Object: o, Dot: dot, NowMS: nowMS})
-	if err != nil {
+	if u.Result != nil {
+		r := u.Result()
+		res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
+	}
+
+	switch {
+	case errors.Is(err, datatype.ErrUnchanged):
+		return res, nil
+	case err != nil:
 		return coordinator.PutResult{}, err
 	}
 	if o, err = o.Update(u.Supersedes, u.Sibling, testLimits); err != nil {
@@ -103,10 +111,9 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 	kv.objects[ref] = o
 	res.Dot = dot
 	res.ModifiedMS = u.Sibling.ModifiedMS
-	r := req.Result(o, dot, nowMS)
-	res.Context = r.Context
-	res.Count = r.Count
-	res.Document = r.Document
+	if u.Result == nil {
+		res.Context = datatype.Reply(o, req.Context, dot, req.Sibling().Value)
+	}
 	return res, nil
 }
 
