@@ -152,7 +152,8 @@ func (p *put) applyLogged(ctx context.Context, t datatype.Type) (w object.WriteR
 
 	if errors.Is(err, datatype.ErrUnchanged) {
 		// The write is a retry. Replicate the earlier run, which may be on a single node.
-		return p.storePrior()
+		w, err = p.storePrior()
+		w.Dot = p.updated.Sibling.Dot
 	}
 	return w, err
 }

@@ -100,6 +100,7 @@ func (kv *memoryKV) Put(ctx context.Context, req coordinator.Write) (coordinator
 
 	switch {
 	case errors.Is(err, datatype.ErrUnchanged):
+		res.Dot = u.Sibling.Dot
 		return res, nil
 	case err != nil:
 		return coordinator.PutResult{}, err

@@ -183,7 +183,7 @@ func TestInvalidIncrements(t *testing.T) {
 
 	f.do("GET", testKey, "").want(200).wantHeader("Starling-Expires-At", "2026-11-02T11:00:00.125Z")
 	f.do("POST", addPath, delta(1)).
-		wantProblem(422, "counter-out-of-range", "share of 9223372036854775807", "Nothing was added")
+		wantProblem(422, "counter-out-of-range", "it would be 9223372036854775808", "Nothing was added")
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, datatype.ErrBusy
 	}

@@ -141,7 +141,8 @@ func planEdit(m Mutation) Plan {
 	}
 }
 
-// Apply implements [Type]. It returns [ErrUnchanged] if the state already includes a run of m.
+// Apply implements [Type]. It returns [ErrUnchanged] if the state already includes a run of m. The
+// update's sibling then has only the dot of that run.
 func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 	o := at.Object
 	s := readState(o, t.contentType, at.NowMS)
@@ -151,12 +152,12 @@ func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 	if m.mayBeRetried() {
 		write.op = opKeyOf(TagOf(m.ID), RequestOf(m.ID))
 
-		switch applied, err := s.hasApplied(m.ID, at.Record); {
+		switch run, err := s.findRun(m.ID, at.Record); {
 		case err != nil:
 			return Update{}, err
-		case applied:
+		case run.Seq != 0:
 			result := func() Result { return s.result(m, o.Vector, m.Context, version.Dot{}) }
-			return Update{Result: result}, ErrUnchanged
+			return Update{Sibling: object.Sibling{Dot: run}, Result: result}, ErrUnchanged
 		}
 
 		if n := s.backlog(at.Site); n >= MaxNotes {

@@ -121,29 +121,33 @@ func (s *mapState) backlog(site Site) (runs int) {
 	return runs
 }
 
-// hasApplied reports whether s includes a run of the operation id, according to its log and the
-// owners' record of the ID. It returns [ErrKeyReused] if only a different request has that tag.
-func (s *mapState) hasApplied(id object.OpID, record Record) (applied bool, err error) {
+// findRun returns the dot of a write in s that includes the operation id, according to the log and
+// the owners' record of the ID. The dot is zero if there is no such write. The error is
+// [ErrKeyReused] if only a different request has the tag of id.
+func (s *mapState) findRun(id object.OpID, record Record) (run version.Dot, err error) {
 	tag, request := TagOf(id), RequestOf(id)
 
-	for i := range s.log {
-		if n := &s.log[i]; n.tag == tag {
-			applied = applied || n.request == request
-			err = ErrKeyReused
-		}
-	}
-
 	for _, v := range record.verdicts {
-		if s.seen.Covers(v.winner) {
-			applied = applied || v.request == request
+		switch {
+		case !s.seen.Covers(v.winner):
+		case v.request == request:
+			return v.winner, nil
+		default:
 			err = ErrKeyReused
 		}
 	}
 
-	if applied {
-		return true, nil
+	for i := range s.log {
+		switch n := &s.log[i]; {
+		case n.tag != tag:
+		case n.request == request:
+			return n.dot, nil
+		default:
+			err = ErrKeyReused
+		}
 	}
-	return false, err
+
+	return version.Dot{}, err
 }
 
 // duplicated returns the timestamp of the earliest run of each operation that has several runs.

@@ -27,7 +27,7 @@ import (
 	"starling/store/version"
 )
 
-var update = flag.Bool("update", false, "rewrite testdata/v2, which changes the format")
+var update = flag.Bool("update", false, "rewrite testdata/v3, which changes the format")
 
 var (
 	oldKey, newKey = strings.Repeat("01", 32), strings.Repeat("02", 32)
