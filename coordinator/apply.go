@@ -39,7 +39,7 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 
 	p.blind = plan.Blind
 	if plan.MergeRead {
-		if p.prior, err = c.readBefore(ctx, w, plan, pl, nil); err != nil {
+		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners), nil); err != nil {
 			return PutResult{}, err
 		}
 		rows := c.opts.Admission.Hold()
@@ -135,11 +135,11 @@ func (p *put) update(
 	return p.updated.Supersedes, p.updated.Sibling, err
 }
 
-// readBefore reads the key's current value for a write that depends on it. lookup may be nil.
+// readBefore reads the key's current value for a write that depends on it. owners is the number of
+// owners of the key's partition. lookup may be nil.
 func (c *Coordinator) readBefore(
-	ctx context.Context, w Write, plan datatype.Plan, pl ring.Placement, lookup *recordLookup,
+	ctx context.Context, w Write, plan datatype.Plan, owners int, lookup *recordLookup,
 ) (GetResult, error) {
-	owners := len(pl.Owners)
 	get := GetRequest{
 		Bucket:           w.Bucket,
 		Key:              w.Key,
@@ -161,15 +161,6 @@ func (c *Coordinator) readBefore(
 		// its read.
 		cons.R = min(requiredReplicas(cons.R, cons.Level, owners), requiredReplicas(cons.W, cons.Level, owners))
 		get.checkWriteQuorum = false
-	}
-
-	// Only a majority is certain to have the record of a settled ID, so read a majority at every
-	// consistency level if it is up.
-	cons, majority := &get.Consistency, ring.Majority(owners)
-	if lookup != nil && requiredReplicas(cons.R, cons.Level, owners) < majority {
-		if _, numUsable := c.inRingOrder(pl.Owners); numUsable >= majority {
-			cons.R = majority
-		}
 	}
 
 	return c.readAvailable(ctx, get)

@@ -111,6 +111,12 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		return GetResult{}, err
 	}
 
+	// Only a majority of the owners is certain to have the record of a settled ID, so a lookup
+	// waits for such a majority at every consistency level, unless it is down.
+	if majority := ring.Majority(len(pl.Owners)); req.lookup != nil && c.numUsable(pl.Owners) >= majority {
+		req.Consistency.PR = max(req.Consistency.PR, majority)
+	}
+
 	needed := max(requiredReplicas(req.Consistency.R, req.Consistency.Level, len(pl.Owners)), req.Consistency.PR)
 	if req.bestEffort {
 		needed = min(needed, max(1, len(pl.Owners)))
@@ -498,7 +504,7 @@ func (g *get) report(e *getEvent) {
 	}
 	if e.err == nil {
 		g.unsynced = g.unsynced || e.unsynced
-		g.lookup.add(e.record)
+		g.lookup.add(e.object, e.record)
 		g.core.Reply(e.node, e.object)
 		return
 	}

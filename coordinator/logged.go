@@ -4,8 +4,8 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"slices"
 
+	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/version"
@@ -15,8 +15,8 @@ import (
 // such a write unless it finds the write's ID in the key's log or in an owner's record. If a node
 // misses another run of the write, the runs still count once; see docs/design/maps.md.
 
-// A recordLookup merges the idempotency records of one tag that the replicas return during a read.
-// A nil lookup requests no records.
+// A recordLookup merges the idempotency records and notes of one tag that the replicas return
+// during a read. A nil lookup requests no records.
 type recordLookup struct {
 	tag    datatype.Tag
 	record datatype.Record
@@ -29,14 +29,15 @@ func (l *recordLookup) tagOrZero() datatype.Tag {
 	return l.tag
 }
 
-// add merges a replica's record. It ignores a malformed record, which can only cause a duplicate
+// add merges a replica's response. It ignores a malformed record, which can only cause a duplicate
 // run.
-func (l *recordLookup) add(encoded []byte) {
-	if l == nil || len(encoded) == 0 {
+func (l *recordLookup) add(o object.Object, encoded []byte) {
+	if l == nil {
 		return
 	}
 
-	if r, err := datatype.DecodeRecord(encoded); err == nil {
+	l.record = l.record.WithNotes(o, l.tag)
+	if r, err := datatype.DecodeRecord(encoded); err == nil && len(encoded) > 0 {
 		l.record = l.record.Merge(r)
 	}
 }
@@ -90,51 +91,53 @@ func (p *put) runLogged(ctx context.Context, t datatype.Type, plan datatype.Plan
 
 // readLogged reads the key and looks up the write's ID. It sets p.prior and p.target.
 //
-// A late attempt must not remove what was written after another attempt was acknowledged. It
-// therefore removes only data that it read before a lookup that found no other run. Usually this
-// node's replica is up to date, and one round of requests both confirms that and performs the
-// lookup.
+// A lookup at a majority finds an ID that was forgotten before the lookup began. If the read
+// returns a state that has forgotten further runs, the lookup may have raced with their ballot, and
+// is repeated.
 func (p *put) readLogged(ctx context.Context, plan datatype.Plan) error {
-	c := p.c
-	p.target = datatype.Target{Site: c.site(), NoOwner: p.asFallback}
+	p.target = datatype.Target{Site: p.c.site(), Reach: datatype.ReachedNoOwner}
+	if !plan.Repeatable {
+		return p.readPrior(ctx, plan, nil)
+	}
 
-	var lookup *recordLookup
-	read := func() error {
-		res, err := c.readBefore(ctx, p.req, plan, p.pl, lookup)
-		p.prior.Object = object.Merge(p.prior.Object, res.Object)
-		p.target.NoOwner = p.target.NoOwner && res.Received == res.Hinted
+	checked, err := p.c.read(p.ref, p.pl, p.asFallback)
+	if err != nil {
 		return err
 	}
-	if !plan.Repeatable {
-		return read()
+
+	lookup := &recordLookup{tag: datatype.TagOf(p.req.ID)}
+	lookup.add(checked, nil)
+	err = p.readPrior(ctx, plan, lookup)
+
+	read := p.prior.Object
+	if err == nil && datatype.HasForgottenSince(read, checked) {
+		err = p.readPrior(ctx, plan, lookup)
 	}
 
-	lookup = &recordLookup{tag: datatype.TagOf(p.req.ID)}
-	seen, err := c.read(p.ref, p.pl, p.asFallback)
-	if err == nil {
-		err = read()
-	}
-
-	if err == nil && c.hasRemoteWrites(p.ref, p.prior.Object, seen) {
-		seen = p.prior.Object
-		err = read()
-	}
-
-	p.target.Read, p.target.Record = &seen, lookup.record
+	p.target.Read, p.target.Record = &read, lookup.record
 	return err
 }
 
-// hasRemoteWrites reports whether o has writes of other nodes that local, an earlier read of this
-// node's replica, lacks. The writes that this node has applied since that read are concurrent with
-// the reader, which need not see them.
-func (c *Coordinator) hasRemoteWrites(ref object.Ref, o, local object.Object) bool {
-	if local.Vector.Descends(o.Vector) {
-		return false
+// readPrior merges the result of one read into p.prior, and updates p.target.Reach.
+func (p *put) readPrior(ctx context.Context, plan datatype.Plan, lookup *recordLookup) error {
+	res, err := p.c.readBefore(ctx, p.req, plan, len(p.pl.Owners), lookup)
+	p.prior.Object = object.Merge(p.prior.Object, res.Object)
+
+	// A client that asks for a single replica while a majority is up has chosen to miss writes.
+	owners, majority := res.Received-res.Hinted, ring.Majority(len(p.pl.Owners))
+	switch {
+	case owners >= majority, owners >= res.Required && p.c.numUsable(p.pl.Owners) >= majority:
+		p.target.Reach = datatype.ReachedMajority
+	case owners > 0 || !p.asFallback:
+		p.target.Reach = min(p.target.Reach, datatype.ReachedMinority)
 	}
 
-	own := c.replica.Actor(ref.Partition)
-	remote := slices.DeleteFunc(slices.Clone(o.Vector), func(d version.Dot) bool { return d.Actor == own })
-	return !local.Vector.Descends(remote)
+	return err
+}
+
+func (c *Coordinator) numUsable(nodes []ring.NodeID) int {
+	_, n := c.inRingOrder(nodes)
+	return n
 }
 
 // applyLogged updates this node's replica of the key, or its hint if it is a fallback.

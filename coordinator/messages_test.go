@@ -362,7 +362,8 @@ func messages() []rpctest.Message {
 		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers-unsynced", []EntryResult[ReadReply]{
-			{Value: ReadReply{Object: testObject, Unchanged: true, Unsynced: true, Record: []byte("r")}}, {}, {Err: refused},
+			{Value: ReadReply{Object: testObject, Unchanged: true, Unsynced: true, Record: []byte("r")}},
+			{}, {Err: refused},
 		}, readBatchMethod.Reply),
 		rpctest.Of(
 			"replicate-answers",

@@ -190,8 +190,8 @@ func TestLateDuplicateCorrectsItself(t *testing.T) {
 	}
 }
 
-// An attempt at a delete stalls after it has read the key. Another owner acknowledges the retry, and
-// the key is incremented. The first attempt must not remove those increments.
+// An attempt at a delete stalls after it has read the key. Another owner acknowledges the retry,
+// and the key is incremented. The first attempt must not remove those increments.
 func TestLateDeleteSparesLaterWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(counting)
@@ -199,16 +199,7 @@ func TestLateDeleteSparesLaterWrites(t *testing.T) {
 		c.mustPut(owners[0], addReq("k", 1000))
 		synctest.Wait()
 
-		var isStalled atomic.Bool
-		resume := make(chan struct{})
-		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
-			err := next(ctx, call)
-			if call.Method == readMethod.Endpoint && isStalled.CompareAndSwap(false, true) {
-				<-resume
-			}
-			return err
-		})
-
+		resume := c.stallNextRead()
 		del := keyedDelete()
 		del.Age = time.Millisecond
 		go c.mustPut(owners[2], del)
@@ -216,8 +207,7 @@ func TestLateDeleteSparesLaterWrites(t *testing.T) {
 
 		c.mustPut(owners[0], del)
 		want := c.addUntilForgotten(owners[0])
-		close(resume)
-		synctest.Wait()
+		resume()
 		c.untilCount("k", want)
 	})
 }
@@ -271,7 +261,8 @@ func TestOperationsOfAnotherSiteAreNotSettled(t *testing.T) {
 
 func TestOwnerKeepsItsPromise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).inMode(counting)
+		c := newClusterOf(t, clustertest.Options{Nodes: 3, Partitions: testPartitions, Sync: true}, nil).
+			inMode(counting)
 		owner := c.nodes[c.IDs[0]]
 		vote := func(round uint64, o object.Object) SettleReply {
 			reply, err := owner.HandleSettle(t.Context(), SettleRequest{
@@ -304,6 +295,134 @@ func TestOwnerKeepsItsPromise(t *testing.T) {
 		vote(6, runs)
 		if reply := vote(7, object.Object{}); len(reply.Records) != 1 || !reply.Object.Equal(runs) {
 			t.Errorf("the promise lacks the accepted record or its run: %+v", reply)
+		}
+	})
+}
+
+// stallNextRead delays the response to the next read until resume is called.
+func (c *cluster) stallNextRead() (resume func()) {
+	var isStalled atomic.Bool
+	resumed := make(chan struct{})
+	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+		err := next(ctx, call)
+		if call.Method == readMethod.Endpoint && isStalled.CompareAndSwap(false, true) {
+			<-resumed
+		}
+		return err
+	})
+
+	return func() {
+		close(resumed)
+		synctest.Wait()
+	}
+}
+
+// A retry reads the note of its first run, and that note is folded before the retry locks the key.
+func TestRetryIsRecognizedDuringAFold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(counting)
+		owners := c.owners("k")
+		del := keyedDelete()
+		c.mustPut(owners[0], addReq("k", 5))
+		c.mustPut(owners[0], del)
+		c.mustPut(owners[0], addReq("k", 1000))
+		synctest.Wait()
+
+		resume := c.stallNextRead()
+		del.Age = time.Millisecond
+		go c.mustPut(owners[2], del)
+		synctest.Wait()
+
+		want := 1000 + c.addUntilForgotten(owners[0])
+		resume()
+		c.untilCount("k", want)
+	})
+}
+
+func TestStrictRetryAtOneIsRecognized(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).withHints().inMode(counting)
+		owners := c.owners("k")
+		del := keyedDelete()
+		del.Consistency = one
+		del.Consistency.Strict = true
+
+		c.refuseOnly(owners[0])
+		c.mustPut(owners[1], del)
+		want := c.addUntilForgotten(owners[1])
+		c.refuseOnly()
+		c.exchangeAll("k")
+
+		c.mustPut(owners[0], del)
+		synctest.Wait()
+		c.untilCount("k", want)
+	})
+}
+
+// One owner has missed the ballot, one is slow, and a hint could complete the lookup's quorum.
+func TestHintDoesNotCountTowardsALookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).withHints().inMode(counting)
+		owners := c.owners("k")
+		del := keyedDelete()
+
+		c.refuseOnly(owners[0])
+		c.mustPut(owners[1], del)
+		want := c.addUntilForgotten(owners[1])
+		c.exchangeAll("k")
+		c.refuseOnly(owners[2])
+
+		resume := c.stallNextRead()
+		go c.mustPut(owners[0], del)
+		time.Sleep(200 * time.Millisecond)
+		resume()
+
+		c.refuseOnly()
+		c.exchangeAll("k")
+		c.untilCount("k", want)
+	})
+}
+
+func TestOverlappingAssignmentsAtOneOwnerDoNotMix(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(mapping)
+		first := c.owners("k")[0]
+
+		resume := c.stallNextRead()
+		go c.mustPut(first, patchReq(`[{"op":"set","path":"/pay","value":{"card":1}}]`))
+		synctest.Wait()
+		c.mustPut(first, patchReq(`[{"op":"set","path":"/pay","value":{"iban":2}}]`))
+		resume()
+
+		c.wantMap(first, atAll, `{"pay":{"card":1}}`)
+	})
+}
+
+// The only owner that is up has missed the key.
+func TestEditsAtAnOwnerWithoutACopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).withHints().inMode(mapping)
+		owners := c.owners("k")
+		expiresMS := time.Now().Add(time.Hour).UnixMilli()
+		create := patchReq(`{"a":1}`)
+		create.Op.(*datatype.Patch).ExpiresMS = expiresMS
+
+		c.refuseOnly(owners[2])
+		c.mustPut(owners[0], create)
+		synctest.Wait()
+		c.refuseOnly(owners[:2]...)
+
+		del, edit := keyedDelete(), patchReq(`{"b":1}`)
+		del.Consistency, edit.Consistency = one, one
+		if _, err := c.put(owners[2], del); !errors.Is(err, datatype.ErrNoCopy) {
+			t.Errorf("a delete returned %v, want %v", err, datatype.ErrNoCopy)
+		}
+		c.mustPut(owners[2], edit)
+
+		c.refuseOnly()
+		o := c.wantMap(owners[0], atAll, `{"a":1,"b":1}`).Object
+		if got := datatype.Read(datatype.Map, o, 1).Live[0].ExpiresMS; got != expiresMS {
+			t.Errorf("the map expires at %d, want %d", got, expiresMS)
 		}
 	})
 }

@@ -168,14 +168,6 @@ func (a *actors) drop(partition uint32) {
 	delete(a.byPartition, partition)
 }
 
-// Actor returns the actor that currently assigns dots to the keys of a partition, or 0 if there is
-// none.
-func (s *Store) Actor(partition uint32) version.Actor {
-	s.actors.mu.Lock()
-	defer s.actors.mu.Unlock()
-	return s.actors.byPartition[partition].actor
-}
-
 // listActive returns the actors that may assign dots to keys of the partition, in no particular
 // order.
 func (a *actors) listActive(partition uint32) []version.Actor {

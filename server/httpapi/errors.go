@@ -140,8 +140,8 @@ var errorTable = []errorMapping{
 	{
 		datatype.ErrNoCopy,
 		&kindUnreachable,
-		"No owner of the key is reachable, so this write cannot find the data that it must remove. " +
-			"Try again once an owner has returned. A PATCH that only adds or sets fields still succeeds.",
+		"This write has not found the data that it must remove or renew, and the owners that may have that data are " +
+			"unreachable. Try again once they have returned. A PATCH that only adds or sets fields still succeeds.",
 		false,
 		false,
 	},

@@ -187,7 +187,8 @@ func TestInvalidIncrements(t *testing.T) {
 	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
 		return coordinator.PutResult{}, datatype.ErrBusy
 	}
-	f.do("POST", addPath, delta(1)).wantHeader("Retry-After", "1").wantProblem(503, "counter-busy", "an owner has returned")
+	f.do("POST", addPath, delta(1)).wantHeader("Retry-After", "1").
+		wantProblem(503, "counter-busy", "an owner has returned")
 }
 
 // An increment's operation ID depends on its idempotency key and on its whole content.

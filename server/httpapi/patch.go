@@ -166,8 +166,12 @@ func acceptsTypedMap(h http.Header) bool {
 // writeID returns the operation ID of a write, given the result of [operationID]. In a map bucket,
 // the ID lets the owners detect that an idempotency key was used for a different request.
 func (q *keyRequest) writeID(idempotencyKey string, request object.OpID) object.OpID {
-	if idempotencyKey == "" || q.record.Properties.Mode != datatype.Map {
-		return request
+	switch mode := q.record.Properties.Mode; {
+	case idempotencyKey != "" && mode == datatype.Map:
+		return datatype.KeyedID(q.scopeToCluster(idempotencyKey), request)
+	case idempotencyKey != "" && mode == datatype.Counter:
+		// As for increments, a different request under the same key is a different operation.
+		return datatype.KeyedID(q.scopeToCluster(string(request[:])), request)
 	}
-	return datatype.KeyedID(q.scopeToCluster(idempotencyKey), request)
+	return request
 }

@@ -50,6 +50,8 @@ func joinPeriods(a, b []period, seenA, seenB version.Vector) []period {
 		func(p period) version.Dot { return p.dot },
 		func(x, y period) period {
 			switch {
+			case x.inheritsAt != 0 && y.inheritsAt != 0:
+				x.from = max(x.from, y.from)
 			case x.inheritsAt != 0:
 				return y
 			case y.inheritsAt == 0:
@@ -89,8 +91,12 @@ func (s *mapState) inheritExpiry() {
 
 	for _, life := range lifetimes(slices.DeleteFunc(slices.Clone(s.periods), inherits)) {
 		for i, p := range s.periods {
-			if inherits(p) && life.from <= p.inheritsAt && life.reaches(p.inheritsAt) {
+			switch {
+			case !inherits(p) || life.from > p.inheritsAt || !life.reaches(p.from):
+			case life.reaches(p.inheritsAt):
 				s.periods[i].untilMS, s.periods[i].inheritsAt = life.untilMS, 0
+			default: // The key expired between two patches, so the later patches start a new lifetime.
+				s.periods[i].from = timestampAt(life.untilMS)
 			}
 		}
 	}

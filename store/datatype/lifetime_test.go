@@ -2,6 +2,7 @@ package datatype
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"starling/store/object"
@@ -81,7 +82,7 @@ func TestPatchWithoutACopyKeepsExpiryAndMetadata(t *testing.T) {
 	meta := []object.Field{{Name: "user", Value: "ada"}}
 	owner := newMapReplica(t)
 	fallback := owner.fork(1)
-	fallback.target.NoOwner = true
+	fallback.target.Reach = ReachedNoOwner
 
 	owner.apply(Mutation{Op: &Put{Value: []byte(`{"a":1}`), Meta: meta, ExpiresMS: 2000}})
 	for range 2 {
@@ -119,4 +120,32 @@ func TestDropGarbage(t *testing.T) {
 		t.Error("the map still has garbage")
 	}
 	r.merge(old).want(`{"n":1}`).at(9000).want(``)
+}
+
+func TestMergedBackupDoesNotRenewExpiredFields(t *testing.T) {
+	saved := newMapReplica(t).fork(9).do(`set /saved 1`)
+	r := newMapReplica(t).until(2000, `set /expired 1`).at(3000).do(`PUT {"new":1}`)
+
+	restorer := Restorer{Origin: NewOrigin("from", "to", "id", 1500), NowMS: 4000}
+	r.object, _ = restorer.Merge(Map, r.object, saved.object)
+	r.at(4000).want(`{"new":1,"saved":1}`)
+}
+
+func TestPatchesWithoutACopyDoNotReviveAnExpiredMap(t *testing.T) {
+	owner := newMapReplica(t)
+	fallback := owner.fork(1)
+	fallback.target.Reach = ReachedNoOwner
+
+	owner.until(2000, `set /secret 1`)
+	fallback.at(1500).do(`set /a 1`).at(2500).do(`set /b 1`)
+	owner.merge(fallback).at(9000).want(`{"b":1}`).do(`[]`).merge(fallback.do(`[]`)).want(`{"b":1}`)
+}
+
+func TestExpiredDataCountsTowardsTheSizeLimit(t *testing.T) {
+	text := `"` + strings.Repeat("x", 600) + `"`
+	r := newMapReplica(t)
+	r.target.MaxObjectBytes = 1000
+
+	wantErr(t, r.until(2000, `set /a `+text).at(3000).try(mutationOf(`set /b `+text)), ErrMapFull)
+	r.do(`DELETE`, `set /b `+text)
 }

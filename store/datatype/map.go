@@ -54,8 +54,8 @@ var (
 	// ErrFolded means that a write cannot remove or assign a counter, because the increments that
 	// its context covers have been summed up together with later increments.
 	ErrFolded = errors.New("datatype: counter has been incremented too often since it was read")
-	// ErrNoCopy means that a write without a context cannot remove data, because it reached neither
-	// an owner of the key nor a hint with that data.
+	// ErrNoCopy means that a write without a context cannot remove data, because it has not found
+	// that data, and could not reach the owners that may have it.
 	ErrNoCopy = errors.New("datatype: no copy of the data to remove is reachable")
 )
 
@@ -83,7 +83,7 @@ func ReadTypedMap(o object.Object, nowMS int64) View {
 
 // Unseen implements [HistoryTracker].
 func (mapType) Unseen(o object.Object, context version.Vector) (unseen version.Vector) {
-	seen := seenIn(o)
+	seen := readVectors(o).seen
 	for len(context) > 0 {
 		dots := context.ForActor(context[0].Actor)
 		if dots[0].Actor != version.DigestActor && !seen.Descends(dots) {
@@ -146,7 +146,7 @@ func planEdit(m Mutation) Plan {
 func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 	o := at.Object
 	s := readState(o, t.contentType, at.NowMS)
-	s.isPartial = at.NoOwner && (s.isPartial || o.Absent())
+	s.isPartial = at.Reach != ReachedMajority && (s.isPartial || o.Absent())
 	write := s.nextWrite(at.Dot, at.NowMS)
 
 	if m.mayBeRetried() {
@@ -176,6 +176,13 @@ func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 		u.Sibling.Meta = []object.Field{neverCreated}
 	}
 
+	if n := len(u.Sibling.Value); s.hasExpired && at.MaxObjectBytes > 0 && n > max(at.MaxObjectBytes, o.Size()) {
+		return Update{}, fmt.Errorf(
+			"%w: with its expired data it would have %d bytes, but the limit is %d; "+
+				"delete the key without a context, or wait a few minutes for the purge",
+			ErrMapFull, n, at.MaxObjectBytes)
+	}
+
 	u.Result = func() Result { return s.result(m, o.Vector.With(at.Dot), editor.context, at.Dot) }
 	return u, nil
 }
@@ -190,8 +197,8 @@ func (s *storedMap) newEditor(m Mutation, at Target, write mapWrite) *mapEditor 
 	}
 
 	editor.isBlind = s.isPartial
-	if at.Read != nil {
-		editor.read, editor.context = *at.Read, seenIn(*at.Read)
+	if at.Read != nil && HasForgottenSince(at.Object, *at.Read) {
+		editor.read, editor.context = *at.Read, readVectors(*at.Read).seen
 	}
 	return editor
 }
@@ -212,11 +219,14 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
 	case *Add:
 		err = editor.increment(editor.root(), op.Delta)
 	case *Delete:
+		editor.requireFound(at.Reach != ReachedNoOwner && s.exists())
 		s.delete(editor)
 	case *Put:
+		editor.requireFound(at.Reach != ReachedNoOwner) // It removes the fields that its document lacks.
 		err = s.put(editor, op)
 	case *Patch:
 		err = s.patch(editor, op)
+		editor.requireFound(s.exists()) // An absent map could not store a renewal.
 	}
 	if err = cmp.Or(err, editor.err, editor.checkCounts()); err != nil {
 		return err
@@ -235,7 +245,6 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
 }
 
 func (s *storedMap) delete(editor *mapEditor) {
-	editor.requireFound(false)
 	editor.remove(editor.root())
 	s.others = slices.DeleteFunc(s.others, func(sib object.Sibling) bool { return editor.context.Covers(sib.Dot) })
 }
@@ -249,7 +258,6 @@ func (s *storedMap) put(editor *mapEditor, op *Put) error {
 		return err
 	}
 
-	editor.requireFound(false) // A put removes the fields that its document lacks.
 	editor.types = doc.types
 	editor.assign(editor.root(), doc.value, true)
 	s.newest.Meta, s.metaTime = op.Meta, editor.write.time

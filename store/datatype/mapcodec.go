@@ -50,8 +50,8 @@ func flagIf(condition bool, flag uint64) uint64 {
 // Lists and strings are prefixed with their length, and flags determine which of the parts in
 // brackets are present:
 //
-//	state      flags, seen, notes, clock, metaTime, periods, root:field
-//	note       flags, dot, time, [tag, request], [site], [retracted]
+//	state      flags, seen, forgotten, notes, clock, metaTime, periods, root:field
+//	note       flags, dot, time, [tag, request], [site], [retracted], [written]
 //	period     dot, from, untilMS, inheritsAt
 //	field      name, entries, shares, children:fields
 //	entry      kind and flags, [dot, time, [op]], [replaced], [backdatedBy], [text]
@@ -68,6 +68,11 @@ func (s *mapState) encode() []byte {
 	e.length(len(s.seen))
 	for _, d := range s.seen {
 		e.out = appendDot(e.out, d)
+	}
+
+	e.length(len(s.forgotten))
+	for _, d := range s.forgotten {
+		e.dot(d)
 	}
 
 	e.notes(s.log)
@@ -132,7 +137,7 @@ func (e *mapEncoder) notes(log []note) {
 	for i := range log {
 		n := &log[i]
 		e.uvarint(flagIf(n.op != 0, noteKeyed) | flagIf(n.isReference, noteReference) |
-			flagIf(n.hasSkipped, noteSkipped) | flagIf(n.site != e.previous.site, noteNewSite))
+			flagIf(n.skips.any, noteSkipped) | flagIf(n.site != e.previous.site, noteNewSite))
 		e.dot(n.dot)
 		e.time(n.time)
 
@@ -145,10 +150,10 @@ func (e *mapEncoder) notes(log []note) {
 			e.previous.site = n.site
 		}
 		if n.isReference {
-			e.length(len(n.retracted))
-			for _, id := range n.retracted {
-				e.fixed(id)
-			}
+			e.out = appendHashes(e.out, n.retracted)
+		}
+		if n.skips.any {
+			e.out = appendHashes(e.out, n.skips.written)
 		}
 	}
 }
@@ -278,22 +283,38 @@ func readHeaders(o object.Object) (joined mapState) {
 	return joined
 }
 
-// seenIn returns a vector that covers all writes that o, or a state in o, has seen. The object's
-// vector is not enough, because retired actors may have been pruned from it.
-func seenIn(o object.Object) version.Vector {
-	seen := o.Vector
+// readVectors is like readHeaders, but omits the log. The state has also seen the object's vector,
+// from which retired actors may have been pruned.
+func readVectors(o object.Object) (joined mapState) {
+	joined.seen = o.Vector
 	for i := range o.Siblings {
 		if !o.Siblings[i].HoldsState() {
 			continue
 		}
 
 		d := mapDecoder{Reader: varint.NewReader(o.Siblings[i].Value)}
-		if s := d.vector(); d.Err() == nil {
-			seen = version.Merge(seen, s.seen)
+		if s := d.vectors(); d.Err() == nil {
+			joined.seen = version.Merge(joined.seen, s.seen)
+			joined.forgotten = version.Merge(joined.forgotten, s.forgotten)
 		}
 	}
 
-	return seen
+	return joined
+}
+
+func appendHashes(dst []byte, hashes []uint64) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(hashes)))
+	for _, h := range hashes {
+		dst = binary.BigEndian.AppendUint64(dst, h)
+	}
+	return dst
+}
+
+func readHashes(d *varint.Reader) (hashes []uint64) {
+	for range d.Length(8) {
+		hashes = append(hashes, d.Fixed64())
+	}
+	return hashes
 }
 
 func readDot(d *varint.Reader) version.Dot {
@@ -313,8 +334,8 @@ func (d *mapDecoder) require(ok bool, reason string) {
 	}
 }
 
-// vector reads a state up to the end of its version vector.
-func (d *mapDecoder) vector() mapState {
+// vectors reads a state up to the end of its version vectors.
+func (d *mapDecoder) vectors() mapState {
 	flags := d.Uvarint()
 
 	d.seen = make(version.Vector, d.Length(minDotBytes))
@@ -323,12 +344,18 @@ func (d *mapDecoder) vector() mapState {
 		d.require(d.seen[i].Seq != 0 && (i == 0 || d.seen[i-1].Compare(d.seen[i]) < 0), "dots out of order")
 	}
 
-	return mapState{seen: d.seen, isPartial: flags&statePartial != 0}
+	forgotten := make(version.Vector, d.Length(2))
+	for i := range forgotten {
+		forgotten[i] = d.dot()
+		d.require(i == 0 || forgotten[i-1].Actor < forgotten[i].Actor, "dots out of order")
+	}
+
+	return mapState{seen: d.seen, forgotten: forgotten, isPartial: flags&statePartial != 0}
 }
 
 // header reads a state up to the end of its log.
 func (d *mapDecoder) header() mapState {
-	s := d.vector()
+	s := d.vectors()
 
 	n := d.Length(minNoteBytes)
 	s.log = make([]note, n, n+1) // A write adds a note.
@@ -343,7 +370,7 @@ func (d *mapDecoder) header() mapState {
 func (d *mapDecoder) note(n *note) {
 	flags := d.Uvarint()
 	n.dot, n.time = d.dot(), d.time()
-	n.isReference, n.hasSkipped = flags&noteReference != 0, flags&noteSkipped != 0
+	n.isReference, n.skips.any = flags&noteReference != 0, flags&noteSkipped != 0
 
 	if flags&noteKeyed != 0 {
 		n.tag, n.request = Tag(d.Fixed64()), d.Fixed64()
@@ -356,9 +383,10 @@ func (d *mapDecoder) note(n *note) {
 	n.site = d.previous.site
 
 	if n.isReference {
-		for range d.Length(8) {
-			n.retracted = append(n.retracted, d.Fixed64())
-		}
+		n.retracted = readHashes(&d.Reader)
+	}
+	if n.skips.any {
+		n.skips.written = readHashes(&d.Reader)
 	}
 }
 

@@ -24,7 +24,7 @@ type mapEditor struct {
 	// readState caches its decoded form.
 	read      object.Object
 	readState *mapState
-	// isBlind is true if the write has no context, and no copy of the key was reachable.
+	// isBlind is true if the write has no context, and the state is partial.
 	isBlind bool
 
 	// types lists the sets and counters of a put in the typed form. See [mapDocument.types].
@@ -37,13 +37,14 @@ type mapEditor struct {
 	noted    map[opKey]*note
 	skipping []*note
 	// references holds the notes that the write adds for the operations whose data it has removed.
-	references map[opKey]*note
+	references          map[opKey]*note
+	indirectRetractions int
 	// replaced holds the value of [mapEntry.replaced] for each field.
 	replaced map[*mapField]timestamp
 	// incremented lists the counters that the write has incremented.
 	incremented []*mapCursor
-	// hasSkipped is the value of [note.hasSkipped].
-	hasSkipped bool
+	// skips is the value of [note.skips].
+	skips skips
 	// err is the first error of a removal.
 	err error
 }
@@ -94,7 +95,7 @@ func (m *mapEditor) hasObserved(e *mapEntry) bool {
 func (m *mapEditor) hasObservedValue(f *mapField) bool {
 	for i := range f.shares {
 		s := &f.shares[i]
-		if !s.isExpired && !s.isRemoved() && (s.created < m.since || !m.context.Covers(s.dotOf(s.added.lastSeq()))) {
+		if !s.isExpired && !s.isRemoved() && (s.created < m.since || s.lastSeen(m.context) < s.added.lastSeq()) {
 			return false
 		}
 	}
@@ -117,18 +118,28 @@ func (m *mapEditor) add(c *mapCursor, kind entryKind, text jsonText) {
 	m.mark(c.parent, entryObject)
 }
 
-// repeat adds a marker or member that the field may already have.
+// repeat adds a marker or member that the field may already have, and removes the equal entries
+// that the write has seen. The entries of unsettled operations stay, so that a removal retracts
+// them.
 //
-// A write with an ID leaves the equal entries in place, because its own entry is dropped if another
-// run of the write is removed or wins. The entries of unsettled operations stay too, so that a
-// removal retracts those operations. [Fold] removes the surplus.
+// The entry of a write with an ID is dropped if another run of the write is removed or wins. Such a
+// write therefore leaves all equal members in place, and one marker. [Fold] removes the surplus.
 func (m *mapEditor) repeat(c *mapCursor, kind entryKind, text jsonText) {
-	if m.write.op == 0 {
-		c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
-			isEqual := e.kind == kind && e.text == text.text
-			return isEqual && m.hasObserved(&e) && (e.op == 0 || !m.state.hasNote(e.dot, e.op))
-		})
-	}
+	mustKeep := m.write.op != 0
+
+	c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
+		isFoldedLater := m.write.op != 0 && (kind == entryMember || e.dot.Actor == m.write.dot.Actor)
+		switch {
+		case isFoldedLater || e.kind != kind || e.text != text.text || !m.hasObserved(&e):
+			return false
+		case e.op != 0 && m.state.hasNote(e.dot, e.op):
+			return false
+		case mustKeep && !e.isExpired:
+			mustKeep = false
+			return false
+		}
+		return true
+	})
 
 	m.add(c, kind, text)
 }
@@ -180,14 +191,14 @@ func (m *mapEditor) assign(c *mapCursor, v jsontree.Value, keepEqual bool) {
 		m.assignSet(c, membersOf(v), keepEqual && (read == want || have == want && (maySkip || len(v.Items) > 0)))
 	case want == entryCounter && have == want && maySkip && value.text == string(c.appendJSON(nil)):
 		// This comparison also works for a count that merges have pushed beyond 64 bits.
-		m.hasSkipped = true
+		m.skips.any = true
 	case want == entryCounter && canHaveKind(v, want):
-		m.overwrite(c, entryNone)
+		m.replace(c, entryNone)
 		m.add(c, entryCounter, jsonText{text: value.text})
 	case have == entryPlain && maySkip && c.newest().text == value.text:
-		m.hasSkipped = true
+		m.skips.any = true
 	default:
-		m.overwrite(c, entryNone)
+		m.replace(c, entryNone)
 		m.add(c, entryPlain, value)
 	}
 }
@@ -206,9 +217,9 @@ func (m *mapEditor) assignObject(c *mapCursor, v jsontree.Value, keepEqual bool)
 	switch {
 	case keepEqual && m.base.has(c.pathHash(), entryObject, ""):
 	case keepEqual && isStored:
-		m.hasSkipped = m.hasSkipped || len(v.Items) == 0
+		m.skips.any = m.skips.any || len(v.Items) == 0
 	default:
-		m.overwrite(c, entryObject)
+		m.replace(c, entryObject)
 		m.mark(c, entryObject)
 	}
 
@@ -218,9 +229,13 @@ func (m *mapEditor) assignObject(c *mapCursor, v jsontree.Value, keepEqual bool)
 }
 
 func (m *mapEditor) assignSet(c *mapCursor, members []jsonText, keepEqual bool) {
-	m.removeEntries(c, func(e *mapEntry) bool {
-		_, isWanted := slices.BinarySearchFunc(members, e.jsonText, compareTexts)
-		return e.kind == entryMember && !isWanted
+	if c.kind() == entrySet {
+		c.adoptArrays()
+	}
+
+	m.removeMembers(c, func(member jsonText) bool {
+		_, isWanted := slices.BinarySearchFunc(members, member, compareTexts)
+		return isWanted
 	})
 
 	keptType := entryNone
@@ -254,7 +269,7 @@ func (m *mapEditor) withoutEqualMembers(c *mapCursor, members []jsonText) []json
 			return true
 		}
 
-		m.hasSkipped = m.hasSkipped || isStored[member.text]
+		m.skips.any = m.skips.any || isStored[member.text]
 		return isStored[member.text]
 	})
 }
@@ -263,7 +278,7 @@ func (m *mapEditor) withoutEqualMembers(c *mapCursor, members []jsonText) []json
 func (m *mapEditor) mergePatch(c *mapCursor, patch jsontree.Value) {
 	if kind := c.kind(); kind != entryObject {
 		if kind != entryNone {
-			m.overwrite(c, entryNone)
+			m.replace(c, entryNone)
 		}
 
 		// A patch that only removes fields does not create the key.
@@ -364,7 +379,7 @@ func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
 		return nil
 	}
 
-	m.requireFound(m.removeEntries(c, func(e *mapEntry) bool { return e.kind == entryMember && e.text == member.text }))
+	m.requireFound(m.removeMembers(c, func(other jsonText) bool { return other.text != member.text }))
 	return nil
 }
 
@@ -468,7 +483,7 @@ func (m *mapEditor) finish(id object.OpID, site Site) {
 	run := note{mapWrite: m.write, site: site}
 	switch {
 	case m.write.op != 0:
-		run.tag, run.request, run.hasSkipped = TagOf(id), RequestOf(id), m.hasSkipped
+		run.tag, run.request, run.skips = TagOf(id), RequestOf(id), m.skips
 		s.log = insertSorted(s.log, run, compareNotes)
 	case len(m.incremented) > 0:
 		s.log = insertSorted(s.log, run, compareNotes)

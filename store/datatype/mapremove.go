@@ -8,7 +8,12 @@ import (
 
 // remove removes everything at or below the field that the write has seen.
 func (m *mapEditor) remove(c *mapCursor) {
-	m.removeEntries(c, func(*mapEntry) bool { return true })
+	taken, _ := m.takeEntries(c, func(*mapEntry) bool { return true })
+	for i := range taken {
+		m.retract(&taken[i], uint64(c.pathHash()))
+		m.recordReplaced(c, taken[i].time)
+	}
+
 	m.removeIncrements(c)
 	m.removeChildren(c)
 }
@@ -19,9 +24,19 @@ func (m *mapEditor) removeChildren(c *mapCursor) {
 	}
 }
 
+// replace is like overwrite for a new value that is not a set.
+func (m *mapEditor) replace(c *mapCursor, kept entryKind) {
+	m.removeMembers(c, func(jsonText) bool { return false })
+	m.overwrite(c, kept)
+}
+
 // overwrite is like remove, but for a field to which the write is about to give a new value. It
 // leaves the data of the type kept, which is entrySet, entryObject or entryNone.
 func (m *mapEditor) overwrite(c *mapCursor, kept entryKind) {
+	if len(m.skips.written) < maxWritten {
+		m.skips.written = append(m.skips.written, uint64(c.pathHash()))
+	}
+
 	m.removeIncrements(c)
 	m.overwriteEntries(c, func(e *mapEntry) bool { return e.kind.fieldKind() != kept })
 	if kept != entryObject {
@@ -77,45 +92,64 @@ func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (tak
 	return taken, found
 }
 
-// removeEntries removes the entries that match and that the write has seen, and reports whether
-// there were any. It retracts their unsettled operations, because another run of such an operation
-// would otherwise bring the data back. See [mapState.resolveDuplicates].
-func (m *mapEditor) removeEntries(c *mapCursor, matches func(*mapEntry) bool) bool {
-	taken, found := m.takeEntries(c, matches)
-	if len(taken) == 0 {
-		return found
-	}
-
-	path := c.pathHash()
-	retract := func(op opKey, e *mapEntry) {
-		if n := m.refer(op); n != nil {
-			n.retracted = append(n.retracted, identity(path, e))
-		}
-	}
+// removeMembers removes the members that the write has seen, except for those that keep accepts. It
+// reports whether it removed any.
+func (m *mapEditor) removeMembers(c *mapCursor, keep func(jsonText) bool) bool {
+	taken, found := m.takeEntries(c, func(e *mapEntry) bool { return e.kind == entryMember && !keep(e.jsonText) })
 
 	for i := range taken {
-		e := &taken[i]
-		retract(e.op, e)
-		if e.kind != entryMember {
-			m.recordReplaced(c, e.time)
-		}
+		member := identity(c.pathHash(), &taken[i])
+		m.retract(&taken[i], member)
 
-		// A put that found this entry did not write the value, but another run of that put may
-		// have.
-		for _, put := range m.skipping {
-			if put.time > e.time {
-				retract(put.op, e)
+		// An assignment of the set may have taken the member over from an earlier operation.
+		for _, e := range slices.Backward(c.entries) {
+			if e.kind != entryOverwritten {
+				break
+			}
+			if m.hasObserved(&e) {
+				m.retractIfRoom(e.op, member)
 			}
 		}
 	}
 
-	return true
+	return found
 }
 
-// overwriteEntries is like removeEntries, but leaves an entry of kind entryOverwritten instead of a
-// retraction. Two sides may apply two overwrites in opposite orders, and if each retracted the
-// other, the field would be left without a value. Another run of an overwritten operation is hidden
-// anyway, because it is ordered like the earliest run.
+// retract records that the write has removed e, which is part of the field or member with the given
+// [identity]. Another run of an unsettled operation would otherwise bring the data back. See
+// [mapState.resolveDuplicates].
+func (m *mapEditor) retract(e *mapEntry, identity uint64) {
+	if n := m.refer(e.op); n != nil {
+		n.retracted = append(n.retracted, identity)
+	}
+
+	// A put that found this entry did not write the value, but another run of that put may have.
+	for _, put := range m.skipping {
+		if put.time > e.time {
+			m.retractIfRoom(put.op, identity)
+		}
+	}
+}
+
+// maxIndirectRetractions limits one write's retractions of operations that only may have written
+// the removed data. Without a limit, their number is the product of the fields and the notes.
+const maxIndirectRetractions = 1024
+
+func (m *mapEditor) retractIfRoom(op opKey, identity uint64) {
+	if m.indirectRetractions == maxIndirectRetractions {
+		return
+	}
+
+	if n := m.refer(op); n != nil {
+		n.retracted = append(n.retracted, identity)
+		m.indirectRetractions++
+	}
+}
+
+// overwriteEntries removes the entries that match and that the write has seen. It leaves an entry
+// of kind entryOverwritten instead of a retraction. Two sides may apply two overwrites in opposite
+// orders, and if each retracted the other, the field would be left without a value. Another run of
+// an overwritten operation is hidden anyway, because it is ordered like the earliest run.
 func (m *mapEditor) overwriteEntries(c *mapCursor, matches func(*mapEntry) bool) {
 	taken, _ := m.takeEntries(c, func(e *mapEntry) bool { return e.kind != entryOverwritten && matches(e) })
 	slices.SortStableFunc(taken, func(a, b mapEntry) int { return cmp.Compare(a.time, b.time) })
@@ -231,7 +265,7 @@ func (m *mapEditor) indexLog() {
 	for i := range m.state.log {
 		n := &m.state.log[i]
 		m.noted[n.op] = n
-		if n.hasSkipped && m.context.Covers(n.dot) {
+		if n.skips.any && m.context.Covers(n.dot) {
 			m.skipping = append(m.skipping, n)
 		}
 	}

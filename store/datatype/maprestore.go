@@ -22,8 +22,8 @@ func (t mapType) Restore(r Restoration) []object.Sibling {
 
 	s := readState(r.Stored, t.contentType, r.NowMS)
 	if saved.exists() && !r.Origin.IsForeign() {
-		// The backup may include writes that the stored state has yet to receive. Remove them too, or an
-		// increment would count a second time when it arrives.
+		// The backup may include writes that the stored state has yet to receive. Remove them too,
+		// or an increment would count a second time when it arrives.
 		s.mapState = joinMaps(s.mapState, saved.mapState)
 		s.markExpired(r.NowMS, false)
 	}
@@ -88,6 +88,38 @@ func (c counter) Contribute(r Restoration) []object.Sibling {
 		return nil
 	}
 	return c.mapType.Contribute(r)
+}
+
+// reconcile removes the data that had expired before the contribution was merged. The contribution
+// has been alive since its backup began, so it would otherwise act as a renewal of that data.
+func (t mapType) reconcile(merged object.Object, dot version.Dot, nowMS int64) (object.Sibling, bool) {
+	isContributed := func(d version.Dot) bool { return d.Seq >= version.MinBackupSeq }
+	stored := merged
+	stored.Siblings = slices.DeleteFunc(slices.Clone(merged.Siblings), func(s object.Sibling) bool {
+		return isContributed(s.Dot)
+	})
+
+	before := readState(stored, t.contentType, nowMS)
+	if !before.hasExpired || len(before.others) > 0 {
+		return object.Sibling{}, false
+	}
+
+	s := readState(merged, t.contentType, 0)
+	editor := newMapEditor(&s.mapState, s.nextWrite(dot, nowMS), s.seen)
+	s.root.walk(func(f *mapField) {
+		f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool {
+			return e.time < before.life.from && !isContributed(e.dot)
+		})
+
+		for i := range f.shares {
+			if sh := &f.shares[i]; sh.created < before.life.from {
+				editor.removeTally(sh, sh.added)
+			}
+		}
+	})
+
+	editor.finish(object.OpID{}, 0)
+	return s.store(dot), true
 }
 
 // neverCreated marks the tombstone of a patch, or of a counter's reset, that found no key. The
@@ -182,6 +214,7 @@ func (c *mapCopier) copy(to, from *mapField) {
 		c.copyCounter(to, from)
 	case entrySet:
 		c.add(to, kind, jsonText{})
+		from.adoptArrays()
 		for i := range from.entries {
 			if from.entries[i].isMember() {
 				copyEntry(&from.entries[i])

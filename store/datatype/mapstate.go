@@ -15,16 +15,18 @@ import (
 // arranged in a tree by their paths. docs/design/maps.md explains the design.
 type mapState struct {
 	// seen covers the dots of all entries, shares, notes and periods, including removed ones.
-	seen    version.Vector
-	root    mapField
-	log     []note   // sorted by compareNotes
-	periods []period // sorted by comparePeriods
+	seen version.Vector
+	// forgotten covers the dots of all runs whose notes have been removed from the log.
+	forgotten version.Vector
+	root      mapField
+	log       []note   // sorted by compareNotes
+	periods   []period // sorted by comparePeriods
 	// clock is the greatest timestamp of any write that the state has seen.
 	clock timestamp
 	// metaTime is the timestamp of the write that set the metadata of the state's sibling.
 	metaTime timestamp
-	// isPartial is true if fallback nodes built the state without any owner's replica. It then
-	// holds only the edits that were made during a fault.
+	// isPartial is true if the state was created while most owners were unreachable, and has not
+	// met an older state since. It may hold only the edits that were made during that fault.
 	isPartial bool
 
 	// The remaining fields are not stored. [mapState.markExpired] sets life and hasExpired, and
@@ -104,13 +106,11 @@ func (e *mapEntry) backdate(t timestamp) { e.backdatedBy = max(e.backdatedBy, e.
 // isMember reports whether e is a visible member of a set.
 func (e *mapEntry) isMember() bool { return e.kind == entryMember && !e.isExpired }
 
-// repeats reports whether only the newer of two settled entries is needed. See [mapEditor.repeat].
-// A set keeps each actor's copy of a member, because a removal may have seen only one of them.
+// repeats reports whether e and other are one actor's copies of a marker or member. Once both are
+// settled, only the newer is needed, because a removal that has seen it has seen the other too.
 func (e *mapEntry) repeats(other *mapEntry) bool {
-	if e.kind != other.kind || e.text != other.text {
-		return false
-	}
-	return e.kind == entrySet || e.kind == entryObject || e.kind == entryMember && e.dot.Actor == other.dot.Actor
+	isRepeatable := e.kind == entrySet || e.kind == entryObject || e.kind == entryMember
+	return isRepeatable && e.kind == other.kind && e.text == other.text && e.dot.Actor == other.dot.Actor
 }
 
 // isBase reports whether e is an integer to which the field's increments are added.
@@ -143,6 +143,7 @@ func insertSorted[T any](list []T, x T, compare func(a, b T) int) []T {
 func joinMaps(a, b mapState) mapState {
 	return mapState{
 		seen:         version.Merge(a.seen, b.seen),
+		forgotten:    version.Merge(a.forgotten, b.forgotten),
 		root:         *joinFields(&a.root, &b.root, a.seen, b.seen),
 		log:          joinNotes(a.log, b.log, a.seen, b.seen),
 		periods:      joinPeriods(a.periods, b.periods, a.seen, b.seen),
@@ -202,25 +203,42 @@ func joinFields(a, b *mapField, seenA, seenB version.Vector) *mapField {
 func (f *mapField) withConversionsOf(other *mapField) []mapEntry {
 	entries := f.entries
 	for _, e := range f.entries {
-		isConvertedMember := func(m mapEntry) bool { return m.kind == entryMember && m.dot == e.dot }
-		if e.isArray() && slices.ContainsFunc(other.entries, isConvertedMember) {
+		isConverted := func(m mapEntry) bool { return m.kind.fieldKind() == entrySet && m.dot == e.dot }
+		if e.isArray() && slices.ContainsFunc(other.entries, isConverted) {
 			entries = convertArray(entries, e)
 		}
 	}
 	return entries
 }
 
+// hasHiddenPlain reports whether f is a set that also has plain entries, which sort first.
+func (f *mapField) hasHiddenPlain() bool {
+	return len(f.entries) > 1 && f.entries[0].kind == entryPlain && f.kind() == entrySet
+}
+
 // adoptArrays converts the plain arrays of a field that a write has used as a set without seeing
-// them. It drops an array instead if another run of the array's operation has been overwritten.
+// them. That write may turn out to be a duplicate, so only the next write to the set makes the
+// conversion permanent.
 func (f *mapField) adoptArrays() {
 	for _, e := range f.entries {
-		switch {
-		case e.kind != entryPlain: // Plain entries sort first.
+		if e.kind != entryPlain {
 			return
-		case !e.isArray():
-		case f.isOverwritten(e.op):
+		}
+		if e.isArray() {
+			f.entries = convertArray(f.entries, e)
+		}
+	}
+}
+
+// resolveDuplicateArrays converts or drops each plain array in a set, if another run of the array's
+// operation has been converted or overwritten.
+func (f *mapField) resolveDuplicateArrays() {
+	for _, e := range f.entries {
+		switch {
+		case !e.isArray() || e.op == 0:
+		case f.isOverwritten(e.op) && f.hasHiddenPlain():
 			f.entries = slices.DeleteFunc(slices.Clone(f.entries), func(x mapEntry) bool { return x == e })
-		default:
+		case slices.ContainsFunc(f.entries, func(x mapEntry) bool { return x.kind == entrySet && x.op == e.op }):
 			f.entries = convertArray(f.entries, e)
 		}
 	}
@@ -238,11 +256,15 @@ func (f *mapField) isOverwritten(op opKey) bool {
 
 func (e mapEntry) isArray() bool { return e.kind == entryPlain && strings.HasPrefix(e.text, "[") }
 
-// convertArray returns a copy of entries in which the plain array is replaced by its members.
+// convertArray returns a copy of entries in which the plain array is replaced by a set.
 func convertArray(entries []mapEntry, array mapEntry) []mapEntry {
 	entries = slices.DeleteFunc(slices.Clone(entries), func(e mapEntry) bool {
 		return compareEntries(e, array) == 0
 	})
+	marker := array
+	marker.kind, marker.jsonText = entrySet, jsonText{}
+	entries = append(entries, marker)
+
 	v, _ := jsontree.Parse([]byte(array.json()), MaxMapDepth) // It was validated when it was written.
 	for _, member := range membersOf(v) {
 		e := array
@@ -378,6 +400,11 @@ func (f *mapField) count() sum {
 
 // members iterates over the visible members of a set, in order and without duplicates.
 func (f *mapField) members(yield func(*mapEntry) bool) {
+	if f.hasHiddenPlain() {
+		f = &mapField{entries: f.entries}
+		f.adoptArrays()
+	}
+
 	last := ""
 	for i := range f.entries {
 		if e := &f.entries[i]; e.isMember() && e.text != last {

@@ -269,14 +269,23 @@ func (s *storedMap) writerContext(m Mutation, vector, seen version.Vector, dot v
 			return
 		}
 
-		for _, e := range f.entries {
-			isOwn := e.dot == dot || e.op != 0 && e.op == op
-			if !isOwn && e.kind != entryOverwritten && !seen.Covers(e.dot) && !kept.has(p, e.kind, e.text) {
+		// A busy key has a marker from every unsettled write, and one of them keeps an object
+		// alive.
+		hasMarker := false
+		for _, e := range slices.Backward(f.entries) {
+			switch {
+			case e.dot == dot || e.op != 0 && e.op == op || seen.Covers(e.dot) || kept.has(p, e.kind, e.text):
+			case e.kind == entryOverwritten || e.kind == entryObject && hasMarker:
+			default:
 				unseen = append(unseen, e.dot)
+				hasMarker = hasMarker || e.kind == entryObject
 			}
 		}
+
 		for i := range f.shares {
-			unseen = f.shares[i].appendUnseen(unseen, seen)
+			if gap, ok := f.shares[i].firstUnseen(seen); ok {
+				unseen = append(unseen, gap)
+			}
 		}
 	})
 

@@ -1,6 +1,7 @@
 package datatype
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"slices"
@@ -84,10 +85,22 @@ type note struct {
 	// retracted holds the [identity] of each field and member that the write of a reference
 	// removed.
 	retracted []uint64
-	// hasSkipped is true if the run left a value unwritten because the state had an equal value.
-	// Another run may have written it.
-	hasSkipped bool
+	skips     skips
 }
+
+// skips describes the values that a run of a put did not write, because they were already stored.
+// Another run may have written them.
+type skips struct {
+	any bool
+	// written holds the path hashes of up to maxWritten fields that the run did write, if any is
+	// true.
+	written []uint64
+}
+
+const maxWritten = 32
+
+// mayInclude reports whether the run may have skipped the field at p.
+func (s *skips) mayInclude(p pathHash) bool { return s.any && !slices.Contains(s.written, uint64(p)) }
 
 func compareNotes(a, b note) int { return cmp.Or(a.dot.Compare(b.dot), cmp.Compare(a.op, b.op)) }
 
@@ -150,6 +163,29 @@ func (s *mapState) findRun(id object.OpID, record Record) (run version.Dot, err 
 	return version.Dot{}, err
 }
 
+// HasForgottenSince reports whether o has forgotten the ID of a run that earlier has not seen. If
+// not, an operation that has no run in earlier either has a note in o, or has no run in o.
+func HasForgottenSince(o, earlier object.Object) bool {
+	return !readVectors(earlier).seen.Descends(readVectors(o).forgotten)
+}
+
+// WithNotes returns r with the runs that o notes under tag. The result is only for [Target.Record].
+// It lets a retry be recognized even if those notes are folded before the retry is applied.
+func (r Record) WithNotes(o object.Object, tag Tag) Record {
+	// Most writes are not retries, and a search is much cheaper than decoding the log.
+	encoded := binary.BigEndian.AppendUint64(nil, uint64(tag))
+	if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return bytes.Contains(s.Value, encoded) }) {
+		return r
+	}
+
+	for _, n := range readHeaders(o).log {
+		if n.tag == tag {
+			r = r.Merge(Record{verdicts: []verdict{{request: n.request, winner: n.dot}}})
+		}
+	}
+	return r
+}
+
 // duplicated returns the timestamp of the earliest run of each operation that has several runs.
 func (s *mapState) duplicated() map[opKey]timestamp {
 	earliest := make(map[opKey]timestamp, len(s.log))
@@ -205,8 +241,8 @@ func (s *mapState) resolveDuplicates() {
 			}
 		}
 
-		if len(f.entries) > 1 && f.entries[0].kind == entryPlain && f.kind() == entrySet {
-			f.adoptArrays()
+		if len(duplicated) > 0 {
+			f.resolveDuplicateArrays()
 		}
 
 		if len(retracted) > 0 {

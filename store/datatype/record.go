@@ -42,9 +42,9 @@ type verdict struct {
 	ballot  Ballot
 	// winner is the dot of the run. It is zero if only references to the operation were left.
 	winner version.Dot
-	// time and hasSkipped are copied from the winner's note.
-	time       timestamp
-	hasSkipped bool
+	// time and skips are copied from the winner's note.
+	time  timestamp
+	skips skips
 	// exceptions lists the counters in which another run wins, because a removal of that counter
 	// saw only the other run.
 	exceptions []exception
@@ -60,7 +60,7 @@ const maxVerdicts = 8
 
 // MaxRecordBytes is an upper bound on the length of an encoded [Record]. A verdict has at most one
 // exception for each operation of a patch.
-const MaxRecordBytes = maxVerdicts * (MaxPatchOps + 4) * 26
+const MaxRecordBytes = maxVerdicts * (MaxPatchOps + maxWritten) * 26
 
 // wins reports whether the increment of the given run counts in the counter at p.
 func (v *verdict) wins(run version.Dot, p pathHash) bool {
@@ -119,7 +119,8 @@ func (r Record) Append(dst []byte) []byte {
 		dst = binary.AppendUvarint(dst, r.Ballot.Nonce^v.ballot.Nonce)
 		dst = appendDot(dst, v.winner)
 		dst = binary.AppendVarint(dst, int64(v.time))
-		dst = binary.AppendUvarint(dst, flagIf(v.hasSkipped, 1))
+		dst = binary.AppendUvarint(dst, flagIf(v.skips.any, 1))
+		dst = appendHashes(dst, v.skips.written)
 
 		dst = binary.AppendUvarint(dst, uint64(len(v.exceptions)))
 		for _, e := range v.exceptions {
@@ -142,11 +143,11 @@ func DecodeRecord(b []byte) (r Record, err error) {
 
 	for range d.Length(8 + minDotBytes + 5) {
 		v := verdict{
-			request:    d.Fixed64(),
-			ballot:     Ballot{Round: r.Ballot.Round - d.Uvarint(), Nonce: r.Ballot.Nonce ^ d.Uvarint()},
-			winner:     readDot(&d),
-			time:       timestamp(d.Varint()),
-			hasSkipped: d.Uvarint() != 0,
+			request: d.Fixed64(),
+			ballot:  Ballot{Round: r.Ballot.Round - d.Uvarint(), Nonce: r.Ballot.Nonce ^ d.Uvarint()},
+			winner:  readDot(&d),
+			time:    timestamp(d.Varint()),
+			skips:   skips{any: d.Uvarint() != 0, written: readHashes(&d)},
 		}
 		for range d.Length(8 + minDotBytes) {
 			v.exceptions = append(v.exceptions, exception{pathHash(d.Fixed64()), readDot(&d)})

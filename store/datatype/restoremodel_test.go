@@ -82,7 +82,8 @@ func (m *restoreModel) write(i int, mutation Mutation) bool {
 	must(err)
 
 	if m.rand.IntN(2) == 0 {
-		c.object = records{}.settle(c.object, m.replicas[i].mint(), slices.DeleteFunc(NotedTags(c.object), isDuplicated))
+		c.object = records{}.settle(c.object, m.replicas[i].mint(),
+			slices.DeleteFunc(NotedTags(c.object), isDuplicated))
 	}
 	return true
 }

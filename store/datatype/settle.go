@@ -146,7 +146,7 @@ func chooseWinner(runs []note, removed []exception) (v verdict) {
 		return v
 	}
 
-	v = verdict{winner: runs[0].dot, time: runs[0].time, hasSkipped: runs[0].hasSkipped}
+	v = verdict{winner: runs[0].dot, time: runs[0].time, skips: runs[0].skips}
 	for _, e := range removed {
 		if e.winner != v.winner {
 			v.exceptions = append(v.exceptions, e)
@@ -172,6 +172,9 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, boo
 		}
 
 		f.verdicts[n.op] = v
+		if n.isRun() {
+			s.forgotten = s.forgotten.With(n.dot)
+		}
 		if n.isRun() && n.dot != v.winner && s.seen.Covers(v.winner) {
 			f.losers[losingRun{n.op, n.time}] = !s.hasNote(v.winner, n.op)
 		}
@@ -181,7 +184,7 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, boo
 	}
 
 	s.log = slices.DeleteFunc(s.log, func(n note) bool { return f.verdicts[n.op] != nil })
-	f.dropLosers(&s.root, nil)
+	f.dropLosers(0, &s.root, nil)
 	s.root.walkPaths(0, f.forget)
 
 	return s.rewrite(o, dot), true
@@ -190,8 +193,8 @@ func Fold(o object.Object, decided map[Tag]Record, dot version.Dot) (Update, boo
 // A folder applies verdicts to the fields of a map.
 type folder struct {
 	verdicts map[opKey]*verdict
-	// losers holds the losing runs. The value is true if the run is late, which means that its winner
-	// has already been forgotten. The entries of the other losers may stay, because
+	// losers holds the losing runs. The value is true if the run is late, which means that its
+	// winner has already been forgotten. The entries of the other losers may stay, because
 	// [mapState.resolveDuplicates] has made them behave like the winner's.
 	losers map[losingRun]bool
 	// isNoted holds the operations that remain in the log.
@@ -216,7 +219,7 @@ func (f *folder) isSurplus(field *mapField, e *mapEntry) bool {
 // dropLosers removes the surplus entries at and below field. If a run has overwritten something
 // that the winner does not replace, its entries stay, because the field would otherwise be left
 // without a value. kept lists the runs that stay in an ancestor of the field.
-func (f *folder) dropLosers(field *mapField, kept []version.Dot) {
+func (f *folder) dropLosers(p pathHash, field *mapField, kept []version.Dot) {
 	if len(f.losers) == 0 {
 		return
 	}
@@ -224,7 +227,8 @@ func (f *folder) dropLosers(field *mapField, kept []version.Dot) {
 	// Overwriting another loser destroys only what that run had overwritten.
 	through := map[timestamp]timestamp{}
 	for _, e := range field.entries {
-		if e.kind == entryOverwritten && f.isSurplus(field, &e) && e.time != f.verdicts[e.op].time && e.replaced < e.time {
+		if e.kind == entryOverwritten && f.isSurplus(field, &e) &&
+			e.time != f.verdicts[e.op].time && e.replaced < e.time {
 			through[e.time] = max(through[e.time], e.replaced)
 		}
 	}
@@ -242,7 +246,7 @@ func (f *folder) dropLosers(field *mapField, kept []version.Dot) {
 
 		v := f.verdicts[e.op]
 		e.backdate(v.time)
-		if (replaced >= v.time || replaced != 0 && v.hasSkipped) && !slices.Contains(kept, e.dot) {
+		if (replaced >= v.time || replaced != 0 && v.skips.mayInclude(p)) && !slices.Contains(kept, e.dot) {
 			kept = append(slices.Clip(kept), e.dot)
 		}
 	}
@@ -251,7 +255,7 @@ func (f *folder) dropLosers(field *mapField, kept []version.Dot) {
 		return f.isSurplus(field, &e) && !slices.Contains(kept, e.dot)
 	})
 	for _, child := range field.children {
-		f.dropLosers(child, kept)
+		f.dropLosers(p.child(child.name), child, kept)
 	}
 }
 
@@ -272,8 +276,6 @@ func (f *folder) forget(p pathHash, field *mapField) {
 			e.kind = entryNone
 		case !e.repeats(previous):
 			previous = e
-		case e.time < previous.time:
-			e.kind = entryNone
 		default:
 			previous.kind, previous = entryNone, e
 		}

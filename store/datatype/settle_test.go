@@ -71,6 +71,12 @@ func TestCallsRepeatedOnTheOtherSide(t *testing.T) {
 		{`set /s [1]|set /s [2]|add-to-set /s 3`, `set /s [1]`, `{"n":10,"s":[2,3],"x":0}`},
 		{`increment /o/a 1|set /o/b 1|DELETE`, `increment /o/a 1|set /o/b 1`, ``},
 		{`PUT {"a":1}|DELETE`, `PUT {"a":1}`, ``},
+		{`PUT {"n":10,"x":1}|DELETE`, `PUT {"n":10,"x":1}`, ``},
+		{`set /s [1,2]|add-to-set /s 3|DELETE`, `set /s [1,2]`, ``},
+		{`set /s [1]|remove-from-set /s 1|remove /s`, `set /s [1]`, `{"n":10,"x":0}`},
+		{`add-to-set /s 1|set /s 0|set /s [2]|add-to-set /s 3`, `add-to-set /s 1`, `{"n":10,"s":[2,3],"x":0}`},
+		{`add-to-set /s 1|set /s [1,2]|remove-from-set /s 1`, `add-to-set /s 1`, `{"n":10,"s":[2],"x":0}`},
+		{`add-to-set /s 1|remove /s|set /s [3,2,2]`, `add-to-set /s 1`, `{"n":10,"s":[3,2,2],"x":0}`},
 
 		// The first run writes nothing, so the second run has the only value.
 		{`PUT {"n":10,"x":0}`, `set /x 1|PUT {"n":10,"x":0}`, `{"n":10,"x":0}`},
@@ -168,8 +174,10 @@ func TestRemovalAfterAFold(t *testing.T) {
 func TestRemovalNeedsACopy(t *testing.T) {
 	owner := newMapReplica(t)
 	fallback := owner.fork(1)
-	fallback.target.NoOwner = true
+	fallback.target.Reach = ReachedNoOwner
 	owner.do(`increment /milk 1; add-to-set /s 1`)
+
+	wantErr(t, fallback.try(mutationOf(`[]`)), ErrNoCopy) // It may be meant as a renewal.
 
 	removals := []string{`remove /milk`, `{"milk":null}`, `remove-from-set /s 1`, `PUT {}`, `DELETE`}
 	for range 2 { // The second pass has a hint, but only with the fallback's own edits.
@@ -204,14 +212,18 @@ func TestEachSiteSettlesItsOwnOperations(t *testing.T) {
 
 func testRecord(round uint64, request uint64) Record {
 	ballot := Ballot{Round: round, Nonce: round << 60}
-	return Record{ChangedMS: int64(round), Ballot: ballot, verdicts: []verdict{{
-		request:    request,
-		ballot:     ballot,
-		winner:     version.Dot{Actor: 1, Seq: round},
-		time:       5,
-		hasSkipped: true,
-		exceptions: []exception{{6, version.Dot{Actor: 7, Seq: 8}}},
-	}}}
+	return Record{
+		ChangedMS: int64(round),
+		Ballot:    ballot,
+		verdicts: []verdict{{
+			request:    request,
+			ballot:     ballot,
+			winner:     version.Dot{Actor: 1, Seq: round},
+			time:       5,
+			skips:      skips{any: true, written: []uint64{9}},
+			exceptions: []exception{{6, version.Dot{Actor: 7, Seq: 8}}},
+		}},
+	}
 }
 
 func TestMergeRecords(t *testing.T) {
@@ -239,4 +251,39 @@ func FuzzRecord(f *testing.F) {
 			t.Errorf("%+v changed when it was encoded and decoded: %v", r, err)
 		}
 	})
+}
+
+func TestSettlingKeepsAnUnseenEmptyObject(t *testing.T) {
+	base := newMapReplica(t)
+	a, b := base.fork(1).call(`set /o {}`), base.fork(2).call(`set /o/x 1`)
+	a.merge(b).settle().merge(b.call(`remove /o`)).want(`{"o":{}}`)
+}
+
+func TestContextOfAPutStaysSmallOnABusyKey(t *testing.T) {
+	r := newMapReplica(t).do(`set /a 1`)
+	context := r.read().Context
+	for i := range 100 {
+		r.apply(keyed(i, `increment /n 1`))
+	}
+
+	if n := len(r.apply(withContext(context, `PUT {"a":2}`)).result().Context); n > 8 {
+		t.Errorf("the context has %d entries", n)
+	}
+	r.apply(withContext(r.result().Context, `DELETE`)).want(`{"n":100}`)
+}
+
+func TestRetractionsDoNotGrowWithFieldsTimesPuts(t *testing.T) {
+	var fields strings.Builder
+	for i := range 3000 {
+		fmt.Fprintf(&fields, `"f%d":1,`, i)
+	}
+
+	r := newMapReplica(t)
+	for i := range SettleAt - 2 {
+		r.apply(keyed(i, fmt.Sprintf(`PUT {%s"n":%d}`, &fields, i)))
+	}
+
+	if before, after := r.object.Size(), r.call(`PUT {}`).object.Size(); after > before {
+		t.Errorf("emptying the map has grown it from %d to %d bytes", before, after)
+	}
 }

@@ -159,7 +159,8 @@ func (m *settleModel) check(c mapCopy) error {
 
 		for _, got := range []int64{count, isMember, field} {
 			if got != want && !(maySurvive && got == 1) {
-				return fmt.Errorf("call %d counts %d, %d and %d times in %s, want %d", n, count, isMember, field, text, want)
+				return fmt.Errorf("call %d counts %d, %d and %d times in %s, want %d",
+					n, count, isMember, field, text, want)
 			}
 		}
 	}
@@ -205,7 +206,8 @@ func checkForgotten(s *storedMap) (err error) {
 		isUnfolded := func(s share) bool { return len(s.added.recent)+len(s.removed.recent) > 0 }
 		isOverwritten := func(e mapEntry) bool { return e.kind == entryOverwritten }
 
-		if len(s.log) > 0 || slices.ContainsFunc(f.shares, isUnfolded) || slices.ContainsFunc(f.entries, isOverwritten) {
+		if len(s.log) > 0 || slices.ContainsFunc(f.shares, isUnfolded) ||
+			slices.ContainsFunc(f.entries, isOverwritten) {
 			err = fmt.Errorf("the settled map has %d notes and the field %+v", len(s.log), f)
 		}
 	})

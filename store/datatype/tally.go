@@ -201,40 +201,45 @@ func lastChange(shares []share) (changed timestamp, ok bool) {
 	return changed, ok
 }
 
-// seenBy returns the prefix of the share's increments that context covers. ok is false if that
-// prefix may end within the folded increments, so that its sum is unknown.
-func (s *share) seenBy(context version.Vector) (seen tally, ok bool) {
-	removedSeq := s.removed.lastSeq()
-	if !context.Covers(s.dot) || context.Max(s.dot.Actor) <= removedSeq {
-		return s.removed, true
-	}
-	if s.added.foldedSeq > removedSeq && !context.Covers(s.dotOf(s.added.foldedSeq)) {
-		return tally{}, false
-	}
-
-	seen = s.added
-	isUnseen := func(inc increment) bool { return inc.seq > removedSeq && !context.Covers(s.dotOf(inc.seq)) }
-	if i := slices.IndexFunc(seen.recent, isUnseen); i >= 0 {
-		seen.recent = seen.recent[:i]
-	}
-
-	return seen, true
-}
-
-// appendUnseen appends the dots that a context must omit if its client has seen only the increments
-// that seen covers.
-func (s *share) appendUnseen(dots []version.Dot, seen version.Vector) []version.Dot {
-	add := func(seq uint64) {
-		if dot := s.dotOf(seq); seq > s.removed.lastSeq() && !seen.Covers(dot) {
-			dots = append(dots, dot)
+// lastSeen returns the sequence number up to which context covers the increments of s.
+// A client has seen a prefix of them, so the first gap in the context ends it.
+func (s *share) lastSeen(context version.Vector) uint64 {
+	dots := context.ForActor(s.dot.Actor)
+	for _, gap := range dots[:max(1, len(dots))-1] {
+		if gap.Seq >= s.dot.Seq {
+			return gap.Seq - 1
 		}
 	}
 
-	add(s.dot.Seq)
-	add(s.added.foldedSeq)
-	for _, inc := range s.added.recent {
-		add(inc.seq)
-	}
+	return context.Max(s.dot.Actor)
+}
 
-	return dots
+// seenBy returns the prefix of the share's increments that context covers. ok is false if that
+// prefix may end within the folded increments, so that its sum is unknown.
+func (s *share) seenBy(context version.Vector) (seen tally, ok bool) {
+	switch last := s.lastSeen(context); {
+	case last < s.dot.Seq || last <= s.removed.lastSeq():
+		return s.removed, true
+	case last < s.added.foldedSeq:
+		return tally{}, false
+	default:
+		seen = s.added
+		seen.recent = seen.recent[:len(seen.recent)-len(seen.after(last))]
+		return seen, true
+	}
+}
+
+// firstUnseen returns the dot at which a context must have a gap if its client has seen only the
+// increments that seen covers. ok is false if no gap is needed.
+func (s *share) firstUnseen(seen version.Vector) (dot version.Dot, ok bool) {
+	switch last := s.lastSeen(seen); {
+	case s.isRemoved() || last >= s.added.lastSeq():
+		return dot, false
+	case last < s.dot.Seq:
+		return s.dot, true
+	case last < s.added.foldedSeq:
+		return s.dotOf(s.added.foldedSeq), true
+	default:
+		return s.dotOf(s.added.after(last)[0].seq), true
+	}
 }

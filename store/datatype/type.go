@@ -135,15 +135,26 @@ type Target struct {
 
 	// Site identifies this cluster.
 	Site Site
-	// NoOwner is true if Object was read only from hints.
-	NoOwner bool
-	// Record is the merge of the records of the mutation's ID at the owners that were read.
+	// Reach says how many owners Object was read from.
+	Reach Reach
+	// Record is the merge of the records and notes of the mutation's ID at the nodes that were
+	// read.
 	Record Record
-	// Read, unless nil, is the part of Object that was read before the ID was looked up. A write
-	// without a context replaces only that part, because the rest may have been written after
-	// another attempt at the same write was acknowledged.
+	// Read, unless nil, is an earlier version of Object whose runs Record accounts for. If Object
+	// has forgotten a later run, that run may be of this write, and may have been acknowledged. A
+	// write without a context then replaces only the data in Read.
 	Read *object.Object
 }
+
+// Reach describes the owners that a write could reach.
+type Reach uint8
+
+// The values of [Reach]. Without a majority, a key that appears to be absent may exist.
+const (
+	ReachedMajority Reach = iota
+	ReachedMinority
+	ReachedNoOwner
+)
 
 // Sibling returns [Mutation.Sibling] with the target's dot and time.
 func (at *Target) Sibling(m Mutation) object.Sibling {
