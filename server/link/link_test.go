@@ -165,6 +165,33 @@ func TestEachSecretIsGoodForOneThing(t *testing.T) {
 	}
 }
 
+func TestOtherProtocolVersionsAreRejected(t *testing.T) {
+	local := clustertest.New(t, clustertest.Options{Nodes: 1, Partitions: 4}).Nodes[0].Replica
+	paired := bucket.Link{Number: 1, ID: 1, Shards: 1, Peer: bucket.Peer{ID: 9, Verifier: verifierOf("peer")}}
+	local.SetBuckets(bucket.Registry{{Name: "b", Link: paired}})
+	s := &Service{
+		opts:          Options{Replica: local, IsVerified: func() bool { return true }},
+		smallRequests: semaphore.NewWeighted(1),
+	}
+
+	for body, want := range map[string]string{
+		"":                    "link protocol 0",
+		"\x08\x01":            "link protocol 0",
+		"\x00\x63":            "link protocol 99",
+		string(requestPrefix): "unknown operation",
+	} {
+		err := s.Serve(t.Context(), Request{
+			Bucket:        "b",
+			Authorization: formatAuthorization(paired.ID, "peer"),
+			Body:          strings.NewReader(body),
+			BodyBytes:     int64(len(body)),
+		}, nil)
+		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) {
+			t.Errorf("the body %q gave the error %v, want %q", body, err, want)
+		}
+	}
+}
+
 func TestSmallRequestsAreLimitedInSizeAndNumber(t *testing.T) {
 	s := &Service{streams: semaphore.NewWeighted(1), smallRequests: semaphore.NewWeighted(1)}
 	for _, op := range []string{opPair, opChanges, opVerify, "unknown"} {

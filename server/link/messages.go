@@ -14,8 +14,16 @@ import (
 	"starling/store/version"
 )
 
-// The operations that a site serves for its peer. A request is one message in the body of a POST. A
-// response is a sequence of messages, each preceded by its length as a varint.
+// protocolVersion must be raised when an older release would misread the messages, or the objects
+// in them.
+const protocolVersion = 1
+
+// requestPrefix begins every request. No message starts with a zero byte, so the prefix cannot be
+// mistaken for a message.
+var requestPrefix = []byte{0, protocolVersion}
+
+// The operations that a site serves for its peer. A request is a POST whose body is requestPrefix
+// and one message. A response is a sequence of messages, each preceded by its length as a varint.
 const (
 	opPair    = "pair"    // pairRequest, pairReply
 	opChanges = "changes" // changesRequest, any number of changesFrame

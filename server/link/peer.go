@@ -181,7 +181,7 @@ func (p *peer) open(ctx context.Context, op string, body []byte) (*response, err
 	r.ctx, r.cancel = context.WithCancelCause(ctx)
 	r.watchdog = time.AfterFunc(r.timeout, func() { r.cancel(fmt.Errorf("no response for %v", r.timeout)) })
 	req, err := http.NewRequestWithContext(r.ctx, http.MethodPost,
-		p.url+"/v1/links/"+p.record.Name+"/peer/"+op, bytes.NewReader(body))
+		p.url+"/v1/links/"+p.record.Name+"/peer/"+op, bytes.NewReader(slices.Concat(requestPrefix, body)))
 	if err != nil {
 		r.close()
 		return nil, err

@@ -66,6 +66,10 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 		return fmt.Errorf("%w: the request body was cut off or timed out", ErrInvalid)
 	}
 
+	if body, err = cutRequestPrefix(body); err != nil {
+		return err
+	}
+
 	var reply []byte
 	switch req.Operation {
 	case opChanges:
@@ -128,6 +132,22 @@ func (s *Service) reserveMemory(ctx context.Context, req Request) (release func(
 	}
 
 	return func() { pool.Release(units) }, err
+}
+
+// cutRequestPrefix returns the message in a request's body, or an error if the other site uses
+// another version of the protocol.
+func cutRequestPrefix(body []byte) ([]byte, error) {
+	var theirs byte
+	if len(body) >= len(requestPrefix) && body[0] == 0 {
+		theirs = body[1]
+	}
+
+	if theirs != protocolVersion {
+		return nil, fmt.Errorf(
+			"%w: the request uses link protocol %d, but the site that received it uses %d; upgrade the older site",
+			ErrInvalid, theirs, protocolVersion)
+	}
+	return body[len(requestPrefix):], nil
 }
 
 func decodeRequest[T any](encoding rpc.Encoding[T], body []byte) (T, error) {
