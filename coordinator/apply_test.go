@@ -110,7 +110,7 @@ func TestStaleOwnerKeepsIncrementsOfRenewedCounter(t *testing.T) {
 
 // The read before a merging write must not require more owners than the write does.
 func TestMergingWriteSucceedsWithOneOwner(t *testing.T) {
-	for _, test := range mergingWrites[1:] { // An increment with an ID needs a majority for its reservation.
+	for _, test := range mergingWrites {
 		for name, cons := range map[string]Consistency{"sloppy": {}, "strict with W=1": {W: 1, Strict: true}} {
 			t.Run(test.name+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {

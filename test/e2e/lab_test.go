@@ -196,3 +196,44 @@ func TestLabButtons(t *testing.T) {
 	press("follow", ".lab-way", "a client's")
 	b.wantNoConsoleErrors("502", "503")
 }
+
+// Each side of a 3|2 split makes an edit of its own, and both sides receive the same call.
+func TestLabCountsAreExactAfterASplit(t *testing.T) {
+	c := startCluster(t, 5)
+	var counts []count
+	for _, mode := range countModes {
+		c.declare(mode, `{"conflicts":"`+mode+`"}`)
+		for i := range 20 {
+			k := count{c, mode, fmt.Sprint("k", i)}
+			k.add(1, 1, "before", "?consistency=all")
+			counts = append(counts, k)
+		}
+	}
+
+	for _, a := range []string{"1", "2", "3"} {
+		c.run("cut", a, "4")
+		c.run("cut", a, "5")
+	}
+
+	for i, size := range []int{3, 3, 3, 2, 2} {
+		waittest.Eventually(t, fmt.Sprintf("n%d to detect the split", i+1), func() bool {
+			a, err := c.try("GET", i+1, "/v1/cluster", "")
+			return err == nil && strings.Count(string(a.body), `"alive":true`) == size
+		})
+	}
+
+	for i, k := range counts {
+		large, small := 1+i%3, 4+i%2
+		k.add(large, 10, "large side", "")
+		k.add(small, 100, "small side", "")
+		k.add(large, 1000, "both sides", "")
+		k.add(small, 1000, "both sides", "")
+		k.add(small, 1, "before", "")
+	}
+
+	c.run("heal")
+	c.awaitNoHints()
+	for _, k := range counts {
+		k.await(1111)
+	}
+}

@@ -35,7 +35,7 @@ func TestMapsOverHTTP(t *testing.T) {
 		want(do(200, "GET", ""), `{"city":"Zurich","e":{},"n":10,"none":null,"tags":["b","a"]}`)
 		want(do(200, "PATCH", `{"city":"Berlin","none":null,"e":null}`), `{"city":"Berlin","n":10,"tags":["b","a"]}`)
 
-		// A retry counts once, even after its member was removed and its ID was forgotten.
+		// A retry counts once, even after its member was removed.
 		const edit = `[{"op":"add-to-set","path":"/tags","value":"c"},{"op":"increment","path":"/n","delta":1}]`
 		before := want(do(200, "PATCH", edit, idempotency, "first"), `"n":11,"tags":["a","b","c"]`)
 

@@ -25,7 +25,7 @@ func TestTraces(t *testing.T) {
 		c.do(200, "PUT", 1, "/v1/buckets/c", `{"conflicts":"counter"}`, "Content-Type", "application/json")
 		c.do(200, "POST", 1, "/v1/buckets/c/keys/secret/add", `{"delta":1}`,
 			"Idempotency-Key", "secret", "X-Starling-Trace", "t")
-		c.wantSpans(1, `^add 200`, `/claim n. ok`, `/replicate n. ok`)
+		c.wantSpans(1, `^add 200`, `/read n. ok`, `/replicate n. ok`)
 
 		c.run("stop", slow)
 		c.runWith([]string{"STARLING_TEST_REPLICA_DELAY=300ms"}, "start", slow)
