@@ -40,8 +40,10 @@ type AddResult struct {
 	Value int64
 }
 
-// Add adds delta to a counter in a bucket whose conflict mode is "counter". Every increment is
-// counted exactly once, whichever node receives it. A counter that does not exist starts at 0.
+// Add adds delta to a counter in a bucket whose conflict mode is "counter". A counter that does not
+// exist starts at 0. An increment counts once, whichever nodes receive its attempts. On a busy
+// counter, an attempt that arrives late from a frozen or separated node may count again until the
+// owners have settled it.
 //
 // Add retries only while the cluster is guaranteed to recognize the increment as a duplicate.
 // Regardless of the deadline of ctx, it starts no attempt that could end more than 30 minutes after

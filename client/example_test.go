@@ -50,7 +50,7 @@ func counters() *httptest.Server {
 	}))
 }
 
-// Each increment counts exactly once, however often it is retried.
+// Each increment counts once, however often it is retried.
 func ExampleClient_Add() {
 	srv := counters()
 	defer srv.Close()

@@ -107,7 +107,7 @@ type PatchOptions struct {
 // PatchResult is the result of a successful [Client.Patch].
 type PatchResult struct {
 	WriteResult
-	// Data is the map after the patch, as JSON.
+	// Data is the map after the patch, as JSON. While owners are down, it may lack other edits.
 	Data []byte
 }
 

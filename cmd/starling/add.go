@@ -18,12 +18,13 @@ func newAddCommand(a *app) *cobra.Command {
 		Use:   "add BUCKET KEY DELTA",
 		Short: "Add to a counter",
 		Long: `Add an integer, which may be negative, to a counter and print the new value. The
-bucket must have been created with --conflicts counter. Every increment is counted
-exactly once, whichever node receives it. A new counter starts at 0.
+bucket must have been created with --conflicts counter. A new counter starts at 0.
+While owners of the key are down, the printed value may lack other increments.
 
 If the outcome of an increment is unknown, the error message says so. You can then
 safely repeat the command with the same --idempotency-key for up to 30 minutes
-after the first attempt.`,
+after the first attempt. The increment counts once, although a busy counter may
+briefly include a duplicate from a node that was unreachable.`,
 		Example: `  starling bucket create visits --conflicts counter
   starling add visits home 1
   starling add visits home -5 --consistency all

@@ -24,8 +24,9 @@ func newDeleteCommand(a *app) *cobra.Command {
 Otherwise the key is first read at the given consistency, and the values found are
 deleted. A concurrent write survives the delete, except in an lww bucket, where
 the later operation wins. Deleting a key that does not exist is not an error.
-Deleting a counter resets it to 0. In a map bucket, only the fields and members
-that are written concurrently survive.
+In a map or counter, only the concurrent edits survive: deleting a count of 10
+while another client adds 1 leaves 1. If a counter has had too many increments
+since --context was read, the delete fails. Subtract the amount read instead.
 
 With --prefix, the cluster deletes all keys that start with the prefix, in byte
 order. This requires the list and delete permissions on the whole prefix. If the

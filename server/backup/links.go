@@ -20,9 +20,8 @@ type Links interface {
 }
 
 // catchUpLinks waits for the other site of each linked bucket that can hold counters. A restore
-// cancels only the increments that it can read, so no delete may be in transit. Suppose that this
-// site has deleted a counter of 600 and rewinds it to 100, while the other site adds 1 to the 600.
-// The merged count would be 601.
+// removes only the increments that it can read. If this site rewound a counter to 100 while an
+// earlier increment of 500 was still in transit, the merged count would be 600.
 func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 	known := r.opts.Replica.Buckets()
 	names, _ := r.selectBuckets(known)
@@ -31,8 +30,8 @@ func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 		if b := known.Find(to); b.Link.IsPaired() && hasCounters(b) && !r.request.DryRun {
 			if err := r.opts.Links.CatchUp(ctx, to); err != nil {
 				return fmt.Errorf(
-					"bucket %s can be restored only while its link works, because deleted increments "+
-						"could otherwise return: %w; "+
+					"bucket %s can be restored only while its link works, because increments in transit "+
+						"would be added to the restored counts: %w; "+
 						"resume, repair or remove the link, or restore under another name with --bucket %[1]s=NEW; "+
 						"nothing was changed",
 					to, err)

@@ -530,10 +530,10 @@ paths:
         With a context, the delete removes the versions that the context covers. Without a
         context, it first reads the key at the same consistency and deletes the versions that it
         finds. `r` and `pr` are allowed only in that case, and `consistency=any` reads one
-        replica. If a delete is concurrent with a write, the written value survives, including
-        all of its parts in a bucket that merges values. With `conflicts=lww` or `redis`, the
-        later of the two wins instead, even if the delete found nothing. Deleting an absent key
-        succeeds. A deleted counter restarts at 0.
+        replica. If a delete is concurrent with a write, the written value survives. In a map or
+        counter, only the concurrent edit survives; `patchKey` describes such deletes. With
+        `conflicts=lww` or `redis`, the later of the two wins instead, even if the delete found
+        nothing. Deleting an absent key succeeds. A deleted counter restarts at 0.
       parameters:
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
@@ -574,10 +574,15 @@ paths:
 
         **Concurrency.** A patch, put or delete of a map removes what it has seen, and nothing
         else. With a context, it has seen what the read that returned the context saw. Without
-        one, it has seen what a read quorum holds. Concurrent edits of different fields therefore
+        one, it has seen what its own read finds. Concurrent edits of different fields therefore
         both survive, and an addition wins over a concurrent removal. Of concurrent values or
-        types for one field, the latest is shown. There is one exception: a counter that is
-        removed or overwritten while it is concurrently incremented keeps its whole count.
+        types for one field, the latest is shown. Numbers are compared by value.
+
+        **Removals.** Removing, deleting or setting a counter takes away only the increments that
+        the write has seen. If those have since been folded into one sum with later increments,
+        a write with a context gets 412 `map-changed`. Subtract the amount that was read instead.
+        A put, delete or removal without a context gets 503 `unreachable` if owners are down and
+        it reaches no copy of the data that it must remove.
 
         **Types.** A new array or number is a plain value until the first set operation or
         increment converts it. Writing an array to a set changes its members, and writing an
@@ -590,10 +595,13 @@ paths:
         two), the put gets 412 instead if both its client and another have changed what it read.
 
         **Retries.** A patch, put or delete with an `Idempotency-Key` counts once, provided that
-        the retry ends within 30 minutes of the start of the first request. It needs a majority of
-        the key's owners. A different request with the same idempotency key gets 422. Without an
-        `Idempotency-Key`, a write is attempted once, and needs only its consistency level. Writes
-        of maps never use sloppy quorums.
+        the retry ends within 30 minutes of the start of the first request. On a busy key, a
+        duplicate that arrives late from a frozen or separated node may count until the owners
+        have settled it, which needs no further request. A different request with the same
+        idempotency key gets 422. Without an `Idempotency-Key`, a write is attempted once.
+
+        **Quorums** are sloppy by default, so any W nodes accept a patch. While owners are down,
+        the returned map may be stale or partial.
 
         **Expiry.** If the request or the bucket has a `ttl`, the whole map expires after that
         time. Otherwise a patch keeps the map's expiry.
@@ -653,22 +661,18 @@ paths:
       summary: Add to a counter.
       description: |
         Requires a bucket with `conflicts=counter`; other buckets return 422. A new counter
-        starts at 0. Every increment is counted exactly once, in whatever order it reaches the
-        replicas. An increment takes no context. At least one owner of the key must be
-        reachable; fallbacks are not enough. That owner first reads the counter from a quorum, so
-        with `sloppy=false` at `quorum`, the increment sees every delete that was acknowledged
-        earlier at that level.
+        starts at 0. An increment takes no context. Quorums are sloppy by default, so any W nodes
+        accept an increment. While owners are down, the returned count may be stale or partial.
 
         If a request with an `Idempotency-Key` gets no response, or an error with
         `maybe_applied`, it can be retried with the same idempotency key, `delta` and `ttl`. It
         is counted once, provided that the retry ends within 30 minutes of the start of the
-        first request. A later retry may be counted again. `timeout` is limited to 10 s. A
-        majority of the key's owners must respond, because they record which increments have
-        been counted.
+        first request. A later retry may be counted again. `timeout` is limited to 10 s. On a
+        busy counter, a duplicate that arrives late from a frozen or separated node may count
+        until the owners have settled it, which needs no further request.
 
         Without an `Idempotency-Key`, the increment is attempted once and is not recorded for
-        deduplication. One owner is enough, but the request cannot safely be retried if
-        `maybe_applied` is true.
+        deduplication. The request cannot safely be retried if `maybe_applied` is true.
 
         If the request or the bucket has a `ttl`, the whole counter expires with its latest
         increment.
@@ -4032,7 +4036,9 @@ components:
         `context-not-visible`: no reachable replica has all the writes covered by the read's
         context. `condition-failed`: the key in a linearizable bucket does not meet the
         request's condition, and no attempt with this `Idempotency-Key` was applied.
-        `map-changed`: a put cannot be merged into a large map that has changed since the read.
+        `map-changed`: a put cannot be merged into a large map that has changed since the read,
+        or a write cannot remove or set a counter, because the increments that its context covers
+        have been folded into one sum with later increments.
       headers:
         ETag: {$ref: '#/components/headers/Version'}
         Starling-Fence: {$ref: '#/components/headers/Fence'}
@@ -4084,8 +4090,11 @@ components:
         `feed-unavailable`: the node is cut off from the other members or behind them, or not
         every member has enabled the bucket's change feed yet.
 
-        `counter-busy`: nodes became unavailable while counting increments that were then
-        retried. A counter tracks up to 8192 such increments, until all nodes are up or removed.
+        `counter-busy`: a map or counter has 8,192 unsettled writes with an `Idempotency-Key`.
+        It accepts more once a majority of its owners is reachable.
+
+        `unreachable` also means that a write to a map or counter reached no copy of the data
+        that it must remove.
 
         `overloaded`: the node has reached its limit of concurrent requests or of in-flight
         bytes. If the body's length is known, the request is rejected before the body is read.
@@ -4477,7 +4486,7 @@ components:
           description: |
             Whether fallback nodes may be used in place of owners that are down. Applies to
             requests without a `sloppy` parameter and to all Redis commands. The default is
-            false if `conflicts` is `map`, `redis` or `linearizable`, and true otherwise.
+            false if `conflicts` is `redis` or `linearizable`, and true otherwise.
             Responses contain the effective value.
         ttl: {type: [string, 'null'], description: 'The TTL of values that are written without one, from 1s to 3650d. If null, they never expire.', example: 24h}
         max_siblings: {type: [integer, 'null'], minimum: 1, maximum: 10000, description: The maximum number of siblings per key. The node's limit applies if it is lower.}

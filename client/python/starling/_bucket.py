@@ -174,7 +174,7 @@ class AsyncBucket:
         """Add a 64-bit integer to a key in a counter bucket, and return the count.
 
         The count may not yet include increments at other nodes. Calls with the same `idempotency_key`
-        count once within 30 minutes.
+        count once within 30 minutes, although a busy counter may briefly include a late duplicate.
         """
         response = await self._routes.write(
             Call(self._cluster), "POST", key, {"delta": delta}, ttl=ttl, idempotency_key=idempotency_key

@@ -74,7 +74,7 @@ func (j *evaluation) checkQuorums() {
 			"Reads with consistency=one succeed if an owner is up."
 		if fallbacks {
 			impact = "Reads of these keys may fail or miss recent writes. Fallback nodes accept most writes, " +
-				"but increments and writes with sloppy=false fail."
+				"but writes with sloppy=false fail."
 		}
 		if ownerless > 0 {
 			impact += fmt.Sprintf(
