@@ -183,7 +183,7 @@ func TestDeletePrefixIsStrictForMapsAndCounters(t *testing.T) {
 		f := serve(t, store.install)
 		f.declare("b", bucket.Properties{Mode: mode, Sloppy: bucket.SloppyTrue})
 
-		wantDeleted(t, f.do("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 1, "")
+		wantDeleted(t, f.doAndStay("DELETE", "/v1/buckets/b/keys?prefix=k&confirm=b", ""), 1, "")
 		if !store.wasStrict {
 			t.Errorf("the delete in a %s bucket was sloppy", mode)
 		}
