@@ -144,7 +144,7 @@ func TestRemovalWithoutACopyFails(t *testing.T) {
 		fallback := c.others(owners)[0]
 		c.onEach("stop", owners...)
 
-		const noCopy = "cannot find the data that it must remove"
+		const noCopy = "has not found the data that it must remove"
 		wantIn(t, c.do(503, "DELETE", fallback, k.path(), ""), noCopy)
 		if k.mode == "map" {
 			wantIn(t, c.do(503, "PATCH", fallback, k.path(), `{"n":null}`), noCopy)
