@@ -218,7 +218,7 @@ func TestWaitDeliversTheCorrectionOfALateDuplicate(t *testing.T) {
 		defer stop()
 
 		f.want(time.Second, k.text(correct+100))
-		f.want(time.Second, k.text(correct))
+		f.want(3*time.Second, k.text(correct)) // A ballot that fails is retried after a second.
 	})
 }
 
