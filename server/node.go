@@ -51,6 +51,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Machine overrides the network, disk and clock, for example in tests.
 	Machine Machine
+	// SettleAt overrides [coordinator.Options.SettleAt] in tests.
+	SettleAt int
 }
 
 // Node is a member of a cluster. Create it with [New] and start it with [Node.Run].
@@ -58,6 +60,7 @@ type Node struct {
 	cfg      config.Config
 	machine  Machine
 	version  string
+	settleAt int
 	started  time.Time
 	log      *slog.Logger
 	registry *prometheus.Registry
@@ -155,6 +158,7 @@ func New(o Options) (*Node, error) {
 		cfg:       o.Config,
 		machine:   o.Machine.withDefaults(),
 		version:   o.Version,
+		settleAt:  o.SettleAt,
 		started:   time.Now(),
 		log:       o.Logger,
 		listeners: map[string]net.Listener{},
@@ -347,6 +351,7 @@ func (n *Node) coordinatorOptions(admission *admit.Controller) coordinator.Optio
 			n.exchanger.HintDropped(target, partition)
 		},
 		Tracer:   n.tracer,
+		SettleAt: n.settleAt,
 		Logger:   n.log,
 		Metrics:  n.registry,
 		PeerName: n.peerName,
