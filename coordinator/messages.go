@@ -34,6 +34,8 @@ var (
 		rpc.Message(codeSettleRequest), rpc.Message(codeSettleReply))
 	operationsMethod = rpc.NewMethod(25, "operations", rpc.Bulk,
 		rpc.Message(codeOperationsRequest), rpc.Message(codeOperationsPage))
+	pushOperationsMethod = rpc.NewMethod(66, "push_operations", rpc.Bulk, rpc.Message(codeOperationsPush), rpc.None)
+
 	countMethod   = rpc.NewMethod(65, "count", rpc.Bulk, rpc.Message(codeCountRequest), rpc.Message(codeCensusPage))
 	proposeMethod = rpc.NewMethod(70, "propose", rpc.Interactive,
 		rpc.Message(codeProposeRequest), rpc.Message(codeDecision))
@@ -62,6 +64,7 @@ func (c *Coordinator) Handlers() []rpc.Handler {
 		readMethod.Handle(c.HandleRead), replicateMethod.HandleHeld(c.handleReplicateAsync),
 		forwardMethod.Handle(c.HandleForward),
 		settleMethod.Handle(c.HandleSettle), operationsMethod.Handle(c.HandleOperations),
+		pushOperationsMethod.Handle(c.handlePushOperations),
 		proposeMethod.Handle(c.handlePropose), voteMethod.HandleHeld(c.handleVote),
 		readBatchMethod.Handle(c.HandleReadBatch), replicateBatchMethod.Handle(c.HandleReplicateBatch),
 		forwardBatchMethod.Handle(c.HandleForwardBatch),
@@ -468,6 +471,11 @@ func codeOperation(c *rpc.Codec, x *object.Operation) {
 func codeOperationsPage(c *rpc.Codec, a *OperationsPage) {
 	rpc.List(c, 1, &a.Operations, MaxOperations, codeOperation)
 	rpc.Number(c, 2, &a.Done, ring.MaxPartitions)
+}
+
+func codeOperationsPush(c *rpc.Codec, q *operationsPush) {
+	rpc.One(c, 1, &q.Partition, (*rpc.Codec).PartitionVersion)
+	rpc.One(c, 2, &q.Page, codeOperationsPage)
 }
 
 // codeScanRequest encodes the partitions and their placement hashes as two lists of equal length.

@@ -345,6 +345,12 @@ func messages() []rpctest.Message {
 			OperationsPage{Operations: []object.Operation{testOperation, testOperation}, Done: 1},
 			operationsMethod.Reply,
 		),
+		rpctest.Of("operations-push",
+			operationsPush{
+				Partition: ring.PartitionVersion{Partition: 1023, PlacementHash: 1},
+				Page:      OperationsPage{Operations: []object.Operation{testOperation}, Done: 1},
+			},
+			pushOperationsMethod.Request),
 		rpctest.Of("inspect-request", testRef, inspectMethod.Request),
 		rpctest.Of("inspect-reply", testInspectReply(), inspectMethod.Reply),
 		rpctest.Of("status-reply-leaving", testStatus(), statusMethod.Reply),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"starling/internal/rpc"
 	"starling/ring"
@@ -17,6 +18,9 @@ const MaxOperations = 4096
 
 // operationsPageBytes is the total size of the records at which a page ends early.
 const operationsPageBytes = 1 << 20
+
+// pushTimeout limits the delivery of one page of records.
+const pushTimeout = 30 * time.Second
 
 // OperationsRequest asks an owner for the idempotency records in the given
 // partitions. If After is not zero, the first partition resumes after that record.
@@ -101,6 +105,44 @@ func (c *Coordinator) ImportOperations(
 	return imported, nil
 }
 
+// An operationsPush delivers a page of one partition's idempotency records to an owner.
+type operationsPush struct {
+	Partition ring.PartitionVersion
+	Page      OperationsPage
+}
+
+// PushOperations copies this node's idempotency records of a partition to its owners, and returns
+// once they are durable. A replica that leaves without a successor must call it after it has handed
+// over its objects, because the remaining owners may have missed a ballot.
+func (c *Coordinator) PushOperations(ctx context.Context, partition ring.PartitionVersion, owners []ring.NodeID) error {
+	req := OperationsRequest{Partitions: []ring.PartitionVersion{partition}}
+
+	for {
+		page, err := c.HandleOperations(ctx, req)
+		if err != nil || len(page.Operations) == 0 {
+			return err
+		}
+
+		for _, owner := range owners {
+			callCtx, cancel := context.WithTimeout(ctx, pushTimeout)
+			_, err := pushOperationsMethod.Call(callCtx, c.opts.Peers, owner, operationsPush{partition, page})
+			cancel()
+			if err != nil {
+				return err
+			}
+		}
+
+		if page.Done > 0 {
+			return nil
+		}
+		req.After = page.Operations[len(page.Operations)-1]
+	}
+}
+
+func (c *Coordinator) handlePushOperations(_ context.Context, push operationsPush) (struct{}, error) {
+	return struct{}{}, c.mergeOperations([]ring.PartitionVersion{push.Partition}, push.Page)
+}
+
 // ReadOperations returns all idempotency records that another replica has for a partition. It
 // returns [replica.ErrStaleRing] if the two nodes have different placement hashes for it.
 func (c *Coordinator) ReadOperations(
@@ -155,10 +197,10 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 			})
 			return err
 		})
-		c.settler.requestScan(op.Ref.Partition)
 		if err != nil && !errors.Is(err, replica.ErrGone) {
 			return err
 		}
+		c.settler.requestScan(op.Ref.Partition)
 	}
 
 	return wait() // Syncing the last record also syncs all earlier ones.

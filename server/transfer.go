@@ -21,14 +21,12 @@ func (n *Node) assembleTransfer() (err error) {
 	}
 
 	n.bootstrapper, err = antientropy.NewBootstrapper(antientropy.BootstrapperOptions{
-		Replica:    n.local,
-		Peers:      n.transport,
-		Membership: members{n},
-		RateLimit:  n.transferLimit,
-		Pressure:   n.pressure,
-		HandOver: func(ctx context.Context, c ring.PartitionVersion, owners []ring.NodeID) error {
-			return n.reclaimer.HandOver(ctx, c, owners) // the reclaimer is created below
-		},
+		Replica:       n.local,
+		Peers:         n.transport,
+		Membership:    members{n},
+		RateLimit:     n.transferLimit,
+		Pressure:      n.pressure,
+		HandOver:      n.handOverPartition,
 		FetchMetadata: n.copyPartitionState,
 		HasForcedRemoval: func() bool {
 			m := cluster{n}.Map()
@@ -53,6 +51,14 @@ func (n *Node) assembleTransfer() (err error) {
 	})
 
 	return err
+}
+
+// handOverPartition sends the objects and the idempotency records of a partition to its owners.
+func (n *Node) handOverPartition(ctx context.Context, partition ring.PartitionVersion, owners []ring.NodeID) error {
+	if err := n.reclaimer.HandOver(ctx, partition, owners); err != nil {
+		return err
+	}
+	return n.coord.PushOperations(ctx, partition, owners)
 }
 
 // copyPartitionState copies the idempotency records and the lists of lost keys for the given

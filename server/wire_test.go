@@ -48,7 +48,7 @@ func TestMethods(t *testing.T) {
 		{Number: 58, Name: "backup_hints", Class: bulk}, {Number: 59, Name: "backup_read", Class: bulk},
 		{Number: 60, Name: "backup_write", Class: bulk},
 		{Number: 61, Name: "backup_jobs"},
-		{Number: 65, Name: "count", Class: bulk},
+		{Number: 65, Name: "count", Class: bulk}, {Number: 66, Name: "push_operations", Class: bulk},
 		{Number: 70, Name: "propose"}, {Number: 71, Name: "vote"},
 		{Number: 75, Name: "subscribe"}, {Number: 76, Name: "notifications"},
 		{Number: 77, Name: "journal"},
