@@ -40,6 +40,8 @@ type Options struct {
 	// two initial nodes create the cluster. Firewalled blocks all traffic on the first network.
 	Networks   int
 	Firewalled bool
+	// SettleAt is passed to [server.Options].
+	SettleAt int
 	// Seed seeds the random network delays.
 	Seed uint64
 	// Log returns the logger for a node. If Log is nil, the nodes do not log.
@@ -253,8 +255,9 @@ func (c *Cluster) boot(i int, disk *vfs.MemFS, settings ...string) error {
 	}
 
 	o := server.Options{
-		Config:  cfg,
-		Version: "sim",
+		Config:   cfg,
+		Version:  "sim",
+		SettleAt: c.o.SettleAt,
 		Machine: server.Machine{
 			Listen:      m.host.listen,
 			Dial:        m.host.dial,

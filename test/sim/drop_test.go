@@ -17,9 +17,14 @@ import (
 const declareLinearizable = `{"conflicts":"linearizable"}`
 
 func withCluster(t *testing.T, nodes int, test func(c *Cluster), settings ...string) {
-	cryptotest.SetGlobalRandom(t, 1)
+	withClusterOf(t, Options{Nodes: nodes, Settings: settings}, test)
+}
+
+func withClusterOf(t *testing.T, o Options, test func(c *Cluster)) {
+	o.Seed = 1
+	cryptotest.SetGlobalRandom(t, o.Seed)
 	synctest.Test(t, func(t *testing.T) {
-		c := New(t, Options{Nodes: nodes, Seed: 1, Settings: settings})
+		c := New(t, o)
 		defer c.StopAll()
 		test(c)
 	})

@@ -285,8 +285,7 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 			}
 		}
 
-		// The increment undoes the delete, so a restore in between would start from the wrong
-		// count.
+		// A restore during the cut would miss the write at the other site.
 		setReachable(false, a)
 		a.deleteKey("k")
 		b.increment("b", 1)
@@ -298,7 +297,7 @@ func TestLinkedCounterIsRestoredOnce(t *testing.T) {
 		}
 
 		setReachable(true, a)
-		awaitValues(map[string]string{"k": "101"}, a, b)
+		awaitValues(map[string]string{"k": "1"}, a, b)
 
 		// Both sites restore at once over a slow link.
 		var restores sync.WaitGroup

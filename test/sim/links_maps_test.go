@@ -249,8 +249,8 @@ func TestLinkedMapsThroughRestoresAndRingChanges(t *testing.T) {
 		b.Join()
 		m.add(b, cartTTL, "tea", "ada-1", "ada-new", "bob-1")
 
-		// The delete has not seen the tea, and a concurrent increment keeps the whole count.
-		m.carts["ada-1"] = cart{3, []string{"tea"}, time.Now().Add(cartTTL)}
+		// The delete has not seen the tea and its increment.
+		m.carts["ada-1"] = cart{1, []string{"tea"}, time.Now().Add(cartTTL)}
 		setReachable(true, a, b)
 		m.check("a delete by prefix during a cut and two joins")
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
+	"time"
 
 	"starling/client"
 )
@@ -13,7 +14,10 @@ import (
 func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 	const path, bytesPerRestart = "/v1/buckets/b/keys/cart", 32
 	restarts, editsPerRestart := sized(10, 100), sized(20, 1000)
-	withCluster(t, 3, func(c *Cluster) {
+
+	// Settling every write keeps the varying length of the log out of the measurement.
+	o := Options{Nodes: 3, SettleAt: 1, Settings: []string{fewPartitions, "STARLING_TOMBSTONES_MIN_AGE=0"}}
+	withClusterOf(t, o, func(c *Cluster) {
 		c.declare("b", `{"conflicts":"map"}`)
 		edits := 0
 		addAndRemove := func(n int) {
@@ -26,6 +30,7 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 				}
 				edits++
 			}
+			time.Sleep(settleTime)
 		}
 
 		firstOwner := func() client.ExplainedReplica {
@@ -68,5 +73,5 @@ func TestMapGrowsOnlyWithUncleanRestarts(t *testing.T) {
 			c.t.Errorf("the map has %d siblings, want one that has grown by at most %d bytes",
 				len(after.Siblings), restarts*bytesPerRestart)
 		}
-	}, fewPartitions, "STARLING_TOMBSTONES_MIN_AGE=0")
+	})
 }

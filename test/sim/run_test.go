@@ -32,11 +32,14 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 		nodes 3
 		for 5s
 		keys 1s
+		settle 4
 		client own strict a every 60ms
 		client careful strict a every 60ms
 		client session sloppy b every 60ms
 		client edit strict maps every 120ms
 		client trim strict maps every 120ms
+		client count sloppy counters every 120ms
+		client reset sloppy counters every 250ms
 		batch careful strict d every 250ms
 		pipelines 1
 		registers 2
@@ -124,6 +127,7 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 		Nodes:    s.Nodes,
 		Networks: s.Networks,
 		Seed:     s.Seed,
+		SettleAt: s.SettleAt,
 		Beside:   beside,
 		Log: func(i int) *slog.Logger {
 			return slog.New(slog.NewTextHandler(nodeLog{r, r.nodeBase + i}, nil))
@@ -221,7 +225,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
 	}
 
-	isHealed := r.eventually("the cluster has healed", r.checkHealed)
+	isHealed := r.eventually("the cluster has healed", r.checkHealed) && r.awaitSettling()
 	finishReaders(isHealed)
 	if isHealed {
 		registers.Finish(r.t.Context())
@@ -232,6 +236,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 			}
 		}
 
+		r.repeatOldWrites()
 		r.countMapWrites()
 		if s.HasMaps() && !r.ledger.History.HintsOnly { // Nothing is purged without anti-entropy.
 			r.Count("maps purged and reused", r.ledger.ReusePurgedMaps(r.t.Context(), r.anyNode))
@@ -249,6 +254,35 @@ func (r *run) awaitLastWrites() {
 	time.Sleep(2 * scenario.Timeout)
 	if r.s.MapTTL > 0 {
 		time.Sleep(r.s.MapTTL + r.ledger.History.Skew)
+	}
+}
+
+// settleTime is how long a healed cluster may take to cancel the late runs of maps and counters. It
+// is far shorter than the interval of the periodic scan, so a lost trigger is a violation.
+const settleTime = 3 * time.Second
+
+// awaitSettling gives a healed cluster settleTime, and reports whether its replicas agree again.
+func (r *run) awaitSettling() bool {
+	if !slices.ContainsFunc(r.ledger.History.Calls, func(c *oracle.Call) bool { return c.Map != nil }) {
+		return true
+	}
+
+	time.Sleep(settleTime)
+	return r.eventually("the cluster has settled", r.checkHealed)
+}
+
+// repeatOldWrites replays writes of maps and counters after the final reads, and repeats the final
+// reads of their keys.
+func (r *run) repeatOldWrites() {
+	keys := r.ledger.RepeatOldWrites(r.t.Context(), func(site int) int { return r.sites()[site].anyNodeInHistory() })
+	r.Count("writes repeated after healing", len(keys))
+
+	for _, key := range keys {
+		for _, site := range r.sites() {
+			if !site.readOwners(key) {
+				return
+			}
+		}
 	}
 }
 
@@ -297,7 +331,7 @@ func (r *run) startFaults(all *sync.WaitGroup) {
 // countMapWrites counts the acknowledged writes of maps by the faults that they were exposed to.
 func (r *run) countMapWrites() {
 	for _, c := range r.ledger.History.Calls {
-		if c.Map == nil || c.Kind == oracle.Get || c.Outcome != oracle.Acknowledged {
+		if c.Bucket != scenario.Maps || c.Map == nil || c.Kind == oracle.Get || c.Outcome != oracle.Acknowledged {
 			continue
 		}
 

@@ -167,6 +167,7 @@ func (r *run) runSites(s scenario.Scenario) {
 	finishReaders(isHealed)
 	if isHealed {
 		r.readAllSites()
+		r.repeatOldWrites()
 	}
 	r.Report(r.ledger.History.Check()...)
 }
@@ -202,6 +203,12 @@ func (r *run) injectLinkFault(f scenario.LinkFault) {
 	apply(+1)
 	time.Sleep(f.For)
 	apply(-1)
+
+	// A restore waits for the link, so it cannot leave a failed attempt to resume to awaitSites.
+	if f.Kind == scenario.LinkPause && r.backupTarget != "" {
+		resume := r.second.adminRequest("POST", "/v1/links/"+scenario.Maps+"/resume", "")
+		r.eventuallyWithin(3*healTime, "the link of the maps is resumed", resume)
+	}
 }
 
 // postToLinks makes one attempt to pause or resume the links of the given buckets.

@@ -66,8 +66,9 @@ func Run(s scenario.Scenario, timeline io.Writer) scenario.Result {
 	w.history.HintsOnly = false
 	w.createCluster()
 
+	s.MapTTL = 0 // This layer stores increments as plain values, which renew nothing.
 	for _, u := range s.Users() {
-		if u.Bucket != scenario.Maps {
+		if u.Bucket != scenario.Maps && u.Workload != scenario.Reset {
 			w.busy++
 			w.runUser(u)
 		}

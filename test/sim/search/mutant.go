@@ -27,6 +27,8 @@ type mutant struct {
 	// needs lists regular expressions that select the scenarios able to trigger the bug. A scenario
 	// is skipped unless it matches all of them.
 	needs []*regexp.Regexp
+	// saved is the name of the regression scenario that replaces the generated ones, if it exists.
+	saved string
 	edits []*edit
 }
 
@@ -34,9 +36,13 @@ func allMutants() (list []mutant) {
 	for _, text := range strings.Split(readEmbedded("mutants.edits"), "\n= ")[1:] {
 		lines := strings.SplitN(text, "\n", 3)
 		words := strings.Fields(lines[0])
-		m := mutant{name: words[0], layer: words[1], description: lines[1]}
+		m := mutant{name: words[0], layer: words[1], description: lines[1], saved: words[0] + ".scenario"}
 		for _, pattern := range words[2:] {
-			m.needs = append(m.needs, regexp.MustCompile(`\b(`+pattern+`)\b`))
+			if strings.HasSuffix(pattern, ".scenario") {
+				m.saved = pattern
+			} else {
+				m.needs = append(m.needs, regexp.MustCompile(`\b(`+pattern+`)\b`))
+			}
 		}
 		m.edits = parseEdits(strings.ReplaceAll(lines[2], "PLANTED", fmt.Sprintf("(activeMutant == %q)", m.name)))
 		list = append(list, m)
@@ -94,8 +100,11 @@ func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
 
 // scenarios returns the first n scenarios that can trigger the mutant.
 func (m mutant) scenarios(n int) (list []scenario.Scenario) {
-	if s, err := loadScenario(filepath.Join(regressionDir, m.name+".scenario")); err == nil {
+	if s, err := loadScenario(filepath.Join(regressionDir, m.saved)); err == nil {
 		return withConsecutiveSeeds(s, n)
+	}
+	if m.saved != m.name+".scenario" { // The file was named explicitly, but is missing or invalid.
+		return nil
 	}
 
 	for seed := uint64(1); len(list) < n && seed < 1e5; seed++ {

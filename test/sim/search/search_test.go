@@ -9,8 +9,9 @@ import (
 
 // A change to a line that a mutant edits therefore fails make test.
 func TestMutantEditsApply(t *testing.T) {
+	t.Chdir("../../..")
 	o := overlay{}
-	if err := o.injectMutants("../../.."); err != nil {
+	if err := o.injectMutants("."); err != nil {
 		t.Fatal(err)
 	}
 

@@ -27,14 +27,7 @@ func (l *Ledger) RunBatches(ctx context.Context, users []*scenario.User, until t
 			c := u.Next(l.History, l.Recorder.Now())
 			l.mu.Unlock()
 
-			calls.Go(func() {
-				l.callWith(ctx, c, func() (int, sender) {
-					if len(c.Tries) == 0 {
-						return first, b.send
-					}
-					return node(), l.sendAlone
-				})
-			})
+			calls.Go(func() { l.callWith(ctx, c, first, b.send, node) })
 		}
 
 		calls.Wait()
@@ -151,5 +144,5 @@ func (l *Ledger) sendAlone(ctx context.Context, r Request) Response { return Sen
 
 // Call executes c, retrying on the nodes that the node function selects, and records the outcome.
 func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
-	l.callWith(ctx, c, func() (int, sender) { return node(), l.sendAlone })
+	l.callWith(ctx, c, node(), l.sendAlone, node)
 }

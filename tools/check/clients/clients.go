@@ -18,14 +18,9 @@ import (
 	"starling/tools/check/scenario"
 )
 
-const (
-	// maxSingleAttempt is a latency threshold. A write that takes longer may have been retried
-	// internally by the server.
-	maxSingleAttempt = 15 * time.Millisecond
-	// maxAdds limits the increments per counter. The i-th increment adds 4^i, so the base-4 digits
-	// of the sum show how many times each increment was applied.
-	maxAdds = 31
-)
+// maxSingleAttempt is a latency threshold. A write that takes longer may have been retried
+// internally by the server.
+const maxSingleAttempt = 15 * time.Millisecond
 
 // Ballast is the name of a bucket of large values that are written once, so that sstables have
 // several blocks.
@@ -66,24 +61,24 @@ type Options struct {
 type Ledger struct {
 	Options
 
-	mu        sync.Mutex
-	keys      [][2]string
-	contexts  map[int]string   // the causal context of each response, by call ID
-	adds      map[string][]int // the IDs of the increment calls, by key
-	edits     map[string][]int // the IDs of the edits, by the key of their map
-	documents map[int]string   // the map in each response, by call ID
-	aliases   map[string]int   // maps the value of each put recorded with BeginExternal to its call ID
+	mu         sync.Mutex
+	keys       [][2]string
+	contexts   map[int]string      // the causal context of each response, by call ID
+	increments map[[2]string][]int // the IDs of the calls that increment a map or counter, by bucket and key
+	requests   map[int]Request     // the writes of maps and counters, by call ID
+	documents  map[int]string      // the map in each response, by call ID
+	aliases    map[string]int      // maps the value of each put recorded with BeginExternal to its call ID
 }
 
 // New returns a Ledger with no calls.
 func New(o Options) *Ledger {
 	return &Ledger{
-		Options:   o,
-		contexts:  map[int]string{},
-		adds:      map[string][]int{},
-		edits:     map[string][]int{},
-		documents: map[int]string{},
-		aliases:   map[string]int{},
+		Options:    o,
+		contexts:   map[int]string{},
+		increments: map[[2]string][]int{},
+		requests:   map[int]Request{},
+		documents:  map[int]string{},
+		aliases:    map[string]int{},
 	}
 }
 
@@ -139,37 +134,33 @@ func value(bucket string, id int) string {
 	return strconv.Itoa(id) + strings.Repeat(".", padding)
 }
 
-// encode builds the HTTP request for a call.
-func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []string) {
+// encode builds the HTTP request for a call. Its URL lacks the address of a node.
+func (l *Ledger) encode(c *oracle.Call) Request {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if c.Kind == oracle.Add && len(l.adds[c.Key]) == maxAdds {
-		c.Kind = oracle.Get
-	}
-
-	method = strings.ToUpper(string(c.Kind))
-	path = "/v1/buckets/" + c.Bucket + "/keys/" + c.Key
-	query := queries[c.Level]
+	var body string
 	switch {
+	case c.Bucket == scenario.Counters:
+		body = l.encodeCounterCall(c)
 	case c.Map != nil:
 		body = l.encodeMapCall(c)
-		if c.Kind != oracle.Get && c.Level == oracle.Strict {
-			query = queries[oracle.Sloppy] // A write of a map must be strict by default.
-		}
-	case c.Kind == oracle.Add:
-		method = "POST"
-		path = path + "/add"
-		body = fmt.Sprintf(`{"delta":%d}`, int64(1)<<(2*len(l.adds[c.Key])))
-		l.adds[c.Key] = append(l.adds[c.Key], c.ID)
 	case c.Kind == oracle.Put:
 		body = value(c.Bucket, c.ID)
 	}
 
-	path += "?" + query + "&timeout=" + scenario.Timeout.String()
+	method := strings.ToUpper(string(c.Kind))
+	path := "/v1/buckets/" + c.Bucket + "/keys/" + c.Key
+	if c.Kind == oracle.Add {
+		method, path = "POST", path+"/add"
+	}
+
+	path += "?" + queries[c.Level] + "&timeout=" + scenario.Timeout.String()
 	if c.TTL > 0 {
 		path += "&ttl=" + c.TTL.String()
 	}
+
+	var header []string
 	if c.Context > 0 || c.Kind == oracle.Put && !c.Blind {
 		header = append(header, "X-Starling-Context", l.contexts[c.Context])
 	}
@@ -179,12 +170,16 @@ func (l *Ledger) encode(c *oracle.Call) (method, path, body string, header []str
 		if mayRetry(c) {
 			header = append(header, "Idempotency-Key", fmt.Sprint(c.ID, "-", c.Began.Milliseconds()))
 		}
-		if key := [2]string{c.Bucket, c.Key}; !slices.Contains(l.keys, key) {
+		if key := keyOf(c); !slices.Contains(l.keys, key) {
 			l.keys = append(l.keys, key)
 		}
 	}
 
-	return method, path, body, header
+	r := Request{method, path, body, header}
+	if c.Map != nil && c.Kind != oracle.Get {
+		l.requests[c.ID] = r
+	}
+	return r
 }
 
 // decode records the context and the values of a successful response.
@@ -206,15 +201,6 @@ func (l *Ledger) decode(c *oracle.Call, a Response) {
 	case c.Kind != oracle.Get || a.Status == http.StatusNotFound:
 	case c.Bucket == scenario.Registers && a.Status == http.StatusOK:
 		c.Values = []int{l.aliases[string(a.Body)]}
-	case c.Bucket == scenario.Counters:
-		sum, err := strconv.ParseUint(strings.TrimSpace(string(a.Body)), 10, 64)
-		for _, id := range l.adds[c.Key] {
-			c.Values = append(c.Values, slices.Repeat([]int{id}, int(sum%4))...)
-			sum = sum / 4
-		}
-		if err != nil || sum > 0 {
-			c.Values = append(c.Values, 0)
-		}
 	case a.Status == http.StatusOK:
 		show(string(a.Body))
 	default:
@@ -226,65 +212,115 @@ func (l *Ledger) decode(c *oracle.Call, a Response) {
 
 // RunUser executes the calls of u one after another, until the given time or until ctx is done.
 func (l *Ledger) RunUser(ctx context.Context, u *scenario.User, until time.Duration, node func() int) {
+	var repetitions sync.WaitGroup
+	defer repetitions.Wait()
+
 	for sleep.For(ctx, u.Pause()) == nil && l.Recorder.Now() < until {
 		l.mu.Lock()
 		c := u.Next(l.History, l.Recorder.Now())
 		l.mu.Unlock()
 		l.Call(ctx, c, node)
+
+		if duplicationOf(c) == repeatLater && c.Outcome == oracle.Acknowledged {
+			delay := scenario.RandomDuration(u.Rand, 0, scenario.RetryWindow)
+			repetitions.Go(func() { l.repeat(ctx, c, delay, node) })
+		}
 	}
 }
 
-// callWith implements Call. route selects the node for each attempt, and the way to send it.
-func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, route func() (node int, send sender)) {
-	method, path, body, header := l.encode(c)
-	outcome := oracle.Rejected
-	shouldTry := func() bool {
-		retryable := outcome == oracle.Rejected || outcome == oracle.Unknown && mayRetry(c)
-		return retryable && len(c.Tries) < scenario.Tries && l.Recorder.Now() < c.Began+scenario.RetryWindow
+// isSuccess reports whether a acknowledges c.
+func isSuccess(c *oracle.Call, a Response) bool {
+	return a.Status/100 == 2 ||
+		c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound)
+}
+
+// try sends one request of c to a node, and reports an unexpected status as a violation.
+func (l *Ledger) try(ctx context.Context, c *oracle.Call, at int, send sender, r Request) (oracle.Try, Response) {
+	ctx, cancel := context.WithTimeout(ctx, scenario.RetryWindow)
+	defer cancel()
+
+	began := l.Recorder.Now()
+	r.URL = l.URL(at) + r.URL
+	a := send(ctx, r)
+	took := l.Recorder.Now() - began
+
+	isExpected := isSuccess(c, a) || a.isInDoubt() || slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status)
+	if !isExpected && (c.Bucket != scenario.Scratch || c.Context == 0) {
+		l.Recorder.Violatef(oracle.Failed, "n%d responded to #%d with status %d: %s", at, c.ID, a.Status, a.Body)
 	}
 
-	for shouldTry() {
-		at, send := route()
-		c.Site = at / SiteStride
-		began := l.Recorder.Now()
-		header := slices.Clip(header)
+	return oracle.Try{
+		Node:      at,
+		Began:     began,
+		Took:      took,
+		Response:  a.String(),
+		Stalled:   l.StalledSince(at, began),
+		MayLinger: a.isInDoubt() || took > maxSingleAttempt || l.FaultsChangedSince(began),
+	}, a
+}
+
+// tryUntilAcknowledged sends r until it succeeds or may no longer be retried. The other arguments
+// are those of callWith.
+func (l *Ledger) tryUntilAcknowledged(
+	ctx context.Context, c *oracle.Call, r Request, at int, send sender, node func() int,
+) oracle.Outcome {
+	outcome := oracle.Rejected
+	var ageMS int64 // It must be 0 on the first attempt, or the server treats that as a retry.
+
+	for {
+		attempt := r
 		if c.Kind != oracle.Get && mayRetry(c) {
-			// The age must be 0 on the first attempt, or the server treats it as a retry.
-			var age int64
-			if len(c.Tries) > 0 {
-				age = max((began - c.Began).Milliseconds(), int64(len(c.Tries)))
-			}
-			header = append(header, "Idempotency-Age", fmt.Sprint(age))
+			attempt = r.withAge(ageMS)
 		}
 
-		try, cancel := context.WithTimeout(ctx, scenario.RetryWindow)
-		a := send(try, Request{method, l.URL(at) + path, body, header})
-		cancel()
+		try, a := l.try(ctx, c, at, send, attempt)
+		c.Tries = append(c.Tries, try)
 
-		c.Tries = append(c.Tries, oracle.Try{
-			Node:     at,
-			Took:     l.Recorder.Now() - began,
-			Response: a.String(),
-			Stalled:  l.StalledSince(at, began),
-		})
 		switch {
-		case a.Status/100 == 2 && c.Map != nil && c.Kind != oracle.Get &&
-			mayRetry(c) && len(c.Tries) == 1 && c.ID%repeatOneIn == 0:
+		case isSuccess(c, a) && len(c.Tries) == 1 && duplicationOf(c) == discardResponse:
 			outcome = oracle.Unknown
-			_ = sleep.For(ctx, repeatDelay) // If ctx has ended, the next attempt fails.
-		case a.Status/100 == 2,
-			c.Kind == oracle.Get && (a.Status == http.StatusMultipleChoices || a.Status == http.StatusNotFound):
-			outcome = oracle.Acknowledged
+			_ = sleep.For(ctx, discardDelay) // If ctx has ended, the next attempt fails.
+		case isSuccess(c, a):
 			l.decode(c, a)
 			if l.Acknowledged != nil {
 				l.Acknowledged(c, a)
 			}
-		case a.Status == 0 && a.String() != "connection refused", a.parseBody().MaybeApplied:
+			return oracle.Acknowledged
+		case a.isInDoubt():
 			outcome = oracle.Unknown
-		case !slices.Contains([]int{0, 409, 412, 503, 504, 507}, a.Status) &&
-			(c.Bucket != scenario.Scratch || c.Context == 0):
-			l.Recorder.Violatef(oracle.Failed, "n%d responded to #%d with status %d: %s", at, c.ID, a.Status, a.Body)
 		}
+
+		isExhausted := len(c.Tries) == scenario.Tries || l.Recorder.Now() >= c.Began+scenario.RetryWindow
+		if isExhausted || outcome == oracle.Unknown && !mayRetry(c) {
+			return outcome
+		}
+
+		at, send = node(), l.sendAlone
+		ageMS = max((l.Recorder.Now() - c.Began).Milliseconds(), int64(len(c.Tries)))
+	}
+}
+
+// callWith implements Call. It sends the first attempt to the node at by calling send.
+func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, at int, send sender, node func() int) {
+	r := l.encode(c)
+	c.Site = at / SiteStride
+
+	var outcome oracle.Outcome
+	run := func() { outcome = l.tryUntilAcknowledged(ctx, c, r, at, send, node) }
+
+	if duplicationOf(c) == hedge {
+		var original sync.WaitGroup
+		original.Go(run)
+		try, a := l.sendDuplicate(ctx, c, node())
+		original.Wait()
+
+		c.Tries = append(c.Tries, try)
+		if outcome == oracle.Rejected && (isSuccess(c, a) || a.isInDoubt()) {
+			outcome = oracle.Unknown
+		}
+		l.Recorder.Count("writes hedged", 1)
+	} else {
+		run()
 	}
 
 	c.Retried = len(c.Tries) > 1 || l.Recorder.Now()-c.Began > maxSingleAttempt || l.FaultsChangedSince(c.Began)
@@ -318,10 +354,8 @@ func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) e
 			Level:  oracle.Final,
 			Bucket: key[0],
 			Key:    key[1],
+			Map:    newMapCall(key[0]),
 		})
-		if c.Bucket == scenario.Maps {
-			c.Map = &oracle.MapCall{}
-		}
 
 		l.Call(ctx, c, func() int { return via - via%SiteStride + int(owner.Node[1]-'0') })
 		if c.Outcome != oracle.Acknowledged {

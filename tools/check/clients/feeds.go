@@ -295,9 +295,7 @@ func (f *Follower) recordChange(at int, opened time.Duration, e *feedEvent, line
 	c.Ended = f.l.Recorder.Now()
 	c.Outcome = oracle.Acknowledged
 	c.Tries = []oracle.Try{{Node: at, Response: e.Type}}
-	if f.Bucket == scenario.Maps {
-		c.Map = &oracle.MapCall{}
-	}
+	c.Map = newMapCall(f.Bucket)
 	if f.l.hasRolledBack() {
 		c.Level = oracle.Sloppy
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 )
 
@@ -14,6 +15,12 @@ type Request struct {
 	Method, URL, Body string
 	// Header holds alternating names and values.
 	Header []string
+}
+
+// withAge returns a copy of r with the header Idempotency-Age.
+func (r Request) withAge(ms int64) Request {
+	r.Header = append(slices.Clip(r.Header), "Idempotency-Age", fmt.Sprint(ms))
+	return r
 }
 
 // A Response is a node's HTTP response. If no response was received, Status is 0 and Body holds the
@@ -65,6 +72,11 @@ func (a Response) parseBody() (doc jsonBody) {
 		_ = json.Unmarshal(a.Body, &doc) // fails for a counter, whose body is a bare number
 	}
 	return doc
+}
+
+// isInDoubt reports whether the request has failed, but may have been applied.
+func (a Response) isInDoubt() bool {
+	return a.Status == 0 && a.String() != "connection refused" || a.parseBody().MaybeApplied
 }
 
 // String returns a short summary of the response.

@@ -15,13 +15,8 @@ import (
 	"starling/tools/check/scenario"
 )
 
-const (
-	// sharedMember is the member of the set /items that every edit adds.
-	sharedMember = "milk"
-	// The client discards the first successful response to one in repeatOneIn writes of a map, and
-	// retries after repeatDelay. Other clients have usually written the key by then.
-	repeatOneIn, repeatDelay = 8, 400 * time.Millisecond
-)
+// sharedMember is the member of the set /items that every edit adds.
+const sharedMember = "milk"
 
 // A mapDocument is the value of a key in the bucket [scenario.Maps]. The edit with ID 7 adds 7 and
 // sharedMember to Items, sets Fields["7"] and Last to 7, and increments one counter in Hits. The
@@ -40,13 +35,6 @@ type mapOp struct {
 	Delta int64  `json:"delta,omitempty"`
 }
 
-// mayRetry reports whether c can be sent again after an unknown outcome. A write to a map at
-// consistency level one cannot, because it is sent without an idempotency key. With such a key, the
-// write would need a majority of the owners.
-func mayRetry(c *oracle.Call) bool {
-	return c.Map == nil || c.Kind == oracle.Get || c.Level != oracle.One
-}
-
 // encodeMapCall returns the request body of a call to a map, and records the call's effects in
 // c.Map. l.mu must be held.
 func (l *Ledger) encodeMapCall(c *oracle.Call) string {
@@ -59,10 +47,9 @@ func (l *Ledger) encodeMapCall(c *oracle.Call) string {
 	case c.Kind != oracle.Patch:
 		return ""
 	case len(c.Map.Removes) == 0:
-		n := len(l.edits[c.Key])
-		l.edits[c.Key] = append(l.edits[c.Key], c.ID)
+		n, delta := l.addIncrement(c)
 		field := fmt.Sprint("/fields/", c.ID)
-		counter := fmt.Sprint("/hits/", n/maxAdds)
+		counter := fmt.Sprint("/hits/", n)
 		c.Map.Sets = []string{field, "/last"}
 		c.Map.Increments = counter
 		c.Map.Adds = []string{fmt.Sprint("/items/", c.ID), "/items/" + sharedMember}
@@ -72,7 +59,7 @@ func (l *Ledger) encodeMapCall(c *oracle.Call) string {
 			{Op: "add-to-set", Path: "/items", Value: sharedMember},
 			{Op: "set", Path: field, Value: c.ID},
 			{Op: "set", Path: "/last", Value: c.ID},
-			{Op: "increment", Path: counter, Delta: 1 << (2 * (n % maxAdds))},
+			{Op: "increment", Path: counter, Delta: delta},
 		}
 	}
 
@@ -124,17 +111,21 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 		return
 	}
 
+	if c.Bucket == scenario.Counters {
+		l.decodeCounter(c, string(a.Body))
+		return
+	}
+
 	l.documents[c.ID] = string(a.Body)
 	show := func(path string, write int) {
 		c.Map.Elements = append(c.Map.Elements, oracle.Element{Path: path, Write: write})
 	}
 
-	const invalid = -1
 	var doc mapDocument
 	d := json.NewDecoder(strings.NewReader(l.documents[c.ID]))
 	d.DisallowUnknownFields()
 	if d.Decode(&doc) != nil {
-		show("", invalid)
+		show("", invalidWrite)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(doc.Fields)) {
@@ -143,16 +134,7 @@ func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 
 	for _, name := range slices.Sorted(maps.Keys(doc.Hits)) {
 		number, _ := strconv.Atoi(name)
-		sum, edits := doc.Hits[name], l.edits[c.Key]
-		for n := max(0, number*maxAdds); n < min(len(edits), (number+1)*maxAdds); n, sum = n+1, sum/4 {
-			for range sum % 4 {
-				show("/hits/"+name, edits[n])
-			}
-		}
-
-		if sum != 0 || doc.Hits[name] <= 0 {
-			show("/hits/"+name, invalid)
-		}
+		l.decodeCount(c, "/hits/"+name, number, doc.Hits[name])
 	}
 
 	for _, member := range doc.Items {
@@ -177,8 +159,8 @@ func (l *Ledger) ReusePurgedMaps(ctx context.Context, node func() int) (purged i
 	lastRead := map[string]int{}
 	for _, c := range slices.Clone(l.History.Calls) {
 		switch {
-		case c.Map == nil || c.Mirror != nil || c.Outcome != oracle.Acknowledged:
-		case c.Level != oracle.Final && len(c.Map.Elements) > 0:
+		case c.Bucket != scenario.Maps || c.Map == nil || c.Mirror != nil || c.Outcome != oracle.Acknowledged:
+		case c.Level != oracle.Final && len(c.Map.Elements) > 0 && l.contexts[c.ID] != "": // A backup has no context.
 			lastRead[c.Key] = c.ID
 		case c.Level == oracle.Final && l.documents[c.ID] == "" && lastRead[c.Key] > 0:
 			steps := []oracle.Call{

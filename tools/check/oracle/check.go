@@ -231,10 +231,15 @@ func precedes(w, c *Call) bool {
 
 // lastEffect returns the time after which a write can no longer be applied.
 func (h *History) lastEffect(w *Call) time.Duration {
-	if w.Outcome == Acknowledged && !w.Retried {
-		return w.Ended
+	last := w.Ended
+	if w.Outcome != Acknowledged || w.Retried {
+		last += 2 * h.Timeout
 	}
-	return w.Ended + 2*h.Timeout
+
+	if w.Repetition != nil {
+		return max(last, h.lastRun(w))
+	}
+	return last
 }
 
 // mayMissDrop reports whether c may have been served only by nodes that were unaware of the bucket

@@ -12,7 +12,7 @@ import (
 // strict and acknowledged unless a word says otherwise. "@2" is the context of call 2, and numbers
 // are what a get shows.
 func history(t *testing.T, text string) *History {
-	h := &History{Timeout: time.Second}
+	h := &History{Timeout: time.Second, SettleAt: 32}
 	for step := range strings.SplitSeq(text, ", ") {
 		words := strings.Fields(step)
 		c := h.Begin(
@@ -42,6 +42,8 @@ func history(t *testing.T, text string) *History {
 					"hintsonly": func() { h.HintsOnly = true },
 					"late":      func() { c.Tries = []Try{{Took: 2 * time.Second}} },
 					"stalled":   func() { c.Tries[0].Stalled = true },
+					"busy":      func() { h.SettleAt = 2 },
+					"replayed":  func() { c.Repetition = &Try{Began: c.Began + 15*time.Second} }, // after the next call
 					"elsewhere": func() { c.Key = "other" },
 				}[word]
 				if !ok {

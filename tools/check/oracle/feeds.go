@@ -51,8 +51,9 @@ type readChecker interface {
 	checkRead(r *Call, mayLag bool) *Violation
 	// mayLack returns a function that reports whether r may lack an element that the key once had.
 	mayLack(r *Call) func(Element) bool
-	// mayReturn reports whether r may have an element that the key once had and then lost.
-	mayReturn(r *Call, e Element) bool
+	// mayReturn reports whether r may have an element that the key once had, and that the earlier
+	// read gone no longer had.
+	mayReturn(r, gone *Call, e Element) bool
 }
 
 // elements returns the result of a read. A plain value is an element without a path.
@@ -178,7 +179,7 @@ func (k *mirroredKey) checkNoRegression() *Violation {
 			case !t.isGone && !isShown && !mayLack(t.Element):
 				return k.h.violation(Regressed,
 					fmt.Sprintf("#%d is missing %v, which #%d had delivered", r.ID, t.Element, t.by.ID), t.by, r)
-			case t.isGone && isShown && (k.Linearizable || !k.key.mayReturn(r, t.Element)):
+			case t.isGone && isShown && (k.Linearizable || !k.key.mayReturn(r, t.by, t.Element)):
 				return k.h.violation(Regressed,
 					fmt.Sprintf("#%d returned %v, which was already gone in #%d", r.ID, t.Element, t.by.ID), t.by, r)
 			}
@@ -270,7 +271,7 @@ func (k *mirroredKey) checkState(n int, level Level, began, ended time.Duration)
 // started. It applies to a key that a reader without a snapshot has never received.
 func (k *mirroredKey) checkUnchanged(r *Call) *Violation {
 	for _, w := range k.calls {
-		addsValue := w.Map == nil && (w.Kind == Put || w.Kind == Add) || w.Map != nil && len(w.Map.Sets) > 0
+		addsValue := w.Kind == Add || w.Map == nil && w.Kind == Put || w.Map != nil && len(w.Map.Sets) > 0
 		isRequired := precedes(w, r) || r.Level == Final && w.Outcome == Acknowledged && w.Ended < r.Began
 		if !addsValue || !isRequired || w.Began <= k.Started {
 			continue
@@ -319,7 +320,7 @@ func (k *key) mayLack(c *Call) func(Element) bool {
 
 // mayReturn accepts a value that was stored twice, and one that has expired only by some nodes'
 // clocks.
-func (k *key) mayReturn(c *Call, e Element) bool {
+func (k *key) mayReturn(c, _ *Call, e Element) bool {
 	v := k.byID[e.Write]
 	return v.Kind == Put && (v.Blind || k.mayReappear(v, &call{Call: c}) || v.TTL > 0 && k.Skew > 0)
 }
@@ -327,7 +328,8 @@ func (k *key) mayReturn(c *Call, e Element) bool {
 func (k *mapKey) checkRead(c *Call, mayLag bool) *Violation {
 	r := &mapCall{Call: c, returned: map[Element]bool{}, returnedPaths: map[string]bool{}}
 	rules := []func(*mapCall) *Violation{
-		k.checkElementsWritten, k.checkNothingLost, k.checkRestored, k.checkNoResurrection, k.checkConvergence,
+		k.checkElementsWritten, k.checkDeficits, k.checkNothingLost, k.checkRestored,
+		k.checkNoResurrection, k.checkConvergence,
 	}
 	for _, rule := range rules {
 		if v := rule(r); v != nil {
@@ -341,11 +343,11 @@ func (k *mapKey) checkRead(c *Call, mayLag bool) *Violation {
 	return k.checkExpiry(r)
 }
 
-// isExclusive reports whether e is a field or a set member that only one call writes. Other
-// elements can hide each other, so that their presence does not order two documents.
+// isExclusive reports whether e is an increment, or a field or set member that only one call
+// writes. Other elements can hide each other, so that their presence does not order two documents.
 func (k *mapKey) isExclusive(e Element) bool {
 	writers := k.writers[e.Path]
-	return e.Write != 0 && len(writers) == 1 && writers[0].Map.Increments != e.Path
+	return e.Write != 0 && (len(writers) == 1 || writers[0].Map.Increments == e.Path)
 }
 
 func (k *mapKey) mayLack(c *Call) func(Element) bool {
@@ -354,9 +356,10 @@ func (k *mapKey) mayLack(c *Call) func(Element) bool {
 	}
 }
 
-// mayReturn accepts an element that was stored twice or restored. It also accepts an element that
-// may have expired, because a concurrent write with a later expiry renews the whole map.
-func (k *mapKey) mayReturn(c *Call, e Element) bool {
-	return !k.isExclusive(e) || k.byID[e.Write].Retried ||
-		k.mayHaveExpired(k.byID[e.Write], c) || k.mayBeRestored(e, nil, c)
+// mayReturn accepts a restored element, and the late run of a settled write. It also accepts an
+// element that was gone because a renewal had not arrived yet.
+func (k *mapKey) mayReturn(c, gone *Call, e Element) bool {
+	v := k.byID[e.Write]
+	return !k.isExclusive(e) || k.mayBeBusy(v, c.Ended) ||
+		k.mayLackRenewal(v, &mapCall{Call: gone}) || k.mayBeRestored(e, nil, c)
 }

@@ -19,6 +19,9 @@ type History struct {
 	// HintsOnly is true if anti-entropy was disabled. Owners must then eventually have every
 	// acknowledged write, but may disagree about failed writes.
 	HintsOnly bool
+	// SettleAt is the number of unsettled writes of a map or counter at which a node settles the
+	// older half.
+	SettleAt int
 
 	// Mirrors holds what the readers of change feeds received. Nodes is the initial size of each
 	// site, and Incidents lists the faults. They determine whether a cursor may expire.
@@ -45,8 +48,8 @@ const (
 	Get    Kind = "get"
 	Put    Kind = "put"
 	Delete Kind = "delete"
-	// Add increments a counter. The oracle treats it as a put that replaces nothing, so the deltas
-	// must be chosen such that the sum reveals how many times each was applied.
+	// Add increments a counter. The deltas must be chosen such that the sum reveals how many times
+	// each was applied. Without a [MapCall], the oracle treats it as a put that replaces nothing.
 	Add Kind = "add"
 	// Patch changes a map, and returns the new document. See [MapCall].
 	Patch Kind = "patch"
@@ -108,10 +111,12 @@ type Call struct {
 	// Retried is true if the write may have been applied more than once, because the client or a
 	// node retried it.
 	Retried bool
+	// Repetition is a request that replayed a write of a map or counter after the call had ended.
+	Repetition *Try `json:",omitempty"`
 	// Values holds the IDs of the writes that a get returned. An unrecognized value is recorded as
 	// 0.
 	Values []int
-	// Map is set in all calls for a key that holds a map, and replaces Values.
+	// Map is set in all calls for a key that holds a map or counter, and replaces Values.
 	Map *MapCall `json:",omitempty"`
 	// Saved is set for a restore. It holds the gets that record the contents of the backup, by key.
 	Saved map[string]*Call `json:"-"`
@@ -121,11 +126,13 @@ type Call struct {
 
 // A Try is a single request made for a call.
 type Try struct {
-	Node     int
-	Took     time.Duration
-	Response string `json:"Answer"` // a human-readable summary of the response
+	Node        int
+	Began, Took time.Duration
+	Response    string `json:"Answer"` // a human-readable summary of the response
 	// Stalled is true if a fault suspended the node during the request.
 	Stalled bool
+	// MayLinger is true if nodes may have retried the request, or may still apply it after its end.
+	MayLinger bool `json:",omitempty"`
 }
 
 // String formats the call as one line of a report.
@@ -154,6 +161,9 @@ func (c *Call) String() string {
 
 	for _, t := range c.Tries {
 		fmt.Fprintf(&b, "; n%d: %s", t.Node, t.Response)
+	}
+	if t := c.Repetition; t != nil {
+		fmt.Fprintf(&b, "; repeated at %.3f, n%d: %s", t.Began.Seconds(), t.Node, t.Response)
 	}
 
 	if (c.Kind == Get || c.Kind == Patch) && c.Outcome == Acknowledged {

@@ -23,6 +23,9 @@ type MapCall struct {
 	Removes []string
 	// Elements holds the document that an acknowledged get or patch returned.
 	Elements []Element `json:"Shows"`
+	// Deficits holds the increments that the document counts a negative number of times. An element
+	// without a Write stands for a counter that exists although no increment counts.
+	Deficits []Element `json:",omitempty"`
 	// IsAbsent is true if a get found no map, as opposed to a map without elements.
 	IsAbsent bool `json:"-"`
 }
@@ -61,6 +64,13 @@ type mapCall struct {
 	// covers is the set of writes that the context in the response definitely includes. mayCover is
 	// the set of writes that it may include.
 	covers, mayCover set
+	// expiry caches the result of [mapKey.earliestExpiry].
+	expiry time.Duration
+}
+
+// shows reports whether the response r has an element that only v can have written.
+func (r *mapCall) shows(v *mapCall) bool {
+	return slices.ContainsFunc(v.paths, func(path string) bool { return r.returned[Element{path, v.ID}] })
 }
 
 // checkMap returns the first violation among the calls for one map.
@@ -101,7 +111,7 @@ func (h *History) checkMap(calls []*Call) *Violation {
 		}
 
 		rules := []func(*mapCall) *Violation{
-			k.checkElementsWritten, k.checkNothingLost, k.checkRestored,
+			k.checkElementsWritten, k.checkDeficits, k.checkNothingLost, k.checkRestored,
 			k.checkNoResurrection, k.checkExpiry, k.checkConvergence,
 		}
 		for _, rule := range rules {
@@ -184,37 +194,7 @@ func (k *mapKey) mayHaveSeen(w, v *mapCall) bool {
 // to see v.
 func (k *mapKey) mayBeRemoved(path string, v, r *mapCall) bool {
 	return k.findRemoval(path, func(w *mapCall) bool { return w.Began <= r.Ended && k.mayHaveSeen(w, v) }) != nil ||
-		k.mayHaveExpired(v, r.Call)
-}
-
-// mayHaveExpired reports whether a state of the map that includes the write v may have expired
-// before r ended. Either all puts and patches of a map have a TTL, or none has. That state
-// therefore has the expiry of v, or of a write that was applied after v.
-func (k *mapKey) mayHaveExpired(v *mapCall, r *Call) bool {
-	return v.TTL > 0 && slices.ContainsFunc(k.writes, func(w *mapCall) bool {
-		return w.TTL > 0 && v.Began <= k.lastEffect(w.Call) && w.Began+w.TTL-k.Skew-time.Millisecond <= r.Ended
-	})
-}
-
-// checkExpiry verifies that r is empty if the TTLs of all puts and patches have passed.
-func (k *mapKey) checkExpiry(r *mapCall) *Violation {
-	mayBeLive := func(w *mapCall) bool {
-		return (w.Kind == Put || w.Kind == Patch) && w.Began <= r.Ended &&
-			(w.TTL == 0 || r.Began <= k.lastEffect(w.Call)+w.TTL+k.Skew)
-	}
-	if len(r.Map.Elements) > 0 && !slices.ContainsFunc(k.writes, mayBeLive) {
-		return k.violation(Expiry, fmt.Sprintf("#%d returned a map that has expired", r.ID), r)
-	}
-	return nil
-}
-
-// mayBeReplacedAndRemoved reports whether a retried write can explain why the response r lacks the
-// field that v set. One attempt at that write may have overwritten the value of v. A removal that
-// saw a different attempt then removes the field, although it never saw v.
-func (k *mapKey) mayBeReplacedAndRemoved(path string, v, r *mapCall) bool {
-	return slices.Contains(v.Map.Sets, path) && slices.ContainsFunc(k.writers[path], func(u *mapCall) bool {
-		return u.Retried && k.mayHaveSeen(u, v) && k.mayBeRemoved(path, u, r)
-	})
+		k.mayLackRenewal(v, r)
 }
 
 // required returns the consistency rules that oblige the response r to reflect the write w. The
@@ -244,17 +224,6 @@ func (k *mapKey) mayBeAppliedAgain(v, r *mapCall) bool {
 	return v != r && (v.Outcome != Acknowledged && k.lastEffect(v.Call) >= r.Began || v.Retried && v.Ended >= r.Began)
 }
 
-// mayKeepCount implements the one exception to the rule that removed elements do not return: a
-// counter that is removed while it is concurrently incremented keeps its whole count. It reports
-// whether r shows an increment of the counter at path that may have been concurrent with the
-// removal w.
-func (k *mapKey) mayKeepCount(path string, w, r *mapCall) bool {
-	return slices.ContainsFunc(k.writers[path], func(u *mapCall) bool {
-		return u.Map.Increments == path && r.returned[Element{path, u.ID}] &&
-			!hasSeen(w, u) && !precedes(w.Call, u.Call)
-	})
-}
-
 func (k *mapKey) violation(rule Rule, text string, calls ...*mapCall) *Violation {
 	var list []*Call
 	for _, c := range calls {
@@ -274,7 +243,7 @@ func (k *mapKey) checkElementsWritten(r *mapCall) *Violation {
 		case !slices.ContainsFunc(k.writers[e.Path], isWriter):
 			return k.violation(Invented,
 				fmt.Sprintf("#%d returned a value at %q that was never written", r.ID, e.Path), r)
-		case r.returned[e]:
+		case r.returned[e] && !k.mayCountAgain(e, r):
 			return k.violation(Siblings,
 				fmt.Sprintf("#%d returned %s of #%d twice", r.ID, e.Path, e.Write), cmp.Or(v, r), r)
 		}
@@ -304,9 +273,7 @@ func (k *mapKey) checkNothingLost(r *mapCall) *Violation {
 			return !k.mayBeRemoved(path, v, r) && !k.mayBeReplacedAndRemoved(path, v, r)
 		}
 
-		isShown := slices.ContainsFunc(v.paths, func(path string) bool {
-			return r.returned[Element{path, v.ID}]
-		})
+		isShown := r.shows(v)
 		rule, _ := required(v, r)
 		if rule != "" || isShown && !k.mayBeAppliedAgain(v, r) {
 			r.covers = r.covers.with(v.index)
@@ -335,12 +302,9 @@ func (k *mapKey) checkNoResurrection(r *mapCall) *Violation {
 				return false
 			}
 
-			isCounter := e.Path == v.Map.Increments
 			removes := func(w *mapCall) bool {
 				_, rule := required(w, r)
-				return rule != "" && hasSeen(w, v) &&
-					(!isCounter || !k.mayKeepCount(e.Path, w, r) && !k.mayRestoresKeepCount(e.Path, w, r)) &&
-					!k.maySkip(w, v, r) && !k.mayBeRestored(e, w, r.Call)
+				return rule != "" && hasSeen(w, v) && !k.maySurvive(e, v, w, r)
 			}
 
 			w := k.findRemoval(e.Path, removes)
@@ -364,6 +328,16 @@ func (k *mapKey) checkNoResurrection(r *mapCall) *Violation {
 	}
 
 	return nil
+}
+
+// maySurvive reports whether r may have the element e of v, although w has seen v and has removed
+// or overwritten that path.
+func (k *mapKey) maySurvive(e Element, v, w, r *mapCall) bool {
+	// A context does not cover expired data, which a late renewal can make visible again.
+	wasHidden := w.from != nil && !w.from.returned[Element{e.Path, v.ID}] && k.mayLackRenewal(v, w.from)
+
+	return wasHidden || k.maySkip(w, v, r) || k.mayBeRestored(e, w, r.Call) ||
+		k.mayShowLateRun(v, r) || k.mayMissWinner(e.Path, v, w, r) || k.mayOverwriteAgain(e.Path, v, w, r)
 }
 
 func (k *mapKey) checkConvergence(r *mapCall) *Violation {
@@ -406,6 +380,10 @@ func (m *MapCall) describe() (changes, shows string) {
 			rest = fmt.Sprint(e.Write)
 		}
 		b.WriteString(" " + rest)
+	}
+
+	for _, e := range m.Deficits {
+		fmt.Fprint(&b, " minus ", e)
 	}
 
 	return changes, "[" + strings.TrimSpace(b.String()) + "]"

@@ -11,7 +11,8 @@ import (
 // removes /a, and "-" removes everything. "a=2" means that the response shows /a as written by call
 // 2, and "m=" that it shows /m, which is a shared set member. A patch must show its own elements,
 // so most of these histories write with puts. In a restore, "@2" names the get that holds the
-// backup. Tombstones are kept for one and a half steps.
+// backup. Tombstones are kept for one and a half steps. "n<0" means that the response counts the
+// increment of call 1 a negative number of times.
 func mapHistory(t *testing.T, text string) *History {
 	var steps []string
 	var calls []*MapCall
@@ -23,6 +24,8 @@ func mapHistory(t *testing.T, text string) *History {
 			case isShown:
 				id, _ := strconv.Atoi(write)
 				m.Elements = append(m.Elements, Element{"/" + name, id})
+			case word == "n<0":
+				m.Deficits = []Element{{"/n", 1}}
 			case word == "absent":
 				m.IsAbsent = true
 			case word == "+m":
@@ -45,6 +48,9 @@ func mapHistory(t *testing.T, text string) *History {
 	h := history(t, strings.Join(steps, ", "))
 	for i, c := range h.Calls {
 		c.Map = calls[i]
+		if c.Tries == nil {
+			c.Tries = []Try{{Began: c.Began, Took: c.Ended - c.Began, Stalled: true, MayLinger: c.Retried}}
+		}
 		if c.Kind.IsRestore() {
 			c.Saved = map[string]*Call{"": h.Calls[c.Context-1]}
 			c.Context = 0
@@ -125,8 +131,8 @@ func TestCheckMap(t *testing.T) {
 		"put ^n, get n=1, rewind @2, get n=1 n=1":         Siblings,
 		"put +a ttl, get a=1, rewind @2, get a=1":         Expiry,
 
-		// Only concurrent restores may keep an increment that no backup holds.
-		"put ^n, get n=1, put ^n, rewind @2 one, rewind @2, get n=1 n=3": "",
+		// Not even concurrent restores keep an increment that no backup holds.
+		"put ^n, get n=1, put ^n, rewind @2 one, rewind @2, get n=1 n=3": Stale,
 		"put ^n, get n=1, put ^n, rewind @2, rewind @2, get n=1 n=3":     Stale,
 
 		// A map expires as a whole. Each write renews it for one and a half steps.
@@ -135,6 +141,45 @@ func TestCheckMap(t *testing.T) {
 		"put +a ttl, get a=1, get a=1":        Expiry,
 		"put +a ttl, put +b ttl, get a=1 b=2": "",
 		"put +a ttl, put +b ttl, get":         Stale,
+
+		// A renewal in time keeps the older elements, and a later write does not bring them back.
+		"put +a ttl, put +b ttl, get b=2":              Stale,
+		"put +a ttl, put +b ttl one, get b=2":          Stale,
+		"put +a ttl, put +b ttl one, get":              "",
+		"put +a ttl, get a=1, put +b ttl, get b=3":     "",
+		"put +a ttl, get a=1, put +b ttl, get a=1 b=3": Expiry,
+
+		// A late run needs a duplicate and a busy key, and must be gone in the final reads.
+		"put ^n repeated busy, get n=1 n=1":             "",
+		"put ^n repeated busy, get final n=1 n=1":       Siblings,
+		"put ^n busy, put +a, get n=1 n=1 a=2":          Siblings,
+		"put ^n sloppy replayed busy, get, get n=1 n=1": "",
+		"put ^n sloppy replayed busy, get n=1 n=1":      Siblings,
+		"put ^n replayed busy, get n=1, get n=1 n=1":    Siblings,
+		"put +a repeated busy, put -a, get a=1":         "",
+		"put +a repeated busy, put -a, get final a=1":   Resurrected,
+		"put ^n repeated busy, put -n, get n<0":         "",
+		"put ^n repeated busy, put -n, get final n<0":   Invented,
+		"put ^n repeated busy, get one n<0":             Invented,
+		"put ^n repeated, put -n, get n<0":              Invented,
+
+		// Only a backup preserves a late run.
+		"put ^n repeated busy, get n=1 n=1, rewind @2, get final n=1 n=1": "",
+		"put ^n repeated busy, get n=1, rewind @2, get final n=1 n=1":     Siblings,
+
+		// A removal may have seen only a run that has lost.
+		"put ^n repeated busy, put -n, get final n=1": "",
+		"put ^n repeated, put -n, get final n=1":      Resurrected,
+		"put ^n busy, put -n, get final n=1":          Resurrected,
+
+		// Only a second duplicate can uncover an overwritten value.
+		"put +a repeated, put +a, put +a repeated, get final a=1": "",
+		"put +a repeated, put +a, put +a, get final a=1":          Resurrected,
+		"put +a, put +a, put +a repeated, get final a=1":          Resurrected,
+
+		// A replayed removal can take later writes, unless it is strict.
+		"put -a sloppy replayed, put +a, get final": "",
+		"put -a replayed, put +a, get final":        Lost,
 
 		// A concurrent addition of a shared member wins.
 		"put +m +a, get m= a=1, put +m +b, put -m @2, get m= a=1 b=3": "",
@@ -149,14 +194,14 @@ func TestCheckMap(t *testing.T) {
 		"put +a +b, put +a +c one, get a=1 b=1, put -a @3, get final b=1 c=2":                   Lost,
 		"put +m +b repeated overlaps, put +m +c one, get m= b=1, put -m @3, get final b=1 c=2":  Lost,
 
-		// Each increment counts once, and a removed counter returns only with a concurrent
-		// increment.
+		// Each increment counts once, and a removal takes exactly the increments that it has seen.
 		"put ^n, put ^n, get n=1 n=2":                               "",
 		"put ^n, put ^n, get n=2":                                   Stale,
 		"put ^n repeated, get n=1 n=1":                              Siblings,
 		"put ^n, put -n, put ^n, get n=3":                           "",
 		"put ^n, put -n, put ^n, get n=1 n=3":                       Stale,
-		"put ^n, get n=1, put ^n, put -n @2, get n=1 n=3":           "",
+		"put ^n, get n=1, put ^n, put -n @2, get n=1 n=3":           Stale,
+		"put ^n, get n=1, put ^n, put -n @2, get n=3":               "",
 		"put ^n, get n=1, put ^n, put -n @2, get":                   Stale,
 		"put ^n, get n=1, put ^n unknown, put -n @2, get n=1":       Stale,
 		"put ^n, get n=1, put ^o, put -n @2, get n=1 o=3":           Stale,

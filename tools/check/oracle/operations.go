@@ -89,24 +89,6 @@ func (k *mapKey) mayBeRestored(e Element, removal *mapCall, r *Call) bool {
 	})
 }
 
-// mayRestoresKeepCount extends [mapKey.mayKeepCount] to two concurrent restores of the counter at
-// path. Like an increment, a restore that has missed the removal w carries the removed increments.
-// Its correction cancels them out, but a merge may keep only the correction of the other restore.
-func (k *mapKey) mayRestoresKeepCount(path string, w, r *mapCall) bool {
-	areConcurrent := func(a, b *mapCall) bool { return a != b && !hasSeen(a, b) && !hasSeen(b, a) }
-	writesCounter := func(x *mapCall) bool {
-		return x.Began <= r.Ended &&
-			slices.ContainsFunc(x.saved(), func(e Element) bool { return e.Path == path }) && k.mayWrite(x)
-	}
-
-	return slices.ContainsFunc(k.restores, func(x *mapCall) bool {
-		return (x == w || areConcurrent(x, w)) && writesCounter(x) &&
-			slices.ContainsFunc(k.restores, func(y *mapCall) bool {
-				return areConcurrent(x, y) && writesCounter(y)
-			})
-	})
-}
-
 // maySkip reports whether r may still show the write v because the operation w found the map
 // absent, and so left it alone. A concurrent write can renew an expired map. A delete that has
 // reached only some replicas can hide a map from a delete by prefix, but must reach the other
@@ -115,7 +97,7 @@ func (k *mapKey) maySkip(w, v, r *mapCall) bool {
 	mayHide := func(u *mapCall) bool {
 		return u != w && u.Began <= w.Ended && !precedes(u.Call, w.Call) && k.mayHaveSeen(u, v)
 	}
-	return w.Kind.coversManyKeys() && k.mayHaveExpired(v, w.Call) ||
+	return w.Kind.coversManyKeys() && k.mayLackRenewal(v, w) ||
 		w.Kind == DeletePrefix && r.Level != Final && k.findRemoval("", mayHide) != nil
 }
 
@@ -135,12 +117,12 @@ func (k *mapKey) checkRestored(r *mapCall) *Violation {
 			mayReplace := func(w *mapCall) bool {
 				return mayFollow(w) && (slices.Contains(w.Map.Sets, e.Path) || w.Kind.IsRestore())
 			}
-			mayHaveExpired := func(v *mapCall) bool { return k.mayHaveExpired(v, r.Call) }
+			mayBeExpired := func(v *mapCall) bool { return k.mayLackRenewal(v, r) }
 
 			if r.returned[e] || k.findRemoval(e.Path, mayFollow) != nil {
 				continue
 			}
-			if r.returnedPaths[e.Path] && slices.ContainsFunc(k.writes, mayReplace) || k.anyWriter(e, mayHaveExpired) {
+			if r.returnedPaths[e.Path] && slices.ContainsFunc(k.writes, mayReplace) || k.anyWriter(e, mayBeExpired) {
 				continue
 			}
 

@@ -54,13 +54,14 @@ const (
 	Session Workload = "session" // writes, and reads from single replicas, always with its latest context
 	Expire  Workload = "expire"  // like Own, but with a TTL
 	Count   Workload = "count"   // increments counters
+	Reset   Workload = "reset"   // reads counters, and deletes some of them with or without a context
 	Sweep   Workload = "sweep"   // reads and deletes keys that other clients have stopped using
 	Audit   Workload = "audit"   // reads any key
 	Edit    Workload = "edit"    // adds to maps, with or without a context
 	Trim    Workload = "trim"    // reads a map, then removes some or all of it, or writes it back
 )
 
-var workloads = []Workload{Own, Careful, Plain, Session, Expire, Count, Sweep, Audit, Edit, Trim}
+var workloads = []Workload{Own, Careful, Plain, Session, Expire, Count, Reset, Sweep, Audit, Edit, Trim}
 
 // A User is the runtime state of a Client.
 type User struct {
@@ -131,14 +132,21 @@ func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 	}
 
 	switch {
-	case u.Workload == Audit, u.Workload == Careful && !hasRead,
+	case u.Workload == Reset && hasRead && u.Rand.IntN(3) == 0:
+		c.Kind, c.Key = oracle.Delete, u.seen.Key
+		c.Context = pick(u.Rand, 0, u.seen.ID)
+		if u.seen.Map.IsAbsent { // The response may have no context.
+			c.Context = 0
+		}
+		c.Blind = c.Context == 0
+	case u.Workload == Audit, u.Workload == Reset, u.Workload == Careful && !hasRead,
 		u.Workload == Sweep && (!hasRead || len(u.seen.Values) == 0):
 		c.Kind, c.Context = oracle.Get, 0
 		c.Key = fmt.Sprint("k", key, u.keySuffix)
 	case u.Workload == Session && u.Rand.IntN(3) > 0:
 		c.Kind, c.Level = oracle.Get, oracle.One
 	case u.Workload == Count:
-		c.Kind, c.Context = oracle.Add, 0
+		c.Kind, c.Context, c.TTL = oracle.Add, 0, u.ttlOf(c.Key)
 	case u.Workload == Sweep, c.Context > 0 && u.Rand.IntN(3) == 0:
 		c.Kind = oracle.Delete
 	case u.Workload == Expire:

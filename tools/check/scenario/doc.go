@@ -7,7 +7,8 @@
 //	networks 2                         # the addresses of each node, which then joins by name
 //	for 15s                            # how long the clients run
 //	keys 2s                            # how often they move to a new key
-//	ttl 3s                             # the TTL of every second map
+//	ttl 3s                             # the TTL of every second map and counter
+//	settle 4                           # the number of writes at which these keys are settled
 //	skew 5s                            # the offset of a faulty clock
 //	set hints_max_bytes=64KiB          # a setting for all nodes
 //	client careful strict a every 50ms # workload, level, bucket, mean pause
@@ -20,9 +21,9 @@
 //
 // The nodes, for and keys lines are required. "registers 10" adds ten clients of a linearizable
 // bucket, and three that race to create keys in it. Buckets may have any name, except that the
-// count workload requires [Counters], the edit and trim workloads require [Maps], and the drop
-// fault always drops [Scratch]. Every fault has a duration, even if it does not use it. A bucket
-// that has a [Reader] gets a change feed.
+// count and reset workloads require [Counters], the edit and trim workloads require [Maps], and the
+// drop fault always drops [Scratch]. Every fault has a duration, even if it does not use it. A
+// bucket that has a [Reader] gets a change feed.
 //
 // A site with clients of [Maps] may have an operator, who applies each [Operation] to that bucket:
 //

@@ -78,6 +78,7 @@ func Generate(seed uint64) Scenario {
 	s.generateReaders(rng)
 	s.generateBulk(rng)
 	s.generateMoves(rng)
+	s.generateMerging(rng)
 	return s
 }
 

@@ -17,6 +17,10 @@ var mapWorkloads = []Workload{Edit, Trim, Careful, Session, Sweep, Audit}
 // concurrently and remove each other's elements.
 const shortestMapKey = time.Second
 
+// DefaultSettleAt is the number of unsettled writes of a map or counter at which a real node
+// settles the older half.
+const DefaultSettleAt = 32
+
 // HasMaps reports whether any client uses the bucket [Maps].
 func (s Scenario) HasMaps() bool {
 	return slices.ContainsFunc(s.Clients, func(c Client) bool { return c.Bucket == Maps })
@@ -28,7 +32,7 @@ func (s *Scenario) generateMapClients(rng *rand.Rand) {
 		return
 	}
 
-	// Only a write at level one can succeed on both sides of a partition, which creates siblings.
+	// A write at level one can succeed on both sides of any partition, which creates siblings.
 	levels := []oracle.Level{oracle.Strict}
 	if slices.Contains(s.levels(), oracle.One) && rng.IntN(3) > 0 {
 		levels = append(levels, oracle.One)
@@ -36,6 +40,32 @@ func (s *Scenario) generateMapClients(rng *rand.Rand) {
 
 	for _, h := range []Workload{Edit, pick(rng, Edit, Session), pick(rng, Trim, Careful), Sweep} {
 		s.Clients = append(s.Clients, Client{h, pick(rng, levels...), Maps, pick(rng, 120*ms, 250*ms)})
+	}
+}
+
+// generateMerging varies the scenarios that have maps or counters. Most of them settle early,
+// because few keys receive [DefaultSettleAt] writes.
+func (s *Scenario) generateMerging(rng *rand.Rand) {
+	counting := slices.IndexFunc(s.Clients, func(c Client) bool { return c.Workload == Count })
+	if counting < 0 && !s.HasMaps() {
+		return
+	}
+
+	s.SettleAt = pick(rng, 0, 2, 4, 4, 8)
+	if rng.IntN(3) == 0 {
+		s.MapTTL = pick(rng, 500*ms, 2*time.Second, 5*time.Second)
+	}
+
+	if counting >= 0 && rng.IntN(3) > 0 { // The others have no deletes, which can mask a wrong count.
+		s.Clients = append(s.Clients, Client{Reset, s.Clients[counting].Level, Counters, 250 * ms})
+	}
+
+	if slices.Contains(s.levels(), oracle.Sloppy) && rng.IntN(3) > 0 {
+		for i, c := range s.Clients {
+			if c.Bucket == Maps && c.Level == oracle.Strict && rng.IntN(3) > 0 {
+				s.Clients[i].Level = oracle.Sloppy
+			}
+		}
 	}
 }
 
@@ -96,10 +126,18 @@ func (u *User) nextMapCall(now time.Duration) oracle.Call {
 	}
 
 	c.Blind = c.Kind != oracle.Get && c.Context == 0
-	if isOdd := c.Key[len(c.Key)-1]%2 == 1; isOdd && (c.Kind == oracle.Put || c.Kind == oracle.Patch) {
-		c.TTL = u.mapTTL
+	if c.Kind == oracle.Put || c.Kind == oracle.Patch {
+		c.TTL = u.ttlOf(c.Key)
 	}
 	return c
+}
+
+// ttlOf returns the TTL with which the user writes a map or counter. Only odd keys expire.
+func (u *User) ttlOf(key string) time.Duration {
+	if key[len(key)-1]%2 == 0 {
+		return 0
+	}
+	return u.mapTTL
 }
 
 // pickPaths returns the paths of some elements of a document, and sometimes of their parents. It

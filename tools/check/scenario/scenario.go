@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,8 +23,11 @@ type Scenario struct {
 	// For is how long the clients run. Keys is how long they use a key before moving to the next.
 	// Rotating keys exposes lost writes that a later write to the same key would mask.
 	For, Keys time.Duration
-	// MapTTL, if not zero, is the TTL of all puts and patches of every second map.
+	// MapTTL, if not zero, is the TTL of all puts, patches and increments of every second map and
+	// counter.
 	MapTTL time.Duration
+	// SettleAt, if not zero, replaces [DefaultSettleAt].
+	SettleAt int
 	// Skew is the clock offset that the Ahead and Behind faults apply.
 	Skew     time.Duration
 	Settings []string // name=value
@@ -141,6 +145,7 @@ func (s Scenario) History() *oracle.History {
 		TombstoneAge: TombstoneAge,
 		Skew:         skew,
 		HintsOnly:    slices.Contains(s.Settings, hintsOnly),
+		SettleAt:     cmp.Or(s.SettleAt, DefaultSettleAt),
 		Nodes:        nodes,
 	}
 }
@@ -220,9 +225,11 @@ func (s Scenario) Validate() error {
 			return fmt.Errorf("%v: the workload must be one of %v", c, workloads)
 		case !slices.Contains(s.levels(), c.Level):
 			return fmt.Errorf("%v: with these faults the level must be one of %v", c, s.levels())
-		case c.Workload != Audit && (c.Workload == Count) != (c.Bucket == Counters):
+		case c.Workload != Audit && c.Workload != Reset && (c.Workload == Count) != (c.Bucket == Counters):
 			return fmt.Errorf("%v: the workload %s and the bucket %s must be used together",
 				c, Count, Counters)
+		case c.Workload == Reset && c.Bucket != Counters:
+			return fmt.Errorf("%v: the workload %s requires the bucket %s", c, Reset, Counters)
 		case c.Bucket == Maps && !slices.Contains(mapWorkloads, c.Workload):
 			return fmt.Errorf("%v: in the bucket %s the workload must be one of %v", c, Maps, mapWorkloads)
 		case c.Bucket != Maps && (c.Workload == Edit || c.Workload == Trim):
@@ -280,6 +287,9 @@ func (s Scenario) String() string {
 	fmt.Fprintf(&b, "seed %d\nnodes %d\nfor %v\nkeys %v\n", s.Seed, s.Nodes, s.For, s.Keys)
 	if s.MapTTL > 0 {
 		fmt.Fprintln(&b, "ttl", s.MapTTL)
+	}
+	if s.SettleAt > 0 {
+		fmt.Fprintln(&b, "settle", s.SettleAt)
 	}
 	if s.Networks > 0 {
 		fmt.Fprintln(&b, "networks", s.Networks)
@@ -380,6 +390,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		s.Keys = duration(w[1])
 	case w[0] == "ttl" && n == 2:
 		s.MapTTL = duration(w[1])
+	case w[0] == "settle" && n == 2:
+		s.SettleAt = number(w[1])
 	case w[0] == "skew" && n == 2:
 		s.Skew = duration(w[1])
 	case w[0] == "set" && n == 2 && strings.Contains(w[1], "="):
@@ -411,7 +423,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	default:
 		return errors.New(
 			`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", ` +
-				`"ttl TIME", "skew TIME", "set NAME=VALUE", ` +
+				`"ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", ` +
 				`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
 				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
 				`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)

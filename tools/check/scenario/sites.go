@@ -60,6 +60,7 @@ func (s Scenario) SecondSite() Scenario {
 	second.For = s.For
 	second.Keys = s.Keys
 	second.MapTTL = s.MapTTL
+	second.SettleAt = s.SettleAt
 	return second
 }
 
@@ -136,6 +137,7 @@ func GenerateSites(seed uint64) Scenario {
 				s.Batches = nil
 				s.Pipelines = 0
 				s.Scripts = 0
+				s.MapTTL = 0
 				if rng.IntN(3) == 0 { // A purge needs all members of both sites, so many faults would prevent it.
 					s.Faults = slices.DeleteFunc(s.Faults, func(f Fault) bool {
 						return f.For > 2*time.Second
@@ -150,6 +152,7 @@ func GenerateSites(seed uint64) Scenario {
 		s, second := site(false), site(true)
 		s.Seed = seed
 		second.Seed, second.For, second.Keys = 0, 0, 0
+		s.SettleAt, second.SettleAt = max(s.SettleAt, second.SettleAt), 0
 		s.Link = &Link{Site: second, Journal: pick(rng, 5*time.Second, longJournal)}
 		if rng.IntN(4) == 0 {
 			s.Link.From = RandomDuration(rng, time.Second, s.For).Round(ms)
