@@ -350,7 +350,8 @@ type BootstrapperOptions struct {
 	CallTimeout time.Duration
 	// FetchMetadata copies the metadata of the given partitions from an owner. It is called after
 	// their objects have been copied, and returns the partitions for which it succeeded. It may be
-	// nil if there is no metadata.
+	// nil if there is no metadata. The total duration is not limited, because a hot key has
+	// millions of records. FetchMetadata must therefore set a timeout for each of its requests.
 	FetchMetadata func(
 		ctx context.Context, owner ring.NodeID, versions []ring.PartitionVersion,
 	) (fetched []ring.PartitionVersion, err error)

@@ -203,8 +203,6 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 	}
 
 	if c.f.opts.FetchMetadata != nil && len(versions) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, c.f.opts.CallTimeout)
-		defer cancel()
 		var err error
 		if versions, err = c.f.opts.FetchMetadata(ctx, owner, versions); err != nil {
 			return peerError(err)

@@ -19,8 +19,8 @@ const MaxOperations = 4096
 // operationsPageBytes is the total size of the records at which a page ends early.
 const operationsPageBytes = 1 << 20
 
-// pushTimeout limits the delivery of one page of records.
-const pushTimeout = 30 * time.Second
+// pageTimeout limits the delivery of one page of records.
+const pageTimeout = 10 * time.Second
 
 // OperationsRequest asks an owner for the idempotency records in the given
 // partitions. If After is not zero, the first partition resumes after that record.
@@ -81,7 +81,9 @@ func (c *Coordinator) ImportOperations(
 ) (imported []ring.PartitionVersion, err error) {
 	req := OperationsRequest{Partitions: partitions}
 	for len(req.Partitions) > 0 {
-		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, req)
+		callCtx, cancel := context.WithTimeout(ctx, pageTimeout)
+		page, err := operationsMethod.Call(callCtx, c.opts.Peers, from, req)
+		cancel()
 		if err == nil {
 			err = c.mergeOperations(req.Partitions, page)
 		}
@@ -124,7 +126,7 @@ func (c *Coordinator) PushOperations(ctx context.Context, partition ring.Partiti
 		}
 
 		for _, owner := range owners {
-			callCtx, cancel := context.WithTimeout(ctx, pushTimeout)
+			callCtx, cancel := context.WithTimeout(ctx, pageTimeout)
 			_, err := pushOperationsMethod.Call(callCtx, c.opts.Peers, owner, operationsPush{partition, page})
 			cancel()
 			if err != nil {

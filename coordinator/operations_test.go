@@ -54,9 +54,8 @@ func TestNewOwnerLearnsOperations(t *testing.T) {
 		}
 
 		c.setFault(owners[0], hung)
-		cancel()
 		if _, err := c.nodes[owners[2]].ImportOperations(ctx, owners[0], want); err == nil {
-			t.Error("learned from who does not answer")
+			t.Error("the import from a node that hangs has succeeded")
 		}
 	})
 }

@@ -67,7 +67,10 @@ func (n *Node) handOverPartition(ctx context.Context, partition ring.PartitionVe
 func (n *Node) copyPartitionState(
 	ctx context.Context, owner ring.NodeID, partitions []ring.PartitionVersion,
 ) ([]ring.PartitionVersion, error) {
-	if err := n.healer.InheritLosses(ctx, owner, partitions); err != nil {
+	callCtx, cancel := context.WithTimeout(ctx, antientropy.DefaultCallTimeout)
+	defer cancel()
+
+	if err := n.healer.InheritLosses(callCtx, owner, partitions); err != nil {
 		return nil, err
 	}
 	return n.coord.ImportOperations(ctx, owner, partitions)
