@@ -291,7 +291,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := dbded87fb6515f147aad6904a8ba643243d594d3
+PREVIOUS := a6fbbdfd2bdabda9696c57bc7b2387907ef209c8
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
