@@ -91,6 +91,8 @@ type get struct {
 	abortErr  error // set if the bucket was dropped or memory is exhausted
 	rows      admit.Hold
 	needed    int // the number of replicas that must respond
+	// mayBeFragment is the value of the same field in the result.
+	mayBeFragment bool
 	// via is the replica that stabilize has read in addition to the quorum, or zero.
 	via ring.NodeID
 	// hedgeAt is the earliest time at which an outstanding request counts as slow. It is zero if
@@ -231,6 +233,8 @@ func (g *get) result() GetResult {
 		Required: g.needed,
 		Received: g.core.Received(),
 		Hinted:   g.core.FromHints(),
+
+		mayBeFragment: g.mayBeFragment,
 	}
 }
 

@@ -49,6 +49,9 @@ func (g *get) readReachable(ctx context.Context, req *GetRequest, live []int) (G
 	order := slices.Concat(live, g.addFallbacks())
 	g.core = quorum.NewGet(quorum.GetConfig{Owners: len(g.pl.Owners), Order: order, R: len(order)})
 
+	mode := g.c.properties(req.Bucket).Mode
+	g.mayBeFragment = len(live) == 0 && !req.bestEffort && (mode == datatype.Map || mode == datatype.Counter)
+
 	g.awaitReachable(ctx, len(live), req.bestEffort && len(live) == 0)
 	if g.abortErr != nil {
 		return GetResult{}, g.abortErr

@@ -79,6 +79,15 @@ func (c *cluster) addUntilForgotten(at ring.NodeID) int64 {
 	return datatype.SettleAt
 }
 
+// startPut starts a write that must succeed, and does not wait for it.
+func (c *cluster) startPut(at ring.NodeID, req Write) {
+	go func() {
+		if _, err := c.put(at, req); err != nil {
+			c.t.Errorf("put %q at %s: %v", req.Key, at, err)
+		}
+	}()
+}
+
 func keyedDelete() Write {
 	w := patchReq("")
 	w.Op = &datatype.Delete{}
@@ -130,6 +139,11 @@ func TestEditsWithoutAnyOwner(t *testing.T) {
 			if _, err := c.put(others[0], removal); !errors.Is(err, datatype.ErrNoCopy) {
 				t.Errorf("a removal returned %v, want %v", err, datatype.ErrNoCopy)
 			}
+		}
+
+		// Two hints respond, but they hold only the edits that were made during the fault.
+		if res, err := c.get(others[0], GetRequest{Key: "k", AllowPartial: true}); err != nil || !res.IsPartial() {
+			t.Errorf("a read returned %+v, %v, want a partial result", res, err)
 		}
 
 		strict := patchReq(`{"b":1}`)
@@ -202,7 +216,7 @@ func TestLateDeleteSparesLaterWrites(t *testing.T) {
 		resume := c.stallNextRead()
 		del := keyedDelete()
 		del.Age = time.Millisecond
-		go c.mustPut(owners[2], del)
+		c.startPut(owners[2], del)
 		synctest.Wait()
 
 		c.mustPut(owners[0], del)
@@ -330,7 +344,7 @@ func TestRetryIsRecognizedDuringAFold(t *testing.T) {
 
 		resume := c.stallNextRead()
 		del.Age = time.Millisecond
-		go c.mustPut(owners[2], del)
+		c.startPut(owners[2], del)
 		synctest.Wait()
 
 		want := 1000 + c.addUntilForgotten(owners[0])
@@ -373,7 +387,7 @@ func TestHintDoesNotCountTowardsALookup(t *testing.T) {
 		c.refuseOnly(owners[2])
 
 		resume := c.stallNextRead()
-		go c.mustPut(owners[0], del)
+		c.startPut(owners[0], del)
 		time.Sleep(200 * time.Millisecond)
 		resume()
 
@@ -389,7 +403,7 @@ func TestOverlappingAssignmentsAtOneOwnerDoNotMix(t *testing.T) {
 		first := c.owners("k")[0]
 
 		resume := c.stallNextRead()
-		go c.mustPut(first, patchReq(`[{"op":"set","path":"/pay","value":{"card":1}}]`))
+		c.startPut(first, patchReq(`[{"op":"set","path":"/pay","value":{"card":1}}]`))
 		synctest.Wait()
 		c.mustPut(first, patchReq(`[{"op":"set","path":"/pay","value":{"iban":2}}]`))
 		resume()

@@ -139,13 +139,16 @@ type GetResult struct {
 	// onWriteQuorum is true if the request set checkWriteQuorum and a write quorum of replicas, at
 	// the same consistency, has exactly Object on disk.
 	onWriteQuorum bool
+	// mayBeFragment is true if a map or counter was read without any owner. A fallback may hold
+	// only the edits that it has applied itself.
+	mayBeFragment bool
 	// sources lists the nodes whose responses make up Object. It is empty if they are not known.
 	sources []ring.NodeID
 }
 
-// IsPartial reports whether fewer than R replicas responded. Such a result may lack acknowledged
-// writes.
-func (r *GetResult) IsPartial() bool { return r.Received < r.Required }
+// IsPartial reports whether fewer than R replicas responded, or only hints that may hold a fragment
+// of the value. Such a result may lack acknowledged writes.
+func (r *GetResult) IsPartial() bool { return r.Received < r.Required || r.mayBeFragment }
 
 // Write is one operation on one key. The bucket's data type determines how the operation is
 // applied, and Consistency how many replicas must acknowledge it.

@@ -132,8 +132,8 @@ var errorTable = []errorMapping{
 	{
 		datatype.ErrFolded,
 		&kindMapChanged,
-		"A counter has been incremented too often since you read it, so the increments that you saw can no longer be " +
-			"told from later ones. Subtract the amount that you read instead.",
+		"The increments that you read can no longer be told from later ones, so this attempt changed nothing. " +
+			"Subtract the amounts that you read instead.",
 		true,
 		false,
 	},
@@ -141,7 +141,7 @@ var errorTable = []errorMapping{
 		datatype.ErrNoCopy,
 		&kindUnreachable,
 		"This write has not found the data that it must remove or renew, and the owners that may have that data are " +
-			"unreachable. Try again once they have returned. A PATCH that only adds or sets fields still succeeds.",
+			"unreachable. Try again once they have returned. Increments and additions still succeed.",
 		false,
 		false,
 	},

@@ -2904,6 +2904,7 @@ components:
         are down. The result may lack acknowledged writes. The value is the conflict mode of the
         bucket. With `lww` or `redis`, do not write a value that is derived from the result, because
         it would overwrite newer data.
+        It is also set if a map or counter was read only from hints.
       schema: {type: string}
     Replicas:
       description: |
