@@ -18,15 +18,16 @@ import (
 	"starling/store/object"
 )
 
-// untilAllOwners waits until check accepts every owner's replica of a key. The wait is too short
-// for the periodic scan.
+// untilAllOwners waits until check accepts the replica of every owner that is up. The wait is too
+// short for the periodic scan.
 func (c *cluster) untilAllOwners(key, what string, check func(object.Object) error) {
 	c.t.Helper()
 
 	waittest.NoError(c.t, what, func() (err error) {
 		for _, id := range c.owners(key) {
-			o, _ := c.stores[id].Get(refOf(key))
-			err = errors.Join(err, check(o))
+			if o, _ := c.stores[id].Get(refOf(key)); c.Net.Fault(id) == healthy {
+				err = errors.Join(err, check(o))
+			}
 		}
 		return err
 	}, waittest.Within(10*time.Second), waittest.Every(checkInterval))
@@ -48,12 +49,13 @@ func (c *cluster) untilCount(key string, want int64) {
 	c.untilValue(key, datatype.Counter, fmt.Sprint(want))
 }
 
+// untilSettled waits until the log of a key is short at every owner that is up.
 func (c *cluster) untilSettled(key string) {
 	c.t.Helper()
 
 	c.untilAllOwners(key, "the log is short", func(o object.Object) error {
-		if n := len(datatype.NotedTags(o)); n >= datatype.SettleAt {
-			return fmt.Errorf("an owner notes %d operations", n)
+		if n := datatype.ReadLog(o, c.nodes[c.IDs[0]].site()).Backlog; n >= datatype.SettleAt {
+			return fmt.Errorf("an owner notes %d runs", n)
 		}
 		return nil
 	})

@@ -50,7 +50,9 @@ func (r *run) injectFault(f scenario.Fault) {
 	defer change()
 
 	began := r.now()
-	if len(f.Links()) > 0 {
+
+	// Test the kind and not f.Links, which is empty if the fault isolates all nodes together.
+	if len(f.Kind.Links([]int{1, 2})) > 0 {
 		defer r.recordIncident(f.Kind, began)
 		r.applyLinkEffects(f, +1)
 		time.Sleep(f.For)
