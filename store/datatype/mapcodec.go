@@ -29,6 +29,7 @@ const (
 	entrySpelled // the text is not normalized
 	entryBackdated
 	entrySameText // the text is the same as in the previous entry
+	entryAbsorbed
 
 	entryKindMask = entrySameWrite - 1
 )
@@ -186,7 +187,8 @@ func (e *mapEncoder) entry(x *mapEntry, hasSameText bool) {
 	hasSameWrite := x.mapWrite == e.previous.write
 	e.uvarint(uint64(x.kind) | flagIf(hasSameWrite, entrySameWrite) | flagIf(x.op != 0, entryKeyed) |
 		flagIf(x.replaced != 0, entryReplaces) | flagIf(x.spelling != "", entrySpelled) |
-		flagIf(x.backdatedBy != 0, entryBackdated) | flagIf(hasSameText, entrySameText))
+		flagIf(x.backdatedBy != 0, entryBackdated) | flagIf(hasSameText, entrySameText) |
+		flagIf(x.hasAbsorbed, entryAbsorbed))
 
 	if !hasSameWrite {
 		e.previous.write = x.mapWrite
@@ -453,6 +455,7 @@ func (d *mapDecoder) entry(e, previous *mapEntry) {
 		}
 	}
 	e.kind, e.mapWrite = entryKind(flags&entryKindMask), d.previous.write
+	e.hasAbsorbed = flags&entryAbsorbed != 0
 
 	if flags&entryReplaces != 0 {
 		e.replaced = e.time - timestamp(d.Varint())

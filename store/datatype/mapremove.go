@@ -79,7 +79,7 @@ func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (tak
 	kept := 0
 	for i := range c.entries {
 		switch e := &c.entries[i]; {
-		case !matches(e) || !isSeen[e.op] && !m.hasObserved(e):
+		case !matches(e) || (!isSeen[e.op] || e.hasAbsorbed) && !m.hasObserved(e):
 			c.entries[kept] = *e
 			kept++
 		case e.mapWrite != m.write:

@@ -94,6 +94,9 @@ type mapEntry struct {
 	// positive for a duplicate, and for an entry from another bucket's backup.
 	backdatedBy timestamp
 	kind        entryKind
+	// hasAbsorbed is true if the entry also stands for earlier additions of its member. A removal
+	// that has seen only another run of op must then leave it.
+	hasAbsorbed bool
 	// isExpired is set by [mapState.markExpired], and is not stored.
 	isExpired bool
 }
@@ -111,6 +114,12 @@ func (e *mapEntry) isMember() bool { return e.kind == entryMember && !e.isExpire
 func (e *mapEntry) repeats(other *mapEntry) bool {
 	isRepeatable := e.kind == entrySet || e.kind == entryObject || e.kind == entryMember
 	return isRepeatable && e.kind == other.kind && e.text == other.text && e.dot.Actor == other.dot.Actor
+}
+
+// absorb makes e stand for an older entry that it repeats, and marks that entry for removal.
+func (e *mapEntry) absorb(older *mapEntry) {
+	e.hasAbsorbed = e.hasAbsorbed || older.hasAbsorbed || older.op != e.op
+	older.kind = entryNone
 }
 
 // isBase reports whether e is an integer to which the field's increments are added.
@@ -161,6 +170,7 @@ func joinEntries(a, b []mapEntry, seenA, seenB version.Vector) []mapEntry {
 		func(e mapEntry) version.Dot { return e.dot },
 		func(x, y mapEntry) mapEntry {
 			x.backdatedBy = max(x.backdatedBy, y.backdatedBy)
+			x.hasAbsorbed = x.hasAbsorbed || y.hasAbsorbed
 			return x
 		})
 }

@@ -247,6 +247,9 @@ func (s *mapState) resolveDuplicates() {
 
 		if len(retracted) > 0 {
 			f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool {
+				if e.hasAbsorbed {
+					return false
+				}
 				return retracted[retraction{e.op, uint64(p)}] || retracted[retraction{e.op, identity(p, &e)}]
 			})
 		}

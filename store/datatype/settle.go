@@ -268,14 +268,21 @@ func (f *folder) forget(p pathHash, field *mapField) {
 		s.removed.recent = f.settle(s.removed.recent, s, p)
 	}
 
-	previous := &noEntry
+	// A set keeps the two newest copies of a member, because a removal may still retract the newest
+	// through a duplicate, without having seen the others.
+	older, previous := &noEntry, &noEntry
 	for i := range field.entries {
 		switch e := &field.entries[i]; {
 		case f.isNoted[e.op]:
 		case e.kind == entryOverwritten:
 			e.kind = entryNone
 		case !e.repeats(previous):
-			previous = e
+			older, previous = &noEntry, e
+		case e.kind == entryMember:
+			if older != &noEntry {
+				previous.absorb(older)
+			}
+			older, previous = previous, e
 		default:
 			previous.kind, previous = entryNone, e
 		}

@@ -287,3 +287,21 @@ func TestRetractionsDoNotGrowWithFieldsTimesPuts(t *testing.T) {
 		t.Errorf("emptying the map has grown it from %d to %d bytes", before, after)
 	}
 }
+
+// Settling merges one actor's additions of a member. A removal that has seen only duplicates of the
+// later additions must not remove the first addition with them.
+func TestRetractionKeepsSettledAdditions(t *testing.T) {
+	const add = `add-to-set /s 1`
+
+	for duplicates := 1; duplicates <= 3; duplicates++ {
+		base := newMapReplica(t)
+		a, b := base.fork(1).apply(keyed(0, add)), base.fork(2)
+		for i := 1; i <= duplicates; i++ {
+			a.apply(keyed(i, add))
+			b.apply(keyed(i, add))
+		}
+
+		a.settle().fork(3).merge(b).apply(withContext(b.read().Context, `remove-from-set /s 1`)).want(`{"s":[1]}`)
+		a.merge(b.do(`remove-from-set /s 1`)).settle().want(`{"s":[1]}`)
+	}
+}
