@@ -66,7 +66,7 @@ func (m *mapEditor) requireFound(found bool) {
 }
 
 // takeEntries removes the entries of the field that match and that the write has seen. It returns
-// those of other writes, and reports whether it removed anything.
+// the entries of other writes, and reports whether it removed anything.
 func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (taken []mapEntry, found bool) {
 	// A write that has seen one run of an operation also removes the other runs.
 	isSeen := map[opKey]bool{}

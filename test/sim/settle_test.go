@@ -16,7 +16,7 @@ func TestScenariosKnowWhenNodesSettle(t *testing.T) {
 }
 
 // A node that is cut off applies an increment that the majority has settled. A watch and a feed
-// must end at the exact count, although nobody writes the counter after the partition.
+// must end at the exact count, although no client writes the counter after the partition.
 func TestWatchAndFeedDeliverTheCorrectionOfALateRun(t *testing.T) {
 	withCluster(t, 3, func(c *Cluster) {
 		const path = "/v1/buckets/b/keys/k"
