@@ -95,3 +95,27 @@ func TestStreamReadsFewerKeysAfterATimeout(t *testing.T) {
 		})
 	})
 }
+
+// While two of three members leave, the remaining owner acknowledges writes alone. The journals of
+// the leaving members then say nothing about these writes.
+func TestCheckpointWaitsForTheOnlyOwner(t *testing.T) {
+	for _, isRedundant := range []bool{true, false} {
+		st := newStream(&Service{}, Request{})
+		defer st.cancel()
+
+		st.cursor = &cursor{hasSpare: true}
+		for range 3 {
+			st.sources = append(st.sources, &source{position: &position{}})
+		}
+
+		for _, src := range st.sources[1:] {
+			r := &sourceReply{src: src}
+			r.sentAt, r.IsRedundant = time.Now(), isRedundant
+			st.reachTail(r)
+		}
+
+		if st.updateThrough(); st.through.IsZero() == isRedundant {
+			t.Errorf("with redundancy %v and an unread journal, the checkpoint is through %v", isRedundant, st.through)
+		}
+	}
+}

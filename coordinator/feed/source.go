@@ -55,6 +55,8 @@ type source struct {
 	goal *sourceReply
 	// readAt is a time before which all entries of the journal have been read.
 	readAt time.Time
+	// lackedOwners is true if some partition had too few owners at that time.
+	lackedOwners bool
 	// sawRedundancy is true if the position has reached the Tail of a reply that reported full
 	// redundancy, and that was requested after the last loss.
 	sawRedundancy bool
@@ -282,6 +284,7 @@ func (st *Stream) reachTail(r *sourceReply) {
 	}
 
 	src.readAt = r.sentAt.Add(r.Held)
+	src.lackedOwners = !r.IsRedundant
 	switch {
 	case !r.IsRedundant:
 		st.forgetRedundancy()
@@ -306,17 +309,21 @@ func (st *Stream) unreachable() (names []string) {
 }
 
 // updateThrough advances st.through. A write that a quorum has acknowledged is in at least two
-// journals, so a stream with a spare journal need not wait for its slowest member.
+// journals, so a stream with a spare journal need not wait for its slowest member. It must wait
+// while partitions lack owners, because the quorum of a single owner writes only one journal.
 func (st *Stream) updateThrough() {
 	var times []time.Time
+	maySkipOne := st.cursor.hasSpare
+
 	for _, src := range st.sources {
 		if !src.isFinished {
 			times = append(times, src.readAt)
+			maySkipOne = maySkipOne && !src.lackedOwners
 		}
 	}
 
 	slices.SortFunc(times, time.Time.Compare)
-	if st.cursor.hasSpare && len(times) > 1 {
+	if maySkipOne && len(times) > 1 {
 		times = times[1:]
 	}
 	if !st.cursor.inSnapshot && len(times) > 0 && times[0].After(st.through) {
