@@ -74,6 +74,9 @@ type Options struct {
 	// rolled back, for example by restoring a disk snapshot. Until it has, the node's consensus
 	// votes for the partition are marked as provisional. The default always returns true.
 	IsVerified func(partition uint32) bool
+	// HasCrashed is true if the node's last shutdown was not clean. The node then imports the other
+	// owners' idempotency records, because it may have resumed from a snapshot.
+	HasCrashed bool
 	// MaxObjectBytes limits the size to which edits may grow a register, and the size of the
 	// previous values that an lww key retains. Zero means no limit.
 	MaxObjectBytes int
@@ -152,6 +155,7 @@ type Coordinator struct {
 	repairs       chan repair
 	batches       batches
 	settler       *settler
+	recovery      *recordRecovery
 	siteID        atomic.Uint64 // see site
 	proposalLocks *proposalLocks
 	tasks         tasks
@@ -185,6 +189,7 @@ func New(o Options) (*Coordinator, error) {
 	}
 
 	c.settler = newSettler(c)
+	c.recovery = &recordRecovery{c: c, imported: map[ownedPartition]bool{}}
 	c.batches = newBatches(c, batched)
 	return c, nil
 }
@@ -201,6 +206,9 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	}
 	loops.Go(func() { c.tickLoop(ctx) })
 	loops.Go(func() { c.settler.run(ctx) })
+	if c.opts.HasCrashed {
+		loops.Go(func() { c.recovery.run(ctx) })
+	}
 
 	<-ctx.Done()
 	loops.Wait()

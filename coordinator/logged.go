@@ -135,8 +135,12 @@ func (p *put) readPrior(ctx context.Context, plan datatype.Plan, lookup *recordL
 	return err
 }
 
-func (c *Coordinator) numUsable(nodes []ring.NodeID) int {
-	_, n := c.inRingOrder(nodes)
+func (c *Coordinator) numUsable(nodes []ring.NodeID) (n int) {
+	for _, id := range nodes {
+		if c.isUsable(id) {
+			n++
+		}
+	}
 	return n
 }
 

@@ -445,6 +445,7 @@ func codeSettleReply(c *rpc.Codec, a *SettleReply) {
 	rpc.One(c, 1, &a.Promised, codeSettleBallot)
 	rpc.List(c, 2, &a.Records, MaxSettleBatch, codeTaggedRecord)
 	c.Object(3, &a.Object)
+	c.Flag(4, &a.IsProvisional)
 }
 
 func codeSettleBallot(c *rpc.Codec, x *datatype.Ballot) {

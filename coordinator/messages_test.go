@@ -328,7 +328,8 @@ func messages() []rpctest.Message {
 			settleMethod.Request,
 		),
 		rpctest.Of("settle-reply",
-			SettleReply{Promised: testBallot, Records: testRecords, Object: testObject},
+			SettleReply{
+				IsProvisional: true, Promised: testBallot, Records: testRecords, Object: testObject},
 			settleMethod.Reply,
 		),
 		rpctest.Of("operations-request",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"starling/internal/rpc"
@@ -71,11 +72,10 @@ func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsReques
 	return page, ctx.Err()
 }
 
-// ImportOperations copies an owner's idempotency records for partitions that this node is
-// bootstrapping, and returns once they are durable. The owner's objects must have been copied
-// first, because a record counts only if the object includes its winning run. It returns the
-// partitions that were imported, which excludes those whose placement hash differs between the two
-// nodes.
+// ImportOperations copies an owner's idempotency records for the given partitions, and returns once
+// they are durable. A node that bootstraps must copy the owner's objects first, because a record
+// counts only if the object includes its winning run. ImportOperations returns the partitions that
+// were imported, which excludes those whose placement hash differs between the two nodes.
 func (c *Coordinator) ImportOperations(
 	ctx context.Context, from ring.NodeID, partitions []ring.PartitionVersion,
 ) (imported []ring.PartitionVersion, err error) {
@@ -175,7 +175,7 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 		return fmt.Errorf("%w: page of idempotency records makes no progress", rpc.ErrInvalid)
 	}
 
-	wait := func() error { return nil }
+	var waits []func() error
 	for _, op := range page.Operations {
 		for len(partitions) > 0 && partitions[0].Partition != op.Ref.Partition { // both are in the same order
 			partitions = partitions[1:]
@@ -189,14 +189,17 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 			return fmt.Errorf("%w: page of idempotency records: %w", rpc.ErrInvalid, err)
 		}
 
-		err = c.replica.WithPlacement(op.Ref, partitions[0].PlacementHash, func() (err error) {
-			wait, err = c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
+		err = c.replica.WithPlacement(op.Ref, partitions[0].PlacementHash, func() error {
+			wait, err := c.replica.UpdateOperations(op.Ref, []uint64{op.Tag}, func(_ int, record []byte) []byte {
 				local, err := datatype.DecodeRecord(record)
-				if err != nil {
+				if err != nil || len(record) > 0 && local.Includes(remote) {
 					return nil
 				}
 				return local.Merge(remote).Append(nil)
 			})
+			if err == nil {
+				waits = append(waits, wait)
+			}
 			return err
 		})
 		if err != nil && !errors.Is(err, replica.ErrGone) {
@@ -205,5 +208,10 @@ func (c *Coordinator) mergeOperations(partitions []ring.PartitionVersion, page O
 		c.settler.requestScan(op.Ref.Partition)
 	}
 
-	return wait() // Syncing the last record also syncs all earlier ones.
+	for _, wait := range slices.Backward(waits) { // The latest write's sync covers the others.
+		if err := wait(); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -28,6 +28,10 @@ const MaxSettleBatch = 1024
 // ballotTimeout limits both phases of a ballot and the write that follows.
 const ballotTimeout = 5 * time.Second
 
+// extraVoteTimeout is how long a quorum with a provisional vote waits for one more vote. The wait
+// is limited, because a busy key must keep settling while its third owner hangs.
+const extraVoteTimeout = 500 * time.Millisecond
+
 // SettleRequest asks an owner to promise a ballot or, if Object is set, to accept its proposal.
 type SettleRequest struct {
 	Ref           object.Ref
@@ -50,6 +54,8 @@ type SettleReply struct {
 	// requested tags, and its replica unless that has the KnownHash.
 	Records []TaggedRecord
 	Object  object.Object
+	// IsProvisional is true if the owner may have lost an earlier vote by a rollback.
+	IsProvisional bool
 }
 
 // A TaggedRecord is an encoded [datatype.Record] and its tag.
@@ -70,10 +76,12 @@ func (c *Coordinator) HandleSettle(_ context.Context, req SettleRequest) (reply 
 
 	var wait func() error
 	err = c.replica.WithPlacement(req.Ref, req.PlacementHash, func() (err error) {
-		if pl := c.replica.View().Placement(int(req.Ref.Partition)); !pl.IsWriter(c.self) {
+		pl := c.replica.View().Placement(int(req.Ref.Partition))
+		if !pl.IsWriter(c.self) {
 			return replica.StaleRingError(req.Ref.Partition)
 		}
 
+		reply.IsProvisional = c.recovery.mayLackVotes(pl)
 		wait, err = c.recordVote(&req, &reply)
 		return err
 	})
@@ -220,7 +228,7 @@ func (b *ballot) prepare(
 }
 
 // collectVotes sends one phase of the ballot to all usable replicas, and returns the replies of the
-// first quorum that votes for it.
+// first quorum that votes for it. If a vote is provisional, it waits for one more.
 func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []SettleReply, err error) {
 	req.Ref, req.PlacementHash, req.Ballot = b.ref, b.pl.Hash, b.number
 	need, ok := b.c.settleQuorum(b.pl)
@@ -238,14 +246,22 @@ func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []S
 	}
 
 	err = errCannotSettle
-	for left := len(voters); len(votes) < need; left-- {
-		if len(votes)+left < need {
-			return nil, err
+	isProvisional := func(r SettleReply) bool { return r.IsProvisional }
+	var extraVoteDue <-chan time.Time
+
+	for left := len(voters); len(votes)+left >= need; left-- {
+		if len(votes) >= need {
+			if left == 0 || len(votes) > need || !slices.ContainsFunc(votes, isProvisional) {
+				return votes, nil
+			}
+			extraVoteDue = time.After(extraVoteTimeout)
 		}
 
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
+		case <-extraVoteDue:
+			return votes, nil
 		case r := <-results:
 			switch {
 			case r.Err != nil:
@@ -259,7 +275,7 @@ func (b *ballot) collectVotes(ctx context.Context, req SettleRequest) (votes []S
 		}
 	}
 
-	return votes, nil
+	return nil, err
 }
 
 // send starts a request to one replica, which may be this node. The request outlives ctx until its

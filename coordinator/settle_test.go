@@ -442,3 +442,53 @@ func TestEditsAtAnOwnerWithoutACopy(t *testing.T) {
 		}
 	})
 }
+
+// loseVote settles an increment of 1000 at the first two owners, and deletes the records of the
+// first owner, as a rollback would. It returns the increment and the count.
+func (c *cluster) loseVote() (add Write, count int64) {
+	owners := c.owners("k")
+	add = addReq("k", 1000)
+	c.mustPut(owners[0], add)
+	count = 1000 + c.addUntilForgotten(owners[0])
+
+	c.forgetOperations(owners[0], "k")
+	c.forgetOperations(owners[2], "k")
+	c.nodes[owners[0]].opts.HasCrashed = true
+	return add, count
+}
+
+func TestCrashedOwnerRecoversItsRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(counting)
+		owners := c.owners("k")
+		add, count := c.loseVote()
+
+		c.nodes[owners[0]].recovery.run(t.Context())
+		c.refuseOnly(owners[1])
+
+		if res := c.mustPut(owners[2], add); res.Count != count {
+			t.Fatalf("the retry returned the count %d, want %d", res.Count, count)
+		}
+	})
+}
+
+func TestBallotWithACrashedOwnerWaitsForAnExtraVote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(counting)
+		add, _ := c.loseVote()
+
+		c.setFault(c.owners("k")[1], delayed)
+		time.AfterFunc(extraVoteTimeout/2, c.Net.Release)
+
+		ctx, cancel := context.WithTimeout(t.Context(), ballotTimeout)
+		defer cancel()
+
+		b := ballot{c: c.nodes[c.owners("k")[0]], ref: refOf("k"), pl: c.placement("k")}
+		b.number.Round = b.c.settler.nextRound(0)
+		tag := datatype.TagOf(add.ID)
+
+		if _, found, err := b.prepare(ctx, object.Object{}, []datatype.Tag{tag}); found[tag].ChangedMS == 0 {
+			t.Fatalf("the ballot missed the record of the slow owner (error: %v)", err)
+		}
+	})
+}

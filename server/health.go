@@ -28,7 +28,7 @@ func (n *Node) assembleObserver() error {
 	identity := n.store.Identity()
 	base := diagnosis.Sample{
 		Boot:           identity.Boot,
-		Crashed:        !identity.Clean && !identity.Created,
+		Crashed:        n.hasCrashed(),
 		Version:        n.version,
 		HintLimitBytes: n.cfg.HintsMaxBytes,
 	}

@@ -347,6 +347,7 @@ func (n *Node) coordinatorOptions(admission *admit.Controller) coordinator.Optio
 		Admission:      admission,
 		BatchReadBytes: n.batchReadBytes(),
 		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
+		HasCrashed:     n.hasCrashed(),
 		HintDropped: func(target ring.NodeID, partition uint32) {
 			n.exchanger.HintDropped(target, partition)
 		},
@@ -356,6 +357,12 @@ func (n *Node) coordinatorOptions(admission *admit.Controller) coordinator.Optio
 		Metrics:  n.registry,
 		PeerName: n.peerName,
 	}
+}
+
+// hasCrashed reports whether the node has run before, and did not shut down cleanly.
+func (n *Node) hasCrashed() bool {
+	identity := n.local.Identity()
+	return !identity.Clean && !identity.Created
 }
 
 // assembleFrontends creates the HTTP and Redis servers, and registers the remaining metrics. The

@@ -104,6 +104,14 @@ func (r Record) Merge(s Record) Record {
 	return merged
 }
 
+// Includes reports whether merging s into r would change nothing but the time.
+func (r Record) Includes(s Record) bool {
+	return r.Ballot.Compare(s.Ballot) >= 0 && !slices.ContainsFunc(s.verdicts, func(v verdict) bool {
+		own := r.find(v.request)
+		return own == nil || own.ballot.Compare(v.ballot) < 0
+	})
+}
+
 // Append appends the encoding of r to dst. Hashes, nonces and actors take 8 bytes, and the other
 // numbers are varints. The ballot of a verdict is stored relative to the record's ballot, which is
 // usually the same.

@@ -334,6 +334,7 @@ func replay(ctx context.Context) error {
 		p.env = []string{"MUTANT=" + *mutantName}
 	}
 	if *seeds > 0 {
+		s.Seed += *firstSeed - 1
 		return search(ctx, *seed, p, withConsecutiveSeeds(s, int(*seeds)))
 	}
 
