@@ -42,6 +42,10 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners), nil); err != nil {
 			return PutResult{}, err
 		}
+		if plan.ContinuesLifetime && !p.prior.Object.Vector.Satisfies(w.Context) {
+			p.prior.Object = object.Merge(p.prior.Object, c.readReplaced(ctx, w, len(pl.Owners)))
+		}
+
 		rows := c.opts.Admission.Hold()
 		defer rows.Release()
 		rows.Add(p.prior.Object.Size())
@@ -164,6 +168,20 @@ func (c *Coordinator) readBefore(
 	}
 
 	return c.readAvailable(ctx, get)
+}
+
+// readReplaced searches all reachable owners and hints for the values that w replaces; see
+// [datatype.Plan.ContinuesLifetime]. The write must succeed without these values, so readReplaced
+// waits only briefly, and returns an absent object if the read fails.
+func (c *Coordinator) readReplaced(ctx context.Context, w Write, owners int) object.Object {
+	ctx, cancelShare := shareOfDeadline(ctx, 4)
+	defer cancelShare()
+	ctx, cancel := context.WithTimeout(ctx, fallbackReadWait)
+	defer cancel()
+
+	cons := Consistency{R: owners, Strict: w.Consistency.Strict}
+	res, _ := c.Get(ctx, GetRequest{Bucket: w.Bucket, Key: w.Key, Consistency: cons, bestEffort: true})
+	return res.Object
 }
 
 // readAvailable reads a key before a write that can also be applied without the latest value.

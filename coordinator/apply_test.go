@@ -78,6 +78,53 @@ func TestStaleOwnerDoesNotUndoCorrectionOfMaximum(t *testing.T) {
 	})
 }
 
+// A renewal still counts after a put has replaced it at a node whose replica did not have it.
+func TestReplacedRenewalKeepsMaximumAlive(t *testing.T) {
+	put := func(n int64, ttl time.Duration, cons Consistency) Write {
+		w := putReq("k", fmt.Sprint(n), cons)
+		w.Op.(*datatype.Put).ExpiresMS = time.Now().Add(ttl).UnixMilli()
+		return w
+	}
+
+	for _, at := range []string{"stale owner", "fallback"} {
+		t.Run(at, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: datatype.Max})
+				owners := c.owners("k")
+				c.putWithout(owners[0], put(100, time.Minute, one), owners[1:]...)
+
+				renewing, replacing, cons := owners[1], owners[2], one
+				if at == "fallback" {
+					c.withHints()
+					renewing, replacing, cons = c.others("k")[0], c.others("k")[1], Consistency{}
+				}
+				for _, id := range owners {
+					if id != renewing {
+						c.setFault(id, refused)
+					}
+				}
+
+				renewal := c.mustPut(renewing, put(5, time.Hour, cons))
+				time.Sleep(2 * time.Minute)
+				c.setFault(replacing, healthy)
+				w := put(6, time.Hour, cons)
+				w.Context = renewal.Context
+				c.mustPut(replacing, w)
+
+				for _, id := range owners {
+					c.setFault(id, healthy)
+				}
+				if at == "fallback" {
+					c.untilUsable(renewing)
+					c.untilUsable(replacing)
+					c.deliverAll()
+				}
+				c.wantShown(datatype.Max, "100")
+			})
+		})
+	}
+}
+
 // The counter has expired only in the replica of the owner that missed its renewal. If that owner
 // started a new share, the share would replace its earlier increments on all replicas.
 func TestStaleOwnerKeepsIncrementsOfRenewedCounter(t *testing.T) {

@@ -32,7 +32,7 @@
 // reappear. A put records since when the key has been alive ([object.Sibling.SinceMS]), so a chain
 // of renewals counts as one lifetime. An expired value that no such lifetime reaches has lapsed. It
 // becomes visible again if a write arrives that renewed the key in time. The store therefore keeps
-// it until the purge, the context of a read omits it, and a put keeps the latest maxLapsed such
+// it until the purge, the context of a read omits it, and a put keeps up to maxLapsed such
 // values. Maps and counters follow the same rule within their state; see lifetime.go.
 //
 // Values that do not fit, because they predate the bucket's mode, remain as siblings next to the

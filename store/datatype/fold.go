@@ -36,6 +36,7 @@ func (f fold) Plan(m Mutation) (Plan, error) {
 	plan, err := f.Base.Plan(m)
 	if err == nil && !m.Deletes() && plan.Read == NoRead {
 		plan.Read, plan.MergeRead = ReadAtMostW, true
+		plan.ContinuesLifetime = len(m.Context) > 0
 	}
 	return plan, err
 }
@@ -66,27 +67,104 @@ func (f fold) visibleSiblings(o object.Object, nowMS int64) []object.Sibling {
 	})
 }
 
-// maxLapsed is the number of lapsed values that a put keeps.
-const maxLapsed = 8
+// dropRevived returns merged, the merge of o and a backup, without the lapsed values of o that the
+// backup made visible. The lifetime of another bucket's key is not a renewal. A tombstone with the
+// given dot replaces these values.
+func (f fold) dropRevived(o, merged object.Object, dot version.Dot, nowMS int64) object.Object {
+	before, _ := partsOf(o, nowMS, f.parse)
+	after, _ := partsOf(merged, nowMS, f.parse)
+	wasLapsed, isLapsed := f.lapsedDots(o, before, nowMS), f.lapsedDots(merged, after, nowMS)
 
-// lapsedDots returns the dots of the lapsed values of o, latest expiry first. A value has lapsed if
-// it fits the mode but has expired and is not among parts, the result of [partsOf]. It becomes a
-// part again if a write arrives that renewed the key in time.
-func (f fold) lapsedDots(o object.Object, parts []part[decimal], nowMS int64) (dots []version.Dot) {
-	var lapsed []*object.Sibling
-	for i := range o.Siblings {
-		if s := &o.Siblings[i]; len(parts) > 0 && parts[0].Dot == s.Dot {
-			parts = parts[1:]
-		} else if s.Expired(nowMS) && f.Check(s.Value) == nil {
-			lapsed = append(lapsed, s)
+	var kept []version.Dot
+	for _, s := range merged.Siblings {
+		if !slices.Contains(wasLapsed, s.Dot) || slices.Contains(isLapsed, s.Dot) {
+			kept = append(kept, s.Dot)
 		}
 	}
+	if len(kept) == len(merged.Siblings) {
+		return merged
+	}
 
-	slices.SortStableFunc(lapsed, func(s, t *object.Sibling) int { return cmp.Compare(t.ExpiresMS, s.ExpiresMS) })
-	for _, s := range lapsed {
-		dots = append(dots, s.Dot)
+	tombstone := object.Sibling{Dot: dot, Tombstone: true, ModifiedMS: nowMS}
+	next, err := merged.Update(merged.Vector.Without(kept...), tombstone, object.Limits{})
+	if err != nil { // The version vector is full.
+		return merged
+	}
+	return next
+}
+
+// lapsedValues returns the lapsed values of o. A value has lapsed if it fits the mode but has
+// expired and is not among parts, the result of [partsOf]. It becomes a part again if a write
+// arrives that renewed the key in time.
+func (f fold) lapsedValues(o object.Object, parts []part[decimal], nowMS int64) (lapsed []part[decimal]) {
+	for _, s := range o.Siblings {
+		if len(parts) > 0 && parts[0].Dot == s.Dot {
+			parts = parts[1:]
+		} else if s.Expired(nowMS) {
+			if parsed, err := f.parse(s.Value); err == nil {
+				lapsed = append(lapsed, part[decimal]{s, parsed})
+			}
+		}
+	}
+	return lapsed
+}
+
+// lapsedDots returns the dots of [fold.lapsedValues].
+func (f fold) lapsedDots(o object.Object, parts []part[decimal], nowMS int64) (dots []version.Dot) {
+	for _, p := range f.lapsedValues(o, parts, nowMS) {
+		dots = append(dots, p.Dot)
 	}
 	return dots
+}
+
+// Limits on the lapsed values that a put keeps.
+const (
+	// recentLapsed is the number of values that are kept even if they cannot be the result of a
+	// read, because their lifetimes may connect a renewal to an older value.
+	recentLapsed = 8
+	// maxLapsed limits the total.
+	maxLapsed = 32
+)
+
+// selectLapsed returns the dots of the lapsed values that a put keeps. It reorders lapsed.
+//
+// A renewal that reaches a value also reaches all values that expired later. A value can therefore
+// be the result of a read only if it is more extreme than all of those. If there are too many such
+// values, selectLapsed keeps the latest values and the most extreme value.
+func (f fold) selectLapsed(lapsed []part[decimal]) (kept []version.Dot) {
+	slices.SortStableFunc(lapsed, func(p, q part[decimal]) int { return cmp.Compare(q.ExpiresMS, p.ExpiresMS) })
+
+	var extreme decimal
+	for i, p := range lapsed {
+		joined := p.parsed
+		if i > 0 {
+			joined = f.join(extreme, p.parsed)
+		}
+
+		if i < recentLapsed || joined != extreme {
+			kept = append(kept[:min(len(kept), maxLapsed-1)], p.Dot)
+		}
+		extreme = joined
+	}
+
+	return kept
+}
+
+// AliveSinceMS returns the [object.Sibling.SinceMS] of a put to the maximum or minimum o at nowMS.
+// Both times are in Unix milliseconds. See [Plan.ContinuesLifetime].
+func AliveSinceMS(o object.Object, nowMS int64) int64 {
+	parts, _ := partsOf(o, nowMS, fold{}.parse)
+	return earliestStartMS(parts, nowMS)
+}
+
+// earliestStartMS returns the earliest start of a part's lifetime, or 0 if none is before nowMS.
+func earliestStartMS(parts []part[decimal], nowMS int64) (startMS int64) {
+	for _, p := range parts {
+		if p.startMS() < cmp.Or(startMS, nowMS) {
+			startMS = p.startMS()
+		}
+	}
+	return startMS
 }
 
 // parse parses a value. It returns an error that wraps [ErrModeMismatch] if the value does not fit
@@ -147,7 +225,7 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 
 // Apply merges a put with the concurrent values, that is, those that its context does not cover.
 // The result replaces these values and all tombstones. Concurrent values that are invalid for the
-// mode remain as siblings, and so do the latest [maxLapsed] lapsed values. If merging does not
+// mode remain as siblings, and so do up to [maxLapsed] lapsed values. If merging does not
 // change the client's value, its original bytes are stored.
 func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := f.Base.Apply(m, at)
@@ -166,19 +244,16 @@ func (f fold) Apply(m Mutation, at Target) (Update, error) {
 
 	value := own
 	parts, mismatched := partsOf(o, nowMS, f.parse)
+	s.SinceMS = earliestStartMS(parts, nowMS) // The lifetime continues even if the value is replaced.
 	for _, p := range parts {
-		// A put continues the key's lifetime even if it replaces the value.
-		if p.startMS() < cmp.Or(s.SinceMS, nowMS) {
-			s.SinceMS = p.startMS()
-		}
 		if !c.Covers(p.Dot) {
 			value = f.join(value, p.parsed)
 			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, p.ExpiresMS)
 		}
 	}
 
-	kept := slices.DeleteFunc(f.lapsedDots(o, parts, nowMS), c.Covers)
-	kept = kept[:min(len(kept), maxLapsed)]
+	isReplaced := func(p part[decimal]) bool { return c.Covers(p.Dot) }
+	kept := f.selectLapsed(slices.DeleteFunc(f.lapsedValues(o, parts, nowMS), isReplaced))
 	for _, t := range mismatched {
 		if !c.Covers(t.Dot) {
 			kept = append(kept, t.Dot)

@@ -91,14 +91,14 @@ func TestFoldRenewalsWithContextsFormAChain(t *testing.T) {
 	wantView(t, Read(Max, object.Merge(a.object, b.object), 50), "100", "")
 }
 
-func TestFoldKeepsOnlyTheLatestExpiredValues(t *testing.T) {
+func TestFoldKeepsOnlyTheLatestOfEqualExpiredValues(t *testing.T) {
 	r := &replica{actor: 1}
 	for nowMS := int64(10); nowMS <= 1000; nowMS += 10 {
 		write(t, Max, r, nil, expiring(1, nowMS+5), nowMS)
 	}
 
-	isOld := func(s object.Sibling) bool { return s.ModifiedMS < 1000-10*maxLapsed }
-	if s := r.object.Siblings; len(s) != maxLapsed+1 || slices.ContainsFunc(s, isOld) {
+	isOld := func(s object.Sibling) bool { return s.ModifiedMS < 1000-10*recentLapsed }
+	if s := r.object.Siblings; len(s) != recentLapsed+1 || slices.ContainsFunc(s, isOld) {
 		t.Errorf("the key stores %+v", r.object.WithoutValues())
 	}
 
@@ -106,4 +106,42 @@ func TestFoldKeepsOnlyTheLatestExpiredValues(t *testing.T) {
 	if s := Max.Type().Contribute(Restoration{Saved: r.object, Origin: Origin{BeganMS: 1001}}); len(s) != 1 {
 		t.Errorf("a backup contributes %d values, want 1", len(s))
 	}
+}
+
+func TestFoldRenewalSurvivesManyExpiries(t *testing.T) {
+	for name, tc := range map[string]struct {
+		valueAt func(nowMS int64) int64
+		sinceMS int64
+		want    string
+	}{
+		"older maxima stay hidden":  {func(ms int64) int64 { return max(1, 100-ms) }, 31, "70"},
+		"the values keep falling":   {func(ms int64) int64 { return 9000 - ms }, 11, "8990"},
+		"the renewal is not so old": {func(ms int64) int64 { return 9000 - ms }, 4801, "4200"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, b := &replica{actor: 1}, &replica{actor: 2}
+			write(t, Max, b, nil, expiring(0, 9000), tc.sinceMS)
+			for nowMS := int64(10); nowMS <= 5000; nowMS += 10 {
+				write(t, Max, a, nil, expiring(uint64(tc.valueAt(nowMS)), nowMS+5), nowMS)
+				wantView(t, Read(Max, a.object, nowMS), fmt.Sprint(tc.valueAt(nowMS)), "")
+			}
+
+			if n := len(a.object.Siblings); n > maxLapsed+1 {
+				t.Errorf("the key has %d siblings", n)
+			}
+			wantView(t, Read(Max, object.Merge(a.object, b.object), 5001), tc.want, "")
+		})
+	}
+}
+
+func TestMergedBackupDoesNotRenewAnExpiredMaximum(t *testing.T) {
+	r, source := &replica{actor: 1}, &replica{actor: 2}
+	write(t, Max, source, nil, expiring(7, 100), 1)
+	write(t, Max, r, nil, expiring(100, 5), 2)
+	write(t, Max, r, nil, expiring(3, 100), 10)
+
+	restorer := Restorer{Origin: NewOrigin("source", "destination", "backup", 15), NowMS: 20}
+	merged, _ := restorer.Merge(Max, r.object, source.object)
+	wantView(t, Read(Max, merged, 20), "7", "")
+	wantView(t, Read(Max, object.Merge(r.object, merged), 20), "7", "")
 }

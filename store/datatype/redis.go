@@ -104,6 +104,10 @@ func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 		s = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS)
 		err = nil
 	}
+	if at.MaxObjectBytes > 0 && len(s.Value) > at.MaxObjectBytes/4*3 {
+		// Expired data must not make the store reject the key.
+		s = crdt.DiscardExpired(s, at.NowMS)
+	}
 	if err == nil && e.CanGrow() && at.CheckSize(s.Value) != nil {
 		err = at.CheckSize(crdt.WithoutExpired(s, at.NowMS))
 	}

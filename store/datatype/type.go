@@ -76,6 +76,10 @@ type Plan struct {
 	// context covers, and [Type.Apply] must be able to tell an empty context ([SupersedeSeen]) from
 	// a missing one ([SupersedeRead]).
 	ObservedRemove bool
+	// ContinuesLifetime means that the write takes over the lifetime of the values that its context
+	// covers, which may have renewed the key. The coordinator must try to read these values. A
+	// fallback records their lifetime with [AliveSinceMS].
+	ContinuesLifetime bool
 	// Blind marks a write without a causal context. It also replaces the older values that other
 	// replicas report when they acknowledge it.
 	Blind bool

@@ -45,7 +45,9 @@ const defaultExpiryBit Kind = 1 << 4
 //	timestamp   ms, dot
 //	dot         actor (8 bytes, big-endian), sequence
 func (c state) encode() []byte {
-	b := appendInt(appendTimestamp(nil, c.floor), len(c.generations))
+	const typicalGenerationBytes = 112
+	b := make([]byte, 0, len(c.generations)*typicalGenerationBytes)
+	b = appendInt(appendTimestamp(b, c.floor), len(c.generations))
 	for _, l := range c.generations {
 		kind := l.kind
 		if l.isExpiryDefault {

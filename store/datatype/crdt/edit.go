@@ -118,7 +118,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	res.N = 1
 	at := c.newest().next(dot, nowMS)
 	c.keepOnly(old.Kind, nowMS)
-	c.trimExpired(maxExpiredBytes, nowMS)
+	c.trimExpired(c.largestExpired(nowMS)+maxExpiredBytes, nowMS)
 
 	switch e.Verb {
 	case Assign:
@@ -263,8 +263,8 @@ func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS
 		follows = seen
 	}
 
-	kept := c.generations[max(0, len(c.generations)-maxExpired):]
-	c.generations = append(kept, generation{
+	c.limitGenerations()
+	c.generations = append(c.generations, generation{
 		created:         at,
 		kind:            e.Kind,
 		expiresMS:       e.ExpiresMS,
@@ -273,7 +273,7 @@ func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS
 		follows:         follows,
 	})
 
-	return &c.generations[len(kept)]
+	return &c.generations[len(c.generations)-1]
 }
 
 // remove removes the fields with these names, and returns how many were visible. It includes the

@@ -1,6 +1,8 @@
 package crdt
 
 import (
+	"cmp"
+	"math"
 	"slices"
 
 	"starling/store/object"
@@ -10,8 +12,12 @@ import (
 // Every edit copies these generations, so the limits are low.
 const (
 	// maxExpired is the number of generations that are kept when a new generation starts.
-	maxExpired = 4
-	// maxExpiredBytes limits the approximate total size of their entries.
+	maxExpired = 32
+	// recentExpired is the number of generations that are kept even if they have no entries,
+	// because they record removals.
+	recentExpired = 8
+	// maxExpiredBytes limits the approximate size of the expired entries, in addition to the size
+	// of the largest expired generation.
 	maxExpiredBytes = 64 << 10
 )
 
@@ -38,8 +44,8 @@ func (c state) setExpiry(e *Edit, at timestamp, nowMS int64) {
 	}
 }
 
-// renews reports whether the expiry of l extends to other, because l existed before other expired,
-// and has since got a longer lifetime from a later command.
+// renews reports whether the expiry of l extends to other, which expires during the lifetime of l.
+// A later command must have given l a longer lifetime.
 func (l *generation) renews(other *generation) bool {
 	switch {
 	case l.kind != other.kind || len(l.entries) == 0 || l.expirySet == l.created:
@@ -50,8 +56,7 @@ func (l *generation) renews(other *generation) bool {
 		return false
 	}
 
-	return max(l.created.ms, l.lapsedMS) < other.expiresMS &&
-		l.expirySet.compare(other.expirySet) > 0 &&
+	return l.expirySet.compare(other.expirySet) > 0 &&
 		object.LaterExpiry(l.expiresMS, other.expiresMS) != other.expiresMS
 }
 
@@ -61,8 +66,10 @@ func (c state) spreadRenewals() {
 	for changed := true; changed; {
 		changed = false
 		for _, l := range slices.Backward(c.generations) {
+			fromMS, untilMS := max(l.created.ms, l.lapsedMS), cmp.Or(l.expiresMS, math.MaxInt64)
 			for i := range c.generations {
-				if other := &c.generations[i]; l.renews(other) {
+				other := &c.generations[i]
+				if fromMS < other.expiresMS && other.expiresMS <= untilMS && l.renews(other) {
 					other.expiresMS, other.isExpiryDefault = l.expiresMS, l.isExpiryDefault
 					other.expirySet = l.expirySet
 					changed = true
@@ -82,6 +89,35 @@ func (c state) markEnded() {
 	}
 }
 
+// limitGenerations reduces an absent key to [maxExpired] generations. It first discards the old
+// generations without entries, so a key whose fields are written again after each expiry does not
+// lose its other fields.
+func (c *state) limitGenerations() {
+	for len(c.generations) > maxExpired {
+		old := c.generations[:len(c.generations)-recentExpired]
+		i := max(0, slices.IndexFunc(old, func(l generation) bool { return len(l.entries) == 0 }))
+		c.generations = slices.Delete(c.generations, i, i+1)
+	}
+}
+
+// size returns the approximate size of the entries in bytes.
+func (l *generation) size() (n int) {
+	for _, e := range l.entries {
+		n += minEntryBytes + len(e.name) + len(e.value)
+	}
+	return n
+}
+
+// largestExpired returns the size of the largest expired generation.
+func (c state) largestExpired(nowMS int64) (size int) {
+	for i := range c.generations {
+		if l := &c.generations[i]; l.expired(nowMS) {
+			size = max(size, l.size())
+		}
+	}
+	return size
+}
+
 // trimExpired discards the entries of the expired generations that do not fit in limit bytes,
 // preferring to keep the newest. It also forgets having seen these entries, because a join would
 // otherwise remove them from a renewed copy.
@@ -91,17 +127,25 @@ func (c state) trimExpired(limit int, nowMS int64) {
 			continue
 		}
 
-		size := 0
-		for _, e := range l.entries {
-			size += minEntryBytes + len(e.name) + len(e.value)
-		}
-
-		if size <= limit {
+		if size := l.size(); size <= limit {
 			limit -= size
 		} else {
 			c.generations[i].entries, c.generations[i].seen = nil, nil
 		}
 	}
+}
+
+// DiscardExpired returns s, a result of [Edit.Apply], without the entries that have expired at
+// nowMS.
+func DiscardExpired(s object.Sibling, nowMS int64) object.Sibling {
+	if !isEncoded(&s) {
+		return s
+	}
+
+	c := siblingState(&s)
+	c.markEnded()
+	c.trimExpired(0, nowMS)
+	return c.sibling(s.Dot, nowMS)
 }
 
 // WithoutExpired returns the encoded value of s, a result of [Edit.Apply], as it would be if the

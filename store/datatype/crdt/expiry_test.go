@@ -95,7 +95,7 @@ func TestDiscardedGenerationReturnsOnlyIfRenewed(t *testing.T) {
 			a.nowMS += 10
 			a.do(t, incr(1))
 		}
-		if a.Size() > 512 {
+		if a.Size() > 80*maxExpired {
 			t.Errorf("the key has %d bytes", a.Size())
 		}
 
@@ -118,6 +118,8 @@ func TestLargeExpiredValuesFreeTheirSpace(t *testing.T) {
 	b.hear(a)
 	b.do(t, expire(900))
 	a.nowMS = 300
+	a.do(t, hset("2", large), expire(400))
+	a.nowMS = 500
 	a.do(t, hset("2", ""))
 	if a.Size() > 512 {
 		t.Errorf("the new hash has %d bytes", a.Size())
@@ -153,4 +155,48 @@ func TestLateExpireDoesNotRenewAnotherGeneration(t *testing.T) {
 	if a.String() != "string 5 until 900" {
 		t.Error(a)
 	}
+}
+
+// One replica misses an edit and keeps renewing the key, while the other keeps recreating the key.
+func TestRenewalSurvivesRecreations(t *testing.T) {
+	large := strings.Repeat("x", 4*maxExpiredBytes)
+	for name, tc := range map[string]struct {
+		shared, missed, repeated Edit
+		recreations              int
+		want                     int64
+	}{
+		"counter":    {incr(1000), incr(100), incr(1), 32, 1132},
+		"set":        {sadd("1"), sadd("2"), sadd("4"), 500, 7},
+		"large hash": {hset("1", large), hset("2", ""), hset("4", ""), 50, 7},
+	} {
+		rs := replicas(100, 100)
+		a, b := rs[0], rs[1]
+		a.do(t, tc.shared, expire(105))
+		b.hear(a)
+		a.do(t, tc.missed)
+
+		for range tc.recreations {
+			b.nowMS = a.nowMS + 4
+			b.do(t, expire(b.nowMS+20))
+			a.nowMS += 10
+			a.do(t, tc.repeated, expire(a.nowMS+5))
+		}
+
+		if a.hear(b); a.bits() != tc.want {
+			t.Errorf("%s: read %d, want %d", name, a.bits(), tc.want)
+		}
+	}
+}
+
+func BenchmarkRateLimiter(b *testing.B) {
+	r := replicas(1_800_000_000_000)[0]
+	for range 100 {
+		r.nowMS += 2000
+		r.do(b, incr(1), expire(r.nowMS+1000))
+	}
+
+	for b.Loop() {
+		r.do(b, incr(1))
+	}
+	b.ReportMetric(float64(r.Size()), "B/key")
 }

@@ -94,6 +94,10 @@ func stateOf(o object.Object) state {
 }
 
 func joinSiblings(o object.Object) (c state) {
+	if len(o.Siblings) == 1 {
+		return siblingState(&o.Siblings[0])
+	}
+
 	for i := range o.Siblings {
 		c = join(c, siblingState(&o.Siblings[i]))
 	}
