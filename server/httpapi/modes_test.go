@@ -30,6 +30,15 @@ const addPath = testKey + "/add"
 
 func delta(n int64) string { return fmt.Sprintf(`{"delta":%d}`, n) }
 
+func TestAddAcceptsAnySpellingOfAnInteger(t *testing.T) {
+	f := serveMode(t, datatype.Counter)
+	for _, number := range []string{"2.0", "2e1", "9007199254740993.0"} {
+		f.do("POST", addPath, `{"delta":`+number+`}`).want(200)
+	}
+
+	f.do("GET", testKey, "").wantBody("9007199254741015")
+}
+
 // Increments add up, and a counter reads as a number.
 func TestAdd(t *testing.T) {
 	f := serveMode(t, datatype.Counter)
@@ -124,7 +133,7 @@ func TestInvalidIncrements(t *testing.T) {
 
 	for _, body := range []string{
 		"", "{", "{}", "1", "null", `[1]`, `{"delta":null}`, `{"delta":"1"}`,
-		`{"delta":1.5}`, `{"delta":1.0}`, `{"delta":1e3}`, `{"delta":true}`,
+		`{"delta":1.5}`, `{"delta":1e-1}`, `{"delta":1e19}`, `{"delta":true}`,
 		`{"delta":9223372036854775808}`, `{"delta":-9223372036854775809}`,
 		`{"Delta":1}`, `{"delta":1,"delta":1}`, `{"delta":1,"x":1}`,
 		`{"delta":1}}`, `{"delta":1} 2`, `{"delta":01}`, `{"delta":1}` + strings.Repeat(" ", maxAddBytes),

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -461,7 +462,7 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 	q.bodyRead = true
 
 	var doc struct {
-		Delta *int64 `json:"delta"`
+		Delta json.RawMessage `json:"delta"`
 	}
 
 	if err := strictjson.Unmarshal(body, &doc); err != nil {
@@ -470,7 +471,12 @@ func (q *keyRequest) readDelta() (int64, *problem) {
 	if doc.Delta == nil {
 		return 0, badAdd("This body has no delta.")
 	}
-	return *doc.Delta, nil
+
+	delta, ok := datatype.ParseDelta(doc.Delta)
+	if !ok {
+		return 0, badAdd(fmt.Sprintf("This body has the delta %.40s.", doc.Delta))
+	}
+	return delta, nil
 }
 
 func badAdd(detail string) *problem {

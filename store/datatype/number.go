@@ -56,6 +56,16 @@ func intOf(v jsontree.Value) (n int64, ok bool) {
 	return parseInt(newJSONText(v.Text).text)
 }
 
+// ParseDelta returns the value of a JSON number that equals a 64-bit integer, such as 20, 20.0 or
+// 2e1. It returns false for any other text.
+func ParseDelta(text []byte) (delta int64, ok bool) {
+	v, err := jsontree.Parse(text, 1)
+	if err != nil {
+		return 0, false
+	}
+	return intOf(v)
+}
+
 // parseInt is like intOf for normalized text.
 func parseInt(text string) (n int64, ok bool) {
 	if len(text) > len("-9223372036854775808") { // The error would hold a copy of the text.
