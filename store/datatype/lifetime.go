@@ -97,9 +97,23 @@ func (s *mapState) inheritExpiry() {
 				s.periods[i].untilMS, s.periods[i].inheritsAt = life.untilMS, 0
 			default: // The key expired between two patches, so the later patches start a new lifetime.
 				s.periods[i].from = timestampAt(life.untilMS)
+				s.carryShares(p.from, s.periods[i].from)
 			}
 		}
 	}
+}
+
+// carryShares moves the shares that were created between from and expiry, and incremented after
+// that, into the lifetime that starts at expiry. A share cannot be split, because its increments
+// have no timestamps. It holds only increments that were applied without a copy of the key.
+func (s *mapState) carryShares(from, expiry timestamp) {
+	s.root.walk(func(f *mapField) {
+		for i := range f.shares {
+			if sh := &f.shares[i]; sh.created >= from && sh.changed >= expiry {
+				sh.created = max(sh.created, expiry)
+			}
+		}
+	})
 }
 
 // markExpired sets s.life to the latest lifetime, and marks the data that is older. If that

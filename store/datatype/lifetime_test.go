@@ -149,3 +149,26 @@ func TestExpiredDataCountsTowardsTheSizeLimit(t *testing.T) {
 	wantErr(t, r.until(2000, `set /a `+text).at(3000).try(mutationOf(`set /b `+text)), ErrMapFull)
 	r.do(`DELETE`, `set /b `+text)
 }
+
+// The fallback's share of n has increments from before and after an expiry that it cannot read.
+func TestIncrementWithoutACopySurvivesAnEarlierExpiry(t *testing.T) {
+	for _, isHandedOffEarly := range []bool{false, true} {
+		owner := newMapReplica(t)
+		fallback := owner.fork(1)
+		fallback.target.Reach = ReachedNoOwner
+
+		owner.until(2000, `increment /n 100; set /secret 1`)
+		fallback.at(1500).do(`increment /n 1; increment /early 1`)
+		if isHandedOffEarly {
+			owner.merge(fallback).do(`[]`)
+		}
+
+		fallback.at(2500).do(`increment /n 10`)
+		context := owner.merge(fallback).want(`{"n":11}`).read().Context
+		owner.do(`[]`).merge(fallback.do(`increment /n 20`)).want(`{"n":31}`)
+
+		u, _ := DropGarbage(owner.object, owner.object, owner.mint(), 3000)
+		owner.object, _ = owner.object.Update(u.Supersedes, u.Sibling, object.Limits{})
+		owner.want(`{"n":31}`).apply(withContext(context, `remove /n`)).want(`{"n":20}`)
+	}
+}

@@ -30,6 +30,7 @@ const (
 	entryBackdated
 	entrySameText // the text is the same as in the previous entry
 	entryAbsorbed
+	entryCancelled
 
 	entryKindMask = entrySameWrite - 1
 )
@@ -188,7 +189,7 @@ func (e *mapEncoder) entry(x *mapEntry, hasSameText bool) {
 	e.uvarint(uint64(x.kind) | flagIf(hasSameWrite, entrySameWrite) | flagIf(x.op != 0, entryKeyed) |
 		flagIf(x.replaced != 0, entryReplaces) | flagIf(x.spelling != "", entrySpelled) |
 		flagIf(x.backdatedBy != 0, entryBackdated) | flagIf(hasSameText, entrySameText) |
-		flagIf(x.hasAbsorbed, entryAbsorbed))
+		flagIf(x.hasAbsorbed, entryAbsorbed) | flagIf(x.isCancelled, entryCancelled))
 
 	if !hasSameWrite {
 		e.previous.write = x.mapWrite
@@ -456,6 +457,7 @@ func (d *mapDecoder) entry(e, previous *mapEntry) {
 	}
 	e.kind, e.mapWrite = entryKind(flags&entryKindMask), d.previous.write
 	e.hasAbsorbed = flags&entryAbsorbed != 0
+	e.isCancelled = flags&entryCancelled != 0
 
 	if flags&entryReplaces != 0 {
 		e.replaced = e.time - timestamp(d.Varint())

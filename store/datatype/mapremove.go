@@ -76,20 +76,36 @@ func (m *mapEditor) takeEntries(c *mapCursor, matches func(*mapEntry) bool) (tak
 		}
 	}
 
-	kept := 0
-	for i := range c.entries {
-		switch e := &c.entries[i]; {
-		case !matches(e) || (!isSeen[e.op] || e.hasAbsorbed) && !m.hasObserved(e):
-			c.entries[kept] = *e
-			kept++
-		case e.mapWrite != m.write:
+	c.removeEntries(func(e *mapEntry) bool {
+		if !matches(e) || !isSeen[e.op] && !m.hasObserved(e) {
+			return false
+		}
+
+		if e.mapWrite == m.write {
+			e.kind = entryNone // No other node has the entry, so it need not stay as cancelled.
+		} else {
 			taken = append(taken, *e)
+		}
+
+		e.hasAbsorbed = e.hasAbsorbed && !m.hasObservedUpTo(e)
+		found = true
+		return true
+	})
+
+	return taken, found
+}
+
+// hasObservedUpTo reports whether the write has seen e and all earlier writes of its actor. The
+// context from the response to a put has gaps for the writes that were concurrent with that put.
+func (m *mapEditor) hasObservedUpTo(e *mapEntry) bool {
+	dots := m.context.ForActor(e.dot.Actor)
+	for _, gap := range dots[:max(1, len(dots))-1] {
+		if gap.Seq < e.dot.Seq && m.state.seen.Covers(gap) {
+			return false
 		}
 	}
 
-	found = kept < len(c.entries)
-	c.entries = c.entries[:kept]
-	return taken, found
+	return m.hasObserved(e)
 }
 
 // removeMembers removes the members that the write has seen, except for those that keep accepts. It

@@ -97,6 +97,9 @@ type mapEntry struct {
 	// hasAbsorbed is true if the entry also stands for earlier additions of its member. A removal
 	// that has seen only another run of op must then leave it.
 	hasAbsorbed bool
+	// isCancelled is true if the entry's own addition of a member has been removed. See
+	// [mapField.dropVoidEntries].
+	isCancelled bool
 	// isExpired is set by [mapState.markExpired], and is not stored.
 	isExpired bool
 }
@@ -106,11 +109,13 @@ func (e *mapEntry) order() timestamp { return e.time - e.backdatedBy }
 // backdate orders e as if it had been written no later than t.
 func (e *mapEntry) backdate(t timestamp) { e.backdatedBy = max(e.backdatedBy, e.time-t) }
 
-// isMember reports whether e is a visible member of a set.
-func (e *mapEntry) isMember() bool { return e.kind == entryMember && !e.isExpired }
+// isVoid reports whether e stands for no addition, neither its own nor an earlier one.
+func (e *mapEntry) isVoid() bool { return e.isCancelled && !e.hasAbsorbed }
 
-// repeats reports whether e and other are one actor's copies of a marker or member. Once both are
-// settled, only the newer is needed, because a removal that has seen it has seen the other too.
+// isMember reports whether e is a visible member of a set.
+func (e *mapEntry) isMember() bool { return e.kind == entryMember && !e.isExpired && !e.isVoid() }
+
+// repeats reports whether e and other are one actor's copies of a marker or member.
 func (e *mapEntry) repeats(other *mapEntry) bool {
 	isRepeatable := e.kind == entrySet || e.kind == entryObject || e.kind == entryMember
 	return isRepeatable && e.kind == other.kind && e.text == other.text && e.dot.Actor == other.dot.Actor
@@ -118,8 +123,53 @@ func (e *mapEntry) repeats(other *mapEntry) bool {
 
 // absorb makes e stand for an older entry that it repeats, and marks that entry for removal.
 func (e *mapEntry) absorb(older *mapEntry) {
-	e.hasAbsorbed = e.hasAbsorbed || older.hasAbsorbed || older.op != e.op
+	e.hasAbsorbed = e.hasAbsorbed || e.isCancelled || e.differsFrom(older)
 	older.kind = entryNone
+}
+
+// removeEntries removes the entries that match, but not the earlier additions that they stand for.
+func (f *mapField) removeEntries(matches func(*mapEntry) bool) {
+	for i := range f.entries {
+		if e := &f.entries[i]; matches(e) {
+			e.isCancelled = true
+		}
+	}
+
+	f.dropVoidEntries()
+}
+
+// dropVoidEntries drops the cancelled entries that have nothing to absorb. The others must stay,
+// because another node may be settling the key, and absorbing an older entry of a member into a
+// newer one. If this node dropped only the newer entry, the join would have neither.
+func (f *mapField) dropVoidEntries() {
+	kept := f.entries[:0]
+	for i := range f.entries {
+		if e := &f.entries[i]; !e.isVoid() || e.mayAbsorb(kept) {
+			kept = append(kept, *e)
+		}
+	}
+
+	f.entries = kept
+}
+
+// mayAbsorb reports whether settling may make e stand for another operation's addition, given the
+// entries that precede e.
+func (e *mapEntry) mayAbsorb(preceding []mapEntry) bool {
+	for _, older := range slices.Backward(preceding) {
+		if e.kind != entryMember || !e.repeats(&older) {
+			break
+		}
+		if e.differsFrom(&older) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// differsFrom reports whether older stands for more than a run of the operation that wrote e.
+func (e *mapEntry) differsFrom(older *mapEntry) bool {
+	return older.hasAbsorbed || older.op != e.op || e.op == 0
 }
 
 // isBase reports whether e is an integer to which the field's increments are added.
@@ -171,6 +221,7 @@ func joinEntries(a, b []mapEntry, seenA, seenB version.Vector) []mapEntry {
 		func(x, y mapEntry) mapEntry {
 			x.backdatedBy = max(x.backdatedBy, y.backdatedBy)
 			x.hasAbsorbed = x.hasAbsorbed || y.hasAbsorbed
+			x.isCancelled = x.isCancelled || y.isCancelled
 			return x
 		})
 }
@@ -363,7 +414,7 @@ func (f *mapField) newestOf(matches func(*mapEntry) bool) *mapEntry {
 
 	for i := range f.entries {
 		e := &f.entries[i]
-		if e.isExpired || !matches(e) {
+		if e.isExpired || e.isVoid() || !matches(e) {
 			continue
 		}
 

@@ -246,11 +246,8 @@ func (s *mapState) resolveDuplicates() {
 		}
 
 		if len(retracted) > 0 {
-			f.entries = slices.DeleteFunc(f.entries, func(e mapEntry) bool {
-				if e.hasAbsorbed {
-					return false
-				}
-				return retracted[retraction{e.op, uint64(p)}] || retracted[retraction{e.op, identity(p, &e)}]
+			f.removeEntries(func(e *mapEntry) bool {
+				return retracted[retraction{e.op, uint64(p)}] || retracted[retraction{e.op, identity(p, e)}]
 			})
 		}
 	})
@@ -288,6 +285,7 @@ func (s *mapState) compact(writer version.Actor) {
 		}
 
 		f.shares = slices.DeleteFunc(f.shares, func(sh share) bool { return sh.dot.Actor == writer && sh.isSpent() })
+		f.dropVoidEntries()
 	})
 
 	s.root.prune()

@@ -251,9 +251,9 @@ func (f *folder) dropLosers(p pathHash, field *mapField, kept []version.Dot) {
 		}
 	}
 
-	field.entries = slices.DeleteFunc(slices.Clone(field.entries), func(e mapEntry) bool {
-		return f.isSurplus(field, &e) && !slices.Contains(kept, e.dot)
-	})
+	before := &mapField{entries: slices.Clone(field.entries)}
+	field.removeEntries(func(e *mapEntry) bool { return f.isSurplus(before, e) && !slices.Contains(kept, e.dot) })
+
 	for _, child := range field.children {
 		f.dropLosers(p.child(child.name), child, kept)
 	}
@@ -268,20 +268,23 @@ func (f *folder) forget(p pathHash, field *mapField) {
 		s.removed.recent = f.settle(s.removed.recent, s, p)
 	}
 
-	// A set keeps the two newest copies of a member, because a removal may still retract the newest
-	// through a duplicate, without having seen the others.
+	// A removal may still retract an actor's newest copy of an entry through a duplicate, without
+	// having seen the others. A member therefore keeps its two newest copies, and a marker its
+	// oldest and newest. Expired copies are kept apart, because a removal may not cover them.
 	older, previous := &noEntry, &noEntry
 	for i := range field.entries {
 		switch e := &field.entries[i]; {
 		case f.isNoted[e.op]:
 		case e.kind == entryOverwritten:
 			e.kind = entryNone
-		case !e.repeats(previous):
-			older, previous = &noEntry, e
-		case e.kind == entryMember:
-			if older != &noEntry {
-				previous.absorb(older)
+		case !e.repeats(previous) || e.isExpired != previous.isExpired:
+			if !e.isVoid() {
+				older, previous = &noEntry, e
 			}
+		case older == &noEntry:
+			older, previous = previous, e
+		case e.kind == entryMember:
+			previous.absorb(older)
 			older, previous = previous, e
 		default:
 			previous.kind, previous = entryNone, e

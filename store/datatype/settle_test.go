@@ -305,3 +305,83 @@ func TestRetractionKeepsSettledAdditions(t *testing.T) {
 		a.merge(b.do(`remove-from-set /s 1`)).settle().want(`{"s":[1]}`)
 	}
 }
+
+// One node removes the duplicated additions of a member, while another node settles them and drops
+// the entry of the first addition.
+func TestRetractionDuringSettlingKeepsAnUnseenAddition(t *testing.T) {
+	const add, remove = `add-to-set /s 1`, `remove-from-set /s 1`
+
+	for name, removeAt := range map[string]func(r, other *mapReplica){
+		"context":    func(r, other *mapReplica) { r.merge(other).apply(withContext(other.read().Context, remove)) },
+		"retraction": func(r, other *mapReplica) { r.merge(other.do(remove)).do(`[]`) },
+		"whole set":  func(r, other *mapReplica) { r.merge(other.do(`remove /s`)).settle() },
+		"late runs":  func(r, other *mapReplica) { r.merge(other.settle().do(remove)).settle() },
+	} {
+		for duplicates := 1; duplicates <= 4; duplicates++ {
+			t.Run(fmt.Sprint(name, " ", duplicates), func(t *testing.T) {
+				base := newMapReplica(t)
+				a, b := base.fork(1).apply(keyed(0, add)), base.fork(2)
+				for i := 1; i <= duplicates; i++ {
+					b.apply(keyed(i, add))
+					a.apply(keyed(i, add))
+				}
+
+				settled := a.fork(3).merge(b).settle()
+				removeAt(a, b)
+				a.merge(settled).want(`{"s":[1]}`).settle().want(`{"s":[1]}`)
+				a.do(remove).merge(settled.do(`[]`)).want(`{"s":[]}`)
+			})
+		}
+	}
+}
+
+func TestRetractedAdditionDoesNotKeepItsMember(t *testing.T) {
+	const add, remove = `add-to-set /s 1`, `remove-from-set /s 1`
+	base := newMapReplica(t)
+	a := base.fork(1).do(add)
+	early := a.fork(2).do(remove)
+
+	a.call(add).merge(base.fork(3).call(add).do(remove)).settle().want(`{"s":[1]}`)
+	a.merge(early).want(`{"s":[]}`).do(`DELETE`).want(``)
+}
+
+// The context of a put covers the put's own addition, but not an earlier, concurrent addition.
+func TestContextOfAPutSparesSettledAdditions(t *testing.T) {
+	r := newMapReplica(t).do(`add-to-set /s 0`)
+	read := r.read().Context
+	r.call(`add-to-set /s 1`)
+	first := r.apply(withContext(read, `PUT {"s":[0,1]}`)).result().Context
+	second := r.apply(withContext(read, `PUT {"s":[0,1]}`)).result().Context
+
+	settled := r.fork(1).settle()
+	for _, r := range []*mapReplica{r, settled.fork(2)} {
+		r.apply(withContext(first, `PUT {"s":[0]}`)).apply(withContext(second, `PUT {"s":[0]}`))
+		r.merge(settled).want(`{"s":[0,1]}`)
+		r.apply(withContext(r.read().Context, `PUT {"s":[0]}`)).want(`{"s":[0]}`)
+	}
+}
+
+func TestSettlingKeepsAnExpiredAddition(t *testing.T) {
+	const add = `add-to-set /s 1`
+	r := newMapReplica(t).until(2000, add)
+	renewed := r.fork(1).until(9000, `[]`)
+
+	r.at(3000).apply(keyed(1, add)).apply(keyed(2, add)).settle()
+	r.apply(withContext(r.read().Context, `remove-from-set /s 1`)).want(`{"s":[]}`)
+	r.merge(renewed).want(`{"s":[1]}`)
+}
+
+func TestRetractedAdditionsStayBounded(t *testing.T) {
+	const add = `add-to-set /s 1`
+	base := newMapReplica(t)
+	a, b := base.fork(1).do(add), base.fork(2)
+
+	for i := range 20 {
+		b.apply(keyed(i, add)).do(`remove /s`)
+		a.apply(keyed(i, add)).merge(b).settle().want(`{"s":[1]}`)
+	}
+
+	if entries := stateOf(a.object).root.child("s").entries; len(entries) > 4 {
+		t.Errorf("the set has the entries %+v, want at most two markers and two additions", entries)
+	}
+}

@@ -214,3 +214,42 @@ func checkForgotten(s *storedMap) (err error) {
 
 	return err
 }
+
+// Replicas add one member again and again, remove it, and settle at random. The member must be
+// present wherever there is a call of which no removal has seen any run. The masks of a [mapCopy]
+// hold calls here, not runs.
+func TestUnseenAdditionSurvivesRemovalsAndSettling(t *testing.T) {
+	forSeeds(t, *runsFlag, func(seed uint64) error {
+		random, base := rand.New(rand.NewPCG(seed, 0)), newMapReplica(t)
+		m := settleModel{
+			replicas: []*mapReplica{base.fork(1), base.fork(2), base.fork(3)},
+			copies:   make([]mapCopy, 3),
+		}
+
+		for step := range 40 {
+			i, other := random.IntN(3), m.copies[random.IntN(3)]
+			switch c, n := &m.copies[i], random.IntN(12); {
+			case n < 7:
+				call := step/6 + random.IntN(3)
+				if c.known&(1<<call) == 0 && m.apply(i, keyed(call, `add-to-set /s 1`)) {
+					c.known |= 1 << call
+				}
+			case n == 7:
+				*c = c.merge(other)
+				m.apply(i, withContext(other.object.Vector, `remove-from-set /s 1`))
+				c.removed |= other.known
+			case n < 10:
+				m.settle(i, random.IntN(3))
+			default:
+				*c = c.merge(other)
+			}
+
+			c := m.copies[i].merge(m.copies[random.IntN(3)])
+			if got := shown(Read(Map, c.object, 0)); c.known&^c.removed != 0 && !slices.Contains(got, `{"s":[1]}`) {
+				return fmt.Errorf("after step %d, the map is %s despite the calls %b", step, got, c.known&^c.removed)
+			}
+		}
+
+		return nil
+	})
+}

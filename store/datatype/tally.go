@@ -92,6 +92,7 @@ type share struct {
 	// dot is the dot of the first increment. It identifies the share within its field.
 	dot version.Dot
 	// created and changed are the timestamps of the first and the last increment.
+	// [mapState.carryShares] may advance created.
 	created, changed timestamp
 	// removed is the prefix of added that removals have seen. It is a copy and not an offset, so
 	// that an increment that two sides have both applied and removed is also subtracted only once.
@@ -131,6 +132,7 @@ func joinShares(a, b []share, seenA, seenB version.Vector) []share {
 		compareShares,
 		func(s share) version.Dot { return s.dot },
 		func(x, y share) share {
+			x.created = max(x.created, y.created)
 			x.changed = max(x.changed, y.changed)
 			x.added = joinTallies(x.added, y.added)
 			x.removed = joinTallies(x.removed, y.removed)
