@@ -328,8 +328,7 @@ func messages() []rpctest.Message {
 			settleMethod.Request,
 		),
 		rpctest.Of("settle-reply",
-			SettleReply{
-				IsProvisional: true, Promised: testBallot, Records: testRecords, Object: testObject},
+			SettleReply{Promised: testBallot, Records: testRecords, Object: testObject, IsProvisional: true},
 			settleMethod.Reply,
 		),
 		rpctest.Of("operations-request",

@@ -33,7 +33,8 @@ type period struct {
 	// untilMS is the expiry in Unix milliseconds, or 0 for never.
 	untilMS int64
 	// inheritsAt, unless zero, is the time of a patch that was to keep the key's expiry, but could
-	// not read it. See [mapState.inheritExpiry].
+	// not read it. If untilMS is set too, it is the time of the first write with a TTL after such
+	// patches. See [mapState.inheritExpiry].
 	inheritsAt timestamp
 }
 
@@ -89,12 +90,20 @@ func (s *mapState) inheritExpiry() {
 		return
 	}
 
-	for _, life := range lifetimes(slices.DeleteFunc(slices.Clone(s.periods), inherits)) {
+	var known []period
+	for _, p := range s.periods {
+		if !inherits(p) || p.untilMS != 0 {
+			known = append(known, period{from: max(p.from, p.inheritsAt), untilMS: p.untilMS})
+		}
+	}
+
+	for _, life := range lifetimes(known) {
 		for i, p := range s.periods {
 			switch {
 			case !inherits(p) || life.from > p.inheritsAt || !life.reaches(p.from):
+			case life.from == p.inheritsAt && p.untilMS != 0: // This is the known part of p itself.
 			case life.reaches(p.inheritsAt):
-				s.periods[i].untilMS, s.periods[i].inheritsAt = life.untilMS, 0
+				s.periods[i].untilMS, s.periods[i].inheritsAt = cmp.Or(p.untilMS, life.untilMS), 0
 			default: // The key expired between two patches, so the later patches start a new lifetime.
 				s.periods[i].from = timestampAt(life.untilMS)
 				s.carryShares(p.from, s.periods[i].from)

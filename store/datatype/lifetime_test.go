@@ -172,3 +172,19 @@ func TestIncrementWithoutACopySurvivesAnEarlierExpiry(t *testing.T) {
 		owner.want(`{"n":31}`).apply(withContext(context, `remove /n`)).want(`{"n":20}`)
 	}
 }
+
+// A fallback patches a key without a TTL, and later renews it twice. Only the time of the first
+// renewal decides whether the owner's data has expired.
+func TestRenewalWithoutACopyRevivesNothing(t *testing.T) {
+	for renewedMS, want := range map[int64]string{1800: `{"a":1,"b":1,"c":1,"old":1}`, 2500: `{"b":1,"c":1}`} {
+		owner := newMapReplica(t)
+		fallback := owner.fork(1)
+		fallback.target.Reach = ReachedNoOwner
+
+		owner.until(2000, `set /old 1`)
+		fallback.at(1500).do(`set /a 1`)
+		fallback.at(renewedMS).until(5000, `set /b 1`).at(3000).until(6000, `set /c 1`)
+
+		owner.merge(fallback).at(5500).want(want)
+	}
+}

@@ -215,6 +215,14 @@ func (s *storedMap) edit(editor *mapEditor, m Mutation, at Target) (err error) {
 		}
 	}
 
+	// A TTL must not extend back over earlier patches, during which the key may have expired.
+	if s.isPartial && s.life.inheritsAt != 0 && renewal.untilMS != 0 {
+		renewal.inheritsAt = s.life.inheritsAt
+		if s.life.untilMS == 0 {
+			renewal.inheritsAt = editor.write.time
+		}
+	}
+
 	switch op := m.Op.(type) {
 	case *Add:
 		err = editor.increment(editor.root(), op.Delta)
