@@ -32,6 +32,10 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 		return PutResult{}, err
 	}
 
+	if w.mayDecline && c.disk.hasHung(scalePatience(diskPatience, plan)) {
+		return PutResult{}, ErrDiskHangs
+	}
+
 	p := c.newPut(ref, pl, w, ownerIndex(pl, c.self), false)
 	if plan.Logged {
 		return p.runLogged(ctx, t, plan)
@@ -89,7 +93,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		if plan.ClockUnderLock {
 			p.nowMS = c.nowMS()
 		}
-		return p.update(t, o, dot)
+		return p.update(t, plan, o, dot)
 	}
 
 	p.nowMS = c.nowMS()
@@ -107,7 +111,7 @@ var errUpdatePanicked = errors.New("coordinator: internal error while computing 
 
 // update computes the new sibling from o, this node's replica. It runs under the key's lock.
 func (p *put) update(
-	t datatype.Type, o object.Object, dot version.Dot,
+	t datatype.Type, plan datatype.Plan, o object.Object, dot version.Dot,
 ) (_ version.Vector, _ object.Sibling, err error) {
 	// In a batch, this function runs on a goroutine that commits the writes of many operations. The
 	// request's handler cannot recover a panic there, so one bad write would end the process.
@@ -124,7 +128,8 @@ func (p *put) update(
 	}
 
 	p.priorIsDurable = o.Absent() || p.prior.onWriteQuorum && o.Equal(p.prior.Object)
-	if err := cmp.Or(p.req.checkFresh(), p.c.checkTimeToUpdate(t, o)); err != nil {
+	p.nowMS, err = p.c.orderAttempt(&p.req, plan, o, p.nowMS)
+	if err := cmp.Or(err, p.c.checkNotStale(&p.req), p.c.checkTimeToUpdate(t, o)); err != nil {
 		return nil, object.Sibling{}, err
 	}
 

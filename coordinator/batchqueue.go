@@ -197,7 +197,7 @@ var (
 	forwards = &requestKind[ForwardRequest, PutResult]{
 		size: forwardBytes,
 		send: sendMessage(opForward, forwardMethod, opForwardBatch, forwardBatchMethod),
-		// No forwarded write may be applied after its own deadline; see [forwardWindow].
+		// No forwarded write may be applied after its own deadline; see [ForwardRequest].
 		useFirstDeadline: true,
 	}
 	localReads  = &requestKind[object.Ref, struct{}]{send: prefetchRows}
@@ -259,10 +259,6 @@ func prefetchRows(
 func applyWrites(
 	_ context.Context, c *Coordinator, _ ring.NodeID, writes []replica.Write,
 ) ([]EntryResult[object.WriteResult], error) {
-	if err := c.checkNotPaused(); err != nil { // The process may have paused while the writes were queued.
-		return nil, err
-	}
-
 	c.replica.Apply(writes)
 	results := make([]EntryResult[object.WriteResult], len(writes))
 	for i := range writes {

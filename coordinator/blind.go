@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/internal/rpc"
+	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -37,7 +38,8 @@ import (
 // A ring change can interrupt a blind write after its value was stored, but before the other values
 // were superseded. The coordinator then retries the write. Its client has sent it only once and
 // expects one value, so the retry resumes the first attempt: it replicates the stored version
-// again, and runs the second round for that version.
+// again, and runs the second round for that version. A retry with a window does the same if the
+// first attempt has left other values.
 //
 // Any other put that may be a retry must not supersede values written since its first attempt, so
 // it first reads from all owners:
@@ -48,7 +50,9 @@ import (
 //   - If an owner does not respond, it may be the one with the record. The put then supersedes only
 //     values that precede its first attempt by clockMargin.
 //
-// Newer values remain as siblings.
+// Newer values remain as siblings. A retry with a window, or one that a forwarding node starts
+// promptly, reads only a quorum and needs no margin. Its client is still waiting, so a wrong clock
+// can make it supersede only values that are concurrent with the call.
 //
 // A retried delete must not leave older values behind in this way, or its client would find the key
 // after the delete was acknowledged. It deletes every value that is not certainly newer than its
@@ -84,6 +88,7 @@ func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
 func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResult, error) {
 	written := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS}
 	var older version.Vector
+	var found object.Object
 	all, newer := done.Context, false
 	for _, o := range p.concurrent {
 		var kept []version.Dot
@@ -99,6 +104,9 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 			case !isOlder(s, &written):
 				newer = true
 				kept = append(kept, s.Dot)
+				fallthrough
+			default:
+				found.Siblings = append(found.Siblings, *s)
 			}
 		}
 
@@ -110,10 +118,17 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 		all = version.Merge(all, o.Vector)
 	}
 
-	p.c.metrics.extended.Inc()
+	// After the window, the values may follow the call. If the sender is still waiting, its retry
+	// resumes the write.
 	second := p.c.newPut(p.ref, p.pl, p.req, p.self, false)
+	if _, err := p.c.orderAttempt(&p.req, datatype.Plan{}, found, second.nowMS); err != nil {
+		return PutResult{}, withMaybeApplied(err, true, p.c.self)
+	}
+
+	p.c.metrics.extended.Inc()
 	res, err := second.run(ctx, func() (object.WriteResult, error) {
-		if newer {
+		// The client of a hedge may keep the context of the first attempt, which lacks a rewrite.
+		if newer && !p.req.IsHedge {
 			return second.rewrite(done.Dot, all)
 		}
 		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, object.Object{Vector: older})
@@ -165,7 +180,15 @@ func (c *Coordinator) readContext(
 	get := GetRequest{Bucket: req.Bucket, Key: req.Key, Consistency: req.Consistency, checkWriteQuorum: true}
 	all := false
 	now := c.nowMS()
-	if req.Kind == object.AttemptRetry {
+	if req.hasWindow() {
+		now = min(now, c.windowEndMS(req))
+	}
+
+	isTimely := req.isTimely()
+	if isTimely && req.Kind == object.AttemptRetry && req.Age == 0 {
+		get.lookup = &recordLookup{} // A lookup reads a majority at every consistency level.
+	}
+	if req.Kind == object.AttemptRetry && !isTimely {
 		seen, all = c.readAllOwners(ctx, get)
 	}
 
@@ -188,10 +211,24 @@ func (c *Coordinator) readContext(
 	}
 
 	req.Context = o.Vector
-	if req.Kind == object.AttemptRetry {
-		req.Context = o.Vector.Without(dotsAfterFirstAttempt(o, req, all, now)...)
+	if req.Kind != object.AttemptRetry {
+		return seen, c.mayHaveValue(seen), nil
 	}
-	return seen, len(o.Live(c.nowMS())) > 0 || !o.Absent() && !seen.onWriteQuorum, nil
+
+	// A retry of unknown age may follow an acknowledged attempt, which only a quorum would show.
+	_, pl, _ := c.place(req.Bucket, req.Key) // The read has shown that there is a view.
+	hasQuorum := seen.Received-seen.Hinted >= ring.Majority(len(pl.Owners))
+	if isTimely && (req.Age > 0 || hasQuorum && req.checkWindow() == nil) {
+		all = true
+		now++ // The client's previous write may be from the same millisecond.
+	}
+
+	req.Context = o.Vector.Without(dotsAfterFirstAttempt(o, req, all, now)...)
+	return seen, c.mayHaveValue(seen), nil
+}
+
+func (c *Coordinator) mayHaveValue(seen GetResult) bool {
+	return len(seen.Object.Live(c.nowMS())) > 0 || !seen.Object.Absent() && !seen.onWriteQuorum
 }
 
 // dotsAfterFirstAttempt returns the dots of the values in o that a retried write must not
@@ -272,7 +309,7 @@ func (p *put) findFirstAttempt(ctx context.Context) error {
 
 	// If the sender has moved on to another owner, the read may include values that were written
 	// after the put was acknowledged.
-	if err := p.req.checkFresh(); err != nil {
+	if err := p.req.checkWindow(); err != nil {
 		return err
 	}
 
@@ -296,7 +333,12 @@ func (p *put) findFirstAttempt(ctx context.Context) error {
 func (c *Coordinator) withReadContext(ctx context.Context, req Write) Write {
 	if req.Scope == datatype.SupersedeStored && req.Kind == object.AttemptRetry {
 		req.Scope = datatype.SupersedeSeen
-		_, _, _ = c.readContext(ctx, &req, datatype.ReadQuorum)
+		seen, _, _ := c.readContext(ctx, &req, datatype.ReadQuorum)
+
+		// A first attempt does not run its second round after its window.
+		first, _ := seen.Object.FindOp(req.ID)
+		isUnfinished := first.Seq > 0 && len(seen.Object.Live(c.nowMS())) > 1
+		req.resumesBlind = req.resumesBlind || isUnfinished && req.isTimely() && req.Age > 0
 	}
 	return req
 }

@@ -224,7 +224,7 @@ func TestDelayedBlindWriteIsNotResumed(t *testing.T) {
 				write := plainReq("k", "first")
 				c.mustPut(c.IDs[0], write)
 				retry := node.asRetryAfterRingChange(ctx, write, began)
-				retry.staleAt = began.Add(forwardWindow)
+				retry.WindowEnd = began.Add(forwardWindow)
 
 				time.Sleep(forwardWindow)
 				c.mustPut(c.IDs[0], putReq("k", "later", all))
@@ -233,7 +233,7 @@ func TestDelayedBlindWriteIsNotResumed(t *testing.T) {
 				}
 
 				ref, pl, _ := node.place("b", "k")
-				if _, err := node.coordinate(ctx, ref, pl, retry); err != nil && err != errStaleForward {
+				if _, err := node.coordinate(ctx, ref, pl, retry); err != nil && err != object.ErrLateAttempt {
 					t.Fatal(err)
 				}
 				c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, "first", "later")

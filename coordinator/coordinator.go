@@ -152,6 +152,7 @@ type Coordinator struct {
 	hedges        hedges
 	draining      atomic.Bool
 	pauses        pauseDetector
+	disk          diskMonitor
 	repairs       chan repair
 	batches       batches
 	settler       *settler

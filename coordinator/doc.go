@@ -17,12 +17,13 @@
 //   - Listing and counting keys: list.go, listgather.go, listmerge.go, census.go.
 //   - Watches: watch.go, watchclient.go, watchread.go, watchserver.go.
 //   - Reads and merges for feeds and links: stable.go.
+//   - Forwarding, slow nodes and late attempts: forward.go, slow.go, window.go.
 //   - Diagnostics: explain.go, metrics.go, spans.go.
 //
 // # Guarantees
 //
-//   - If a put returns nil, it is durable on the coordinating node, and on W + extra replicas or
-//     fallbacks in total, where extra counts the pending and outgoing replicas. Every replica that
+//   - If a put returns nil, it is durable on W + extra replicas or fallbacks,
+//     where extra counts the pending and outgoing replicas. Every replica that
 //     is known to have missed the put has a durable hint, unless no node accepted the hint before
 //     the deadline (see [Options.HintDropped]).
 //   - A rejected put has written nothing. This covers [replica.ErrStaleRing], [rpc.ErrNotReady],

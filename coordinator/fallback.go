@@ -82,6 +82,7 @@ func (s *fallbackNodes) count() int {
 func (s *fallbackNodes) load() {
 	if !s.loaded {
 		s.nodes = s.c.selectFallbacks(s.c.replica.View(), s.pl, true)
+		moveToEnd(s.nodes, s.c.isSilent)
 		s.loaded = true
 	}
 }
@@ -214,6 +215,8 @@ func (c *Coordinator) acceptHint(req ReplicateRequest) (object.WriteResult, erro
 		return object.WriteResult{}, fmt.Errorf("%w: hinted handoff is disabled on this node", rpc.ErrNotReady)
 	case c.replica.IsLeaving():
 		return object.WriteResult{}, replica.ErrLeaving
+	case c.disk.hasHung(hintTimeout):
+		return object.WriteResult{}, ErrDiskHangs
 	}
 	return c.replica.MergeHint(req.HintFor, req.Ref, req.PlacementHash, req.Object)
 }

@@ -79,7 +79,7 @@ func TestForwardedPutIsNotForwardedAgain(t *testing.T) {
 // forwarded delete. Another owner acknowledges the retry, and the client writes the key again.
 // Whenever the first attempt gets the lock, it must not delete the new value.
 func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
-	for _, stall := range []time.Duration{forwardWindow / 2, forwardWindow, 2 * forwardWindow} {
+	for _, stall := range []time.Duration{minPatience, forwardWindow / 2, forwardWindow, 2 * forwardWindow} {
 		t.Run(fmt.Sprint("stalled for ", stall), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := cellCluster(t, nil)
@@ -87,7 +87,7 @@ func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 				c.mustPut(at, putReq("k", "old", all))
 				attempt := c.loseFirstForward(stall)
 
-				// The deadline is far away, so only forwardWindow limits the first attempt.
+				// The deadline is far away, so only its window limits the first attempt.
 				ctx, cancel := context.WithTimeout(t.Context(), 20*forwardWindow)
 				defer cancel()
 
@@ -97,7 +97,7 @@ func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 
 				c.mustPut(at, putReq("k", "new", Consistency{}))
 
-				if err := <-attempt; errors.Is(err, errStaleForward) != (stall >= forwardWindow) {
+				if err := <-attempt; errors.Is(err, object.ErrLateAttempt) != (stall >= serialFactor*minPatience) {
 					t.Errorf("the first attempt returned %v", err)
 				}
 
@@ -154,8 +154,8 @@ func TestLateAttemptAtTheLastOwnerDoesNotUndoALaterWrite(t *testing.T) {
 
 		c.mustPut(at, putReq("k", "new", Consistency{}))
 
-		if err := <-attempt; !errors.Is(err, errStaleForward) {
-			t.Errorf("the first attempt returned %v, want errStaleForward", err)
+		if err := <-attempt; !errors.Is(err, object.ErrLateAttempt) {
+			t.Errorf("the first attempt returned %v, want object.ErrLateAttempt", err)
 		}
 
 		c.setFault(last, healthy)

@@ -338,11 +338,13 @@ func (g *get) untilHedge() time.Duration {
 }
 
 // hedge allows a request to one more node, if one is left and the hedging budget permits it.
+// A lookup needs no budget, because its write contacts all replicas in any case. Neither does a
+// read that a single frozen node holds up.
 func (g *get) hedge() {
 	g.hedgeAt = time.Time{}
 	switch {
 	case !g.core.CanHedge():
-	case g.lookup != nil || g.c.hedges.spend(): // A write contacts all replicas in any case.
+	case g.lookup != nil, g.c.hedges.spend(), g.c.hasOneSilent(g.nodes):
 		g.c.metrics.hedges.Inc()
 		g.core.Hedge()
 		g.hedging = true

@@ -72,13 +72,13 @@ func (p *put) runLogged(ctx context.Context, t datatype.Type, plan datatype.Plan
 	rows.Add(p.prior.Object.Size())
 
 	return p.run(ctx, func() (object.WriteResult, error) {
-		w, err := p.applyLogged(ctx, t)
+		w, err := p.applyLogged(ctx, t, plan)
 
 		// If the log is full although a majority is up, the write waits for room. It must then look
 		// up its ID again, because settling may have removed the note of another run.
 		for errors.Is(err, datatype.ErrBusy) && p.awaitSettled(ctx) {
 			if err = p.readLogged(ctx, plan); err == nil {
-				w, err = p.applyLogged(ctx, t)
+				w, err = p.applyLogged(ctx, t, plan)
 			}
 		}
 
@@ -145,10 +145,10 @@ func (c *Coordinator) numUsable(nodes []ring.NodeID) (n int) {
 }
 
 // applyLogged updates this node's replica of the key, or its hint if it is a fallback.
-func (p *put) applyLogged(ctx context.Context, t datatype.Type) (w object.WriteResult, err error) {
+func (p *put) applyLogged(ctx context.Context, t datatype.Type, plan datatype.Plan) (w object.WriteResult, err error) {
 	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 		p.nowMS = p.c.nowMS()
-		return p.update(t, o, dot)
+		return p.update(t, plan, o, dot)
 	}
 
 	if p.asFallback {

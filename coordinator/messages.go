@@ -92,6 +92,7 @@ func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
 		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: datatype.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
+		43: object.ErrLateAttempt, 44: ErrDiskHangs,
 	})
 
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{
@@ -177,11 +178,14 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	rpc.Number(c, 20, &q.Age, math.MaxInt64) // nanoseconds
 	rpc.Optional(c, 21, &q.Trace, trace.CodeParent)
 	rpc.Pointer(c, 22, &q.Edit, codeEdit)
-	c.Flag(23, &q.MayBeRetried)
+	c.Flag(23, &q.HasWindow)
 	c.Flag(24, &q.Patch)
 	c.Flag(25, &q.Typed)
 	c.Flag(26, &s.IsExpiryDefault)
 	c.Flag(27, &q.ResumesBlind)
+	rpc.Number(c, 28, &q.AfterWindow, math.MaxInt64) // nanoseconds
+	c.Flag(29, &q.MayDecline)
+	c.Flag(30, &q.IsHedge)
 }
 
 func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
@@ -191,11 +195,13 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 		Consistency:     w.Consistency,
 		Context:         w.Context,
 		Age:             w.Age,
+		IsHedge:         w.IsHedge,
 		Sibling:         w.Sibling(),
 		PlacementHash:   placementHash,
 		SupersedeRead:   w.Scope == datatype.SupersedeRead,
 		SupersedeStored: w.Scope == datatype.SupersedeStored,
 		ResumesBlind:    w.resumesBlind,
+		MayDecline:      w.mayDecline,
 	}
 
 	switch op := w.Op.(type) {
@@ -213,8 +219,9 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 // write is the inverse of [newForwardRequest].
 func (q *ForwardRequest) write() Write {
 	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency, resumesBlind: q.ResumesBlind}
-	w.Attempt = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age}
+	w.Attempt = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age, IsHedge: q.IsHedge}
 	w.Context = q.Context
+	w.mayDecline = q.MayDecline
 
 	switch {
 	case q.SupersedeStored:
@@ -264,6 +271,8 @@ func codeProposeRequest(c *rpc.Codec, q *proposeRequest) {
 	rpc.Optional(c, 18, &q.Trace, trace.CodeParent)
 	c.Bytes(19, &q.Change.Program, math.MaxInt)
 	c.Flag(20, &q.Change.Value.IsExpiryDefault)
+	c.Signed(21, &q.Change.WindowEndMS)
+	c.Flag(22, &q.MayDecline)
 }
 
 func codeMatch(c *rpc.Codec, m *register.Match) {

@@ -106,7 +106,8 @@ func editForward() ForwardRequest {
 		Fields:          []crdt.Field{{Name: "f", Value: []byte("w")}},
 	}
 
-	q.MayBeRetried = true
+	q.HasWindow, q.AfterWindow = true, 9
+	q.MayDecline, q.IsHedge = true, true
 	q.Patch = true
 	q.Typed = true
 	q.ResumesBlind = true
@@ -256,12 +257,14 @@ func testProposal(program []byte) proposeRequest {
 		Ref:           testRef,
 		PlacementHash: 1,
 		Trace:         tracedForward().Trace,
+		MayDecline:    true,
 		Change: register.Change{
-			Value:   testForward().Sibling,
-			Age:     7,
-			Edit:    editForward().Edit,
-			If:      register.Condition{Match: match, NoneMatch: match},
-			Program: program,
+			WindowEndMS: 8,
+			Value:       testForward().Sibling,
+			Age:         7,
+			Edit:        editForward().Edit,
+			If:          register.Condition{Match: match, NoneMatch: match},
+			Program:     program,
 		},
 	}
 

@@ -84,7 +84,7 @@ type metrics struct {
 	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }
 	failures *prometheus.CounterVec
 
-	rerouted, hedges, hedgesDenied                 prometheus.Counter
+	rerouted, hedges, hedgesDenied, abandoned      prometheus.Counter
 	hintsPlaced, hintsLost, fallbackPuts, extended prometheus.Counter
 	pauses, listRows                               prometheus.Counter
 	repairsDone, repairsFailed, repairsDropped     prometheus.Counter
@@ -124,6 +124,8 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 			"Hedged requests sent to an additional replica because another was unusually slow."),
 		hedgesDenied: counter("starling_hedges_denied_total",
 			"Hedged requests that were not sent because the hedging budget was exhausted."),
+		abandoned: counter("starling_forwards_abandoned_total",
+			"Forwarded requests that were sent to another owner because the first owner was silent."),
 		hintsPlaced: counter("starling_hints_placed_total",
 			"Hints stored, on any node, for replicas that missed a write coordinated by this node."),
 		hintsLost: counter("starling_hints_unplaced_total",
@@ -170,7 +172,7 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 	}
 
 	collectors := []prometheus.Collector{
-		peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied, m.hintsPlaced, m.hintsLost,
+		peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied, m.abandoned, m.hintsPlaced, m.hintsLost,
 		m.fallbackPuts, m.extended, m.pauses, m.listRows, repairs, rounds,
 	}
 	for _, c := range collectors {

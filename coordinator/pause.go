@@ -14,7 +14,7 @@ import (
 // When a process resumes after a pause, such as SIGSTOP or CPU starvation, its sockets may hold old
 // puts. Their senders may have timed out, retried on other nodes, and since written newer values.
 // Applying such a put now would undo those later writes, so the node accepts no puts for a short
-// quarantine period.
+// quarantine period. A put with a window needs no quarantine; see window.go.
 //
 // A put from one of this node's own clients waits for the quarantine to end. A client that has
 // timed out has closed its connection, which cancels the put. If the client is still waiting, the
@@ -97,7 +97,7 @@ func (p *pauseDetector) recentPause(now time.Time) (since time.Duration, paused 
 	return 0, false
 }
 
-// tickLoop drives the pause detector until ctx ends. It also pings peers on the same ticks, to save
+// tickLoop drives the pause detector until ctx ends. It also checks the disk and pings peers on the same ticks, to save
 // an idle node extra wake-ups.
 func (c *Coordinator) tickLoop(ctx context.Context) {
 	defer c.pauses.stop()
@@ -118,6 +118,7 @@ func (c *Coordinator) tickLoop(ctx context.Context) {
 			c.prunePeers(others)
 		}
 
+		c.disk.observe(c.replica.PendingWrites())
 		c.pingSuspects(ctx, others, ticks)
 		select {
 		case <-ctx.Done():

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"starling/internal/rpc"
 	"starling/internal/trace"
@@ -48,7 +49,9 @@ type proposeRequest struct {
 	Ref           object.Ref
 	PlacementHash uint64
 	Change        register.Change
-	Trace         trace.Parent
+	// MayDecline is true if the sender can try another owner when the receiver's disk hangs.
+	MayDecline bool
+	Trace      trace.Parent
 }
 
 // voteRequest asks one replica for its vote.
@@ -80,6 +83,10 @@ func (c *Coordinator) putRegister(ctx context.Context, req Write) (PutResult, er
 	change, err := req.Change(req.If)
 	if err != nil {
 		return PutResult{}, fmt.Errorf("%w: %w", rpc.ErrInvalid, err)
+	}
+
+	if req.hasWindow() {
+		change.WindowEndMS = c.windowEndMS(&req)
 	}
 
 	d, err := c.Decide(ctx, req.Bucket, req.Key, change)
@@ -162,12 +169,12 @@ func (c *Coordinator) decideAtOwner(
 	case via == c.self && ownerIndex(pl, via) >= 0:
 		return c.propose(ctx, req.Ref, req.Change)
 	case ownerIndex(pl, via) >= 0:
-		return c.proposeAt(ctx, via, req, 1)
+		return c.proposeAt(ctx, via, req, 1, 0)
 	}
 
 	fail := &QuorumError{Op: opOf(&req.Change), Required: votesNeeded(pl)}
 	self := ownerIndex(pl, c.self)
-	if self >= 0 {
+	if self >= 0 && (!c.disk.hasHung(diskPatience) || c.numUsable(pl.Owners) <= votesNeeded(pl)) {
 		d, err := c.propose(ctx, req.Ref, req.Change)
 		if !isLocalFault(err) {
 			return d, err
@@ -175,10 +182,14 @@ func (c *Coordinator) decideAtOwner(
 		fail.Causes = append(fail.Causes, ReplicaError{c.self, err})
 	}
 
-	order, _ := c.inRingOrder(pl.Owners)
+	patience := c.patience(pl.Owners)
+	order, numUsable := c.inRingOrder(pl.Owners)
+	moveToEnd(order[:numUsable], func(i int) bool { return c.isSlow(pl.Owners[i], patience) })
 	order = slices.DeleteFunc(order, func(i int) bool { return i == self })
+
 	for n, i := range order {
-		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n)
+		req.MayDecline = n == 0 && numUsable > votesNeeded(pl)
+		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n, patience)
 		if err == nil || !shouldTryNextOwner(err) {
 			return d, err
 		}
@@ -202,14 +213,18 @@ func opOf(change *register.Change) string {
 }
 
 // proposeAt sends req to one owner. ownersLeft is the number of owners still to be tried, including
-// this one.
+// this one. A read that another owner can serve is abandoned if this owner is silent for patience.
 func (c *Coordinator) proposeAt(
-	ctx context.Context, to ring.NodeID, req proposeRequest, ownersLeft int,
+	ctx context.Context, to ring.NodeID, req proposeRequest, ownersLeft int, patience time.Duration,
 ) (d Decision, err error) {
 	if req.Change.Reads() {
 		var cancel context.CancelFunc
 		ctx, cancel = shareOfDeadline(ctx, ownersLeft)
 		defer cancel()
+
+		if req.MayDecline {
+			defer c.cancelIfSilent(ctx, cancel, to, patience)()
+		}
 	}
 
 	span := trace.From(ctx).Call("forward", to)
@@ -231,6 +246,9 @@ func (c *Coordinator) handlePropose(ctx context.Context, req proposeRequest) (De
 	}
 	if err := c.checkNotPaused(); err != nil && !req.Change.Reads() {
 		return Decision{}, err
+	}
+	if req.MayDecline && c.disk.hasHung(diskPatience) {
+		return Decision{}, ErrDiskHangs
 	}
 
 	span := c.opts.Tracer.Continue("coordinate", req.Trace)

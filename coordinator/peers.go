@@ -191,16 +191,25 @@ func (c *Coordinator) isHalfOpen(id ring.NodeID) bool {
 	return p.health.Breaker() == breaker.HalfOpen
 }
 
-// cost returns the expected cost of a request of the given class to a node. Lower is better, and
-// this node is always cheapest.
+// cost returns the expected cost of a request of the given class to a node. Lower is better. This
+// node is cheapest, unless its disk hangs.
 func (c *Coordinator) cost(id ring.NodeID, class breaker.Class) time.Duration {
 	if id == c.self {
+		if c.disk.hasHung(diskPatience) {
+			return diskPatience
+		}
 		return -1
 	}
-	p := c.peer(id)
+
+	p, now := c.peer(id), time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.health.Cost(time.Now(), class)
+
+	cost := p.health.Cost(now, class)
+	if silence := p.health.Silence(now); silence >= minPatience {
+		cost += silence
+	}
+	return cost
 }
 
 // readP95 returns a peer's 95th percentile read latency, or 0 if it is unknown.

@@ -205,7 +205,7 @@ func detach(ctx context.Context) (context.Context, context.CancelFunc) {
 // writeLocal calls write to update this node's replica, unless a process pause may have made the
 // put stale (see pause.go).
 func (p *put) writeLocal(write func() (object.WriteResult, error)) (object.WriteResult, error) {
-	if err := p.c.checkNotPaused(); err != nil {
+	if err := p.c.checkNotStale(&p.req); err != nil {
 		return object.WriteResult{}, err
 	}
 
@@ -442,8 +442,17 @@ func (p *put) collect(ctx context.Context) (timeout bool) {
 		}
 	}
 
+	var slowDisk <-chan time.Time
 	for p.core.Status() == quorum.Waiting && p.droppedErr == nil {
-		e, ok := nextEvent(&p.waiter, p.events, ctx.Done(), nil)
+		if slowDisk == nil && p.core.HasQuorumWithoutSelf() {
+			slowDisk = time.After(minPatience)
+		}
+
+		e, ok := nextEvent(&p.waiter, p.events, ctx.Done(), slowDisk)
+		if !ok && ctx.Err() == nil {
+			p.core.SkipSelf()
+			continue
+		}
 		if !ok {
 			// If the put already has enough acknowledgments, do not fail it just because a fallback
 			// is slow to store a hint.

@@ -159,10 +159,15 @@ type Write struct {
 	// If is the condition of a write to a linearizable bucket, which ignores the mutation's Context
 	// and Scope. If the condition is not met, the write fails with a [*ConditionError].
 	If register.Condition
+	// WindowEnd, unless zero, is the time from which the sender may have completed the write
+	// through another attempt. It must have a monotonic reading. The write is ordered no later than
+	// that time, or fails with [object.ErrLateAttempt].
+	WindowEnd time.Time
 
-	// staleAt, unless zero, is the time from which a forwarded put must be rejected; see
-	// [forwardWindow].
-	staleAt time.Time
+	// mayDecline lets an owner whose disk hangs return ErrDiskHangs.
+	mayDecline bool
+	// isPromptRetry marks a retry that this node has started within [forwardWindow].
+	isPromptRetry bool
 	// resumesBlind marks a blind write that a ring change has interrupted; see blind.go.
 	resumesBlind bool
 }
@@ -287,6 +292,7 @@ type ForwardRequest struct {
 	// SupersedeRead and SupersedeStored encode the [datatype.Scope].
 	SupersedeRead, SupersedeStored bool
 	Age                            time.Duration
+	IsHedge                        bool
 	// Sibling is [datatype.Mutation.Sibling].
 	Sibling object.Sibling
 	// Add and Delta encode a [datatype.Add], and Edit a [datatype.Edit].
@@ -297,9 +303,12 @@ type ForwardRequest struct {
 	Patch, Typed bool
 
 	PlacementHash uint64
-	// MayBeRetried is true if the sender will try another owner when it gets no response. The
-	// receiver must then assign the put its version within [forwardWindow], or reject it.
-	MayBeRetried bool
+	// HasWindow and AfterWindow encode [Write.WindowEnd] as the time from the end of the window to
+	// the deadline of the call. The transport carries that deadline without relying on wall clocks.
+	HasWindow   bool
+	AfterWindow time.Duration
+	// MayDecline is true if the sender can try another owner when the receiver's disk hangs.
+	MayDecline bool
 	// ResumesBlind is true if a ring change has interrupted the first attempt at a blind write. The
 	// receiver then completes that attempt.
 	ResumesBlind bool

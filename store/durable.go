@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -44,7 +45,11 @@ func (s *Store) applyNoSync(b *pebble.Batch) (seq uint64) {
 	defer s.exitOnPanic()
 	s.space.recordWrite(b.Len())
 	s.pacer.wrote(b.Len())
+
+	s.commits.begin()
 	s.must(s.db.Apply(b, pebble.NoSync))
+	s.commits.end()
+
 	s.unsynced.Store(true)
 	seq = uint64(b.SeqNum())
 	s.releaseBatch(b)
@@ -128,11 +133,34 @@ func (s *Store) syncLog() (seq uint64) {
 	defer s.exitOnPanic()
 	b := s.db.NewBatch()
 	_ = b.LogData(nil, nil) // never fails
+
+	s.syncs.begin()
 	s.must(s.db.Apply(b, pebble.Sync))
+	s.syncs.end()
+
 	seq = uint64(b.SeqNum()) - 1 // an empty batch gets the sequence number of the next batch
 	_ = b.Close()                // only releases memory
 	return seq
 }
+
+// A progress counts the calls of one kind that have begun and ended.
+type progress struct{ begun, ended atomic.Uint64 }
+
+func (p *progress) begin() { p.begun.Add(1) }
+func (p *progress) end()   { p.ended.Add(1) }
+
+// pending returns the serial number of the next call to end, or 0 if no call is in progress.
+func (p *progress) pending() uint64 {
+	if ended := p.ended.Load(); p.begun.Load() > ended {
+		return ended + 1
+	}
+	return 0
+}
+
+// PendingWrites returns the serial numbers of the commit and of the sync that the store is waiting
+// for, or 0 if there is none. A number that does not change shows that the disk hangs.
+// PendingWrites never blocks.
+func (s *Store) PendingWrites() (commit, sync uint64) { return s.commits.pending(), s.syncs.pending() }
 
 // flush flushes the memtables to sstables.
 func (s *Store) flush() error {

@@ -44,27 +44,28 @@ type Store struct {
 	tables    sstable.ReaderOptions
 	newTables sstable.WriterOptions
 
-	gate          *gate
-	stripes       [stripeCount]stripe
-	filter        *keyFilter
-	salt          maphash.Seed // seeds the hash cache's tags
-	actors        actors
-	recent        *recentPutTable
-	hints         *hints
-	states        partitionStates
-	space         *space
-	pacer         *pacer
-	garbage       *garbage
-	losses        *losses
-	damageScans   damageScans
-	lostKeys      atomic.Pointer[lostKeys]
-	promises      promiseTracker
-	journals      journalSet
-	syncer        *syncer
-	delay         *writeDelay
-	counts        counts
-	onChange      atomic.Pointer[func(object.Ref)]                 // see OnChange
-	onStateChange atomic.Pointer[func(object.Ref, version.Vector)] // see OnStateChange
+	gate           *gate
+	stripes        [stripeCount]stripe
+	filter         *keyFilter
+	salt           maphash.Seed // seeds the hash cache's tags
+	actors         actors
+	recent         *recentPutTable
+	commits, syncs progress
+	hints          *hints
+	states         partitionStates
+	space          *space
+	pacer          *pacer
+	garbage        *garbage
+	losses         *losses
+	damageScans    damageScans
+	lostKeys       atomic.Pointer[lostKeys]
+	promises       promiseTracker
+	journals       journalSet
+	syncer         *syncer
+	delay          *writeDelay
+	counts         counts
+	onChange       atomic.Pointer[func(object.Ref)]                 // see OnChange
+	onStateChange  atomic.Pointer[func(object.Ref, version.Vector)] // see OnStateChange
 
 	afterSync    func(func(error)) // syncer.after, stored to avoid an allocation per write
 	syncWaits    prometheus.Histogram

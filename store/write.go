@@ -262,6 +262,11 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 	}
 
 	sib.Op = op
+	if s.isReplacedRetry(r, &sib) {
+		s.counts.retries.Add(1)
+		return s.unchangedResult(r, version.Dot{}), nil
+	}
+
 	next, err := r.old.Update(c, sib, s.opts.Limits)
 	if err != nil {
 		if errors.Is(err, object.ErrDotReused) {
@@ -399,7 +404,7 @@ func (s *Store) planMerge(r *row, obj object.Object) object.WriteResult {
 		return object.WriteResult{Object: obj, Wait: s.waitFor(r.stripe.last)}
 	}
 
-	next := object.Merge(r.old.Object, obj)
+	next := s.dropLateAttempts(r, object.Merge(r.old.Object, obj))
 	if next.Equal(r.old.Object) {
 		s.recordSuperseded(r, obj, next)
 		return s.unchangedResult(r, version.Dot{})
@@ -532,6 +537,8 @@ func (s *Store) prepare(b *pebble.Batch, r *row, next object.Object) error {
 			setIndex(b, r, next.Hash(r.ref.Bucket, r.ref.Key))
 		}
 	}
+
+	saveEvicted(b, r, next)
 
 	op := b.SetDeferred(len(r.key), size)
 	copy(op.Key, r.key)

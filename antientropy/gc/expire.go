@@ -51,6 +51,10 @@ func (e *Expirer) drop(ctx context.Context) error {
 	if cutoffMS <= 0 {
 		return nil
 	}
+	if err := e.Store.ForgetReplaced(cutoffMS); err != nil {
+		e.Logger.Warn("failed to delete the records of replaced puts; will retry", "err", err)
+	}
+
 	if due, err := e.Store.HasExpired(cutoffMS); err != nil || !due {
 		return err
 	}

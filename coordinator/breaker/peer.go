@@ -23,6 +23,8 @@ type Peer struct {
 	burst   int
 	burstAt time.Time
 	latency [numClasses]latency
+	// silentSince is the time since which calls have been waiting without any response, or zero.
+	silentSince time.Time
 	// busy is the accumulated penalty for Busy responses as of busyAt, the time of the last one.
 	busy   float64
 	busyAt time.Time
@@ -43,6 +45,10 @@ func (p *Peer) Begin(now time.Time) {
 	if now.Sub(p.burstAt) >= burstTime {
 		p.burst, p.burstAt = 0, now
 	}
+	if p.silentSince.IsZero() {
+		p.silentSince = now
+	}
+
 	p.burst++
 	p.inFlight++
 	p.breaker.begin()
@@ -54,6 +60,11 @@ func (p *Peer) End(now time.Time, c Class, elapsed time.Duration, o Outcome) {
 	p.inFlight = max(p.inFlight-1, 0)
 	if !now.Add(-elapsed).Before(p.burstAt) {
 		p.burst = max(p.burst-1, 0)
+	}
+
+	// An abandoned call leaves a long silence in place, until a probe or another call ends it.
+	if o != Expired || p.inFlight == 0 && p.Silence(now) < LongSilence {
+		p.endSilence(now)
 	}
 
 	p.breaker.end(now, now.Add(-elapsed), o, p.inFlight)
@@ -69,6 +80,30 @@ func (p *Peer) End(now time.Time, c Class, elapsed time.Duration, o Outcome) {
 	}
 }
 
+// LongSilence is the [Peer.Silence] from which a peer may be frozen.
+const LongSilence = 50 * time.Millisecond
+
+// Silence returns how long the peer has responded to nothing although calls were sent to it.
+func (p *Peer) Silence(now time.Time) time.Duration {
+	if p.silentSince.IsZero() {
+		return 0
+	}
+	return now.Sub(p.silentSince)
+}
+
+func (p *Peer) endSilence(now time.Time) {
+	p.silentSince = time.Time{}
+	if p.inFlight > 0 {
+		p.silentSince = now
+	}
+}
+
+// Latency returns the moving average of the latency of class c, or 0 if there are no samples. It
+// decays towards 0 while no new samples arrive.
+func (p *Peer) Latency(now time.Time, c Class) time.Duration {
+	return time.Duration(p.latency[c].estimate(now) * float64(time.Second))
+}
+
 // Breaker returns the state of the peer's circuit breaker.
 func (p *Peer) Breaker() State { return p.breaker.state }
 
@@ -81,13 +116,18 @@ func (p *Peer) Usable(now time.Time, alive bool) bool { return p.breaker.usable(
 
 // ProbeDue reports whether to ping the peer now. With an open breaker, a ping is due when the
 // backoff has passed or the failure detector has just seen the peer return. With a closed breaker,
-// it is due if the peer is not usable. After returning true, ProbeDue returns false until
+// it is due if the peer is not usable, or if its last calls were abandoned after a [LongSilence]. After returning true, ProbeDue returns false until
 // [Peer.RecordProbe] is called.
-func (p *Peer) ProbeDue(now time.Time, alive bool) bool { return p.breaker.probeDue(now, alive) }
+func (p *Peer) ProbeDue(now time.Time, alive bool) bool {
+	return p.breaker.probeDue(now, alive, p.inFlight == 0 && p.Silence(now) >= LongSilence)
+}
 
 // RecordProbe records the result of a ping whose round trip took elapsed. ok is true if the peer
 // responded.
 func (p *Peer) RecordProbe(now time.Time, elapsed time.Duration, ok bool) {
+	if ok {
+		p.endSilence(now)
+	}
 	p.breaker.recordProbe(now, now.Add(-max(elapsed, 0)), ok)
 }
 
@@ -325,10 +365,11 @@ func (b *breaker) trialExpired(now time.Time) {
 
 // probeDue reports whether to send a probe, and if so records it as in flight. The backoff ends
 // early when the failure detector sees the peer return.
-func (b *breaker) probeDue(now time.Time, alive bool) bool {
+func (b *breaker) probeDue(now time.Time, alive, isSilent bool) bool {
 	recovered := alive && b.wasDown
 	b.wasDown = !alive
-	due := b.state == Open && (recovered || !now.Before(b.probeAt)) || b.state == Closed && !b.usable(now, alive)
+	due := b.state == Open && (recovered || !now.Before(b.probeAt)) ||
+		b.state == Closed && (isSilent || !b.usable(now, alive))
 	if b.probing || !due {
 		return false
 	}

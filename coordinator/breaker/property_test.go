@@ -105,7 +105,7 @@ func (l *life) askProbe(alive bool) {
 	}
 	l.check(l.probe.IsZero(), "a second probe")
 	l.check(l.state() != HalfOpen, "a probe of a half-open peer")
-	l.check(!wasUsable, "a probe of a usable peer")
+	l.check(!wasUsable || l.peer.Silence(l.now) >= LongSilence, "a probe of a responsive peer")
 	l.check(l.state() == Closed || back || l.now.Sub(l.opened) >= l.peer.cfg.FirstProbe, "a probe too early")
 	l.probe = l.now
 }

@@ -16,8 +16,9 @@
 //
 // # Invariants
 //
-//  1. A put is done only when the coordinator's own write is durable and W + extra replicas have
-//     acknowledged it. At least W of them are then owners in the current ring, and W in the next
+//  1. A put is done only when W + extra replicas have acknowledged it, including the
+//     coordinator's own unless [Put.SkipSelf] was called.
+//     At least W of them are then owners in the current ring, and W in the next
 //     ring (package ring has the proof). In a sloppy put, a hint counts in place of its target
 //     replica. PW counts only owners.
 //  2. If hints are enabled, a put is not done while the hint for a failed replica is still being

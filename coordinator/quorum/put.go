@@ -31,6 +31,7 @@ type Put struct {
 	ownersFailed int // owners that failed
 	ownersAcked  int
 	hintSkipped  []bool
+	skipsSelf    bool
 	status       Status
 }
 
@@ -157,6 +158,19 @@ func (p *Put) NoHint(i int) {
 	p.decide()
 }
 
+// HasQuorumWithoutSelf reports whether the other replicas have acknowledged the put in sufficient
+// numbers, while the coordinator's own replica has not synced it yet.
+func (p *Put) HasQuorumWithoutSelf() bool {
+	return !p.cfg.Fallback && p.state[p.cfg.Self] == inFlight && p.Received() >= p.Required()
+}
+
+// SkipSelf lets the put complete without the coordinator's own replica, whose disk is slow. If that
+// replica loses the write in a crash, it also gets a new actor, and so never reuses the dot.
+func (p *Put) SkipSelf() {
+	p.skipsSelf = true
+	p.decide()
+}
+
 // Status returns Done or Impossible once the put is decided, and Waiting until then.
 func (p *Put) Status() Status { return p.status }
 
@@ -208,7 +222,7 @@ func (p *Put) selfDone() bool {
 	if p.cfg.Fallback {
 		return p.hints[p.cfg.Self] == hintCounted
 	}
-	return p.state[p.cfg.Self] == acked
+	return p.state[p.cfg.Self] == acked || p.skipsSelf
 }
 
 func (p *Put) selfFailed() bool {

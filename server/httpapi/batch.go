@@ -126,6 +126,9 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 		}
 		*o = batchOp{stored: b.q.stored}
 		o.problem = b.parse(o, raw)
+		if put := o.request.Put; put != nil {
+			*put = b.q.asAttempt(*put)
+		}
 		if o.problem == nil {
 			requests, from = append(requests, o.request), append(from, o)
 		}

@@ -129,6 +129,15 @@ var errorTable = []errorMapping{
 		false,
 		false,
 	},
+	{coordinator.ErrDiskHangs, &kindNotReady, "The node's disk does not respond. Try another node.", false, false},
+	{
+		object.ErrLateAttempt,
+		&kindAttemptRefused,
+		"The attempt was delayed beyond its window, and might have undone a later write. " +
+			"Send it again with a longer window.",
+		false,
+		false,
+	},
 	{
 		datatype.ErrFolded,
 		&kindMapChanged,
@@ -383,7 +392,7 @@ func writeOutcomeText(write, maybeApplied bool) string {
 func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem {
 	k := &kindQuorum
 	switch {
-	case q.Timeout:
+	case q.Timeout, errors.Is(q, object.ErrLateAttempt):
 		k = &kindDeadline
 	case allFailedWith(q.Causes, store.ErrDiskFull):
 		k = &kindDiskFull

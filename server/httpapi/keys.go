@@ -40,6 +40,9 @@ type keyRequest struct {
 
 	delta int64         // the amount of an increment
 	age   time.Duration // time since the first attempt, if the write may be a retry
+	// windowEnd and isHedge are set by [Server.admitAttempt].
+	windowEnd time.Time
+	isHedge   bool
 
 	start time.Time
 	// receiving is the time spent reading the body. It depends on the client's network, so it is
@@ -100,6 +103,9 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		}
 		if p == nil {
 			p = admit(q)
+		}
+		if p == nil {
+			p = s.admitAttempt(q)
 		}
 		if p == nil {
 			p = s.awaitAdmission(q)

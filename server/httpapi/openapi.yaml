@@ -491,6 +491,7 @@ paths:
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/writeIfNoneMatch'
+        - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/idempotencyAge'
         - $ref: '#/components/parameters/prefer'
@@ -547,6 +548,7 @@ paths:
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/writeIfNoneMatch'
+        - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
         - $ref: '#/components/parameters/idempotencyAge'
       responses:
@@ -622,6 +624,7 @@ paths:
         - $ref: '#/components/parameters/ttl'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/writeContext'
+        - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
       requestBody:
         required: true
@@ -685,6 +688,7 @@ paths:
         - $ref: '#/components/parameters/addTimeout'
         - $ref: '#/components/parameters/ttl'
         - $ref: '#/components/parameters/conflicts'
+        - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
       requestBody:
         required: true
@@ -759,6 +763,7 @@ paths:
             Use this if you skip writes to keys that already have the right value. A failed write
             may have left that value on only one replica.
           schema: {type: string, enum: [one, two, three, quorum, all, any]}
+        - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyAge'
       requestBody:
         required: true
@@ -775,6 +780,7 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Conflict'}
         '413': {$ref: '#/components/responses/TooLarge'}
         '429': {$ref: '#/components/responses/TooManyTries'}
         '500': {$ref: '#/components/responses/Internal'}
@@ -2832,6 +2838,23 @@ components:
         A retried delete removes the values that existed before its first request, and keeps
         those written more than a second after it.
       schema: {type: integer, minimum: 0, maximum: 86400000}
+    attempt:
+      name: Starling-Attempt
+      in: header
+      description: |
+        Keeps a delayed attempt from undoing later writes. `sent` is a lower bound on the node's
+        time when the request was sent, in Unix milliseconds, and `window` is from 1 to 3,600,000
+        milliseconds. The node orders the write no later than their sum, or responds with 409
+        `attempt-refused`. It also refuses a time that is more than 2 s ahead. Before you treat a
+        write as done, wait until the windows of its unanswered attempts have ended.
+
+        Add `hedge` if you will still accept the result of an earlier attempt.
+
+        Once the node has validated the request, its response has the header `Starling-Time`, with
+        the node's time in Unix milliseconds. In a bucket that refuses hedges, the response also has
+        `Starling-Hedge: refused`.
+      schema: {type: string}
+      example: sent=1798730000123, window=50, hedge
     prefer:
       name: Prefer
       in: header
@@ -3999,6 +4022,10 @@ components:
 
         `outcome-forgotten`: with `conflicts=linearizable`, an earlier attempt may have been
         applied, but more than 64 writes ago. This attempt changed nothing.
+
+        `attempt-refused`: the attempt has missed the window in its `Starling-Attempt` header, and
+        changed nothing. Send it again with a new window. `hedge-refused`: attempts must not race in
+        `linearizable`, `redis`, `max` and `min` buckets. Wait for the other attempt.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -5487,6 +5514,8 @@ components:
             - /problems/too-many-siblings
             - /problems/siblings-too-large
             - /problems/stamp-in-future
+            - /problems/attempt-refused
+            - /problems/hedge-refused
             - /problems/value-does-not-fit
             - /problems/counter-out-of-range
             - /problems/map-changed

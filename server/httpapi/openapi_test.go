@@ -136,7 +136,7 @@ func TestProblemsAreDocumented(t *testing.T) {
 		&kindNoRoute, &kindMethod, &kindAbsent, &kindNoNode, &kindOrigin, &kindWrongCluster, &kindNotAcceptable,
 		&kindInternal, &kindQuorum, &kindMode, &kindCondition, &kindPatchType, &kindWaiters,
 		&kindUnauthenticated, &kindForbidden, &kindTLSRequired, &kindAuthRateLimited,
-		&kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable,
+		&kindNoBackup, &kindTargetNotAllowed, &kindTargetUnusable, &kindHedgeRefused,
 	}
 
 	for _, row := range errorTable {

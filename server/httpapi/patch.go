@@ -69,12 +69,12 @@ func (s *Server) patch(q *keyRequest) *problem {
 			Attempt: q.patchAttempt(idempotency, q.key, q.context, body, q.params.ttl),
 		}
 
-		return s.opts.KV.Put(ctx, coordinator.Write{
+		return s.opts.KV.Put(ctx, q.asAttempt(coordinator.Write{
 			Bucket:      q.stored,
 			Key:         q.key,
 			Consistency: q.consistency(),
 			Mutation:    m,
-		})
+		}))
 	})
 	if p != nil {
 		return p

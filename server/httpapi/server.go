@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -222,20 +223,31 @@ type recorder struct {
 	// is true if the reservation failed and the stream was reset.
 	held    int64
 	aborted bool
+	// clock, unless nil, supplies the Starling-Time header. It is read as late as possible, so that
+	// the client's lower bound on it is close.
+	clock func() time.Time
 }
 
 func (w *recorder) WriteHeader(status int) {
-	if w.status == 0 {
-		w.status = status
-	}
+	w.begin(status)
 	w.ResponseWriter.WriteHeader(status)
 }
 
 func (w *recorder) Write(b []byte) (int, error) {
-	if w.status == 0 {
-		w.status = http.StatusOK
-	}
+	w.begin(http.StatusOK)
 	return w.ResponseWriter.Write(b)
+}
+
+// begin records the start of the response, unless it has already started.
+func (w *recorder) begin(status int) {
+	if w.status != 0 {
+		return
+	}
+
+	w.status = status
+	if w.clock != nil {
+		w.Header()[hTime] = []string{strconv.FormatInt(w.clock().UnixMilli(), 10)}
+	}
 }
 
 // handlePanic responds with 500 after a panic. If the response has already started, it aborts the

@@ -83,13 +83,13 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 		m.Op = datatype.Store(sib)
 	}
 
-	return s.opts.KV.Put(ctx, coordinator.Write{
+	return s.opts.KV.Put(ctx, q.asAttempt(coordinator.Write{
 		Bucket:      q.stored,
 		Key:         q.key,
 		Consistency: q.consistency(),
 		Mutation:    m,
 		If:          condition,
-	})
+	}))
 }
 
 // scopeOf returns which versions a write supersedes, depending on whether the client sent a

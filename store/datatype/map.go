@@ -129,7 +129,7 @@ func (mapType) Plan(m Mutation) (Plan, error) {
 func planEdit(m Mutation) Plan {
 	return Plan{
 		// The first owner may be the reason why the client had to retry.
-		FirstOwner:     m.Age == 0,
+		FirstOwner:     m.Age == 0 && !m.IsHedge,
 		Read:           ReadAvailable,
 		MergeRead:      true,
 		ObservedRemove: true,

@@ -117,3 +117,7 @@ func (m Mode) TypeFor(op Op) Type {
 	}
 	return m.Type()
 }
+
+// AllowsHedges reports whether a client may race two attempts at a write, and accept the result of
+// either. "Writes that are not hedged" in docs/design/hedging.md explains the exceptions.
+func (m Mode) AllowsHedges() bool { return m == Siblings || m == LWW || m == Map || m == Counter }

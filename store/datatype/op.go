@@ -138,6 +138,8 @@ type Attempt struct {
 	// Age is how long ago the first attempt began, if Kind is [object.AttemptRetry]. Zero means
 	// unknown.
 	Age time.Duration
+	// IsHedge is true if the client has sent this attempt because another attempt is slow.
+	IsHedge bool
 }
 
 // A Mutation is a write operation together with the client's causal context and retry information.

@@ -67,10 +67,9 @@
 //     retry of the put is reported as successful.
 //
 // The Replaced list is bounded (see update.go), keeps the newest entries, and records only puts
-// that may have another attempt ([Attempt]). A duplicate can therefore reappear only if it is
-// delayed until enough retried puts to the same key have been superseded to evict its entry. It
-// then appears as an ordinary sibling that clients can read and resolve. An idle key keeps its last
-// entries indefinitely, at about 30 bytes each.
+// that may have another attempt ([Attempt]). An idle key keeps its last entries indefinitely, at
+// about 30 bytes each. Package store keeps the evicted entries for an hour. A duplicate that
+// arrives even later appears as an ordinary sibling, which clients can read and resolve.
 //
 // # Format
 //

@@ -32,15 +32,15 @@ type OpID [16]byte
 // IsZero reports whether id is the zero OpID.
 func (id OpID) IsZero() bool { return id == OpID{} }
 
-// opPrefixBytes is the number of leading bytes that an OpID shares with the IDs of its rewrites.
-const opPrefixBytes = 12
+// OpPrefixBytes is the number of leading bytes that an OpID shares with the IDs of its rewrites.
+const OpPrefixBytes = 12
 
 // ForRewrite returns a new ID under which the value of the put id can be written a second time. The
 // caller supplies a random ID to make the result unique. With the same ID, the [Replaced] record of
 // the first version would remove the second. Puts and merges treat the two IDs as unrelated, but
 // [OpID.IsSamePut] matches them, so that reads return the value only once.
 func (id OpID) ForRewrite(random OpID) OpID {
-	copy(random[:], id[:opPrefixBytes])
+	copy(random[:], id[:OpPrefixBytes])
 	if random == id {
 		random[len(random)-1] ^= 1
 	}
@@ -50,7 +50,7 @@ func (id OpID) ForRewrite(random OpID) OpID {
 // IsSamePut reports whether id and other identify the same put, either directly or through
 // [OpID.ForRewrite]. It is false if either is zero.
 func (id OpID) IsSamePut(other OpID) bool {
-	return !id.IsZero() && !other.IsZero() && [opPrefixBytes]byte(id[:]) == [opPrefixBytes]byte(other[:])
+	return !id.IsZero() && !other.IsZero() && [OpPrefixBytes]byte(id[:]) == [OpPrefixBytes]byte(other[:])
 }
 
 // Attempt records whether a put may have been sent more than once. If the outcome of a put is

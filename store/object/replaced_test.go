@@ -61,3 +61,16 @@ func TestReplacedPutsAreBounded(t *testing.T) {
 		t.Errorf("a put that cannot be retried is remembered: %v", plain.Replaced)
 	}
 }
+
+// Two owners apply two retried blind writes in opposite orders.
+func TestPutsThatReplacedEachOtherLeaveOneValue(t *testing.T) {
+	a := put(t, object.Object{}, nil, runOf(1, object.AttemptFirst, dot(1, 1), 1))
+	a = put(t, a, a.Vector, runOf(2, object.AttemptFirst, dot(1, 2), 2))
+	b := put(t, object.Object{}, nil, runOf(2, object.AttemptRetry, dot(2, 1), 3))
+	b = put(t, b, b.Vector, runOf(1, object.AttemptRetry, dot(2, 2), 4))
+
+	merged := object.Merge(a, b)
+	for _, stale := range []object.Object{a, b} {
+		expect(t, "merged again", object.Merge(stale, merged), "b")
+	}
+}

@@ -23,6 +23,10 @@ var (
 	ErrDotReused = errors.New("object: dot was already used")
 )
 
+// ErrLateAttempt means that an attempt at a write was delayed beyond its window, and might undo a
+// later write. The attempt has changed nothing, and may be repeated with a new window.
+var ErrLateAttempt = errors.New("object: the attempt has missed its window")
+
 // Limits restricts how large a put may make an object. Zero means unlimited. Limits do not apply to
 // merges, which must never reject or drop a write that another replica has acknowledged.
 type Limits struct {
@@ -85,7 +89,7 @@ func (o Object) withSibling(v version.Vector, s Sibling, supersedes func(*Siblin
 
 	if len(superseded) > 0 {
 		p.Replaced = slices.Clone(p.Replaced)
-		p.recordSuperseded(superseded)
+		p.recordSuperseded(superseded, false)
 	}
 
 	at, _ := p.find(s.Dot)
@@ -149,7 +153,7 @@ func (o Object) ReplyContext(seen version.Vector, d version.Dot) version.Vector 
 // Merge returns the combined state of a and b. It keeps a sibling if both objects have it or if the
 // other object's vector does not cover it. A sibling that the other object covers but no longer has
 // was superseded there. Merge is idempotent and commutative, and is associative as long as no
-// Replaced list is full.
+// Replaced list is full and no two puts have replaced each other.
 func Merge(a, b Object) Object {
 	m := Object{Vector: version.Merge(a.Vector, b.Vector)}
 	m.Siblings = make([]Sibling, 0, max(len(a.Siblings), len(b.Siblings)))
@@ -181,7 +185,7 @@ func Merge(a, b Object) Object {
 		m.Replaced = slices.Concat(a.Replaced, b.Replaced)
 	}
 
-	m.recordSuperseded(superseded)
+	m.recordSuperseded(superseded, len(a.Siblings) > 0 && len(b.Siblings) > 0)
 	if len(m.Siblings) == 0 {
 		m.Siblings = nil
 	}
@@ -269,6 +273,9 @@ const (
 	maxReplacedFirst   = 2
 )
 
+// MayHaveEvicted reports whether o.Replaced is long enough to have lost an entry.
+func (o Object) MayHaveEvicted() bool { return len(o.Replaced) >= maxReplacedFirst }
+
 // byNewest orders replaced puts from newest to oldest.
 func byNewest(r, s Replaced) int {
 	return cmp.Or(cmp.Compare(s.ModifiedMS, r.ModifiedMS), bytes.Compare(r.Op[:], s.Op[:]))
@@ -281,8 +288,8 @@ func (o Object) isReplaced(op OpID) bool {
 
 // recordSuperseded adds the puts of the newly superseded siblings to o.Replaced, and removes any
 // siblings from other attempts of replaced puts. It modifies o.Siblings and o.Replaced in place, so
-// they must not be shared.
-func (o *Object) recordSuperseded(superseded []Sibling) {
+// they must not be shared. If keepsOne is true, it does not remove the last put.
+func (o *Object) recordSuperseded(superseded []Sibling, keepsOne bool) {
 	for i := range superseded {
 		if s := &superseded[i]; s.Attempt != AttemptOnly && !s.Op.IsZero() {
 			o.Replaced = append(o.Replaced, Replaced{s.Op, s.ModifiedMS, s.Attempt == AttemptRetry})
@@ -293,8 +300,24 @@ func (o *Object) recordSuperseded(superseded []Sibling) {
 		return
 	}
 
+	if keepsOne {
+		o.breakCycle()
+	}
+
 	o.Siblings = slices.DeleteFunc(o.Siblings, func(s Sibling) bool { return !s.Op.IsZero() && o.isReplaced(s.Op) })
 	o.Replaced = trimReplaced(o.Replaced)
+}
+
+// breakCycle keeps the newest put if all siblings belong to puts that have replaced each other.
+// That happens if two overlapping blind writes are both retried, and two owners apply them in
+// opposite orders.
+func (o *Object) breakCycle() {
+	if len(o.Siblings) == 0 || slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return !o.isReplaced(s.Op) }) {
+		return
+	}
+
+	newest := slices.MaxFunc(o.Siblings, func(s, t Sibling) int { return cmp.Compare(s.ModifiedMS, t.ModifiedMS) }).Op
+	o.Replaced = slices.DeleteFunc(o.Replaced, func(r Replaced) bool { return r.Op == newest })
 }
 
 // trimReplaced sorts list in place, merges entries with the same OpID, and drops the oldest entries

@@ -60,7 +60,10 @@ type Change struct {
 	// be in flight. Age is the time since the first attempt began, or 0 if unknown.
 	Value object.Sibling
 	Age   time.Duration
-	If    Condition
+	// WindowEndMS, unless 0, is the Unix millisecond from which the client may have finished this
+	// write through another attempt.
+	WindowEndMS int64
+	If          Condition
 	// Edit, if not nil, computes the new value from the old one. It must not be retried.
 	Edit *crdt.Edit
 	// Program, if not nil, is passed to the proposer's [Interpreter], which computes the new value.
@@ -156,7 +159,7 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 		if n := len(s.writes); n > 0 {
 			next.Outcome.LastWrite = s.writes[n-1].version
 		}
-	} else if !p.findEarlierAttempt(&next) {
+	} else if !p.findEarlierAttempt(&next, nowMS) {
 		p.apply(&next, nowMS)
 	}
 
@@ -171,7 +174,7 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 // findEarlierAttempt looks for an earlier attempt at this write in the register's history. If it
 // finds one, or the history is too short to rule one out, it sets the result in next and returns
 // true.
-func (p *Proposer) findEarlierAttempt(next *Proposal) bool {
+func (p *Proposer) findEarlierAttempt(next *Proposal, nowMS int64) bool {
 	s := &next.state
 	op := tag(p.Value.Op)
 	switch i := slices.IndexFunc(s.writes, func(w write) bool { return w.op == op }); {
@@ -191,6 +194,8 @@ func (p *Proposer) findEarlierAttempt(next *Proposal) bool {
 		next.Outcome.Rejected = true
 	case len(s.writes) == MaxHistory && p.mayPrecede(s.writes[0]):
 		next.Err = ErrForgotten
+	case p.mayHaveLost(s, nowMS):
+		next.Err = object.ErrLateAttempt
 	default:
 		return false
 	}
@@ -214,6 +219,17 @@ func (p *Proposer) mayPrecede(w write) bool {
 	default:
 		return p.Age > 0 && p.BeganMS-p.Age.Milliseconds()-clockSlackMS <= w.ms
 	}
+}
+
+// mayHaveLost reports whether a later attempt may have completed this write, and s may have
+// forgotten its outcome. A write that requires a version cannot succeed again in any case.
+func (p *Proposer) mayHaveLost(s *state, nowMS int64) bool {
+	if p.WindowEndMS == 0 || nowMS < p.WindowEndMS || len(p.If.Match.Versions) > 0 {
+		return false
+	}
+
+	sinceMS := min(p.BeganMS, p.WindowEndMS) - clockSlackMS
+	return len(s.writes) == MaxHistory && s.writes[0].ms >= sinceMS || len(s.rejections) == MaxHistory && p.If.IsSet()
 }
 
 // apply applies the write to next, or rejects it if its condition does not hold.

@@ -1,0 +1,292 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"starling/coordinator/breaker"
+	"starling/internal/rpc"
+	"starling/internal/sleep"
+	"starling/internal/trace"
+	"starling/ring"
+	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/replica"
+)
+
+const (
+	// forwardWindow is the window of a forwarded write that the sender repeats only if the
+	// connection fails or the attempt times out. See window.go.
+	forwardWindow = time.Second
+	// maxAbandonedBytes is the size of a value above which a slow attempt is not abandoned, because
+	// the transfer itself may be slow.
+	maxAbandonedBytes = 64 << 10
+)
+
+// A forwarder sends a write to the owners, best candidate first, until one accepts it.
+//
+// If the outcome at one owner is unknown, that owner may have applied the write. The next owner
+// then receives it marked as a retry and with the same operation ID, so that replicas treat both
+// attempts as one write (see [object.Replaced]). A write without an ID is not sent again. If no
+// owner accepts the write, this node coordinates it as a fallback, provided the request allows
+// that.
+type forwarder struct {
+	c     *Coordinator
+	ref   object.Ref
+	pl    ring.Placement
+	req   Write
+	plan  datatype.Plan
+	began time.Time
+
+	// queue holds the remaining attempts. If asFallback is true, one more follows at this node.
+	queue      []forwardAttempt
+	asFallback bool
+	fail       *QuorumError
+}
+
+// A forwardAttempt describes how to send a write to one owner.
+type forwardAttempt struct {
+	to ring.NodeID
+	// patience, unless 0, is how long the owner may be silent before the attempt is abandoned.
+	patience time.Duration
+	// isLastResort makes the owner accept the write even if its disk hangs.
+	isLastResort bool
+}
+
+// forward executes a write with a [forwarder]. If this node is an owner and the plan does not
+// require the first owner, localErr is the error of its own attempt.
+func (c *Coordinator) forward(
+	ctx context.Context, ref object.Ref, pl ring.Placement, req Write, plan datatype.Plan, localErr error,
+) (PutResult, error) {
+	if plan.Repeatable && req.Kind == object.AttemptOnly {
+		req.Kind = object.AttemptFirst
+	}
+
+	f := forwarder{
+		c:          c,
+		ref:        ref,
+		pl:         pl,
+		req:        req,
+		plan:       plan,
+		began:      time.Now(),
+		asFallback: plan.Fallback && c.mayBeFallback(pl, req),
+		fail:       &QuorumError{Op: "put", Required: writeQuorum(req.Consistency, pl)},
+	}
+
+	f.planAttempts(ctx)
+	if errors.Is(localErr, ErrDiskHangs) {
+		f.queue = append(f.queue, forwardAttempt{to: c.self, isLastResort: true})
+	}
+
+	res, err := f.run(ctx)
+	return res, withMaybeApplied(err, err != nil && f.fail.MaybeApplied, c.self)
+}
+
+// planAttempts fills the queue with the responsive owners, the slow owners, and the owners that are
+// down, in that order.
+func (f *forwarder) planAttempts(ctx context.Context) {
+	c, owners := f.c, f.pl.Owners
+
+	var order []int
+	var numUsable int
+	if f.plan.FirstOwner {
+		order, numUsable = c.inRingOrder(owners)
+	} else {
+		order, numUsable = c.rankNodes(owners, breaker.Write)
+		if i := slices.Index(order, ownerIndex(f.pl, c.self)); i >= 0 {
+			order, numUsable = slices.Delete(order, i, i+1), numUsable-1
+		}
+	}
+	if f.asFallback {
+		order = order[:numUsable]
+	}
+
+	patience := scalePatience(c.patience(owners), f.plan)
+	numResponsive := moveToEnd(order[:numUsable], func(i int) bool { return f.avoids(owners[i], patience) })
+
+	f.queue = make([]forwardAttempt, len(order))
+	for n, i := range order {
+		f.queue[n].to = owners[i]
+	}
+
+	// Only the first attempt is abandoned. If the second is slow too, the write itself is slow.
+	if numResponsive > 1 && patience < forwardWindow && f.mayAbandon(ctx) {
+		f.queue[0].patience = patience
+	}
+}
+
+// isSerial reports whether the writes with this plan rely on the lock of one owner for their order.
+func isSerial(plan datatype.Plan) bool { return plan.FirstOwner && !plan.Logged }
+
+func scalePatience(patience time.Duration, plan datatype.Plan) time.Duration {
+	if isSerial(plan) {
+		return serialFactor * patience
+	}
+	return patience
+}
+
+// avoids reports whether the other owners should be tried before a usable owner. A command such as
+// INCR waits for its owner, which may otherwise return the same number when it resumes.
+func (f *forwarder) avoids(id ring.NodeID, patience time.Duration) bool {
+	if !isSerial(f.plan) {
+		return f.c.isSlow(id, patience)
+	}
+
+	silence, _ := f.c.responsiveness(id)
+	return f.plan.Repeatable && silence >= patience
+}
+
+// mayAbandon reports whether it is safe and cheap to repeat the write because an owner is slow. A
+// second attempt at a maximum or minimum could outlive a later delete.
+func (f *forwarder) mayAbandon(ctx context.Context) bool {
+	isSafe := f.plan.Repeatable && (f.plan.FirstOwner || f.c.properties(f.req.Bucket).Mode.AllowsHedges())
+	return isSafe && batchOf(ctx) == nil && len(f.req.Sibling().Value) <= maxAbandonedBytes
+}
+
+// run makes the attempts in the queue until one has a final result.
+func (f *forwarder) run(ctx context.Context) (PutResult, error) {
+	for len(f.queue) > 0 {
+		a := f.queue[0]
+		f.queue = f.queue[1:]
+
+		res, err := f.attempt(ctx, a)
+		switch {
+		case err == nil:
+			return res, nil
+		case errors.Is(err, object.ErrLateAttempt) && f.req.checkWindow() == nil:
+			f.retryLateAttempt(ctx, a, err)
+		case !shouldTryNextOwner(err):
+			return res, err
+		case errors.Is(err, ErrDiskHangs):
+			f.queue = append(f.queue, forwardAttempt{to: a.to, isLastResort: true})
+		default:
+			f.fail.Causes = append(f.fail.Causes, ReplicaError{Node: a.to, Err: err})
+		}
+
+		f.fail.Timeout = ctx.Err() != nil
+		if f.fail.Timeout || f.fail.MaybeApplied && !f.plan.Repeatable {
+			return PutResult{}, f.fail
+		}
+
+		if f.c.replica.PlacementHash(f.ref.Partition) != f.pl.Hash { // The caller routes the write again.
+			f.fail.Causes = append(f.fail.Causes, ReplicaError{f.c.self, replica.StaleRingError(f.ref.Partition)})
+			return PutResult{}, f.fail
+		}
+	}
+
+	if !f.asFallback {
+		return PutResult{}, f.fail
+	}
+	return f.c.putAsFallback(ctx, f.ref, f.pl, f.req, f.plan)
+}
+
+// retryLateAttempt handles an attempt that missed the window which this node had chosen. If that
+// window was short, the owner gets a second attempt with a long one.
+func (f *forwarder) retryLateAttempt(ctx context.Context, a forwardAttempt, err error) {
+	if q, ok := errors.AsType[*QuorumError](err); ok && q.MaybeApplied {
+		f.fail.MaybeApplied = true
+		f.req.isPromptRetry = time.Since(f.began) < forwardWindow
+		f.req = f.c.asRetryAfterRingChange(ctx, f.req, f.began)
+	}
+
+	if a.patience > 0 {
+		f.queue = slices.Insert(f.queue, 0, forwardAttempt{to: a.to})
+	} else {
+		f.fail.Causes = append(f.fail.Causes, ReplicaError{Node: a.to, Err: errStaleForward})
+	}
+}
+
+var errStaleForward = fmt.Errorf("%w: the forwarded write was delayed for too long", rpc.ErrNotReady)
+
+// attempt asks one owner, which may be this node, to coordinate the write. If the outcome is
+// unknown, it prepares f.req for a retry.
+func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, error) {
+	attemptsLeft := len(f.queue) + 1
+	if f.asFallback {
+		attemptsLeft++
+	}
+
+	attemptCtx, cancel := shareOfDeadline(ctx, attemptsLeft)
+	defer cancel()
+
+	req := f.req
+	req.mayDecline = !a.isLastResort && len(f.queue) > 0
+	if a.to == f.c.self {
+		return f.c.coordinate(attemptCtx, f.ref, f.pl, req)
+	}
+
+	// Even the last attempt is retried if an earlier owner reported a newer ring; see
+	// retryOnRingChange.
+	mayRetry := f.plan.Repeatable && (attemptsLeft > 1 || errors.Is(f.fail, replica.ErrStaleRing))
+	if mayRetry {
+		req.WindowEnd = f.windowEnd(attemptCtx, a)
+	}
+	if a.patience > 0 {
+		defer f.c.cancelIfSilent(attemptCtx, cancel, a.to, a.patience)()
+	}
+
+	res, err := f.send(attemptCtx, a.to, req)
+	if !errors.Is(err, rpc.ErrUnknown) || !shouldTryNextOwner(err) {
+		return res, err
+	}
+
+	f.fail.MaybeApplied = true
+	if mayRetry && !f.plan.Logged { // A late attempt at a logged write finds the retry's note.
+		_ = sleep.For(ctx, time.Until(req.WindowEnd)) // The caller checks ctx.
+
+		f.req.isPromptRetry = time.Since(f.began) < forwardWindow
+		f.req.resumesBlind = f.req.resumesBlind && f.req.isTimely()
+		f.req = f.c.asRetry(ctx, f.req, f.began)
+	}
+
+	return res, err
+}
+
+// windowEnd returns the end of an attempt's window. It is never after the end of the client's.
+func (f *forwarder) windowEnd(ctx context.Context, a forwardAttempt) time.Time {
+	end := time.Now().Add(cmp.Or(a.patience, forwardWindow))
+
+	if deadline, ok := ctx.Deadline(); ok && deadline.Before(end) {
+		end = deadline
+	}
+	if f.req.hasWindow() && f.req.WindowEnd.Before(end) {
+		end = f.req.WindowEnd
+	}
+	return end
+}
+
+// send forwards req to a peer.
+func (f *forwarder) send(ctx context.Context, to ring.NodeID, req Write) (res PutResult, err error) {
+	c := f.c
+	trace.From(ctx).SetInt("partition", f.pl.Partition)
+	span := trace.From(ctx).Call("forward", to)
+
+	// callReplica retries after ErrStaleRing. That error can also come from another replica, after
+	// the owner has applied the write, and a second attempt at an increment would then count twice.
+	maybeApplied := false
+	err = c.callReplica(ctx, to, opForward, f.ref, f.pl.Hash, func() error {
+		if maybeApplied && !f.plan.Repeatable {
+			return err
+		}
+
+		q := newForwardRequest(req, f.pl.Hash)
+		q.Trace = span.Propagate()
+		q.ResumesBlind = q.ResumesBlind || maybeApplied && f.plan.Blind
+		if deadline, ok := ctx.Deadline(); ok && req.hasWindow() {
+			q.HasWindow, q.AfterWindow = true, max(0, deadline.Sub(req.WindowEnd))
+		}
+
+		res, err = callPeer(ctx, c, forwardMethod, forwards, to, q)
+		if failure, ok := errors.AsType[*QuorumError](err); ok && failure.MaybeApplied {
+			maybeApplied = true
+		}
+		return err
+	})
+
+	endSpan(span, err)
+	return res, withMaybeApplied(err, err != nil && maybeApplied, c.self)
+}

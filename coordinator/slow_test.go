@@ -1,0 +1,105 @@
+package coordinator
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/internal/clustertest"
+	"starling/store/bucket"
+	"starling/store/datatype"
+)
+
+// wantDelay fails if f takes longer than limit in the test's virtual time.
+func wantDelay(t *testing.T, limit time.Duration, f func()) {
+	t.Helper()
+	began := time.Now()
+
+	if f(); time.Since(began) > limit {
+		t.Errorf("the requests waited for %v, want at most %v", time.Since(began), limit)
+	}
+}
+
+// Only the first write waits for a frozen owner that the failure detector has not noticed yet.
+func TestForwardLeavesASilentOwner(t *testing.T) {
+	for mode, limit := range map[datatype.Mode]time.Duration{
+		datatype.Siblings: minPatience,
+		datatype.LWW:      minPatience,
+		datatype.Map:      3 * minPatience, // The second owner's read must be hedged too.
+		datatype.Redis:    (serialFactor + 2) * minPatience,
+	} {
+		t.Run(mode.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: mode})
+				c.reportAllAlive.Store(true)
+				c.setFault(c.owners("k")[0], hung)
+
+				wantDelay(t, limit, func() {
+					for range 10 {
+						put := firstAttempt(`{"a":1}`, Consistency{})
+						put.WindowEnd = time.Time{}
+						c.mustPut(c.others("k")[0], put)
+					}
+				})
+			})
+		})
+	}
+}
+
+func TestIncrementWithoutAnIDIsNotAbandoned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		c.reportAllAlive.Store(true)
+		c.setFault(c.owners("k")[0], delayed)
+		time.AfterFunc(2*serialFactor*minPatience, c.Net.Release)
+
+		c.mustPut(c.others("k")[0], editReq(incrementCell))
+		c.wantCell(c.others("k")[0], "1")
+	})
+}
+
+func newSyncedCluster(t *testing.T, n int) *cluster {
+	return newClusterOf(t, clustertest.Options{Nodes: n, Partitions: testPartitions, Sync: true}, nil)
+}
+
+func TestOwnerWithAHungDiskPassesItsWritesOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSyncedCluster(t, 5).inMode(counting)
+		first := c.owners("k")[0]
+		c.mustPut(first, addReq("k", 1))
+		defer c.stores[first].HoldSyncs()()
+
+		// The write that finds the disk hanging is acknowledged by the other owners.
+		wantDelay(t, minPatience, func() { c.mustPut(first, addReq("k", 1)) })
+		time.Sleep(diskPatience + 2*tickInterval)
+
+		for _, at := range c.IDs {
+			wantDelay(t, 0, func() {
+				if res := c.mustPut(at, addReq("k", 1)); res.Coordinator == first {
+					t.Errorf("the owner with the hung disk coordinated the write through %s", at)
+				}
+			})
+		}
+	})
+}
+
+func TestWriteWaitsIfAllDisksHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSyncedCluster(t, 3)
+		for _, id := range c.IDs {
+			c.mustPut(id, putReq("k", "before", all))
+		}
+		for _, id := range c.IDs {
+			time.AfterFunc(4*diskPatience, c.stores[id].HoldSyncs())
+		}
+
+		c.startPut(c.IDs[0], putReq("k", "first", Consistency{}))
+		time.Sleep(2 * diskPatience)
+
+		if _, err := c.put(c.IDs[0], putReq("k", "second", Consistency{})); err != nil {
+			t.Fatalf("the put failed (every owner declined: %v): %v", errors.Is(err, ErrDiskHangs), err)
+		}
+		synctest.Wait()
+	})
+}

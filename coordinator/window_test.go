@@ -1,0 +1,146 @@
+package coordinator
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/ring"
+	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
+	"starling/store/object"
+)
+
+const testWindow = 50 * time.Millisecond
+
+// firstAttempt returns a blind put of the key "k" whose window starts now.
+func firstAttempt(value string, cons Consistency) Write {
+	w := putReq("k", value, cons)
+	w.Scope, w.Kind = datatype.SupersedeStored, object.AttemptFirst
+	w.WindowEnd = time.Now().Add(testWindow)
+	return w
+}
+
+// nextAttempt waits for the window of w to end, and returns a retry of w.
+func nextAttempt(w Write) Write {
+	time.Sleep(time.Until(w.WindowEnd))
+	w.Kind, w.Age = object.AttemptRetry, time.Since(w.WindowEnd)+testWindow
+	w.WindowEnd = time.Now().Add(testWindow)
+	return w
+}
+
+// overwrite writes the numbers from 1 to n to the key "k".
+func (c *cluster) overwrite(at ring.NodeID, n int, cons Consistency) {
+	for i := range n {
+		time.Sleep(2 * time.Millisecond)
+		c.mustPut(at, firstAttempt(fmt.Sprint(i+1), cons))
+	}
+}
+
+// An owner runs one attempt long after the other has been acknowledged and overwritten. The owner
+// has missed the overwrites, except possibly the last.
+func TestLosingAttemptDoesNoHarm(t *testing.T) {
+	const overwrites = 70
+
+	for _, mode := range []datatype.Mode{datatype.Siblings, datatype.LWW, datatype.Redis, datatype.Linearizable} {
+		for _, hasCaughtUp := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%v, caught up %v", mode, hasCaughtUp), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					properties := bucket.Properties{Mode: mode}
+					cons := Consistency{}.WithBucketDefaults(properties)
+					c := newCluster(t, 3, nil).inMode(properties)
+					owners := c.owners("k")
+
+					c.refuseOnly(owners[0])
+					loser := firstAttempt("late", cons)
+					c.mustPut(owners[1], nextAttempt(loser))
+					c.overwrite(owners[1], overwrites, cons)
+
+					c.refuseOnly()
+					if hasCaughtUp {
+						c.exchangeAll("k")
+					}
+
+					time.Sleep(10 * time.Second)
+					if _, err := c.put(owners[0], loser); err != nil && !errors.Is(err, object.ErrLateAttempt) {
+						t.Fatal(err)
+					}
+
+					synctest.Wait()
+					c.exchangeAll("k")
+					c.wantOnly(mode, fmt.Sprint(overwrites))
+				})
+			})
+		}
+	}
+}
+
+// wantOnly fails unless every owner's replica of the key "k" shows a single value.
+func (c *cluster) wantOnly(mode datatype.Mode, want string) {
+	c.t.Helper()
+	synctest.Wait()
+
+	for _, id := range c.owners("k") {
+		live := datatype.Read(mode, c.stores[id].MustGet(refOf("k")), time.Now().UnixMilli()).Live
+		if len(live) != 1 || string(live[0].Value) != want {
+			c.t.Errorf("%s has %+v, want only %q", id, live, want)
+		}
+	}
+}
+
+func TestSlowAttemptAtAQuietKeyIsBackdated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil)
+		c.mustPut(c.owners("k")[0], firstAttempt("old", all))
+		time.Sleep(2 * MaxClockSkew)
+
+		upload := firstAttempt("new", all)
+		time.Sleep(time.Second)
+
+		if res := c.mustPut(c.others("k")[0], upload); res.ModifiedMS != upload.WindowEnd.UnixMilli() {
+			t.Errorf("the put has the timestamp %d, want %d", res.ModifiedMS, upload.WindowEnd.UnixMilli())
+		}
+		c.wantOnly(datatype.Siblings, "new")
+	})
+}
+
+// The hedge must not wait for the frozen owner, and must replace a value from the same millisecond
+// as its first attempt.
+func TestHedgeReplacesThePreviousValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		owners := c.owners("k")
+		c.mustPut(owners[0], firstAttempt("old", all))
+
+		c.setFault(owners[0], hung)
+		c.mustPut(owners[1], nextAttempt(firstAttempt("new", Consistency{})))
+		c.wantValues(owners[1], GetRequest{Key: "k"}, "new")
+	})
+}
+
+// An owner that lacks the previous value learns of it only after the window. The value might be a
+// later write from a slow clock, so only the client's retry may supersede it.
+func TestRetryCompletesASlowBlindWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		owners := c.owners("k")
+		c.stores[owners[0]].Fail(store.ErrDiskFull, store.CallWrite)
+		c.mustPut(owners[1], firstAttempt("old", Consistency{}))
+
+		time.Sleep(time.Millisecond)
+		c.stores[owners[0]].Fail(nil, store.CallWrite)
+		c.Net.SetDelay(2 * testWindow)
+
+		put := firstAttempt("new", all)
+		if _, err := c.put(owners[0], put); !errors.Is(err, object.ErrLateAttempt) {
+			t.Fatalf("the slow attempt returned %v, want ErrLateAttempt", err)
+		}
+
+		c.Net.SetDelay(0)
+		c.mustPut(owners[1], nextAttempt(put))
+		c.wantOnly(datatype.Siblings, "new")
+	})
+}

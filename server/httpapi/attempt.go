@@ -1,0 +1,102 @@
+package httpapi
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"starling/coordinator"
+)
+
+// The headers by which a client keeps a delayed attempt at a write from undoing later writes. See
+// docs/design/hedging.md.
+const (
+	hAttempt = "Starling-Attempt"
+	hTime    = "Starling-Time"
+	hHedge   = "Starling-Hedge"
+)
+
+// maxAttemptWindow is the longest window that a client may request.
+const maxAttemptWindow = time.Hour
+
+var (
+	kindAttemptRefused = problemKind{409, "attempt-refused", "The attempt has missed its window", true}
+	kindHedgeRefused   = problemKind{409, "hedge-refused", "Writes to this bucket cannot be hedged", false}
+)
+
+// attemptHeader is the content of a Starling-Attempt header.
+type attemptHeader struct {
+	sentMS, windowMS int64
+	isHedge          bool
+}
+
+// parseAttemptHeader parses text of the form "sent=1700000000000, window=50, hedge".
+func parseAttemptHeader(text string) (a attemptHeader, ok bool) {
+	for member := range strings.SplitSeq(text, ",") {
+		name, value, hasValue := strings.Cut(strings.TrimSpace(member), "=")
+		n, err := strconv.ParseUint(value, 10, 50)
+
+		switch {
+		case name == "sent" && err == nil && a.sentMS == 0:
+			a.sentMS = int64(n)
+		case name == "window" && err == nil && a.windowMS == 0:
+			a.windowMS = int64(n)
+		case name == "hedge" && !hasValue:
+			a.isHedge = true
+		default:
+			return a, false
+		}
+	}
+
+	return a, a.sentMS > 0 && a.windowMS > 0 && a.windowMS <= maxAttemptWindow.Milliseconds()
+}
+
+// admitAttempt sets q.windowEnd and q.isHedge from the Starling-Attempt header, if there is one. It
+// rejects an attempt that has arrived after its window. The bucket must have been resolved.
+func (s *Server) admitAttempt(q *keyRequest) *problem {
+	values, given := q.r.Header[hAttempt]
+	if !given {
+		return nil
+	}
+
+	// A pause between these two readings can only shorten the window.
+	monotonic, now := time.Now(), s.opts.Now()
+	q.clock = s.opts.Now
+
+	allowsHedges := q.record.Properties.Mode.AllowsHedges()
+	if !allowsHedges {
+		q.Header().Set(hHedge, "refused")
+	}
+
+	a, ok := parseAttemptHeader(strings.Join(values, ","))
+	age, window := now.Sub(time.UnixMilli(a.sentMS)), time.Duration(a.windowMS)*time.Millisecond
+
+	switch {
+	case !ok:
+		return badHeader(hAttempt, fmt.Sprintf(
+			`%s must be "sent=TIME, window=DURATION", optionally followed by ", hedge". `+
+				"TIME is in Unix milliseconds, and DURATION is from 1 to %d milliseconds.",
+			hAttempt, maxAttemptWindow.Milliseconds()))
+	case a.isHedge && !allowsHedges:
+		return &problem{kind: &kindHedgeRefused, detail: fmt.Sprintf(
+			"Attempts must not race in a bucket with conflicts=%s. This attempt changed nothing. "+
+				"Wait for the other attempt.", q.record.Properties.Mode)}
+	case age >= window || age < -coordinator.MaxClockSkew:
+		return &problem{kind: &kindAttemptRefused, detail: fmt.Sprintf(
+			"The attempt arrived at %d, outside its window of %d ms from %d, and changed nothing. "+
+				"Send it again with a time that is based on the %s header.",
+			now.UnixMilli(), a.windowMS, a.sentMS, hTime)}
+	}
+
+	q.windowEnd = monotonic.Add(window - max(0, age))
+	q.isHedge = a.isHedge
+	return nil
+}
+
+// asAttempt returns w with the window that the client has given to the request.
+func (q *keyRequest) asAttempt(w coordinator.Write) coordinator.Write {
+	w.WindowEnd = q.windowEnd
+	w.IsHedge = q.isHedge
+	return w
+}

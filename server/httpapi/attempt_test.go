@@ -1,0 +1,50 @@
+package httpapi
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+func TestAttemptWindow(t *testing.T) {
+	const nowMS = 1_800_000_000_000
+	f := serve(t, func(o *Options) { o.Now = func() time.Time { return time.UnixMilli(nowMS) } })
+	attempt := func(ageMS int64) string { return fmt.Sprintf("%s: sent=%d, window=50, hedge", hAttempt, nowMS-ageMS) }
+
+	for _, ageMS := range []int64{50, 30 * 60 * 1000, -3000} {
+		res := f.do("PUT", testKey, "late", attempt(ageMS))
+		res.wantProblem(409, "attempt-refused", hTime)
+
+		if got := res.header.Get(hTime); got != fmt.Sprint(nowMS) {
+			t.Errorf("%s is %q, want %d", hTime, got, nowMS)
+		}
+	}
+	f.do("GET", testKey, "").want(404)
+
+	// A time from a clock that is slightly ahead does not extend the window.
+	for ageMS, left := range map[int64]time.Duration{40: 10 * time.Millisecond, -1000: 50 * time.Millisecond} {
+		f.do("PUT", testKey, "v", attempt(ageMS)).want(204)
+
+		if put := f.kv.lastPut(); !put.IsHedge || put.WindowEnd.IsZero() || time.Until(put.WindowEnd) > left {
+			t.Errorf("at an age of %d ms, the put is %+v", ageMS, put)
+		}
+	}
+
+	for _, bad := range []string{"", "sent=1", "sent=1, window=0", "sent=1, window=3600001", "sent=1, window=1, x"} {
+		f.do("PUT", testKey, "v", hAttempt+": "+bad).wantProblem(400, "bad-header", "window=DURATION")
+	}
+}
+
+func TestHedgeIsRefusedWhereAttemptsMustNotRace(t *testing.T) {
+	f := serve(t)
+
+	for _, mode := range []string{"redis", "max", "min"} {
+		f.do("PUT", "/v1/buckets/"+mode, fmt.Sprintf(`{"conflicts":%q}`, mode)).want(200)
+		res := f.do("PUT", "/v1/buckets/"+mode+"/keys/k", "1", hAttempt+": sent=1, window=50, hedge")
+		res.wantProblem(409, "hedge-refused", "conflicts="+mode)
+
+		if got := res.header.Get(hHedge); got != "refused" {
+			t.Errorf("%s is %q in mode %s", hHedge, got, mode)
+		}
+	}
+}

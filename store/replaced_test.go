@@ -1,0 +1,88 @@
+package store
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/object"
+)
+
+// startMS is just before the end of a period, so that a later attempt falls into the next period.
+const startMS = 1000*attemptSpanMS - 1
+
+// overwrittenStore returns a restarted store in which 100 puts have replaced each other.
+func overwrittenStore(t *testing.T, ref object.Ref, kind object.Attempt) *Store {
+	fs := vfs.NewMem()
+	s := mustOpen(t, small(fs))
+
+	for n := range 100 {
+		sib := object.Sibling{Op: op(n), Attempt: kind, ModifiedMS: startMS + int64(n), Value: fmt.Append(nil, n)}
+		if _, err := s.Put(ref, mustGet(t, s, ref).Vector, sib); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	mustClose(t, s)
+	return openFor(t, small(fs))
+}
+
+// lateAttempt returns the replica of a node that has seen only one attempt at a put.
+func lateAttempt(id object.OpID, ms int64) object.Object {
+	o := foreign(77, 1, "late")
+	o.Siblings[0].Op, o.Siblings[0].Attempt, o.Siblings[0].ModifiedMS = id, object.AttemptRetry, ms
+	return o
+}
+
+func TestLateAttemptLeavesNoSibling(t *testing.T) {
+	ref := testRef(1, "k")
+	rewrite := op(0).ForRewrite(object.OpID{15: 1})
+
+	for name, test := range map[string]struct {
+		late   object.Object
+		isKept bool
+	}{
+		"hedge":                  {late: lateAttempt(op(0), startMS+50)},
+		"retry after 30 minutes": {late: lateAttempt(op(0), startMS+30*60*1000)},
+		"old rewrite":            {late: lateAttempt(rewrite, startMS+1)},
+		"newest rewrite":         {late: lateAttempt(rewrite, startMS+500), isKept: true},
+		"another put":            {late: lateAttempt(op(500), startMS), isKept: true},
+	} {
+		for _, kind := range []object.Attempt{object.AttemptFirst, object.AttemptRetry} {
+			merged := mustMerge(t, overwrittenStore(t, ref, kind), ref, test.late).Object
+
+			if got := values(object.Merge(merged, test.late)); len(got) == 2 != test.isKept {
+				t.Errorf("%s after attempts of kind %d: the key has the values %v", name, kind, got)
+			}
+		}
+	}
+}
+
+func TestLateAttemptStaysIfItHasReplacedAValue(t *testing.T) {
+	ref := testRef(1, "k")
+	s := overwrittenStore(t, ref, object.AttemptFirst)
+	late := lateAttempt(op(0), startMS+500)
+	late.Vector = object.Merge(late, mustGet(t, s, ref)).Vector
+
+	mustMerge(t, s, ref, foreign(78, 1, "concurrent"))
+	if got := values(mustMerge(t, s, ref, late).Object); len(got) != 2 {
+		t.Errorf("the key has the values %v, want two", got)
+	}
+}
+
+func TestReplacedPutIsRememberedForAnHour(t *testing.T) {
+	ref := testRef(1, "k")
+	s := overwrittenStore(t, ref, object.AttemptFirst)
+
+	for _, minutes := range []int64{60, 100} {
+		if err := s.ForgetReplaced(startMS + minutes*60*1000); err != nil {
+			t.Fatal(err)
+		}
+
+		w, err := s.Put(ref, nil, lateAttempt(op(0), startMS).Siblings[0])
+		if err != nil || w.Changed != (minutes > 60) {
+			t.Errorf("after %d minutes, the retry changed the key: %v (error: %v)", minutes, w.Changed, err)
+		}
+	}
+}
