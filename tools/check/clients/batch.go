@@ -144,5 +144,5 @@ func (l *Ledger) sendAlone(ctx context.Context, r Request) Response { return Sen
 
 // Call executes c, retrying on the nodes that the node function selects, and records the outcome.
 func (l *Ledger) Call(ctx context.Context, c *oracle.Call, node func() int) {
-	l.callWith(ctx, c, node(), l.sendAlone, node)
+	l.callWith(ctx, c, node(), nil, node)
 }

@@ -68,17 +68,20 @@ type Ledger struct {
 	requests   map[int]Request     // the writes of maps and counters, by call ID
 	documents  map[int]string      // the map in each response, by call ID
 	aliases    map[string]int      // maps the value of each put recorded with BeginExternal to its call ID
+	// clockOffsets holds how far the time of each node is ahead of the local time.
+	clockOffsets map[int]time.Duration
 }
 
 // New returns a Ledger with no calls.
 func New(o Options) *Ledger {
 	return &Ledger{
-		Options:    o,
-		contexts:   map[int]string{},
-		increments: map[[2]string][]int{},
-		requests:   map[int]Request{},
-		documents:  map[int]string{},
-		aliases:    map[string]int{},
+		Options:      o,
+		contexts:     map[int]string{},
+		increments:   map[[2]string][]int{},
+		requests:     map[int]Request{},
+		documents:    map[int]string{},
+		aliases:      map[string]int{},
+		clockOffsets: map[int]time.Duration{},
 	}
 }
 
@@ -259,6 +262,14 @@ func (l *Ledger) try(ctx context.Context, c *oracle.Call, at int, send sender, r
 	}, a
 }
 
+// acknowledge records the successful response to a call.
+func (l *Ledger) acknowledge(c *oracle.Call, a Response) {
+	l.decode(c, a)
+	if l.Acknowledged != nil {
+		l.Acknowledged(c, a)
+	}
+}
+
 // tryUntilAcknowledged sends r until it succeeds or may no longer be retried. The other arguments
 // are those of callWith.
 func (l *Ledger) tryUntilAcknowledged(
@@ -281,10 +292,7 @@ func (l *Ledger) tryUntilAcknowledged(
 			outcome = oracle.Unknown
 			_ = sleep.For(ctx, discardDelay) // If ctx has ended, the next attempt fails.
 		case isSuccess(c, a):
-			l.decode(c, a)
-			if l.Acknowledged != nil {
-				l.Acknowledged(c, a)
-			}
+			l.acknowledge(c, a)
 			return oracle.Acknowledged
 		case a.isInDoubt():
 			outcome = oracle.Unknown
@@ -300,7 +308,8 @@ func (l *Ledger) tryUntilAcknowledged(
 	}
 }
 
-// callWith implements Call. It sends the first attempt to the node at by calling send.
+// callWith implements Call. It sends the first attempt to the node at by calling send, or as a
+// request of its own if send is nil.
 func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, at int, send sender, node func() int) {
 	r := l.encode(c)
 	c.Site = at / SiteStride
@@ -308,7 +317,15 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, at int, send send
 	var outcome oracle.Outcome
 	run := func() { outcome = l.tryUntilAcknowledged(ctx, c, r, at, send, node) }
 
-	if duplicationOf(c) == hedge {
+	isAlone := send == nil
+	if isAlone {
+		send = l.sendAlone
+	}
+
+	switch {
+	case isAlone && isHedged(c):
+		outcome = l.race(ctx, c, r, at, node)
+	case duplicationOf(c) == hedge:
 		var original sync.WaitGroup
 		original.Go(run)
 		try, a := l.sendDuplicate(ctx, c, node())
@@ -319,7 +336,7 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, at int, send send
 			outcome = oracle.Unknown
 		}
 		l.Recorder.Count("writes hedged", 1)
-	} else {
+	default:
 		run()
 	}
 

@@ -156,8 +156,13 @@ func (k *key) recordWrite(w *call) {
 	}
 
 	w.mayReplace = from.mayCover
+	last := k.lastEffect(w.Call)
+	if w.HasWindows && w.Outcome == Acknowledged {
+		last = min(last, w.Ended+k.Skew) // A clock that is set back extends a window.
+	}
+
 	for _, v := range k.writes {
-		if w.Blind && v.Began <= k.lastEffect(w.Call) {
+		if w.Blind && v.Began <= last {
 			w.mayReplace = w.mayReplace.with(v.index)
 		}
 	}
@@ -265,10 +270,15 @@ func mayBeRewritten(v, r *call) bool {
 
 // mayReappear reports whether r may legitimately return v although v was overwritten, because a
 // retry stored v a second time. The duplicate remains until the replicas have synchronized, or
-// permanently if the key no longer tracks the first attempt.
+// permanently if the key no longer tracks the first attempt. The cores layer, whose calls have no
+// windows, lacks the store's records of replaced puts.
 func (k *key) mayReappear(v, r *call) bool {
 	if !v.Retried || r.Level != Final || k.HintsOnly {
 		return v.Retried
+	}
+
+	if v.HasWindows {
+		return false
 	}
 
 	others := 0

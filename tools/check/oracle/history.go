@@ -111,6 +111,8 @@ type Call struct {
 	// Retried is true if the write may have been applied more than once, because the client or a
 	// node retried it.
 	Retried bool
+	// HasWindows is true if every attempt had a window that ended before the acknowledgement.
+	HasWindows bool
 	// Repetition is a request that replayed a write of a map or counter after the call had ended.
 	Repetition *Try `json:",omitempty"`
 	// Values holds the IDs of the writes that a get returned. An unrecognized value is recorded as
