@@ -202,6 +202,8 @@ func (f *forwarder) retryLateAttempt(ctx context.Context, a forwardAttempt, err 
 
 var errStaleForward = fmt.Errorf("%w: the forwarded write was delayed for too long", rpc.ErrNotReady)
 
+var errAbandoned = fmt.Errorf("%w: the owner did not respond in time", rpc.ErrUnknown)
+
 // attempt asks one owner, which may be this node, to coordinate the write. If the outcome is
 // unknown, it prepares f.req for a retry.
 func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, error) {
@@ -230,6 +232,9 @@ func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, e
 	}
 
 	res, err := f.send(attemptCtx, a.to, req)
+	if err != nil && attemptCtx.Err() == context.Canceled {
+		err = errAbandoned
+	}
 	if !errors.Is(err, rpc.ErrUnknown) || !shouldTryNextOwner(err) {
 		return res, err
 	}

@@ -344,7 +344,7 @@ func (g *get) hedge() {
 	g.hedgeAt = time.Time{}
 	switch {
 	case !g.core.CanHedge():
-	case g.lookup != nil, g.c.hedges.spend(), g.c.hasOneSilent(g.nodes):
+	case g.lookup != nil, g.c.hedges.spend(), g.c.canBypassSilent(g.nodes):
 		g.c.metrics.hedges.Inc()
 		g.core.Hedge()
 		g.hedging = true

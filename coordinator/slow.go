@@ -49,11 +49,11 @@ func (c *Coordinator) isSilent(id ring.NodeID) bool {
 	return silence >= minPatience
 }
 
-// hasOneSilent reports whether exactly one of the nodes is silent. If several are, the cause is
-// more likely to be overload.
-func (c *Coordinator) hasOneSilent(nodes []ring.NodeID) bool {
-	i := slices.IndexFunc(nodes, c.isSilent)
-	return i >= 0 && !slices.ContainsFunc(nodes[i+1:], c.isSilent)
+// canBypassSilent reports whether one of the nodes is silent while another serves reads quickly,
+// which rules out a general overload.
+func (c *Coordinator) canBypassSilent(nodes []ring.NodeID) bool {
+	isQuick := func(id ring.NodeID) bool { return id != c.self && c.cost(id, breaker.Read) < minPatience }
+	return slices.ContainsFunc(nodes, c.isSilent) && slices.ContainsFunc(nodes, isQuick)
 }
 
 // patience returns the delay beyond which one of the owners counts as slow. It follows the fastest

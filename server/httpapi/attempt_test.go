@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"starling/store/bucket"
+	"starling/store/datatype"
 )
 
 func TestAttemptWindow(t *testing.T) {
@@ -38,8 +41,10 @@ func TestAttemptWindow(t *testing.T) {
 func TestHedgeIsRefusedWhereAttemptsMustNotRace(t *testing.T) {
 	f := serve(t)
 
-	for _, mode := range []string{"redis", "max", "min"} {
-		f.do("PUT", "/v1/buckets/"+mode, fmt.Sprintf(`{"conflicts":%q}`, mode)).want(200)
+	for _, m := range []datatype.Mode{datatype.Linearizable, datatype.Redis, datatype.Max, datatype.Min} {
+		mode := m.String()
+		f.declare(mode, bucket.Properties{Mode: m})
+
 		res := f.do("PUT", "/v1/buckets/"+mode+"/keys/k", "1", hAttempt+": sent=1, window=50, hedge")
 		res.wantProblem(409, "hedge-refused", "conflicts="+mode)
 

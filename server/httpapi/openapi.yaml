@@ -2848,11 +2848,8 @@ components:
         `attempt-refused`. It also refuses a time that is more than 2 s ahead. Before you treat a
         write as done, wait until the windows of its unanswered attempts have ended.
 
-        Add `hedge` if you will still accept the result of an earlier attempt.
-
-        Once the node has validated the request, its response has the header `Starling-Time`, with
-        the node's time in Unix milliseconds. In a bucket that refuses hedges, the response also has
-        `Starling-Hedge: refused`.
+        Add `hedge` if you will still accept the result of an earlier attempt. The response header
+        `Starling-Time` has the node's time.
       schema: {type: string}
       example: sent=1798730000123, window=50, hedge
     prefer:
@@ -2921,6 +2918,12 @@ components:
       description: Identifies the versions of the key that the client has now seen.
       required: true
       schema: {$ref: '#/components/schemas/Context'}
+    Time:
+      description: The node's time in Unix milliseconds, if a valid request had `Starling-Attempt`.
+      schema: {type: integer, format: int64}
+    Hedge:
+      description: Present if the request had `Starling-Attempt`, and the bucket refuses hedges.
+      schema: {type: string, enum: [refused]}
     PartialRead:
       description: |
         Present only if fewer than R replicas responded to a sloppy read, because the other owners
@@ -3114,6 +3117,8 @@ components:
     Written:
       description: The value is on disk at the required replicas.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -3123,6 +3128,8 @@ components:
     ReceiptReply:
       description: The value is on disk at the required replicas.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -3150,6 +3157,8 @@ components:
     Counted:
       description: The increment is on disk at the required replicas.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -3162,6 +3171,8 @@ components:
     Patched:
       description: The patch is on disk at the required replicas. The body is the new map.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -3183,6 +3194,8 @@ components:
     BatchResultsReply:
       description: The result of each operation, in request order.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -3192,6 +3205,8 @@ components:
     Deleted:
       description: The delete is on disk at the required replicas.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         X-Starling-Context: {$ref: '#/components/headers/Context'}
         X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -3556,6 +3571,8 @@ components:
         The request is invalid and had no effect: `bad-bucket`, `bad-key`, `bad-parameter`,
         `bad-header`, `bad-context`, `bad-cursor`, `bad-body` or `invalid-request`.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -4027,6 +4044,8 @@ components:
         changed nothing. Send it again with a new window. `hedge-refused`: attempts must not race in
         `linearizable`, `redis`, `max` and `min` buckets. Wait for the other attempt.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -4040,6 +4059,8 @@ components:
         integer. `idempotency-key-reused`: a different write of this map has been applied with
         the same `Idempotency-Key`. Nothing was written.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -4054,6 +4075,8 @@ components:
     LengthRequired:
       description: '`length-required`: an HTTP/1.0 request without a Content-Length. Nothing was written.'
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -4068,6 +4091,8 @@ components:
         or a write cannot remove or set a counter, because the increments that its context covers
         have been folded into one sum with later increments.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         ETag: {$ref: '#/components/headers/Version'}
         Starling-Fence: {$ref: '#/components/headers/Fence'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -4078,6 +4103,8 @@ components:
     TooLarge:
       description: '`value-too-large`: the value or the batch body exceeds the size limit. `map-too-large`: the map would exceed its limits. Nothing was written.'
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -4086,6 +4113,8 @@ components:
     PatchType:
       description: '`unsupported-patch-type`: JSON Patch (RFC 6902) is not supported. Nothing was written.'
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Accept-Patch: {description: The supported media types., schema: {type: string}}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -4097,6 +4126,8 @@ components:
         `internal` or `replica-corrupt`: the node failed; see its log for details. For a write,
         `maybe_applied` indicates whether it may have been applied.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -4131,6 +4162,8 @@ components:
         is idle, a key request on the new connection gets this error, while any other request is
         served. The connection is then closed.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
@@ -4155,6 +4188,8 @@ components:
         applied. The response is sent within 100 ms of the deadline even if the node is stuck,
         in which case it then closes the connection.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
@@ -4166,6 +4201,8 @@ components:
         after puts are rejected, and they free space. `maybe_applied` indicates whether the
         write may still have been applied.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
