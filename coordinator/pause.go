@@ -97,8 +97,8 @@ func (p *pauseDetector) recentPause(now time.Time) (since time.Duration, paused 
 	return 0, false
 }
 
-// tickLoop drives the pause detector until ctx ends. It also checks the disk and pings peers on the same ticks, to save
-// an idle node extra wake-ups.
+// tickLoop drives the pause detector until ctx ends. It also checks the disk and pings peers on the
+// same ticks, to save an idle node extra wake-ups.
 func (c *Coordinator) tickLoop(ctx context.Context) {
 	defer c.pauses.stop()
 	tick := time.NewTicker(tickInterval)

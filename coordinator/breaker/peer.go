@@ -116,8 +116,8 @@ func (p *Peer) Usable(now time.Time, alive bool) bool { return p.breaker.usable(
 
 // ProbeDue reports whether to ping the peer now. With an open breaker, a ping is due when the
 // backoff has passed or the failure detector has just seen the peer return. With a closed breaker,
-// it is due if the peer is not usable, or if its last calls were abandoned after a [LongSilence]. After returning true, ProbeDue returns false until
-// [Peer.RecordProbe] is called.
+// it is due if the peer is not usable, or if its last calls were abandoned after a [LongSilence].
+// After returning true, ProbeDue returns false until [Peer.RecordProbe] is called.
 func (p *Peer) ProbeDue(now time.Time, alive bool) bool {
 	return p.breaker.probeDue(now, alive, p.inFlight == 0 && p.Silence(now) >= LongSilence)
 }

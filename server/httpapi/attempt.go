@@ -79,14 +79,20 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 				"TIME is in Unix milliseconds, and DURATION is from 1 to %d milliseconds.",
 			hAttempt, maxAttemptWindow.Milliseconds()))
 	case a.isHedge && !allowsHedges:
-		return &problem{kind: &kindHedgeRefused, detail: fmt.Sprintf(
-			"Attempts must not race in a bucket with conflicts=%s. This attempt changed nothing. "+
-				"Wait for the other attempt.", q.record.Properties.Mode)}
+		return &problem{
+			kind: &kindHedgeRefused,
+			detail: fmt.Sprintf(
+				"Attempts must not race in a bucket with conflicts=%s. This attempt changed nothing. "+
+					"Wait for the other attempt.", q.record.Properties.Mode),
+		}
 	case age >= window || age < -coordinator.MaxClockSkew:
-		return &problem{kind: &kindAttemptRefused, detail: fmt.Sprintf(
-			"The attempt arrived at %d, outside its window of %d ms from %d, and changed nothing. "+
-				"Send it again with a time that is based on the %s header.",
-			now.UnixMilli(), a.windowMS, a.sentMS, hTime)}
+		return &problem{
+			kind: &kindAttemptRefused,
+			detail: fmt.Sprintf(
+				"The attempt arrived at %d, outside its window of %d ms from %d, and changed nothing. "+
+					"Send it again with a time that is based on the %s header.",
+				now.UnixMilli(), a.windowMS, a.sentMS, hTime),
+		}
 	}
 
 	q.windowEnd = monotonic.Add(window - max(0, age))

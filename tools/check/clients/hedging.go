@@ -50,7 +50,13 @@ type raceResult struct {
 // race sends r until it succeeds or may no longer be retried. The losing attempt is not canceled,
 // because a proxy need not pass a cancellation on.
 func (l *Ledger) race(ctx context.Context, c *oracle.Call, r Request, at int, node func() int) oracle.Outcome {
-	x := &race{l: l, call: c, request: r, window: hedgeDelay, results: make(chan raceResult, scenario.Tries)}
+	x := &race{
+		l:       l,
+		call:    c,
+		request: r,
+		window:  hedgeDelay,
+		results: make(chan raceResult, scenario.Tries),
+	}
 	x.start(ctx, at, transitDelays[c.ID%len(transitDelays)])
 	c.HasWindows = true
 

@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 4
-	MaxVersion = 4
+	MinVersion = 5
+	MaxVersion = 5
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake
