@@ -76,6 +76,9 @@ type Options struct {
 	// cluster. It uses a member's address only after the member has responded there, so a client
 	// that can reach only a proxy stays with the proxy.
 	DisableRing bool
+	// DisableHedging makes each call wait for its attempt to fail before it sends another. By
+	// default, a read or write of a key that takes unusually long is also sent to a second node.
+	DisableHedging bool
 	// RingRefresh is the age at which the cached ring is fetched again. The default is 30 s.
 	RingRefresh time.Duration
 	// Logger receives debug messages about unreachable nodes and failed ring refreshes. If it is

@@ -24,6 +24,7 @@ import (
 type conformanceCase struct {
 	Name, Mode string
 	Scripted   bool
+	Hedged     bool
 	Steps      []conformanceStep
 }
 
@@ -79,9 +80,11 @@ func TestClientsConform(t *testing.T) {
 							other:      other,
 							mode:       test.Mode,
 							network:    network,
+							hedged:     test.Hedged || !test.Scripted,
 							unanswered: map[string]int{},
+							overtaken:  map[string]bool{},
 						}
-						(&conformanceRun{t: t, driver: d, bucket: bucket, proxy: proxy}).run(test.Steps)
+						(&conformanceRun{t: t, driver: d, bucket: bucket, proxy: proxy, test: test}).run()
 					})
 				})
 			}
@@ -92,19 +95,20 @@ func TestClientsConform(t *testing.T) {
 // conformanceRun runs one case with one client.
 type conformanceRun struct {
 	t           *testing.T
+	test        conformanceCase
 	driver      driver
 	bucket, url string
 	proxy       *faultProxy
 	saved       sync.Map // The fields of named results, by "$name.field".
 }
 
-func (r *conformanceRun) run(steps []conformanceStep) {
+func (r *conformanceRun) run() {
 	server := httptest.NewServer(r.proxy)
 	defer server.Close()
 	defer server.Config.Close() // Close would wait for the feeds.
 
 	r.url = server.URL
-	for i, step := range steps {
+	for i, step := range r.test.Steps {
 		r.proxy.setScript(step.Faults, func() { r.check(*step.Meanwhile) })
 		var calls sync.WaitGroup
 		for range max(step.Times, 1) {
@@ -123,6 +127,15 @@ func (r *conformanceRun) run(steps []conformanceStep) {
 
 // check makes the call of a step, and compares its result.
 func (r *conformanceRun) check(step conformanceStep) {
+	switch step.Call["op"] {
+	case "release":
+		r.proxy.releaseHeld()
+		return
+	case "wait_idle":
+		r.proxy.waitUntilIdle()
+		return
+	}
+
 	call := fields{"client": r.clientOptions(step), "bucket": r.bucket, "handle": r.t.Name() + step.Handle}
 	maps.Copy(call, r.substitute(step.Call))
 	want := r.substitute(step.Want)
@@ -158,6 +171,12 @@ func (r *conformanceRun) clientOptions(step conformanceStep) fields {
 	}
 
 	options := fields{"endpoints": endpoints, "token": step.Token, "timeout_ms": cmp.Or(step.TimeoutMS, 30_000)}
+	if !r.proxy.hedged {
+		options["hedge"] = false
+	}
+	if r.test.Hedged { // The call ends before its first attempt times out, so only a hedge can save it.
+		options["timeout_ms"], options["attempt_timeout_ms"] = 9900, 10_000
+	}
 	if r.proxy.network == "delay" {
 		options["attempt_timeout_ms"] = 1000
 	}
@@ -180,6 +199,10 @@ func matchesResult(got, want any) bool {
 	switch want := want.(type) {
 	case fields:
 		got, ok := got.(fields)
+		if want["error"] == "any" {
+			return got["message"] != nil // Only the errors of a client have a message.
+		}
+
 		for name := range want {
 			ok = ok && matchesResult(got[name], want[name])
 		}

@@ -24,6 +24,7 @@ type goCall struct {
 		Endpoints        []string
 		Token, CA        string
 		Ring             bool
+		Hedge            json.RawMessage
 		TimeoutMS        int `json:"timeout_ms"`
 		AttemptTimeoutMS int `json:"attempt_timeout_ms"`
 	}
@@ -50,6 +51,8 @@ func milliseconds(n int) time.Duration { return time.Duration(n) * time.Millisec
 type goDriver struct {
 	t                *testing.T
 	clients, handles sync.Map
+	// cancels holds the function that cancels the latest call of each handle.
+	cancels sync.Map
 }
 
 func newGoDriver(t *testing.T) driver {
@@ -77,6 +80,7 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 			Endpoints:      k.Client.Endpoints,
 			Token:          k.Client.Token,
 			DisableRing:    !k.Client.Ring,
+			DisableHedging: string(k.Client.Hedge) == "false",
 			Timeout:        milliseconds(k.Client.TimeoutMS),
 			AttemptTimeout: milliseconds(k.Client.AttemptTimeoutMS),
 		}
@@ -102,7 +106,8 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 
 // perform makes a call. It stops waiting for a stream or a lease when limit ends.
 func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) fields {
-	ctx := d.t.Context()
+	ctx, cancel := context.WithCancel(d.t.Context())
+	cancelPrevious, _ := d.cancels.Swap(k.Handle, cancel)
 	key := string(k.Key)
 	cons := client.Consistency{Strict: k.Strict}
 	ttl := milliseconds(k.TTLMS)
@@ -110,6 +115,13 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 
 	handle, _ := d.handles.Load(k.Handle)
 	switch k.Op {
+	case "cancel":
+		cancelPrevious.(context.CancelFunc)()
+		return fields{}
+	case "close":
+		d.clients.Delete(fmt.Sprint(k.Client, k.Resolve))
+		c.Close()
+		return fields{}
 	case "get":
 		return describeResult(c.Get(ctx, k.Bucket, key, &client.GetOptions{Consistency: cons, Context: k.Context}))
 	case "put":

@@ -5,17 +5,24 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"starling/internal/sleep"
 )
 
 // faultProxy serves node I of a cluster under the path /nI, and applies a fault to each request.
+// The path /n0 leads to another cluster.
 //
 // These faults let the request reach a node:
 //
@@ -26,30 +33,43 @@ import (
 //	gateway       replaces the response by a proxy's 503
 //	other-cluster sends the request to a node of another cluster
 //	interleave    first runs another step
+//	interrupt     runs another step instead of responding, and waits for the client to disconnect
+//	slow          withholds the response for a second
+//	hold          keeps the request from its node until [faultProxy.releaseHeld]
 //	strict        fails the test unless the request has sloppy=false
 //	partial       marks a sloppy read as partial, and rejects a strict read
 //	short-page    limits a page to one key
-//	reject-first, forbid-first, omit-first
+//	reject-first, forbid-first, omit-first, refuse-first
 //	              fail the first operation of a batch, and forward the others
 //
-// The faults in forgedProblems and [faultProxy.forge] do not.
+// The faults in forgedProblems and [faultProxy.forge] do not. Of those, "freeze" also makes all
+// later requests for the same node hang.
 type faultProxy struct {
 	t       *testing.T
 	cluster *cluster
 	other   *cluster
-	mode    string // The conflict mode of the bucket.
-	network string // The fault for requests without a scripted fault.
+	mode    string       // The conflict mode of the bucket.
+	network string       // The fault for requests without a scripted fault.
+	hedged  bool         // The client may hedge.
+	active  atomic.Int32 // The number of requests in progress.
 
 	mu        sync.Mutex
 	script    []string
 	meanwhile func()
 	// unanswered holds the requests whose last response was withheld. Their retries get a response.
 	unanswered map[string]int
+	// overtaken holds the writes of which a later attempt arrived before the first.
+	overtaken map[string]bool
+	frozen    [10]bool // By node.
+	held      []func() // Each function forwards one request.
+	// refusedWindow is the window of the previous request in milliseconds, if the proxy refused it.
+	refusedWindow int64
 }
 
 // forgedProblems are the errors that the proxy sends in a node's name.
 var forgedProblems = map[string]fields{
 	"reject":   {"status": 503, "type": "/problems/overloaded", "retryable": true},
+	"refuse":   {"status": 409, "type": "/problems/attempt-refused", "retryable": true},
 	"forbid":   {"status": 403, "type": "/problems/forbidden"},
 	"internal": {"status": 500, "type": "/problems/internal", "retryable": true},
 	"changed":  {"status": 412, "type": "/problems/map-changed"},
@@ -68,18 +88,87 @@ func (p *faultProxy) setScript(script []string, meanwhile func()) (unused []stri
 	return unused
 }
 
+// releaseHeld forwards the requests that the fault "hold" has kept, and waits for their responses.
+func (p *faultProxy) releaseHeld() {
+	p.mu.Lock()
+	held := p.held
+	p.held = nil
+	p.mu.Unlock()
+
+	for _, forward := range held {
+		forward()
+	}
+}
+
+// waitUntilIdle waits until the client has no request in progress. Its limit is shorter than the
+// wait of a watch.
+func (p *faultProxy) waitUntilIdle() {
+	ctx, cancel := context.WithTimeout(p.t.Context(), 15*time.Second)
+	defer cancel()
+
+	for p.active.Load() > 0 {
+		if sleep.For(ctx, 10*time.Millisecond) != nil {
+			p.t.Errorf("the client has left %d requests open", p.active.Load())
+			return
+		}
+	}
+}
+
+func nodeOfRequest(r *http.Request) int { return int(r.URL.Path[len("/n")] - '0') }
+
+const attemptFormat = "sent=%d, window=%d"
+
+// attemptWindow returns the fields of a request's Starling-Attempt header, or zeros if it has none.
+func attemptWindow(r *http.Request) (sent, window int64) {
+	_, _ = fmt.Sscanf(r.Header.Get("Starling-Attempt"), attemptFormat, &sent, &window)
+	return sent, window
+}
+
 func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, meanwhile func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if len(p.script) > 0 {
-		fault, lasts := strings.CutSuffix(p.script[0], "...")
-		if !lasts {
-			p.script = p.script[1:]
-		}
-		return fault, p.meanwhile
+	switch path := r.URL.Path[len("/n1"):]; {
+	case p.frozen[nodeOfRequest(r)]:
+		return "hang", nil
+	case path == "/healthz", path == "/readyz": // These requests identify the cluster and probe a slow node.
+		return "pass", nil
 	}
 
+	if _, window := attemptWindow(r); window < 2*p.refusedWindow {
+		p.t.Errorf("a window of %d ms was refused, and the next one is %d ms", p.refusedWindow, window)
+	}
+	p.refusedWindow = 0
+
+	if len(p.script) > 0 {
+		return p.nextScriptedFaultLocked(r, body), p.meanwhile
+	}
+	return p.nextNetworkFaultLocked(r, body), nil
+}
+
+func (p *faultProxy) nextScriptedFaultLocked(r *http.Request, body []byte) string {
+	fault, lasts := strings.CutSuffix(p.script[0], "...")
+	if !lasts {
+		p.script = p.script[1:]
+	}
+
+	switch fault {
+	case "freeze":
+		p.frozen[nodeOfRequest(r)] = true
+	case "hold":
+		late := r.Clone(p.t.Context())
+		p.held = append(p.held, func() { _ = p.forward(late, nodeOfRequest(late), body).Body.Close() })
+	case "refuse":
+		if _, p.refusedWindow = attemptWindow(r); p.refusedWindow == 0 {
+			p.t.Errorf("%s %s has no attempt window", r.Method, r.URL)
+		}
+	}
+
+	return fault
+}
+
+func (p *faultProxy) nextNetworkFaultLocked(r *http.Request, body []byte) string {
+	age := r.Header.Get("Idempotency-Age")
 	key := r.Header.Get("Idempotency-Key")
 	isWrite := key != "" || bytes.Contains(body, []byte("idempotency_key"))
 	id := r.Method + r.URL.Path[len("/n1"):]
@@ -89,45 +178,52 @@ func (p *faultProxy) nextFault(r *http.Request, body []byte) (fault string, mean
 
 	switch {
 	case p.network == "pass", p.network == "repeat":
-		return p.network, nil
+		return p.network
 	case p.network == "delay" && !isWrite: // A watch would wait for half a minute.
-		return "pass", nil
+		return "pass"
 	case p.unanswered[id] == 0:
 		p.unanswered[id] = 1
+		p.overtaken[id] = age != "0"
 		if !isWrite {
 			p.unanswered[id] = 3 // Concurrent reads look alike, so one of them could otherwise lose every time.
 		}
-		return p.network, nil
+		return p.network
 	}
 
 	if !isWrite {
 		p.unanswered[id]--
-		return "pass", nil
+		return "pass"
 	}
 
 	// A client cannot know the age of a key that its caller has chosen.
-	if age := r.Header.Get("Idempotency-Age"); age == "0" || (age == "") != strings.HasPrefix(key, "order-") {
+	if age == "0" && !p.overtaken[id] || (age == "") != strings.HasPrefix(key, "order-") {
 		p.t.Errorf("the retry of %s has Idempotency-Age %q", id, age)
 	}
-	return "pass", nil
+	return "pass"
 }
 
 // ServeHTTP implements [http.Handler].
 func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	p.active.Add(1)
+	defer p.active.Add(-1)
+
 	body, err := io.ReadAll(r.Body)
 	abortOn(err)
-	fault, meanwhile := "pass", func() {}
-	if !strings.HasSuffix(r.URL.Path, "/healthz") { // Only a client's first write is preceded by this request.
-		fault, meanwhile = p.nextFault(r, body)
-	}
+	fault, meanwhile := p.nextFault(r, body)
 	if p.forge(w, r, fault) {
 		return
 	}
 
-	node := int(r.URL.Path[len("/n")] - '0')
+	// On a busy machine a node would refuse some attempts, and the resent requests would use up the
+	// faults of the script.
+	if sent, window := attemptWindow(r); window > 0 && !p.hedged {
+		r.Header.Set("Starling-Attempt", fmt.Sprintf(attemptFormat, sent, max(window, 60_000)))
+	}
+
+	node := nodeOfRequest(r)
 	isStrict := r.URL.Query().Get("sloppy") == "false"
 	switch fault {
-	case "pass", "lose", "delay", "gateway":
+	case "pass", "lose", "delay", "gateway", "interrupt", "slow":
 	case "strict":
 		if !isStrict {
 			p.t.Errorf("%s %s is not strict", r.Method, r.URL)
@@ -147,7 +243,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		query := r.URL.Query()
 		query.Set("limit", "1")
 		r.URL.RawQuery = query.Encode()
-	case "reject-first", "forbid-first", "omit-first":
+	case "reject-first", "forbid-first", "omit-first", "refuse-first":
 		p.failFirstOperation(w, r, node, body, forgedProblems[strings.TrimSuffix(fault, "-first")])
 		return
 	default:
@@ -162,6 +258,12 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.relayAsPartial(w, resp)
 	case fault == "gateway":
 		http.Error(w, "no healthy upstream", http.StatusServiceUnavailable)
+	case fault == "slow":
+		abortOn(sleep.For(r.Context(), time.Second))
+		relayLines(w, resp, false)
+	case fault == "interrupt":
+		meanwhile()
+		fallthrough
 	case fault == "delay":
 		<-r.Context().Done()
 		fallthrough
@@ -176,7 +278,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string) bool {
 	out := json.NewEncoder(w)
 	switch fault {
-	case "hang":
+	case "hang", "freeze", "hold":
 		<-r.Context().Done()
 		panic(http.ErrAbortHandler)
 	case "not-found":
@@ -192,6 +294,9 @@ func (p *faultProxy) forge(w http.ResponseWriter, r *http.Request, fault string)
 	case "reject-for-long":
 		w.Header().Set("Retry-After", "600")
 		return p.forge(w, r, "reject")
+	case "refuse":
+		w.Header().Set("Starling-Time", strconv.FormatInt(time.Now().UnixMilli(), 10))
+		fallthrough
 	case "reject", "forbid", "internal", "changed":
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(forgedProblems[fault]["status"].(int))

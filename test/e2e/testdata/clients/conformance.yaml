@@ -5,19 +5,26 @@
 # A case that is `scripted` injects its own faults, and runs only on the clean network. Cases with the same
 # `mode` share a bucket, so each uses its own keys.
 #
+# A hedge would use up a fault of a script, so the clients of a scripted case do not hedge unless it is also
+# `hedged`. The calls of such a case time out before their first attempt does.
+#
 # A step is a call with its arguments, which a driver passes to its client. These fields are for the runner:
 #
-#   want       Fields that the result must have. Without `error`, the call must succeed.
+#   want       Fields that the result must have. Without `error`, the call must succeed. The error "any"
+#              matches every error.
 #   until      Like want, but the call is repeated until it matches. No result may match `never`.
 #   as         Names the result. In later steps, "$name.field" is one of its fields, and ">$name.field" matches
 #              a higher number.
 #   times      Makes this many calls at once.
 #   faults     What the proxy does to the next requests, in order; see faultProxy. A fault that ends in "..."
 #              lasts until the end of the step.
-#   meanwhile  The step that the fault "interleave" runs before it forwards its request.
+#   meanwhile  The step that the fault "interleave" runs before it forwards its request, and "interrupt" after.
 #
 # `update` appends `value` to the current value. With `resolve`, siblings are sorted and joined by "+".
 # With `strict`, a get, patch or delete uses sloppy=false.
+# `cancel` cancels the running call that has the same handle. After `close`, the next step gets a new client.
+# The proxy itself runs `release`, which delivers the held requests, and `wait_idle`, which waits until the
+# client has no request open.
 
 # Values
 
@@ -405,3 +412,138 @@
       want: {error: other, status: 412, maybe_applied: true}
     - {op: delete, key: checkout, context: $order.context, strict: true, faults: [strict]}
     - {op: get, key: checkout, want: {absent: true}}
+
+# Hedging. A case starts with a write, from which the client learns the cluster's ID and that the bucket allows
+# hedges.
+
+- name: reads and writes do not wait for a frozen node
+  mode: lww
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: frozen, value: a}
+    - {op: get, key: frozen, faults: [freeze], want: {value: a}}
+    - {op: put, key: frozen, value: b, times: 3}
+    - {op: get, key: frozen, times: 3, want: {value: b}}
+
+- name: a call through a single endpoint is hedged, and the loser is cancelled
+  mode: lww
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: single, value: a, endpoints: [n1]}
+    - {op: delete, key: single, endpoints: [n1], faults: [hang]}
+    - {op: get, key: single, endpoints: [n1], faults: [hang], want: {absent: true}}
+    - {op: wait_idle}
+
+- name: a losing attempt neither undoes later writes nor leaves a sibling
+  mode: siblings
+  scripted: true
+  hedged: true
+  steps: &late-losers
+    - {op: put, key: loser, value: a}
+    - {op: put, key: loser, value: b, faults: [hold]}
+    - {op: put, key: loser, value: c}
+    - {op: put, key: loser, value: d}
+    - {op: put, key: loser, value: e}
+    - {op: put, key: loser, value: f}
+    - {op: release}
+    - {op: get, key: loser, want: {value: f}}
+    - {op: put, key: loser, value: g, faults: [hold]}
+    - {op: delete, key: loser}
+    - {op: release}
+    - {op: get, key: loser, want: {absent: true}}
+    - {op: delete, key: loser, faults: [hold]}
+    - {op: put, key: loser, value: h}
+    - {op: release}
+    - {op: get, key: loser, want: {value: h}}
+
+- name: a losing attempt is not the last write
+  mode: lww
+  scripted: true
+  hedged: true
+  steps: *late-losers
+
+- name: a hedged edit counts once
+  mode: map
+  scripted: true
+  hedged: true
+  steps:
+    - {op: patch, key: hedged, edits: [[increment, [n], 1]]}
+    - {op: patch, key: hedged, edits: [[increment, [n], 10]], faults: [hold]}
+    - {op: patch, key: hedged, edits: [[increment, [n], 100]], faults: [delay]}
+    - {op: release}
+    - {op: get, key: hedged, want: {value: '{"n":111}'}}
+
+- name: a refused hedge does not fail its call
+  mode: linearizable
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: unhedged, value: a, faults: [slow]}
+    - {op: get, key: unhedged, want: {value: a}}
+
+- name: a refused attempt is sent again with a longer window
+  mode: counter
+  scripted: true
+  steps:
+    - {op: add, key: refused, delta: 1, faults: [refuse, refuse]}
+    - {op: add, key: refused, delta: 10, faults: [refuse, forbid], want: {error: access, maybe_applied: false}}
+    - {op: batch, ops: [{op: add, key: refused, delta: 100}, {op: add, key: refused/2, delta: 1}], faults: [refuse, refuse-first]}
+    - {op: get, key: refused, want: {value: "101"}}
+
+- name: another cluster does not apply a hedge
+  mode: lww
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: home, value: a}
+    - {op: put, key: home, value: b, faults: [hang, other-cluster...], want: {error: any}}
+    - {op: get, key: home, endpoints: [n0], want: {absent: true}}
+
+# Cancelling and closing
+
+- name: cancelling a call or a stream ends its request
+  mode: map
+  scripted: true
+  steps:
+    - {op: get, key: cancelled, faults: [interrupt], meanwhile: {op: cancel}, want: {error: any}}
+    - {op: wait_idle}
+    - {op: watch, key: cancelled, handle: w, faults: [interrupt], meanwhile: {op: cancel, handle: w}, want: {error: any}}
+    - {op: wait_idle}
+    - {op: changes, handle: f, faults: [interrupt], meanwhile: {op: cancel, handle: f}, want: {error: any}}
+    - {op: wait_idle}
+    - {op: get, key: cancelled, want: {absent: true}}
+
+- name: a cancelled acquisition leaves the lock free
+  mode: linearizable
+  scripted: true
+  steps:
+    - op: lock
+      key: cancelled
+      ttl_ms: 120000
+      wait_ms: 20000
+      faults: [pass, interrupt]
+      meanwhile: {op: cancel}
+      want: {error: any}
+    - {op: wait_idle}
+    - {op: get, key: cancelled, until: {absent: true}}
+
+- name: closing a client ends its watches and releases its locks
+  mode: linearizable
+  scripted: true
+  steps:
+    - {op: lock, key: closed, handle: lock, ttl_ms: 120000, wait_ms: 20000}
+    - {op: watch, key: closed/w, wait_ms: 500, want: {absent: true}}
+    - {op: watch, faults: [interrupt], meanwhile: {op: close}, want: {error: any}}
+    - {op: wait_idle}
+    - {op: get, key: closed, until: {absent: true}}
+
+- name: a watch follows its endpoint to another cluster
+  mode: lww
+  scripted: true
+  steps:
+    - {op: put, key: followed, value: east, endpoints: [n1]}
+    - {op: put, key: followed, value: west, endpoints: [n0]}
+    - {op: watch, key: followed, endpoints: [n1], want: {value: east}}
+    - {op: watch, endpoints: [n1], faults: [other-cluster...], want: {value: west}}

@@ -26,6 +26,7 @@ const edits = {
 };
 const clients = {};
 const handles = {};
+const controllers = {};
 
 const base64 = (data) => Buffer.from(data).toString("base64");
 const sorted = (siblings) => siblings.map((sibling) => sibling.bytes()).sort(Buffer.compare);
@@ -80,7 +81,16 @@ async function perform({ client, bucket: name, resolve, strict, op, handle, ...s
   const describeRead = (result, key) => ({ partial: partial.has(key), ...describe(result) });
   const bucket = db.bucket(name, { resolve: resolve && join, sloppy: strict && false, onPartial });
   const { key, value, delta, edits, ...options } = toArguments(step);
+  options.signal = (controllers[handle] ??= new AbortController()).signal;
   switch (op) {
+    case "cancel":
+      controllers[handle].abort();
+      delete controllers[handle];
+      return {};
+    case "close":
+      delete clients[JSON.stringify(client)];
+      await db.close();
+      return {};
     case "get":
     case "delete":
       return describeRead(await bucket[op](key, options), key);

@@ -27,7 +27,7 @@ EDITS = {
     "remove-from-set": starling.remove_from_set,
     "increment": starling.increment,
 }
-clients, handles = {}, {}
+clients, handles, latest_tasks = {}, {}, {}
 
 
 async def call(function, /, *args, **kwargs):
@@ -42,6 +42,7 @@ def open_bucket(step, on_partial):
             options["endpoints"],
             token=options.get("token"),
             tls=ssl.create_default_context(cafile=options["ca"]) if options.get("ca") else None,
+            hedge=options.get("hedge", True),
             **{k: options[k + "_ms"] / 1000 for k in ("timeout", "attempt_timeout") if k + "_ms" in options},
         )
     return clients[name].bucket(
@@ -113,7 +114,15 @@ def describe(result):
 async def perform(step):
     partial = set()
     bucket, args, handle = open_bucket(step, partial.add), arguments(step), step.get("handle")
+    previous_task, latest_tasks[handle] = latest_tasks.get(handle), asyncio.current_task()
     match op := step["op"]:
+        case "cancel" if not BLOCKING:
+            previous_task.cancel()
+            return {}
+        case "cancel" | "close":  # Only closing its client interrupts a blocking call.
+            client = clients.pop(json.dumps(step["client"]))
+            await call(client.__exit__ if BLOCKING else client.__aexit__, None, None, None)
+            return {}
         case "update":
             result = await call(
                 bucket.update,
@@ -152,7 +161,7 @@ async def perform(step):
 async def respond(step):
     try:
         result = await perform(step)
-    except Exception as error:
+    except (Exception, asyncio.CancelledError) as error:
         result = describe(error)
     print(json.dumps({"id": step["id"], **result}, default=lambda data: b64encode(data).decode()), flush=True)
 
