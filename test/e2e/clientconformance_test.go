@@ -172,7 +172,7 @@ func (r *conformanceRun) clientOptions(step conformanceStep) fields {
 
 	options := fields{"endpoints": endpoints, "token": step.Token, "timeout_ms": cmp.Or(step.TimeoutMS, 30_000)}
 	if !r.proxy.hedged {
-		options["hedge"] = false
+		options["hedging"] = false
 	}
 	if r.test.Hedged { // The call ends before its first attempt times out, so only a hedge can save it.
 		options["timeout_ms"], options["attempt_timeout_ms"] = 9900, 10_000

@@ -24,7 +24,7 @@ type goCall struct {
 		Endpoints        []string
 		Token, CA        string
 		Ring             bool
-		Hedge            json.RawMessage
+		Hedging          json.RawMessage
 		TimeoutMS        int `json:"timeout_ms"`
 		AttemptTimeoutMS int `json:"attempt_timeout_ms"`
 	}
@@ -80,7 +80,7 @@ func (d *goDriver) client(k *goCall) (*client.Client, error) {
 			Endpoints:      k.Client.Endpoints,
 			Token:          k.Client.Token,
 			DisableRing:    !k.Client.Ring,
-			DisableHedging: string(k.Client.Hedge) == "false",
+			DisableHedging: string(k.Client.Hedging) == "false",
 			Timeout:        milliseconds(k.Client.TimeoutMS),
 			AttemptTimeout: milliseconds(k.Client.AttemptTimeoutMS),
 		}

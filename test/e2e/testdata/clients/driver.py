@@ -42,7 +42,7 @@ def open_bucket(step, on_partial):
             options["endpoints"],
             token=options.get("token"),
             tls=ssl.create_default_context(cafile=options["ca"]) if options.get("ca") else None,
-            hedge=options.get("hedge", True),
+            hedging=options.get("hedging", True),
             **{k: options[k + "_ms"] / 1000 for k in ("timeout", "attempt_timeout") if k + "_ms" in options},
         )
     return clients[name].bucket(
