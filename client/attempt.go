@@ -11,10 +11,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"net/http/httptrace"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -36,6 +34,7 @@ type response struct {
 	repeated   bool // An earlier attempt of the same request may have been applied.
 	// generation is the generation of the credential files with which the request was sent.
 	generation uint64
+	attempt    *attempt
 }
 
 // outcome is the result of one attempt: either a response that completes the call, or an error.
@@ -53,12 +52,17 @@ type outcome struct {
 	failover bool
 	// noResponse is set if no response was received.
 	noResponse bool
+	// refused is set if the attempt missed its window, and should be resent with a longer one.
+	refused bool
 }
+
+// isResult reports whether the attempt has succeeded, or has found that the key has no value.
+func (o *outcome) isResult() bool { return o.err == nil || errors.Is(o.err, ErrNotFound) }
 
 // do sends a request and retries it until an attempt gives a final result, ctx ends, the call times
 // out, or the attempts are used up.
 func (c *Client) do(ctx context.Context, k *call) (*response, error) {
-	if c.ctx.Err() != nil {
+	if c.ctx.Err() != nil && ctx.Value(cleanupKey{}) == nil {
 		return nil, ErrClosed
 	}
 	if err := k.checkHeader(); err != nil {
@@ -73,7 +77,18 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	}
 
 	c.maybeRefreshRing()
+	if k.operations > 0 && k.wait == 0 {
+		c.budget.calls.Add(1)
+	}
 
+	a, err := c.sendWithRetries(ctx, k)
+	if c.ctx.Err() != nil { // The call has outlasted Close.
+		c.closeIdleConnections()
+	}
+	return a, err
+}
+
+func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error) {
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
 	hash := keyHash(k.bucket, k.key)
 	rotation := c.rotation.Add(1) - 1
@@ -91,14 +106,20 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 	for {
 		e := c.pickEndpoint(k, hash, rotation, tried, membersMayBeUnreachable)
 		start := c.now()
-		out := c.attempt(ctx, k, e)
-		if out.maybeApplied && k.began == 0 {
-			k.began = start
+		out := c.attemptWithHedges(ctx, k, e, rotation, tried)
+
+		// A failed condition proves that the earlier attempts were not applied either.
+		fail.MaybeApplied = (fail.MaybeApplied || out.maybeApplied) && !errors.Is(out.err, ErrConditionFailed)
+		if out.refused && k.refusals < maxRefusals && ctx.Err() == nil && !c.pastRetryDeadline(k) {
+			k.refusals++
+			continue
 		}
 
 		fail.Attempts++
-		// A failed condition proves that the earlier attempts were not applied either.
-		fail.MaybeApplied = (fail.MaybeApplied || out.maybeApplied) && !errors.Is(out.err, ErrConditionFailed)
+		if out.err == nil && !c.waitForWindows(ctx, k) {
+			fail.Err, fail.MaybeApplied = context.Cause(ctx), true
+			break
+		}
 		if out.err == nil {
 			out.resp.repeated = fail.MaybeApplied
 			return out.resp, nil
@@ -107,6 +128,9 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 			return nil, out.err
 		}
 
+		if k.onFailure != nil {
+			k.onFailure(out, c.now()-start)
+		}
 		if k.rotation != nil {
 			*k.rotation++ // A hung node would block for a whole wait, so start the next call elsewhere.
 		}
@@ -117,7 +141,7 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 		membersMayBeUnreachable = e.advertised && isTimeout(out.err)
 		tried = append(tried, e)
 
-		safeToRetry := out.retryable && (!k.atMostOnce || !fail.MaybeApplied)
+		safeToRetry := out.retryable && !out.refused && (!k.atMostOnce || !fail.MaybeApplied)
 		if !safeToRetry || fail.Attempts >= c.maxAttempts(k) {
 			break
 		}
@@ -224,54 +248,62 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// attempt sends a request once to one endpoint and classifies the result.
-func (c *Client) attempt(ctx context.Context, k *call, e *endpoint) outcome {
-	limit := c.opts.AttemptTimeout
-	if k.timeout > 0 {
-		limit = k.timeout + deadlineSlack
-	}
-	attemptCtx, cancel := context.WithTimeout(ctx, limit+k.wait)
-	defer cancel()
+// runAttempt sends a request once to one endpoint, and stores the outcome in t.out. ctx is the
+// context of the call.
+func (c *Client) runAttempt(ctx context.Context, k *call, t *attempt) {
+	defer t.finish()
 
-	if err := c.identifyCluster(attemptCtx, k, e); err != nil {
-		return c.classifyTransportError(ctx, k, e, err, false)
+	if k.downloadCtx != nil {
+		defer context.AfterFunc(ctx, func() {
+			if !t.hasResponse.Load() {
+				t.cancel(context.Cause(ctx))
+			}
+		})()
 	}
-
-	var sent atomic.Bool
-	sent.Store(!c.traced)
-	if k.write && c.traced {
-		attemptCtx = httptrace.WithClientTrace(attemptCtx, &httptrace.ClientTrace{
-			GotConn: func(httptrace.GotConnInfo) { sent.Store(true) },
-		})
+	if err := c.identifyCluster(k, t); err != nil {
+		t.out = c.classifyTransportError(ctx, k, t, err, false)
+		return
 	}
 
-	a, err := c.send(attemptCtx, k, e)
-	switch {
+	switch a, err := c.send(k, t); {
 	case errors.Is(err, ErrTooLarge):
 		// The node is healthy and executed the request. Any other node would send an equally large
 		// response.
-		return outcome{err: err, maybeApplied: k.write}
+		t.out = outcome{err: err, maybeApplied: k.write}
 	case err != nil:
-		return c.classifyTransportError(ctx, k, e, err, sent.Load())
+		t.out = c.classifyTransportError(ctx, k, t, err, !c.traced || t.conn.Load() != nil)
+	default:
+		t.out = c.classifyResponse(k, t.endpoint, a)
 	}
 
-	return c.classifyResponse(k, e, a)
+	if k.isShort() && (t.out.isResult() || t.out.refused) {
+		c.latenciesOf(k).record(t.endpoint, t.latency)
+	}
 }
 
 // classifyTransportError returns the outcome of an attempt that received no response.
-func (c *Client) classifyTransportError(ctx context.Context, k *call, e *endpoint, err error, sent bool) outcome {
+func (c *Client) classifyTransportError(ctx context.Context, k *call, t *attempt, err error, sent bool) outcome {
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "dial" && !c.traced {
 		sent = false
 	}
 
 	out := outcome{maybeApplied: k.write && sent, noResponse: true}
-	if ctx.Err() != nil {
-		// The caller's context ended, which is not the node's fault.
+	cause := context.Cause(t.ctx)
+	if ctx.Err() != nil || cause == errLostRace {
+		// The client itself has ended the attempt, which is not the node's fault.
 		out.err = err
 		return out
 	}
 
+	if cause == context.DeadlineExceeded {
+		c.discardDeadConnections(t)
+		if errors.Is(err, context.Canceled) { // Not every transport returns the cause.
+			err = cause
+		}
+	}
+
+	e := t.endpoint
 	suspension := e.recordFailure(c.now())
 	c.opts.Logger.Debug("node unreachable; avoiding it temporarily",
 		"node", e.url.Host, "for", suspension, "err", err)
@@ -308,16 +340,20 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 		}
 	}
 
+	c.budget.recordProblem(p, c.now())
 	out := outcome{err: p, maybeApplied: k.write && *p.MaybeApplied}
 	switch a.status {
+	case http.StatusConflict:
+		out.refused = p.Type == problemAttemptRefused
+		out.retryable = out.refused
 	case http.StatusUnauthorized:
 		switch {
 		case c.reloadCredentials() != a.generation:
 			out.retryable = true
-		case a.connClosed && c.opts.TLS != nil && c.authorization.Load() == nil && !k.reconnected:
+		case a.connClosed && c.opts.TLS != nil && c.authorization.Load() == nil && !k.reconnected.Swap(true):
 			// The connection may have been opened before the client's certificate was renewed.
 			c.http.Load().CloseIdleConnections()
-			k.reconnected, out.retryable = true, true
+			out.retryable = true
 		}
 	case http.StatusMisdirectedRequest:
 		if e.advertised { // A node of another cluster has taken over a member's address.
@@ -339,8 +375,14 @@ func (c *Client) classifyResponse(k *call, e *endpoint, a *response) outcome {
 }
 
 // newRequest builds the HTTP request for one attempt of k.
-func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Request {
-	u := e.resolve(k.path, k.rawPath, k.query)
+func (c *Client) newRequest(k *call, t *attempt) *http.Request {
+	// The default transport speaks only HTTP/1.1, so only a write needs to know its connection.
+	ctx := t.ctx
+	if k.write || c.opts.HTTPClient != nil {
+		ctx = t.tracedContext()
+	}
+
+	u := t.endpoint.resolve(k.path, k.rawPath, k.query)
 	req := (&http.Request{
 		Method:     k.method,
 		URL:        u,
@@ -363,11 +405,16 @@ func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Req
 		}
 	}
 
-	if k.cluster == "" && k.pinned == nil {
-		k.cluster = c.cluster.get()
+	if k.pinned == nil {
+		k.cluster.id.CompareAndSwap(nil, c.cluster.id.Load())
 	}
-	if k.cluster != "" {
-		req.Header.Set(headerCluster, k.cluster)
+	if id := k.cluster.get(); id != "" {
+		req.Header.Set(headerCluster, id)
+	}
+
+	t.sentAt = c.now()
+	if t.window > 0 {
+		req.Header.Set(headerAttempt, c.openWindow(t))
 	}
 
 	// net/http silently resends requests that have this header, which would hide that the first
@@ -379,10 +426,10 @@ func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Req
 
 	// A caller-supplied idempotency key may be older than this call. For a conditional write, an
 	// underestimated age is still safer than no age.
-	if k.write && (k.freshKeys || k.began != 0 && k.header.Get("If-Match")+k.header.Get("If-None-Match") != "") {
+	if k.write && (k.freshKeys || t.began != 0 && k.isConditional()) {
 		age := time.Duration(0)
-		if k.began != 0 {
-			age = max(c.now()-k.began, time.Millisecond)
+		if t.began != 0 {
+			age = max(t.sentAt-t.began, time.Millisecond)
 		}
 		req.Header.Set("Idempotency-Age", strconv.FormatInt(age.Milliseconds(), 10))
 	}
@@ -391,18 +438,31 @@ func (c *Client) newRequest(ctx context.Context, k *call, e *endpoint) *http.Req
 }
 
 // send performs one HTTP round trip and reads the entire response.
-func (c *Client) send(ctx context.Context, k *call, e *endpoint) (*response, error) {
+func (c *Client) send(k *call, t *attempt) (*response, error) {
 	generation := c.files.generation.Load()
-	resp, err := c.roundTrip(c.newRequest(ctx, k, e))
+	resp, err := c.roundTrip(c.newRequest(k, t))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	if k.pinned == nil {
-		c.recordCluster(e, resp.Header)
+	now := c.now()
+	t.latency = now - t.sentAt
+	t.hasResponse.Store(true)
+	t.endpoint.respondedAt.Store(int64(now))
+	if t.window > 0 {
+		c.recordClock(t, resp.Header)
 	}
-	return c.readResponse(resp, generation)
+
+	// A hedge that has reached another site must not move the client there.
+	if k.pinned == nil && (!t.isHedge || resp.StatusCode != http.StatusMisdirectedRequest) {
+		c.recordCluster(t.endpoint, resp.Header)
+	}
+
+	resp.Body = &progressReader{resp.Body, t}
+	a, err := c.readResponse(resp, generation)
+	a.attempt = t
+	return a, err
 }
 
 // readResponse reads the body of resp. generation identifies the credentials of the request.

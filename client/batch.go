@@ -149,6 +149,10 @@ type batch struct {
 	// they are pending only because the last response reached its size limit.
 	pending   []int
 	truncated bool
+	// refused is set if the pending operations have only missed their window, or did not fit.
+	// refusedRounds counts such rounds, which do not use up attempts.
+	refused       bool
+	refusedRounds int
 }
 
 func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, error) {
@@ -289,7 +293,7 @@ func (b *batch) send(ctx context.Context, round int) error {
 	}
 
 	b.call.body = body.Bytes()
-	start := b.c.now()
+	b.call.operations = len(b.pending)
 	a, err := b.c.do(ctx, b.call)
 	if err != nil {
 		var e *Error
@@ -311,22 +315,34 @@ func (b *batch) send(ctx context.Context, round int) error {
 		}
 	}
 
+	b.recordResults(results.Results, a, round)
+	return nil
+}
+
+// recordResults stores the results of the pending operations, and selects the operations to retry.
+func (b *batch) recordResults(results []ResultDocument, a *response, round int) {
 	var retry []int
-	b.truncated = true
+	var omitted, refused int
 	for k, i := range b.pending {
-		if r := &results.Results[k]; b.recordResult(i, r, a, round) {
-			retry = append(retry, i)
-			b.truncated = b.truncated && r.tooLarge()
+		r := &results[k]
+		if !b.recordResult(i, r, a, round) {
+			continue
+		}
+
+		retry = append(retry, i)
+		if r.tooLarge() {
+			omitted++
+		} else if r.problem().Type == problemAttemptRefused {
+			refused++
 		}
 	}
 
-	b.truncated = b.truncated && len(retry) < len(b.pending)
-	if b.call.began == 0 && slices.Contains(b.maybeApplied, true) {
-		b.call.began = start
+	if refused > 0 {
+		b.call.minWindow = a.attempt.widerWindow()
 	}
-
+	b.truncated = omitted == len(retry) && len(retry) < len(b.pending)
+	b.refused = refused > 0 && omitted+refused == len(retry)
 	b.pending = retry
-	return nil
 }
 
 // failPending records that the request for the pending operations failed with err. It then updates
@@ -366,6 +382,11 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 		res.Err = &NotFoundError{Bucket: b.bucket, Key: op.Key, Context: r.Context, Partial: r.PartialRead != ""}
 	case r.Status >= 400:
 		p := r.problem()
+		b.c.budget.recordProblem(p, b.c.now())
+		if op.Kind != OpGet && *p.MaybeApplied {
+			b.call.recordUnknown(a.attempt)
+		}
+
 		b.maybeApplied[i] = b.maybeApplied[i] || op.Kind != OpGet && (*p.MaybeApplied || a.repeated)
 		res.Err = &Error{
 			Op:           string(op.Kind),
@@ -377,7 +398,7 @@ func (b *batch) recordResult(i int, r *ResultDocument, a *response, round int) b
 		}
 
 		return r.Status == http.StatusTooManyRequests || r.Status == http.StatusServiceUnavailable ||
-			r.Status == http.StatusGatewayTimeout || r.tooLarge()
+			r.Status == http.StatusGatewayTimeout || r.tooLarge() || p.Type == problemAttemptRefused
 	case op.Kind == OpGet:
 		if res.Value, res.Err = r.value(a, b.resolve); res.Err != nil {
 			res.Value = nil
@@ -409,6 +430,12 @@ func (b *batch) waitForNextRound(ctx context.Context, round int) bool {
 	if b.truncated {
 		return ctx.Err() == nil // Every such round completes at least one operation, so the loop ends.
 	}
+	if b.refused {
+		b.refusedRounds++
+		return b.refusedRounds <= maxRefusals && ctx.Err() == nil && !b.c.pastRetryDeadline(b.call)
+	}
+
+	round -= b.refusedRounds
 	if round >= b.c.maxAttempts(b.call) {
 		return false
 	}

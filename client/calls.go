@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -162,9 +163,23 @@ type call struct {
 
 	// cluster is the ID of the only cluster that may execute the request, or "" while it is
 	// unknown.
-	cluster string
+	cluster clusterID
 	// The client has already reconnected once after its certificate was rejected.
-	reconnected bool
+	reconnected atomic.Bool
+
+	// operations is 1 for a request for one key, the size of a batch, and otherwise 0.
+	operations int
+	// refusals counts the attempts that missed their window, and minWindow is the window that the
+	// next attempt needs because of them.
+	refusals  int
+	minWindow time.Duration
+	// unknownUntil is when the windows of all attempts with an unknown outcome have ended.
+	unknownUntil windowEnd
+
+	// downloadCtx, if not nil, replaces the call's context once a response has begun to arrive.
+	downloadCtx context.Context
+	// onFailure, if not nil, is called after each failed attempt. It may change the call.
+	onFailure func(out outcome, took time.Duration)
 }
 
 // newCall validates the bucket and key, and builds a request for that key.
@@ -177,6 +192,7 @@ func newCall(op, method, bucket, key string) (*call, error) {
 	return &call{
 		op:           op,
 		accessesKeys: true,
+		operations:   1,
 		method:       method,
 		bucket:       bucket,
 		key:          key,

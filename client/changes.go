@@ -125,9 +125,8 @@ type ChangesOptions struct {
 func (c *Client) Changes(ctx context.Context, bucket string, o *ChangesOptions) iter.Seq2[FeedEvent, error] {
 	o = cmp.Or(o, &ChangesOptions{})
 	return func(yield func(FeedEvent, error) bool) {
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		defer context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })()
+		ctx, cancel := c.untilClosed(ctx)
+		defer cancel()
 
 		f := &feedReader{c: c, bucket: bucket, opts: *o, yield: yield}
 		if f.opts.Resolve == nil {
@@ -157,7 +156,7 @@ func (f *feedReader) run(ctx context.Context) error {
 	}
 
 	var tried []*endpoint
-	membersMayBeUnreachable := false // see [Client.do]
+	membersMayBeUnreachable := false // see [Client.sendWithRetries]
 	reconnected := false             // see [call]
 	for rotation := c.rotation.Add(1) - 1; ctx.Err() == nil; rotation++ {
 		k, err := f.newCall()
@@ -165,7 +164,7 @@ func (f *feedReader) run(ctx context.Context) error {
 			return err
 		}
 
-		k.reconnected = reconnected
+		k.reconnected.Store(reconnected)
 		c.maybeRefreshRing()
 		e := c.pickEndpoint(k, 0, rotation, tried, membersMayBeUnreachable)
 		start := c.now()
@@ -180,7 +179,7 @@ func (f *feedReader) run(ctx context.Context) error {
 
 		// A node may send a checkpoint and fail at once, so only a stream that lasted resets the
 		// backoff.
-		reconnected = k.reconnected
+		reconnected = k.reconnected.Load()
 		if f.checkpointAt-start >= maxBackoff {
 			tried, reconnected = nil, false
 		}
@@ -244,21 +243,18 @@ func (f *feedReader) newCall() (*call, error) {
 // stopped iterating.
 func (f *feedReader) attempt(ctx context.Context, k *call, e *endpoint) outcome {
 	c := f.c
-	connCtx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	silence := time.AfterFunc(c.opts.AttemptTimeout+feedOpenTime, cancel)
-	defer silence.Stop()
+	t := c.newAttempt(ctx, e, c.opts.AttemptTimeout+feedOpenTime)
+	defer t.finish()
 
 	broken := func(err error) outcome {
-		if connCtx.Err() != nil {
+		if t.ctx.Err() != nil {
 			err = fmt.Errorf("%s stopped responding: %w", e.url.Host, os.ErrDeadlineExceeded)
 		}
-		return c.classifyTransportError(ctx, k, e, err, true)
+		return c.classifyTransportError(ctx, k, t, err, true)
 	}
 
 	generation := c.files.generation.Load()
-	resp, err := c.roundTrip(c.newRequest(connCtx, k, e))
+	resp, err := c.roundTrip(c.newRequest(k, t))
 	if err != nil {
 		return broken(err)
 	}
@@ -277,7 +273,7 @@ func (f *feedReader) attempt(ctx context.Context, k *call, e *endpoint) outcome 
 	}
 
 	e.recordResponse()
-	lines := bufio.NewReaderSize(&timedReader{resp.Body, silence}, 32<<10)
+	lines := bufio.NewReaderSize(&timedReader{resp.Body, t.timer}, 32<<10)
 	for ctx.Err() == nil {
 		line, err := readLine(lines, c.opts.MaxResponseBytes)
 		switch {

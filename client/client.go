@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -29,7 +30,27 @@ type Client struct {
 	rotation   atomic.Uint64
 	ring       refresher
 	cluster    clusterID
+
+	clock          nodeClock // The clock of the endpoint that reported its time last.
+	readLatencies  latencyHistory
+	writeLatencies latencyHistory
+	budget         hedgeBudget
+	nextProbes     atomic.Int64 // When to look for due probes again, by [Client.now].
+
+	// tasks counts the background work that Close waits for. closeMu keeps a task from starting
+	// while ctx is being canceled.
+	tasks   sync.WaitGroup
+	closeMu sync.Mutex
+	// cleanupCtx is for the calls that release leases. It outlasts ctx by up to closeGrace.
+	cleanupCtx    context.Context
+	cancelCleanup context.CancelFunc
 }
+
+// closeGrace is the longest time for which Close waits for leases to be released.
+const closeGrace = 5 * time.Second
+
+// cleanupKey is the context key that marks the calls that are allowed after Close.
+type cleanupKey struct{}
 
 // New validates the options and returns a client. It performs no network I/O. The first call starts
 // fetching the ring in the background.
@@ -73,6 +94,7 @@ func New(o Options) (*Client, error) {
 
 	c.routes.Store(&routes{all: all})
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.cleanupCtx, c.cancelCleanup = context.WithCancel(context.WithValue(context.Background(), cleanupKey{}, true))
 	return c, nil
 }
 
@@ -85,17 +107,47 @@ func FromEnv() (*Client, error) {
 	return New(o)
 }
 
-// Close stops the background ring refresh and waits for it to finish. It also closes idle
-// connections, unless the caller supplied Options.HTTPClient. Calls in progress continue, and later
-// calls fail with [ErrClosed]. Close may be called more than once. A client that is used until the
-// process exits need not be closed.
+// Close ends the client's watches, feeds, waits for locks and background work. It cancels the
+// contexts of the leases that are still held, and releases each lease once its holder calls
+// Unlock, or else after a second. That delays Close by at most 5 s. Stop the work that a lease
+// protects before you call Close.
+//
+// Other calls in progress continue, and later calls fail with [ErrClosed]. Each connection is
+// closed when it becomes idle, unless the caller supplied Options.HTTPClient. Close may be called
+// more than once.
 func (c *Client) Close() {
-	c.ring.mu.Lock()
-	c.ring.closed = true
-	c.ring.mu.Unlock()
-
+	c.closeMu.Lock()
 	c.cancel()
-	c.ring.wg.Wait()
+	c.closeMu.Unlock()
+
+	defer time.AfterFunc(closeGrace, c.cancelCleanup).Stop()
+	c.tasks.Wait()
+	c.closeIdleConnections()
+}
+
+// beginTask reports whether the client is still open. If so, the caller must call c.tasks.Done.
+func (c *Client) beginTask() bool {
+	c.closeMu.Lock()
+	defer c.closeMu.Unlock()
+
+	if c.ctx.Err() != nil {
+		return false
+	}
+	c.tasks.Add(1)
+	return true
+}
+
+// untilClosed returns a copy of ctx that Close cancels with [ErrClosed].
+func (c *Client) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
+}
+
+func (c *Client) closeIdleConnections() {
 	if c.opts.HTTPClient == nil {
 		c.http.Load().CloseIdleConnections()
 	}

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"net/http"
 	"sync/atomic"
 )
@@ -44,12 +43,16 @@ func (c *Client) recordCluster(e *endpoint, header http.Header) {
 // identifyCluster learns the cluster's ID from an endpoint, if k is a write that could otherwise be
 // applied by one cluster and retried at another. It returns an error only if the endpoint does not
 // respond.
-func (c *Client) identifyCluster(ctx context.Context, k *call, e *endpoint) error {
+func (c *Client) identifyCluster(k *call, t *attempt) error {
+	e := t.endpoint
 	if !k.write || !k.accessesKeys || len(c.configured) < 2 || c.cluster.get() != "" || e.hidesCluster.Load() {
 		return nil
 	}
 
-	a, err := c.send(ctx, &call{method: http.MethodGet, path: "/healthz"}, e)
+	query := c.newAttempt(t.ctx, e, t.limit)
+	defer query.finish()
+
+	a, err := c.send(&call{method: http.MethodGet, path: "/healthz"}, query)
 	if err == nil && a.status < http.StatusInternalServerError && a.header[headerCluster] == nil {
 		e.hidesCluster.Store(true)
 	}

@@ -54,16 +54,19 @@
 //     on another endpoint immediately. Otherwise, or once all endpoints have been tried, it backs
 //     off and honors Retry-After. An endpoint that does not respond or that requests a delay is
 //     avoided for a while.
+//   - A read or write of a key that takes unusually long is also sent to a second node, and the
+//     slow node is avoided until it responds to a probe. Once the call has succeeded, its losing
+//     attempt cannot undo a later write. See [Options.DisableHedging] and [Client.Stats].
 //   - The error of a failed write reports whether the write may have been applied
 //     ([Error.MaybeApplied]). The flag is false only if no attempt can have been applied.
 //   - Every call terminates: when its context ends, after [Options.Timeout] if the context has no
 //     deadline, or after [Options.Attempts] attempts. The exceptions are [Client.Watch],
 //     [Client.Changes], [Client.Lock] and [Client.Elect], which keep trying until their context
-//     ends.
+//     ends, and a page of [Client.Keys] that keeps arriving.
 //   - All attempts of a call are executed by the same cluster. The client stays with the first
 //     cluster that responds, and a call that reaches an endpoint of another cluster fails with a
-//     [*Problem] of status 421. If an endpoint itself moves to another cluster, later calls follow
-//     it.
+//     [*Problem] of status 421. If an endpoint itself moves to another cluster, later calls and
+//     the watches of keys follow it.
 //   - Keys reach the server byte for byte, including slashes, percent signs, dots and NUL.
 //   - The client never reads more than [Options.MaxResponseBytes] of a response, or of one event of
 //     a change feed.
@@ -72,6 +75,6 @@
 //
 // # Requirements
 //
-// Close a client when it is no longer needed, to stop its background ring refresh. A Client is safe
-// for concurrent use. Do not modify Options after calling New.
+// Close a client when it is no longer needed, to end its watches and release its leases. A Client
+// is safe for concurrent use. Do not modify Options after calling New.
 package client

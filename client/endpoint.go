@@ -30,6 +30,10 @@ type endpoint struct {
 	// header.
 	cluster      clusterID
 	hidesCluster atomic.Bool
+
+	respondedAt atomic.Int64 // When the headers of a response last arrived.
+	clock       nodeClock
+	slowness
 }
 
 // isUsable reports whether requests may be sent to the endpoint. From where the client runs, a
@@ -102,7 +106,8 @@ func (r *routes) ownersOf(hash uint64) []uint16 {
 }
 
 // pick chooses the endpoint for an attempt. It prefers live owners of the key to other endpoints,
-// and untried endpoints to those in tried. A suspended endpoint is chosen only as a last resort.
+// and untried endpoints to those in tried. A slow endpoint is chosen only if all others are tried
+// or suspended, and a suspended endpoint only as a last resort.
 //
 // rotation spreads requests over equally good candidates. If it is 0, the owners are tried in ring
 // order. fresh reports whether the chosen endpoint is neither tried nor suspended.
@@ -120,7 +125,7 @@ func (r *routes) pick(
 		return r.all[(uint64(i-len(owners))+rotation)%uint64(len(r.all))]
 	}
 
-	var untried, available, last *endpoint
+	var slow, untried, available, last *endpoint
 	for i := range len(owners) + len(r.all) {
 		e := candidate(i)
 		if e == nil || !e.isUsable() {
@@ -130,8 +135,12 @@ func (r *routes) pick(
 		seen := slices.Contains(tried, e)
 		suspended := e.isSuspended(now)
 		switch {
-		case !seen && !suspended:
+		case !seen && !suspended && !e.isSlow.Load():
 			return e, true
+		case !seen && !suspended:
+			if slow == nil || e.respondedAt.Load() > slow.respondedAt.Load() {
+				slow = e
+			}
 		case !seen && untried == nil:
 			untried = e
 		case !suspended && available == nil:
@@ -143,6 +152,9 @@ func (r *routes) pick(
 		}
 	}
 
+	if slow != nil {
+		return slow, true
+	}
 	for _, e := range []*endpoint{untried, available, last} {
 		if e != nil {
 			return e, false

@@ -12,14 +12,15 @@ import (
 	"time"
 )
 
-// A hung node costs one attempt's timeout, and later calls skip it.
+// Without hedging, a hung node costs one attempt's timeout, and later calls skip it.
 func TestHangingNodeIsSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hosts []string
 		start := time.Now()
 		c := newClient(t, Options{
-			Endpoints:   []string{"hangs:1", "well:1"},
-			DisableRing: true,
+			Endpoints:      []string{"hangs:1", "well:1"},
+			DisableRing:    true,
+			DisableHedging: true,
 			HTTPClient: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 				hosts = append(hosts, r.URL.Host)
 				if r.URL.Host == "hangs:1" {

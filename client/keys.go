@@ -108,6 +108,7 @@ func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOption
 		return nil, err
 	}
 
+	k.downloadCtx = ctx // On a slow network, a page may take longer than Options.Timeout.
 	page, err := callJSON[KeysDocument](ctx, c, k)
 	if err != nil || page.Complete {
 		return page, err

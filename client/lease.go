@@ -77,6 +77,14 @@ type Lease struct {
 	etag       string
 	// term is replaced by each successful write.
 	term atomic.Pointer[leaseTerm]
+
+	// inDoubtUntil is the time until which a failed attempt at acquiring the lease may still take
+	// effect. It is zero if there was no such attempt.
+	inDoubtUntil time.Time
+	// willUnlock is set if Unlock has been or is certain to be called. Unlock then reports on
+	// interrupted whether it has left the release to [Lease.releaseWhenAbandoned].
+	willUnlock  atomic.Bool
+	interrupted chan bool
 }
 
 // leaseTerm is the period that follows one successful write of a lease.
@@ -90,12 +98,16 @@ type leaseTerm struct {
 // while the machine sleeps, but the lease expires regardless.
 const wallCheckInterval = 100 * time.Millisecond
 
+// holderGrace is how long the holder of a lease has to stop before a closing client releases it.
+const holderGrace = time.Second
+
 // Lock acquires the lease on a key in a linearizable bucket. It keeps retrying, even while the
 // cluster is unavailable, until it succeeds or ctx ends. While the lease is held, Lock watches the
 // key, so it notices a release or an expiry at once. Waiters are not served in any particular
 // order. After Lock returns, ctx has no effect on the lease.
 //
-// If Lock returns an error, the lease may still have been acquired. It then expires unused.
+// If Lock returns an error, an attempt may still have acquired the lease. The client then releases
+// it in the background, and [Client.Close] waits for that.
 func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (*Lease, error) {
 	o = cmp.Or(o, &LockOptions{})
 	l := &Lease{c: c, bucket: bucket, key: key, ttl: cmp.Or(o.TTL, DefaultLeaseTTL)}
@@ -105,14 +117,78 @@ func (c *Client) Lock(ctx context.Context, bucket, key string, o *LockOptions) (
 
 	host, _ := os.Hostname() // The host name is only a label, so an error is harmless.
 	l.value, _ = json.Marshal(leaseDocument{cmp.Or(o.Owner, fmt.Sprint(host, ":", os.Getpid())), newIdempotencyKey()})
+	if !c.beginTask() {
+		return nil, ErrClosed
+	}
+
+	ctx, cancel := c.untilClosed(ctx)
+	defer cancel()
+	defer c.tasks.Done()
+
 	if err := l.acquire(ctx, o.NoWait); err != nil {
+		if !l.inDoubtUntil.IsZero() {
+			c.tasks.Go(l.undoAcquisition)
+		}
 		return nil, err
 	}
 
 	l.ctx, l.cancel = context.WithCancelCause(c.ctx)
+	l.interrupted = make(chan bool, 1)
 	l.background.Go(l.renewLoop)
 	l.background.Go(l.watchWallClock)
+	c.tasks.Go(l.releaseWhenAbandoned)
 	return l, nil
+}
+
+// undoAcquisition releases the lease if an attempt with an unknown outcome has acquired it. That
+// attempt may still be running on a node, so a single read would not be enough.
+func (l *Lease) undoAcquisition() {
+	ctx, cancel := context.WithTimeout(l.c.cleanupCtx, l.ttl)
+	defer cancel()
+
+	for reads := 1; ; reads++ {
+		left := time.Until(l.inDoubtUntil)
+		v, err := l.readAfter(ctx, nil, "")
+		if err == nil && v != nil && bytes.Equal(v.Data, l.value) {
+			l.release(v.Fence, v.ETag)
+			return
+		}
+		if err != nil || left <= 0 || !sleep(ctx, min(l.c.backoff(reads), left)) {
+			return
+		}
+	}
+}
+
+// releaseWhenAbandoned releases the lease if the client is closed, or if Unlock is interrupted.
+func (l *Lease) releaseWhenAbandoned() {
+	l.background.Wait()
+	if errors.Is(context.Cause(l.ctx), ErrLeaseLost) {
+		return
+	}
+
+	var stopped <-chan time.Time
+	if !l.willUnlock.Load() {
+		stopped = time.After(holderGrace)
+	}
+
+	isAbandoned := true
+	select {
+	case isAbandoned = <-l.interrupted:
+	case <-stopped:
+	case <-l.c.cleanupCtx.Done():
+		return
+	}
+
+	if isAbandoned {
+		l.release(l.Fence, l.etag)
+	}
+}
+
+// release deletes the lease on behalf of a caller that no longer waits for the result.
+func (l *Lease) release(fence uint64, etag string) {
+	if err := l.c.deleteLease(l.c.cleanupCtx, l.bucket, l.key, fence, etag); err != nil {
+		l.c.opts.Logger.Debug("failed to release a lease", "bucket", l.bucket, "key", l.key, "err", err)
+	}
 }
 
 // isTransient reports whether a call that failed with err may succeed if it is retried.
@@ -209,6 +285,9 @@ func (l *Lease) acquireFrom(ctx context.Context, v *Value) (held string, _ error
 	defer cancel()
 
 	w, err := l.write(ctx, o)
+	if MaybeApplied(err) {
+		l.inDoubtUntil = time.Now().Add(l.timeout() + deadlineSlack)
+	}
 	if errors.Is(err, ErrConditionFailed) {
 		// The key may hold this client's own lease, from an earlier attempt that arrived late. So
 		// the next read must return the value instead of waiting for it to change.
@@ -286,7 +365,7 @@ func (l *Lease) renew() {
 			return l.write(ctx, PutOptions{IfMatch: etag})
 		})
 		switch {
-		case err == nil:
+		case err == nil, l.c.ctx.Err() != nil:
 		case errors.Is(err, ErrLeaseLost):
 			l.cancel(err)
 		case (isTransient(err) || isUnauthenticated(err)) && l.waitToRetry(ctx):
@@ -330,12 +409,20 @@ func (l *Lease) Deadline() (deadline time.Time, extended <-chan struct{}) {
 	return t.written.Add(l.validity() - l.sleptFor(t)), t.extended
 }
 
-// Unlock releases the lease. It returns [ErrLeaseLost] if the lease was no longer held. After any
-// other error, the lease expires at the end of its TTL.
+// Unlock releases the lease. It returns [ErrLeaseLost] if the lease was no longer held. If ctx ends
+// first, or has already ended, Unlock returns an error and the release continues in the background.
+// After any other error, the lease expires at the end of its TTL.
 func (l *Lease) Unlock(ctx context.Context) error {
+	l.willUnlock.Store(true)
 	l.cancel(nil)
 	l.background.Wait()
-	return l.c.deleteLease(ctx, l.bucket, l.key, l.Fence, l.etag)
+
+	err := l.c.deleteLease(ctx, l.bucket, l.key, l.Fence, l.etag)
+	select {
+	case l.interrupted <- err != nil && ctx.Err() != nil || errors.Is(err, ErrClosed):
+	default: // Unlock has been called before.
+	}
+	return err
 }
 
 // BreakLease forcibly ends the lease that has the given fencing token. It returns [ErrLeaseLost] if
@@ -399,6 +486,8 @@ func (c *Client) Elect(
 }
 
 func (l *Lease) run(ctx context.Context, lead func(context.Context, uint64) error) error {
+	// Close must not release the lease before lead has returned.
+	l.willUnlock.Store(true)
 	defer func() { _ = l.Unlock(context.WithoutCancel(ctx)) }() // If Unlock fails, the lease expires on its own.
 	term, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

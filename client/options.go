@@ -49,17 +49,20 @@ type Options struct {
 	// When the file changes, the client switches to the new token within a second.
 	TokenFile string
 	// HTTPClient sends the requests. If it is nil, the client creates one that keeps connections
-	// alive and does not follow redirects.
+	// alive, speaks HTTP/1.1, honors the proxy variables of the environment, and does not follow
+	// redirects.
 	HTTPClient *http.Client
 	// Timeout limits a whole call, including retries and backoff, if the caller's context has no
-	// deadline. The default is 10 s.
+	// deadline. It does not interrupt a page of a listing that keeps arriving. The default is 10 s.
 	Timeout time.Duration
 	// AttemptTimeout limits a single attempt, so that an unresponsive node does not use up the time
-	// of the whole call. The default is 3 s.
+	// of the whole call. It starts again whenever a part of the response arrives. The default is 3
+	// s.
 	AttemptTimeout time.Duration
 	// Attempts is the maximum number of times that a request is sent. By default, reads and writes
 	// of keys are retried until the call's deadline, and other requests are sent up to
-	// [DefaultAttempts] times.
+	// [DefaultAttempts] times. Hedges do not count, nor do attempts that a node rejected for
+	// arriving late. If Attempts is 1, no hedges are sent.
 	Attempts int
 	// Backoff is the maximum delay before the second attempt. It doubles with each further attempt,
 	// up to 2 s. The actual delay is chosen at random between half of the maximum and the maximum.

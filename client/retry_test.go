@@ -88,6 +88,7 @@ func (s *scriptedTransport) client(t *testing.T, o Options) *Client {
 	s.start = time.Now()
 	o.HTTPClient = &http.Client{Transport: s}
 	o.DisableRing = true
+	o.DisableHedging = true // The script describes one attempt after the other.
 	return newClient(t, o)
 }
 

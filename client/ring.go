@@ -105,10 +105,7 @@ func (d *Ring) check() error {
 // a goroutine that Close waits for.
 type refresher struct {
 	next    atomic.Int64 // When the next refresh is due, by [Client.now].
-	mu      sync.Mutex
-	running bool
-	closed  bool
-	wg      sync.WaitGroup
+	running atomic.Bool
 	// Only the running refresh accesses the remaining fields.
 
 	// etag and members are from the last ring.
@@ -125,15 +122,14 @@ func (c *Client) maybeRefreshRing() {
 		return
 	}
 
-	c.ring.mu.Lock()
-	defer c.ring.mu.Unlock()
-
-	if c.ring.running || c.ring.closed {
+	if c.ring.running.Swap(true) || !c.beginTask() {
 		return
 	}
 
-	c.ring.running = true
-	c.ring.wg.Go(func() {
+	go func() {
+		defer c.tasks.Done()
+		defer c.ring.running.Store(false)
+
 		pause := c.opts.RingRefresh
 		if err := c.fetchRing(); err != nil {
 			pause = min(pause, ringRetry)
@@ -142,11 +138,7 @@ func (c *Client) maybeRefreshRing() {
 
 		c.confirmMembers()
 		c.ring.next.Store(int64(c.now() + pause))
-
-		c.ring.mu.Lock()
-		c.ring.running = false
-		c.ring.mu.Unlock()
-	})
+	}()
 }
 
 // refreshRingSoon moves the next refresh forward. It is called when a node does not respond,

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math/rand/v2"
 	"net/http"
 	"time"
 )
@@ -18,6 +17,12 @@ const (
 	// MaxWait is the longest time for which a node holds a request. It is below the 60 s after
 	// which nginx and many load balancers close a silent connection.
 	MaxWait = 55 * time.Second
+
+	// minProxyTimeout is the shortest time after which a failed wait is attributed to a proxy.
+	minProxyTimeout = time.Second
+	// shortWaitPeriod is how long a watch keeps a shortened wait. The period ends because the
+	// failures may have had another cause.
+	shortWaitPeriod = time.Hour
 )
 
 // ErrDecode indicates that [WatchJSON] has read a value that is not JSON of the expected form.
@@ -40,8 +45,9 @@ type WatchOptions struct {
 	// ETag, if set, identifies a state that the caller already knows, from a [KeyChange] or a
 	// [Value]. The watch then starts with the first state that differs from it.
 	ETag string
-	// Wait is how long a node holds each request, from 1 ms to [MaxWait]. The default is 30 s. It
-	// must be below the timeout of any proxy. A node that hangs is noticed only after this time.
+	// Wait is how long a node holds each request, from 1 ms to [MaxWait]. The default is 30 s. If a
+	// proxy ends two requests in a row before that, the watch shortens its wait. A node that hangs
+	// is noticed only after this time.
 	Wait time.Duration
 	// OnRetry, if set, is called with each error after which the watch continues, for example while
 	// no node is reachable. Changes are delayed, but not lost, until a later attempt succeeds.
@@ -65,17 +71,27 @@ type KeyChange struct {
 // states can have the same content, for example if the key was created and deleted in between.
 //
 // Watch moves to other nodes when one fails, and keeps retrying while the cluster is unavailable.
-// It ends by yielding an error: the cause of ctx, [ErrClosed], or an error that a retry cannot fix,
-// such as missing permissions. The exception is a [*SiblingsError] for a key that has siblings and
-// no resolver. It is yielded together with the ETag, and the caller may continue to iterate.
+// If an endpoint moves to another cluster, Watch continues with the key's state there.
+//
+// Watch ends by yielding an error: the cause of ctx, [ErrClosed], or an error that a retry cannot
+// fix, such as missing permissions. The exception is a [*SiblingsError] for a key that has siblings
+// and no resolver. It is yielded together with the ETag, and the caller may continue to iterate.
 func (c *Client) Watch(ctx context.Context, bucket, key string, o *WatchOptions) iter.Seq2[KeyChange, error] {
 	o = cmp.Or(o, &WatchOptions{})
 	return func(yield func(KeyChange, error) bool) {
+		ctx, cancel := c.untilClosed(ctx)
+		defer cancel()
+
 		w := c.newKeyWatch(bucket, key, *o)
 		etag := cmp.Or(o.ETag, unknownETag)
 
 		for failures := 0; ; {
 			change, err := w.next(ctx, etag)
+			if isMisdirected(err) && w.followCluster() {
+				etag = unknownETag // An ETag is meaningful only in its own cluster.
+				continue
+			}
+
 			switch {
 			case err == nil, errors.As(err, new(*SiblingsError)):
 				failures = 0
@@ -91,14 +107,13 @@ func (c *Client) Watch(ctx context.Context, bucket, key string, o *WatchOptions)
 			case c.ctx.Err() != nil:
 				yield(KeyChange{}, ErrClosed)
 				return
-			case isTransient(err) && !errors.Is(err, ErrTooLarge):
+			case isTransient(err) && !errors.Is(err, ErrTooLarge), isMisdirected(err) && w.hasMoved:
 				if o.OnRetry != nil {
 					o.OnRetry(err)
 				}
 
-				longest := min(c.opts.Backoff<<min(failures, 10), maxBackoff)
 				failures++
-				sleep(ctx, longest/2+rand.N(longest/2+1)) // If ctx ends, so does the next call.
+				sleep(ctx, c.backoff(failures)) // If ctx ends, so does the next call.
 			default:
 				yield(KeyChange{}, err)
 				return
@@ -154,6 +169,17 @@ type keyWatch struct {
 	opts        WatchOptions
 	// rotation keeps the requests on one node, which then needs to subscribe to the key only once.
 	rotation uint64
+
+	// cluster is the ID of the cluster that the watch reads from, or nil while it is unknown.
+	cluster *string
+	// hasMoved is set once the watch has followed a failover. Some endpoints may then still lead to
+	// the previous cluster.
+	hasMoved bool
+
+	// cutAfter is the time after which the previous request was cut off, or 0 if it was not.
+	cutAfter time.Duration
+	// shortWait replaces opts.Wait until shortWaitUntil, by [Client.now].
+	shortWait, shortWaitUntil time.Duration
 }
 
 func (c *Client) newKeyWatch(bucket, key string, o WatchOptions) *keyWatch {
@@ -161,11 +187,88 @@ func (c *Client) newKeyWatch(bucket, key string, o WatchOptions) *keyWatch {
 	if o.Resolve == nil {
 		o.Resolve = c.opts.Resolve
 	}
-	return &keyWatch{c, bucket, key, o, c.rotation.Add(1) - 1}
+	return &keyWatch{
+		c:        c,
+		bucket:   bucket,
+		key:      key,
+		opts:     o,
+		rotation: c.rotation.Add(1) - 1,
+	}
+}
+
+// isMisdirected reports whether a request has reached a node of another cluster.
+func isMisdirected(err error) bool {
+	p, ok := errors.AsType[*Problem](err)
+	return ok && p.Status == http.StatusMisdirectedRequest
+}
+
+// followCluster reports whether the client has moved to another cluster, and if so moves the watch.
+func (w *keyWatch) followCluster() bool {
+	current := w.c.cluster.id.Load()
+	if w.cluster == nil || *w.cluster == *current {
+		return false
+	}
+
+	w.cluster, w.hasMoved = current, true
+	return true
+}
+
+// recordFailure shortens the wait if two requests in a row were cut off, as they are by a proxy
+// with a short timeout. A single failure is more likely the failure of a node.
+func (w *keyWatch) recordFailure(out outcome, took time.Duration) {
+	p, ok := errors.AsType[*Problem](out.err)
+	isCutOff := out.noResponse || ok && p.Type == "" // Only a node's errors have a type.
+	switch {
+	case !isCutOff || took < minProxyTimeout:
+	case w.cutAfter == 0:
+		w.cutAfter = took
+	default:
+		w.shortWait = (max(w.cutAfter, took) / 2).Truncate(time.Millisecond)
+		w.shortWaitUntil = w.c.now() + shortWaitPeriod
+		w.cutAfter = 0
+	}
+}
+
+// waitFrom returns how long a node should wait for a state other than etag.
+func (w *keyWatch) waitFrom(etag string) time.Duration {
+	switch {
+	case etag == unknownETag:
+		// The first request returns at once, so a node that hangs need not delay it for a whole
+		// wait.
+		return time.Millisecond
+	case w.c.now() < w.shortWaitUntil:
+		return w.shortWait
+	}
+	return w.opts.Wait
+}
+
+// send adds the wait to the read k, and sends it.
+func (w *keyWatch) send(ctx context.Context, k *call, etag string) (*response, error) {
+	query := k.query
+	setWait := func() {
+		k.query, k.wait = query, w.waitFrom(etag)
+		k.addParam("wait=" + k.wait.String())
+	}
+	setWait()
+
+	k.header.Set("If-None-Match", etag)
+	k.rotation = &w.rotation
+	k.cluster.id.Store(w.cluster)
+	k.onFailure = func(out outcome, took time.Duration) {
+		w.recordFailure(out, min(took, k.wait))
+		setWait()
+	}
+
+	a, err := w.c.do(ctx, k)
+	w.cluster = cmp.Or(k.cluster.id.Load(), w.c.cluster.id.Load())
+	if err == nil && a.attempt.latency >= w.cutAfter {
+		w.cutAfter = 0
+	}
+	return a, err
 }
 
 // next waits once for the key to have a state other than etag. It returns the zero KeyChange if the
-// time is up first. Closing the client ends the wait.
+// time is up first.
 func (w *keyWatch) next(ctx context.Context, etag string) (KeyChange, error) {
 	o := &w.opts
 	if o.Wait < time.Millisecond || o.Wait > MaxWait {
@@ -181,20 +284,7 @@ func (w *keyWatch) next(ctx context.Context, etag string) (KeyChange, error) {
 		return KeyChange{}, err
 	}
 
-	// The first request returns at once, so a node that hangs need not delay it for a whole wait.
-	k.wait = o.Wait
-	if etag == unknownETag {
-		k.wait = time.Millisecond
-	}
-
-	k.addParam("wait=" + k.wait.String())
-	k.header.Set("If-None-Match", etag)
-	k.rotation = &w.rotation
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(w.c.ctx, cancel)()
-
-	a, err := w.c.do(ctx, k)
+	a, err := w.send(ctx, k, etag)
 	change := KeyChange{Key: w.key}
 	switch absent, ok := errors.AsType[*NotFoundError](err); {
 	case ok:

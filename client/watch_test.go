@@ -144,7 +144,10 @@ func TestLockPollsIfWaitsDoNotWork(t *testing.T) {
 		}
 
 		nodes := &scriptedNodes{
-			handlers: []http.HandlerFunc{held, held, respondState(404, `"2"`, ""), respondState(204, `"3"`, "")},
+			handlers: []http.HandlerFunc{
+				held, held, respondState(404, `"2"`, ""), respondState(204, `"3"`, ""),
+				respondState(204, `"4"`, ""), // Close releases the lease.
+			},
 		}
 
 		began := time.Now()

@@ -17,6 +17,10 @@ import (
 // retryNoteInterval is the shortest time between two notes about failed attempts of a watch.
 const retryNoteInterval = 10 * time.Second
 
+// watchWait is how long a node holds each request of a key's watch. It is below the timeouts that
+// are common in proxies, which count each timeout as a failure of the node.
+const watchWait = 10 * time.Second
+
 func newWatchCommand(a *app) *cobra.Command {
 	var quorum quorumFlags
 	var o client.WatchOptions
@@ -130,6 +134,7 @@ func (a *app) watchKey(ctx context.Context, bucket, key string, o client.WatchOp
 	ctx, cancel := a.waitContext(ctx)
 	defer cancel()
 
+	o.Wait = watchWait
 	o.OnRetry = a.retryNoter("the key")
 	p := valuePrinter{app: a, bucket: bucket, key: key, json: a.output == outputJSON}
 	printed := 0

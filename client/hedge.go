@@ -1,0 +1,329 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// Larger requests are not hedged, because their duration depends mostly on their size.
+	maxHedgedBytes      = 64 << 10
+	maxHedgedOperations = 32
+	// maxHedgesPerAttempt keeps one call from using up the budget.
+	maxHedgesPerAttempt = 3
+
+	// The budget allows one hedge for every callsPerHedge calls, and saves up to hedgeBurst hedges.
+	callsPerHedge = 20
+	hedgeBurst    = 32
+	// overloadPause is how long the client sends no hedges after a node has reported an overload.
+	overloadPause = time.Second
+
+	problemOverloaded = "/problems/overloaded"
+)
+
+// errLostRace cancels an attempt that is no longer needed. Callers never see it.
+var errLostRace = errors.New("client: another attempt was faster")
+
+// Stats counts what a client has sent since it was created.
+type Stats struct {
+	// Calls is the number of reads, writes and batches, without their retries.
+	Calls uint64
+	// Hedges is the number of attempts that were sent because another attempt was slow.
+	Hedges uint64
+}
+
+// Stats returns the client's counters.
+func (c *Client) Stats() Stats {
+	return Stats{Calls: c.budget.calls.Load(), Hedges: c.budget.hedges.Load()}
+}
+
+// hedgeBudget is a token bucket that calls refill. It is safe for concurrent use.
+type hedgeBudget struct {
+	calls, hedges atomic.Uint64
+	fullAt        atomic.Uint64 // The value of calls at which the bucket is full again.
+	pausedUntil   atomic.Int64  // By [Client.now].
+}
+
+// take reports whether a hedge may be sent, and if so counts it.
+func (b *hedgeBudget) take(now time.Duration) bool {
+	for int64(now) >= b.pausedUntil.Load() {
+		fullAt, calls := b.fullAt.Load(), b.calls.Load()
+		next := max(fullAt, calls) + callsPerHedge
+		if next > calls+hedgeBurst*callsPerHedge {
+			break
+		}
+
+		if b.fullAt.CompareAndSwap(fullAt, next) {
+			b.hedges.Add(1)
+			return true
+		}
+	}
+
+	return false
+}
+
+// recordProblem suspends hedging if p reports an overload.
+func (b *hedgeBudget) recordProblem(p *Problem, now time.Duration) {
+	if p.Status == http.StatusTooManyRequests || p.Type == problemOverloaded {
+		b.pausedUntil.Store(int64(now + overloadPause))
+	}
+}
+
+// isShort reports whether a healthy node responds to k about as fast as to any other call.
+func (k *call) isShort() bool {
+	return k.operations > 0 && k.operations <= maxHedgedOperations && k.wait == 0 && len(k.body) <= maxHedgedBytes
+}
+
+func (k *call) isConditional() bool {
+	return k.header["If-Match"] != nil || k.header["If-None-Match"] != nil
+}
+
+// canHedge reports whether two attempts of the short call k may run at once.
+func (c *Client) canHedge(k *call) bool {
+	if c.opts.Attempts == 1 || k.atMostOnce || k.isConditional() {
+		return false
+	}
+
+	// The first write through a single endpoint names no cluster, so a balancer could pass its
+	// hedge to another site.
+	return !k.write || len(c.configured) > 1 || c.cluster.get() != ""
+}
+
+// A race is one attempt together with its hedges. The first attempt runs in the caller's goroutine.
+// Only if it is slow does a timer start [race.run], which then owns the race until it closes done.
+type race struct {
+	c        *Client
+	ctx      context.Context
+	k        *call
+	rotation uint64
+	tried    []*endpoint
+	delay    time.Duration
+	began    time.Duration // The hedges count their Idempotency-Age from this time.
+	hedges   int           // The number of hedges so far.
+	canHedge bool
+
+	// first and hedge are the running attempts. Each is nil if there is no such attempt.
+	first, hedge *attempt
+	// next is the endpoint of the hedge that starts when the cancelled hedge has ended, or nil.
+	next *endpoint
+	// ended receives each attempt once it has its outcome.
+	ended chan *attempt
+	// finished holds the attempts that were received from ended.
+	finished []*attempt
+	winner   *attempt
+	done     chan struct{}
+}
+
+// attemptWithHedges sends k to an endpoint, and also to others if that endpoint is slow. It returns
+// the outcome of the winner, or else of the first attempt. No attempt is running when it returns.
+func (c *Client) attemptWithHedges(
+	ctx context.Context, k *call, e *endpoint, rotation uint64, tried []*endpoint,
+) outcome {
+	first := c.newCallAttempt(ctx, k, e)
+	if c.opts.DisableHedging || !k.isShort() {
+		c.runAttempt(ctx, k, first)
+		return k.recordAttempts(first, first)
+	}
+
+	r := &race{
+		c:        c,
+		ctx:      ctx,
+		k:        k,
+		rotation: rotation,
+		tried:    tried,
+		delay:    max(c.hedgeDelay(k), first.window),
+		canHedge: c.canHedge(k),
+		first:    first,
+		ended:    make(chan *attempt),
+		done:     make(chan struct{}),
+	}
+	c.maybeProbe(first.start, r.delay)
+
+	timer := time.AfterFunc(r.delay, r.run)
+	c.runAttempt(ctx, k, first)
+	if timer.Stop() {
+		return k.recordAttempts(first, first)
+	}
+
+	r.ended <- first
+	<-r.done
+	return k.recordAttempts(cmp.Or(r.winner, first), r.finished...)
+}
+
+// recordAttempts notes which of the attempts may have been applied, and returns the outcome of the
+// attempt that decides.
+func (k *call) recordAttempts(deciding *attempt, attempts ...*attempt) outcome {
+	out := deciding.out
+	for _, t := range attempts {
+		if t.out.maybeApplied {
+			out.maybeApplied = true
+			k.recordUnknown(t)
+		}
+		if t.out.refused {
+			k.minWindow = max(k.minWindow, t.widerWindow())
+		}
+	}
+
+	return out
+}
+
+// recordUnknown notes that an attempt has not succeeded, but may have been or may still be applied.
+func (k *call) recordUnknown(t *attempt) {
+	k.unknownUntil.extendTo(t.windowEnd)
+	if k.began == 0 || t.start < k.began {
+		k.began = max(t.start, 1)
+	}
+}
+
+// run sends hedges until all attempts have ended.
+func (r *race) run() {
+	defer close(r.done)
+
+	r.began = cmp.Or(r.k.began, max(r.first.start, 1))
+	r.tried = append(slices.Clone(r.tried), r.first.endpoint)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+
+	for r.first != nil || r.hedge != nil {
+		select {
+		case t := <-r.ended:
+			r.handleEnd(t)
+		case <-timer.C:
+			r.handleDelay()
+			timer.Reset(r.delay)
+		}
+	}
+}
+
+// handleDelay avoids the endpoints that have stopped responding, and starts or replaces the hedge.
+func (r *race) handleDelay() {
+	now := r.c.now()
+	for _, t := range []*attempt{r.first, r.hedge} {
+		if t != nil && now-t.start >= r.c.hedgeDelay(r.k) && t.isEndpointSilent() {
+			t.endpoint.markSlow(now)
+		}
+	}
+
+	// A hedge gets more time than the first attempt, because its node may itself have to wait for
+	// the slow node.
+	if r.hedge == nil || now-r.hedge.start >= 2*max(r.delay, r.hedge.window) {
+		r.maybeHedge(0)
+	}
+}
+
+// maybeHedge sends a hedge with at least the given window, if that is useful and within the budget.
+// A hedge that is running is cancelled first.
+func (r *race) maybeHedge(window time.Duration) {
+	hasResponse := r.first != nil && r.first.hasResponse.Load() || r.hedge != nil && r.hedge.hasResponse.Load()
+	if !r.canHedge || hasResponse || r.next != nil || r.ctx.Err() != nil || r.c.pastRetryDeadline(r.k) {
+		return
+	}
+
+	e := r.pickEndpoint()
+	if e == nil || r.hedges >= maxHedgesPerAttempt || !r.c.budget.take(r.c.now()) {
+		return
+	}
+
+	r.hedges++
+	r.tried = append(r.tried, e)
+	if r.hedge == nil {
+		r.startHedge(e, window)
+		return
+	}
+
+	r.next = e
+	r.hedge.cancel(errLostRace)
+}
+
+func (r *race) startHedge(e *endpoint, window time.Duration) {
+	t := r.c.newCallAttempt(r.ctx, r.k, e)
+	t.isHedge = true
+	t.began = r.began
+	t.window = max(t.window, window)
+	r.hedge = t
+
+	go func() {
+		r.c.runAttempt(r.ctx, r.k, t)
+		r.ended <- t
+	}()
+}
+
+// pickEndpoint returns the endpoint for the next hedge, or nil if none is suitable.
+func (r *race) pickEndpoint() *endpoint {
+	candidates := r.c.routesFor(r.k)
+	if len(r.c.opts.Fallbacks) > 0 { // Slowness is no reason to use the fallbacks.
+		candidates = &routes{all: r.c.configured}
+	}
+
+	excluded := slices.Clone(r.tried)
+	var usable []*endpoint
+	for _, e := range candidates.all {
+		if id := e.cluster.get(); id != "" && id != r.c.cluster.get() {
+			excluded = append(excluded, e)
+		} else if e.isUsable() {
+			usable = append(usable, e)
+		}
+	}
+	if len(usable) == 1 {
+		return usable[0] // It may be a balancer, which passes another connection to another node.
+	}
+
+	if e, fresh := candidates.pick(keyHash(r.k.bucket, r.k.key), r.rotation, !r.k.write, excluded, r.c.now()); fresh {
+		return e
+	}
+	return nil
+}
+
+func (r *race) handleEnd(t *attempt) {
+	r.finished = append(r.finished, t)
+	var next *endpoint
+	if t.isHedge {
+		next = r.next
+		r.hedge, r.next = nil, nil
+	} else {
+		r.first = nil
+	}
+
+	switch {
+	case r.winner != nil:
+	case t.isHedge && r.hasRejectedOperations(t):
+		r.canHedge = false
+		t.out.maybeApplied = r.k.write
+	case t.out.isResult():
+		r.declareWinner(t)
+	case next != nil:
+		r.startHedge(next, 0)
+	case !t.out.retryable:
+		r.canHedge = false
+	case r.first != nil && t.out.refused:
+		r.tried = r.tried[:len(r.tried)-1] // The endpoint is not at fault.
+		r.maybeHedge(t.widerWindow())
+	case r.first != nil && t.out.failover:
+		r.maybeHedge(0)
+	}
+}
+
+// hasRejectedOperations reports whether t is a batch whose writes the node has rejected one by one,
+// because their bucket allows no hedges. A value that contains the same text only wastes the hedge.
+func (r *race) hasRejectedOperations(t *attempt) bool {
+	return r.k.op == "batch" && t.out.err == nil && bytes.Contains(t.out.resp.body, []byte(problemHedgeRefused))
+}
+
+func (r *race) declareWinner(t *attempt) {
+	r.winner = t
+	r.canHedge = false
+
+	if r.hedge != nil {
+		r.hedge.cancel(errLostRace)
+	}
+	if r.first != nil {
+		r.first.cancel(errLostRace)
+		r.first.endpoint.markSlow(r.c.now())
+	}
+}

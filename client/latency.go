@@ -1,0 +1,181 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// This file decides when an attempt is slow, and for how long a slow endpoint is avoided.
+
+const (
+	initialHedgeDelay = 100 * time.Millisecond
+	minHedgeDelay     = 50 * time.Millisecond
+	latencySamples    = 128
+	// samplesPerUpdate is how often the hedge delay is computed while no attempt exceeds it.
+	samplesPerUpdate = 16
+
+	// A slow endpoint is probed after minProbeDelay. The delay doubles, up to maxProbeDelay, after
+	// each failed probe, and if the endpoint is slow again within relapsePeriod of its recovery.
+	minProbeDelay = 100 * time.Millisecond
+	maxProbeDelay = 3200 * time.Millisecond
+	relapsePeriod = 5 * time.Second
+)
+
+type latencySample struct {
+	endpoint *endpoint
+	latency  time.Duration
+}
+
+// latencyHistory derives a hedge delay from recent attempts. It is safe for concurrent use.
+type latencyHistory struct {
+	delay atomic.Int64 // It is 0 until there is a sample.
+
+	mu      sync.Mutex
+	count   uint64
+	samples [latencySamples]latencySample
+}
+
+func (h *latencyHistory) record(e *endpoint, latency time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	h.samples[h.count%latencySamples] = latencySample{e, latency}
+	h.count++
+	if h.count < samplesPerUpdate || h.count%samplesPerUpdate == 0 || int64(latency) > h.delay.Load() {
+		h.delay.Store(int64(max(3*usualLatency(h.samples[:min(h.count, latencySamples)]), minHedgeDelay)))
+	}
+}
+
+// usualLatency returns the 90th percentile of samples. It leaves out the slowest endpoint unless
+// few samples would remain, so that a node that stutters does not delay the hedges against itself.
+func usualLatency(samples []latencySample) time.Duration {
+	slowest := slices.MaxFunc(samples, func(a, b latencySample) int { return cmp.Compare(a.latency, b.latency) })
+	all := make([]time.Duration, 0, latencySamples)
+	others := make([]time.Duration, 0, latencySamples)
+	for _, s := range samples {
+		all = append(all, s.latency)
+		if s.endpoint != slowest.endpoint {
+			others = append(others, s.latency)
+		}
+	}
+
+	if len(others) > len(all)/4 {
+		all = others
+	}
+	slices.Sort(all)
+	return all[(len(all)-1)*9/10]
+}
+
+func (c *Client) latenciesOf(k *call) *latencyHistory {
+	if k.write {
+		return &c.writeLatencies
+	}
+	return &c.readLatencies
+}
+
+// hedgeDelay returns the time after which an attempt of k counts as slow.
+func (c *Client) hedgeDelay(k *call) time.Duration {
+	delay := time.Duration(c.latenciesOf(k).delay.Load())
+	return min(cmp.Or(delay, initialHedgeDelay), c.opts.AttemptTimeout, maxWindow)
+}
+
+// slowness records whether an endpoint is avoided until a probe succeeds. It is safe for concurrent
+// use.
+type slowness struct {
+	isSlow atomic.Bool
+
+	mu         sync.Mutex
+	isProbing  bool
+	probeDelay time.Duration
+	changedAt  time.Duration // When the endpoint became slow, or its last probe ended.
+}
+
+func (s *slowness) markSlow(now time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.isSlow.Swap(true) {
+		return
+	}
+	if now-s.changedAt > relapsePeriod {
+		s.probeDelay = 0
+	}
+	s.probeDelay = min(max(2*s.probeDelay, minProbeDelay), maxProbeDelay)
+	s.changedAt = now
+}
+
+// beginProbe reports whether a probe is due. If so, the caller must call endProbe.
+func (s *slowness) beginProbe(now time.Duration, ignoreDelay bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.isProbing || !ignoreDelay && now < s.changedAt+s.probeDelay {
+		return false
+	}
+	s.isProbing = true
+	return true
+}
+
+func (s *slowness) endProbe(now time.Duration, succeeded bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.isProbing = false
+	s.changedAt = now
+	s.isSlow.Store(!succeeded)
+	if !succeeded {
+		s.probeDelay = min(2*s.probeDelay, maxProbeDelay)
+	}
+}
+
+// maybeProbe starts the probes that are due, and gives each the time limit. It does not block. Only
+// calls trigger probes, so an idle client sends nothing.
+func (c *Client) maybeProbe(now, limit time.Duration) {
+	next := c.nextProbes.Load()
+	if int64(now) < next || !c.nextProbes.CompareAndSwap(next, int64(now+minProbeDelay)) {
+		return
+	}
+
+	var slow []*endpoint
+	usable := 0
+	for _, e := range c.routes.Load().all {
+		if e.isUsable() {
+			usable++
+		}
+		if e.isSlow.Load() {
+			slow = append(slow, e)
+		}
+	}
+	if usable < 2 {
+		return // The only endpoint is used even if it is slow.
+	}
+
+	// If most endpoints seem slow, the cause is probably an overload or a pause of this process.
+	// Avoiding them for long would overload the others.
+	areMostSlow := 2*len(slow) > usable
+	for _, e := range slow {
+		if e.beginProbe(now, areMostSlow) && c.beginTask() {
+			go c.probe(e, limit)
+		}
+	}
+}
+
+func (c *Client) probe(e *endpoint, limit time.Duration) {
+	defer c.tasks.Done()
+
+	t := c.newAttempt(c.ctx, e, limit)
+	defer t.finish()
+
+	// A proxy may reject this path. Its endpoint would then be avoided forever if a probe required
+	// status 200.
+	a, err := c.send(&call{method: http.MethodGet, path: "/readyz", pinned: e}, t)
+	if err != nil && context.Cause(t.ctx) == context.DeadlineExceeded {
+		t.closeSilentConnection()
+	}
+	e.endProbe(c.now(), err == nil && a.status < http.StatusInternalServerError)
+}
