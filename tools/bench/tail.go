@@ -1,0 +1,299 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"starling/client"
+	"starling/internal/sleep"
+	"starling/tools/fault"
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+const (
+	// tailLimit is the example of a service level agreement in section 2.2 of the Dynamo paper.
+	tailLimit  = 300 * time.Millisecond
+	tailKeys   = 300
+	tailNodes  = 5
+	tailVictim = 3
+)
+
+var (
+	tailCallers = []string{"go", "python", "asyncio", "typescript", "http", "linearizable", "redis"}
+	tailFaults  = []string{"none", "hang", "stutter", "disk", "split", "drop", "kill"}
+)
+
+type tailBench struct {
+	*bench
+	duration           time.Duration
+	rate, scriptRate   int
+	turns, concurrency int
+}
+
+// tailLatency measures the latency of calls on a fixed schedule while one node misbehaves, and the
+// cost of hedging under overload.
+func tailLatency(b *bench, f *flag.FlagSet) func(context.Context) error {
+	t := &tailBench{bench: b}
+	callers := choiceList(f, "callers", tailCallers, "the callers; http and redis use one healthy node")
+	faults := choiceList(f, "faults", tailFaults,
+		"the faults; split drops a node's packets from other nodes, and drop also those from clients, "+
+			"which needs Linux and root")
+	durationVar(f, &t.duration, "duration", 10*time.Second, "length of a measurement; its fault lasts half as long")
+	f.IntVar(&t.rate, "rate", 500, "calls per second")
+	f.IntVar(&t.scriptRate, "script-rate", 100, "calls per second from Python and TypeScript")
+	f.IntVar(&t.turns, "overload-turns", 3, "turns under overload with hedging, and as many without")
+	f.IntVar(&t.concurrency, "overload-calls", 1024, "concurrent calls under overload")
+
+	return func(ctx context.Context) error {
+		if t.duration < time.Second || min(t.rate, t.scriptRate, t.concurrency) < 1 {
+			return errors.New("-duration must be at least 1s, and the rates and -overload-calls at least 1")
+		}
+		if err := t.prepare(ctx); err != nil {
+			return err
+		}
+
+		b.row("CALLER\tFAULT\tCALL\tCALLS\tP50 MS\tP99.9 MS\tSLOW\tFAILED\tHEDGED %%\t")
+		for _, caller := range *callers {
+			for _, name := range *faults {
+				if err := t.measure(ctx, caller, name); err != nil {
+					return fmt.Errorf("%s, %s: %w", caller, name, err)
+				}
+			}
+		}
+
+		return t.compareUnderOverload(ctx)
+	}
+}
+
+// choiceList defines a flag that selects some of choices, and by default all of them.
+func choiceList(f *flag.FlagSet, name string, choices []string, usage string) *[]string {
+	chosen, all := choices, strings.Join(choices, ",")
+	f.Func(name, usage+" (default "+all+")", func(text string) error {
+		chosen = strings.Fields(strings.ReplaceAll(text, ",", " "))
+		for _, choice := range chosen {
+			if !slices.Contains(choices, choice) {
+				return fmt.Errorf("%q is not one of %s", choice, all)
+			}
+		}
+		return nil
+	})
+
+	return &chosen
+}
+
+func (t *tailBench) prepare(ctx context.Context) error {
+	if err := t.startNodes(ctx, tailNodes, durability("sync"), lab.RigEnv, "REDIS=1"); err != nil {
+		return err
+	}
+
+	modes := map[string]string{"plain": "lww", "carts": "map", "registers": "linearizable", "redis": "redis"}
+	for bucket, mode := range modes {
+		if err := lab.Declare(ctx, t.endpoint(1), bucket, mode); err != nil {
+			return err
+		}
+	}
+
+	return load.ForEach(ctx, tailKeys, 4, func(ctx context.Context, i int) error {
+		key := fmt.Sprint("k", i)
+		return errors.Join(t.httpCalls("plain")[0].do(ctx, key), t.httpCalls("registers")[0].do(ctx, key))
+	})
+}
+
+// awaitRecovery waits until every node sees all members alive.
+func (t *tailBench) awaitRecovery(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+
+	err := lab.Until(ctx, 250*time.Millisecond, func(ctx context.Context) error {
+		for _, endpoint := range t.Endpoints {
+			view, err := lab.View(ctx, endpoint)
+			if err != nil {
+				return err
+			}
+			if slices.ContainsFunc(view.Members, func(m client.Member) bool { return !m.Alive }) {
+				return fmt.Errorf("%s still reports a member as down", endpoint)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return sleep.For(ctx, t.duration/2) // The nodes deliver their hints and reset their circuit breakers.
+}
+
+// measure runs one caller through one fault.
+func (t *tailBench) measure(ctx context.Context, caller, name string) error {
+	if err := t.awaitRecovery(ctx); err != nil {
+		return err
+	}
+	lab.Logf("%s: %s", caller, name)
+
+	var injector errgroup.Group
+	result, err := t.runCaller(ctx, caller, func() {
+		injector.Go(func() error { return t.inject(ctx, name) })
+	})
+	if err := errors.Join(err, injector.Wait(), ctx.Err()); err != nil {
+		return err
+	}
+
+	t.addRows(caller, name, result)
+	if name == "kill" {
+		return t.Node(ctx, "start", tailVictim)
+	}
+	return nil
+}
+
+// inject runs a fault in the middle of a measurement. A killed node stays down.
+func (t *tailBench) inject(ctx context.Context, name string) error {
+	text, _ := os.ReadFile(filepath.Join(t.Dir(tailVictim), "pid"))
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if err != nil {
+		return fmt.Errorf("read the process ID of n%d: %w", tailVictim, err)
+	}
+	if err := sleep.For(ctx, t.duration/4); err != nil {
+		return err
+	}
+
+	length := t.duration / 2
+	hold := func(kind fault.Kind, by time.Duration) error {
+		return t.Hold(ctx, lab.Fault{Kind: kind, Nodes: []int{tailVictim}, By: by}, length)
+	}
+
+	switch name {
+	case "hang":
+		return hold(fault.Pause, 0)
+	case "stutter":
+		return stutter(ctx, pid, length)
+	case "disk":
+		return hold(fault.SlowDisk, length)
+	case "split":
+		return hold(fault.Split, 0)
+	case "drop": // The split covers the connections that the node opens during the fault.
+		return whileDroppingPackets(pid, func() error { return hold(fault.Split, 0) })
+	case "kill":
+		return t.Node(ctx, "kill", tailVictim)
+	}
+
+	return nil
+}
+
+// stutter suspends a process for 0.7 s at a time. The cluster's script would be too slow for that.
+func stutter(ctx context.Context, pid int, length time.Duration) (err error) {
+	signal := func(name string) error { return exec.Command("sh", "-c", fmt.Sprint("kill -", name, " ", pid)).Run() }
+	for end := time.Now().Add(length); err == nil && time.Now().Before(end); {
+		err = errors.Join(
+			signal("STOP"), sleep.For(ctx, 700*time.Millisecond),
+			signal("CONT"), sleep.For(ctx, 500*time.Millisecond))
+	}
+	return err
+}
+
+// addRows reports each kind of call. Only the client libraries have goals, outside linearizable
+// buckets.
+func (t *tailBench) addRows(caller, name string, r tailResult) {
+	hasGoals := caller != "http" && caller != "redis" && caller != "linearizable"
+	hedged := 100 * float64(r.Hedges) / float64(len(r.Samples))
+	if hasGoals && name == "none" && hedged >= 2 {
+		t.recordMiss("%s: %.1f%% of the calls were hedged without a fault, wanted under 2%%", caller, hedged)
+	}
+
+	latencies := map[string][]time.Duration{}
+	failures := map[string][]string{}
+	for _, s := range r.Samples {
+		latencies[s.Call] = append(latencies[s.Call], time.Duration(s.Seconds*float64(time.Second)))
+		if s.Error != "" {
+			failures[s.Call] = append(failures[s.Call], s.Error)
+		}
+	}
+
+	for _, call := range slices.Sorted(maps.Keys(latencies)) {
+		all, failed := latencies[call], failures[call]
+		slices.Sort(all)
+		tail := all[len(all)*999/1000]
+		fast, _ := slices.BinarySearch(all, tailLimit)
+		t.row("%s\t%s\t%s\t%d\t%s\t%s\t%d\t%d\t%.2f\t",
+			caller, name, call, len(all), ms(all[len(all)/2]), ms(tail), len(all)-fast, len(failed), hedged)
+
+		if len(failed) > 0 {
+			t.note("%s, %s: the first %s that failed: %s", caller, name, call, failed[0])
+		}
+		if hasGoals && (tail > tailLimit || len(failed) > 0) {
+			t.recordMiss("%s, %s, %s: p99.9 of %s ms and %d failures, wanted %v and none",
+				caller, name, call, ms(tail), len(failed), tailLimit)
+		}
+	}
+}
+
+// compareUnderOverload compares the rates of successful calls with and without hedging.
+func (t *tailBench) compareUnderOverload(ctx context.Context) error {
+	if t.turns <= 0 {
+		return nil
+	}
+
+	sums := map[bool]float64{}
+	for turn := range 2 * t.turns {
+		hedging := turn%4 == 1 || turn%4 == 2 // Neither side always comes first.
+		rate, err := t.overload(ctx, hedging)
+		if err != nil {
+			return err
+		}
+		sums[hedging] += rate
+	}
+
+	ratio := sums[true] / sums[false]
+	t.note("overload: hedging keeps %.2f of the successful calls per second", ratio)
+	if !(ratio >= 0.9) { // The ratio is NaN if no call has succeeded.
+		t.recordMiss("overload: hedging keeps %.2f of the successful calls per second, wanted 0.9", ratio)
+	}
+	return nil
+}
+
+// overload returns the successful calls per second of many callers that never pause.
+func (t *tailBench) overload(ctx context.Context, hedging bool) (float64, error) {
+	if err := t.awaitRecovery(ctx); err != nil {
+		return 0, err
+	}
+
+	c, err := client.New(client.Options{Endpoints: t.Endpoints, DisableHedging: !hedging})
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+
+	turn, cancel := context.WithTimeout(ctx, t.duration)
+	defer cancel()
+
+	var succeeded atomic.Int64
+	var callers sync.WaitGroup
+	calls := clientCalls(c, "plain")
+	for i := range t.concurrency {
+		callers.Go(func() {
+			for ; turn.Err() == nil; i++ {
+				if calls[i%len(calls)].do(turn, randomTailKey()) == nil {
+					succeeded.Add(1)
+				}
+			}
+		})
+	}
+	callers.Wait()
+
+	rate := float64(succeeded.Load()) / t.duration.Seconds()
+	t.note("overload, hedging=%t: %.0f successful calls per second, %d hedges", hedging, rate, c.Stats().Hedges)
+	return rate, ctx.Err()
+}

@@ -1,0 +1,193 @@
+package main
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"starling/client"
+	"starling/internal/sleep"
+	"starling/tools/lab"
+	"starling/tools/load"
+)
+
+// These scripts do what [tailBench.runSchedule] does. They print a line of JSON when their schedule
+// starts, and a tailResult at the end.
+var (
+	//go:embed callers/tail.py
+	pythonCaller string
+	//go:embed callers/tail.js
+	typescriptCaller string
+)
+
+var tailValue = strings.Repeat("x", 1024)
+
+func randomTailKey() string { return fmt.Sprint("k", rand.IntN(tailKeys)) }
+
+type tailResult struct {
+	Samples []tailSample
+	Hedges  uint64
+}
+
+type tailSample struct {
+	Call, Error string
+	Seconds     float64 // From the time at which the call was due.
+}
+
+type tailCall struct {
+	name string
+	do   func(ctx context.Context, key string) error
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// runCaller makes calls for t.duration. It calls started when the schedule starts.
+func (t *tailBench) runCaller(ctx context.Context, caller string, started func()) (tailResult, error) {
+	switch caller {
+	case "python", "asyncio":
+		return t.runScript(ctx, started, "../venv/bin/python", "-Buc", pythonCaller, caller)
+	case "typescript":
+		return t.runScript(ctx, started, "node", "--input-type=module", "--eval", typescriptCaller)
+	case "http":
+		return t.runSchedule(ctx, started, t.httpCalls("plain")), nil
+	case "redis":
+		return t.runRedis(ctx, started), nil
+	}
+
+	c, err := client.New(client.Options{Endpoints: t.Endpoints})
+	if err != nil {
+		return tailResult{}, err
+	}
+	defer c.Close()
+
+	calls := clientCalls(c, "plain")
+	if caller == "linearizable" {
+		calls = clientCalls(c, "registers")[:2]
+	}
+
+	result := t.runSchedule(ctx, started, calls)
+	result.Hedges = c.Stats().Hedges
+	return result, nil
+}
+
+// runSchedule starts the calls in turn at a fixed rate, however many are still running.
+func (t *tailBench) runSchedule(ctx context.Context, started func(), calls []tailCall) tailResult {
+	samples := make([]tailSample, int(t.duration.Seconds()*float64(t.rate)))
+	var running sync.WaitGroup
+	started()
+	start := time.Now()
+
+	for i := range samples {
+		due := start.Add(time.Duration(i) * time.Second / time.Duration(t.rate))
+		if sleep.For(ctx, time.Until(due)) != nil {
+			break
+		}
+
+		running.Go(func() {
+			call := calls[i%len(calls)]
+			err := call.do(ctx, randomTailKey())
+			samples[i] = tailSample{Call: call.name, Seconds: time.Since(due).Seconds()}
+			if err != nil {
+				samples[i].Error = err.Error()
+			}
+		})
+	}
+
+	running.Wait()
+	return tailResult{Samples: samples}
+}
+
+func clientCalls(c *client.Client, bucket string) []tailCall {
+	value, edit := []byte(tailValue), client.Increment("/milk", 1)
+	return []tailCall{
+		{"put", func(ctx context.Context, key string) error { return errorOf(c.Put(ctx, bucket, key, value, nil)) }},
+		{"get", func(ctx context.Context, key string) error { return errorOf(c.Get(ctx, bucket, key, nil)) }},
+		{"edit", func(ctx context.Context, key string) error { return errorOf(c.Patch(ctx, "carts", key, edit)) }},
+	}
+}
+
+// httpCalls returns calls that go to a healthy node, without idempotency keys or retries.
+func (t *tailBench) httpCalls(bucket string) []tailCall {
+	request := func(method, bucket, body string) func(context.Context, string) error {
+		return func(ctx context.Context, key string) error {
+			return errorOf(lab.Do(ctx, method, t.endpoint(1)+"/v1/buckets/"+bucket+"/keys/"+key, body))
+		}
+	}
+
+	return []tailCall{
+		{"put", request(http.MethodPut, bucket, tailValue)},
+		{"get", request(http.MethodGet, bucket, "")},
+		{"edit", request(http.MethodPatch, "carts", `[{"op": "increment", "path": "/milk", "delta": 1}]`)},
+	}
+}
+
+// runRedis sends commands to a healthy node. It opens another connection whenever none is idle.
+func (t *tailBench) runRedis(ctx context.Context, started func()) tailResult {
+	idle := make(chan *load.RedisConn, 256)
+	defer func() {
+		for len(idle) > 0 {
+			_ = (<-idle).Close()
+		}
+	}()
+
+	command := func(args ...string) (err error) {
+		var conn *load.RedisConn
+		select {
+		case conn = <-idle:
+		default:
+			if conn, err = t.dialRedis(ctx, 1); err != nil {
+				return err
+			}
+		}
+
+		if _, err = conn.Do(args...); err == nil {
+			select {
+			case idle <- conn:
+				return nil
+			default:
+			}
+		}
+		return errors.Join(err, conn.Close())
+	}
+
+	return t.runSchedule(ctx, started, []tailCall{
+		{"SET", func(_ context.Context, key string) error { return command("SET", key, tailValue) }},
+		{"GET", func(_ context.Context, key string) error { return command("GET", key) }},
+		{"INCR", func(_ context.Context, key string) error { return command("INCR", "count-"+key) }},
+	})
+}
+
+// runScript runs a caller with the packages that `make install-clients` has installed.
+func (t *tailBench) runScript(ctx context.Context, started func(), args ...string) (result tailResult, _ error) {
+	count := int(t.duration.Seconds() * float64(t.scriptRate))
+	args = append(args, strings.Join(t.Endpoints, ","))
+	args = append(args, fmt.Sprint(t.scriptRate), fmt.Sprint(count), fmt.Sprint(tailKeys))
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.Dir = filepath.Join("bin", ".clients", "app")
+	cmd.Stderr = os.Stderr
+
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		return result, err
+	}
+	if err := cmd.Start(); err != nil {
+		return result, fmt.Errorf("%w; run make install-clients first", err)
+	}
+
+	lines := json.NewDecoder(stdout)
+	if err = lines.Decode(new(any)); err == nil {
+		started()
+		err = lines.Decode(&result)
+	}
+	return result, errors.Join(err, cmd.Wait())
+}
