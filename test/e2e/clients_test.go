@@ -24,6 +24,7 @@ import (
 func TestClientsPassTheirOwnTests(t *testing.T) {
 	t.Parallel()
 	mustSucceed(t, pythonCommand(t, installed(t, "python/tests/test_client.py")))
+	mustSucceed(t, pythonCommand(t, installed(t, "python/tests/test_sockets.py")))
 	mustSucceed(t, nodeCommand(t, installed(t, "typescript/test/client.test.js")))
 }
 

@@ -13,9 +13,11 @@
 
 from ._bucket import AsyncBucket
 from ._client import AsyncClient, Bucket, Client, Lease
+from ._cluster import Stats
 from ._errors import (
     AccessError,
     BatchError,
+    ClosedError,
     ConditionFailedError,
     CursorExpiredError,
     LeaseLostError,
@@ -54,6 +56,7 @@ __all__ = [
     "Change",
     "Checkpoint",
     "Client",
+    "ClosedError",
     "ConditionFailedError",
     "CursorExpiredError",
     "Data",
@@ -72,6 +75,7 @@ __all__ = [
     "SnapshotEnd",
     "SnapshotStart",
     "StarlingError",
+    "Stats",
     "UnavailableError",
     "Value",
     "Written",

@@ -7,7 +7,8 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ._call import Call, Request
+from ._attempt import Request
+from ._call import Call
 from ._errors import ConditionFailedError, StarlingError, UnavailableError, decoding, error_for
 from ._operations import Add, Delete, Get, Operation, Put, operation_document
 from ._values import Written, encode, value_from_document
@@ -27,6 +28,7 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> t
     pending = list(range(len(ops)))
     while pending:
         request.body = encode({"operations": [docs[i] for i in pending]})[0]
+        request.operations = len(pending)
         try:
             response = await call.send(request)
             with decoding(write=request.write):
@@ -41,13 +43,13 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> t
             for i in pending:
                 results[i] = copy.copy(error)
             retry = []
+        if any(results[i].maybe_applied for i in retry):
+            call.record_unknown_outcome()
         for i in pending:
             if isinstance(result := results[i], StarlingError):
                 if not isinstance(ops[i], Get) and (result.maybe_applied or call.maybe_applied):
                     unknown.add(i)
                 result.maybe_applied = i in unknown and not isinstance(result, ConditionFailedError)
-        if unknown:
-            call.record_unknown_outcome()
         if unavailable := [i for i in retry if not _was_omitted(results[i])]:
             if not await call.wait_to_retry(results[unavailable[0]]):
                 break

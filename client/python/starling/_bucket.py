@@ -11,8 +11,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, M
 from contextlib import asynccontextmanager
 from typing import Any, Literal, TypeAlias, TypeVar
 
+from ._attempt import Request
 from ._batch import run_batch
-from ._call import Call, Cluster, Request
+from ._call import Call
+from ._cluster import Cluster
 from ._errors import BatchError, ConditionFailedError, SiblingsError, StarlingError, decoding
 from ._feed import Event, follow
 from ._lease import AsyncLease
@@ -25,6 +27,7 @@ from ._values import (
     Value,
     Written,
     decode_key,
+    encode,
     encode_key,
     resolved,
     seconds,
@@ -159,7 +162,8 @@ class AsyncBucket:
             )
             if ttl is not None:
                 kept.update(ttl=ttl, expires=None)
-            new = change(old)
+            new, default_type = encode(change(old), [old, *old.siblings] if old else [])
+            kept["content_type"] = kept.get("content_type") or default_type
             try:
                 return written(await self._routes.write(call, "PUT", key, new, context=state.context, **kept))
             except StarlingError as error:
@@ -223,6 +227,7 @@ class AsyncBucket:
             self._routes.path + "/batch",
             dict(self._routes.params),
             {"content-type": "application/json"},
+            bucket=self._routes.path,
         )
         results, partial = await run_batch(Call(self._cluster), request, ops)
         for key in partial:
@@ -248,7 +253,8 @@ class AsyncBucket:
     async def keys(self, prefix: str = "", *, after: str = "") -> AsyncGenerator[str, None]:
         """Yield the keys that start with `prefix` and sort after `after`, in byte order.
 
-        A key that exists throughout appears exactly once. The client's timeout applies to each page.
+        A key that exists throughout appears exactly once. The client's timeout applies to each page, but
+        does not end a page that is still arriving.
         """
         request = self._listing(prefix, after, limit="1000")
         async for keys in self._pages(request, lambda page: [decode_key(doc) for doc in page["keys"]]):
@@ -287,16 +293,26 @@ class AsyncBucket:
 
         Quick changes may be combined, but the latest state is always delivered. The watch keeps retrying
         while the cluster is unavailable, and logs warnings. A node holds each request for `wait`, which
-        must be at most 55 seconds and below the timeout of any proxy.
+        must be at most 55 seconds. The watch shortens it if a proxy times out earlier. After a failover to
+        another site, the watch continues with that site's state. Closing the client raises ClosedError.
         """
         if not 0 < seconds(wait) <= 55:
             raise ValueError(f"wait is {seconds(wait)} seconds; must be above 0 and at most 55")
         call = Call(self._cluster, math.inf)
         # Unlike an ordinary read, a wait returns only a state that later waits cannot go back from. So
         # the first request is a wait too, with an ETag that matches nothing.
-        seen, hold = State(None, "", '"0"'), 0.0
+        unknown = State(None, "", '"0"')
+        seen, hold = unknown, 0.0
         while True:
-            state = await self._routes.read(call, key, after=seen, wait=hold)
+            try:
+                state = await self._routes.read(call, key, after=seen, wait=hold)
+            except StarlingError as error:
+                if error.status != 421:
+                    raise
+                if await call.follow_failover(error):
+                    seen, hold = unknown, 0.0  # An ETag means nothing to another cluster.
+                continue
+
             call.reset_backoff()
             if state is seen:
                 continue
@@ -329,13 +345,14 @@ class AsyncBucket:
             owner: A label for the holder. The default is HOST:PID.
 
         The block is not interrupted if the lease is lost, so it must check `held` or call `wait_lost`.
-        Leaving the block then raises LeaseLostError.
+        Leaving the block then raises LeaseLostError. Canceling the caller at any point, or closing the
+        client, releases the lock. A forked child neither holds nor releases its parent's lock.
         """
         lease = AsyncLease(
             self._cluster, self._routes, key, seconds(ttl), owner or f"{socket.gethostname()}:{os.getpid()}"
         )
-        await lease._acquire(seconds(wait))
         try:
+            await lease._acquire(seconds(wait))
             yield lease
         finally:
             lost = await lease._release()

@@ -3,17 +3,26 @@
 from __future__ import annotations
 
 import functools
+import ipaddress
 import math
 import re
 import ssl
+import urllib.request
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    ExitStack,
+    contextmanager,
+    suppress,
+)
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import httpx
 
 from ._bucket import AsyncBucket, Consistency
-from ._call import MAX_TIMEOUT, Cluster, Endpoint
+from ._call import MAX_TIMEOUT
+from ._cluster import Cluster, Endpoint, Stats
 from ._io import IO, AsyncIO, BlockingIO, run
 from ._lease import AsyncLease
 from ._values import Resolver
@@ -33,6 +42,7 @@ class _BaseClient:
         tls: ssl.SSLContext | None = None,
         timeout: float = 10,
         attempt_timeout: float = 3,
+        hedge: bool = True,
     ) -> None:
         """Create a client, without connecting yet.
 
@@ -42,7 +52,10 @@ class _BaseClient:
             token: An access token, or a function that returns the current one before each attempt.
             tls: The trusted CAs and an optional client certificate. The default trusts public CAs.
             timeout: The seconds for which a call keeps retrying, at most 1,740.
-            attempt_timeout: The seconds that one node has for one attempt, at most 10.
+            attempt_timeout: The seconds for which a node may be silent during one attempt, at most 10.
+            hedge: Whether a slow call is sent to another node, and slow nodes are avoided.
+
+        HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY apply to all endpoints but loopback addresses.
         """
         if not 0 < timeout <= MAX_TIMEOUT:
             raise ValueError(f"timeout is {timeout}; must be above 0 and at most {MAX_TIMEOUT} seconds")
@@ -54,9 +67,12 @@ class _BaseClient:
         parsed = [_parse_endpoint(address.strip(), secure=bool(token or tls)) for address in addresses]
         if all(endpoint.url.startswith("http:") for endpoint in parsed):
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the public CAs would only slow the start.
-        # Each watch occupies a connection, so a limit would let watches block other calls.
-        io = self._io(verify=tls or True, limits=httpx.Limits(max_connections=None))
-        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout)
+        io = self._io(tls or httpx.create_ssl_context())
+        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout, hedge)
+
+    def stats(self) -> Stats:
+        """Return the numbers of calls and hedges so far."""
+        return Stats(self._cluster.budget.calls, self._cluster.budget.hedges)
 
 
 def _parse_endpoint(address: str, *, secure: bool) -> Endpoint:
@@ -66,11 +82,25 @@ def _parse_endpoint(address: str, *, secure: bool) -> Endpoint:
         raise ValueError("an endpoint must have the form [http[s]://]host[:port][/path]")
     if secure and url.startswith("http:"):
         raise ValueError(f"endpoint {url} is plain HTTP, but token or tls is set; use https")
-    return Endpoint(url.rstrip("/"))
+    return Endpoint(url.rstrip("/"), _find_proxy(httpx.URL(url)))
+
+
+def _find_proxy(url: httpx.URL) -> httpx.Proxy | None:
+    """Return the proxy that the environment names. A proxy cannot reach this machine's loopback addresses."""
+    proxies = urllib.request.getproxies()
+    proxy = proxies.get(url.scheme) or proxies.get("all")
+    if not proxy or url.host == "localhost" or urllib.request.proxy_bypass(url.netloc.decode()):
+        return None
+
+    for network in ["127.0.0.0/8", "::1", *proxies.get("no", "").split(",")]:
+        with suppress(ValueError):  # The host or the entry is a name.
+            if ipaddress.ip_address(url.host) in ipaddress.ip_network(network.strip(), strict=False):
+                return None
+    return httpx.Proxy(proxy if "://" in proxy else "http://" + proxy)
 
 
 class AsyncClient(_BaseClient):
-    """A client for one cluster, for the tasks of one asyncio event loop."""
+    """An asyncio client for one cluster. Tasks, event loops and forked processes can share it."""
 
     _io = AsyncIO
 
@@ -87,7 +117,7 @@ class AsyncClient(_BaseClient):
         return AsyncBucket(self._cluster, name, resolve, consistency, sloppy, on_partial)
 
     async def aclose(self) -> None:
-        """Close the connections. Later calls raise RuntimeError."""
+        """Release the locks and close the connections. Running and later calls raise ClosedError."""
         await self._cluster.io.close()
 
     async def __aenter__(self) -> AsyncClient:
@@ -98,7 +128,7 @@ class AsyncClient(_BaseClient):
 
 
 class Client(_BaseClient):
-    """A blocking client for one cluster. Threads can share it, but a forked process needs its own."""
+    """A blocking client for one cluster. Threads, greenlets and forked processes can share it."""
 
     _io = BlockingIO
 
@@ -123,7 +153,7 @@ class Client(_BaseClient):
         return Bucket(AsyncBucket(self._cluster, name, resolve, consistency, sloppy, on_partial))
 
     def close(self) -> None:
-        """Close the connections. Later calls raise RuntimeError."""
+        """Release the locks and close the connections. Running and later calls raise ClosedError."""
         run(self._cluster.io.close())
 
     def __enter__(self) -> Client:

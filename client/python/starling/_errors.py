@@ -9,6 +9,9 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from ._values import Value
 
+ATTEMPT_REFUSED = "/problems/attempt-refused"  # The attempt missed its window, and had no effect.
+HEDGE_REFUSED = "/problems/hedge-refused"
+
 
 class StarlingError(Exception):
     """A call failed. Invalid arguments raise ValueError or TypeError instead, and send nothing.
@@ -39,6 +42,10 @@ class StarlingError(Exception):
 
 class UnavailableError(StarlingError):
     """No node completed the call before its timeout."""
+
+
+class ClosedError(StarlingError, RuntimeError):
+    """The client was closed before or during the call."""
 
 
 class AccessError(StarlingError):
@@ -81,10 +88,14 @@ class BatchError(StarlingError):
         self.results = results
 
 
+def has_type(error: StarlingError, problem_type: str) -> bool:
+    return error.problem.get("type") == problem_type
+
+
 def error_for(status: int, problem: Mapping[str, Any], *, write: bool = False) -> StarlingError:
     """Return the error for a response. `problem` is empty if the response came from a proxy."""
     kind = StarlingError
-    if status in (429, 502, 503, 504):
+    if status in (429, 502, 503, 504) or problem.get("type") == ATTEMPT_REFUSED:
         kind = UnavailableError
     elif status in (401, 403):
         kind = AccessError

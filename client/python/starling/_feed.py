@@ -9,14 +9,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TypeAlias
 
-import httpx
-
-from ._call import MAX_BACKOFF, MAX_RESPONSE_BYTES, Call, Request
-from ._errors import StarlingError, decoding, error_for
-from ._io import Stream
+from ._attempt import MAX_RESPONSE_BYTES, Attempt, Request
+from ._call import MAX_BACKOFF, Call
+from ._errors import StarlingError, UnavailableError, decoding, error_for
 from ._values import Resolver, Value, decode_key, encode, parse_time, resolved, value_from_document
 
-IDLE_TIMEOUT = 20  # A node sends a checkpoint at least every 5 seconds.
 NDJSON = "application/x-ndjson"
 
 
@@ -68,13 +65,12 @@ async def follow(
     headers: dict[str, str | None] = {"accept": NDJSON, "content-type": "application/json"}
     while True:
         # The cursor is sent in the body, because it can be too long for a proxy's request line.
-        request = Request(
-            "POST", path, {"prefix": prefix or None}, headers, encode({"since": since or ""})[0]
-        )
+        body = encode({"since": since or ""})[0]
+        request = Request("POST", path, {"prefix": prefix or None}, headers, body, stream=True)
         start, stream = time.monotonic(), None
         try:
-            stream = await call.open(request, IDLE_TIMEOUT)
-            async for line in _lines(call, request, stream):
+            stream = await call.open(request)
+            async for line in _lines(stream):
                 with decoding():
                     event = _decode_event(line)
                 if isinstance(event, Checkpoint):
@@ -91,18 +87,18 @@ async def follow(
                 raise
         finally:
             if stream:
-                await stream.close()
+                stream.release()
 
 
-async def _lines(call: Call, request: Request, stream: Stream) -> AsyncIterator[bytes]:
+async def _lines(stream: Attempt) -> AsyncIterator[bytes]:
     """Yield complete lines. The iterator of httpx also splits at U+0085, and yields a cut-off last line."""
-    if not stream.headers.get("content-type", "").startswith(NDJSON):
-        raise error_for(stream.status, {})
+    assert stream.response
+    if not stream.response.headers.get("content-type", "").startswith(NDJSON):
+        raise error_for(stream.response.status, {})
     partial = bytearray()
     while len(partial) <= MAX_RESPONSE_BYTES:
-        with call.receiving(request):
-            if not (chunk := await stream.read()):
-                raise httpx.ReadError("the stream was cut off")  # A feed has no regular end.
+        if not (chunk := await stream.read()):  # A feed has no regular end.
+            raise UnavailableError(f"{stream.endpoint}: the stream was cut off")
         *ends, rest = chunk.split(b"\n")
         for end in ends:
             yield bytes(partial + end)

@@ -1,36 +1,34 @@
-"""Everything that differs between the blocking client and the asyncio client.
+"""The connections and background work of a client, in a blocking form and a form for asyncio.
 
-The rest of the package is written once, as coroutines that wait only through an `IO`. The methods of
-`BlockingIO` block instead of suspending, so `run` can complete such a coroutine in the calling thread,
-without an event loop.
+The rest of the package is written once, as coroutines that wait only through an `IO` or a `Connection`.
+Their blocking forms block instead of suspending, so `run` can complete such a coroutine in the calling
+thread, without an event loop.
+
+Shared state is changed by single operations on lists, sets and dicts, and has no mutex. A mutex could stay
+locked after a fork or a KeyboardInterrupt, and would deadlock a signal handler that closes the client.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
+import ssl
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
+from typing import Any, TypeAlias, TypeVar, cast
 
 import httpx
 
+from ._connection import AsyncConnection, BlockingConnection, Connection
+
 T = TypeVar("T")
 
-
-class Stream(NamedTuple):
-    """A response whose body has not been read. The caller must close it.
-
-    It is not built from generators, because an event loop that ends closes nested generators concurrently,
-    and logs the resulting errors.
-    """
-
-    status: int
-    headers: httpx.Headers
-    read: Callable[[], Awaitable[bytes]]  # Returns the next chunk, or no bytes at the end.
-    close: Callable[[], Awaitable[None]]
+MAX_IDLE_SECONDS = 5  # httpx does not reuse an older connection.
+MAX_IDLE_CONNECTIONS = 100  # The limit applies to each endpoint.
+CLOSE_TIMEOUT = 3  # The seconds for which closing a client tries to release its locks.
 
 
 def run(awaitable: Awaitable[T]) -> T:
@@ -48,31 +46,122 @@ def run(awaitable: Awaitable[T]) -> T:
     raise RuntimeError("a blocking call tried to suspend")
 
 
+class Pool:
+    """The connections, tasks and leases that a client has in one process or event loop."""
+
+    def __init__(self, tls: ssl.SSLContext, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        self.pid = os.getpid()
+        self.closed = False
+        self.leases: set[Callable[[float], Awaitable[object]]] = set()  # Each releases within a timeout.
+        self._tls, self._loop = tls, loop
+        self._idle: dict[str, list[Connection]] = {}
+        self._busy: set[Connection] = set()  # A limit would let watches block other calls.
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def acquire(self, url: str, proxy: httpx.Proxy | None, *, fresh: bool) -> Connection:
+        """Return a connection for one request. The caller must release it."""
+        connection: Connection | None = None
+        if not fresh:
+            with suppress(LookupError):
+                connection = self._idle[url].pop()
+        if connection is None and self._loop:
+            connection = AsyncConnection(url, self._tls, proxy)
+        elif connection is None:
+            connection = BlockingConnection(url, self._tls, proxy)
+
+        connection.reusable = False
+        self._busy.add(connection)
+        return connection
+
+    def release(self, connection: Connection) -> None:
+        """Keep or close a connection. It never suspends, so a cancellation cannot interrupt it."""
+        self._busy.discard(connection)
+        if connection.aborted or not connection.reusable:
+            self._discard(connection)
+            return
+
+        connection.idle_since = time.monotonic()
+        self._idle.setdefault(connection.url, []).append(connection)
+        self._trim()
+
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Start a task that the cancellation of its caller does not affect."""
+        assert self._loop
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def abort(self) -> None:
+        """Close the idle connections, and make the requests in progress fail."""
+        self.closed = True
+        for connection in self._busy.copy():
+            if not connection.survives_close:
+                connection.abort()
+        self._trim()
+
+    async def close(self) -> None:
+        self.abort()
+
+        deadline = time.monotonic() + CLOSE_TIMEOUT
+        await self._join(deadline)
+        for release in self.leases.copy():
+            await release(deadline - time.monotonic())
+        await self._join(deadline)
+
+    async def _join(self, deadline: float) -> None:
+        while self._tasks and time.monotonic() < deadline:
+            await asyncio.wait(self._tasks, timeout=deadline - time.monotonic())
+
+    def _trim(self) -> None:
+        oldest = time.monotonic() - MAX_IDLE_SECONDS
+        limit = 0 if self.closed else MAX_IDLE_CONNECTIONS
+        with suppress(IndexError):  # Another thread may take the last connection.
+            for idle in self._idle.copy().values():
+                while idle and (len(idle) > limit or idle[0].idle_since < oldest):
+                    self._discard(idle.pop(0))
+
+    def _discard(self, connection: Connection) -> None:
+        if isinstance(connection, BlockingConnection):
+            connection.close()
+        elif not connection.inherited:
+            connection.abort()
+            if self._loop and not self._loop.is_closed():
+                self.start(connection.close())
+
+
 class BlockingIO:
-    def __init__(self, **options: Any) -> None:
-        self.http = httpx.Client(**options)
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        self.closed = False
+        self._tls = tls
+        self._pools: dict[int, Pool] = {}
 
-    async def open(self, request: httpx.Request) -> Stream:
-        response = self.http.send(request, stream=True)
-        chunks = response.iter_bytes()
-
-        async def read() -> bytes:
-            return next(chunks, b"")
-
-        async def close() -> None:
-            if not sys.is_finalizing():  # httpx cannot close a response once imports have stopped working.
-                response.close()
-
-        return Stream(response.status_code, response.headers, read, close)
+    def pool(self) -> Pool:
+        """Return the pool of this process. Servers that fork in C do not run the hooks of `os.fork`."""
+        pid = os.getpid()
+        if pid not in self._pools:
+            self._pools.setdefault(pid, Pool(self._tls))
+            for other in self._pools.copy():
+                if other != pid and (inherited := self._pools.pop(other, None)):
+                    inherited.abort()
+        return self._pools[pid]
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        threading.Thread(target=run, args=(work,), name="starling-lease", daemon=True).start()
+        try:
+            threading.Thread(target=run, args=(work,), name="starling", daemon=True).start()
+        except RuntimeError:
+            work.close()
+            raise
+
+    async def shield(self, work: Coroutine[Any, Any, T]) -> T:
+        return await work
 
     async def close(self) -> None:
-        self.http.close()
+        self.closed = True
+        await self.pool().close()
 
     class Event(threading.Event):
         async def wait_for(self, seconds: float) -> None:
@@ -80,37 +169,75 @@ class BlockingIO:
 
 
 class AsyncIO:
-    def __init__(self, **options: Any) -> None:
-        self.http = httpx.AsyncClient(**options)
-        self._tasks: set[asyncio.Task[None]] = set()
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        self.closed = False
+        self._tls = tls
+        self._pools: dict[asyncio.AbstractEventLoop, tuple[Pool, AsyncGenerator[None, None]]] = {}
+        self._closing: set[asyncio.Task[None]] = set()
 
-    async def open(self, request: httpx.Request) -> Stream:
-        response = await self.http.send(request, stream=True)
-        chunks = response.aiter_bytes()
+    def pool(self) -> Pool:
+        """Return the pool of the running event loop. A connection works only in the loop that opened it."""
+        loop = asyncio.get_running_loop()
+        if (entry := self._pools.get(loop)) and entry[0].pid == os.getpid():
+            return entry[0]
 
-        async def read() -> bytes:
-            return await anext(chunks, b"")
+        for other in self._pools.copy():
+            if other.is_closed() and (entry := self._pools.pop(other, None)):
+                entry[0].abort()
 
-        return Stream(response.status_code, response.headers, read, response.aclose)
+        pool = Pool(self._tls, loop)
+        guard = _close_with_loop(pool)
+        with suppress(StopIteration):
+            guard.asend(None).__await__().send(None)
+        self._pools[loop] = pool, guard
+        return pool
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self.pool().start(work)
+
+    async def shield(self, work: Coroutine[Any, Any, T]) -> T:
+        """Wait for `work`, which continues if the caller is canceled."""
+        return await asyncio.shield(self.pool().start(work))
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self.http.aclose()
+        self.closed = True
+        own = self.pool()
+        for loop, (pool, _) in self._pools.copy().items():
+            if pool is own or pool.pid != own.pid:
+                continue
+            if not loop.is_running():
+                pool.abort()
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(self._start_closing, pool)
+
+        await asyncio.shield(self._start_closing(own))
+
+    def _start_closing(self, pool: Pool) -> asyncio.Task[None]:
+        task = asyncio.create_task(pool.close())
+        self._closing.add(task)
+        task.add_done_callback(self._closing.discard)
+        return task
 
     class Event(asyncio.Event):
         async def wait_for(self, seconds: float) -> None:
-            with suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(self.wait(), seconds)
+            # Before Python 3.12, asyncio.wait_for drops a cancellation that coincides with the event.
+            waiter = asyncio.create_task(self.wait())
+            try:
+                await asyncio.wait([waiter], timeout=seconds)
+            finally:
+                waiter.cancel()
+
+
+async def _close_with_loop(pool: Pool) -> AsyncGenerator[None, None]:
+    """Close `pool` when its event loop ends. A loop has no such hook, but it closes its generators."""
+    try:
+        yield
+    finally:
+        if pool.pid == os.getpid():
+            await pool.close()
 
 
 IO: TypeAlias = BlockingIO | AsyncIO

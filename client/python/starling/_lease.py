@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
+import os
 import random
 import secrets
 import time
 from collections.abc import Awaitable, Callable
 
-from ._call import Call, Cluster, log
+from ._call import Call, log
+from ._cluster import Cluster
 from ._errors import (
     AccessError,
     ConditionFailedError,
@@ -17,11 +19,14 @@ from ._errors import (
     StarlingError,
     UnavailableError,
 )
+from ._io import CLOSE_TIMEOUT, AsyncIO
 from ._routes import Routes, State, written
 from ._values import encode
 
 # Timers stop while the machine sleeps, so a lease reads the wall clock at this interval, in seconds.
 _WALL_CHECK = 0.1
+# A write that a node has ordered within its window may need this many more seconds to commit.
+_COMMIT_WAIT = 0.5
 
 
 class AsyncLease:
@@ -43,10 +48,15 @@ class AsyncLease:
         self._deadline = self._wall_deadline = -math.inf
         self._ended = cluster.io.Event()
         self._cause: Exception | None = None
+        self._pool = cluster.io.pool()
+        self._unconfirmed: Call | None = None  # A call that may have taken the lock without reporting it.
 
     @property
     def held(self) -> bool:
         """Whether the holder may still rely on the lease. Once false, it stays false."""
+        if self._cluster.io.closed or self._pool.closed or self._pool.pid != os.getpid():
+            return False
+
         # The clock decides, because the renewal may be stuck, or the process may have been paused.
         # The monotonic clock stops while the machine sleeps, so the wall clock is checked too.
         if time.monotonic() >= self._deadline or time.time() >= self._wall_deadline:
@@ -60,25 +70,31 @@ class AsyncLease:
             await self._ended.wait_for(min(min(until, self._deadline) - time.monotonic(), _WALL_CHECK))
         return not self.held
 
-    def _call(self, timeout: float) -> Call:
+    def _call(self, timeout: float, *, survives_close: bool = False) -> Call:
         # Short attempts leave time for other nodes if one hangs.
-        return Call(self._cluster, timeout, min(self._ttl / 8, 2))
+        return Call(self._cluster, timeout, min(self._ttl / 8, 2), survives_close=survives_close)
 
     async def _pause(self) -> None:
-        await self._cluster.io.sleep(random.uniform(0, min(self._ttl / 8, 1)))
+        await Call(self._cluster).sleep(random.uniform(0, min(self._ttl / 8, 1)))
 
     async def _acquire(self, wait: float) -> None:
         until = time.monotonic() + wait
         seen: State | None = None
+        max_wait = math.inf
         while True:
             error: StarlingError = LockedError(f"lock {self._key!r} is held by another client")
             try:
                 hold = max(0, min(self._ttl / 2, 30, until - time.monotonic()))
                 call = self._call(hold + min(self._validity, self._cluster.timeout))
-                state = await self._routes.read(call, self._key, after=seen, wait=hold)
+                call.max_wait = max_wait
+                try:
+                    state = await self._routes.read(call, self._key, after=seen, wait=hold)
+                finally:
+                    max_wait = call.max_wait
+
                 # The key holds this lease's own document if the response to an earlier write was lost.
                 if not state.value or state.value.data == encode(self._document)[0]:
-                    await self._write(state.etag if state.value else None, self._validity)
+                    await self._take(state.etag if state.value else None)
                     self._cluster.io.spawn(self._renew())
                     return
                 if not state.value.fence or not state.value.expires:
@@ -99,10 +115,21 @@ class AsyncLease:
             if time.monotonic() >= until:
                 raise error
 
-    async def _write(self, etag: str | None, timeout: float) -> None:
+    async def _take(self, etag: str | None) -> None:
+        earlier, call = self._unconfirmed, self._call(self._validity)
+        self._unconfirmed = call
+        self._pool.leases.add(self._delete)
+        try:
+            await self._write(etag, call)
+        except StarlingError as error:
+            if not error.maybe_applied:
+                self._unconfirmed = earlier
+            raise
+
+    async def _write(self, etag: str | None, call: Call) -> None:
         start, wall_start = time.monotonic(), time.time()  # A node cannot start the TTL any earlier.
         response = await self._routes.write(
-            self._call(timeout),
+            call,
             "PUT",
             self._key,
             self._document,
@@ -119,7 +146,7 @@ class AsyncLease:
             while not await self.wait_lost(self._deadline - self._ttl / 2 - time.monotonic()):
                 try:
                     await self._if_fence_matches(
-                        lambda etag: self._write(etag, self._deadline - time.monotonic())
+                        lambda etag: self._write(etag, self._call(self._deadline - time.monotonic()))
                     )
                     self._cause = None
                 except StarlingError as error:
@@ -147,22 +174,61 @@ class AsyncLease:
 
     async def _release(self) -> LeaseLostError | None:
         """End the lease, and return an error if it had been lost. A late renewal fails its condition."""
-        held, cause = self.held, self._cause
-        self._ended.set()
-        call = self._call(min(self._validity, self._cluster.timeout))
-        try:
-            await self._if_fence_matches(
-                lambda etag: self._routes.write(call, "DELETE", self._key, if_match=etag)
-            )
-        except ConditionFailedError:
-            held = False
-        except StarlingError as error:
-            log.warning("could not release lock %r, which will expire instead: %s", self._key, error)
-        if held:
+        if self._pool.pid != os.getpid():
             return None
-        lost = LeaseLostError(f"the lease on {self._key!r} was broken, or could not be renewed in time")
+
+        held, cause, io = self.held, self._cause, self._cluster.io
+        self._ended.set()
+        timeout = min(self._validity, self._cluster.timeout)
+        if io.closed or not self._etag:
+            timeout = min(timeout, CLOSE_TIMEOUT)
+
+        if not self._etag and isinstance(io, AsyncIO):
+            self._pool.start(self._delete(timeout))  # A canceled acquisition returns at once.
+            return None
+        if await io.shield(self._delete(timeout)) and held:
+            return None
+
+        reason = (
+            "ended when the client was closed" if io.closed else "was broken, or could not be renewed in time"
+        )
+        lost = LeaseLostError(f"the lease on {self._key!r} {reason}")
         lost.__cause__ = cause
         return lost
+
+    async def _delete(self, timeout: float) -> bool:
+        """Free the lock if this lease has taken it. Return False if the lease turns out to be broken."""
+        if self._delete not in self._pool.leases:
+            return True
+
+        call, intact = self._call(timeout, survives_close=True), True
+        try:
+            if self._etag or await self._find_unconfirmed(call):
+                await self._if_fence_matches(
+                    lambda etag: self._routes.write(call, "DELETE", self._key, if_match=etag)
+                )
+        except ConditionFailedError:
+            intact = False
+        except StarlingError as error:
+            log.warning("could not release lock %r, which will expire instead: %s", self._key, error)
+
+        self._pool.leases.discard(self._delete)  # After an interruption, closing the client tries again.
+        return intact
+
+    async def _find_unconfirmed(self, call: Call) -> bool:
+        """Report whether an interrupted acquisition has taken the lock, and if so, record its version."""
+        if not self._unconfirmed:
+            return False
+
+        state = await self._routes.read(call, self._key)
+        until = time.monotonic() + self._unconfirmed.window_remaining() + _COMMIT_WAIT
+        while not state.value or state.value.data != encode(self._document)[0]:
+            if time.monotonic() >= until:
+                return False
+            state = await self._routes.read(call, self._key, after=state, wait=_COMMIT_WAIT)
+
+        self.fence, self._etag = state.value.fence, state.etag
+        return True
 
 
 def _is_transient(error: StarlingError) -> bool:

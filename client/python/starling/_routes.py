@@ -9,7 +9,8 @@ from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import quote
 
-from ._call import Call, Request, Response
+from ._attempt import Request, Response
+from ._call import Call
 from ._errors import decoding
 from ._values import (
     META_HEADER,
@@ -55,10 +56,10 @@ class Routes:
         self, call: Call, key: str, *, context: str | None = None, after: State | None = None, wait: float = 0
     ) -> State:
         """Read a key. Given `after`, wait for another state, and return `after` itself if none comes."""
-        request = Request("GET", self.key_path(key), dict(self.params), {"x-starling-context": context})
+        headers = {"x-starling-context": context}
+        request = Request("GET", self.key_path(key), dict(self.params), headers, bucket=self.path)
         if after:
             request.wait = max(wait, 0.001)
-            request.params["wait"] = format_duration(request.wait)
             request.headers["if-none-match"] = after.etag
         response = await call.send(request)
         if after and response.status == 304:
@@ -103,10 +104,11 @@ class Routes:
             "expires_at": expires.isoformat() if expires else None,
         }
         path = self.key_path(key) + ("/add" if method == "POST" else "")
+        request = Request(
+            method, path, params, headers, body, write=True, fresh_keys=not idempotency_key, bucket=self.path
+        )
         try:
-            return await call.send(
-                Request(method, path, params, headers, body, write=True, fresh_keys=not idempotency_key)
-            )
+            return await call.send(request)
         finally:
             call.forget_write()
 

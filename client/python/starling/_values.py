@@ -51,6 +51,8 @@ class Value:
     fence: int = 0
     siblings: Sequence[Value] = ()
     partial: bool = False
+    # The floats that `json` has returned, by their text, if encoding them would change that text.
+    _inexact: dict[str, float] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     @property
     def data(self) -> bytes:
@@ -65,8 +67,16 @@ class Value:
         return self.data.decode()
 
     def json(self) -> Any:
-        """Return the content, parsed as JSON."""
-        return json.loads(self.data)
+        """Return the content, parsed as JSON.
+
+        Integers are exact. Other numbers become floats, but keep all their digits if the callback of
+        `update` or a resolver returns them unchanged.
+        """
+        return json.loads(self.data, parse_float=self._parse_float)
+
+    def _parse_float(self, text: str) -> float:
+        number = float(text)
+        return number if repr(number) == text else self._inexact.setdefault(text, number)
 
 
 @dataclass(frozen=True)
@@ -98,23 +108,36 @@ def resolved(value: Value, resolve: Resolver | None) -> Value:
         return value
     merged = resolve(value.siblings)
     if not isinstance(merged, Value):
-        merged = replace(value.siblings[-1], _data=encode(merged)[0], expires=None)
+        merged = replace(value.siblings[-1], _data=encode(merged, value.siblings)[0], expires=None)
     # The merge must not expire before any of its parts would have.
     times = [s.expires for s in value.siblings if s.expires]
     expires = merged.expires or (max(times) if len(times) == len(value.siblings) else None)
     return replace(merged, expires=expires, etag=value.etag, siblings=value.siblings, partial=value.partial)
 
 
-def encode(data: Data) -> tuple[bytes, str]:
-    """Return the bytes and the default content type of `data`."""
+def encode(data: Data, sources: Sequence[Value] = ()) -> tuple[bytes, str]:
+    """Return the bytes and the default content type of `data`. Numbers from `sources` keep their text."""
     if data is None:
         raise TypeError("the value is None; return the new value from the callback, or use delete()")
     if isinstance(data, (bytes, bytearray, memoryview)):
         return bytes(data), "application/octet-stream"
     if isinstance(data, str):
         return data.encode(), "text/plain; charset=utf-8"
-    text = json.dumps(data, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
-    return text.encode(), "application/json"
+    literals = {id(number): text for source in sources for text, number in source._inexact.items()}
+    return _format_json(data, literals).encode(), "application/json"
+
+
+def _format_json(data: Any, literals: Mapping[int, str]) -> str:
+    """Encode `data`, using the text in `literals` for the objects with those IDs."""
+    if literals and isinstance(data, dict):
+        # Encoding each name in a dict of its own applies the rules for names that are not strings.
+        members = (_format_json({k: 0}, {})[1:-2] + _format_json(v, literals) for k, v in data.items())
+        return "{" + ",".join(members) + "}"
+    if literals and isinstance(data, (list, tuple)):
+        return "[" + ",".join(_format_json(item, literals) for item in data) + "]"
+    return literals.get(id(data)) or json.dumps(
+        data, separators=(",", ":"), ensure_ascii=False, allow_nan=False
+    )
 
 
 def seconds(duration: Duration) -> float:

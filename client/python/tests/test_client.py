@@ -13,7 +13,7 @@ import httpx
 
 import starling
 
-VERSION = {"x-starling-context": "c", "etag": '"1"', "starling-fence": "1"}
+VERSION = {"x-starling-cluster": "east", "x-starling-context": "c", "etag": '"1"', "starling-fence": "1"}
 
 
 class ClientTest(unittest.TestCase):
@@ -21,11 +21,13 @@ class ClientTest(unittest.TestCase):
         """Return a bucket whose requests go to `respond`, and are recorded in `self.requests`."""
         self.requests = []
 
-        def send(_, request, stream):
+        def send(_, request):
+            if request.url.path == "/healthz":
+                return httpx.Response(200)
             self.requests.append(request)
             return respond(request)
 
-        patch = mock.patch.object(httpx.Client, "send", send)
+        patch = mock.patch.object(httpx.HTTPTransport, "handle_request", send)
         patch.start()
         self.addCleanup(patch.stop)
         return starling.Client("node", **options).bucket("b", resolve=resolve)
@@ -58,7 +60,7 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(len({r.headers["authorization"] for r in self.requests}), 2)
 
     def test_a_failing_token_function_does_not_hide_an_earlier_attempt(self):
-        bucket = self.bucket(lambda _: httpx.Response(502), token=mock.Mock(side_effect=["t", ValueError()]))
+        bucket = self.bucket(lambda _: httpx.Response(502), token=mock.Mock(side_effect=["t", "t", ValueError()]))
         with self.assertRaises(starling.AccessError) as raised:
             bucket.add("k")
         self.assertTrue(raised.exception.maybe_applied)
@@ -137,7 +139,7 @@ class ClientTest(unittest.TestCase):
     def test_canceling_a_task_releases_its_lock(self):
         methods = []
 
-        async def send(_, request, stream):
+        async def send(_, request):
             await asyncio.sleep(0)
             methods.append(request.method)
             return httpx.Response(404 if request.method == "GET" else 204, headers=VERSION)
@@ -147,7 +149,7 @@ class ClientTest(unittest.TestCase):
                 asyncio.current_task().cancel()
                 await lease.wait_lost()
 
-        with mock.patch.object(httpx.AsyncClient, "send", send):
+        with mock.patch.object(httpx.AsyncHTTPTransport, "handle_async_request", send):
             self.assertRaises(asyncio.CancelledError, asyncio.run, hold())
         self.assertEqual(methods, ["GET", "PUT", "DELETE"])
 

@@ -1,0 +1,413 @@
+"""Tests of hedging and of the client's life cycle, against a fake node on real sockets."""
+
+import asyncio
+import http.server
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import anyio
+import httpx
+
+import starling
+from starling._cluster import HEDGE_BURST, Budget, Endpoint, Latency
+
+GEVENT_PROGRAM = """
+from gevent import monkey
+monkey.patch_all()
+import sys, gevent.event, gevent.util, starling
+
+db, locked = starling.Client(sys.argv[1], timeout=600), gevent.event.Event()
+bucket = db.bucket("b")
+
+def hold():
+    with db.bucket("locks").lock("k"):
+        locked.set()
+        bucket.get("frozen")
+
+holder = gevent.spawn(hold)
+reader = gevent.spawn(gevent.util.wrap_errors(starling.ClosedError, bucket.get), "frozen")
+assert [g.get().text for g in [gevent.spawn(bucket.get, key) for key in "abc"]] == list("abc")
+locked.wait()
+holder.kill()
+assert not db.bucket("locks").get("k")
+db.close()
+assert isinstance(reader.get(), starling.ClosedError)
+"""
+
+# An application for gunicorn. The master process uses the client before it forks its workers.
+if endpoint := os.environ.get("PRELOADED_ENDPOINT"):
+    users = starling.Client(endpoint).bucket("users")
+    users.get("master")
+
+
+def application(environ, start_response):
+    value = users.get(environ["PATH_INFO"][1:])
+    start_response("200 OK", [("worker", str(os.getpid())), ("port", value.meta["port"])])
+    return [value.data]
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    """Applies the next function of the node's script. Without one, the value of each key is its name."""
+
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def handle(self):
+        self.server.connections.add(self)
+        try:
+            super().handle()
+        except OSError:
+            pass
+        finally:
+            self.server.connections.discard(self)
+
+    def do_GET(self):
+        node, self.url = self.server, httpx.URL(self.path)
+        self.body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        is_probe = self.url.path.endswith(("/healthz", "/readyz"))
+        if not is_probe:
+            node.requests.append(httpx.Request(self.command, self.url, headers=self.headers.items()))
+
+        if self.path.startswith(node.frozen):
+            self.hang()
+        elif node.script and not is_probe:
+            node.script.pop(0)(self)
+        elif "/locks/" in self.path:
+            self.serve_lock()
+        else:
+            self.respond(200, self.url.path.rpartition("/")[2].encode())
+
+    do_PUT = do_POST = do_DELETE = do_GET
+
+    def serve_lock(self):
+        if self.command != "GET":
+            self.server.lock = self.body
+        self.respond(404 if self.command == "GET" and not self.server.lock else 200, self.server.lock)
+
+    def hang(self):
+        self.rfile.read()
+
+    def disconnect(self):
+        self.close_connection = True
+
+    def refuse(self):
+        self.respond(409, b'{"type":"/problems/attempt-refused"}')
+
+    def respond(self, status, body=b"", seconds=0):
+        self.send_response_only(status)
+        headers = {
+            "content-length": len(body),
+            "content-type": "application/problem+json" if status == 409 else "application/json",
+            "etag": f'"{len(self.server.requests)}"',
+            "starling-fence": 1,
+            "starling-time": int(time.time() * 1000) + self.server.skew_ms,
+            "x-starling-cluster": "east",
+            "x-starling-context": "c",
+            "x-starling-meta-port": self.client_address[1],
+            **self.server.headers,
+        }
+        for name, value in headers.items():
+            self.send_header(name, value)
+        self.end_headers()
+
+        for piece in [bytes([byte]) for byte in body] if seconds else [body]:
+            time.sleep(seconds / (len(body) or 1))
+            self.wfile.write(piece)
+
+
+class Node(http.server.ThreadingHTTPServer):
+    request_queue_size = 128
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.connections, self.requests, self.script, self.headers = set(), [], [], {}
+        self.frozen, self.lock, self.skew_ms = (), b"", 0
+
+
+def window_of(request):
+    """Return the start and the length of a request's attempt window."""
+    return [int(n) for n in re.findall(r"\d+", request.headers["starling-attempt"])]
+
+
+class NodeTest(unittest.TestCase):
+    def setUp(self):
+        self.node = Node()
+        threading.Thread(target=self.node.serve_forever, args=(0.01,), daemon=True).start()
+        self.addCleanup(self.node.server_close)
+        self.addCleanup(self.node.shutdown)
+
+    def connect(self, endpoints=None, **options):
+        self.db = starling.Client(endpoints or self.node.url, **options)
+        self.addCleanup(self.db.close)
+        return self.db.bucket("b")
+
+    def eventually(self, condition):
+        deadline = time.monotonic() + 20
+        while not condition():
+            self.assertLess(time.monotonic(), deadline, "the condition was not met")
+            time.sleep(0.005)
+
+
+class BlockingCallTest(NodeTest):
+    def result(self, call):
+        return call
+
+    def test_a_slow_write_is_hedged_as_a_retry(self):
+        bucket = self.connect(attempt_timeout=10)
+        self.result(bucket.put("k", "a"))
+        self.node.requests, self.node.script = [], [Handler.hang]
+        self.result(bucket.put("k", "b"))
+
+        first, hedge = (request.headers for request in self.node.requests[:2])
+        self.assertEqual(first["idempotency-key"], hedge["idempotency-key"])
+        self.assertGreater(int(hedge["idempotency-age"]), 0)
+        self.assertEqual("hedge" in hedge["starling-attempt"], isinstance(self.db, starling.AsyncClient))
+        self.assertEqual(self.db.stats().calls, 2)
+        self.assertGreater(self.db.stats().hedges, 0)
+
+    def test_a_slow_endpoint_is_avoided_until_a_probe_succeeds(self):
+        bucket = self.connect([self.node.url + "/a", self.node.url + "/b"], attempt_timeout=1)
+
+        def starts_at_a():
+            self.node.requests = []
+            self.result(bucket.get("k"))
+            return self.node.requests[0].url.path.startswith("/a")
+
+        self.node.frozen = "/a"
+        self.eventually(starts_at_a)
+        self.eventually(lambda: not any(starts_at_a() for _ in range(30)))
+        self.node.frozen = ()
+        self.eventually(starts_at_a)
+
+    def test_unsafe_and_large_writes_are_not_hedged(self):
+        refused = {"starling-hedge": "refused"}
+        for headers, value, if_absent in (refused, "v", False), ({}, "v", True), ({}, bytes(70_000), False):
+            bucket, self.node.headers = self.connect(), headers
+            self.result(bucket.put("k", "v"))
+            self.node.script = [lambda h: (time.sleep(0.3), h.respond(200))]
+            before = self.db.stats().hedges
+            self.result(bucket.put("k", value, if_absent=if_absent))
+            self.assertEqual(self.db.stats().hedges, before)
+
+    def test_a_write_returns_after_the_window_of_a_lost_attempt(self):
+        self.node.script = [Handler.disconnect]
+        self.result(self.connect().put("k", bytes(70_000)))
+        self.assertGreater(time.time() * 1000, sum(window_of(self.node.requests[0])))
+
+        self.node.script = [Handler.disconnect]
+        with self.assertRaises(starling.UnavailableError) as raised:
+            self.result(self.connect(timeout=0.95).put("k", bytes(70_000)))
+        self.assertTrue(raised.exception.maybe_applied)
+
+    def test_a_refusal_corrects_the_clock_and_widens_the_window(self):
+        self.node.script, self.node.skew_ms = [Handler.refuse], 3_600_000
+        self.result(self.connect(hedge=False).put("k", "v"))
+
+        first, second = map(window_of, self.node.requests)
+        self.assertAlmostEqual(second[0] - first[0], self.node.skew_ms, delta=10_000)
+        self.assertGreaterEqual(second[1], 2 * first[1])
+
+    def test_a_response_that_keeps_arriving_is_not_cut_off(self):
+        bucket = self.connect(attempt_timeout=1)
+        self.db._cluster.reads.hedge_delay = 0.5
+        self.node.script = [lambda h: h.respond(200, b"abc", seconds=1.8)]
+        self.assertEqual(self.result(bucket.get("k")).text, "abc")
+
+    def test_an_update_keeps_the_digits_of_unchanged_numbers(self):
+        old, written = b'{"a":[0.10000000000000000001,1e400],"b":1.10,"id":1234567890123456789}', []
+        self.node.script = [lambda h: h.respond(200, old), lambda h: (written.append(h.body), h.respond(200))]
+        self.result(self.connect(hedge=False).update("k", lambda value: {**value.json(), "b": 0.1}))
+        self.assertEqual(written, [old.replace(b"1.10", b"0.1")])
+
+    def test_a_proxy_is_used_and_named_but_not_for_loopback(self):
+        with mock.patch.dict(os.environ, {"HTTP_PROXY": self.node.url}, clear=True):
+            self.assertEqual(self.result(self.connect("node.invalid").get("k")).text, "k")
+
+        with mock.patch.dict(os.environ, {"HTTP_PROXY": "user:secret@127.0.0.1:1"}, clear=True):
+            self.assertEqual(self.result(self.connect().get("k")).text, "k")
+            with self.assertRaisesRegex(starling.UnavailableError, "the proxy 127.0.0.1:1"):
+                self.result(self.connect("node.invalid", timeout=0.5).get("k"))
+
+
+class AsyncCallTest(BlockingCallTest):
+    def setUp(self):
+        super().setUp()
+        loop = asyncio.new_event_loop()
+        self.result = loop.run_until_complete
+        self.addCleanup(loop.close)
+        self.addCleanup(self.result, loop.shutdown_asyncgens())
+
+    def connect(self, endpoints=None, **options):
+        self.db = starling.AsyncClient(endpoints or self.node.url, **options)
+        return self.db.bucket("b")
+
+
+class PolicyTest(unittest.TestCase):
+    def test_the_delay_rises_only_if_most_nodes_are_slow(self):
+        latency, nodes = Latency(), [Endpoint(name) for name in "abc"]
+        for node in nodes * 50:
+            latency.record(node, 0.7 if node is nodes[2] else 0.001)
+            self.assertEqual(latency.hedge_delay, 0.05)
+
+        for node in nodes * 2:
+            latency.record(node, 0.25)
+        self.assertEqual(latency.hedge_delay, 0.75)
+
+    def test_the_budget_limits_hedges(self):
+        budget = Budget()
+        for _ in range(1000):
+            budget.record_call()
+            if budget.allows_hedge():
+                budget.record_hedge()
+        self.assertAlmostEqual(budget.hedges, HEDGE_BURST + 50, delta=1)
+
+        budget = Budget()
+        budget.record_overload()
+        self.assertFalse(budget.allows_hedge())
+
+
+class LifeCycleTest(NodeTest):
+    def test_workers_of_gunicorn_do_not_share_connections(self):
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+            flags = ["--preload", "--workers=4", "--log-level=error", f"--bind=fd://{listener.fileno()}"]
+            server = subprocess.Popen(
+                [sys.executable, "-Bm", "gunicorn", *flags, "test_sockets:application"],
+                cwd=os.path.dirname(os.path.abspath(__file__)),
+                env={**os.environ, "PRELOADED_ENDPOINT": self.node.url},
+                pass_fds=[listener.fileno()],
+            )
+        self.addCleanup(server.wait)
+        self.addCleanup(server.terminate)
+        owners = {}
+
+        def visit(number):
+            response = httpx.get(f"{url}/{number}", timeout=60, trust_env=False, verify=False)
+            self.assertEqual(response.text, str(number))
+            worker = response.headers["worker"]
+            self.assertEqual(owners.setdefault(response.headers["port"], worker), worker)
+
+        with ThreadPoolExecutor(8) as visitors:
+            self.eventually(lambda: list(visitors.map(visit, range(40))) and len(set(owners.values())) == 4)
+
+    def test_greenlets_can_be_killed_and_closed(self):
+        self.node.frozen = "/v1/buckets/b/keys/frozen"
+        subprocess.run([sys.executable, "-Bc", GEVENT_PROGRAM, self.node.url], check=True, timeout=60)
+        self.assertFalse(self.node.lock)
+
+    def test_a_child_leaves_the_lock_and_the_connection_of_its_parent_alone(self):
+        bucket = self.connect(hedge=False)
+        lock = self.db.bucket("locks").lock("k")
+        with lock as lease:
+            port = bucket.get("k").meta["port"]
+            if (child := os.fork()) == 0:
+                failed = True
+                try:
+                    shared = lease.held or bucket.get("k").meta["port"] == port
+                    lock.__exit__(None, None, None)
+                    self.db.close()
+                    failed = shared
+                finally:
+                    os._exit(failed)
+
+            self.assertEqual(os.waitpid(child, 0)[1], 0)
+            self.assertTrue(self.node.lock)
+            self.assertEqual(bucket.get("k").meta["port"], port)
+
+    def test_event_loops_share_a_client_and_close_their_connections(self):
+        bucket, keys = starling.AsyncClient(self.node.url).bucket("b"), list("abcdefgh")
+        with ThreadPoolExecutor(3) as threads:
+            self.assertEqual(list(threads.map(lambda key: asyncio.run(bucket.get(key)).text, keys)), keys)
+        self.eventually(lambda: not self.node.connections)
+
+    def test_closing_ends_a_watch_in_another_thread(self):
+        watch = self.connect().watch("k")
+        next(watch)
+        self.node.script = [Handler.hang]
+        with ThreadPoolExecutor() as threads:
+            waiting = threads.submit(next, watch)
+            self.eventually(lambda: not self.node.script)
+            self.db.close()
+            self.assertRaises(starling.ClosedError, waiting.result, 10)
+
+    def test_closing_ends_a_watch_in_another_event_loop(self):
+        db, self.node.script = starling.AsyncClient(self.node.url), [lambda h: h.respond(200), Handler.hang]
+
+        async def follow():
+            return [value async for value in db.bucket("b").watch("k")]
+
+        with ThreadPoolExecutor() as threads:
+            waiting = threads.submit(asyncio.run, follow())
+            self.eventually(lambda: not self.node.script)
+            asyncio.run(db.aclose())
+            self.assertRaises(starling.ClosedError, waiting.result, 10)
+
+    def test_a_call_can_be_canceled_at_every_step(self):
+        self.node.frozen = "/"
+
+        async def cancel_calls():
+            bucket = starling.AsyncClient(self.node.url, timeout=60).bucket("b")
+            for steps in range(40):
+                task = asyncio.create_task(bucket.get("k"))
+                for _ in range(steps):
+                    await asyncio.sleep(0)
+                task.cancel()
+                await asyncio.wait([task], timeout=10)
+                self.assertTrue(task.cancelled())
+            await asyncio.to_thread(self.eventually, lambda: not self.node.connections)
+
+        asyncio.run(cancel_calls())
+
+    def test_a_lock_is_released_although_its_scope_is_canceled_and_its_loop_ends(self):
+        async def hold():
+            with anyio.CancelScope() as scope:
+                async with starling.AsyncClient(self.node.url).bucket("locks").lock("k") as lease:
+                    scope.cancel()
+                    await lease.wait_lost()
+
+        asyncio.run(hold())
+        self.assertFalse(self.node.lock)
+
+    def test_an_interrupted_acquisition_is_undone(self):
+        def interrupt(handler):
+            self.node.lock = handler.body
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            handler.hang()
+
+        self.addCleanup(
+            signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler)
+        )
+        self.connect(hedge=False)
+        self.node.script = [Handler.serve_lock, interrupt]
+        with self.assertRaises(KeyboardInterrupt), self.db.bucket("locks").lock("k"):
+            pass
+        self.assertFalse(self.node.lock)
+        self.eventually(lambda: len(self.node.connections) == 1)
+
+    def test_a_watch_shortens_its_wait_after_the_timeout_of_a_proxy(self):
+        watch = self.connect().watch("k")
+        next(watch)
+        self.node.script = [lambda h: (time.sleep(1), h.respond(504))]
+        with self.assertLogs("starling"):
+            next(watch)
+        self.assertLess(int(self.node.requests[-1].url.params["wait"].removesuffix("ms")), 5000)
+
+    def test_a_page_that_keeps_arriving_outlasts_the_timeout(self):
+        page = json.dumps({"keys": [{"key": "a"}], "complete": True}).encode()
+        self.node.script = [lambda h: h.respond(200, page, seconds=1.5)]
+        self.assertEqual(list(self.connect(timeout=1).keys()), ["a"])
+
+
+if __name__ == "__main__":
+    unittest.main()
