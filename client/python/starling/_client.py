@@ -42,7 +42,7 @@ class _BaseClient:
         tls: ssl.SSLContext | None = None,
         timeout: float = 10,
         attempt_timeout: float = 3,
-        hedge: bool = True,
+        hedging: bool = True,
     ) -> None:
         """Create a client, without connecting yet.
 
@@ -53,7 +53,7 @@ class _BaseClient:
             tls: The trusted CAs and an optional client certificate. The default trusts public CAs.
             timeout: The seconds for which a call keeps retrying, at most 1,740.
             attempt_timeout: The seconds for which a node may be silent during one attempt, at most 10.
-            hedge: Whether a slow call is sent to another node, and slow nodes are avoided.
+            hedging: Whether a slow call is sent to another node, and slow nodes are avoided.
 
         HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY apply to all endpoints but loopback addresses.
         """
@@ -68,7 +68,7 @@ class _BaseClient:
         if all(endpoint.url.startswith("http:") for endpoint in parsed):
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the public CAs would only slow the start.
         io = self._io(tls or httpx.create_ssl_context())
-        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout, hedge)
+        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout, hedging)
 
     def stats(self) -> Stats:
         """Return the numbers of calls and hedges so far."""

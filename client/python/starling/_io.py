@@ -29,6 +29,7 @@ T = TypeVar("T")
 MAX_IDLE_SECONDS = 5  # httpx does not reuse an older connection.
 MAX_IDLE_CONNECTIONS = 100  # The limit applies to each endpoint.
 CLOSE_TIMEOUT = 3  # The seconds for which closing a client tries to release its locks.
+HOLDER_GRACE = 1  # Before that, their holders have this many seconds to notice and to stop.
 
 
 def run(awaitable: Awaitable[T]) -> T:
@@ -102,6 +103,13 @@ class Pool:
 
     async def close(self) -> None:
         self.abort()
+
+        deadline = time.monotonic() + HOLDER_GRACE
+        while self.leases and time.monotonic() < deadline:
+            if self._loop:
+                await asyncio.sleep(0.01)
+            else:
+                time.sleep(0.01)
 
         deadline = time.monotonic() + CLOSE_TIMEOUT
         await self._join(deadline)

@@ -212,7 +212,7 @@ class BlockingCallTest(NodeTest):
 
     def test_a_refusal_corrects_the_clock_and_widens_the_window(self):
         self.node.script, self.node.skew_ms = [Handler.refuse], 3_600_000
-        self.result(self.connect(hedge=False).put("k", "v"))
+        self.result(self.connect(hedging=False).put("k", "v"))
 
         first, second = map(window_of, self.node.requests)
         self.assertAlmostEqual(second[0] - first[0], self.node.skew_ms, delta=10_000)
@@ -227,7 +227,7 @@ class BlockingCallTest(NodeTest):
     def test_an_update_keeps_the_digits_of_unchanged_numbers(self):
         old, written = b'{"a":[0.10000000000000000001,1e400],"b":1.10,"id":1234567890123456789}', []
         self.node.script = [lambda h: h.respond(200, old), lambda h: (written.append(h.body), h.respond(200))]
-        self.result(self.connect(hedge=False).update("k", lambda value: {**value.json(), "b": 0.1}))
+        self.result(self.connect(hedging=False).update("k", lambda value: {**value.json(), "b": 0.1}))
         self.assertEqual(written, [old.replace(b"1.10", b"0.1")])
 
     def test_a_proxy_is_used_and_named_but_not_for_loopback(self):
@@ -307,7 +307,7 @@ class LifeCycleTest(NodeTest):
         self.assertFalse(self.node.lock)
 
     def test_a_child_leaves_the_lock_and_the_connection_of_its_parent_alone(self):
-        bucket = self.connect(hedge=False)
+        bucket = self.connect(hedging=False)
         lock = self.db.bucket("locks").lock("k")
         with lock as lease:
             port = bucket.get("k").meta["port"]
@@ -340,6 +340,15 @@ class LifeCycleTest(NodeTest):
             self.eventually(lambda: not self.node.script)
             self.db.close()
             self.assertRaises(starling.ClosedError, waiting.result, 10)
+
+    def test_closing_lets_the_holder_of_a_lock_stop_first(self):
+        self.connect()
+        with ThreadPoolExecutor() as threads, mock.patch("starling._io.HOLDER_GRACE", 20):
+            with self.assertRaises(starling.LeaseLostError), self.db.bucket("locks").lock("k") as lease:
+                threads.submit(self.db.close)
+                lease.wait_lost()
+                self.assertTrue(self.node.lock)
+        self.assertFalse(self.node.lock)
 
     def test_closing_ends_a_watch_in_another_event_loop(self):
         db, self.node.script = starling.AsyncClient(self.node.url), [lambda h: h.respond(200), Handler.hang]
@@ -388,7 +397,7 @@ class LifeCycleTest(NodeTest):
         self.addCleanup(
             signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler)
         )
-        self.connect(hedge=False)
+        self.connect(hedging=False)
         self.node.script = [Handler.serve_lock, interrupt]
         with self.assertRaises(KeyboardInterrupt), self.db.bucket("locks").lock("k"):
             pass
