@@ -67,8 +67,11 @@ class _BaseClient:
         parsed = [_parse_endpoint(address.strip(), secure=bool(token or tls)) for address in addresses]
         if all(endpoint.url.startswith("http:") for endpoint in parsed):
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the public CAs would only slow the start.
-        io = self._io(tls or httpx.create_ssl_context())
-        self._cluster = Cluster(io, parsed, token, timeout, attempt_timeout, hedging)
+        tls = tls or httpx.create_ssl_context()
+
+        # The first transport imports much of httpx, which would make the first attempt look slow.
+        httpx.HTTPTransport(verify=tls).close()
+        self._cluster = Cluster(self._io(tls), parsed, token, timeout, attempt_timeout, hedging)
 
     def stats(self) -> Stats:
         """Return the numbers of calls and hedges so far."""

@@ -12,7 +12,7 @@ import socket
 import ssl
 import sys
 from collections.abc import AsyncIterator, Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any, TypeAlias
 
 import httpx
@@ -59,6 +59,9 @@ class _BaseConnection:
         if event.endswith(("connect_tcp.complete", "start_tls.complete")):
             self._stream = info["return_value"]
             self._socket = self._stream.get_extra_info("socket")
+            # Older versions of httpx leave Nagle's algorithm on, which can use up 40 ms of a write's window.
+            with suppress(OSError, AttributeError):
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if self.aborted:
                 self._shut_down()
 
@@ -75,6 +78,13 @@ class BlockingConnection(_BaseConnection):
     def __init__(self, url: str, tls: ssl.SSLContext, proxy: httpx.Proxy | None) -> None:
         super().__init__(url)
         self._transport = httpx.HTTPTransport(verify=tls, proxy=proxy)
+
+        # If a KeyboardInterrupt arrives just as httpx has locked its pool, its cleanup deadlocks. Only one
+        # thread uses this transport at a time, so the mutex can go. Its private name depends on the version.
+        pool = getattr(self._transport, "_pool", None)
+        for name in ("_pool_lock", "_optional_thread_lock"):
+            if hasattr(pool, name):
+                setattr(pool, name, nullcontext())
 
     async def open(self, request: httpx.Request) -> httpx.Response:
         """Send a request, and return once the headers of its response have arrived."""

@@ -16,6 +16,7 @@ import ssl
 import sys
 import threading
 import time
+import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeAlias, TypeVar, cast
@@ -56,7 +57,9 @@ class Pool:
         self.leases: set[Callable[[float], Awaitable[object]]] = set()  # Each releases within a timeout.
         self._tls, self._loop = tls, loop
         self._idle: dict[str, list[Connection]] = {}
-        self._busy: set[Connection] = set()  # A limit would let watches block other calls.
+        # A limit would let watches block other calls. The references are weak, because a KeyboardInterrupt
+        # can arrive before the caller is ready to release its connection.
+        self._busy: set[weakref.ref[Connection]] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def acquire(self, url: str, proxy: httpx.Proxy | None, *, fresh: bool) -> Connection:
@@ -71,12 +74,12 @@ class Pool:
             connection = BlockingConnection(url, self._tls, proxy)
 
         connection.reusable = False
-        self._busy.add(connection)
+        self._busy.add(weakref.ref(connection, self._busy.discard))
         return connection
 
     def release(self, connection: Connection) -> None:
         """Keep or close a connection. It never suspends, so a cancellation cannot interrupt it."""
-        self._busy.discard(connection)
+        self._busy.discard(weakref.ref(connection))
         if connection.aborted or not connection.reusable:
             self._discard(connection)
             return
@@ -96,8 +99,8 @@ class Pool:
     def abort(self) -> None:
         """Close the idle connections, and make the requests in progress fail."""
         self.closed = True
-        for connection in self._busy.copy():
-            if not connection.survives_close:
+        for reference in self._busy.copy():
+            if (connection := reference()) and not connection.survives_close:
                 connection.abort()
         self._trim()
 

@@ -404,6 +404,29 @@ class LifeCycleTest(NodeTest):
         self.assertFalse(self.node.lock)
         self.eventually(lambda: len(self.node.connections) == 1)
 
+    def test_an_interrupt_does_not_deadlock_httpx(self):
+        bucket, interrupted = self.connect(hedging=False), []
+
+        def get(countdown):
+            def interrupt_after_locking(frame, event, _):
+                nonlocal countdown
+                in_mutex = frame.f_globals.get("__name__") == "httpcore._synchronization"
+                if in_mutex and event == "return" and (countdown := countdown - 1) == 0:
+                    raise KeyboardInterrupt
+
+            sys.setprofile(interrupt_after_locking)
+            try:
+                bucket.get("k")
+            except KeyboardInterrupt:
+                interrupted.append(True)
+
+        for countdown in range(1, 30):
+            self.assertEqual(bucket.get("other").text, "other")
+            thread = threading.Thread(target=get, args=(countdown,), daemon=True)
+            thread.start()
+            self.eventually(lambda: not thread.is_alive())
+        self.assertTrue(interrupted)
+
     def test_a_watch_shortens_its_wait_after_the_timeout_of_a_proxy(self):
         watch = self.connect().watch("k")
         next(watch)
