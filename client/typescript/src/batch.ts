@@ -1,6 +1,7 @@
-import type { Call, Request } from "./call.js";
+import type { Attempt, Request } from "./attempt.js";
+import type { Call } from "./call.js";
 import { encodeKey, formatDuration, fromUtf8, randomId, toByteString, toJson, toUtf8 } from "./encoding.js";
-import { ConditionFailedError, decoding, errorFor, type Problem, StarlingError, UnavailableError } from "./errors.js";
+import { ConditionFailedError, decoding, hasProblem, type Problem, StarlingError, UnavailableError } from "./errors.js";
 import { checkDelta, type Command, type Outcome, patchDocument } from "./operations.js";
 import { encode, type ValueDocument, valueFromDocument } from "./values.js";
 
@@ -27,24 +28,35 @@ export async function runBatch(
   for (let pending = [...ops.keys()]; pending.length;) {
     let retry: number[] = [];
     request.body = toUtf8(`{"operations":[${pending.map((i) => docs[i]).join(",")}]}`);
+    request.keys = pending.length;
+
+    let lostAttempt: boolean;
     try {
-      const { body } = await call.send(request);
+      const { body, attempt } = await call.send(request);
+      lostAttempt = call.maybeApplied;
       decoding(() => {
         const received: ResultDocument[] = JSON.parse(fromUtf8(body)).results;
-        pending.forEach((i, position) => (results[i] = decodeResult(ops[i], received[position])));
+        pending.forEach((i, position) => (results[i] = decodeResult(attempt, ops[i], received[position])));
       }, write);
+
+      const errors = pending.map((i) => results[i]).filter((result) => result instanceof StarlingError);
+      if (errors.some((error) => error.maybeApplied)) call.recordUnknownOutcome(attempt);
+      if (errors.some((error) => hasProblem(error, "attempt-refused"))) call.recordRefusal(attempt, request);
       retry = pending.filter((i) => results[i] instanceof UnavailableError || wasOmitted(results[i]));
     } catch (error) {
-      if (!(error instanceof StarlingError) || call.signal?.aborted) throw error;
+      call.throwIfAborted();
+      if (!(error instanceof StarlingError)) throw error;
+      lostAttempt = call.maybeApplied;
       for (const i of pending) results[i] = new (error.constructor as typeof StarlingError)(error.message, error);
     }
+
     for (const i of pending) {
       const result = results[i];
       if (!(result instanceof StarlingError)) continue;
-      if (ops[i].op !== "get" && (result.maybeApplied || call.maybeApplied)) unknown.add(i);
+      if (ops[i].op !== "get" && (result.maybeApplied || lostAttempt)) unknown.add(i);
       result.maybeApplied = unknown.has(i) && !(result instanceof ConditionFailedError);
     }
-    if (unknown.size) call.recordUnknownOutcome();
+
     const unavailable = retry.map((i) => results[i]).find((result) => result instanceof UnavailableError);
     // Omitted operations are sent again at once, provided that at least one result fits in a response.
     const proceed = unavailable ? await call.waitToRetry(unavailable) : retry.length < pending.length;
@@ -55,7 +67,7 @@ export async function runBatch(
 
 /** Reports whether an operation was not executed because the response had reached its size limit. */
 function wasOmitted(result: unknown): boolean {
-  return result instanceof StarlingError && result.problem?.type === "/problems/batch-answer-too-large";
+  return hasProblem(result, "batch-answer-too-large");
 }
 
 function encodeOperation(op: Command): string {
@@ -77,11 +89,11 @@ function encodeOperation(op: Command): string {
   });
 }
 
-function decodeResult({ op, key }: Command, doc: ResultDocument): Outcome | StarlingError {
+function decodeResult(attempt: Attempt, { op, key }: Command, doc: ResultDocument): Outcome | StarlingError {
   const version = { context: doc.context ?? "", etag: doc.etag ?? "", fence: 0n };
   const partialMode = doc.partial_read;
   if (doc.status === 404 && op === "get") return { ...version, partialMode, result: undefined };
-  if (doc.status >= 400) return errorFor(doc.status, doc.problem, op !== "get");
+  if (doc.status >= 400) return attempt.errorFor(doc.status, doc.problem, op !== "get");
   if (op === "put" || op === "delete") return { ...version, result: version };
   return { ...version, partialMode, result: op === "add" ? Number(doc.value) : valueFromDocument(key, doc) };
 }

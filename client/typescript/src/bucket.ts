@@ -1,13 +1,17 @@
+import type { Request } from "./attempt.js";
 import { runBatch } from "./batch.js";
-import { Call, type Cluster, type Request } from "./call.js";
+import { Call, type Scope } from "./call.js";
+import type { Cluster } from "./cluster.js";
 import { decodeKey, encodeKey, fromUtf8 } from "./encoding.js";
-import { BatchError, ConditionFailedError, decoding, SiblingsError, StarlingError } from "./errors.js";
+import { BatchError, ConditionFailedError, decoding, hasProblem, SiblingsError, StarlingError } from "./errors.js";
 import { type FeedEvent, follow } from "./feed.js";
 import { type Lease, Lock, type LockOptions } from "./lease.js";
 import type { Command, Conditions, Edits, Operation, PutOptions, Results, WriteOptions } from "./operations.js";
 import { Routes, UNKNOWN_ETAG } from "./routes.js";
+import { interruptible, type Signals } from "./signals.js";
 import {
   type Data,
+  encode,
   NO_CONTEXT,
   resolved,
   type Resolver,
@@ -43,7 +47,7 @@ export interface ListOptions extends CallOptions {
 }
 
 export interface WatchOptions extends CallOptions {
-  /** How long a node holds each request: 30 s by default, at most 55 s, and below any proxy's timeout. */
+  /** How long a node holds each request: 30 s by default, and at most 55 s. A proxy's timeout shortens it. */
   waitMs?: number;
 }
 
@@ -122,13 +126,16 @@ export class Bucket {
    * this is an atomic compare-and-swap. In a map bucket, only the changed fields are written. In the default
    * mode, concurrent updates become siblings, which the next read passes to the resolver. In an lww or redis
    * bucket, it fails with an UnavailableError rather than use a partial read.
+   *
+   * Numbers that `json()` has rounded, such as 64-bit IDs, are written back with their original digits. If `change`
+   * moves one of several numbers that round to the same value, the update fails with a RangeError.
    */
   async update(
     key: string,
     change: (current: Value | undefined) => Data | Promise<Data>,
     { ttlMs, signal }: CallOptions & Pick<WriteOptions, "ttlMs"> = {},
   ): Promise<Written> {
-    const call = new Call(this.#cluster, signal);
+    const call = new Call(this.#cluster, [signal]);
     for (;;) {
       let read = await this.#routes.run(call, { op: "get", key });
       if (read.partialMode === "lww" || read.partialMode === "redis") {
@@ -137,8 +144,10 @@ export class Bucket {
       }
       if (read.partialMode) this.#onPartial?.(key);
       const old = this.#single(read.result);
-      const kept = { contentType: old?.contentType, meta: old?.meta, ttlMs, expires: ttlMs ? undefined : old?.expires };
-      const put = { ...kept, op: "put", key, value: await change(old), context: read.context || NO_CONTEXT } as const;
+      const { body, type } = encode(await change(old), old && [old]);
+      const contentType = old?.contentType || type;
+      const kept = { contentType, meta: old?.meta, ttlMs, expires: ttlMs ? undefined : old?.expires };
+      const put = { ...kept, op: "put", key, value: body, context: read.context || NO_CONTEXT } as const;
       try {
         return (await this.#routes.run(call, put)).result;
       } catch (error) {
@@ -162,7 +171,7 @@ export class Bucket {
   ): Promise<BatchResults<Ops>> {
     const ops = [...operations];
     if (ops.length > 1000) throw new RangeError(`the batch has ${ops.length} operations; the limit is 1000`);
-    const outcomes = await runBatch(new Call(this.#cluster, signal), this.#routes, ops);
+    const outcomes = await runBatch(new Call(this.#cluster, [signal]), this.#routes, ops);
     const results = outcomes.map((outcome, i) => {
       if (outcome instanceof StarlingError) return outcome;
       const { result, partialMode } = outcome;
@@ -181,16 +190,14 @@ export class Bucket {
     throw new BatchError(results, maybeApplied);
   }
 
-  /** Yields keys in byte order. A key that exists throughout appears once. The timeout applies to each page. */
+  /** Yields keys in byte order. A key that exists throughout appears once. Each page must start within the timeout. */
   keys(options: ListOptions = {}): AsyncGenerator<string, void> {
-    return this.#list(options, { limit: "1000" }, (key) => key);
+    return interruptible(options.signal, (signals) => this.#list(options, signals, { limit: "1000" }, (key) => key));
   }
 
   /** Like `keys`, but yields the values, each of which has its `key`. */
-  async *values(options: ListOptions = {}): AsyncGenerator<Value, void> {
-    for await (const value of this.#list(options, { limit: "100", values: "true" }, valueFromDocument)) {
-      yield resolved(value, this.#resolve);
-    }
+  values(options: ListOptions = {}): AsyncGenerator<Value, void> {
+    return interruptible(options.signal, (signals) => this.#values(options, signals));
   }
 
   /**
@@ -204,7 +211,7 @@ export class Bucket {
     const params = { ...this.#routes.params, prefix, confirm: this.name };
     let total = 0;
     try {
-      for await (const page of this.#pages("DELETE", params, signal)) total += page.count;
+      for await (const page of this.#pages("DELETE", params, [signal])) total += page.count;
     } catch (error) {
       if (error instanceof StarlingError && "after" in params) error.maybeApplied = true; // An earlier page is done.
       throw error;
@@ -215,19 +222,10 @@ export class Bucket {
   /**
    * Yields the value of a key, or undefined, and then again after each change. Quick changes may be combined,
    * but the latest state is always delivered. The watch keeps retrying while the cluster is unavailable.
+   * If its endpoint starts to lead to another cluster, it continues with the value there, which may be older.
    */
-  async *watch(key: string, { waitMs = 30_000, signal }: WatchOptions = {}): AsyncGenerator<Value | undefined, void> {
-    if (!(waitMs >= 1 && waitMs <= 55_000)) throw new RangeError(`waitMs is ${waitMs}; must be 1 to 55000`);
-    const call = new Call(this.#cluster, signal, Infinity);
-    for (let etag = UNKNOWN_ETAG; ; call.resetBackoff()) {
-      const state = await this.#routes.wait(call, key, etag, waitMs);
-      if (!state) continue;
-      // Waiting again with the same ETag would return at once, and spin.
-      if (!state.etag || state.etag === etag)
-        throw new StarlingError("the response has no new ETag; a proxy may remove ETag or If-None-Match");
-      etag = state.etag;
-      yield state.result && resolved(state.result, this.#resolve);
-    }
+  watch(key: string, { waitMs = 30_000, signal }: WatchOptions = {}): AsyncGenerator<Value | undefined, void> {
+    return interruptible(signal, (signals) => this.#watch(key, waitMs, signals));
   }
 
   /**
@@ -235,11 +233,8 @@ export class Bucket {
    * never goes back to an older state. After a failure, the feed resumes from its last checkpoint. It ends
    * with a CursorExpiredError if changes may have been missed.
    */
-  async *changes({ prefix, since, signal }: ChangesOptions = {}): AsyncGenerator<FeedEvent, void> {
-    const call = new Call(this.#cluster, signal, Infinity);
-    for await (const event of follow(call, this.#routes.path + "/changes", prefix, since)) {
-      yield event.type === "put" ? { ...event, value: resolved(event.value, this.#resolve) } : event;
-    }
+  changes(options: ChangesOptions = {}): AsyncGenerator<FeedEvent, void> {
+    return interruptible(options.signal, (signals) => this.#changes(options, signals));
   }
 
   /**
@@ -249,17 +244,56 @@ export class Bucket {
    * however `work` ended.
    */
   async lock<T>(key: string, work: (lease: Lease) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
-    const lock = new Lock(this.#cluster, this.#routes, key, options);
-    await lock.acquire(options);
-    try {
-      return await work(lock);
-    } finally {
-      await lock.release();
+    return new Lock(this.#cluster, this.#routes, key, options).hold(work, options);
+  }
+
+  async *#watch(key: string, waitMs: number, signals: Signals): AsyncGenerator<Value | undefined> {
+    if (!(waitMs >= 1 && waitMs <= 55_000)) throw new RangeError(`waitMs is ${waitMs}; must be 1 to 55000`);
+    const cluster = this.#cluster;
+    const scope: Scope = {};
+    const call = new Call(cluster, signals, { timeout: Infinity, scope });
+
+    for (let etag = UNKNOWN_ETAG; ;) {
+      let state;
+      try {
+        state = await this.#routes.wait(call, key, etag, waitMs);
+      } catch (error) {
+        if (!(error instanceof StarlingError && hasProblem(error, "wrong-cluster"))) throw error;
+        cluster.onRetry?.(error);
+
+        // An ETag means nothing to another cluster. If the client has not moved, another endpoint may still work.
+        if (scope.clusterId !== cluster.id) [scope.clusterId, etag] = [cluster.id, UNKNOWN_ETAG];
+        else call.skipEndpoint();
+        await call.pause();
+        continue;
+      }
+
+      call.resetBackoff();
+      if (!state) continue;
+
+      // Waiting again with the same ETag would return at once, and spin.
+      if (!state.etag || state.etag === etag)
+        throw new StarlingError("the response has no new ETag; a proxy may remove ETag or If-None-Match");
+      etag = state.etag;
+      yield state.result && resolved(state.result, this.#resolve);
+    }
+  }
+
+  async *#changes({ prefix, since }: ChangesOptions, signals: Signals): AsyncGenerator<FeedEvent> {
+    const call = new Call(this.#cluster, signals, { timeout: Infinity });
+    for await (const event of follow(call, this.#routes.path + "/changes", prefix, since)) {
+      yield event.type === "put" ? { ...event, value: resolved(event.value, this.#resolve) } : event;
+    }
+  }
+
+  async *#values(options: ListOptions, signals: Signals): AsyncGenerator<Value> {
+    for await (const value of this.#list(options, signals, { limit: "100", values: "true" }, valueFromDocument)) {
+      yield resolved(value, this.#resolve);
     }
   }
 
   async #run<C extends Command & CallOptions>(op: C): Promise<Results[C["op"]]> {
-    const { result, partialMode } = await this.#routes.run(new Call(this.#cluster, op.signal), op);
+    const { result, partialMode } = await this.#routes.run(new Call(this.#cluster, [op.signal]), op);
     if (partialMode) this.#onPartial?.(op.key);
     return result;
   }
@@ -270,21 +304,23 @@ export class Bucket {
   }
 
   async *#list<T>(
-    { prefix, after, signal }: ListOptions,
+    { prefix, after }: ListOptions,
+    signals: Signals,
     params: Request["params"],
     decode: (key: string, doc: ValueDocument) => T,
   ): AsyncGenerator<T, void> {
     const { consistency } = this.#routes.params;
-    for await (const page of this.#pages("GET", { ...params, prefix, after, consistency }, signal)) {
+    for await (const page of this.#pages("GET", { ...params, prefix, after, consistency }, signals)) {
       yield* decoding(() => page.keys.map((doc) => decode(decodeKey(doc.key, doc.key_base64), doc)));
     }
   }
 
   /** Yields all pages, and advances params.after. A page can be empty without being the last. */
-  async *#pages(method: string, params: Request["params"], signal?: AbortSignal): AsyncGenerator<Page> {
-    const request = { method, path: this.#routes.path + "/keys", params, write: method === "DELETE" };
+  async *#pages(method: string, params: Request["params"], signals: Signals): AsyncGenerator<Page> {
+    const request = { method, path: this.#routes.path + "/keys", params, write: method === "DELETE", isPage: true };
+    const scope: Scope = {};
     for (;;) {
-      const { body } = await new Call(this.#cluster, signal).send(request);
+      const { body } = await new Call(this.#cluster, signals, { scope }).send(request);
       const page: Page = decoding(() => JSON.parse(fromUtf8(body)), request.write);
       yield page;
       if (page.complete) return;

@@ -1,30 +1,41 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
 import { Bucket, type BucketOptions } from "./bucket.js";
-import { type Cluster, type Endpoint, MAX_TIMEOUT } from "./call.js";
+import { MAX_TIMEOUT } from "./call.js";
+import { type Cluster, Endpoint } from "./cluster.js";
 import type { StarlingError } from "./errors.js";
+import { Budget, Latency, type Stats } from "./hedging.js";
+import { newTransport } from "./transport.js";
 
 export interface ClientOptions {
-  /** An access token, or a function that returns the current one before each attempt. No timeout limits it. */
+  /** An access token, or a function that returns the current one before each attempt. */
   token?: string | (() => string | Promise<string>);
   /** How long a call keeps retrying. The default is 10 seconds, and the limit is 29 minutes. */
   timeoutMs?: number;
-  /** How long one node has for one attempt. The default is 3 seconds, and the limit is 10 seconds. */
+  /** How long one node may stay silent. The default is 3 seconds, and the limit is 10 seconds. */
   attemptTimeoutMs?: number;
+  /** Whether a slow call is also sent to a second node, and the slow node is avoided. The default is true. */
+  hedging?: boolean;
   /** Receives each error that a retry may fix. For a watch or a feed, it is the only sign of an outage. */
   onRetry?: (error: StarlingError) => void;
-  /** Replaces the global fetch, for example to present a client certificate. It must not retry. */
+  /**
+   * Sends the requests, for example through a forward proxy or with a client certificate. It must not retry, and
+   * should use HTTP/1.1. Without it, a server connects directly, and a browser uses the global fetch.
+   */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
 }
 
-/** A client for one cluster. It holds no resources between calls, so it need not be closed. */
+/** A client for one cluster. An idle client does not keep the process alive. */
 export class Client {
   readonly #cluster: Cluster;
+  readonly #closed = new AbortController();
 
   /**
    * @param endpoints The nodes or proxies to fail over between, as a list or separated by commas. Each is a
    * URL or "host:port". The latter uses HTTPS if there is a token.
    */
   constructor(endpoints: string | readonly string[], options: ClientOptions = {}) {
-    const { token, timeoutMs = 10_000, attemptTimeoutMs = 3000, onRetry } = options;
+    const { token, timeoutMs = 10_000, attemptTimeoutMs = 3000, hedging = true, onRetry } = options;
     if (!(timeoutMs >= 1 && timeoutMs <= MAX_TIMEOUT))
       throw new RangeError(`timeoutMs is ${timeoutMs}; must be 1 to ${MAX_TIMEOUT}`);
     if (!(attemptTimeoutMs >= 1 && attemptTimeoutMs <= 10_000))
@@ -34,16 +45,42 @@ export class Client {
     this.#cluster = {
       endpoints: addresses.map((address) => parseEndpoint(address.trim(), !!token)),
       token,
-      fetch: options.fetch ?? ((url, init) => fetch(url, init)),
+      transport: newTransport(options.fetch),
       timeoutMs,
       attemptTimeoutMs,
       onRetry,
+      hedging,
+      budget: new Budget(),
+      reads: new Latency(),
+      writes: new Latency(),
+      closed: this.#closed.signal,
+      locks: new Set(),
     };
   }
 
   /** Returns a handle for a bucket, without sending a request. */
   bucket(name: string, options: BucketOptions = {}): Bucket {
     return new Bucket(this.#cluster, name, options);
+  }
+
+  /** Returns how many calls and hedges the client has sent. */
+  stats(): Stats {
+    return { ...this.#cluster.budget.stats };
+  }
+
+  /**
+   * Ends all calls, watches and feeds with a ClosedError, releases all locks, and closes the connections.
+   * The signal of each lease aborts first, and its work has one second to stop before the lock is released.
+   */
+  async close(): Promise<void> {
+    this.#closed.abort();
+    await Promise.all(this.#cluster.locks);
+    this.#cluster.transport.close();
+  }
+
+  /** Closes the client at the end of an `await using` block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 }
 
@@ -55,5 +92,5 @@ function parseEndpoint(address: string, secure: boolean): Endpoint {
   }
   if (secure && url.startsWith("http:"))
     throw new RangeError(`endpoint ${url} is plain HTTP, but a token is set; use https`);
-  return { url: new URL(url).href.replace(/\/+$/, ""), failures: 0, suspendedUntil: 0 };
+  return new Endpoint(new URL(url).href.replace(/\/+$/, ""));
 }

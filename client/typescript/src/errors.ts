@@ -43,6 +43,11 @@ export class UnavailableError extends StarlingError {
   override name = "UnavailableError" as const;
 }
 
+/** The client was closed before or during the call. */
+export class ClosedError extends StarlingError {
+  override name = "ClosedError" as const;
+}
+
 /** The credentials could not be obtained, were rejected (401), or lack a permission (403). */
 export class AccessError extends StarlingError {
   override name = "AccessError" as const;
@@ -99,6 +104,8 @@ export class BatchError extends StarlingError {
 export function errorFor(status: number, problem?: Problem, write = false): StarlingError {
   let Kind = StarlingError;
   if ([429, 502, 503, 504].includes(status)) Kind = UnavailableError;
+  else if (problem?.type === "/problems/attempt-refused") Kind = UnavailableError;
+  else if (problem?.type === "/problems/hedge-refused") Kind = UnavailableError;
   else if (status === 401 || status === 403) Kind = AccessError;
   else if (problem?.type === "/problems/condition-failed") Kind = ConditionFailedError;
   else if (problem?.type === "/problems/cursor-expired") Kind = CursorExpiredError;
@@ -106,6 +113,11 @@ export function errorFor(status: number, problem?: Problem, write = false): Star
   const unknown = problem ? (problem.maybe_applied ?? [500, 502, 504].includes(status)) : status >= 500;
   const detail = problem?.detail ?? "The response is not from a Starling node.";
   return new Kind(`${detail} (HTTP ${status})`, { status, problem, maybeApplied: write && unknown });
+}
+
+/** Reports whether the error is a node's response with the named problem type. */
+export function hasProblem(error: unknown, name: string): boolean {
+  return error instanceof StarlingError && error.problem?.type === `/problems/${name}`;
 }
 
 /** Reports a malformed response as a StarlingError. A TypeError would mean that nothing was sent. */

@@ -1,6 +1,8 @@
-import { type Call, MAX_BACKOFF, MAX_RESPONSE_BYTES, now, type Stream } from "./call.js";
+import { type Attempt, MAX_RESPONSE_BYTES } from "./attempt.js";
+import { type Call, MAX_BACKOFF } from "./call.js";
 import { decodeKey } from "./encoding.js";
 import { decoding, errorFor, StarlingError, UnavailableError } from "./errors.js";
+import { now } from "./signals.js";
 import { encode, parseTime, type Value, valueFromDocument } from "./values.js";
 
 const IDLE_TIMEOUT = 20_000; // A node sends a checkpoint at least every 5 seconds.
@@ -41,8 +43,8 @@ export async function* follow(call: Call, path: string, prefix?: string, since?:
     const request = { method: "POST", path, params: { prefix }, headers, body: encode({ since }).body };
     const start = now();
     try {
-      for await (const line of readLines(await call.open(request, IDLE_TIMEOUT))) {
-        call.signal?.throwIfAborted();
+      for await (const line of readLines(await call.openStream(request, IDLE_TIMEOUT))) {
+        call.throwIfAborted();
         const event = decoding(() => decodeEvent(line));
         if (event?.type === "checkpoint") {
           since = event.cursor;
@@ -58,10 +60,10 @@ export async function* follow(call: Call, path: string, prefix?: string, since?:
 }
 
 /** Yields complete lines. A feed has no regular end, so the end of the stream is an error. */
-async function* readLines(stream: Stream): AsyncGenerator<string> {
+async function* readLines(stream: Attempt): AsyncGenerator<string> {
   const decoder = new TextDecoder();
   try {
-    if (!stream.headers.get("content-type")?.startsWith(NDJSON)) throw errorFor(stream.status);
+    if (!stream.head?.headers.get("content-type")?.startsWith(NDJSON)) throw errorFor(stream.head?.status ?? 0);
     for (let partial = ""; partial.length <= MAX_RESPONSE_BYTES;) {
       const chunk = await stream.read(IDLE_TIMEOUT);
       if (!chunk) throw new UnavailableError("the stream was cut off");

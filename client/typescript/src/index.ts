@@ -1,10 +1,11 @@
 /**
- * A client for the Starling key-value store, for Node.js and browsers. It guarantees the following:
+ * A client for the Starling key-value store, for Node.js, Deno, Bun and browsers. It guarantees the following:
  *
  * 1. All attempts of a write carry the same idempotency key, so the write is applied once.
  * 2. `StarlingError.maybeApplied` is false only if no attempt can have been applied.
  * 3. Siblings are merged by the bucket's resolver, or cause a `SiblingsError`.
  * 4. Keys reach the server byte for byte.
+ * 5. Once a write has succeeded, none of its other attempts can undo a later write.
  *
  * @module
  */
@@ -14,6 +15,7 @@ export { Client, type ClientOptions } from "./client.js";
 export {
   AccessError,
   BatchError,
+  ClosedError,
   ConditionFailedError,
   CursorExpiredError,
   LeaseLostError,
@@ -24,6 +26,7 @@ export {
   UnavailableError,
 } from "./errors.js";
 export type { Checkpoint, FeedEvent } from "./feed.js";
+export type { Stats } from "./hedging.js";
 export type { Lease, LockOptions } from "./lease.js";
 export { addToSet, increment, removeField, removeFromSet, setField } from "./operations.js";
 export type { Conditions, Edit, Edits, Operation, Path, PutOptions, Results, WriteOptions } from "./operations.js";

@@ -1,9 +1,11 @@
 // Locks. They use the same protocol as the Go client and `starling lock`, so they exclude each other.
 
-import { Call, type Cluster, now, sleep } from "./call.js";
+import { Call, type Scope } from "./call.js";
+import type { Cluster } from "./cluster.js";
 import { randomId, toJson } from "./encoding.js";
 import {
   AccessError,
+  ClosedError,
   ConditionFailedError,
   LeaseLostError,
   LockedError,
@@ -11,11 +13,14 @@ import {
   UnavailableError,
 } from "./errors.js";
 import type { Routes } from "./routes.js";
+import { now, sleep, waitFor } from "./signals.js";
 
 declare const process: { pid?: number } | undefined;
 
 const MAX_TTL = 2 ** 31 - 1; // A timer with a longer delay fires at once.
 const WALL_CHECK_MS = 100; // Timers can stop while the machine sleeps, so a lease reads the wall clock this often.
+const GRACE_MS = 1000; // After a cancellation, the holder's work or a write in progress has this long to end.
+const CLEANUP_MS = 3000; // After a cancellation, an unavailable cluster delays the exit of the process by this much.
 
 export interface LockOptions {
   /**
@@ -27,7 +32,7 @@ export interface LockOptions {
   waitMs?: number;
   /** A label for the holder. The default is the process ID. */
   owner?: string;
-  /** Stops the wait for the lock. It has no effect once the lock is held. */
+  /** Stops the wait for the lock, and undoes an acquisition in progress. It has no effect once the work has begun. */
   signal?: AbortSignal;
 }
 
@@ -54,6 +59,9 @@ export class Lock implements Lease {
   readonly #ttl: number;
   readonly #validity: number;
   readonly #document: object;
+  readonly #scope: Scope = {};
+  /** The last write that may have acquired the lock. */
+  #acquisition?: Promise<void>;
   #etag = "";
   #deadline = -Infinity;
   #wallDeadline = -Infinity;
@@ -65,8 +73,7 @@ export class Lock implements Lease {
       throw new TypeError("locks do not work in a browser, which can suspend the timers that renew them");
     }
     if (!(ttlMs >= 1000 && ttlMs <= MAX_TTL)) throw new RangeError(`ttlMs is ${ttlMs}; must be 1000 to ${MAX_TTL}`);
-    // Short attempts leave time for other nodes if one hangs.
-    this.#cluster = { ...cluster, attemptTimeoutMs: Math.min(ttlMs / 8, 2000) };
+    this.#cluster = cluster;
     this.#routes = routes;
     this.#key = key;
     this.#ttl = ttlMs;
@@ -80,13 +87,38 @@ export class Lock implements Lease {
     return !this.signal.aborted;
   }
 
-  async acquire({ waitMs = Infinity, signal }: LockOptions): Promise<void> {
+  /** Acquires the lock, runs the work, and releases the lock. */
+  async hold<T>(work: (lease: Lease) => T | Promise<T>, options: LockOptions): Promise<T> {
+    const { locks } = this.#cluster;
+    const acquired = this.#acquire(options);
+    const working = acquired.then(() => work(this));
+    const released = acquired.then(
+      () => this.#releaseAfter(working),
+      () => this.#undoAcquisition(),
+    );
+
+    const done: Promise<void> = Promise.allSettled([released]).then(() => void locks.delete(done));
+    locks.add(done);
+
+    await Promise.allSettled([working]);
+    await acquired; // A cancelled caller does not wait for the acquisition to be undone.
+    await released;
+    return working;
+  }
+
+  #newCall(timeout: number, signal?: AbortSignal, outlivesClient = true): Call {
+    // Short attempts leave time for other nodes if one hangs.
+    const attemptTimeout = Math.min(this.#ttl / 8, 2000);
+    return new Call(this.#cluster, [signal], { timeout, attemptTimeout, outlivesClient, scope: this.#scope });
+  }
+
+  async #acquire({ waitMs = Infinity, signal }: LockOptions): Promise<void> {
     const [key, until] = [this.#key, now() + waitMs];
     for (let seen: string | undefined; ;) {
       let error: StarlingError = new LockedError(`lock "${key}" is held by another client`);
       try {
         const hold = Math.max(0, Math.min(this.#ttl / 2, 30_000, until - now()));
-        const call = new Call(this.#cluster, signal, hold + Math.min(this.#validity, this.#cluster.timeoutMs));
+        const call = this.#newCall(hold + Math.min(this.#validity, this.#cluster.timeoutMs), signal, false);
         const state = await (seen
           ? this.#routes.wait(call, key, seen, hold)
           : this.#routes.run(call, { op: "get", key }));
@@ -94,7 +126,12 @@ export class Lock implements Lease {
           const value = state.result;
           // The key holds this lease's own document if the response to an earlier write was lost.
           if (!value || value.text() === toJson(this.#document)) {
-            await this.#write(value?.etag, this.#validity, signal);
+            // The caller's signal does not cancel the write, because only a finished write can be undone reliably.
+            call.throwIfAborted();
+            this.#acquisition = this.#write(value?.etag, this.#validity);
+            await waitFor(this.#acquisition, Infinity, [signal, this.#cluster.closed]);
+            call.throwIfAborted();
+
             this.#watchClocks();
             void this.#renew();
             return;
@@ -117,11 +154,34 @@ export class Lock implements Lease {
     }
   }
 
+  /** Frees the lock if a failed or cancelled acquisition has taken it. If this fails too, the lease expires. */
+  async #undoAcquisition(): Promise<void> {
+    if (!this.#acquisition) return;
+    await waitFor(Promise.allSettled([this.#acquisition]), GRACE_MS);
+    this.#end();
+
+    const [call, key] = [this.#newCall(CLEANUP_MS), this.#key];
+    const { result } = await this.#routes.run(call, { op: "get", key });
+    if (result?.text() !== toJson(this.#document)) return;
+    await this.#routes.run(call, { op: "delete", key, ifMatch: result.etag });
+  }
+
+  /** Releases the lock when the work ends or the client is closed. */
+  async #releaseAfter(working: Promise<unknown>): Promise<void> {
+    const ended = Promise.allSettled([working]);
+    if (await waitFor(ended, Infinity, [this.#cluster.closed])) return this.#release(this.#cluster.timeoutMs);
+
+    this.#cause = new ClosedError("the client is closed");
+    this.#end();
+    await waitFor(ended, GRACE_MS);
+    return this.#release(CLEANUP_MS);
+  }
+
   /** Ends the lease, and throws if it had been lost. A renewal that arrives later fails its condition. */
-  async release(): Promise<void> {
+  async #release(timeout: number): Promise<void> {
     let held = this.held;
     this.#end();
-    const call = new Call(this.#cluster, undefined, Math.min(this.#validity, this.#cluster.timeoutMs));
+    const call = this.#newCall(Math.min(this.#validity, timeout));
     try {
       await this.#ifFenceMatches((ifMatch) => this.#routes.run(call, { op: "delete", key: this.#key, ifMatch }));
     } catch (error) {
@@ -136,10 +196,10 @@ export class Lock implements Lease {
   }
 
   #pause(signal?: AbortSignal): Promise<void> {
-    return sleep(Math.random() * Math.min(this.#ttl / 8, 1000), signal);
+    return sleep(Math.random() * Math.min(this.#ttl / 8, 1000), signal, this.#cluster.closed);
   }
 
-  async #write(ifMatch: string | undefined, timeout: number, signal?: AbortSignal): Promise<void> {
+  async #write(ifMatch: string | undefined, timeout: number): Promise<void> {
     const [start, wallStart] = [now(), Date.now()]; // A node cannot start the TTL any earlier.
     const put = {
       op: "put",
@@ -149,7 +209,7 @@ export class Lock implements Lease {
       ifMatch,
       ifAbsent: ifMatch === undefined,
     } as const;
-    const written = await this.#routes.run(new Call(this.#cluster, signal, timeout), put);
+    const written = await this.#routes.run(this.#newCall(timeout, this.signal), put);
     this.fence = written.fence;
     this.#etag = written.etag;
     this.#deadline = start + this.#validity;
@@ -166,7 +226,7 @@ export class Lock implements Lease {
       await sleep(this.#deadline - this.#ttl / 2 - now(), this.signal);
       if (!this.held) return;
       try {
-        await this.#ifFenceMatches((etag) => this.#write(etag, this.#deadline - now(), this.signal));
+        await this.#ifFenceMatches((etag) => this.#write(etag, this.#deadline - now()));
         this.#cause = undefined;
       } catch (error) {
         this.#cause = error;

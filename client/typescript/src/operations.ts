@@ -34,7 +34,8 @@ export const increment = (path: Path, delta = 1): Edit => new Edit("increment", 
 
 /** Returns delta, unless JavaScript may have rounded it or would round it in JSON. */
 export function checkDelta(delta: number): number {
-  if (!Number.isSafeInteger(delta)) throw new RangeError(`delta is ${delta}; must be a whole number within ±(2^53 - 1)`);
+  if (!Number.isSafeInteger(delta))
+    throw new RangeError(`delta is ${delta}; must be a whole number within ±(2^53 - 1)`);
   return delta;
 }
 

@@ -1,5 +1,6 @@
+import type { Reply, Request } from "./attempt.js";
 import { runBatch } from "./batch.js";
-import type { Call, Request } from "./call.js";
+import type { Call } from "./call.js";
 import { formatDuration, fromUtf8, percentEncode, randomId } from "./encoding.js";
 import { decoding, StarlingError } from "./errors.js";
 import { checkDelta, type Command, type Outcome, patchDocument, type Results } from "./operations.js";
@@ -40,8 +41,7 @@ export class Routes {
       throw new RangeError(`the key "${key}" cannot be watched or locked, because fetch rewrites its URL`);
     const op = { op: "get", key } as const;
     const wait = etag === UNKNOWN_ETAG ? 1 : Math.max(waitMs, 1);
-    const params = { ...this.params, wait: formatDuration(wait) };
-    const response = await call.send({ ...this.#request(op), params, headers: { "if-none-match": etag }, wait });
+    const response = await call.send({ ...this.#request(op), keys: 0, headers: { "if-none-match": etag }, wait });
     return response.status === 304 ? undefined : (decode(op, response) as Outcome<Results["get"]>);
   }
 
@@ -66,12 +66,13 @@ export class Routes {
       },
       body: content?.body,
       write,
+      keys: 1,
       freshKeys: write && !op.idempotencyKey,
     };
   }
 }
 
-function decode({ op, key }: Command, { status, headers, body }: Awaited<ReturnType<Call["send"]>>): Outcome {
+function decode({ op, key }: Command, { status, headers, body }: Reply): Outcome {
   return decoding(() => {
     const version = writtenFromHeaders(headers);
     if (op === "put" || op === "delete") return { ...version, result: version };

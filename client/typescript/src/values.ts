@@ -1,5 +1,6 @@
 import { fromByteString, fromUtf8, toJson, toUtf8 } from "./encoding.js";
 import { SiblingsError } from "./errors.js";
+import { restoreNumbers } from "./numbers.js";
 
 /** The context that covers no writes. A put with it becomes a sibling of any existing value. */
 export const NO_CONTEXT = "none";
@@ -54,7 +55,7 @@ export class Value implements Written {
     return fromUtf8(this.bytes());
   }
 
-  /** Returns the content, parsed as JSON. The type is not checked. */
+  /** Returns the content, parsed as JSON. The type is not checked, and integers beyond 2^53 are rounded. */
   json<T = unknown>(): T {
     return JSON.parse(this.text());
   }
@@ -75,18 +76,26 @@ export function resolved(value: Value, resolve?: Resolver): Value {
   // The merge must not expire before any of its parts would have.
   const last = Math.max(...siblings.map((sibling) => sibling.expires?.getTime() ?? Infinity));
   const expires = chosen?.expires ?? (last < Infinity ? new Date(last) : undefined);
-  return new Value(encode(merged).body, { ...(chosen ?? latest(siblings)), expires, etag, siblings, partial });
+  return new Value(encode(merged, siblings).body, {
+    ...(chosen ?? latest(siblings)),
+    expires,
+    etag,
+    siblings,
+    partial,
+  });
 }
 
-/** Returns the bytes and the default content type of data. */
-export function encode(data: Data): { body: Uint8Array; type: string } {
+/** Returns the bytes and the default content type of data. Numbers that come from `originals` keep their digits. */
+export function encode(data: Data, originals: readonly Value[] = []): { body: Uint8Array; type: string } {
   if (data == null)
     throw new TypeError(`the value is ${data}; return the new value from the callback, or use delete()`);
   if (data instanceof Value) return { body: data.bytes(), type: data.contentType };
   // The bytes are copied, because all attempts must be equal even if the caller reuses its buffer.
   if (data instanceof Uint8Array) return { body: new Uint8Array(data), type: "application/octet-stream" };
   if (typeof data === "string") return { body: toUtf8(data), type: "text/plain; charset=utf-8" };
-  return { body: toUtf8(toJson(data)), type: "application/json" };
+
+  const texts = originals.map((value) => value.text());
+  return { body: toUtf8(restoreNumbers(toJson(data), texts)), type: "application/json" };
 }
 
 /** The JSON form that siblings, listings, batches and feeds share. */
@@ -136,7 +145,8 @@ export function writtenFromHeaders(headers: Headers): Written {
 export function valueFromResponse(key: string, status: number, headers: Headers, body: Uint8Array): Value {
   const version = writtenFromHeaders(headers);
   const partial_read = headers.get(PARTIAL_HEADER);
-  if (status === 300) return valueFromDocument(key, { ...JSON.parse(fromUtf8(body)), etag: version.etag, partial_read });
+  if (status === 300)
+    return valueFromDocument(key, { ...JSON.parse(fromUtf8(body)), etag: version.etag, partial_read });
   const meta = [...headers]
     .filter(([name]) => name.startsWith(META_HEADER))
     .map(([name, value]) => [name.slice(META_HEADER.length), fromUtf8(fromByteString(value))]);

@@ -2,7 +2,9 @@
 
 import assert from "node:assert/strict";
 import { getEventListeners, once } from "node:events";
+import { createServer } from "node:http";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { AccessError, Client, increment, LeaseLostError, StarlingError, UnavailableError } from "starling-client";
 
 const version = { "x-starling-context": "c", etag: '"1"', "starling-fence": "1" };
@@ -13,7 +15,8 @@ const reply = (status) => new Response(null, { status, headers: version });
 /** Returns a bucket whose requests go to `respond`, and the list of those requests. */
 function open(respond, { resolve, ...options } = {}) {
   const requests = [];
-  const fetch = async (_, request) => {
+  const fetch = async (url, request) => {
+    if (url.endsWith("/healthz")) return reply(200);
     requests.push(request);
     return respond(request);
   };
@@ -145,4 +148,194 @@ test("the timeout and the signal end the wait for a token", async () => {
   setImmediate(() => stop.abort(new Error("stopped")));
   await assert.rejects(open(reply, { token, timeoutMs: 600_000 })[0].watch("k", stop).next(), /stopped/);
   assert.deepEqual(getEventListeners(stop.signal, "abort"), []);
+});
+
+test("an update keeps the digits of numbers that JavaScript rounds", async () => {
+  const [a, b] = ["1234567890123456789", "1234567890123456790"];
+  const update = async (stored, change) => {
+    const [bucket, requests] = open(() => new Response(stored, { headers: version }));
+    await bucket.update("k", (old) => change(old.json()));
+    return Buffer.from(requests[1].body).toString();
+  };
+
+  const fields = `"a":${a},"b":{"c":${b}},"s":"\\":${a}","f":0.10000000000000001`;
+  assert.equal(await update(`{${fields}}`, (old) => ({ ...old, g: 0.1 })), `{${fields},"g":0.1}`);
+  assert.equal(await update(`{"a":${a}}`, (old) => ({ a: 1, moved: old.a })), `{"a":1,"moved":${a}}`);
+  assert.equal(await update(`[1,{"id":${a}}]`, (old) => old.slice(1)), `[{"id":${a}}]`);
+  assert.equal(await update(`[${a},${b}]`, (old) => [...old, 1]), `[${a},${b},1]`);
+  await assert.rejects(
+    update(`[${a},${b}]`, (old) => old.slice(1)),
+    RangeError,
+  );
+});
+
+test("a refusal proves nothing if the runtime's fetch may have resent the write", async (t) => {
+  if (!process.versions.bun) {
+    process.versions.bun = "1.3.0";
+    t.after(() => delete process.versions.bun);
+  }
+  for (const respond of [() => reply(429), () => Promise.reject({ syscall: "connect" })]) {
+    await assert.rejects(open(respond, { timeoutMs: 200 })[0].put("k", "v"), { maybeApplied: true });
+  }
+});
+
+// The remaining tests use real connections.
+
+async function until(condition) {
+  for (const end = Date.now() + 20_000; !condition(); await sleep(5)) assert.ok(Date.now() < end, `${condition}`);
+}
+
+/** Starts a server whose requests go to `respond`, with their index. The client's endpoints differ in their paths. */
+async function serve(t, respond, { paths = [""], ...options } = {}) {
+  const [requests, sockets] = [[], new Set()];
+  const server = createServer((request, response) => {
+    request.resume();
+    for (const [name, value] of Object.entries({ ...version, "x-starling-cluster": "east" }))
+      response.setHeader(name, value);
+    if (request.url.endsWith("/healthz")) response.end();
+    else respond(response, requests.push(request) - 1, request);
+  });
+  server.on("connection", (socket) => sockets.add(socket.on("close", () => sockets.delete(socket))));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+
+  const db = new Client(
+    paths.map((path) => `127.0.0.1:${server.address().port}${path}`),
+    options,
+  );
+  t.after(async () => {
+    await db.close();
+    server.close().closeAllConnections();
+  });
+  return { db, bucket: db.bucket("b"), requests, sockets };
+}
+
+function fail(response, status, name, headers) {
+  response.writeHead(status, { "content-type": "application/problem+json", ...headers });
+  response.end(JSON.stringify({ type: `/problems/${name}`, status }));
+}
+
+function windowOf({ headers }) {
+  const [sent, length] = headers["starling-attempt"].match(/\d+/g).map(Number);
+  return { sent, length, end: sent + length };
+}
+
+test("a write that beats its hedge cancels the hedge, and outlasts its window", async (t) => {
+  let first;
+  const { bucket, requests } = await serve(t, (response, i) => (i ? first.end() : (first = response)));
+  await bucket.put("k", "v");
+
+  const hedge = requests.at(-1);
+  assert.ok(Date.now() >= windowOf(hedge).end);
+  assert.match(hedge.headers["starling-attempt"], /, hedge$/);
+  assert.ok(hedge.headers["idempotency-age"] > 0);
+  assert.equal(hedge.headers["x-starling-cluster"], "east");
+  await until(() => hedge.socket.destroyed);
+});
+
+test("a refused attempt is resent with the node's time and a longer window", async (t) => {
+  const respond = (response, i) =>
+    i ? response.end() : fail(response, 409, "attempt-refused", { "starling-time": 5000 });
+  const { bucket, requests } = await serve(t, respond, { hedging: false, onRetry: assert.fail });
+  await bucket.put("k", "v");
+
+  const [first, second] = requests.map(windowOf);
+  assert.ok(second.sent >= 5000 && second.sent < 15_000 && second.length >= 2 * first.length);
+});
+
+test("a slow endpoint gets no calls until a probe succeeds", async (t) => {
+  let frozen = true;
+  const respond = (response, _, { url }) => (frozen && url.startsWith("/a/")) || response.end();
+  const { bucket, requests } = await serve(t, respond, { paths: ["/a", "/b", "/c", "/d"] });
+  const count = (prefix) => requests.filter(({ url }) => url.startsWith(prefix)).length;
+
+  while (!count("/a/readyz")) await bucket.get("k");
+  const before = count("/a/v1");
+  for (let i = 0; i < 100; i++) await bucket.get("k");
+  assert.ok(count("/a/v1") - before < 10); // On a busy machine, the other endpoints can be slow too.
+
+  frozen = false;
+  while (count("/a/v1") < before + 20) await bucket.get("k");
+});
+
+test("the budget limits hedges", async (t) => {
+  const { db, bucket } = await serve(t, () => {}, { timeoutMs: 3000 });
+  await Promise.allSettled(Array.from({ length: 50 }, () => bucket.get("k")));
+  assert.deepEqual(db.stats(), { calls: 50, hedges: 32 });
+});
+
+test("the runtime does not resend a write whose connection breaks", async (t) => {
+  const respond = (response, i, { socket }) => (i === 1 ? socket.destroy() : response.writeHead(i ? 403 : 204).end());
+  const { bucket } = await serve(t, respond, { hedging: false });
+  await bucket.put("k", "v");
+  await assert.rejects(bucket.put("k", "v"), { status: 403, maybeApplied: true });
+});
+
+test("returning an iterator ends its pending request", async (t) => {
+  const { bucket, requests, sockets } = await serve(t, () => {});
+  for (const iterator of [bucket.watch("k"), bucket.changes(), bucket.keys(), bucket.values()]) {
+    const next = iterator.next();
+    await until(() => requests.pop());
+    await iterator.return();
+    assert.ok((await next).done);
+    await until(() => !sockets.size);
+  }
+});
+
+test("closing the client ends its calls, releases its locks and closes its sockets", async (t) => {
+  const respond = (response, _, { url, method }) =>
+    url.includes("/lock") && response.writeHead(method === "GET" ? 404 : 204).end();
+  const { db, bucket, requests, sockets } = await serve(t, respond, { hedging: false });
+  let lease;
+  const ended = Promise.all([
+    assert.rejects(bucket.watch("k").next(), { name: "ClosedError" }),
+    assert.rejects(bucket.put("k", "v"), { name: "ClosedError", maybeApplied: true }),
+    assert.rejects(
+      bucket.lock("lock", (held) => once((lease = held).signal, "abort")),
+      LeaseLostError,
+    ),
+  ]);
+  await until(() => lease && requests.length >= 4);
+
+  await db.close();
+  assert.equal(requests.at(-1).method, "DELETE");
+  await ended;
+  await until(() => !sockets.size);
+  await assert.rejects(bucket.put("k", "v"), { name: "ClosedError", maybeApplied: false });
+});
+
+test("a cancelled acquisition frees the lock", async (t) => {
+  const stop = new AbortController();
+  let stored;
+  const { bucket, requests } = await serve(t, async (response, _, request) => {
+    if (request.method !== "PUT") return response.writeHead(stored ? 200 : 404).end(stored);
+    [stored] = await once(request, "data");
+    stop.abort(new Error("stopped"));
+  });
+  await assert.rejects(bucket.lock("k", assert.fail, stop), /stopped/);
+  await until(() => requests.at(-1).method === "DELETE");
+});
+
+test("a page may outlast the timeout while data arrives", async (t) => {
+  const trickle = async (response) => {
+    for (let i = 0; i < 25; i++) await sleep(100, response.write(" "));
+    response.end('{"keys":[{"key":"a"}],"complete":true}');
+  };
+  const { bucket } = await serve(t, trickle, { timeoutMs: 2000, attemptTimeoutMs: 1500 });
+  assert.equal((await bucket.keys().next()).value, "a");
+});
+
+test("a watch adapts to a proxy's timeout, and starts over at another cluster", async (t) => {
+  const west = { "x-starling-cluster": "west" };
+  const steps = [
+    (response) => response.end("blue"),
+    (response) => setTimeout(() => response.writeHead(504).end(), 1000),
+    (response) => fail(response, 421, "wrong-cluster", west),
+    (response) => response.writeHead(200, west).end("green"),
+  ];
+  const { bucket, requests } = await serve(t, (response, i) => steps[i](response));
+  const watch = bucket.watch("k");
+  for (const want of ["blue", "green"]) assert.equal((await watch.next()).value.text(), want);
+
+  assert.ok(requests[2].url.match(/wait=(\d+)/)[1] < 15_000);
+  assert.equal(requests[3].headers["if-none-match"], '"0"');
 });

@@ -1,0 +1,183 @@
+// The two ways to send an HTTP request.
+//
+// Servers use node:http, because fetch gives no control over connections. Over HTTP/2, aborting a fetch keeps
+// its connection, so retries and hedges would use a dead connection again. The fetch of Deno and Bun also
+// resends requests without reporting it.
+
+const IDLE_TIMEOUT = 4000; // Proxies commonly close idle connections after 5 seconds or more.
+
+export interface Message {
+  method: string;
+  headers: Headers;
+  body?: Uint8Array;
+}
+
+export interface Head {
+  status: number;
+  headers: Headers;
+}
+
+/** One request and its response. The caller must close it. */
+export interface Exchange {
+  head: Promise<Head>;
+  /** Returns the next chunk of the body, or undefined at its end. */
+  read(): Promise<Uint8Array | undefined>;
+  /** Reports whether a request that ended for this reason may have reached the server. */
+  maybeSent(reason: unknown): boolean;
+  close(): void;
+}
+
+export interface Transport {
+  /** Whether a response may belong to a second copy of the request, which the runtime sent by itself. */
+  resends: boolean;
+  send(url: string, message: Message): Exchange;
+  close(): void;
+}
+
+export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
+
+// The parts of Node's API that are used here. Importing them would break bundlers that build for browsers.
+interface Process {
+  versions?: { node?: string; deno?: string; bun?: string };
+  getBuiltinModule?(name: string): HttpModule;
+}
+
+interface HttpModule {
+  Agent: new (options: object) => { destroy(): void };
+  request(url: string, options: object): ClientRequest;
+}
+
+interface Emitter<Events> {
+  on<Name extends keyof Events>(name: Name, listener: (argument: Events[Name]) => void): void;
+}
+
+interface Socket extends Emitter<{ connect: void; secureConnect: void }> {
+  connecting: boolean;
+}
+
+interface IncomingMessage extends Emitter<{ error: Error }>, AsyncIterable<Uint8Array> {
+  statusCode: number;
+  rawHeaders: string[];
+}
+
+interface ClientRequest extends Emitter<{ socket: Socket; response: IncomingMessage; error: Error }> {
+  reusedSocket: boolean;
+  writableFinished: boolean;
+  end(body?: Uint8Array): void;
+  destroy(): void;
+}
+
+/** Returns the transport for the caller's fetch, or else the best transport of this runtime. */
+export function newTransport(custom?: Fetch): Transport {
+  const { process, navigator } = globalThis as { process?: Process; navigator?: Navigator };
+  const { node, deno, bun } = process?.versions ?? {};
+  const isNode = !!node && !deno && !bun && (!navigator || /^Node\.js/.test(navigator.userAgent));
+
+  // Other runtimes, and earlier versions of these, emulate node:http on top of their fetch.
+  const hasSockets = isNode || isAtLeast(deno, 2, 8) || isAtLeast(bun, 1, 5);
+  if (!custom && hasSockets && process?.getBuiltinModule) {
+    return socketTransport(process.getBuiltinModule("node:http"), process.getBuiltinModule("node:https"));
+  }
+  return fetchTransport(custom ?? ((url, init) => fetch(url, init)), !isNode);
+}
+
+function isAtLeast(version: string | undefined, major: number, minor: number): boolean {
+  const [first, second] = (version ?? "0.0").split(".").map(Number);
+  return first > major || (first === major && second >= minor);
+}
+
+function socketTransport(http: HttpModule, https: HttpModule): Transport {
+  // An agent's timeout closes only idle connections, and idle connections do not keep the process alive.
+  const [plain, secure] = [http, https].map((module) => ({
+    module,
+    agent: new module.Agent({ keepAlive: true, noDelay: true, timeout: IDLE_TIMEOUT }),
+  }));
+
+  return {
+    resends: false,
+    send(url, { method, headers, body }) {
+      const { module, agent } = url.startsWith("https:") ? secure : plain;
+      return socketExchange(module.request(url, { agent, method, headers: Object.fromEntries(headers) }), body);
+    },
+    close() {
+      plain.agent.destroy();
+      secure.agent.destroy();
+    },
+  };
+}
+
+function socketExchange(request: ClientRequest, body?: Uint8Array): Exchange {
+  let connected = false;
+  let complete = false;
+  let chunks: AsyncIterator<Uint8Array, undefined>;
+
+  request.on("socket", (socket) => {
+    // Deno resends a request that fails on a reused socket, even a request that was destroyed on purpose.
+    request.reusedSocket = false;
+    connected ||= !socket.connecting;
+    if (connected) return;
+    socket.on("connect", () => (connected = true));
+    socket.on("secureConnect", () => (connected = true));
+  });
+
+  const response = new Promise<IncomingMessage>((resolve, reject) => {
+    request.on("error", reject);
+    request.on("response", (message) => {
+      message.on("error", reject); // The next read reports the error. Without a listener, it could end the process.
+      chunks = message[Symbol.asyncIterator]();
+      resolve(message);
+    });
+  });
+  request.end(body);
+
+  return {
+    head: response.then(({ statusCode, rawHeaders }) => {
+      const headers = new Headers();
+      for (let i = 0; i < rawHeaders.length; i += 2) headers.append(rawHeaders[i], rawHeaders[i + 1]);
+      return { status: statusCode, headers };
+    }),
+    async read() {
+      const { value } = await chunks.next();
+      complete = !value;
+      return value;
+    },
+    maybeSent: () => connected,
+    close() {
+      if (!complete || !request.writableFinished) request.destroy();
+    },
+  };
+}
+
+function fetchTransport(fetch: Fetch, resends: boolean): Transport {
+  const send = (url: string, message: Message): Exchange => {
+    const controller = new AbortController();
+    let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
+
+    const start = async () => {
+      const response = await fetch(url, {
+        ...(message as RequestInit),
+        signal: controller.signal,
+        cache: "no-store",
+        credentials: "omit",
+        redirect: "manual",
+      });
+      reader = response.body?.getReader();
+      return response;
+    };
+
+    return {
+      head: start(),
+      read: async () => (await reader?.read())?.value,
+      // After a silent resend, a refused connection says nothing about the first copy of the request.
+      maybeSent: (reason) => resends || !failedToConnect(reason),
+      close: () => controller.abort(),
+    };
+  };
+  return { resends, send, close() {} };
+}
+
+function failedToConnect(reason: unknown): boolean {
+  if (reason instanceof AggregateError) return reason.errors.every(failedToConnect);
+  const { syscall, code } = (reason ?? {}) as { syscall?: string; code?: string };
+  return syscall === "connect" || syscall === "getaddrinfo" || code === "UND_ERR_CONNECT_TIMEOUT";
+}
