@@ -291,7 +291,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := a6fbbdfd2bdabda9696c57bc7b2387907ef209c8
+PREVIOUS := 273497c13e48d17a09d05a0fe594205c896872bf
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
