@@ -46,6 +46,8 @@ type forwarder struct {
 	queue      []forwardAttempt
 	asFallback bool
 	fail       *QuorumError
+	// mustNotRetry is true after an unanswered attempt that cannot safely be followed by another.
+	mustNotRetry bool
 }
 
 // A forwardAttempt describes how to send a write to one owner.
@@ -168,7 +170,7 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 		}
 
 		f.fail.Timeout = ctx.Err() != nil
-		if f.fail.Timeout || f.fail.MaybeApplied && !f.plan.Repeatable {
+		if f.fail.Timeout || f.mustNotRetry || f.fail.MaybeApplied && !f.plan.Repeatable {
 			return PutResult{}, f.fail
 		}
 
@@ -240,6 +242,7 @@ func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, e
 	}
 
 	f.fail.MaybeApplied = true
+	f.mustNotRetry = !mayRetry && !f.plan.Logged
 	if mayRetry && !f.plan.Logged { // A late attempt at a logged write finds the retry's note.
 		_ = sleep.For(ctx, time.Until(req.WindowEnd)) // The caller checks ctx.
 

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"starling/internal/clustertest"
+	"starling/internal/rpc"
 	"starling/internal/rpc/rpctest"
 	"starling/store"
 	"starling/store/bucket"
@@ -54,4 +56,32 @@ func TestForwardedWriteMissesItsQuorumDuringRingChange(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The attempt at the last owner has no window. If a retry succeeded under the new ring, that attempt
+// could still arrive and undo a later write.
+func TestUnansweredAttemptWithoutAWindowIsNotRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: datatype.LWW})
+		next := clustertest.StableView(ringOf(t, 5), 1)
+
+		var sent atomic.Int32
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, deliver rpctest.Deliver) error {
+			q, ok := call.Request.(*ForwardRequest)
+			if !ok || sent.Add(1) > 3 {
+				return deliver(ctx, call)
+			}
+			if q.HasWindow {
+				return rpc.ErrNotReady
+			}
+
+			for _, node := range c.nodes {
+				node.replica.SetView(next)
+			}
+			return rpc.ErrUnknown
+		})
+
+		_, err := c.put(c.others("k")[0], putReq("k", "v", Consistency{}))
+		wantQuorumError(t, err, 2, 0, true)
+	})
 }
