@@ -335,9 +335,12 @@ func (c *Coordinator) HandleReplicateBatch(
 // HandleForwardBatch coordinates writes that another node has forwarded. They run as a batch, so
 // their replica requests also share messages.
 func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequest) ([]EntryResult[PutResult], error) {
+	var margin time.Duration
 	if deadline, ok := ctx.Deadline(); ok {
+		margin = min(forwardMargin, time.Until(deadline)/4)
+
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-min(forwardMargin, time.Until(deadline)/4)))
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-margin))
 		defer cancel()
 	}
 
@@ -345,7 +348,9 @@ func (c *Coordinator) HandleForwardBatch(ctx context.Context, reqs []ForwardRequ
 	c.batches.metrics.operations[batchForwarded].Add(float64(len(reqs)))
 	c.runBatch(ctx, c.batches.forwarded, len(reqs), maxOpsPerBatch, func(ctx context.Context, i int, err error) {
 		if err == nil {
-			replies[i].Value, err = c.HandleForward(ctx, reqs[i])
+			req := reqs[i]
+			req.shortenDeadline(margin)
+			replies[i].Value, err = c.HandleForward(ctx, req)
 		}
 		replies[i].Err = err
 	})

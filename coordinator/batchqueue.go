@@ -176,9 +176,9 @@ type requestKind[Q, A any] struct {
 	size func(*Q) int
 	// send executes requests on a node. It returns the results of a non-empty prefix of them.
 	send func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) ([]EntryResult[A], error)
-	// useFirstDeadline gives a message the earliest of its entries' deadlines instead of the
-	// latest.
-	useFirstDeadline bool
+	// shortenDeadline, unless nil, gives a message the earliest of its entries' deadlines instead
+	// of the latest. It adjusts a request to the time that the request loses in this way.
+	shortenDeadline func(q *Q, by time.Duration)
 	// windowBytes, unless 0, is the size of the messages in flight at which a queue stops sending.
 	windowBytes int
 }
@@ -198,7 +198,7 @@ var (
 		size: forwardBytes,
 		send: sendMessage(opForward, forwardMethod, opForwardBatch, forwardBatchMethod),
 		// No forwarded write may be applied after its own deadline; see [ForwardRequest].
-		useFirstDeadline: true,
+		shortenDeadline: (*ForwardRequest).shortenDeadline,
 	}
 	localReads  = &requestKind[object.Ref, struct{}]{send: prefetchRows}
 	localWrites = &requestKind[replica.Write, object.WriteResult]{send: applyWrites}
@@ -501,11 +501,17 @@ func dropExpired[Q, A any](m []*entry[Q, A]) []*entry[Q, A] {
 // roundTrip sends one message, and returns the results of a non-empty prefix of its entries.
 func (q *queue[Q, A]) roundTrip(m []*entry[Q, A]) ([]EntryResult[A], error) {
 	reqs := make([]Q, len(m))
-	deadline := m[0].deadline
+	deadline, shorten := m[0].deadline, q.kind.shortenDeadline
 	for i, e := range m {
 		reqs[i] = e.req
-		if isEarlier(e.deadline, deadline) == q.kind.useFirstDeadline {
+		if isEarlier(e.deadline, deadline) == (shorten != nil) {
 			deadline = e.deadline
+		}
+	}
+
+	for i, e := range m {
+		if shorten != nil && e.deadline.After(deadline) {
+			shorten(&reqs[i], e.deadline.Sub(deadline))
 		}
 	}
 

@@ -38,6 +38,10 @@ func (w *Write) overdue() (by time.Duration, isLate bool) {
 	return max(0, by), by >= 0
 }
 
+// shortenDeadline keeps the end of the request's window in place when its call gets an earlier
+// deadline.
+func (q *ForwardRequest) shortenDeadline(by time.Duration) { q.AfterWindow = max(0, q.AfterWindow-by) }
+
 // checkWindow returns [object.ErrLateAttempt] if the attempt's window has ended.
 func (w *Write) checkWindow() error {
 	if _, isLate := w.overdue(); isLate {

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -142,5 +143,28 @@ func TestRetryCompletesASlowBlindWrite(t *testing.T) {
 		c.Net.SetDelay(0)
 		c.mustPut(owners[1], nextAttempt(put))
 		c.wantOnly(datatype.Siblings, "new")
+	})
+}
+
+// A message has the earliest deadline of its entries. If that moved the windows of the others, their
+// writes would be refused, or backdated to before their calls.
+func TestSharedMessageKeepsTheWindows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := newBatchCluster(t, 5)
+		node, beganMS := c.nodes[c.others("k")[0]], time.Now().UnixMilli()
+		c.refuseOnly(c.owners("k")[1:]...)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		node.RunBatch(ctx, 2, 2, func(ctx context.Context, i int, _ error) {
+			ctx, cancel := context.WithTimeout(ctx, time.Duration(1+10*i)*time.Second)
+			defer cancel()
+
+			res, err := node.Put(ctx, firstAttempt("v", Consistency{}))
+			if err != nil || res.ModifiedMS < beganMS || res.Coordinator != c.owners("k")[0] {
+				t.Errorf("put %d began at %d, and returned %+v, %v", i, beganMS, res, err)
+			}
+		})
 	})
 }
