@@ -55,7 +55,7 @@ type forwardAttempt struct {
 	to ring.NodeID
 	// patience, unless 0, is how long the owner may be silent before the attempt is abandoned.
 	patience time.Duration
-	// isLastResort makes the owner accept the write even if its disk hangs.
+	// isLastResort marks the return to a slow owner, which accepts the write even if its disk hangs.
 	isLastResort bool
 }
 
@@ -152,9 +152,7 @@ func (f *forwarder) mayAbandon(ctx context.Context) bool {
 // run makes the attempts in the queue until one has a final result.
 func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 	for len(f.queue) > 0 {
-		a := f.queue[0]
-		f.queue = f.queue[1:]
-
+		a := f.next(ctx)
 		res, err := f.attempt(ctx, a)
 		switch {
 		case err == nil:
@@ -163,7 +161,7 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 			f.retryLateAttempt(ctx, a, err)
 		case !shouldTryNextOwner(err):
 			return res, err
-		case errors.Is(err, ErrDiskHangs):
+		case errors.Is(err, ErrDiskHangs), err == errAbandoned && !f.asFallback:
 			f.queue = append(f.queue, forwardAttempt{to: a.to, isLastResort: true})
 		default:
 			f.fail.Causes = append(f.fail.Causes, ReplicaError{Node: a.to, Err: err})
@@ -184,6 +182,19 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 		return PutResult{}, f.fail
 	}
 	return f.c.putAsFallback(ctx, f.ref, f.pl, f.req, f.plan)
+}
+
+// next removes the next attempt from the queue. Once the write has left a slow owner, next prefers
+// an owner that is certainly not frozen.
+func (f *forwarder) next(ctx context.Context) forwardAttempt {
+	if f.fail.MaybeApplied || f.queue[len(f.queue)-1].isLastResort {
+		patience := f.c.patience(f.pl.Owners)
+		moveFirstToFront(f.queue, func(a forwardAttempt) bool { return f.c.respondsToPing(ctx, a.to, patience) })
+	}
+
+	a := f.queue[0]
+	f.queue = f.queue[1:]
+	return a
 }
 
 // retryLateAttempt handles an attempt that missed the window which this node had chosen. If that

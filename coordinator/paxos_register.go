@@ -187,7 +187,12 @@ func (c *Coordinator) decideAtOwner(
 	moveToEnd(order[:numUsable], func(i int) bool { return c.isSlow(pl.Owners[i], patience) })
 	order = slices.DeleteFunc(order, func(i int) bool { return i == self })
 
-	for n, i := range order {
+	for n := range order {
+		if req.MayDecline { // The previous owner may only have been slow.
+			moveFirstToFront(order[n:], func(i int) bool { return c.respondsToPing(ctx, pl.Owners[i], patience) })
+		}
+
+		i := order[n]
 		req.MayDecline = n == 0 && numUsable > votesNeeded(pl)
 		d, err := c.proposeAt(ctx, pl.Owners[i], req, len(order)-n, patience)
 		if err == nil || !shouldTryNextOwner(err) {

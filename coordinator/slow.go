@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"starling/coordinator/breaker"
+	"starling/internal/rpc"
 	"starling/ring"
 )
 
@@ -111,6 +112,29 @@ func (c *Coordinator) cancelIfSilent(
 	}
 
 	return time.AfterFunc(patience, check).Stop
+}
+
+// respondsToPing reports whether a node is usable and responds within patience. A request checks
+// this before it moves away from a slow owner, which may itself be waiting for the next owner.
+func (c *Coordinator) respondsToPing(ctx context.Context, id ring.NodeID, patience time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	return id == c.self || c.isUsable(id) && rpc.Ping(ctx, c.opts.Peers, id) == nil
+}
+
+// moveFirstToFront moves the first matching element, if there is one, to the front of list. It does
+// not call matches if there is no choice.
+func moveFirstToFront[T any](list []T, matches func(T) bool) {
+	if len(list) < 2 {
+		return
+	}
+
+	if i := slices.IndexFunc(list, matches); i > 0 {
+		first := list[i]
+		copy(list[1:], list[:i])
+		list[0] = first
+	}
 }
 
 // A diskMonitor measures how long the store's oldest operation has been blocked. It counts ticks

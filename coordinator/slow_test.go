@@ -1,12 +1,18 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"starling/internal/clustertest"
+	"starling/internal/rpc"
+	"starling/internal/rpc/rpctest"
+	"starling/internal/sleep"
+	"starling/ring"
+	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -101,5 +107,72 @@ func TestWriteWaitsIfAllDisksHang(t *testing.T) {
 			t.Fatalf("the put failed (every owner declined: %v): %v", errors.Is(err, ErrDiskHangs), err)
 		}
 		synctest.Wait()
+	})
+}
+
+// delayForwards delays the requests that are forwarded to one owner.
+func (c *cluster) delayForwards(to ring.NodeID, d time.Duration) {
+	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+		isForward := call.Method == forwardMethod.Endpoint || call.Method == proposeMethod.Endpoint
+		if isForward && call.To == to && sleep.For(ctx, d) != nil {
+			return rpc.ErrUnknown
+		}
+		return next(ctx, call)
+	})
+}
+
+// The first owner can be silent only because its own read is waiting for the frozen second owner.
+func TestForwardDoesNotMoveToAFrozenOwner(t *testing.T) {
+	for _, mode := range []datatype.Mode{datatype.Map, datatype.Linearizable} {
+		t.Run(mode.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				properties := bucket.Properties{Mode: mode}
+				cons := Consistency{}.WithBucketDefaults(properties)
+				c := newCluster(t, 5, nil).inMode(properties)
+				c.reportAllAlive.Store(true)
+				c.delayForwards(c.owners("k")[0], 2*minPatience)
+				c.setFault(c.owners("k")[1], hung)
+
+				wantDelay(t, 4*minPatience, func() {
+					if at := c.others("k")[0]; mode == datatype.Map {
+						c.mustPut(at, firstAttempt(`{"a":1}`, cons))
+					} else {
+						c.wantValues(at, GetRequest{Key: "k", Consistency: cons})
+					}
+				})
+			})
+		})
+	}
+}
+
+func TestForwardReturnsToASlowOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: datatype.Map})
+		owners := c.owners("k")
+		c.delayForwards(owners[0], 2*minPatience)
+		c.failWrites(owners[1], store.ErrDiskFull, false)
+		c.failWrites(owners[2], store.ErrDiskFull, false)
+
+		put := firstAttempt(`{"a":1}`, Consistency{W: 1})
+		put.WindowEnd = time.Time{}
+		c.mustPut(c.others("k")[0], put)
+	})
+}
+
+func TestSlowDisksArePreferredToAFrozenOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSyncedCluster(t, 3).inMode(counting)
+		owners := c.owners("k")
+		c.mustPut(owners[0], addReq("k", 1))
+		synctest.Wait()
+
+		c.setFault(owners[2], hung)
+		for _, id := range owners[:2] {
+			time.AfterFunc(4*diskPatience, c.stores[id].HoldSyncs())
+		}
+
+		c.startPut(owners[0], addReq("k", 1))
+		time.Sleep(3 * diskPatience)
+		wantDelay(t, 2*diskPatience, func() { c.mustPut(owners[0], addReq("k", 1)) })
 	})
 }
