@@ -97,7 +97,7 @@ func TestLateAttemptDoesNotUndoALaterWrite(t *testing.T) {
 
 				c.mustPut(at, putReq("k", "new", Consistency{}))
 
-				if err := <-attempt; errors.Is(err, object.ErrLateAttempt) != (stall >= serialFactor*minPatience) {
+				if err := <-attempt; errors.Is(err, object.ErrLateAttempt) != (stall >= forwardWindow) {
 					t.Errorf("the first attempt returned %v", err)
 				}
 

@@ -15,6 +15,7 @@ import (
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/datatype/crdt"
 )
 
 // wantDelay fails if f takes longer than limit in the test's virtual time.
@@ -174,5 +175,23 @@ func TestSlowDisksArePreferredToAFrozenOwner(t *testing.T) {
 		c.startPut(owners[0], addReq("k", 1))
 		time.Sleep(3 * diskPatience)
 		wantDelay(t, 2*diskPatience, func() { c.mustPut(owners[0], addReq("k", 1)) })
+	})
+}
+
+// A second attempt would find the key deleted by the first, and reply that it did not exist.
+func TestSlowDeleteCommandReportsItsEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSyncedCluster(t, 5).inMode(bucket.Properties{Mode: datatype.Redis})
+		at := c.others("k")[0]
+		c.mustPut(at, editReq(incrementCell))
+		synctest.Wait()
+
+		for _, id := range c.owners("k") {
+			time.AfterFunc(2*serialFactor*minPatience, c.stores[id].HoldSyncs())
+		}
+
+		if res := c.mustPut(at, editReq(crdt.Edit{Verb: crdt.Delete})); res.Edited.N != 1 {
+			t.Errorf("DEL returned %d, want 1", res.Edited.N)
+		}
 	})
 }
