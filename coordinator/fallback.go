@@ -71,6 +71,13 @@ func (s *fallbackNodes) next() (ring.NodeID, bool) {
 	return id, true
 }
 
+// putBack makes a fallback that has not voted available again, after all others.
+func (s *fallbackNodes) putBack(id ring.NodeID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.nodes = append(s.nodes, id)
+}
+
 // count returns the number of fallbacks left.
 func (s *fallbackNodes) count() int {
 	s.mu.Lock()
@@ -108,10 +115,11 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 
 	req := ReplicateRequest{Ref: p.ref, PlacementHash: p.pl.Hash, Object: o, HintFor: p.replicas[i]}
 	var full ReplicaError
+	mayAbandon := p.fallbacks.count() > 1 && o.Size() <= maxAbandonedBytes
+
 	for id, ok := p.fallbacks.next(); ok; id, ok = p.fallbacks.next() {
-		attemptCtx, cancel := context.WithTimeout(ctx, hintTimeout)
-		_, err := p.c.replicate(attemptCtx, id, req)
-		cancel()
+		err := p.sendHint(ctx, id, req, mayAbandon)
+		mayAbandon = false
 
 		if err == nil {
 			p.c.metrics.hintsPlaced.Inc()
@@ -131,6 +139,23 @@ func (p *put) placeHint(ctx context.Context, i int, o object.Object) {
 		}
 	}
 	p.storeHintLocally(i, o, full)
+}
+
+// sendHint sends a hint to one fallback. If mayAbandon is true and the fallback falls silent,
+// sendHint returns early and keeps the fallback as a last resort.
+func (p *put) sendHint(ctx context.Context, to ring.NodeID, req ReplicateRequest, mayAbandon bool) error {
+	ctx, cancel := context.WithTimeout(ctx, hintTimeout)
+	defer cancel()
+
+	if mayAbandon {
+		defer p.c.afterSilence(ctx, to, p.c.patience(p.pl.Owners), cancel)()
+	}
+
+	_, err := p.c.replicate(ctx, to, req)
+	if err != nil && ctx.Err() == context.Canceled {
+		p.fallbacks.putBack(to)
+	}
+	return err
 }
 
 // storeHintLocally stores the hint for replica i on this node. If a fallback rejected the hint for

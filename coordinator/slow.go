@@ -99,13 +99,22 @@ func moveToEnd[T any](list []T, matches func(T) bool) (others int) {
 func (c *Coordinator) cancelIfSilent(
 	ctx context.Context, cancel context.CancelFunc, id ring.NodeID, patience time.Duration,
 ) (stop func() bool) {
+	return c.afterSilence(ctx, id, patience, func() {
+		c.metrics.abandoned.Inc()
+		cancel()
+	})
+}
+
+// afterSilence is like cancelIfSilent, but calls f and does not count an abandoned forward.
+func (c *Coordinator) afterSilence(
+	ctx context.Context, id ring.NodeID, patience time.Duration, f func(),
+) (stop func() bool) {
 	var check func()
 	check = func() {
 		switch silence, _ := c.responsiveness(id); {
 		case ctx.Err() != nil:
 		case silence >= patience:
-			c.metrics.abandoned.Inc()
-			cancel()
+			f()
 		default:
 			time.AfterFunc(patience-silence, check)
 		}

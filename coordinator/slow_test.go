@@ -195,3 +195,15 @@ func TestSlowDeleteCommandReportsItsEffect(t *testing.T) {
 		}
 	})
 }
+
+func TestHintLeavesASilentFallback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).withHints()
+		owners := c.owners("k")
+		c.reportAllAlive.Store(true)
+		c.setFault(c.nodes[owners[0]].selectFallbacks(c.latest, c.placement("k"), true)[0], hung)
+		c.setFault(owners[2], refused)
+
+		wantDelay(t, minPatience, func() { c.mustPut(owners[0], putReq("k", "v", Consistency{W: 3})) })
+	})
+}
