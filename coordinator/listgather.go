@@ -42,6 +42,8 @@ type listRound struct {
 	causes     []ReplicaError
 	droppedErr error // set if a node reports that the bucket was dropped
 	timedOut   bool
+	// patience follows the duration of the slowest scan so far. It is 0 before the first reply.
+	patience time.Duration
 }
 
 // listPart tracks the progress of one partition within a round.
@@ -49,8 +51,7 @@ type listPart struct {
 	pl   ring.Placement
 	need int // number of owners that must respond
 	// tried is a bit set of the owners that were queried, and responded is the number that replied.
-	// slow counts the outstanding requests that have taken longer than listSlowAfter, and fast
-	// counts the others.
+	// slow counts the outstanding requests that are overdue, and fast counts the others.
 	tried                 uint64
 	responded, fast, slow int
 	// lookups is the number of times that the placement was looked up again after a rejection.
@@ -133,7 +134,7 @@ func (g *listRound) run(ctx context.Context) error {
 	defer cancel() // Cancel the calls that are no longer needed.
 
 	g.l.c.hedges.earn()
-	slow := time.NewTicker(listSlowAfter / 4)
+	slow := time.NewTicker(minPatience)
 	defer slow.Stop()
 
 	for {
@@ -306,10 +307,17 @@ func (g *listRound) execute(ctx context.Context, call *listCall, req ScanRequest
 	}
 }
 
+// isOverdue reports whether call has taken listSlowAfter, or whether its node is silent and has
+// taken much longer than the others.
+func (g *listRound) isOverdue(call *listCall, now time.Time) bool {
+	elapsed := now.Sub(call.began)
+	return elapsed >= listSlowAfter || g.patience > 0 && elapsed >= g.patience && g.l.c.isSilent(call.node)
+}
+
 // hedge marks overdue calls as slow, so that their partitions are also requested from other owners.
 func (g *listRound) hedge(now time.Time) {
 	for _, call := range g.inFlight {
-		if call.slow || now.Sub(call.began) < listSlowAfter {
+		if call.slow || !g.isOverdue(call, now) {
 			continue
 		}
 		if !g.l.c.hedges.spend() {
@@ -368,6 +376,7 @@ func (g *listRound) report(call *listCall) {
 	}
 
 	if responded {
+		g.patience = max(g.patience, minPatience, slowFactor*time.Since(call.began))
 		g.addRows(&call.reply)
 		g.reassignRejected(call)
 	}

@@ -207,3 +207,15 @@ func TestHintLeavesASilentFallback(t *testing.T) {
 		wantDelay(t, minPatience, func() { c.mustPut(owners[0], putReq("k", "v", Consistency{W: 3})) })
 	})
 }
+
+func TestListingLeavesASilentOwner(t *testing.T) {
+	for frozen := 1; frozen < 3; frozen++ {
+		synctest.Test(t, func(t *testing.T) {
+			c := newListCluster(t, 3, nil)
+			c.reportAllAlive.Store(true)
+			c.setFault(c.IDs[frozen], hung)
+
+			wantDelay(t, minPatience, func() { c.listAll(c.IDs[0], ListRequest{Limit: 10}) })
+		})
+	}
+}
