@@ -33,12 +33,14 @@ func TestForwardLeavesASilentOwner(t *testing.T) {
 	for mode, limit := range map[datatype.Mode]time.Duration{
 		datatype.Siblings: minPatience,
 		datatype.LWW:      minPatience,
-		datatype.Map:      3 * minPatience, // The second owner's read must be hedged too.
+		datatype.Map:      3 * minPatience, // The reads of both other owners must be hedged too.
 		datatype.Redis:    (serialFactor + 2) * minPatience,
 	} {
 		t.Run(mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: mode})
+				// Reads take no virtual time, so they have no latency from which to derive a hedge delay.
+				c := newCluster(t, 5, func(o *Options) { o.SlowAfter = minPatience })
+				c.inMode(bucket.Properties{Mode: mode})
 				c.reportAllAlive.Store(true)
 				c.setFault(c.owners("k")[0], hung)
 
