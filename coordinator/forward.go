@@ -56,7 +56,8 @@ type forwardAttempt struct {
 	to ring.NodeID
 	// patience, unless 0, is how long the owner may be silent before the attempt is abandoned.
 	patience time.Duration
-	// isLastResort marks the return to a slow owner, which accepts the write even if its disk hangs.
+	// isLastResort marks the return to a slow owner, which accepts the write even if its disk
+	// hangs.
 	isLastResort bool
 }
 

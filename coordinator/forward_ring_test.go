@@ -58,8 +58,8 @@ func TestForwardedWriteMissesItsQuorumDuringRingChange(t *testing.T) {
 	}
 }
 
-// The attempt at the last owner has no window. If a retry succeeded under the new ring, that attempt
-// could still arrive and undo a later write.
+// The attempt at the last owner has no window. If a retry succeeded under the new ring, that
+// attempt could still arrive and undo a later write.
 func TestUnansweredAttemptWithoutAWindowIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: datatype.LWW})

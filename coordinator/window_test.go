@@ -146,8 +146,8 @@ func TestRetryCompletesASlowBlindWrite(t *testing.T) {
 	})
 }
 
-// A message has the earliest deadline of its entries. If that moved the windows of the others, their
-// writes would be refused, or backdated to before their calls.
+// A message has the earliest deadline of its entries. If that moved the windows of the others,
+// their writes would be refused, or backdated to before their calls.
 func TestSharedMessageKeepsTheWindows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newBatchCluster(t, 5)
