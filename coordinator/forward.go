@@ -111,6 +111,7 @@ func (f *forwarder) planAttempts(ctx context.Context) {
 
 	patience := scalePatience(c.patience(owners), f.plan)
 	numResponsive := moveToEnd(order[:numUsable], func(i int) bool { return f.avoids(owners[i], patience) })
+	moveToEnd(order[numResponsive:numUsable], func(i int) bool { return c.isSilent(owners[i]) })
 
 	f.queue = make([]forwardAttempt, len(order))
 	for n, i := range order {

@@ -74,10 +74,11 @@ func (c *Coordinator) patience(owners []ring.NodeID) time.Duration {
 	return max(minPatience, slowFactor*fastest)
 }
 
-// isSlow reports whether a peer's silence or latency has reached patience.
+// isSlow reports whether a peer is silent, or its latency has reached patience. The limit on
+// silence is fixed, because a frozen owner delays the others and so raises the patience.
 func (c *Coordinator) isSlow(id ring.NodeID, patience time.Duration) bool {
 	silence, latency := c.responsiveness(id)
-	return max(silence, latency) >= patience
+	return silence >= minPatience || latency >= patience
 }
 
 // moveToEnd moves the matching elements to the end of list, keeps the order of both groups, and
