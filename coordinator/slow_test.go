@@ -38,10 +38,7 @@ func TestForwardLeavesASilentOwner(t *testing.T) {
 	} {
 		t.Run(mode.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				// Reads take no virtual time, so they have no latency from which to derive a hedge
-				// delay.
-				c := newCluster(t, 5, func(o *Options) { o.SlowAfter = minPatience })
-				c.inMode(bucket.Properties{Mode: mode})
+				c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: mode})
 				c.reportAllAlive.Store(true)
 				c.setFault(c.owners("k")[0], hung)
 

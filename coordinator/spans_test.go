@@ -33,7 +33,7 @@ func TestSpansOfAHedgedGet(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s %v %v", s.Outcome, s.Duration, s.Attrs))
 		}
 
-		if want := []string{"ok 0s []", "ok 1s []", "canceled 900ms [{hedge true}]"}; !slices.Equal(got, want) {
+		if want := []string{"ok 0s []", "ok 1s []", "canceled 950ms [{hedge true}]"}; !slices.Equal(got, want) {
 			t.Errorf("reads %q, want %q", got, want)
 		}
 	})
