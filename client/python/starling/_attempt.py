@@ -41,7 +41,7 @@ class Request:
     wait: float = 0  # How long the node may hold the request.
     bucket: str = ""  # The path of the bucket, if the request names its keys. A listing does not.
     operations: int = 1
-    probe: bool = False  # Any response counts as success.
+    probe: bool = False  # Any response counts as success, except a proxy's temporary error.
     stream: bool = False  # The caller reads the body.
 
     @property
@@ -107,7 +107,7 @@ class Attempt:
         """Return the monotonic time after which the node can no longer order this write."""
         # A later response may have shown that the attempt overestimated the node's clock.
         lead = self._offset - self.cluster.clock_offset(self.endpoint)
-        return self.start + self.window + (lead if 0 < lead <= MAX_CLOCK_LEAD else 0) + 0.001
+        return self.start + self.window + min(max(lead, 0), MAX_CLOCK_LEAD) + 0.001
 
     async def run(self) -> None:
         streaming = False
@@ -227,8 +227,7 @@ class Attempt:
         error = error_for(response.status, _problem(response), write=self.request.write)
         if self.endpoint.proxy and not error.problem:
             error.args = (f"{self.endpoint}: {error.args[0]}",)
-        if error.status == 429 or has_type(error, "/problems/overloaded"):
-            self.cluster.budget.record_overload()
+        self.cluster.budget.record_error(error)
 
         with suppress(ValueError):
             self.retry_after = int(response.headers.get("retry-after", 0))
@@ -310,7 +309,7 @@ def _encode_header(name: str, value: str) -> tuple[bytes, bytes]:
 
 def _is_success(request: Request, response: Response) -> bool:
     if request.probe:
-        return True
+        return CLUSTER_HEADER in response.headers or response.status not in (429, 502, 503, 504)
     if response.status == 404:  # A 404 without a context is for an unknown path, not an absent key.
         return not request.write and "x-starling-context" in response.headers
     return response.status <= 300 or (response.status == 304 and request.wait > 0)

@@ -43,13 +43,12 @@ async def run_batch(call: Call, request: Request, ops: Sequence[Operation]) -> t
             for i in pending:
                 results[i] = copy.copy(error)
             retry = []
-        if any(results[i].maybe_applied for i in retry):
-            call.record_unknown_outcome()
         for i in pending:
             if isinstance(result := results[i], StarlingError):
                 if not isinstance(ops[i], Get) and (result.maybe_applied or call.maybe_applied):
                     unknown.add(i)
                 result.maybe_applied = i in unknown and not isinstance(result, ConditionFailedError)
+        call.record_operation_errors([results[i] for i in retry])
         if unavailable := [i for i in retry if not _was_omitted(results[i])]:
             if not await call.wait_to_retry(results[unavailable[0]]):
                 break

@@ -169,7 +169,6 @@ class Call:
                 attempt = await race.next_finished(delay + 0.001 if hedgeable else None)
                 if not attempt:
                     if race.is_silent() and self._cluster.budget.allows_hedge() and self._has_time(0):
-                        self._cluster.budget.record_hedge()
                         hedgeable = self._start_hedge(race, request, self._hedge_endpoint(race.endpoints))
                         delay *= 2  # If all nodes are slow, a hedge needs time to finish.
                     continue
@@ -186,7 +185,7 @@ class Call:
                 elif not isinstance(attempt.error, UnavailableError):
                     hedgeable = False  # Another node would reject the request too.
                 elif race.running and has_type(attempt.error, ATTEMPT_REFUSED):
-                    if self._widen_window(attempt) and attempt.hedge:
+                    if self._widen_window(attempt) and attempt.hedge and self._cluster.budget.allows_hedge():
                         hedgeable = self._start_hedge(race, request, attempt.endpoint)
             return result
         finally:
@@ -195,6 +194,7 @@ class Call:
 
     def _start_hedge(self, race: _Race, request: Request, endpoint: Endpoint) -> bool:
         """Start a hedge, which replaces any earlier hedge. Return False if there is no token to send."""
+        self._cluster.budget.record_hedge()
         if len(race.running) > 1:
             self.record_unknown_outcome(race.abort_newest())
         try:
@@ -255,9 +255,8 @@ class Call:
         if attempt.error and isinstance(attempt.error.__cause__, httpx.ReadTimeout):
             self._timeouts += 1
 
-    def record_unknown_outcome(self, attempt: Attempt | None = None) -> None:
-        """Record that an attempt, by default the last, may have been applied. Later attempts are retries."""
-        attempt = attempt or self._last
+    def record_unknown_outcome(self, attempt: Attempt) -> None:
+        """Record that an attempt may have been applied. Later attempts are retries."""
         if not attempt.request.write:
             return
 
@@ -265,6 +264,13 @@ class Call:
         self._began = attempt.start if self._began is None else min(self._began, attempt.start)
         if attempt.has_window:
             self._unknown.append(attempt)
+
+    def record_operation_errors(self, errors: list[StarlingError]) -> None:
+        """Record the errors in the last response to a batch."""
+        for error in errors:
+            self._cluster.budget.record_error(error)
+        if any(error.maybe_applied for error in errors):
+            self.record_unknown_outcome(self._last)
 
     def forget_write(self) -> None:
         """Prepare for a write with a new idempotency key."""

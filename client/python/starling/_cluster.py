@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 import httpx
 
+from ._errors import StarlingError, has_type
 from ._io import IO
 
 # All times are in seconds.
@@ -109,8 +110,9 @@ class Budget:
         self.hedges += 1
         self.tokens -= 1
 
-    def record_overload(self) -> None:
-        self.paused_until = time.monotonic() + 1
+    def record_error(self, error: StarlingError) -> None:
+        if error.status == 429 or has_type(error, "/problems/overloaded"):
+            self.paused_until = time.monotonic() + 1
 
     def allows_hedge(self) -> bool:
         return self.tokens >= 1 and time.monotonic() >= self.paused_until

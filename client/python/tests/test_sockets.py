@@ -80,6 +80,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
         if self.path.startswith(node.frozen):
             self.hang()
+        elif node.bad_gateways:
+            node.bad_gateways -= 1
+            self.wfile.write(b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n")
         elif node.script and not is_probe:
             node.script.pop(0)(self)
         elif "/locks/" in self.path:
@@ -133,6 +136,7 @@ class Node(http.server.ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.connections, self.requests, self.script, self.headers = set(), [], [], {}
         self.frozen, self.lock, self.skew_ms = (), b"", 0
+        self.bad_gateways = 0  # This many requests get a balancer's error instead of a node's response.
 
 
 def window_of(request):
@@ -210,6 +214,30 @@ class BlockingCallTest(NodeTest):
             self.result(self.connect(timeout=0.95).put("k", bytes(70_000)))
         self.assertTrue(raised.exception.maybe_applied)
 
+    def test_the_wait_for_a_window_allows_for_a_clock_that_is_ahead(self):
+        self.node.script, self.node.skew_ms = [Handler.disconnect], -2000
+        self.result(self.connect(hedging=False).put("k", "v"))
+        self.assertGreater(time.time() * 1000 - 2000, sum(window_of(self.node.requests[0])))
+
+    def test_the_first_write_names_its_cluster_after_an_error_of_a_balancer(self):
+        self.node.bad_gateways = 1
+        self.result(self.connect(hedging=False).put("k", "v"))
+        self.assertEqual(self.node.requests[0].headers.get("x-starling-cluster"), "east")
+
+    def test_the_operations_of_a_batch_fail_separately(self):
+        def results(*statuses):
+            docs = [{"status": status, "problem": {"status": status}, "context": "c"} for status in statuses]
+            return lambda h: h.respond(200, json.dumps({"results": docs}).encode())
+
+        self.node.script = [results(403, 504, 429), results(204, 204)]
+        with self.assertRaises(starling.BatchError) as raised:
+            self.result(self.connect(hedging=False).batch([starling.Put(key, "v") for key in "abc"]))
+
+        with self.subTest("a rejected write was not applied"):
+            self.assertFalse(raised.exception.results[0].maybe_applied)
+        with self.subTest("an overload suspends hedging"):
+            self.assertGreater(self.db._cluster.budget.paused_until, 0)
+
     def test_a_refusal_corrects_the_clock_and_widens_the_window(self):
         self.node.script, self.node.skew_ms = [Handler.refuse], 3_600_000
         self.result(self.connect(hedging=False).put("k", "v"))
@@ -252,6 +280,16 @@ class AsyncCallTest(BlockingCallTest):
         self.db = starling.AsyncClient(endpoints or self.node.url, **options)
         return self.db.bucket("b")
 
+    def test_a_refused_hedge_is_resent_only_within_the_budget(self):
+        bucket = self.connect(attempt_timeout=1)
+        self.result(bucket.get("k"))
+        self.db._cluster.budget.tokens = 1
+        self.node.script = [Handler.hang, Handler.refuse]
+        self.result(bucket.put("k", "v"))
+
+        attempts = [request.headers.get("starling-attempt", "") for request in self.node.requests]
+        self.assertEqual(sum("hedge" in attempt for attempt in attempts), 1)
+
 
 class PolicyTest(unittest.TestCase):
     def test_the_delay_rises_only_if_most_nodes_are_slow(self):
@@ -273,7 +311,7 @@ class PolicyTest(unittest.TestCase):
         self.assertAlmostEqual(budget.hedges, HEDGE_BURST + 50, delta=1)
 
         budget = Budget()
-        budget.record_overload()
+        budget.record_error(starling.UnavailableError("busy", status=429))
         self.assertFalse(budget.allows_hedge())
 
 
