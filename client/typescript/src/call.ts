@@ -32,7 +32,6 @@ const MIN_PROXY_TIMEOUT = 900;
 const [SLOW, SUSPENDED, TRIED] = [1, 2, 4];
 
 const IDENTIFY: Request = { method: "GET", path: "/healthz", params: {} };
-const HEDGE_REFUSED = { type: "/problems/hedge-refused", status: 409, detail: "The bucket does not allow hedges." };
 
 /** What the calls of one watch, listing or lock share. */
 export interface Scope {
@@ -114,7 +113,8 @@ export class Call {
         this.throwIfAborted();
         if (!(error instanceof StarlingError)) throw error;
 
-        // An error response says more than a later connection failure.
+        // An error response says more than a later connection failure, unless it only refused an attempt.
+        if (hasProblem(reported, "attempt-refused")) reported = undefined;
         if (error.status || !reported?.status || reported.name !== error.name) reported = error;
         if (await this.waitToRetry(error)) continue;
 
@@ -327,8 +327,6 @@ export class Call {
       const took = now() - attempt.start;
       const body = await attempt.readAll(this.#attemptTimeout + SLACK, request.isPage ? Infinity : this.#deadline);
 
-      // A batch has status 200 even if the node has refused all of its writes.
-      if (attempt.isHedge && head.headers.has("starling-hedge")) throw attempt.errorFor(409, HEDGE_REFUSED);
       if (isSmall(request) && !isConditional(request)) this.#latency(request).record(attempt.endpoint, took);
       return { ...head, body };
     } catch (error) {

@@ -242,6 +242,21 @@ test("a refused attempt is resent with the node's time and a longer window", asy
   assert.ok(second.sent >= 5000 && second.sent < 15_000 && second.length >= 2 * first.length);
 });
 
+test("the wait for a window allows for a clock that is ahead", async (t) => {
+  const nodeTime = () => Date.now() - 1500;
+  const respond = (response, i, { socket }) =>
+    i ? response.writeHead(204, { "starling-time": nodeTime() }).end() : socket.destroy();
+  const { bucket, requests } = await serve(t, respond, { hedging: false });
+  await bucket.put("k", "v");
+  assert.ok(nodeTime() >= windowOf(requests[0]).end);
+});
+
+test("a refusal does not hide why later attempts failed", async (t) => {
+  const respond = (response, i, { socket }) => (i ? socket.destroy() : fail(response, 409, "attempt-refused"));
+  const { bucket } = await serve(t, respond, { hedging: false, timeoutMs: 2000 });
+  await assert.rejects(bucket.put("k", "v"), { name: "UnavailableError", status: 0 });
+});
+
 test("a slow endpoint gets no calls until a probe succeeds", async (t) => {
   let frozen = true;
   const respond = (response, _, { url }) => (frozen && url.startsWith("/a/")) || response.end();
