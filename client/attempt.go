@@ -260,8 +260,7 @@ func (c *Client) runAttempt(ctx context.Context, k *call, t *attempt) {
 			}
 		})()
 	}
-	if err := c.identifyCluster(k, t); err != nil {
-		t.out = c.classifyTransportError(ctx, k, t, err, false)
+	if t.out = c.identifyCluster(ctx, k, t); t.out.err != nil {
 		return
 	}
 

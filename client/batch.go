@@ -126,6 +126,9 @@ func (c *Client) Batch(ctx context.Context, bucket string, ops []Op, o *BatchOpt
 			b.failPending(err, round)
 			return b.results, err
 		}
+		if round == 1 { // Close lets a call in progress finish.
+			ctx = context.WithValue(ctx, cleanupKey{}, true)
+		}
 		if len(b.pending) > 0 && !b.waitForNextRound(ctx, round) {
 			break
 		}

@@ -350,3 +350,27 @@ func TestBatchReportsWritesOfEarlierRequests(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchInProgressOutlastsClose(t *testing.T) {
+	bodies := make(chan string, 2)
+	bodies <- `{"results": [{"status": 204}, {"status": 504}]}`
+	bodies <- `{"results": [{"status": 204}]}`
+
+	srv := httptest.NewUnstartedServer(nil)
+	c := newClient(t, Options{
+		Endpoints:      []string{srv.Listener.Addr().String()},
+		DisableRing:    true,
+		DisableHedging: true,
+	})
+	srv.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		c.Close()
+		_, _ = w.Write([]byte(<-bodies))
+	})
+	srv.Start()
+	defer srv.Close()
+
+	results, err := c.Batch(t.Context(), "b", []Op{{Kind: OpPut, Key: "a"}, {Kind: OpPut, Key: "b"}}, nil)
+	if err != nil || results[1].Err != nil {
+		t.Errorf("the batch returned %v and %v (maybe applied: %t)", results, err, MaybeApplied(err))
+	}
+}

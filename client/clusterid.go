@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"net/http"
 	"sync/atomic"
 )
@@ -41,20 +42,29 @@ func (c *Client) recordCluster(e *endpoint, header http.Header) {
 }
 
 // identifyCluster learns the cluster's ID from an endpoint, if k is a write that could otherwise be
-// applied by one cluster and retried at another. It returns an error only if the endpoint does not
-// respond.
-func (c *Client) identifyCluster(k *call, t *attempt) error {
+// applied by one cluster and retried at another. Even a single endpoint can lead to both. If the
+// outcome has an error, no node was reached, and the write must not be sent yet.
+func (c *Client) identifyCluster(ctx context.Context, k *call, t *attempt) outcome {
 	e := t.endpoint
-	if !k.write || !k.accessesKeys || len(c.configured) < 2 || c.cluster.get() != "" || e.hidesCluster.Load() {
-		return nil
+	if !k.write || !k.accessesKeys || c.cluster.get() != "" || e.advertised || e.hidesCluster.Load() {
+		return outcome{}
 	}
 
 	query := c.newAttempt(t.ctx, e, t.limit)
 	defer query.finish()
 
-	a, err := c.send(&call{method: http.MethodGet, path: "/healthz"}, query)
-	if err == nil && a.status < http.StatusInternalServerError && a.header[headerCluster] == nil {
-		e.hidesCluster.Store(true)
+	health := &call{method: http.MethodGet, path: "/healthz"}
+	a, err := c.send(health, query)
+	if err != nil {
+		return c.classifyTransportError(ctx, k, t, err, false)
 	}
-	return err
+	if a.header[headerCluster] != nil {
+		return outcome{}
+	}
+
+	if out := c.classifyResponse(health, e, a); out.retryable {
+		return out
+	}
+	e.hidesCluster.Store(a.status < http.StatusInternalServerError)
+	return outcome{}
 }

@@ -219,7 +219,7 @@ func newClient(t testing.TB, o Options) *Client {
 	}
 	t.Cleanup(c.Close)
 
-	for _, e := range c.configured {
+	for _, e := range c.routes.Load().all {
 		e.hidesCluster.Store(true) // The fakes report no cluster, and expect no request for it.
 	}
 	return c

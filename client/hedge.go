@@ -1,7 +1,6 @@
 package client
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -86,13 +85,7 @@ func (k *call) isConditional() bool {
 
 // canHedge reports whether two attempts of the short call k may run at once.
 func (c *Client) canHedge(k *call) bool {
-	if c.opts.Attempts == 1 || k.atMostOnce || k.isConditional() {
-		return false
-	}
-
-	// The first write through a single endpoint names no cluster, so a balancer could pass its
-	// hedge to another site.
-	return !k.write || len(c.configured) > 1 || c.cluster.get() != ""
+	return c.opts.Attempts != 1 && !k.atMostOnce && !k.isConditional()
 }
 
 // A race is one attempt together with its hedges. The first attempt runs in the caller's goroutine.
@@ -292,9 +285,6 @@ func (r *race) handleEnd(t *attempt) {
 
 	switch {
 	case r.winner != nil:
-	case t.isHedge && r.hasRejectedOperations(t):
-		r.canHedge = false
-		t.out.maybeApplied = r.k.write
 	case t.out.isResult():
 		r.declareWinner(t)
 	case next != nil:
@@ -307,12 +297,6 @@ func (r *race) handleEnd(t *attempt) {
 	case r.first != nil && t.out.failover:
 		r.maybeHedge(0)
 	}
-}
-
-// hasRejectedOperations reports whether t is a batch whose writes the node has rejected one by one,
-// because their bucket allows no hedges. A value that contains the same text only wastes the hedge.
-func (r *race) hasRejectedOperations(t *attempt) bool {
-	return r.k.op == "batch" && t.out.err == nil && bytes.Contains(t.out.resp.body, []byte(problemHedgeRefused))
 }
 
 func (r *race) declareWinner(t *attempt) {

@@ -80,6 +80,7 @@ func TestClientFollowsTheFirewall(t *testing.T) {
 			}
 			return dropPackets(r)
 		})
+		c.opts.DisableHedging = true // A hedge could reach the proxy before the retry.
 
 		warmUpRing(t, c, f)
 		time.Sleep(2 * DefaultRingRefresh)

@@ -18,7 +18,6 @@ const (
 	headerTime    = "Starling-Time"
 
 	problemAttemptRefused = "/problems/attempt-refused"
-	problemHedgeRefused   = "/problems/hedge-refused"
 
 	// largeWriteWindow is the shortest window of a write that is too large to be hedged.
 	largeWriteWindow = time.Second
