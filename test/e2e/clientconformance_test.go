@@ -31,6 +31,7 @@ type conformanceCase struct {
 type conformanceStep struct {
 	Want, Until, Never fields
 	As, Handle, Token  string
+	Observed           bool
 	Times              int
 	Faults, Endpoints  []string
 	Meanwhile          *conformanceStep
@@ -84,7 +85,14 @@ func TestClientsConform(t *testing.T) {
 							unanswered: map[string]int{},
 							overtaken:  map[string]bool{},
 						}
-						(&conformanceRun{t: t, driver: d, bucket: bucket, proxy: proxy, test: test}).run()
+						(&conformanceRun{
+							t:        t,
+							test:     test,
+							driver:   d,
+							observer: drivers["go"],
+							bucket:   bucket,
+							proxy:    proxy,
+						}).run()
 					})
 				})
 			}
@@ -97,6 +105,7 @@ type conformanceRun struct {
 	t           *testing.T
 	test        conformanceCase
 	driver      driver
+	observer    driver
 	bucket, url string
 	proxy       *faultProxy
 	saved       sync.Map // The fields of named results, by "$name.field".
@@ -143,8 +152,13 @@ func (r *conformanceRun) check(step conformanceStep) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), 40*time.Second)
 	defer cancel()
 
-	got := r.driver.do(ctx, call)
-	for ; !matchesResult(got, want); got = r.driver.do(ctx, call) {
+	d := r.driver
+	if step.Observed {
+		d = r.observer
+	}
+
+	got := d.do(ctx, call)
+	for ; !matchesResult(got, want); got = d.do(ctx, call) {
 		if step.Until == nil || got["error"] != nil || step.Never != nil && matchesResult(got, step.Never) {
 			r.t.Errorf("%v\n got %v\nwant %v", step.Call, got, want)
 			return

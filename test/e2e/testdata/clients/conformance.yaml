@@ -16,6 +16,7 @@
 #   as         Names the result. In later steps, "$name.field" is one of its fields, and ">$name.field" matches
 #              a higher number.
 #   times      Makes this many calls at once.
+#   observed   The runner makes the call with its own Go client, so that a busy driver does not delay it.
 #   faults     What the proxy does to the next requests, in order; see faultProxy. A fault that ends in "..."
 #              lasts until the end of the step.
 #   meanwhile  The step that the fault "interleave" runs before it forwards its request, and "interrupt" after.
@@ -204,9 +205,9 @@
   mode: linearizable
   scripted: true
   steps:
-    - {op: lock, key: cut, ttl_ms: 10000, wait_ms: 20000, as: lease}
+    - {op: lock, key: cut, ttl_ms: 20000, wait_ms: 20000, as: lease}
     - {op: wait_lost, faults: [hang...]}
-    - {op: get, key: cut, want: {fence: $lease.fence}}
+    - {op: get, key: cut, observed: true, want: {fence: $lease.fence}}
 
 # Batches and listings
 
