@@ -62,15 +62,15 @@ type batch struct {
 }
 
 // preferReadPeers moves the nodes that the batch already reads from to the front of order, after
-// this node, so that its reads need fewer messages. order holds indexes of owners, of which the
-// caller will read the first n.
+// this node if that is first, so that its reads need fewer messages. order holds indexes of owners,
+// of which the caller will read the first n.
 func (b *batch) preferReadPeers(owners []ring.NodeID, order []int, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	chosen := 0
 	for k, i := range order {
-		if owners[i] == b.c.self || slices.Contains(b.readPeers, owners[i]) {
+		if k == 0 && owners[i] == b.c.self || slices.Contains(b.readPeers, owners[i]) {
 			copy(order[chosen+1:k+1], order[chosen:k])
 			order[chosen] = i
 			chosen++

@@ -17,9 +17,9 @@ import (
 const (
 	// MaxClockSkew is the largest difference between the agreed times of two nodes.
 	MaxClockSkew = 2 * time.Second
-	// loggedGrace extends the window of a write to a map or counter. The log recognizes a late
+	// LoggedGrace extends the window of a write to a map or counter. The log recognizes a late
 	// attempt, so the window only limits the harm that the attempt can do without a majority.
-	loggedGrace = time.Second
+	LoggedGrace = time.Second
 )
 
 func (w *Write) hasWindow() bool { return !w.WindowEnd.IsZero() }
@@ -58,7 +58,7 @@ func (w *Write) checkWindow() error {
 // being sent twice.
 func (c *Coordinator) orderAttempt(w *Write, plan datatype.Plan, o object.Object, nowMS int64) (int64, error) {
 	by, isLate := w.overdue()
-	if !isLate || plan.Logged && by < loggedGrace {
+	if !isLate || plan.Logged && by < LoggedGrace {
 		return nowMS, nil
 	}
 

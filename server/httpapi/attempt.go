@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/store/datatype"
 )
 
 // The headers by which a client keeps a delayed attempt at a write from undoing later writes. See
@@ -55,6 +56,10 @@ func parseAttemptHeader(text string) (a attemptHeader, ok bool) {
 // admitAttempt sets q.windowEnd and q.isHedge from the Starling-Attempt header, if there is one. It
 // rejects an attempt that has arrived after its window. The bucket must have been resolved.
 func (s *Server) admitAttempt(q *keyRequest) *problem {
+	if _, isMisspelled := q.r.Header["X-"+hAttempt]; isMisspelled {
+		return badHeader("X-"+hAttempt, "The name of this header is "+hAttempt+", without a prefix.")
+	}
+
 	values, given := q.r.Header[hAttempt]
 	if !given {
 		return nil
@@ -64,7 +69,8 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 	monotonic, now := time.Now(), s.opts.Now()
 	q.clock = s.opts.Now
 
-	allowsHedges := q.record.Properties.Mode.AllowsHedges()
+	mode := q.record.Properties.Mode
+	allowsHedges := mode.AllowsHedges()
 	if !allowsHedges {
 		q.Header().Set(hHedge, "refused")
 	}
@@ -72,32 +78,44 @@ func (s *Server) admitAttempt(q *keyRequest) *problem {
 	a, ok := parseAttemptHeader(strings.Join(values, ","))
 	age, window := now.Sub(time.UnixMilli(a.sentMS)), time.Duration(a.windowMS)*time.Millisecond
 
+	var grace time.Duration
+	if mode == datatype.Map || mode == datatype.Counter {
+		grace = coordinator.LoggedGrace
+	}
+
 	switch {
 	case !ok:
 		return badHeader(hAttempt, fmt.Sprintf(
-			`%s must be "sent=TIME, window=DURATION", optionally followed by ", hedge". `+
-				"TIME is in Unix milliseconds, and DURATION is from 1 to %d milliseconds.",
+			`%s must be "sent=TIME, window=MILLISECONDS", optionally followed by ", hedge". `+
+				"TIME is in Unix milliseconds, and the window is a number from 1 to %d.",
 			hAttempt, maxAttemptWindow.Milliseconds()))
 	case a.isHedge && !allowsHedges:
 		return &problem{
 			kind: &kindHedgeRefused,
 			detail: fmt.Sprintf(
 				"Attempts must not race in a bucket with conflicts=%s. This attempt changed nothing. "+
-					"Wait for the other attempt.", q.record.Properties.Mode),
+					"Wait for the other attempt.", mode),
 		}
-	case age >= window || age < -coordinator.MaxClockSkew:
-		return &problem{
-			kind: &kindAttemptRefused,
-			detail: fmt.Sprintf(
-				"The attempt arrived at %d, outside its window of %d ms from %d, and changed nothing. "+
-					"Send it again with a time that is based on the %s header.",
-				now.UnixMilli(), a.windowMS, a.sentMS, hTime),
-		}
+	case a.isHedge && q.op != opBatch && q.r.Header[hIdempotencyKey] == nil:
+		return badHeader(hAttempt, "A hedge requires an "+hIdempotencyKey+" header, or both attempts would count.")
+	case age >= window+grace:
+		return refuseAttempt(fmt.Sprintf("The attempt arrived %v after its window",
+			(age - window).Round(time.Millisecond)))
+	case age < -coordinator.MaxClockSkew:
+		return refuseAttempt(fmt.Sprintf("The attempt's time is %v ahead of this node", -age.Round(time.Millisecond)))
 	}
 
 	q.windowEnd = monotonic.Add(window - max(0, age))
 	q.isHedge = a.isHedge
 	return nil
+}
+
+func refuseAttempt(reason string) *problem {
+	return &problem{
+		kind: &kindAttemptRefused,
+		detail: reason + ", so it changed nothing. An earlier attempt may have been applied. Send it again with the " +
+			"same " + hIdempotencyKey + ", and with a time in Unix milliseconds that is based on " + hTime + ".",
+	}
 }
 
 // asAttempt returns w with the window that the client has given to the request.

@@ -15,7 +15,7 @@ func TestAttemptWindow(t *testing.T) {
 	attempt := func(ageMS int64) string { return fmt.Sprintf("%s: sent=%d, window=50, hedge", hAttempt, nowMS-ageMS) }
 
 	for _, ageMS := range []int64{50, 30 * 60 * 1000, -3000} {
-		res := f.do("PUT", testKey, "late", attempt(ageMS))
+		res := f.do("PUT", testKey, "late", attempt(ageMS), "Idempotency-Key: k")
 		res.wantProblem(409, "attempt-refused", hTime)
 
 		if got := res.header.Get(hTime); got != fmt.Sprint(nowMS) {
@@ -26,15 +26,27 @@ func TestAttemptWindow(t *testing.T) {
 
 	// A time from a clock that is slightly ahead does not extend the window.
 	for ageMS, left := range map[int64]time.Duration{40: 10 * time.Millisecond, -1000: 50 * time.Millisecond} {
-		f.do("PUT", testKey, "v", attempt(ageMS)).want(204)
+		f.do("PUT", testKey, "v", attempt(ageMS), "Idempotency-Key: k").want(204)
 
 		if put := f.kv.lastPut(); !put.IsHedge || put.WindowEnd.IsZero() || time.Until(put.WindowEnd) > left {
 			t.Errorf("at an age of %d ms, the put is %+v", ageMS, put)
 		}
 	}
 
+	f.do("PUT", testKey, "v", attempt(0)).wantProblem(400, "bad-header", "requires an Idempotency-Key")
+	f.do("PUT", testKey, "v", "X-"+attempt(0)).wantProblem(400, "bad-header", "without a prefix")
+
+	// A map recognizes a duplicate, so a short delay need not cost it another attempt.
+	f.declare("carts", bucket.Properties{Mode: datatype.Map})
+	f.do("PUT", "/v1/buckets/carts/keys/k", "{}", attempt(500), "Idempotency-Key: k").want(204)
+	f.do("PUT", "/v1/buckets/carts/keys/k", "{}", attempt(1050), "Idempotency-Key: k").want(409)
+
+	if got := f.do("GET", "/healthz", "").header.Get(hTime); got != fmt.Sprint(nowMS) {
+		t.Errorf("/healthz reports the time %q, want %d", got, nowMS)
+	}
+
 	for _, bad := range []string{"", "sent=1", "sent=1, window=0", "sent=1, window=3600001", "sent=1, window=1, x"} {
-		f.do("PUT", testKey, "v", hAttempt+": "+bad).wantProblem(400, "bad-header", "window=DURATION")
+		f.do("PUT", testKey, "v", hAttempt+": "+bad).wantProblem(400, "bad-header", "window=MILLISECONDS")
 	}
 }
 

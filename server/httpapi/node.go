@@ -276,8 +276,10 @@ func getDocument(w http.ResponseWriter, _ *http.Request) *problem {
 	return nil
 }
 
-// getLive serves the liveness probe, which succeeds whenever the process can respond.
+// getLive serves the liveness probe, which succeeds whenever the process can respond. Clients
+// also use it to learn the node's time before their first write.
 func (s *Server) getLive(w http.ResponseWriter, _ *http.Request) *problem {
+	w.Header().Set(hTime, fmt.Sprint(s.opts.Now().UnixMilli()))
 	return s.respondProbe(w, "ok")
 }
 

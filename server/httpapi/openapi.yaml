@@ -2845,7 +2845,8 @@ components:
         Keeps a delayed attempt from undoing later writes. `sent` is a lower bound on the node's
         time when the request was sent, in Unix milliseconds, and `window` is from 1 to 3,600,000
         milliseconds. The node orders the write no later than their sum, or responds with 409
-        `attempt-refused`. It also refuses a time that is more than 2 s ahead. Before you treat a
+        `attempt-refused`. Maps and counters allow one second more.
+        The node also refuses a time that is more than 2 s ahead. Before you treat a
         write as done, wait until the windows of its unanswered attempts have ended.
 
         Add `hedge` if you will still accept the result of an earlier attempt. The response header
@@ -2919,7 +2920,7 @@ components:
       required: true
       schema: {$ref: '#/components/schemas/Context'}
     Time:
-      description: The node's time in Unix milliseconds, if a valid request had `Starling-Attempt`.
+      description: The node's time in Unix milliseconds, from `/healthz` and for a write with `Starling-Attempt`.
       schema: {type: integer, format: int64}
     Hedge:
       description: Present if the request had `Starling-Attempt`, and the bucket refuses hedges.
@@ -3519,6 +3520,7 @@ components:
     ProbeReply:
       description: The probe succeeded.
       headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
         X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
       content:
