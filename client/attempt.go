@@ -260,7 +260,7 @@ func (c *Client) runAttempt(ctx context.Context, k *call, t *attempt) {
 			}
 		})()
 	}
-	if t.out = c.identifyCluster(ctx, k, t); t.out.err != nil {
+	if t.out = c.identify(ctx, k, t); t.out.err != nil {
 		return
 	}
 
@@ -404,9 +404,7 @@ func (c *Client) newRequest(k *call, t *attempt) *http.Request {
 		}
 	}
 
-	if k.pinned == nil {
-		k.cluster.id.CompareAndSwap(nil, c.cluster.id.Load())
-	}
+	c.bindToCluster(k)
 	if id := k.cluster.get(); id != "" {
 		req.Header.Set(headerCluster, id)
 	}
@@ -449,9 +447,7 @@ func (c *Client) send(k *call, t *attempt) (*response, error) {
 	t.latency = now - t.sentAt
 	t.hasResponse.Store(true)
 	t.endpoint.respondedAt.Store(int64(now))
-	if t.window > 0 {
-		c.recordClock(t, resp.Header)
-	}
+	c.recordClock(t, resp.Header)
 
 	// A hedge that has reached another site must not move the client there.
 	if k.pinned == nil && (!t.isHedge || resp.StatusCode != http.StatusMisdirectedRequest) {

@@ -24,7 +24,7 @@ type Client struct {
 	start      time.Time
 	wallNow    func() time.Time // Tests replace it.
 	ctx        context.Context  // Canceled by Close.
-	cancel     context.CancelFunc
+	cancel     context.CancelCauseFunc
 	configured []*endpoint
 	routes     atomic.Pointer[routes]
 	rotation   atomic.Uint64
@@ -93,7 +93,7 @@ func New(o Options) (*Client, error) {
 	}
 
 	c.routes.Store(&routes{all: all})
-	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.cleanupCtx, c.cancelCleanup = context.WithCancel(context.WithValue(context.Background(), cleanupKey{}, true))
 	return c, nil
 }
@@ -117,7 +117,7 @@ func FromEnv() (*Client, error) {
 // more than once.
 func (c *Client) Close() {
 	c.closeMu.Lock()
-	c.cancel()
+	c.cancel(ErrClosed)
 	c.closeMu.Unlock()
 
 	defer time.AfterFunc(closeGrace, c.cancelCleanup).Stop()

@@ -41,16 +41,21 @@ func (c *Client) recordCluster(e *endpoint, header http.Header) {
 	}
 }
 
-// identifyCluster learns the cluster's ID from an endpoint, if k is a write that could otherwise be
-// applied by one cluster and retried at another. Even a single endpoint can lead to both. If the
-// outcome has an error, no node was reached, and the write must not be sent yet.
-func (c *Client) identifyCluster(ctx context.Context, k *call, t *attempt) outcome {
+// identify learns the cluster's ID and time from an endpoint, if k is a write that lacks either.
+// Without the ID, the write could be applied by one cluster and retried at another, even through a
+// single endpoint. If the outcome has an error, no node was reached, and the write must not be sent
+// yet.
+func (c *Client) identify(ctx context.Context, k *call, t *attempt) outcome {
 	e := t.endpoint
-	if !k.write || !k.accessesKeys || c.cluster.get() != "" || e.advertised || e.hidesCluster.Load() {
+	needsID := k.write && k.accessesKeys && c.cluster.get() == "" && !e.advertised
+	needsTime := t.window > 0 && c.clock.offset.Load() == 0
+	if !needsID && !needsTime || e.wasIdentified.Load() {
 		return outcome{}
 	}
 
+	c.bindToCluster(k) // The response may move the client, but must not move this call.
 	query := c.newAttempt(t.ctx, e, t.limit)
+	query.isHedge = t.isHedge
 	defer query.finish()
 
 	health := &call{method: http.MethodGet, path: "/healthz"}
@@ -58,13 +63,21 @@ func (c *Client) identifyCluster(ctx context.Context, k *call, t *attempt) outco
 	if err != nil {
 		return c.classifyTransportError(ctx, k, t, err, false)
 	}
-	if a.header[headerCluster] != nil {
-		return outcome{}
+	if a.header[headerCluster] == nil {
+		if out := c.classifyResponse(health, e, a); out.retryable {
+			return out
+		}
 	}
 
-	if out := c.classifyResponse(health, e, a); out.retryable {
-		return out
-	}
-	e.hidesCluster.Store(a.status < http.StatusInternalServerError)
+	// The reported time may be as old as the whole query, which makes the write look that late.
+	t.minWindow = min(2*query.latency, maxFirstWindow)
+	e.wasIdentified.Store(a.status < http.StatusInternalServerError && a.status != http.StatusMisdirectedRequest)
 	return outcome{}
+}
+
+// bindToCluster restricts k to the client's cluster, unless k already has a cluster.
+func (c *Client) bindToCluster(k *call) {
+	if k.pinned == nil {
+		k.cluster.id.CompareAndSwap(nil, c.cluster.id.Load())
+	}
 }

@@ -24,8 +24,13 @@ func TestFirstWriteThroughABalancerNamesItsCluster(t *testing.T) {
 	defer balancer.Close()
 
 	c := newClient(t, Options{Endpoints: []string{balancer.URL}, DisableRing: true})
-	c.configured[0].hidesCluster.Store(false)
+	c.configured[0].wasIdentified.Store(false)
 	if _, err := c.Put(t.Context(), "b", "k", nil, nil); err != nil || c.Stats().Hedges == 0 {
 		t.Errorf("the put returned %v after %d hedges", err, c.Stats().Hedges)
+	}
+
+	before := queries.Load()
+	if put(t, c, "k"); queries.Load() != before {
+		t.Error("the client keeps querying an endpoint that reports no time")
 	}
 }

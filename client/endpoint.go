@@ -25,11 +25,11 @@ type endpoint struct {
 	advertised bool
 	// confirmed is set once the cluster has responded at an advertised address.
 	confirmed atomic.Bool
-	// cluster is the cluster that last responded at a configured endpoint. hidesCluster is set if
-	// the endpoint did not report one when it was asked, for example because a proxy removes the
-	// header.
-	cluster      clusterID
-	hidesCluster atomic.Bool
+	// cluster is the cluster that last responded at a configured endpoint.
+	cluster clusterID
+	// wasIdentified is set once the endpoint has responded to [Client.identify]. It is not queried
+	// again, even if a proxy has removed the headers.
+	wasIdentified atomic.Bool
 
 	respondedAt atomic.Int64 // When the headers of a response last arrived.
 	clock       nodeClock

@@ -219,8 +219,12 @@ func newClient(t testing.TB, o Options) *Client {
 	}
 	t.Cleanup(c.Close)
 
+	// The fakes report no cluster and no time, and expect no request for them.
 	for _, e := range c.routes.Load().all {
-		e.hidesCluster.Store(true) // The fakes report no cluster, and expect no request for it.
+		e.wasIdentified.Store(true)
+	}
+	if !o.DisableRing { // The ring adds further endpoints.
+		c.clock.offset.Store(c.start.UnixNano())
 	}
 	return c
 }

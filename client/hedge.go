@@ -67,6 +67,9 @@ func (b *hedgeBudget) take(now time.Duration) bool {
 	return false
 }
 
+// refund returns the tokens of n hedges, which remain counted.
+func (b *hedgeBudget) refund(n int) { b.fullAt.Add(-uint64(n * callsPerHedge)) }
+
 // recordProblem suspends hedging if p reports an overload.
 func (b *hedgeBudget) recordProblem(p *Problem, now time.Duration) {
 	if p.Status == http.StatusTooManyRequests || p.Type == problemOverloaded {
@@ -100,6 +103,7 @@ type race struct {
 	began    time.Duration // The hedges count their Idempotency-Age from this time.
 	hedges   int           // The number of hedges so far.
 	canHedge bool
+	canRetry bool // The first attempt has failed, and a retry may succeed.
 
 	// first and hedge are the running attempts. Each is nil if there is no such attempt.
 	first, hedge *attempt
@@ -205,9 +209,15 @@ func (r *race) handleDelay() {
 
 	// A hedge gets more time than the first attempt, because its node may itself have to wait for
 	// the slow node.
-	if r.hedge == nil || now-r.hedge.start >= 2*max(r.delay, r.hedge.window) {
-		r.maybeHedge(0)
+	if r.hedge != nil && now-r.hedge.start < 2*max(r.delay, r.hedge.window) {
+		return
 	}
+
+	if r.canRetry && r.hedge.isEndpointSilent() {
+		r.hedge.cancel(errLostRace) // Unlike a hedge, a retry can return to a node that responds.
+		return
+	}
+	r.maybeHedge(0)
 }
 
 // maybeHedge sends a hedge with at least the given window, if that is useful and within the budget.
@@ -219,7 +229,7 @@ func (r *race) maybeHedge(window time.Duration) {
 	}
 
 	e := r.pickEndpoint()
-	if e == nil || r.hedges >= maxHedgesPerAttempt || !r.c.budget.take(r.c.now()) {
+	if e == nil || r.isWorseThanHedge(e) || r.hedges >= maxHedgesPerAttempt || !r.c.budget.take(r.c.now()) {
 		return
 	}
 
@@ -232,6 +242,12 @@ func (r *race) maybeHedge(window time.Duration) {
 
 	r.next = e
 	r.hedge.cancel(errLostRace)
+}
+
+// isWorseThanHedge reports whether e is avoided, and has been silent for longer than the endpoint
+// of the running hedge.
+func (r *race) isWorseThanHedge(e *endpoint) bool {
+	return r.hedge != nil && e.isSlow.Load() && e.respondedAt.Load() < r.hedge.endpoint.respondedAt.Load()
 }
 
 func (r *race) startHedge(e *endpoint, window time.Duration) {
@@ -281,6 +297,7 @@ func (r *race) handleEnd(t *attempt) {
 		r.hedge, r.next = nil, nil
 	} else {
 		r.first = nil
+		r.canRetry = t.out.retryable
 	}
 
 	switch {
@@ -302,6 +319,9 @@ func (r *race) handleEnd(t *attempt) {
 func (r *race) declareWinner(t *attempt) {
 	r.winner = t
 	r.canHedge = false
+	if t.isHedge && t.latency < minHedgeDelay { // An overloaded cluster would not be this fast.
+		r.c.budget.refund(r.hedges)
+	}
 
 	if r.hedge != nil {
 		r.hedge.cancel(errLostRace)

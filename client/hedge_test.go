@@ -57,7 +57,9 @@ func (n *timedNodes) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (n *timedNodes) client(t *testing.T, o Options) *Client {
-	o.Endpoints = []string{"a", "b", "c"}
+	if o.Endpoints == nil {
+		o.Endpoints = []string{"a", "b", "c"}
+	}
 	o.DisableRing = true
 	o.HTTPClient = &http.Client{Transport: n}
 	return newClient(t, o)
@@ -218,4 +220,61 @@ func TestHedgeDelayRisesOnlyIfSeveralNodesAreSlow(t *testing.T) {
 			t.Errorf("with %d slow nodes, the delay is %v, want %v", slow, got, want)
 		}
 	}
+}
+
+func TestCallDoesNotWaitForAnAvoidedNode(t *testing.T) {
+	for _, endpoints := range [][]string{{"a", "b"}, {"a", "b", "c"}} {
+		synctest.Test(t, func(t *testing.T) {
+			pause := time.Now().Add(10 * time.Second)
+			n := &timedNodes{delay: func(r *http.Request) time.Duration {
+				switch {
+				case r.URL.Host == "b":
+					return time.Hour
+				case time.Now().Before(pause):
+					return 0
+				}
+				return time.Until(pause.Add(300 * time.Millisecond))
+			}}
+			c := n.client(t, Options{Endpoints: endpoints})
+			for range 60 {
+				put(t, c, "k")
+			}
+
+			time.Sleep(time.Until(pause))
+			if put(t, c, "k"); time.Since(pause) > 500*time.Millisecond {
+				t.Errorf("with the nodes %v, the put took %v", endpoints, time.Since(pause))
+			}
+		})
+	}
+}
+
+func TestFastHedgesAreRefunded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int64
+		balancer := &timedNodes{delay: func(*http.Request) time.Duration {
+			return time.Duration(requests.Add(1)%3) * time.Hour // Only the second hedge succeeds.
+		}}
+		c := balancer.client(t, Options{Endpoints: []string{"a"}})
+
+		for i := range 2 * hedgeBurst {
+			start := time.Now()
+			if put(t, c, "k"); time.Since(start) > time.Second {
+				t.Fatalf("put %d took %v", i, time.Since(start))
+			}
+		}
+	})
+}
+
+func TestFirstWriteUsesTheTimeOfTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &timedNodes{delay: delayByHost(map[string]time.Duration{"a": 2 * initialHedgeDelay})}
+		c := n.client(t, Options{DisableHedging: true})
+		c.wallNow = func() time.Time { return time.Now().Add(-time.Hour) }
+		c.cluster.id.Store(new("east"))
+		c.configured[0].wasIdentified.Store(false)
+
+		if put(t, c, "k"); len(n.requests) != 2 || n.requests[0].URL.Path != "/healthz" {
+			t.Errorf("the put took %d requests, the first for %s", len(n.requests), n.requests[0].URL)
+		}
+	})
 }

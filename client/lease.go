@@ -396,9 +396,9 @@ func writeIfFenceMatches(fence uint64, etag string, write func(etag string) (*Wr
 }
 
 // Context returns a context that is canceled when the lease is lost, the lease is unlocked, or the
-// client is closed. If the lease was lost, the cause is [ErrLeaseLost]. If the machine sleeps past
-// the lease's deadline, or its wall clock is set past it, the context is canceled within 100 ms
-// afterwards.
+// client is closed. The cause is [ErrLeaseLost] if the lease was lost, and [ErrClosed] if the
+// client was closed. If the machine sleeps past the lease's deadline, or its wall clock is set past
+// it, the context is canceled within 100 ms afterwards.
 func (l *Lease) Context() context.Context { return l.ctx }
 
 // Deadline returns the time at which the lease counts as lost unless it is renewed, and a channel

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"sync/atomic"
@@ -69,7 +70,9 @@ func TestCloseWaitsForTheLeaderToStop(t *testing.T) {
 		c := n.client(t)
 		_ = c.Elect(t.Context(), "b", "k", nil, func(ctx context.Context, _ uint64) error {
 			go c.Close()
-			<-ctx.Done()
+			if <-ctx.Done(); !errors.Is(context.Cause(ctx), ErrClosed) {
+				t.Errorf("the lease ended with %v, want ErrClosed", context.Cause(ctx))
+			}
 			if time.Sleep(2 * holderGrace); n.value.Load() == nil {
 				t.Error("the lease was released while its leader was running")
 			}

@@ -30,6 +30,7 @@ type attempt struct {
 
 	sentAt    time.Duration // By [Client.now].
 	latency   time.Duration // From sentAt to the arrival of the headers.
+	minWindow time.Duration // It widens the window after [Client.identify].
 	windowEnd windowEnd
 	out       outcome
 }

@@ -22,6 +22,8 @@ const (
 	// largeWriteWindow is the shortest window of a write that is too large to be hedged.
 	largeWriteWindow = time.Second
 	maxWindow        = time.Hour
+	// maxFirstWindow limits how far a slow response from /healthz widens the first write's window.
+	maxFirstWindow = time.Second
 	// maxClockLead is how far ahead of a node's clock a window may start.
 	maxClockLead = 2 * time.Second
 	// maxRefusals limits how often a call is resent after a missed window. That many doublings
@@ -37,7 +39,11 @@ type nodeClock struct {
 
 // recordClock updates the estimate of an endpoint's clock from the response to an attempt.
 func (c *Client) recordClock(t *attempt, header http.Header) {
-	ms, err := strconv.ParseInt(header.Get(headerTime), 10, 64)
+	values := header[headerTime]
+	if len(values) == 0 {
+		return
+	}
+	ms, err := strconv.ParseInt(values[0], 10, 64)
 	if err != nil {
 		return
 	}
@@ -70,7 +76,7 @@ func (w *windowEnd) extendTo(other windowEnd) {
 
 // openWindow starts the window of an attempt, and returns the value of its headerAttempt.
 func (c *Client) openWindow(t *attempt) string {
-	window := max(t.window, time.Millisecond)
+	window := max(t.window, t.minWindow, time.Millisecond)
 	t.windowEnd.local = t.sentAt + window + time.Millisecond
 
 	offset := t.endpoint.clock.offset.Load()
@@ -79,7 +85,7 @@ func (c *Client) openWindow(t *attempt) string {
 	}
 
 	sent := t.sentAt + time.Duration(offset)
-	if offset == 0 {
+	if offset == 0 { // A proxy has removed the time, or has responded to /healthz itself.
 		sent = time.Duration(c.wallNow().UnixNano())
 		t.windowEnd.guessed = sent + window + time.Millisecond
 	}
@@ -105,7 +111,9 @@ func (c *Client) windowOf(k *call) time.Duration {
 }
 
 // widerWindow returns the window with which to resend an attempt that has missed its window.
-func (t *attempt) widerWindow() time.Duration { return min(2*max(t.window, t.latency), maxWindow) }
+func (t *attempt) widerWindow() time.Duration {
+	return min(2*max(t.window, t.minWindow, t.latency), maxWindow)
+}
 
 // waitForWindows waits until no attempt of k with an unknown outcome can be ordered after a later
 // write. It returns false if ctx ends first.

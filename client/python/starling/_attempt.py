@@ -41,7 +41,7 @@ class Request:
     wait: float = 0  # How long the node may hold the request.
     bucket: str = ""  # The path of the bucket, if the request names its keys. A listing does not.
     operations: int = 1
-    probe: bool = False  # Any response counts as success, except a proxy's temporary error.
+    probe: bool = False  # Any response counts as success, except a 421 or a proxy's temporary error.
     stream: bool = False  # The caller reads the body.
 
     @property
@@ -209,7 +209,7 @@ class Attempt:
     def _record_response(self, response: Response) -> None:
         endpoint, headers = self.endpoint, response.headers
         endpoint.check_overdue()
-        endpoint.response_due = math.inf
+        endpoint.response_due, endpoint.responded_at = math.inf, time.monotonic()
         if endpoint.failures:
             endpoint.failures, endpoint.suspended_until = 0, -math.inf
 
@@ -217,8 +217,10 @@ class Attempt:
         if not (self.hedge and endpoint.cluster_id):
             self.cluster.record_id(endpoint, headers.get(CLUSTER_HEADER))
 
-        if self.has_window and (node_ms := headers.get("starling-time", "")).isdecimal():
+        node_ms = headers.get("starling-time", "")
+        if node_ms.isdecimal() and (self.has_window or self.request.probe):
             self.cluster.record_clock(endpoint, int(node_ms), self.start)
+        if node_ms and self.has_window:
             refused = "starling-hedge" in headers
             if refused or response.status <= 300:
                 self.cluster.record_bucket(self.request.bucket, accepts_hedges=not refused)
@@ -308,7 +310,7 @@ def _encode_header(name: str, value: str) -> tuple[bytes, bytes]:
 
 
 def _is_success(request: Request, response: Response) -> bool:
-    if request.probe:
+    if request.probe and response.status != 421:
         return CLUSTER_HEADER in response.headers or response.status not in (429, 502, 503, 504)
     if response.status == 404:  # A 404 without a context is for an unknown path, not an absent key.
         return not request.write and "x-starling-context" in response.headers

@@ -348,11 +348,11 @@ class AsyncBucket:
         Leaving the block then raises LeaseLostError. Canceling the caller at any point, or closing the
         client, releases the lock. A forked child neither holds nor releases its parent's lock.
         """
-        lease = AsyncLease(
-            self._cluster, self._routes, key, seconds(ttl), owner or f"{socket.gethostname()}:{os.getpid()}"
-        )
+        ttl, wait = seconds(ttl, "ttl"), seconds(wait, "wait")
+        owner = owner or f"{socket.gethostname()}:{os.getpid()}"
+        lease = AsyncLease(self._cluster, self._routes, key, ttl, owner)
         try:
-            await lease._acquire(seconds(wait))
+            await lease._acquire(wait)
             yield lease
         finally:
             lost = await lease._release()

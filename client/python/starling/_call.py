@@ -34,6 +34,7 @@ SLACK = 0.5  # An attempt outlasts the server's timeout, so that the server can 
 STREAM_SILENCE = 20  # A node sends a checkpoint at least every 5 seconds.
 CLOSE_CHECK = 0.1  # A sleeping call notices within this time that the client was closed.
 MAX_WINDOW = 3600
+MAX_FIRST_WINDOW = 1  # A slow response from /healthz widens the first write's window up to this limit.
 MAX_REFUSALS = 8  # Further refused attempts are retried with a backoff.
 MAX_ABANDONED = 2
 SLOW_UPLOAD_RATE = 128 << 10  # The window of a large write assumes this many bytes per second.
@@ -108,12 +109,9 @@ class Call:
             probe_slow_endpoints(cluster)
         self._endpoints.sort(key=self._rank)
 
-        if request.write and not cluster.id and not self._endpoints[0].hides_cluster:
-            # A hedge or a retry of the write could otherwise go to another cluster.
-            probe = await self.open(Request("GET", "/healthz", {}, probe=True))
-            assert probe.response
-            status, headers, _ = probe.response
-            probe.endpoint.hides_cluster = status < 500 and CLUSTER_HEADER not in headers
+        lacks_identity = not cluster.id or cluster.latest_offset is None
+        if request.write and lacks_identity and not self._endpoints[0].was_identified:
+            await self._identify()
 
         run = self._run_in_turn if isinstance(cluster.io, BlockingIO) else self._race
         self._last = attempt = await run(request)
@@ -125,6 +123,15 @@ class Call:
             raise attempt.error
         return attempt
 
+    async def _identify(self) -> None:
+        """Learn the cluster's time, and its ID, which keeps a hedge or a retry from another cluster."""
+        probe = await self.open(Request("GET", "/healthz", {}, probe=True))
+        assert probe.response
+        probe.endpoint.was_identified = probe.response.status < 500
+
+        # The reported time may be as old as the whole probe, which makes the write look that late.
+        self._min_window = max(self._min_window, min(2 * probe.took, MAX_FIRST_WINDOW))
+
     async def _run_in_turn(self, request: Request) -> Attempt:
         """Hedge without a second thread, by abandoning a slow attempt before sending the next."""
         slow: list[Endpoint] = []
@@ -135,6 +142,8 @@ class Call:
             may_abandon = (
                 len(slow) < MAX_ABANDONED and self._has_time(4 * delay) and self._can_abandon(request)
             )
+            if slow:
+                endpoint = self._hedge_endpoint(slow) if may_abandon else self._last_endpoint()
             attempt = self._prepare(request, endpoint, slow, abandon_after=delay if may_abandon else math.inf)
             await self._run_blocking(attempt)
 
@@ -142,13 +151,14 @@ class Call:
                 # The hedge reached another site, but the slow endpoint may still complete the call.
                 attempt = self._prepare(request, slow[0], slow)
                 await self._run_blocking(attempt)
+            if slow and not attempt.error:
+                self._cluster.budget.record_win(attempt.took, len(slow))
             if not attempt.abandoned:
                 return attempt
 
             self._cluster.budget.record_hedge()
             endpoint.mark_slow()
             slow.append(endpoint)
-            endpoint = self._hedge_endpoint(slow)
 
     async def _run_blocking(self, attempt: Attempt) -> None:
         try:
@@ -175,6 +185,8 @@ class Call:
 
                 if not attempt.error:
                     race.mark_losers(attempt)
+                    if attempt.hedge:
+                        self._cluster.budget.record_win(attempt.took, len(race.endpoints) - 1)
                     return attempt
 
                 self._record_outcome(attempt)
@@ -184,6 +196,8 @@ class Call:
                     result = attempt
                 elif not isinstance(attempt.error, UnavailableError):
                     hedgeable = False  # Another node would reject the request too.
+                elif not attempt.hedge and has_type(attempt.error, ATTEMPT_REFUSED) and race.is_stalled():
+                    return attempt  # Its node responds again, so a retry is faster than the hedge.
                 elif race.running and has_type(attempt.error, ATTEMPT_REFUSED):
                     if self._widen_window(attempt) and attempt.hedge and self._cluster.budget.allows_hedge():
                         hedgeable = self._start_hedge(race, request, attempt.endpoint)
@@ -212,8 +226,6 @@ class Call:
     def _can_abandon(self, request: Request) -> bool:
         if not self._can_hedge(request) or not self._cluster.budget.allows_hedge():
             return False
-        if request.method == "DELETE" and request.headers.get("x-starling-context"):
-            return False  # In a map bucket, the retry could fail with a 412 whose outcome is unknown.
 
         # A node cannot refuse such a hedge, which looks like a retry. The bucket must be known to allow it.
         is_edit = request.method == "PATCH" or (request.method == "POST" and request.path.endswith("/add"))
@@ -221,6 +233,10 @@ class Call:
 
     def _hedge_endpoint(self, used: list[Endpoint]) -> Endpoint:
         return min(self._endpoints, key=lambda e: (self._is_foreign(e), used.count(e), self._rank(e)))
+
+    def _last_endpoint(self) -> Endpoint:
+        """Return the endpoint that is most likely to respond, even if this call has already tried it."""
+        return min(self._endpoints, key=lambda e: (self._is_foreign(e), self._rank(e)[1:]))
 
     def _window(self, request: Request) -> float:
         latency = self._cluster.writes if request.write else self._cluster.reads
@@ -351,10 +367,11 @@ class Call:
     def _is_foreign(self, endpoint: Endpoint) -> bool:
         return endpoint.cluster_id not in (None, self._cluster_id or self._cluster.id)
 
-    def _rank(self, endpoint: Endpoint) -> tuple[bool, bool, bool, bool]:
+    def _rank(self, endpoint: Endpoint) -> tuple[bool, bool, bool, bool, float]:
         suspended = time.monotonic() < endpoint.suspended_until
         avoided = endpoint.slow and self._cluster.hedging
-        return endpoint in self._tried, suspended, self._is_foreign(endpoint), avoided
+        staleness = -endpoint.responded_at if avoided else 0
+        return endpoint in self._tried, suspended, self._is_foreign(endpoint), avoided, staleness
 
     def _prepare(
         self,
@@ -437,6 +454,10 @@ class _Race:
 
     def is_silent(self) -> bool:
         return not any(attempt.response for attempt in self.running.values())
+
+    def is_stalled(self) -> bool:
+        """Report whether all running attempts wait for avoided endpoints that are still silent."""
+        return all(a.endpoint.slow and a.endpoint.responded_at < a.start for a in self.running.values())
 
     def mark_losers(self, winner: Attempt) -> None:
         for attempt in self.running.values():

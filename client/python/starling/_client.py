@@ -61,6 +61,8 @@ class _BaseClient:
             raise ValueError(f"timeout is {timeout}; must be above 0 and at most {MAX_TIMEOUT} seconds")
         if not 0.001 <= attempt_timeout <= 10:
             raise ValueError(f"attempt_timeout is {attempt_timeout}; must be from 0.001 to 10 seconds")
+        if not isinstance(hedging, bool):
+            raise TypeError(f"hedging is {hedging!r}; must be True or False")
         if not endpoints:
             raise ValueError("no endpoints given")
         addresses = endpoints.split(",") if isinstance(endpoints, str) else endpoints
@@ -74,8 +76,8 @@ class _BaseClient:
         self._cluster = Cluster(self._io(tls), parsed, token, timeout, attempt_timeout, hedging)
 
     def stats(self) -> Stats:
-        """Return the numbers of calls and hedges so far."""
-        return Stats(self._cluster.budget.calls, self._cluster.budget.hedges)
+        """Return the numbers of calls and hedges that this process has sent."""
+        return self._cluster.budget.stats()
 
 
 def _parse_endpoint(address: str, *, secure: bool) -> Endpoint:

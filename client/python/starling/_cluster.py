@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -27,7 +28,7 @@ MAX_KNOWN_BUCKETS = 1024
 
 @dataclass(frozen=True)
 class Stats:
-    """What a client has sent since it was created.
+    """What a client has sent from this process.
 
     Attributes:
         calls: The requests that the application caused, without their retries and hedges.
@@ -45,7 +46,8 @@ class Endpoint:
     failures: int = 0
     suspended_until: float = -math.inf
     cluster_id: str | None = None  # The cluster that last responded here.
-    hides_cluster: bool = False  # It did not report its cluster when it was asked.
+    was_identified: bool = False  # It has responded to /healthz, although perhaps without the headers.
+    responded_at: float = -math.inf
     clock_offset: float | None = None  # A lower bound of the node's clock minus the monotonic clock.
     response_due: float = math.inf  # The endpoint is slow unless it sends any response by this time.
     slow: bool = False  # Calls avoid the endpoint until a probe succeeds.
@@ -101,14 +103,29 @@ class Budget:
     hedges: int = 0
     tokens: float = HEDGE_BURST
     paused_until: float = -math.inf
+    pid: int = field(default_factory=os.getpid)
+
+    def stats(self) -> Stats:
+        self._reset_after_fork()
+        return Stats(self.calls, self.hedges)
+
+    def _reset_after_fork(self) -> None:
+        if self.pid != os.getpid():
+            self.pid, self.calls, self.hedges = os.getpid(), 0, 0
 
     def record_call(self) -> None:
+        self._reset_after_fork()
         self.calls += 1
         self.tokens = min(self.tokens + HEDGES_PER_CALL, HEDGE_BURST)
 
     def record_hedge(self) -> None:
         self.hedges += 1
         self.tokens -= 1
+
+    def record_win(self, took: float, hedges: int) -> None:
+        """Refund the hedges of a call if the winning hedge was too fast for an overloaded cluster."""
+        if took < MIN_HEDGE_DELAY:
+            self.tokens = min(self.tokens + hedges, HEDGE_BURST)
 
     def record_error(self, error: StarlingError) -> None:
         if error.status == 429 or has_type(error, "/problems/overloaded"):

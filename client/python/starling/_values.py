@@ -140,7 +140,9 @@ def _format_json(data: Any, literals: Mapping[int, str]) -> str:
     )
 
 
-def seconds(duration: Duration) -> float:
+def seconds(duration: Duration, name: str = "a duration") -> float:
+    if not isinstance(duration, timedelta) and not hasattr(duration, "__float__"):
+        raise TypeError(f"{name} is {duration!r}; must be a number of seconds or a timedelta")
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 

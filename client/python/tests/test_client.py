@@ -53,6 +53,11 @@ class ClientTest(unittest.TestCase):
             ],
         )
 
+    def test_an_argument_of_the_wrong_type_is_named(self):
+        self.assertRaisesRegex(TypeError, "hedging is 'false'", starling.Client, "node", hedging="false")
+        with self.assertRaisesRegex(TypeError, "wait is None"), self.bucket(None).lock("k", wait=None):
+            pass
+
     def test_a_401_is_retried_once_with_a_new_token(self):
         tokens = map(str, itertools.count())
         bucket = self.bucket(lambda _: httpx.Response(401), token=lambda: next(tokens), timeout=1)
@@ -151,7 +156,7 @@ class ClientTest(unittest.TestCase):
 
         with mock.patch.object(httpx.AsyncHTTPTransport, "handle_async_request", send):
             self.assertRaises(asyncio.CancelledError, asyncio.run, hold())
-        self.assertEqual(methods, ["GET", "PUT", "DELETE"])
+        self.assertEqual(methods, ["GET", "GET", "PUT", "DELETE"])  # Only the first write requests /healthz.
 
 
 if __name__ == "__main__":

@@ -83,6 +83,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         elif node.bad_gateways:
             node.bad_gateways -= 1
             self.wfile.write(b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n")
+        elif is_probe and node.on_probe:
+            node.on_probe(self)
         elif node.script and not is_probe:
             node.script.pop(0)(self)
         elif "/locks/" in self.path:
@@ -102,6 +104,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def disconnect(self):
         self.close_connection = True
+
+    def respond_as_proxy(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
 
     def refuse(self):
         self.respond(409, b'{"type":"/problems/attempt-refused"}')
@@ -136,6 +141,7 @@ class Node(http.server.ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.connections, self.requests, self.script, self.headers = set(), [], [], {}
         self.frozen, self.lock, self.skew_ms = (), b"", 0
+        self.on_probe = None
         self.bad_gateways = 0  # This many requests get a balancer's error instead of a node's response.
 
 
@@ -194,6 +200,35 @@ class BlockingCallTest(NodeTest):
         self.node.frozen = ()
         self.eventually(starts_at_a)
 
+    def test_a_call_does_not_wait_for_an_avoided_endpoint(self):
+        for names, tokens in ("abc", HEDGE_BURST), ("ab", 1):
+            bucket = self.connect([f"{self.node.url}/{name}" for name in names], attempt_timeout=10)
+            cluster, self.node.frozen = self.db._cluster, "/a"
+            cluster.endpoints[0].mark_slow()
+            self.result(bucket.put("k", "v"))
+
+            cluster.budget.tokens, cluster.writes.hedge_delay = tokens, 0.05
+            self.node.script = [lambda h: (time.sleep(0.3), h.refuse())] * 2
+            self.result(bucket.put("k", "v"))
+
+    def test_a_fast_hedge_is_refunded(self):
+        bucket = self.connect(attempt_timeout=10)
+        self.result(bucket.put("k", "v"))
+        self.db._cluster.budget.tokens, self.node.script = 1, [Handler.hang]
+        with mock.patch("starling._cluster.MIN_HEDGE_DELAY", 10):
+            self.result(bucket.delete("k", context="c"))
+        self.assertTrue(self.db._cluster.budget.allows_hedge())
+
+    def test_the_first_write_uses_the_time_of_the_node(self):
+        self.node.skew_ms, self.node.on_probe = 3_600_000, lambda h: (time.sleep(0.2), h.respond(200))
+        bucket = self.connect(hedging=False)
+        self.result(bucket.get("k"))
+        self.result(bucket.put("k", "v"))
+
+        sent, window = window_of(self.node.requests[1])
+        self.assertAlmostEqual(sent - time.time() * 1000, self.node.skew_ms, delta=10_000)
+        self.assertGreaterEqual(window, 400)
+
     def test_unsafe_and_large_writes_are_not_hedged(self):
         refused = {"starling-hedge": "refused"}
         for headers, value, if_absent in (refused, "v", False), ({}, "v", True), ({}, bytes(70_000), False):
@@ -215,6 +250,7 @@ class BlockingCallTest(NodeTest):
         self.assertTrue(raised.exception.maybe_applied)
 
     def test_the_wait_for_a_window_allows_for_a_clock_that_is_ahead(self):
+        self.node.on_probe = Handler.respond_as_proxy
         self.node.script, self.node.skew_ms = [Handler.disconnect], -2000
         self.result(self.connect(hedging=False).put("k", "v"))
         self.assertGreater(time.time() * 1000 - 2000, sum(window_of(self.node.requests[0])))
@@ -239,6 +275,7 @@ class BlockingCallTest(NodeTest):
             self.assertGreater(self.db._cluster.budget.paused_until, 0)
 
     def test_a_refusal_corrects_the_clock_and_widens_the_window(self):
+        self.node.on_probe = Handler.respond_as_proxy
         self.node.script, self.node.skew_ms = [Handler.refuse], 3_600_000
         self.result(self.connect(hedging=False).put("k", "v"))
 
@@ -282,7 +319,8 @@ class AsyncCallTest(BlockingCallTest):
 
     def test_a_refused_hedge_is_resent_only_within_the_budget(self):
         bucket = self.connect(attempt_timeout=1)
-        self.result(bucket.get("k"))
+        self.result(bucket.put("k", "v"))
+        self.node.requests = []
         self.db._cluster.budget.tokens = 1
         self.node.script = [Handler.hang, Handler.refuse]
         self.result(bucket.put("k", "v"))
@@ -355,7 +393,7 @@ class LifeCycleTest(NodeTest):
                     shared = lease.held or bucket.get("k").meta["port"] == port
                     lock.__exit__(None, None, None)
                     self.db.close()
-                    failed = shared
+                    failed = shared or self.db.stats().calls != 1
                 finally:
                     os._exit(failed)
 

@@ -244,6 +244,8 @@ export class Bucket {
    * however `work` ended.
    */
   async lock<T>(key: string, work: (lease: Lease) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
+    if (typeof work !== "function")
+      throw new TypeError("the second argument of lock must be a function, as in lock(key, work, options)");
     return new Lock(this.#cluster, this.#routes, key, options).hold(work, options);
   }
 

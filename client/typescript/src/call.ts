@@ -14,7 +14,7 @@ import {
 } from "./errors.js";
 import type { Latency } from "./hedging.js";
 import { race } from "./race.js";
-import { now, type Signals, sleep, waitFor } from "./signals.js";
+import { checkSignal, now, type Signals, sleep, waitFor } from "./signals.js";
 import type { Head } from "./transport.js";
 
 export const MAX_TIMEOUT = 29 * 60_000; // The cluster recognizes a retried increment for 30 minutes.
@@ -25,6 +25,7 @@ const MAX_HEDGED_BYTES = 64 << 10;
 const MAX_HEDGED_KEYS = 32;
 const LARGE_WINDOW = 1000;
 const MAX_WINDOW = 3_600_000;
+const MAX_FIRST_WINDOW = 1000; // A slow response from /healthz widens the first write's window up to this limit.
 const MAX_REFUSALS = 8; // Further refused attempts are retried like any other failure.
 const MIN_PROXY_TIMEOUT = 900;
 
@@ -79,6 +80,7 @@ export class Call {
   #minWindow = 0;
 
   constructor(cluster: Cluster, signals: Signals, options: Options = {}) {
+    signals.forEach(checkSignal);
     this.#cluster = cluster;
     this.#signals = options.outlivesClient ? signals : [...signals, cluster.closed];
     this.#scope = options.scope ?? {};
@@ -104,7 +106,7 @@ export class Call {
     for (let reported: StarlingError | undefined; ;) {
       try {
         const headers = await this.#headers(request);
-        if (request.write && !this.#cluster.id) await this.#identifyCluster();
+        if (request.write && (!this.#cluster.id || this.#cluster.clockOffset === undefined)) await this.#identify();
         const reply = await this.#race(request, headers);
         this.#wrote ||= !!request.write;
         if (this.#unsettled.length) await this.#outlastWindows();
@@ -216,11 +218,20 @@ export class Call {
     return this.#endpoints.sort((a, b) => this.#rank(a) - this.#rank(b));
   }
 
-  /** Learns the cluster's ID before the first write, whose hedge or retry could otherwise reach another cluster. */
-  async #identifyCluster(): Promise<void> {
-    if (this.#sortEndpoints()[0].hidesCluster) return;
-    const { attempt, status, headers } = await this.#race(IDENTIFY, new Headers());
-    attempt.endpoint.hidesCluster = status < 500 && !headers.has(CLUSTER_HEADER);
+  /** Returns the best endpoint. Among slow endpoints, that is the endpoint that responded last. */
+  #pickEndpoint(): Endpoint {
+    const byLastResponse = (a: Endpoint, b: Endpoint) => (a.isSlow && b.respondedAt - a.respondedAt) || 0;
+    return this.#endpoints.sort((a, b) => this.#rank(a) - this.#rank(b) || byLastResponse(a, b))[0];
+  }
+
+  /** Learns the cluster's time, and its ID, which keeps a hedge or a retry from another cluster. */
+  async #identify(): Promise<void> {
+    if (this.#pickEndpoint().wasIdentified) return;
+    const { attempt, status } = await this.#race(IDENTIFY, new Headers());
+    attempt.endpoint.wasIdentified = status < 500;
+
+    // The reported time may be as old as the whole request, which makes the write look that late.
+    this.#minWindow = Math.max(this.#minWindow, Math.min(2 * (now() - attempt.start), MAX_FIRST_WINDOW));
   }
 
   /** Waits until no other attempt can be ordered any more, so that none can undo the caller's next write. */
@@ -252,6 +263,7 @@ export class Call {
     const { attempt } = result;
     this.#endpoints.unshift(...this.#endpoints.splice(this.#endpoints.indexOf(attempt.endpoint), 1));
     if ("error" in result) throw result.error;
+    if (attempt.isHedge) this.#cluster.budget.recordWin(now() - attempt.start, result.hedges);
     return { ...result.reply, attempt };
   }
 
@@ -259,7 +271,7 @@ export class Call {
     this.throwIfAborted();
     this.#retryAfter = 0;
     if (!this.#cluster.closed.aborted) probeSlowEndpoints(this.#cluster, this.#hedgeDelay(request));
-    return this.#newAttempt(this.#sortEndpoints()[0], request, headers);
+    return this.#newAttempt(this.#pickEndpoint(), request, headers);
   }
 
   #hedge(request: Request, headers: Headers, running: Attempt): Attempt | undefined {
@@ -420,6 +432,7 @@ function isConditional({ headers }: Request): boolean {
 }
 
 function isSuccess(request: Request, { status, headers }: Head): boolean {
+  if (status === 421) return false;
   if (request === IDENTIFY) return headers.has(CLUSTER_HEADER) || ![429, 502, 503, 504].includes(status);
 
   // A 404 without a context is for an unknown path, not an absent key.

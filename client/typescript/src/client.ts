@@ -40,6 +40,7 @@ export class Client {
       throw new RangeError(`timeoutMs is ${timeoutMs}; must be 1 to ${MAX_TIMEOUT}`);
     if (!(attemptTimeoutMs >= 1 && attemptTimeoutMs <= 10_000))
       throw new RangeError(`attemptTimeoutMs is ${attemptTimeoutMs}; must be 1 to 10000`);
+    if (typeof hedging !== "boolean") throw new TypeError(`hedging has type ${typeof hedging}; must be true or false`);
     if (!endpoints?.length) throw new RangeError("no endpoints given");
     const addresses = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
     this.#cluster = {

@@ -39,8 +39,8 @@ export class Endpoint {
   respondedAt = -Infinity;
   /** The cluster that last responded here. */
   clusterId?: string;
-  /** The endpoint did not report its cluster when it was asked. */
-  hidesCluster = false;
+  /** The endpoint has responded to /healthz, although perhaps without the headers. */
+  wasIdentified = false;
   /** Added to the monotonic clock, this gives a lower bound of the node's clock. */
   clockOffset?: number;
   /** Calls prefer other endpoints until a probe succeeds. */

@@ -56,6 +56,11 @@ export class Budget {
     this.#tokens = Math.min(this.#tokens + 1 / CALLS_PER_HEDGE, BURST);
   }
 
+  /** Refunds the hedges of a call if the winning hedge was too fast for an overloaded cluster. */
+  recordWin(took: number, hedges: number): void {
+    if (took < MIN_DELAY) this.#tokens = Math.min(this.#tokens + hedges, BURST);
+  }
+
   recordOverload(): void {
     this.#pausedUntil = now() + OVERLOAD_PAUSE;
   }

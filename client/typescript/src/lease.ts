@@ -192,7 +192,8 @@ export class Lock implements Lease {
 
   #end(): void {
     clearTimeout(this.#timer);
-    this.#ended.abort(new LeaseLostError(`the lease on "${this.#key}" is no longer held`, { cause: this.#cause }));
+    const reason = this.#cluster.closed.aborted ? "ended when the client was closed" : "is no longer held";
+    this.#ended.abort(new LeaseLostError(`the lease on "${this.#key}" ${reason}`, { cause: this.#cause }));
   }
 
   #pause(signal?: AbortSignal): Promise<void> {

@@ -15,7 +15,7 @@ export interface Rules {
   cancel(attempt: Attempt): void;
 }
 
-export type Result = { attempt: Attempt } & ({ reply: Reply } | { error: unknown });
+export type Result = { attempt: Attempt } & ({ reply: Reply; hedges: number } | { error: unknown });
 
 /** Runs at most two attempts at once, until one succeeds or none is left. */
 export function race(first: Attempt, rules: Rules): Promise<Result> {
@@ -75,7 +75,7 @@ class Race {
       if (loser.start < attempt.start && loser.endpoint !== attempt.endpoint) loser.endpoint.markSlow();
       this.rules.cancel(loser);
     }
-    this.#finish({ attempt, reply });
+    this.#finish({ attempt, reply, hedges: this.#entered - 1 });
   }
 
   #fail(attempt: Attempt, error: unknown): void {
@@ -85,9 +85,19 @@ class Race {
     const isRejectedHedge = attempt.isHedge && (hasProblem(error, "hedge-refused") || attempt.head?.status === 421);
     if (!isRejectedHedge || !this.#failure) this.#failure = { attempt, error };
     if (isRejectedHedge || !(error instanceof UnavailableError)) this.#mayHedge = false;
+    if (!attempt.isHedge && hasProblem(error, "attempt-refused")) this.#cancelStalled();
 
     if (!this.#running.size) this.#finish(this.#failure);
     else if (attempt.isHedge && hasProblem(error, "attempt-refused")) this.#hedge();
+  }
+
+  /** Cancels a hedge whose endpoint is avoided and still silent, so that a retry can go to a node that responds. */
+  #cancelStalled(): void {
+    for (const hedge of this.#running) {
+      if (!hedge.endpoint.isSlow || hedge.endpoint.respondedAt >= hedge.start) continue;
+      this.#running.delete(hedge);
+      this.rules.cancel(hedge);
+    }
   }
 
   #finish(result: Result): void {

@@ -5,6 +5,11 @@ export type Signals = readonly (AbortSignal | undefined)[];
 
 export const now = (): number => performance.now();
 
+export function checkSignal(signal: AbortSignal | undefined): void {
+  if (signal && typeof signal.addEventListener !== "function")
+    throw new TypeError("signal must be an AbortSignal; for an AbortController, pass controller.signal");
+}
+
 // All operations share one listener for each signal, because Node.js warns of a leak at the eleventh listener.
 const callbacks = new WeakMap<AbortSignal, Set<() => void>>();
 

@@ -43,6 +43,22 @@ test("what the batch route cannot express is rejected, and not ignored", async (
   assert.equal(requests.length, 0);
 });
 
+test("an argument of the wrong type is named", async () => {
+  const [bucket] = open(() => reply(204));
+  const options = { signal: new AbortController() };
+  assert.throws(() => new Client("node", { hedging: "false" }), /hedging has type string/);
+  await assert.rejects(bucket.get("k", options), /must be an AbortSignal/);
+  await assert.rejects(bucket.watch("k", options).next(), /must be an AbortSignal/);
+  await assert.rejects(bucket.lock("k", assert.fail, options), /must be an AbortSignal/);
+  await assert.rejects(bucket.lock("k", {}, assert.fail), /second argument/);
+});
+
+test("a fast hedge is refunded", async () => {
+  const respond = () => (requests.length % 2 ? new Promise(() => {}) : reply(200));
+  const [bucket, requests] = open(respond, { timeoutMs: 3000 });
+  for (let i = 0; i < 40; i++) await bucket.get("k");
+});
+
 test("a 401 is retried once with a new token", async () => {
   const [bucket, requests] = open(() => reply(401), { token: async () => crypto.randomUUID() });
   await assert.rejects(bucket.get("k"), AccessError);
@@ -186,13 +202,13 @@ async function until(condition) {
 }
 
 /** Starts a server whose requests go to `respond`, with their index. The client's endpoints differ in their paths. */
-async function serve(t, respond, { paths = [""], ...options } = {}) {
+async function serve(t, respond, { paths = [""], health = (response) => response.end(), ...options } = {}) {
   const [requests, sockets] = [[], new Set()];
   const server = createServer((request, response) => {
     request.resume();
     for (const [name, value] of Object.entries({ ...version, "x-starling-cluster": "east" }))
       response.setHeader(name, value);
-    if (request.url.endsWith("/healthz")) response.end();
+    if (request.url.endsWith("/healthz")) health(response);
     else respond(response, requests.push(request) - 1, request);
   });
   server.on("connection", (socket) => sockets.add(socket.on("close", () => sockets.delete(socket))));
@@ -272,6 +288,37 @@ test("a slow endpoint gets no calls until a probe succeeds", async (t) => {
   while (count("/a/v1") < before + 20) await bucket.get("k");
 });
 
+test("a call does not wait for an avoided endpoint", async (t) => {
+  let pauses = 0;
+  const respond = (response, _, { url, headers }) => {
+    if (url.startsWith("/a/")) return;
+    if (headers["starling-attempt"]?.endsWith("hedge")) return fail(response, 409, "hedge-refused");
+    if (!headers["starling-attempt"] || pauses++) return response.end();
+    setImmediate(async () => {
+      await until(() => requests.some(({ method, url }) => method === "PUT" && url.startsWith("/a/")));
+      fail(response, 409, "attempt-refused");
+    });
+  };
+  const health = (response) => response.req.url.startsWith("/a/") || response.end();
+  const { bucket, requests } = await serve(t, respond, { paths: ["/a", "/b"], health, attemptTimeoutMs: 10_000 });
+
+  while (!requests.some(({ url }) => url === "/a/readyz")) await bucket.get("k");
+  await bucket.put("k", "v");
+});
+
+test("only the first write requests the node's time", async (t) => {
+  for (const headers of [{ "starling-time": 5000 }, {}]) {
+    const health = t.mock.fn((response) => setTimeout(() => response.writeHead(200, headers).end(), 200));
+    const { bucket, requests } = await serve(t, (response) => response.end(), { health, hedging: false });
+    await bucket.get("k");
+    for (const value of "ab") await bucket.put("k", value);
+
+    assert.equal(health.mock.callCount(), 1);
+    assert.equal(windowOf(requests[1]).sent < 15_000, "starling-time" in headers);
+    assert.ok(windowOf(requests[1]).length > 300);
+  }
+});
+
 test("the budget limits hedges", async (t) => {
   const { db, bucket } = await serve(t, () => {}, { timeoutMs: 3000 });
   await Promise.allSettled(Array.from({ length: 50 }, () => bucket.get("k")));
@@ -306,7 +353,7 @@ test("closing the client ends its calls, releases its locks and closes its socke
     assert.rejects(bucket.put("k", "v"), { name: "ClosedError", maybeApplied: true }),
     assert.rejects(
       bucket.lock("lock", (held) => once((lease = held).signal, "abort")),
-      LeaseLostError,
+      { name: "LeaseLostError", message: /the client was closed/ },
     ),
   ]);
   await until(() => lease && requests.length >= 4);
