@@ -25,7 +25,7 @@ import (
 //	'm' partition leaf                   sum of object hashes, number of keys
 //	'o' partition bucket 00 key 0001 tag the record of an operation on the key, which is escaped
 //	'p' slot                             the key of a 'd' row that may lack its 'g' row
-//	'r' period hash                      the end of a replaced put's ID, see replaced.go
+//	'r' period hash                      the record of a replaced put, see replaced.go
 //	't' target                           size and number of the target's 'h' rows
 //	'x' 's' name                         the store's own records, see meta.go
 //	'x' 'u' name                         records written by SaveMeta

@@ -22,6 +22,8 @@ const (
 	attemptSpanMS = 31 * 60 * 1000
 	// replacedKeyBytes is the length of a row's key: the kind, the period and a hash.
 	replacedKeyBytes = 1 + 4 + 8
+	// replacedValueBytes is the length of its value: the put's timestamp and the end of its ID.
+	replacedValueBytes = 8 + len(object.OpID{}) - object.OpPrefixBytes
 )
 
 func appendReplacedPeriod(dst []byte, ms int64) []byte {
@@ -48,7 +50,11 @@ func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 	save := func(op object.OpID, ms int64) {
 		if _, known := next.FindOp(op); !known && ms >= newestMS-2*attemptSpanMS {
 			var key [replacedKeyBytes]byte
-			_ = b.Set(appendReplacedKey(key[:0], r, op, ms), op[object.OpPrefixBytes:], nil) // b has no index
+			var value [replacedValueBytes]byte
+			binary.BigEndian.PutUint64(value[:], uint64(ms))
+			copy(value[8:], op[object.OpPrefixBytes:])
+
+			_ = b.Set(appendReplacedKey(key[:0], r, op, ms), value[:], nil) // can fail only for an indexed batch
 		}
 	}
 
@@ -64,28 +70,34 @@ func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 	}
 }
 
-// findReplaced returns the ID under which the put of sib, or a rewrite of it, was replaced in r. It
-// treats an unreadable row as absent, which can only leave an extra sibling.
-func (s *Store) findReplaced(r *row, sib *object.Sibling) (op object.OpID, found bool) {
-	for _, replaced := range r.old.Replaced {
-		if replaced.Op.IsSamePut(sib.Op) {
-			return replaced.Op, true
+// findReplaced returns the record of the put of sib, or of a rewrite of it, if r has replaced that
+// put. It treats an unreadable row as absent, which can only leave an extra sibling.
+func (s *Store) findReplaced(r *row, sib *object.Sibling) (record object.Replaced, found bool) {
+	for _, record := range r.old.Replaced {
+		if record.Op.IsSamePut(sib.Op) {
+			return record, true
 		}
 	}
 	if !r.old.MayHaveEvicted() {
-		return op, false
+		return record, false
 	}
 
 	for _, offsetMS := range [...]int64{0, -attemptSpanMS, attemptSpanMS} {
-		if suffix, closer, err := s.db.Get(appendReplacedKey(nil, r, sib.Op, sib.ModifiedMS+offsetMS)); err == nil {
-			op = sib.Op
-			copy(op[object.OpPrefixBytes:], suffix)
-			_ = closer.Close() // only releases memory
-			return op, true
+		stored, closer, err := s.db.Get(appendReplacedKey(nil, r, sib.Op, sib.ModifiedMS+offsetMS))
+		if err != nil {
+			continue
 		}
+
+		var value [replacedValueBytes]byte
+		copy(value[:], stored)
+		_ = closer.Close() // only releases memory
+
+		record = object.Replaced{Op: sib.Op, ModifiedMS: int64(binary.BigEndian.Uint64(value[:]))}
+		copy(record.Op[object.OpPrefixBytes:], value[8:])
+		return record, true
 	}
 
-	return op, false
+	return record, false
 }
 
 // dropLateAttempts returns next, the result of a merge into r, without the new siblings whose puts
@@ -97,7 +109,7 @@ func (s *Store) dropLateAttempts(r *row, next object.Object) object.Object {
 			continue
 		}
 
-		if op, found := s.findReplaced(r, sib); found && isSurplus(sib, op != sib.Op, r.old.Object, next) {
+		if record, found := s.findReplaced(r, sib); found && isSurplus(sib, record, r.old.Object, next) {
 			next.Siblings = slices.Delete(next.Siblings, i, i+1)
 		}
 	}
@@ -105,24 +117,27 @@ func (s *Store) dropLateAttempts(r *row, next object.Object) object.Object {
 	return next
 }
 
-// isSurplus reports whether late, whose put old has replaced, may be dropped from next. It must
-// stay if it may have superseded a value of old. Two rewrites can each find that the other's put
-// was replaced, so a rewrite must also be older than all those values.
-func isSurplus(late *object.Sibling, isRewrite bool, old, next object.Object) bool {
-	var survivors, newer int
-	for i := range next.Siblings {
-		if s := &next.Siblings[i]; old.Vector.Covers(s.Dot) {
-			survivors++
-			if s.ModifiedMS > late.ModifiedMS {
-				newer++
-			}
+// isSurplus reports whether late, whose put has the given record in old, may be dropped from next.
+//
+// It must stay if it may have superseded a value that was written between the two attempts. A
+// rewrite may have superseded any value. Two rewrites can also each find that the other's put was
+// replaced, so a rewrite is dropped only in favor of newer values.
+func isSurplus(late *object.Sibling, record object.Replaced, old, next object.Object) bool {
+	isRewrite := record.Op != late.Op
+
+	for i := range old.Siblings {
+		s := &old.Siblings[i]
+		survives := slices.ContainsFunc(next.Siblings, func(t object.Sibling) bool { return t.Dot == s.Dot })
+		isNewer := s.ModifiedMS > late.ModifiedMS
+
+		switch {
+		case survives && isNewer:
+		case isRewrite, !survives && !isNewer && s.ModifiedMS >= record.ModifiedMS:
+			return false
 		}
 	}
 
-	if isRewrite {
-		return newer == len(old.Siblings) && newer > 0
-	}
-	return survivors == len(old.Siblings) || len(next.Siblings) > survivors+1
+	return len(old.Siblings) > 0
 }
 
 // isReplacedRetry reports whether sib is a retry of a put that r has replaced.
@@ -131,8 +146,8 @@ func (s *Store) isReplacedRetry(r *row, sib *object.Sibling) bool {
 		return false
 	}
 
-	op, found := s.findReplaced(r, sib)
-	return found && op == sib.Op
+	record, found := s.findReplaced(r, sib)
+	return found && record.Op == sib.Op
 }
 
 // ForgetReplaced deletes the records of replaced puts that were written more than an hour before

@@ -71,6 +71,19 @@ func TestLateAttemptStaysIfItHasReplacedAValue(t *testing.T) {
 	}
 }
 
+// The separated node also knows that a later value was replaced, but not by the late attempt.
+func TestLateAttemptIsDroppedAlongWithALaterValue(t *testing.T) {
+	ref := testRef(1, "k")
+	s := overwrittenStore(t, ref, object.AttemptFirst)
+	later := foreign(78, 1, "later")
+	later.Siblings[0].ModifiedMS = startMS + 60
+	mustMerge(t, s, ref, later)
+
+	late := lateAttempt(op(0), startMS+50)
+	late.Vector = object.Merge(late, later).Vector
+	wantValues(t, mustMerge(t, s, ref, late).Object, "99")
+}
+
 func TestReplacedPutIsRememberedForAnHour(t *testing.T) {
 	ref := testRef(1, "k")
 	s := overwrittenStore(t, ref, object.AttemptFirst)
