@@ -175,7 +175,9 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 			f.fail.Causes = append(f.fail.Causes, ReplicaError{Node: a.to, Err: err})
 		}
 
-		f.fail.Timeout = ctx.Err() != nil
+		// A call can report the deadline before the context's own timer has fired.
+		deadline, hasDeadline := ctx.Deadline()
+		f.fail.Timeout = ctx.Err() != nil || hasDeadline && time.Until(deadline) <= 0
 		if f.fail.Timeout || f.mustNotRetry || f.fail.MaybeApplied && !f.plan.Repeatable {
 			return PutResult{}, f.fail
 		}
@@ -228,11 +230,7 @@ var errAbandoned = fmt.Errorf("%w: the owner did not respond in time", rpc.ErrUn
 // attempt asks one owner, which may be this node, to coordinate the write. If the outcome is
 // unknown, it prepares f.req for a retry.
 func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, error) {
-	attemptsLeft := len(f.queue) + 1
-	if f.asFallback {
-		attemptsLeft++
-	}
-
+	attemptsLeft := f.attemptsLeft()
 	attemptCtx, cancel := shareOfDeadline(ctx, attemptsLeft)
 	defer cancel()
 
@@ -271,6 +269,18 @@ func (f *forwarder) attempt(ctx context.Context, a forwardAttempt) (PutResult, e
 	}
 
 	return res, err
+}
+
+// attemptsLeft returns the number of attempts that share the remaining time, including the current
+// one. A write that cannot be repeated ends with its first timeout, so it saves no time for others.
+func (f *forwarder) attemptsLeft() int {
+	switch {
+	case !f.plan.Repeatable:
+		return 1
+	case f.asFallback:
+		return len(f.queue) + 2
+	}
+	return len(f.queue) + 1
 }
 
 // windowEnd returns the end of an attempt's window. It is never after the end of the client's.

@@ -66,6 +66,23 @@ func TestIncrementWithoutAnIDIsNotAbandoned(t *testing.T) {
 	})
 }
 
+// No other owner may receive the increment, so the first owner gets all of the time.
+func TestIncrementWithoutAnIDUsesTheWholeTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		c.reportAllAlive.Store(true)
+		c.setFault(c.owners("k")[0], delayed)
+		time.AfterFunc(600*time.Millisecond, c.Net.Release)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 800*time.Millisecond)
+		defer cancel()
+
+		if _, err := c.nodes[c.others("k")[0]].Put(ctx, editReq(incrementCell)); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
 func newSyncedCluster(t *testing.T, n int) *cluster {
 	return newClusterOf(t, clustertest.Options{Nodes: n, Partitions: testPartitions, Sync: true}, nil)
 }
