@@ -87,8 +87,7 @@ func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
 // the result done, and the replicas have reported the values in p.concurrent.
 func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResult, error) {
 	written := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS}
-	var older version.Vector
-	var found object.Object
+	var older, found object.Object
 	all, newer := done.Context, false
 	for _, o := range p.concurrent {
 		var kept []version.Dot
@@ -104,8 +103,9 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 			case !isOlder(s, &written):
 				newer = true
 				kept = append(kept, s.Dot)
-				fallthrough
+				found.Siblings = append(found.Siblings, *s)
 			default:
+				older.Replaced = object.AppendReplaced(older.Replaced, s, &written)
 				found.Siblings = append(found.Siblings, *s)
 			}
 		}
@@ -114,7 +114,7 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 			return done, nil // A later write has superseded this put.
 		}
 
-		older = version.Merge(older, o.Vector.Without(kept...))
+		older.Vector = version.Merge(older.Vector, o.Vector.Without(kept...))
 		all = version.Merge(all, o.Vector)
 	}
 
@@ -131,7 +131,7 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 		if newer && !p.req.IsHedge {
 			return second.rewrite(done.Dot, all)
 		}
-		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, object.Object{Vector: older})
+		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, object.Merge(older, object.Object{}))
 		w.Dot = done.Dot
 		return w, err
 	})

@@ -136,8 +136,8 @@
 //     start of a commit that changes data rows until it has received the result, and it accepts a
 //     row from a reader only if no commit overlapped the read. The same applies to tags: each tag
 //     matches the current object of a row, or no row at all. A merge that relies on a tag writes
-//     the same rows as a merge that reads the key, except that [object.Replaced].ModifiedMS may
-//     differ. Tags are ignored while damage is known or suspected.
+//     the same rows as a merge that reads the key, except that ModifiedMS and By in
+//     [object.Replaced] may differ. Tags are ignored while damage is known or suspected.
 //  15. The key filter never excludes a key that has a data row. It is consulted only after all
 //     index rows have been read without error, and never during a commit to the key's stripe.
 //  16. In a bucket with a journal, the batch that changes an object also holds its journal entry

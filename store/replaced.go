@@ -105,7 +105,7 @@ func (s *Store) findReplaced(r *row, sib *object.Sibling) (record object.Replace
 func (s *Store) dropLateAttempts(r *row, next object.Object) object.Object {
 	for i := len(next.Siblings) - 1; i >= 0 && len(next.Siblings) > 1; i-- {
 		sib := &next.Siblings[i]
-		if sib.Attempt == object.AttemptOnly || r.old.Vector.Covers(sib.Dot) {
+		if sib.Attempt == object.AttemptOnly || r.old.Vector.Covers(sib.Dot) || next.IsOnCycle(sib.Op) {
 			continue
 		}
 

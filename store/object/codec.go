@@ -39,6 +39,7 @@ const (
 	replacedOp       protowire.Number = 1
 	replacedModified protowire.Number = 2
 	replacedRetried  protowire.Number = 3
+	replacedBy       protowire.Number = 4
 )
 
 // tagBytes is the encoded size of a field tag. All field numbers are below 16, so one byte is
@@ -165,6 +166,9 @@ func (r Replaced) size() int {
 	if r.Retried {
 		n += sizeInt(1)
 	}
+	if r.By != 0 {
+		n += sizeInt(uint64(r.By))
+	}
 	return n
 }
 
@@ -175,6 +179,9 @@ func (r Replaced) append(dst []byte) []byte {
 	}
 	if r.Retried {
 		dst = appendInt(dst, replacedRetried, 1)
+	}
+	if r.By != 0 {
+		dst = appendInt(dst, replacedBy, uint64(r.By))
 	}
 	return dst
 }
@@ -412,6 +419,10 @@ func (o *Object) decodeReplaced(b []byte) error {
 			r.Retried = f.int == 1
 			if !r.Retried {
 				return malformed("invalid retry flag %d", f.int)
+			}
+		case replacedBy:
+			if r.By = uint32(f.int); uint64(r.By) != f.int {
+				return malformed("invalid operation hash %d", f.int)
 			}
 		}
 	}

@@ -441,6 +441,7 @@ var (
 			replacedOp:       protowire.BytesType,
 			replacedModified: protowire.VarintType,
 			replacedRetried:  protowire.VarintType,
+			replacedBy:       protowire.VarintType,
 		},
 	}
 )

@@ -62,12 +62,36 @@ func TestReplacedPutsAreBounded(t *testing.T) {
 	}
 }
 
-// Two owners apply two retried blind writes in opposite orders.
+// replaceEachOther returns two owners that have applied two retried blind writes in opposite
+// orders, at intervals of stepMS.
+func replaceEachOther(t *testing.T, stepMS int64) (a, b object.Object) {
+	a = put(t, a, nil, runOf(1, object.AttemptFirst, dot(1, 1), stepMS))
+	a = put(t, a, a.Vector, runOf(2, object.AttemptFirst, dot(1, 2), 2*stepMS))
+	b = put(t, b, nil, runOf(2, object.AttemptRetry, dot(2, 1), 3*stepMS))
+	b = put(t, b, b.Vector, runOf(1, object.AttemptRetry, dot(2, 2), 4*stepMS))
+	return a, b
+}
+
+func TestPutsThatReplacedEachOtherSurviveBesideAThird(t *testing.T) {
+	a, b := replaceEachOther(t, 1)
+	third := put(t, object.Object{}, nil, valued(dot(3, 1), "third"))
+	first := put(t, object.Object{}, nil, runOf(1, object.AttemptFirst, dot(1, 1), 1))
+
+	merged := object.Merge(object.Merge(a, third), b)
+	for _, stale := range []object.Object{a, b, first} {
+		expect(t, "merged again", object.Merge(stale, merged), "c", "b", "third")
+	}
+
+	// A write that replaces either put ends the cycle, at whichever replica it is applied.
+	for _, replica := range []object.Object{a, merged, third} {
+		next := put(t, replica, a.Vector, runOf(3, object.AttemptFirst, dot(4, 1), 5))
+		expect(t, "after a later write", object.Merge(next, merged), "third", "d")
+	}
+}
+
+// The records of these puts do not name each other, because the timestamps are an hour apart.
 func TestPutsThatReplacedEachOtherLeaveOneValue(t *testing.T) {
-	a := put(t, object.Object{}, nil, runOf(1, object.AttemptFirst, dot(1, 1), 1))
-	a = put(t, a, a.Vector, runOf(2, object.AttemptFirst, dot(1, 2), 2))
-	b := put(t, object.Object{}, nil, runOf(2, object.AttemptRetry, dot(2, 1), 3))
-	b = put(t, b, b.Vector, runOf(1, object.AttemptRetry, dot(2, 2), 4))
+	a, b := replaceEachOther(t, 3_600_000)
 
 	merged := object.Merge(a, b)
 	for _, stale := range []object.Object{a, b} {

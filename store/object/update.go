@@ -3,8 +3,10 @@ package object
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"starling/store/version"
@@ -78,18 +80,16 @@ func (o Object) Update(seen version.Vector, s Sibling, l Limits) (Object, error)
 // supersedes returns true.
 func (o Object) withSibling(v version.Vector, s Sibling, supersedes func(*Sibling) bool) Object {
 	p := Object{Vector: v, Siblings: make([]Sibling, 0, len(o.Siblings)+1), Replaced: slices.Clip(o.Replaced)}
-	var superseded []Sibling
 	for i := range o.Siblings {
-		if t := &o.Siblings[i]; !supersedes(t) {
+		if t := &o.Siblings[i]; supersedes(t) {
+			p.Replaced = AppendReplaced(p.Replaced, t, &s)
+		} else {
 			p.Siblings = append(p.Siblings, *t)
-		} else if t.Attempt != AttemptOnly {
-			superseded = append(superseded, *t)
 		}
 	}
 
-	if len(superseded) > 0 {
-		p.Replaced = slices.Clone(p.Replaced)
-		p.recordSuperseded(superseded, false)
+	if len(p.Replaced) > len(o.Replaced) { // The list was clipped, so it has been copied.
+		p.dropReplaced(false)
 	}
 
 	at, _ := p.find(s.Dot)
@@ -157,12 +157,15 @@ func (o Object) ReplyContext(seen version.Vector, d version.Dot) version.Vector 
 func Merge(a, b Object) Object {
 	m := Object{Vector: version.Merge(a.Vector, b.Vector)}
 	m.Siblings = make([]Sibling, 0, max(len(a.Siblings), len(b.Siblings)))
-	var superseded []Sibling
+	if len(a.Replaced)+len(b.Replaced) > 0 {
+		m.Replaced = slices.Concat(a.Replaced, b.Replaced)
+	}
+
 	keepIfUnseen := func(s Sibling, other version.Vector) {
 		if !other.Covers(s.Dot) {
 			m.Siblings = append(m.Siblings, s)
-		} else if s.Attempt != AttemptOnly {
-			superseded = append(superseded, s)
+		} else {
+			m.Replaced = AppendReplaced(m.Replaced, &s, &Sibling{})
 		}
 	}
 
@@ -181,11 +184,7 @@ func Merge(a, b Object) Object {
 		}
 	}
 
-	if len(a.Replaced)+len(b.Replaced) > 0 {
-		m.Replaced = slices.Concat(a.Replaced, b.Replaced)
-	}
-
-	m.recordSuperseded(superseded, len(a.Siblings) > 0 && len(b.Siblings) > 0)
+	m.dropReplaced(len(a.Siblings) > 0 && len(b.Siblings) > 0)
 	if len(m.Siblings) == 0 {
 		m.Siblings = nil
 	}
@@ -262,6 +261,34 @@ type Replaced struct {
 	ModifiedMS int64
 	// Retried is true if the superseded attempt may have been a retry.
 	Retried bool
+	// By is a hash of the ID of the put that superseded the value, or bySeveral. It is 0 if that
+	// put is unknown, or if the two puts cannot have overlapped. See [Object.IsOnCycle].
+	By uint32
+}
+
+const (
+	bySeveral = math.MaxUint32
+	// maxOverlapMS is the largest difference between the timestamps of two puts that may overlap.
+	maxOverlapMS = 60_000
+)
+
+// AppendReplaced appends the record that by has superseded s, if the put of s may have other
+// attempts. The list is unsorted until an object with it has passed through [Merge].
+func AppendReplaced(list []Replaced, s, by *Sibling) []Replaced {
+	if s.Attempt == AttemptOnly || s.Op.IsZero() {
+		return list
+	}
+
+	r := Replaced{Op: s.Op, ModifiedMS: s.ModifiedMS, Retried: s.Attempt == AttemptRetry}
+	if by.Op != s.Op && by.ModifiedMS-s.ModifiedMS <= maxOverlapMS {
+		r.By = by.Op.hash()
+	}
+	return append(list, r)
+}
+
+// hash returns the form of id in [Replaced.By]. It tells a put from its rewrites.
+func (id OpID) hash() uint32 {
+	return binary.LittleEndian.Uint32(id[:]) ^ binary.LittleEndian.Uint32(id[OpPrefixBytes:])
 }
 
 // Limits on the Replaced list, which keeps the newest entries. Retries are rare, and their
@@ -286,43 +313,53 @@ func (o Object) isReplaced(op OpID) bool {
 	return slices.ContainsFunc(o.Replaced, func(r Replaced) bool { return r.Op == op })
 }
 
-// recordSuperseded adds the puts of the newly superseded siblings to o.Replaced, and removes any
-// siblings from other attempts of replaced puts. It modifies o.Siblings and o.Replaced in place, so
-// they must not be shared. If keepsOne is true, it does not remove the last put.
-func (o *Object) recordSuperseded(superseded []Sibling, keepsOne bool) {
-	for i := range superseded {
-		if s := &superseded[i]; s.Attempt != AttemptOnly && !s.Op.IsZero() {
-			o.Replaced = append(o.Replaced, Replaced{s.Op, s.ModifiedMS, s.Attempt == AttemptRetry})
-		}
-	}
-
+// dropReplaced removes the siblings from other attempts of replaced puts, and sorts and trims
+// o.Replaced. It modifies that list in place, so the list must not be shared. If
+// keepsOne is true, it does not remove the last put.
+func (o *Object) dropReplaced(keepsOne bool) {
 	if len(o.Replaced) == 0 {
 		return
 	}
 
-	if keepsOne {
-		o.breakCycle()
+	o.Replaced = combineReplaced(o.Replaced)
+	survives := func(s Sibling) bool { return !o.isReplaced(s.Op) || o.IsOnCycle(s.Op) }
+
+	// If nothing survives, the records form a cycle whose order they no longer show.
+	if keepsOne && len(o.Siblings) > 0 && !slices.ContainsFunc(o.Siblings, survives) {
+		newest := slices.MaxFunc(o.Siblings, func(s, t Sibling) int { return cmp.Compare(s.ModifiedMS, t.ModifiedMS) })
+		o.Replaced = slices.DeleteFunc(o.Replaced, func(r Replaced) bool { return r.Op == newest.Op })
 	}
 
-	o.Siblings = slices.DeleteFunc(o.Siblings, func(s Sibling) bool { return !s.Op.IsZero() && o.isReplaced(s.Op) })
+	// DeleteFunc moves the siblings while survives still reads them, so it must work on a copy.
+	if isDropped := func(s Sibling) bool { return !survives(s) }; slices.ContainsFunc(o.Siblings, isDropped) {
+		o.Siblings = slices.DeleteFunc(slices.Clone(o.Siblings), isDropped)
+	}
+
 	o.Replaced = trimReplaced(o.Replaced)
 }
 
-// breakCycle keeps the newest put if all siblings belong to puts that have replaced each other.
-// That happens if two overlapping blind writes are both retried, and two owners apply them in
-// opposite orders.
-func (o *Object) breakCycle() {
-	if len(o.Siblings) == 0 || slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return !o.isReplaced(s.Op) }) {
-		return
+// IsOnCycle reports whether the put op was replaced only by a put that it has itself replaced,
+// directly or through others. That happens if overlapping blind writes are retried, and two owners
+// apply them in opposite orders. Such puts remain as siblings, because all would be lost otherwise.
+// The cycle ends when a later write supersedes one of them.
+func (o Object) IsOnCycle(op OpID) bool {
+	next := op.hash()
+	for range o.Replaced {
+		i := slices.IndexFunc(o.Replaced, func(r Replaced) bool { return r.Op.hash() == next })
+		if i < 0 || !slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return s.Op == o.Replaced[i].Op }) {
+			return false
+		}
+
+		if next = o.Replaced[i].By; next == op.hash() {
+			return true
+		}
 	}
 
-	newest := slices.MaxFunc(o.Siblings, func(s, t Sibling) int { return cmp.Compare(s.ModifiedMS, t.ModifiedMS) }).Op
-	o.Replaced = slices.DeleteFunc(o.Replaced, func(r Replaced) bool { return r.Op == newest })
+	return false
 }
 
-// trimReplaced sorts list in place, merges entries with the same OpID, and drops the oldest entries
-// that exceed the limits.
-func trimReplaced(list []Replaced) []Replaced {
+// combineReplaced merges the entries with the same OpID, in place.
+func combineReplaced(list []Replaced) []Replaced {
 	slices.SortFunc(list, func(r, s Replaced) int {
 		return cmp.Or(bytes.Compare(r.Op[:], s.Op[:]), byNewest(r, s))
 	})
@@ -330,13 +367,25 @@ func trimReplaced(list []Replaced) []Replaced {
 	for _, r := range list {
 		if n > 0 && list[n-1].Op == r.Op {
 			list[n-1].Retried = list[n-1].Retried || r.Retried
+			list[n-1].By = combineBy(list[n-1].By, r.By)
 			continue
 		}
 		list[n] = r
 		n++
 	}
 
-	list = list[:n]
+	return list[:n]
+}
+
+func combineBy(a, b uint32) uint32 {
+	if a != 0 && b != 0 && a != b {
+		return bySeveral
+	}
+	return max(a, b)
+}
+
+// trimReplaced sorts list in place, and drops the oldest entries that exceed the limits.
+func trimReplaced(list []Replaced) []Replaced {
 	slices.SortFunc(list, byNewest)
 	retries, first := 0, 0
 	return slices.DeleteFunc(list, func(r Replaced) bool {
