@@ -32,7 +32,7 @@ func (n *Node) assembleCollector() (err error) {
 		Epoch:        epoch{n},
 		BumpInterval: n.cfg.AntientropyInterval / bumpsPerInterval,
 		MinAge:       n.cfg.TombstonesMinAge,
-		Now:          n.clock.VerifiedNow,
+		SteadyNow:    n.clock.SteadyNow,
 		Hold:         n.exchanger.Hold,
 	})
 	if err != nil {

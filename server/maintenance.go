@@ -22,7 +22,7 @@ func (n *Node) assembleMaintenance() (err error) {
 		HasLostMemberData: func() bool { return n.gossip.Load().Map().HasUnacceptedLoss() },
 	})
 
-	n.expirer = &gc.Expirer{Store: n.store, Now: n.clock.VerifiedNow, Pressure: n.pressure, Logger: n.log}
+	n.expirer = &gc.Expirer{Store: n.store, SteadyNow: n.clock.SteadyNow, Pressure: n.pressure, Logger: n.log}
 	n.sweeper, err = gc.NewSweeper(gc.SweeperOptions{
 		Store:      n.store,
 		IsDropped:  n.local.IsDropped,

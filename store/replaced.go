@@ -3,6 +3,7 @@ package store
 import (
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
@@ -20,6 +21,8 @@ const (
 	// Rows are grouped into periods of this length by the put's timestamp, so that one range
 	// deletion removes a period.
 	attemptSpanMS = 31 * 60 * 1000
+	// ReplacedRetention is the minimum age of the records that [Store.ForgetReplaced] deletes.
+	ReplacedRetention = 2 * attemptSpanMS * time.Millisecond
 	// replacedKeyBytes is the length of a row's key: the kind, the period and a hash.
 	replacedKeyBytes = 1 + 4 + 8
 	// replacedValueBytes is the length of its value: the put's timestamp and the end of its ID.
@@ -159,7 +162,7 @@ func (s *Store) ForgetReplaced(nowMS int64) error {
 	}
 	defer s.gate.leave()
 
-	start, end := []byte{kindReplaced}, appendReplacedPeriod(nil, nowMS-2*attemptSpanMS)
+	start, end := []byte{kindReplaced}, appendReplacedPeriod(nil, nowMS-ReplacedRetention.Milliseconds())
 	it, err := s.db.NewIter(rangeOptions(start, end))
 	if err != nil {
 		return wrap("reading replaced puts", err)

@@ -22,8 +22,9 @@ const (
 // cluster's agreed time rather than the local clock. All fields are required.
 type Expirer struct {
 	Store *store.Store
-	// Now returns the cluster's agreed time, or the Unix epoch if that is not known yet.
-	Now func() time.Time
+	// SteadyNow returns the cluster's agreed time without its forward steps within the given
+	// period, or the Unix epoch if that time is unknown.
+	SteadyNow func(period time.Duration) time.Time
 	// Pressure returns the node's load from 0 to 1; see package throttle.
 	Pressure func() float64
 	Logger   *slog.Logger
@@ -47,11 +48,14 @@ func (e *Expirer) Run(ctx context.Context) error {
 }
 
 func (e *Expirer) drop(ctx context.Context) error {
-	cutoffMS := e.Now().Add(-expireMargin).UnixMilli()
+	// Expiry follows a step of the clock at once, as it does for reads.
+	cutoffMS := e.SteadyNow(0).Add(-expireMargin).UnixMilli()
 	if cutoffMS <= 0 {
 		return nil
 	}
-	if err := e.Store.ForgetReplaced(cutoffMS); err != nil {
+
+	steadyMS := e.SteadyNow(store.ReplacedRetention).Add(-expireMargin).UnixMilli()
+	if err := e.Store.ForgetReplaced(steadyMS); err != nil {
 		e.Logger.Warn("failed to delete the records of replaced puts; will retry", "err", err)
 	}
 

@@ -35,10 +35,10 @@ func TestExpiredValuesAreDropped(t *testing.T) {
 
 				begun := time.Now()
 				e := &Expirer{
-					Store:    s,
-					Now:      tt.now,
-					Pressure: func() float64 { return 0 },
-					Logger:   slog.New(slog.DiscardHandler),
+					Store:     s,
+					SteadyNow: func(time.Duration) time.Time { return tt.now() },
+					Pressure:  func() float64 { return 0 },
+					Logger:    slog.New(slog.DiscardHandler),
 				}
 
 				put := func(key string, ttl time.Duration) object.Ref {

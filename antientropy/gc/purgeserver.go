@@ -34,8 +34,9 @@ type PurgeServerOptions struct {
 	// MinAge is how long a key must have been deleted or expired, by this node's clock, before it
 	// may be purged.
 	MinAge time.Duration
-	// Now returns the wall-clock time. The default is time.Now.
-	Now func() time.Time
+	// SteadyNow returns the time without the clock's forward steps within the given period, or the
+	// Unix epoch if that time is unknown. The default returns time.Now.
+	SteadyNow func(period time.Duration) time.Time
 }
 
 // PurgeServer handles the verify, purge and epoch requests of the tombstone purge protocol. Every
@@ -57,8 +58,8 @@ func NewPurgeServer(o PurgeServerOptions) (*PurgeServer, error) {
 	if o.Hold == nil {
 		o.Hold = func([]uint32, time.Duration) {}
 	}
-	if o.Now == nil {
-		o.Now = time.Now
+	if o.SteadyNow == nil {
+		o.SteadyNow = func(time.Duration) time.Time { return time.Now() }
 	}
 	return &PurgeServer{opts: o, bumper: newBumper(o.Epoch, o.Replica, o.BumpInterval)}, nil
 }
@@ -76,7 +77,13 @@ func (s *PurgeServer) HandleBump(ctx context.Context, above uint64) (BumpReply, 
 
 // cutoffMS returns the time, in Unix milliseconds, before which a key must have been deleted or
 // expired to be purged.
-func (s *PurgeServer) cutoffMS() int64 { return s.opts.Now().Add(-s.opts.MinAge).UnixMilli() }
+func (s *PurgeServer) cutoffMS() int64 { return s.cutoffForAge(s.opts.MinAge) }
+
+// cutoffForAge returns the time, in Unix milliseconds, before which a timestamp has at least the
+// given age. If the time is unknown, no timestamp precedes the result.
+func (s *PurgeServer) cutoffForAge(age time.Duration) int64 {
+	return s.opts.SteadyNow(age).Add(-age).UnixMilli()
+}
 
 // candidates returns the next batch of purgeable keys in the given partitions, starting after the
 // given key. The batch has at most limit keys and approximately the given size in bytes. A key

@@ -484,7 +484,7 @@ func TestCandidatesThatAreDue(t *testing.T) {
 		{"old enough", now.Add(time.Millisecond), 1},
 		{"an hour late by its clock", now.Add(-time.Hour), 0},
 	} {
-		x.server.opts.Now = func() time.Time { return tc.now }
+		x.server.opts.SteadyNow = func(time.Duration) time.Time { return tc.now }
 		keys, _, err := x.server.candidates(t.Context(), []uint32{ref.Partition}, object.Ref{}, 7, 1000, unitWeight)
 		if err != nil || len(keys) != tc.want {
 			t.Errorf("%s: %d candidates, %v", tc.name, len(keys), err)

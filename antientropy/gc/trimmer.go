@@ -77,8 +77,9 @@ type vectors = map[object.Ref]version.Vector
 
 // round proves and trims one batch of keys. It continues after an error, and returns the first.
 func (t *Trimmer) round(ctx context.Context) error {
-	// Without an agreed time, this is negative, and nothing is old enough.
-	beforeMS := t.collector.opts.Local.opts.Now().Add(-expireMargin).UnixMilli()
+	server := t.collector.opts.Local
+	beforeMS := server.cutoffForAge(expireMargin)
+	recordsBeforeMS := server.cutoffForAge(expireMargin + datatype.DedupWindowMS*time.Millisecond)
 	garbage, err := t.findGarbage(ctx, beforeMS)
 
 	refs := slices.AppendSeq(slices.Collect(maps.Keys(garbage)), maps.Keys(t.plan.keys))
@@ -92,7 +93,7 @@ func (t *Trimmer) round(ctx context.Context) error {
 		}
 	}
 
-	return cmp.Or(err, t.scanRecords(ctx, proven, beforeMS-datatype.DedupWindowMS))
+	return cmp.Or(err, t.scanRecords(ctx, proven, recordsBeforeMS))
 }
 
 // prove runs a purge round that only observes the given keys, which must be sorted. For each key

@@ -43,6 +43,7 @@ type Clock struct {
 	estimate atomic.Pointer[estimate]
 	// polledWall is the origin of the wall clock at the last poll. It reveals jumps.
 	polledWall atomic.Int64
+	steps      stepLog
 	kick       chan struct{}
 	// timeKnown is closed when the time is known for the first time.
 	timeKnown chan struct{}
@@ -81,6 +82,8 @@ func (c *Clock) bounds() (earliest, latest time.Time) {
 	if e.basis == unknown || e.basis == singleNode || e.confirms(wall) {
 		e.earliest, e.latest = wall, wall
 	}
+
+	c.steps.observe(e.earliest, uptime)
 	return time.Unix(0, int64(e.earliest+uptime)), time.Unix(0, int64(e.latest+uptime))
 }
 
@@ -129,7 +132,7 @@ func (c *Clock) TTLStart(ctx context.Context) (time.Time, error) {
 }
 
 // VerifiedNow is like [Clock.Now], but returns the Unix epoch while the time is unknown. Background
-// work that deletes what is old enough then finds nothing to delete.
+// work then finds nothing expired. To measure the age of a timestamp, use [Clock.SteadyNow].
 func (c *Clock) VerifiedNow() time.Time {
 	if !c.estimate.Load().isKnown() {
 		return time.Unix(0, 0)

@@ -1,0 +1,57 @@
+package gc
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"starling/gossip/clock"
+	"starling/ring"
+	"starling/store/object"
+	"starling/store/storetest"
+)
+
+// Tombstones and idempotency records identify retries, so a clock step must not shorten their life.
+func TestClockStepDeletesNothingEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var behind atomic.Int64
+		behind.Store(int64(time.Hour))
+		c := clock.New(clock.Options{
+			Wall:   func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) },
+			Peers:  func() []ring.NodeID { return nil },
+			Logger: slog.New(slog.DiscardHandler),
+		})
+
+		w := newTrimWorld(t, 1, func(o *CollectorOptions) { o.Local.opts.SteadyNow = c.SteadyNow })
+		w.Run(c.Run)
+		time.Sleep(time.Hour)
+
+		tombstone := storetest.Tombstone(1, 1)
+		tombstone.ModifiedMS = c.Now().UnixMilli()
+		w.replicate(storetest.Written(t, tombstone))
+		w.keepRecords(w.ref, time.Since(c.Now()), 1)
+		behind.Store(0)
+
+		s := w.owners[0].server
+		wantCandidates := func(want int) {
+			t.Helper()
+			keys, _, err := s.candidates(t.Context(), []uint32{w.ref.Partition}, object.Ref{}, 7, 1000, unitWeight)
+			if err != nil || len(keys) != want {
+				t.Errorf("got %d purge candidates and error %v, want %d", len(keys), err, want)
+			}
+		}
+
+		wantCandidates(0)
+		time.Sleep(s.opts.MinAge - time.Second)
+		wantCandidates(0)
+		time.Sleep(2 * time.Second)
+		wantCandidates(1)
+
+		afterTrims(int(dedupWindow/trimInterval) - 1)
+		w.wantRecords(1)
+		afterTrims(3)
+		w.wantRecords()
+	})
+}
