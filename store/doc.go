@@ -15,7 +15,8 @@
 //   - Journals of change feeds: journal.go, journalset.go, timers.go.
 //   - Durability: durable.go, log.go, syncer.go, persist.go.
 //   - Deleting data: purge.go, expire.go, bucketdrop.go, reclaim.go.
-//   - Disk space and throttling: space.go, guardedfs.go, pacer.go, writedelay.go, loadthrottle.go.
+//   - Disk space and throttling: space.go, guardedfs.go, pacer.go, writedelay.go, level0.go,
+//     loadthrottle.go.
 //   - Detecting lost files at startup: recovery.go, positions.go, slotfile.go.
 //   - Finding and repairing damage: scrub.go, scrub_linux.go, damagescan.go, losses.go,
 //     lostkeys.go, repair.go, hintrepair.go.

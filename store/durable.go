@@ -177,20 +177,31 @@ func (s *Store) checkStalled() error {
 	return nil
 }
 
-// admitDelete returns ErrDiskFull if there is not even enough space for a delete. A delete must be
+// checkReserve returns ErrDiskFull if there is not even enough space for a delete. A delete must be
 // written to the log and to an sstable before it frees any space.
-func (s *Store) admitDelete() error {
+func (s *Store) checkReserve() error {
 	if err := s.space.checkDelete(); err != nil {
 		return err
 	}
 	return s.checkStalled()
 }
 
+// admitDelete is like checkReserve, but also waits until level 0 has room.
+func (s *Store) admitDelete() error {
+	if err := s.checkReserve(); err != nil {
+		return err
+	}
+	return s.awaitLevel0()
+}
+
 // admit returns ErrDiskFull if there is not enough space to replace old with next. A write that
-// adds no value, such as a delete, may use the reserve.
+// adds no value, such as a delete, may use the reserve. Every write waits for room in level 0.
 func (s *Store) admit(old, next object.Object) error {
 	if addsValue(old, next) {
-		return s.space.check()
+		if err := s.space.check(); err != nil {
+			return err
+		}
+		return s.awaitLevel0()
 	}
 	return s.admitDelete()
 }

@@ -26,6 +26,8 @@ func (g *gate) enter() bool {
 	return false
 }
 
+func (g *gate) isClosed() bool { return g.state.Load() < 0 }
+
 func (g *gate) leave() {
 	if g.state.Add(-1) == gateClosed {
 		g.once.Do(func() { close(g.drained) })

@@ -358,7 +358,7 @@ func (s *Store) withJournalsLocked(fn func() error) error {
 	}
 	defer s.gate.leave()
 
-	if err := s.admitDelete(); err != nil {
+	if err := s.checkReserve(); err != nil {
 		return err
 	}
 

@@ -21,29 +21,36 @@ type counts struct {
 	usedBytes                                                               atomic.Int64 // as last measured
 	hashCacheBytes                                                          atomic.Int64
 
-	mu         sync.Mutex
-	stalls     uint64
-	stalled    time.Duration
-	stallSince time.Time // zero unless writes are stalled
+	mu          sync.Mutex
+	stalls      uint64
+	stalled     time.Duration
+	stallSince  time.Time // zero unless writes are stalled
+	stallCauses int       // the memtables and level 0 can stall writes at the same time
 }
 
 func (c *counts) onStallBegin() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.stalls++
-	c.stallSince = time.Now()
+	c.stallCauses++
+	if c.stallCauses == 1 {
+		c.stallSince = time.Now()
+	}
 }
 
 func (c *counts) onStallEnd() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.stallSince.IsZero() {
+
+	c.stallCauses = max(0, c.stallCauses-1)
+	if c.stallCauses == 0 && !c.stallSince.IsZero() {
 		c.stalled += time.Since(c.stallSince)
 		c.stallSince = time.Time{}
 	}
 }
 
-// isStalled reports whether Pebble is currently stalling writes.
+// isStalled reports whether writes are currently stalled.
 func (c *counts) isStalled() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

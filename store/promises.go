@@ -115,7 +115,7 @@ func (s *Store) listPromisesLoop(ctx context.Context) {
 // full.
 func (s *Store) listPromises() {
 	for _, ref := range s.promises.readKeys() {
-		if s.admitDelete() == nil {
+		if s.checkReserve() == nil {
 			s.listPromise(ref)
 		}
 	}

@@ -404,6 +404,12 @@ func (s *scheduler) recordResult(i pebble.CompactionInfo) {
 	}
 }
 
+// resume ends the backoff. Call it when the cause of the failures has been removed.
+func (s *scheduler) resume() {
+	s.recordResult(pebble.CompactionInfo{})
+	s.UpdateGetAllowedWithoutPermission()
+}
+
 // run grants waiting compactions when they become allowed, until Unregister is called.
 func (s *scheduler) run() {
 	defer close(s.done)

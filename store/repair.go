@@ -64,7 +64,7 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	}
 	defer s.gate.leave()
 
-	if err := s.admitDelete(); err != nil {
+	if err := s.checkReserve(); err != nil {
 		return err
 	}
 
@@ -148,6 +148,8 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 
 	s.losses.markRepaired(n, time.Now())
 	if len(n.gaps) > 0 {
+		s.level0.isFailing.Store(false)
+		s.compactions.resume()
 		s.counts.repairs.Add(1)
 		s.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
 			"recovered_keys", len(r.recovered), "lost_hints", lostHints, "took", time.Since(began))

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"math"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -63,6 +64,8 @@ type Store struct {
 	journals       journalSet
 	syncer         *syncer
 	delay          *writeDelay
+	level0         level0
+	compactions    *scheduler
 	counts         counts
 	onChange       atomic.Pointer[func(object.Ref)]                 // see OnChange
 	onStateChange  atomic.Pointer[func(object.Ref, version.Vector)] // see OnStateChange
@@ -120,6 +123,7 @@ func Open(o Options) (*Store, error) {
 	}
 	s.loads = newLoadThrottle(o)
 	s.delay = s.newWriteDelay()
+	s.level0.changed = make(chan struct{}, 1)
 	s.salt = maphash.MakeSeed()
 	s.pacer = newPacer(o.MemtableBytes)
 	s.syncer = newSyncer(s.syncLog, s.observeSyncWait)
@@ -224,6 +228,7 @@ func (s *Store) start(ctx context.Context) error {
 	s.tasks.Go(func() { s.recordPositions(ctx) })
 	s.tasks.Go(func() { s.pacer.run(ctx, s.pauseRatio) })
 	s.tasks.Go(func() { s.reclaim(ctx) })
+	s.tasks.Go(func() { s.watchLevel0(ctx) })
 	s.tasks.Go(func() { s.watchLosses(ctx) })
 	s.tasks.Go(func() { s.maintainFilter(ctx) })
 	if s.opts.Durability == Interval {
@@ -494,8 +499,9 @@ func (s *Store) closeEngine() error {
 var (
 	// ErrClosed means that the store is closing or closed. The operation had no effect.
 	ErrClosed = errors.New("store: closed")
-	// ErrDiskFull means that free space is below the floor, or that a write hit a full disk. The
-	// operation had no effect. Reads still work, and writes resume when space is available.
+	// ErrDiskFull means that free space is below the floor, that a write hit a full disk, or that
+	// level 0 is full and cannot be compacted. The operation had no effect. Reads still work, and
+	// writes resume when space is available.
 	ErrDiskFull = errors.New("store: disk full")
 	// ErrHintsFull means that a hint would exceed a size limit in [Options]. The operation had no
 	// effect. Space is freed as hints are delivered and deleted.
@@ -545,6 +551,7 @@ const blockBytes = 4 << 10
 // Pebble is open.
 func (s *Store) engineOptions() *pebble.Options {
 	compactions := newScheduler()
+	s.compactions = compactions
 	blockCacheBytes := s.opts.CacheBytes - s.opts.CacheBytes/rowCacheShare - s.opts.CacheBytes/filterShare
 	o := &pebble.Options{
 		Cache:                       pebble.NewCache(blockCacheBytes),
@@ -559,7 +566,7 @@ func (s *Store) engineOptions() *pebble.Options {
 		MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold:       4,
 		L0CompactionFileThreshold:   500,
-		L0StopWritesThreshold:       s.opts.MaxSublevels,
+		L0StopWritesThreshold:       math.MaxInt32, // see level0.go
 		LBaseMaxBytes:               64 << 20,
 		// Pebble's default is 128 MiB. It allows the manifest to grow to about twice its live size
 		// if that exceeds this limit.
@@ -631,6 +638,7 @@ func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 		CompactionEnd: func(i pebble.CompactionInfo) {
 			s.space.addCompactions(-1)
 			compactions.recordResult(i)
+			s.level0.notify()
 		},
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
 			s.counts.corruptions.Add(1)
@@ -638,13 +646,18 @@ func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 		},
 		DiskSlow:   s.onSlowDisk,
 		FlushBegin: s.pacer.flushBegins,
-		FlushEnd:   s.pacer.flushEnds,
-		WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
-			s.counts.onStallBegin()
-			s.log.Warn("storage engine is stalling writes", "reason", i.Reason)
+		FlushEnd: func(i pebble.FlushInfo) {
+			s.pacer.flushEnds(i)
+			s.level0.notify()
 		},
-		WriteStallEnd: s.counts.onStallEnd,
+		WriteStallBegin: func(i pebble.WriteStallBeginInfo) { s.onStallBegin(i.Reason) },
+		WriteStallEnd:   s.counts.onStallEnd,
 	}
+}
+
+func (s *Store) onStallBegin(reason string) {
+	s.counts.onStallBegin()
+	s.log.Warn("storage engine is stalling writes", "reason", reason)
 }
 
 func (s *Store) onSlowDisk(i pebble.DiskSlowInfo) {

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// defaultMaxSublevels is the number of L0 sublevels at which Pebble stalls all writes.
+	// defaultMaxSublevels is the number of L0 sublevels at which the store stalls writes.
 	defaultMaxSublevels = 36
 	// Large writes are limited to delayedRate once L0 has a third of the maximum number of
 	// sublevels. As L0 grows from there to the maximum, the rate is halved delayHalvings times.
@@ -24,8 +24,8 @@ const (
 )
 
 // A writeDelay slows writers down gradually as compactions fall behind, like the delayed write rate
-// of RocksDB. On its own, Pebble accepts writes at full speed and then stops them for the length of
-// a compaction, during which requests time out and their values pile up in memory.
+// of RocksDB. Without it, the store accepts writes at full speed and then stops them for the length
+// of a compaction, during which requests time out and their values pile up in memory.
 //
 // It delays the acknowledgement of a write rather than the write itself, so no lock is held during
 // the delay. That is enough, because coordinators admit new writes only as earlier ones are

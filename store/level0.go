@@ -1,0 +1,154 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// The store limits the depth of level 0 itself. Pebble's own limit blocks every commit, sync and
+// flush until a compaction succeeds, and that wait cannot be interrupted. If compactions fail on a
+// damaged sstable, the wait never ends, because the repair must commit and flush too.
+//
+// The store's limit applies only to the writes that pass admit or admitDelete. Repairs, metadata,
+// syncs and Close are exempt.
+
+// stallPollInterval is how often a stalled write checks whether it must still wait.
+const stallPollInterval = 10 * time.Millisecond
+
+// errLevel0Full wraps ErrDiskFull because callers handle both conditions in the same way: the write
+// had no effect, reads still work, and writes resume without a restart.
+var errLevel0Full = fmt.Errorf(
+	"%w: level 0 has no room for writes while a table is damaged or compactions fail: check the node's log",
+	ErrDiskFull)
+
+// level0 holds the state of the limit on the depth of level 0.
+type level0 struct {
+	changed   chan struct{}
+	isFull    atomic.Bool // the depth has reached Options.MaxSublevels
+	isFailing atomic.Bool // the last call of compactLevel0 in this stall failed
+}
+
+// notify makes watchLevel0 measure the depth again. It never blocks.
+func (l *level0) notify() {
+	select {
+	case l.changed <- struct{}{}:
+	default:
+	}
+}
+
+// awaitLevel0 waits until level 0 has room. It returns an error as soon as the wait might not end,
+// because the caller may hold locks that a repair needs.
+func (s *Store) awaitLevel0() error {
+	if !s.level0.isFull.Load() {
+		return nil
+	}
+
+	s.commits.begin() // PendingWrites reports a stalled write
+	defer s.commits.end()
+
+	for s.level0.isFull.Load() {
+		if err := s.space.check(); err != nil {
+			return err
+		}
+
+		switch {
+		case s.gate.isClosed():
+			return ErrClosed
+		case s.losses.any.Load() || s.level0.isFailing.Load():
+			return errLevel0Full
+		}
+		time.Sleep(stallPollInterval)
+	}
+
+	return nil
+}
+
+// watchLevel0 begins and ends write stalls as the depth of level 0 changes, until ctx is done.
+func (s *Store) watchLevel0(ctx context.Context) {
+	poll := time.NewTicker(compactionPollInterval)
+	defer poll.Stop()
+
+	compacted := make(chan error, 1)
+	isCompacting := false
+
+	for {
+		key := s.findFullKey()
+		s.setLevel0Full(key != nil)
+
+		var tick <-chan time.Time
+		if key != nil {
+			tick = poll.C
+		}
+
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.level0.changed:
+		case err := <-compacted:
+			isCompacting = false
+			s.level0.isFailing.Store(err != nil)
+		case <-tick:
+			if !isCompacting && !s.losses.any.Load() && s.db.Metrics().Compact.NumInProgress == 0 {
+				isCompacting = true
+				s.writers.Go(func() { compacted <- s.compactLevel0(ctx, key) })
+			}
+		}
+	}
+}
+
+// compactLevel0 compacts the sstables that span key. After a failed compaction, Pebble excludes the
+// inputs' key ranges from automatic compactions for up to five minutes, even if they are repaired.
+func (s *Store) compactLevel0(ctx context.Context, key []byte) error {
+	defer s.exitOnPanic()
+	return s.db.Compact(ctx, key, append(bytes.Clone(key), 0), false)
+}
+
+// setLevel0Full begins or ends a write stall.
+func (s *Store) setLevel0Full(isFull bool) {
+	wasFull := s.level0.isFull.Swap(isFull)
+	switch {
+	case isFull && !wasFull:
+		s.level0.isFailing.Store(false)
+		s.onStallBegin("level 0 is full")
+	case wasFull && !isFull:
+		s.counts.onStallEnd()
+	}
+}
+
+// findFullKey returns a key that at least MaxSublevels sstables of level 0 span, or nil if there is
+// no such key. The number of sublevels is only an upper bound for that depth.
+func (s *Store) findFullKey() []byte {
+	limit := s.opts.MaxSublevels
+	if int(s.db.Metrics().Levels[0].Sublevels) < limit {
+		return nil
+	}
+
+	levels, err := s.db.SSTables()
+	if err != nil {
+		return nil // SSTables fails only if an option makes it read the files
+	}
+
+	var starts, ends [][]byte
+	for _, t := range levels[0] {
+		end := t.Largest.UserKey
+		if !t.Largest.IsExclusiveSentinel() {
+			end = append(bytes.Clone(end), 0)
+		}
+		starts, ends = append(starts, t.Smallest.UserKey), append(ends, end)
+	}
+
+	slices.SortFunc(starts, bytes.Compare)
+	slices.SortFunc(ends, bytes.Compare)
+	for i := limit - 1; i < len(starts); i++ {
+		// Of the i+1 sstables that have started, at most i+1-limit may have ended.
+		if bytes.Compare(starts[i], ends[i+1-limit]) < 0 {
+			return starts[i]
+		}
+	}
+
+	return nil
+}

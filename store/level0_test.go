@@ -1,0 +1,164 @@
+package store
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"starling/store/object"
+)
+
+const testSublevels = 6
+
+func shallowOptions(fs vfs.FS) Options {
+	o := small(fs)
+	o.MaxSublevels = testSublevels
+	return o
+}
+
+// addSublevel writes a key of partition 2 and flushes it to a table that overlaps all others.
+func addSublevel(t *testing.T, s *Store, i int) {
+	t.Helper()
+	mustMerge(t, s, testRef(2, key(i)), foreign(1, 1, "v"))
+	if err := s.flush(); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+}
+
+// fillLevel0 adds sublevels until level 0 has reached its limit, and returns the number of keys
+// written.
+func fillLevel0(t *testing.T, s *Store) (keys int) {
+	t.Helper()
+	for ; s.db.Metrics().Levels[0].Sublevels < testSublevels; keys++ {
+		if keys == 100 {
+			t.Fatal("level 0 does not fill up")
+		}
+		addSublevel(t, s, keys)
+	}
+	return keys
+}
+
+// wantReturn returns the result of fn, which must take at most five seconds of simulated time.
+func wantReturn(t *testing.T, what string, fn func() error) error {
+	t.Helper()
+	done := make(chan error, 1)
+	go func() { done <- fn() }()
+
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(5 * time.Second):
+		t.Fatalf("%s is blocked", what)
+		return nil
+	}
+}
+
+func mergeNewKey(s *Store) error {
+	_, err := s.Merge(testRef(2, "new"), foreign(1, 1, "v"))
+	return err
+}
+
+// Compactions fail on a damaged table, so level 0 stays full until the table is repaired.
+func TestDamageWithFullLevel0(t *testing.T) {
+	for name, c := range map[string]struct{ isCompacted, restarts bool }{
+		"table in level 0":        {},
+		"table in the last level": {isCompacted: true},
+		"restart":                 {restarts: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testDamageWithFullLevel0(t, c.isCompacted, c.restarts) })
+		})
+	}
+}
+
+func testDamageWithFullLevel0(t *testing.T, isCompacted, restarts bool) {
+	fs := vfs.NewMem()
+	s := mustOpen(t, shallowOptions(fs))
+	original := foreign(1, 1, string(noise(1, 5<<10)))
+	for p := range uint32(2) {
+		mustMerge(t, s, testRef(p, "k"), original)
+	}
+
+	err := s.flush()
+	if err == nil && isCompacted {
+		err = s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	synctest.Wait()
+	for _, table := range filesWith(t, fs, ".sst") {
+		if size(t, fs, table) > 10<<10 {
+			damage(t, fs, table, 1<<10)
+		}
+	}
+
+	keys := fillLevel0(t, s)
+	if restarts {
+		if err := wantReturn(t, "Close", s.Close); err != nil {
+			t.Fatal(err)
+		}
+		s = mustOpen(t, shallowOptions(fs))
+		synctest.Wait()
+	}
+
+	// Level 0 must not keep growing, but the healer must be able to save a new epoch.
+	rejected := mergeNewKey(s)
+	if err := s.SaveMeta("map", []byte("epoch")); err != nil {
+		t.Fatal(err)
+	}
+
+	source := func(object.Ref) RecoveredObject { return RecoveredObject{Object: original, Confirmed: true} }
+	if err := wantReturn(t, "Repair", func() error { return repair(t, s, s.Damaged()[0], source, nil) }); err != nil {
+		t.Fatal(err)
+	}
+	defer mustClose(t, s)
+
+	wantError(t, rejected, ErrDiskFull)
+	synctest.Wait()
+	if err := wantReturn(t, "a write after the repair", func() error { return mergeNewKey(s) }); err != nil {
+		t.Fatal(err)
+	}
+
+	for p, want := range []int{1, 1, keys + 1} {
+		if got := len(checkPartition(t, s, uint32(p))); got != want {
+			t.Errorf("partition %d has %d keys, want %d", p, got, want)
+		}
+	}
+}
+
+func TestStalledWrite(t *testing.T) {
+	for name, c := range map[string]struct {
+		release func(*Store)
+		want    error
+	}{
+		"resumes after a compaction": {func(*Store) {}, nil},
+		"does not block Close":       {func(s *Store) { _ = s.Close() }, ErrClosed},
+		"fails when damage is found": {func(s *Store) { s.recordLoss(loss{partitions: []uint32{1}}) }, ErrDiskFull},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				o := shallowOptions(vfs.NewMem())
+				o.tuneEngine = func(o *pebble.Options) { o.DisableAutomaticCompactions = true }
+				s := mustOpen(t, o)
+				defer mustClose(t, s)
+				fillLevel0(t, s)
+
+				done := make(chan error, 1)
+				go func() { done <- mergeNewKey(s) }()
+				synctest.Wait()
+				if commit, _ := s.PendingWrites(); commit == 0 || !s.counts.isStalled() {
+					t.Fatal("the write is not reported as stalled")
+				}
+
+				c.release(s)
+				wantError(t, wantReturn(t, "the write", func() error { return <-done }), c.want)
+			})
+		})
+	}
+}
