@@ -291,7 +291,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := 273497c13e48d17a09d05a0fe594205c896872bf
+PREVIOUS := b92b82d441a00b26efdbae74b6a6d6788177a306
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
