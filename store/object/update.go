@@ -3,11 +3,12 @@ package object
 import (
 	"bytes"
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/cespare/xxhash/v2"
 
 	"starling/store/version"
 )
@@ -280,16 +281,14 @@ func AppendReplaced(list []Replaced, s, by *Sibling) []Replaced {
 	}
 
 	r := Replaced{Op: s.Op, ModifiedMS: s.ModifiedMS, Retried: s.Attempt == AttemptRetry}
-	if by.Op != s.Op && by.ModifiedMS-s.ModifiedMS <= maxOverlapMS {
+	if !by.Op.IsZero() && by.Op != s.Op && by.ModifiedMS-s.ModifiedMS <= maxOverlapMS {
 		r.By = by.Op.hash()
 	}
 	return append(list, r)
 }
 
-// hash returns the form of id in [Replaced.By]. It tells a put from its rewrites.
-func (id OpID) hash() uint32 {
-	return binary.LittleEndian.Uint32(id[:]) ^ binary.LittleEndian.Uint32(id[OpPrefixBytes:])
-}
+// hash returns the form of id in [Replaced.By]. It is neither 0 nor bySeveral.
+func (id OpID) hash() uint32 { return 1 + uint32(xxhash.Sum64(id[:])%(bySeveral-1)) }
 
 // Limits on the Replaced list, which keeps the newest entries. Retries are rare, and their
 // duplicates can be delayed for as long as a node is down, so many are kept. First attempts are
