@@ -261,15 +261,25 @@ func TestDamageToTheOnlyCopy(t *testing.T) {
 	}
 }
 
-// Two owners acknowledge a linearizable write. One is removed and the other damages its copy. The
+// Two owners acknowledge a write. One is removed and the other damages its copy. The
 // third owner has missed the write, so its state of the key must not be taken as current.
+// Source: the row for damaged tables in docs/guarantees.md.
 func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
+	for _, mode := range []string{"linearizable", "siblings"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			testDamageAfterRemoval(t, mode)
+		})
+	}
+}
+
+func testDamageAfterRemoval(t *testing.T, mode string) {
 	for name, hasOlderValue := range map[string]bool{"new key": false, "overwritten key": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			nodes := form(t, 3, "STARLING_PARTITIONS=1")
 			n := nodes[0]
-			n.mustPut("/v1/buckets/b", `{"conflicts":"linearizable"}`)
+			n.mustPut("/v1/buckets/b", `{"conflicts":"`+mode+`"}`)
 			n.mustPut("/v1/buckets/b/keys/k1", string(incompressibleValue(1)))
 			n.mustPut("/v1/buckets/b/keys/k3", string(incompressibleValue(3)))
 
@@ -282,7 +292,7 @@ func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
 			}
 
 			nodes[2].shut()
-			n.mustPut("/v1/buckets/b/keys/k2", string(incompressibleValue(2)))
+			nodes[1].mustPut("/v1/buckets/b/keys/k2", string(incompressibleValue(2))) // n2 has the hint.
 			nodes[1].shut()
 			n.shut()
 			damageValues(t, n.cfg.DataDir, 2)
@@ -297,7 +307,9 @@ func TestDamageAfterRemovalOfTheOtherCopyIsReported(t *testing.T) {
 			if lost := n.healer.LostKeys().Keys; len(lost) != 1 || lost[0].Key != "k2" {
 				t.Errorf("the lost keys are %v, want k2", lost)
 			}
-			if code, body := n.request("GET", "/v1/buckets/b/keys/k2", ""); code < 500 {
+
+			isServed := hasOlderValue && mode != "linearizable"
+			if code, body := n.request("GET", "/v1/buckets/b/keys/k2?sloppy=false", ""); isServed != (code < 500) {
 				t.Errorf("the lost key reads %d %s", code, body)
 			}
 		})

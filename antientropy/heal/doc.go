@@ -14,7 +14,8 @@
 //
 // # Invariants
 //
-//  1. A recovered key counts as current only if a read quorum of the other owners has supplied it.
+//  1. A recovered key counts as current only if a read quorum of the other owners has supplied it,
+//     and no owner has been removed without a replacement.
 //  2. The Healer raises the epoch before it fetches a key, because the damage may have destroyed a
 //     Paxos promise.
 //  3. A node that bootstraps a partition inherits its list of lost keys; see

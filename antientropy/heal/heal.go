@@ -137,6 +137,9 @@ type damagedPartition struct {
 	peers []ring.NodeID
 	// quorum is the number of intact owners that must be read to observe every acknowledged write.
 	quorum int
+	// mayLackQuorum is true if a removal has left fewer owners than replicas. This node and the
+	// removed member may then have been the quorum of a write that no other owner has.
+	mayLackQuorum bool
 	// requestedNames is true if the corruption prevented this node from listing all keys, so that
 	// it requested the key names from its peers.
 	requestedNames bool
@@ -200,6 +203,9 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quor
 		},
 	}
 
+	replicas := h.opts.Replica.View().Ring().Config().Replicas
+	part.mayLackQuorum = len(pl.Owners) < replicas && h.opts.HasLostMemberData()
+
 	if pl.IsWriter(h.opts.Replica.Self()) {
 		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
 			return id == h.opts.Replica.Self()
@@ -230,7 +236,7 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quor
 
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.requestedNames = true
-	part.recovery.HasUnknownKeys = completeOwners < quorum
+	part.recovery.HasUnknownKeys = completeOwners < quorum || part.mayLackQuorum
 	part.unreadable, _, err = h.opts.Replica.ScanDamage(ctx, p, names)
 	return part, err
 }
@@ -310,10 +316,6 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		return false, peerErr
 	}
 
-	// If a removal has left fewer owners than replicas, the damaged replica and the removed member
-	// may have been the quorum of the latest write. Other buckets continue with the remaining data,
-	// but a linearizable key must not.
-	mayLackQuorum := len(part.Owners) < h.opts.Replica.View().Ring().Config().Replicas && h.opts.HasLostMemberData()
 	linearizable := h.opts.Replica.Buckets().Linearizable()
 	for _, ref := range part.unreadable {
 		c := store.RecoveredObject{Confirmed: true, WritesNeedQuorum: slices.Contains(linearizable, ref.Bucket)}
@@ -329,7 +331,7 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 			if err != nil {
 				return err
 			}
-			c.Confirmed = c.Confirmed && !(c.WritesNeedQuorum && mayLackQuorum)
+			c.Confirmed = c.Confirmed && !part.mayLackQuorum
 		}
 		part.recovery.Objects[ref] = c
 	}

@@ -124,7 +124,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Linearizable keys are unavailable because their owners were lost"
+          summary: "Keys may lack their latest write because their owners were lost"
           runbook_url: docs/runbooks/KeysInDoubt.md
       - alert: WritesLost
         expr: |-

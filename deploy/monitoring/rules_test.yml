@@ -165,7 +165,7 @@ tests:
               cluster: c
               subject: n3
             exp_annotations:
-              summary: "Linearizable keys are unavailable because their owners were lost"
+              summary: "Keys may lack their latest write because their owners were lost"
               runbook_url: docs/runbooks/KeysInDoubt.md
   - name: KeysInDoubt is silent
     interval: 1m

@@ -8,8 +8,8 @@ import (
 )
 
 // A majority quorum survives the loss of one owner, but not always the loss of two. Ordinary
-// buckets continue with the remaining data. Linearizable buckets must not, so the map tracks which
-// partitions are in doubt. A partition is in doubt:
+// buckets continue with the remaining data. Linearizable buckets must not, and operators must be
+// told in either case, so the map tracks which partitions are in doubt. A partition is in doubt:
 //
 //   - while it has at most N-2 owners, or none, and some member has lost data. This is derived from
 //     the map rather than detected by a node, so it holds even if two nodes each saw only one of

@@ -124,11 +124,10 @@ func (j *evaluation) checkDataLoss() {
 				"starling cluster accept-loss")
 	}
 
-	if n := len(j.View.PartitionsInDoubt()); n > 0 && len(j.Map.Buckets.Linearizable()) > 0 {
-		j.addFinding(keysInDoubt, "",
-			"%s of the keys in linearizable buckets may have lost their latest write when their owners were lost.",
+	if n := len(j.View.PartitionsInDoubt()); n > 0 {
+		j.addFinding(keysInDoubt, "", "%s of the keys may have lost their latest write when their owners were lost.",
 			percent(n, j.View.Ring().Config().Partitions)).
-			withImpact("These keys cannot be read or written. Other buckets are not affected.").
+			withImpact("Reads may return an older value or none. In linearizable buckets, these keys are unavailable.").
 			withStep("Wait for transfers to finish and warn users that older values may reappear. Then run:",
 				"starling cluster accept-loss")
 	}

@@ -13,8 +13,6 @@ import (
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/server/health/traffic"
-	"starling/store/bucket"
-	"starling/store/datatype"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden file")
@@ -270,7 +268,6 @@ var situations = []struct {
 		w.nodes[1].Total.Traffic[traffic.Failed] += 100
 	}},
 	{"filled from a minority", soon, "KeysInDoubt", func(w *world, _ *machine) {
-		w.m.Buckets = bucket.Registry{{Name: "locks", Properties: bucket.Properties{Mode: datatype.Linearizable}}}
 		w.edit(3, func(m *state.Member) { m.Losses = state.Losses{InDoubt: state.FullBits(4), InDoubtAt: 1} })
 	}},
 	{"all others silent", soon, "NodeIsolated n1", func(w *world, _ *machine) {

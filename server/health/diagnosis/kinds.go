@@ -60,7 +60,7 @@ var (
 	keysInDoubt = &Kind{
 		"KeysInDoubt",
 		client.Critical,
-		"Linearizable keys are unavailable because their owners were lost",
+		"Keys may lack their latest write because their owners were lost",
 		time.Minute,
 	}
 	writesRejected = &Kind{
