@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"strings"
@@ -13,6 +14,10 @@ import (
 // bucketTimeout is the longest that a node takes to create, change or drop a bucket, as specified
 // by the HTTP API.
 const bucketTimeout = 6 * time.Second
+
+// declareTimeout adds the time in which a node checks the existing keys against a new conflict
+// mode.
+const declareTimeout = bucketTimeout + 20*time.Second
 
 // Bucket describes a bucket and its properties.
 type Bucket struct {
@@ -259,26 +264,36 @@ func (c *Client) ShowBucket(ctx context.Context, name string) (*Bucket, error) {
 // select the defaults. When it returns, the properties are in effect on every member that is not
 // listed in [Bucket.Pending]. Existing data is not modified.
 //
-// The conflict mode of a declared bucket can change only between "siblings" and "lww". Any other
-// change fails with a [*Problem] of status 409. A bucket can become "linearizable" only while it is
-// empty and every member responds.
+// The conflict mode of a declared bucket can change only from "siblings" to "lww". Any other change
+// fails with a [*Problem] of status 409. A bucket can become "linearizable" only while it is empty
+// and every member responds.
 func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperties) (*Bucket, error) {
+	return c.declareBucket(ctx, &call{op: "create-bucket", method: http.MethodPut}, name, p.document())
+}
+
+// UpdateBucket is like [Client.CreateBucket], but changes only the properties whose fields in p are
+// not zero. It resets the properties in reset to their defaults, whatever their value in p. Those
+// have their names in the HTTP API, such as "ttl" or "max_siblings".
+func (c *Client) UpdateBucket(ctx context.Context, name string, p BucketProperties, reset ...string) (*Bucket, error) {
+	var values map[string]json.RawMessage
+	encoded, _ := json.Marshal(p.document()) // Strings and numbers cause no error, here or below.
+	_ = json.Unmarshal(encoded, &values)
+
+	maps.DeleteFunc(values, func(_ string, value json.RawMessage) bool { return string(value) == "null" })
+	for _, property := range reset {
+		values[property] = nil
+	}
+
+	return c.declareBucket(ctx, &call{op: "update-bucket", method: http.MethodPatch}, name, values)
+}
+
+func (c *Client) declareBucket(ctx context.Context, k *call, name string, properties any) (*Bucket, error) {
 	if err := checkBucket(name); err != nil {
 		return nil, err
 	}
 
-	k := &call{
-		op:      "create-bucket",
-		method:  http.MethodPut,
-		path:    "/v1/buckets/" + name,
-		write:   true,
-		timeout: bucketTimeout,
-	}
-
-	var err error
-	if k.body, err = json.Marshal(p.document()); err != nil { // Marshaling strings and numbers cannot fail.
-		panic(err)
-	}
+	k.path, k.write, k.timeout = "/v1/buckets/"+name, true, declareTimeout
+	k.body, _ = json.Marshal(properties) // Strings and numbers cause no error.
 	return callJSON[Bucket](ctx, c, k.confirm(name))
 }
 

@@ -12,7 +12,10 @@ import (
 	"time"
 
 	"starling/internal/waittest"
+	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/object"
+	"starling/store/version"
 )
 
 // names returns the stored names of the buckets for which a node has rows.
@@ -230,4 +233,49 @@ func TestRestartedNodeLearnsOfDropBeforeServing(t *testing.T) {
 	if m, err := back.loadMap(); err != nil || !m.Buckets.IsDropped("b") {
 		t.Errorf("the saved map has %v, %v", m.Buckets, err)
 	}
+}
+
+// A change of one property must not reset the others (scylladb/scylladb#5048), and no change may
+// reveal a value that was overwritten or has expired.
+func TestChangeOfPropertiesRevealsNoOldValue(t *testing.T) {
+	t.Parallel()
+	n := form(t, 1)[0]
+
+	want := func(method, path, body string, status int, text string) {
+		t.Helper()
+		if code, got := n.request(method, "/v1/buckets/"+path, body); code != status || !strings.Contains(got, text) {
+			t.Errorf("%s %s %s: got %d %s, want %d %s", method, path, body, code, got, status, text)
+		}
+	}
+
+	want("PATCH", "s", `{"conflicts":"lww","ttl":"1h"}`, 200, `"declared":true`)
+	n.mustPut("/v1/buckets/s/keys/ada", "signed-in")
+	n.mustPut("/v1/buckets/s/keys/ada", "signed-out")
+
+	want("PATCH", "s", `{"w":1}`, 400, "confirm")
+	want("PATCH", "s?confirm=s", `{"w":1}`, 200, `"ttl":"1h"`)
+	want("PATCH", "s?confirm=s", `{"ttl":null}`, 200, `"w":1,"sloppy":true,"ttl":null`)
+	want("PATCH", "s?confirm=s", `{"multi":"batch"}`, 400, "Redis")
+	want("PATCH", "s?confirm=s", `{"conflicts":null}`, 409, "would reveal")
+	want("PUT", "s?confirm=s", `{"ttl":"2h"}`, 409, "would reveal")
+	want("GET", "s/keys/ada", "", 200, "signed-out")
+
+	// As a maximum, the live 5 would renew the expired 100.
+	ref := object.Ref{Bucket: "m", Key: "k", Partition: uint32(ring.Partition("m", "k", n.partitions()))}
+	expired, live := version.Dot{Actor: 1, Seq: 2}, version.Dot{Actor: 2, Seq: 2}
+	_, err := n.store.Merge(ref, object.Object{
+		Vector: version.Vector{}.With(expired).With(live),
+		Siblings: []object.Sibling{
+			{Dot: expired, Value: []byte("100"), ModifiedMS: 1, ExpiresMS: 3},
+			{Dot: live, Value: []byte("5"), ModifiedMS: 2},
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want("PATCH", "m?confirm=m", `{"conflicts":"max"}`, 409, "expired value")
+	n.mustPut("/v1/buckets/m/keys/k", "5")
+	want("PATCH", "m?confirm=m", `{"conflicts":"max"}`, 200, "max")
+	want("GET", "m/keys/k", "", 200, "5")
 }

@@ -13,16 +13,16 @@ import (
 
 	"starling/client"
 	"starling/internal/words"
-	"starling/store/datatype"
 )
 
 // newBucketCommand returns the "bucket" command group, which manages buckets and their properties.
 func newBucketCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bucket",
-		Short: "List, create, show and drop buckets",
+		Short: "List, create, update, show and drop buckets",
 	}
-	cmd.AddCommand(newBucketListCommand(a), newBucketCreateCommand(a), newBucketShowCommand(a), newBucketDropCommand(a))
+	cmd.AddCommand(newBucketListCommand(a), newBucketCreateCommand(a), newBucketUpdateCommand(a),
+		newBucketShowCommand(a), newBucketDropCommand(a))
 	return cmd
 }
 
@@ -73,193 +73,10 @@ default properties.`,
 	return cmd
 }
 
-var conflictModes = datatype.ModeNames()
-
-func newBucketCreateCommand(a *app) *cobra.Command {
-	var p client.BucketProperties
-	var level string
-	var sloppy, yes bool
-
-	cmd := &cobra.Command{
-		Use:   "create BUCKET",
-		Short: "Declare a bucket or replace its properties",
-		Long: `Declare a bucket, or replace the properties of a declared bucket. Any property that
-you omit is reset to its default. A bucket can be used without being declared.
-
---conflicts sets how concurrent writes to the same key are resolved:
-
-  siblings      keep all values until a later write replaces them
-  lww           return the newest value (last write wins)
-  max, min      keep the largest or smallest number
-  map           merge edits of the fields, sets and counters of JSON objects
-  counter       add up increments
-  redis         hold the keys of Redis clients
-  linearizable  run consensus among the key's owners for every read and write,
-                as conditional writes and locks require; the bucket must be empty
-
-The mode of a declared bucket can only be changed between siblings and lww. Any
-other change fails with exit code 5; drop the bucket first.
-
---changes enables the bucket's change feed, which "starling watch BUCKET" follows.
-A reader can resume after a pause of up to that time. Omitting --changes disables
-the feed, and changing --conflicts restarts it. Its readers must then start over,
-so the command asks for confirmation first. A linked bucket keeps its feed.
-
---multi batch lets Redis clients run MULTI over several keys, as cache libraries
-do. Such a transaction is atomic for each key, but not as a whole.`,
-		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
-  starling bucket create carts --conflicts map --consistency quorum
-  starling bucket create products --changes 7d`,
-		SuggestFor: []string{"update", "set", "edit"},
-		Args:       exactArgs("BUCKET"),
-	}
-
-	f := cmd.Flags()
-	f.StringVar(&p.Conflicts, "conflicts", "",
-		"conflict resolution `mode`: "+strings.Join(conflictModes, ", ")+" (default siblings)")
-	f.StringVar(&level, "consistency", "",
-		"consistency `level` for requests that do not specify one: "+
-			strings.Join(consistencyLevels[:len(consistencyLevels)-1], ", ")+" (default quorum)")
-
-	f.IntVar(&p.R, "r", 0, "default number of replicas that must respond to a read; overrides --consistency")
-	f.IntVar(&p.W, "w", 0, "default number of replicas that must acknowledge a write; overrides --consistency")
-	f.BoolVar(&sloppy, "sloppy", false,
-		"use fallback nodes when owners are down; disable with --sloppy=false (default true, but false for "+
-			"redis and linearizable)")
-
-	durationVar(f, &p.TTL, "ttl", 0,
-		"TTL for values that are written without one, for example 24h or 30d (default: no expiry)")
-	f.IntVar(&p.MaxSiblings, "max-siblings", 0,
-		"maximum number of siblings that a put may leave on a key (default: the node's setting)")
-	f.Int64Var(&p.MaxValueBytes, "max-value-bytes", 0, "maximum size of a value in bytes (default: the node's setting)")
-	durationVar(f, &p.Changes, "changes", 0,
-		"enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
-	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis transactions over several keys: batch (default: refuse them)")
-	f.BoolVar(&yes, "yes", false, "do not prompt before disabling or restarting a change feed")
-	completeFlag(cmd, "multi", "batch")
-	completeFlag(cmd, "conflicts", conflictModes...)
-	completeFlag(cmd, "consistency", consistencyLevels[:len(consistencyLevels)-1]...)
-	cmd.ValidArgsFunction = a.completeBucket
-
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if level != "" {
-			if err := checkLevel(level, false); err != nil {
-				return err
-			}
-		}
-
-		notPositive := map[string]bool{
-			"r":               p.R < 1,
-			"w":               p.W < 1,
-			"ttl":             p.TTL <= 0,
-			"max-siblings":    p.MaxSiblings < 1,
-			"max-value-bytes": p.MaxValueBytes < 1,
-			"changes":         p.Changes <= 0,
-		}
-		for name, bad := range notPositive {
-			if bad && cmd.Flags().Changed(name) {
-				return usagef("invalid --%s %s: must be positive; omit it to use the default",
-					name, cmd.Flag(name).Value)
-			}
-		}
-
-		p.Consistency = client.Level(level)
-		if cmd.Flags().Changed("sloppy") {
-			p.Sloppy = &sloppy
-		}
-
-		old, err := a.fetchBucket(cmd.Context(), args[0])
-		if err != nil {
-			return err
-		}
-		if p.Changes == 0 && old.Properties.Changes != 0 && a.isLinked(cmd.Context(), args[0]) {
-			p.Changes = old.Properties.Changes // The server keeps the feed that a link needs.
-		}
-		if !yes {
-			if err := a.confirmFeedChange(old, &p); err != nil {
-				return err
-			}
-		}
-
-		b, err := callNode(cmd.Context(), a, func(c *client.Client, ctx context.Context) (*client.Bucket, error) {
-			return c.CreateBucket(ctx, args[0], p)
-		})
-		if err != nil {
-			return err
-		}
-		if old.Declared {
-			a.warnOfResetProperties(cmd, old.Properties, b.Properties)
-		}
-
-		return a.printBucket(b)
-	}
-
-	return cmd
-}
-
 // isLinked reports whether a bucket has a link. It reports false if the links cannot be listed.
 func (a *app) isLinked(ctx context.Context, bucket string) bool {
 	links, err := callNode(ctx, a, (*client.Client).Links)
 	return err == nil && slices.ContainsFunc(links, func(l client.Link) bool { return l.Bucket == bucket })
-}
-
-// warnOfResetProperties names the properties that have changed only because cmd omitted their
-// flags.
-func (a *app) warnOfResetProperties(cmd *cobra.Command, before, after client.BucketProperties) {
-	reset := slices.DeleteFunc(propertyFlags(before), func(flag string) bool {
-		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "--"), "=")
-		return cmd.Flags().Changed(name) || slices.Contains(propertyFlags(after), flag)
-	})
-	if len(reset) > 0 {
-		a.note("Warning: omitted properties were reset to their defaults. To restore them, repeat the command with %s",
-			strings.Join(reset, " "))
-	}
-}
-
-// propertyFlags returns the flags of "bucket create" that declare p, in the form --name=value. It
-// omits --changes, which the callers handle separately.
-func propertyFlags(p client.BucketProperties) (flags []string) {
-	add := func(isSet bool, name string, value any) {
-		if isSet {
-			flags = append(flags, fmt.Sprintf("--%s=%v", name, value))
-		}
-	}
-
-	add(p.Conflicts != "", "conflicts", p.Conflicts)
-	add(p.Consistency != "" && p.Consistency != client.Quorum, "consistency", p.Consistency)
-	add(p.R > 0, "r", p.R)
-	add(p.W > 0, "w", p.W)
-	add(p.Sloppy != nil, "sloppy", p.Sloppy != nil && *p.Sloppy)
-	add(p.TTL > 0, "ttl", client.FormatDuration(p.TTL))
-	add(p.MaxSiblings > 0, "max-siblings", p.MaxSiblings)
-	add(p.MaxValueBytes > 0, "max-value-bytes", p.MaxValueBytes)
-	add(p.Multi != "", "multi", p.Multi)
-	return flags
-}
-
-// confirmFeedChange prompts for confirmation if replacing a bucket's properties with p would expire
-// the cursors of its change feed. Declaring the old properties again would not undo that.
-func (a *app) confirmFeedChange(b *client.Bucket, p *client.BucketProperties) error {
-	if b.Properties.Changes == 0 {
-		return nil
-	}
-
-	old := &b.Properties
-	siblings := datatype.Siblings.String()
-	effect := "restarted"
-	if p.Changes == 0 {
-		effect = "disabled"
-	} else if cmp.Or(p.Conflicts, siblings) == cmp.Or(old.Conflicts, siblings) {
-		return nil
-	}
-
-	question := fmt.Sprintf("the change feed of bucket %s will be %s, and its readers must start over",
-		b.Name, effect)
-	if !isTerminal(a.in) || !isTerminal(a.err) {
-		return usagef("--yes is required: %s (to keep the feed, pass --conflicts %s --changes %s)",
-			question, cmp.Or(old.Conflicts, siblings), client.FormatDuration(old.Changes))
-	}
-	return promptConfirm(a.in, a.err, question)
 }
 
 func newBucketDropCommand(a *app) *cobra.Command {

@@ -82,7 +82,6 @@ func TestBucketCommands(t *testing.T) {
 	want := map[string]any{
 		"conflicts":       "lww",
 		"consistency":     "one",
-		"r":               nil,
 		"w":               2.0,
 		"sloppy":          false,
 		"ttl":             "24h",
@@ -91,7 +90,7 @@ func TestBucketCommands(t *testing.T) {
 	}
 
 	err := json.Unmarshal(f.body, &sent)
-	if err != nil || !reflect.DeepEqual(sent, want) || f.last.Method != http.MethodPut {
+	if err != nil || !reflect.DeepEqual(sent, want) || f.last.Method != http.MethodPatch {
 		t.Errorf("create sent %s %s", f.last.Method, f.body)
 	}
 }
@@ -113,23 +112,23 @@ func TestBucketWithChangeFeed(t *testing.T) {
 	c.run("bucket", "show", "b", "-o", "json").want(t, exitDone, `"changes": "48h0m0s"`)
 
 	for effect, flags := range map[string][]string{
-		"disabled":  {"--ttl", "1h"},
+		"disabled":  {"--reset", "changes"},
 		"restarted": {"--conflicts", "lww", "--changes", "2d"},
 	} {
-		args := append([]string{"bucket", "create", "b"}, flags...)
+		args := append([]string{"bucket", "update", "b"}, flags...)
 		out := c.run(args...)
 		if out.code != exitUsage || !strings.Contains(out.err, effect) || f.last.Method != http.MethodGet {
 			t.Errorf("%v: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
 		}
-		if out := c.run(append(args, "--yes")...); out.code != exitDone || f.last.Method != http.MethodPut {
+		if out := c.run(append(args, "--yes")...); out.code != exitDone || f.last.Method != http.MethodPatch {
 			t.Errorf("%v --yes: code %d after a %s: %s", args, out.code, f.last.Method, out.err)
 		}
 	}
 
-	// A linked bucket keeps its feed, so there is nothing to confirm.
-	for linked, code := range map[string]int{"b": exitDone, "other": exitUsage} {
+	// A linked bucket keeps its feed.
+	for linked, code := range map[string]int{"b": exitUsage, "other": exitDone} {
 		f.docs["/v1/links"] = client.LinksDocument{Links: []client.Link{{Bucket: linked}}}
-		if out := c.run("bucket", "create", "b", "--ttl", "1h"); out.code != code {
+		if out := c.run("bucket", "update", "b", "--reset", "changes", "--yes"); out.code != code {
 			t.Errorf("with a link of bucket %s: code %d, want %d: %s", linked, out.code, code, out.err)
 		}
 	}
@@ -145,6 +144,8 @@ func TestBucketUsage(t *testing.T) {
 		{"bucket", "create", "b", "--consistency", "any"},
 		{"bucket", "create", "b", "--r", "0"}, {"bucket", "create", "b", "--ttl", "-1s"},
 		{"bucket", "create", "b", "--max-siblings", "0"}, {"bucket", "create", "b", "--changes", "0s"},
+		{"bucket", "update", "b"}, {"bucket", "update", "b", "--reset", "tll"}, {"bucket", "update", "b", "--multi="},
+		{"bucket", "update", "b", "--reset", "ttl", "--ttl", "1h"},
 		{"bucket", "create", "a/b"}, {"bucket", "drop", "a/b", "--yes"},
 	} {
 		f.last = nil
@@ -160,18 +161,19 @@ func TestBucketUsage(t *testing.T) {
 	}
 }
 
-func TestBucketCreateReportsResetProperties(t *testing.T) {
+// Operators change one property without repeating the others (basho/basho_docs#1427).
+func TestBucketCommandsSendOnlyTheNamedProperties(t *testing.T) {
 	f := newFakeNode(t)
-	f.docs["/v1/buckets/b"] = func(r *http.Request) any {
-		p := client.BucketProperties{Conflicts: "lww", Consistency: "quorum", TTL: time.Hour, W: 1}
-		if r.Method == http.MethodPut {
-			p = client.BucketProperties{Conflicts: "siblings", Consistency: "quorum", W: 2}
-		}
-		return client.Bucket{Name: "b", Declared: true, Properties: p}
-	}
+	f.withBuckets()
 
-	out := newCLI(t, f.URL).run("bucket", "create", "b", "--w", "2")
-	if out.code != exitDone || !strings.HasSuffix(out.err, "with --conflicts=lww --ttl=1h\n") {
-		t.Errorf("got %+v, want a warning about the mode and the TTL", out)
+	for args, want := range map[string]string{
+		"create sessions":                              `{}`,
+		"create sessions --ttl 48h":                    `{"ttl":"48h"}`,
+		"update sessions --w 1 --reset max-siblings,r": `{"max_siblings":null,"r":null,"w":1}`,
+	} {
+		out := newCLI(t, f.URL).run(strings.Fields("bucket " + args)...)
+		if out.code != exitDone || f.last.Method != http.MethodPatch || string(f.body) != want {
+			t.Errorf("%s: sent %s %s, want PATCH %s: %+v", args, f.last.Method, f.body, want, out)
+		}
 	}
 }

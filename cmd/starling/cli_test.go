@@ -248,7 +248,7 @@ func TestExitCodes(t *testing.T) {
 		{"repair start", nil, 1, "404"},
 		{"repair status", nil, 1, "404"},
 		{"cluster", nil, 0, ""},
-		{"bucket update b --ttl 1h", nil, 2, "did you mean create?"},
+		{"bucket edit b --ttl 1h", nil, 2, "did you mean update?"},
 		{"backup restore /b --yes", nil, 2, `did you mean "starling restore"?`},
 		{"restore /b --at 2026-03-01", nil, 2, "such as 2026-03-01T12:00:00Z"},
 		{"cluster grow", nil, 2, "unknown command"},

@@ -54,17 +54,7 @@ func (a *app) watchFeed(ctx context.Context, bucket string, o feedOptions) error
 
 	switch saveErr := file.save(); {
 	case problemType == "/problems/no-change-feed":
-		// "bucket create" resets the properties that it is not given, so suggest a command that has
-		// them all.
-		if b, showErr := a.fetchBucket(ctx, bucket); showErr == nil {
-			return fmt.Errorf("%w\nTo enable the feed, run: starling bucket create %s --changes=24h %s",
-				err, bucket, strings.Join(propertyFlags(b.Properties), " "))
-		}
-
-		return fmt.Errorf(
-			"%w\nTo enable the feed, run \"starling bucket create %s --changes 24h\", "+
-				"and repeat any other properties that \"starling bucket show %[2]s\" lists",
-			err, bucket)
+		return fmt.Errorf("%w\nTo enable the feed, run: starling bucket update %s --changes 24h", err, bucket)
 	case problemType == "/problems/bad-cursor" && file.saved != "":
 		return fmt.Errorf(
 			"%w\nThe cursor was read from %s. To start over, discard what you have built from this feed, "+

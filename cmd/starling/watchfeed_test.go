@@ -132,7 +132,7 @@ func TestWatchFeedErrorsSayWhatToDo(t *testing.T) {
 		status     int
 		kind, want string
 	}{
-		{http.StatusConflict, "no-change-feed", "starling bucket create b --changes 24h"},
+		{http.StatusConflict, "no-change-feed", "starling bucket update b --changes 24h"},
 		{http.StatusBadRequest, "bad-cursor", "The cursor was read from " + path},
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -143,13 +143,4 @@ func TestWatchFeedErrorsSayWhatToDo(t *testing.T) {
 			t.Errorf("%s: %+v", tc.kind, got)
 		}
 	}
-}
-
-func TestAdviceToEnableFeedKeepsProperties(t *testing.T) {
-	f := newFakeNode(t)
-	f.withBuckets()
-	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusConflict, "no-change-feed", "") }
-	newCLI(t, f.URL).run("watch", "sessions").want(t, exitPrecondition,
-		"starling bucket create sessions --changes=24h --conflicts=lww --consistency=one --w=2 --sloppy=false "+
-			"--ttl=24h --max-siblings=7 --max-value-bytes=65536\n")
 }

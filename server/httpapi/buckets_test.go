@@ -123,7 +123,7 @@ func TestDeclareGetAndDropBucket(t *testing.T) {
 		`{"name":"b","declared":true,"incarnation":4,"properties":` +
 			strings.Replace(noProps, `"ttl":null`, `"ttl":"1h"`, 1) + `,"pending":["n2","n4"]}`)
 
-	f.do("POST", "/v1/buckets/b", "").wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PUT").
+	f.do("POST", "/v1/buckets/b", "").wantHeader("Allow", "DELETE, GET, HEAD, OPTIONS, PATCH, PUT").
 		wantProblem(405, "method-not-allowed")
 }
 
@@ -216,7 +216,6 @@ func TestMultiProperty(t *testing.T) {
 // The format of a bucket's values cannot change until the bucket is dropped.
 func TestChangeModeOfDeclaredBucket(t *testing.T) {
 	modes := []string{"siblings", "lww", "max", "min", "map", "counter", "redis"}
-	plain := map[string]bool{"siblings": true, "lww": true}
 	f, _ := serveBuckets(t)
 	for i, from := range modes {
 		for j, to := range modes {
@@ -224,11 +223,11 @@ func TestChangeModeOfDeclaredBucket(t *testing.T) {
 			// An undeclared bucket may take any mode.
 			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+from+`"}`).want(200)
 			again := f.do("PUT", "/v1/buckets/"+name+"?confirm="+name, `{"conflicts":"`+to+`","ttl":"1h"}`)
-			if from == to || plain[from] && plain[to] {
+			if from == to || from == "siblings" && to == "lww" {
 				again.want(200)
 				continue
 			}
-			again.wantProblem(409, "conflicts-differ", from, to, "Drop the bucket", "Nothing changed")
+			again.wantProblem(409, "conflicts-differ", from, to, "export the keys", "Nothing changed")
 
 			f.do("DELETE", "/v1/buckets/"+name+"?confirm="+name, "").want(204)
 			f.do("PUT", "/v1/buckets/"+name, `{"conflicts":"`+to+`"}`).want(200)

@@ -3,8 +3,6 @@ package httpapi
 import (
 	"testing"
 	"time"
-
-	"starling/store/bucket"
 )
 
 func TestDurationsAcceptDays(t *testing.T) {
@@ -33,8 +31,7 @@ func TestDurationsAcceptDays(t *testing.T) {
 		t.Errorf("batch operation with ttl 7d: got %v, %v", ttl, p)
 	}
 
-	var properties bucket.Properties
-	if err := setBucketTTL(nil, &properties, []byte(`"90d"`)); err != nil || properties.TTL != 90*day {
-		t.Errorf("bucket with ttl 90d: got %v, %v", properties.TTL, err)
+	if ttl, err := parseBucketTTL([]byte(`"90d"`)); err != nil || ttl != 90*day {
+		t.Errorf("bucket with ttl 90d: got %v, %v", ttl, err)
 	}
 }

@@ -426,7 +426,7 @@ func TestOptionsRequests(t *testing.T) {
 		testKey:                      "DELETE, GET, HEAD, OPTIONS, PATCH, PUT",
 		testKey + "?w=1&anything":    "DELETE, GET, HEAD, OPTIONS, PATCH, PUT",
 		testKey + "/add":             "DELETE, GET, HEAD, OPTIONS, PATCH, POST, PUT",
-		"/v1/buckets/b":              "DELETE, GET, HEAD, OPTIONS, PUT",
+		"/v1/buckets/b":              "DELETE, GET, HEAD, OPTIONS, PATCH, PUT",
 		"/v1/buckets/b/batch":        "OPTIONS, POST",
 		"/v1/cluster/leave":          "OPTIONS, POST",
 		"/v1/buckets/b/keys/a%2Fb/c": "DELETE, GET, HEAD, OPTIONS, PATCH, PUT",

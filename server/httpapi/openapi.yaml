@@ -223,8 +223,10 @@ paths:
       summary: Declare a bucket or replace its properties.
       description: |
         Properties that are omitted or null are reset to their defaults. In a declared bucket,
-        `conflicts` can change only between `siblings` and `lww`. Any other change returns 409,
-        and requires dropping the bucket first. When the response is sent, the change is durable
+        `conflicts` can change only from `siblings` to `lww`. Any other change returns 409, as does
+        a first declaration whose mode would merge an expired value into a live one.
+
+        When the response is sent, the change is durable
         on this node and in effect on every member that is not listed in `pending`. Those
         members receive it later. Only an empty bucket can become `linearizable`, and it cannot
         have `consistency`, `r`, `w` or `max_siblings`, or be `sloppy`. That change returns 503
@@ -240,6 +242,35 @@ paths:
           application/json:
             schema: {$ref: '#/components/schemas/BucketProperties'}
             example: {conflicts: lww, consistency: one, ttl: 24h}
+      responses:
+        '200': {$ref: '#/components/responses/BucketReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/ConflictsDiffer'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+        '504': {$ref: '#/components/responses/Deadline'}
+    patch:
+      operationId: updateBucket
+      tags: [buckets]
+      x-access: [admin]
+      summary: Change only the named properties of a bucket.
+      description: |
+        Like PUT, except that omitted properties keep their values. Null resets a property to its
+        default. A bucket that was not declared is declared afterwards.
+      parameters:
+        - name: confirm
+          in: query
+          description: The name of the bucket. Required to change the properties of a bucket that is declared or has keys, and if the body names no property.
+          schema: {type: string}
+      requestBody:
+        required: false
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/BucketProperties'}
+            example: {ttl: 48h, changes: null}
       responses:
         '200': {$ref: '#/components/responses/BucketReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -3843,7 +3874,8 @@ components:
     ConflictsDiffer:
       description: |
         `conflicts-differ`: data written in the bucket's current `conflicts` mode cannot be read
-        in the new mode. `feature-off`: some members run a release that does not support the
+        in the new mode, or that mode would reveal overwritten or expired values.
+        `feature-off`: some members run a release that does not support the
         mode. Nothing has changed.
       headers:
         Cache-Control: {$ref: '#/components/headers/CacheControl'}
@@ -4537,15 +4569,13 @@ components:
         conflicts:
           type: [string, 'null']
           enum: [siblings, lww, max, min, counter, redis, linearizable, map, null]
-          default: siblings
           description: |
             How concurrent writes to a key are resolved: all are kept for the client to resolve,
-            the newest wins, or they are merged.
+            the newest wins, or they are merged. The default is `siblings`.
         consistency:
           type: [string, 'null']
           enum: [one, two, three, quorum, all, null]
-          default: quorum
-          description: The consistency level of requests that do not specify one.
+          description: The consistency level of requests that do not specify one. The default is `quorum`.
         r: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'The number of replicas, up to N, that must respond to a read that specifies neither `consistency` nor `r`. Overrides the bucket''s `consistency`.'}
         w: {type: [integer, 'null'], minimum: 1, maximum: 7, description: 'Like `r`, for the acknowledgements of a write.'}
         sloppy:

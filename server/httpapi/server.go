@@ -94,7 +94,8 @@ func (s *Server) routes() {
 
 	s.get("/v1/buckets", s.admin(forUsers, s.getBuckets, "count", "after"))
 	s.get(bucketRoute, s.admin(forUsers, s.getBucket))
-	s.router.Put(bucketRoute, s.admin(forAdmins, s.putBucket, "confirm"))
+	s.router.Put(bucketRoute, s.admin(forAdmins, s.declareBucket, "confirm"))
+	s.router.Patch(bucketRoute, s.admin(forAdmins, s.declareBucket, "confirm"))
 	s.router.Delete(bucketRoute, s.admin(forAdmins, requireConfirm("bucket", s.dropBucket), "confirm"))
 
 	s.get("/v1/ring", s.admin(forUsers, s.getRing))

@@ -8,7 +8,8 @@
 //
 // If a drop and a declaration are concurrent, the drop wins, because records are ordered by
 // incarnation first. Next they are ordered by the stage and revision of their [Link], so every
-// change to a link also wins over a concurrent declaration.
+// change to a link also wins over a concurrent declaration. Likewise, any other mode wins over the
+// default mode.
 //
 // # Requirements
 //
@@ -24,7 +25,8 @@
 // # Invariants
 //
 //  1. Until a bucket is purged, its incarnation never decreases. More generally, the tuple of its
-//     incarnation, link stage, link revision and version never decreases in lexicographic order.
+//     incarnation, link stage, link revision, use of another mode than the default, and version
+//     never decreases in lexicographic order.
 //  2. [Merge] is idempotent, commutative and associative. For each name, it keeps the greater of
 //     two records under a total order, except for records that one side has purged. Within an
 //     incarnation, it also keeps the latest [Record.FeedRestart], whichever record holds it.

@@ -121,12 +121,17 @@ func (r Record) compare(o Record) int {
 	return cmp.Or(bytes.Compare(r.append(nil), o.append(nil)), feedOrder)
 }
 
-// compareVersions is like compare, but considers only the incarnation, the link, the version and
-// ClosedBy. It suffices to order successive changes by one writer. The link precedes the version,
-// so that a concurrent declaration cannot undo a change to the link, such as the renewal of a
-// credential.
+// compareVersions is like compare, but considers only the incarnation, the link, whether a mode was
+// chosen, the version and ClosedBy. It suffices to order successive changes by one writer.
+//
+// The link precedes the version, so that a concurrent declaration cannot undo a change to the link,
+// such as the renewal of a credential. So does the mode, because a return to [datatype.Siblings]
+// would reveal the overwritten values that another mode hides.
 func (r Record) compareVersions(o Record) int {
+	const anyOtherMode = datatype.Siblings + 1
+
 	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compare(&o.Link),
+		cmp.Compare(min(r.Properties.Mode, anyOtherMode), min(o.Properties.Mode, anyOtherMode)),
 		cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
 }
 
@@ -402,8 +407,8 @@ func (r Record) sameChange(o Record) bool {
 }
 
 // LastChange returns the highest change number in the registry. A merge can lower the result,
-// because a drop or a change to a link wins against a concurrent declaration with a higher number.
-// The cluster map remembers such numbers; see state.Map.LastBucketChange.
+// because a drop, or a change to a link or mode, wins against a concurrent declaration with a
+// higher number. The cluster map remembers such numbers; see state.Map.LastBucketChange.
 func (g Registry) LastChange() (last uint64) {
 	for i := range g {
 		last = max(last, g[i].changeNumber())

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
 	"reflect"
@@ -100,7 +101,9 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 				if r.IntN(3) == 0 {
 					rec = rec.Drop(writer(byte(n)))
 				} else {
-					rec = rec.Declare(randomProperties(r), writer(byte(n)))
+					p := randomProperties(r)
+					p.Mode = cmp.Or(p.Mode, rec.Properties.Mode) // No bucket returns to the default mode.
+					rec = rec.Declare(p, writer(byte(n)))
 				}
 
 				next, err := before.With(rec)
@@ -122,6 +125,11 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 	}
 }
 
+// rankOf returns the numbers by which the model orders the records of a bucket.
+func rankOf(r Record) []uint64 {
+	return []uint64{r.Incarnation, min(uint64(r.Properties.Mode), 1), r.Version, uint64(r.Writer[15])}
+}
+
 // checkHeard compares a registry with the records that were merged into it.
 func checkHeard(t *testing.T, g Registry, heard []Record) {
 	t.Helper()
@@ -131,10 +139,7 @@ func checkHeard(t *testing.T, g Registry, heard []Record) {
 			if rec.Name != name {
 				continue
 			}
-			further := rec.Incarnation > want.Incarnation ||
-				rec.Incarnation == want.Incarnation && rec.Version > want.Version ||
-				rec.Incarnation == want.Incarnation && rec.Version == want.Version && rec.Writer[15] > want.Writer[15]
-			if further {
+			if slices.Compare(rankOf(rec), rankOf(want)) > 0 {
 				want = rec
 			}
 		}
@@ -156,7 +161,7 @@ func checkForward(t *testing.T, before, after Registry) {
 	t.Helper()
 	for _, was := range before {
 		is := after.Find(was.Name)
-		if is.Incarnation < was.Incarnation || is.Incarnation == was.Incarnation && is.Version < was.Version {
+		if slices.Compare(rankOf(is), rankOf(was)) < 0 {
 			t.Fatalf("%+v fell to %+v", was, is)
 		}
 	}
@@ -315,4 +320,15 @@ func randomMode(r *rand.Rand) datatype.Mode {
 	names := datatype.ModeNames()
 	m, _ := datatype.ParseMode(names[r.IntN(len(names))]) // Every listed name is valid.
 	return m
+}
+
+// A member that has missed the change to lww must not undo it by changing another property.
+func TestModeWinsOverAConcurrentDeclaration(t *testing.T) {
+	base := Record{Name: "b"}.Declare(Properties{}, writer(1))
+	lww := base.Declare(Properties{Mode: datatype.LWW}, writer(1))
+	other := base.Declare(Properties{W: 1}, writer(2)).Declare(Properties{TTL: time.Hour}, writer(2))
+
+	if got := Merge(Registry{other}, Registry{lww}).Find("b"); got != lww {
+		t.Errorf("the merged record is %+v, want %+v", got, lww)
+	}
 }
