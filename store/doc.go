@@ -14,7 +14,7 @@
 //   - Hints: hints.go.
 //   - Journals of change feeds: journal.go, journalset.go, timers.go.
 //   - Durability: durable.go, log.go, syncer.go, persist.go.
-//   - Deleting data: purge.go, expire.go, bucketdrop.go, reclaim.go.
+//   - Deleting data: purge.go, expire.go, bucketdrop.go, garbage.go, reclaim.go.
 //   - Disk space and throttling: space.go, guardedfs.go, pacer.go, writedelay.go, level0.go,
 //     loadthrottle.go.
 //   - Detecting lost files at startup: recovery.go, positions.go, slotfile.go.
@@ -44,9 +44,9 @@
 //   - A failed log write terminates the process (see [Options.OnFatal]), but a full disk does not.
 //     On a full disk, new values fail with [ErrDiskFull] until space is available. Deletes fail
 //     only below a smaller reserve, reads continue, and no restart is needed.
-//   - The disk space of deleted values is reclaimed within a minute, even on an idle store, unless
-//     they are a small fraction of the surrounding data. The space of expired values is reclaimed
-//     after DropExpired is called.
+//   - The disk space of deleted values is reclaimed within a minute, even on an idle store or after
+//     a restart, unless they are a small fraction of the surrounding data. The space of expired
+//     values is reclaimed after DropExpired is called.
 //
 // # Requirements
 //

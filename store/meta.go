@@ -24,6 +24,7 @@ const (
 	metaCluster  = "cluster"  // 16 bytes, once it is known
 	metaBoot     = "boot"     // 8 bytes: the number of times that the store has been opened
 	metaSequence = "sequence" // 8 bytes: the first sequence number that is not reserved
+	metaGarbage  = "garbage"  // the deleted bytes that await compaction; see garbage.go
 	// The value is the 8-byte number of the boot that shut down cleanly. The record is absent while
 	// the store is open.
 	metaClean  = "clean"
@@ -144,8 +145,9 @@ func (s *Store) loadRecords() error {
 	return wrap("reading records", err)
 }
 
-// metaRows returns all records in key order, as they are stored while the store is open. The caller
-// must hold metaMu. The sequence record is current only if the caller also holds all stripe locks.
+// metaRows returns all records except metaGarbage in key order, as they are stored while the store
+// is open. The caller must hold metaMu. The sequence record is current only if the caller also
+// holds all stripe locks.
 func (s *Store) metaRows() (rows []keyValue) {
 	add := func(scope byte, name string, value []byte) {
 		rows = append(rows, keyValue{metaKey(scope, name), value})

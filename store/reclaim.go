@@ -38,55 +38,6 @@ const (
 	fullLogBytes = 2 << 20
 )
 
-// hintGarbage is the pseudo-partition under which deleted hints are counted.
-const hintGarbage = MaxPartitions
-
-// garbageOf returns the partition under which the row's deleted bytes are counted.
-func (r *row) garbageOf() uint32 {
-	if r.isHint() {
-		return hintGarbage
-	}
-	return r.ref.Partition
-}
-
-// garbage counts the bytes deleted from each partition since its sstables were last compacted. The
-// counts are not persisted, so data deleted before a restart is left to Pebble's own compactions.
-type garbage struct {
-	mu    sync.Mutex
-	bytes map[uint32]int64
-}
-
-func newGarbage() *garbage { return &garbage{bytes: make(map[uint32]int64)} }
-
-// add records that bytes were deleted from a partition.
-func (g *garbage) add(partition uint32, bytes int64) {
-	if bytes <= 0 {
-		return
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.bytes[partition] += bytes
-}
-
-// take returns the counts and resets them.
-func (g *garbage) take() map[uint32]int64 {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	taken := g.bytes
-	g.bytes = make(map[uint32]int64)
-	return taken
-}
-
-// total returns the sum over all partitions.
-func (g *garbage) total() (sum int64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, n := range g.bytes {
-		sum += n
-	}
-	return sum
-}
-
 // reclaim periodically reclaims disk space until ctx is done.
 func (s *Store) reclaim(ctx context.Context) {
 	tick := time.NewTicker(reclaimInterval)
@@ -120,11 +71,7 @@ func (s *Store) reclaim(ctx context.Context) {
 // partitions keep their garbage counts.
 func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 	dead := s.garbage.take()
-	defer func() {
-		for p, n := range dead {
-			s.garbage.add(p, n)
-		}
-	}()
+	defer s.garbage.putBack()
 
 	parts := slices.Sorted(maps.Keys(dead))
 	flushed := false
@@ -157,10 +104,7 @@ func (s *Store) compactGarbage(ctx context.Context, isIdle bool) error {
 				return err
 			}
 
-			for _, p := range parts[:n] {
-				delete(dead, p)
-			}
-
+			s.garbage.forget(parts[:n])
 			if !isIdle && !sleep(ctx, busyPauseRatio*time.Since(began)) {
 				return ctx.Err()
 			}

@@ -124,6 +124,60 @@ func TestDeletedBytesAreReclaimed(t *testing.T) {
 	}
 }
 
+// The DiskFull runbook suggests deleting values and restarting, which must not leave their space in
+// use.
+func TestDeletedBytesAreReclaimedAfterRestart(t *testing.T) {
+	const keys, valueBytes = 40, 100_000
+	for _, how := range []string{"close", "close during a compaction", "crash"} {
+		t.Run(how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fs := vfs.NewCrashableMem()
+				s := mustOpen(t, small(fs))
+				defer func() { mustClose(t, s) }()
+
+				restart := func() {
+					if how == "crash" {
+						synctest.Wait()
+						fs = fs.CrashClone(vfs.CrashCloneCfg{})
+					}
+					mustClose(t, s)
+					s = mustOpen(t, small(fs))
+				}
+
+				for i := range keys {
+					mustPut(t, s, testRef(1, key(i)), nil, string(noise(uint64(i), valueBytes)))
+				}
+				if err := s.compact(t.Context(), []byte{0}, []byte{0xff}); err != nil {
+					t.Fatal(err)
+				}
+
+				for i := range keys {
+					ref := testRef(1, key(i))
+					if _, err := s.Put(ref, mustGet(t, s, ref).Vector, object.Sibling{Tombstone: true}); err != nil {
+						t.Fatal(err)
+					}
+				}
+
+				s.syncLog()
+				if how == "close during a compaction" {
+					s.garbage.take()
+				}
+
+				restart()
+				time.Sleep(time.Minute)
+				if left := filesBytes(t, fs, ".sst"); left > keys*valueBytes/20 {
+					t.Errorf("%d bytes are left", left)
+				}
+
+				restart()
+				if n := s.garbage.total(); n > 0 {
+					t.Errorf("%d reclaimed bytes are still counted", n)
+				}
+			})
+		})
+	}
+}
+
 // A few deletes do not justify a compaction, which would rewrite all live data.
 func TestFewDeletesCompactNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -207,6 +207,9 @@ func (s *Store) start(ctx context.Context) error {
 	if err := s.loadJournals(); err != nil {
 		return err
 	}
+	if err := s.loadGarbage(); err != nil {
+		s.log.Warn("failed to read the counts of deleted bytes; their space may be reclaimed late", "err", err)
+	}
 
 	s.space.measure()
 	if err := s.salvageLogs(); err != nil {
@@ -224,6 +227,7 @@ func (s *Store) start(ctx context.Context) error {
 	s.writers.Go(s.syncer.run)
 	s.writers.Go(func() { s.listPromisesLoop(ctx) })
 	s.writers.Go(func() { s.maintainJournals(ctx) })
+	s.writers.Go(func() { s.saveGarbageLoop(ctx) })
 	s.tasks.Go(s.space.run)
 	s.tasks.Go(func() { s.recordPositions(ctx) })
 	s.tasks.Go(func() { s.pacer.run(ctx, s.pauseRatio) })
@@ -433,6 +437,11 @@ func (s *Store) Close() error {
 }
 
 func (s *Store) stop() error {
+	// The save runs as an operation, so that drain limits the wait for it on a full disk.
+	if s.gate.enter() {
+		s.writers.Go(s.saveGarbageAndLeave)
+	}
+
 	drained := s.drain()
 	s.cancel()
 	s.tasks.Wait()
