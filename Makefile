@@ -37,7 +37,7 @@ FULL :=
 SUBMODULES := client test/e2e tools/monitoring/prometheus2 tools/monitoring/prometheus3 tools/release
 
 # These build tags select the tests that `make test` does not run. test/lint checks this list.
-TAGS := clients,console,dashboards,deployment,generators,lab,measure,network,record,redis,s3,search
+TAGS := clients,console,dashboards,deployment,disks,generators,lab,measure,network,record,redis,s3,search
 
 .PHONY: help
 help:
@@ -266,6 +266,8 @@ check.generators: ## Go and TypeScript clients generated from /openapi.yaml work
 	$(E2ETEST) -tags generators -run '^TestGeneratedClients$$' -v $(TESTFLAGS)
 check.network: ## tcpdump sees no key or value of a secure cluster; needs root
 	$(E2ETEST) -tags network -run '^TestNothingCanBeReadOnTheNetwork$$' -v $(TESTFLAGS)
+check.power-loss: ## nodes on ext4, XFS and btrfs lose power and keep every write; needs Linux and root
+	$(E2ETEST) -tags disks -exec 'unshare --mount' -run '^TestPowerLoss$$' -v $(TESTFLAGS)
 check.redis-suite: ## Redis's own tests; REDIS_SOURCE is the unpacked source of Redis 7.0
 	$(E2ETEST) -tags redis -run '^TestRedisSuite$$' -timeout 1h -v $(TESTFLAGS) \
 		-redis-source $(abspath $(or $(REDIS_SOURCE),$(error set REDIS_SOURCE to the unpacked source of Redis 7.0)))

@@ -38,7 +38,7 @@ func overview(b *bench, f *flag.FlagSet) func(context.Context) error {
 	return func(ctx context.Context) error {
 		clusters := []*bench{b, b.newSideCluster()}
 		start := func(c *bench) error { return c.startNodes(ctx, 3, "STARLING_DURABILITY=sync", "REDIS=1") }
-		if err := errors.Join(start(b), withoutUring(func() error { return start(clusters[1]) })); err != nil {
+		if err := errors.Join(start(b), lab.WithoutUring(func() error { return start(clusters[1]) })); err != nil {
 			return err
 		}
 		if err := r.loadAndWarmUp(ctx, standardTraffic(opUpdate), clusters...); err != nil {

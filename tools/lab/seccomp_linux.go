@@ -1,4 +1,4 @@
-package main
+package lab
 
 import (
 	"fmt"
@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withoutUring calls start on a thread whose child processes may not use io_uring. Like the default
+// WithoutUring calls start on a thread whose child processes may not use io_uring. Like the default
 // profile of Docker, it uses a seccomp filter that fails io_uring_setup with EPERM.
-func withoutUring(start func() error) error {
+func WithoutUring(start func() error) error {
 	result := make(chan error)
 	go func() {
 		// A filter cannot be removed. The thread stays locked, so that it ends with this goroutine.
