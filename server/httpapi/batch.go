@@ -650,6 +650,7 @@ func (b *batch) parseSibling(sib *object.Sibling, doc *opDocument) (ttl time.Dur
 	}
 
 	sib.ExpiresMS, p = b.expiresMS(ttl)
+	sib.IsExpiryDefault = b.q.isExpiryDefault(ttl)
 	return ttl, p
 }
 

@@ -59,12 +59,20 @@ func (s *Server) write(q *keyRequest) *problem {
 	return nil
 }
 
+// isExpiryDefault reports whether a put with this ttl gets a default expiry that Redis commands
+// renew, like the expiry of a SET.
+func (q *keyRequest) isExpiryDefault(ttl time.Duration) bool {
+	p := q.record.Properties
+	return ttl == 0 && p.TTL != 0 && (p.Mode == datatype.Redis || p.Mode == datatype.Linearizable)
+}
+
 func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (coordinator.PutResult, error) {
 	if (q.op == opPut || q.op == opAdd) && sib.ExpiresMS == 0 {
 		var err error
 		if sib.ExpiresMS, err = s.expiresMS(ctx, q, q.params.ttl); err != nil {
 			return coordinator.PutResult{}, err
 		}
+		sib.IsExpiryDefault = q.isExpiryDefault(q.params.ttl)
 	}
 
 	condition := q.condition

@@ -233,11 +233,13 @@ const (
 	noAtomicity      = "its commands must run atomically, but replicas accept writes independently"
 	noAdministration = "nodes, settings and users are managed with the starling command"
 	notImplemented   = "it is not implemented"
+	tooRecent        = "it is not part of Redis 7.0"
 	noLocks          = "it guarantees a single winner, but two clients could both succeed during a network partition"
 )
 
 // unsupportedCommands maps a reason to the space-separated commands that are refused for that
-// reason. Listing a command here lets the operator see its name; see [refusal].
+// reason. Listing a command here lets the operator see its name; see [refusal]. Every command that
+// a standalone Redis 7.0 runs must be here or in commandTable, because an unknown name gets ERR.
 var unsupportedCommands = map[string]string{
 	"a transaction cannot depend on earlier reads; use a script": "watch",
 	noLocks: "hsetnx spop",
@@ -246,23 +248,42 @@ var unsupportedCommands = map[string]string{
 	"concurrent changes of this kind cannot be merged; " +
 		"use SET or INCRBY": "append setrange setbit bitfield incrbyfloat hincrbyfloat",
 	"nodes do not pass messages between clients": "publish spublish " +
-		"subscribe psubscribe ssubscribe",
-	noAdministration: "config acl command debug monitor slowlog latency memory save bgsave shutdown replicaof",
+		"subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe pubsub",
+	noAdministration: "config acl command debug monitor slowlog latency memory save bgsave shutdown replicaof " +
+		"slaveof bgrewriteaof failover lastsave migrate module psync sync replconf role pfdebug pfselftest",
 	"sorted sets are not implemented": "zadd zrem zcard zcount zscore zmscore zincrby zrank zrevrank zrange " +
 		"zrevrange zrangebyscore zrevrangebyscore " +
-		"zrangebylex zremrangebyscore zremrangebyrank zremrangebylex zscan zunionstore zinterstore geoadd geosearch",
+		"zrangebylex zremrangebyscore zremrangebyrank zremrangebylex zscan zunionstore zinterstore zdiff " +
+		"zdiffstore zinter zintercard zlexcount zrandmember zrangestore zrevrangebylex zunion geoadd geosearch " +
+		"geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearchstore",
+	tooRecent: "hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx",
 	notImplemented: "getbit bitcount bitpos bitop pfadd pfcount pfmerge sinter sunion sdiff srandmember hrandfield " +
-		"hexpire hpexpire httl hgetex hsetex hgetdel delex delifeq msetex increx dump restore object " +
-		"sort randomkey wait reset",
+		"bitfield_ro lcs lolwut sintercard substr dump restore restore-asking object sort sort_ro randomkey wait reset",
 	"lists, streams and queues require a total order of changes, " +
 		"and replicas accept writes independently": "lpush rpush lpushx rpushx " +
 		"lpop rpop lmpop llen lrange lindex linsert lpos lrem lset ltrim lmove rpoplpush blpop brpop " +
 		"blmpop blmove brpoplpush " +
-		"xadd xread xreadgroup xgroup zpopmin zpopmax bzpopmin bzpopmax",
+		"xadd xread xreadgroup xgroup xack xautoclaim xclaim xdel xinfo xlen xpending xrange xrevrange " +
+		"xsetid xtrim zmpop bzmpop zpopmin zpopmax bzpopmin bzpopmax",
 }
 
 func unsupportedHandler(reason string) handler {
-	return func(c *conn, _ [][]byte) error { return unsupported(strings.ToUpper(c.cmd.name), reason) }
+	return func(c *conn, args [][]byte) error {
+		name := strings.ToUpper(c.cmd.name)
+		inspectsServer := name == "COMMAND" || name == "CONFIG" && len(args) > 0 && keyword(args[0]) == "GET"
+		if reason == tooRecent || inspectsServer && c.tx == nil {
+			return unsupportedProbe("unknown command '"+name+"'", name, reason)
+		}
+		return unsupported(name, reason)
+	}
+}
+
+// unsupportedProbe is like unsupported for a command with which clients detect a feature. They fall
+// back only if the reply begins with ERR and redisText, like the reply of a Redis without it.
+func unsupportedProbe(redisText, name, reason string) *errorReply {
+	reply := unsupported(name, reason)
+	reply.text = "ERR " + redisText + ": " + strings.TrimPrefix(reply.text, "REFUSED ")
+	return reply
 }
 
 func unsupported(name, reason string) *errorReply {
@@ -270,7 +291,7 @@ func unsupported(name, reason string) *errorReply {
 	if reason == noAdministration { // Tools such as redis-cli try these commands, and work without them.
 		remedy = ""
 	}
-	return reject("ERR Starling does not support %s: %s", name, reason).refusing(name, remedy)
+	return refuse("Starling does not support %s: %s", name, reason).refusing(name, remedy)
 }
 
 // commands indexes every command by its lower-case and upper-case names. It is filled by init,
@@ -381,7 +402,7 @@ func (c *conn) checkKeys(args [][]byte) error {
 
 func checkKey(key []byte) error {
 	if len(key) == 0 || len(key) > client.MaxKeyBytes {
-		return reject("ERR the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes).
+		return refuse("the key is %d bytes long; must be 1 to %d", len(key), client.MaxKeyBytes).
 			remediedBy("No setting allows a key that is empty or longer than 1,024 bytes.")
 	}
 	return nil

@@ -161,6 +161,7 @@ func (c *conn) execute(args [][]byte, err error) {
 	start := time.Now()
 	class := classOther
 	result := succeeded
+	tx := c.tx // EXEC clears c.tx before its error is written.
 	c.cmd = nil
 	if len(args) > 0 {
 		c.cmd = lookupCommand(args[0])
@@ -175,10 +176,9 @@ func (c *conn) execute(args [][]byte, err error) {
 	switch err := err.(type) {
 	case nil:
 	case *errorReply:
-		c.out.error(err)
+		c.replyError(cmp.Or(tx, c.tx), err)
 		result = err.outcome
 		c.refusals.count(refusalOf(c.cmd, err))
-		c.failTransaction(err)
 	case protocolError:
 		c.out.error(err)
 		result, c.closing = rejected, true
@@ -359,7 +359,7 @@ func (c *conn) reserve(i, count, n int) error {
 	}
 
 	if i >= maxArgs || c.used.Load()+int64(n) > maxCommandBytes {
-		return reject("ERR a command may have at most %d arguments and %d bytes", maxArgs, maxCommandBytes).
+		return refuse("a command may have at most %d arguments and %d bytes", maxArgs, maxCommandBytes).
 			remediedBy("No setting allows a command of this size. Split it into smaller ones.")
 	}
 	return c.hold(n)

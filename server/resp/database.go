@@ -129,7 +129,7 @@ func (db *database) checkValueSize(key, value []byte) error {
 		limit = min(limit, bucketLimit)
 	}
 	if len(value) > limit {
-		return reject("ERR the value is %d bytes long; max_value_bytes allows %d", len(value), limit).aborting().
+		return refuse("the value is %d bytes long; max_value_bytes allows %d", len(value), limit).aborting().
 			remediedBy(largeValueRemedy)
 	}
 

@@ -12,6 +12,8 @@
 //     time, in order. Only commands on different keys run concurrently; see pipeline.go.
 //   - A failed write that may have been applied returns UNCERTAIN, which no client retries. Any
 //     other error means that nothing was written, except for an error that a script raises.
+//   - A command that Redis would run never fails with ERR, unless clients use it to detect a
+//     feature. EXEC replies with an array wherever Redis would.
 //   - A transaction runs only if MULTI and all its commands were accepted, and no WATCH preceded
 //     it. No key is accessed after a rejected SELECT. Clients pipeline the following commands
 //     without waiting for the rejection.

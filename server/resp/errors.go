@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"starling/coordinator"
 	"starling/internal/rpc"
@@ -42,6 +43,12 @@ func (f *errorReply) aborting() *errorReply {
 
 func (f *errorReply) Error() string { return f.text }
 
+// preventsQueuing reports whether Redis has the same error, and returns it instead of QUEUED.
+func (f *errorReply) preventsQueuing() bool {
+	word, _, _ := strings.Cut(f.text, " ")
+	return word == "ERR" || word == "NOAUTH" || word == "NOPERM"
+}
+
 // outcomeOf returns the outcome of a command, or of its work on one key, that returned err.
 func outcomeOf(err error) outcome {
 	if f, ok := errors.AsType[*errorReply](err); ok {
@@ -53,6 +60,10 @@ func outcomeOf(err error) outcome {
 func reject(format string, args ...any) *errorReply {
 	return &errorReply{outcome: rejected, text: fmt.Sprintf(format, args...)}
 }
+
+// refuse returns the reply to a command that Redis would have run. It must not begin with ERR,
+// which phpredis converts to false. A lock library would read that as "the key exists".
+func refuse(format string, args ...any) *errorReply { return reject("REFUSED "+format, args...) }
 
 func tryAgainError(reason string) *errorReply {
 	return &errorReply{outcome: unavailable, text: "TRYAGAIN nothing was written: " + reason}
@@ -104,7 +115,7 @@ func errorReplyFor(err error, write bool) *errorReply {
 	case errors.Is(err, crdt.ErrOverflow):
 		return errOverflow
 	case errors.Is(err, object.ErrTooLarge):
-		return reject("ERR the key would exceed its size limit: spread the fields over several keys").aborting().
+		return refuse("the key would exceed its size limit: spread the fields over several keys").aborting().
 			remediedBy(largeValueRemedy)
 	}
 

@@ -108,14 +108,15 @@ func (c *conn) compile(source []byte, v visibility) (*script.Script, error) {
 		return compiled, err
 	}
 
-	reply := reject("ERR Error compiling script (new function): %.512s", strings.TrimSpace(err.Error()))
+	text := fmt.Sprintf("Error compiling script (new function): %.512s", strings.TrimSpace(err.Error()))
 	if errors.Is(err, script.ErrFlags) {
-		return nil, reply.refusing("EVAL", "No setting allows script flags. Remove the #! line from the script.")
+		return nil, refuse("%s", text).
+			refusing("EVAL", "No setting allows script flags. Remove the #! line from the script.")
 	}
 	if limit, ok := errors.AsType[script.LimitError](err); ok {
-		return nil, reply.refusing("EVAL", fmt.Sprintf("No setting allows this: %v.", limit))
+		return nil, refuse("%s", text).refusing("EVAL", fmt.Sprintf("No setting allows this: %v.", limit))
 	}
-	return nil, reply
+	return nil, reject("ERR %s", text)
 }
 
 // runScript runs an EVAL or EVAL_RO command on the draft.
@@ -156,10 +157,14 @@ func (e *evaluation) runScript(c *conn, args [][]byte) error {
 		return err
 	case script.Failure:
 		failure := reject("%v", err)
+		if text, ok := strings.CutPrefix(failure.text, "ERR "); ok && e.wasRefused {
+			failure = refuse("%s", text) // The script has caught the refusal, and failed later.
+		}
+
 		failure.abortsProgram = len(e.result.Refusals) > 0
 		return failure
 	default:
-		return reject("ERR %v; nothing was written", err).aborting().
+		return refuse("%v; nothing was written", err).aborting().
 			refusing("EVAL", fmt.Sprintf("No setting allows this: %s.", abortReason(err)))
 	}
 }
@@ -182,7 +187,7 @@ func scriptCommand(c *conn, args [][]byte) error {
 			return err
 		}
 		if len(args)-1 > maxScriptsPerQuery {
-			return reject("ERR SCRIPT EXISTS takes at most %d scripts", maxScriptsPerQuery).
+			return refuse("SCRIPT EXISTS takes at most %d scripts", maxScriptsPerQuery).
 				remediedBy("No setting allows SCRIPT EXISTS with this many scripts.")
 		}
 
@@ -197,7 +202,7 @@ func scriptCommand(c *conn, args [][]byte) error {
 			return authErrorReply(err)
 		}
 		return c.replyOK(c.scripts.flush(c.ctx))
-	case sub == "KILL" || sub == "DEBUG":
+	case sub == "KILL" || sub == "DEBUG" || sub == "HELP":
 		return unsupported("SCRIPT "+sub, notImplemented)
 	default:
 		return reject(

@@ -115,7 +115,7 @@ const maxMatchSteps = 64 << 20
 func scanFields(kind crdt.Kind) handler {
 	return func(c *conn, args [][]byte) error {
 		if kind == crdt.Hash && len(args)%2 == 1 && keyword(args[len(args)-1]) == "NOVALUES" {
-			return unsupported("HSCAN NOVALUES", notImplemented)
+			return unsupportedProbe("syntax error", "HSCAN NOVALUES", tooRecent)
 		}
 
 		_, f, err := parseScan(args[1:])
@@ -137,8 +137,8 @@ func scanFields(kind crdt.Kind) handler {
 			steps += len(f.pattern) * len(field.Name)
 			switch {
 			case steps > maxMatchSteps:
-				return reject(
-					"ERR the pattern is too long for a key of this size; use a shorter pattern").
+				return refuse(
+					"the pattern is too long for a key of this size; use a shorter pattern").
 					remediedBy(longPatternRemedy)
 			case !f.pattern.matches(field.Name):
 			case kind == crdt.Hash:

@@ -12,7 +12,7 @@ type glob string
 
 func parseGlob(arg []byte) (glob, error) {
 	if len(arg) > client.MaxKeyBytes {
-		return "", reject("ERR the pattern is %d bytes long; the limit is %d", len(arg), client.MaxKeyBytes).
+		return "", refuse("the pattern is %d bytes long; the limit is %d", len(arg), client.MaxKeyBytes).
 			remediedBy(longPatternRemedy)
 	}
 	return glob(arg), nil

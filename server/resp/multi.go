@@ -16,8 +16,14 @@ import (
 type transaction struct {
 	// isAccepted is false if MULTI itself was rejected.
 	isAccepted bool
-	// failure is the first error since MULTI. It makes EXEC fail.
-	failure  error
+	// isAborted is true after an error for which Redis, too, replies to EXEC with EXECABORT.
+	isAborted bool
+	// isRunning is true once EXEC has been accepted.
+	isRunning bool
+	// failure is the first error of a command that Redis would have queued. Nothing runs then.
+	failure *errorReply
+	// dropped counts the commands that had such an error. They are not in commands.
+	dropped  int
 	commands []*queued
 	// bytes is the memory that the commands use, and heldBytes is the part charged to the node's
 	// budget.
@@ -64,10 +70,33 @@ func unwatch(c *conn, _ [][]byte) error {
 	return nil
 }
 
-// failTransaction makes the open transaction, if there is one, fail because a command was rejected.
-func (c *conn) failTransaction(err error) {
-	if c.tx != nil && c.tx.failure == nil && err != errNestedMulti {
-		c.tx.failure = err
+// replyError replies to a command that has failed. tx is the command's transaction, or nil.
+//
+// Wherever Redis would reply to EXEC with an array, clients expect one element for each command. An
+// error that Redis does not have is therefore deferred until EXEC, which repeats it for each
+// command.
+func (c *conn) replyError(tx *transaction, err *errorReply) {
+	if tx == nil || err == errNestedMulti {
+		c.out.error(err)
+		return
+	}
+
+	switch isDeferrable := tx.isAccepted && c.cmd != nil && !err.preventsQueuing(); {
+	case tx.isRunning, isDeferrable && c.cmd.name == "exec" && !tx.isAborted:
+		count := len(tx.commands) + tx.dropped
+		c.out.array(count)
+		for range count {
+			c.out.error(err)
+		}
+	case isDeferrable && !c.cmd.inMulti:
+		if tx.failure == nil { // The copy omits the refusal, which EXEC must not count again.
+			tx.failure = &errorReply{outcome: err.outcome, text: err.text}
+		}
+		tx.dropped++
+		c.out.status("QUEUED")
+	default:
+		tx.isAborted = true
+		c.out.error(err)
 	}
 }
 
@@ -86,7 +115,7 @@ func (c *conn) enqueue(args [][]byte) error {
 	case c.cmd.isUnsupported:
 		return c.cmd.run(c, args)
 	case c.cmd.scope == noKeys && !c.cmd.isStateless, c.cmd.rights&lists != 0:
-		return reject("ERR Starling does not support %s inside MULTI; send it separately", name).
+		return refuse("Starling does not support %s inside MULTI; send it separately", name).
 			refusing(name, "Send the command outside MULTI.")
 	case c.selected == noDatabase:
 		return errNoDatabase
@@ -118,7 +147,7 @@ func (c *conn) holdQueued(n int64) error {
 	c.tx.bytes += n
 	switch {
 	case c.tx.bytes > maxCommandBytes:
-		return reject("ERR a transaction may use at most %d bytes; split it into smaller ones",
+		return refuse("a transaction may use at most %d bytes; split it into smaller ones",
 			maxCommandBytes).
 			refusing("MULTI", largeTransactionRemedy)
 	case c.tx.bytes <= unchargedBytes:
@@ -144,14 +173,15 @@ func exec(c *conn, _ [][]byte) error {
 	switch {
 	case c.tx == nil:
 		return reject("ERR EXEC without MULTI")
-	case outcomeOf(c.tx.failure) == unavailable:
-		return c.tx.failure
-	case c.tx.failure != nil:
+	case c.tx.isAborted:
 		return reject("EXECABORT Transaction discarded because of previous errors.")
+	case c.tx.failure != nil:
+		return c.tx.failure
 	case c.sentWatch:
-		return reject("EXECABORT Transaction discarded because it depends on WATCH, which Starling does not support.")
+		return refuse("the transaction depends on WATCH, which Starling does not support; nothing was written")
 	}
 
+	c.tx.isRunning = true
 	combined := &command{name: c.cmd.name, action: c.cmd.action, scope: everyKey, run: runTransaction}
 	var keys [][]byte
 	for _, q := range c.tx.commands {
@@ -236,8 +266,8 @@ func (c *conn) planTransaction(hasSeveralKeys bool) (plans []*keyPlan, _ error) 
 		}
 
 		if c.used.Load() > maxCommandBytes {
-			return nil, reject(
-				"ERR the scripts of a transaction may have at most %d bytes in total; split it into smaller ones",
+			return nil, refuse(
+				"the scripts of a transaction may have at most %d bytes in total; split it into smaller ones",
 				maxCommandBytes).refusing("MULTI", largeTransactionRemedy)
 		}
 	}
@@ -312,8 +342,8 @@ func (p *keyPlan) check(db *database, hasSeveralKeys bool) error {
 	case properties.Mode != datatype.Linearizable && len(p.Commands) > 1:
 		return db.requireLinearizable("MULTI", noAtomicity, key)
 	case hasSeveralKeys && !properties.MultiBatch:
-		return reject(
-			"EXECABORT a transaction over several keys cannot be atomic; "+
+		return refuse(
+			"a transaction over several keys cannot be atomic; "+
 				"to run it as a batch that is atomic for each key, give bucket %s the property multi=batch",
 			bucket).
 			refusing("MULTI", fmt.Sprintf(

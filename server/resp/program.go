@@ -155,7 +155,7 @@ func (s *Server) NewInterpreter(ctx context.Context) (_ register.Interpreter, re
 	c := &conn{Server: s, ctx: ctx}
 	c.origin, _ = ctx.Value(originKey{}).(*conn)
 	return func(code []byte, d *register.Draft) ([]byte, bool) {
-		result := programResult{Failure: "ERR the key's owner cannot decode the commands"}
+		result := programResult{Failure: "REFUSED the key's owner cannot decode the commands"}
 		if p, err := programEncoding.Decode(code); err == nil {
 			result = c.evaluate(&p, d)
 		}
@@ -169,6 +169,8 @@ type evaluation struct {
 	draft    *register.Draft
 	deadline time.Time
 	result   programResult
+	// wasRefused is true once a command has returned REFUSED.
+	wasRefused bool
 }
 
 func (e *evaluation) properties() bucket.Properties {
@@ -176,7 +178,7 @@ func (e *evaluation) properties() bucket.Properties {
 }
 
 // errSlowProgram is checked for on each access, because one command can name its key many times.
-var errSlowProgram = reject("ERR the commands for one key exceeded their limit of %v; nothing was written",
+var errSlowProgram = refuse("the commands for one key exceeded their limit of %v; nothing was written",
 	script.MaxTime).
 	aborting().remediedBy("No setting gives the commands for one key more time. Send fewer commands at once.")
 
@@ -240,7 +242,7 @@ func (e *evaluation) runCommands(c *conn) error {
 
 		replyBytes += len(reply)
 		if replyBytes > script.MaxReplyBytes {
-			return reject("ERR the replies for one key exceed %d bytes; nothing was written",
+			return refuse("the replies for one key exceed %d bytes; nothing was written",
 				script.MaxReplyBytes).
 				remediedBy(largeReplyRemedy)
 		}
@@ -264,6 +266,7 @@ func (e *evaluation) call(c *conn, cmd *command, args [][]byte, resp3 bool) ([]b
 		// Otherwise evaluate records the refusal.
 		if reply, ok := errors.AsType[*errorReply](err); ok && !reply.abortsProgram {
 			e.result.addRefusal(cmd, err)
+			e.wasRefused = e.wasRefused || strings.HasPrefix(reply.text, "REFUSED ")
 		}
 		return err
 	})
@@ -275,7 +278,8 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 	case !cmd.acceptsArgCount(len(args)):
 		return wrongArity(cmd.name)
 	case cmd.name == "select" || cmd.name == "info": // Redis allows these in scripts.
-		return reject("%v", errNotInScript).refusing(strings.ToUpper(cmd.name), "Send the command outside the script.")
+		return refuse("Starling does not support %s in a script", strings.ToUpper(cmd.name)).
+			refusing(strings.ToUpper(cmd.name), "Send the command outside the script.")
 	case cmd.scope == noKeys && !cmd.isStateless && !cmd.isUnsupported:
 		return errNotInScript
 	case cmd.rights&lists != 0:
@@ -284,7 +288,7 @@ func (e *evaluation) check(cmd *command, args [][]byte) error {
 
 	for key := range cmd.keys(args) {
 		if e.Key == "" || string(key) != e.Key {
-			return reject("ERR a script can access only the one key that it declares in KEYS").
+			return refuse("a script can access only the one key that it declares in KEYS").
 				refusing("EVAL", oneKeyRemedy)
 		}
 		if lacking := cmd.rightsFor(args) &^ e.Rights; lacking != 0 {
@@ -338,7 +342,7 @@ type limitedReply struct {
 // Write implements replySink.
 func (r *limitedReply) Write(b []byte) (int, error) {
 	if r.err == nil && len(r.bytes)+len(b) > script.MaxReplyBytes {
-		r.err = reject("ERR the reply to a command in a script or transaction exceeds %d bytes",
+		r.err = refuse("the reply to a command in a script or transaction exceeds %d bytes",
 			script.MaxReplyBytes).aborting().remediedBy(largeReplyRemedy)
 	}
 	if r.err == nil {

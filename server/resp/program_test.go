@@ -26,10 +26,57 @@ func withPrograms(o *Options) {
 	o.Routes = []Route{{0, "atomic", "atomic"}, {0, "cache", "cache"}, {0, "zero", "zero"}}
 }
 
-// transact queues the comma-separated commands, and checks the reply to EXEC.
+// transact queues the comma-separated commands, and checks the reply to EXEC. If want is an error,
+// each command must get it.
 func (u *user) transact(commands, want string) {
 	u.t.Helper()
-	u.talk("MULTI => +OK\n" + strings.ReplaceAll(commands+",", ",", " => +QUEUED\n") + "EXEC => " + want)
+	u.talk("MULTI => +OK\n" + strings.ReplaceAll(commands+",", ",", " => +QUEUED\n"))
+	if want[0] == '-' {
+		u.wantExecError(strings.Count(commands, ",")+1, want)
+	} else {
+		u.talk("EXEC => " + want)
+	}
+}
+
+// wantExecError sends EXEC, and expects an array that holds the error want count times.
+func (u *user) wantExecError(count int, want string) {
+	u.t.Helper()
+	u.send("EXEC\r\n")
+	if header, _ := u.in.ReadString('\n'); header != fmt.Sprintf("*%d\r\n", count) {
+		u.t.Fatalf("EXEC: got %q, want an array of %d errors", header, count)
+	}
+
+	for range count {
+		u.expect("EXEC", want)
+	}
+}
+
+// Redis queues all of these commands, so its clients expect an array from EXEC.
+func TestExecRepeatsErrorForEachCommand(t *testing.T) {
+	for _, bucket := range []string{"batch", "cache"} {
+		inWorld(t, func(o *Options) { o.Databases = []string{bucket} }, func(w *world) {
+			u := w.dial()
+			for _, refused := range []string{"ZADD z 1 m", "DBSIZE", "CONFIG GET save", `GET ""`} {
+				u.transact("SET a 1,"+refused+",SET b 1", "-REFUSED…")
+			}
+
+			u.talk("MULTI => +OK\nSET a 1 => +QUEUED")
+			u.send(encode("SET", "b", strings.Repeat("x", maxCommandBytes)))
+			u.expect("a command that is too large to read", "+QUEUED")
+			u.wantExecError(2, "-REFUSED a command may have at most…")
+
+			u.talk("MULTI => +OK\nZCARD z => +QUEUED\nGET => -ERR…\nEXEC => -EXECABORT…")
+
+			w.full.Store(true)
+			u.transact("SET a 1,SET b 1", "-TRYAGAIN…")
+			u.do("SELECT 1")
+			u.transact("SET a 1,SET b 1", "-NODB…")
+
+			if len(w.written) > 0 {
+				w.t.Errorf("failed transactions wrote %q", w.written)
+			}
+		})
+	}
 }
 
 func TestProgramConversations(t *testing.T) {
@@ -46,23 +93,22 @@ func TestAbortedProgramWritesNothing(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
 		for rest, want := range map[string]string{
-			"pcall(string.rep, 'x', 33 * 2^20)":                "-ERR the script exceeded its limit…",
-			"return string.rep('x', 8 * 2^20)":                 "-ERR the script exceeded its limit…",
-			"redis.pcall('SET', KEYS[1], string.rep('x', 17))": "-ERR the value is 17 bytes long…",
-			"redis.call('ZADD', KEYS[1], 1, 'm')":              "-ERR Starling does not support ZADD…",
-			"redis.call('SELECT', 0)":                          "-ERR This Redis command is not allowed from script…",
-			"redis.call('SET', 'other', 1)":                    "-ERR a script can access only…",
+			"pcall(string.rep, 'x', 33 * 2^20)":                "-REFUSED the script exceeded its limit…",
+			"return string.rep('x', 8 * 2^20)":                 "-REFUSED the script exceeded its limit…",
+			"redis.pcall('SET', KEYS[1], string.rep('x', 17))": "-REFUSED the value is 17 bytes long…",
+			"redis.call('ZADD', KEYS[1], 1, 'm')":              "-REFUSED Starling does not support ZADD…",
+			"redis.call('SELECT', 0)":                          "-REFUSED Starling does not support SELECT…",
+			"redis.call('SET', 'other', 1)":                    "-REFUSED a script can access only…",
 		} {
 			command := `EVAL "redis.call('INCR', KEYS[1]) ` + rest + `" 1 atomic`
 			u.talk(command + " => " + want)
-			u.talk(
-				"MULTI => +OK\nINCR atomic => +QUEUED\n" + command +
-					" => +QUEUED\nEXEC => " + want + "\nEXISTS atomic other => :0",
-			)
+			u.talk("MULTI => +OK\nINCR atomic => +QUEUED\n" + command + " => +QUEUED")
+			u.wantExecError(2, want)
+			u.talk("EXISTS atomic other => :0")
 		}
 
 		u.talk(`EVAL "return redis.call('HSET', KEYS[1], 'f', string.rep('x', 2^15))" 1 h => :1`)
-		u.transact("HSET h g 1,HMGET h"+strings.Repeat(" f", 257), "-ERR the reply to a command…")
+		u.transact("HSET h g 1,HMGET h"+strings.Repeat(" f", 257), "-REFUSED the reply to a command…")
 		w.maxBytes = 1 << 20 // Other requests hold the rest of MaxInflightBytes.
 		u.talk(
 			`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -TRYAGAIN…` +
@@ -100,7 +146,7 @@ func TestDefaultTTLIsInvisibleToCommands(t *testing.T) {
 						"EXISTS k => :1\n1s",
 					"EXPIRE k 5 NX => :1\n1s\nEXPIRE k 5 NX => :0\nTTL k => :4\n4s",
 					"EXPIRE k 90 LT => :1\n89s\nTTL k => :1\n1s",
-					"SET k 2 KEEPTTL => +OK\n30s\nINCR k => :3\nTTL k => :-1\n30s",
+					"SET k 2 KEEPTTL => +OK\n30s\nINCR k => :3\nTTL k => :-1\n1m",
 					"PERSIST k => :1\n2m\nDEL k => :1",
 				} {
 					u.do(create)
@@ -120,18 +166,51 @@ func TestDefaultTTLIsInvisibleToCommands(t *testing.T) {
 	})
 }
 
+// Perl's CHI lists the entries of a cache in a set without an expiry, which must outlive them.
+func TestWriteRenewsOnlyDefaultExpiry(t *testing.T) {
+	for _, bucket := range []string{"atomic", "one"} { // Both have a TTL of a minute.
+		for write, create := range map[string]string{
+			"INCR k":          "SET k 1",
+			"SET k 2 KEEPTTL": "SET k 1",
+			"SADD k a":        "SADD k a",
+			"SREM k a":        "SADD k a b",
+			"HSET k b 1":      "HSET k a 1",
+			"HINCRBY k a 1":   "HSET k a 1",
+			"HDEL k a":        "HSET k a 1 b 1",
+		} {
+			for expiry, want := range map[string]string{
+				"PING":         "59s\nTTL k => :-1\n1s\nEXISTS k => :0",
+				"EXPIRE k 50":  "TTL k => :10\n10s\nEXISTS k => :0",
+				"EXPIRE k 500": "TTL k => :460",
+				"PERSIST k":    "1h\nEXISTS k => :1",
+			} {
+				inWorld(t, func(o *Options) { o.Databases = []string{bucket} }, func(w *world) {
+					u := w.dial()
+					u.do(create)
+					u.do(expiry)
+					time.Sleep(40 * time.Second)
+					u.do(write)
+
+					w.t.Logf("bucket %s: %s, %s, %s", bucket, create, expiry, write)
+					u.talk(want)
+				})
+			}
+		}
+	}
+}
+
 func TestTransactionNeedsSuitableBuckets(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
-		const needsBatch = "-EXECABORT a transaction over several keys cannot be atomic; " +
+		const needsBatch = "-REFUSED a transaction over several keys cannot be atomic; " +
 			"to run it as a batch that is atomic for each key, give bucket %s the property multi=batch"
 		u.transact("SET k 1,SET atomic 1", fmt.Sprintf(needsBatch, "atomic"))
 		u.transact("MSET k 1 zero 1", fmt.Sprintf(needsBatch, "zero"))
-		u.transact("SET k 1,INCR cache,INCR cache", "-ERR Starling does not support MULTI…")
-		u.transact("SET k 1,MSETNX a 1 b 1", "-ERR Starling does not support MSETNX…")
-		u.talk("WATCH k => -ERR Starling does not support WATCH…")
-		u.transact("SET k 1", "-EXECABORT…")
-		u.talk("MULTI => +OK\nSET k 1 => +QUEUED\nFLUSHDB => -ERR…\nEXEC => -EXECABORT…")
+		u.transact("SET k 1,INCR cache,INCR cache", "-REFUSED Starling does not support MULTI…")
+		u.transact("SET k 1,MSETNX a 1 b 1", "-REFUSED Starling does not support MSETNX…")
+		u.talk("WATCH k => -REFUSED Starling does not support WATCH…")
+		u.transact("SET k 1", "-REFUSED the transaction depends on WATCH…")
+		u.transact("SET k 1,FLUSHDB", "-REFUSED…")
 		if len(w.written) > 0 {
 			w.t.Errorf("refused transactions wrote %q", w.written)
 		}
@@ -174,12 +253,17 @@ func TestQueuedCommandsAreCharged(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
 		large := encode("ECHO", strings.Repeat("x", maxCommandBytes/2))
-		u.send("MULTI\r\n" + large + large)
-
-		for _, want := range []string{"+OK", "+QUEUED", "-ERR a transaction may use at most…"} {
-			u.expect("a large transaction", want)
+		queue := func() {
+			u.send("MULTI\r\n" + large + large)
+			for _, want := range []string{"+OK", "+QUEUED", "+QUEUED"} {
+				u.expect("a large transaction", want)
+			}
 		}
 
+		queue()
+		u.wantExecError(2, "-REFUSED a transaction may use at most…")
+
+		queue()
 		synctest.Wait()
 		if w.bytes.Load() < maxCommandBytes/2 {
 			w.t.Errorf("%d bytes are charged, want the queued command", w.bytes.Load())
@@ -213,7 +297,7 @@ func TestCommandLargerThanBudgetFailsPermanently(t *testing.T) {
 
 		echo := encode("ECHO", strings.Repeat("x", budget))
 		u.send("MULTI\r\n" + echo + echo + "EXEC\r\n")
-		for _, want := range []string{"+OK", "+QUEUED", tooLarge, "-EXECABORT…"} {
+		for _, want := range []string{"+OK", "+QUEUED", "+QUEUED", "*2 " + tooLarge} {
 			u.expect("a large transaction", want)
 		}
 
@@ -245,7 +329,7 @@ func TestGrantsApplyToEachCommandOfAProgram(t *testing.T) {
 			SET k 4 => +QUEUED`)
 
 		s.change(func(c *registry.Change) { c.Revoke("app", client.Grant{Right: client.RightWrite, Bucket: "batch"}) })
-		u.talk("EXEC => -NOPERM…")
+		u.wantExecError(1, "-NOPERM…")
 		s.as("boss", "admin").talk("GET k => 1\nSCRIPT FLUSH => +OK")
 		if !s.audited(`"action":"redis eval","reason":"lacks delete batch"`) {
 			s.t.Error("the audit log lacks the command that was denied in a script")
@@ -287,14 +371,14 @@ func TestRefusalsAreReported(t *testing.T) {
 	inWorld(t, withPrograms, func(w *world) {
 		u := w.dial()
 		u.talk(`
-			EVAL "#!lua" 0 => -ERR…
+			EVAL "#!lua" 0 => -REFUSED…
 			secret => -ERR…
 			COMMAND DOCS => -ERR…
 			GET => -ERR…
-			EVAL return 1 zero => -ERR…
+			EVAL return 1 zero => -REFUSED…
 			EVAL "redis.pcall('ZADD', KEYS[1], 1, 'm')" 1 k => $-1`)
 
-		u.transact("DEL atomic1 atomic2", "-EXECABORT…")
+		u.transact("DEL atomic1 atomic2", "-REFUSED…")
 		u.send(encode("SETNX", "zero1", "v") + encode("SETNX", "zero2", "v"))
 		u.reply()
 		u.reply()
@@ -336,6 +420,7 @@ func TestEachRefusalIsCountedOnce(t *testing.T) {
 		"GET " + strings.Repeat("k", 1025):                                      "GET",
 		"SET k v IFEQ old":                                                      "SET IFEQ",
 		"HSCAN k 0 NOVALUES":                                                    "HSCAN NOVALUES",
+		"MULTI;ZCARD k;GET k;EXEC":                                              "ZCARD",
 		"SELECT 1":                                                              "SELECT",
 		"SCRIPT KILL":                                                           "SCRIPT KILL",
 		"CLIENT REPLY OFF":                                                      "CLIENT REPLY",

@@ -309,7 +309,7 @@ func (db *database) collect(
 		case pages == 0 && page.More:
 			return errMorePages
 		case db.c.used.Load() > maxListedBytes:
-			return reject("ERR the matching keys exceed %d bytes; use SCAN or a narrower pattern",
+			return refuse("the matching keys exceed %d bytes; use SCAN or a narrower pattern",
 				maxListedBytes).
 				remediedBy("No setting allows a reply of this size. Use SCAN instead.")
 		}

@@ -61,7 +61,7 @@ func TestPatternsAreBounded(t *testing.T) {
 		longest := strings.Repeat("*", client.MaxKeyBytes)
 		for _, command := range []string{"KEYS ", "SCAN 0 MATCH ", "SSCAN k 0 MATCH ", "HSCAN k 0 MATCH "} {
 			u.talk(command + longest + " => *…")
-			u.talk(command + longest + "* => -ERR the pattern is 1025 bytes long…")
+			u.talk(command + longest + "* => -REFUSED the pattern is 1025 bytes long…")
 		}
 	})
 }
@@ -140,7 +140,7 @@ func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 			encode("SET", "k", strings.Repeat("x", maxCommandBytes)) + encode("SET", "k", large) + encode("GET", "k"),
 		)
 
-		for _, want := range []string{"-ERR a command may have at most…", "+OK", large} {
+		for _, want := range []string{"-REFUSED a command may have at most…", "+OK", large} {
 			u.expect("a pipeline", want)
 		}
 

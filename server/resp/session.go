@@ -67,10 +67,19 @@ func hello(c *conn, args [][]byte) (err error) {
 	return nil
 }
 
+// redisDatabases is the number of databases that Redis has by default.
+const redisDatabases = 16
+
 func selectDatabase(c *conn, args [][]byte) error {
 	n, ok := crdt.ParseInt(args[0])
 	if count := len(c.opts.Databases); !ok || n < 0 || n >= int64(count) {
-		return reject("ERR DB index is out of range: the redis_databases setting defines databases 0 to %d", count-1).
+		word := "ERR"
+		if ok && 0 <= n && n < redisDatabases {
+			word = "REFUSED"
+		}
+
+		return reject("%s DB index is out of range: the redis_databases setting defines databases 0 to %d",
+			word, count-1).
 			remediedBy("Add the database to redis_databases, or configure the application to use another one.")
 	}
 
@@ -135,12 +144,14 @@ func clientCommand(c *conn, args [][]byte) error {
 		return c.replyOK(c.setName(args[1]))
 	case sub == "SETINFO" && len(args) == 3:
 		c.out.ok()
+	case sub == "NO-TOUCH":
+		return unsupportedProbe("unknown subcommand 'NO-TOUCH'", "CLIENT NO-TOUCH", tooRecent)
 	case sub == "TRACKING":
 		return unsupported("CLIENT TRACKING",
 			"a node does not see all writes, so it cannot invalidate a client's cache; turn client-side caching off")
 	case slices.Contains([]string{"LIST", "INFO", "KILL", "PAUSE", "UNPAUSE", "UNBLOCK"}, sub):
 		return unsupported("CLIENT "+sub, noAdministration)
-	case slices.Contains([]string{"REPLY", "CACHING", "GETREDIR", "TRACKINGINFO", "NO-EVICT", "NO-TOUCH"}, sub):
+	case slices.Contains([]string{"REPLY", "CACHING", "GETREDIR", "TRACKINGINFO", "NO-EVICT", "HELP"}, sub):
 		return unsupported("CLIENT "+sub, notImplemented)
 	default:
 		return reject(
@@ -155,10 +166,13 @@ func clientCommand(c *conn, args [][]byte) error {
 const maxNameBytes = 256
 
 func (c *conn) setName(name []byte) error {
-	if len(name) > maxNameBytes || bytes.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return reject("ERR a client name must be at most %d printable ASCII characters, without spaces",
-			maxNameBytes)
+	if bytes.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return reject("ERR a client name must consist of printable ASCII characters, without spaces")
 	}
+	if len(name) > maxNameBytes {
+		return refuse("the client name is %d bytes long; the limit is %d", len(name), maxNameBytes)
+	}
+
 	c.name = string(name)
 	return nil
 }

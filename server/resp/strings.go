@@ -88,7 +88,7 @@ func set(c *conn, args [][]byte) (err error) {
 				return err
 			}
 		case slices.Contains([]string{"IFEQ", "IFNE", "IFDEQ", "IFDNE"}, option):
-			return unsupported("SET "+option, notImplemented)
+			return unsupportedProbe("syntax error", "SET "+option, tooRecent)
 		default:
 			return errSyntax
 		}

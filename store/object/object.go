@@ -78,8 +78,8 @@ type Sibling struct {
 	Attempt Attempt
 	// Tombstone marks a delete or, if ExpiresMS is set, an expired value whose content was dropped.
 	Tombstone bool
-	// IsExpiryDefault is true if a Redis command took ExpiresMS from the bucket's default TTL.
-	// Redis commands treat such a key as having no expiry.
+	// IsExpiryDefault is true if a write of a Redis key took ExpiresMS from the bucket's default
+	// TTL. Redis commands treat such a key as having no expiry.
 	IsExpiryDefault bool
 	// ContentType and Meta are stored on behalf of the client. Meta is sorted by name and has at
 	// most [MaxFields] items.

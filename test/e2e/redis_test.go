@@ -84,6 +84,32 @@ func TestRedisServesEveryKeyWithOneNodeDown(t *testing.T) {
 	}
 }
 
+// A write renews the bucket's default expiry, whichever protocol has created the key.
+func TestRedisRenewsDefaultExpiry(t *testing.T) {
+	for _, mode := range []string{"redis", "linearizable"} {
+		t.Run(mode, func(t *testing.T) {
+			simulate(t, 3, nil, func(t *testing.T, c *cluster) {
+				c.do(200, "PUT", 1, "/v1/buckets/redis", `{"conflicts":"`+mode+`","ttl":"20s"}`)
+				c.redis(1, "SET", "set", "1")
+				c.do(204, "PUT", 1, "/v1/buckets/redis/keys/put", "1")
+				c.do(204, "PUT", 1, "/v1/buckets/redis/keys/own?ttl=20s", "1")
+
+				time.Sleep(15 * time.Second)
+				for i, key := range []string{"set", "put", "own"} {
+					c.redis(1+i, "INCR", key)
+				}
+
+				for _, want := range []string{"[2 2 <nil>]", "[<nil> <nil> <nil>]"} {
+					time.Sleep(15 * time.Second)
+					if got := fmt.Sprint(c.redis(2, "MGET", "set", "put", "own")); got != want {
+						t.Errorf("MGET returned %s, want %s", got, want)
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestRedis(t *testing.T) {
 	simulate(t, 5, nil, func(t *testing.T, c *cluster) {
 		c.declareRedis()

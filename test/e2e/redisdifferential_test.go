@@ -12,8 +12,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"starling/server/resp/resptest"
+	"starling/tools/load"
 )
 
 // rawRedis is a client that preserves the types of replies.
@@ -62,11 +64,35 @@ func (r *rawRedis) state() (lines []string) {
 	return lines
 }
 
+// An unknown command gets ERR, which phpredis hides. REDIS_SERVER may be a later release, whose new
+// commands Starling need not know.
+func testEveryCommandIsKnown(t *testing.T, reference, proxy string) {
+	redis := dialRawRedis(t, reference, "2")
+	if !strings.Contains(redis.do("INFO server"), "redis_version:7.0.") {
+		t.Log("the reference is not Redis 7.0, so its command names are not compared")
+		return
+	}
+
+	starling := load.NewRedisConn(dialEmptyRedis(t, proxy), time.Minute)
+	for _, quoted := range strings.Fields(redis.do("COMMAND LIST"))[1:] {
+		switch name, _, _ := strings.Cut(strings.Trim(quoted, `$"`), "|"); name {
+		case "asking", "readonly", "readwrite": // A standalone Redis rejects these too.
+		case "command", "multi", "quit":
+		default:
+			if _, err := starling.Do(name); err != nil && strings.HasPrefix(err.Error(), "ERR unknown command") {
+				t.Error(err)
+			}
+		}
+	}
+}
+
 // The conversations of package resp give the same replies and final state on a real Redis, except
 // for those in differences.txt, which must differ and be documented.
 func TestRedisDifferential(t *testing.T) {
 	c, proxy := startLinearizableRedis(t)
 	reference := c.startRealRedis()
+	t.Run("command names", func(t *testing.T) { testEveryCommandIsKnown(t, reference, proxy) })
+
 	for _, name := range []string{"lua", "scripts", "transactions", "differences"} {
 		text, err := os.ReadFile(filepath.Join(root, "server", "resp", "testdata", name+".txt"))
 		noError(t, err)

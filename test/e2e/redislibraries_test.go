@@ -162,6 +162,13 @@ func TestRedisLibraries(t *testing.T) {
 			}
 		}
 	}
+
+	t.Run("phpredis sees refusals", func(t *testing.T) {
+		if err := runIn(t, ".", "", "php", "--ri", "redis"); err != nil {
+			skiptest.Missing(t, "phpredis (Debian: apt-get install php-cli php-redis)")
+		}
+		noError(t, runIn(t, "testdata/libraries", proxy, "php", "refusals.php"))
+	})
 }
 
 // interval is a range of Unix milliseconds that a contending client has printed.

@@ -50,7 +50,7 @@ func TestLoadedScriptWorksAtEveryNode(t *testing.T) {
 func TestRefusalIsReportedByOtherNodes(t *testing.T) {
 	withCluster(t, 2, func(c *Cluster) {
 		c.declare("redis", `{"conflicts":"redis"}`)
-		c.wantRedis(1, "EVAL return 1 k", "ERR")
+		c.wantRedis(1, "EVAL return 1 k", "REFUSED")
 		time.Sleep(30 * time.Second)
 		var health struct{ Findings []client.Finding }
 		err := c.getJSON(2, "/v1/health", &health)

@@ -13,8 +13,8 @@ var baseFunctions = map[string]function{
 	"tonumber": tonumber, "tostring": tostring, "next": next,
 	"getmetatable": getmetatable, "setmetatable": setmetatable,
 	"type":     func(c call) int { return c.results(lua.LString(typeName(c.CheckAny(1)))) },
-	"pairs":    func(c call) int { return c.results(pairsIterator, c.CheckTable(1), lua.LNil) },
-	"ipairs":   func(c call) int { return c.results(ipairsIterator, c.CheckTable(1), lua.LNumber(0)) },
+	"pairs":    func(c call) int { return c.results(pairsIterator, c.iterable(), lua.LNil) },
+	"ipairs":   func(c call) int { return c.results(ipairsIterator, c.iterable(), lua.LNumber(0)) },
 	"rawequal": func(c call) int { return c.results(lua.LBool(c.CheckAny(1) == c.CheckAny(2))) },
 	"rawget":   func(c call) int { return c.results(c.CheckTable(1).RawGet(c.CheckAny(2))) },
 	"rawset": func(c call) int {
@@ -25,8 +25,16 @@ var baseFunctions = map[string]function{
 
 var pairsIterator, ipairsIterator = function(next).value(), function(nextIndex).value()
 
+// iterable returns the first argument as a table. Redis could also iterate over a library.
+func (c call) iterable() *lua.LTable {
+	if proxy, ok := c.Get(1).(*lua.LUserData); ok && proxy != jsonNull {
+		c.abort(MissingError("iteration over a library"))
+	}
+	return c.CheckTable(1)
+}
+
 func next(c call) int {
-	key, value := c.CheckTable(1).Next(c.Get(2))
+	key, value := c.iterable().Next(c.Get(2))
 	if key == lua.LNil {
 		return c.results(key)
 	}

@@ -19,11 +19,14 @@ var jsonFunctions = map[string]function{
 	},
 	"decode": func(c call) int {
 		text := c.text(1)
-		// Package json would silently replace bytes that are not UTF-8.
 		c.allocate(3 * len(text))
-		if !utf8.ValidString(text) || !json.Valid([]byte(text)) {
-			return c.failf("bad argument #1 to 'decode' (expected valid JSON in UTF-8)")
+		if !json.Valid([]byte(text)) {
+			return c.failf("bad argument #1 to 'decode' (expected valid JSON)")
 		}
+		if !utf8.ValidString(text) { // Package json would silently replace the invalid bytes.
+			c.abort(MissingError("decoding of JSON that is not UTF-8"))
+		}
+
 		d := json.NewDecoder(strings.NewReader(text))
 		d.UseNumber()
 		return c.results(c.decodeJSON(d, 0))

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unicode/utf8"
 )
 
 // The behavior that Redis defines is tested in ../testdata, which is also run against a real
@@ -222,7 +223,9 @@ func FuzzStringFunctions(f *testing.F) {
 				env.Args = [][]byte{[]byte(subject), []byte(pattern), []byte(other)}
 			},
 		)
-		if err != nil && !errors.As(err, new(LimitError)) {
+
+		isRefusedJSON := !utf8.ValidString(subject) && errors.As(err, new(MissingError))
+		if err != nil && !errors.As(err, new(LimitError)) && !isRefusedJSON {
 			t.Error(err)
 		}
 	})

@@ -36,6 +36,9 @@
 // An EXPIRE also extends the concurrent generations that its replica had not received, if their
 // expiry was set earlier and had not passed when the renewed generation was created.
 //
+// Every edit renews an expiry that comes from the bucket's default TTL. Such a renewal acts like an
+// EXPIRE, except that it never replaces a client's EXPIRE or PERSIST, even a concurrent one.
+//
 // A key keeps a limited amount of expired data (expiry.go). If a discarded generation was renewed,
 // it returns as the renewing replica has it, without the edits that this replica has missed.
 //

@@ -61,7 +61,8 @@ type Edit struct {
 	If   Condition
 	// ExpiresMS is the expiry for Assign, for Expire, and for a key that the edit creates, in Unix
 	// milliseconds. Zero means never. If KeepExpiry is set, Assign preserves the expiry of an
-	// existing key. IsExpiryDefault is true if ExpiresMS comes from the bucket's default TTL.
+	// existing key. IsExpiryDefault is true if ExpiresMS comes from the bucket's default TTL. Such
+	// an edit also renews the default expiry of an existing key, even if KeepExpiry is set.
 	ExpiresMS       int64
 	KeepExpiry      bool
 	IsExpiryDefault bool
@@ -120,6 +121,11 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	c.keepOnly(old.Kind, nowMS)
 	c.trimExpired(c.largestExpired(nowMS)+maxExpiredBytes, nowMS)
 
+	isRenewal := e.IsExpiryDefault && old.IsExpiryDefault
+	if isRenewal {
+		c.setExpiry(e, at, nowMS)
+	}
+
 	switch e.Verb {
 	case Assign:
 		s = object.Sibling{
@@ -130,7 +136,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 			Value:           e.Value,
 		}
 
-		if e.KeepExpiry && res.Existed {
+		if e.KeepExpiry && res.Existed && !isRenewal {
 			s.ExpiresMS = old.ExpiresMS
 			s.IsExpiryDefault = old.IsExpiryDefault
 		}
@@ -298,6 +304,10 @@ func (c *state) remove(kind Kind, fields map[string][]byte, nowMS int64) int {
 }
 
 func (l *generation) expire(e *Edit, at timestamp) {
+	if e.IsExpiryDefault { // Within one millisecond, the old expiry could win; see compareExpiry.
+		at.ms = max(at.ms, l.expirySet.ms+1)
+	}
+
 	l.expiresMS = e.ExpiresMS
 	l.isExpiryDefault = e.IsExpiryDefault
 	l.expirySet = l.expirySet.next(at.dot, at.ms)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // Limits on the expired generations that a key keeps in case another replica has renewed them.
@@ -25,7 +26,36 @@ func (l *generation) expired(nowMS int64) bool {
 	return l.isEnded || l.expiresMS != 0 && l.expiresMS <= nowMS
 }
 
-// setExpiry applies an [Expire] edit to the generations that have not expired.
+// compareExpiry orders two expiries, of which the greater wins in a join. Renewals of a default
+// expiry share the millisecond in which it was first set. They are ordered by their expiry times,
+// and lose to any expiry that a client has set since.
+func (l *generation) compareExpiry(other *generation) int {
+	order := l.expirySet.compare(other.expirySet)
+	switch {
+	case l.expirySet.ms != other.expirySet.ms || l.expirySet.isRestored():
+		return order
+	case l.isExpiryDefault && other.isExpiryDefault:
+		return cmp.Or(cmp.Compare(l.expiresMS, other.expiresMS), order)
+	case l.isExpiryDefault:
+		return -1
+	case other.isExpiryDefault:
+		return +1
+	}
+
+	return order
+}
+
+// renewDefault extends a default expiry on behalf of the write dot. Recording the dot keeps
+// markEnded from ending the generation if another replica has missed the renewal.
+func (l *generation) renewDefault(expiresMS int64, dot version.Dot) {
+	if l.isExpiryDefault && expiresMS > l.expiresMS {
+		l.expiresMS = expiresMS
+		l.expirySet = timestamp{max(l.expirySet.ms, 0), dot} // The expiry no longer counts as restored.
+	}
+}
+
+// setExpiry applies the expiry of an [Expire] edit, or the default expiry of any other edit, to the
+// generations that have not expired.
 func (c state) setExpiry(e *Edit, at timestamp, nowMS int64) {
 	var lapsedMS int64
 	for _, l := range c.generations {
@@ -36,7 +66,12 @@ func (c state) setExpiry(e *Edit, at timestamp, nowMS int64) {
 
 	for i := range c.generations {
 		if l := &c.generations[i]; !l.expired(nowMS) {
-			l.expire(e, at)
+			if e.Verb == Expire {
+				l.expire(e, at)
+			} else {
+				l.renewDefault(e.ExpiresMS, at.dot)
+			}
+
 			if lapsedMS > max(l.created.ms, l.lapsedMS) {
 				l.lapsedMS = lapsedMS
 			}
@@ -48,15 +83,17 @@ func (c state) setExpiry(e *Edit, at timestamp, nowMS int64) {
 // A later command must have given l a longer lifetime.
 func (l *generation) renews(other *generation) bool {
 	switch {
-	case l.kind != other.kind || len(l.entries) == 0 || l.expirySet == l.created:
+	case l.kind != other.kind || len(l.entries) == 0:
 		return false
 	case l.isRestored() || other.isRestored(): // See AdoptExpiry.
 		return false
 	case other.isPlainString() || l.follows.Covers(other.expirySet.dot):
 		return false
+	case l.isExpiryDefault:
+		return other.isExpiryDefault && l.expiresMS > other.expiresMS
 	}
 
-	return l.expirySet.compare(other.expirySet) > 0 &&
+	return l.expirySet != l.created && l.compareExpiry(other) > 0 &&
 		object.LaterExpiry(l.expiresMS, other.expiresMS) != other.expiresMS
 }
 
@@ -70,13 +107,24 @@ func (c state) spreadRenewals() {
 			for i := range c.generations {
 				other := &c.generations[i]
 				if fromMS < other.expiresMS && other.expiresMS <= untilMS && l.renews(other) {
-					other.expiresMS, other.isExpiryDefault = l.expiresMS, l.isExpiryDefault
-					other.expirySet = l.expirySet
+					other.inheritExpiry(&l)
 					changed = true
 				}
 			}
 		}
 	}
+}
+
+// inheritExpiry gives l the expiry of a generation that renews it.
+func (l *generation) inheritExpiry(from *generation) {
+	if from.isExpiryDefault {
+		l.renewDefault(from.expiresMS, from.expirySet.dot)
+		return
+	}
+
+	l.expiresMS = from.expiresMS
+	l.isExpiryDefault = false
+	l.expirySet = from.expirySet
 }
 
 // markEnded sets isEnded in every generation.

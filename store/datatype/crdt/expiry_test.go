@@ -80,6 +80,33 @@ func TestRenewalsMatchOracle(t *testing.T) {
 	}
 }
 
+// In a bucket with a default TTL, every write acts as if an EXPIRE followed it.
+func TestDefaultRenewalsMatchOracle(t *testing.T) {
+	for seed := range uint64(300) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		rs, histories := replicas(0, 0, 0), []history{{}, {}, {}}
+
+		for step := range int64(60) {
+			i, j := rng.IntN(3), rng.IntN(3)
+			r, h := rs[i], histories[i]
+			r.nowMS = 100 + step
+			r.Object = r.DropExpired(r.nowMS)
+
+			if bit := int64(1) << step; rng.IntN(2) == 0 {
+				r.do(t, withDefault([]Edit{incr(bit), sadd(fmt.Sprint(bit))}[seed%2], r.nowMS+8))
+				h[event{r.nowMS, bit, r.nowMS + 8}] = true
+			} else {
+				r.hear(rs[j])
+				maps.Copy(h, histories[j])
+			}
+
+			if want := h.read(r.nowMS); r.bits() != want {
+				t.Fatalf("seed %d, step %d: read %b, want %b", seed, step, r.bits(), want)
+			}
+		}
+	}
+}
+
 // A rate limiter discards its old windows. Another replica's copy of such a window returns only if
 // that replica has renewed it, and not if it has merely missed the EXPIRE.
 func TestDiscardedGenerationReturnsOnlyIfRenewed(t *testing.T) {

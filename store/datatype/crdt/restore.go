@@ -193,7 +193,7 @@ func AdoptExpiry(o object.Object, dot version.Dot, nowMS int64) (_ object.Siblin
 	target := &c.generations[restored]
 	for _, l := range c.generations {
 		isSetByClient := !l.expirySet.isRestored() && (l.expiresMS != 0 || l.expirySet != l.created)
-		if l.kind == kind && !l.expired(nowMS) && isSetByClient && l.expirySet.compare(target.expirySet) >= 0 {
+		if l.kind == kind && !l.expired(nowMS) && isSetByClient && l.compareExpiry(target) >= 0 {
 			target.expiresMS = l.expiresMS
 			target.isExpiryDefault = l.isExpiryDefault
 			target.expirySet = l.expirySet

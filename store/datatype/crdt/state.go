@@ -181,7 +181,7 @@ func join(a, b state) state {
 // no longer contains it, the entry was removed and is omitted from the result.
 func joinGenerations(a, b generation) generation {
 	l := a
-	if b.expirySet.compare(a.expirySet) > 0 {
+	if b.compareExpiry(&a) > 0 {
 		l = b
 	}
 

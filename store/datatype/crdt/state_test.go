@@ -82,6 +82,13 @@ func hset(f, v string) Edit { return Edit{Verb: Add, Kind: Hash, Fields: []Field
 func hdel(f string) Edit    { return Edit{Verb: Remove, Kind: Hash, Fields: []Field{{Name: f}}} }
 func hincr(f string) Edit   { return Edit{Verb: Increment, Kind: Hash, Name: f, Delta: 1} }
 
+// withDefault gives e an expiry from the bucket's default TTL.
+func withDefault(e Edit, expiresMS int64) Edit {
+	e.ExpiresMS = expiresMS
+	e.IsExpiryDefault = true
+	return e
+}
+
 func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
 
 func randomEdit(rng *rand.Rand, nowMS int64) Edit {
@@ -102,6 +109,17 @@ func TestConcurrentEdits(t *testing.T) {
 		"a touch does not undo a logout": {edits{set("old")}, edits{del()}, edits{expire(900)}, "none"},
 		"an increment keeps a new expiry": {
 			edits{incr(1)}, edits{expire(900)}, edits{incr(1)}, "string 2 until 900",
+		},
+		"a renewal loses to EXPIRE": {
+			edits{withDefault(incr(1), 500)}, edits{expire(400)}, edits{withDefault(incr(1), 900)},
+			"string 2 until 400",
+		},
+		"a renewal loses to PERSIST": {
+			edits{withDefault(incr(1), 500)}, edits{expire(0)}, edits{withDefault(incr(1), 900)}, "string 2",
+		},
+		"the longer renewal wins": {
+			edits{withDefault(incr(1), 500)}, edits{withDefault(incr(1), 900)}, edits{withDefault(incr(1), 800)},
+			"string 3 until 900",
 		},
 		"increments add to a SET":       {edits{set("10")}, edits{incr(1)}, edits{incr(2)}, "string 13"},
 		"a SET resets the count":        {edits{incr(5)}, edits{set("0")}, edits{incr(1)}, "string 0"},
@@ -136,7 +154,7 @@ func TestConcurrentEdits(t *testing.T) {
 }
 
 func TestJoinLaws(t *testing.T) {
-	for seed := range uint64(300) {
+	for seed := range uint64(600) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		same := func(law string, a, b state) {
 			if !bytes.Equal(a.encode(), b.encode()) {
@@ -154,7 +172,12 @@ func TestJoinLaws(t *testing.T) {
 				r.hear(other)
 				same("what objects merge to", joinSiblings(r.Object), join(before, joinSiblings(other.Object)))
 			} else {
-				_, _ = r.apply(randomEdit(rng, r.nowMS)) // Some edits are expected to be rejected.
+				e := randomEdit(rng, r.nowMS)
+				if seed >= 300 && e.Verb != Expire {
+					e = withDefault(e, r.nowMS+1+rng.Int64N(12))
+				}
+
+				_, _ = r.apply(e) // Some edits are expected to be rejected.
 				same("moving up", joinSiblings(r.Object), join(before, joinSiblings(r.Object)))
 			}
 
