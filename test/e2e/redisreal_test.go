@@ -190,7 +190,10 @@ func (c *cluster) maxRedisConnections(except int) int {
 // startRedisProxy runs HAProxy as the docs configure it, and returns its address.
 func (c *cluster) startRedisProxy(dir string) string {
 	address := fmt.Sprint("127.0.0.1:", c.base+90)
-	_, config, _ := strings.Cut(redisPage(c.t), "```haproxy\n")
+	page, err := os.ReadFile(filepath.Join(root, "docs", "how-to", "redis.md"))
+	noError(c.t, err)
+
+	_, config, _ := strings.Cut(string(page), "```haproxy\n")
 	config, _, _ = strings.Cut(config, "    server ")
 	config = strings.Replace(config, "127.0.0.1:6379", address, 1)
 	for i := 1; i <= c.n; i++ {
