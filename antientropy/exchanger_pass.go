@@ -216,7 +216,8 @@ func (p *pass) finishExchange(ctx context.Context, e exchangeResult, err error) 
 	if errors.Is(err, errPeer) {
 		return err
 	}
-	if e.outcome == outcomeFailed && !errors.Is(err, store.ErrDiskFull) { // The store logs a full disk itself.
+	// The store logs a full disk and a stall itself.
+	if e.outcome == outcomeFailed && !errors.Is(err, store.ErrDiskFull) && !errors.Is(err, store.ErrStalled) {
 		p.x.opts.Logger.Warn("failed to repair partition", "partition", e.partition, "err", err)
 	}
 	return nil

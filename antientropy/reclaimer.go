@@ -102,7 +102,9 @@ func (p *Reclaimer) Remaining() int {
 			slices.Contains(pl.Pending, p.opts.Replica.Self()) || p.handedOver.presence(uint32(part)) {
 			continue
 		}
-		if held, err := p.opts.Replica.HasPartition(uint32(part)); held || err != nil {
+
+		held, err := p.opts.Replica.HasPartition(uint32(part))
+		if held || err != nil || p.opts.Replica.CheckDroppable(uint32(part)) != nil {
 			n++
 		}
 	}
@@ -119,14 +121,18 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 	}
 
 	l := newReclaimRound(p)
+	unreadable := 0
 	for n := range v.Ring().Config().Partitions {
-		if old, err := p.hasOldReplica(n); err != nil || old {
+		if old, err := p.hasOldReplica(n); err != nil {
+			l.recordResult(uint32(n), err) // A replica that cannot be read is kept for a later round.
+			unreadable++
+		} else if old {
 			l.remaining = append(l.remaining, uint32(n))
 		}
 	}
 
-	p.metrics.due.Set(float64(len(l.remaining)))
-	if len(l.remaining) == 0 {
+	p.metrics.due.Set(float64(len(l.remaining) + unreadable))
+	if len(l.remaining)+unreadable == 0 {
 		p.cleanView = v
 	}
 
@@ -248,6 +254,9 @@ func (p *Reclaimer) hasOldReplica(partition int) (bool, error) {
 	}
 	if v.Placement(partition).IsWriter(p.opts.Replica.Self()) || p.handedOver.presence(uint32(partition)) {
 		return false, nil
+	}
+	if err := p.opts.Replica.CheckDroppable(uint32(partition)); err != nil {
+		return false, err
 	}
 	return p.opts.Replica.HasPartition(uint32(partition))
 }

@@ -373,3 +373,20 @@ func TestOldReplicasAreComparedConcurrently(t *testing.T) {
 		}
 	})
 }
+
+// A damaged table can make partitions unreadable whose Merkle roots equal those of their owners.
+func TestReadErrorIsNoReasonToDrop(t *testing.T) {
+	inParted(t, nil, func(t *testing.T, w *parted) {
+		for _, p := range w.away {
+			if _, err := w.old.Root(uint32(p)); err != nil { // The store keeps the root in memory.
+				t.Fatal(err)
+			}
+		}
+
+		w.old.Fail(store.ErrCorrupt, store.CallScan)
+		w.run(10 * time.Second)
+		if n := testutil.ToFloat64(w.p.metrics.dropped); n > 0 || w.kept(waitFailed) != len(w.away) {
+			t.Errorf("%v replicas were dropped, and %d of %d are kept", n, w.kept(waitFailed), len(w.away))
+		}
+	})
+}

@@ -92,7 +92,7 @@ func init() {
 	rpc.RegisterErrors(rpc.Retryable, map[uint64]error{
 		1: replica.ErrStaleRing, 6: ErrNotVisible, 10: store.ErrDiskFull, 11: store.ErrCorrupt, 12: store.ErrClosed,
 		20: store.ErrHintsFull, 21: ErrTooFewOwners, 26: datatype.ErrBusy, 50: ErrContended, 52: ErrInDoubt,
-		43: object.ErrLateAttempt, 44: ErrDiskHangs,
+		43: object.ErrLateAttempt, 44: ErrDiskHangs, 47: store.ErrStalled,
 	})
 
 	rpc.RegisterErrors(rpc.Final, map[uint64]error{

@@ -94,6 +94,13 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	s.DiskTotal = st.TotalBytes
 	s.DiskFloor = n.cfg.FreeFloorBytes
 	s.DiskFull = st.Full
+	s.DiskNeeded = st.ResumeBytes
+	s.InMemory = st.InMemory
+	if st.DiskError != nil {
+		s.DiskError = st.DiskError.Error()
+	}
+
+	s.Unrepaired = st.Unrepaired
 	s.Damaged = min(st.Damaged, n.partitions())
 	s.Hints = st.Hints
 

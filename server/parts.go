@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"starling/coordinator"
@@ -47,6 +48,13 @@ func (n *Node) openStore() (*store.Store, error) {
 		OnDamage:            func() { sleep.Wake(n.damage) },
 		HasReplicas:         hasReplicas,
 	})
+	if errors.Is(err, syscall.EIO) {
+		return nil, fmt.Errorf(
+			"cannot start, because the disk of the data directory %s returns errors. The data may be intact: "+
+				"check the disk and the kernel log, and start again. If the error lasts, copy the directory to "+
+				"a healthy disk, using ddrescue for unreadable files, and start the node there. Cause: %w",
+			cfg.DataDir, err)
+	}
 	if errors.Is(err, store.ErrCorrupt) {
 		// The damaged records tracked which dots and boot numbers other members have seen. They
 		// cannot be repaired, so this directory must never rejoin the cluster.

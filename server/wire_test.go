@@ -106,6 +106,7 @@ func TestErrorsSurviveRPC(t *testing.T) {
 		"too many siblings": {object.ErrTooManySiblings, 8, false, false},
 		"too large":         {object.ErrTooLarge, 9, false, false},
 		"disk full":         {store.ErrDiskFull, 10, true, false},
+		"stalled":           {store.ErrStalled, 47, true, false},
 		"corrupt":           {store.ErrCorrupt, 11, true, false},
 		"closed":            {store.ErrClosed, 12, true, false},
 		"deadline":          {context.DeadlineExceeded, 13, true, true},

@@ -5,7 +5,8 @@
 //
 // # Files
 //
-//   - Opening and closing: store.go, options.go, gate.go, private.go, pebbleerrors.go.
+//   - Opening and closing: store.go, options.go, gate.go, private.go, private_linux.go,
+//     pebbleerrors.go.
 //   - The on-disk layout: keys.go, meta.go.
 //   - Reads and writes: read.go, write.go, bulk.go, partition.go, actors.go, operations.go,
 //     promises.go, onchange.go.
@@ -19,7 +20,7 @@
 //     loadthrottle.go.
 //   - Detecting lost files at startup: recovery.go, positions.go, slotfile.go.
 //   - Finding and repairing damage: scrub.go, scrub_linux.go, damagescan.go, losses.go,
-//     lostkeys.go, repair.go, hintrepair.go.
+//     lostkeys.go, repair.go, hintrepair.go, diskerrors.go, reread.go.
 //   - Metrics and test hooks: metrics.go, testhook.go.
 //
 // # Guarantees
@@ -37,6 +38,8 @@
 //   - A purge deletes exactly the requested version of an object, or nothing. If a put comes first,
 //     the put is kept and the purge reports that it did not delete the key.
 //   - An unreadable row is reported as an error, never as an absent key.
+//   - A lasting read error is handled like a checksum mismatch. Keys that no replica can replace
+//     stay on disk, and [Store.RereadLostKeys] restores them if the error passes.
 //   - Open detects a log or manifest that is missing, replaced, damaged, or shorter than its
 //     recorded position, before anything is deleted. It restores a manifest from its mirror, and
 //     reports a bad log through [Store.LogLoss]. A crash or a power failure is never mistaken for

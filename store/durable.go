@@ -162,12 +162,6 @@ func (p *progress) pending() uint64 {
 // PendingWrites never blocks.
 func (s *Store) PendingWrites() (commit, sync uint64) { return s.commits.pending(), s.syncs.pending() }
 
-// flush flushes the memtables to sstables.
-func (s *Store) flush() error {
-	defer s.exitOnPanic()
-	return s.db.Flush()
-}
-
 // checkStalled returns ErrDiskFull if a commit would block in Pebble because the memtables are full
 // and the disk has no space to flush them.
 func (s *Store) checkStalled() error {

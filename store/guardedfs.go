@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -43,6 +42,7 @@ type guardedFS struct {
 	fatal func(error)
 	space *space
 	pacer *pacer
+	errs  *diskErrors
 	// positions tracks the synced lengths of the logs and the manifest.
 	positions *positionTracker
 	// serving is set once the store is open. Before that, a failure to create a file is returned by
@@ -107,46 +107,14 @@ func (g *guardedFS) Remove(name string) error {
 	}
 
 	g.untrack(name)
-	return g.FS.Remove(name)
+	err := g.FS.Remove(name)
+	g.errs.record(err)
+	return err
 }
 
 // Open implements vfs.FS.
 func (g *guardedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	return openForReading(g.FS, name, opts...)
-}
-
-// openForReading opens a file. If the file is an sstable, I/O errors on reads are reported as
-// corruption.
-func openForReading(fsys vfs.FS, name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	f, err := fsys.Open(name, opts...)
-	if err != nil || !strings.HasSuffix(name, ".sst") {
-		return f, err
-	}
-	return readableTable{f}, nil
-}
-
-type readableTable struct{ vfs.File }
-
-// ReadAt implements vfs.File. It retries after an I/O error, so that a transient fault is not
-// mistaken for corruption.
-func (f readableTable) ReadAt(p []byte, offset int64) (n int, err error) {
-	const attempts = 3
-	for range attempts {
-		if n, err = f.File.ReadAt(p, offset); !errors.Is(err, syscall.EIO) {
-			break
-		}
-	}
-	return n, markBadSector(err)
-}
-
-// markBadSector marks an I/O error as corruption, so that it triggers the same repair as a checksum
-// mismatch. Disks report unreadable sectors as I/O errors, and btrfs and ZFS do the same for
-// checksum mismatches.
-func markBadSector(err error) error {
-	if errors.Is(err, syscall.EIO) && !pebble.IsCorruptionError(err) {
-		return fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
-	}
-	return err
+	return retryingFS{g.FS, g.errs}.Open(name, opts...)
 }
 
 // OpenDir implements vfs.FS.
@@ -162,6 +130,9 @@ func (g *guardedFS) OpenDir(name string) (vfs.File, error) {
 // other. action describes the operation in error messages.
 func (g *guardedFS) openForWriting(name, action string, open func() (vfs.File, error)) (f vfs.File, err error) {
 	if strings.HasSuffix(name, ".sst") {
+		if g.errs.flushes.Load() > 0 {
+			time.Sleep(flushRetryDelay) // Pebble holds no lock here, unlike in its callbacks
+		}
 		if f, err = open(); err != nil {
 			return nil, err
 		}

@@ -357,3 +357,6 @@ func (s *Store) Checkpoint(dir string) error {
 func (s *Store) Put(ref object.Ref, c version.Vector, sib object.Sibling) (object.WriteResult, error) {
 	return s.Update(ref, sib.Op, constantUpdate(c, sib))
 }
+
+// flush flushes the memtables to sstables.
+func (s *Store) flush() error { return s.db.Flush() }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -58,15 +59,18 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 
 // readHintsInGaps returns the hints in the gaps whose newest version is readable, in no particular
 // order.
-func (s *Store) readHintsInGaps(ctx context.Context, gaps []gap) (hints []keyValue, err error) {
+func (s *Store) readHintsInGaps(ctx context.Context, n loss) (hints []keyValue, err error) {
 	add := func(key, value []byte) { hints = append(hints, keyValue{bytes.Clone(key), bytes.Clone(value)}) }
-	for _, g := range gaps {
+	for _, g := range n.gaps {
 		start, end := intersect(g, allHints)
 		if bytes.Compare(start, end) >= 0 {
 			continue
 		}
 
 		damage, err := s.visitAroundDamage(gap{start, end}, add)
+		if damage != nil && s.hints.total().hints > 0 && time.Now().Before(n.keepUntil) {
+			return nil, errAwaitingDisk
+		}
 		if err == nil && damage != nil {
 			err = s.salvageHints(ctx, *damage, add)
 		}

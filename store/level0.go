@@ -3,7 +3,6 @@ package store
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -18,12 +17,6 @@ import (
 
 // stallPollInterval is how often a stalled write checks whether it must still wait.
 const stallPollInterval = 10 * time.Millisecond
-
-// errLevel0Full wraps ErrDiskFull because callers handle both conditions in the same way: the write
-// had no effect, reads still work, and writes resume without a restart.
-var errLevel0Full = fmt.Errorf(
-	"%w: level 0 has no room for writes while a table is damaged or compactions fail: check the node's log",
-	ErrDiskFull)
 
 // level0 holds the state of the limit on the depth of level 0.
 type level0 struct {
@@ -59,7 +52,7 @@ func (s *Store) awaitLevel0() error {
 		case s.gate.isClosed():
 			return ErrClosed
 		case s.losses.any.Load() || s.level0.isFailing.Load():
-			return errLevel0Full
+			return ErrStalled
 		}
 		time.Sleep(stallPollInterval)
 	}

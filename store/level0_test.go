@@ -119,7 +119,7 @@ func testDamageWithFullLevel0(t *testing.T, isCompacted, restarts bool) {
 	}
 	defer mustClose(t, s)
 
-	wantError(t, rejected, ErrDiskFull)
+	wantError(t, rejected, ErrStalled)
 	synctest.Wait()
 	if err := wantReturn(t, "a write after the repair", func() error { return mergeNewKey(s) }); err != nil {
 		t.Fatal(err)
@@ -139,7 +139,7 @@ func TestStalledWrite(t *testing.T) {
 	}{
 		"resumes after a compaction": {func(*Store) {}, nil},
 		"does not block Close":       {func(s *Store) { _ = s.Close() }, ErrClosed},
-		"fails when damage is found": {func(s *Store) { s.recordLoss(loss{partitions: []uint32{1}}) }, ErrDiskFull},
+		"fails when damage is found": {func(s *Store) { s.recordLoss(loss{partitions: []uint32{1}}) }, ErrStalled},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -23,6 +23,8 @@ const (
 	// reinspectDelay is the minimum time before an sstable in which no damage was found is
 	// inspected again. Reads that started before a repair may still report the replaced sstable.
 	reinspectDelay = time.Minute
+	// inspectRetryDelay is the pause after an inspection that has failed.
+	inspectRetryDelay = time.Second
 )
 
 // loss describes damage to sstables or rows, and the group of partitions that must be repaired
@@ -31,6 +33,8 @@ type loss struct {
 	partitions []uint32 // sorted
 	tables     []string // paths
 	gaps       []gap    // sorted and disjoint
+	// keepUntil is the end of discardGrace, or zero if the cause is not a read error.
+	keepUntil time.Time
 }
 
 // losses tracks the damage that has not been repaired yet.
@@ -112,6 +116,9 @@ func (n loss) union(o loss) loss {
 	n.partitions = slices.Compact(n.partitions)
 	n.tables = slices.Concat(n.tables, o.tables)
 	n.gaps = mergeGaps(slices.Concat(n.gaps, o.gaps))
+	if !o.keepUntil.IsZero() {
+		n.keepUntil = o.keepUntil
+	}
 	return n
 }
 
@@ -145,26 +152,29 @@ func (l *losses) wake() {
 	}
 }
 
-// next returns the next sstable to inspect, which stays queued until finishInspection is called. If
-// the queue is empty, it returns "" and reports whether OnDamage should be called.
-func (l *losses) next() (table string, notify bool) {
+// queued returns the sstables to inspect. Each stays queued until finishInspection is called.
+func (l *losses) queued() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.suspects)
+}
+
+// takeUnreported reports whether OnDamage should be called.
+func (l *losses) takeUnreported() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if len(l.suspects) > 0 {
-		return l.suspects[0], false
-	}
-
-	notify = l.unreported
+	unreported := l.unreported
 	l.unreported = false
-	return "", notify
+	return unreported
 }
 
-// finishInspection removes the first sstable from the queue.
-func (l *losses) finishInspection() {
+// finishInspection removes an sstable from the queue.
+func (l *losses) finishInspection(table string) {
 	l.mu.Lock()
 	defer l.updateAndUnlock()
-	l.suspects = l.suspects[1:]
+	i := slices.Index(l.suspects, table)
+	l.suspects = slices.Delete(l.suspects, i, i+1)
 }
 
 // forget is called when a partition is dropped. It removes a loss that affects only that partition
@@ -248,41 +258,94 @@ func (s *Store) recordLoss(n loss) {
 
 // watchLosses inspects suspect sstables and calls OnDamage for new losses, until ctx is done.
 func (s *Store) watchLosses(ctx context.Context) {
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.losses.work:
+		case <-retry:
 		}
 
-		table, notify := s.losses.next()
-		for ; table != "" && ctx.Err() == nil; table, notify = s.losses.next() {
-			if _, err := s.inspectTable(table); err != nil {
-				s.log.Error("failed to inspect a damaged sstable", "table", table, "err", err)
-			}
-			s.losses.finishInspection()
+		err := s.inspectQueued(ctx)
+		if err != nil && retry == nil && !s.gate.isClosed() {
+			s.log.Error("failed to inspect a damaged sstable; will retry", "err", err)
 		}
 
-		if notify {
+		retry = nil
+		if err != nil {
+			retry = time.After(inspectRetryDelay)
+		}
+		if s.losses.takeUnreported() {
 			s.opts.OnDamage()
 		}
 	}
 }
 
+// inspectQueued inspects sstables until only those remain queued whose inspection has failed. It
+// returns the last error.
+func (s *Store) inspectQueued(ctx context.Context) (lastErr error) {
+	for failed := 0; ctx.Err() == nil; {
+		tables := s.losses.queued()
+		if failed >= len(tables) {
+			break
+		}
+
+		if _, err := s.inspectTable(tables[failed]); err != nil {
+			s.diskErrors.record(err)
+			lastErr = err
+			failed++
+		} else {
+			s.losses.finishInspection(tables[failed])
+		}
+	}
+
+	return lastErr
+}
+
+// lastingGapsOf is like gapsOf, but gives read errors readErrorGrace to pass. It also reports
+// whether such errors have occurred.
+func (s *Store) lastingGapsOf(table string) (gaps []gap, hasReadErrors bool, err error) {
+	failedReads := s.diskErrors.reads.Load()
+	gaps, err = s.gapsOf(table)
+	if len(gaps) == 0 || s.diskErrors.reads.Load() == failedReads {
+		return gaps, false, err
+	}
+
+	s.log.Error("failed to read an sstable; will retry", "table", table, "err", s.diskErrors.recent())
+	for range readErrorGrace / readRetryDelay {
+		if s.gate.isClosed() {
+			return nil, true, ErrClosed
+		}
+		time.Sleep(readRetryDelay)
+	}
+
+	gaps, err = s.gapsOf(table)
+	return gaps, true, err
+}
+
 // inspectTable determines which key ranges of an sstable are unreadable and records them as a loss.
 // It reports whether it found any.
 func (s *Store) inspectTable(table string) (lost bool, err error) {
-	gaps, err := s.gapsOf(table)
+	gaps, hasReadErrors, err := s.lastingGapsOf(table)
 	var partitions []uint32
 	if err == nil && len(gaps) > 0 {
 		partitions, err = s.affectedPartitions(gaps)
 	}
-	if err != nil || len(gaps) == 0 {
-		s.losses.allowReinspection(table, time.Now().Add(reinspectDelay))
+	if err != nil {
 		return false, err
+	}
+	if len(gaps) == 0 {
+		s.losses.allowReinspection(table, time.Now().Add(reinspectDelay))
+		return false, nil
 	}
 
 	n := loss{partitions: partitions, tables: []string{table}, gaps: gaps}
+	if hasReadErrors {
+		n.keepUntil = time.Now().Add(discardGrace)
+		s.counts.corruptions.Add(1)
+	}
+
 	s.log.Error("found a damaged sstable", "table", table, "partitions", len(n.partitions), "gaps", len(gaps))
 	s.recordLoss(n)
 	return true, nil
@@ -490,7 +553,7 @@ func appendHeld(held []uint32, it *pebble.Iterator, kinds []byte, first, last ui
 
 // openTable opens an sstable directly, bypassing Pebble's caches.
 func (s *Store) openTable(path string) (*sstable.Reader, error) {
-	f, err := openForReading(s.opts.FS, path)
+	f, err := s.readFS().Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -552,7 +615,7 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 
 	it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
 	if err != nil {
-		return all, nil
+		return all, unlessDamage(err)
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
 
@@ -580,6 +643,9 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 		if it.Error() == nil {
 			break
 		}
+		if err := unlessDamage(it.Error()); err != nil {
+			return nil, err
+		}
 		if segment == nil {
 			segment = from
 		}
@@ -588,23 +654,32 @@ func (s *Store) gapsWithin(path string, first, last []byte) (gaps []gap, err err
 		gaps = append(gaps, gap{start, from})
 	}
 
-	if !hasReadableMetadata(r, it) {
-		return all, nil
+	if err := checkMetadata(r, it); err != nil {
+		return all, unlessDamage(err)
 	}
 	return gaps, nil
 }
 
-// hasReadableMetadata reports whether an sstable's filter block and range deletions are readable.
-func hasReadableMetadata(r *sstable.Reader, it sstable.Iterator) bool {
+// unlessDamage returns err if it says nothing about the contents of a file, such as a timeout, and
+// otherwise nil.
+func unlessDamage(err error) error {
+	if isSystemError(err) && !isIOError(err) {
+		return wrap("reading a damaged table", err)
+	}
+	return nil
+}
+
+// checkMetadata checks that an sstable's filter block and range deletions are readable.
+func checkMetadata(r *sstable.Reader, it sstable.Iterator) error {
 	key := []byte{0xff, 0xff} // sorts after every row, so the seek reads no data block
 	it.SeekPrefixGE(key, key, 0)
-	if it.Error() != nil {
-		return false
+	if err := it.Error(); err != nil {
+		return err
 	}
 
 	ranges, err := r.NewRawRangeDelIter(context.Background(), sstable.NoFragmentTransforms, sstable.NoReadEnv)
 	if err == nil && ranges != nil {
 		ranges.Close()
 	}
-	return err == nil
+	return err
 }

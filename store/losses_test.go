@@ -377,7 +377,10 @@ func TestLostKeyListOverflow(t *testing.T) {
 		continue
 	}
 
-	s.lostKeys.Store(full)
+	if err := s.saveLostKeys(lostKeysRecord, full.encode()); err != nil {
+		t.Fatal(err)
+	}
+
 	unreadable := readAll(t, s)[0]
 	healAll(t, s, []uint32{0}, noCopy)
 	mustClose(t, s)

@@ -19,7 +19,7 @@ import (
 
 const (
 	// lostKeysRecord is the name under which the lost keys are stored among the records of
-	// SaveMeta.
+	// SaveMeta. Rereadable keys have records of their own; see reread.go.
 	lostKeysRecord = "store/lost-keys"
 	// maxLostKeysBytes limits the size of the list of lost keys, which is kept in memory and
 	// rewritten by every SaveMeta. It fits about 70,000 short keys. Further keys are only logged,
@@ -42,6 +42,23 @@ type lostKeys struct {
 	bytes int
 	// sorted holds the keys of named in order. Health reports read it every second.
 	sorted func() []object.Ref
+}
+
+func newLostKeys() *lostKeys { return (*lostKeys)(nil).clone() }
+
+func (l *lostKeys) isEmpty() bool { return l == nil || len(l.named)+len(l.unnamed) == 0 }
+
+// partitions returns the partitions that have an entry, in ascending order.
+func (l *lostKeys) partitions() []uint32 {
+	if l == nil {
+		return nil
+	}
+
+	all := maps.Clone(l.unnamed)
+	for ref := range l.named {
+		all[ref.Partition] = true
+	}
+	return slices.Sorted(maps.Keys(all))
 }
 
 // covers reports whether a key may have been lost. absent must be true if the key has no row.
@@ -110,7 +127,7 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 		return nil, nil
 	}
 
-	l := (*lostKeys)(nil).clone()
+	l := newLostKeys()
 	for b = bytes.Clone(b); len(b) > 0; {
 		var key []byte
 		b, key, _ = batchrepr.DecodeStr(b)
@@ -129,17 +146,65 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 	return l, nil
 }
 
+// publishLostKeys computes the lists of lost and of rereadable keys from their records. The caller
+// must hold metaMu, unless the store is being opened.
+func (s *Store) publishLostKeys() error {
+	var encoded []byte
+	for name, record := range s.records {
+		if strings.HasPrefix(name, rereadRecordPrefix) {
+			encoded = append(encoded, record...)
+		}
+	}
+
+	rereadable, err1 := decodeLostKeys(encoded)
+	lost, err2 := decodeLostKeys(append(encoded, s.records[lostKeysRecord]...))
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+
+	s.rereadable.Store(rereadable)
+	s.lostKeys.Store(lost)
+	return nil
+}
+
+// lostKeyRecords returns the records that list lost keys, by name.
+func (s *Store) lostKeyRecords() map[string][]byte {
+	s.metaMu.Lock()
+	defer s.metaMu.Unlock()
+
+	records := maps.Clone(s.records)
+	maps.DeleteFunc(records, func(name string, record []byte) bool {
+		return len(record) == 0 || !strings.HasPrefix(name, lostKeysRecord)
+	})
+	return records
+}
+
+// saveLostKeys durably replaces a record that lists lost keys.
+func (s *Store) saveLostKeys(name string, encoded []byte) error {
+	err := s.SaveMeta(name, encoded) // may change the record even if it fails
+
+	s.metaMu.Lock()
+	defer s.metaMu.Unlock()
+	return errors.Join(err, s.publishLostKeys())
+}
+
 // LostKeys returns the keys that [Store.Repair] could not recover, which were lost or may have
 // reverted to an older version. It also returns the partitions that may have lost keys whose names
 // are unknown. Until [Store.AcceptLostKeys] is called, [Store.Get] returns [ErrCorrupt] for any
-// such key that has no row. A write or merge creates the row again.
+// such key that has no row. A merge creates the row again. So does a put, unless
+// [Store.RereadLostKeys] might still recover the key.
 func (s *Store) LostKeys() (named []object.Ref, unnamed []uint32) { return s.lostKeys.Load().list() }
 
 // AddLostKeys durably adds entries to [Store.LostKeys]. It is used when this store has copied a
 // partition from a replica that had lost keys. It must not run concurrently with [Store.Repair] or
 // [Store.AcceptLostKeys].
 func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
-	lost := s.lostKeys.Load().clone()
+	lost, err := decodeLostKeys(s.lostKeyRecords()[lostKeysRecord])
+	if err != nil {
+		return err
+	}
+
+	lost = lost.clone()
 	for _, ref := range named {
 		o, err := s.Get(ref)
 		if ignoreCorrupt(err) != nil {
@@ -156,12 +221,7 @@ func (s *Store) AddLostKeys(named []object.Ref, unnamed []uint32) error {
 	if len(encoded) == 0 {
 		return nil
 	}
-	if err := s.SaveMeta(lostKeysRecord, encoded); err != nil {
-		return err
-	}
-
-	s.lostKeys.Store(lost)
-	return nil
+	return s.saveLostKeys(lostKeysRecord, encoded)
 }
 
 // IsLost reports whether [Store.LostKeys] covers a key, even if the key has been written since. The
@@ -178,37 +238,50 @@ func (s *Store) IsLost(ref object.Ref) bool {
 // preserveTables saves the tables that overlap the gaps before a repair discards keys. A single bad
 // block can hide intact rows, in its own table and in the levels below it. The result is a Pebble
 // checkpoint, whose tables are hard links.
-func (s *Store) preserveTables(gaps []gap) error {
-	if len(gaps) == 0 {
+func (r *rebuild) preserveTables() error {
+	s := r.s
+	if len(r.loss.gaps) == 0 {
 		return nil
 	}
 
 	var spans []pebble.CheckpointSpan
-	for _, g := range gaps {
+	for _, g := range r.loss.gaps {
 		spans = append(spans, pebble.CheckpointSpan{Start: g.start, End: g.end})
 	}
 
-	dir, err := s.unusedPath(beforeRepairPrefix)
-	if err == nil {
-		err = s.db.Checkpoint(dir, pebble.WithRestrictToSpans(spans))
-	}
-	if err == nil {
-		s.log.Warn(
-			"a repair could not recover all keys; the damaged tables are kept until the loss is accepted",
-			"dir", dir)
+	// A lost key may lie outside the gaps, where the checkpoint could otherwise lack its newest
+	// row.
+	for _, p := range r.added.partitions() {
+		start, end := partitionRange(kindData, p)
+		spans = append(spans, pebble.CheckpointSpan{Start: start, End: end})
 	}
 
-	return wrap("keeping the damaged tables", err)
+	dir, err := s.unusedCheckpointName()
+	if err == nil {
+		err = s.db.Checkpoint(s.path(dir), pebble.WithRestrictToSpans(spans), pebble.WithFlushedWAL())
+	}
+	if err != nil {
+		return wrap("keeping the damaged tables", err)
+	}
+
+	if s.diskErrors.reads.Load() > 0 {
+		r.record = rereadRecordPrefix + dir
+	}
+	s.log.Warn("a repair could not recover all keys; the damaged tables are kept until the loss is accepted",
+		"dir", s.path(dir))
+	return nil
 }
 
-// unusedPath returns a path in the store's directory that consists of prefix and a number.
-func (s *Store) unusedPath(prefix string) (string, error) {
+// unusedCheckpointName returns a name for the directory of a new checkpoint. The caller must hold
+// metaMu.
+func (s *Store) unusedCheckpointName() (string, error) {
 	names, err := s.opts.FS.List(s.opts.Dir)
-	n := 1
-	for slices.Contains(names, numberedName(prefix, n)) {
-		n++
+	for n := 1; ; n++ {
+		name := numberedName(beforeRepairPrefix, n)
+		if !slices.Contains(names, name) && len(s.records[rereadRecordPrefix+name]) == 0 {
+			return name, err
+		}
 	}
-	return s.path(numberedName(prefix, n)), err
 }
 
 // AcceptLostKeys durably empties the list of [Store.LostKeys], and deletes the damaged tables that
@@ -218,12 +291,12 @@ func (s *Store) AcceptLostKeys() error {
 		return nil
 	}
 
-	err := s.SaveMeta(lostKeysRecord, nil)
-	if err != nil {
-		return err
+	for _, name := range slices.Sorted(maps.Keys(s.lostKeyRecords())) {
+		if err := s.saveLostKeys(name, nil); err != nil {
+			return err
+		}
 	}
 
-	s.lostKeys.Store(nil)
 	names, err := s.opts.FS.List(s.opts.Dir)
 	for _, name := range names {
 		if strings.HasPrefix(name, beforeRepairPrefix) {

@@ -323,6 +323,7 @@ func (s *Store) encodeRecords() []byte {
 // copyRecords durably updates the copy of the records. The caller must hold metaMu.
 func (s *Store) copyRecords() error {
 	err := s.recordsCopy.save(s.encodeRecords())
+	s.diskErrors.record(err)
 	if isDiskFull(err) {
 		return fmt.Errorf("%w: writing %s: %w", ErrDiskFull, recordsName, err)
 	}
@@ -347,6 +348,11 @@ func (s *Store) restoreRecords() error {
 	damaged := saved != nil && s.isDamaged(kindMeta)
 	if !damaged && s.LogLoss() == "" {
 		return nil
+	}
+
+	// The copy may be outdated if one of its slots is unreadable.
+	if err := s.recordsCopy.readError(); err != nil {
+		return wrap("reading "+recordsName, err)
 	}
 
 	b := s.db.NewBatch()

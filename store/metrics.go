@@ -87,6 +87,15 @@ type Stats struct {
 	// rejected.
 	UsedBytes, FreeBytes, TotalBytes int64
 	Full                             bool
+	// ResumeBytes is the free space at which a full store accepts new values again.
+	ResumeBytes int64
+	// InMemory is true if the directory is on a file system that a reboot erases.
+	InMemory bool
+	// DiskError is the last error of the file system within two minutes, unless a repair has
+	// followed it.
+	DiskError error
+	// Unrepaired is true while any damage awaits its inspection or its repair.
+	Unrepaired bool
 	// Syncs is the number of writes that waited for a sync, and SlowSyncs is the number that waited
 	// more than 100 ms. Hangs is the number of disk operations that took several seconds.
 	Syncs, SlowSyncs, Hangs uint64
@@ -112,6 +121,10 @@ func (s *Store) Stats() Stats {
 		FreeBytes:    s.space.avail.Load(),
 		TotalBytes:   s.space.total.Load(),
 		Full:         s.space.full.Load(),
+		ResumeBytes:  resumeBytes(s.space.floor),
+		InMemory:     s.isInMemory,
+		DiskError:    s.diskErrors.recent(),
+		Unrepaired:   s.losses.any.Load(),
 		Syncs:        c.syncs.Load(),
 		SlowSyncs:    c.slowSyncs.Load(),
 		Hangs:        c.slowDisk.Load(),

@@ -36,6 +36,10 @@ func (s *Store) DropPartition(partition uint32) error {
 	}
 	defer s.lockAll()()
 
+	if err := s.CheckDroppable(partition); err != nil {
+		return err
+	}
+
 	start, end := garbageRange(partition, partition)
 	size, err := s.db.EstimateDiskUsage(start, end)
 	if err != nil {

@@ -222,6 +222,7 @@ func (s *Store) recordPositions(ctx context.Context) {
 			}
 		}
 
+		s.diskErrors.record(err)
 		if err != nil && !failing {
 			s.log.Error("failed to record the synced log position; a truncated log may go undetected",
 				"err", err)

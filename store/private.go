@@ -13,6 +13,10 @@ import (
 // owner, regardless of the umask. Pebble has no option for this.
 type privateFS struct{ vfs.FS }
 
+// volatileFS is a file system that can tell whether a reboot erases a directory. privateFS
+// implements it on Linux.
+type volatileFS interface{ isInMemory(dir string) bool }
+
 // Unwrap implements vfs.FS.
 func (p privateFS) Unwrap() vfs.FS { return p.FS }
 

@@ -40,6 +40,9 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() err
 	}
 	defer s.release(r)
 
+	if s.rereadable.Load().covers(ref, true) {
+		return false, noWait, nil // see reread.go
+	}
 	if !r.hasHash(hash) {
 		return r.old.size == 0, s.waitFor(r.stripe.last), nil
 	}
@@ -70,6 +73,10 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 		return false, nil, err
 	}
 	defer s.release(r)
+
+	if s.rereadable.Load().covers(ref, true) {
+		return false, noWait, nil // see reread.go
+	}
 
 	next := r.old.PruneVector(dead)
 	if len(next.Vector) == len(r.old.Vector) {

@@ -273,10 +273,14 @@ func (s *scheduler) Register(_ int, db pebble.DBForCompaction) {
 // Unregister implements pebble.CompactionScheduler.
 func (s *scheduler) Unregister() {
 	s.mu.Lock()
+	isRunning := s.db != nil && !s.closed
 	s.closed = true
 	s.mu.Unlock()
-	close(s.stop)
-	<-s.done
+
+	if isRunning {
+		close(s.stop)
+		<-s.done
+	}
 }
 
 // TrySchedule implements pebble.CompactionScheduler.
@@ -346,6 +350,13 @@ func (s *scheduler) recordResult(i pebble.CompactionInfo) {
 		s.pause = min(max(compactionPause, 2*s.pause), maxCompactionPause)
 		s.until = time.Now().Add(s.pause)
 	}
+}
+
+// suspend denies compactions until resume is called. No compaction may be running.
+func (s *scheduler) suspend() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.until = time.Now().AddDate(1, 0, 0)
 }
 
 // resume ends the backoff. Call it when the cause of the failures has been removed.

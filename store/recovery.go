@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -37,6 +38,9 @@ import (
 //
 // A table that is missing or has the wrong size is handled like a table in which every block is
 // damaged: the store keeps its other tables, and the keys in that table's range are repaired.
+//
+// A file that cannot be read is handled like a damaged file. However, the error may pass, so a
+// store without replicas fails to open if recovering would lose writes.
 
 const (
 	// lossName is the file that describes a log loss until the loss is acknowledged.
@@ -46,6 +50,9 @@ const (
 	// foreignPrefix is the name prefix of logs that this store did not write. The store never
 	// deletes them.
 	foreignPrefix = "foreign-"
+	// unreadablePrefix is the name prefix of logs that were not merged completely because of read
+	// errors. The store never deletes them.
+	unreadablePrefix = "unreadable-"
 	// setAsidePrefix is the name prefix of directories that hold a database whose manifest was
 	// lost. The store never deletes them.
 	setAsidePrefix = "set-aside-"
@@ -105,7 +112,7 @@ type fileCheck struct {
 // checkFiles verifies the manifest and the logs, repairs what it can, and starts tracking
 // positions.
 func (s *Store) checkFiles() (c fileCheck, err error) {
-	fsys, dir := s.opts.FS, s.opts.Dir
+	fsys, dir := s.readFS(), s.opts.Dir
 	encoded, file, err := readSlots(fsys, dir, positionsName)
 	if err != nil {
 		return c, wrap("reading "+positionsName, err)
@@ -114,6 +121,13 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	c.recorded, c.known = decodePositions(encoded)
 	if s.savedRecords, s.recordsCopy, err = readSlots(fsys, dir, recordsName); err != nil {
 		return c, wrap("reading "+recordsName, err)
+	}
+
+	if err := errors.Join(file.readError(), s.recordsCopy.readError()); err != nil {
+		if !c.known && !s.hasReplicas() {
+			return c, wrap("reading "+positionsName+" and "+recordsName, err)
+		}
+		s.log.Error("a file cannot be read, and is treated as damaged", "err", err)
 	}
 
 	engine, err := pebble.Peek(dir, fsys)
@@ -150,13 +164,14 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 			positionsName)
 	}
 
-	if earlier, err := readFile(fsys, s.path(lossName)); err != nil {
+	if earlier, err := s.readOrEmpty(lossName); err != nil {
 		return c, wrap("reading "+lossName, err)
 	} else if earlier != nil {
-		text := string(earlier) + " (found at an earlier start)"
+		text := cmp.Or(string(earlier), "writes were lost") + " (found at an earlier start)"
 		s.logLoss.Store(&text)
 	}
 
+	s.removeOldMirrors(max(current, c.recorded.manifest))
 	s.positions = newPositionTracker(file, positionSet{c.recorded.manifest, maps.Clone(c.recorded.files)})
 	if err := file.open(fsys, dir, positionsName); err != nil {
 		return c, s.classifyOpenError(err)
@@ -182,8 +197,8 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 	fsys := s.opts.FS
 	number := max(marked, recorded.manifest)
 	name := numberedName(manifestPrefix, number)
-	primary, err1 := readFile(fsys, s.path(name))
-	mirror, err2 := readFile(fsys, s.path(numberedName(mirrorPrefix, number)))
+	primary, err1 := s.readOrEmpty(name)
+	mirror, err2 := s.readOrEmpty(numberedName(mirrorPrefix, number))
 	names, err3 := fsys.List(s.opts.Dir)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return 0, wrap("reading the manifest", err)
@@ -259,17 +274,27 @@ func (s *Store) checkManifest(marked int, recorded positionSet) (firstLog int, e
 			"manifest", s.path(name))
 	}
 
-	for _, other := range names {
-		if n, ok := numberAfter(other, mirrorPrefix); ok && n < number {
-			_ = fsys.Remove(s.path(other)) // best effort: a leftover mirror only wastes space
-		}
-	}
-
 	return firstLog, nil
 }
 
-// hasReplicas calls [Options].HasReplicas with the metadata from the RECORDS file.
+// removeOldMirrors removes the mirrors of the manifests before the current manifest. It ignores
+// errors, because a leftover mirror only wastes space.
+func (s *Store) removeOldMirrors(current int) {
+	names, _ := s.opts.FS.List(s.opts.Dir)
+	for _, name := range names {
+		if n, ok := numberAfter(name, mirrorPrefix); ok && n < current {
+			_ = s.opts.FS.Remove(s.path(name))
+		}
+	}
+}
+
+// hasReplicas calls [Options].HasReplicas with the metadata from the RECORDS file. It returns false
+// if that metadata may be outdated, because recovering from replicas depends on it.
 func (s *Store) hasReplicas() bool {
+	if s.recordsCopy.readError() != nil {
+		return false
+	}
+
 	return s.savedRecords != nil && s.opts.HasReplicas != nil && s.opts.HasReplicas(func(name string) []byte {
 		for r := batchrepr.Read(s.savedRecords); ; {
 			// The slotFile has verified the checksum.
@@ -431,6 +456,9 @@ func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 		}
 	}
 
+	if errors.Is(err, errUnreadable) && s.hasReplicas() {
+		return fmt.Sprintf("a log file is damaged: %v", err), nil
+	}
 	return loss, wrap("verifying the log", err)
 }
 
@@ -438,7 +466,7 @@ func (s *Store) checkLogs(c fileCheck) (loss string, err error) {
 // or "" if the log matches.
 func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	name := fmt.Sprintf("%06d.log", number)
-	f, err := s.opts.FS.Open(s.path(name))
+	f, err := s.readFS().Open(s.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Sprintf("the log file %s is missing", name), nil
 	}
@@ -450,6 +478,8 @@ func (s *Store) checkLog(number int, p position) (loss string, err error) {
 	n, err := io.Copy(sum, io.LimitReader(f, p.Length))
 	err = errors.Join(err, f.Close())
 	switch {
+	case isIOError(err):
+		return "", fmt.Errorf("%w: %w", errUnreadable, err)
 	case err != nil:
 		return "", err
 	case n < p.Length:
@@ -530,7 +560,10 @@ func (s *Store) isForeign(l logFile, p position) bool {
 	defer func() { _ = f.Close() }() // opened read-only
 
 	var head [len(p.Head)]byte
-	_, _ = f.ReadAt(head[:], 0) // a file that is too short has no intact record
+	if _, err := f.ReadAt(head[:], 0); err != nil {
+		return false
+	}
+
 	for r := newLogReader(record.NewReader, f, l.number); ; {
 		if _, err := nextRecord(r); err != nil {
 			return false
@@ -547,7 +580,8 @@ func newLogReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, r io.R
 	return newReader(r, N(number))
 }
 
-// salvageLogs merges the contents of the logs that were set aside, and removes the logs.
+// salvageLogs merges the contents of the logs that were set aside, and removes the logs. It keeps a
+// log under another name if a read error may have kept some of its writes from being merged.
 func (s *Store) salvageLogs() error {
 	names, err := s.opts.FS.List(s.opts.Dir)
 	if err != nil {
@@ -557,14 +591,23 @@ func (s *Store) salvageLogs() error {
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, salvagePrefix) })
 	slices.Sort(names)
 	for _, name := range names {
+		failedReads := s.diskErrors.reads.Load()
 		if err := s.salvageLog(name); err != nil {
 			return wrap("salvaging "+name, err)
 		}
 		s.syncLog()
 
+		var removeErr error
+		if s.diskErrors.reads.Load() == failedReads {
+			removeErr = s.opts.FS.Remove(s.path(name))
+		} else {
+			kept := s.path(unreadablePrefix + strings.TrimPrefix(name, salvagePrefix))
+			s.log.Error("keeping a log that was not recovered completely because of read errors", "file", kept)
+			removeErr = s.opts.FS.Rename(s.path(name), kept)
+		}
+
 		// Sync the removal, because a log that reappeared after a crash could resurrect purged
 		// keys.
-		removeErr := s.opts.FS.Remove(s.path(name))
 		syncErr := syncDir(s.opts.FS, s.opts.Dir)
 		if err := errors.Join(removeErr, syncErr); err != nil {
 			return wrap("removing "+name, err)
@@ -588,8 +631,9 @@ func (s *Store) salvageLog(name string) error {
 	}
 
 	number, _ := numberAfter(name, "-")
+	readable := zeroingReader{f, &s.diskErrors}
 	for start := int64(0); start < info.Size(); {
-		r := newLogReader(record.NewReader, io.NewSectionReader(f, start, info.Size()-start), number)
+		r := newLogReader(record.NewReader, io.NewSectionReader(readable, start, info.Size()-start), number)
 		var intact int64 // length of the intact records from start
 		batch, err := nextRecord(r)
 		for ; err == nil; batch, err = nextRecord(r) {

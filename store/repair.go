@@ -50,7 +50,8 @@ type RecoveredObject struct {
 // Repair rewrites the damaged key ranges for one group of partitions from [Store.Damaged], so that
 // reads and compactions no longer hit the damage. It keeps every readable row and takes the others
 // from recoveries. Keys that may have lost a write are added to [Store.LostKeys], and in that case
-// the old sstables are kept until [Store.AcceptLostKeys] is called. Unreadable hints are dropped. A
+// the old sstables are kept until [Store.AcceptLostKeys] is called, or [Store.RereadLostKeys] has
+// recovered the keys. Unreadable hints are dropped. A
 // partition with no entry in recoveries is treated as empty.
 //
 // Readers see each key as either repaired or damaged, and a crash at any point loses no data.
@@ -100,22 +101,31 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 			ErrInvalid, len(affected))
 	}
 
-	hints, err := s.readHintsInGaps(ctx, n.gaps)
+	hints, err := s.readHintsInGaps(ctx, n)
 	if err != nil {
 		return err
 	}
 
 	r := &rebuild{
-		s:     s,
-		loss:  n,
-		batch: s.db.NewIndexedBatch(),
-		lost:  s.lostKeys.Load().clone(),
-		roots: make(map[uint32]merkle.Node),
+		s:      s,
+		loss:   n,
+		batch:  s.db.NewIndexedBatch(),
+		lost:   s.lostKeys.Load().clone(),
+		added:  newLostKeys(),
+		record: lostKeysRecord,
+		roots:  make(map[uint32]merkle.Node),
 	}
 
 	rows, lostHints, err := r.prepare(ctx, recoveries, hints)
-	if err == nil && r.losesKeys {
-		err = s.preserveTables(n.gaps)
+	if errors.Is(err, ErrCorrupt) {
+		// If one key has become unreadable since the scan, its neighbours probably have too. The
+		// next scan finds them all, without blocking writes.
+		for _, p := range n.partitions {
+			s.damageScans.with(p, func(scan *damageScan) { scan.listed = false })
+		}
+	}
+	if err == nil && !r.added.isEmpty() {
+		err = r.preserveTables()
 	}
 	if err != nil {
 		return errors.Join(err, r.batch.Close())
@@ -149,6 +159,7 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 	s.losses.markRepaired(n, time.Now())
 	if len(n.gaps) > 0 {
 		s.level0.isFailing.Store(false)
+		s.diskErrors.last.Store(nil)
 		s.compactions.resume()
 		s.counts.repairs.Add(1)
 		s.log.Warn("repaired damaged tables", "tables", n.tables, "partitions", len(recoveries),
@@ -169,10 +180,12 @@ type rebuild struct {
 	keys []object.Ref
 	// recovered lists the keys whose objects came from other replicas.
 	recovered []object.Ref
-	// losesKeys is true if the repair adds to the lost keys. overflow holds the lost keys whose
-	// names did not fit into the list.
-	losesKeys bool
-	overflow  []object.Ref
+	// added holds the entries that this repair adds to lost, and record is the name under which
+	// they are saved.
+	added  *lostKeys
+	record string
+	// overflow holds the lost keys whose names did not fit into the list.
+	overflow []object.Ref
 }
 
 // derivedKinds lists the row kinds that can be recomputed from a partition's data rows.
@@ -309,26 +322,29 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		}
 
 		for _, ref := range suspects[leaf] {
-			r.losesKeys = true
-			if !r.lost.add(ref, recovery.Objects[ref].Object.Absent()) {
+			if r.lost.add(ref, recovery.Objects[ref].Object.Absent()) {
+				r.added.add(ref, false)
+			} else {
+				r.added.unnamed[p] = true
 				r.overflow = append(r.overflow, ref)
 			}
 		}
 	}
 
 	if recovery.HasUnknownKeys {
-		r.lost.unnamed[p], r.losesKeys = true, true
+		r.added.unnamed[p] = true
 	}
 	return nil
 }
 
-// isIndexed reports whether the key has a readable index row.
+// isIndexed reports whether the key has a readable index row, or may have a row that the disk
+// cannot read at present.
 func (r *rebuild) isIndexed(ref object.Ref, leaf uint16) bool {
 	if r.loss.covers(kindIndex, ref.Partition) {
 		return false
 	}
 	_, closer, err := r.s.db.Get(appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key))
-	return err == nil && closer.Close() == nil
+	return isSystemError(err) || err == nil && closer.Close() == nil
 }
 
 // wasDead reports whether the key has a readable candidate row that shows that all of its values
@@ -371,11 +387,14 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.O
 	}
 
 	start, end := partitionRange(kindOperation, p)
-	_, err := r.s.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
+	complete, err := r.s.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
 		record, err := r.s.operation(key)
 		add(key, record)
 		return ignoreCorrupt(err)
 	})
+	if err == nil && !complete && len(remote) == 0 && time.Now().Before(r.loss.keepUntil) {
+		return errAwaitingDisk
+	}
 
 	for _, op := range remote {
 		if op.Ref.Partition == p {
@@ -393,12 +412,18 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.O
 // commit applies the batch and updates the store's in-memory state.
 func (r *rebuild) commit() error {
 	s := r.s
-	lost := r.lost.encode()
-	if len(lost) > 0 {
-		_ = r.batch.Set(metaKey(scopeUser, lostKeysRecord), lost, nil)
-		s.records[lostKeysRecord] = lost
-		// Publish the lost keys first, so that readers never mistake a lost key for an absent one.
-		s.lostKeys.Store(r.lost)
+	if !r.added.isEmpty() {
+		lost, err := decodeLostKeys(slices.Concat(s.records[r.record], r.added.encode()))
+		if err == nil {
+			s.records[r.record] = lost.encode()
+			// Publish the lost keys first, so that readers never mistake a lost key for an absent
+			// one.
+			err = s.publishLostKeys()
+		}
+		if err != nil {
+			return errors.Join(err, r.batch.Close())
+		}
+		_ = r.batch.Set(metaKey(scopeUser, r.record), s.records[r.record], nil)
 	}
 
 	for i := range s.stripes {
@@ -427,7 +452,7 @@ func (r *rebuild) commit() error {
 		s.damageScans.set(p, nil)
 	}
 
-	if len(lost) > 0 {
+	if !r.added.isEmpty() {
 		return s.copyRecords()
 	}
 	return nil

@@ -109,6 +109,7 @@ func (s *Store) VerifyTable(number uint64, throttle func(bytes int) error) (dama
 		if listErr == nil && !slices.ContainsFunc(files, func(f TableFile) bool { return f.Number == number }) {
 			return false, nil // a compaction has read the file and replaced it
 		}
+		s.diskErrors.record(err)
 		return false, wrap("verifying "+path, err)
 	}
 
@@ -132,7 +133,7 @@ func (s *Store) verifyBlocks(path string, throttle func(bytes int) error) (resto
 		return false, false, err
 	}
 
-	cached, err := openForReading(s.opts.FS, path)
+	cached, err := s.readFS().Open(path)
 	if err != nil {
 		return false, false, err
 	}

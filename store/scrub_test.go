@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -274,7 +275,9 @@ func TestScrubRestoresBlocksFromThePageCache(t *testing.T) {
 	repairFrom(t, s, s)
 }
 
-func TestScrubRepairsABadSector(t *testing.T) {
+func TestScrubRepairsABadSector(t *testing.T) { synctest.Test(t, testScrubRepairsABadSector) }
+
+func testScrubRepairsABadSector(t *testing.T) {
 	whole := healStore(t)
 	intact := openFor(t, healOptions(copyFS(whole)))
 	fs := &rottenFS{FS: whole}

@@ -27,7 +27,12 @@ type slotFile struct {
 	files      [2]vfs.File
 	next       int // index of the file to write next
 	generation uint64
+	// unreadable holds the errors of the files that readSlots could not read.
+	unreadable [2]error
 }
+
+// readError returns an error if readSlots could not read one of the files.
+func (f *slotFile) readError() error { return errors.Join(f.unreadable[:]...) }
 
 func slotPath(fsys vfs.FS, dir, name string, slot int) string {
 	return fsys.PathJoin(dir, fmt.Sprintf("%s-%d", name, slot))
@@ -39,7 +44,9 @@ func readSlots(fsys vfs.FS, dir, name string) (value []byte, f *slotFile, err er
 	f = &slotFile{}
 	for slot := range f.files {
 		b, err := readFile(fsys, slotPath(fsys, dir, name, slot))
-		if err != nil {
+		if errors.Is(err, errUnreadable) {
+			f.unreadable[slot] = err
+		} else if err != nil {
 			return nil, nil, err
 		}
 		if len(b) < slotHeaderBytes {
@@ -61,12 +68,13 @@ func readSlots(fsys vfs.FS, dir, name string) (value []byte, f *slotFile, err er
 	return value, f, nil
 }
 
-// open opens both files for writing, and creates those that are missing.
+// open opens both files for writing, and creates those that are missing. It replaces an unreadable
+// file, because overwriting part of a bad sector fails too.
 func (f *slotFile) open(fsys vfs.FS, dir, name string) (err error) {
 	created := false
 	for slot := range f.files {
 		path := slotPath(fsys, dir, name, slot)
-		if _, err = fsys.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		if _, err = fsys.Stat(path); errors.Is(err, fs.ErrNotExist) || f.unreadable[slot] != nil {
 			created = true
 			f.files[slot], err = fsys.Create(path, vfs.WriteCategoryUnspecified)
 		} else {
@@ -81,7 +89,9 @@ func (f *slotFile) open(fsys vfs.FS, dir, name string) (err error) {
 	}
 
 	if created {
-		return syncDir(fsys, dir)
+		if err := syncDir(fsys, dir); err != nil {
+			return err
+		}
 	}
 
 	// Sync the newest value, because it may be only in the page cache if the previous process was
@@ -126,7 +136,11 @@ func (f *slotFile) close() (err error) {
 	return err
 }
 
-// readFile returns the contents of a file, or nil if the file does not exist.
+// errUnreadable means that a file could be opened, but that reading it failed with EIO.
+var errUnreadable = errors.New("unreadable file")
+
+// readFile returns the contents of a file, or nil if the file does not exist. With errUnreadable,
+// it returns an empty slice that is not nil.
 func readFile(fsys vfs.FS, path string) ([]byte, error) {
 	f, err := fsys.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -137,7 +151,21 @@ func readFile(fsys vfs.FS, path string) ([]byte, error) {
 	}
 
 	b, err := io.ReadAll(f)
+	if isIOError(err) {
+		b, err = []byte{}, fmt.Errorf("%w: %w", errUnreadable, err)
+	}
 	return b, errors.Join(err, f.Close())
+}
+
+// readOrEmpty is like readFile, but treats an unreadable file like a file that has lost its
+// contents.
+func (s *Store) readOrEmpty(name string) ([]byte, error) {
+	b, err := readFile(s.readFS(), s.path(name))
+	if errors.Is(err, errUnreadable) {
+		s.log.Error("a file cannot be read, and is treated as damaged", "file", name, "err", err)
+		return b, nil
+	}
+	return b, err
 }
 
 // writeFile replaces a file atomically and durably.

@@ -74,17 +74,20 @@ func newSpace(o Options, stop <-chan struct{}) *space {
 		step:    min(max(floor/16, minMeasureBytes), maxMeasureBytes),
 		log:     o.Logger,
 		errFull: fmt.Errorf(
-			"%w: new values are rejected while fewer than %d bytes are free: "+
+			"%w: new values are rejected until %d bytes are free and the disk accepts writes: "+
 				"delete some keys, or free up space on the disk",
-			ErrDiskFull, floor),
+			ErrDiskFull, resumeBytes(floor)),
 		errExhausted: fmt.Errorf(
-			"%w: deletes are rejected too while fewer than %d bytes are free: free up space on the disk",
-			ErrDiskFull, reserve),
+			"%w: deletes are rejected too until %d bytes are free: free up space on the disk",
+			ErrDiskFull, reserve+reserve/4),
 		kick:     make(chan struct{}, 1),
 		lowSpace: make(chan struct{}, 1),
 		stop:     stop,
 	}
 }
+
+// resumeBytes returns the free space at which a full store accepts new values again.
+func resumeBytes(floor int64) int64 { return max(floor+floor/4, minFreeBytes) }
 
 // check returns ErrDiskFull if new values are being rejected.
 func (s *space) check() error {
@@ -207,8 +210,8 @@ func (s *space) measure() {
 
 	switch {
 	case known && avail < s.floor:
-		s.set(true, "free_bytes", avail, "floor_bytes", s.floor)
-	case known && avail < max(s.floor+s.floor/4, minFreeBytes):
+		s.set(true, "free_bytes", avail, "floor_bytes", s.floor, "needed_bytes", resumeBytes(s.floor))
+	case known && avail < resumeBytes(s.floor):
 	case time.Since(s.lastFull) >= diskFullCooldown:
 		s.set(false, "free_bytes", avail)
 	}

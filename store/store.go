@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
-	"io"
 	"io/fs"
 	"log/slog"
 	"math"
@@ -60,6 +59,8 @@ type Store struct {
 	losses         *losses
 	damageScans    damageScans
 	lostKeys       atomic.Pointer[lostKeys]
+	rereadable     atomic.Pointer[lostKeys] // a subset of lostKeys; see reread.go
+	diskErrors     diskErrors
 	promises       promiseTracker
 	journals       journalSet
 	syncer         *syncer
@@ -74,8 +75,9 @@ type Store struct {
 	syncWaits    prometheus.Histogram
 	largeBatches sync.Pool // see newBatch
 
-	serving  atomic.Bool // set when Open has finished
-	unsynced atomic.Bool // the log has writes that syncLoop has not synced yet
+	isInMemory bool        // see Stats
+	serving    atomic.Bool // set when Open has finished
+	unsynced   atomic.Bool // the log has writes that syncLoop has not synced yet
 
 	metaMu   sync.Mutex
 	identity Identity
@@ -100,7 +102,7 @@ type Store struct {
 
 // Open opens the store in o.Dir, or creates a new one there. It durably increments the boot counter
 // before returning. Errors wrap [ErrLocked], [ErrFormat], [ErrCorrupt], [ErrDiskFull] or
-// [ErrInvalid].
+// [ErrInvalid], or the error of the file system.
 func Open(o Options) (*Store, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -159,6 +161,11 @@ func Open(o Options) (*Store, error) {
 	}
 	if err := s.start(ctx); err != nil {
 		cancel()
+
+		// A file that seems to be missing or damaged may only be unreadable at present.
+		if cause := s.diskErrors.recent(); isIOError(cause) && !isIOError(err) {
+			err = fmt.Errorf("store: %w; after that: %v", cause, err)
+		}
 		return nil, errors.Join(err, s.closeEngine())
 	}
 
@@ -195,12 +202,9 @@ func (s *Store) start(ctx context.Context) error {
 		return err
 	}
 
-	lost, err := decodeLostKeys(s.records[lostKeysRecord])
-	if err != nil {
+	if err := s.publishLostKeys(); err != nil {
 		return err
 	}
-	s.lostKeys.Store(lost)
-
 	if err := s.loadPromises(); err != nil {
 		return err
 	}
@@ -249,13 +253,20 @@ func (s *Store) lockDir() error {
 	}
 
 	lock, err := pebble.LockDirectory(s.opts.Dir, s.opts.FS)
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || isDiskFull(err) {
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || isDiskFull(err) ||
+		isIOError(err) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOLCK) ||
+		errors.As(err, new(*fs.PathError)) {
 		return wrap("locking the directory", err)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %s is open in another process or in this one: %w", ErrLocked, s.opts.Dir, err)
 	}
 	s.dir = lock
+
+	if fsys, ok := s.opts.FS.(volatileFS); ok && fsys.isInMemory(s.opts.Dir) {
+		s.isInMemory = true
+		s.log.Warn("the data directory is in memory (tmpfs or ramfs), so a reboot erases it", "dir", s.opts.Dir)
+	}
 
 	if _, isOSFS := s.opts.FS.(privateFS); isOSFS {
 		if err := makePrivate(s.opts.Dir); err != nil {
@@ -324,7 +335,8 @@ func (s *Store) openEngine() error {
 	}
 
 	err = s.openWithPlaceholders()
-	if errors.Is(err, ErrCorrupt) && isLogReplayError(err) {
+	isDamage := errors.Is(err, ErrCorrupt) || isIOError(err) && s.hasReplicas()
+	if isDamage && isLogReplayError(err) {
 		// The damage is beyond the recorded position. Pebble has not modified any file yet.
 		if err = s.setLogsAside(check, "a log file is damaged"); err == nil {
 			err = s.openOnce()
@@ -345,13 +357,12 @@ func (s *Store) openEngine() error {
 // Pebble's own errors do not name the file. A damaged OPTIONS file loses no data, so the error is
 // not [ErrCorrupt].
 func (s *Store) checkOptionsFile(path string) error {
-	f, err := s.opts.FS.Open(path)
-	if err != nil {
-		return wrap("reading the engine's options", err)
+	text, err := readFile(s.readFS(), path)
+	if errors.Is(err, errUnreadable) {
+		s.log.Error("the engine's options cannot be read; the file holds no data, and is written again", "err", err)
+		return wrap("removing the engine's options", s.opts.FS.Remove(path))
 	}
-
-	text, err := io.ReadAll(f)
-	if err := errors.Join(err, f.Close()); err != nil {
+	if err != nil {
 		return wrap("reading the engine's options", err)
 	}
 
@@ -384,11 +395,16 @@ func (s *Store) openOnce() error {
 	o.EnsureDefaults()
 	s.tables = o.MakeReaderOptions()
 
+	// If pebble.Open fails, it releases its caches without waiting for the compactions that it has
+	// started, which then panic.
+	s.compactions.suspend()
 	db, err := pebble.Open(s.opts.Dir, o)
 	if err != nil {
+		s.compactions.Unregister()
 		return s.classifyOpenError(err)
 	}
 
+	s.compactions.resume()
 	s.db, s.blocks = db, o.Cache
 	s.newTables = o.MakeWriterOptions(0, db.TableFormat())
 	return nil
@@ -460,7 +476,7 @@ func (s *Store) stop() error {
 		// Skip this on a full disk, where the flush would block. The log contains all writes, and
 		// without the clean marker the next boot uses new actors.
 		s.listPromises()
-		if err = s.flush(); err == nil {
+		if err = s.flushBeforeClose(); err == nil {
 			s.markClean()
 		}
 	}
@@ -508,10 +524,12 @@ func (s *Store) closeEngine() error {
 var (
 	// ErrClosed means that the store is closing or closed. The operation had no effect.
 	ErrClosed = errors.New("store: closed")
-	// ErrDiskFull means that free space is below the floor, that a write hit a full disk, or that
-	// level 0 is full and cannot be compacted. The operation had no effect. Reads still work, and
-	// writes resume when space is available.
+	// ErrDiskFull means that free space is below the floor, or that a write hit a full disk. The
+	// operation had no effect. Reads still work, and writes resume when space is available.
 	ErrDiskFull = errors.New("store: disk full")
+	// ErrStalled means that level 0 is full and cannot be compacted. A write can return it wherever
+	// it can return ErrDiskFull, and then had no effect. Writes resume when compactions do.
+	ErrStalled = errors.New("store: writes are suspended while a table is damaged or compactions fail")
 	// ErrHintsFull means that a hint would exceed a size limit in [Options]. The operation had no
 	// effect. Space is freed as hints are delivered and deleted.
 	ErrHintsFull = errors.New("store: no room left for hints")
@@ -628,6 +646,7 @@ func (s *Store) newGuardedFS(fs vfs.FS) *guardedFS {
 		fatal:     s.fatal,
 		space:     s.space,
 		pacer:     s.pacer,
+		errs:      &s.diskErrors,
 		positions: s.positions,
 		serving:   &s.serving,
 	}
@@ -650,12 +669,15 @@ func (s *Store) events(compactions *scheduler) *pebble.EventListener {
 			s.level0.notify()
 		},
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
-			s.counts.corruptions.Add(1)
+			if !isIOError(i.Details) { // a read error is counted only if it lasts
+				s.counts.corruptions.Add(1)
+			}
 			s.losses.queueInspection(i.Path, time.Now())
 		},
 		DiskSlow:   s.onSlowDisk,
 		FlushBegin: s.pacer.flushBegins,
 		FlushEnd: func(i pebble.FlushInfo) {
+			s.recordFlush(i.Err)
 			s.pacer.flushEnds(i)
 			s.level0.notify()
 		},
@@ -685,17 +707,20 @@ func (s *Store) onBackgroundError(err error) {
 		return
 	}
 
-	if pebble.ExtractDataCorruptionInfo(err) != nil {
-		// Do not log errors about a damaged table here, because it is logged once when it is
-		// inspected. If Pebble cannot open the table, it retries loading the table's statistics in
-		// a tight loop, which would starve the repair, so sleep between its attempts. Sleeping is
-		// safe because that job holds no lock during this call, unlike a compaction.
-		if isTableStatsError(err) {
-			time.Sleep(tableStatsRetryDelay)
-		}
-		return
+	// If Pebble cannot open a table, it retries loading the table's statistics in a tight loop,
+	// which would starve the repair, so sleep between its attempts. Sleeping is safe because that
+	// job holds no lock during this call, unlike a compaction.
+	if isTableStatsError(err) {
+		time.Sleep(tableStatsRetryDelay)
 	}
-	s.log.Error("background flush or compaction failed", "err", err.Error()) // err.Error omits the stack trace
+	if pebble.ExtractDataCorruptionInfo(err) != nil {
+		return // a damaged table is logged once, when it is inspected
+	}
+
+	s.diskErrors.record(err)
+	if s.diskErrors.shouldLog(err) {
+		s.log.Error("background flush or compaction failed", "err", err.Error()) // err.Error omits the stack trace
+	}
 }
 
 // engineLogger adapts the store's logger for Pebble. Pebble's informational messages are logged at

@@ -251,6 +251,9 @@ func (s *Store) update(r *row, op object.OpID, fn UpdateFunc) (object.WriteResul
 
 // planUpdate computes the result of an update of a locked row, without writing it.
 func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
+	if r.old.size == 0 && !r.isHint() && s.rereadable.Load().covers(r.ref, true) {
+		return object.WriteResult{}, errLostKey // see reread.go
+	}
 	if d, known := s.findRetry(r, op); known {
 		s.counts.retries.Add(1)
 		return s.unchangedResult(r, d), nil

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"starling/antientropy"
@@ -21,6 +22,9 @@ import (
 )
 
 var healBackoff = backoff.Exponential{First: time.Second, Max: 30 * time.Second}
+
+// rereadBackoff spaces the attempts to read keys that were lost to read errors.
+var rereadBackoff = backoff.Exponential{First: time.Second, Max: 10 * time.Second}
 
 const (
 	// salvageTimeout bounds one request to another replica, which may have to search damaged
@@ -87,7 +91,8 @@ func (l LostData) Partitions() []uint32 {
 
 // Run repairs corruption as the store reports it, until ctx is done.
 func (h *Healer) Run(ctx context.Context) error {
-	var retry <-chan time.Time
+	var retry, reread <-chan time.Time
+	rereads := 0
 	failures := 0
 	lastFailure := ""
 	logged := map[object.Ref]bool{}
@@ -102,9 +107,22 @@ func (h *Healer) Run(ctx context.Context) error {
 			}
 		}
 
+		if !h.opts.Replica.HasRereadableKeys() {
+			reread, rereads = nil, 0
+		} else if reread == nil {
+			rereads++
+			reread = time.After(rereadBackoff.Delay(rereads))
+		}
+
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-reread:
+			reread = nil
+			if err := h.rereadLostKeys(ctx); err != nil {
+				h.opts.Logger.Debug("lost keys are still unreadable", "err", err)
+			}
+			continue
 		case <-h.opts.Damage:
 		case <-h.inherited:
 		case <-retry:
@@ -127,6 +145,13 @@ func (h *Healer) Run(ctx context.Context) error {
 		retry = time.After(healBackoff.Delay(failures))
 		lastFailure = failure.Error()
 	}
+}
+
+// rereadLostKeys restores the lost keys that the disk can read again.
+func (h *Healer) rereadLostKeys(ctx context.Context) error {
+	h.repairing.Lock()
+	defer h.repairing.Unlock()
+	return h.opts.Replica.RereadLostKeys(ctx, h.opts.Replica.IsDropped)
 }
 
 // damagedPartition is the state of one partition during a repair.
@@ -512,10 +537,18 @@ func (page namesPage) after(after object.Ref) namesPage {
 	return page
 }
 
-func (h *Healer) handleLostKeys(_ context.Context, accept bool) ([]uint32, error) {
+func (h *Healer) handleLostKeys(ctx context.Context, accept bool) ([]uint32, error) {
 	if !accept {
 		return h.LostKeys().Partitions(), nil
 	}
+
+	// Accepting the loss deletes the kept tables, which may have become readable just now.
+	err := h.rereadLostKeys(ctx)
+	isUnfinished := ctx.Err() != nil || errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrStalled)
+	if err != nil && isUnfinished && !errors.Is(err, syscall.EIO) {
+		return nil, fmt.Errorf("restoring lost keys that may be readable again: %w", err)
+	}
+
 	h.repairing.Lock()
 	defer h.repairing.Unlock()
 	partitions := h.LostKeys().Partitions()

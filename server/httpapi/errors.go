@@ -216,6 +216,14 @@ var errorTable = []errorMapping{
 		false,
 	},
 	{
+		store.ErrStalled,
+		&kindNotReady,
+		"A replica accepts no writes while one of its tables is damaged or its compactions fail; " +
+			"see that node's log for details. Try again.",
+		false,
+		false,
+	},
+	{
 		store.ErrHintsFull,
 		&kindHintsFull,
 		"A replica is down, and its fallbacks have no space left for hints. Try again when it is back, " +

@@ -91,7 +91,7 @@ func wrongArity(name string) *errorReply {
 // notApplied are the errors after which a write is known to have had no effect.
 var notApplied = []error{
 	store.ErrDiskFull, store.ErrHintsFull, store.ErrCorrupt, store.ErrClosed, replica.ErrGone, replica.ErrStaleRing,
-	rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable,
+	store.ErrStalled, rpc.ErrNotReady, rpc.ErrOverloaded, rpc.ErrUnreachable,
 	coordinator.ErrTooFewOwners, coordinator.ErrContended, coordinator.ErrInDoubt,
 }
 

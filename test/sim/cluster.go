@@ -69,6 +69,8 @@ type Cluster struct {
 type machine struct {
 	clock    atomic.Int64 // offset of the wall clock, in nanoseconds
 	slowDisk atomic.Int64 // number of active slow-disk faults
+	// unreadable, if not nil, makes every read of a table fail that would return these bytes.
+	unreadable atomic.Pointer[[]byte]
 }
 
 // member is one run of a node, from its start until it stops or crashes.

@@ -21,12 +21,12 @@ import (
 // dataDir is where a node keeps its store on its disk.
 const dataDir = "/data"
 
-// rewriteFiles calls change for every file of a stopped node that has the suffix, and writes back
-// the result. A nil result removes the file.
-func (r *run) rewriteFiles(disk *vfs.MemFS, suffix string, change func(content []byte) []byte) {
+// rewriteFiles calls change for every file of a stopped node whose name contains part, and writes
+// back the result. A nil result removes the file.
+func (r *run) rewriteFiles(disk *vfs.MemFS, part string, change func(content []byte) []byte) {
 	names, err := disk.List(dataDir)
 	for _, name := range slices.Sorted(slices.Values(names)) {
-		if strings.HasSuffix(name, suffix) {
+		if strings.Contains(name, part) {
 			err = errors.Join(err, changeFile(disk, disk.PathJoin(dataDir, name), change))
 		}
 	}
@@ -64,7 +64,8 @@ func changeFile(disk *vfs.MemFS, path string, change func([]byte) []byte) error 
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// loseLog cuts a node's power, and removes or truncates its logs before it starts again.
+// loseLog cuts a node's power, and removes or truncates its logs before it starts again. The fault
+// BadSector instead makes a part of the logs, or of another kind of file, unreadable.
 func (r *run) loseLog(i int, f scenario.Fault) {
 	// A node need not detect the loss of what it synced in its last seconds. So it is first cut
 	// off, and acknowledges nothing to a quorum, until it has had time to record its positions.
@@ -79,11 +80,28 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 
 	disk := r.powerOff(i)
 	r.applyLinkEffects(isolated, -1)
-	r.rewriteFiles(disk, ".log", func(content []byte) []byte {
+
+	files := ".log"
+	if f.Kind == fault.BadSector && rand.N(2) == 0 {
+		others := []string{"MANIFEST-", "mirror-", "OPTIONS-", "POSITIONS-0", "POSITIONS-1", "RECORDS-0", "RECORDS-1"}
+		files = others[rand.N(len(others))]
+	}
+
+	r.rewriteFiles(disk, files, func(content []byte) []byte {
 		if f.Kind == fault.LoseLog {
 			return nil
 		}
-		return append([]byte{}, content[:rand.N(1+len(content)>>rand.N(6))]...)
+
+		at := rand.N(1 + len(content)>>rand.N(6))
+		if f.Kind == fault.CutLog {
+			return append([]byte{}, content[:at]...)
+		}
+
+		// Reads are aligned, so none of them returns only a part of an aligned mark.
+		if at -= at % len(badSector); at+len(badSector) <= len(content) {
+			copy(content[at:], badSector)
+		}
+		return content
 	})
 
 	time.Sleep(f.For)
@@ -128,6 +146,24 @@ func (r *run) corruptKey(i int) {
 		return content
 	})
 	r.restart(i, disk)
+}
+
+// failReads makes one key of corruptibleKeys unreadable on a node's disk until the fault ends, and
+// reads that key meanwhile. The key is the same on all nodes, so there may be no good copy.
+func (r *run) failReads(i int, f scenario.Fault) {
+	m := r.member(i)
+	r.stop(i) // writes its tables, and empties its cache
+
+	part := corruptibleValue(1)[512:544]
+	m.unreadable.Store(&part)
+	defer m.unreadable.Store(nil)
+
+	r.restart(i, m.disk)
+	r.faultStates[i].withoutLock(func() {
+		for end := r.now() + f.For; r.now() < end; time.Sleep(min(time.Second, end-r.now())) {
+			r.request(i, "GET", corruptibleKeys(1)[1]+"?consistency=all&sloppy=false", "")
+		}
+	})
 }
 
 // checkCorruptKeysRepaired returns nil once every owner can read every key of corruptibleKeys.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"math/rand/v2"
 	"strings"
@@ -17,8 +18,12 @@ const (
 	slowSyncTime = 300 * time.Millisecond
 )
 
-// drive wraps an in-memory disk for one run of a node. It simulates latency, a full disk and bit
-// rot.
+// badSector marks a place in a file as unreadable. Because the mark is part of the file's contents,
+// it survives crashes and renames, and lasts until it is overwritten.
+var badSector = []byte("\xffBADSECT")
+
+// drive wraps an in-memory disk for one run of a node. It simulates latency, a full disk, read
+// errors and bit rot.
 type drive struct {
 	*vfs.MemFS
 	machine *machine
@@ -83,6 +88,7 @@ type file struct {
 	drive              *drive
 	name               string
 	written, allocated int64
+	position           int64 // of the next Read
 }
 
 // Close implements [vfs.File].
@@ -128,9 +134,32 @@ func (f *file) Sync() error {
 // SyncData implements [vfs.File].
 func (f *file) SyncData() error { return f.Sync() }
 
+// isUnreadable reports whether a read that would return b fails instead.
+func (f *file) isUnreadable(b []byte) bool {
+	part := f.drive.machine.unreadable.Load()
+	return bytes.Contains(b, badSector) || part != nil && strings.HasSuffix(f.name, ".sst") && bytes.Contains(b, *part)
+}
+
+// Read implements [vfs.File]. A failed read does not advance the position.
+func (f *file) Read(p []byte) (int, error) {
+	n, err := f.File.ReadAt(p, f.position)
+	if f.isUnreadable(p[:n]) {
+		return 0, syscall.EIO
+	}
+	if n == 0 {
+		return 0, err
+	}
+
+	f.position += int64(n)
+	return n, nil
+}
+
 // ReadAt implements [vfs.File].
 func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 	n, err := f.File.ReadAt(p, offset)
+	if f.isUnreadable(p[:n]) {
+		return 0, syscall.EIO
+	}
 	if n == 0 || !strings.HasSuffix(f.name, ".sst") || f.drive.readsUntilFlip.Add(-1) != 0 {
 		return n, err
 	}

@@ -129,21 +129,23 @@ var onlineFaults = map[fault.Kind]faultFunc{
 // exclusiveFaults are the faults that need exclusive control of the node. They run with the node's
 // lifecycleMu held.
 var exclusiveFaults = map[fault.Kind]faultFunc{
-	fault.Join:     func(r *run, i int, _ scenario.Fault) { r.restartWithPowerLoss(i, r.member(i).disk) },
-	fault.Full:     (*run).fillDisk,
-	fault.Leave:    func(r *run, i int, _ scenario.Fault) { r.leave(i) },
-	fault.Move:     func(r *run, i int, f scenario.Fault) { r.move(i, f.For) },
-	fault.Crash:    (*run).crashAndStart,
-	fault.Restart:  (*run).stopAndStart,
-	fault.Flip:     (*run).flipBit,
-	fault.Rot:      func(r *run, i int, _ scenario.Fault) { r.corruptKey(i) },
-	fault.LoseLog:  (*run).loseLog,
-	fault.CutLog:   (*run).loseLog,
-	fault.Restore:  func(r *run, i int, f scenario.Fault) { r.restore(i, f.For) },
-	fault.Rollback: func(r *run, i int, f scenario.Fault) { r.rollBack(i, f.For) },
-	fault.Wipe:     (*run).loseDisk,
-	fault.Replace:  (*run).loseDisk,
-	fault.Remove:   (*run).loseDisk,
+	fault.Join:      func(r *run, i int, _ scenario.Fault) { r.restartWithPowerLoss(i, r.member(i).disk) },
+	fault.Full:      (*run).fillDisk,
+	fault.Leave:     func(r *run, i int, _ scenario.Fault) { r.leave(i) },
+	fault.Move:      func(r *run, i int, f scenario.Fault) { r.move(i, f.For) },
+	fault.Crash:     (*run).crashAndStart,
+	fault.Restart:   (*run).stopAndStart,
+	fault.Flip:      (*run).flipBit,
+	fault.Rot:       func(r *run, i int, _ scenario.Fault) { r.corruptKey(i) },
+	fault.LoseLog:   (*run).loseLog,
+	fault.CutLog:    (*run).loseLog,
+	fault.BadReads:  (*run).failReads,
+	fault.BadSector: (*run).loseLog,
+	fault.Restore:   func(r *run, i int, f scenario.Fault) { r.restore(i, f.For) },
+	fault.Rollback:  func(r *run, i int, f scenario.Fault) { r.rollBack(i, f.For) },
+	fault.Wipe:      (*run).loseDisk,
+	fault.Replace:   (*run).loseDisk,
+	fault.Remove:    (*run).loseDisk,
 }
 
 func TestEveryFaultIsImplemented(t *testing.T) {

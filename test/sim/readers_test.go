@@ -155,6 +155,7 @@ const maxExpiryDelay = 10 * time.Second
 var incidentEffects = map[fault.Kind]oracle.Effect{
 	fault.Leave: oracle.Departure, fault.Flip: oracle.Damage, fault.Rot: oracle.Rebuild,
 	fault.LoseLog: oracle.Loss, fault.CutLog: oracle.Loss, fault.Rollback: oracle.Loss,
+	fault.BadReads: oracle.Rebuild, fault.BadSector: oracle.Loss,
 	fault.Wipe: oracle.Loss, fault.Replace: oracle.Loss, fault.Remove: oracle.Loss,
 }
 

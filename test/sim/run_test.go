@@ -152,7 +152,7 @@ func (r *run) startSite(t *testing.T, s scenario.Scenario, beside *Cluster) {
 
 	r.Cluster = New(t, o)
 	r.declareBuckets(s)
-	if s.Count(fault.Rot) > 0 {
+	if s.Count(fault.Rot, fault.BadReads) > 0 {
 		r.putCorruptibleKeys(s.Nodes)
 	}
 }
@@ -221,7 +221,7 @@ func (r *run) runScenario(s scenario.Scenario) {
 	r.startFaults(&all)
 	all.Wait()
 	r.awaitLastWrites()
-	if s.Count(fault.Rot) > 0 {
+	if s.Count(fault.Rot, fault.BadReads) > 0 {
 		r.eventually("every damaged key is repaired", r.checkCorruptKeysRepaired)
 	}
 

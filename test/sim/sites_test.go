@@ -224,7 +224,7 @@ func (r *run) postToLinks(action string, buckets []string) {
 // that a link has missed.
 func (r *run) awaitSites() bool {
 	for _, site := range r.sites() {
-		if site.s.Count(fault.Rot) > 0 {
+		if site.s.Count(fault.Rot, fault.BadReads) > 0 {
 			site.eventually("every damaged key is repaired", site.checkCorruptKeysRepaired)
 		}
 	}

@@ -68,6 +68,11 @@ var (
 
 	Move = declare("move", "the running nodes lose their addresses, and get others at the end", Spec{Nodes: anyNodes})
 
+	BadReads = declare("badreads", "the nodes restart, and their disks fail to read the same key until the end",
+		Spec{Nodes: anyNodes, Loses: Memory})
+	BadSector = declare("badsector", "the node loses power, and a sector of one of its files stays unreadable",
+		Spec{Nodes: oneNode, Loses: Disk})
+
 	Descriptors = declare("descriptors", "the process cannot open another file or connection", Spec{Nodes: oneNode})
 )
 

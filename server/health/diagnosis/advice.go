@@ -115,7 +115,20 @@ func (j *evaluation) checkUnsafeSettings() (named []string) {
 		}
 	}
 
-	if len(named) > 0 {
+	var inMemory []string
+	for _, n := range j.reporters {
+		if n.report.InMemory {
+			inMemory = append(inMemory, n.Name)
+		}
+	}
+
+	if len(inMemory) > 0 {
+		facts = append(facts, "data_dir is in memory (tmpfs or ramfs) at "+words.List(inMemory))
+		impacts = append(impacts, "A reboot erases a data directory that is in memory.")
+		fixes = append(fixes, "data_dir to a directory on a disk")
+	}
+
+	if len(facts) > 0 {
 		j.addFinding(unsafeSettings, "", "Not for production: %s.", strings.Join(facts, "; ")).
 			withImpact(impacts...).
 			withStep(fmt.Sprintf("Unless that is intended, set %s.", words.List(fixes)), "")

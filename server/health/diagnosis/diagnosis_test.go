@@ -92,6 +92,7 @@ func (w *world) start(i int, boot uint64) {
 			DiskUsed:        10 << 30,
 			DiskFree:        50 << 30,
 			DiskTotal:       64 << 30,
+			DiskNeeded:      320 << 20,
 			DiskFloor:       256 << 20,
 			Descriptors:     8300,
 			Connections:     8192,
@@ -371,6 +372,18 @@ var situations = []struct {
 	}},
 	{"stalls", time.Minute, "WriteStalls n3", func(_ *world, n *machine) { n.Total.Stalled += time.Second }},
 	{"damaged", soon, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions, n.Damaged = 1, 2 }},
+	{"dead disk", soon, "CorruptionDetected n3", func(_ *world, n *machine) {
+		n.Total.Corruptions = 1
+		n.DiskError = "open /data/000007.sst: input/output error"
+	}},
+	{"damage not inspected", soon, "CorruptionDetected n3", func(_ *world, n *machine) {
+		n.Total.Corruptions, n.Unrepaired = 1, true
+	}},
+	{"full above the floor", soon, "DiskFull n3", func(_ *world, n *machine) {
+		n.DiskFull, n.DiskFree = true, 300<<20
+	}},
+	{"over quota", soon, "DiskFull n3", func(_ *world, n *machine) { n.DiskFull = true }},
+	{"data on tmpfs", time.Minute, "UnsafeSettings", func(_ *world, n *machine) { n.InMemory = true }},
 	{"healing", soon, "CorruptionDetected n3", func(w *world, n *machine) {
 		n.Total.Corruptions = 1
 		w.edit(3, loseLog)

@@ -216,8 +216,13 @@ func (j *evaluation) checkDisk(n *node, r *Report) {
 	needed := max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))
 	switch {
 	case r.DiskFull:
-		j.addFinding(diskFull, n.Name, "The disk of %s is full: its free space, %s, is below the floor of %s.",
-			n.Name, words.Bytes(max(r.DiskFree, 0)), words.Bytes(r.DiskFloor)).
+		free := words.Bytes(max(r.DiskFree, 0))
+		cause := fmt.Sprintf("it has %s free, and needs %s to resume writes", free, words.Bytes(r.DiskNeeded))
+		if r.DiskFree >= r.DiskNeeded {
+			cause = fmt.Sprintf("writes fail although it has %s free, so check its quotas and inodes", free)
+		}
+
+		j.addFinding(diskFull, n.Name, "The disk of %s is full: %s.", n.Name, cause).
 			withImpact(
 				"It rejects new values.",
 				j.unlessCritical("Quorum writes continue on the other nodes."),
@@ -295,6 +300,12 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 			n.Name, words.Count(n.pending, "partition")).
 			withImpact(j.unlessCritical("Reads and writes continue."),
 				"Until it is done, it does not count towards read quorums.")
+	case r.DiskError != "":
+		f = j.addFinding(corruptionDetected, n.Name, "The disk of %s has returned an error: %s.", n.Name, r.DiskError).
+			withImpact("While such errors last, requests that need its replicas may fail.")
+	case r.Unrepaired:
+		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and has not repaired it yet.",
+			n.Name).withImpact("It may be unable to read some keys.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
 		outcome := "has repaired the damaged files"
 		impact := "Clients are not affected now, but a disk that has damaged data once may do so again."
@@ -337,6 +348,7 @@ func (j *evaluation) reportLostKeys(n *node, r *Report) {
 		n.Name, words.List(losses)).
 		withImpact("Reads of these keys fail, or return an older value if one is left. All other keys are served.",
 			names).
+		withStep("If its log shows input/output errors, fix the disk first. Keys that become readable return.", "").
 		withStep("Accept the loss, and then write the keys again or restore them from a backup:",
 			"starling cluster accept-loss")
 }

@@ -27,6 +27,14 @@ type Sample struct {
 	// Sizes are in bytes. DiskFree and DiskTotal are -1 if unknown.
 	DiskUsed, DiskFree, DiskTotal, DiskFloor int64
 	DiskFull                                 bool
+	// DiskNeeded is the free space at which a node with a full disk accepts new values again.
+	DiskNeeded int64
+	// InMemory is true if a reboot erases the data directory.
+	InMemory bool
+	// DiskError is a recent error of the file system that no repair has followed.
+	DiskError string
+	// Unrepaired is true while any damage awaits its inspection or its repair.
+	Unrepaired bool
 	// Damaged is the number of partitions that lost rows and have not been repaired yet.
 	Damaged int
 	// LostKeys counts the damaged keys that no replica could restore, and UnknownKeyPartitions the

@@ -143,6 +143,10 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(67, &s.UnsettledBucket)
 	rpc.Count(c, 68, &s.RecordBytes, maxCount)
 	rpc.Count(c, 69, &s.RecordLimitBytes, maxCount)
+	rpc.Count(c, 80, &s.DiskNeeded, maxCount)
+	c.Flag(81, &s.InMemory)
+	c.Short(82, &s.DiskError)
+	c.Flag(83, &s.Unrepaired)
 }
 
 func codeRefusal(c *rpc.Codec, r *diagnosis.Refusal) {

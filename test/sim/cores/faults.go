@@ -71,7 +71,7 @@ func (n *node) applyFault(f scenario.Fault) {
 		addTemporarily(w, &n.full, 1, f.For)
 	case fault.Leave:
 		n.advance(n.id, state.Leaving)
-	case fault.Flip, fault.LoseLog, fault.CutLog:
+	case fault.Flip, fault.LoseLog, fault.CutLog, fault.BadSector:
 		for p := range partitions {
 			if n.owns(p) && w.oneIn(2) {
 				n.clearInSync(p)
@@ -88,7 +88,7 @@ func (n *node) applyFault(f scenario.Fault) {
 			successor := w.install(n.number)
 			member.admit(successor, must(member.cluster.With(successor.newRecord()).Replace(n.id, successor.id)))
 		})
-	case fault.Starve, fault.Rot, fault.Restore, fault.Rollback, fault.Drop, fault.Move:
+	case fault.Starve, fault.Rot, fault.Restore, fault.Rollback, fault.Drop, fault.Move, fault.BadReads:
 		// These faults affect only I/O code, which this package does not simulate.
 	default:
 		panic("cores: no implementation of the fault " + f.Kind)

@@ -11,9 +11,11 @@ import (
 
 const ms = time.Millisecond
 
-// swarmKinds lists the faults that any scenario may draw from. generateMoves adds the remaining
-// one.
-var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool { return k == fault.Move })
+// swarmKinds lists the faults that any scenario may draw from. generateMoves and generateReadErrors
+// add the others.
+var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool {
+	return k == fault.Move || k == fault.BadReads || k == fault.BadSector
+})
 
 // Generate generates the scenario for a seed. It picks a few kinds of faults and uses only those,
 // because using all kinds at once would let them mask each other (Groce et al., "Swarm Testing",
@@ -79,6 +81,7 @@ func Generate(seed uint64) Scenario {
 	s.generateBulk(rng)
 	s.generateMoves(rng)
 	s.generateMerging(rng)
+	s.generateReadErrors(rng)
 	return s
 }
 
@@ -143,6 +146,32 @@ func (s *Scenario) generateMoves(rng *rand.Rand) {
 	}
 }
 
+// generateReadErrors adds a passing or a lasting read error to most of the scenarios that allow
+// it. A scenario may lose data only once, so a lasting error may take the place of a lost log.
+func (s *Scenario) generateReadErrors(rng *rand.Rand) {
+	if rng.IntN(3) == 0 {
+		return
+	}
+
+	isLogLoss := func(f Fault) bool { return f.Kind == fault.LoseLog || f.Kind == fault.CutLog }
+	if i := slices.IndexFunc(s.Faults, isLogLoss); i >= 0 && rng.IntN(2) == 0 {
+		s.Faults[i].Kind = fault.BadSector
+		return
+	}
+
+	f := s.generateFault(rng, pick(rng, fault.BadReads, fault.BadSector))
+	if f.Kind == fault.BadReads {
+		f.For += pick(rng, 0, 15*time.Second) // A node starts a repair only if the error lasts.
+	}
+
+	failing := *s
+	failing.Faults = append(slices.Clone(s.Faults), f)
+	slices.SortStableFunc(failing.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	if failing.Validate() == nil {
+		*s = failing
+	}
+}
+
 // generateLongSkew makes the wrong clock jump by weeks, in most of the scenarios that allow it.
 func (s *Scenario) generateLongSkew(rng *rand.Rand) {
 	if s.Count(fault.Ahead, fault.Behind) > 0 && s.outvotesWrongClock() && rng.IntN(3) > 0 {
@@ -173,7 +202,7 @@ func (s *Scenario) generateFault(rng *rand.Rand, kind fault.Kind) Fault {
 	if kind.Spec().Nodes.Max > n {
 		n = pick(rng, 1, 1, 2, 1+rng.IntN(len(nodes)))
 	}
-	if kind == fault.Rot {
+	if kind == fault.Rot || kind == fault.BadReads && rng.IntN(2) == 0 {
 		nodes = rng.Perm(s.Nodes)
 		n = s.Nodes
 	}

@@ -180,6 +180,8 @@ func (s Scenario) Validate() error {
 		return errors.New(`the fault move requires a line such as "networks 1", and excludes the fault wipe`)
 	case s.Count(losses...) > 1 || s.LosesDiskData() && staying < 3:
 		return fmt.Errorf("a quorum survives at most one of the faults %v, and only if three nodes remain", losses)
+	case s.Count(fault.BadReads) > 0 && s.LosesDiskData():
+		return fmt.Errorf("the fault badreads excludes the faults %v, which may destroy the only readable copy", losses)
 	case s.Count(fault.Restore) > 0 && staying < 2:
 		return errors.New("detecting an outdated data directory requires a second node")
 	case s.Count(fault.Ahead, fault.Behind) > 0 && s.Skew <= 0:

@@ -1,0 +1,233 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// A disk reports an unreadable sector as EIO, and btrfs and ZFS do the same for a checksum
+// mismatch. The store therefore treats a read that keeps failing with EIO as damage. However, a bad
+// cable causes the same error while the data is intact, so the store retries first, and keeps the
+// keys of which it has no other copy (see reread.go).
+
+const (
+	// readAttempts is how often a read is tried if it fails with EIO.
+	readAttempts = 3
+	// readRetryDelay is the pause before a file is read again. Reads of sstables do not pause,
+	// because a client may be waiting that another replica can serve.
+	readRetryDelay = 250 * time.Millisecond
+	// readErrorGrace is how long the reads of an sstable must fail before it counts as damaged.
+	readErrorGrace = 5 * time.Second
+	// discardGrace is how much longer they must fail before a repair discards hints or operation
+	// records that no other replica has supplied.
+	discardGrace = 30 * time.Second
+	// diskErrorLifetime is how long [Stats] reports an error.
+	diskErrorLifetime = 2 * time.Minute
+
+	// flushRetryDelay is the pause after a failed flush. Pebble itself retries immediately.
+	flushRetryDelay = 100 * time.Millisecond
+	// maxFlushFailures is the number of consecutive failed flushes after which Open, Close and
+	// stalled writes no longer wait for a flush.
+	maxFlushFailures = 50
+)
+
+// errAwaitingDisk postpones a repair during discardGrace.
+var errAwaitingDisk = errors.New(
+	"store: waiting for a read error to pass, because the repair may discard hints or idempotency records")
+
+// diskErrors tracks the errors that the file system has returned since the store was opened.
+type diskErrors struct {
+	reads   atomic.Uint64 // reads that failed with EIO at every attempt
+	flushes atomic.Int64  // consecutive failed flushes
+	last    atomic.Pointer[timedError]
+	// lastLogged is the background error that was logged last.
+	lastLogged atomic.Pointer[timedError]
+}
+
+type timedError struct {
+	err error
+	at  time.Time
+}
+
+// isIOError reports whether the device or the file system has failed to perform an operation.
+func isIOError(err error) bool { return errors.Is(err, syscall.EIO) }
+
+// isSystemError reports whether err comes from the operating system.
+func isSystemError(err error) bool { return errors.As(err, new(syscall.Errno)) }
+
+// record remembers err if it indicates a faulty disk. A lack of space or of file descriptors is
+// reported separately, and a file may be missing because a compaction has just deleted it.
+func (d *diskErrors) record(err error) {
+	if err == nil || !isSystemError(err) || isDiskFull(err) || errors.Is(err, fs.ErrNotExist) ||
+		errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) {
+		return
+	}
+	d.last.Store(&timedError{err, time.Now()})
+}
+
+// recent returns the last recorded error, or nil if there was none within diskErrorLifetime.
+func (d *diskErrors) recent() error {
+	if last := d.last.Load(); last != nil && time.Since(last.at) < diskErrorLifetime {
+		return last.err
+	}
+	return nil
+}
+
+// shouldLog limits the log to one background error per second.
+func (d *diskErrors) shouldLog(err error) bool {
+	last := d.lastLogged.Load()
+	isDue := last == nil || time.Since(last.at) >= time.Second
+	return isDue && d.lastLogged.CompareAndSwap(last, &timedError{err, time.Now()})
+}
+
+// retryingFS retries and records failed reads. In sstables, it reports EIO as corruption.
+type retryingFS struct {
+	vfs.FS
+	errs *diskErrors
+}
+
+// readFS returns the file system through which the store reads its files.
+func (s *Store) readFS() vfs.FS { return retryingFS{s.opts.FS, &s.diskErrors} }
+
+// Open implements vfs.FS.
+func (r retryingFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := r.FS.Open(name, opts...)
+	if err != nil {
+		r.errs.record(err)
+		return nil, err
+	}
+	return &retryingFile{f, r.errs, strings.HasSuffix(name, ".sst")}, nil
+}
+
+type retryingFile struct {
+	vfs.File
+	errs    *diskErrors
+	isTable bool
+}
+
+// Read implements vfs.File.
+func (f *retryingFile) Read(p []byte) (n int, err error) {
+	err = f.retry(func() error {
+		read, err := f.File.Read(p[n:])
+		n += read
+		return err
+	})
+	return n, err
+}
+
+// ReadAt implements vfs.File.
+func (f *retryingFile) ReadAt(p []byte, offset int64) (n int, err error) {
+	err = f.retry(func() (err error) {
+		n, err = f.File.ReadAt(p, offset)
+		return err
+	})
+	return n, err
+}
+
+func (f *retryingFile) retry(read func() error) error {
+	err := read()
+	for attempt := 1; isIOError(err) && attempt < readAttempts; attempt++ {
+		if !f.isTable {
+			time.Sleep(readRetryDelay)
+		}
+		err = read()
+	}
+
+	f.errs.record(err)
+	if isIOError(err) {
+		f.errs.reads.Add(1)
+	}
+	if f.isTable {
+		return markBadSector(err)
+	}
+	return err
+}
+
+// markBadSector marks an I/O error as corruption, so that it triggers the same repair as a checksum
+// mismatch.
+func markBadSector(err error) error {
+	if isIOError(err) && !pebble.IsCorruptionError(err) {
+		return fmt.Errorf("%w: %w", pebble.ErrCorruption, err)
+	}
+	return err
+}
+
+// zeroingReader returns zeros in place of the pages of a file that cannot be read. It must not be
+// asked for bytes beyond the end of the file.
+type zeroingReader struct {
+	file io.ReaderAt
+	errs *diskErrors
+}
+
+// ReadAt implements io.ReaderAt.
+func (r zeroingReader) ReadAt(p []byte, offset int64) (int, error) {
+	if n, err := r.file.ReadAt(p, offset); !isIOError(err) {
+		return n, err
+	}
+
+	for start := 0; start < len(p); start += pageBytes {
+		page := p[start:min(start+pageBytes, len(p))]
+		n, err := r.file.ReadAt(page, offset+int64(start))
+		if isIOError(err) {
+			r.errs.reads.Add(1)
+			clear(page)
+		} else if err != nil {
+			return start + n, err
+		}
+	}
+
+	return len(p), nil
+}
+
+// recordFlush counts failed flushes. Pebble retries a flush forever, and neither its Open nor a
+// stalled commit can be interrupted, so recordFlush terminates the process if one of them is
+// waiting. No write is lost, because the logs are kept until a flush succeeds.
+func (s *Store) recordFlush(err error) {
+	if !isSystemError(err) { // Pebble also reports an error for a flush that had no output.
+		s.diskErrors.flushes.Store(0)
+		return
+	}
+
+	if s.serving.Load() && isDiskFull(err) {
+		return // the store waits for space
+	}
+
+	s.diskErrors.record(err)
+	isAwaited := !s.serving.Load() || s.counts.isStalled()
+	if s.diskErrors.flushes.Add(1) >= maxFlushFailures && isAwaited {
+		s.fatal(fmt.Errorf("store: writing a table: %w", err))
+	}
+}
+
+// flushBeforeClose flushes the memtables, unless the disk becomes full or flushes keep failing.
+func (s *Store) flushBeforeClose() error {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	defer s.tasks.Wait()
+	defer cancel(nil)
+
+	s.tasks.Go(func() {
+		for polls := 1; sleep(ctx, flushRetryDelay); polls++ {
+			if s.diskErrors.flushes.Load() >= maxFlushFailures {
+				cancel(errors.Join(errors.New("tables cannot be written"), s.diskErrors.recent()))
+			} else if s.space.check() != nil && polls >= maxFlushFailures {
+				cancel(ErrDiskFull)
+			}
+		}
+	})
+
+	err := s.flushUntil(ctx)
+	if errors.Is(err, context.Canceled) {
+		return context.Cause(ctx)
+	}
+	return err
+}

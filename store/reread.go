@@ -1,0 +1,181 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"starling/store/object"
+)
+
+// If a repair loses keys after read errors, the keys may be intact in the checkpoint that the
+// repair keeps. Such keys are rereadable: they are listed in a record that is named after the
+// checkpoint, and are merged back as soon as they can be read.
+//
+// That merge must not undo a later write. Until it has happened, the store therefore neither purges
+// nor prunes a rereadable key, and does not drop its partition. It also rejects a put to such a key
+// if the key has no row, because the put could not supersede the old value.
+
+const (
+	// rereadRecordPrefix is followed by the name of a checkpoint's directory.
+	rereadRecordPrefix = lostKeysRecord + "/"
+	// maxFailedRereads limits the failed reads in one attempt at a checkpoint, because a disk may
+	// take seconds to fail a read.
+	maxFailedRereads = 4
+)
+
+var errRereadable = fmt.Errorf("%w: the partition has keys that the disk cannot read at present", ErrCorrupt)
+
+// HasRereadableKeys reports whether [Store.RereadLostKeys] might recover a key.
+func (s *Store) HasRereadableKeys() bool { return s.rereadable.Load() != nil }
+
+// CheckDroppable returns [ErrCorrupt] if [Store.RereadLostKeys] might recover a key of a partition.
+func (s *Store) CheckDroppable(partition uint32) error {
+	if slices.Contains(s.rereadable.Load().partitions(), partition) {
+		return errRereadable
+	}
+	return nil
+}
+
+// RereadLostKeys tries again to read the keys that were lost to read errors. It durably restores
+// the readable keys, except in buckets for which isDropped returns true, and removes them from
+// [Store.LostKeys]. It must not run concurrently with [Store.Repair], [Store.AddLostKeys] or
+// [Store.AcceptLostKeys].
+func (s *Store) RereadLostKeys(ctx context.Context, isDropped func(bucket string) bool) (err error) {
+	if !s.gate.enter() {
+		return ErrClosed
+	}
+	defer s.gate.leave()
+
+	records := s.lostKeyRecords()
+	for _, name := range slices.Sorted(maps.Keys(records)) {
+		if dir, ok := strings.CutPrefix(name, rereadRecordPrefix); ok {
+			err = errors.Join(err, wrap("rereading "+dir, s.rereadCheckpoint(ctx, dir, records[name], isDropped)))
+		}
+	}
+	return err
+}
+
+// rereadCheckpoint restores the keys that record lists from the checkpoint in dir. It deletes the
+// checkpoint if no key remains.
+func (s *Store) rereadCheckpoint(ctx context.Context, dir string, record []byte, isDropped func(string) bool) error {
+	lost, err := decodeLostKeys(record)
+	if err != nil {
+		return err
+	}
+
+	db, err := s.openCheckpoint(dir)
+	if err != nil {
+		return err
+	}
+
+	r := rereader{s: s, db: db, isDropped: isDropped}
+	remaining, readErr := r.restoreAll(ctx, lost)
+	readErr = errors.Join(readErr, db.Close())
+
+	encoded := remaining.encode()
+	if bytes.Equal(encoded, record) {
+		return readErr
+	}
+
+	// Saving the record syncs the log, and with it the restored rows.
+	if err := s.saveLostKeys(rereadRecordPrefix+dir, encoded); err != nil {
+		return err
+	}
+
+	s.log.Warn("restored lost keys, because the disk can read them again",
+		"keys", len(lost.named)-len(remaining.named), "partitions", len(lost.unnamed)-len(remaining.unnamed))
+	if len(encoded) > 0 {
+		return readErr
+	}
+	return s.opts.FS.RemoveAll(s.path(dir))
+}
+
+// openCheckpoint opens a checkpoint of preserveTables for reading.
+func (s *Store) openCheckpoint(dir string) (*pebble.DB, error) {
+	return pebble.Open(s.path(dir), &pebble.Options{
+		FS:                s.opts.FS,
+		ReadOnly:          true,
+		DisableTableStats: true,
+		CacheSize:         1 << 20,
+		Merger:            leafMerger,
+		Logger:            engineLogger{s},
+		// By default, Pebble terminates the process when it reads a damaged block.
+		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
+	})
+}
+
+// A rereader merges rows from a checkpoint into the store.
+type rereader struct {
+	s         *Store
+	db        *pebble.DB
+	isDropped func(bucket string) bool
+}
+
+// restoreAll returns the entries of lost that it could not restore, and the errors.
+func (r rereader) restoreAll(ctx context.Context, lost *lostKeys) (*lostKeys, error) {
+	remaining := lost.clone()
+	named, unnamed := lost.list()
+
+	// The order is random, so that keys which stay unreadable do not always use up the attempt.
+	var failures []error
+	for _, i := range rand.Perm(len(named) + len(unnamed)) {
+		if ctx.Err() != nil || len(failures) == maxFailedRereads {
+			break
+		}
+
+		var err error
+		if i < len(named) {
+			if err = r.restoreKey(named[i]); err == nil {
+				delete(remaining.named, named[i])
+			}
+		} else if err = r.restorePartition(ctx, unnamed[i-len(named)]); err == nil {
+			delete(remaining.unnamed, unnamed[i-len(named)])
+		}
+
+		if err != nil {
+			failures = append(failures, err)
+		}
+	}
+
+	return remaining, errors.Join(append(failures, ctx.Err())...)
+}
+
+func (r rereader) restoreKey(ref object.Ref) error {
+	if r.isDropped(ref.Bucket) {
+		return nil
+	}
+
+	key := appendDataKey(nil, ref)
+	value, closer, err := r.db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(r.s.mergeRow(key, bytes.Clone(value)), closer.Close())
+}
+
+func (r rereader) restorePartition(ctx context.Context, partition uint32) error {
+	start, end := partitionRange(kindData, partition)
+	it, err := r.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	if err != nil {
+		return err
+	}
+
+	return visitAll(it, func(key, value []byte) error {
+		ref, err := parseDataKey(key)
+		if err = errors.Join(err, ctx.Err()); err != nil || r.isDropped(ref.Bucket) {
+			return err
+		}
+		return r.s.mergeRow(key, bytes.Clone(value))
+	})
+}
