@@ -33,6 +33,9 @@ type Bucket struct {
 	Pending []string
 	// Usage is set by [Client.CountBuckets], if the caller may list all keys of the bucket.
 	Usage *BucketUsage
+	// PeerCluster is the ID of the cluster that the bucket is linked with, if any. Writes and
+	// deletes also reach that cluster.
+	PeerCluster string
 }
 
 // BucketUsage is the amount of data in a bucket. Each key is counted once, regardless of
@@ -80,6 +83,7 @@ type bucketDocument struct {
 	Properties  propertiesDocument `json:"properties"`
 	Pending     []string           `json:"pending,omitempty"`
 	Usage       *BucketUsage       `json:"usage,omitempty"`
+	PeerCluster string             `json:"peer_cluster,omitempty"`
 }
 
 // propertiesDocument is the JSON representation of BucketProperties. A null field selects the
@@ -112,6 +116,7 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 		Incarnation: doc.Incarnation,
 		Pending:     doc.Pending,
 		Usage:       doc.Usage,
+		PeerCluster: doc.PeerCluster,
 		Properties: BucketProperties{
 			Conflicts:     d.Conflicts,
 			Consistency:   d.Consistency,
@@ -147,6 +152,7 @@ func (b Bucket) MarshalJSON() ([]byte, error) {
 		Properties:  b.Properties.document(),
 		Pending:     b.Pending,
 		Usage:       b.Usage,
+		PeerCluster: b.PeerCluster,
 	})
 }
 

@@ -62,6 +62,9 @@ type FeedEvent struct {
 	Type FeedEventType
 	// Key, ETag and Context are set for [FeedPut] and [FeedDelete], and Value is set for [FeedPut].
 	KeyChange
+	// Expired is true for a [FeedDelete] whose key has expired. It is false if the key was deleted,
+	// or if the cluster no longer knows the cause, for example because the key has been purged.
+	Expired bool
 	// Checkpoint is set for [FeedCheckpoint].
 	Checkpoint *Checkpoint
 }
@@ -298,7 +301,7 @@ func (f *feedReader) deliver(line []byte) (_ outcome, more bool) {
 		return outcome{err: fmt.Errorf("%w: %w", errMalformedResponse, err)}, false
 	}
 
-	event := FeedEvent{Type: doc.Type}
+	event := FeedEvent{Type: doc.Type, Expired: doc.Expired}
 	switch doc.Type {
 	case FeedPut, FeedDelete:
 		var err error

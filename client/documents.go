@@ -99,6 +99,8 @@ type FeedEventDocument struct {
 	ETag string `json:"etag,omitempty"`
 	// Fence is the [Value.Fence] of a put in a linearizable bucket.
 	Fence uint64 `json:"fence,omitempty,string"`
+	// Expired is the [FeedEvent.Expired] of a delete.
+	Expired bool `json:"expired,omitempty"`
 	*Checkpoint
 	// Error is set in an event of type [FeedError].
 	Error *Problem `json:"error,omitempty"`

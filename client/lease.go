@@ -48,7 +48,7 @@ type Holder struct {
 	Owner string `json:"owner"`
 	Fence uint64 `json:"fence,string"`
 	// Expires is the expiry time of the lease, by a node's clock.
-	Expires Time `json:"expires"`
+	Expires Time `json:"expires_at"`
 }
 
 // leaseDocument is the value stored under a lease's key. ID distinguishes holders that have the

@@ -54,7 +54,8 @@ type Link struct {
 	// that it has yet to copy. It includes any difference between the sites' clocks, and grows
 	// while the link is down.
 	LagSeconds float64 `json:"lag_seconds"`
-	// LagKeys estimates the changes that the other site had yet to send when it last responded.
+	// LagKeys estimates the changes that the other site has reported, and this site has yet to
+	// merge.
 	LagKeys int64 `json:"lag_keys"`
 	// Through is a time, by the other site's clock, before which all writes that a strict quorum
 	// acknowledged there have been merged here. It is zero until the first copy is complete.
@@ -63,6 +64,22 @@ type Link struct {
 	// counts deleted and changed keys, so it can exceed TotalKeys. TotalKeys is 0 if it is unknown.
 	ComparedKeys int64 `json:"compared_keys"`
 	TotalKeys    int64 `json:"total_keys"`
+	// DifferingProperties compares the bucket with the other site's latest report. A link does not
+	// copy properties.
+	DifferingProperties []LinkProperty `json:"differing_properties,omitempty"`
+}
+
+// LinkProperty is a property of a linked bucket that differs between the sites.
+type LinkProperty struct {
+	Name string `json:"name"`
+	// Value and PeerValue are the values at this site and at the other, or "unset" for the default.
+	Value     string `json:"value"`
+	PeerValue string `json:"peer_value"`
+}
+
+// String describes the difference.
+func (p LinkProperty) String() string {
+	return p.Name + " is " + p.Value + " here and " + p.PeerValue + " at the other site"
 }
 
 // LinksDocument is the response to GET /v1/links.
@@ -94,6 +111,8 @@ type LinkVerification struct {
 	// site that has it.
 	ComparedKeys int64            `json:"compared_keys"`
 	Differences  []LinkDifference `json:"differences"`
+	// DifferingProperties is as in [Link]. Only the last call sets it.
+	DifferingProperties []LinkProperty `json:"differing_properties,omitempty"`
 }
 
 // LinkDifference is a key of which one site lacks a write or a delete that the other site has.
@@ -152,7 +171,8 @@ func (c *Client) AcceptLink(ctx context.Context, bucket, invitation string, urls
 }
 
 // PauseLink stops a bucket's link in both directions. Both sites keep the bucket's tombstones
-// while the link is paused.
+// while the link is paused. If a member of this site does not confirm that it has stopped, the
+// link stays paused, and the error names that member.
 func (c *Client) PauseLink(ctx context.Context, bucket string) (*Link, error) {
 	return changeLink[Link](ctx, c, bucket, "pause", struct{}{})
 }

@@ -151,7 +151,8 @@ var fields = []field{
 		"- unless security is off"),
 
 	bind("replicas", "3", number[int](1, 7), func(c *Config) *int { return &c.Replicas },
-		"Number of replicas of each key (N). Fixed when the cluster is created."),
+		"Number of replicas of each key (N). Fixed when the cluster is created. "+
+			"To change it, fill a new cluster through links or from a backup."),
 	bind("partitions", "1024", powerOfTwo(65536), func(c *Config) *int { return &c.Partitions },
 		"Number of partitions of the key space (Q). Fixed when the cluster is created. "+
 			"Load is balanced with at least 12 partitions per node: use 1024 for up to 85 nodes, 4096 for up to 341, "+

@@ -23,7 +23,7 @@ func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) erro
 		case <-ctx.Done():
 			return fmt.Errorf(
 				"%w: bucket %q was dropped, and the member that is purging its record is not responding: "+
-					"restart or remove that member, or use another bucket name",
+					"restart that member, remove it if it is permanently lost, or use another bucket name",
 				rpc.ErrNotReady, stored)
 		}
 	}
@@ -34,7 +34,8 @@ func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) erro
 		case <-ctx.Done():
 			return fmt.Errorf(
 				"%w: writes to bucket %q are suspended, because a member started to drop it or make it linearizable "+
-					"and has not finished: restart or remove that member, or drop the bucket again",
+					"and has not finished: restart that member, or remove it if it is permanently lost; "+
+					"drop the bucket again only if you meant to delete all its keys",
 				rpc.ErrNotReady, stored)
 		}
 	}

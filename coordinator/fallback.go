@@ -377,7 +377,7 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 	if len(receivers) < needed {
 		return fmt.Errorf(
 			"%w: cannot move a hint for %s: need %s up and not leaving, found %d; "+
-				"start or remove the members that are down",
+				"start the members that are down, or remove those that are permanently lost",
 			rpc.ErrUnreachable, c.opts.PeerName(target), words.Count(needed, "other member"), len(receivers))
 	}
 

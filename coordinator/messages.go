@@ -293,6 +293,7 @@ func codeDecision(c *rpc.Codec, d *Decision) {
 	c.Bytes(10, &d.Edited.Old, math.MaxInt)
 	rpc.Number(c, 11, &d.LastWrite, math.MaxUint64)
 	c.Bytes(12, &d.Reply, math.MaxInt)
+	c.Flag(13, &d.HasExpired)
 }
 
 func codeVoteRequest(c *rpc.Codec, q *voteRequest) {

@@ -246,6 +246,7 @@ func testDecision(lastWrite register.Ballot, reply []byte) Decision {
 			Value:      testObject,
 			Edited:     editResult().Edited,
 			LastWrite:  lastWrite,
+			HasExpired: lastWrite != 0,
 			Reply:      reply,
 		},
 	}

@@ -64,12 +64,13 @@ type voteRequest struct {
 func (c *Coordinator) getRegister(ctx context.Context, req GetRequest) (GetResult, error) {
 	d, err := c.decideVia(ctx, req.Bucket, req.Key, register.Change{}, req.via)
 	res := GetResult{
-		Object:    d.Value,
-		Fence:     d.Fence,
-		LastWrite: d.LastWrite,
-		Required:  len(d.Voters),
-		Received:  len(d.Voters),
-		sources:   d.Voters,
+		Object:     d.Value,
+		Fence:      d.Fence,
+		LastWrite:  d.LastWrite,
+		HasExpired: d.HasExpired,
+		Required:   len(d.Voters),
+		Received:   len(d.Voters),
+		sources:    d.Voters,
 	}
 
 	return res, c.metrics.recordFailure("get", err)

@@ -133,6 +133,8 @@ type GetResult struct {
 	// [register.Outcome.LastWrite].
 	Object           object.Object
 	Fence, LastWrite register.Ballot
+	// HasExpired is [register.Outcome.HasExpired]. It is set only for a linearizable key.
+	HasExpired bool
 	// Required and Received count replica responses. Hinted is how many of those received came from
 	// hints on fallbacks.
 	Required, Received, Hinted int

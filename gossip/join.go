@@ -19,6 +19,10 @@ import (
 	"starling/ring"
 )
 
+// MigrationAdvice ends an error about a setting that is fixed when the cluster is created.
+const MigrationAdvice = "to use another number, create a new cluster, and fill it through links " +
+	"(starling link add) or from a backup (starling restore)"
+
 const (
 	// defaultRPCPort is used for a join address that has no port.
 	defaultRPCPort = 4701
@@ -160,18 +164,18 @@ func (o JoinOptions) checkMap(m state.Map) error {
 	case o.Cluster != [16]byte{} && o.Cluster != s.Cluster:
 		return fmt.Errorf(
 			"%w: this data directory belongs to cluster %x, but the join address belongs to cluster %x: "+
-				"correct the join addresses or start with an empty data directory",
+				"correct the join addresses, or keep this directory and start with an empty data directory",
 			state.ErrForeignCluster, o.Cluster, s.Cluster)
 	case o.Partitions != 0 && o.Partitions != int(s.Partitions):
 		return fmt.Errorf(
 			"%w: this node is configured for %d partitions, but cluster %x was created with %d: "+
-				"configure %d or leave the setting unset",
-			state.ErrSettings, o.Partitions, s.Cluster, s.Partitions, s.Partitions)
+				"configure %d or leave the setting unset; %s",
+			state.ErrSettings, o.Partitions, s.Cluster, s.Partitions, s.Partitions, MigrationAdvice)
 	case o.Replicas != 0 && o.Replicas != int(s.Replicas):
 		return fmt.Errorf(
 			"%w: this node is configured for %d replicas, but cluster %x was created with %d: "+
-				"configure %d or leave the setting unset",
-			state.ErrSettings, o.Replicas, s.Cluster, s.Replicas, s.Replicas)
+				"configure %d or leave the setting unset; %s",
+			state.ErrSettings, o.Replicas, s.Cluster, s.Replicas, s.Replicas, MigrationAdvice)
 	}
 
 	if err := s.Validate(); err != nil {

@@ -193,7 +193,7 @@ func TestJoinRejectsIncompatibleCluster(t *testing.T) {
 			m,
 			func(o *JoinOptions) { o.Replicas = 2 },
 			state.ErrSettings,
-			"configure 3 or leave the setting unset",
+			"configure 3 or leave the setting unset; to use another number, create a new cluster",
 		},
 		{"a taken name", m, func(o *JoinOptions) { o.Name = "n1" }, state.ErrNameTaken, "choose another name"},
 		{"a removed ID", m, func(o *JoinOptions) { o.ID = nodeID(2) }, ErrRemoved, "empty data directory"},

@@ -171,6 +171,7 @@ func staleDataDirError(self state.Member, reason string) error {
 	return fmt.Errorf(
 		"%w: the cluster has newer information about %s (%v) than this directory: %s. "+
 			"The directory is an older copy, or another copy has been in use, and restarting will not help: "+
+			"use the current directory if it exists, or move this one aside and "+
 			"start the node with an empty data directory. "+
 			"See \"Copying or moving a data directory\" in docs/how-to/operations.md for how to take over the old "+
 			"member's partitions and how to recover writes that exist only in this directory",
@@ -197,6 +198,7 @@ func removedError(m state.Map, self state.Member) error {
 
 	return fmt.Errorf(
 		"%w%s: %s (%v) cannot rejoin under its old identity: to use this machine again, "+
-			"start it as a new member with an empty data directory",
+			"start it as a new member with an empty data directory; "+
+			"unless the node left on its own, keep the old directory, which may hold the only copy of some writes",
 		ErrRemoved, detail, self.Name, self.ID)
 }

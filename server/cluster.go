@@ -307,8 +307,8 @@ func (n *Node) checkSettings(s state.Settings) error {
 		if n.cfg.IsSet(c.name) && c.have != c.want {
 			return fmt.Errorf(
 				"the cluster in %s was created with %s=%d, but the configuration specifies %d: "+
-					"this setting cannot be changed, so set %s to %d or omit it",
-				n.cfg.DataDir, c.name, c.have, c.want, c.name, c.have)
+					"this setting cannot be changed, so set %s to %d or omit it; %s",
+				n.cfg.DataDir, c.name, c.have, c.want, c.name, c.have, gossip.MigrationAdvice)
 		}
 	}
 
@@ -414,7 +414,8 @@ func (n *Node) checkPeer(
 	case errors.Is(err, state.ErrForeignCluster) && slices.Contains(n.cfg.Join, addr):
 		return node, state.Map{}, fmt.Errorf(
 			"%s belongs to cluster %x, but join address %s belongs to another cluster: "+
-				"join a member of the original cluster, or use an empty data directory to join the other one (%w)",
+				"join a member of the original cluster, or keep this directory "+
+				"and use an empty data directory to join the other one (%w)",
 			n.cfg.DataDir, saved.Settings.Cluster, addr, err)
 	case err != nil:
 		n.log.Debug("peer did not respond to the startup check", "addr", addr, "err", err)
@@ -479,7 +480,7 @@ func (n *Node) adopt(m state.Map) error {
 	if have := n.store.Identity().Cluster; have != m.Settings.Cluster {
 		return fmt.Errorf(
 			"%s belongs to cluster %x, but its cluster map belongs to cluster %x: "+
-				"restore the directory or start with an empty one",
+				"restore the directory, or move it aside and start with an empty one",
 			n.cfg.DataDir, have, m.Settings.Cluster)
 	}
 

@@ -38,6 +38,7 @@ func (n *Node) newLinks() *link.Service {
 		IsVerified:     n.participating.Load,
 		Certs:          n.certs,
 		Dial:           n.machine.Dial,
+		Proxy:          n.machine.Proxy,
 		BytesPerSecond: n.cfg.LinkBytesPerSecond,
 		Pressure:       n.pressure,
 		MaxObjectBytes: n.cfg.MaxObjectBytes(),

@@ -3,7 +3,9 @@ package server
 import (
 	"context"
 	"net"
+	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"time"
 
@@ -18,6 +20,8 @@ type Machine struct {
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	Gossip gossip.Transport
 	Lookup gossip.LookupFunc
+	// Proxy selects the outbound proxy for links to other clusters. It is nil if there is none.
+	Proxy func(*http.Request) (*url.URL, error)
 	// Addresses lists the current addresses of all network interfaces, like [net.InterfaceAddrs].
 	Addresses func() ([]net.Addr, error)
 	// Source returns the local address that a connection to ip would use, or the zero address if

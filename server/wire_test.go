@@ -59,6 +59,7 @@ func TestMethods(t *testing.T) {
 		{Number: 90, Name: "time"},
 		{Number: 95, Name: "find_script"}, {Number: 96, Name: "load_script"}, {Number: 97, Name: "flush_scripts"},
 		{Number: 110, Name: "link_progress", Class: bulk},
+		{Number: 111, Name: "link_stopped", Class: bulk},
 	}
 
 	got := rpc.Endpoints()

@@ -353,7 +353,7 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 	s.counts.corruptions.Add(1)
 	s.log.Error(
 		"the manifest and its mirror are both missing or damaged: the database has been moved aside; "+
-			"delete it when this node has caught up",
+			"keep it until this node has caught up and starling status reports no lost writes",
 		"dir", dir)
 
 	if err = positions.open(fsys, s.opts.Dir, positionsName); err == nil {

@@ -255,8 +255,10 @@ backup needs. It is safe to prune while a backup is running.`,
 		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.KeepSeconds = int64(keepFor.Seconds())
-			if err := a.confirmJob(yes || r.DryRun, "backups in "+args[0]+" will be removed permanently"); err != nil {
-				return err
+			if !r.DryRun {
+				if err := a.confirm(yes, pruneEffect(args[0], r), "preview"); err != nil {
+					return err
+				}
 			}
 			return a.runJob(cmd.Context(), args[0], r)
 		},
@@ -347,14 +349,17 @@ func callBackupTarget[T any](
 	return callNode(ctx, a, call)
 }
 
-func (a *app) confirmJob(confirmed bool, question string) error {
-	switch {
-	case confirmed:
-		return nil
-	case !isTerminal(a.in) || !isTerminal(a.err):
-		return usagef("--yes is required: %s (use --dry-run to preview)", question)
+// pruneEffect describes which backups a prune removes.
+func pruneEffect(target string, r client.BackupRequest) string {
+	if r.Backup != "" {
+		return fmt.Sprintf("backup %s in %s will be removed permanently", r.Backup, target)
 	}
-	return promptConfirm(a.in, a.err, question)
+
+	owner := "this cluster"
+	if r.Cluster != "" {
+		owner = "cluster " + r.Cluster
+	}
+	return fmt.Sprintf("the backups of %s in %s that are not retained will be removed permanently", owner, target)
 }
 
 // runJob starts a backup job on the first endpoint, polls its progress through any member, and

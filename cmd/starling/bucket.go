@@ -89,7 +89,10 @@ immediately for a new, empty bucket. Disk space is freed in the background.
 
 A majority of the owners of every partition must be reachable. The command lists
 any members that are down. They apply the drop when they return, so their old keys
-do not reappear.`,
+do not reappear.
+
+A drop ends the bucket's link. The other site keeps its keys, but never receives
+the writes that have not crossed the link yet.`,
 		Example: `  starling bucket drop sessions --dry-run
   starling bucket drop sessions --yes`,
 		Args: exactArgs("BUCKET"),
@@ -102,23 +105,19 @@ do not reappear.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		name := args[0]
-		question := "all keys in the bucket " + name + " will be deleted permanently"
+		effect := a.dropEffect(ctx, name)
 
 		if dryRun {
 			b, err := a.fetchBucket(ctx, name)
 			if err != nil {
 				return err
 			}
+			a.note("Without --dry-run, %s.", effect)
 			return a.printBucket(b)
 		}
 
-		if !yes {
-			if !isTerminal(a.in) || !isTerminal(a.err) {
-				return usagef("--yes is required: %s (use --dry-run to show the bucket)", question)
-			}
-			if err := promptConfirm(a.in, a.err, question); err != nil {
-				return err
-			}
+		if err := a.confirm(yes, effect, "show the bucket"); err != nil {
+			return err
 		}
 
 		done, err := callNode(ctx, a, func(c *client.Client, ctx context.Context) (*droppedDoc, error) {
@@ -199,6 +198,7 @@ type bucketDoc struct {
 	Properties  propertiesDoc       `json:"properties"`
 	Pending     []string            `json:"pending,omitempty"`
 	Usage       *client.BucketUsage `json:"usage,omitempty"`
+	PeerCluster string              `json:"peer_cluster,omitempty"`
 }
 
 type propertiesDoc struct {
@@ -222,6 +222,7 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 		Incarnation: b.Incarnation,
 		Pending:     b.Pending,
 		Usage:       b.Usage,
+		PeerCluster: b.PeerCluster,
 		Properties: propertiesDoc{
 			Conflicts:     p.Conflicts,
 			Consistency:   p.Consistency,

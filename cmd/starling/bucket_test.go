@@ -139,7 +139,7 @@ func TestBucketUsage(t *testing.T) {
 	f.withBuckets()
 	c := newCLI(t, f.URL)
 	for _, args := range [][]string{
-		{"bucket", "drop", "sessions"}, {"bucket", "drop"}, {"bucket", "show", "a", "b"},
+		{"bucket", "drop"}, {"bucket", "show", "a", "b"},
 		{"bucket", "list"}, {"bucket", "ls", "--count", "x"},
 		{"bucket", "create", "b", "--consistency", "any"},
 		{"bucket", "create", "b", "--r", "0"}, {"bucket", "create", "b", "--ttl", "-1s"},

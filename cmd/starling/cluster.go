@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/spf13/cobra"
 
@@ -169,14 +168,10 @@ If you removed or replaced nodes, first make sure that they are stopped, and wai
 
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if !yes {
-			const question = "keys may revert to older values"
-			if !isTerminal(a.in) || !isTerminal(a.err) {
-				return usagef("--yes is required: %s", question)
-			}
-			if err := promptConfirm(a.in, a.err, question); err != nil {
-				return err
-			}
+		const effect = "in all buckets of this cluster, keys that have lost writes may revert to older values " +
+			"or disappear, and all change feeds and links start over"
+		if err := a.confirm(yes, effect, ""); err != nil {
+			return err
 		}
 
 		switch doc, err := callNode(cmd.Context(), a, (*client.Client).AcceptLoss); {
@@ -229,7 +224,8 @@ overrides them in the same way.`,
 
 		return a.changeMembership(cmd.Context(), memberChange{
 			proposal: client.Proposal{Replace: []string{dead + ":" + by}},
-			question: by + " will replace " + dead + ", which will be removed from the cluster permanently",
+			question: by + " will replace " + dead + ", which will be removed from the cluster permanently, " +
+				"and any data stored only there will be lost",
 			apply: func(c *client.Client, ctx context.Context) (*client.Change, error) {
 				return c.Replace(ctx, dead, by, force)
 			},
@@ -239,7 +235,7 @@ overrides them in the same way.`,
 	return cmd
 }
 
-// changeFlags holds the flags shared by all commands that change the membership.
+// changeFlags holds the flags that confirm or preview a change.
 type changeFlags struct{ yes, dryRun bool }
 
 func (o *changeFlags) add(cmd *cobra.Command) {
@@ -260,10 +256,8 @@ func (a *app) changeMembership(ctx context.Context, c memberChange, o *changeFla
 	if o.dryRun {
 		return a.showPlan(ctx, c.proposal)
 	}
-	if !o.yes {
-		if err := a.confirmChange(ctx, c); err != nil {
-			return err
-		}
+	if err := a.confirmChange(ctx, c, o.yes); err != nil {
+		return err
 	}
 
 	var others []string // addresses to poll once the leaving node has stopped
@@ -301,9 +295,9 @@ func addLossDetails(err error) error {
 }
 
 // confirmChange shows the plan for a change and prompts for confirmation.
-func (a *app) confirmChange(ctx context.Context, c memberChange) error {
-	if !isTerminal(a.in) || !isTerminal(a.err) {
-		return usagef("--yes is required: %s (use --dry-run to show the plan)", c.question)
+func (a *app) confirmChange(ctx context.Context, c memberChange, yes bool) error {
+	if yes || !isTerminal(a.in) || !isTerminal(a.err) {
+		return a.confirm(yes, c.question, "show the plan")
 	}
 
 	plan, err := a.fetchPlan(ctx, c.proposal)
@@ -317,21 +311,6 @@ func (a *app) confirmChange(ctx context.Context, c memberChange) error {
 		return err
 	}
 	return promptConfirm(a.in, a.err, c.question)
-}
-
-// errAborted is returned when the user declines a confirmation prompt.
-var errAborted = errors.New("aborted; nothing was changed")
-
-func promptConfirm(in io.Reader, out io.Writer, question string) error {
-	if _, err := fmt.Fprintf(out, "%s. Continue? [y/N] ", printable(question)); err != nil {
-		return err
-	}
-
-	var response string
-	if _, err := fmt.Fscanln(in, &response); err != nil || response != "y" && response != "yes" {
-		return errAborted
-	}
-	return nil
 }
 
 // printChange prints the state and plan of a membership change that has started.

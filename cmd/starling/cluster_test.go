@@ -357,7 +357,7 @@ func TestPlanFormatting(t *testing.T) {
 
 func TestConfirmRequiresTerminal(t *testing.T) {
 	a := &app{in: strings.NewReader("y\n"), err: io.Discard, env: func(string) string { return "" }}
-	if err := a.confirmChange(context.Background(), memberChange{question: "q"}); exitCode(err) != exitUsage {
+	if err := a.confirmChange(context.Background(), memberChange{question: "q"}, false); exitCode(err) != exitUsage {
 		t.Error(err)
 	}
 }

@@ -32,7 +32,10 @@ With --prefix, the cluster deletes all keys that start with the prefix, in byte
 order. This requires the list and delete permissions on the whole prefix. If the
 command is interrupted, run it again to delete the remaining keys. Keys that are
 written while it runs may survive. To empty a whole bucket, use
-"starling bucket drop".`,
+"starling bucket drop".
+
+If the bucket is linked, the keys are also deleted at the other site. Pausing the
+link only delays that.`,
 		Example: `  starling delete carts alice
   starling delete carts alice --consistency all
   starling delete carts alice --context "$(starling get carts alice -o json | jq -r .context)"
@@ -108,32 +111,28 @@ written while it runs may survive. To empty a whole bucket, use
 // prefixFlags holds the flags of "delete --prefix".
 type prefixFlags struct {
 	prefix, after string
-	yes, dryRun   bool
-	consistency   client.Consistency
+	changeFlags
+	consistency client.Consistency
 }
 
 // deletedDoc is the JSON output of "delete --prefix".
 type deletedDoc struct {
 	Bucket   string `json:"bucket"`
-	Keys     int    `json:"keys"`
+	Keys     int    `json:"count"`
 	DryRun   bool   `json:"dry_run"`
 	Complete bool   `json:"complete"`
 	// First holds the first keys that a dry run found.
-	First []string `json:"first_keys,omitempty"`
+	First []listedDoc `json:"keys,omitempty"`
 }
 
 func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) error {
-	question := fmt.Sprintf("all keys in bucket %s that start with %q will be deleted", bucket, f.prefix)
-	switch {
-	case f.prefix == "": // most likely an unset shell variable
-		return usagef("--prefix is empty: to delete all keys, use starling bucket drop")
-	case f.yes || f.dryRun:
-	case !isTerminal(a.in) || !isTerminal(a.err):
-		return usagef("--yes is required: %s (use --dry-run to count them)", question)
-	default:
-		if err := promptConfirm(a.in, a.err, question); err != nil {
-			return err
-		}
+	if f.prefix == "" { // most likely an unset shell variable
+		return usagef("--prefix is empty: only if you mean to delete all keys, use starling bucket drop")
+	}
+
+	effect := fmt.Sprintf("all keys in bucket %s that start with %q will be deleted", bucket, f.prefix)
+	if err := a.confirmWrites(ctx, f.changeFlags, effect, bucket); err != nil {
+		return err
 	}
 
 	c, batch, err := a.dialBulk(f.consistency)
@@ -158,16 +157,21 @@ func (a *app) deletePrefix(ctx context.Context, bucket string, f *prefixFlags) e
 			words.ShellQuote(done.Next))
 	}
 
+	var first []listedDoc
+	for _, key := range done.First {
+		first = append(first, newListedDoc(&client.Key{Name: key}))
+	}
+
 	return errors.Join(err, a.printDeleted(deletedDoc{
 		Bucket:   bucket,
 		Keys:     done.Count,
 		DryRun:   f.dryRun,
 		Complete: err == nil,
-		First:    done.First,
-	}))
+		First:    first,
+	}, done.First))
 }
 
-func (a *app) printDeleted(d deletedDoc) error {
+func (a *app) printDeleted(d deletedDoc, firstKeys []string) error {
 	switch keys := words.Count(d.Keys, "key"); {
 	case a.output == outputJSON:
 		return a.printJSON(d)
@@ -176,7 +180,7 @@ func (a *app) printDeleted(d deletedDoc) error {
 	case !d.Complete:
 		return a.printLine(amber, "stopped after deleting at least %s", keys)
 	case d.DryRun:
-		for _, key := range d.First {
+		for _, key := range firstKeys {
 			if err := a.printLine(plain, "%s", printable(key)); err != nil {
 				return err
 			}

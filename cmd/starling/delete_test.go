@@ -65,7 +65,7 @@ func TestDeletePrefix(t *testing.T) {
 	n.putStatus = func(key string) int { return map[string]int{"k1050": http.StatusInsufficientStorage}[key] }
 	c.run("delete", "b", "--prefix", "k", "--yes").want(t, exitFailed, "at least 1050 keys", "--after k1049")
 	n.putStatus = nil
-	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, exitDone, `"keys": 50,`, `"complete": true`)
+	c.run("delete", "b", "--prefix", "k", "--yes", "--json").want(t, exitDone, `"count": 50,`, `"complete": true`)
 	if got := fmt.Sprint(n.values); got != "map[j:[stays] l:[stays]]" {
 		t.Errorf("left: %.200s", got)
 	}

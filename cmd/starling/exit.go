@@ -98,6 +98,10 @@ func exitCode(err error) int {
 func connectionHint(err error, hasCredentials bool) string {
 	switch text := err.Error(); {
 	case !errors.As(err, new(*client.Error)):
+	case errors.As(err, new(*client.Problem)) && exitCode(err) != exitDenied:
+		// The node has responded. Its text may describe a connection of its own, such as a link.
+	case strings.Contains(text, "tls: protocol version not supported"):
+		return "With --certs-dir, the command needs TLS 1.3. Enable it in the load balancer at that address."
 	case strings.Contains(text, "remote error: tls:"):
 		return "Check that this is the node's client port, 4700 by default. Port 4701 is for traffic between nodes."
 	case strings.Contains(text, ":443: "):

@@ -27,7 +27,7 @@ them. The exit code is also 5 if the reachable replicas are older than --context
 
 While owners of the key are down, a sloppy read returns what it can reach. If fewer
 than R replicas responded, standard error shows a warning, and the JSON output has
-"partial": true. With --sloppy=false, such a read fails instead.
+"partial_read": true. With --sloppy=false, such a read fails instead.
 
 In an lww bucket, --previous shows the values that lost to the current one, newest
 first. Up to three such values are kept, each for ten minutes.`,
@@ -87,7 +87,7 @@ type previousDoc struct {
 	Received    int          `json:"received"`
 	Hinted      int          `json:"hinted"` // included in Received
 	Required    int          `json:"required"`
-	Partial     bool         `json:"partial,omitempty"`
+	Partial     bool         `json:"partial_read,omitempty"`
 	Coordinator string       `json:"coordinator"`
 }
 
@@ -122,7 +122,7 @@ type valueDoc struct {
 	ETag        string            `json:"etag,omitempty"`
 	ContentType string            `json:"content_type,omitempty"`
 	Modified    string            `json:"modified,omitempty"`
-	Expires     string            `json:"expires,omitempty"`
+	Expires     string            `json:"expires_at,omitempty"`
 	Meta        map[string]string `json:"meta,omitempty"`
 	Encoding    string            `json:"encoding,omitempty"`
 	Value       *string           `json:"value,omitempty"`
@@ -130,7 +130,7 @@ type valueDoc struct {
 	Received    int               `json:"received,omitempty"`
 	Hinted      int               `json:"hinted,omitempty"` // included in Received
 	Required    int               `json:"required,omitempty"`
-	Partial     bool              `json:"partial,omitempty"`
+	Partial     bool              `json:"partial_read,omitempty"`
 	Coordinator string            `json:"coordinator,omitempty"`
 }
 
@@ -138,7 +138,7 @@ type siblingDoc struct {
 	Dot         string            `json:"dot"`
 	ContentType string            `json:"content_type"`
 	Modified    string            `json:"modified"`
-	Expires     string            `json:"expires,omitempty"`
+	Expires     string            `json:"expires_at,omitempty"`
 	Meta        map[string]string `json:"meta,omitempty"`
 	Encoding    string            `json:"encoding"`
 	Value       string            `json:"value"`

@@ -29,7 +29,7 @@ func TestGetReportsPartialRead(t *testing.T) {
 			want = 3
 		}
 
-		marks := strings.Count(stdout.String(), `"partial": true`)
+		marks := strings.Count(stdout.String(), `"partial_read": true`)
 		warnings := strings.Count(stderr.String(), "fewer than R replicas")
 		if marks != want || warnings != want {
 			t.Errorf("got %d marks and %d warnings, want %d of each", marks, warnings, want)

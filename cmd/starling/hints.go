@@ -122,7 +122,7 @@ type hintsDoc struct {
 	Hints       int64           `json:"hints"`
 	Bytes       int64           `json:"bytes"`
 	Holders     []client.Hints  `json:"holders"`
-	Unreachable []memberFailure `json:"unanswered"`
+	Unreachable []memberFailure `json:"unreachable"`
 }
 
 func (a *app) listHints(ctx context.Context) error {
@@ -182,7 +182,7 @@ func (a *app) printHints(doc *hintsDoc) error {
 type replayDoc struct {
 	Pending     int64           `json:"pending"`
 	Holders     []replayHolder  `json:"holders"`
-	Unreachable []memberFailure `json:"unanswered"`
+	Unreachable []memberFailure `json:"unreachable"`
 }
 
 type replayHolder struct {

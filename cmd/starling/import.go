@@ -49,6 +49,8 @@ got no response, that holds only if you resume within 20 minutes. The import sto
 at the first line that cannot be written; all earlier lines have then been written.
 --dry-run only checks the syntax of the lines.
 
+An import into a linked bucket also replaces the values at the other site.
+
 Use --from to import from another store:
 
   redis     FILE is a Redis or Valkey RDB file; database N goes to BUCKET-N
@@ -78,10 +80,19 @@ kind of data is converted.`,
 				o.concurrency, maxImportConcurrency)
 		}
 		if store.from != "ndjson" {
+			if sites := a.otherSites(cmd.Context()); sites != "" {
+				a.note("Warning: values that are imported into a linked bucket also reach %s.", sites)
+			}
 			return a.importStore(cmd.Context(), o, &store, store.source(args, o.concurrency))
 		}
 
 		o.bucket = args[0]
+		if !o.dryRun {
+			if b, err := a.fetchBucket(cmd.Context(), o.bucket); err == nil && b.PeerCluster != "" {
+				a.note("Warning: the import also replaces values at the other site (cluster %s).", b.PeerCluster)
+			}
+		}
+
 		if len(args) == 1 || args[1] == "-" {
 			if o.statePath != "" {
 				return usagef(

@@ -72,7 +72,8 @@ necessary, and is safe to repeat.
 
 Each site must be able to reach the other's client port. The addresses are stored with
 the link, so prefer a DNS name or a load balancer in --url. To change the addresses,
-the CAs or the credentials later, repeat both commands, with --renew in the first.`,
+the CAs or the credentials later, repeat both commands, with --renew in the first.
+The nodes use the proxy in their own HTTP_PROXY, HTTPS_PROXY and NO_PROXY.`,
 		Example: `  starling --endpoint east:4700 link add carts > invitation
   starling --endpoint west:4700 link add carts --invitation invitation
   starling link add carts --renew --url https://east.example:4700`,
@@ -296,6 +297,9 @@ func (a *app) printLinks(links ...client.Link) error {
 		if l.Inviting && l.State != client.LinkWaiting {
 			details.add(amber, "%s: the other site has not accepted the renewal yet", name)
 		}
+		for _, p := range l.DifferingProperties {
+			details.add(amber, "%s: %s", name, p)
+		}
 		if l.Error != "" {
 			details.add(amber, "%s: %s", name, l.Error)
 		}
@@ -346,7 +350,12 @@ func newLinkPauseCommand(a *app) *cobra.Command {
 		Use:   "pause BUCKET",
 		Short: "Stop a link in both directions",
 		Long: `Stop a link in both directions. Both sites keep serving the bucket, but do not purge its
-deleted keys. Nothing is lost: the link catches up when it is resumed at this site.`,
+deleted keys. Nothing is lost: the link catches up when it is resumed at this site.
+The deletes and writes that were made during the pause then cross it too.
+
+The command succeeds once every member of this site has stopped pulling. Otherwise it
+names the members that have not confirmed, and fails. The link stays paused, and it is
+safe to repeat the command.`,
 		Example: `  starling link pause carts`,
 		RunE:    a.changeLink((*client.Client).PauseLink),
 	}
@@ -395,19 +404,17 @@ command there too.
 
 This cannot be undone. Writes that have not crossed the link stay where they are, and
 the two buckets can be linked again only after one of them has been dropped. To stop a
-link for a while, use "starling link pause".`,
+link for a while, use "starling link pause".
+
+Withdrawing an invitation also counts as removing a link. To revoke an invitation and
+issue another, use "starling link add --renew" instead.`,
 		Example:    `  starling link remove carts --yes`,
 		SuggestFor: []string{"rm", "delete"},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			question := "bucket " + args[0] +
-				" will stop replicating, and can be linked again only after one site has dropped it"
-			if !yes {
-				if !isTerminal(a.in) || !isTerminal(a.err) {
-					return usagef("--yes is required: %s", question)
-				}
-				if err := promptConfirm(a.in, a.err, question); err != nil {
-					return err
-				}
+			effect := "bucket " + args[0] + " will stop replicating in both directions; both sites keep their keys, " +
+				"but this bucket can then be linked only with a new, empty bucket"
+			if err := a.confirm(yes, effect, ""); err != nil {
+				return err
 			}
 
 			doc, err := callLink(cmd.Context(), a, func(

@@ -25,7 +25,8 @@ had acknowledged when the command began. A write that is on its way is not a
 difference. The command waits for it, and lists it as "missing" if the link has passed
 it, or as "delayed" if the link has not reached it after 20 seconds.
 
-The exit code is 4 if any key differs. The command stops after about 10,000 of them.`,
+The exit code is 4 if any key differs. The command stops after about 10,000 of them.
+Properties of the bucket that differ between the sites cause only a warning.`,
 		Example: `  starling link verify carts
   starling link verify carts -o json | jq -r '.differences[].key'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -64,6 +65,7 @@ func (a *app) verifyLink(ctx context.Context, bucket string) (*client.LinkVerifi
 			return nil, err
 		}
 		sum.Cursor = step.Cursor
+		sum.DifferingProperties = step.DifferingProperties
 		sum.ComparedKeys = sum.ComparedKeys + step.ComparedKeys
 		sum.Differences = append(sum.Differences, step.Differences...)
 	}
@@ -74,6 +76,15 @@ func (a *app) verifyLink(ctx context.Context, bucket string) (*client.LinkVerifi
 func (a *app) printVerification(v *client.LinkVerification) error {
 	if a.output == outputJSON {
 		return a.printJSON(v)
+	}
+
+	for _, p := range v.DifferingProperties {
+		a.note("Warning: %s.", p)
+	}
+
+	if len(v.Differences) == 0 && len(v.DifferingProperties) > 0 {
+		return a.printLine(amber, "the keys are equal (%s), but the bucket's properties differ",
+			words.Count(v.ComparedKeys, "comparison"))
 	}
 	if len(v.Differences) == 0 {
 		return a.printLine(green, "the sites are equal (%s)", words.Count(v.ComparedKeys, "comparison"))

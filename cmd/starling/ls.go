@@ -210,7 +210,7 @@ type listedDoc struct {
 	Context     string            `json:"context,omitempty"`
 	ContentType string            `json:"content_type,omitempty"`
 	Modified    string            `json:"modified,omitempty"`
-	Expires     string            `json:"expires,omitempty"`
+	Expires     string            `json:"expires_at,omitempty"`
 	Meta        map[string]string `json:"meta,omitempty"`
 	Encoding    string            `json:"encoding,omitempty"`
 	Value       *string           `json:"value,omitempty"`

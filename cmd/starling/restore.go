@@ -26,7 +26,8 @@ original in its number of nodes, replicas and partitions.
 By default, missing keys are written and a key that has a value keeps it. If the
 backup comes from another cluster or bucket, counters, maps, sets and hashes are
 merged with it, exactly once. A deleted key stays deleted only while its tombstone
-exists, so keys that were deleted since the backup can return.
+exists, so keys that were deleted since the backup can return. In a linked bucket,
+the restore's writes and deletes also reach the other site.
 
 --users adds the backup's users after its keys. Their tokens and passwords work
 again if the backup is encrypted. Users that exist, or were removed from this
@@ -40,7 +41,8 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 		Args: targetArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			a.note("%s", restoreWarning(r))
-			if err := a.confirmJob(yes || r.DryRun, restoreQuestion(r)); err != nil {
+			flags := changeFlags{yes: yes, dryRun: r.DryRun}
+			if err := a.confirmWrites(cmd.Context(), flags, restoreQuestion(r), restoredNames(r)...); err != nil {
 				return err
 			}
 			return a.runJob(cmd.Context(), args[0], r)
@@ -67,6 +69,15 @@ If a restore is interrupted, run it again to resume. See docs/how-to/backup.md.`
 	f.BoolVar(&r.DryRun, "dry-run", false, "count the keys that would be written, without writing them")
 	f.BoolVar(&yes, "yes", false, "do not prompt for confirmation")
 	return cmd
+}
+
+// restoredNames returns the buckets that a restore writes to, or nil if it may write to any.
+func restoredNames(r client.BackupRequest) (names []string) {
+	for _, selection := range r.Buckets {
+		from, to, _ := strings.Cut(selection, "=")
+		names = append(names, cmp.Or(to, from))
+	}
+	return names
 }
 
 // restoreWarning is printed before every restore, also if --yes skips the question.

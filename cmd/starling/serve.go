@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -57,7 +58,9 @@ and the defaults, in that order of precedence. "starling config show" lists them
 			if err != nil {
 				return usageError{err}
 			}
-			return a.serve(cmd.Context(), cfg, server.Machine{Listen: socket.Listen, Dial: socket.Dial})
+
+			machine := server.Machine{Listen: socket.Listen, Dial: socket.Dial, Proxy: http.ProxyFromEnvironment}
+			return a.serve(cmd.Context(), cfg, machine)
 		},
 	}
 

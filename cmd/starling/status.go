@@ -30,7 +30,7 @@ type statusDoc struct {
 	MapHash    string           `json:"map_hash"`
 	Partitions int              `json:"partitions"`
 	Replicas   int              `json:"replicas"`
-	SeenBy     string           `json:"seen_by"`
+	SeenBy     string           `json:"node"`
 	Healthy    bool             `json:"healthy"`
 	At         client.Time      `json:"at"`
 	Findings   []client.Finding `json:"findings"`

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"starling/client"
@@ -328,8 +329,9 @@ func (a *app) awaitRemoval(ctx context.Context, id string, others []string, inte
 	w := newWatch()
 	failedPolls := 0
 	reportedDown := false
+	var reportedOthers []string
 	for {
-		m, err := fetchMember(ctx, c, id)
+		m, othersDown, err := fetchMember(ctx, c, id)
 		switch {
 		case ctx.Err() != nil:
 		case err != nil:
@@ -349,6 +351,12 @@ func (a *app) awaitRemoval(ctx context.Context, id string, others []string, inte
 				bar.clear()
 				a.note("%s is not alive; it will resume leaving when it is restarted", m.Name)
 			}
+			if len(othersDown) > 0 && !slices.Equal(othersDown, reportedOthers) {
+				reportedOthers = othersDown
+				bar.clear()
+				a.note("%s may be unable to finish leaving while these members are down: %s",
+					m.Name, strings.Join(othersDown, ", "))
+			}
 		}
 
 		if sleep.For(ctx, interval) != nil { // %v below, so the cause does not set the exit code
@@ -357,16 +365,23 @@ func (a *app) awaitRemoval(ctx context.Context, id string, others []string, inte
 	}
 }
 
-// fetchMember returns the member with the given ID.
-func fetchMember(ctx context.Context, c *client.Client, id string) (client.Member, error) {
+// fetchMember returns the member with the given ID, and the names of the other members that are
+// down.
+func fetchMember(ctx context.Context, c *client.Client, id string) (_ client.Member, othersDown []string, _ error) {
 	doc, err := c.Cluster(ctx)
 	if err != nil {
-		return client.Member{}, err
+		return client.Member{}, nil, err
 	}
 
 	at := slices.IndexFunc(doc.Members, func(m client.Member) bool { return m.ID == id })
 	if at < 0 {
-		return client.Member{}, errors.New("the leaving node is not in the queried node's member list")
+		return client.Member{}, nil, errors.New("the leaving node is not in the queried node's member list")
 	}
-	return doc.Members[at], nil
+
+	for _, m := range sortedByName(doc.Members) {
+		if m.ID != id && !m.Alive && m.State != stateRemoved {
+			othersDown = append(othersDown, m.Name)
+		}
+	}
+	return doc.Members[at], othersDown, nil
 }

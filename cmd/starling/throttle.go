@@ -127,7 +127,7 @@ func parseRate(text string) (int64, error) {
 // transferLimitsDoc is the JSON output of "cluster throttle".
 type transferLimitsDoc struct {
 	Nodes       []client.TransferLimit `json:"nodes"`
-	Unreachable []memberFailure        `json:"unanswered"`
+	Unreachable []memberFailure        `json:"unreachable"`
 }
 
 func (a *app) runThrottle(ctx context.Context, call throttleCall, isUpdate bool, names []string) error {

@@ -43,6 +43,7 @@ false if the key has no value.
 Without a KEY, it follows the change feed of a bucket that was created with
 --changes. It prints the existing keys and then every change, as "put KEY VALUE" or
 "delete KEY", with long values shortened. A change may be printed more than once.
+A delete is marked as expired if the cluster still knows that a TTL caused it.
 With -o json, every event is one line with the complete value, and its "type" is
 put, delete, snapshot_start, snapshot_end or checkpoint. A warning goes to standard
 error while changes may be delayed.

@@ -115,15 +115,22 @@ func (a *app) printFeed(ctx context.Context, c *client.Client, bucket string, o 
 type feedEventDoc struct {
 	Type client.FeedEventType `json:"type"`
 	listedDoc
-	ETag  string `json:"etag,omitempty"`
-	Fence uint64 `json:"fence,omitempty,string"`
+	ETag    string `json:"etag,omitempty"`
+	Fence   uint64 `json:"fence,omitempty,string"`
+	Expired bool   `json:"expired,omitempty"`
 	*client.Checkpoint
 }
 
 func (a *app) printFeedEvent(e *client.FeedEvent) error {
 	switch {
 	case a.output == outputJSON:
-		doc := feedEventDoc{e.Type, newListedDoc(&client.Key{Name: e.Key, Value: e.Value}), e.ETag, 0, e.Checkpoint}
+		doc := feedEventDoc{
+			Type:       e.Type,
+			listedDoc:  newListedDoc(&client.Key{Name: e.Key, Value: e.Value}),
+			ETag:       e.ETag,
+			Expired:    e.Expired,
+			Checkpoint: e.Checkpoint,
+		}
 		doc.Context = e.Context
 		if e.Value != nil {
 			doc.Fence = e.Value.Fence
@@ -131,6 +138,8 @@ func (a *app) printFeedEvent(e *client.FeedEvent) error {
 		out := json.NewEncoder(a.out)
 		out.SetEscapeHTML(false)
 		return out.Encode(doc)
+	case e.Expired:
+		return a.printLine(plain, "delete %s (expired)", e.Key)
 	case e.Type == client.FeedDelete:
 		return a.printLine(plain, "delete %s", e.Key)
 	case e.Type == client.FeedPut && len(e.Value.Siblings) > 0:

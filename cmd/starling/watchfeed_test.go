@@ -20,10 +20,10 @@ func newFeedCLI(t *testing.T) *cli {
 {"type":"error","error":{"type":"/problems/cursor-expired","status":410,"detail":"Too old."}}
 `
 
-	const fromC1 = `{"type":"put","key":"a<","context":"x","etag":"\"1\"","fence":"18446744073709551615","content_type":"text/plain","modified":"2026-03-01T12:00:00.000Z","encoding":"utf-8","value":"one\n"}
+	const fromC1 = `{"type":"put","key":"a<","context":"x","etag":"\"1\"","fence":"18446744073709551615","content_type":"text/plain","modified":"2026-03-01T12:00:00.000Z","expires_at":"2026-03-02T12:00:00.000Z","encoding":"utf-8","value":"one\n"}
 {"type":"put","key":"both","context":"y","siblings":[{"dot":"a:1","encoding":"utf-8","value":"1"},{"dot":"b:1","encoding":"base64","value":"/w=="}]}
 {"type":"snapshot_end"}
-{"type":"delete","key_base64":"/w==","context":"z","etag":"\"absent-0\""}
+{"type":"delete","key_base64":"/w==","expired":true,"context":"z","etag":"\"absent-0\""}
 {"type":"checkpoint","cursor":"c2","through":"2026-03-01T12:00:01.000Z"}
 ` + fromC2
 

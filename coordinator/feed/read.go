@@ -288,6 +288,10 @@ func (st *Stream) resolve(r *keyRead, res coordinator.GetResult, expiredMS int64
 	}
 
 	r.change = &Change{Key: r.key, Result: res, View: view}
+	if len(view.Live) == 0 {
+		r.change.HasExpired = res.HasExpired || datatype.HasExpired(mode, o, nowMS)
+	}
+
 	r.id = stateID{
 		hash:            o.Hash(st.record.StoredName(), r.key),
 		lastWrite:       res.LastWrite,

@@ -113,7 +113,7 @@ func New(o Options) (*Service, error) {
 	lag := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_changes_lag_seconds",
 		Help: "Age of the oldest change that any stream on this node has read from a journal, " +
-			"but has not delivered yet.",
+			"but has not delivered yet. Events in the buffers of a connection count as delivered.",
 	},
 		func() float64 { _, lag := s.describeStreams(); return lag.Seconds() })
 

@@ -31,6 +31,8 @@ type Change struct {
 	// View holds the values of Result when it was read. If it has no live value, the key has been
 	// deleted or has expired.
 	View datatype.View
+	// HasExpired is true if the key is known to be absent because its last value has expired.
+	HasExpired bool
 }
 
 // A Checkpoint describes the progress of a stream.

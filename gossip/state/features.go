@@ -119,7 +119,7 @@ func (m Map) MembersLacking(f Features) (names []string) {
 // CheckFeatures returns [ErrFeatureOff] unless all features in f are enabled.
 func (m Map) CheckFeatures(f Features) error {
 	if names := m.MembersLacking(f); len(names) > 0 {
-		return fmt.Errorf("%w: to use %v, first upgrade or remove %s",
+		return fmt.Errorf("%w: to use %v, first upgrade or remove %s (remove a member only if it is permanently lost)",
 			ErrFeatureOff, f&^m.Required, strings.Join(names, ", "))
 	}
 	return nil

@@ -51,12 +51,13 @@ func mergeSettings(a, b Settings) (Settings, error) {
 	case a.Cluster != b.Cluster:
 		return Settings{}, fmt.Errorf(
 			"%w: one node belongs to cluster %x and the other to cluster %x: correct the join addresses, "+
-				"or restart the node that should change clusters with an empty data directory",
+				"or restart the node that should change clusters with an empty data directory, and keep its old one",
 			ErrForeignCluster, a.Cluster, b.Cluster)
 	default:
 		return Settings{}, fmt.Errorf(
 			"%w: cluster %x has %s on one node and %s on the other: "+
-				"restart the misconfigured node with an empty data directory and the cluster's settings",
+				"restart the misconfigured node with an empty data directory and the cluster's settings, "+
+				"and keep its old directory",
 			ErrSettings, a.Cluster, a.describeDiff(b), b.describeDiff(a))
 	}
 }

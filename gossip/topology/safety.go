@@ -236,7 +236,7 @@ func (s *stopCheck) describeReceivers(receivers map[ring.NodeID]bool) string {
 
 	if len(receivers) > 0 {
 		down := s.sortedNames(receivers)
-		text += fmt.Sprintf(" (%s down: bring %s back or remove %s)",
+		text += fmt.Sprintf(" (%s down: bring %s back, or remove %s if permanently lost)",
 			listWithIs(down), words.ChooseForm(len(down), "it", "them"), words.ChooseForm(len(down), "it", "them"))
 	}
 	return text

@@ -102,7 +102,10 @@ func TestSafeToStop(t *testing.T) {
 			noHints,
 			false,
 			[]string{KindQuorum, KindTransfer},
-			[]string{"since n4 is down", "being copied to n4 (n4 is down: bring it back or remove it)."},
+			[]string{
+				"since n4 is down",
+				"being copied to n4 (n4 is down: bring it back, or remove it if permanently lost).",
+			},
 		},
 		{"it leaves", leaving, id(2), nil, noHints, false, []string{KindTransfer, KindTransfer},
 			[]string{" partitions of n2 are being copied to n1, n3, n4 and n5.", "n2 is leaving: "}},

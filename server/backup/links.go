@@ -32,7 +32,8 @@ func (r *restoreRun) catchUpLinks(ctx context.Context) error {
 				return fmt.Errorf(
 					"bucket %s can be restored only while its link works, because increments in transit "+
 						"would be added to the restored counts: %w; "+
-						"resume, repair or remove the link, or restore under another name with --bucket %[1]s=NEW; "+
+						"resume or repair the link, or restore under another name with --bucket %[1]s=NEW; "+
+						"remove the link only if the other site is permanently lost; "+
 						"nothing was changed",
 					to, err)
 			}

@@ -192,13 +192,15 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		switch inUse := present.Declared || r.used[to]; {
 		case inUse && present.Properties.Mode != want.Mode:
 			return nil, fmt.Errorf(
-				"bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; change its mode with starling "+
-					"bucket create, drop it, or restore under another name; nothing was changed",
+				"bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; restore under another name, "+
+					"change its mode with starling bucket update, or drop it if you do not need its keys; "+
+					"nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Link.Exists() && r.newDestination(saved, present).restorer.Origin.IsForeign():
 			return nil, fmt.Errorf(
 				"bucket %s has a link or an open invitation for a link, so it accepts only its own backups; "+
-					"restore at the site that took the backup, restore under another name, or remove the link; "+
+					"restore at the site that took the backup, or restore under another name; "+
+					"remove the link only if you no longer need it, because that cannot be undone; "+
 					"nothing was changed",
 				to)
 		case present.Properties == present.KeepingFeed(want) && (present.Declared || !saved.Declared):

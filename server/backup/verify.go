@@ -111,7 +111,7 @@ func (j *job) reportBadFiles(ctx context.Context, bad badFiles) error {
 	} else if err := j.markDamaged(ctx, names, bad); err != nil {
 		j.addNote(
 			"The damage could not be recorded in the target (%v). Take the next backup with --full, "+
-				"and remove the affected backups with prune --backup.",
+				"and once it is complete, remove the affected backups with prune --backup.",
 			err)
 	}
 

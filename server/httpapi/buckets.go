@@ -12,6 +12,7 @@ import (
 	"starling/coordinator"
 	"starling/gossip/state"
 	"starling/ring"
+	"starling/server/link"
 	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -47,6 +48,7 @@ func bucketDocument(r bucket.Record) client.Bucket {
 		Name:        r.Name,
 		Declared:    r.Declared,
 		Incarnation: r.Incarnation,
+		PeerCluster: link.PeerCluster(r),
 		Properties: client.BucketProperties{
 			Conflicts:     p.Mode.String(),
 			Consistency:   client.Level(p.Level),

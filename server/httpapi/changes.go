@@ -258,6 +258,7 @@ func (s *Server) changeEvent(q *feedRequest, c *feed.Change) *client.FeedEventDo
 
 	if len(v.Live) == 0 {
 		doc.Type = client.FeedDelete
+		doc.Expired = c.HasExpired
 	}
 	return doc
 }

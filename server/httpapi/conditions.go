@@ -171,7 +171,8 @@ func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Reco
 			kind: &kindMode,
 			detail: fmt.Sprintf(
 				"The bucket %s has keys, and only an empty bucket can become linearizable. "+
-					"Drop it first, or export it and import the data into another bucket. Nothing changed.",
+					"Export it and import the data into another bucket. "+
+					"Drop it only if you do not need its keys. Nothing changed.",
 				old.Name),
 		}
 	}

@@ -253,7 +253,8 @@ var errorTable = []errorMapping{
 	{
 		bucket.ErrNoQuorum,
 		&kindQuorum,
-		"Too many members are down or unreachable. Try again when they are back, or remove them.",
+		"Too many members are down or unreachable. Try again when they are back. " +
+			"Remove a member only if it is permanently lost.",
 		true,
 		false,
 	},
@@ -267,7 +268,8 @@ var errorTable = []errorMapping{
 	{
 		bucket.ErrNotEmpty,
 		&kindMode,
-		"Drop the bucket first, or export it and import the data into another bucket. Nothing changed.",
+		"Export the bucket and import the data into another bucket. " +
+			"Drop it only if you do not need its keys. Nothing changed.",
 		true,
 		false,
 	},

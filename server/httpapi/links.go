@@ -107,9 +107,10 @@ func (s *Server) verifyLink(w http.ResponseWriter, r *http.Request) *problem {
 	}
 
 	doc := client.LinkVerification{
-		Cursor:       v.Cursor,
-		ComparedKeys: v.ComparedKeys,
-		Differences:  []client.LinkDifference{},
+		Cursor:              v.Cursor,
+		ComparedKeys:        v.ComparedKeys,
+		Differences:         []client.LinkDifference{},
+		DifferingProperties: v.DifferingProperties,
 	}
 
 	for _, key := range v.Lacking {
@@ -203,6 +204,9 @@ func (s *Server) pauseLink(paused bool) linkChange {
 			return nil, p
 		}
 		doc, err := s.opts.Links.SetPaused(ctx, name, paused)
+		if err != nil && doc.State == client.LinkPaused { // An unconfirmed pause is kept.
+			s.recordBucketAction(r, "paused the link of", name)
+		}
 		return doc, s.linkProblem(err)
 	}
 }

@@ -2120,6 +2120,9 @@ paths:
       tags: [links]
       x-access: [admin]
       summary: Stop a link in both directions. Both sites keep the bucket's tombstones while the link is paused.
+      description: |
+        Succeeds once every member of this site has stopped pulling. Otherwise the link stays
+        paused, and a 409 names the members that have not confirmed.
       responses:
         '200': {$ref: '#/components/responses/LinkReply'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -4375,6 +4378,7 @@ components:
       properties:
         cursor: {type: string, description: Continues the verification. Omitted in the last response.}
         compared_keys: {type: integer, format: int64, description: The keys that this request compared. A verification compares each key once for each site that has it.}
+        differing_properties: {type: array, items: {$ref: '#/components/schemas/LinkProperty'}, description: Only in the last response.}
         differences:
           type: array
           description: The keys of which one site lacks a write or a delete that the other site has.
@@ -4422,7 +4426,7 @@ components:
             The age of the oldest change that this site may lack, not counting the keys that it
             has yet to copy. It includes any difference between the sites' clocks, and grows while
             the link is down.
-        lag_keys: {type: integer, format: int64, description: An estimate of the changes that the other site had yet to send when it last responded.}
+        lag_keys: {type: integer, format: int64, description: An estimate of the changes that the other site has reported and this site has yet to merge.}
         through:
           type: string
           format: date-time
@@ -4431,6 +4435,16 @@ components:
             that site's clock, have been merged here. Omitted until the first copy is complete.
         compared_keys: {type: integer, format: int64, description: The progress of the current or last copy. It can exceed `total_keys`.}
         total_keys: {type: integer, format: int64, description: 'An estimate of the keys to compare, or 0 if it is unknown.'}
+        differing_properties: {type: array, items: {$ref: '#/components/schemas/LinkProperty'}}
+    LinkProperty:
+      type: object
+      description: A property of the bucket that differs from the other site's latest report. A default is shown as `unset`.
+      required: [name, value, peer_value]
+      additionalProperties: false
+      properties:
+        name: {type: string}
+        value: {type: string}
+        peer_value: {type: string}
     BackupJobs:
       type: object
       required: [jobs]
@@ -4545,6 +4559,7 @@ components:
         name: {type: string}
         declared: {type: boolean, description: 'Whether the bucket has been declared. If not, it has the default properties.'}
         incarnation: {type: integer, minimum: 0, description: Increases each time the bucket is dropped. 0 if no drop is recorded.}
+        peer_cluster: {type: string, description: 'The ID of the cluster that the bucket is linked with, if any. Writes and deletes also reach that cluster.'}
         properties: {$ref: '#/components/schemas/BucketProperties'}
         pending:
           type: array
@@ -4694,6 +4709,7 @@ components:
         key_base64: {type: string, description: 'The key in base64, if it is not valid UTF-8.'}
         context: {$ref: '#/components/schemas/Context'}
         etag: {type: string, description: The `ETag` that a `GET` of the key returns in this state.}
+        expired: {type: boolean, description: 'True in a `delete` whose key has expired. Omitted if the key was deleted, or if the cause is no longer known, for example after the key was purged.'}
         fence: {type: string, pattern: '^[0-9]+$', description: 'With `conflicts=linearizable`, the `Starling-Fence` that a `GET` of the value returns.'}
         dot: {$ref: '#/components/schemas/Dot'}
         content_type: {type: string}

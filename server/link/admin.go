@@ -10,6 +10,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -33,9 +34,21 @@ const (
 	defaultRetention = 24 * time.Hour
 	// invitationPrefix begins every invitation.
 	invitationPrefix = "starling-link-"
+	// relinkAdvice ends the error for two buckets that must not be joined. Only the operator knows
+	// which of them has the keys that matter.
+	relinkAdvice = "export the bucket at both sites, drop it at the site whose keys you do not need, " +
+		"create it there with the same mode, and link it again"
 )
 
 func clusterName(id [16]byte) string { return hex.EncodeToString(id[:]) }
+
+// PeerCluster returns the ID of the cluster that a bucket is linked with, or "" if there is none.
+func PeerCluster(r bucket.Record) string {
+	if !r.Link.IsPaired() {
+		return ""
+	}
+	return clusterName(r.Link.Peer.Cluster)
+}
 
 // Invite adds a link to a bucket, and returns the invitation for [Service.Accept] at the other
 // site. It declares the bucket and turns on its change feed if necessary. urls are the base URLs at
@@ -114,7 +127,7 @@ func (s *Service) Accept(ctx context.Context, name, invitationText string, urls 
 	if r.Link, err = s.pair(r, x.Offer); err != nil {
 		return client.Link{}, err
 	}
-	if err := s.checkEmptyIfRequired(ctx, before, x.Offer); err != nil {
+	if err := s.checkEmptyIfRequired(ctx, before, x.Offer, "accepting", "inviting"); err != nil {
 		return client.Link{}, err
 	}
 
@@ -184,6 +197,9 @@ func (s *Service) sendPair(
 		reply, err = call(ctx, p, opPair, pairRequestEncoding.Append(nil, req), pairReplyEncoding)
 		return err
 	})
+	if dialErr, ok := errors.AsType[*net.OpError](err); ok && dialErr.Op == "dial" {
+		err = fmt.Errorf("%w; if this site needs a proxy, set HTTP_PROXY or HTTPS_PROXY for its nodes", err)
+	}
 	if errors.Is(err, ErrRejected) {
 		err = fmt.Errorf(
 			"%w: the other site no longer accepts this invitation, because its link was removed or renewed; "+
@@ -207,7 +223,8 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 			return l, ErrRejected
 		case !l.IsInviting && l.Peer != req.Offer.Peer:
 			return l, fmt.Errorf(
-				"%w: the invitation has already been used; to add another link, remove this one at the inviting site "+
+				"%w: the invitation has already been used, and a bucket can have only one link; "+
+					"if the inviting site no longer needs its link, remove it there, which cannot be undone, "+
 					"and request a new invitation",
 				ErrConflict)
 		case !l.IsInviting:
@@ -230,7 +247,7 @@ func (s *Service) servePair(ctx context.Context, r bucket.Record, body []byte) (
 
 	paired := r
 	if paired.Link, err = decide(nil, r); err == nil {
-		err = s.checkEmptyIfRequired(ctx, r, req.Offer)
+		err = s.checkEmptyIfRequired(ctx, r, req.Offer, "inviting", "accepting")
 	}
 	if err == nil && req.DryRun {
 		// With a wrong URL, changes would flow in only one direction, and the accepting site would
@@ -270,13 +287,12 @@ func (s *Service) pair(r bucket.Record, o offer) (bucket.Link, error) {
 	case l.Peer.ID != 0 && (l.Peer.ID != o.Peer.ID || l.Peer.Cluster != o.Peer.Cluster):
 		return l, fmt.Errorf(
 			"%w: bucket %s already has a different link, with cluster %s, and can have only one; "+
-				"remove that link first",
+				"remove that link only if you no longer need it, because a removal cannot be undone",
 			ErrConflict, r.Name, clusterName(l.Peer.Cluster))
 	case l.Number > 1 && !o.IsFirst:
 		return l, fmt.Errorf(
-			"%w: bucket %s has had a link at both sites, so joining them could bring back deleted keys; "+
-				"drop the bucket at one site, and link it again",
-			ErrConflict, r.Name)
+			"%w: bucket %s has had a link at both sites, so joining them could bring back deleted keys; %s",
+			ErrConflict, r.Name, relinkAdvice)
 	}
 
 	l.Peer, l.IsInviting = o.Peer, false
@@ -287,8 +303,8 @@ func (s *Service) pair(r bucket.Record, o offer) (bucket.Link, error) {
 // checkEmptyIfRequired returns an error if the bucket r has keys, and is about to be paired with a
 // bucket that has had another link. The keys may come from a backup that predates that link, and so
 // has no record of it. Such a backup holds keys that the other site has since deleted, and
-// increments that it has already counted.
-func (s *Service) checkEmptyIfRequired(ctx context.Context, r bucket.Record, o offer) error {
+// increments that it has already counted. here and there name the roles of the two sites.
+func (s *Service) checkEmptyIfRequired(ctx context.Context, r bucket.Record, o offer, here, there string) error {
 	if o.IsFirst || r.Link.Peer.ID != 0 {
 		return nil
 	}
@@ -297,9 +313,11 @@ func (s *Service) checkEmptyIfRequired(ctx context.Context, r bucket.Record, o o
 	}
 
 	return fmt.Errorf(
-		"%w: bucket %s has had a link in cluster %s, so it must be empty in cluster %s, "+
-			"or deleted keys could return; drop it there, and link it again",
-		ErrConflict, r.Name, clusterName(o.Peer.Cluster), clusterName(s.opts.Cluster.Map().Settings.Cluster))
+		"%w: bucket %s has had a link or a withdrawn invitation at the %[3]s site, so it must be empty at the "+
+			"%[4]s site, or deleted keys could return; the keys at the %[4]s site may be the only copy; "+
+			"if \"starling ls %[2]s\" lists no keys at the %[3]s site, drop that empty bucket at the %[3]s site, "+
+			"create it with the same mode, and link it again; otherwise %[5]s",
+		ErrConflict, r.Name, there, here, relinkAdvice)
 }
 
 // checkIndependent returns an error if both buckets have keys, and one of them was restored from a
@@ -321,9 +339,8 @@ func (s *Service) checkIndependent(ctx context.Context, r bucket.Record, req pai
 
 	return fmt.Errorf(
 		"%w: bucket %s was not found to be empty at either site, and the %s site has restored a backup into it, "+
-			"so a link could count increments twice and bring back deleted keys; drop the bucket at the site whose "+
-			"keys you do not need, create it there with the same mode, and link it again",
-		ErrConflict, r.Name, site)
+			"so a link could count increments twice and bring back deleted keys; %s",
+		ErrConflict, r.Name, site, relinkAdvice)
 }
 
 // isEmpty reports whether the bucket r has no keys at this site. Its error wraps [ErrConflict].
@@ -338,19 +355,6 @@ func (s *Service) isEmpty(ctx context.Context, r bucket.Record) (bool, error) {
 			ErrConflict, r.Name, err)
 	}
 	return isEmpty, nil
-}
-
-// SetPaused pauses or resumes a link. While either site has paused it, no changes cross the link in
-// either direction, and the bucket's tombstones are kept at both sites.
-func (s *Service) SetPaused(ctx context.Context, name string, paused bool) (client.Link, error) {
-	r, err := s.change(ctx, name, false, func(_ bucket.Registry, r bucket.Record) (bucket.Link, error) {
-		if !r.Link.Exists() {
-			return r.Link, noLink(name)
-		}
-		r.Link.IsPaused = paused
-		return r.Link, nil
-	})
-	return s.status(r), err
 }
 
 // Remove removes this site's half of a link, without contacting the other site. The bucket keeps
@@ -424,19 +428,24 @@ func nextRevision(old, next *bucket.Link) uint64 {
 }
 
 func (s *Service) checkAllConfirmed(pending []ring.NodeID) error {
+	if len(pending) > 0 {
+		return fmt.Errorf(
+			"%w: adding a link needs every member, and %s did not respond; try again when all are up",
+			ErrConflict, s.listMembers(pending))
+	}
+	return nil
+}
+
+// listMembers returns the sorted names of members, for use in a sentence.
+func (s *Service) listMembers(ids []ring.NodeID) string {
 	var names []string
-	for _, id := range pending {
+	for _, id := range ids {
 		member, _ := s.opts.Cluster.Map().Member(id)
 		names = append(names, member.Name)
 	}
 
 	slices.Sort(names)
-	if len(names) > 0 {
-		return fmt.Errorf(
-			"%w: adding a link needs every member, and %s did not respond; try again when all are up",
-			ErrConflict, words.List(names))
-	}
-	return nil
+	return words.List(names)
 }
 
 func noLink(name string) error { return fmt.Errorf("%w: bucket %s has no link", ErrNotFound, name) }

@@ -24,4 +24,6 @@
 //     bucket has had a link, the other must be empty. If either was restored from the backup of
 //     another bucket, one of the two must be empty.
 //  6. Safety does not depend on which node pulls a shard, or on how many do.
+//  7. A member that has confirmed a pause neither merges nor sends objects until the link is
+//     resumed.
 package link

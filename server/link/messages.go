@@ -45,6 +45,7 @@ const (
 	maxRequestBytes      = gc.MaxProposalBytes + 2<<20
 	maxSmallRequestBytes = maxCursorBytes + 1<<10
 	maxCursorBytes       = 64 << 10
+	maxPropertiesBytes   = 1 << 10
 	maxKeptActors        = 1 << 17
 )
 
@@ -134,7 +135,9 @@ type keyVersion struct {
 type changesFrame struct {
 	Changes []keyVersion
 	// Cursor covers this frame and all earlier ones. Most frames omit it, because it is long.
-	Cursor     string
+	Cursor string
+	// Properties is the sender's result of [encodeProperties]. Only frames with a cursor have it.
+	Properties string
 	InSnapshot bool
 	// SnapshotKeys is the number of changes if they were read during the snapshot, and otherwise 0.
 	// TotalKeys estimates the number of keys in the bucket. At most the first frame of shard 0 has
@@ -170,6 +173,7 @@ var changesFrameEncoding = rpc.Message(func(c *rpc.Codec, f *changesFrame) {
 	c.Short(10, &f.Failure)
 	c.Flag(11, &f.IsExpired)
 	c.Signed(12, &f.SnapshotKeys)
+	c.Text(13, &f.Properties, maxPropertiesBytes)
 })
 
 // wantedKey is a key to fetch. The reply omits the values of the siblings that Have covers.
@@ -243,6 +247,12 @@ var verificationEncoding = rpc.Message(func(c *rpc.Codec, v *verifyStep) {
 // progressMethod returns all that a member of the same site knows about the progress of the shards.
 var progressMethod = rpc.NewMethod(110, "link_progress", rpc.Bulk, rpc.None, progressEncoding)
 
+// stoppedMethod returns once a member of the same site has stopped pulling the named bucket,
+// because its link is paused.
+var stoppedMethod = rpc.NewMethod(111, "link_stopped", rpc.Bulk, stoppedRequestEncoding, rpc.None)
+
+var stoppedRequestEncoding = rpc.Message(func(c *rpc.Codec, name *string) { c.Text(1, name, bucket.MaxNameBytes) })
+
 // progressEncoding is also the format in which a node saves the progress on its disk.
 var progressEncoding = rpc.Message(func(c *rpc.Codec, all *[]progress) {
 	rpc.List(c, 1, all, bucket.MaxRecords*bucket.MaxLinkShards, codeProgress)
@@ -269,4 +279,5 @@ func codeProgress(c *rpc.Codec, p *progress) {
 	c.Signed(12, &p.ThroughMS)
 	c.Signed(13, &p.ComparedKeys)
 	c.Signed(14, &p.TotalKeys)
+	c.Text(15, &p.PeerProperties, maxPropertiesBytes)
 }

@@ -17,7 +17,7 @@ var (
 		"Age of the oldest change of the other site that this cluster may lack. It grows while the link is down.",
 		[]string{"link"}, nil)
 	lagKeysDesc = prometheus.NewDesc("starling_link_lag_keys",
-		"Estimated number of changes that the other site had yet to send when it last responded.",
+		"Estimated number of changes that the other site has reported, and this site has yet to merge.",
 		[]string{"link"}, nil)
 )
 

@@ -47,8 +47,11 @@ const (
 	problemConflict = "/problems/link-conflict"
 )
 
-// clientCache holds an HTTP client for each set of CAs that a link trusts. The zero value is empty.
+// clientCache holds an HTTP client for each set of CAs that a link trusts.
 type clientCache struct {
+	// proxy selects the outbound proxy for a request.
+	proxy func(*http.Request) (*url.URL, error)
+
 	mu    sync.Mutex
 	byCAs map[string]*http.Transport
 }
@@ -63,6 +66,7 @@ func (c *clientCache) get(cas string, dial func(context.Context, string) (net.Co
 	}
 
 	t := &http.Transport{
+		Proxy: c.proxy,
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
@@ -231,7 +235,46 @@ func (r *response) transportError(err error) error {
 	if !errors.Is(err, context.Canceled) {
 		r.peer.transport.CloseIdleConnections() // They have probably failed too, and each would cost a timeout.
 	}
-	return fmt.Errorf("%w: %s: %w", ErrUnreachable, r.peer.url, err)
+	return fmt.Errorf("%w: %w", ErrUnreachable, r.peer.explain(err))
+}
+
+// proxyHost returns the host of the outbound proxy, or "" if the peer connects directly. The whole
+// URL of the proxy may contain a password.
+func (p *peer) proxyHost() string {
+	target, err := url.Parse(p.url)
+	if err != nil {
+		return ""
+	}
+	if proxy, _ := p.transport.Proxy(&http.Request{URL: target}); proxy != nil {
+		return proxy.Host
+	}
+	return ""
+}
+
+// route describes where the peer sends its requests.
+func (p *peer) route() string {
+	if host := p.proxyHost(); host != "" {
+		return p.url + " (through the proxy " + host + ")"
+	}
+	return p.url
+}
+
+// explain adds the route to a failure of the connection. It also gives the reason if other clients
+// may be able to connect where a link cannot.
+func (p *peer) explain(err error) error {
+	var reason string
+	switch text := err.Error(); { // Package tls does not export the alerts that it receives.
+	case strings.Contains(text, "tls:") && strings.Contains(text, "protocol version"),
+		strings.Contains(text, "tls: handshake failure"):
+		reason = "; a link to a secure cluster needs TLS 1.3, so enable it in any load balancer at that address"
+	case strings.Contains(text, "tls: certificate required"):
+		reason = "; a link has no client certificate, so it needs a client port or load balancer that requires none"
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		reason = "; a link trusts the system's CAs, and those that the other site had when the link was added or " +
+			"renewed, so renew the link, or add the CA to the system of every node"
+	}
+
+	return fmt.Errorf("%s: %w%s", p.route(), err, reason)
 }
 
 // problem returns the error for a response with a status other than 200.
@@ -250,7 +293,7 @@ func (r *response) problem(status int) error {
 		return fmt.Errorf("%w: the other site responded: %s", ErrConflict, detail)
 	}
 
-	return fmt.Errorf("%w: %s responded with status %d: %s", ErrUnreachable, r.peer.url, status, detail)
+	return fmt.Errorf("%w: %s responded with status %d: %s", ErrUnreachable, r.peer.route(), status, detail)
 }
 
 // receive reads the next message of a response.
@@ -329,11 +372,15 @@ func (p *peer) probe(ctx context.Context) error {
 	req.Close = true // The link may never be added.
 	resp, err := p.transport.RoundTrip(req)
 	if err != nil {
-		return fmt.Errorf("%s: %w", p.url, err)
+		return p.explain(err)
 	}
 
 	_ = resp.Body.Close() // Only the header is needed.
-	if id := resp.Header.Get("X-Starling-Cluster"); id != "" && id != clusterName(p.record.Link.Peer.Cluster) {
+	switch id := resp.Header.Get("X-Starling-Cluster"); {
+	case id == "" && resp.StatusCode >= http.StatusBadRequest && p.proxyHost() != "" && req.URL.Scheme == "http":
+		// Without a tunnel, an outbound proxy reports its own failure to connect as a response.
+		return fmt.Errorf("%s responded with status %d", p.route(), resp.StatusCode)
+	case id != "" && id != clusterName(p.record.Link.Peer.Cluster):
 		return fmt.Errorf("%s leads to another cluster", p.url)
 	}
 	return nil
@@ -355,7 +402,8 @@ func checkURLs(urls []string, requireTLS bool) error {
 		case err != nil || u.Hostname() == "" ||
 			u.Scheme != "http" && u.Scheme != "https" || text != u.Scheme+"://"+u.Host:
 			return fmt.Errorf(
-				"%w: each URL must consist of http:// or https://, a host, and optionally a port",
+				"%w: each URL must consist of http:// or https://, a host, and optionally a port; "+
+					"a link cannot use a path, so give the site a host name or a port of its own",
 				ErrInvalid)
 		case requireTLS && u.Scheme != "https":
 			return fmt.Errorf(

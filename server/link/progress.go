@@ -53,6 +53,8 @@ type progress struct {
 	Error                     string
 	LagMS, Backlog, ThroughMS int64
 	ComparedKeys, TotalKeys   int64
+	// PeerProperties is the latest [changesFrame.Properties].
+	PeerProperties string
 }
 
 // progressTable holds the latest known progress of all shards. The zero value is empty.
@@ -96,6 +98,16 @@ func (t *progressTable) merge(updates ...progress) {
 		p.Handovers = handovers
 		t.shards[p.shardID] = p
 		t.isDirty = t.isDirty || p.Cursor != old.Cursor
+	}
+}
+
+// setBacklog changes only the backlog of a shard.
+func (t *progressTable) setBacklog(id shardID, backlog int64) {
+	p := t.get(id)
+	if p.Backlog != backlog {
+		p.Backlog = backlog
+		p.UpdatedMS++
+		t.merge(p)
 	}
 }
 
@@ -228,6 +240,7 @@ func (s *Service) status(r bucket.Record) client.Link {
 	}
 
 	var throughMS int64
+	var newest progress
 	for shard := range int(l.Shards) {
 		p := s.progress.get(shardID{l.ID, shard})
 		if p.State == "" || p.Error == "" && p.Basis != basisOf(m, r) {
@@ -235,6 +248,10 @@ func (s *Service) status(r bucket.Record) client.Link {
 		}
 		if slices.Index(statesBySeverity, p.State) > slices.Index(statesBySeverity, doc.State) {
 			doc.State, doc.Error = p.State, p.Error
+		}
+
+		if p.AdvancedMS > newest.AdvancedMS {
+			newest = p
 		}
 
 		// Without news from the other site, any write since the last frame may be missing.
@@ -252,6 +269,7 @@ func (s *Service) status(r bucket.Record) client.Link {
 		}
 	}
 
+	doc.DifferingProperties = compareProperties(r.Properties, newest.PeerProperties)
 	if throughMS > 0 {
 		doc.Through = client.Time{Time: time.UnixMilli(throughMS)}
 	}

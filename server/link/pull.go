@@ -26,14 +26,17 @@ const (
 )
 
 // pull makes this site include the given versions of the other site. It reads up to concurrency
-// keys at a time. After an error, it returns the versions that this site may still lack.
+// keys at a time, and calls report with the number of remaining versions before each fetch. After
+// an error, it returns the versions that this site may still lack.
 func (s *Service) pull(
-	ctx context.Context, peer *peer, versions []keyVersion, concurrency int,
+	ctx context.Context, peer *peer, versions []keyVersion, concurrency int, report func(remaining int),
 ) (rest []keyVersion, _ error) {
 	for len(versions) > 0 {
 		wanted, compared, err := s.compare(ctx, peer.record.StoredName(),
 			versions[:min(len(versions), maxFetchKeys)], concurrency)
 		for err == nil && len(wanted) > 0 {
+			report(len(wanted) + len(versions) - compared)
+
 			var bytes int
 			if wanted, bytes, err = s.fetch(ctx, peer, wanted); err == nil {
 				err = s.limiter.Wait(ctx, bytes)
@@ -148,6 +151,9 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	if current.Link.ID != r.Link.ID || current.Link.Peer.ID != r.Link.Peer.ID {
 		return nil, 0, errLinkChanged
 	}
+	if current.Link.IsPaused {
+		return nil, 0, errPausedHere
+	}
 
 	asked := wanted[:countThatFit(wanted)]
 	reply, err := call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, asked), fetchReplyEncoding)
@@ -160,6 +166,13 @@ func (s *Service) fetch(ctx context.Context, peer *peer, wanted []wantedKey) (re
 	isUnexpected := func(o fetchedObject) bool { return o.Index >= len(asked) || o.Object.IsRegister() }
 	if len(reply.Objects) == 0 || slices.ContainsFunc(reply.Objects, isUnexpected) {
 		return nil, 0, errors.New("the other site responded with objects that were not requested")
+	}
+
+	// The link may have been paused while the request was under way. See invariant 7.
+	s.merges.add(r.Name, 1)
+	defer s.merges.add(r.Name, -1)
+	if s.isPaused(r.Name) {
+		return nil, 0, errPausedHere
 	}
 
 	err = s.forEachKey(ctx, len(reply.Objects), maxFetchKeys, func(ctx context.Context, i int) error {

@@ -16,8 +16,6 @@ import (
 const (
 	// handoverAfter is how long a puller fails before it passes its shard on to the next member.
 	handoverAfter = 30 * time.Second
-	// maxQueuedFrames limits the frames that a puller has received and not started to merge.
-	maxQueuedFrames = 8
 	// keyCost is what comparing a key counts against the rate limit, in bytes.
 	keyCost = 512
 )
@@ -38,13 +36,24 @@ type puller struct {
 	// first.
 	failures     int
 	failingSince time.Time
+
+	// mu guards backlog, and orders the updates of the published progress.
+	mu      sync.Mutex
+	backlog backlog
 }
+
+// backlog counts the changes that a puller has yet to merge: those that the other site has not
+// sent, those in the puller's queue, and the rest of the current frame.
+type backlog struct{ unsent, queued, merging int64 }
+
+func (b backlog) total() int64 { return b.unsent + b.queued + b.merging }
 
 // run pulls the shard until ctx is done.
 func (p *puller) run(ctx context.Context) {
 	// The previous puller may have been any member.
 	p.s.poll(ctx, p.s.liveMembers(p.s.opts.Cluster.Map()))
 	p.progress = p.s.progress.get(shardID{p.record.Link.ID, p.shard})
+	p.backlog.unsent = p.progress.Backlog
 	if p.progress.Basis != p.basis {
 		p.startOver()
 	}
@@ -75,23 +84,24 @@ func (p *puller) follow(ctx context.Context) error {
 		return err
 	}
 
-	// The next frames arrive while the puller fetches, so that one round trip can serve several of
-	// them.
-	frames := make(chan changesFrame, maxQueuedFrames)
+	// The next frames arrive while the puller fetches.
+	frames := newFrameQueue()
 	var receiver sync.WaitGroup
 	defer receiver.Wait()
+	defer frames.close()
 	defer cancel()
 
 	receiver.Go(func() {
-		defer close(frames)
+		defer frames.close()
 		defer stream.close()
-		err = receiveFrames(ctx, stream, frames)
+		err = p.receiveFrames(stream, frames)
 	})
 
-	for f := range frames {
-		for len(frames) > 0 && len(f.Changes) < maxFetchKeys {
-			f = joinFrames(f, <-frames)
-		}
+	for f, ok := frames.pop(); ok; f, ok = frames.pop() {
+		p.updateBacklog(func(b *backlog) {
+			b.merging = int64(len(f.Changes))
+			b.queued -= b.merging
+		})
 		if !p.merge(ctx, f) {
 			return ctx.Err()
 		}
@@ -100,20 +110,37 @@ func (p *puller) follow(ctx context.Context) error {
 	return err
 }
 
-// receiveFrames passes the frames of a stream to a channel, and returns the error that ends the
+// receiveFrames passes the frames of a stream to a queue, and returns the error that ends the
 // stream.
-func receiveFrames(ctx context.Context, stream *response, frames chan<- changesFrame) error {
+func (p *puller) receiveFrames(stream *response, frames *frameQueue) error {
 	for {
 		f, err := receiveFrame(stream)
 		if err != nil {
 			return err
 		}
-		select {
-		case frames <- f:
-		case <-ctx.Done():
-			return ctx.Err()
+
+		p.updateBacklog(func(b *backlog) {
+			b.unsent = f.Backlog
+			b.queued += int64(len(f.Changes))
+		})
+		if !frames.push(f) {
+			return context.Canceled
 		}
 	}
+}
+
+// updateBacklog changes the backlog and publishes it at once, because merging one frame can take
+// minutes on a slow network.
+func (p *puller) updateBacklog(update func(*backlog)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	update(&p.backlog)
+	p.s.progress.setBacklog(shardID{p.record.Link.ID, p.shard}, p.backlog.total())
+}
+
+func (p *puller) setMerging(changes int) {
+	p.updateBacklog(func(b *backlog) { b.merging = int64(changes) })
 }
 
 // receiveFrame returns the next frame of a stream, or the error that ends the stream.
@@ -135,6 +162,7 @@ func joinFrames(a, b changesFrame) changesFrame {
 	b.Changes = append(a.Changes, b.Changes...)
 	b.SnapshotKeys = a.SnapshotKeys + b.SnapshotKeys
 	b.TotalKeys = max(a.TotalKeys, b.TotalKeys)
+	b.Properties = cmp.Or(b.Properties, a.Properties)
 	if b.Cursor == "" {
 		b.Cursor = a.Cursor
 	}
@@ -156,7 +184,7 @@ func (p *puller) merge(ctx context.Context, f changesFrame) bool {
 			_, err = call(ctx, peer, opFetch, fetchRequestEncoding.Append(nil, nil), fetchReplyEncoding)
 		}
 		if err == nil {
-			f.Changes, err = p.s.pull(ctx, peer, f.Changes, maxConcurrentKeys>>min(p.failures, 8))
+			f.Changes, err = p.s.pull(ctx, peer, f.Changes, maxConcurrentKeys>>min(p.failures, 8), p.setMerging)
 		}
 
 		if err == nil {
@@ -196,19 +224,24 @@ func (p *puller) advance(f changesFrame) {
 	}
 
 	g.LagMS = max(0, nowMS-f.OldestMS)
-	g.Backlog = f.Backlog
+	g.PeerProperties = cmp.Or(f.Properties, g.PeerProperties)
 	g.ThroughMS = cmp.Or(f.ThroughMS, g.ThroughMS)
 
 	// The time must increase even if the clock does not, or other members would keep an older
 	// version.
 	g.AdvancedMS = max(nowMS, p.s.progress.get(g.shardID).AdvancedMS+1)
 	p.failures = 0
+	p.setMerging(0)
 	p.publish()
 }
 
 // fail records a failure, and waits before the next attempt.
 func (p *puller) fail(ctx context.Context, err error) {
 	if ctx.Err() != nil {
+		return
+	}
+	if errors.Is(err, errPausedHere) { // Run is about to stop this puller.
+		_ = sleep.For(ctx, assignInterval)
 		return
 	}
 
@@ -255,6 +288,10 @@ func stateOf(err error) client.LinkState {
 }
 
 func (p *puller) publish() {
-	p.progress.UpdatedMS = max(p.s.opts.Now().UnixMilli(), p.progress.UpdatedMS+1)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.progress.Backlog = p.backlog.total()
+	p.progress.UpdatedMS = max(p.s.opts.Now().UnixMilli(), p.s.progress.get(p.progress.shardID).UpdatedMS+1)
 	p.s.progress.merge(p.progress)
 }

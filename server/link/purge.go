@@ -71,7 +71,7 @@ func (s *Service) servePurge(ctx context.Context, r bucket.Record, op string, bo
 		versions[i] = keyVersion{Key: k.Key, Object: k.Object, Size: k.Object.Size()}
 	}
 
-	if _, err := s.pull(ctx, s.peerOf(r, rand.N(maxURLs)), versions, maxConcurrentKeys); err != nil {
+	if _, err := s.pull(ctx, s.peerOf(r, rand.N(maxURLs)), versions, maxConcurrentKeys, func(int) {}); err != nil {
 		s.opts.Logger.Debug("link: failed to pull the keys that the other site wants to purge",
 			"link", r.Link.Name(), "err", err)
 	}

@@ -90,6 +90,9 @@ func (s *Service) Serve(ctx context.Context, req Request, send func([]byte) erro
 	if _, revoked := s.Authenticate(req); revoked != nil {
 		return revoked
 	}
+	if req.Operation == opFetch && s.isPaused(r.Name) { // The reply may hold writes from after the pause.
+		return ErrPaused
+	}
 	if err != nil {
 		return err
 	}
@@ -232,7 +235,8 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 	var cursorSentAt time.Time
 	for {
 		batch, err := stream.Next(ctx)
-		if r, revoked := s.Authenticate(req); revoked != nil || r.Link.IsPaused {
+		r, revoked := s.Authenticate(req)
+		if revoked != nil || r.Link.IsPaused {
 			return nil // The puller learns the reason when it reconnects.
 		}
 		if err != nil {
@@ -245,6 +249,7 @@ func (s *Service) serveChanges(ctx context.Context, req Request, body []byte, se
 		}
 		if len(f.Changes) == 0 || f.InSnapshot || batch.SnapshotEnd || time.Since(cursorSentAt) >= cursorInterval {
 			f.Cursor = batch.Checkpoint.Cursor
+			f.Properties = encodeProperties(r.Properties)
 			cursorSentAt = time.Now()
 		}
 

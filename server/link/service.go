@@ -6,6 +6,8 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -55,7 +57,7 @@ type Cluster interface {
 	) (known bucket.Registry, pending []ring.NodeID, err error)
 }
 
-// Options configures a [Service]. All fields but Certs and Dial are required.
+// Options configures a [Service]. All fields but Certs, Dial and Proxy are required.
 type Options struct {
 	Replica     *replica.Replica
 	Cluster     Cluster
@@ -74,6 +76,8 @@ type Options struct {
 	Certs *certs.Source
 	// Dial connects to a host:port of another site. The default uses TCP.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// Proxy selects an outbound proxy, as in [http.Transport]. The default is none.
+	Proxy func(*http.Request) (*url.URL, error)
 	// BytesPerSecond limits the rate at which this node pulls. Pressure returns how far the links
 	// must yield to this node's clients, from 0 to 1.
 	BytesPerSecond int64
@@ -113,6 +117,7 @@ type Service struct {
 	opts     Options
 	progress progressTable
 	clients  clientCache
+	merges   mergeCounts
 	limiter  *throttle.Limiter
 	// peerPressure holds the pressure that the nodes of other sites have reported.
 	peerPressure throttle.Peak
@@ -132,6 +137,9 @@ type Service struct {
 
 // New creates a Service, and loads the cursors that the node has saved.
 func New(o Options) *Service {
+	if o.Proxy == nil {
+		o.Proxy = http.ProxyURL(nil)
+	}
 	if o.Dial == nil {
 		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -140,6 +148,7 @@ func New(o Options) *Service {
 
 	s := &Service{
 		opts:          o,
+		clients:       clientCache{proxy: o.Proxy},
 		imports:       semaphore.NewWeighted(int64(o.MaxFetches)),
 		exports:       semaphore.NewWeighted(int64(o.MaxFetches)),
 		requestBytes:  semaphore.NewWeighted(maxRequestBytes),
@@ -169,6 +178,7 @@ func (s *Service) Handlers() []rpc.Handler {
 		progressMethod.Handle(func(context.Context, struct{}) ([]progress, error) {
 			return s.progress.all(), nil
 		}),
+		stoppedMethod.Handle(s.awaitStopped),
 	}
 }
 

@@ -42,6 +42,8 @@ type Verification struct {
 	// IsAtPeer is true if the step has checked the other site, and false if it has checked this
 	// site.
 	IsAtPeer bool
+	// DifferingProperties is set in the last step.
+	DifferingProperties []client.LinkProperty
 }
 
 // verifyStep is the result of checking that one site has some of the keys of the other.
@@ -88,6 +90,11 @@ func (s *Service) Verify(ctx context.Context, name, cursor string) (v Verificati
 		}
 	} else {
 		err = fmt.Errorf("%w: the cursor does not come from a verification", ErrInvalid)
+	}
+
+	if err == nil && v.Cursor == "" {
+		s.pollPullers(ctx)
+		v.DifferingProperties = s.status(r).DifferingProperties
 	}
 
 	if errors.Is(err, ErrRejected) || errors.Is(err, errExpired) {

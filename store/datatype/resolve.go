@@ -180,6 +180,25 @@ func supersedingVector(o object.Object, c version.Vector, kept []version.Dot) ve
 	return version.Merge(c, o.Vector.Without(kept...))
 }
 
+// HasExpired reports whether o, which reads as absent at nowMS, is known to have lost its last
+// value to expiry and not to a delete.
+func HasExpired(m Mode, o object.Object, nowMS int64) bool {
+	for _, atMS := range AppendExpiryTimes(nil, m, o) {
+		if atMS <= nowMS && len(Read(m, o, atMS-1).Live) > 0 {
+			return true
+		}
+	}
+
+	// An expired value whose content was dropped leaves a tombstone with its expiry. In mode Redis,
+	// a state whose members were all removed also has an expiry, so the tombstone proves nothing.
+	if m == Redis || len(o.Siblings) == 0 {
+		return false
+	}
+
+	newest := newestFirst(slices.Clone(o.Siblings))[0]
+	return newest.Tombstone && newest.Expired(nowMS)
+}
+
 // AppendExpiryTimes appends the distinct times at which the result of [Read] for o can change
 // because a value expires, in Unix milliseconds and in no particular order.
 func AppendExpiryTimes(dst []int64, m Mode, o object.Object) []int64 {

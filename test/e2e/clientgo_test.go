@@ -146,7 +146,8 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	case "add":
 		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, &client.AddOptions{IdempotencyKey: k.IdempotencyKey}))
 	case "patch":
-		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), &client.PatchOptions{Consistency: cons}))
+		o := &client.PatchOptions{Consistency: cons, TTL: ttl}
+		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), o))
 	case "update":
 		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl},
 			func(old *client.Value) ([]byte, error) {
@@ -295,6 +296,7 @@ func describeResult(result any, err error) fields {
 	case client.FeedEvent:
 		event := describeResult(r.Value, nil)
 		event["type"], event["key"] = r.Type, []byte(r.Key)
+		event["expired"] = r.Expired
 		if r.Checkpoint != nil {
 			event["cursor"] = r.Checkpoint.Cursor
 		}

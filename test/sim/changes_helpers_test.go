@@ -152,6 +152,8 @@ type feedState struct {
 	// values mirrors the bucket, and events lists the puts as "key=value" and the deletes as "key".
 	values map[string]string
 	events []string
+	// expired lists the keys of the deletes that were marked as expired.
+	expired []string
 	// checkpoint is the last checkpoint, and batch is the largest number of events before one.
 	checkpoint client.Checkpoint
 	batch      int
@@ -267,6 +269,9 @@ func (r *feedReader) receive(ctx context.Context, url string, onCheckpoint func(
 			s.events = append(s.events, e.Key+"="+s.values[e.Key])
 			batch = batch + 1
 		case client.FeedDelete:
+			if e.Expired {
+				s.expired = append(s.expired, e.Key)
+			}
 			delete(s.values, e.Key)
 			s.events = append(s.events, e.Key)
 			batch = batch + 1

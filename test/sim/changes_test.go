@@ -405,6 +405,34 @@ func TestFeedReportsExpiry(t *testing.T) {
 	}
 }
 
+// A shop sends a reminder for an abandoned cart, but none after a checkout (compare
+// scylladb/scylladb#11523).
+func TestFeedDistinguishesExpiryFromDeletion(t *testing.T) {
+	large := fmt.Sprintf(`{"a":%q}`, strings.Repeat("x", 2000))
+	for mode, value := range map[string]string{
+		"siblings": large, "lww": large, "linearizable": large, "map": large, "redis": "1", "max": "1",
+	} {
+		withCluster(t, 3, func(c *Cluster) {
+			c.declare("b", fmt.Sprintf(`{"conflicts":%q,"changes":"1h"}`, mode))
+			prompt, late := c.follow(2, "b", ""), c.takeCursor()
+			c.putKey(1, "bought", "?ttl=5s", value)
+			c.putKey(1, "left", "?ttl=5s", value)
+			prompt.awaitValues(map[string]string{"bought": value, "left": value})
+
+			c.awaitStatus(204, 1, "DELETE", "/v1/buckets/b/keys/bought", "")
+			prompt.awaitValues(map[string]string{})
+			late.connect(3)
+
+			for _, r := range []*feedReader{prompt, late} {
+				got := slices.Compact(slices.Clone(r.catchUp().expired))
+				if !slices.Equal(got, []string{"left"}) {
+					c.t.Errorf("%s: the expired keys are %q", mode, got)
+				}
+			}
+		}, fewPartitions)
+	}
+}
+
 func TestFeedCursorExpiresWithItsFeed(t *testing.T) {
 	var foreign string
 	synctest.Test(t, func(t *testing.T) { // Unlike withCluster, this gives the cluster a random ID.

@@ -334,7 +334,7 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 	withSitesOf(t, Options{Nodes: 3}, Options{Nodes: 1}, func(t *testing.T, a, b *site) {
 		linkSites(a, b, "b")
 		a.split(3)
-		a.awaitStatus(200, 1, "POST", "/v1/links/b/pause", "{}")
+		a.awaitStatus(409, 1, "POST", "/v1/links/b/pause", "{}") // The pause is kept, but n3 cannot confirm it.
 		a.awaitStatus(200, 1, "POST", "/v1/links/b/invite", `{"renew":true}`)
 
 		for hours := 1; hours <= 3; hours++ {
@@ -345,7 +345,7 @@ func TestDeclarationDoesNotUndoAPauseOrARenewal(t *testing.T) {
 		}
 
 		for _, action := range []string{"pause", "resume", "pause"} { // These must not undo the renewal either.
-			a.awaitStatus(200, 3, "POST", "/v1/links/b/"+action, "{}")
+			a.awaitStatus(map[string]int{"pause": 409, "resume": 200}[action], 3, "POST", "/v1/links/b/"+action, "{}")
 		}
 
 		a.rejoin()

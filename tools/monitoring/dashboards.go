@@ -682,7 +682,7 @@ func convergence() Dashboard {
 						EmptyReason: "no bucket is linked",
 					}),
 				graph("Link backlog", "short",
-					"Changed keys that the other site had yet to send when it last responded.",
+					"Changed keys that the other site has reported, and this site has yet to merge.",
 					Query{
 						Expr:        `max by (link) (starling_link_lag_keys{@})`,
 						Legend:      "{{link}}",

@@ -19,10 +19,15 @@ NDJSON = "application/x-ndjson"
 
 @dataclass(frozen=True)
 class Change:
-    """The current state of a key. `value` is None if the key was deleted or has expired."""
+    """The current state of a key. `value` is None if the key was deleted or has expired.
+
+    In a feed, `expired` is true if the key has expired. It is false if the key was deleted, or if the
+    cluster no longer knows the cause.
+    """
 
     key: str
     value: Value | None
+    expired: bool = False
 
 
 @dataclass(frozen=True)
@@ -113,7 +118,7 @@ def _decode_event(line: bytes) -> Event | None:
         case "put":
             return Change(key := decode_key(doc), value_from_document(key, doc))
         case "delete":
-            return Change(decode_key(doc), None)
+            return Change(decode_key(doc), None, doc.get("expired", False))
         case "checkpoint":
             state = {k: doc[k] for k in ("in_snapshot", "lag_seconds", "unreachable", "blocked") if k in doc}
             return Checkpoint(doc["cursor"], through=parse_time(doc.get("through")), **state)

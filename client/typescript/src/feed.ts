@@ -26,12 +26,13 @@ export interface Checkpoint {
 }
 
 /**
- * An event of a change feed. "delete" also reports an expiry. At "snapshot_start", a mirror must discard
- * its keys. The existing keys then follow, mixed with new changes, until "snapshot_end".
+ * An event of a change feed. "delete" also reports an expiry, and `expired` is then true unless the
+ * cluster no longer knows the cause. At "snapshot_start", a mirror must discard its keys.
+ * The existing keys then follow, mixed with new changes, until "snapshot_end".
  */
 export type FeedEvent =
   | { type: "put"; key: string; value: Value }
-  | { type: "delete"; key: string }
+  | { type: "delete"; key: string; expired: boolean }
   | { type: "snapshot_start" | "snapshot_end" }
   | Checkpoint;
 
@@ -86,7 +87,7 @@ function decodeEvent(line: string): FeedEvent | undefined {
       return { type: "put", key, value: valueFromDocument(key, doc) };
     }
     case "delete":
-      return { type: "delete", key: decodeKey(doc.key, doc.key_base64) };
+      return { type: "delete", key: decodeKey(doc.key, doc.key_base64), expired: doc.expired ?? false };
     case "checkpoint": {
       const { cursor, in_snapshot: inSnapshot = false, lag_seconds: lagSeconds, unreachable = [], blocked } = doc;
       if (!cursor) throw new TypeError("a checkpoint has no cursor");

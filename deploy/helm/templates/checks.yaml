@@ -26,7 +26,7 @@
   {{- $before := lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "starling.yaml" "" | fromYaml }}
   {{- range $setting, $value := dict "replicas" "copies" "partitions" "partitions" "insecure" "tls.enabled" }}
     {{- if and $before (ne (get $before $setting) (get $own $setting)) }}
-      {{- fail (printf "%s cannot be changed once the cluster exists" $value) }}
+      {{- fail (printf "%s cannot be changed once the cluster exists: install a new cluster, and fill it through links or from a backup" $value) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -209,8 +209,8 @@ func (c catalog) checkListing() error {
 		folder = running.folder
 	}
 
-	return fmt.Errorf("%w: %s exists but is not listed; if the target has an object named %q, delete it, "+
-		"and otherwise remove the bucket's delete markers or use a new target",
+	return fmt.Errorf("%w: %s exists but is not listed; if the target has an object named %q, rename it, "+
+		"and otherwise use a new target, or remove the bucket's delete markers",
 		ErrIncompleteListing, fileOf(c.unlisted[0], c.states[c.unlisted[0]]), folder)
 }
 

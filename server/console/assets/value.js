@@ -1,7 +1,7 @@
 // Reads, writes and deletes the value of a key. Siblings are shown side by side, and a write
 // replaces the values that were read.
 
-import { sendRequest, parseJSON, Problem, toProblem } from './api.js';
+import { fetchJSON, sendRequest, parseJSON, Problem, toProblem } from './api.js';
 import { sendInBatch } from './batch.js';
 import { isEditable, fromBase64, fromText, isDotSegment, percentEncode, toBase64, toText } from './bytes.js';
 import { h } from './dom.js';
@@ -266,6 +266,13 @@ export class ValueCard {
     this.deleteButton.textContent = 'Delete it now?';
     this.deleteButton.classList.add('danger');
     this.confirmTimer = setTimeout(() => this.cancelDeleteConfirmation(), 5000);
+    this.warnOfOtherSite();
+  }
+
+  // warnOfOtherSite extends the confirmation if the delete would also reach a linked cluster.
+  async warnOfOtherSite() {
+    const doc = await fetchJSON(`v1/buckets/${this.bucket}`).catch(() => null);
+    if (doc?.peer_cluster && this.deleteButton.dataset.sure) this.deleteButton.textContent = 'Delete it at both sites?';
   }
 
   cancelDeleteConfirmation() {

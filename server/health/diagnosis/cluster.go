@@ -252,12 +252,40 @@ func (j *evaluation) checkTransfers() {
 		parts = append(parts, fmt.Sprintf("%s %s still to be copied to %s",
 			words.Count(pending, "partition"), words.ChooseForm(pending, "is", "are"), words.List(receivers)))
 	}
-	if len(parts) > 0 {
-		j.addFinding(dataMoving, "", "%s.", strings.Join(parts, "; ")).
-			withImpact(j.unlessCritical("Reads and writes continue."), "Client requests take priority over transfers.").
-			withStep("No action is needed as long as these nodes are up. To watch the progress:",
-				"starling status --watch --until-settled")
+	if len(parts) == 0 {
+		return
 	}
+
+	f := j.addFinding(dataMoving, "", "%s.", strings.Join(parts, "; ")).
+		withImpact(j.unlessCritical("Reads and writes continue."), "Client requests take priority over transfers.")
+
+	advice := "No action is needed as long as these nodes are up."
+	if obstacles := j.transferObstacles(); len(obstacles) > 0 {
+		advice = fmt.Sprintf("This may not finish while %s. Resolve that first.", words.List(obstacles))
+	}
+	f.withStep(advice+" To watch the progress:", "starling status --watch --until-settled")
+}
+
+// transferObstacles describes the conditions that can block a join or a leave. Any member can
+// block a leave, because the leaving node may hold hints for it.
+func (j *evaluation) transferObstacles() (obstacles []string) {
+	add := func(condition string, applies func(*node) bool) {
+		if members := names(j.nodes, applies); len(members) > 0 {
+			verb := words.ChooseForm(len(members), "is", "are")
+			obstacles = append(obstacles, fmt.Sprintf("%s %s %s", words.List(members), verb, condition))
+		}
+	}
+
+	add("down", func(n *node) bool { return !n.isUp() })
+	add("out of disk space", func(n *node) bool { return n.isUp() && !n.isWritable() })
+
+	if slices.ContainsFunc(j.findings, func(f *finding) bool { return f.kind == peerUnreachable }) {
+		obstacles = append(obstacles, "some members cannot reach each other")
+	}
+	if slices.ContainsFunc(j.reporters, func(n *node) bool { return n.report.TransferLimit == 0 }) {
+		obstacles = append(obstacles, "transfers are paused")
+	}
+	return obstacles
 }
 
 // checkBackgroundWork reports stalled purges, hint deliveries, transfers and anti-entropy, and

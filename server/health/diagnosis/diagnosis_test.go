@@ -548,6 +548,18 @@ var situations = []struct {
 	{"a link stays paused", 2 * time.Hour, "LinkPaused 5e1f", linkIn(client.LinkPeerPaused, 7200, 0)},
 	{"a link copies", 2 * time.Hour, "LinkCopying 5e1f", linkIn(client.LinkCopying, 0, 0)},
 	{"an invitation is open", soon, "LinkWaiting 5e1f", linkIn(client.LinkWaiting, 0, 0)},
+	{"one site has a TTL", soon, "LinkPropertiesDiffer 5e1f", func(w *world, n *machine) {
+		linkIn(client.LinkFollowing, 0, 0)(w, n)
+		w.links[0].DifferingProperties = []client.LinkProperty{{Name: "ttl", Value: "5s", PeerValue: "unset"}}
+	}},
+	{"a leave waits for a dead member", soon, "NodeDown n3; DataMoving", func(w *world, n *machine) {
+		w.edit(2, func(m *state.Member) { m.State = state.Leaving })
+		for _, i := range []int{1, 3, 4, 5} {
+			w.edit(i, func(m *state.Member) { m.InSync = m.InSync.With(w.view().PendingFor(m.ID)...) })
+		}
+		w.edit(2, func(m *state.Member) { m.InSync = nil })
+		n.away = Refused
+	}},
 	{"few nodes", soon, "FewCopies", func(w *world, _ *machine) {
 		w.m.Settings.Replicas = 7
 		for i := 1; i <= 5; i++ {

@@ -190,6 +190,8 @@ var (
 	linkPaused  = &Kind{"LinkPaused", client.Planned, "Link SUBJECT was paused and has not been resumed", time.Hour}
 	linkCopying = &Kind{Name: "LinkCopying", Severity: client.Planned}
 	linkWaiting = &Kind{Name: "LinkWaiting", Severity: client.Note}
+
+	linkPropertiesDiffer = &Kind{Name: "LinkPropertiesDiffer", Severity: client.Note}
 )
 
 // Findings about security.

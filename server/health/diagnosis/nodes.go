@@ -210,7 +210,8 @@ func (j *evaluation) checkPeerReports(n *node) {
 }
 
 func (j *evaluation) checkDisk(n *node, r *Report) {
-	const freeSpaceAdvice = "Free space on its disk, enlarge the disk, or delete keys."
+	const freeSpaceAdvice = "Free space on its disk, enlarge the disk, or delete keys that you no longer need " +
+		"(deletes reach all nodes and any linked site)."
 	// Compactions and transfers need free space in proportion to the stored data.
 	available := r.DiskFree - r.DiskFloor
 	needed := max(r.DiskUsed/4, min(1<<30, r.DiskTotal/10))

@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"starling/client"
@@ -21,6 +22,8 @@ func (j *evaluation) checkSiteLinks() {
 	)
 
 	for _, l := range j.SiteLinks {
+		j.checkLinkProperties(l)
+
 		lag := time.Duration(l.LagSeconds * float64(time.Second))
 		behind := fmt.Sprintf("%s and at least %s behind", words.Duration(lag), words.Count(l.LagKeys, "key"))
 		if l.LagKeys == 0 {
@@ -41,7 +44,7 @@ func (j *evaluation) checkSiteLinks() {
 				withImpact(stale, held).
 				withStep("If the other site is renewing the link, accept its invitation. To see the link's bucket:",
 					"starling link ls").
-				withStep("If the other site has removed the link or dropped the bucket, remove the link here too:",
+				withStep("Only if the other site no longer lists the link, remove it here too. This cannot be undone:",
 					command)
 		case client.LinkBlocked:
 			j.addFinding(linkDown, l.ID, "Link %s is blocked by a key that it cannot copy, and is %s.", l.ID, behind).
@@ -65,7 +68,9 @@ func (j *evaluation) checkSiteLinks() {
 		case client.LinkWaiting:
 			j.addFinding(linkWaiting, l.ID, "The invitation for link %s has not been accepted.", l.ID).
 				withImpact("Nothing is replicated yet.").
-				withStep("Accept the invitation at the other site, or withdraw it:", command)
+				withStep("Accept the invitation at the other site. To revoke it and issue another:",
+					"starling link add BUCKET --renew").
+				withStep("If you withdraw it instead, the bucket can be linked only with an empty bucket:", command)
 		case client.LinkFollowing:
 			if lag > maxLinkLag {
 				j.addFinding(linkLagging, l.ID, "Link %s is %s.", l.ID, behind).withImpact(stale).
@@ -76,4 +81,23 @@ func (j *evaluation) checkSiteLinks() {
 			}
 		}
 	}
+}
+
+// checkLinkProperties reports a bucket whose properties differ between the sites.
+func (j *evaluation) checkLinkProperties(l client.Link) {
+	if len(l.DifferingProperties) == 0 {
+		return
+	}
+
+	var facts []string
+	for _, p := range l.DifferingProperties {
+		facts = append(facts, p.String())
+	}
+
+	j.addFinding(linkPropertiesDiffer, l.ID, "The bucket of link %s differs between the sites: %s.",
+		l.ID, strings.Join(facts, "; ")).
+		withImpact("A write follows the properties of the site that accepts it.",
+			"If it gets a TTL there, the key expires at both sites.").
+		withStep("Unless that is intended, run starling bucket update at one site. To see the link's bucket:",
+			"starling link ls")
 }

@@ -92,6 +92,8 @@ type Outcome struct {
 	// LastWrite is set by a read. It is the version of the key's last write, even if that write was
 	// a delete or has expired, and 0 if the key was never written or has been purged.
 	LastWrite Ballot
+	// HasExpired is set by a read if the key has no value because its last value has expired.
+	HasExpired bool
 }
 
 func (w write) outcome() Outcome {
@@ -149,13 +151,14 @@ func (p *Proposer) Propose(base object.Object, b Ballot, nowMS int64) (Proposal,
 	if s.value.Expired(nowMS) {
 		// Treat expiry as a delete that goes through consensus, so that a slower clock cannot bring
 		// the value back.
-		next.state.value = object.Sibling{Tombstone: true}
+		next.state.value = object.Sibling{Tombstone: true, ContentType: expiredType}
 		next.ChangesState = true
 	}
 
 	next.Outcome = next.state.current().outcome()
 	if p.Reads() {
 		next.Outcome.Value = next.state.visible()
+		next.Outcome.HasExpired = next.state.value.Tombstone && next.state.value.ContentType == expiredType
 		if n := len(s.writes); n > 0 {
 			next.Outcome.LastWrite = s.writes[n-1].version
 		}

@@ -17,6 +17,11 @@ var ErrMalformed = errors.New("register: malformed state")
 // same limit applies separately to rejected writes.
 const MaxHistory = 64
 
+// expiredType is the content type of a tombstone that has replaced an expired value. The tombstone
+// cannot keep the expiry time instead, because that time would make it eligible for the purge
+// early.
+const expiredType = "expired"
+
 // state is the content of a proposal.
 type state struct {
 	value object.Sibling // a tombstone if the key has no value

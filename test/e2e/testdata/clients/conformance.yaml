@@ -287,6 +287,16 @@
     - {op: changes, until: {type: delete, key: f/1}, never: {type: snapshot_start}}
     - {op: changes, handle: resumed, prefix: f/, since: $saved.cursor, until: {type: delete, key: f/1}, never: {type: snapshot_start}}
 
+- name: a feed distinguishes expiry from deletion
+  mode: map
+  steps:
+    - {op: changes, prefix: x/, since: now, want: {type: checkpoint}}
+    - {op: patch, key: x/bought, merge: {a: 1}, ttl_ms: 600000}
+    - {op: delete, key: x/bought}
+    - {op: changes, until: {type: delete, key: x/bought, expired: false}}
+    - {op: patch, key: x/left, merge: {a: 1}, ttl_ms: 1000}
+    - {op: changes, until: {type: delete, key: x/left, expired: true}}
+
 - name: a feed that is cut off within an event misses nothing
   mode: map
   scripted: true

@@ -92,8 +92,9 @@ def describe(result):
             return fields
         case list(results) | starling.BatchError(results=results):
             return {"results": [describe(r) for r in results]}
-        case starling.Change(key, value):
-            return {"type": "put" if value else "delete", "key": key.encode(), **describe(value)}
+        case starling.Change(key, value, expired):
+            kind = "put" if value else "delete"
+            return {"type": kind, "key": key.encode(), "expired": expired, **describe(value)}
         case starling.Checkpoint(cursor):
             return {"type": "checkpoint", "cursor": cursor}
         case starling.SnapshotStart():

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+
+	"starling/client"
+)
+
+// An operator who cleans up one site must learn beforehand what happens to the other.
+func TestDestructiveCommandsNameTheOtherSite(t *testing.T) {
+	f := newFakeNode(t)
+	buckets := []client.Bucket{{Name: "carts", PeerCluster: "c0ffee"}, {Name: "local"}}
+	f.docs["/v1/buckets"] = client.BucketsDocument{Buckets: buckets}
+	f.docs["/v1/buckets/carts"] = buckets[0]
+	f.respond = func(w http.ResponseWriter) { problem(w, http.StatusForbidden, "forbidden", "") }
+
+	for line, isLinked := range map[string]bool{
+		"delete carts --prefix a":         true,
+		"delete local --prefix a":         false,
+		"bucket drop carts":               true,
+		"bucket drop local":               false,
+		"restore /b --rewind":             true,
+		"restore /b --bucket local=carts": true,
+		"restore /b --bucket carts=local": false,
+	} {
+		for _, flag := range []string{"", " --yes", " --dry-run"} {
+			got := newCLI(t, f.URL).run(strings.Fields(line + flag)...)
+			if strings.Contains(got.err, "the other site (carts is linked with cluster c0ffee)") != isLinked {
+				t.Errorf("%s%s: %+v", line, flag, got)
+			}
+			if flag == "" && (got.code != exitUsage || f.last.URL.Path != "/v1/buckets") {
+				t.Errorf("%s without --yes: exit code %d after a request for %s", line, got.code, f.last.URL)
+			}
+		}
+	}
+
+	if got := newCLI(t, f.URL).run("import", "carts"); !strings.Contains(got.err, "other site") {
+		t.Errorf("import: %+v", got)
+	}
+}
+
+func TestConnectionHintIgnoresTheConnectionsOfANode(t *testing.T) {
+	const text = "remote error: tls: protocol version not supported"
+	if hint := connectionHint(&client.Error{Err: &client.Problem{Status: 503, Detail: text}}, true); hint != "" {
+		t.Errorf("the failure of a link has the hint %q", hint)
+	}
+	if hint := connectionHint(&client.Error{Err: errors.New(text)}, true); !strings.Contains(hint, "TLS 1.3") {
+		t.Errorf("the command's own failure has the hint %q", hint)
+	}
+}
