@@ -193,7 +193,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		case inUse && present.Properties.Mode != want.Mode:
 			return nil, fmt.Errorf(
 				"bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; restore under another name, "+
-					"change its mode with starling bucket update, or drop it if you do not need its keys; "+
+					"or drop it if you do not need its keys; "+
 					"nothing was changed",
 				to, present.Properties.Mode, from, want.Mode)
 		case present.Link.Exists() && r.newDestination(saved, present).restorer.Origin.IsForeign():

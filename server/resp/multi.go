@@ -347,8 +347,7 @@ func (p *keyPlan) check(db *database, hasSeveralKeys bool) error {
 				"to run it as a batch that is atomic for each key, give bucket %s the property multi=batch",
 			bucket).
 			refusing("MULTI", fmt.Sprintf(
-				"If transactions need to be atomic only for each key, run starling bucket create %s with its current "+
-					"properties and --multi batch.",
+				"If transactions need to be atomic only for each key, run starling bucket update %s --multi batch.",
 				bucket))
 	}
 

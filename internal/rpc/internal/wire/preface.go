@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 5
-	MaxVersion = 5
+	MinVersion = 6
+	MaxVersion = 6
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake
