@@ -293,7 +293,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := b92b82d441a00b26efdbae74b6a6d6788177a306
+PREVIOUS := 643a8a439daab21b229a4648bdf5a4ebf541803d
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
