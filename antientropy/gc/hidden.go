@@ -99,8 +99,8 @@ func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last obje
 	}
 
 	for _, e := range entries {
-		// Look up the mode for each key, because a change from lww to siblings makes hidden values
-		// visible.
+		// Look up the mode for each key, because the bucket may be dropped or declared during
+		// the scan.
 		mode := s.opts.Replica.Buckets().Find(name).Properties.Mode
 		if datatype.MayBeHidden(mode, e.Object, s.cutoffMS()) {
 			if err := s.eraseHidden(mode, e.Ref); err != nil {

@@ -236,10 +236,10 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 	}
 
 	if p.TTL != 0 {
-		d.Properties.TTL = p.TTL.String()
+		d.Properties.TTL = client.FormatDuration(p.TTL)
 	}
 	if p.Changes != 0 {
-		d.Properties.Changes = p.Changes.String()
+		d.Properties.Changes = client.FormatDuration(p.Changes)
 	}
 	return d
 }

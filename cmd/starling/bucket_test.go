@@ -109,7 +109,7 @@ func TestBucketWithChangeFeed(t *testing.T) {
 		t.Errorf("create sent %s", f.body)
 	}
 
-	c.run("bucket", "show", "b", "-o", "json").want(t, exitDone, `"changes": "48h0m0s"`)
+	c.run("bucket", "show", "b", "-o", "json").want(t, exitDone, `"changes": "48h"`)
 
 	for effect, flags := range map[string][]string{
 		"disabled":  {"--reset", "changes"},
@@ -125,11 +125,13 @@ func TestBucketWithChangeFeed(t *testing.T) {
 		}
 	}
 
-	// A linked bucket keeps its feed.
+	// A linked bucket keeps its feed and its mode.
 	for linked, code := range map[string]int{"b": exitUsage, "other": exitDone} {
 		f.docs["/v1/links"] = client.LinksDocument{Links: []client.Link{{Bucket: linked}}}
-		if out := c.run("bucket", "update", "b", "--reset", "changes", "--yes"); out.code != code {
-			t.Errorf("with a link of bucket %s: code %d, want %d: %s", linked, out.code, code, out.err)
+		for _, flag := range []string{"--reset=changes", "--conflicts=lww"} {
+			if out := c.run("bucket", "update", "b", flag, "--yes"); out.code != code {
+				t.Errorf("%s with a link of bucket %s: code %d, want %d: %s", flag, linked, out.code, code, out.err)
+			}
 		}
 	}
 }

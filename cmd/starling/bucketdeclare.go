@@ -64,13 +64,15 @@ func newBucketUpdateCommand(a *app) *cobra.Command {
 		Short: "Change some properties of a bucket",
 		Long: `Change the properties that you name, and keep all others. --reset returns a property
 to the default that is shown below. New limits and TTLs apply only to later writes.
+The command declares the bucket if it has not been declared yet.
 
 The mode of a declared bucket can change only from siblings to lww. Any other change
 fails with exit code 5. Export the keys and import them into another bucket instead.
 
 Resetting changes disables the change feed, and changing --conflicts restarts it. Its
 readers must then start over, so the command asks for confirmation first. A linked
-bucket keeps its feed.`,
+bucket keeps its feed and its mode. Its other properties change only at this site, so
+run the command at both sites.`,
 		Example: `  starling bucket update sessions --ttl 48h
   starling bucket update sessions --reset ttl`,
 		SuggestFor:        []string{"set", "edit"},
@@ -216,6 +218,8 @@ func (a *app) confirmFeedChange(ctx context.Context, b *client.Bucket, o *declar
 	switch {
 	case disables && a.isLinked(ctx, b.Name):
 		return usagef("the link of bucket %s needs its change feed: omit changes from --reset", b.Name)
+	case restarts && a.isLinked(ctx, b.Name):
+		return usagef("bucket %s is linked with another site, so it must keep conflicts=%s", b.Name, siblings)
 	case o.yes || b.Properties.Changes == 0 || !disables && !restarts:
 		return nil
 	case disables:

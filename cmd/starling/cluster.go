@@ -150,7 +150,7 @@ func newAcceptLossCommand(a *app) *cobra.Command {
 		Long: `Unblock keys that are unavailable because their latest writes may have been lost.
 "starling status" reports such keys with one of three findings:
 
-  KeysLost     The keys were damaged on the disks of all their replicas.
+  KeysLost     The keys were damaged on disk, and no copy is known to be current.
   WritesLost   Most owners of a partition, or its only owner, lost their write-ahead log.
   KeysInDoubt  Two owners of a partition were removed or replaced at once. This blocks
                only the keys of linearizable buckets.

@@ -248,7 +248,7 @@ run the command at both sites to see both directions. A link is in one of these 
 
 LAG is the age of the oldest change that this site may lack. KEYS estimates the changes
 that are waiting, and is ? while the other site cannot report them. Only admins see the
-buckets and the errors.`,
+buckets and the errors. Properties that differ between the sites follow the table.`,
 		Example: `  starling link ls
   starling link ls -o json | jq '.links[] | {bucket, lag_seconds}'`,
 		Args: exactArgs(),
@@ -389,6 +389,9 @@ func (a *app) changeLink(
 			return a.printJSON(l)
 		}
 
+		if l.State == client.LinkPeerPaused {
+			return a.printLine(amber, "the link of bucket %s is still paused", args[0])
+		}
 		return a.printLine(plain, "%sd the link of bucket %s", cmd.Name(), args[0])
 	}
 }

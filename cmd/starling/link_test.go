@@ -60,6 +60,15 @@ func TestLinkOutput(t *testing.T) {
 	golden(t, "link.txt", text.String())
 }
 
+func TestLinkResumeReportsThePauseOfTheOtherSite(t *testing.T) {
+	f := newFakeNode(t)
+	f.docs["/v1/links/carts/resume"] = client.Link{Bucket: "carts", State: client.LinkPeerPaused}
+
+	if got := newCLI(t, f.URL).run("link", "resume", "carts"); !strings.Contains(got.out, "is still paused") {
+		t.Errorf("link resume printed %q and %q", got.out, got.err)
+	}
+}
+
 func TestLinkAddWaitsForTheCopy(t *testing.T) {
 	f := newFakeNode(t)
 	f.docs["/v1/links/carts/accept"] = client.Link{ID: "1", State: client.LinkCopying}

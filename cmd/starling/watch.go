@@ -40,8 +40,8 @@ as a table. While the key has no value, a note goes to standard error. With -o j
 every state is one line with the fields of "starling get -o json", and "found" is
 false if the key has no value.
 
-Without a KEY, it follows the change feed of a bucket that was created with
---changes. It prints the existing keys and then every change, as "put KEY VALUE" or
+Without a KEY, it follows the change feed, which "starling bucket update --changes"
+enables. It prints the existing keys and then every change, as "put KEY VALUE" or
 "delete KEY", with long values shortened. A change may be printed more than once.
 A delete is marked as expired if the cluster still knows that a TTL caused it.
 With -o json, every event is one line with the complete value, and its "type" is

@@ -61,13 +61,11 @@ func (db *database) checkBucketModes(buckets ...string) error {
 	for _, name := range buckets {
 		if m := db.registry.Find(name).Properties.Mode; m != datatype.Redis && m != datatype.Linearizable {
 			return reject(
-				"NODB database %d uses bucket %s, which must have conflicts=redis; run starling bucket create %[2]s "+
-					"--conflicts redis, or use --conflicts linearizable if you need locks or scripts",
+				"NODB database %d uses bucket %s, which must have conflicts=redis or linearizable; "+
+					"run starling bucket create %[2]s --conflicts linearizable --multi batch",
 				db.number, name).
 				refusing(strings.ToUpper(db.c.cmd.name),
-					"Create bucket "+name+
-						" with --conflicts redis, or with --conflicts linearizable for locks, "+
-						"scripts and transactions.")
+					"Create bucket "+name+" with --conflicts linearizable --multi batch.")
 		}
 	}
 
