@@ -95,6 +95,11 @@ func (s *Server) dropBucket(w http.ResponseWriter, r *http.Request) *problem {
 	if p != nil {
 		return p
 	}
+
+	record := s.opts.Cluster.Map().Buckets.Find(name)
+	if p := checkConfirm(r, name, "This request cannot be undone"+ifLinked(record, "ends the link with")); p != nil {
+		return p
+	}
 	if r.ContentLength != 0 {
 		return badBody("A DELETE request must not have a body.")
 	}

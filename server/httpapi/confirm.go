@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+
+	"starling/server/link"
+	"starling/store/bucket"
 )
 
 // Many HTTP clients and proxies resolve "." and ".." in a path before they send it. A request for
@@ -32,4 +35,13 @@ func checkConfirm(r *http.Request, name, reason string) *problem {
 		"%s, so it requires ?confirm=%s. If you meant to address a key, your HTTP client has removed \".\" or \"..\" "+
 			"from the path: send the path unchanged, or use a batch. Nothing changed.",
 		reason, url.QueryEscape(truncate(name))))
+}
+
+// ifLinked returns a clause that states the effect on a linked bucket's other site, or "" if the
+// bucket is not linked. effect must end with a preposition.
+func ifLinked(r bucket.Record, effect string) string {
+	if peer := link.PeerCluster(r); peer != "" {
+		return " and " + effect + " the other site (cluster " + peer + ")"
+	}
+	return ""
 }

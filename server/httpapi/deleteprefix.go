@@ -92,7 +92,9 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 
 	d.params.allowReadBeforeWrite()
 	if !d.want.dryRun {
-		if p = checkConfirm(d.r, d.bucket, "Deleting keys by prefix cannot be undone"); p != nil {
+		record := s.opts.Cluster.Map().Buckets.Find(d.bucket)
+		reason := "Deleting keys by prefix cannot be undone" + ifLinked(record, "also deletes them at")
+		if p = checkConfirm(d.r, d.bucket, reason); p != nil {
 			return p
 		}
 	}

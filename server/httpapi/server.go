@@ -96,7 +96,7 @@ func (s *Server) routes() {
 	s.get(bucketRoute, s.admin(forUsers, s.getBucket))
 	s.router.Put(bucketRoute, s.admin(forAdmins, s.declareBucket, "confirm"))
 	s.router.Patch(bucketRoute, s.admin(forAdmins, s.declareBucket, "confirm"))
-	s.router.Delete(bucketRoute, s.admin(forAdmins, requireConfirm("bucket", s.dropBucket), "confirm"))
+	s.router.Delete(bucketRoute, s.admin(forAdmins, s.dropBucket, "confirm"))
 
 	s.get("/v1/ring", s.admin(forUsers, s.getRing))
 	s.get("/v1/ring/{bucket}/*", s.admin(forUsers, s.getKeyRing))

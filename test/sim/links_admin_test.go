@@ -67,6 +67,12 @@ func TestLinkIsRefused(t *testing.T) {
 		a.awaitStatus(200, 1, "PUT", "/v1/buckets/b", `{"conflicts":"siblings"}`)
 		a.awaitStatus(400, 1, "PUT", "/v1/buckets/b?confirm=b", `{"conflicts":"lww"}`)
 
+		for _, path := range []string{"/v1/buckets/b", "/v1/buckets/b/keys?prefix=k"} {
+			if r := a.request(1, "DELETE", path, ""); !strings.Contains(string(r.Body), "the other site") {
+				t.Errorf("DELETE %s asks for confirmation without naming the other site: %s", path, r.Body)
+			}
+		}
+
 		// The invitation cannot be used for a second link.
 		b.awaitStatus(204, 1, "DELETE", "/v1/buckets/b?confirm=b", "")
 		wantError(t, accept("b", invitation), "already been used")

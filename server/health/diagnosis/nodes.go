@@ -308,7 +308,7 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 		f = j.addFinding(corruptionDetected, n.Name, "%s found damaged data on its disk, and has not repaired it yet.",
 			n.Name).withImpact("It may be unable to read some keys.")
 	case r.Total.Corruptions > 0 && r.DamageAge < time.Hour:
-		outcome := "has repaired the damaged files"
+		outcome := "has replaced the damaged files"
 		impact := "Clients are not affected now, but a disk that has damaged data once may do so again."
 		if lost {
 			outcome = "could not repair all of it"
