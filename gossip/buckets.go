@@ -45,14 +45,10 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 		return nil, err
 	}
 
-	if oldCount := len(m.Buckets.Linearizable()); len(next.Linearizable()) > oldCount {
+	if len(next.Linearizable()) > len(m.Buckets.Linearizable()) {
 		// The bucket's versions must exceed every version that a dropped bucket with the same name
 		// used.
 		m = m.RaiseEpoch(g.self.ID, 1)
-		if oldCount == 0 {
-			// there were no linearizable buckets, so earlier losses cannot affect one
-			m = m.AcceptLosses()
-		}
 	}
 
 	m = m.WithBuckets(g.self.ID, next)

@@ -316,3 +316,22 @@ func TestMembershipChangesPreserveBuckets(t *testing.T) {
 		check("the disk after a restart", a.saved())
 	})
 }
+
+// Only an administrator may accept a loss, because it affects the buckets of every mode.
+// Source: docs/runbooks/KeysInDoubt.md.
+func TestFirstLinearizableBucketAcceptsNoLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := cluster(t, newNetwork(t), 2)
+		d, lost := nodes[0], nodes[1]
+		waittest.Eventually(t, "the members agree", agree(nodes, 2))
+		lost.crash()
+		defer d.crash()
+
+		if err := errors.Join(d.g.Remove(lost.self.ID, true), d.declare("locks", datatype.Linearizable)); err != nil {
+			t.Fatal(err)
+		}
+		if !d.g.Map().HasUnacceptedLoss() {
+			t.Error("declaring a bucket has accepted the loss")
+		}
+	})
+}
