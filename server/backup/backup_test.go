@@ -446,6 +446,13 @@ func TestKeysInDoubtAreMarked(t *testing.T) {
 		if b := latest(); b.PartitionsInDoubt != 1 {
 			t.Errorf("after most owners lost their log: %+v", b)
 		}
+
+		// Source: docs/how-to/backup.md. The bucket is not linearizable.
+		local.SetView(local.View().WithLogLosses(map[int]ring.LogLoss{0: ring.QuorumIntact}).
+			WithPartitionsInDoubt([]int{0}))
+		if b := latest(); b.PartitionsInDoubt != 1 {
+			t.Errorf("after two owners were removed: %+v", b)
+		}
 	})
 }
 

@@ -30,11 +30,13 @@ func newLossTracker() lossTracker {
 
 func (d lossTracker) add(v *inventory) {
 	for p := range v.view.Ring().Config().Partitions {
+		_, hasLostOwners := slices.BinarySearch(v.view.PartitionsInDoubt(), p)
+
 		// After a minority has lost its log, a write may survive on only one owner.
 		switch loss := v.view.LogLoss(p); {
-		case loss == ring.MajorityLost, loss == ring.MinorityLost && len(v.missed) > 0:
+		case hasLostOwners, loss == ring.MajorityLost, loss == ring.MinorityLost && len(v.missed) > 0:
 			d.partitions[uint32(p)] = true
-		case v.view.InDoubt(p):
+		case loss == ring.MinorityLost:
 			d.linearizable[uint32(p)] = true
 		}
 	}

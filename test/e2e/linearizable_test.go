@@ -278,9 +278,9 @@ func TestRegistersAreUnavailableAfterALoss(t *testing.T) {
 				Backup:  inDoubt,
 				Buckets: []string{"b=b2", "other=other2"},
 			})
-			if job.Keys != 2 || job.InDoubt != 1 ||
+			if job.Keys != 2 || job.InDoubt != 2 ||
 				!strings.Contains(strings.Join(job.Notes, " "), `"k" of bucket b was in doubt`) {
-				t.Errorf("want only the linearizable key in doubt: %+v", job)
+				t.Errorf("want the keys of both modes in doubt: %+v", job)
 			}
 		})
 }
