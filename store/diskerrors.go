@@ -28,8 +28,8 @@ const (
 	readRetryDelay = 250 * time.Millisecond
 	// readErrorGrace is how long the reads of an sstable must fail before it counts as damaged.
 	readErrorGrace = 5 * time.Second
-	// discardGrace is how much longer they must fail before a repair discards hints or operation
-	// records that no other replica has supplied.
+	// discardGrace is how much longer they must fail before a repair discards writes, hints or
+	// operation records that no other replica has supplied.
 	discardGrace = 30 * time.Second
 	// diskErrorLifetime is how long [Stats] reports an error.
 	diskErrorLifetime = 2 * time.Minute
@@ -43,7 +43,7 @@ const (
 
 // errAwaitingDisk postpones a repair during discardGrace.
 var errAwaitingDisk = errors.New(
-	"store: waiting for a read error to pass, because the repair may discard hints or idempotency records")
+	"store: waiting for a read error to pass, because the repair may discard data that no other node has")
 
 // diskErrors tracks the errors that the file system has returned since the store was opened.
 type diskErrors struct {

@@ -245,6 +245,68 @@ func TestRepairWaitsBeforeItDiscardsUnreadableHints(t *testing.T) {
 	})
 }
 
+func TestOpenWaitsBeforeItDiscardsUnreadableHints(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := vfs.NewMem()
+		s := mustOpen(t, healOptions(mem))
+		mustMergeHint(t, s, hintName{testTarget(1), testRef(1, key(0))}, foreign(9, 1, "v"))
+		mustClose(t, s)
+
+		var isFailing atomic.Bool
+		isFailing.Store(true)
+		time.AfterFunc(readErrorGrace/2, func() { isFailing.Store(false) })
+		s = openFor(t, healOptions(failing(mem, &isFailing, syscall.EIO, func(op errorfs.Op) bool {
+			return onTable(op) && op.Kind == errorfs.OpFileReadAt
+		})))
+
+		time.Sleep(2 * readErrorGrace)
+		if n := len(checkHints(t, s)); n != 1 {
+			t.Errorf("%d hints are left", n)
+		}
+	})
+}
+
+// After a write with w=1, a read quorum of the other replicas may hold only the previous value.
+func TestRepairWaitsBeforeItDiscardsAnUnreplicatedWrite(t *testing.T) {
+	older := foreign(9, 1, "old")
+	newer := foreign(9, 2, string(sectorValue(9)))
+	for name, c := range map[string]struct {
+		want   object.Object
+		passes bool
+	}{
+		"the error passes": {newer, true},
+		"the error lasts":  {older, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fs := &sectorFS{FS: vfs.NewMem()}
+				s := mustOpen(t, healOptions(fs))
+				ref := testRef(1, key(1))
+				mustPut(t, s, testRef(1, key(0)), nil, string(sectorValue(0)))
+				mustPut(t, s, testRef(1, key(2)), nil, string(sectorValue(2)))
+				_, err := s.Merge(ref, newer)
+				mustSucceed(t, err)
+				mustClose(t, s)
+
+				fs.failAt(sectorValue(9)[100:120])
+				s = openFor(t, healOptions(fs))
+				scrubAll(t, s)
+				group := s.Damaged()[0]
+				source := func(object.Ref) RecoveredObject { return RecoveredObject{Object: older, Confirmed: true} }
+				wantError(t, repair(t, s, group, source, nil), errAwaitingDisk)
+
+				if c.passes {
+					fs.bad.Store(nil)
+				} else {
+					time.Sleep(discardGrace)
+				}
+				mustSucceed(t, repair(t, s, group, source, nil))
+				wantValues(t, mustGet(t, s, ref), values(c.want)...)
+			})
+		})
+	}
+}
+
 // A scan takes keys for readable while their blocks are cached. One failed attempt must be enough
 // to correct that for all keys.
 func TestRepairRescansAfterItFindsMoreDamage(t *testing.T) {

@@ -21,6 +21,23 @@ const maxFailedHintReads = 100
 // allHints is the key range of all hints.
 var allHints = gap{[]byte{kindHint}, []byte{kindHint + 1}}
 
+// hasDamagedHintTotals reports whether the hint totals must be recomputed. If that would discard
+// hints, it gives read errors readErrorGrace to pass. It does not wait for discardGrace, because
+// Open cannot be interrupted.
+func (s *Store) hasDamagedHintTotals() bool {
+	failedReads := s.diskErrors.reads.Load()
+	if !s.isDamaged(kindTotals) {
+		return false
+	}
+	if !s.isDamaged(kindHint) || s.diskErrors.reads.Load() == failedReads {
+		return true
+	}
+
+	s.log.Error("failed to read the hints; will retry", "err", s.diskErrors.recent())
+	time.Sleep(readErrorGrace)
+	return s.isDamaged(kindTotals)
+}
+
 // restoreHintTotals recomputes damaged hint totals by counting the hints. It deletes the hints that
 // it cannot read, because a hint that is missing from the totals could resurrect a purged key.
 func (s *Store) restoreHintTotals(b *pebble.Batch) error {

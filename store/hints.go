@@ -495,7 +495,7 @@ func totalsValue(t hintTotals) []byte {
 // loadHints reads the totals of all targets without reading the hints. It adds deletions of zero
 // totals to the batch, which is safe only if there are no concurrent hint writes.
 func (s *Store) loadHints(b *pebble.Batch) error {
-	if s.isDamaged(kindTotals) {
+	if s.hasDamagedHintTotals() {
 		return s.restoreHintTotals(b)
 	}
 

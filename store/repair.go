@@ -307,18 +307,22 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		root = root.Plus(leaves[leaf])
 	}
 
+	if r.discardsTooEarly(p, recovery, leaves) {
+		// A scan never retries a key, so the next attempt needs new scans.
+		for _, p := range r.loss.partitions {
+			r.s.damageScans.set(p, nil)
+		}
+		return errAwaitingDisk
+	}
+
 	r.roots[p] = root
 	if recovery.Expendable {
 		return nil
 	}
 
 	for _, leaf := range slices.Sorted(maps.Keys(suspects)) {
-		// If the Merkle leaf has the same sum as before the damage, the recovered objects are
-		// identical to the lost ones.
-		if !r.loss.covers(kindLeaf, p) {
-			if old, err := r.s.readLeaf(appendLeafKey(nil, p, leaf)); err == nil && old == leaves[leaf] {
-				continue
-			}
+		if r.isLeafUnchanged(p, leaf, leaves[leaf]) {
+			continue
 		}
 
 		for _, ref := range suspects[leaf] {
@@ -335,6 +339,39 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		r.added.unnamed[p] = true
 	}
 	return nil
+}
+
+// isLeafUnchanged reports whether a Merkle leaf has the same sum as before the damage. If so, the
+// recovered objects are identical to the lost ones.
+func (r *rebuild) isLeafUnchanged(p uint32, leaf uint16, rebuilt merkle.Node) bool {
+	if r.loss.covers(kindLeaf, p) {
+		return false
+	}
+
+	old, err := r.s.readLeaf(appendLeafKey(nil, p, leaf))
+	return err == nil && old == rebuilt
+}
+
+// discardsTooEarly reports whether the repair may discard a write that only this replica holds,
+// such as a write with w=1, although the read error is not known to have outlasted discardGrace.
+// Keys that are recorded as lost need no such delay, because they stay rereadable.
+func (r *rebuild) discardsTooEarly(p uint32, recovery Recovery, leaves map[uint16]merkle.Node) bool {
+	var scan damageScan
+	r.s.damageScans.with(p, func(current *damageScan) { scan = *current })
+	if !scan.began.Before(r.loss.keepUntil) {
+		return false
+	}
+
+	for _, ref := range slices.SortedFunc(maps.Keys(recovery.Objects), CompareRefs) {
+		fetched := recovery.Objects[ref]
+		leaf := merkle.LeafOf(nameHash(appendDataKey(nil, ref)))
+		isDiscarded := fetched.Confirmed || recovery.Expendable
+		if isDiscarded && !fetched.WritesNeedQuorum && !r.isLeafUnchanged(p, leaf, leaves[leaf]) {
+			return true
+		}
+	}
+
+	return !scan.complete && (!recovery.HasUnknownKeys || recovery.Expendable)
 }
 
 // isIndexed reports whether the key has a readable index row, or may have a row that the disk
