@@ -117,8 +117,9 @@ left without a complete replica. Use --dry-run to see which partitions are
 affected. In that case, restart the node or wait for running transfers to finish.
 --force removes the node anyway, and any data stored only on that node is lost.
 
-If a partition loses two owners at once, even without --force, its linearizable
-keys become unavailable. See "starling cluster accept-loss".`,
+If a partition loses two owners at once, even without --force, its keys may revert
+to older values, and its linearizable keys become unavailable. See
+"starling cluster accept-loss".`,
 		Example: `  starling cluster remove n3 --dry-run
   starling cluster remove n3 --yes`,
 		Args: exactArgs("NODE"),
