@@ -37,12 +37,23 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 	}
 
 	p := c.newPut(ref, pl, w, ownerIndex(pl, c.self), false)
+	if plan.Combinable {
+		return p.runCombined(ctx, t, plan)
+	}
+	return p.runAlone(ctx, t, plan)
+}
+
+// runAlone executes a write at an owner, with its own read and replication.
+func (p *put) runAlone(ctx context.Context, t datatype.Type, plan datatype.Plan) (_ PutResult, err error) {
 	if plan.Logged {
 		return p.runLogged(ctx, t, plan)
 	}
 
+	c, w, pl := p.c, p.req, p.pl
 	p.blind = plan.Blind
-	if plan.MergeRead {
+	p.omitsRead = w.isOverwrite && p.mayOmitRead()
+
+	if plan.MergeRead && !p.omitsRead {
 		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners), nil); err != nil {
 			return PutResult{}, err
 		}
@@ -63,6 +74,8 @@ func (c *Coordinator) coordinate(ctx context.Context, ref object.Ref, pl ring.Pl
 
 	res, err := p.run(ctx, func() (object.WriteResult, error) { return p.apply(ctx, t, plan) })
 	switch {
+	case err == nil && w.isOverwrite:
+		return p.finishOverwrite(ctx, t, plan, res)
 	case err == nil && len(p.concurrent) > 0:
 		return p.supersedeConcurrent(ctx, res)
 	case err != nil && !errors.Is(err, datatype.ErrUnchanged):
@@ -87,7 +100,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	update := func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
 		// Count the row against the memory limit. Even a small put copies the whole row if the old
 		// values remain as siblings.
-		if !plan.MergeRead && !o.Absent() && !p.rows.TryAdd(o.Size()) {
+		if (!plan.MergeRead || p.omitsRead) && !o.Absent() && !p.rows.TryAdd(o.Size()) {
 			return nil, object.Sibling{}, c.outOfMemory("put", p.core.Required())
 		}
 		if plan.ClockUnderLock {
@@ -123,11 +136,7 @@ func (p *put) update(
 		}
 	}()
 
-	if !p.prior.Object.Absent() {
-		o = object.Merge(o, p.prior.Object)
-	}
-
-	p.priorIsDurable = o.Absent() || p.prior.onWriteQuorum && o.Equal(p.prior.Object)
+	o = p.mergePrior(o)
 	p.nowMS, err = p.c.orderAttempt(&p.req, plan, o, p.nowMS)
 	if err := cmp.Or(err, p.c.checkNotStale(&p.req), p.c.checkTimeToUpdate(t, o)); err != nil {
 		return nil, object.Sibling{}, err
@@ -142,6 +151,17 @@ func (p *put) update(
 
 	p.updated, err = t.Apply(p.req.Mutation, at)
 	return p.updated.Supersedes, p.updated.Sibling, err
+}
+
+// mergePrior returns o, this node's replica, merged with the preceding read. It sets
+// p.priorIsDurable.
+func (p *put) mergePrior(o object.Object) object.Object {
+	if !p.prior.Object.Absent() {
+		o = object.Merge(o, p.prior.Object)
+	}
+
+	p.priorIsDurable = o.Absent() || p.prior.onWriteQuorum && o.Equal(p.prior.Object)
+	return o
 }
 
 // readBefore reads the key's current value for a write that depends on it. owners is the number of

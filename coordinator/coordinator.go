@@ -156,6 +156,7 @@ type Coordinator struct {
 	repairs       chan repair
 	batches       batches
 	settler       *settler
+	combiner      combiner
 	recovery      *recordRecovery
 	siteID        atomic.Uint64 // see site
 	proposalLocks *proposalLocks

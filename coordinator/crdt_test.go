@@ -349,6 +349,7 @@ func TestFailedSetDoesNotEraseLaterIncrements(t *testing.T) {
 			minority, majority := c.sides()
 			c.reportAllAlive.Store(!knowsOfPartition)
 			heal := c.isolate(minority...)
+			time.Sleep(majorityFreshness + time.Millisecond) // An earlier SET is stored without a read.
 
 			_, err := c.put(minority[0], putReq("k", "0", strict))
 			wantQuorumError(t, err, 2, 1, false)

@@ -8,7 +8,7 @@
 //
 //   - Options, requests and messages: coordinator.go, types.go, messages.go.
 //   - Routing: route.go, dispatch.go, peers.go, fallback.go.
-//   - Writes: apply.go, put.go, blind.go, buckets.go, pause.go, time.go.
+//   - Writes: apply.go, put.go, blind.go, overwrite.go, combine.go, buckets.go, pause.go, time.go.
 //   - Reads: get.go, partial.go, session.go, repair.go.
 //   - The replica's side of reads and writes: replica.go.
 //   - Maps and counters: logged.go, settle.go, settler.go, operations.go.

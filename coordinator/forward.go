@@ -175,9 +175,7 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 			f.fail.Causes = append(f.fail.Causes, ReplicaError{Node: a.to, Err: err})
 		}
 
-		// A call can report the deadline before the context's own timer has fired.
-		deadline, hasDeadline := ctx.Deadline()
-		f.fail.Timeout = ctx.Err() != nil || hasDeadline && time.Until(deadline) <= 0
+		f.fail.Timeout = isExpired(ctx)
 		if f.fail.Timeout || f.mustNotRetry || f.fail.MaybeApplied && !f.plan.Repeatable {
 			return PutResult{}, f.fail
 		}

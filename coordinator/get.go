@@ -64,8 +64,8 @@ type getEvent struct {
 	object object.Object
 	// shared is true if object aliases this node's own object, and so takes no further memory.
 	shared   bool
-	unsynced bool   // see ReadReply.Unsynced
-	record   []byte // see ReadReply.Record
+	unsynced bool // see ReadReply.Unsynced
+	records  []TaggedRecord
 	err      error
 }
 
@@ -387,9 +387,9 @@ func (g *get) sendReads(ctx context.Context) {
 				err = g.c.waitStable(g.ref)
 			}
 
-			var record []byte
+			var records []TaggedRecord
 			if err == nil {
-				record, err = g.c.readRecord(g.ref, g.lookup.tagOrZero())
+				records, err = g.c.readRecords(g.ref, g.lookup.wantedTags())
 			}
 			endSpan(span, err)
 
@@ -399,7 +399,7 @@ func (g *get) sendReads(ctx context.Context) {
 			g.report(&getEvent{
 				node:     i,
 				object:   o,
-				record:   record,
+				records:  records,
 				unsynced: !g.c.replica.IsDurable(g.ref),
 				err:      err,
 			})
@@ -412,7 +412,7 @@ func (g *get) sendReads(ctx context.Context) {
 			KnownHash:     g.localHash,
 			Hints:         hints,
 			Durable:       g.durable,
-			Tag:           g.lookup.tagOrZero(),
+			Tags:          g.lookup.wantedTags(),
 		}
 
 		if !g.c.tasks.start(1) {
@@ -469,7 +469,7 @@ func (g *get) readRemote(ctx context.Context, i int, req ReadRequest, span *trac
 			object:   reply.Object,
 			shared:   reply.Unchanged,
 			unsynced: reply.Unsynced,
-			record:   reply.Record,
+			records:  reply.Records,
 			err:      err,
 		}
 	}
@@ -510,7 +510,7 @@ func (g *get) report(e *getEvent) {
 	}
 	if e.err == nil {
 		g.unsynced = g.unsynced || e.unsynced
-		g.lookup.add(e.object, e.record)
+		g.lookup.add(e.object, e.records)
 		g.core.Reply(e.node, e.object)
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"starling/ring"
 	"starling/store/datatype"
@@ -15,40 +16,46 @@ import (
 // such a write unless it finds the write's ID in the key's log or in an owner's record. If a node
 // misses another run of the write, the runs still count once; see docs/design/maps.md.
 
-// A recordLookup merges the idempotency records and notes of one tag that the replicas return
-// during a read. A nil lookup requests no records.
+// A recordLookup merges the idempotency records and notes that the replicas return during a read.
+// It has one record for each tag. A nil lookup requests no records.
 type recordLookup struct {
-	tag    datatype.Tag
-	record datatype.Record
+	tags    []datatype.Tag
+	records []datatype.Record
 }
 
-func (l *recordLookup) tagOrZero() datatype.Tag {
+func (l *recordLookup) wantedTags() []datatype.Tag {
 	if l == nil {
-		return 0
+		return nil
 	}
-	return l.tag
+	return l.tags
 }
 
 // add merges a replica's response. It ignores a malformed record, which can only cause a duplicate
 // run.
-func (l *recordLookup) add(o object.Object, encoded []byte) {
-	if l == nil {
-		return
-	}
+func (l *recordLookup) add(o object.Object, found []TaggedRecord) {
+	for i, tag := range l.wantedTags() {
+		l.records[i] = l.records[i].WithNotes(o, tag)
 
-	l.record = l.record.WithNotes(o, l.tag)
-	if r, err := datatype.DecodeRecord(encoded); err == nil && len(encoded) > 0 {
-		l.record = l.record.Merge(r)
+		if k := slices.IndexFunc(found, func(r TaggedRecord) bool { return r.Tag == tag }); k >= 0 {
+			if r, err := datatype.DecodeRecord(found[k].Record); err == nil {
+				l.records[i] = l.records[i].Merge(r)
+			}
+		}
 	}
 }
 
-// readRecord returns this node's encoded record of tag, or nil if tag is zero. It must be called
-// after the key was read, because an ID moves from the key's log to the record.
-func (c *Coordinator) readRecord(ref object.Ref, tag datatype.Tag) ([]byte, error) {
-	if tag == 0 {
-		return nil, nil
+// readRecords returns the records that this node has of the given tags. It must be called after the
+// key was read, because an ID moves from the key's log to the record.
+func (c *Coordinator) readRecords(ref object.Ref, tags []datatype.Tag) (found []TaggedRecord, _ error) {
+	for _, tag := range tags {
+		switch encoded, err := c.replica.Operation(ref, uint64(tag)); {
+		case err != nil:
+			return nil, err
+		case len(encoded) > 0:
+			found = append(found, TaggedRecord{tag, encoded})
+		}
 	}
-	return c.replica.Operation(ref, uint64(tag))
+	return found, nil
 }
 
 // site returns the ID under which this cluster notes its operations. It caches the ID, because
@@ -63,7 +70,7 @@ func (c *Coordinator) site() datatype.Site {
 
 // runLogged executes a write to a map or counter, at an owner or at a fallback.
 func (p *put) runLogged(ctx context.Context, t datatype.Type, plan datatype.Plan) (PutResult, error) {
-	if err := p.readLogged(ctx, plan); err != nil {
+	if err := p.readLogged(ctx, plan, p); err != nil {
 		return PutResult{}, err
 	}
 
@@ -77,7 +84,7 @@ func (p *put) runLogged(ctx context.Context, t datatype.Type, plan datatype.Plan
 		// If the log is full although a majority is up, the write waits for room. It must then look
 		// up its ID again, because settling may have removed the note of another run.
 		for errors.Is(err, datatype.ErrBusy) && p.awaitSettled(ctx) {
-			if err = p.readLogged(ctx, plan); err == nil {
+			if err = p.readLogged(ctx, plan, p); err == nil {
 				w, err = p.applyLogged(ctx, t, plan)
 			}
 		}
@@ -89,15 +96,20 @@ func (p *put) runLogged(ctx context.Context, t datatype.Type, plan datatype.Plan
 	})
 }
 
-// readLogged reads the key and looks up the write's ID. It sets p.prior and p.target.
+// readLogged reads the key into p.prior, looks up the IDs of the given writes, and sets their
+// targets. The writes are either p itself, or the members of the group that p executes.
 //
 // A lookup at a majority finds an ID that was forgotten before the lookup began. If the read
 // returns a state that has forgotten further runs, the lookup may have raced with their ballot, and
 // is repeated.
-func (p *put) readLogged(ctx context.Context, plan datatype.Plan) error {
+func (p *put) readLogged(ctx context.Context, plan datatype.Plan, writes ...*put) error {
 	p.target = datatype.Target{Site: p.c.site(), Reach: datatype.ReachedNoOwner}
 	if !plan.Repeatable {
-		return p.readPrior(ctx, plan, nil)
+		err := p.readPrior(ctx, plan, nil)
+		for _, w := range writes {
+			w.target = p.target
+		}
+		return err
 	}
 
 	checked, err := p.c.read(p.ref, p.pl, p.asFallback)
@@ -105,7 +117,11 @@ func (p *put) readLogged(ctx context.Context, plan datatype.Plan) error {
 		return err
 	}
 
-	lookup := &recordLookup{tag: datatype.TagOf(p.req.ID)}
+	lookup := &recordLookup{records: make([]datatype.Record, len(writes))}
+	for _, w := range writes {
+		lookup.tags = append(lookup.tags, datatype.TagOf(w.req.ID))
+	}
+
 	lookup.add(checked, nil)
 	err = p.readPrior(ctx, plan, lookup)
 
@@ -114,7 +130,10 @@ func (p *put) readLogged(ctx context.Context, plan datatype.Plan) error {
 		err = p.readPrior(ctx, plan, lookup)
 	}
 
-	p.target.Read, p.target.Record = &read, lookup.record
+	for i, w := range writes {
+		w.target = p.target
+		w.target.Read, w.target.Record = &read, lookup.records[i]
+	}
 	return err
 }
 

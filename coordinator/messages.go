@@ -141,14 +141,14 @@ func codeReadRequest(c *rpc.Codec, q *ReadRequest) {
 	c.Fixed(5, &q.KnownHash)
 	c.Flag(6, &q.Hints)
 	c.Flag(7, &q.Durable)
-	c.Fixed(8, (*uint64)(&q.Tag))
+	rpc.Packed(c, 8, &q.Tags, maxGroupWrites)
 }
 
 func codeReadReply(c *rpc.Codec, a *ReadReply) {
 	c.Object(1, &a.Object)
 	c.Flag(2, &a.Unchanged)
 	c.Flag(3, &a.Unsynced)
-	c.Bytes(4, &a.Record, maxRecordBytes)
+	rpc.List(c, 4, &a.Records, maxGroupWrites, codeTaggedRecord)
 }
 
 func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
@@ -157,6 +157,7 @@ func codeReplicateRequest(c *rpc.Codec, q *ReplicateRequest) {
 	c.ID(6, &q.HintFor)
 	c.Flag(7, &q.WantConcurrent)
 	c.Object(8, &q.Base)
+	c.Flag(9, &q.WantMissed)
 }
 
 func codeReplicateReply(c *rpc.Codec, a *ReplicateReply) { c.Object(1, &a.Concurrent) }
@@ -186,6 +187,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	rpc.Number(c, 28, &q.AfterWindow, math.MaxInt64) // nanoseconds
 	c.Flag(29, &q.MayDecline)
 	c.Flag(30, &q.IsHedge)
+	c.Flag(32, &q.IsOverwrite)
 }
 
 func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
@@ -202,6 +204,7 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 		SupersedeStored: w.Scope == datatype.SupersedeStored,
 		ResumesBlind:    w.resumesBlind,
 		MayDecline:      w.mayDecline,
+		IsOverwrite:     w.isOverwrite,
 	}
 
 	switch op := w.Op.(type) {
@@ -221,7 +224,7 @@ func (q *ForwardRequest) write() Write {
 	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency, resumesBlind: q.ResumesBlind}
 	w.Attempt = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age, IsHedge: q.IsHedge}
 	w.Context = q.Context
-	w.mayDecline = q.MayDecline
+	w.mayDecline, w.isOverwrite = q.MayDecline, q.IsOverwrite
 
 	switch {
 	case q.SupersedeStored:

@@ -48,8 +48,22 @@ var (
 
 	nodeA, nodeB = ring.NodeID{0: 0xa0, 15: 1}, ring.NodeID{0: 0xb0, 15: 2}
 
-	testBallot    = datatype.Ballot{Round: 300, Nonce: 1 << 63}
-	testRecords   = []TaggedRecord{{Tag: 7, Record: []byte{1}}, {Tag: math.MaxUint64, Record: []byte("known")}}
+	testBallot  = datatype.Ballot{Round: 300, Nonce: 1 << 63}
+	testRecords = []TaggedRecord{{Tag: 7, Record: []byte{1}}, {Tag: math.MaxUint64, Record: []byte("known")}}
+	testRead    = ReadRequest{
+		Ref:           testRef,
+		PlacementHash: 1,
+		KnownHash:     1 << 60,
+		Hints:         true,
+		Durable:       true,
+		Tags:          []datatype.Tag{7, 9},
+	}
+	testReadReply = ReadReply{
+		Object:    testObject,
+		Unchanged: true,
+		Unsynced:  true,
+		Records:   []TaggedRecord{{7, []byte("r")}},
+	}
 	testOperation = object.Operation{Ref: testRef, Tag: 0x0102030405060708, Record: []byte("known")}
 )
 
@@ -110,7 +124,7 @@ func editForward() ForwardRequest {
 	q.MayDecline, q.IsHedge = true, true
 	q.Patch = true
 	q.Typed = true
-	q.ResumesBlind = true
+	q.ResumesBlind, q.IsOverwrite = true, true
 	return q
 }
 
@@ -282,6 +296,7 @@ func messages() []rpctest.Message {
 		Base:           testObject.WithoutValues(),
 		HintFor:        nodeB,
 		WantConcurrent: true,
+		WantMissed:     true,
 	}
 
 	refused := rpctest.Remote(replica.ErrStaleRing)
@@ -290,11 +305,11 @@ func messages() []rpctest.Message {
 	return []rpctest.Message{
 		rpctest.Of(
 			"read-request-durable",
-			ReadRequest{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true, Tag: 7},
+			testRead,
 			readMethod.Request,
 		),
 		rpctest.Of("read-reply-unsynced",
-			ReadReply{Object: testObject, Unchanged: true, Unsynced: true, Record: []byte("r")}, readMethod.Reply),
+			testReadReply, readMethod.Reply),
 		rpctest.Of("replicate-request-base", based, replicateMethod.Request),
 		rpctest.Of("forward-request-edit", editForward(), forwardMethod.Request),
 		rpctest.Of("forward-reply-edit", editResult(), forwardMethod.Reply),
@@ -366,13 +381,13 @@ func messages() []rpctest.Message {
 			CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
 		rpctest.Of(
 			"read-batch-durable",
-			[]ReadRequest{{Ref: testRef, PlacementHash: 1, KnownHash: 1 << 60, Hints: true, Durable: true, Tag: 7}},
+			[]ReadRequest{testRead},
 			readBatchMethod.Request,
 		),
 		rpctest.Of("replicate-batch-base", []ReplicateRequest{based, based}, replicateBatchMethod.Request),
 		rpctest.Of("forward-batch-edit", []ForwardRequest{editForward(), editForward()}, forwardBatchMethod.Request),
 		rpctest.Of("read-answers-unsynced", []EntryResult[ReadReply]{
-			{Value: ReadReply{Object: testObject, Unchanged: true, Unsynced: true, Record: []byte("r")}},
+			{Value: testReadReply},
 			{}, {Err: refused},
 		}, readBatchMethod.Reply),
 		rpctest.Of(

@@ -86,7 +86,7 @@ type metrics struct {
 
 	rerouted, hedges, hedgesDenied, abandoned      prometheus.Counter
 	hintsPlaced, hintsLost, fallbackPuts, extended prometheus.Counter
-	pauses, listRows                               prometheus.Counter
+	pauses, listRows, combined                     prometheus.Counter
 	repairsDone, repairsFailed, repairsDropped     prometheus.Counter
 }
 
@@ -136,6 +136,8 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		extended: counter("starling_puts_extended_total",
 			"Puts without a context that found other values at a replica, and needed a second round of "+
 				"messages to replace them."),
+		combined: counter("starling_writes_combined_total",
+			"Edits that shared their read, commit and replication with other edits of the same key."),
 		pauses: counter("starling_process_pauses_total",
 			"Process pauses of 500 ms or more. Puts that arrived during a pause were delayed or rejected."),
 		listRows: counter("starling_list_rows_read_total",
@@ -173,7 +175,7 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 
 	collectors := []prometheus.Collector{
 		peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied, m.abandoned, m.hintsPlaced, m.hintsLost,
-		m.fallbackPuts, m.extended, m.pauses, m.listRows, repairs, rounds,
+		m.fallbackPuts, m.extended, m.pauses, m.listRows, m.combined, repairs, rounds,
 	}
 	for _, c := range collectors {
 		if err := reg.Register(c); err != nil {

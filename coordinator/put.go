@@ -36,7 +36,8 @@ type putEvent struct {
 	replica int
 	kind    putKind
 	holder  ring.NodeID // the node that stored the hint
-	// concurrent is the replica's object if it has values that a blind write did not supersede.
+	// concurrent is the replica's object if it has values that a blind write or an overwrite did
+	// not supersede.
 	concurrent object.Object
 	cause      ReplicaError // Err is nil on success
 }
@@ -53,8 +54,10 @@ type put struct {
 	span       *trace.Span // trace span of the request; set by run
 	nowMS      int64       // timestamp of the write; the data type may choose a later one
 	// blind asks the replicas to return the values that the write does not supersede.
-	blind  bool
-	waiter waiter // set by run
+	blind bool
+	// omitsRead asks them to return the writes that an overwrite has missed; see overwrite.go.
+	omitsRead bool
+	waiter    waiter // set by run
 
 	// prior is the read that preceded the write at this node. priorIsDurable reports
 	// whether W replicas hold the object to which the write was applied.
@@ -358,6 +361,7 @@ func (p *put) replicateRequest(w object.WriteResult) ReplicateRequest {
 		Object:         w.Object,
 		Base:           w.Base,
 		WantConcurrent: p.blind,
+		WantMissed:     p.omitsRead,
 	}
 }
 
@@ -558,8 +562,7 @@ func (p *put) result(w object.WriteResult) PutResult {
 	}
 
 	if p.updated.Result != nil {
-		r := p.updated.Result()
-		res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
+		res.setResult(p.updated.Result())
 	} else {
 		res.Context = datatype.Reply(w.Object, p.req.Context, w.Dot, p.req.Sibling().Value)
 	}
@@ -571,4 +574,8 @@ func (p *put) result(w object.WriteResult) PutResult {
 	}
 
 	return res
+}
+
+func (res *PutResult) setResult(r datatype.Result) {
+	res.Context, res.Count, res.Document = r.Context, r.Count, r.Document
 }

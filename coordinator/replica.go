@@ -18,7 +18,7 @@ func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply,
 		err = c.waitStable(req.Ref)
 	}
 	if err == nil {
-		reply.Record, err = c.readRecord(req.Ref, req.Tag)
+		reply.Records, err = c.readRecords(req.Ref, req.Tags)
 	}
 	reply.Unsynced = err == nil && !c.replica.IsDurable(req.Ref)
 	return reply, err
@@ -83,6 +83,9 @@ func (c *Coordinator) handleReplicateAsync(_ context.Context, req ReplicateReque
 func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply ReplicateReply) {
 	if req.WantConcurrent && hasConcurrent(req.Object, w.Object, c.nowMS()) {
 		reply.Concurrent = w.Object.WithoutValues()
+	}
+	if req.WantMissed && hasMissedWrites(req.Object, w.Object) {
+		reply.Concurrent = w.Object
 	}
 	return reply
 }

@@ -233,15 +233,20 @@ func (s *settler) check(ctx context.Context, ref object.Ref, checked version.Vec
 	}
 	log := datatype.ReadLog(o, s.c.site())
 
+	records, err := s.c.readRecords(ref, log.TagsSince(checked))
+	if err != nil {
+		return err
+	}
+
 	var contradicted []datatype.Tag
-	for _, tag := range log.TagsSince(checked) {
-		encoded, readErr := s.c.readRecord(ref, tag)
-		record, err := datatype.DecodeRecord(encoded)
+	for _, r := range records {
+		tag := r.Tag
+		record, err := datatype.DecodeRecord(r.Record)
 
 		switch ageMS := s.c.nowMS() - record.ChangedMS; {
-		case readErr != nil || err != nil:
-			return errors.Join(readErr, err)
-		case len(encoded) == 0 || !log.Contradicts(tag, record):
+		case err != nil:
+			return err
+		case !log.Contradicts(tag, record):
 		case 0 <= ageMS && ageMS < foldGraceMS:
 			s.markChanged(ref, nil)
 		default:

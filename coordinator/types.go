@@ -172,6 +172,9 @@ type Write struct {
 	isPromptRetry bool
 	// resumesBlind marks a blind write that a ring change has interrupted; see blind.go.
 	resumesBlind bool
+	// isOverwrite marks a write that may omit its read; see overwrite.go. Its client sends it only
+	// once, because a retry after the acknowledgment could not tell missed writes from later ones.
+	isOverwrite bool
 }
 
 // PutResult describes a successful write.
@@ -248,8 +251,8 @@ type ReadRequest struct {
 	// Durable asks the replica to respond only once its object is on disk, and to fail if disk
 	// damage may have replaced the object with an older one.
 	Durable bool
-	// Tag, if not zero, asks the node for its idempotency record of this tag.
-	Tag datatype.Tag
+	// Tags asks the node for its idempotency records of up to maxGroupWrites tags.
+	Tags []datatype.Tag
 }
 
 // ReadReply is the response to a [ReadRequest].
@@ -258,8 +261,8 @@ type ReadReply struct {
 	Unchanged bool
 	// Unsynced is true if the replica's object may not be on disk yet.
 	Unsynced bool
-	// Record is the encoded [datatype.Record] of the request's Tag, if the node has one.
-	Record []byte
+	// Records holds the records that the node has of the request's Tags.
+	Records []TaggedRecord
 }
 
 // ReplicateRequest asks a replica to merge an object into its own.
@@ -273,6 +276,8 @@ type ReplicateRequest struct {
 	// WantConcurrent asks the replica to report values that Object does not supersede. Blind writes
 	// set it.
 	WantConcurrent bool
+	// WantMissed asks the replica to report the writes of other nodes that Object has not seen.
+	WantMissed bool
 	// HintFor, if not zero, makes the receiver store Object as a hint for this node. The receiver
 	// may be any member, but HintFor must be a replica under PlacementHash.
 	HintFor ring.NodeID
@@ -282,6 +287,7 @@ type ReplicateRequest struct {
 type ReplicateReply struct {
 	// Concurrent is the replica's merged object, without its values. It is set only if the request
 	// had WantConcurrent and the replica holds values that the sent object does not supersede.
+	// For WantMissed, it includes the values.
 	Concurrent object.Object
 }
 
@@ -314,6 +320,8 @@ type ForwardRequest struct {
 	// ResumesBlind is true if a ring change has interrupted the first attempt at a blind write. The
 	// receiver then completes that attempt.
 	ResumesBlind bool
+	// IsOverwrite is true for a Redis SET that its client sends only once.
+	IsOverwrite bool
 	// Trace is zero unless the put is traced.
 	Trace trace.Parent
 }

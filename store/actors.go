@@ -48,8 +48,11 @@ type actors struct {
 }
 
 // nextDot returns a new dot for a data row of the partition. storedVector is the version vector of
-// the stored object, and remoteVector is the causal context that the writer sent.
-func (a *actors) nextDot(row []byte, partition uint32, storedVector, remoteVector version.Vector) (version.Dot, error) {
+// the stored object, and remoteVector is the causal context that the writer sent. The caller may
+// also use the given number of extra dots that follow the result.
+func (a *actors) nextDot(
+	row []byte, partition uint32, storedVector, remoteVector version.Vector, extra int,
+) (version.Dot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -63,7 +66,11 @@ func (a *actors) nextDot(row []byte, partition uint32, storedVector, remoteVecto
 		a.byPartition[partition] = t
 	}
 
-	return version.Dot{Actor: t.actor, Seq: a.nextSequence()}, nil
+	dot := version.Dot{Actor: t.actor, Seq: a.nextSequence()}
+	for range extra {
+		a.nextSequence()
+	}
+	return dot, nil
 }
 
 // nextHintDot returns a new dot for a hint row. It reuses the row's previous actor only if the row

@@ -311,11 +311,11 @@ func TestLostWriteBeforeIdentityConfirmation(t *testing.T) {
 func TestActorWithRepeatingRandomSource(t *testing.T) {
 	source := bytes.NewReader([]byte{7: 0, 15: 9, 23: 10})
 	a := actors{rand: source, onNewActor: func() {}, byPartition: map[uint32]partitionActor{}, next: 1, limit: 2}
-	d, err := a.nextDot(nil, 1, version.Vector{{Actor: 9, Seq: 3}}, nil)
+	d, err := a.nextDot(nil, 1, version.Vector{{Actor: 9, Seq: 3}}, nil, 0)
 	if err != nil || d.Actor != 10 {
 		t.Errorf("minted %v, %v, want actor 10", d, err)
 	}
-	if _, err := a.nextDot(nil, 2, nil, nil); err == nil {
+	if _, err := a.nextDot(nil, 2, nil, nil, 0); err == nil {
 		t.Error("an actor was created from an exhausted random source")
 	}
 }

@@ -22,6 +22,10 @@ type Write struct {
 	// If Update is not nil, the write is equivalent to calling [Store.Update] with Op and Update.
 	Op     object.OpID
 	Update UpdateFunc
+	// ExtraDots lets Update combine several writes. It may also use this many dots that follow its
+	// argument, at intervals of [version.SeqStep], and must give its sibling the last dot it has
+	// used.
+	ExtraDots int
 	// If Update is nil, the write is equivalent to calling [Store.MergeOver] with Object and Base.
 	Object, Base object.Object
 	// Transferred is true if Object belongs to a partition that is moving to this store. The merge
@@ -143,6 +147,7 @@ func (s *Store) applyGroup(group []*groupWrite) {
 		switch {
 		case r.err != nil:
 		case w.Update != nil:
+			r.extraDots = w.ExtraDots
 			r.result, r.err = s.planUpdate(r, w.Op, w.Update)
 		default:
 			r.result = s.planMerge(r, w.Object)

@@ -64,6 +64,8 @@ type row struct {
 	skipEntry bool
 	// isPruned is true if the write only prunes the version vector, which changes no value.
 	isPruned bool
+	// extraDots is [Write.ExtraDots].
+	extraDots int
 
 	// These fields update the row cache after the batch is applied.
 	next            cachedRow
@@ -301,7 +303,9 @@ func (s *Store) applyUpdate(r *row, fn UpdateFunc) (version.Vector, object.Sibli
 			return nil, object.Sibling{}, err
 		}
 
-		sib.Dot = dot
+		if r.extraDots == 0 {
+			sib.Dot = dot
+		}
 		if !hasLostWrites(dot.Actor, r.old.Vector, seen) || !hasLostWrites(dot.Actor, remoteVector, seen) {
 			return seen, sib, nil
 		}
@@ -314,7 +318,7 @@ func (s *Store) nextDot(r *row, remoteVector version.Vector) (version.Dot, error
 	if r.isHint() {
 		return s.actors.nextHintDot(r.key, r.ref.Partition, r.old.Vector, remoteVector)
 	}
-	return s.actors.nextDot(r.key, r.ref.Partition, r.old.Vector, remoteVector)
+	return s.actors.nextDot(r.key, r.ref.Partition, r.old.Vector, remoteVector, r.extraDots)
 }
 
 // retireActor retires the actor that assigns dots for a row.

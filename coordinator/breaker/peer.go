@@ -104,6 +104,9 @@ func (p *Peer) Latency(now time.Time, c Class) time.Duration {
 	return time.Duration(p.latency[c].estimate(now) * float64(time.Second))
 }
 
+// RespondedAt returns the time of the peer's last response, or the zero time.
+func (p *Peer) RespondedAt() time.Time { return p.breaker.respondedAt }
+
 // Breaker returns the state of the peer's circuit breaker.
 func (p *Peer) Breaker() State { return p.breaker.state }
 

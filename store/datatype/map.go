@@ -134,6 +134,7 @@ func planEdit(m Mutation) Plan {
 		MergeRead:      true,
 		ObservedRemove: true,
 		Logged:         true,
+		Combinable:     true,
 		Fallback:       true,
 		Repeatable:     m.mayBeRetried(),
 		UsesClock:      true,

@@ -23,6 +23,9 @@ import (
 //     failed SET would remain on the isolated node. When the network partition healed, it would
 //     erase the increments that the majority had acknowledged in the meantime.
 //
+// A plain SET usually omits the read; see [Plan.Overwrites]. The third property then holds only
+// from 100 ms after the owner was cut off.
+//
 // A sloppy SET or DEL stays available without a quorum, so the first and third properties do not
 // hold for it; see [ReadAvailable].
 type redis struct{ Base }
@@ -63,6 +66,7 @@ func (redis) Plan(m Mutation) (Plan, error) {
 		plan.Read = ReadAtMostW
 		plan.Fallback = true
 		plan.Repeatable = true
+		plan.Overwrites = !m.Deletes() && len(m.Context) == 0
 	case *Edit:
 		e := (*crdt.Edit)(op)
 		plan.Read = ReadQuorum
@@ -75,6 +79,7 @@ func (redis) Plan(m Mutation) (Plan, error) {
 		plan.Strict = e.ChangesFields()
 		plan.Repeatable = e.Repeatable()
 		plan.ClockUnderLock = true
+		plan.Combinable = m.ID.IsZero()
 	default:
 		return Plan{}, unsupported(op)
 	}

@@ -87,6 +87,13 @@ type Plan struct {
 	// is Repeatable, the coordinator must set [Target.Record] and [Target.Read], and settle the
 	// log.
 	Logged bool
+	// Combinable means that the write's sibling includes the effect of the siblings that it
+	// replaces, and that retries do not depend on [object.Sibling.Op]. Of several such writes in a
+	// row, only the last sibling need be stored. It requires MergeRead and ClockUnderLock.
+	Combinable bool
+	// Overwrites marks a Redis SET, which reads only to get a later timestamp. The coordinator may
+	// omit the read, and must then check the replicas with [crdt.RankOf].
+	Overwrites bool
 	// Strict disables sloppy quorums, even if the request allows them.
 	Strict bool
 	// Fallback allows a node that does not own the key to store the write as a hint. Unless Logged

@@ -31,6 +31,8 @@ const (
 	// pipelineTimeout is how long a client waits for each reply. It exceeds the timeout of a
 	// command.
 	pipelineTimeout = 5 * time.Second
+	// overwrittenPrefix starts the names of the keys that all clients overwrite.
+	overwrittenPrefix = "o"
 )
 
 // Pipelines is a group of clients that send pipelines to the Redis port, and check each reply at
@@ -38,7 +40,8 @@ const (
 //
 // The i-th write of a key adds 4^i, so the base-4 digits of a value show how many times each write
 // was applied. A key is either a counter that all clients increment, or is set once to 1. Neither
-// kind of key is subject to the anomalies of concurrent SET commands. No command is retried.
+// kind of key is subject to the anomalies of concurrent SET commands. A third kind of key is only
+// overwritten, and its i-th write sets it to i. No command is retried.
 type Pipelines struct {
 	Recorder *scenario.Recorder
 	// Dial connects to any node.
@@ -69,6 +72,12 @@ type command struct {
 
 func (c *command) String() string {
 	return fmt.Sprintf("#%d.%d %s", c.pipeline, c.index, strings.Join(c.args, " "))
+}
+
+// precedes reports whether c was acknowledged before other began, or is other itself.
+func (c *command) precedes(other *command) bool {
+	isEarlierInPipeline := c.pipeline == other.pipeline && c.index <= other.index
+	return c.outcome == oracle.Acknowledged && (c.lastSent < other.pipeline || isEarlierInPipeline)
 }
 
 // Run sends pipelines until the given time or until ctx is done.
@@ -117,13 +126,18 @@ func (p *Pipelines) randomPipeline(rng *rand.Rand) []*command {
 	for i := range commands {
 		key := fmt.Sprintf("k%d-%d", p.Recorder.Now()/p.Keys, rng.IntN(pipelineKeys))
 		c := &command{args: []string{"GET", key}, pipeline: p.sent, index: i}
-		switch choice := rng.IntN(6); {
+		switch choice := rng.IntN(8); {
 		case choice < 3 && len(p.writes[key]) < maxAdds:
 			c.args = []string{"INCRBY", key, strconv.Itoa(1 << (2 * len(p.writes[key])))}
 		case choice == 3:
 			c.args = []string{"SET", fmt.Sprintf("s%d-%d", p.sent, i), "1"}
 		case choice == 4 && len(p.keys) > 0:
 			c.args[1] = p.keys[max(0, len(p.keys)-1-int(3*rng.ExpFloat64()))]
+		case choice == 6:
+			key = overwrittenPrefix + key
+			c.args = []string{"SET", key, strconv.Itoa(1 + len(p.writes[key]))}
+		case choice == 7:
+			c.args[1] = overwrittenPrefix + key
 		}
 
 		key = c.args[1]
@@ -250,6 +264,13 @@ func (p *Pipelines) record(c *command, reply string) {
 		return
 	}
 
+	if strings.HasPrefix(c.args[1], overwrittenPrefix) {
+		if problem := p.checkLatest(c, value); problem != "" {
+			p.Recorder.Violatef(Misordered, "%v returned %s, which %s", c, reply, problem)
+		}
+		return
+	}
+
 	for _, w := range p.writes[c.args[1]] {
 		if problem := p.checkWrite(c, w, value%4); problem != "" {
 			p.Recorder.Violatef(Misordered, "%v returned %s, which %s %v", c, reply, problem, w)
@@ -266,7 +287,6 @@ func (p *Pipelines) record(c *command, reply string) {
 // "".
 func (p *Pipelines) checkWrite(c, w *command, times uint64) string {
 	isSamePipeline := w.pipeline == c.pipeline
-	precedes := w.outcome == oracle.Acknowledged && (w.lastSent < c.pipeline || isSamePipeline && w.index <= c.index)
 	switch {
 	case times > 1:
 		return "counts more than once"
@@ -274,9 +294,24 @@ func (p *Pipelines) checkWrite(c, w *command, times uint64) string {
 		return "includes the rejected"
 	case times == 1 && isSamePipeline && w.index > c.index:
 		return "includes the later"
-	case times == 0 && precedes && !p.RolledBack():
+	case times == 0 && w.precedes(c) && !p.RolledBack():
 		return "lacks the acknowledged"
 	}
 
+	return ""
+}
+
+// checkLatest describes why the read c of an overwritten key must not return value, or returns "".
+func (p *Pipelines) checkLatest(c *command, value uint64) string {
+	writes := p.writes[c.args[1]]
+	if value > uint64(len(writes)) || value > 0 && writes[value-1].outcome == oracle.Rejected {
+		return "no client has stored"
+	}
+
+	for _, later := range writes[value:] {
+		if later.precedes(c) && (value == 0 || writes[value-1].precedes(later)) && !p.RolledBack() {
+			return fmt.Sprintf("%v had overwritten", later)
+		}
+	}
 	return ""
 }

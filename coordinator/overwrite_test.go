@@ -1,0 +1,171 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+
+	"starling/internal/rpc/rpctest"
+	"starling/store/datatype/crdt"
+	"starling/store/object"
+	"starling/store/version"
+)
+
+func setReq(value string) Write { return putReq("k", value, Consistency{Strict: true}) }
+
+// storeAhead stores a value at all but the first owner, as a node whose clock is ahead would have.
+func (c *cluster) storeAhead(value string) {
+	dot := version.Dot{Actor: 7, Seq: version.SeqStep}
+	s := object.Sibling{Dot: dot, Op: newOp(), Value: []byte(value), ModifiedMS: time.Now().UnixMilli() + 1500}
+
+	for _, id := range c.owners("k")[1:] {
+		o := object.Object{Vector: version.Vector{dot}, Siblings: []object.Sibling{s}}
+		if _, err := c.stores[id].Merge(refOf("k"), o); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}
+
+func TestSetTakesASecondRoundOnlyAfterAMissedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		via := c.others("k")[0]
+		c.mustPut(via, setReq("first"))
+		synctest.Wait()
+
+		calls := c.countCalls()
+		wantCalls := func(replicaWrites int) {
+			t.Helper()
+			if reads, writes := calls("read"), calls("replicate"); reads != 0 || writes != replicaWrites {
+				t.Errorf("%d reads and %d replica writes, want 0 and %d", reads, writes, replicaWrites)
+			}
+		}
+
+		c.mustPut(via, setReq("second"))
+		wantCalls(2)
+
+		c.storeAhead("missed")
+		c.mustPut(via, setReq("last"))
+		wantCalls(2 + 4)
+		c.wantCell(via, "last")
+	})
+}
+
+// The first attempt reaches the replicas, but its owner does not receive their reports.
+func TestRetriedSetIsOrderedAfterAMissedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		set := setReq("last")
+		set.Kind = object.AttemptFirst
+		c.mustPut(c.IDs[0], set)
+		synctest.Wait()
+		c.storeAhead("missed")
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+
+		set.Kind, set.isOverwrite = object.AttemptRetry, true
+		if _, err := c.nodes[c.owners("k")[1]].HandleForward(ctx, newForwardRequest(set, 0)); err != nil {
+			t.Fatal(err)
+		}
+		c.wantCell(c.IDs[0], "last")
+	})
+}
+
+func TestIsolatedOwnerStoresNoSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		c.reportAllAlive.Store(true)
+		owners := c.owners("k")
+		c.mustPut(owners[0], setReq("old"))
+		synctest.Wait()
+
+		c.Net.SetFault(hung, owners[1:]...)
+		time.Sleep(majorityFreshness + time.Millisecond)
+
+		_, err := c.put(owners[0], setReq("new"))
+		wantQuorumError(t, err, 2, 1, false)
+		if o, _ := c.stores[owners[0]].Get(refOf("k")); string(o.Siblings[0].Value) != "old" {
+			t.Errorf("the isolated owner has stored %q", o.Siblings[0].Value)
+		}
+	})
+}
+
+// A stringCommand is a Redis command with its meaning on a single server. An absent key is "".
+type stringCommand struct {
+	write Write
+	step  func(old string, res crdt.Result) (isValid bool, next string)
+}
+
+// stringCommands returns SET, GETSET, GETDEL, SET XX and INCR.
+func stringCommands(value string) []stringCommand {
+	return []stringCommand{
+		{setReq(value), func(string, crdt.Result) (bool, string) { return true, value }},
+		{
+			editReq(crdt.Edit{Verb: crdt.Assign, Value: []byte(value), Fetch: true}),
+			func(old string, res crdt.Result) (bool, string) { return string(res.Old) == old, value },
+		},
+		{
+			editReq(crdt.Edit{Verb: crdt.Delete, Fetch: true}),
+			func(old string, res crdt.Result) (bool, string) { return string(res.Old) == old, "" },
+		},
+		{
+			editReq(crdt.Edit{Verb: crdt.Assign, Value: []byte(value), If: crdt.IfExists}),
+			func(old string, res crdt.Result) (bool, string) {
+				if old == "" {
+					return res.N == 0, ""
+				}
+				return res.N == 1, value
+			},
+		},
+		{editReq(incrementCell), func(old string, res crdt.Result) (bool, string) {
+			return cmp.Or(old, "0") == strconv.FormatInt(res.N-1, 10), strconv.FormatInt(res.N, 10)
+		}},
+	}
+}
+
+// This test fails if a SET does not go to the first owner, because a GETDEL can then erase a SET
+// whose value it has not returned.
+func TestStringCommandsAreLinearizableInAHealthyCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+			time.Sleep(rand.N(2 * time.Millisecond))
+			return c.interceptCopies(ctx, call, next)
+		})
+
+		var clock atomic.Int64
+		var wg sync.WaitGroup
+		history := make([]porcupine.Operation, 1000)
+		for first, id := range c.IDs {
+			wg.Go(func() {
+				for i := first; i < len(history); i += len(c.IDs) {
+					commands := stringCommands(strconv.Itoa(1000 * (i + 1)))
+					command, began := commands[rand.N(len(commands))], clock.Add(1)
+					res := c.mustPut(id, command.write).Edited
+					history[i] = porcupine.Operation{Input: command, Call: began, Output: res, Return: clock.Add(1)}
+				}
+			})
+		}
+		wg.Wait()
+		time.Sleep(time.Second) // The last replica writes must finish.
+
+		model := porcupine.Model{
+			Init: func() any { return "" },
+			Step: func(state, command, res any) (bool, any) {
+				return command.(stringCommand).step(state.(string), res.(crdt.Result))
+			},
+		}
+		if !porcupine.CheckOperations(model, history) {
+			t.Error("the history is not linearizable")
+		}
+	})
+}
