@@ -138,7 +138,7 @@ func TestStringCommandsAreLinearizableInAHealthyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)
 		c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
-			time.Sleep(rand.N(2 * time.Millisecond))
+			time.Sleep(100 * time.Microsecond << rand.N(8))
 			return c.interceptCopies(ctx, call, next)
 		})
 
@@ -164,7 +164,7 @@ func TestStringCommandsAreLinearizableInAHealthyCluster(t *testing.T) {
 				return command.(stringCommand).step(state.(string), res.(crdt.Result))
 			},
 		}
-		if !porcupine.CheckOperations(model, history) {
+		if !t.Failed() && !porcupine.CheckOperations(model, history) {
 			t.Error("the history is not linearizable")
 		}
 	})
