@@ -133,6 +133,7 @@ func (s *mapState) markExpired(nowMS int64, isDead bool) {
 		s.life = all[len(all)-1]
 	}
 
+	s.unpackIf(&s.root, func(b *block) bool { return b.oldest < s.life.from })
 	s.root.walk(func(f *mapField) {
 		for i := range f.entries {
 			f.entries[i].isExpired = f.entries[i].time < s.life.from

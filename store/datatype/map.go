@@ -146,7 +146,12 @@ func planEdit(m Mutation) Plan {
 // update's sibling then has only the dot of that run.
 func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 	o := at.Object
-	s := readState(o, t.contentType, at.NowMS)
+	read := readState
+	if _, isPatch := m.Op.(*Patch); isPatch {
+		read = readPackedState
+	}
+
+	s := read(o, t.contentType, at.NowMS)
 	s.isPartial = at.Reach != ReachedMajority && (s.isPartial || o.Absent())
 	write := s.nextWrite(at.Dot, at.NowMS)
 
@@ -173,6 +178,9 @@ func (t mapType) Apply(m Mutation, at Target) (Update, error) {
 
 	s.newest.ModifiedMS = at.NowMS
 	u := Update{Sibling: s.store(at.Dot), Supersedes: s.supersedes(o), Backlog: s.backlog(at.Site)}
+	if s.unpackErr != nil {
+		return Update{}, s.unpackErr
+	}
 	if u.Sibling.Tombstone && isNeverCreated(o) && (s.isCounter() || !m.Deletes()) {
 		u.Sibling.Meta = []object.Field{neverCreated}
 	}
@@ -282,6 +290,8 @@ func (s *storedMap) patch(editor *mapEditor, op *Patch) error {
 	if err != nil {
 		return err
 	}
+
+	s.unpackFor(patch)
 	return editor.applyPatch(patch)
 }
 
@@ -295,6 +305,11 @@ func (s *mapState) checkGrowth(at Target) error {
 	}
 
 	limits := mapSize{MaxMapElements, maxBytes, jsontree.MaxValues, MaxMapBytes}
+	if bound := s.root.maxSize(); bound.fitsIn(limits) {
+		return nil
+	}
+
+	s.unpackAll()
 	for measure, n := range s.root.size() {
 		if n <= limits[measure] {
 			continue

@@ -711,6 +711,7 @@ func FuzzDecodeMap(f *testing.F) {
 			keyed(1, `add-to-set /o/s 1; increment /n 1; set /a [1]`),
 		).object.Siblings[0].Value,
 	)
+	f.Add(newLargeMap(f).object.Siblings[0].Value)
 
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := decodeMap(b)

@@ -102,7 +102,9 @@ func (f fingerprint) addTo(context version.Vector, since timestamp) version.Vect
 }
 
 // fingerprint returns the fingerprint of the document whose root is f.
-func (f *mapField) fingerprint() fingerprint { return fingerprint(nil).appendField(0, f).sorted() }
+func (f *mapField) fingerprint() fingerprint {
+	return make(fingerprint, 0, 1+2*len(f.children)).appendField(0, f).sorted()
+}
 
 func (f fingerprint) appendField(p pathHash, field *mapField) fingerprint {
 	switch kind := field.kind(); kind {
@@ -110,7 +112,8 @@ func (f fingerprint) appendField(p pathHash, field *mapField) fingerprint {
 		e := field.newest()
 		return append(f.appendMembers(p, e.text), p.element(kind, e.text))
 	case entryCounter:
-		return append(f, p.element(kind, ""), p.element(entryPlain, string(field.appendJSON(nil))))
+		var digits [20]byte
+		return append(f, p.element(kind, ""), p.element(entryPlain, string(field.count().append(digits[:0]))))
 	case entrySet:
 		for e := range field.members {
 			f = append(f, p.element(e.kind, e.text))

@@ -2,6 +2,7 @@ package datatype
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -55,16 +56,23 @@ func flagIf(condition bool, flag uint64) uint64 {
 //	state      flags, seen, forgotten, notes, clock, metaTime, periods, root:field
 //	note       flags, dot, time, [tag, request], [site], [retracted], [written]
 //	period     dot, from, untilMS, inheritsAt
-//	field      name, entries, shares, children:fields
+//	field      name, entries, shares, children
+//	children   twice the length, plus 1 for blocks; fields or blocks
+//	block      first, oldest, maxSize, needsUpkeep, children as a string
 //	entry      kind and flags, [dot, time, [op]], [replaced], [backdatedBy], [text]
 //	share      dot, created, changed, added:tally, removed:tally
 //	tally      foldedSeq, [foldedSum, foldedCount], increments
 //	increment  flags, seq, delta, [op]
 //	dot        the actor's index in seen, sequence
 //
-// Most timestamps and sequence numbers are stored as the difference from the previous one.
+// Most timestamps and sequence numbers are stored as the difference from the previous one in
+// the same block.
 func (s *mapState) encode() []byte {
-	e := mapEncoder{out: make([]byte, 0, 512+s.encodedBytes), seen: s.seen}
+	if !slices.EqualFunc(s.seen, s.packedSeen, func(a, b version.Dot) bool { return a.Actor == b.Actor }) {
+		s.unpackAll() // The indexes of the actors have changed.
+	}
+
+	e := mapEncoder{out: make([]byte, 0, 512+s.encodedBytes), state: s}
 	e.uvarint(flagIf(s.hasGarbage(), object.GarbageFlag) | flagIf(s.isPartial, statePartial))
 
 	e.length(len(s.seen))
@@ -89,7 +97,7 @@ func (s *mapState) encode() []byte {
 		e.varint(int64(p.inheritsAt))
 	}
 
-	e.field(&s.root)
+	e.field(&s.root, 0)
 	return e.out
 }
 
@@ -106,9 +114,10 @@ type deltaBase struct {
 }
 
 type mapEncoder struct {
-	out      []byte
-	seen     version.Vector
-	previous deltaBase
+	out        []byte
+	state      *mapState
+	previous   deltaBase
+	actorIndex int // of the previous dot
 }
 
 func (e *mapEncoder) uvarint(n uint64) { e.out = binary.AppendUvarint(e.out, n) }
@@ -127,8 +136,11 @@ func (e *mapEncoder) time(t timestamp) {
 }
 
 func (e *mapEncoder) dot(d version.Dot) {
-	i, _ := slices.BinarySearchFunc(e.seen, version.Dot{Actor: d.Actor}, version.Dot.Compare)
-	e.length(i)
+	if seen := e.state.seen; e.actorIndex == len(seen) || seen[e.actorIndex].Actor != d.Actor {
+		e.actorIndex, _ = slices.BinarySearchFunc(seen, version.Dot{Actor: d.Actor}, version.Dot.Compare)
+	}
+
+	e.length(e.actorIndex)
 	e.varint(int64(d.Seq - e.previous.seq))
 	e.previous.seq = d.Seq
 }
@@ -160,7 +172,8 @@ func (e *mapEncoder) notes(log []note) {
 	}
 }
 
-func (e *mapEncoder) field(f *mapField) {
+// field encodes f, whose path has at most pathBytes.
+func (e *mapEncoder) field(f *mapField, pathBytes int) {
 	e.text(f.name)
 
 	e.length(len(f.entries))
@@ -178,10 +191,60 @@ func (e *mapEncoder) field(f *mapField) {
 		e.tally(&s.removed, s.dot.Seq-1)
 	}
 
-	e.length(len(f.children))
-	for _, c := range f.children {
-		e.field(c)
+	if len(f.packed) == 0 && len(f.children) <= MaxBlockFields {
+		e.fields(f.children, pathBytes)
+	} else {
+		e.blocks(f, pathBytes)
 	}
+}
+
+func (e *mapEncoder) fields(fields []*mapField, pathBytes int) {
+	e.length(2 * len(fields))
+	for _, f := range fields {
+		e.field(f, pathBytes+maxSegmentBytes(f.name))
+	}
+}
+
+// blocks encodes the children of f as blocks. It copies the blocks that are still packed.
+func (e *mapEncoder) blocks(f *mapField, pathBytes int) {
+	blocks := make([]block, 0, len(f.packed)+len(f.children)/MaxBlockFields+1)
+	start := 0
+	for _, b := range f.packed {
+		end, _ := f.search(b.first)
+		blocks = append(e.pack(blocks, f.children[start:end], pathBytes), b)
+		start = end
+	}
+	blocks = e.pack(blocks, f.children[start:], pathBytes)
+
+	e.length(2*len(blocks) + 1)
+	for _, b := range blocks {
+		e.text(b.first)
+		e.time(b.oldest)
+		for _, n := range b.maxSize {
+			e.length(n)
+		}
+		e.uvarint(flagIf(b.needsUpkeep, 1))
+		e.text(b.encoded)
+	}
+}
+
+// pack divides fields evenly among as few blocks as possible, and appends those to blocks.
+func (e *mapEncoder) pack(blocks []block, fields []*mapField, pathBytes int) []block {
+	start, previous := len(e.out), e.previous
+
+	for left := (len(fields) + MaxBlockFields - 1) / MaxBlockFields; left > 0; left-- {
+		part := fields[:len(fields)/left]
+		fields = fields[len(part):]
+
+		b := block{first: part[0].name, summary: e.state.summarize(part, pathBytes)}
+		e.previous = deltaBase{time: b.oldest}
+		e.fields(part, pathBytes)
+		b.encoded, e.out = string(e.out[start:]), e.out[:start]
+		blocks = append(blocks, b)
+	}
+
+	e.previous = previous
+	return blocks
 }
 
 func (e *mapEncoder) entry(x *mapEntry, hasSameText bool) {
@@ -245,8 +308,21 @@ const (
 	minIncrementBytes = 3
 )
 
+var errMalformedMap = errors.New("datatype: malformed counter or map")
+
 // decodeMap is the inverse of [mapState.encode]. The result does not share memory with b.
 func decodeMap(b []byte) (mapState, error) {
+	s, err := decodePackedMap(b)
+	if err != nil {
+		return s, err
+	}
+
+	s.unpackAll()
+	return s, s.unpackErr
+}
+
+// decodePackedMap is like decodeMap, but unpacks only the blocks that need upkeep.
+func decodePackedMap(b []byte) (mapState, error) {
 	d := mapDecoder{Reader: varint.NewReader(b), input: string(b)}
 	s := d.header()
 	s.encodedBytes = len(b)
@@ -261,9 +337,34 @@ func decodeMap(b []byte) (mapState, error) {
 
 	d.field(&s.root, 0)
 	if err := d.Finish(); err != nil {
-		return mapState{}, fmt.Errorf("datatype: malformed counter or map: %w", err)
+		return mapState{}, fmt.Errorf("%w: %w", errMalformedMap, err)
 	}
-	return s, nil
+
+	if d.hasBlocks {
+		s.packedSeen = d.seen
+		s.unpackIf(&s.root, func(b *block) bool { return b.needsUpkeep })
+	}
+	return s, s.unpackErr
+}
+
+// decodeBlock adds the fields in b to the children of f. seen is the vector of the encoded state.
+func decodeBlock(f *mapField, b *block, seen version.Vector) error {
+	d := mapDecoder{Reader: varint.NewReader([]byte(b.encoded)), input: b.encoded, seen: seen}
+	d.previous.time = b.oldest
+
+	var part mapField
+	d.children(&part, b.depth)
+	fields := part.children
+
+	i, _ := f.search(b.first)
+	d.require(len(fields) > 0 && fields[0].name == b.first &&
+		(i == len(f.children) || fields[len(fields)-1].name < f.children[i].name), "fields out of order")
+	if err := d.Finish(); err != nil {
+		return fmt.Errorf("%w: %w", errMalformedMap, err)
+	}
+
+	f.children = slices.Insert(f.children, i, fields...)
+	return nil
 }
 
 // readHeaders returns the join of the states in o, with only their vectors and logs.
@@ -326,9 +427,10 @@ func readDot(d *varint.Reader) version.Dot {
 
 type mapDecoder struct {
 	varint.Reader
-	input    string // a copy of the whole input, of which all texts are substrings
-	seen     version.Vector
-	previous deltaBase
+	input     string // a copy of the whole input, of which all texts are substrings
+	seen      version.Vector
+	previous  deltaBase
+	hasBlocks bool
 }
 
 func (d *mapDecoder) require(ok bool, reason string) {
@@ -364,7 +466,7 @@ func (d *mapDecoder) header() mapState {
 	s.log = make([]note, n, n+1) // A write adds a note.
 	for i := range s.log {
 		d.note(&s.log[i])
-		d.require(i == 0 || compareNotes(s.log[i-1], s.log[i]) < 0, "notes out of order")
+		d.require(i == 0 || compareWrites(&s.log[i-1].mapWrite, &s.log[i].mapWrite) < 0, "notes out of order")
 	}
 
 	return s
@@ -422,10 +524,12 @@ func (d *mapDecoder) field(f *mapField, depth int) {
 	d.require(depth <= MaxMapDepth, "nested too deeply")
 	f.name = d.text()
 
-	f.entries = make([]mapEntry, d.Length(minEntryBytes))
+	if n := d.Length(minEntryBytes); n > 0 {
+		f.entries = make([]mapEntry, n, n+min(1, n/4)) // A write should not have to copy a long list.
+	}
 	for i := range f.entries {
 		d.entry(&f.entries[i], &f.entries[max(0, i-1)])
-		d.require(i == 0 || compareEntries(f.entries[i-1], f.entries[i]) < 0, "entries out of order")
+		d.require(i == 0 || f.entries[i-1].compare(&f.entries[i]) < 0, "entries out of order")
 	}
 
 	f.shares = make([]share, d.Length(minShareBytes))
@@ -438,7 +542,38 @@ func (d *mapDecoder) field(f *mapField, depth int) {
 		d.require(i == 0 || f.shares[i-1].dot.Compare(s.dot) < 0, "shares out of order")
 	}
 
-	children := make([]mapField, d.Length(minFieldBytes))
+	d.children(f, depth)
+}
+
+func (d *mapDecoder) children(f *mapField, depth int) {
+	switch n := d.Length(minFieldBytes / 2); {
+	case n%2 == 1:
+		d.blocks(f, n/2, depth)
+	case n > 0:
+		d.fields(f, n/2, depth)
+	}
+}
+
+func (d *mapDecoder) blocks(f *mapField, n, depth int) {
+	d.hasBlocks = true
+	f.packed = make([]block, n)
+
+	for i := range f.packed {
+		b := &f.packed[i]
+		b.depth = depth
+		b.first = d.text()
+		b.oldest = d.time()
+		for measure := range b.maxSize {
+			b.maxSize[measure] = int(d.Uvarint())
+		}
+		b.needsUpkeep = d.Uvarint() != 0
+		b.encoded = d.text()
+		d.require(i == 0 || f.packed[i-1].first < b.first, "blocks out of order")
+	}
+}
+
+func (d *mapDecoder) fields(f *mapField, n, depth int) {
+	children := make([]mapField, n)
 	f.children = make([]*mapField, len(children))
 	for i := range children {
 		f.children[i] = &children[i]
@@ -489,7 +624,9 @@ func (d *mapDecoder) tally(t *tally, seq uint64) {
 		t.foldedCount = d.Uvarint()
 	}
 
-	t.recent = make([]increment, d.Length(minIncrementBytes))
+	if n := d.Length(minIncrementBytes); n > 0 {
+		t.recent = make([]increment, n)
+	}
 	for i := range t.recent {
 		flags := d.Uvarint()
 		inc := increment{seq: seq + d.Uvarint(), delta: d.Varint(), isLost: flags&incrementLost != 0}

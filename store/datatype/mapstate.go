@@ -34,6 +34,10 @@ type mapState struct {
 	life         period
 	hasExpired   bool
 	encodedBytes int
+	// packedSeen is the vector that the dots in packed blocks refer to. If it is nil, there are no
+	// such blocks. unpackErr is the first error from decoding a block.
+	packedSeen version.Vector
+	unpackErr  error
 }
 
 // A mapField holds everything that has been written at one path and not removed. Concurrent writes
@@ -43,6 +47,7 @@ type mapField struct {
 	entries  []mapEntry  // sorted by compareEntries
 	shares   []share     // sorted by compareShares
 	children []*mapField // sorted by name
+	packed   []block     // further children, sorted by name; see [readPackedState]
 }
 
 // entryKind is the meaning of a [mapEntry]. The numbers are part of the storage format.
@@ -142,6 +147,10 @@ func (f *mapField) removeEntries(matches func(*mapEntry) bool) {
 // because another node may be settling the key, and absorbing an older entry of a member into a
 // newer one. If this node dropped only the newer entry, the join would have neither.
 func (f *mapField) dropVoidEntries() {
+	if !f.hasVoidEntry() {
+		return
+	}
+
 	kept := f.entries[:0]
 	for i := range f.entries {
 		if e := &f.entries[i]; !e.isVoid() || e.mayAbsorb(kept) {
@@ -150,6 +159,15 @@ func (f *mapField) dropVoidEntries() {
 	}
 
 	f.entries = kept
+}
+
+func (f *mapField) hasVoidEntry() bool {
+	for i := range f.entries {
+		if f.entries[i].isVoid() {
+			return true
+		}
+	}
+	return false
 }
 
 // mayAbsorb reports whether settling may make e stand for another operation's addition, given the
@@ -182,11 +200,20 @@ func (e *mapEntry) isBase() bool {
 	return isInt
 }
 
-func compareEntries(a, b mapEntry) int {
-	if a.kind != b.kind || a.text != b.text {
-		return cmp.Or(cmp.Compare(a.kind, b.kind), strings.Compare(a.text, b.text))
+func compareEntries(a, b mapEntry) int { return a.compare(&b) }
+
+func (e *mapEntry) compare(other *mapEntry) int {
+	if e.kind != other.kind || e.text != other.text {
+		return cmp.Or(cmp.Compare(e.kind, other.kind), strings.Compare(e.text, other.text))
 	}
-	return cmp.Or(a.dot.Compare(b.dot), cmp.Compare(a.op, b.op))
+	return compareWrites(&e.mapWrite, &other.mapWrite)
+}
+
+func compareWrites(a, b *mapWrite) int {
+	if a.dot != b.dot {
+		return a.dot.Compare(b.dot)
+	}
+	return cmp.Compare(a.op, b.op)
 }
 
 // insertSorted adds x to a sorted list, unless the list already contains it.
@@ -349,7 +376,9 @@ func membersOf(array jsontree.Value) []jsonText {
 
 func compareTexts(a, b jsonText) int { return strings.Compare(a.text, b.text) }
 
-func (f *mapField) isEmpty() bool { return len(f.entries)+len(f.shares)+len(f.children) == 0 }
+func (f *mapField) isEmpty() bool {
+	return len(f.entries)+len(f.shares)+len(f.children)+len(f.packed) == 0
+}
 
 // findShare returns the share that starts with the given dot, or nil.
 func (f *mapField) findShare(dot version.Dot) *share {
@@ -478,8 +507,11 @@ func (f *mapField) members(yield func(*mapEntry) bool) {
 }
 
 // appendJSON appends the canonical JSON text of a field that is not absent.
-func (f *mapField) appendJSON(dst []byte) []byte {
-	switch f.kind() {
+func (f *mapField) appendJSON(dst []byte) []byte { return f.appendJSONAs(f.kind(), dst) }
+
+// appendJSONAs is like appendJSON for a caller that has the result of [mapField.kind].
+func (f *mapField) appendJSONAs(kind entryKind, dst []byte) []byte {
+	switch kind {
 	case entryPlain:
 		return append(dst, f.newest().json()...)
 	case entryCounter:
@@ -494,8 +526,8 @@ func (f *mapField) appendJSON(dst []byte) []byte {
 
 	dst = append(dst, '{')
 	for _, c := range f.children {
-		if c.kind() != entryNone {
-			dst = append(c.appendJSON(append(jsontree.AppendString(dst, c.name), ':')), ',')
+		if kind := c.kind(); kind != entryNone {
+			dst = append(c.appendJSONAs(kind, append(jsontree.AppendString(dst, c.name), ':')), ',')
 		}
 	}
 
@@ -540,9 +572,20 @@ var measureNames = [...]string{
 // A mapSize is the size of a map by each measure.
 type mapSize [len(measureNames)]int
 
+// wrapperValues counts the outer object and the two lists of the typed form.
+const wrapperValues = 3
+
+func (size *mapSize) fitsIn(limits mapSize) bool {
+	for measure, n := range size {
+		if n > limits[measure] {
+			return false
+		}
+	}
+	return true
+}
+
 // size returns the size of the document whose root is f.
 func (f *mapField) size() (size mapSize) {
-	const wrapperValues = 3 // The typed form has an outer object and two lists.
 	text := f.appendJSON(make([]byte, 0, 1024))
 	size[measureBytes] = len(text)
 	size[measureValues] = jsontree.CountValues(text) + wrapperValues

@@ -23,11 +23,24 @@ func (s *storedMap) isCounter() bool { return s.contentType == object.CounterSta
 // readState joins the siblings of o that have the given content type. If nowMS is zero, the key's
 // latest lifetime is visible even if it has ended. Only the values in others share memory with o.
 func readState(o object.Object, contentType string, nowMS int64) storedMap {
+	return readStateWith(decodeMap, o, contentType, nowMS)
+}
+
+// readPackedState is like readState, but may leave blocks packed if their fields have no expired
+// data and need no upkeep. See mapblock.go.
+func readPackedState(o object.Object, contentType string, nowMS int64) storedMap {
+	if len(o.Siblings) != 1 { // A join needs all fields.
+		return readState(o, contentType, nowMS)
+	}
+	return readStateWith(decodePackedMap, o, contentType, nowMS)
+}
+
+func readStateWith(decode func([]byte) (mapState, error), o object.Object, contentType string, nowMS int64) storedMap {
 	s := storedMap{contentType: contentType, newest: object.Sibling{Tombstone: true}}
 
 	for i := range o.Siblings {
 		if sib := &o.Siblings[i]; sib.ContentType == contentType {
-			if state, err := decodeMap(sib.Value); err == nil {
+			if state, err := decode(sib.Value); err == nil {
 				s.join(state, sib)
 			}
 		}
@@ -48,6 +61,7 @@ func readState(o object.Object, contentType string, nowMS int64) storedMap {
 	// The purge removes a key whose siblings are all dead, so such a key must read as absent.
 	isLive, _ := Base{}.Visible(o, nowMS)
 	s.markExpired(nowMS, !isLive)
+	s.unpackUnlessObject(&s.root)
 
 	if len(s.newest.Meta) > 0 && (s.metaTime < s.life.from || !s.exists()) {
 		s.newest.Meta, s.metaTime = nil, 0
@@ -104,11 +118,20 @@ func (s *storedMap) include(sib *object.Sibling) bool {
 // readAnyState is like readState for whichever type of state o holds, and does not depend on the
 // time. It returns false if o holds no state.
 func readAnyState(o object.Object) (storedMap, bool) {
-	i := slices.IndexFunc(o.Siblings, object.Sibling.HoldsState)
-	if i < 0 {
+	contentType, ok := stateTypeOf(o)
+	if !ok {
 		return storedMap{}, false
 	}
-	return readState(o, o.Siblings[i].ContentType, 0), true
+	return readState(o, contentType, 0), true
+}
+
+// stateTypeOf returns the content type of the state in o. It returns false if o holds no state.
+func stateTypeOf(o object.Object) (string, bool) {
+	i := slices.IndexFunc(o.Siblings, object.Sibling.HoldsState)
+	if i < 0 {
+		return "", false
+	}
+	return o.Siblings[i].ContentType, true
 }
 
 // store returns a sibling with the given dot that holds the state. If the key is absent, the
@@ -195,7 +218,7 @@ func (s *storedMap) view(vector version.Vector, typed bool) (v View) {
 		if typed {
 			visible.ContentType, visible.Value = TypedMapType, s.root.appendTypedJSON(nil)
 		} else {
-			visible.ContentType, visible.Value = jsonType, s.root.appendJSON(nil)
+			visible.ContentType, visible.Value = jsonType, s.root.appendJSON(make([]byte, 0, 16*len(s.root.children)))
 		}
 		v.Live = []object.Sibling{visible}
 	}
@@ -227,6 +250,11 @@ func (s *storedMap) result(m Mutation, vector, seen version.Vector, dot version.
 		return Result{Context: fingerprint(nil).addTo(s.context(vector), s.visibleSince()), Count: n}
 
 	case *Patch:
+		if op.Minimal {
+			return Result{}
+		}
+
+		s.unpackAll()
 		switch v := s.view(vector, op.Typed); {
 		case len(v.Live) > 0:
 			return Result{Context: v.Context, Document: v.Live[0].Value}

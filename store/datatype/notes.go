@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"slices"
+	"sort"
 
 	"starling/store/datatype/crdt"
 	"starling/store/object"
@@ -102,7 +103,7 @@ const maxWritten = 32
 // mayInclude reports whether the run may have skipped the field at p.
 func (s *skips) mayInclude(p pathHash) bool { return s.any && !slices.Contains(s.written, uint64(p)) }
 
-func compareNotes(a, b note) int { return cmp.Or(a.dot.Compare(b.dot), cmp.Compare(a.op, b.op)) }
+func compareNotes(a, b note) int { return compareWrites(&a.mapWrite, &b.mapWrite) }
 
 // compareRuns orders notes from oldest to newest.
 func compareRuns(a, b note) int { return cmp.Or(cmp.Compare(a.time, b.time), a.dot.Compare(b.dot)) }
@@ -120,7 +121,8 @@ func joinNotes(a, b []note, seenA, seenB version.Vector) []note {
 
 // hasNote reports whether the log has a note of op from the write with the given dot.
 func (s *mapState) hasNote(dot version.Dot, op opKey) bool {
-	_, found := slices.BinarySearchFunc(s.log, note{mapWrite: mapWrite{dot: dot, op: op}}, compareNotes)
+	wanted := mapWrite{dot: dot, op: op}
+	_, found := sort.Find(len(s.log), func(i int) int { return compareWrites(&wanted, &s.log[i].mapWrite) })
 	return found
 }
 
@@ -225,6 +227,8 @@ type retraction struct {
 // resolveDuplicates makes the entries of all runs of an operation behave like the entries of one
 // write. It must be called after a join. Counters need no such step; see [sumShares].
 func (s *mapState) resolveDuplicates() {
+	s.unpackAll()
+
 	duplicated := s.duplicated()
 	retracted := map[retraction]bool{}
 	for i := range s.log {
@@ -266,9 +270,16 @@ func (s *mapState) forgetUnkeyed() {
 		return
 	}
 
+	s.unpackAll() // Any field may now have increments to fold.
+
 	slices.SortFunc(unkeyed, compareRuns)
 	oldestKept := unkeyed[len(unkeyed)-SettleAt/2]
 	s.log = slices.DeleteFunc(s.log, func(n note) bool { return n.op == 0 && compareRuns(n, oldestKept) < 0 })
+}
+
+// isRecent reports whether an increment of sh without an ID must not be folded yet.
+func (s *mapState) isRecent(sh *share, seq uint64) bool {
+	return seq > sh.removed.lastSeq() && s.hasNote(sh.dotOf(seq), 0)
 }
 
 // compact folds the increments that the log no longer notes, and removes empty fields. It also
@@ -278,9 +289,11 @@ func (s *mapState) compact(writer version.Actor) {
 	s.root.walk(func(f *mapField) {
 		for i := range f.shares {
 			sh := &f.shares[i]
-			removedSeq := sh.removed.lastSeq()
-			isRecent := func(seq uint64) bool { return seq > removedSeq && s.hasNote(sh.dotOf(seq), 0) }
+			if len(sh.added.recent)+len(sh.removed.recent) == 0 {
+				continue
+			}
 
+			isRecent := func(seq uint64) bool { return s.isRecent(sh, seq) }
 			sh.added, sh.removed = sh.added.fold(isRecent), sh.removed.fold(isRecent)
 		}
 

@@ -66,6 +66,9 @@ type Patch struct {
 	ExpiresMS int64
 	// Typed requests the typed form in [Result.Document].
 	Typed bool
+	// Minimal requests an empty [Result]. It has no context either, because a write with that
+	// context would remove fields that the client has not seen.
+	Minimal bool
 }
 
 func (p *Patch) sibling() object.Sibling {

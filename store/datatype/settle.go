@@ -89,7 +89,12 @@ func (l Log) Contradicts(tag Tag, r Record) bool {
 // This is phase 2a of Paxos, with one instance for each operation. See Lamport, "Paxos Made Simple"
 // (2001), section 2.2.
 func Propose(o object.Object, found map[Tag]Record, ballot Ballot) map[Tag]Record {
-	s, _ := readAnyState(o)
+	contentType, ok := stateTypeOf(o)
+	if !ok {
+		return nil
+	}
+
+	s := readPackedState(o, contentType, 0)
 	slices.SortFunc(s.log, compareRuns)
 
 	runs := map[opKey][]note{}

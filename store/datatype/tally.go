@@ -161,10 +161,23 @@ func (n *total) add(t *tally) {
 	}
 }
 
+// mayRepeatIDs reports whether several shares have unsettled IDs.
+func mayRepeatIDs(shares []share) bool {
+	hasID := func(inc increment) bool { return inc.op != 0 }
+
+	n := 0
+	for i := range shares {
+		if slices.ContainsFunc(shares[i].added.recent, hasID) || slices.ContainsFunc(shares[i].removed.recent, hasID) {
+			n++
+		}
+	}
+	return n > 1
+}
+
 // sumShares returns the sum of the increments that have been neither removed nor hidden by expiry.
 func sumShares(shares []share) sum {
 	var added, removed total
-	if len(shares) > 1 {
+	if mayRepeatIDs(shares) {
 		added.counted, removed.counted = map[opKey]bool{}, map[opKey]bool{}
 	}
 

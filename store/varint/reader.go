@@ -54,6 +54,12 @@ func (r *Reader) Fixed64() uint64 { return binary.BigEndian.Uint64(r.Bytes(8)) }
 
 // Uvarint reads an unsigned varint.
 func (r *Reader) Uvarint() uint64 {
+	if len(r.rest) > 0 && r.rest[0] < 0x80 { // Most numbers take one byte.
+		x := r.rest[0]
+		r.rest = r.rest[1:]
+		return uint64(x)
+	}
+
 	x, n := binary.Uvarint(r.rest)
 	if n <= 0 || n > 1 && r.rest[n-1] == 0 {
 		r.Fail("bad varint")
@@ -78,7 +84,7 @@ func (r *Reader) Length(minBytes int) int { return r.checkLength(r.Uvarint(), mi
 func (r *Reader) SignedLength(minBytes int) int { return r.checkLength(uint64(r.Varint()), minBytes) }
 
 func (r *Reader) checkLength(n uint64, minBytes int) int {
-	if n > uint64(len(r.rest)/minBytes) {
+	if left := uint64(len(r.rest)); n > left || n*uint64(minBytes) > left { // A division is slower.
 		r.Fail("element count exceeds the remaining input")
 		return 0
 	}
