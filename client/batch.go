@@ -85,6 +85,8 @@ type BatchOptions struct {
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no
 	// effect in other buckets.
 	Typed bool
+	// Minimal applies [PatchOptions.Minimal] to all patches.
+	Minimal bool
 	// WriteBack, unless it is empty, makes the result of each get as durable as a write at this
 	// level, and requires write permission. The key's version and expiry do not change. Set it if
 	// you skip writes to keys that already have the right value, because a failed write may have
@@ -201,6 +203,9 @@ func (c *Client) newBatch(bucket string, ops []Op, o *BatchOptions) (*batch, err
 		return nil, err
 	}
 
+	if o.Minimal {
+		b.call.header.Set("Prefer", "return=minimal")
+	}
 	if o.Typed {
 		b.call.query = strings.TrimPrefix(b.call.query+"&typed=true", "&")
 	}

@@ -102,6 +102,9 @@ type PatchOptions struct {
 	SingleAttempt bool
 	// Typed requests the typed form in [PatchResult.Data]; see [TypedMap].
 	Typed bool
+	// Minimal leaves the Data and Context of the result empty, which is much faster for a large
+	// map.
+	Minimal bool
 }
 
 // PatchResult is the result of a successful [Client.Patch].
@@ -161,6 +164,9 @@ func (c *Client) PatchJSON(
 	k.setHeader(headerContext, o.Context)
 	if o.Typed {
 		k.header.Set("Accept", TypedMapContentType)
+	}
+	if o.Minimal {
+		k.header.Set("Prefer", "return=minimal")
 	}
 	if !o.SingleAttempt {
 		k.setIdempotencyKey(o.IdempotencyKey)

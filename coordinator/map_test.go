@@ -103,6 +103,25 @@ func TestBatchLimitsTheDocumentsOfItsPatches(t *testing.T) {
 	}
 }
 
+func TestMinimalPatchReturnsNothingAtAnyNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, nil).withHints().inMode(mapping)
+
+		for _, id := range c.IDs {
+			w := patchReq(`[{"op":"increment","path":"/n","delta":1}]`)
+			w.Op.(*datatype.Patch).Minimal = true
+
+			for range 2 { // The second request is a retry.
+				if r := c.batch(id, BatchOp{Put: &w})[0]; r.Err != nil || len(r.Put.Document)+len(r.Put.Context) > 0 {
+					t.Errorf("the patch returned %+v, want neither a document nor a context", r)
+				}
+			}
+		}
+
+		c.wantMap(c.IDs[0], all, `{"n":5}`)
+	})
+}
+
 func TestConcurrentPatchesOfOneMapAllSucceed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, nil).withHints().inMode(mapping)

@@ -187,6 +187,7 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	rpc.Number(c, 28, &q.AfterWindow, math.MaxInt64) // nanoseconds
 	c.Flag(29, &q.MayDecline)
 	c.Flag(30, &q.IsHedge)
+	c.Flag(31, &q.Minimal)
 	c.Flag(32, &q.IsOverwrite)
 }
 
@@ -213,7 +214,7 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 	case *datatype.Edit:
 		q.Edit = (*crdt.Edit)(op)
 	case *datatype.Patch:
-		q.Patch, q.Typed = true, op.Typed
+		q.Patch, q.Typed, q.Minimal = true, op.Typed, op.Minimal
 	}
 
 	return q
@@ -237,7 +238,12 @@ func (q *ForwardRequest) write() Write {
 	case q.Edit != nil:
 		w.Op = (*datatype.Edit)(q.Edit)
 	case q.Patch:
-		w.Op = &datatype.Patch{Body: q.Sibling.Value, ExpiresMS: q.Sibling.ExpiresMS, Typed: q.Typed}
+		w.Op = &datatype.Patch{
+			Body:      q.Sibling.Value,
+			ExpiresMS: q.Sibling.ExpiresMS,
+			Typed:     q.Typed,
+			Minimal:   q.Minimal,
+		}
 	case q.Add:
 		w.Op = &datatype.Add{Delta: q.Delta, ExpiresMS: q.Sibling.ExpiresMS}
 	default:

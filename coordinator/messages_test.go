@@ -123,7 +123,7 @@ func editForward() ForwardRequest {
 	q.HasWindow, q.AfterWindow = true, 9
 	q.MayDecline, q.IsHedge = true, true
 	q.Patch = true
-	q.Typed = true
+	q.Typed, q.Minimal = true, true
 	q.ResumesBlind, q.IsOverwrite = true, true
 	return q
 }

@@ -307,8 +307,8 @@ type ForwardRequest struct {
 	Add   bool
 	Delta int64
 	Edit  *crdt.Edit
-	// Patch and Typed encode a [datatype.Patch], whose body is the value of Sibling.
-	Patch, Typed bool
+	// Patch, Typed and Minimal encode a [datatype.Patch], whose body is the value of Sibling.
+	Patch, Typed, Minimal bool
 
 	PlacementHash uint64
 	// HasWindow and AfterWindow encode [Write.WindowEnd] as the time from the end of the window to

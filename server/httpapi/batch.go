@@ -99,7 +99,7 @@ func (s *Server) batch(q *keyRequest) *problem {
 		return p
 	}
 
-	b := batch{s: s, q: q, ops: make([]batchOp, len(raws))}
+	b := batch{s: s, q: q, ops: make([]batchOp, len(raws)), minimal: prefersReturn(q.r.Header, "minimal")}
 	isDropped := func(o *batchOp) bool { return errors.Is(o.result.Err, replica.ErrGone) }
 	_, p = await(s, q, func(ctx context.Context) (none struct{}, err error) {
 		b.execute(ctx, raws, func(*batchOp) bool { return true })
@@ -264,6 +264,8 @@ type batch struct {
 	s   *Server
 	q   *keyRequest
 	ops []batchOp
+	// minimal is true if patches return neither their maps nor contexts.
+	minimal bool
 }
 
 // batchOp is one operation of a batch.
@@ -292,6 +294,9 @@ func (b *batch) respond() *problem {
 			b.setGetResult(a, o, &o.result.Get)
 		case o.op == opAdd:
 			b.setUpdatedValue(a, o, jsonType[0], fmt.Append(nil, o.result.Put.Count))
+		case o.op == opPatch && b.minimal:
+			b.setPutResult(a, o, &o.result.Put)
+			a.Context = ""
 		case o.op == opPatch && b.q.params.typed:
 			b.setUpdatedValue(a, o, datatype.TypedMapType, o.result.Put.Document)
 		case o.op == opPatch:
@@ -313,6 +318,10 @@ func (b *batch) respond() *problem {
 	h["Cache-Control"] = noStore
 	h["X-Content-Type-Options"] = noSniff
 	h.Set("Content-Length", strconv.Itoa(len(body)))
+	if b.minimal {
+		h["Preference-Applied"] = returnMinimal
+	}
+
 	b.q.WriteHeader(http.StatusOK)
 	_, _ = b.q.Write(body) // A write error means that the client has disconnected.
 	return nil
@@ -594,7 +603,12 @@ func (b *batch) parsePatch(o *batchOp, doc *opDocument, c version.Vector, given 
 		Key:         o.key,
 		Consistency: b.q.consistency(),
 		Mutation: datatype.Mutation{
-			Op:      &datatype.Patch{Body: doc.Patch, ExpiresMS: expiresMS, Typed: b.q.params.typed},
+			Op: &datatype.Patch{
+				Body:      doc.Patch,
+				ExpiresMS: expiresMS,
+				Typed:     b.q.params.typed,
+				Minimal:   b.minimal,
+			},
 			Context: c,
 			Scope:   scopeOf(opPatch, given),
 			Attempt: b.q.patchAttempt(idempotency, o.key, c, doc.Patch, ttl),

@@ -565,3 +565,38 @@ func TestBucketDefaults(t *testing.T) {
 		t.Errorf("another bucket has %+v", got)
 	}
 }
+
+func TestPatchHonorsReturnMinimal(t *testing.T) {
+	f, b := serveBuckets(t)
+	b.declare("b", bucket.Properties{Mode: datatype.Map})
+	f.kv.onPut = func(context.Context, coordinator.Write) (coordinator.PutResult, error) {
+		return coordinator.PutResult{Acked: 2, Required: 2, Document: []byte("{}")}, nil
+	}
+
+	f.do("PATCH", "/v1/buckets/b/keys/k", `{"a":1}`, "Idempotency-Key: one").want(200).
+		wantHeader("Preference-Applied", "")
+	id := f.kv.lastPut().ID
+
+	// A retry with another preference is the same operation.
+	wantMinimalRetry := func() {
+		t.Helper()
+		if w := f.kv.lastPut(); !w.Op.(*datatype.Patch).Minimal || w.ID != id {
+			t.Errorf("the coordinator received %+v with ID %x, want a minimal patch with ID %x", w.Op, w.ID, id)
+		}
+	}
+
+	f.do("PATCH", "/v1/buckets/b/keys/k", `{"a":1}`, "Idempotency-Key: one", "Prefer: return=minimal").want(204).
+		wantBody("").wantHeader("Preference-Applied", "return=minimal").wantHeader(hContext, "")
+	wantMinimalRetry()
+
+	var doc struct{ Results []fields }
+	body := batchOf(t, fields{"op": "patch", "key": "k", "patch": fields{"a": 1}, "idempotency_key": "one"})
+	f.do("POST", "/v1/buckets/b/batch", body, "Content-Type: application/json", "Prefer: return=minimal").want(200).
+		wantHeader("Preference-Applied", "return=minimal").decode(&doc)
+	wantMinimalRetry()
+
+	wantStatuses(t, doc.Results, 204)
+	if r := doc.Results[0]; r["context"] != nil || r["value"] != nil {
+		t.Errorf("the result is %v, want neither a context nor a value", r)
+	}
+}

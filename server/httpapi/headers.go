@@ -62,6 +62,7 @@ var (
 	jsonType    = []string{"application/json"}
 
 	closeConnection = []string{"close"}
+	returnMinimal   = []string{"return=minimal"}
 )
 
 // singleHeader returns the value of a header that must not be repeated, or "" if it is absent.
@@ -287,9 +288,9 @@ func hashPart(h hash.Hash, s string) {
 	h.Write([]byte(s))
 }
 
-// prefersRepresentation reports whether the Prefer header (RFC 7240) requests a receipt in the
-// response body. If it has conflicting preferences, the first one is used.
-func prefersRepresentation(h http.Header) bool {
+// prefersReturn reports whether the Prefer header (RFC 7240) asks for the given form of response,
+// "minimal" or "representation". If it has conflicting preferences, the first one is used.
+func prefersReturn(h http.Header, form string) bool {
 	for _, line := range h["Prefer"] {
 		for item := range strings.SplitSeq(line, ",") {
 			pref, _, _ := strings.Cut(item, ";")
@@ -297,7 +298,7 @@ func prefersRepresentation(h http.Header) bool {
 			if !strings.EqualFold(strings.TrimSpace(name), "return") {
 				continue
 			}
-			return strings.EqualFold(strings.Trim(strings.TrimSpace(value), `"`), "representation")
+			return strings.EqualFold(strings.Trim(strings.TrimSpace(value), `"`), form)
 		}
 	}
 

@@ -657,6 +657,7 @@ paths:
         - $ref: '#/components/parameters/writeContext'
         - $ref: '#/components/parameters/attempt'
         - $ref: '#/components/parameters/idempotencyKey'
+        - $ref: '#/components/parameters/preferMinimal'
       requestBody:
         required: true
         description: A JSON object is a JSON Merge Patch (RFC 7396), and a JSON array is a list of operations.
@@ -669,6 +670,7 @@ paths:
             example: {city: Berlin, fax: null}
       responses:
         '200': {$ref: '#/components/responses/Patched'}
+        '204': {$ref: '#/components/responses/PatchedMinimal'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -782,6 +784,7 @@ paths:
         - $ref: '#/components/parameters/traceParam'
         - $ref: '#/components/parameters/conflicts'
         - $ref: '#/components/parameters/typed'
+        - $ref: '#/components/parameters/preferMinimal'
         - name: write_back
           in: query
           description: |
@@ -2893,6 +2896,14 @@ components:
       description: '`return=representation` requests a receipt (RFC 7240).'
       schema: {type: string}
       example: return=representation
+    preferMinimal:
+      name: Prefer
+      in: header
+      description: |
+        With `return=minimal` (RFC 7240), a patch returns 204 without the map, which is much faster
+        for a large map. It returns no context either, because the client has not seen the map.
+      schema: {type: string}
+      example: return=minimal
     pairs:
       name: pairs
       in: query
@@ -3047,6 +3058,9 @@ components:
       description: The number of seconds to wait before retrying.
       required: true
       schema: {type: integer, minimum: 1}
+    MinimalApplied:
+      description: Present if the request had this preference.
+      schema: {type: string, const: return=minimal}
     PreferenceApplied:
       required: true
       schema: {type: string, const: return=representation}
@@ -3203,6 +3217,14 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Count'}
           example: {bucket: visits, key: home, value: 42, dot: '000102030405060f:5', acked: 2, hinted: 0, required: 2, coordinator: n1}
+    PatchedMinimal:
+      description: The patch is on disk at the required replicas, and the request had `return=minimal`.
+      headers:
+        Starling-Time: {$ref: '#/components/headers/Time'}
+        Starling-Hedge: {$ref: '#/components/headers/Hedge'}
+        X-Starling-Replicas: {$ref: '#/components/headers/Replicas'}
+        X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
+        Preference-Applied: {$ref: '#/components/headers/MinimalApplied'}
     Patched:
       description: The patch is on disk at the required replicas. The body is the new map.
       headers:
@@ -3229,6 +3251,7 @@ components:
     BatchResultsReply:
       description: The result of each operation, in request order.
       headers:
+        Preference-Applied: {$ref: '#/components/headers/MinimalApplied'}
         Starling-Time: {$ref: '#/components/headers/Time'}
         Starling-Hedge: {$ref: '#/components/headers/Hedge'}
         X-Starling-Coordinator: {$ref: '#/components/headers/Coordinator'}
@@ -5534,7 +5557,7 @@ components:
         The headers and body that the equivalent single request would return: the fields from
         `dot` to `value` for 200, `siblings` for 300, and `problem` for 400 and above. A
         successful add has the same form as a get, with the count in `value`. So does a successful
-        patch, with the new document in `value`.
+        patch, with the new document in `value`, unless the batch has `Prefer: return=minimal`.
       required: [status]
       additionalProperties: false
       properties:

@@ -50,6 +50,7 @@ func (s *Server) patch(q *keyRequest) *problem {
 	}
 
 	typed := acceptsTypedMap(q.r.Header)
+	minimal := prefersReturn(q.r.Header, "minimal")
 	res, p := await(s, q, func(ctx context.Context) (coordinator.PutResult, error) {
 		if q.checkMapMode() != nil { // The bucket may have been dropped before a retry.
 			return coordinator.PutResult{}, replica.ErrGone
@@ -61,7 +62,7 @@ func (s *Server) patch(q *keyRequest) *problem {
 		}
 
 		m := datatype.Mutation{
-			Op:      &datatype.Patch{Body: body, ExpiresMS: expiresMS, Typed: typed},
+			Op:      &datatype.Patch{Body: body, ExpiresMS: expiresMS, Typed: typed, Minimal: minimal},
 			Context: q.context,
 			Scope:   scopeOf(q.op, q.hasContext),
 			// The ID is computed for each attempt, because retryAfterDrop may change q.context. See
@@ -78,6 +79,11 @@ func (s *Server) patch(q *keyRequest) *problem {
 	})
 	if p != nil {
 		return p
+	}
+
+	if minimal {
+		q.respondMinimal(&res)
+		return nil
 	}
 
 	// Count the response against the limit on in-flight bytes. Send it even if it exceeds that
@@ -155,6 +161,16 @@ func (q *keyRequest) respondPatch(res *coordinator.PutResult, typed bool) {
 
 	q.WriteHeader(http.StatusOK)
 	_, _ = q.Write(res.Document) // A write error means that the client has disconnected.
+}
+
+// respondMinimal acknowledges a patch without the map or a context; see [datatype.Patch.Minimal].
+func (q *keyRequest) respondMinimal(res *coordinator.PutResult) {
+	h := q.Header()
+	h.Set(hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
+	h.Set(hCoordinator, nodeName(q.cluster, res.Coordinator))
+	h["Preference-Applied"] = returnMinimal
+
+	q.WriteHeader(http.StatusNoContent)
 }
 
 // acceptsTypedMap reports whether the Accept header asks for the typed form of a map.

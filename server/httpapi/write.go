@@ -281,7 +281,7 @@ func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
 		setFence(h, res.Fence)
 	}
 
-	if q.op != opPut || !prefersRepresentation(q.r.Header) {
+	if q.op != opPut || !prefersReturn(q.r.Header, "representation") {
 		q.WriteHeader(http.StatusNoContent)
 		return
 	}

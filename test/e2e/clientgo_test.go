@@ -145,8 +145,8 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 		}))
 	case "add":
 		return describeResult(c.Add(ctx, k.Bucket, key, k.Delta, &client.AddOptions{IdempotencyKey: k.IdempotencyKey}))
-	case "patch":
-		o := &client.PatchOptions{Consistency: cons, TTL: ttl}
+	case "patch", "patch_minimal":
+		o := &client.PatchOptions{Consistency: cons, TTL: ttl, Minimal: k.Op == "patch_minimal"}
 		return describeResult(c.PatchJSON(ctx, k.Bucket, key, k.body(), o))
 	case "update":
 		return describeResult(c.UpdateWith(ctx, k.Bucket, key, &client.UpdateOptions{TTL: ttl},
@@ -286,7 +286,7 @@ func describeResult(result any, err error) fields {
 	case *client.AddResult:
 		return fields{"count": r.Value}
 	case *client.PatchResult:
-		return fields{"value": r.Data, "context": r.Context}
+		return fields{"value": r.Data, "context": r.Context, "absent": len(r.Data) == 0 && r.Context == ""}
 	case client.DeletedKeys:
 		return fields{"count": r.Count}
 	case *client.Lease:

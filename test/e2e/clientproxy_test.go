@@ -37,6 +37,7 @@ import (
 //	slow          withholds the response for a second
 //	hold          keeps the request from its node until [faultProxy.releaseHeld]
 //	strict        fails the test unless the request has sloppy=false
+//	minimal       fails the test unless the request prefers return=minimal
 //	partial       marks a sloppy read as partial, and rejects a strict read
 //	short-page    limits a page to one key
 //	reject-first, forbid-first, omit-first, refuse-first
@@ -224,6 +225,10 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	isStrict := r.URL.Query().Get("sloppy") == "false"
 	switch fault {
 	case "pass", "lose", "delay", "gateway", "interrupt", "slow":
+	case "minimal":
+		if r.Header.Get("Prefer") != "return=minimal" {
+			p.t.Errorf("%s %s does not prefer return=minimal", r.Method, r.URL)
+		}
 	case "strict":
 		if !isStrict {
 			p.t.Errorf("%s %s is not strict", r.Method, r.URL)

@@ -7,7 +7,11 @@ import (
 	"time"
 
 	"starling/client"
+	"starling/store/datatype"
 )
+
+// The simulated maps are small, but must have blocks that a patch does not decode.
+func init() { datatype.MaxBlockFields = 4 }
 
 // Every unclean restart gives the coordinating owner a new actor, which the map's version vector
 // must keep. Nothing else may accumulate.

@@ -213,6 +213,30 @@ class AsyncBucket:
         with decoding(write=True):
             return value_from_response(key, *response)
 
+    async def patch_minimal(
+        self,
+        key: str,
+        edits: Edits,
+        *,
+        ttl: Duration | None = None,
+        context: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Like `patch`, but return nothing, which is much faster for a large map."""
+        response = await self._routes.write(
+            Call(self._cluster),
+            "PATCH",
+            key,
+            patch_document(edits),
+            ttl=ttl,
+            context=context,
+            idempotency_key=idempotency_key,
+            minimal=True,
+        )
+        with decoding(write=True):
+            if "x-starling-replicas" not in response.headers:  # The response is not from a node.
+                raise ValueError("the header X-Starling-Replicas is missing")
+
     async def batch(self, operations: Iterable[Operation]) -> list[Any]:
         """Run up to 1,000 operations with 6 MB of data, and return what each single call would return.
 

@@ -226,6 +226,7 @@ class Bucket:
     update = _blocking(AsyncBucket.update)
     add = _blocking(AsyncBucket.add)
     patch = _blocking(AsyncBucket.patch)
+    patch_minimal = _blocking(AsyncBucket.patch_minimal)
     batch = _blocking(AsyncBucket.batch)
     delete_prefix = _blocking(AsyncBucket.delete_prefix)
     keys = _blocking_generator(AsyncBucket.keys)

@@ -85,6 +85,7 @@ class Routes:
         content_type: str | None = None,
         meta: Mapping[str, str] | None = None,
         idempotency_key: str | None = None,
+        minimal: bool = False,
     ) -> Response:
         """Send a PUT, DELETE or PATCH, or the POST of an increment."""
         if if_match == "":
@@ -96,6 +97,7 @@ class Routes:
             "if-match": if_match,
             "if-none-match": "*" if if_absent else None,
             "idempotency-key": idempotency_key or secrets.token_hex(16),
+            "prefer": "return=minimal" if minimal else None,
         }
         headers.update((META_HEADER + name, value) for name, value in (meta or {}).items())
         params = {

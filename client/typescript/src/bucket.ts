@@ -116,7 +116,12 @@ export class Bucket {
 
   /** Edits a key in a map bucket atomically, creating it if necessary, and returns the new map. */
   patch(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<Value> {
-    return this.#run({ ...options, op: "patch", key, edits });
+    return this.#run({ ...options, op: "patch", key, edits, minimal: false });
+  }
+
+  /** Like `patch`, but returns nothing, which is much faster for a large map. */
+  async patchMinimal(key: string, edits: Edits, options?: CallOptions & WriteOptions): Promise<void> {
+    await this.#run({ ...options, op: "patch", key, edits, minimal: true });
   }
 
   /**

@@ -85,7 +85,7 @@ export interface Results {
 }
 
 /** An operation with the options of all kinds, as it is passed inside this package. */
-export type Command = Operation & PutOptions & Conditions & { expires?: Date };
+export type Command = Operation & PutOptions & Conditions & { expires?: Date; minimal?: boolean };
 
 /** The result of an operation. Even an absent key has a context and an ETag. */
 export interface Outcome<T = Results[keyof Results]> extends Written {

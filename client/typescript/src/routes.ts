@@ -62,6 +62,7 @@ export class Routes {
         "if-match": op.ifMatch,
         "if-none-match": op.ifAbsent ? "*" : undefined,
         "idempotency-key": write ? op.idempotencyKey || randomId() : undefined,
+        prefer: op.minimal ? "return=minimal" : undefined,
         ...Object.fromEntries(Object.entries(op.meta ?? {}).map(([name, value]) => [META_HEADER + name, value])),
       },
       body: content?.body,
@@ -72,8 +73,14 @@ export class Routes {
   }
 }
 
-function decode({ op, key }: Command, { status, headers, body }: Reply): Outcome {
+function decode({ op, key, minimal }: Command, { status, headers, body }: Reply): Outcome {
   return decoding(() => {
+    if (op === "patch" && minimal) {
+      // The response has no context, so another header must show that it comes from a node.
+      if (!headers.has("x-starling-replicas")) throw new TypeError("the header X-Starling-Replicas is missing");
+      return { context: "", etag: "", fence: 0n, result: undefined };
+    }
+
     const version = writtenFromHeaders(headers);
     if (op === "put" || op === "delete") return { ...version, result: version };
     if (op === "add") return { ...version, result: JSON.parse(fromUtf8(body)).value };

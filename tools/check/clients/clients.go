@@ -169,7 +169,12 @@ func (l *Ledger) encode(c *oracle.Call) Request {
 	}
 
 	if c.Kind != oracle.Get {
-		header = append(header, "Prefer", "return=representation")
+		preference := "return=representation"
+		if c.IsMinimal() {
+			preference = "return=minimal"
+		}
+
+		header = append(header, "Prefer", preference)
 		if mayRetry(c) {
 			header = append(header, "Idempotency-Key", fmt.Sprint(c.ID, "-", c.Began.Milliseconds()))
 		}

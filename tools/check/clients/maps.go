@@ -107,7 +107,7 @@ func modify(document string, c *oracle.Call) string {
 // becomes an element that the oracle reports as invented. l.mu must be held.
 func (l *Ledger) decodeMap(c *oracle.Call, a Response) {
 	c.Map.IsAbsent = a.Status == http.StatusNotFound
-	if c.Kind != oracle.Get && c.Kind != oracle.Patch || c.Map.IsAbsent {
+	if !c.ReturnsValue() || c.Map.IsAbsent {
 		return
 	}
 

@@ -168,7 +168,7 @@ func (c *Call) String() string {
 		fmt.Fprintf(&b, "; repeated at %.3f, n%d: %s", t.Began.Seconds(), t.Node, t.Response)
 	}
 
-	if (c.Kind == Get || c.Kind == Patch) && c.Outcome == Acknowledged {
+	if c.ReturnsValue() && c.Outcome == Acknowledged {
 		fmt.Fprint(&b, "; shows ", shows)
 	}
 	return b.String()

@@ -21,6 +21,8 @@ type MapCall struct {
 	// Removes lists the paths that the call removes, together with their descendants. Only the
 	// elements that the call has seen are removed. The path of the whole map is "".
 	Removes []string
+	// IsMinimal is true for a patch that asks for neither the document nor a context.
+	IsMinimal bool `json:",omitempty"`
 	// Elements holds the document that an acknowledged get or patch returned.
 	Elements []Element `json:"Shows"`
 	// Deficits holds the increments that the document counts a negative number of times. An element
@@ -29,6 +31,12 @@ type MapCall struct {
 	// IsAbsent is true if a get found no map, as opposed to a map without elements.
 	IsAbsent bool `json:"-"`
 }
+
+// ReturnsValue reports whether a successful response to c shows the key's value.
+func (c *Call) ReturnsValue() bool { return c.Kind == Get || c.Kind == Patch && !c.IsMinimal() }
+
+// IsMinimal reports whether c has [MapCall.IsMinimal] set.
+func (c *Call) IsMinimal() bool { return c.Map != nil && c.Map.IsMinimal }
 
 // An Element is a field, a set member or one increment of a counter.
 type Element struct {
@@ -106,7 +114,7 @@ func (h *History) checkMap(calls []*Call) *Violation {
 			c.covers = c.covers.with(c.index)
 		}
 
-		if c.Kind != Get && c.Kind != Patch {
+		if !c.ReturnsValue() {
 			continue
 		}
 

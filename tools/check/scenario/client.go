@@ -72,7 +72,7 @@ type User struct {
 	keys, mapTTL time.Duration
 	// keySuffix distinguishes the keys of users whose calls share a batch.
 	keySuffix string
-	last      *oracle.Call // last is the latest call, and seen is the latest acknowledged call
+	last      *oracle.Call // last is the latest call, and seen is the latest to return a context
 	seen      *oracle.Call
 }
 
@@ -102,11 +102,12 @@ func (u *User) Pause() time.Duration { return RandomDuration(u.Rand, time.Micros
 
 // Next begins the user's next call. The previous call must have ended.
 func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
-	if u.last.Outcome == oracle.Acknowledged {
+	if u.last.Outcome == oracle.Acknowledged && !u.last.IsMinimal() {
 		u.seen = u.last
 	}
 	if u.Bucket == Maps {
 		u.last = h.Begin(u.nextMapCall(now), now)
+		u.last.Map.IsMinimal = u.last.Kind == oracle.Patch && u.Workload != Session && u.last.ID%7 == 0
 		return u.last
 	}
 

@@ -130,6 +130,19 @@
     - {op: batch, ops: [{op: patch, key: doc, edits: [[remove, [old]], [remove-from-set, [tags], sun], [increment, [n], 1]]}]}
     - {op: get, key: doc, want: {value: '{"city":"Bern","n":9,"tags":["sea"]}'}}
 
+- name: a minimal patch applies once and returns nothing
+  mode: map
+  steps:
+    - {op: patch_minimal, key: quiet, edits: [[increment, [n], 1]], want: {absent: true}}
+    - {op: patch_minimal, key: quiet, edits: [[increment, [n], 1]], times: 4}
+    - {op: get, key: quiet, want: {value: '{"n":5}'}}
+
+- name: a minimal patch does not ask for the map
+  mode: map
+  scripted: true
+  steps:
+    - {op: patch_minimal, key: unasked, merge: {a: 1}, faults: [minimal]}
+
 - name: a delete with a context removes only what was seen
   mode: map
   steps:

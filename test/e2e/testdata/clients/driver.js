@@ -98,6 +98,8 @@ async function perform({ client, bucket: name, resolve, strict, op, handle, ...s
     case "add":
     case "patch":
       return describe(await bucket[op](key, value ?? delta ?? edits, options));
+    case "patch_minimal":
+      return describe(await bucket.patchMinimal(key, edits, options));
     case "update":
       return describe(await bucket.update(key, (old) => (old ? Buffer.concat([old.bytes(), value]) : value), options));
     case "batch": {
