@@ -451,6 +451,10 @@ func (n *Node) Exchanger() *antientropy.Exchanger { return n.exchanger }
 // Metrics returns the metrics that the node serves at /metrics.
 func (n *Node) Metrics() prometheus.Gatherer { return n.registry }
 
+// HeapCacheBytes returns the size of the store's memtables and caches on the Go heap. See
+// [store.Store.HeapCacheBytes].
+func (n *Node) HeapCacheBytes() int64 { return n.store.HeapCacheBytes() }
+
 // HTTPAddr returns the address of the HTTP listener.
 func (n *Node) HTTPAddr() string { return n.listeners["http"].Addr().String() }
 

@@ -89,7 +89,7 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 			"max_inflight", cfg.MaxInflight,
 			"max_connections", cfg.MaxConnections)
 	} else if cfg.HugePages {
-		// The garbage collector lets the heap grow to twice the live size.
+		// The garbage collector lets the heap grow to at most twice the live size.
 		if err := useHugePages(2*cfg.CacheBytes + 128<<20); err != nil {
 			log.Debug("not using huge pages", "reason", err)
 		}
@@ -102,6 +102,12 @@ func (a *app) serve(ctx context.Context, cfg config.Config, machine server.Machi
 	if err != nil {
 		return err
 	}
+
+	// The command tunes the collector because it owns the process, which a server.Node may share
+	// with other nodes. Nothing waits for this goroutine, because a hung disk can block it.
+	sizing, stopSizing := context.WithCancel(ctx)
+	defer stopSizing()
+	go memory.SizeHeadroom(sizing, n.HeapCacheBytes)
 
 	stopHandling := handleSignals(hangups, func() {
 		if err := n.ReopenAudit(); err != nil {

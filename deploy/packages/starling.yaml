@@ -37,7 +37,7 @@ drain_delay: 5s
 # isolates the node therefore fails.
 readiness: rollout
 
-# The node needs twice this much memory, plus 150 MiB and room for bursts. Under MemoryMax= or
+# The node needs 1.5 times this much memory, plus 150 MiB and room for bursts. Under MemoryMax= or
 # memory_limit, leave it unset: the node then chooses a size that fits.
 #cache_bytes: 256MiB
 

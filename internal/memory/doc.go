@@ -8,5 +8,7 @@
 // approaches the soft limit. The node then rejects new requests until in-flight requests have
 // finished.
 //
+// [SizeHeadroom] keeps the garbage collector from doubling the memory of memtables and caches.
+//
 // An [IdleCollector] keeps the heap of a mostly idle process small, with or without a limit.
 package memory
