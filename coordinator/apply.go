@@ -117,6 +117,12 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 		// write is acknowledged.
 		return c.replica.Merge(p.ref, p.pl.Hash, prior)
 	}
+
+	if err == nil && p.req.isOverwrite && !w.Changed {
+		// The store has found an earlier attempt. The replicas will not report a write that hides
+		// it if this node has that write too.
+		p.prior.Object = object.Merge(prior, w.Object)
+	}
 	return w, err
 }
 

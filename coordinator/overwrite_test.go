@@ -80,6 +80,48 @@ func TestRetriedSetIsOrderedAfterAMissedWrite(t *testing.T) {
 	})
 }
 
+// After a rejected placement, a sender repeats its request without marking it as a retry. The owner
+// has received the missed write by then, so the replicas have nothing to report.
+func TestResentSetIsOrderedAfterAMissedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		owners := c.owners("k")
+		set := setReq("last")
+		c.mustPut(owners[0], set)
+		synctest.Wait()
+
+		c.storeAhead("missed")
+		repaired, _ := c.stores[owners[1]].Get(refOf("k"))
+		if _, err := c.stores[owners[0]].Merge(refOf("k"), repaired); err != nil {
+			t.Fatal(err)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+
+		set.Kind, set.isOverwrite = object.AttemptFirst, true
+		if _, err := c.nodes[owners[0]].HandleForward(ctx, newForwardRequest(set, 0)); err != nil {
+			t.Fatal(err)
+		}
+		c.wantCell(owners[0], "last")
+	})
+}
+
+// One message can hold the reports for hundreds of small SETs.
+func TestReportOfAMissedWriteOmitsItsValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cellCluster(t, nil)
+		id := c.owners("k")[1]
+		c.storeAhead(string(make([]byte, 64<<10)))
+
+		o, _ := c.stores[id].Get(refOf("k"))
+		report := c.nodes[id].replyTo(ReplicateRequest{WantMissed: true}, object.WriteResult{Object: o}).Concurrent
+		if report.Absent() || report.Size() > 256 {
+			t.Errorf("the report has %d siblings and %d bytes", len(report.Siblings), report.Size())
+		}
+	})
+}
+
 func TestIsolatedOwnerStoresNoSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cellCluster(t, nil)

@@ -7,6 +7,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -85,7 +86,7 @@ func (c *Coordinator) replyTo(req ReplicateRequest, w object.WriteResult) (reply
 		reply.Concurrent = w.Object.WithoutValues()
 	}
 	if req.WantMissed && hasMissedWrites(req.Object, w.Object) {
-		reply.Concurrent = w.Object
+		reply.Concurrent = crdt.Outline(w.Object)
 	}
 	return reply
 }

@@ -287,7 +287,7 @@ type ReplicateRequest struct {
 type ReplicateReply struct {
 	// Concurrent is the replica's merged object, without its values. It is set only if the request
 	// had WantConcurrent and the replica holds values that the sent object does not supersede.
-	// For WantMissed, it includes the values.
+	// For WantMissed, it is the object's [crdt.Outline].
 	Concurrent object.Object
 }
 

@@ -1,6 +1,8 @@
 package crdt
 
 import (
+	"slices"
+
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -44,4 +46,22 @@ func RankOf(o object.Object, dot version.Dot, modifiedMS int64) (rank Rank) {
 	}
 
 	return rank
+}
+
+// Outline returns o without its data. [RankOf] and [Replace] treat the result like o. It must never
+// be stored.
+func Outline(o object.Object) object.Object {
+	o.Siblings = slices.Clone(o.Siblings)
+
+	for i := range o.Siblings {
+		s := &o.Siblings[i]
+
+		var value []byte
+		if isEncoded(s) && !s.Tombstone {
+			value = state{floor: siblingState(s).newest()}.encode()
+		}
+		s.Value, s.Meta = value, nil
+	}
+
+	return o
 }
