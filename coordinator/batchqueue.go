@@ -219,7 +219,7 @@ func forwardBytes(q *ForwardRequest) int {
 			bytes += len(f.Name) + len(f.Value)
 		}
 	}
-	if q.Patch { // The reply contains the whole map, so a message must not hold too many patches.
+	if q.Patch && !q.Minimal { // Each reply contains a whole map, so a message must not hold too many.
 		return max(bytes, maxMessageBytes/(MaxBatchReadBytes/datatype.MaxMapBytes))
 	}
 

@@ -27,7 +27,7 @@ import (
 	"starling/store/version"
 )
 
-var update = flag.Bool("update", false, "rewrite testdata/v3, which changes the format")
+var update = flag.Bool("update", false, "rewrite testdata/current, which changes the format")
 
 var (
 	oldKey, newKey = strings.Repeat("01", 32), strings.Repeat("02", 32)
@@ -199,7 +199,7 @@ func prune(a *Archive, doomed func(client.Backup) bool) {
 }
 
 func TestFormat(t *testing.T) {
-	const dir = "testdata/v2"
+	const dir = "testdata/current"
 	if *update {
 		must(t, errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o755)))
 		must(t, errors.Join(backUp(open(t, dir, "none"), 1), backUp(open(t, dir, oldKey), 2)))
@@ -216,7 +216,7 @@ func TestOlderFormatIsRejected(t *testing.T) {
 		t.Fatalf("got %+v, %v; want one backup", all, err)
 	}
 
-	const want = "it has format 1, but this release requires format 3"
+	const want = "it has format 1, but this release requires format 4"
 	if b := all[0]; b.State != client.BackupUnreadable || !strings.Contains(b.Error, want) {
 		t.Errorf("the backup is %s with the error %q, want unreadable with %q", b.State, b.Error, want)
 	}

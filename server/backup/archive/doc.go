@@ -24,5 +24,5 @@
 //   - A checksum covers the name and every byte of each part and manifest. With an encryption key,
 //     they are also authenticated. Data that fails either check causes [ErrDamaged] and is never
 //     returned.
-//   - The files in testdata/v2 pin the format. A file with another format is rejected.
+//   - The files in testdata/current pin the format. A file with another format is rejected.
 package archive

@@ -10,8 +10,8 @@ import (
 
 // The range of protocol versions that this build supports.
 const (
-	MinVersion = 6
-	MaxVersion = 6
+	MinVersion = 7
+	MaxVersion = 7
 )
 
 // magic starts every preface. It ends in CRLF so that an HTTP server that was dialled by mistake
