@@ -293,7 +293,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := 643a8a439daab21b229a4648bdf5a4ebf541803d
+PREVIOUS := e60a38191e5d5a50220385b7af8a40a420914224
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
