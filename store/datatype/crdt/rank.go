@@ -36,8 +36,10 @@ func RankOf(o object.Object, dot version.Dot, modifiedMS int64) (rank Rank) {
 		s := &o.Siblings[i]
 		mayHaveSeen := s.Dot.Actor == dot.Actor || !isStored && len(o.Siblings) == 1
 
-		switch {
-		case siblingState(s).newest().compare(set) <= 0:
+		switch newest := siblingState(s).newest(); {
+		case newest.ms == set.ms && newest != set && !mayHaveSeen:
+			return RankHidden // Once the SET has expired, its tombstone would lose this tie.
+		case newest.compare(set) <= 0:
 		case !mayHaveSeen:
 			return RankHidden
 		case s.Op.IsZero(): // Of all writes, only a plain SET or DELETE has an ID.

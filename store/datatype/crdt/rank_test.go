@@ -35,7 +35,7 @@ func TestRankOf(t *testing.T) {
 		"alone":                         {siblings{set}, RankInOrder},
 		"missed an older SET":           {siblings{set, older}, RankInOrder},
 		"missed a newer SET":            {siblings{set, newer}, RankHidden},
-		"wins a tie":                    {siblings{put(lower, setMS), set}, RankInOrder},
+		"wins a tie":                    {siblings{put(lower, setMS), set}, RankHidden},
 		"loses a tie":                   {siblings{set, put(higher, setMS)}, RankHidden},
 		"missed a newer DEL":            {siblings{set, edit(Delete, higher, 101, older)}, RankHidden},
 		"missed a newer counter":        {siblings{set, edit(Increment, higher, 101)}, RankHidden},
