@@ -603,7 +603,7 @@ paths:
       description: |
         Requires a bucket with `conflicts=map`; other buckets return 422. A map is a JSON object
         whose fields are plain values, sets, counters or objects. A patch creates the key and any
-        missing parents, is applied atomically, and returns the new map.
+        missing parents, is applied atomically, and by default returns the new map.
 
         **Concurrency.** A patch, put or delete of a map removes what it has seen, and nothing
         else. With a context, it has seen what the read that returned the context saw. Without

@@ -29,7 +29,7 @@ const (
 	// process costs more than serving a request, so it is cheaper to end many waits together.
 	longWait, waitTick = 10 * time.Second, 250 * time.Millisecond
 	// While more than manyWaiters requests are waiting, the server collects garbage at least every
-	// waitersCollectInterval. The heap would otherwise grow to twice the size that their
+	// waitersCollectInterval. The heap could otherwise grow to twice the size that their
 	// connections need.
 	manyWaiters, waitersCollectInterval = 1000, 10 * time.Second
 )
