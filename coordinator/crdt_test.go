@@ -154,6 +154,7 @@ func TestRetriedCRDTPutKeepsLaterWrites(t *testing.T) {
 		c := cellCluster(t, nil)
 		owners := c.owners("k")
 		old := putReq("k", "old", Consistency{})
+		old.Kind = object.AttemptFirst // Its client may repeat it.
 		c.putWithout(owners[2], old)
 		c.putWithout(owners[0], editReq(crdt.Edit{Verb: crdt.Delete}), owners[2])
 		c.putWithout(owners[0], editReq(incrementCell), owners[2])
