@@ -4,7 +4,9 @@ package store
 // Pebble reports in no other way. Check each text against Pebble's source after an update.
 
 import (
+	"bytes"
 	"regexp"
+	"runtime/debug"
 	"strings"
 )
 
@@ -49,6 +51,8 @@ func isEngineFormatError(err error) bool {
 // isMarkerError reports whether the name of one of Pebble's marker files is garbled.
 func isMarkerError(err error) bool { return strings.Contains(err.Error(), "invalid marker filename") }
 
-// isTableStatsError reports whether Pebble failed to open a table in order to load its statistics.
-// A compaction reports the same failure with the text "could not open table".
-func isTableStatsError(err error) bool { return strings.HasPrefix(err.Error(), "pebble: backing file") }
+// isLoadingTableStats reports whether the caller runs within Pebble's initial scan for the
+// statistics of all tables. The error does not show that, because any block of a table can fail.
+func isLoadingTableStats() bool {
+	return bytes.Contains(debug.Stack(), []byte(").scanReadStateTableStats"))
+}

@@ -707,10 +707,10 @@ func (s *Store) onBackgroundError(err error) {
 		return
 	}
 
-	// If Pebble cannot open a table, it retries loading the table's statistics in a tight loop,
+	// If Pebble cannot read a table, it retries loading the table's statistics in a tight loop,
 	// which would starve the repair, so sleep between its attempts. Sleeping is safe because that
 	// job holds no lock during this call, unlike a compaction.
-	if isTableStatsError(err) {
+	if isLoadingTableStats() {
 		time.Sleep(tableStatsRetryDelay)
 	}
 	if pebble.ExtractDataCorruptionInfo(err) != nil {
