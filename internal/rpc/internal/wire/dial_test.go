@@ -155,7 +155,7 @@ func TestDialErrorsIncludeCause(t *testing.T) {
 		text string
 	}{
 		{"different cluster", func(r *rig) { r.srv.Cluster = func() [16]byte { return other } }, ErrWrongCluster, "c2"},
-		{"newer", func(r *rig) { r.srv.Versions = Versions{7, 9} }, ErrVersion, "7 to 9"},
+		{"newer", func(r *rig) { r.srv.Versions = Versions{70, 90} }, ErrVersion, "70 to 90"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
