@@ -191,8 +191,8 @@ func (r recipeRun) checkMirror() {
 
 	r.want(
 		0,
-		"cp saved cursor; starling bucket create prices --conflicts lww --yes; "+
-			"starling bucket create prices --conflicts lww --changes 7d",
+		"cp saved cursor; starling bucket update prices --reset changes --yes; "+
+			"starling bucket update prices --changes 7d",
 	)
 
 	r.start("out", r.program)
