@@ -17,9 +17,9 @@ import (
 	"starling/store/version"
 )
 
-// putBehind starts the writes to the key "k" in order while its first owner's disk is stalled, so
-// that all but the first must wait. It calls meanwhile before the disk resumes.
-func (c *cluster) putBehind(meanwhile func(), writes ...Write) []EntryResult[PutResult] {
+// putWhileStalled starts the writes to the key "k" in order while its first owner's disk is
+// stalled, so that all but the first must wait. It then calls beforeResume and resumes the disk.
+func (c *cluster) putWhileStalled(beforeResume func(), writes ...Write) []EntryResult[PutResult] {
 	owner := c.owners("k")[0]
 	release := c.stores[owner].HoldSyncs()
 
@@ -30,7 +30,7 @@ func (c *cluster) putBehind(meanwhile func(), writes ...Write) []EntryResult[Put
 		synctest.Wait()
 	}
 
-	meanwhile()
+	beforeResume()
 	release()
 	wg.Wait()
 	synctest.Wait()
@@ -65,7 +65,7 @@ func TestWaitingWritesShareOneReadAndOneReplication(t *testing.T) {
 				c := newSyncedCluster(t, 3).inMode(bucket.Properties{Mode: mode})
 				calls := c.countCalls()
 
-				results := c.putBehind(func() {}, newWrite(), newWrite(), newWrite(), newWrite())
+				results := c.putWhileStalled(func() {}, newWrite(), newWrite(), newWrite(), newWrite())
 				if reads, writes := calls("read"), calls("replicate"); reads != 2 || writes != 4 {
 					t.Errorf("%d reads and %d replica writes, want 2 and 4", reads, writes)
 				}
@@ -106,7 +106,7 @@ func TestCombinedWritesHaveTheirOwnResults(t *testing.T) {
 		late := increment()
 		late.WindowEnd = time.Now().Add(-2 * LoggedGrace)
 
-		results := c.putBehind(func() {}, increment(), invalid, repeated, settled, repeated, increment(), late)
+		results := c.putWhileStalled(func() {}, increment(), invalid, repeated, settled, repeated, increment(), late)
 		for i, want := range []error{nil, datatype.ErrModeMismatch, nil, nil, nil, nil, object.ErrLateAttempt} {
 			if !errors.Is(results[i].Err, want) {
 				t.Errorf("write %d returned %v, want %v", i, results[i].Err, want)
@@ -128,7 +128,8 @@ func TestCombinedWritesFailWithTheirGroup(t *testing.T) {
 		weak.Consistency.W = 1
 		loseCopies := func() { c.Net.SetFault(lostCopies, c.owners("k")[1:]...) }
 
-		results := c.putBehind(loseCopies, edit(crdt.Add), weak, edit(crdt.Add), edit(crdt.Remove), edit(crdt.Remove))
+		results := c.putWhileStalled(loseCopies,
+			edit(crdt.Add), weak, edit(crdt.Add), edit(crdt.Remove), edit(crdt.Remove))
 		for i, r := range results {
 			if wantsError := i > 1; wantsError != (r.Err != nil) {
 				t.Errorf("write %d returned %v", i, r.Err)

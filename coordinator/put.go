@@ -55,7 +55,8 @@ type put struct {
 	nowMS      int64       // timestamp of the write; the data type may choose a later one
 	// blind asks the replicas to return the values that the write does not supersede.
 	blind bool
-	// omitsRead asks them to return the writes that an overwrite has missed; see overwrite.go.
+	// omitsRead asks the replicas to return the writes that an overwrite has missed; see
+	// overwrite.go.
 	omitsRead bool
 	waiter    waiter // set by run
 
