@@ -330,6 +330,7 @@ func TestFailedInspectionIsReportedAndRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var isDead atomic.Bool
 		s := openFor(t, healOptions(failing(storeWithSectors(t), &isDead, syscall.EIO, onTable)))
+		synctest.Wait() // A compaction must not replace the table that the first read opens.
 		mustGet(t, s, testRef(1, key(0)))
 		synctest.Wait()
 
