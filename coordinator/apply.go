@@ -156,7 +156,13 @@ func (p *put) update(
 	at.MaxObjectBytes = p.c.opts.MaxObjectBytes
 
 	p.updated, err = t.Apply(p.req.Mutation, at)
-	return p.updated.Supersedes, p.updated.Sibling, err
+
+	s := p.updated.Sibling
+	s.Basis = p.req.Basis
+	if s.Attempt != object.AttemptOnly && !p.updated.Supersedes.Equal(p.req.Context) {
+		s.Basis = o.BlindBasis(p.updated.Supersedes)
+	}
+	return p.updated.Supersedes, s, err
 }
 
 // mergePrior returns o, this node's replica, merged with the preceding read. It sets

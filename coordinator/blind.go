@@ -23,11 +23,11 @@ import (
 // Otherwise a second round of messages extends the write to supersede those values.
 //
 // Two concurrent blind writes may each find the other. If both were extended, both values would be
-// lost. A write is therefore extended only to values that are older than itself, by timestamp and
+// lost. A write is therefore extended only to values that are older than itself, by rank and
 // then by dot. Of any two writes at most one is superseded, and never by a write that is itself
 // known to be superseded.
 //
-// A value with a newer timestamp may still have been written earlier, by a node whose clock is
+// A value with a higher rank may still have been written earlier, by a node whose clock is
 // ahead or within the same millisecond. In that case the value of the blind write is written a
 // second time, with a context that covers everything that was found. This is a separate write, so
 // only a write that has seen it can supersede it. If a client has already read the first version
@@ -86,7 +86,7 @@ func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
 // supersedeConcurrent runs the second round of a blind write. The write has reached its quorum with
 // the result done, and the replicas have reported the values in p.concurrent.
 func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResult, error) {
-	written := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS}
+	written := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS, Rank: p.rank}
 	var older, found object.Object
 	all, newer := done.Context, false
 	for _, o := range p.concurrent {
@@ -105,7 +105,7 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 				kept = append(kept, s.Dot)
 				found.Siblings = append(found.Siblings, *s)
 			default:
-				older.Replaced = object.AppendReplaced(older.Replaced, s, &written)
+				older.Replaced = object.AppendReplaced(older.Replaced, s)
 				found.Siblings = append(found.Siblings, *s)
 			}
 		}
@@ -129,7 +129,7 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 	res, err := second.run(ctx, func() (object.WriteResult, error) {
 		// The client of a hedge may keep the context of the first attempt, which lacks a rewrite.
 		if newer && !p.req.IsHedge {
-			return second.rewrite(done.Dot, all)
+			return second.rewrite(done.Dot, all, found.Basis(all))
 		}
 		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, object.Merge(older, object.Object{}))
 		w.Dot = done.Dot
@@ -147,9 +147,9 @@ var errSuperseded = errors.New("coordinator: put was superseded by a later write
 
 // rewrite writes the put's value again under a new dot, with the context seen. It returns
 // errSuperseded if the original version, whose dot is first, has since been superseded.
-func (p *put) rewrite(first version.Dot, seen version.Vector) (object.WriteResult, error) {
+func (p *put) rewrite(first version.Dot, seen version.Vector, basis *object.Basis) (object.WriteResult, error) {
 	p.req.ID = p.req.ID.ForRewrite(newOperationID())
-	p.req.Context = seen
+	p.req.Context, p.req.Basis = seen, basis
 
 	update := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		if !slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first }) {
@@ -165,9 +165,9 @@ func newOperationID() (id object.OpID) {
 	return id
 }
 
-// isOlder reports whether s precedes t, by timestamp and then by dot.
+// isOlder reports whether s precedes t, by rank and then by dot.
 func isOlder(s, t *object.Sibling) bool {
-	return cmp.Or(cmp.Compare(s.ModifiedMS, t.ModifiedMS), s.Dot.Compare(t.Dot)) < 0
+	return cmp.Or(cmp.Compare(s.EffectiveRank(), t.EffectiveRank()), s.Dot.Compare(t.Dot)) < 0
 }
 
 // readContext reads the key and sets req.Context to the versions that a write without a client
@@ -203,6 +203,10 @@ func (c *Coordinator) readContext(
 	}
 
 	o := seen.Object
+	if c.properties(req.Bucket).Mode == datatype.Siblings {
+		defer func() { req.Basis = o.BlindBasis(req.Context) }()
+	}
+
 	if _, known := o.FindOp(req.ID); known {
 		// The first attempt has already superseded the right values, though perhaps at only one
 		// owner.

@@ -189,6 +189,19 @@ func codeForwardRequest(c *rpc.Codec, q *ForwardRequest) {
 	c.Flag(30, &q.IsHedge)
 	c.Flag(31, &q.Minimal)
 	c.Flag(32, &q.IsOverwrite)
+	rpc.Pointer(c, 33, &q.Basis, codeBasis)
+}
+
+func codeBasis(c *rpc.Codec, b *object.Basis) {
+	rpc.Number(c, 1, &b.Rank, math.MaxUint64)
+	rpc.Number(c, 2, &b.Floor, math.MaxUint64)
+
+	rpc.List(c, 3, &b.Puts, object.MaxBasisPuts, func(c *rpc.Codec, r *object.Replaced) {
+		c.ID(1, (*ring.NodeID)(&r.Op))
+		rpc.Number(c, 2, &r.ModifiedMS, math.MaxUint64)
+		c.Flag(3, &r.Retried)
+		rpc.Number(c, 4, &r.Rank, math.MaxUint64)
+	})
 }
 
 func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
@@ -197,6 +210,7 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 		Key:             w.Key,
 		Consistency:     w.Consistency,
 		Context:         w.Context,
+		Basis:           w.Basis,
 		Age:             w.Age,
 		IsHedge:         w.IsHedge,
 		Sibling:         w.Sibling(),
@@ -224,7 +238,7 @@ func newForwardRequest(w Write, placementHash uint64) ForwardRequest {
 func (q *ForwardRequest) write() Write {
 	w := Write{Bucket: q.Bucket, Key: q.Key, Consistency: q.Consistency, resumesBlind: q.ResumesBlind}
 	w.Attempt = datatype.Attempt{ID: q.Sibling.Op, Kind: q.Sibling.Attempt, Age: q.Age, IsHedge: q.IsHedge}
-	w.Context = q.Context
+	w.Context, w.Basis = q.Context, q.Basis
 	w.mayDecline, w.isOverwrite = q.MayDecline, q.IsOverwrite
 
 	switch {
@@ -397,6 +411,7 @@ func codePutResult(c *rpc.Codec, a *PutResult) {
 	c.Flag(11, &a.Edited.Existed)
 	c.Bytes(12, &a.Edited.Old, math.MaxInt)
 	c.Bytes(13, &a.Document, math.MaxInt)
+	rpc.Pointer(c, 14, &a.Basis, codeBasis)
 }
 
 // The entries of a batch are encoded like single requests, but each must have a key. Otherwise a

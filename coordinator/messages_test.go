@@ -125,6 +125,7 @@ func editForward() ForwardRequest {
 	q.Patch = true
 	q.Typed, q.Minimal = true, true
 	q.ResumesBlind, q.IsOverwrite = true, true
+	q.Basis = testBasis
 	return q
 }
 
@@ -132,6 +133,7 @@ func editResult() PutResult {
 	a := testResult(nodeB, nodeA)
 	a.Edited = crdt.Result{N: -2, Existed: true, Old: []byte("old")}
 	a.Document = []byte("{}")
+	a.Basis = testBasis
 	return a
 }
 
@@ -726,4 +728,10 @@ func TestLongErrorsAreTruncated(t *testing.T) {
 	if !errors.As(far, &got) || len(got.Causes) != maxCauses {
 		t.Errorf("%d causes", len(got.Causes))
 	}
+}
+
+var testBasis = &object.Basis{
+	Rank:  9,
+	Floor: 8,
+	Puts:  []object.Replaced{{Op: object.OpID{1}, ModifiedMS: 2, Retried: true, Rank: 7}},
 }

@@ -53,6 +53,7 @@ type put struct {
 	asFallback bool
 	span       *trace.Span // trace span of the request; set by run
 	nowMS      int64       // timestamp of the write; the data type may choose a later one
+	rank       uint64      // rank of the written sibling; set by result
 	// blind asks the replicas to return the values that the write does not supersede.
 	blind bool
 	// omitsRead asks the replicas to return the writes that an overwrite has missed; see
@@ -120,7 +121,7 @@ func (c *Coordinator) newPut(ref object.Ref, pl ring.Placement, req Write, self 
 // sibling returns the client's value or tombstone with the write's timestamp.
 func (p *put) sibling() object.Sibling {
 	s := p.req.Sibling()
-	s.ModifiedMS = p.nowMS
+	s.ModifiedMS, s.Basis = p.nowMS, p.req.Basis
 	return s
 }
 
@@ -567,10 +568,13 @@ func (p *put) result(w object.WriteResult) PutResult {
 	} else {
 		res.Context = datatype.Reply(w.Object, p.req.Context, w.Dot, p.req.Sibling().Value)
 	}
+	if p.c.properties(p.ref.Bucket).Mode == datatype.Siblings {
+		res.Basis = w.Object.Basis(res.Context)
+	}
 
 	for _, s := range w.Object.Siblings {
 		if s.Dot == w.Dot { // A retried put keeps the timestamp of its first attempt.
-			res.ModifiedMS = s.ModifiedMS
+			res.ModifiedMS, p.rank = s.ModifiedMS, s.Rank
 		}
 	}
 

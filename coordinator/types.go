@@ -179,8 +179,10 @@ type Write struct {
 
 // PutResult describes a successful write.
 type PutResult struct {
-	// Context is the writer's new causal context.
+	// Context is the writer's new causal context. Basis describes the values that it covers, and
+	// may be nil.
 	Context version.Vector
+	Basis   *object.Basis
 	// Dot is the version of the write; zero when a delete found nothing.
 	Dot version.Dot
 	// ModifiedMS is the stored timestamp, Unix milliseconds.
@@ -297,6 +299,7 @@ type ForwardRequest struct {
 	Bucket, Key string
 	Consistency Consistency
 	Context     version.Vector
+	Basis       *object.Basis
 	// SupersedeRead and SupersedeStored encode the [datatype.Scope].
 	SupersedeRead, SupersedeStored bool
 	Age                            time.Duration

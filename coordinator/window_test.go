@@ -168,3 +168,45 @@ func TestSharedMessageKeepsTheWindows(t *testing.T) {
 		})
 	})
 }
+
+// The client has read an attempt whose only replica is lost. The owners hold another attempt.
+func TestPutReplacesTheOtherAttemptOfALostValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, nil)
+		at := c.others("k")[0]
+		old := firstAttempt("old", all)
+		c.mustPut(at, old)
+
+		lost := written(2, "old", false)
+		s := &lost.Siblings[0]
+		s.Op, s.Attempt, s.Rank = old.ID, object.AttemptRetry, 1
+
+		next := putReq("k", "new", all)
+		next.Context, next.Basis = lost.Vector, lost.Basis(lost.Vector)
+		c.mustPut(at, next)
+		c.wantOnly(datatype.Siblings, "new")
+	})
+}
+
+// Both kinds of attempt must record what they have superseded, or merges could drop too much.
+func TestBlindAttemptsRecordTheirFloors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, nil)
+		at := c.others("k")[0]
+		previous := c.mustPut(at, firstAttempt("old", all))
+
+		for _, isRetry := range []bool{false, true} {
+			w := firstAttempt("new", all)
+			if isRetry {
+				w = nextAttempt(w)
+			}
+
+			res := c.mustPut(at, w)
+			s := c.wantValues(at, GetRequest{Bucket: "b", Key: "k", Consistency: all}, "new").Object.Siblings[0]
+			if s.Floor != previous.Basis.Rank || s.Rank <= s.Floor {
+				t.Errorf("retry %v: floor %d and rank %d follow rank %d", isRetry, s.Floor, s.Rank, previous.Basis.Rank)
+			}
+			previous = res
+		}
+	})
+}

@@ -446,6 +446,7 @@ func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 		*s = object.Sibling{
 			Dot:        s.Dot,
 			Op:         s.Op,
+			Floor:      s.Floor,
 			Tombstone:  s.Tombstone,
 			ModifiedMS: s.ModifiedMS,
 			ExpiresMS:  s.ExpiresMS,

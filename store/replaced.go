@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"starling/store/object"
+	"starling/store/version"
 )
 
 // A frozen or separated node can hold an attempt at a put whose other attempt has long been
@@ -25,8 +26,9 @@ const (
 	ReplacedRetention = 2 * attemptSpanMS * time.Millisecond
 	// replacedKeyBytes is the length of a row's key: the kind, the period and a hash.
 	replacedKeyBytes = 1 + 4 + 8
-	// replacedValueBytes is the length of its value: the put's timestamp and the end of its ID.
-	replacedValueBytes = 8 + len(object.OpID{}) - object.OpPrefixBytes
+	// replacedValueBytes is the length of its value: the put's timestamp, its rank and the end of
+	// its ID.
+	replacedValueBytes = 8 + 8 + len(object.OpID{}) - object.OpPrefixBytes
 )
 
 func appendReplacedPeriod(dst []byte, ms int64) []byte {
@@ -50,27 +52,46 @@ func saveEvicted(b *pebble.Batch, r *row, next object.Object) {
 		newestMS = max(newestMS, next.Siblings[i].ModifiedMS)
 	}
 
-	save := func(op object.OpID, ms int64) {
+	save := func(op object.OpID, ms int64, rank uint64) {
 		if _, known := next.FindOp(op); !known && ms >= newestMS-2*attemptSpanMS {
 			var key [replacedKeyBytes]byte
 			var value [replacedValueBytes]byte
 			binary.BigEndian.PutUint64(value[:], uint64(ms))
-			copy(value[8:], op[object.OpPrefixBytes:])
+			binary.BigEndian.PutUint64(value[8:], rank)
+			copy(value[16:], op[object.OpPrefixBytes:])
 
 			_ = b.Set(appendReplacedKey(key[:0], r, op, ms), value[:], nil) // can fail only for an indexed batch
 		}
 	}
 
-	for _, o := range [...]object.Object{r.old.Object, r.received} {
-		for _, replaced := range o.Replaced {
-			save(replaced.Op, replaced.ModifiedMS)
-		}
+	// The records are saved last, because they have the exact ranks.
+	objects := [...]object.Object{r.old.Object, r.received}
+	for _, o := range objects {
 		for i := range o.Siblings {
 			if s := &o.Siblings[i]; s.Attempt != object.AttemptOnly {
-				save(s.Op, s.ModifiedMS)
+				save(s.Op, s.ModifiedMS, s.RankIfRemoved())
 			}
 		}
 	}
+
+	for _, o := range objects {
+		for _, replaced := range o.Replaced {
+			save(replaced.Op, replaced.ModifiedMS, replaced.Rank)
+		}
+	}
+}
+
+// unlistedRecords returns the records that the put sib has made, and that may not have fit into
+// next. seen is the put's context.
+func unlistedRecords(old, next object.Object, seen version.Vector, sib *object.Sibling) []object.Replaced {
+	records := old.ReplacedElsewhere(seen, sib)
+	for i := range old.Siblings {
+		s := &old.Siblings[i]
+		if _, isListed := next.FindOp(s.Op); !isListed && seen.Covers(s.Dot) {
+			records = object.AppendReplaced(records, s)
+		}
+	}
+	return records
 }
 
 // findReplaced returns the record of the put of sib, or of a rewrite of it, if r has replaced that
@@ -96,7 +117,8 @@ func (s *Store) findReplaced(r *row, sib *object.Sibling) (record object.Replace
 		_ = closer.Close() // only releases memory
 
 		record = object.Replaced{Op: sib.Op, ModifiedMS: int64(binary.BigEndian.Uint64(value[:]))}
-		copy(record.Op[object.OpPrefixBytes:], value[8:])
+		record.Rank = binary.BigEndian.Uint64(value[8:])
+		copy(record.Op[object.OpPrefixBytes:], value[16:])
 		return record, true
 	}
 
@@ -108,7 +130,7 @@ func (s *Store) findReplaced(r *row, sib *object.Sibling) (record object.Replace
 func (s *Store) dropLateAttempts(r *row, next object.Object) object.Object {
 	for i := len(next.Siblings) - 1; i >= 0 && len(next.Siblings) > 1; i-- {
 		sib := &next.Siblings[i]
-		if sib.Attempt == object.AttemptOnly || r.old.Vector.Covers(sib.Dot) || next.IsOnCycle(sib.Op) {
+		if sib.Attempt == object.AttemptOnly || r.old.Vector.Covers(sib.Dot) {
 			continue
 		}
 
@@ -127,6 +149,9 @@ func (s *Store) dropLateAttempts(r *row, next object.Object) object.Object {
 // replaced, so a rewrite is dropped only in favor of newer values.
 func isSurplus(late *object.Sibling, record object.Replaced, old, next object.Object) bool {
 	isRewrite := record.Op != late.Op
+	if !isRewrite && !record.Outranks(late) {
+		return false
+	}
 
 	for i := range old.Siblings {
 		s := &old.Siblings[i]

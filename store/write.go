@@ -75,7 +75,7 @@ type row struct {
 	// commit completes them. Until then, result.Object may alias Pebble's memory.
 	result object.WriteResult
 	err    error
-	// received is the object that a merge was given.
+	// received is the object that a merge was given. For a put, it holds the unlistedRecords.
 	received object.Object
 	staged   stagedRow
 }
@@ -280,6 +280,7 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 		return object.WriteResult{}, err
 	}
 
+	r.received.Replaced = unlistedRecords(r.old.Object, next, c, &sib)
 	w := object.WriteResult{Object: next, Dot: sib.Dot, Changed: true}
 	if isHashCacheable(r.old.Object) && canReplaceUnread(r.old.Object, next) {
 		w.Base = r.old.WithoutValues()

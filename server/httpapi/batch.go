@@ -279,6 +279,8 @@ type batchOp struct {
 	problem *problem
 	request coordinator.BatchOp
 	result  coordinator.BatchResult
+	// basis is from the context token of the operation.
+	basis *object.Basis
 }
 
 func (b *batch) respond() *problem {
@@ -348,7 +350,7 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 	live := view.Live
 	b.s.metrics.observeSiblings(len(live))
 	seen := view.Context
-	a.Context = b.seal(o, seen)
+	a.Context = b.seal(o, seen, view.basis)
 	a.Replicas = replicaCounts(res.Received-res.Hinted, res.Hinted, res.Required)
 	if res.IsPartial() {
 		a.PartialRead = b.q.record.Properties.Mode.String()
@@ -370,7 +372,7 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 // setPutResult fills in a with the equivalent of a PUT or DELETE response.
 func (b *batch) setPutResult(a *client.ResultDocument, o *batchOp, res *coordinator.PutResult) {
 	a.Status = http.StatusNoContent
-	a.Context = b.seal(o, res.Context)
+	a.Context = b.seal(o, res.Context, res.Basis)
 	a.Replicas = replicaCounts(res.Acked, res.Hinted, res.Required)
 	a.Coordinator = nodeName(b.q.cluster, res.Coordinator)
 	if o.op == opPut && b.q.storesValuesVerbatim() {
@@ -395,8 +397,8 @@ func (b *batch) setUpdatedValue(a *client.ResultDocument, o *batchOp, contentTyp
 }
 
 // seal returns the context token that encodes c for the key of o.
-func (b *batch) seal(o *batchOp, c version.Vector) string {
-	return sealToken(b.q.cluster.Settings.Secret[:], o.stored, o.key, c)
+func (b *batch) seal(o *batchOp, c version.Vector, basis *object.Basis) string {
+	return sealToken(b.q.cluster.Settings.Secret[:], o.stored, o.key, c, basis)
 }
 
 // countBatched records one batch operation in the metrics.
@@ -445,7 +447,7 @@ func (b *batch) parse(o *batchOp, raw json.RawMessage) (p *problem) {
 		return p
 	}
 
-	c, given, p := b.openContext(&doc, o.key)
+	c, given, p := b.openContext(&doc, o)
 	if p != nil {
 		return p
 	}
@@ -507,7 +509,7 @@ func (b *batch) parseWrite(o *batchOp, doc *opDocument, c version.Vector, given 
 
 	sib := &object.Sibling{}
 	var ttl time.Duration
-	put.Context, put.Scope = c, scopeOf(o.op, given)
+	put.Context, put.Basis, put.Scope = c, o.basis, scopeOf(o.op, given)
 	if doc.Replace {
 		put.Scope = datatype.SupersedeRead
 	}
@@ -694,12 +696,13 @@ func (d *opDocument) ttl() (time.Duration, *problem) {
 	return ps.ttl, nil
 }
 
-func (b *batch) openContext(doc *opDocument, key string) (c version.Vector, given bool, p *problem) {
+// openContext returns the context of doc, and sets o.basis.
+func (b *batch) openContext(doc *opDocument, o *batchOp) (c version.Vector, given bool, p *problem) {
 	if doc.Context == nil || *doc.Context == "" || *doc.Context == emptyContext {
 		return nil, doc.Context != nil, nil
 	}
 
-	c, err := b.q.openToken(key, *doc.Context)
+	c, basis, err := b.q.openToken(o.key, *doc.Context)
 	if err != nil {
 		return c, false, &problem{
 			kind:      &kindContext,
@@ -708,6 +711,7 @@ func (b *batch) openContext(doc *opDocument, key string) (c version.Vector, give
 		}
 	}
 
+	o.basis = basis
 	return c, true, nil
 }
 

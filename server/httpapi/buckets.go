@@ -207,7 +207,7 @@ func (s *Server) retryAfterDrop(q *keyRequest, err error) bool {
 	if !errors.Is(err, replica.ErrGone) || !s.resolveBucket(q) {
 		return false
 	}
-	q.context, _ = q.openToken(q.key, q.token) // without a token, the context is nil
+	q.context, q.basis, _ = q.openToken(q.key, q.token) // without a token, the context is nil
 	return true
 }
 
@@ -218,6 +218,8 @@ type view struct {
 	// dots identifies the versions in Live. A merged value has a single dot that represents all of
 	// its parts.
 	dots []version.Dot
+	// basis is sent with the context. It may be nil.
+	basis *object.Basis
 }
 
 // typedView is like view, but returns a map in its typed form if typed is true. In the other modes,
@@ -235,13 +237,16 @@ func (s *Server) typedView(b *bucketInfo, o object.Object, typed bool) view {
 // according to the bucket's conflict mode.
 func (s *Server) view(b *bucketInfo, o object.Object) view {
 	if b.isLinearizable() { // The key's owners have already checked for expiry.
-		return view{datatype.View{Live: o.Siblings, Context: o.Vector}, dotsOf(o.Siblings)}
+		return view{View: datatype.View{Live: o.Siblings, Context: o.Vector}, dots: dotsOf(o.Siblings)}
 	}
 
 	m := b.record.Properties.Mode
 	nowMS := s.opts.Now().UnixMilli()
 	v := view{View: datatype.Read(m, o, nowMS)}
 	v.dots = dotsOf(v.Live)
+	if m == datatype.Siblings {
+		v.basis = o.Basis(v.Context)
+	}
 	return v
 }
 

@@ -296,10 +296,10 @@ func TestKeysUseStoredBucketName(t *testing.T) {
 
 	after := f.do("GET", "/v1/buckets/b/keys/k", "").want(200).wantBody("new").context()
 	secret := f.cluster.Map().Settings.Secret
-	if _, err := version.NewSealer(secret[:]).Open("b~1", "k", strings.TrimPrefix(after, "1~")); err != nil {
+	if _, _, err := version.NewSealer(secret[:]).Open("b~1", "k", strings.TrimPrefix(after, "1~")); err != nil {
 		t.Errorf("a context of the next incarnation: %v", err)
 	}
-	if _, err := version.NewSealer(secret[:]).Open("b", "k", strings.TrimPrefix(after, "1~")); err == nil {
+	if _, _, err := version.NewSealer(secret[:]).Open("b", "k", strings.TrimPrefix(after, "1~")); err == nil {
 		t.Error("a context of the next incarnation is valid in the first")
 	}
 
@@ -420,7 +420,7 @@ func TestContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 		return coordinator.PutResult{Acked: 2, Required: 2}, nil
 	}
 
-	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(sealToken(secret[:], "b~1", "k", seen))).want(204)
+	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(sealToken(secret[:], "b~1", "k", seen, nil))).want(204)
 	if put := f.kv.lastPut(); put.Bucket != "b~1" || !put.Context.Equal(seen) {
 		t.Errorf("the put went to %q with the context %v, want b~1 and %v", put.Bucket, put.Context, seen)
 	}
@@ -467,7 +467,7 @@ func TestBatchIsRetriedAfterConcurrentDrop(t *testing.T) {
 	secret := f.cluster.Map().Settings.Secret
 	for i, stored := range []string{"b", "b~1"} {
 		key := []string{"first", "second"}[i]
-		_, err := version.NewSealer(secret[:]).Open(stored, key,
+		_, _, err := version.NewSealer(secret[:]).Open(stored, key,
 			strings.TrimPrefix(results[i]["context"].(string), "1~"))
 		if err != nil {
 			t.Errorf("the context of %s is not of %s: %v", key, stored, err)
@@ -511,7 +511,8 @@ func TestListDroppedBucket(t *testing.T) {
 	}
 
 	secret := f.cluster.Map().Settings.Secret
-	_, err := version.NewSealer(secret[:]).Open("b~2", page.Keys[0].Key, strings.TrimPrefix(page.Keys[0].Context, "2~"))
+	_, _, err := version.NewSealer(secret[:]).Open("b~2", page.Keys[0].Key,
+		strings.TrimPrefix(page.Keys[0].Context, "2~"))
 	if err != nil {
 		t.Errorf("context: %v in %s", err, a.body)
 	}

@@ -244,7 +244,10 @@ func (s *Server) feedProblem(err error) *problem {
 }
 
 func (s *Server) changeEvent(q *feedRequest, c *feed.Change) *client.FeedEventDocument {
-	v := view{c.View, dotsOf(c.View.Live)}
+	v := view{View: c.View, dots: dotsOf(c.View.Live)}
+	if q.record.Properties.Mode == datatype.Siblings {
+		v.basis = c.Result.Object.Basis(v.Context)
+	}
 	if q.params.typed && q.record.Properties.Mode == datatype.Map && len(v.Live) > 0 {
 		v = s.typedView(&q.bucketInfo, c.Result.Object, true)
 	}

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"starling/store/datatype"
+	"starling/store/object"
 	"starling/store/version"
 )
 
@@ -30,7 +31,7 @@ func takeSealer(secret []byte) *sealer {
 // openToken verifies and decodes a context token for a key in the request's bucket. If the bucket
 // was dropped after the token was issued, it returns an empty context, because the versions that
 // the token refers to no longer exist.
-func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
+func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis, error) {
 	stored := q.bucket
 	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
 		stored, token = q.bucket+incarnationMark+incarnation, sealed
@@ -39,35 +40,39 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, error) {
 	s := takeSealer(q.cluster.Settings.Secret[:])
 	defer sealers.Put(s)
 
-	c, err := s.Open(stored, key, token)
+	c, basis, err := s.Open(stored, key, token)
 	if err != nil || stored != q.stored {
-		return nil, err
+		return nil, nil, err
 	}
 	// The bucket may have had another mode when the token was issued.
 	if mode := q.record.Properties.Mode; mode != datatype.Map && mode != datatype.Counter {
 		c = c.WithDigests(nil)
 	}
-	return c, nil
+	if q.record.Properties.Mode != datatype.Siblings {
+		basis = nil
+	}
+
+	return c, object.DecodeBasis(basis), nil
 }
 
 // incarnationMark separates a bucket's name from its incarnation in a stored name. In a token, it
 // separates the incarnation from the sealed context.
 const incarnationMark = "~"
 
-// sealToken encodes c as a context token for a key in the bucket with the given stored name. The
-// token includes the bucket's incarnation, so that openToken can recognize tokens from a dropped
-// incarnation.
-func sealToken(secret []byte, stored, key string, c version.Vector) string {
+// sealToken encodes c and its basis as a context token for a key in the bucket with the given
+// stored name. The token includes the bucket's incarnation, so that openToken can recognize tokens
+// from a dropped incarnation.
+func sealToken(secret []byte, stored, key string, c version.Vector, basis *object.Basis) string {
 	s := takeSealer(secret)
 	defer sealers.Put(s)
-	token := s.Seal(stored, key, c)
+	token := s.Seal(stored, key, c, basis.Encode()...)
 	if _, incarnation, hasIncarnation := strings.Cut(stored, incarnationMark); hasIncarnation {
 		return incarnation + incarnationMark + token
 	}
 	return token
 }
 
-// sealToken encodes c as a context token for a key in the request's bucket.
-func (q *keyRequest) sealToken(key string, c version.Vector) string {
-	return sealToken(q.cluster.Settings.Secret[:], q.stored, key, c)
+// sealToken encodes c and its basis as a context token for a key in the request's bucket.
+func (q *keyRequest) sealToken(key string, c version.Vector, basis *object.Basis) string {
+	return sealToken(q.cluster.Settings.Secret[:], q.stored, key, c, basis)
 }

@@ -333,7 +333,7 @@ func (a *answer) context() string {
 func (f *fixture) seen(a *answer, key string) version.Vector {
 	f.t.Helper()
 	m := f.cluster.Map()
-	c, err := version.NewSealer(m.Settings.Secret[:]).Open("b", key, a.context())
+	c, _, err := version.NewSealer(m.Settings.Secret[:]).Open("b", key, a.context())
 	if err != nil {
 		f.t.Fatal(err)
 	}

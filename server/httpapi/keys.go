@@ -15,6 +15,7 @@ import (
 	"starling/server/auth"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
+	"starling/store/object"
 	"starling/store/version"
 )
 
@@ -32,6 +33,7 @@ type keyRequest struct {
 	// context is the causal context sent by the client. hasContext distinguishes an empty context
 	// from an absent one.
 	context    version.Vector
+	basis      *object.Basis
 	hasContext bool
 	// token is the context as the client sent it.
 	token string
@@ -263,7 +265,7 @@ func (q *keyRequest) openContext() *problem {
 		return nil
 	}
 
-	c, err := q.openToken(q.key, token)
+	c, basis, err := q.openToken(q.key, token)
 	if err != nil {
 		return &problem{
 			kind:   &kindContext,
@@ -272,14 +274,11 @@ func (q *keyRequest) openContext() *problem {
 		}
 	}
 
-	q.context = c
+	q.context, q.basis = c, basis
 	q.token = token
 	q.hasContext = true
 	return nil
 }
-
-// seal returns the context token that encodes c for the request's key.
-func (q *keyRequest) seal(c version.Vector) string { return q.sealToken(q.key, c) }
 
 // overdueGrace is how long a handler keeps waiting for a read or write after the request's
 // deadline. The wait lets the coordinator return its own error, which is more informative than a

@@ -241,7 +241,7 @@ func TestListValues(t *testing.T) {
 
 	// The context equals the context that a GET of the key returns.
 	m := f.cluster.Map()
-	c, err := version.NewSealer(m.Settings.Secret[:]).Open("b", "siblings", siblings.Context)
+	c, _, err := version.NewSealer(m.Settings.Secret[:]).Open("b", "siblings", siblings.Context)
 	if err != nil || !c.Covers(version.Dot{Actor: testActor, Seq: 2}) {
 		t.Errorf("context %v, %v", c, err)
 	}
@@ -444,7 +444,7 @@ func TestListAfterBucketDrop(t *testing.T) {
 	}
 
 	m := f.cluster.Map()
-	_, err := version.NewSealer(m.Settings.Secret[:]).
+	_, _, err := version.NewSealer(m.Settings.Secret[:]).
 		Open(record.StoredName(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~"))
 	if err != nil {
 		t.Errorf("the context is not of the present incarnation: %v", err)

@@ -150,7 +150,7 @@ func (q *keyRequest) patchAttempt(
 func (q *keyRequest) respondPatch(res *coordinator.PutResult, typed bool) {
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 5))
-	set.add(h, hContext, q.seal(res.Context))
+	set.add(h, hContext, q.sealToken(q.key, res.Context, res.Basis))
 	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
 	set.add(h, hCoordinator, nodeName(q.cluster, res.Coordinator))
 	set.add(h, "Content-Length", strconv.Itoa(len(res.Document)))

@@ -52,7 +52,7 @@ func (s *Server) respondRead(q *keyRequest, res *coordinator.GetResult) *problem
 	}
 
 	seen := view.Context
-	token := q.seal(seen)
+	token := q.sealToken(q.key, seen, view.basis)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 8))
 	set.add(h, hContext, token)

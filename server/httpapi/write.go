@@ -83,6 +83,7 @@ func (s *Server) put(ctx context.Context, q *keyRequest, sib object.Sibling) (co
 	m := datatype.Mutation{
 		Attempt: datatype.Attempt{ID: conditionalOpID(condition, sib.Op), Kind: sib.Attempt, Age: q.age},
 		Context: q.context,
+		Basis:   q.basis,
 		Scope:   scopeOf(q.op, q.hasContext),
 	}
 	if q.op == opAdd {
@@ -268,7 +269,7 @@ func (b *bodyReader) nextCapacity(capacity int) int {
 
 // respondWrite responds with 204, or with 200 and a receipt if the client requested one.
 func (q *keyRequest) respondWrite(res *coordinator.PutResult) {
-	token := q.seal(res.Context)
+	token := q.sealToken(q.key, res.Context, res.Basis)
 	coordinatorName := nodeName(q.cluster, res.Coordinator)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 6))
@@ -499,7 +500,7 @@ func (q *keyRequest) respondAdd(res *coordinator.PutResult) {
 	coordinatorName := nodeName(q.cluster, res.Coordinator)
 	h := q.Header()
 	set := headerSetter(make([]string, 0, 3))
-	set.add(h, hContext, q.seal(res.Context))
+	set.add(h, hContext, q.sealToken(q.key, res.Context, res.Basis))
 	set.add(h, hReplicas, replicaCounts(res.Acked, res.Hinted, res.Required))
 	set.add(h, hCoordinator, coordinatorName)
 	h["Cache-Control"] = noStore

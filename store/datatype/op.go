@@ -152,7 +152,9 @@ type Mutation struct {
 	// Context is the version vector from the client's last read or write of the key. It may be
 	// empty.
 	Context version.Vector
-	Scope   Scope
+	// Basis describes the values that Context covers in a [Siblings] bucket. It may be nil.
+	Basis *object.Basis
+	Scope Scope
 }
 
 // Sibling returns the value or tombstone as the client gave it, without a dot or a timestamp.

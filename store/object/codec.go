@@ -32,6 +32,8 @@ const (
 	siblingAttempt     protowire.Number = 10
 	siblingDefaultTTL  protowire.Number = 11
 	siblingSince       protowire.Number = 12
+	siblingRank        protowire.Number = 13
+	siblingFloor       protowire.Number = 14
 
 	metaName  protowire.Number = 1
 	metaValue protowire.Number = 2
@@ -39,7 +41,7 @@ const (
 	replacedOp       protowire.Number = 1
 	replacedModified protowire.Number = 2
 	replacedRetried  protowire.Number = 3
-	replacedBy       protowire.Number = 4
+	replacedRank     protowire.Number = 4
 )
 
 // tagBytes is the encoded size of a field tag. All field numbers are below 16, so one byte is
@@ -115,6 +117,13 @@ func (s *Sibling) size() int {
 		n += sizeInt(uint64(s.SinceMS))
 	}
 
+	if s.Rank != 0 {
+		n += sizeInt(s.Rank)
+	}
+	if s.Floor != 0 {
+		n += sizeInt(s.Floor)
+	}
+
 	return n + sizeNonEmpty(len(s.Value))
 }
 
@@ -155,6 +164,13 @@ func (s *Sibling) append(dst []byte) []byte {
 		dst = appendInt(dst, siblingSince, uint64(s.SinceMS))
 	}
 
+	if s.Rank != 0 {
+		dst = appendInt(dst, siblingRank, s.Rank)
+	}
+	if s.Floor != 0 {
+		dst = appendInt(dst, siblingFloor, s.Floor)
+	}
+
 	return dst
 }
 
@@ -166,8 +182,8 @@ func (r Replaced) size() int {
 	if r.Retried {
 		n += sizeInt(1)
 	}
-	if r.By != 0 {
-		n += sizeInt(uint64(r.By))
+	if r.Rank != 0 {
+		n += sizeInt(r.Rank)
 	}
 	return n
 }
@@ -180,8 +196,8 @@ func (r Replaced) append(dst []byte) []byte {
 	if r.Retried {
 		dst = appendInt(dst, replacedRetried, 1)
 	}
-	if r.By != 0 {
-		dst = appendInt(dst, replacedBy, uint64(r.By))
+	if r.Rank != 0 {
+		dst = appendInt(dst, replacedRank, r.Rank)
 	}
 	return dst
 }
@@ -376,6 +392,10 @@ func decodeSibling(b []byte) (Sibling, error) {
 			s.ExpiresMS = int64(f.int)
 		case siblingSince:
 			s.SinceMS = int64(f.int)
+		case siblingRank:
+			s.Rank = f.int
+		case siblingFloor:
+			s.Floor = f.int
 		case siblingValue:
 			s.Value = slices.Clip(f.bytes)
 		case siblingAttempt:
@@ -420,10 +440,8 @@ func (o *Object) decodeReplaced(b []byte) error {
 			if !r.Retried {
 				return malformed("invalid retry flag %d", f.int)
 			}
-		case replacedBy:
-			if r.By = uint32(f.int); uint64(r.By) != f.int {
-				return malformed("invalid operation hash %d", f.int)
-			}
+		case replacedRank:
+			r.Rank = f.int
 		}
 	}
 

@@ -81,6 +81,12 @@ type Sibling struct {
 	// IsExpiryDefault is true if a write of a Redis key took ExpiresMS from the bucket's default
 	// TTL. Redis commands treat such a key as having no expiry.
 	IsExpiryDefault bool
+	// Rank orders the sibling after the values that its writer had seen. It is 0 if no put to the
+	// key may have had several attempts. Floor is the highest rank that this attempt at a blind
+	// write has superseded, or 0. [Object.Update] sets both; see basis.go.
+	Rank, Floor uint64 `rpc:"-"`
+	// Basis is an optional input of [Object.Update]. It is never stored.
+	Basis *Basis `rpc:"-"`
 	// ContentType and Meta are stored on behalf of the client. Meta is sorted by name and has at
 	// most [MaxFields] items.
 	ContentType string
@@ -131,8 +137,8 @@ func (s *Sibling) contentSize() int {
 type Object struct {
 	Vector   version.Vector
 	Siblings []Sibling
-	// Replaced lists superseded puts that might arrive again under a different dot. No sibling
-	// belongs to one of these puts.
+	// Replaced lists superseded puts that might arrive again under a different dot. A sibling
+	// belongs to one of these puts only if [Replaced.Outranks] is false.
 	Replaced []Replaced
 }
 
@@ -320,6 +326,8 @@ func (o Object) DropExpired(beforeMS int64) Object {
 				Dot:        s.Dot,
 				Op:         s.Op,
 				Attempt:    s.Attempt,
+				Rank:       s.Rank,
+				Floor:      s.Floor,
 				Tombstone:  true,
 				ModifiedMS: s.ModifiedMS,
 				ExpiresMS:  s.ExpiresMS,
@@ -428,6 +436,8 @@ var (
 			siblingAttempt:     protowire.VarintType,
 			siblingDefaultTTL:  protowire.VarintType,
 			siblingSince:       protowire.VarintType,
+			siblingRank:        protowire.VarintType,
+			siblingFloor:       protowire.VarintType,
 		},
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,
@@ -441,7 +451,7 @@ var (
 			replacedOp:       protowire.BytesType,
 			replacedModified: protowire.VarintType,
 			replacedRetried:  protowire.VarintType,
-			replacedBy:       protowire.VarintType,
+			replacedRank:     protowire.VarintType,
 		},
 	}
 )

@@ -1,6 +1,7 @@
 package object_test
 
 import (
+	"math/rand/v2"
 	"testing"
 
 	"starling/store/object"
@@ -62,36 +63,75 @@ func TestReplacedPutsAreBounded(t *testing.T) {
 	}
 }
 
-// replaceEachOther returns two owners that have applied two retried blind writes in opposite
-// orders, at intervals of stepMS.
-func replaceEachOther(t *testing.T, stepMS int64) (a, b object.Object) {
-	a = put(t, a, nil, runOf(1, object.AttemptFirst, dot(1, 1), stepMS))
-	a = put(t, a, a.Vector, runOf(2, object.AttemptFirst, dot(1, 2), 2*stepMS))
-	b = put(t, b, nil, runOf(2, object.AttemptRetry, dot(2, 1), 3*stepMS))
-	b = put(t, b, b.Vector, runOf(1, object.AttemptRetry, dot(2, 2), 4*stepMS))
-	return a, b
+// putBlind applies an attempt at a blind write.
+func putBlind(t *testing.T, o object.Object, s object.Sibling) object.Object {
+	s.Basis = o.BlindBasis(o.Vector)
+	return put(t, o, o.Vector, s)
 }
 
-func TestPutsThatReplacedEachOtherSurviveBesideAThird(t *testing.T) {
-	a, b := replaceEachOther(t, 1)
-	third := put(t, object.Object{}, nil, valued(dot(3, 1), "third"))
-	first := put(t, object.Object{}, nil, runOf(1, object.AttemptFirst, dot(1, 1), 1))
+// Blind writes are applied several times, in any order and with any timestamps. At least one of
+// them must survive, although a concurrent value keeps the key from becoming empty.
+func TestRetriedBlindWritesNeverEraseOneAnother(t *testing.T) {
+	bystander := put(t, object.Object{}, nil, valued(dot(9, 1), "bystander"))
 
-	merged := object.Merge(object.Merge(a, third), b)
-	for _, stale := range []object.Object{a, b, first} {
-		expect(t, "merged again", object.Merge(stale, merged), "c", "b", "third")
-	}
+	for seed := range uint64(5000) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		var replicas [4]object.Object
+		puts := 2 + rng.IntN(4)
 
-	// A write that replaces either put ends the cycle, at whichever replica it is applied.
-	for _, replica := range []object.Object{a, merged, third} {
-		next := put(t, replica, a.Vector, runOf(3, object.AttemptFirst, dot(4, 1), 5))
-		expect(t, "after a later write", object.Merge(next, merged), "third", "d")
+		for step := range uint64(12) {
+			i, op := rng.IntN(len(replicas)), byte(1+rng.IntN(puts))
+			kind := object.AttemptFirst + object.Attempt(rng.IntN(2))
+
+			if _, isKnown := replicas[i].FindOp(object.OpID{op}); !isKnown {
+				d := version.Dot{Actor: version.Actor(i + 1), Seq: step + 1}
+				replicas[i] = putBlind(t, replicas[i], runOf(op, kind, d, rng.Int64N(20)))
+			} else if rng.IntN(2) == 0 {
+				replicas[i] = object.Merge(replicas[i], replicas[rng.IntN(len(replicas))])
+			}
+		}
+
+		// Each pair of replicas decides what to drop without knowledge of the other pairs.
+		merged := bystander
+		for i, o := range replicas {
+			pair := object.Merge(object.Merge(bystander, o), replicas[(i+1)%len(replicas)])
+			merged = object.Merge(merged, pair)
+		}
+
+		if len(merged.Siblings) < 2 {
+			t.Fatalf("seed %d: all blind writes are lost", seed)
+		}
 	}
 }
 
-// The records of these puts do not name each other, because the timestamps are an hour apart.
+func TestLosingBlindAttemptIsDroppedDespiteWrongClocks(t *testing.T) {
+	base := putBlind(t, object.Object{}, runOf(1, object.AttemptFirst, dot(1, 1), 9000))
+	loser := putBlind(t, base, runOf(2, object.AttemptFirst, dot(1, 2), 9001))
+	winner := putBlind(t, base, runOf(2, object.AttemptRetry, dot(2, 1), 50))
+	next := putBlind(t, winner, runOf(3, object.AttemptFirst, dot(3, 1), 10))
+
+	expect(t, "merged", object.Merge(next, loser), "d")
+}
+
+// The only replica with the attempt that the client has read loses its disk.
+func TestContextIdentifiesThePutsThatItCovers(t *testing.T) {
+	lost := put(t, object.Object{}, nil, runOf(1, object.AttemptRetry, dot(1, 1), 1))
+	other := put(t, object.Object{}, nil, runOf(1, object.AttemptFirst, dot(2, 1), 2))
+
+	next := valued(dot(3, 1), "next")
+	next.Basis = object.DecodeBasis(lost.Basis(lost.Vector).Encode())
+
+	expect(t, "beside the other attempt", put(t, other, lost.Vector, next), "next")
+	expect(t, "before the other attempt", object.Merge(put(t, object.Object{}, lost.Vector, next), other), "next")
+}
+
+// These attempts have no floors, as if their second rounds had superseded the values.
 func TestPutsThatReplacedEachOtherLeaveOneValue(t *testing.T) {
-	a, b := replaceEachOther(t, 3_600_000)
+	var a, b object.Object
+	a = put(t, a, nil, runOf(1, object.AttemptFirst, dot(1, 1), 1))
+	a = put(t, a, a.Vector, runOf(2, object.AttemptFirst, dot(1, 2), 2))
+	b = put(t, b, nil, runOf(2, object.AttemptRetry, dot(2, 1), 3))
+	b = put(t, b, b.Vector, runOf(1, object.AttemptRetry, dot(2, 2), 4))
 
 	merged := object.Merge(a, b)
 	for _, stale := range []object.Object{a, b} {

@@ -5,10 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
-
-	"github.com/cespare/xxhash/v2"
 
 	"starling/store/version"
 )
@@ -63,27 +60,31 @@ func (o Object) Update(seen version.Vector, s Sibling, l Limits) (Object, error)
 			ErrTooLarge, len(s.Meta), MaxFields)
 	}
 
+	records := o.ReplacedElsewhere(seen, &s)
+	s = o.withRank(s)
 	s.Meta = sortedMeta(s.Meta)
-	p := o.withSibling(v.With(s.Dot), s, func(t *Sibling) bool { return seen.Covers(t.Dot) })
+
+	p := o.withSibling(v.With(s.Dot), s, records, func(t *Sibling) bool { return seen.Covers(t.Dot) })
 	err := o.checkLimits(p, l, s.ModifiedMS)
 	if err == nil {
 		return p, nil
 	}
 
-	p = o.withSibling(p.Vector, s, func(t *Sibling) bool {
+	p = o.withSibling(p.Vector, s, records, func(t *Sibling) bool {
 		return seen.Covers(t.Dot) || t.Tombstone || t.Expired(s.ModifiedMS)
 	})
 
 	return p, o.checkLimits(p, l, s.ModifiedMS)
 }
 
-// withSibling returns a copy of o that has vector v, includes s, and omits the siblings for which
-// supersedes returns true.
-func (o Object) withSibling(v version.Vector, s Sibling, supersedes func(*Sibling) bool) Object {
-	p := Object{Vector: v, Siblings: make([]Sibling, 0, len(o.Siblings)+1), Replaced: slices.Clip(o.Replaced)}
+// withSibling returns a copy of o that has vector v, includes s and records, and omits the siblings
+// for which supersedes returns true.
+func (o Object) withSibling(v version.Vector, s Sibling, records []Replaced, supersedes func(*Sibling) bool) Object {
+	p := Object{Vector: v, Siblings: make([]Sibling, 0, len(o.Siblings)+1)}
+	p.Replaced = append(slices.Clip(o.Replaced), records...)
 	for i := range o.Siblings {
 		if t := &o.Siblings[i]; supersedes(t) {
-			p.Replaced = AppendReplaced(p.Replaced, t, &s)
+			p.Replaced = AppendReplaced(p.Replaced, t)
 		} else {
 			p.Siblings = append(p.Siblings, *t)
 		}
@@ -154,7 +155,7 @@ func (o Object) ReplyContext(seen version.Vector, d version.Dot) version.Vector 
 // Merge returns the combined state of a and b. It keeps a sibling if both objects have it or if the
 // other object's vector does not cover it. A sibling that the other object covers but no longer has
 // was superseded there. Merge is idempotent and commutative, and is associative as long as no
-// Replaced list is full and no two puts have replaced each other.
+// Replaced list is full and no blind write has been applied twice.
 func Merge(a, b Object) Object {
 	m := Object{Vector: version.Merge(a.Vector, b.Vector)}
 	m.Siblings = make([]Sibling, 0, max(len(a.Siblings), len(b.Siblings)))
@@ -166,7 +167,8 @@ func Merge(a, b Object) Object {
 		if !other.Covers(s.Dot) {
 			m.Siblings = append(m.Siblings, s)
 		} else {
-			m.Replaced = AppendReplaced(m.Replaced, &s, &Sibling{})
+			s.Rank = s.RankIfRemoved()
+			m.Replaced = AppendReplaced(m.Replaced, &s)
 		}
 	}
 
@@ -224,8 +226,8 @@ func chooseSibling(s, t Sibling) Sibling {
 func sameSibling(s, t *Sibling) bool {
 	return s.Dot == t.Dot && s.Op == t.Op && s.Attempt == t.Attempt && s.Tombstone == t.Tombstone &&
 		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS && s.SinceMS == t.SinceMS &&
-		s.IsExpiryDefault == t.IsExpiryDefault && s.ContentType == t.ContentType &&
-		slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
+		s.IsExpiryDefault == t.IsExpiryDefault && s.Rank == t.Rank && s.Floor == t.Floor &&
+		s.ContentType == t.ContentType && slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
 }
 
 // PruneVector returns o without the vector entries that exactly match an entry in dead, including
@@ -262,33 +264,22 @@ type Replaced struct {
 	ModifiedMS int64
 	// Retried is true if the superseded attempt may have been a retry.
 	Retried bool
-	// By is a hash of the ID of the put that superseded the value, or bySeveral. It is 0 if that
-	// put is unknown, or if the two puts cannot have overlapped. See [Object.IsOnCycle].
-	By uint32
+	// Rank is the rank of a superseded attempt, or a lower bound on it.
+	Rank uint64
 }
 
-const (
-	bySeveral = math.MaxUint32
-	// maxOverlapMS is the largest difference between the timestamps of two puts that may overlap.
-	maxOverlapMS = 60_000
-)
+// Outranks reports whether s, another attempt at the same put, can be dropped without losing the
+// values that s has superseded.
+func (r Replaced) Outranks(s *Sibling) bool { return s.Floor == 0 || s.Floor < r.Rank }
 
-// AppendReplaced appends the record that by has superseded s, if the put of s may have other
-// attempts. The list is unsorted until an object with it has passed through [Merge].
-func AppendReplaced(list []Replaced, s, by *Sibling) []Replaced {
+// AppendReplaced appends the record that s is superseded, if its put may have other attempts. The
+// list is unsorted until an object with it has passed through [Merge].
+func AppendReplaced(list []Replaced, s *Sibling) []Replaced {
 	if s.Attempt == AttemptOnly || s.Op.IsZero() {
 		return list
 	}
-
-	r := Replaced{Op: s.Op, ModifiedMS: s.ModifiedMS, Retried: s.Attempt == AttemptRetry}
-	if !by.Op.IsZero() && by.Op != s.Op && by.ModifiedMS-s.ModifiedMS <= maxOverlapMS {
-		r.By = by.Op.hash()
-	}
-	return append(list, r)
+	return append(list, Replaced{Op: s.Op, ModifiedMS: s.ModifiedMS, Retried: s.Attempt == AttemptRetry, Rank: s.Rank})
 }
-
-// hash returns the form of id in [Replaced.By]. It is neither 0 nor bySeveral.
-func (id OpID) hash() uint32 { return 1 + uint32(xxhash.Sum64(id[:])%(bySeveral-1)) }
 
 // Limits on the Replaced list, which keeps the newest entries. Retries are rare, and their
 // duplicates can be delayed for as long as a node is down, so many are kept. First attempts are
@@ -313,7 +304,7 @@ func (o Object) isReplaced(op OpID) bool {
 }
 
 // dropReplaced removes the siblings from other attempts of replaced puts, and sorts and trims
-// o.Replaced. It modifies that list in place, so the list must not be shared. If
+// o.Replaced. It modifies both lists in place, so they must not be shared. If
 // keepsOne is true, it does not remove the last put.
 func (o *Object) dropReplaced(keepsOne bool) {
 	if len(o.Replaced) == 0 {
@@ -321,40 +312,19 @@ func (o *Object) dropReplaced(keepsOne bool) {
 	}
 
 	o.Replaced = combineReplaced(o.Replaced)
-	survives := func(s Sibling) bool { return !o.isReplaced(s.Op) || o.IsOnCycle(s.Op) }
+	survives := func(s Sibling) bool {
+		return !slices.ContainsFunc(o.Replaced, func(r Replaced) bool { return r.Op == s.Op && r.Outranks(&s) })
+	}
 
-	// If nothing survives, the records form a cycle whose order they no longer show.
+	// Nothing survives only if the second round of a blind write has superseded a value above its
+	// floor.
 	if keepsOne && len(o.Siblings) > 0 && !slices.ContainsFunc(o.Siblings, survives) {
 		newest := slices.MaxFunc(o.Siblings, func(s, t Sibling) int { return cmp.Compare(s.ModifiedMS, t.ModifiedMS) })
 		o.Replaced = slices.DeleteFunc(o.Replaced, func(r Replaced) bool { return r.Op == newest.Op })
 	}
 
-	// DeleteFunc moves the siblings while survives still reads them, so it must work on a copy.
-	if isDropped := func(s Sibling) bool { return !survives(s) }; slices.ContainsFunc(o.Siblings, isDropped) {
-		o.Siblings = slices.DeleteFunc(slices.Clone(o.Siblings), isDropped)
-	}
-
+	o.Siblings = slices.DeleteFunc(o.Siblings, func(s Sibling) bool { return !survives(s) })
 	o.Replaced = trimReplaced(o.Replaced)
-}
-
-// IsOnCycle reports whether the put op was replaced only by a put that it has itself replaced,
-// directly or through others. That happens if overlapping blind writes are retried, and two owners
-// apply them in opposite orders. Such puts remain as siblings, because all would be lost otherwise.
-// The cycle ends when a later write supersedes one of them.
-func (o Object) IsOnCycle(op OpID) bool {
-	next := op.hash()
-	for range o.Replaced {
-		i := slices.IndexFunc(o.Replaced, func(r Replaced) bool { return r.Op.hash() == next })
-		if i < 0 || !slices.ContainsFunc(o.Siblings, func(s Sibling) bool { return s.Op == o.Replaced[i].Op }) {
-			return false
-		}
-
-		if next = o.Replaced[i].By; next == op.hash() {
-			return true
-		}
-	}
-
-	return false
 }
 
 // combineReplaced merges the entries with the same OpID, in place.
@@ -366,7 +336,7 @@ func combineReplaced(list []Replaced) []Replaced {
 	for _, r := range list {
 		if n > 0 && list[n-1].Op == r.Op {
 			list[n-1].Retried = list[n-1].Retried || r.Retried
-			list[n-1].By = combineBy(list[n-1].By, r.By)
+			list[n-1].Rank = max(list[n-1].Rank, r.Rank)
 			continue
 		}
 		list[n] = r
@@ -374,13 +344,6 @@ func combineReplaced(list []Replaced) []Replaced {
 	}
 
 	return list[:n]
-}
-
-func combineBy(a, b uint32) uint32 {
-	if a != 0 && b != 0 && a != b {
-		return bySeveral
-	}
-	return max(a, b)
 }
 
 // trimReplaced sorts list in place, and drops the oldest entries that exceed the limits.

@@ -47,17 +47,24 @@ func appendDigests(dst []byte, digests []uint64) []byte {
 	return dst
 }
 
-// decodeDigests is the inverse of [appendDigests]. It consumes all of b, and ok is false if b is
-// malformed.
-func decodeDigests(b []byte) (digests []uint64, ok bool) {
+// endOfDigests separates the digests of a token from its attachment. No difference is zero.
+const endOfDigests = 0
+
+// decodeDigests is the inverse of [appendDigests]. It also returns the attachment that follows the
+// digests. ok is false if b is malformed.
+func decodeDigests(b []byte) (digests []uint64, attachment []byte, ok bool) {
 	for previous := uint64(0); len(b) > 0; {
+		if b[0] == endOfDigests {
+			return digests, b[1:], len(b) > 1
+		}
+
 		delta, rest, err := uvarint(b)
 		if err != nil || previous+delta <= previous {
-			return nil, false
+			return nil, nil, false
 		}
 		b, previous = rest, previous+delta
 		digests = append(digests, previous)
 	}
 
-	return digests, true
+	return digests, nil, true
 }

@@ -42,13 +42,18 @@ type Sealer struct {
 func NewSealer(secret []byte) *Sealer { return &Sealer{hmac: hmac.New(sha256.New, secret)} }
 
 // Seal returns an opaque token that encodes a client's context for one key. The token is the
-// unpadded base64url encoding of a version byte, seen, its digests and a MAC. If seen has more than
-// [MaxEntries] dots, the token covers only a subset of it.
-func (s *Sealer) Seal(bucket, key string, seen Vector) string {
+// unpadded base64url encoding of a version byte, seen, its digests, the attachment and a MAC. If
+// seen has more than [MaxEntries] dots, the token covers only a subset of it. The attachment is
+// opaque, and is omitted if it does not fit.
+func (s *Sealer) Seal(bucket, key string, seen Vector, attachment ...byte) string {
 	seen = seen.truncated()
-	raw := make([]byte, 0, 1+SizeVector(seen)+macBytes)
+	raw := make([]byte, 0, 2+SizeVector(seen)+len(attachment)+macBytes)
 	raw = AppendVector(append(raw, tokenVersion), seen.WithDigests(nil))
 	raw = appendDigests(raw, seen.Digests())
+	if len(attachment) > 0 && len(raw)+len(attachment) <= maxBodyBytes {
+		raw = append(append(raw, endOfDigests), attachment...)
+	}
+
 	raw = append(raw, s.mac(bucket, key, raw)...)
 	return tokenEncoding.EncodeToString(raw)
 }
@@ -56,41 +61,41 @@ func (s *Sealer) Seal(bucket, key string, seen Vector) string {
 // Open verifies and decodes a token that [Sealer.Seal] created with the same secret, bucket and
 // key. An empty token yields an empty vector. Errors wrap [ErrToken] and contain neither secrets
 // nor the token's content.
-func (s *Sealer) Open(bucket, key, token string) (Vector, error) {
+func (s *Sealer) Open(bucket, key, token string) (seen Vector, attachment []byte, err error) {
 	if token == "" {
-		return nil, nil
+		return nil, nil, nil
 	}
 	if len(token) > MaxTokenBytes {
-		return nil, fmt.Errorf("%w: too long: %d bytes (limit %d); send the token exactly as it was received",
+		return nil, nil, fmt.Errorf("%w: too long: %d bytes (limit %d); send the token exactly as it was received",
 			ErrToken, len(token), MaxTokenBytes)
 	}
 
 	raw, err := tokenEncoding.DecodeString(token)
 	if err != nil || strings.ContainsAny(token, "\r\n") { // the base64 decoder would silently skip line breaks
-		return nil, malformed("not base64url")
+		return nil, nil, malformed("not base64url")
 	}
 	if len(raw) < 1+1+macBytes {
-		return nil, malformed("too short")
+		return nil, nil, malformed("too short")
 	}
 	if raw[0] != tokenVersion {
-		return nil, fmt.Errorf("%w: unknown version %d; a newer node may have issued it: read the key again",
+		return nil, nil, fmt.Errorf("%w: unknown version %d; a newer node may have issued it: read the key again",
 			ErrToken, raw[0])
 	}
 
 	signed, mac := raw[:len(raw)-macBytes], raw[len(raw)-macBytes:]
 	if !hmac.Equal(mac, s.mac(bucket, key, signed)) {
-		return nil, fmt.Errorf(
+		return nil, nil, fmt.Errorf(
 			"%w: token was not issued for this key; "+
 				"use the token from the latest response for this key in this cluster",
 			ErrToken)
 	}
 
 	seen, rest, err := DecodeVector(signed[1:])
-	digests, ok := decodeDigests(rest)
+	digests, attachment, ok := decodeDigests(rest)
 	if err != nil || !ok {
-		return nil, malformed("invalid version vector")
+		return nil, nil, malformed("invalid version vector")
 	}
-	return seen.WithDigests(digests), nil
+	return seen.WithDigests(digests), attachment, nil
 }
 
 func malformed(reason string) error {

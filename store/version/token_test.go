@@ -27,7 +27,7 @@ func TestTokenRoundTrip(t *testing.T) {
 	forSeeds(t, func(t *testing.T, r *rand.Rand) {
 		c := randomVector(r)
 		token := sealer.Seal("b", "k", c)
-		got, err := sealer.Open("b", "k", token)
+		got, _, err := sealer.Open("b", "k", token)
 		if err != nil || !got.Equal(c) {
 			t.Errorf("%v came back as %v, error %v", c, got, err)
 		}
@@ -44,7 +44,7 @@ func TestTokenCarriesDigests(t *testing.T) {
 		slices.Sort(digests)
 		c := randomVector(r)
 		token := sealer.Seal("b", "k", c.WithDigests(digests))
-		got, err := sealer.Open("b", "k", token)
+		got, _, err := sealer.Open("b", "k", token)
 		if err != nil || !slices.Equal(got.Digests(), digests) || !got.WithDigests(nil).Equal(c) {
 			t.Errorf("%v came back as %v, error %v", c, got, err)
 		}
@@ -61,7 +61,7 @@ func TestEmptyContextHasAToken(t *testing.T) {
 	}
 
 	for _, in := range []string{token, ""} {
-		if c, err := sealer.Open("b", "k", in); err != nil || len(c) > 0 {
+		if c, _, err := sealer.Open("b", "k", in); err != nil || len(c) > 0 {
 			t.Errorf("%q opens as %v, error %v", in, c, err)
 		}
 	}
@@ -74,7 +74,7 @@ func TestLongestTokenOpens(t *testing.T) {
 		t.Errorf("%d bytes, MaxTokenBytes is %d", len(token), MaxTokenBytes)
 	}
 
-	got, err := sealer.Open("b", "k", token)
+	got, _, err := sealer.Open("b", "k", token)
 	if err != nil || !got.Equal(c) {
 		t.Errorf("came back different, error %v", err)
 	}
@@ -95,7 +95,7 @@ func TestSealTruncatesOversizedVector(t *testing.T) {
 	} {
 		checkVector(t, c)
 		token := sealer.Seal("b", "k", c)
-		got, err := sealer.Open("b", "k", token)
+		got, _, err := sealer.Open("b", "k", token)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -149,7 +149,7 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 	}
 
 	for _, tt := range tests {
-		c, err := sealer.Open(tt.bucket, tt.key, tt.token)
+		c, _, err := sealer.Open(tt.bucket, tt.key, tt.token)
 		if !errors.Is(err, ErrToken) || len(c) > 0 {
 			t.Errorf("%s: got %v, error %v", tt.name, c, err)
 			continue
@@ -159,7 +159,7 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 		}
 	}
 
-	if _, err := sealer.Open("bucket", "key", sign(tokenVersion, 0)); err != nil {
+	if _, _, err := sealer.Open("bucket", "key", sign(tokenVersion, 0)); err != nil {
 		t.Errorf("the test signs wrongly: %v", err)
 	}
 }
@@ -174,7 +174,7 @@ func TestAlteredTokenIsRejected(t *testing.T) {
 			if altered == token {
 				continue
 			}
-			if c, err := sealer.Open("b", "k", altered); !errors.Is(err, ErrToken) {
+			if c, _, err := sealer.Open("b", "k", altered); !errors.Is(err, ErrToken) {
 				t.Fatalf("altered at %d to %c: opens as %v, error %v", i, ch, c, err)
 			}
 		}
@@ -198,7 +198,7 @@ func TestMACSeparatesKeyFromBody(t *testing.T) {
 func TestErrorsDoNotLeakToken(t *testing.T) {
 	token := sealer.Seal("b", "k", Vector{{1, 3}})
 	for _, in := range []string{token, token[:30], "?" + token} {
-		_, err := sealer.Open("b", "other", in)
+		_, _, err := sealer.Open("b", "other", in)
 		if err == nil {
 			t.Fatalf("%q opens", in)
 		}
@@ -218,7 +218,7 @@ func FuzzOpen(f *testing.F) {
 	f.Fuzz(func(t *testing.T, token string, raw []byte) {
 		signed := tokenEncoding.EncodeToString(append(slices.Clip(raw), NewSealer(testSecret).mac("b", "k", raw)...))
 		for _, in := range []string{token, signed} {
-			c, err := sealer.Open("b", "k", in)
+			c, attachment, err := sealer.Open("b", "k", in)
 			if err != nil {
 				if !errors.Is(err, ErrToken) {
 					t.Errorf("error %v", err)
@@ -226,7 +226,7 @@ func FuzzOpen(f *testing.F) {
 				continue
 			}
 			checkVector(t, c)
-			if in != "" && len(c) <= MaxEntries && sealer.Seal("b", "k", c) != in {
+			if in != "" && len(c) <= MaxEntries && sealer.Seal("b", "k", c, attachment...) != in {
 				t.Errorf("%q changes when it is opened and sealed again", in)
 			}
 		}
@@ -247,7 +247,7 @@ func BenchmarkOpen(b *testing.B) {
 	token := sealer.Seal("bucket", "some/ordinary/key", benchmarkVector())
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := sealer.Open("bucket", "some/ordinary/key", token); err != nil {
+		if _, _, err := sealer.Open("bucket", "some/ordinary/key", token); err != nil {
 			b.Fatal(err)
 		}
 	}
