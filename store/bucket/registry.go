@@ -121,18 +121,31 @@ func (r Record) compare(o Record) int {
 	return cmp.Or(bytes.Compare(r.append(nil), o.append(nil)), feedOrder)
 }
 
-// compareVersions is like compare, but considers only the incarnation, the link, whether a mode was
-// chosen, the version and ClosedBy. It suffices to order successive changes by one writer.
+// compareVersions is like compare, but considers only the incarnation, the link, the rank of the
+// mode, the version and ClosedBy. It suffices to order successive changes by one writer.
 //
 // The link precedes the version, so that a concurrent declaration cannot undo a change to the link,
-// such as the renewal of a credential. So does the mode, because a return to [datatype.Siblings]
-// would reveal the overwritten values that another mode hides.
+// such as the renewal of a credential. So does the mode; see modeRank.
 func (r Record) compareVersions(o Record) int {
-	const anyOtherMode = datatype.Siblings + 1
-
 	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compare(&o.Link),
-		cmp.Compare(min(r.Properties.Mode, anyOtherMode), min(o.Properties.Mode, anyOtherMode)),
+		cmp.Compare(modeRank(r.Properties.Mode), modeRank(o.Properties.Mode)),
 		cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
+}
+
+// modeRank orders the modes of concurrent declarations, so that the winning mode does not reveal
+// the overwritten values that the losing mode has kept as siblings. Mode lww keeps such values on
+// purpose, and mode redis keeps the losers of concurrent writes. The remaining modes read all
+// siblings, and all but the default mode merge them.
+func modeRank(m datatype.Mode) int {
+	switch m {
+	case datatype.LWW:
+		return 3
+	case datatype.Redis:
+		return 2
+	case datatype.Siblings:
+		return 0
+	}
+	return 1
 }
 
 // Registry holds a cluster's bucket records, sorted by name and without duplicates. It is immutable

@@ -1,7 +1,6 @@
 package bucket
 
 import (
-	"cmp"
 	"errors"
 	"math/rand/v2"
 	"reflect"
@@ -11,6 +10,8 @@ import (
 	"time"
 
 	"starling/store/datatype"
+	"starling/store/object"
+	"starling/store/version"
 )
 
 func writer(n byte) [16]byte { return [16]byte{15: n} }
@@ -102,7 +103,9 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 					rec = rec.Drop(writer(byte(n)))
 				} else {
 					p := randomProperties(r)
-					p.Mode = cmp.Or(p.Mode, rec.Properties.Mode) // No bucket returns to the default mode.
+					if modeRank(p.Mode) < modeRank(rec.Properties.Mode) { // The API refuses such a change.
+						p.Mode = rec.Properties.Mode
+					}
 					rec = rec.Declare(p, writer(byte(n)))
 				}
 
@@ -127,7 +130,7 @@ func TestRandomHistoriesMatchModel(t *testing.T) {
 
 // rankOf returns the numbers by which the model orders the records of a bucket.
 func rankOf(r Record) []uint64 {
-	return []uint64{r.Incarnation, min(uint64(r.Properties.Mode), 1), r.Version, uint64(r.Writer[15])}
+	return []uint64{r.Incarnation, uint64(modeRank(r.Properties.Mode)), r.Version, uint64(r.Writer[15])}
 }
 
 // checkHeard compares a registry with the records that were merged into it.
@@ -330,5 +333,26 @@ func TestModeWinsOverAConcurrentDeclaration(t *testing.T) {
 
 	if got := Merge(Registry{other}, Registry{lww}).Find("b"); got != lww {
 		t.Errorf("the merged record is %+v, want %+v", got, lww)
+	}
+}
+
+// Source: "Dropping a bucket" in docs/design/buckets.md.
+func TestConcurrentFirstDeclarationsRevealNoOverwrittenValue(t *testing.T) {
+	o := object.Object{Siblings: []object.Sibling{
+		{Dot: version.Dot{Actor: 1, Seq: 1}, ModifiedMS: 1, Value: []byte("9")},
+		{Dot: version.Dot{Actor: 2, Seq: 1}, ModifiedMS: 2, Value: []byte("1")},
+		{Dot: version.Dot{Actor: 3, Seq: 1}, ModifiedMS: 3, Value: []byte("5")},
+	}}
+
+	for _, used := range []datatype.Mode{datatype.LWW, datatype.Redis} {
+		for _, other := range []datatype.Mode{datatype.Max, datatype.Min, datatype.Counter, datatype.Map} {
+			first := Record{Name: "b"}.Declare(Properties{Mode: used}, writer(1))
+			second := Record{Name: "b", Version: 7}.Declare(Properties{Mode: other}, writer(2))
+
+			mode := Merge(Registry{first}, Registry{second}).Find("b").Properties.Mode
+			if live := datatype.Read(mode, o, 4).Live; len(live) != 1 || string(live[0].Value) != "5" {
+				t.Errorf("%s against %s: the key reads %+v", used, other, live)
+			}
+		}
 	}
 }
