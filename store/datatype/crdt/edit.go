@@ -2,10 +2,8 @@ package crdt
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"starling/store/object"
@@ -62,7 +60,8 @@ type Edit struct {
 	// ExpiresMS is the expiry for Assign, for Expire, and for a key that the edit creates, in Unix
 	// milliseconds. Zero means never. If KeepExpiry is set, Assign preserves the expiry of an
 	// existing key. IsExpiryDefault is true if ExpiresMS comes from the bucket's default TTL. Such
-	// an edit also renews the default expiry of an existing key, even if KeepExpiry is set.
+	// an edit also renews the default expiry of an existing key, even if KeepExpiry is set. A write
+	// without any expiry removes a default expiry, because the bucket no longer has a TTL.
 	ExpiresMS       int64
 	KeepExpiry      bool
 	IsExpiryDefault bool
@@ -121,7 +120,7 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	c.keepOnly(old.Kind, nowMS)
 	c.trimExpired(c.largestExpired(nowMS)+maxExpiredBytes, nowMS)
 
-	isRenewal := e.IsExpiryDefault && old.IsExpiryDefault
+	isRenewal := old.IsExpiryDefault && (e.IsExpiryDefault || e.ExpiresMS == 0 && e.Verb != Expire)
 	if isRenewal {
 		c.setExpiry(e, at, nowMS)
 	}
@@ -185,7 +184,7 @@ func (e *Edit) applies(old Value) bool {
 		satisfied = IfExists | IfPersistent
 	}
 
-	switch cmp.Compare(cmp.Or(e.ExpiresMS, math.MaxInt64), cmp.Or(oldMS, math.MaxInt64)) {
+	switch compareExpiryTimes(e.ExpiresMS, oldMS) {
 	case +1:
 		satisfied |= IfLater
 	case -1:

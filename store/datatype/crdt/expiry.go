@@ -26,6 +26,11 @@ func (l *generation) expired(nowMS int64) bool {
 	return l.isEnded || l.expiresMS != 0 && l.expiresMS <= nowMS
 }
 
+// compareExpiryTimes orders two expiry times, of which 0 means never.
+func compareExpiryTimes(aMS, bMS int64) int {
+	return cmp.Compare(cmp.Or(aMS, math.MaxInt64), cmp.Or(bMS, math.MaxInt64))
+}
+
 // compareExpiry orders two expiries, of which the greater wins in a join. Renewals of a default
 // expiry share the millisecond in which it was first set. They are ordered by their expiry times,
 // and lose to any expiry that a client has set since.
@@ -35,7 +40,7 @@ func (l *generation) compareExpiry(other *generation) int {
 	case l.expirySet.ms != other.expirySet.ms || l.expirySet.isRestored():
 		return order
 	case l.isExpiryDefault && other.isExpiryDefault:
-		return cmp.Or(cmp.Compare(l.expiresMS, other.expiresMS), order)
+		return cmp.Or(compareExpiryTimes(l.expiresMS, other.expiresMS), order)
 	case l.isExpiryDefault:
 		return -1
 	case other.isExpiryDefault:
@@ -48,7 +53,7 @@ func (l *generation) compareExpiry(other *generation) int {
 // renewDefault extends a default expiry on behalf of the write dot. Recording the dot keeps
 // markEnded from ending the generation if another replica has missed the renewal.
 func (l *generation) renewDefault(expiresMS int64, dot version.Dot) {
-	if l.isExpiryDefault && expiresMS > l.expiresMS {
+	if l.isExpiryDefault && compareExpiryTimes(expiresMS, l.expiresMS) > 0 {
 		l.expiresMS = expiresMS
 		l.expirySet = timestamp{max(l.expirySet.ms, 0), dot} // The expiry no longer counts as restored.
 	}
@@ -90,7 +95,7 @@ func (l *generation) renews(other *generation) bool {
 	case other.isPlainString() || l.follows.Covers(other.expirySet.dot):
 		return false
 	case l.isExpiryDefault:
-		return other.isExpiryDefault && l.expiresMS > other.expiresMS
+		return other.isExpiryDefault && compareExpiryTimes(l.expiresMS, other.expiresMS) > 0
 	}
 
 	return l.expirySet != l.created && l.compareExpiry(other) > 0 &&

@@ -117,6 +117,15 @@ func TestConcurrentEdits(t *testing.T) {
 		"a renewal loses to PERSIST": {
 			edits{withDefault(incr(1), 500)}, edits{expire(0)}, edits{withDefault(incr(1), 900)}, "string 2",
 		},
+		"a write after the bucket's TTL was reset removes the default expiry": {
+			edits{withDefault(sadd("a"), 500)}, edits{sadd("b")}, edits{withDefault(sadd("c"), 900)}, "set a b c",
+		},
+		"so does SET with KEEPTTL": {
+			edits{withDefault(set("a"), 500)}, edits{{Value: []byte("b"), KeepExpiry: true}}, nil, "string b",
+		},
+		"the removal of a default expiry loses to EXPIRE": {
+			edits{withDefault(sadd("a"), 500)}, edits{expire(400)}, edits{sadd("b")}, "set a b until 400",
+		},
 		"the longer renewal wins": {
 			edits{withDefault(incr(1), 500)}, edits{withDefault(incr(1), 900)}, edits{withDefault(incr(1), 800)},
 			"string 3 until 900",

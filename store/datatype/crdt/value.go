@@ -111,6 +111,7 @@ func (c state) read(nowMS int64) (v Value) {
 		}
 	}
 
+	v.IsExpiryDefault = v.IsExpiryDefault && v.ExpiresMS != 0
 	v.Fields = slices.Grow(v.Fields, len(entries))
 	for _, e := range entries {
 		v.ModifiedMS = max(v.ModifiedMS, e.written.wallMS())
