@@ -135,7 +135,12 @@ func (g *Gossip) AdvanceState(id ring.NodeID, to state.Lifecycle) error {
 		return err
 	}
 
-	m, err := withState(g.current.Load().Map, id, to)
+	m := g.current.Load().Map
+	if to == state.Leaving {
+		m = m.DismissRepairedLosses()
+	}
+
+	m, err := withState(m, id, to)
 	if err != nil {
 		return err
 	}
@@ -225,9 +230,9 @@ func (g *Gossip) Replace(dead, successor ring.NodeID, force bool) error {
 // membership change. It cannot purge, because a purge needs all members.
 const lostEpochMargin = 1000
 
-// AcceptLosses accepts all recorded data losses, so that no partition remains in doubt. It also
-// raises the epoch above any Paxos ballot that the lost members may have used, and restarts the
-// change feeds, whose readers may have received the lost writes.
+// AcceptLosses accepts the data losses that have put partitions in doubt, and all lost logs. It
+// also raises the epoch above any Paxos ballot that the lost members may have used, and restarts
+// the change feeds, whose readers may have received the lost writes.
 func (g *Gossip) AcceptLosses() error {
 	g.commitMu.Lock()
 	defer g.commitMu.Unlock()

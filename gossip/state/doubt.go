@@ -13,7 +13,8 @@ import (
 //
 //   - while it has at most N-2 owners, or none, and some member has lost data. This is derived from
 //     the map rather than detected by a node, so it holds even if two nodes each saw only one of
-//     the losses.
+//     the losses. The exception is a cluster that has only ever lost one member's data. Its other
+//     missing owners never existed or have handed their data over, so no quorum was lost.
 //   - from the moment a node bootstraps it in that state. The node records this in the same change
 //     that makes it an owner.
 //
@@ -23,8 +24,8 @@ import (
 // that record.
 type Losses struct {
 	// Lost is the version at which the member last discarded replicas without handing them off.
-	// Accepted is the version up to which an administrator has accepted such losses. Any node may
-	// raise either field.
+	// Accepted is the version up to which an administrator has accepted such losses, or the cluster
+	// has repaired them. Any node may raise either field.
 	Lost, Accepted uint64
 	// InDoubt is the set of partitions that were in doubt when the member bootstrapped them, and
 	// InDoubtAt is the version at which the set last grew. Only the member writes these two fields.
@@ -97,8 +98,11 @@ func (m Map) partitionsInDoubt(v *ring.View) (partitions []int) {
 		return nil
 	}
 
+	isOnlyLoss := m.countMembersWithLosses() == 1
 	for p := range int(m.Settings.Partitions) {
-		tooFewOwners := len(v.Placement(p).Owners) < max(1, int(m.Settings.Replicas)-1)
+		pl := v.Placement(p)
+		hasAllWrites := isOnlyLoss && len(pl.Owners) > 0 && len(pl.Outgoing) == 0
+		tooFewOwners := len(pl.Owners) < max(1, int(m.Settings.Replicas)-1) && !hasAllWrites
 		if lost && tooFewOwners || slices.ContainsFunc(inDoubt, func(b Bits) bool { return b.Get(p) }) {
 			partitions = append(partitions, p)
 		}
@@ -107,8 +111,48 @@ func (m Map) partitionsInDoubt(v *ring.View) (partitions []int) {
 	return partitions
 }
 
-// AcceptLosses returns a map in which all recorded data losses are accepted.
+// countMembersWithLosses counts the members that have ever lost replicas or a write-ahead log.
+func (m Map) countMembersWithLosses() (n int) {
+	for i := range m.Members {
+		if l := &m.Members[i].Losses; l.Lost > 0 || l.BehindAt > 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// AcceptLosses returns a map in which no partition is in doubt. If none is, it accepts nothing: the
+// administrator has not been warned of the recorded losses, and they still matter if a remaining
+// replica is damaged.
 func (m Map) AcceptLosses() Map {
+	if v, err := m.View(); err == nil && len(v.PartitionsInDoubt()) == 0 {
+		return m
+	}
+	return m.withLossesAccepted()
+}
+
+// DismissRepairedLosses returns a map in which the recorded losses no longer count, provided that
+// every partition has N owners again and is not in doubt. It is called before a member leaves,
+// because the missing owners of a shrinking cluster would otherwise be blamed on those losses.
+func (m Map) DismissRepairedLosses() Map {
+	if !m.HasUnacceptedLoss() {
+		return m
+	}
+
+	v, err := m.View()
+	if err != nil || len(v.PartitionsInDoubt()) > 0 {
+		return m
+	}
+
+	for p := range int(m.Settings.Partitions) {
+		if len(v.Placement(p).Owners) < int(m.Settings.Replicas) {
+			return m
+		}
+	}
+	return m.withLossesAccepted()
+}
+
+func (m Map) withLossesAccepted() Map {
 	m.Members = slices.Clone(m.Members)
 	for i := range m.Members {
 		l := &m.Members[i].Losses

@@ -59,3 +59,52 @@ func TestPartitionsInDoubt(t *testing.T) {
 	want("a loss that the administrator did not know of", again, 7)
 	want("filled once more", refill(again, 2, 7), 7)
 }
+
+// clusterAfterRemovals returns a map with members that are in sync, followed by lost members.
+func clusterAfterRemovals(inSync, lost byte) Map {
+	m := Map{Settings: settings()}
+	for n := range inSync + lost {
+		r := member(n + 1)
+		r.InSync = FullBits(16)
+		if n >= inSync {
+			r.State = Removed
+			r.RecordDataLoss()
+		}
+		m = m.With(r)
+	}
+	return m
+}
+
+// Source: "Losing owners" in docs/design/linearizable.md.
+func TestDoubtAfterShrinkingToOneNode(t *testing.T) {
+	handingOver := clusterAfterRemovals(2, 1)
+	leaver, _ := handingOver.Member(id(2))
+	leaver.State = Leaving
+
+	for name, c := range map[string]struct {
+		m         Map
+		isInDoubt bool
+	}{
+		"one of two is removed":          {clusterAfterRemovals(1, 1), false},
+		"one is removed, one has left":   {remove(clusterAfterRemovals(2, 1), 2), false},
+		"one is removed, one is leaving": {handingOver.With(leaver), true},
+		"two of three are removed":       {clusterAfterRemovals(1, 2).DismissRepairedLosses(), true},
+		"the removals were repaired":     {remove(clusterAfterRemovals(3, 2).DismissRepairedLosses(), 2, 3), false},
+		"the removals were not repaired": {remove(clusterAfterRemovals(2, 2).DismissRepairedLosses(), 2), true},
+	} {
+		v, err := c.m.View()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := v.PartitionsInDoubt(); len(got) > 0 != c.isInDoubt {
+			t.Errorf("%s: the partitions in doubt are %v", name, got)
+		}
+	}
+}
+
+// An administrator who accepts the loss of one damaged key must still be told of the next.
+func TestAcceptLossesKeepsARemovalThatCausedNoDoubt(t *testing.T) {
+	if !clusterAfterRemovals(2, 1).AcceptLosses().HasUnacceptedLoss() {
+		t.Error("the removal was accepted")
+	}
+}
