@@ -211,8 +211,8 @@ var errorTable = []errorMapping{
 	{
 		store.ErrDiskFull,
 		&kindDiskFull,
-		"A replica's disk is full, so it accepts no new values. Free some disk space, for example by deleting values.",
-		false,
+		"A replica's disk is full.",
+		true, // The cause names the free space at which writes resume.
 		false,
 	},
 	{

@@ -130,6 +130,10 @@ func TestErrors(t *testing.T) {
 			"disk-full", none, false, true, []string{"Nothing was written"},
 		},
 		{
+			"disk full, with the threshold", fmt.Errorf("%w: until 335544320 bytes are free", store.ErrDiskFull),
+			0, 507, "disk-full", none, false, true, []string{"until 335544320 bytes are free"},
+		},
+		{
 			"disk full, perhaps after the write", fmt.Errorf("%w: %w", rpc.ErrUnknown, store.ErrDiskFull),
 			0, 507, "disk-full", none, true, true, []string{"may have been applied"},
 		},
