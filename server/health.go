@@ -194,6 +194,7 @@ func (n *Node) sampleLostKeys(s *diagnosis.Sample) {
 	lost := n.healer.LostKeys()
 	s.LostKeys = len(lost.Keys)
 	s.UnknownKeyPartitions = len(lost.UnknownKeyPartitions)
+	s.SetAsidePartitions = len(lost.SetAsidePartitions)
 	if n.cfg.Security != certs.Off {
 		return
 	}

@@ -281,7 +281,7 @@ func (s *Store) eachBucket(partition uint32, visit func(name string) bool) error
 }
 
 // BucketNames returns the names of all buckets for which the store holds keys, operation records or
-// hints.
+// hints. It returns [ErrCorrupt] while a read error hides some of those names.
 func (s *Store) BucketNames() (map[string]bool, error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
@@ -295,14 +295,19 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 		kindHint:      partitionBytes + targetBytes,
 	}
 
+	// Rows may be restored or set aside during the listing, so check before and after it.
 	names := map[string]bool{}
+	if err := s.addRereadableBuckets(names); err != nil {
+		return nil, err
+	}
+
 	for kind, at := range nameOffsets {
 		if err := s.bucketNames(names, kind, at); err != nil {
 			return nil, wrap("listing buckets", err)
 		}
 	}
 
-	return names, nil
+	return names, s.addRereadableBuckets(names)
 }
 
 // HintedBuckets returns the stored names of all buckets that have hints in this store.
@@ -311,6 +316,11 @@ func (s *Store) HintedBuckets() (map[string]bool, error) {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
+
+	if s.HasSetAsideHints() {
+		return nil, errSetAside
+	}
+
 	names := map[string]bool{}
 	return names, wrap("listing buckets with hints", s.bucketNames(names, kindHint, partitionBytes+targetBytes))
 }

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -31,7 +30,6 @@ type damageScan struct {
 	// listed is true once the keys from the sstables have been added to keys. complete is true if
 	// that listing did not miss any keys because of damage.
 	listed, complete bool
-	began            time.Time
 }
 
 // damageScans holds the scans of the partitions that are awaiting repair.
@@ -109,7 +107,7 @@ func (s *Store) ScanDamage(
 	listed := false
 	if !s.damageScans.with(partition, func(scan *damageScan) { listed = scan.listed }) {
 		unlock := s.lockAll()
-		s.damageScans.set(partition, &damageScan{keys: make(map[object.Ref]bool), began: time.Now()})
+		s.damageScans.set(partition, &damageScan{keys: make(map[object.Ref]bool)})
 		unlock()
 	}
 

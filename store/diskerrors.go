@@ -18,7 +18,7 @@ import (
 // A disk reports an unreadable sector as EIO, and btrfs and ZFS do the same for a checksum
 // mismatch. The store therefore treats a read that keeps failing with EIO as damage. However, a bad
 // cable causes the same error while the data is intact, so the store retries first, and keeps the
-// keys of which it has no other copy (see reread.go).
+// rows of which it has no other copy (see reread.go and setaside.go).
 
 const (
 	// readAttempts is how often a read is tried if it fails with EIO.
@@ -28,9 +28,6 @@ const (
 	readRetryDelay = 250 * time.Millisecond
 	// readErrorGrace is how long the reads of an sstable must fail before it counts as damaged.
 	readErrorGrace = 5 * time.Second
-	// discardGrace is how much longer they must fail before a repair discards writes, hints or
-	// operation records that no other replica has supplied.
-	discardGrace = 30 * time.Second
 	// diskErrorLifetime is how long [Stats] reports an error.
 	diskErrorLifetime = 2 * time.Minute
 
@@ -40,10 +37,6 @@ const (
 	// stalled writes no longer wait for a flush.
 	maxFlushFailures = 50
 )
-
-// errAwaitingDisk postpones a repair during discardGrace.
-var errAwaitingDisk = errors.New(
-	"store: waiting for a read error to pass, because the repair may discard data that no other node has")
 
 // diskErrors tracks the errors that the file system has returned since the store was opened.
 type diskErrors struct {

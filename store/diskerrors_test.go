@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -190,7 +191,7 @@ func testReread(t *testing.T, bad []byte) {
 
 	_, err := s.Get(ref)
 	wantError(t, err, ErrCorrupt)
-	time.Sleep(2*readErrorGrace + discardGrace)
+	time.Sleep(2 * readErrorGrace)
 	for _, group := range s.Damaged() {
 		mustSucceed(t, repair(t, s, group, noCopy, nil))
 	}
@@ -223,28 +224,6 @@ func testReread(t *testing.T, bad []byte) {
 	}
 }
 
-func TestRepairWaitsBeforeItDiscardsUnreadableHints(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		fs := &sectorFS{FS: vfs.NewMem()}
-		s := openFor(t, healOptions(fs))
-		for i := range sectorKeys {
-			mustMergeHint(t, s, hintName{testTarget(1), testRef(1, key(i))}, foreign(9, 1, string(sectorValue(i))))
-		}
-
-		mustSucceed(t, s.flush())
-		fs.failAt(sectorValue(2)[100:120])
-		scrubAll(t, s)
-		group := s.Damaged()[0]
-		wantError(t, repair(t, s, group, noCopy, nil), errAwaitingDisk)
-
-		fs.bad.Store(nil)
-		mustSucceed(t, repair(t, s, group, noCopy, nil))
-		if n := len(checkHints(t, s)); n != sectorKeys {
-			t.Errorf("%d hints are left", n)
-		}
-	})
-}
-
 func TestOpenWaitsBeforeItDiscardsUnreadableHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMem()
@@ -264,47 +243,6 @@ func TestOpenWaitsBeforeItDiscardsUnreadableHints(t *testing.T) {
 			t.Errorf("%d hints are left", n)
 		}
 	})
-}
-
-// After a write with w=1, a read quorum of the other replicas may hold only the previous value.
-func TestRepairWaitsBeforeItDiscardsAnUnreplicatedWrite(t *testing.T) {
-	older := foreign(9, 1, "old")
-	newer := foreign(9, 2, string(sectorValue(9)))
-	for name, c := range map[string]struct {
-		want   object.Object
-		passes bool
-	}{
-		"the error passes": {newer, true},
-		"the error lasts":  {older, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				fs := &sectorFS{FS: vfs.NewMem()}
-				s := mustOpen(t, healOptions(fs))
-				ref := testRef(1, key(1))
-				mustPut(t, s, testRef(1, key(0)), nil, string(sectorValue(0)))
-				mustPut(t, s, testRef(1, key(2)), nil, string(sectorValue(2)))
-				_, err := s.Merge(ref, newer)
-				mustSucceed(t, err)
-				mustClose(t, s)
-
-				fs.failAt(sectorValue(9)[100:120])
-				s = openFor(t, healOptions(fs))
-				scrubAll(t, s)
-				group := s.Damaged()[0]
-				source := func(object.Ref) RecoveredObject { return RecoveredObject{Object: older, Confirmed: true} }
-				wantError(t, repair(t, s, group, source, nil), errAwaitingDisk)
-
-				if c.passes {
-					fs.bad.Store(nil)
-				} else {
-					time.Sleep(discardGrace)
-				}
-				mustSucceed(t, repair(t, s, group, source, nil))
-				wantValues(t, mustGet(t, s, ref), values(c.want)...)
-			})
-		})
-	}
 }
 
 // A scan takes keys for readable while their blocks are cached. One failed attempt must be enough
@@ -350,6 +288,29 @@ func TestFailedInspectionIsReportedAndRetried(t *testing.T) {
 	})
 }
 
+// Pebble retries loading the statistics of an unreadable table without a pause. The store
+// recognizes that job by the name of a function, which an update of Pebble may change.
+func TestUnreadableTableCausesNoBusyLoop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// A busy loop would keep the fake clock from advancing, so the fault ends by itself.
+		const maxReads = 5000
+
+		var isFailing atomic.Bool
+		var reads atomic.Int64
+		isFailing.Store(true)
+		openFor(t, healOptions(failing(storeWithSectors(t), &isFailing, syscall.EIO, func(op errorfs.Op) bool {
+			return onTable(op) && op.Kind == errorfs.OpFileReadAt && reads.Add(1) < maxReads
+		})))
+
+		before := reads.Load()
+		time.Sleep(10 * tableStatsRetryDelay)
+		if after := reads.Load(); after == before || after >= maxReads {
+			t.Errorf("the number of failed reads went from %d to %d, want a slow increase", before, after)
+		}
+		isFailing.Store(false)
+	})
+}
+
 // The phases of a store's life.
 const opening, serving, closing = "opening", "serving", "closing"
 
@@ -358,6 +319,16 @@ type fileFault struct {
 	phase string
 	kind  errorfs.OpKind
 	files string // a part of their paths
+	cause syscall.Errno
+}
+
+// otherCauses returns the errors other than EIO with which an operation can fail. ext4
+// reports damaged metadata as EBADMSG, and network disks return ESTALE and ETIMEDOUT.
+func otherCauses(kind errorfs.OpKind) []syscall.Errno {
+	if kind.ReadOrWrite() == errorfs.OpIsWrite {
+		return []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.ESTALE}
+	}
+	return []syscall.Errno{syscall.EBADMSG, syscall.ETIMEDOUT, syscall.EACCES, syscall.EMFILE}
 }
 
 // Whichever operation fails, the store must end promptly, name the cause in every error,
@@ -376,7 +347,7 @@ func TestErrorInEveryFileOperation(t *testing.T) {
 	// A run without faults shows which operations each phase performs on which files.
 	var mu sync.Mutex
 	faults := make(map[fileFault]bool)
-	mustSucceed(t, runWithFault(copyFS(start), func(phase string, op errorfs.Op) error {
+	mustSucceed(t, runWithFault(copyFS(start), 0, func(phase string, op errorfs.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 
@@ -384,20 +355,22 @@ func TestErrorInEveryFileOperation(t *testing.T) {
 			"", ".sst", ".log", manifestPrefix, mirrorPrefix, "marker.", "OPTIONS", positionsName, recordsName,
 		} {
 			if strings.Contains(op.Path, files) {
-				faults[fileFault{phase, op.Kind, files}] = true
+				faults[fileFault{phase, op.Kind, files, syscall.EIO}] = true
 			}
 		}
 		return nil
 	}))
+
+	addOtherCauses(faults)
 	t.Logf("injecting %d faults", len(faults))
 
 	var all sync.WaitGroup
-	slots := make(chan struct{}, 32) // most runs spend their time waiting
+	slots := make(chan struct{}, 96) // most runs spend their time waiting
 	for f := range faults {
 		slots <- struct{}{}
 		all.Go(func() {
 			defer func() { <-slots }()
-			if err := runWithFault(copyFS(start), f.inject); err != nil {
+			if err := runWithFault(copyFS(start), f.cause, f.inject); err != nil {
 				t.Errorf("%+v: %v", f, err)
 			}
 		})
@@ -405,11 +378,29 @@ func TestErrorInEveryFileOperation(t *testing.T) {
 	all.Wait()
 }
 
+// addOtherCauses repeats some of the faults with errors other than EIO. Each kind of operation
+// fails with each error, but only in one random phase and on one random kind of file, because all
+// combinations would take five times as long.
+func addOtherCauses(faults map[fileFault]bool) {
+	byKind := make(map[errorfs.OpKind][]fileFault)
+	for f := range faults {
+		byKind[f.kind] = append(byKind[f.kind], f)
+	}
+
+	for kind, candidates := range byKind {
+		for _, cause := range otherCauses(kind) {
+			f := candidates[rand.N(len(candidates))]
+			f.cause = cause
+			faults[f] = true
+		}
+	}
+}
+
 func (f fileFault) inject(phase string, op errorfs.Op) error {
 	phases := []string{opening, serving, closing}
 	hasBegun := slices.Index(phases, phase) >= slices.Index(phases, f.phase)
 	if hasBegun && op.Kind == f.kind && strings.Contains(op.Path, f.files) {
-		return syscall.EIO
+		return f.cause
 	}
 	return nil
 }
@@ -421,7 +412,7 @@ func faultOptions(fs vfs.FS) Options {
 }
 
 // runWithFault opens, uses and closes a store that has two keys, and checks the outcome.
-func runWithFault(mem *vfs.MemFS, inject func(phase string, op errorfs.Op) error) error {
+func runWithFault(mem *vfs.MemFS, cause syscall.Errno, inject func(phase string, op errorfs.Op) error) error {
 	var phase atomic.Value
 	var acknowledged atomic.Int64
 	var cloning sync.Mutex
@@ -437,6 +428,7 @@ func runWithFault(mem *vfs.MemFS, inject func(phase string, op errorfs.Op) error
 		return inject(phase.Load().(string), op)
 	})))
 
+	o.closeTimeout = time.Second
 	o.OnFatal = func(err error) {
 		hasExited.Store(true)
 		ended <- []error{err}
@@ -446,8 +438,9 @@ func runWithFault(mem *vfs.MemFS, inject func(phase string, op errorfs.Op) error
 
 	select {
 	case errs := <-ended:
+		hasExited.Store(true)
 		for _, err := range errs {
-			if err != nil && !namesIOError(err) {
+			if err != nil && !namesCause(err, cause) {
 				return fmt.Errorf("the error has the wrong cause: %w", err)
 			}
 		}
@@ -462,9 +455,16 @@ func runWithFault(mem *vfs.MemFS, inject func(phase string, op errorfs.Op) error
 	return checkKeysSurvive(after, keys)
 }
 
-func namesIOError(err error) bool {
-	return errors.Is(err, ErrStalled) || strings.Contains(err.Error(), syscall.EIO.Error()) &&
-		!errors.Is(err, ErrLocked) && !errors.Is(err, ErrFormat) && !errors.Is(err, ErrDiskFull)
+func namesCause(err error, cause syscall.Errno) bool {
+	switch {
+	case errors.Is(err, ErrStalled):
+		return true
+	case errors.Is(err, ErrDiskFull):
+		return isDiskFull(cause)
+	case errors.Is(err, ErrLocked), errors.Is(err, ErrFormat), errors.Is(err, ErrCorrupt) && !isIOError(cause):
+		return false
+	}
+	return strings.Contains(err.Error(), cause.Error())
 }
 
 // useStore takes a store through all phases, and returns the results of its calls.
@@ -475,6 +475,28 @@ func useStore(o Options, phase *atomic.Value, acknowledged *atomic.Int64) (errs 
 	}
 
 	phase.Store(serving)
+	served := make(chan []error, 1)
+	go func() { served <- serveRequests(s, acknowledged) }()
+
+	// A write may wait for space indefinitely, but must not keep the store from closing.
+	for isFull := false; errs == nil && !isFull; {
+		select {
+		case errs = <-served:
+		case <-time.After(time.Second):
+			isFull = s.space.check() != nil
+		}
+	}
+
+	if s.counts.repairs.Load() > 0 {
+		errs = append(errs, errors.New("the store claims a repair"))
+	}
+
+	phase.Store(closing)
+	return append(errs, s.Close())
+}
+
+func serveRequests(s *Store, acknowledged *atomic.Int64) []error {
+	var err error
 	for i := 2; i < 24 && err == nil; i++ { // enough to flush, compact and reuse logs
 		var w object.WriteResult
 		if w, err = s.Put(testRef(1, key(i)), nil, object.Sibling{Value: []byte(faultValue)}); err == nil {
@@ -486,10 +508,7 @@ func useStore(o Options, phase *atomic.Value, acknowledged *atomic.Int64) (errs 
 	}
 
 	_, getErr := s.Get(testRef(1, key(0)))
-	errs = append(errs, err, getErr, s.SaveMeta("map", []byte("peers")))
-
-	phase.Store(closing)
-	return append(errs, s.Close())
+	return []error{err, getErr, s.SaveMeta("map", []byte("peers"))}
 }
 
 func checkKeysSurvive(fs vfs.FS, keys int) error {

@@ -38,7 +38,7 @@
 //   - A purge deletes exactly the requested version of an object, or nothing. If a put comes first,
 //     the put is kept and the purge reports that it did not delete the key.
 //   - An unreadable row is reported as an error, never as an absent key.
-//   - A lasting read error is handled like a checksum mismatch. Keys that no replica can replace
+//   - A lasting read error is handled like a checksum mismatch. Rows that no replica can replace
 //     stay on disk, and [Store.RereadLostKeys] restores them if the error passes.
 //   - Open detects a log or manifest that is missing, replaced, damaged, or shorter than its
 //     recorded position, before anything is deleted. It restores a manifest from its mirror, and

@@ -12,7 +12,8 @@ import (
 // A hint may be the only copy of an acknowledged write on this node, and other nodes cannot supply
 // it. A repair therefore keeps every hint whose newest version is readable. It discards a hint
 // whose newest version may be in a damaged block: that version may be the hint's deletion, and
-// delivering the hint again could resurrect a key whose tombstone has been purged.
+// delivering the hint again could resurrect a key whose tombstone has been purged. After a read
+// error, it sets such hints aside instead; see setaside.go.
 
 // maxFailedHintReads limits the failed reads in one call of salvageHints, because Pebble takes up
 // to 100 ms to fail a read, and writes are blocked in the meantime.
@@ -21,9 +22,8 @@ const maxFailedHintReads = 100
 // allHints is the key range of all hints.
 var allHints = gap{[]byte{kindHint}, []byte{kindHint + 1}}
 
-// hasDamagedHintTotals reports whether the hint totals must be recomputed. If that would discard
-// hints, it gives read errors readErrorGrace to pass. It does not wait for discardGrace, because
-// Open cannot be interrupted.
+// hasDamagedHintTotals reports whether the hint totals must be recomputed. If hints are
+// unreadable too, it gives read errors readErrorGrace to pass.
 func (s *Store) hasDamagedHintTotals() bool {
 	failedReads := s.diskErrors.reads.Load()
 	if !s.isDamaged(kindTotals) {
@@ -38,7 +38,7 @@ func (s *Store) hasDamagedHintTotals() bool {
 	return s.isDamaged(kindTotals)
 }
 
-// restoreHintTotals recomputes damaged hint totals by counting the hints. It deletes the hints that
+// restoreHintTotals recomputes damaged hint totals by counting the hints. It removes the hints that
 // it cannot read, because a hint that is missing from the totals could resurrect a purged key.
 func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 	totals := map[[targetBytes]byte]hintTotals{}
@@ -47,7 +47,10 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 		totals[target] = totals[target].plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
 	}
 
-	damage, err := s.visitAroundDamage(allHints, count)
+	damage, err := visitAroundDamage(s.db, allHints, neverFailing(count))
+	if err == nil && damage != nil && s.diskErrors.reads.Load() > 0 {
+		err = s.setAside(b, []gap{*damage})
+	}
 	if err != nil {
 		return err
 	}
@@ -70,13 +73,13 @@ func (s *Store) restoreHintTotals(b *pebble.Batch) error {
 		s.hints.add(target, t)
 	}
 
-	s.log.Error("hint totals were damaged and have been recomputed", "hints_discarded", damage != nil)
+	s.log.Error("hint totals were damaged and have been recomputed", "hints_unreadable", damage != nil)
 	return nil
 }
 
 // readHintsInGaps returns the hints in the gaps whose newest version is readable, in no particular
-// order.
-func (s *Store) readHintsInGaps(ctx context.Context, n loss) (hints []keyValue, err error) {
+// order, and the ranges that may hold other hints.
+func (s *Store) readHintsInGaps(ctx context.Context, n loss) (hints []keyValue, damaged []gap, err error) {
 	add := func(key, value []byte) { hints = append(hints, keyValue{bytes.Clone(key), bytes.Clone(value)}) }
 	for _, g := range n.gaps {
 		start, end := intersect(g, allHints)
@@ -84,54 +87,91 @@ func (s *Store) readHintsInGaps(ctx context.Context, n loss) (hints []keyValue, 
 			continue
 		}
 
-		damage, err := s.visitAroundDamage(gap{start, end}, add)
-		if damage != nil && s.hints.total().hints > 0 && time.Now().Before(n.keepUntil) {
-			return nil, errAwaitingDisk
-		}
+		damage, err := visitAroundDamage(s.db, gap{start, end}, neverFailing(add))
 		if err == nil && damage != nil {
+			damaged = append(damaged, *damage)
 			err = s.salvageHints(ctx, *damage, add)
 		}
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 
-	return hints, nil
+	return hints, damaged, nil
 }
 
-// visitAroundDamage visits the hints in g, forwards from its start and backwards from its end,
-// until it reaches damage. It returns the range in between, or nil if it has visited all of g.
-func (s *Store) visitAroundDamage(g gap, visit func(key, value []byte)) (*gap, error) {
-	it, err := s.db.NewIter(rangeOptions(g.start, g.end))
+// hintsFor returns the key range of all hints for a target.
+func hintsFor(target [targetBytes]byte) gap {
+	return gap{appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)}
+}
+
+// setHintsAside sets aside the damaged ranges of the targets whose hints have not all been read. It
+// returns the number of missing hints.
+func (r *rebuild) setHintsAside(damaged []gap) (missing int64) {
+	for _, target := range r.s.hints.targets() {
+		change := r.hintChanges[target]
+		if change.hints == 0 {
+			continue
+		}
+
+		missing -= change.hints
+		for _, g := range damaged {
+			start, end := intersect(g, hintsFor(target))
+			r.setAside(gap{start, end})
+		}
+	}
+
+	return missing
+}
+
+func neverFailing(visit func(key, value []byte)) func(key, value []byte) error {
+	return func(key, value []byte) error {
+		visit(key, value)
+		return nil
+	}
+}
+
+// visitAroundDamage visits the rows in g, forwards from its start and backwards from its end, until
+// it reaches damage. It returns the range that it has not visited, or nil if there is none. Damage
+// is not returned as an error.
+func visitAroundDamage(db *pebble.DB, g gap, visit func(key, value []byte) error) (*gap, error) {
+	it, err := db.NewIter(rangeOptions(g.start, g.end))
 	if err != nil {
-		return nil, wrap("reading hints", err)
+		return &g, wrap("reading around damage", err)
 	}
 	defer func() { _ = it.Close() }() // Close only repeats read errors
 
 	visitRow := func() (ok bool) {
-		value, err := it.ValueAndErr()
-		if err == nil {
-			visit(it.Key(), value)
+		value, readErr := it.ValueAndErr() // it.Error repeats readErr
+		if readErr == nil {
+			err = visit(it.Key(), value)
 		}
-		return err == nil
+		return readErr == nil && err == nil
+	}
+
+	failure := func() error {
+		return errors.Join(err, ignoreCorrupt(wrap("reading around damage", markBadSector(it.Error()))))
 	}
 
 	for ok := it.First(); ok && visitRow(); ok = it.Next() {
 		g.start = append(bytes.Clone(it.Key()), 0)
 	}
 
-	if !pebble.IsCorruptionError(it.Error()) {
-		return nil, wrap("reading hints", it.Error())
+	if err := failure(); err != nil {
+		return &g, err
+	}
+	if it.Error() == nil {
+		return nil, nil
 	}
 
 	for ok := it.Last(); ok && bytes.Compare(it.Key(), g.start) >= 0 && visitRow(); ok = it.Prev() {
 		g.end = bytes.Clone(it.Key())
 	}
 
-	if err := ignoreCorrupt(wrap("reading hints", it.Error())); err != nil || bytes.Compare(g.start, g.end) >= 0 {
-		return nil, err
+	if bytes.Compare(g.start, g.end) >= 0 {
+		return nil, failure()
 	}
-	return &g, nil
+	return &g, failure()
 }
 
 // salvageHints visits the hints in a damaged range whose newest version is readable. An iterator
@@ -168,10 +208,13 @@ func (s *Store) salvageHints(ctx context.Context, damage gap, visit func(key, va
 
 // recountHints recomputes the hint totals of the targets whose hints overlap the gaps, and adds the
 // corrections to the batch. surviving holds the hints that are still readable within the gaps. It
-// returns the number of hints lost.
-func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) (lost int64, err error) {
+// returns the corrections, which the caller must apply to s.hints if it commits the batch.
+func (s *Store) recountHints(
+	b *pebble.Batch, gaps []gap, surviving []keyValue,
+) (map[[targetBytes]byte]hintTotals, error) {
+	changes := map[[targetBytes]byte]hintTotals{}
 	for _, target := range s.hints.targets() {
-		all := gap{appendHintPrefix(nil, target, 0), appendHintPrefix(nil, target, MaxPartitions)}
+		all := hintsFor(target)
 		var recounted hintTotals
 		count := func(key, value []byte) error {
 			recounted = recounted.plus(hintTotals{hints: 1, bytes: int64(len(key) + len(value))})
@@ -185,7 +228,7 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) 
 				continue
 			}
 			if err := s.visitRange(from, start, count); err != nil {
-				return lost, err
+				return nil, err
 			}
 			from, isDamaged = end, true
 		}
@@ -194,7 +237,7 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) 
 			continue
 		}
 		if err := s.visitRange(from, all.end, count); err != nil {
-			return lost, err
+			return nil, err
 		}
 
 		for _, h := range surviving {
@@ -206,9 +249,8 @@ func (s *Store) recountHints(b *pebble.Batch, gaps []gap, surviving []keyValue) 
 		before := s.hints.forTarget(target)
 		change := hintTotals{hints: recounted.hints - before.hints, bytes: recounted.bytes - before.bytes}
 		countHints(b, target, change)
-		s.hints.add(target, change)
-		lost -= change.hints
+		changes[target] = change
 	}
 
-	return lost, nil
+	return changes, nil
 }

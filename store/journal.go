@@ -114,14 +114,19 @@ func (e *JournalEntry) appendHeader(dst []byte) []byte {
 	return dst
 }
 
+// positionOf returns the position in the key of a journal row.
+func positionOf(key []byte) Position {
+	position := key[len(key)-positionBytes:]
+	return Position{uint64(binary.BigEndian.Uint32(position)), binary.BigEndian.Uint64(position[4:])}
+}
+
 // decodeEntry decodes a journal row.
 func decodeEntry(key, value []byte) (e JournalEntry, err error) {
 	if len(key) < positionBytes || len(value) < 8 {
 		return e, fmt.Errorf("%w: malformed journal row %x", ErrCorrupt, key)
 	}
 
-	position := key[len(key)-positionBytes:]
-	e.End = Position{uint64(binary.BigEndian.Uint32(position)), binary.BigEndian.Uint64(position[4:])}
+	e.End = positionOf(key)
 	e.Hash = binary.BigEndian.Uint64(value)
 
 	value = value[8:]
@@ -387,7 +392,10 @@ func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan stru
 		return page, nil, fmt.Errorf("%w: journal %d of bucket %q", ErrNoJournal, q.ID, q.Bucket)
 	}
 
+	hasGap := func() bool { return q.After.Compare(j.state.Trimmed) < 0 && j.state.TrimmedMS >= q.NotBeforeMS }
+
 	j.mu.Lock()
+	page.HasGap = hasGap() // restoreJournal may close the gap after the entries have been read
 	page.Tail = Position{s.journals.boot, j.readableEnd()}
 	grown = j.whenGrown()
 	j.mu.Unlock()
@@ -397,12 +405,12 @@ func (s *Store) ReadJournal(q JournalQuery) (page JournalPage, grown <-chan stru
 		err = s.readEntries(j, q, &page)
 	}
 
-	// Read the trim position last. It is advanced before entries are deleted, so it covers any
+	// Read the trim position again. It is advanced before entries are deleted, so it covers any
 	// entry that was missing above.
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	page.HasGap = q.After.Compare(j.state.Trimmed) < 0 && j.state.TrimmedMS >= q.NotBeforeMS
+	page.HasGap = page.HasGap || hasGap()
 	page.Confirmed = j.state.Confirmed
 	page.LogLossBoot = s.journals.logLossBoot
 	return page, grown, err

@@ -505,16 +505,14 @@ func (s *Store) findTrimPoint(ctx context.Context, j *journal) (last JournalEntr
 
 // salvageJournals prepares the journals for the excision of gaps by [Store.Repair], and returns the
 // rows that must be written back. Each damaged journal keeps its newest readable entries, so that
-// readers near its tail can continue, and is trimmed before them. Lost timers are recreated in the
-// background. The caller must hold journalSet.mu, all stripe locks and metaMu.
-func (s *Store) salvageJournals(gaps []gap) (rows []keyValue) {
-	isDamaged := func(rows gap) bool {
-		return slices.ContainsFunc(gaps, func(g gap) bool {
-			start, end := intersect(g, rows)
-			return bytes.Compare(start, end) < 0
-		})
-	}
+// readers near its tail can continue, and is trimmed before them. After a read error, the trimmed
+// entries are set aside. Lost timers are recreated in the background. The caller must hold
+// journalSet.mu, all stripe locks and metaMu.
+func (s *Store) salvageJournals(n loss) (rows []keyValue, err error) {
+	isDamaged := func(rows gap) bool { return slices.ContainsFunc(n.gaps, rows.overlaps) }
 
+	var setAside []gap
+	trims := map[*journal]Position{}
 	changed := false
 	for _, j := range s.activeJournals() {
 		if isDamaged(j.rows(kindTimer)) {
@@ -539,14 +537,28 @@ func (s *Store) salvageJournals(gaps []gap) (rows []keyValue) {
 			}
 		}
 
-		j.updateState(func(state *journalState) {
-			state.Trimmed, state.TrimmedMS = trimmed, s.latestTimeOf(s.uptime())
-		})
+		if n.hasReadErrors && trimmed.Compare(j.state.Trimmed) > 0 {
+			setAside = append(setAside, gap{j.keyAfter(j.state.Trimmed), j.keyAfter(trimmed)})
+		}
+		trims[j] = trimmed
 		changed = true
 	}
 
-	if changed {
-		s.saveJournalsLocked(s.db.NewBatch())
+	if !changed {
+		return rows, nil
 	}
-	return rows
+
+	b := s.db.NewBatch()
+	if err := s.setAside(b, setAside); err != nil {
+		return nil, errors.Join(err, b.Close())
+	}
+
+	for j, trimmed := range trims {
+		j.updateState(func(state *journalState) {
+			state.Trimmed, state.TrimmedMS = trimmed, s.latestTimeOf(s.uptime())
+		})
+	}
+
+	s.saveJournalsLocked(b)
+	return rows, nil
 }

@@ -33,8 +33,8 @@ type loss struct {
 	partitions []uint32 // sorted
 	tables     []string // paths
 	gaps       []gap    // sorted and disjoint
-	// keepUntil is the end of discardGrace, or zero if the cause is not a read error.
-	keepUntil time.Time
+	// hasReadErrors is true if the rows may be intact, because the disk has failed to read them.
+	hasReadErrors bool
 }
 
 // losses tracks the damage that has not been repaired yet.
@@ -116,9 +116,7 @@ func (n loss) union(o loss) loss {
 	n.partitions = slices.Compact(n.partitions)
 	n.tables = slices.Concat(n.tables, o.tables)
 	n.gaps = mergeGaps(slices.Concat(n.gaps, o.gaps))
-	if !o.keepUntil.IsZero() {
-		n.keepUntil = o.keepUntil
-	}
+	n.hasReadErrors = n.hasReadErrors || o.hasReadErrors
 	return n
 }
 
@@ -234,6 +232,10 @@ func (s *Store) partitionError(action string, partition uint32, err error) error
 // reportIfCorrupt schedules the partition for repair if err indicates corruption. It returns err
 // unchanged, and accepts nil.
 func (s *Store) reportIfCorrupt(partition uint32, err error) error {
+	if errors.Is(err, errSetAside) {
+		return err // the repair has already run
+	}
+
 	// Pebble reports a damaged sstable through its event listener, and the inspection then finds
 	// all affected partitions. Only rows that fail to decode need to be reported here.
 	if !errors.Is(err, ErrCorrupt) || pebble.ExtractDataCorruptionInfo(err) != nil || s.losses.has(partition) {
@@ -340,9 +342,8 @@ func (s *Store) inspectTable(table string) (lost bool, err error) {
 		return false, nil
 	}
 
-	n := loss{partitions: partitions, tables: []string{table}, gaps: gaps}
+	n := loss{partitions: partitions, tables: []string{table}, gaps: gaps, hasReadErrors: hasReadErrors}
 	if hasReadErrors {
-		n.keepUntil = time.Now().Add(discardGrace)
 		s.counts.corruptions.Add(1)
 	}
 

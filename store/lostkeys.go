@@ -28,6 +28,8 @@ const (
 	// beforeRepairPrefix is the name prefix of directories that hold sstables saved before a
 	// repair.
 	beforeRepairPrefix = "before-repair-"
+	// rangeMark precedes the encoding of a range that is set aside. It is not a kind of row.
+	rangeMark = "-"
 )
 
 var errLostKey = fmt.Errorf("%w: the key may have been lost to disk damage, and no replica had a good copy", ErrCorrupt)
@@ -38,6 +40,9 @@ type lostKeys struct {
 	named map[object.Ref]bool
 	// unnamed holds the partitions that may have lost keys whose names are unknown.
 	unnamed map[uint32]bool
+	// setAside holds ranges of other rows that a read error hides; see setaside.go. Each range has
+	// rows of one kind.
+	setAside []gap
 	// bytes is the approximate encoded size of named.
 	bytes int
 	// sorted holds the keys of named in order. Health reports read it every second.
@@ -46,9 +51,11 @@ type lostKeys struct {
 
 func newLostKeys() *lostKeys { return (*lostKeys)(nil).clone() }
 
-func (l *lostKeys) isEmpty() bool { return l == nil || len(l.named)+len(l.unnamed) == 0 }
+func (l *lostKeys) isEmpty() bool {
+	return l == nil || len(l.named)+len(l.unnamed)+len(l.setAside) == 0
+}
 
-// partitions returns the partitions that have an entry, in ascending order.
+// partitions returns the partitions that have lost keys, in ascending order.
 func (l *lostKeys) partitions() []uint32 {
 	if l == nil {
 		return nil
@@ -77,6 +84,7 @@ func (l *lostKeys) clone() *lostKeys {
 
 	if l != nil {
 		c.bytes = l.bytes
+		c.setAside = slices.Clone(l.setAside)
 		maps.Copy(c.named, l.named)
 		maps.Copy(c.unnamed, l.unnamed)
 	}
@@ -108,8 +116,12 @@ func (l *lostKeys) list() (named []object.Ref, unnamed []uint32) {
 }
 
 // encode serializes the list as length-prefixed data keys. Each partition in l.unnamed is encoded
-// as a data key with an empty name.
+// as a data key with an empty name, and each range as rangeMark and its two bounds.
 func (l *lostKeys) encode() (b []byte) {
+	if l == nil {
+		return nil
+	}
+
 	add := func(key []byte) { b = append(binary.AppendUvarint(b, uint64(len(key))), key...) }
 	named, unnamed := l.list()
 	for _, ref := range named {
@@ -118,6 +130,12 @@ func (l *lostKeys) encode() (b []byte) {
 
 	for _, p := range unnamed {
 		add(appendPrefix(nil, kindData, p))
+	}
+
+	for _, g := range l.setAside {
+		add([]byte(rangeMark))
+		add(g.start)
+		add(g.end)
 	}
 	return b
 }
@@ -131,6 +149,18 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 	for b = bytes.Clone(b); len(b) > 0; {
 		var key []byte
 		b, key, _ = batchrepr.DecodeStr(b)
+		if string(key) == rangeMark {
+			var g gap
+			b, g.start, _ = batchrepr.DecodeStr(b)
+			b, g.end, _ = batchrepr.DecodeStr(b)
+			if len(g.start) == 0 || len(g.end) == 0 {
+				return nil, fmt.Errorf("%w: the list of lost keys has an incomplete range", ErrCorrupt)
+			}
+
+			l.setAside = append(l.setAside, g)
+			continue
+		}
+
 		if len(key) == partitionBytes {
 			l.unnamed[partitionOf(key)] = true
 			continue
@@ -240,36 +270,56 @@ func (s *Store) IsLost(ref object.Ref) bool {
 // checkpoint, whose tables are hard links.
 func (r *rebuild) preserveTables() error {
 	s := r.s
-	if len(r.loss.gaps) == 0 {
+	if len(r.loss.gaps)+len(r.added.setAside) == 0 {
 		return nil
-	}
-
-	var spans []pebble.CheckpointSpan
-	for _, g := range r.loss.gaps {
-		spans = append(spans, pebble.CheckpointSpan{Start: g.start, End: g.end})
 	}
 
 	// A lost key may lie outside the gaps, where the checkpoint could otherwise lack its newest
 	// row.
+	ranges := slices.Concat(r.loss.gaps, r.added.setAside)
 	for _, p := range r.added.partitions() {
-		start, end := partitionRange(kindData, p)
-		spans = append(spans, pebble.CheckpointSpan{Start: start, End: end})
+		ranges = append(ranges, partitionRows(kindData, p))
 	}
 
-	dir, err := s.unusedCheckpointName()
+	dir, err := s.createCheckpoint(ranges)
+	if r.loss.hasReadErrors || s.diskErrors.reads.Load() > 0 {
+		r.record = rereadRecordPrefix + dir
+	}
+	return err
+}
+
+// createCheckpoint saves the tables that overlap the ranges in a new directory. The caller must
+// hold metaMu.
+func (s *Store) createCheckpoint(ranges []gap) (dir string, err error) {
+	var spans []pebble.CheckpointSpan
+	for _, g := range ranges {
+		spans = append(spans, pebble.CheckpointSpan{Start: g.start, End: g.end})
+	}
+
+	dir, err = s.unusedCheckpointName()
 	if err == nil {
 		err = s.db.Checkpoint(s.path(dir), pebble.WithRestrictToSpans(spans), pebble.WithFlushedWAL())
 	}
 	if err != nil {
-		return wrap("keeping the damaged tables", err)
+		return "", wrap("keeping the damaged tables", err)
 	}
 
-	if s.diskErrors.reads.Load() > 0 {
-		r.record = rereadRecordPrefix + dir
-	}
-	s.log.Warn("a repair could not recover all keys; the damaged tables are kept until the loss is accepted",
+	s.log.Warn("a repair could not recover all data; the damaged tables are kept until the loss is accepted",
 		"dir", s.path(dir))
-	return nil
+	return dir, nil
+}
+
+// extendLostKeys adds entries to a record, and adds the record to the batch. It publishes the
+// entries at once, so that readers never mistake a lost key for an absent key. The caller must hold
+// metaMu.
+func (s *Store) extendLostKeys(b *pebble.Batch, name string, added *lostKeys) error {
+	lost, err := decodeLostKeys(slices.Concat(s.records[name], added.encode()))
+	if err != nil {
+		return err
+	}
+
+	s.records[name] = lost.encode()
+	return errors.Join(s.publishLostKeys(), b.Set(metaKey(scopeUser, name), s.records[name], nil))
 }
 
 // unusedCheckpointName returns a name for the directory of a new checkpoint. The caller must hold
@@ -285,7 +335,7 @@ func (s *Store) unusedCheckpointName() (string, error) {
 }
 
 // AcceptLostKeys durably empties the list of [Store.LostKeys], and deletes the damaged tables that
-// repairs have kept. It must not run during a [Store.Repair].
+// repairs have kept, with the rows that were set aside. It must not run during a [Store.Repair].
 func (s *Store) AcceptLostKeys() error {
 	if s.lostKeys.Load() == nil {
 		return nil

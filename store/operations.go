@@ -29,6 +29,13 @@ const MaxOperationBytes = datatype.MaxRecordBytes
 func (s *Store) UpdateOperations(
 	ref object.Ref, ops []uint64, change func(i int, record []byte) []byte,
 ) (wait func() error, err error) {
+	return s.updateOperations(ref, ops, s.checkedOperation, change)
+}
+
+// updateOperations implements UpdateOperations. It obtains the current records from read.
+func (s *Store) updateOperations(
+	ref object.Ref, ops []uint64, read func(key []byte) ([]byte, error), change func(i int, record []byte) []byte,
+) (wait func() error, err error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
 	}
@@ -46,7 +53,7 @@ func (s *Store) UpdateOperations(
 	b := s.db.NewBatch()
 	for i, op := range ops {
 		key := appendOperationKey(nil, ref, op)
-		record, err := s.operation(key)
+		record, err := read(key)
 		if err == nil {
 			record = change(i, record)
 			if len(record) > MaxOperationBytes {
@@ -88,7 +95,7 @@ func (s *Store) Operation(ref object.Ref, op uint64) ([]byte, error) {
 	}
 	defer s.gate.leave()
 
-	record, err := s.operation(appendOperationKey(nil, ref, op))
+	record, err := s.checkedOperation(appendOperationKey(nil, ref, op))
 	return record, s.reportIfCorrupt(ref.Partition, err)
 }
 

@@ -40,7 +40,7 @@ func (s *Store) Purge(ref object.Ref, hash uint64) (purged bool, wait func() err
 	}
 	defer s.release(r)
 
-	if s.rereadable.Load().covers(ref, true) {
+	if s.MayReread(ref) {
 		return false, noWait, nil // see reread.go
 	}
 	if !r.hasHash(hash) {
@@ -74,7 +74,7 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 	}
 	defer s.release(r)
 
-	if s.rereadable.Load().covers(ref, true) {
+	if s.MayReread(ref) {
 		return false, noWait, nil // see reread.go
 	}
 

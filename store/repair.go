@@ -27,6 +27,8 @@ type Recovery struct {
 	// Operations holds the other replicas' operation records. It is needed only if
 	// [Store.HasLostOperations] returns true.
 	Operations []object.Operation
+	// OperationsConfirmed is true if Operations includes every record that reached a quorum.
+	OperationsConfirmed bool
 	// HasUnknownKeys is true if additional keys with unknown names may have been lost, because too
 	// few replicas could list all their keys.
 	HasUnknownKeys bool
@@ -51,8 +53,9 @@ type RecoveredObject struct {
 // reads and compactions no longer hit the damage. It keeps every readable row and takes the others
 // from recoveries. Keys that may have lost a write are added to [Store.LostKeys], and in that case
 // the old sstables are kept until [Store.AcceptLostKeys] is called, or [Store.RereadLostKeys] has
-// recovered the keys. Unreadable hints are dropped. A
-// partition with no entry in recoveries is treated as empty.
+// recovered the keys. Other rows without a good copy are set aside after a read error (see
+// [Store.HasSetAsideRows]), and are otherwise dropped. A partition with no entry in recoveries is
+// treated as empty.
 //
 // Readers see each key as either repaired or damaged, and a crash at any point loses no data.
 // Writes block while Repair reads the partitions and rewrites the damaged ranges.
@@ -101,11 +104,13 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 			ErrInvalid, len(affected))
 	}
 
-	hints, err := s.readHintsInGaps(ctx, n)
+	hints, damagedHints, err := s.readHintsInGaps(ctx, n)
 	if err != nil {
 		return err
 	}
 
+	// The scans may have met read errors in other tables than those of the loss.
+	n.hasReadErrors = n.hasReadErrors || isIOError(s.diskErrors.recent())
 	r := &rebuild{
 		s:      s,
 		loss:   n,
@@ -116,7 +121,8 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 		roots:  make(map[uint32]merkle.Node),
 	}
 
-	rows, lostHints, err := r.prepare(ctx, recoveries, hints)
+	rows, err := r.prepare(ctx, recoveries, hints)
+	lostHints := r.setHintsAside(damagedHints)
 	if errors.Is(err, ErrCorrupt) {
 		// If one key has become unreadable since the scan, its neighbours probably have too. The
 		// next scan finds them all, without blocking writes.
@@ -143,7 +149,10 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 			"bucket", ref.Bucket, "key", ref.Key)
 	}
 
-	entries := s.salvageJournals(n.gaps)
+	entries, err := s.salvageJournals(n)
+	if err != nil {
+		return err
+	}
 	if err := s.flushWithTimeout(ctx); err != nil {
 		return err
 	}
@@ -186,6 +195,8 @@ type rebuild struct {
 	record string
 	// overflow holds the lost keys whose names did not fit into the list.
 	overflow []object.Ref
+	// hintChanges holds the corrections of the hint totals, by target.
+	hintChanges map[[targetBytes]byte]hintTotals
 }
 
 // derivedKinds lists the row kinds that can be recomputed from a partition's data rows.
@@ -193,17 +204,17 @@ var derivedKinds = [...]byte{kindCounts, kindCandidate, kindIndex, kindLeaf}
 
 // prepare writes the recovered rows, the rows derived from them and the corrected hint totals to
 // r.batch. It returns the derived rows and operation records that fall in the damaged key ranges,
-// which the caller must write back when it excises those ranges, and the number of hints lost.
+// which the caller must write back when it excises those ranges.
 func (r *rebuild) prepare(
 	ctx context.Context, recoveries map[uint32]Recovery, hints []keyValue,
-) (rows []keyValue, lostHints int64, err error) {
+) (rows []keyValue, err error) {
 	for _, p := range r.loss.partitions {
 		recovery, ok := recoveries[p]
 		if !ok {
 			continue
 		}
-		if err := errors.Join(r.addKeys(ctx, p, recovery), r.addOperations(ctx, p, recovery.Operations)); err != nil {
-			return nil, 0, err
+		if err := errors.Join(r.addKeys(ctx, p, recovery), r.addOperations(ctx, p, recovery)); err != nil {
+			return nil, err
 		}
 	}
 
@@ -219,20 +230,20 @@ func (r *rebuild) prepare(
 		}
 
 		if err != nil {
-			return nil, 0, wrap("reading the repaired rows", err)
+			return nil, wrap("reading the repaired rows", err)
 		}
 	}
 
 	if slices.ContainsFunc(r.loss.gaps, func(g gap) bool { return g.start[0] == kindCounts }) {
 		counts, err := r.s.countRows(r.loss)
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		rows = append(rows, counts...)
 	}
 
-	lostHints, err = r.s.recountHints(r.batch, r.loss.gaps, hints)
-	return rows, lostHints, err
+	r.hintChanges, err = r.s.recountHints(r.batch, r.loss.gaps, hints)
+	return rows, err
 }
 
 // addKeys adds the recovered data rows of a partition to the batch, and all its derived rows.
@@ -307,19 +318,19 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		root = root.Plus(leaves[leaf])
 	}
 
-	if r.discardsTooEarly(p, recovery, leaves) {
-		// A scan never retries a key, so the next attempt needs new scans.
-		for _, p := range r.loss.partitions {
-			r.s.damageScans.set(p, nil)
-		}
-		return errAwaitingDisk
-	}
-
 	r.roots[p] = root
-	if recovery.Expendable {
-		return nil
+	if !recovery.Expendable {
+		r.addLostKeys(p, recovery, suspects, leaves)
 	}
 
+	r.setWritesAside(p, recovery, leaves)
+	return nil
+}
+
+// addLostKeys records the suspects as lost, unless their rebuilt Merkle leaf is unchanged.
+func (r *rebuild) addLostKeys(
+	p uint32, recovery Recovery, suspects map[uint16][]object.Ref, leaves map[uint16]merkle.Node,
+) {
 	for _, leaf := range slices.Sorted(maps.Keys(suspects)) {
 		if r.isLeafUnchanged(p, leaf, leaves[leaf]) {
 			continue
@@ -338,7 +349,6 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 	if recovery.HasUnknownKeys {
 		r.added.unnamed[p] = true
 	}
-	return nil
 }
 
 // isLeafUnchanged reports whether a Merkle leaf has the same sum as before the damage. If so, the
@@ -352,26 +362,42 @@ func (r *rebuild) isLeafUnchanged(p uint32, leaf uint16, rebuilt merkle.Node) bo
 	return err == nil && old == rebuilt
 }
 
-// discardsTooEarly reports whether the repair may discard a write that only this replica holds,
-// such as a write with w=1, although the read error is not known to have outlasted discardGrace.
-// Keys that are recorded as lost need no such delay, because they stay rereadable.
-func (r *rebuild) discardsTooEarly(p uint32, recovery Recovery, leaves map[uint16]merkle.Node) bool {
-	var scan damageScan
-	r.s.damageScans.with(p, func(current *damageScan) { scan = *current })
-	if !scan.began.Before(r.loss.keepUntil) {
-		return false
+// setAside keeps the rows in g for rereading, if a read error has hidden them.
+func (r *rebuild) setAside(g gap) {
+	if r.loss.hasReadErrors && bytes.Compare(g.start, g.end) < 0 {
+		r.added.setAside = append(r.added.setAside, g)
+	}
+}
+
+// setWritesAside sets aside the data rows of a partition that may hold a write that only this
+// replica had, such as a write with w=1. It omits lost keys, which are rereadable anyway.
+func (r *rebuild) setWritesAside(p uint32, recovery Recovery, leaves map[uint16]merkle.Node) {
+	if !r.loss.hasReadErrors || r.added.unnamed[p] {
+		return
 	}
 
+	complete := false
+	r.s.damageScans.with(p, func(scan *damageScan) { complete = scan.complete })
+	if !complete {
+		r.setAside(partitionRows(kindData, p))
+		return
+	}
+
+	var rows gap
 	for _, ref := range slices.SortedFunc(maps.Keys(recovery.Objects), CompareRefs) {
-		fetched := recovery.Objects[ref]
-		leaf := merkle.LeafOf(nameHash(appendDataKey(nil, ref)))
-		isDiscarded := fetched.Confirmed || recovery.Expendable
-		if isDiscarded && !fetched.WritesNeedQuorum && !r.isLeafUnchanged(p, leaf, leaves[leaf]) {
-			return true
+		row := keyRange(appendDataKey(nil, ref))
+		leaf := merkle.LeafOf(nameHash(row.start))
+		if r.added.named[ref] || recovery.Objects[ref].WritesNeedQuorum || r.isLeafUnchanged(p, leaf, leaves[leaf]) {
+			continue
 		}
+
+		if rows.start == nil {
+			rows.start = row.start
+		}
+		rows.end = row.end
 	}
 
-	return !scan.complete && (!recovery.HasUnknownKeys || recovery.Expendable)
+	r.setAside(rows)
 }
 
 // isIndexed reports whether the key has a readable index row, or may have a row that the disk
@@ -406,7 +432,7 @@ func (r *rebuild) wasDead(ref object.Ref) bool {
 
 // addOperations rewrites a partition's operation records if they lie in a gap. It merges the
 // locally readable records with the records from other replicas, and adds the result to the batch.
-func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.Operation) error {
+func (r *rebuild) addOperations(ctx context.Context, p uint32, recovery Recovery) error {
 	if !r.loss.covers(kindOperation, p) {
 		return nil
 	}
@@ -424,16 +450,18 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.O
 	}
 
 	start, end := partitionRange(kindOperation, p)
+	hasFailed := false
 	complete, err := r.s.visitReadable(ctx, gap{start, end}, func(key, _ []byte) error {
 		record, err := r.s.operation(key)
 		add(key, record)
+		hasFailed = hasFailed || err != nil
 		return ignoreCorrupt(err)
 	})
-	if err == nil && !complete && len(remote) == 0 && time.Now().Before(r.loss.keepUntil) {
-		return errAwaitingDisk
+	if err == nil && (hasFailed || !complete) && !recovery.OperationsConfirmed && !recovery.Expendable {
+		err = r.setOperationsAside(gap{start, end}, add)
 	}
 
-	for _, op := range remote {
+	for _, op := range recovery.Operations {
 		if op.Ref.Partition == p {
 			add(appendOperationKey(nil, op.Ref, op.Tag), op.Record)
 		}
@@ -446,21 +474,31 @@ func (r *rebuild) addOperations(ctx context.Context, p uint32, remote []object.O
 	return err
 }
 
+// setOperationsAside sets aside the damaged part of a range of operation records, and passes the
+// records around that part to keep.
+func (r *rebuild) setOperationsAside(g gap, keep func(key, value []byte)) error {
+	if !r.loss.hasReadErrors {
+		return nil
+	}
+
+	damage, err := visitAroundDamage(r.s.db, g, neverFailing(keep))
+	if damage != nil {
+		r.setAside(*damage)
+	}
+	return err
+}
+
 // commit applies the batch and updates the store's in-memory state.
 func (r *rebuild) commit() error {
 	s := r.s
 	if !r.added.isEmpty() {
-		lost, err := decodeLostKeys(slices.Concat(s.records[r.record], r.added.encode()))
-		if err == nil {
-			s.records[r.record] = lost.encode()
-			// Publish the lost keys first, so that readers never mistake a lost key for an absent
-			// one.
-			err = s.publishLostKeys()
-		}
-		if err != nil {
+		if err := s.extendLostKeys(r.batch, r.record, r.added); err != nil {
 			return errors.Join(err, r.batch.Close())
 		}
-		_ = r.batch.Set(metaKey(scopeUser, r.record), s.records[r.record], nil)
+	}
+
+	for target, change := range r.hintChanges {
+		s.hints.add(target, change)
 	}
 
 	for i := range s.stripes {

@@ -33,12 +33,14 @@ const (
 
 var errRereadable = fmt.Errorf("%w: the partition has keys that the disk cannot read at present", ErrCorrupt)
 
-// HasRereadableKeys reports whether [Store.RereadLostKeys] might recover a key.
+// HasRereadableKeys reports whether [Store.RereadLostKeys] might recover a key or any other row.
 func (s *Store) HasRereadableKeys() bool { return s.rereadable.Load() != nil }
 
 // CheckDroppable returns [ErrCorrupt] if [Store.RereadLostKeys] might recover a key of a partition.
 func (s *Store) CheckDroppable(partition uint32) error {
-	if slices.Contains(s.rereadable.Load().partitions(), partition) {
+	if slices.Contains(s.rereadable.Load().partitions(), partition) ||
+		s.hasSetAside(partitionRows(kindData, partition).overlaps) ||
+		s.hasSetAside(partitionRows(kindOperation, partition).overlaps) {
 		return errRereadable
 	}
 	return nil
@@ -46,8 +48,8 @@ func (s *Store) CheckDroppable(partition uint32) error {
 
 // RereadLostKeys tries again to read the keys that were lost to read errors. It durably restores
 // the readable keys, except in buckets for which isDropped returns true, and removes them from
-// [Store.LostKeys]. It must not run concurrently with [Store.Repair], [Store.AddLostKeys] or
-// [Store.AcceptLostKeys].
+// [Store.LostKeys]. It does the same for the rows that were set aside. It must not run concurrently
+// with [Store.Repair], [Store.AddLostKeys] or [Store.AcceptLostKeys].
 func (s *Store) RereadLostKeys(ctx context.Context, isDropped func(bucket string) bool) (err error) {
 	if !s.gate.enter() {
 		return ErrClosed
@@ -91,14 +93,15 @@ func (s *Store) rereadCheckpoint(ctx context.Context, dir string, record []byte,
 	}
 
 	s.log.Warn("restored lost keys, because the disk can read them again",
-		"keys", len(lost.named)-len(remaining.named), "partitions", len(lost.unnamed)-len(remaining.unnamed))
+		"keys", len(lost.named)-len(remaining.named), "partitions", len(lost.unnamed)-len(remaining.unnamed),
+		"ranges", len(lost.setAside)-len(remaining.setAside))
 	if len(encoded) > 0 {
 		return readErr
 	}
 	return s.opts.FS.RemoveAll(s.path(dir))
 }
 
-// openCheckpoint opens a checkpoint of preserveTables for reading.
+// openCheckpoint opens a checkpoint of createCheckpoint for reading.
 func (s *Store) openCheckpoint(dir string) (*pebble.DB, error) {
 	return pebble.Open(s.path(dir), &pebble.Options{
 		FS:                s.opts.FS,
@@ -145,7 +148,30 @@ func (r rereader) restoreAll(ctx context.Context, lost *lostKeys) (*lostKeys, er
 		}
 	}
 
-	return remaining, errors.Join(append(failures, ctx.Err())...)
+	var err error
+	remaining.setAside, err = r.restoreRanges(ctx, lost.setAside)
+	return remaining, errors.Join(append(failures, err, ctx.Err())...)
+}
+
+// restoreRanges is like restoreAll, for the ranges that were set aside.
+func (r rereader) restoreRanges(ctx context.Context, ranges []gap) ([]gap, error) {
+	ranges = slices.Clone(ranges)
+
+	var failures []error
+	for _, i := range rand.Perm(len(ranges)) {
+		if ctx.Err() != nil || len(failures) == maxFailedRereads {
+			break
+		}
+
+		rest, err := r.restoreRange(ctx, ranges[i])
+		ranges[i] = gap{}
+		if rest != nil {
+			ranges[i] = *rest
+			failures = append(failures, err)
+		}
+	}
+
+	return slices.DeleteFunc(ranges, func(g gap) bool { return g.start == nil }), errors.Join(failures...)
 }
 
 func (r rereader) restoreKey(ref object.Ref) error {
@@ -165,17 +191,16 @@ func (r rereader) restoreKey(ref object.Ref) error {
 }
 
 func (r rereader) restorePartition(ctx context.Context, partition uint32) error {
-	start, end := partitionRange(kindData, partition)
-	it, err := r.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
+	return r.visit(partitionRows(kindData, partition), func(key, value []byte) error {
+		return errors.Join(ctx.Err(), r.restoreRow(key, value))
+	})
+}
+
+// visit calls fn for each row of the checkpoint in g.
+func (r rereader) visit(g gap, fn func(key, value []byte) error) error {
+	it, err := r.db.NewIter(&pebble.IterOptions{LowerBound: g.start, UpperBound: g.end})
 	if err != nil {
 		return err
 	}
-
-	return visitAll(it, func(key, value []byte) error {
-		ref, err := parseDataKey(key)
-		if err = errors.Join(err, ctx.Err()); err != nil || r.isDropped(ref.Bucket) {
-			return err
-		}
-		return r.s.mergeRow(key, bytes.Clone(value))
-	})
+	return visitAll(it, fn)
 }

@@ -59,7 +59,7 @@ type Store struct {
 	losses         *losses
 	damageScans    damageScans
 	lostKeys       atomic.Pointer[lostKeys]
-	rereadable     atomic.Pointer[lostKeys] // a subset of lostKeys; see reread.go
+	rereadable     atomic.Pointer[lostKeys] // see reread.go
 	diskErrors     diskErrors
 	promises       promiseTracker
 	journals       journalSet
@@ -253,9 +253,7 @@ func (s *Store) lockDir() error {
 	}
 
 	lock, err := pebble.LockDirectory(s.opts.Dir, s.opts.FS)
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || isDiskFull(err) ||
-		isIOError(err) || errors.Is(err, syscall.EROFS) || errors.Is(err, syscall.ENOLCK) ||
-		errors.As(err, new(*fs.PathError)) {
+	if err != nil && !isLockConflict(err) {
 		return wrap("locking the directory", err)
 	}
 	if err != nil {
@@ -277,6 +275,15 @@ func (s *Store) lockDir() error {
 		}
 	}
 	return nil
+}
+
+// isLockConflict reports whether locking a file failed because the lock is held. fcntl then returns
+// EAGAIN, and Pebble returns an error of its own if this process holds the lock.
+func isLockConflict(err error) bool {
+	if errors.As(err, new(*fs.PathError)) || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	return errors.Is(err, syscall.EAGAIN) || !isSystemError(err)
 }
 
 // makeDir durably creates a directory and any missing parents.

@@ -265,7 +265,10 @@ func (s *PurgeServer) matchPlacements(req purge.Request) (placements, error) {
 // is read before and after the check for hints, so that a concurrent hint write is not missed.
 func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purge.Presence, writes uint64) {
 	writes = s.opts.Replica.HintWrites(partition)
-	if owner {
+	mayReread := func() bool {
+		return s.opts.Replica.HasSetAsideRows(partition) || s.opts.Replica.CheckDroppable(partition) != nil
+	}
+	if owner || mayReread() {
 		return purge.HasData, writes
 	}
 
@@ -278,7 +281,7 @@ func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purg
 	switch {
 	case err != nil:
 		return purge.Unknown, writes
-	case root.Keys > 0 || hints || s.opts.Replica.HintWrites(partition) != writes:
+	case root.Keys > 0 || hints || mayReread() || s.opts.Replica.HintWrites(partition) != writes:
 		return purge.HasData, writes
 	default:
 		return purge.NoData, writes
@@ -290,6 +293,11 @@ func (s *PurgeServer) checkPresence(owner bool, partition uint32) (presence purg
 func (s *PurgeServer) verifyKey(
 	owner bool, k *purge.Key, due int64, actors map[version.Actor]struct{},
 ) (purge.State, version.Vector) {
+	// Rows may be restored or set aside during the reads, so check before and after them.
+	if s.opts.Replica.MayReread(k.Ref) {
+		return purge.Rejected, nil
+	}
+
 	hints, err := s.opts.Replica.HintsForKey(k.Ref)
 	if err != nil {
 		return purge.Rejected, nil
@@ -300,7 +308,7 @@ func (s *PurgeServer) verifyKey(
 
 	o, err := s.opts.Replica.Get(k.Ref)
 	switch {
-	case err != nil:
+	case err != nil || s.opts.Replica.MayReread(k.Ref):
 		return purge.Rejected, nil
 	case !owner && k.Vector.Descends(o.Vector):
 		return purge.Agreed, o.Vector

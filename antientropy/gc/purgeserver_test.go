@@ -1,10 +1,13 @@
 package gc
 
 import (
+	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"starling/antientropy/purge"
@@ -509,3 +512,37 @@ func TestPurgeServerOptions(t *testing.T) {
 }
 
 func unitWeight(string) int { return 1 }
+
+// The hint returns when the read error passes, and would then undo a purged delete.
+func TestUnreadableHintBlocksThePurge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPurgeWorld(t, 5)
+		ref := purgeRef(0)
+		q := w.asked(ref, w.deleted(ref), purge.Delete)
+		_, others := w.owners(ref)
+		x := others[0]
+
+		value := storetest.Value(1, 1)
+		value.Value = []byte(rand.Text())
+		x.FailReadsOf(value.Value)
+		_, err := x.MergeHint(w.IDs[0], ref, storetest.Written(t, value))
+
+		// Persist flushes the hint only if there has been a removal.
+		if err := errors.Join(err, x.DropPartition(ref.Partition), x.Persist(t.Context(), nil)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := x.HintsForKey(ref); !errors.Is(err, store.ErrCorrupt) {
+			t.Fatalf("reading the hint returns %v", err)
+		}
+
+		time.Sleep(time.Minute)
+		if err := x.Repair(t.Context(), x.Damaged()[0], nil); err != nil {
+			t.Fatal(err)
+		}
+
+		reply, err := x.server.HandleVerify(t.Context(), q)
+		if err != nil || reply.Presence[0] != purge.HasData || reply.States[0] != purge.Rejected {
+			t.Errorf("the reply is %+v, %v", reply, err)
+		}
+	})
+}

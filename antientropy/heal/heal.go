@@ -77,11 +77,13 @@ type LostData struct {
 	// UnknownKeyPartitions lists the partitions in which the lost keys, if any, could not be
 	// identified.
 	UnknownKeyPartitions []uint32
+	// SetAsidePartitions lists the partitions for which [store.Store.HasSetAsideRows] is true.
+	SetAsidePartitions []uint32
 }
 
 // Partitions lists the affected partitions in ascending order.
 func (l LostData) Partitions() []uint32 {
-	partitions := slices.Clone(l.UnknownKeyPartitions)
+	partitions := slices.Concat(l.UnknownKeyPartitions, l.SetAsidePartitions)
 	for _, ref := range l.Keys {
 		partitions = append(partitions, ref.Partition)
 	}
@@ -365,12 +367,13 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 		return nil
 	}
 
-	_, err := queryPeers(func(ctx context.Context, id ring.NodeID) error {
+	confirmed, err := queryPeers(func(ctx context.Context, id ring.NodeID) error {
 		ops, err := h.opts.ReadOperations(ctx, id, uint32(part.Partition))
 		part.recovery.Operations = append(part.recovery.Operations, ops...)
 		return err
 	})
 
+	part.recovery.OperationsConfirmed = confirmed && !part.mayLackQuorum
 	return err
 }
 
@@ -544,7 +547,8 @@ func (h *Healer) handleLostKeys(ctx context.Context, accept bool) ([]uint32, err
 
 	// Accepting the loss deletes the kept tables, which may have become readable just now.
 	err := h.rereadLostKeys(ctx)
-	isUnfinished := ctx.Err() != nil || errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrStalled)
+	isUnfinished := ctx.Err() != nil || errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrStalled) ||
+		errors.Is(err, store.ErrHintsFull)
 	if err != nil && isUnfinished && !errors.Is(err, syscall.EIO) {
 		return nil, fmt.Errorf("restoring lost keys that may be readable again: %w", err)
 	}
@@ -561,5 +565,13 @@ func (h *Healer) LostKeys() (lost LostData) {
 	lost.Keys = slices.DeleteFunc(lost.Keys, func(ref object.Ref) bool {
 		return h.opts.Replica.IsDropped(ref.Bucket)
 	})
+
+	if v := h.opts.Replica.View(); v != nil && h.opts.Replica.HasRereadableKeys() {
+		for p := range uint32(v.Ring().Config().Partitions) {
+			if h.opts.Replica.HasSetAsideRows(p) {
+				lost.SetAsidePartitions = append(lost.SetAsidePartitions, p)
+			}
+		}
+	}
 	return lost
 }

@@ -1,10 +1,12 @@
 package storetest
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -33,8 +35,9 @@ func (s *Store) HoldSyncs() (release func()) {
 // disk is a file system that can be full or slow.
 type disk struct {
 	vfs.FS
-	full     atomic.Bool
-	syncGate atomic.Pointer[chan struct{}]
+	full       atomic.Bool
+	unreadable atomic.Pointer[[]byte]
+	syncGate   atomic.Pointer[chan struct{}]
 }
 
 func (d *disk) GetDiskUsage(string) (vfs.DiskUsage, error) {
@@ -76,3 +79,27 @@ func (f logFile) Sync() error {
 }
 
 func (f logFile) SyncData() error { return f.Sync() }
+
+// FailReadsOf makes every read of a table fail with EIO if it would return part.
+func (s *Store) FailReadsOf(part []byte) { s.disk.unreadable.Store(&part) }
+
+func (d *disk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.FS.Open(name, opts...)
+	if err != nil || !strings.HasSuffix(name, ".sst") {
+		return f, err
+	}
+	return tableFile{f, d}, nil
+}
+
+type tableFile struct {
+	vfs.File
+	disk *disk
+}
+
+func (f tableFile) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := f.File.ReadAt(p, offset)
+	if part := f.disk.unreadable.Load(); part != nil && bytes.Contains(p[:n], *part) {
+		return 0, syscall.EIO
+	}
+	return n, err
+}

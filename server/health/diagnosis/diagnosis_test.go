@@ -398,6 +398,10 @@ var situations = []struct {
 		n.UnknownKeyPartitions = 1
 		n.LostKeyNames = ` "carts/ada" "carts/bob"`
 	}},
+	{"data set aside", soon, "KeysLost n3; CorruptionDetected n3", func(_ *world, n *machine) {
+		n.Total.Corruptions = 1
+		n.SetAsidePartitions = 2
+	}},
 	{"healed", 10 * time.Minute, "CorruptionDetected n3", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"healed long ago", 2 * time.Hour, "", func(_ *world, n *machine) { n.Total.Corruptions = 1 }},
 	{"scrub overdue", time.Hour, "ScrubOverdue n3", func(_ *world, n *machine) {

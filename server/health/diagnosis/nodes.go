@@ -287,6 +287,9 @@ func (j *evaluation) checkCorruption(n *node, r *Report) {
 	lost := r.LostKeys+r.UnknownKeyPartitions > 0
 	if lost {
 		j.reportLostKeys(n, r)
+	} else if r.SetAsidePartitions > 0 {
+		lost = true
+		j.reportSetAsideData(n, r)
 	}
 
 	var f *finding
@@ -340,6 +343,10 @@ func (j *evaluation) reportLostKeys(n *node, r *Report) {
 		losses = append(losses, "unknown keys of "+words.Count(r.UnknownKeyPartitions, "partition"))
 	}
 
+	if r.SetAsidePartitions > 0 {
+		losses = append(losses, "other data of "+words.Count(r.SetAsidePartitions, "partition"))
+	}
+
 	names := fmt.Sprintf("The log of %s lists all known lost keys.", n.Name)
 	if r.LostKeyNames != "" {
 		names = "They include" + r.LostKeyNames + ". " + names
@@ -352,6 +359,16 @@ func (j *evaluation) reportLostKeys(n *node, r *Report) {
 		withStep("If its log shows input/output errors, fix the disk first. Keys that become readable return.", "").
 		withStep("Accept the loss, and then write the keys again or restore them from a backup:",
 			"starling cluster accept-loss")
+}
+
+// reportSetAsideData reports the data that a node keeps until a read error passes.
+func (j *evaluation) reportSetAsideData(n *node, r *Report) {
+	j.addFinding(keysLost, n.Name, "The disk of %s cannot read data of %s that no other node is known to have.",
+		n.Name, words.Count(r.SetAsidePartitions, "partition")).
+		withImpact("Hints, writes below a quorum, idempotency records or entries of change feeds may be missing.",
+			"The tombstones of the affected keys are not purged.").
+		withStep("Fix the disk. The node keeps the data, and restores it once it is readable.", "").
+		withStep("If the disk cannot be fixed, discard the data:", "starling cluster accept-loss")
 }
 
 // checkScrub reports a node whose data has not been verified for too long. A node that was down for

@@ -42,6 +42,8 @@ type Sample struct {
 	// each quoted and after a space, or is empty if they are confidential.
 	LostKeys, UnknownKeyPartitions int
 	LostKeyNames                   string
+	// SetAsidePartitions counts the partitions for which a read error hides other data.
+	SetAsidePartitions int
 	// ScrubAge is the time since the last complete scrub began, or 0 if there was none.
 	// ScrubOverdue is how late the next scrub is, or 0 if the delay is still tolerated. ScrubError
 	// is the error that kept the latest scrub from verifying a file.

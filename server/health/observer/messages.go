@@ -147,6 +147,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Flag(81, &s.InMemory)
 	c.Short(82, &s.DiskError)
 	c.Flag(83, &s.Unrepaired)
+	rpc.Count(c, 84, &s.SetAsidePartitions, math.MaxInt32)
 }
 
 func codeRefusal(c *rpc.Codec, r *diagnosis.Refusal) {

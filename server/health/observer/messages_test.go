@@ -53,6 +53,7 @@ func messages() []rpctest.Message {
 			HintLimitBytes:         14,
 			DroppedHints:           9,
 			LostKeys:               2,
+			SetAsidePartitions:     3,
 			UnknownKeyPartitions:   3,
 			LostKeyNames:           "b/k",
 			ComparisonOverdue:      15,
