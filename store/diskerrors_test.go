@@ -429,6 +429,7 @@ func runWithFault(mem *vfs.MemFS, cause syscall.Errno, inject func(phase string,
 	})))
 
 	o.closeTimeout = time.Second
+	o.diskFullAttempts = 3
 	o.OnFatal = func(err error) {
 		hasExited.Store(true)
 		ended <- []error{err}

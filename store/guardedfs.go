@@ -2,6 +2,7 @@ package store
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -43,6 +44,8 @@ type guardedFS struct {
 	space *space
 	pacer *pacer
 	errs  *diskErrors
+	// attempts, unless 0, replaces diskFullAttempts.
+	attempts int
 	// positions tracks the synced lengths of the logs and the manifest.
 	positions *positionTracker
 	// serving is set once the store is open. Before that, a failure to create a file is returned by
@@ -253,7 +256,7 @@ func (g *guardedFS) fail(action string, err error) {
 // trigger it.
 func (g *guardedFS) retryOnDiskFull(do func() error) error {
 	err := do()
-	for attempt := 1; isDiskFull(err) && attempt < diskFullAttempts; err = do() {
+	for attempt := 1; isDiskFull(err) && attempt < cmp.Or(g.attempts, diskFullAttempts); err = do() {
 		if !g.serving.Load() || g.space.stopped() {
 			attempt++
 		}

@@ -155,6 +155,8 @@ type Options struct {
 	tuneEngine func(*pebble.Options)
 	// closeTimeout, if not 0, replaces diskFullTimeout in Close. Only tests set it.
 	closeTimeout time.Duration
+	// diskFullAttempts overrides the constant of that name in tests.
+	diskFullAttempts int
 }
 
 // withDefaults validates o and returns it with defaults filled in.

@@ -654,6 +654,7 @@ func (s *Store) newGuardedFS(fs vfs.FS) *guardedFS {
 		space:     s.space,
 		pacer:     s.pacer,
 		errs:      &s.diskErrors,
+		attempts:  s.opts.diskFullAttempts,
 		positions: s.positions,
 		serving:   &s.serving,
 	}
