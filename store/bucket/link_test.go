@@ -149,3 +149,12 @@ func TestMergeLawsWithFeedRestarts(t *testing.T) {
 		}
 	}
 }
+
+// With the default mode, the bucket would reveal the values that lww has overwritten.
+func TestNewLinkDoesNotUndoAConcurrentMode(t *testing.T) {
+	declared := Registry{Registry{}.Declare("b", Properties{Mode: datatype.LWW}, [16]byte{1})}
+
+	if got := Merge(declared, withLink(t, nil, waitingLink, 9)); !slices.Equal(got, declared) {
+		t.Errorf("the merge gave %+v", got)
+	}
+}

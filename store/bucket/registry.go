@@ -121,14 +121,16 @@ func (r Record) compare(o Record) int {
 	return cmp.Or(bytes.Compare(r.append(nil), o.append(nil)), feedOrder)
 }
 
-// compareVersions is like compare, but considers only the incarnation, the link, the rank of the
-// mode, the version and ClosedBy. It suffices to order successive changes by one writer.
+// compareVersions is like compare, but considers only the incarnation, the rank of the mode, the
+// link, the version and ClosedBy. It suffices to order successive changes by one writer.
 //
 // The link precedes the version, so that a concurrent declaration cannot undo a change to the link,
-// such as the renewal of a credential. So does the mode; see modeRank.
+// such as the renewal of a credential. The mode precedes both; see modeRank. A linked bucket keeps
+// its mode, so only a new link can lose that way. Its creator contacts all members, and then
+// reports the conflict.
 func (r Record) compareVersions(o Record) int {
-	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), r.Link.compare(&o.Link),
-		cmp.Compare(modeRank(r.Properties.Mode), modeRank(o.Properties.Mode)),
+	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation),
+		cmp.Compare(modeRank(r.Properties.Mode), modeRank(o.Properties.Mode)), r.Link.compare(&o.Link),
 		cmp.Compare(r.Version, o.Version), bytes.Compare(r.ClosedBy[:], o.ClosedBy[:]))
 }
 
