@@ -10,7 +10,7 @@ from typing import Any
 from ._attempt import Request
 from ._call import Call
 from ._errors import ConditionFailedError, StarlingError, UnavailableError, decoding, error_for
-from ._operations import Add, Delete, Get, Operation, Put, operation_document
+from ._operations import Add, Delete, Get, Operation, Patch, Put, operation_document
 from ._values import Written, encode, value_from_document
 
 
@@ -70,6 +70,8 @@ def _decode_result(op: Operation, doc: Mapping[str, Any]) -> Any:
         return None
     if doc["status"] >= 400:
         return error_for(doc["status"], doc["problem"], write=not isinstance(op, Get))
+    if doc["status"] == 204 and isinstance(op, Patch):
+        return None
     if isinstance(op, (Put, Delete)):
         return Written(doc["context"], doc.get("etag", ""))
     return int(doc["value"]) if isinstance(op, Add) else value_from_document(op.key, doc)

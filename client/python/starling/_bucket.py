@@ -237,11 +237,12 @@ class AsyncBucket:
             if "x-starling-replicas" not in response.headers:  # The response is not from a node.
                 raise ValueError("the header X-Starling-Replicas is missing")
 
-    async def batch(self, operations: Iterable[Operation]) -> list[Any]:
+    async def batch(self, operations: Iterable[Operation], *, minimal: bool = False) -> list[Any]:
         """Run up to 1,000 operations with 6 MB of data, and return what each single call would return.
 
         A batch is not atomic, and its operations run in no particular order. If any of them fails after
-        its retries, BatchError is raised with the outcomes of all.
+        its retries, BatchError is raised with the outcomes of all. With `minimal`, each patch returns
+        None, as `patch_minimal` does.
         """
         ops = list(operations)
         if len(ops) > 1000:
@@ -250,7 +251,7 @@ class AsyncBucket:
             "POST",
             self._routes.path + "/batch",
             dict(self._routes.params),
-            {"content-type": "application/json"},
+            {"content-type": "application/json", "prefer": "return=minimal" if minimal else None},
             bucket=self._routes.path,
         )
         results, partial = await run_batch(Call(self._cluster), request, ops)

@@ -141,6 +141,18 @@ class ClientTest(unittest.TestCase):
         self.assertTrue(raised.exception.maybe_applied)
         self.assertIsInstance(raised.exception.results[0].__cause__, ValueError)
 
+    def test_a_minimal_batch_returns_no_maps(self):
+        results = [{"status": 204}, {"status": 204, "context": "c"}]
+        bucket = self.bucket(lambda _: httpx.Response(200, json={"results": results}))
+        ops = [starling.Patch("a", {"n": 1}), starling.Put("b", "1")]
+
+        patched, written = bucket.batch(ops, minimal=True)
+        self.assertIsNone(patched)
+        self.assertEqual(written.context, "c")
+
+        bucket.batch(ops)
+        self.assertEqual([r.headers.get("prefer") for r in self.requests], ["return=minimal", None])
+
     def test_canceling_a_task_releases_its_lock(self):
         methods = []
 

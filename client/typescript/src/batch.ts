@@ -12,6 +12,7 @@ export async function runBatch(
   call: Call,
   bucket: Pick<Request, "path" | "params">,
   ops: readonly Command[],
+  minimal = false,
 ): Promise<(Outcome | StarlingError)[]> {
   const docs = ops.map(encodeOperation);
   const write = ops.some(({ op }) => op !== "get");
@@ -19,7 +20,7 @@ export async function runBatch(
     method: "POST",
     path: bucket.path + "/batch",
     params: { ...bucket.params },
-    headers: { "content-type": "application/json" },
+    headers: { "content-type": "application/json", prefer: minimal ? "return=minimal" : undefined },
     write,
     freshKeys: write && !ops.some((op) => op.idempotencyKey),
   };
@@ -94,6 +95,7 @@ function decodeResult(attempt: Attempt, { op, key }: Command, doc: ResultDocumen
   const partialMode = doc.partial_read;
   if (doc.status === 404 && op === "get") return { ...version, partialMode, result: undefined };
   if (doc.status >= 400) return attempt.errorFor(doc.status, doc.problem, op !== "get");
+  if (doc.status === 204 && op === "patch") return { ...version, result: undefined };
   if (op === "put" || op === "delete") return { ...version, result: version };
   return { ...version, partialMode, result: op === "add" ? Number(doc.value) : valueFromDocument(key, doc) };
 }

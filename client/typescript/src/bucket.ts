@@ -168,15 +168,16 @@ export class Bucket {
    * Runs up to 1,000 operations with 6 MB of data, and returns what each single call would return.
    *
    * A batch is not atomic, and its operations run in no particular order. If any of them fails after its
-   * retries, the error is a BatchError with the outcomes of all.
+   * retries, the error is a BatchError with the outcomes of all. With `minimal`, each patch returns undefined,
+   * as `patchMinimal` does.
    */
-  async batch<const Ops extends readonly Operation[]>(
+  async batch<const Ops extends readonly Operation[], Minimal extends boolean = false>(
     operations: Ops,
-    { signal }: CallOptions = {},
-  ): Promise<BatchResults<Ops>> {
+    { signal, minimal }: CallOptions & { minimal?: Minimal } = {},
+  ): Promise<BatchResults<Ops, Minimal>> {
     const ops = [...operations];
     if (ops.length > 1000) throw new RangeError(`the batch has ${ops.length} operations; the limit is 1000`);
-    const outcomes = await runBatch(new Call(this.#cluster, [signal]), this.#routes, ops);
+    const outcomes = await runBatch(new Call(this.#cluster, [signal]), this.#routes, ops, minimal);
     const results = outcomes.map((outcome, i) => {
       if (outcome instanceof StarlingError) return outcome;
       const { result, partialMode } = outcome;
@@ -189,7 +190,7 @@ export class Bucket {
         return new StarlingError(`the resolver failed for key ${JSON.stringify(result.key)}: ${cause}`, { cause });
       }
     });
-    if (!results.some((result) => result instanceof StarlingError)) return results as BatchResults<Ops>;
+    if (!results.some((result) => result instanceof StarlingError)) return results as BatchResults<Ops, Minimal>;
     const writes = results.filter((_, i) => ops[i].op !== "get");
     const maybeApplied = writes.some((result) => !(result instanceof StarlingError) || result.maybeApplied);
     throw new BatchError(results, maybeApplied);
@@ -338,4 +339,8 @@ export class Bucket {
   }
 }
 
-type BatchResults<Ops extends readonly Operation[]> = { -readonly [I in keyof Ops]: Results[Ops[I]["op"]] };
+type MinimalResults = Omit<Results, "patch"> & { patch: undefined };
+
+type BatchResults<Ops extends readonly Operation[], Minimal extends boolean> = {
+  -readonly [I in keyof Ops]: (Minimal extends true ? MinimalResults : Results)[Ops[I]["op"]];
+};

@@ -26,7 +26,7 @@ export class Routes {
   async run<C extends Command>(call: Call, op: C): Promise<Outcome<Results[C["op"]]>> {
     try {
       const [outcome] = isDotSegment(op.key)
-        ? await runBatch(call, this, [op])
+        ? await runBatch(call, this, [op], op.minimal)
         : [decode(op, await call.send(this.#request(op)))];
       if (outcome instanceof StarlingError) throw outcome;
       return outcome as Outcome<Results[C["op"]]>;

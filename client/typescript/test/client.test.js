@@ -43,6 +43,25 @@ test("what the batch route cannot express is rejected, and not ignored", async (
   assert.equal(requests.length, 0);
 });
 
+test("a minimal batch returns no maps", async () => {
+  const [bucket, requests] = open(() => Response.json({ results: [{ status: 204 }, { status: 204, context: "c" }] }));
+  const ops = [
+    { op: "patch", key: "a", edits: { n: 1 } },
+    { op: "put", key: "b", value: "1" },
+  ];
+
+  const [patched, written] = await bucket.batch(ops, { minimal: true });
+  assert.equal(patched, undefined);
+  assert.equal(written.context, "c");
+
+  await bucket.patchMinimal("..", { n: 1 }); // This key needs the batch route.
+  await bucket.batch(ops);
+  assert.deepEqual(
+    requests.map(({ headers }) => headers.get("prefer")),
+    ["return=minimal", "return=minimal", null],
+  );
+});
+
 test("an argument of the wrong type is named", async () => {
   const [bucket] = open(() => reply(204));
   const options = { signal: new AbortController() };
