@@ -143,6 +143,10 @@ func (p *put) update(
 	}()
 
 	o = p.mergePrior(o)
+	if err := p.checkNotSuperseded(o); err != nil {
+		return nil, object.Sibling{}, err
+	}
+
 	p.nowMS, err = p.c.orderAttempt(&p.req, plan, o, p.nowMS)
 	if err := cmp.Or(err, p.c.checkNotStale(&p.req), p.c.checkTimeToUpdate(t, o)); err != nil {
 		return nil, object.Sibling{}, err

@@ -18,11 +18,19 @@ import (
 // acknowledged earlier is on one of the replicas that acknowledge the SET. If such a write hides
 // the SET, which takes a clock that is ahead, a second round writes the value again.
 //
+// Clients may have read the value from the first round. The second round must therefore not undo a
+// write that has superseded that value, or the SET would take effect twice.
+//
 // The read also keeps an isolated owner from storing a SET that would erase the other owners'
 // increments later. An owner omits it only if it has recently received responses from a majority.
 
 // majorityFreshness is the maximum age of those responses.
 const majorityFreshness = 100 * time.Millisecond
+
+// maxSuccessorDelay is the last and longest delay between the checks of replicateSuccessor.
+const maxSuccessorDelay = 128 * time.Millisecond
+
+var errOverwritten = errors.New("coordinator: a later write has superseded the value")
 
 var errOrderUnknown = errors.New("coordinator: a concurrent command may have discarded the value without reading it")
 
@@ -101,10 +109,70 @@ func (p *put) finishOverwrite(
 	}
 
 	p.c.metrics.extended.Inc()
+	res, err := p.runSecondRound(ctx, t, plan, done, missed)
+	return res, withMaybeApplied(err, err != nil, p.c.self)
+}
+
+// runSecondRound writes the value of a hidden overwrite again, unless a later write has superseded it.
+// missed is the outline of the writes that hide it.
+func (p *put) runSecondRound(
+	ctx context.Context, t datatype.Type, plan datatype.Plan, done PutResult, missed object.Object,
+) (PutResult, error) {
+	// Another owner may have acknowledged such a write since the replicas sent their reports.
+	read, err := p.c.readBefore(ctx, p.req, plan, len(p.pl.Owners), nil)
+	if err != nil {
+		return PutResult{}, err
+	}
+
+	rows := p.c.opts.Admission.Hold()
+	defer rows.Release()
+	rows.Add(read.Object.Size())
+
 	second := p.c.newPut(p.ref, p.pl, p.req, p.self, false)
 	second.req.ID = p.req.ID.ForRewrite(newOperationID())
-	second.prior.Object = missed
+	second.prior.Object = object.Merge(read.Object, missed)
+	second.rewrites = done.Dot
 
 	res, err := second.run(ctx, func() (object.WriteResult, error) { return second.apply(ctx, t, plan) })
-	return res, withMaybeApplied(err, err != nil, p.c.self)
+	if !errors.Is(err, errOverwritten) {
+		return res, err
+	}
+
+	if err := p.replicateSuccessor(ctx, done, read.Object, missed); err != nil {
+		return PutResult{}, err
+	}
+	return done, nil
+}
+
+// checkNotSuperseded returns errOverwritten if p is a second round, and o no longer holds the value
+// from the first round.
+func (p *put) checkNotSuperseded(o object.Object) error {
+	isFirstRound := func(s object.Sibling) bool { return s.Dot == p.rewrites || s.Op.IsSamePut(p.req.ID) }
+	if p.rewrites.Seq > 0 && !slices.ContainsFunc(o.Siblings, isFirstRound) {
+		return errOverwritten
+	}
+	return nil
+}
+
+// replicateSuccessor completes a hidden overwrite that a later write has superseded. The overwrite
+// is in order once a quorum has stored a successor that the missed writes do not hide. A successor
+// that is hidden too needs time for its own second round.
+func (p *put) replicateSuccessor(ctx context.Context, done PutResult, read, missed object.Object) error {
+	for delay := time.Millisecond; ; delay *= 2 {
+		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, read)
+		if err != nil {
+			return err
+		}
+
+		switch rank := crdt.RankOf(object.Merge(w.Object, missed), done.Dot, done.ModifiedMS); {
+		case rank == crdt.RankInOrder:
+			successor := p.c.newPut(p.ref, p.pl, p.req, p.self, false)
+			_, err := successor.run(ctx, func() (object.WriteResult, error) { return w, nil })
+			return err
+		case rank == crdt.RankUnknown || delay > maxSuccessorDelay || ctx.Err() != nil:
+			return errOrderUnknown
+		}
+
+		nextEvent[struct{}](&waiter{batch: batchOf(ctx)}, nil, ctx.Done(), time.After(delay))
+	}
 }

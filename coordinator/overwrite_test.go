@@ -42,21 +42,96 @@ func TestSetTakesASecondRoundOnlyAfterAMissedWrite(t *testing.T) {
 		synctest.Wait()
 
 		calls := c.countCalls()
-		wantCalls := func(replicaWrites int) {
+		wantCalls := func(wantReads, wantWrites int) {
 			t.Helper()
-			if reads, writes := calls("read"), calls("replicate"); reads != 0 || writes != replicaWrites {
-				t.Errorf("%d reads and %d replica writes, want 0 and %d", reads, writes, replicaWrites)
+			if reads, writes := calls("read"), calls("replicate"); reads != wantReads || writes != wantWrites {
+				t.Errorf("%d reads and %d replica writes, want %d and %d", reads, writes, wantReads, wantWrites)
 			}
 		}
 
 		c.mustPut(via, setReq("second"))
-		wantCalls(2)
+		wantCalls(0, 2)
 
 		c.storeAhead("missed")
 		c.mustPut(via, setReq("last"))
-		wantCalls(2 + 4)
+		wantCalls(1, 2+4)
 		c.wantCell(via, "last")
 	})
+}
+
+// setWithLateReports starts a SET at the first owner, and returns once the replicas have stored it.
+// Their reports arrive after the delay. The channel receives the outcome.
+func (c *cluster) setWithLateReports(value string, delay time.Duration) <-chan error {
+	var isStored atomic.Bool
+	c.Net.Intercept(func(ctx context.Context, call rpctest.Call, next rpctest.Deliver) error {
+		if !isStored.Load() {
+			defer time.Sleep(delay)
+		}
+		return next(ctx, call)
+	})
+
+	outcome := make(chan error, 1)
+	go func() {
+		_, err := c.put(c.owners("k")[0], setReq(value))
+		outcome <- err
+	}()
+
+	synctest.Wait()
+	isStored.Store(true)
+	return outcome
+}
+
+func TestSecondRoundDoesNotUndoALaterWrite(t *testing.T) {
+	for name, tc := range map[string]struct {
+		write       func(*cluster)
+		isUncertain bool
+	}{
+		"SET":                      {write: func(c *cluster) { c.mustPut(c.owners("k")[0], setReq("later")) }},
+		"SET that is still hidden": {write: func(c *cluster) { c.setWithLateReports("later", 20*time.Millisecond) }},
+		"SET that the owner misses": {write: func(c *cluster) {
+			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+			defer cancel()
+
+			owners := c.owners("k")
+			c.setFault(owners[0], refused)
+			defer c.setFault(owners[0], healthy)
+
+			if _, err := c.nodes[owners[1]].HandleForward(ctx, newForwardRequest(setReq("later"), 0)); err != nil {
+				c.t.Error(err)
+			}
+		}},
+		"GETSET": {isUncertain: true, write: func(c *cluster) {
+			c.mustPut(c.owners("k")[0], editReq(crdt.Edit{Verb: crdt.Assign, Value: []byte("later"), Fetch: true}))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := cellCluster(t, nil)
+				owner := c.owners("k")[0]
+				c.mustPut(owner, setReq("old"))
+				synctest.Wait()
+				c.storeAhead("missed")
+
+				// The owner's clock passes the missed write during the SET, and its peers have just responded.
+				time.Sleep(1495 * time.Millisecond)
+				for _, id := range c.owners("k")[1:] {
+					_ = c.nodes[owner].trackCall(t.Context(), id, opRead, func() error { return nil })
+				}
+
+				outcome := c.setWithLateReports("hidden", 10*time.Millisecond)
+				tc.write(c)
+
+				if err := <-outcome; tc.isUncertain {
+					wantQuorumError(t, err, 0, 0, true)
+				} else if err != nil {
+					t.Error(err)
+				}
+
+				c.wantCell(owner, "later")
+				time.Sleep(time.Second) // The last replica writes must finish.
+			})
+		})
+	}
 }
 
 // The first attempt reaches the replicas, but its owner does not receive their reports.

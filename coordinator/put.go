@@ -16,6 +16,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
+	"starling/store/version"
 )
 
 // putKind is the outcome of a put at one replica, or of the hint for that replica.
@@ -59,7 +60,9 @@ type put struct {
 	// omitsRead asks the replicas to return the writes that an overwrite has missed; see
 	// overwrite.go.
 	omitsRead bool
-	waiter    waiter // set by run
+	// rewrites is set in the second round of an overwrite, to the dot from the first round.
+	rewrites version.Dot
+	waiter   waiter // set by run
 
 	// prior is the read that preceded the write at this node. priorIsDurable reports
 	// whether W replicas hold the object to which the write was applied.
