@@ -110,7 +110,7 @@ func (p *put) apply(ctx context.Context, t datatype.Type, plan datatype.Plan) (o
 	}
 
 	p.nowMS = c.nowMS()
-	w, err := c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, p.req.ID, update)
+	w, err := p.updateLocal(batchOf(ctx), p.req.ID, update)
 	if errors.Is(err, datatype.ErrUnchanged) && !p.priorIsDurable {
 		// The data may appear to be gone only because an earlier, failed removal reached a single
 		// replica. Replicate the state that was read, so that the data cannot reappear after this

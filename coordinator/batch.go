@@ -89,7 +89,9 @@ type batches struct {
 	own, forwarded chan struct{} // semaphores for running operations
 	// hints combines the deliveries of hints. It has no running operations, so it sends a request
 	// at once unless an earlier message to the same node is in flight.
-	hints   *batch
+	hints *batch
+	// shared combines the writes of small batches; see batchshare.go.
+	shared  *batch
 	metrics *batchMetrics
 }
 
@@ -98,6 +100,7 @@ func newBatches(c *Coordinator, m *batchMetrics) batches {
 		own:       make(chan struct{}, maxBatchOps),
 		forwarded: make(chan struct{}, maxBatchOps),
 		hints:     &batch{c: c},
+		shared:    &batch{c: c, busy: map[*batch]struct{}{}},
 		metrics:   m,
 	}
 }
@@ -199,6 +202,9 @@ func (c *Coordinator) runBatch(
 	var b *batch
 	if workers > 1 {
 		b = &batch{c: c, running: workers}
+		if n <= maxSharingOps {
+			b.shared = c.batches.shared
+		}
 		ctx = withBatch(ctx, b)
 	}
 

@@ -48,6 +48,8 @@ const (
 // batch holds the queues of operations that run together.
 type batch struct {
 	c *Coordinator
+	// shared, unless nil, is the node-wide batch that takes small writes; see batchshare.go.
+	shared *batch
 
 	// mu guards the fields below, the queues and the waiters.
 	mu sync.Mutex
@@ -59,6 +61,10 @@ type batch struct {
 	linger *time.Timer // nil unless the timer is running
 	// readPeers lists the nodes that the batch has chosen for reads.
 	readPeers []ring.NodeID
+	// hasShared is true once the batch has used a shared queue.
+	hasShared bool
+	// busy is used only in the shared batch. It holds the batches that the next round waits for.
+	busy map[*batch]struct{}
 }
 
 // preferReadPeers moves the nodes that the batch already reads from to the front of order, after
@@ -106,7 +112,12 @@ func withBatch(ctx context.Context, b *batch) context.Context {
 // addRunning changes the number of running operations, and starts the next round if none is left.
 // b.mu must be held.
 func (b *batch) addRunning(n int) {
+	wasBusy := b.running > 0
 	b.running += n
+
+	if isBusy := b.running > 0; b.hasShared && isBusy != wasBusy {
+		b.shared.setBusy(b, isBusy)
+	}
 	if n < 0 && b.running <= 0 {
 		b.flush(false)
 	}
@@ -131,6 +142,7 @@ func (b *batch) onLingerExpired() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.linger = nil
+	clear(b.busy) // A blocked operation must not delay further rounds of the other batches.
 	b.flush(true)
 }
 
@@ -158,14 +170,11 @@ func (w *waiter) endWait() {
 	if b := w.batch; b != nil {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		w.endWaitLocked()
-	}
-}
 
-func (w *waiter) endWaitLocked() {
-	if w.isWaiting {
-		w.isWaiting = false
-		w.batch.addRunning(1)
+		if w.isWaiting {
+			w.isWaiting = false
+			b.addRunning(1)
+		}
 	}
 }
 
@@ -181,6 +190,8 @@ type requestKind[Q, A any] struct {
 	shortenDeadline func(q *Q, by time.Duration)
 	// windowBytes, unless 0, is the size of the messages in flight at which a queue stops sending.
 	windowBytes int
+	// isShareable is true if the requests of different batches may be combined.
+	isShareable bool
 }
 
 var (
@@ -193,6 +204,7 @@ var (
 		send: sendMessage(opReplicate, replicateMethod, opReplicateBatch, replicateBatchMethod),
 
 		windowBytes: writeWindowBytes,
+		isShareable: true,
 	}
 	forwards = &requestKind[ForwardRequest, PutResult]{
 		size: forwardBytes,
@@ -200,8 +212,9 @@ var (
 		// No forwarded write may be applied after its own deadline; see [ForwardRequest].
 		shortenDeadline: (*ForwardRequest).shortenDeadline,
 	}
-	localReads  = &requestKind[object.Ref, struct{}]{send: prefetchRows}
-	localWrites = &requestKind[replica.Write, object.WriteResult]{send: applyWrites}
+	localReads     = &requestKind[object.Ref, struct{}]{send: prefetchRows}
+	localWrites    = &requestKind[replica.Write, object.WriteResult]{send: applyWrites}
+	smallLocalPuts = &requestKind[replica.Write, object.WriteResult]{send: applyWrites, isShareable: true}
 )
 
 // refBytes estimates the encoded size of r plus the fixed overhead of an entry.
@@ -277,15 +290,19 @@ func (c *Coordinator) prefetch(b *batch, ref object.Ref) {
 
 // updateLocal is like [replica.Replica.Update]. If b is not nil, the write shares a commit with the
 // other writes of that batch.
-func (c *Coordinator) updateLocal(
-	b *batch, ref object.Ref, placementHash uint64, op object.OpID, update store.UpdateFunc,
-) (object.WriteResult, error) {
+func (p *put) updateLocal(b *batch, op object.OpID, update store.UpdateFunc) (object.WriteResult, error) {
 	if b == nil {
-		return c.replica.Update(ref, placementHash, op, update)
+		return p.c.replica.Update(p.ref, p.pl.Hash, op, update)
 	}
+
+	kind := localWrites
+	if _, isPut := p.req.Op.(*datatype.Put); isPut && len(p.req.Sibling().Value) <= maxSharedEntryBytes {
+		kind = smallLocalPuts
+	}
+
 	// The call has no deadline, because the caller must know whether the write was applied.
-	w := replica.Write{Write: store.Write{Ref: ref, Op: op, Update: update}, PlacementHash: placementHash}
-	return localWrites.call(context.Background(), b, c.self, w)
+	w := replica.Write{Write: store.Write{Ref: p.ref, Op: op, Update: update}, PlacementHash: p.pl.Hash}
+	return kind.call(context.Background(), b, p.c.self, w)
 }
 
 // callPeer sends a request to a peer and waits for the reply. If ctx belongs to a batch, the
@@ -321,7 +338,7 @@ type entry[Q, A any] struct {
 	bytes    int
 }
 
-// enqueue adds e to the batch's queue for the node to, and returns that queue.
+// enqueue adds e to a queue for the node to, and returns that queue.
 func (k *requestKind[Q, A]) enqueue(b *batch, to ring.NodeID, e *entry[Q, A]) *queue[Q, A] {
 	if k.size != nil {
 		e.bytes = k.size(&e.req)
@@ -330,18 +347,26 @@ func (k *requestKind[Q, A]) enqueue(b *batch, to ring.NodeID, e *entry[Q, A]) *q
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	q := k.queueOf(b, to)
+	q := k.enqueueShared(b, to, e)
+	if q == nil {
+		q = k.queueOf(b, to)
+		q.add(e)
+	}
+	return q
+}
+
+// add appends e to the queue. batch.mu must be held.
+func (q *queue[Q, A]) add(e *entry[Q, A]) {
 	q.waiting = append(q.waiting, e)
 	q.bytes = q.bytes + e.bytes
 	q.flush(false)
-	return q
 }
 
 // queueOf returns the batch's queue for the node to, and creates it if necessary. b.mu must be
 // held.
 func (k *requestKind[Q, A]) queueOf(b *batch, to ring.NodeID) *queue[Q, A] {
 	for _, f := range b.queues {
-		if q, ok := f.(*queue[Q, A]); ok && q.to == to {
+		if q, ok := f.(*queue[Q, A]); ok && q.kind == k && q.to == to {
 			return q
 		}
 	}
@@ -406,7 +431,7 @@ func (q *queue[Q, A]) withdraw(e *entry[Q, A]) bool {
 // soon. Requests that follow a message in flight wait for it, so that they can be combined.
 func (q *queue[Q, A]) flush(force bool) (waiting, inFlight int) {
 	b := q.batch
-	force = force || b.running <= 0 && q.inFlight == 0
+	force = force || b.running <= 0 && len(b.busy) == 0 && q.inFlight == 0
 	for q.canSend() && (force || q.bytes >= maxMessageBytes || len(q.waiting) >= maxMessageEntries) {
 		m, bytes := q.nextMessage()
 		if !b.c.tasks.start(1) {
@@ -464,13 +489,11 @@ func (q *queue[Q, A]) send(m []*entry[Q, A], bytes int) {
 		}
 
 		// Mark all operations as running before any can wait again and start a round on its own.
-		b.mu.Lock()
 		for i := range results {
 			if results[i].Err == nil {
-				m[i].waiter.endWaitLocked()
+				m[i].waiter.endWait()
 			}
 		}
-		b.mu.Unlock()
 
 		for i, r := range results {
 			m[i].receiver.Receive(r.Value, r.Err)

@@ -173,7 +173,7 @@ func (p *put) applyLogged(ctx context.Context, t datatype.Type, plan datatype.Pl
 	if p.asFallback {
 		w, err = p.c.replica.UpdateHint(p.replicas[p.self], p.ref, p.pl.Hash, update)
 	} else {
-		w, err = p.c.updateLocal(batchOf(ctx), p.ref, p.pl.Hash, object.OpID{}, update)
+		w, err = p.updateLocal(batchOf(ctx), object.OpID{}, update)
 	}
 
 	if errors.Is(err, datatype.ErrUnchanged) {

@@ -113,8 +113,8 @@ func (p *put) finishOverwrite(
 	return res, withMaybeApplied(err, err != nil, p.c.self)
 }
 
-// runSecondRound writes the value of a hidden overwrite again, unless a later write has superseded it.
-// missed is the outline of the writes that hide it.
+// runSecondRound writes the value of a hidden overwrite again, unless a later write has superseded
+// it. missed is the outline of the writes that hide it.
 func (p *put) runSecondRound(
 	ctx context.Context, t datatype.Type, plan datatype.Plan, done PutResult, missed object.Object,
 ) (PutResult, error) {

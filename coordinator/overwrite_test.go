@@ -100,9 +100,12 @@ func TestSecondRoundDoesNotUndoALaterWrite(t *testing.T) {
 				c.t.Error(err)
 			}
 		}},
-		"GETSET": {isUncertain: true, write: func(c *cluster) {
-			c.mustPut(c.owners("k")[0], editReq(crdt.Edit{Verb: crdt.Assign, Value: []byte("later"), Fetch: true}))
-		}},
+		"GETSET": {
+			isUncertain: true,
+			write: func(c *cluster) {
+				c.mustPut(c.owners("k")[0], editReq(crdt.Edit{Verb: crdt.Assign, Value: []byte("later"), Fetch: true}))
+			},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -112,7 +115,8 @@ func TestSecondRoundDoesNotUndoALaterWrite(t *testing.T) {
 				synctest.Wait()
 				c.storeAhead("missed")
 
-				// The owner's clock passes the missed write during the SET, and its peers have just responded.
+				// The owner's clock passes the missed write during the SET, and its peers have just
+				// responded.
 				time.Sleep(1495 * time.Millisecond)
 				for _, id := range c.owners("k")[1:] {
 					_ = c.nodes[owner].trackCall(t.Context(), id, opRead, func() error { return nil })
