@@ -57,7 +57,7 @@ func (p *put) runAlone(ctx context.Context, t datatype.Type, plan datatype.Plan)
 		if p.prior, err = c.readBefore(ctx, w, plan, len(pl.Owners), nil); err != nil {
 			return PutResult{}, err
 		}
-		if plan.ContinuesLifetime && !p.prior.Object.Vector.Satisfies(w.Context) {
+		if plan.ContinuesLifetime && !datatype.Reflected(p.prior.Object).Satisfies(w.Context.WithDigests(nil)) {
 			p.prior.Object = object.Merge(p.prior.Object, c.readReplaced(ctx, w, len(pl.Owners)))
 		}
 

@@ -86,7 +86,7 @@ func TestReplacedRenewalKeepsMaximumAlive(t *testing.T) {
 		return w
 	}
 
-	for _, at := range []string{"stale owner", "fallback"} {
+	for _, at := range []string{"stale owner", "isolated owner", "fallback"} {
 		t.Run(at, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 5, nil).inMode(bucket.Properties{Mode: datatype.Max})
@@ -107,9 +107,14 @@ func TestReplacedRenewalKeepsMaximumAlive(t *testing.T) {
 				renewal := c.mustPut(renewing, put(5, time.Hour, cons))
 				time.Sleep(2 * time.Minute)
 				c.setFault(replacing, healthy)
+				if at == "isolated owner" {
+					c.setFault(renewing, refused)
+				}
+
 				w := put(6, time.Hour, cons)
 				w.Context = renewal.Context
-				c.mustPut(replacing, w)
+				session := c.mustPut(replacing, w).Context
+				c.show(replacing, datatype.Max, GetRequest{Key: "k", Consistency: one, Session: session})
 
 				for _, id := range owners {
 					c.setFault(id, healthy)

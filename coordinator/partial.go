@@ -161,7 +161,7 @@ func (c *Coordinator) finishBestEffort(req *GetRequest, res GetResult, err error
 
 // checkSession returns [ErrNotVisible] unless res covers the session.
 func checkSession(res GetResult, session version.Vector) error {
-	if !res.Object.Vector.Satisfies(session) {
+	if !datatype.Reflected(res.Object).Satisfies(session) {
 		return fmt.Errorf("%w (read from %d replicas)", ErrNotVisible, res.Received)
 	}
 	return nil

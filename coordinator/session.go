@@ -20,6 +20,7 @@ import (
 // other values were merged into it. This keeps the client's next put from replacing those values. A
 // read must still return that put, so sessionVector adds the version back.
 func (c *Coordinator) sessionVector(stored string, session version.Vector) version.Vector {
+	session = session.WithDigests(nil)
 	if len(session) == 0 || !c.properties(stored).Mode.Type().MergesValues() {
 		return session
 	}
@@ -79,7 +80,7 @@ func (g *get) searchAllMembers(ctx context.Context) (object.Object, bool) {
 	hinted, readHints := g.readAll(ctx, others)
 	owned, readOwners := g.readAll(ctx, g.pl.Owners)
 	merged = object.Merge(merged, object.Merge(hinted, owned))
-	return merged, readHints && readOwners || merged.Vector.Satisfies(g.session)
+	return merged, readHints && readOwners || datatype.Reflected(merged).Satisfies(g.session)
 }
 
 // readAll reads the key from the given nodes, including their hints, and merges the results.

@@ -176,6 +176,7 @@ func (n *Node) measureBacklog(ctx context.Context) error {
 // on, it omits the name of the bucket, which a reader of health reports may not be allowed to see.
 func (n *Node) sampleRetryState(s *diagnosis.Sample) {
 	s.RecordBytes, s.RecordLimitBytes = n.trimmer.OverdueRecords()
+	s.ExpiredPercent = int(min(100, 100*n.trimmer.LargestGarbage()/int64(n.cfg.MaxObjectBytes())))
 
 	b := n.backlog.Load()
 	if b == nil {

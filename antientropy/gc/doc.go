@@ -2,7 +2,7 @@
 //
 //   - A [Collector] purges tombstones and erases the values that they hide. [PurgeServer] handles
 //     its requests at the other members, and package purge makes its decisions.
-//   - A [Trimmer] deletes old idempotency records, and drops the garbage of maps and counters.
+//   - A [Trimmer] deletes old idempotency records, and drops the garbage of keys that merge.
 //   - An [Expirer] drops expired values.
 //   - A [Sweeper] deletes the keys of dropped buckets.
 //   - A [Forgetter] removes the records of those buckets from the cluster map.

@@ -41,8 +41,8 @@ type TrimmerOptions struct {
 	Pressure func() float64
 }
 
-// A Trimmer deletes this node's old idempotency records, and drops the garbage of the maps and
-// counters in the partitions that this node leads. Both need the same proof: that the local replica
+// A Trimmer deletes this node's old idempotency records, and drops the garbage of the merging
+// keys in the partitions that this node leads. Both need the same proof: that the local replica
 // includes every earlier write to the key that can still arrive anywhere. The key may be written
 // throughout.
 type Trimmer struct {
@@ -55,6 +55,10 @@ type Trimmer struct {
 	// plan is the result of the last scan of the records.
 	plan         recordPlan
 	overdueBytes atomic.Int64
+	// largestBytes is the result of [Trimmer.LargestGarbage]. passBytes is the same for the current
+	// pass over the keys, which can take several rounds.
+	largestBytes atomic.Int64
+	passBytes    int64
 }
 
 // NewTrimmer returns a Trimmer.
@@ -72,6 +76,25 @@ func (t *Trimmer) Run(ctx context.Context) error {
 	return nil
 }
 
+// LargestGarbage returns the size in bytes of the largest object in which the latest rounds have
+// found garbage.
+func (t *Trimmer) LargestGarbage() int64 { return t.largestBytes.Load() }
+
+// noteSizes updates the result of [Trimmer.LargestGarbage] after a search for garbage.
+func (t *Trimmer) noteSizes(garbage map[object.Ref]object.Object) {
+	for _, o := range garbage {
+		t.passBytes = max(t.passBytes, int64(o.Size()))
+	}
+
+	isPassDone := t.garbageAfter == object.Ref{}
+	if isPassDone || t.passBytes > t.largestBytes.Load() {
+		t.largestBytes.Store(t.passBytes)
+	}
+	if isPassDone {
+		t.passBytes = 0
+	}
+}
+
 // vectors maps keys to version vectors.
 type vectors = map[object.Ref]version.Vector
 
@@ -81,6 +104,7 @@ func (t *Trimmer) round(ctx context.Context) error {
 	beforeMS := server.cutoffForAge(expireMargin)
 	recordsBeforeMS := server.cutoffForAge(expireMargin + datatype.DedupWindowMS*time.Millisecond)
 	garbage, err := t.findGarbage(ctx, beforeMS)
+	t.noteSizes(garbage)
 
 	refs := slices.AppendSeq(slices.Collect(maps.Keys(garbage)), maps.Keys(t.plan.keys))
 	slices.SortFunc(refs, object.Ref.Compare)

@@ -278,6 +278,10 @@ func TestTrimKeepsGarbageThatALateWriteRenews(t *testing.T) {
 		afterTrims(2)
 		w.wantEpochs(1)
 		w.wantGarbage(true)
+
+		if got := w.trimmers[w.owners[0]].LargestGarbage(); got != int64(lapsed.Size()) {
+			w.t.Errorf("the largest key with garbage has %d bytes, want %d", got, lapsed.Size())
+		}
 	})
 }
 

@@ -369,6 +369,15 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} is running out of space for idempotency records"
           runbook_url: docs/runbooks/RecordSpaceLow.md
+      - alert: ExpiredDataLarge
+        expr: |-
+          max by (cluster, subject) (starling_finding{finding="ExpiredDataLarge",severity!="note"})
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Expired data is filling a key on {{ $labels.subject }}"
+          runbook_url: docs/runbooks/ExpiredDataLarge.md
       - alert: RequestsRefused
         expr: |-
           max by (cluster, subject) (starling_finding{finding="RequestsRefused",severity!="note"})

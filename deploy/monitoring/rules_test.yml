@@ -1017,6 +1017,37 @@ tests:
       - eval_time: 2m
         alertname: RecordSpaceLow
         exp_alerts: []
+  - name: ExpiredDataLarge fires
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ExpiredDataLarge",subject="n3",severity="warning"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ExpiredDataLarge",subject="n3",severity="warning"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: ExpiredDataLarge
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: c
+              subject: n3
+            exp_annotations:
+              summary: "Expired data is filling a key on n3"
+              runbook_url: docs/runbooks/ExpiredDataLarge.md
+  - name: ExpiredDataLarge is silent
+    interval: 1m
+    input_series:
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="ExpiredDataLarge",subject="n3",severity="warning"}'
+        values: '1 stale'
+      - series: 'starling_finding{cluster="c",instance="n1",job="starling",finding="Another",subject="n3",severity="warning"}'
+        values: '1x1'
+      - series: 'starling_finding{cluster="c",instance="n2",job="starling",finding="ExpiredDataLarge",severity="note"}'
+        values: '1x1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: ExpiredDataLarge
+        exp_alerts: []
   - name: RequestsRefused fires
     interval: 1m
     input_series:

@@ -45,7 +45,7 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis
 		return nil, nil, err
 	}
 	// The bucket may have had another mode when the token was issued.
-	if mode := q.record.Properties.Mode; mode != datatype.Map && mode != datatype.Counter {
+	if !q.record.Properties.Mode.HasContextDigests() {
 		c = c.WithDigests(nil)
 	}
 	if q.record.Properties.Mode != datatype.Siblings {

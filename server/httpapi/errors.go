@@ -104,7 +104,8 @@ var errorTable = []errorMapping{
 		false, false},
 	{object.ErrTooLarge, &kindObjectSize,
 		"This value and the key's other siblings together exceed the size limit for a key, so nothing was written. " +
-			"Read the key and write one value with the context from that read.",
+			"Read the key and write one value with the context from that read. " +
+			"If expired data has filled the key, bring back the members and links that are down.",
 		false, false},
 	{
 		datatype.ErrModeMismatch,

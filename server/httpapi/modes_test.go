@@ -342,6 +342,19 @@ func TestMergedValues(t *testing.T) {
 	}
 }
 
+// The context of a maximum with a history records a time, which must not change its ETag.
+func TestETagOfAMaximumWithAHistory(t *testing.T) {
+	f := serveMode(t, datatype.Max)
+	for range 2 {
+		f.do("PUT", testKey+"?ttl=1s", "7").want(204)
+		f.now.advance(time.Minute)
+	}
+
+	before := f.do("GET", testKey, "").want(404)
+	f.now.advance(time.Minute)
+	f.do("GET", testKey, "").want(404).wantHeader("Etag", before.header.Get("Etag"))
+}
+
 // The ETag of a merged value does not change when one of its parts expires.
 func TestETagOfAMergedValue(t *testing.T) {
 	f := serveMode(t, datatype.Max)

@@ -115,8 +115,8 @@ func errorReplyFor(err error, write bool) *errorReply {
 	case errors.Is(err, crdt.ErrOverflow):
 		return errOverflow
 	case errors.Is(err, object.ErrTooLarge):
-		return refuse("the key would exceed its size limit: spread the fields over several keys").aborting().
-			remediedBy(largeValueRemedy)
+		return refuse("the key would exceed its size limit: spread the fields over several keys, " +
+			"or DEL the key if expired data has filled it").aborting().remediedBy(largeValueRemedy)
 	}
 
 	if write && ambiguous {

@@ -27,13 +27,13 @@
 //   - redis: see package crdt, which has its own rules. A put is a SET.
 //
 // A merged value expires as a whole. An expired part stays visible while a live part overlaps it in
-// time, directly or through other parts (see partsOf). So without writes a value stays unchanged
-// until it becomes absent, and a part that expired before the others were written does not
-// reappear. A put records since when the key has been alive ([object.Sibling.SinceMS]), so a chain
-// of renewals counts as one lifetime. An expired value that no such lifetime reaches has lapsed. It
-// becomes visible again if a write arrives that renewed the key in time. The store therefore keeps
-// it until the purge, the context of a read omits it, and a put keeps up to maxLapsed such
-// values. Maps and counters follow the same rule within their state; see lifetime.go.
+// time, directly or through other parts (see foldstate.go). So without writes a value stays
+// unchanged until it becomes absent, and a part that expired before the others were written does
+// not reappear. A put records since when the key has been alive ([object.Sibling.SinceMS]), so a
+// chain of renewals counts as one lifetime. An expired value that no such lifetime reaches has
+// lapsed. It becomes visible again if a write arrives that renewed the key in time. The store
+// therefore keeps it until the purge, a reader's context does not remove it, and a put moves it
+// into its history. Maps and counters follow the same rule within their state; see lifetime.go.
 //
 // Values that do not fit, because they predate the bucket's mode, remain as siblings next to the
 // merged value until a put covers them.

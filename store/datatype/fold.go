@@ -29,12 +29,12 @@ func (f fold) Check(value []byte) error {
 	return err
 }
 
-// Plan adds a read before each put, because [fold.Apply] copies the old value into the new one. If
+// Plan adds a read before each write, because [fold.Apply] copies the old value or its history. If
 // the coordinator must first read the key to obtain a context, it calls Plan again afterwards, and
 // that call adds this read.
 func (f fold) Plan(m Mutation) (Plan, error) {
 	plan, err := f.Base.Plan(m)
-	if err == nil && !m.Deletes() && plan.Read == NoRead {
+	if err == nil && plan.Read == NoRead {
 		plan.Read, plan.MergeRead = ReadAtMostW, true
 		plan.ContinuesLifetime = len(m.Context) > 0
 	}
@@ -58,113 +58,45 @@ func (f fold) Contribute(r Restoration) []object.Sibling {
 	return f.visibleSiblings(r.Saved, r.Origin.BeganMS)
 }
 
-// visibleSiblings returns the siblings of o without its tombstones and lapsed values.
-func (f fold) visibleSiblings(o object.Object, nowMS int64) []object.Sibling {
-	parts, _ := partsOf(o, nowMS, f.parse)
-	lapsed := f.lapsedDots(o, parts, nowMS)
-	return slices.DeleteFunc(slices.Clone(o.Siblings), func(s object.Sibling) bool {
-		return s.Tombstone || slices.Contains(lapsed, s.Dot)
-	})
+// Visible implements [Type]. If there are several siblings, a positive result is not certain,
+// because one sibling may hold a [removal] of the others.
+func (f fold) Visible(o object.Object, nowMS int64) (visible, certain bool) {
+	visible, _ = f.Base.Visible(o, nowMS)
+	return visible, !visible || len(liveSiblings(o.Siblings, nowMS)) == len(o.Siblings)
+}
+
+// visibleSiblings returns the values of o that a read merges or returns, without their histories.
+func (fold) visibleSiblings(o object.Object, nowMS int64) (siblings []object.Sibling) {
+	s := readFold(o, nowMS)
+	for _, p := range s.visible() {
+		p.History, p.SinceMS = "", s.sinceMS
+		siblings = append(siblings, p.Sibling)
+	}
+	return append(siblings, s.others...)
 }
 
 // dropRevived returns merged, the merge of o and a backup, without the lapsed values of o that the
 // backup made visible. The lifetime of another bucket's key is not a renewal. A tombstone with the
 // given dot replaces these values.
-func (f fold) dropRevived(o, merged object.Object, dot version.Dot, nowMS int64) object.Object {
-	before, _ := partsOf(o, nowMS, f.parse)
-	after, _ := partsOf(merged, nowMS, f.parse)
-	wasLapsed, isLapsed := f.lapsedDots(o, before, nowMS), f.lapsedDots(merged, after, nowMS)
+func (fold) dropRevived(o, merged object.Object, dot version.Dot, nowMS int64) object.Object {
+	beforeMS := readFold(o, nowMS).sinceMS
+	s := readFold(merged, nowMS)
+	n := len(s.parts) + len(s.spans)
 
-	var kept []version.Dot
-	for _, s := range merged.Siblings {
-		if !slices.Contains(wasLapsed, s.Dot) || slices.Contains(isLapsed, s.Dot) {
-			kept = append(kept, s.Dot)
-		}
-	}
-	if len(kept) == len(merged.Siblings) {
+	isRevived := func(x span) bool { return s.sinceMS < x.untilMS && x.untilMS <= min(beforeMS, nowMS) }
+	s.spans = slices.DeleteFunc(s.spans, isRevived)
+	s.parts = slices.DeleteFunc(s.parts, func(p part) bool { return o.Vector.Covers(p.Dot) && isRevived(p.span()) })
+	if len(s.parts)+len(s.spans) == n {
 		return merged
 	}
 
 	tombstone := object.Sibling{Dot: dot, Tombstone: true, ModifiedMS: nowMS}
-	next, err := merged.Update(merged.Vector.Without(kept...), tombstone, object.Limits{})
+	u := s.store(tombstone, merged.Vector.Without(s.valueDots()...))
+	next, err := merged.Update(u.Supersedes, u.Sibling, object.Limits{})
 	if err != nil { // The version vector is full.
 		return merged
 	}
 	return next
-}
-
-// lapsedValues returns the lapsed values of o. A value has lapsed if it fits the mode but has
-// expired and is not among parts, the result of [partsOf]. It becomes a part again if a write
-// arrives that renewed the key in time.
-func (f fold) lapsedValues(o object.Object, parts []part[decimal], nowMS int64) (lapsed []part[decimal]) {
-	for _, s := range o.Siblings {
-		if len(parts) > 0 && parts[0].Dot == s.Dot {
-			parts = parts[1:]
-		} else if s.Expired(nowMS) {
-			if parsed, err := f.parse(s.Value); err == nil {
-				lapsed = append(lapsed, part[decimal]{s, parsed})
-			}
-		}
-	}
-	return lapsed
-}
-
-// lapsedDots returns the dots of [fold.lapsedValues].
-func (f fold) lapsedDots(o object.Object, parts []part[decimal], nowMS int64) (dots []version.Dot) {
-	for _, p := range f.lapsedValues(o, parts, nowMS) {
-		dots = append(dots, p.Dot)
-	}
-	return dots
-}
-
-// Limits on the lapsed values that a put keeps.
-const (
-	// recentLapsed is the number of values that are kept even if they cannot be the result of a
-	// read, because their lifetimes may connect a renewal to an older value.
-	recentLapsed = 8
-	// maxLapsed limits the total.
-	maxLapsed = 32
-)
-
-// selectLapsed returns the dots of the lapsed values that a put keeps. It reorders lapsed.
-//
-// A renewal that reaches a value also reaches all values that expired later. A value can therefore
-// be the result of a read only if it is more extreme than all of those. If there are too many such
-// values, selectLapsed keeps the latest values and the most extreme value.
-func (f fold) selectLapsed(lapsed []part[decimal]) (kept []version.Dot) {
-	slices.SortStableFunc(lapsed, func(p, q part[decimal]) int { return cmp.Compare(q.ExpiresMS, p.ExpiresMS) })
-
-	var extreme decimal
-	for i, p := range lapsed {
-		joined := p.parsed
-		if i > 0 {
-			joined = f.join(extreme, p.parsed)
-		}
-
-		if i < recentLapsed || joined != extreme {
-			kept = append(kept[:min(len(kept), maxLapsed-1)], p.Dot)
-		}
-		extreme = joined
-	}
-
-	return kept
-}
-
-// AliveSinceMS returns the [object.Sibling.SinceMS] of a put to the maximum or minimum o at nowMS.
-// Both times are in Unix milliseconds. See [Plan.ContinuesLifetime].
-func AliveSinceMS(o object.Object, nowMS int64) int64 {
-	parts, _ := partsOf(o, nowMS, fold{}.parse)
-	return earliestStartMS(parts, nowMS)
-}
-
-// earliestStartMS returns the earliest start of a part's lifetime, or 0 if none is before nowMS.
-func earliestStartMS(parts []part[decimal], nowMS int64) (startMS int64) {
-	for _, p := range parts {
-		if p.startMS() < cmp.Or(startMS, nowMS) {
-			startMS = p.startMS()
-		}
-	}
-	return startMS
 }
 
 // parse parses a value. It returns an error that wraps [ErrModeMismatch] if the value does not fit
@@ -200,11 +132,8 @@ func lesser(a, b decimal) decimal {
 func (f fold) Read(o object.Object, nowMS int64) View {
 	var value decimal
 	var visible object.Sibling
-	parts, mismatched := partsOf(o, nowMS, f.parse)
-	mismatched = distinct(mismatched)
-
-	// The reader does not see the lapsed values, so its next write must not replace them.
-	context := o.Vector.Without(f.lapsedDots(o, parts, nowMS)...)
+	s := readFold(o, nowMS)
+	parts, mismatched, context := s.visible(), distinct(s.others), s.context()
 	if len(parts) == 0 {
 		return View{Live: mismatched, Context: context}
 	}
@@ -219,54 +148,53 @@ func (f fold) Read(o object.Object, nowMS int64) View {
 	}
 
 	visible.Value = value.append(nil)
-	visible.ContentType = jsonType
+	visible.ContentType, visible.History = jsonType, ""
 	return View{Live: append([]object.Sibling{visible}, mismatched...), Context: context}
 }
 
 // Apply merges a put with the concurrent values, that is, those that its context does not cover.
 // The result replaces these values and all tombstones. Concurrent values that are invalid for the
-// mode remain as siblings, and so do up to [maxLapsed] lapsed values. If merging does not
-// change the client's value, its original bytes are stored.
+// mode remain as siblings, and lapsed values move into the history. If merging does not change the
+// client's value, its original bytes are stored.
 func (f fold) Apply(m Mutation, at Target) (Update, error) {
 	u, _ := f.Base.Apply(m, at)
-	if m.Deletes() {
+	switch {
+	case m.Context.Covers(at.Dot): // The store must detect that its actor has lost writes.
 		return u, nil
+	case m.Deletes():
+		return ReplaceUnmerged(m, at.Object, u.Sibling), nil
 	}
 
-	o := at.Object
-	c := m.Context
-	s := u.Sibling
-	nowMS := at.NowMS
-	own, err := f.parse(s.Value)
+	sib := u.Sibling
+	own, err := f.parse(sib.Value)
 	if err != nil {
 		return Update{}, err
 	}
 
-	value := own
-	parts, mismatched := partsOf(o, nowMS, f.parse)
-	s.SinceMS = earliestStartMS(parts, nowMS) // The lifetime continues even if the value is replaced.
-	for _, p := range parts {
-		if !c.Covers(p.Dot) {
-			value = f.join(value, p.parsed)
-			s.ExpiresMS = object.LaterExpiry(s.ExpiresMS, p.ExpiresMS)
-		}
+	s := readFold(at.Object, at.NowMS)
+	if s.sinceMS < at.NowMS {
+		sib.SinceMS = s.sinceMS // The lifetime continues even if the value is replaced.
 	}
+	s.replace(m, at.NowMS)
 
-	isReplaced := func(p part[decimal]) bool { return c.Covers(p.Dot) }
-	kept := f.selectLapsed(slices.DeleteFunc(f.lapsedValues(o, parts, nowMS), isReplaced))
-	for _, t := range mismatched {
-		if !c.Covers(t.Dot) {
-			kept = append(kept, t.Dot)
-		}
+	value := own
+	for _, p := range s.visible() {
+		value = f.join(value, p.parsed)
+		sib.ExpiresMS = object.LaterExpiry(sib.ExpiresMS, p.ExpiresMS)
 	}
 
 	if value != own {
-		s.Value = value.append(nil)
-		if len(s.Value) > len(u.Sibling.Value) {
-			err = at.CheckSize(s.Value)
+		sib.Value = value.append(nil)
+		if len(sib.Value) > len(u.Sibling.Value) {
+			err = at.CheckSize(sib.Value)
 		}
 	}
-	return Update{Sibling: s, Supersedes: supersedingVector(o, c, kept)}, err
+
+	f.moveLapsed(&s)
+	s.parts = nil
+	s.spans = slices.DeleteFunc(s.spans, func(x span) bool { return x.untilMS > s.sinceMS })
+	u = s.store(sib, at.Object.Vector.Without(s.valueDots()...))
+	return u, cmp.Or(err, at.checkExpiredSize(len(u.Sibling.History)))
 }
 
 // Limits on JSON numbers.

@@ -157,18 +157,18 @@ func TestDeadSiblings(t *testing.T) {
 
 	write(t, bitSet, r, nil, object.Sibling{Value: []byte("2"), ExpiresMS: 20}, 11)
 	wantView(t, Read(bitSet, r.object, 12), "2", "")
-	if n := len(r.object.Siblings); n != 2 {
-		t.Errorf("%d siblings, want the lapsed value and the new value", n)
+	if n := len(r.object.Siblings); n != 1 {
+		t.Errorf("%d siblings, want only the new value", n)
 	}
 
 	// Folding must not make a value expire early.
 	write(t, bitSet, r, nil, object.Sibling{Value: []byte("4"), ExpiresMS: 15}, 12)
-	if e := r.object.Siblings[1].ExpiresMS; e != 20 {
+	if e := r.object.Siblings[0].ExpiresMS; e != 20 {
 		t.Errorf("expires at %d, want 20", e)
 	}
 
 	write(t, bitSet, r, nil, value("8"), 13)
-	if e := r.object.Siblings[1].ExpiresMS; e != 0 {
+	if e := r.object.Siblings[0].ExpiresMS; e != 0 {
 		t.Errorf("expires at %d, want never", e)
 	}
 }

@@ -37,13 +37,11 @@ func expiring(n uint64, expiresMS int64) object.Sibling {
 	}
 }
 
-// A replica never shows a put that has expired. It shows all others, unless some replica has had
-// more expired values than a put keeps.
+// A replica shows exactly the puts that have not expired.
 func TestFoldRenewalsMatchOracle(t *testing.T) {
 	forSeeds(t, 10**runsFlag, func(seed uint64) error {
 		c := newCluster(seed)
 		known := map[*replica]uint64{}
-		isExact := true
 		var puts []lifetime
 
 		for step := range 60 {
@@ -66,14 +64,13 @@ func TestFoldRenewalsMatchOracle(t *testing.T) {
 					context = v.Context
 				}
 
-				isExact = isExact && len(r.object.Siblings) <= maxLapsed
 				write(t, bitSet, r, context, expiring(bit, untilMS), c.nowMS)
 				puts = append(puts, lifetime{c.nowMS, untilMS})
 			}
 
 			known[r] |= bit
 			got, want := bitsOf(shown(Read(bitSet, r.object, c.nowMS))...), visiblePuts(puts, known[r], c.nowMS)
-			if got&^want != 0 || isExact && got != want {
+			if got != want {
 				return fmt.Errorf("step %d: read %b, want %b", step, got, want)
 			}
 		}
@@ -97,9 +94,10 @@ func TestFoldKeepsOnlyTheLatestOfEqualExpiredValues(t *testing.T) {
 		write(t, Max, r, nil, expiring(1, nowMS+5), nowMS)
 	}
 
-	isOld := func(s object.Sibling) bool { return s.ModifiedMS < 1000-10*recentLapsed }
-	if s := r.object.Siblings; len(s) != recentLapsed+1 || slices.ContainsFunc(s, isOld) {
-		t.Errorf("the key stores %+v", r.object.WithoutValues())
+	h := joinHistories(r.object)
+	h.unpack()
+	if len(r.object.Siblings) != 1 || slices.IndexFunc(h.spans, func(x span) bool { return x.value != "" }) != 98 {
+		t.Errorf("the key stores %+v", h)
 	}
 
 	// The lifetime of another bucket's key does not renew the expired values in a backup.
@@ -114,9 +112,10 @@ func TestFoldRenewalSurvivesManyExpiries(t *testing.T) {
 		sinceMS int64
 		want    string
 	}{
-		"older maxima stay hidden":  {func(ms int64) int64 { return max(1, 100-ms) }, 31, "70"},
-		"the values keep falling":   {func(ms int64) int64 { return 9000 - ms }, 11, "8990"},
-		"the renewal is not so old": {func(ms int64) int64 { return 9000 - ms }, 4801, "4200"},
+		"older maxima stay hidden":     {func(ms int64) int64 { return max(1, 100-ms) }, 31, "70"},
+		"the values keep falling":      {func(ms int64) int64 { return 9000 - ms }, 11, "8990"},
+		"the renewal is in the middle": {func(ms int64) int64 { return 9000 - ms }, 2001, "7000"},
+		"the renewal is not so old":    {func(ms int64) int64 { return 9000 - ms }, 4801, "4200"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := &replica{actor: 1}, &replica{actor: 2}
@@ -126,8 +125,8 @@ func TestFoldRenewalSurvivesManyExpiries(t *testing.T) {
 				wantView(t, Read(Max, a.object, nowMS), fmt.Sprint(tc.valueAt(nowMS)), "")
 			}
 
-			if n := len(a.object.Siblings); n > maxLapsed+1 {
-				t.Errorf("the key has %d siblings", n)
+			if n := a.object.Size(); n > 500*10 {
+				t.Errorf("the key has %d bytes", n)
 			}
 			wantView(t, Read(Max, object.Merge(a.object, b.object), 5001), tc.want, "")
 		})
@@ -144,4 +143,155 @@ func TestMergedBackupDoesNotRenewAnExpiredMaximum(t *testing.T) {
 	merged, _ := restorer.Merge(Max, r.object, source.object)
 	wantView(t, Read(Max, merged, 20), "7", "")
 	wantView(t, Read(Max, object.Merge(r.object, merged), 20), "7", "")
+}
+
+// dropGarbage acts as if a proof had shown that r has all writes from before beforeMS.
+func (r *replica) dropGarbage(beforeMS int64) bool {
+	u, ok := DropGarbage(r.object, r.object, r.mint(), beforeMS)
+	if ok {
+		must(r.update(u.Supersedes, u.Sibling))
+	}
+	return ok
+}
+
+// writeAtFallback returns the hint of a fallback that has read only found.
+func writeAtFallback(
+	actor version.Actor, found object.Object, c version.Vector, s object.Sibling, nowMS int64,
+) object.Object {
+	hint := &replica{actor: actor}
+	s.ModifiedMS = nowMS
+	u := ReplaceUnmerged(Mutation{Op: Store(s), Context: c}, found, s)
+	u.Sibling.Dot = hint.mint()
+	must(hint.update(u.Supersedes, u.Sibling))
+	return hint.object
+}
+
+// Clients also replace and delete what they have read, at nodes that may lack it. After a merge of
+// all replicas, every put that no client has removed must count if the key has been alive since. A
+// removed put may count too, because a concurrent put may have merged it into its own value.
+func TestFoldRemovalsLoseNoRenewal(t *testing.T) {
+	forSeeds(t, 5**runsFlag, func(seed uint64) error {
+		c := newCluster(seed)
+		var puts, untilRemoved []lifetime
+		var removed uint64
+
+		for step := range 50 {
+			c.nowMS += 1 + c.rand.Int64N(3)
+			r, other := c.any(), c.any()
+
+			switch n := c.rand.IntN(20); {
+			case n == 0:
+				for _, x := range c.replicas {
+					x.object = c.all()
+				}
+				r.dropGarbage(c.nowMS)
+			case n < 5:
+				r.object = object.Merge(r.object, other.object)
+			default:
+				s, endMS := object.Sibling{Tombstone: true}, c.nowMS
+				if n > 6 {
+					s, endMS = expiring(1<<len(puts), c.nowMS+1+c.rand.Int64N(12)), c.nowMS+1
+					puts = append(puts, lifetime{c.nowMS, s.ExpiresMS})
+					untilRemoved = append(untilRemoved, puts[len(puts)-1])
+				}
+
+				var read View
+				if n < 12 {
+					read = Read(bitSet, other.object, c.nowMS-c.rand.Int64N(2))
+				}
+
+				seen := bitsOf(shown(read)...)
+				removed |= seen
+				for i := range untilRemoved {
+					if seen>>i&1 == 1 {
+						untilRemoved[i].untilMS = min(untilRemoved[i].untilMS, endMS)
+					}
+				}
+
+				if found := []object.Object{{}, c.any().object}[c.rand.IntN(2)]; c.rand.IntN(3) == 0 {
+					r.object = object.Merge(r.object, writeAtFallback(c.newActor(), found, read.Context, s, c.nowMS))
+				} else {
+					write(t, bitSet, r, read.Context, s, c.nowMS)
+				}
+			}
+
+			got := bitsOf(shown(Read(bitSet, c.all(), c.nowMS))...)
+			least, most := visiblePuts(untilRemoved, 1<<60-1, c.nowMS)&^removed, visiblePuts(puts, 1<<60-1, c.nowMS)
+			if least&^got != 0 || got&^most != 0 {
+				return fmt.Errorf("step %d: read %b, want at least %b and at most %b", step, got, least, most)
+			}
+		}
+
+		return nil
+	})
+}
+
+// The correction renews the key, but must not bring back the value that it has replaced.
+func TestCorrectionRemovesALapsedMaximum(t *testing.T) {
+	for _, hasCopy := range []bool{false, true} {
+		r := &replica{actor: 1}
+		read := write(t, Max, r, nil, expiring(100, 5), 1)
+
+		var found object.Object
+		if hasCopy {
+			found = r.object
+		}
+		hint := writeAtFallback(2, found, read, expiring(5, 100), 2)
+		wantView(t, Read(Max, object.Merge(r.object, hint), 3), "5", "")
+		if !Reflected(hint).Satisfies(read) {
+			t.Error("the hint cannot serve its writer's session")
+		}
+
+		write(t, Max, r, nil, expiring(7, 15), 10)
+		write(t, Max, r, nil, expiring(1, 25), 20)
+		r.object = object.Merge(r.object, hint)
+		wantView(t, Read(Max, r.object, 30), "7", "")
+
+		write(t, Max, r, Read(Max, r.object, 30).Context, expiring(2, 100), 30)
+		wantView(t, Read(Max, r.object, 31), "2", "")
+	}
+}
+
+func TestMaximumThatIsDeletedWithoutACopyCanBePurged(t *testing.T) {
+	r := &replica{actor: 1}
+	read := write(t, Max, r, nil, value("1"), 1)
+	r.object = object.Merge(r.object, writeAtFallback(2, object.Object{}, read, object.Sibling{Tombstone: true}, 2))
+	wantView(t, Read(Max, r.object, 3), "", "")
+
+	u, _ := EraseHidden(Max, r.object, r.mint(), 10)
+	if must(r.update(u.Supersedes, u.Sibling)); r.object.DeadAtMS() > 10 {
+		t.Errorf("the key stores %+v", r.object)
+	}
+}
+
+func TestBusyMaximumDoesNotGrow(t *testing.T) {
+	expired, deleted := &replica{actor: 1}, &replica{actor: 1}
+	for nowMS := int64(10); nowMS <= 9000; nowMS += 10 {
+		write(t, Max, expired, nil, expiring(uint64(9000-nowMS), nowMS+5), nowMS)
+		if nowMS%500 == 0 && expired.object.Siblings[0].HasGarbage() {
+			expired.dropGarbage(nowMS)
+		}
+
+		write(t, Max, deleted, write(t, Max, deleted, nil, value("1"), nowMS), object.Sibling{Tombstone: true}, nowMS+5)
+		if a, b := expired.object.Size(), deleted.object.Size(); max(a, b) > 1000 {
+			t.Fatalf("the keys have %d and %d bytes at %d", a, b, nowMS)
+		}
+	}
+}
+
+func BenchmarkExpiringMaximum(b *testing.B) {
+	r := &replica{actor: 1}
+	put := func(nowMS int64) {
+		s := object.Sibling{Dot: r.mint(), Value: []byte("7"), ExpiresMS: nowMS + 1000}
+		supersedes, s, _ := applyPut(Max, r.object, nil, s, nowMS)
+		must(r.update(supersedes, s))
+	}
+
+	for i := range int64(100) {
+		put(2000 * i)
+	}
+	for b.Loop() {
+		put(200_000)
+	}
+	b.ReportMetric(float64(r.object.Size()), "B/key")
 }

@@ -70,3 +70,11 @@ func (t mapType) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Upda
 	s.newest.ModifiedMS, s.others = atMS, nil
 	return s.rewrite(o, dot), true
 }
+
+// eraseHidden replaces the siblings with a tombstone that has their history.
+func (f fold) eraseHidden(o object.Object, dot version.Dot, atMS int64) (Update, bool) {
+	s := readFold(o, atMS)
+	f.moveLapsed(&s)
+	s.parts = nil
+	return s.store(object.Sibling{Dot: dot, Tombstone: true, ModifiedMS: atMS}, o.Vector), true
+}

@@ -36,7 +36,18 @@ type period struct {
 	// not read it. If untilMS is set too, it is the time of the first write with a TTL after such
 	// patches. See [mapState.inheritExpiry].
 	inheritsAt timestamp
+	// isDeleted is true if untilMS is the time at which the key was deleted. Until then, the period
+	// has renewed the concurrent writes that the delete has not seen.
+	isDeleted bool
 }
+
+// A key that is deleted and recreated all the time must not gain a lifetime for each delete. Once
+// it has manyLifetimes, it ignores gaps of up to maxDeletedGapMS between deleted lifetimes. That is
+// less than the error that clocks may cause, and can only keep data alive.
+const (
+	manyLifetimes   = 32
+	maxDeletedGapMS = 1000
+)
 
 func comparePeriods(a, b period) int { return a.dot.Compare(b.dot) }
 
@@ -92,7 +103,7 @@ func (s *mapState) inheritExpiry() {
 
 	var known []period
 	for _, p := range s.periods {
-		if !inherits(p) || p.untilMS != 0 {
+		if !p.isDeleted && (!inherits(p) || p.untilMS != 0) {
 			known = append(known, period{from: max(p.from, p.inheritsAt), untilMS: p.untilMS})
 		}
 	}
@@ -154,6 +165,31 @@ func (s *mapState) endLife() bool {
 	return len(s.periods) < n
 }
 
+// recordDeletedLife records the part of the current lifetime that precedes the latest write, which
+// has deleted the key. It must follow [mapState.endLife].
+func (s *mapState) recordDeletedLife(dot version.Dot) {
+	if s.life.inheritsAt != 0 && s.life.untilMS == 0 { // No write of this lifetime was a renewal.
+		return
+	}
+
+	deleted := period{dot: dot, from: max(s.life.from, s.life.inheritsAt), untilMS: s.clock.ms(), isDeleted: true}
+	if s.life.untilMS != 0 {
+		deleted.untilMS = min(deleted.untilMS, s.life.untilMS)
+	}
+	if deleted.untilMS <= deleted.from.ms() {
+		return
+	}
+
+	if len(s.periods) >= manyLifetimes {
+		last := slices.MaxFunc(s.periods, func(a, b period) int { return cmp.Compare(a.untilMS, b.untilMS) })
+		if last.isDeleted && deleted.from.ms()-last.untilMS <= maxDeletedGapMS {
+			deleted.from = last.from
+			s.periods = slices.DeleteFunc(s.periods, func(p period) bool { return p == last })
+		}
+	}
+	s.periods = insertSorted(s.periods, deleted, comparePeriods)
+}
+
 // renew makes the current lifetime last until p.untilMS. If the key has expired or is absent, a new
 // lifetime starts at p.from.
 func (s *mapState) renew(p period) {
@@ -182,7 +218,11 @@ func splitDigests(context version.Vector) (base fingerprint, since timestamp) {
 
 // hasGarbage reports whether s holds data that only [DropGarbage] may remove.
 func (s *mapState) hasGarbage() bool {
-	found := s.hasExpired || len(lifetimes(s.periods)) > 1
+	// A few deleted lifetimes are not worth a proof.
+	isExpired := func(p period) bool { return !p.isDeleted && p.from < s.life.from }
+	found := s.hasExpired || len(s.periods) > manyLifetimes/4 ||
+		len(s.periods) > 1 && slices.ContainsFunc(s.periods, isExpired)
+
 	s.root.walk(func(f *mapField) {
 		for i := range f.shares {
 			found = found || f.shares[i].isSpent()
@@ -208,9 +248,19 @@ func HasGarbage(o object.Object) bool {
 // No write can then extend a removed share, or close a gap that ended before beforeMS.
 func DropGarbage(o, proven object.Object, dot version.Dot, beforeMS int64) (Update, bool) {
 	s, ok := readAnyState(o)
-	if !ok {
-		return Update{}, false
+	switch {
+	case ok:
+		return s.dropGarbage(o, proven, dot, beforeMS)
+	case slices.ContainsFunc(o.Siblings, func(sib object.Sibling) bool { return sib.History != "" }):
+		return dropFoldGarbage(o, proven, dot, beforeMS)
 	}
+
+	sib, ok := crdt.DropGarbage(o, proven, dot, beforeMS)
+	return Update{Sibling: sib, Supersedes: o.Vector}, ok
+}
+
+// dropGarbage implements [DropGarbage] for s, the state of the map or counter o.
+func (s *storedMap) dropGarbage(o, proven object.Object, dot version.Dot, beforeMS int64) (Update, bool) {
 	old := readState(proven, s.contentType, 0)
 
 	isStart := map[timestamp]bool{}

@@ -188,3 +188,36 @@ func TestRenewalWithoutACopyRevivesNothing(t *testing.T) {
 		owner.merge(fallback).at(5500).want(want)
 	}
 }
+
+// A delete ends the renewal that it has seen, but the key was alive until then.
+func TestDeletedRenewalCountsUntilTheDelete(t *testing.T) {
+	for deletedMS, want := range map[int64]string{2500: `{"new":1}`, 4000: `{"new":1,"old":1}`} {
+		r := newMapReplica(t)
+		other := r.fork(1).until(9000, `set /other 1`)
+
+		r.until(2000, `set /old 1`).at(3000).until(6000, `set /new 1`)
+		other.at(deletedMS).do(`DELETE`)
+		r.merge(other).at(5000).want(want).do(`[]`).want(want).at(6000).want(``)
+	}
+}
+
+func TestPatchWithoutACopyOutlivesADelete(t *testing.T) {
+	owner := newMapReplica(t)
+	fallback := owner.fork(1)
+	fallback.target.Reach = ReachedNoOwner
+
+	owner.do(`set /a 1`)
+	fallback.at(2000).do(`set /b 1`)
+	owner.at(3000).do(`DELETE`).merge(fallback).at(4000).want(`{"b":1}`)
+}
+
+func TestFrequentDeletesDoNotGrowAMap(t *testing.T) {
+	r := newMapReplica(t)
+	for nowMS := int64(2000); nowMS < 4000; nowMS += 10 {
+		r.at(nowMS).do(`set /a 1`).at(nowMS + 5).do(`DELETE`)
+	}
+
+	if n := len(stateOf(r.object).periods); n > manyLifetimes {
+		t.Errorf("the map has %d periods", n)
+	}
+}

@@ -15,12 +15,12 @@ const minuteMS = 60_000
 func write(t *testing.T, m Mode, r *replica, c version.Vector, s object.Sibling, nowMS int64) version.Vector {
 	t.Helper()
 	wrote := s.Value
+	s.Dot = r.mint()
 	c2, s, err := applyPut(m, r.object, c, s, nowMS)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	s.Dot = r.mint()
 	if err := r.update(c2, s); err != nil {
 		t.Fatal(err)
 	}

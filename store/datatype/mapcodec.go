@@ -42,6 +42,9 @@ const (
 	incrementLost
 )
 
+// deletedPeriod is encoded in place of [period.inheritsAt] if [period.isDeleted] is true.
+const deletedPeriod timestamp = -1
+
 func flagIf(condition bool, flag uint64) uint64 {
 	if condition {
 		return flag
@@ -94,6 +97,9 @@ func (s *mapState) encode() []byte {
 		e.dot(p.dot)
 		e.time(p.from)
 		e.varint(p.untilMS)
+		if p.isDeleted {
+			p.inheritsAt = deletedPeriod
+		}
 		e.varint(int64(p.inheritsAt))
 	}
 
@@ -332,6 +338,9 @@ func decodePackedMap(b []byte) (mapState, error) {
 	s.periods = make([]period, d.Length(minPeriodBytes))
 	for i := range s.periods {
 		s.periods[i] = period{dot: d.dot(), from: d.time(), untilMS: d.Varint(), inheritsAt: timestamp(d.Varint())}
+		if p := &s.periods[i]; p.inheritsAt == deletedPeriod {
+			p.inheritsAt, p.isDeleted = 0, true
+		}
 		d.require(i == 0 || comparePeriods(s.periods[i-1], s.periods[i]) < 0, "periods out of order")
 	}
 
@@ -610,7 +619,7 @@ func (d *mapDecoder) entry(e, previous *mapEntry) {
 		e.text = d.text()
 	}
 
-	hasNoText := e.kind == entrySet || e.kind == entryObject || e.kind == entryOverwritten
+	hasNoText := e.isMarker() && e.text != emptyMarker.text || e.kind == entryOverwritten
 	d.require(e.kind != entryNone && e.dot.Seq != 0 && hasNoText == (e.text == ""), "invalid entry")
 	d.require(e.kind != entryRestored || len(e.text) > sourceBytes, "invalid restored count")
 }

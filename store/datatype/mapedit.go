@@ -128,7 +128,7 @@ func (m *mapEditor) repeat(c *mapCursor, kind entryKind, text jsonText) {
 	mustKeep := m.write.op != 0
 
 	c.entries = slices.DeleteFunc(c.entries, func(e mapEntry) bool {
-		isFoldedLater := m.write.op != 0 && (kind == entryMember || e.dot.Actor == m.write.dot.Actor)
+		isFoldedLater := m.write.op != 0 && (text.text != "" || e.dot.Actor == m.write.dot.Actor)
 		switch {
 		case isFoldedLater || e.kind != kind || e.text != text.text || !m.hasObserved(&e):
 			return false
@@ -152,6 +152,14 @@ func (m *mapEditor) mark(c *mapCursor, kind entryKind) {
 
 	if _, done := slices.BinarySearchFunc(c.entries, mapEntry{mapWrite: m.write, kind: kind}, compareEntries); !done {
 		m.repeat(c, kind, jsonText{})
+	}
+}
+
+// markAssigned is like mark for a write that assigns a set or object with n elements.
+func (m *mapEditor) markAssigned(c *mapCursor, kind entryKind, n int) {
+	m.mark(c, kind)
+	if n == 0 {
+		m.repeat(c, kind, emptyMarker)
 	}
 }
 
@@ -220,7 +228,7 @@ func (m *mapEditor) assignObject(c *mapCursor, v jsontree.Value, keepEqual bool)
 		m.skips.any = m.skips.any || len(v.Items) == 0
 	default:
 		m.replace(c, entryObject)
-		m.mark(c, entryObject)
+		m.markAssigned(c, entryObject, len(v.Items))
 	}
 
 	for _, field := range v.Items {
@@ -247,7 +255,7 @@ func (m *mapEditor) assignSet(c *mapCursor, members []jsonText, keepEqual bool) 
 	}
 
 	m.overwrite(c, keptType)
-	m.mark(c, entrySet)
+	m.markAssigned(c, entrySet, len(members))
 	for _, member := range members {
 		c.entries = append(c.entries, m.newEntry(c, entryMember, member))
 	}
@@ -283,7 +291,7 @@ func (m *mapEditor) mergePatch(c *mapCursor, patch jsontree.Value) {
 
 		// A patch that only removes fields does not create the key.
 		if c.parent != nil || len(patch.Items) == 0 {
-			m.mark(c, entryObject)
+			m.markAssigned(c, entryObject, len(patch.Items))
 		}
 	}
 

@@ -120,9 +120,18 @@ func (e *mapEntry) isVoid() bool { return e.isCancelled && !e.hasAbsorbed }
 // isMember reports whether e is a visible member of a set.
 func (e *mapEntry) isMember() bool { return e.kind == entryMember && !e.isExpired && !e.isVoid() }
 
+// emptyMarker is the text of the extra marker of a write that assigns an empty object or set. Other
+// markers only accompany data, but this marker is the data, and so is settled like a set member.
+var emptyMarker = jsonText{text: "e"}
+
+func (e *mapEntry) isMarker() bool { return e.kind == entrySet || e.kind == entryObject }
+
+// isAddition reports whether e is a set member or has the text [emptyMarker].
+func (e *mapEntry) isAddition() bool { return e.kind == entryMember || e.isMarker() && e.text != "" }
+
 // repeats reports whether e and other are one actor's copies of a marker or member.
 func (e *mapEntry) repeats(other *mapEntry) bool {
-	isRepeatable := e.kind == entrySet || e.kind == entryObject || e.kind == entryMember
+	isRepeatable := e.isMarker() || e.kind == entryMember
 	return isRepeatable && e.kind == other.kind && e.text == other.text && e.dot.Actor == other.dot.Actor
 }
 
@@ -174,7 +183,7 @@ func (f *mapField) hasVoidEntry() bool {
 // entries that precede e.
 func (e *mapEntry) mayAbsorb(preceding []mapEntry) bool {
 	for _, older := range slices.Backward(preceding) {
-		if e.kind != entryMember || !e.repeats(&older) {
+		if !e.isAddition() || !e.repeats(&older) {
 			break
 		}
 		if e.differsFrom(&older) {
@@ -351,6 +360,9 @@ func convertArray(entries []mapEntry, array mapEntry) []mapEntry {
 	})
 	marker := array
 	marker.kind, marker.jsonText = entrySet, jsonText{}
+	if array.text == "[]" {
+		marker.jsonText = emptyMarker
+	}
 	entries = append(entries, marker)
 
 	v, _ := jsontree.Parse([]byte(array.json()), MaxMapDepth) // It was validated when it was written.

@@ -146,6 +146,7 @@ func (s *storedMap) store(dot version.Dot) object.Sibling {
 		sib.Tombstone = true
 		if s.endLife() {
 			s.metaTime = s.clock
+			s.recordDeletedLife(dot)
 		}
 	}
 
@@ -301,12 +302,16 @@ func (s *storedMap) writerContext(m Mutation, vector, seen version.Vector, dot v
 		// alive.
 		hasMarker := false
 		for _, e := range slices.Backward(f.entries) {
+			if e.isMarker() {
+				e.text = "" // A fingerprint does not distinguish [emptyMarker].
+			}
+
 			switch {
 			case e.dot == dot || e.op != 0 && e.op == op || seen.Covers(e.dot) || kept.has(p, e.kind, e.text):
 			case e.kind == entryOverwritten || e.kind == entryObject && hasMarker:
 			default:
 				unseen = append(unseen, e.dot)
-				hasMarker = hasMarker || e.kind == entryObject
+				hasMarker = hasMarker || e.kind == entryObject && !e.isVoid()
 			}
 		}
 

@@ -109,9 +109,11 @@ func applyEdit(e *crdt.Edit, at Target) (Update, error) {
 		s = crdt.Replace(at.Object, object.Sibling{Dot: at.Dot, Tombstone: true}, at.NowMS)
 		err = nil
 	}
-	if at.MaxObjectBytes > 0 && len(s.Value) > at.MaxObjectBytes/4*3 {
-		// Expired data must not make the store reject the key.
-		s = crdt.DiscardExpired(s, at.NowMS)
+	if err == nil && (e.Verb == crdt.Add || e.Verb == crdt.Increment) {
+		full := at.checkExpiredSize(len(s.Value))
+		if full != nil && at.checkExpiredSize(len(crdt.WithoutExpired(s, at.NowMS))) == nil {
+			err = full
+		}
 	}
 	if err == nil && e.CanGrow() && at.CheckSize(s.Value) != nil {
 		err = at.CheckSize(crdt.WithoutExpired(s, at.NowMS))

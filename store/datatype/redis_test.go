@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"starling/store/datatype/crdt"
+	"starling/store/object"
 )
 
 func TestExpiredFieldsDoNotCountTowardsTheSizeLimit(t *testing.T) {
@@ -21,18 +22,25 @@ func TestExpiredFieldsDoNotCountTowardsTheSizeLimit(t *testing.T) {
 	}
 }
 
-func TestExpiredFieldsDoNotFillTheObject(t *testing.T) {
+func TestExpiredFieldsFillTheObjectUntilTheyAreDropped(t *testing.T) {
 	r := &replica{actor: 1}
-	for i, name := range []string{"a", "b"} {
-		nowMS := int64(i+1) * 10
-		fields := []crdt.Field{{Name: name, Value: make([]byte, 3000)}}
+	add := func(name string, nowMS int64) error {
+		fields := []crdt.Field{{Name: name, Value: make([]byte, 5000)}}
 		e := &crdt.Edit{Verb: crdt.Add, Kind: crdt.Hash, Fields: fields, ExpiresMS: nowMS + 5}
 
-		u, err := applyEdit(e, Target{Object: r.object, Dot: r.mint(), NowMS: nowMS, MaxObjectBytes: 4000})
-		must(err)
-		must(r.update(u.Supersedes, u.Sibling))
-		if _, ok := crdt.Read(r.object, nowMS).Field(name); !ok || r.object.Size() > 4000 {
-			t.Errorf("the key has %d bytes; has the field %s: %t", r.object.Size(), name, ok)
+		u, err := applyEdit(e, Target{Object: r.object, Dot: r.mint(), NowMS: nowMS, MaxObjectBytes: 12000})
+		if err != nil {
+			return err
 		}
+		return r.update(u.Supersedes, u.Sibling)
 	}
+
+	must(add("a", 10))
+	must(add("b", 20))
+	wantErr(t, add("c", 30), object.ErrTooLarge)
+
+	if !r.object.Siblings[0].HasGarbage() || !r.dropGarbage(30) {
+		t.Fatal("the key has no garbage")
+	}
+	must(add("c", 30))
 }

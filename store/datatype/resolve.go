@@ -51,8 +51,11 @@ type View struct {
 // merged into it. The client has not seen those values, so its next put must not replace them.
 func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) version.Vector {
 	var op object.OpID
+	var writtenMS int64
 	if i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == d }); i >= 0 {
-		op = o.Siblings[i].Op
+		op, writtenMS = o.Siblings[i].Op, o.Siblings[i].ModifiedMS
+	} else if len(o.Siblings) > 0 {
+		writtenMS = newestFirst(slices.Clone(o.Siblings))[0].ModifiedMS
 	}
 
 	var unseen []version.Dot
@@ -64,7 +67,12 @@ func Reply(o object.Object, c version.Vector, d version.Dot, written []byte) ver
 		}
 	}
 
-	return supersedingVector(o, c, unseen)
+	// The client has not seen the lapsed values of a maximum or minimum.
+	_, since := splitDigests(c)
+	if h := joinHistories(o); !h.isEmpty() {
+		since = max(since, timestampAt(writtenMS))
+	}
+	return withLifetime(supersedingVector(o, c, unseen), since.ms())
 }
 
 // isDead reports whether a sibling is a tombstone or has expired.
@@ -81,51 +89,6 @@ func isDuplicate(s, t *object.Sibling) bool {
 // itself.
 func liveSiblings(siblings []object.Sibling, nowMS int64) []object.Sibling {
 	return filterSiblings(siblings, func(i int) bool { return !isDead(&siblings[i], nowMS) })
-}
-
-// A part is a sibling that contributes to a merged value, together with its parsed form.
-type part[T any] struct {
-	object.Sibling
-	parsed T
-}
-
-// startMS returns the start of the part's lifetime, which includes the values that it renewed.
-func (p *part[T]) startMS() int64 { return cmp.Or(p.SinceMS, p.ModifiedMS) }
-
-// partsOf returns the siblings of o that contribute to its merged value at nowMS. It also returns
-// the live siblings that parse rejects.
-//
-// A merged value expires as a whole. An expired sibling therefore still contributes if its lifetime
-// overlaps the lifetime of a live sibling, directly or through a chain of other siblings. A sibling
-// that expired before all of those were written does not contribute.
-func partsOf[T any](
-	o object.Object, nowMS int64, parse func(value []byte) (T, error),
-) (parts []part[T], others []object.Sibling) {
-	for _, s := range o.Siblings {
-		if s.Tombstone {
-			continue
-		}
-
-		parsed, err := parse(s.Value)
-		switch {
-		case err == nil:
-			parts = append(parts, part[T]{s, parsed})
-		case !s.Expired(nowMS):
-			others = append(others, s)
-		}
-	}
-
-	sinceMS := nowMS // start of the continuous period in which the key has had a value
-	for earlier := true; earlier; {
-		earlier = false
-		for i := range parts {
-			if s := &parts[i]; !s.Expired(sinceMS) && s.startMS() < sinceMS {
-				sinceMS, earlier = s.startMS(), true
-			}
-		}
-	}
-
-	return slices.DeleteFunc(parts, func(p part[T]) bool { return p.Expired(sinceMS) }), others
 }
 
 // distinct removes siblings that duplicate an earlier one.

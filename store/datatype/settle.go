@@ -288,7 +288,7 @@ func (f *folder) forget(p pathHash, field *mapField) {
 			}
 		case older == &noEntry:
 			older, previous = previous, e
-		case e.kind == entryMember:
+		case e.isAddition():
 			previous.absorb(older)
 			older, previous = previous, e
 		default:

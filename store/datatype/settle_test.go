@@ -385,3 +385,18 @@ func TestRetractedAdditionsStayBounded(t *testing.T) {
 		t.Errorf("the set has the entries %+v, want at most two markers and two additions", entries)
 	}
 }
+
+// The removal has seen a duplicate of the later edit, but not the assignment.
+func TestUnseenEmptyValueSurvivesARemoval(t *testing.T) {
+	for _, tc := range []struct{ before, assign, edit, want string }{
+		{`set /o/a 1`, `set /o {}`, `set /o/b 1`, `{"o":{}}`},
+		{`add-to-set /o 1`, `set /o []`, `add-to-set /o 2`, `{"o":[]}`},
+	} {
+		a := newMapReplica(t).do(tc.before)
+		b := a.fork(1)
+
+		a.call(tc.assign).call(tc.edit).settle()
+		a.merge(b.call(tc.edit).do(`remove /o`)).want(tc.want).settle().want(tc.want)
+		a.do(`remove /o`).want(`{}`)
+	}
+}

@@ -78,7 +78,7 @@ type Plan struct {
 	ObservedRemove bool
 	// ContinuesLifetime means that the write takes over the lifetime of the values that its context
 	// covers, which may have renewed the key. The coordinator must try to read these values. A
-	// fallback records their lifetime with [AliveSinceMS].
+	// fallback computes its write with [ReplaceUnmerged].
 	ContinuesLifetime bool
 	// Blind marks a write without a causal context. It also replaces the older values that other
 	// replicas report when they acknowledge it.
@@ -179,6 +179,16 @@ func (at *Target) CheckSize(value []byte) error {
 	if at.MaxValueBytes > 0 && uint64(len(value)) > at.MaxValueBytes {
 		return fmt.Errorf("%w: %d bytes together with what the key already holds, at most %d",
 			object.ErrTooLarge, len(value), at.MaxValueBytes)
+	}
+	return nil
+}
+
+// checkExpiredSize returns an error if n bytes, which include expired data, nearly fill the key. It
+// leaves room for [DropGarbage], and for the EXPIRE that follows a successful INCR.
+func (at *Target) checkExpiredSize(n int) error {
+	if limit := at.MaxObjectBytes / 16 * 15; limit > 0 && n > limit {
+		return fmt.Errorf("%w: with its expired data the key would have %d bytes, but the limit is %d",
+			object.ErrTooLarge, n, limit)
 	}
 	return nil
 }

@@ -34,6 +34,7 @@ const (
 	siblingSince       protowire.Number = 12
 	siblingRank        protowire.Number = 13
 	siblingFloor       protowire.Number = 14
+	siblingHistory     protowire.Number = 15
 
 	metaName  protowire.Number = 1
 	metaValue protowire.Number = 2
@@ -124,7 +125,7 @@ func (s *Sibling) size() int {
 		n += sizeInt(s.Floor)
 	}
 
-	return n + sizeNonEmpty(len(s.Value))
+	return n + sizeNonEmpty(len(s.Value)) + sizeNonEmpty(len(s.History))
 }
 
 func (s *Sibling) append(dst []byte) []byte {
@@ -169,6 +170,9 @@ func (s *Sibling) append(dst []byte) []byte {
 	}
 	if s.Floor != 0 {
 		dst = appendInt(dst, siblingFloor, s.Floor)
+	}
+	if s.History != "" {
+		dst = append(appendHeader(dst, siblingHistory, len(s.History)), s.History...)
 	}
 
 	return dst
@@ -396,6 +400,8 @@ func decodeSibling(b []byte) (Sibling, error) {
 			s.Rank = f.int
 		case siblingFloor:
 			s.Floor = f.int
+		case siblingHistory:
+			s.History = string(f.bytes)
 		case siblingValue:
 			s.Value = slices.Clip(f.bytes)
 		case siblingAttempt:

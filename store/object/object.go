@@ -102,6 +102,9 @@ type Sibling struct {
 	// period in which the key had a value before ModifiedMS, in Unix milliseconds.
 	// The replica that applies the write computes it, so it is sent only as part of an [Object].
 	SinceMS int64 `rpc:"-"`
+	// History holds the earlier lifetimes of a maximum or minimum, which package datatype encodes.
+	// Like SinceMS, it is sent only as part of an [Object].
+	History string `rpc:"-"`
 }
 
 // Expired reports whether the sibling has expired at nowMS, in Unix milliseconds.
@@ -243,6 +246,7 @@ func (o Object) WithoutValues() Object {
 		s.Value = nil
 		s.ContentType = ""
 		s.Meta = nil
+		s.History = ""
 	}
 
 	o.Siblings = siblings
@@ -266,9 +270,12 @@ func (s Sibling) HoldsState() bool {
 	return s.ContentType == MapStateType || s.ContentType == CounterStateType
 }
 
-// HasGarbage reports whether s holds a state that has [GarbageFlag] set.
+// HasGarbage reports whether s holds a state or history that has [GarbageFlag] set.
 func (s Sibling) HasGarbage() bool {
-	return s.HoldsState() && len(s.Value) > 0 && s.Value[0]&GarbageFlag != 0
+	if s.History != "" {
+		return s.History[0]&GarbageFlag != 0
+	}
+	return (s.HoldsState() || s.ContentType == RedisStateType) && len(s.Value) > 0 && s.Value[0]&GarbageFlag != 0
 }
 
 // keepsExpired reports whether the expired values of o must be kept until the key is purged. A
@@ -280,7 +287,7 @@ func (o Object) keepsExpired() bool {
 
 // RedisStateType is the content type of a sibling that holds the state of a Redis set, hash or
 // counter (see package crdt). Like [MapStateType], it ends in the format version.
-const RedisStateType = "\x00cells1"
+const RedisStateType = "\x00cells2"
 
 // mayBeRenewed reports whether a concurrent write can extend the lifetime of s without holding a
 // copy of it. That is true of maps, counters, Redis sets and hashes, maxima and minima. Any JSON
@@ -438,6 +445,7 @@ var (
 			siblingSince:       protowire.VarintType,
 			siblingRank:        protowire.VarintType,
 			siblingFloor:       protowire.VarintType,
+			siblingHistory:     protowire.BytesType,
 		},
 		repeated: []protowire.Number{siblingMeta},
 		zero:     siblingActor,

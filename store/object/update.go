@@ -51,7 +51,7 @@ type Limits struct {
 // the result is no larger than o. This exception lets clients resolve an object that merges have
 // pushed over a limit.
 func (o Object) Update(seen version.Vector, s Sibling, l Limits) (Object, error) {
-	v := version.Merge(o.Vector, seen)
+	v := version.Merge(o.Vector, seen.WithDigests(nil))
 	if s.Dot.Seq == 0 || v.Covers(s.Dot) {
 		return Object{}, fmt.Errorf("%w: %s", ErrDotReused, s.Dot)
 	}
@@ -226,7 +226,7 @@ func chooseSibling(s, t Sibling) Sibling {
 func sameSibling(s, t *Sibling) bool {
 	return s.Dot == t.Dot && s.Op == t.Op && s.Attempt == t.Attempt && s.Tombstone == t.Tombstone &&
 		s.ModifiedMS == t.ModifiedMS && s.ExpiresMS == t.ExpiresMS && s.SinceMS == t.SinceMS &&
-		s.IsExpiryDefault == t.IsExpiryDefault && s.Rank == t.Rank && s.Floor == t.Floor &&
+		s.IsExpiryDefault == t.IsExpiryDefault && s.Rank == t.Rank && s.Floor == t.Floor && s.History == t.History &&
 		s.ContentType == t.ContentType && slices.Equal(s.Meta, t.Meta) && bytes.Equal(s.Value, t.Value)
 }
 

@@ -221,6 +221,7 @@ var situations = []struct {
 	{"a key cannot be settled", soon, "EditsUnsettled n3", func(_ *world, n *machine) {
 		n.UnsettledNotes, n.UnsettledBucket = 1024, "carts"
 	}},
+	{"expired data fills a key", soon, "ExpiredDataLarge n3", func(_ *world, n *machine) { n.ExpiredPercent = 60 }},
 	{"a few records are overdue", soon, "", func(_ *world, n *machine) {
 		n.RecordBytes, n.RecordLimitBytes = 1<<30, 4<<30
 	}},

@@ -35,7 +35,7 @@ var Kinds = []*Kind{
 	nodeDown, nodeStopped, nodeRestarting, nodeNotReady,
 	diskFull, corruptionDetected, fileDescriptorsLow, processPauses, diskSlow, writeStalls, nodeSlow,
 	peerUnreachable, gossipBlocked, clockSkew, diskSpaceLow, hintsDropped, hintSpaceLow,
-	editsUnsettled, recordSpaceLow,
+	editsUnsettled, recordSpaceLow, expiredDataLarge,
 	requestsRejected, requestsSlow, manySiblings, handlerPanic,
 	ringDisagreement, transferStalled, hintsNotDelivered, convergenceStale, scrubOverdue,
 	linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
@@ -152,6 +152,9 @@ var (
 	}
 	recordSpaceLow = &Kind{
 		"RecordSpaceLow", client.Warning, "SUBJECT is running out of space for idempotency records", time.Minute,
+	}
+	expiredDataLarge = &Kind{
+		"ExpiredDataLarge", client.Warning, "Expired data is filling a key on SUBJECT", 0,
 	}
 	hintsNotDelivered = &Kind{
 		"HintsNotDelivered", client.Warning, "The hints on SUBJECT are not being delivered", 5 * time.Minute,

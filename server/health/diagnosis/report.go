@@ -65,6 +65,8 @@ type Sample struct {
 	// has unusually many. UnsettledBucket is that key's bucket, or empty if it is confidential.
 	UnsettledNotes  int
 	UnsettledBucket string
+	// ExpiredPercent is the size of the largest key with expired data, relative to the size limit.
+	ExpiredPercent int
 	// RecordBytes is the size of the idempotency records that are overdue for deletion. Records
 	// beyond RecordLimitBytes are dropped.
 	RecordBytes, RecordLimitBytes int64

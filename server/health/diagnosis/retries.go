@@ -5,7 +5,7 @@ import (
 	"starling/store/datatype"
 )
 
-// checkRetryState reports notes and idempotency records that approach their limits.
+// checkRetryState reports notes, expired data and idempotency records that approach their limits.
 func (j *evaluation) checkRetryState(n *node, r *Report) {
 	if r.UnsettledNotes > 0 {
 		key := "A map or counter"
@@ -17,6 +17,14 @@ func (j *evaluation) checkRetryState(n *node, r *Report) {
 			key, n.Name, percent(int64(r.UnsettledNotes), datatype.MaxNotes)).
 			withImpact("Once that space is full, edits of the key fail with 503 until it has been settled.").
 			withStep("Settling needs a majority of the key's owners. Bring back the nodes that are down or cut off:",
+				"starling status")
+	}
+
+	if r.ExpiredPercent >= 50 {
+		j.addFinding(expiredDataLarge, n.Name, "A key with expired data on %s has reached %s of the size limit.",
+			n.Name, percent(int64(r.ExpiredPercent), 100)).
+			withImpact("At the limit, writes that add to the key fail until its expired data has been dropped.").
+			withStep("Dropping expired data needs every member and every link. Bring back those that are down:",
 				"starling status")
 	}
 

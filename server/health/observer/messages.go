@@ -143,6 +143,7 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(67, &s.UnsettledBucket)
 	rpc.Count(c, 68, &s.RecordBytes, maxCount)
 	rpc.Count(c, 69, &s.RecordLimitBytes, maxCount)
+	rpc.Count(c, 74, &s.ExpiredPercent, 100)
 	rpc.Count(c, 80, &s.DiskNeeded, maxCount)
 	c.Flag(81, &s.InMemory)
 	c.Short(82, &s.DiskError)

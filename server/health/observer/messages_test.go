@@ -58,6 +58,7 @@ func messages() []rpctest.Message {
 			LostKeyNames:           "b/k",
 			ComparisonOverdue:      15,
 			UnsettledNotes:         1024,
+			ExpiredPercent:         60,
 			UnsettledBucket:        "carts",
 			RecordBytes:            5,
 			RecordLimitBytes:       6,

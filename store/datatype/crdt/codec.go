@@ -5,13 +5,12 @@ import (
 
 	"starling/store/object"
 	"starling/store/varint"
-	"starling/store/version"
 )
 
 // stringStateType is the content type of an encoded state that holds only a plain string. Other
 // states have [object.RedisStateType]. Both end in the format version. Clients cannot store them,
 // because their content types may not contain control characters.
-const stringStateType = "\x00cell1"
+const stringStateType = "\x00cell2"
 
 func isEncoded(s *object.Sibling) bool {
 	return s.ContentType == stringStateType || s.ContentType == object.RedisStateType
@@ -20,6 +19,10 @@ func isEncoded(s *object.Sibling) bool {
 // contentType returns the content type for c, which tells the store whether it may drop the value
 // once it has expired. A plain string may be dropped, because a renewal holds all of it.
 func (c state) contentType() string {
+	if len(c.blocks) > 0 {
+		return object.RedisStateType
+	}
+
 	for _, l := range c.generations {
 		if !l.isPlainString() {
 			return object.RedisStateType
@@ -35,87 +38,129 @@ const followsBit Kind = 1 << 5
 // defaultExpiryBit is set in the encoded kind of a generation whose expiry is the bucket's default.
 const defaultExpiryBit Kind = 1 << 4
 
-// encode returns the encoding of c. Numbers are zigzag varints, and lists and byte strings are
-// prefixed with their length:
+// expiresBit is set in the encoded kind of a generation that expires.
+const expiresBit Kind = 1 << 3
+
+// encode returns the encoding of c. Times and dots are encoded with [Deltas], which start anew in
+// each block. Other numbers are zigzag varints, and lists and byte strings are prefixed with their
+// length:
 //
-//	state       floor:timestamp, generations
-//	generation  created:timestamp, kind, expiresMS, expirySet:timestamp,
-//	            [follows:dots, lapsedMS], seen:dots, entries
+//	state       flags (1 byte), floor:timestamp, generations, blocks
+//	block       generations, as a byte string
+//	generation  created:timestamp, kind, expirySet:timestamp, [follows:dots, lapsedMS],
+//	            seen:dots, entries, [expiresMS]
 //	entry       name, written:timestamp, then 0 and the value, or 1 and the sum
 //	timestamp   ms, dot
-//	dot         actor (8 bytes, big-endian), sequence
 func (c state) encode() []byte {
-	const typicalGenerationBytes = 112
-	b := make([]byte, 0, len(c.generations)*typicalGenerationBytes)
-	b = appendInt(appendTimestamp(b, c.floor), len(c.generations))
-	for _, l := range c.generations {
-		kind := l.kind
-		if l.isExpiryDefault {
-			kind |= defaultExpiryBit
-		}
-		if len(l.follows) > 0 || l.lapsedMS != 0 {
-			kind |= followsBit
-		}
-
-		b = appendInt(appendTimestamp(b, l.created), kind)
-		b = appendTimestamp(appendInt(b, l.expiresMS), l.expirySet)
-		if kind&followsBit != 0 {
-			b = appendInt(appendDots(b, l.follows), l.lapsedMS)
-		}
-
-		b = appendDots(b, l.seen)
-		b = appendInt(b, len(l.entries))
-		for _, e := range l.entries {
-			b = appendTimestamp(appendBytes(b, e.name), e.written)
-			if e.isCounter {
-				b = appendInt(appendInt(b, 1), e.sum)
-			} else {
-				b = appendBytes(appendInt(b, 0), e.value)
-			}
-		}
+	const typicalGenerationBytes = 48
+	size := (1 + len(c.generations)) * typicalGenerationBytes
+	for _, block := range c.blocks {
+		size += len(block) + binary.MaxVarintLen32
 	}
 
+	b := make([]byte, 1, size)
+	if len(c.blocks) > 0 {
+		b[0] = object.GarbageFlag
+	}
+
+	var d Deltas
+	b = d.appendGenerations(d.appendTimestamp(b, c.floor), c.generations)
+	b = appendInt(b, len(c.blocks))
+	for _, block := range c.blocks {
+		b = appendBytes(b, block)
+	}
 	return b
 }
 
-func appendInt[T int | int64 | uint64 | Kind](b []byte, n T) []byte {
-	return binary.AppendVarint(b, int64(n))
+func encodeBlock(generations []generation) []byte {
+	return new(Deltas).appendGenerations(nil, generations)
 }
+
+func (d *Deltas) appendGenerations(b []byte, generations []generation) []byte {
+	b = appendInt(b, len(generations))
+	for i := range generations {
+		b = d.appendGeneration(b, &generations[i])
+	}
+	return b
+}
+
+func (d *Deltas) appendGeneration(b []byte, l *generation) []byte {
+	kind := l.kind
+	if l.expiresMS != 0 {
+		kind |= expiresBit
+	}
+	if l.isExpiryDefault {
+		kind |= defaultExpiryBit
+	}
+	if len(l.follows) > 0 || l.lapsedMS != 0 {
+		kind |= followsBit
+	}
+
+	b = d.appendTimestamp(appendInt(d.appendTimestamp(b, l.created), kind), l.expirySet)
+	if kind&followsBit != 0 {
+		b = appendInt(d.AppendVector(b, l.follows), l.lapsedMS)
+	}
+
+	b = appendInt(d.AppendVector(b, l.seen), len(l.entries))
+	for _, e := range l.entries {
+		b = d.appendTimestamp(appendBytes(b, e.name), e.written)
+		if e.isCounter {
+			b = appendInt(appendInt(b, 1), e.sum)
+		} else {
+			b = appendBytes(appendInt(b, 0), e.value)
+		}
+	}
+
+	if l.expiresMS != 0 {
+		b = d.AppendTime(b, l.expiresMS)
+	}
+	return b
+}
+
+func appendInt[T int | int64 | Kind](b []byte, n T) []byte { return binary.AppendVarint(b, int64(n)) }
 
 func appendBytes[T string | []byte](b []byte, s T) []byte { return append(appendInt(b, len(s)), s...) }
 
-func appendTimestamp(b []byte, s timestamp) []byte { return appendDot(appendInt(b, s.ms), s.dot) }
-
-func appendDots(b []byte, v version.Vector) []byte {
-	b = appendInt(b, len(v))
-	for _, d := range v {
-		b = appendDot(b, d)
-	}
-	return b
-}
-
-func appendDot(b []byte, d version.Dot) []byte {
-	return appendInt(binary.BigEndian.AppendUint64(b, uint64(d.Actor)), d.Seq)
+func (d *Deltas) appendTimestamp(b []byte, s timestamp) []byte {
+	return d.AppendDot(d.AppendTime(b, s.ms), s.dot)
 }
 
 // The minimum encoded sizes. They limit how much memory a length prefix can make the decoder
 // allocate.
 const (
-	minDotBytes        = 8 + 1
-	minEntryBytes      = minDotBytes + 4
-	minGenerationBytes = 2*minDotBytes + 6
+	minEntryBytes      = 5
+	minGenerationBytes = 7
 )
 
-// decode is the inverse of encode. Values share their memory with b.
+// decode is the inverse of encode. Values and blocks share their memory with b.
 func decode(b []byte) (c state, ok bool) {
-	d := stateDecoder{varint.NewReader(b)}
+	d := stateDecoder{Reader: varint.NewReader(b)}
+	d.Uvarint() // the flags
 	c.floor = d.timestamp()
 	c.generations = decodeList(&d, minGenerationBytes, d.generation, byCreation)
+
+	c.blocks = make([][]byte, d.SignedLength(1))
+	for i := range c.blocks {
+		c.blocks[i] = d.bytes()
+	}
 	return c, d.Finish() == nil
 }
 
+// decodeBlock is the inverse of encodeBlock. It ignores a malformed block.
+func decodeBlock(b []byte) []generation {
+	d := stateDecoder{Reader: varint.NewReader(b)}
+	generations := decodeList(&d, minGenerationBytes, d.generation, byCreation)
+	if d.Finish() != nil {
+		return nil
+	}
+	return generations
+}
+
 // stateDecoder reads the parts of a state.
-type stateDecoder struct{ varint.Reader }
+type stateDecoder struct {
+	varint.Reader
+	deltas Deltas
+}
 
 // decodeList reads items that must be in strictly ascending order.
 func decodeList[T any](d *stateDecoder, minBytes int, item func() T, compare func(a, b T) int) []T {
@@ -130,20 +175,21 @@ func decodeList[T any](d *stateDecoder, minBytes int, item func() T, compare fun
 }
 
 func (d *stateDecoder) generation() generation {
-	l := generation{created: d.timestamp(), kind: Kind(d.Varint()), expiresMS: d.Varint(), expirySet: d.timestamp()}
+	l := generation{created: d.timestamp(), kind: Kind(d.Varint()), expirySet: d.timestamp()}
 	if l.kind&followsBit != 0 {
-		l.kind &^= followsBit
-		l.follows = decodeList(d, minDotBytes, d.dot, version.Dot.Compare)
-		l.lapsedMS = d.Varint()
+		l.follows, l.lapsedMS = d.deltas.Vector(&d.Reader), d.Varint()
 	}
 
-	l.kind, l.isExpiryDefault = l.kind&^defaultExpiryBit, l.kind&defaultExpiryBit != 0
-	if l.kind < String || l.kind > Hash {
+	l.seen = d.deltas.Vector(&d.Reader)
+	l.entries = decodeList(d, minEntryBytes, d.entry, byField)
+	if l.kind&expiresBit != 0 {
+		l.expiresMS = d.deltas.Time(&d.Reader)
+	}
+
+	l.isExpiryDefault = l.kind&defaultExpiryBit != 0
+	if l.kind &^= followsBit | expiresBit | defaultExpiryBit; l.kind < String || l.kind > Hash {
 		d.Fail("unknown kind")
 	}
-
-	l.seen = decodeList(d, minDotBytes, d.dot, version.Dot.Compare)
-	l.entries = decodeList(d, minEntryBytes, d.entry, byField)
 	return l
 }
 
@@ -157,10 +203,8 @@ func (d *stateDecoder) entry() entry {
 	return e
 }
 
-func (d *stateDecoder) timestamp() timestamp { return timestamp{d.Varint(), d.dot()} }
-
-func (d *stateDecoder) dot() version.Dot {
-	return version.Dot{Actor: version.Actor(d.Fixed64()), Seq: uint64(d.Varint())}
+func (d *stateDecoder) timestamp() timestamp {
+	return timestamp{d.deltas.Time(&d.Reader), d.deltas.Dot(&d.Reader)}
 }
 
 func (d *stateDecoder) bytes() []byte { return d.Bytes(d.SignedLength(1)) }

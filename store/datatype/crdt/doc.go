@@ -31,7 +31,7 @@
 // generation in time. An edit of an expired key starts a new generation next to the expired ones,
 // and records which writes it follows. An earlier generation is visible again only if its expiry
 // was set by a write that no later generation follows. A replica that has merely missed an EXPIRE
-// therefore cannot bring a generation back, even after the other replicas have discarded it.
+// therefore cannot bring a generation back.
 //
 // An EXPIRE also extends the concurrent generations that its replica had not received, if their
 // expiry was set earlier and had not passed when the renewed generation was created.
@@ -39,8 +39,8 @@
 // Every edit renews an expiry that comes from the bucket's default TTL. Such a renewal acts like an
 // EXPIRE, except that it never replaces a client's EXPIRE or PERSIST, even a concurrent one.
 //
-// A key keeps a limited amount of expired data (expiry.go). If a discarded generation was renewed,
-// it returns as the renewing replica has it, without the edits that this replica has missed.
+// Expired generations stay until a SET or DEL ends them, or until [DropGarbage] has proof that no
+// renewal can arrive.
 //
 // # Requirements
 //
@@ -55,14 +55,14 @@
 // # Invariants
 //
 //  1. The join is idempotent, commutative and associative, and every write
-//     moves the state up in the lattice, except that it may discard expired data.
+//     moves the state up in the lattice.
 //  2. On a single replica, edits behave like the Redis commands.
 //  3. An increment counts exactly once for as long as its generation lasts.
 //  4. A removal removes only the entries that it has seen.
 //  5. A sibling expires no earlier than its contents, and depends on no other
 //     sibling. The store drops an expired sibling only if it is a plain string,
 //     which a renewal holds in full.
-//  6. Within the limits on expired data, an entry is visible until it is removed
+//  6. An entry is visible until it is removed
 //     or the last expiry that any replica set for its generation has passed.
 //
 // # Format

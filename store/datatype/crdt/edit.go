@@ -118,7 +118,6 @@ func (e *Edit) Apply(o object.Object, dot version.Dot, nowMS int64) (s object.Si
 	res.N = 1
 	at := c.newest().next(dot, nowMS)
 	c.keepOnly(old.Kind, nowMS)
-	c.trimExpired(c.largestExpired(nowMS)+maxExpiredBytes, nowMS)
 
 	isRenewal := old.IsExpiryDefault && (e.IsExpiryDefault || e.ExpiresMS == 0 && e.Verb != Expire)
 	if isRenewal {
@@ -268,7 +267,6 @@ func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS
 		follows = seen
 	}
 
-	c.limitGenerations()
 	c.generations = append(c.generations, generation{
 		created:         at,
 		kind:            e.Kind,
@@ -284,6 +282,8 @@ func (c *state) openGeneration(e *Edit, seen version.Vector, at timestamp, nowMS
 // remove removes the fields with these names, and returns how many were visible. It includes the
 // expired generations, so that a renewal does not bring back a removed or overwritten field.
 func (c *state) remove(kind Kind, fields map[string][]byte, nowMS int64) int {
+	c.removePacked(kind, fields)
+
 	found := map[string]bool{}
 	for i, l := range c.generations {
 		if l.kind != kind {

@@ -4,22 +4,10 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sort"
 
 	"starling/store/object"
 	"starling/store/version"
-)
-
-// Limits on the expired generations that a key keeps in case another replica has renewed them.
-// Every edit copies these generations, so the limits are low.
-const (
-	// maxExpired is the number of generations that are kept when a new generation starts.
-	maxExpired = 32
-	// recentExpired is the number of generations that are kept even if they have no entries,
-	// because they record removals.
-	recentExpired = 8
-	// maxExpiredBytes limits the approximate size of the expired entries, in addition to the size
-	// of the largest expired generation.
-	maxExpiredBytes = 64 << 10
 )
 
 func (l *generation) expired(nowMS int64) bool {
@@ -105,19 +93,54 @@ func (l *generation) renews(other *generation) bool {
 // spreadRenewals applies each renewal to the generations that its replica had not received, because
 // EXPIRE applies to the whole key. A renewed generation can in turn renew an older generation.
 func (c state) spreadRenewals() {
-	for changed := true; changed; {
-		changed = false
-		for _, l := range slices.Backward(c.generations) {
-			fromMS, untilMS := max(l.created.ms, l.lapsedMS), cmp.Or(l.expiresMS, math.MaxInt64)
-			for i := range c.generations {
-				other := &c.generations[i]
-				if fromMS < other.expiresMS && other.expiresMS <= untilMS && l.renews(other) {
-					other.inheritExpiry(&l)
-					changed = true
-				}
-			}
+	for changed := c.hasOverlap(); changed; {
+		changed = c.spreadOnce()
+	}
+}
+
+// hasOverlap reports whether any generation may renew another. Usually each generation has expired
+// before the next was created.
+func (c state) hasOverlap() bool {
+	for i := 1; i < len(c.generations); i++ {
+		l, next := &c.generations[i-1], &c.generations[i]
+		if l.expiresMS == 0 || l.expiresMS > next.created.ms ||
+			next.expiresMS != 0 && next.expiresMS < next.created.ms {
+			return true
 		}
 	}
+	return false
+}
+
+// spreadOnce renews each generation at most once, and reports whether it has renewed any. A long
+// partition can leave thousands of generations, so it must not compare all pairs.
+func (c state) spreadOnce() (changed bool) {
+	waiting := make([]*generation, len(c.generations))
+	for i := range waiting {
+		waiting[i] = &c.generations[i]
+	}
+	slices.SortStableFunc(waiting, func(a, b *generation) int { return cmp.Compare(a.expiresMS, b.expiresMS) })
+
+	expiringAfter := func(ms int64) int {
+		return sort.Search(len(waiting), func(i int) bool { return waiting[i].expiresMS > ms })
+	}
+
+	for _, l := range slices.Backward(c.generations) {
+		start := expiringAfter(max(l.created.ms, l.lapsedMS))
+		end := max(start, expiringAfter(cmp.Or(l.expiresMS, math.MaxInt64)-1))
+
+		kept := slices.DeleteFunc(waiting[start:end], func(other *generation) bool {
+			if !l.renews(other) {
+				return false
+			}
+
+			other.inheritExpiry(&l)
+			changed = true
+			return true
+		})
+		waiting = slices.Delete(waiting, start+len(kept), end)
+	}
+
+	return changed
 }
 
 // inheritExpiry gives l the expiry of a generation that renews it.
@@ -134,22 +157,11 @@ func (l *generation) inheritExpiry(from *generation) {
 
 // markEnded sets isEnded in every generation.
 func (c state) markEnded() {
-	for i := range c.generations {
+	var followed version.Vector
+	for i := len(c.generations) - 1; i >= 0; i-- {
 		l := &c.generations[i]
-		l.isEnded = slices.ContainsFunc(c.generations[i+1:], func(later generation) bool {
-			return later.follows.Covers(l.expirySet.dot)
-		})
-	}
-}
-
-// limitGenerations reduces an absent key to [maxExpired] generations. It first discards the old
-// generations without entries, so a key whose fields are written again after each expiry does not
-// lose its other fields.
-func (c *state) limitGenerations() {
-	for len(c.generations) > maxExpired {
-		old := c.generations[:len(c.generations)-recentExpired]
-		i := max(0, slices.IndexFunc(old, func(l generation) bool { return len(l.entries) == 0 }))
-		c.generations = slices.Delete(c.generations, i, i+1)
+		l.isEnded = followed.Covers(l.expirySet.dot)
+		followed = version.Merge(followed, l.follows)
 	}
 }
 
@@ -161,52 +173,12 @@ func (l *generation) size() (n int) {
 	return n
 }
 
-// largestExpired returns the size of the largest expired generation.
-func (c state) largestExpired(nowMS int64) (size int) {
-	for i := range c.generations {
-		if l := &c.generations[i]; l.expired(nowMS) {
-			size = max(size, l.size())
-		}
-	}
-	return size
-}
-
-// trimExpired discards the entries of the expired generations that do not fit in limit bytes,
-// preferring to keep the newest. It also forgets having seen these entries, because a join would
-// otherwise remove them from a renewed copy.
-func (c state) trimExpired(limit int, nowMS int64) {
-	for i, l := range slices.Backward(c.generations) {
-		if !l.expired(nowMS) {
-			continue
-		}
-
-		if size := l.size(); size <= limit {
-			limit -= size
-		} else {
-			c.generations[i].entries, c.generations[i].seen = nil, nil
-		}
-	}
-}
-
-// DiscardExpired returns s, a result of [Edit.Apply], without the entries that have expired at
-// nowMS.
-func DiscardExpired(s object.Sibling, nowMS int64) object.Sibling {
-	if !isEncoded(&s) {
-		return s
-	}
-
-	c := siblingState(&s)
-	c.markEnded()
-	c.trimExpired(0, nowMS)
-	return c.sibling(s.Dot, nowMS)
-}
-
 // WithoutExpired returns the encoded value of s, a result of [Edit.Apply], as it would be if the
-// key had no history of expiries at nowMS. Size limits apply to this value, so that expired data
-// never causes an edit to be rejected.
+// key had no history of expiries at nowMS. A bucket's limit on values applies to this value.
 func WithoutExpired(s object.Sibling, nowMS int64) []byte {
 	c := siblingState(&s)
 	c.markEnded()
+	c.blocks = nil
 	c.generations = slices.DeleteFunc(c.generations, func(l generation) bool { return l.expired(nowMS) })
 	for i := range c.generations {
 		c.generations[i].follows = nil

@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
+
+	"starling/store/object"
 )
 
 // history is an oracle that forgets nothing.
@@ -42,7 +45,6 @@ func TestRenewalsMatchOracle(t *testing.T) {
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		rs, histories := replicas(0, 0, 0), []history{{}, {}, {}}
-		isExact := true
 
 		for step := range int64(60) {
 			i, j := rng.IntN(3), rng.IntN(3)
@@ -64,7 +66,6 @@ func TestRenewalsMatchOracle(t *testing.T) {
 					renew()
 				}
 			default:
-				isExact = isExact && (existed || len(stateOf(r.Object).generations) <= maxExpired)
 				bit := int64(1) << step
 				r.do(t, []Edit{incr(bit), sadd(fmt.Sprint(bit)), hincr(fmt.Sprint(bit))}[seed%3])
 				h[event{atMS: r.nowMS, bit: bit}] = true
@@ -73,7 +74,7 @@ func TestRenewalsMatchOracle(t *testing.T) {
 				}
 			}
 
-			if want := h.read(r.nowMS); r.bits()&^want != 0 || isExact && r.bits() != want {
+			if want := h.read(r.nowMS); r.bits() != want {
 				t.Fatalf("seed %d, step %d: read %b, want %b", seed, step, r.bits(), want)
 			}
 		}
@@ -107,9 +108,9 @@ func TestDefaultRenewalsMatchOracle(t *testing.T) {
 	}
 }
 
-// A rate limiter discards its old windows. Another replica's copy of such a window returns only if
-// that replica has renewed it, and not if it has merely missed the EXPIRE.
-func TestDiscardedGenerationReturnsOnlyIfRenewed(t *testing.T) {
+// The old windows of a rate limiter return only if another replica
+// has renewed them, and not if it has merely missed the EXPIRE.
+func TestPackedGenerationReturnsOnlyIfRenewed(t *testing.T) {
 	for want, concurrent := range map[int64]Edit{1: incr(5), 101: expire(9000)} {
 		rs := replicas(100, 101)
 		a, b := rs[0], rs[1]
@@ -122,7 +123,7 @@ func TestDiscardedGenerationReturnsOnlyIfRenewed(t *testing.T) {
 			a.nowMS += 10
 			a.do(t, incr(1))
 		}
-		if a.Size() > 80*maxExpired {
+		if a.Size() > 100*25 {
 			t.Errorf("the key has %d bytes", a.Size())
 		}
 
@@ -133,7 +134,7 @@ func TestDiscardedGenerationReturnsOnlyIfRenewed(t *testing.T) {
 }
 
 func TestLargeExpiredValuesFreeTheirSpace(t *testing.T) {
-	large := strings.Repeat("x", maxExpiredBytes)
+	large := strings.Repeat("x", 64<<10)
 	rs := replicas(100, 101, 100)
 	a, b, text := rs[0], rs[1], rs[2]
 	text.do(t, set(large), expire(200))
@@ -148,8 +149,9 @@ func TestLargeExpiredValuesFreeTheirSpace(t *testing.T) {
 	a.do(t, hset("2", large), expire(400))
 	a.nowMS = 500
 	a.do(t, hset("2", ""))
-	if a.Size() > 512 {
-		t.Errorf("the new hash has %d bytes", a.Size())
+	trimmed := *a
+	if trimmed.dropGarbage(a.Object, 600); trimmed.Size() > 512 {
+		t.Errorf("the new hash has %d bytes", trimmed.Size())
 	}
 
 	if a.hear(b); a.bits() != 3 {
@@ -186,13 +188,13 @@ func TestLateExpireDoesNotRenewAnotherGeneration(t *testing.T) {
 
 // One replica misses an edit and keeps renewing the key, while the other keeps recreating the key.
 func TestRenewalSurvivesRecreations(t *testing.T) {
-	large := strings.Repeat("x", 4*maxExpiredBytes)
+	large := strings.Repeat("x", 256<<10)
 	for name, tc := range map[string]struct {
 		shared, missed, repeated Edit
 		recreations              int
 		want                     int64
 	}{
-		"counter":    {incr(1000), incr(100), incr(1), 32, 1132},
+		"counter":    {incr(1000), incr(100), incr(1), 5000, 6100},
 		"set":        {sadd("1"), sadd("2"), sadd("4"), 500, 7},
 		"large hash": {hset("1", large), hset("2", ""), hset("4", ""), 50, 7},
 	} {
@@ -213,6 +215,103 @@ func TestRenewalSurvivesRecreations(t *testing.T) {
 			t.Errorf("%s: read %d, want %d", name, a.bits(), tc.want)
 		}
 	}
+}
+
+func (r *replica) dropGarbage(proven object.Object, beforeMS int64) bool {
+	r.dot.Seq++
+	s, ok := DropGarbage(r.Object, proven, r.dot, beforeMS)
+	if ok {
+		r.Object, _ = r.Update(r.Vector, s, object.Limits{})
+	}
+	return ok
+}
+
+// Replicas recreate a counter hundreds of times, and rarely merge. One of them has a long TTL.
+func TestLateRenewalsMatchOracle(t *testing.T) {
+	numDropped := 0
+	for seed := range uint64(12) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		rs, histories := replicas(0, 0, 0), []history{{}, {}, {}}
+		merge := func(i, j int) {
+			rs[i].hear(rs[j])
+			maps.Copy(histories[i], histories[j])
+		}
+
+		for nowMS := int64(100); nowMS < 900; nowMS++ {
+			i := rng.IntN(3)
+			r, h := rs[i], histories[i]
+			r.nowMS = nowMS
+
+			switch n := rng.IntN(300); {
+			case n == 0:
+				for _, pair := range [][2]int{{0, 1}, {0, 2}, {1, 0}, {2, 0}} {
+					merge(pair[0], pair[1])
+				}
+				if r.dropGarbage(r.Object, nowMS) {
+					numDropped++
+				}
+			case n < 6:
+				merge(i, rng.IntN(3))
+			default:
+				e := event{nowMS, 1, nowMS + []int64{2, 3, 4 + 2*int64(seed)}[i]}
+				r.do(t, withDefault(incr(1), e.expiresMS))
+				h[e] = true
+			}
+
+			if want := h.count(nowMS); r.bits() != want {
+				t.Fatalf("seed %d at %d: read %d, want %d", seed, nowMS, r.bits(), want)
+			}
+		}
+	}
+
+	if numDropped == 0 {
+		t.Error("no garbage was dropped")
+	}
+}
+
+// count returns the number of events in the current lifetime.
+func (h history) count(nowMS int64) (n int64) {
+	for _, e := range slices.SortedFunc(maps.Keys(h), func(a, b event) int { return int(b.expiresMS - a.expiresMS) }) {
+		if e.expiresMS > nowMS {
+			n, nowMS = n+1, min(nowMS, e.atMS)
+		}
+	}
+	return n
+}
+
+func TestRenewalDoesNotUndoTheRemovalOfAPackedMember(t *testing.T) {
+	rs := replicas(100, 101)
+	a, b := rs[0], rs[1]
+	a.do(t, sadd("1"), sadd("2"), expire(105))
+	b.hear(a)
+	b.do(t, expire(9000))
+
+	for range 50 {
+		a.nowMS += 10
+		a.do(t, sadd("4"), expire(a.nowMS+5))
+	}
+
+	a.do(t, sadd("2"), srem("2"))
+	if a.hear(b); a.bits() != 5 {
+		t.Error(a)
+	}
+}
+
+// Two sites run a rate limiter for three hours while their link is down.
+func BenchmarkJoinAfterLongPartition(b *testing.B) {
+	rs := replicas(1000, 1500)
+	for range 3 * 3600 {
+		for _, r := range rs {
+			r.nowMS += 1001
+			r.do(b, incr(1), expire(r.nowMS+1000))
+		}
+	}
+
+	size := rs[1].Size()
+	for rs[1].hear(rs[0]); b.Loop(); {
+		rs[1].bits()
+	}
+	b.ReportMetric(float64(size), "B/key")
 }
 
 func BenchmarkRateLimiter(b *testing.B) {

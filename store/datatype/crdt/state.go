@@ -2,7 +2,6 @@ package crdt
 
 import (
 	"cmp"
-	"slices"
 
 	"starling/store/object"
 	"starling/store/version"
@@ -31,6 +30,8 @@ func (s timestamp) next(dot version.Dot, nowMS int64) timestamp {
 type state struct {
 	floor       timestamp
 	generations []generation // oldest first; all were created at or after floor
+	// blocks holds the encodings of still older generations, all of which have ended. See block.go.
+	blocks [][]byte
 }
 
 // A generation is the state of a key from one creation until it is replaced or deleted.
@@ -135,6 +136,9 @@ func siblingState(s *object.Sibling) state {
 
 // sibling is the inverse of siblingState.
 func (c state) sibling(dot version.Dot, nowMS int64) object.Sibling {
+	c.markEnded()
+	c.pack()
+
 	// Use the floor as the modification time, because only that time remains when the store drops
 	// the value. An empty state expires immediately, so that its key is purged.
 	s := object.Sibling{
@@ -167,13 +171,24 @@ func join(a, b state) state {
 		c.floor = b.floor
 	}
 
-	for _, l := range slices.Concat(a.generations, b.generations) {
-		if i, found := slices.BinarySearchFunc(c.generations, l, byCreation); found {
-			c.generations[i] = joinGenerations(c.generations[i], l)
-		} else if l.created.compare(c.floor) >= 0 {
-			c.generations = slices.Insert(c.generations, i, l)
+	as, bs := a.unpacked(), b.unpacked()
+	c.generations = make([]generation, 0, max(len(as), len(bs)))
+	for len(as) > 0 || len(bs) > 0 {
+		var l generation
+		switch {
+		case len(bs) == 0 || len(as) > 0 && byCreation(as[0], bs[0]) < 0:
+			l, as = as[0], as[1:]
+		case len(as) == 0 || byCreation(as[0], bs[0]) > 0:
+			l, bs = bs[0], bs[1:]
+		default:
+			l, as, bs = joinGenerations(as[0], bs[0]), as[1:], bs[1:]
+		}
+
+		if l.created.compare(c.floor) >= 0 {
+			c.generations = append(c.generations, l)
 		}
 	}
+
 	return c
 }
 

@@ -166,7 +166,7 @@ func TestJoinLaws(t *testing.T) {
 	for seed := range uint64(600) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		same := func(law string, a, b state) {
-			if !bytes.Equal(a.encode(), b.encode()) {
+			if a.floor != b.floor || !bytes.Equal(encodeBlock(a.unpacked()), encodeBlock(b.unpacked())) {
 				t.Fatalf("seed %d: not %s:\n%+v\n%+v", seed, law, a, b)
 			}
 		}

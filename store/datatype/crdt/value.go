@@ -85,7 +85,9 @@ func Read(o object.Object, nowMS int64) Value {
 func ExpiryTimes(o object.Object) (times []int64) {
 	if singleSetSibling(o) == nil {
 		for _, l := range stateOf(o).generations {
-			times = append(times, l.expiresMS)
+			if !l.isEnded {
+				times = append(times, l.expiresMS)
+			}
 		}
 	}
 	return times
@@ -93,6 +95,7 @@ func ExpiryTimes(o object.Object) (times []int64) {
 
 func (c state) read(nowMS int64) (v Value) {
 	var entries []entry
+	isSorted := true
 	for _, l := range slices.Backward(c.generations) {
 		switch {
 		case len(l.entries) == 0 || l.expired(nowMS):
@@ -100,18 +103,21 @@ func (c state) read(nowMS int64) (v Value) {
 			v.Kind = l.kind
 			v.ExpiresMS = l.expiresMS
 			v.IsExpiryDefault = l.isExpiryDefault
-			entries = l.entries
+			entries = slices.Clip(l.entries)
 		case v.Kind == l.kind:
 			if object.LaterExpiry(v.ExpiresMS, l.expiresMS) != v.ExpiresMS {
 				v.ExpiresMS = l.expiresMS
 				v.IsExpiryDefault = l.isExpiryDefault
 			}
-			entries = slices.Concat(entries, l.entries)
-			slices.SortFunc(entries, byField)
+			entries, isSorted = append(entries, l.entries...), false
 		}
 	}
 
 	v.IsExpiryDefault = v.IsExpiryDefault && v.ExpiresMS != 0
+	if !isSorted {
+		slices.SortFunc(entries, byField)
+	}
+
 	v.Fields = slices.Grow(v.Fields, len(entries))
 	for _, e := range entries {
 		v.ModifiedMS = max(v.ModifiedMS, e.written.wallMS())

@@ -46,24 +46,34 @@ func (k *mapKey) mayLackRenewal(v, r *mapCall) bool {
 		// Until the link exists, a site purges an expired key without asking the other site.
 		isLinked := u.Site == v.Site || v.Began > k.LinkedAt
 		if u.TTL > 0 && u.Ended < until && isLinked && k.earliestExpiry(u) > until && k.isRenewal(u, r) {
-			until = k.earliestExpiry(u)
+			until = max(until, k.renewedUntil(u, r))
 		}
 	}
 
 	return until <= r.Ended
 }
 
-// isRenewal reports whether r definitely reflects the TTL of the write u. A delete ends the TTLs
-// that it has seen, and a restore replaces the key's expiry and its expired data.
+// isRenewal reports whether r definitely reflects the TTL of the write u. A restore replaces the
+// key's expiry and its expired data.
 func (k *mapKey) isRenewal(u, r *mapCall) bool {
 	if rule, _ := required(u, r); u.Outcome != Acknowledged || len(u.paths) == 0 ||
 		rule == "" && (!r.shows(u) || u.maxRuns(r.Ended) > 1) {
 		return false
 	}
 
-	hasBegun := func(w *mapCall) bool { return w.Began <= r.Ended }
-	mayEnd := func(w *mapCall) bool { return hasBegun(w) && k.mayHaveSeen(w, u) }
-	return !slices.ContainsFunc(k.restores, hasBegun) && k.findRemoval("", mayEnd) == nil
+	return !slices.ContainsFunc(k.restores, func(w *mapCall) bool { return w.Began <= r.Ended })
+}
+
+// renewedUntil returns the time until which the write u definitely keeps its key alive for r. A
+// delete ends the TTLs that it has seen, but they count up to the time of that delete.
+func (k *mapKey) renewedUntil(u, r *mapCall) time.Duration {
+	until := k.earliestExpiry(u)
+	for _, w := range k.removers[""] {
+		if w.Began <= r.Ended && k.mayHaveSeen(w, u) {
+			until = min(until, w.Began-k.Skew-time.Millisecond)
+		}
+	}
+	return until
 }
 
 // checkExpiry verifies that r has no element from before a time at which all TTLs had passed.
