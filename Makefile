@@ -293,7 +293,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := e60a38191e5d5a50220385b7af8a40a420914224
+PREVIOUS := 533dbf627d50324b850c64d259034ecf718227dd
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)
