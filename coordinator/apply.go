@@ -164,7 +164,7 @@ func (p *put) update(
 	s := p.updated.Sibling
 	s.Basis = p.req.Basis
 	if s.Attempt != object.AttemptOnly && !p.updated.Supersedes.Equal(p.req.Context) {
-		s.Basis = o.BlindBasis(p.updated.Supersedes)
+		s.Basis = o.BlindBasis(p.updated.Supersedes, s.Attempt)
 	}
 	return p.updated.Supersedes, s, err
 }

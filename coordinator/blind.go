@@ -204,7 +204,7 @@ func (c *Coordinator) readContext(
 
 	o := seen.Object
 	if c.properties(req.Bucket).Mode == datatype.Siblings {
-		defer func() { req.Basis = o.BlindBasis(req.Context) }()
+		defer func() { req.Basis = o.BlindBasis(req.Context, req.Kind) }()
 	}
 
 	if _, known := o.FindOp(req.ID); known {

@@ -50,16 +50,17 @@ func (o Object) isRanked() bool {
 // Basis returns the basis for a client that has received the context seen for o. It returns nil if
 // no put to the key may have had several attempts.
 func (o Object) Basis(seen version.Vector) *Basis {
-	b := o.BlindBasis(seen)
+	b := o.BlindBasis(seen, AttemptOnly)
 	if b != nil {
 		b.Floor = 0 // All attempts will have the same context.
 	}
 	return b
 }
 
-// BlindBasis is like [Object.Basis] for a context that a node has chosen for one attempt.
-func (o Object) BlindBasis(seen version.Vector) *Basis {
-	if !o.isRanked() {
+// BlindBasis is like [Object.Basis] for a context that a node has chosen for one attempt. A put
+// that may have several attempts needs a floor even if the values that it supersedes have no ranks.
+func (o Object) BlindBasis(seen version.Vector, attempt Attempt) *Basis {
+	if o.Absent() || attempt == AttemptOnly && !o.isRanked() {
 		return nil
 	}
 

@@ -65,7 +65,7 @@ func TestReplacedPutsAreBounded(t *testing.T) {
 
 // putBlind applies an attempt at a blind write.
 func putBlind(t *testing.T, o object.Object, s object.Sibling) object.Object {
-	s.Basis = o.BlindBasis(o.Vector)
+	s.Basis = o.BlindBasis(o.Vector, s.Attempt)
 	return put(t, o, o.Vector, s)
 }
 
@@ -136,5 +136,20 @@ func TestPutsThatReplacedEachOtherLeaveOneValue(t *testing.T) {
 	merged := object.Merge(a, b)
 	for _, stale := range []object.Object{a, b} {
 		expect(t, "merged again", object.Merge(stale, merged), "b")
+	}
+}
+
+// A blind write that is never retried has no rank. Its second round supersedes one attempt at a
+// put, while the other attempt supersedes that write.
+func TestRetriedAndUnrankedBlindWritesDoNotEraseEachOther(t *testing.T) {
+	bystander := put(t, object.Object{}, nil, runOf(9, object.AttemptOnly, dot(9, 1), 1))
+	retry := putBlind(t, object.Object{}, runOf(1, object.AttemptRetry, dot(1, 1), 1))
+	unranked := putBlind(t, object.Object{}, runOf(2, object.AttemptOnly, dot(2, 1), 2))
+	late := putBlind(t, unranked, runOf(1, object.AttemptFirst, dot(3, 1), 3))
+
+	secondRound := object.Object{Vector: retry.Vector, Replaced: object.AppendReplaced(nil, &retry.Siblings[0])}
+	merged := object.Merge(object.Merge(unranked, secondRound), object.Merge(late, bystander))
+	if len(merged.Siblings) != 2 {
+		t.Errorf("the key has the siblings %v, want the late attempt and the bystander", dotsOf(merged))
 	}
 }
