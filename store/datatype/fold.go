@@ -44,15 +44,22 @@ func (f fold) Plan(m Mutation) (Plan, error) {
 // Restore restores the backed-up siblings individually instead of merging them. Expired siblings
 // may still contribute to the merged value, and the merged value may exceed the size limit.
 func (f fold) Restore(r Restoration) []object.Sibling {
-	if len(r.Live) == 0 {
-		return f.Base.Restore(r)
+	siblings := f.visibleSiblings(r.Saved, r.NowMS)
+	if len(siblings) == 0 {
+		siblings = f.Base.Restore(r)
 	}
-	return f.visibleSiblings(r.Saved, r.NowMS)
+
+	// An empty history removes the copies of the stored history in concurrent writes. The restored
+	// lifetime would otherwise renew the values that have expired since the backup.
+	replaced := foldState{object: r.Stored}
+	replaced.object.Vector = Reflected(r.Stored)
+	siblings[0] = replaced.store(siblings[0], nil).Sibling
+	return siblings
 }
 
 // Contribute returns the backed-up siblings, which reads then join with the stored ones.
 func (f fold) Contribute(r Restoration) []object.Sibling {
-	if r.isDeleted() {
+	if !r.Stored.Absent() && len(f.Read(r.Stored, r.NowMS).Live) == 0 {
 		return nil
 	}
 	return f.visibleSiblings(r.Saved, r.Origin.BeganMS)
@@ -69,10 +76,15 @@ func (f fold) Visible(o object.Object, nowMS int64) (visible, certain bool) {
 func (fold) visibleSiblings(o object.Object, nowMS int64) (siblings []object.Sibling) {
 	s := readFold(o, nowMS)
 	for _, p := range s.visible() {
-		p.History, p.SinceMS = "", s.sinceMS
+		p.SinceMS = s.sinceMS
 		siblings = append(siblings, p.Sibling)
 	}
-	return append(siblings, s.others...)
+
+	siblings = append(siblings, s.others...)
+	for i := range siblings {
+		siblings[i].History = ""
+	}
+	return siblings
 }
 
 // dropRevived returns merged, the merge of o and a backup, without the lapsed values of o that the

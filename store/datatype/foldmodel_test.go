@@ -295,3 +295,38 @@ func BenchmarkExpiringMaximum(b *testing.B) {
 	}
 	b.ReportMetric(float64(r.object.Size()), "B/key")
 }
+
+// The restored value has been alive since before the expired values, but must not renew them.
+func TestRestoredMaximumEndsTheHistory(t *testing.T) {
+	r := &replica{actor: 1}
+	read := write(t, Max, r, nil, value("7"), 1)
+	saved := r.object
+	write(t, Max, r, read, expiring(200, 5), 2)
+	write(t, Max, r, nil, expiring(100, 15), 10)
+	write(t, Max, r, nil, expiring(1, 50), 20)
+
+	restored, err := Restorer{Origin: NewOrigin("b", "b", "backup", 1), NowMS: 30}.Restore(Max, r.object, saved)
+	must(err)
+
+	// Both a concurrent trim and a concurrent put copy the history.
+	r.dropGarbage(12)
+	wantView(t, Read(Max, object.Merge(r.object, restored), 31), "7", "")
+	write(t, Max, r, nil, expiring(2, 50), 30)
+	wantView(t, Read(Max, object.Merge(r.object, restored), 31), "7", "")
+}
+
+func TestRestoreKeepsADeleteThatHadNoCopy(t *testing.T) {
+	r, source := &replica{actor: 1}, &replica{actor: 3}
+	write(t, Max, source, nil, value("7"), 1)
+	read := write(t, Max, r, nil, value("100"), 1)
+	deleted := writeAtFallback(2, object.Object{}, read, object.Sibling{Tombstone: true}, 2)
+	restorer := Restorer{Origin: NewOrigin("source", "destination", "backup", 3), NowMS: 4}
+
+	if _, result := restorer.Merge(Max, object.Merge(r.object, deleted), source.object); result != NotMergeable {
+		t.Errorf("merging into the deleted key returned %d, want NotMergeable", result)
+	}
+
+	restored, err := restorer.Restore(Max, deleted, source.object)
+	must(err)
+	wantView(t, Read(Max, object.Merge(r.object, restored), 5), "7", "")
+}

@@ -101,7 +101,7 @@ func (r Restorer) Restore(m Mode, o, saved object.Object) (next object.Object, e
 	subject := version.AppendVector(version.AppendVector(nil, o.Vector), saved.Vector)
 	dot := version.Dot{Actor: actorOf(subject, r.Salt[:]), Seq: version.SeqStep}
 	t := m.Type()
-	seen := o.Vector
+	seen := Reflected(o)
 
 	live := t.Read(saved, r.NowMS).Live
 	if len(live) > 0 && len(r.contribute(t, object.Object{}, saved)) > 0 {
