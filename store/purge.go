@@ -137,8 +137,7 @@ type purgeStatus struct {
 	// constant never otherwise. It does not depend on the time of the last write, because a
 	// frequently written key would then never be pruned.
 	pruneMS int64
-	// hasGarbage is true if a sibling other than a tombstone has garbage. The garbage of a deleted
-	// key goes when the key is purged.
+	// hasGarbage is true if a sibling satisfies needsTrim.
 	hasGarbage bool
 }
 
@@ -163,13 +162,23 @@ func purgeStatusOf(o object.Object) purgeStatus {
 	st := purgeStatus{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: maxTimeMS}
 	for i := range o.Siblings {
 		st.tombstones = st.tombstones && o.Siblings[i].Tombstone
-		st.hasGarbage = st.hasGarbage || !o.Siblings[i].Tombstone && o.Siblings[i].HasGarbage()
+		st.hasGarbage = st.hasGarbage || needsTrim(&o.Siblings[i])
 	}
 
 	if countActors(o.Vector) > pruneEntries {
 		st.pruneMS = minTimeMS
 	}
 	return st
+}
+
+// minTrimmedTombstoneBytes is the size from which a tombstone's garbage does not wait for the
+// purge. A key that is recreated and deleted all the time is never purged, and may never be found
+// alive.
+const minTrimmedTombstoneBytes = 4 << 10
+
+// needsTrim reports whether s has garbage that is worth a proof.
+func needsTrim(s *object.Sibling) bool {
+	return s.HasGarbage() && (!s.Tombstone || len(s.Value)+len(s.History) >= minTrimmedTombstoneBytes)
 }
 
 // countActors returns the number of distinct actors in v.
@@ -272,8 +281,8 @@ func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64
 	})
 }
 
-// GarbageCandidates is like [Store.Candidates], but yields the keys that have garbage in a sibling
-// other than a tombstone; see [object.Sibling.HasGarbage].
+// GarbageCandidates is like [Store.Candidates], but yields the keys that have garbage in a value or
+// in a large tombstone; see [object.Sibling.HasGarbage].
 func (s *Store) GarbageCandidates(partition uint32, after object.Ref) iter.Seq2[Candidate, error] {
 	return s.scanCandidates(partition, after, minTimeMS+1, func(st purgeStatus) bool { return st.hasGarbage })
 }
