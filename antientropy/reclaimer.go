@@ -371,12 +371,15 @@ func (p *Reclaimer) syncOwner(ctx context.Context, s *session, version ring.Part
 	}
 
 	clean := 0
-	for range maxPasses {
+	for pass := range maxPasses {
 		changed := 0
 		err := s.walkAll(ctx, version, func(ctx context.Context, plan *keyPlan) error {
 			n, err := p.push(ctx, s, version, append(plan.push, plan.concurrent...))
 			changed += n
-			return err
+			if err != nil || pass > 0 {
+				return err
+			}
+			return p.dropLateAttempts(ctx, s, version, slices.Concat(plan.fetch, plan.concurrent))
 		})
 		if err != nil {
 			return err
@@ -424,6 +427,38 @@ func (p *Reclaimer) push(
 	}
 
 	return changed, nil
+}
+
+// dropLateAttempts removes from an owner the attempts at puts that this replica has replaced. Only
+// this replica may have the records of those puts, and it no longer receives the owner's writes.
+// refs lists the keys for which the owner has such writes.
+func (p *Reclaimer) dropLateAttempts(
+	ctx context.Context, s *session, version ring.PartitionVersion, refs []object.Ref,
+) error {
+	refs = slices.DeleteFunc(refs, func(ref object.Ref) bool {
+		o, err := s.replica.Get(ref)
+		return err != nil || !o.MayHaveEvicted()
+	})
+
+	for len(refs) > 0 {
+		page, err := s.fetchPage(ctx, version, refs, pageBytes(p.limiter, p.opts.PageBytes))
+		if err != nil {
+			return err
+		}
+
+		refs = refs[page.Done:]
+		for _, e := range page.Entries {
+			kept, err := s.replica.WithoutLateAttempts(e.Ref, e.Object)
+			if err == nil && !kept.Equal(e.Object) {
+				_, err = s.send(ctx, version, []object.Entry{{Ref: e.Ref, Object: kept}})
+			}
+			if err := cmp.Or(err, p.limiter.Wait(ctx, sizeOf(e.Ref, e.Object))); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
 }
 
 // throttle throttles the reclaimer after it has compared a page of keys.

@@ -18,6 +18,7 @@ import (
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/storetest"
+	"starling/store/version"
 )
 
 // Old replicas are dropped once every owner has their data, despite network failures and placement
@@ -387,6 +388,38 @@ func TestReadErrorIsNoReasonToDrop(t *testing.T) {
 		w.run(10 * time.Second)
 		if n := testutil.ToFloat64(w.p.metrics.dropped); n > 0 || w.kept(waitFailed) != len(w.away) {
 			t.Errorf("%v replicas were dropped, and %d of %d are kept", n, w.kept(waitFailed), len(w.away))
+		}
+	})
+}
+
+// Only the old replica knows that the put was replaced, and only the owners hold its other attempt.
+func TestHandOverDropsLateAttempts(t *testing.T) {
+	inParted(t, nil, func(t *testing.T, w *parted) {
+		ref := object.Ref{Bucket: "b"}
+		for ref.Key == "" || int(ref.Partition) != w.away[0] {
+			ref.Key += "k"
+			ref.Partition = uint32(ring.Partition(ref.Bucket, ref.Key, partitions))
+		}
+
+		overwrite := func(m *member, op byte) {
+			_, err := m.view.Store.Update(ref, object.OpID{op},
+				func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+					return o.Vector, object.Sibling{Attempt: object.AttemptFirst, ModifiedMS: int64(op)}, nil
+				})
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		owner := w.ownersNow(ref.Partition)[0]
+		overwrite(owner, 1)
+		for op := range byte(10) {
+			overwrite(w.old, op+1)
+		}
+
+		w.run(time.Minute)
+		if got := owner.MustGet(ref).Siblings; len(got) != 1 || got[0].Op != (object.OpID{10}) {
+			t.Errorf("the owner has the siblings %+v, want only the last put", got)
 		}
 	})
 }

@@ -18,7 +18,7 @@ import (
 
 // A session compares this node's replicas with one peer and transfers objects between the two. The
 // caller decides what to transfer and how fast: the [Exchanger] fetches and pushes, the
-// [Bootstrapper] only fetches, and the [Reclaimer] only pushes.
+// [Bootstrapper] only fetches, and the [Reclaimer] stores nothing.
 //
 // A request fails with [replica.ErrStaleRing] if the peer has a different placement, and with
 // errPeer if anything else is wrong with the peer or its reply.

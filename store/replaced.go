@@ -142,6 +142,24 @@ func (s *Store) dropLateAttempts(r *row, next object.Object) object.Object {
 	return next
 }
 
+// WithoutLateAttempts returns o, the object of another replica, without the siblings that
+// [Store.Merge] would drop as late attempts at replaced puts. If there are any, the result includes
+// the stored object. It writes nothing, and can fail with [ErrInvalid], [ErrCorrupt] or
+// [ErrClosed].
+func (s *Store) WithoutLateAttempts(ref object.Ref, o object.Object) (object.Object, error) {
+	r, err := s.lock(ref)
+	if err != nil {
+		return o, err
+	}
+	defer s.release(r)
+
+	merged := object.Merge(r.old.Object, o)
+	if kept := s.dropLateAttempts(r, merged); len(kept.Siblings) < len(merged.Siblings) {
+		return r.detach(kept), nil
+	}
+	return o, nil
+}
+
 // isSurplus reports whether late, whose put has the given record in old, may be dropped from next.
 //
 // It must stay if it may have superseded a value that was written between the two attempts. A
