@@ -337,7 +337,8 @@ type ObjectInfo struct {
 	Siblings []SiblingInfo
 }
 
-// SiblingInfo describes a sibling without its value. Bytes is the length of the value.
+// SiblingInfo describes a sibling without its value. Bytes is the length of the value and its
+// history.
 type SiblingInfo struct {
 	Dot                   version.Dot
 	Bytes                 int
