@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -270,13 +271,19 @@ func TestDamagedPurgeRows(t *testing.T) {
 // candidates. Other partitions lose nothing, although their scans touch the damaged block.
 func TestLostCandidates(t *testing.T) {
 	const dueMS = 0x1e3779b97f4a7c15 // incompressible
+	options := func(fs vfs.FS) Options {
+		o := small(fs)
+		o.Now = func() time.Time { return time.UnixMilli(dueMS) }
+		return o
+	}
+
 	for name, rows := range map[string][]byte{
 		"candidates": binary.BigEndian.AppendUint64(nil, dueMS),
 		"counts":     appendPrefix(nil, kindCounts, 3),
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
-			s := mustOpen(t, small(fs))
+			s := mustOpen(t, options(fs))
 			for p := range uint32(lossPartitions) {
 				mustPut(t, s, testRef(p, "k"), nil, "v")
 			}
@@ -298,7 +305,7 @@ func TestLostCandidates(t *testing.T) {
 				}
 			}
 
-			s = openFor(t, small(fs))
+			s = openFor(t, options(fs))
 			for p := range uint32(lossPartitions) {
 				var want, got error
 				if p == 3 {

@@ -113,8 +113,9 @@ type Options struct {
 	// JournalMaxBytes limits the size of each bucket's journal. Beyond it, the oldest entries are
 	// deleted before their retention time is over. 0 selects the default.
 	JournalMaxBytes int64
-	// Now returns the time for journal entries and for the expiry of values in buckets with a
-	// journal. It returns the Unix epoch while the time is unknown. If nil, time.Now is used.
+	// Now returns the time for journal entries, for the arrival of tombstones, and for the expiry
+	// of values in buckets with a journal. It returns the Unix epoch while the time is unknown. If
+	// nil, time.Now is used.
 	Now func() time.Time
 	// IndexHashes keeps the hashes in the index up to date, so that [Store.KeyHashes] does not have
 	// to read values. It adds one row write to every update.

@@ -229,7 +229,9 @@ func updatePurgeRows(b *pebble.Batch, r *row, after purgeStatus) {
 	if r.unlisted {
 		before = purgeStatusOf(object.Object{})
 	}
-	if before.dueMS() != after.dueMS() {
+
+	// The row of a tombstone may hold its time of arrival instead of before.dueMS.
+	if before.dueMS() != after.dueMS() || before.isAgingTombstone() {
 		setCandidate(b, r.key, after)
 	}
 
@@ -315,6 +317,10 @@ func (s *Store) scanCandidates(
 			dataKey = append(dataKey[:0], key...)
 			dataKey[0] = kindData
 			d, st, err := s.digest(dataKey)
+			if err == nil && st.isAgingTombstone() && st.deleteMS >= dueBeforeMS {
+				st.deleteMS, err = s.DeadSinceMS(d.Ref, d.Hash) // see postdated.go
+			}
+
 			c := Candidate{Ref: d.Ref, Hash: d.Hash, Vector: d.Vector, Delete: st.deleteMS < dueBeforeMS}
 			if err == nil && isWanted(st) && !yield(c, nil) {
 				return errStop

@@ -628,7 +628,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
 
 	if !s.recordPromise(b, r, next) {
-		updatePurgeRows(b, r, purgeStatusOf(next))
+		updatePurgeRows(b, r, s.dateOnArrival(purgeStatusOf(next)))
 	}
 	updateExpiry(b, r, next)
 	return change

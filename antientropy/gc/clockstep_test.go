@@ -7,11 +7,37 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/antientropy/purge"
 	"starling/gossip/clock"
 	"starling/ring"
 	"starling/store/object"
 	"starling/store/storetest"
 )
+
+// A node that has not verified its clock may date a delete weeks ahead.
+func TestPostdatedTombstoneIsPurgedAfterMinAge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTrimWorld(t, 1, func(*CollectorOptions) {})
+		tombstone := storetest.Tombstone(1, 1)
+		tombstone.ModifiedMS = time.Now().Add(14 * 24 * time.Hour).UnixMilli()
+		o := storetest.Written(t, tombstone)
+		w.replicate(o)
+
+		s := w.owners[0].server
+		k := purge.Key{Ref: w.ref, Hash: o.Hash(w.ref.Bucket, w.ref.Key), Action: purge.Delete, Vector: o.Vector}
+		wantState := func(want purge.State) {
+			t.Helper()
+			if got, _ := s.verifyKey(true, &k, s.cutoffMS(), nil); got != want {
+				t.Errorf("got state %v, want %v", got, want)
+			}
+		}
+
+		time.Sleep(s.opts.MinAge - time.Second)
+		wantState(purge.TooRecent)
+		time.Sleep(2 * time.Second)
+		wantState(purge.Agreed)
+	})
+}
 
 // Tombstones and idempotency records identify retries, so a clock step must not shorten their life.
 func TestClockStepDeletesNothingEarly(t *testing.T) {
