@@ -73,6 +73,11 @@ type BucketProperties struct {
 	// Multi is "batch" to let Redis clients run MULTI over several keys, as a batch that is atomic
 	// only for each key. If it is empty, such transactions are refused.
 	Multi string
+	// PartitionDelimiter, unless empty, has 1 to 8 bytes of UTF-8. The bytes of a key before its
+	// first occurrence are the key's partition key. Keys with the same partition key are stored
+	// together, so listing them is cheap. Only an empty bucket can change this property, and only
+	// while all members are up.
+	PartitionDelimiter string
 }
 
 // bucketDocument is the JSON representation of a bucket in the HTTP API.
@@ -97,9 +102,10 @@ type propertiesDocument struct {
 	TTL           *string `json:"ttl"`
 	MaxSiblings   *int    `json:"max_siblings"`
 	MaxValueBytes *int64  `json:"max_value_bytes"`
-	// Changes and Multi are omitted if they are unset, as in a node's responses.
-	Changes *string `json:"changes,omitempty"`
-	Multi   string  `json:"multi,omitempty"`
+	// The remaining fields are omitted if they are unset, as in a node's responses.
+	Changes            *string `json:"changes,omitempty"`
+	Multi              string  `json:"multi,omitempty"`
+	PartitionDelimiter string  `json:"partition_delimiter,omitempty"`
 }
 
 // UnmarshalJSON decodes a bucket from its representation in the HTTP API.
@@ -126,6 +132,8 @@ func (b *Bucket) UnmarshalJSON(text []byte) (err error) {
 			MaxSiblings:   orZero(d.MaxSiblings),
 			MaxValueBytes: orZero(d.MaxValueBytes),
 			Multi:         d.Multi,
+
+			PartitionDelimiter: d.PartitionDelimiter,
 		},
 	}
 
@@ -166,6 +174,8 @@ func (p *BucketProperties) document() propertiesDocument {
 		MaxSiblings:   orNull(p.MaxSiblings),
 		MaxValueBytes: orNull(p.MaxValueBytes),
 		Multi:         p.Multi,
+
+		PartitionDelimiter: p.PartitionDelimiter,
 	}
 
 	if p.TTL != 0 {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 
 	"starling/internal/rpc"
 	"starling/ring"
@@ -14,10 +14,10 @@ import (
 	"starling/store/replica"
 )
 
-// A listing returns the keys of one bucket in byte order. Keys are hashed to partitions, so every
-// page merges all partitions. Each partition is read from R owners, as a get of each of its keys
-// would be. A node receives one request for all the partitions assigned to it, and merges them
-// itself (see listmerge.go).
+// A listing returns the keys of one bucket in byte order, or in reverse. Keys are hashed to
+// partitions, so every page merges all partitions, unless the prefix includes a whole partition
+// key. Each partition is read from R owners, as a get of each of its keys would be. A node receives
+// one request for all the partitions assigned to it, and merges them itself (see listmerge.go).
 //
 // A listing never reads fallbacks or hints, even if the request allows them. A fallback holds only
 // some keys of a partition, so it cannot vote on which keys exist. A listing is therefore always a
@@ -49,8 +49,9 @@ const (
 // ListRequest asks for a page of the keys of a bucket.
 type ListRequest struct {
 	// Bucket is the bucket's stored name. The listing covers the keys that start with Prefix and
-	// sort after After in byte order.
-	Bucket, Prefix, After string
+	// are in the [object.Span] of After, Before and Reverse.
+	Bucket, Prefix, After, Before string
+	Reverse                       bool
 	// From and To restrict the listing to the partitions in [From, To). They are ignored if To is
 	// 0.
 	From, To int
@@ -73,16 +74,34 @@ type ListRequest struct {
 	IncludeUnconfirmed bool
 }
 
+func (r *ListRequest) span() object.Span {
+	return object.Span{After: r.After, Before: r.Before, Reverse: r.Reverse}
+}
+
+// partitionRange returns the partitions [from, to) that can hold keys of the listing, out of total.
+func (r *ListRequest) partitionRange(total int) (from, to int) {
+	from, to = 0, total
+	if r.To > 0 {
+		from, to = r.From, min(r.To, total)
+	}
+
+	if _, isDelimited := ring.PartitionKey(r.Bucket, r.Prefix); isDelimited {
+		p := ring.Partition(r.Bucket, r.Prefix, total)
+		from, to = max(from, p), min(to, p+1)
+	}
+	return from, max(from, to)
+}
+
 // ListPage is a page of keys.
 type ListPage struct {
-	// Entries are sorted by key, and each has at least one live value unless the request set
-	// one of its Include fields. Only the Key field of their Refs is set.
+	// Entries are in the listing's order, and each has at least one live value unless the request
+	// set one of its Include fields. Only the Key field of their Refs is set.
 	Entries []object.Entry
 	// Unconfirmed holds the keys of the entries that are listed only because of IncludeUnconfirmed,
 	// in order.
 	Unconfirmed []string
-	// More is true if there may be keys after Next, even if this page is empty. Next is then
-	// greater than the request's After, and not less than any key on the page.
+	// More is true if further keys may follow Next, even if this page is empty. Next is then the
+	// After of the next request, or its Before if the listing is reversed.
 	More bool
 	Next string
 }
@@ -96,10 +115,15 @@ func ListWithin(
 	prefixes []string,
 	req ListRequest,
 ) (page ListPage, err error) {
+	if req.Reverse {
+		prefixes = slices.Clone(prefixes)
+		slices.Reverse(prefixes)
+	}
+
 	for i, prefix := range prefixes {
 		last := i == len(prefixes)-1
-		if !last && req.After > prefix && !strings.HasPrefix(req.After, prefix) {
-			continue // An earlier page has covered this prefix.
+		if !last && req.span().ExcludesPrefix(prefix) {
+			continue
 		}
 
 		req.Prefix = prefix
@@ -136,7 +160,8 @@ func IsBucketEmpty(
 
 // ScanRequest asks one owner for its rows in a set of partitions.
 type ScanRequest struct {
-	Bucket, Prefix, After string
+	Bucket, Prefix string
+	Span           object.Span
 	// Partitions lists the partitions to scan, in ascending order, with the sender's placement
 	// hashes.
 	Partitions []ring.PartitionVersion
@@ -158,12 +183,11 @@ const (
 
 // ScanReply is the response to a [ScanRequest].
 type ScanReply struct {
-	// Rows are sorted by key, and only the Key field of their Refs is set. They include deleted and
-	// expired objects, because another owner may have missed the delete.
+	// Rows are in the span's order, and only the Key field of their Refs is set. They include
+	// deleted and expired objects, because another owner may have missed the delete.
 	Rows []object.Entry
 	// Done is true if there are no more rows. Otherwise, all accepted partitions were scanned up to
-	// and including the key UpTo. It is greater than the request's After, and no returned row sorts
-	// after it.
+	// and including the key UpTo. It is in the request's span, and no returned row follows it.
 	Done bool
 	UpTo string
 	// Rejected lists, in ascending order, the partitions that the node does not own under the
@@ -176,10 +200,10 @@ type ListStore func(bucket, prefix string) (ListReader, error)
 
 // ListReader reads from a snapshot opened by a [ListStore].
 type ListReader interface {
-	// Read returns up to limit rows of a partition whose keys sort after the given key, in byte
+	// Read returns the first limit rows of a partition that are in span, in the span's
 	// order. It returns fewer only at the end of the partition. The siblings have no values,
 	// content types or metadata.
-	Read(partition uint32, after string, limit int) ([]object.Entry, error)
+	Read(partition uint32, span object.Span, limit int) ([]object.Entry, error)
 	Close() error
 }
 
@@ -233,9 +257,7 @@ func NewLister(o ListerOptions) (*Lister, error) {
 // It returns [rpc.ErrInvalid] for a request that exceeds the limits, and otherwise the same errors
 // as [Coordinator.Get], except [ErrNotVisible].
 func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
-	v := l.c.replica.View()
-	if v != nil &&
-		(req.Consistency.linearizable && len(v.PartitionsInDoubt()) > 0 || v.CountLogLosses(ring.MinorityLost) > 0) {
+	if v := l.c.replica.View(); v != nil && req.isInDoubt(v) {
 		return ListPage{}, ErrInDoubt
 	}
 
@@ -244,11 +266,11 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 			rpc.ErrInvalid, MaxListLimit)
 	}
 
-	p := pageBuilder{req: req, mode: l.c.properties(req.Bucket).Mode, bounds: l.bounds, after: req.After}
+	p := pageBuilder{req: req, mode: l.c.properties(req.Bucket).Mode, bounds: l.bounds, rest: req.span()}
 	for range l.bounds.rounds {
 		err := l.runRound(ctx, &p)
 		switch {
-		case err != nil && p.after > req.After && !errors.Is(err, replica.ErrGone):
+		case err != nil && p.rest != req.span() && !errors.Is(err, replica.ErrGone):
 			return p.page(), nil
 		case err != nil:
 			return ListPage{}, l.c.metrics.recordFailure("list", err)
@@ -258,6 +280,19 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 	}
 
 	return p.page(), nil
+}
+
+// isInDoubt reports whether a partition of the listing may have lost acknowledged writes.
+func (r *ListRequest) isInDoubt(v *ring.View) bool {
+	from, to := r.partitionRange(v.Ring().Config().Partitions)
+	for p := from; p < to; p++ {
+		if v.LogLoss(p) >= ring.MinorityLost {
+			return true
+		}
+	}
+
+	isListed := func(p int) bool { return from <= p && p < to }
+	return r.Consistency.linearizable && slices.ContainsFunc(v.PartitionsInDoubt(), isListed)
 }
 
 // runRound adds one round of results to p. Like a get, it retries if the owners rejected the
@@ -314,9 +349,9 @@ type pageBuilder struct {
 	entries     []object.Entry
 	unconfirmed []string // see ListPage.Unconfirmed
 	bytes       int
-	after       string // last key covered so far
-	more        bool   // an entry beyond the limit was seen
-	done        bool   // the end of the listing was reached
+	rest        object.Span // the keys that the page has not covered
+	more        bool        // an entry beyond the limit was seen
+	done        bool        // the end of the listing was reached
 }
 
 // nextScan returns the request for the rest of the page. It asks for one extra key to detect
@@ -325,7 +360,7 @@ func (p *pageBuilder) nextScan() ScanRequest {
 	return ScanRequest{
 		Bucket:   p.req.Bucket,
 		Prefix:   p.req.Prefix,
-		After:    p.after,
+		Span:     p.rest,
 		Values:   p.req.Values,
 		Durable:  p.req.IncludeUnconfirmed,
 		Limit:    uint32(p.req.Limit-len(p.entries)) + 1,
@@ -355,12 +390,12 @@ func (p *pageBuilder) add(g *listRound, isVisible func(object.Entry) (bool, erro
 
 		p.entries = append(p.entries, e)
 		p.bytes += rowBytes(e)
-		p.after = e.Ref.Key
+		p.rest = p.rest.Past(e.Ref.Key)
 	}
 
 	p.done = g.done
 	if !p.done {
-		p.after = g.upTo
+		p.rest = p.rest.Past(g.upTo)
 	}
 	return nil
 }
@@ -373,7 +408,7 @@ func (p *pageBuilder) page() ListPage {
 	if p.done {
 		return ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed}
 	}
-	return ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed, More: true, Next: p.after}
+	return ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed, More: true, Next: p.rest.Cursor()}
 }
 
 // rowBytes returns the size of a row for the purpose of the byte limits.

@@ -71,7 +71,7 @@ type countingReader struct {
 	at ring.NodeID
 }
 
-func (r *countingReader) Read(partition uint32, after string, limit int) ([]object.Entry, error) {
+func (r *countingReader) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
 	if hook := r.c.hook.Swap(nil); hook != nil {
 		(*hook)(r.at)
 		// A list is a snapshot. Take a new one, as if the hook had run just before the list was
@@ -84,7 +84,7 @@ func (r *countingReader) Read(partition uint32, after string, limit int) ([]obje
 		r.KeyList = list
 	}
 
-	rows, err := r.KeyList.Read(partition, after, limit)
+	rows, err := r.KeyList.Read(partition, span, limit)
 	r.c.reads[r.at].seeks.Add(1)
 	r.c.reads[r.at].rows.Add(int64(len(rows)))
 	return rows, err
@@ -514,13 +514,16 @@ func TestListRejectsMalformedReplies(t *testing.T) {
 		"refused twice":           {Rejected: []uint32{3, 3}, Done: true},
 		"refused unknown":         {Rejected: []uint32{1 << 30}, Done: true},
 	} {
-		if err := checkReply("a", &listCall{partitions: claims, reply: a}); !errors.Is(err, rpc.ErrInvalid) {
+		if err := checkReply(object.Span{After: "a"}, &listCall{
+			partitions: claims,
+			reply:      a,
+		}); !errors.Is(err, rpc.ErrInvalid) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 
 	good := ScanReply{Rows: []object.Entry{row("b"), row("c")}, UpTo: "c", Rejected: []uint32{1, 5}}
-	if err := checkReply("a", &listCall{partitions: claims, reply: good}); err != nil {
+	if err := checkReply(object.Span{After: "a"}, &listCall{partitions: claims, reply: good}); err != nil {
 		t.Error(err)
 	}
 }

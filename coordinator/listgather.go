@@ -30,8 +30,9 @@ type listRound struct {
 	req      ScanRequest // limits apply to all partitions combined
 	cons     Consistency
 	rank     map[ring.NodeID]int
-	parts    []listPart // indexed by partition
-	wanted   int        // number of partitions being listed
+	parts    []listPart // for the consecutive partitions being listed
+	first    int        // the partition of parts[0]
+	total    int        // the number of partitions in the ring
 	inFlight []*listCall
 	ended    chan *listCall
 	// rows holds the rows of all replies. done is true if every reply reached the end. Otherwise
@@ -93,16 +94,18 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 		rank:  l.c.rankForListing(v),
 	}
 
-	g.parts = make([]listPart, v.Ring().Config().Partitions)
+	g.total = v.Ring().Config().Partitions
+	from, to := of.partitionRange(g.total)
+	g.first, g.parts = from, make([]listPart, to-from)
 	for i := range g.parts {
-		if of.To == 0 || of.From <= i && i < of.To { // Partitions outside the range need no responses.
-			g.parts[i] = g.newPart(v.Placement(i))
-			g.wanted++
-		}
+		g.parts[i] = g.newPart(v.Placement(from + i))
 	}
 
 	return g, g.run(ctx)
 }
+
+// part returns the state of a partition that is being listed.
+func (g *listRound) part(partition uint32) *listPart { return &g.parts[int(partition)-g.first] }
 
 // newPart returns the initial state of a partition.
 func (g *listRound) newPart(pl ring.Placement) listPart {
@@ -207,7 +210,7 @@ func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 			}
 
 			calls[id].partitions = append(calls[id].partitions, ring.PartitionVersion{
-				Partition:     uint32(i),
+				Partition:     uint32(g.first + i),
 				PlacementHash: p.pl.Hash,
 			})
 			calls[id].generations = append(calls[id].generations, p.generation)
@@ -216,7 +219,7 @@ func (g *listRound) sendScans(ctx context.Context) (unsatisfiable *listPart) {
 		if p.need > len(p.pl.Owners) {
 			g.causes = append(g.causes, ReplicaError{
 				Node: g.l.c.self,
-				Err:  fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(p.pl.Owners), i),
+				Err:  fmt.Errorf("%w: %d in partition %d", ErrTooFewOwners, len(p.pl.Owners), g.first+i),
 			})
 		}
 		if p.responded+p.fast+p.slow < p.need {
@@ -268,7 +271,7 @@ func (g *listRound) start(ctx context.Context, call *listCall) {
 // requestFor returns one node's part of the round's request. The limits are scaled by its share of
 // the partitions, with some headroom on the number of keys.
 func (g *listRound) requestFor(call *listCall) ScanRequest {
-	part := float64(len(call.partitions)) / float64(g.wanted)
+	part := float64(len(call.partitions)) / float64(len(g.parts))
 	req := g.req
 	req.Partitions = call.partitions
 	mean := part * float64(g.req.Limit)
@@ -339,7 +342,7 @@ func (g *listRound) hedge(now time.Time) {
 func (g *listRound) currentParts(call *listCall) func(yield func(*listPart, ring.PartitionVersion) bool) {
 	return func(yield func(*listPart, ring.PartitionVersion) bool) {
 		for i, pv := range call.partitions {
-			if p := &g.parts[pv.Partition]; p.generation == call.generations[i] && !yield(p, pv) {
+			if p := g.part(pv.Partition); p.generation == call.generations[i] && !yield(p, pv) {
 				return
 			}
 		}
@@ -350,7 +353,7 @@ func (g *listRound) currentParts(call *listCall) func(yield func(*listPart, ring
 func (g *listRound) report(call *listCall) {
 	g.inFlight = slices.DeleteFunc(g.inFlight, func(c *listCall) bool { return c == call })
 	if call.err == nil {
-		call.err = checkReply(g.req.After, call)
+		call.err = checkReply(g.req.Span, call)
 	}
 	if errors.Is(call.err, replica.ErrGone) {
 		g.droppedErr = call.err
@@ -386,7 +389,7 @@ func (g *listRound) report(call *listCall) {
 // partition already has its quorum.
 func (g *listRound) addRows(a *ScanReply) {
 	g.rows = append(g.rows, a.Rows...)
-	if !a.Done && (g.done || a.UpTo < g.upTo) {
+	if !a.Done && (g.done || g.req.Span.Compare(a.UpTo, g.upTo) < 0) {
 		g.done, g.upTo = false, a.UpTo
 	}
 }
@@ -402,7 +405,7 @@ func (g *listRound) reassignRejected(call *listCall) {
 	v := g.l.c.replica.View()
 	failed := false
 	for _, n := range call.reply.Rejected {
-		p := &g.parts[n]
+		p := g.part(n)
 		pl := v.Placement(int(n))
 		switch {
 		case p.lookups == maxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
@@ -428,16 +431,17 @@ func (g *listRound) reassignRejected(call *listCall) {
 }
 
 // checkReply rejects a malformed reply that could make a listing incorrect or endless.
-func checkReply(after string, call *listCall) error {
-	a, last := &call.reply, after
+func checkReply(span object.Span, call *listCall) error {
+	a, rest := &call.reply, span
 	for i := range a.Rows {
-		if a.Rows[i].Ref.Key <= last {
+		if !rest.Contains(a.Rows[i].Ref.Key) {
 			return fmt.Errorf("%w: scan reply rows are out of order", rpc.ErrInvalid)
 		}
-		last = a.Rows[i].Ref.Key
+		rest = rest.Past(a.Rows[i].Ref.Key)
 	}
 
-	if !a.Done && (a.UpTo < last || a.UpTo <= after) {
+	endsAtLastRow := len(a.Rows) > 0 && a.UpTo == rest.Cursor()
+	if !a.Done && !endsAtLastRow && !rest.Contains(a.UpTo) {
 		return fmt.Errorf("%w: scan reply did not advance the cursor", rpc.ErrInvalid)
 	}
 
@@ -459,9 +463,11 @@ func checkReply(after string, call *listCall) error {
 // merged iterates over the keys in order, up to the last key that all replies cover. For each key,
 // it yields the merged row and the rows that the owners returned.
 func (g *listRound) merged() iter.Seq2[object.Entry, []object.Entry] {
-	slices.SortFunc(g.rows, compareKeys)
+	compare := g.req.Span.Compare
+	slices.SortFunc(g.rows, func(a, b object.Entry) int { return compare(a.Ref.Key, b.Ref.Key) })
+
 	return func(yield func(object.Entry, []object.Entry) bool) {
-		for rows := g.rows; len(rows) > 0 && (g.done || rows[0].Ref.Key <= g.upTo); {
+		for rows := g.rows; len(rows) > 0 && (g.done || compare(rows[0].Ref.Key, g.upTo) <= 0); {
 			e, n := rows[0], 1
 			for ; n < len(rows) && rows[n].Ref.Key == e.Ref.Key; n++ {
 				e.Object = object.Merge(e.Object, rows[n].Object)
@@ -477,7 +483,12 @@ func (g *listRound) merged() iter.Seq2[object.Entry, []object.Entry] {
 // isOnWriteQuorum reports whether a write quorum of owners returned exactly the merged row e.
 // responses holds the owners' rows for its key.
 func (g *listRound) isOnWriteQuorum(e object.Entry, responses []object.Entry) bool {
-	p := &g.parts[ring.Partition(g.req.Bucket, e.Ref.Key, len(g.parts))]
+	i := ring.Partition(g.req.Bucket, e.Ref.Key, g.total) - g.first
+	if i < 0 || i >= len(g.parts) {
+		return false // The reply has a key that was not requested.
+	}
+
+	p := &g.parts[i]
 	if p.generation > 0 {
 		return false // The placement has changed, so an owner may have responded twice.
 	}

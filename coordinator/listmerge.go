@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"cmp"
 	"container/heap"
 	"context"
 
@@ -18,7 +17,7 @@ const (
 )
 
 // scan is a k-way merge over some of this node's partitions. It reads each partition in chunks,
-// because a seek costs as much as ten or more rows. It always consumes the smallest key of all
+// because a seek costs as much as ten or more rows. It always consumes the first key of all
 // partitions next, so whenever it stops, every partition has been covered up to the last key
 // consumed.
 type scan struct {
@@ -41,18 +40,21 @@ type scan struct {
 type head struct {
 	partition uint32
 	rows      []object.Entry
-	chunk     int  // rows to read next time
-	ended     bool // the partition has nothing after rows
+	rest      object.Span // the keys that have not been read
+	chunk     int         // rows to read next time
+	ended     bool        // the partition has nothing after rows
 }
 
 // heads is a min-heap ordered by each partition's next key.
 type heads []*head
 
 // Len, Less, Swap and Push implement [heap.Interface].
-func (h heads) Len() int           { return len(h) }
-func (h heads) Less(i, j int) bool { return h[i].rows[0].Ref.Key < h[j].rows[0].Ref.Key }
-func (h heads) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
-func (h *heads) Push(x any)        { *h = append(*h, x.(*head)) }
+func (h heads) Len() int { return len(h) }
+func (h heads) Less(i, j int) bool {
+	return h[i].rest.Compare(h[i].rows[0].Ref.Key, h[j].rows[0].Ref.Key) < 0
+}
+func (h heads) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *heads) Push(x any)   { *h = append(*h, x.(*head)) }
 
 // Pop implements [heap.Interface].
 func (h *heads) Pop() any {
@@ -87,7 +89,7 @@ func (s *scan) run(ctx context.Context, partitions []uint32) (ScanReply, error) 
 				s.reply.UpTo = row.Ref.Key
 				return s.reply, nil
 			}
-			if err := s.refill(ctx, top, row.Ref.Key, s.budget); err != nil {
+			if err := s.refill(ctx, top, s.budget); err != nil {
 				return ScanReply{}, err
 			}
 		}
@@ -111,13 +113,14 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 		return nil
 	}
 
-	chunk := max(1, min(1+2*int(s.req.Limit)/len(partitions), s.budget/(2*len(partitions)), maxChunk))
+	limit := int(s.req.Limit)
+	chunk := max(1, min(limit, 1+2*limit/len(partitions), s.budget/(2*len(partitions)), maxChunk))
 	all := make([]head, len(partitions))
 	for i, p := range partitions {
 		h := &all[i]
-		*h = head{partition: p, chunk: chunk}
+		*h = head{partition: p, rest: s.req.Span, chunk: chunk}
 		remaining := len(partitions) - i - 1 // Reserve one row for each remaining partition.
-		if err := s.refill(ctx, h, s.req.After, s.budget-remaining); err != nil {
+		if err := s.refill(ctx, h, s.budget-remaining); err != nil {
 			return err
 		}
 		if len(h.rows) > 0 {
@@ -130,19 +133,23 @@ func (s *scan) begin(ctx context.Context, partitions []uint32) error {
 }
 
 // refill reads the next chunk of a partition, up to limit rows.
-func (s *scan) refill(ctx context.Context, h *head, after string, limit int) error {
+func (s *scan) refill(ctx context.Context, h *head, limit int) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 
 	n := min(h.chunk, limit)
-	rows, err := s.reader.Read(h.partition, after, n)
+	rows, err := s.reader.Read(h.partition, h.rest, n)
 	if err != nil {
 		return err
 	}
 
 	s.budget -= len(rows)
 	s.read += len(rows)
+	if len(rows) > 0 {
+		h.rest = h.rest.Past(rows[len(rows)-1].Ref.Key)
+	}
+
 	h.rows = rows
 	h.ended = len(rows) < n
 	h.chunk = max(h.chunk, min(2*h.chunk, grownChunk))
@@ -186,5 +193,3 @@ func onlyTombstones(o object.Object) bool {
 }
 
 func (s *scan) isFull() bool { return s.liveRows >= s.req.Limit || s.bytes >= int(s.req.MaxBytes) }
-
-func compareKeys(a, b object.Entry) int { return cmp.Compare(a.Ref.Key, b.Ref.Key) }

@@ -517,7 +517,7 @@ func codeOperationsPush(c *rpc.Codec, q *operationsPush) {
 func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	c.Text(1, &q.Bucket, rpc.MaxName)
 	c.Text(2, &q.Prefix, rpc.MaxName)
-	c.Text(3, &q.After, rpc.MaxName)
+	c.Text(3, &q.Span.After, rpc.MaxName)
 
 	partitions := make([]uint32, len(q.Partitions))
 	hashes := make([]uint64, len(q.Partitions))
@@ -533,6 +533,8 @@ func codeScanRequest(c *rpc.Codec, q *ScanRequest) {
 	rpc.Number(c, 8, &q.MaxBytes, math.MaxUint32)
 	c.Flag(9, &q.Values)
 	c.Flag(10, &q.Durable)
+	c.Text(11, &q.Span.Before, rpc.MaxName)
+	c.Flag(12, &q.Span.Reverse)
 	if !c.Reading() {
 		return
 	}

@@ -223,7 +223,7 @@ func testScan() ScanRequest {
 	return ScanRequest{
 		Bucket: "birds",
 		Prefix: "m",
-		After:  "mur\xff",
+		Span:   object.Span{After: "mur\xff", Before: "n", Reverse: true},
 		Values: true,
 		Partitions: []ring.PartitionVersion{
 			{Partition: 1, PlacementHash: 0x0102030405060708},

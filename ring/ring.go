@@ -286,9 +286,12 @@ func Hash(bucket, key string) uint64 {
 
 var separator [1]byte
 
-// Partition returns the partition of a key, in the range [0, partitions), using the top bits of
-// [Hash]. partitions must be a power of two, which [Config.Validate] checks.
+// Partition returns the partition of a key, in the range [0, partitions), using the top bits of the
+// [Hash] of its [PartitionKey]. bucket is the bucket's stored name. partitions must be a power of
+// two, which [Config.Validate] checks.
 func Partition(bucket, key string, partitions int) int {
+	key, _ = PartitionKey(bucket, key)
+
 	// Shifting by 64 (one partition) gives 0 in Go.
 	return int(Hash(bucket, key) >> (64 - bits.TrailingZeros(uint(partitions))))
 }

@@ -15,7 +15,6 @@ import (
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
-	"starling/store/datatype"
 	"starling/store/replica"
 )
 
@@ -32,16 +31,19 @@ import (
 //  2. This node commits exactly the incarnation number that it prepared. A later drop reads that
 //     number from the majority and picks a higher one, so a delayed commit cannot discard writes
 //     made after the later drop.
-//  3. This node commits a linearizable incarnation only after all members have seen it prepared,
-//     and no replica or hint holds a key of the bucket. A majority is not enough: a member that
-//     has not seen the change could acknowledge a write with w=1 or a sloppy quorum, and the new
-//     incarnation would discard that write.
+//  3. A declaration starts an incarnation if it makes a bucket linearizable or changes its
+//     partition delimiter. This node commits that incarnation only after all members have seen it
+//     prepared, and no replica or hint holds a key of the bucket. A majority is not enough: a
+//     member that has not seen the change could acknowledge a write with w=1 or a sloppy quorum,
+//     and the new incarnation would discard that write.
+//  4. All records of one incarnation agree on those two properties.
 
 // errSuperseded is returned when a bucket change conflicts with a concurrent change to the same
 // bucket. The change may be retried.
 var errSuperseded = fmt.Errorf("%w: another change of the bucket is in progress", rpc.ErrOverloaded)
 
-func isLinearizable(r bucket.Record) bool { return r.Properties.Mode == datatype.Linearizable }
+// isDeclaration reports whether r, which starts an incarnation, is not from a drop.
+func isDeclaration(r bucket.Record) bool { return r.Declared }
 
 // startIncarnations applies a bucket change using two-phase commit, and returns the new registry.
 // started lists the buckets for which the change starts a new incarnation. If it returns an error,
@@ -79,19 +81,8 @@ func (b bucketChanges) startIncarnations(
 
 	before := g.Map()
 	for _, r := range prepared {
-		if old := before.Buckets.Find(r.Name); isLinearizable(r) && !old.Declared {
-			// Abort if a concurrent drop has prepared the same incarnation number. It would allow
-			// non-linearizable writes to the new incarnation.
-			isConcurrentDrop := func(o bucket.Record) bool {
-				return o.StoredName() == r.StoredName() && !isLinearizable(o)
-			}
-			if slices.ContainsFunc(before.Prepared(), isConcurrentDrop) {
-				return nil, errSuperseded
-			}
-
-			if err := b.checkEmpty(ctx, old); err != nil {
-				return nil, err
-			}
+		if err := b.checkDeclaration(ctx, before, r); err != nil {
+			return nil, err
 		}
 	}
 
@@ -107,6 +98,10 @@ func (b bucketChanges) startIncarnations(
 			if r.Incarnation == old.Incarnation {
 				continue
 			}
+			if r.Properties.NeedsNewIncarnation(prepared.Find(r.Name).Properties) {
+				return nil, errSuperseded // The checks were made for other properties.
+			}
+
 			next[i].Incarnation = prepared.Find(r.Name).Incarnation
 			if next[i].Incarnation <= old.Incarnation || old.Incarnation != before.Buckets.Find(r.Name).Incarnation {
 				return nil, errSuperseded
@@ -115,6 +110,25 @@ func (b bucketChanges) startIncarnations(
 
 		return next, nil
 	})
+}
+
+// checkDeclaration returns an error if the prepared record r is a declaration that must not be
+// committed. m is the cluster map after all members have seen r.
+func (b bucketChanges) checkDeclaration(ctx context.Context, m state.Map, r bucket.Record) error {
+	old := m.Buckets.Find(r.Name)
+	if !isDeclaration(r) || !old.Properties.NeedsNewIncarnation(r.Properties) {
+		return nil
+	}
+
+	// A concurrent drop or declaration may have prepared the same incarnation number.
+	isRival := func(o bucket.Record) bool {
+		return o.Name == r.Name && o.Incarnation == r.Incarnation && o.Properties.NeedsNewIncarnation(r.Properties)
+	}
+	if slices.ContainsFunc(m.Prepared(), isRival) {
+		return errSuperseded
+	}
+
+	return b.checkEmpty(ctx, old)
 }
 
 // prepare is the first phase of the commit. It publishes the records in started in this node's
@@ -181,11 +195,13 @@ func (b bucketChanges) withdrawAbandoned(ctx context.Context) error {
 }
 
 // checkQuorum returns [bucket.ErrNoQuorum] if too many members are missing to commit the changes in
-// started. A linearizable bucket needs all members, and other buckets need a majority of every
+// started. A declaration needs all members, and a drop needs a majority of every
 // partition's owners.
 func (b bucketChanges) checkQuorum(started bucket.Registry, missing []ring.NodeID) error {
-	if len(missing) > 0 && slices.ContainsFunc(started, isLinearizable) {
-		return fmt.Errorf("%w: making a bucket linearizable needs every member, and %s did not respond",
+	if len(missing) > 0 && slices.ContainsFunc(started, isDeclaration) {
+		return fmt.Errorf(
+			"%w: changing partition_delimiter or making a bucket linearizable needs every member, "+
+				"and %s did not respond",
 			bucket.ErrNoQuorum, b.formatNames(missing))
 	}
 	if err := b.checkMajorities(missing); err != nil {

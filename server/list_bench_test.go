@@ -43,8 +43,8 @@ type countedList struct {
 	w *listWorld
 }
 
-func (l countedList) Read(partition uint32, after string, limit int) ([]object.Entry, error) {
-	rows, err := l.KeyList.Read(partition, after, limit)
+func (l countedList) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
+	rows, err := l.KeyList.Read(partition, span, limit)
 	l.w.calls.Add(1)
 	l.w.rows.Add(int64(len(rows)))
 	return rows, err

@@ -114,7 +114,7 @@ func (s *Store) needsPrefetch(w *groupWrite) bool {
 	if base.Absent() {
 		return true
 	}
-	if s.checkRef(w.Ref, w.row.hash) != nil {
+	if s.checkRef(w.Ref) != nil {
 		return false
 	}
 
@@ -249,7 +249,7 @@ func (s *Store) isUncached(ref object.Ref, key []byte) (generation, bool) {
 	hash := nameHash(key)
 	value, gen := s.stripes[hash%stripeCount].cache.get(hash, key)
 	return gen, value == nil && !gen.isChanging() && !s.filter.excludes(hash) &&
-		s.checkRef(ref, hash) == nil && s.damageScans.check(ref, false) == nil
+		s.checkRef(ref) == nil && s.damageScans.check(ref, false) == nil
 }
 
 // NeedsPrefetch reports whether [Store.Prefetch] would read the key. It never reads from disk.

@@ -147,7 +147,7 @@ func (s *Store) ScanDamage(
 // probe adds a key to the scan of its partition, and records whether it is readable.
 func (s *Store) probe(partition uint32, ref object.Ref) error {
 	hash := nameHash(appendDataKey(nil, ref))
-	if ref.Partition != partition || s.checkRef(ref, hash) != nil {
+	if ref.Partition != partition || s.checkRef(ref) != nil {
 		return nil // the store cannot contain this key
 	}
 
@@ -201,7 +201,7 @@ func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
 	defer s.gate.leave()
 
 	hash := nameHash(appendDataKey(nil, ref))
-	if err := errors.Join(s.checkRef(ref, hash), s.damageScans.check(ref, false)); err != nil {
+	if err := errors.Join(s.checkRef(ref), s.damageScans.check(ref, false)); err != nil {
 		return object.Object{}, err
 	}
 

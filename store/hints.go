@@ -85,7 +85,7 @@ func (s *Store) HintsForKey(ref object.Ref) ([]object.Hint, error) {
 	var hints []object.Hint
 	for _, target := range targets {
 		r.key = appendHintKey(r.key[:0], target, ref)
-		if err := s.checkRef(ref, nameHash(r.key[targetBytes:])); err != nil {
+		if err := s.checkRef(ref); err != nil {
 			return nil, err
 		}
 

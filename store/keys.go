@@ -151,7 +151,8 @@ func rangeAfter(kind byte, partition uint32, after object.Ref) (start, end []byt
 }
 
 // nameHash returns the XXH64 hash (seed 0) of the bucket, zero byte and key at the end of a data
-// key. The ring derives the partition from the top bits of the same hash.
+// key. It covers the whole key, so that the keys of one partition key spread over leaves, locks and
+// caches.
 func nameHash(dataKey []byte) uint64 { return xxhash.Sum64(dataKey[partitionBytes:]) }
 
 // parseDataKey is the inverse of appendDataKey.

@@ -56,7 +56,7 @@ func TestList(t *testing.T) {
 				}
 			}
 
-			entries, err := l.Read(p, after, limit)
+			entries, err := l.Read(p, object.Span{After: after}, limit)
 			var got []string
 			for _, e := range entries {
 				got = append(got, e.Ref.Key)
@@ -99,7 +99,7 @@ func TestListOmitsValues(t *testing.T) {
 	defer func() { _ = l.Close() }()
 
 	mustPut(t, s, testRef(1, "later"), nil, "v") // invisible to the listing
-	entries, err := l.Read(1, "", 10)
+	entries, err := l.Read(1, object.Span{}, 10)
 	if err != nil || len(entries) != 1 {
 		t.Fatalf("%v, %v", entries, err)
 	}
@@ -113,11 +113,11 @@ func TestListOmitsValues(t *testing.T) {
 	if got := mustGet(t, s, testRef(1, "k")); string(got.Siblings[0].Value) != "value" {
 		t.Errorf("the row was changed: %v", got)
 	}
-	if entries, err = l.Read(1, "", 0); len(entries) != 0 || err != nil {
+	if entries, err = l.Read(1, object.Span{}, 0); len(entries) != 0 || err != nil {
 		t.Errorf("of none: %v, %v", entries, err)
 	}
 
-	_, err = l.Read(MaxPartitions, "", 1)
+	_, err = l.Read(MaxPartitions, object.Span{}, 1)
 	wantError(t, err, ErrInvalid)
 }
 
@@ -156,7 +156,7 @@ func BenchmarkListSeek(b *testing.B) {
 
 	for b.Loop() {
 		n++
-		if rows, err := l.Read(n%1024, "key-00050000", 1); err != nil || len(rows) != 1 {
+		if rows, err := l.Read(n%1024, object.Span{After: "key-00050000"}, 1); err != nil || len(rows) != 1 {
 			b.Fatal(rows, err)
 		}
 	}

@@ -42,7 +42,7 @@ func (s *Store) updateOperations(
 	defer s.gate.leave()
 
 	hash := nameHash(appendDataKey(nil, ref))
-	if err := s.checkRef(ref, hash); err != nil {
+	if err := s.checkRef(ref); err != nil {
 		return nil, err
 	}
 

@@ -256,7 +256,7 @@ func (s *Store) LeafOf(ref object.Ref) (leaf int, l merkle.Node, err error) {
 	defer s.gate.leave()
 
 	hash := nameHash(appendDataKey(nil, ref))
-	if err := s.checkRef(ref, hash); err != nil {
+	if err := s.checkRef(ref); err != nil {
 		return 0, merkle.Node{}, err
 	}
 

@@ -6,18 +6,17 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"math/bits"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"starling/ring"
 	"starling/store/merkle"
 	"starling/store/object"
 )
 
-// checkRef returns ErrInvalid if ref violates a limit or names the wrong partition. hash is the
-// nameHash of its key.
-func (s *Store) checkRef(ref object.Ref, hash uint64) error {
+// checkRef returns ErrInvalid if ref violates a limit or names the wrong partition.
+func (s *Store) checkRef(ref object.Ref) error {
 	switch {
 	case ref.Partition >= MaxPartitions:
 		return fmt.Errorf("%w: partition %d is out of range", ErrInvalid, ref.Partition)
@@ -29,7 +28,7 @@ func (s *Store) checkRef(ref object.Ref, hash uint64) error {
 	}
 
 	if q := s.opts.Partitions; q > 0 {
-		if p := uint32(hash >> (64 - bits.TrailingZeros(uint(q)))); p != ref.Partition {
+		if p := uint32(ring.Partition(ref.Bucket, ref.Key, int(q))); p != ref.Partition {
 			return fmt.Errorf("%w: key belongs to partition %d, not %d", ErrInvalid, p, ref.Partition)
 		}
 	}
@@ -150,7 +149,7 @@ func (s *Store) Get(ref object.Ref) (object.Object, error) {
 
 	r.key = appendDataKey(r.key[:0], ref)
 	hash := nameHash(r.key)
-	if err := s.checkRef(ref, hash); err != nil {
+	if err := s.checkRef(ref); err != nil {
 		return object.Object{}, err
 	}
 	if err := s.damageScans.check(ref, false); err != nil {
@@ -347,11 +346,11 @@ func visitRows(it *pebble.Iterator, visit func(key, value []byte) error) error {
 // iterator for all partitions. A KeyList is not safe for concurrent use. It must be closed, or it
 // blocks [Store.Close].
 type KeyList struct {
-	store *Store
-	it    *pebble.Iterator
-	// base and end are the inclusive and exclusive bounds of the encoded names that match the
-	// prefix.
-	base, end []byte
+	store          *Store
+	it             *pebble.Iterator
+	bucket, prefix string
+	// end is the exclusive upper bound of the encoded names that match the prefix.
+	end []byte
 	// lower and upper are reusable buffers for the iterator bounds.
 	lower, upper []byte
 }
@@ -376,8 +375,8 @@ func (s *Store) List(bucket, prefix string) (*KeyList, error) {
 		return nil, wrap("opening a list of keys", err)
 	}
 
-	base := appendName(nil, bucket, prefix)
-	return &KeyList{store: s, it: it, base: base, end: prefixEnd(base)}, nil
+	end := prefixEnd(appendName(nil, bucket, prefix))
+	return &KeyList{store: s, it: it, bucket: bucket, prefix: prefix, end: end}, nil
 }
 
 // prefixEnd returns the smallest key that is greater than all keys that start with prefix. prefix
@@ -397,29 +396,26 @@ func (l *KeyList) Close() error {
 	return wrap("closing a list of keys", l.it.Close())
 }
 
-// Read returns up to limit keys of a partition that sort after the key after, in byte order. Fewer
+// Read returns the first limit keys of a partition that are in span, in the span's order. Fewer
 // than limit results mean that there are no more keys. The objects include their vectors and
-// siblings, but each sibling has only its dot, operation ID, timestamps and tombstone flag.
-func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entry, error) {
+// siblings, but each sibling has only its dot, operation ID, floor, timestamps and tombstone flag.
+func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, err
 	}
 
-	bucket := l.base[:bytes.IndexByte(l.base, 0)]
-	l.lower = append(appendPrefix(l.lower[:0], kindData, partition), l.base...)
-	l.upper = append(appendPrefix(l.upper[:0], kindData, partition), l.end...)
-	if prefix := l.base[len(bucket)+1:]; after >= string(prefix) && after != "" {
-		// Appending a zero byte gives the smallest key that is greater than after.
-		l.lower = append(append(l.lower[:partitionBytes+len(bucket)+1], after...), 0)
-	}
-	if limit <= 0 || bytes.Compare(l.lower, l.upper) >= 0 {
+	if limit <= 0 || !l.setBounds(partition, span) {
 		return nil, nil
 	}
 
+	first, next := l.it.First, l.it.Next
+	if span.Reverse {
+		first, next = l.it.Last, l.it.Prev
+	}
+
 	entries := make([]object.Entry, 0, min(limit, 16))
-	l.it.SetBounds(l.lower, l.upper)
-	for ok := l.it.First(); ok && len(entries) < limit; ok = len(entries) < limit && l.it.Next() {
-		e, err := l.entry(partition, string(bucket))
+	for ok := first(); ok; ok = len(entries) < limit && next() {
+		e, err := l.entry(partition, l.bucket)
 		if err != nil {
 			return nil, l.store.partitionError("listing", partition, err)
 		}
@@ -427,6 +423,32 @@ func (l *KeyList) Read(partition uint32, after string, limit int) ([]object.Entr
 	}
 
 	return entries, l.store.partitionError("listing", partition, l.it.Error())
+}
+
+// setBounds limits the iterator to the keys of a partition that have the list's prefix and are in
+// span. It returns false if there can be no such key.
+func (l *KeyList) setBounds(partition uint32, span object.Span) bool {
+	if span.ExcludesPrefix(l.prefix) {
+		return false
+	}
+
+	l.lower = appendName(appendPrefix(l.lower[:0], kindData, partition), l.bucket, max(l.prefix, span.After))
+	if span.After >= l.prefix {
+		l.lower = append(l.lower, 0) // the immediate successor
+	}
+
+	l.upper = appendPrefix(l.upper[:0], kindData, partition)
+	if span.Before != "" && strings.HasPrefix(span.Before, l.prefix) {
+		l.upper = appendName(l.upper, l.bucket, span.Before)
+	} else {
+		l.upper = append(l.upper, l.end...)
+	}
+
+	if bytes.Compare(l.lower, l.upper) >= 0 {
+		return false
+	}
+	l.it.SetBounds(l.lower, l.upper)
+	return true
 }
 
 // entry decodes the row at the iterator's position, omitting the values.

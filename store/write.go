@@ -148,7 +148,7 @@ func (s *Store) readRow(r *row, base object.Object) error {
 		r.journal = s.journalOf(r.ref.Bucket)
 	}
 
-	err := s.checkRef(r.ref, r.hash)
+	err := s.checkRef(r.ref)
 	if err == nil && !r.isHint() {
 		err = s.damageScans.check(r.ref, true)
 	}

@@ -93,7 +93,7 @@ func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last obje
 		return last, err
 	}
 
-	entries, err := list.Read(after.Partition, after.Key, hiddenScanKeys)
+	entries, err := list.Read(after.Partition, object.Span{After: after.Key}, hiddenScanKeys)
 	if err = errors.Join(err, list.Close()); err != nil {
 		return last, err
 	}

@@ -59,6 +59,8 @@ func bucketDocument(r bucket.Record) client.Bucket {
 			MaxValueBytes: int64(p.MaxValueBytes),
 			Sloppy:        new(p.IsSloppy()),
 			Changes:       p.Changes,
+
+			PartitionDelimiter: p.PartitionDelimiter,
 		},
 	}
 

@@ -13,7 +13,6 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/internal/words"
-	"starling/store/bucket"
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -151,33 +150,6 @@ func conditionFailed(found *coordinator.ConditionError) *problem {
 		fence:  found.Fence,
 		detail: "The condition was not met: the key's current ETag is " + tag + ". Nothing was written.",
 	}
-}
-
-// checkCanBecomeLinearizable rejects a bucket that has keys, because they would be left behind in
-// its old incarnation. [Buckets.ChangeBuckets] repeats the check with writes suspended. Checking
-// here first avoids suspending writes to a bucket that is in use.
-func (s *Server) checkCanBecomeLinearizable(ctx context.Context, old bucket.Record) *problem {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-
-	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
-	switch current := s.opts.Cluster.Map(); {
-	case current.Buckets.Find(old.Name).Declared: // A concurrent request has declared the bucket.
-		return nil
-	case err != nil:
-		return s.problemOf(err, false, current)
-	case !empty:
-		return &problem{
-			kind: &kindMode,
-			detail: fmt.Sprintf(
-				"The bucket %s has keys, and only an empty bucket can become linearizable. "+
-					"Export it and import the data into another bucket. "+
-					"Drop it only if you do not need its keys. Nothing changed.",
-				old.Name),
-		}
-	}
-
-	return nil
 }
 
 func (s *Server) acceptLoss(w http.ResponseWriter, r *http.Request) *problem {

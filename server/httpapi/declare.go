@@ -16,8 +16,9 @@ import (
 	"starling/store/object"
 )
 
-// kindMode is the problem kind for an unsupported change of a bucket's conflict mode.
-var kindMode = problemKind{409, "conflicts-differ", "The bucket has a different conflict mode", false}
+// kindMode is the problem kind for an unsupported change of a bucket's conflict mode or partition
+// delimiter.
+var kindMode = problemKind{409, "conflicts-differ", "The bucket has a different conflict mode or delimiter", false}
 
 // A declaration is a request to set the properties of a bucket.
 type declaration struct {
@@ -128,9 +129,9 @@ func (s *Server) checkDeclaration(r *http.Request, d *declaration, old bucket.Re
 	}
 
 	switch {
+	case old.Properties.NeedsNewIncarnation(next):
+		return s.checkEmpty(r.Context(), old, next)
 	case old.Declared:
-	case next.Mode == datatype.Linearizable:
-		return s.checkCanBecomeLinearizable(r.Context(), old)
 	case next.Mode.Type().MergesValues():
 		return s.checkNoExpiredSiblings(r.Context(), old, next.Mode)
 	}
@@ -143,8 +144,8 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, old bucket.Record, n
 	switch {
 	case old.Declared:
 		return old.Properties == next
-	case next.Mode == datatype.Linearizable:
-		return true // checkCanBecomeLinearizable checks that the bucket is empty.
+	case old.Properties.NeedsNewIncarnation(next):
+		return true // checkEmpty follows.
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
@@ -154,6 +155,36 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, old bucket.Record, n
 	// Another client may have declared the same properties and written a key during the listing.
 	current := s.opts.Cluster.Map().Buckets.Find(old.Name)
 	return err == nil && empty || current.Declared && current.Properties == next
+}
+
+// checkEmpty rejects a declaration that needs a new incarnation if the bucket has keys. The commit
+// repeats the check, but suspends the bucket's writes for it.
+func (s *Server) checkEmpty(ctx context.Context, old bucket.Record, next bucket.Properties) *problem {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+
+	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
+	current := s.opts.Cluster.Map()
+	switch r := current.Buckets.Find(old.Name); {
+	case empty, r.Declared && r != old: // A concurrent request may have made the same declaration.
+		return nil
+	case err != nil:
+		return s.problemOf(err, false, current)
+	}
+
+	change := "become linearizable"
+	if old.Properties.PartitionDelimiter != next.PartitionDelimiter {
+		change = "change its partition_delimiter"
+	}
+
+	return &problem{
+		kind: &kindMode,
+		detail: fmt.Sprintf(
+			"The bucket %s has keys, and only an empty bucket can %s. "+
+				"Export it and import the data into another bucket. "+
+				"Drop it only if you do not need its keys. Nothing changed.",
+			old.Name, change),
+	}
 }
 
 // siblingScanTimeout limits checkNoExpiredSiblings, which lists the whole bucket.

@@ -48,7 +48,7 @@ func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 	execute := func(*keyRequest) *problem {
 		p := s.deletePages(&d)
 		s.auditPrefixDelete(&d, p)
-		if p != nil && d.cursor == d.want.after {
+		if p != nil && d.cursor == d.want.span.After {
 			return p
 		}
 		if !d.result.Complete {
@@ -129,7 +129,7 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 // or the deadline is near.
 func (s *Server) deletePages(d *prefixDelete) *problem {
 	d.deadline = time.Now().Add(d.params.timeout)
-	d.cursor = d.want.after
+	d.cursor = d.want.span.After
 	d.result = client.DeletedKeysDocument{Bucket: d.bucket, DryRun: d.want.dryRun}
 	for slowest := time.Duration(0); ; {
 		start := time.Now()

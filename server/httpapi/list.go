@@ -111,6 +111,29 @@ func (s *Server) admitListing(q *listing) (p *problem) {
 	if q.hasBody() {
 		return &problem{kind: &kindBody, detail: "A GET request must not have a body."}
 	}
+	return q.want.checkBounds()
+}
+
+// checkBounds rejects bounds that contradict each other or the prefix. It accepts every cursor that
+// a page can return, including a value of before that equals the prefix.
+func (p *listParams) checkBounds() *problem {
+	outsidePrefix := func(name, bound string) *problem {
+		return badParameter(name, fmt.Sprintf(
+			"No key with prefix=%q sorts %s %q. The bounds are whole keys, so they must include the prefix.",
+			truncate(p.prefix), name, truncate(bound)))
+	}
+
+	switch after, before := p.span.After, p.span.Before; {
+	case before != "" && after >= before:
+		return badParameter("before", fmt.Sprintf(
+			"No key sorts after %q and before %q. The parameter after must be less than before, "+
+				"even with reverse=true.", truncate(after), truncate(before)))
+	case before != "" && before < p.prefix:
+		return outsidePrefix("before", before)
+	case object.Span{After: after}.ExcludesPrefix(p.prefix):
+		return outsidePrefix("after", after)
+	}
+
 	return nil
 }
 
@@ -132,7 +155,9 @@ func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
 
 // fetchPage returns the next page of at most limit keys. On success, the caller must call release
 // to free the bytes reserved for the page.
-func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.ListPage, release func(), _ *problem) {
+func (s *Server) fetchPage(
+	q *listing, cursor string, limit int,
+) (_ coordinator.ListPage, release func(), _ *problem) {
 	// Check permissions for every page, so that a revocation ends a running stream.
 	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.values)
 	if err != nil {
@@ -173,10 +198,13 @@ func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.L
 		q.ticket.Release()
 	}
 
+	span := q.want.span.Past(cursor)
 	list := func() (coordinator.ListPage, error) {
 		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, coordinator.ListRequest{
 			Bucket:             q.stored,
-			After:              after,
+			After:              span.After,
+			Before:             span.Before,
+			Reverse:            span.Reverse,
 			Limit:              limit,
 			Consistency:        q.consistency(),
 			Values:             q.want.values,
@@ -199,7 +227,7 @@ func (s *Server) fetchPage(q *listing, after string, limit int) (_ coordinator.L
 
 // respondKeys responds with one page of keys.
 func (s *Server) respondKeys(q *listing) *problem {
-	page, release, p := s.fetchPage(q, q.want.after, q.want.limit)
+	page, release, p := s.fetchPage(q, q.want.span.Cursor(), q.want.limit)
 	if p != nil {
 		return p
 	}
@@ -236,7 +264,7 @@ func (s *Server) setListHeaders(q *keyRequest) {
 // the limit. An error that occurs after the response has started is sent as the last line.
 func (s *Server) streamKeys(q *listing) *problem {
 	conn := http.NewResponseController(q.ResponseWriter)
-	after, remaining := q.want.after, q.want.limit
+	cursor, remaining := q.want.span.Cursor(), q.want.limit
 	started := false
 	for {
 		limit := coordinator.MaxListLimit
@@ -249,7 +277,7 @@ func (s *Server) streamKeys(q *listing) *problem {
 		until := time.Now().Add(q.params.timeout + writeSlack)
 		_, _ = conn.SetReadDeadline(until), conn.SetWriteDeadline(until)
 
-		page, release, p := s.fetchPage(q, after, limit)
+		page, release, p := s.fetchPage(q, cursor, limit)
 		switch {
 		case p != nil && !started:
 			return p
@@ -269,7 +297,7 @@ func (s *Server) streamKeys(q *listing) *problem {
 			return nil // The client has disconnected.
 		}
 
-		after, remaining = page.Next, remaining-len(page.Entries)
+		cursor, remaining = page.Next, remaining-len(page.Entries)
 		switch {
 		case !page.More || q.want.limit > 0 && remaining <= 0:
 			return nil
@@ -282,7 +310,7 @@ func (s *Server) streamKeys(q *listing) *problem {
 
 func (s *Server) stoppingProblem() *problem {
 	return rejection(&kindNotReady, opList,
-		"This node is stopping. Resume the listing on another node, starting after the last key received.")
+		"This node is stopping. Resume the listing on another node, starting from the last key received.")
 }
 
 // sendLines writes a line for each key of a page.
@@ -329,7 +357,8 @@ const (
 // listParams holds the query parameters that are specific to listings, deletes by prefix and change
 // feeds.
 type listParams struct {
-	prefix, after string
+	prefix string
+	span   object.Span
 	// limit is the maximum number of keys to return, or 0 for no limit.
 	limit          int
 	values, dryRun bool
@@ -358,6 +387,8 @@ type listSpec struct {
 var listSpecs = []listSpec{
 	{"prefix", setPrefix},
 	{"after", setAfter},
+	{"before", func(_ *listScope, p *listParams, value string) error { return setListKey(&p.span.Before, value) }},
+	{"reverse", func(_ *listScope, p *listParams, value string) error { return setBool(&p.span.Reverse, value) }},
 	{"limit", setLimit},
 	{"values", func(_ *listScope, p *listParams, value string) error { return setBool(&p.values, value) }},
 	{"typed", setCommon(setTyped)},
@@ -423,7 +454,9 @@ func (c *listScope) specNames() string {
 
 func setPrefix(_ *listScope, p *listParams, value string) error { return setListKey(&p.prefix, value) }
 
-func setAfter(_ *listScope, p *listParams, value string) error { return setListKey(&p.after, value) }
+func setAfter(_ *listScope, p *listParams, value string) error {
+	return setListKey(&p.span.After, value)
+}
 
 // setListKey sets a parameter that holds a key or a key prefix. Any bytes are valid, up to the
 // maximum key length.

@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"starling/coordinator"
 	"starling/internal/words"
+	"starling/ring"
 	"starling/store/bucket"
 	"starling/store/datatype"
 )
@@ -53,6 +55,7 @@ func propertySpecs(p *bucket.Properties, replicas uint32) []propertySpec {
 		property("max_value_bytes", &p.MaxValueBytes, countParser[uint64](bucket.MaxValueBytes)),
 		property("changes", &p.Changes, parseBucketChanges),
 		property("multi", &p.MultiBatch, parseBucketMulti),
+		property("partition_delimiter", &p.PartitionDelimiter, parsePartitionDelimiter),
 	}
 }
 
@@ -198,4 +201,15 @@ func parseBucketChanges(value json.RawMessage) (time.Duration, error) {
 			words.DurationLimit(bucket.MinChanges), words.DurationLimit(bucket.MaxChanges))
 	}
 	return d, nil
+}
+
+func parsePartitionDelimiter(value json.RawMessage) (text string, _ error) {
+	err := json.Unmarshal(value, &text)
+
+	// The decoder silently turns invalid UTF-8 into the replacement character.
+	if err != nil || text == "" || len(text) > ring.MaxDelimiterBytes || strings.ContainsRune(text, utf8.RuneError) {
+		return "", fmt.Errorf(`must be a string of 1 to %d bytes of UTF-8, such as "/", or null for no delimiter`,
+			ring.MaxDelimiterBytes)
+	}
+	return text, nil
 }

@@ -45,6 +45,7 @@ const (
 	recordMultiBatch    = 18 // varint, 1
 	recordLink          = 19 // message
 	recordFeedRestart   = 20 // varint
+	recordDelimiter     = 21 // string
 )
 
 // Append appends the registry's encoding to dst. An empty registry encodes to zero bytes.
@@ -82,6 +83,7 @@ func (r Record) append(dst []byte) []byte {
 	dst = protofield.AppendNumber(dst, recordMultiBatch, protowire.EncodeBool(p.MultiBatch))
 	dst = protofield.AppendText(dst, recordLink, string(r.Link.append(nil)))
 	dst = protofield.AppendNumber(dst, recordFeedRestart, r.FeedRestart)
+	dst = protofield.AppendText(dst, recordDelimiter, p.PartitionDelimiter)
 	return append(dst, r.extra...)
 }
 
@@ -160,6 +162,8 @@ func (r *Record) decode(b []byte) (err error) {
 			r.FeedRestart = f.Value
 		case recordMultiBatch:
 			p.MultiBatch = f.Value != 0
+		case recordDelimiter:
+			p.PartitionDelimiter = string(f.Bytes)
 		case recordLink:
 			return r.Link.decode(f.Bytes)
 		default:

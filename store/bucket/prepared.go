@@ -16,8 +16,9 @@ var (
 	// ErrUnconfirmed means that a new incarnation was committed, but too few members acknowledged
 	// the commit.
 	ErrUnconfirmed = errors.New("bucket: too few members confirmed the change")
-	// ErrNotEmpty means that a bucket cannot become linearizable because it has keys.
-	ErrNotEmpty = errors.New("bucket: only an empty bucket can become linearizable")
+	// ErrNotEmpty means that a bucket cannot become linearizable or change its partition delimiter,
+	// because it has keys.
+	ErrNotEmpty = errors.New("bucket: only an empty bucket can become linearizable or change its partition_delimiter")
 )
 
 // NewIncarnations returns the records of next that have a later incarnation than in g.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"starling/ring"
 	"starling/store/datatype"
 )
 
@@ -60,6 +61,17 @@ type Properties struct {
 	// MultiBatch allows a Redis transaction over several keys, which is then atomic only for each
 	// key.
 	MultiBatch bool
+	// PartitionDelimiter, unless empty, ends the partition key of each key; see
+	// [ring.PartitionKey]. It has at most [ring.MaxDelimiterBytes] bytes, and is fixed for an
+	// incarnation.
+	PartitionDelimiter string
+}
+
+// NeedsNewIncarnation reports whether a change from p to next must start a new, empty incarnation,
+// because nodes that have not learned of the change must not write the bucket's keys.
+func (p Properties) NeedsNewIncarnation(next Properties) bool {
+	return p.PartitionDelimiter != next.PartitionDelimiter ||
+		(p.Mode == datatype.Linearizable) != (next.Mode == datatype.Linearizable)
 }
 
 // IsSloppy reports whether requests use sloppy quorums unless they choose
@@ -91,6 +103,9 @@ func (p Properties) Validate() error {
 	case p.Changes != 0 && (p.Changes < MinChanges || p.Changes > MaxChanges):
 		return fmt.Errorf("%w: changes %v: must be from %v to %v, or 0 for no change feed",
 			ErrInvalid, p.Changes, MinChanges, MaxChanges)
+	case len(p.PartitionDelimiter) > ring.MaxDelimiterBytes:
+		return fmt.Errorf("%w: partition_delimiter %q: must have at most %d bytes",
+			ErrInvalid, p.PartitionDelimiter, ring.MaxDelimiterBytes)
 	case p.MaxSiblings > MaxSiblings:
 		return fmt.Errorf("%w: max_siblings %d: must be at most %d", ErrInvalid, p.MaxSiblings, MaxSiblings)
 	case p.MaxValueBytes > MaxValueBytes:
@@ -102,10 +117,10 @@ func (p Properties) Validate() error {
 }
 
 // MaxNameBytes is the maximum length of a bucket name. MaxStoredBytes is the maximum length of the
-// result of [StoredName].
+// result of [Record.StoredName].
 const (
 	MaxNameBytes   = 64
-	MaxStoredBytes = MaxNameBytes + 1 + 13 // a uint64 has at most 13 digits in base 36
+	MaxStoredBytes = MaxNameBytes + 1 + 13 + 1 + 2*ring.MaxDelimiterBytes // a uint64 has at most 13 digits in base 36
 )
 
 // separator divides a bucket name from its incarnation in a stored name. It is not allowed in
@@ -128,7 +143,7 @@ func ValidName(name string) bool {
 }
 
 // StoredName returns the name under which an incarnation's objects are stored and hashed. For
-// incarnation 0, this is the bucket name itself.
+// incarnation 0, this is the bucket name itself. [Record.StoredName] adds the partition delimiter.
 func StoredName(name string, incarnation uint64) string {
 	if incarnation == 0 {
 		return name
@@ -136,9 +151,10 @@ func StoredName(name string, incarnation uint64) string {
 	return name + string(separator) + strconv.FormatUint(incarnation, 36)
 }
 
-// ParseStoredName is the inverse of [StoredName]. ok is false if StoredName could not have returned
-// stored.
+// ParseStoredName is the inverse of [StoredName], and ignores a partition delimiter. ok is false if
+// StoredName could not have returned stored.
 func ParseStoredName(stored string) (name string, incarnation uint64, ok bool) {
+	stored, _ = ring.CutDelimiter(stored)
 	name, digits, hasIncarnation := strings.Cut(stored, string(separator))
 	if !hasIncarnation {
 		return name, 0, ValidName(name)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"starling/ring"
 	"starling/store/datatype"
 )
 
@@ -63,7 +64,9 @@ type Record struct {
 }
 
 // StoredName returns the name under which the current incarnation's objects are stored.
-func (r Record) StoredName() string { return StoredName(r.Name, r.Incarnation) }
+func (r Record) StoredName() string {
+	return ring.WithDelimiter(StoredName(r.Name, r.Incarnation), r.Properties.PartitionDelimiter)
+}
 
 // Validate returns an error wrapping [ErrInvalid] if the record exceeds a limit or could not have
 // been produced by [Record.Declare] or [Record.Drop].
@@ -198,8 +201,8 @@ func (g Registry) Linearizable() (stored []string) {
 }
 
 // With returns g with r merged in. It returns an error wrapping [ErrInvalid] if r is invalid, or
-// changes the mode of a linked bucket, [ErrFull] if the registry would grow beyond [MaxRecords], or
-// [ErrClosing] if the bucket is being purged.
+// changes the mode or delimiter of a linked bucket, [ErrFull] if the registry would grow beyond
+// [MaxRecords], or [ErrClosing] if the bucket is being purged.
 func (g Registry) With(r Record) (Registry, error) {
 	if err := r.Validate(); err != nil {
 		return g, err
@@ -210,6 +213,10 @@ func (g Registry) With(r Record) (Registry, error) {
 	if old := g.Find(r.Name); old.Link.Exists() && r.Declared && r.Properties.Mode != old.Properties.Mode {
 		return g, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep conflicts=%s",
 			ErrInvalid, r.Name, old.Properties.Mode)
+	}
+	if old := g.Find(r.Name); old.Link.Exists() && r.Declared && r.Incarnation != old.Incarnation {
+		return g, fmt.Errorf("%w: bucket %s is linked with another cluster, so it must keep its partition_delimiter",
+			ErrInvalid, r.Name)
 	}
 
 	merged := Merge(g, Registry{r})
@@ -458,11 +465,11 @@ func (g Registry) Renumber(next Registry, used uint64) Registry {
 }
 
 // Declare returns the record that results when writer sets the named bucket's properties to p. A
-// bucket that becomes linearizable is dropped first, so that nodes that have not yet seen the new
-// mode cannot write to its keys. The caller must have checked that such a bucket is empty.
+// bucket is dropped first if [Properties.NeedsNewIncarnation]. The caller must have checked that
+// such a bucket is empty.
 func (g Registry) Declare(name string, p Properties, writer [16]byte) Record {
 	r := g.Find(name)
-	if p.Mode == datatype.Linearizable && r.Properties.Mode != datatype.Linearizable {
+	if r.Properties.NeedsNewIncarnation(p) {
 		r = g.Drop(name, writer)
 	}
 	if !r.Declared {
