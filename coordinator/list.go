@@ -57,6 +57,8 @@ type ListRequest struct {
 	From, To int
 	// Limit is the maximum number of keys to return, from 1 to [MaxListLimit].
 	Limit int
+	// MaxBytes, unless 0, replaces [MaxListBytes] with a lower limit.
+	MaxBytes int
 	// Consistency determines, through Level, R or PR, how many owners of each partition are read.
 	// The quorum is always strict.
 	Consistency Consistency
@@ -204,6 +206,8 @@ type ListReader interface {
 	// order. It returns fewer only at the end of the partition. The siblings have no values,
 	// content types or metadata.
 	Read(partition uint32, span object.Span, limit int) ([]object.Entry, error)
+	// KeepValues makes Read return whole objects if they have at most maxBytes bytes.
+	KeepValues(maxBytes int)
 	Close() error
 }
 
@@ -267,6 +271,8 @@ func (l *Lister) List(ctx context.Context, req ListRequest) (ListPage, error) {
 	}
 
 	p := pageBuilder{req: req, mode: l.c.properties(req.Bucket).Mode, bounds: l.bounds, rest: req.span()}
+	p.bounds.bytes = cmp.Or(req.MaxBytes, l.bounds.bytes)
+
 	for range l.bounds.rounds {
 		err := l.runRound(ctx, &p)
 		switch {
@@ -405,10 +411,11 @@ func (p *pageBuilder) isFull() bool {
 }
 
 func (p *pageBuilder) page() ListPage {
-	if p.done {
-		return ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed}
+	page := ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed}
+	if !p.done {
+		page.More, page.Next = true, p.rest.Cursor()
 	}
-	return ListPage{Entries: p.entries, Unconfirmed: p.unconfirmed, More: true, Next: p.rest.Cursor()}
+	return page
 }
 
 // rowBytes returns the size of a row for the purpose of the byte limits.
@@ -528,6 +535,10 @@ func (l *Lister) scan(ctx context.Context, req ScanRequest, partitions []uint32)
 	if req.Values {
 		s.fetch = func(ref object.Ref) (object.Object, error) { return l.c.replica.Get(ref) }
 	}
+	if req.Values && len(partitions) == 1 { // Nearly every row that is read will be returned.
+		reader.KeepValues(maxKeptBytes)
+	}
+
 	defer func() { l.c.metrics.listRows.Add(float64(s.read)) }()
 	return s.run(ctx, partitions)
 }

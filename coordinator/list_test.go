@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,6 +29,8 @@ type listCluster struct {
 	*cluster
 	listers map[ring.NodeID]*Lister
 	reads   map[ring.NodeID]*readCount
+	// stored is the stored name of the bucket.
+	stored string
 	// hook, when set, runs once, before the next read of any node.
 	hook atomic.Pointer[func(at ring.NodeID)]
 }
@@ -39,6 +42,7 @@ func newListCluster(t *testing.T, n int, set func(*Options)) *listCluster {
 	t.Helper()
 	c := &listCluster{
 		cluster: newCluster(t, n, set),
+		stored:  "b",
 		listers: map[ring.NodeID]*Lister{},
 		reads:   map[ring.NodeID]*readCount{},
 	}
@@ -94,7 +98,7 @@ func (r *countingReader) Read(partition uint32, span object.Span, limit int) ([]
 func (c *listCluster) list(at ring.NodeID, req ListRequest) (ListPage, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	req.Bucket = "b"
+	req.Bucket = c.stored
 	return c.listers[at].List(ctx, req)
 }
 
@@ -113,7 +117,7 @@ func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object
 		}
 
 		for _, e := range page.Entries {
-			if e.Ref.Key <= req.After || page.More && e.Ref.Key > page.Next {
+			if !req.span().Contains(e.Ref.Key) || page.More && req.span().Compare(e.Ref.Key, page.Next) > 0 {
 				c.t.Fatalf("key %q of a page from %q to %q", e.Ref.Key, req.After, page.Next)
 			}
 		}
@@ -122,18 +126,21 @@ func (c *listCluster) listAll(at ring.NodeID, req ListRequest) (entries []object
 		if !page.More {
 			return entries, pages
 		}
-		if page.Next <= req.After {
+		if !req.span().Contains(page.Next) {
 			c.t.Fatalf("a page after %q has the cursor %q", req.After, page.Next)
 		}
-		req.After = page.Next
+
+		rest := req.span().Past(page.Next)
+		req.After, req.Before = rest.After, rest.Before
 	}
 }
 
 // store writes an object to some owners of its key.
 func (c *listCluster) store(key string, o object.Object, owners ...int) {
 	c.t.Helper()
+	ref, pl, _ := c.nodes[c.IDs[0]].place(c.stored, key)
 	for _, i := range owners {
-		if _, err := c.stores[c.owners(key)[i]].Merge(refOf(key), o); err != nil {
+		if _, err := c.stores[pl.Owners[i]].Merge(ref, o); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -170,65 +177,185 @@ func randomKey(rng *rand.Rand) string {
 	return string(b)
 }
 
-// Every write reaches two or three owners, and an owner that missed it may hold the previous write.
-// For any page size and budget, the pages together list exactly the latest writes, in order.
+// fillRandomly writes, deletes and expires keys, and returns the live values. Every write reaches
+// two or three owners, and an owner that missed it may hold the previous write.
+func (c *listCluster) fillRandomly(rng *rand.Rand) map[string]string {
+	model, used := map[string]string{}, map[string]bool{}
+
+	for range rng.IntN(600) {
+		key := randomKey(rng)
+		if used[key] {
+			continue
+		}
+
+		used[key] = true
+		if rng.IntN(3) > 0 { // an earlier write
+			c.store(key, written(1, "old", rng.IntN(3) == 0), rng.Perm(3)[:2+rng.IntN(2)]...)
+		}
+
+		value := strings.Repeat(key, []int{0, 1, 2, 3, 1000}[rng.IntN(5)])
+		latest := written(2, value, false)
+		switch s := &latest.Siblings[0]; rng.IntN(6) {
+		case 0:
+			s.Tombstone = true
+		case 1:
+			s.ExpiresMS = time.Now().UnixMilli()
+		case 2:
+			s.ExpiresMS, model[key] = time.Now().Add(time.Hour).UnixMilli(), value
+		default:
+			model[key] = value
+		}
+
+		c.store(key, latest, rng.Perm(3)[:2+rng.IntN(2)]...)
+	}
+
+	return model
+}
+
+// randomListing returns a request whose bounds are absent, within its prefix, or arbitrary.
+func randomListing(rng *rand.Rand) ListRequest {
+	req := ListRequest{Limit: 1 + rng.IntN(1<<rng.IntN(7)), Values: rng.IntN(2) == 0, Reverse: rng.IntN(2) == 0}
+
+	letter := randomKey(rng)[:1]
+	req.Prefix = []string{"", letter, "/", letter + "/", "/" + letter}[rng.IntN(5)]
+
+	for _, bound := range []*string{&req.After, &req.Before} {
+		key := randomKey(rng)
+		*bound = []string{"", "", key, req.Prefix + key[:rng.IntN(len(key))]}[rng.IntN(4)]
+	}
+	return req
+}
+
+// For any bounds, direction, page size and budget, the pages together equal a sorted slice of the
+// latest writes.
 func TestListPagesMatchModel(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range uint64(15) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 6))
 			c := newListCluster(t, 5, nil)
-			model := map[string]string{}
-			used := map[string]bool{}
+			c.stored = ring.WithDelimiter("b", []string{"", "/", "/", "/a"}[seed%4])
+			model := c.fillRandomly(rng)
 
-			for range rng.IntN(600) {
-				key := randomKey(rng)
-				value := fmt.Sprint("v", rng.IntN(1000))
-				deleted := rng.IntN(3) == 0
-				if used[key] {
-					continue
+			for range 12 {
+				req, at := randomListing(rng), c.IDs[rng.IntN(len(c.IDs))]
+				bounds := listBounds{
+					rows:   1 + rng.IntN(1<<rng.IntN(10)),
+					bytes:  1 + rng.IntN(20_000),
+					rounds: 1 + rng.IntN(4),
 				}
+				c.listers[at].bounds = bounds
 
-				used[key] = true
-				if rng.IntN(3) > 0 { // an earlier write
-					c.store(key, written(1, "old", rng.IntN(3) == 0), rng.Perm(3)[:2+rng.IntN(2)]...)
-				}
-
-				c.store(key, written(2, value, deleted), rng.Perm(3)[:2+rng.IntN(2)]...)
-				model[key] = value
-				if deleted {
-					delete(model, key)
-				}
-			}
-
-			req := ListRequest{Limit: 1 + rng.IntN(50), Values: seed%2 == 0}
-			if rng.IntN(3) == 0 {
-				req.Prefix = randomKey(rng)[:1]
-			}
-
-			bounds := listBounds{rows: 1 + rng.IntN(400), bytes: 1 + rng.IntN(4000), rounds: 1 + rng.IntN(4)}
-			at := c.IDs[rng.IntN(len(c.IDs))]
-			c.listers[at].bounds = bounds
-			got, _ := c.listAll(at, req)
-
-			want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool {
-				return req.Prefix != "" && k[0] != req.Prefix[0]
-			})
-			if !slices.Equal(names(got), want) {
-				t.Fatalf("seed %d, %+v, %+v: %d keys\n%q\nwant %d\n%q",
-					seed, req, bounds, len(got), names(got), len(want), want)
-			}
-
-			for _, e := range got {
-				value := ""
-				if req.Values {
-					value = model[e.Ref.Key]
-				}
-				if len(e.Object.Siblings) != 1 || string(e.Object.Siblings[0].Value) != value {
-					t.Fatalf("seed %d: %q has %v, want %q", seed, e.Ref.Key, e.Object.Siblings, value)
+				got, _ := c.listAll(at, req)
+				if err := compareWithModel(got, req, model); err != nil {
+					t.Fatalf("seed %d, %#v, %+v: %v", seed, req, bounds, err)
 				}
 			}
 		})
 	}
+}
+
+func compareWithModel(got []object.Entry, req ListRequest, model map[string]string) error {
+	want := slices.DeleteFunc(slices.Sorted(maps.Keys(model)), func(k string) bool {
+		return !strings.HasPrefix(k, req.Prefix) || k <= req.After || req.Before != "" && k >= req.Before
+	})
+	if req.Reverse {
+		slices.Reverse(want)
+	}
+	if !slices.Equal(names(got), want) {
+		return fmt.Errorf("got the keys\n%q\nwant\n%q", names(got), want)
+	}
+
+	for _, e := range got {
+		value := ""
+		if req.Values {
+			value = model[e.Ref.Key]
+		}
+		if len(e.Object.Siblings) != 1 || string(e.Object.Siblings[0].Value) != value {
+			return fmt.Errorf("%q has %v, want %q", e.Ref.Key, e.Object.Siblings, value)
+		}
+	}
+
+	return nil
+}
+
+// newOrdersCluster returns a cluster with 500 keys under the partition key "ann", and their owners.
+func newOrdersCluster(t *testing.T) (*listCluster, []ring.NodeID) {
+	c := newListCluster(t, 5, nil)
+	c.stored = ring.WithDelimiter("b", "/")
+	for i := range 500 {
+		c.store(fmt.Sprintf("ann/%03d", i), written(1, "v", false), 0, 1, 2)
+	}
+
+	_, pl, _ := c.nodes[c.IDs[0]].place(c.stored, "ann")
+	return c, pl.Owners
+}
+
+// wantNewestOrders reads the last ten keys of newOrdersCluster.
+func (c *listCluster) wantNewestOrders(at ring.NodeID) {
+	c.t.Helper()
+	page, err := c.list(at, ListRequest{Prefix: "ann/", Reverse: true, Limit: 10, Values: true})
+	if err != nil || len(page.Entries) != 10 || page.Next != "ann/490" {
+		c.t.Fatalf("got the keys %q, the cursor %q and the error %v", names(page.Entries), page.Next, err)
+	}
+}
+
+func TestRangeReadNeedsOnlyOneQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, owners := newOrdersCluster(t)
+		c.wantNewestOrders(owners[0])
+
+		var rows int64
+		for id, n := range c.reads {
+			rows += n.rows.Load()
+			if n.calls.Load() > 0 && !slices.Contains(owners, id) {
+				t.Errorf("%s was queried, but is not an owner", id)
+			}
+			if !slices.Contains(owners[:2], id) {
+				c.setFault(id, refused)
+			}
+		}
+
+		if rows != 22 {
+			t.Errorf("the owners read %d rows, want 11 at each of two", rows)
+		}
+
+		c.wantNewestOrders(owners[0])
+		if _, err := c.list(owners[0], ListRequest{Prefix: "ann", Limit: 10}); err == nil {
+			t.Error("a prefix without the delimiter was listed with three of five nodes down")
+		}
+	})
+}
+
+func TestRangeReadDoesNotWaitForABlockedScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, owners := newOrdersCluster(t)
+		for readers := c.listers[owners[0]].readers; len(readers) < cap(readers); {
+			readers <- struct{}{}
+		}
+
+		wantDelay(t, minPatience, func() { c.wantNewestOrders(owners[0]) })
+	})
+}
+
+func TestListWithinPagesBackwardsThroughPrefixes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3, nil)
+		for _, key := range []string{"a/1", "a/2", "b/1", "c/", "c/1", "c/2", "e/1"} {
+			c.store(key, written(1, "v", false), 0, 1, 2)
+		}
+
+		var got []string
+		list := func(_ context.Context, req ListRequest) (ListPage, error) { return c.list(c.IDs[0], req) }
+		for page := (ListPage{More: true}); page.More; {
+			req := ListRequest{After: "a/1", Before: page.Next, Reverse: true, Limit: 2}
+			page, _ = ListWithin(t.Context(), list, []string{"a/", "c/", "d/"}, req)
+			got = append(got, names(page.Entries)...)
+		}
+
+		if want := []string{"c/2", "c/1", "c/", "a/2"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }
 
 // deleteMost fills a bucket with n keys, of which one in ten is live.

@@ -311,10 +311,15 @@ func (g *listRound) execute(ctx context.Context, call *listCall, req ScanRequest
 }
 
 // isOverdue reports whether call has taken listSlowAfter, or whether its node is silent and has
-// taken much longer than the others.
+// taken much longer than the others. A scan of one partition is short, so either sign suffices for
+// it.
 func (g *listRound) isOverdue(call *listCall, now time.Time) bool {
 	elapsed := now.Sub(call.began)
-	return elapsed >= listSlowAfter || g.patience > 0 && elapsed >= g.patience && g.l.c.isSilent(call.node)
+	isLate, isSilent := g.patience > 0 && elapsed >= g.patience, g.l.c.isSilent(call.node)
+	if len(g.parts) == 1 && (isLate || isSilent) {
+		return true
+	}
+	return elapsed >= listSlowAfter || isLate && isSilent
 }
 
 // hedge marks overdue calls as slow, so that their partitions are also requested from other owners.

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"container/heap"
 	"context"
+	"slices"
 
 	"starling/store/datatype"
 	"starling/store/object"
@@ -15,6 +16,10 @@ const (
 	maxChunk   = 64
 	grownChunk = 8
 )
+
+// maxKeptBytes is the size of the largest object that a scan of one partition takes from its
+// reader. It fetches larger objects one at a time, so that a chunk needs little memory.
+const maxKeptBytes = 4 << 10
 
 // scan is a k-way merge over some of this node's partitions. It reads each partition in chunks,
 // because a seek costs as much as ten or more rows. It always consumes the first key of all
@@ -159,7 +164,7 @@ func (s *scan) refill(ctx context.Context, h *head, limit int) error {
 // addRow appends row to the reply, unless its object has been purged since it was read.
 func (s *scan) addRow(row object.Entry) error {
 	visible, _ := s.mode.Type().Visible(row.Object, s.nowMS)
-	if s.fetch != nil && !onlyTombstones(row.Object) {
+	if s.fetch != nil && !onlyTombstones(row.Object) && !isComplete(row.Object) {
 		o, err := s.fetch(row.Ref)
 		if err != nil {
 			return err
@@ -178,6 +183,12 @@ func (s *scan) addRow(row object.Entry) error {
 	s.reply.Rows = append(s.reply.Rows, row)
 	s.bytes += rowBytes(row)
 	return nil
+}
+
+// isComplete reports whether o was read with its values. A register is fetched even then, because
+// that waits until its state is durable.
+func isComplete(o object.Object) bool {
+	return !o.IsRegister() && slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return len(s.Value) > 0 })
 }
 
 // onlyTombstones reports whether o has no values to fetch. Expired values do not count as

@@ -351,6 +351,8 @@ type KeyList struct {
 	bucket, prefix string
 	// end is the exclusive upper bound of the encoded names that match the prefix.
 	end []byte
+	// keptBytes is the argument of KeepValues.
+	keptBytes int
 	// lower and upper are reusable buffers for the iterator bounds.
 	lower, upper []byte
 }
@@ -395,6 +397,9 @@ func (l *KeyList) Close() error {
 	defer l.store.gate.leave()
 	return wrap("closing a list of keys", l.it.Close())
 }
+
+// KeepValues makes Read return whole objects if their encoding has at most maxBytes bytes.
+func (l *KeyList) KeepValues(maxBytes int) { l.keptBytes = maxBytes }
 
 // Read returns the first limit keys of a partition that are in span, in the span's order. Fewer
 // than limit results mean that there are no more keys. The objects include their vectors and
@@ -451,28 +456,16 @@ func (l *KeyList) setBounds(partition uint32, span object.Span) bool {
 	return true
 }
 
-// entry decodes the row at the iterator's position, omitting the values.
+// entry decodes the row at the iterator's position.
 func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 	value, err := l.it.ValueAndErr()
 	if err != nil {
 		return object.Entry{}, err
 	}
 
-	o, err := decode(value)
+	o, err := l.decode(value)
 	if err != nil {
 		return object.Entry{}, err
-	}
-
-	for i := range o.Siblings {
-		s := &o.Siblings[i]
-		*s = object.Sibling{
-			Dot:        s.Dot,
-			Op:         s.Op,
-			Floor:      s.Floor,
-			Tombstone:  s.Tombstone,
-			ModifiedMS: s.ModifiedMS,
-			ExpiresMS:  s.ExpiresMS,
-		}
 	}
 
 	key := l.it.Key()
@@ -488,4 +481,26 @@ func (l *KeyList) entry(partition uint32, bucket string) (object.Entry, error) {
 		},
 		Object: o,
 	}, nil
+}
+
+// decode returns an object that does not alias value. It omits the values unless they are kept.
+func (l *KeyList) decode(value []byte) (object.Object, error) {
+	if len(value) <= l.keptBytes {
+		return decode(bytes.Clone(value))
+	}
+
+	o, err := decode(value)
+	for i := range o.Siblings {
+		s := &o.Siblings[i]
+		*s = object.Sibling{
+			Dot:        s.Dot,
+			Op:         s.Op,
+			Floor:      s.Floor,
+			Tombstone:  s.Tombstone,
+			ModifiedMS: s.ModifiedMS,
+			ExpiresMS:  s.ExpiresMS,
+		}
+	}
+
+	return o, err
 }

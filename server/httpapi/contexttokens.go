@@ -34,7 +34,7 @@ func takeSealer(secret []byte) *sealer {
 func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis, error) {
 	stored := q.bucket
 	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
-		stored, token = q.bucket+incarnationMark+incarnation, sealed
+		stored, token = q.bucket+incarnationMark+strings.Replace(incarnation, "-", "!", 1), sealed
 	}
 
 	s := takeSealer(q.cluster.Settings.Secret[:])
@@ -67,7 +67,8 @@ func sealToken(secret []byte, stored, key string, c version.Vector, basis *objec
 	defer sealers.Put(s)
 	token := s.Seal(stored, key, c, basis.Encode()...)
 	if _, incarnation, hasIncarnation := strings.Cut(stored, incarnationMark); hasIncarnation {
-		return incarnation + incarnationMark + token
+		// A partition delimiter follows "!", which is not in the alphabet of tokens.
+		return strings.Replace(incarnation, "!", "-", 1) + incarnationMark + token
 	}
 	return token
 }

@@ -16,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"
 )
@@ -37,6 +38,8 @@ const (
 	// the page has been sent.
 	listBytes      = 512 << 10
 	listValueBytes = 2 * coordinator.MaxListBytes
+	// smallPageBytes is the size of a page that a range read expects at first.
+	smallPageBytes = 128 << 10
 )
 
 // listing holds the state of a request that lists keys.
@@ -155,8 +158,43 @@ func parseBucketPath(u *url.URL, prefix, suffix string) (string, *problem) {
 
 // fetchPage returns the next page of at most limit keys. On success, the caller must call release
 // to free the bytes reserved for the page.
-func (s *Server) fetchPage(
-	q *listing, cursor string, limit int,
+func (s *Server) fetchPage(q *listing, cursor string, limit int) (_ coordinator.ListPage, release func(), _ *problem) {
+	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
+	defer cancel()
+
+	span := q.want.span.Past(cursor)
+	req := coordinator.ListRequest{
+		After:              span.After,
+		Before:             span.Before,
+		Reverse:            span.Reverse,
+		Limit:              limit,
+		Values:             q.want.values,
+		IncludeHidden:      q.op == opDeletePrefix,
+		IncludeUnconfirmed: q.op == opDeletePrefix && !q.want.dryRun,
+	}
+	if !q.want.values {
+		return s.fetchReserved(ctx, q, req, listBytes)
+	}
+
+	// Applications send many range reads at once, and most are small. Reserving memory for a full
+	// page each time would leave none for other requests.
+	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange && limit <= defaultListLimit {
+		small := req
+		small.MaxBytes = smallPageBytes
+
+		page, release, p := s.fetchReserved(ctx, q, small, 2*smallPageBytes)
+		if p != nil || !page.More || len(page.Entries) == limit || ctx.Err() != nil {
+			return page, release, p
+		}
+		release()
+	}
+
+	return s.fetchReserved(ctx, q, req, listValueBytes)
+}
+
+// fetchReserved implements fetchPage with a reservation of held bytes.
+func (s *Server) fetchReserved(
+	ctx context.Context, q *listing, req coordinator.ListRequest, held int64,
 ) (_ coordinator.ListPage, release func(), _ *problem) {
 	// Check permissions for every page, so that a revocation ends a running stream.
 	prefixes, err := s.opts.Guard.AuthorizeList(&q.caller, q.bucket, q.want.prefix, q.want.values)
@@ -164,16 +202,9 @@ func (s *Server) fetchPage(
 		return coordinator.ListPage{}, nil, authProblem(err)
 	}
 
-	held := int64(listBytes)
-	if q.want.values {
-		held = listValueBytes
-	}
 	if p := s.queue(q.keyRequest, held+s.opts.Admission.RowBytes(coordinator.ScanRows)); p != nil {
 		return coordinator.ListPage{}, nil, p
 	}
-
-	ctx, cancel := context.WithTimeout(q.r.Context(), q.params.timeout-q.ticket.Waited)
-	defer cancel()
 
 	select {
 	case s.listings <- struct{}{}:
@@ -198,19 +229,9 @@ func (s *Server) fetchPage(
 		q.ticket.Release()
 	}
 
-	span := q.want.span.Past(cursor)
 	list := func() (coordinator.ListPage, error) {
-		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, coordinator.ListRequest{
-			Bucket:             q.stored,
-			After:              span.After,
-			Before:             span.Before,
-			Reverse:            span.Reverse,
-			Limit:              limit,
-			Consistency:        q.consistency(),
-			Values:             q.want.values,
-			IncludeHidden:      q.op == opDeletePrefix,
-			IncludeUnconfirmed: q.op == opDeletePrefix && !q.want.dryRun,
-		})
+		req.Bucket, req.Consistency = q.stored, q.consistency()
+		return coordinator.ListWithin(ctx, s.opts.Lists.List, prefixes, req)
 	}
 
 	page, err := list()

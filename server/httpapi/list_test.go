@@ -44,14 +44,15 @@ func (l *memoryLists) List(ctx context.Context, req coordinator.ListRequest) (co
 		}
 	}
 
+	span := object.Span{After: req.After, Before: req.Before, Reverse: req.Reverse}
 	var keys []string
 	for key := range l.objects {
-		if strings.HasPrefix(key, req.Prefix) && key > req.After {
+		if strings.HasPrefix(key, req.Prefix) && span.Contains(key) {
 			keys = append(keys, key)
 		}
 	}
 
-	slices.Sort(keys)
+	slices.SortFunc(keys, span.Compare)
 	page := coordinator.ListPage{}
 	for _, key := range keys {
 		if len(page.Entries) == min(req.Limit, l.pageSize) {
@@ -156,8 +157,8 @@ func TestListKeysByPages(t *testing.T) {
 	}
 
 	var doc client.KeysDocument
-	f.list("/v1/buckets/b/keys?prefix=%7Etilde+%C3%A9&after=%FF", "").want(200).decode(&doc)
-	if len(doc.Keys) != 0 || !doc.Complete || l.last().After != "\xff" || l.last().Prefix != "~tilde é" {
+	f.list("/v1/buckets/b/keys?prefix=%7Etilde+%C3%A9&before=%FF", "").want(200).decode(&doc)
+	if len(doc.Keys) != 0 || !doc.Complete || l.last().Before != "\xff" || l.last().Prefix != "~tilde é" {
 		t.Errorf("%+v of %+v", doc, l.last())
 	}
 
@@ -338,7 +339,7 @@ func TestListErrors(t *testing.T) {
 		"prefix=" + strings.Repeat("p", 1025): {"prefix", "1025 bytes"},
 		"after=" + strings.Repeat("p", 1025):  {"after", "1025 bytes"},
 		"sloppy=true": {
-			"sloppy", "prefix, after, limit, values, typed, consistency, r, timeout",
+			"sloppy", "prefix, after, before, reverse, limit, values, typed, consistency, r, timeout",
 		},
 		"after=%zz": {"after", "percent-encoded"},
 	} {
@@ -448,5 +449,44 @@ func TestListAfterBucketDrop(t *testing.T) {
 		Open(record.StoredName(), "key-00000", strings.TrimPrefix(doc.Keys[0].Context, "1~"))
 	if err != nil {
 		t.Errorf("the context is not of the present incarnation: %v", err)
+	}
+}
+
+func TestReversedStreamKeepsItsLowerBound(t *testing.T) {
+	f, l := serveLists(t, manyKeys(9))
+	l.pageSize = 2
+
+	f.list("/v1/buckets/b/keys?reverse=true&after=key-00002&before=key-00006", ndjsonType).want(200).
+		wantBody(`{"key":"key-00005"}` + "\n" + `{"key":"key-00004"}` + "\n" + `{"key":"key-00003"}` + "\n")
+}
+
+func TestContradictoryBoundsAreRejected(t *testing.T) {
+	f, _ := serveLists(t, nil)
+
+	for query, want := range map[string]string{
+		"after=b&before=a&reverse=true": "must be less than before",
+		"after=a&before=a":              "must be less than before",
+		"prefix=ann/&before=2026":       "must include the prefix",
+		"prefix=ann/&after=order-1":     "must include the prefix",
+		"reverse=1":                     "true or false",
+	} {
+		f.do("GET", "/v1/buckets/b/keys?"+query, "").wantProblem(400, kindParameter.slug, want)
+	}
+
+	// A page returns this cursor if a key equals the prefix.
+	f.list("/v1/buckets/b/keys?prefix=ann/&before=ann/&reverse=true", "*/*").want(200)
+}
+
+func TestRangeReadReservesAFullPageOnlyIfNeeded(t *testing.T) {
+	f, l := serveLists(t, manyKeys(9))
+	f.declare("b", bucket.Properties{PartitionDelimiter: "-"})
+
+	for pageSize, want := range map[int]int{5: smallPageBytes, 4: 0} {
+		l.pageSize = pageSize
+		f.list("/v1/buckets/b/keys?prefix=key-&values=true&limit=5", "*/*").want(200)
+
+		if got := l.last().MaxBytes; got != want {
+			t.Errorf("with pages of %d keys, the last request had the limit %d, want %d", pageSize, got, want)
+		}
 	}
 }

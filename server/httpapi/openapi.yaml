@@ -230,7 +230,8 @@ paths:
         on this node and in effect on every member that is not listed in `pending`. Those
         members receive it later. Only an empty bucket can become `linearizable`, and it cannot
         have `consistency`, `r`, `w` or `max_siblings`, or be `sloppy`. That change returns 503
-        unless every member is reachable.
+        unless every member is reachable. Likewise, setting, changing or resetting
+        `partition_delimiter` needs an empty bucket and every member.
       parameters:
         - name: confirm
           in: query
@@ -327,18 +328,25 @@ paths:
         If too few owners are reachable, it returns 503. A write that only fallbacks have
         accepted is listed once an owner has received it.
 
+        If `prefix` includes the bucket's `partition_delimiter`, the listing is a range read. It
+        contacts only the owners of one partition, and needs only their quorum. Any other listing
+        queries all partitions for each page.
+
         The work done for each page is limited, so a page may have fewer keys than `limit`, or
         none, if many keys were deleted. Until `complete` is true, pass `next` as `after` to get
-        the following page. A listing is not a snapshot: a key that is written or deleted during
-        the listing may or may not appear. Every other key appears exactly once.
+        the following page, or as `before` if `reverse` is true. A listing is not a snapshot: a key
+        that is written or deleted during the listing may or may not appear.
+        Every other key appears exactly once.
 
         With `Accept: application/x-ndjson`, the response is a stream with one object per line,
         in the same form as the elements of `keys`, up to the last key or to `limit`. `timeout`
         then applies to each page. A stream that fails ends with the line `{"error": …}`, which
-        contains a problem document. It can be resumed after the last key received.
+        contains a problem document. It can be resumed from the last key received.
       parameters:
         - $ref: '#/components/parameters/listPrefix'
         - $ref: '#/components/parameters/listAfter'
+        - $ref: '#/components/parameters/listBefore'
+        - $ref: '#/components/parameters/listReverse'
         - $ref: '#/components/parameters/listLimit'
         - $ref: '#/components/parameters/listValues'
         - $ref: '#/components/parameters/typed'
@@ -366,7 +374,8 @@ paths:
         context does, in every conflict mode. The caller needs `list` and `delete` on the whole
         prefix. The deletion is not atomic, and a key that is written concurrently may survive.
         The node also deletes and counts a key that reads as absent, but still stores the value
-        of a write that lost to a concurrent delete.
+        of a write that lost to a concurrent delete. If the prefix includes the bucket's
+        `partition_delimiter`, the request needs only the owners of one partition.
 
         The node works until `timeout` is nearly over or a delete fails. Until `complete` is
         true, repeat the request with `next` as `after`. The cursor never passes a key whose
@@ -919,8 +928,10 @@ paths:
       description: |
         Returns everything that a client needs to send a request directly to an owner of its
         key. A key's partition is the top log2(`partitions`) bits of the XXH64 hash (seed 0) of
-        the bucket name, a zero byte and the key. If the bucket has been dropped, its name is
-        followed by `~` and its incarnation in base 36. This is optional: any node can serve any
+        the bucket name, a zero byte and the key. If the bucket's incarnation is not 0, its name is
+        followed by `~` and the incarnation in base 36. If it has a `partition_delimiter`, `!` and
+        the delimiter in lowercase hexadecimal follow, and the key is cut off before the first
+        occurrence of the delimiter. This is optional: any node can serve any
         request, at the cost of one extra hop.
       parameters:
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -2697,6 +2708,21 @@ components:
         of a page. At most 1024 bytes after percent-decoding.
       schema: {type: string, maxLength: 1024}
       example: user/42
+    listBefore:
+      name: before
+      in: query
+      description: |
+        List only keys that sort before this value in byte order. At most 1024 bytes after
+        percent-decoding. `after` and `before` are whole keys, including the prefix, and keep their
+        meaning if the order is reversed. The response is 400 unless `after` is less than `before`,
+        or if `before` is less than `prefix`, or if `after` follows all keys with that prefix.
+      schema: {type: string, maxLength: 1024}
+      example: user/50
+    listReverse:
+      name: reverse
+      in: query
+      description: List the keys in descending order. Pass the `next` field of a page as `before`.
+      schema: {type: boolean, default: false}
     listLimit:
       name: limit
       in: query
@@ -3900,7 +3926,8 @@ components:
     ConflictsDiffer:
       description: |
         `conflicts-differ`: data written in the bucket's current `conflicts` mode cannot be read
-        in the new mode, or that mode would reveal overwritten or expired values.
+        in the new mode, or that mode would reveal overwritten or expired values, or a bucket
+        with keys would get another `partition_delimiter`.
         `feature-off`: some members run a release that does not support the
         mode. Nothing has changed.
       headers:
@@ -4640,6 +4667,16 @@ components:
             With `batch`, Redis clients may run `MULTI` over several keys. Such a transaction is
             atomic for each key, but not as a whole. If null, it is refused, and responses omit
             the property. `conflicts` must be `linearizable` or `redis`.
+        partition_delimiter:
+          type: [string, 'null']
+          minLength: 1
+          maxLength: 8
+          description: |
+            1 to 8 bytes of UTF-8. The bytes of a key before the first occurrence of the delimiter
+            are its partition key, and only they choose its partition. A key without the delimiter
+            is its own partition key. A change starts a new incarnation of the bucket, which must
+            be empty and not linked. Responses omit the property if it is null.
+          example: /
     Context:
       type: string
       description: Opaque; letters, digits and `-`, `_`, `~`.
@@ -4670,7 +4707,7 @@ components:
           type: array
           maxItems: 1000
           items: {$ref: '#/components/schemas/ListedKey'}
-        next: {type: string, description: Pass this as `after` to get the next page.}
+        next: {type: string, description: 'Pass this as `after` to get the next page, or as `before` if `reverse` is true.'}
         next_base64: {type: string, description: Replaces `next` if the key is not valid UTF-8.}
         complete: {type: boolean, description: True if there are no more keys. `next` is then omitted.}
     DeletedKeys:

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"starling/coordinator"
 	"starling/internal/words"
@@ -204,10 +203,7 @@ func parseBucketChanges(value json.RawMessage) (time.Duration, error) {
 }
 
 func parsePartitionDelimiter(value json.RawMessage) (text string, _ error) {
-	err := json.Unmarshal(value, &text)
-
-	// The decoder silently turns invalid UTF-8 into the replacement character.
-	if err != nil || text == "" || len(text) > ring.MaxDelimiterBytes || strings.ContainsRune(text, utf8.RuneError) {
+	if json.Unmarshal(value, &text) != nil || text == "" || len(text) > ring.MaxDelimiterBytes {
 		return "", fmt.Errorf(`must be a string of 1 to %d bytes of UTF-8, such as "/", or null for no delimiter`,
 			ring.MaxDelimiterBytes)
 	}

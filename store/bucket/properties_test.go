@@ -18,13 +18,14 @@ func TestPropertiesValidate(t *testing.T) {
 		{
 			Properties{
 				datatype.Counter, "all", MaxReplicas, MaxReplicas, MaxTTL,
-				MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true,
+				MaxSiblings, MaxValueBytes, SloppyFalse, MaxChanges, true, "12345678",
 			},
 			"",
 		},
 		{Properties{Changes: MinChanges - 1}, "changes"},
 		{Properties{Changes: MaxChanges + 1}, "changes"},
 		{Properties{Level: "one", TTL: MinTTL}, ""},
+		{Properties{PartitionDelimiter: "123456789"}, "at most 8 bytes"},
 		{Properties{Level: "two"}, ""},
 		{Properties{Level: "three"}, ""},
 		{Properties{Level: "quorum"}, ""},
@@ -42,6 +43,22 @@ func TestPropertiesValidate(t *testing.T) {
 		if tc.says == "" && err != nil ||
 			tc.says != "" && (!errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), tc.says)) {
 			t.Errorf("%+v: %v, want %q", tc.p, err, tc.says)
+		}
+	}
+}
+
+func TestOnlyAChangeOfDelimiterStartsAnIncarnation(t *testing.T) {
+	var g Registry
+	for _, delimiter := range []string{"/", "/", "::", ""} {
+		old := g.Find("b")
+		g = Merge(g, Registry{g.Declare("b", Properties{PartitionDelimiter: delimiter}, [16]byte{1})})
+
+		isChange := old.Properties.PartitionDelimiter != delimiter
+		if r := g.Find("b"); g.IsDropped(old.StoredName()) != isChange || g.IsDropped(r.StoredName()) {
+			t.Errorf("the delimiter %q turned %s into %s", delimiter, old.StoredName(), r.StoredName())
+		}
+		if decoded, err := Decode(g.Append(nil)); err != nil || decoded[0] != g[0] {
+			t.Errorf("decoded %+v with the error %v, want %+v", decoded, err, g)
 		}
 	}
 }
