@@ -90,7 +90,6 @@ func (c *Client) do(ctx context.Context, k *call) (*response, error) {
 
 func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error) {
 	fail := &Error{Op: k.op, Bucket: k.bucket, Key: k.key}
-	hash := keyHash(k.bucket, k.key)
 	rotation := c.rotation.Add(1) - 1
 	if k.rotation != nil {
 		rotation = *k.rotation
@@ -104,7 +103,7 @@ func (c *Client) sendWithRetries(ctx context.Context, k *call) (*response, error
 	membersMayBeUnreachable := false
 
 	for {
-		e := c.pickEndpoint(k, hash, rotation, tried, membersMayBeUnreachable)
+		e := c.pickEndpoint(k, rotation, tried, membersMayBeUnreachable)
 		start := c.now()
 		out := c.attemptWithHedges(ctx, k, e, rotation, tried)
 
@@ -172,7 +171,7 @@ func (c *Client) maxAttempts(k *call) int {
 
 // pickEndpoint chooses the endpoint for the next attempt of k. If preferConfigured is set, it tries
 // Options.Endpoints before the members' own addresses.
-func (c *Client) pickEndpoint(k *call, hash, rotation uint64, tried []*endpoint, preferConfigured bool) *endpoint {
+func (c *Client) pickEndpoint(k *call, rotation uint64, tried []*endpoint, preferConfigured bool) *endpoint {
 	if k.pinned == nil && (preferConfigured || len(c.opts.Fallbacks) > 0) {
 		if given, fresh := (&routes{all: c.configured}).pick(0, rotation, false, tried, c.now()); fresh {
 			return given
@@ -181,7 +180,8 @@ func (c *Client) pickEndpoint(k *call, hash, rotation uint64, tried []*endpoint,
 
 	// Writes prefer the first owner, so that a single replica assigns the key's dots and the
 	// version vector stays short. Reads are spread over all owners.
-	e, _ := c.routesFor(k).pick(hash, rotation, !k.write, tried, c.now())
+	candidates, hash := c.routesFor(k)
+	e, _ := candidates.pick(hash, rotation, !k.write, tried, c.now())
 	return e
 }
 
@@ -195,17 +195,17 @@ func isTimeout(err error) bool {
 // pastRetryDeadline reports whether it is too late to start another attempt of k.
 func (c *Client) pastRetryDeadline(k *call) bool { return k.retryUntil != 0 && c.now() > k.retryUntil }
 
-// routesFor returns the endpoints that k may be sent to.
-func (c *Client) routesFor(k *call) *routes {
-	r := c.routes.Load()
-	switch {
-	case k.pinned != nil:
-		return &routes{all: []*endpoint{k.pinned}}
-	case k.bucket == "":
-		return &routes{all: r.all}
-	default:
-		return r
+// routesFor returns the endpoints that k may be sent to, and the hash that selects its owners.
+func (c *Client) routesFor(k *call) (_ *routes, hash uint64) {
+	if k.pinned != nil {
+		return &routes{all: []*endpoint{k.pinned}}, 0
 	}
+
+	r := c.routes.Load()
+	if hash, ok := r.locate(k); ok {
+		return r, hash
+	}
+	return &routes{all: r.all}, 0
 }
 
 // waitToRetry waits for the backoff delay before the next attempt. It returns false if ctx ends
@@ -217,7 +217,8 @@ func (c *Client) waitToRetry(ctx context.Context, k *call, rotation uint64, trie
 
 	wait := c.backoff(len(tried))
 	if out.failover {
-		if _, fresh := c.routesFor(k).pick(keyHash(k.bucket, k.key), rotation, false, tried, c.now()); fresh {
+		candidates, hash := c.routesFor(k)
+		if _, fresh := candidates.pick(hash, rotation, false, tried, c.now()); fresh {
 			return true
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // bucketTimeout is the longest that a node takes to create, change or drop a bucket, as specified
@@ -25,7 +26,8 @@ type Bucket struct {
 	// Declared reports whether the bucket was created explicitly. An undeclared bucket has the
 	// default properties.
 	Declared bool
-	// Incarnation increases each time the bucket is dropped.
+	// Incarnation increases each time the bucket is dropped, becomes linearizable or changes its
+	// partition delimiter.
 	Incarnation uint64
 	Properties  BucketProperties
 	// Pending is set after a change. It names the members that have not confirmed the change and
@@ -78,6 +80,14 @@ type BucketProperties struct {
 	// together, so listing them is cheap. Only an empty bucket can change this property, and only
 	// while all members are up.
 	PartitionDelimiter string
+}
+
+// check rejects properties that encoding them as JSON would silently change.
+func (p *BucketProperties) check() error {
+	if !utf8.ValidString(p.PartitionDelimiter) {
+		return fmt.Errorf("%w: the partition delimiter %q must be valid UTF-8", ErrInvalid, p.PartitionDelimiter)
+	}
+	return nil
 }
 
 // bucketDocument is the JSON representation of a bucket in the HTTP API.
@@ -281,9 +291,12 @@ func (c *Client) ShowBucket(ctx context.Context, name string) (*Bucket, error) {
 // listed in [Bucket.Pending]. Existing data is not modified.
 //
 // The conflict mode of a declared bucket can change only from "siblings" to "lww". Any other change
-// fails with a [*Problem] of status 409. A bucket can become "linearizable" only while it is empty
-// and every member responds.
+// fails with a [*Problem] of status 409. A bucket can become "linearizable", or change its
+// partition delimiter, only while it is empty and every member responds.
 func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperties) (*Bucket, error) {
+	if err := p.check(); err != nil {
+		return nil, err
+	}
 	return c.declareBucket(ctx, &call{op: "create-bucket", method: http.MethodPut}, name, p.document())
 }
 
@@ -291,6 +304,10 @@ func (c *Client) CreateBucket(ctx context.Context, name string, p BucketProperti
 // not zero. It resets the properties in reset to their defaults, whatever their value in p. Those
 // have their names in the HTTP API, such as "ttl" or "max_siblings".
 func (c *Client) UpdateBucket(ctx context.Context, name string, p BucketProperties, reset ...string) (*Bucket, error) {
+	if err := p.check(); err != nil {
+		return nil, err
+	}
+
 	var values map[string]json.RawMessage
 	encoded, _ := json.Marshal(p.document()) // Strings and numbers cause no error, here or below.
 	_ = json.Unmarshal(encoded, &values)
@@ -310,6 +327,8 @@ func (c *Client) declareBucket(ctx context.Context, k *call, name string, proper
 
 	k.path, k.write, k.timeout = "/v1/buckets/"+name, true, declareTimeout
 	k.body, _ = json.Marshal(properties) // Strings and numbers cause no error.
+
+	defer c.ring.isStale.Store(true) // The bucket may have a new stored name.
 	return callJSON[Bucket](ctx, c, k.confirm(name))
 }
 

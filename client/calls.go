@@ -144,6 +144,8 @@ type call struct {
 	rawPath string // The escaped path, as sent.
 	query   string
 	pinned  *endpoint // The node to send to, or nil for any node.
+	// listedBucket and prefix select the keys of a listing or a prefix delete.
+	listedBucket, prefix string
 	// accessesKeys is set if the request reads or writes keys, as opposed to managing the cluster.
 	accessesKeys bool
 	header       http.Header
@@ -167,7 +169,8 @@ type call struct {
 	// The client has already reconnected once after its certificate was rejected.
 	reconnected atomic.Bool
 
-	// operations is 1 for a request for one key, the size of a batch, and otherwise 0.
+	// operations is 1 for a request for one key or a small range, the size of a batch, and
+	// otherwise 0.
 	operations int
 	// refusals counts the attempts that missed their window, and minWindow is the window that the
 	// next attempt needs because of them.

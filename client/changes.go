@@ -169,7 +169,7 @@ func (f *feedReader) run(ctx context.Context) error {
 
 		k.reconnected.Store(reconnected)
 		c.maybeRefreshRing()
-		e := c.pickEndpoint(k, 0, rotation, tried, membersMayBeUnreachable)
+		e := c.pickEndpoint(k, rotation, tried, membersMayBeUnreachable)
 		start := c.now()
 
 		out := f.attempt(ctx, k, e)

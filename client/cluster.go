@@ -104,6 +104,7 @@ type Peer struct {
 // Explanation shows what each replica and fallback node stores for a key.
 type Explanation struct {
 	KeyName
+	PartitionKeyName
 	// Node is the name of the node that queried the others.
 	Node      string `json:"node"`
 	Partition int    `json:"partition"`

@@ -108,7 +108,7 @@ func (d *DeletedKeys) add(doc *DeletedKeysDocument) error {
 		d.Next = ""
 		return nil
 	}
-	return advanceCursor(&d.Next, doc.Next, doc.NextBase64)
+	return advanceCursor(&d.Next, doc.Next, doc.NextBase64, false)
 }
 
 func newDeletePrefixCall(bucket, prefix, after string, o *DeletePrefixOptions) (*call, error) {
@@ -126,6 +126,8 @@ func newDeletePrefixCall(bucket, prefix, after string, o *DeletePrefixOptions) (
 	k := &call{
 		op:           "delete by prefix",
 		accessesKeys: true,
+		listedBucket: bucket,
+		prefix:       prefix,
 		method:       http.MethodDelete,
 		path:         path,
 		rawPath:      path,

@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"math"
 	"net/url"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -95,6 +97,25 @@ type routes struct {
 	owners [][]uint16
 	// shift converts a key hash to a partition number. It is 64 if there is only one partition.
 	shift uint
+	// buckets is [Ring.Buckets].
+	buckets map[string]RingBucket
+}
+
+// locate returns the ring position of the keys that k accesses. ok is false if they may be in
+// several partitions.
+func (r *routes) locate(k *call) (hash uint64, ok bool) {
+	name, key := k.bucket, k.key
+	if name == "" {
+		name, key = k.listedBucket, k.prefix
+	}
+
+	b := r.buckets[name]
+	isDelimited := false
+	if b.PartitionDelimiter != "" {
+		key, _, isDelimited = strings.Cut(key, b.PartitionDelimiter)
+	}
+
+	return keyHash(cmp.Or(b.StoredName, name), key), k.bucket != "" || isDelimited
 }
 
 // ownersOf returns the indexes of the members that own the given key hash.

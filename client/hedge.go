@@ -14,6 +14,7 @@ const (
 	// Larger requests are not hedged, because their duration depends mostly on their size.
 	maxHedgedBytes      = 64 << 10
 	maxHedgedOperations = 32
+	maxHedgedListing    = 100
 	// maxHedgesPerAttempt keeps one call from using up the budget.
 	maxHedgesPerAttempt = 3
 
@@ -265,7 +266,7 @@ func (r *race) startHedge(e *endpoint, window time.Duration) {
 
 // pickEndpoint returns the endpoint for the next hedge, or nil if none is suitable.
 func (r *race) pickEndpoint() *endpoint {
-	candidates := r.c.routesFor(r.k)
+	candidates, hash := r.c.routesFor(r.k)
 	if len(r.c.opts.Fallbacks) > 0 { // Slowness is no reason to use the fallbacks.
 		candidates = &routes{all: r.c.configured}
 	}
@@ -283,7 +284,7 @@ func (r *race) pickEndpoint() *endpoint {
 		return usable[0] // It may be a balancer, which passes another connection to another node.
 	}
 
-	if e, fresh := candidates.pick(keyHash(r.k.bucket, r.k.key), r.rotation, !r.k.write, excluded, r.c.now()); fresh {
+	if e, fresh := candidates.pick(hash, r.rotation, !r.k.write, excluded, r.c.now()); fresh {
 		return e
 	}
 	return nil

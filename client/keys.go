@@ -19,17 +19,24 @@ const (
 	keysWithValuesPageSize = 100
 )
 
-// KeysOptions configures [Client.Keys]. Nil or the zero value lists all keys at quorum consistency.
+// KeysOptions configures [Client.Keys] and [Client.Page]. Nil or the zero value lists all keys at
+// quorum consistency.
 type KeysOptions struct {
 	// Level and R set how many owners of each partition are read. Fallback nodes are never queried.
 	Level Level
 	R     int
 	// Timeout is the server-side timeout for each page. Zero selects the server's default.
 	Timeout time.Duration
-	// Prefix restricts the listing to keys that start with it. After restricts it to keys that sort
-	// after it in byte order. Each is limited to 1024 bytes.
-	Prefix, After string
-	// Limit is the maximum number of keys to return. Zero means no limit.
+	// Prefix restricts the listing to keys that start with it. If it includes the bucket's
+	// [BucketProperties.PartitionDelimiter], only one partition is read.
+	Prefix string
+	// After and Before, unless empty, are the exclusive lower and upper bounds in byte order, even
+	// with Reverse. They are whole keys, which include the prefix.
+	After, Before string
+	// Reverse lists the keys in descending order.
+	Reverse bool
+	// Limit is the maximum number of keys to return. Zero means no limit. A listing with a Prefix
+	// and a Limit of up to 100 is hedged like a get.
 	Limit int
 	// Values requests that [Key.Value] be set.
 	Values bool
@@ -39,6 +46,14 @@ type KeysOptions struct {
 	// Typed returns the values of a "map" bucket in their typed form; see [TypedMap]. It has no
 	// effect in other buckets.
 	Typed bool
+}
+
+// cursor returns the bound that advances as the listing proceeds.
+func (o *KeysOptions) cursor() *string {
+	if o.Reverse {
+		return &o.Before
+	}
+	return &o.After
 }
 
 // Key is one entry of a key listing.
@@ -53,46 +68,78 @@ type Key struct {
 // that exists throughout appears exactly once.
 //
 // Iteration stops at the first error, which is an [*Error], or wraps [ErrInvalid] or the resolver's
-// error. To resume, call Keys again with [KeysOptions.After] set to the last key. The exception is
-// a [*SiblingsError] for a key that has siblings and no resolver. It is yielded together with the
-// key's name, and the caller may continue to iterate.
+// error. To resume, call Keys again with the last key as [KeysOptions.After], or as
+// [KeysOptions.Before] in a reverse listing. The exception is a [*SiblingsError] for a key that has
+// siblings and no resolver. It is yielded together with the key's name, and the caller may continue
+// to iterate.
 func (c *Client) Keys(ctx context.Context, bucket string, o *KeysOptions) iter.Seq2[Key, error] {
-	return func(yield func(Key, error) bool) {
-		want := KeysOptions{}
-		if o != nil {
-			want = *o
-		}
-		if want.Resolve == nil {
-			want.Resolve = c.opts.Resolve
+	return func(yield func(Key, error) bool) { c.listKeys(ctx, bucket, orZero(o), yield) }
+}
+
+// Page is a part of a listing.
+type Page struct {
+	Keys []Key
+	// Next is empty at the end of the listing. Otherwise, pass it as [KeysOptions.After] to get the
+	// next page, or as [KeysOptions.Before] in a reverse listing.
+	Next string
+}
+
+// Page returns the first [KeysOptions.Limit] keys of a listing, and a cursor for the rest. The
+// limit is required, and only the last page has fewer keys. Page fails with the first error that
+// [Client.Keys] would yield.
+func (c *Client) Page(ctx context.Context, bucket string, o *KeysOptions) (_ *Page, err error) {
+	if o == nil || o.Limit < 1 {
+		return nil, fmt.Errorf("%w: a page needs a Limit of at least 1", ErrInvalid)
+	}
+
+	var keys []Key
+	next := c.listKeys(ctx, bucket, *o, func(key Key, keyErr error) bool {
+		keys, err = append(keys, key), keyErr
+		return err == nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	return &Page{Keys: keys, Next: next}, nil
+}
+
+// listKeys passes the keys of a listing to yield. It returns a cursor if it reaches o.Limit before
+// the end of the listing.
+func (c *Client) listKeys(ctx context.Context, bucket string, o KeysOptions, yield func(Key, error) bool) string {
+	if o.Resolve == nil {
+		o.Resolve = c.opts.Resolve
+	}
+
+	for left := o.Limit; ; {
+		page, err := c.fetchKeysPage(ctx, bucket, &o, left)
+		if err != nil {
+			yield(Key{}, err)
+			return ""
 		}
 
-		for left := want.Limit; ; {
-			page, err := c.fetchKeysPage(ctx, bucket, &want, left)
+		for i := range page.Keys {
+			key, err := page.Keys[i].key(o.Values, o.Resolve)
 			if err != nil {
-				yield(Key{}, err)
-				return
+				key.Value = nil
+				err = fmt.Errorf("client: list keys of %s: key %q: %w", bucket, key.Name, err)
 			}
+			if !yield(key, err) || err != nil && !errors.As(err, new(*SiblingsError)) {
+				return ""
+			}
+		}
 
-			for i := range page.Keys {
-				key, err := page.Keys[i].key(want.Values, want.Resolve)
-				if err != nil {
-					key.Value = nil
-					err = fmt.Errorf("client: list keys of %s: key %q: %w", bucket, key.Name, err)
-				}
-				if !yield(key, err) || err != nil && !errors.As(err, new(*SiblingsError)) {
-					return
-				}
-			}
-
-			left -= len(page.Keys)
-			if page.Complete || want.Limit > 0 && left <= 0 {
-				return
-			}
+		left -= len(page.Keys)
+		switch {
+		case page.Complete:
+			return ""
+		case o.Limit > 0 && left <= 0:
+			return *o.cursor()
 		}
 	}
 }
 
-// fetchKeysPage fetches the next page and advances o.After to its end. If o.Limit is set, it
+// fetchKeysPage fetches the next page and advances the cursor of o. If o.Limit is set, it
 // fetches at most left keys.
 func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOptions, left int) (*KeysDocument, error) {
 	limit := keysPageSize
@@ -113,24 +160,26 @@ func (c *Client) fetchKeysPage(ctx context.Context, bucket string, o *KeysOption
 	if err != nil || page.Complete {
 		return page, err
 	}
-	if err := advanceCursor(&o.After, page.Next, page.NextBase64); err != nil {
+	if err := advanceCursor(o.cursor(), page.Next, page.NextBase64, o.Reverse); err != nil {
 		return nil, fmt.Errorf("client: list keys of %s: %w", bucket, err)
 	}
 	return page, nil
 }
 
-// advanceCursor sets *after to the cursor of a response, which is either text or encoded in base64.
+// advanceCursor sets *bound to the cursor of a response, which is either text or encoded in base64.
 // It fails if the cursor does not advance, because the caller would then never finish.
-func advanceCursor(after *string, text, encoded string) error {
+func advanceCursor(bound *string, text, encoded string, reverse bool) error {
 	next, err := decodeTextOrBase64(text, encoded)
 	switch {
 	case err != nil:
 		return fmt.Errorf("decode cursor: %w", err)
-	case next <= *after:
-		return fmt.Errorf("cursor did not advance: after=%q, next=%q", *after, next)
+	case !reverse && next <= *bound:
+		return fmt.Errorf("cursor did not advance: after=%q, next=%q", *bound, next)
+	case reverse && (next == "" || *bound != "" && next >= *bound):
+		return fmt.Errorf("cursor did not advance: before=%q, next=%q", *bound, next)
 	}
 
-	*after = next
+	*bound = next
 	return nil
 }
 
@@ -138,20 +187,25 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	if err := checkBucket(bucket); err != nil {
 		return nil, err
 	}
-	if o.Limit < 0 || len(o.Prefix) > MaxKeyBytes || len(o.After) > MaxKeyBytes {
+	if o.Limit < 0 || max(len(o.Prefix), len(o.After), len(o.Before)) > MaxKeyBytes {
 		return nil, fmt.Errorf(
-			"%w: Limit is %d, Prefix is %d bytes and After is %d bytes; Limit must not be negative, "+
-				"and Prefix and After must not exceed %d bytes",
-			ErrInvalid, o.Limit, len(o.Prefix), len(o.After), MaxKeyBytes)
+			"%w: Limit is %d, and Prefix, After and Before have %d, %d and %d bytes; Limit must not be negative, "+
+				"and the others must not exceed %d bytes",
+			ErrInvalid, o.Limit, len(o.Prefix), len(o.After), len(o.Before), MaxKeyBytes)
 	}
 
 	path := "/v1/buckets/" + bucket + "/keys"
 	k := &call{
 		op:           "keys",
 		accessesKeys: true,
+		listedBucket: bucket,
+		prefix:       o.Prefix,
 		method:       http.MethodGet,
 		path:         path,
 		rawPath:      path,
+	}
+	if o.Prefix != "" && o.Limit > 0 && o.Limit <= maxHedgedListing {
+		k.operations = 1
 	}
 
 	if err := k.setParams(Consistency{Level: o.Level, R: o.R}, o.Timeout, 0); err != nil {
@@ -164,6 +218,12 @@ func newKeysCall(bucket string, o *KeysOptions, limit int) (*call, error) {
 	}
 	if o.After != "" {
 		q.Set("after", o.After)
+	}
+	if o.Before != "" {
+		q.Set("before", o.Before)
+	}
+	if o.Reverse {
+		q.Set("reverse", "true")
 	}
 	if o.Values {
 		q.Set("values", "true")

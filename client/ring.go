@@ -32,7 +32,8 @@ const (
 	ringHash       = "xxh64"
 )
 
-// Ring holds the information needed to find the owners of a key. See docs/reference/api.md.
+// Ring holds the information needed to find the owners of a key. See GET /v1/ring in the OpenAPI
+// document.
 type Ring struct {
 	// Partitions is a power of 2, up to 65536.
 	Partitions int `json:"partitions"`
@@ -46,6 +47,16 @@ type Ring struct {
 	// that own the partition and of the nodes that are bootstrapping it.
 	Owners  [][]uint16 `json:"owners"`
 	Pending [][]uint16 `json:"pending"`
+	// Buckets holds, by name, the caller's buckets that are stored under another name.
+	Buckets map[string]RingBucket `json:"buckets,omitempty"`
+}
+
+// RingBucket describes how the keys of a bucket are hashed.
+type RingBucket struct {
+	// StoredName replaces the bucket's name in the hash.
+	StoredName string `json:"stored_name"`
+	// PartitionDelimiter is as in [BucketProperties].
+	PartitionDelimiter string `json:"partition_delimiter,omitempty"`
 }
 
 // RingMember is a node of a [Ring].
@@ -62,8 +73,17 @@ type RingMember struct {
 	Owns int `json:"owns"`
 }
 
+// PartitionKeyName names the part of a key that chooses its partition.
+type PartitionKeyName struct {
+	// PartitionKey is nil if the bucket has no partition delimiter. If it is not valid UTF-8, it is
+	// in base64, and PartitionKeyEncoding is "base64".
+	PartitionKey         *string `json:"partition_key,omitempty"`
+	PartitionKeyEncoding string  `json:"partition_key_encoding,omitempty"`
+}
+
 // Placement lists the names of the nodes that are responsible for a key.
 type Placement struct {
+	PartitionKeyName
 	Partition int      `json:"partition"`
 	Owners    []string `json:"owners"`
 	// Pending lists the nodes that are bootstrapping the key's partition.
@@ -106,6 +126,7 @@ func (d *Ring) check() error {
 type refresher struct {
 	next    atomic.Int64 // When the next refresh is due, by [Client.now].
 	running atomic.Bool
+	isStale atomic.Bool // This client has changed a bucket since the last refresh began.
 	// Only the running refresh accesses the remaining fields.
 
 	// etag and members are from the last ring.
@@ -118,7 +139,7 @@ type refresher struct {
 
 // maybeRefreshRing starts a background refresh of the ring if one is due. It does not block.
 func (c *Client) maybeRefreshRing() {
-	if c.opts.DisableRing || int64(c.now()) < c.ring.next.Load() {
+	if c.opts.DisableRing || int64(c.now()) < c.ring.next.Load() && !c.ring.isStale.Load() {
 		return
 	}
 
@@ -130,6 +151,7 @@ func (c *Client) maybeRefreshRing() {
 		defer c.tasks.Done()
 		defer c.ring.running.Store(false)
 
+		c.ring.isStale.Store(false)
 		pause := c.opts.RingRefresh
 		if err := c.fetchRing(); err != nil {
 			pause = min(pause, ringRetry)
@@ -284,6 +306,7 @@ func (c *Client) installRing(doc *Ring, scheme string) (allOwnersUsable bool) {
 		all:     append([]*endpoint(nil), c.configured...),
 		members: make([]*endpoint, len(doc.Members)),
 		owners:  doc.Owners,
+		buckets: doc.Buckets,
 		shift:   uint(64 - bits.TrailingZeros(uint(doc.Partitions))),
 	}
 

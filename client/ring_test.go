@@ -439,3 +439,37 @@ func TestClose(t *testing.T) {
 		}
 	})
 }
+
+func TestRoutingByPartitionKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const stored = "b~3!3a3a"
+		f := newFakeCluster(5, 8, 1)
+		c := f.client(t, Options{})
+		warmUpRing(t, c, f)
+
+		// Only the hosts matter here. The fake's responses are not valid documents.
+		f.ring["buckets"] = map[string]RingBucket{"b": {StoredName: stored, PartitionDelimiter: "::"}}
+		f.etag = `"2"`
+		_, _ = c.CreateBucket(t.Context(), "b", BucketProperties{PartitionDelimiter: "::"})
+		warmUpRing(t, c, f)
+
+		for _, user := range []string{"ada", "a:b", "\xff", "bob", "eve"} {
+			put(t, c, user)
+			put(t, c, user+"::1::2")
+			_, _ = c.Page(t.Context(), "b", &KeysOptions{Prefix: user + "::2026", Limit: 10})
+			_, _ = c.DeletePrefix(t.Context(), "b", user+"::", nil)
+
+			owner := fmt.Sprintf("n%d:1", keyHash(stored, user)>>61%5)
+			if got := f.takeRequestedHosts(); !slices.Equal(got, slices.Repeat([]string{owner}, 4)) {
+				t.Errorf("the requests for %q went to %v, want %s", user, got, owner)
+			}
+		}
+
+		for range 5 {
+			_, _ = c.Page(t.Context(), "b", &KeysOptions{Prefix: "ada:", Limit: 10})
+		}
+		if got := f.takeRequestedHosts(); len(slices.Compact(got)) != 5 {
+			t.Errorf("listings of all partitions went to %v, want every node", got)
+		}
+	})
+}

@@ -15,7 +15,7 @@ const (
 )
 
 // keyHash returns the position of a key on the ring. It is the XXH64 hash, with seed 0, of the
-// bucket name, a zero byte and the key.
+// bucket's stored name, a zero byte and the partition key.
 func keyHash(bucket, key string) uint64 {
 	var buf [256]byte
 	b := append(buf[:0], bucket...)

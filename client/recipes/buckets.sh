@@ -9,3 +9,4 @@ starling bucket create locks --conflicts linearizable
 starling bucket create views --conflicts counter
 starling bucket create config --conflicts map
 starling bucket create prices --conflicts lww --changes 7d
+starling bucket create orders --conflicts lww --partition-delimiter /

@@ -202,16 +202,17 @@ type bucketDoc struct {
 }
 
 type propertiesDoc struct {
-	Conflicts     string       `json:"conflicts,omitempty"`
-	Consistency   client.Level `json:"consistency,omitempty"`
-	R             int          `json:"r,omitempty"`
-	W             int          `json:"w,omitempty"`
-	Sloppy        *bool        `json:"sloppy,omitempty"`
-	TTL           string       `json:"ttl,omitempty"`
-	MaxSiblings   int          `json:"max_siblings,omitempty"`
-	MaxValueBytes int64        `json:"max_value_bytes,omitempty"`
-	Changes       string       `json:"changes,omitempty"`
-	Multi         string       `json:"multi,omitempty"`
+	Conflicts          string       `json:"conflicts,omitempty"`
+	Consistency        client.Level `json:"consistency,omitempty"`
+	R                  int          `json:"r,omitempty"`
+	W                  int          `json:"w,omitempty"`
+	Sloppy             *bool        `json:"sloppy,omitempty"`
+	TTL                string       `json:"ttl,omitempty"`
+	MaxSiblings        int          `json:"max_siblings,omitempty"`
+	MaxValueBytes      int64        `json:"max_value_bytes,omitempty"`
+	Changes            string       `json:"changes,omitempty"`
+	Multi              string       `json:"multi,omitempty"`
+	PartitionDelimiter string       `json:"partition_delimiter,omitempty"`
 }
 
 func newBucketDoc(b *client.Bucket) bucketDoc {
@@ -224,14 +225,15 @@ func newBucketDoc(b *client.Bucket) bucketDoc {
 		Usage:       b.Usage,
 		PeerCluster: b.PeerCluster,
 		Properties: propertiesDoc{
-			Conflicts:     p.Conflicts,
-			Consistency:   p.Consistency,
-			R:             p.R,
-			W:             p.W,
-			Sloppy:        p.Sloppy,
-			MaxSiblings:   p.MaxSiblings,
-			MaxValueBytes: p.MaxValueBytes,
-			Multi:         p.Multi,
+			Conflicts:          p.Conflicts,
+			Consistency:        p.Consistency,
+			R:                  p.R,
+			W:                  p.W,
+			Sloppy:             p.Sloppy,
+			MaxSiblings:        p.MaxSiblings,
+			MaxValueBytes:      p.MaxValueBytes,
+			Multi:              p.Multi,
+			PartitionDelimiter: p.PartitionDelimiter,
 		},
 	}
 
@@ -271,6 +273,12 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 		header = append(header, "MULTI")
 	}
 
+	hasDelimiter := func(b client.Bucket) bool { return b.Properties.PartitionDelimiter != "" }
+	hasDelimiters := slices.ContainsFunc(list, hasDelimiter)
+	if hasDelimiters {
+		header = append(header, "DELIMITER")
+	}
+
 	t := newTable(header...)
 	for _, b := range list {
 		p := b.Properties
@@ -278,7 +286,7 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 		row := []string{
 			b.Name,
 			formatBool[b.Declared],
-			formatBool[b.Incarnation > 0 && b.Properties.Conflicts != "linearizable"],
+			formatBool[b.Incarnation > 0 && !b.Declared], // A declaration can also start an incarnation.
 			p.Conflicts,
 			formatConsistency(p),
 			formatDurationOrDash(p.TTL),
@@ -294,6 +302,9 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 		}
 		if hasMulti {
 			row = append(row, cmp.Or(p.Multi, "-"))
+		}
+		if hasDelimiters {
+			row = append(row, quoteOrDash(p.PartitionDelimiter))
 		}
 		t.add(plain, row...)
 	}
@@ -328,6 +339,13 @@ func formatConsistency(p client.BucketProperties) string {
 	}
 
 	return text
+}
+
+func quoteOrDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return strconv.Quote(s)
 }
 
 func formatDurationOrDash(d time.Duration) string {

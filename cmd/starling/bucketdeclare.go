@@ -18,6 +18,7 @@ var conflictModes = datatype.ModeNames()
 // propertyFlags lists the flags that set a property of a bucket.
 var propertyFlags = []string{
 	"conflicts", "consistency", "r", "w", "sloppy", "ttl", "max-siblings", "max-value-bytes", "changes", "multi",
+	"partition-delimiter",
 }
 
 func newBucketCreateCommand(a *app) *cobra.Command {
@@ -40,6 +41,10 @@ declared. If it is already declared, it keeps the properties that you omit, as w
   linearizable  run consensus among the key's owners for every read and write,
                 as conditional writes and locks require; the bucket must be empty
 
+--partition-delimiter stores keys together if they are equal up to its first
+occurrence. With /, listing the prefix ada/ reads one partition instead of all.
+The bucket must be empty, and every member must be up.
+
 --changes enables the bucket's change feed, which "starling watch BUCKET" follows.
 A reader can resume after a pause of up to that time.
 
@@ -47,6 +52,7 @@ A reader can resume after a pause of up to that time.
 do. Such a transaction is atomic for each key, but not as a whole.`,
 		Example: `  starling bucket create sessions --conflicts lww --ttl 24h
   starling bucket create carts --conflicts map --consistency quorum
+  starling bucket create orders --conflicts lww --partition-delimiter /
   starling bucket create products --changes 7d`,
 		Args:              exactArgs("BUCKET"),
 		ValidArgsFunction: a.completeBucket,
@@ -66,13 +72,14 @@ func newBucketUpdateCommand(a *app) *cobra.Command {
 to the default that is shown below. New limits and TTLs apply only to later writes.
 The command declares the bucket if it has not been declared yet.
 
-The mode of a declared bucket can change only from siblings to lww. Any other change
-fails with exit code 5. Export the keys and import them into another bucket instead.
+The mode of a declared bucket can change only from siblings to lww, and its partition
+delimiter only while it is empty. Any other change to them fails with exit code 5.
+Export the keys and import them into another bucket instead.
 
-Resetting changes disables the change feed, and changing --conflicts restarts it. Its
-readers must then start over, so the command asks for confirmation first. A linked
-bucket keeps its feed and its mode. Its other properties change only at this site, so
-run the command at both sites.`,
+Resetting changes disables the change feed, and changing the mode or the delimiter
+restarts it. Its readers must then start over, so the command asks for confirmation
+first. A linked bucket keeps its feed, mode and delimiter. Its other properties change
+only at this site, so run the command at both sites.`,
 		Example: `  starling bucket update sessions --ttl 48h
   starling bucket update sessions --reset ttl`,
 		SuggestFor:        []string{"set", "edit"},
@@ -119,6 +126,8 @@ func (o *declareOptions) addFlags(cmd *cobra.Command) {
 	durationVar(f, &p.Changes, "changes", 0,
 		"enable the change feed, and keep its journal for this long, from 1s to 365d (default: no feed)")
 	f.StringVar(&p.Multi, "multi", "", "`mode` of Redis transactions over several keys: batch (default: refuse them)")
+	f.StringVar(&p.PartitionDelimiter, "partition-delimiter", "",
+		"`text` of 1 to 8 bytes that ends the partition key of each key (default: none)")
 	f.BoolVar(&o.yes, "yes", false, "do not prompt before disabling or restarting a change feed")
 
 	completeFlag(cmd, "multi", "batch")
@@ -145,15 +154,16 @@ func (o *declareOptions) parse(cmd *cobra.Command) error {
 	}
 
 	isUnset := map[string]bool{
-		"conflicts":       p.Conflicts == "",
-		"consistency":     p.Consistency == "",
-		"r":               p.R < 1,
-		"w":               p.W < 1,
-		"ttl":             p.TTL <= 0,
-		"max-siblings":    p.MaxSiblings < 1,
-		"max-value-bytes": p.MaxValueBytes < 1,
-		"changes":         p.Changes <= 0,
-		"multi":           p.Multi == "",
+		"conflicts":           p.Conflicts == "",
+		"consistency":         p.Consistency == "",
+		"r":                   p.R < 1,
+		"w":                   p.W < 1,
+		"ttl":                 p.TTL <= 0,
+		"max-siblings":        p.MaxSiblings < 1,
+		"max-value-bytes":     p.MaxValueBytes < 1,
+		"changes":             p.Changes <= 0,
+		"multi":               p.Multi == "",
+		"partition-delimiter": p.PartitionDelimiter == "",
 	}
 	for _, name := range propertyFlags {
 		if isUnset[name] && isGiven(name) {
@@ -207,6 +217,13 @@ func (a *app) declareBucket(cmd *cobra.Command, name string, o *declareOptions) 
 	return a.printBucket(b)
 }
 
+// changesDelimiter reports whether the flags give b another partition delimiter.
+func (o *declareOptions) changesDelimiter(b *client.Bucket) bool {
+	next := o.properties.PartitionDelimiter
+	isNamed := next != "" || slices.Contains(o.reset, "partition_delimiter")
+	return isNamed && next != b.Properties.PartitionDelimiter
+}
+
 // confirmFeedChange prompts for confirmation if the change would expire the cursors of a bucket's
 // feed. Declaring the old properties again would not undo that.
 func (a *app) confirmFeedChange(ctx context.Context, b *client.Bucket, o *declareOptions) error {
@@ -220,7 +237,7 @@ func (a *app) confirmFeedChange(ctx context.Context, b *client.Bucket, o *declar
 		return usagef("the link of bucket %s needs its change feed: omit changes from --reset", b.Name)
 	case restarts && a.isLinked(ctx, b.Name):
 		return usagef("bucket %s is linked with another site, so it must keep conflicts=%s", b.Name, siblings)
-	case o.yes || b.Properties.Changes == 0 || !disables && !restarts:
+	case o.yes || b.Properties.Changes == 0 || !disables && !restarts && !o.changesDelimiter(b):
 		return nil
 	case disables:
 		effect = "disabled"

@@ -65,7 +65,12 @@ func (a *app) printExplanation(doc *client.Explanation) error {
 	if doc.Agree {
 		color = green
 	}
-	return a.printLine(color, "partition %d: %s", doc.Partition, doc.Summary)
+
+	partition := strconv.Itoa(doc.Partition)
+	if doc.PartitionKey != nil {
+		partition += " (partition key " + formatPartitionKey(doc.PartitionKeyName) + ")"
+	}
+	return a.printLine(color, "partition %s: %s", partition, doc.Summary)
 }
 
 func hashCell(r client.ExplainedReplica) string {

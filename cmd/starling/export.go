@@ -252,7 +252,7 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	err = errors.Join(err, w.Flush())
 	bar.clear()
 	if err == nil {
-		a.noteConflictMode(ctx, c, bucket)
+		a.noteProperties(ctx, c, bucket)
 	}
 	if err == nil && a.hasCredentials() {
 		a.warnIfPartialAccess(ctx, c, bucket, o.Prefix, client.RightList, client.RightRead)
@@ -269,11 +269,24 @@ func (a *app) exportTo(ctx context.Context, bucket string, o *exportOptions, out
 	return keys, err
 }
 
-// noteConflictMode reminds the user of a conflict mode that the export does not record. Imported
-// into a bucket with the default mode, counters and sets would become plain values.
-func (a *app) noteConflictMode(ctx context.Context, c *client.Client, bucket string) {
-	if b, err := c.ShowBucket(ctx, bucket); err == nil && b.Declared && b.Properties.Conflicts != "siblings" {
-		a.note("to import these keys, first create a bucket with --conflicts %s", b.Properties.Conflicts)
+// noteProperties reminds the user of the properties that must be set before an import. With the
+// default mode, counters and sets would become plain values, and a delimiter cannot be added later.
+func (a *app) noteProperties(ctx context.Context, c *client.Client, bucket string) {
+	b, err := c.ShowBucket(ctx, bucket)
+	if err != nil || !b.Declared {
+		return
+	}
+
+	flags := ""
+	if b.Properties.Conflicts != "siblings" {
+		flags += " --conflicts " + b.Properties.Conflicts
+	}
+	if b.Properties.PartitionDelimiter != "" {
+		flags += fmt.Sprintf(" --partition-delimiter %q", b.Properties.PartitionDelimiter)
+	}
+
+	if flags != "" {
+		a.note("to import these keys, first create a bucket with%s", flags)
 	}
 }
 

@@ -28,12 +28,16 @@ func newLsCommand(a *app) *cobra.Command {
 includes the start of each value. Unprintable characters are replaced; use -o json
 to get the exact keys.
 
+--after and --before are whole keys, and keep their meaning with --reverse. A prefix
+that includes the bucket's partition delimiter reads only one partition.
+
 The listing is not a snapshot: keys that are written or deleted while it runs may
 or may not appear. --consistency sets how many owners of each partition are read.
 Fallback nodes are never read.`,
 		Example: `  starling ls carts
   starling ls carts --prefix user/ --limit 20
   starling ls carts --after user/42 --values
+  starling ls orders --prefix ada/ --reverse --limit 10
   starling ls carts -o json | jq -r '.keys[].key'`,
 		Args: exactArgs("BUCKET"),
 	}
@@ -59,7 +63,9 @@ Fallback nodes are never read.`,
 
 	f := cmd.Flags()
 	f.StringVar(&o.Prefix, "prefix", "", "list only keys with this prefix")
-	f.StringVar(&o.After, "after", "", "list keys after this one")
+	f.StringVar(&o.After, "after", "", "list only keys that sort after this one")
+	f.StringVar(&o.Before, "before", "", "list only keys that sort before this one")
+	f.BoolVar(&o.Reverse, "reverse", false, "list keys in descending order")
 	f.IntVar(&o.Limit, "limit", 0, "maximum number of keys; 0 for all")
 	f.BoolVar(&o.Values, "values", false, "list the values too")
 	f.StringVar(&level, "consistency", "",
@@ -122,8 +128,13 @@ func (a *app) listKeys(ctx context.Context, bucket string, o *client.KeysOptions
 		err = endErr
 	}
 	if err != nil && n > 0 {
-		err = fmt.Errorf("%w; %s listed, resume with --after %q",
-			err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"), last)
+		flag := "--after"
+		if o.Reverse {
+			flag = "--before"
+		}
+
+		err = fmt.Errorf("%w; %s listed, resume with %s %q",
+			err, words.Count(n, "key")+words.ChooseForm(n, " was", " were"), flag, last)
 	}
 	return err
 }

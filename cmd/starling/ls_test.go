@@ -127,7 +127,7 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 	f := newFakeNode(t)
 	c := newCLI(t, f.URL)
 	f.docs["/v1/buckets/carts/keys"] = func(r *http.Request) any {
-		if r.URL.Query().Get("after") != "" {
+		if r.URL.Query().Get("after") != "" || r.URL.Query().Get("before") != "" {
 			return "no page"
 		}
 		return map[string]any{"keys": []any{map[string]any{"key": "alice"}}, "next": "alice", "complete": false}
@@ -136,6 +136,10 @@ func TestLsFailureReportsResumeKey(t *testing.T) {
 	got := c.run("ls", "carts", "-o", "json")
 	if got.code != exitFailed || !strings.Contains(got.err, `1 key was listed, resume with --after "alice"`) ||
 		!json.Valid([]byte(got.out)) {
+		t.Errorf("%+v", got)
+	}
+
+	if got = c.run("ls", "carts", "--reverse"); !strings.Contains(got.err, `resume with --before "alice"`) {
 		t.Errorf("%+v", got)
 	}
 }

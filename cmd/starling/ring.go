@@ -119,7 +119,8 @@ func newWhereCommand(a *app) *cobra.Command {
 		Short: "Show which nodes store a key",
 		Long: `Show a key's partition, its owners, the nodes that the partition is being transferred
 to, and the fallback nodes in the order in which they are used when owners are down.
-The key does not have to exist.`,
+The key does not have to exist. If the bucket has a partition delimiter, the output
+includes the partition key, which alone chooses the partition.`,
 		Example: `  starling where carts alice
   starling where carts alice -o json | jq -r '.owners[]'`,
 		Args: exactArgs("BUCKET", "KEY"),
@@ -136,12 +137,33 @@ The key does not have to exist.`,
 				return a.printJSON(whereDoc{args[0], args[1], doc})
 			}
 
-			t := newTable("PARTITION", "OWNERS", "PENDING", "FALLBACKS")
-			t.add(plain, strconv.Itoa(doc.Partition), joinOrDash(doc.Owners),
-				joinOrDash(doc.Pending), joinOrDash(doc.Fallbacks))
-			return a.printTable(t)
+			return a.printPlacement(doc)
 		},
 	}
+}
+
+func (a *app) printPlacement(doc *client.Placement) error {
+	header := []string{"PARTITION", "OWNERS", "PENDING", "FALLBACKS"}
+	row := []string{
+		strconv.Itoa(doc.Partition), joinOrDash(doc.Owners), joinOrDash(doc.Pending), joinOrDash(doc.Fallbacks),
+	}
+	if doc.PartitionKey != nil {
+		header = append(header, "PARTITION KEY")
+		row = append(row, formatPartitionKey(doc.PartitionKeyName))
+	}
+
+	t := newTable(header...)
+	t.add(plain, row...)
+	return a.printTable(t)
+}
+
+// formatPartitionKey quotes a partition key, which may be empty but must not be nil.
+func formatPartitionKey(name client.PartitionKeyName) string {
+	text := strconv.Quote(*name.PartitionKey)
+	if name.PartitionKeyEncoding != "" {
+		text += " in " + name.PartitionKeyEncoding
+	}
+	return text
 }
 
 func joinOrDash(names []string) string { return orDash(strings.Join(names, ",")) }

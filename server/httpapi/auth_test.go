@@ -520,3 +520,30 @@ func TestStalledAnonymousClientsAreLimited(t *testing.T) {
 	// The stranger's connection is evicted although it is busy.
 	s.ask("PUT", "/v1/buckets/b/keys/k", "v", s.user("writer", time.Hour, "write b")).want(204)
 }
+
+func TestRingNamesOnlyTheCallersBuckets(t *testing.T) {
+	s := secure(t, certs.Require)
+	alice := s.user("alice", time.Hour, "read b")
+	bob := s.user("bob", time.Hour, "read hidden")
+	s.declare("b", bucket.Properties{PartitionDelimiter: "/"})
+	s.declare("hidden", bucket.Properties{PartitionDelimiter: "/"})
+
+	var doc client.Ring
+	a := s.ask("GET", "/v1/ring", "", alice).want(200)
+	a.decode(&doc)
+	if b := doc.Buckets["b"]; len(doc.Buckets) != 1 || b.PartitionDelimiter != "/" ||
+		!strings.HasSuffix(b.StoredName, "!2f") {
+		t.Errorf("buckets %+v", doc.Buckets)
+	}
+
+	condition := "If-None-Match: " + a.header.Get("Etag")
+	s.ask("GET", "/v1/ring", "", alice, condition).want(304)
+	s.ask("GET", "/v1/ring", "", bob, condition).want(200)
+
+	var shown, hidden client.Placement
+	s.ask("GET", "/v1/ring/b/%FF/1", "", alice).want(200).decode(&shown)
+	s.ask("GET", "/v1/ring/b/%FF/1", "", bob).want(200).decode(&hidden)
+	if shown.PartitionKeyEncoding != "base64" || *shown.PartitionKey != "/w==" || hidden.PartitionKey != nil {
+		t.Errorf("alice got %+v, and bob got %+v", shown, hidden)
+	}
+}

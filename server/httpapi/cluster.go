@@ -96,6 +96,10 @@ func newLayout(m state.Map, view *ring.View, hash uint64) *layout {
 const hashName = "xxh64"
 
 func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
+	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
+	if err != nil {
+		return authProblem(err)
+	}
 	if s.opts.Cluster.View() == nil {
 		return s.notReady(opAdmin)
 	}
@@ -114,6 +118,7 @@ func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
 		Members:    make([]client.RingMember, len(m.Members)),
 		Owners:     l.owners,
 		Pending:    l.pending,
+		Buckets:    ringBuckets(m, grants.AllowsAny),
 	}
 
 	for i, mem := range m.Members {
@@ -129,8 +134,7 @@ func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
 		}
 	}
 
-	// The ETag is weak because the members' liveness can change while the map stays the same.
-	etag := `W/"` + doc.MapHash + `"`
+	etag := ringETag(&doc)
 	h := w.Header()
 	h.Set("Etag", etag)
 	h["Cache-Control"] = noCache
@@ -143,10 +147,49 @@ func (s *Server) getRing(w http.ResponseWriter, r *http.Request) *problem {
 	return nil
 }
 
+// ringBuckets returns the visible buckets whose keys a client cannot place by the bucket's name.
+func ringBuckets(m state.Map, isVisible func(bucket string) bool) map[string]client.RingBucket {
+	buckets := make(map[string]client.RingBucket)
+	for _, r := range m.Buckets {
+		if stored := r.StoredName(); stored != r.Name && isVisible(r.Name) {
+			buckets[r.Name] = client.RingBucket{StoredName: stored, PartitionDelimiter: r.Properties.PartitionDelimiter}
+		}
+	}
+
+	return buckets
+}
+
+// ringETag returns a weak ETag, because the members' liveness can change while the map stays the
+// same. It also covers the buckets, which depend on the caller's grants.
+func ringETag(doc *client.Ring) string {
+	tag := doc.MapHash
+	if len(doc.Buckets) > 0 {
+		tag = hexHash(ring.Hash(tag, string(mustJSON(doc.Buckets))))
+	}
+	return `W/"` + tag + `"`
+}
+
+// partitionKeyName returns the JSON representation of a key's partition key, if the bucket with
+// the given stored name has a delimiter.
+func partitionKeyName(stored, key string) client.PartitionKeyName {
+	if _, delimiter := ring.CutDelimiter(stored); delimiter == "" {
+		return client.PartitionKeyName{}
+	}
+
+	key, _ = ring.PartitionKey(stored, key)
+	name := keyName(stored, key)
+	return client.PartitionKeyName{PartitionKey: &name.Key, PartitionKeyEncoding: name.KeyEncoding}
+}
+
 func (s *Server) getKeyRing(w http.ResponseWriter, r *http.Request) *problem {
 	bucket, key, p := parseKeyPath(r.URL, "/v1/ring/", "/")
 	if p != nil {
 		return p
+	}
+
+	grants, err := s.opts.Guard.Grants(&adminRequestOf(r).Caller)
+	if err != nil {
+		return authProblem(err)
 	}
 
 	// Read the view before the map, so that the map contains every member of the view.
@@ -156,13 +199,17 @@ func (s *Server) getKeyRing(w http.ResponseWriter, r *http.Request) *problem {
 	}
 
 	m := s.opts.Cluster.Map()
-	partition := ring.Partition(m.Buckets.Find(bucket).StoredName(), key, view.Ring().Config().Partitions)
+	stored := m.Buckets.Find(bucket).StoredName()
+	partition := ring.Partition(stored, key, view.Ring().Config().Partitions)
 	pl := view.Placement(partition)
 	doc := client.Placement{
 		Partition: partition,
 		Owners:    nodeNames(m, pl.Owners),
 		Pending:   nodeNames(m, pl.Pending),
 		Fallbacks: []string{},
+	}
+	if grants.AllowsAny(bucket) {
+		doc.PartitionKeyName = partitionKeyName(stored, key)
 	}
 
 	for id := range view.Fallbacks(partition) {

@@ -91,12 +91,13 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 	}
 
 	doc := client.Explanation{
-		KeyName:   keyName(bucket, key),
-		Node:      s.opts.Name,
-		Partition: e.Partition,
-		Agree:     e.Agree,
-		Summary:   summarize(&e, record.Properties.Mode, m),
-		Replicas:  make([]client.ExplainedReplica, len(e.Replicas)),
+		KeyName:          keyName(bucket, key),
+		PartitionKeyName: partitionKeyName(record.StoredName(), key),
+		Node:             s.opts.Name,
+		Partition:        e.Partition,
+		Agree:            e.Agree,
+		Summary:          summarize(&e, record.Properties.Mode, m),
+		Replicas:         make([]client.ExplainedReplica, len(e.Replicas)),
 	}
 
 	for i := range e.Replicas {

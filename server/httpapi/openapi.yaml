@@ -928,11 +928,11 @@ paths:
       description: |
         Returns everything that a client needs to send a request directly to an owner of its
         key. A key's partition is the top log2(`partitions`) bits of the XXH64 hash (seed 0) of
-        the bucket name, a zero byte and the key. If the bucket's incarnation is not 0, its name is
-        followed by `~` and the incarnation in base 36. If it has a `partition_delimiter`, `!` and
-        the delimiter in lowercase hexadecimal follow, and the key is cut off before the first
-        occurrence of the delimiter. This is optional: any node can serve any
-        request, at the cost of one extra hop.
+        the bucket name, a zero byte and the key. If `buckets` lists the bucket, hash its
+        `stored_name` instead of its name, and only the bytes of the key before the first
+        occurrence of its `partition_delimiter`, if any. A prefix that includes the delimiter is
+        placed like a key. This is optional: any node can serve any request, at the cost of one
+        extra hop.
       parameters:
         - $ref: '#/components/parameters/ifNoneMatch'
       responses:
@@ -4888,6 +4888,16 @@ components:
           type: array
           description: For each partition, the members that are still bootstrapping it.
           items: {type: array, items: {type: integer, minimum: 0}}
+        buckets:
+          type: object
+          description: The buckets that are stored under another name, and in which the caller has a permission.
+          additionalProperties:
+            type: object
+            required: [stored_name]
+            additionalProperties: false
+            properties:
+              stored_name: {type: string}
+              partition_delimiter: {type: string}
     RingMember:
       type: object
       required: [name, id, http, zone, weight, state, alive, owns]
@@ -4909,6 +4919,8 @@ components:
       required: [partition, owners, pending, fallbacks]
       additionalProperties: false
       properties:
+        partition_key: {type: string, description: 'The part of the key that chooses its partition, if the bucket has a `partition_delimiter`. It is in base64 if it is not valid UTF-8.'}
+        partition_key_encoding: {type: string, const: base64}
         partition: {type: integer, minimum: 0}
         owners: {type: array, items: {type: string}}
         pending: {type: array, items: {type: string}}
@@ -5082,6 +5094,8 @@ components:
         key: {type: string, description: 'The key, in base64 if it is not valid UTF-8.'}
         key_encoding: {type: string, const: base64}
         node: {type: string, description: The node that queried the replicas.}
+        partition_key: {type: string, description: 'The part of the key that chooses its partition, if the bucket has a `partition_delimiter`. It is in base64 if it is not valid UTF-8.'}
+        partition_key_encoding: {type: string, const: base64}
         partition: {type: integer, minimum: 0}
         agree: {type: boolean, description: Whether every owner and pending node responded with the same version.}
         verdict: {type: string, minLength: 1, description: A human-readable summary. Do not parse it.}

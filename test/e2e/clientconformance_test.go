@@ -23,6 +23,7 @@ import (
 // conformanceCase is a case of testdata/clients/conformance.yaml, which describes the fields.
 type conformanceCase struct {
 	Name, Mode string
+	Delimited  bool
 	Scripted   bool
 	Hedged     bool
 	Steps      []conformanceStep
@@ -62,11 +63,18 @@ func TestClientsConform(t *testing.T) {
 
 			for language, d := range drivers {
 				bucket := language + "-" + network + "-" + test.Mode
+				if test.Delimited {
+					bucket += "-delimited"
+				}
+
 				if !created[bucket] {
 					created[bucket] = true
 					properties := fmt.Sprintf(`"conflicts": %q, "sloppy": false`, test.Mode)
 					if test.Mode == "map" {
 						properties += `, "changes": "1h"`
+					}
+					if test.Delimited {
+						properties += `, "partition_delimiter": "/"`
 					}
 					c.do(http.StatusOK, "PUT", 1, "/v1/buckets/"+bucket, "{"+properties+"}")
 				}

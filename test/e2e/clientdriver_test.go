@@ -113,6 +113,8 @@ func startDriver(t *testing.T, cmd *exec.Cmd, env []string) driver {
 	}
 }
 
+var binaryFields = []string{"key", "keys", "prefix", "after", "before", "next", "value", "values", "siblings"}
+
 // do makes a call, and converts keys and values to and from base64.
 func (d driver) do(ctx context.Context, call fields) fields {
 	ctx, cancel := context.WithTimeout(ctx, 40*time.Second)
@@ -120,7 +122,7 @@ func (d driver) do(ctx context.Context, call fields) fields {
 
 	convert := func(f fields, codec func(string) string) fields {
 		return mapStrings("", f, func(name, s string) any {
-			if slices.Contains([]string{"key", "keys", "prefix", "after", "value", "values", "siblings"}, name) {
+			if slices.Contains(binaryFields, name) {
 				return codec(s)
 			}
 			return s

@@ -29,9 +29,11 @@ type goCall struct {
 		AttemptTimeoutMS int `json:"attempt_timeout_ms"`
 	}
 	Op, Bucket, Handle, Context, Since string
-	Key, Value, Prefix, After          []byte
+	Key, Value, Prefix, After, Before  []byte
 
 	Resolve, Strict bool
+	Reverse         bool
+	Limit           int
 	Delta           int64
 	Meta            map[string]string
 	Edits           [][]any
@@ -175,11 +177,9 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	case "delete_prefix":
 		return describeResult(c.DeletePrefix(ctx, k.Bucket, string(k.Prefix), nil))
 	case "keys", "values":
-		return describeListing(c.Keys(ctx, k.Bucket, &client.KeysOptions{
-			Prefix: string(k.Prefix),
-			After:  string(k.After),
-			Values: k.Op == "values",
-		}))
+		return describeListing(c.Keys(ctx, k.Bucket, k.keysOptions()))
+	case "page":
+		return describeResult(c.Page(ctx, k.Bucket, k.keysOptions()))
 	case "watch":
 		return nextEvent(d, k.Handle, c.Watch(ctx, k.Bucket, key, &client.WatchOptions{Wait: milliseconds(k.WaitMS)}))
 	case "changes":
@@ -207,6 +207,17 @@ func (d *goDriver) perform(limit context.Context, c *client.Client, k *goCall) f
 	}
 
 	return fields{"error": "unknown op"}
+}
+
+func (k *goCall) keysOptions() *client.KeysOptions {
+	return &client.KeysOptions{
+		Prefix:  string(k.Prefix),
+		After:   string(k.After),
+		Before:  string(k.Before),
+		Reverse: k.Reverse,
+		Limit:   k.Limit,
+		Values:  k.Op != "keys",
+	}
 }
 
 // body returns the value of a put, or the document of a patch.
@@ -287,6 +298,12 @@ func describeResult(result any, err error) fields {
 		return fields{"count": r.Value}
 	case *client.PatchResult:
 		return fields{"value": r.Data, "context": r.Context, "absent": len(r.Data) == 0 && r.Context == ""}
+	case *client.Page:
+		var values [][]byte
+		for _, key := range r.Keys {
+			values = append(values, key.Value.Data)
+		}
+		return fields{"values": values, "next": []byte(r.Next)}
 	case client.DeletedKeys:
 		return fields{"count": r.Count}
 	case *client.Lease:

@@ -39,6 +39,8 @@ import (
 //	strict        fails the test unless the request has sloppy=false
 //	minimal       fails the test unless the request prefers return=minimal
 //	partial       marks a sloppy read as partial, and rejects a strict read
+//	limit-2       fails the test unless the request has limit=2
+//	cut           ends a page in the middle of its body
 //	short-page    limits a page to one key
 //	reject-first, forbid-first, omit-first, refuse-first
 //	              fail the first operation of a batch, and forward the others
@@ -224,7 +226,11 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	node := nodeOfRequest(r)
 	isStrict := r.URL.Query().Get("sloppy") == "false"
 	switch fault {
-	case "pass", "lose", "delay", "gateway", "interrupt", "slow":
+	case "pass", "lose", "delay", "gateway", "interrupt", "slow", "cut":
+	case "limit-2":
+		if r.URL.Query().Get("limit") != "2" {
+			p.t.Errorf("%s %s does not have limit=2", r.Method, r.URL)
+		}
 	case "minimal":
 		if r.Header.Get("Prefer") != "return=minimal" {
 			p.t.Errorf("%s %s does not prefer return=minimal", r.Method, r.URL)
@@ -275,7 +281,7 @@ func (p *faultProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case fault == "lose" && !isFeed:
 		panic(http.ErrAbortHandler)
 	default:
-		relayLines(w, resp, fault == "lose")
+		relayLines(w, resp, fault == "lose" || fault == "cut")
 	}
 }
 

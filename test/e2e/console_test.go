@@ -55,6 +55,7 @@ func testConsoleOverview(b *browser) {
 	testConsoleResolvesSiblings(b, c)
 	testConsoleEditsMap(b, c)
 	testConsoleBrowsesBuckets(b, c)
+	testConsoleBrowsesRanges(b, c)
 	testConsoleConvergenceMap(b)
 	testConsoleTraces(b)
 	b.wantNoConsoleErrors()

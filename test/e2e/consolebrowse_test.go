@@ -69,6 +69,34 @@ func testConsoleBrowsesBuckets(b *browser, c *cluster) {
 	b.waitFor("no editor for the other bucket's key", `!document.querySelector('#write').checkVisibility()`)
 }
 
+// testConsoleBrowsesRanges pages back and forth through a bounded range in descending order.
+func testConsoleBrowsesRanges(b *browser, c *cluster) {
+	c.declare("console-orders", `{"partition_delimiter":"/"}`)
+	for i := range 110 {
+		c.do(204, "PUT", 1, fmt.Sprintf("/v1/buckets/console-orders/keys/ada/%03d?sloppy=false", i), "tea")
+	}
+
+	b.eval(`location.hash = '#/buckets/console-orders'`, nil)
+	b.waitFor("the delimiter", text("#delimiter", "Include it in the prefix"))
+	b.fill("#prefix", "ada/")
+	b.fill("#after", "ada/002")
+	b.fill("#before", "ada/108")
+	b.eval(`document.querySelector('#order').value = 'Descending'`, nil)
+	b.click("#list")
+	b.waitFor("the newest keys", listedKeys(50, "ada/107")+" && "+text("#delimiter", "reads one partition"))
+
+	b.click("#next-page")
+	b.waitFor("the second page", listedKeys(50, "ada/057"))
+	b.click("#next-page")
+	b.waitFor("the last page", listedKeys(5, "ada/007"))
+	b.inspect("bucket-range")
+
+	b.click("#previous-page")
+	b.waitFor("the second page again", listedKeys(50, "ada/057"))
+	b.click("#key-page a")
+	b.waitFor("the partition key", text("body", `The partition key "ada"`))
+}
+
 // A browser would resolve the keys "." and ".." to the listing of their bucket, and to the bucket
 // itself.
 func testConsoleEditsDotKeys(b *browser, c *cluster) {

@@ -161,6 +161,8 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		respond(client.BucketsDocument{Buckets: []client.Bucket{{Name: "sparse", Declared: true}}})
+	case "/v1/buckets/sparse":
+		respond(client.Bucket{Name: "sparse", Declared: true})
 	case "/v1/buckets/sparse/keys":
 		respond(sparsePage(r.URL.Query().Get("after")))
 	default:

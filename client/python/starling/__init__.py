@@ -42,7 +42,7 @@ from ._operations import (
     remove_from_set,
     set_field,
 )
-from ._values import NO_CONTEXT, Data, Resolver, Value, Written, latest
+from ._values import NO_CONTEXT, Data, Page, Resolver, Value, Written, latest
 
 __all__ = [
     "NO_CONTEXT",
@@ -68,6 +68,7 @@ __all__ = [
     "LeaseLostError",
     "LockedError",
     "Operation",
+    "Page",
     "Patch",
     "Put",
     "Resolver",

@@ -21,6 +21,7 @@ from ._errors import ATTEMPT_REFUSED, ClosedError, StarlingError, UnavailableErr
 MAX_RESPONSE_BYTES = 160 << 20  # This fits 100 siblings of 1 MiB in base64.
 MAX_HEDGED_BYTES = 64 << 10
 MAX_HEDGED_OPERATIONS = 32
+MAX_HEDGED_LISTING = 100
 MAX_CLOCK_LEAD = 2  # A node refuses an attempt that was sent more seconds than this in its future.
 # In a request, this header makes the nodes of other clusters respond with 421. They would not recognize a retry.
 CLUSTER_HEADER = "x-starling-cluster"
@@ -41,6 +42,7 @@ class Request:
     wait: float = 0  # How long the node may hold the request.
     bucket: str = ""  # The path of the bucket, if the request names its keys. A listing does not.
     operations: int = 1
+    small_range: bool = False  # The request lists a few keys with a prefix.
     probe: bool = False  # Any response counts as success, except a 421 or a proxy's temporary error.
     stream: bool = False  # The caller reads the body.
 
@@ -51,7 +53,7 @@ class Request:
     @property
     def quick(self) -> bool:
         """Whether a healthy node responds within the hedge delay."""
-        return self.probe or bool(self.bucket and not self.wait and not self.large)
+        return self.probe or self.small_range or bool(self.bucket and not self.wait and not self.large)
 
     @property
     def conditional(self) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, M
 from contextlib import asynccontextmanager
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from ._attempt import Request
+from ._attempt import MAX_HEDGED_LISTING, Request
 from ._batch import run_batch
 from ._call import Call
 from ._cluster import Cluster
@@ -23,6 +23,7 @@ from ._routes import Routes, State, written
 from ._values import (
     Data,
     Duration,
+    Page,
     Resolver,
     Value,
     Written,
@@ -275,25 +276,61 @@ class AsyncBucket:
             )
         return results
 
-    async def keys(self, prefix: str = "", *, after: str = "") -> AsyncGenerator[str, None]:
-        """Yield the keys that start with `prefix` and sort after `after`, in byte order.
+    async def keys(
+        self,
+        prefix: str = "",
+        *,
+        after: str | None = None,
+        before: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncGenerator[str, None]:
+        """Yield the keys that start with `prefix`, in byte order.
+
+        Args:
+            prefix: If it includes the bucket's partition delimiter, only one partition is read.
+            after: The exclusive lower bound, even with `reverse`. It is a whole key, with the prefix.
+            before: The exclusive upper bound.
+            reverse: Yield the keys in descending order.
+            limit: The maximum number of keys. With a prefix, a listing of up to 100 is hedged like a get.
 
         A key that exists throughout appears exactly once. The client's timeout applies to each page, but
         does not end a page that is still arriving.
         """
-        request = self._listing(prefix, after, limit="1000")
-        async for keys in self._pages(request, lambda page: [decode_key(doc) for doc in page["keys"]]):
+        async for keys, _ in self._list(self._listing(prefix, after, before, reverse), limit, decode_key):
             for key in keys:
                 yield key
 
-    async def values(self, prefix: str = "", *, after: str = "") -> AsyncGenerator[Value, None]:
+    async def values(
+        self,
+        prefix: str = "",
+        *,
+        after: str | None = None,
+        before: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncGenerator[Value, None]:
         """Like `keys`, but yield the values, each of which has its `key`."""
-        request = self._listing(prefix, after, limit="100", values="true")
-        async for values in self._pages(
-            request, lambda page: [value_from_document(decode_key(doc), doc) for doc in page["keys"]]
-        ):
+        request = self._listing(prefix, after, before, reverse, values="true")
+        async for values, _ in self._list(request, limit, _listed_value):
             for value in values:
                 yield resolved(value, self._resolve)
+
+    async def page(
+        self,
+        prefix: str = "",
+        *,
+        after: str | None = None,
+        before: str | None = None,
+        reverse: bool = False,
+        limit: int,
+    ) -> Page:
+        """Like `values`, but return `limit` values and a cursor for the rest. Only the last page has fewer."""
+        request = self._listing(prefix, after, before, reverse, values="true")
+        values: list[Value] = []
+        async for part, cursor in self._list(request, limit, _listed_value):
+            values += part
+        return Page([resolved(value, self._resolve) for value in values], cursor)
 
     async def delete_prefix(self, prefix: str) -> int:
         """Delete the keys that start with `prefix`, and return their number, which a retry can make too low.
@@ -306,12 +343,14 @@ class AsyncBucket:
         request = Request("DELETE", self._routes.path + "/keys", params, write=True)
         total = 0
         try:
-            async for count in self._pages(request, lambda page: int(page["count"])):
+            while True:
+                count, cursor = await self._fetch_page(request, lambda page: int(page["count"]))
                 total += count
+                if cursor is None:
+                    return total
         except StarlingError as error:
             error.maybe_applied |= "after" in request.params  # An earlier page is done.
             raise
-        return total
 
     async def watch(self, key: str, *, wait: Duration = 30) -> AsyncGenerator[Value | None, None]:
         """Yield the value of a key, or None, and then again after each change.
@@ -389,21 +428,49 @@ class AsyncBucket:
             raise siblings_error(value)
         return resolved(value, self._resolve) if value else None
 
-    def _listing(self, prefix: str, after: str, **params: str | None) -> Request:
+    def _listing(
+        self, prefix: str, after: str | None, before: str | None, reverse: bool, **params: str | None
+    ) -> Request:
         params.update(
-            prefix=prefix or None, after=after or None, consistency=self._routes.params["consistency"]
+            prefix=prefix or None,
+            after=after or None,
+            before=before or None,
+            reverse="true" if reverse else None,
+            consistency=self._routes.params["consistency"],
         )
         return Request("GET", self._routes.path + "/keys", params)
 
-    async def _pages(self, request: Request, decode: Callable[[Any], T]) -> AsyncIterator[T]:
-        complete = False
-        while not complete:  # A page can be empty without being the last.
-            response = await Call(self._cluster).send(request)
-            with decoding(write=request.write):
-                page = json.loads(response.body)
-                content, complete = decode(page), page["complete"]
-                if not complete:
-                    if (after := decode_key(page, "next")) == request.params.get("after"):
-                        raise ValueError("the cursor did not advance")
-                    request.params["after"] = after
-            yield content
+    async def _list(
+        self, request: Request, limit: int | None, decode: Callable[[Any], T]
+    ) -> AsyncIterator[tuple[list[T], str | None]]:
+        """Yield the items and the cursor of each page. A page can be empty without being the last."""
+        if limit is not None and (not isinstance(limit, int) or limit < 1):
+            raise ValueError(f"limit is {limit!r}; must be a whole number of at least 1")
+
+        left = limit or math.inf
+        request.small_range = bool(request.params["prefix"]) and left <= MAX_HEDGED_LISTING
+        while left > 0:
+            request.params["limit"] = str(min(left, 100 if "values" in request.params else 1000))
+            items, cursor = await self._fetch_page(request, lambda page: list(map(decode, page["keys"])))
+            yield items, cursor
+            if cursor is None:
+                return
+            left -= len(items)
+
+    async def _fetch_page(self, request: Request, decode: Callable[[Any], T]) -> tuple[T, str | None]:
+        """Return a page and its cursor, which is None at the end. Advance the request to that cursor."""
+        response = await Call(self._cluster).send(request)
+        with decoding(write=request.write):
+            page = json.loads(response.body)
+            if page["complete"]:
+                return decode(page), None
+
+            bound = "before" if request.params.get("reverse") else "after"
+            if (cursor := decode_key(page, "next")) in ("", request.params.get(bound)):
+                raise ValueError("the cursor did not advance")
+            request.params[bound] = cursor
+            return decode(page), cursor
+
+
+def _listed_value(doc: Mapping[str, Any]) -> Value:
+    return value_from_document(decode_key(doc), doc)

@@ -228,6 +228,7 @@ class Bucket:
     patch = _blocking(AsyncBucket.patch)
     patch_minimal = _blocking(AsyncBucket.patch_minimal)
     batch = _blocking(AsyncBucket.batch)
+    page = _blocking(AsyncBucket.page)
     delete_prefix = _blocking(AsyncBucket.delete_prefix)
     keys = _blocking_generator(AsyncBucket.keys)
     values = _blocking_generator(AsyncBucket.values)

@@ -88,6 +88,18 @@ class Written:
     fence: int = 0
 
 
+@dataclass(frozen=True)
+class Page:
+    """A part of a listing.
+
+    Attributes:
+        next: The `after` of the next page, or its `before` in a reverse listing. It is None at the end.
+    """
+
+    values: list[Value]
+    next: str | None
+
+
 Resolver: TypeAlias = Callable[[Sequence[Value]], Value | Data]
 """Merges siblings, which it receives oldest first. It returns one of them, or new content."""
 

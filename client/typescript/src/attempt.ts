@@ -19,7 +19,7 @@ export interface Request {
   headers?: Record<string, string | undefined>;
   body?: Uint8Array;
   write?: boolean;
-  /** The number of keys that the request names. Listings, waits and feeds have none, and are never hedged. */
+  /** The number of keys that the request names. A small range counts as one. Without keys, it is never hedged. */
   keys?: number;
   /** No earlier call has sent the request's idempotency keys. */
   freshKeys?: boolean;

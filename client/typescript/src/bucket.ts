@@ -21,6 +21,8 @@ import {
   type Written,
 } from "./values.js";
 
+const MAX_HEDGED_LISTING = 100;
+
 export interface BucketOptions {
   /** Merges the siblings of every key that is read through the handle. */
   resolve?: Resolver;
@@ -41,9 +43,23 @@ export interface CallOptions {
 }
 
 export interface ListOptions extends CallOptions {
+  /** If the prefix includes the bucket's partition delimiter, only one partition is read. */
   prefix?: string;
-  /** Skip the keys up to and including this one. */
+  /** The exclusive lower bound, even with `reverse`. It is a whole key, which includes the prefix. */
   after?: string;
+  /** The exclusive upper bound. */
+  before?: string;
+  /** List the keys in descending order. */
+  reverse?: boolean;
+  /** The maximum number of keys. With a prefix, a listing of up to 100 is hedged like a get. */
+  limit?: number;
+}
+
+/** A part of a listing. */
+export interface Page {
+  values: Value[];
+  /** The `after` of the next page, or its `before` in a reverse listing. It is undefined at the end. */
+  next?: string;
 }
 
 export interface WatchOptions extends CallOptions {
@@ -57,7 +73,7 @@ export interface ChangesOptions extends CallOptions {
   since?: string;
 }
 
-interface Page {
+interface PageDocument {
   keys: ValueDocument[];
   count: number;
   complete: boolean;
@@ -198,12 +214,23 @@ export class Bucket {
 
   /** Yields keys in byte order. A key that exists throughout appears once. Each page must start within the timeout. */
   keys(options: ListOptions = {}): AsyncGenerator<string, void> {
-    return interruptible(options.signal, (signals) => this.#list(options, signals, { limit: "1000" }, (key) => key));
+    return interruptible(options.signal, (signals) => this.#keys(options, signals));
   }
 
   /** Like `keys`, but yields the values, each of which has its `key`. */
   values(options: ListOptions = {}): AsyncGenerator<Value, void> {
     return interruptible(options.signal, (signals) => this.#values(options, signals));
+  }
+
+  /** Like `values`, but returns `limit` values and a cursor for the rest. Only the last page has fewer. */
+  async page(options: ListOptions & { limit: number }): Promise<Page> {
+    if (options?.limit === undefined) throw new RangeError("a page needs a limit");
+    const page: Page = { values: [] };
+    for await (const { items, cursor } of this.#list(options, [options.signal], true, valueFromDocument)) {
+      page.values.push(...items.map((value) => resolved(value, this.#resolve)));
+      page.next = cursor;
+    }
+    return page;
   }
 
   /**
@@ -217,7 +244,7 @@ export class Bucket {
     const params = { ...this.#routes.params, prefix, confirm: this.name };
     let total = 0;
     try {
-      for await (const page of this.#pages("DELETE", params, [signal])) total += page.count;
+      for await (const { page } of this.#pages("DELETE", params, [signal])) total += page.count;
     } catch (error) {
       if (error instanceof StarlingError && "after" in params) error.maybeApplied = true; // An earlier page is done.
       throw error;
@@ -294,9 +321,13 @@ export class Bucket {
     }
   }
 
+  async *#keys(options: ListOptions, signals: Signals): AsyncGenerator<string> {
+    for await (const { items } of this.#list(options, signals, false, (key) => key)) yield* items;
+  }
+
   async *#values(options: ListOptions, signals: Signals): AsyncGenerator<Value> {
-    for await (const value of this.#list(options, signals, { limit: "100", values: "true" }, valueFromDocument)) {
-      yield resolved(value, this.#resolve);
+    for await (const { items } of this.#list(options, signals, true, valueFromDocument)) {
+      for (const value of items) yield resolved(value, this.#resolve);
     }
   }
 
@@ -311,30 +342,58 @@ export class Bucket {
     return value && resolved(value, this.#resolve);
   }
 
+  /** Yields the items and the cursor of each page, up to the limit. */
   async *#list<T>(
-    { prefix, after }: ListOptions,
+    { prefix, after, before, reverse, limit }: ListOptions,
     signals: Signals,
-    params: Request["params"],
+    withValues: boolean,
     decode: (key: string, doc: ValueDocument) => T,
-  ): AsyncGenerator<T, void> {
+  ): AsyncGenerator<{ items: T[]; cursor?: string }> {
+    if (limit !== undefined && !(Number.isInteger(limit) && limit >= 1)) {
+      throw new RangeError(`limit is ${limit}; must be a whole number of at least 1`);
+    }
+
+    let left = limit ?? Infinity;
+    const pageSize = () => String(Math.min(left, withValues ? 100 : 1000));
     const { consistency } = this.#routes.params;
-    for await (const page of this.#pages("GET", { ...params, prefix, after, consistency }, signals)) {
-      yield* decoding(() => page.keys.map((doc) => decode(decodeKey(doc.key, doc.key_base64), doc)));
+    const params: Request["params"] = { prefix, after, before, consistency, limit: pageSize() };
+    if (reverse) params.reverse = "true";
+    if (withValues) params.values = "true";
+
+    const isSmall = !!prefix && left <= MAX_HEDGED_LISTING;
+    for await (const { page, cursor } of this.#pages("GET", params, signals, isSmall)) {
+      const items = decoding(() => page.keys.map((doc) => decode(decodeKey(doc.key, doc.key_base64), doc)));
+      yield { items, cursor };
+
+      left -= items.length;
+      if (left <= 0) return;
+      params.limit = pageSize();
     }
   }
 
-  /** Yields all pages, and advances params.after. A page can be empty without being the last. */
-  async *#pages(method: string, params: Request["params"], signals: Signals): AsyncGenerator<Page> {
-    const request = { method, path: this.#routes.path + "/keys", params, write: method === "DELETE", isPage: true };
+  /** Yields all pages, and advances the bound in params. A page can be empty, but only the last has no cursor. */
+  async *#pages(
+    method: string,
+    params: Request["params"],
+    signals: Signals,
+    isSmall = false,
+  ): AsyncGenerator<{ page: PageDocument; cursor?: string }> {
+    const write = method === "DELETE";
+    const request = { method, path: this.#routes.path + "/keys", params, write, isPage: true, keys: isSmall ? 1 : 0 };
+    const bound = params.reverse ? "before" : "after";
     const scope: Scope = {};
+
     for (;;) {
       const { body } = await new Call(this.#cluster, signals, { scope }).send(request);
-      const page: Page = decoding(() => JSON.parse(fromUtf8(body)), request.write);
-      yield page;
+      const page: PageDocument = decoding(() => JSON.parse(fromUtf8(body)), write);
+      const cursor = decoding(() => (page.complete ? undefined : decodeKey(page.next, page.next_base64)), write);
+      if (!page.complete && (!cursor || cursor === params[bound])) {
+        throw new StarlingError("malformed response: the cursor did not advance", { maybeApplied: write });
+      }
+
+      yield { page, cursor };
       if (page.complete) return;
-      const after = decoding(() => decodeKey(page.next, page.next_base64), request.write);
-      if (after === params.after) throw new StarlingError("malformed response: the cursor did not advance");
-      params.after = after;
+      params[bound] = cursor;
     }
   }
 }

@@ -10,7 +10,7 @@
  * @module
  */
 
-export type { Bucket, BucketOptions, CallOptions, ChangesOptions, ListOptions, WatchOptions } from "./bucket.js";
+export type { Bucket, BucketOptions, CallOptions, ChangesOptions, ListOptions, Page, WatchOptions } from "./bucket.js";
 export { Client, type ClientOptions } from "./client.js";
 export {
   AccessError,

@@ -1,10 +1,11 @@
 // The Buckets view. It lists the buckets at #/buckets, and one page of a bucket's keys at
-// #/buckets/BUCKET/PREFIX/AFTER. The URL holds the position, so that links and the Back button work.
+// #/buckets/BUCKET/PREFIX/CURSOR/AFTER/BEFORE/ORDER. The URL holds the position, so that links and
+// the Back button work.
 
 import { fetchJSON } from './api.js';
 import { fromText, percentDecode, percentEncode, toText } from './bytes.js';
 import { h } from './dom.js';
-import { fetchKeys, isBrowsable, renderKeyLink } from './listing.js';
+import { fetchKeys, fetchPreviousCursor, isBrowsable, renderKeyLink } from './listing.js';
 import { formatBytes, formatCount, formatNumber } from './text.js';
 
 const maxRows = 200;
@@ -13,9 +14,10 @@ const maxRows = 200;
 // aborts the view's requests when the user navigates away.
 export function show(root, path, { grants, signal }) {
   const [bucket, ...position] = path;
-  const [prefix = [], after = []] = position.map(percentDecode);
+  const [prefix = [], cursor = [], after = [], before = []] = position.map(percentDecode);
+  const range = { prefix, cursor, after, before, reverse: position[4] === 'descending' };
   if (!bucket) showBuckets(root, grants, signal);
-  else if (isBrowsable(bucket) && prefix && after) showKeys(root, { bucket, prefix, after }, grants, signal);
+  else if (isBrowsable(bucket) && prefix && cursor && after && before) showKeys(root, bucket, range, grants, signal);
   else root.replaceChildren(h('div', { class: 'card' }, renderHead(bucket), renderEmpty('This address is not valid, or it names the bucket "." or "..", which only the command line can list.')));
 }
 
@@ -80,6 +82,7 @@ const columns = [
   ['Size', ({ usage }) => approximate(usage, formatBytes(usage?.bytes)), 'num'],
   ['Conflicts', ({ properties: p }) => p?.conflicts],
   ['Consistency', ({ properties: p }) => p && [p.consistency, p.r && `r=${p.r}`, p.w && `w=${p.w}`, !p.sloppy && 'strict', p.multi && `multi=${p.multi}`].filter(Boolean).join(', ')],
+  ['Delimiter', ({ properties: p }) => p && (JSON.stringify(p.partition_delimiter) ?? 'none')],
   ['Default TTL', ({ properties: p }) => p && (trimDuration(p.ttl) ?? 'none')],
   ['Change feed', ({ properties: p }) => p && (trimDuration(p.changes) ?? 'off')],
 ];
@@ -93,31 +96,55 @@ function renderTable(buckets) {
       columns.map(([name, text, style]) => h('td', { class: style, 'data-label': name }, text(b) ?? '–'))))));
 }
 
-// previousPages maps the URL of a page to the URL of the page before it. Listings only run forwards.
-const previousPages = new Map();
+function pageURL(bucket, { prefix, cursor = [], after = [], before = [], reverse }) {
+  return ['#/buckets', bucket, ...[prefix, cursor, after, before].map(percentEncode), reverse ? 'descending' : ''].join('/').replace(/\/+$/, '');
+}
 
-function showKeys(root, { bucket, prefix, after }, grants, signal) {
-  const pageURL = (start, cursor = []) => `#/buckets/${bucket}/${percentEncode(start)}/${percentEncode(cursor)}`;
+// describeDelimiter fills in note if the bucket has a partition delimiter. It ignores errors, which
+// the listing reports.
+async function describeDelimiter(note, bucket, prefix, signal) {
+  const doc = await fetchJSON(`v1/buckets/${bucket}`, { signal }).catch(() => null);
+  const delimiter = doc?.properties.partition_delimiter;
+  if (!delimiter) return;
+
+  const isDelimited = new TextDecoder().decode(Uint8Array.from(prefix)).includes(delimiter);
+  note.append('The partition delimiter is ', h('code', null, JSON.stringify(delimiter)),
+    isDelimited ? ', so this listing reads one partition.' : '. Include it in the prefix to read one partition instead of all.');
+  note.hidden = false;
+}
+
+function showKeys(root, bucket, range, grants, signal) {
+  const { prefix, cursor, after, before } = range;
   const focusedID = root.contains(document.activeElement) ? document.activeElement.id : '';
   const restoreFocus = () => { if (focusedID && document.activeElement === document.body) document.getElementById(focusedID)?.focus({ preventScroll: true }); };
-  const input = h('input', { id: 'prefix', value: toText(Uint8Array.from(prefix)), placeholder: 'All keys', autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' });
+  const field = (id, label, placeholder) => h('div', { class: 'field grow' }, h('label', { for: id }, label),
+    h('input', { id, value: toText(Uint8Array.from(range[id])), placeholder, autocomplete: 'off', autocapitalize: 'off', spellcheck: 'false' }));
+  const order = h('select', { id: 'order', onchange: () => order.form.requestSubmit() }, h('option', null, 'Ascending'), h('option', null, 'Descending'));
+  order.value = range.reverse ? 'Descending' : 'Ascending';
+  const delimiterNote = h('p', { id: 'delimiter', class: 'note', hidden: true });
   const results = h('div', { id: 'key-page' });
   const allowed = listablePrefixes(grants, bucket);
   root.replaceChildren(h('div', { class: 'card' },
     renderHead(bucket, h('a', { href: `#/keys/${bucket}` }, 'Read or write a key')),
     h('form', { class: 'card-body', onsubmit: submit },
-      h('div', { class: 'row' },
-        h('div', { class: 'field grow' }, h('label', { for: 'prefix' }, 'Keys that start with'), input),
+      h('div', { class: 'row key-range' },
+        field('prefix', 'Keys that start with', 'All keys'),
+        field('after', 'After the key', 'No lower bound'),
+        field('before', 'Before the key', 'No upper bound'),
+        h('div', { class: 'field' }, h('label', { for: 'order' }, 'Order'), order),
         h('button', { type: 'submit', id: 'list', class: 'primary' }, 'List')),
+      delimiterNote,
       allowed.length > 0 && !allowed.includes('') && h('p', { class: 'note' }, 'You may list only the keys that start with ',
-        allowed.map((p, i) => [i > 0 && ' or ', h('a', { href: pageURL(fromText(p)) }, h('code', null, p))]), '.')),
+        allowed.map((p, i) => [i > 0 && ' or ', h('a', { href: pageURL(bucket, { prefix: fromText(p) }) }, h('code', null, p))]), '.')),
     results));
   restoreFocus();
   load();
+  describeDelimiter(delimiterNote, bucket, prefix, signal);
 
   function submit(event) {
     event.preventDefault();
-    const url = pageURL(fromText(input.value));
+    const read = (id) => fromText(event.target.elements[id].value);
+    const url = pageURL(bucket, { prefix: read('prefix'), after: read('after'), before: read('before'), reverse: order.value === 'Descending' });
     if (location.hash === url) load();
     else location.hash = url;
   }
@@ -125,7 +152,7 @@ function showKeys(root, { bucket, prefix, after }, grants, signal) {
   async function load() {
     results.replaceChildren(renderEmpty('Listing keys …'));
     try {
-      const { keys, next } = await fetchKeys(bucket, { prefix, after, signal });
+      const { keys, next } = await fetchKeys(bucket, { ...range, signal });
       results.replaceChildren(h('ul', null, keys.map((key) => h('li', null, renderKeyLink(bucket, key)))), renderPager(keys.length, next));
       restoreFocus();
     } catch (error) {
@@ -133,22 +160,34 @@ function showKeys(root, { bucket, prefix, after }, grants, signal) {
     }
   }
 
+  function openPage(start) {
+    location.hash = pageURL(bucket, { ...range, cursor: start });
+  }
+
+  async function openPreviousPage() {
+    try {
+      openPage(await fetchPreviousCursor(bucket, { ...range, signal }));
+    } catch (error) {
+      results.replaceChildren(renderFailure('The keys could not be listed', error, openPreviousPage));
+    }
+  }
+
   function renderPager(count, next) {
-    const here = pageURL(prefix, after);
-    if (next) previousPages.set(pageURL(prefix, next), here);
-    const button = (id, name, url) => h('button', { type: 'button', id, disabled: !url, onclick: () => { location.hash = url; } }, name);
+    const isFirst = cursor.length === 0;
+    const button = (id, name, disabled, onclick) => h('button', { type: 'button', id, disabled, onclick }, name);
     return h('div', { class: 'pager' }, h('p', { role: 'status' }, describePage(count, next)),
-      (next !== null || after.length > 0) && [
-        button('first-page', 'First', after.length > 0 && pageURL(prefix)),
-        button('previous-page', 'Previous', previousPages.get(here)),
-        button('next-page', 'Next', next && pageURL(prefix, next))]);
+      (next !== null || !isFirst) && [
+        button('first-page', 'First', isFirst, () => openPage([])),
+        button('previous-page', 'Previous', isFirst, openPreviousPage),
+        button('next-page', 'Next', !next, () => openPage(next))]);
   }
 
   function describePage(count, next) {
-    if (count > 0) return `${formatCount(count, 'key', 'keys')}${next ? ' on this page' : after.length > 0 ? ' on this last page' : ''}`;
+    if (count > 0) return `${formatCount(count, 'key', 'keys')}${next ? ' on this page' : cursor.length > 0 ? ' on this last page' : ''}`;
     if (next) return 'This range has only deleted or expired keys. More keys may follow.';
-    if (after.length > 0) return 'There are no more keys.';
+    if (cursor.length > 0) return 'There are no more keys.';
     if (!allowed.includes('')) return 'There are no keys here that you may list.';
+    if (after.length > 0 || before.length > 0) return 'No key is in this range.';
     return prefix.length > 0 ? 'No key starts with this prefix.' : 'The bucket is empty.';
   }
 }

@@ -10,7 +10,7 @@ export function renderExplanation(doc) {
   const nodesWithRole = (role) => replicas.filter((r) => r.role === role).map((r) => r.node);
   return h('div', { class: 'card-body' },
     h('p', { class: 'lead' }, renderAgreement(doc, replicas), ' ', toSentence(doc.verdict)),
-    h('p', { class: 'quiet' }, `The key falls into partition ${formatNumber(doc.partition)}. ${describeOwners(nodesWithRole('owner'))}${describePending(nodesWithRole('pending'))}${describeFallbacks(nodesWithRole('fallback'))}`),
+    h('p', { class: 'quiet' }, `${describeKey(doc)} falls into partition ${formatNumber(doc.partition)}. ${describeOwners(nodesWithRole('owner'))}${describePending(nodesWithRole('pending'))}${describeFallbacks(nodesWithRole('fallback'))}`),
     h('table', { class: 'stacks' },
       h('caption', { class: 'hidden' }, 'State of the key on each node'),
       h('thead', null, h('tr', null, ['Node', 'Role', 'Replica', 'Values', 'Version', 'Hints', 'Merkle leaf'].map((c) => h('th', { scope: 'col' }, c)))),
@@ -92,4 +92,8 @@ function renderVersionVector(versions) {
   const entries = Object.entries(versions);
   if (entries.length === 0) return h('span', { class: 'quiet' }, '–');
   return h('span', { class: 'vector' }, entries.sort().slice(0, 12).map(([actor, n]) => h('code', { title: `Actor ${actor}` }, `${actor.slice(0, 4)}·${n}`)));
+}
+
+function describeKey({ partition_key: key, partition_key_encoding: encoding }) {
+  return key === undefined ? 'The key' : `The partition key ${JSON.stringify(key)}${encoding ? ` (${encoding})` : ''}`;
 }

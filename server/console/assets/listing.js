@@ -13,20 +13,28 @@ export function isBrowsable(name) {
 }
 
 // fetchKeys returns the next page of keys, and the cursor of the following page or null at the end.
-// Keys, cursors and the prefix are bytes.
+// Keys, cursors, bounds and the prefix are bytes. A cursor replaces after, or before in reverse.
 //
 // A node returns short or empty pages where many keys were deleted, so fetchKeys continues until
 // its page is full. It limits the number of requests, and can therefore return a cursor but no keys.
-export async function fetchKeys(bucket, { prefix = [], after = [], signal }) {
+export async function fetchKeys(bucket, { prefix = [], after = [], before = [], reverse = false, cursor = [], signal }) {
   const keys = [];
-  let next = after;
+  const start = reverse ? before : after;
+  let next = cursor.length > 0 ? cursor : start;
   for (let i = 0; next && keys.length < keysPerPage && i < maxRequestsPerPage; i++) {
-    const range = Object.entries({ prefix, after: next }).map(([name, bytes]) => (bytes.length > 0 ? `&${name}=${percentEncode(bytes)}` : '')).join('');
-    const doc = await fetchJSON(`v1/buckets/${bucket}/keys?limit=${keysPerPage - keys.length}${range}`, { signal });
+    const range = Object.entries({ prefix, after, before, [reverse ? 'before' : 'after']: next }).map(([name, bytes]) => (bytes.length > 0 ? `&${name}=${percentEncode(bytes)}` : '')).join('');
+    const doc = await fetchJSON(`v1/buckets/${bucket}/keys?limit=${keysPerPage - keys.length}${range}${reverse ? '&reverse=true' : ''}`, { signal });
     keys.push(...doc.keys.map((k) => decode(k.key, k.key_base64)));
     next = doc.complete ? null : decode(doc.next, doc.next_base64);
   }
   return { keys, next };
+}
+
+// fetchPreviousCursor returns the cursor of the page that ends at range.cursor, by listing from
+// there in the opposite direction. The first page has an empty cursor.
+export async function fetchPreviousCursor(bucket, range) {
+  const { keys, next } = await fetchKeys(bucket, { ...range, reverse: !range.reverse });
+  return keys[keysPerPage - 1] ?? next ?? [];
 }
 
 function decode(text, base64) {

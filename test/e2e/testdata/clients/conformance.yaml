@@ -3,7 +3,7 @@
 #
 # A case runs on four networks: a clean one, and ones that lose responses, delay responses and repeat requests.
 # A case that is `scripted` injects its own faults, and runs only on the clean network. Cases with the same
-# `mode` share a bucket, so each uses its own keys.
+# `mode` share a bucket, so each uses its own keys. The bucket of a `delimited` case has the partition delimiter "/".
 #
 # A hedge would use up a fault of a script, so the clients of a scripted case do not hedge unless it is also
 # `hedged`. The calls of such a case time out before their first attempt does.
@@ -256,6 +256,35 @@
     - {op: delete_prefix, prefix: p/, faults: [empty-page, forbid], want: {error: access, maybe_applied: true}}
     - {op: delete_prefix, prefix: p/, faults: [empty-page], want: {count: 3}}
 
+- name: a range is paged in both directions
+  mode: lww
+  delimited: true
+  steps:
+    - {op: batch, ops: [{op: put, key: r/1, value: a}, {op: put, key: !!binary ci/+, value: b}, {op: put, key: !!binary ci//, value: c}, {op: put, key: r0/1, value: d}]}
+    - {op: page, prefix: r/, reverse: true, limit: 2, want: {values: [c, b], next: !!binary ci/+}, as: newest}
+    - {op: page, prefix: r/, reverse: true, limit: 2, before: $newest.next, want: {values: [a], next: ""}}
+    - {op: page, prefix: r/, after: r/1, limit: 2, want: {values: [b, c], next: ""}}
+    - {op: keys, prefix: r/, after: r/1, before: !!binary ci//, want: {keys: [!!binary ci/+]}}
+    - {op: values, prefix: r, after: r/1, reverse: true, want: {values: [d, c, b]}}
+    - {op: keys, after: r/2, before: r/1, want: {error: other, status: 400}}
+    - {op: keys, limit: -1, want: {error: invalid}}
+    - {op: page, limit: 0, want: {error: invalid}}
+    - {op: delete_prefix, prefix: r/}
+    - {op: keys, prefix: r, want: {keys: [r0/1]}}
+
+- name: a range requests only its limit, and resumes after broken pages
+  mode: lww
+  delimited: true
+  scripted: true
+  steps:
+    - {op: batch, ops: [{op: put, key: p/1, value: a}, {op: put, key: !!binary cC/+, value: b}, {op: put, key: !!binary cC//, value: c}]}
+    - {op: values, prefix: p/, reverse: true, limit: 2, faults: [limit-2, forbid...], want: {values: [c, b]}}
+    - {op: page, prefix: p/, limit: 2, faults: [limit-2, forbid...], want: {values: [a, b]}}
+    - {op: page, prefix: p/, reverse: true, limit: 3, faults: [short-page, limit-2], want: {values: [c, b, a], next: ""}}
+    - {op: values, prefix: p/, reverse: true, faults: [short-page, lose, short-page, cut], want: {values: [c, b, a]}}
+    - {op: values, prefix: p/, before: !!binary cC//, faults: [short-page, cut], want: {values: [a, b]}}
+    - {op: keys, prefix: p/, reverse: true, faults: [empty-page...], want: {error: other}}
+
 - name: deleting a prefix leaves other keys
   mode: siblings
   steps:
@@ -439,6 +468,15 @@
 
 # Hedging. A case starts with a write, from which the client learns the cluster's ID and that the bucket allows
 # hedges.
+
+- name: a small range does not wait for a frozen node
+  mode: lww
+  delimited: true
+  scripted: true
+  hedged: true
+  steps:
+    - {op: put, key: frozen/1, value: a}
+    - {op: page, prefix: frozen/, reverse: true, limit: 10, faults: [freeze], want: {values: [a]}}
 
 - name: reads and writes do not wait for a frozen node
   mode: lww

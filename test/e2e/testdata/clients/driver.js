@@ -38,7 +38,7 @@ const fromKey = (key) => Buffer.from(key, key.isWellFormed() ? "utf8" : "latin1"
 function toArguments(step) {
   const args = {};
   for (const [name, value] of Object.entries(step)) {
-    if (["key", "prefix", "after"].includes(name)) args[name] = toKey(Buffer.from(value, "base64"));
+    if (["key", "prefix", "after", "before"].includes(name)) args[name] = toKey(Buffer.from(value, "base64"));
     else if (name === "value") args.value = Buffer.from(value, "base64");
     else if (name === "edits") args.edits = value.map(([op, ...rest]) => edits[op](...rest));
     else if (name === "merge") args.edits = value;
@@ -113,6 +113,10 @@ async function perform({ client, bucket: name, resolve, strict, op, handle, ...s
       const items = [];
       for await (const item of bucket[op](options)) items.push(base64(op === "keys" ? fromKey(item) : item.bytes()));
       return { [op]: items };
+    }
+    case "page": {
+      const { values, next = "" } = await bucket.page(options);
+      return { values: values.map((value) => base64(value.bytes())), next: base64(fromKey(next)) };
     }
     case "watch":
     case "changes":

@@ -60,7 +60,7 @@ def join(siblings):
 def arguments(step):
     args = {}
     for name, value in step.items():
-        if name in ("key", "prefix", "after"):
+        if name in ("key", "prefix", "after", "before"):
             args[name] = b64decode(value).decode(errors="surrogateescape")
         elif name == "value":
             args[name] = b64decode(value)
@@ -95,6 +95,9 @@ def describe(result):
         case starling.Change(key, value, expired):
             kind = "put" if value else "delete"
             return {"type": kind, "key": key.encode(), "expired": expired, **describe(value)}
+        case starling.Page(values, cursor):
+            cursor = (cursor or "").encode(errors="surrogateescape")
+            return {"values": [value.data for value in values], "next": cursor}
         case starling.Checkpoint(cursor):
             return {"type": "checkpoint", "cursor": cursor}
         case starling.SnapshotStart():
