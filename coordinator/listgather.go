@@ -246,7 +246,7 @@ func (g *listRound) nextOwner(p *listPart) int {
 	return best
 }
 
-// start runs call in a new goroutine.
+// start runs call on another goroutine.
 func (g *listRound) start(ctx context.Context, call *listCall) {
 	call.began = time.Now()
 	g.inFlight = append(g.inFlight, call)
@@ -258,14 +258,14 @@ func (g *listRound) start(ctx context.Context, call *listCall) {
 		return
 	}
 
-	go func() {
+	g.l.c.tasks.spawn(func() {
 		defer g.l.c.tasks.done(1)
 		g.execute(ctx, call, req)
 		select {
 		case g.ended <- call:
 		case <-ctx.Done():
 		}
-	}()
+	})
 }
 
 // requestFor returns one node's part of the round's request. The limits are scaled by its share of

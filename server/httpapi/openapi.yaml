@@ -4608,7 +4608,7 @@ components:
       properties:
         name: {type: string}
         declared: {type: boolean, description: 'Whether the bucket has been declared. If not, it has the default properties.'}
-        incarnation: {type: integer, minimum: 0, description: Increases each time the bucket is dropped. 0 if no drop is recorded.}
+        incarnation: {type: integer, minimum: 0, description: 'Increases each time the bucket is dropped, becomes linearizable or changes its partition delimiter.'}
         peer_cluster: {type: string, description: 'The ID of the cluster that the bucket is linked with, if any. Writes and deletes also reach that cluster.'}
         properties: {$ref: '#/components/schemas/BucketProperties'}
         pending:
