@@ -79,6 +79,13 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		}
 	}
 
+	delimited := s.DelimitedBuckets()
+	for _, bucket := range delimited {
+		if !slices.Contains(buckets, bucket) {
+			buckets = append(buckets, bucket)
+		}
+	}
+
 	for _, bucket := range buckets {
 		properties := map[string]string{}
 		if modes[bucket] != "" {
@@ -87,8 +94,16 @@ func (r *run) declareBuckets(s scenario.Scenario) {
 		if s.HasFeed(bucket) {
 			properties["changes"] = "24h"
 		}
+		if slices.Contains(delimited, bucket) {
+			properties["partition_delimiter"] = s.Delimiter
+		}
+
 		body, _ := json.Marshal(properties) // Marshaling strings cannot fail.
 		r.eventually("a bucket is declared", r.adminRequest("PUT", "/v1/buckets/"+bucket, string(body)))
+	}
+
+	for _, bucket := range delimited {
+		r.learnStoredName(bucket, s.Delimiter)
 	}
 }
 

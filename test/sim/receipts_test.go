@@ -1,9 +1,11 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -43,7 +45,8 @@ func (l *receipts) keep(c *oracle.Call, a clients.Response) {
 	_ = json.Unmarshal(a.Body, &doc) // Other responses have no dot.
 	x := receipt{call: c.ID, ref: object.Ref{Bucket: c.Bucket, Key: c.Key}, at: time.Now()}
 	_, err := fmt.Sscanf(doc.Dot, "%x:%d", &x.dot.Actor, &x.dot.Seq)
-	if err != nil || x.dot.Seq == 0 || c.Bucket == scenario.Scratch {
+	isRenamed := c.Bucket == scenario.Scratch || strings.HasPrefix(c.Bucket, scenario.LatePrefix)
+	if err != nil || x.dot.Seq == 0 || isRenamed {
 		return // nothing was written, or it is stored under another name
 	}
 
@@ -79,6 +82,7 @@ func (r *run) checkReceipts(i int, disk *vfs.MemFS) {
 
 	r.Count("receipts checked", len(receipts))
 	for _, x := range receipts {
+		x.ref.Bucket = cmp.Or(r.storedNames[x.ref.Bucket], x.ref.Bucket)
 		x.ref.Partition = uint32(ring.Partition(x.ref.Bucket, x.ref.Key, partitions))
 		if o, err := s.Get(x.ref); err != nil || !o.Vector.Covers(x.dot) {
 			r.Violatef(oracle.Unsynced, "n%d acknowledged #%d with the dot %v, and its disk has %v (error: %v)",

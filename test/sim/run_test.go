@@ -44,6 +44,9 @@ func TestScenarioOnStandardRuntime(t *testing.T) {
 		pipelines 1
 		registers 2
 		reader intermittent a from 1s
+		delimiter /
+		lister a every 250ms
+		declare at 490ms n2 write one at 500ms n1
 		at 500ms for 2s split n1
 		at 1s for 0s join
 		at 3s for 500ms crash n2`)
@@ -76,6 +79,8 @@ type run struct {
 	s        scenario.Scenario
 	ledger   *clients.Ledger
 	receipts *receipts
+	// storedNames holds the stored names of the buckets that have a delimiter from the start.
+	storedNames map[string]string
 	// backupTarget is the directory that holds the backups of all sites, or empty if no site has an
 	// operator. Its name differs between runs, and so must not affect the timeline.
 	backupTarget string
@@ -195,10 +200,11 @@ func (r *run) runScenario(s scenario.Scenario) {
 	}
 
 	registers := linear.New(linear.Options{
-		Recorder: r.Recorder,
-		HTTP:     r.http,
-		Keys:     s.Keys,
-		AnyNode:  func() string { return r.URL(r.anyNode()) },
+		Recorder:  r.Recorder,
+		HTTP:      r.http,
+		Keys:      s.Keys,
+		Delimiter: s.Delimiter,
+		AnyNode:   func() string { return r.URL(r.anyNode()) },
 	})
 
 	if s.HasFeed(linear.Bucket) {
@@ -218,6 +224,8 @@ func (r *run) runScenario(s scenario.Scenario) {
 	}
 
 	finishBulkClients := r.startBulkClients(&all, end)
+	r.startListers(&all, end)
+	r.startDeclarations(&all)
 	r.startFaults(&all)
 	all.Wait()
 	r.awaitLastWrites()

@@ -85,12 +85,17 @@ func (r *run) setUpSites(s scenario.Scenario) {
 	r.net.add(linkFaults{distant: 1}, append(crossLinks(r, r.second), crossLinks(r.second, r)...)...)
 	for _, site := range r.sites() {
 		for _, bucket := range linkedBuckets(s) {
-			mode := map[string]string{
+			properties := map[string]string{
 				scenario.Counters: `"conflicts":"counter",`,
 				scenario.Maps:     `"conflicts":"map",`,
 			}[bucket]
+			if s.Delimiter != "" && bucket != clients.Ballast {
+				properties += fmt.Sprintf(`"partition_delimiter":%q,`, s.Delimiter)
+			}
+
+			body := fmt.Sprintf(`{%s"changes":"%v"}`, properties, s.Link.Journal)
 			site.eventually("a bucket is declared", site.adminRequest("PUT",
-				"/v1/buckets/"+bucket+"?confirm="+bucket, fmt.Sprintf(`{%s"changes":"%v"}`, mode, s.Link.Journal)))
+				"/v1/buckets/"+bucket+"?confirm="+bucket, body))
 		}
 	}
 
@@ -142,6 +147,7 @@ func (r *run) runSites(s scenario.Scenario) {
 		for _, u := range site.s.Users() {
 			all.Go(func() { r.ledger.RunUser(r.t.Context(), u, end, site.anyNodeInHistory) })
 		}
+		site.startListers(&all, end)
 		site.startFaults(&all)
 	}
 

@@ -56,6 +56,7 @@ type key struct {
 
 // Run runs the scenario s, which must be valid, and writes its events to timeline.
 func Run(s scenario.Scenario, timeline io.Writer) scenario.Result {
+	s = s.WithoutDelimiter()
 	w := &world{
 		s:        s,
 		rng:      rand.New(rand.NewPCG(s.Seed, 1)),

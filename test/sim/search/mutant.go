@@ -73,7 +73,12 @@ func (o overlay) injectMutants(root string) error {
 // the change feed. Readers repair the keys that they receive, and expiry excuses lost edits, so
 // both would hide other bugs. Batches and pipelines likewise remain only for mutants of the bulk
 // path, scripts for mutants of scripts, and operations for mutants of the operator's commands.
+// Delimiters remain only for their own mutants, because they leave fewer partitions in use.
 func (m mutant) adapt(s scenario.Scenario) scenario.Scenario {
+	if !strings.HasPrefix(m.name, "delimiter-") {
+		s = s.WithoutDelimiter()
+	}
+
 	if s.Link != nil {
 		link := *s.Link
 		s.Link = &link

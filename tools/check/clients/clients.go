@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -153,7 +154,7 @@ func (l *Ledger) encode(c *oracle.Call) Request {
 	}
 
 	method := strings.ToUpper(string(c.Kind))
-	path := "/v1/buckets/" + c.Bucket + "/keys/" + c.Key
+	path := "/v1/buckets/" + c.Bucket + "/keys/" + url.PathEscape(c.Key)
 	if c.Kind == oracle.Add {
 		method, path = "POST", path+"/add"
 	}
@@ -356,7 +357,8 @@ func (l *Ledger) callWith(ctx context.Context, c *oracle.Call, at int, send send
 // explain endpoint on node via reports that the replicas differ, or lists fewer than want owners.
 func (l *Ledger) ReadOwners(ctx context.Context, key [2]string, via, want int) error {
 	var doc client.Explanation
-	a := Send(ctx, l.HTTP, Request{Method: "GET", URL: l.URL(via) + "/v1/explain/" + key[0] + "/" + key[1]})
+	path := "/v1/explain/" + key[0] + "/" + url.PathEscape(key[1])
+	a := Send(ctx, l.HTTP, Request{Method: "GET", URL: l.URL(via) + path})
 	if a.Status != http.StatusOK || json.Unmarshal(a.Body, &doc) != nil {
 		return fmt.Errorf("explain request to n%d for %s/%s failed: %v", via, key[0], key[1], a)
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,6 +43,8 @@ type Options struct {
 	AnyNode func() string
 	// Keys is how long the clients use one key before they move to the next.
 	Keys time.Duration
+	// Delimiter is the bucket's partition delimiter, if it has one.
+	Delimiter string
 	// Ledger, unless it is nil, also records the calls, so that package oracle can check the
 	// bucket's change feed against them.
 	Ledger *clients.Ledger
@@ -152,8 +155,8 @@ func (h *History) call(ctx context.Context, c *call, condition []string) {
 	for began := time.Now(); time.Since(began) < scenario.RetryWindow; time.Sleep(meanPause / 2) {
 		r := clients.Request{
 			Method: c.method,
-			URL: fmt.Sprintf("%s/v1/buckets/%s/keys/k%d?conflicts=linearizable&timeout=%v",
-				h.AnyNode(), Bucket, c.key, timeout),
+			URL: fmt.Sprintf("%s/v1/buckets/%s/keys/%s?conflicts=linearizable&timeout=%v",
+				h.AnyNode(), Bucket, url.PathEscape(scenario.KeyName(c.key, h.Delimiter)), timeout),
 		}
 
 		if c.method != "GET" {
@@ -195,7 +198,7 @@ func (h *History) addToLedger(c *call) (end func()) {
 		Kind:   oracle.Kind(strings.ToLower(c.method)),
 		Level:  oracle.Strict,
 		Bucket: Bucket,
-		Key:    fmt.Sprint("k", c.key),
+		Key:    scenario.KeyName(c.key, h.Delimiter),
 		Blind:  c.method != "GET",
 	}, fmt.Sprint(c.began))
 

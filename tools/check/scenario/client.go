@@ -70,6 +70,7 @@ type User struct {
 	Rand         *rand.Rand
 	name         string
 	keys, mapTTL time.Duration
+	delimiter    string
 	// keySuffix distinguishes the keys of users whose calls share a batch.
 	keySuffix string
 	last      *oracle.Call // last is the latest call, and seen is the latest to return a context
@@ -87,13 +88,14 @@ func (s Scenario) Users() (users []*User) {
 // newUser returns a User whose random choices come from the given stream of the scenario's seed.
 func (s Scenario) newUser(c Client, name string, stream uint64) *User {
 	return &User{
-		Client: c,
-		Rand:   rand.New(rand.NewPCG(s.Seed, stream)),
-		name:   name,
-		keys:   s.Keys,
-		mapTTL: s.MapTTL,
-		last:   &oracle.Call{},
-		seen:   &oracle.Call{},
+		Client:    c,
+		Rand:      rand.New(rand.NewPCG(s.Seed, stream)),
+		name:      name,
+		keys:      s.Keys,
+		mapTTL:    s.MapTTL,
+		delimiter: s.Delimiter,
+		last:      &oracle.Call{},
+		seen:      &oracle.Call{},
 	}
 }
 
@@ -122,7 +124,7 @@ func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 		Kind:   oracle.Put,
 		Level:  u.Level,
 		Bucket: u.Bucket,
-		Key:    fmt.Sprint("k", key, u.keySuffix),
+		Key:    KeyName(key, u.delimiter) + u.keySuffix,
 	}
 
 	if hasRead && (u.Workload == Careful || u.Workload == Sweep) {
@@ -143,7 +145,7 @@ func (u *User) Next(h *oracle.History, now time.Duration) *oracle.Call {
 	case u.Workload == Audit, u.Workload == Reset, u.Workload == Careful && !hasRead,
 		u.Workload == Sweep && (!hasRead || len(u.seen.Values) == 0):
 		c.Kind, c.Context = oracle.Get, 0
-		c.Key = fmt.Sprint("k", key, u.keySuffix)
+		c.Key = KeyName(key, u.delimiter) + u.keySuffix
 	case u.Workload == Session && u.Rand.IntN(3) > 0:
 		c.Kind, c.Level = oracle.Get, oracle.One
 	case u.Workload == Count:

@@ -16,6 +16,8 @@
 //	pipelines 2                        # clients that send pipelines to the Redis port
 //	scripts 3                          # clients that send Redis scripts and transactions
 //	reader absent a from 2s            # habit, bucket, start; optionally since=now and prefix=k1
+//	delimiter /                        # the partition delimiter of the clients' buckets
+//	lister a every 250ms               # a client that reads ranges of a bucket
 //	at 1s for 3s split n1 n2
 //	at 2.5s for 200ms crash n3
 //
@@ -24,6 +26,10 @@
 // count and reset workloads require [Counters], the edit and trim workloads require [Maps], and the
 // drop fault always drops [Scratch]. Every fault has a duration, even if it does not use it. A
 // bucket that has a [Reader] gets a change feed.
+//
+// With a delimiter, this line adds a [Declaration] at n1, which races with writes at n3:
+//
+//	declare at 2s n1 write sloppy at 2.01s n3
 //
 // A site with clients of [Maps] may have an operator, who applies each [Operation] to that bucket:
 //

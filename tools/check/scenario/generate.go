@@ -21,6 +21,13 @@ var swarmKinds = slices.DeleteFunc(Kinds(), func(k fault.Kind) bool {
 // because using all kinds at once would let them mask each other (Groce et al., "Swarm Testing",
 // 2012).
 func Generate(seed uint64) Scenario {
+	s := generateSite(seed)
+	s.generateDelimiter()
+	return s
+}
+
+// generateSite generates the parts of a scenario in which two linked sites may differ.
+func generateSite(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	s := Scenario{
 		Seed:  seed,
@@ -124,6 +131,7 @@ func GenerateRegisters(seed uint64) Scenario {
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	s.generateLongSkew(rng)
 	s.generateReaders(rng)
+	s.generateDelimiter()
 	return s
 }
 
@@ -280,6 +288,9 @@ func (s Scenario) simplifications() (list []Scenario) {
 		c.Readers = slices.DeleteFunc(slices.Clone(c.Readers), func(r Reader) bool {
 			return !slices.Contains(c.followableBuckets(), r.Bucket)
 		})
+		c.Listers = slices.DeleteFunc(slices.Clone(c.Listers), func(l Lister) bool {
+			return !slices.Contains(c.listableBuckets(), l.Bucket)
+		})
 
 		if !c.HasMaps() {
 			c.Operations = nil
@@ -317,6 +328,17 @@ func (s Scenario) simplifications() (list []Scenario) {
 		with(func(c *Scenario) { c.Batches = slices.Concat(c.Batches[:i], c.Batches[i+1:]) })
 	}
 
+	for i := range s.Listers {
+		with(func(c *Scenario) { c.Listers = slices.Concat(c.Listers[:i], c.Listers[i+1:]) })
+	}
+
+	for i := range s.Declarations {
+		with(func(c *Scenario) { c.Declarations = slices.Concat(c.Declarations[:i], c.Declarations[i+1:]) })
+	}
+
+	if s.Delimiter != "" {
+		with(func(c *Scenario) { c.Delimiter = "" })
+	}
 	if s.MapTTL > 0 {
 		with(func(c *Scenario) { c.MapTTL = 0 })
 	}

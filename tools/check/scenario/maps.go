@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -86,7 +85,7 @@ func (u *User) nextMapCall(now time.Duration) oracle.Call {
 		Kind:   oracle.Get,
 		Level:  u.Level,
 		Bucket: Maps,
-		Key:    fmt.Sprint("k", key),
+		Key:    KeyName(key, u.delimiter),
 		Map:    &oracle.MapCall{},
 	}
 

@@ -50,6 +50,11 @@ type Scenario struct {
 	Faults   []Fault
 	// Operations are the backups, restores and deletes by prefix.
 	Operations []Operation
+	// Delimiter, if not empty, is the partition delimiter of the clients' buckets at all sites. The
+	// simulator in test/sim/cores ignores it, and runs neither Listers nor Declarations.
+	Delimiter    string
+	Listers      []Lister
+	Declarations []Declaration
 	// Link is nil unless the scenario has a second site.
 	Link *Link
 }
@@ -243,6 +248,9 @@ func (s Scenario) Validate() error {
 		}
 	}
 
+	if err := s.validateDelimiter(); err != nil {
+		return err
+	}
 	if s.Link != nil {
 		return s.validateLink()
 	}
@@ -296,6 +304,9 @@ func (s Scenario) String() string {
 	if s.Networks > 0 {
 		fmt.Fprintln(&b, "networks", s.Networks)
 	}
+	if s.Delimiter != "" {
+		fmt.Fprintln(&b, "delimiter", s.Delimiter)
+	}
 
 	s.writeEvents(&b)
 	if s.Link != nil {
@@ -334,6 +345,14 @@ func (s Scenario) writeEvents(b *strings.Builder) {
 
 	for _, r := range s.Readers {
 		fmt.Fprintln(b, r)
+	}
+
+	for _, l := range s.Listers {
+		fmt.Fprintln(b, l)
+	}
+
+	for _, d := range s.Declarations {
+		fmt.Fprintln(b, d)
 	}
 
 	for _, o := range s.Operations {
@@ -377,6 +396,8 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		return int(n)
 	}
 
+	node := func(name string) int { return number(strings.TrimPrefix(name, "n")) }
+
 	switch n := len(w); {
 	case w[0] == "seed" && n == 2:
 		s.Seed, err = strconv.ParseUint(w[1], 10, 64)
@@ -410,6 +431,13 @@ func (s *Scenario) parseLine(w []string) (err error) {
 		r := Reader{Habit: Habit(w[1]), Bucket: w[2], From: duration(w[4])}
 		err = errors.Join(err, r.parseOptions(w[5:]))
 		s.Readers = append(s.Readers, r)
+	case w[0] == "delimiter" && n == 2:
+		s.Delimiter = w[1]
+	case w[0] == "lister" && n == 4 && w[2] == "every":
+		s.Listers = append(s.Listers, Lister{w[1], duration(w[3])})
+	case w[0] == "declare" && n == 9 && w[1] == "at" && w[4] == "write" && w[6] == "at":
+		d := Declaration{duration(w[2]), node(w[3]), duration(w[7]), node(w[8]), oracle.Level(w[5])}
+		s.Declarations = append(s.Declarations, d)
 	case w[0] == "operator" && (n == 4 || n == 5) && w[1] == "at":
 		s.Operations = append(s.Operations, Operation{duration(w[2]), oracle.Kind(w[3]), strings.Join(w[4:], "")})
 	case w[0] == "link" && n == 5 && w[1] == "from" && w[3] == "journal":
@@ -419,7 +447,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 	case w[0] == "at" && n >= 5 && w[2] == "for":
 		f := Fault{At: duration(w[1]), For: duration(w[3]), Kind: fault.Kind(w[4])}
 		for _, name := range w[5:] {
-			f.Nodes = append(f.Nodes, number(strings.TrimPrefix(name, "n")))
+			f.Nodes = append(f.Nodes, node(name))
 		}
 		s.Faults = append(s.Faults, f)
 	default:
@@ -427,6 +455,7 @@ func (s *Scenario) parseLine(w []string) (err error) {
 			`want "seed N", "nodes N", "networks N", "registers N", "pipelines N", "for TIME", "keys TIME", ` +
 				`"ttl TIME", "settle N", "skew TIME", "set NAME=VALUE", ` +
 				`"client WORKLOAD LEVEL BUCKET every TIME", "batch WORKLOAD LEVEL BUCKET every TIME", ` +
+				`"delimiter TEXT", "lister BUCKET every TIME", "declare at TIME NODE write LEVEL at TIME NODE", ` +
 				`"reader HABIT BUCKET from TIME", "operator at TIME OPERATION", "at TIME for TIME FAULT NODE…", ` +
 				`or "link from TIME journal TIME" followed by "link at TIME for TIME FAULT" and "site 2"`)
 	}

@@ -23,7 +23,7 @@ func TestGeneratedScenariosAreValidAndCoverAllFeatures(t *testing.T) {
 
 	words := strings.Fields(all.String())
 	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(
-		kinds, workloads, habits,
+		kinds, workloads, habits, delimiters, []string{"lister", "declare"},
 	))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
@@ -42,7 +42,7 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 	}
 
 	for word := range strings.FieldsSeq(strings.NewReplacer("[", " ", "]", " ").Replace(fmt.Sprint(
-		swarmKinds, linkFaultKinds, operationKinds,
+		swarmKinds, linkFaultKinds, operationKinds, delimiters,
 	))) {
 		if !slices.Contains(words, word) {
 			t.Errorf("none of the first 100 seeds has %q", word)
@@ -52,6 +52,15 @@ func TestGeneratedSitesAreValidAndCoverAllFaults(t *testing.T) {
 	s := Shrink(GenerateSites(1), func(s Scenario) (Scenario, bool) { return s, true })
 	if len(s.Link.Faults)+len(s.Link.Site.Faults) > 0 {
 		t.Errorf("a scenario that always fails was shrunk to\n%v", s)
+	}
+}
+
+// The search for mutants relies on this to find each at the same seed.
+func TestDelimiterChangesNothingElse(t *testing.T) {
+	for seed := uint64(1); seed <= 100; seed++ {
+		if got, want := Generate(seed).WithoutDelimiter(), generateSite(seed); got.String() != want.String() {
+			t.Fatalf("got\n%vwant\n%v", got, want)
+		}
 	}
 }
 
@@ -68,6 +77,10 @@ func TestParseErrors(t *testing.T) {
 		"operator at 1s delete-prefix":                    "requires a prefix",
 		"operator at 1s rewind":                           "an earlier backup",
 		"operator at 1s backup":                           "a client of the bucket maps",
+		"delimiter k":                                     "the delimiter must be",
+		"lister a every 1s":                               "one that clients use",
+		"declare at 1s n1 write one at 1s n4":             "range n1 to n3",
+		"declare at 1s n1 write one at 1s n2":             `"delimiter /"`,
 		"set replicas=2":                                  "cannot be set",
 		"client own one a/b every 1s":                     "letters and digits",
 		"at 1s for 1s crash n4":                           "range n1 to n3",

@@ -60,6 +60,7 @@ func (s Scenario) SecondSite() Scenario {
 	second.For = s.For
 	second.Keys = s.Keys
 	second.MapTTL = s.MapTTL
+	second.Delimiter = s.Delimiter
 	second.SettleAt = s.SettleAt
 	return second
 }
@@ -75,10 +76,10 @@ func (s Scenario) LinkedBuckets() []string {
 func (s Scenario) validateLink() error {
 	l, second := s.Link, s.SecondSite()
 	for _, site := range []Scenario{s, second} {
-		if site.Networks+site.Registers+site.Pipelines+site.Scripts+len(site.Batches) > 0 ||
+		if site.Networks+site.Registers+site.Pipelines+site.Scripts+len(site.Batches)+len(site.Declarations) > 0 ||
 			slices.Contains(site.Settings, hintsOnly) {
 			return errors.New(
-				"linked sites need anti-entropy and fixed addresses, and may have only plain clients and readers")
+				"linked sites need anti-entropy and fixed addresses, and may have only plain clients, listers and readers")
 		}
 		if len(site.Readers) > 0 && l.Journal < longJournal {
 			return fmt.Errorf(
@@ -91,6 +92,8 @@ func (s Scenario) validateLink() error {
 	switch {
 	case l.Journal < time.Second || l.From < 0:
 		return errors.New(`linked sites require a line such as "link from 0s journal 1h"`)
+	case l.Site.Delimiter != "":
+		return errors.New(`the delimiter applies to both sites, and must precede the line "site 2"`)
 	case second.Link != nil || second.usesScratch():
 		return fmt.Errorf("the second site must not have a link of its own, or use the bucket %s", Scratch)
 	}
@@ -131,7 +134,7 @@ func GenerateSites(seed uint64) Scenario {
 	rng := rand.New(rand.NewPCG(seed, 2))
 	site := func(isSecond bool) Scenario {
 		for {
-			s := Generate(rng.Uint64())
+			s := generateSite(rng.Uint64())
 			if s.Nodes <= 4 && s.Networks == 0 && !s.History().HintsOnly && !(isSecond && s.usesScratch()) {
 				s.Readers = nil
 				s.Batches = nil
@@ -172,6 +175,7 @@ func GenerateSites(seed uint64) Scenario {
 			s.generateLinkedFeatures(rng)
 			s.generateOperations(rng, s.For)
 			s.Link.Site.generateOperations(rng, s.For)
+			s.generateDelimiter()
 			return s
 		}
 	}
