@@ -33,7 +33,7 @@ func (c *Coordinator) waitUntilWritable(ctx context.Context, stored string) erro
 		case <-time.After(bucketPollInterval):
 		case <-ctx.Done():
 			return fmt.Errorf(
-				"%w: writes to bucket %q are suspended, because a member started to drop it or make it linearizable "+
+				"%w: writes to bucket %q are suspended, because a member started to drop or declare it "+
 					"and has not finished: restart that member, or remove it if it is permanently lost; "+
 					"drop the bucket again only if you meant to delete all its keys",
 				rpc.ErrNotReady, stored)

@@ -353,7 +353,8 @@ func (c *Coordinator) Leaving() bool { return c.replica.IsLeaving() }
 // Move returns nil once the object is durable on N/2+1 other members, or if its bucket has been
 // dropped. N is the replication factor, or the number of members if the cluster is smaller. Move
 // returns [rpc.ErrUnreachable] if fewer than N/2+1 other members are up and not leaving. The caller
-// then keeps the hint until a member returns or target is removed.
+// then keeps the hint until a member returns or target is removed. Move also fails while the
+// bucket is suspended.
 func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.Ref, o object.Object) error {
 	v := c.replica.View()
 	if v == nil {
@@ -400,7 +401,9 @@ func (c *Coordinator) Move(ctx context.Context, target ring.NodeID, ref object.R
 		default:
 			needed--
 			if needed == 0 {
-				return nil
+				// A declaration suspends the bucket, and then queries each member for hints. The
+				// receivers may have responded already, so this node must still report the hint.
+				return c.replica.CheckSuspended(ref.Bucket)
 			}
 		}
 	}

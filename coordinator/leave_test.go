@@ -13,6 +13,7 @@ import (
 	"starling/ring"
 	"starling/ring/ringtest"
 	"starling/store"
+	"starling/store/bucket"
 	"starling/store/replica"
 )
 
@@ -341,6 +342,25 @@ func TestMovedHintRequiresCurrentPlacement(t *testing.T) {
 
 		if n := c.held(target); n != 0 {
 			t.Fatalf("%d hints were placed by an old ring", n)
+		}
+	})
+}
+
+// A declaration would miss a hint that moves to a member that has already reported its hints.
+func TestHintStaysWhileItsBucketIsSuspended(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newLeavingCluster(t, 6, nodeID(5))
+		leaver, target := c.nodes[nodeID(5)], c.owners("k")[0]
+		c.setFault(target, refused)
+
+		leaver.replica.SetPrepared(bucket.Prepared{{Name: "b", Incarnation: 1}})
+		if err := leaver.Move(t.Context(), target, refOf("k"), objectOf("v")); !errors.Is(err, replica.ErrStaleRing) {
+			t.Fatalf("got %v, want replica.ErrStaleRing", err)
+		}
+
+		leaver.replica.SetPrepared(nil)
+		if err := leaver.Move(t.Context(), target, refOf("k"), objectOf("v")); err != nil {
+			t.Fatal(err)
 		}
 	})
 }
