@@ -168,12 +168,19 @@ func (s *Server) checkEmpty(ctx context.Context, old bucket.Record, next bucket.
 	switch r := current.Buckets.Find(old.Name); {
 	case empty, r.Declared && r != old: // A concurrent request may have made the same declaration.
 		return nil
+	case errors.As(err, new(*coordinator.QuorumError)):
+		err = fmt.Errorf("%w: this declaration needs every member", bucket.ErrNoQuorum)
+		return s.problemOf(err, false, current)
 	case err != nil:
 		return s.problemOf(err, false, current)
 	}
 
 	change := "become linearizable"
-	if old.Properties.PartitionDelimiter != next.PartitionDelimiter {
+	switch from, to := old.Properties.PartitionDelimiter, next.PartitionDelimiter; {
+	case from != "" && to == "":
+		change = fmt.Sprintf("change its partition_delimiter. To keep %q, name it or use PATCH. "+
+			"Removing it needs a migration", from)
+	case from != to:
 		change = "change its partition_delimiter"
 	}
 

@@ -105,6 +105,13 @@ func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 			d.bucket))
 	}
 
+	// Such a bound would exclude either no key or all keys, and the caller can have meant neither.
+	if after := d.want.span.After; after != "" && !strings.HasPrefix(after, d.want.prefix) {
+		return badParameter("after", fmt.Sprintf(
+			"The parameter after is a whole key, so it must start with the prefix %q. Nothing was deleted.",
+			truncate(d.want.prefix)))
+	}
+
 	// Unlike a listing, the request is not narrowed to the caller's grants. Otherwise it would
 	// report that it is complete while keys with the prefix remain.
 	d.key = d.want.prefix

@@ -461,7 +461,7 @@ func TestReversedStreamKeepsItsLowerBound(t *testing.T) {
 }
 
 func TestContradictoryBoundsAreRejected(t *testing.T) {
-	f, _ := serveLists(t, nil)
+	f := serveBatches(t, func(o *Options) { o.Lists = &memoryLists{} })
 
 	for query, want := range map[string]string{
 		"after=b&before=a&reverse=true": "must be less than before",
@@ -472,6 +472,9 @@ func TestContradictoryBoundsAreRejected(t *testing.T) {
 	} {
 		f.do("GET", "/v1/buckets/b/keys?"+query, "").wantProblem(400, kindParameter.slug, want)
 	}
+
+	f.do("DELETE", "/v1/buckets/b/keys?confirm=b&prefix=ann/&after=2026", "").
+		wantProblem(400, kindParameter.slug, "must start with the prefix")
 
 	// A page returns this cursor if a key equals the prefix.
 	f.list("/v1/buckets/b/keys?prefix=ann/&before=ann/&reverse=true", "*/*").want(200)

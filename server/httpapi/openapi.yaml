@@ -402,7 +402,7 @@ paths:
           schema: {type: boolean, default: false}
         - name: after
           in: query
-          description: Skip the keys up to and including this one. Pass the `next` field of a response.
+          description: Skip the keys up to and including this one, which must start with `prefix`. Pass the `next` field of a response.
           schema: {type: string, maxLength: 1024}
         - $ref: '#/components/parameters/writeConsistency'
         - $ref: '#/components/parameters/r'
