@@ -41,10 +41,23 @@ type partitionProgress struct {
 	// only while the partition's placement hash equals placementHash.
 	placementHash uint64
 	caughtUp      map[ring.NodeID]bool
+	// comparison is the latest unfinished comparison under placementHash.
+	comparison comparisonProgress
 	// size is the partition's size in bytes as reported by an owner, and is valid once hasSize is
 	// set. received is the number of bytes that this node has so far.
 	hasSize        atomic.Bool
 	size, received atomic.Int64
+}
+
+// comparisonProgress is the point at which a comparison with an owner resumes. A large partition
+// takes several rounds to compare, and the leaves in which the owner lacks writes differ every
+// time.
+type comparisonProgress struct {
+	owner ring.NodeID
+	// passes counts the finished passes, and after is the last key that the current pass has
+	// covered.
+	passes int
+	after  KeyPosition
 }
 
 // setPlacement discards the comparisons that were made under a different placement hash.
@@ -52,6 +65,7 @@ func (f *partitionProgress) setPlacement(hash uint64) {
 	if f.placementHash != hash || f.caughtUp == nil {
 		f.placementHash = hash
 		f.caughtUp = map[ring.NodeID]bool{}
+		f.comparison = comparisonProgress{}
 	}
 }
 

@@ -105,6 +105,13 @@ type shipFunc func(context.Context, *keyPlan) error
 
 // walkAll calls [session.walk] for a whole partition, using a new random salt.
 func (s *session) walkAll(ctx context.Context, version ring.PartitionVersion, ship shipFunc) error {
+	return s.walkAfter(ctx, version, KeyPosition{}, ship)
+}
+
+// walkAfter is like [session.walkAll], but skips the keys up to and including after.
+func (s *session) walkAfter(
+	ctx context.Context, version ring.PartitionVersion, after KeyPosition, ship shipFunc,
+) error {
 	began := time.Now()
 	tree, err := readTree(s.index, version.Partition)
 	if err != nil {
@@ -112,6 +119,7 @@ func (s *session) walkAll(ctx context.Context, version ring.PartitionVersion, sh
 	}
 
 	req := KeysRequest{PartitionVersion: version, Salt: rand.Uint64(), Inner: allInner, MaxKeys: MaxKeysPage}
+	req.After = after
 	req.Leaves = tree.LeafDigests(req.Salt, req.Inner)
 	if err := s.yield(ctx, time.Since(began)); err != nil {
 		return err

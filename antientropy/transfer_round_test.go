@@ -61,6 +61,34 @@ func TestRoundsRespectTimeLimitAndResume(t *testing.T) {
 	}
 }
 
+// An owner that lacks a large partition differs in every round, and listing the differences takes
+// longer than a round.
+func TestComparisonWithAStaleOwnerResumes(t *testing.T) {
+	inWorld(t, 4, func(t *testing.T, w *world) {
+		p := uint32(w.current().PendingFor(w.self())[0])
+		refs := w.crowd(p, MaxKeysPage+500)
+
+		// The stale owner is also the only one with some of the keys.
+		stale := w.owners(p)[2]
+		if err := stale.DropPartition(p); err != nil {
+			t.Fatal(err)
+		}
+		for _, ref := range refs[:100] {
+			stale.MustMerge(ref, written(t, 10, version.Dot{Actor: 2, Seq: 1}))
+		}
+
+		w.before = func(_ ring.NodeID, method string) {
+			if method == "keys" {
+				time.Sleep(roundTime)
+			}
+		}
+
+		w.settlesWithEverything()
+		defer w.run(w.bootstrapper())()
+		w.await(time.Minute)
+	})
+}
+
 // crowd puts many small keys into one partition, at all its owners.
 func (w *world) crowd(p uint32, keys int) (refs []object.Ref) {
 	owners := w.owners(p)

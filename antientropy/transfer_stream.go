@@ -217,7 +217,8 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 }
 
 // compare compares a partition key by key with an owner's replica and fetches the newer versions.
-// On success, this node has all data that the owner held when the call began.
+// On success, this node has all data that the owner held when the comparison began, which
+// may have been in an earlier round.
 //
 // A version may arrive without a journal entry only if all owners have it; see "Ring changes" in
 // docs/design/changes.md. The snapshot and the versions from the first owner get no entries,
@@ -225,14 +226,24 @@ func (c *round) fetchMetadata(ctx context.Context, owner ring.NodeID, parts []*p
 // that it finds.
 func (c *round) compare(ctx context.Context, s *session, p *part) error {
 	s.isTransfer = !slices.ContainsFunc(p.confirmed, func(id ring.NodeID) bool { return p.caughtUp[id] })
-	for range salts {
-		err := s.walkAll(ctx, p.PartitionVersion, func(ctx context.Context, plan *keyPlan) error {
+
+	// Only the latest comparison can resume. An earlier one would skip the versions that have since
+	// arrived without journal entries.
+	at := &p.comparison
+	if at.owner != s.peer {
+		*at = comparisonProgress{owner: s.peer}
+	}
+
+	for ; at.passes < salts; at.passes++ {
+		err := s.walkAfter(ctx, p.PartitionVersion, at.after, func(ctx context.Context, plan *keyPlan) error {
 			if err := c.f.opts.Replica.JournalKeys(slices.Concat(plan.push, plan.concurrent)); err != nil {
 				return err
 			}
 			if err := c.fetch(ctx, s, p, append(plan.fetch, plan.concurrent...)); err != nil {
 				return err
 			}
+
+			at.after = plan.upTo // The last page resets the position.
 			if plan.more && c.shouldStop() {
 				return errRoundTimeout
 			}
@@ -244,6 +255,7 @@ func (c *round) compare(ctx context.Context, s *session, p *part) error {
 		}
 	}
 
+	*at = comparisonProgress{}
 	return nil
 }
 
