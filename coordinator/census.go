@@ -15,6 +15,7 @@ import (
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/merkle"
 	"starling/store/object"
 	"starling/store/replica"
 )
@@ -24,7 +25,8 @@ import (
 //
 // Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a fair
 // sample of a bucket. Once a node has read enough of a bucket, it skips the bucket in its remaining
-// partitions and extrapolates.
+// partitions and extrapolates. A bucket with a partition delimiter may have most of its keys in one
+// partition, so its sample consists of a few Merkle leaves of every partition instead.
 type Census struct {
 	c       *Coordinator
 	store   *store.Store
@@ -269,7 +271,11 @@ type sample struct {
 	BucketCount
 	rows, rowBytes int // including deleted rows
 	partitions     int // number of partitions that the sample covers
+	// delimited is the bucket's stored name if it has a partition delimiter and may be sampled.
+	delimited string
 }
+
+func (s *Census) isFull(b *sample) bool { return b.rows >= s.sampleRows || b.rowBytes >= s.sampleBytes }
 
 func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusPage, _ error) {
 	samples := map[string]*sample{}
@@ -302,7 +308,11 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 			}
 
 			b := samples[name]
-			b.Estimated = !req.Exact && (b.rows >= s.sampleRows || b.rowBytes >= s.sampleBytes)
+			if _, delimiter := ring.CutDelimiter(stored); delimiter != "" && !req.Exact {
+				b.delimited = stored
+			}
+
+			b.Estimated = !req.Exact && s.isFull(b)
 			if b.Estimated {
 				continue
 			}
@@ -315,7 +325,11 @@ func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusP
 	}
 
 	for _, name := range trim() {
-		if b := samples[name].extrapolate(len(req.Partitions)); b.Keys > 0 || b.Estimated {
+		b, err := s.total(ctx, samples[name], req.Partitions)
+		if err != nil {
+			return page, err
+		}
+		if b.Keys > 0 || b.Estimated {
 			page.Buckets = append(page.Buckets, b)
 		}
 	}
@@ -332,26 +346,70 @@ func (s *Census) read(ctx context.Context, start object.Ref, b *sample) error {
 			return err
 		}
 
-		b.rows++
-		b.rowBytes += rowBytes(e)
-		for i, value := range datatype.Read(mode, e.Object, nowMS).Live {
-			if i == 0 {
-				b.Keys++
-				b.Bytes += int64(len(e.Ref.Key))
-			}
-			b.Bytes += int64(len(value.Value))
+		if b.delimited != "" && s.isFull(b) {
+			b.Estimated = true
+			break
 		}
+		b.add(e, mode, nowMS)
 	}
 
 	return nil
 }
 
-func (s *sample) extrapolate(partitions int) BucketCount {
-	b := s.BucketCount
-	if b.Estimated {
-		factor := float64(partitions) / float64(s.partitions)
-		b.Keys = int64(math.Round(factor * float64(b.Keys)))
-		b.Bytes = int64(math.Round(factor * float64(b.Bytes)))
+// total returns the count of a bucket in the given partitions, of which b has been read.
+func (s *Census) total(ctx context.Context, b *sample, partitions []uint32) (BucketCount, error) {
+	switch {
+	case !b.Estimated:
+		return b.BucketCount, nil
+	case b.delimited != "":
+		return s.sampleLeaves(ctx, b.Name, b.delimited, partitions)
 	}
+	return b.extrapolate(b.partitions, len(partitions)), nil
+}
+
+// sampleLeaves estimates a bucket from the same Merkle leaves of all given partitions.
+func (s *Census) sampleLeaves(ctx context.Context, name, stored string, partitions []uint32) (BucketCount, error) {
+	b := &sample{BucketCount: BucketCount{Name: name, Estimated: true}}
+	mode := s.c.properties(stored).Mode
+	nowMS := s.c.nowMS()
+	add := func(e object.Entry) bool {
+		b.add(e, mode, nowMS)
+		return ctx.Err() == nil
+	}
+
+	var leaves uint16
+	for leaves < merkle.Leaves && !s.isFull(b) {
+		// Each step opens every partition again, so the steps grow with the sample.
+		next := min(leaves+leaves/4+1, merkle.Leaves)
+		for _, p := range partitions {
+			if err := cmp.Or(s.store.VisitLeaves(p, stored, leaves, next, add), ctx.Err()); err != nil {
+				return BucketCount{}, err
+			}
+		}
+		leaves = next
+	}
+
+	return b.extrapolate(int(leaves), merkle.Leaves), nil
+}
+
+func (s *sample) add(e object.Entry, mode datatype.Mode, nowMS int64) {
+	s.rows++
+	s.rowBytes += rowBytes(e)
+	for i, value := range datatype.Read(mode, e.Object, nowMS).Live {
+		if i == 0 {
+			s.Keys++
+			s.Bytes += int64(len(e.Ref.Key))
+		}
+		s.Bytes += int64(len(value.Value))
+	}
+}
+
+// extrapolate scales a sample of covered partitions or leaves to their total number.
+func (s *sample) extrapolate(covered, total int) BucketCount {
+	factor := float64(total) / float64(covered)
+
+	b := s.BucketCount
+	b.Keys = int64(math.Round(factor * float64(b.Keys)))
+	b.Bytes = int64(math.Round(factor * float64(b.Bytes)))
 	return b
 }

@@ -10,6 +10,7 @@ import (
 
 	"starling/ring"
 	"starling/store"
+	"starling/store/object"
 	"starling/store/replica"
 )
 
@@ -51,6 +52,38 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 	req.Exact = true
 	page, err = s.Count(t.Context(), req)
 	if err != nil || page.Buckets[0] != (BucketCount{"large", 1000, 10000, false}) {
+		t.Errorf("exactly: %+v, %v", page, err)
+	}
+}
+
+// One partition holds 2,000 of the keys. It is read first for one bucket and last for the other.
+func TestCensusEstimatesUnevenPartitions(t *testing.T) {
+	s := newCensus(t, map[string]int{"first~1!2f": 500, "last~2!2f": 500, "small~3!2f": 3})
+	s.sampleRows = 300
+	last := s.c.replica.View().Ring().Config().Partitions - 1
+	for stored, p := range map[string]int{"first~1!2f": 0, "last~2!2f": last} {
+		for i := range 2000 {
+			ref := object.Ref{Partition: uint32(p), Bucket: stored, Key: fmt.Sprintf("/%04d", i)}
+			if _, err := s.store.Merge(ref, oneValue("value")); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+
+	req := CensusRequest{Patterns: []string{"*"}}
+	page, err := s.Count(t.Context(), req)
+	if err != nil || len(page.Buckets) != 3 || page.Buckets[2] != (BucketCount{"small", 3, 30, false}) {
+		t.Fatalf("%+v, %v", page, err)
+	}
+	for _, b := range page.Buckets[:2] {
+		if !b.Estimated || b.Keys < 2100 || b.Keys > 2900 || b.Bytes < 21000 || b.Bytes > 29000 {
+			t.Errorf("2500 keys are estimated as %+v", b)
+		}
+	}
+
+	req.Exact = true
+	page, err = s.Count(t.Context(), req)
+	if err != nil || page.Buckets[0] != (BucketCount{"first", 2500, 25000, false}) {
 		t.Errorf("exactly: %+v, %v", page, err)
 	}
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -197,24 +198,26 @@ func (n *Node) busyRate() int64 {
 		return 0
 	}
 
-	var bytes, keys float64
-	sampled := 0
-	for p := uint32(0); int(p) < v.Ring().Config().Partitions && sampled < sampledPartitions; p++ {
+	// Sample the largest partitions, because partition keys may leave most others empty.
+	counts := map[uint32]uint64{}
+	var owned []uint32
+	for p := range uint32(v.Ring().Config().Partitions) {
 		if !slices.Contains(v.Placement(int(p)).Owners, n.id) {
 			continue
 		}
-
-		sampled++
-		size, err := n.store.PartitionBytes(p)
-		if err != nil {
-			continue // the other partitions may still be readable
+		if root, err := n.store.Root(p); err == nil {
+			counts[p] = root.Keys
+			owned = append(owned, p)
 		}
+	}
+	slices.SortFunc(owned, func(a, b uint32) int { return cmp.Compare(counts[b], counts[a]) })
 
-		root, err := n.store.Root(p)
-		if err != nil {
-			continue
+	var bytes, keys float64
+	for _, p := range owned[:min(len(owned), sampledPartitions)] {
+		if size, err := n.store.PartitionBytes(p); err == nil {
+			bytes += float64(size)
+			keys += float64(counts[p])
 		}
-		bytes, keys = bytes+float64(size), keys+float64(root.Keys)
 	}
 
 	if bytes == 0 || keys == 0 {

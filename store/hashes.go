@@ -171,6 +171,44 @@ func (s *Store) Objects(refs []object.Ref) iter.Seq2[object.Object, error] {
 	}
 }
 
+// VisitLeaves calls visit for a bucket's objects in the Merkle leaves [from, to) of a partition,
+// until visit returns false. Leaves are chosen by the hash of the whole key, so these objects are a
+// fair sample of the bucket's objects in the partition.
+func (s *Store) VisitLeaves(partition uint32, bucket string, from, to uint16, visit func(object.Entry) bool) error {
+	err := s.withIterator(func(index *pebble.Iterator) (err error) {
+		data, err := index.Clone(pebble.CloneOptions{})
+		if err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, data.Close()) }()
+
+		visitKey := func(key, _ []byte) error {
+			ref, err := parseIndexKey(key)
+			if err != nil {
+				return err
+			}
+
+			o, err := seekObject(data, appendDataKey(nil, ref))
+			if err == nil && !visit(object.Entry{Ref: ref, Object: o}) {
+				return errStop
+			}
+			return err
+		}
+
+		for leaf := from; leaf < to && err == nil; leaf++ {
+			start := appendIndexKey(nil, partition, leaf, bucket, "")
+			index.SetBounds(start, prefixEnd(start))
+			err = visitRows(index, visitKey)
+		}
+		return err
+	})
+
+	if errors.Is(err, errStop) {
+		return nil
+	}
+	return s.partitionError("sampling objects", partition, err)
+}
+
 func seekObject(it *pebble.Iterator, key []byte) (object.Object, error) {
 	if !it.SeekPrefixGE(key) { // the comparer treats the whole key as the prefix
 		return object.Object{}, it.Error()
