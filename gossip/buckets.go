@@ -45,9 +45,9 @@ func (g *Gossip) UpdateBuckets(change func(bucket.Registry) (bucket.Registry, er
 		return nil, err
 	}
 
-	if len(next.Linearizable()) > len(m.Buckets.Linearizable()) {
-		// The bucket's versions must exceed every version that a dropped bucket with the same name
-		// used.
+	if len(m.Buckets.NewIncarnations(next).Linearizable()) > 0 {
+		// The bucket's versions must exceed every version of its earlier incarnations, whether they
+		// ended with a drop or with a change of the partition delimiter.
 		m = m.RaiseEpoch(g.self.ID, 1)
 	}
 
