@@ -151,7 +151,7 @@ func (w *world) run(kind client.JobKind) client.BackupJob {
 // valueOf lists the partition and reads a key as a backup would, without writing a part.
 func (w *world) valueOf(ref object.Ref) (value string) {
 	d := &partitionBackup{backupRun: &backupRun{cluster: newCluster(&job{Service: w.runner})}, totals: totals{}}
-	keys, err := d.list(w.t.Context(), 0, new(listing), nil)
+	keys, err := d.list(w.t.Context(), 0, allLeaves(), new(listing), nil)
 	w.must(keys, err)
 	w.must(nil, d.copyChanged(w.t.Context(), keys))
 
@@ -351,6 +351,51 @@ func TestLargeValuesAreReadOnce(t *testing.T) {
 	})
 }
 
+// The rows of each replica, the hints and the inherited keys each exceed one range of leaves.
+func TestLargePartitionIsProcessedInRanges(t *testing.T) {
+	withFakeS3(t, "ranges", func(s *site) {
+		for _, m := range append(s.members, s.runner) {
+			m.pageBytes = 1 << 10
+		}
+
+		const n = 100
+		each := func(prefix string, do func(object.Ref)) {
+			for i := range n {
+				do(object.Ref{Bucket: "b", Key: fmt.Sprint(prefix, i)})
+			}
+		}
+		wantBounded := func() {
+			keys, err := newCluster(&job{Service: s.runner}).list(s.t.Context(), 0, allLeaves(), new(listing), nil)
+			if err != nil || len(keys) == 0 || len(keys) > 2*s.runner.rangeBytes()/keyCost {
+				s.t.Fatalf("the first range has %d keys (error: %v)", len(keys), err)
+			}
+		}
+		wantCopied := func(want int64) {
+			if job := s.succeeds(incremental); job.Keys != want {
+				s.t.Fatalf("got %+v, want %d keys", job, want)
+			}
+		}
+
+		each("hinted", func(ref object.Ref) { s.must(s.store(4).MergeHint(s.id(0), ref, older)) })
+		wantBounded()
+		each("same", func(ref object.Ref) { s.hold(ref, older, 0, 1, 2) })
+		each("changed", func(ref object.Ref) { s.hold(ref, older, 0, 1, 2) })
+		wantBounded()
+		wantCopied(3 * n)
+		wantCopied(0)
+
+		each("changed", func(ref object.Ref) { s.hold(ref, newer, 1) })
+		each("added", func(ref object.Ref) { s.hold(ref, older, 2) })
+		wantCopied(2 * n)
+
+		each("unsaved", func(ref object.Ref) { s.hold(ref, older, 0, 1, 2) })
+		job := s.succeeds(client.BackupRequest{Kind: client.JobRestore, Buckets: []string{"b"}, Rewind: true})
+		if job.TotalKeys != 4*n || job.Equal != 4*n || job.Keys != 0 || job.Deleted != n {
+			s.t.Errorf("rewind: %+v", job)
+		}
+	})
+}
+
 // The hints, keys and bytes each exceed one page. Then too few owners respond.
 func TestPagesAndQuorums(t *testing.T) {
 	inWorld(t, func(w *world) {
@@ -387,7 +432,7 @@ func TestPagesAndQuorums(t *testing.T) {
 		}
 
 		w.fails = map[ring.NodeID]error{w.id(0): store.ErrCorrupt, w.id(1): rpc.ErrOverloaded}
-		_, err := newCluster(&job{Service: w.runner}).list(w.t.Context(), 0, new(listing), []string{"b"})
+		_, err := newCluster(&job{Service: w.runner}).list(w.t.Context(), 0, allLeaves(), new(listing), []string{"b"})
 		if err == nil {
 			t.Error("one of three owners was accepted as a quorum")
 		}

@@ -17,6 +17,7 @@ import (
 	"starling/ring"
 	"starling/server/backup/archive"
 	"starling/store/bucket"
+	"starling/store/merkle"
 	"starling/store/object"
 )
 
@@ -279,23 +280,25 @@ func (c *backupRun) finalizeManifest() {
 
 // save backs up one partition, reusing the parts in base where possible.
 func (c *backupRun) save(ctx context.Context, partition uint32, base []archive.Part) error {
-	d := &partitionBackup{backupRun: c, partition: partition, inherited: map[object.Ref]uint64{}, totals: totals{}}
-	known, err := d.inherit(ctx, base)
+	d := &partitionBackup{backupRun: c, partition: partition, totals: totals{}}
+	defer d.releaseCopySlot()
+
+	sizes, err := d.inherit(ctx, base)
 	if err != nil {
 		return err
 	}
 
-	keys, err := c.list(ctx, partition, known, c.onlyBuckets)
-	if err != nil {
+	for leaves := allLeaves(); !leaves.isEmpty(); leaves.advance() {
+		leaves.shrink(sizes, c.rangeBytes())
+		if err := d.saveRange(ctx, leaves); err != nil {
+			return err
+		}
+	}
+	if err := d.flush(ctx, 1); err != nil {
 		return err
 	}
 
-	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !c.includesBucket(ref.Bucket) })
-	if err := d.copyObjects(ctx, keys); err != nil {
-		return err
-	}
-
-	parts := append(d.liveParts(keys), d.written...)
+	parts := append(d.liveParts(), d.written...)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -317,27 +320,51 @@ type partitionBackup struct {
 	*backupRun
 	partition uint32
 	old       []oldPart
-	inherited map[object.Ref]uint64 // The hashes of the live keys in old.
+	inherited map[object.Ref]uint64 // The hashes of the live keys in old, within the current range.
 	builder   archive.Builder
 	written   []archive.Part
 	totals    totals
+	// hasCopySlot is true once the partition holds one of copySlots.
+	hasCopySlot bool
 }
 
-// oldPart is a part written by an earlier run, together with its index.
+// oldPart is a part written by an earlier run.
 type oldPart struct {
 	archive.Part
+	// items is the part's index, or nil if the partition has too many keys to keep it in memory.
 	items []archive.Item
-	// bytes is the total size of the items, and used is the size of the live items.
-	bytes, used int
+	// keys and bytes are the number and total size of the items, and used is the size of the live
+	// items.
+	keys, bytes, used int
+	// leaves includes the leaves of all live items.
+	leaves leafRange
+	// isNeeded is true once one of the items has been found to be current.
+	isNeeded bool
 }
+
+// oldItem is a live item of an oldPart.
+type oldItem struct {
+	archive.Item
+	part     *oldPart
+	position int
+	leaf     uint16
+}
+
+// partWeight returns the size that counts towards [archive.PartBytes]. It limits the number of keys
+// too, because a restore decodes whole parts, and a small object takes far more memory than disk.
+func partWeight(keys, bytes int) int { return max(bytes, keys*keyCost) }
+
+func (p oldPart) weight() int { return partWeight(p.keys, p.bytes) }
 
 func (d *partitionBackup) ref(it archive.Item) object.Ref {
 	return object.Ref{Partition: d.partition, Bucket: it.Bucket, Key: it.Key}
 }
 
-// inherit reads the indexes of the parts in base, selects the parts to reuse, and returns a listing
-// of their live keys.
-func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*listing, error) {
+// inherit reads the indexes of the parts in base, selects the parts to reuse, and returns the sizes
+// of the live keys.
+func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*leafSizes, error) {
+	sizes := new(leafSizes)
+	indexBytes := 0
 	for _, p := range base {
 		items, err := d.checkInherited(ctx, &p)
 		if archive.IsBadFile(err) {
@@ -347,60 +374,125 @@ func (d *partitionBackup) inherit(ctx context.Context, base []archive.Part) (*li
 			return nil, err
 		}
 
-		old := oldPart{Part: p, items: items}
+		p.Dead = slices.Clone(p.Dead) // A concurrent checkpoint may be reading the original.
+		old := oldPart{Part: p, keys: len(items), leaves: leafRange{from: merkle.Leaves}}
 		for i, it := range items {
+			indexBytes += keyCost + len(it.Key)
 			old.bytes += it.Size()
 			if p.IsLive(i) {
+				leaf := leafOf(d.ref(it))
+				sizes.add(leaf, it.Key)
+				old.leaves = leafRange{min(old.leaves.from, leaf), max(old.leaves.to, leaf+1)}
 				old.used += it.Size()
 			}
+		}
+
+		if indexBytes <= d.rangeBytes() {
+			old.items = items
 		}
 		d.old = append(d.old, old)
 	}
 
 	d.old = selectReusable(d.old)
-	known := new(listing)
-	for _, p := range d.old {
-		for i, it := range p.items {
-			if p.IsLive(i) {
-				d.inherited[d.ref(it)] = it.Hash
-				known.add(d.ref(it), it.Hash)
+	return sizes, nil
+}
+
+// oldItems returns the live items of the reused parts that are in a range of leaves.
+func (d *partitionBackup) oldItems(ctx context.Context, leaves *leafRange) (found []oldItem, err error) {
+	for n := range d.old {
+		p := &d.old[n]
+		if p.leaves.to <= leaves.from || p.leaves.from >= leaves.to {
+			continue
+		}
+
+		items := p.items
+		if items == nil {
+			items, err = d.archive.Index(ctx, p.Part)
+			if err := cmp.Or(err, d.limiter.wait(ctx, indexCost*p.HeadBytes)); err != nil {
+				return nil, err
+			}
+		}
+
+		for i, it := range items {
+			if leaf := leafOf(d.ref(it)); p.IsLive(i) && leaves.contains(leaf) {
+				found = append(found, oldItem{it, p, i, leaf})
 			}
 		}
 	}
 
-	return known, nil
+	return found, nil
+}
+
+// saveRange copies the changed objects in a range of leaves, which it may shrink, and marks their
+// items in the old parts as dead.
+func (d *partitionBackup) saveRange(ctx context.Context, leaves *leafRange) error {
+	items, err := d.oldItems(ctx, leaves)
+	if err != nil {
+		return err
+	}
+
+	known := new(listing)
+	d.inherited = make(map[object.Ref]uint64, len(items))
+	for _, it := range items {
+		d.inherited[d.ref(it.Item)] = it.Hash
+		known.add(d.ref(it.Item), it.Hash)
+	}
+
+	keys, err := d.list(ctx, d.partition, leaves, known, d.onlyBuckets)
+	if err != nil {
+		return err
+	}
+
+	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !d.includesBucket(ref.Bucket) })
+	if err := d.copyObjects(ctx, keys); err != nil {
+		return err
+	}
+
+	for _, it := range items {
+		switch {
+		case !leaves.contains(it.leaf): // The item belongs to a later range.
+		case keys[d.ref(it.Item)] == it.Hash:
+			d.totals.count(it.Item)
+			it.part.isNeeded = true
+		default:
+			it.part.MarkDead(it.position)
+		}
+	}
+
+	return nil
 }
 
 // selectReusable drops the parts that are mostly dead and, if there are many small parts, the
 // smallest ones. The keys of the dropped parts are backed up again like new keys.
 func selectReusable(parts []oldPart) []oldPart {
 	parts = slices.DeleteFunc(parts, func(p oldPart) bool { return 2*p.used < p.bytes })
-	slices.SortStableFunc(parts, func(a, b oldPart) int { return b.bytes - a.bytes })
-	small := slices.IndexFunc(parts, func(p oldPart) bool { return p.bytes < archive.PartBytes/2 })
+	slices.SortStableFunc(parts, func(a, b oldPart) int { return cmp.Or(b.weight()-a.weight(), b.bytes-a.bytes) })
+	small := slices.IndexFunc(parts, func(p oldPart) bool { return p.weight() < archive.PartBytes/2 })
 	if small >= 0 && len(parts)-small > maxSmallParts {
 		return parts[:small+keptSmallParts]
 	}
 	return parts
 }
 
-// copyObjects waits for a free slot in d.copySlots, copies the changed objects, and writes the last
-// part.
+// copyObjects waits for a free slot in d.copySlots, and copies the changed objects. The partition
+// keeps the slot until its last part has been written.
 func (d *partitionBackup) copyObjects(ctx context.Context, keys map[object.Ref]uint64) error {
-	if len(keys) == 0 {
-		return nil
+	if len(keys) > 0 && !d.hasCopySlot {
+		select {
+		case d.copySlots <- struct{}{}:
+			d.hasCopySlot = true
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
 	}
 
-	select {
-	case d.copySlots <- struct{}{}:
-		defer func() { <-d.copySlots }()
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return d.copyChanged(ctx, keys)
+}
 
-	if err := d.copyChanged(ctx, keys); err != nil {
-		return err
+func (d *partitionBackup) releaseCopySlot() {
+	if d.hasCopySlot {
+		<-d.copySlots
 	}
-	return d.flush(ctx, 1)
 }
 
 // copyChanged writes the keys that are new or have changed to new parts. It updates keys to hold
@@ -485,9 +577,9 @@ func (d *partitionBackup) fetch(
 	return nil
 }
 
-// flush writes the buffered objects as a part if they total at least minBytes.
+// flush writes the buffered objects as a part if their [partWeight] is at least minBytes.
 func (d *partitionBackup) flush(ctx context.Context, minBytes int) error {
-	if d.builder.Bytes() < minBytes {
+	if partWeight(d.builder.Len(), d.builder.Bytes()) < minBytes {
 		return nil
 	}
 	p, err := d.archive.WritePart(ctx, d.runID, &d.builder)
@@ -496,25 +588,12 @@ func (d *partitionBackup) flush(ctx context.Context, minBytes int) error {
 	return err
 }
 
-// liveParts returns the old parts that still have live keys, after marking the keys that have
-// changed as dead.
-func (d *partitionBackup) liveParts(keys map[object.Ref]uint64) (parts []archive.Part) {
+// liveParts returns the old parts that still have live keys.
+func (d *partitionBackup) liveParts() (parts []archive.Part) {
 	for _, p := range d.old {
-		p.Dead = slices.Clone(p.Dead) // A concurrent checkpoint may be reading the original.
-		needed := false
-		for i, it := range p.items {
-			if p.IsLive(i) && keys[d.ref(it)] == it.Hash {
-				d.totals.count(it)
-				needed = true
-			} else {
-				p.MarkDead(i)
-			}
-		}
-
-		if needed {
+		if p.isNeeded {
 			parts = append(parts, p.Part)
 		}
 	}
-
 	return parts
 }

@@ -14,11 +14,48 @@ import (
 	"starling/store/object"
 )
 
+// A leafRange is the Merkle leaves [from, to) of a partition. A partition may have any number of
+// keys, so a job processes it in ranges whose keys take about [Service.rangeBytes] of memory.
+type leafRange struct{ from, to uint16 }
+
+func allLeaves() *leafRange { return &leafRange{to: merkle.Leaves} }
+
+func (r *leafRange) isEmpty() bool             { return r.from >= r.to }
+func (r *leafRange) contains(leaf uint16) bool { return r.from <= leaf && leaf < r.to }
+
+// advance replaces r with all leaves that follow it.
+func (r *leafRange) advance() { *r = leafRange{r.to, merkle.Leaves} }
+
+// shrink lowers the end of r until its keys fit in limit bytes, or only one leaf remains.
+func (r *leafRange) shrink(sizes *leafSizes, limit int) {
+	for leaf := r.from; leaf < r.to; leaf++ {
+		limit -= sizes[leaf]
+		if limit < 0 {
+			r.to = max(leaf, r.from+1)
+		}
+	}
+}
+
+// filter removes the keys that are outside r.
+func (r *leafRange) filter(keys map[object.Ref]uint64) {
+	maps.DeleteFunc(keys, func(ref object.Ref, _ uint64) bool { return !r.contains(leafOf(ref)) })
+}
+
+// leafSizes holds the approximate memory that the keys of each leaf take in a job.
+type leafSizes [merkle.Leaves]int
+
+func (s *leafSizes) add(leaf uint16, key string) { s[leaf] += keyCost + len(key) }
+
+func leafOf(ref object.Ref) uint16 { return merkle.LeafOf(ring.Hash(ref.Bucket, ref.Key)) }
+
+// rangeBytes returns the target size of the keys in a [leafRange].
+func (s *Service) rangeBytes() int { return 8 * s.pageBytes }
+
 // listing holds the keys of a partition and their hashes, grouped by Merkle leaf.
 type listing [merkle.Leaves][]store.KeyHash
 
 func (l *listing) add(ref object.Ref, hash uint64) {
-	leaf := merkle.LeafOf(ring.Hash(ref.Bucket, ref.Key))
+	leaf := leafOf(ref)
 	l[leaf] = append(l[leaf], store.KeyHash{Ref: ref, Hash: hash})
 }
 
@@ -36,11 +73,11 @@ func (l *listing) sums() (leaves [merkle.Leaves]uint64, root uint64) {
 // this value.
 const disputed = 0
 
-// list returns all keys of a partition. Each key maps to the hash that all members agree on, or to
-// disputed. Only the leaves that differ from known are transferred. If onlyBuckets is not empty,
-// buckets that are not in it may be omitted.
+// list returns the keys in a range of leaves, which it shrinks if they are too many. Each key maps
+// to the hash that all members agree on, or to disputed. Only the leaves that differ from known are
+// transferred. If onlyBuckets is not empty, buckets that are not in it may be omitted.
 func (c *cluster) list(
-	ctx context.Context, partition uint32, known *listing, onlyBuckets []string,
+	ctx context.Context, partition uint32, leaves *leafRange, known *listing, onlyBuckets []string,
 ) (keys map[object.Ref]uint64, err error) {
 	err = c.step(ctx, func(v *inventory) error {
 		at, err := v.locate(partition)
@@ -51,7 +88,7 @@ func (c *cluster) list(
 		keys = map[object.Ref]uint64{}
 		pl := v.view.Placement(int(partition))
 		for _, id := range slices.Concat(at[leavingHints], at[otherHints]) {
-			if err := c.listHints(ctx, id, pl.PartitionVersion(), keys); err != nil {
+			if err := c.listHints(ctx, id, pl.PartitionVersion(), leaves, keys); err != nil {
 				return err
 			}
 		}
@@ -61,25 +98,36 @@ func (c *cluster) list(
 			Buckets: onlyBuckets,
 		}
 
-		return c.listRows(ctx, slices.Concat(at[replicaRows], at[formerRows]), q, *known, keys)
+		return c.listRows(ctx, slices.Concat(at[replicaRows], at[formerRows]), q, leaves, *known, keys)
 	})
 
 	return keys, err
 }
 
-// listHints marks every key for which a member stores a hint as disputed.
+// listHints marks every key in leaves for which a member stores a hint as disputed.
 func (c *cluster) listHints(
-	ctx context.Context, id ring.NodeID, pv ring.PartitionVersion, keys map[object.Ref]uint64,
+	ctx context.Context, id ring.NodeID, pv ring.PartitionVersion, leaves *leafRange, keys map[object.Ref]uint64,
 ) error {
+	var sizes leafSizes
 	for q := (hintsRequest{Partition: pv}); ; {
 		page, err := callMember(ctx, c.Service, hintsMethod, id, q)
 		if err != nil || len(page.Refs) == 0 {
 			return err
 		}
+
 		for _, ref := range page.Refs {
-			keys[ref] = disputed
+			if leaf := leafOf(ref); leaves.contains(leaf) {
+				keys[ref] = disputed
+				sizes.add(leaf, ref.Key)
+			}
 			q.Target = page.Target
 			q.After = ref
+		}
+
+		end := leaves.to
+		leaves.shrink(&sizes, c.rangeBytes())
+		if leaves.to < end {
+			leaves.filter(keys)
 		}
 	}
 }
@@ -87,7 +135,7 @@ func (c *cluster) listHints(
 // listRows updates the listing first from the first member in ids, compares the other members with
 // it, and stores the result in keys.
 func (c *cluster) listRows(
-	ctx context.Context, ids []ring.NodeID, q keysRequest, first listing, keys map[object.Ref]uint64,
+	ctx context.Context, ids []ring.NodeID, q keysRequest, leaves *leafRange, first listing, keys map[object.Ref]uint64,
 ) error {
 	roots, errs := callMembers(ctx, c.Service, rootMethod, ids,
 		func(ring.NodeID) ring.PartitionVersion { return q.Layout })
@@ -104,12 +152,12 @@ func (c *cluster) listRows(
 			continue
 		}
 
-		leaves, err := c.fetchDifferingLeaves(ctx, id, q)
+		differing, err := c.fetchDifferingLeaves(ctx, id, q, leaves)
 		if err != nil {
 			return err
 		}
 
-		for _, l := range leaves {
+		for _, l := range differing {
 			if i == 0 {
 				first[l.Leaf] = l.Keys
 			} else {
@@ -118,7 +166,8 @@ func (c *cluster) listRows(
 		}
 	}
 
-	for _, leaf := range first {
+	leaves.filter(keys)
+	for _, leaf := range first[leaves.from:leaves.to] {
 		for _, d := range leaf {
 			if _, isDisputed := keys[d.Ref]; !isDisputed {
 				keys[d.Ref] = d.Hash
@@ -143,17 +192,26 @@ func markDisputed(keys map[object.Ref]uint64, a, b []store.KeyHash) {
 	}
 }
 
-// fetchDifferingLeaves fetches all pages of the response to q from one member.
+// fetchDifferingLeaves fetches one member's response to q for a range of leaves, which it shrinks
+// if the response is too large.
 func (c *cluster) fetchDifferingLeaves(
-	ctx context.Context, id ring.NodeID, q keysRequest,
-) (leaves []store.LeafHashes, err error) {
-	for q.FirstLeaf < merkle.Leaves {
+	ctx context.Context, id ring.NodeID, q keysRequest, leaves *leafRange,
+) (differing []store.LeafHashes, err error) {
+	var sizes leafSizes
+	for q.FirstLeaf = leaves.from; q.FirstLeaf < leaves.to; {
 		page, err := callMember(ctx, c.Service, keysMethod, id, q)
 		if err != nil {
 			return nil, err
 		}
 
-		leaves = append(leaves, page.Leaves...)
+		for _, l := range page.Leaves {
+			for _, d := range l.Keys {
+				sizes.add(l.Leaf, d.Ref.Key)
+			}
+		}
+		leaves.shrink(&sizes, c.rangeBytes())
+
+		differing = append(differing, page.Leaves...)
 		q.FirstLeaf = page.Next
 		c.readBytes.Add(int64(page.ReadBytes))
 		if err := c.limiter.wait(ctx, indexCost*page.ReadBytes); err != nil {
@@ -161,7 +219,7 @@ func (c *cluster) fetchDifferingLeaves(
 		}
 	}
 
-	return leaves, nil
+	return slices.DeleteFunc(differing, func(l store.LeafHashes) bool { return !leaves.contains(l.Leaf) }), nil
 }
 
 // readResult holds the merged objects for a prefix of a batch of keys. The prefix covers the keys

@@ -189,7 +189,17 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		from, to := parseRename(name)
 		saved, present := r.manifest.Registry.Find(from), g.Find(to)
 		want := clampQuorums(saved.Properties, r.opts.Replica.View().Ring().Config().Replicas)
-		switch inUse := present.Declared || r.used[to]; {
+		isClamped := want != saved.Properties
+
+		// Declaring another delimiter would start a new, empty incarnation.
+		inUse := present.Declared || r.used[to]
+		if own := present.Properties.PartitionDelimiter; inUse && own != want.PartitionDelimiter {
+			r.addNote("Bucket %s keeps partition_delimiter=%q, although the backup has %q.",
+				to, own, want.PartitionDelimiter)
+			want.PartitionDelimiter = own
+		}
+
+		switch {
 		case inUse && present.Properties.Mode != want.Mode:
 			return nil, fmt.Errorf(
 				"bucket %s has conflicts=%s, but %s in the backup has conflicts=%s; restore under another name, "+
@@ -207,7 +217,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 		case inUse && !r.request.Rewind:
 			r.addNote("Bucket %s keeps its current properties, which differ from those in the backup.", to)
 		default:
-			if want != saved.Properties {
+			if isClamped {
 				r.addNote("The quorums of bucket %s were lowered to this cluster's replication factor.", to)
 			}
 			if g, err = g.With(g.Declare(to, want, r.opts.Replica.Self())); err != nil {
@@ -231,7 +241,7 @@ func (r *restoreRun) declare(known bucket.Registry) (g bucket.Registry, err erro
 }
 
 // refreshDestinations replaces the records that declare has proposed with the committed records.
-// The commit may have given a linearizable bucket a higher incarnation, which the restore would
+// The commit may have given a new incarnation a higher number, which the restore would
 // otherwise mistake for a drop.
 func (r *restoreRun) refreshDestinations(committed bucket.Registry) {
 	if r.request.DryRun {
@@ -324,21 +334,35 @@ func (r *restoreRun) deleteKeysNotInBackup(ctx context.Context) error {
 		}
 
 		err = r.runSteps(ctx, min(width, r.partitions()-first), func(ctx context.Context, i int) error {
-			present, err := r.list(ctx, uint32(first+i), new(listing), nil)
-			if err != nil {
-				return err
-			}
-
-			var others []savedKey
-			for ref := range present {
-				_, saved := slices.BinarySearch(names, ring.Hash(ref.Bucket, ref.Key))
-				if !saved && byStored[ref.Bucket] != nil {
-					others = append(others, savedKey{dest: byStored[ref.Bucket], key: ref.Key})
-				}
-			}
-			return r.restoreKeys(ctx, others)
+			return r.deleteUnsaved(ctx, uint32(first+i), byStored, names)
 		})
 		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// deleteUnsaved deletes a partition's keys in the buckets of byStored, unless names has their hash.
+func (r *restoreRun) deleteUnsaved(
+	ctx context.Context, partition uint32, byStored map[string]*destination, names []uint64,
+) error {
+	for leaves := allLeaves(); !leaves.isEmpty(); leaves.advance() {
+		present, err := r.list(ctx, partition, leaves, new(listing), nil)
+		if err != nil {
+			return err
+		}
+
+		var others []savedKey
+		for ref := range present {
+			_, saved := slices.BinarySearch(names, ring.Hash(ref.Bucket, ref.Key))
+			if !saved && byStored[ref.Bucket] != nil {
+				others = append(others, savedKey{dest: byStored[ref.Bucket], key: ref.Key})
+			}
+		}
+
+		if err := r.restoreKeys(ctx, others); err != nil {
 			return err
 		}
 	}

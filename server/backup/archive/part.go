@@ -81,6 +81,9 @@ func (b *Builder) Add(ref object.Ref, o object.Object) Item {
 // Bytes returns the uncompressed size of the data added so far.
 func (b *Builder) Bytes() int { return len(b.hashes) + len(b.names) + len(b.objects) }
 
+// Len returns the number of objects added so far.
+func (b *Builder) Len() int { return len(b.hashes) / 8 }
+
 func (b *Builder) index() []byte {
 	return slices.Concat(protowire.AppendVarint(nil, uint64(len(b.hashes)/8)), b.hashes, b.names)
 }
