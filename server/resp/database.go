@@ -56,10 +56,19 @@ func (c *conn) commandDeadline() time.Time {
 }
 
 // checkBucketModes returns an error if any of the buckets has a conflict mode that Redis commands
-// cannot use. A command must call it before accessing any bucket.
+// cannot use, or a partition delimiter. A command must call it before accessing any bucket.
 func (db *database) checkBucketModes(buckets ...string) error {
 	for _, name := range buckets {
-		if m := db.registry.Find(name).Properties.Mode; m != datatype.Redis && m != datatype.Linearizable {
+		switch p := db.registry.Find(name).Properties; {
+		case p.PartitionDelimiter != "":
+			// SCAN returns whole partitions (see [cursor]), and one of them may hold all keys.
+			return reject(
+				"NODB database %d uses bucket %s, which has a partition_delimiter and is available only over HTTP; "+
+					"choose a bucket without one in redis_databases or redis_prefixes",
+				db.number, name).
+				refusing(strings.ToUpper(db.c.cmd.name),
+					"Use a bucket without a partition_delimiter instead of "+name+".")
+		case p.Mode != datatype.Redis && p.Mode != datatype.Linearizable:
 			return reject(
 				"NODB database %d uses bucket %s, which must have conflicts=redis or linearizable; "+
 					"run starling bucket create %[2]s --conflicts linearizable --multi batch",

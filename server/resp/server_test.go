@@ -49,6 +49,15 @@ func TestBucketWithOtherModeIsNotModified(t *testing.T) {
 	})
 }
 
+func TestBucketWithPartitionDelimiterIsRejected(t *testing.T) {
+	inWorld(t, func(o *Options) { o.Databases = []string{"orders"} }, func(w *world) {
+		u := w.dial()
+		for _, command := range []string{"SET k v", "GET k", "SCAN 0", "KEYS *", "DBSIZE", "FLUSHDB"} {
+			u.talk(command + " => -NODB database 0 uses bucket orders, which has a partition_delimiter…")
+		}
+	})
+}
+
 func TestFlushAllChecksEveryDatabaseFirst(t *testing.T) {
 	inWorld(t, func(o *Options) { o.Databases = []string{"zero", "carts"} }, func(w *world) {
 		w.dial().talk("SET k v => +OK\nFLUSHALL => -NODB…\nGET k => v")
