@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+	"strconv"
 
 	"starling/client"
 	"starling/store/bucket"
@@ -29,6 +30,7 @@ func describeProperties(p bucket.Properties) url.Values {
 	add(p.MaxValueBytes > 0, "max_value_bytes", p.MaxValueBytes)
 	add(p.Changes > 0, "changes", client.FormatDuration(p.Changes))
 	add(p.MultiBatch, "multi", "batch")
+	add(p.PartitionDelimiter != "", "partition_delimiter", strconv.Quote(p.PartitionDelimiter))
 	return values
 }
 
