@@ -281,6 +281,8 @@ check.redis-locks: ## lock and rate-limit libraries while nodes are killed, paus
 	$(E2ETEST) -tags redis -run '^TestRedisLocksDuringFaults$$' -v $(TESTFLAGS)
 check.disaster: build bin/bench ## a lost cluster is recovered by the commands of the backup how-to; needs Linux and SeaweedFS
 	bin/bench disaster $(BENCHFLAGS)
+check.large-partition: build bin/bench ## 200,000 keys under one partition key are repaired, moved and restored in 256 MiB; needs Linux
+	bin/bench large-partition $(BENCHFLAGS)
 check.object-stores: ## backups on real S3 servers; needs minio, weed, garage and rclone
 	$(GOTEST) ./server/backup -tags s3 -run '^TestRealServers$$' -timeout 20m -v $(TESTFLAGS)
 check.month: ## nothing grows in a simulated month, idle or busy; takes two hours

@@ -75,6 +75,7 @@ var scenarios = []scenario{
 		disaster,
 	},
 	{"memory", "overload over HTTP and Redis under a real memory limit, with a join and a backup; needs root", memory},
+	{"large-partition", "one partition key through a repair, a join, backups and restores", largePartition},
 	{"soak", "resource use under a long mixed load while nodes restart, join and leave", soak},
 	{"quiet-day", "hours of ordinary load and maintenance under Prometheus, which must raise no alarm", quiet},
 }

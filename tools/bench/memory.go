@@ -282,14 +282,20 @@ func (r *memoryRun) maintain(ctx context.Context, after time.Duration) error {
 func (r *memoryRun) checkNotKilled() {
 	for i, g := range r.groups {
 		events, _ := os.ReadFile(filepath.Join(g.dir, g.eventsFile))
-		pid, _ := os.ReadFile(filepath.Join(r.Dir(i+1), "pid"))
-		status, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
-		_, peak, running := strings.Cut(string(status), "VmHWM:")
-		kib, _ := strconv.Atoi(strings.Fields(peak + " 0")[0])
+		peak, running := r.peakMiB(i + 1)
 		alive := running && strings.Contains(string(events), "oom_kill 0")
 		r.checkGoal(alive, fmt.Sprintf("n%d", i+1), "not killed", "running: %v, peak resident memory %d MiB",
-			alive, kib>>10)
+			alive, peak)
 	}
+}
+
+// peakMiB returns the peak resident memory of node i. It needs Linux.
+func (b *bench) peakMiB(i int) (mib int, isRunning bool) {
+	pid, _ := os.ReadFile(filepath.Join(b.Dir(i), "pid"))
+	status, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/status")
+	_, peak, isRunning := strings.Cut(string(status), "VmHWM:")
+	kib, _ := strconv.Atoi(strings.Fields(peak + " 0")[0])
+	return kib >> 10, isRunning
 }
 
 // verify checks that every key holds its last acknowledged write, or a later one that was sent.
