@@ -280,15 +280,12 @@ func (c *Coordinator) castVote(req voteRequest) (reply register.Reply, w object.
 		return reply, w, fmt.Errorf("%w: bucket %q is not linearizable on this node",
 			replica.ErrStaleRing, req.Ref.Bucket)
 	}
-	if err := c.replica.CheckSuspended(req.Ref.Bucket); err != nil && !req.Merge.Absent() {
-		return reply, w, err
-	}
 	if c.replica.IsLost(req.Ref) {
 		return reply, w, fmt.Errorf("%w: this replica may have lost its votes on the key", store.ErrCorrupt)
 	}
 
 	verified := c.opts.IsVerified(req.Ref.Partition) // This must be checked before the replica is read.
-	w, err = c.replica.Merge(req.Ref, req.PlacementHash, req.Merge)
+	w, err = c.replica.MergeVote(req.Ref, req.PlacementHash, req.Merge)
 	reply = req.Reply(w)
 	reply.Provisional = !verified
 	return reply, w, err

@@ -21,6 +21,7 @@ import (
 	"starling/store/datatype/crdt"
 	"starling/store/datatype/register"
 	"starling/store/object"
+	"starling/store/replica"
 	"starling/store/version"
 )
 
@@ -66,6 +67,27 @@ func (c *cluster) rounds() (sum float64) {
 		}
 	}
 	return sum
+}
+
+// A declaration lists a bucket's keys once it is suspended, and would discard a later vote.
+func TestVoteInProgressIsRejectedOnceItsBucketIsSuspended(t *testing.T) {
+	withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+		n, ref := c.nodes[owners[0]], refOf("k")
+		n.opts.IsVerified = func(uint32) bool { // A vote calls this just before it writes.
+			n.replica.SetPrepared(bucket.Prepared{{Name: "b", Incarnation: 1}})
+			return true
+		}
+
+		read := voteRequest{Ref: ref, PlacementHash: n.replica.PlacementHash(ref.Partition)}
+		write := read
+		write.Merge = objectOf("v")
+		if _, _, err := n.castVote(write); !errors.Is(err, replica.ErrStaleRing) {
+			t.Errorf("write: got %v, want replica.ErrStaleRing", err)
+		}
+		if _, w, err := n.castVote(read); err != nil || !w.Object.Absent() {
+			t.Errorf("read: got %v, %v, want an absent key", w.Object, err)
+		}
+	})
 }
 
 func TestRoundsOfARegister(t *testing.T) {

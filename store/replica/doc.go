@@ -16,9 +16,9 @@
 //  4. A partition is dropped only while the placement does not assign it to this node.
 //  5. A register returned by [Replica.Get] or [Replica.Scan] is durable, so it may be sent to
 //     other nodes. Package register explains why this is required.
-//  6. After [Replica.SetPrepared] returns, [Replica.Update] and [Replica.PutHint] create no new
-//     versions in a suspended bucket. Merges continue, so that a suspended bucket does not
-//     block handoff, transfers or anti-entropy.
+//  6. After [Replica.SetPrepared] returns, [Replica.Update], [Replica.PutHint] and
+//     [Replica.MergeVote] create no new versions in a suspended bucket. Other merges continue, so
+//     that a suspended bucket does not block handoff, transfers or anti-entropy.
 //
 // # Dropped buckets
 //

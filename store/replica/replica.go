@@ -215,6 +215,17 @@ func (r *Replica) Merge(ref object.Ref, placementHash uint64, o object.Object) (
 	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) { return r.Store.Merge(ref, o) })
 }
 
+// MergeVote is like [Replica.Merge] for a vote on a register. A vote can decide a new write, so a
+// suspended bucket accepts only reads, for which o is absent.
+func (r *Replica) MergeVote(ref object.Ref, placementHash uint64, o object.Object) (object.WriteResult, error) {
+	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) {
+		if err := r.CheckSuspended(ref.Bucket); err != nil && !o.Absent() {
+			return object.WriteResult{}, err
+		}
+		return r.Store.Merge(ref, o)
+	})
+}
+
 // MergeOver is like [Replica.Merge] for an object that replaced base on another replica.
 func (r *Replica) MergeOver(ref object.Ref, placementHash uint64, o, base object.Object) (object.WriteResult, error) {
 	return r.write(ref, placementHash, r.self, func() (object.WriteResult, error) {
