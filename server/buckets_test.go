@@ -115,6 +115,45 @@ func TestDroppedBucketIsEmptyOnAllNodes(t *testing.T) {
 	}
 }
 
+// An owner that was down during a join may return as a former owner, with the only replica of a
+// write that it acknowledged with w=1.
+func TestDeclarationFindsAKeyOnAFormerOwner(t *testing.T) {
+	t.Parallel()
+	nodes := form(t, 4, "STARLING_PARTITIONS=8")
+	ref := object.Ref{Partition: uint32(ring.Partition("b", "k", 8)), Bucket: "b", Key: "k"}
+
+	var former *proc
+	waittest.Eventually(t, "a node does not store the partition", func() bool {
+		for _, former = range nodes {
+			if pl := former.local.View().Placement(int(ref.Partition)); !pl.IsWriter(former.id) {
+				return true
+			}
+		}
+		return false
+	})
+
+	if status, text := former.request("PUT", "/v1/buckets/other/keys/k?consistency=all", "v"); status != 204 {
+		t.Fatal(status, text)
+	}
+
+	source := object.Ref{Partition: uint32(ring.Partition("other", "k", 8)), Bucket: "other", Key: "k"}
+	for _, p := range nodes {
+		o, err := p.store.Get(source)
+		if err == nil {
+			_, err = former.store.Merge(ref, o)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for name, want := range map[string]int{"b": 409, "empty": 200} {
+		if status, text := nodes[0].request("PUT", "/v1/buckets/"+name, `{"partition_delimiter":"/"}`); status != want {
+			t.Errorf("bucket %s: got %d %s, want %d", name, status, text, want)
+		}
+	}
+}
+
 // Requests succeed during a drop, in either the old or the new incarnation. A value written before
 // an acknowledged drop is never read after it.
 func TestRequestsSucceedDuringBucketDrop(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"starling/internal/words"
 	"starling/ring"
 	"starling/store/bucket"
+	"starling/store/object"
 	"starling/store/replica"
 )
 
@@ -259,7 +260,7 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 
 	for id, stored := range hinted {
 		if slices.Contains(stored, r.StoredName()) {
-			return fmt.Errorf("%w: %s holds hints with writes to %s",
+			return fmt.Errorf("%w: %s holds hints or moving partitions with writes to %s",
 				bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
 		}
 	}
@@ -278,11 +279,63 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 	return nil
 }
 
-// hintedBucketsMethod returns the stored names of the buckets for which a member holds hints.
+// hintedBucketsMethod returns the stored names of the buckets for which a member holds hints, and
+// of the suspended buckets for which [Node.hasMovingKeys] is true.
 var hintedBucketsMethod = rpc.NewMethod(85, "hinted_buckets", rpc.Bulk, rpc.None,
 	rpc.Message(func(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }))
 
-func (n *Node) hintedBuckets(context.Context, struct{}) ([]string, error) {
+func (n *Node) hintedBuckets(ctx context.Context, _ struct{}) ([]string, error) {
 	stored, err := n.store.HintedBuckets()
-	return slices.Collect(maps.Keys(stored)), err
+	if err != nil {
+		return nil, err
+	}
+
+	m := n.knownMap()
+	for _, prepared := range m.Prepared() {
+		r := m.Buckets.Find(prepared.Name)
+		switch found, err := n.hasMovingKeys(ctx, r); {
+		case err != nil:
+			return nil, err
+		case found:
+			stored[r.StoredName()] = true
+		}
+	}
+
+	return slices.Collect(maps.Keys(stored)), nil
+}
+
+// hasMovingKeys reports whether this node stores a live key of bucket r in a partition that it does
+// not own, or whose owners are changing. A listing may miss such a key: an owner that was down
+// during a join can return with the only replica of a write that it acknowledged with w=1.
+func (n *Node) hasMovingKeys(ctx context.Context, r bucket.Record) (_ bool, err error) {
+	list, err := n.store.List(r.StoredName(), "")
+	if err != nil {
+		return false, err
+	}
+	defer func() { err = errors.Join(err, list.Close()) }()
+
+	isLive := func(e object.Entry) bool {
+		visible, certain := r.Properties.Mode.Type().Visible(e.Object, n.clock.Now().UnixMilli())
+		return visible || !certain
+	}
+
+	v := n.local.View() // A node that has not been admitted has no view, but may have keys.
+	for p := range int(n.knownMap().Settings.Partitions) {
+		if v != nil && slices.Contains(v.Placement(p).Owners, n.id) && v.Placement(p).ExtraAcks() == 0 {
+			continue
+		}
+
+		for span := (object.Span{}); ctx.Err() == nil; {
+			rows, err := list.Read(uint32(p), span, coordinator.MaxListLimit)
+			if found := slices.ContainsFunc(rows, isLive); found || err != nil {
+				return found, err
+			}
+			if len(rows) < coordinator.MaxListLimit {
+				break
+			}
+			span = span.Past(rows[len(rows)-1].Ref.Key)
+		}
+	}
+
+	return false, ctx.Err()
 }
