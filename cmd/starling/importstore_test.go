@@ -32,6 +32,41 @@ func emptyNode(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(response)
 }
 
+func TestImportDeclaresADelimiterForTwoPartKeys(t *testing.T) {
+	dump := filepath.Join(t.TempDir(), "scan.json")
+	if err := os.WriteFile(dump, []byte(`{"Item":{"c":{"S":"ada"},"p":{"N":"1"}}}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for key, want := range map[string]any{"c": nil, "c,p": "/"} {
+		declared := make(chan map[string]any, 1)
+		f := newFakeNode(t)
+		f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch r.Method + " " + r.URL.Path {
+			case "GET /v1/buckets/b":
+				_ = json.NewEncoder(w).Encode(client.Bucket{Name: "b"})
+			case "GET /v1/buckets/b/keys":
+				_ = json.NewEncoder(w).Encode(client.KeysDocument{Bucket: "b", Complete: true})
+			case "PUT /v1/buckets/b":
+				var properties map[string]any
+				_ = json.NewDecoder(r.Body).Decode(&properties)
+				declared <- properties
+				fallthrough
+			default:
+				emptyNode(w, r)
+			}
+		})
+
+		newCLI(t, f.URL).run("import", "--from", "dynamodb", "b", dump, "--key", key).want(t, exitDone, "lww")
+		if len(declared) == 0 {
+			t.Fatalf("--key %s: the bucket was not declared", key)
+		}
+		if got := (<-declared)["partition_delimiter"]; got != want {
+			t.Errorf("--key %s: got the delimiter %v, want %v", key, got, want)
+		}
+	}
+}
+
 func TestImportFromAnotherStore(t *testing.T) {
 	const dumps = "../../tools/importer/source/testdata/"
 	f := newFakeNode(t)

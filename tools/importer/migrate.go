@@ -226,7 +226,7 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 		return nil, err
 	}
 	if !b.Declared && want.Mode != b.Properties.Conflicts {
-		if err := c.declare(ctx, b, want.Mode); err != nil {
+		if err := c.declare(ctx, b, want); err != nil {
 			return nil, fmt.Errorf("declare bucket %s with --conflicts %s: %w", b.Name, want.Mode, err)
 		}
 	}
@@ -244,18 +244,19 @@ func (c *copier) target(ctx context.Context, want source.Bucket) (*target, error
 	return t, nil
 }
 
-// declare sets the conflict mode of a bucket, unless the bucket already contains keys.
-func (c *copier) declare(ctx context.Context, b *client.Bucket, mode string) error {
+// declare sets the conflict mode and partition delimiter of a bucket, unless it contains keys.
+func (c *copier) declare(ctx context.Context, b *client.Bucket, want source.Bucket) error {
 	for _, err := range c.Client.Keys(ctx, b.Name, &client.KeysOptions{Limit: 1}) {
 		return err
 	}
 
-	b.Properties.Conflicts = mode
+	b.Properties.Conflicts = want.Mode
 	if c.DryRun {
 		return nil
 	}
 
-	declared, err := c.Client.CreateBucket(ctx, b.Name, client.BucketProperties{Conflicts: mode})
+	properties := client.BucketProperties{Conflicts: want.Mode, PartitionDelimiter: want.PartitionDelimiter}
+	declared, err := c.Client.CreateBucket(ctx, b.Name, properties)
 	if err == nil && len(declared.Pending) > 0 { // the pending members would store values in the wrong form
 		err = fmt.Errorf("%s did not confirm the declaration: check starling status, and run the import again",
 			strings.Join(declared.Pending, ", "))

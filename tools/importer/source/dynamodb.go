@@ -235,6 +235,10 @@ var escapePartition = strings.NewReplacer("%", "%25", "/", "%2F")
 
 func (t DynamoDB) record(it item) (Record, error) {
 	r := Record{Bucket: Bucket{Origin: "DynamoDB", Name: t.Bucket, Mode: "lww"}}
+	if len(t.Key) > 1 {
+		r.Bucket.PartitionDelimiter = "/"
+	}
+
 	for i, name := range t.Key {
 		a := it[name]
 		part := string(a.N) + string(a.B)
@@ -247,7 +251,7 @@ func (t DynamoDB) record(it item) (Record, error) {
 				name)
 		}
 		if i < len(t.Key)-1 {
-			part = escapePartition.Replace(part) + "/"
+			part = escapePartition.Replace(part) + r.Bucket.PartitionDelimiter
 		}
 		r.Key += part
 	}

@@ -25,6 +25,8 @@ type Bucket struct {
 	Name string
 	// Mode is the value of the "conflicts" property that suits the data.
 	Mode string
+	// PartitionDelimiter separates the parts of a two-part key. It is empty for other keys.
+	PartitionDelimiter string
 }
 
 // Record is one key of the source. A record with notes but no values can also describe other
