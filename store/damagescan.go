@@ -117,6 +117,14 @@ func (s *Store) ScanDamage(
 			return nil, false, err
 		}
 		others = slices.Concat(localRefs, others)
+
+		// A write that stored nothing may have added a key that no replica lists.
+		s.damageScans.with(partition, func(scan *damageScan) {
+			others = slices.AppendSeq(others, maps.Keys(scan.keys))
+		})
+
+		slices.SortFunc(others, CompareRefs)
+		others = slices.Compact(others)
 	}
 
 	for _, ref := range others {

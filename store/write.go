@@ -150,7 +150,7 @@ func (s *Store) readRow(r *row, base object.Object) error {
 
 	err := s.checkRef(r.ref)
 	if err == nil && !r.isHint() {
-		err = s.damageScans.check(r.ref, true)
+		err = s.damageScans.check(r.ref, false)
 	}
 
 	switch {
@@ -166,6 +166,10 @@ func (s *Store) readRow(r *row, base object.Object) error {
 		}
 	}
 
+	// Add the key only now. Each unreadable key that a scan has not probed would abort the repair.
+	if err == nil && !r.isHint() {
+		err = s.damageScans.check(r.ref, true)
+	}
 	return err
 }
 
