@@ -263,7 +263,7 @@ func testConsoleSignIn(b *browser) {
 	b.click("#sign-in button")
 	b.click(`#buckets [href$="carts"]`)
 	b.waitFor("a listing that is marked as partial",
-		listedKeys(1, "eu-1")+" && "+text("#buckets .note", "start with eu-"))
+		listedKeys(1, "eu-1")+" && "+text("#buckets .note:not([hidden])", "start with eu-"))
 	b.inspect("bucket-partial")
 	b.click("#key-page a")
 	b.waitFor("the value", `document.querySelector("#value")?.value === "apples"`)
