@@ -164,7 +164,10 @@ func (s *scan) refill(ctx context.Context, h *head, limit int) error {
 // addRow appends row to the reply, unless its object has been purged since it was read.
 func (s *scan) addRow(row object.Entry) error {
 	visible, _ := s.mode.Type().Visible(row.Object, s.nowMS)
-	if s.fetch != nil && !onlyTombstones(row.Object) && !isComplete(row.Object) {
+
+	// The tombstone of a maximum or minimum has a history, which can hide another owner's value.
+	hasContent := !onlyTombstones(row.Object) || s.mode == datatype.Max || s.mode == datatype.Min
+	if s.fetch != nil && hasContent && !isComplete(row.Object) {
 		o, err := s.fetch(row.Ref)
 		if err != nil {
 			return err
