@@ -161,6 +161,7 @@ func (p *put) update(
 
 	p.updated, err = t.Apply(p.req.Mutation, at)
 
+	// If this node has chosen what to supersede, another attempt may choose differently.
 	s := p.updated.Sibling
 	s.Basis = p.req.Basis
 	if s.Attempt != object.AttemptOnly && !p.updated.Supersedes.Equal(p.req.Context) {

@@ -109,7 +109,7 @@ func (s *Store) Repair(ctx context.Context, partitions []uint32, recoveries map[
 		return err
 	}
 
-	// The scans may have met read errors in other tables than those of the loss.
+	// Reads may also have failed in tables that the loss does not list.
 	n.hasReadErrors = n.hasReadErrors || isIOError(s.diskErrors.recent())
 	r := &rebuild{
 		s:      s,

@@ -145,7 +145,7 @@ func (s *Server) isHarmlessDeclaration(ctx context.Context, old bucket.Record, n
 	case old.Declared:
 		return old.Properties == next
 	case old.Properties.NeedsNewIncarnation(next):
-		return true // checkEmpty follows.
+		return true // checkEmpty rejects the declaration if the bucket has keys.
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

@@ -41,7 +41,7 @@ const defaultExpiryBit Kind = 1 << 4
 // expiresBit is set in the encoded kind of a generation that expires.
 const expiresBit Kind = 1 << 3
 
-// encode returns the encoding of c. Times and dots are encoded with [Deltas], which start anew in
+// encode returns the encoding of c. Times and dots are encoded with [Deltas], which are reset for
 // each block. Other numbers are zigzag varints, and lists and byte strings are prefixed with their
 // length:
 //
