@@ -161,10 +161,11 @@ func (p *put) update(
 
 	p.updated, err = t.Apply(p.req.Mutation, at)
 
-	// If this node has chosen what to supersede, another attempt may choose differently.
+	// If this node has chosen what to supersede, another attempt may choose differently. Even a put
+	// that its client sends only once is retried if the ring changes.
 	s := p.updated.Sibling
 	s.Basis = p.req.Basis
-	if s.Attempt != object.AttemptOnly && !p.updated.Supersedes.Equal(p.req.Context) {
+	if (plan.Blind || s.Attempt != object.AttemptOnly) && !p.updated.Supersedes.Equal(p.req.Context) {
 		s.Basis = o.BlindBasis(p.updated.Supersedes, s.Attempt)
 	}
 	return p.updated.Supersedes, s, err

@@ -23,9 +23,10 @@ import (
 // Otherwise a second round of messages extends the write to supersede those values.
 //
 // Two concurrent blind writes may each find the other. If both were extended, both values would be
-// lost. A write is therefore extended only to values that are older than itself, by rank and
-// then by dot. Of any two writes at most one is superseded, and never by a write that is itself
-// known to be superseded.
+// lost. A write is therefore extended only to values that are older than itself, by rank and then
+// by dot. Of any two writes at most one is superseded, and never by a write that is itself known to
+// be superseded. If the values rank above the write's floor, the extension needs a new dot; see
+// [put.extend].
 //
 // A value with a higher rank may still have been written earlier, by a node whose clock is
 // ahead or within the same millisecond. In that case the value of the blind write is written a
@@ -88,6 +89,7 @@ func hasConcurrent(sent, merged object.Object, nowMS int64) bool {
 func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResult, error) {
 	written := object.Sibling{Dot: done.Dot, Op: p.req.ID, ModifiedMS: done.ModifiedMS, Rank: p.rank}
 	var older, found object.Object
+	var floor uint64
 	all, newer := done.Context, false
 	for _, o := range p.concurrent {
 		var kept []version.Dot
@@ -105,6 +107,7 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 				kept = append(kept, s.Dot)
 				found.Siblings = append(found.Siblings, *s)
 			default:
+				floor = max(floor, s.Rank)
 				older.Replaced = object.AppendReplaced(older.Replaced, s)
 				found.Siblings = append(found.Siblings, *s)
 			}
@@ -131,9 +134,7 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 		if newer && !p.req.IsHedge {
 			return second.rewrite(done.Dot, all, found.Basis(all))
 		}
-		w, err := p.c.replica.Merge(p.ref, p.pl.Hash, object.Merge(older, object.Object{}))
-		w.Dot = done.Dot
-		return w, err
+		return second.extend(done.Dot, older, floor)
 	})
 	if errors.Is(err, errSuperseded) {
 		return done, nil
@@ -144,6 +145,39 @@ func (p *put) supersedeConcurrent(ctx context.Context, done PutResult) (PutResul
 
 // errSuperseded means that a later write has superseded the put.
 var errSuperseded = errors.New("coordinator: put was superseded by a later write")
+
+// extend makes the put's version with the dot first supersede the values that older covers. floor
+// is their highest rank.
+//
+// A merge drops a version if its floor is below the rank of a replaced attempt. The floor must thus
+// include these values, but other replicas may already be acting on the old floor. If the floor
+// rises, extend therefore stores the version again under a new dot, as another attempt at the put.
+// Unlike a rewrite, that attempt is dropped if a client replaces the first version.
+func (p *put) extend(first version.Dot, older object.Object, floor uint64) (object.WriteResult, error) {
+	update := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
+		i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first })
+		if i >= 0 && floor > o.Siblings[i].Floor {
+			s := o.Siblings[i]
+			s.Value = slices.Clone(s.Value)
+			s.Basis = &object.Basis{Floor: floor, Puts: older.Replaced}
+			return older.Vector.With(first), s, nil
+		}
+
+		outranks := func(r object.Replaced) bool { return r.Op == p.req.ID && r.Rank > floor }
+		mayBeDropped := i < 0 && p.req.Kind != object.AttemptOnly
+		if mayBeDropped && floor > 0 && !slices.ContainsFunc(o.Replaced, outranks) {
+			older = object.Object{} // These values may include the successor of another attempt.
+		}
+		return nil, object.Sibling{}, datatype.ErrUnchanged
+	}
+
+	w, err := p.c.replica.Update(p.ref, p.pl.Hash, p.req.ID.ForRewrite(newOperationID()), update)
+	if errors.Is(err, datatype.ErrUnchanged) {
+		w, err = p.c.replica.Merge(p.ref, p.pl.Hash, object.Merge(older, object.Object{}))
+		w.Dot = first
+	}
+	return w, err
+}
 
 // rewrite writes the put's value again under a new dot, with the context seen. It returns
 // errSuperseded if the original version, whose dot is first, has since been superseded.

@@ -326,6 +326,76 @@ func TestBlindWriteDoesNotSupersedeItsSuccessor(t *testing.T) {
 	})
 }
 
+// Two blind writes are each applied twice, and the second round of each first attempt supersedes
+// the retry of the other write. The clocks at the retries are behind, and no quorums intersect.
+func TestSecondRoundsOfRetriedBlindWritesDoNotEraseEachOther(t *testing.T) {
+	for _, kind := range []object.Attempt{object.AttemptFirst, object.AttemptOnly} {
+		synctest.Test(t, func(t *testing.T) {
+			x, y := plainReq("k", "x"), plainReq("k", "y")
+			x.Kind, y.Kind = kind, kind
+
+			merged := foreignRetry(t, plainReq("k", "bystander"), 97)
+			merged = object.Merge(merged, putOverMissed(t, x, foreignRetry(t, y, 98), 0))
+			merged = object.Merge(merged, putOverMissed(t, y, foreignRetry(t, x, 99), 1))
+
+			if len(merged.Live(0)) < 2 {
+				t.Errorf("attempt kind %d: both blind writes are lost", kind)
+			}
+		})
+	}
+}
+
+// A client reads the first version of a blind write, and replaces it at a replica that the second
+// round has not reached.
+func TestSecondRoundDoesNotOutliveItsFirstVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		write := plainReq("k", "v")
+		write.Kind = object.AttemptFirst
+		extended := putOverMissed(t, write, foreignRetry(t, plainReq("k", "missed"), 99), 0)
+
+		first := extended.Siblings[0]
+		first.Dot.Seq--
+		read, _ := object.Object{}.Update(nil, first, object.Limits{})
+
+		next := object.Sibling{Dot: version.Dot{Actor: 98, Seq: 1}, Value: []byte("next")}
+		replaced, _ := read.Update(read.Vector, next, object.Limits{})
+
+		if live := object.Merge(replaced, extended).Live(0); len(live) != 1 || live[0].Dot != next.Dot {
+			t.Errorf("the key has the values %+v, want only the later write", live)
+		}
+	})
+}
+
+// foreignRetry returns the object of a replica whose clock is a minute behind, and which holds only
+// a retry of w.
+func foreignRetry(t *testing.T, w Write, actor version.Actor) object.Object {
+	s := w.Sibling()
+	s.Op, s.Attempt, s.Dot = w.ID, object.AttemptRetry, version.Dot{Actor: actor, Seq: 1}
+	s.ModifiedMS = time.Now().Add(-time.Minute).UnixMilli()
+
+	o, err := object.Object{}.Update(nil, s, object.Limits{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+// putOverMissed applies w in a new cluster, through the only node that lacks missed. It returns the
+// resulting object, which must have only the value of w.
+func putOverMissed(t *testing.T, w Write, missed object.Object, through int) object.Object {
+	c := newCluster(t, 3, nil)
+	ref, _, _ := c.nodes[c.IDs[0]].place("b", "k")
+
+	for _, id := range slices.Delete(slices.Clone(c.IDs), through, through+1) {
+		if _, err := c.stores[id].Merge(ref, missed); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	c.mustPut(c.IDs[through], w)
+	return c.wantValues(c.IDs[2], GetRequest{Key: "k", Consistency: all}, string(w.Sibling().Value)).Object
+}
+
 // A put is retried after its first attempt reached a node that is now down. The retry keeps newer
 // values, and the first attempt stays superseded when the node returns.
 func TestRetriedBlindWriteKeepsNewerValues(t *testing.T) {

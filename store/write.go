@@ -239,6 +239,9 @@ func constantUpdate(c version.Vector, sib object.Sibling) UpdateFunc {
 // errors of [object.Object.Update], [ErrInvalid], [ErrDiskFull], [ErrCorrupt] and [ErrClosed]. On
 // error, nothing has been written. See section 4.4 of the Dynamo paper; this implementation uses
 // dotted version vectors.
+//
+// The new sibling gets the ID op. To store another attempt at a put that the key already knows,
+// pass an ID from [object.OpID.ForRewrite], and let fn return a sibling with the original ID.
 func (s *Store) Update(ref object.Ref, op object.OpID, fn UpdateFunc) (object.WriteResult, error) {
 	r, err := s.lock(ref)
 	if err != nil {
@@ -270,7 +273,9 @@ func (s *Store) planUpdate(r *row, op object.OpID, fn UpdateFunc) (object.WriteR
 		return object.WriteResult{}, err
 	}
 
-	sib.Op = op
+	if !op.IsSamePut(sib.Op) {
+		sib.Op = op
+	}
 	if s.isReplacedRetry(r, &sib) {
 		s.counts.retries.Add(1)
 		return s.unchangedResult(r, version.Dot{}), nil

@@ -30,6 +30,18 @@ func (s *Sibling) EffectiveRank() uint64 { return max(s.Rank, uint64(max(0, s.Mo
 // replica may have dropped s in favor of another attempt, of which only this bound is known.
 func (s *Sibling) RankIfRemoved() uint64 { return s.Floor + 1 }
 
+// AppendSuperseded is like [AppendReplaced] for a sibling t that the new sibling s supersedes.
+//
+// Two records must not have the full rank of t. If t is an earlier version of the same put, that
+// record would drop s. If t ranks above the floor of s, then s covers t only because another
+// replica has removed it.
+func (s *Sibling) AppendSuperseded(list []Replaced, t Sibling) []Replaced {
+	if t.Op == s.Op || s.Floor > 0 && t.Rank > s.Floor {
+		t.Rank = t.RankIfRemoved()
+	}
+	return AppendReplaced(list, &t)
+}
+
 // A Basis describes the values that the context of a write covers. The replica that applies the
 // write may lack these values, and their only copy may even be lost by then.
 type Basis struct {

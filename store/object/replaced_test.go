@@ -125,7 +125,7 @@ func TestContextIdentifiesThePutsThatItCovers(t *testing.T) {
 	expect(t, "before the other attempt", object.Merge(put(t, object.Object{}, lost.Vector, next), other), "next")
 }
 
-// These attempts have no floors, as if their second rounds had superseded the values.
+// These attempts have no floors, because their clients have chosen a new context for each attempt.
 func TestPutsThatReplacedEachOtherLeaveOneValue(t *testing.T) {
 	var a, b object.Object
 	a = put(t, a, nil, runOf(1, object.AttemptFirst, dot(1, 1), 1))

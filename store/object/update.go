@@ -84,7 +84,7 @@ func (o Object) withSibling(v version.Vector, s Sibling, records []Replaced, sup
 	p.Replaced = append(slices.Clip(o.Replaced), records...)
 	for i := range o.Siblings {
 		if t := &o.Siblings[i]; supersedes(t) {
-			p.Replaced = AppendReplaced(p.Replaced, t)
+			p.Replaced = s.AppendSuperseded(p.Replaced, *t)
 		} else {
 			p.Siblings = append(p.Siblings, *t)
 		}
@@ -316,8 +316,7 @@ func (o *Object) dropReplaced(keepsOne bool) {
 		return !slices.ContainsFunc(o.Replaced, func(r Replaced) bool { return r.Op == s.Op && r.Outranks(&s) })
 	}
 
-	// Nothing survives only if the second round of a blind write has superseded a value above its
-	// floor.
+	// Nothing survives only if clients have sent the same puts with different contexts.
 	if keepsOne && len(o.Siblings) > 0 && !slices.ContainsFunc(o.Siblings, survives) {
 		newest := slices.MaxFunc(o.Siblings, func(s, t Sibling) int { return cmp.Compare(s.ModifiedMS, t.ModifiedMS) })
 		o.Replaced = slices.DeleteFunc(o.Replaced, func(r Replaced) bool { return r.Op == newest.Op })
