@@ -120,6 +120,9 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 		return // A replica can become old only when the view changes.
 	}
 
+	// Rereading may restore rows of a partition that is empty at present.
+	mayGainRows := p.opts.Replica.HasRereadableKeys()
+
 	l := newReclaimRound(p)
 	unreadable := 0
 	for n := range v.Ring().Config().Partitions {
@@ -132,7 +135,7 @@ func (p *Reclaimer) runRound(ctx context.Context) {
 	}
 
 	p.metrics.due.Set(float64(len(l.remaining) + unreadable))
-	if len(l.remaining)+unreadable == 0 {
+	if len(l.remaining)+unreadable == 0 && !mayGainRows {
 		p.cleanView = v
 	}
 

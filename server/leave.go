@@ -60,11 +60,11 @@ func (n *Node) leaveBlocker() string {
 		return words.Count(votes, "partition") + " until others hold " +
 			words.ChooseForm(votes, "it", "them") + pausedNote
 	}
+	if n.store.HasSetAsideHints() {
+		return "any hints that its disk cannot read, until the disk is fixed or their loss is accepted"
+	}
 	if rows := n.reclaimer.Remaining(); rows > 0 {
 		return words.Count(rows, "partition") + " for a last comparison with the owners" + pausedNote
-	}
-	if n.store.HasSetAsideHints() {
-		return "hints that its disk cannot read, until the disk is fixed or their loss is accepted"
 	}
 	if hints := n.hintCount(); hints > 0 {
 		return words.Count(hints, "hint") + " to be delivered or handed off" + n.describeDownTargets()

@@ -159,7 +159,8 @@ func markBadSector(err error) error {
 // asked for bytes beyond the end of the file.
 type zeroingReader struct {
 	file io.ReaderAt
-	errs *diskErrors
+	// onBadPage is called for each such page. If it returns an error, the read fails.
+	onBadPage func(offset int64, err error) error
 }
 
 // ReadAt implements io.ReaderAt.
@@ -172,9 +173,10 @@ func (r zeroingReader) ReadAt(p []byte, offset int64) (int, error) {
 		page := p[start:min(start+pageBytes, len(p))]
 		n, err := r.file.ReadAt(page, offset+int64(start))
 		if isIOError(err) {
-			r.errs.reads.Add(1)
 			clear(page)
-		} else if err != nil {
+			err = r.onBadPage(offset+int64(start), err)
+		}
+		if err != nil {
 			return start + n, err
 		}
 	}

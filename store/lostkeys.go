@@ -179,19 +179,23 @@ func decodeLostKeys(b []byte) (*lostKeys, error) {
 // publishLostKeys computes the lists of lost and of rereadable keys from their records. The caller
 // must hold metaMu, unless the store is being opened.
 func (s *Store) publishLostKeys() error {
-	var encoded []byte
+	var files, checkpoints []byte
 	for name, record := range s.records {
-		if strings.HasPrefix(name, rereadRecordPrefix) {
-			encoded = append(encoded, record...)
+		if strings.HasPrefix(name, rereadRecordPrefix+unreadablePrefix) {
+			files = append(files, record...)
+		} else if strings.HasPrefix(name, rereadRecordPrefix) {
+			checkpoints = append(checkpoints, record...)
 		}
 	}
 
-	rereadable, err1 := decodeLostKeys(encoded)
-	lost, err2 := decodeLostKeys(append(encoded, s.records[lostKeysRecord]...))
-	if err := errors.Join(err1, err2); err != nil {
+	inCheckpoints, err1 := decodeLostKeys(checkpoints)
+	rereadable, err2 := decodeLostKeys(slices.Concat(files, checkpoints))
+	lost, err3 := decodeLostKeys(slices.Concat(files, checkpoints, s.records[lostKeysRecord]))
+	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 
+	s.inCheckpoints.Store(inCheckpoints)
 	s.rereadable.Store(rereadable)
 	s.lostKeys.Store(lost)
 	return nil
@@ -334,8 +338,8 @@ func (s *Store) unusedCheckpointName() (string, error) {
 	}
 }
 
-// AcceptLostKeys durably empties the list of [Store.LostKeys], and deletes the damaged tables that
-// repairs have kept, with the rows that were set aside. It must not run during a [Store.Repair].
+// AcceptLostKeys durably empties the list of [Store.LostKeys], and deletes the damaged files that
+// were kept, with the rows that were set aside. It must not run during a [Store.Repair].
 func (s *Store) AcceptLostKeys() error {
 	if s.lostKeys.Load() == nil {
 		return nil
@@ -349,13 +353,13 @@ func (s *Store) AcceptLostKeys() error {
 
 	names, err := s.opts.FS.List(s.opts.Dir)
 	for _, name := range names {
-		if strings.HasPrefix(name, beforeRepairPrefix) {
+		if strings.HasPrefix(name, beforeRepairPrefix) || strings.HasPrefix(name, unreadablePrefix) {
 			err = errors.Join(err, s.opts.FS.RemoveAll(s.path(name)))
 		}
 	}
 
 	if err != nil {
-		s.log.Warn("failed to delete the tables that were kept before a repair", "err", err)
+		s.log.Warn("failed to delete the damaged files that were kept", "err", err)
 	}
 	return nil
 }

@@ -40,7 +40,8 @@ import (
 // damaged: the store keeps its other tables, and the keys in that table's range are repaired.
 //
 // A file that cannot be read is handled like a damaged file. However, the error may pass, so a
-// store without replicas fails to open if recovering would lose writes.
+// store without replicas fails to open if recovering would lose writes. A store with replicas
+// keeps the file, and merges it later (see unreadable.go).
 
 const (
 	// lossName is the file that describes a log loss until the loss is acknowledged.
@@ -50,8 +51,8 @@ const (
 	// foreignPrefix is the name prefix of logs that this store did not write. The store never
 	// deletes them.
 	foreignPrefix = "foreign-"
-	// unreadablePrefix is the name prefix of logs that were not merged completely because of read
-	// errors. The store never deletes them.
+	// unreadablePrefix is the name prefix of logs and databases that have not been merged
+	// completely because of read errors.
 	unreadablePrefix = "unreadable-"
 	// setAsidePrefix is the name prefix of directories that hold a database whose manifest was
 	// lost. The store never deletes them.
@@ -144,15 +145,12 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	}
 
 	current, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
-	c.firstLog, err = s.checkManifest(current, c.recorded)
-	if errors.Is(err, errNoManifest) && s.hasReplicas() {
-		if err := s.setDatabaseAside(file); err != nil {
-			return c, s.classifyOpenError(err)
-		}
-		return s.checkFiles()
-	}
+	wasMoved, err := s.checkManifestOrMove(&c, current, file)
 	if err != nil {
 		return c, err
+	}
+	if wasMoved {
+		return s.checkFiles()
 	}
 
 	loss, err := s.checkLogs(c)
@@ -189,6 +187,39 @@ func (s *Store) checkFiles() (c fileCheck, err error) {
 	}
 
 	return c, nil
+}
+
+// checkManifestOrMove sets c.firstLog from the manifest. If there is no usable manifest and the
+// store has replicas, it moves the database aside instead.
+func (s *Store) checkManifestOrMove(c *fileCheck, marked int, positions *slotFile) (wasMoved bool, err error) {
+	names, err := s.opts.FS.List(s.opts.Dir)
+	if err != nil {
+		return false, s.classifyOpenError(err)
+	}
+
+	// An interrupted move must be finished, even if the manifest has become readable.
+	isUnreadable := slices.Contains(names, movingName)
+	if isUnreadable {
+		err = fmt.Errorf("%w: %s: %w; no file was deleted", ErrCorrupt, s.path(movingName), errNoManifest)
+	} else {
+		failedReads := s.diskErrors.reads.Load()
+		c.firstLog, err = s.checkManifest(marked, c.recorded)
+		isUnreadable = s.diskErrors.reads.Load() > failedReads
+	}
+
+	switch {
+	case !errors.Is(err, errNoManifest) || !s.hasReplicas():
+		return false, err
+	case isUnreadable:
+		err = s.moveUnreadableDatabase(positions, c.recorded)
+	default:
+		err = s.setDatabaseAside(positions)
+	}
+
+	if err != nil {
+		return false, s.classifyOpenError(err)
+	}
+	return true, nil
 }
 
 // checkManifest verifies the manifest that the marker names, and restores it and its marker if
@@ -305,13 +336,26 @@ func (s *Store) hasReplicas() bool {
 	})
 }
 
-// setDatabaseAside records a data loss and moves Pebble's files into a subdirectory. It updates the
-// manifest marker and the POSITIONS file last, so that after a crash the next Open finds the bad
-// manifest again and finishes the move.
+// setDatabaseAside permanently moves a database without a manifest into a subdirectory.
 func (s *Store) setDatabaseAside(positions *slotFile) error {
-	fsys := s.opts.FS
 	dir := s.path(fmt.Sprint(setAsidePrefix, positions.generation))
 	loss := fmt.Sprintf("%v, so the database was moved to %s and the node starts empty", errNoManifest, dir)
+	if err := s.moveDatabase(positions, dir, loss); err != nil {
+		return err
+	}
+
+	s.log.Error(
+		"the manifest and its mirror are both missing or damaged: the database has been moved aside; "+
+			"keep it until this node has caught up and starling status reports no lost writes",
+		"dir", dir)
+	return nil
+}
+
+// moveDatabase records a data loss and moves Pebble's files into dir. It updates the manifest
+// marker and the POSITIONS file last, so that after a crash the next Open finds the bad manifest
+// again and finishes the move. Logs that await salvage stay, and are merged into the new database.
+func (s *Store) moveDatabase(positions *slotFile, dir, loss string) error {
+	fsys := s.opts.FS
 	writeErr := writeFile(fsys, s.path(lossName), []byte(loss))
 	mkdirErr := makeDir(fsys, dir)
 	if err := errors.Join(writeErr, mkdirErr); err != nil {
@@ -324,8 +368,7 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 	}
 
 	moveFirst := []string{
-		"*.sst", "*.log", salvagePrefix + "*", manifestPrefix + "*",
-		mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*",
+		"*.sst", "*.log", manifestPrefix + "*", mirrorPrefix + "*", "OPTIONS-*", "marker.format-version.*",
 	}
 	moveLast := []string{"marker.*"}
 
@@ -351,11 +394,6 @@ func (s *Store) setDatabaseAside(positions *slotFile) error {
 	}
 
 	s.counts.corruptions.Add(1)
-	s.log.Error(
-		"the manifest and its mirror are both missing or damaged: the database has been moved aside; "+
-			"keep it until this node has caught up and starling status reports no lost writes",
-		"dir", dir)
-
 	if err = positions.open(fsys, s.opts.Dir, positionsName); err == nil {
 		err = positions.save(positionSet{}.encode())
 	}
@@ -550,7 +588,7 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 // match its recorded position.
 func (s *Store) isForeign(l logFile, p position) bool {
 	if loss, _ := s.checkLog(l.number, p); loss == "" {
-		return false // if the log cannot be read, salvageLog reports that
+		return false // if the log cannot be read, salvageLogs reports that
 	}
 
 	f, err := s.opts.FS.Open(l.path)
@@ -581,7 +619,7 @@ func newLogReader[N ~uint64](newReader func(io.Reader, N) *record.Reader, r io.R
 }
 
 // salvageLogs merges the contents of the logs that were set aside, and removes the logs. It keeps a
-// log under another name if a read error may have kept some of its writes from being merged.
+// database or a log for rereading if a read error may have kept some writes from being merged.
 func (s *Store) salvageLogs() error {
 	names, err := s.opts.FS.List(s.opts.Dir)
 	if err != nil {
@@ -590,20 +628,20 @@ func (s *Store) salvageLogs() error {
 
 	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, salvagePrefix) })
 	slices.Sort(names)
-	for _, name := range names {
-		failedReads := s.diskErrors.reads.Load()
-		if err := s.salvageLog(name); err != nil {
-			return wrap("salvaging "+name, err)
+	for i, name := range names {
+		isComplete := false
+		if !strings.HasSuffix(name, databaseSuffix) {
+			if isComplete, err = s.salvageLog(name); err != nil {
+				return wrap("salvaging "+name, err)
+			}
 		}
 		s.syncLog()
 
 		var removeErr error
-		if s.diskErrors.reads.Load() == failedReads {
+		if isComplete {
 			removeErr = s.opts.FS.Remove(s.path(name))
 		} else {
-			kept := s.path(unreadablePrefix + strings.TrimPrefix(name, salvagePrefix))
-			s.log.Error("keeping a log that was not recovered completely because of read errors", "file", kept)
-			removeErr = s.opts.FS.Rename(s.path(name), kept)
+			removeErr = s.keepUnreadable(name, i)
 		}
 
 		// Sync the removal, because a log that reappeared after a crash could resurrect purged
@@ -617,8 +655,26 @@ func (s *Store) salvageLogs() error {
 	return nil
 }
 
-// salvageLog merges every readable batch of a log, both before and after any damage.
-func (s *Store) salvageLog(name string) error {
+// salvageLog merges every readable row of a log, and reports whether no read has failed.
+func (s *Store) salvageLog(name string) (isComplete bool, err error) {
+	failedReads := s.diskErrors.reads.Load()
+	err = s.visitLog(name, func(key, value []byte) error {
+		// A key in a damaged table is recovered from the other replicas later.
+		if err := ignoreCorrupt(s.mergeRow(key, value)); !errors.Is(err, ErrHintsFull) {
+			return err
+		}
+		return nil
+	}, func(int64, error) error {
+		s.diskErrors.reads.Add(1)
+		return nil
+	})
+
+	return s.diskErrors.reads.Load() == failedReads, err
+}
+
+// visitLog calls visitBatch for every readable batch of a log, both before and after any damage.
+// For onBadPage, see zeroingReader.
+func (s *Store) visitLog(name string, visit func(key, value []byte) error, onBadPage func(int64, error) error) error {
 	f, err := s.opts.FS.Open(s.path(name))
 	if err != nil {
 		return err
@@ -631,14 +687,14 @@ func (s *Store) salvageLog(name string) error {
 	}
 
 	number, _ := numberAfter(name, "-")
-	readable := zeroingReader{f, &s.diskErrors}
+	readable := zeroingReader{f, onBadPage}
 	for start := int64(0); start < info.Size(); {
 		r := newLogReader(record.NewReader, io.NewSectionReader(readable, start, info.Size()-start), number)
 		var intact int64 // length of the intact records from start
 		batch, err := nextRecord(r)
 		for ; err == nil; batch, err = nextRecord(r) {
 			intact = r.Offset()
-			if err := s.mergeBatch(batch); err != nil {
+			if err := visitBatch(batch, visit); err != nil {
 				return err
 			}
 		}
@@ -658,21 +714,20 @@ func (s *Store) salvageLog(name string) error {
 	return nil
 }
 
-// mergeBatch merges the objects, hints and operation records from one batch of a salvaged log. All
+// visitBatch visits the objects, hints and operation records from one batch of a salvaged log. All
 // other rows are derived from these. Deletions are skipped, which is safe because nothing relies on
 // a deletion until [Store.Persist] has flushed it to an sstable.
-func (s *Store) mergeBatch(batch []byte) error {
+func visitBatch(batch []byte, visit func(key, value []byte) error) error {
 	for r := batchrepr.Read(batch); ; {
 		kind, key, value, ok, err := r.Next()
 		if !ok || err != nil {
 			return nil
 		}
-		if kind != pebble.InternalKeyKindSet || len(key) == 0 {
+		if kind != pebble.InternalKeyKindSet || !slices.ContainsFunc(mergeableRows, keyRange(key).overlaps) {
 			continue
 		}
 
-		// A key in a damaged table is recovered from the other replicas later.
-		if err := ignoreCorrupt(s.mergeRow(key, value)); err != nil && !errors.Is(err, ErrHintsFull) {
+		if err := visit(key, value); err != nil {
 			return err
 		}
 	}

@@ -24,7 +24,7 @@ import (
 // if the key has no row, because the put could not supersede the old value.
 
 const (
-	// rereadRecordPrefix is followed by the name of a checkpoint's directory.
+	// rereadRecordPrefix is followed by the name of a checkpoint, or of a file of unreadable.go.
 	rereadRecordPrefix = lostKeysRecord + "/"
 	// maxFailedRereads limits the failed reads in one attempt at a checkpoint, because a disk may
 	// take seconds to fail a read.
@@ -49,7 +49,7 @@ func (s *Store) CheckDroppable(partition uint32) error {
 // RereadLostKeys tries again to read the keys that were lost to read errors. It durably restores
 // the readable keys, except in buckets for which isDropped returns true, and removes them from
 // [Store.LostKeys]. It does the same for the rows that were set aside. It must not run concurrently
-// with [Store.Repair], [Store.AddLostKeys] or [Store.AcceptLostKeys].
+// with itself, [Store.Repair], [Store.AddLostKeys] or [Store.AcceptLostKeys].
 func (s *Store) RereadLostKeys(ctx context.Context, isDropped func(bucket string) bool) (err error) {
 	if !s.gate.enter() {
 		return ErrClosed
@@ -58,9 +58,16 @@ func (s *Store) RereadLostKeys(ctx context.Context, isDropped func(bucket string
 
 	records := s.lostKeyRecords()
 	for _, name := range slices.Sorted(maps.Keys(records)) {
-		if dir, ok := strings.CutPrefix(name, rereadRecordPrefix); ok {
-			err = errors.Join(err, wrap("rereading "+dir, s.rereadCheckpoint(ctx, dir, records[name], isDropped)))
+		file, ok := strings.CutPrefix(name, rereadRecordPrefix)
+		if !ok {
+			continue
 		}
+
+		reread := s.rereadCheckpoint
+		if strings.HasPrefix(file, unreadablePrefix) {
+			reread = s.rereadUnreadable
+		}
+		err = errors.Join(err, wrap("rereading "+file, reread(ctx, file, records[name], isDropped)))
 	}
 	return err
 }

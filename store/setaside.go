@@ -81,9 +81,13 @@ func (s *Store) HasSetAsideRows(partition uint32) bool {
 func (s *Store) HasSetAsideHints() bool { return s.hasSetAside(allHints.overlaps) }
 
 // checkedOperation is like operation, but fails if the record may have been set aside. Treating
-// that record as absent could make a retry count twice.
+// that record as absent could make a retry count twice. The files of unreadable.go are exempt,
+// because a node that reports a [Store.LogLoss] copies the records from the other owners.
 func (s *Store) checkedOperation(key []byte) ([]byte, error) {
-	isSetAside := func() bool { return s.HasRereadableKeys() && s.hasSetAside(keyRange(key).overlaps) }
+	isSetAside := func() bool {
+		l := s.inCheckpoints.Load()
+		return l != nil && slices.ContainsFunc(l.setAside, keyRange(key).overlaps)
+	}
 
 	wasSetAside := isSetAside()
 	record, err := s.operation(key)

@@ -60,6 +60,8 @@ type Store struct {
 	damageScans    damageScans
 	lostKeys       atomic.Pointer[lostKeys]
 	rereadable     atomic.Pointer[lostKeys] // see reread.go
+	inCheckpoints  atomic.Pointer[lostKeys] // rereadable, without the files of unreadable.go
+	badPages       map[string][]int64       // by log; see probeBadPages
 	diskErrors     diskErrors
 	promises       promiseTracker
 	journals       journalSet
@@ -121,6 +123,7 @@ func Open(o Options) (*Store, error) {
 		space:     newSpace(o, ctx.Done()),
 		garbage:   newGarbage(),
 		losses:    newLosses(),
+		badPages:  make(map[string][]int64),
 		syncWaits: newSyncWaits(),
 	}
 	s.loads = newLoadThrottle(o)

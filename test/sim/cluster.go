@@ -71,6 +71,9 @@ type machine struct {
 	slowDisk atomic.Int64 // number of active slow-disk faults
 	// unreadable, if not nil, makes every read of a table fail that would return these bytes.
 	unreadable atomic.Pointer[[]byte]
+	// rescueAt, if not nil, is the time from which the bad sectors of the logs that the store keeps
+	// for rereading return wrong bytes instead of errors.
+	rescueAt atomic.Pointer[time.Time]
 }
 
 // member is one run of a node, from its start until it stops or crashes.

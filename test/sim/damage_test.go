@@ -64,6 +64,14 @@ func changeFile(disk *vfs.MemFS, path string, change func([]byte) []byte) error 
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
+const (
+	// rescueDelay is how long the operator takes to overwrite the bad sector of a log. Until then,
+	// the node blocks purges and cannot leave. The sector's data is lost for good.
+	rescueDelay = 10 * time.Second
+	// rereadTime is how long a node may take to merge the log after that.
+	rereadTime = 15 * time.Second
+)
+
 // loseLog cuts a node's power, and removes or truncates its logs before it starts again. The fault
 // BadSector instead makes a part of the logs, or of another kind of file, unreadable.
 func (r *run) loseLog(i int, f scenario.Fault) {
@@ -105,6 +113,10 @@ func (r *run) loseLog(i int, f scenario.Fault) {
 	})
 
 	time.Sleep(f.For)
+	if f.Kind == fault.BadSector {
+		rescueAt := time.Now().Add(rescueDelay)
+		r.member(i).rescueAt.Store(&rescueAt)
+	}
 	r.restartWithPowerLoss(i, disk)
 }
 

@@ -136,6 +136,10 @@ func (f *file) SyncData() error { return f.Sync() }
 
 // isUnreadable reports whether a read that would return b fails instead.
 func (f *file) isUnreadable(b []byte) bool {
+	if at := f.drive.machine.rescueAt.Load(); at != nil && strings.Contains(f.name, "unreadable-") {
+		return time.Now().Before(*at) && bytes.Contains(b, badSector)
+	}
+
 	part := f.drive.machine.unreadable.Load()
 	return bytes.Contains(b, badSector) || part != nil && strings.HasSuffix(f.name, ".sst") && bytes.Contains(b, *part)
 }

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
 	"strings"
@@ -46,6 +47,64 @@ func TestALostLogAndALostDiskAreReported(t *testing.T) {
 		c.await("no partition moves", c.checkNoTransfers)
 		c.awaitStatus(404, 3, "GET", fixtureKeyPath+strict, "")
 	})
+}
+
+// A node that cannot read its log catches up and serves. A write that only the log holds returns
+// when the error passes, unless the loss is accepted. Source: docs/runbooks/KeysLost.md.
+func TestUnreadableLog(t *testing.T) {
+	for name, isLasting := range map[string]bool{"passing": false, "lasting": true} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(c *Cluster) { testUnreadableLog(c, isLasting) }, fewPartitions)
+		})
+	}
+}
+
+func testUnreadableLog(c *Cluster, isLasting bool) {
+	const all = "?consistency=all&sloppy=false"
+	value := []byte("the only") // as long as badSector
+
+	restartWith := func(files string, old, replacement []byte) {
+		c.Kill(1)
+		disk := c.members[1].disk
+		(&run{Cluster: c}).rewriteFiles(disk, files, func(b []byte) []byte {
+			return append([]byte{}, bytes.ReplaceAll(b, old, replacement)...)
+		})
+		c.start(1, disk)
+	}
+
+	awaitKeysLost := func(want bool) {
+		c.await(fmt.Sprint("KeysLost to be ", want), func() error {
+			body := c.request(1, "GET", "/v1/health", "").Body
+			return errorUnless(len(body) > 0 && bytes.Contains(body, []byte("KeysLost")) == want)
+		})
+	}
+
+	c.declare("counts", `{"conflicts":"counter"}`)
+	c.Stop(2)
+	c.Stop(3)
+	c.awaitStatus(204, 1, "PUT", fixtureKeyPath+"?consistency=one", strings.Repeat(string(value), 2))
+	time.Sleep(3 * time.Second) // The node records the position of its log.
+
+	restartWith(".log", value, badSector)
+	c.start(2, c.members[2].disk)
+	c.start(3, c.members[3].disk)
+	awaitKeysLost(true)
+	c.await("n1 has caught up", c.checkNoTransfers)
+	c.awaitStatus(404, 1, "GET", fixtureKeyPath+all, "")
+	c.await("an increment to succeed", func() error {
+		a := c.request(1, "POST", "/v1/buckets/counts/keys/k/add"+all, `{"delta":1}`, "Idempotency-Key", "1")
+		return errorUnless(a.Status == http.StatusOK)
+	})
+
+	if isLasting {
+		c.awaitStatus(200, 1, "POST", "/v1/cluster/accept-loss", "")
+	} else {
+		restartWith("unreadable-", badSector, value)
+		c.await("the write to return", func() error {
+			return errorUnless(bytes.HasPrefix(c.request(2, "GET", fixtureKeyPath+all, "").Body, value))
+		})
+	}
+	awaitKeysLost(false)
 }
 
 // While no majority of the clocks agrees, a listing must not omit keys as expired. An export would

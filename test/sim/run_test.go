@@ -260,6 +260,9 @@ func (r *run) runScenario(s scenario.Scenario) {
 func (r *run) awaitLastWrites() {
 	r.Notef("all faults are over")
 	time.Sleep(2 * scenario.Timeout)
+	if slices.ContainsFunc(r.sites(), func(site *run) bool { return site.s.Count(fault.BadSector) > 0 }) {
+		time.Sleep(rescueDelay + rereadTime)
+	}
 	if r.s.MapTTL > 0 {
 		time.Sleep(r.s.MapTTL + r.ledger.History.Skew)
 	}

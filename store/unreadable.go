@@ -1,0 +1,188 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// If a read error hides a log or both manifests from Open, the store recovers as from a checksum
+// mismatch, but keeps the log or the old database. Those files may hold any key, so the store sets
+// all rows aside (see setaside.go) before it serves. No node can then purge anything, as if this
+// node were still down, so merging the files later is as safe as merging them in Open.
+//
+// Only files that have a record are merged. Old journal entries are not restored, because the
+// merge journals each change again.
+
+const (
+	// movingName is the directory into which a database with unreadable manifests is being moved.
+	// When the move is complete, the directory is renamed like a log that awaits salvage.
+	movingName = "moving-database"
+	// databaseSuffix ends the later names of that directory. The names of logs end in a number.
+	databaseSuffix = "-database"
+)
+
+// mergeableRows holds the ranges of the rows from which all other rows are derived.
+var mergeableRows = []gap{
+	{[]byte{kindData}, []byte{kindData + 1}},
+	allHints,
+	{[]byte{kindOperation}, []byte{kindOperation + 1}},
+}
+
+// moveUnreadableDatabase is like setDatabaseAside, but leaves the database for salvageLogs. The
+// database keeps its recorded positions, so that its files can be verified later.
+func (s *Store) moveUnreadableDatabase(positions *slotFile, recorded positionSet) error {
+	fsys, dir := s.opts.FS, s.path(movingName)
+	if err := makeDir(fsys, dir); err != nil {
+		return err
+	}
+
+	// An interrupted move may have reset the store's own positions already.
+	saved := fsys.PathJoin(dir, positionsName)
+	_, err := fsys.Stat(saved)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = writeFile(fsys, saved, recorded.encode())
+	}
+	if err != nil {
+		return err
+	}
+
+	const loss = "a read error hides the manifest, so the node starts empty and keeps the old database"
+	if err := s.moveDatabase(positions, dir, loss); err != nil {
+		return err
+	}
+
+	if err := fsys.Rename(dir, s.path(fmt.Sprint(salvagePrefix, positions.generation, databaseSuffix))); err != nil {
+		return err
+	}
+	return syncDir(fsys, s.opts.Dir)
+}
+
+// keepUnreadable makes a log or a database that awaits salvage rereadable. index must be unique
+// within this boot. The record is saved first, so that the next Open starts over after a crash.
+func (s *Store) keepUnreadable(name string, index int) error {
+	kept := fmt.Sprintf("%s%d-%d%s", unreadablePrefix, s.identity.Boot, index, name[strings.LastIndex(name, "-"):])
+	hidden := newLostKeys()
+	hidden.setAside = mergeableRows
+	if err := s.saveLostKeys(rereadRecordPrefix+kept, hidden.encode()); err != nil {
+		return err
+	}
+
+	s.log.Error("read errors may hide writes, which will be restored once they are readable; no tombstones are "+
+		`purged until you fix the disk, or discard the writes with "starling cluster accept-loss"`,
+		"file", s.path(kept))
+	return s.opts.FS.Rename(s.path(name), s.path(kept))
+}
+
+// rereadUnreadable is like rereadCheckpoint, for a log or a database of keepUnreadable.
+func (s *Store) rereadUnreadable(ctx context.Context, name string, record []byte, isDropped func(string) bool) error {
+	if _, err := s.opts.FS.Stat(s.path(name)); errors.Is(err, fs.ErrNotExist) {
+		s.log.Warn("no longer waiting for an unreadable file, because it does not exist", "file", s.path(name))
+		return s.saveLostKeys(rereadRecordPrefix+name, nil)
+	}
+
+	if strings.HasSuffix(name, databaseSuffix) {
+		if err := s.checkMovedDatabase(name); err != nil {
+			return err
+		}
+		return s.rereadCheckpoint(ctx, name, record, isDropped)
+	}
+
+	if err := (rereader{s: s, isDropped: isDropped}).restoreLog(ctx, name); err != nil {
+		return err
+	}
+
+	// Saving the record syncs the current log, and with it the restored rows.
+	if err := s.saveLostKeys(rereadRecordPrefix+name, nil); err != nil {
+		return err
+	}
+
+	s.log.Warn("merged the intact records of a log, because the disk can read it again", "file", s.path(name))
+	return s.opts.FS.Remove(s.path(name))
+}
+
+// checkMovedDatabase verifies the manifest and the logs of a database as Open does, and restores
+// the manifest from its mirror if necessary.
+func (s *Store) checkMovedDatabase(name string) error {
+	old := &Store{
+		opts:        Options{FS: s.opts.FS, Dir: s.path(name)},
+		log:         slog.New(slog.DiscardHandler),
+		recordsCopy: &slotFile{},
+	}
+
+	encoded, err1 := readFile(old.opts.FS, old.path(positionsName))
+	engine, err2 := pebble.Peek(old.opts.Dir, old.opts.FS)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+
+	recorded, ok := decodePositions(encoded)
+	if !ok {
+		return fmt.Errorf("%w: %s is missing or damaged", ErrCorrupt, old.path(positionsName))
+	}
+
+	marked, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
+	firstLog, err := old.checkManifest(marked, recorded)
+	if err != nil {
+		return errors.Join(old.diskErrors.recent(), err)
+	}
+
+	loss, err := old.checkLogs(fileCheck{recorded: recorded, firstLog: firstLog})
+	if loss != "" {
+		return fmt.Errorf("%w: %s", ErrCorrupt, loss)
+	}
+	if err != nil || engine.OptionsFilename == "" {
+		return err
+	}
+	return old.checkOptionsFile(engine.OptionsFilename)
+}
+
+// restoreLog merges the readable rows of a log. It fails if any page is still unreadable.
+func (r rereader) restoreLog(ctx context.Context, name string) error {
+	// Without this check, a lasting error would bring delivered hints back at every attempt.
+	if err := r.s.probeBadPages(name); err != nil {
+		return err
+	}
+	delete(r.s.badPages, name)
+
+	var pages []int64
+	var readErr error
+	err := r.s.visitLog(name, func(key, value []byte) error {
+		return errors.Join(ctx.Err(), r.restoreRow(key, value))
+	}, func(offset int64, err error) error {
+		pages, readErr = append(pages, offset), err
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+
+	slices.Sort(pages)
+	r.s.badPages[name] = slices.Compact(pages)
+	return readErr
+}
+
+// probeBadPages reads a sample of the pages that the last merge of a log could not read. It returns
+// an error if they are all still unreadable.
+func (s *Store) probeBadPages(name string) error {
+	f, err := s.opts.FS.Open(s.path(name))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // opened read-only
+
+	pages := s.badPages[name]
+	for _, i := range rand.Perm(len(pages))[:min(len(pages), maxFailedRereads)] {
+		if _, err = f.ReadAt(make([]byte, pageBytes), pages[i]); !isIOError(err) {
+			return nil
+		}
+	}
+	return err
+}
