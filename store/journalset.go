@@ -110,9 +110,6 @@ func (s *Store) activeJournals() (journals []*journal) {
 // HasJournals reports whether any bucket has a journal.
 func (s *Store) HasJournals() bool { return s.journals.active.Load() != nil }
 
-// nowMS returns the time in Unix milliseconds, or 0 if it is not known.
-func (s *Store) nowMS() int64 { return max(0, s.opts.Now().UnixMilli()) }
-
 // uptime returns the number of seconds for which the store has been open, summed over its boots. It
 // may leave out up to maxTrimDelay of each boot, and the time in which there was no journal.
 func (s *Store) uptime() uint64 {

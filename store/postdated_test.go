@@ -54,3 +54,43 @@ func TestPostdatedTombstoneAgesFromItsArrival(t *testing.T) {
 		})
 	}
 }
+
+// A tombstone must outlive the retries of the put that it deletes, even if a wrong clock dated it.
+// Source: "Minimum age" in docs/design/deletes.md.
+func TestBackdatedTombstoneIsNotDueEarly(t *testing.T) {
+	const startMS, dayMS = 1_800_000_000_000, 86_400_000
+
+	for name, tt := range map[string]struct{ putMS, arrivalMS, wantMS int64 }{
+		"time unknown":         {startMS - 2*dayMS, 0, startMS},
+		"older than the value": {startMS - 1000, startMS, startMS - 1000},
+		"value is postdated":   {startMS + dayMS, startMS, startMS},
+		"delivered late":       {startMS - 2*dayMS, startMS, startMS - dayMS},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var nowMS atomic.Int64
+			nowMS.Store(tt.arrivalMS)
+			opts := small(vfs.NewMem())
+			opts.Now = func() time.Time { return time.UnixMilli(nowMS.Load()) }
+			s, ref := openFor(t, opts), testRef(1, "k")
+
+			value := foreign(9, 1, "v")
+			value.Siblings[0].ModifiedMS = tt.putMS
+			mustMerge(t, s, ref, value)
+			mustDelete(t, s, ref, startMS-dayMS)
+
+			// Another backdated delete must not shorten the wait.
+			nowMS.Store(startMS)
+			mustDelete(t, s, ref, startMS-dayMS)
+			nowMS.Store(startMS + dayMS)
+
+			for c, err := range s.Candidates(1, object.Ref{}, tt.wantMS) {
+				t.Errorf("%v is due early (error: %v)", c.Ref, err)
+			}
+
+			gotMS, err := s.DeadSinceMS(ref, mustGet(t, s, ref).Hash(ref.Bucket, ref.Key))
+			if gotMS != tt.wantMS || err != nil {
+				t.Errorf("the key is dead since %d (error: %v), want %d", gotMS, err, tt.wantMS)
+			}
+		})
+	}
+}

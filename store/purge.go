@@ -278,6 +278,8 @@ func decodeDue(b []byte) (dueMS int64, err error) {
 // than 8 entries. Each object is read when the iteration reaches it, and concurrent writes may or
 // may not be included. Iteration stops at the first error.
 func (s *Store) Candidates(partition uint32, after object.Ref, dueBeforeMS int64) iter.Seq2[Candidate, error] {
+	s.nowMS() // Even an idle store must notice when the time becomes known; see DeadSinceMS.
+
 	return s.scanCandidates(partition, after, dueBeforeMS, func(st purgeStatus) bool {
 		return min(st.deleteMS, st.pruneMS) < dueBeforeMS
 	})
@@ -317,7 +319,7 @@ func (s *Store) scanCandidates(
 			dataKey = append(dataKey[:0], key...)
 			dataKey[0] = kindData
 			d, st, err := s.digest(dataKey)
-			if err == nil && st.isAgingTombstone() && st.deleteMS >= dueBeforeMS {
+			if err == nil && st.isAgingTombstone() && st.deleteMS != dueMS {
 				st.deleteMS, err = s.DeadSinceMS(d.Ref, d.Hash) // see postdated.go
 			}
 

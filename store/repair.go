@@ -307,7 +307,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		hash := o.Hash(ref.Bucket, ref.Key)
 		leaves[leaf] = leaves[leaf].Plus(merkle.Node{Sum: hash, Keys: 1})
 		setIndex(r.batch, &row, hash)
-		updatePurgeRows(r.batch, &row, r.s.dateOnArrival(purgeStatusOf(o)))
+		updatePurgeRows(r.batch, &row, r.s.dateOnArrival(&row, purgeStatusOf(o)))
 		updateExpiry(r.batch, &row, o)
 		r.keys = append(r.keys, ref)
 	}

@@ -63,6 +63,7 @@ type Store struct {
 	inCheckpoints  atomic.Pointer[lostKeys] // rereadable, without the files of unreadable.go
 	badPages       map[string][]int64       // by log; see probeBadPages
 	diskErrors     diskErrors
+	timeKnownMS    atomic.Int64 // when nowMS first found the time known, or 0 while it is unknown
 	promises       promiseTracker
 	journals       journalSet
 	syncer         *syncer

@@ -39,6 +39,31 @@ func TestPostdatedTombstoneIsPurgedAfterMinAge(t *testing.T) {
 	})
 }
 
+// The leader may consider a backdated tombstone old, so every owner must check its age.
+func TestOwnerRejectsEarlyPurgeOfBackdatedTombstone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTrimWorld(t, 1, func(*CollectorOptions) {})
+		value := storetest.Tombstone(1, 1)
+		value.Tombstone, value.ModifiedMS = false, time.Now().UnixMilli()
+		w.replicate(storetest.Written(t, value))
+
+		tombstone := storetest.Tombstone(1, 2)
+		tombstone.ModifiedMS = time.Now().Add(-14 * 24 * time.Hour).UnixMilli()
+		o := storetest.Written(t, tombstone)
+		o.Vector = o.Vector.With(value.Dot)
+		w.replicate(o)
+
+		s := w.owners[0].server
+		k := purge.Key{Ref: w.ref, Hash: o.Hash(w.ref.Bucket, w.ref.Key), Action: purge.Delete, Vector: o.Vector}
+		for _, want := range []purge.State{purge.TooRecent, purge.Agreed} {
+			time.Sleep(s.opts.MinAge/2 + time.Second)
+			if got, _ := s.verifyKey(true, &k, s.cutoffMS(), nil); got != want {
+				t.Errorf("got state %v, want %v", got, want)
+			}
+		}
+	})
+}
+
 // Tombstones and idempotency records identify retries, so a clock step must not shorten their life.
 func TestClockStepDeletesNothingEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

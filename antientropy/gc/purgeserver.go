@@ -320,20 +320,16 @@ func (s *PurgeServer) verifyKey(
 		}
 		return purge.Agreed, o.Vector
 	case owner && k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) == k.Hash:
-		if !isDead(o, due) && !s.hasArrivedBefore(k, due) {
+		switch sinceMS, err := s.opts.Replica.DeadSinceMS(k.Ref, k.Hash); {
+		case err != nil:
+			return purge.Rejected, nil
+		case sinceMS >= due:
 			return purge.TooRecent, nil
 		}
 		return purge.Agreed, o.Vector
 	default:
 		return purge.Differs, nil
 	}
-}
-
-// hasArrivedBefore reports whether this node has held the key's tombstones since before the given
-// time, in Unix milliseconds, although a wrong clock has dated them later.
-func (s *PurgeServer) hasArrivedBefore(k *purge.Key, beforeMS int64) bool {
-	sinceMS, err := s.opts.Replica.DeadSinceMS(k.Ref, k.Hash)
-	return err == nil && sinceMS < beforeMS
 }
 
 // isDead reports whether every sibling of o was deleted or expired before the given time, in Unix
