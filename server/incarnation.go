@@ -255,12 +255,13 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 		return hintedBucketsMethod.Call(ctx, b.n.transport, id, struct{}{})
 	})
 	if len(missing) > 0 {
-		return fmt.Errorf("%w: %s did not report on hints", bucket.ErrNoQuorum, b.formatNames(missing))
+		return fmt.Errorf("%w: %s did not report on hints and unreadable keys",
+			bucket.ErrNoQuorum, b.formatNames(missing))
 	}
 
 	for id, stored := range hinted {
 		if slices.Contains(stored, r.StoredName()) {
-			return fmt.Errorf("%w: %s holds hints or moving partitions with writes to %s",
+			return fmt.Errorf("%w: %s holds hints, unreadable keys or moving partitions with writes to %s",
 				bucket.ErrNotEmpty, b.n.peerName(id), r.Name)
 		}
 	}
@@ -279,8 +280,8 @@ func (b bucketChanges) checkEmpty(ctx context.Context, r bucket.Record) error {
 	return nil
 }
 
-// hintedBucketsMethod returns the stored names of the buckets for which a member holds hints, and
-// of the suspended buckets for which [Node.hasMovingKeys] is true.
+// hintedBucketsMethod returns the stored names of the buckets for which a member holds hints or
+// unreadable keys, and of the suspended buckets for which [Node.hasMovingKeys] is true.
 var hintedBucketsMethod = rpc.NewMethod(85, "hinted_buckets", rpc.Bulk, rpc.None,
 	rpc.Message(func(c *rpc.Codec, names *[]string) { c.Texts(1, names, bucket.MaxMerged) }))
 

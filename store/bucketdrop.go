@@ -310,18 +310,20 @@ func (s *Store) BucketNames() (map[string]bool, error) {
 	return names, s.addRereadableBuckets(names)
 }
 
-// HintedBuckets returns the stored names of all buckets that have hints in this store.
+// HintedBuckets returns the stored names of all buckets that have hints in this store, or keys that
+// [Store.RereadLostKeys] might restore. A listing shows neither. It returns [ErrCorrupt] while a
+// read error hides some of those names.
 func (s *Store) HintedBuckets() (map[string]bool, error) {
 	if !s.gate.enter() {
 		return nil, ErrClosed
 	}
 	defer s.gate.leave()
 
-	if s.HasSetAsideHints() {
-		return nil, errSetAside
+	names := map[string]bool{}
+	if err := s.addRereadableBuckets(names); err != nil {
+		return nil, err
 	}
 
-	names := map[string]bool{}
 	return names, wrap("listing buckets with hints", s.bucketNames(names, kindHint, partitionBytes+targetBytes))
 }
 

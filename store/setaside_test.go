@@ -229,3 +229,22 @@ func TestJournalEntriesReturnUnlessTheJournalWasReplaced(t *testing.T) {
 		})
 	}
 }
+
+// A declaration replaces a bucket that seems empty, after which its keys would never be restored.
+func TestBucketWithUnreadableKeysDoesNotSeemEmpty(t *testing.T) {
+	ref := testRef(1, "k")
+
+	for name, hide := range map[string]func(*lostKeys){
+		"key":       func(l *lostKeys) { l.add(ref, true) },
+		"partition": func(l *lostKeys) { l.unnamed[1] = true },
+		"range":     func(l *lostKeys) { l.setAside = []gap{partitionRows(kindData, 1)} },
+	} {
+		s, hidden := openFor(t, small(vfs.NewMem())), newLostKeys()
+		hide(hidden)
+		mustSucceed(t, s.saveLostKeys(rereadRecordPrefix+beforeRepairPrefix+"1", hidden.encode()))
+
+		if names, err := s.HintedBuckets(); err == nil && !names[ref.Bucket] {
+			t.Errorf("the bucket of an unreadable %s is not reported", name)
+		}
+	}
+}
