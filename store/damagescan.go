@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 
+	"starling/store/merkle"
 	"starling/store/object"
 )
 
@@ -113,7 +115,8 @@ func (s *Store) ScanDamage(
 
 	if !listed {
 		var localRefs []object.Ref
-		if localRefs, complete, err = s.ListKeys(ctx, partition); err != nil {
+		localRefs, complete, err = s.ListKeysAfter(ctx, object.Ref{Partition: partition}, math.MaxInt)
+		if err != nil {
 			return nil, false, err
 		}
 		others = slices.Concat(localRefs, others)
@@ -228,10 +231,14 @@ func (s *Store) Salvage(ref object.Ref) (object.Object, error) {
 	return o, wait()
 }
 
-// ListKeys lists the keys that the store may hold in a partition, in the order of [CompareRefs]. It
-// works on a damaged partition, and may then include keys that are gone. complete is false if
-// damage hides some keys. The list is built in memory.
-func (s *Store) ListKeys(ctx context.Context, partition uint32) (refs []object.Ref, complete bool, err error) {
+// ListKeysAfter lists up to limit keys that the store may hold in the partition of after, in the
+// order of their index rows. It starts after that key, or at the beginning if its bucket is empty.
+// It works on a damaged partition, and may then include keys that are gone. complete is false if
+// damage hides some keys. Its memory use depends on limit, not on the size of the partition.
+func (s *Store) ListKeysAfter(
+	ctx context.Context, after object.Ref, limit int,
+) (refs []object.Ref, complete bool, err error) {
+	partition := after.Partition
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, false, err
 	}
@@ -240,37 +247,83 @@ func (s *Store) ListKeys(ctx context.Context, partition uint32) (refs []object.R
 	}
 	defer s.gate.leave()
 
-	names := make(map[object.Ref]bool)
+	page := keyPage{rows: partitionRows(kindIndex, partition), limit: limit}
+	if after.Bucket != "" {
+		page.rows.start = append(indexKeyOf(after), 0)
+	}
+
+	if complete, err = s.fillPage(ctx, partition, &page); err != nil {
+		return nil, false, err
+	}
+
 	lost, unnamed := s.LostKeys()
 	for _, ref := range lost {
-		if ref.Partition == partition {
-			names[ref] = true
+		page.add(indexKeyOf(ref))
+	}
+
+	page.truncate()
+	for _, key := range page.keys {
+		ref, _ := parseIndexKey(key) // add has parsed it before
+		refs = append(refs, ref)
+	}
+	return refs, complete && !slices.Contains(unnamed, partition), nil
+}
+
+// fillPage adds the keys of a partition to page, and reports whether they were all readable.
+func (s *Store) fillPage(ctx context.Context, partition uint32, page *keyPage) (complete bool, err error) {
+	if !s.losses.insideGap(page.rows.start, page.rows.end) {
+		err := s.visitRange(page.rows.start, page.rows.end, func(key, _ []byte) error {
+			if page.add(key); len(page.keys) == page.limit {
+				return errStop
+			}
+			return nil
+		})
+		if err = ignoreStop(err); !errors.Is(err, ErrCorrupt) {
+			return err == nil, err
 		}
 	}
 
-	add := func(key, _ []byte) error {
-		parse := parseDataKey
-		if key[0] == kindIndex {
-			parse = parseIndexKey
-		}
-		if ref, err := parse(key); err == nil {
-			names[ref] = true
-		}
-		return nil
+	complete, err = s.visitTables(ctx, page.rows, neverFailing(func(key, _ []byte) { page.add(key) }))
+	if complete || err != nil {
+		return complete, err
 	}
 
 	// Every key has an index row and a data row, so either kind gives a complete list.
-	for _, kind := range []byte{kindIndex, kindData} {
-		start, end := partitionRange(kind, partition)
-		if complete, err = s.visitReadable(ctx, gap{start, end}, add); err != nil {
-			return nil, false, err
+	return s.visitReadable(ctx, partitionRows(kindData, partition), neverFailing(func(key, _ []byte) {
+		if ref, err := parseDataKey(key); err == nil {
+			page.add(indexKeyOf(ref))
 		}
-		if complete {
-			break
-		}
+	}))
+}
+
+func indexKeyOf(ref object.Ref) []byte {
+	leaf := merkle.LeafOf(nameHash(appendDataKey(nil, ref)))
+	return appendIndexKey(nil, ref.Partition, leaf, ref.Bucket, ref.Key)
+}
+
+// A keyPage collects the first limit index keys in the range rows. They may be added in any order.
+type keyPage struct {
+	rows  gap
+	limit int
+	keys  [][]byte
+}
+
+func (p *keyPage) add(key []byte) {
+	if _, err := parseIndexKey(key); err != nil || !p.rows.overlaps(keyRange(key)) {
+		return
 	}
 
-	return slices.SortedFunc(maps.Keys(names), CompareRefs), complete && !slices.Contains(unnamed, partition), nil
+	p.keys = append(p.keys, bytes.Clone(key))
+	if len(p.keys)/2 >= p.limit {
+		p.truncate()
+	}
+}
+
+// truncate sorts the keys, and removes duplicates and the keys beyond the limit.
+func (p *keyPage) truncate() {
+	slices.SortFunc(p.keys, bytes.Compare)
+	p.keys = slices.CompactFunc(p.keys, bytes.Equal)
+	p.keys = p.keys[:min(len(p.keys), p.limit)]
 }
 
 // visitReadable visits the readable keys in a range, and reports whether the whole range was
@@ -283,7 +336,12 @@ func (s *Store) visitReadable(ctx context.Context, g gap, visit func(key, _ []by
 		}
 	}
 
-	// A Pebble iterator stops at the first damaged sstable, so read each sstable separately.
+	return s.visitTables(ctx, g, visit)
+}
+
+// visitTables implements visitReadable for a damaged range. It reads each sstable separately,
+// because a Pebble iterator stops at the first damaged sstable.
+func (s *Store) visitTables(ctx context.Context, g gap, visit func(key, _ []byte) error) (complete bool, err error) {
 	if err := s.flushWithTimeout(ctx); err != nil {
 		return false, err
 	}

@@ -321,3 +321,34 @@ func TestAllMetadataRecordsAreKeptInMemory(t *testing.T) {
 		t.Errorf("in memory are %q, on disk %q", got, stored)
 	}
 }
+
+// A damaged index is read table by table, in no particular order.
+func TestPagesOfKeysAddUpToThePartition(t *testing.T) {
+	for _, isDamaged := range []bool{false, true} {
+		s := openFor(t, small(vfs.NewMem()))
+		for i := range 50 {
+			mustPut(t, s, testRef(1, key(i)), nil, "v")
+		}
+		mustSucceed(t, s.AddLostKeys([]object.Ref{testRef(1, key(3)), testRef(1, "lost"), testRef(2, "lost")}, nil))
+
+		if isDamaged {
+			s.losses.add(loss{gaps: []gap{{[]byte{kindIndex}, []byte{kindIndex + 1}}}})
+		}
+
+		var got []object.Ref
+		for after := (object.Ref{Partition: 1}); ; after = got[len(got)-1] {
+			page, complete, err := s.ListKeysAfter(t.Context(), after, 7)
+			if !complete || len(page) > 7 {
+				t.Fatalf("got %d keys (complete: %v, error: %v)", len(page), complete, err)
+			}
+			if got = append(got, page...); len(page) < 7 {
+				break
+			}
+		}
+
+		slices.SortFunc(got, CompareRefs)
+		if len(got) != 51 || len(slices.Compact(got)) != 51 {
+			t.Errorf("the pages list %v", got)
+		}
+	}
+}

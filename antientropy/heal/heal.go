@@ -368,13 +368,35 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 	}
 
 	confirmed, err := queryPeers(func(ctx context.Context, id ring.NodeID) error {
-		ops, err := h.opts.ReadOperations(ctx, id, uint32(part.Partition))
+		ops, err := h.fetchOperations(ctx, id, uint32(part.Partition))
 		part.recovery.Operations = append(part.recovery.Operations, ops...)
 		return err
 	})
 
 	part.recovery.OperationsConfirmed = confirmed && !part.mayLackQuorum
 	return err
+}
+
+// fetchOperations returns another replica's idempotency records of a partition. If that replica has
+// lost data in the partition, it may have set records aside. fetchOperations then returns the
+// remaining records with [store.ErrCorrupt], so that they do not count towards a quorum.
+func (h *Healer) fetchOperations(ctx context.Context, id ring.NodeID, partition uint32) ([]object.Operation, error) {
+	// Records may be restored or set aside during the read, so check before and after it.
+	before, err := h.LostPartitions(ctx, id, false)
+	if err != nil {
+		return nil, err
+	}
+
+	ops, err := h.opts.ReadOperations(ctx, id, partition)
+	if err != nil {
+		return ops, err
+	}
+
+	after, err := h.LostPartitions(ctx, id, false)
+	if slices.Contains(before, partition) || slices.Contains(after, partition) {
+		return ops, store.ErrCorrupt
+	}
+	return ops, err
 }
 
 // fetchNames lists the keys that another replica has in a partition. complete is false if
@@ -399,11 +421,11 @@ func (h *Healer) fetchNames(
 	}
 }
 
-// namesPage lists keys of a partition in the order of [store.CompareRefs].
+// namesPage lists keys of a partition. Its last key is the request for the next page.
 type namesPage struct {
 	Refs []object.Ref
 	// Complete is false if corruption may have left keys out of the list. More is true if another
-	// page follows.
+	// page may follow.
 	Complete, More bool
 }
 
@@ -512,10 +534,12 @@ func (h *Healer) handleSalvage(_ context.Context, ref object.Ref) (o object.Obje
 
 func (h *Healer) handleNames(ctx context.Context, after object.Ref) (page namesPage, err error) {
 	err = h.withOwnershipCheck(after.Partition, func() error {
-		page.Refs, page.Complete, err = h.opts.Replica.ListKeys(ctx, after.Partition)
+		page.Refs, page.Complete, err = h.opts.Replica.ListKeysAfter(ctx, after, namesPerPage)
 		return err
 	})
-	return page.after(after), err
+
+	page.More = len(page.Refs) == namesPerPage
+	return page, err
 }
 
 func (h *Healer) handleLostNames(_ context.Context, after object.Ref) (namesPage, error) {
@@ -529,7 +553,7 @@ func (h *Healer) handleLostNames(_ context.Context, after object.Ref) (namesPage
 }
 
 // after returns the page of at most namesPerPage keys that follows the given key. The receiver must
-// hold the complete list.
+// hold the complete list, in the order of [store.CompareRefs].
 func (page namesPage) after(after object.Ref) namesPage {
 	first, found := slices.BinarySearchFunc(page.Refs, after, store.CompareRefs)
 	if found {

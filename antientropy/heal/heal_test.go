@@ -1,0 +1,70 @@
+package heal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"starling/internal/clustertest"
+	"starling/ring"
+	"starling/store"
+	"starling/store/object"
+	"starling/store/storetest"
+)
+
+// newHealers returns a cluster of two nodes, and their healers.
+func newHealers(t *testing.T) (c *clustertest.Cluster, healers []*Healer) {
+	c = clustertest.New(t, clustertest.Options{Nodes: 2, Partitions: 8, Replicas: 2})
+	for _, n := range c.Nodes {
+		h := NewHealer(HealerOptions{Replica: n.Replica, Peers: n.Peers, PeerName: ring.NodeID.String})
+		c.Net.Serve(n.ID, h.Handlers()...)
+		healers = append(healers, h)
+	}
+	return c, healers
+}
+
+// If two replicas cannot read a record, the second repair must not conclude that it never existed.
+func TestPeerWithLossesDoesNotConfirmOperations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, healers := newHealers(t)
+		h := healers[0]
+		h.opts.ReadOperations = func(context.Context, ring.NodeID, uint32) ([]object.Operation, error) {
+			return []object.Operation{{Tag: 7}}, c.Nodes[1].Replica.AddLostKeys(nil, []uint32{1})
+		}
+
+		for _, p := range []uint32{1, 2} {
+			ops, err := h.fetchOperations(t.Context(), c.IDs[1], p)
+			if len(ops) != 1 || errors.Is(err, store.ErrCorrupt) != (p == 1) {
+				t.Errorf("partition %d: got %d records and error %v", p, len(ops), err)
+			}
+		}
+	})
+}
+
+func TestFetchNamesListsEveryKeyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, healers := newHealers(t)
+
+		var want []object.Ref
+		for i := range namesPerPage + 10 {
+			want = append(want, object.Ref{Partition: 1, Bucket: "b", Key: fmt.Sprintf("%05d", i)})
+		}
+
+		// Lost keys are cheaper to create than rows. Some keys are in both sets.
+		for _, ref := range want[:100] {
+			c.Nodes[1].Store.MustMerge(ref, storetest.Written(t, storetest.Tombstone(1, 1)))
+		}
+		if err := c.Nodes[1].Replica.AddLostKeys(want[50:], nil); err != nil {
+			t.Fatal(err)
+		}
+
+		got, complete, err := healers[0].fetchNames(t.Context(), namesMethod, c.IDs[1], 1)
+		slices.SortFunc(got, store.CompareRefs)
+		if !slices.Equal(got, want) || !complete {
+			t.Errorf("got %d of %d keys (complete: %v, error: %v)", len(got), len(want), complete, err)
+		}
+	})
+}
