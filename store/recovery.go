@@ -550,13 +550,23 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 		return wrap("listing the logs", err)
 	}
 
+	// A log may be too new to be listed. Pebble would have replayed it without the read error, so
+	// only a real mismatch makes it suspect.
+	hasMismatch := false
+	for number, p := range c.recorded.files {
+		if number >= c.firstLog && number != c.recorded.manifest && !hasMismatch {
+			mismatch, _ := s.checkLog(number, p)
+			hasMismatch = mismatch != ""
+		}
+	}
+
 	for _, l := range logs {
 		if l.number < c.firstLog {
 			continue
 		}
 
 		prefix := salvagePrefix
-		if p, listed := c.recorded.files[l.number]; c.known && (!listed || s.isForeign(l, p)) {
+		if p, listed := c.recorded.files[l.number]; c.known && (!listed && hasMismatch || listed && s.isForeign(l, p)) {
 			prefix = foreignPrefix
 			s.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
 		}

@@ -228,3 +228,21 @@ func TestTruncatedManifestIsReplacedByAMirrorThatBecomesReadable(t *testing.T) {
 		wantUnreplicatedRows(t, s)
 	})
 }
+
+// The store crashes before it has recorded the position of a new log, and cannot read the previous
+// log at the next start.
+func TestReadErrorDoesNotMakeANewLogForeign(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
+		last := lastFileWith(t, fs, ".log")
+		mustSucceed(t, writeFile(fs, fs.PathJoin(fs.PathDir(last), "000999.log"), nil))
+		fs.failAt(content(t, fs, last)[:64])
+
+		openFor(t, replicatedOptions(fs))
+		for _, path := range filesWith(t, fs, "") {
+			if strings.Contains(path, foreignPrefix) {
+				t.Errorf("%s will never be merged", path)
+			}
+		}
+	})
+}
