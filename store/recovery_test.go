@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -429,11 +431,61 @@ func TestDamagedRecordsAreRestoredFromTheirCopy(t *testing.T) {
 	}
 }
 
+// rowPerBlock returns options for a store that writes each row to a block of its own. Compactions
+// are disabled, because they could leave a second copy of a row in an obsolete table.
+func rowPerBlock(fs vfs.FS) Options {
+	o := hinting(fs)
+	o.tuneEngine = func(o *pebble.Options) {
+		withBlockSize(1)(o)
+		disableCompactions(o)
+	}
+	return o
+}
+
+// damageRows damages the rows with the given keys in a closed store that uses rowPerBlock.
+func damageRows(t *testing.T, s *Store, keys ...[]byte) {
+	t.Helper()
+
+	// All rows are located first, because a damaged table cannot be read to its end.
+	tables, offsets := make([]string, len(keys)), make([]int64, len(keys))
+	for i, key := range keys {
+		tables[i], offsets[i] = blockOf(t, s, key)
+	}
+
+	for i, table := range tables {
+		damage(t, s.opts.FS, table, offsets[i])
+	}
+}
+
+// blockOf locates a row for damageRows. Searching the files for the key would be unreliable: keys
+// are compressed, and a short prefix may also occur in a random actor ID or in a checksum.
+func blockOf(t *testing.T, s *Store, key []byte) (table string, offset int64) {
+	t.Helper()
+	for _, path := range filesWith(t, s.opts.FS, ".sst") {
+		r, err := s.openTable(path)
+		mustSucceed(t, err)
+		layout, err := r.Layout()
+		mustSucceed(t, err)
+		it, err := r.NewIter(sstable.NoTransforms, nil, nil, sstable.AssertNoBlobHandles)
+		mustSucceed(t, err)
+
+		for i, kv := 0, it.First(); kv != nil; i, kv = i+1, it.Next() {
+			if block := layout.Data[i]; bytes.Equal(kv.K.UserKey, key) {
+				table, offset = path, int64(block.Offset)
+			}
+		}
+		mustSucceed(t, errors.Join(it.Close(), r.Close()))
+	}
+
+	if table == "" {
+		t.Fatalf("no table has the key %q", key)
+	}
+	return table, offset
+}
+
 func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 	t.Parallel()
-	fs := vfs.NewMem()
-	o := small(fs)
-	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.tuneEngine = 1<<20, 1<<20, withBlockSize(1) // a block for each row
+	o := rowPerBlock(vfs.NewMem())
 
 	s := mustOpen(t, o)
 	target := [16]byte{7}
@@ -449,11 +501,7 @@ func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 	}
 
 	mustClose(t, s)
-	for _, table := range filesWith(t, fs, ".sst") {
-		if at := bytes.Index(content(t, fs, table), totalsKey(target)[:2]); at >= 0 {
-			damage(t, fs, table, int64(at))
-		}
-	}
+	damageRows(t, s, totalsKey(target))
 
 	var log strings.Builder
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -467,9 +515,7 @@ func TestDamagedHintTotalsAreRecounted(t *testing.T) {
 
 func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	t.Parallel()
-	fs := vfs.NewMem()
-	o := small(fs)
-	o.HintsMaxBytes, o.HintsMaxTargetBytes, o.tuneEngine = 1<<20, 1<<20, withBlockSize(1) // a block for each row
+	o := rowPerBlock(vfs.NewMem())
 	s := mustOpen(t, o)
 	target := [16]byte{7}
 
@@ -482,13 +528,7 @@ func TestReadableHintsSurviveDamageToOtherHintsAndTheirTotals(t *testing.T) {
 	}
 
 	mustClose(t, s)
-	for _, table := range filesWith(t, fs, ".sst") {
-		for _, part := range [][]byte{totalsKey(target)[:2], []byte("in a damaged block")} {
-			if at := bytes.Index(content(t, fs, table), part); at >= 0 {
-				damage(t, fs, table, int64(at))
-			}
-		}
-	}
+	damageRows(t, s, totalsKey(target), appendHintKey(nil, target, testRef(1, key(1))))
 
 	s = mustOpen(t, o)
 	defer mustClose(t, s)
