@@ -246,7 +246,7 @@ func TestPowerFailureDuringRepair(t *testing.T) {
 		return failed
 	}
 
-	for _, after := range atEveryWrite(fs, func(fs vfs.FS) {
+	for _, after := range atEveryWrite(t, fs, func(fs vfs.FS) {
 		s := mustOpen(t, small(fs))
 		scanFails(s)
 		healAll(t, s, []uint32{0}, source)

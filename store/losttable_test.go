@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -16,7 +17,11 @@ import (
 // Whichever table is missing, and wherever the power fails while the store replaces it, the store
 // starts, and a read returns either the latest version of a key or ErrCorrupt.
 func TestMissingTableNeverYieldsOldData(t *testing.T) {
-	t.Parallel()
+	// In real time, each Close could wait for tableStatsRetryDelay.
+	synctest.Test(t, testMissingTable)
+}
+
+func testMissingTable(t *testing.T) {
 	options := func(fs vfs.FS) Options {
 		o := small(fs)
 		o.tuneEngine = disableCompactions
@@ -59,7 +64,7 @@ func TestMissingTableNeverYieldsOldData(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		moments := atEveryWrite(fs, func(fs vfs.FS) { mustClose(t, mustOpen(t, options(fs))) })
+		moments := atEveryWrite(t, fs, func(fs vfs.FS) { mustClose(t, mustOpen(t, options(fs))) })
 		for i, after := range append(moments, fs) {
 			s := mustOpen(t, options(after))
 			for k, ref := range refs {

@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"hash/maphash"
+	"io"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -25,6 +28,13 @@ const flushedKeys, loggedKeys = 10, 150
 // crashedStore returns the files of a store that lost power, and the path of its live log.
 func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Identity) {
 	t.Helper()
+
+	// Virtual time skips the wait for positionsSyncInterval.
+	synctest.Test(t, func(t *testing.T) { fs, id = fillAndCrash(t, value) })
+	return fs, slices.Max(filesWith(t, fs, ".log")), id
+}
+
+func fillAndCrash(t *testing.T, value string) (fs *vfs.MemFS, id Identity) {
 	live := vfs.NewCrashableMem()
 	mustClose(t, mustOpen(t, small(live))) // leaves the clean-shutdown marker in a table
 	s := mustOpen(t, small(live))
@@ -47,9 +57,9 @@ func crashedStore(t *testing.T, value string) (fs *vfs.MemFS, log string, id Ide
 		fs = crash(live, 0, 1)
 		saved, _, _ := readSlots(fs, testDir, positionsName)
 		return slices.Equal(saved, s.positions.encode())
-	})
+	}, waittest.Every(positionsSyncInterval))
 
-	return fs, slices.Max(filesWith(t, fs, ".log")), s.Identity()
+	return fs, s.Identity()
 }
 
 func replaceFile(t *testing.T, fs vfs.FS, path string, b []byte) {
@@ -141,7 +151,7 @@ func (fs lockedReuseFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory)
 }
 
 // atEveryWrite runs use, and returns what a power failure before each of its writes would leave.
-func atEveryWrite(mem *vfs.MemFS, use func(vfs.FS)) (moments []*vfs.MemFS) {
+func atEveryWrite(t *testing.T, mem *vfs.MemFS, use func(vfs.FS)) (moments []*vfs.MemFS) {
 	var mu sync.Mutex
 	use(errorfs.Wrap(lockedReuseFS{mem, &mu}, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose {
@@ -153,14 +163,50 @@ func atEveryWrite(mem *vfs.MemFS, use func(vfs.FS)) (moments []*vfs.MemFS) {
 		return nil
 	})))
 
-	return moments
+	return distinctStates(t, moments)
+}
+
+// distinctStates removes each file system that has the same files as an earlier one. Many writes
+// do not change what survives a power failure, and opening a store costs more than hashing it.
+func distinctStates(t *testing.T, states []*vfs.MemFS) []*vfs.MemFS {
+	var h maphash.Hash
+	seen := make(map[uint64]bool)
+
+	return slices.DeleteFunc(states, func(fs *vfs.MemFS) bool {
+		h.Reset()
+		writeTree(t, &h, fs, "/")
+
+		isDuplicate := seen[h.Sum64()]
+		seen[h.Sum64()] = true
+		return isDuplicate
+	})
+}
+
+// writeTree writes the names and contents of all files and directories under path to w.
+func writeTree(t *testing.T, w io.Writer, fs vfs.FS, path string) {
+	info, err := fs.Stat(path)
+	mustSucceed(t, err)
+	fmt.Fprintln(w, path, info.IsDir(), info.Size())
+
+	if !info.IsDir() {
+		_, err := w.Write(content(t, fs, path))
+		mustSucceed(t, err)
+		return
+	}
+
+	names, err := fs.List(path)
+	mustSucceed(t, err)
+	slices.Sort(names)
+	for _, name := range names {
+		writeTree(t, w, fs, fs.PathJoin(path, name))
+	}
 }
 
 func TestPowerFailureDuringRecoveryKeepsTheLoss(t *testing.T) {
 	fs, log, _ := crashedStore(t, "v")
 	replaceFile(t, fs, log, content(t, fs, log)[:20_000])
 	want := 0
-	moments := atEveryWrite(fs, func(fs vfs.FS) {
+	moments := atEveryWrite(t, fs, func(fs vfs.FS) {
 		s := mustOpen(t, small(fs))
 		want = len(checkPartition(t, s, 1))
 		mustClose(t, s)
@@ -177,7 +223,7 @@ func TestPowerFailureDuringRecoveryKeepsTheLoss(t *testing.T) {
 
 func TestPowerFailureIsNotReportedAsLogLoss(t *testing.T) {
 	for durability := range None + 1 {
-		moments := atEveryWrite(vfs.NewCrashableMem(), func(fs vfs.FS) {
+		moments := atEveryWrite(t, vfs.NewCrashableMem(), func(fs vfs.FS) {
 			for range 2 {
 				o := small(fs)
 				o.Durability = durability
@@ -292,7 +338,7 @@ func TestLostManifestWithReplicas(t *testing.T) {
 	}))))
 
 	mustClose(t, s)
-	for i, fs := range crashes {
+	for i, fs := range distinctStates(t, crashes) {
 		s := mustOpen(t, options(fs))
 		record, _ := s.LoadMeta("map")
 		id := s.Identity()

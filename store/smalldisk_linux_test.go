@@ -47,8 +47,13 @@ func TestRecoveryFromFullDisk(t *testing.T) {
 	}
 
 	s := mustOpen(t, o)
+	values := make(map[int][]byte) // A rejected put is repeated thousands of times.
 	put := func(i int) error {
-		w, err := s.Put(testRef(uint32(i%16), key(i)), nil, object.Sibling{Value: noise(uint64(i), 100_000)})
+		if values[i] == nil {
+			values[i] = noise(uint64(i), 100_000)
+		}
+
+		w, err := s.Put(testRef(uint32(i%16), key(i)), nil, object.Sibling{Value: values[i]})
 		if err == nil {
 			err = w.Wait()
 		}
