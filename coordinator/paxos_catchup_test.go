@@ -47,7 +47,7 @@ func TestOwnerThatHasMissedWritesCatchesUp(t *testing.T) {
 		for _, n := range []int{3, 5} {
 			for _, state := range []string{"wrote last", "has never written", "has restarted", "lacks a partner"} {
 				t.Run(fmt.Sprint(what, " at one of ", n, " that ", state), func(t *testing.T) {
-					withRegistersOf(t, n, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+					withRegistersOf(t, 5, n, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 						c.reportAllAlive.Store(true)
 						late, writer := owners[0], owners[1]
 						c.mustPut(writer, putReq("k", "first", agreed))
@@ -97,7 +97,7 @@ func TestReadBringsALaggingPartnerUpToDate(t *testing.T) {
 }
 
 func TestSecondOwnerThatHasMissedWritesCostsNoExtraRound(t *testing.T) {
-	withRegistersOf(t, 5, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+	withRegistersOf(t, 5, 5, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 		c.missWrite(owners[2], owners[0], owners[1])
 		c.setFault(owners[3], refused)
 		c.setFault(owners[4], refused)

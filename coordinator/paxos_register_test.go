@@ -29,13 +29,13 @@ var agreed = Consistency{}.WithBucketDefaults(bucket.Properties{Mode: datatype.L
 
 // withRegisters runs a test on five nodes whose bucket "b" is linearizable.
 func withRegisters(t *testing.T, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
-	withRegistersOf(t, 3, test)
+	withRegistersOf(t, 5, 3, test)
 }
 
-func withRegistersOf(t *testing.T, replicas int, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
+func withRegistersOf(t *testing.T, nodes, replicas int, test func(t *testing.T, c *cluster, owners []ring.NodeID)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 5, nil).withHints()
-		c.latest = clustertest.StableView(ringWith(t, 5, replicas), 0)
+		c := newCluster(t, nodes, nil).withHints()
+		c.latest = clustertest.StableView(ringWith(t, nodes, replicas), 0)
 		for _, n := range c.nodes {
 			n.replica.SetView(c.latest)
 			n.replica.SetBuckets(bucket.Registry{{

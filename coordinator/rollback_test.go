@@ -85,7 +85,7 @@ func TestDelayedRequestFromARolledBackProposer(t *testing.T) {
 					fmt.Sprintf("%s reaches owner %d %s at owner %d, verified %v",
 						stuck, receiver, arrives, bobAt, verified),
 					func(t *testing.T) {
-						withRegisters(t, func(t *testing.T, c *cluster, owners []ring.NodeID) {
+						withRegistersOf(t, 3, 3, func(t *testing.T, c *cluster, owners []ring.NodeID) {
 							c.reportAllAlive.Store(true)
 							firstAt := owners[2]
 							if stuck == "accept without prepare" {
