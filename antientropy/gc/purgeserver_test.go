@@ -1,7 +1,6 @@
 package gc
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -523,8 +522,8 @@ func TestUnreadableHintBlocksThePurge(t *testing.T) {
 		x := others[0]
 
 		value := storetest.Value(1, 1)
-		value.Value = []byte(rand.Text())
-		x.FailReadsOf(value.Value)
+		value.Value = []byte("abcdefghijklmnopqrstuvwxyz") // has no repetition for compression to remove
+		x.FailReadsOf(value.Value[4:22])
 		_, err := x.MergeHint(w.IDs[0], ref, storetest.Written(t, value))
 
 		// Persist flushes the hint only if there has been a removal.
