@@ -29,7 +29,7 @@ func limitedCluster(t *testing.T, mode datatype.Mode) *cluster {
 		o.Admission = admit.New(admit.Options{
 			Bytes:          10 * testRowBytes,
 			MinWindowBytes: 1,
-			MaxWaiters:     1,
+			Queued:         1,
 			MaxWait:        time.Second,
 			TargetLatency:  time.Second,
 		})

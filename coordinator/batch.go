@@ -116,7 +116,7 @@ func (c *Coordinator) Batch(ctx context.Context, ops []BatchOp) []BatchResult {
 	reads := &batchReader{c: c, slots: make(chan struct{}, maxGetsPerBatch), rows: c.opts.Admission.Hold()}
 	defer reads.rows.Release()
 
-	if c.opts.Admission != nil && slices.ContainsFunc(ops, BatchOp.isPatch) {
+	if c.opts.Admission.LimitsMemory() && slices.ContainsFunc(ops, BatchOp.isPatch) {
 		reads.beginSlowStart()
 	}
 

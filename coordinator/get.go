@@ -504,10 +504,15 @@ func (c *Coordinator) readAt(ctx context.Context, to ring.NodeID, req ReadReques
 }
 
 func (g *get) report(e *getEvent) {
-	if e.err == nil && !e.shared && !g.rows.TryAddExcluding(e.object.Size(), g.rows.Bytes()) {
-		g.abortErr = g.c.outOfMemory("get", g.needed)
-		return
+	if e.err == nil && !e.shared {
+		size := e.object.Size()
+		g.c.opts.Admission.ObserveRow(g.ref.Bucket, size)
+		if !g.rows.TryAddExcluding(size, g.rows.Bytes()) {
+			g.abortErr = g.c.outOfMemory("get", g.needed)
+			return
+		}
 	}
+
 	if e.err == nil {
 		g.unsynced = g.unsynced || e.unsynced
 		g.lookup.add(e.object, e.records)

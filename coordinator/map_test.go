@@ -63,7 +63,7 @@ func TestBatchLimitsTheDocumentsOfItsPatches(t *testing.T) {
 	limited := admit.Options{
 		Bytes:          1 << 20,
 		MinWindowBytes: 1,
-		MaxWaiters:     1,
+		Queued:         1,
 		MaxWait:        time.Second,
 		TargetLatency:  time.Second,
 	}

@@ -57,7 +57,9 @@ func (p *proposer) poll(ctx context.Context, kind roundKind, r *register.Round, 
 	rows := p.c.opts.Admission.Hold()
 	defer rows.Release()
 
-	if size := max(q.reply.Object.Size(), q.merged.Object.Size()); kind == roundAccept {
+	size := max(q.reply.Object.Size(), q.merged.Object.Size())
+	p.c.opts.Admission.ObserveRow(p.ref.Bucket, size)
+	if kind == roundAccept {
 		// Count the value even if it exceeds the memory limit, because this node has already
 		// accepted it.
 		rows.Add(size)

@@ -151,7 +151,10 @@ func (p *put) run(ctx context.Context, write func() (object.WriteResult, error))
 	}
 
 	p.blind = p.blind && written.Changed // A duplicate of an applied write supersedes nothing.
-	p.rows.Add(written.Object.Size())
+	size := written.Object.Size()
+	p.rows.Add(size)
+	p.c.opts.Admission.ObserveRow(p.ref.Bucket, size)
+
 	p.running.Store(int32(len(p.replicas)))
 	p.send(ctx, written)
 

@@ -16,19 +16,23 @@ const (
 	changeStreamBytes = 1 << 20
 )
 
-// newFeeds creates the service for change feeds. Under a memory limit, its streams may use a
-// sixteenth of it.
-func (n *Node) newFeeds() (*feed.Service, error) {
+// feedLimit returns the number of change feeds that clients may follow. Under a memory limit, they
+// may use a sixteenth of it.
+func (n *Node) feedLimit() int {
 	streams := n.shareOfMemory(16, n.cfg.MaxObjectBytes()+changeStreamBytes, 4)
+	return min(maxChangeStreams, cmp.Or(streams, maxChangeStreams))
+}
+
+// newFeeds creates the service for change feeds.
+func (n *Node) newFeeds() (*feed.Service, error) {
 	return feed.New(feed.Options{
-		Replica:    n.local,
-		Cluster:    feedCluster{members{n}},
-		Peers:      n.transport,
-		Get:        n.coord.GetStable,
-		List:       n.lister.List,
-		Now:        n.clock.VerifiedNow,
-		MaxStreams: min(maxChangeStreams, cmp.Or(streams, maxChangeStreams)),
-		Metrics:    n.registry,
+		Replica: n.local,
+		Cluster: feedCluster{members{n}},
+		Peers:   n.transport,
+		Get:     n.coord.GetStable,
+		List:    n.lister.List,
+		Now:     n.clock.VerifiedNow,
+		Metrics: n.registry,
 	})
 }
 

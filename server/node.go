@@ -73,6 +73,7 @@ type Node struct {
 	clock          *clock.Clock
 	hasClock       atomic.Bool // set once clock may be used; see verifiedTime
 	local          *replica.Replica
+	admission      *admit.Controller
 	coord          *coordinator.Coordinator
 	tracer         *trace.Tracer
 	lister         *coordinator.Lister
@@ -265,8 +266,9 @@ func (n *Node) assemble() (err error) {
 		return err
 	}
 
-	admission := n.newAdmission()
-	if n.coord, err = coordinator.New(n.coordinatorOptions(admission)); err != nil {
+	connections := n.clientConnections()
+	n.admission = n.newAdmission(connections)
+	if n.coord, err = coordinator.New(n.coordinatorOptions()); err != nil {
 		return err
 	}
 
@@ -326,11 +328,11 @@ func (n *Node) assemble() (err error) {
 
 	n.connectAdvertiser()
 	n.backups = n.newBackups()
-	return n.assembleFrontends(admission)
+	return n.assembleFrontends(connections)
 }
 
 // coordinatorOptions connects the coordinator to the other components of the node.
-func (n *Node) coordinatorOptions(admission *admit.Controller) coordinator.Options {
+func (n *Node) coordinatorOptions() coordinator.Options {
 	return coordinator.Options{
 		Replica:        n.local,
 		Hints:          n.cfg.HintsEnabled,
@@ -344,7 +346,7 @@ func (n *Node) coordinatorOptions(admission *admit.Controller) coordinator.Optio
 		NextEpoch:      n.nextEpoch,
 		NewInterpreter: n.newInterpreter,
 		MaxObjectBytes: n.cfg.MaxObjectBytes(),
-		Admission:      admission,
+		Admission:      n.admission,
 		BatchReadBytes: n.batchReadBytes(),
 		IsVerified:     func(partition uint32) bool { return n.exchanger.Verified(partition) },
 		HasCrashed:     n.hasCrashed(),
@@ -367,12 +369,10 @@ func (n *Node) hasCrashed() bool {
 
 // assembleFrontends creates the HTTP and Redis servers, and registers the remaining metrics. The
 // components that the servers call must already exist.
-func (n *Node) assembleFrontends(admission *admit.Controller) (err error) {
-	connections := n.clientConnections()
-	waiters := waiterLimit(connections)
+func (n *Node) assembleFrontends(connections int) (err error) {
 	n.watcher, err = coordinator.NewWatcher(coordinator.WatcherOptions{
 		Coordinator: n.coord,
-		MaxKeys:     waiters,
+		MaxKeys:     n.admission.Waits.Limit(),
 		Metrics:     n.registry,
 	})
 	if err != nil {
@@ -380,64 +380,60 @@ func (n *Node) assembleFrontends(admission *admit.Controller) (err error) {
 	}
 
 	n.api, err = httpapi.New(httpapi.Options{
-		Watcher:          n.watcher,
-		Feeds:            httpFeeds{n.feeds},
-		MaxWaiters:       waiters,
-		KV:               n.coord,
-		Batches:          n.coord,
-		Lists:            n.lister,
-		Census:           n.census,
-		Cluster:          cluster{n},
-		Diagnostics:      n.coord,
-		Hints:            n.drainer,
-		Convergence:      allMembers{n},
-		Scrubs:           allMembers{n},
-		Topology:         membership{n},
-		Buckets:          bucketChanges{n},
-		Host:             host{n},
-		Relay:            host{n},
-		Observer:         n.observer,
-		TransferLimit:    n.transferLimit,
-		Profiles:         n.cfg.ProfilesEnabled,
-		Self:             n.id,
-		Name:             n.cfg.Name,
-		Version:          n.version,
-		Ready:            n.Ready,
-		Draining:         n.draining.Load,
-		WaitAfterPause:   n.coord.WaitAfterPause,
-		MaxValueBytes:    int(n.cfg.MaxValueBytes),
-		MaxObjectBytes:   n.cfg.MaxObjectBytes(),
-		MaxInflight:      n.cfg.MaxInflight,
-		MaxInflightBytes: n.maxInflightBytes(),
-		MaxConnections:   connections,
-		LowMemory:        n.machine.LowMemory,
-		Admission:        admission,
-		BatchReadBytes:   n.batchReadBytes(),
-		Congestion:       n.congestion,
-		DefaultTimeout:   n.cfg.DefaultTimeout,
-		MaxTimeout:       n.cfg.MaxTimeout,
-		ShutdownGrace:    n.cfg.ShutdownGrace,
-		DrainDelay:       n.cfg.DrainDelay,
-		Backups:          n.backups,
-		Links:            n.links,
-		Guard:            n.guard,
-		CORSOrigins:      n.cfg.CORSOrigins,
-		Now:              n.clock.Now,
-		TTLStart:         n.clock.TTLStart,
-		Wall:             n.wallTime,
-		Tracer:           n.tracer,
-		Logger:           n.log,
-		Metrics:          n.registry,
-		Gatherer:         n.registry,
+		Watcher:        n.watcher,
+		Feeds:          httpFeeds{n.feeds},
+		KV:             n.coord,
+		Batches:        n.coord,
+		Lists:          n.lister,
+		Census:         n.census,
+		Cluster:        cluster{n},
+		Diagnostics:    n.coord,
+		Hints:          n.drainer,
+		Convergence:    allMembers{n},
+		Scrubs:         allMembers{n},
+		Topology:       membership{n},
+		Buckets:        bucketChanges{n},
+		Host:           host{n},
+		Relay:          host{n},
+		Observer:       n.observer,
+		TransferLimit:  n.transferLimit,
+		Profiles:       n.cfg.ProfilesEnabled,
+		Self:           n.id,
+		Name:           n.cfg.Name,
+		Version:        n.version,
+		Ready:          n.Ready,
+		Draining:       n.draining.Load,
+		WaitAfterPause: n.coord.WaitAfterPause,
+		MaxValueBytes:  int(n.cfg.MaxValueBytes),
+		MaxObjectBytes: n.cfg.MaxObjectBytes(),
+		MaxConnections: connections,
+		Admission:      n.admission,
+		BatchReadBytes: n.batchReadBytes(),
+		Congestion:     n.congestion,
+		DefaultTimeout: n.cfg.DefaultTimeout,
+		MaxTimeout:     n.cfg.MaxTimeout,
+		ShutdownGrace:  n.cfg.ShutdownGrace,
+		DrainDelay:     n.cfg.DrainDelay,
+		Backups:        n.backups,
+		Links:          n.links,
+		Guard:          n.guard,
+		CORSOrigins:    n.cfg.CORSOrigins,
+		Now:            n.clock.Now,
+		TTLStart:       n.clock.TTLStart,
+		Wall:           n.wallTime,
+		Tracer:         n.tracer,
+		Logger:         n.log,
+		Metrics:        n.registry,
+		Gatherer:       n.registry,
 	})
-	err = errors.Join(err, n.assembleRedis(connections, admission))
+	err = errors.Join(err, n.assembleRedis(connections))
 
 	return errors.Join(err, n.registry.Register(collector{n}), n.registry.Register(n.links))
 }
 
 // pressure returns how far background work must yield to clients, from 0 (not at all) to 1. It must
 // not be called before Run.
-func (n *Node) pressure() float64 { return n.congestion.Pressure(n.api.SlotsUsed()) }
+func (n *Node) pressure() float64 { return n.congestion.Pressure(n.admission.SlotsUsed()) }
 
 // ID returns the node ID, which is stored in the data directory.
 func (n *Node) ID() ring.NodeID { return n.id }

@@ -93,23 +93,27 @@ func (n *Node) shareOfMemory(parts, size, floor int) int {
 	return max(floor, int(n.cfg.MemoryLimit/int64(parts)/int64(size)))
 }
 
-// newAdmission returns the node's admission controller, or nil if there is no memory limit.
-func (n *Node) newAdmission() *admit.Controller {
+// newAdmission returns the admission controller for a node that accepts the given number of
+// connections in each protocol.
+func (n *Node) newAdmission(connections int) *admit.Controller {
 	cfg := n.cfg
-	if cfg.MemoryLimit == 0 {
-		return nil
+	o := admit.Options{
+		Requests:  cfg.MaxInflight,
+		Queued:    2 * connections,
+		Waits:     waiterLimit(connections),
+		Feeds:     n.feedLimit(),
+		Bytes:     max(cfg.MaxInflightBytes, cfg.MaxValueBytes),
+		LowMemory: n.machine.LowMemory,
 	}
 
-	// A request spends at most a quarter of its timeout in the queue. The rest is several times the
-	// target latency, so an admitted request is likely to finish in time.
-	wait := min(time.Second, cfg.DefaultTimeout/4)
-	return admit.New(admit.Options{
-		Bytes:          cfg.MaxInflightBytes,
-		MinWindowBytes: int64(cfg.MaxObjectBytes() / 2),
-		MaxWaiters:     2 * cfg.MaxConnections,
-		MaxWait:        wait,
-		TargetLatency:  wait / 2,
-	})
+	if cfg.MemoryLimit > 0 {
+		// A request waits at most a quarter of its timeout for memory. The rest is several times
+		// the target latency, so an admitted request is likely to finish in time.
+		o.MaxWait = min(time.Second, cfg.DefaultTimeout/4)
+		o.TargetLatency = o.MaxWait / 2
+		o.MinWindowBytes = int64(cfg.MaxObjectBytes() / 2)
+	}
+	return admit.New(o)
 }
 
 // batchReadBytes returns the maximum number of bytes that one batch may read, so that its response
@@ -170,9 +174,6 @@ func (n *Node) verifiedTime() time.Time {
 	}
 	return n.clock.VerifiedNow()
 }
-
-// maxInflightBytes returns the budget that the requests of HTTP and Redis clients share.
-func (n *Node) maxInflightBytes() int64 { return max(n.cfg.MaxInflightBytes, n.cfg.MaxValueBytes) }
 
 // openList opens a reader over this node's keys in a bucket that start with prefix.
 func (n *Node) openList(bucket, prefix string) (coordinator.ListReader, error) {

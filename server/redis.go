@@ -4,42 +4,40 @@ import (
 	"context"
 	"sync"
 
-	"starling/coordinator/admit"
 	"starling/server/resp"
 	"starling/store/datatype/register"
 )
 
 // assembleRedis creates the Redis protocol server. It does so even if the Redis port is disabled,
 // because every owner of a key must be able to evaluate scripts.
-func (n *Node) assembleRedis(connections int, queue *admit.Controller) (err error) {
+func (n *Node) assembleRedis(connections int) (err error) {
 	var routes []resp.Route
 	for _, p := range n.cfg.RedisPrefixes {
 		routes = append(routes, resp.Route(p))
 	}
 
 	n.redis, err = resp.New(resp.Options{
-		KV:               n.coord,
-		Lists:            n.lister,
-		Cluster:          cluster{n},
-		Admission:        n.api,
-		Queue:            queue,
-		Guard:            n.guard,
-		Records:          n.store,
-		Peers:            n.transport,
-		OtherMembers:     n.otherMembers,
-		Databases:        n.cfg.RedisDatabases,
-		Routes:           routes,
-		Version:          n.version,
-		MaxValueBytes:    int(n.cfg.MaxValueBytes),
-		MaxInflightBytes: n.maxInflightBytes(),
-		MaxConnections:   connections,
-		Timeout:          n.cfg.DefaultTimeout,
-		DrainDelay:       n.cfg.DrainDelay,
-		ShutdownGrace:    n.cfg.ShutdownGrace,
-		Now:              n.clock.Now,
-		TTLStart:         n.clock.TTLStart,
-		Logger:           n.log,
-		Metrics:          n.registry,
+		KV:             n.coord,
+		Lists:          n.lister,
+		Cluster:        cluster{n},
+		Traffic:        n.api,
+		Admission:      n.admission,
+		Guard:          n.guard,
+		Records:        n.store,
+		Peers:          n.transport,
+		OtherMembers:   n.otherMembers,
+		Databases:      n.cfg.RedisDatabases,
+		Routes:         routes,
+		Version:        n.version,
+		MaxValueBytes:  int(n.cfg.MaxValueBytes),
+		MaxConnections: connections,
+		Timeout:        n.cfg.DefaultTimeout,
+		DrainDelay:     n.cfg.DrainDelay,
+		ShutdownGrace:  n.cfg.ShutdownGrace,
+		Now:            n.clock.Now,
+		TTLStart:       n.clock.TTLStart,
+		Logger:         n.log,
+		Metrics:        n.registry,
 	})
 
 	return err

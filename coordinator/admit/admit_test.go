@@ -21,22 +21,23 @@ func inBubble(t *testing.T, test func(t *testing.T, c *Controller)) {
 		c := New(Options{
 			Bytes:          16 * mib,
 			MinWindowBytes: 2 * mib,
-			MaxWaiters:     100,
+			Queued:         100,
 			MaxWait:        time.Second,
 			TargetLatency:  time.Second / 2,
 		})
 
+		c.limiter.limit = 1 << 20 // These tests are about memory.
 		test(t, c)
-		if s := c.Stats(); s.UsedBytes != 0 || s.Waiters != 0 || c.held != 0 {
-			t.Errorf("at the end: %+v and %d bytes in holds", s, c.held)
-		}
+		wantIdle(t, c)
 	})
 }
 
+func write(bytes int64) Work { return Work{Kind: Write, Bytes: bytes} }
+
 func mustAdmit(t *testing.T, c *Controller, n int64) *Ticket {
 	t.Helper()
-	ticket := c.Ticket()
-	if !ticket.Wait(t.Context(), n, timeout) || ticket.Waited != 0 {
+	ticket := c.Ticket(Tenant{})
+	if ticket.Wait(t.Context(), write(n), timeout) != nil || ticket.Waited != 0 {
 		t.Fatalf("%d bytes were not admitted at once: %+v", n, c.Stats())
 	}
 	return &ticket
@@ -50,9 +51,9 @@ func TestRequestsOfAnySizeAreAdmittedInOrder(t *testing.T) {
 		var all sync.WaitGroup
 		for i, n := range []int64{100 * mib, 8 * mib, mib} {
 			all.Go(func() {
-				ticket := c.Ticket()
+				ticket := c.Ticket(Tenant{})
 				defer ticket.Release()
-				if ok := ticket.Wait(t.Context(), n, timeout); !ok || admitted.Add(1) != int64(i+1) {
+				if ok := ticket.Wait(t.Context(), write(n), timeout) == nil; !ok || admitted.Add(1) != int64(i+1) {
 					t.Errorf("request %d: admitted %v, as number %d", i+1, ok, admitted.Load())
 				}
 				time.Sleep(time.Millisecond)
@@ -69,8 +70,8 @@ func TestWaitAndTheQueueAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Controller) {
 		defer mustAdmit(t, c, 8*mib).Release()
 		expectRejection := func(ctx context.Context, timeout, after time.Duration) {
-			ticket := c.Ticket()
-			if ok := ticket.Wait(ctx, mib, timeout); ok || ticket.Waited != after {
+			ticket := c.Ticket(Tenant{})
+			if ok := ticket.Wait(ctx, write(mib), timeout) == nil; ok || ticket.Waited != after {
 				t.Errorf("admitted %v after %v, want a rejection after %v", ok, ticket.Waited, after)
 			}
 		}
@@ -81,7 +82,7 @@ func TestWaitAndTheQueueAreBounded(t *testing.T) {
 
 		expectRejection(ctx, timeout, time.Millisecond)
 		var all sync.WaitGroup
-		for range c.opts.MaxWaiters {
+		for range c.opts.Queued {
 			all.Go(func() { expectRejection(t.Context(), timeout, c.opts.MaxWait) })
 		}
 
@@ -96,9 +97,8 @@ func TestSomeReadsPassStalledWrites(t *testing.T) {
 		defer mustAdmit(t, c, 8*mib).Release()
 		time.Sleep(c.opts.MaxWait)
 		for i, want := range []bool{true, false, true} {
-			read := c.Ticket()
-			read.ReadOnly = true
-			if got := read.Wait(t.Context(), mib, timeout); got != want {
+			read := c.Ticket(Tenant{})
+			if got := read.Wait(t.Context(), Work{Bytes: mib}, timeout) == nil; got != want {
 				t.Errorf("read %d: admitted %v, want %v", i, got, want)
 			}
 			read.Release()
@@ -113,9 +113,9 @@ func TestAdmittedRequestsGrowBeforeOthersAreAdmitted(t *testing.T) {
 		var finished atomic.Int64
 		var all sync.WaitGroup
 		all.Go(func() {
-			newcomer := c.Ticket()
+			newcomer := c.Ticket(Tenant{})
 			defer newcomer.Release()
-			if !newcomer.Wait(t.Context(), mib, timeout) || finished.Load() != 2 {
+			if newcomer.Wait(t.Context(), write(mib), timeout) != nil || finished.Load() != 2 {
 				t.Errorf("a new request was served after %d batches, want 2", finished.Load())
 			}
 		})
@@ -124,7 +124,7 @@ func TestAdmittedRequestsGrowBeforeOthersAreAdmitted(t *testing.T) {
 			synctest.Wait()
 			all.Go(func() {
 				defer batch.Release()
-				if !batch.Wait(t.Context(), 4*mib, timeout) {
+				if batch.Wait(t.Context(), write(4*mib), timeout) != nil {
 					t.Error("a batch was rejected half-way")
 				}
 				time.Sleep(time.Millisecond)
@@ -148,8 +148,8 @@ func TestOverloadKeepsGoodputAndBoundsLatency(t *testing.T) {
 			all.Go(func() {
 				for time.Since(began) < length {
 					time.Sleep(rand.N(time.Second))
-					ticket := c.Ticket()
-					if !ticket.Wait(t.Context(), mib, timeout) {
+					ticket := c.Ticket(Tenant{})
+					if ticket.Wait(t.Context(), write(mib), timeout) != nil {
 						continue
 					}
 
@@ -194,10 +194,10 @@ func TestHoldsBlockAdmissionAndAreBounded(t *testing.T) {
 
 		h.Add(mib)
 		time.AfterFunc(time.Millisecond, h.Release)
-		ticket := c.Ticket()
+		ticket := c.Ticket(Tenant{})
 		defer ticket.Release()
 
-		if !ticket.Wait(t.Context(), mib, timeout) || ticket.Waited != time.Millisecond {
+		if ticket.Wait(t.Context(), write(mib), timeout) != nil || ticket.Waited != time.Millisecond {
 			t.Errorf("a request waited %v, want it admitted when the rows are released", ticket.Waited)
 		}
 	})
@@ -255,9 +255,9 @@ func TestSlowClientIsAbortedOnlyUnderContention(t *testing.T) {
 
 		var all sync.WaitGroup
 		all.Go(func() {
-			next := c.Ticket()
+			next := c.Ticket(Tenant{})
 			defer next.Release()
-			if !next.Wait(t.Context(), mib, timeout) {
+			if next.Wait(t.Context(), write(mib), timeout) != nil {
 				t.Error("a request was rejected because of a slow client")
 			}
 		})
@@ -272,9 +272,8 @@ func TestSlowClientIsAbortedOnlyUnderContention(t *testing.T) {
 	})
 }
 
-func TestNilControllerAdmitsEverything(t *testing.T) {
+func TestNilControllerTracksNoMemory(t *testing.T) {
 	var c *Controller
-	defer mustAdmit(t, c, 1<<40).Release()
 	h := c.Hold()
 	defer h.Release()
 	if !h.TryAdd(1<<30) || !h.TryAdd(1<<29) || c.RowBytes(1) != 0 || c.Parallelism(32) != 32 {

@@ -1,222 +1,337 @@
 package admit
 
 import (
-	"container/list"
+	"cmp"
+	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
-const (
-	// Requests and rows of up to smallBytes bypass admission control.
-	smallBytes = 4 << 10
-	// riseShift and fallShift set how quickly the moving average of the row size rises and falls.
-	// It rises faster, because an underestimate admits requests that later fail, whereas an
-	// overestimate only reduces concurrency briefly.
-	riseShift, fallShift = 3, 5
+// The errors of [Ticket.Wait]. They are never wrapped.
+var (
+	// ErrBusy means that the tenant sends more work than its share of a saturated node.
+	ErrBusy = errors.New("admit: the node is saturated")
+	// ErrTooManyRequests means that [Options.Requests] is reached, and the tenant has its share.
+	ErrTooManyRequests = errors.New("admit: too many requests are in progress")
+	// ErrNoMemory means that the window has had no room for the request.
+	ErrNoMemory = errors.New("admit: no memory is available for the request")
+	// ErrLowMemory means that [Options.LowMemory] has returned true.
+	ErrLowMemory = errors.New("admit: the process is close to its memory limit")
 )
 
-// Options configures a [Controller]. All fields must be positive.
+// leasePoll is how often leases are checked while requests are queued.
+const leasePoll = 10 * time.Millisecond
+
+// Options configures a [Controller]. No field may be negative.
 type Options struct {
-	// Bytes is the hard limit on the total memory tracked by [Hold] values. The admission window is
-	// at most half of it, which leaves room for requests that grow after they are admitted.
+	// Requests limits the admitted requests, and Queued the queued requests. The default of each is
+	// 1,024.
+	Requests, Queued int
+	// Waits and Feeds are the sizes of the two pools. The defaults are 1,024 and 64.
+	Waits, Feeds int
+	// Bytes limits the total size of all [Buffers], and separately of all [Hold] values. The window
+	// is at most half of it, which leaves room for requests that grow after they are admitted. The
+	// default is 256 MiB.
 	Bytes int64
-	// MinWindowBytes is the minimum size of the admission window, which limits the total bytes of
-	// admitted requests.
+
+	// MinWindowBytes is the minimum size of the window. It is zero if there is no memory limit.
 	MinWindowBytes int64
-	// MaxWaiters is the maximum number of queued requests, and MaxWait is the maximum time that a
-	// request may be queued. MaxWait is the same for all protocols, because otherwise only the
-	// requests with the longest timeouts would reach the front of a full queue.
-	MaxWaiters int
-	MaxWait    time.Duration
-	// TargetLatency is the latency target for admitted requests. The admission window shrinks when
-	// a request takes longer.
+	// MaxWait is the maximum time that a request may wait for the window. It is the same for all
+	// protocols, because otherwise only the requests with the longest timeouts would reach the
+	// front of a full queue.
+	MaxWait time.Duration
+	// The window shrinks when an admitted request takes longer than TargetLatency.
 	TargetLatency time.Duration
+	// LowMemory, if set, reports whether the process is short of memory. While it returns true, all
+	// new requests are rejected.
+	LowMemory func() bool
 }
 
 // A Controller decides when requests are admitted. It is safe for concurrent use.
 type Controller struct {
+	// Waits holds the requests that wait for a change. Change feeds need a place in both pools.
+	Waits, Feeds Pool
+
 	opts                 Options
 	minWindow, maxWindow int64
-	meanRow              atomic.Int64 // bytes
+	meanRow              meanSize
+	bucketRows           [1024]meanSize // by the hash of the bucket's name
 
-	mu         sync.Mutex
-	window     int64
-	used       int64     // bytes reserved by tickets and holds
-	held       int64     // bytes reserved by holds only
-	waiters    list.List // of *waiter
-	shrunkAt   time.Time
-	admittedAt time.Time // when a request was last admitted
-	queuedAt   time.Time // when a request last had to wait
+	mu                sync.Mutex
+	requests, buffers ledger
+	limiter           limiter
+	leased            []*Ticket // the admitted requests that count as load
+	isPolling         bool      // a call to pollLeases is scheduled
+
+	window, held   int64 // bytes
+	shrunkAt       time.Time
+	windowTakenAt  time.Time // when a large request was last admitted
+	windowWantedAt time.Time // when a large request was last queued
 }
 
-type waiter struct {
-	bytes    int64
-	admitted chan struct{} // closed under Controller.mu
-}
-
-// New returns a Controller whose admission window starts at its maximum size.
+// New returns a Controller whose window starts at its maximum size.
 func New(o Options) *Controller {
+	o.Requests, o.Queued = cmp.Or(o.Requests, 1024), cmp.Or(o.Queued, 1024)
+	o.Waits, o.Feeds = cmp.Or(o.Waits, 1024), cmp.Or(o.Feeds, 64)
+	o.Bytes = cmp.Or(o.Bytes, 256<<20)
+
 	return &Controller{
-		opts:       o,
-		minWindow:  min(o.MinWindowBytes, o.Bytes/2),
-		maxWindow:  o.Bytes / 2,
-		window:     o.Bytes / 2,
-		admittedAt: time.Now(),
+		Waits:         Pool{limit: o.Waits},
+		Feeds:         Pool{limit: o.Feeds},
+		opts:          o,
+		minWindow:     min(o.MinWindowBytes, o.Bytes/2),
+		maxWindow:     o.Bytes / 2,
+		window:        o.Bytes / 2,
+		limiter:       limiter{limit: restingLoad},
+		windowTakenAt: time.Now(),
 	}
 }
 
-// RowBytes estimates the size of n stored rows.
-func (c *Controller) RowBytes(n int) int64 {
-	if c == nil {
-		return 0
-	}
-	return int64(n) * c.meanRow.Load()
-}
+// MaxRequests returns [Options.Requests].
+func (c *Controller) MaxRequests() int { return c.opts.Requests }
 
-// Parallelism returns the number of rows that one request should process concurrently, between 1
-// and limit.
-func (c *Controller) Parallelism(limit int) int {
-	row := c.RowBytes(1)
-	if row <= smallBytes {
-		return limit
-	}
-	return int(min(max(c.Stats().WindowBytes/(2*row), 1), int64(limit)))
-}
+// MaxBytes returns [Options.Bytes].
+func (c *Controller) MaxBytes() int64 { return c.opts.Bytes }
 
-// observe updates the mean row size. Concurrent updates may be lost, which is acceptable for an
-// estimate.
-func (c *Controller) observe(size int64) {
-	mean := c.meanRow.Load()
-	switch {
-	case size > mean:
-		c.meanRow.Store(mean + (size-mean)>>riseShift)
-	case size < mean:
-		c.meanRow.Store(mean - (mean-size)>>fallShift)
-	}
-}
+// IsLowOnMemory returns the result of [Options.LowMemory].
+func (c *Controller) IsLowOnMemory() bool { return c.opts.LowMemory != nil && c.opts.LowMemory() }
 
 // Stats is a snapshot of a [Controller].
 type Stats struct {
+	// Requests and Queued count the admitted and the queued requests.
+	Requests, Queued int64
+	// BufferBytes is the total size of all [Buffers].
+	BufferBytes int64
+	// UsedBytes is the part of the window that tickets and holds have reserved.
 	WindowBytes, UsedBytes int64
-	Waiters                int
 }
 
-// Stats returns the current state, which is zero for a nil controller.
+// Stats returns the current state.
 func (c *Controller) Stats() Stats {
-	if c == nil {
-		return Stats{}
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Stats{WindowBytes: c.window, UsedBytes: c.used, Waiters: c.waiters.Len()}
-}
 
-// admitWaiters admits queued requests in order until the window is full. The last request may
-// exceed the window, because otherwise small requests could starve large ones. c.mu must be held.
-func (c *Controller) admitWaiters() {
-	for c.used < c.window && c.waiters.Len() > 0 {
-		w := c.waiters.Remove(c.waiters.Front()).(*waiter)
-		c.take(w.bytes)
-		close(w.admitted)
+	return Stats{
+		Requests:    c.requests.root.used[slots],
+		Queued:      c.requests.root.used[queued],
+		BufferBytes: c.buffers.root.used[bufferBytes],
+		WindowBytes: c.window,
+		UsedBytes:   c.windowUsed(),
 	}
 }
 
-// take admits a request of n bytes. c.mu must be held.
-func (c *Controller) take(n int64) { c.used, c.admittedAt = c.used+n, time.Now() }
-
-// isStalled reports whether admission has stopped making progress even though memory is available.
-// This happens during a write stall in the store. c.mu must be held.
-func (c *Controller) isStalled() bool {
-	return c.used < c.opts.Bytes && time.Since(c.admittedAt) >= c.opts.MaxWait/2
+// SlotsUsed returns the fraction of [Options.Requests] that is in use, from 0 to 1.
+func (c *Controller) SlotsUsed() float64 {
+	return min(1, float64(c.Stats().Requests)/float64(c.opts.Requests))
 }
 
-// adjustWindow grows or shrinks the admission window based on the latency of a finished request.
-// c.mu must be held.
-func (c *Controller) adjustWindow(bytes int64, admittedAt time.Time, elapsed time.Duration) {
+// IsLight reports whether t would have at most half of its share of the admitted and queued
+// requests if it sent one more. A tenant that is alone is never light.
+func (c *Controller) IsLight(t Tenant) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	bucket := c.requests.open(t.User, t.Bucket)
+	defer c.requests.close(bucket)
+	return bucket.isWithinShare(entries, 0, c.requests.root.used[entries]/2)
+}
+
+// enter replaces the work of t, and admits, queues or rejects it.
+func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if t.lane != nil {
+		c.refund(t)
+		c.closeLane(t)
+		defer c.admitQueued()
+	}
+
+	t.work, t.need = w, need
+	t.lane = c.requests.open(t.Tenant.User, t.Tenant.Bucket, laneOf(w.Kind, need))
+
+	isFirst := t.wasAdmitted || t.lane.queue.Len() == 0 || c.passesStall(t)
 	switch {
-	case elapsed <= c.opts.TargetLatency:
-		// Completing a full window of fast requests grows the window by a quarter of minWindow.
-		share := min(float64(bytes)/float64(c.window), 1)
-		c.window = min(c.window+1+int64(share*float64(c.minWindow)/4), c.maxWindow)
-	// Requests admitted before the last shrink do not reflect the current window.
-	case admittedAt.After(c.shrunkAt):
-		c.window = max(c.window*2/3, c.minWindow)
-		c.shrunkAt = time.Now()
+	case isFirst && c.isAdmissible(t):
+		c.admit(t)
+		return false, nil
+	case t.wasAdmitted:
+	case !c.hasSlotFor(t):
+		err = ErrTooManyRequests
+	case !c.requests.fits(t.lane, queued, 1, int64(c.opts.Queued)):
+		err = c.shortageFor(t)
+	}
+
+	if err != nil {
+		c.closeLane(t)
+		return false, err
+	}
+
+	c.enqueue(t)
+	return true, nil
+}
+
+// The remaining methods require c.mu, except for pollLeases.
+
+func (c *Controller) isSaturated() bool { return c.requests.root.used[load] >= c.limiter.limit }
+
+func (c *Controller) hasSlotFor(t *Ticket) bool {
+	return c.requests.fits(t.lane, slots, t.need[slots], int64(c.opts.Requests))
+}
+
+func (c *Controller) isAdmissible(t *Ticket) bool {
+	return (!c.isSaturated() || t.lane.isWithinShare(load, t.need[load], c.limiter.limit)) &&
+		c.hasSlotFor(t) && c.hasMemoryFor(t) && c.requests.fits(t.lane, listings, t.need[listings], maxListings)
+}
+
+// shortageFor returns the reason why t cannot be admitted.
+func (c *Controller) shortageFor(t *Ticket) error {
+	if !c.hasMemoryFor(t) {
+		return ErrNoMemory
+	}
+	return ErrBusy
+}
+
+func (c *Controller) enqueue(t *Ticket) {
+	if t.wasAdmitted {
+		t.elem = t.lane.queue.PushFront(t)
+	} else {
+		t.elem = t.lane.queue.PushBack(t)
+	}
+
+	t.admitted = make(chan struct{})
+	t.lane.add(queued, 1)
+	if t.Bytes() > 0 {
+		c.windowWantedAt = time.Now()
+	}
+
+	if !c.isPolling {
+		c.isPolling = true
+		time.AfterFunc(0, c.pollLeases)
 	}
 }
 
-// isContended reports whether any request is queued or was queued recently.
-func (c *Controller) isContended() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.waiters.Len() > 0 || time.Since(c.queuedAt) < c.opts.MaxWait
+func (c *Controller) dequeue(t *Ticket) {
+	t.lane.queue.Remove(t.elem)
+	t.lane.add(queued, -1)
+	t.elem = nil
 }
 
-// A Hold tracks the memory used by the rows of one coordinator operation. It is safe for concurrent
-// use, and must not be copied after first use.
-type Hold struct {
-	c     *Controller
-	bytes atomic.Int64
+// closeLane empties a ticket that is neither queued nor charged.
+func (c *Controller) closeLane(t *Ticket) {
+	c.requests.close(t.lane)
+	t.lane, t.need = nil, usage{}
 }
 
-// Hold returns an empty hold. The caller must release it.
-func (c *Controller) Hold() Hold { return Hold{c: c} }
+// admit charges t to its lane, and wakes it if it is queued.
+func (c *Controller) admit(t *Ticket) {
+	now := time.Now()
+	t.lease = c.limiter.grant(t.work.Kind, t.need[load], c.requests.root.used[load], now)
+	t.lease.index = len(c.leased)
+	c.leased = append(c.leased, t)
 
-// TryAdd reserves size bytes for a row. It returns false if the memory limit has been reached, in
-// which case the caller must discard the row.
-func (h *Hold) TryAdd(size int) bool { return h.TryAddExcluding(size, 0) }
-
-// TryAddExcluding is like TryAdd, but does not count ownBytes, which the same operation has already
-// reserved, against the limit. An operation whose own rows reach the limit would otherwise fail on
-// every retry.
-func (h *Hold) TryAddExcluding(size int, ownBytes int64) bool {
-	return h.add(int64(size), ownBytes, false)
-}
-
-// Bytes returns the number of bytes that h has reserved.
-func (h *Hold) Bytes() int64 { return h.bytes.Load() }
-
-// Add reserves size bytes even if that exceeds the memory limit. It is used for rows that cannot be
-// discarded, such as those already written.
-func (h *Hold) Add(size int) { h.add(int64(size), 0, true) }
-
-func (h *Hold) add(size, ownBytes int64, force bool) bool {
-	c := h.c
-	if c == nil {
-		return true
+	turn := c.requests.root.lastTurn + 1
+	for a := t.lane; a != nil; a = a.parent {
+		a.lastTurn = turn
+		for r, n := range t.need {
+			a.used[r] += n
+		}
 	}
 
-	c.observe(size)
-	if size <= smallBytes {
-		return true
+	if t.Bytes() > 0 {
+		c.windowTakenAt = now
 	}
-
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	if c.held-ownBytes >= c.opts.Bytes && !force {
-		return false
+	if t.elem != nil {
+		c.dequeue(t)
+		close(t.admitted)
 	}
-
-	c.held += size
-	c.used += size
-	h.bytes.Add(size)
-	return true
 }
 
-// Release releases all memory reserved by h. The Hold may be reused.
-func (h *Hold) Release() {
-	if h.bytes.Load() == 0 {
+// refund undoes the charge of admit.
+func (c *Controller) refund(t *Ticket) {
+	c.endLease(t)
+	for _, r := range [...]resource{slots, listings, windowBytes} {
+		t.lane.add(r, -t.need[r])
+	}
+}
+
+func (c *Controller) endLease(t *Ticket) {
+	i, last := t.lease.index, len(c.leased)-1
+	if i < 0 {
 		return
 	}
 
-	c := h.c
+	c.leased[i] = c.leased[last]
+	c.leased[i].lease.index = i
+	c.leased[last] = nil
+	c.leased = c.leased[:last]
+
+	t.lease.index = -1
+	t.lane.add(load, -t.need[load])
+}
+
+// admitQueued admits queued requests in a fair order until the node is saturated.
+func (c *Controller) admitQueued() {
+	for c.requests.root.used[queued] > 0 {
+		if c.isSaturated() {
+			c.limiter.round.isLimited = true
+			return
+		}
+
+		t := c.nextAdmissible(&c.requests.root)
+		if t == nil {
+			return
+		}
+		c.admit(t)
+	}
+}
+
+// admitShares admits the queued requests under a up to their shares, if the node is saturated. One
+// expensive request would otherwise stop all other lanes until it ends.
+func (c *Controller) admitShares(a *account) {
+	for c.isSaturated() {
+		t := c.nextAdmissible(a)
+		if t == nil {
+			return
+		}
+		c.admit(t)
+	}
+}
+
+// nextAdmissible returns the queued request under a that should run next, or nil if none may run.
+func (c *Controller) nextAdmissible(a *account) (next *Ticket) {
+	if front := a.queue.Front(); front != nil && c.isAdmissible(front.Value.(*Ticket)) {
+		return front.Value.(*Ticket)
+	}
+
+	var best *account
+	for _, child := range a.children {
+		if child.used[queued] == 0 || best != nil && !child.precedes(best) {
+			continue
+		}
+		if t := c.nextAdmissible(child); t != nil {
+			best, next = child, t
+		}
+	}
+	return next
+}
+
+// pollLeases ends the expired leases, and repeats itself while requests are queued.
+func (c *Controller) pollLeases() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	n := h.bytes.Swap(0)
-	c.held -= n
-	c.used -= n
-	c.admitWaiters()
+	now := time.Now()
+	for i := len(c.leased) - 1; i >= 0; i-- {
+		if t := c.leased[i]; now.After(t.lease.ends) {
+			c.endLease(t)
+		}
+	}
+
+	c.admitQueued()
+	c.admitShares(&c.requests.root) // Shares grow when other tenants leave.
+
+	if c.isPolling = c.requests.root.used[queued] > 0; c.isPolling {
+		time.AfterFunc(leasePoll, c.pollLeases)
+	}
 }

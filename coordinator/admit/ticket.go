@@ -1,6 +1,7 @@
 package admit
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"time"
@@ -16,137 +17,143 @@ const (
 	contentionPoll = 250 * time.Millisecond
 )
 
-// A Ticket is the memory reservation of one request. It is not safe for concurrent use.
+// A Ticket is the admission of one request. It is not safe for concurrent use, and must not be
+// copied between Wait and Release.
 type Ticket struct {
-	c           *Controller
-	bytes       int64
-	wasAdmitted bool
-	admittedAt  time.Time
-	transfers   time.Duration // time spent on client I/O since admittedAt
-	// ReadOnly marks a request that writes nothing. When stalled writes fill the window, read-only
-	// requests bypass the queue one at a time.
-	ReadOnly bool
+	c *Controller
+	// Tenant is charged for the next call to Wait.
+	Tenant Tenant
 	// Waited is the time that the request has spent in the queue. It counts towards its timeout.
 	Waited time.Duration
+
+	work        Work
+	need        usage
+	lane        *account // nil unless the request is queued or admitted
+	wasAdmitted bool
+	transfers   time.Duration // time spent on client I/O since the admission
+
+	// The remaining fields are guarded by c.mu.
+	elem     *list.Element // in lane.queue, while the request is queued
+	admitted chan struct{} // closed when a queued request is admitted
+	lease    lease
 }
 
 // Ticket returns an empty ticket for a new request. The caller must release it.
-func (c *Controller) Ticket() Ticket { return Ticket{c: c} }
+func (c *Controller) Ticket(t Tenant) Ticket { return Ticket{c: c, Tenant: t} }
 
-// Bytes returns the number of bytes that the ticket has reserved.
-func (t *Ticket) Bytes() int64 { return t.bytes }
+// Bytes returns the number of bytes that the ticket has reserved in the window.
+func (t *Ticket) Bytes() int64 { return t.need[windowBytes] }
 
-// Wait blocks until the request is admitted, and then reserves n more bytes. It returns false and
-// leaves the ticket empty if the queue is full, ctx is done, or the wait exceeds MaxWait or half of
-// the request's timeout.
+// Wait blocks until the request may do w, but at most for half of its timeout. If it returns one of
+// this package's errors, or the error of ctx, the ticket is empty.
 //
 // A request that has been admitted before, such as a listing that needs its next page, goes to the
-// front of the queue. Its existing reservation is released while it waits, because otherwise such
-// requests could fill the window and deadlock.
-func (t *Ticket) Wait(ctx context.Context, n int64, timeout time.Duration) bool {
+// front of its lane. It keeps the bytes that it has reserved, but they are not counted while it
+// waits, because otherwise such requests could fill the window and deadlock.
+func (t *Ticket) Wait(ctx context.Context, w Work, timeout time.Duration) error {
 	c := t.c
-	if c == nil || n <= smallBytes {
-		return true
+	need := c.needOf(w)
+	if t.lane != nil && need[windowBytes] == 0 && need[load] <= 2*t.need[load] && need[listings] <= t.need[listings] {
+		return nil // The first estimate was close enough.
+	}
+	if !t.wasAdmitted && c.IsLowOnMemory() {
+		return ErrLowMemory
 	}
 
-	n = min(t.bytes+n, c.opts.Bytes)
-	var w *waiter
-	var elem *list.Element
-
-	c.mu.Lock()
-	c.used -= t.bytes
-	t.bytes = 0
-
-	switch {
-	case c.used < c.window: // The queue is empty, unless this ticket's own bytes had filled the window.
-		c.take(n)
-	case t.ReadOnly && c.isStalled():
-		c.take(n)
-	case t.wasAdmitted:
-		w = &waiter{n, make(chan struct{})}
-		elem = c.waiters.PushFront(w)
-	case c.waiters.Len() < c.opts.MaxWaiters:
-		w = &waiter{n, make(chan struct{})}
-		elem = c.waiters.PushBack(w)
-	default:
-		c.mu.Unlock()
-		return false
+	need[windowBytes] = min(need[windowBytes]+t.Bytes(), c.opts.Bytes)
+	isQueued, err := c.enter(t, w, need)
+	if isQueued {
+		limit := timeout/2 - t.Waited
+		if t.Bytes() > 0 {
+			limit = min(limit, c.opts.MaxWait)
+		}
+		err = t.await(ctx, limit)
 	}
 
-	if w != nil {
-		c.queuedAt = time.Now()
-	}
-
-	c.admitWaiters()
-	c.mu.Unlock()
-
-	if w != nil && !t.await(ctx, w, elem, min(c.opts.MaxWait, timeout/2-t.Waited)) {
-		return false
-	}
-
-	t.bytes = n
-	t.wasAdmitted = true
-	t.admittedAt = time.Now()
+	t.wasAdmitted = t.wasAdmitted || err == nil
 	t.transfers = 0
-	return true
+	return err
 }
 
-// await reports whether w is admitted within limit. If not, it removes w from the queue.
-func (t *Ticket) await(ctx context.Context, w *waiter, elem *list.Element, limit time.Duration) bool {
+// await waits up to limit for the admission of a queued request.
+func (t *Ticket) await(ctx context.Context, limit time.Duration) error {
 	defer func(began time.Time) { t.Waited += time.Since(began) }(time.Now())
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 
 	select {
-	case <-w.admitted:
-		return true
+	case <-t.admitted:
+		return nil
 	case <-timer.C:
 	case <-ctx.Done():
-	}
-
-	t.c.mu.Lock()
-	defer t.c.mu.Unlock()
-
-	select {
-	case <-w.admitted:
-		return true
-	default:
-		t.c.waiters.Remove(elem)
-		return false
-	}
-}
-
-// Release returns the ticket's bytes to the window and resets Waited. The request may call Wait
-// again.
-func (t *Ticket) Release() {
-	t.Waited = 0
-	if t.bytes == 0 {
-		return
 	}
 
 	c := t.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.adjustWindow(t.bytes, t.admittedAt, time.Since(t.admittedAt)-t.transfers)
-	c.used -= t.bytes
-	t.bytes = 0
-	c.admitWaiters()
+	if t.elem == nil {
+		return nil
+	}
+
+	err := cmp.Or(ctx.Err(), c.shortageFor(t))
+	c.dequeue(t)
+	c.closeLane(t)
+	return err
+}
+
+// EndScan reports that a page has been fetched. Another listing can then start while a slow client
+// receives this page.
+func (t *Ticket) EndScan() {
+	c := t.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	t.lane.add(listings, -t.need[listings])
+	t.need[listings] = 0
+	c.admitQueued()
+}
+
+// Release ends the admitted work and resets Waited. The request may call Wait again.
+func (t *Ticket) Release() {
+	t.Waited = 0
+	if t.lane == nil {
+		return
+	}
+
+	c, now := t.c, time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	elapsed := now.Sub(t.lease.began) - t.transfers
+	if t.Bytes() > 0 {
+		c.adjustWindow(t.Bytes(), t.lease.began, elapsed)
+	}
+	if t.work.Kind != Watch { // Its latency may include a wait for a change.
+		c.limiter.observe(t.lease, elapsed, now)
+	}
+
+	c.refund(t)
+	c.admitShares(t.lane)
+	c.closeLane(t)
+	c.admitQueued()
 }
 
 // Transfer calls io, which reads from or writes to the client. The time spent in io is excluded
-// from the latency used to adjust the window. To keep a few slow clients from occupying the whole
+// from the latency that adjusts the limits. To keep a few slow clients from occupying the whole
 // window, Transfer calls abort if the request exceeds its I/O time limit while other requests are
 // queued. abort must cause io to return. It runs on another goroutine, and never after Transfer has
 // returned.
 func (t *Ticket) Transfer(io, abort func()) {
-	if t.bytes == 0 {
+	if t.lane != nil {
+		defer func(began time.Time) { t.transfers += time.Since(began) }(time.Now())
+	}
+	if t.Bytes() == 0 {
 		io()
 		return
 	}
 
-	began := time.Now()
-	allowed := transferGrace + time.Duration(float64(t.bytes)/minTransferRate*float64(time.Second))
+	allowed := transferGrace + time.Duration(float64(t.Bytes())/minTransferRate*float64(time.Second))
 	c := t.c
 	finished := make(chan struct{})
 	stopped := make(chan struct{})
@@ -168,7 +175,6 @@ func (t *Ticket) Transfer(io, abort func()) {
 		if !overdue.Stop() {
 			<-stopped
 		}
-		t.transfers += time.Since(began)
 	}()
 	io()
 }

@@ -33,8 +33,6 @@ var (
 	// ErrUnavailable means that this node cannot serve the feed now. The reader may retry with the
 	// same cursor, preferably at another node.
 	ErrUnavailable = errors.New("the change feed is unavailable")
-	// ErrTooManyStreams means that this node has reached [Options.MaxStreams].
-	ErrTooManyStreams = errors.New("too many change streams")
 )
 
 // Cluster provides the service with the cluster map.
@@ -56,10 +54,8 @@ type Options struct {
 	Get  func(ctx context.Context, bucket, key string, via ring.NodeID) (coordinator.GetResult, error)
 	List func(context.Context, coordinator.ListRequest) (coordinator.ListPage, error)
 	// Now returns the cluster's agreed time, or the Unix epoch while that is unknown.
-	Now func() time.Time
-	// MaxStreams limits the open streams on this node, apart from those with [Request.SharedReads].
-	MaxStreams int
-	Metrics    prometheus.Registerer
+	Now     func() time.Time
+	Metrics prometheus.Registerer
 }
 
 // Service serves the change feeds of all buckets to this node's clients, and this node's journals
@@ -232,8 +228,7 @@ type Request struct {
 	// SharedReads, if not nil, lets many streams share the memory for their batches. The stream
 	// holds one unit of the semaphore while it reads keys. The semaphore does not cover a batch
 	// that has been returned, so the caller must drop its references to the values before it
-	// blocks. Such streams do not count towards [Options.MaxStreams], so the caller must limit
-	// their number.
+	// blocks.
 	SharedReads *semaphore.Weighted
 }
 
@@ -247,8 +242,8 @@ func (r *Request) partitionRange(total int) (from, to int) {
 }
 
 // Open starts a stream. It contacts all members once, which takes at most a few seconds. The caller
-// must close the stream. Open returns one of this package's errors, [rpc.ErrNotReady] if the node
-// has not joined its cluster yet, or the error of ctx.
+// must close the stream, and limit the number of streams. Open returns one of this package's
+// errors, [rpc.ErrNotReady] if the node has not joined its cluster yet, or the error of ctx.
 func (s *Service) Open(ctx context.Context, req Request) (*Stream, error) {
 	if s.opts.Replica.View() == nil {
 		return nil, rpc.ErrNotReady
@@ -256,34 +251,15 @@ func (s *Service) Open(ctx context.Context, req Request) (*Stream, error) {
 
 	st := newStream(s, req)
 	s.mu.Lock()
-	isFull := req.SharedReads == nil && s.countUnsharedStreams() >= s.opts.MaxStreams
-	if !isFull {
-		s.streams[st] = struct{}{}
-	}
+	s.streams[st] = struct{}{}
 	s.mu.Unlock()
 
-	err := fmt.Errorf("%w: this node has reached its limit of %d; try another node",
-		ErrTooManyStreams, s.opts.MaxStreams)
-	if !isFull {
-		err = st.open(ctx)
-	}
-	if err != nil {
+	if err := st.open(ctx); err != nil {
 		st.Close()
 		return nil, s.countError(err)
 	}
 
 	return st, nil
-}
-
-// countUnsharedStreams returns the number of streams that count towards [Options.MaxStreams]. The
-// caller must hold s.mu.
-func (s *Service) countUnsharedStreams() (n int) {
-	for st := range s.streams {
-		if st.req.SharedReads == nil {
-			n++
-		}
-	}
-	return n
 }
 
 // countError updates the metrics for an error that ends a stream, and returns it.

@@ -1,71 +1,99 @@
 package httpapi
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
-	"sync/atomic"
 	"time"
 
+	"starling/coordinator/admit"
 	"starling/server/health/traffic"
 	"starling/store/datatype"
 )
 
-// admission limits the number of concurrent key requests and the total size of their values.
-// Rejecting a request is very cheap, so a node stays responsive under many times the load that it
-// can serve.
-type admission struct {
-	maxRequests, maxBytes int64
-	requests, bytes       atomic.Int64
-}
+func (s *Server) newTicket() *admit.Ticket { return new(s.opts.Admission.Ticket(admit.Tenant{})) }
 
-// enter acquires a request slot and reports whether it succeeded. If so, the caller must call
-// leave.
-func (a *admission) enter() bool {
-	if a.requests.Add(1) > a.maxRequests {
-		a.requests.Add(-1)
-		return false
-	}
-	return true
-}
-
-// enter acquires a request slot, which q holds until it ends.
+// enter assigns q to its tenant, and gives a wait or a feed its place. The caller must have
+// authorized the request, so that only users with rights get a share.
 func (s *Server) enter(q *keyRequest) *problem {
-	if isOverLimit(q.r) { // The rejection was counted when the connection was accepted.
-		return rejection(
-			&kindOverloaded,
-			q.op,
-			fmt.Sprintf("This node has reached its limit of %d connections, and none of them is idle.",
-				s.opts.MaxConnections),
-		)
+	admission := s.opts.Admission
+	tenant := admit.Tenant{User: q.caller.User, Bucket: q.bucket}
+	q.ticket.Tenant, q.buffers = tenant, admission.Buffers(tenant)
+	isWatch := q.params.wait > 0 || q.op == opChanges
+
+	// The queued requests of a flood can occupy all connections. Other tenants may then send one
+	// request over each of the spare ones. The rejection was counted with the connection.
+	if isOverLimit(q.r) && (isWatch || !admission.IsLight(tenant)) {
+		return rejection(&kindOverloaded, q.op, fmt.Sprintf(
+			"This node has reached its limit of %d connections, and none of them is idle.", s.opts.MaxConnections))
 	}
 
-	if s.opts.LowMemory() {
-		s.metrics.countRejection(limitBytes)
-		return rejection(&kindOverloaded, q.op,
-			"This node is close to its memory limit. Try another node, or try again later.")
-	}
-	if q.params.wait > 0 || q.op == opChanges {
-		return s.enterWaiter(q)
-	}
-
-	q.admitted = s.admission.enter()
-	if !q.admitted {
-		s.metrics.countRejection(limitRequests)
-		return rejection(&kindOverloaded, q.op,
-			fmt.Sprintf("This node has reached its limit of %d concurrent requests.", s.opts.MaxInflight))
+	switch {
+	case admission.IsLowOnMemory():
+		return s.admissionProblem(q, admit.ErrLowMemory)
+	case isWatch:
+		return s.enterPools(q)
 	}
 	return nil
+}
+
+// enterPools gives a wait or a feed its places, which it holds until it ends or is evicted.
+func (s *Server) enterPools(q *keyRequest) *problem {
+	pools := []*admit.Pool{&s.opts.Admission.Feeds, &s.opts.Admission.Waits}
+	if q.op != opChanges {
+		pools = pools[1:]
+	}
+
+	evicted, evict := context.WithCancel(context.Background())
+	q.evicted, q.cleanups = evicted, []func(){evict}
+
+	for _, pool := range pools {
+		leave, ok := pool.Enter(q.ticket.Tenant, evict)
+		if !ok {
+			s.metrics.countRejection(limitWaiters)
+			return s.poolProblem(q, pool)
+		}
+		q.cleanups = append(q.cleanups, leave)
+	}
+
+	q.waiting = true
+	return nil
+}
+
+const (
+	hasShareText  = "this user has a full share for this bucket"
+	tryOthersText = " Try another node, or try again later."
+)
+
+func (s *Server) poolProblem(q *keyRequest, pool *admit.Pool) *problem {
+	kind, what := &kindWaiters, "waiting requests, which is three quarters of max_connections"
+	if pool == &s.opts.Admission.Feeds {
+		kind, what = &kindStreams, "change feeds"
+	}
+
+	return rejection(kind, q.op,
+		fmt.Sprintf("This node has reached its limit of %d %s, and %s.", pool.Limit(), what, hasShareText)+
+			tryOthersText)
+}
+
+// leave releases all that q has acquired.
+func (q *keyRequest) leave() {
+	q.buffers.Release(q.reserved)
+	q.ticket.Release()
+	for _, cleanup := range q.cleanups {
+		cleanup()
+	}
 }
 
 // awaitAdmission queues a request before its body is read. The cost of the request is estimated
 // from its headers.
 func (s *Server) awaitAdmission(q *keyRequest) *problem {
-	if s.opts.Admission == nil || q.op == opList || q.op == opDeletePrefix { // These queue separately for each page.
+	switch {
+	case q.op == opList || q.op == opDeletePrefix || q.op == opChanges: // These queue for each page.
 		return nil
-	}
-	if q.waiting { // The watcher and the feed service limit the reads of these requests.
-		return nil
+	case q.waiting: // The watcher limits the memory for its reads.
+		return s.queue(q, admit.Work{Kind: admit.Watch})
 	}
 
 	limit := int64(s.bodyLimit(q, q.r.Header.Get("Content-Type")))
@@ -82,15 +110,18 @@ func (s *Server) awaitAdmission(q *keyRequest) *problem {
 	}
 
 	if q.op != opBatch {
-		q.ticket.ReadOnly = !q.op.isWrite()
-		return s.queue(q, q.withDecoded(body+s.opts.Admission.RowBytes(1)))
+		work := admit.Work{Bytes: q.withDecoded(body + s.opts.Admission.BucketRowBytes(q.bucket, 1))}
+		if q.op.isWrite() {
+			work.Kind = admit.Write
+		}
+		return s.queue(q, work)
 	}
 
 	// A small batch is queued only after its body has been parsed, when its cost is known.
 	if body <= smallResponseBytes {
 		return nil
 	}
-	return s.queue(q, batchCopies*body)
+	return s.queue(q, admit.Work{Kind: admit.Write, Bytes: batchCopies * body})
 }
 
 // A decoded map takes up to about mapExpansion times its encoded size. The limits on the number of
@@ -108,23 +139,33 @@ func (b *bucketInfo) withDecoded(n int64) int64 {
 	return min(mapExpansion*n, n+maxMapOverhead)
 }
 
-// queue blocks until the admission queue grants the request n more bytes of memory. A waiting
-// request does not count towards MaxInflight, so that queued large requests do not block small
-// ones.
-func (s *Server) queue(q *keyRequest, n int64) *problem {
-	if s.opts.Admission == nil {
-		return nil
-	}
-
-	s.admission.requests.Add(-1)
-	defer s.admission.requests.Add(1)
-
-	if !q.ticket.Wait(q.r.Context(), n, q.params.timeout) {
-		s.metrics.countRejection(limitBytes)
-		return rejection(&kindOverloaded, q.op,
-			"This node does not have enough memory available for the request. Try another node, or try again later.")
+// queue blocks until the request may do the given work.
+func (s *Server) queue(q *keyRequest, work admit.Work) *problem {
+	if err := q.ticket.Wait(q.r.Context(), work, q.params.timeout); err != nil {
+		return s.admissionProblem(q, err)
 	}
 	return nil
+}
+
+// admissionProblem counts an error of [admit.Ticket.Wait], and returns the response for it.
+func (s *Server) admissionProblem(q *keyRequest, err error) *problem {
+	var detail string
+	switch err {
+	case admit.ErrBusy:
+		detail = "This node is saturated, and " + hasShareText + ". Send fewer requests at a time."
+	case admit.ErrTooManyRequests:
+		detail = fmt.Sprintf("This node has reached its limit of %d concurrent requests.",
+			s.opts.Admission.MaxRequests())
+	case admit.ErrNoMemory:
+		detail = "This node does not have enough memory available for the request." + tryOthersText
+	case admit.ErrLowMemory:
+		detail = "This node is close to its memory limit." + tryOthersText
+	default: // The client has disconnected.
+		return s.problemOf(err, false, q.cluster)
+	}
+
+	s.CountRejection(err)
+	return rejection(&kindOverloaded, q.op, detail)
 }
 
 // receive reads a request's body. It disconnects a slow client if other requests are waiting.
@@ -140,10 +181,6 @@ func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 
 // Write writes to the response. It disconnects a slow client if other requests are waiting.
 func (q *keyRequest) Write(b []byte) (n int, err error) {
-	if q.ticket.Bytes() == 0 {
-		return q.recorder.Write(b)
-	}
-
 	q.ticket.Transfer(func() { n, err = q.recorder.Write(b) }, func() {
 		// This fails only if the connection is already closed.
 		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now())
@@ -151,110 +188,38 @@ func (q *keyRequest) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// leave releases a request slot and the bytes that the request reserved.
-func (a *admission) leave(bytes int64) {
-	a.bytes.Add(-bytes)
-	a.requests.Add(-1)
-}
-
-// reserve reserves n bytes and reports whether that many were available.
-func (a *admission) reserve(n int64) bool {
-	for {
-		used := a.bytes.Load()
-		if n > a.maxBytes-used {
-			return false
-		}
-		if a.bytes.CompareAndSwap(used, used+n) {
-			return true
-		}
-	}
-}
-
-// overdraw reserves n bytes as long as the limit has not been reached, even if fewer than n are
-// available. A single response may be larger than the limit and must still be served. The limit is
-// exceeded by at most one response.
-func (a *admission) overdraw(n int64) bool {
-	for {
-		used := a.bytes.Load()
-		if used >= a.maxBytes {
-			return false
-		}
-		if a.bytes.CompareAndSwap(used, used+n) {
-			return true
-		}
-	}
-}
-
-// Enter reports whether a request of another protocol, such as Redis, is admitted. It returns false
-// if MaxInflight is reached or memory is low. If it returns true, the caller must call
-// [Server.Leave].
-func (s *Server) Enter() bool {
-	if s.opts.LowMemory() {
-		s.metrics.countRejection(limitBytes)
-		return false
-	}
-
-	ok := s.admission.enter()
-	if !ok {
-		s.metrics.countRejection(limitRequests)
-	}
-	return ok
-}
-
-// Leave releases the slot acquired by [Server.Enter] and records the requests that used it in the
-// node's traffic statistics.
-func (s *Server) Leave(requests ...traffic.Request) {
-	s.admission.leave(0)
+// Count records the finished requests of another protocol in the node's traffic statistics.
+func (s *Server) Count(requests ...traffic.Request) {
 	for _, r := range requests {
 		s.metrics.count(r)
 	}
 }
 
-// Hold reserves n bytes of MaxInflightBytes for a request of another protocol. It returns false if
-// the limit has already been reached. A negative n releases bytes.
-func (s *Server) Hold(n int64) bool {
-	if n < 0 {
-		s.admission.bytes.Add(n)
-		return true
-	}
-
-	ok := s.admission.overdraw(n)
-	if !ok {
+// CountRejection records that a request of any protocol was rejected with an error of package
+// admit.
+func (s *Server) CountRejection(err error) {
+	if err == admit.ErrNoMemory || err == admit.ErrLowMemory {
 		s.metrics.countRejection(limitBytes)
+	} else {
+		s.metrics.countRejection(limitRequests)
 	}
-	return ok
-}
-
-// HoldSpare is like [Server.Hold] for memory that a request can do without, such as the buffers of
-// a Redis pipeline. It succeeds only while less than a quarter of MaxInflightBytes is in use, so
-// that this memory does not make other requests fail. A failure does not count as a rejection.
-func (s *Server) HoldSpare(n int64) bool {
-	return s.admission.bytes.Load() < s.admission.maxBytes/4 && s.admission.reserve(n)
-}
-
-// CountRejection records that the admission queue rejected a request of another protocol.
-func (s *Server) CountRejection() { s.metrics.countRejection(limitBytes) }
-
-// SlotsUsed returns the fraction of request slots in use, from 0 (idle) to 1 (at MaxInflight).
-func (s *Server) SlotsUsed() float64 {
-	return min(1, float64(s.admission.requests.Load())/float64(s.admission.maxRequests))
 }
 
 // reserve reserves n bytes until q ends, and reports whether they were available.
 func (s *Server) reserve(q *keyRequest, n int64) bool {
-	if !s.admission.reserve(n) {
+	if !q.buffers.Reserve(n) {
 		return false
 	}
 	q.reserved += n
 	return true
 }
 
-// smallResponseBytes is the size up to which a response does not count towards MaxInflightBytes.
-// MaxInflight already limits the memory used by such responses.
+// smallResponseBytes is the size up to which a response does not count towards max_inflight_bytes.
+// max_inflight already limits the memory used by such responses.
 const smallResponseBytes = 64 << 10
 
 // reserveResponse reserves n bytes for a large response until q ends. It returns false if
-// MaxInflightBytes has been reached.
+// max_inflight_bytes has been reached.
 func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
 	small := int64(smallResponseBytes)
 	if q.waiting {
@@ -263,7 +228,7 @@ func (s *Server) reserveResponse(q *keyRequest, n int64) bool {
 	if n <= small || q.op == opHead {
 		return true
 	}
-	if !s.admission.overdraw(n) {
+	if !q.buffers.Overdraw(n) {
 		return false
 	}
 

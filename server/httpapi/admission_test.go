@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"runtime"
@@ -20,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/internal/rpc"
 	"starling/internal/throttle"
 	"starling/internal/waittest"
@@ -51,79 +51,23 @@ func (kv *heldKV) Put(_ context.Context, req coordinator.Write) (coordinator.Put
 	return coordinator.PutResult{Acked: 2, Required: 2, Coordinator: nodeID(1)}, nil
 }
 
-// TestAdmission compares the admission accounting with a naive model.
-func TestAdmission(t *testing.T) {
-	a := admission{maxRequests: 3, maxBytes: 100}
-	rng := rand.New(rand.NewPCG(1, 2))
-	var held []int64
-	used := int64(0)
+// testTenant is the tenant of the requests for testKey.
+var testTenant = admit.Tenant{Bucket: "b"}
 
-	for range 10000 {
-		n := rng.Int64N(60)
-		switch rng.IntN(4) {
-		case 0:
-			if got, want := a.enter(), len(held) < 3; got != want {
-				t.Fatalf("entered %v with %d requests", got, len(held))
-			} else if got {
-				held = append(held, 0)
-			}
-		case 1, 2:
-			if len(held) == 0 {
-				continue
-			}
-
-			take, want := a.reserve, used+n <= 100
-			if n%2 == 0 {
-				take, want = a.overdraw, used < 100
-			}
-
-			if got := take(n); got != want {
-				t.Fatalf("%d of 100 bytes are used, and %d more: %v", used, n, got)
-			} else if got {
-				held[0] += n
-				used += n
-			}
-		case 3:
-			if len(held) > 0 {
-				a.leave(held[0])
-				used -= held[0]
-				held = held[1:]
-			}
-		}
-
-		if a.requests.Load() != int64(len(held)) || a.bytes.Load() != used {
-			t.Fatalf("%d requests and %d bytes, want %d and %d", a.requests.Load(), a.bytes.Load(), len(held), used)
-		}
-	}
+// limits returns a controller with the given limits. Zero selects the default.
+func limits(requests int, bytes int64) *admit.Controller {
+	return admit.New(admit.Options{Requests: requests, Bytes: bytes})
 }
 
-func TestAdmissionLimitsHoldUnderConcurrency(t *testing.T) {
-	a := admission{maxRequests: 5, maxBytes: 100}
-	var callers sync.WaitGroup
-	for range 8 {
-		callers.Go(func() {
-			for range 2000 {
-				if !a.enter() {
-					continue
-				}
+func (f *fixture) admitted() admit.Stats { return f.server.opts.Admission.Stats() }
 
-				var held int64
-				for a.reserve(7) {
-					held += 7
-				}
-
-				if used := a.bytes.Load(); used > 100 {
-					t.Errorf("%d bytes", used)
-				}
-				a.leave(held)
-			}
-		})
+// occupy admits work for testTenant.
+func (f *fixture) occupy(work admit.Work) *admit.Ticket {
+	ticket := f.server.opts.Admission.Ticket(testTenant)
+	if err := ticket.Wait(f.t.Context(), work, time.Minute); err != nil {
+		f.t.Fatal(err)
 	}
-
-	callers.Wait()
-	if a.requests.Load() != 0 || a.bytes.Load() != 0 {
-		t.Errorf("%d requests and %d bytes are left", a.requests.Load(), a.bytes.Load())
-	}
+	return &ticket
 }
 
 // Values being written count until their request ends, whether their length is known or not.
@@ -131,8 +75,7 @@ func TestBytesInFlight(t *testing.T) {
 	kv := newHeldKV(8)
 	f := serve(t, func(o *Options) {
 		o.KV = kv
-		o.MaxInflight = 4
-		o.MaxInflightBytes = 100_000
+		o.Admission = limits(4, 100_000)
 		o.MaxValueBytes = 100_000
 		o.DefaultTimeout = time.Minute // The blocked requests must not time out.
 	})
@@ -149,10 +92,10 @@ func TestBytesInFlight(t *testing.T) {
 	if sib := <-kv.entered; len(sib.Value) != 30_000 {
 		t.Errorf("a value of %d bytes", len(sib.Value))
 	}
-	if got := f.server.admission.bytes.Load(); got < 90_000 || got > 100_000 {
+	if got := f.admitted().BufferBytes; got < 90_000 || got > 100_000 {
 		t.Errorf("%d bytes are counted", got)
 	}
-	if got := f.server.SlotsUsed(); got != 0.5 {
+	if got := f.server.opts.Admission.SlotsUsed(); got != 0.5 {
 		t.Errorf("2 of 4 requests use %v of the slots", got)
 	}
 
@@ -169,10 +112,10 @@ func TestBytesInFlight(t *testing.T) {
 	(<-second).want(204)
 	f.do("PUT", testKey, strings.Repeat("z", 100_000)).want(204)
 	<-kv.entered
-	if got := f.server.admission.bytes.Load(); got != 0 {
+	if got := f.admitted().BufferBytes; got != 0 {
 		t.Errorf("%d bytes are still counted", got)
 	}
-	if got := f.server.SlotsUsed(); got != 0 {
+	if got := f.server.opts.Admission.SlotsUsed(); got != 0 {
 		t.Errorf("%v of the slots are used without requests", got)
 	}
 }
@@ -180,7 +123,7 @@ func TestBytesInFlight(t *testing.T) {
 // A large read is rejected while slow responses use up the byte limit. Small and empty responses
 // are still served.
 func TestLargeResponsesCountTowardsByteLimit(t *testing.T) {
-	f := serve(t, func(o *Options) { o.MaxValueBytes, o.MaxInflightBytes = 4<<20, 4<<20 })
+	f := serve(t, func(o *Options) { o.MaxValueBytes, o.Admission = 4<<20, limits(0, 4<<20) })
 	object := func(bytes int) coordinator.GetResult {
 		return coordinator.GetResult{
 			Required: 1,
@@ -225,14 +168,14 @@ func TestLargeResponsesCountTowardsByteLimit(t *testing.T) {
 	if _, err := io.CopyN(io.Discard, r, 16<<20); err != nil {
 		t.Fatal(err)
 	}
-	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.bytes.Load() == 0 })
+	waittest.Eventually(t, "admission is released", func() bool { return f.admitted().BufferBytes == 0 })
 	f.do("GET", testKey, "").want(200)
 }
 
 // A rejection does not wait for the request body, and keeps the connection open only if that is
 // cheap.
 func TestRejectionDoesNotWaitForBody(t *testing.T) {
-	f := serve(t, func(o *Options) { o.MaxInflight = 1; o.KV = newHeldKV(1) })
+	f := serve(t, func(o *Options) { o.Admission = limits(1, 0); o.KV = newHeldKV(1) })
 	held := f.server.opts.KV.(*heldKV)
 	first := make(chan int, 1)
 	go func() { first <- f.do("GET", testKey, "").status }()
@@ -299,7 +242,7 @@ func TestRejectionDoesNotWaitForBody(t *testing.T) {
 // A client that sends its whole request before reading, as proxies do, receives any rejection
 // instead of a connection reset.
 func TestRejectionDuringUploadDoesNotResetConnection(t *testing.T) {
-	f := serve(t, func(o *Options) { o.MaxInflightBytes = 2 << 20 })
+	f := serve(t, func(o *Options) { o.Admission = limits(0, 2<<20) })
 	body := strings.Repeat("x", 3<<20)
 	inChunks := chunked(body)
 	sized := fmt.Sprintf("Content-Length: %d\r\n", len(body))
@@ -432,7 +375,7 @@ func TestResponseBytes(t *testing.T) {
 }
 
 // With 20 times as many clients as are served at once, each of them writing 1 MiB, the heap stays
-// near MaxInflightBytes.
+// near max_inflight_bytes.
 func TestMemoryUnderOverload(t *testing.T) {
 	const (
 		inflight    = 64
@@ -443,7 +386,7 @@ func TestMemoryUnderOverload(t *testing.T) {
 	)
 
 	kv := newHeldKV(inflight)
-	f := serve(t, func(o *Options) { o.KV, o.MaxInflight, o.MaxInflightBytes = kv, inflight, boundBytes })
+	f := serve(t, func(o *Options) { o.KV, o.Admission = kv, limits(inflight, boundBytes) })
 	before := heapInUse()
 	value := make([]byte, valueBytes)
 	head := fmt.Sprintf("PUT %s?timeout=1m HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", testKey, valueBytes)
@@ -516,7 +459,7 @@ func heapInUse() int64 {
 
 func TestRequestsAreRejectedWhileMemoryIsLow(t *testing.T) {
 	var low atomic.Bool
-	f := serve(t, func(o *Options) { o.LowMemory = low.Load })
+	f := serve(t, func(o *Options) { o.Admission = admit.New(admit.Options{LowMemory: low.Load}) })
 	low.Store(true)
 	f.do("PUT", testKey, "v").wantProblem(503, "overloaded", "memory limit")
 	low.Store(false)

@@ -19,6 +19,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/internal/words"
 	"starling/store/datatype"
 	"starling/store/object"
@@ -35,10 +36,10 @@ const minBatchBytes = 8 << 20
 const batchCopies = 4
 
 // maxBatchBytes returns the size limit of a batch's body, which leaves room for the largest object
-// in base64. It is at most half of MaxInflightBytes, because the body and the decoded values are in
-// memory at the same time.
+// in base64. It is at most half of max_inflight_bytes, because the body and the decoded values are
+// in memory at the same time.
 func (s *Server) maxBatchBytes() int64 {
-	return min(max(minBatchBytes, 2*int64(s.opts.MaxObjectBytes)), s.opts.MaxInflightBytes/2)
+	return min(max(minBatchBytes, 2*int64(s.opts.MaxObjectBytes)), s.opts.Admission.MaxBytes()/2)
 }
 
 // admitBatch performs the checks on a batch that do not need its body.
@@ -94,8 +95,8 @@ func (s *Server) batch(q *keyRequest) *problem {
 		return p
 	}
 
-	rows := min(s.opts.Admission.RowBytes(len(raws)), s.opts.BatchReadBytes)
-	if p := s.queue(q, batchCopies*rows); p != nil {
+	rows := min(s.opts.Admission.BucketRowBytes(q.bucket, len(raws)), s.opts.BatchReadBytes)
+	if p := s.queue(q, admit.Work{Kind: admit.Write, Keys: len(raws), Bytes: batchCopies * rows}); p != nil {
 		return p
 	}
 
@@ -330,7 +331,7 @@ func (b *batch) respond() *problem {
 }
 
 // batchResponseOverloaded returns the problem for a batch whose response does not fit in
-// MaxInflightBytes. The batch's writes have already been executed.
+// max_inflight_bytes. The batch's writes have already been executed.
 func (s *Server) batchResponseOverloaded(q *keyRequest) *problem {
 	p := s.bytesOverloaded(q)
 	maybeApplied := true

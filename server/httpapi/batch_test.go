@@ -348,7 +348,7 @@ func TestBadBatches(t *testing.T) {
 }
 
 func TestBatchBounds(t *testing.T) {
-	f := serveBatches(t, func(o *Options) { o.MaxValueBytes, o.MaxInflightBytes = 1000, 8000 })
+	f := serveBatches(t, func(o *Options) { o.MaxValueBytes, o.Admission = 1000, limits(0, 8000) })
 	body := func(n int) string {
 		empty := len(batchOf(t, fields{"op": "put", "key": "k", "value": ""}))
 		return batchOf(t, fields{"op": "put", "key": "k", "value": strings.Repeat("v", n-empty)})
@@ -360,14 +360,15 @@ func TestBatchBounds(t *testing.T) {
 	f.do("POST", "/v1/buckets/b/batch", body(4001)).wantProblem(413, "value-too-large", "4000 bytes")
 	f.do("POST", "/v1/buckets/b/batch", chunked(body(4001)), "Transfer-Encoding: chunked").
 		wantProblem(413, "value-too-large", "4000 bytes")
-	if !f.server.admission.reserve(5000) {
+	others := f.server.opts.Admission.Buffers(testTenant)
+	if !others.Reserve(5000) {
 		t.Fatal("there is no room")
 	}
 
 	f.do("POST", "/v1/buckets/b/batch", body(1600)).wantProblem(503, "overloaded")
-	f.server.admission.bytes.Add(-5000)
+	others.Release(5000)
 	f.do("POST", "/v1/buckets/b/batch", body(1600)).want(200)
-	if n := f.server.admission.bytes.Load(); n != 0 {
+	if n := f.admitted().BufferBytes; n != 0 {
 		t.Errorf("%d bytes are still held", n)
 	}
 }

@@ -318,7 +318,7 @@ func (s *Server) bodyLimit(q *keyRequest, contentType string) int {
 		(mode != datatype.Map || !datatype.IsTypedMap(contentType)) {
 		return s.valueLimit(q)
 	}
-	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.MaxInflightBytes))
+	return int(min(int64(s.opts.MaxObjectBytes)*3/2, s.opts.Admission.MaxBytes()))
 }
 
 // checkValueSize rejects a value that exceeds bodyLimit, or a hash with a field that exceeds

@@ -10,6 +10,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/coordinator/feed"
 	"starling/gossip/state"
 	"starling/internal/trace"
@@ -22,6 +23,9 @@ const (
 	changesRoute = "/v1/buckets/{bucket}/changes"
 	// hLastEventID is the header in which an EventSource sends its cursor when it reconnects.
 	hLastEventID = "Last-Event-Id"
+	// After a batch of at least busyFeedKeys changes, a feed queues like a request whose timeout is
+	// feedQueueTimeout.
+	busyFeedKeys, feedQueueTimeout = 16, 4 * time.Second
 )
 
 // Problem kinds of change feeds.
@@ -44,7 +48,6 @@ var feedErrors = []struct {
 	{feed.ErrDisabled, &kindNoFeed, ""},
 	{feed.ErrExpired, &kindCursorExpired, " Start over without a cursor."},
 	{feed.ErrUnavailable, &kindFeedUnavailable, ""},
-	{feed.ErrTooManyStreams, &kindStreams, ""},
 }
 
 // Feeds opens change feeds. See [feed.Service.Open].
@@ -76,6 +79,8 @@ type feedRequest struct {
 	*keyRequest
 	want listParams
 	sse  bool // the response is in the format of server-sent events
+	// lastBatch is the number of changes in the previous batch.
+	lastBatch int
 }
 
 // followChanges handles a GET or POST request for a bucket's change feed.
@@ -88,7 +93,7 @@ func (s *Server) followChanges(w http.ResponseWriter, r *http.Request) {
 	s.valueHandler(opChanges, admit, func(*keyRequest) *problem { return s.streamChanges(&f) })(w, r)
 }
 
-// admitChanges authorizes and validates a request for a change feed, and applies MaxWaiters.
+// admitChanges authorizes and validates a request for a change feed, and gives it a place.
 func (s *Server) admitChanges(q *feedRequest) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/changes"); p != nil {
 		return p
@@ -165,6 +170,7 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	ctx, cancel := context.WithCancel(q.r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.streams, cancel)()
+	defer context.AfterFunc(q.evicted, cancel)()
 
 	stream, err := s.opts.Feeds.Open(ctx, feed.Request{
 		Bucket: q.bucket,
@@ -172,7 +178,7 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 		Since:  q.want.since,
 	})
 	if err != nil {
-		return s.feedProblem(err)
+		return s.streamProblem(q, err)
 	}
 	defer stream.Close()
 
@@ -183,6 +189,7 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 	w := newEventWriter(q.keyRequest, q.sse)
 	defer w.close()
 	defer context.AfterFunc(s.streams, w.shortenDeadline)()
+	defer context.AfterFunc(q.evicted, w.shortenDeadline)()
 
 	// The request's trace and its latency end here, because the stream may last for days.
 	q.endSpan()
@@ -208,13 +215,22 @@ func (s *Server) streamChanges(q *feedRequest) *problem {
 // sendBatch waits for the next batch and writes its events, or returns the problem that ends the
 // stream.
 func (s *Server) sendBatch(ctx context.Context, q *feedRequest, stream FeedStream, w *eventWriter) *problem {
+	// A feed that is catching up competes with other requests. If its turn does not come, the delay
+	// has served the same purpose.
+	if q.lastBatch >= busyFeedKeys {
+		_ = q.ticket.Wait(ctx, admit.Work{Kind: admit.Watch, Keys: q.lastBatch}, feedQueueTimeout)
+	}
+
 	batch, err := stream.Next(ctx)
+	q.ticket.Release()
+	q.lastBatch = len(batch.Changes)
+
 	// This check follows the read, so it covers every value that the batch can contain.
 	if p := s.checkRights(q.keyRequest, opChanges, q.want.prefix); p != nil {
 		return p
 	}
-	if err != nil || s.isDraining() {
-		return s.feedProblem(err)
+	if err != nil || s.isDraining() || q.evicted.Err() != nil {
+		return s.streamProblem(q, err)
 	}
 
 	for i := range batch.Changes {
@@ -227,6 +243,17 @@ func (s *Server) sendBatch(ctx context.Context, q *feedRequest, stream FeedStrea
 
 	w.send(s.checkpointEvent(&batch.Checkpoint))
 	return nil
+}
+
+// streamProblem is like feedProblem for a stream that may have been evicted.
+func (s *Server) streamProblem(q *feedRequest, err error) *problem {
+	if q.evicted.Err() == nil {
+		return s.feedProblem(err)
+	}
+
+	s.metrics.countRejection(limitWaiters)
+	return rejection(&kindStreams, opChanges, "This node is full, and has given the place of this feed to a user "+
+		"or bucket that had fewer. Resume from the last checkpoint on another node.")
 }
 
 // feedProblem returns the problem for a feed that has failed with err, or whose node is stopping.

@@ -22,6 +22,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/coordinator/feed"
 	"starling/gossip/state"
 	"starling/internal/certs"
@@ -273,10 +274,9 @@ func TestFeedRequests(t *testing.T) {
 	f.follow("GET", "", "", "Accept: text/html").wantProblem(406, "not-acceptable")
 
 	for err, kind := range map[error]problemKind{
-		feed.ErrBadCursor:      kindCursor,
-		feed.ErrDisabled:       kindNoFeed,
-		feed.ErrUnavailable:    kindFeedUnavailable,
-		feed.ErrTooManyStreams: kindStreams,
+		feed.ErrBadCursor:   kindCursor,
+		feed.ErrDisabled:    kindNoFeed,
+		feed.ErrUnavailable: kindFeedUnavailable,
 	} {
 		serve(t, (&fakeFeed{openErr: err}).option).follow("GET", "", "").wantProblem(kind.status, kind.slug)
 	}
@@ -427,7 +427,8 @@ func (b *feedBubble) metric(name string) (sum float64) {
 // A quiet stream outlasts all of the server's timeouts, takes no ordinary slot, does not count as
 // latency, and ends as soon as the server starts to stop.
 func TestFeedAndServerLifetime(t *testing.T) {
-	inEveryProtocol(t, Options{MaxInflight: 1, MaxWaiters: 1, DrainDelay: 10 * time.Second},
+	admission := admit.New(admit.Options{Requests: 1, Waits: 1})
+	inEveryProtocol(t, Options{Admission: admission, DrainDelay: 10 * time.Second},
 		func(t *testing.T, b *feedBubble) {
 			began := time.Now()
 			lines := b.get(testFeed+"?since=now", 200)

@@ -11,6 +11,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/internal/words"
 	"starling/store/datatype"
 )
@@ -61,7 +62,7 @@ func (s *Server) deleteKeys(w http.ResponseWriter, r *http.Request) {
 	s.valueHandler(opDeletePrefix, admit, execute)(w, r)
 }
 
-// admitPrefixDelete authorizes and validates a delete by prefix, and applies the concurrency limit.
+// admitPrefixDelete authorizes and validates a delete by prefix, and assigns it to its tenant.
 func (s *Server) admitPrefixDelete(d *prefixDelete) (p *problem) {
 	if d.bucket, p = parseBucketPath(d.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
@@ -216,10 +217,11 @@ func (s *Server) deleteListed(d *prefixDelete, keys, unconfirmed []string) (fail
 	}
 
 	d.useRemainingTime()
-	if p := s.queue(d.keyRequest, min(s.opts.Admission.RowBytes(len(keys)), s.opts.BatchReadBytes)); p != nil {
+	rows := min(s.opts.Admission.BucketRowBytes(d.bucket, len(keys)), s.opts.BatchReadBytes)
+	if p := s.queue(d.keyRequest, admit.Work{Kind: admit.Write, Keys: len(keys), Bytes: rows}); p != nil {
 		return p
 	}
-	defer d.ticket.Release()
+	defer func() { d.ticket.Release() }() // await replaces the ticket of an overdue request.
 
 	results, p := await(s, d.keyRequest, func(ctx context.Context) ([]coordinator.BatchResult, error) {
 		return s.opts.Batches.Batch(ctx, requests), nil

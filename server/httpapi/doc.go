@@ -9,15 +9,12 @@
 //     names the parameter or header and its valid values. If the cluster fails to complete a write,
 //     the response states whether the write may have been applied. A 500 indicates a fault in this
 //     node. Its cause is logged but not sent to the client.
-//   - A request is rejected before its body is read if it exceeds MaxInflight or MaxInflightBytes,
-//     if the node has not joined a cluster, or if its value is known to be too large. Temporary
-//     rejections include Retry-After. A limited amount of the remaining body is drained after the
-//     response, so that a connection reset does not discard the response.
-//   - If Options.Admission is set, a large request waits in a queue before its body is read. The
-//     wait counts towards its timeout.
-//   - Clients are served fairly. With HTTP/1.1, the server handles one request per connection at a
-//     time, so a client's share is proportional to its number of connections. Client addresses are
-//     not used, because all clients have the same address behind a proxy or on loopback.
+//   - A request is rejected before its body is read if it exceeds max_inflight or
+//     max_inflight_bytes, if the node has not joined a cluster, or if its value is known to be too
+//     large. Temporary rejections include Retry-After. A limited amount of the remaining body is
+//     drained after the response, so that a connection reset does not discard the response.
+//   - A request waits for [admit.Controller] before its body is read, and the wait counts towards
+//     its timeout. Requests that access no keys never wait there.
 //
 // # Requirements
 //
@@ -43,11 +40,11 @@
 //     versions that they were merged from) are equal. When a sibling expires, the ETag changes even
 //     though the vector does not. A put has no ETag if its value is merged with others.
 //  5. A key request receives a response within 100 ms of its deadline, even if the KV has not
-//     returned. The request keeps its MaxInflight slot and its reserved bytes until the KV returns.
-//     For a request that waits for a change, the deadline applies to its first read.
+//     returned. The request keeps its max_inflight slot and its reserved bytes until the KV
+//     returns. For a request that waits for a change, the deadline applies to its first read.
 //  6. Each request has exactly one response, which is written by its handler.
-//  7. The values of in-flight requests, including large responses, use at most MaxInflightBytes
-//     plus the size of one response.
+//  7. The values of in-flight requests, including large responses, use at most max_inflight_bytes
+//     plus its reserve or the size of one response.
 //  8. Metric label values come from fixed sets, never from a request.
 //  9. A membership change is submitted once, and only after it has been planned successfully. A
 //     change that has already been made is reported as successful and is not submitted again.
@@ -56,11 +53,11 @@
 //     name is translated using the cluster map when a request is admitted, and again if the KV
 //     reports that the bucket was dropped. A context token is bound to the stored name, so a token
 //     from a dropped bucket supersedes nothing in the next incarnation.
-//  11. A waiting request counts towards MaxWaiters instead of MaxInflight, and holds no value. It
+//  11. A waiting request has a place in a pool instead of a request slot, and holds no value. It
 //     reports that the key is unchanged only after a read that began after the request arrived. Its
 //     permissions are checked again after the last read.
-//  12. A change feed counts towards MaxWaiters, and holds no share of MaxInflightBytes or of the
-//     admission queue. Its permissions are checked after each batch has been read and before any of
+//  12. A change feed has a place in both pools, and holds no share of max_inflight_bytes or of the
+//     window. Its permissions are checked after each batch has been read and before any of
 //     it is sent. A checkpoint is written only after every event that it covers has been written.
 //
 // The interface follows section 4.1 of the Dynamo paper (DeCandia et al., 2007): get returns all

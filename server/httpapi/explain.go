@@ -22,7 +22,8 @@ import (
 
 const (
 	// maxFanOuts limits the number of concurrent admin requests that contact other members. Each of
-	// them causes many RPCs.
+	// them causes many RPCs. Explanations have separate slots, so that ordinary users cannot block
+	// operators.
 	maxFanOuts = 64
 	// statusTimeout bounds the wait for the members' statuses.
 	statusTimeout = time.Second
@@ -30,10 +31,12 @@ const (
 
 // acquireFanOut acquires one of the maxFanOuts slots. On success, the caller must call done to
 // release it.
-func (s *Server) acquireFanOut() (done func(), p *problem) {
+func (s *Server) acquireFanOut() (done func(), p *problem) { return s.acquire(s.fanOuts) }
+
+func (s *Server) acquire(slots chan struct{}) (done func(), p *problem) {
 	select {
-	case s.fanOuts <- struct{}{}:
-		return func() { <-s.fanOuts }, nil
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
 	default:
 		s.metrics.countRejection(limitRequests)
 		return nil, rejection(
@@ -41,7 +44,7 @@ func (s *Server) acquireFanOut() (done func(), p *problem) {
 			opAdmin,
 			fmt.Sprintf(
 				"This node has reached its limit of %d concurrent requests that query other members.",
-				maxFanOuts),
+				cap(slots)),
 		)
 	}
 }
@@ -74,7 +77,7 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 		return s.notReady(opAdmin)
 	}
 
-	done, p := s.acquireFanOut()
+	done, p := s.acquire(s.explanations)
 	if p != nil {
 		return p
 	}

@@ -50,14 +50,17 @@ type keyRequest struct {
 	// receiving is the time spent reading the body. It depends on the client's network, so it is
 	// not part of the latency by which the node judges its health and throttles background work.
 	receiving time.Duration
-	label     int // consistency label for metrics
-	// admitted is true while the request counts towards MaxInflight. reserved is the number of
-	// bytes that it counts towards MaxInflightBytes.
-	admitted bool
-	reserved int64
-	waiting  bool // the request counts towards MaxWaiters instead of MaxInflight
-	bodyRead bool // the body has been read completely
-	ticket   admit.Ticket
+	label     int  // consistency label for metrics
+	bodyRead  bool // the body has been read completely
+
+	ticket   *admit.Ticket
+	buffers  admit.Buffers
+	reserved int64 // bytes in buffers
+	// waiting is true if the request has a place for a wait or a feed. evicted is then canceled if
+	// another tenant takes that place.
+	waiting  bool
+	evicted  context.Context
+	cleanups []func()
 }
 
 // keyHandler returns the handler for operation o on a single key.
@@ -74,19 +77,13 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 			op:       o,
 			start:    time.Now(),
 			label:    labelNone,
-			ticket:   s.opts.Admission.Ticket(),
+			ticket:   s.newTicket(),
 		}
 		parent := traceParent(r)
 
 		defer s.finish(&q.recorder, r)
 		defer func() {
-			q.ticket.Release()
-			if q.admitted {
-				s.admission.leave(q.reserved)
-			} else if q.waiting {
-				s.admission.bytes.Add(-q.reserved)
-				s.waiters.Add(-1)
-			}
+			q.leave()
 			s.metrics.observe(o, q.label, q.status, time.Since(q.start)-q.receiving, parent)
 			q.endSpan()
 		}()
@@ -126,7 +123,7 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 	}
 }
 
-// admit authorizes and validates a single-key request, and applies the concurrency limit. It does
+// admit authorizes and validates a single-key request, and assigns it to its tenant. It does
 // not read the value.
 func (s *Server) admit(q *keyRequest) *problem { return s.admitKey(q, q.r.URL) }
 
@@ -222,12 +219,12 @@ func rejection(k *problemKind, o op, detail string) *problem {
 	}
 }
 
-// bytesOverloaded records a rejection due to MaxInflightBytes in the metrics, and returns the error
-// response for it.
+// bytesOverloaded records a rejection due to max_inflight_bytes in the metrics, and returns the
+// error response for it.
 func (s *Server) bytesOverloaded(q *keyRequest) *problem {
 	s.metrics.countRejection(limitBytes)
 	detail := fmt.Sprintf("This node has reached its limit of %d bytes for the values of in-flight requests.",
-		s.opts.MaxInflightBytes)
+		s.opts.Admission.MaxBytes())
 	return rejection(&kindOverloaded, q.op, detail)
 }
 
@@ -287,7 +284,7 @@ const overdueGrace = 50 * time.Millisecond
 
 // await runs work on a worker goroutine and returns its result. It retries once if the bucket was
 // dropped and has a new incarnation. If work has not returned shortly after the request's deadline,
-// await returns a timeout problem. The request then keeps its MaxInflight slot and its reserved
+// await returns a timeout problem. The request then keeps its max_inflight slot and its reserved
 // bytes until work returns.
 func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error)) (T, *problem) {
 	var zero T
@@ -333,14 +330,13 @@ func await[T any](s *Server, q *keyRequest, work func(context.Context) (T, error
 	case <-grace.C:
 	}
 
-	q.admitted = false
-	go func(reserved int64, ticket admit.Ticket) {
+	go func(reserved int64, ticket *admit.Ticket) {
 		<-done
+		q.buffers.Release(reserved)
 		ticket.Release()
-		s.admission.leave(reserved)
 	}(q.reserved, q.ticket)
 
-	q.ticket = admit.Ticket{}
+	q.reserved, q.ticket = 0, s.newTicket()
 	s.metrics.overdue.Inc()
 	write := q.op.isWrite()
 	return zero, &problem{

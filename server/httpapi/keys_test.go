@@ -15,7 +15,7 @@ import (
 // counts as in flight until the KV returns.
 func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 	kv := newHeldKV(8)
-	f := serve(t, func(o *Options) { o.KV, o.MaxInflight = kv, 3 })
+	f := serve(t, func(o *Options) { o.KV, o.Admission = kv, limits(3, 0) })
 	for i, method := range []string{"GET", "PUT", "DELETE"} {
 		start := time.Now()
 		a := f.do(method, testKey+"?timeout=150ms", "")
@@ -29,14 +29,14 @@ func TestDeadlineIsEnforcedWhenKVHangs(t *testing.T) {
 		}
 
 		<-kv.entered
-		if got := f.server.admission.requests.Load(); got != int64(i+1) {
+		if got := f.admitted().Requests; got != int64(i+1) {
 			t.Errorf("%d requests are in flight", got)
 		}
 	}
 
 	f.do("GET", testKey, "").wantProblem(503, "overloaded")
 	close(kv.leave)
-	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 })
+	waittest.Eventually(t, "admission is released", func() bool { return f.admitted().Requests == 0 })
 
 	f.do("GET", testKey, "").want(404)
 	<-kv.entered
@@ -66,7 +66,7 @@ func TestSingleResponseAtDeadline(t *testing.T) {
 	}
 
 	waittest.Eventually(t, "admission is released", func() bool {
-		return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0
+		return f.admitted().Requests == 0 && f.admitted().BufferBytes == 0
 	})
 }
 
@@ -87,7 +87,7 @@ func TestPanicAfterTheDeadline(t *testing.T) {
 	waittest.Eventually(t, "the panic is counted", func() bool {
 		return testutil.ToFloat64(f.server.metrics.panics) == 1
 	})
-	waittest.Eventually(t, "admission is released", func() bool { return f.server.admission.requests.Load() == 0 })
+	waittest.Eventually(t, "admission is released", func() bool { return f.admitted().Requests == 0 })
 	if h := f.server.metrics.handles[opGet][labelQuorum][500-minStatus].Load(); h != nil {
 		t.Error("counted as 500 too")
 	}

@@ -16,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/ring"
 	"starling/store/datatype/register"
 	"starling/store/object"
@@ -31,10 +32,8 @@ type Lists interface {
 }
 
 const (
-	// maxListings limits the number of pages that are fetched concurrently. Further requests wait.
-	maxListings = 32
 	// listBytes is the memory reserved for one page of keys, and listValueBytes is the memory
-	// reserved if the page includes values. The reservation counts towards MaxInflightBytes until
+	// reserved if the page includes values. The reservation counts towards max_inflight_bytes until
 	// the page has been sent.
 	listBytes      = 512 << 10
 	listValueBytes = 2 * coordinator.MaxListBytes
@@ -66,7 +65,7 @@ func (s *Server) listKeys(w http.ResponseWriter, r *http.Request) {
 	s.valueHandler(opList, admit, execute)(w, r)
 }
 
-// admitListing authorizes and validates a list request, and applies the concurrency limit.
+// admitListing authorizes and validates a list request, and assigns it to its tenant.
 func (s *Server) admitListing(q *listing) (p *problem) {
 	if q.bucket, p = parseBucketPath(q.r.URL, "/v1/buckets/", "/keys"); p != nil {
 		return p
@@ -202,29 +201,26 @@ func (s *Server) fetchReserved(
 		return coordinator.ListPage{}, nil, authProblem(err)
 	}
 
-	if p := s.queue(q.keyRequest, held+s.opts.Admission.RowBytes(coordinator.ScanRows)); p != nil {
+	work := admit.Work{
+		Kind:  admit.Listing,
+		Keys:  req.Limit,
+		Bytes: held + s.opts.Admission.BucketRowBytes(q.bucket, coordinator.ScanRows),
+	}
+	if _, isRange := ring.PartitionKey(q.stored, q.want.prefix); isRange {
+		work.Kind = admit.RangeRead
+	}
+	if p := s.queue(q.keyRequest, work); p != nil {
 		return coordinator.ListPage{}, nil, p
 	}
+	defer q.ticket.EndScan()
 
-	select {
-	case s.listings <- struct{}{}:
-		defer func() { <-s.listings }()
-	case <-ctx.Done():
-		if q.r.Context().Err() != nil {
-			return coordinator.ListPage{}, nil, s.problemOf(ctx.Err(), false, q.cluster) // The client has disconnected.
-		}
-		s.metrics.countRejection(limitRequests)
-		return coordinator.ListPage{}, nil, rejection(&kindOverloaded, q.op,
-			fmt.Sprintf("This node has reached its limit of %d concurrent listings.", maxListings))
-	}
-
-	if !s.admission.overdraw(held) {
+	if !q.buffers.Overdraw(held) {
 		return coordinator.ListPage{}, nil, s.bytesOverloaded(q.keyRequest)
 	}
 
 	q.reserved += held
 	release = func() {
-		s.admission.bytes.Add(-held)
+		q.buffers.Release(held)
 		q.reserved -= held
 		q.ticket.Release()
 	}

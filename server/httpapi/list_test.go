@@ -15,6 +15,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/internal/rpc"
 	"starling/store/bucket"
 	"starling/store/object"
@@ -284,7 +285,7 @@ func TestListStream(t *testing.T) {
 
 	l.onList = func(context.Context, int) error { return rpc.ErrOverloaded }
 	f.list("/v1/buckets/b/keys", "application/x-ndjson").wantProblem(503, "overloaded")
-	if used := f.server.admission.bytes.Load(); used != 0 {
+	if used := f.admitted().BufferBytes; used != 0 {
 		t.Errorf("%d bytes are still held", used)
 	}
 }
@@ -371,17 +372,19 @@ func TestListErrors(t *testing.T) {
 
 // Listings beyond the concurrency limit wait for a slot, at most until their deadline.
 func TestListingsWaitForEachOther(t *testing.T) {
-	f, l := serveLists(t, manyKeys(1), func(o *Options) { o.MaxInflightBytes = 2 * listValueBytes })
-	for range maxListings {
-		f.server.listings <- struct{}{}
+	f, l := serveLists(t, manyKeys(1), func(o *Options) { o.Admission = limits(0, 2*listValueBytes) })
+	var page *admit.Ticket
+	for range 32 {
+		page = f.occupy(admit.Work{Kind: admit.RangeRead})
 	}
 
-	f.list("/v1/buckets/b/keys?timeout=20ms", "").wantProblem(503, "overloaded", "limit of 32 ")
-	<-f.server.listings
+	f.list("/v1/buckets/b/keys?timeout=20ms", "").wantProblem(503, "overloaded", "saturated")
+	page.EndScan()
 	f.list("/v1/buckets/b/keys?timeout=20ms", "").want(200)
 
 	// A page with values reserves bytes regardless of its actual size.
-	f.server.admission.bytes.Store(2 * listValueBytes)
+	others := f.server.opts.Admission.Buffers(testTenant)
+	others.Reserve(2 * listValueBytes)
 	f.list("/v1/buckets/b/keys?values=true", "").wantProblem(503, "overloaded", "bytes")
 	if len(l.asked) != 1 {
 		t.Errorf("%d pages were gathered", len(l.asked))

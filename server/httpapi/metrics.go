@@ -168,36 +168,42 @@ func newMetrics(reg prometheus.Registerer, s *Server) (*metrics, error) {
 		return m, nil
 	}
 
-	gauge := func(name, help string, v *atomic.Int64) prometheus.Collector {
+	gauge := func(name, help string, read func() int64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
-			return float64(v.Load())
+			return float64(read())
 		})
 	}
+
+	admission := s.opts.Admission
 	collectors := []prometheus.Collector{
 		m.requests, durations, rejected, m.idleClosed, m.overdue, m.panics, m.siblings, m.batched,
-		gauge("starling_http_inflight_requests", "Key requests in progress.", &s.admission.requests),
-		gauge("starling_http_inflight_bytes", "Bytes of values held by requests in progress.", &s.admission.bytes),
+		gauge("starling_http_inflight_requests", "Key requests in progress.",
+			func() int64 { return admission.Stats().Requests }),
+		gauge("starling_http_queued_requests", "HTTP requests and Redis commands that are waiting for admission.",
+			func() int64 { return admission.Stats().Queued }),
+		gauge("starling_http_inflight_bytes", "Bytes of values held by requests in progress.",
+			func() int64 { return admission.Stats().BufferBytes }),
 		gauge(
 			"starling_http_waiting_requests",
 			"Requests that are waiting for a key to change or following a change feed.",
-			&s.waiters,
+			func() int64 { return int64(admission.Waits.Len()) },
 		),
 		limitGauge(
 			"starling_http_waiting_requests_limit",
 			"Maximum number of requests that wait for a key to change or follow a change feed. "+
 				"Further requests are rejected.",
-			int64(s.opts.MaxWaiters),
+			int64(admission.Waits.Limit()),
 		),
-		gauge("starling_http_connections", "Open connections.", &s.open.count),
+		gauge("starling_http_connections", "Open connections.", s.open.count.Load),
 		limitGauge(
 			"starling_http_inflight_requests_limit",
 			"Maximum number of key requests in progress. Further requests are rejected.",
-			int64(s.opts.MaxInflight),
+			int64(admission.MaxRequests()),
 		),
 		limitGauge(
 			"starling_http_inflight_limit_bytes",
 			"Maximum bytes of values held by requests in progress. Further requests are rejected.",
-			s.opts.MaxInflightBytes,
+			admission.MaxBytes(),
 		),
 		limitGauge(
 			"starling_http_connections_limit",

@@ -201,26 +201,12 @@ type Options struct {
 	// MaxObjectBytes is the maximum combined size of all siblings of one key. The default is
 	// MaxValueBytes.
 	MaxObjectBytes int
-	// MaxInflight limits the number of concurrent key requests, including those whose bodies are
-	// still being read. Further requests are rejected with 503. The default is 1024.
-	MaxInflight int
-	// MaxWaiters limits the number of requests that wait for a key to change or follow a change
-	// feed. They do not count towards MaxInflight. Further such requests are rejected with 503. The
-	// default is 1024.
-	MaxWaiters int
-	// MaxInflightBytes limits the total size of the values held by in-flight requests, counting
-	// request bodies and large responses. It must be at least MaxValueBytes. The default is 256 MiB
-	// or MaxValueBytes, whichever is larger.
-	MaxInflightBytes int64
-	// Admission queues large requests before their bodies are read. If it is nil, requests that
-	// exceed MaxInflightBytes are rejected without waiting.
+	// Admission limits and queues the requests that access keys. Its limit on bytes must be at
+	// least MaxValueBytes. The default is a controller with default options.
 	Admission *admit.Controller
 	// BatchReadBytes is the coordinator's limit on the bytes read by one batch. It is used to
 	// estimate the cost of a batch.
 	BatchReadBytes int64
-	// LowMemory, if set, reports whether the process is short of memory. While it returns true, all
-	// key requests are rejected.
-	LowMemory func() bool
 	// Congestion, if set, receives the latency of every key request.
 	Congestion *throttle.Congestion
 	// MaxConnections limits the number of connections that [Server.Serve] keeps open. At the limit,
@@ -307,8 +293,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Draining == nil {
 		o.Draining = func() bool { return false }
 	}
-	if o.LowMemory == nil {
-		o.LowMemory = func() bool { return false }
+	if o.Admission == nil {
+		o.Admission = admit.New(admit.Options{})
 	}
 	if o.Now == nil {
 		o.Now = time.Now
@@ -330,21 +316,18 @@ func (o Options) withDefaults() (Options, error) {
 	o.Name = cmp.Or(o.Name, o.Self.String())
 	o.MaxValueBytes = cmp.Or(o.MaxValueBytes, 1<<20)
 	o.MaxObjectBytes = max(o.MaxObjectBytes, o.MaxValueBytes)
-	o.MaxInflight = cmp.Or(o.MaxInflight, 1024)
-	o.MaxWaiters = cmp.Or(o.MaxWaiters, 1024)
-	o.MaxInflightBytes = cmp.Or(o.MaxInflightBytes, max(256<<20, int64(o.MaxValueBytes)))
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
 	o.DefaultTimeout = cmp.Or(o.DefaultTimeout, 5*time.Second)
 	o.MaxTimeout = cmp.Or(o.MaxTimeout, time.Minute)
 
 	o.ShutdownGrace = cmp.Or(o.ShutdownGrace, 10*time.Second)
-	if o.MaxValueBytes < 0 || o.MaxInflight < 0 || o.MaxConnections < 0 || o.ShutdownGrace < 0 || o.DrainDelay < 0 {
+	if o.MaxValueBytes < 0 || o.MaxConnections < 0 || o.ShutdownGrace < 0 || o.DrainDelay < 0 {
 		return o, errors.New(
-			"httpapi: MaxValueBytes, MaxInflight, MaxConnections, ShutdownGrace and DrainDelay must not be negative")
+			"httpapi: MaxValueBytes, MaxConnections, ShutdownGrace and DrainDelay must not be negative")
 	}
-	if o.MaxInflightBytes < int64(o.MaxValueBytes) {
+	if o.Admission.MaxBytes() < int64(o.MaxValueBytes) {
 		return o, errors.New(
-			"httpapi: MaxInflightBytes must be at least MaxValueBytes, or the largest values could never be written")
+			"httpapi: Admission must allow MaxValueBytes, or the largest values could never be written")
 	}
 	if o.DefaultTimeout < minTimeout || o.MaxTimeout < o.DefaultTimeout {
 		return o, errors.New("httpapi: DefaultTimeout must be between 1ms and MaxTimeout")

@@ -15,17 +15,17 @@ import (
 func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 	kv := newHeldKV(8)
 	queue := admit.New(admit.Options{
+		Requests:       2,
 		Bytes:          100_000,
 		MinWindowBytes: 1,
-		MaxWaiters:     1,
+		Queued:         1,
 		MaxWait:        time.Minute,
 		TargetLatency:  time.Minute,
 	})
 
 	f := serve(t, func(o *Options) {
-		o.KV = kv
+		o.KV, o.MaxValueBytes = kv, 100_000
 		o.Admission = queue
-		o.MaxInflight = 2
 		o.DefaultTimeout = time.Minute
 	})
 
@@ -34,14 +34,14 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 	put(60_000)
 	<-kv.entered
 	put(50_000)
-	waittest.Eventually(t, "a request is queued", func() bool { return queue.Stats().Waiters == 1 })
-	if got := f.server.admission.bytes.Load(); got != 60_000 {
+	waittest.Eventually(t, "a request is queued", func() bool { return queue.Stats().Queued == 1 })
+	if got := f.admitted().BufferBytes; got != 60_000 {
 		t.Errorf("%d bytes of bodies are counted, want only the first request's", got)
 	}
 
 	f.raw(fmt.Sprintf("PUT %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 50000\r\n\r\n", testKey)).
 		wantProblem(503, "overloaded", "enough memory", "Nothing was written")
-	put(10) // The queued request does not count towards MaxInflight.
+	put(10) // The queued request does not count towards max_inflight.
 	if sib := <-kv.entered; len(sib.Value) != 10 {
 		t.Errorf("a value of %d bytes was admitted, want the small one", len(sib.Value))
 	}
@@ -52,7 +52,7 @@ func TestLargeRequestsQueueBeforeTheirBodiesAreRead(t *testing.T) {
 	}
 
 	waittest.Eventually(t, "admission is released", func() bool {
-		return queue.Stats().UsedBytes == 0 && f.server.admission.requests.Load() == 0
+		return queue.Stats().UsedBytes == 0 && f.admitted().Requests == 0
 	})
 }
 
@@ -61,7 +61,7 @@ func TestRequestForAMapIsChargedForDecodingIt(t *testing.T) {
 	queue := admit.New(admit.Options{
 		Bytes:          1 << 20,
 		MinWindowBytes: 1,
-		MaxWaiters:     1,
+		Queued:         1,
 		MaxWait:        time.Minute,
 		TargetLatency:  time.Minute,
 	})

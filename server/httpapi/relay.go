@@ -16,6 +16,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"starling/client"
+	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/ring"
 	"starling/server/auth"
@@ -113,10 +114,11 @@ func (s *Server) relay(w http.ResponseWriter, r *http.Request) *problem {
 	}
 
 	// A slow client may hold the response for a long time.
-	if !s.admission.overdraw(int64(len(a.Body))) {
+	buffers := s.opts.Admission.Buffers(admit.Tenant{User: v.User})
+	if !buffers.Overdraw(int64(len(a.Body))) {
 		return rejection(&kindOverloaded, opAdmin, "This node has no memory for the member's response.")
 	}
-	defer s.admission.bytes.Add(-int64(len(a.Body)))
+	defer buffers.Release(int64(len(a.Body)))
 
 	h := w.Header()
 	h.Set("Content-Type", a.ContentType)
@@ -181,7 +183,7 @@ func (s *Server) serveRelayed(ctx context.Context, w *responseBuffer, q RelayReq
 	if p := checkRelayed(q.Method, q.Target); p != nil {
 		return p
 	}
-	if s.opts.LowMemory() {
+	if s.opts.Admission.IsLowOnMemory() {
 		return rejection(&kindOverloaded, opAdmin, s.opts.Name+" is close to its memory limit.")
 	}
 

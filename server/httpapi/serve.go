@@ -155,12 +155,12 @@ func (s *Server) awaitConns(srv *http.Server) error {
 	grace := time.NewTimer(s.opts.ShutdownGrace)
 	defer grace.Stop()
 
-	for s.open.closeQuiet(time.Now()) > 0 || s.admission.requests.Load() > 0 {
+	for s.open.closeQuiet(time.Now()) > 0 || s.opts.Admission.Stats().Requests > 0 {
 		select {
 		case <-poll.C:
 		case <-grace.C:
 			s.opts.Logger.Warn("closing connections that are still busy after the shutdown grace period",
-				"inflight", s.admission.requests.Load())
+				"inflight", s.opts.Admission.Stats().Requests)
 			return srv.Close()
 		}
 	}

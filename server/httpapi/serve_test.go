@@ -306,7 +306,7 @@ func TestDrainDelay(t *testing.T) {
 func TestSlowBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := &memoryKV{now: time.Now}
-		p, stop, served := bubble(t, Options{KV: kv, MaxInflight: 1})
+		p, stop, served := bubble(t, Options{KV: kv, Admission: limits(1, 0)})
 		conn, err := p.dial()
 		if err != nil {
 			t.Fatal(err)

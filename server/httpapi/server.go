@@ -21,24 +21,20 @@ import (
 
 // Server serves the HTTP API of one node. Create it with [New]. It is safe for concurrent use.
 type Server struct {
-	opts      Options
-	router    *chi.Mux
-	metrics   *metrics
-	admission admission
-	workers   workers.Pool // runs calls to the KV; see await
-	layouts   layoutCache
+	opts    Options
+	router  *chi.Mux
+	metrics *metrics
+	workers workers.Pool // runs calls to the KV; see await
+	layouts layoutCache
 	// clusterHeader is nil until the first request after the node has joined.
 	clusterHeader atomic.Pointer[clusterHeader]
-	// fanOuts is a semaphore that limits concurrent requests that query other members.
-	fanOuts chan struct{}
-	// listings is a semaphore that limits concurrent fetches of key pages.
-	listings       chan struct{}
-	open           openConns
-	anonymousBytes atomic.Int64 // see limitAnonymous
-	counts         atomic.Int32 // number of key counts in progress
-	waiters        atomic.Int64 // number of requests that count towards MaxWaiters
-	stopping       atomic.Bool  // set once Serve's context is done
-	keepAlive      atomic.Bool  // omit "Connection: close" even though the node is stopping
+	// fanOuts and explanations are semaphores; see maxFanOuts.
+	fanOuts, explanations chan struct{}
+	open                  openConns
+	anonymousBytes        atomic.Int64 // see limitAnonymous
+	counts                atomic.Int32 // number of key counts in progress
+	stopping              atomic.Bool  // set once Serve's context is done
+	keepAlive             atomic.Bool  // omit "Connection: close" even though the node is stopping
 	// endWaits is closed when the server has closed its listener. It ends all waiting requests.
 	endWaits  chan struct{}
 	collector memory.IdleCollector // see manyWaiters
@@ -55,15 +51,13 @@ func New(o Options) (*Server, error) {
 	}
 
 	s := &Server{
-		opts:     o,
-		router:   chi.NewRouter(),
-		fanOuts:  make(chan struct{}, maxFanOuts),
-		listings: make(chan struct{}, maxListings),
-		endWaits: make(chan struct{}),
+		opts:         o,
+		router:       chi.NewRouter(),
+		fanOuts:      make(chan struct{}, maxFanOuts),
+		explanations: make(chan struct{}, maxFanOuts),
+		endWaits:     make(chan struct{}),
 	}
 	s.streams, s.endStreams = context.WithCancel(context.Background())
-	s.admission.maxRequests = int64(o.MaxInflight)
-	s.admission.maxBytes = o.MaxInflightBytes
 
 	s.metrics, err = newMetrics(o.Metrics, s)
 	if err != nil {

@@ -36,14 +36,14 @@ func TestProbes(t *testing.T) {
 	f.do("HEAD", "/readyz", "").want(503)
 }
 
-// Beyond MaxInflight, a request is rejected before its body is sent. Requests are accepted again
+// Beyond max_inflight, a request is rejected before its body is sent. Requests are accepted again
 // once the others have finished.
 func TestOverload(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	entered := make(chan struct{}, 8)
 	leave := make(chan struct{})
 	f := serve(t, func(o *Options) {
-		o.MaxInflight = 2
+		o.Admission = limits(2, 0)
 		o.Metrics = reg
 		o.Gatherer = reg
 		o.KV = gate{o.KV.(*memoryKV), entered, leave}
@@ -135,7 +135,7 @@ func TestPanics(t *testing.T) {
 	if n := testutil.ToFloat64(f.server.metrics.panics); n != 2 {
 		t.Errorf("%v panics were counted", n)
 	}
-	if n := f.server.admission.requests.Load(); n != 0 {
+	if n := f.admitted().Requests; n != 0 {
 		t.Errorf("%d requests are in flight", n)
 	}
 
@@ -283,9 +283,7 @@ func TestOptions(t *testing.T) {
 		"no KV":            {Cluster: cluster},
 		"no cluster":       {KV: kv},
 		"negative value":   {KV: kv, Cluster: cluster, MaxValueBytes: -1},
-		"negative bound":   {KV: kv, Cluster: cluster, MaxInflight: -1},
-		"negative bytes":   {KV: kv, Cluster: cluster, MaxInflightBytes: -1},
-		"too few bytes":    {KV: kv, Cluster: cluster, MaxValueBytes: 100, MaxInflightBytes: 99},
+		"too few bytes":    {KV: kv, Cluster: cluster, MaxValueBytes: 100, Admission: limits(0, 99)},
 		"no connections":   {KV: kv, Cluster: cluster, MaxConnections: -1},
 		"negative delay":   {KV: kv, Cluster: cluster, DrainDelay: -1},
 		"timeouts crossed": {KV: kv, Cluster: cluster, DefaultTimeout: time.Minute, MaxTimeout: time.Second},

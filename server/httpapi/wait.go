@@ -23,7 +23,7 @@ var kindWaiters = problemKind{503, "too-many-waiters", "Too many requests are wa
 
 const (
 	// smallWaitResponseBytes replaces smallResponseBytes for a request that has waited. It is lower
-	// because one change can end thousands of waits, and MaxInflight does not limit them.
+	// because one change can end thousands of waits, and max_inflight does not limit them.
 	smallWaitResponseBytes = 4 << 10
 	// A wait of at least longWait is extended to the next multiple of waitTick. Waking up an idle
 	// process costs more than serving a request, so it is cheaper to end many waits together.
@@ -70,25 +70,6 @@ func (s *Server) checkWait(q *keyRequest) *problem {
 	return nil
 }
 
-// enterWaiter acquires one of the MaxWaiters slots, which q holds until it ends.
-func (s *Server) enterWaiter(q *keyRequest) *problem {
-	if s.waiters.Add(1) > int64(s.opts.MaxWaiters) {
-		s.waiters.Add(-1)
-		s.metrics.countRejection(limitWaiters)
-		return rejection(
-			&kindWaiters,
-			q.op,
-			fmt.Sprintf(
-				"This node has reached its limit of %d waiting requests, which is three quarters of max_connections. "+
-					"Try another node, or try again later.",
-				s.opts.MaxWaiters),
-		)
-	}
-
-	q.waiting = true
-	return nil
-}
-
 // unchangedResult describes a reading that does not end a wait. It holds no values, which may be
 // large.
 type unchangedResult struct {
@@ -102,7 +83,7 @@ func (s *Server) wait(q *keyRequest) *problem {
 	if q.params.wait >= longWait {
 		until = until.Add(until.Add(waitTick - 1).Truncate(waitTick).Sub(until)) // Add keeps the monotonic clock.
 	}
-	if s.waiters.Load() > manyWaiters {
+	if s.opts.Admission.Waits.Len() > manyWaiters {
 		s.collector.CollectAfter(waitersCollectInterval)
 	}
 
@@ -151,22 +132,24 @@ func (q *keyRequest) waitConsistency() coordinator.Consistency {
 	return cons
 }
 
-// awaitChange returns the first reading that is a change or an error. If the time is up or the
-// server is stopping, it describes the last reading instead. It always waits for one reading,
-// because only a read can show that the key has not changed since the client's previous request.
+// awaitChange returns the first reading that is a change or an error. If the time is up, the server
+// is stopping or the request is evicted, it describes the last reading instead. It always waits for
+// one reading, because only a read can show that the key has not changed since the client's
+// previous request.
 func (s *Server) awaitChange(
 	q *keyRequest, watch *coordinator.Watch, until time.Time,
 ) (changed *coordinator.WatchResult, last unchangedResult) {
-	timer := time.NewTimer(q.params.timeout + overdueGrace)
+	timer := time.NewTimer(q.params.timeout - q.ticket.Waited + overdueGrace)
 	defer timer.Stop()
 
-	var stopping <-chan struct{} // nil until the first reading
+	var stopping, evicted <-chan struct{} // nil until the first reading
 	var idleSince time.Time
 	for {
 		var r *coordinator.WatchResult
 		select {
 		case r = <-watch.C:
 		case <-stopping:
+		case <-evicted:
 		case <-timer.C:
 			if stopping == nil {
 				r = &coordinator.WatchResult{Err: context.DeadlineExceeded}
@@ -191,7 +174,8 @@ func (s *Server) awaitChange(
 		}
 
 		timer.Reset(time.Until(until))
-		stopping = s.endWaits
+		q.ticket.Release()
+		stopping, evicted = s.endWaits, q.evicted.Done()
 		idleSince = time.Now()
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/internal/certs"
 	"starling/internal/clustertest"
 	"starling/internal/waittest"
@@ -81,7 +82,9 @@ func (f *fixture) startWait(wait string, headers ...string) func() *answer {
 
 func (f *fixture) awaitWaiters(n int64) {
 	f.t.Helper()
-	waittest.Eventually(f.t, "the number of waiting requests", func() bool { return f.server.waiters.Load() == n })
+	waittest.Eventually(f.t, "the number of waiting requests", func() bool {
+		return int64(f.server.opts.Admission.Waits.Len()) == n
+	})
 }
 
 func noneMatch(a *answer) string { return "If-None-Match: " + a.header.Get("Etag") }
@@ -136,14 +139,14 @@ func TestInvalidWaits(t *testing.T) {
 }
 
 func TestWaitersHaveTheirOwnLimit(t *testing.T) {
-	f := serve(t, withWatcher(t), func(o *Options) { o.MaxInflight, o.MaxWaiters = 1, 2 })
-	idle := func() bool { return f.server.admission.requests.Load() == 0 && f.server.admission.bytes.Load() == 0 }
-	f.server.admission.enter() // Waits are admitted even if there is no ordinary slot.
+	f := serve(t, withWatcher(t), func(o *Options) { o.Admission = admit.New(admit.Options{Requests: 1, Waits: 2}) })
+	idle := func() bool { return f.admitted().Requests == 0 && f.admitted().BufferBytes == 0 }
+	slot := f.occupy(admit.Work{}) // Waits are admitted even if there is no ordinary slot.
 	waits := []func() *answer{f.startWait("30s"), f.startWait("30s")}
 	f.awaitWaiters(2)
 	f.startWait("30s")().wantProblem(503, "too-many-waiters", "limit of 2")
 	f.do("GET", testKey+"?r=1", "").wantProblem(503, "overloaded")
-	f.server.admission.leave(0)
+	slot.Release()
 	f.do("PUT", testKey, strings.Repeat("v", 2*smallWaitResponseBytes)).want(204)
 
 	for _, wait := range waits {

@@ -193,7 +193,7 @@ const (
 )
 
 // errInflightLimit is returned when a body of unknown length exceeds the available
-// MaxInflightBytes.
+// max_inflight_bytes.
 var errInflightLimit = errors.New("in-flight byte limit reached while reading the body")
 
 // bodyReader reads a complete request body into memory.

@@ -230,7 +230,7 @@ func TestMemoryBudgetRequiresGrants(t *testing.T) {
 		for _, bucket := range []string{"one", "zero"} {
 			u := s.as("of-"+bucket, "read "+bucket+"/k")
 			u.send(large[:unchargedBytes])
-			if held := s.bytes.Load(); (held > 0) != (bucket == "zero") {
+			if held := s.admitted().BufferBytes; (held > 0) != (bucket == "zero") {
 				s.t.Errorf("a user of bucket %s holds %d bytes", bucket, held)
 			}
 			u.send(large[unchargedBytes:])

@@ -65,6 +65,8 @@ type conn struct {
 	// budget.
 	origin  *conn
 	charged atomic.Int64
+	// buffers holds the charges of the client's connection. It is nil if origin is set.
+	buffers *admit.Buffers
 }
 
 func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
@@ -74,6 +76,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 		id:      s.lastID.Add(1),
 		socket:  &socket{Conn: nc},
 		maxWave: firstMaxWave,
+		buffers: new(s.opts.Admission.Buffers(admit.Tenant{})),
 	}
 
 	c.disconnect = func() { _ = nc.Close() }
@@ -104,7 +107,13 @@ func (c *conn) serve(accepting context.Context) {
 	defer context.AfterFunc(accepting, c.socket.stop)()
 
 	argBuf := make([][]byte, 8) // Large enough for the arguments of most commands.
+	var tenant admit.Tenant
 	for !c.closing && c.awaitCommand() {
+		if current := c.tenant(""); current != tenant {
+			tenant = current
+			c.buffers.SetTenant(tenant)
+		}
+
 		if p := c.readPipeline(argBuf[:0]); p != nil {
 			p.run()
 		} else {
@@ -149,7 +158,7 @@ func (c *conn) awaitCommand() bool {
 // serveCommand reads one command and replies to it.
 func (c *conn) serveCommand(argBuf [][]byte) {
 	defer c.release()
-	c.socket.ticket = c.opts.Queue.Ticket()
+	c.socket.ticket = c.opts.Admission.Ticket(c.tenant(""))
 	args, err := c.in.command(argBuf)
 	c.execute(args, err)
 }
@@ -237,7 +246,7 @@ func (c *conn) runOnKeys(args [][]byte) error {
 	}
 
 	// Wait first, because the results of the next two checks could change during the wait.
-	if err := c.waitForRowMemory(args); err != nil {
+	if err := c.awaitAdmission(args); err != nil {
 		return err
 	}
 	if c.cmd.isWrite() && c.isAbandoned() {
@@ -250,45 +259,64 @@ func (c *conn) runOnKeys(args [][]byte) error {
 	return c.runAdmitted(args)
 }
 
-// waitForRowMemory waits until the admission queue grants memory for the rows that the command will
-// load.
-func (c *conn) waitForRowMemory(args [][]byte) error {
-	if c.opts.Queue == nil {
-		return nil
+// tenant returns the tenant that is charged for accessing key in the selected database.
+func (c *conn) tenant(key string) admit.Tenant {
+	return admit.Tenant{User: c.caller.User, Bucket: c.layouts[max(c.selected, 0)].bucketOf(key)}
+}
+
+// scriptKeysCost is the cost of running a script, as a number of keys.
+const scriptKeysCost = 4
+
+// awaitAdmission waits until the current command may run. The bucket of its first key is charged.
+func (c *conn) awaitAdmission(args [][]byte) error {
+	ticket, admission := &c.socket.ticket, c.opts.Admission
+
+	var work admit.Work
+	for key := range c.cmd.keys(args) {
+		if work.Keys++; work.Keys == 1 {
+			ticket.Tenant = c.tenant(string(key))
+		}
 	}
 
-	rows := 0
-	for range c.cmd.keys(args) {
-		rows++
-	}
-
+	rows := work.Keys
 	if c.cmd.name != "mget" { // Only MGET holds all of its rows at once.
-		rows = min(rows, c.opts.Queue.Parallelism(fanOut))
+		rows = min(rows, admission.Parallelism(fanOut))
 	}
-	if c.socket.ticket.Bytes() > 0 { // reserve has already accounted for one row.
+	if ticket.Bytes() > 0 && rows > 0 { // reserve has already accounted for one row.
 		rows--
 	}
 
-	c.socket.ticket.ReadOnly = rows == 1 && !c.cmd.isWrite()
-	return c.queue(c.opts.Queue.RowBytes(rows))
+	work.Bytes = admission.BucketRowBytes(ticket.Tenant.Bucket, rows)
+	if c.cmd.isWrite() {
+		work.Kind = admit.Write
+	}
+	if c.cmd.scope == scriptKeys {
+		work.Keys += scriptKeysCost
+	}
+	return c.queue(work)
 }
 
-// queue waits until the current command has acquired n more bytes of the admission window.
-func (c *conn) queue(n int64) error {
-	if !c.socket.ticket.Wait(c.ctx, n, c.opts.Timeout) {
-		c.opts.Admission.CountRejection()
+// queue waits until the current command may do the given work.
+func (c *conn) queue(work admit.Work) error {
+	err := c.socket.ticket.Wait(c.ctx, work, c.opts.Timeout)
+	if err == nil {
+		return nil
+	}
+
+	c.opts.Traffic.CountRejection(err)
+	switch err {
+	case admit.ErrTooManyRequests:
+		return errNoSlot
+	case admit.ErrNoMemory, admit.ErrLowMemory:
 		return errNoMemory
 	}
-	return nil
+	return errSaturated
 }
 
-// runAdmitted runs a command that accesses keys, subject to the node's limit on concurrent
-// requests.
+// runAdmitted runs a command that accesses keys, and records it in the node's statistics.
 func (c *conn) runAdmitted(args [][]byte) (err error) {
-	if !c.opts.Admission.Enter() {
-		return errNoSlot
-	}
-	defer func(start time.Time) { c.opts.Admission.Leave(c.cmd.trafficRequest(err, time.Since(start))) }(time.Now())
+	start := time.Now().Add(-c.socket.ticket.Waited)
+	defer func() { c.opts.Traffic.Count(c.cmd.trafficRequest(err, time.Since(start))) }()
 	return c.runInDatabase(args)
 }
 
@@ -353,7 +381,8 @@ func (c *conn) reserve(i, count, n int) error {
 		}
 		// Assume that the remaining arguments are pairs of a name and a value like this one.
 		values := min(used+int64(n)*int64((count-i+1)/2), maxCommandBytes)
-		if err := c.queue(values + c.opts.Queue.RowBytes(1)); err != nil {
+		work := admit.Work{Kind: admit.Write, Bytes: values + c.opts.Admission.RowBytes(1)}
+		if err := c.queue(work); err != nil {
 			return err
 		}
 	}
@@ -366,9 +395,10 @@ func (c *conn) reserve(i, count, n int) error {
 }
 
 var (
-	errNoSlot   = tryAgainError("this node has reached its limit of requests in progress")
-	errNoBytes  = tryAgainError("this node has reached its limit of bytes for requests in progress")
-	errNoMemory = tryAgainError("this node has reached its memory limit")
+	errNoSlot    = tryAgainError("this node has reached its limit of requests in progress")
+	errNoBytes   = tryAgainError("this node has reached its limit of bytes for requests in progress")
+	errNoMemory  = tryAgainError("this node has reached its memory limit")
+	errSaturated = tryAgainError("this node is saturated, and this user has a full share for this bucket")
 )
 
 // hold charges n bytes to the current command until it completes.
@@ -391,14 +421,17 @@ func (c *conn) root() *conn { return cmp.Or(c.origin, c) }
 // retry would fail too, so the error is permanent. Its prefix is not ERR, because it may be the
 // reply to a read.
 func (c *conn) charge(n int64) error {
-	switch charged := &c.root().charged; {
-	case c.opts.Admission.Hold(n):
-		charged.Add(n)
+	root := c.root()
+	if root.buffers.Overdraw(n) {
+		root.charged.Add(n)
 		return nil
-	case charged.Load() >= c.opts.MaxInflightBytes:
+	}
+
+	c.opts.Traffic.CountRejection(admit.ErrNoMemory)
+	if limit := c.opts.Admission.MaxBytes(); root.charged.Load() >= limit {
 		return reject(
 			"OOM the command needs more memory than max_inflight_bytes allows (%d bytes); nothing was written",
-			c.opts.MaxInflightBytes).
+			limit).
 			aborting().remediedBy("Raise max_inflight_bytes, and memory_limit if it is set.")
 	}
 
@@ -409,7 +442,7 @@ func (c *conn) charge(n int64) error {
 func (c *conn) refund(n int64) {
 	if n > 0 {
 		c.root().charged.Add(-n)
-		c.opts.Admission.Hold(-n)
+		c.root().buffers.Release(n)
 	}
 }
 

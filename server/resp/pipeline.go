@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"starling/coordinator/admit"
 	"starling/server/health/traffic"
 	"starling/store/datatype"
 )
@@ -131,7 +132,7 @@ func (p *pipeline) add(args [][]byte, size int) bool {
 	key, ok := cmd.soleKey(args[1:])
 	cost := int64(size + len(args)*argBytes + pipelinedBytes)
 	if !ok || cmd.returnsOldValue(args[1:]) || c.isLinearizable(key) ||
-		len(p.commands) == maxPipeline || p.commandBytes+cost > maxPipelineBytes || !c.opts.Admission.HoldSpare(cost) {
+		len(p.commands) == maxPipeline || p.commandBytes+cost > maxPipelineBytes || !c.buffers.ReserveSpare(cost) {
 		return false
 	}
 
@@ -177,7 +178,7 @@ func (c *conn) isLinearizable(key string) bool {
 // run runs the commands and writes their replies.
 func (p *pipeline) run() {
 	c := p.c
-	defer func() { c.opts.Admission.Hold(-p.commandBytes - p.replyBytes.Load()) }()
+	defer func() { c.buffers.Release(p.commandBytes + p.replyBytes.Load()) }()
 
 	for len(p.commands) > 0 && !c.closing {
 		if wave := p.nextWave(); len(wave) == 1 {
@@ -198,7 +199,7 @@ func (p *pipeline) nextWave() []*pipelined {
 		return p.commands[:1]
 	}
 
-	limit := min(len(p.commands), p.c.opts.Queue.Parallelism(p.c.maxWave))
+	limit := min(len(p.commands), p.c.opts.Admission.Parallelism(p.c.maxWave))
 	wave := make([]*pipelined, 0, limit)
 	busyKeys := make(map[string]bool, limit)
 	for _, q := range p.commands {
@@ -224,7 +225,7 @@ func (p *pipeline) nextWave() []*pipelined {
 func (p *pipeline) runFirstAlone() {
 	c := p.c
 	defer c.release()
-	c.socket.ticket = c.opts.Queue.Ticket()
+	c.socket.ticket = c.opts.Admission.Ticket(c.tenant(""))
 	c.execute(p.commands[0].args, nil)
 	c.adjustMaxWave(c.used.Load())
 	p.commands = p.commands[1:]
@@ -242,12 +243,18 @@ func (p *pipeline) runWave(wave []*pipelined) {
 	c := p.c
 	defer c.release()
 
-	c.socket.ticket = c.opts.Queue.Ticket()
-	if err := c.queue(c.opts.Queue.RowBytes(len(wave))); err != nil {
+	tenant := c.tenant(wave[0].key)
+	work := admit.Work{Keys: len(wave), Bytes: c.opts.Admission.BucketRowBytes(tenant.Bucket, len(wave))}
+	if slices.ContainsFunc(wave, func(q *pipelined) bool { return q.cmd.isWrite() }) {
+		work.Kind = admit.Write
+	}
+
+	c.socket.ticket = c.opts.Admission.Ticket(tenant)
+	if err := c.queue(work); err != nil {
 		wave[0].finish(err)
 		return
 	}
-	if slices.ContainsFunc(wave, func(q *pipelined) bool { return q.cmd.isWrite() }) && c.isAbandoned() {
+	if work.Kind == admit.Write && c.isAbandoned() {
 		c.closing = true
 		return
 	}
@@ -256,13 +263,9 @@ func (p *pipeline) runWave(wave []*pipelined) {
 	if len(wave) == 0 {
 		return
 	}
-	if !c.opts.Admission.Enter() {
-		wave[0].finish(errNoSlot)
-		return
-	}
 
 	requests := make([]traffic.Request, 0, len(wave))
-	defer func() { c.opts.Admission.Leave(requests...) }()
+	defer func() { c.opts.Traffic.Count(requests...) }()
 
 	ctx, cancel := context.WithDeadline(c.ctx, c.commandDeadline())
 	defer cancel()
@@ -299,13 +302,14 @@ func (p *pipeline) authorize(q *pipelined) bool {
 // run runs an authorized command as a part of a wave.
 func (q *pipelined) run(ctx context.Context, startErr error) {
 	parent := q.pipeline.c
-	start := time.Now()
+	start := time.Now().Add(-parent.socket.ticket.Waited)
 
 	// The command gets its own copy of the state that commands on one key use.
 	c := &conn{
 		Server:   parent.Server,
 		ctx:      ctx,
 		socket:   parent.socket,
+		buffers:  parent.buffers,
 		out:      writer{q, parent.out.resp3},
 		selected: parent.selected,
 		cmd:      q.cmd,
@@ -346,7 +350,7 @@ func (p *pipeline) writeReplies() {
 func (q *pipelined) discardReply() {
 	if q.replyBytes > 0 {
 		q.pipeline.replyBytes.Add(-q.replyBytes)
-		q.pipeline.c.opts.Admission.Hold(-q.replyBytes)
+		q.pipeline.c.buffers.Release(q.replyBytes)
 	}
 	q.reply, q.replyBytes = nil, 0
 }
@@ -362,7 +366,7 @@ func (q *pipelined) grow(n int) bool {
 	size := max(need+len("\r\n"), 2*cap(q.reply), 32)
 	if more := int64(size-smallReplyBytes) - q.replyBytes; more > 0 && !q.cmd.isWrite() {
 		p := q.pipeline
-		if p.replyBytes.Add(more) > maxPipelineBytes || !p.c.opts.Admission.HoldSpare(more) {
+		if p.replyBytes.Add(more) > maxPipelineBytes || !p.c.buffers.ReserveSpare(more) {
 			p.replyBytes.Add(-more)
 			q.mustRunAlone = true
 			return false

@@ -161,8 +161,8 @@ func TestLinearizableKeyIsABarrier(t *testing.T) {
 // A client that does not read its replies holds a bounded amount of memory, and no command fails
 // because it was pipelined, even if the node's budget is small.
 func TestPipelineMemoryIsBounded(t *testing.T) {
-	for _, budget := range []int64{0, 20 * pipelinedBytes} {
-		inWorld(t, nil, func(w *world) {
+	for _, budget := range []int64{0, 80 * pipelinedBytes} { // Pipelines get a quarter of it.
+		inWorld(t, withBudget(budget), func(w *world) {
 			u := w.dial()
 			value := strings.Repeat("v", 10_000)
 			for i := range 100 {
@@ -170,12 +170,11 @@ func TestPipelineMemoryIsBounded(t *testing.T) {
 				u.expect("HSET", ":1")
 			}
 
-			w.maxBytes = budget
 			u.send(repeatCommand(100, "HMGET %d"+strings.Repeat(" f", 20)))
 			for range 100 {
 				synctest.Wait()
-				if w.bytes.Load() > 2*maxPipelineBytes {
-					t.Fatalf("the connection holds %d bytes", w.bytes.Load())
+				if w.admitted().BufferBytes > 2*maxPipelineBytes {
+					t.Fatalf("the connection holds %d bytes", w.admitted().BufferBytes)
 				}
 				u.expect("HMGET", "*20"+strings.Repeat(" "+value, 20))
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/server/resp/script"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -154,6 +155,10 @@ type originKey struct{}
 func (s *Server) NewInterpreter(ctx context.Context) (_ register.Interpreter, release func()) {
 	c := &conn{Server: s, ctx: ctx}
 	c.origin, _ = ctx.Value(originKey{}).(*conn)
+	if c.origin == nil {
+		c.buffers = new(s.opts.Admission.Buffers(admit.Tenant{}))
+	}
+
 	return func(code []byte, d *register.Draft) ([]byte, bool) {
 		result := programResult{Failure: "REFUSED the key's owner cannot decode the commands"}
 		if p, err := programEncoding.Decode(code); err == nil {

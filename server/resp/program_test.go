@@ -67,7 +67,7 @@ func TestExecRepeatsErrorForEachCommand(t *testing.T) {
 
 			u.talk("MULTI => +OK\nZCARD z => +QUEUED\nGET => -ERR…\nEXEC => -EXECABORT…")
 
-			w.full.Store(true)
+			w.isLowOnMemory.Store(true)
 			u.transact("SET a 1,SET b 1", "-TRYAGAIN…")
 			u.do("SELECT 1")
 			u.transact("SET a 1,SET b 1", "-NODB…")
@@ -109,7 +109,7 @@ func TestAbortedProgramWritesNothing(t *testing.T) {
 
 		u.talk(`EVAL "return redis.call('HSET', KEYS[1], 'f', string.rep('x', 2^15))" 1 h => :1`)
 		u.transact("HSET h g 1,HMGET h"+strings.Repeat(" f", 257), "-REFUSED the reply to a command…")
-		w.maxBytes = 1 << 20 // Other requests hold the rest of MaxInflightBytes.
+		defer w.occupyAllBut(1 << 20)()
 		u.talk(
 			`EVAL "redis.call('DEL', KEYS[1]) for i = 1, 3 do string.rep('x', 2^20) end" 1 h => -TRYAGAIN…` +
 				"\nHLEN h => :1",
@@ -265,8 +265,8 @@ func TestQueuedCommandsAreCharged(t *testing.T) {
 
 		queue()
 		synctest.Wait()
-		if w.bytes.Load() < maxCommandBytes/2 {
-			w.t.Errorf("%d bytes are charged, want the queued command", w.bytes.Load())
+		if w.admitted().BufferBytes < maxCommandBytes/2 {
+			w.t.Errorf("%d bytes are charged, want the queued command", w.admitted().BufferBytes)
 		}
 		u.expect("an idle transaction", "closed")
 	})
@@ -283,8 +283,7 @@ func TestRepliesAreChargedDuringConsensus(t *testing.T) {
 
 func TestCommandLargerThanBudgetFailsPermanently(t *testing.T) {
 	const budget, tooLarge = 1 << 20, "-OOM the command needs more memory than max_inflight_bytes allows…"
-	inWorld(t, func(o *Options) { withPrograms(o); o.MaxInflightBytes = budget }, func(w *world) {
-		w.maxBytes = budget
+	inWorld(t, func(o *Options) { withPrograms(o); withBudget(budget)(o) }, func(w *world) {
 		u := w.dial()
 		allocate := func(n int) string {
 			return fmt.Sprintf("redis.call('INCR', KEYS[1]) for i = 1, %d do pcall(string.rep, 'x', 2^15) end", n)

@@ -14,19 +14,19 @@ func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 		queue = admit.New(admit.Options{
 			Bytes:          100_000,
 			MinWindowBytes: 1,
-			MaxWaiters:     8,
+			Queued:         8,
 			MaxWait:        time.Second,
 			TargetLatency:  time.Second,
 		})
-		o.Queue = queue
+		o.Admission = queue
 	}, func(w *world) {
 		set := encode("SET", "k", strings.Repeat("x", 60_000))
 		slow, u := w.dial(), w.dial()
 		slow.send(set[:1000])
 		u.talk("SET small v => +OK")
 		u.send(set)
-		if w.bytes.Load() > 61_000 {
-			t.Errorf("%d bytes are held, want only the slow client's", w.bytes.Load())
+		if w.admitted().BufferBytes > 61_000 {
+			t.Errorf("%d bytes are held, want only the slow client's", w.admitted().BufferBytes)
 		}
 		u.expect("a second of waiting", "-TRYAGAIN nothing was written: this node has reached its memory limit…")
 

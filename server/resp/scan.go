@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/ring"
 	"starling/store/datatype"
 	"starling/store/datatype/crdt"
@@ -239,17 +240,23 @@ func (db *database) list(bucket string, req coordinator.ListRequest) (page coord
 		return page, err
 	}
 
-	opts := &db.c.opts
-	db.c.socket.ticket.Release() // Release the memory of the previous page.
-	if err := db.c.queue(pageBytes + opts.Queue.RowBytes(coordinator.ScanRows)); err != nil {
+	opts, ticket := &db.c.opts, &db.c.socket.ticket
+	ticket.Release() // Release the previous page.
+	ticket.Tenant.Bucket = bucket
+
+	rows := opts.Admission.BucketRowBytes(bucket, coordinator.ScanRows)
+	work := admit.Work{Kind: admit.Listing, Keys: coordinator.MaxListLimit, Bytes: pageBytes + rows}
+	if err := db.c.queue(work); err != nil {
 		return page, err
 	}
-	if !opts.Admission.Hold(pageBytes) {
-		return page, errNoBytes
-	}
-	defer opts.Admission.Hold(-pageBytes)
+	defer ticket.EndScan()
 
-	db.deadline = time.Now().Add(opts.Timeout - db.c.socket.ticket.Waited)
+	if err := db.c.charge(pageBytes); err != nil {
+		return page, err
+	}
+	defer db.c.refund(pageBytes)
+
+	db.deadline = time.Now().Add(opts.Timeout - ticket.Waited)
 	ctx, cancel := context.WithDeadline(db.c.ctx, db.deadline)
 	defer cancel()
 

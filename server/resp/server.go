@@ -50,36 +50,29 @@ type Records interface {
 	SaveMeta(name string, b []byte) error
 }
 
-// Admission is the node's budget of requests and bytes, which all protocols share.
-type Admission interface {
-	// Enter admits a request and returns true, unless too many are in progress. Leave ends an
-	// admitted request, and records the statistics of the commands that it consisted of.
-	Enter() bool
-	Leave(...traffic.Request)
-	// Hold reserves n bytes and returns true, unless the budget is exhausted. A negative n releases
-	// bytes.
-	Hold(n int64) bool
-	// HoldSpare is like Hold for memory that only makes commands faster. It returns false long
-	// before the budget is exhausted. Hold releases the bytes.
-	HoldSpare(n int64) bool
-	// CountRejection counts a command that Options.Queue has rejected.
-	CountRejection()
+// Traffic holds the statistics that all protocols of a node share.
+type Traffic interface {
+	// Count records finished commands.
+	Count(...traffic.Request)
+	// CountRejection records a command that was rejected with an error of package admit.
+	CountRejection(error)
 }
 
-// Options configures a [Server]. The interfaces, Guard, OtherMembers and Databases must be set.
+// Options configures a [Server]. The interfaces, Admission, Guard, OtherMembers and Databases must
+// be set.
 type Options struct {
-	KV        KV
-	Lists     Lists
-	Cluster   Cluster
-	Admission Admission
-	Guard     *auth.Guard
+	KV      KV
+	Lists   Lists
+	Cluster Cluster
+	Traffic Traffic
+	Guard   *auth.Guard
 	// Records saves loaded scripts, and Peers shares them with the members that OtherMembers
 	// returns.
 	Records      Records
 	Peers        rpc.Caller
 	OtherMembers func() []ring.NodeID
-	// Queue delays large commands until there is memory to read their values. It may be nil.
-	Queue *admit.Controller
+	// Admission limits and queues the commands that access keys.
+	Admission *admit.Controller
 	// Databases holds the default bucket of each database, indexed by database number. Routes
 	// overrides it for key prefixes. The prefixes of one database must be distinct.
 	Databases []string
@@ -89,9 +82,6 @@ type Options struct {
 
 	// MaxValueBytes limits the size of a string or of one field's value. The default is 1 MiB.
 	MaxValueBytes int
-	// MaxInflightBytes is the size of the budget behind Admission. A command that exhausts it alone
-	// gets a permanent error. The default is 256 MiB.
-	MaxInflightBytes int64
 	// MaxConnections limits the number of open connections. The default is 8192.
 	MaxConnections int
 	// Timeout bounds a command, or one page of a command that walks a database. The default
@@ -116,14 +106,13 @@ type Options struct {
 const maxTimeout = 4 * time.Second
 
 func (o Options) withDefaults() (Options, error) {
-	if o.KV == nil || o.Lists == nil || o.Cluster == nil || o.Admission == nil || o.Guard == nil ||
+	if o.KV == nil || o.Lists == nil || o.Cluster == nil || o.Admission == nil || o.Traffic == nil || o.Guard == nil ||
 		o.Records == nil || o.Peers == nil || o.OtherMembers == nil || len(o.Databases) == 0 {
 		return o, errors.New(
-			"resp: KV, Lists, Cluster, Admission, Guard, Records, Peers, OtherMembers and Databases must be set")
+			"resp: all interfaces, Admission, Guard, OtherMembers and Databases must be set")
 	}
 
 	o.MaxValueBytes = cmp.Or(o.MaxValueBytes, 1<<20)
-	o.MaxInflightBytes = cmp.Or(o.MaxInflightBytes, 256<<20)
 	o.MaxConnections = cmp.Or(o.MaxConnections, 8192)
 	o.Timeout = min(cmp.Or(o.Timeout, maxTimeout), maxTimeout)
 	o.ShutdownGrace = cmp.Or(o.ShutdownGrace, 10*time.Second)

@@ -153,7 +153,7 @@ func TestLimitsRejectCommandAndKeepConnection(t *testing.T) {
 			u.expect("a pipeline", want)
 		}
 
-		w.full.Store(true)
+		w.isLowOnMemory.Store(true)
 		u.send(encode("ECHO", large))
 		u.expect("a large command", "-TRYAGAIN…")
 		u.talk("GET absent => -TRYAGAIN…\nPING => +PONG")

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/internal/rpc"
 	"starling/ring"
@@ -46,12 +47,10 @@ type world struct {
 	dialled chan net.Conn
 	stop    context.CancelFunc
 
-	requests, bytes atomic.Int64
-	full            atomic.Bool // The budget is exhausted.
-	stoodStill      atomic.Bool
-	largestBatch    atomic.Int64
-	maxBytes        int64 // the size of the budget, or 0 for no limit
-	beforePut       func()
+	isLowOnMemory atomic.Bool
+	stoodStill    atomic.Bool
+	largestBatch  atomic.Int64
+	beforePut     func()
 
 	mu      sync.Mutex
 	objects map[object.Ref]object.Object
@@ -99,7 +98,8 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 
 		guard, err := auth.New(auth.Options{})
 		must(t, err)
-		o := Options{Guard: guard, KV: w, Lists: w, Cluster: w, Admission: w, Databases: []string{"zero", "one"}}
+		o := Options{Guard: guard, KV: w, Lists: w, Cluster: w, Traffic: w, Databases: []string{"zero", "one"}}
+		o.Admission = admit.New(admit.Options{LowMemory: w.isLowOnMemory.Load})
 		o.Records = w
 		o.Peers = struct{ rpc.Caller }{}
 		o.OtherMembers = func() []ring.NodeID { return nil }
@@ -117,8 +117,8 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 		serving.Go(func() { s.Serve(ctx, w) })
 		t.Cleanup(func() {
 			serving.Wait()
-			if w.requests.Load() != 0 || w.bytes.Load() != 0 {
-				t.Errorf("%d requests and %d bytes were not released", w.requests.Load(), w.bytes.Load())
+			if left := w.admitted(); left.Requests != 0 || left.BufferBytes != 0 {
+				t.Errorf("%d requests and %d bytes were not released", left.Requests, left.BufferBytes)
 			}
 		})
 		test(w)
@@ -127,9 +127,8 @@ func inWorld(t *testing.T, set func(*Options), test func(w *world)) {
 
 func (w *world) Map() state.Map           { return state.Map{Buckets: w.buckets} }
 func (w *world) View() *ring.View         { return w.view }
-func (w *world) Enter() bool              { return !w.full.Load() && w.requests.Add(1) > 0 }
-func (w *world) Leave(...traffic.Request) { w.requests.Add(-1) }
-func (w *world) CountRejection()          {}
+func (w *world) Count(...traffic.Request) {}
+func (w *world) CountRejection(error)     {}
 func (w *world) Addr() net.Addr           { return nil }
 func (w *world) Close() error             { close(w.dialled); return nil }
 
@@ -153,19 +152,22 @@ func (w *world) decide(ctx context.Context, ref object.Ref, change register.Chan
 	p := register.Proposer{Change: change, Interpret: interpret}
 	_, _ = p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
 	next, err := p.Propose(w.objects[ref], register.Ballot(w.seq), time.Now().UnixMilli())
-	w.bytesInConsensus = w.bytes.Load()
+	w.bytesInConsensus = w.admitted().BufferBytes
 	w.objects[ref] = register.Accept(next).Request.Merge
 	return next.Outcome, cmp.Or(err, next.Err)
 }
 
-func (w *world) Hold(n int64) bool {
-	if n >= 0 && (w.full.Load() || w.maxBytes > 0 && w.bytes.Load() >= w.maxBytes) {
-		return false
-	}
-	return w.bytes.Add(n) >= 0
-}
+func (w *world) admitted() admit.Stats { return w.server.opts.Admission.Stats() }
 
-func (w *world) HoldSpare(n int64) bool { return w.Hold(n) }
+// occupyAllBut fills the budget on behalf of database 0 until release is called.
+func (w *world) occupyAllBut(free int64) (release func()) {
+	admission := w.server.opts.Admission
+	others := admission.Buffers(admit.Tenant{Bucket: w.server.opts.Databases[0]})
+
+	n := admission.MaxBytes() - free
+	others.Overdraw(n)
+	return func() { others.Release(n) }
+}
 
 func (w *world) Accept() (net.Conn, error) {
 	if c, ok := <-w.dialled; ok {
@@ -353,4 +355,8 @@ func (u *user) talk(script string) {
 		u.send(command + "\r\n")
 		u.expect(command, want)
 	}
+}
+
+func withBudget(bytes int64) func(*Options) {
+	return func(o *Options) { o.Admission = admit.New(admit.Options{Bytes: bytes}) }
 }

@@ -1,0 +1,78 @@
+package admit
+
+// A Kind is a type of request.
+type Kind uint8
+
+// The values of [Kind].
+const (
+	Read      Kind = iota
+	Write          // a request that may write
+	RangeRead      // one page of the keys in one partition
+	Listing        // one page of the keys in all partitions
+	Watch          // the reads of a request that has a place in a [Pool]
+	numKinds
+)
+
+// Work describes what a request is about to do.
+type Work struct {
+	Kind Kind
+	// Keys is the number of keys that the request accesses, or the limit of a page. Zero means one.
+	Keys int
+	// Bytes estimates the memory for the request's body and rows.
+	Bytes int64
+}
+
+// The unit of cost is the CPU time for reading a small value. The figures need only be roughly
+// right, because a request holds its cost for as long as it runs.
+const (
+	writeCost     = 2
+	rangeReadCost = 4
+	listingCost   = 32
+	// One more unit pays for this many keys in a page, or this many bytes in any other request.
+	keysPerUnit  = 16
+	bytesPerUnit = 16 << 10
+	// A request that costs at least bulkCost waits in a separate lane.
+	bulkCost = 16
+)
+
+// maxListings limits the pages that are fetched concurrently, because replicas limit their scans.
+const maxListings = 32
+
+// needOf returns the resources that w occupies.
+func (c *Controller) needOf(w Work) usage {
+	keys := int64(max(w.Keys, 1))
+	need := usage{slots: 1, load: keys + w.Bytes/bytesPerUnit}
+
+	switch w.Kind {
+	case Write:
+		need[load] += (writeCost - 1) * keys
+	case RangeRead:
+		need[load], need[listings] = rangeReadCost+keys/keysPerUnit, 1
+	case Listing:
+		need[load], need[listings] = listingCost+keys/keysPerUnit, 1
+	case Watch:
+		need[slots] = 0
+	}
+
+	if c.LimitsMemory() && w.Bytes > smallBytes {
+		need[windowBytes] = w.Bytes
+	}
+	return need
+}
+
+// laneOf returns the name of the queue for a request within its bucket. Lanes keep small requests
+// from waiting behind the tenant's own bulk work, and reads from waiting behind stalled writes.
+func laneOf(kind Kind, need usage) string {
+	isBulk := need[load] >= bulkCost || need[windowBytes] > 0
+	switch {
+	case need[listings] > 0:
+		return "listings"
+	case kind == Write && isBulk:
+		return "bulk writes"
+	case kind == Write:
+		return "writes"
+	case isBulk:
+		return "bulk reads"
+	}
+	return "reads"
+}
