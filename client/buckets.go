@@ -40,13 +40,17 @@ type Bucket struct {
 	PeerCluster string
 }
 
-// BucketUsage is the amount of data in a bucket. Each key is counted once, regardless of
-// replication. Deleted and expired keys are not counted.
+// BucketUsage is the amount of data in one replica of a bucket, before compression.
 type BucketUsage struct {
+	// Keys is the number of keys that are neither deleted nor expired.
 	Keys int64 `json:"keys"`
-	// Bytes is the size of the keys and their values, siblings included, before compression.
+	// Bytes is the size of what the bucket stores. Besides the live data, it includes losing and
+	// expired values, tombstones, metadata, indexes, histories, the idempotency records of edits,
+	// and the journal of the change feed.
 	Bytes int64 `json:"bytes"`
-	// Estimated reports whether the numbers were extrapolated from a sample of partitions.
+	// LiveBytes is the size of the keys and values that reads return, siblings included.
+	LiveBytes int64 `json:"live_bytes"`
+	// Estimated reports whether the numbers were extrapolated from a sample.
 	Estimated bool `json:"estimated"`
 }
 
@@ -239,7 +243,7 @@ func (c *Client) Buckets(ctx context.Context) ([]Bucket, error) {
 // of the max_timeout setting.
 const countTimeout = time.Minute
 
-// CountBuckets is like [Client.Buckets], but also lists every bucket that holds keys, and sets
+// CountBuckets is like [Client.Buckets], but also lists every bucket that stores data, and sets
 // [Bucket.Usage]. The usage of large buckets is estimated from a sample unless exact is set, in
 // which case the cluster reads all their values. At least one owner of every partition must be
 // available.

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -13,20 +11,17 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/store"
-	"starling/store/bucket"
-	"starling/store/datatype"
-	"starling/store/merkle"
-	"starling/store/object"
 	"starling/store/replica"
 )
 
-// Census finds the non-empty buckets and counts their keys. It scans rows on demand, so it adds no
-// cost to writes or to idle nodes.
+// Census finds the non-empty buckets and counts their keys and bytes. It scans rows on demand, so
+// it adds no cost to writes or to idle nodes.
 //
 // Each partition is counted by one of its owners. Keys are hashed, so any few partitions are a fair
 // sample of a bucket. Once a node has read enough of a bucket, it skips the bucket in its remaining
 // partitions and extrapolates. A bucket with a partition delimiter may have most of its keys in one
 // partition, so its sample consists of a few Merkle leaves of every partition instead.
+// Partitions in which a bucket takes unusually much disk space are sampled separately.
 type Census struct {
 	c       *Coordinator
 	store   *store.Store
@@ -70,18 +65,28 @@ func (r *CensusRequest) matches(name string) bool {
 	})
 }
 
-// BucketCount holds the logical size of a bucket. Each key counts once, regardless of replication.
-// Deleted and expired keys are excluded.
+// BucketCount holds the size of one replica of a bucket, before compression.
 type BucketCount struct {
 	Name string
-	// Bytes is the size of the keys and their values, siblings included.
-	Keys, Bytes int64
-	// Estimated is true if the numbers were extrapolated from a sample. Buckets known to be empty
-	// are not reported, but an estimate may have zero Keys if the sample held no live keys.
+	// Keys is the number of keys that are neither deleted nor expired.
+	Keys int64
+	// Bytes is the size of all rows that belong to the bucket: the complete objects, live or not,
+	// the rows derived from them, the operation records and the journal.
+	Bytes int64
+	// LiveBytes is the size of the keys and values that reads return, siblings included.
+	LiveBytes int64
+	// Estimated is true if the numbers were extrapolated from a sample.
 	Estimated bool
 }
 
-// CensusPage is a page of bucket counts, sorted by name.
+func (b *BucketCount) add(other BucketCount) {
+	b.Keys += other.Keys
+	b.Bytes += other.Bytes
+	b.LiveBytes += other.LiveBytes
+	b.Estimated = b.Estimated || other.Estimated
+}
+
+// CensusPage is a page of bucket counts, sorted by name. It omits buckets that store nothing.
 type CensusPage struct {
 	Buckets []BucketCount
 	// Next is the value of After for the next page. It is empty on the last page.
@@ -215,10 +220,7 @@ func addPages(pages []CensusPage, size int) (sum CensusPage) {
 		switch n := len(sum.Buckets); {
 		case sum.Next != "" && b.Name > sum.Next:
 		case n > 0 && sum.Buckets[n-1].Name == b.Name:
-			last := &sum.Buckets[n-1]
-			last.Keys = last.Keys + b.Keys
-			last.Bytes = last.Bytes + b.Bytes
-			last.Estimated = last.Estimated || b.Estimated
+			sum.Buckets[n-1].add(b)
 		case n == size:
 			sum.Next = sum.Buckets[n-1].Name
 		default:
@@ -264,152 +266,4 @@ func (s *Census) checkOwner(partitions []uint32) error {
 		}
 	}
 	return nil
-}
-
-// sample accumulates the rows that a node has read from one bucket.
-type sample struct {
-	BucketCount
-	rows, rowBytes int // including deleted rows
-	partitions     int // number of partitions that the sample covers
-	// delimited is the bucket's stored name if it has a partition delimiter and may be sampled.
-	delimited string
-}
-
-func (s *Census) isFull(b *sample) bool { return b.rows >= s.sampleRows || b.rowBytes >= s.sampleBytes }
-
-func (s *Census) countLocal(ctx context.Context, req countRequest) (page CensusPage, _ error) {
-	samples := map[string]*sample{}
-	// trim discards the buckets that do not fit on the page, and returns the remaining names in
-	// order.
-	trim := func() []string {
-		names := slices.Sorted(maps.Keys(samples))
-		if len(names) > s.pageSize {
-			names, page.Next = names[:s.pageSize], names[s.pageSize-1]
-			maps.DeleteFunc(samples, func(name string, _ *sample) bool { return name > page.Next })
-		}
-		return names
-	}
-
-	for i, partition := range req.Partitions {
-		for stored, err := range s.store.Buckets(partition) {
-			if err = cmp.Or(err, ctx.Err()); err != nil {
-				return page, err
-			}
-			if len(samples) > 2*s.pageSize {
-				trim()
-			}
-
-			name, _, _ := bucket.ParseStoredName(stored)
-			if !req.matches(name) || page.Next != "" && name > page.Next || s.c.replica.IsDropped(stored) {
-				continue
-			}
-			if samples[name] == nil {
-				samples[name] = &sample{BucketCount: BucketCount{Name: name}}
-			}
-
-			b := samples[name]
-			if _, delimiter := ring.CutDelimiter(stored); delimiter != "" && !req.Exact {
-				b.delimited = stored
-			}
-
-			b.Estimated = !req.Exact && s.isFull(b)
-			if b.Estimated {
-				continue
-			}
-
-			b.partitions = i + 1
-			if err := s.read(ctx, object.Ref{Partition: partition, Bucket: stored}, b); err != nil {
-				return page, err
-			}
-		}
-	}
-
-	for _, name := range trim() {
-		b, err := s.total(ctx, samples[name], req.Partitions)
-		if err != nil {
-			return page, err
-		}
-		if b.Keys > 0 || b.Estimated {
-			page.Buckets = append(page.Buckets, b)
-		}
-	}
-
-	return page, nil
-}
-
-// read adds a bucket's rows in one partition to a sample.
-func (s *Census) read(ctx context.Context, start object.Ref, b *sample) error {
-	mode := s.c.properties(start.Bucket).Mode
-	nowMS := s.c.nowMS()
-	for e, err := range s.store.Scan(start.Partition, start) {
-		if err = cmp.Or(err, ctx.Err()); err != nil || e.Ref.Bucket != start.Bucket {
-			return err
-		}
-
-		if b.delimited != "" && s.isFull(b) {
-			b.Estimated = true
-			break
-		}
-		b.add(e, mode, nowMS)
-	}
-
-	return nil
-}
-
-// total returns the count of a bucket in the given partitions, of which b has been read.
-func (s *Census) total(ctx context.Context, b *sample, partitions []uint32) (BucketCount, error) {
-	switch {
-	case !b.Estimated:
-		return b.BucketCount, nil
-	case b.delimited != "":
-		return s.sampleLeaves(ctx, b.Name, b.delimited, partitions)
-	}
-	return b.extrapolate(b.partitions, len(partitions)), nil
-}
-
-// sampleLeaves estimates a bucket from the same Merkle leaves of all given partitions.
-func (s *Census) sampleLeaves(ctx context.Context, name, stored string, partitions []uint32) (BucketCount, error) {
-	b := &sample{BucketCount: BucketCount{Name: name, Estimated: true}}
-	mode := s.c.properties(stored).Mode
-	nowMS := s.c.nowMS()
-	add := func(e object.Entry) bool {
-		b.add(e, mode, nowMS)
-		return ctx.Err() == nil
-	}
-
-	var leaves uint16
-	for leaves < merkle.Leaves && !s.isFull(b) {
-		// Each step opens every partition again, so the steps grow with the sample.
-		next := min(leaves+leaves/4+1, merkle.Leaves)
-		for _, p := range partitions {
-			if err := cmp.Or(s.store.VisitLeaves(p, stored, leaves, next, add), ctx.Err()); err != nil {
-				return BucketCount{}, err
-			}
-		}
-		leaves = next
-	}
-
-	return b.extrapolate(int(leaves), merkle.Leaves), nil
-}
-
-func (s *sample) add(e object.Entry, mode datatype.Mode, nowMS int64) {
-	s.rows++
-	s.rowBytes += rowBytes(e)
-	for i, value := range datatype.Read(mode, e.Object, nowMS).Live {
-		if i == 0 {
-			s.Keys++
-			s.Bytes += int64(len(e.Ref.Key))
-		}
-		s.Bytes += int64(len(value.Value))
-	}
-}
-
-// extrapolate scales a sample of covered partitions or leaves to their total number.
-func (s *sample) extrapolate(covered, total int) BucketCount {
-	factor := float64(total) / float64(covered)
-
-	b := s.BucketCount
-	b.Keys = int64(math.Round(factor * float64(b.Keys)))
-	b.Bytes = int64(math.Round(factor * float64(b.Bytes)))
-	return b
 }

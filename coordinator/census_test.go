@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"starling/ring"
 	"starling/store"
@@ -18,7 +20,12 @@ import (
 // key and its value take ten bytes.
 func newCensus(t *testing.T, keys map[string]int) *Census {
 	c := newCluster(t, 1, nil)
-	s, err := store.Open(store.Options{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
+	return NewCensus(c.nodes[c.IDs[0]], openCensusStore(t, t.TempDir(), keys))
+}
+
+// openCensusStore opens the store in dir, and adds keys as described for newCensus.
+func openCensusStore(t *testing.T, dir string, keys map[string]int) *store.Store {
+	s, err := store.Open(store.Options{Dir: dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +41,92 @@ func newCensus(t *testing.T, keys map[string]int) *Census {
 		}
 	}
 
-	return NewCensus(c.nodes[c.IDs[0]], s)
+	return s
+}
+
+// liveCount returns b without its stored size.
+func liveCount(b BucketCount) BucketCount {
+	b.Bytes = 0
+	return b
+}
+
+func countAllBuckets(t *testing.T, s *Census, exact bool) map[string]BucketCount {
+	t.Helper()
+	page, err := s.Count(t.Context(), CensusRequest{Patterns: []string{"*"}, Exact: exact})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	counts := map[string]BucketCount{}
+	for _, b := range page.Buckets {
+		counts[b.Name] = b
+	}
+	return counts
+}
+
+// Each bucket stores at least 1,000 bytes that no read returns.
+func TestCensusCountsHiddenData(t *testing.T) {
+	s := newCensus(t, nil)
+	long := fmt.Sprintf("%01000d", 0)
+
+	expired, deleted := oneValue(long), oneValue("")
+	expired.Siblings[0].ExpiresMS = 1
+	deleted.Siblings[0].Tombstone = true
+	_, expiredErr := s.store.Merge(object.Ref{Bucket: "expired", Key: "k"}, expired)
+	_, deletedErr := s.store.Merge(object.Ref{Bucket: "deleted", Key: long}, deleted)
+
+	_, recordErr := s.store.UpdateOperations(object.Ref{Bucket: "records", Key: long}, []uint64{1},
+		func(int, []byte) []byte { return []byte{1} })
+
+	journals := map[string]store.JournalConfig{"journal": {ID: 1, Retention: time.Hour}}
+	s.store.SetJournals(journals, func(string) bool { return false })
+	journalErr := s.store.JournalKeys([]object.Ref{{Bucket: "journal", Key: long}})
+
+	if err := errors.Join(expiredErr, deletedErr, recordErr, journalErr); err != nil {
+		t.Fatal(err)
+	}
+
+	counts := countAllBuckets(t, s, false)
+	for name, want := range map[string]int64{"expired": 1000, "deleted": 3000, "records": 1000, "journal": 1000} {
+		if b := counts[name]; liveCount(b) != (BucketCount{Name: name}) || b.Bytes < want || b.Bytes > want+200 {
+			t.Errorf("%s: got %+v, want no live data and just over %d bytes", name, b, want)
+		}
+	}
+}
+
+// Two values in the last partition make up most of each bucket.
+func TestCensusFindsAHeavyPartition(t *testing.T) {
+	dir := t.TempDir()
+	keys := map[string]int{"hashed": 600, "delimited~1!2f": 600}
+	c := newCluster(t, 1, nil)
+	s := NewCensus(c.nodes[c.IDs[0]], openCensusStore(t, dir, keys))
+	s.sampleRows = 150
+
+	value := make([]byte, 700<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	last := uint32(s.c.replica.View().Ring().Config().Partitions - 1)
+	for stored := range keys {
+		for _, key := range []string{"/a", "/b"} {
+			ref := object.Ref{Partition: last, Bucket: stored, Key: key}
+			if _, err := s.store.Merge(ref, oneValue(string(value))); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+
+	// Reopening the store moves the rows into sstables.
+	if err := s.store.Close(); err != nil {
+		t.Fatal(err)
+	}
+	s.store = openCensusStore(t, dir, nil)
+
+	estimates, exact := countAllBuckets(t, s, false), countAllBuckets(t, s, true)
+	for _, name := range []string{"hashed", "delimited"} {
+		got, want := estimates[name], exact[name].Bytes
+		if !got.Estimated || got.Bytes < want*95/100 || got.Bytes > want*105/100 {
+			t.Errorf("%s: %d bytes are estimated as %+v", name, want, got)
+		}
+	}
 }
 
 func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
@@ -42,16 +134,17 @@ func TestCensusSamplesOnlyLargeBuckets(t *testing.T) {
 	s.sampleRows = 400
 	req := CensusRequest{Patterns: []string{"l*", "small", "othe"}}
 	page, err := s.Count(t.Context(), req)
-	if err != nil || len(page.Buckets) != 2 || page.Buckets[1] != (BucketCount{"small", 3, 30, false}) {
+	if err != nil || len(page.Buckets) != 2 || liveCount(page.Buckets[1]) != (BucketCount{"small", 3, 0, 30, false}) {
 		t.Fatalf("%+v, %v", page, err)
 	}
-	if b := page.Buckets[0]; !b.Estimated || b.Keys < 900 || b.Keys > 1100 || b.Bytes < 9000 || b.Bytes > 11000 {
+	if b := page.Buckets[0]; !b.Estimated || b.Keys < 900 || b.Keys > 1100 ||
+		b.LiveBytes < 9000 || b.LiveBytes > 11000 {
 		t.Errorf("1000 keys are estimated as %+v", b)
 	}
 
 	req.Exact = true
 	page, err = s.Count(t.Context(), req)
-	if err != nil || page.Buckets[0] != (BucketCount{"large", 1000, 10000, false}) {
+	if err != nil || liveCount(page.Buckets[0]) != (BucketCount{"large", 1000, 0, 10000, false}) {
 		t.Errorf("exactly: %+v, %v", page, err)
 	}
 }
@@ -72,18 +165,18 @@ func TestCensusEstimatesUnevenPartitions(t *testing.T) {
 
 	req := CensusRequest{Patterns: []string{"*"}}
 	page, err := s.Count(t.Context(), req)
-	if err != nil || len(page.Buckets) != 3 || page.Buckets[2] != (BucketCount{"small", 3, 30, false}) {
+	if err != nil || len(page.Buckets) != 3 || liveCount(page.Buckets[2]) != (BucketCount{"small", 3, 0, 30, false}) {
 		t.Fatalf("%+v, %v", page, err)
 	}
 	for _, b := range page.Buckets[:2] {
-		if !b.Estimated || b.Keys < 2100 || b.Keys > 2900 || b.Bytes < 21000 || b.Bytes > 29000 {
+		if !b.Estimated || b.Keys < 2100 || b.Keys > 2900 || b.LiveBytes < 21000 || b.LiveBytes > 29000 {
 			t.Errorf("2500 keys are estimated as %+v", b)
 		}
 	}
 
 	req.Exact = true
 	page, err = s.Count(t.Context(), req)
-	if err != nil || page.Buckets[0] != (BucketCount{"first", 2500, 25000, false}) {
+	if err != nil || liveCount(page.Buckets[0]) != (BucketCount{"first", 2500, 0, 25000, false}) {
 		t.Errorf("exactly: %+v, %v", page, err)
 	}
 }
@@ -94,7 +187,7 @@ func TestCensusIsPaginated(t *testing.T) {
 	for i := range 11 {
 		name := fmt.Sprintf("b%02d", i)
 		keys[name] = 1 + i
-		want = append(want, BucketCount{Name: name, Keys: int64(1 + i), Bytes: int64(10 + 10*i)})
+		want = append(want, BucketCount{Name: name, Keys: int64(1 + i), LiveBytes: int64(10 + 10*i)})
 	}
 
 	s := newCensus(t, keys)
@@ -104,7 +197,9 @@ func TestCensusIsPaginated(t *testing.T) {
 		if err != nil || len(page.Buckets) == 0 || len(page.Buckets) > 2 {
 			t.Fatalf("%+v, %v", page, err)
 		}
-		got = append(got, page.Buckets...)
+		for _, b := range page.Buckets {
+			got = append(got, liveCount(b))
+		}
 		req.After = page.Next
 	}
 
@@ -115,14 +210,14 @@ func TestCensusIsPaginated(t *testing.T) {
 
 // A bucket is never reported with the counts of only some owners.
 func TestAddPages(t *testing.T) {
-	one := func(name string) BucketCount { return BucketCount{Name: name, Keys: 1, Bytes: 2} }
+	one := func(name string) BucketCount { return BucketCount{Name: name, Keys: 1, Bytes: 2, LiveBytes: 1} }
 	pages := []CensusPage{
 		{Buckets: []BucketCount{one("a"), one("c")}, Next: "c"},
-		{Buckets: []BucketCount{{"a", 10, 20, true}, one("d")}, Next: "d"},
+		{Buckets: []BucketCount{{"a", 10, 20, 5, true}, one("d")}, Next: "d"},
 		{Buckets: []BucketCount{one("b")}},
 	}
 
-	sums := []BucketCount{{"a", 11, 22, true}, one("b"), one("c")}
+	sums := []BucketCount{{"a", 11, 22, 6, true}, one("b"), one("c")}
 	for size, want := range map[int]CensusPage{9: {Buckets: sums, Next: "c"}, 2: {Buckets: sums[:2], Next: "b"}} {
 		if got := addPages(pages, size); !reflect.DeepEqual(got, want) {
 			t.Errorf("pages of %d: %v, want %v", size, got, want)

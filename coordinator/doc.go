@@ -14,7 +14,8 @@
 //   - Maps and counters: logged.go, settle.go, settler.go, operations.go.
 //   - Linearizable buckets: paxos_register.go, paxos_propose.go, paxos_poll.go, paxos_catchup.go.
 //   - Batches: batch.go, batchqueue.go.
-//   - Listing and counting keys: list.go, listgather.go, listmerge.go, census.go.
+//   - Listing and counting keys: list.go, listgather.go, listmerge.go, census.go,
+//     censussample.go.
 //   - Watches: watch.go, watchclient.go, watchread.go, watchserver.go.
 //   - Reads and merges for feeds and links: stable.go.
 //   - Forwarding, slow nodes and late attempts: forward.go, slow.go, window.go.

@@ -643,6 +643,7 @@ func codeCensusPage(c *rpc.Codec, a *CensusPage) {
 		rpc.Number(c, 2, &b.Keys, math.MaxInt64)
 		rpc.Number(c, 3, &b.Bytes, math.MaxInt64)
 		c.Flag(4, &b.Estimated)
+		rpc.Number(c, 5, &b.LiveBytes, math.MaxInt64)
 	})
 
 	c.Text(2, &a.Next, rpc.MaxName)

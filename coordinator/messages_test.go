@@ -380,7 +380,7 @@ func messages() []rpctest.Message {
 		rpctest.Of("count-request",
 			countRequest{CensusRequest{[]string{"a", "b*"}, "a", true}, []uint32{1, 7}}, countMethod.Request),
 		rpctest.Of("count-reply",
-			CensusPage{[]BucketCount{{"b", 2, 300, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
+			CensusPage{[]BucketCount{{"b", 2, 300, 100, true}}, "c", []ring.NodeID{nodeID(1)}}, countMethod.Reply),
 		rpctest.Of(
 			"read-batch-durable",
 			[]ReadRequest{testRead},

@@ -241,14 +241,19 @@ func (s *Store) deleteRow(b *pebble.Batch, key, value []byte) (change merkle.Nod
 // uses a snapshot from the start of the iteration and reads one row per bucket. Iteration stops at
 // the first error, which is [ErrInvalid], [ErrCorrupt] or [ErrClosed].
 func (s *Store) Buckets(partition uint32) iter.Seq2[string, error] {
+	return s.bucketsOfKind(kindData, partition)
+}
+
+// bucketsOfKind implements Buckets for rows whose keys begin with a partition and a bucket.
+func (s *Store) bucketsOfKind(kind byte, partition uint32) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		if err := s.eachBucket(partition, func(name string) bool { return yield(name, nil) }); err != nil {
+		if err := s.eachBucket(kind, partition, func(name string) bool { return yield(name, nil) }); err != nil {
 			yield("", err)
 		}
 	}
 }
 
-func (s *Store) eachBucket(partition uint32, visit func(name string) bool) error {
+func (s *Store) eachBucket(kind byte, partition uint32, visit func(name string) bool) error {
 	if err := checkPartitionNumber(partition); err != nil {
 		return err
 	}
@@ -257,14 +262,14 @@ func (s *Store) eachBucket(partition uint32, visit func(name string) bool) error
 	}
 	defer s.gate.leave()
 
-	start, end := partitionRange(kindData, partition)
+	start, end := partitionRange(kind, partition)
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: start, UpperBound: end})
 	if err != nil {
 		return s.partitionError("listing buckets", partition, err)
 	}
 
 	for ok := it.First(); ok; {
-		ref, err := parseDataKey(it.Key())
+		ref, err := parseName(it.Key(), partitionBytes)
 		if err != nil {
 			_ = it.Close() // return the earlier error instead
 			return s.reportIfCorrupt(partition, err)
@@ -273,8 +278,7 @@ func (s *Store) eachBucket(partition uint32, visit func(name string) bool) error
 			break
 		}
 
-		_, bucketEnd := bucketRange(partition, ref.Bucket)
-		ok = it.SeekGE(bucketEnd)
+		ok = it.SeekGE(prefixEnd(appendName(slices.Clip(start), ref.Bucket, "")))
 	}
 
 	return s.partitionError("listing buckets", partition, it.Close())

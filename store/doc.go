@@ -17,7 +17,7 @@
 //   - Durability: durable.go, log.go, syncer.go, persist.go.
 //   - Deleting data: purge.go, expire.go, bucketdrop.go, garbage.go, reclaim.go.
 //   - Disk space and throttling: space.go, guardedfs.go, pacer.go, writedelay.go, level0.go,
-//     loadthrottle.go.
+//     loadthrottle.go, usage.go.
 //   - Detecting lost files at startup: recovery.go, positions.go, slotfile.go.
 //   - Finding and repairing damage: scrub.go, scrub_linux.go, damagescan.go, losses.go,
 //     lostkeys.go, repair.go, hintrepair.go, diskerrors.go, reread.go.

@@ -33,9 +33,13 @@ func newBucketListCommand(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ls",
 		Short: "List buckets with their key counts and sizes",
-		Long: `List every bucket that holds keys, has been declared, or was dropped and is still
-tracked by the cluster. SIZE is the uncompressed size of one replica of the keys
-and values.
+		Long: `List every bucket that stores data, has been declared, or was dropped and is still
+tracked by the cluster.
+
+KEYS and LIVE count the keys and values that reads return. SIZE is what the bucket
+stores: it also includes losing and expired values, tombstones, metadata, indexes,
+histories, the idempotency records of edits, and the journal of the change feed.
+All figures are for one replica, before compression.
 
 Figures for large buckets are estimated from a sample and marked with ~. Use
 --count exact to read all values instead. --count none works even while nodes are
@@ -260,7 +264,7 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 	header := []string{"BUCKET", "DECLARED", "DROPPED", "CONFLICTS", "CONSISTENCY", "TTL", "MAX SIBLINGS", "MAX VALUE"}
 	counted := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Usage != nil })
 	if counted {
-		header = slices.Insert(header, 1, "KEYS", "SIZE")
+		header = slices.Insert(header, 1, "KEYS", "SIZE", "LIVE")
 	}
 
 	hasFeeds := slices.ContainsFunc(list, func(b client.Bucket) bool { return b.Properties.Changes != 0 })
@@ -314,14 +318,18 @@ func (a *app) printBuckets(list ...client.Bucket) error {
 
 func usageCells(u *client.BucketUsage) []string {
 	if u == nil {
-		return []string{"-", "-"}
+		return []string{"-", "-", "-"}
 	}
 
 	prefix := ""
 	if u.Estimated {
 		prefix = "~"
 	}
-	return []string{prefix + strconv.FormatInt(u.Keys, 10), prefix + words.Bytes(u.Bytes)}
+	return []string{
+		prefix + strconv.FormatInt(u.Keys, 10),
+		prefix + words.Bytes(u.Bytes),
+		prefix + words.Bytes(u.LiveBytes),
+	}
 }
 
 // formatConsistency formats a bucket's consistency level, followed by any R and W overrides and by

@@ -38,7 +38,12 @@ func (f *fakeNode) withBuckets(pending ...string) {
 		}
 
 		counted := maps.Clone(sessions)
-		counted["usage"] = client.BucketUsage{Keys: 1200300, Bytes: 5 << 30, Estimated: count != "exact"}
+		counted["usage"] = client.BucketUsage{
+			Keys:      1200300,
+			Bytes:     5 << 30,
+			LiveBytes: 2 << 30,
+			Estimated: count != "exact",
+		}
 		return map[string]any{"buckets": []any{counted}}
 	}
 

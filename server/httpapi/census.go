@@ -23,7 +23,7 @@ type Census interface {
 const maxCounts = 4
 
 // getBuckets lists the buckets that have been declared or dropped. With the count parameter, it
-// also lists all buckets that contain keys. Buckets in which the caller has no permissions are
+// also lists all buckets that store data. Buckets in which the caller has no permissions are
 // omitted. A count, and even the name of an undeclared bucket, reveals information about all keys
 // in the bucket, so both require permission to list the whole bucket.
 func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
@@ -57,7 +57,12 @@ func (s *Server) getBuckets(w http.ResponseWriter, r *http.Request) *problem {
 	listed := map[string]bool{}
 	for _, count := range page.Buckets {
 		b := bucketDocument(known.Find(count.Name))
-		b.Usage = &client.BucketUsage{Keys: count.Keys, Bytes: count.Bytes, Estimated: count.Estimated}
+		b.Usage = &client.BucketUsage{
+			Keys:      count.Keys,
+			Bytes:     count.Bytes,
+			LiveBytes: count.LiveBytes,
+			Estimated: count.Estimated,
+		}
 		doc.Buckets = append(doc.Buckets, b)
 		listed[b.Name] = true
 	}

@@ -29,6 +29,7 @@ func (c namedCensus) Count(_ context.Context, req coordinator.CensusRequest) (pa
 				Name:      name,
 				Keys:      1,
 				Bytes:     9,
+				LiveBytes: 4,
 				Estimated: !req.Exact,
 			})
 		}
@@ -43,11 +44,11 @@ func TestCountsRespectGrants(t *testing.T) {
 	s.declare("b", bucket.Properties{})
 
 	for i, tc := range []struct{ grant, query, want string }{
-		{"admin", "count=exact", "a1&{1 9 false} a2&{0 0 false} a3&{1 9 false} a3"},
-		{"admin", "count=estimate&after=a3", "b&{1 9 true} c&{1 9 true} "},
+		{"admin", "count=exact", "a1&{1 9 4 false} a2&{0 0 0 false} a3&{1 9 4 false} a3"},
+		{"admin", "count=estimate&after=a3", "b&{1 9 4 true} c&{1 9 4 true} "},
 		{"admin", "", "a2<nil> b<nil> "},
-		{"list a*", "count=exact", "a1&{1 9 false} a2&{0 0 false} a3&{1 9 false} "},
-		{"list c", "count=exact", "c&{1 9 false} "},
+		{"list a*", "count=exact", "a1&{1 9 4 false} a2&{0 0 0 false} a3&{1 9 4 false} "},
+		{"list c", "count=exact", "c&{1 9 4 false} "},
 		{"list */mine", "count=exact", "a2<nil> b<nil> "},
 		{"read *", "count=exact", "a2<nil> b<nil> "},
 		{"operate", "count=exact", ""},

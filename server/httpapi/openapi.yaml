@@ -156,7 +156,7 @@ paths:
       - name: count
         in: query
         description: |
-          Also lists every bucket that has keys, and adds `usage`. `estimate` extrapolates large
+          Also lists every bucket that stores data, and adds `usage`. `estimate` extrapolates large
           buckets from a sample, and `exact` reads all their values. Either may take up to the
           node's `max_timeout`.
         schema: {type: string, enum: [estimate, exact]}
@@ -4618,14 +4618,21 @@ components:
         usage:
           type: object
           description: |
-            The bucket's size, if it was counted. Each key counts once regardless of
-            replication. Deleted and expired keys are excluded.
-          required: [keys, bytes, estimated]
+            The size of one replica of the bucket before compression, if it was counted.
+          required: [keys, bytes, live_bytes, estimated]
           additionalProperties: false
           properties:
-            keys: {type: integer, minimum: 0}
-            bytes: {type: integer, minimum: 0, description: 'The size of the keys and values, including siblings, before compression.'}
-            estimated: {type: boolean, description: Whether the numbers were extrapolated from some partitions.}
+            keys: {type: integer, minimum: 0, description: The number of keys that are neither deleted nor expired.}
+            bytes:
+              type: integer
+              minimum: 0
+              description: |
+                What the bucket stores. Besides the live data, this includes losing and expired
+                values, tombstones, metadata, indexes, histories, the idempotency records of edits,
+                and the journal of the change feed. Hints and data that awaits compaction are
+                excluded.
+            live_bytes: {type: integer, minimum: 0, description: 'The size of the keys and values that reads return, including siblings.'}
+            estimated: {type: boolean, description: Whether the numbers were extrapolated from a sample.}
     BucketProperties:
       type: object
       description: A bucket's properties. Null selects the default.

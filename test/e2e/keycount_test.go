@@ -47,10 +47,15 @@ func TestBucketKeyCounts(t *testing.T) {
 			list, err := cl.CountBuckets(t.Context(), false)
 			got := ""
 			for _, b := range list {
-				got += fmt.Sprint(b.Name, *b.Usage)
+				u := b.Usage
+				got += fmt.Sprintf("%s{%d %d %t}", b.Name, u.Keys, u.LiveBytes, u.Estimated)
+				if (u.Bytes > u.LiveBytes) != (b.Name != "empty") {
+					t.Errorf("bucket %s stores %d bytes, of which %d are live", b.Name, u.Bytes, u.LiveBytes)
+				}
 			}
 
-			want := "dropped{1 6 false}empty{0 0 false}lww{0 0 false}siblings{1 11 false}undeclared{40 400 false}"
+			want := "deleted{0 0 false}dropped{1 6 false}empty{0 0 false}expired{0 0 false}" +
+				"lww{0 0 false}siblings{1 11 false}undeclared{40 400 false}"
 			if got != want {
 				t.Errorf("before n%s dies: %s (%v), want %s", victim, got, err, want)
 			}

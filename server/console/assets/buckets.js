@@ -50,8 +50,8 @@ function showBuckets(root, grants, signal) {
   }
 
   function add(doc) {
-    // The node also lists dropped buckets, which are neither declared nor have keys.
-    for (const b of doc.buckets) if (b.declared || b.usage?.keys > 0 || granted.has(b.name)) buckets.set(b.name, b);
+    // The node also lists dropped buckets, which are not declared and store nothing.
+    for (const b of doc.buckets) if (b.declared || b.usage?.bytes > 0 || granted.has(b.name)) buckets.set(b.name, b);
     render();
   }
 
@@ -80,6 +80,7 @@ const trimDuration = (text) => text?.replace(/(?<=[hm])(0m)?0s$/, '');
 const columns = [
   ['Keys', ({ usage }) => approximate(usage, formatNumber(usage?.keys)), 'num'],
   ['Size', ({ usage }) => approximate(usage, formatBytes(usage?.bytes)), 'num'],
+  ['Live', ({ usage }) => approximate(usage, formatBytes(usage?.live_bytes)), 'num'],
   ['Conflicts', ({ properties: p }) => p?.conflicts],
   ['Consistency', ({ properties: p }) => p && [p.consistency, p.r && `r=${p.r}`, p.w && `w=${p.w}`, !p.sloppy && 'strict', p.multi && `multi=${p.multi}`].filter(Boolean).join(', ')],
   ['Delimiter', ({ properties: p }) => p && (JSON.stringify(p.partition_delimiter) ?? 'none')],

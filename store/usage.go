@@ -1,0 +1,107 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"iter"
+
+	"starling/store/datatype"
+	"starling/store/object"
+)
+
+const (
+	// OperationBytes checks after every operationSampleRows records whether it may stop. It needs a
+	// sample of operationSampleBytes on disk, because Pebble measures ranges in whole blocks.
+	operationSampleRows  = 1024
+	operationSampleBytes = 256 << 10
+)
+
+// StoredBytes returns the uncompressed size of a key's data row and of the rows that are derived
+// from it. Each of those rows repeats the key, so a long key costs several times its length.
+func (s *Store) StoredBytes(e object.Entry) int64 {
+	const timeBytes = 8
+	name := len(e.Ref.Bucket) + 1 + len(e.Ref.Key)
+	dataKey := partitionBytes + name
+
+	size := dataKey + e.Object.Size()
+	size += leafBytes + name + hashBytes // the index row
+	if purgeStatusOf(e.Object).isCandidate() {
+		size += dataKey + timeBytes
+	}
+	if e.Object.DropAtMS() != maxTimeMS {
+		size += expiryBytes + dataKey
+	}
+
+	if j := s.journalOf(e.Ref.Bucket); j != nil {
+		for _, atMS := range datatype.AppendExpiryTimes(nil, j.mode, e.Object) {
+			if atMS > s.journals.firedMS.Load() {
+				size += 1 + name + timeBytes // a timer row
+			}
+		}
+	}
+
+	return int64(size)
+}
+
+// JournalBytes returns the uncompressed size of each journal, by the stored name of its bucket.
+func (s *Store) JournalBytes() map[string]int64 {
+	sizes := map[string]int64{}
+	for _, j := range s.activeJournals() {
+		sizes[j.bucket] = int64(j.size())
+	}
+	return sizes
+}
+
+// OperationBuckets is like [Store.Buckets], but lists the buckets that have operation records. A
+// record can outlive its key.
+func (s *Store) OperationBuckets(partition uint32) iter.Seq2[string, error] {
+	return s.bucketsOfKind(kindOperation, partition)
+}
+
+// OperationBytes returns the uncompressed size of a bucket's operation records in a partition.
+// Unless exact is set, it may read only the first records, and extrapolate from their share of the
+// disk space.
+func (s *Store) OperationBytes(
+	ctx context.Context, partition uint32, bucket string, exact bool,
+) (size int64, estimated bool, err error) {
+	start := appendName(appendPrefix(nil, kindOperation, partition), bucket, "")
+	end := prefixEnd(start)
+
+	rows := 0
+	s.scan(partition, start, end, func(key, record []byte) error {
+		size += int64(len(key) + len(record))
+		rows++
+
+		if ctx.Err() != nil {
+			return errStop
+		}
+		if exact || rows%operationSampleRows != 0 {
+			return nil
+		}
+
+		read, err := s.db.EstimateDiskUsage(start, key)
+		if err != nil || read < operationSampleBytes {
+			return err
+		}
+
+		all, err := s.db.EstimateDiskUsage(start, end)
+		size = max(size, int64(float64(size)*float64(all)/float64(read)))
+		estimated = true
+		return cmp.Or(err, errStop)
+	}, func(scanErr error) { err = scanErr })
+
+	return size, estimated, cmp.Or(err, ctx.Err())
+}
+
+// DiskBytes estimates the space that a bucket's objects in a partition take in sstables, without
+// reading the objects. The result is compressed, includes old versions that await compaction, and
+// excludes the memtables.
+func (s *Store) DiskBytes(partition uint32, bucket string) (int64, error) {
+	if !s.gate.enter() {
+		return 0, ErrClosed
+	}
+	defer s.gate.leave()
+
+	size, err := s.db.EstimateDiskUsage(bucketRange(partition, bucket))
+	return int64(size), s.partitionError("measuring a bucket", partition, err)
+}
