@@ -188,10 +188,12 @@ var fields = []field{
 			"Deletes are accepted until free space falls to a quarter of this value or 64MiB, whichever is less."),
 
 	bind("max_inflight", "1024", number[int](1, 65536), func(c *Config) *int { return &c.MaxInflight },
-		"Maximum number of concurrent client requests. Further requests are rejected with status 503."),
+		"Maximum number of concurrent client requests. Further requests are rejected with status 503, "+
+			"but an eighth more is reserved for users and buckets within their share."),
 	bind("max_inflight_bytes", "256MiB", size(mib, tib), func(c *Config) *int64 { return &c.MaxInflightBytes },
 		"Maximum total size of the values held by concurrent client requests. Further requests are rejected with "+
-			"status 503. One read may exceed the limit by the size of its own values."),
+			"status 503, with the same reserve as max_inflight. "+
+			"One read may exceed the limit by the size of its own values."),
 	bind("max_connections", "8192", number[int](1, 1<<20), func(c *Config) *int { return &c.MaxConnections },
 		"Maximum number of open client connections per protocol. "+
 			"If the file descriptor limit requires a lower value, the node logs it at startup. "+

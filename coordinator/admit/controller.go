@@ -323,7 +323,7 @@ func (c *Controller) pollLeases() {
 
 	now := time.Now()
 	for i := len(c.leased) - 1; i >= 0; i-- {
-		if t := c.leased[i]; now.After(t.lease.ends) {
+		if t := c.leased[i]; t.lease.hasExpired(now) {
 			c.endLease(t)
 		}
 	}

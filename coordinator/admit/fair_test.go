@@ -173,6 +173,20 @@ func TestSlowDiskIsNotSaturation(t *testing.T) {
 	})
 }
 
+// The disks are slow while a flood starts, and then recover.
+func TestBaselineIsMeasuredAgainDuringAFlood(t *testing.T) {
+	inModel(t, func(t *testing.T, m *model) {
+		recovery := time.Now().Add(600 * time.Millisecond)
+		m.from, m.until = m.from.Add(3*time.Second), m.until.Add(3*time.Second)
+		m.delay = func() time.Duration { return min(max(time.Until(recovery), 0), 50*time.Millisecond) }
+
+		m.flood(800, Work{Kind: Write}, noisy)
+		if worst := slices.Max(m.trickle(quiet, 10*time.Millisecond).latencies); worst > 40*time.Millisecond {
+			t.Errorf("the slowest quiet request took %v", worst)
+		}
+	})
+}
+
 // Every fifth request waits for a frozen node.
 func TestStalledRequestsDoNotDelayOthers(t *testing.T) {
 	inModel(t, func(t *testing.T, m *model) {

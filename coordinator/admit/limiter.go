@@ -11,12 +11,13 @@ import (
 //
 // Slow disks and long links also add latency, but a lower load does not remove it. Each class of
 // requests therefore has a baseline, its latency under a light load, and the target is at least
-// twice that. If the limiter mistakes a slow disk for saturation, it lowers the limit until the
-// load is light, learns the new baseline, and raises the limit again.
+// twice that. A saturated node never has a light load, so it lowers the limit for one round
+// from time to time to measure the baselines again, like ProbeRTT in BBR (Cardwell et al., ACM
+// Queue 2016).
 
 const (
 	// minLoad is the lowest limit. A load below it is light.
-	minLoad = 64
+	minLoad = 32
 	// restingLoad is the limit while it is not reached, and so bounds the start of a flood.
 	restingLoad = 256
 	// The target latency is at least minTarget, plus targetPerUnit for each unit of cost.
@@ -27,6 +28,9 @@ const (
 	leaseTargets = 6
 	// A round lasts at least minRound. Unless requests wait, it lasts at most maxRound.
 	minRound, maxRound = 25 * time.Millisecond, time.Second
+	// A probe divides the limit by probeDivisor. It follows probeInterval limited rounds whose
+	// targets came from baselines.
+	probeDivisor, probeInterval = 4, 8
 	// costClasses is the number of classes of each kind. Each covers a power of two.
 	costClasses = 12
 )
@@ -36,6 +40,10 @@ type limiter struct {
 	limit   int64
 	classes [numKinds][costClasses]class
 	round   round
+	// lastHeavy is the last time when the load rose although it was not light.
+	lastHeavy time.Time
+	// unprobed counts the rounds towards probeInterval.
+	unprobed int
 }
 
 // A class holds moving averages of the latency of comparable requests.
@@ -47,6 +55,10 @@ type round struct {
 	peak  int64 // the highest load
 	// isLimited is true if a request has waited for the limit.
 	isLimited bool
+	// usesBaseline is true if a baseline has raised the target of a request.
+	usesBaseline bool
+	// savedLimit is the limit to restore if the round is a probe, and 0 otherwise.
+	savedLimit int64
 	// cost is the total cost of the finished requests. In delay, each cost is multiplied by the
 	// ratio of the request's latency to its target.
 	cost  int64
@@ -55,78 +67,77 @@ type round struct {
 
 // A lease is the period during which an admitted request counts as load.
 type lease struct {
-	began, ends time.Time
-	class       *class
-	cost        int64
-	isLight     bool // the load was light when the request was admitted
-	index       int  // in Controller.leased, or -1 once the lease has ended
+	began  time.Time
+	target time.Duration
+	class  *class
+	cost   int64
+	index  int // in Controller.leased, or -1 once the lease has ended
 }
 
-func (ls lease) target() time.Duration {
-	return max(minTarget+time.Duration(ls.cost)*targetPerUnit, 2*ls.class.baseline)
-}
+func (ls lease) hasExpired(now time.Time) bool { return now.Sub(ls.began) > leaseTargets*ls.target }
+
+func lowestTarget(cost int64) time.Duration { return minTarget + time.Duration(cost)*targetPerUnit }
 
 // grant returns the lease for a request that is admitted in addition to the given load.
 func (l *limiter) grant(kind Kind, cost, load int64, now time.Time) lease {
 	l.round.peak = max(l.round.peak, load+cost)
+	if load >= minLoad && l.limit > minLoad && l.round.savedLimit == 0 {
+		l.lastHeavy = now
+	}
 
-	ls := lease{began: now, cost: cost, isLight: load < minLoad}
-	ls.class = &l.classes[kind][min(bits.Len64(uint64(cost)), costClasses)-1]
-	ls.ends = now.Add(leaseTargets * ls.target())
-	return ls
+	c := &l.classes[kind][min(bits.Len64(uint64(cost)), costClasses)-1]
+	return lease{began: now, target: max(lowestTarget(cost), 2*c.baseline), class: c, cost: cost}
 }
 
 // observe records the latency of a finished request, and adjusts the limit at the end of a round.
 func (l *limiter) observe(ls lease, latency time.Duration, now time.Time) {
-	// The cap keeps a few stalled requests from outweighing all others.
-	c, target := ls.class, ls.target()
-	latency = min(latency, 2*target)
+	// The cap keeps a few stalled requests, or one pause of the process, from outweighing the rest.
+	c, r := ls.class, &l.round
+	latency = min(latency, 2*ls.target)
 
 	c.recent += (latency - c.recent) / 16
-	if ls.isLight {
-		c.baseline += (latency - c.baseline) / 8
+	if ls.began.After(l.lastHeavy) {
+		c.baseline += (min(latency, ls.target) - c.baseline) / 4
 	} else {
 		c.baseline = min(c.baseline, 2*c.recent)
 	}
 
-	r := &l.round
 	if ls.began.Before(r.began) {
 		return
 	}
 
 	r.cost += ls.cost
-	r.delay += float64(ls.cost) * float64(latency) / float64(target)
+	r.delay += float64(ls.cost) * float64(latency) / float64(ls.target)
+	r.usesBaseline = r.usesBaseline || ls.target > lowestTarget(ls.cost)
 
 	age := now.Sub(r.began)
 	if age >= minRound && r.cost >= min(r.peak, l.limit) || age >= maxRound && !r.isLimited {
-		l.adjust()
-		l.round = round{began: now}
+		l.endRound(now)
 	}
 }
 
-// adjust sets the limit at which a saturated cluster would meet the targets.
-func (l *limiter) adjust() {
-	r := &l.round
+// endRound sets the limit at which a saturated cluster would meet the targets.
+func (l *limiter) endRound(now time.Time) {
+	r := l.round
+	l.round = round{began: now}
 	ratio := max(r.delay/float64(r.cost), 0.5)
 
 	switch {
-	case ratio > 1 && r.peak >= minLoad:
+	case r.savedLimit > 0:
+		l.limit = r.savedLimit
+	case ratio > 1 && r.peak >= 2*minLoad || r.isLimited:
 		l.limit = max(minLoad, int64(float64(l.limit)/ratio))
-		l.lowerBaselines()
-	case r.isLimited:
-		l.limit = max(minLoad, int64(float64(min(l.limit, max(r.peak, minLoad)))/ratio))
 	default:
 		l.limit = min(2*l.limit, max(restingLoad, 2*r.peak))
 	}
-}
 
-// lowerBaselines corrects baselines that were learned during a slow period. Under saturation the
-// load is never light, so they would otherwise last as long as the flood.
-func (l *limiter) lowerBaselines() {
-	for kind := range l.classes {
-		for i := range l.classes[kind] {
-			c := &l.classes[kind][i]
-			c.baseline -= c.baseline / 32
-		}
+	if !r.isLimited {
+		l.unprobed = 0
+	} else if r.usesBaseline {
+		l.unprobed++
+	}
+	if l.unprobed >= probeInterval {
+		l.round.savedLimit, l.unprobed = l.limit, 0
+		l.limit = max(minLoad, l.limit/probeDivisor)
 	}
 }

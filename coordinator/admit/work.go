@@ -27,7 +27,7 @@ type Work struct {
 const (
 	writeCost     = 2
 	rangeReadCost = 4
-	listingCost   = 32
+	listingCost   = 128
 	// One more unit pays for this many keys in a page, or this many bytes in any other request.
 	keysPerUnit  = 16
 	bytesPerUnit = 16 << 10

@@ -4233,6 +4233,12 @@ components:
 
         `too-many-streams`: the node has reached its limit of change feeds.
 
+        Users, and the buckets of each user, share these limits equally. To make room for a request
+        within its share, a node ends another wait early, or another feed with `too-many-streams`.
+
+        `overloaded`: the node has reached another limit, or it is saturated and the request has
+        waited half of its timeout for the share of its user and bucket.
+
         `feed-unavailable`: the node is cut off from the other members or behind them, or not
         every member has enabled the bucket's change feed yet.
 

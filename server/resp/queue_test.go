@@ -39,3 +39,23 @@ func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
 		}
 	})
 }
+
+func TestAnotherDatabaseIsServedAtTheRequestLimit(t *testing.T) {
+	const slots = 8
+	inWorld(t, func(o *Options) { o.Admission = admit.New(admit.Options{Requests: slots}) }, func(w *world) {
+		for range slots {
+			ticket := w.server.opts.Admission.Ticket(admit.Tenant{Bucket: "zero"})
+			must(w.t, ticket.Wait(w.t.Context(), admit.Work{Kind: admit.Write}, time.Second))
+			defer ticket.Release()
+		}
+
+		u := w.dial()
+		for _, want := range []string{"-TRYAGAIN…", "+OK"} {
+			u.talk("SET a v => " + want)
+			u.send(encode("SET", "a", "v") + encode("SET", "b", "v"))
+			u.expect("the first command of a pipeline", want)
+			u.expect("the second command", want)
+			u.do("SELECT 1")
+		}
+	})
+}
