@@ -84,6 +84,10 @@ type metrics struct {
 	rounds   [numRounds]struct{ won, outvoted, failed prometheus.Counter }
 	failures *prometheus.CounterVec
 
+	// results and durations cover the requests to all peers.
+	results   [numOps][numResults]prometheus.Counter
+	durations [numOps]prometheus.Observer
+
 	rerouted, hedges, hedgesDenied, abandoned      prometheus.Counter
 	hintsPlaced, hintsLost, fallbackPuts, extended prometheus.Counter
 	pauses, listRows, combined                     prometheus.Counter
@@ -91,16 +95,17 @@ type metrics struct {
 }
 
 // peerMetrics caches the metric handles of one peer, so that the request path needs no label
-// lookup.
+// lookup. The number of these series in a cluster grows with the square of its size, so they have
+// no label besides the peer.
 type peerMetrics struct {
 	name string
 	// series holds collectors for this peer only, so that its metrics disappear when it is removed.
 	series []prometheus.Collector
 
-	results  [numOps][numResults]prometheus.Counter
-	duration [numOps]prometheus.Observer
-	breaker  prometheus.Gauge
-	opened   prometheus.Counter
+	requests, failures prometheus.Counter
+	duration           prometheus.Observer
+	breaker            prometheus.Gauge
+	opened             prometheus.Counter
 }
 
 func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics, error) {
@@ -169,13 +174,14 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 		r.failed = rounds.WithLabelValues(name, "failed")
 	}
 
+	requests, durations := m.initReplicaMetrics()
 	if reg == nil {
 		return m, nil
 	}
 
 	collectors := []prometheus.Collector{
 		peers, m.failures, m.rerouted, m.hedges, m.hedgesDenied, m.abandoned, m.hintsPlaced, m.hintsLost,
-		m.fallbackPuts, m.extended, m.pauses, m.listRows, m.combined, repairs, rounds,
+		m.fallbackPuts, m.extended, m.pauses, m.listRows, m.combined, repairs, rounds, requests, durations,
 	}
 	for _, c := range collectors {
 		if err := reg.Register(c); err != nil {
@@ -186,46 +192,78 @@ func newMetrics(reg prometheus.Registerer, peers prometheus.Collector) (*metrics
 	return m, nil
 }
 
-func newPeerMetrics(name string) *peerMetrics {
+// initReplicaMetrics creates the metrics of the requests to all peers, and returns their
+// collectors.
+func (m *metrics) initReplicaMetrics() (*prometheus.CounterVec, *prometheus.HistogramVec) {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "starling_replica_requests_total",
-		Help: "Requests sent to other replicas, by peer, operation and result.",
-	}, []string{"peer", "op", "result"})
+		Help: "Requests sent to other replicas, by operation and result.",
+	}, []string{"op", "result"})
 
 	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:                            "starling_replica_request_duration_seconds",
-		Help:                            "Latency of requests to other replicas, by peer and operation.",
+		Help:                            "Latency of requests to other replicas, by operation.",
 		Buckets:                         prometheus.ExponentialBuckets(0.0001, 2, 16),
 		NativeHistogramBucketFactor:     1.1,
 		NativeHistogramMaxBucketNumber:  100,
 		NativeHistogramMinResetDuration: time.Hour,
-	}, []string{"peer", "op"})
+	}, []string{"op"})
+
+	for op := range numOps {
+		m.durations[op] = durations.WithLabelValues(opNames[op])
+		for r := range numResults {
+			m.results[op][r] = requests.WithLabelValues(opNames[op], resultNames[r])
+		}
+	}
+
+	return requests, durations
+}
+
+func newPeerMetrics(name string) *peerMetrics {
+	p := &peerMetrics{name: name}
+	counter := func(metric, help string) prometheus.Counter {
+		vec := prometheus.NewCounterVec(prometheus.CounterOpts{Name: metric, Help: help}, []string{"peer"})
+		p.series = append(p.series, vec)
+		return vec.WithLabelValues(name)
+	}
+
+	p.requests = counter("starling_peer_requests_total", "Replica requests sent to a peer.")
+	p.failures = counter("starling_peer_request_failures_total",
+		"Replica requests to a peer that failed, unless they were canceled or used an outdated ring.")
+	p.opened = counter("starling_peer_breaker_opened_total", "Number of times a peer's circuit breaker opened.")
+
+	durations := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name:                            "starling_peer_request_duration_seconds",
+		Help:                            "Latency of reads and writes sent to a peer, including batches.",
+		Buckets:                         []float64{.001, .005, .025, .1, .5, 2.5},
+		NativeHistogramBucketFactor:     1.1,
+		NativeHistogramMaxBucketNumber:  100,
+		NativeHistogramMinResetDuration: time.Hour,
+	}, []string{"peer"})
 
 	breakers := prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "starling_peer_breaker",
 		Help: "State of a peer's circuit breaker: 0 closed, 1 half open, 2 open.",
 	}, []string{"peer"})
 
-	openings := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "starling_peer_breaker_opened_total",
-		Help: "Number of times a peer's circuit breaker opened.",
-	}, []string{"peer"})
-
-	p := &peerMetrics{
-		name:    name,
-		series:  []prometheus.Collector{requests, durations, breakers, openings},
-		breaker: breakers.WithLabelValues(name),
-		opened:  openings.WithLabelValues(name),
-	}
-
-	for op := range numOps {
-		p.duration[op] = durations.WithLabelValues(name, opNames[op])
-		for r := range numResults {
-			p.results[op][r] = requests.WithLabelValues(name, opNames[op], resultNames[r])
-		}
-	}
-
+	p.duration = durations.WithLabelValues(name)
+	p.breaker = breakers.WithLabelValues(name)
+	p.series = append(p.series, durations, breakers)
 	return p
+}
+
+// recordCall records a completed request to the peer p.
+func (m *metrics) recordCall(p *peerMetrics, op, result int, elapsed time.Duration) {
+	m.results[op][result].Inc()
+	m.durations[op].Observe(elapsed.Seconds())
+
+	p.requests.Inc()
+	if result != resultOK && result != resultCanceled && result != resultStaleRing {
+		p.failures.Inc()
+	}
+	if op != opList && op != opSettle { // These can take long on a healthy peer.
+		p.duration.Observe(elapsed.Seconds())
+	}
 }
 
 // peerCollector exports the metrics of the peers that are currently members.

@@ -146,8 +146,7 @@ func (t *timing) end(err error, ctxEnded bool) {
 		t.c.onBreakerChange(t.to, before, after, err)
 	}
 
-	p.duration[t.op].Observe(elapsed.Seconds())
-	p.results[t.op][resultOf(err)].Inc()
+	t.c.metrics.recordCall(p.peerMetrics, t.op, resultOf(err), elapsed)
 }
 
 func (c *Coordinator) onBreakerChange(id ring.NodeID, before, after breaker.State, err error) {

@@ -3,12 +3,19 @@ groups:
   - name: starling-records
     interval: 15s
     rules:
-      - record: cluster:starling_http_errors:ratio_rate5m
+      - record: cluster:starling_errors:ratio_rate5m
         expr: |-
-          (
-            sum by (cluster) (rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m]))
-            or 0 * sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))
-          ) / sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))
+          sum by (cluster) (
+            rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m])
+            or rate(starling_http_batch_operations_total{code=~"5.."}[5m])
+            or rate(starling_redis_commands_total{result=~"unavailable|uncertain"}[5m])
+          ) / sum by (cluster) (
+            rate(starling_http_requests_total{op!~"admin|batch"}[5m])
+            or rate(starling_http_requests_total{op="batch",code!="200"}[5m])
+            or rate(starling_http_batch_operations_total[5m])
+            or rate(starling_redis_commands_total{op!="other"}[5m])
+            or rate(starling_redis_commands_total{result=~"unavailable|uncertain"}[5m])
+          )
       - record: cluster:starling_http_request_duration_seconds:p50_5m
         expr: |-
           histogram_quantile(0.5, sum by (cluster, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))
@@ -17,30 +24,55 @@ groups:
         expr: |-
           histogram_quantile(0.99, sum by (cluster, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))
           or histogram_quantile(0.99, sum by (cluster, op) (rate(starling_http_request_duration_seconds{op!="admin"}[5m])))
-      - record: instance:starling_http_requests:rate5m
+      - record: instance:starling_requests:rate5m
         expr: |-
-          sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))
-      - record: instance:starling_http_errors:ratio_rate5m
+          sum by (cluster, instance) (
+            rate(starling_http_requests_total{op!~"admin|batch"}[5m])
+            or rate(starling_http_requests_total{op="batch",code!="200"}[5m])
+            or rate(starling_http_batch_operations_total[5m])
+            or rate(starling_redis_commands_total{op!="other"}[5m])
+            or rate(starling_redis_commands_total{result=~"unavailable|uncertain"}[5m])
+          )
+      - record: instance:starling_errors:ratio_rate5m
         expr: |-
-          (
-            sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m]))
-            or 0 * sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))
-          ) / sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))
+          sum by (cluster, instance) (
+            rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m])
+            or rate(starling_http_batch_operations_total{code=~"5.."}[5m])
+            or rate(starling_redis_commands_total{result=~"unavailable|uncertain"}[5m])
+          ) / sum by (cluster, instance) (
+            rate(starling_http_requests_total{op!~"admin|batch"}[5m])
+            or rate(starling_http_requests_total{op="batch",code!="200"}[5m])
+            or rate(starling_http_batch_operations_total[5m])
+            or rate(starling_redis_commands_total{op!="other"}[5m])
+            or rate(starling_redis_commands_total{result=~"unavailable|uncertain"}[5m])
+          )
       - record: instance:starling_http_request_duration_seconds:p99_5m
         expr: |-
           histogram_quantile(0.99, sum by (cluster, instance, op, le) (rate(starling_http_request_duration_seconds_bucket{op!="admin"}[5m])))
           or histogram_quantile(0.99, sum by (cluster, instance, op) (rate(starling_http_request_duration_seconds{op!="admin"}[5m])))
+      - record: cluster:starling_redis_command_duration_seconds:p50_5m
+        expr: |-
+          histogram_quantile(0.5, sum by (cluster, op, le) (rate(starling_redis_command_duration_seconds_bucket{op!="other"}[5m])))
+          or histogram_quantile(0.5, sum by (cluster, op) (rate(starling_redis_command_duration_seconds{op!="other"}[5m])))
+      - record: cluster:starling_redis_command_duration_seconds:p99_5m
+        expr: |-
+          histogram_quantile(0.99, sum by (cluster, op, le) (rate(starling_redis_command_duration_seconds_bucket{op!="other"}[5m])))
+          or histogram_quantile(0.99, sum by (cluster, op) (rate(starling_redis_command_duration_seconds{op!="other"}[5m])))
+      - record: instance:starling_redis_command_duration_seconds:p99_5m
+        expr: |-
+          histogram_quantile(0.99, sum by (cluster, instance, op, le) (rate(starling_redis_command_duration_seconds_bucket{op!="other"}[5m])))
+          or histogram_quantile(0.99, sum by (cluster, instance, op) (rate(starling_redis_command_duration_seconds{op!="other"}[5m])))
       - record: cluster:starling_quorum_failures:rate5m
         expr: |-
           sum by (cluster, op, reason) (rate(starling_quorum_failures_total{reason!="canceled"}[5m]))
       - record: instance:starling_replica_errors:ratio_rate5m
         expr: |-
-          sum by (cluster, instance, peer) (rate(starling_replica_requests_total{result!~"ok|canceled|stale_ring"}[5m]))
-          / sum by (cluster, instance, peer) (rate(starling_replica_requests_total[5m]))
-      - record: cluster:starling_replica_request_duration_seconds:p99_5m
+          sum by (cluster, instance, peer) (rate(starling_peer_request_failures_total[5m]))
+          / sum by (cluster, instance, peer) (rate(starling_peer_requests_total[5m]))
+      - record: cluster:starling_peer_request_duration_seconds:p99_5m
         expr: |-
-          histogram_quantile(0.99, sum by (cluster, peer, op, le) (rate(starling_replica_request_duration_seconds_bucket[5m])))
-          or histogram_quantile(0.99, sum by (cluster, peer, op) (rate(starling_replica_request_duration_seconds[5m])))
+          histogram_quantile(0.99, sum by (cluster, peer, le) (rate(starling_peer_request_duration_seconds_bucket[5m])))
+          or histogram_quantile(0.99, sum by (cluster, peer) (rate(starling_peer_request_duration_seconds[5m])))
       - record: cluster:starling_ring_partitions:max
         expr: |-
           max by (cluster, owners) (starling_ring_partitions)
@@ -81,8 +113,11 @@ groups:
           runbook_url: docs/runbooks/NothingScraped.md
       - alert: ClusterUnreachable
         expr: |-
-          max by (cluster) (up{job="starling"}) == 0
-        for: 1m
+          max by (cluster) (max_over_time(up{job="starling"}[1m])) == 0
+            and on (cluster) up{job="starling"} offset 1m
+          or max by (cluster) (max_over_time(starling_finding{severity="critical"}[10m]))
+            unless on (cluster) up{job="starling"} == 1
+        for: 0s
         labels:
           severity: critical
         annotations:

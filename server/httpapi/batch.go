@@ -21,6 +21,7 @@ import (
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/words"
+	"starling/server/health/traffic"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -315,6 +316,8 @@ func (b *batch) respond() *problem {
 		return b.s.batchResponseOverloaded(b.q)
 	}
 
+	b.s.metrics.countBatchFailure(doc.Results)
+
 	h := b.q.Header()
 	h.Set(hCoordinator, b.s.opts.Name)
 	h["Content-Type"] = jsonType
@@ -409,6 +412,17 @@ func (m *metrics) countBatched(o op, status int) {
 		name = "unknown"
 	}
 	m.batched.WithLabelValues(name, strconv.Itoa(status)).Inc()
+}
+
+// countBatchFailure counts a batch as one failed request for the health findings if any of its
+// operations failed. The status of the batch itself is 200 even then.
+func (m *metrics) countBatchFailure(results []client.ResultDocument) {
+	for i := range results {
+		if results[i].Status >= http.StatusInternalServerError {
+			m.traffic[traffic.Failed].Add(1)
+			return
+		}
+	}
 }
 
 // batchOpNames maps the operation names that a batch accepts to ops.

@@ -17,6 +17,7 @@ import (
 	"starling/client"
 	"starling/coordinator"
 	"starling/gossip/state"
+	"starling/server/health/traffic"
 	"starling/store/datatype"
 	"starling/store/version"
 )
@@ -399,6 +400,10 @@ func TestBatchFailures(t *testing.T) {
 		fields{"op": "put", "key": "boom", "value": ""},
 		fields{"op": "get", "key": "k"}, fields{"op": "put", "key": "k", "value": ""})
 	wantStatuses(t, results, 503, 500, 413, 204)
+	if n := f.server.metrics.traffic[traffic.Failed].Load(); n != 1 {
+		t.Errorf("the health findings count %d failed requests, want 1", n)
+	}
+
 	if p := results[0]["problem"].(fields); p["maybe_applied"] != true || p["required"] != 2.0 {
 		t.Errorf("no quorum: %v", p)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // A removed member's metric series are deleted, and a successor with the same name does not inherit
-// them.
+// them. A failed member stays within the limit on series per peer.
 func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 	simulate(t, 3, []string{"STARLING_PARTITIONS=16"}, func(t *testing.T, c *cluster) {
 		exposes := func(text string) bool {
@@ -22,6 +22,7 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 				c.do(http.StatusNoContent, "PUT", 1, keys+"k", "v")
 				return exposes(`starling_peer_breaker{peer="n3"} 2`) && exposes(`starling_hints_pending{peer="n3"} 1`)
 			})
+			c.checkSeriesPerPeer("n3")
 			c.run("wipe", "3")
 		}
 
@@ -44,4 +45,15 @@ func TestRemovedMembersLeaveNoSeries(t *testing.T) {
 			return !strings.Contains(string(c.do(http.StatusOK, "GET", 1, "/v1/hints", "").body), `"n3"`)
 		})
 	})
+}
+
+// checkSeriesPerPeer checks the number of series on n1 that name a peer in any label. Prometheus
+// stores each line as a series, and may store a native series for each histogram as well.
+func (c *cluster) checkSeriesPerPeer(peer string) {
+	c.t.Helper()
+	page := string(c.do(http.StatusOK, "GET", 1, "/metrics", "").body)
+	series := strings.Count(page, `="`+peer+`"`) + strings.Count(page, `="`+peer+`",le="+Inf"`)
+	if series > 25 {
+		c.t.Errorf("n1 exposes %d series for %s, want at most 25", series, peer)
+	}
 }

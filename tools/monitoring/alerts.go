@@ -114,9 +114,14 @@ var scrapeAlerts = []Alert{
 	{
 		Name:     "ClusterUnreachable",
 		Severity: Critical,
-		For:      time.Minute,
-		Expr:     `max by (cluster) (up{job="starling"}) == 0`,
-		Summary:  "Prometheus cannot scrape any node of {{ $labels.cluster }}",
+		// Findings disappear with the last node, so after a critical finding this alert takes over
+		// without its usual delay of a minute. If the targets disappear too, it lasts until
+		// NothingScraped fires. The offset keeps a new Prometheus from firing on its first scrape.
+		Expr: `max by (cluster) (max_over_time(up{job="starling"}[1m])) == 0
+  and on (cluster) up{job="starling"} offset 1m
+or max by (cluster) (max_over_time(starling_finding{severity="critical"}[10m]))
+  unless on (cluster) up{job="starling"} == 1`,
+		Summary: "Prometheus cannot scrape any node of {{ $labels.cluster }}",
 		Fires: Case{
 			At:     2 * time.Minute,
 			Labels: inCluster(),

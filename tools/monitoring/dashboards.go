@@ -147,10 +147,19 @@ func (d Dashboard) variables() []object {
 	return list
 }
 
+// A panel without data shows this text and color.
+const noDataText, noDataColor = "No data", "gray"
+
 func (d Dashboard) panel(p Panel, id int, at object) object {
-	steps := []object{{"color": "green", "value": nil}}
-	if p.Kind != "stat" {
-		steps[0]["color"] = "blue"
+	// Grafana gives a missing value the color of the first step, so that step must not be green.
+	steps := []object{{"color": "blue", "value": nil}}
+	mappings := []object{}
+	if p.Kind == "stat" {
+		steps = []object{{"color": noDataColor, "value": nil}, {"color": "green", "value": 0}}
+		mappings = append(mappings, object{"type": "special", "options": object{
+			"match":  "null+nan",
+			"result": object{"text": noDataText, "color": noDataColor},
+		}})
 	}
 
 	for _, s := range p.Steps {
@@ -196,7 +205,7 @@ func (d Dashboard) panel(p Panel, id int, at object) object {
 		"description": p.Description, "gridPos": at, "datasource": source,
 		"targets": targets, "options": panelOptions(p.Kind),
 		"fieldConfig": object{"overrides": []any{}, "defaults": object{"unit": p.Unit, "min": 0, "custom": custom,
-			"noValue": "none", "thresholds": object{"mode": "absolute", "steps": steps}}},
+			"noValue": noDataText, "mappings": mappings, "thresholds": object{"mode": "absolute", "steps": steps}}},
 	}
 }
 
@@ -204,7 +213,7 @@ func panelOptions(kind string) object {
 	switch kind {
 	case "stat":
 		return object{"colorMode": "background", "graphMode": "none", "textMode": "value_and_name",
-			"reduceOptions": object{"calcs": []string{"lastNotNull"}, "fields": "", "values": false}}
+			"reduceOptions": object{"calcs": []string{"last"}, "fields": "", "values": false}}
 	case "table":
 		return object{"showHeader": true, "sortBy": []object{{"displayName": "severity", "desc": false}}}
 	default:
@@ -231,7 +240,10 @@ func graph(title, unit, description string, queries ...Query) Panel {
 	}
 }
 
+// stat returns a panel with one tile per cluster. A cluster without data gets the value NaN,
+// because its tile would otherwise disappear and leave only the tiles of healthy clusters.
 func stat(title, unit, description string, steps []Step, q Query) Panel {
+	q.Expr += ` or on (cluster) max by (cluster) (up{job="starling",@}) * NaN`
 	return Panel{
 		Title:       title,
 		Unit:        unit,
@@ -282,10 +294,11 @@ func overview() Dashboard {
 						Legend: "{{cluster}}",
 					}),
 				stat("Error rate", "percentunit",
-					"Share of key requests that returned a 5xx status in the last 5 minutes.",
+					"Share of HTTP key requests, operations in batches and Redis commands that failed "+
+						"in the last 5 minutes.",
 					[]Step{{0.001, "orange"}, {0.01, "red"}},
 					Query{
-						Expr:   `cluster:starling_http_errors:ratio_rate5m{@}`,
+						Expr:   `cluster:starling_errors:ratio_rate5m{@}`,
 						Legend: "{{cluster}}",
 					}),
 				stat("p99 latency", "s",
@@ -293,7 +306,8 @@ func overview() Dashboard {
 					[]Step{{0.1, "orange"}, {0.5, "red"}},
 					Query{
 						Expr: `max by (cluster) ` +
-							`(cluster:starling_http_request_duration_seconds:p99_5m{op=~"get|head|put|delete|add",@})`,
+							`(cluster:starling_http_request_duration_seconds:p99_5m{op=~"get|head|put|delete|add",@}` +
+							` or cluster:starling_redis_command_duration_seconds:p99_5m{op=~"read|write",@})`,
 						Legend: "{{cluster}}",
 					}),
 				stat("Stored hints", "short",
@@ -336,17 +350,36 @@ func overview() Dashboard {
 				},
 			}},
 			{"Client impact", []Panel{
-				graph("Requests", "reqps", "Key requests per second, by operation.",
+				graph("Requests", "reqps", "HTTP key requests and Redis commands per second, by operation.",
 					Query{
 						Expr:   `sum by (op) (rate(starling_http_requests_total{op!="admin",@}[$r]))`,
 						Legend: "{{op}}",
+					},
+					Query{
+						Expr:   `sum by (op) (rate(starling_http_batch_operations_total{@}[$r]))`,
+						Legend: "{{op}} in batch",
+					},
+					Query{
+						Expr:        `sum by (op) (rate(starling_redis_commands_total{@}[$r]))`,
+						Legend:      "Redis {{op}}",
+						EmptyReason: noRedis,
 					}).stacked(),
 				graph("Errors by code", "reqps",
 					"Requests that returned a 5xx status. 503: no quorum or overloaded; 504: timed out; 507: "+
-						"a disk is full.",
+						"a disk is full. Redis clients see unavailable as TRYAGAIN, and uncertain as UNCERTAIN.",
 					Query{
 						Expr:   `sum by (code) (rate(starling_http_requests_total{op!="admin",code=~"5..",@}[$r]))`,
 						Legend: "{{code}}",
+					},
+					Query{
+						Expr:   `sum by (code) (rate(starling_http_batch_operations_total{code=~"5..",@}[$r]))`,
+						Legend: "{{code}} in batch",
+					},
+					Query{
+						Expr: `sum by (result) ` +
+							`(rate(starling_redis_commands_total{result=~"unavailable|uncertain",@}[$r]))`,
+						Legend:      "Redis {{result}}",
+						EmptyReason: noRedis,
 					}).stacked(),
 				graph("Latency", "s", "Median and 99th percentile request latency.",
 					Query{
@@ -356,6 +389,16 @@ func overview() Dashboard {
 					Query{
 						Expr:   `max by (op) (cluster:starling_http_request_duration_seconds:p50_5m{@})`,
 						Legend: "p50 {{op}}",
+					},
+					Query{
+						Expr:        `max by (op) (cluster:starling_redis_command_duration_seconds:p99_5m{@})`,
+						Legend:      "p99 Redis {{op}}",
+						EmptyReason: noRedis,
+					},
+					Query{
+						Expr:        `max by (op) (cluster:starling_redis_command_duration_seconds:p50_5m{@})`,
+						Legend:      "p50 Redis {{op}}",
+						EmptyReason: noRedis,
 					}),
 				graph("Failed quorums by reason", "reqps",
 					"Requests that received too few replica responses, by reason. unreachable: owners are down; "+
@@ -370,6 +413,11 @@ func overview() Dashboard {
 					Query{
 						Expr:        `sum by (instance, bound) (rate(starling_http_refused_total{@}[$r])) > 0`,
 						Legend:      "{{instance}} {{bound}}",
+						EmptyReason: "nothing is refused",
+					},
+					Query{
+						Expr:        `rate(starling_redis_refused_connections_total{@}[$r]) > 0`,
+						Legend:      "{{instance}} Redis connections",
 						EmptyReason: "nothing is refused",
 					}),
 				graph("Siblings per read", "short",
@@ -396,6 +444,11 @@ func overview() Dashboard {
 					Query{
 						Expr:   `max by (instance) (instance:starling_http_request_duration_seconds:p99_5m{@})`,
 						Legend: "{{instance}}",
+					},
+					Query{
+						Expr:        `max by (instance) (instance:starling_redis_command_duration_seconds:p99_5m{@})`,
+						Legend:      "{{instance}} Redis",
+						EmptyReason: noRedis,
 					}),
 				graph("Hints by target", "short",
 					"Hints stored for each node. The count rises while the node is down, "+
@@ -445,18 +498,19 @@ func node() Dashboard {
 					}),
 			}},
 			{"Load", []Panel{
-				graph("Requests", "reqps", "Key requests per second served by the node.",
-					Query{Expr: `instance:starling_http_requests:rate5m{@}`, Legend: "{{instance}}"}).quarterWidth(),
+				graph("Requests", "reqps", "HTTP key requests, batch operations and Redis commands per second.",
+					Query{Expr: `instance:starling_requests:rate5m{@}`, Legend: "{{instance}}"}).quarterWidth(),
 				graph("Error rate", "percentunit",
-					"Share of the node's key requests that return a 5xx status. If only one node has errors, "+
+					"Share of the node's HTTP and Redis requests that fail. If only one node has errors, "+
 						"remove it from the load balancer.",
 					Query{
-						Expr:   `instance:starling_http_errors:ratio_rate5m{@}`,
+						Expr:   `instance:starling_errors:ratio_rate5m{@}`,
 						Legend: "{{instance}}",
 					}).quarterWidth(),
 				graph("Requests in flight", "percentunit",
 					"In-flight requests, their value bytes, and requests that wait for a change, "+
-						"as a share of the node's limits. At 100 % the node rejects new requests.",
+						"as a share of the node's limits. Requests that are queued for admission are shown "+
+						"relative to the limit on in-flight requests. Redis commands are included.",
 					Query{
 						Expr:   `starling_http_inflight_requests{@} / starling_http_inflight_requests_limit{@}`,
 						Legend: "{{instance}} requests",
@@ -468,21 +522,30 @@ func node() Dashboard {
 					Query{
 						Expr:   `starling_http_waiting_requests{@} / starling_http_waiting_requests_limit{@}`,
 						Legend: "{{instance}} waiting",
+					},
+					Query{
+						Expr:   `starling_http_queued_requests{@} / starling_http_inflight_requests_limit{@}`,
+						Legend: "{{instance}} queued",
 					}).quarterWidth(),
 				graph("Connections", "short", "Open client and peer connections.",
 					Query{Expr: `starling_http_connections{@}`, Legend: "{{instance}} clients"},
 					Query{
 						Expr:   `sum by (instance) (starling_rpc_connections{@})`,
 						Legend: "{{instance}} peers",
+					},
+					Query{
+						Expr:        `starling_redis_connections{@}`,
+						Legend:      "{{instance}} Redis clients",
+						EmptyReason: noRedis,
 					}).quarterWidth(),
 			}},
 			{"Peers", []Panel{
 				graph("Replica latency by peer", "s",
 					"99th percentile latency of replica reads and writes sent to each peer, across all nodes.",
 					Query{
-						Expr: `max by (peer, ` +
-							`op) (cluster:starling_replica_request_duration_seconds:p99_5m{cluster=~"$cluster",op=~"read|replicate|forward"})`,
-						Legend: "{{peer}} {{op}}",
+						Expr: `max by (peer) ` +
+							`(cluster:starling_peer_request_duration_seconds:p99_5m{cluster=~"$cluster"})`,
+						Legend: "{{peer}}",
 					}),
 				graph("Replica error rate", "percentunit",
 					"Share of the node's requests to each peer that failed because it was unreachable, "+

@@ -72,7 +72,7 @@ shipped rules and panels work either way. In your own queries, select both kinds
 ` + "`always_scrape_classic_histograms: true`" + `.
 
 Failure counters are exposed at 0 before their first increment, so that a short outage has a rate. A
-peer's series are deleted when it is removed.
+node exposes 20 series for each peer, and one for each finding about it, until the peer is removed.
 
 The names, labels and help texts are part of the interface.
 [deploy/monitoring](../../deploy/monitoring/README.md) has rules, alerts and dashboards that use

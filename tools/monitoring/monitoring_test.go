@@ -281,3 +281,21 @@ func TestDashboardJSON(t *testing.T) {
 		}
 	}
 }
+
+// No panel is green, or shows a reassuring value, when its queries return nothing or NaN.
+func TestPanelsWithoutDataDoNotLookHealthy(t *testing.T) {
+	for _, d := range Dashboards() {
+		for _, p := range d.Panels() {
+			defaults := d.panel(p, 1, nil)["fieldConfig"].(object)["defaults"].(object)
+			color := defaults["thresholds"].(object)["steps"].([]object)[0]["color"]
+			if text := defaults["noValue"]; text != "No data" || color == "green" {
+				t.Errorf("%s, panel %q shows %q in %s without data", d.Name, p.Title, text, color)
+			}
+
+			mapsNaN := strings.Contains(fmt.Sprint(defaults["mappings"]), "null+nan")
+			if p.Kind == "stat" && (!mapsNaN || !strings.HasSuffix(p.Queries[0].Expr, "NaN")) {
+				t.Errorf("%s, panel %q does not mark a cluster without data", d.Name, p.Title)
+			}
+		}
+	}
+}

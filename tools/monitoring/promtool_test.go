@@ -115,3 +115,11 @@ func TestPromtoolRejectsInvertedCases(t *testing.T) {
 		t.Errorf("%d of %d wrong cases fail: %v\n%s", failures, 2*len(swapped), err, out)
 	}
 }
+
+// The rules work together during the outages in testdata/outages.yml.
+func TestPromtoolOutages(t *testing.T) {
+	t.Parallel()
+	if out, err := promtool(t, "testdata", "test", "rules", "outages.yml"); err != nil {
+		t.Errorf("promtool test rules: %v\n%s", err, out)
+	}
+}

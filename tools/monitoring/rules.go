@@ -22,11 +22,8 @@ type Record struct {
 func Records() []Record {
 	return []Record{
 		{
-			Name: "cluster:starling_http_errors:ratio_rate5m",
-			Expr: `(
-  sum by (cluster) (rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m]))
-  or 0 * sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))
-) / sum by (cluster) (rate(starling_http_requests_total{op!="admin"}[5m]))`,
+			Name: "cluster:starling_errors:ratio_rate5m",
+			Expr: errorRatio("cluster"),
 		},
 		{
 			Name: "cluster:starling_http_request_duration_seconds:p50_5m",
@@ -37,15 +34,12 @@ func Records() []Record {
 			Expr: quantile(0.99, "cluster, op", "starling_http_request_duration_seconds", `{op!="admin"}[5m]`),
 		},
 		{
-			Name: "instance:starling_http_requests:rate5m",
-			Expr: `sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`,
+			Name: "instance:starling_requests:rate5m",
+			Expr: "sum by (cluster, instance) " + requestRates,
 		},
 		{
-			Name: "instance:starling_http_errors:ratio_rate5m",
-			Expr: `(
-  sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m]))
-  or 0 * sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))
-) / sum by (cluster, instance) (rate(starling_http_requests_total{op!="admin"}[5m]))`,
+			Name: "instance:starling_errors:ratio_rate5m",
+			Expr: errorRatio("cluster, instance"),
 		},
 		{
 			Name: "instance:starling_http_request_duration_seconds:p99_5m",
@@ -53,17 +47,35 @@ func Records() []Record {
 				"starling_http_request_duration_seconds", `{op!="admin"}[5m]`),
 		},
 		{
+			Name: "cluster:starling_redis_command_duration_seconds:p50_5m",
+			Expr: quantile(0.5, "cluster, op",
+				"starling_redis_command_duration_seconds", `{op!="other"}[5m]`),
+			EmptyReason: noRedis,
+		},
+		{
+			Name: "cluster:starling_redis_command_duration_seconds:p99_5m",
+			Expr: quantile(0.99, "cluster, op",
+				"starling_redis_command_duration_seconds", `{op!="other"}[5m]`),
+			EmptyReason: noRedis,
+		},
+		{
+			Name: "instance:starling_redis_command_duration_seconds:p99_5m",
+			Expr: quantile(0.99, "cluster, instance, op",
+				"starling_redis_command_duration_seconds", `{op!="other"}[5m]`),
+			EmptyReason: noRedis,
+		},
+		{
 			Name: "cluster:starling_quorum_failures:rate5m",
 			Expr: `sum by (cluster, op, reason) (rate(starling_quorum_failures_total{reason!="canceled"}[5m]))`,
 		},
 		{
 			Name: "instance:starling_replica_errors:ratio_rate5m",
-			Expr: `sum by (cluster, instance, peer) (rate(starling_replica_requests_total{result!~"ok|canceled|stale_ring"}[5m]))
-/ sum by (cluster, instance, peer) (rate(starling_replica_requests_total[5m]))`,
+			Expr: `sum by (cluster, instance, peer) (rate(starling_peer_request_failures_total[5m]))
+/ sum by (cluster, instance, peer) (rate(starling_peer_requests_total[5m]))`,
 		},
 		{
-			Name: "cluster:starling_replica_request_duration_seconds:p99_5m",
-			Expr: quantile(0.99, "cluster, peer, op", "starling_replica_request_duration_seconds", `[5m]`),
+			Name: "cluster:starling_peer_request_duration_seconds:p99_5m",
+			Expr: quantile(0.99, "cluster, peer", "starling_peer_request_duration_seconds", `[5m]`),
 		},
 		{
 			Name: "cluster:starling_ring_partitions:max",
@@ -98,6 +110,33 @@ func Records() []Record {
 			Expr: `sum by (cluster, instance) (rate(process_cpu_seconds_total{job="starling"}[5m]))`,
 		},
 	}
+}
+
+// noRedis is the EmptyReason of queries that read only the metrics of the Redis port.
+const noRedis = "the Redis port is not in use"
+
+// requestRates and failureRates select the key requests of both protocols. A batch that ran counts
+// as its operations, because its own status is 200 even if they all fail. The three metrics have
+// different label names, so "or" drops no series.
+const (
+	requestRates = `(
+  rate(starling_http_requests_total{op!~"admin|batch"}[5m])
+  or rate(starling_http_requests_total{op="batch",code!="200"}[5m])
+  or rate(starling_http_batch_operations_total[5m])
+  or rate(starling_redis_commands_total{op!="other"}[5m])
+  or rate(starling_redis_commands_total{result=~"unavailable|uncertain"}[5m])
+)`
+	failureRates = `(
+  rate(starling_http_requests_total{op!="admin",code=~"5.."}[5m])
+  or rate(starling_http_batch_operations_total{code=~"5.."}[5m])
+  or rate(starling_redis_commands_total{result=~"unavailable|uncertain"}[5m])
+)`
+)
+
+// errorRatio returns a query for the share of key requests that fail. Nodes expose their failure
+// counters from the start, so the numerator always exists.
+func errorRatio(by string) string {
+	return fmt.Sprintf("sum by (%[1]s) %[2]s / sum by (%[1]s) %[3]s", by, failureRates, requestRates)
 }
 
 // quantile returns a query for the q-quantile of a histogram that works for both classic and native
