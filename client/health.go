@@ -57,7 +57,9 @@ type Finding struct {
 	Since Time `json:"since"`
 	// Summary describes the problem, and Impact describes its effect on clients.
 	Summary string `json:"summary"`
-	Impact  string `json:"impact"`
+	// Bucket is the heaviest bucket if the finding reports an overload. See [TopRow] for aliases.
+	Bucket string `json:"bucket,omitempty"`
+	Impact string `json:"impact"`
 	// Steps lists the recommended actions, in order.
 	Steps []Step `json:"steps"`
 	// Runbook is the path of the runbook in the source tree. It is empty if Steps is sufficient.

@@ -154,6 +154,7 @@ func (n *Node) handlers() []rpc.Handler {
 		n.replicaServer.Handlers(),
 		n.purges.Handlers(),
 		n.tracer.Handlers(),
+		n.top.Handlers(),
 		n.backups.Handlers(),
 		n.links.Handlers(),
 		n.healer.Handlers(),

@@ -12,6 +12,7 @@ import (
 	"starling/ring"
 	"starling/server/health/diagnosis"
 	"starling/server/health/observer"
+	"starling/server/health/top"
 	"starling/store/bucket"
 )
 
@@ -62,6 +63,17 @@ func (n *Node) assembleObserver() error {
 	})
 
 	return n.registry.Register(n.observer)
+}
+
+// assembleTop creates the component that attributes requests to buckets, users and keys.
+func (n *Node) assembleTop() error {
+	n.top = top.New(top.Options{
+		Peers:        n.transport,
+		OtherMembers: n.otherMembers,
+		IsDeclared:   func(name string) bool { return n.knownMap().Buckets.Find(name).Declared },
+	})
+
+	return n.registry.Register(n.top)
 }
 
 // observedCluster returns this node's view of the cluster for health evaluation.
@@ -131,6 +143,8 @@ func (n *Node) sample(s diagnosis.Sample) diagnosis.Sample {
 	n.sampleBackups(&s)
 	s.Refusals = n.redis.Refusals()
 	s.Total.Traffic = n.api.Traffic()
+	s.Total.QueuedMicros = n.admission.QueuedMicros()
+	s.HeaviestBucket, s.HeaviestLoad = n.top.HeaviestBucket()
 	s.Total.Pauses, s.Total.PauseTime = n.coord.Pauses()
 	s.Connections, s.ConnectionLimit = n.api.Connections()
 	s.Descriptors, s.DescriptorLimit = n.machine.Descriptors()

@@ -35,6 +35,7 @@ import (
 	"starling/server/backup"
 	"starling/server/health/diagnosis"
 	"starling/server/health/observer"
+	"starling/server/health/top"
 	"starling/server/httpapi"
 	"starling/server/link"
 	"starling/server/resp"
@@ -103,6 +104,7 @@ type Node struct {
 	backups        *backup.Service
 	advertiser     *advertiser
 	observer       *observer.Observer
+	top            *top.Recorder
 	api            *httpapi.Server
 	redis          *resp.Server
 
@@ -320,6 +322,7 @@ func (n *Node) assemble() (err error) {
 		n.assembleExchange(),
 		n.assembleCollector(),
 		n.assembleMaintenance(),
+		n.assembleTop(),
 		n.assembleObserver(),
 	)
 	if err != nil {
@@ -396,6 +399,7 @@ func (n *Node) assembleFrontends(connections int) (err error) {
 		Host:           host{n},
 		Relay:          host{n},
 		Observer:       n.observer,
+		Top:            n.top,
 		TransferLimit:  n.transferLimit,
 		Profiles:       n.cfg.ProfilesEnabled,
 		Self:           n.id,

@@ -22,6 +22,7 @@ func (n *Node) assembleRedis(connections int) (err error) {
 		Cluster:        cluster{n},
 		Traffic:        n.api,
 		Admission:      n.admission,
+		Top:            n.top,
 		Guard:          n.guard,
 		Records:        n.store,
 		Peers:          n.transport,

@@ -41,6 +41,7 @@ func TestMethods(t *testing.T) {
 		{Number: 26, Name: "buckets", Class: bulk},
 		{Number: 27, Name: "health"}, {Number: 28, Name: "farewell"}, {Number: 29, Name: "past", Class: bulk},
 		{Number: 32, Name: "spans"}, {Number: 33, Name: "registry", Class: rpc.Secret},
+		{Number: 34, Name: "top"},
 		{Number: 50, Name: "offer", Class: bulk}, {Number: 51, Name: "identify", Class: greeting},
 		{Number: 52, Name: "relay", Class: bulk},
 		{Number: 55, Name: "backup_inventory", Class: bulk},

@@ -37,7 +37,7 @@ var commandGroups = []struct {
 		newLinkCommand, newSafeToStopCommand, newLabNodeCommand, newLabJanitorCommand,
 	}},
 	{"Monitor and troubleshoot:", []func(*app) *cobra.Command{
-		newStatusCommand, newDoctorCommand, newDiagCommand, newRingCommand,
+		newStatusCommand, newTopCommand, newDoctorCommand, newDiagCommand, newRingCommand,
 		newWhereCommand, newExplainCommand, newBenchCommand, newBenchEchoCommand,
 	}},
 	{"Check and repair replicas:", []func(*app) *cobra.Command{

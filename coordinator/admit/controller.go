@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -49,6 +50,8 @@ type Options struct {
 
 // A Controller decides when requests are admitted. It is safe for concurrent use.
 type Controller struct {
+	queuedMicros atomic.Uint64
+
 	// Waits holds the requests that wait for a change. Change feeds need a place in both pools.
 	Waits, Feeds Pool
 
@@ -105,6 +108,9 @@ type Stats struct {
 	// UsedBytes is the part of the window that tickets and holds have reserved.
 	WindowBytes, UsedBytes int64
 }
+
+// QueuedMicros returns the total time that requests have spent in the queue, in microseconds.
+func (c *Controller) QueuedMicros() uint64 { return c.queuedMicros.Load() }
 
 // Stats returns the current state.
 func (c *Controller) Stats() Stats {

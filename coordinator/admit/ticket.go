@@ -44,6 +44,9 @@ func (c *Controller) Ticket(t Tenant) Ticket { return Ticket{c: c, Tenant: t} }
 // Bytes returns the number of bytes that the ticket has reserved in the window.
 func (t *Ticket) Bytes() int64 { return t.need[windowBytes] }
 
+// Kind returns the kind of the latest work for which the request has sought admission.
+func (t *Ticket) Kind() Kind { return t.work.Kind }
+
 // Wait blocks until the request may do w, but at most for half of its timeout. If it returns one of
 // this package's errors, or the error of ctx, the ticket is empty.
 //
@@ -77,7 +80,12 @@ func (t *Ticket) Wait(ctx context.Context, w Work, timeout time.Duration) error 
 
 // await waits up to limit for the admission of a queued request.
 func (t *Ticket) await(ctx context.Context, limit time.Duration) error {
-	defer func(began time.Time) { t.Waited += time.Since(began) }(time.Now())
+	defer func(began time.Time) {
+		waited := time.Since(began)
+		t.Waited += waited
+		t.c.queuedMicros.Add(uint64(waited.Microseconds()))
+	}(time.Now())
+
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 

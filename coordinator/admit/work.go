@@ -35,6 +35,11 @@ const (
 	bulkCost = 16
 )
 
+// Cost returns the cost of the smallest request of this kind.
+func (k Kind) Cost() int64 {
+	return [numKinds]int64{Read: 1, Write: writeCost, RangeRead: rangeReadCost, Listing: listingCost, Watch: 1}[k]
+}
+
 // maxListings limits the pages that are fetched concurrently, because replicas limit their scans.
 const maxListings = 32
 

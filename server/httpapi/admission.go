@@ -176,6 +176,7 @@ func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 		// This fails only if the connection is already closed.
 		_ = http.NewResponseController(q.ResponseWriter).SetReadDeadline(time.Now())
 	})
+	q.bytesIn += len(body)
 	return body, err
 }
 
@@ -185,6 +186,7 @@ func (q *keyRequest) Write(b []byte) (n int, err error) {
 		// This fails only if the connection is already closed.
 		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now())
 	})
+	q.bytesOut += n
 	return n, err
 }
 

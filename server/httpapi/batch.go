@@ -126,7 +126,7 @@ func (b *batch) execute(ctx context.Context, raws []json.RawMessage, include fun
 		if !include(o) {
 			continue
 		}
-		*o = batchOp{stored: b.q.stored}
+		*o = batchOp{stored: b.q.stored, bytesIn: len(raw)}
 		o.problem = b.parse(o, raw)
 		if put := o.request.Put; put != nil {
 			*put = b.q.asAttempt(*put)
@@ -283,6 +283,8 @@ type batchOp struct {
 	result  coordinator.BatchResult
 	// basis is from the context token of the operation.
 	basis *object.Basis
+	// bytesIn is the size of the operation, and bytesOut is the size of the values in its result.
+	bytesIn, bytesOut int
 }
 
 func (b *batch) respond() *problem {
@@ -317,6 +319,7 @@ func (b *batch) respond() *problem {
 	}
 
 	b.s.metrics.countBatchFailure(doc.Results)
+	b.recordUsage(doc.Results)
 
 	h := b.q.Header()
 	h.Set(hCoordinator, b.s.opts.Name)
@@ -360,6 +363,10 @@ func (b *batch) setGetResult(a *client.ResultDocument, o *batchOp, res *coordina
 		a.PartialRead = b.q.record.Properties.Mode.String()
 	}
 
+	for i := range live {
+		o.bytesOut += len(live[i].Value)
+	}
+
 	switch len(live) {
 	case 0:
 		setFailure(a, keyNotFound(""))
@@ -390,6 +397,7 @@ func (b *batch) setUpdatedValue(a *client.ResultDocument, o *batchOp, contentTyp
 	res := &o.result.Put
 	b.setPutResult(a, o, res)
 	a.Status = http.StatusOK
+	o.bytesOut = len(value)
 
 	a.SiblingDocument = &siblingDocs([]object.Sibling{{
 		Dot:         res.Dot,

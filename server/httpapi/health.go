@@ -33,6 +33,7 @@ func (s *Server) getHealth(w http.ResponseWriter, r *http.Request) *problem {
 		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
 
+	doc.Findings = s.bucketNamesFor(r).nameInFindings(doc.Findings)
 	doc.Links = s.redactLinks(r, s.opts.Links.Snapshot())
 	return respondNoStore(w, doc)
 }

@@ -53,6 +53,11 @@ type keyRequest struct {
 	label     int  // consistency label for metrics
 	bodyRead  bool // the body has been read completely
 
+	// bytesIn and bytesOut are the sizes of the bodies. isRecorded is true once the operations of a
+	// batch have been recorded in [Options.Top].
+	bytesIn, bytesOut int
+	isRecorded        bool
+
 	ticket   *admit.Ticket
 	buffers  admit.Buffers
 	reserved int64 // bytes in buffers
@@ -84,7 +89,9 @@ func (s *Server) valueHandler(o op, admit, execute func(*keyRequest) *problem) h
 		defer s.finish(&q.recorder, r)
 		defer func() {
 			q.leave()
-			s.metrics.observe(o, q.label, q.status, time.Since(q.start)-q.receiving, parent)
+			elapsed := time.Since(q.start) - q.receiving
+			s.metrics.observe(o, q.label, q.status, elapsed, parent)
+			s.recordUsage(q, elapsed)
 			q.endSpan()
 		}()
 		defer func() {

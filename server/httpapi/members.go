@@ -509,7 +509,7 @@ func (s *Server) getSafety(w http.ResponseWriter, r *http.Request) *problem {
 		Node:     nodeName(m, id),
 		Safe:     safety.Safe,
 		Reasons:  []client.SafetyReason{},
-		Findings: append([]client.Finding{}, findings...),
+		Findings: append([]client.Finding{}, s.bucketNamesFor(r).nameInFindings(findings)...),
 	}
 
 	for _, r := range safety.Reasons {

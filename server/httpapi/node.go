@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/go-chi/chi/v5"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 
 	"starling/client"
 	"starling/gossip/state"
@@ -305,12 +307,18 @@ func (s *Server) respondProbe(w http.ResponseWriter, status string) *problem {
 	return respondNoStore(w, client.Probe{Status: status, Node: s.opts.Name, Version: s.opts.Version})
 }
 
-func (s *Server) getMetrics() adminHandler {
-	h := promhttp.HandlerFor(s.opts.Gatherer, promhttp.HandlerOpts{EnableOpenMetrics: true})
-	return func(w http.ResponseWriter, r *http.Request) *problem {
-		h.ServeHTTP(w, r)
-		return nil
-	}
+func (s *Server) getMetrics(w http.ResponseWriter, r *http.Request) *problem {
+	names := s.bucketNamesFor(r)
+	redacted := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		families, err := s.opts.Gatherer.Gather()
+		for _, family := range families {
+			names.redactMetrics(family)
+		}
+		return families, err
+	})
+
+	promhttp.HandlerFor(redacted, promhttp.HandlerOpts{EnableOpenMetrics: true}).ServeHTTP(w, r)
+	return nil
 }
 
 // Default and maximum duration of a CPU profile, in seconds.

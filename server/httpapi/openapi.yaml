@@ -1531,6 +1531,37 @@ paths:
         '200': {$ref: '#/components/responses/HeadersOnly'}
         default: {$ref: '#/components/responses/HeadersOnly'}
 
+  /v1/top:
+    get:
+      operationId: getTop
+      tags: [operations]
+      x-access: [operate]
+      summary: List the busiest buckets, users and keys of the last minute.
+      description: |
+        The node waits up to 1.5 seconds for the other members. With more than 64 names of one kind,
+        the figures of a row may be too low, but a key with 5% of the requests is always found.
+      parameters:
+        - name: limit
+          in: query
+          description: The maximum number of rows in each list.
+          schema: {type: integer, minimum: 1, maximum: 64, default: 10}
+      responses:
+        '200': {$ref: '#/components/responses/TopReply'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '429': {$ref: '#/components/responses/TooManyTries'}
+        '500': {$ref: '#/components/responses/Internal'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    head:
+      operationId: headTop
+      tags: [operations]
+      x-access: [operate]
+      summary: The headers of a GET, without the body.
+      responses:
+        '200': {$ref: '#/components/responses/HeadersOnly'}
+        default: {$ref: '#/components/responses/HeadersOnly'}
+
   /v1/hints:
     get:
       operationId: getHints
@@ -3600,6 +3631,14 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Events'}
+    TopReply:
+      description: The busiest buckets, users and keys.
+      headers:
+        Cache-Control: {$ref: '#/components/headers/CacheControl'}
+        X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/Top'}
     ProbeReply:
       description: The probe succeeded.
       headers:
@@ -5490,6 +5529,7 @@ components:
             properties:
               text: {type: string}
               command: {type: string, description: A shell command.}
+        bucket: {type: string, description: 'The heaviest bucket during an overload, or its alias; see `/v1/top`.'}
         runbook: {type: string, description: A path in the source tree.}
     History:
       type: object
@@ -5536,6 +5576,42 @@ components:
               at: {type: string, format: date-time}
               kind: {type: string, enum: [member, fault, repair, operator]}
               text: {type: string, description: A human-readable explanation. Do not parse it.}
+    Top:
+      type: object
+      required: [seconds, missing, total, buckets, users, keys, key_margin]
+      additionalProperties: false
+      properties:
+        seconds: {type: integer, minimum: 50, maximum: 60, description: The time that the figures cover.}
+        missing:
+          type: array
+          items: {type: string}
+          description: The members that did not respond. The requests of their clients are left out.
+        total: {$ref: '#/components/schemas/TopRow'}
+        buckets: {type: array, items: {$ref: '#/components/schemas/TopRow'}, description: Ordered by load.}
+        users: {type: array, items: {$ref: '#/components/schemas/TopRow'}, description: Ordered by load.}
+        keys: {type: array, items: {$ref: '#/components/schemas/TopRow'}, description: Ordered by requests.}
+        key_margin:
+          type: integer
+          format: int64
+          description: The number of requests that a key's row may lack. Keys with fewer may be omitted.
+    TopRow:
+      type: object
+      required: [load_percent, requests, writes, errors, bytes_in, bytes_out, p50_ms, p99_ms]
+      additionalProperties: false
+      properties:
+        bucket: {type: string, description: 'The name, or the alias if the caller has no rights on the bucket.'}
+        alias: {type: string, description: 'Present for the buckets of a secure cluster. It begins with `#`.'}
+        user: {type: string, description: Absent for anonymous requests.}
+        key: {type: string, description: Present only for admins.}
+        key_encoding: {type: string, enum: [base64], description: Present if the key is not valid UTF-8.}
+        load_percent: {type: number, description: 'The share of all requests, weighted by cost and duration.'}
+        requests: {type: integer, format: int64, description: Each batch operation and each key of a Redis command counts.}
+        writes: {type: integer, format: int64}
+        errors: {type: integer, format: int64, description: Server errors and rejections because of overload.}
+        bytes_in: {type: integer, format: int64}
+        bytes_out: {type: integer, format: int64}
+        p50_ms: {type: number}
+        p99_ms: {type: number}
     Probe:
       type: object
       required: [status, node, version]

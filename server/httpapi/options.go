@@ -22,6 +22,7 @@ import (
 	"starling/ring"
 	"starling/server/auth"
 	"starling/server/backup"
+	"starling/server/health/top"
 	"starling/server/link"
 )
 
@@ -204,6 +205,8 @@ type Options struct {
 	// Admission limits and queues the requests that access keys. Its limit on bytes must be at
 	// least MaxValueBytes. The default is a controller with default options.
 	Admission *admit.Controller
+	// Top records the requests that access keys. The default is a recorder for only this server.
+	Top *top.Recorder
 	// BatchReadBytes is the coordinator's limit on the bytes read by one batch. It is used to
 	// estimate the cost of a batch.
 	BatchReadBytes int64
@@ -295,6 +298,9 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.Admission == nil {
 		o.Admission = admit.New(admit.Options{})
+	}
+	if o.Top == nil {
+		o.Top = top.New(top.Options{})
 	}
 	if o.Now == nil {
 		o.Now = time.Now

@@ -122,9 +122,10 @@ func (s *Server) routes() {
 	s.get("/v1/health", s.admin(forOperators, s.getHealth))
 	s.get("/v1/history", s.admin(forOperators, observerHandler(s.opts.Observer, Observer.History)))
 	s.get("/v1/events", s.admin(forOperators, observerHandler(s.opts.Observer, Observer.Events)))
+	s.get("/v1/top", s.admin(forOperators, s.getTop, "limit"))
 	s.get(traceRoute, s.admin(forOperators, s.getTrace))
 	s.router.Put(traceRoute, s.admin(forOperators, s.traceNextRequest, "op"))
-	s.get("/metrics", s.admin(forOperators, s.getMetrics()))
+	s.get("/metrics", s.admin(forOperators, s.getMetrics))
 	s.get("/debug/pprof/{profile}", s.admin(forOperators, s.getProfile, "seconds", "debug"))
 
 	s.accessRoutes()

@@ -44,6 +44,7 @@ type conn struct {
 	socket     *socket
 	in         reader
 	out        writer
+	unsent     *bufio.Writer // The buffer between out and socket.
 
 	identity
 	id        int64
@@ -82,7 +83,8 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 	c.disconnect = func() { _ = nc.Close() }
 	c.socket.abort = c.disconnect
 	c.in = reader{bufio.NewReaderSize(c.socket, bufferBytes), c.reserve}
-	c.out = writer{replySink: bufio.NewWriterSize(c.socket, bufferBytes)}
+	c.unsent = bufio.NewWriterSize(c.socket, bufferBytes)
+	c.out = writer{replySink: c.unsent}
 	c.socket.flush = c.out.Flush
 	return c
 }
@@ -160,6 +162,9 @@ func (c *conn) serveCommand(argBuf [][]byte) {
 	defer c.release()
 	c.socket.ticket = c.opts.Admission.Ticket(c.tenant(""))
 	args, err := c.in.command(argBuf)
+	if outcomeOf(err) == unavailable {
+		c.recordUnread()
+	}
 	c.execute(args, err)
 }
 
@@ -237,13 +242,16 @@ func (c *conn) dispatch(args [][]byte) error {
 var errNoDatabase = reject("NODB no database is selected because the last SELECT was rejected")
 
 // runOnKeys admits, authorizes and runs the current command, which accesses keys.
-func (c *conn) runOnKeys(args [][]byte) error {
+func (c *conn) runOnKeys(args [][]byte) (err error) {
 	if c.selected == noDatabase {
 		return errNoDatabase
 	}
 	if err := c.checkKeys(args); err != nil {
 		return err
 	}
+
+	start, replied := time.Now().Add(-c.socket.ticket.Waited), c.repliedBytes()
+	defer func() { c.recordUsage(args, err, time.Since(start), c.repliedBytes()-replied) }()
 
 	// Wait first, because the results of the next two checks could change during the wait.
 	if err := c.awaitAdmission(args); err != nil {
@@ -463,6 +471,7 @@ type socket struct {
 	net.Conn
 	flush                   func() error
 	readDeadline, lastWrite time.Time
+	written                 int         // The number of bytes sent so far.
 	idle, stopped           atomic.Bool // idle is set between commands.
 	// ticket belongs to the current command. It calls abort if the client is slow while other
 	// requests are waiting for admission.
@@ -491,6 +500,7 @@ func (s *socket) Write(b []byte) (n int, err error) {
 		return 0, err
 	}
 	s.ticket.Transfer(func() { n, err = s.Conn.Write(b) }, s.abort)
+	s.written += n
 	return n, err
 }
 

@@ -251,6 +251,7 @@ func (p *pipeline) runWave(wave []*pipelined) {
 
 	c.socket.ticket = c.opts.Admission.Ticket(tenant)
 	if err := c.queue(work); err != nil {
+		wave[0].elapsed = c.socket.ticket.Waited
 		wave[0].finish(err)
 		return
 	}
@@ -341,6 +342,7 @@ func (p *pipeline) writeReplies() {
 		} else {
 			_, _ = c.out.Write(q.reply) // Flush returns the error.
 		}
+		q.recordUsage()
 		q.discardReply()
 		c.metrics.observe(q.cmd.class(), outcomeOf(q.err), q.elapsed)
 	}

@@ -21,6 +21,7 @@ import (
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/server/auth"
+	"starling/server/health/top"
 	"starling/server/health/traffic"
 )
 
@@ -73,6 +74,8 @@ type Options struct {
 	OtherMembers func() []ring.NodeID
 	// Admission limits and queues the commands that access keys.
 	Admission *admit.Controller
+	// Top records the commands that access keys. The default is a recorder for only this server.
+	Top *top.Recorder
 	// Databases holds the default bucket of each database, indexed by database number. Routes
 	// overrides it for key prefixes. The prefixes of one database must be distinct.
 	Databases []string
@@ -117,6 +120,9 @@ func (o Options) withDefaults() (Options, error) {
 	o.Timeout = min(cmp.Or(o.Timeout, maxTimeout), maxTimeout)
 	o.ShutdownGrace = cmp.Or(o.ShutdownGrace, 10*time.Second)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
+	if o.Top == nil {
+		o.Top = top.New(top.Options{})
+	}
 	if o.Now == nil {
 		o.Now = time.Now
 	}

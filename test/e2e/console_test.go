@@ -21,6 +21,7 @@ func TestConsole(t *testing.T) {
 	part("loading", testConsoleLayoutIsStable)
 	part("findings", testConsoleShowsFindings)
 	part("links", testConsoleShowsLinks)
+	part("top", testConsoleTop)
 	part("unanswered", testConsoleWithoutResponses)
 	part("empty-pages", testConsoleSkipsEmptyPages)
 	part("runbooks", testConsoleOpensRunbooks)

@@ -130,6 +130,8 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			Cluster:     fakeTraffic(12_000),
 			Nodes:       map[string]client.Traffic{"n5": fakeTraffic(700)},
 		})
+	case "/v1/top":
+		respond(fakeTop())
 	case "/v1/session":
 		respond(client.Session{Security: "off", Grants: []client.Grant{{Right: client.RightAdmin}}})
 	case "/v1/events":

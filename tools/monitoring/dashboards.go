@@ -428,6 +428,7 @@ func overview() Dashboard {
 						Legend: "{{cluster}}",
 					}),
 			}},
+			bucketsRow(),
 			{"Nodes", []Panel{
 				graph("Nodes up", "short", "1 while Prometheus can scrape the node. A gap is a node that is down.",
 					Query{Expr: `up{job="starling",@}`, Legend: "{{instance}}"}),
@@ -471,6 +472,23 @@ func overview() Dashboard {
 			}},
 		},
 	}
+}
+
+// bucketsRow shows the HTTP and Redis traffic of each declared bucket.
+func bucketsRow() Row {
+	const names = " Each node reports up to 32 declared buckets, and the rest as (other). " +
+		"A name that begins with # is an alias, which an admin can look up with starling top."
+
+	byBucket := func(expr string) Query { return Query{Expr: expr, Legend: "{{bucket}}"} }
+
+	return Row{"Buckets", []Panel{
+		graph("Requests by bucket", "reqps", "HTTP requests, batch operations and keys of Redis commands."+names,
+			byBucket(`sum by (bucket) (rate(starling_bucket_requests_total{@}[$r]))`)).stacked(),
+		graph("Errors by bucket", "reqps", "Server errors, and requests that an overloaded node rejected."+names,
+			byBucket(`sum by (bucket) (rate(starling_bucket_errors_total{@}[$r]))`)).stacked(),
+		graph("Latency by bucket", "s", "99th percentile latency, including the wait for admission."+names,
+			byBucket(quantile(0.99, "bucket", "starling_bucket_request_duration_seconds", `{@}[$r]`))),
+	}}
 }
 
 func node() Dashboard {

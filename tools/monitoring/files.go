@@ -60,10 +60,12 @@ func reference() []byte {
 	fmt.Fprintf(&b, "<!-- %s -->\n# Metrics\n\n", generatedNotice)
 
 	b.WriteString(`Every node serves these at ` + "`GET /metrics`" + `, in the Prometheus text format or as OpenMetrics,
-whichever the scraper asks for. Names of keys and buckets are never labels. Histograms have classic
-buckets, and native ones for scrapers that ask for them; ` + "`starling_store_wal_fsync_seconds`" + ` has only
-classic buckets. The duration of a request that carries a W3C ` + "`traceparent`" + ` header has the trace as
-its exemplar, if the scraper uses OpenMetrics.
+whichever the scraper asks for. Keys are never labels. A scraper without rights on a bucket gets
+[an alias](../how-to/operations.md#finding-the-source-of-load) for its name.
+
+Histograms have classic buckets, and native ones for scrapers that ask for them;
+` + "`starling_store_wal_fsync_seconds`" + ` has only classic buckets. The duration of a request that carries
+a W3C ` + "`traceparent`" + ` header has the trace as its exemplar, if the scraper uses OpenMetrics.
 
 With ` + "`scrape_native_histograms: true`" + ` (Prometheus 3; in Prometheus 2 the feature flag
 ` + "`native-histograms`" + `) Prometheus stores each histogram as one native series and drops its classic

@@ -4,7 +4,7 @@
 // every 10 s while the overview is shown. /v1/ring is fetched only when the map has changed or the
 // last fetch failed. /v1/convergence is expensive because the node queries every member, so it is
 // polled every 10 s (sooner after a change), and includes the pairs only while they are visible.
-// Nothing is polled while the page is hidden.
+// /v1/top is polled every 2 s while its view is shown. Nothing is polled while the page is hidden.
 
 import { fetchJSON } from './api.js';
 import { h, redraw } from './dom.js';
@@ -19,6 +19,7 @@ import * as buckets from './buckets.js';
 import * as docs from './docs.js';
 import * as keys from './keys.js';
 import * as session from './session.js';
+import * as top from './top.js';
 import * as trace from './trace.js';
 
 const element = (id) => document.getElementById(id);
@@ -29,6 +30,7 @@ const minConvergenceIntervalMS = 4000;
 const app = { operator: null, grants: [], navigation: null, view: 'overview', ring: null, hints: null, renderTimer: null, activeSince: Date.now() };
 const renderers = {
   overview: overview.mount(element('overview')),
+  top: top.mount(element('top')),
   nodes: nodes.mount(element('nodes')),
   convergence: convergence.mount(element('convergence')),
 };
@@ -43,6 +45,7 @@ const renderFindings = findings.mount(element('verdict'));
 const health = new Poller(fetchHealth, 2000, scheduleRender);
 const history = new Poller((signal) => fetchJSON('v1/history', { signal }), 10_000, scheduleRender);
 const events = new Poller((signal) => fetchJSON('v1/events', { signal }), 10_000, scheduleRender);
+const topPoller = new Poller((signal) => fetchJSON('v1/top', { signal }), 2000, scheduleRender);
 const cluster = new Poller(fetchCluster, 2000, scheduleRender);
 const convergencePoller = new Poller((signal) => fetchJSON(`v1/convergence?pairs=${app.view === 'convergence'}`, { signal }), 10_000, scheduleRender);
 
@@ -102,6 +105,7 @@ function render() {
   // Show a view only once the height of everything above it is known, to avoid layout shifts.
   const isLoading = [health, cluster].some((p) => !p.data && !p.error);
   element('main').classList.toggle('loading', isLoading);
+  if (app.view === 'top') renderers.top(topPoller); // This view does not depend on the health.
   if (isLoading || !health.data) return;
   const model = buildModel({ health: health.data, cluster: cluster.data, ring: app.ring, convergence: convergencePoller.data, hints: app.hints });
   redraw(element('node'), [model.node, model.clusterID], () => [
@@ -109,7 +113,7 @@ function render() {
   const insecureFinding = health.data.findings?.find((f) => f.name === 'Insecure');
   Object.assign(element('insecure'), { hidden: !insecureFinding, title: insecureFinding?.summary ?? '' });
   if (app.view === 'convergence') renderers.convergence(model, convergencePoller);
-  else renderers[app.view]?.(model, { health, history, events });
+  else if (app.view !== 'top') renderers[app.view]?.(model, { health, history, events });
 }
 
 // renderStatus renders the findings and the age of the data. It also runs every second.
@@ -131,7 +135,7 @@ function renderStatus() {
   const since = age === null ? 'No data has been received yet.' : `The data shown is ${formatDuration(age)} old.`;
   redraw(stale, [reason, since], () => [
     h('p', null, h('b', null, `${health.data?.node ?? 'The node'} is not responding${reason}.`), ` ${since} `, h('span', { class: 'next' })),
-    h('button', { type: 'button', onclick: () => [health, cluster, history, events].forEach((p) => p.pollNow()) }, 'Try now')]);
+    h('button', { type: 'button', onclick: () => [health, cluster, history, events, topPoller].forEach((p) => p.pollNow()) }, 'Try now')]);
   stale.querySelector('.next').textContent = next;
 }
 
@@ -165,6 +169,7 @@ function updatePollers() {
   const isIdle = document.hidden || !app.operator;
   for (const poller of [health, cluster, convergencePoller]) isIdle ? poller.stop() : poller.start();
   for (const poller of [history, events]) isIdle || app.view !== 'overview' ? poller.stop() : poller.start();
+  isIdle || app.view !== 'top' ? topPoller.stop() : topPoller.start();
 }
 
 let statusTimer = null;

@@ -178,19 +178,42 @@ func (j *evaluation) failureSummary() string {
 // leaves the measurement window in less time than this.
 const sustainedDelay = window + 10*time.Second
 
-// checkRequests reports rejected, failed and slow client requests, and reads with many siblings.
+// saturatedQueue is the average number of queued requests above which a node is saturated.
+const saturatedQueue = 4
+
+// withHeaviestBucket records which bucket puts the most load on the given nodes.
+func (f *finding) withHeaviestBucket(nodes ...*node) *finding {
+	loads := map[string]uint64{}
+	for _, n := range nodes {
+		bucket := n.report.HeaviestBucket
+		loads[bucket] += n.report.HeaviestLoad
+		if loads[bucket] > loads[f.Bucket] {
+			f.Bucket = bucket
+		}
+	}
+
+	return f.withStep("See which buckets, users and keys cause the load:", "starling top")
+}
+
+// checkRequests reports rejected, queued, failed and slow requests, and reads with many siblings.
 func (j *evaluation) checkRequests() {
 	for _, n := range j.reporters {
 		r := n.report
 		if rejected := r.Recent.Traffic[traffic.Rejected]; rejected > uint64(window/time.Second) {
 			j.addFinding(requestsRejected, n.Name, "%s is overloaded: it rejected %d requests in the last %s.",
 				n.Name, rejected, words.Duration(r.Span)).
+				withHeaviestBucket(n).
 				withImpact(
 					"Rejected requests return 503 and have no effect, so clients can retry them on another node.").
 				withStep(
 					"Spread clients over more nodes. If the machine has spare capacity, raise max_inflight, "+
 						"max_inflight_bytes or max_connections.",
 					"")
+		} else if r.Recent.QueuedMicros > uint64(saturatedQueue*max(r.Span, window).Microseconds()) {
+			j.addFinding(requestsQueued, n.Name, "%s is saturated, and queues requests.", n.Name).
+				withHeaviestBucket(n).
+				withImpact("The heaviest applications wait, while the others keep their share of the node.").
+				withStep("If this load is intended, spread its clients over more nodes, or add nodes.", "")
 		}
 	}
 
@@ -209,6 +232,7 @@ func (j *evaluation) checkRequests() {
 	if isSignificant(j.traffic.Slow(), j.traffic.Requests()) {
 		j.addFinding(requestsSlow, "", "%s of the requests take over half a second.",
 			percent(j.traffic.Slow(), j.traffic.Requests())).withDelay(sustainedDelay).
+			withHeaviestBucket(j.reporters...).
 			withImpact("Clients see high latency, and those with short timeouts get errors.").
 			withStep(
 				"Resolve the other findings first. If there are none, the nodes lack the CPU or disk capacity "+

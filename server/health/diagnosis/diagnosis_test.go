@@ -511,6 +511,8 @@ var situations = []struct {
 	{"insecure", soon, "Insecure", func(_ *world, n *machine) { n.Settings += "insecure=true\n" }},
 	{"panic", soon, "HandlerPanic n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Panics] = 1 }},
 	{"overload", soon, "RequestsRefused n3", func(_ *world, n *machine) { n.Total.Traffic[traffic.Rejected] += 10 }},
+	{"saturation", time.Minute, "RequestsQueued n3", func(_ *world, n *machine) { n.Total.QueuedMicros += 100e6 }},
+	{"a short queue", time.Minute, "", func(_ *world, n *machine) { n.Total.QueuedMicros += 1e6 }},
 	{"slow requests", time.Minute, "RequestsSlow", func(_ *world, n *machine) {
 		n.Total.Traffic[traffic.Bucket(time.Second)] += 60
 	}},
@@ -698,6 +700,32 @@ func TestExitNoticeAppliesToOneBoot(t *testing.T) {
 	w.pass(3*time.Second, nil)
 	if brief(w.nodes[1].health) != "NodeDown n3" {
 		t.Error(brief(w.nodes[1].health))
+	}
+}
+
+func TestOverloadFindingsHaveTheHeaviestBucket(t *testing.T) {
+	w := newWorld(t)
+	w.pass(time.Minute, func(w *world, n *machine) {
+		n.HeaviestBucket, n.HeaviestLoad = "carts", 3
+		n.Total.Traffic[traffic.Rejected] += 10
+		n.Total.Traffic[traffic.Bucket(time.Second)] += 60
+
+		for _, other := range w.nodes[1:3] {
+			other.HeaviestBucket, other.HeaviestLoad = "orders", 2
+		}
+		w.nodes[2].Total.QueuedMicros += 100e6
+	})
+
+	var got []string
+	for _, f := range w.nodes[1].health.Findings {
+		got = append(got, f.Name, f.Bucket)
+	}
+	if want := "RequestsRefused carts RequestsSlow orders RequestsQueued orders"; strings.Join(got, " ") != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+
+	if events := fmt.Sprint(w.nodes[1].tracker.Events(w.now, w.now)); strings.Contains(events, "carts") {
+		t.Errorf("the events reveal a bucket: %s", events)
 	}
 }
 

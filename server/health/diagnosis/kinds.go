@@ -41,7 +41,7 @@ var Kinds = []*Kind{
 	linkDown, linkLagging, linkPaused, purgeBlocked, backupFailing, backupOverdue,
 	certificateExpiring, credentialExpiring, certificateMismatch,
 	certificateUnusable, auditFailing, insecure, accessStale,
-	dataMoving, linkCopying, linkWaiting, redisCommandsRefused, fewReplicas, unsafeSettings,
+	dataMoving, linkCopying, linkWaiting, requestsQueued, redisCommandsRefused, fewReplicas, unsafeSettings,
 	versionsDiffer, settingsDiffer, connectionsLimited, transfersThrottled,
 }
 
@@ -78,7 +78,8 @@ var (
 	requestsSlow = &Kind{
 		"RequestsSlow", client.Warning, "More than 1 % of the requests take over half a second", 5 * time.Minute,
 	}
-	manySiblings = &Kind{
+	requestsQueued = &Kind{Name: "RequestsQueued", Severity: client.Note}
+	manySiblings   = &Kind{
 		"SiblingsMany", client.Warning, "More than 1 % of the reads find over 20 siblings", 15 * time.Minute,
 	}
 )

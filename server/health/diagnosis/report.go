@@ -101,6 +101,11 @@ type Sample struct {
 	// Refusals lists the Redis commands that were refused recently.
 	Refusals []Refusal
 
+	// HeaviestBucket is the bucket that has recently put the most load on the node, and
+	// HeaviestLoad is that load. The name is confidential, and must not appear in any text.
+	HeaviestBucket string
+	HeaviestLoad   uint64
+
 	// Total holds the counters accumulated since the node started.
 	Total Counters
 }
@@ -108,6 +113,8 @@ type Sample struct {
 // Counters holds a node's cumulative event counts.
 type Counters struct {
 	Traffic traffic.Counts
+	// QueuedMicros is the total time that requests have waited for admission, in microseconds.
+	QueuedMicros uint64
 	// Syncs counts the writes that waited for the disk, SlowSyncs those that waited over
 	// 100 ms, and DiskHangs the disk operations that took seconds.
 	Syncs, SlowSyncs, DiskHangs uint64
@@ -126,6 +133,7 @@ type Counters struct {
 func (c *Counters) since(o *Counters) Counters {
 	return Counters{
 		Traffic:        c.Traffic.Since(&o.Traffic),
+		QueuedMicros:   c.QueuedMicros - o.QueuedMicros,
 		Syncs:          c.Syncs - o.Syncs,
 		SlowSyncs:      c.SlowSyncs - o.SlowSyncs,
 		DiskHangs:      c.DiskHangs - o.DiskHangs,

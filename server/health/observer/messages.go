@@ -149,6 +149,8 @@ func codeSample(c *rpc.Codec, s *diagnosis.Sample) {
 	c.Short(82, &s.DiskError)
 	c.Flag(83, &s.Unrepaired)
 	rpc.Count(c, 84, &s.SetAsidePartitions, math.MaxInt32)
+	c.Short(90, &s.HeaviestBucket)
+	rpc.Number(c, 91, &s.HeaviestLoad, maxNumber)
 }
 
 func codeRefusal(c *rpc.Codec, r *diagnosis.Refusal) {
@@ -182,6 +184,7 @@ func codeCounters(c *rpc.Codec, x *diagnosis.Counters) {
 	rpc.Count(c, 8, &x.PauseTime, maxCount)
 	rpc.Number(c, 9, &x.HintsDelivered, maxNumber)
 	rpc.Number(c, 11, &x.Transferred, maxNumber)
+	rpc.Number(c, 12, &x.QueuedMicros, maxNumber)
 }
 
 func codeLink(c *rpc.Codec, l *diagnosis.Link) {

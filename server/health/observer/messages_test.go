@@ -18,6 +18,7 @@ func messages() []rpctest.Message {
 		Pauses:         6,
 		PauseTime:      7,
 		HintsDelivered: 8,
+		QueuedMicros:   12,
 		Transferred:    10,
 	}
 
@@ -59,6 +60,8 @@ func messages() []rpctest.Message {
 			ComparisonOverdue:      15,
 			UnsettledNotes:         1024,
 			ExpiredPercent:         60,
+			HeaviestBucket:         "orders",
+			HeaviestLoad:           9,
 			UnsettledBucket:        "carts",
 			RecordBytes:            5,
 			RecordLimitBytes:       6,

@@ -1,0 +1,200 @@
+package top
+
+import (
+	"sync"
+	"time"
+
+	"starling/coordinator/admit"
+	"starling/internal/rpc"
+	"starling/ring"
+	"starling/server/health/traffic"
+)
+
+const (
+	// A summary covers numPeriods periods, the last of which is still in progress.
+	periodLength = 10 * time.Second
+	numPeriods   = 6
+	// recentPeriods is the number of periods that cover the time that a finding is based on.
+	recentPeriods = 3
+)
+
+// Options configures a [Recorder]. The zero value is for a lone node without declared buckets.
+type Options struct {
+	// Peers reaches the members that OtherMembers returns.
+	Peers        rpc.Caller
+	OtherMembers func() []ring.NodeID
+	// IsDeclared reports whether a bucket is declared. It must not block.
+	IsDeclared func(bucket string) bool
+}
+
+// Recorder records the requests of one node's clients. Create it with [New]. It is safe for
+// concurrent use.
+type Recorder struct {
+	opts   Options
+	origin time.Time // the start of period 0
+
+	mu        sync.Mutex
+	periods   [numPeriods]period
+	name      []byte // scratch space
+	metrics   bucketMetrics
+	gathering *gathering // nil unless a call to Gather is in progress
+}
+
+// A period holds the requests that ended within one periodLength.
+type period struct {
+	number   int64
+	total    Stats
+	sketches [numRankings]sketch
+}
+
+// New returns an empty recorder.
+func New(o Options) *Recorder {
+	if o.OtherMembers == nil {
+		o.OtherMembers = func() []ring.NodeID { return nil }
+	}
+	if o.IsDeclared == nil {
+		o.IsDeclared = func(string) bool { return false }
+	}
+
+	// Align the periods of all nodes. Unlike Truncate, Add keeps the monotonic clock reading.
+	now := time.Now()
+	origin := now.Add(now.Truncate(periodLength).Sub(now))
+
+	return &Recorder{opts: o, origin: origin, metrics: newBucketMetrics(o.IsDeclared)}
+}
+
+// currentPeriod is never negative, even if a test enters virtual time after it has called New.
+func (r *Recorder) currentPeriod() int64 { return max(0, int64(time.Since(r.origin)/periodLength)) }
+
+// Request describes a finished request, or one operation of a request for several keys.
+type Request struct {
+	admit.Tenant
+	Write bool
+	// Listing is true if the request scans all partitions.
+	Listing bool
+	// Failed is true after a server error, which includes a rejection by an overloaded node.
+	Failed            bool
+	BytesIn, BytesOut int
+	// Duration includes the time in the admission queue.
+	Duration time.Duration
+}
+
+func (q *Request) load() uint64 {
+	kind := admit.Read
+	switch {
+	case q.Listing:
+		kind = admit.Listing
+	case q.Write:
+		kind = admit.Write
+	}
+	return uint64(kind.Cost() * max(q.Duration.Microseconds(), 1))
+}
+
+func (s *Stats) record(q *Request, latencyIndex int, load uint64) {
+	if q.Write {
+		s.Counts[traffic.Writes]++
+	} else {
+		s.Counts[traffic.Reads]++
+	}
+	if q.Failed {
+		s.Counts[traffic.Failed]++
+	}
+
+	s.Counts[latencyIndex]++
+	s.BytesIn += uint64(q.BytesIn)
+	s.BytesOut += uint64(q.BytesOut)
+	s.Load += load
+}
+
+// Record counts a request. key is empty unless the request is for a single key. The caller must
+// have validated the lengths of all names. Record does not retain them.
+func (r *Recorder) Record(q Request, key []byte) {
+	r.recordInSketches(&q, key).observe(&q)
+}
+
+// recordInSketches returns the bucket's metrics, which the caller can update without the lock.
+func (r *Recorder) recordInSketches(q *Request, key []byte) *series {
+	now := r.currentPeriod()
+	latencyIndex, load := traffic.Bucket(q.Duration), q.load()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	p := &r.periods[now%numPeriods]
+	if p.number < now {
+		p.reset(now)
+	}
+	p.total.record(q, latencyIndex, load)
+
+	r.name = append(r.name[:0], q.User...)
+	p.sketches[Users].add(r.name, load).record(q, latencyIndex, load)
+
+	r.name = append(r.name[:0], q.Bucket...)
+	p.sketches[Buckets].add(r.name, load).record(q, latencyIndex, load)
+
+	if len(key) > 0 {
+		r.name = append(append(r.name, '/'), key...)
+		p.sketches[Keys].add(r.name, 1).record(q, latencyIndex, load)
+	}
+
+	return r.metrics.seriesOf(q.Bucket, now)
+}
+
+func (p *period) reset(number int64) {
+	p.number = number
+	p.total = Stats{}
+	for i := range p.sketches {
+		p.sketches[i].reset()
+	}
+}
+
+// visitPeriods calls visit for each of the last n periods. It releases the lock between the calls,
+// so that requests are delayed only briefly.
+func (r *Recorder) visitPeriods(n int64, visit func(*period)) {
+	now := r.currentPeriod()
+	for i := range r.periods {
+		r.mu.Lock()
+		if p := &r.periods[i]; p.number > now-n {
+			visit(p)
+		}
+		r.mu.Unlock()
+	}
+}
+
+// summarize returns the summary of this node.
+func (r *Recorder) summarize() (s Summary) {
+	tallies := [numRankings]*tally{newTally(), newTally(), newTally()}
+
+	r.visitPeriods(numPeriods, func(p *period) {
+		s.Total.merge(&p.total)
+		for ranking, t := range tallies {
+			t.maxError += p.sketches[ranking].floor
+			for _, e := range p.sketches[ranking].entries {
+				t.add(&Row{Name: string(e.name), Stats: e.stats})
+			}
+		}
+	})
+
+	for ranking, t := range tallies {
+		s.Rankings[ranking] = t.rank(ranking)
+	}
+	return s
+}
+
+// HeaviestBucket returns the bucket with the most load on this node in the last 20 to 30 seconds,
+// and that load. The name is empty if there were no requests.
+func (r *Recorder) HeaviestBucket() (name string, load uint64) {
+	loads := map[string]uint64{}
+
+	r.visitPeriods(recentPeriods, func(p *period) {
+		for _, e := range p.sketches[Buckets].entries {
+			bucket := string(e.name)
+			loads[bucket] += e.stats.Load
+			if loads[bucket] > load {
+				name, load = bucket, loads[bucket]
+			}
+		}
+	})
+
+	return name, load
+}

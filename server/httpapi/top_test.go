@@ -1,0 +1,113 @@
+package httpapi
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"starling/client"
+	"starling/coordinator/admit"
+	"starling/internal/certs"
+	"starling/internal/waittest"
+	"starling/server/health/top"
+)
+
+// awaitRecords is needed because a client can receive a response before it has been recorded.
+func awaitRecords(t *testing.T, r *top.Recorder, n uint64) {
+	t.Helper()
+	waittest.Eventually(t, "the records", func() bool { return r.Gather(t.Context()).Total.Requests() == n })
+}
+
+func TestTopCountsBatchesListingsAndRejections(t *testing.T) {
+	var isLowOnMemory atomic.Bool
+	usage := top.New(top.Options{})
+	f := serve(t, func(o *Options) {
+		o.Top = usage
+		empty := &sortedKeys{nil, func() {}}
+		o.Lists, o.Batches = empty, empty
+		o.Admission = admit.New(admit.Options{LowMemory: isLowOnMemory.Load})
+	})
+
+	const key, get = "/v1/buckets/b/keys/%FF", `{"op":"get","key":"k"}`
+	f.do("PUT", key, "value").want(204)
+	f.do("GET", key, "").want(200)
+	f.do("GET", key, "").want(200)
+	f.do("POST", "/v1/buckets/b/batch", `{"operations":[`+get+","+get+`]}`, "Content-Type: application/json").want(200)
+	f.do("GET", "/v1/buckets/listed/keys", "").want(200)
+	isLowOnMemory.Store(true)
+	rejected := f.do("GET", "/v1/buckets/b/keys/late", "").want(503)
+	awaitRecords(t, usage, 7)
+
+	var doc client.Top
+	f.do("GET", "/v1/top", "").want(200).decode(&doc)
+
+	var got string
+	for _, r := range doc.Keys {
+		got += fmt.Sprintln(r.Key+r.KeyEncoding, r.Requests, r.Writes, r.Errors, r.BytesIn, r.BytesOut)
+	}
+	want := fmt.Sprintf("/w==base64 3 1 0 5 10\nk 2 0 0 44 0\nlate 1 0 1 0 %d\n", len(rejected.body))
+	if got != want || len(doc.Buckets) != 2 {
+		t.Errorf("%d buckets, and the keys\n%swant\n%s", len(doc.Buckets), got, want)
+	}
+
+	if f.do("GET", "/v1/top?limit=1", "").want(200).decode(&doc); len(doc.Keys) != 1 {
+		t.Errorf("%d keys with limit=1", len(doc.Keys))
+	}
+	f.do("GET", "/v1/top?limit=65", "").want(400)
+}
+
+type fixedHealth struct {
+	idleNode
+	doc client.Health
+}
+
+func (o fixedHealth) Health(context.Context) (client.Health, error) { return o.doc, nil }
+
+func TestNamesOfBusyBucketsAndKeysNeedRights(t *testing.T) {
+	usage := top.New(top.Options{IsDeclared: func(string) bool { return true }})
+	metrics := prometheus.NewRegistry()
+	metrics.MustRegister(usage)
+
+	now := client.Time{Time: time.Now()}
+	health := client.Health{At: now, Nodes: []client.NodeHealth{}, Findings: []client.Finding{
+		{
+			Name:     "RequestsQueued",
+			Severity: client.Note,
+			Since:    now,
+			Bucket:   "payroll",
+			Impact:   "Requests wait.",
+			Steps:    []client.Step{{Text: "Add nodes."}},
+		},
+	}}
+	s := secure(t, certs.Require, func(o *Options) {
+		o.Top, o.Gatherer, o.Observer = usage, metrics, fixedHealth{doc: health}
+	})
+
+	admin := s.user("root", time.Hour, "admin")
+	operator := s.user("operator", time.Hour, "operate")
+	reader := s.user("reader", time.Hour, "operate", "read payroll")
+	s.ask("PUT", "/v1/buckets/payroll/keys/salary", "v", admin).want(204)
+	awaitRecords(t, usage, 1)
+
+	var doc client.Top
+	s.ask("GET", "/v1/top", "", admin).want(200).decode(&doc)
+	alias := doc.Buckets[0].Alias
+	if doc.Keys[0].Key != "salary" || doc.Users[0].User != "root" || alias == "" {
+		t.Errorf("the admin sees %+v", doc)
+	}
+
+	for _, path := range []string{"/v1/top", "/v1/health", "/metrics"} {
+		for _, caller := range []string{operator, reader, operator} {
+			body := string(s.ask("GET", path, "", caller).want(200).body)
+			if strings.Contains(body, "salary") || strings.Contains(body, "payroll") != (caller == reader) ||
+				caller == operator && !strings.Contains(body, alias) {
+				t.Errorf("%s, with rights on the bucket: %v:\n%s", path, caller == reader, body)
+			}
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package resp
+
+import (
+	"time"
+
+	"starling/server/health/top"
+)
+
+// usageOf describes a command that has returned err. The caller adds the tenant and the sizes.
+func (cmd *command) usageOf(err error, elapsed time.Duration) top.Request {
+	return top.Request{
+		Write:    cmd.isWrite(),
+		Listing:  cmd.class() == classList,
+		Failed:   outcomeOf(err) >= unavailable,
+		Duration: elapsed,
+	}
+}
+
+// recordUsage attributes the current command to its user, buckets and keys. Each key counts as one
+// request, with an equal part of the bytes.
+func (c *conn) recordUsage(args [][]byte, err error, elapsed time.Duration, replyBytes int) {
+	usage := c.cmd.usageOf(err, elapsed)
+	usage.Tenant = c.socket.ticket.Tenant
+	usage.BytesIn, usage.BytesOut = c.requestBytes(args), replyBytes
+
+	count := 0
+	for range c.cmd.keys(args) {
+		count++
+	}
+	if count == 0 {
+		c.opts.Top.Record(usage, nil)
+		return
+	}
+
+	usage.BytesIn /= count
+	usage.BytesOut /= count
+	for key := range c.cmd.keys(args) {
+		if count > 1 { // The ticket has only the bucket of the first key.
+			usage.Tenant = c.tenant(string(key))
+		}
+		c.opts.Top.Record(usage, key)
+	}
+}
+
+// recordUnread records a large command that was rejected because of overload before it had been
+// read. Like admission control, it assumes a write to the database's default bucket.
+func (c *conn) recordUnread() {
+	usage := top.Request{Tenant: c.tenant(""), Write: true, Failed: true, Duration: c.socket.ticket.Waited}
+	c.opts.Top.Record(usage, nil)
+}
+
+// recordUsage attributes a finished command of a pipeline to its user, bucket and key.
+func (q *pipelined) recordUsage() {
+	c := q.pipeline.c
+
+	usage := q.cmd.usageOf(q.err, q.elapsed)
+	usage.Tenant = c.tenant(q.key)
+	usage.BytesIn, usage.BytesOut = totalBytes(q.args[1:]), len(q.reply)
+	c.opts.Top.Record(usage, q.args[1])
+}
+
+// requestBytes returns the size of the arguments of the current command or transaction.
+func (c *conn) requestBytes(args [][]byte) (n int) {
+	if c.tx == nil {
+		return totalBytes(args)
+	}
+
+	for _, q := range c.tx.commands {
+		n += totalBytes(q.args)
+	}
+	return n
+}
+
+// repliedBytes returns the size of all replies on the connection so far.
+func (c *conn) repliedBytes() int { return c.socket.written + c.unsent.Buffered() }
+
+func totalBytes(args [][]byte) (n int) {
+	for _, arg := range args {
+		n += len(arg)
+	}
+	return n
+}
