@@ -312,6 +312,11 @@ func (c *conn) queue(work admit.Work) error {
 	}
 
 	c.opts.Traffic.CountRejection(err)
+	if work.Kind != admit.Listing { // A page belongs to a command that runAdmitted counts.
+		c.opts.Traffic.Count(
+			traffic.Request{Write: work.Kind == admit.Write, Failed: true, Duration: c.socket.ticket.Waited})
+	}
+
 	switch err {
 	case admit.ErrTooManyRequests:
 		return errNoSlot
