@@ -67,6 +67,8 @@ func (f *fixture) occupy(work admit.Work) *admit.Ticket {
 	if err := ticket.Wait(f.t.Context(), work, time.Minute); err != nil {
 		f.t.Fatal(err)
 	}
+
+	f.t.Cleanup(ticket.Release)
 	return &ticket
 }
 
