@@ -153,6 +153,7 @@ func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err er
 		defer c.admitQueued()
 	}
 
+	c.limiter.noteTenant(t.Tenant, c.isSaturated())
 	t.work, t.need = w, need
 	t.lane = c.requests.open(t.Tenant.User, t.Tenant.Bucket, laneOf(w.Kind, need))
 

@@ -181,7 +181,8 @@ func TestBaselineIsMeasuredAgainDuringAFlood(t *testing.T) {
 		m.delay = func() time.Duration { return min(max(time.Until(recovery), 0), 50*time.Millisecond) }
 
 		m.flood(800, Work{Kind: Write}, noisy)
-		if worst := slices.Max(m.trickle(quiet, 10*time.Millisecond).latencies); worst > 40*time.Millisecond {
+		latencies := m.trickle(quiet, 10*time.Millisecond).latencies[10:] // The first ones end the slack.
+		if worst := slices.Max(latencies); worst > 40*time.Millisecond {
 			t.Errorf("the slowest quiet request took %v", worst)
 		}
 	})

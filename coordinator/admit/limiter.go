@@ -23,9 +23,12 @@ const (
 	// The target latency is at least minTarget, plus targetPerUnit for each unit of cost.
 	minTarget     = 15 * time.Millisecond
 	targetPerUnit = 100 * time.Microsecond
+	// A deeper queue lets replicas batch more writes. A tenant that has been alone for aloneAfter
+	// delays only itself, so the lowest target of its writes is longer by aloneSlack.
+	aloneAfter, aloneSlack = time.Second, 30 * time.Millisecond
 	// A request that has run for leaseTargets times its target is probably waiting for a frozen
 	// node or a slow client. It then no longer counts as load.
-	leaseTargets = 6
+	leaseTargets = 8
 	// A round lasts at least minRound. Unless requests wait, it lasts at most maxRound.
 	minRound, maxRound = 25 * time.Millisecond, time.Second
 	// A probe divides the limit by probeDivisor. It follows probeInterval limited rounds whose
@@ -44,6 +47,9 @@ type limiter struct {
 	lastHeavy time.Time
 	// unprobed counts the rounds towards probeInterval.
 	unprobed int
+	// tenant has sent all requests since tenantSince.
+	tenant      Tenant
+	tenantSince time.Time
 }
 
 // A class holds moving averages of the latency of comparable requests.
@@ -67,16 +73,40 @@ type round struct {
 
 // A lease is the period during which an admitted request counts as load.
 type lease struct {
-	began  time.Time
-	target time.Duration
-	class  *class
-	cost   int64
-	index  int // in Controller.leased, or -1 once the lease has ended
+	began   time.Time
+	target  time.Duration
+	class   *class
+	cost    int64
+	isWrite bool
+	index   int // in Controller.leased, or -1 once the lease has ended
 }
 
 func (ls lease) hasExpired(now time.Time) bool { return now.Sub(ls.began) > leaseTargets*ls.target }
 
 func lowestTarget(cost int64) time.Duration { return minTarget + time.Duration(cost)*targetPerUnit }
+
+// slack returns the time that is added to the lowest target of writes.
+func (l *limiter) slack(now time.Time) time.Duration {
+	if now.Sub(l.tenantSince) < aloneAfter {
+		return 0
+	}
+	return aloneSlack
+}
+
+// noteTenant records that a request has arrived. If it ends the time in which another tenant
+// saturated the node alone, the limit loses the part that was due to the slack.
+func (l *limiter) noteTenant(t Tenant, isSaturated bool) {
+	if t == l.tenant {
+		return
+	}
+
+	now := time.Now()
+	if slack := l.slack(now); slack > 0 && isSaturated {
+		l.limit = max(minLoad, l.limit*int64(minTarget)/int64(minTarget+slack))
+		l.round = round{began: now}
+	}
+	l.tenant, l.tenantSince = t, now
+}
 
 // grant returns the lease for a request that is admitted in addition to the given load.
 func (l *limiter) grant(kind Kind, cost, load int64, now time.Time) lease {
@@ -86,14 +116,25 @@ func (l *limiter) grant(kind Kind, cost, load int64, now time.Time) lease {
 	}
 
 	c := &l.classes[kind][min(bits.Len64(uint64(cost)), costClasses)-1]
-	return lease{began: now, target: max(lowestTarget(cost), 2*c.baseline), class: c, cost: cost}
+	return lease{
+		began:   now,
+		target:  max(lowestTarget(cost), 2*c.baseline),
+		class:   c,
+		cost:    cost,
+		isWrite: kind == Write,
+	}
 }
 
 // observe records the latency of a finished request, and adjusts the limit at the end of a round.
 func (l *limiter) observe(ls lease, latency time.Duration, now time.Time) {
+	target := ls.target
+	if ls.isWrite {
+		target = max(target, lowestTarget(ls.cost)+l.slack(now))
+	}
+
 	// The cap keeps a few stalled requests, or one pause of the process, from outweighing the rest.
 	c, r := ls.class, &l.round
-	latency = min(latency, 2*ls.target)
+	latency = min(latency, 2*target)
 
 	c.recent += (latency - c.recent) / 16
 	if ls.began.After(l.lastHeavy) {
@@ -107,7 +148,7 @@ func (l *limiter) observe(ls lease, latency time.Duration, now time.Time) {
 	}
 
 	r.cost += ls.cost
-	r.delay += float64(ls.cost) * float64(latency) / float64(ls.target)
+	r.delay += float64(ls.cost) * float64(latency) / float64(target)
 	r.usesBaseline = r.usesBaseline || ls.target > lowestTarget(ls.cost)
 
 	age := now.Sub(r.began)
