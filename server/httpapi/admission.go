@@ -20,6 +20,7 @@ func (s *Server) enter(q *keyRequest) *problem {
 	admission := s.opts.Admission
 	tenant := admit.Tenant{User: q.caller.User, Bucket: q.bucket}
 	q.ticket.Tenant, q.buffers = tenant, admission.Buffers(tenant)
+	q.isAuthorized = true
 	isWatch := q.params.wait > 0 || q.op == opChanges
 
 	// The queued requests of a flood can occupy all connections. Other tenants may then send one
@@ -182,6 +183,10 @@ func (q *keyRequest) receive(b *bodyReader) (body []byte, err error) {
 
 // Write writes to the response. It disconnects a slow client if other requests are waiting.
 func (q *keyRequest) Write(b []byte) (n int, err error) {
+	if q.op == opList {
+		defer func(began time.Time) { q.sending += time.Since(began) }(time.Now())
+	}
+
 	q.ticket.Transfer(func() { n, err = q.recorder.Write(b) }, func() {
 		// This fails only if the connection is already closed.
 		_ = http.NewResponseController(q.ResponseWriter).SetWriteDeadline(time.Now())

@@ -57,6 +57,10 @@ type keyRequest struct {
 	// batch have been recorded in [Options.Top].
 	bytesIn, bytesOut int
 	isRecorded        bool
+	// sending is the time that a listing has spent writing its response.
+	sending time.Duration
+	// isAuthorized is true once the caller is known to have rights on the bucket and key.
+	isAuthorized bool
 
 	ticket   *admit.Ticket
 	buffers  admit.Buffers

@@ -1540,6 +1540,7 @@ paths:
       description: |
         The node waits up to 1.5 seconds for the other members. With more than 64 names of one kind,
         the figures of a row may be too low, but a key with 5% of the requests is always found.
+        A request for a bucket or key on which its user has no rights counts only for that user.
       parameters:
         - name: limit
           in: query

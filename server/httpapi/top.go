@@ -21,15 +21,23 @@ func (s *Server) recordUsage(q *keyRequest, elapsed time.Duration) {
 		return
 	}
 
+	tenant, key := admit.Tenant{User: q.caller.User}, q.key
+	if q.isAuthorized {
+		tenant.Bucket = q.bucket
+	}
+	if q.op == opDeletePrefix {
+		key = "" // q.key holds the prefix.
+	}
+
 	s.opts.Top.Record(top.Request{
-		Tenant:   admit.Tenant{User: q.caller.User, Bucket: q.bucket},
+		Tenant:   tenant,
 		Write:    q.op.isWrite(),
 		Listing:  q.ticket.Kind() == admit.Listing,
 		Failed:   q.status >= http.StatusInternalServerError,
 		BytesIn:  q.bytesIn,
 		BytesOut: q.bytesOut,
-		Duration: elapsed,
-	}, []byte(q.key))
+		Duration: elapsed - q.sending, // A slow reader puts no load on the cluster.
+	}, []byte(key))
 }
 
 // recordUsage records the operations of a batch in place of the request that carried them.
@@ -39,9 +47,13 @@ func (b *batch) recordUsage(results []client.ResultDocument) {
 	elapsed := time.Since(q.start) - q.receiving
 
 	for i := range b.ops {
-		o := &b.ops[i]
+		o, tenant := &b.ops[i], q.ticket.Tenant
+		if o.problem != nil && o.problem.audited { // Access was denied.
+			tenant.Bucket = ""
+		}
+
 		b.s.opts.Top.Record(top.Request{
-			Tenant:   q.ticket.Tenant,
+			Tenant:   tenant,
 			Write:    o.op.isWrite(),
 			Failed:   results[i].Status >= http.StatusInternalServerError,
 			BytesIn:  o.bytesIn,

@@ -3,9 +3,12 @@ package httpapi
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -110,4 +113,75 @@ func TestNamesOfBusyBucketsAndKeysNeedRights(t *testing.T) {
 			}
 		}
 	}
+}
+
+// If a denied request were attributed to its bucket or key, an operator could send a guessed name
+// and see which alias or hidden key gains a request.
+func TestTopAttributesDeniedRequestsOnlyToTheirUser(t *testing.T) {
+	usage := top.New(top.Options{})
+	s := secure(t, certs.Require, func(o *Options) {
+		empty := &sortedKeys{nil, func() {}}
+		o.Top, o.Lists, o.Batches = usage, empty, empty
+	})
+	user := s.user("eve", time.Hour, "read b/own")
+
+	s.ask("GET", "/v1/buckets/guess/keys/k", "").want(401)
+	s.ask("GET", "/v1/buckets/guess/keys/k", "", user).want(403)
+	s.ask("GET", "/v1/buckets/guess/keys", "", user).want(403)
+	s.ask("GET", "/v1/buckets/guess/changes?unknown=1", "", user).want(400)
+	s.ask("GET", "/v1/buckets/b/keys/guess", "", user).want(403)
+	s.ask("POST", "/v1/buckets/b/batch", `{"operations":[{"op":"get","key":"own"},{"op":"get","key":"guess"}]}`,
+		user, "Content-Type: application/json").want(200)
+	awaitRecords(t, usage, 6)
+
+	if got, want := describeRankings(t, usage), "b 1\neve 6\nb/own 1\n"; got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func describeRankings(t *testing.T, r *top.Recorder) (text string) {
+	for _, ranking := range r.Gather(t.Context()).Rankings {
+		for _, row := range ranking.Rows {
+			text += fmt.Sprintln(row.Name, row.Requests())
+		}
+	}
+	return text
+}
+
+func TestTopDoesNotListAPrefixAsAKey(t *testing.T) {
+	usage := top.New(top.Options{})
+	f := serve(t, func(o *Options) {
+		empty := &sortedKeys{nil, func() {}}
+		o.Top, o.Lists, o.Batches = usage, empty, empty
+	})
+
+	f.do("DELETE", "/v1/buckets/b/keys?prefix=p&confirm=b", "").want(200)
+	awaitRecords(t, usage, 1)
+
+	if got, want := describeRankings(t, usage), "b 1\n 1\n"; got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+// sleepingWriter takes a second for each write.
+type sleepingWriter struct{ http.ResponseWriter }
+
+func (sleepingWriter) Write(b []byte) (int, error) {
+	time.Sleep(time.Second)
+	return len(b), nil
+}
+
+func TestSlowReaderOfAListingAddsNoLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Server{opts: Options{Top: top.New(top.Options{}), Admission: admit.New(admit.Options{})}}
+		q := &keyRequest{op: opList, bucket: "b", ticket: s.newTicket()}
+		q.ResponseWriter = sleepingWriter{httptest.NewRecorder()}
+
+		fmt.Fprint(q, "a page")
+		s.recordUsage(q, time.Second+time.Millisecond)
+
+		if got := s.opts.Top.Gather(t.Context()).Total.Load; got != 1000 {
+			t.Errorf("the load is %d, want 1000 for the millisecond of work", got)
+		}
+	})
 }

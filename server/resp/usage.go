@@ -1,8 +1,10 @@
 package resp
 
 import (
+	"slices"
 	"time"
 
+	"starling/client"
 	"starling/server/health/top"
 )
 
@@ -28,7 +30,7 @@ func (c *conn) recordUsage(args [][]byte, err error, elapsed time.Duration, repl
 		count++
 	}
 	if count == 0 {
-		c.opts.Top.Record(usage, nil)
+		c.record(usage, nil, false)
 		return
 	}
 
@@ -38,7 +40,7 @@ func (c *conn) recordUsage(args [][]byte, err error, elapsed time.Duration, repl
 		if count > 1 { // The ticket has only the bucket of the first key.
 			usage.Tenant = c.tenant(string(key))
 		}
-		c.opts.Top.Record(usage, key)
+		c.record(usage, key, err == nil)
 	}
 }
 
@@ -46,7 +48,7 @@ func (c *conn) recordUsage(args [][]byte, err error, elapsed time.Duration, repl
 // read. Like admission control, it assumes a write to the database's default bucket.
 func (c *conn) recordUnread() {
 	usage := top.Request{Tenant: c.tenant(""), Write: true, Failed: true, Duration: c.socket.ticket.Waited}
-	c.opts.Top.Record(usage, nil)
+	c.record(usage, nil, false)
 }
 
 // recordUsage attributes a finished command of a pipeline to its user, bucket and key.
@@ -56,7 +58,36 @@ func (q *pipelined) recordUsage() {
 	usage := q.cmd.usageOf(q.err, q.elapsed)
 	usage.Tenant = c.tenant(q.key)
 	usage.BytesIn, usage.BytesOut = totalBytes(q.args[1:]), len(q.reply)
-	c.opts.Top.Record(usage, q.args[1])
+	c.record(usage, q.args[1], q.err == nil)
+}
+
+// record counts a request, but omits its bucket and key if the caller has no rights on them.
+// isAuthorized is true if those rights have been verified. The kind of error does not show this,
+// because an overloaded node rejects commands before it authorizes them.
+func (c *conn) record(usage top.Request, key []byte, isAuthorized bool) {
+	if !isAuthorized && !c.hasAnyRight(usage.Bucket, key) {
+		usage.Bucket = ""
+	}
+	c.opts.Top.Record(usage, key)
+}
+
+// hasAnyRight reports whether the caller has a right on the key, or on the bucket if key is nil. It
+// writes nothing to the audit log.
+func (c *conn) hasAnyRight(bucket string, key []byte) bool {
+	switch {
+	case c.isUnauthenticated():
+		return false
+	case c.caller.Method == "": // The node accepts anonymous clients.
+		return true
+	}
+
+	grants := c.opts.Guard.Registry().Grants(c.caller.User)
+	if key == nil {
+		return grants.AllowsAny(bucket)
+	}
+	return slices.ContainsFunc(rightByBit[:], func(r client.Right) bool {
+		return grants.Allows(r, bucket, string(key))
+	})
 }
 
 // requestBytes returns the size of the arguments of the current command or transaction.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"starling/internal/certs"
 	"starling/server/health/top"
 	"starling/server/health/traffic"
 )
@@ -34,6 +35,33 @@ func TestUsageCountsEachKeyOnce(t *testing.T) {
 
 		if want := "12 4\nzero/a 6 2 7 23\nzero/b 3 1 4 9\nzero/c 1 0 3 9\n"; got != want {
 			w.t.Errorf("got\n%swant\n%s", got, want)
+		}
+	})
+}
+
+func TestUsageOmitsNamesWithoutRights(t *testing.T) {
+	inSecured(t, certs.Require, func(s *secured) {
+		s.as("eve").talk("GET guess => -NOPERM…\nDBSIZE => -NOPERM…")
+
+		// An overloaded node rejects commands before it authorizes them.
+		u := s.as("app", "read zero/own")
+		for _, isOverloaded := range []bool{false, true} {
+			s.isLowOnMemory.Store(isOverloaded)
+			u.send(encode("GET", "guess") + encode("GET", "own") + encode("GET", "other"))
+			for range 3 {
+				u.reply()
+			}
+		}
+
+		got := map[string]uint64{}
+		for _, ranking := range s.server.opts.Top.Gather(t.Context()).Rankings {
+			for _, r := range ranking.Rows {
+				got[r.Name] = r.Requests()
+			}
+		}
+
+		if want := "map[app:6 eve:2 zero:2 zero/own:2]"; fmt.Sprint(got) != want {
+			s.t.Errorf("got %v, want %s", got, want)
 		}
 	})
 }

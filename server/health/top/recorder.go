@@ -68,6 +68,9 @@ func (r *Recorder) currentPeriod() int64 { return max(0, int64(time.Since(r.orig
 
 // Request describes a finished request, or one operation of a request for several keys.
 type Request struct {
+	// Tenant.Bucket must be empty if the user has no rights on the bucket or key. The request then
+	// counts only for its user. Otherwise an operator could send a request for a guessed name, and
+	// see which alias or hidden key gains a request.
 	admit.Tenant
 	Write bool
 	// Listing is true if the request scans all partitions.
@@ -87,7 +90,10 @@ func (q *Request) load() uint64 {
 	case q.Write:
 		kind = admit.Write
 	}
-	return uint64(kind.Cost() * max(q.Duration.Microseconds(), 1))
+
+	// Most of the work of a long export was done before the time that a summary covers.
+	duration := min(q.Duration, numPeriods*periodLength)
+	return uint64(kind.Cost() * max(duration.Microseconds(), 1))
 }
 
 func (s *Stats) record(q *Request, latencyIndex int, load uint64) {
@@ -128,6 +134,10 @@ func (r *Recorder) recordInSketches(q *Request, key []byte) *series {
 
 	r.name = append(r.name[:0], q.User...)
 	p.sketches[Users].add(r.name, load).record(q, latencyIndex, load)
+
+	if q.Bucket == "" {
+		return r.metrics.other
+	}
 
 	r.name = append(r.name[:0], q.Bucket...)
 	p.sketches[Buckets].add(r.name, load).record(q, latencyIndex, load)

@@ -236,3 +236,10 @@ func BenchmarkRecord(b *testing.B) {
 		})
 	}
 }
+
+func TestLongRequestAddsOnlyAMinuteOfLoad(t *testing.T) {
+	hour, minute := Request{Duration: time.Hour}, Request{Duration: time.Minute}
+	if hour.load() != minute.load() {
+		t.Errorf("the load is %d, want %d", hour.load(), minute.load())
+	}
+}
