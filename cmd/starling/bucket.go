@@ -191,6 +191,10 @@ func (a *app) listBuckets(ctx context.Context, count string) error {
 		}
 		return a.printJSON(map[string]any{"buckets": docs})
 	}
+
+	if len(list) == 0 {
+		a.note("Found no bucket in which you have a permission.")
+	}
 	return a.printBuckets(list...)
 }
 

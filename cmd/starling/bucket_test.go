@@ -59,6 +59,15 @@ func (f *fakeNode) withBuckets(pending ...string) {
 	}
 }
 
+func TestEmptyBucketListMentionsPermissions(t *testing.T) {
+	f := newFakeNode(t)
+	f.docs["/v1/buckets"] = map[string]any{"buckets": []any{}}
+
+	if got := newCLI(t, f.URL).run("bucket", "ls"); !strings.Contains(got.err, "permission") {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestBucketCommands(t *testing.T) {
 	f := newFakeNode(t)
 	f.withBuckets()

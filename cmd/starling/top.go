@@ -7,10 +7,13 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
+	"math"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -24,6 +27,8 @@ const (
 	topInterval = 2 * time.Second
 	// topFrameLines is the number of lines on a terminal that are not available for rows.
 	topFrameLines = 10
+	// topNameWidth is the most room that is made for names by omitting columns.
+	topNameWidth = 40
 	// topFrame clears the screen, and turns wrapping off so that a long key cannot scroll it.
 	topFrame = "\x1b[H\x1b[2J\x1b[?7l%s\x1b[?7h"
 )
@@ -43,13 +48,15 @@ func newTopCommand(a *app) *cobra.Command {
 
 Buckets and users are ordered by load, and keys by requests. Among many names the
 figures may be slightly too low, and only the keys that stand out are listed.
-A request, including a wait or a change feed, is counted when it ends.
+A request, including a wait or a change feed, is counted when it ends. A request for
+a bucket or key on which its user has no rights counts only for that user.
 
 Only an admin sees the names of keys. A bucket on which you have no rights appears
 under an alias such as #1f0c9a2e, which an admin sees next to its name.
 
-On a terminal, the tables refresh until Ctrl-C or until --timeout expires. Otherwise
-they are printed once, with up to 10 rows each. -o json prints up to 64 rows.`,
+On a terminal, the tables refresh until Ctrl-C or until --timeout expires, and omit
+the columns that do not fit. Otherwise they are printed once, with up to 10 rows each.
+-o json prints up to 64 rows.`,
 		Example: `  starling top
   starling top -o json | jq -r '.buckets[0].bucket'`,
 		Args: exactArgs(),
@@ -75,7 +82,7 @@ func (a *app) runTop(ctx context.Context) error {
 		return a.printJSON(doc)
 	}
 
-	_, err = a.out.Write(renderTop(doc, false))
+	_, err = a.out.Write(renderTop(doc, math.MaxInt, false))
 	return err
 }
 
@@ -100,9 +107,10 @@ func (a *app) watchTop(ctx context.Context) error {
 		case err != nil:
 			a.note("%s", errorText(err))
 		default:
-			fitTop(doc, terminalHeight(a.out)-topFrameLines)
+			width, height := terminalSize(a.out)
+			fitTop(doc, height-topFrameLines)
 
-			if _, err := fmt.Fprintf(a.out, topFrame, renderTop(doc, a.useColor())); err != nil {
+			if _, err := fmt.Fprintf(a.out, topFrame, renderTop(doc, width, a.useColor())); err != nil {
 				return err
 			}
 		}
@@ -113,14 +121,14 @@ func (a *app) watchTop(ctx context.Context) error {
 	}
 }
 
-// terminalHeight returns the number of lines of a terminal, or the usual number if it is unknown.
-func terminalHeight(w io.Writer) int {
+// terminalSize returns the size of a terminal, or the usual size if it is unknown.
+func terminalSize(w io.Writer) (width, height int) {
 	if f, ok := w.(*os.File); ok {
-		if _, height, err := term.GetSize(int(f.Fd())); err == nil && height > 0 {
-			return height
+		if width, height, err := term.GetSize(int(f.Fd())); err == nil && height > 0 {
+			return width, height
 		}
 	}
-	return 24
+	return 80, 24
 }
 
 // fitTop shortens the longest tables until they have the given total of rows, or one row each.
@@ -132,7 +140,7 @@ func fitTop(doc *client.Top, rows int) {
 	}
 }
 
-func renderTop(doc *client.Top, useColor bool) []byte {
+func renderTop(doc *client.Top, width int, useColor bool) []byte {
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "%s and %s in the last %d s.\n",
 		words.Count(doc.Total.Requests, "request"), words.Count(doc.Total.Errors, "error"), doc.Seconds)
@@ -149,6 +157,7 @@ func renderTop(doc *client.Top, useColor bool) []byte {
 	addTopSection(t, "BUCKET", doc.Buckets, formatTopBucket)
 	addTopSection(t, "USER", doc.Users, func(r client.TopRow) string { return cmp.Or(r.User, "(anonymous)") })
 	addTopSection(t, "KEY", doc.Keys, formatTopKey)
+	omitTopColumns(t, width)
 	_ = t.print(&out, useColor) // Writing to a buffer cannot fail.
 
 	switch {
@@ -158,6 +167,33 @@ func renderTop(doc *client.Top, useColor bool) []byte {
 		fmt.Fprintf(&out, "Each key may have had up to %s.\n", words.Count(doc.KeyMargin, "more request"))
 	}
 	return out.Bytes()
+}
+
+// omitTopColumns removes the least important columns until the names fit on the screen.
+func omitTopColumns(t *table, width int) {
+	for _, title := range []string{"P50", "WRITES", "IN", "OUT"} {
+		if len(t.rows) == 0 || measureTopWidth(t) <= width {
+			return
+		}
+
+		column := slices.Index(t.rows[1], title) // The first row is blank.
+		for i, row := range t.rows {
+			t.rows[i] = slices.Delete(row, column, column+1)
+		}
+	}
+}
+
+func measureTopWidth(t *table) (total int) {
+	for column := range t.rows[0] {
+		widest := 0
+		for _, row := range t.rows {
+			widest = max(widest, utf8.RuneCountInString(row[column]))
+		}
+		total += min(widest, topNameWidth)
+	}
+
+	const gap = 2
+	return total + gap*(len(t.rows[0])-1)
 }
 
 func addTopSection(t *table, title string, rows []client.TopRow, formatName func(client.TopRow) string) {

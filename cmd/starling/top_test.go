@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"starling/client"
@@ -27,6 +28,23 @@ func TestTopGolden(t *testing.T) {
 	}
 
 	golden(t, "top.txt", newCLI(t, node.URL).run("top").out)
+}
+
+func TestTopKeepsNamesOnANarrowTerminal(t *testing.T) {
+	row := client.TopRow{Bucket: "carts", Key: "user000000000002", Requests: 1, BytesIn: 600 << 10, BytesOut: 600 << 10}
+	doc := &client.Top{Total: row, Keys: []client.TopRow{row}}
+
+	for width, want := range map[int]string{
+		92: "LOAD REQUESTS WRITES ERRORS IN OUT P50 P99 KEY",
+		80: "LOAD REQUESTS ERRORS IN OUT P99 KEY",
+		60: "LOAD REQUESTS ERRORS P99 KEY",
+	} {
+		text := string(renderTop(doc, width, false))
+		lines := strings.Split(text, "\n")
+		if strings.Join(strings.Fields(lines[2]), " ") != want || len(lines[3]) > width {
+			t.Errorf("%d columns:\n%s", width, text)
+		}
+	}
 }
 
 func TestTopFitsTheTerminal(t *testing.T) {
