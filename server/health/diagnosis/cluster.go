@@ -213,7 +213,7 @@ func (j *evaluation) checkRequests() {
 			j.addFinding(requestsQueued, n.Name, "%s is saturated, and queues requests.", n.Name).
 				withHeaviestBucket(n).
 				withImpact("The heaviest applications wait, while the others keep their share of the node.").
-				withStep("If this load is intended, spread its clients over more nodes, or add nodes.", "")
+				withStep("Lower the concurrency of the heaviest application, or spread it over more nodes.", "")
 		}
 	}
 
