@@ -32,7 +32,7 @@ func (s *Server) enter(q *keyRequest) *problem {
 
 	switch {
 	case admission.IsLowOnMemory():
-		return s.admissionProblem(q, admit.ErrLowMemory)
+		return s.admissionProblem(q.op, admit.ErrLowMemory)
 	case isWatch:
 		return s.enterPools(q)
 	}
@@ -143,13 +143,13 @@ func (b *bucketInfo) withDecoded(n int64) int64 {
 // queue blocks until the request may do the given work.
 func (s *Server) queue(q *keyRequest, work admit.Work) *problem {
 	if err := q.ticket.Wait(q.r.Context(), work, q.params.timeout); err != nil {
-		return s.admissionProblem(q, err)
+		return s.admissionProblem(q.op, err)
 	}
 	return nil
 }
 
 // admissionProblem counts an error of [admit.Ticket.Wait], and returns the response for it.
-func (s *Server) admissionProblem(q *keyRequest, err error) *problem {
+func (s *Server) admissionProblem(op op, err error) *problem {
 	var detail string
 	switch err {
 	case admit.ErrBusy:
@@ -162,11 +162,11 @@ func (s *Server) admissionProblem(q *keyRequest, err error) *problem {
 	case admit.ErrLowMemory:
 		detail = "This node is close to its memory limit." + tryOthersText
 	default: // The client has disconnected.
-		return s.problemOf(err, false, q.cluster)
+		return s.problemOf(err, false, s.opts.Cluster.Map())
 	}
 
 	s.CountRejection(err)
-	return rejection(&kindOverloaded, q.op, detail)
+	return rejection(&kindOverloaded, op, detail)
 }
 
 // receive reads a request's body. It disconnects a slow client if other requests are waiting.

@@ -12,6 +12,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/gossip/state"
 	"starling/internal/words"
 	"starling/ring"
@@ -77,13 +78,22 @@ func (s *Server) getExplanation(w http.ResponseWriter, r *http.Request) *problem
 		return s.notReady(opAdmin)
 	}
 
+	// An explanation reads the key from every replica.
+	replicas := int(s.opts.Cluster.Map().Settings.Replicas)
+	ticket := s.opts.Admission.Ticket(admit.Tenant{User: adminRequestOf(r).Caller.User, Bucket: bucket})
+	defer ticket.Release()
+
+	if err := ticket.Wait(r.Context(), admit.Work{Keys: replicas}, s.opts.DefaultTimeout); err != nil {
+		return s.admissionProblem(opAdmin, err)
+	}
+
 	done, p := s.acquire(s.explanations)
 	if p != nil {
 		return p
 	}
 	defer done()
 
-	ctx, cancel := context.WithTimeout(r.Context(), s.opts.DefaultTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), s.opts.DefaultTimeout-ticket.Waited)
 	defer cancel()
 
 	record := s.opts.Cluster.Map().Buckets.Find(bucket)

@@ -1,11 +1,13 @@
 package httpapi
 
 import (
+	"context"
 	"io"
 	"strings"
 	"testing"
 	"time"
 
+	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/internal/certs"
 )
@@ -26,6 +28,26 @@ func TestAnotherUserOrBucketIsServedAtTheRequestLimit(t *testing.T) {
 	s.ask("PUT", testKey, "v", ada).wantProblem(503, "overloaded", "Nothing was written")
 	s.ask("PUT", "/v1/buckets/other/keys/k", "v", ada).want(204)
 	s.ask("PUT", testKey, "v", bob).want(204)
+}
+
+func TestExplanationsCountTowardsTheShareOfTheirBucket(t *testing.T) {
+	const slots = 16
+	d := &fakeDiagnostics{explain: func(context.Context, string, string) (coordinator.Explanation, error) {
+		owner := node(1, coordinator.RoleOwner, version1)
+		return coordinator.Explanation{Replicas: []coordinator.ExplainedReplica{owner}}, nil
+	}}
+	f := serve(t, func(o *Options) { o.Diagnostics, o.Admission = d, limits(slots, 0) })
+
+	for range slots {
+		ticket := f.server.opts.Admission.Ticket(admit.Tenant{Bucket: "b"})
+		if err := ticket.Wait(t.Context(), admit.Work{}, time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		defer ticket.Release()
+	}
+
+	f.do("GET", "/v1/explain/b/k", "").wantProblem(503, "overloaded", "limit of 16 ")
+	f.do("GET", "/v1/explain/other/k", "").want(200)
 }
 
 func TestAnotherBucketIsServedAtTheConnectionLimit(t *testing.T) {
