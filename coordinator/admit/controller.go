@@ -2,6 +2,7 @@ package admit
 
 import (
 	"cmp"
+	"container/list"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -147,7 +148,8 @@ func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err er
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if t.lane != nil {
+	isGrowing := t.lane != nil
+	if isGrowing {
 		c.refund(t)
 		c.closeLane(t)
 		defer c.admitQueued()
@@ -157,7 +159,7 @@ func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err er
 	t.work, t.need = w, need
 	t.lane = c.requests.open(t.Tenant.User, t.Tenant.Bucket, laneOf(w.Kind, need))
 
-	isFirst := t.wasAdmitted || t.lane.queue.Len() == 0 || c.passesStall(t)
+	isFirst := isGrowing || t.lane.queue.Len() == 0 || c.passesStall(t)
 	switch {
 	case isFirst && c.isAdmissible(t):
 		c.admit(t)
@@ -174,7 +176,7 @@ func (c *Controller) enter(t *Ticket, w Work, need usage) (isQueued bool, err er
 		return false, err
 	}
 
-	c.enqueue(t)
+	c.enqueue(t, isGrowing)
 	return true, nil
 }
 
@@ -199,11 +201,14 @@ func (c *Controller) shortageFor(t *Ticket) error {
 	return ErrBusy
 }
 
-func (c *Controller) enqueue(t *Ticket) {
-	if t.wasAdmitted {
-		t.elem = t.lane.queue.PushFront(t)
-	} else {
-		t.elem = t.lane.queue.PushBack(t)
+func (c *Controller) enqueue(t *Ticket, isGrowing bool) {
+	switch queue := &t.lane.queue; {
+	case isGrowing:
+		t.elem = queue.PushFront(t)
+	case t.wasAdmitted && queue.Len() > 0:
+		t.elem = queue.InsertAfter(t, nextTurn(queue))
+	default:
+		t.elem = queue.PushBack(t)
 	}
 
 	t.admitted = make(chan struct{})
@@ -216,6 +221,16 @@ func (c *Controller) enqueue(t *Ticket) {
 		c.isPolling = true
 		time.AfterFunc(0, c.pollLeases)
 	}
+}
+
+// nextTurn returns the element of a non-empty queue behind which a request waits for its next step.
+// Such requests keep their order and alternate with new ones, so that neither group starves.
+func nextTurn(queue *list.List) *list.Element {
+	turn := queue.Back()
+	for e := turn; e != nil && !e.Value.(*Ticket).wasAdmitted; e = e.Prev() {
+		turn = e
+	}
+	return turn
 }
 
 func (c *Controller) dequeue(t *Ticket) {

@@ -63,8 +63,10 @@ func inModel(t *testing.T, test func(*testing.T, *model)) {
 	})
 }
 
-func (m *model) send(tenant Tenant, w Work, o *outcome) {
-	began, ticket := time.Now(), m.c.Ticket(tenant)
+func (m *model) send(tenant Tenant, w Work, o *outcome) { m.serve(new(m.c.Ticket(tenant)), w, o) }
+
+func (m *model) serve(ticket *Ticket, w Work, o *outcome) {
+	began := time.Now()
 	defer ticket.Release()
 
 	err := ticket.Wait(context.Background(), w, timeout)
@@ -155,6 +157,52 @@ func TestMoreBucketsDoNotEnlargeAUsersShare(t *testing.T) {
 
 		if min(many.share, one.share) < 0.45 || many.rejected > 0 {
 			t.Errorf("the shares are %.2f and %.2f, with %d rejections", many.share, one.share, many.rejected)
+		}
+	})
+}
+
+// Exports fetch page after page, and only a few pages fit at a time.
+func TestLongListingsTakeTurns(t *testing.T) {
+	inModel(t, func(t *testing.T, m *model) {
+		page := Work{Kind: Listing, Keys: 1000}
+		var exports, newcomer outcome
+
+		for range 16 {
+			m.clients.Go(func() {
+				ticket := m.c.Ticket(noisy)
+				for time.Now().Before(m.until) {
+					m.serve(&ticket, page, &exports)
+				}
+			})
+		}
+
+		time.Sleep(time.Second)
+		m.send(noisy, page, &newcomer)
+		m.clients.Wait()
+
+		if exports.rejected > 0 || newcomer.rejected > 0 {
+			t.Errorf("%d exports and %d new listings were rejected", exports.rejected, newcomer.rejected)
+		}
+	})
+}
+
+func TestNextPageIsServedWhileNewListingsAreRejected(t *testing.T) {
+	inModel(t, func(t *testing.T, m *model) {
+		page, ticket := Work{Kind: Listing}, m.c.Ticket(noisy)
+		var export, flood outcome
+		m.serve(&ticket, page, &export)
+
+		for i := range 700 {
+			m.clients.Go(func() { m.send(noisy, page, &flood) })
+			if i == 500 {
+				m.clients.Go(func() { m.serve(&ticket, page, &export) })
+			}
+			time.Sleep(time.Millisecond)
+		}
+		m.clients.Wait()
+
+		if export.rejected > 0 || flood.rejected == 0 {
+			t.Errorf("%d pages and %d new listings were rejected", export.rejected, flood.rejected)
 		}
 	})
 }

@@ -50,9 +50,9 @@ func (t *Ticket) Kind() Kind { return t.work.Kind }
 // Wait blocks until the request may do w, but at most for half of its timeout. If it returns one of
 // this package's errors, or the error of ctx, the ticket is empty.
 //
-// A request that has been admitted before, such as a listing that needs its next page, goes to the
-// front of its lane. It keeps the bytes that it has reserved, but they are not counted while it
-// waits, because otherwise such requests could fill the window and deadlock.
+// An admitted request that needs more goes to the front of its lane. It keeps the bytes that it has
+// reserved, but they are not counted while it waits, because otherwise such requests could fill the
+// window and deadlock. After Release, a request such as a long listing takes turns with new ones.
 func (t *Ticket) Wait(ctx context.Context, w Work, timeout time.Duration) error {
 	c := t.c
 	need := c.needOf(w)
