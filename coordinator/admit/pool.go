@@ -23,6 +23,9 @@ type place struct {
 	evict  func()
 }
 
+// NewPool returns a pool with the given number of places.
+func NewPool(limit int) *Pool { return &Pool{limit: limit} }
+
 // Limit returns the number of places.
 func (p *Pool) Limit() int { return p.limit }
 

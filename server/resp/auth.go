@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"starling/client"
+	"starling/coordinator/admit"
 	"starling/internal/certs"
 	"starling/server/auth"
 )
@@ -20,6 +21,10 @@ type identity struct {
 	certificate *certs.Peer
 	sentAuth    bool   // The client has sent AUTH, so its certificate is ignored.
 	untrack     func() // Nil unless the connection is unauthenticated.
+
+	// vacate is nil unless the connection has one of the server's places, in the name of placeUser.
+	vacate    func()
+	placeUser string
 }
 
 // handshake performs the TLS handshake if the client starts one. It reports whether the connection
@@ -61,7 +66,38 @@ func (c *conn) handshake() bool {
 		// clients. If the certificate is rejected, the client can still send AUTH.
 		c.setAuthenticated(guard.Identify(c.ctx, &c.caller, auth.Credentials{Certificate: c.certificate}) == nil)
 	}
+
+	if err := c.takePlace(); err != nil {
+		c.out.error(err)
+		return false
+	}
 	return true
+}
+
+// takePlace counts an authenticated connection towards its user's share. On a full server, the
+// newest connection of the user with the most is closed, once its commands are complete.
+func (c *conn) takePlace() error {
+	if c.isUnauthenticated() || c.caller.User == c.placeUser {
+		return nil
+	}
+
+	c.leavePlace()
+	vacate, ok := c.places.Enter(admit.Tenant{User: c.caller.User}, c.socket.stop)
+	if !ok {
+		c.metrics.rejectedConns.Inc()
+		c.closing = true
+		return reject(tooManyClientsText)
+	}
+
+	c.vacate, c.placeUser = vacate, c.caller.User
+	return nil
+}
+
+func (c *conn) leavePlace() {
+	if c.vacate != nil {
+		c.vacate()
+		c.vacate, c.placeUser = nil, ""
+	}
 }
 
 // rejectPlaintext marks a connection that should have used TLS for closing, and returns the error
@@ -102,7 +138,10 @@ func (c *conn) signIn(user, secret []byte) error {
 	if errors.Is(err, auth.ErrUnauthenticated) {
 		return reject("WRONGPASS %v", err)
 	}
-	return authErrorReply(err)
+	if err != nil {
+		return authErrorReply(err)
+	}
+	return c.takePlace()
 }
 
 // authenticate checks that the client's credential is still valid.

@@ -92,6 +92,7 @@ func newConn(ctx context.Context, s *Server, nc net.Conn) *conn {
 // serve handles commands until the client disconnects or accepting is canceled.
 func (c *conn) serve(accepting context.Context) {
 	defer c.disconnect()
+	defer c.leavePlace()
 	defer c.endTransaction()
 	defer c.setAuthenticated(true) // Remove the connection from the set of unauthenticated connections.
 	defer context.AfterFunc(c.ctx, c.disconnect)()

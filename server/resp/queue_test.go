@@ -3,9 +3,11 @@ package resp
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"starling/coordinator/admit"
+	"starling/internal/certs"
 )
 
 func TestLargeCommandsQueueAndSlowClientsAreDisconnected(t *testing.T) {
@@ -58,4 +60,25 @@ func TestAnotherDatabaseIsServedAtTheRequestLimit(t *testing.T) {
 			u.do("SELECT 1")
 		}
 	})
+}
+
+func TestAnotherUserConnectsAtTheConnectionLimit(t *testing.T) {
+	const connections = 16
+	inSecured(t, certs.Require, func(s *secured) {
+		token := s.addUser("ada", "read zero")
+		var held []*user
+		for i := range connections {
+			held = append(held, s.dialTLS(s.ca.Client("")))
+			held[i].talk("AUTH " + token + " => +OK")
+		}
+
+		extra := s.dialTLS(s.ca.Client(""))
+		extra.talk("AUTH " + token + " => -ERR max number of clients reached")
+		extra.expect("the rejection", "closed")
+		synctest.Wait()
+
+		s.as("bob", "write zero").talk("SET k v => +OK")
+		held[connections-1].expect("another user's arrival", "closed")
+		held[0].talk("GET k => v")
+	}, func(o *Options) { o.MaxConnections = connections })
 }

@@ -18,6 +18,7 @@ import (
 	"starling/coordinator"
 	"starling/coordinator/admit"
 	"starling/gossip/state"
+	"starling/internal/certs"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/server/auth"
@@ -142,6 +143,7 @@ type Server struct {
 	scripts  *scriptStore
 	refusals refusalLog
 	unauth   unauthSet
+	places   *admit.Pool  // The connections of authenticated users.
 	open     atomic.Int64 // The number of open connections.
 	lastID   atomic.Int64 // The most recently assigned connection ID.
 }
@@ -153,7 +155,7 @@ func New(o Options) (*Server, error) {
 		return nil, err
 	}
 
-	s := &Server{opts: o}
+	s := &Server{opts: o, places: admit.NewPool(o.MaxConnections)}
 	for number, defaultBucket := range o.Databases {
 		s.layouts = append(s.layouts, newLayout(number, defaultBucket, o.Routes))
 	}
@@ -209,10 +211,21 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) {
 	conns.Wait()
 }
 
+// A user is known only after authentication. If that is required, a full server therefore accepts
+// one more connection for each connectionsPerSpare, up to maxSpareConnections.
+const connectionsPerSpare, maxSpareConnections = 16, 64
+
+const tooManyClientsText = "ERR max number of clients reached"
+
 // admit counts a new connection and returns true. If the limit is reached, it closes the connection
 // with the standard Redis error that clients recognize.
 func (s *Server) admit(nc net.Conn) bool {
-	if s.open.Load() < int64(s.opts.MaxConnections) || s.unauth.evictBeyond(0) {
+	limit := s.opts.MaxConnections
+	if source := s.opts.Guard.Certs(); source != nil && source.Level() == certs.Require {
+		limit += min(limit/connectionsPerSpare, maxSpareConnections)
+	}
+
+	if s.open.Load() < int64(limit) || s.unauth.evictBeyond(0) {
 		s.open.Add(1)
 		return true
 	}
@@ -220,7 +233,7 @@ func (s *Server) admit(nc net.Conn) bool {
 	s.metrics.rejectedConns.Inc()
 	// Ignore errors, because the client may already have disconnected.
 	_ = nc.SetWriteDeadline(time.Now().Add(acceptPause))
-	_, _ = io.WriteString(nc, "-ERR max number of clients reached\r\n")
+	_, _ = io.WriteString(nc, "-"+tooManyClientsText+"\r\n")
 	_ = nc.Close()
 	return false
 }
