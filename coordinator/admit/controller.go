@@ -249,8 +249,7 @@ func (c *Controller) closeLane(t *Ticket) {
 func (c *Controller) admit(t *Ticket) {
 	now := time.Now()
 	t.lease = c.limiter.grant(t.work.Kind, t.need[load], c.requests.root.used[load], now)
-	t.lease.index = len(c.leased)
-	c.leased = append(c.leased, t)
+	c.trackLease(t)
 
 	turn := c.requests.root.lastTurn + 1
 	for a := t.lane; a != nil; a = a.parent {
@@ -275,6 +274,11 @@ func (c *Controller) refund(t *Ticket) {
 	for _, r := range [...]resource{slots, listings, windowBytes} {
 		t.lane.add(r, -t.need[r])
 	}
+}
+
+func (c *Controller) trackLease(t *Ticket) {
+	t.lease.index = len(c.leased)
+	c.leased = append(c.leased, t)
 }
 
 func (c *Controller) endLease(t *Ticket) {

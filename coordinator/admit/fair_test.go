@@ -254,6 +254,45 @@ func TestStalledRequestsDoNotDelayOthers(t *testing.T) {
 	})
 }
 
+// No request finishes, so the limit cannot adapt.
+func TestStalledRequestStopsCountingAsLoad(t *testing.T) {
+	inModel(t, func(t *testing.T, m *model) {
+		defer mustAdmit(t, m.c, restingLoad*bytesPerUnit).Release()
+
+		var o outcome
+		if m.send(Tenant{}, write(mib), &o); o.rejected > 0 {
+			t.Error("a request was rejected behind a stalled one")
+		}
+	})
+}
+
+func TestSlowUploadsAreNotLoadUntilTheyEnd(t *testing.T) {
+	inModel(t, func(t *testing.T, m *model) {
+		tickets := make([]Ticket, 200)
+		for i := range tickets {
+			tickets[i] = m.c.Ticket(noisy)
+			defer tickets[i].Release()
+
+			m.clients.Go(func() {
+				if tickets[i].Wait(t.Context(), write(mib), timeout) == nil {
+					tickets[i].Transfer(func() { time.Sleep(timeout) }, func() {})
+				}
+			})
+		}
+		m.clients.Wait()
+
+		if n := m.c.Stats().Requests; n != 200 {
+			t.Errorf("an idle node admitted %d of 200 uploads", n)
+		}
+
+		next := m.c.Ticket(noisy)
+		defer next.Release()
+		if next.Wait(t.Context(), write(mib), minTarget) == nil {
+			t.Error("the completed uploads do not count as load")
+		}
+	})
+}
+
 func TestOtherTenantsGetTheReserveOfEachLimit(t *testing.T) {
 	for name, tt := range map[string]struct {
 		opts         Options

@@ -79,9 +79,10 @@ type lease struct {
 	cost    int64
 	isWrite bool
 	index   int // in Controller.leased, or -1 once the lease has ended
+	expires time.Time
 }
 
-func (ls lease) hasExpired(now time.Time) bool { return now.Sub(ls.began) > leaseTargets*ls.target }
+func (ls lease) hasExpired(now time.Time) bool { return now.After(ls.expires) }
 
 func lowestTarget(cost int64) time.Duration { return minTarget + time.Duration(cost)*targetPerUnit }
 
@@ -116,9 +117,11 @@ func (l *limiter) grant(kind Kind, cost, load int64, now time.Time) lease {
 	}
 
 	c := &l.classes[kind][min(bits.Len64(uint64(cost)), costClasses)-1]
+	target := max(lowestTarget(cost), 2*c.baseline)
 	return lease{
 		began:   now,
-		target:  max(lowestTarget(cost), 2*c.baseline),
+		expires: now.Add(leaseTargets * target),
+		target:  target,
 		class:   c,
 		cost:    cost,
 		isWrite: kind == Write,

@@ -15,6 +15,8 @@ const (
 	// contentionPoll is how often a transfer that has exceeded its time limit checks whether other
 	// requests are queued.
 	contentionPoll = 250 * time.Millisecond
+	// A bulk request that has spent slowTransfer on client I/O is not load during further I/O.
+	slowTransfer = 25 * time.Millisecond
 )
 
 // A Ticket is the admission of one request. It is not safe for concurrent use, and must not be
@@ -153,6 +155,10 @@ func (t *Ticket) Release() {
 // queued. abort must cause io to return. It runs on another goroutine, and never after Transfer has
 // returned.
 func (t *Ticket) Transfer(io, abort func()) {
+	if t.need[load] >= bulkCost {
+		t.shortenLease()
+		defer t.restoreLease()
+	}
 	if t.lane != nil {
 		defer func(began time.Time) { t.transfers += time.Since(began) }(time.Now())
 	}
@@ -185,4 +191,24 @@ func (t *Ticket) Transfer(io, abort func()) {
 		}
 	}()
 	io()
+}
+
+// shortenLease lets the lease end early during a transfer. A few slow uploads would otherwise make
+// an idle node seem saturated.
+func (t *Ticket) shortenLease() {
+	t.c.mu.Lock()
+	defer t.c.mu.Unlock()
+	t.lease.expires = time.Now().Add(slowTransfer - t.transfers)
+}
+
+// restoreLease counts the request as load again, because its work follows the upload.
+func (t *Ticket) restoreLease() {
+	t.c.mu.Lock()
+	defer t.c.mu.Unlock()
+
+	t.lease.expires = t.lease.began.Add(t.transfers + leaseTargets*t.lease.target)
+	if t.lease.index < 0 {
+		t.c.trackLease(t)
+		t.lane.add(load, t.need[load])
+	}
 }
