@@ -152,7 +152,7 @@ var errSuperseded = errors.New("coordinator: put was superseded by a later write
 // A merge drops a version if its floor is below the rank of a replaced attempt. The floor must thus
 // include these values, but other replicas may already be acting on the old floor. If the floor
 // rises, extend therefore stores the version again under a new dot, as another attempt at the put.
-// Unlike a rewrite, that attempt is dropped if a client replaces the first version.
+// If the put may be retried, replacing the first version drops that attempt too, unlike a rewrite.
 func (p *put) extend(first version.Dot, older object.Object, floor uint64) (object.WriteResult, error) {
 	update := func(o object.Object, _ version.Dot) (version.Vector, object.Sibling, error) {
 		i := slices.IndexFunc(o.Siblings, func(s object.Sibling) bool { return s.Dot == first })

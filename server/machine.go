@@ -35,6 +35,8 @@ type Machine struct {
 	// LowMemory reports whether the process is close to its memory limit. It is nil if there is no
 	// limit.
 	LowMemory func() bool
+	// IsCPUBusy tells admission control whether the process is short of CPU time. It may be nil.
+	IsCPUBusy func() bool
 }
 
 func (m Machine) withDefaults() Machine {

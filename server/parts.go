@@ -104,6 +104,7 @@ func (n *Node) newAdmission(connections int) *admit.Controller {
 		Feeds:     n.feedLimit(),
 		Bytes:     max(cfg.MaxInflightBytes, cfg.MaxValueBytes),
 		LowMemory: n.machine.LowMemory,
+		IsCPUBusy: n.machine.IsCPUBusy,
 	}
 
 	if cfg.MemoryLimit > 0 {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"starling/config"
+	"starling/coordinator/admit"
 	"starling/internal/memory"
 	"starling/internal/socket"
 	"starling/internal/trace"
@@ -60,6 +61,7 @@ and the defaults, in that order of precedence. "starling config show" lists them
 			}
 
 			machine := server.Machine{Listen: socket.Listen, Dial: socket.Dial, Proxy: http.ProxyFromEnvironment}
+			machine.IsCPUBusy = admit.NewCPUMonitor(os.DirFS("/proc"))
 			return a.serve(cmd.Context(), cfg, machine)
 		},
 	}

@@ -47,6 +47,8 @@ type Options struct {
 	// LowMemory, if set, reports whether the process is short of memory. While it returns true, all
 	// new requests are rejected.
 	LowMemory func() bool
+	// IsCPUBusy, if set, is a function from [NewCPUMonitor].
+	IsCPUBusy func() bool
 }
 
 // A Controller decides when requests are admitted. It is safe for concurrent use.
@@ -86,7 +88,7 @@ func New(o Options) *Controller {
 		minWindow:     min(o.MinWindowBytes, o.Bytes/2),
 		maxWindow:     o.Bytes / 2,
 		window:        o.Bytes / 2,
-		limiter:       limiter{limit: restingLoad},
+		limiter:       limiter{limit: restingLoad, checkCPU: o.IsCPUBusy},
 		windowTakenAt: time.Now(),
 	}
 }
@@ -189,6 +191,10 @@ func (c *Controller) hasSlotFor(t *Ticket) bool {
 }
 
 func (c *Controller) isAdmissible(t *Ticket) bool {
+	if t.need[censuses] > 0 && (t.lane.used[censuses] > 0 || c.requests.root.used[censuses] >= maxCensuses) {
+		return false
+	}
+
 	return (!c.isSaturated() || t.lane.isWithinShare(load, t.need[load], c.limiter.limit)) &&
 		c.hasSlotFor(t) && c.hasMemoryFor(t) && c.requests.fits(t.lane, listings, t.need[listings], maxListings)
 }
@@ -271,7 +277,7 @@ func (c *Controller) admit(t *Ticket) {
 // refund undoes the charge of admit.
 func (c *Controller) refund(t *Ticket) {
 	c.endLease(t)
-	for _, r := range [...]resource{slots, listings, windowBytes} {
+	for _, r := range [...]resource{slots, listings, censuses, windowBytes} {
 		t.lane.add(r, -t.need[r])
 	}
 }

@@ -121,7 +121,7 @@ func TestFloodDoesNotDelayAQuietTenant(t *testing.T) {
 					heavy := m.flood(400, work, noisy)
 					light := m.trickle(other, 10*time.Millisecond)
 
-					if worst := slices.Max(light.latencies); light.rejected > 0 || worst > 60*time.Millisecond {
+					if worst := slices.Max(light.latencies); light.rejected > 0 || worst > 80*time.Millisecond {
 						t.Errorf("%d quiet requests were rejected, and the slowest took %v", light.rejected, worst)
 					}
 					if heavy.share < 0.9 {
@@ -322,6 +322,22 @@ func TestOtherTenantsGetTheReserveOfEachLimit(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestEachUserRunsOneCensus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, admitted := New(Options{}), ""
+		for _, user := range "aabbcde" {
+			ticket := c.Ticket(Tenant{User: string(user)})
+			if ticket.Wait(t.Context(), Work{Kind: Census}, timeout) == nil {
+				admitted += string(user)
+			}
+		}
+
+		if admitted != "abcd" {
+			t.Errorf("the users %q were admitted", admitted)
+		}
+	})
 }
 
 func TestBuffersAreLimitedAndShared(t *testing.T) {

@@ -13,6 +13,7 @@ const (
 	load                        // cost of the admitted requests whose leases have not ended
 	slots                       // admitted requests
 	listings                    // admitted pages of listings
+	censuses                    // admitted counts of keys
 	windowBytes                 // estimated memory of the admitted requests
 	queued                      // queued requests
 	bufferBytes                 // bytes in [Buffers]

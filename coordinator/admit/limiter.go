@@ -14,6 +14,10 @@ import (
 // twice that. A saturated node never has a light load, so it lowers the limit for one round
 // from time to time to measure the baselines again, like ProbeRTT in BBR (Cardwell et al., ACM
 // Queue 2016).
+//
+// If a flood enters through several nodes, each would take the queues of the others for its own
+// baseline, and the targets would keep rising. A busy CPU shows that the latency is due to
+// queueing, so the baselines then fall instead.
 
 const (
 	// minLoad is the lowest limit. A load below it is light.
@@ -22,7 +26,7 @@ const (
 	restingLoad = 256
 	// The target latency is at least minTarget, plus targetPerUnit for each unit of cost.
 	minTarget     = 15 * time.Millisecond
-	targetPerUnit = 100 * time.Microsecond
+	targetPerUnit = 150 * time.Microsecond
 	// A deeper queue lets replicas batch more writes. A tenant that has been alone for aloneAfter
 	// delays only itself, so the lowest target of its writes is longer by aloneSlack.
 	aloneAfter, aloneSlack = time.Second, 30 * time.Millisecond
@@ -47,20 +51,29 @@ type limiter struct {
 	lastHeavy time.Time
 	// unprobed counts the rounds towards probeInterval.
 	unprobed int
+	// isCPUBusy is the result of checkCPU, which may be nil, at the end of the last round.
+	checkCPU  func() bool
+	isCPUBusy bool
 	// tenant has sent all requests since tenantSince.
 	tenant      Tenant
 	tenantSince time.Time
 }
 
 // A class holds moving averages of the latency of comparable requests.
-type class struct{ baseline, recent time.Duration }
+type class struct {
+	baseline, recent time.Duration
+	// calm is the baseline from the last time when no request had to wait. A busy CPU lowers the
+	// baseline no further, because another process may be the cause.
+	calm time.Duration
+}
 
 // A round collects the requests that were admitted under the current limit.
 type round struct {
 	began time.Time
 	peak  int64 // the highest load
-	// isLimited is true if a request has waited for the limit.
-	isLimited bool
+	// isLimited is true if a request has waited for the limit, and followsLimited if one has in the
+	// previous round.
+	isLimited, followsLimited bool
 	// usesBaseline is true if a baseline has raised the target of a request.
 	usesBaseline bool
 	// savedLimit is the limit to restore if the round is a probe, and 0 otherwise.
@@ -140,8 +153,11 @@ func (l *limiter) observe(ls lease, latency time.Duration, now time.Time) {
 	latency = min(latency, 2*target)
 
 	c.recent += (latency - c.recent) / 16
-	if ls.began.After(l.lastHeavy) {
+	if ls.began.After(l.lastHeavy) && (!l.isCPUBusy || latency < c.baseline) {
 		c.baseline += (min(latency, ls.target) - c.baseline) / 4
+		if !r.isLimited && !r.followsLimited {
+			c.calm = c.baseline
+		}
 	} else {
 		c.baseline = min(c.baseline, 2*c.recent)
 	}
@@ -163,7 +179,7 @@ func (l *limiter) observe(ls lease, latency time.Duration, now time.Time) {
 // endRound sets the limit at which a saturated cluster would meet the targets.
 func (l *limiter) endRound(now time.Time) {
 	r := l.round
-	l.round = round{began: now}
+	l.round = round{began: now, followsLimited: r.isLimited}
 	ratio := max(r.delay/float64(r.cost), 0.5)
 
 	switch {
@@ -175,6 +191,11 @@ func (l *limiter) endRound(now time.Time) {
 		l.limit = min(2*l.limit, max(restingLoad, 2*r.peak))
 	}
 
+	l.isCPUBusy = r.peak >= minLoad && l.checkCPU != nil && l.checkCPU()
+	if l.isCPUBusy {
+		l.lowerBaselines()
+	}
+
 	if !r.isLimited {
 		l.unprobed = 0
 	} else if r.usesBaseline {
@@ -183,5 +204,14 @@ func (l *limiter) endRound(now time.Time) {
 	if l.unprobed >= probeInterval {
 		l.round.savedLimit, l.unprobed = l.limit, 0
 		l.limit = max(minLoad, l.limit/probeDivisor)
+	}
+}
+
+func (l *limiter) lowerBaselines() {
+	for kind := range l.classes {
+		for i := range l.classes[kind] {
+			c := &l.classes[kind][i]
+			c.baseline -= max(c.baseline-c.calm, 0) / 8
+		}
 	}
 }

@@ -57,7 +57,7 @@ func (t *Ticket) Kind() Kind { return t.work.Kind }
 // window and deadlock. After Release, a request such as a long listing takes turns with new ones.
 func (t *Ticket) Wait(ctx context.Context, w Work, timeout time.Duration) error {
 	c := t.c
-	need := c.needOf(w)
+	need := w.need(c.LimitsMemory())
 	if t.lane != nil && need[windowBytes] == 0 && need[load] <= 2*t.need[load] && need[listings] <= t.need[listings] {
 		return nil // The first estimate was close enough.
 	}
@@ -139,7 +139,7 @@ func (t *Ticket) Release() {
 	if t.Bytes() > 0 {
 		c.adjustWindow(t.Bytes(), t.lease.began, elapsed)
 	}
-	if t.work.Kind != Watch { // Its latency may include a wait for a change.
+	if t.work.Kind != Watch && t.work.Kind != Census { // Their latency says little about the load.
 		c.limiter.observe(t.lease, elapsed, now)
 	}
 

@@ -10,6 +10,7 @@ const (
 	RangeRead      // one page of the keys in one partition
 	Listing        // one page of the keys in all partitions
 	Watch          // the reads of a request that has a place in a [Pool]
+	Census         // a count of the keys in all buckets
 	numKinds
 )
 
@@ -37,14 +38,18 @@ const (
 
 // Cost returns the cost of the smallest request of this kind.
 func (k Kind) Cost() int64 {
-	return [numKinds]int64{Read: 1, Write: writeCost, RangeRead: rangeReadCost, Listing: listingCost, Watch: 1}[k]
+	return Work{Kind: k}.need(false)[load]
 }
 
 // maxListings limits the pages that are fetched concurrently, because replicas limit their scans.
 const maxListings = 32
 
-// needOf returns the resources that w occupies.
-func (c *Controller) needOf(w Work) usage {
+// maxCensuses limits the concurrent counts. A count can far outlast its lease, so each tenant may
+// run only one.
+const maxCensuses = 4
+
+// need returns the resources that w occupies.
+func (w Work) need(hasWindow bool) usage {
 	keys := int64(max(w.Keys, 1))
 	need := usage{slots: 1, load: keys + w.Bytes/bytesPerUnit}
 
@@ -55,11 +60,13 @@ func (c *Controller) needOf(w Work) usage {
 		need[load], need[listings] = rangeReadCost+keys/keysPerUnit, 1
 	case Listing:
 		need[load], need[listings] = listingCost+keys/keysPerUnit, 1
+	case Census:
+		need[load], need[censuses] = listingCost, 1
 	case Watch:
 		need[slots] = 0
 	}
 
-	if c.LimitsMemory() && w.Bytes > smallBytes {
+	if hasWindow && w.Bytes > smallBytes {
 		need[windowBytes] = w.Bytes
 	}
 	return need

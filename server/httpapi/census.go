@@ -9,6 +9,7 @@ import (
 
 	"starling/client"
 	"starling/coordinator"
+	"starling/coordinator/admit"
 	"starling/server/auth/registry"
 )
 
@@ -17,10 +18,6 @@ type Census interface {
 	// Count returns one page of per-bucket key counts. It must return when ctx is done.
 	Count(ctx context.Context, req coordinator.CensusRequest) (coordinator.CensusPage, error)
 }
-
-// maxCounts limits the number of concurrent count requests that a node coordinates. The limit is
-// separate from maxFanOuts, so that ordinary users cannot block operators' requests.
-const maxCounts = 4
 
 // getBuckets lists the buckets that have been declared or dropped. With the count parameter, it
 // also lists all buckets that store data. Buckets in which the caller has no permissions are
@@ -98,15 +95,15 @@ func (s *Server) count(r *http.Request, grants registry.Grants) (page coordinato
 	case len(req.Patterns) == 0:
 		return page, nil
 	}
-	defer s.counts.Add(-1)
 
-	if s.counts.Add(1) > maxCounts {
-		s.metrics.countRejection(limitRequests)
-		return page, rejection(&kindOverloaded, opAdmin,
-			fmt.Sprintf("This node has reached its limit of %d concurrent key counts.", maxCounts))
+	ticket := s.opts.Admission.Ticket(admit.Tenant{User: adminRequestOf(r).Caller.User})
+	defer ticket.Release()
+
+	if err := ticket.Wait(r.Context(), admit.Work{Kind: admit.Census}, s.opts.MaxTimeout); err != nil {
+		return page, s.admissionProblem(opAdmin, err)
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), s.opts.MaxTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), s.opts.MaxTimeout-ticket.Waited)
 	defer cancel()
 
 	page, err := s.opts.Census.Count(ctx, req)

@@ -32,7 +32,6 @@ type Server struct {
 	fanOuts, explanations chan struct{}
 	open                  openConns
 	anonymousBytes        atomic.Int64 // see limitAnonymous
-	counts                atomic.Int32 // number of key counts in progress
 	stopping              atomic.Bool  // set once Serve's context is done
 	keepAlive             atomic.Bool  // omit "Connection: close" even though the node is stopping
 	// endWaits is closed when the server has closed its listener. It ends all waiting requests.

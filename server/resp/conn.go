@@ -299,6 +299,9 @@ func (c *conn) awaitAdmission(args [][]byte) error {
 	if c.cmd.isWrite() {
 		work.Kind = admit.Write
 	}
+	if c.tx != nil {
+		work.Keys = max(work.Keys, len(c.tx.commands))
+	}
 	if c.cmd.scope == scriptKeys {
 		work.Keys += scriptKeysCost
 	}
