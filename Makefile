@@ -295,7 +295,7 @@ check.quiet-week: ## no node reports a fault in a simulated week of ordinary loa
 
 # The previous release, which must interoperate with this one. A shallow clone fetches just that
 # commit.
-PREVIOUS := a21f8c9b15f17455bb3a6a6dc1ab6bde398af7cc
+PREVIOUS := 169470f7c6ca519439ca72ca000058a8b6a6d84f
 .PHONY: previous-commit
 previous-commit:
 	git cat-file -e $(PREVIOUS) || git fetch --depth 1 origin $(PREVIOUS)

@@ -24,9 +24,11 @@ const (
 	minLoad = 32
 	// restingLoad is the limit while it is not reached, and so bounds the start of a flood.
 	restingLoad = 256
-	// The target latency is at least minTarget, plus targetPerUnit for each unit of cost.
-	minTarget     = 15 * time.Millisecond
-	targetPerUnit = 150 * time.Microsecond
+	// The target latency is at least minTarget, plus targetPerUnit for each of the first
+	// maxTargetUnits units of cost.
+	minTarget      = 15 * time.Millisecond
+	targetPerUnit  = 200 * time.Microsecond
+	maxTargetUnits = 512
 	// A deeper queue lets replicas batch more writes. A tenant that has been alone for aloneAfter
 	// delays only itself, so the lowest target of its writes is longer by aloneSlack.
 	aloneAfter, aloneSlack = time.Second, 30 * time.Millisecond
@@ -97,7 +99,9 @@ type lease struct {
 
 func (ls lease) hasExpired(now time.Time) bool { return now.After(ls.expires) }
 
-func lowestTarget(cost int64) time.Duration { return minTarget + time.Duration(cost)*targetPerUnit }
+func lowestTarget(cost int64) time.Duration {
+	return minTarget + time.Duration(min(cost, maxTargetUnits))*targetPerUnit
+}
 
 // slack returns the time that is added to the lowest target of writes.
 func (l *limiter) slack(now time.Time) time.Duration {
