@@ -43,4 +43,12 @@ func TestExpiredFieldsFillTheObjectUntilTheyAreDropped(t *testing.T) {
 		t.Fatal("the key has no garbage")
 	}
 	must(add("c", 30))
+
+	// DEL frees the space at once, even if all fields have expired. Source: docs/guarantees.md.
+	wantErr(t, add("d", 50), object.ErrTooLarge)
+
+	u, err := applyEdit(&crdt.Edit{Verb: crdt.Delete}, Target{Object: r.object, Dot: r.mint(), NowMS: 50})
+	must(err)
+	must(r.update(u.Supersedes, u.Sibling))
+	must(add("d", 50))
 }
