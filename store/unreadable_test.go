@@ -219,7 +219,7 @@ func TestTruncatedManifestIsReplacedByAMirrorThatBecomesReadable(t *testing.T) {
 		fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
 		manifest := lastFileWith(t, fs, "/"+manifestPrefix)
 		b := content(t, fs, manifest)
-		replaceFile(t, fs, manifest, b[:len(b)-1])
+		replaceFile(t, fs, manifest, bytes.Clone(b[:len(b)-1])) // A write may overwrite its buffer.
 		fs.failAt(b[len(b)-64:])
 
 		s := openFor(t, replicatedOptions(fs))
