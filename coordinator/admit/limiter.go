@@ -211,6 +211,7 @@ func (l *limiter) endRound(now time.Time) {
 	}
 }
 
+// lowerBaselines moves each baseline an eighth of the way towards its value without queueing.
 func (l *limiter) lowerBaselines() {
 	for kind := range l.classes {
 		for i := range l.classes[kind] {

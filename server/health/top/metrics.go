@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// BucketLabel is the label that holds a bucket's name. Whoever serves the metrics must hide its
+	// BucketLabel is the label that holds a bucket's name. The handler of /metrics must hide its
 	// values from scrapers that may not see them.
 	BucketLabel = "bucket"
 	// OtherBuckets is the label value for all buckets that have no series of their own. It is not a
