@@ -362,6 +362,7 @@ bench.tls: ## a secure cluster against an insecure one
 bench.etcd: ## a linearizable bucket against strict quorums and etcd; needs etcd
 bench.linearizable: ## 20 histories under faults and membership changes, checked by porcupine
 bench.faults: ## what clients see during each fault of one node in five
+bench.carts: ## the share of writable carts and the 99.9th percentile while nodes fail
 bench.tail-latency: install-clients ## the 99.9th percentile of each client while a node hangs; needs Python, Node.js and root
 bench.memory: ## five minutes of overload with a memory limit of 256 MiB; needs root
 bench.soak: ## resource use during an hour of mixed load while nodes come and go

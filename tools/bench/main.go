@@ -62,6 +62,7 @@ var scenarios = []scenario{
 	{"etcd", "a linearizable bucket against strict quorums and etcd, in alternating trials", compareEtcd},
 	{"linearizable", "histories of a linearizable bucket under faults and membership changes", linearizable},
 	{"faults", "the effect on clients of faults in one of five nodes", faults},
+	{"carts", "the share of writable carts and the 99.9th percentile while nodes fail", cartAvailability},
 	{"tail-latency", "the 99.9th percentile of each client while one of five nodes misbehaves", tailLatency},
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "the time and cost of anti-entropy after a node was down", converge},
