@@ -726,6 +726,9 @@ func (b *batch) openContext(doc *opDocument, o *batchOp) (c version.Vector, give
 	}
 
 	c, basis, err := b.q.openToken(o.key, *doc.Context)
+	if errors.Is(err, replica.ErrGone) {
+		return nil, false, b.s.missedDropProblem(b.q, o.op)
+	}
 	if err != nil {
 		return c, false, &problem{
 			kind:      &kindContext,

@@ -405,22 +405,31 @@ func TestPatchKeepsItsIDAfterConcurrentDrop(t *testing.T) {
 	}
 }
 
-// A client can hold a context of a bucket's next incarnation before this node
-// learns of the drop. The write must still replace what the client has seen.
+// A client can hold a context of a bucket's next incarnation before this node learns of the drop.
+// The node must not serve that client from the dropped bucket, and a retried write must still
+// replace what the client has seen.
 func TestContextOfTheNextIncarnationSurvivesADrop(t *testing.T) {
 	f, b := serveBuckets(t)
 	seen := version.Vector{}.With(version.Dot{Actor: 7, Seq: version.SeqStep})
 	secret := f.cluster.Map().Settings.Secret
+	token := sealToken(secret[:], "b~1", "k", seen, nil)
+	const key = "/v1/buckets/b/keys/k"
 
-	f.kv.onPut = func(_ context.Context, req coordinator.Write) (coordinator.PutResult, error) {
-		if req.Bucket == "b" {
-			b.drop("b")
-			return coordinator.PutResult{}, replica.ErrGone
-		}
-		return coordinator.PutResult{Acked: 2, Required: 2}, nil
+	f.do("PUT", key, "dropped").want(204)
+	f.do("GET", key, "", withContext(token)).wantProblem(412, "context-not-visible")
+	f.do("PUT", key, "new", withContext(token)).wantProblem(503, "bucket-dropping")
+	f.do("DELETE", key, "", withContext(token)).wantProblem(503, "bucket-dropping")
+
+	var batch struct{ Results []struct{ Status int } }
+	f.do("POST", "/v1/buckets/b/batch", `{"operations": [
+		{"op": "get", "key": "k", "context": "`+token+`"},
+		{"op": "delete", "key": "k", "context": "`+token+`"}]}`).want(200).decode(&batch)
+	if batch.Results[0].Status != 412 || batch.Results[1].Status != 503 {
+		t.Errorf("the batch returned %+v, want 412 and 503", batch.Results)
 	}
 
-	f.do("PUT", "/v1/buckets/b/keys/k", "new", withContext(sealToken(secret[:], "b~1", "k", seen, nil))).want(204)
+	b.drop("b")
+	f.do("PUT", key, "new", withContext(token)).want(204)
 	if put := f.kv.lastPut(); put.Bucket != "b~1" || !put.Context.Equal(seen) {
 		t.Errorf("the put went to %q with the context %v, want b~1 and %v", put.Bucket, put.Context, seen)
 	}

@@ -4,8 +4,10 @@ import (
 	"strings"
 	"sync"
 
+	"starling/coordinator"
 	"starling/store/datatype"
 	"starling/store/object"
+	"starling/store/replica"
 	"starling/store/version"
 )
 
@@ -30,7 +32,8 @@ func takeSealer(secret []byte) *sealer {
 
 // openToken verifies and decodes a context token for a key in the request's bucket. If the bucket
 // was dropped after the token was issued, it returns an empty context, because the versions that
-// the token refers to no longer exist.
+// the token refers to no longer exist. If the token is from an incarnation that this node has not
+// received yet, it returns [replica.ErrGone].
 func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis, error) {
 	stored := q.bucket
 	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
@@ -41,9 +44,16 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis
 	defer sealers.Put(s)
 
 	c, basis, err := s.Open(stored, key, token)
-	if err != nil || stored != q.stored {
+	switch {
+	case err != nil:
 		return nil, nil, err
+	case stored == q.stored:
+	case q.cluster.Buckets.IsAhead(stored):
+		return nil, nil, replica.ErrGone
+	default:
+		return nil, nil, nil
 	}
+
 	// The bucket may have had another mode when the token was issued.
 	if !q.record.Properties.Mode.HasContextDigests() {
 		c = c.WithDigests(nil)
@@ -53,6 +63,15 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis
 	}
 
 	return c, object.DecodeBasis(basis), nil
+}
+
+// missedDropProblem rejects a request whose context proves that this node has missed a drop. A read
+// would return dropped values instead of the client's own writes, and a write would be discarded.
+func (s *Server) missedDropProblem(q *keyRequest, o op) *problem {
+	if o.isWrite() {
+		return s.problemOf(replica.ErrGone, true, q.cluster)
+	}
+	return s.problemOf(coordinator.ErrNotVisible, false, q.cluster)
 }
 
 // incarnationMark separates a bucket's name from its incarnation in a stored name. In a token, it

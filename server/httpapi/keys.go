@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -16,6 +17,7 @@ import (
 	"starling/store/datatype"
 	"starling/store/datatype/register"
 	"starling/store/object"
+	"starling/store/replica"
 	"starling/store/version"
 )
 
@@ -162,7 +164,7 @@ func (s *Server) admitKey(q *keyRequest, u *url.URL) (p *problem) {
 	if p = rejectUnsupportedHeaders(q.r.Header, q.op); p != nil {
 		return p
 	}
-	if p = q.openContext(); p != nil {
+	if p = s.openContext(q); p != nil {
 		return p
 	}
 	if p = q.readCondition(); p != nil {
@@ -253,7 +255,7 @@ func (s *Server) execute(q *keyRequest) *problem {
 
 // openContext verifies and decodes the X-Starling-Context header, which holds a token from an
 // earlier response.
-func (q *keyRequest) openContext() *problem {
+func (s *Server) openContext(q *keyRequest) *problem {
 	token, p := singleHeader(q.r.Header, hContext)
 	if p != nil {
 		return p
@@ -274,6 +276,9 @@ func (q *keyRequest) openContext() *problem {
 	}
 
 	c, basis, err := q.openToken(q.key, token)
+	if errors.Is(err, replica.ErrGone) {
+		return s.missedDropProblem(q, q.op)
+	}
 	if err != nil {
 		return &problem{
 			kind:   &kindContext,

@@ -295,7 +295,8 @@ paths:
         because they are down or unreachable. They receive the drop when they return (before
         serving requests, if they can reach any other member) and do not bring old keys back. A
         concurrent write goes either to the dropped bucket or to the new, empty one. Contexts
-        from before the drop cover nothing in the new bucket.
+        from before the drop cover nothing in the new bucket. A member that has not received the drop
+        rejects contexts of the new bucket, with 412 for a read and 503 for a write.
 
         A drop requires a majority of the owners of every partition, and otherwise returns 503.
         If `maybe_applied` is false, the drop never takes effect. If it is true, writes to the

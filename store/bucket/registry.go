@@ -190,6 +190,12 @@ func (g Registry) IsDropped(stored string) bool {
 	}
 }
 
+// IsAhead reports whether a stored name belongs to an incarnation that g has not received yet.
+func (g Registry) IsAhead(stored string) bool {
+	name, incarnation, ok := ParseStoredName(stored)
+	return ok && incarnation > max(g.Find(name).Incarnation, g.purgeWatermark())
+}
+
 // Linearizable returns the stored names of all linearizable buckets.
 func (g Registry) Linearizable() (stored []string) {
 	for i := range g {
