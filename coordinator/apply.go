@@ -66,6 +66,9 @@ func (p *put) runAlone(ctx context.Context, t datatype.Type, plan datatype.Plan)
 		rows.Add(p.prior.Object.Size())
 	}
 
+	if err := p.fillContextGaps(ctx); err != nil {
+		return PutResult{}, err
+	}
 	if w.resumesBlind {
 		if err := p.findFirstAttempt(ctx); err != nil {
 			return PutResult{}, err

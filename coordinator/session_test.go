@@ -171,6 +171,33 @@ func TestSessionReadReturnsItsWriteOrNewer(t *testing.T) {
 	}
 }
 
+// The writes are those of the previous test, but strict. A strict read can merge a response from
+// before Bob's put with one from after Carol's, so the latter must include Bob's value.
+func TestStrictPutCarriesTheReplacementsThatItsContextOmits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		owners := c.owners("k")
+		put := func(at int, value string, seen version.Vector) version.Vector {
+			req := putReq("k", value, Consistency{Strict: true})
+			req.Context = seen
+			return c.mustPut(owners[at], req).Context
+		}
+
+		heal := c.isolate(owners[0], owners[1])
+		put(0, "bob", put(0, "alice", nil))
+		carol := put(0, "carol 1", nil)
+		heal()
+
+		put(2, "carol 2", carol)
+		defer c.isolate(owners[2])()
+
+		got, _ := c.show(owners[2], datatype.Siblings, GetRequest{Key: "k", Consistency: one})
+		if !strings.Contains(got, "bob") {
+			t.Errorf("the replica has %q, want Bob's value among them", got)
+		}
+	})
+}
+
 func TestSessionReadReturnsItsMergedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max})
