@@ -495,6 +495,7 @@ func codeTaggedRecord(c *rpc.Codec, x *TaggedRecord) {
 func codeOperationsRequest(c *rpc.Codec, q *OperationsRequest) {
 	rpc.List(c, 1, &q.Partitions, ring.MaxPartitions, (*rpc.Codec).PartitionVersion)
 	rpc.Optional(c, 2, &q.After, codeOperation)
+	c.Flag(3, &q.AllowsGaps)
 }
 
 func codeOperation(c *rpc.Codec, x *object.Operation) {

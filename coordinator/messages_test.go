@@ -358,7 +358,8 @@ func messages() []rpctest.Message {
 					{Partition: 1023, PlacementHash: 1},
 					{Partition: 1, PlacementHash: 2},
 				},
-				After: testOperation,
+				After:      testOperation,
+				AllowsGaps: true,
 			},
 			operationsMethod.Request),
 		rpctest.Of(

@@ -9,6 +9,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
@@ -28,6 +29,8 @@ const pageTimeout = 10 * time.Second
 type OperationsRequest struct {
 	Partitions []ring.PartitionVersion
 	After      object.Operation // Record is not set
+	// AllowsGaps asks for the remaining records even if the owner has set others aside.
+	AllowsGaps bool
 }
 
 // OperationsPage is the response to an [OperationsRequest].
@@ -39,43 +42,76 @@ type OperationsPage struct {
 }
 
 // HandleOperations returns a page of this node's idempotency records. It returns
-// [replica.ErrStaleRing] if this node has a different placement hash for the first partition.
-func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsRequest) (page OperationsPage, err error) {
-	after, size := req.After, 0
+// [replica.ErrStaleRing] if this node has a different placement hash for the first partition, and
+// [store.ErrCorrupt] if it cannot read all records of that partition.
+func (c *Coordinator) HandleOperations(ctx context.Context, req OperationsRequest) (OperationsPage, error) {
+	var page sizedPage
 	for i, p := range req.Partitions {
-		pl, err := c.replica.Placement(p.Partition)
-		if err == nil && pl.Hash != p.PlacementHash {
-			err = replica.StaleRingError(p.Partition)
+		next, err := c.extendPage(page, p, req)
+		if err != nil && i == 0 {
+			return OperationsPage{}, err
 		}
-		if err != nil && i > 0 {
-			break
+		if err != nil {
+			break // The next request begins with this partition.
 		}
+
+		if page = next; int(page.Done) == i {
+			break // The page is full.
+		}
+		req.After = object.Operation{}
+	}
+
+	return page.OperationsPage, ctx.Err()
+}
+
+// A sizedPage is a page together with the total size of its records.
+type sizedPage struct {
+	OperationsPage
+	bytes int
+}
+
+// extendPage returns page with as many records of the partition p as fit.
+func (c *Coordinator) extendPage(page sizedPage, p ring.PartitionVersion, req OperationsRequest) (sizedPage, error) {
+	// Records may be restored or set aside during the scan, so check before and after it.
+	checkComplete := func() error {
+		if req.AllowsGaps {
+			return nil
+		}
+		return c.replica.CheckOperations(p.Partition)
+	}
+
+	pl, err := c.replica.Placement(p.Partition)
+	if err == nil && pl.Hash != p.PlacementHash {
+		err = replica.StaleRingError(p.Partition)
+	}
+	if err == nil {
+		err = checkComplete()
+	}
+	if err != nil {
+		return page, err
+	}
+
+	for op, err := range c.replica.ScanOperations(p.Partition, req.After) {
 		if err != nil {
 			return page, err
 		}
-
-		for op, err := range c.replica.ScanOperations(p.Partition, after) {
-			if err != nil {
-				return OperationsPage{}, err
-			}
-			if len(page.Operations) == MaxOperations || size >= operationsPageBytes {
-				return page, ctx.Err()
-			}
-			page.Operations = append(page.Operations, op)
-			size += len(op.Record)
+		if len(page.Operations) == MaxOperations || page.bytes >= operationsPageBytes {
+			return page, checkComplete()
 		}
 
-		page.Done++
-		after = object.Operation{}
+		page.Operations = append(page.Operations, op)
+		page.bytes += len(op.Record)
 	}
 
-	return page, ctx.Err()
+	page.Done++
+	return page, checkComplete()
 }
 
 // ImportOperations copies an owner's idempotency records for the given partitions, and returns once
 // they are durable. A node that bootstraps must copy the owner's objects first, because a record
 // counts only if the object includes its winning run. ImportOperations returns the partitions that
-// were imported, which excludes those whose placement hash differs between the two nodes.
+// were imported, which excludes those whose placement hash differs between the two nodes, and those
+// whose records the owner cannot all read.
 func (c *Coordinator) ImportOperations(
 	ctx context.Context, from ring.NodeID, partitions []ring.PartitionVersion,
 ) (imported []ring.PartitionVersion, err error) {
@@ -84,10 +120,12 @@ func (c *Coordinator) ImportOperations(
 		callCtx, cancel := context.WithTimeout(ctx, pageTimeout)
 		page, err := operationsMethod.Call(callCtx, c.opts.Peers, from, req)
 		cancel()
+
+		isUnreadable := errors.Is(err, store.ErrCorrupt)
 		if err == nil {
 			err = c.mergeOperations(req.Partitions, page)
 		}
-		if errors.Is(err, replica.ErrStaleRing) {
+		if isUnreadable || errors.Is(err, replica.ErrStaleRing) {
 			req = OperationsRequest{Partitions: req.Partitions[1:]}
 			continue
 		}
@@ -145,7 +183,7 @@ func (c *Coordinator) handlePushOperations(_ context.Context, push operationsPus
 	return struct{}{}, c.mergeOperations([]ring.PartitionVersion{push.Partition}, push.Page)
 }
 
-// ReadOperations returns all idempotency records that another replica has for a partition. It
+// ReadOperations returns the idempotency records of a partition that another replica can read. It
 // returns [replica.ErrStaleRing] if the two nodes have different placement hashes for it.
 func (c *Coordinator) ReadOperations(
 	ctx context.Context, from ring.NodeID, partition uint32,
@@ -156,6 +194,7 @@ func (c *Coordinator) ReadOperations(
 		page, err := operationsMethod.Call(ctx, c.opts.Peers, from, OperationsRequest{
 			Partitions: []ring.PartitionVersion{pv},
 			After:      after,
+			AllowsGaps: true,
 		})
 
 		ops = append(ops, page.Operations...)

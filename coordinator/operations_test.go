@@ -8,6 +8,7 @@ import (
 
 	"starling/internal/rpc"
 	"starling/ring"
+	"starling/store"
 	"starling/store/datatype"
 	"starling/store/object"
 )
@@ -110,4 +111,41 @@ func TestOperationsArePaginated(t *testing.T) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}
+}
+
+// A new owner that lacked the records would form a majority with an owner that had missed their
+// ballot, and a retry would count twice.
+func TestRecordsThatAreSetAsideDelayTheirPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil).inMode(counting)
+		node, from := c.nodes[c.IDs[0]], c.IDs[1]
+		hidden, intact := c.placement("k").PartitionVersion(), c.placement("another").PartitionVersion()
+
+		if _, err := c.stores[from].UpdateOperations(refOf("k"), []uint64{1}, func(int, []byte) []byte {
+			return datatype.Record{}.Append(nil)
+		}); err != nil {
+			t.Fatal(err)
+		}
+
+		c.stores[from].Before(store.CallCheckOperations, func(ref object.Ref) error {
+			if ref.Partition == hidden.Partition {
+				return store.ErrCorrupt
+			}
+			return nil
+		})
+
+		for _, partitions := range [][]ring.PartitionVersion{{hidden, intact}, {intact, hidden}} {
+			imported, err := node.ImportOperations(t.Context(), from, partitions)
+			if err != nil || len(imported) != 1 || imported[0] != intact {
+				t.Errorf("imported %v (error: %v), want only %v", imported, err, intact)
+			}
+		}
+
+		if err := c.nodes[from].PushOperations(t.Context(), hidden, c.IDs[:1]); !errors.Is(err, store.ErrCorrupt) {
+			t.Errorf("the handover returned %v, want %v", err, store.ErrCorrupt)
+		}
+		if ops, err := node.ReadOperations(t.Context(), from, hidden.Partition); len(ops) != 1 {
+			t.Errorf("a repair received %d records (error: %v), want the readable one", len(ops), err)
+		}
+	})
 }

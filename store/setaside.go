@@ -80,14 +80,26 @@ func (s *Store) HasSetAsideRows(partition uint32) bool {
 // HasSetAsideHints reports whether [Store.RereadLostKeys] might restore a hint.
 func (s *Store) HasSetAsideHints() bool { return s.hasSetAside(allHints.overlaps) }
 
-// checkedOperation is like operation, but fails if the record may have been set aside. Treating
-// that record as absent could make a retry count twice. The files of unreadable.go are exempt,
-// because a node that reports a [Store.LogLoss] copies the records from the other owners.
-func (s *Store) checkedOperation(key []byte) ([]byte, error) {
-	isSetAside := func() bool {
-		l := s.inCheckpoints.Load()
-		return l != nil && slices.ContainsFunc(l.setAside, keyRange(key).overlaps)
+// mayLackOperations reports whether operation records in g may have been set aside. Treating such a
+// record as absent could make a retry count twice. The files of unreadable.go are exempt, because a
+// node that reports a [Store.LogLoss] copies the records from the other owners.
+func (s *Store) mayLackOperations(g gap) bool {
+	l := s.inCheckpoints.Load()
+	return l != nil && slices.ContainsFunc(l.setAside, g.overlaps)
+}
+
+// CheckOperations returns [ErrCorrupt] if [Store.ScanOperations] may omit records of a partition,
+// because they were set aside.
+func (s *Store) CheckOperations(partition uint32) error {
+	if s.mayLackOperations(partitionRows(kindOperation, partition)) {
+		return errSetAside
 	}
+	return s.intercept(CallCheckOperations, object.Ref{Partition: partition})
+}
+
+// checkedOperation is like operation, but fails if the record may have been set aside.
+func (s *Store) checkedOperation(key []byte) ([]byte, error) {
+	isSetAside := func() bool { return s.HasRereadableKeys() && s.mayLackOperations(keyRange(key)) }
 
 	wasSetAside := isSetAside()
 	record, err := s.operation(key)

@@ -196,7 +196,11 @@ func TestOperationRecordsReturnWhenAReadErrorPasses(t *testing.T) {
 			t.Errorf("another record returns %v, and %v are damaged", err, s.Damaged())
 		}
 
+		wantError(t, s.CheckOperations(1), ErrCorrupt)
+		mustSucceed(t, s.CheckOperations(2))
+
 		endReadError(t, s, fs, noneDropped)
+		mustSucceed(t, s.CheckOperations(1))
 		for i, ref := range refs {
 			if got, err := s.Operation(ref, 7); !bytes.Equal(got, record) {
 				t.Errorf("record %d is %x, %v", i, got, err)

@@ -36,6 +36,8 @@ const (
 	// CallSync identifies a call to [Store.Sync], or a wait for a write to become durable. The
 	// write has already been applied, and ref is zero.
 	CallSync
+	// CallCheckOperations identifies a call to [Store.CheckOperations].
+	CallCheckOperations
 )
 
 // intercept calls the test hook, if there is one.
