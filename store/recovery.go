@@ -550,23 +550,14 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 		return wrap("listing the logs", err)
 	}
 
-	// A log may be too new to be listed. Pebble would have replayed it without the read error, so
-	// only a real mismatch makes it suspect.
-	hasMismatch := false
-	for number, p := range c.recorded.files {
-		if number >= c.firstLog && number != c.recorded.manifest && !hasMismatch {
-			mismatch, _ := s.checkLog(number, p)
-			hasMismatch = mismatch != ""
-		}
-	}
-
+	isForeign := s.foreignLogs(c, logs)
 	for _, l := range logs {
 		if l.number < c.firstLog {
 			continue
 		}
 
 		prefix := salvagePrefix
-		if p, listed := c.recorded.files[l.number]; c.known && (!listed && hasMismatch || listed && s.isForeign(l, p)) {
+		if isForeign[l.number] {
 			prefix = foreignPrefix
 			s.log.Warn("ignoring a log file that this store is not known to have written", "file", l.path)
 		}
@@ -591,6 +582,28 @@ func (s *Store) setLogsAside(c fileCheck, loss string) error {
 		return s.classifyOpenError(err)
 	}
 	return nil
+}
+
+// foreignLogs returns the numbers of the unflushed logs that this store is not known to have
+// written.
+func (s *Store) foreignLogs(c fileCheck, logs []logFile) map[int]bool {
+	// A log may be too new to be listed. Pebble would have replayed it without the read error, so
+	// only a real mismatch makes it suspect.
+	hasMismatch := false
+	for number, p := range c.recorded.files {
+		if number >= c.firstLog && number != c.recorded.manifest && !hasMismatch {
+			mismatch, _ := s.checkLog(number, p)
+			hasMismatch = mismatch != ""
+		}
+	}
+
+	foreign := make(map[int]bool)
+	for _, l := range logs {
+		if p, listed := c.recorded.files[l.number]; c.known && l.number >= c.firstLog {
+			foreign[l.number] = !listed && hasMismatch || listed && s.isForeign(l, p)
+		}
+	}
+	return foreign
 }
 
 // isForeign reports whether a log contains intact records that this store did not write. That is

@@ -89,13 +89,10 @@ func (s *Store) rereadUnreadable(ctx context.Context, name string, record []byte
 	}
 
 	if strings.HasSuffix(name, databaseSuffix) {
-		if err := s.checkMovedDatabase(name); err != nil {
-			return err
-		}
-		return s.rereadCheckpoint(ctx, name, record, isDropped)
+		return s.rereadDatabase(ctx, name, record, isDropped)
 	}
 
-	if err := (rereader{s: s, isDropped: isDropped}).restoreLog(ctx, name); err != nil {
+	if err := (rereader{s: s, isDropped: isDropped}).restoreLog(ctx, name, record); err != nil {
 		return err
 	}
 
@@ -108,44 +105,107 @@ func (s *Store) rereadUnreadable(ctx context.Context, name string, record []byte
 	return s.opts.FS.Remove(s.path(name))
 }
 
-// checkMovedDatabase verifies the manifest and the logs of a database as Open does, and restores
-// the manifest from its mirror if necessary.
-func (s *Store) checkMovedDatabase(name string) error {
+// rereadDatabase merges a database whose manifests were unreadable. If one of its logs is bad, it
+// merges the tables and each log separately, as Open does.
+func (s *Store) rereadDatabase(ctx context.Context, name string, record []byte, isDropped func(string) bool) error {
 	old := &Store{
 		opts:        Options{FS: s.opts.FS, Dir: s.path(name)},
 		log:         slog.New(slog.DiscardHandler),
 		recordsCopy: &slotFile{},
 	}
 
-	encoded, err1 := readFile(old.opts.FS, old.path(positionsName))
-	engine, err2 := pebble.Peek(old.opts.Dir, old.opts.FS)
-	if err := errors.Join(err1, err2); err != nil {
+	c, err := old.checkMovedDatabase()
+	if err != nil {
 		return err
 	}
 
-	recorded, ok := decodePositions(encoded)
-	if !ok {
-		return fmt.Errorf("%w: %s is missing or damaged", ErrCorrupt, old.path(positionsName))
+	var logs []string
+	loss, err := old.checkLogs(c)
+	if loss != "" || errors.Is(err, errUnreadable) {
+		logs, err = s.detachLogs(old, c, record)
+	}
+	if err != nil {
+		return err
+	}
+
+	err = s.rereadCheckpoint(ctx, name, record, isDropped)
+	for _, log := range logs {
+		err = errors.Join(err, s.rereadUnreadable(ctx, log, record, isDropped))
+	}
+	return err
+}
+
+// checkMovedDatabase verifies the manifest and the options of a database as Open does, and restores
+// the manifest from its mirror if necessary.
+func (s *Store) checkMovedDatabase() (c fileCheck, err error) {
+	encoded, err1 := readFile(s.opts.FS, s.path(positionsName))
+	engine, err2 := pebble.Peek(s.opts.Dir, s.opts.FS)
+	if err := errors.Join(err1, err2); err != nil {
+		return c, err
+	}
+
+	if c.recorded, c.known = decodePositions(encoded); !c.known {
+		return c, fmt.Errorf("%w: %s is missing or damaged", ErrCorrupt, s.path(positionsName))
 	}
 
 	marked, _ := numberAfter(engine.ManifestFilename, manifestPrefix)
-	firstLog, err := old.checkManifest(marked, recorded)
-	if err != nil {
-		return errors.Join(old.diskErrors.recent(), err)
+	if c.firstLog, err = s.checkManifest(marked, c.recorded); err != nil {
+		return c, errors.Join(s.diskErrors.recent(), err)
 	}
 
-	loss, err := old.checkLogs(fileCheck{recorded: recorded, firstLog: firstLog})
-	if loss != "" {
-		return fmt.Errorf("%w: %s", ErrCorrupt, loss)
+	if engine.OptionsFilename == "" {
+		return c, nil
 	}
-	if err != nil || engine.OptionsFilename == "" {
-		return err
-	}
-	return old.checkOptionsFile(engine.OptionsFilename)
+	return c, s.checkOptionsFile(engine.OptionsFilename)
 }
 
-// restoreLog merges the readable rows of a log. It fails if any page is still unreadable.
-func (r rereader) restoreLog(ctx context.Context, name string) error {
+// detachLogs moves the unflushed logs out of the database old, so that Pebble does not replay them.
+// Each log that is not foreign gets a copy of the database's record, and its new name is returned.
+func (s *Store) detachLogs(old *Store, c fileCheck, record []byte) (names []string, err error) {
+	fsys := s.opts.FS
+	logs, _, err := (&guardedFS{FS: fsys, dir: old.opts.Dir}).logFiles()
+	if err != nil {
+		return nil, err
+	}
+
+	// The newest log moves first. It may be unlisted, and would seem foreign after a crash if an
+	// older log were missing.
+	logs = slices.DeleteFunc(logs, func(l logFile) bool { return l.number < c.firstLog })
+	slices.SortFunc(logs, func(a, b logFile) int { return b.number - a.number })
+	isForeign := old.foreignLogs(c, logs)
+
+	for _, l := range logs {
+		name := fmt.Sprintf("%s-%06d", strings.TrimSuffix(fsys.PathBase(old.opts.Dir), databaseSuffix), l.number)
+		if isForeign[l.number] {
+			name = foreignPrefix + strings.TrimPrefix(name, unreadablePrefix)
+			s.log.Warn("ignoring a log file that this store is not known to have written", "file", s.path(name))
+		} else {
+			names = append(names, name)
+			err = s.saveLostKeys(rereadRecordPrefix+name, record)
+		}
+
+		if err == nil {
+			err = fsys.Rename(l.path, s.path(name))
+		}
+		if err == nil {
+			err = errors.Join(syncDir(fsys, s.opts.Dir), syncDir(fsys, old.opts.Dir))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return names, nil
+}
+
+// restoreLog merges the readable rows of a log in the ranges that record lists. Other keys may have
+// been purged. It fails if any page is still unreadable.
+func (r rereader) restoreLog(ctx context.Context, name string, record []byte) error {
+	hidden, err := decodeLostKeys(record)
+	if err != nil {
+		return err
+	}
+
 	// Without this check, a lasting error would bring delivered hints back at every attempt.
 	if err := r.s.probeBadPages(name); err != nil {
 		return err
@@ -154,7 +214,10 @@ func (r rereader) restoreLog(ctx context.Context, name string) error {
 
 	var pages []int64
 	var readErr error
-	err := r.s.visitLog(name, func(key, value []byte) error {
+	err = r.s.visitLog(name, func(key, value []byte) error {
+		if !slices.ContainsFunc(hidden.setAside, keyRange(key).overlaps) {
+			return nil
+		}
 		return errors.Join(ctx.Err(), r.restoreRow(key, value))
 	}, func(offset int64, err error) error {
 		pages, readErr = append(pages, offset), err

@@ -246,3 +246,78 @@ func TestReadErrorDoesNotMakeANewLogForeign(t *testing.T) {
 		}
 	})
 }
+
+// openWithUnreadableManifests calls harm with the path of the log, and then opens the store while
+// its manifests are unreadable.
+func openWithUnreadableManifests(t *testing.T, harm func(fs vfs.FS, log string)) (*Store, *sectorFS) {
+	fs := &sectorFS{FS: crashWithUnreplicatedRows(t)}
+	harm(fs, lastFileWith(t, fs, ".log"))
+
+	b := content(t, fs, lastFileWith(t, fs, mirrorPrefix))
+	fs.failAt(b[len(b)-64:])
+	return openFor(t, replicatedOptions(fs)), fs
+}
+
+func TestUnreadableDatabaseIsMergedDespiteADamagedLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, fs := openWithUnreadableManifests(t, func(fs vfs.FS, log string) {
+			damage(t, fs, log, int64(bytes.Index(content(t, fs, log), []byte("second page"))))
+		})
+
+		fs.bad.Store(nil)
+		wantUnreplicatedRows(t, s)
+	})
+}
+
+func TestUnreadableDatabaseIsMergedWithoutItsLog(t *testing.T) {
+	for _, isReplaced := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, fs := openWithUnreadableManifests(t, func(fs vfs.FS, log string) {
+				mustSucceed(t, fs.Remove(log))
+				if isReplaced {
+					other := crashWithUnreplicatedRows(t)
+					replaceFile(t, fs, log, bytes.Clone(content(t, other, lastFileWith(t, other, ".log"))))
+				}
+			})
+
+			endReadError(t, s, fs, noneDropped)
+			wantValues(t, mustGet(t, s, testRef(1, "flushed")), "v")
+			wantValues(t, mustGet(t, s, loggedRef))
+		})
+	}
+}
+
+func TestUnreadableLogDoesNotHoldBackItsDatabase(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, fs := openWithUnreadableManifests(t, func(vfs.FS, string) {})
+
+		fs.failAt([]byte("only here"))
+		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantValues(t, mustGet(t, s, testRef(1, "flushed")), "v")
+		if !s.MayReread(loggedRef) {
+			t.Error("the keys in the log may be purged")
+		}
+
+		fs.bad.Store(nil)
+		wantUnreplicatedRows(t, s)
+	})
+}
+
+// The keys that an earlier attempt has merged may have been deleted and purged since.
+func TestDetachedLogRestoresOnlyTheRemainingRanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, fs := openWithUnreadableManifests(t, func(vfs.FS, string) {})
+		remaining := newLostKeys()
+		remaining.setAside = []gap{allHints}
+		for name := range s.lostKeyRecords() {
+			mustSucceed(t, s.saveLostKeys(name, remaining.encode()))
+		}
+
+		fs.failAt([]byte("second page"))
+		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		if n := len(checkHints(t, s)); n != 1 {
+			t.Errorf("%d hints were restored, want 1", n)
+		}
+		wantValues(t, mustGet(t, s, loggedRef))
+	})
+}
