@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -14,10 +15,10 @@ import (
 // tombstone's age from then. That time follows the delete, so the age is never overestimated.
 //
 // The timestamp may also lie in the past, and an early purge would let a retried put restore the
-// key. Correct tombstones arrive late too, for example in a bootstrap, so the store distrusts an
-// old timestamp in only two cases: it precedes the state that the tombstone replaces, or the time
-// was unknown on arrival, as it is on the node that backdates a delete. One owner that distrusts
-// the timestamp is enough to delay the purge.
+// key. The store therefore distrusts an old timestamp in three cases: the object records a put that
+// may be retried, the timestamp precedes the state that the tombstone replaces, or the time was
+// unknown on arrival. One owner that distrusts the timestamp is enough to delay the purge. A
+// correct tombstone that arrives late, as in a bootstrap, may thus wait for the minimum age again.
 
 const (
 	// maxSkewMS is how far a timestamp may differ from this node's time before it can count as
@@ -28,8 +29,23 @@ const (
 	undatedMS = minTimeMS + 1
 )
 
-// isAgingTombstone reports whether the object is due at the timestamp of one of its tombstones.
-func (s purgeStatus) isAgingTombstone() bool { return s.tombstones && s.dueMS() > undatedMS }
+// isAgingTombstone reports whether the timestamp of a tombstone may decide when the object is
+// purged. Garbage occurs only in modes whose writes need a verified clock.
+func (s purgeStatus) isAgingTombstone() bool {
+	return s.hasTombstone && !s.hasGarbage && undatedMS < s.deleteMS && s.deleteMS < maxTimeMS
+}
+
+// datedAt returns the status of an object whose tombstones age from ms. A candidate row holds only
+// one time, so a corrected time also postpones pruning.
+func (s purgeStatus) datedAt(ms int64) purgeStatus {
+	if ms != undatedMS {
+		ms = max(ms, s.expiresMS)
+	}
+	if ms != s.deleteMS {
+		s.deleteMS, s.pruneMS = ms, maxTimeMS
+	}
+	return s
+}
 
 // nowMS returns the time in Unix milliseconds, or 0 if it is unknown.
 func (s *Store) nowMS() int64 {
@@ -41,17 +57,23 @@ func (s *Store) nowMS() int64 {
 }
 
 // dateOnArrival returns the status to record for an object that is stored now in the row r.
-func (s *Store) dateOnArrival(r *row, st purgeStatus) purgeStatus {
+func (s *Store) dateOnArrival(r *row, o object.Object) purgeStatus {
+	st := purgeStatusOf(o)
 	if !st.isAgingTombstone() {
 		return st
 	}
 
+	isNew := func(sib object.Sibling) bool { return sib.Tombstone && !r.old.Vector.Covers(sib.Dot) }
+
 	switch nowMS := s.nowMS(); {
 	case st.deleteMS > nowMS+maxSkewMS:
-		st.deleteMS = max(nowMS, undatedMS)
+		return st.datedAt(max(nowMS, undatedMS))
 	case st.deleteMS < nowMS-maxSkewMS:
+		if len(o.Replaced) > 0 && slices.ContainsFunc(o.Siblings, isNew) {
+			return st.datedAt(nowMS)
+		}
 		if lastMS := min(s.lastWriteMS(r), nowMS); st.deleteMS < lastMS-maxSkewMS {
-			st.deleteMS = lastMS
+			return st.datedAt(lastMS)
 		}
 	}
 	return st
@@ -61,10 +83,12 @@ func (s *Store) dateOnArrival(r *row, st purgeStatus) purgeStatus {
 // unknown.
 func (s *Store) lastWriteMS(r *row) (lastMS int64) {
 	if !r.unlisted && purgeStatusOf(r.old.Object).isAgingTombstone() {
-		if dueMS, err := s.readDue(r.key); err == nil && dueMS > undatedMS {
+		switch dueMS, err := s.readDue(r.key); {
+		case err != nil || dueMS == undatedMS:
+			return maxTimeMS
+		case dueMS > undatedMS:
 			return dueMS
 		}
-		return maxTimeMS
 	}
 
 	for i := range r.old.Siblings {
@@ -74,7 +98,7 @@ func (s *Store) lastWriteMS(r *row) (lastMS int64) {
 }
 
 // DeadSinceMS returns the time, in Unix milliseconds, from which a purge counts the age of a key.
-// That is [object.Object.DeadAtMS], unless the key has only tombstones and a wrong clock may have
+// That is [object.Object.DeadAtMS], unless the key has tombstones and a wrong clock may have
 // dated them. It returns [math.MaxInt64] unless the object has the given hash.
 func (s *Store) DeadSinceMS(ref object.Ref, hash uint64) (int64, error) {
 	r, err := s.lock(ref)
@@ -97,6 +121,8 @@ func (s *Store) DeadSinceMS(ref object.Ref, hash uint64) (int64, error) {
 		return maxTimeMS, s.reportIfCorrupt(ref.Partition, err)
 	case dueMS == maxTimeMS: // An unlisted promise has no candidate row.
 		return st.deleteMS, nil
+	case dueMS == minTimeMS: // The key awaits pruning, so its time was not corrected.
+		return st.deleteMS, nil
 	case dueMS > undatedMS:
 		return dueMS, nil
 	}
@@ -108,7 +134,7 @@ func (s *Store) DeadSinceMS(ref object.Ref, hash uint64) (int64, error) {
 		return maxTimeMS, nil
 	}
 	if st.deleteMS < arrivalMS-maxSkewMS || st.deleteMS > arrivalMS+maxSkewMS {
-		st.deleteMS = arrivalMS
+		st = st.datedAt(arrivalMS)
 	}
 
 	if s.admitDelete() == nil {

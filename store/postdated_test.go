@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"starling/store/object"
+	"starling/store/version"
 )
 
 func TestPostdatedTombstoneAgesFromItsArrival(t *testing.T) {
@@ -92,5 +93,78 @@ func TestBackdatedTombstoneIsNotDueEarly(t *testing.T) {
 				t.Errorf("the key is dead since %d (error: %v), want %d", gotMS, err, tt.wantMS)
 			}
 		})
+	}
+}
+
+// dueFromMS is like DeadSinceMS, and also checks that a scan agrees.
+func dueFromMS(t *testing.T, s *Store, ref object.Ref) int64 {
+	t.Helper()
+	ms, err := s.DeadSinceMS(ref, mustGet(t, s, ref).Hash(ref.Bucket, ref.Key))
+	mustSucceed(t, err)
+
+	for beforeMS, want := range map[int64]bool{ms: false, ms + 1: true} {
+		list := candidates(t, s, ref.Partition, beforeMS)
+		if got := len(list) == 1 && list[0].Delete; got != want {
+			t.Errorf("due before %d: got %v, want %v", beforeMS, got, want)
+		}
+	}
+	return ms
+}
+
+func TestBackdatedTombstoneIsNotDueEarlyInAnyObject(t *testing.T) {
+	const startMS, dayMS = 1_800_000_000_000, 86_400_000
+	backdated := tombstone(startMS - dayMS)
+
+	// A fallback node has dated both the put and the delete.
+	hinted := siblings(backdated)
+	hinted.Replaced = []object.Replaced{{Op: object.OpID{1}, ModifiedMS: backdated.ModifiedMS}}
+
+	for name, tt := range map[string]struct {
+		o                 object.Object
+		arrivalMS, wantMS int64
+	}{
+		"many actors":   {wide(9, backdated), 0, startMS},
+		"expired value": {siblings(backdated, expiring(1, startMS-dayMS)), 0, startMS},
+		"live value":    {siblings(backdated, expiring(1, startMS+2*dayMS)), 0, startMS + 2*dayMS},
+		"from a hint":   {hinted, startMS, startMS},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var nowMS atomic.Int64
+			nowMS.Store(tt.arrivalMS)
+			opts := small(vfs.NewMem())
+			opts.Now = func() time.Time { return time.UnixMilli(nowMS.Load()) }
+			s, ref := openFor(t, opts), testRef(1, "k")
+
+			mustMerge(t, s, ref, tt.o)
+			nowMS.Store(startMS)
+			if got := dueFromMS(t, s, ref); got != tt.wantMS {
+				t.Errorf("the key is dead since %d, want %d", got, tt.wantMS)
+			}
+
+			// A change of the vector neither shortens nor restarts the wait.
+			nowMS.Store(startMS + dayMS)
+			tt.o.Vector = tt.o.Vector.With(version.Dot{Actor: 77, Seq: 1})
+			mustMerge(t, s, ref, tt.o)
+			if got := dueFromMS(t, s, ref); got != tt.wantMS {
+				t.Errorf("after a merge, the key is dead since %d, want %d", got, tt.wantMS)
+			}
+		})
+	}
+}
+
+func TestRepairDoesNotMakeABackdatedTombstoneDue(t *testing.T) {
+	const startMS, dayMS = 1_800_000_000_000, 86_400_000
+	opts := small(vfs.NewMem())
+	opts.Now = func() time.Time { return time.UnixMilli(startMS) }
+	s, ref := openFor(t, opts), testRef(1, "k")
+
+	put := object.Sibling{Op: object.OpID{1}, Attempt: object.AttemptRetry, ModifiedMS: startMS}
+	mustMerge(t, s, ref, siblings(put))
+	mustDelete(t, s, ref, startMS-dayMS)
+
+	s.recordLoss(loss{partitions: []uint32{1}})
+	mustSucceed(t, repair(t, s, []uint32{1}, noCopy, nil))
+	if got := dueFromMS(t, s, ref); got != startMS {
+		t.Errorf("the key is dead since %d, want %d", got, startMS)
 	}
 }

@@ -130,6 +130,10 @@ type Candidate struct {
 type purgeStatus struct {
 	// tombstones is true if the object exists and contains only tombstones.
 	tombstones bool
+	// hasTombstone is true if any sibling is a tombstone, and expiresMS is the latest expiry time
+	// of the other siblings.
+	hasTombstone bool
+	expiresMS    int64
 	// deleteMS is the time of the object's last delete or expiry, in Unix milliseconds, after which
 	// it has no live values. It equals the constant never if some value does not expire.
 	deleteMS int64
@@ -161,8 +165,14 @@ func purgeStatusOf(o object.Object) purgeStatus {
 
 	st := purgeStatus{tombstones: true, deleteMS: o.DeadAtMS(), pruneMS: maxTimeMS}
 	for i := range o.Siblings {
-		st.tombstones = st.tombstones && o.Siblings[i].Tombstone
-		st.hasGarbage = st.hasGarbage || needsTrim(&o.Siblings[i])
+		sib := &o.Siblings[i]
+		if sib.Tombstone {
+			st.hasTombstone = true
+		} else {
+			st.tombstones = false
+			st.expiresMS = max(st.expiresMS, sib.ExpiresMS)
+		}
+		st.hasGarbage = st.hasGarbage || needsTrim(sib)
 	}
 
 	if countActors(o.Vector) > pruneEntries {
@@ -319,7 +329,7 @@ func (s *Store) scanCandidates(
 			dataKey = append(dataKey[:0], key...)
 			dataKey[0] = kindData
 			d, st, err := s.digest(dataKey)
-			if err == nil && st.isAgingTombstone() && st.deleteMS != dueMS {
+			if err == nil && st.isAgingTombstone() && st.dueMS() != dueMS {
 				st.deleteMS, err = s.DeadSinceMS(d.Ref, d.Hash) // see postdated.go
 			}
 

@@ -307,7 +307,7 @@ func (r *rebuild) addKeys(ctx context.Context, p uint32, recovery Recovery) erro
 		hash := o.Hash(ref.Bucket, ref.Key)
 		leaves[leaf] = leaves[leaf].Plus(merkle.Node{Sum: hash, Keys: 1})
 		setIndex(r.batch, &row, hash)
-		updatePurgeRows(r.batch, &row, r.s.dateOnArrival(&row, purgeStatusOf(o)))
+		updatePurgeRows(r.batch, &row, r.s.dateOnArrival(&row, o))
 		updateExpiry(r.batch, &row, o)
 		r.keys = append(r.keys, ref)
 	}
@@ -426,8 +426,8 @@ func (r *rebuild) wasDead(ref object.Ref) bool {
 	defer closer.Close()
 
 	dueMS, err := decodeDue(value)
-	// A key with a long vector or with garbage is due at minTimeMS, whether or not it is live.
-	return err == nil && dueMS != minTimeMS && dueMS < r.s.nowMS()
+	// A key with a long vector, garbage or an undated tombstone is due at once, even if it is live.
+	return err == nil && dueMS > undatedMS && dueMS < r.s.nowMS()
 }
 
 // addOperations rewrites a partition's operation records if they lie in a gap. It merges the

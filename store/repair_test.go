@@ -94,8 +94,8 @@ func TestRepairOfAKeyThatOtherReplicasLack(t *testing.T) {
 		actors            int
 		confirmed, isLost bool
 	}{
-		"expired":                   {expiresMS: 1, actors: 1, confirmed: true},
-		"expired, without a quorum": {expiresMS: 1, actors: 1, isLost: true},
+		"expired":                   {expiresMS: 1000, actors: 1, confirmed: true},
+		"expired, without a quorum": {expiresMS: 1000, actors: 1, isLost: true},
 		"live":                      {actors: 1, confirmed: true, isLost: true},
 		"live, with a TTL":          {expiresMS: 1 << 60, actors: 1, confirmed: true, isLost: true},
 		"live, with a long vector":  {actors: pruneEntries + 1, confirmed: true, isLost: true},

@@ -637,7 +637,7 @@ func (s *Store) updateDerivedRows(b *pebble.Batch, r *row, next object.Object) (
 	finishOp(op, appendLeaf(op.Value[:0], change), leafValueBytes)
 
 	if !s.recordPromise(b, r, next) {
-		updatePurgeRows(b, r, s.dateOnArrival(r, purgeStatusOf(next)))
+		updatePurgeRows(b, r, s.dateOnArrival(r, next))
 	}
 	updateExpiry(b, r, next)
 	return change
