@@ -379,8 +379,8 @@ func TestErrorInEveryFileOperation(t *testing.T) {
 }
 
 // addOtherCauses repeats some of the faults with errors other than EIO. Each kind of operation
-// fails with each error, but only in one random phase and on one random kind of file, because all
-// combinations would take five times as long.
+// fails with each error, but only in one phase and on one kind of file, because all combinations
+// would take five times as long. The choice is arbitrary, but depends only on the given faults.
 func addOtherCauses(faults map[fileFault]bool) {
 	byKind := make(map[errorfs.OpKind][]fileFault)
 	for f := range faults {
@@ -388,8 +388,13 @@ func addOtherCauses(faults map[fileFault]bool) {
 	}
 
 	for kind, candidates := range byKind {
+		slices.SortFunc(candidates, func(a, b fileFault) int {
+			return strings.Compare(a.phase+a.files, b.phase+b.files)
+		})
+
+		rng := rand.New(rand.NewPCG(uint64(kind), 1))
 		for _, cause := range otherCauses(kind) {
-			f := candidates[rand.N(len(candidates))]
+			f := candidates[rng.IntN(len(candidates))]
 			f.cause = cause
 			faults[f] = true
 		}
