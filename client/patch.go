@@ -97,8 +97,7 @@ type PatchOptions struct {
 	// and must be identical. If it is empty, the client generates a key for this call.
 	IdempotencyKey string
 	// SingleAttempt sends no idempotency key, and does not retry a patch that may have been
-	// applied. A patch with a key needs a majority of the owners, and one without needs only
-	// Consistency.
+	// applied.
 	SingleAttempt bool
 	// Typed requests the typed form in [PatchResult.Data]; see [TypedMap].
 	Typed bool
