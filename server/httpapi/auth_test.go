@@ -325,6 +325,10 @@ func TestResponsesAreFilteredByGrants(t *testing.T) {
 	s.ask("GET", "/v1/explain/b/b1", "", alice).want(403)
 	s.ask("GET", "/v1/buckets/b/keys/e1", "", alice, hTrace+": mine").want(403)
 
+	bob := s.user("bob", time.Hour, "write b/a")
+	s.ask("PUT", "/v1/buckets/b/keys/a1?ttl=1s", "v", bob).want(204)
+	s.ask("PUT", "/v1/buckets/b/keys/b1?ttl=1s", "v", bob).want(403)
+
 	var batch client.ResultsDocument
 	s.ask("POST", "/v1/buckets/b/batch",
 		`{"operations": [{"op": "get", "key": "e1"}, {"op": "get", "key_base64": "YjE="},

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -139,6 +140,37 @@ func TestPipelineDoesNotWaitForAnIncompleteCommand(t *testing.T) {
 		u.send(last[10:])
 		u.expect("GET", "v")
 	})
+}
+
+// The first write to start is slow. Only a barrier keeps the other write from overtaking it.
+func TestPingOrdersPipelinedWrites(t *testing.T) {
+	for barrier, wantOvertaking := range map[string]int{"": 1, encode("PING"): 0} {
+		inWorld(t, nil, func(w *world) {
+			var started atomic.Int64
+			w.beforePut = func() {
+				if started.Add(1) > 1 {
+					return
+				}
+
+				time.Sleep(100 * time.Millisecond)
+				if n := int(started.Load()) - 1; n != wantOvertaking {
+					t.Errorf("with the barrier %q, %d writes overtook the slow one", barrier, n)
+				}
+			}
+
+			u := w.dial()
+			u.send(encode("SET", "data", "v") + barrier + encode("SET", "ready", "1"))
+			u.expect("the first SET", "+OK")
+			if barrier != "" {
+				u.expect("PING", "+PONG")
+			}
+			u.expect("the second SET", "+OK")
+
+			if barrier != "" && w.written[0] != "data" {
+				t.Errorf("the keys were written in the order %q", w.written)
+			}
+		})
+	}
 }
 
 func TestLinearizableKeyIsABarrier(t *testing.T) {

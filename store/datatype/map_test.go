@@ -230,6 +230,8 @@ func TestMapConcurrentWrites(t *testing.T) {
 		{`PUT {}`, `set /o {"a":1}`, `set /o {"b":2}`, `{"o":{"a":1,"b":2}}`},
 		{`PUT {}`, `set /a 1`, `set /a 2|remove /a`, `{"a":1}`},
 		{`PUT {}`, `set /a 2`, `set /a 1`, `{"a":1}`},
+		{`PUT {}`, `add-to-set /a 2`, `add-to-set /a 1`, `{"a":[1,2]}`},
+		{`PUT {}`, `set /b 2`, `set /a 1`, `{"a":1,"b":2}`},
 		{`PUT {}`, `increment /a 2`, `add-to-set /a 1`, `{"a":[1]}`},
 		{`PUT {"a":1,"b":2}`, `set /a 3`, `DELETE`, `{"a":3}`},
 		{`PUT {"a":1,"b":2}`, `remove /a`, `DELETE`, ``},

@@ -153,10 +153,18 @@ func TestRemovalWithoutACopyFails(t *testing.T) {
 
 		// A hint that holds only a new increment is not a copy of the key either.
 		k.add(fallback, 1, "during", "")
-		wantIn(t, c.do(503, "DELETE", fallback, k.path(), ""), noCopy)
+		wantIn(t, c.do(503, "DELETE", fallback, k.path(), "", "Idempotency-Key", "removal"), noCopy)
 
 		c.onEach("start", owners...)
 		k.await(11)
+		c.awaitConvergence(fallback, func(v convergence) bool { return v.Hints == 0 })
+
+		// The failed attempt has left nothing that would make its retry look like a duplicate.
+		waittest.Eventually(t, "the retry to succeed", func() bool {
+			a, err := c.try("DELETE", fallback, k.path(), "", "Idempotency-Key", "removal")
+			return err == nil && a.StatusCode == http.StatusNoContent
+		})
+		c.do(404, "GET", fallback, k.path(), "")
 	})
 }
 

@@ -69,6 +69,8 @@ type Cluster struct {
 type machine struct {
 	clock    atomic.Int64 // offset of the wall clock, in nanoseconds
 	slowDisk atomic.Int64 // number of active slow-disk faults
+	// capacity, if not zero, is the size that the disk reports. It does not limit the free space.
+	capacity atomic.Uint64
 	// unreadable, if not nil, makes every read of a table fail that would return these bytes.
 	unreadable atomic.Pointer[[]byte]
 	// rescueAt, if not nil, is the time from which the bad sectors of the logs that the store keeps

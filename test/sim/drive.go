@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"math/rand/v2"
 	"strings"
@@ -46,7 +47,7 @@ func (d *drive) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	if d.full.Load() {
 		return vfs.DiskUsage{TotalBytes: size, UsedBytes: size}, nil
 	}
-	return vfs.DiskUsage{TotalBytes: size, AvailBytes: size}, nil
+	return vfs.DiskUsage{TotalBytes: cmp.Or(d.machine.capacity.Load(), size), AvailBytes: size}, nil
 }
 
 // Create implements [vfs.FS].
