@@ -346,13 +346,9 @@ check.reproducible: release ## a second release, built from scratch, has the sam
 
 # These are the scenarios of tools/bench. BENCHFLAGS=-help lists the flags of each.
 bench.compare: ## three nodes and a bare echo server: throughput, CPU time, latency
-bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'
+bench.versus: ## this tree against another commit: BENCHFLAGS='-with COMMIT'; needs redis-benchmark
 bench.layers: ## CPU time and allocations of a put and a get, layer by layer
 bench.scale: ## up to 5 million keys, 1,024 connections, 1 MiB values; needs 25 GB
-bench.redis: ## redis-benchmark against HTTP and the bare stores
-bench.scripts: ## a Redis rate-limit script against INCR in a linearizable bucket
-bench.bulk: ## HTTP batches and Redis pipelines against another commit
-bench.join: ## the duration and cost of a join, idle and under load, against another commit
 bench.maps: ## patches of maps against plain puts of the same size
 bench.wait: ## the cost of 5,000 requests that wait for one key, and for 5,000 keys
 bench.changes: ## the cost of a change feed's journal and reader, and the delay of its events

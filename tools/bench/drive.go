@@ -30,7 +30,6 @@ const (
 	opGet    operation = "get"
 	opUpdate operation = "update" // a put with the context of the previous put
 	opInsert operation = "new key"
-	opMixed  operation = "mixed" // gets and updates in equal parts
 	opBatch  operation = "batch" // batchPuts puts without contexts, which are counted as separate requests
 
 	opSetField  operation = "set a field" // a patch of one plain field of a map
@@ -159,11 +158,6 @@ func (t trialResult) String() string {
 
 // drive sends the traffic t for the duration d. It returns an error if any request fails.
 func (b *bench) drive(ctx context.Context, t traffic, d time.Duration) (trialResult, error) {
-	return b.driveWhile(ctx, ctx, t, d)
-}
-
-// driveWhile is like drive, but ends the trial early and without an error when running is done.
-func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Duration) (trialResult, error) {
 	if d <= 0 {
 		return trialResult{}, fmt.Errorf("%s: the duration must be positive, not %v", t.op, d)
 	}
@@ -211,7 +205,7 @@ func (b *bench) driveWhile(ctx, running context.Context, t traffic, d time.Durat
 	}
 
 	engine := load.Engine{Workers: len(callers), Rate: t.rate, Duration: d}
-	err = engine.Run(running, func(s load.Slot) (load.Outcome, error) {
+	err = engine.Run(ctx, func(s load.Slot) (load.Outcome, error) {
 		c := callers[s.Worker]
 		err := c.call()
 		c.latencies = append(c.latencies, time.Since(s.Start))
@@ -273,13 +267,8 @@ func (c *rawClient) call() error {
 		return c.callBatch()
 	}
 
-	op := c.op
-	if op == opMixed {
-		op = []operation{opGet, opUpdate}[rand.IntN(2)]
-	}
-
 	var seen *[]byte
-	switch i := rand.IntN(len(c.contexts)); op {
+	switch i := rand.IntN(len(c.contexts)); c.op {
 	case opGet:
 		c.out = fmt.Appendf(c.out[:0], "GET %s%d%s\r\n", c.path, c.first+i, c.head)
 	case opUpdate:
@@ -295,7 +284,7 @@ func (c *rawClient) call() error {
 		c.out = fmt.Appendf(c.out, "Idempotency-Key: %x\r\nIdempotency-Age: 0\r\n", rand.Uint64())
 	}
 
-	switch op {
+	switch c.op {
 	case opSetField, opIncrement:
 		body := c.patch()
 		c.out = append(fmt.Appendf(c.out, "Content-Length: %d\r\n\r\n", len(body)), body...)

@@ -15,6 +15,12 @@ import (
 	"starling/tools/load"
 )
 
+// rateLimitScript counts a request in a fixed window, as rate limiters do.
+const rateLimitScript = `
+local count = redis.call('INCR', KEYS[1])
+if count == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
+return {count <= tonumber(ARGV[2]), count, redis.call('PTTL', KEYS[1])}`
+
 const (
 	profileBucket, fileBucket, redisBucket, limitBucket = "profiles", "files", "redis", "limits"
 

@@ -35,16 +35,9 @@ type scenario struct {
 var scenarios = []scenario{
 	{"overview", "throughput, latency, memory and disk writes, with and without io_uring; needs Linux", overview},
 	{"compare", "three nodes against a bare echo server; cost per request, and latency at fixed rates", compare},
-	{"versus", "this tree against other commits, in alternating trials", versus},
+	{"versus", "this tree against another commit, in alternating trials; needs redis-benchmark", versus},
 	{"layers", "CPU time and allocations of a request, layer by layer", layers},
 	{"scale", "more keys, more connections, larger values", scale},
-	{"redis", "redis-benchmark against HTTP, and against three stores without a network", redis},
-	{"bulk", "batches, pipelines and single requests against another commit, in alternating trials", bulk},
-	{
-		"join",
-		"the duration and cost of a join, idle and under load, against another commit, in alternating trials",
-		join,
-	},
 	{"maps", "patches of maps against plain puts of the same size, in alternating trials", mapCost},
 	{"wait", "the CPU time and memory of 5,000 waiting requests, and how soon a change ends them", wait},
 	{
@@ -67,7 +60,6 @@ var scenarios = []scenario{
 	{"grow", "members join, leave, are replaced and removed under a load that is checked", grow},
 	{"converge", "the time and cost of anti-entropy after a node was down", converge},
 	{"scrub", "how long a requested scrub takes under full load, and what it costs the clients", scrub},
-	{"scripts", "a rate-limit script against INCR in a linearizable bucket", scripts},
 	{"backup", "a full and an incremental backup under load, and a restore into a different cluster layout", backup},
 	{"backup-faults", "backups to SeaweedFS while their node, an owner or the storage is killed", backupFaults},
 	{

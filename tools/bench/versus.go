@@ -112,49 +112,47 @@ func formatQuartiles(values []float64, decimals int) string {
 		decimals, load.Median(values), decimals, values[quarter], decimals, values[len(values)-1-quarter])
 }
 
-// versus compares the performance of the current checkout with other builds, in alternating trials.
+// versus compares batches, pipelines and single requests with another build, in alternating trials.
 func versus(b *bench, f *flag.FlagSet) func(context.Context) error {
-	others := f.String("with", "HEAD", "comma-separated commits, or absolute paths of built checkouts")
-	rate := f.Float64("rate", 0, "requests per second, for comparing latencies; 0 means unlimited")
-	r := defineRounds(f, 15)
+	with := f.String("with", "HEAD", "commit, or absolute path of a built checkout, to compare with")
+	only := f.String("only", "", "comma-separated names of the rows to measure; the default is all")
+	r := defineRounds(f, 9)
 	return func(ctx context.Context) error {
-		names := strings.Split("this tree,"+*others, ",")
-		clusters := []*bench{b}
-		for _, name := range names[1:] {
-			other := b.newSideCluster()
-			if err := other.install(ctx, name); err != nil {
-				return fmt.Errorf("building %s: %w", name, err)
-			}
-			clusters = append(clusters, other)
+		other := b.newSideCluster()
+		if err := other.install(ctx, *with); err != nil {
+			return fmt.Errorf("building %s: %w", *with, err)
 		}
 
+		clusters := []*bench{b, other}
+		b.Env, other.Env = append(b.Env, "REDIS=1"), append(other.Env, "REDIS=1")
 		if err := r.prepare(ctx, standardTraffic(opUpdate), clusters...); err != nil {
 			return err
 		}
 
-		b.row("\tBUILD\t%sTHIS TREE OVER IT (QUARTILES)\t", trialHeadings)
-		for _, op := range operations {
-			lab.Logf("measuring: %s", op)
-			t := standardTraffic(op)
-			t.rate = *rate
-
-			var all []contender
-			for _, c := range clusters {
-				all = append(all, contender{c, t})
-			}
-
-			trials, err := r.driveAlternately(ctx, all...)
-			if err != nil {
+		for _, c := range clusters {
+			if _, err := c.fillRedis(ctx, standardTraffic(opUpdate)); err != nil {
 				return err
 			}
+		}
 
-			for i, name := range names {
-				ratio := ""
-				if i > 0 {
-					_, ratio = speedup(trials[0], trials[i])
-				}
-				b.row("%s\t%s\t%v%s\t", op, name, medianOf(trials[i]), ratio)
+		b.row("\tPER SECOND\tBASELINE\tRATIO (QUARTILES)\tCPU µs\tBASELINE\tP99 ms\tBASELINE\t")
+		for _, w := range workloads(ctx, r.length) {
+			if *only != "" && !slices.Contains(strings.Split(*only, ","), w.name) {
+				continue
 			}
+
+			lab.Logf("measuring: %s", w.name)
+			trials, err := alternate(r, 2, func(i int) (trialResult, error) {
+				return w.measure(clusters[i])
+			})
+			if err != nil {
+				return fmt.Errorf("%s: %w", w.name, err)
+			}
+
+			_, text := speedup(trials[0], trials[1])
+			own, base := medianOf(trials[0]), medianOf(trials[1])
+			b.row("%s\t%.0f\t%.0f\t%s\t%.0f\t%.0f\t%.1f\t%.1f\t",
+				w.name, own.perSecond, base.perSecond, text, own.cpuMicros, base.cpuMicros, own.p99, base.p99)
 		}
 
 		return nil
