@@ -375,7 +375,6 @@ var batchOriginNames = [numBatchOrigins]string{"client", "forwarded"}
 
 type batchMetrics struct {
 	operations [numBatchOrigins]prometheus.Counter
-	entries    prometheus.Histogram
 }
 
 func newBatchMetrics(reg prometheus.Registerer) (*batchMetrics, error) {
@@ -384,15 +383,7 @@ func newBatchMetrics(reg prometheus.Registerer) (*batchMetrics, error) {
 		Help: "Operations received in batches, from clients or forwarded by other nodes.",
 	}, []string{"from"})
 
-	m := &batchMetrics{entries: prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name:                            "starling_batch_message_entries",
-		Help:                            "Number of requests per message sent to another node on behalf of a batch.",
-		Buckets:                         prometheus.ExponentialBuckets(1, 2, 9),
-		NativeHistogramBucketFactor:     1.1,
-		NativeHistogramMaxBucketNumber:  100,
-		NativeHistogramMinResetDuration: time.Hour,
-	})}
-
+	m := &batchMetrics{}
 	for o := range numBatchOrigins {
 		m.operations[o] = operations.WithLabelValues(batchOriginNames[o])
 	}
@@ -400,12 +391,5 @@ func newBatchMetrics(reg prometheus.Registerer) (*batchMetrics, error) {
 	if reg == nil {
 		return m, nil
 	}
-
-	for _, c := range []prometheus.Collector{operations, m.entries} {
-		if err := reg.Register(c); err != nil {
-			return nil, err
-		}
-	}
-
-	return m, nil
+	return m, reg.Register(operations)
 }

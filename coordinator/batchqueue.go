@@ -245,7 +245,6 @@ func sendMessage[Q, A any](
 	op int, single *rpc.Method[Q, A], batchOp int, batched *rpc.Method[[]Q, []EntryResult[A]],
 ) func(context.Context, *Coordinator, ring.NodeID, []Q) ([]EntryResult[A], error) {
 	return func(ctx context.Context, c *Coordinator, to ring.NodeID, reqs []Q) (replies []EntryResult[A], err error) {
-		c.batches.metrics.entries.Observe(float64(len(reqs)))
 		if len(reqs) == 1 {
 			replies = make([]EntryResult[A], 1)
 			return replies, c.trackCall(ctx, to, op, func() (err error) {

@@ -141,7 +141,6 @@ func (s *Store) dropExpired(expiryKey []byte, beforeMS int64) error {
 
 	s.endCommit(r, s.applyNoSync(b), r.staged.change)
 	s.garbage.add(r.garbageOf(), int64(r.old.size-r.staged.size))
-	s.counts.expired.Add(1)
 	return nil
 }
 

@@ -16,7 +16,7 @@ import (
 type counts struct {
 	actors, retries, hashCacheHits, corruptions, backgroundErrors, slowDisk atomic.Uint64
 	hintsStored, hintsRejected, hintsDeleted                                atomic.Uint64
-	purged, pruned, expired, repairs                                        atomic.Uint64
+	purged, repairs                                                         atomic.Uint64
 	syncs, slowSyncs                                                        atomic.Uint64
 	usedBytes                                                               atomic.Int64 // as last measured
 	hashCacheBytes                                                          atomic.Int64
@@ -198,30 +198,12 @@ var metricList = []metric{
 	}),
 	counter("hash_cache_hits_total", "Key reads avoided because the cached hash matched the coordinator's version.",
 		func(s sample) float64 { return load(&s.store.counts.hashCacheHits) }),
-	counter("file_cache_hits_total", "Accesses to an sstable that was already open.", func(s sample) float64 {
-		return float64(s.FileCache.Hits)
-	}),
-	counter("file_cache_misses_total", "Accesses to an sstable that had to be opened.", func(s sample) float64 {
-		return float64(s.FileCache.Misses)
-	}),
-	gauge("open_files", "Number of open sstables.", func(s sample) float64 {
-		return float64(s.FileCache.TableCount)
-	}),
-	gauge("open_iterators", "Number of open sstable iterators.", func(s sample) float64 {
-		return float64(s.TableIters)
-	}),
 	// Use the value for L0, which receives all flushes. Pebble's total over all levels also
 	// includes the bytes written to the WAL.
 	counter("flushed_bytes_total", "Bytes of tables flushed from memtables.", func(s sample) float64 {
 		return float64(s.Levels[0].TableBytesFlushed)
 	}),
 	counter("flushes_total", "Memtables flushed.", func(s sample) float64 { return float64(s.Flush.Count) }),
-	counter("compactions_total", "Compactions completed.", func(s sample) float64 {
-		return float64(s.Compact.Count)
-	}),
-	counter("compaction_seconds_total", "Total time spent in compactions.", func(s sample) float64 {
-		return s.Compact.Duration.Seconds()
-	}),
 	counter("compaction_read_bytes_total", "Bytes of tables that compactions read.", func(s sample) float64 {
 		return float64(s.levels.TableBytesRead)
 	}),
@@ -270,11 +252,6 @@ var metricList = []metric{
 	counter("purged_total", "Keys that were purged.", func(s sample) float64 {
 		return load(&s.store.counts.purged)
 	}),
-	counter("expired_dropped_total", "Keys and hints whose expired values were dropped before the key was purged.",
-		func(s sample) float64 { return load(&s.store.counts.expired) }),
-	counter("pruned_total", "Objects whose version vectors were pruned of retired actors.", func(s sample) float64 {
-		return load(&s.store.counts.pruned)
-	}),
 	gauge("tombstones",
 		"Keys that contain only tombstones, including keys whose expired values were dropped; -1 if unknown.",
 		func(s sample) float64 { return float64(s.purge.tombstones) }),
@@ -298,7 +275,6 @@ var metricList = []metric{
 	gauge("compaction_debt_bytes", "Estimated bytes that are waiting to be compacted.", func(s sample) float64 {
 		return float64(s.Compact.EstimatedDebt)
 	}),
-	gauge("l0_files", "Tables in level 0.", func(s sample) float64 { return float64(s.Levels[0].TablesCount) }),
 	gauge("l0_sublevels", "Number of level 0 sublevels. A read may visit one sstable in each.", func(s sample) float64 {
 		return float64(s.Levels[0].Sublevels)
 	}),

@@ -106,7 +106,7 @@ func TestMetrics(t *testing.T) {
 
 	for _, name := range []string{
 		"wal_bytes_total", "wal_fsyncs_total", "wal_fsync_seconds", "sync_wait_seconds", "flushed_bytes_total",
-		"block_cache_hits_total", "block_cache_misses_total", "write_stall_seconds_total", "l0_files", "l0_sublevels",
+		"block_cache_hits_total", "block_cache_misses_total", "write_stall_seconds_total", "l0_sublevels",
 	} {
 		if change(name) <= 0 {
 			t.Errorf("%s did not rise: %v", name, now["starling_store_"+name])

@@ -91,7 +91,6 @@ func (s *Store) Prune(ref object.Ref, dead version.Vector) (pruned bool, wait fu
 		return false, nil, r.err
 	}
 
-	s.counts.pruned.Add(1)
 	return !sharesActor(next.Vector, dead), r.result.Wait, nil
 }
 

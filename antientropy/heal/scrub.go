@@ -108,8 +108,8 @@ type ScrubberOptions struct {
 type Scrubber struct {
 	opts ScrubberOptions
 
-	bytes, passes prometheus.Counter
-	kick          chan struct{}
+	bytes prometheus.Counter
+	kick  chan struct{}
 	// saved is the state loaded from disk at startup. Its timestamps are in cluster time.
 	saved   scrubState
 	limiter *throttle.Limiter
@@ -138,16 +138,12 @@ func NewScrubber(o ScrubberOptions) (*Scrubber, error) {
 		Name: "starling_scrub_read_bytes_total",
 		Help: "Bytes of table files that the scrub has read.",
 	})
-	s.passes = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "starling_scrub_passes_total",
-		Help: "Passes of the scrub that verified all table files.",
-	})
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "starling_scrub_age_seconds",
 		Help: "Time since the last complete scrub began, or since the node first started if none has completed.",
 	}, func() float64 { return s.unverifiedFor().Seconds() })
 
-	return s, errors.Join(err, o.Metrics.Register(s.bytes), o.Metrics.Register(s.passes), o.Metrics.Register(age))
+	return s, errors.Join(err, o.Metrics.Register(s.bytes), o.Metrics.Register(age))
 }
 
 // restore sets s.state from s.saved, and converts its times to the monotonic clock.
@@ -295,7 +291,6 @@ func (s *Scrubber) runPass(ctx context.Context) {
 		st.Running = false
 		if st.Error == "" {
 			st.Since, st.Verified = st.Began, true
-			s.passes.Inc()
 		}
 	})
 
