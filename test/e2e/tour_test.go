@@ -25,8 +25,8 @@ func TestTour(t *testing.T) {
 	}
 }
 
-// logProcessPauses helps to explain a failure. No lesson pauses a node, so a pause is a fault that
-// the machine has added.
+// logProcessPauses helps to explain a failure. No lesson resumes a paused node, so a pause that a
+// node reports is a fault that the machine has added.
 func logProcessPauses(t *testing.T, d *demo.Demo) {
 	for _, endpoint := range d.Endpoints() {
 		if m, _ := lab.Scrape(t.Context(), endpoint); m.Sum("starling_process_pauses_total") > 0 {

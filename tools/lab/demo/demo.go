@@ -132,6 +132,7 @@ var commands = [][]command{{
 	{"fill", "BUCKET COUNT", "write the keys 1 to COUNT", (*call).fill},
 	{"load", "RATE", "send RATE requests per second; 0 stops", (*call).setLoad},
 	{"flood", "COUNT", "send COUNT writes at once", (*call).flood},
+	{"app", "BUCKET/KEY COUNT", "add 1 and read, COUNT times, with the Go client", (*call).runApp},
 }, {
 	{
 		"kill",
@@ -143,6 +144,7 @@ var commands = [][]command{{
 	{"pause", "NODE", "freeze its process", clusterCommand(paused, "is frozen. Its connections stay open")},
 	{"resume", "NODE", "resume a paused node", clusterCommand(running, "is running")},
 	{"cut", "NODE [NODE]", "cut it off from all others, or from one", (*call).cut},
+	{"split", "NODE NODE", "cut these two off from the others", (*call).split},
 	{"delay", "NODE [NODE] TIME", "delay its messages, say by 200ms", (*call).delay},
 	{"lose", "NODE [NODE] PERCENT", "drop some of its packets", (*call).lose},
 	{"disk", "NODE TIME|full", "slow its disk down, or fill it", (*call).disk},
@@ -160,6 +162,7 @@ var commands = [][]command{{
 	{"nodes", "", "list the members, as one node sees them", (*call).showNodes},
 	{"ring", "", "show partition owners and recent changes", (*call).ring},
 	{"status", "", "show the cluster's health findings", (*call).status},
+	{"top", "", "show the busiest buckets of the last minute", (*call).top},
 	{"metrics", "TEXT [TEXT]", "show the metrics that contain each TEXT", (*call).metrics},
 	{"follow", "", "trace the next request that any client sends", (*call).follow},
 }}

@@ -28,6 +28,8 @@ func TestInvalidCommandErrors(t *testing.T) {
 		"get a/b via=n3":  "choose from [n1 n2]",
 		"kill $(reboot)":  "there is no node",
 		"cut n1 1":        "two different nodes",
+		"split n1 n1":     "two different nodes",
+		"app a/b 0":       "not a number from 1 to 1000",
 		"delay n1 n2":     "not a duration from 1ms to 5s",
 		"lose n1 n2 101%": "not a number from 1 to 100",
 		"join":            "needs all nodes",

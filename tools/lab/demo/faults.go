@@ -218,6 +218,23 @@ func (c *call) cut(context.Context) error {
 	return c.onLinks(c.args, rig.Fault{Kind: fault.Cut}, "nothing gets through")
 }
 
+func (c *call) split(context.Context) error {
+	side, err := c.numbers(c.args)
+	if err != nil {
+		return err
+	}
+
+	var cuts []rig.Fault
+	for _, n := range c.members() {
+		if !slices.Contains(side, n.Number) {
+			cuts = append(cuts, rig.Fault{Kind: fault.Cut}.Between(n.Number, side...)...)
+		}
+	}
+
+	c.printf("n%d and n%d are cut off from the other nodes.", side[0], side[1])
+	return c.inject(cuts...)
+}
+
 func (c *call) delay(context.Context) error {
 	by, err := c.duration(time.Millisecond, 5*time.Second)
 	if err != nil {

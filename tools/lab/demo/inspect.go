@@ -240,6 +240,23 @@ func (c *call) status(ctx context.Context) error {
 	return nil
 }
 
+func (c *call) top(ctx context.Context) error {
+	var doc client.Top
+	if err := c.getJSON(ctx, "/v1/top", &doc); err != nil {
+		return err
+	}
+
+	c.printf("BUCKET\tLOAD\tREQUESTS\tERRORS")
+	for _, b := range doc.Buckets {
+		c.printf("%s\t%.0f%%\t%d\t%d", b.Bucket, b.LoadPercent, b.Requests, b.Errors)
+	}
+
+	if len(doc.Missing) > 0 {
+		c.printf("The requests through %s are missing.", words.List(doc.Missing))
+	}
+	return nil
+}
+
 func (c *call) metrics(ctx context.Context) error {
 	all, err := lab.Scrape(ctx, c.via.URL)
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -156,6 +157,48 @@ func (c *call) flood(ctx context.Context) error {
 		c.printf("%3d × %s\ttypically after %d ms", len(times), outcome, times[len(times)/2].Milliseconds())
 	}
 
+	return nil
+}
+
+// runApp increments and reads a counter as an application would, through the client library with
+// its default options. The library gets the addresses of all members, even of those that are down.
+// Its reads rotate among the key's owners, so it tries each owner first for some call.
+func (c *call) runApp(ctx context.Context) error {
+	count, err := c.number(1, 1000)
+	if err != nil {
+		return err
+	}
+
+	var o client.Options
+	for _, n := range c.members() {
+		o.Endpoints = append(o.Endpoints, n.URL)
+	}
+
+	store, err := client.New(o)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+
+	bucket, key, _ := strings.Cut(c.args[0], "/")
+	var value *client.Value
+	var slowest time.Duration
+	for range count {
+		began := time.Now()
+		if _, err := store.Add(ctx, bucket, key, 1, nil); err != nil {
+			return err
+		}
+
+		added := time.Now()
+		if value, err = store.Get(ctx, bucket, key, nil); err != nil {
+			return err
+		}
+		slowest = max(slowest, added.Sub(began), time.Since(added))
+	}
+
+	c.printf("All %d calls succeeded, with %s. The slowest took %d ms.",
+		2*count, words.Count(store.Stats().Hedges, "hedge"), slowest.Milliseconds())
+	c.printf("The last read returned %s.", strings.TrimSpace(string(value.Data)))
 	return nil
 }
 

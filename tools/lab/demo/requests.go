@@ -112,6 +112,9 @@ func (c *call) request(ctx context.Context, method, suffix, body string) error {
 	}
 
 	j := &journey{Request: c.line, Response: c.describe(method, a)}
+	if a.Header.Get("Starling-Partial-Read") != "" {
+		j.Response += "\nThis is a partial read: fewer than R replicas responded."
+	}
 	if a.Status != 0 {
 		j.Hops = traceHops(c.awaitTrace(ctx, trace), cmp.Or(caller, "client"))
 	}
@@ -152,6 +155,8 @@ func describeProblem(method string, p client.Problem) string {
 	switch {
 	case p.QuorumFailure != nil:
 		text += fmt.Sprintf(" Needed %d, got %d.", p.Required, p.Received)
+	case strings.HasPrefix(p.Detail, p.Title) && p.Status == http.StatusPreconditionFailed:
+		return fmt.Sprint(p.Status, " ", p.Detail)
 	case p.Status != http.StatusNotFound && p.Status < 500:
 		return text + "\n" + p.Detail
 	}

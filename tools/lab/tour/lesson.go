@@ -1,6 +1,7 @@
 package tour
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"errors"
@@ -170,25 +171,42 @@ func (l Lesson) stepsFor(ctx context.Context, d *demo.Demo) ([]step, error) {
 		return l.steps, nil
 	}
 
+	key, err := l.findKey(ctx, d)
+	if err != nil {
+		return nil, err
+	}
+
+	steps := slices.Clone(l.steps)
+	r := strings.NewReplacer("{key}", key)
+	for i, s := range steps {
+		steps[i].prose, steps[i].command = r.Replace(s.prose), r.Replace(s.command)
+	}
+	return steps, nil
+}
+
+// findKey returns a key that n1, n2 and n3 own. It prefers a key whose first owner is n1, because
+// edits of maps and counters are sent to the first owner.
+func (l Lesson) findKey(ctx context.Context, d *demo.Demo) (found string, _ error) {
 	for n := 1; n < 1000; n++ {
 		key := fmt.Sprint(l.keyPrefix, n)
 		var p client.Placement
 		if err := lab.GetJSON(ctx, d.Endpoints()[0]+"/v1/ring/"+key, &p); err != nil {
-			return nil, err
+			return "", err
 		}
 
-		slices.Sort(p.Owners)
-		if slices.Equal(p.Owners, []string{"n1", "n2", "n3"}) {
-			steps := slices.Clone(l.steps)
-			r := strings.NewReplacer("{key}", key)
-			for i, s := range steps {
-				steps[i].prose, steps[i].command = r.Replace(s.prose), r.Replace(s.command)
-			}
-			return steps, nil
+		if !slices.Equal(slices.Sorted(slices.Values(p.Owners)), []string{"n1", "n2", "n3"}) {
+			continue
 		}
+		if p.Owners[0] == "n1" {
+			return key, nil
+		}
+		found = cmp.Or(found, key)
 	}
 
-	return nil, fmt.Errorf("no key in %s is owned by n1, n2 and n3", l.keyPrefix)
+	if found == "" {
+		return "", fmt.Errorf("no key in %s is owned by n1, n2 and n3", l.keyPrefix)
+	}
+	return found, nil
 }
 
 // run executes the step's command and checks its assertions.
