@@ -37,6 +37,10 @@ func TestRecordTheTour(t *testing.T) {
 					`document.querySelector('.lab-way code')?.textContent === (await (await fetch('lab')).json()).journey.request`,
 				)
 
+				// The console may still show an earlier run of a command that was repeated.
+				b.waitFor("the latest response", `document.querySelector('.lab-way h3')?.textContent === `+
+					`(await (await fetch('lab')).json()).journey.answer`)
+
 				var clip page.Viewport
 				b.eval(
 					`painted().then(() => ({...document.querySelector('.lab-scene').getBoundingClientRect().toJSON(), scale: 1.5}))`,
