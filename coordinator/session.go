@@ -45,14 +45,23 @@ func (p *put) fillContextGaps(ctx context.Context) error {
 		return nil
 	}
 
-	local, err := c.read(p.ref, p.pl, false)
-	if err == nil && !slices.ContainsFunc(gaps, func(d version.Dot) bool { return !local.Vector.Covers(d) }) {
+	fillsGaps := func(o object.Object) bool {
+		return !slices.ContainsFunc(gaps, func(d version.Dot) bool { return !o.Vector.Covers(d) })
+	}
+	if local, err := c.read(p.ref, p.pl, false); err == nil && fillsGaps(local) {
 		return nil
 	}
 
 	seen, err := c.readBefore(ctx, p.req, datatype.Plan{Read: datatype.ReadAtMostW}, len(p.pl.Owners), nil)
-	if err != nil || seen.Object.Absent() {
-		return err
+	if err != nil {
+		// After a loss of data, a read can need more owners than the write does. Any owner that has
+		// the replacements is enough.
+		if seen.Object = c.readReplaced(ctx, p.req, len(p.pl.Owners)); !fillsGaps(seen.Object) {
+			return err
+		}
+	}
+	if seen.Object.Absent() {
+		return nil
 	}
 
 	_, err = c.replica.Merge(p.ref, p.pl.Hash, seen.Object)

@@ -198,6 +198,26 @@ func TestStrictPutCarriesTheReplacementsThatItsContextOmits(t *testing.T) {
 	})
 }
 
+// After an owner has lost its log, a strict read needs all owners, but a strict put does not.
+func TestStrictPutFindsReplacementsWithoutAReadQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		owners, strict := c.owners("k"), Consistency{Strict: true}
+		c.putOnSide(putReq("k", "bob", strict), owners[0], owners[1])
+
+		req := putReq("k", "carol 2", strict)
+		req.Context = c.putOnSide(putReq("k", "carol 1", strict), owners[0], owners[1]).Context
+
+		intact := c.latest
+		c.SetView(intact.WithLogLosses(map[int]ring.LogLoss{c.placement("k").Partition: ring.MinorityLost}))
+		c.putOnSide(req, owners[2], owners[1])
+
+		c.SetView(intact)
+		defer c.isolate(owners[2])()
+		c.wantLiveValues(owners[2], datatype.Siblings, GetRequest{Consistency: one}, "bob", "carol 2")
+	})
+}
+
 func TestSessionReadReturnsItsMergedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil).inMode(bucket.Properties{Mode: datatype.Max})
