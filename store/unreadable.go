@@ -119,11 +119,18 @@ func (s *Store) rereadDatabase(ctx context.Context, name string, record []byte, 
 		return err
 	}
 
-	var logs []string
-	loss, err := old.checkLogs(c)
-	if loss != "" || errors.Is(err, errUnreadable) {
-		logs, err = s.detachLogs(old, c, record)
+	switch loss, err := old.checkLogs(c); {
+	case loss != "" || errors.Is(err, errUnreadable):
+	case err != nil:
+		return err
+	default:
+		// Only the replay finds damage beyond the recorded positions.
+		if err := s.rereadCheckpoint(ctx, name, record, isDropped); err == nil || !isLogReplayError(err) {
+			return err
+		}
 	}
+
+	logs, err := s.detachLogs(old, c, record)
 	if err != nil {
 		return err
 	}

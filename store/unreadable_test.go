@@ -303,6 +303,20 @@ func TestUnreadableLogDoesNotHoldBackItsDatabase(t *testing.T) {
 	})
 }
 
+// The log is too new to have a recorded position, so only its replay finds the read error.
+func TestUnlistedLogDoesNotHoldBackItsDatabase(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, fs := openWithUnreadableManifests(t, func(fs vfs.FS, log string) {
+			mustSucceed(t, writeFile(fs, fs.PathJoin(fs.PathDir(log), "000999.log"), []byte("the newest log")))
+		})
+
+		fs.failAt([]byte("the newest log"))
+		wantError(t, s.RereadLostKeys(t.Context(), noneDropped), syscall.EIO)
+		wantValues(t, mustGet(t, s, testRef(1, "flushed")), "v")
+		wantValues(t, mustGet(t, s, loggedRef), "only here")
+	})
+}
+
 // The keys that an earlier attempt has merged may have been deleted and purged since.
 func TestDetachedLogRestoresOnlyTheRemainingRanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
