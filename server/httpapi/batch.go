@@ -725,7 +725,7 @@ func (b *batch) openContext(doc *opDocument, o *batchOp) (c version.Vector, give
 		return nil, doc.Context != nil, nil
 	}
 
-	c, basis, err := b.q.openToken(o.key, *doc.Context)
+	c, basis, err := b.q.openToken(o.op, o.key, *doc.Context)
 	if errors.Is(err, replica.ErrGone) {
 		return nil, false, b.s.missedDropProblem(b.q, o.op)
 	}

@@ -209,7 +209,7 @@ func (s *Server) retryAfterDrop(q *keyRequest, err error) bool {
 	if !errors.Is(err, replica.ErrGone) || !s.resolveBucket(q) {
 		return false
 	}
-	q.context, q.basis, _ = q.openToken(q.key, q.token) // without a token, the context is nil
+	q.context, q.basis, _ = q.openToken(q.op, q.key, q.token) // without a token, the context is nil
 	return true
 }
 

@@ -405,6 +405,29 @@ func TestPatchKeepsItsIDAfterConcurrentDrop(t *testing.T) {
 	}
 }
 
+// The other nodes may have purged the closed record, and accepted a write under the reused name.
+func TestReadOfAClosedBucketKeepsItsSession(t *testing.T) {
+	f, b := serveBuckets(t)
+	token := f.do("PUT", "/v1/buckets/b/keys/k", "v").want(204).header.Get(hContext)
+
+	b.drop("b")
+	if _, _, err := b.ChangeBuckets(testDeadline(t), func(g bucket.Registry) (bucket.Registry, error) {
+		return g.Close(map[string]bool{"b": true}, [16]byte{1}), nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	f.do("GET", "/v1/buckets/b/keys/k", "", withContext(token))
+	if len(f.kv.lastGet().Session) == 0 {
+		t.Error("the read has no session, so it may miss the client's own write")
+	}
+
+	f.do("PUT", "/v1/buckets/b/keys/k", "v", withContext(token)).want(204)
+	if put := f.kv.lastPut(); len(put.Context) > 0 {
+		t.Errorf("the put to %s has the context %v of another incarnation", put.Bucket, put.Context)
+	}
+}
+
 // A client can hold a context of a bucket's next incarnation before this node learns of the drop.
 // The node must not serve that client from the dropped bucket, and a retried write must still
 // replace what the client has seen.

@@ -34,7 +34,7 @@ func takeSealer(secret []byte) *sealer {
 // was dropped after the token was issued, it returns an empty context, because the versions that
 // the token refers to no longer exist. If the token is from an incarnation that this node has not
 // received yet, it returns [replica.ErrGone].
-func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis, error) {
+func (q *keyRequest) openToken(o op, key, token string) (version.Vector, *object.Basis, error) {
 	stored := q.bucket
 	if incarnation, sealed, hasIncarnation := strings.Cut(token, incarnationMark); hasIncarnation {
 		stored, token = q.bucket+incarnationMark+strings.Replace(incarnation, "-", "!", 1), sealed
@@ -48,6 +48,9 @@ func (q *keyRequest) openToken(key, token string) (version.Vector, *object.Basis
 	case err != nil:
 		return nil, nil, err
 	case stored == q.stored:
+	case stored == q.bucket && !o.isWrite() && q.cluster.Buckets.IsClosed(stored):
+		// If this node has missed the purge of the bucket's record, the name has started over and
+		// the token may be new. A write needs no context yet, because it waits for the purge.
 	case q.cluster.Buckets.IsAhead(stored):
 		return nil, nil, replica.ErrGone
 	default:

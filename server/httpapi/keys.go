@@ -275,7 +275,7 @@ func (s *Server) openContext(q *keyRequest) *problem {
 		return nil
 	}
 
-	c, basis, err := q.openToken(q.key, token)
+	c, basis, err := q.openToken(q.op, q.key, token)
 	if errors.Is(err, replica.ErrGone) {
 		return s.missedDropProblem(q, q.op)
 	}
