@@ -236,6 +236,9 @@ CLIENTS := bin/.clients
 NPM     := npm --loglevel=error --no-audit --no-fund --no-update-notifier
 .PHONY: release-clients
 release-clients: ## build the wheel and the npm tarball in dist/clients
+	@$(PYTHON) -c 'import flit_core' 2>/dev/null || { \
+		echo "$(PYTHON) cannot import flit_core. Install flit-core (Debian: apt-get install flit)," >&2; \
+		echo "or choose another Python: make release-clients PYTHON=/usr/bin/python3" >&2; exit 1; }
 	rm -rf $(CLIENTS) dist/clients && mkdir -p $(CLIENTS) dist/clients
 	for name in python typescript; do cp -R client/$$name $(CLIENTS) && cp LICENSE $(CLIENTS)/$$name || exit 1; done
 	cd $(CLIENTS)/python && $(PYTHON) -m flit_core.wheel --outdir '$(CURDIR)/dist/clients'

@@ -286,6 +286,7 @@ func TestExitCodes(t *testing.T) {
 		{"--endpoint " + closed + " hints ls", nil, 3, "refused"},
 		{"--endpoint " + closed + " hints replay", nil, 3, "refused"},
 		{"bogus", nil, 2, `unknown command "bogus"`},
+		{"tour", nil, 2, `did you mean "starling lab tour"?`},
 		{"statsu", nil, 2, "did you mean status?"},
 		{"completion bogus", nil, 2, "unknown command"},
 		{"status extra", nil, 2, `unexpected argument "extra"`},

@@ -204,7 +204,9 @@ func runGroup(cmd *cobra.Command, args []string) error {
 		cmd.SuggestionsMinimumDistance = 2
 	}
 
-	if s := cmd.SuggestionsFor(args[0]); len(s) > 0 {
+	if args[0] == "tour" {
+		text += `; did you mean "starling lab tour"?`
+	} else if s := cmd.SuggestionsFor(args[0]); len(s) > 0 {
 		text += "; did you mean " + strings.Join(s, " or ") + "?"
 	} else if isSubcommand(cmd.Root(), args[0]) {
 		text += fmt.Sprintf(`; did you mean "starling %s"?`, args[0])

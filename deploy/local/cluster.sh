@@ -783,6 +783,7 @@ main() {
   help | -h | --help) usage ;;
   *)
     usage >&2
+    printf '\ncluster.sh: unknown verb "%s": use one of the verbs above\n' "$verb" >&2
     exit 2
     ;;
   esac
