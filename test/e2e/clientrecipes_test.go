@@ -88,7 +88,9 @@ func TestClientsRunTheRecipes(t *testing.T) {
 			c := startCluster(t, 1)
 			newRun := func(t *testing.T, name string) recipeRun {
 				s := newShell(t)
-				s.env = append(s.env, "STARLING_ENDPOINT="+strings.TrimPrefix(c.url(1, ""), "http://"))
+				// Readers list several nodes, so every program must accept a list.
+				node := strings.TrimPrefix(c.url(1, ""), "http://")
+				s.env = append(s.env, "STARLING_ENDPOINT="+node+","+node)
 				return recipeRun{s, c.url(1, ""), name, strings.Replace(command, "/NAME", "/"+name, 1)}
 			}
 

@@ -105,7 +105,8 @@ You can read them here, but they are better at the keyboard, where you get to br
     bin/starling lab tour
 
 The outputs and pictures below come from a real run, recorded by ` + "`make record NAME=tour`" + ` from
-[the lessons' source](../tools/lab/tour/lessons).
+[the lessons' source](../tools/lab/tour/lessons). Numbered keys, such as accounts/1, differ in
+each run.
 
 `
 
