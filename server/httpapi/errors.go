@@ -443,7 +443,7 @@ func quorumProblem(q *coordinator.QuorumError, write bool, m state.Map) *problem
 	case q.Op == "write-back":
 		b.WriteString(" Try again when more replicas are available.")
 	case !write:
-		b.WriteString(" Try again, or use a lower consistency level.")
+		b.WriteString(" Try again, or use a lower consistency level if a stale result is acceptable.")
 	}
 
 	return &problem{kind: k, detail: b.String(), maybeApplied: &maybeApplied, quorum: report}

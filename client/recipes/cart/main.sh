@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 set -euo pipefail
-buckets=http://${STARLING_ENDPOINT%%,*}/v1/buckets
+buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
 new_id() { od -An -N16 -tx1 /dev/urandom | tr -d ' '; }
 cart=$buckets/carts/keys/ada
 edit() { curl -fsS --retry 3 -X PATCH -H "Idempotency-Key: $(new_id)" --data "$1" "$cart${2-}"; }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 set -euo pipefail
-buckets=http://${STARLING_ENDPOINT%%,*}/v1/buckets
+buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
 user=42
 
 curl -fsS --retry 3 -X DELETE "$buckets/carts/keys/$user"

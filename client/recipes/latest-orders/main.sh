@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 set -euo pipefail
-orders=http://${STARLING_ENDPOINT%%,*}/v1/buckets/orders/keys
+orders=${STARLING_ENDPOINT%%,*}/v1/buckets/orders/keys
 
 day=0
 for item in tea milk jam rice figs; do

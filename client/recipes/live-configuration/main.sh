@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 set -euo pipefail
-buckets=http://${STARLING_ENDPOINT%%,*}/v1/buckets
+buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
 
 etag='"0"' # No state has this ETag, so the first request returns at once.
 while true; do

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 set -euo pipefail
-buckets=http://${STARLING_ENDPOINT%%,*}/v1/buckets
+buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
 
 field() { jq -j "$1" <<<"$event"; }
 file() { field '"mirror/\(.key // .key_base64 | @uri).value"'; }

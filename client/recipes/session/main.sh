@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 set -euo pipefail
-buckets=http://${STARLING_ENDPOINT%%,*}/v1/buckets
+buckets=${STARLING_ENDPOINT%%,*}/v1/buckets
 new_id() { od -An -N16 -tx1 /dev/urandom | tr -d ' '; }
 session=$buckets/sessions/keys/$(new_id)
 
