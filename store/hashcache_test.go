@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -143,6 +144,7 @@ func TestMergeOverMatchesMerge(t *testing.T) {
 	open := func() *Store {
 		o := small(vfs.NewMem())
 		o.Durability, o.IndexHashes = None, true
+		o.Now = func() time.Time { return time.Unix(1e9, 0) } // A late tombstone's row has its arrival time.
 		return openFor(t, o)
 	}
 
