@@ -57,12 +57,15 @@ func cartAvailability(b *bench, f *flag.FlagSet) func(context.Context) error {
 		if err := t.startNodes(ctx, tailNodes, durability("sync"), lab.RigEnv); err != nil {
 			return err
 		}
+		if err := lab.Declare(ctx, t.endpoint(1), cartBucket, "map"); err != nil {
+			return err
+		}
 
 		trials := map[string][]*cartTrial{}
 		for round := range *rounds {
 			for _, name := range *chosen {
 				lab.Logf("round %d: %s", round+1, name)
-				trial := &cartTrial{tailBench: t, bucket: fmt.Sprint(name, "-", round)}
+				trial := &cartTrial{tailBench: t, prefix: fmt.Sprint(name, "-", round, "-")}
 				if err := trial.run(ctx, cartFaults[slices.Index(names, name)]); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}
@@ -79,10 +82,10 @@ func cartAvailability(b *bench, f *flag.FlagSet) func(context.Context) error {
 	}
 }
 
-// cartTrial is one measurement, which has a bucket of its own.
+// cartTrial is one measurement, whose carts have a key prefix of their own.
 type cartTrial struct {
 	*tailBench
-	bucket string
+	prefix string
 	client *client.Client
 
 	mu sync.Mutex
@@ -129,17 +132,13 @@ func (t *cartTrial) run(ctx context.Context, c cartFault) (err error) {
 
 func (t *cartTrial) createCarts(ctx context.Context) error {
 	t.acknowledged, t.failed = map[string]int{}, map[string]int{}
-	if err := lab.Declare(ctx, t.endpoint(1), t.bucket, "map"); err != nil {
-		return err
-	}
-
 	return load.ForEach(ctx, tailKeys, 4, func(ctx context.Context, i int) error {
 		return t.addItem(ctx, fmt.Sprint("k", i))
 	})
 }
 
 func (t *cartTrial) addItem(ctx context.Context, key string) error {
-	_, err := t.client.Patch(ctx, t.bucket, key, client.Increment("/milk", 1))
+	_, err := t.client.Patch(ctx, cartBucket, t.prefix+key, client.Increment("/milk", 1))
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,7 +149,7 @@ func (t *cartTrial) addItem(ctx context.Context, key string) error {
 	}
 
 	if len(t.failed) == 0 {
-		t.note("%s: the first edit that failed: %v", t.bucket, err)
+		t.note("%s: the first edit that failed: %v", t.prefix+key, err)
 	}
 	t.failed[key]++
 	return err
@@ -189,7 +188,7 @@ func (t *cartTrial) checkQuantities(ctx context.Context) error {
 }
 
 func (t *cartTrial) readQuantity(ctx context.Context, key string) (int, error) {
-	v, err := t.client.Get(ctx, t.bucket, key, nil)
+	v, err := t.client.Get(ctx, cartBucket, t.prefix+key, nil)
 	if err != nil {
 		return 0, err
 	}
