@@ -171,8 +171,9 @@ func TestSessionReadReturnsItsWriteOrNewer(t *testing.T) {
 	}
 }
 
-// The writes are those of the previous test, but strict. A strict read can merge a response from
-// before Bob's put with one from after Carol's, so the latter must include Bob's value.
+// Bob replaces a value, and Carol then writes at an owner that has missed his put. A strict read
+// can merge a response from before Bob's put with one from after Carol's, so the latter must
+// include Bob's value.
 func TestStrictPutCarriesTheReplacementsThatItsContextOmits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
