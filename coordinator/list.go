@@ -204,7 +204,8 @@ type ListStore func(bucket, prefix string) (ListReader, error)
 type ListReader interface {
 	// Read returns the first limit rows of a partition that are in span, in the span's
 	// order. It returns fewer only at the end of the partition. The siblings have no values,
-	// content types or metadata.
+	// content types or metadata, except that a tombstone with a state has
+	// [object.OmittedStateType].
 	Read(partition uint32, span object.Span, limit int) ([]object.Entry, error)
 	// KeepValues makes Read return whole objects if they have at most maxBytes bytes.
 	KeepValues(maxBytes int)

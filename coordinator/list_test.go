@@ -763,3 +763,59 @@ func TestListWithValuesKeepsTheHistoryOfATombstone(t *testing.T) {
 		}
 	})
 }
+
+// The tombstone of a map records which fields were removed. Without that state, another owner's
+// concurrent edit would bring them back into listings and exports.
+func TestListWithValuesKeepsTheStateOfADeletedMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 5, nil)
+		c.inMode(mapping)
+		owners := c.owners("k")
+
+		c.mustPut(owners[0], patchReq(`{"milk":1}`))
+		c.wantMap(owners[0], atAll, `{"milk":1}`)
+
+		remove := patchReq("")
+		remove.Op = &datatype.Delete{}
+		c.putOnSide(remove, owners[0], owners[1])
+
+		edit := patchReq(`{"tea":1}`)
+		edit.Consistency.Level = LevelOne
+		c.putOnSide(edit, owners[2])
+
+		got, _ := c.listAll(owners[0], ListRequest{Limit: 10, Values: true, Consistency: all})
+		if len(got) != 1 {
+			t.Fatalf("the listing has the keys %q, want one key", names(got))
+		}
+
+		live := datatype.Read(datatype.Map, got[0].Object, time.Now().UnixMilli()).Live
+		if doc := string(live[0].Value); doc != `{"tea":1}` {
+			t.Errorf("the listing shows %s, want only the concurrent edit", doc)
+		}
+	})
+}
+
+// One owner has both attempts at a put, and another has a delete that covers only the first. A
+// listing must drop the second attempt as a get does, even if it loads no values.
+func TestListOmitsTheDuplicateOfADeletedPut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3, nil)
+
+		first := written(2, "v", false)
+		first.Siblings[0].Attempt = object.AttemptFirst
+
+		retry := first.Siblings[0]
+		retry.Dot.Actor, retry.Attempt = 8, object.AttemptRetry
+
+		c.store("k", first, 0)
+		c.store("k", object.Object{Vector: version.Vector{retry.Dot}, Siblings: []object.Sibling{retry}}, 0)
+		c.store("k", written(3, "", true), 1, 2)
+
+		for _, values := range []bool{false, true} {
+			got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 10, Values: values, Consistency: all})
+			if len(got) > 0 {
+				t.Errorf("with values=%v the listing has the deleted keys %q", values, names(got))
+			}
+		}
+	})
+}

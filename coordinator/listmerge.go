@@ -165,9 +165,7 @@ func (s *scan) refill(ctx context.Context, h *head, limit int) error {
 func (s *scan) addRow(row object.Entry) error {
 	visible, _ := s.mode.Type().Visible(row.Object, s.nowMS)
 
-	// The tombstone of a maximum or minimum has a history, which can hide another owner's value.
-	hasContent := !onlyTombstones(row.Object) || s.mode == datatype.Max || s.mode == datatype.Min
-	if s.fetch != nil && hasContent && !isComplete(row.Object) {
+	if s.fetch != nil && slices.ContainsFunc(row.Object.Siblings, mayLackContent) && !isComplete(row.Object) {
 		o, err := s.fetch(row.Ref)
 		if err != nil {
 			return err
@@ -194,16 +192,11 @@ func isComplete(o object.Object) bool {
 	return !o.IsRegister() && slices.ContainsFunc(o.Siblings, func(s object.Sibling) bool { return len(s.Value) > 0 })
 }
 
-// onlyTombstones reports whether o has no values to fetch. Expired values do not count as
-// tombstones: another owner may still consider the same write live, and the two versions must be
-// identical when they are merged.
-func onlyTombstones(o object.Object) bool {
-	for i := range o.Siblings {
-		if !o.Siblings[i].Tombstone {
-			return false
-		}
-	}
-	return true
+// mayLackContent reports whether the reader may have omitted content of s that a merge needs.
+// Another owner may still consider an expired value live, and the state in a tombstone removes data
+// from the concurrent values of other owners.
+func mayLackContent(s object.Sibling) bool {
+	return !s.Tombstone || s.ContentType == object.OmittedStateType
 }
 
 func (s *scan) isFull() bool { return s.liveRows >= s.req.Limit || s.bytes >= int(s.req.MaxBytes) }

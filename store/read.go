@@ -402,8 +402,8 @@ func (l *KeyList) Close() error {
 func (l *KeyList) KeepValues(maxBytes int) { l.keptBytes = maxBytes }
 
 // Read returns the first limit keys of a partition that are in span, in the span's order. Fewer
-// than limit results mean that there are no more keys. The objects include their vectors and
-// siblings, but each sibling has only its dot, operation ID, floor, timestamps and tombstone flag.
+// than limit results mean that there are no more keys. The siblings have no content (see
+// [object.Sibling.ClearContent]), and a tombstone that had content has [object.OmittedStateType].
 func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, err
@@ -492,13 +492,11 @@ func (l *KeyList) decode(value []byte) (object.Object, error) {
 	o, err := decode(value)
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		*s = object.Sibling{
-			Dot:        s.Dot,
-			Op:         s.Op,
-			Floor:      s.Floor,
-			Tombstone:  s.Tombstone,
-			ModifiedMS: s.ModifiedMS,
-			ExpiresMS:  s.ExpiresMS,
+		hasState := s.Tombstone && len(s.Value)+len(s.History) > 0
+
+		s.ClearContent()
+		if hasState {
+			s.ContentType = object.OmittedStateType
 		}
 	}
 

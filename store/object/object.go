@@ -238,15 +238,24 @@ func (o Object) Supersedes(p Object) bool {
 	return true
 }
 
+// ClearContent removes the value, content type, metadata and history of s. It keeps the fields that
+// determine whether s survives a [Merge].
+func (s *Sibling) ClearContent() {
+	s.Value = nil
+	s.ContentType = ""
+	s.Meta = nil
+	s.History = ""
+}
+
+// OmittedStateType is the content type of a listed tombstone whose state or history was not loaded.
+// It is never stored.
+const OmittedStateType = "\x00omitted"
+
 // WithoutValues returns a copy of o without the siblings' values, content types and metadata.
 func (o Object) WithoutValues() Object {
 	siblings := slices.Clone(o.Siblings)
 	for i := range siblings {
-		s := &siblings[i]
-		s.Value = nil
-		s.ContentType = ""
-		s.Meta = nil
-		s.History = ""
+		siblings[i].ClearContent()
 	}
 
 	o.Siblings = siblings
