@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"maps"
 	"net/http/httptest"
 	"path"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"starling/coordinator"
 	"starling/internal/certs"
 	"starling/store/bucket"
 	"starling/store/datatype"
@@ -71,6 +73,26 @@ func TestChangingABucketInUseNeedsConfirmation(t *testing.T) {
 	f.do("PUT", "/v1/buckets/b?confirm=b", `{"ttl":"1s"}`).want(200)
 	lists.objects = nil
 	f.do("PUT", "/v1/buckets/unused", `{"ttl":"1s"}`).want(200)
+}
+
+// The same request succeeds once the replicas respond, so the error must not blame the request.
+func TestDeclarationIsRetryableIfTheKeysCannotBeListed(t *testing.T) {
+	b := &fakeBuckets{t: t}
+	f, lists := serveLists(t, nil, func(o *Options) { o.Buckets = b })
+	b.cluster = f.cluster
+	lists.onList = func(context.Context, int) error {
+		return &coordinator.QuorumError{Op: "list", Required: 2, Received: 1}
+	}
+
+	f.do("PUT", "/v1/buckets/b", `{"ttl":"1s"}`).wantProblem(503, kindQuorum.slug, "Try again", "?confirm=b")
+	if b.changes != 0 {
+		t.Errorf("the failed declaration made %d changes", b.changes)
+	}
+
+	f.do("PUT", "/v1/buckets/confirmed?confirm=confirmed", `{"ttl":"1s"}`).want(200)
+
+	lists.onList = nil
+	f.do("PUT", "/v1/buckets/b", `{"ttl":"1s"}`).want(200)
 }
 
 // A key with unescaped slashes can reach any route with PUT or DELETE. Its POST always ends in

@@ -123,7 +123,17 @@ func (s *Server) checkDeclaration(r *http.Request, d *declaration, old bucket.Re
 		reason = "This request changes the properties of a bucket that may be in use"
 	}
 	if p := checkConfirm(r, old.Name, reason); p != nil {
-		if len(d.values) == 0 || r.URL.Query().Has("confirm") || !s.isHarmlessDeclaration(r.Context(), old, next) {
+		if len(d.values) == 0 || r.URL.Query().Has("confirm") {
+			return p
+		}
+
+		switch isHarmless, err := s.isHarmlessDeclaration(r.Context(), old, next); {
+		case err != nil:
+			p = s.problemOf(err, false, s.opts.Cluster.Map())
+			p.detail = fmt.Sprintf("The node could not list the bucket %s to check that it is unused. "+
+				"Try again, or add ?confirm=%[1]s to skip this check. Nothing changed.", old.Name)
+			return p
+		case !isHarmless:
 			return p
 		}
 	}
@@ -139,22 +149,25 @@ func (s *Server) checkDeclaration(r *http.Request, d *declaration, old bucket.Re
 }
 
 // isHarmlessDeclaration reports whether a bucket already has the properties next, or is undeclared
-// and has no keys. It reports false if the keys cannot be listed.
-func (s *Server) isHarmlessDeclaration(ctx context.Context, old bucket.Record, next bucket.Properties) bool {
+// and has no keys. It returns an error if the keys cannot be listed.
+func (s *Server) isHarmlessDeclaration(ctx context.Context, old bucket.Record, next bucket.Properties) (bool, error) {
 	switch {
 	case old.Declared:
-		return old.Properties == next
+		return old.Properties == next, nil
 	case old.Properties.NeedsNewIncarnation(next):
-		return true // checkEmpty rejects the declaration if the bucket has keys.
+		return true, nil // checkEmpty rejects the declaration if the bucket has keys.
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 
 	empty, err := coordinator.IsBucketEmpty(ctx, s.opts.Lists.List, old.StoredName(), coordinator.LevelQuorum)
+
 	// Another client may have declared the same properties and written a key during the listing.
-	current := s.opts.Cluster.Map().Buckets.Find(old.Name)
-	return err == nil && empty || current.Declared && current.Properties == next
+	if current := s.opts.Cluster.Map().Buckets.Find(old.Name); current.Declared && current.Properties == next {
+		return true, nil
+	}
+	return empty, err
 }
 
 // checkEmpty rejects a declaration that needs a new incarnation if the bucket has keys. The commit

@@ -235,7 +235,7 @@ paths:
       parameters:
         - name: confirm
           in: query
-          description: The name of the bucket. Required to change the properties of a bucket that is declared or has keys, and if the body names no property.
+          description: The name of the bucket. Required to change the properties of a bucket that is declared or has keys, and if the body names no property. Without it, the request fails with 503 or 504 if no quorum can list the keys.
           schema: {type: string}
       requestBody:
         required: false
@@ -264,7 +264,7 @@ paths:
       parameters:
         - name: confirm
           in: query
-          description: The name of the bucket. Required to change the properties of a bucket that is declared or has keys, and if the body names no property.
+          description: The name of the bucket. Required to change the properties of a bucket that is declared or has keys, and if the body names no property. Without it, the request fails with 503 or 504 if no quorum can list the keys.
           schema: {type: string}
       requestBody:
         required: false
