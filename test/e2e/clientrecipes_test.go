@@ -94,6 +94,12 @@ func TestClientsRunTheRecipes(t *testing.T) {
 				return recipeRun{s, c.url(1, ""), name, strings.Replace(command, "/NAME", "/"+name, 1)}
 			}
 
+			// A reader who has skipped buckets.sh must see the server's explanation.
+			for _, name := range []string{"cart", "counter"} {
+				run := newRun(t, name)
+				run.want(0, "! "+run.program, "conflicts=")
+			}
+
 			newRun(t, "").want(0, "bash '"+source+"/buckets.sh'")
 			programs, _ := filepath.Glob(filepath.Join(source, "*", "main.go"))
 			for _, program := range programs {
