@@ -142,6 +142,7 @@ test-watched:
 test-clients: install-clients ## test the Python, TypeScript and Go clients and the recipes
 	$(E2ETEST) -tags clients -run '^TestClients' $(TESTFLAGS)
 install-clients: release-clients
+	rm -rf $(CLIENTS)/venv $(CLIENTS)/app
 	$(PYTHON) -m venv --system-site-packages --without-pip $(CLIENTS)/venv
 	$(CLIENTS)/venv/bin/python -m pip install --quiet --no-index dist/clients/*.whl
 	mkdir $(CLIENTS)/app && echo '{"type": "module"}' >$(CLIENTS)/app/package.json
@@ -234,14 +235,20 @@ release: ## build dist/; PLATFORMS=linux/amd64 builds for one platform
 # The packages are built in a copy, so that no node_modules ends up inside the Go client's module.
 CLIENTS := bin/.clients
 NPM     := npm --loglevel=error --no-audit --no-fund --no-update-notifier
-.PHONY: release-clients
-release-clients: ## build the wheel and the npm tarball in dist/clients
+.PHONY: release-clients wheel npm-package
+release-clients: wheel npm-package ## build the wheel and the npm tarball in dist/clients
+
+# Each library can be built without the tools of the other.
+wheel:
 	@$(PYTHON) -c 'import flit_core' 2>/dev/null || { \
 		echo "$(PYTHON) cannot import flit_core. Install flit-core (Debian: apt-get install flit)," >&2; \
-		echo "or choose another Python: make release-clients PYTHON=/usr/bin/python3" >&2; exit 1; }
-	rm -rf $(CLIENTS) dist/clients && mkdir -p $(CLIENTS) dist/clients
-	for name in python typescript; do cp -R client/$$name $(CLIENTS) && cp LICENSE $(CLIENTS)/$$name || exit 1; done
+		echo "or choose another Python: make $(MAKECMDGOALS) PYTHON=/usr/bin/python3" >&2; exit 1; }
+	rm -rf $(CLIENTS)/python dist/clients/*.whl && mkdir -p $(CLIENTS) dist/clients
+	cp -R client/python $(CLIENTS) && cp LICENSE $(CLIENTS)/python
 	cd $(CLIENTS)/python && $(PYTHON) -m flit_core.wheel --outdir '$(CURDIR)/dist/clients'
+npm-package:
+	rm -rf $(CLIENTS)/typescript dist/clients/*.tgz && mkdir -p $(CLIENTS) dist/clients
+	cp -R client/typescript $(CLIENTS) && cp LICENSE $(CLIENTS)/typescript
 	cd $(CLIENTS)/typescript && $(NPM) ci --prefer-offline --ignore-scripts && $(NPM) pack --pack-destination '$(CURDIR)/dist/clients'
 
 .PHONY: tidy
