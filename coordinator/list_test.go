@@ -20,6 +20,7 @@ import (
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/version"
 )
@@ -815,6 +816,39 @@ func TestListOmitsTheDuplicateOfADeletedPut(t *testing.T) {
 			got, _ := c.listAll(c.IDs[0], ListRequest{Limit: 10, Values: values, Consistency: all})
 			if len(got) > 0 {
 				t.Errorf("with values=%v the listing has the deleted keys %q", values, names(got))
+			}
+		}
+	})
+}
+
+// One side makes a set persistent and removes its last member, while the other side adds a member
+// under the old expiry. Both siblings expire, but their join does not.
+func TestListIncludesASetThatOutlivesItsSiblings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3, nil)
+		c.inMode(bucket.Properties{Mode: datatype.Redis})
+		owners := c.owners("k")
+		member := func(verb crdt.Verb, name string) Write {
+			return editReq(crdt.Edit{Verb: verb, Kind: crdt.Set, Fields: []crdt.Field{{Name: name}}})
+		}
+
+		c.mustPut(owners[0], member(crdt.Add, "a"))
+		c.mustPut(owners[0], editReq(crdt.Edit{Verb: crdt.Expire, ExpiresMS: time.Now().Add(time.Minute).UnixMilli()}))
+		synctest.Wait()
+
+		c.putOnSide(editReq(crdt.Edit{Verb: crdt.Expire}), owners[0], owners[1])
+		c.putOnSide(member(crdt.Remove, "a"), owners[0], owners[1])
+
+		add := member(crdt.Add, "b")
+		add.Consistency.Level = LevelOne
+		c.putOnSide(add, owners[2])
+		time.Sleep(2 * time.Minute)
+
+		value, _ := c.show(owners[0], datatype.Redis, GetRequest{Key: "k", Consistency: all})
+		for _, values := range []bool{false, true} {
+			got, _ := c.listAll(owners[0], ListRequest{Limit: 10, Values: values, Consistency: all})
+			if len(got) != 1 {
+				t.Errorf("with values=%v the listing omits the key, but a get returns %s", values, value)
 			}
 		}
 	})

@@ -31,10 +31,25 @@ import (
 type redis struct{ Base }
 
 // Visible implements [Type]. If there are several siblings, a positive result is not certain,
-// because a concurrent delete may have won.
+// because a concurrent delete may have won. For a negative result, see [mayOutliveSiblings].
 func (t redis) Visible(o object.Object, nowMS int64) (visible, certain bool) {
-	visible, _ = t.Base.Visible(o, nowMS)
-	return visible, !visible || len(o.Siblings) == 1
+	if visible, _ = t.Base.Visible(o, nowMS); visible {
+		return true, len(o.Siblings) == 1
+	}
+	return false, !mayOutliveSiblings(o)
+}
+
+// mayOutliveSiblings reports whether the Redis key o can have a value after all its siblings have
+// expired. A sibling without members expires at once, but it can hold a renewal that applies to the
+// members of a concurrent sibling.
+func mayOutliveSiblings(o object.Object) bool {
+	values := 0
+	for i := range o.Siblings {
+		if !o.Siblings[i].Tombstone {
+			values++
+		}
+	}
+	return values > 1
 }
 
 // MayExpire always returns true, because expiry times are encoded in the values, which may not have
