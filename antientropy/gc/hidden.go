@@ -103,7 +103,7 @@ func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last obje
 		// the scan.
 		mode := s.opts.Replica.Buckets().Find(name).Properties.Mode
 		if datatype.MayBeHidden(mode, e.Object, s.cutoffMS()) {
-			if err := s.eraseHidden(mode, e.Ref); err != nil {
+			if err := s.rewrite(mode, e.Ref, datatype.EraseHidden); err != nil {
 				return last, err
 			}
 		}
@@ -115,13 +115,16 @@ func (s *PurgeServer) eraseHiddenAfter(name string, after object.Ref) (last obje
 	return last, nil
 }
 
-// eraseHidden erases the hidden values of one key in the local replica. Anti-entropy carries the
-// write to the other owners.
-func (s *PurgeServer) eraseHidden(mode datatype.Mode, ref object.Ref) error {
+// A rewriteFunc is [datatype.EraseHidden] or [datatype.JoinOutlived].
+type rewriteFunc func(m datatype.Mode, o object.Object, dot version.Dot, beforeMS int64) (datatype.Update, bool)
+
+// rewrite applies the update that fn returns, if any, to one key in the local replica. Anti-entropy
+// carries the write to the other owners.
+func (s *PurgeServer) rewrite(mode datatype.Mode, ref object.Ref, fn rewriteFunc) error {
 	beforeMS := s.cutoffMS()
 	result, err := s.opts.Replica.Update(ref, s.opts.Replica.PlacementHash(ref.Partition), object.OpID{},
 		func(o object.Object, dot version.Dot) (version.Vector, object.Sibling, error) {
-			if u, ok := datatype.EraseHidden(mode, o, dot, beforeMS); ok {
+			if u, ok := fn(mode, o, dot, beforeMS); ok {
 				return u.Supersedes, u.Sibling, nil
 			}
 			return nil, object.Sibling{}, datatype.ErrUnchanged

@@ -3,13 +3,16 @@ package gc
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"starling/ring"
 	"starling/store"
 	"starling/store/bucket"
 	"starling/store/datatype"
+	"starling/store/datatype/crdt"
 	"starling/store/object"
 	"starling/store/storetest"
+	"starling/store/version"
 )
 
 func TestHiddenScanContinuesAfterABucketFails(t *testing.T) {
@@ -46,4 +49,51 @@ func TestHiddenScanContinuesAfterABucketFails(t *testing.T) {
 	if node.MustGet(healthy).Equal(hidden) {
 		t.Error("the second bucket still has its hidden value")
 	}
+}
+
+// One replica renews a set and removes its last member, while another adds a member under the old
+// expiry. Both siblings expire, but the set lives for as long as the renewal says.
+func TestPurgeKeepsASetThatOutlivesItsSiblings(t *testing.T) {
+	edit := func(o object.Object, actor version.Actor, edits ...crdt.Edit) object.Object {
+		for _, e := range edits {
+			s, _, err := e.Apply(o, version.Dot{Actor: actor, Seq: o.Vector.Max(actor) + 1}, 10)
+			if err != nil {
+				t.Fatal(err)
+			}
+			o = storetest.Overwrite(t, o, s)
+		}
+		return o
+	}
+	member := func(verb crdt.Verb, name string) crdt.Edit {
+		return crdt.Edit{Verb: verb, Kind: crdt.Set, Fields: []crdt.Field{{Name: name}}}
+	}
+
+	base := edit(object.Object{}, 1, member(crdt.Add, "a"), crdt.Edit{Verb: crdt.Expire, ExpiresMS: 100})
+	added := edit(base, 2, member(crdt.Add, "b"))
+	persistent := edit(base, 1, crdt.Edit{Verb: crdt.Expire}, member(crdt.Remove, "a"))
+	expired := edit(base, 1, crdt.Edit{Verb: crdt.Expire, ExpiresMS: 200}, member(crdt.Remove, "a"))
+
+	synctest.Test(t, func(t *testing.T) {
+		w := newPurgeWorld(t, 3)
+		record := bucket.Record{Name: "b"}.Declare(bucket.Properties{Mode: datatype.Redis}, [16]byte{1})
+		for _, x := range w.nodes {
+			x.replica.SetBuckets(bucket.Registry{record})
+			x.MustMerge(purgeRef(0), object.Merge(added, persistent))
+			x.MustMerge(purgeRef(1), object.Merge(added, expired))
+		}
+
+		for _, id := range w.IDs {
+			w.collector(id, nil).round(t.Context())
+		}
+
+		for _, x := range w.nodes {
+			o := x.MustGet(purgeRef(0))
+			if _, ok := crdt.Read(o, 1000).Field("b"); !ok || isDead(o, 1000) {
+				t.Errorf("the persistent set is %+v, want a live sibling with the member b", o)
+			}
+		}
+		if n := w.traces(purgeRef(1)); n > 0 {
+			t.Errorf("%d nodes still store the set whose renewal has expired", n)
+		}
+	})
 }

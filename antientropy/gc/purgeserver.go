@@ -14,6 +14,8 @@ import (
 	"starling/antientropy/purge"
 	"starling/ring"
 	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -320,16 +322,32 @@ func (s *PurgeServer) verifyKey(
 		}
 		return purge.Agreed, o.Vector
 	case owner && k.Action == purge.Delete && o.Hash(k.Ref.Bucket, k.Ref.Key) == k.Hash:
-		switch sinceMS, err := s.opts.Replica.DeadSinceMS(k.Ref, k.Hash); {
-		case err != nil:
-			return purge.Rejected, nil
-		case sinceMS >= due:
-			return purge.TooRecent, nil
-		}
-		return purge.Agreed, o.Vector
+		return s.verifyDelete(k, o, due)
 	default:
 		return purge.Differs, nil
 	}
+}
+
+// verifyDelete implements verifyKey for an owner that stores o, the version that is to be deleted.
+func (s *PurgeServer) verifyDelete(k *purge.Key, o object.Object, due int64) (purge.State, version.Vector) {
+	switch sinceMS, err := s.opts.Replica.DeadSinceMS(k.Ref, k.Hash); {
+	case err != nil:
+		return purge.Rejected, nil
+	case sinceMS >= due:
+		return purge.TooRecent, nil
+	}
+
+	name, _, _ := bucket.ParseStoredName(k.Ref.Bucket)
+	mode := s.opts.Replica.Buckets().Find(name).Properties.Mode
+	if !datatype.OutlivesSiblings(mode, o, due) {
+		return purge.Agreed, o.Vector
+	}
+
+	// The store knows only when the siblings expire, and would propose this key in every round.
+	if err := s.rewrite(mode, k.Ref, datatype.JoinOutlived); err != nil {
+		return purge.Rejected, nil
+	}
+	return purge.Differs, nil
 }
 
 // isDead reports whether every sibling of o was deleted or expired before the given time, in Unix

@@ -52,6 +52,21 @@ func mayOutliveSiblings(o object.Object) bool {
 	return values > 1
 }
 
+// OutlivesSiblings reports whether o has a value at atMS, in Unix milliseconds, although all its
+// siblings have expired. That happens only in mode [Redis]. Such a key must not be purged.
+func OutlivesSiblings(m Mode, o object.Object, atMS int64) bool {
+	return m == Redis && o.DeadAtMS() <= atMS && mayOutliveSiblings(o) && crdt.Read(o, atMS).Kind != crdt.None
+}
+
+// JoinOutlived returns an update with the given dot that replaces the siblings of o with their
+// join, which expires together with the value. It returns false unless [OutlivesSiblings] is true.
+func JoinOutlived(m Mode, o object.Object, dot version.Dot, atMS int64) (Update, bool) {
+	if !OutlivesSiblings(m, o, atMS) {
+		return Update{}, false
+	}
+	return Update{Sibling: crdt.Join(o, dot, atMS), Supersedes: o.Vector}, true
+}
+
 // MayExpire always returns true, because expiry times are encoded in the values, which may not have
 // been loaded.
 func (redis) MayExpire(object.Object) bool { return true }
