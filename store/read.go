@@ -403,7 +403,8 @@ func (l *KeyList) KeepValues(maxBytes int) { l.keptBytes = maxBytes }
 
 // Read returns the first limit keys of a partition that are in span, in the span's order. Fewer
 // than limit results mean that there are no more keys. The siblings have no content (see
-// [object.Sibling.ClearContent]), and a tombstone that had content has [object.OmittedStateType].
+// [object.Sibling.ClearContent]). A tombstone whose state can remove data from concurrent values
+// has [object.OmittedStateType].
 func (l *KeyList) Read(partition uint32, span object.Span, limit int) ([]object.Entry, error) {
 	if err := checkPartitionNumber(partition); err != nil {
 		return nil, err
@@ -492,7 +493,8 @@ func (l *KeyList) decode(value []byte) (object.Object, error) {
 	o, err := decode(value)
 	for i := range o.Siblings {
 		s := &o.Siblings[i]
-		hasState := s.Tombstone && len(s.Value)+len(s.History) > 0
+		// The state of a deleted register is never joined with another state.
+		hasState := s.Tombstone && len(s.Value)+len(s.History) > 0 && !o.IsRegister()
 
 		s.ClearContent()
 		if hasState {
