@@ -80,6 +80,8 @@ func (l *generation) renews(other *generation) bool {
 		return false
 	case l.isRestored() || other.isRestored(): // See AdoptExpiry.
 		return false
+	case other.follows.Covers(l.expirySet.dot): // l had ended when other was created.
+		return false
 	case other.isPlainString() || l.follows.Covers(other.expirySet.dot):
 		return false
 	case l.isExpiryDefault:

@@ -326,3 +326,23 @@ func BenchmarkRateLimiter(b *testing.B) {
 	}
 	b.ReportMetric(float64(r.Size()), "B/key")
 }
+
+// A generation has ended with a long default expiry, and the bucket's TTL is then lowered. A new
+// generation must not inherit that expiry, or it would outlive the sibling that holds it.
+func TestEndedGenerationDoesNotRenewItsSuccessor(t *testing.T) {
+	rs := replicas(10, 10)
+	a, b := rs[0], rs[1]
+	a.do(t, withDefault(sadd("x"), 1010))
+	b.hear(a)
+	b.do(t, withDefault(sadd("y"), 1010))
+
+	a.nowMS = 20
+	a.do(t, withDefault(srem("x"), 1020), withDefault(incr(1), 70))
+	a.hear(b)
+
+	a.nowMS = 100
+	a.do(t, withDefault(sadd("z"), 150))
+	if got, want := a.String(), "set z until 150"; got != want || a.DeadAtMS() != 150 {
+		t.Errorf("got %q in a sibling that expires at %d, want %q", got, a.DeadAtMS(), want)
+	}
+}
