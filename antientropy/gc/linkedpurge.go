@@ -78,8 +78,8 @@ type Observation struct {
 
 var errLinkChanged = errors.New("the link was changed during the request")
 
-// HandleCheck reports which keys of a proposal all owners at this site hold on disk. It changes
-// nothing.
+// HandleCheck reports which keys of a proposal all owners at this site hold on disk. It deletes
+// nothing, but an owner may rewrite a key; see [PurgeServer.verifyDelete].
 func (r *Collector) HandleCheck(ctx context.Context, b bucket.Record, p Proposal) (Consent, error) {
 	core, err := r.newProposedRound(b, p)
 	if err != nil {
