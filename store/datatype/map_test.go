@@ -272,6 +272,34 @@ func TestMapContexts(t *testing.T) {
 	r.apply(withContext(context, "DELETE")).want(``)
 }
 
+// A concurrent write of another type hides an object, and a later edit reveals the object again.
+// A removal in between must take effect whether or not its owner has received the hiding write.
+func TestMapRemovalReachesIntoAHiddenObject(t *testing.T) {
+	for _, tc := range []struct{ base, removal, want string }{
+		{`increment /o/tea 2`, `remove /o/tea`, `{"o":{"milk":1}}`},
+		{`set /o/p {"a":1,"b":2}`, `remove /o/p/a`, `{"o":{"milk":1,"p":{"b":2}}}`},
+		{`add-to-set /o/s 1; add-to-set /o/s 2`, `remove-from-set /o/s 1`, `{"o":{"milk":1,"s":[2]}}`},
+		{`set /o/s [1,2]`, `remove-from-set /o/s 1`, `{"o":{"milk":1,"s":[2]}}`},
+	} {
+		for _, isHidden := range []bool{false, true} {
+			t.Run(fmt.Sprint(tc.base, ", then ", tc.removal, " ", isHidden), func(t *testing.T) {
+				r := newMapReplica(t)
+				hiding, revealing := r.fork(1), r.fork(2)
+				removal := withContext(r.do(tc.base).read().Context, tc.removal)
+
+				hiding.do(`set /o null`)
+				if isHidden {
+					r.merge(hiding).apply(removal).want(`{"o":null}`)
+				} else {
+					r.apply(removal).merge(hiding)
+				}
+
+				r.merge(revealing.do(`increment /o/milk 1`)).want(tc.want)
+			})
+		}
+	}
+}
+
 // A put with a context applies only what its client changed. The result is the same whether or not
 // the put's owner already has the other client's write.
 func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {

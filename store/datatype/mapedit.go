@@ -331,7 +331,7 @@ var kindNames = [...]string{
 
 func (m *mapEditor) applyOp(op mapOp) error {
 	c := m.root()
-	for _, name := range op.path {
+	for i, name := range op.path {
 		if kind := c.kind(); kind != entryObject && kind != entryNone {
 			// The client probably means an element that exists, so a removal must not report
 			// success.
@@ -342,6 +342,7 @@ func (m *mapEditor) applyOp(op mapOp) error {
 					c.pointer())
 			}
 			if op.verb == opRemove || op.verb == opRemoveFromSet {
+				m.removeHidden(c, op.path[i:], op)
 				return nil
 			}
 
@@ -369,10 +370,9 @@ func (m *mapEditor) applyOp(op mapOp) error {
 
 // changeSet adds or removes one member. It first converts a plain array to a set.
 func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
-	switch kind, newest := c.kind(), *c.newest(); {
-	case kind == entryPlain && newest.isArray():
-		m.overwriteEntries(c, func(e *mapEntry) bool { return e.dot != newest.dot && (e.op == 0 || e.op != newest.op) })
-		c.entries = convertArray(c.entries, newest)
+	switch kind := c.kind(); {
+	case kind == entryPlain && c.newest().isArray():
+		m.convertNewestArray(c)
 		m.mark(c, entrySet)
 	case kind != entrySet && kind != entryNone:
 		return modeMismatchf("%s needs a set or an array at %.80q, but it holds %s",
@@ -389,6 +389,14 @@ func (m *mapEditor) changeSet(c *mapCursor, op mapOp) error {
 
 	m.requireFound(m.removeMembers(c, func(other jsonText) bool { return other.text != member.text }))
 	return nil
+}
+
+// convertNewestArray converts the plain array that the field shows to a set, and overwrites the
+// values that the array hides.
+func (m *mapEditor) convertNewestArray(c *mapCursor) {
+	newest := *c.newest()
+	m.overwriteEntries(c, func(e *mapEntry) bool { return e.dot != newest.dot && (e.op == 0 || e.op != newest.op) })
+	c.entries = convertArray(c.entries, newest)
 }
 
 // increment adds delta to a share of this write's actor. A plain integer in the field becomes the

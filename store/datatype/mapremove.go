@@ -24,6 +24,30 @@ func (m *mapEditor) removeChildren(c *mapCursor) {
 	}
 }
 
+// removeHidden applies the removal op at path below c, which is not an object. The value of c may
+// hide a concurrent object, which a later write can reveal. removeHidden adds no markers, because
+// they would make that object win.
+func (m *mapEditor) removeHidden(c *mapCursor, path []string, op mapOp) {
+	for _, name := range path {
+		c = c.at(name)
+	}
+
+	if op.verb == opRemove {
+		m.remove(c)
+		return
+	}
+
+	if c.kind() == entryPlain && c.newest().isArray() {
+		m.convertNewestArray(c)
+	}
+	if c.kind() == entrySet {
+		c.adoptArrays()
+	}
+
+	member := textOf(op.operand)
+	m.removeMembers(c, func(other jsonText) bool { return other.text != member.text })
+}
+
 // replace is like overwrite for a new value that is not a set.
 func (m *mapEditor) replace(c *mapCursor, kept entryKind) {
 	m.removeMembers(c, func(jsonText) bool { return false })
