@@ -80,6 +80,27 @@ func TestLongestTokenOpens(t *testing.T) {
 	}
 }
 
+// Without its digests, the context of a map would let a put restore the fields that others removed.
+func TestTruncatedTokenKeepsItsDigests(t *testing.T) {
+	var manyGaps, manyActors Vector
+	for i := range uint64(MaxEntries) {
+		manyGaps = append(manyGaps, Dot{1, (i + 1) * SeqStep})
+		manyActors = append(manyActors, Dot{Actor(i + 1), SeqStep})
+	}
+
+	s := NewSealer([]byte("secret"))
+	digests := []uint64{10, 20, 1 << 62}
+	for name, v := range map[string]Vector{"gaps": manyGaps, "actors": manyActors} {
+		got, _, err := s.Open("b", "k", s.Seal("b", "k", v.WithDigests(digests)))
+		if err != nil || !slices.Equal(got.Digests(), digests) {
+			t.Errorf("many %s: got the digests %v and the error %v, want %v", name, got.Digests(), err, digests)
+		}
+		if !v.Descends(got.WithDigests(nil)) {
+			t.Errorf("many %s: the token covers more than the context", name)
+		}
+	}
+}
+
 // An oversized vector is truncated so that it covers fewer dots, never more.
 func TestSealTruncatesOversizedVector(t *testing.T) {
 	exceptions := Vector{{1, 9}}

@@ -295,8 +295,12 @@ func (v Vector) truncated() Vector {
 		return v
 	}
 
+	// Digests are not writes. They restrict what a put changes, so dropping them is not safe.
+	digests := v.Digests()
+	v = v.WithDigests(nil)
+
 	var out Vector // covers each actor's dots below its first exception
-	for i := 0; i < len(v) && len(out) < MaxEntries; i = v.endOf(v[i].Actor) {
+	for i := 0; i < len(v) && len(out)+len(digests) < MaxEntries; i = v.endOf(v[i].Actor) {
 		d := v[i]
 		if !v.isMax(i) {
 			d.Seq--
@@ -306,5 +310,5 @@ func (v Vector) truncated() Vector {
 		}
 	}
 
-	return out
+	return out.WithDigests(digests)
 }
