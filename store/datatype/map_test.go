@@ -300,6 +300,17 @@ func TestMapRemovalReachesIntoAHiddenObject(t *testing.T) {
 	}
 }
 
+// The member 2 comes from a plain array that a concurrent write has turned into a set.
+func TestMapPutRemovesAMemberOfAHiddenSet(t *testing.T) {
+	r := newMapReplica(t)
+	adding, hiding, revealing := r.fork(1), r.fork(2), r.fork(3)
+	r.do(`set /s [2]`).merge(adding.do(`add-to-set /s 1`)).want(`{"s":[1,2]}`)
+	removal := withContext(r.read().Context, `PUT {"s":[1]}`)
+
+	r.merge(hiding.do(`set /s null`)).apply(removal)
+	r.merge(revealing.do(`add-to-set /s 3`)).want(`{"s":[1,3]}`)
+}
+
 // A put with a context applies only what its client changed. The result is the same whether or not
 // the put's owner already has the other client's write.
 func TestMapPutMergesWithChangesSinceTheRead(t *testing.T) {

@@ -236,11 +236,23 @@ func (m *mapEditor) assignObject(c *mapCursor, v jsontree.Value, keepEqual bool)
 	}
 }
 
-func (m *mapEditor) assignSet(c *mapCursor, members []jsonText, keepEqual bool) {
-	if c.kind() == entrySet {
+// adoptArraysOfSet converts the plain arrays that supply members of the set at c, so that the write
+// can remove those members. A concurrent value may have hidden the set since the client read it.
+func (m *mapEditor) adoptArraysOfSet(c *mapCursor) {
+	switch {
+	case c.kind() == entrySet:
 		c.adoptArrays()
+	case m.base.typeAt(c.pathHash()) == entrySet:
+		for _, e := range c.entries {
+			if e.isArray() && m.hasObserved(&e) {
+				c.entries = convertArray(c.entries, e)
+			}
+		}
 	}
+}
 
+func (m *mapEditor) assignSet(c *mapCursor, members []jsonText, keepEqual bool) {
+	m.adoptArraysOfSet(c)
 	m.removeMembers(c, func(member jsonText) bool {
 		_, isWanted := slices.BinarySearchFunc(members, member, compareTexts)
 		return isWanted
