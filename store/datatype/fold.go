@@ -59,7 +59,7 @@ func (f fold) Restore(r Restoration) []object.Sibling {
 
 // Contribute returns the backed-up siblings, which reads then join with the stored ones.
 func (f fold) Contribute(r Restoration) []object.Sibling {
-	if !r.Stored.Absent() && len(f.Read(r.Stored, r.NowMS).Live) == 0 {
+	if r.isDeleted(f) {
 		return nil
 	}
 	return f.visibleSiblings(r.Saved, r.Origin.BeganMS)

@@ -58,7 +58,7 @@ func (s *storedMap) visibleOthers() []object.Sibling {
 // wrote.
 func (t mapType) Contribute(r Restoration) []object.Sibling {
 	saved := readState(r.Saved, t.contentType, r.Origin.BeganMS)
-	if r.isDeleted() && !isNeverCreated(r.Stored) || !saved.exists() {
+	if r.isDeleted(t) && !isNeverCreated(r.Stored) || !saved.exists() {
 		return nil
 	}
 

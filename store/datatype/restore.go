@@ -251,9 +251,9 @@ func (r Restorer) contribute(t Type, o, saved object.Object) []object.Sibling {
 	return siblings
 }
 
-// isDeleted reports whether the key has been written, but has no live value.
-func (r Restoration) isDeleted() bool {
-	return !r.Stored.Absent() && len(liveSiblings(r.Stored.Siblings, r.NowMS)) == 0
+// isDeleted reports whether the key has been written, but has no value when it is read as type t.
+func (r Restoration) isDeleted(t Type) bool {
+	return !r.Stored.Absent() && len(t.Read(r.Stored, r.NowMS).Live) == 0
 }
 
 func digest(parts ...[]byte) []byte {

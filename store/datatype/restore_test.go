@@ -378,6 +378,19 @@ func TestMapCounterDoesNotGrowWithMergedBackups(t *testing.T) {
 	}
 }
 
+// The removal of a field leaves a live sibling beside the tombstone of a concurrent delete. The map
+// is deleted all the same, so only a restore with --undelete may write it.
+func TestMergedBackupSkipsADeletedMapWithALiveSibling(t *testing.T) {
+	saved := newMapReplica(t).do(`{"jam":1}`)
+	r := newMapReplica(t).do(`{"milk":1,"tea":1}`)
+	other := r.fork(1).do(`remove /tea`)
+	r.do("DELETE").merge(other).want(``)
+
+	restorer := Restorer{Origin: NewOrigin("a", "b", "id", *r.nowMS), NowMS: *r.nowMS}
+	r.object, _ = restorer.Merge(Map, r.object, saved.object)
+	r.want(``)
+}
+
 // A share whose increments add up to 0 must stay in a restored counter, because it overrides its
 // older versions.
 func TestRestoredMapCounterKeepsAShareOfZero(t *testing.T) {
