@@ -162,7 +162,9 @@ type damagedPartition struct {
 	// peers lists the other replicas. It is empty if the partition is no longer assigned to this
 	// node.
 	peers []ring.NodeID
-	// quorum is the number of intact owners that must be read to observe every acknowledged write.
+	// voters lists the replicas that count towards quorum.
+	voters []ring.NodeID
+	// quorum is the number of intact voters that must be read to observe every acknowledged write.
 	quorum int
 	// mayLackQuorum is true if a removal has left fewer owners than replicas. This node and the
 	// removed member may then have been the quorum of a write that no other owner has.
@@ -188,7 +190,7 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 		if !exists {
 			break // A store that cannot list its partitions reports every possible number.
 		}
-		part, err := h.findUnreadableKeys(ctx, pl, readQuorum(v, pl))
+		part, err := h.findUnreadableKeys(ctx, v, pl)
 		if err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
@@ -219,10 +221,12 @@ func (h *Healer) Heal(ctx context.Context, group []uint32) error {
 
 // findUnreadableKeys finds the keys of a partition that this node cannot read. If the corruption
 // prevents it from listing all keys, it fetches the key names from the other replicas.
-func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quorum int) (*damagedPartition, error) {
+func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.Placement) (*damagedPartition, error) {
 	p := uint32(pl.Partition)
+	voters, quorum := readQuorum(v, pl)
 	part := &damagedPartition{
 		Placement: pl,
+		voters:    voters,
 		quorum:    quorum,
 		recovery: store.Recovery{
 			Objects:    map[object.Ref]store.RecoveredObject{},
@@ -230,8 +234,7 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quor
 		},
 	}
 
-	replicas := h.opts.Replica.View().Ring().Config().Replicas
-	part.mayLackQuorum = len(pl.Owners) < replicas && h.opts.HasLostMemberData()
+	part.mayLackQuorum = v.IsUnderReplicated(pl.Partition) && h.opts.HasLostMemberData()
 
 	if pl.IsWriter(h.opts.Replica.Self()) {
 		part.peers = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool {
@@ -247,33 +250,41 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, pl ring.Placement, quor
 
 	var names []object.Ref
 	var peerErr error
-	completeOwners := 0
+	completeVoters := 0
 	for _, id := range part.peers {
 		remote, complete, err := h.fetchNames(ctx, namesMethod, id, p)
 		names = append(names, remote...)
 		peerErr = errors.Join(peerErr, err)
-		if complete && slices.Contains(pl.Owners, id) {
-			completeOwners++
+		if complete && slices.Contains(voters, id) {
+			completeVoters++
 		}
 	}
 
-	if peerErr != nil && completeOwners < quorum {
+	if peerErr != nil && completeVoters < quorum {
 		return nil, peerErr
 	}
 
 	// Unless a read quorum listed all its keys, an acknowledged key may be missing from names.
 	part.requestedNames = true
-	part.recovery.HasUnknownKeys = completeOwners < quorum || part.mayLackQuorum
+	part.recovery.HasUnknownKeys = completeVoters < quorum || part.mayLackQuorum
 	part.unreadable, _, err = h.opts.Replica.ScanDamage(ctx, p, names)
 	return part, err
 }
 
-// readQuorum returns the smallest number of owners that intersects every majority. It also counts
-// target nodes that are not owners yet. A node that has lost its write-ahead log is not an owner
-// until it catches up, but it may have been part of the majority that acknowledged a write.
-func readQuorum(v *ring.View, pl ring.Placement) int {
-	n := max(len(pl.Owners), len(v.Ring().Targets(pl.Partition)))
-	return max(1, n-ring.Majority(n)+1)
+// readQuorum returns the replicas that can confirm a repair, and the smallest number of them that
+// intersects every majority.
+//
+// Two kinds of node are not owners, but may have been part of the majority that acknowledged a
+// write: a target that has lost its write-ahead log, and a node that is leaving a cluster with
+// fewer than N remaining members. The leaving node still has its data, and so can confirm.
+func readQuorum(v *ring.View, pl ring.Placement) (voters []ring.NodeID, quorum int) {
+	voters = pl.Owners
+	if v.IsUnderReplicated(pl.Partition) {
+		voters = slices.Concat(pl.Owners, pl.Outgoing)
+	}
+
+	n := max(min(len(voters), v.Ring().Config().Replicas), len(v.Ring().Targets(pl.Partition)))
+	return voters, max(1, n-ring.Majority(n)+1)
 }
 
 // fenceOldRequests increments the epoch and sends the new cluster map to the replicas needed for
@@ -311,7 +322,7 @@ func (h *Healer) fenceOldRequests(ctx context.Context, parts []*damagedPartition
 // fetchFromReplicas fetches a partition's unreadable keys and lost idempotency records from its
 // other replicas.
 func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, reached []ring.NodeID) error {
-	// queryPeers calls query for each peer and reports whether a read quorum of owners returned
+	// queryPeers calls query for each peer and reports whether a read quorum of voters returned
 	// intact data. If there is no quorum and some peer did not respond, it returns an error,
 	// because that peer may have an intact copy.
 	failed := make(map[ring.NodeID]error)
@@ -329,7 +340,7 @@ func (h *Healer) fetchFromReplicas(ctx context.Context, part *damagedPartition, 
 				cancel()
 			}
 
-			if err == nil && slices.Contains(part.Owners, id) {
+			if err == nil && slices.Contains(part.voters, id) {
 				responded++
 			} else if err != nil && !errors.Is(err, store.ErrCorrupt) {
 				failed[id] = err

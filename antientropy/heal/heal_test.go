@@ -10,6 +10,7 @@ import (
 
 	"starling/internal/clustertest"
 	"starling/ring"
+	"starling/ring/ringtest"
 	"starling/store"
 	"starling/store/object"
 	"starling/store/storetest"
@@ -18,12 +19,17 @@ import (
 // newHealers returns a cluster of two nodes, and their healers.
 func newHealers(t *testing.T) (c *clustertest.Cluster, healers []*Healer) {
 	c = clustertest.New(t, clustertest.Options{Nodes: 2, Partitions: 8, Replicas: 2})
+	return c, serveHealers(c)
+}
+
+// serveHealers creates a healer on each node of c.
+func serveHealers(c *clustertest.Cluster) (healers []*Healer) {
 	for _, n := range c.Nodes {
 		h := NewHealer(HealerOptions{Replica: n.Replica, Peers: n.Peers, PeerName: ring.NodeID.String})
 		c.Net.Serve(n.ID, h.Handlers()...)
 		healers = append(healers, h)
 	}
-	return c, healers
+	return healers
 }
 
 // If two replicas cannot read a record, the second repair must not conclude that it never existed.
@@ -40,6 +46,38 @@ func TestPeerWithLossesDoesNotConfirmOperations(t *testing.T) {
 			if len(ops) != 1 || errors.Is(err, store.ErrCorrupt) != (p == 1) {
 				t.Errorf("partition %d: got %d records and error %v", p, len(ops), err)
 			}
+		}
+	})
+}
+
+// While one of three members leaves, a partition has two owners. A write may be on only the damaged
+// owner and the leaving member, so the other owner cannot confirm a repair alone.
+func TestRepairInAShrinkingClusterWaitsForTheLeavingMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, clustertest.Options{Nodes: 3, Partitions: 1})
+		h := serveHealers(c)[0]
+		h.opts.HasLostMemberData = func() bool { return false }
+
+		shrunk := clustertest.NewRing(t, c.Ring.Config(), 3, c.IDs[2])
+		v := ringtest.NewViewAtEpoch(shrunk, 1, func(ring.NodeID, int) bool { return true })
+		c.SetView(v)
+
+		part, err := h.findUnreadableKeys(t.Context(), v, v.Placement(0))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		ref := object.Ref{Bucket: "b", Key: "k"}
+		part.unreadable = []object.Ref{ref}
+		c.Nodes[2].Store.MustMerge(ref, storetest.Written(t, storetest.Tombstone(1, 1)))
+
+		if err := h.fetchFromReplicas(t.Context(), part, c.IDs[1:2]); err == nil {
+			t.Errorf("without the leaving member, the repair recovered %+v", part.recovery.Objects[ref])
+		}
+
+		err = h.fetchFromReplicas(t.Context(), part, c.IDs[1:])
+		if got := part.recovery.Objects[ref]; err != nil || !got.Confirmed || got.Object.Absent() {
+			t.Errorf("with both peers, the repair recovered %+v and returned %v", got, err)
 		}
 	})
 }
