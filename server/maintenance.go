@@ -19,7 +19,7 @@ func (n *Node) assembleMaintenance() (err error) {
 		ReadOperations:    n.coord.ReadOperations,
 		PeerName:          n.peerName,
 		Logger:            n.log,
-		HasLostMemberData: func() bool { return n.gossip.Load().Map().HasUnacceptedLoss() },
+		HasLostMemberData: n.hasLostMemberData,
 	})
 
 	n.expirer = &gc.Expirer{Store: n.store, SteadyNow: n.clock.SteadyNow, Pressure: n.pressure, Logger: n.log}
@@ -68,3 +68,5 @@ func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) err
 	}
 	return b.n.apply()
 }
+
+func (n *Node) hasLostMemberData() bool { return n.gossip.Load().Map().HasUnacceptedLoss() }

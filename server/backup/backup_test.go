@@ -63,6 +63,8 @@ func newWorld(t *testing.T) *world {
 		PeerName:       func(id ring.NodeID) string { return fmt.Sprint("n", id[0]) },
 		Now:            time.Now,
 		Logger:         slog.New(slog.DiscardHandler),
+
+		HasLostMemberData: func() bool { return false },
 	}
 
 	w.runner = New(o)
@@ -394,6 +396,35 @@ func TestLargePartitionIsProcessedInRanges(t *testing.T) {
 			s.t.Errorf("rewind: %+v", job)
 		}
 	})
+}
+
+// One of two owners has every strict write only if no write had a third replica in its quorum.
+func TestBackupWithOneOfTwoOwners(t *testing.T) {
+	third := clustertest.NodeID(2)
+	for name, test := range map[string]struct {
+		nodes, replicas                 int
+		isLeaving, hasLoss, wantsQuorum bool
+	}{
+		"the cluster has two members":  {nodes: 2, replicas: 3, wantsQuorum: true},
+		"the cluster has two replicas": {nodes: 2, replicas: 2, hasLoss: true, wantsQuorum: true},
+		"a third member is leaving":    {nodes: 3, replicas: 3, isLeaving: true},
+		"a third member is joining":    {nodes: 3, replicas: 3},
+		"a third member has been lost": {nodes: 2, replicas: 3, hasLoss: true},
+	} {
+		var leaving []ring.NodeID
+		if test.isLeaving {
+			leaving = append(leaving, third)
+		}
+
+		r := clustertest.NewRing(t, ring.Config{Partitions: 1, Replicas: test.replicas}, test.nodes, leaving...)
+		isInSync := func(id ring.NodeID, _ int) bool { return id != third || test.isLeaving }
+		v := inventory{view: ringtest.NewViewAtEpoch(r, 1, isInSync), hasLostMemberData: test.hasLoss}
+		v.missed = map[ring.NodeID]error{clustertest.NodeID(1): rpc.ErrUnreachable, third: rpc.ErrUnreachable}
+
+		if _, err := v.locate(0); (err == nil) != test.wantsQuorum {
+			t.Errorf("%s: got the error %v, want a quorum: %v", name, err, test.wantsQuorum)
+		}
+	}
 }
 
 // The hints, keys and bytes each exceed one page. Then too few owners respond.

@@ -83,6 +83,8 @@ type inventory struct {
 	members map[ring.NodeID]holdings
 	// missed maps each unavailable member to the reason why it is unavailable.
 	missed map[ring.NodeID]error
+	// hasLostMemberData is the result of [Options].HasLostMemberData.
+	hasLostMemberData bool
 }
 
 // The kinds of location that may store a key, in the order in which they must be read. See
@@ -118,7 +120,19 @@ func (v *inventory) locate(partition uint32) (at locations, err error) {
 	}
 
 	at[replicaRows] = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return v.missed[id] != nil })
-	return at, v.requireAvailable(partition, pl.Owners, max(1, (len(pl.Owners)+1)/2))
+	return at, v.requireAvailable(partition, pl.Owners, v.readQuorum(pl))
+}
+
+// readQuorum returns how many owners must be read to find every strict quorum write.
+//
+// Half of the owners overlap with each of their majorities, so a cluster of two can be backed up
+// while one member is down. That is not enough if a writer may have seen one more owner: its quorum
+// could consist of that node and the unavailable owners.
+func (v *inventory) readQuorum(pl ring.Placement) int {
+	if v.view.IsUnderReplicated(pl.Partition) && (pl.ExtraAcks() > 0 || v.hasLostMemberData) {
+		return ring.Majority(len(pl.Owners))
+	}
+	return max(1, (len(pl.Owners)+1)/2)
 }
 
 // requireAvailable returns errNoQuorum unless at least required of the given members are available.
@@ -180,6 +194,8 @@ func (c *cluster) takeInventory(ctx context.Context) (*inventory, error) {
 	}
 
 	v := &inventory{view: view, members: map[ring.NodeID]holdings{}, missed: map[ring.NodeID]error{}}
+	v.hasLostMemberData = c.opts.HasLostMemberData()
+
 	var ids []ring.NodeID
 	for _, m := range view.Ring().Members() {
 		switch s := c.excluded[m.ID]; {
