@@ -427,6 +427,20 @@ func TestBackupWithOneOfTwoOwners(t *testing.T) {
 	}
 }
 
+// A leave cannot finish while an owner is down. The other owner and the leaving member have every
+// strict write between them, so backups must continue.
+func TestBackupCountsALeavingMember(t *testing.T) {
+	r := clustertest.NewRing(t, ring.Config{Partitions: 1, Replicas: 3}, 3, clustertest.NodeID(2))
+	v := inventory{view: ringtest.NewViewAtEpoch(r, 1, func(ring.NodeID, int) bool { return true })}
+
+	for down := range 3 {
+		v.missed = map[ring.NodeID]error{clustertest.NodeID(down): rpc.ErrUnreachable}
+		if at, err := v.locate(0); err != nil || len(at[replicaRows]) != 2 {
+			t.Errorf("without member %d, got the replicas %v and the error %v", down, at[replicaRows], err)
+		}
+	}
+}
+
 // The hints, keys and bytes each exceed one page. Then too few owners respond.
 func TestPagesAndQuorums(t *testing.T) {
 	inWorld(t, func(w *world) {

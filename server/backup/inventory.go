@@ -120,19 +120,27 @@ func (v *inventory) locate(partition uint32) (at locations, err error) {
 	}
 
 	at[replicaRows] = slices.DeleteFunc(pl.AppendWriters(nil), func(id ring.NodeID) bool { return v.missed[id] != nil })
-	return at, v.requireAvailable(partition, pl.Owners, v.readQuorum(pl))
+	return at, v.requireReadQuorum(pl)
 }
 
-// readQuorum returns how many owners must be read to find every strict quorum write.
+// requireReadQuorum returns errNoQuorum if the available replicas may lack a strict quorum write.
 //
 // Half of the owners overlap with each of their majorities, so a cluster of two can be backed up
 // while one member is down. That is not enough if a writer may have seen one more owner: its quorum
-// could consist of that node and the unavailable owners.
-func (v *inventory) readQuorum(pl ring.Placement) int {
-	if v.view.IsUnderReplicated(pl.Partition) && (pl.ExtraAcks() > 0 || v.hasLostMemberData) {
-		return ring.Majority(len(pl.Owners))
+// could consist of that node and the unavailable owners. An outgoing node is still in sync, and so
+// counts towards the larger quorum.
+func (v *inventory) requireReadQuorum(pl ring.Placement) error {
+	partition := uint32(pl.Partition)
+	err := v.requireAvailable(partition, pl.Owners, max(1, (len(pl.Owners)+1)/2))
+	if err != nil || !v.view.IsUnderReplicated(pl.Partition) {
+		return err
 	}
-	return max(1, (len(pl.Owners)+1)/2)
+
+	inSync := slices.Concat(pl.Owners, pl.Outgoing)
+	if pl.ExtraAcks() > 0 || v.hasLostMemberData {
+		return v.requireAvailable(partition, inSync, ring.Majority(len(pl.Owners)))
+	}
+	return nil
 }
 
 // requireAvailable returns errNoQuorum unless at least required of the given members are available.
