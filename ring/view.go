@@ -83,6 +83,9 @@ type MemberPartitions struct {
 	// Announcement identifies the last change that added a partition to Bootstrapping. A member
 	// never reuses a value, so a withdrawn announcement cannot be mistaken for a later one.
 	Announcement uint64
+	// Behind is the set of partitions that the member held when it lost its write-ahead log, and
+	// has not bootstrapped since. It does not affect placements.
+	Behind []byte
 }
 
 func (h *MemberPartitions) isInSync(p int) bool { return bitset(h.InSync).get(p) }
@@ -90,6 +93,8 @@ func (h *MemberPartitions) isInSync(p int) bool { return bitset(h.InSync).get(p)
 func (h *MemberPartitions) isBootstrapping(p int) bool {
 	return bitset(h.Bootstrapping).get(p) && !h.isInSync(p)
 }
+
+func isEquallyBehind(a, b MemberPartitions) bool { return bytes.Equal(a.Behind, b.Behind) }
 
 // View combines a ring with its members' in-sync bits. Coordinators use it to route requests. It is
 // immutable and safe for concurrent use.
@@ -115,7 +120,8 @@ func NextView(prev *View, r *Ring, epoch uint64, partitionsOf func(NodeID) Membe
 	var changed []bool // nil means that all partitions changed
 	if prev != nil && prev.ring == r {
 		changed = v.changedSince(prev)
-		if prev.epoch == epoch && !slices.Contains(changed, true) {
+		if prev.epoch == epoch && !slices.Contains(changed, true) &&
+			slices.EqualFunc(v.members, prev.members, isEquallyBehind) {
 			return prev
 		}
 	}
@@ -290,6 +296,17 @@ func (v *View) LogLoss(p int) LogLoss { return v.logLosses[p] }
 func (v *View) CountLogLosses(minLoss LogLoss) (n int) {
 	for _, loss := range v.logLosses {
 		if loss >= minLoss {
+			n++
+		}
+	}
+	return n
+}
+
+// CountBehind returns the number of members that stopped being in sync for partition p because they
+// lost their write-ahead log. If such a member is leaving, the placement does not list it at all.
+func (v *View) CountBehind(p int) (n int) {
+	for i := range v.members {
+		if bitset(v.members[i].Behind).get(p) {
 			n++
 		}
 	}

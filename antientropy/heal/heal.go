@@ -275,7 +275,7 @@ func (h *Healer) findUnreadableKeys(ctx context.Context, v *ring.View, pl ring.P
 // intersects every majority.
 //
 // Two kinds of node are not owners, but may have been part of the majority that acknowledged a
-// write: a target that has lost its write-ahead log, and a node that is leaving a cluster with
+// write: a member that has lost its write-ahead log, and a node that is leaving a cluster with
 // fewer than N remaining members. The leaving node still has its data, and so can confirm.
 func readQuorum(v *ring.View, pl ring.Placement) (voters []ring.NodeID, quorum int) {
 	voters = pl.Owners
@@ -283,7 +283,8 @@ func readQuorum(v *ring.View, pl ring.Placement) (voters []ring.NodeID, quorum i
 		voters = slices.Concat(pl.Owners, pl.Outgoing)
 	}
 
-	n := max(min(len(voters), v.Ring().Config().Replicas), len(v.Ring().Targets(pl.Partition)))
+	formerOwners := len(voters) + v.CountBehind(pl.Partition)
+	n := max(min(formerOwners, v.Ring().Config().Replicas), len(v.Ring().Targets(pl.Partition)))
 	return voters, max(1, n-ring.Majority(n)+1)
 }
 

@@ -82,6 +82,32 @@ func TestRepairInAShrinkingClusterWaitsForTheLeavingMember(t *testing.T) {
 	})
 }
 
+// A write may have been in only the damaged table and the lost log, whichever member is leaving.
+func TestRepairInAShrinkingClusterCountsALostLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, clustertest.Options{Nodes: 3, Partitions: 1})
+		h := serveHealers(c)[0]
+		h.opts.HasLostMemberData = func() bool { return false }
+
+		for i, leaving := range c.IDs {
+			v := ringtest.NewViewAfterLogLoss(clustertest.NewRing(t, c.Ring.Config(), 3, leaving), c.IDs[2])
+			c.SetView(v)
+
+			part, err := h.findUnreadableKeys(t.Context(), v, v.Placement(0))
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			ref := object.Ref{Bucket: "b", Key: "k"}
+			part.unreadable = []object.Ref{ref}
+			err = h.fetchFromReplicas(t.Context(), part, c.IDs[1:])
+			if got := part.recovery.Objects[ref]; err != nil || got.Confirmed {
+				t.Errorf("while member %d leaves, the repair recovered %+v and returned %v", i, got, err)
+			}
+		}
+	})
+}
+
 func TestFetchNamesListsEveryKeyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, healers := newHealers(t)

@@ -102,6 +102,20 @@ func TestDoubtAfterShrinkingToOneNode(t *testing.T) {
 	}
 }
 
+func TestViewCountsMembersThatAreBehind(t *testing.T) {
+	m := clusterAfterRemovals(3, 0).WithLogLoss(id(3))
+	v, err := m.View()
+	if err != nil || v.CountBehind(0) != 1 {
+		t.Fatalf("the view does not count the lost log; the error is %v", err)
+	}
+
+	r, _ := m.Member(id(3))
+	r.Losses.Behind = nil
+	if v, err = m.With(r).ViewFrom(v); err != nil || v.CountBehind(0) != 0 {
+		t.Errorf("the view still counts the lost log; the error is %v", err)
+	}
+}
+
 // An administrator who accepts the loss of one damaged key must still be told of the next.
 func TestAcceptLossesKeepsARemovalThatCausedNoDoubt(t *testing.T) {
 	if !clusterAfterRemovals(2, 1).AcceptLosses().HasUnacceptedLoss() {

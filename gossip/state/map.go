@@ -571,6 +571,7 @@ func (m Map) ViewFrom(prev *ring.View) (*ring.View, error) {
 			InSync:        member.InSync,
 			Bootstrapping: member.Bootstrapping,
 			Announcement:  member.BootstrapVersion,
+			Behind:        member.Losses.Behind,
 		}
 	})
 

@@ -21,3 +21,19 @@ func NewViewAtEpoch(r *ring.Ring, epoch uint64, inSync func(id ring.NodeID, p in
 		return ring.MemberPartitions{InSync: bits}
 	})
 }
+
+// NewViewAfterLogLoss returns a view at epoch 1 in which the member behind has lost its write-ahead
+// log, and all other members are in sync for every partition.
+func NewViewAfterLogLoss(r *ring.Ring, behind ring.NodeID) *ring.View {
+	all := make([]byte, (r.Config().Partitions+7)/8)
+	for p := range r.Config().Partitions {
+		all[p/8] |= 1 << (p % 8)
+	}
+
+	return ring.NextView(nil, r, 1, func(id ring.NodeID) ring.MemberPartitions {
+		if id == behind {
+			return ring.MemberPartitions{Behind: all}
+		}
+		return ring.MemberPartitions{InSync: all}
+	})
+}

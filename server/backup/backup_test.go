@@ -441,6 +441,23 @@ func TestBackupCountsALeavingMember(t *testing.T) {
 	}
 }
 
+// A strict write may have been on only the second member and in the lost log of the third.
+func TestBackupAfterALeavingMemberHasLostItsLog(t *testing.T) {
+	second, third := clustertest.NodeID(1), clustertest.NodeID(2)
+	for _, leaving := range [][]ring.NodeID{{third}, {second, third}} {
+		r := clustertest.NewRing(t, ring.Config{Partitions: 1, Replicas: 3}, 3, leaving...)
+		v := inventory{view: ringtest.NewViewAfterLogLoss(r, third)}
+		if _, err := v.locate(0); err != nil {
+			t.Errorf("%d leaving: with all members, got %v", len(leaving), err)
+		}
+
+		v.missed = map[ring.NodeID]error{second: rpc.ErrUnreachable}
+		if _, err := v.locate(0); err == nil {
+			t.Errorf("%d leaving: the backup has a quorum without the second member", len(leaving))
+		}
+	}
+}
+
 // The hints, keys and bytes each exceed one page. Then too few owners respond.
 func TestPagesAndQuorums(t *testing.T) {
 	inWorld(t, func(w *world) {

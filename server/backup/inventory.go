@@ -137,6 +137,12 @@ func (v *inventory) requireReadQuorum(pl ring.Placement) error {
 	}
 
 	inSync := slices.Concat(pl.Owners, pl.Outgoing)
+	if v.view.CountBehind(pl.Partition) > 0 {
+		// A member that has lost its log handed nothing over, so a writer may have seen it and the
+		// outgoing nodes as owners.
+		others := min(len(inSync), v.view.Ring().Config().Replicas-1)
+		return v.requireAvailable(partition, inSync, ring.Majority(others))
+	}
 	if pl.ExtraAcks() > 0 || v.hasLostMemberData {
 		return v.requireAvailable(partition, inSync, ring.Majority(len(pl.Owners)))
 	}
