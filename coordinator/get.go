@@ -113,6 +113,10 @@ func (c *Coordinator) getOnce(ctx context.Context, req GetRequest) (GetResult, e
 		return GetResult{}, err
 	}
 
+	if !c.isSloppy(req.Consistency) {
+		pl = c.replica.View().ForStrictRead(pl)
+	}
+
 	// Only a majority of the owners is certain to have the record of a settled ID, so a lookup
 	// waits for such a majority at every consistency level, unless it is down.
 	if majority := ring.Majority(len(pl.Owners)); req.lookup != nil && c.numUsable(pl.Owners) >= majority {

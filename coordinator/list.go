@@ -509,7 +509,8 @@ func (l *Lister) splitByOwnership(req ScanRequest) (owned, rejected []uint32, er
 
 	owned = make([]uint32, 0, len(req.Partitions))
 	for _, pv := range req.Partitions {
-		if pl := v.Placement(int(pv.Partition)); pl.Hash == pv.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
+		pl := v.ForStrictRead(v.Placement(int(pv.Partition)))
+		if pl.Hash == pv.PlacementHash && ownerIndex(pl, l.c.self) >= 0 {
 			owned = append(owned, pv.Partition)
 		} else {
 			rejected = append(rejected, pv.Partition)

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"starling/internal/clustertest"
 	"starling/internal/rpc"
 	"starling/ring"
 	"starling/ring/ringtest"
@@ -851,5 +852,21 @@ func TestListIncludesASetThatOutlivesItsSiblings(t *testing.T) {
 				t.Errorf("with values=%v the listing omits the key, but a get returns %s", values, value)
 			}
 		}
+	})
+}
+
+// Two of three members are leaving, and one of them has lost its log. A write that those two had
+// acknowledged is then on no owner until the other leaving member has handed it over.
+func TestStrictReadsIncludeTheLeavingMemberAfterALoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newListCluster(t, 3, nil)
+		owners := c.owners("k")
+		c.store("k", written(2, "v", false), 1)
+		c.SetView(ringtest.NewViewAfterLogLoss(clustertest.NewRing(t, c.Ring.Config(), 3, owners[1:]...), owners[2]))
+
+		if got, _ := c.listAll(owners[0], ListRequest{Limit: 10}); len(got) != 1 {
+			t.Errorf("the listing has the keys %q, want k", names(got))
+		}
+		c.wantLiveValues(owners[0], datatype.Siblings, GetRequest{Consistency: Consistency{Strict: true}}, "v")
 	})
 }

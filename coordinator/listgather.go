@@ -98,7 +98,7 @@ func (l *Lister) gather(ctx context.Context, req ScanRequest, of ListRequest) (*
 	from, to := of.partitionRange(g.total)
 	g.first, g.parts = from, make([]listPart, to-from)
 	for i := range g.parts {
-		g.parts[i] = g.newPart(v.Placement(from + i))
+		g.parts[i] = g.newPart(v.ForStrictRead(v.Placement(from + i)))
 	}
 
 	return g, g.run(ctx)
@@ -411,7 +411,7 @@ func (g *listRound) reassignRejected(call *listCall) {
 	failed := false
 	for _, n := range call.reply.Rejected {
 		p := g.part(n)
-		pl := v.Placement(int(n))
+		pl := v.ForStrictRead(v.Placement(int(n)))
 		switch {
 		case p.lookups == maxAttempts || !call.refreshed && pl.Hash == p.pl.Hash:
 			failed = true

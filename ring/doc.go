@@ -210,7 +210,9 @@
 //
 // Removing an owner, or losing an owner's data, also decreases the number by one, but without a
 // handoff. An administrator has to weigh that risk: two such steps at once can hide a write that
-// both nodes had acknowledged, just as the loss of both disks would.
+// both nodes had acknowledged, just as the loss of both disks would. One such step can also
+// coincide with a leave: if c of {a, b, c} is lost and b is outgoing, a write may be only on b
+// until its handoff. Strict reads therefore still treat b as an owner ([View.ForStrictRead]).
 //
 // TestMajoritiesOverlap explores every interleaving of one write and one read in clusters of three
 // and four nodes that shrink and grow by two nodes at once. If any of these rules is omitted, it

@@ -323,6 +323,17 @@ func (v *View) Epoch() uint64 { return v.epoch }
 // Placement returns the placement of partition p. It does not allocate.
 func (v *View) Placement(p int) Placement { return v.placements[p] }
 
+// ForStrictRead returns the placement under which a strict read queries the replicas of pl. If the
+// cluster is shrinking to an odd number of owners below N-1, the first outgoing node still counts
+// as an owner; see "Clusters with fewer than N nodes" in the package documentation. The placement
+// hash and the size of a majority write quorum stay the same.
+func (v *View) ForStrictRead(pl Placement) Placement {
+	if n := len(pl.Owners); len(pl.Outgoing) > 0 && n%2 == 1 && n < v.ring.cfg.Replicas-1 {
+		pl.Owners, pl.Outgoing = slices.Concat(pl.Owners, pl.Outgoing[:1]), pl.Outgoing[1:]
+	}
+	return pl
+}
+
 // Fallbacks iterates over the nodes that can substitute for unavailable replicas of partition p:
 // the preference list without the owners and pending nodes. It includes outgoing nodes, which are
 // useful fallbacks for reads but already receive every write.

@@ -136,17 +136,12 @@ func (v *inventory) requireReadQuorum(pl ring.Placement) error {
 		return err
 	}
 
-	inSync := slices.Concat(pl.Owners, pl.Outgoing)
-	if v.view.CountBehind(pl.Partition) > 0 {
-		// A member that has lost its log handed nothing over, so a writer may have seen it and the
-		// outgoing nodes as owners.
-		others := min(len(inSync), v.view.Ring().Config().Replicas-1)
-		return v.requireAvailable(partition, inSync, ring.Majority(others))
+	if pl.ExtraAcks() == 0 && !v.hasLostMemberData && v.view.CountBehind(pl.Partition) == 0 {
+		return nil
 	}
-	if pl.ExtraAcks() > 0 || v.hasLostMemberData {
-		return v.requireAvailable(partition, inSync, ring.Majority(len(pl.Owners)))
-	}
-	return nil
+
+	majority := ring.Majority(len(v.view.ForStrictRead(pl).Owners))
+	return v.requireAvailable(partition, slices.Concat(pl.Owners, pl.Outgoing), majority)
 }
 
 // requireAvailable returns errNoQuorum unless at least required of the given members are available.
