@@ -12,6 +12,8 @@ import (
 	"starling/internal/clustertest"
 	"starling/ring"
 	"starling/store"
+	"starling/store/bucket"
+	"starling/store/datatype"
 	"starling/store/object"
 	"starling/store/replica"
 	"starling/store/version"
@@ -409,4 +411,31 @@ func objectOf(value string) object.Object {
 		panic(err)
 	}
 	return o
+}
+
+// The damage matters only because no other owner is reachable, so the client must learn that the
+// write lacks a quorum, as it does if a peer is damaged.
+func TestDamagedCoordinatorWithoutOtherOwnersReportsAMissingQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSloppyCluster(t, 5)
+		owners := c.owners("k")
+		wantQuorumError := func(req Write, side ...ring.NodeID) {
+			defer c.isolate(side...)()
+			c.stores[side[0]].Fail(store.ErrCorrupt, store.CallGet, store.CallWriteHint)
+
+			_, err := c.put(side[0], req)
+			if q, ok := errors.AsType[*QuorumError](err); !ok || q.MaybeApplied || !errors.Is(q, store.ErrCorrupt) {
+				t.Errorf("%T returned %v, want a quorum error without effect that names the damage", req.Op, err)
+			}
+		}
+
+		isOwner := func(id ring.NodeID) bool { return slices.Contains(owners, id) }
+		wantQuorumError(putReq("k", "v", Consistency{}), slices.DeleteFunc(slices.Clone(c.IDs), isOwner)...)
+
+		// In this mode, a delete reads whatever it can reach before it is sent to an owner.
+		c.inMode(bucket.Properties{Mode: datatype.LWW})
+		remove := Write{Bucket: "b", Key: "k", Mutation: mutation(&datatype.Delete{})}
+		remove.Scope = datatype.SupersedeRead
+		wantQuorumError(remove, owners[0])
+	})
 }

@@ -189,7 +189,9 @@ func (f *forwarder) run(ctx context.Context) (PutResult, error) {
 	if !f.asFallback {
 		return PutResult{}, f.fail
 	}
-	return f.c.putAsFallback(ctx, f.ref, f.pl, f.req, f.plan)
+
+	res, err := f.c.putAsFallback(ctx, f.ref, f.pl, f.req, f.plan)
+	return res, f.c.damageAsQuorumError(f.req, err)
 }
 
 // next removes the next attempt from the queue. Once the write has left a slow owner, next prefers
