@@ -388,7 +388,7 @@ func (g *get) sendReads(ctx context.Context) {
 
 			o, err := g.c.read(g.ref, g.pl, hints)
 			if err == nil && g.durable {
-				err = g.c.waitStable(g.ref)
+				err = g.c.waitStable(ctx, g.ref)
 			}
 
 			var records []TaggedRecord

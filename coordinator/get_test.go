@@ -282,6 +282,43 @@ func TestWriteBackStoresHintWhileOwnerIsStalled(t *testing.T) {
 	})
 }
 
+// A change feed sends nothing while it reads, so a stable read must keep its deadline.
+func TestGetStableDoesNotWaitForAHungLocalDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSyncedCluster(t, 3)
+		owners := c.owners("k")
+		c.mustPut(owners[1], putReq("k", "old", all))
+
+		release := c.stores[owners[0]].HoldSyncs()
+		defer release()
+		defer time.AfterFunc(time.Minute, release).Stop()
+
+		c.mustPut(owners[1], putReq("k", "new", Consistency{}))
+		synctest.Wait()
+
+		get := func(via ring.NodeID) error {
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+
+			_, err := c.nodes[owners[0]].GetStable(ctx, "b", "k", via)
+			return err
+		}
+
+		// The first read finds the disk hanging, and the later reads do not wait for it again.
+		for _, delay := range []time.Duration{3 * time.Second, 0} {
+			wantDelay(t, delay, func() {
+				if get(owners[0]) == nil {
+					t.Error("the read included an object that is not on disk")
+				}
+			})
+		}
+
+		if err := get(owners[1]); err != nil {
+			t.Errorf("the read through another owner failed: %v", err)
+		}
+	})
+}
+
 // A pending replica has recovered, but its circuit breaker is still open. It responds to the read,
 // so the write-back must not skip it.
 func TestGetStableWritesBackToRecoveredReplica(t *testing.T) {

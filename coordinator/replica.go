@@ -13,10 +13,10 @@ import (
 )
 
 // HandleRead returns this node's replica of an object, merged with its hints if req.Hints is set.
-func (c *Coordinator) HandleRead(_ context.Context, req ReadRequest) (ReadReply, error) {
+func (c *Coordinator) HandleRead(ctx context.Context, req ReadRequest) (ReadReply, error) {
 	reply, err := c.readReplica(req)
 	if err == nil && req.Durable {
-		err = c.waitStable(req.Ref)
+		err = c.waitStable(ctx, req.Ref)
 	}
 	if err == nil {
 		reply.Records, err = c.readRecords(req.Ref, req.Tags)

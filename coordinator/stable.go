@@ -160,15 +160,40 @@ func (g *get) stabilize(ctx context.Context, res *GetResult, via ring.NodeID) er
 	return g.writeBack(ctx, res.Object, upToDate, writeBackQuorum{required: g.needed + g.pl.ExtraAcks()})
 }
 
+// stablePatience is how long the disk must hang before stable reads no longer wait for it. A wait
+// for a sync cannot be canceled, so each further read would leave a goroutine behind.
+const stablePatience = time.Second
+
 // waitStable waits until the object that this replica has just read may count towards a stable
 // read. After disk damage, the replica may hold an older object than a change feed has already
 // delivered. It then returns [store.ErrCorrupt] until an operator accepts the loss, which restarts
-// the feed.
-func (c *Coordinator) waitStable(ref object.Ref) error {
+// the feed. If the disk hangs, waitStable returns [ErrDiskHangs] or the error of ctx.
+func (c *Coordinator) waitStable(ctx context.Context, ref object.Ref) error {
 	if c.replica.IsLost(ref) {
 		return fmt.Errorf("%w: this replica may have lost the key's latest write", store.ErrCorrupt)
 	}
-	return c.replica.WaitDurable(ref)
+
+	switch {
+	case c.replica.IsDurable(ref):
+		return nil
+	case c.disk.hasHung(stablePatience):
+		return ErrDiskHangs
+	case !c.tasks.start(1):
+		return rpc.ErrNotReady
+	}
+
+	synced := make(chan error, 1)
+	c.tasks.spawn(func() {
+		defer c.tasks.done(1)
+		synced <- c.replica.WaitDurable(ref)
+	})
+
+	select {
+	case err := <-synced:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // readDurable returns the object that one replica has on disk.
