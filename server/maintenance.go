@@ -69,4 +69,8 @@ func (b bucketRegistry) Update(change func(bucket.Registry) bucket.Registry) err
 	return b.n.apply()
 }
 
-func (n *Node) hasLostMemberData() bool { return n.gossip.Load().Map().HasUnacceptedLoss() }
+// hasLostMemberData reports whether a member has lost writes without handing them over.
+func (n *Node) hasLostMemberData() bool {
+	m := n.gossip.Load().Map()
+	return m.HasUnacceptedLoss() || m.HasUnreplacedLogLoss()
+}

@@ -102,6 +102,24 @@ func TestDoubtAfterShrinkingToOneNode(t *testing.T) {
 	}
 }
 
+// Backups and repairs must not trust one of the two remaining members.
+func TestLostLogIsRememberedAfterItsMemberHasLeft(t *testing.T) {
+	left, err := Decode(remove(clusterAfterRemovals(3, 0).WithLogLoss(id(3)), 3).Append(nil))
+	if err != nil || !left.HasUnreplacedLogLoss() {
+		t.Fatalf("the map does not report the lost log; the error is %v", err)
+	}
+
+	for name, m := range map[string]Map{
+		"a leave without a loss": remove(clusterAfterRemovals(3, 0), 3),
+		"a join":                 left.With(member(4)),
+		"accept-loss":            left.AcceptLogLosses(),
+	} {
+		if m.HasUnreplacedLogLoss() {
+			t.Errorf("the map reports a lost log after %s", name)
+		}
+	}
+}
+
 func TestViewCountsMembersThatAreBehind(t *testing.T) {
 	m := clusterAfterRemovals(3, 0).WithLogLoss(id(3))
 	v, err := m.View()

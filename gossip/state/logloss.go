@@ -41,7 +41,7 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 			continue
 		}
 		members++
-		if len(r.Losses.Behind) > 0 && r.Losses.BehindAt > r.Losses.BehindAccepted {
+		if r.Losses.isBehindUnaccepted() {
 			behind = append(behind, r.Losses.Behind)
 		}
 	}
@@ -79,6 +79,27 @@ func (m Map) logLosses(v *ring.View) (losses map[int]ring.LogLoss) {
 
 	return losses
 }
+
+// HasUnreplacedLogLoss reports whether a member left before it had recovered from a lost
+// write-ahead log, and fewer than N members remain. The member could not hand over the writes in
+// that log, so they may have a single replica. It returns false once the loss has been accepted.
+func (m Map) HasUnreplacedLogLoss() bool {
+	members, hasLoss := 0, false
+	for i := range m.Members {
+		switch r := &m.Members[i]; {
+		case r.State != Removed:
+			members++
+		case r.Losses.isBehindUnaccepted():
+			hasLoss = true
+		}
+	}
+
+	return hasLoss && members < int(m.Settings.Replicas)
+}
+
+// isBehindUnaccepted reports whether the member lacks writes from a lost log, and no administrator
+// has accepted that loss.
+func (l Losses) isBehindUnaccepted() bool { return len(l.Behind) > 0 && l.BehindAt > l.BehindAccepted }
 
 // AcceptLogLosses returns a map in which all recorded write-ahead log losses are accepted.
 func (m Map) AcceptLogLosses() Map {
