@@ -3,6 +3,7 @@ package version
 import (
 	"encoding/binary"
 	"slices"
+	"sort"
 )
 
 // DigestActor is a reserved actor that appears only in the contexts of clients, and never in an
@@ -36,35 +37,50 @@ func (v Vector) Digests() (digests []uint64) {
 	return digests
 }
 
-// appendDigests appends the difference between each digest and the previous one, as a uvarint. That
-// takes less than half the space of encoding the digests as dots.
+// digestWidths lists the sizes of encoded digests, in bytes. Most digests are hashes of 48 bits.
+var digestWidths = [...]int{6, 8}
+
+// appendDigests appends, for each width, the number of digests that need it, and those digests. It
+// does not use varints, because the length of a token would then depend on the hashes, and would
+// rule out some guesses of a value.
 func appendDigests(dst []byte, digests []uint64) []byte {
-	var previous uint64
-	for _, d := range digests {
-		dst = binary.AppendUvarint(dst, d-previous)
-		previous = d
+	for _, width := range digestWidths {
+		n := sort.Search(len(digests), func(i int) bool { return digests[i]>>(8*width) != 0 })
+		dst = binary.AppendUvarint(dst, uint64(n))
+
+		for _, d := range digests[:n] {
+			dst = binary.LittleEndian.AppendUint64(dst, d)[:len(dst)+width]
+		}
+		digests = digests[n:]
 	}
+
 	return dst
 }
 
-// endOfDigests separates the digests of a token from its attachment. No difference is zero.
-const endOfDigests = 0
-
-// decodeDigests is the inverse of [appendDigests]. It also returns the attachment that follows the
-// digests. ok is false if b is malformed.
-func decodeDigests(b []byte) (digests []uint64, attachment []byte, ok bool) {
-	for previous := uint64(0); len(b) > 0; {
-		if b[0] == endOfDigests {
-			return digests, b[1:], len(b) > 1
-		}
-
-		delta, rest, err := uvarint(b)
-		if err != nil || previous+delta <= previous {
+// decodeDigests is the inverse of [appendDigests], and also returns the rest of b. ok is false if b
+// is malformed.
+func decodeDigests(b []byte) (digests []uint64, rest []byte, ok bool) {
+	var previous uint64
+	for _, width := range digestWidths {
+		n, encoded, err := uvarint(b)
+		if err != nil || n > uint64(len(encoded)/width) {
 			return nil, nil, false
 		}
-		b, previous = rest, previous+delta
-		digests = append(digests, previous)
+
+		digests = slices.Grow(digests, int(n))
+		for b = encoded; n > 0; n-- {
+			var word [8]byte
+			b = b[copy(word[:width], b):]
+
+			d := binary.LittleEndian.Uint64(word[:])
+			if d <= previous {
+				return nil, nil, false
+			}
+			digests, previous = append(digests, d), d
+		}
+
+		previous = 1<<(8*width) - 1
 	}
 
-	return digests, nil, true
+	return digests, b, true
 }

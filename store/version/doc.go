@@ -1,5 +1,5 @@
 // Package version implements causality tracking. A dot identifies a write, a version vector records
-// which dots a replica or client has seen, and a signed token carries a client's vector between
+// which dots a replica or client has seen, and a sealed token carries a client's vector between
 // requests. The package uses no goroutines, clocks, randomness or I/O.
 //
 // It is based on dotted version vectors (Preguiça, Baquero, Almeida, Fonte and Gonçalves, "Dotted
@@ -36,7 +36,7 @@
 //     size of their input.
 //  6. [Sealer.Open] returns the vector that was passed to [Sealer.Seal] if the secret, bucket and
 //     key match, and an error otherwise. Without the secret, a token cannot be forged, altered or
-//     reused for another key. Tokens are not encrypted.
+//     reused for another key. It reveals only the size of its context.
 //
 // # Why vectors have exceptions
 //

@@ -1,6 +1,9 @@
 package version
 
 import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
@@ -12,11 +15,11 @@ import (
 )
 
 const (
-	tokenVersion = 2
+	tokenVersion = 3
 	macBytes     = 16
 
 	maxDotBytes  = 8 + binary.MaxVarintLen64
-	maxBodyBytes = 2 + MaxEntries*maxDotBytes
+	maxBodyBytes = 4 + MaxEntries*maxDotBytes
 	maxRawBytes  = 1 + maxBodyBytes + macBytes
 )
 
@@ -33,29 +36,49 @@ var tokenEncoding = base64.RawURLEncoding.Strict()
 // Sealer creates and verifies context tokens using the cluster's shared secret. It is not safe for
 // concurrent use. Callers should reuse a Sealer, because creating one costs more than sealing a
 // token.
+//
+// A token is encrypted, because its holder could otherwise test guesses of a value against its
+// digests. The MAC of the plaintext is also the IV for AES-CTR, so a context has exactly one token.
+// This is the SIV construction; see Rogaway and Shrimpton, "A Provable-Security Treatment of the
+// Key-Wrap Problem" (EUROCRYPT 2006), section 4.
 type Sealer struct {
-	hmac hash.Hash
-	buf  []byte
+	hmac  hash.Hash
+	block cipher.Block
+	buf   []byte
 }
 
-// NewSealer returns a Sealer that signs tokens with secret.
-func NewSealer(secret []byte) *Sealer { return &Sealer{hmac: hmac.New(sha256.New, secret)} }
+// NewSealer returns a Sealer whose keys are derived from secret.
+func NewSealer(secret []byte) *Sealer {
+	const keyBytes = 32
+
+	// Both calls fail only for invalid key lengths.
+	keys, _ := hkdf.Key(sha256.New, secret, nil, "starling context token", 2*keyBytes)
+	block, _ := aes.NewCipher(keys[:keyBytes])
+
+	return &Sealer{hmac: hmac.New(sha256.New, keys[keyBytes:]), block: block}
+}
 
 // Seal returns an opaque token that encodes a client's context for one key. The token is the
-// unpadded base64url encoding of a version byte, seen, its digests, the attachment and a MAC. If
-// seen has more than [MaxEntries] dots, the token covers only a subset of it. The attachment is
-// opaque, and is omitted if it does not fit.
+// unpadded base64url encoding of a version byte, the encrypted body and a MAC. The body holds seen,
+// its digests and the attachment. If seen has more than [MaxEntries] dots, the token covers only a
+// subset of it. The attachment is opaque, and is omitted if it does not fit.
 func (s *Sealer) Seal(bucket, key string, seen Vector, attachment ...byte) string {
 	seen = seen.truncated()
-	raw := make([]byte, 0, 2+SizeVector(seen)+len(attachment)+macBytes)
+	raw := make([]byte, 0, 3+SizeVector(seen)+len(attachment)+macBytes)
 	raw = AppendVector(append(raw, tokenVersion), seen.WithDigests(nil))
 	raw = appendDigests(raw, seen.Digests())
-	if len(attachment) > 0 && len(raw)+len(attachment) <= maxBodyBytes {
-		raw = append(append(raw, endOfDigests), attachment...)
+	if len(raw)+len(attachment) <= maxBodyBytes {
+		raw = append(raw, attachment...)
 	}
 
-	raw = append(raw, s.mac(bucket, key, raw)...)
-	return tokenEncoding.EncodeToString(raw)
+	return s.encrypt(bucket, key, raw)
+}
+
+// encrypt returns the token for raw, which is a version byte and a body. It overwrites raw.
+func (s *Sealer) encrypt(bucket, key string, raw []byte) string {
+	mac := s.mac(bucket, key, raw)
+	cipher.NewCTR(s.block, mac).XORKeyStream(raw[1:], raw[1:])
+	return tokenEncoding.EncodeToString(append(raw, mac...))
 }
 
 // Open verifies and decodes a token that [Sealer.Seal] created with the same secret, bucket and
@@ -78,11 +101,12 @@ func (s *Sealer) Open(bucket, key, token string) (seen Vector, attachment []byte
 		return nil, nil, malformed("too short")
 	}
 	if raw[0] != tokenVersion {
-		return nil, nil, fmt.Errorf("%w: unknown version %d; a newer node may have issued it: read the key again",
+		return nil, nil, fmt.Errorf("%w: unknown version %d; another release may have issued it: read the key again",
 			ErrToken, raw[0])
 	}
 
 	signed, mac := raw[:len(raw)-macBytes], raw[len(raw)-macBytes:]
+	cipher.NewCTR(s.block, mac).XORKeyStream(signed[1:], signed[1:])
 	if !hmac.Equal(mac, s.mac(bucket, key, signed)) {
 		return nil, nil, fmt.Errorf(
 			"%w: token was not issued for this key; "+

@@ -54,6 +54,25 @@ func TestTokenCarriesDigests(t *testing.T) {
 	})
 }
 
+// Digests and attachments are unkeyed hashes of values. An application may hand a context to a user
+// who must not learn those values ("opaque token" in docs/glossary.md).
+func TestTokenHidesItsDigests(t *testing.T) {
+	seen, attachment := Vector{{1, 2}}, []byte("the ID of a put")
+	wantBytes := len(sealer.Seal("b", "k", seen.WithDigests([]uint64{1}), attachment...))
+
+	for _, digest := range []uint64{2, 1 << 20, 1<<48 - 1} {
+		token := sealer.Seal("b", "k", seen.WithDigests([]uint64{digest}), attachment...)
+		if len(token) != wantBytes {
+			t.Errorf("the digest %x changes the length of the token from %d to %d", digest, wantBytes, len(token))
+		}
+
+		raw, _ := tokenEncoding.DecodeString(token)
+		if bytes.Contains(raw, appendDigests(nil, []uint64{digest})) || bytes.Contains(raw, attachment) {
+			t.Errorf("the token %x shows the digest %x or the attachment", raw, digest)
+		}
+	}
+}
+
 func TestEmptyContextHasAToken(t *testing.T) {
 	token := sealer.Seal("b", "k", nil)
 	if token == "" {
@@ -140,7 +159,7 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 	}
 
 	sign := func(raw ...byte) string {
-		return tokenEncoding.EncodeToString(append(raw, NewSealer(testSecret).mac("bucket", "key", raw)...))
+		return NewSealer(testSecret).encrypt("bucket", "key", raw)
 	}
 
 	tests := []struct {
@@ -164,9 +183,9 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 		{"standard alphabet", "bucket", "key", "+/" + token[2:], "malformed"},
 		{"short", "bucket", "key", token[:8], "malformed"},
 		{"cut", "bucket", "key", tokenEncoding.EncodeToString(raw[:len(raw)-3]), "not issued for this key"},
-		{"newer version", "bucket", "key", sign(3, 0), "unknown version 3"},
+		{"newer version", "bucket", "key", sign(4, 0), "unknown version 4"},
 		{"signed rubbish", "bucket", "key", sign(tokenVersion, 0xff, 0xff, 0xff), "malformed"},
-		{"signed excess", "bucket", "key", sign(tokenVersion, 0, 0), "malformed"},
+		{"missing digests", "bucket", "key", sign(tokenVersion, 0, 0), "malformed"},
 	}
 
 	for _, tt := range tests {
@@ -180,7 +199,7 @@ func TestOpenRejectsInvalidTokens(t *testing.T) {
 		}
 	}
 
-	if _, _, err := sealer.Open("bucket", "key", sign(tokenVersion, 0)); err != nil {
+	if _, _, err := sealer.Open("bucket", "key", sign(tokenVersion, 0, 0, 0)); err != nil {
 		t.Errorf("the test signs wrongly: %v", err)
 	}
 }
@@ -232,12 +251,12 @@ func TestErrorsDoNotLeakToken(t *testing.T) {
 func FuzzOpen(f *testing.F) {
 	for _, g := range goldenVectors {
 		token := sealer.Seal("b", "k", g.v)
-		f.Add(token, AppendVector([]byte{tokenVersion}, g.v))
+		f.Add(token, appendDigests(AppendVector(nil, g.v), []uint64{1, 1 << 62}))
 	}
 
-	f.Add("", []byte{tokenVersion, 0, 0})
-	f.Fuzz(func(t *testing.T, token string, raw []byte) {
-		signed := tokenEncoding.EncodeToString(append(slices.Clip(raw), NewSealer(testSecret).mac("b", "k", raw)...))
+	f.Add("", []byte{0, 0})
+	f.Fuzz(func(t *testing.T, token string, body []byte) {
+		signed := NewSealer(testSecret).encrypt("b", "k", append([]byte{tokenVersion}, body...))
 		for _, in := range []string{token, signed} {
 			c, attachment, err := sealer.Open("b", "k", in)
 			if err != nil {
